@@ -136,7 +136,8 @@ func take[T any](r *registration, list *[]T) {
 // takeLater is take for a hook that was added after a release. A program of that time may have a
 // method with its name and another purpose. So a method is a mistake only if it takes the Event.
 func takeLater[Event, T any](r *registration, list *[]T) {
-	t, event := reflect.TypeOf(r.value), reflect.TypeFor[Event]()
+	t := reflect.TypeOf(r.value)
+	event := reflect.TypeFor[Event]()
 	if t == nil {
 		return
 	}

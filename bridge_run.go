@@ -211,7 +211,8 @@ func (bs *bridges) add(br Bridge) error {
 
 func (bs *bridges) remove(ctx context.Context, name string) error {
 	bs.mu.Lock()
-	h, err := bs.named(name), bs.running()
+	h := bs.named(name)
+	err := bs.running()
 	bs.mu.Unlock()
 	switch {
 	case err != nil:
@@ -412,7 +413,9 @@ func (h *BridgeHost) hold(sub *Subscription, keeper *deadletters.Keeper) {
 	s.mu.Lock()
 	old, oldKeeper := s.sub, s.keeper
 	s.failure = s.lastingFailure()
-	s.sub, s.keeper, s.reported = sub, keeper, problem{}
+	s.sub = sub
+	s.keeper = keeper
+	s.reported = problem{}
 	s.mu.Unlock()
 	if old != nil {
 		_ = old.Close() // cannot fail
@@ -454,8 +457,10 @@ func (h *BridgeHost) enter(state BridgeState, err error) {
 func (h *BridgeHost) report() BridgeStatus {
 	st := BridgeStatus{Name: h.name, Published: h.published.Load(), Failed: h.failed.Load()}
 	h.status.mu.Lock()
-	st.State, st.Since, st.Err, st.Restarts = h.status.state, h.status.since, h.status.err,
-		h.status.restarts
+	st.State = h.status.state
+	st.Since = h.status.since
+	st.Err = h.status.err
+	st.Restarts = h.status.restarts
 	sub, keeper := h.status.sub, h.status.keeper
 	p := cmp.Or(h.status.reported, h.status.lastingFailure())
 	h.status.mu.Unlock()

@@ -47,7 +47,9 @@ func New(opts ...Option) (*Broker, error) {
 		return nil, err
 	}
 	cfg := b.cfg.toEngine()
-	cfg.Endpoints, cfg.Hooks, cfg.Bridges = endpoints, b.hooks.toEngine(), &b.bridges
+	cfg.Endpoints = endpoints
+	cfg.Hooks = b.hooks.toEngine()
+	cfg.Bridges = &b.bridges
 	cfg.Hooks.Handlers = handlers
 	cfg.Access, err = accessOf(b.cfg.auth[0])
 	if err != nil {

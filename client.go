@@ -272,7 +272,8 @@ func (b *Broker) Request(ctx context.Context, m Message) (response Message, err 
 			filters = append(filters, strings.Repeat("+/", depth+1)+topic)
 		}
 	}
-	request, correlation := m.TopicName, bytes.Clone(p.CorrelationData)
+	request := m.TopicName
+	correlation := bytes.Clone(p.CorrelationData)
 	matches := func(r *engine.Message) bool {
 		return bytes.Equal(r.Properties.CorrelationData, correlation) &&
 			strings.HasPrefix(request, strings.TrimSuffix(r.TopicName, topic))

@@ -148,7 +148,8 @@ func (h Histogram) Quantile(q float64) time.Duration {
 	if h.Count() == 0 {
 		return 0
 	}
-	rank, lower := min(max(q, 0), 1)*float64(h.Count()), time.Duration(0)
+	rank := min(max(q, 0), 1) * float64(h.Count())
+	lower := time.Duration(0)
 	for i, upper := range metrics.Bounds {
 		n := float64(h.Counts[i])
 		if n > 0 && rank <= n {

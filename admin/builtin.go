@@ -68,10 +68,13 @@ func (h *Handler) builtinRoutes() {
 
 	in := changes("POST", "/users/import", "import users",
 		"Import a file of users; if it has mistakes, the error lists them and nothing changes")
-	in.long, in.consumes, in.produces = true, binary, lines
+	in.long = true
+	in.consumes = binary
+	in.produces = lines
 	handleBuiltin(h, in, usersCall.importFile)
 	out := changes("GET", "/users/export", "export users", "Download all users")
-	out.long, out.produces = true, binary
+	out.long = true
+	out.produces = binary
 	handleBuiltin(h, out, usersCall.export)
 }
 

@@ -17,7 +17,8 @@ func (c usersCall) preview(ctx context.Context, in api.UserChange) (api.UserEffe
 		if err != nil {
 			return api.UserEffect{}, err
 		}
-		change.User, errs[0] = &u, setUserFields(&u, &in.User.UserFields)
+		change.User = &u
+		errs[0] = setUserFields(&u, &in.User.UserFields)
 	}
 	if in.Group != nil {
 		change.Group = &builtin.Group{Name: in.Group.Name}

@@ -34,7 +34,8 @@ func (h *Handler) clusterRoutes() {
 		})
 	backup := changes("GET", "/backup", "backup",
 		"Download all sessions, queues, retained messages and bans")
-	backup.long, backup.produces = true, binary
+	backup.long = true
+	backup.produces = binary
 	handle(h, backup, func(ctx context.Context, c *call, _ nothing) (nothing, error) {
 		// The shoalctl of an earlier release checks what it gets, and sends a lower level or none.
 		level, _ := strconv.Atoi(c.r.Header.Get("Shoal-Backup-Level"))
@@ -43,7 +44,8 @@ func (h *Handler) clusterRoutes() {
 	})
 	restore := changes("POST", "/restore", "restore",
 		"Restore a backup, or only its users or its rules")
-	restore.long, restore.consumes = true, binary
+	restore.long = true
+	restore.consumes = binary
 	handle(h, restore, func(ctx context.Context, c *call, in api.RestoreRequest,
 	) (api.Backup, error) {
 		o := shoal.BackupOptions{TempDir: h.cfg.TempDir, Replace: in.Replace}

@@ -180,7 +180,8 @@ func (h *Handler) comqttConfig(context.Context, *call, nothing) (comqttOptions, 
 
 // limited returns the paging with its defaults and limits.
 func (p comqttPaging) limited() comqttPaging {
-	p.Page, p.PageSize = max(p.Page, 1), min(cmp.Or(p.PageSize, defaultPageSize), maxPageSize)
+	p.Page = max(p.Page, 1)
+	p.PageSize = min(cmp.Or(p.PageSize, defaultPageSize), maxPageSize)
 	return p
 }
 
@@ -269,7 +270,8 @@ func (h *Handler) comqttClient(ctx context.Context, c *call, id string) (comqttC
 		client.ConnectedAt = d.ConnectedAt.Format(time.RFC3339)
 	}
 	if w := d.Will; w != nil {
-		client.WillTopicName, client.WillPayload = w.TopicName, string(w.Payload)
+		client.WillTopicName = w.TopicName
+		client.WillPayload = string(w.Payload)
 		client.WillRetain = w.Retain
 	}
 	return client, err
@@ -341,7 +343,8 @@ func (h *Handler) comqttTopics(ctx context.Context, c *call, _ nothing) (*comqtt
 		parent *comqttLevel
 		name   string
 	}
-	root, levels := &comqttLevel{Children: []*comqttLevel{}}, make(map[edge]*comqttLevel)
+	root := &comqttLevel{Children: []*comqttLevel{}}
+	levels := make(map[edge]*comqttLevel)
 	for _, f := range filters {
 		if len(levels) > 10*maxUnpaged {
 			c.truncated()
@@ -353,7 +356,8 @@ func (h *Handler) comqttTopics(ctx context.Context, c *call, _ nothing) (*comqtt
 			level = levels[key]
 			if level == nil {
 				level = &comqttLevel{Name: name, Children: []*comqttLevel{}}
-				levels[key], key.parent.Children = level, append(key.parent.Children, level)
+				levels[key] = level
+				key.parent.Children = append(key.parent.Children, level)
 			}
 		}
 		level.Subscribers += f.Count

@@ -271,7 +271,8 @@ func (h *Handler) clusterClient(ctx context.Context, v *view, in comqttID) ([]to
 	if err != nil && !errors.Is(err, shoal.ErrNoSession) {
 		return nil, err
 	}
-	path, owner := "/api/v1/mqtt/clients/"+url.PathEscape(in.ID), client.Node
+	path := "/api/v1/mqtt/clients/" + url.PathEscape(in.ID)
+	owner := client.Node
 	client.Node = ""
 	return each(v.nodes, func(n Node) told {
 		if err == nil && n.Name == owner {

@@ -39,7 +39,8 @@ func (l *logins) add(who caller) string {
 		var until time.Time
 		for key, other := range l.open {
 			if until.IsZero() || other.until.Before(until) {
-				oldest, until = key, other.until
+				oldest = key
+				until = other.until
 			}
 		}
 		delete(l.open, oldest)

@@ -35,7 +35,8 @@ const (
 
 // enter takes a place, or returns the error for the response.
 func (l *longRequests) enter(looks looking, role Role) (leave func(), err error) {
-	kind, most := longKind{looks, role}, maxLong
+	kind := longKind{looks, role}
+	most := maxLong
 	if kind == (longKind{tracing, RoleRead}) {
 		most = maxReadTraces
 	}

@@ -28,7 +28,8 @@ func (r slowReader) Write(p []byte) (int, error) {
 
 func TestLookingDisturbsNobody(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		b, secrets := broker(t), map[admin.Role]string{
+		b := broker(t)
+		secrets := map[admin.Role]string{
 			admin.RoleRead: strings.Repeat("r", 32), admin.RoleOperate: strings.Repeat("o", 32),
 		}
 		cfg := admin.Config{Broker: b, Logger: slog.New(slog.DiscardHandler)}

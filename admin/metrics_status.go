@@ -94,7 +94,8 @@ func collectLatencies(to chan<- prometheus.Metric, l *shoal.Latencies) {
 		{"commit", "Time in which the store or the replicated log takes changes.", &l.Commit},
 		{"login", "Time from a CONNECT to its CONNACK.", &l.Login},
 	} {
-		buckets, sum := make(map[float64]uint64), uint64(0)
+		buckets := make(map[float64]uint64)
+		sum := uint64(0)
 		for i, bound := range shoal.HistogramBounds() {
 			sum += m.h.Counts[i]
 			buckets[bound.Seconds()] = sum

@@ -78,7 +78,8 @@ func (s schemas) define(t reflect.Type) {
 	if s[typeName(t)] != nil {
 		return
 	}
-	properties, required := object{}, []string{}
+	properties := object{}
+	required := []string{}
 	schema := object{"type": "object", "properties": properties, "additionalProperties": false}
 	s[typeName(t)] = schema
 	for _, f := range adminapi.Fields(t) {
@@ -128,7 +129,8 @@ func (s schemas) operation(r admin.Route) object {
 	description := "Needs the role " + string(r.Role) + "."
 	switch r.Role {
 	case "none":
-		security, description = []object{{}}, "Needs no credentials."
+		security = []object{{}}
+		description = "Needs no credentials."
 	case "local":
 		security = append(security, object{})
 		description = "Needs the role read, or no credentials on the same machine."
@@ -162,7 +164,8 @@ func split(pattern string) (method, path string) {
 }
 
 func document(routes []admin.Route) object {
-	s, paths := schemas{}, map[string]object{}
+	s := schemas{}
+	paths := map[string]object{}
 	for _, r := range routes {
 		method, path := split(r.Pattern)
 		if paths[path] == nil {

@@ -141,7 +141,8 @@ func listRules(ctx context.Context, s UserStore, in userPath) ([]comqttRule, err
 	for _, filter := range slices.Sorted(maps.Keys(rules)) {
 		rule := comqttRule{Topic: filter, Access: -1, Rule: rules[filter]}
 		if access, err := strconv.Atoi(rule.Rule); err == nil {
-			rule.Access, rule.Rule = access, ""
+			rule.Access = access
+			rule.Rule = ""
 		}
 		list = append(list, rule)
 	}

@@ -122,7 +122,8 @@ func (a *all) UserExists(ctx context.Context, name string) (bool, error) {
 		case !is:
 			return false, nil
 		default:
-			exists, unknown = true, nil
+			exists = true
+			unknown = nil
 		}
 	}
 	return exists, unknown

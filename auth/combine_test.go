@@ -113,10 +113,12 @@ func user(name string) *shoal.Credentials { return &shoal.Credentials{UserName: 
 // TestFirst checks which member decides, and which refusal the client gets.
 func TestFirst(t *testing.T) {
 	one, two, three := know("one", "ann", "cat"), know("two", "bob", "cat"), know("three", "eve")
-	two.names["busy"], two.names["down"], two.names["out"] = packets.ServerBusy,
-		packets.ServerUnavailable, packets.Banned
-	three.names["busy"], three.names["down"], three.names["out"] = packets.NotAuthorized,
-		packets.ServerBusy, packets.Success
+	two.names["busy"] = packets.ServerBusy
+	two.names["down"] = packets.ServerUnavailable
+	two.names["out"] = packets.Banned
+	three.names["busy"] = packets.NotAuthorized
+	three.names["down"] = packets.ServerBusy
+	three.names["out"] = packets.Success
 	a := auth.First(one, two, three)
 	for name, by := range map[string]string{
 		"ann": "one", "bob": "two", "cat": "one",
@@ -237,7 +239,8 @@ func TestAuthorize(t *testing.T) {
 
 // TestInterfaces checks that a combination has the interfaces of its members, and no others.
 func TestInterfaces(t *testing.T) {
-	plain, guarded := know("one"), guard(know("two"))
+	plain := know("one")
+	guarded := guard(know("two"))
 	examined := &exam{guards: *guarded, methods: []string{"m", "n"}}
 	onlyExam := struct {
 		shoal.Authenticator
@@ -331,8 +334,8 @@ func run(t *testing.T, a shoal.Authenticator, c *shoal.Credentials, method,
 // TestEnhanced checks which member performs the exchange, and that the others must accept the
 // client as well.
 func TestEnhanced(t *testing.T) {
-	door, plain := &exam{guards: *guard(know("door"), "x"), methods: []string{"m", "closed"}},
-		know("plain", "ann")
+	door := &exam{guards: *guard(know("door"), "x"), methods: []string{"m", "closed"}}
+	plain := know("plain", "ann")
 	window := &exam{guards: *guard(know("window"), "z"), methods: []string{"m", "n"}}
 	first := auth.First(plain, door, window)
 	for method, topic := range map[string]string{"m": "x", "n": "z"} {

@@ -38,7 +38,8 @@ func TestNewNodeStopsWhileItsDiskIsFull(t *testing.T) {
 			disk(c)
 			d := &dyingDisk{Host: w.net.Host(c.Name)}
 			d.left.Store(1) // the term
-			c.Network, c.Join = d, nil
+			c.Network = d
+			c.Join = nil
 		}
 		n := w.start("c01")
 		time.Sleep(10 * time.Second)
@@ -61,7 +62,8 @@ func TestFirstNodeIsKilledWhileItBegins(t *testing.T) {
 				dying.left.Store(writes)
 				w.tune = func(c *Config) {
 					disk(c)
-					c.Bootstrap, c.ExpectNodes = false, len(names)
+					c.Bootstrap = false
+					c.ExpectNodes = len(names)
 				}
 				well := w.tune
 				for _, name := range names[1:] {

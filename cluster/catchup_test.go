@@ -58,7 +58,8 @@ func TestNodeCatchesUpWhileOthersWrite(t *testing.T) {
 
 // load has a node propose a command in each interval, until end is called.
 func (w *world) load(name string, interval time.Duration) (end func()) {
-	n, stop := w.nodes[name], make(chan struct{})
+	n := w.nodes[name]
+	stop := make(chan struct{})
 	var wg sync.WaitGroup
 	wg.Go(func() {
 		for {
@@ -140,7 +141,8 @@ func (d *smallDisk) Write(size int) (int, error) {
 // A node that cannot join because its disk has no room for the snapshot of the others says so.
 func TestNodeWithoutRoomForASnapshotSaysSo(t *testing.T) {
 	bubble(t, func(t *testing.T, w *world) {
-		dir, said := t.TempDir(), new(lines)
+		dir := t.TempDir()
+		said := new(lines)
 		w.tune = func(c *Config) {
 			c.Dir = filepath.Join(dir, c.Name)
 			c.SnapshotEntries, c.SnapshotBytes = 50, 1<<10
@@ -155,7 +157,8 @@ func TestNodeWithoutRoomForASnapshotSaysSo(t *testing.T) {
 		disk := w.tune
 		w.tune = func(c *Config) {
 			disk(c)
-			c.Logger, c.Network = slog.New(said), &smallDisk{Host: w.net.Host("c03")}
+			c.Logger = slog.New(said)
+			c.Network = &smallDisk{Host: w.net.Host("c03")}
 		}
 		w.start("c03")
 		time.Sleep(time.Minute)

@@ -195,7 +195,9 @@ func TestFailedStartIsSaidOnce(t *testing.T) {
 		} {
 			l, err := w.net.Host("c01").Listen(":7000")
 			require.NoError(t, err)
-			cfg.Name, cfg.Network, cfg.Logger = "c01", w.net.Host("c01"), slog.New(said)
+			cfg.Name = "c01"
+			cfg.Network = w.net.Host("c01")
+			cfg.Logger = slog.New(said)
 			c := New(cfg)
 			self, err := c.Self()
 			require.NoError(t, err)

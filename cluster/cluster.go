@@ -247,7 +247,9 @@ func (c *Cluster) start(self shoal.Node, sm shoal.StateMachine) (_ *running, err
 		}
 		l = c.withTLS(l)
 		undo = append(undo, func() error { _ = l.Close(); return nil })
-		rc.Addr, rc.Accept, rc.CloseListener = addr, l.Accept, l.Close
+		rc.Addr = addr
+		rc.Accept = l.Accept
+		rc.CloseListener = l.Close
 	}
 	if self.Incarnation == 0 {
 		self.Incarnation = c.self.Incarnation
@@ -276,7 +278,8 @@ func (c *Cluster) listen(port, advertised int) (net.Listener, string, error) {
 		if err != nil {
 			return nil, "", errors.Join(err, l.Close())
 		}
-		ip, announced := ap.Addr().String(), int(ap.Port())
+		ip := ap.Addr().String()
+		announced := int(ap.Port())
 		setUnlessZero(&ip, c.cfg.AdvertiseIP)
 		setUnlessZero(&announced, advertised)
 		addr = net.JoinHostPort(ip, strconv.Itoa(announced))

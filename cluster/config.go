@@ -264,7 +264,8 @@ func (c Config) node(incarnation uint64) shoal.Node {
 	}
 	n.Attributes[attributeLevels] = level.Of(c.Network).String()
 	if c.Witness {
-		n.ServerReference, n.Attributes[shoal.AttributeSessions] = "", shoal.SessionsNone
+		n.ServerReference = ""
+		n.Attributes[shoal.AttributeSessions] = shoal.SessionsNone
 	}
 	return n
 }

@@ -76,7 +76,8 @@ func TestLargeCommandDoesNotCostTheLease(t *testing.T) {
 		t.Run(fmt.Sprintf("RaftOverGRPC=%v", overGRPC), func(t *testing.T) {
 			bubble(t, func(t *testing.T, w *world) {
 				w.tune = func(c *Config) {
-					c.Network, c.RaftOverGRPC = buffered{w.net.Host(c.Name)}, overGRPC
+					c.Network = buffered{w.net.Host(c.Name)}
+					c.RaftOverGRPC = overGRPC
 				}
 				names := []string{"c01", "c02", "c03"}
 				for _, name := range names {

@@ -98,8 +98,13 @@ func (b *broken) Run(ctx context.Context, self shoal.Node, update func([]shoal.N
 // A Discovery that ends too early is an error in the log, and is started again.
 func TestDiscoveryIsStartedAgain(t *testing.T) {
 	bubble(t, func(t *testing.T, w *world) {
-		said, d := new(lines), new(broken)
-		w.tune = func(c *Config) { c.Join, c.Discovery, c.Logger = nil, d, slog.New(said) }
+		said := new(lines)
+		d := new(broken)
+		w.tune = func(c *Config) {
+			c.Join = nil
+			c.Discovery = d
+			c.Logger = slog.New(said)
+		}
 		w.start("c01")
 		w.start("c02")
 		time.Sleep(time.Minute)

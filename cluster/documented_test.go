@@ -64,7 +64,8 @@ func TestDocumentedNodesFormACluster(t *testing.T) {
 		doc := documented()
 		var brokers []*shoal.Broker
 		for _, cfg := range doc {
-			cfg.Network, cfg.Dir = net.Host(cfg.Name), filepath.Join(dir, cfg.Dir)
+			cfg.Network = net.Host(cfg.Name)
+			cfg.Dir = filepath.Join(dir, cfg.Dir)
 			b, err := shoal.New(shoal.WithCluster(cluster.New(cfg)), shoal.WithAnonymous())
 			require.NoError(t, err)
 			require.NoError(t, b.Start(t.Context()))

@@ -13,7 +13,8 @@ import (
 // expecting sets ExpectNodes on all nodes, and lets them find each other.
 func expecting(w *world, n int) {
 	w.tune = func(c *Config) {
-		c.Bootstrap, c.ExpectNodes = false, n
+		c.Bootstrap = false
+		c.ExpectNodes = n
 		c.Join = []string{"c01:7946", "c02:7946", "c03:7946", "c04:7946", "c05:7946"}
 	}
 	for _, name := range []string{"c01", "c02", "c03", "c04", "c05"} {

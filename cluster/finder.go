@@ -32,7 +32,8 @@ func newFinder(c *Cluster) (f finder) {
 		}
 		if c.keyring != nil {
 			keys := c.keyring.Keys()
-			g.Keys, g.Refused = keys.Gossip, c.keyring.Refused
+			g.Keys = keys.Gossip
+			g.Refused = c.keyring.Refused
 			g.AcceptPlain, g.SendPlain = keys.AcceptsPlain, keys.SendsPlain
 		}
 		f.gossip = gossip.New(g)

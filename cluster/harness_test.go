@@ -84,7 +84,8 @@ func (m *machine) NodeDown(_ uint64, n shoal.Node, successor string) {
 
 func (m *machine) Snapshot() (func(io.Writer) error, error) {
 	m.mu.Lock()
-	commands, writes := slices.Clone(m.commands), m.writes
+	commands := slices.Clone(m.commands)
+	writes := m.writes
 	m.mu.Unlock()
 	return func(w io.Writer) error {
 		time.Sleep(writes)
@@ -245,7 +246,9 @@ func begin(t testing.TB, cfg Config) *node {
 func beginWith(t testing.TB, cfg Config, m *machine) *node {
 	t.Helper()
 	if listed != nil {
-		cfg.Join, cfg.Resolver, cfg.Discovery = nil, nil, listed
+		cfg.Join = nil
+		cfg.Resolver = nil
+		cfg.Discovery = listed
 	}
 	n := &node{Cluster: New(cfg), name: cfg.Name, machine: m, done: make(chan error, 1)}
 	self, err := n.Self()

@@ -16,7 +16,10 @@ func TestTwoClustersStayApart(t *testing.T) {
 		w.net.Host("c01")
 		w.net.Host("c02")
 		said := new(lines)
-		w.tune = func(c *Config) { c.Bootstrap, c.Logger = true, slog.New(said) }
+		w.tune = func(c *Config) {
+			c.Bootstrap = true
+			c.Logger = slog.New(said)
+		}
 		w.net.Partition([]string{"c01"}, []string{"c02"})
 		w.start("c01")
 		w.start("c02")
@@ -57,7 +60,10 @@ func TestTheLargerClusterIsKept(t *testing.T) {
 					w.kill("c01")
 					time.Sleep(time.Minute)
 				}
-				w.tune = func(c *Config) { c.Logger, c.Bootstrap = slog.New(other), true }
+				w.tune = func(c *Config) {
+					c.Logger = slog.New(other)
+					c.Bootstrap = true
+				}
 				w.net.Host(name)
 				w.net.Isolate(name)
 				w.start(name)

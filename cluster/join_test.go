@@ -52,7 +52,8 @@ func TestJoinByName(t *testing.T) {
 		move := "" // of the hosts
 		w.tune = func(c *Config) {
 			disk(c)
-			c.Join, c.Resolver = []string{"nodes.example:7946"}, names
+			c.Join = []string{"nodes.example:7946"}
+			c.Resolver = names
 			c.Network = w.net.Host(c.Name + move)
 		}
 		all := []string{"c01", "c02", "c03"}
@@ -142,7 +143,8 @@ func TestClusterOfOneDoesNotWarnForEver(t *testing.T) {
 		bubble(t, func(t *testing.T, w *world) {
 			said := new(lines)
 			w.tune = func(c *Config) {
-				c.Logger, c.Join = slog.New(said), []string{"10.0.0.1:7946", "10.0.0.9:7946"}[:1+others]
+				c.Logger = slog.New(said)
+				c.Join = []string{"10.0.0.1:7946", "10.0.0.9:7946"}[:1+others]
 			}
 			w.start("c01")
 			time.Sleep(11 * time.Minute)

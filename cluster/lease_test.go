@@ -30,7 +30,8 @@ func TestPartitionedNodeStopsServingBeforeItIsGivenUp(t *testing.T) {
 				}
 				w.formed("c01", "c02", "c03")
 				time.Sleep(3 * time.Second)
-				lost, rest := w.leader(), []*node{}
+				lost := w.leader()
+				rest := []*node{}
 				for _, n := range w.nodes {
 					if n == lost {
 						continue

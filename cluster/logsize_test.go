@@ -44,7 +44,10 @@ func TestLogKeepsFewLargeCommands(t *testing.T) {
 func TestSnapshotAfterANodeHasLeft(t *testing.T) {
 	bubble(t, func(t *testing.T, w *world) {
 		said := new(lines)
-		w.tune = func(c *Config) { c.SnapshotEntries, c.Logger = 50, slog.New(said) }
+		w.tune = func(c *Config) {
+			c.SnapshotEntries = 50
+			c.Logger = slog.New(said)
+		}
 		for _, name := range []string{"c01", "c02", "c03"} {
 			w.start(name)
 		}

@@ -24,7 +24,8 @@ func TestNodesWithoutDirBeginAnewAfterAllHaveRestarted(t *testing.T) {
 			bubble(t, func(t *testing.T, w *world) {
 				w.tune = func(c *Config) {
 					if how == "ExpectNodes" {
-						c.Bootstrap, c.ExpectNodes = false, 3
+						c.Bootstrap = false
+						c.ExpectNodes = 3
 					}
 				}
 				names := []string{"c01", "c02", "c03"}
@@ -62,7 +63,10 @@ func TestNodesWithoutDirAreRestartedTogether(t *testing.T) {
 }
 
 func restartTogether(t *testing.T, w *world, pause time.Duration) {
-	w.tune = func(c *Config) { c.Bootstrap, c.ExpectNodes = false, 3 }
+	w.tune = func(c *Config) {
+		c.Bootstrap = false
+		c.ExpectNodes = 3
+	}
 	names := []string{"c01", "c02", "c03"}
 	for _, name := range names {
 		w.start(name)

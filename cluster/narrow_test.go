@@ -74,7 +74,8 @@ func TestLeaderStandsStillWhileItSendsASnapshot(t *testing.T) {
 	bubble(t, func(t *testing.T, w *world) {
 		dir := t.TempDir()
 		w.tune = func(c *Config) {
-			c.Network, c.Dir = narrow{w.net.Host(c.Name)}, filepath.Join(dir, c.Name)
+			c.Network = narrow{w.net.Host(c.Name)}
+			c.Dir = filepath.Join(dir, c.Name)
 			c.SnapshotEntries, c.SnapshotBytes = 50, 1<<10
 		}
 		names := []string{"c01", "c02", "c03"}

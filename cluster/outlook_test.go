@@ -143,7 +143,8 @@ func TestNodesNameAClosedRaftPort(t *testing.T) {
 				w.tune = func(c *Config) {
 					c.Network = firewalled{w.net.Host(c.Name), ":8946"}
 					if how == "ExpectNodes" {
-						c.Bootstrap, c.ExpectNodes = false, 3
+						c.Bootstrap = false
+						c.ExpectNodes = 3
 					}
 				}
 				for _, name := range []string{"c01", "c02", "c03"} {
@@ -170,7 +171,8 @@ func TestNodesNameAClosedPeerPortBeforeTheyJoin(t *testing.T) {
 				w.tune = func(c *Config) {
 					c.Network = firewalled{w.net.Host(c.Name), ":9946"}
 					if how == "ExpectNodes" {
-						c.Bootstrap, c.ExpectNodes = false, 2
+						c.Bootstrap = false
+						c.ExpectNodes = 2
 					}
 				}
 				if how != "joins later" {

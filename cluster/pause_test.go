@@ -76,7 +76,8 @@ func (p *process) said(word string) (last string, all []string) {
 	defer p.mu.Unlock()
 	for _, l := range p.lines {
 		if strings.HasPrefix(l, word) {
-			last, all = l, append(all, l)
+			last = l
+			all = append(all, l)
 		}
 	}
 	return last, all

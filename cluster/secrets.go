@@ -113,7 +113,8 @@ func (c *Cluster) isOpen(l net.Listener) bool {
 
 // logSecurity says at the start how the node is secured.
 func (c *Cluster) logSecurity(open bool) {
-	log, remedy := c.cfg.Logger, "give all nodes the same {Secrets}"
+	log := c.cfg.Logger
+	remedy := "give all nodes the same {Secrets}"
 	if c.keyring != nil {
 		log.Info("the node has a secret", "fingerprints", c.keyring.Keys().Fingerprints)
 		remedy = `remove "none" from {Secrets} when the secret is the first on all nodes`

@@ -79,7 +79,8 @@ func TestSecretEncrypts(t *testing.T) {
 			bubble(t, func(t *testing.T, w *world) {
 				var plain atomic.Bool
 				w.tune = func(c *Config) {
-					c.Secrets, c.Network = []string{oldSecret}, tapped{c.Network, &plain}
+					c.Secrets = []string{oldSecret}
+					c.Network = tapped{c.Network, &plain}
 					tune(c)
 				}
 				w.startThree()
@@ -95,7 +96,10 @@ func TestSecretEncrypts(t *testing.T) {
 func TestOtherTrafficIsNoWrongSecret(t *testing.T) {
 	bubble(t, func(t *testing.T, w *world) {
 		var log logLines
-		w.tune = func(c *Config) { c.Secrets, c.Logger = []string{oldSecret}, log.logger() }
+		w.tune = func(c *Config) {
+			c.Secrets = []string{oldSecret}
+			c.Logger = log.logger()
+		}
 		w.start("c01")
 		w.formed("c01")
 		c := w.start("c02")
@@ -134,17 +138,22 @@ func TestWrongSecretIsReportedOnBothSides(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			bubble(t, func(t *testing.T, w *world) {
 				var ours, theirs logLines
-				list, log, d := []string{oldSecret}, &ours, new(directory)
+				list := []string{oldSecret}
+				log := &ours
+				d := new(directory)
 				w.tune = func(c *Config) {
-					c.Secrets, c.Logger = list, log.logger()
+					c.Secrets = list
+					c.Logger = log.logger()
 					if tc.discovery {
-						c.Join, c.Discovery = nil, d
+						c.Join = nil
+						c.Discovery = d
 					}
 				}
 				w.start("c01")
 				w.formed("c01")
 				require.NotContains(t, ours.String(), "secret")
-				list, log = tc.secrets, &theirs
+				list = tc.secrets
+				log = &theirs
 				stranger := w.start("c02")
 				time.Sleep(15 * time.Second)
 				require.Contains(t, ours.String(), line)
@@ -169,7 +178,10 @@ func TestWrongSecretIsReportedOnBothSides(t *testing.T) {
 func TestSecretRotates(t *testing.T) {
 	bubble(t, func(t *testing.T, w *world) {
 		var said logLines
-		w.tune = func(c *Config) { c.Secrets, c.Logger = []string{oldSecret}, said.logger() }
+		w.tune = func(c *Config) {
+			c.Secrets = []string{oldSecret}
+			c.Logger = said.logger()
+		}
 		w.startThree()
 		keys, err := secure.Derive([]string{oldSecret})
 		require.NoError(t, err)
@@ -223,7 +235,10 @@ func TestFirstSecret(t *testing.T) {
 	bubble(t, func(t *testing.T, w *world) {
 		var plain atomic.Bool
 		var list []string
-		w.tune = func(c *Config) { c.Secrets, c.Network = list, tapped{c.Network, &plain} }
+		w.tune = func(c *Config) {
+			c.Secrets = list
+			c.Network = tapped{c.Network, &plain}
+		}
 		w.startThree()
 		for _, list = range [][]string{
 			{secrets.None, newSecret}, {newSecret, secrets.None}, {newSecret},
@@ -288,7 +303,9 @@ func TestOpenClusterWarns(t *testing.T) {
 			var said logLines
 			cfg := tc.cfg
 			setDefault(&cfg.BindIP, "192.0.2.1")
-			cfg.Name, cfg.Network, cfg.Logger = "c01", bindsLoopback{}, said.logger()
+			cfg.Name = "c01"
+			cfg.Network = bindsLoopback{}
+			cfg.Logger = said.logger()
 			cfg.GossipPort = AnyPort
 			c := New(cfg)
 			require.NoError(t, c.Start(t.Context(), shoal.Node{Name: "c01"}, newMachine()))

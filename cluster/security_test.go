@@ -51,8 +51,9 @@ func newAuthority(t testing.TB) *authority {
 func (a *authority) sign(template *x509.Certificate, key *ecdsa.PublicKey) *x509.Certificate {
 	a.t.Helper()
 	a.last++
-	template.SerialNumber, template.NotBefore, template.NotAfter = big.NewInt(a.last), validFrom,
-		validTo
+	template.SerialNumber = big.NewInt(a.last)
+	template.NotBefore = validFrom
+	template.NotAfter = validTo
 	template.Subject = pkix.Name{CommonName: fmt.Sprint("test ", a.last)}
 	parent := a.cert
 	if parent == nil {
@@ -116,8 +117,9 @@ func TestSecured(t *testing.T) {
 			a := newAuthority(t)
 			bubble(t, func(t *testing.T, w *world) {
 				w.tune = func(c *Config) {
-					c.TLS, c.GossipKeys, c.RaftOverGRPC = a.node("node.test"),
-						[][]byte{gossipKey(1)}, over
+					c.TLS = a.node("node.test")
+					c.GossipKeys = [][]byte{gossipKey(1)}
+					c.RaftOverGRPC = over
 				}
 				names := []string{"c01", "c02", "c03"}
 				for _, name := range names {
@@ -166,7 +168,8 @@ func TestStrangersAreRefused(t *testing.T) {
 			bubble(t, func(t *testing.T, w *world) {
 				var lines logLines
 				w.tune = func(c *Config) {
-					c.TLS, c.GossipKeys = ours.node("node.test"), [][]byte{gossipKey(1)}
+					c.TLS = ours.node("node.test")
+					c.GossipKeys = [][]byte{gossipKey(1)}
 					c.Logger = lines.logger()
 				}
 				w.start("c01")

@@ -12,7 +12,10 @@ import (
 func TestSilentConnectionsDoNotDelayNodes(t *testing.T) {
 	a := newAuthority(t)
 	bubble(t, func(t *testing.T, w *world) {
-		w.tune = func(c *Config) { c.TLS, c.GossipKeys = a.node("node.test"), [][]byte{gossipKey(1)} }
+		w.tune = func(c *Config) {
+			c.TLS = a.node("node.test")
+			c.GossipKeys = [][]byte{gossipKey(1)}
+		}
 		w.start("c01")
 		w.formed("c01")
 		first := w.nodes["c01"]

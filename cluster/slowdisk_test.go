@@ -76,7 +76,8 @@ func TestNodeAsksForARestartWhenItsDiskWorksAgain(t *testing.T) {
 		disk := w.tune
 		w.tune = func(c *Config) {
 			disk(c)
-			c.Network, c.Logger = failingDisk{Host: w.net.Host(c.Name), fails: &fails}, lines.logger()
+			c.Network = failingDisk{Host: w.net.Host(c.Name), fails: &fails}
+			c.Logger = lines.logger()
 		}
 		n := w.start("c01")
 		w.formed("c01")

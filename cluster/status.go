@@ -68,7 +68,8 @@ func (c *Cluster) Report() shoal.ClusterReport {
 		return shoal.ClusterReport{}
 	}
 	report := r.log.Report()
-	report.Open, report.Problem = r.open, c.wrongSecret()
+	report.Open = r.open
+	report.Problem = c.wrongSecret()
 	if c.cfg.Dir != "" {
 		disk := diskspace.Of(c.cfg.Dir)
 		report.Disk.TotalBytes, report.Disk.FreeBytes = uint64(disk.Total), uint64(disk.Free)

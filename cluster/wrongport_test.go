@@ -41,7 +41,8 @@ func TestWrongPortOfANode(t *testing.T) {
 		t.Run(tt.what, func(t *testing.T) {
 			bubble(t, func(t *testing.T, w *world) {
 				w.tune = func(c *Config) {
-					c.PeerPort, c.Join = 0, nil
+					c.PeerPort = 0
+					c.Join = nil
 					switch {
 					case tt.discovered:
 						c.Discovery = &directory{addrs: strings.Fields(tt.addr)}

@@ -10,7 +10,8 @@ type ack struct {
 }
 
 func (p *ack) decode(t Type, h FixedHeader, body []byte, v Version) error {
-	p.PacketID, p.ReasonCode = 0, Success
+	p.PacketID = 0
+	p.ReasonCode = Success
 	if !p.Properties.IsEmpty() {
 		p.Properties = Properties{}
 	}

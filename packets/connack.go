@@ -55,11 +55,14 @@ func (p *ConnAck) check(f *fault) {
 func (p *ConnAck) Append(dst []byte, v Version) ([]byte, error) {
 	f := fault{packet: TypeConnAck, version: v}
 	p.check(&f)
-	code, size, remaining := p.ReasonCode.ConnAckV3(), 0, 2
+	code := p.ReasonCode.ConnAckV3()
+	size := 0
+	remaining := 2
 	if v == V5 {
 		f.checkReasonCode(p.ReasonCode)
 		size = p.Properties.check(&f, place(TypeConnAck))
-		code, remaining = byte(p.ReasonCode), remaining+withLength(size)
+		code = byte(p.ReasonCode)
+		remaining = remaining + withLength(size)
 	}
 	b := appendFixedHeader(dst, &f, TypeConnAck, 0, remaining)
 	if f.err != nil {

@@ -92,7 +92,8 @@ func (p *Connect) decodeVersion(r *reader) {
 		return
 	}
 	if plain := v &^ bridgeBit; v != plain && plain < V5 && string(name) == protocolName(plain) {
-		v, p.Bridge = plain, true
+		v = plain
+		p.Bridge = true
 	}
 	switch string(name) {
 	case protocolName(V31), protocolName(V5):

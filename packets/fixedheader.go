@@ -43,7 +43,8 @@ func parseFixedHeader(b []byte, v Version) (FixedHeader, error) {
 			"MQTT-1.5.5-1")
 		return FixedHeader{}, f.err
 	}
-	h.Remaining, h.Size = int(n), 1+size
+	h.Remaining = int(n)
+	h.Size = 1 + size
 	return h, nil
 }
 

@@ -36,7 +36,9 @@ func newReader(h FixedHeader, body []byte, v Version, t Type) (r reader) {
 
 // init is newReader without the copy. r must be the zero value.
 func (r *reader) init(h FixedHeader, body []byte, v Version, t Type) {
-	r.packet, r.version, r.b = t, v, body
+	r.packet = t
+	r.version = v
+	r.b = body
 	if h.Type != t {
 		r.fail(MalformedPacket, "Packet Type", "is "+h.Type.String(), "MQTT-2.1.3-1")
 	}

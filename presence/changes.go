@@ -40,7 +40,8 @@ func (c *changes) add(keys []string) {
 	defer c.mu.Unlock()
 	r := &c.next
 	if r.all || keys == nil || len(r.keys)+len(keys) > maxChanges {
-		r.all, r.keys = true, nil
+		r.all = true
+		r.keys = nil
 	} else {
 		r.keys = append(r.keys, keys...)
 	}

@@ -119,7 +119,8 @@ func decode(r shoal.Record) Event {
 			return Event{}
 		}
 		rest = rest[size:]
-		texts[i], rest = string(rest[:n]), rest[n:]
+		texts[i] = string(rest[:n])
+		rest = rest[n:]
 	}
 	if texts[2] != "" {
 		id = texts[2]

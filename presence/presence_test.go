@@ -265,7 +265,8 @@ func (lasting) Close() error { return nil }
 func TestRestartOfASingleBroker(t *testing.T) {
 	for want, stored := range map[string]bool{"node_down": true, "unknown": false} {
 		synctest.Test(t, func(t *testing.T) {
-			d, o := newDatabase(t), presence.WatchOptions{}
+			d := newDatabase(t)
+			o := presence.WatchOptions{}
 			var opts []shoal.Option
 			if stored {
 				opts = append(opts, shoal.WithStorage(lasting{memory.New()}))

@@ -182,7 +182,8 @@ func (r *recorder) truth(key string, last *Event) (next Event, wrong bool) {
 		return next, true
 	case !isLocal:
 		next = *last
-		next.Online, next.Reason = false, NodeDown
+		next.Online = false
+		next.Reason = NodeDown
 		wrong = last.Online && !r.isElsewhere(last)
 		if wrong {
 			r.stamp(&next)

@@ -145,7 +145,8 @@ func (t *Tracker) Run(ctx context.Context, b *shoal.Broker) error {
 	if b.IsWitness() {
 		return nil // it has no clients
 	}
-	t.broker, t.table = b, b.Table(tableName)
+	t.broker = b
+	t.table = b.Table(tableName)
 	var wg sync.WaitGroup
 	defer wg.Wait()
 	ctx, cancel := context.WithCancel(ctx)

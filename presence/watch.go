@@ -164,7 +164,8 @@ func (w *watcher) run(ctx context.Context, changed *changes) {
 
 // handle emits the events of a round. It returns nil only if all of them were handled.
 func (w *watcher) handle(ctx context.Context, r round) error {
-	prefix, keys := keyPrefix(w.prefix), r.keys
+	prefix := keyPrefix(w.prefix)
+	keys := r.keys
 	if r.all {
 		gone := maps.Clone(w.told) // those whose records are not found
 		err := eachPage(ctx, w.table, prefix, func(page []shoal.Record) error {

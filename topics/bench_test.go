@@ -98,7 +98,8 @@ func BenchmarkIndexAddRemove(b *testing.B) {
 	for _, s := range shapes {
 		b.Run(s.name, func(b *testing.B) {
 			x := fillIndex(b, s.name)
-			filter, v := shapeFilter(s.filter, million+7), new(int)
+			filter := shapeFilter(s.filter, million+7)
+			v := new(int)
 			b.ReportAllocs()
 			for b.Loop() {
 				x.Add(filter, v)

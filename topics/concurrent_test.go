@@ -60,7 +60,8 @@ func TestIndexConcurrentMatch(t *testing.T) {
 				default:
 				}
 				dst = x.AppendMatches(dst[:0], "a/b/c")
-				found, pairs := 0, make([]int, len(filters))
+				found := 0
+				pairs := make([]int, len(filters))
 				for _, v := range dst {
 					switch {
 					case v == stays:

@@ -158,7 +158,9 @@ func keysShareLabels[V comparable](n *node[V]) bool {
 // CheckNames fails the test if the tree of x violates its rules.
 func CheckNames[V any](t fataler, x *Names[V]) {
 	t.Helper()
-	depth, size, last := -1, 0, ""
+	depth := -1
+	size := 0
+	last := ""
 	var visit func(p *page[V], level int)
 	visit = func(p *page[V], level int) {
 		if p != x.tree.root && len(p.items) < minItems || len(p.items) == 0 ||

@@ -53,7 +53,9 @@ func TestIndexAgainstModel(t *testing.T) {
 		}
 		t.Repeat(map[string]func(*rapid.T){
 			"add": func(*rapid.T) {
-				f, v, before := filter(), value.Draw(t, "v"), x.Version()
+				f := filter()
+				v := value.Draw(t, "v")
+				before := x.Version()
 				known = append(known, f)
 				_, had := model[f]
 				changed := !model[f][v]
@@ -77,7 +79,9 @@ func TestIndexAgainstModel(t *testing.T) {
 				}
 			},
 			"remove": func(*rapid.T) {
-				f, v, before := filter(), value.Draw(t, "v"), x.Version()
+				f := filter()
+				v := value.Draw(t, "v")
+				before := x.Version()
 				found := model[f][v]
 				delete(model[f], v)
 				wantLast := found && len(model[f]) == 0
@@ -100,8 +104,10 @@ func TestIndexAgainstModel(t *testing.T) {
 				delete(model, f)
 			},
 			"replace": func(*rapid.T) {
-				f, old, now, before := filter(), value.Draw(t, "old"), value.Draw(t, "new"),
-					x.Version()
+				f := filter()
+				old := value.Draw(t, "old")
+				now := value.Draw(t, "new")
+				before := x.Version()
 				found := model[f][old]
 				if found {
 					delete(model[f], old)

@@ -85,7 +85,8 @@ func TestHasWildcard(t *testing.T) {
 
 func TestMatchAgainstModel(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
-		filter, name := drawFilter(t), drawName(t)
+		filter := drawFilter(t)
+		name := drawName(t)
 		if got, want := topics.Match(filter, name), naiveMatch(filter, name); got != want {
 			t.Fatalf("Match(%q, %q) = %v", filter, name, got)
 		}
@@ -102,7 +103,8 @@ func FuzzMatch(f *testing.F) {
 			filter = s.Filter
 		}
 		got := topics.Match(filter, name) // must not panic, whatever it is given
-		x, n := topics.NewIndex[int](), topics.NewNames[int]()
+		x := topics.NewIndex[int]()
+		n := topics.NewNames[int]()
 		x.Add(filter, 1)
 		n.Set(name, 1)
 		indexed, named := len(x.AppendMatches(nil, name)), len(matchNames(n, filter))

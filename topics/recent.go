@@ -33,5 +33,6 @@ func (r *Recent[V]) Forget() {
 	if len(found) > largestRecent {
 		found = nil
 	}
-	r.index, r.found = nil, found[:0]
+	r.index = nil
+	r.found = found[:0]
 }

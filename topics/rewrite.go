@@ -56,8 +56,10 @@ func isUnnamed(wildcard string) bool { return wildcard == "#" || strings.HasPref
 
 // parse returns the wildcards of a template. Those without a name are numbered.
 func (t *template) parse(text string) (wildcards []string, err error) {
-	t.text, t.levels = text, strings.Split(text, "/")
-	filter, unnamed := slices.Clone(t.levels), 0
+	t.text = text
+	t.levels = strings.Split(text, "/")
+	filter := slices.Clone(t.levels)
+	unnamed := 0
 	for i, level := range t.levels {
 		if !isWildcardLevel(level) {
 			continue

@@ -62,7 +62,8 @@ func judge(filter, name string, buf []byte) (v verdict, next []byte) {
 			return leapTo, appendLiteral(buf, filter[at:])
 		}
 		filterEnd, nameEnd := levelEnd(filter, at), levelEnd(name, pos)
-		level, other := filter[at:filterEnd], name[pos:nameEnd]
+		level := filter[at:filterEnd]
+		other := name[pos:nameEnd]
 		switch {
 		case level == "+":
 			plus = nameEnd

@@ -71,7 +71,8 @@ func (t *tree[V]) set(name string, v V) (old V, replaced bool) {
 		}
 		switch {
 		case found:
-			old, p.items[i].v = p.items[i].v, v
+			old = p.items[i].v
+			p.items[i].v = v
 			return old, true
 		case p.below == nil:
 			p.items = slices.Insert(p.items, i, item[V]{strings.Clone(name), v})
@@ -154,7 +155,8 @@ func (t *tree[V]) feedBelow(p *page[V], i int) {
 		}
 	default:
 		i = min(i, len(p.items)-1)
-		to, from := t.ownBelow(p, i), p.below[i+1]
+		to := t.ownBelow(p, i)
+		from := p.below[i+1]
 		to.items = append(append(to.items, p.items[i]), from.items...)
 		to.below = append(to.below, from.below...)
 		p.items = slices.Delete(p.items, i, i+1)

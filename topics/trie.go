@@ -50,7 +50,8 @@ func (t *trie[V]) add(filter string, v V, own func(string) string) (first, added
 			t.begin(child, v)
 			return true, true
 		}
-		n, rest = child, rest[k+1:]
+		n = child
+		rest = rest[k+1:]
 	}
 }
 
@@ -220,9 +221,11 @@ func (n *node[V]) descend(dst []V, name string, pos int) []V {
 		if n.branch == nil {
 			return dst
 		}
-		next, other := n.branch.plus, n.branch.literal(name[pos:levelEnd(name, pos)])
+		next := n.branch.plus
+		other := n.branch.literal(name[pos:levelEnd(name, pos)])
 		if next == nil {
-			next, other = other, nil
+			next = other
+			other = nil
 		}
 		if next == nil {
 			return dst

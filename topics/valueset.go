@@ -30,7 +30,8 @@ func (s *valueSet[V]) remove(v V) (empty, found bool) {
 		return false, false
 	}
 	if len(s.more.list) == 1 {
-		s.one, s.more = s.more.list[0], nil
+		s.one = s.more.list[0]
+		s.more = nil
 	}
 	return false, true
 }
@@ -126,7 +127,8 @@ func (b *valueBag[V]) remove(v V) bool {
 func (b *valueBag[V]) rebuild() {
 	list := make([]V, len(b.list), len(b.list)+len(b.list)/4+1)
 	copy(list, b.list)
-	b.list, b.pos = list, nil
+	b.list = list
+	b.pos = nil
 	if len(list) <= bagLinear {
 		return
 	}

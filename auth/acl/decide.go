@@ -51,7 +51,8 @@ func (l *List) For(c Client) *Access {
 			filter, ok := r.template.fill(c)
 			f.filter, f.unknown = filter, !ok
 		} else {
-			f.actions, f.qos = Both, [3]bool{true, true, true}
+			f.actions = Both
+			f.qos = [3]bool{true, true, true}
 		}
 		if f.unknown && r.effect == Allow {
 			continue

@@ -30,7 +30,8 @@ func (s *Spec) Rules() ([]Rule, error) {
 	r := Rule{}
 	actions := s.Deny
 	if s.Allow != "" {
-		r.Effect, actions = Allow, s.Allow
+		r.Effect = Allow
+		actions = s.Allow
 	}
 	if (s.Allow == "") == (s.Deny == "") {
 		return nil, errors.New("exactly one of allow and deny must be set, to publish, subscribe or both")

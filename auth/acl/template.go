@@ -34,13 +34,15 @@ func parseTemplate(filter string) (t template, err error) {
 			rest = after[1:]
 			continue
 		case strings.HasPrefix(after, "u"), strings.HasPrefix(after, "c"):
-			t.values, rest = append(t.values, after[:1]), after[1:]
+			t.values = append(t.values, after[:1])
+			rest = after[1:]
 		case strings.HasPrefix(after, "{"):
 			name, tail, closed := strings.Cut(after[1:], "}")
 			if !closed || name == "" {
 				return template{}, errors.New("%{ wants a name and }")
 			}
-			t.values, rest = append(t.values, "{"+name+"}"), tail
+			t.values = append(t.values, "{"+name+"}")
+			rest = tail
 		default:
 			return template{}, errors.New("% wants u, c, {name} or another %")
 		}

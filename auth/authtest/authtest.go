@@ -248,7 +248,8 @@ func (s *Suite) rules(t *testing.T) {
 			} else {
 				RequireCode(t, packets.NotAuthorized, err, d.action, " ", d.topic)
 			}
-			r.Principal, r.ClientID = cat, "client-of-"+PlainUser
+			r.Principal = cat
+			r.ClientID = "client-of-" + PlainUser
 			RequireCode(t, packets.NotAuthorized, a.Authorize(t.Context(), r), "without rules: ",
 				d.topic)
 		}
@@ -267,7 +268,8 @@ func (s *Suite) together(t *testing.T) {
 	var wg sync.WaitGroup
 	for i := range 40 {
 		wg.Go(func() {
-			who, password := User, Password
+			who := User
+			password := Password
 			if i%4 == 0 {
 				who, password = PlainUser, PlainPassword
 			}

@@ -76,9 +76,11 @@ func (r *rig) try(name, password string) (*mqtttest.Client, packets.ReasonCode) 
 	r.t.Helper()
 	conn, err := r.b.Dial(r.t.Context())
 	require.NoError(r.t, err)
-	c, p := mqtttest.New(r.t, conn, packets.V5), &packets.Connect{CleanStart: true}
+	c := mqtttest.New(r.t, conn, packets.V5)
+	p := &packets.Connect{CleanStart: true}
 	if name != "" {
-		p.UserName, p.Password = packets.Some(name), []byte(password)
+		p.UserName = packets.Some(name)
+		p.Password = []byte(password)
 	}
 	return c, c.TryConnect(p).ReasonCode
 }
@@ -148,7 +150,8 @@ func TestPasswords(t *testing.T) {
 }
 
 func TestChangesHoldForConnectedClients(t *testing.T) {
-	r, ctx := start(t, builtin.Config{}), t.Context()
+	r := start(t, builtin.Config{})
+	ctx := t.Context()
 	group, err := r.SetGroup(ctx, builtin.Group{Name: "g", Rules: rules(t, "allow both g/#")})
 	require.NoError(t, err)
 	policy, err := r.SetPolicy(ctx, builtin.Policy{Rules: rules(t, "allow both all/%{site}")})
@@ -176,7 +179,8 @@ func TestChangesHoldForConnectedClients(t *testing.T) {
 }
 
 func TestChangesDisconnect(t *testing.T) {
-	r, ctx := start(t, builtin.Config{}), t.Context()
+	r := start(t, builtin.Config{})
+	ctx := t.Context()
 	bystander := r.connect("bystander", r.create(builtin.User{Name: "bystander"}))
 	for name, change := range map[string]func(name string){
 		"deleted":  func(n string) { require.NoError(t, r.Delete(ctx, n, shoal.AnyVersion)) },
@@ -264,7 +268,8 @@ func TestSuccessorFollowsChanges(t *testing.T) {
 }
 
 func TestEditorsDoNotOverwriteEachOther(t *testing.T) {
-	r, ctx := start(t, builtin.Config{}), t.Context()
+	r := start(t, builtin.Config{})
+	ctx := t.Context()
 	u, _, err := r.Create(ctx, builtin.User{Name: "ann"}, "")
 	require.NoError(t, err)
 	errs := make([]error, 8)
@@ -319,7 +324,8 @@ func TestInvalidUsers(t *testing.T) {
 }
 
 func TestListAndGroups(t *testing.T) {
-	r, ctx := start(t, builtin.Config{}), t.Context()
+	r := start(t, builtin.Config{})
+	ctx := t.Context()
 	g, err := r.SetGroup(ctx, builtin.Group{Name: "g"})
 	require.NoError(t, err)
 	for _, name := range []string{"Ann", "bob", "hannah"} {
@@ -351,7 +357,8 @@ func TestMemberOfAMissingGroupMayDoNothing(t *testing.T) {
 }
 
 func TestExplainAgreesWithTheBroker(t *testing.T) {
-	r, ctx := start(t, builtin.Config{}), t.Context()
+	r := start(t, builtin.Config{})
+	ctx := t.Context()
 	_, err := r.SetGroup(ctx, builtin.Group{Name: "g", Rules: rules(t, "deny publish m/a/#")})
 	require.NoError(t, err)
 	c := r.connect("ann", r.create(builtin.User{
@@ -394,7 +401,8 @@ func TestFirstUsersComeOnce(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "first.csv")
 	require.NoError(t, os.WriteFile(path,
 		[]byte("name,password_hash\nann,"+pwHash+"\nbob,"+pwHash+"\ncat,"+pwHash), 0o600))
-	cfg, store := builtin.Config{FirstUsers: []string{path}}, memory.New()
+	cfg := builtin.Config{FirstUsers: []string{path}}
+	store := memory.New()
 	r := start(t, cfg, shoal.WithStorage(store))
 	r.connect("ann", "pw")
 	require.NoError(t, r.Delete(t.Context(), "ann", shoal.AnyVersion))

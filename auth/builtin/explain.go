@@ -54,7 +54,8 @@ func (u *Users) Explain(ctx context.Context, name string, r shoal.AccessRequest)
 		!topics.Match("$SYS/broker/connection/+/state", r.Topic):
 		v.Reason = "only the broker publishes below $SYS"
 	case user.superuser:
-		v.Allowed, v.Reason = true, "the user is a superuser"
+		v.Allowed = true
+		v.Reason = "the user is a superuser"
 	case rights.missing != nil:
 		v.Reason = fmt.Sprintf("%s of the user does not exist", rights.missing)
 	default:
@@ -86,7 +87,8 @@ func topicOf(r *shoal.AccessRequest) (string, error) {
 // explain decides as for a client, and then finds the rule that alone would decide the same.
 func (r *rights) explain(v *Verdict, c acl.Client, request *shoal.AccessRequest) {
 	decision := r.compile().For(c).Decide(request)
-	v.Allowed, v.Reason = decision == acl.Allowed, "no rule allows it"
+	v.Allowed = decision == acl.Allowed
+	v.Reason = "no rule allows it"
 	if decision == acl.NoMatch {
 		if c.ClientID == "" && slices.ContainsFunc(r.lists, (*record).usesClientID) {
 			v.Reason += "; rules with %c allow something only if you name a ClientID"
@@ -102,7 +104,8 @@ func (r *rights) explain(v *Verdict, c acl.Client, request *shoal.AccessRequest)
 			}
 			length := len(alone.Readable(request)[0].Filter)
 			if v.Rule == nil || r.order == acl.LongestWins && length > longest {
-				v.Rule, longest = &rule, length
+				v.Rule = &rule
+				longest = length
 				v.Reason = fmt.Sprintf("%s has the rule: %s", from, FormatRule(rule))
 			}
 		}

@@ -168,7 +168,9 @@ func (u *Users) carryOut(ctx context.Context, t *shoal.Table, p *plan) error {
 		}
 		p.count(p.writes[stored:end])
 		passwords.Reset()
-		batch, size, stored = nil, 0, end
+		batch = nil
+		size = 0
+		stored = end
 		return nil
 	}
 	for i, w := range p.writes {

@@ -59,7 +59,8 @@ func columnOf(heading string) string {
 
 func newCSVReader(text io.Reader, comma rune) *csv.Reader {
 	r := csv.NewReader(text)
-	r.Comma, r.FieldsPerRecord = comma, -1
+	r.Comma = comma
+	r.FieldsPerRecord = -1
 	return r
 }
 
@@ -78,7 +79,9 @@ func findHeader(text string) (comma rune, skip, most int) {
 			}
 			cells = slices.DeleteFunc(cells, func(column string) bool { return column == "" })
 			if len(cells) > most && slices.Contains(cells, nameColumn) {
-				most, comma, skip = len(cells), c, line
+				most = len(cells)
+				comma = c
+				skip = line
 			}
 		}
 		_, rest, _ = strings.Cut(rest, "\n")
@@ -138,7 +141,8 @@ func (p *plan) readCSV(text string) {
 			return
 		case strings.TrimSpace(all) == "", slices.Equal(cells, headings):
 		case h == nil:
-			headings, h = cells, p.readHeadings(skip+line, cells)
+			headings = cells
+			h = p.readHeadings(skip+line, cells)
 			if h == nil {
 				return
 			}
@@ -165,7 +169,8 @@ func (p *plan) readHeadings(line int, cells []string) *header {
 		case column != "" && has[column]:
 			p.wrong(line, "the column %s is there twice", column)
 		default:
-			columns, has[column] = append(columns, column), true
+			columns = append(columns, column)
+			has[column] = true
 		}
 	}
 	if len(columns) < len(cells) {

@@ -207,7 +207,9 @@ func (d *dynsecImport) addClient(c *dynsecClient, links []dynsecLink) {
 		groups = []string{name}
 	}
 	d.add(userPrefix+c.UserName, 0, func(r *record) {
-		r.hash, r.disabled, r.groups = hash, c.Disabled, groups
+		r.hash = hash
+		r.disabled = c.Disabled
+		r.groups = groups
 		r.setAttribute(clientIDAttribute, c.ClientID)
 	})
 }
@@ -224,7 +226,8 @@ func (d *dynsecImport) groupOf(links []dynsecLink) string {
 	if name, known := d.groupNames[key.String()]; known {
 		return name
 	}
-	rules, name := d.rulesOf(links), ""
+	rules := d.rulesOf(links)
+	name := ""
 	if len(rules) > 0 {
 		name = strings.NewReplacer(",", " ", ";", " ").Replace(strings.Join(names, "+"))
 		name = cmp.Or(strings.TrimSpace(fmt.Sprintf("%.60s", name)), "default")

@@ -44,9 +44,11 @@ func (p *plan) readEMQXEntry(line int, entry []byte) error {
 	if bytes.HasPrefix(values["rules"], []byte("[")) {
 		return p.readEMQXRules(line, entry)
 	}
-	row, columns := make(map[string]string), make(map[string]bool)
+	row := make(map[string]string)
+	columns := make(map[string]bool)
 	for _, key := range slices.Sorted(maps.Keys(values)) {
-		column, value := columnOf(key), values[key]
+		column := columnOf(key)
+		value := values[key]
 		var cell string
 		switch {
 		case column == "" && p.IgnoreUnknownColumns, key == "namespace" && string(value) == "null":
@@ -61,7 +63,8 @@ func (p *plan) readEMQXEntry(line int, entry []byte) error {
 		case json.Unmarshal(value, &cell) != nil: // a number or a truth value
 			cell = string(value)
 		}
-		row[column], columns[column] = cell, true
+		row[column] = cell
+		columns[column] = true
 	}
 	return p.addRow(line, columns, row)
 }

@@ -174,13 +174,15 @@ func (p *plan) addWrite(key string, line int, onlyRules bool, edit func(*record)
 		return new(write)
 	case w == nil:
 		w = &write{key: key, file: p.file, line: line, onlyRules: onlyRules}
-		p.byKey[key], p.writes = w, append(p.writes, w)
+		p.byKey[key] = w
+		p.writes = append(p.writes, w)
 	case w.file == p.file || w.onlyRules == onlyRules:
 		p.wrong(line, "%s is there twice; see %s", &record{key: key},
 			strings.TrimSuffix(fmt.Sprint(w.file.Name, ":", w.line), ":0"))
 		return new(write)
 	case !onlyRules: // the rules of the acl_file count, whichever file comes first
-		w.edits, w.onlyRules = slices.Insert(w.edits, 0, edit), false
+		w.edits = slices.Insert(w.edits, 0, edit)
+		w.onlyRules = false
 		return w
 	}
 	w.edits = append(w.edits, edit)
@@ -219,7 +221,8 @@ func (p *plan) compare(ctx context.Context, read reader) error {
 		} else if err != nil {
 			return err
 		}
-		w.record, p.writes = r, append(p.writes, w)
+		w.record = r
+		p.writes = append(p.writes, w)
 		if r.isUser() && !r.superuser &&
 			len(r.rules)+len(r.groups) == 0 {
 			powerless++

@@ -46,7 +46,8 @@ func (u *Users) Preview(ctx context.Context, c Change) (Effect, error) {
 	defer cancel()
 	err = p.count(limited, u.broker.Load())
 	if errors.As(err, new(*shoal.UnansweredError)) || limited.Err() != nil {
-		p.Partial, err = true, ctx.Err()
+		p.Partial = true
+		err = ctx.Err()
 	}
 	return p.Effect, err
 }

@@ -103,7 +103,9 @@ func decode(stored shoal.Record) (*record, error) {
 	}
 	r.first, r.exists = in.Bool(), in.Bool()
 	if r.exists {
-		r.rules, r.hash, r.mountPoint = readRules(in), in.String(), in.String()
+		r.rules = readRules(in)
+		r.hash = in.String()
+		r.mountPoint = in.String()
 		r.disabled, r.superuser = in.Bool(), in.Bool()
 		for range in.Count() {
 			r.groups = append(r.groups, in.String())
@@ -115,7 +117,9 @@ func decode(stored shoal.Record) (*record, error) {
 			name := in.String()
 			r.attributes[name] = in.String()
 		}
-		r.order, r.anonymous, r.anonymousRules = acl.Order(in.Byte()), in.Bool(), readRules(in)
+		r.order = acl.Order(in.Byte())
+		r.anonymous = in.Bool()
+		r.anonymousRules = readRules(in)
 	}
 	if in.Err() != nil || in.More() {
 		return nil, failf(source.ErrMalformed, "the stored record of %s is damaged", r)
@@ -132,7 +136,8 @@ func readRules(in *codec.Reader) (rules []acl.Rule) {
 				r.QoS = append(r.QoS, q)
 			}
 		}
-		r.Retain, r.Filter = acl.Retain(in.Byte()), in.String()
+		r.Retain = acl.Retain(in.Byte())
+		r.Filter = in.String()
 		rules = append(rules, r)
 	}
 	return rules

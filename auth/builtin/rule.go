@@ -40,7 +40,8 @@ func ParseRules(text string) (rules []acl.Rule, err error) {
 		if err != nil {
 			return nil, invalidf("the rule %.100q: %v", strings.TrimFunc(m[0], between), err)
 		}
-		rules, text = append(rules, rule...), text[len(m[0]):]
+		rules = append(rules, rule...)
+		text = text[len(m[0]):]
 	}
 }
 
@@ -51,7 +52,8 @@ var misplaced = regexp.MustCompile(
 func ruleOf(effect, actions, options, filter string) (_ []acl.Rule, err error) {
 	s := acl.Spec{Deny: actions, Topic: filter}
 	if effect == "allow" {
-		s.Allow, s.Deny = actions, ""
+		s.Allow = actions
+		s.Deny = ""
 	}
 	switch {
 	case strings.HasPrefix(filter, `"`):

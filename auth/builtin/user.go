@@ -35,7 +35,10 @@ func (r *record) user() User {
 }
 
 func (r *record) setUser(u *User) {
-	r.groups, r.rules, r.attributes, r.mountPoint = u.Groups, u.Rules, u.Attributes, u.MountPoint
+	r.groups = u.Groups
+	r.rules = u.Rules
+	r.attributes = u.Attributes
+	r.mountPoint = u.MountPoint
 	r.superuser, r.disabled = u.Superuser, u.Disabled
 }
 
@@ -80,8 +83,10 @@ func (u *Users) list(ctx context.Context, kind string, o ListOptions, add func(*
 	if err != nil || len(o.Prefix) > maxName {
 		return "", err
 	}
-	left, scanned := min(cmp.Or(max(o.Limit, 0), 100), 1000), 0
-	search, last := strings.ToLower(o.Search), ""
+	left := min(cmp.Or(max(o.Limit, 0), 100), 1000)
+	scanned := 0
+	search := strings.ToLower(o.Search)
+	last := ""
 	err = scan(ctx, t, kind+o.Prefix, kind+o.After, func(r *record) error {
 		matches := strings.Contains(strings.ToLower(r.name()), search) &&
 			(o.Group == "" || r.isMemberOf(o.Group))

@@ -163,7 +163,8 @@ func TestRevocation(t *testing.T) {
 	good, bad := shown(t, authority, named("ann")), shown(t, authority, named("bob"))
 	other := shown(t, stranger, named("cat"))
 	revoked := bad.PeerCertificates[0].SerialNumber
-	later, path := time.Now().Add(time.Hour), filepath.Join(t.TempDir(), "revoked.crl")
+	later := time.Now().Add(time.Hour)
+	path := filepath.Join(t.TempDir(), "revoked.crl")
 	put := func(data []byte) {
 		require.NoError(t, os.WriteFile(path+".new", data, 0o600))
 		require.NoError(t, os.Rename(path+".new", path))

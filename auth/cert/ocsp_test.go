@@ -47,9 +47,11 @@ func TestStapledOCSP(t *testing.T) {
 			NextUpdate: time.Now().Add(time.Hour), RevokedAt: time.Now().Add(-time.Hour),
 		}
 		tc.change(&template)
-		by, key := authority.Certificate, crypto.Signer(authority.Key)
+		by := authority.Certificate
+		key := crypto.Signer(authority.Key)
 		if tc.by != nil {
-			by, key = tc.by.Leaf, tc.by.PrivateKey.(crypto.Signer)
+			by = tc.by.Leaf
+			key = tc.by.PrivateKey.(crypto.Signer)
 			template.Certificate = by
 		}
 		answer, err := ocsp.CreateResponse(authority.Certificate, by, template, key)

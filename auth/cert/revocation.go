@@ -112,7 +112,8 @@ func (l *lists) watch() error {
 			return errors.Join(fmt.Errorf("cert: watch for changes (Config.NoWatch does without): %w", err), n.Close())
 		}
 	}
-	l.notify, l.done = n, make(chan struct{})
+	l.notify = n
+	l.done = make(chan struct{})
 	go l.run()
 	return nil
 }

@@ -124,7 +124,9 @@ func (l *ledger) readJSON(path string, data []byte) error {
 	if err := checkJSON(d, ""); err != nil {
 		return fmt.Errorf("%s:%d: %w", path, lineAt(data, d.InputOffset()), err)
 	}
-	l.users, l.auth, l.acl = doc.Users, doc.Auth, doc.ACL
+	l.users = doc.Users
+	l.auth = doc.Auth
+	l.acl = doc.ACL
 	var errs []error
 	check := func(field string, err error) {
 		if err != nil {
@@ -273,8 +275,8 @@ func (l *ledger) readYAML(path string, data []byte) error {
 			d.Sequence(n, path, func(n *yaml.Node, path string) {
 				var a ledgerAuth
 				fields := d.clientFields(&a.ledgerClient)
-				fields["password"], fields["allow"] = d.Text((*string)(&a.Password)),
-					d.Boolean(&a.Allow)
+				fields["password"] = d.Text((*string)(&a.Password))
+				fields["allow"] = d.Boolean(&a.Allow)
 				d.Mapping(n, path, fields)
 				check(n, path, l.checkAuth(&a))
 				l.auth = append(l.auth, a)

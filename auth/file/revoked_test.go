@@ -19,7 +19,8 @@ func connect(t *testing.T, b *shoal.Broker, name, password string) *mqtttest.Cli
 	c := mqtttest.New(t, conn, packets.V5)
 	p := &packets.Connect{ClientID: "c-" + name, CleanStart: true}
 	if name != "" {
-		p.UserName, p.Password = packets.Some(name), []byte(password)
+		p.UserName = packets.Some(name)
+		p.Password = []byte(password)
 	}
 	c.Connect(p)
 	return c

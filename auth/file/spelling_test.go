@@ -35,7 +35,8 @@ func openAs(t *testing.T, format int, text string) error {
 	case asPasswords:
 		cfg.MosquittoPasswords = path
 	case asACL:
-		cfg.MosquittoPasswords, cfg.MosquittoACL = "testdata/mosquitto_passwd", path
+		cfg.MosquittoPasswords = "testdata/mosquitto_passwd"
+		cfg.MosquittoACL = path
 		cfg.StrictACL = true
 	default:
 		ledger := file.LedgerConfig{Path: path, NoWatch: true}

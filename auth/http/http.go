@@ -246,7 +246,8 @@ func (s *service) Rules(ctx context.Context, subject *source.Subject) (*acl.List
 		func(values map[string]string) (*acl.List, error) {
 			list, err := s.rules(ctx, values)
 			if list != nil {
-				invalid, err = err, nil
+				invalid = err
+				err = nil
 			}
 			return list, err
 		})
@@ -406,7 +407,8 @@ func (s *service) request(ctx context.Context, to string, fields,
 		u.RawQuery = own.Encode()
 		to = u.String()
 	case s.cfg.Form:
-		body, contentType = []byte(query.Encode()), "application/x-www-form-urlencoded"
+		body = []byte(query.Encode())
+		contentType = "application/x-www-form-urlencoded"
 	default:
 		var err error
 		body, err = json.Marshal(filled)

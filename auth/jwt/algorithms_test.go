@@ -17,8 +17,10 @@ import (
 )
 
 func TestAlgorithms(t *testing.T) {
-	r, e256, e384, e521 := newRSA(t), newEC(t, elliptic.P256()), newEC(t, elliptic.P384()),
-		newEC(t, elliptic.P521())
+	r := newRSA(t)
+	e256 := newEC(t, elliptic.P256())
+	e384 := newEC(t, elliptic.P384())
+	e521 := newEC(t, elliptic.P521())
 	_, ed, err := ed25519.GenerateKey(rand.Reader)
 	require.NoError(t, err)
 	private := map[string]crypto.Signer{

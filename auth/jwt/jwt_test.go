@@ -101,7 +101,8 @@ func TestContract(t *testing.T) {
 }
 
 func TestContractWithKeySet(t *testing.T) {
-	key, set := newRSA(t), newSet(t)
+	key := newRSA(t)
+	set := newSet(t)
 	set.put(t, "", &key.PublicKey)
 	authtest.Run(t, suite(t, jwt.Config{JWKS: set.URL}, "PS256", key))
 }

@@ -88,7 +88,8 @@ func (s *keySet) get(ctx context.Context, age time.Duration,
 		wait = again
 	}
 	if s.attempt == nil && !s.closed && now.Sub(s.tried) >= wait {
-		s.tried, s.attempt = now, make(chan struct{})
+		s.tried = now
+		s.attempt = make(chan struct{})
 		s.fetches.Add(1)
 		go s.fetch(s.attempt)
 	}
@@ -142,7 +143,8 @@ func (s *keySet) fetch(done chan struct{}) {
 		for i := range s.keys {
 			removed = removed || !slices.ContainsFunc(keys, s.keys[i].is)
 		}
-		s.keys, s.fetched = keys, time.Now()
+		s.keys = keys
+		s.fetched = time.Now()
 	}
 	s.attempt = nil
 	s.mu.Unlock()
@@ -189,7 +191,10 @@ func parseKeySet(body []byte) ([]verifier, error) {
 		}
 		// The set is trusted because of its URL, so certificates do not matter. The library would
 		// refuse the key if they are not exactly as in RFC 7517.
-		m.X5C, m.X5T, m.X5TS256, m.X5U = nil, "", "", ""
+		m.X5C = nil
+		m.X5T = ""
+		m.X5TS256 = ""
+		m.X5U = ""
 		k, err := jwkset.NewJWKFromMarshal(m, jwkset.JWKMarshalOptions{},
 			jwkset.JWKValidateOptions{})
 		if err != nil {

@@ -66,7 +66,9 @@ func (s *set) put(t testing.TB, kid string, keys ...any) {
 func TestKeySetIsRefreshed(t *testing.T) {
 	longtest.Only(t, "it waits twice until the key set may be fetched again")
 	t.Parallel() // it waits
-	one, two, s := newRSA(t), newEC(t, elliptic.P256()), newSet(t)
+	one := newRSA(t)
+	two := newEC(t, elliptic.P256())
+	s := newSet(t)
 	a := open(t, jwt.Config{JWKS: s.URL, Source: source.Config{TTL: -1, NegativeTTL: -1}})
 	defer func() { require.NoError(t, a.Close()) }()
 	_, err := a.Authenticate(t.Context(), with("", sign(t, "RS256", one, "one", hour("ann"))))
@@ -101,7 +103,9 @@ func TestKeySetIsRefreshed(t *testing.T) {
 // the set.
 func TestKeyThatIsGone(t *testing.T) {
 	t.Parallel() // it waits
-	one, two, s := newRSA(t), newRSA(t), newSet(t)
+	one := newRSA(t)
+	two := newRSA(t)
+	s := newSet(t)
 	s.put(t, "", &one.PublicKey, &two.PublicKey)
 	a := open(t, jwt.Config{
 		JWKS: s.URL, Refresh: time.Millisecond, Keys: []jwt.Key{{Secret: secret}},

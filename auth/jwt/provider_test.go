@@ -21,7 +21,9 @@ import (
 // refused, and do not make the source count as down.
 func TestKeySetServerHangs(t *testing.T) {
 	t.Parallel()
-	key, other, s := newEC(t, elliptic.P256()), newEC(t, elliptic.P256()), newSet(t)
+	key := newEC(t, elliptic.P256())
+	other := newEC(t, elliptic.P256())
+	s := newSet(t)
 	s.put(t, "one", &key.PublicKey)
 	var requests atomic.Int64
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
@@ -49,7 +51,8 @@ func TestKeySetServerHangs(t *testing.T) {
 
 // Only the key itself matters, and one odd entry does not spoil the others.
 func TestKeySetsAsProvidersPublishThem(t *testing.T) {
-	key, s := newEC(t, elliptic.P256()), newSet(t)
+	key := newEC(t, elliptic.P256())
+	s := newSet(t)
 	s.put(t, "one", &key.PublicKey)
 	clean := s.body.Load().(string)
 	hexDigest := base64.RawURLEncoding.EncodeToString([]byte(strings.Repeat("ab", 20)))

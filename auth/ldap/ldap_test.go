@@ -141,7 +141,8 @@ func suite(cfg ldap.Config) authtest.Suite {
 func TestContract(t *testing.T) {
 	server := testservers.Slapd(t, entries)
 	s := suite(config(server))
-	s.Down, s.Up = func(*testing.T) { server.Kill() }, func(*testing.T) { server.Start() }
+	s.Down = func(*testing.T) { server.Kill() }
+	s.Up = func(*testing.T) { server.Start() }
 	s.Revoke = func(t *testing.T) func() {
 		const clients, ann = "cn=clients,ou=groups,dc=example,dc=com", "uid=ann,ou=people,dc=example,dc=com"
 		change := func(fn func(*client.ModifyRequest)) {
@@ -159,9 +160,10 @@ func TestContract(t *testing.T) {
 	authtest.Run(t, s)
 	t.Run("standstill", func(t *testing.T) {
 		longtest.Only(t, "three timeouts")
-		s.Down, s.Up = func(*testing.T) {
+		s.Down = func(*testing.T) {
 			server.Signal(syscall.SIGSTOP)
-		}, func(*testing.T) { server.Signal(syscall.SIGCONT) }
+		}
+		s.Up = func(*testing.T) { server.Signal(syscall.SIGCONT) }
 		authtest.Run(t, s)
 	})
 	t.Run("anonymous searches", func(t *testing.T) {
@@ -187,7 +189,8 @@ func publish(p *shoal.Principal, topic string) *shoal.AccessRequest {
 
 func names(t *testing.T, server *testservers.Server) {
 	cfg := config(server)
-	cfg.Superusers, cfg.Attributes = "admins", map[string]string{"tenant": "departmentNumber"}
+	cfg.Superusers = "admins"
+	cfg.Attributes = map[string]string{"tenant": "departmentNumber"}
 	cfg.Source.Everybody = []acl.Rule{{Effect: acl.Allow, Filter: "t/%{tenant}"}}
 	a := open(t, cfg)
 	defer func() { require.NoError(t, a.Close()) }()
@@ -263,7 +266,8 @@ func TestTLS(t *testing.T) {
 	server := testservers.Slapd(t, entries, "TLSCACertificateFile "+ca, "TLSCertificateFile "+cert,
 		"TLSCertificateKeyFile "+key, "security ssf=1")
 	cfg := config(server)
-	cfg.StartTLS, cfg.TLS = true, &tls.Config{RootCAs: authority.Pool, MinVersion: tls.VersionTLS12}
+	cfg.StartTLS = true
+	cfg.TLS = &tls.Config{RootCAs: authority.Pool, MinVersion: tls.VersionTLS12}
 	authtest.Run(t, suite(cfg))
 	cfg.TLS = &tls.Config{RootCAs: authtest.NewAuthority(t).Pool, MinVersion: tls.VersionTLS12}
 	a := open(t, cfg)
@@ -275,8 +279,11 @@ func TestTLS(t *testing.T) {
 
 func TestConfigIsChecked(t *testing.T) {
 	for want, change := range map[string]func(*ldap.Config){
-		"Config.URL":          func(c *ldap.Config) { c.URL = "http://x" },
-		"Config.StartTLS":     func(c *ldap.Config) { c.URL, c.StartTLS = "ldaps://x", true },
+		"Config.URL": func(c *ldap.Config) { c.URL = "http://x" },
+		"Config.StartTLS": func(c *ldap.Config) {
+			c.URL = "ldaps://x"
+			c.StartTLS = true
+		},
 		"Config.BindPassword": func(c *ldap.Config) { c.BindPassword = "" },
 		"Config.BaseDN":       func(c *ldap.Config) { c.BaseDN = "" },
 		"Config.GroupBaseDN":  func(c *ldap.Config) { c.GroupBaseDN = "x" },

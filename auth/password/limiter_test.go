@@ -12,7 +12,8 @@ import (
 func TestAddressesTakeTurns(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		l := NewLimiter(1)
-		step, order := make(chan struct{}), make(chan string, 20)
+		step := make(chan struct{})
+		order := make(chan string, 20)
 		verify := func(address string) {
 			_, _ = l.VerifyFrom(context.Background(), address, &Hash{
 				slow: true, verify: func([]byte) bool {

@@ -145,7 +145,8 @@ func (e *Editor) setPassword(ctx context.Context, fields map[string]any, text st
 	if err != nil {
 		return refusal{fs.ErrInvalid, err.Error()}
 	}
-	fields["password"], fields["described"] = hash, true
+	fields["password"] = hash
+	fields["described"] = true
 	delete(fields, "salt")
 	return nil
 }

@@ -135,12 +135,14 @@ func (r *store) connect(done chan struct{}) {
 	r.mu.Lock()
 	if r.closed && err == nil {
 		defer client.Close()
-		client, err = nil, errors.New("redis: closed")
+		client = nil
+		err = errors.New("redis: closed")
 	}
 	if err == nil {
 		r.client = client
 	}
-	r.failed, r.connecting = err, nil
+	r.failed = err
+	r.connecting = nil
 	r.mu.Unlock()
 	close(done)
 }
@@ -149,7 +151,8 @@ func (r *store) connect(done chan struct{}) {
 func (r *store) Close() error {
 	r.mu.Lock()
 	client := r.client
-	r.client, r.closed = nil, true
+	r.client = nil
+	r.closed = true
 	r.mu.Unlock()
 	if client != nil {
 		client.Close()

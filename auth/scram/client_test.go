@@ -32,7 +32,8 @@ func (c *client) final(serverFirst []byte) []byte {
 	var nonce, salt64 string
 	var iterations int
 	fields := strings.Split(string(serverFirst), ",")
-	nonce, salt64 = fields[0][2:], fields[1][2:]
+	nonce = fields[0][2:]
+	salt64 = fields[1][2:]
 	if _, err := fmt.Sscanf(fields[2], "i=%d", &iterations); err != nil {
 		panic(err)
 	}

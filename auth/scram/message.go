@@ -55,7 +55,8 @@ func parseClientFirst(b []byte) (m clientFirst, err error) {
 			return m, err
 		}
 	}
-	m.header, m.bare = s[:len(s)-len(bare)], bare
+	m.header = s[:len(s)-len(bare)]
+	m.bare = bare
 	fields := strings.Split(bare, ",")
 	name, ok := strings.CutPrefix(fields[0], "n=")
 	if !ok || len(fields) < 2 {

@@ -83,14 +83,15 @@ func TestUnknownUser(t *testing.T) {
 	serverFirst := func(a *Authenticator, user string) (x shoal.AuthenticationExchange, c *client,
 		salt string, data []byte,
 	) {
-		x, c = begin(t, a, new(shoal.Credentials)), &client{user: user, password: "pencil"}
+		x = begin(t, a, new(shoal.Credentials))
+		c = &client{user: user, password: "pencil"}
 		step, err := x.Step(t.Context(), c.first())
 		require.NoError(t, err)
 		_, salt, _ = strings.Cut(string(step.Data), ",")
 		return x, c, salt, step.Data
 	}
-	one, other := newAuthenticator(t, Config{Users: users, Secret: secret}),
-		newAuthenticator(t, Config{Users: users, Secret: secret})
+	one := newAuthenticator(t, Config{Users: users, Secret: secret})
+	other := newAuthenticator(t, Config{Users: users, Secret: secret})
 	x, c, salt, data := serverFirst(one, "bob")
 	_, _, again, _ := serverFirst(other, "bob")
 	_, _, existing, _ := serverFirst(one, "ann")
@@ -237,7 +238,8 @@ func TestFinalMessage(t *testing.T) {
 		{"NUL", "NUL", packets.NotAuthorized, func(g string) string { return "\x00" + g }},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
-			x, c := begin(t, a, new(shoal.Credentials)), &client{user: "ann", password: "p"}
+			x := begin(t, a, new(shoal.Credentials))
+			c := &client{user: "ann", password: "p"}
 			step, err := x.Step(t.Context(), nil)
 			require.NoError(t, err)
 			require.Equal(t, shoal.AuthenticationStep{}, step)
@@ -328,7 +330,8 @@ func TestBroker(t *testing.T) {
 		"bob": keysOf(t, "pencil"),
 	}, Plain: true}))
 	for _, early := range []bool{true, false} {
-		cl, c := dial(t, b, packets.V5), &client{user: "ann", password: "pencil"}
+		cl := dial(t, b, packets.V5)
+		c := &client{user: "ann", password: "pencil"}
 		connect := &packets.Connect{ClientID: "c", CleanStart: true, Properties: properties(nil)}
 		if early {
 			connect.Properties = properties(c.first())
@@ -374,7 +377,8 @@ func TestBroker(t *testing.T) {
 		d := cl.ExpectDisconnect(packets.NotAuthorized)
 		require.Contains(t, d.Properties.ReasonString.Value, "the same user")
 	}
-	cl, c := dial(t, b, packets.V5), &client{user: "ann", password: "pencils"}
+	cl := dial(t, b, packets.V5)
+	c := &client{user: "ann", password: "pencils"}
 	cl.Send(&packets.Connect{ClientID: "c", CleanStart: true, Properties: properties(c.first())})
 	challenge := mqtttest.Expect[*packets.Auth](cl.Client)
 	cl.Send(&packets.Auth{

@@ -134,7 +134,8 @@ func query[V any](ctx context.Context, a *Authenticator,
 // them.
 func (a *Authenticator) rejected(err error) {
 	total := a.n.rejected.Add(1)
-	now, last := time.Now(), a.lastRejection.Load()
+	now := time.Now()
+	last := a.lastRejection.Load()
 	if (last == nil || now.Sub(*last) >= time.Minute) &&
 		a.lastRejection.CompareAndSwap(last, &now) {
 		a.cfg.Logger.Warn("a source of users has rejected a query, and the client is refused",

@@ -46,7 +46,8 @@ func (a *Authenticator) decide(ctx context.Context, r *shoal.AccessRequest) (acl
 	}
 	// With auth.Authorized, this source need not know the user, unless it has reviewed the client.
 	if l != nil && l.by != a && l.known.Load().of != a {
-		s.User, l = l.known.Load().user, nil
+		s.User = l.known.Load().user
+		l = nil
 	}
 	if l != nil {
 		var err error
@@ -150,7 +151,8 @@ func (a *Authenticator) judge(
 		d, err := askHere(ctx, a, func(ctx context.Context) (acl.Decision, error) {
 			d, err := j.Judge(ctx, s, r)
 			if errors.Is(err, ErrDenied) {
-				rule, err = err, nil
+				rule = err
+				err = nil
 			}
 			return d, err
 		})

@@ -37,7 +37,8 @@ func (a *Authenticator) UserExists(ctx context.Context, name string) (bool, erro
 	exists, err := query(ctx, a, func(ctx context.Context) (bool, error) {
 		exists, err := ask(ctx)
 		if errors.Is(err, errors.ErrUnsupported) {
-			unsupported, err = err, nil
+			unsupported = err
+			err = nil
 		}
 		return exists, err
 	})

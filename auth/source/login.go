@@ -149,7 +149,8 @@ func (a *Authenticator) user(ctx context.Context, q *Query) (answer, error) {
 			return found, nil
 		}
 		if ok {
-			old, stale = found, true
+			old = found
+			stale = true
 		}
 	}
 	return ask(ctx, a, a.users, question[answer]{

@@ -36,7 +36,8 @@ func TestReview(t *testing.T) {
 			u.Superuser = false
 		}, "", "t1/x"},
 		"another tenant": {func(u *source.User) {
-			u.Superuser, u.Attributes = false, map[string]string{"tenant": "t2"}
+			u.Superuser = false
+			u.Attributes = map[string]string{"tenant": "t2"}
 		}, "", "t2/x"},
 	} {
 		t.Run(name, func(t *testing.T) {

@@ -58,7 +58,8 @@ func PublishAll(b *testing.B, sb *shoal.Broker, done func() bool) {
 // and the processor time of this process per message, which is 0 where the system does not tell it.
 func Measure(b *testing.B) (report func()) {
 	b.Helper()
-	began, used := time.Now(), processorTime()
+	began := time.Now()
+	used := processorTime()
 	return func() {
 		b.ReportMetric(float64(b.N)/time.Since(began).Seconds(), "messages/s")
 		b.ReportMetric(float64((processorTime()-used).Microseconds())/float64(b.N),

@@ -79,7 +79,8 @@ func OfConnected(node string, ev *shoal.ConnectedEvent) *Event {
 func OfDisconnected(node string, ev *shoal.DisconnectedEvent) *Event {
 	e := about(KindDisconnected, node, &ev.Client)
 	code := byte(ev.ReasonCode)
-	e.ReasonCode, e.Seconds = &code, ev.After.Seconds()
+	e.ReasonCode = &code
+	e.Seconds = ev.After.Seconds()
 	if ev.Err != nil {
 		e.Error = ev.Err.Error()
 	}

@@ -50,8 +50,9 @@ func (b *Bridge) emitConnect(ev *shoal.ConnectedEvent) {
 	if ev.Client.RemoteAddr != nil {
 		e.Remote = ev.Client.RemoteAddr.String()
 	}
-	e.Listener, e.Clean, e.ProtocolVersion = comqttListener(ev.Client.Listener), ev.CleanStart,
-		byte(ev.Client.Version)
+	e.Listener = comqttListener(ev.Client.Listener)
+	e.Clean = ev.CleanStart
+	e.ProtocolVersion = byte(ev.Client.Version)
 	b.emit(fmt.Sprintf("%s-%d", e.ClientID, now), e)
 }
 
@@ -75,6 +76,8 @@ func comqttPublish(c *shoal.ClientInfo, m *shoal.Message, id uint16,
 	now int64,
 ) (key string, value any) {
 	e := comqttAbout("publish", c, now)
-	e.Topics, e.Payload, e.PacketID = []string{m.TopicName}, m.Payload, id
+	e.Topics = []string{m.TopicName}
+	e.Payload = m.Payload
+	e.PacketID = id
 	return fmt.Sprintf("%d-%d", id, now), e
 }

@@ -29,7 +29,8 @@ func (f forwarding) Run(ctx context.Context, h *shoal.BridgeHost) error {
 func TestAForwardedMessageFollowsTheFirstRule(t *testing.T) {
 	t.Parallel()
 	_, brokers := fake(t, "first", "second")
-	first, f := open(t, brokers, "first"), forwarding{make(chan struct{})}
+	first := open(t, brokers, "first")
+	f := forwarding{make(chan struct{})}
 	b := bridgetest.Start(t, kafka.New(kafka.Config{Brokers: brokers, Out: []kafka.Out{
 		{Filters: []string{"a"}, Topic: "first"}, {Filters: []string{"b"}, Topic: "second"},
 	}}), shoal.WithBridge(f))

@@ -246,7 +246,8 @@ func TestRulesAndHeaders(t *testing.T) {
 	require.NoError(t, json.Unmarshal(text.Value, &m))
 	require.NotEmpty(t, m.Time)
 	m.Time = ""
-	format, expiry := byte(1), uint32(60)
+	format := byte(1)
+	expiry := uint32(60)
 	require.Equal(t, document.Message{
 		Topic: "plant/1/temp", Payload: []byte("21"), QoS: 2, Retain: true, Client: "dev",
 		ContentType: "text/plain", ResponseTopic: "r",

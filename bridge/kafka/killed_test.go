@@ -143,7 +143,8 @@ func TestKilledWhileMessagesCross(t *testing.T) {
 		key := fmt.Sprint("out/", i)
 		again += inOrder(t, key, out[key], sent[i])
 	}
-	in, backAgain := make(map[string]int), 0
+	in := make(map[string]int)
+	backAgain := 0
 	for left := back; left > 0; {
 		m, err := sub.Next(t.Context())
 		require.NoError(t, err)

@@ -35,7 +35,9 @@ func limits(t *testing.T, brokers []string) {
 func createTopic(t *testing.T, f *far, name string, settings ...string) {
 	t.Helper()
 	topic := kmsg.NewCreateTopicsRequestTopic()
-	topic.Topic, topic.NumPartitions, topic.ReplicationFactor = name, 2, 1
+	topic.Topic = name
+	topic.NumPartitions = 2
+	topic.ReplicationFactor = 1
 	for _, s := range settings {
 		key, value, _ := strings.Cut(s, "=")
 		topic.Configs = append(topic.Configs,

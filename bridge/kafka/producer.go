@@ -150,14 +150,16 @@ func (p *producer) next(q *queue) []*record {
 			}
 		}
 		if n == 0 {
-			q.busy, q.records = false, nil
+			q.busy = false
+			q.records = nil
 			if len(p.queues) > maxIdleQueues {
 				delete(p.queues, q.topic)
 			}
 			p.mu.Unlock()
 			return nil
 		}
-		batch, full := slices.Clone(q.records[:n]), n < len(q.records)
+		batch := slices.Clone(q.records[:n])
+		full := n < len(q.records)
 		p.mu.Unlock()
 		wait := p.cfg.Linger - time.Since(batch[0].queued)
 		if full || lingered || wait <= 0 {
@@ -206,13 +208,15 @@ func (p *producer) produce(batch []*record) []error {
 func (p *producer) send(q *queue, batch []*record) error {
 	var written, failed []*record
 	var err error
-	bytes, began := 0, time.Now()
+	bytes := 0
+	began := time.Now()
 	for i, e := range p.produce(batch) {
 		bytes += batch[i].size()
 		if e == nil {
 			written = append(written, batch[i])
 		} else {
-			failed, err = append(failed, batch[i]), e
+			failed = append(failed, batch[i])
+			err = e
 		}
 	}
 	p.mu.Lock()
@@ -228,10 +232,13 @@ func (p *producer) send(q *queue, batch []*record) error {
 		q.maxRecords = min(8*q.maxRecords, p.inTime(len(batch), time.Since(began)))
 		return nil
 	case isAny(err, kerr.InvalidTopicException, kerr.UnknownTopicOrPartition):
-		refused, q.maxRecords = waiting, 1
-		q.deniedUntil, q.denial = time.Now().Add(deniedFor), err
+		refused = waiting
+		q.maxRecords = 1
+		q.deniedUntil = time.Now().Add(deniedFor)
+		q.denial = err
 	case errors.Is(err, kerr.TopicAuthorizationFailed) && failed[0].templated:
-		q.deniedUntil, q.denial = time.Now().Add(deniedFor), err
+		q.deniedUntil = time.Now().Add(deniedFor)
+		q.denial = err
 	case !tooLarge && !isAny(err, recordErrors...):
 		return err // also UnknownTopicID: only a new client can use a topic that was created again
 	case len(batch) > 1 && tooLarge:

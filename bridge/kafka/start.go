@@ -44,7 +44,8 @@ func endOffsets(ctx context.Context, cl *kgo.Client, topics []string) (offsets, 
 	if err != nil {
 		return nil, err
 	}
-	ends, list := make(offsets), kmsg.NewPtrListOffsetsRequest()
+	ends := make(offsets)
+	list := kmsg.NewPtrListOffsetsRequest()
 	for _, t := range metadata.Topics {
 		if t.ErrorCode == kerr.UnknownTopicOrPartition.Code {
 			ends[*t.Topic] = nil
@@ -55,7 +56,8 @@ func endOffsets(ctx context.Context, cl *kgo.Client, topics []string) (offsets, 
 		topic := kmsg.ListOffsetsRequestTopic{Topic: *t.Topic}
 		for _, p := range t.Partitions {
 			partition := kmsg.NewListOffsetsRequestTopicPartition()
-			partition.Partition, partition.Timestamp = p.Partition, -1 // the end
+			partition.Partition = p.Partition
+			partition.Timestamp = -1 // the end
 			topic.Partitions = append(topic.Partitions, partition)
 		}
 		list.Topics = append(list.Topics, topic)
@@ -172,7 +174,8 @@ func committedOffsets(ctx context.Context, cl *kgo.Client,
 	if err != nil {
 		return nil, nil, err
 	}
-	committed, started = make(offsets), make(map[string]bool)
+	committed = make(offsets)
+	started = make(map[string]bool)
 	for _, t := range resp.Topics {
 		committed[t.Topic] = make(map[int32]int64)
 		for _, p := range t.Partitions {

@@ -41,7 +41,8 @@ func parseTemplate(text string, known func(name string) bool) (t template, err e
 		if !known(name) {
 			return nil, fmt.Errorf("${%s} is not known here", name)
 		}
-		t, text = append(t, part{name: name}), after
+		t = append(t, part{name: name})
+		text = after
 	}
 	return t, nil
 }

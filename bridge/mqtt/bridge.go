@@ -112,10 +112,12 @@ func (c *crossing) connect(ctx context.Context) {
 	told := false // the failure has been logged
 	for i := 0; ctx.Err() == nil; i++ {
 		address := c.b.cfg.Addresses[i%len(c.b.cfg.Addresses)]
-		served, began := false, time.Now()
+		served := false
+		began := time.Now()
 		c.accepted = false
 		err := c.serve(ctx, address, func() {
-			served, c.begun = true, true
+			served = true
+			c.begun = true
 			if c.fruitless == 0 {
 				c.h.SetProblem(nil)
 			}

@@ -192,7 +192,8 @@ func parseAddress(text string) (hostPort string, secure bool, err error) {
 	switch u.Scheme {
 	case "mqtt", "tcp":
 	case "mqtts", "tls", "ssl":
-		port, secure = "8883", true
+		port = "8883"
+		secure = true
 	default:
 		return "", false, fmt.Errorf("the scheme is %q; use mqtt:// or mqtts://", u.Scheme)
 	}

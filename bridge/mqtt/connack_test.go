@@ -95,7 +95,8 @@ func subscribed(c *mqtttest.Client) (filters []string) {
 	p := mqtttest.Expect[*packets.Subscribe](c)
 	ack := &packets.SubAck{PacketID: p.PacketID}
 	for _, s := range p.Subscriptions {
-		filters, ack.ReasonCodes = append(filters, s.TopicFilter), append(ack.ReasonCodes, 2)
+		filters = append(filters, s.TopicFilter)
+		ack.ReasonCodes = append(ack.ReasonCodes, 2)
 	}
 	c.Send(ack)
 	return filters

@@ -63,7 +63,9 @@ func (c *crossing) sendOne(m *shoal.Message) {
 	c.backlog.note(m)
 	topic, qos, ok := route(c.b.cfg.Out, m.TopicName, atLocal, atRemote)
 	if !ok && m.Forwarded() {
-		topic, qos, ok = m.TopicName, 1, true
+		topic = m.TopicName
+		qos = 1
+		ok = true
 	}
 	n, _ := hops(&m.Properties, "")
 	_, resent := m.Refusal()

@@ -81,10 +81,12 @@ func (c *crossing) publish(s *sending) {
 // letter instead, because the other broker accepts others, or so that those behind it get their
 // turn.
 func (c *crossing) postpone(s *sending, code packets.ReasonCode) bool {
-	l, cfg := &c.later, &c.b.cfg
+	l := &c.later
+	cfg := &c.b.cfg
 	l.mu.Lock()
 	if s.since.IsZero() {
-		s.since, s.pause = time.Now(), firstPause
+		s.since = time.Now()
+		s.pause = firstPause
 	} else {
 		s.pause = min(2*s.pause, longestPause)
 	}
@@ -94,8 +96,10 @@ func (c *crossing) postpone(s *sending, code packets.ReasonCode) bool {
 		l.mu.Unlock()
 		return false
 	}
-	l.list, l.bytes = append(l.list, s), l.bytes+len(s.m.Payload)
-	first, pause := len(l.list) == 1, s.pause
+	l.list = append(l.list, s)
+	l.bytes = l.bytes + len(s.m.Payload)
+	first := len(l.list) == 1
+	pause := s.pause
 	l.mu.Unlock()
 	if first {
 		c.h.SetProblem(errors.New(refusalOf(session.Refused, code).Reason))
@@ -110,7 +114,8 @@ func (c *crossing) postpone(s *sending, code packets.ReasonCode) bool {
 func (c *crossing) repeat() {
 	c.later.mu.Lock()
 	list := c.later.list
-	c.later.list, c.later.bytes = nil, 0
+	c.later.list = nil
+	c.later.bytes = 0
 	c.later.mu.Unlock()
 	for _, s := range list {
 		if c.ctx.Err() != nil {

@@ -109,7 +109,9 @@ func TestContractWithRefusals(t *testing.T) {
 			bridgetest.Run(t, func(t *testing.T) bridgetest.Far {
 				p := &picky{code: code}
 				far := contract(t, p.start(t).Addrs()[0].String(), packets.V5)
-				far.Send, far.Refuse, far.Slow = nil, p.refuse, func(testing.TB) { p.slow.Store(true) }
+				far.Send = nil
+				far.Refuse = p.refuse
+				far.Slow = func(testing.TB) { p.slow.Store(true) }
 				return far
 			})
 		})

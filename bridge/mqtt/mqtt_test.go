@@ -205,7 +205,9 @@ func TestMessagesKeepWhatTheyHave(t *testing.T) {
 				t.Helper()
 				require.True(t, p.MessageExpiryInterval.Set)
 				have := *p
-				have.MessageExpiryInterval, have.SubscriptionIdentifiers, have.TopicAlias = props.MessageExpiryInterval, nil, packets.Optional[uint16]{}
+				have.MessageExpiryInterval = props.MessageExpiryInterval
+				have.SubscriptionIdentifiers = nil
+				have.TopicAlias = packets.Optional[uint16]{}
 				want := props
 				want.UserProperties = append(append([]packets.UserProperty(nil),
 					props.UserProperties...), extra...)
@@ -323,7 +325,8 @@ func TestConfigIsChecked(t *testing.T) {
 			c.In = []mqtt.Rule{{Filter: "#", LocalPrefix: "x"}}
 		},
 		"Out[0] and In[0] overlap": func(c *mqtt.Config) {
-			c.Version, c.In = packets.V311, []mqtt.Rule{{Filter: "+/b"}}
+			c.Version = packets.V311
+			c.In = []mqtt.Rule{{Filter: "+/b"}}
 		},
 	} {
 		c := good

@@ -17,7 +17,9 @@ func TestCertificateWithOnlyACommonName(t *testing.T) {
 	ours, other := authtest.NewAuthority(t), authtest.NewAuthority(t)
 	named := func(by *authtest.Authority, name string, alternative ...string) tls.Certificate {
 		return by.Issue(t, func(c *x509.Certificate) {
-			c.Subject.CommonName, c.DNSNames, c.IPAddresses = name, alternative, nil
+			c.Subject.CommonName = name
+			c.DNSNames = alternative
+			c.IPAddresses = nil
 		})
 	}
 	expired := ours.Issue(t, func(c *x509.Certificate) { c.NotAfter = time.Now().Add(-time.Minute) })

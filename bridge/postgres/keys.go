@@ -57,7 +57,8 @@ type keys struct {
 func (k *keys) prepare(ctx context.Context, conn *pgx.Conn, of pgx.Identifier, bridge string,
 ) error {
 	k.name = quote(append(slices.Clone(of[:len(of)-1]), keysName)...)
-	k.bridge, k.due = bridge, time.Now().Add(pruneInterval)
+	k.bridge = bridge
+	k.due = time.Now().Add(pruneInterval)
 	return createUnlessExists(ctx, conn, k.name, fmt.Sprintf(createKeys, k.name))
 }
 
@@ -83,7 +84,8 @@ func (k *keys) claim(ctx context.Context, conn *pgx.Conn, rows []row, isNew func
 	var bits []int64
 	inOrder := func(a, b block) int { return bytes.Compare(a[:], b[:]) } // against deadlocks
 	for _, b := range slices.SortedFunc(maps.Keys(wanted), inOrder) {
-		blocks, bits = append(blocks, hex.EncodeToString(b[:])), append(bits, wanted[b])
+		blocks = append(blocks, hex.EncodeToString(b[:]))
+		bits = append(bits, wanted[b])
 	}
 	found, _ := conn.Query(ctx, fmt.Sprintf(claimKeys, k.name), k.bridge, blocks, bits) // see found
 	var at block

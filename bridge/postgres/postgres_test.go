@@ -265,7 +265,8 @@ func refusedRows(t *testing.T, d *database) {
 func repeatedBatch(t *testing.T, d *database) {
 	d.exec(t, `CREATE TABLE mqtt_messages (time timestamptz, payload text) PARTITION BY RANGE (time);
 		CREATE TABLE everything PARTITION OF mqtt_messages DEFAULT`)
-	away, store := d.config(), memory.New()
+	away := d.config()
+	store := memory.New()
 	away.DSN += " dbname=none"
 	b := bridgetest.Start(t, postgres.New(away), shoal.WithStorage(store))
 	for i := range 200 {
@@ -321,7 +322,8 @@ func existingTable(t *testing.T, d *database) {
 func privileges(t *testing.T, d *database) {
 	schema := d.texts(t, "SELECT current_schema()::text")[0]
 	d.exec(t, numbered+"; CREATE USER writer; GRANT USAGE ON SCHEMA "+schema+" TO writer")
-	cfg, log := d.config(), new(journal)
+	cfg := d.config()
+	log := new(journal)
 	cfg.DSN += " user=writer"
 	b := bridgetest.Start(t, postgres.New(cfg), log.option())
 	publish(t, b, "out/a", "waits")

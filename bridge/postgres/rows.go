@@ -89,10 +89,13 @@ func compileColumns(configured []Column) ([]column, error) {
 	for _, cfg := range configured {
 		at := slices.IndexFunc(all, func(c column) bool { return c.name == cfg.Name })
 		if at < 0 {
-			at, all = len(all), append(all, column{name: cfg.Name})
+			at = len(all)
+			all = append(all, column{name: cfg.Name})
 		}
 		c := &all[at]
-		c.sqlType, c.configured, c.value = cmp.Or(cfg.Type, c.sqlType), true, payload
+		c.sqlType = cmp.Or(cfg.Type, c.sqlType)
+		c.configured = true
+		c.value = payload
 		if strings.TrimSpace(cfg.Value) == "payload" {
 			continue
 		}
@@ -133,7 +136,8 @@ type encoder struct {
 // encode returns the rows of a batch. They are valid until the next call.
 func (e *encoder) encode(columns []column, batch []shoal.Message) []row {
 	clear(e.rows)
-	e.data, e.rows = e.data[:0], e.rows[:0]
+	e.data = e.data[:0]
+	e.rows = e.rows[:0]
 	if cap(e.data) > keptBuffer {
 		e.data = nil
 	}

@@ -56,7 +56,8 @@ func prepareTable(ctx context.Context, conn *pgx.Conn, id pgx.Identifier, wanted
 			continue
 		}
 		c.has = has
-		t.columns, names = append(t.columns, c), append(names, quote(c.name))
+		t.columns = append(t.columns, c)
+		names = append(names, quote(c.name))
 	}
 	if len(names) == 0 {
 		return nil, fmt.Errorf("the table %s has none of the standard columns; configure its columns",
@@ -75,7 +76,8 @@ const otherCase = `SELECT coalesce(min(c.relname::text), '')
 		AND (n.nspname = $3 OR $3 = '' AND pg_table_is_visible(c.oid))`
 
 func checkCase(ctx context.Context, conn *pgx.Conn, id pgx.Identifier) error {
-	name, schema := id[len(id)-1], strings.Join(id[:len(id)-1], "")
+	name := id[len(id)-1]
+	schema := strings.Join(id[:len(id)-1], "")
 	var other string
 	err := conn.QueryRow(ctx, otherCase, quote(id...), name, schema).Scan(&other)
 	if err != nil || other == "" {

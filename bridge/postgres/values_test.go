@@ -58,11 +58,16 @@ func remedies(t *testing.T, d *database) {
 		`has the table \"readings\"`:  func(c *postgres.Config) { c.Table = "Readings" },
 		`has the column \"celsius\"`:  func(c *postgres.Config) { c.Columns[0].Name = "Celsius" },
 		"correct the type of the col": func(c *postgres.Config) { c.Columns[0].Type = "flaot" },
-		"correct the types of the co": func(c *postgres.Config) { c.Table, c.Columns[0].Type = "other", "flaot" },
-		"create the schema":           func(c *postgres.Config) { c.Table = "nowhere.readings" },
+		"correct the types of the co": func(c *postgres.Config) {
+			c.Table = "other"
+			c.Columns[0].Type = "flaot"
+		},
+		"create the schema": func(c *postgres.Config) { c.Table = "nowhere.readings" },
 	} {
-		cfg, log := d.config(), new(journal)
-		cfg.Table, cfg.Columns = "readings", []postgres.Column{{Name: "n", Value: "1"}}
+		cfg := d.config()
+		log := new(journal)
+		cfg.Table = "readings"
+		cfg.Columns = []postgres.Column{{Name: "n", Value: "1"}}
 		change(&cfg)
 		b := bridgetest.Start(t, postgres.New(cfg), log.option())
 		log.await(t, want)

@@ -57,7 +57,8 @@ func (w *writer) Send(ctx context.Context, batch []shoal.Message) (invalid []err
 	if err := w.open(ctx); err != nil {
 		return nil, err
 	}
-	rows, valid := w.rows.encode(w.table.columns, batch), 0
+	rows := w.rows.encode(w.table.columns, batch)
+	valid := 0
 	for i := range rows {
 		if rows[i].err == nil {
 			valid++
@@ -66,7 +67,8 @@ func (w *writer) Send(ctx context.Context, batch []shoal.Message) (invalid []err
 		if invalid == nil {
 			invalid = make([]error, len(rows))
 		}
-		invalid[i], w.stale = rows[i].err, true
+		invalid[i] = rows[i].err
+		w.stale = true
 	}
 	if valid == 0 {
 		return invalid, nil
@@ -102,7 +104,8 @@ func (w *writer) connect(ctx context.Context) (err error) {
 			return err
 		}
 	}
-	w.stale, w.tableAt = false, time.Now()
+	w.stale = false
+	w.tableAt = time.Now()
 	w.table, err = prepareTable(ctx, w.conn, w.b.cfg.table(), w.b.columns)
 	if err != nil || connected {
 		return err

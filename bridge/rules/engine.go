@@ -109,7 +109,8 @@ func (e *Engine) Run(ctx context.Context) {
 		defer cancel()
 		_ = e.b.RemoveBridge(ctx, bridgeName) // if the broker stops, it does that itself
 	}
-	e.hasBridge, e.stored = false, nil
+	e.hasBridge = false
+	e.stored = nil
 }
 
 // Ready waits until [Engine.Run] has read the table, and a node has subscribed for the rules. From
@@ -183,7 +184,8 @@ func (e *Engine) deleteSession(ctx context.Context) {
 
 // Matching returns the names of the rules whose filters match a topic.
 func (e *Engine) Matching(topic string) []string {
-	s, names := e.wanted.Load(), []string{}
+	s := e.wanted.Load()
+	names := []string{}
 	for _, i := range s.matching(nil, topic) {
 		names = append(names, s.rules[i].Name)
 	}

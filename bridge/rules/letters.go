@@ -70,7 +70,9 @@ func parseChain(key string) (c *chain) {
 
 // resume repeats the step that has failed for a dead letter, with its rule as it is now.
 func (w *worker) resume(ctx context.Context, j *job, s *set, why shoal.Refusal) error {
-	m, step, r := &j.message, parseChain(why.Key), s.named(why.Rule)
+	m := &j.message
+	step := parseChain(why.Key)
+	r := s.named(why.Rule)
 	if step != nil && step.action == laterRules {
 		return w.handle(ctx, j, s, m, step.before)
 	}

@@ -98,7 +98,8 @@ func compile(s spec.Rule) (*rule, error) {
 }
 
 func clone(r spec.Rule) spec.Rule {
-	r.Filters, r.Actions = append([]string{}, r.Filters...), append([]spec.Action{}, r.Actions...)
+	r.Filters = append([]string{}, r.Filters...)
+	r.Actions = append([]spec.Action{}, r.Actions...)
 	for i, a := range r.Actions {
 		if a.QoS != nil {
 			r.Actions[i].QoS = new(*a.QoS)
@@ -213,7 +214,9 @@ func (r *rule) fail(topic, reason string) {
 func (r *rule) counters() spec.Counters {
 	c := spec.Counters{Failed: r.failed.Load(), Passed: r.passed.Load(), Matched: r.matched.Load()}
 	if f := r.lastError.Load(); f != nil {
-		c.LastError, c.LastErrorTopic, c.LastErrorAt = f.text, f.topic, f.at
+		c.LastError = f.text
+		c.LastErrorTopic = f.topic
+		c.LastErrorAt = f.at
 	}
 	return c
 }
@@ -235,10 +238,12 @@ func (r *rule) try(m *shoal.Message) spec.Trial {
 	made, err := r.apply(&in, m)
 	t.Result = spec.Skipped
 	if err != nil {
-		t.Result, t.Error = spec.Failed, deadletter.Shorten(err.Error())
+		t.Result = spec.Failed
+		t.Error = deadletter.Shorten(err.Error())
 	}
 	for i, out := range made {
-		t.Result, t.Outputs = spec.Passed, append(t.Outputs, spec.Output{
+		t.Result = spec.Passed
+		t.Outputs = append(t.Outputs, spec.Output{
 			Bridge: r.actions[i].Bridge, Topic: out.TopicName, Payload: text(out.Payload),
 			QoS: int(out.QoS), Retain: out.Retain,
 		})

@@ -164,7 +164,8 @@ func TestPropertiesQoSAndRetain(t *testing.T) {
 		sub, err := n.b.Subscribe(t.Context(), []string{"out/#"},
 			shoal.SubscribeOptions{QoS: 2, RetainAsPublished: true})
 		require.NoError(t, err)
-		m.Payload, m.Properties.ContentType = []byte("new"), packets.Some("text/plain")
+		m.Payload = []byte("new")
+		m.Properties.ContentType = packets.Some("text/plain")
 		m.Properties.UserProperties = []packets.UserProperty{{Key: "k", Value: "v"}}
 		require.NoError(t, n.b.Publish(t.Context(), m))
 		for _, want := range []string{"new 2 false text/plain", "v 0 true "} {
@@ -316,7 +317,8 @@ func TestDeadLetterIsSentAgain(t *testing.T) {
 		second = n.put(second)
 		resend("not JSON")
 		require.Empty(t, got())
-		second.Disabled, second.If = false, ""
+		second.Disabled = false
+		second.If = ""
 		n.put(second)
 		resend("gone or disabled")
 		require.Equal(t, []string{"third/a warm"}, got())
@@ -328,7 +330,8 @@ func TestDeadLetterIsSentAgain(t *testing.T) {
 func TestBridgeThatComesLate(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := start(t, []spec.Rule{{Name: "r", Filters: []string{"in"}, Actions: []spec.Action{{Topic: "out"}, {Bridge: "sink"}}}})
-		got, began := n.watch("out"), time.Now()
+		got := n.watch("out")
+		began := time.Now()
 		n.publish("in", "1", "2")
 		require.Equal(t, []string{"out 1", "out 2"}, got())
 		s := &sink{got: make(chan shoal.Message, 100)}
@@ -438,7 +441,8 @@ func TestCluster(t *testing.T) {
 		seen := make(map[string]bool)
 		for _, m := range got() {
 			if !seen[m] {
-				seen[m], firsts = true, append(firsts, m)
+				seen[m] = true
+				firsts = append(firsts, m)
 			}
 		}
 		require.Equal(t, want, firsts)

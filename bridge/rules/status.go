@@ -45,7 +45,8 @@ func (e *Engine) report(name string) (r report, ok bool) {
 	if s == nil {
 		return r, false
 	}
-	r.Node, r.Rules = *e.node.Load(), make(map[string]ruleReport)
+	r.Node = *e.node.Load()
+	r.Rules = make(map[string]ruleReport)
 	for _, br := range e.b.Bridges() {
 		if br.Name == bridgeName {
 			r.Queued = br.Queued
@@ -124,7 +125,8 @@ func (e *Engine) List(ctx context.Context) (spec.List, error) {
 	case <-ctx.Done():
 		return spec.List{}, ctx.Err()
 	}
-	s, l := e.wanted.Load(), spec.List{Items: []spec.Status{}, Bridges: e.bridges()}
+	s := e.wanted.Load()
+	l := spec.List{Items: []spec.Status{}, Bridges: e.bridges()}
 	var r report
 	if len(s.filters) > 0 {
 		r, l.Running = e.ask(ctx, "", longWait)

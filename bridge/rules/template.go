@@ -33,7 +33,8 @@ func parseTemplate(source string) (t template, err error) {
 	var sample string // with x for each expression
 	for rest := source; rest != ""; {
 		text, inner, found := strings.Cut(rest, "{")
-		t, sample = append(t, part{text: text}), sample+text
+		t = append(t, part{text: text})
+		sample = sample + text
 		if !found {
 			break
 		}
@@ -52,7 +53,9 @@ func parseTemplate(source string) (t template, err error) {
 		if !strings.Contains(sample, "/") && (p.value.ReadsContents() || sample != "" && sample[0] == '$') {
 			return nil, fmt.Errorf("{%s} must not choose the first level, which may be a tenant; write a level in front of it, or use levels[0]", p.text)
 		}
-		t, sample, rest = append(t, p), sample+"x", inner[end+1:]
+		t = append(t, p)
+		sample = sample + "x"
+		rest = inner[end+1:]
 	}
 	for _, prefix := range ownPrefixes {
 		if strings.HasPrefix(sample, prefix) {
@@ -115,7 +118,8 @@ func (t template) fill(in *expression.Input) (string, error) {
 func levelsOf(v any, several bool) (string, error) {
 	text, ok := expression.Scalar(v)
 	if list, isList := v.([]string); isList && several {
-		text, ok = strings.Join(list, "/"), true
+		text = strings.Join(list, "/")
+		ok = true
 	}
 	switch {
 	case v == nil || ok && text == "":

@@ -182,13 +182,15 @@ func (j *job) await(start func() error) error {
 // acknowledge acknowledges each job when its results are accepted. It returns when work has, or
 // with the error of a result.
 func (w *worker) acknowledge(ctx context.Context) error {
-	stopping, late := ctx.Done(), (<-chan time.Time)(nil)
+	stopping := ctx.Done()
+	var late <-chan time.Time
 	for j := range w.jobs {
 		for j.open.Load() > 0 {
 			select {
 			case <-w.wake:
 			case <-stopping:
-				stopping, late = nil, time.After(finishTime)
+				stopping = nil
+				late = time.After(finishTime)
 			case <-late:
 				return ctx.Err()
 			}

@@ -42,7 +42,8 @@ func (s *sender) body(batch []shoal.Message) (text []byte) {
 
 // batchOf returns a Batch as JSON.
 func (s *sender) batchOf(batch []shoal.Message) []byte {
-	events, items := s.h.Topic(eventTopic), make([]any, len(batch))
+	events := s.h.Topic(eventTopic)
+	items := make([]any, len(batch))
 	for i := range batch {
 		if m := &batch[i]; m.TopicName == events {
 			items[i] = map[string]json.RawMessage{"event": m.Payload}

@@ -30,8 +30,8 @@ var (
 // New creates a bridge. It does no I/O. If cfg is invalid, [shoal.New] returns the error.
 func New(cfg Config) *Bridge {
 	cfg.Filters, cfg.Header = slices.Clone(cfg.Filters), cfg.Header.Clone()
-	cfg.Events.Kinds, cfg.Events.Filters = slices.Clone(cfg.Events.Kinds),
-		slices.Clone(cfg.Events.Filters)
+	cfg.Events.Kinds = slices.Clone(cfg.Events.Kinds)
+	cfg.Events.Filters = slices.Clone(cfg.Events.Filters)
 	cfg.setDefaults()
 	return &Bridge{cfg: cfg}
 }

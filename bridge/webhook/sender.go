@@ -73,7 +73,8 @@ func (s *sender) Send(ctx context.Context, batch []shoal.Message) (invalid []err
 	if slices.Equal(r.messages, s.failed.messages) {
 		r = s.failed
 	} else {
-		r.id, r.body = rand.Text(), s.body(batch)
+		r.id = rand.Text()
+		r.body = s.body(batch)
 	}
 	s.failed = request{}
 	failure := s.post(ctx, r.body, r.id)

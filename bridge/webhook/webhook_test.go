@@ -227,7 +227,10 @@ func TestBatchBounds(t *testing.T) {
 func TestLinger(t *testing.T) {
 	t.Parallel()
 	s := newServer(t, nil)
-	b := start(t, s, func(c *webhook.Config) { c.Linger, c.Batch = time.Hour, 4 })
+	b := start(t, s, func(c *webhook.Config) {
+		c.Linger = time.Hour
+		c.Batch = 4
+	})
 	publish(t, b, "1", "2", "3", "4")
 	arrive(t, s, "1", "2", "3", "4")
 	require.Len(t, s.had(), 1)
@@ -239,8 +242,10 @@ func TestRequest(t *testing.T) {
 	t.Parallel()
 	s := newServer(t, nil)
 	b := start(t, s, func(c *webhook.Config) {
-		c.Name, c.Secret, c.QoS, c.Header = "hook", "s3cret", 2,
-			http.Header{"Authorization": {"Bearer x"}}
+		c.Name = "hook"
+		c.Secret = "s3cret"
+		c.QoS = 2
+		c.Header = http.Header{"Authorization": {"Bearer x"}}
 	})
 	m := shoal.Message{TopicName: "out/1", Payload: []byte{0, 255}, QoS: 2, Retain: true}
 	m.Properties.ContentType = packets.Some("text/plain")
@@ -320,7 +325,8 @@ func TestEvents(t *testing.T) {
 	t.Parallel()
 	s := newServer(t, nil)
 	b := start(t, s, func(c *webhook.Config) {
-		c.Filters, c.Events = nil, webhook.Events{
+		c.Filters = nil
+		c.Events = webhook.Events{
 			Kinds:   webhook.EventKinds(),
 			Filters: []string{"t/#"},
 		}

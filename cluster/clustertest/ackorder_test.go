@@ -41,8 +41,8 @@ func TestMessagesThatArriveTogetherAreAnsweredInOrder(t *testing.T) {
 			"far", "far", "far", "near", "far", "nowhere", "farther", "farther", "far", "far",
 			"both", "far", "near", "near", "far",
 		}
-		far, farther := mqtt.Connect(t, c, 1, "far", mqtt.Clean),
-			mqtt.Connect(t, c, 2, "farther", mqtt.Clean)
+		far := mqtt.Connect(t, c, 1, "far", mqtt.Clean)
+		farther := mqtt.Connect(t, c, 2, "farther", mqtt.Clean)
 		near := mqtt.Connect(t, c, 0, "near", mqtt.Clean)
 		far.Subscribe(1, "far", "both")
 		farther.Subscribe(1, "farther", "both")
@@ -69,8 +69,8 @@ func TestMessagesThatArriveTogetherAreAnsweredInOrder(t *testing.T) {
 // node has not accepted yet.
 func TestReceiveMaximumOfMessagesThatArriveTogether(t *testing.T) {
 	bubble.In(t, func(t *testing.T, c *clustertest.Cluster) {
-		pub, sub := mqtt.Connect(t, c, 0, "pub", mqtt.Clean),
-			mqtt.Connect(t, c, 1, "sub", mqtt.Clean)
+		pub := mqtt.Connect(t, c, 0, "pub", mqtt.Clean)
+		sub := mqtt.Connect(t, c, 1, "sub", mqtt.Clean)
 		sub.Subscribe(1, "t")
 		for range 2 {
 			sendTogether(t, pub, "t", "t", "t", "t")

@@ -174,7 +174,8 @@ func (reopened) Close() error { return nil }
 
 func TestTimeOfArrivalAfterTheRestartOfASingleBroker(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		k, store := newTimekeeper(), shoal.WithStorage(reopened{memory.New()})
+		k := newTimekeeper()
+		store := shoal.WithStorage(reopened{memory.New()})
 		b := startSingle(t, shoal.WithAnonymous(), store)
 		k.publish(t, b, 3, true)
 		require.NoError(t, b.Shutdown(t.Context()))

@@ -29,8 +29,8 @@ func TestBanEverywhere(t *testing.T) {
 			require.Equal(t, packets.Banned, mqtttest.Expect[*packets.ConnAck](cl).ReasonCode)
 			cl.AwaitEnd()
 		}
-		bad, good := mqtt.Connect(t, c, 2, "bad", mqtt.Clean),
-			mqtt.Connect(t, c, 2, "good", mqtt.Clean)
+		bad := mqtt.Connect(t, c, 2, "bad", mqtt.Clean)
+		good := mqtt.Connect(t, c, 2, "good", mqtt.Clean)
 		require.NoError(t, c.Node(0).Broker().Ban(t.Context(),
 			shoal.Ban{ClientID: "bad", Until: time.Now().Add(time.Hour)}))
 		for i := range 3 {

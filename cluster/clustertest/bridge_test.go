@@ -292,7 +292,8 @@ func TestBridgeStaysWhereItBegan(t *testing.T) {
 	}
 	for _, gap := range longtest.Or(t, gaps[2:3], gaps) {
 		t.Run(fmt.Sprint(gap), func(t *testing.T) {
-			crossed, begun := &far{slow: 10 * time.Millisecond}, new(far)
+			crossed := &far{slow: 10 * time.Millisecond}
+			begun := new(far)
 			bubble.In(t, func(t *testing.T, c *clustertest.Cluster) {
 				at(t, c)
 				for i := range 60 {

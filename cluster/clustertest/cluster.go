@@ -146,7 +146,10 @@ func (c *Cluster) start(i int) {
 		c.t.Fatalf("clustertest: node %s does not start: %v", n.Name, err)
 	}
 	n.mu.Lock()
-	n.host, n.broker, n.cluster, n.disk = host, b, cl, d
+	n.host = host
+	n.broker = b
+	n.cluster = cl
+	n.disk = d
 	n.mu.Unlock()
 	c.startApplication(n, app, b)
 }
@@ -178,7 +181,8 @@ func (c *Cluster) serverOptions(i int, host *memnet.Host) (opts []shoal.Option, 
 	}
 	if c.opts.shared != nil {
 		h := c.opts.shared.handle(n.Name)
-		d, opts = h, append(opts, shoal.WithStorage(h))
+		d = h
+		opts = append(opts, shoal.WithStorage(h))
 	} else if c.opts.local != nil {
 		opts = append(opts, shoal.WithStorage(c.opts.local(i, c.folder(n))))
 	}

@@ -98,7 +98,9 @@ func lettersOf(t *testing.T, b *shoal.Broker) (all []shoal.DeadLetter) {
 func TestDeadLettersSurviveTheirNode(t *testing.T) {
 	p := new(picky)
 	bubble.Both(t, func(t *testing.T, c *clustertest.Cluster) {
-		p.got, p.attempts, p.refuses = nil, nil, isEven
+		p.got = nil
+		p.attempts = nil
+		p.refuses = isEven
 		owner := at(t, c)
 		other := (owner + 1) % 3
 		b := c.Node(other).Broker()

@@ -37,7 +37,9 @@ func (c *Cluster) Kill(i int) {
 	n := c.nodes[i]
 	n.mu.Lock()
 	b, d := n.broker, n.disk
-	n.broker, n.cluster, n.disk = nil, nil, nil
+	n.broker = nil
+	n.cluster = nil
+	n.disk = nil
 	n.mu.Unlock()
 	if b == nil {
 		c.t.Fatalf("clustertest: node %s is down already", n.Name)
@@ -88,7 +90,9 @@ func (c *Cluster) shutDown(i int) error {
 	n := c.nodes[i]
 	n.mu.Lock()
 	b := n.broker
-	n.broker, n.cluster, n.disk = nil, nil, nil
+	n.broker = nil
+	n.cluster = nil
+	n.disk = nil
 	n.mu.Unlock()
 	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
 	defer cancel()

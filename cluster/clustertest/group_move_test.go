@@ -313,7 +313,8 @@ func (r *roamer) consume(over <-chan struct{}) (payloads []string) {
 		until := time.Now().Add(r.life.stay/10 + time.Duration(r.rnd.Int64N(int64(r.life.stay*9/10))))
 		select {
 		case <-over:
-			last, until = true, time.Now().Add(5*time.Second)
+			last = true
+			until = time.Now().Add(5 * time.Second)
 		default:
 		}
 		for {

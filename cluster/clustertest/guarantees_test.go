@@ -38,8 +38,8 @@ func TestSubscribeBarrier(t *testing.T) {
 // published there afterwards are not accepted.
 func TestSubscribeWaitsForSilentNode(t *testing.T) {
 	bubble.In(t, func(t *testing.T, c *clustertest.Cluster) {
-		sub, pub := mqtt.Connect(t, c, 0, "sub", mqtt.Clean),
-			mqtt.Connect(t, c, 2, "pub", mqtt.Clean)
+		sub := mqtt.Connect(t, c, 0, "sub", mqtt.Clean)
+		pub := mqtt.Connect(t, c, 2, "pub", mqtt.Clean)
 		c.Partition([]int{0, 1}, []int{2})
 		began := time.Now()
 		sub.Subscribe(1, "t")
@@ -73,8 +73,8 @@ func TestAckAfterAcceptance(t *testing.T) {
 	for _, qos := range []packets.QoS{1, 2} {
 		t.Run(fmt.Sprint("QoS ", qos), func(t *testing.T) {
 			bubble.In(t, func(t *testing.T, c *clustertest.Cluster) {
-				sub, pub := mqtt.Connect(t, c, 1, "sub", mqtt.Clean),
-					mqtt.Connect(t, c, 0, "pub", mqtt.Clean)
+				sub := mqtt.Connect(t, c, 1, "sub", mqtt.Clean)
+				pub := mqtt.Connect(t, c, 0, "pub", mqtt.Clean)
 				sub.Subscribe(2, "t")
 				c.Network().SetDelay("c01", "c02", 300*time.Millisecond)
 				began := time.Now()

@@ -107,8 +107,8 @@ func TestRoutesOfFailedNodesAreDeleted(t *testing.T) {
 	for _, how := range []string{"kill", "stop"} {
 		t.Run(how, func(t *testing.T) {
 			bubble.In(t, func(t *testing.T, c *clustertest.Cluster) {
-				gone, stays := mqtt.Connect(t, c, 2, "gone", mqtt.Clean),
-					mqtt.Connect(t, c, 1, "stays", mqtt.Clean)
+				gone := mqtt.Connect(t, c, 2, "gone", mqtt.Clean)
+				stays := mqtt.Connect(t, c, 1, "stays", mqtt.Clean)
 				gone.Subscribe(1, "gone")
 				gone.Subscribe(1, "both")
 				stays.Subscribe(1, "both")
@@ -181,8 +181,8 @@ func TestSubscribeWithoutLeader(t *testing.T) {
 			}
 		}
 		at, from := (leader+1)%3, (leader+2)%3
-		sub, pub := mqtt.Connect(t, c, at, "sub", mqtt.Clean),
-			mqtt.Connect(t, c, from, "pub", mqtt.Clean)
+		sub := mqtt.Connect(t, c, at, "sub", mqtt.Clean)
+		pub := mqtt.Connect(t, c, from, "pub", mqtt.Clean)
 		c.Kill(leader)
 		sub.Subscribe(1, "t")
 		require.Equal(t, packets.Success, pub.Publish(1, "t", "x"))
@@ -265,8 +265,8 @@ func TestSessionsExistAfterRestart(t *testing.T) {
 func TestIdleLinksWorkAndLoseNothing(t *testing.T) {
 	longtest.Only(t, "minutes of virtual time")
 	bubble.In(t, func(t *testing.T, c *clustertest.Cluster) {
-		sub, pub := mqtt.Connect(t, c, 1, "sub", mqtt.Clean),
-			mqtt.Connect(t, c, 0, "pub", mqtt.Clean)
+		sub := mqtt.Connect(t, c, 1, "sub", mqtt.Clean)
+		pub := mqtt.Connect(t, c, 0, "pub", mqtt.Clean)
 		sub.Subscribe(2, "t")
 		time.Sleep(3 * time.Minute) // many times what a link is silent for before it is tried
 		require.Equal(t, packets.Success, pub.Publish(1, "t", "after a pause"))

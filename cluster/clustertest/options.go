@@ -39,7 +39,10 @@ func WithDisk() Option { return func(o *options) { o.onDisk = true } }
 //
 // Deprecated: Use [WithDisk].
 func WithStorage(f func(i int, dir string) shoal.Storage) Option {
-	return func(o *options) { o.local, o.onDisk = f, true }
+	return func(o *options) {
+		o.local = f
+		o.onDisk = true
+	}
 }
 
 // WithBroker adds options to the broker of each node. f gets the number of the node, from 0.

@@ -101,8 +101,8 @@ func TestWillOnceOverLoss(t *testing.T) {
 		t.Run(fmt.Sprint("QoS ", qos), func(t *testing.T) {
 			bubble.In(t, func(t *testing.T, c *clustertest.Cluster) {
 				r := bubble.RolesOf(t, c)
-				guest, persistent := mqtt.Connect(t, c, r.Other, "guest", mqtt.Clean),
-					mqtt.Connect(t, c, r.Leader, "lasting", mqtt.Expiry(600))
+				guest := mqtt.Connect(t, c, r.Other, "guest", mqtt.Clean)
+				persistent := mqtt.Connect(t, c, r.Leader, "lasting", mqtt.Expiry(600))
 				guest.Subscribe(2, "will")
 				persistent.Subscribe(2, "will")
 				// The client's node has not told any other node that the client has the will.

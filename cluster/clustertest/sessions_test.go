@@ -75,8 +75,8 @@ func TestOneOwnerRace(t *testing.T) {
 // order and exactly once.
 func TestSessionMoves(t *testing.T) {
 	bubble.Both(t, func(t *testing.T, c *clustertest.Cluster) {
-		sub, pub := mqtt.Connect(t, c, 0, "x", mqtt.Expiry(600)),
-			mqtt.Connect(t, c, 2, "pub", mqtt.Clean)
+		sub := mqtt.Connect(t, c, 0, "x", mqtt.Expiry(600))
+		pub := mqtt.Connect(t, c, 2, "pub", mqtt.Clean)
 		require.False(t, sub.Ack.SessionPresent)
 		sub.Subscribe(2, "q/#")
 		for _, p := range mqtt.Numbered(10) {

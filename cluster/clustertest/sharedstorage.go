@@ -79,7 +79,8 @@ func (s *SharedStorage) Scanned() int {
 func (s *SharedStorage) Fail(err error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.away, s.lost = err, nil
+	s.away = err
+	s.lost = nil
 }
 
 // FailWrites makes all further writes return err, like a server without memory. Reads still
@@ -115,11 +116,13 @@ func (s *SharedStorage) Empty() {
 func (s *SharedStorage) Backup() (restore func()) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	spaces, marks := cloneSpaces(s.spaces), maps.Clone(s.marks)
+	spaces := cloneSpaces(s.spaces)
+	marks := maps.Clone(s.marks)
 	return func() {
 		s.mu.Lock()
 		defer s.mu.Unlock()
-		s.spaces, s.marks = cloneSpaces(spaces), maps.Clone(marks)
+		s.spaces = cloneSpaces(spaces)
+		s.marks = maps.Clone(marks)
 		s.run++
 	}
 }

@@ -55,10 +55,12 @@ func (b *builder) event(i int, e *Event) {
 		b.connack(i, e, c)
 	case Closed:
 		if c.closed == none {
-			c.closed, c.by = i, e.By
+			c.closed = i
+			c.by = e.By
 		}
 	case Disconnect:
-		c.disconnect, c.disconnectCode = i, e.Code
+		c.disconnect = i
+		c.disconnectCode = e.Code
 		if e.SessionExpiry != nil {
 			c.expiry = *e.SessionExpiry
 		}
@@ -234,7 +236,8 @@ func (b *builder) acked(i int, e *Event, c *conn) {
 	if t == nil || t.ack != none {
 		return
 	}
-	t.ack, t.code = i, e.Code
+	t.ack = i
+	t.code = e.Code
 	b.answer(c, t.event, i)
 }
 
@@ -309,7 +312,8 @@ func (b *builder) subscription(i int, e *Event, c *conn) {
 		for _, sub := range s.subs {
 			if sub.sent == sent && n < len(e.Codes) {
 				if !failed(e.Codes[n]) {
-					sub.acked, sub.granted = i, e.Codes[n]
+					sub.acked = i
+					sub.granted = e.Codes[n]
 				}
 				n++
 			}

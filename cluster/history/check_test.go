@@ -54,7 +54,8 @@ func TestDisorder(t *testing.T) {
 			k.got("1", 1).got("2", 1)
 		}, nil},
 		{"first sent while unsubscribed, and sent again", func(s *script) {
-			k, p := s.persistent("k", "t").unsub("t"), s.as("p", "n1").open(keep).sends("1", 1)
+			k := s.persistent("k", "t").unsub("t")
+			p := s.as("p", "n1").open(keep).sends("1", 1)
 			k.sub("t", 1)
 			p.sends("2", 1)
 			k.got("2", 1)
@@ -62,14 +63,16 @@ func TestDisorder(t *testing.T) {
 			k.got("1", 1, id(2))
 		}, nil},
 		{"first sent while subscribed, and sent again", func(s *script) {
-			k, p := s.persistent("k", "t"), s.as("p", "n1").open(keep).sends("1", 1)
+			k := s.persistent("k", "t")
+			p := s.as("p", "n1").open(keep).sends("1", 1)
 			p.sends("2", 1)
 			k.got("2", 1)
 			p.drop().open(keep, present).sends("1", 1, dup, id(1)).sends("2", 1, dup, id(2))
 			k.got("1", 1, id(2))
 		}, one(history.Disorder)},
 		{"first sent just before an UNSUBSCRIBE, and sent again", func(s *script) {
-			k, p := s.persistent("k", "t"), s.as("p", "n1").open(keep).sends("1", 1)
+			k := s.persistent("k", "t")
+			p := s.as("p", "n1").open(keep).sends("1", 1)
 			k.unsub("t").sub("t", 1)
 			p.sends("2", 1)
 			k.got("2", 1)
@@ -130,17 +133,20 @@ func TestDisorder(t *testing.T) {
 			k.got("2", 1).got("1", 1)
 		}, nil},
 		{"refused and sent again", func(s *script) {
-			k, p := s.persistent("k", "t"), s.pub().sends("1", 1).acked(history.PubAck, code(0x97))
+			k := s.persistent("k", "t")
+			p := s.pub().sends("1", 1).acked(history.PubAck, code(0x97))
 			p.pub1("2").pub1("1")
 			k.got("2", 1).got("1", 1)
 		}, nil},
 		{"given up, and the next one over another connection", func(s *script) {
-			k, p := s.persistent("k", "t"), s.pub().sends("1", 1).drop()
+			k := s.persistent("k", "t")
+			p := s.pub().sends("1", 1).drop()
 			p.open(clean).pub1("2")
 			k.got("2", 1).got("1", 1)
 		}, nil},
 		{"both sent again", func(s *script) {
-			k, p := s.persistent("k", "t"), s.as("p", "n1").open(keep).sends("1", 1).sends("2",
+			k := s.persistent("k", "t")
+			p := s.as("p", "n1").open(keep).sends("1", 1).sends("2",
 				1).lost()
 			p.at("n2").open(keep, present).pub1("1", dup).pub1("2", dup)
 			k.got("2", 1).got("1", 1)

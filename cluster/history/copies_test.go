@@ -11,7 +11,8 @@ import (
 func TestEndlessCopies(t *testing.T) {
 	// repeat lets the publisher lose its connection before each acknowledgement.
 	repeat := func(s *script, n int) {
-		k, p := s.persistent("k", "t"), s.as("p", "n1").open(keep).sends("m", 1, id(1))
+		k := s.persistent("k", "t")
+		p := s.as("p", "n1").open(keep).sends("m", 1, id(1))
 		k.got("m", 1)
 		for range n - 1 {
 			p.lost().open(keep, present).sends("m", 1, dup, id(1))

@@ -73,13 +73,15 @@ func TestMessageLost(t *testing.T) {
 			k.ping().answered()
 		}, one(history.MessageLost)},
 		{"accepted between the question and its answer", func(s *script) {
-			k, p := s.persistent("k", "t"), s.pub().sends("m", 1)
+			k := s.persistent("k", "t")
+			p := s.pub().sends("m", 1)
 			k.add(history.Event{Kind: history.Ping})
 			p.acked(history.PubAck)
 			k.add(history.Event{Kind: history.Pong}).answered()
 		}, nil},
 		{"subscribed after the sending", func(s *script) {
-			k, p := s.as("k", "n1").open(keep), s.pub().sends("m", 1)
+			k := s.as("k", "n1").open(keep)
+			p := s.pub().sends("m", 1)
 			k.sub("t", 1)
 			p.acked(history.PubAck)
 			k.drained()
@@ -203,17 +205,20 @@ func TestExactlyOnce(t *testing.T) {
 			k.got("m", 2).got("m", 2, dup).released(1)
 		}, one(history.Repeated)},
 		{"a new exchange of the publisher", func(s *script) {
-			k, p := s.persistent("k", "t"), s.pub().sends("m", 2).drop()
+			k := s.persistent("k", "t")
+			p := s.pub().sends("m", 2).drop()
 			p.open(clean).pub2("m", id(1))
 			k.got2("m").got2("m", id(2))
 		}, nil},
 		{"the same exchange of the publisher", func(s *script) {
-			k, p := s.persistent("k", "t"), s.as("p", "n1").open(keep).sends("m", 2).drop()
+			k := s.persistent("k", "t")
+			p := s.as("p", "n1").open(keep).sends("m", 2).drop()
 			p.open(keep, present).sends("m", 2, dup, id(1)).acked(history.PubRec)
 			k.got2("m").drop().open(keep, present).got2("m", id(2))
 		}, one(history.ExactlyOnce)},
 		{"the same exchange after all nodes have lost their data", func(s *script) {
-			k, p := s.persistent("k", "t"), s.as("p", "n1").open(keep).sends("m", 2)
+			k := s.persistent("k", "t")
+			p := s.as("p", "n1").open(keep).sends("m", 2)
 			k.got2("m")
 			s.fault(history.FaultLoseAll, "")
 			p.lost().open(keep, present).sends("m", 2, dup, id(1)).acked(history.PubRec)
@@ -221,7 +226,8 @@ func TestExactlyOnce(t *testing.T) {
 		}, nil},
 		{"the same exchange, begun after all nodes had lost their data", func(s *script) {
 			s.fault(history.FaultLoseAll, "")
-			k, p := s.persistent("k", "t"), s.as("p", "n1").open(keep).sends("m", 2).drop()
+			k := s.persistent("k", "t")
+			p := s.as("p", "n1").open(keep).sends("m", 2).drop()
 			p.open(keep, present).sends("m", 2, dup, id(1)).acked(history.PubRec)
 			k.got2("m").drop().open(keep, present).got2("m", id(2))
 		}, one(history.ExactlyOnce)},
@@ -300,7 +306,8 @@ func TestRepeated(t *testing.T) {
 			k.got("m", 1).drop().at("n2").open(keep, present).got("m", 1)
 		}, one(history.Repeated)},
 		{"sent twice", func(s *script) {
-			k, p := s.persistent("k", "t"), s.pub().sends("m", 1).drop()
+			k := s.persistent("k", "t")
+			p := s.pub().sends("m", 1).drop()
 			p.open(clean).pub1("m", dup)
 			k.got("m", 1).got("m", 1, id(2))
 		}, nil},

@@ -135,7 +135,9 @@ func TestRecorder(t *testing.T) {
 		require.GreaterOrEqual(t, got[i].At, got[max(0, i-1)].At)
 		got[i].At = 0
 		if got[i].Conn == 1 {
-			got[i].Client, got[i].Conn, got[i].Node = "", 0, ""
+			got[i].Client = ""
+			got[i].Conn = 0
+			got[i].Node = ""
 		}
 	}
 	require.Equal(t, want, got)

@@ -44,7 +44,8 @@ func (c *checker) checkGaps(s *session, got map[*message]bool) {
 		return
 	}
 	for _, m := range c.order {
-		d, ack := latest[streamOf(m)], m.accepted()
+		d := latest[streamOf(m)]
+		ack := m.accepted()
 		if d == nil || m.empty || m.expires || ack == none || ack > d.m.firstSent() {
 			continue
 		}

@@ -49,9 +49,11 @@ func (c *checker) checkAfterRetained(s *session) {
 		stream
 		conn *conn
 	}
-	retained, seen := make(map[place]*delivery), make(map[*message]bool)
+	retained := make(map[place]*delivery)
+	seen := make(map[*message]bool)
 	for _, d := range s.deliveries {
-		at, first := place{stream{d.m.client, d.m.topic, d.m.qos, d.qos}, d.conn}, !seen[d.m]
+		at := place{stream{d.m.client, d.m.topic, d.m.qos, d.qos}, d.conn}
+		first := !seen[d.m]
 		seen[d.m] = true
 		if d.retain {
 			retained[at] = d

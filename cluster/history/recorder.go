@@ -90,7 +90,9 @@ func (c *ConnRecorder) Closed(by, reason string) {
 	c.mu.Unlock()
 	if first {
 		e := c.base
-		e.Kind, e.By, e.Reason = Closed, by, reason
+		e.Kind = Closed
+		e.By = by
+		e.Reason = reason
 		c.r.Record(e)
 	}
 }
@@ -106,7 +108,8 @@ func (c *ConnRecorder) Drained() {
 // arrive, because the request was answered.
 func (c *ConnRecorder) Answered() {
 	e := c.base
-	e.Kind, e.Asked = Drained, true
+	e.Kind = Drained
+	e.Asked = true
 	c.r.Record(e)
 }
 
@@ -118,7 +121,9 @@ func sent(e *Event, p packets.Packet) bool {
 		if p.ProtocolVersion != packets.V5 && !p.CleanStart {
 			expiry = 1<<32 - 1
 		}
-		e.Kind, e.CleanStart, e.SessionExpiry = Connect, p.CleanStart, &expiry
+		e.Kind = Connect
+		e.CleanStart = p.CleanStart
+		e.SessionExpiry = &expiry
 		if w := p.Will; w != nil {
 			name, _ := ParsePayload(w.Payload)
 			e.Will = &Will{
@@ -128,7 +133,8 @@ func sent(e *Event, p packets.Packet) bool {
 			}
 		}
 	case *packets.Subscribe:
-		e.Kind, e.PacketID = Subscribe, p.PacketID
+		e.Kind = Subscribe
+		e.PacketID = p.PacketID
 		for _, s := range p.Subscriptions {
 			e.Subscriptions = append(e.Subscriptions, Subscription{
 				TopicFilter: s.TopicFilter, QoS: int(s.QoS), NoLocal: s.NoLocal,
@@ -137,7 +143,8 @@ func sent(e *Event, p packets.Packet) bool {
 			})
 		}
 	case *packets.Unsubscribe:
-		e.Kind, e.PacketID = Unsubscribe, p.PacketID
+		e.Kind = Unsubscribe
+		e.PacketID = p.PacketID
 		for _, f := range p.TopicFilters {
 			e.Subscriptions = append(e.Subscriptions, Subscription{TopicFilter: f})
 		}
@@ -145,17 +152,26 @@ func sent(e *Event, p packets.Packet) bool {
 		e.Kind = Publish
 		publish(e, p)
 	case *packets.PubRel:
-		e.Kind, e.PacketID, e.Code = PubRel, p.PacketID, int(p.ReasonCode)
+		e.Kind = PubRel
+		e.PacketID = p.PacketID
+		e.Code = int(p.ReasonCode)
 	case *packets.PubAck:
-		e.Kind, e.PacketID, e.Code = Acknowledge, p.PacketID, int(p.ReasonCode)
+		e.Kind = Acknowledge
+		e.PacketID = p.PacketID
+		e.Code = int(p.ReasonCode)
 	case *packets.PubRec:
-		e.Kind, e.PacketID, e.Code = Acknowledge, p.PacketID, int(p.ReasonCode)
+		e.Kind = Acknowledge
+		e.PacketID = p.PacketID
+		e.Code = int(p.ReasonCode)
 	case *packets.PubComp:
-		e.Kind, e.PacketID, e.Code = Complete, p.PacketID, int(p.ReasonCode)
+		e.Kind = Complete
+		e.PacketID = p.PacketID
+		e.Code = int(p.ReasonCode)
 	case *packets.PingReq:
 		e.Kind = Ping
 	case *packets.Disconnect:
-		e.Kind, e.Code = Disconnect, int(p.ReasonCode)
+		e.Kind = Disconnect
+		e.Code = int(p.ReasonCode)
 		e.SessionExpiry = pointer(p.Properties.SessionExpiryInterval)
 	default:
 		return false
@@ -167,27 +183,42 @@ func sent(e *Event, p packets.Packet) bool {
 func received(e *Event, p packets.Packet) bool {
 	switch p := p.(type) {
 	case *packets.ConnAck:
-		e.Kind, e.Code, e.SessionPresent = ConnAck, int(p.ReasonCode), p.SessionPresent
+		e.Kind = ConnAck
+		e.Code = int(p.ReasonCode)
+		e.SessionPresent = p.SessionPresent
 		e.SessionExpiry = pointer(p.Properties.SessionExpiryInterval)
 	case *packets.SubAck:
-		e.Kind, e.PacketID, e.Codes = SubAck, p.PacketID, codes(p.ReasonCodes)
+		e.Kind = SubAck
+		e.PacketID = p.PacketID
+		e.Codes = codes(p.ReasonCodes)
 	case *packets.UnsubAck:
-		e.Kind, e.PacketID, e.Codes = UnsubAck, p.PacketID, codes(p.ReasonCodes)
+		e.Kind = UnsubAck
+		e.PacketID = p.PacketID
+		e.Codes = codes(p.ReasonCodes)
 	case *packets.PubAck:
-		e.Kind, e.PacketID, e.Code = PubAck, p.PacketID, int(p.ReasonCode)
+		e.Kind = PubAck
+		e.PacketID = p.PacketID
+		e.Code = int(p.ReasonCode)
 	case *packets.PubRec:
-		e.Kind, e.PacketID, e.Code = PubRec, p.PacketID, int(p.ReasonCode)
+		e.Kind = PubRec
+		e.PacketID = p.PacketID
+		e.Code = int(p.ReasonCode)
 	case *packets.PubComp:
-		e.Kind, e.PacketID, e.Code = PubComp, p.PacketID, int(p.ReasonCode)
+		e.Kind = PubComp
+		e.PacketID = p.PacketID
+		e.Code = int(p.ReasonCode)
 	case *packets.PubRel:
-		e.Kind, e.PacketID, e.Code = Release, p.PacketID, int(p.ReasonCode)
+		e.Kind = Release
+		e.PacketID = p.PacketID
+		e.Code = int(p.ReasonCode)
 	case *packets.Publish:
 		e.Kind = Deliver
 		publish(e, p)
 	case *packets.PingResp:
 		e.Kind = Pong
 	case *packets.Disconnect:
-		e.Kind, e.Code = Disconnected, int(p.ReasonCode)
+		e.Kind = Disconnected
+		e.Code = int(p.ReasonCode)
 		e.Reason = p.Properties.ReasonString.Or("")
 	default:
 		return false
@@ -196,8 +227,11 @@ func received(e *Event, p packets.Packet) bool {
 }
 
 func publish(e *Event, p *packets.Publish) {
-	e.Topic, e.QoS, e.Dup, e.Retain, e.PacketID = p.TopicName, int(p.QoS), p.Dup, p.Retain,
-		p.PacketID
+	e.Topic = p.TopicName
+	e.QoS = int(p.QoS)
+	e.Dup = p.Dup
+	e.Retain = p.Retain
+	e.PacketID = p.PacketID
 	e.Expires = p.Properties.MessageExpiryInterval.Set
 	e.Empty = len(p.Payload) == 0
 	if !e.Empty {

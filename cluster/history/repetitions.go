@@ -125,7 +125,8 @@ func (c *checker) backlogCopies(s *session, list []*delivery, most, got int) int
 	if got <= most || got > 2*most {
 		return 0
 	}
-	m, last := list[0].m, list[len(list)-1].event
+	m := list[0].m
+	last := list[len(list)-1].event
 	if c.calm(m.sentAt(), last) || !c.passedOn(s, m, last) {
 		return 0
 	}

@@ -24,7 +24,8 @@ func TestRetained(t *testing.T) {
 			reader(s, "n1").got("1", 1, retain).drained()
 		}, one(history.RetainedStale)},
 		{"one that was sent at the same time", func(s *script) {
-			p, q := s.pub(), s.as("q", "n2").open(clean)
+			p := s.pub()
+			q := s.as("q", "n2").open(clean)
 			p.sends("1", 1, retain)
 			q.pub1("2", retain)
 			p.acked(history.PubAck)

@@ -61,7 +61,9 @@ func willOf(name string, delay uint32) option {
 }
 
 func (a *actor) add(e history.Event) *actor {
-	e.Client, e.Conn, e.Node = a.client, a.conn, a.node
+	e.Client = a.client
+	e.Conn = a.conn
+	e.Node = a.node
 	a.s.add(e)
 	return a
 }
@@ -75,8 +77,8 @@ func (a *actor) begin(options ...option) (*actor, history.Event) {
 	a.s.conns++
 	b := &actor{s: a.s, client: a.client, node: a.node, conn: a.s.conns}
 	none := uint32(0)
-	c, ack := history.Event{Kind: history.Connect, SessionExpiry: &none},
-		history.Event{Kind: history.ConnAck}
+	c := history.Event{Kind: history.Connect, SessionExpiry: &none}
+	ack := history.Event{Kind: history.ConnAck}
 	for _, o := range options {
 		o(&c, &ack)
 	}
@@ -129,10 +131,13 @@ type change func(*history.Event)
 
 func dup(e *history.Event)    { e.Dup = true }
 func retain(e *history.Event) { e.Retain = true }
-func empty(e *history.Event)  { e.Empty, e.Message = true, "" }
-func id(n uint16) change      { return func(e *history.Event) { e.PacketID = n } }
-func code(n int) change       { return func(e *history.Event) { e.Code = n } }
-func to(topic string) change  { return func(e *history.Event) { e.Topic = topic } }
+func empty(e *history.Event) {
+	e.Empty = true
+	e.Message = ""
+}
+func id(n uint16) change     { return func(e *history.Event) { e.PacketID = n } }
+func code(n int) change      { return func(e *history.Event) { e.Code = n } }
+func to(topic string) change { return func(e *history.Event) { e.Topic = topic } }
 
 func message(kind history.Kind, name string, q int, changes []change) history.Event {
 	e := history.Event{Kind: kind, Message: name, Topic: "t", QoS: q}

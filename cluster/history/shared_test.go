@@ -139,7 +139,8 @@ func TestShared(t *testing.T) {
 			a.drained()
 		}, nil},
 		{"QoS 2 of a visitor with QoS 1 that left", func(s *script) {
-			v, a := s.as("v", "n1").open(clean).sub(group, 1), s.persistent("a", group)
+			v := s.as("v", "n1").open(clean).sub(group, 1)
+			a := s.persistent("a", group)
 			s.pub().pub2("m")
 			v.drop()
 			a.drained()
@@ -163,7 +164,8 @@ func TestShared(t *testing.T) {
 			a.drained()
 		}, one(history.SharedLost)},
 		{"QoS 2 after a visitor with QoS 1 has left", func(s *script) {
-			v, a := s.as("v", "n1").open(clean).sub(group, 1), s.persistent("a", group)
+			v := s.as("v", "n1").open(clean).sub(group, 1)
+			a := s.persistent("a", group)
 			v.drop()
 			s.pub().pub2("m")
 			a.drained()

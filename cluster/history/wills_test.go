@@ -25,7 +25,8 @@ func TestWills(t *testing.T) {
 			k.drained()
 		}, one(history.WillLost)},
 		{"not published, its node was killed", func(s *script) {
-			k, w := s.persistent("k", "will"), s.as("w", "n2").open(clean, willOf("w", 0))
+			k := s.persistent("k", "will")
+			w := s.as("w", "n2").open(clean, willOf("w", 0))
 			s.fault(history.FaultKill, "n2")
 			w.lost()
 			s.wait(more)
@@ -68,7 +69,8 @@ func TestWills(t *testing.T) {
 			k.got("w", 1, to("will"))
 		}, nil},
 		{"taken back in a fault", func(s *script) {
-			k, w := s.persistent("k", "will"), s.as("w", "n2").open(clean, willOf("w", 0))
+			k := s.persistent("k", "will")
+			w := s.as("w", "n2").open(clean, willOf("w", 0))
 			s.fault("partition", "n2")
 			w.bye()
 			s.wait(time.Second) // the node could not tell the others
@@ -107,7 +109,8 @@ func TestWills(t *testing.T) {
 			k.got("w", 1, to("will"), id(2))
 		}, nil},
 		{"twice after all nodes have lost their data", func(s *script) {
-			k, w := s.persistent("k", "will"), s.as("w", "n2").open(clean, willOf("w", 0))
+			k := s.persistent("k", "will")
+			w := s.as("w", "n2").open(clean, willOf("w", 0))
 			s.fault(history.FaultLoseAll, "")
 			w.lost()
 			k.got("w", 1, to("will")).got("w", 1, to("will"), id(2))
@@ -125,7 +128,8 @@ func TestDelayedWillAndReturn(t *testing.T) {
 	const late = 41 * time.Second
 	returns := func(meanwhile func(*script)) func(*script) {
 		return func(s *script) {
-			k, w := s.persistent("k", "will"), s.as("w", "n2").open(keep, willOf("w", 10)).drop()
+			k := s.persistent("k", "will")
+			w := s.as("w", "n2").open(keep, willOf("w", 10)).drop()
 			meanwhile(s)
 			w.open(keep, present)
 			s.wait(late)
@@ -159,7 +163,8 @@ func TestDelayedWillAndReturn(t *testing.T) {
 
 func TestAwaitsWills(t *testing.T) {
 	s := new(script)
-	k, w := s.persistent("k", "will"), s.as("w", "n2").open(keep, willOf("w", 5))
+	k := s.persistent("k", "will")
+	w := s.as("w", "n2").open(keep, willOf("w", 5))
 	s.as("polite", "n2").open(clean, willOf("polite", 0)).bye().lost()
 	s.as("back", "n2").open(keep, willOf("back", 5)).drop().open(keep, present)
 	require.False(t, history.AwaitsWills(s.h))
@@ -176,7 +181,8 @@ func TestWillAfterDisconnect(t *testing.T) {
 	fault := func(what, node string) step { return func(s *script) { s.fault(what, node) } }
 	comes := func(before, meanwhile, after step) step {
 		return func(s *script) {
-			k, w := s.persistent("k", "will"), s.as("w", "n2").open(clean, willOf("w", 0))
+			k := s.persistent("k", "will")
+			w := s.as("w", "n2").open(clean, willOf("w", 0))
 			before(s)
 			w.bye()
 			meanwhile(s)
@@ -268,7 +274,8 @@ func TestOldWillIsNotRepeatedAfterTheLossOfAllData(t *testing.T) {
 func TestWillEarly(t *testing.T) {
 	comes := func(delay uint32, before, after func(*script, *actor)) func(*script) {
 		return func(s *script) {
-			k, w := s.persistent("k", "will"), s.as("w", "n2").open(keep, willOf("w", delay))
+			k := s.persistent("k", "will")
+			w := s.as("w", "n2").open(keep, willOf("w", delay))
 			before(s, w)
 			k.got("w", 1, to("will"))
 			after(s, w)

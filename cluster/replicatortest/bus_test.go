@@ -63,7 +63,10 @@ func (r *replica) Start(_ context.Context, self shoal.Node, sm shoal.StateMachin
 	if r.started {
 		return shoal.ErrStarted
 	}
-	r.self, r.sm, r.started, r.members = self, sm, true, make(map[string]bool)
+	r.self = self
+	r.sm = sm
+	r.started = true
+	r.members = make(map[string]bool)
 	r.replica[self.Name] = r
 	r.append(entry{node: self, up: true})
 	r.wg.Go(r.apply)
@@ -88,7 +91,8 @@ func (r *replica) apply() {
 		if r.closed {
 			return
 		}
-		e, index := r.log[r.applied], uint64(r.applied+1)
+		e := r.log[r.applied]
+		index := uint64(r.applied + 1)
 		r.mu.Unlock()
 		var result any
 		switch {
@@ -224,7 +228,8 @@ func (r *replica) Forward(node string, batch []byte, done func(error)) bool {
 		return true
 	}
 	p := &parcel{to: node, batch: batch, done: done}
-	r.queue, r.pending = append(r.queue, p), append(r.pending, p)
+	r.queue = append(r.queue, p)
+	r.pending = append(r.pending, p)
 	r.grown.Broadcast()
 	return true
 }

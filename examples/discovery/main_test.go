@@ -44,7 +44,9 @@ func TestFileIsFollowed(t *testing.T) {
 	write(t, path, addrs...)
 	synctest.Test(t, func(t *testing.T) {
 		c := clustertest.New(t, 3, clustertest.WithConfig(func(_ int, cfg *cluster.Config) {
-			cfg.Join, cfg.Discovery, cfg.RaftOverGRPC = nil, file(path), true
+			cfg.Join = nil
+			cfg.Discovery = file(path)
+			cfg.RaftOverGRPC = true
 		}))
 		fourth := c.AddStopped()
 		c.StartAgain(fourth)

@@ -174,7 +174,8 @@ func commands(b *shoal.Broker) http.Handler {
 		}
 		ctx, cancel := context.WithTimeout(r.Context(), 5*time.Second)
 		defer cancel()
-		device, n := "devices/"+r.PathValue("id"), rand.Text()
+		device := "devices/" + r.PathValue("id")
+		n := rand.Text()
 		m := shoal.Message{TopicName: device + "/command/" + n, Payload: body, QoS: 1}
 		reply, err := b.RequestMatching(ctx, m, "devices/+/reply/+", func(r shoal.Message) bool {
 			return r.TopicName == device+"/reply/"+n

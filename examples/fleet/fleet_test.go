@@ -72,7 +72,8 @@ func TestWithProcesses(t *testing.T) {
 	if runtime.GOOS != "linux" {
 		t.Skip("it needs several addresses of the loopback interface")
 	}
-	server, dir := testservers.Postgres(t), t.TempDir()
+	server := testservers.Postgres(t)
+	dir := t.TempDir()
 	var addresses []string
 	network := fmt.Sprintf("127.%d.%d.", 1+rand.IntN(250), rand.IntN(250))
 	for node := range 3 {

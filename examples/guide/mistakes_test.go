@@ -140,7 +140,10 @@ func mistakesInClusters(t *testing.T) map[string]string {
 	const soon = 100 * time.Millisecond
 	plain := func(*cluster.Config) {}
 	first := func(c *cluster.Config) { c.Bootstrap = true }
-	alone := func(c *cluster.Config) { c.Bootstrap, c.Join = true, nil }
+	alone := func(c *cluster.Config) {
+		c.Bootstrap = true
+		c.Join = nil
+	}
 	expect := func(n int) node { return func(c *cluster.Config) { c.ExpectNodes = n } }
 	key := func(b byte) node {
 		return func(c *cluster.Config) { c.GossipKeys = [][]byte{bytes.Repeat([]byte{b}, 32)} }

@@ -165,7 +165,8 @@ func (p *Publisher) List(ctx context.Context, cursor string, limit int) (Page, e
 	var page Page
 	page.Total, _ = p.schedule.totalsWithout("")
 	limit = min(max(limit, 1), 1000)
-	slots, size := p.schedule.after(cursor, limit+1), int64(0)
+	slots := p.schedule.after(cursor, limit+1)
+	size := int64(0)
 	for i, s := range slots {
 		size += s.size
 		if i == limit || size > 16<<20 {

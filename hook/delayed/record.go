@@ -60,8 +60,10 @@ func (m *Message) encode() ([]byte, error) {
 
 func decode(record shoal.Record) (Message, error) {
 	r := codec.NewReader(record.Value)
-	version, m := r.Byte(), Message{ID: record.Key, Due: time.Unix(0, int64(r.Uint()))}
-	m.Message.Publisher, m.Key = r.String(), r.String()
+	version := r.Byte()
+	m := Message{ID: record.Key, Due: time.Unix(0, int64(r.Uint()))}
+	m.Message.Publisher = r.String()
+	m.Key = r.String()
 	packet, err := packets.Read(bytes.NewReader(r.Rest()), packets.V5, len(record.Value))
 	p, ok := packet.(*packets.Publish)
 	if version != recordVersion || err != nil || !ok {
@@ -69,6 +71,8 @@ func decode(record shoal.Record) (Message, error) {
 			record.Key)
 	}
 	m.Message.TopicName, m.Message.Payload = p.TopicName, p.Payload
-	m.Message.QoS, m.Message.Retain, m.Message.Properties = p.QoS, p.Retain, p.Properties
+	m.Message.QoS = p.QoS
+	m.Message.Retain = p.Retain
+	m.Message.Properties = p.Properties
 	return m, nil
 }

@@ -82,12 +82,15 @@ func (p *Publisher) lead(ctx context.Context, b *shoal.Broker, turn *shoal.Subsc
 	})
 	// position is that of the last message that was tried. Earlier ones are tried again after
 	// retryInterval, so that a message that is refused holds up no others.
-	position, began := "", time.Now()
+	position := ""
+	began := time.Now()
 	for ctx.Err() == nil {
 		if time.Since(began) >= retryInterval {
-			position, began = "", time.Now()
+			position = ""
+			began = time.Now()
 		}
-		wait, next := retryInterval, p.schedule.after(position, batchLen)
+		wait := retryInterval
+		next := p.schedule.after(position, batchLen)
 		if len(next) > 0 {
 			wait = min(wait, time.Until(next[0].due))
 		}
@@ -98,7 +101,8 @@ func (p *Publisher) lead(ctx context.Context, b *shoal.Broker, turn *shoal.Subsc
 			}
 			if refused != nil {
 				p.cfg.Logger.Warn("a delayed message was refused, and is tried again", "error", refused)
-				position, began = last, time.Now()
+				position = last
+				began = time.Now()
 			}
 			continue
 		}
@@ -120,7 +124,8 @@ type dueMessage struct {
 // position of the last slot, and the error of a message that stays.
 func (p *Publisher) publishBatch(ctx context.Context, b *shoal.Broker, slots []*slot,
 ) (last string, refused error) {
-	byPublisher, size := make(map[string][]dueMessage), int64(0)
+	byPublisher := make(map[string][]dueMessage)
+	size := int64(0)
 	for _, s := range slots {
 		size += s.size
 		if last != "" && (time.Until(s.due) > 0 || size > batchBytes) {

@@ -60,7 +60,9 @@ func (c *schedule) set(id string, s *slot) {
 func (c *schedule) replace(other *schedule) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.slots, c.byID, c.bytes = other.slots, other.byID, other.bytes
+	c.slots = other.slots
+	c.byID = other.byID
+	c.bytes = other.bytes
 }
 
 // after returns up to n slots that follow a position.

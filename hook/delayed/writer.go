@@ -131,7 +131,8 @@ func (w *writer) next() []write {
 func (w *writer) remove(n int) (gathered <-chan struct{}) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	w.gathered, w.expected = make(chan struct{}), len(w.queue)
+	w.gathered = make(chan struct{})
+	w.expected = len(w.queue)
 	for i := range n {
 		w.bytes -= w.queue[i].size()
 	}

@@ -101,7 +101,8 @@ func (h *Hook) InterceptConnect(_ context.Context, e *shoal.ConnectEvent) error 
 		if !rule.For.has(&e.Client) {
 			continue
 		}
-		r, err := all.shared[i], error(nil)
+		r := all.shared[i]
+		var err error
 		if r == nil {
 			r, err = rule.of(&e.Client)
 		}

@@ -86,7 +86,8 @@ func (sm *stateMachine) Admits(node membership.Node) error {
 	if sm.migration.isPending() {
 		return nil // the migration checks the members
 	}
-	required, own := sm.State().Store().Sessions, node.Attributes[membership.AttributeSessions]
+	required := sm.State().Store().Sessions
+	own := node.Attributes[membership.AttributeSessions]
 	if required == "" || own == required {
 		return nil
 	}

@@ -40,7 +40,8 @@ func (n *clusterNode) OwnSession(ctx context.Context, id string) (*engine.Sessio
 
 // ImportSessions implements backup.Node. It restores the sessions as a cold start does.
 func (n *clusterNode) ImportSessions(ctx context.Context, list []engine.FailoverSession) error {
-	j, ids := joinAttempt{n, n.JoinIndex()}, make([]string, len(list))
+	j := joinAttempt{n, n.JoinIndex()}
+	ids := make([]string, len(list))
 	for i := range list {
 		ids[i] = list[i].ClientID
 	}

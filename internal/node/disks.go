@@ -98,7 +98,8 @@ func (n *clusterNode) hearRoom(_ context.Context, from string, request []byte) (
 // limitBacklog records the room of a node's disk, and applies the limit of the smallest one.
 func (n *clusterNode) limitBacklog(node string, room int64) {
 	bytes, _ := n.b.BacklogBytes()
-	d, now := &n.disks, time.Now()
+	d := &n.disks
+	now := time.Now()
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	if d.limits == nil {

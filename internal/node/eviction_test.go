@@ -111,7 +111,8 @@ func TestOutdatedSessionSendsNoUnstoredMessage(t *testing.T) {
 			n := newTestNode(t)
 			defer n.cancel()
 			c := n.awaitingPubRec()
-			s, r := *c.Internals().S, n.logStore
+			s := *c.Internals().S
+			r := n.logStore
 			*c.Internals().Writing = true // what is sent stays in the outbox
 			lockSession(s)
 			s.Queue().Hold(true, 1)
@@ -196,7 +197,8 @@ func TestSessionThatEndsOnAnEvictedNodeIsNotForgotten(t *testing.T) {
 func TestNoFailureBeginsBeforeReroutingHasEnded(t *testing.T) {
 	n := newTestNode(t, "x")
 	defer n.cancel()
-	r, p := n.Forwarder.Internals().Rerouting, n.Forwarder.Peer("x")
+	r := n.Forwarder.Internals().Rerouting
+	p := n.Forwarder.Peer("x")
 	var running sync.WaitGroup
 	defer running.Wait()
 	*r.Internals().Busy = true
@@ -215,7 +217,8 @@ func TestNoFailureBeginsBeforeReroutingHasEnded(t *testing.T) {
 func TestBatchIsNotAcceptedIfTheNodeIsEvictedMeanwhile(t *testing.T) {
 	for _, up := range []bool{true, false} {
 		n := newTestNode(t, "x")
-		s, accepted := n.subscriber("m", "t"), false
+		s := n.subscriber("m", "t")
+		accepted := false
 		batch := batchOf(engine.RoutedFixture{Packet: &packets.Publish{TopicName: "t", QoS: 1}, Publisher: "p"}.Build())
 		var receiving sync.WaitGroup
 		lockSession(s)
@@ -409,13 +412,15 @@ func TestNoAcknowledgementIfTheLeaseMayHaveEnded(t *testing.T) {
 		s := n.subscriber("pub", "t")
 		n.connect(s)
 		c := *s.Internals().Conn
-		*c.Internals().S, *c.Internals().Version = s, packets.V5
+		*c.Internals().S = s
+		*c.Internals().Version = packets.V5
 		batch := n.b.NewBatch()
 		*batch.Internals().Conn = c
 		for id := range uint16(3) {
 			p := packets.Publish{TopicName: "t", QoS: 1, PacketID: id + 1}
 			batch.Routed().Internals().Begin(&p, "pub", s, batch)
-			*batch.Routed().Internals().Joins, *batch.Routed().Internals().LeaseEpoch = true, n.Member.Internals().Epoch.Load()
+			*batch.Routed().Internals().Joins = true
+			*batch.Routed().Internals().LeaseEpoch = n.Member.Internals().Epoch.Load()
 			n.Forwarder.Peer("x").Send(batch, nil)
 			c.Internals().JoinRun(batch, id+1)
 		}

@@ -68,7 +68,9 @@ type failovers struct {
 }
 
 func (q *failovers) init(n *clusterNode) {
-	q.n, q.idle, q.wake = n, make(chan struct{}), make(chan struct{}, 1)
+	q.n = n
+	q.idle = make(chan struct{})
+	q.wake = make(chan struct{}, 1)
 }
 
 // add queues failovers that belong together. It is called on Apply's goroutine, or within
@@ -160,7 +162,8 @@ func (q *failovers) awaitDone(ctx context.Context, index uint64) error {
 func (q *failovers) until(ctx context.Context, enough func() bool) error {
 	for {
 		q.mu.Lock()
-		ok, idle := enough(), q.idle
+		ok := enough()
+		idle := q.idle
 		q.mu.Unlock()
 		if ok {
 			return nil
@@ -204,7 +207,9 @@ func (q *failovers) run() {
 		q.mu.Lock()
 		var f *failover
 		if len(q.queue) > 0 {
-			f, q.queue, q.busy = q.queue[0], q.queue[1:], true
+			f = q.queue[0]
+			q.queue = q.queue[1:]
+			q.busy = true
 			q.restoring = f.index
 		}
 		q.mu.Unlock()

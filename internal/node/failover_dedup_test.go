@@ -464,7 +464,8 @@ func TestNextSuccessorKnowsWhatTheFirstSuccessorSentLate(t *testing.T) {
 	}
 	reserved, later := entry(1), entry(2)
 	reserved.Share = "$share/g/t"
-	later.State, later.PacketID = core.Sent, 2
+	later.State = core.Sent
+	later.PacketID = 2
 	k.Add(reserved)
 	k.Add(later)
 

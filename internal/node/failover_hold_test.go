@@ -41,7 +41,8 @@ func TestHeldMessagesStayInOrder(t *testing.T) {
 		s := n.newSession("s")
 		sub, err := n.b.Internals().ParseSubscription(&packets.Subscription{TopicFilter: "t", QoS: 1}, nil)
 		require.NoError(t, err)
-		*sub.Internals().S, *s.Internals().FailoverIndex = s, 9
+		*sub.Internals().S = s
+		*s.Internals().FailoverIndex = 9
 		_, err = s.Internals().Subscribe(sub)
 		require.NoError(t, err)
 		var hold func(payload string, returned bool)
@@ -219,7 +220,8 @@ func TestHeldMessageIsDeliveredUnlessItIsForAnUnreadSession(t *testing.T) {
 			n := newTestNode(t)
 			m := n.restoreWith(nil, "t", name)
 			m.FinishRestore()
-			n.failovers.busy, h.wait = true, waitForOne()
+			n.failovers.busy = true
+			h.wait = waitForOne()
 			if late {
 				n.failovers.markUnreadable(unread)
 			}
@@ -238,7 +240,8 @@ func TestMessageForAnUnreadSessionIsRefusedAlthoughTheStoreRecovers(t *testing.T
 	defer n.cancel()
 	q := &n.failovers
 	q.markUnreadable([]*fsm.Session{{Subscriptions: fsm.SubscriptionsOf(map[string][]byte{"t": nil})}})
-	x, a := q.unreadable.Load(), waitForOne()
+	x := q.unreadable.Load()
+	a := waitForOne()
 	q.markReadable()
 	q.refuseOrDeliver(x, heldMessage{msg: &core.Message{TopicName: "t", QoS: 1}, failoverIndex: 5, wait: a})
 	require.True(t, a.Result().IsError())

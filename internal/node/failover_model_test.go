@@ -28,7 +28,8 @@ func TestOrderWhateverIsLost(t *testing.T) {
 	if text := os.Getenv("ORDER_SEED"); text != "" {
 		seed, err := strconv.ParseUint(text, 10, 64)
 		require.NoError(t, err, "ORDER_SEED")
-		from, n = seed, 1
+		from = seed
+		n = 1
 	}
 	for seed := from; seed < from+n && !t.Failed(); seed++ {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {

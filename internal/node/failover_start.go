@@ -62,7 +62,8 @@ func (n *clusterNode) peerIsIdle(ctx context.Context, node string, index uint64)
 		answer, err := n.Ask(ctx, node, inFlightRequest, codec.AppendUint(nil, index))
 		if err == nil {
 			r := codec.NewReader(answer)
-			applied, inFlight := r.Uint(), r.Bool()
+			applied := r.Uint()
+			inFlight := r.Bool()
 			// A batch from an earlier run of the node may wait here. It is refused only when this
 			// node has applied the restart.
 			return r.Err() == nil && !inFlight && n.failovers.AwaitIndex(ctx, applied) == nil

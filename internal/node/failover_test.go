@@ -192,7 +192,8 @@ func TestChangesOfANodeThatWasEvictedAreCancelled(t *testing.T) {
 			before(n.persistentSession("m"))
 			p := commandRecorder{n.stub(), new([][]byte)}
 			n.useCluster(p)
-			r, a := n.logStore, ack.NewPending(nil)
+			r := n.logStore
+			a := ack.NewPending(nil)
 			r.Await(a, ack.DurabilityQuorum)
 			var result packets.ReasonCode
 			a.Then(func(code packets.ReasonCode) { result = code })
@@ -300,7 +301,8 @@ func (s *testNode) becomeSuccessor() *engine.Session {
 // successor. The restored session lacks the message, so it must take it when the sender gives it to
 // the successor, and only then. See TestChaos with the seed 1798329676326103.
 func TestRestoredSessionHasNothingOfAFailedMove(t *testing.T) {
-	o, to := &core.Origin{PacketID: 7, At: 3}, dedup.Recipient{Kind: dedup.Session, Name: "m"}
+	o := &core.Origin{PacketID: 7, At: 3}
+	to := dedup.Recipient{Kind: dedup.Session, Name: "m"}
 	for _, order := range []string{
 		"install discard restore reroute",
 		"install restore discard reroute",
@@ -375,7 +377,8 @@ func TestRestoredSessionReplacesOneThatArrivesMeanwhile(t *testing.T) {
 			n := newTestNode(t, "x")
 			defer n.cancel()
 			first, successor := n.newSession("m"), n.newSession("m")
-			*first.Internals().Phase, *successor.Internals().Phase = other, engine.PhaseRestoring
+			*first.Internals().Phase = other
+			*successor.Internals().Phase = engine.PhaseRestoring
 			n.register(first)
 			n.Cluster.Internals().PutRestored(nil, successor)
 			require.Equal(t, stays, n.b.Sessions().Get("m") == first)
@@ -410,7 +413,8 @@ func TestConnectDoesNotOvertakeTheFailover(t *testing.T) {
 func TestMoveNoticesAFailoverThatBeginsMeanwhile(t *testing.T) {
 	n := newTestNode(t, "x")
 	defer n.cancel()
-	old, result := n.newSession("m"), make(chan error, 1)
+	old := n.newSession("m")
+	result := make(chan error, 1)
 	n.register(old)
 	lockSession(old)
 	go func() { result <- n.Cluster.Internals().PutArriving(n.newSession("m")) }()
@@ -424,7 +428,8 @@ func TestMoveNoticesAFailoverThatBeginsMeanwhile(t *testing.T) {
 // Guarantee 5: a moving session was replaced before it could forget the earlier deliveries. They
 // are those of the restored session by now.
 func TestReplacedSessionForgetsNoDeliveries(t *testing.T) {
-	o, to := &core.Origin{PacketID: 7, At: 3}, dedup.Recipient{Kind: dedup.Session, Name: "m"}
+	o := &core.Origin{PacketID: 7, At: 3}
+	to := dedup.Recipient{Kind: dedup.Session, Name: "m"}
 	n := newTestNode(t, "x")
 	defer n.cancel()
 	replaced := n.newSession("m")

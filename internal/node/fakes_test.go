@@ -167,7 +167,8 @@ type deferredCluster struct {
 }
 
 func (a deferredCluster) ProposeAsync(cmd []byte, done func(any, error)) {
-	*a.commands, *a.done = append(*a.commands, cmd), append(*a.done, done)
+	*a.commands = append(*a.commands, cmd)
+	*a.done = append(*a.done, done)
 }
 
 // apply applies the commands that were proposed since the last call, and returns their size.

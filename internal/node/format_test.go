@@ -69,7 +69,8 @@ func formatOfRequests(t *testing.T, f *formattest.File) {
 	check := func(name string, kind byte, send func(ctx context.Context, n *clusterNode)) {
 		ctx, cancel := context.WithCancel(t.Context())
 		defer cancel()
-		n, sent := newTestNode(t, "other").clusterNode, make(chan []byte, 1)
+		n := newTestNode(t, "other").clusterNode
+		sent := make(chan []byte, 1)
 		n.State().Facts().Placements["client"] = &fsm.Placement{Owner: "other", FailoverIndex: 301}
 		n.State().Facts().Store.MirrorWriter = "other"
 		*n.State().Facts().MembershipIndex = 302
@@ -164,7 +165,8 @@ func formatOfStore(t *testing.T, f *formattest.File) {
 	op := retain.OpFor(formattest.Message())
 	f.Op("retained message", op.Space, op.Key, op.Value)
 
-	n, lock := newBareNode(t), fsm.LockFor("client", formattest.Entry())
+	n := newBareNode(t)
+	lock := fsm.LockFor("client", formattest.Entry())
 	n.Facts().Placements["client"] = &fsm.Placement{Node: "self", Epoch: 501, Will: []byte("will")}
 	f.Bytes("wills", n.n.Mirror().Wills("client"))
 	n.Apply(1, "self", fsm.RestoreLockCommand(lock.Append(nil)))

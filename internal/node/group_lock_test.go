@@ -54,7 +54,8 @@ func TestSuccessorKeepsWhatTheSessionHasLocked(t *testing.T) {
 // before the sender of the message has an answer, which then gives it to another member.
 func TestMessagesOfASessionThatHasMovedMayHaveCopies(t *testing.T) {
 	from, n := newTestNode(t, "x"), newTestNode(t, "x")
-	old, e := from.subscriber("m", testGroup), copyNeedingLock(0, 1)
+	old := from.subscriber("m", testGroup)
+	e := copyNeedingLock(0, 1)
 	e.Redelivered = false
 	old.Queue().Push(e)
 	r := transferOf(t, old, 0, 0)

@@ -101,7 +101,10 @@ func (n *clusterNode) askDeliveredOnce(ctx context.Context, node string, req []b
 
 // serveGroupHas answers CallGroupHas.
 func (n *clusterNode) serveGroupHas(ctx context.Context, r *codec.Reader) ([]byte, error) {
-	index, publisher, group, o := r.Uint(), r.String(), r.String(), record.ReadOrigin(r)
+	index := r.Uint()
+	publisher := r.String()
+	group := r.String()
+	o := record.ReadOrigin(r)
 	if r.Err() != nil {
 		return nil, r.Err()
 	}

@@ -78,7 +78,8 @@ func TestRedeliveredMessageIsPossiblyDelivered(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			n := newTestNode(t, "x")
 			n.State().SetRoute("x", testGroup, fsm.Members{All: 1, Online: 1})
-			c.e.QoS, c.e.Share = max(1, c.e.QoS), testGroup
+			c.e.QoS = max(1, c.e.QoS)
+			c.e.Share = testGroup
 			c.e.Msg = &core.Message{TopicName: "t", QoS: c.e.QoS}
 			n.redeliver(c.e)
 			batches := n.takeBatches()
@@ -153,7 +154,8 @@ func TestMemberThatGetsItsOwnRedeliveryHasItOnce(t *testing.T) {
 			stored.Subscriptions = fsm.SubscriptionsOf(map[string][]byte{testGroup: engine.AppendSubscription(nil,
 				engine.SubscriptionFixture{Filter: testGroup, QoS: 2}.Build())})
 			for i, e := range []core.Entry{tc.first, tc.second} {
-				e.Seq, e.Msg = uint64(1+i), &core.Message{
+				e.Seq = uint64(1 + i)
+				e.Msg = &core.Message{
 					ID:        engine.MsgID{Origin: 5, Number: 7},
 					Publisher: "p", TopicName: "t", QoS: 2,
 				}
@@ -267,7 +269,10 @@ func TestSuccessorRemovesTheSecondCopyOfARedelivery(t *testing.T) {
 			n := newTestNode(t)
 			m := n.subscriber("m", testGroup)
 			msg := &core.Message{ID: engine.MsgID{Origin: 5, Number: 7}, TopicName: "t", QoS: 2}
-			first.Seq, first.Msg, first.QoS, first.Share = 1, msg, 2, testGroup
+			first.Seq = 1
+			first.Msg = msg
+			first.QoS = 2
+			first.Share = testGroup
 			m.Queue().Resume(first)
 			m.Queue().Resume(core.Entry{
 				Seq: 2, Msg: msg, QoS: 2, Share: testGroup, State: core.Sent, PacketID: 2,
@@ -488,7 +493,8 @@ func TestRedeliveryDoesNotOpenAnExchangeAgain(t *testing.T) {
 		"held": func(n *testNode) { n.failovers.finish() },
 		"relayed": func(n *testNode) {
 			m := n.failovers.held[0].msg // what routing has made of the entry
-			n.failovers.held, n.failovers.busy = nil, false
+			n.failovers.held = nil
+			n.failovers.busy = false
 			n.deliverRelayed(&relay{group: testGroup, msg: m, attempt: 1})
 		},
 	} {

@@ -193,8 +193,11 @@ func (n *clusterNode) tryAllNodes(rl *relay) (done bool, code packets.ReasonCode
 		return true, packets.Success
 	}
 	index := n.AppliedIndex()
-	mayChange, full, here := n.failovers.inProgress(), false, false
-	waiting, unwanted := n.countRelays(rl.queue()), metrics.DropSessionEnded
+	mayChange := n.failovers.inProgress()
+	full := false
+	here := false
+	waiting := n.countRelays(rl.queue())
+	unwanted := metrics.DropSessionEnded
 	asked := []string{n.Name()}
 	for {
 		entered := n.Routing().Enter()
@@ -357,7 +360,10 @@ func relayRequest(applied uint64, rl *relay) []byte {
 func (n *clusterNode) serveRelay(ctx context.Context, node string,
 	r *codec.Reader,
 ) ([]byte, error) {
-	index, from, group, possiblyDelivered := r.Fixed64(), r.Uint(), r.String(), r.Bool()
+	index := r.Fixed64()
+	from := r.Uint()
+	group := r.String()
+	possiblyDelivered := r.Bool()
 	attempt := r.Fixed64()
 	m := record.ReadMessage(r)
 	lastResort := r.More() && r.Bool()

@@ -292,7 +292,8 @@ func TestMessageIsRelayedIfTheLastMemberLeavesMeanwhile(t *testing.T) {
 	m := n.subscriber("m", testGroup)
 	batch := batchOf(engine.RoutedFixture{Packet: &packets.Publish{TopicName: "t", QoS: 1}, Publisher: "p"}.Build(), testGroup)
 
-	g, accepted := n.b.Groups().Get(testGroup), make(chan error, 1)
+	g := n.b.Groups().Get(testGroup)
+	accepted := make(chan error, 1)
 	g.Internals().Mu.Lock()
 	go n.machine().Receive("x", batch, func(err error) { accepted <- err })
 	awaitCallOf(t, "(*Group).Count")

@@ -73,7 +73,8 @@ func TestRelayedAndSentAgain(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			n := newTestNode(t, "x")
 			m := pass(t, n)
-			a, answered := ack.NewPending(nil), false
+			a := ack.NewPending(nil)
+			answered := false
 			a.OnDone(func(code packets.ReasonCode) { answered = code == packets.Success })
 			r := engine.RoutedFixture{Packet: &packets.Publish{TopicName: "t", QoS: 1}, ID: msg.ID, GroupsOnly: true}.Build()
 			n.Forwarder.Peer("x").Internals().Forward(forward.OutgoingBatchFixture{
@@ -220,12 +221,14 @@ func TestWhatTheFailedNodeHadDealtWith(t *testing.T) {
 				},
 				{Msg: &core.Message{ID: id(5, 7), TopicName: "t", QoS: 1}},
 			} {
-				e.Seq, e.QoS = uint64(1+seq), 1
+				e.Seq = uint64(1 + seq)
+				e.QoS = 1
 				stored.Entries = append(stored.Entries, e)
 			}
 			s := n.RestoreSession(&engine.FailoverSession{ClientID: "s", Stored: stored, Placement: fsm.Placement{FailoverIndex: 3}})
 			seen := s.Queue().Len()
-			tc.m.TopicName, tc.m.QoS = "t", 1
+			tc.m.TopicName = "t"
+			tc.m.QoS = 1
 			a := ack.NewPending(func(packets.ReasonCode) {})
 			if !early {
 				s.FinishRestore()

@@ -35,7 +35,8 @@ func TestRelayOfAPublisherDoesNotWaitForOthers(t *testing.T) {
 				n.State().SetRoute("x", testGroup, fsm.Members{All: 1, Online: 1})
 				n.useCluster(slowCalls{n.Replicator(), c.call, c.err})
 				relayed := func(redelivery bool) <-chan packets.ReasonCode {
-					batch, done := n.b.NewBatch(), make(chan packets.ReasonCode, 1)
+					batch := n.b.NewBatch()
+					done := make(chan packets.ReasonCode, 1)
 					defer batch.Release()
 					batch.BeginWaiting(&core.Message{ID: n.b.NewID(), TopicName: "t", QoS: 1}, sequence.ID{}, false)
 					if redelivery {

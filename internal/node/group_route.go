@@ -104,7 +104,8 @@ func (n *clusterNode) RouteGroup(batch *engine.Batch, name string) (found bool) 
 // chosen this one. It relays the message if the last member here has left meanwhile, or is
 // offline while another node has one online. It drops the message only for lack of room.
 func (n *clusterNode) receiveForGroup(batch *engine.Batch, name string) {
-	local, qos := n.b.Groups().Get(name), batch.Routed().QoS()
+	local := n.b.Groups().Get(name)
+	qos := batch.Routed().QoS()
 	if here := local.Count(); here.Online > 0 || (here.Queuing > 0 && !n.GroupOnline(name)) {
 		if n.b.DeliverShared(batch, local) {
 			return

@@ -143,7 +143,8 @@ func TestRefusedChangesOfAnEndedSessionAreRepeated(t *testing.T) {
 func TestEvictedNodeDoesNotWriteAnEndedSessionAgain(t *testing.T) {
 	n := mirrorNode(t, new(emptyStore))
 	s := n.newSession("m")
-	*s.Internals().Phase, *s.Internals().Durable = engine.PhaseEnded, true
+	*s.Internals().Phase = engine.PhaseEnded
+	*s.Internals().Durable = true
 	n.register(s)
 	n.endTerm()
 	_, err := n.RewriteSessions(t.Context(), "")
@@ -183,7 +184,8 @@ func TestMessageThatMayBeDroppedHasABatchOfItsOwnKind(t *testing.T) {
 	batch := n.b.NewBatch()
 	for _, mayDrop := range []bool{false, true} {
 		n.b.Internals().PrepareRedelivery(batch, &core.Entry{Msg: &core.Message{TopicName: "t", QoS: 1}}, nil)
-		*batch.Routed().Internals().GroupsOnly, *batch.Routed().Internals().MayDrop = true, mayDrop
+		*batch.Routed().Internals().GroupsOnly = true
+		*batch.Routed().Internals().MayDrop = mayDrop
 		n.Forwarder.Peer("x").Send(batch, []string{testGroup})
 	}
 	batch.Release()

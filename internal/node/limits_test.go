@@ -72,8 +72,9 @@ func TestNamesOfReplacedNodesAreForgotten(t *testing.T) {
 		for i := range 4 * fsm.MaxFailedNodes {
 			node := membership.Node{Name: fmt.Sprint("pod-", i)}
 			sm.NodeUp(index, node)
-			_, err := sm.Apply(index+1, node.Name,
-				fsm.AppendRoute(fsm.RoutesCommand(index), "t", fsm.Members{All: 1})), error(nil)
+			_ = sm.Apply(index+1, node.Name,
+				fsm.AppendRoute(fsm.RoutesCommand(index), "t", fsm.Members{All: 1}))
+			var err error
 			require.NoError(t, err)
 			n.publish(node.Name, "m")
 			for _, sent := range n.takeBatches() {

@@ -62,7 +62,8 @@ func (m *migration) wroteFirstFormat(name string) bool { return isFirstRelease(m
 
 // restore begins with a snapshot of the first release, or ends the procedure if state is nil.
 func (m *migration) restore(state *legacy.State) {
-	m.state, m.members = state, make(map[string]membership.Node)
+	m.state = state
+	m.members = make(map[string]membership.Node)
 	if state != nil {
 		for _, name := range state.Members() {
 			m.members[name] = membership.Node{

@@ -87,7 +87,9 @@ func (n *clusterNode) throttle(batch *engine.Batch, drain time.Duration) {
 
 // receiveOne routes one forwarded message to the sessions of this node.
 func (n *clusterNode) receiveOne(batch *engine.Batch, rd *codec.Reader, in *inbound) {
-	w, r, index := nodeBatchOf(batch), batch.Routed(), in.id.Index
+	w := nodeBatchOf(batch)
+	r := batch.Routed()
+	index := in.id.Index
 	f := &w.received
 	f.Read(rd, batch.Nano())
 	if rd.Err() != nil {

@@ -56,7 +56,8 @@ func newLogModel(t *testing.T, seed uint64) *logModel {
 	m.Facts().Placements["c"] = &fsm.Placement{Node: "self", Owner: "self", Epoch: 1, MovedEpoch: 1}
 	m.limits = *m.n.b.Internals().Limits.Load().Internals().Core
 	if seed%2 == 1 {
-		m.limits.QueuedMessages, m.limits.DropOldest = 6, seed%4 == 1
+		m.limits.QueuedMessages = 6
+		m.limits.DropOldest = seed%4 == 1
 	}
 	m.s = m.session()
 	setEpoch(m.s, 1)
@@ -161,7 +162,8 @@ func (m *logModel) failOver() {
 	if in == nil || m.IntN(3) > 0 {
 		return
 	}
-	*m.s.Internals().Changes, m.reserved = nil, nil
+	*m.s.Internals().Changes = nil
+	m.reserved = nil
 	m.n.b.Sessions().Internals().Remove(m.s)
 	m.s = m.n.RestoreSession(in)
 	m.s.Queue().SetLimits(&m.limits)

@@ -92,7 +92,8 @@ func TestLargeMessagesAreReplicatedInTurn(t *testing.T) {
 	c := deferredCluster{commands: new([][]byte), done: new([]func(any, error))}
 	n.useCluster(c)
 	n.State().Facts().Placements["s"] = &fsm.Placement{Node: "self", Owner: "self"}
-	s, r := n.newSession("s"), n.logStore
+	s := n.newSession("s")
+	r := n.logStore
 	makePersistent(s)
 	s.Queue().Attach(core.Conn{Version: packets.V5, ReceiveMaximum: 2})
 	r.Meta(s)
@@ -231,7 +232,8 @@ func TestWaitForTheNextGroupFailsWithThePresentOne(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := newTestNode(t)
 		n.cancel()
-		r, a := n.logStore, ack.NewPending(nil)
+		r := n.logStore
+		a := ack.NewPending(nil)
 		n.persistentSession("m")
 		g := r.Internals().Propose()
 		r.Await(a, ack.DurabilityFsync)
@@ -331,7 +333,8 @@ func TestMessageOfWhichOnlyThisNodeKnowsWaitsWithoutSpinning(t *testing.T) {
 		n.b.Internals().Journal.Store = countedWaits{n.b.Internals().Journal.Store, waits}
 		n.State().Facts().Placements["m"] = &fsm.Placement{Node: "self", Owner: "self"}
 		n.State().SetRoute("x", testGroup, fsm.Members{All: 1, Online: 1})
-		m, origin := n.subscriber("m", testGroup), &core.Origin{PacketID: 7, At: 3}
+		m := n.subscriber("m", testGroup)
+		origin := &core.Origin{PacketID: 7, At: 3}
 		n.State().Delivered.Take("pub", origin, dedup.GroupOf(testGroup), true)
 		m.Queue().Push(core.Entry{
 			QoS: 1, Share: testGroup, Fresh: true,

@@ -122,7 +122,8 @@ func TestForwardWhileStopping(t *testing.T) {
 		beginPublish(batch, &p, "publisher")
 		n.stampRouted(batch)
 		n.Forwarder.Peer("x").Send(batch, nil)
-		a, code := batch.Routed().Wait(), packets.Success
+		a := batch.Routed().Wait()
+		code := packets.Success
 		a.OnDone(func(c packets.ReasonCode) { code = c })
 		batch.Release()
 		a.Finish(packets.Success)

@@ -26,7 +26,8 @@ import (
 // Route sends the message in the batch to the other nodes that have subscribers, and to one member
 // of each matching shared group, on any node. It reports whether there were any recipients.
 func (n *clusterNode) Route(batch *engine.Batch) (matched bool) {
-	w, r := nodeBatchOf(batch), batch.Routed()
+	w := nodeBatchOf(batch)
+	r := batch.Routed()
 	w.sends = w.sends[:0]
 	var groups []string
 	var held []uint64 // the membership indexes whose restored sessions match
@@ -163,7 +164,9 @@ func nodeBatchOf(batch *engine.Batch) *nodeBatch {
 }
 
 func (w *nodeBatch) Reset() {
-	w.received, w.store = engine.Forwarded{}, storeView{} // they refer to a batch
+	// Both refer to a batch.
+	w.received = engine.Forwarded{}
+	w.store = storeView{}
 	w.remote.Forget()
 	clear(w.shares[:cap(w.shares)])
 }
@@ -220,7 +223,8 @@ func (m *remoteRoutes) hold(index uint64, self string, filters []string) {
 			if !ok || err != nil {
 				continue
 			}
-			r.Group, r.Filter = name, s.Filter
+			r.Group = name
+			r.Filter = s.Filter
 		}
 		rt := route{Route: r, failoverIndex: index}
 		m.index.Load().Add(r.Filter, rt)

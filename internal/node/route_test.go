@@ -30,7 +30,8 @@ func TestFailureWhileAMessageIsMatched(t *testing.T) {
 	for i := range 30 {
 		n := newTestNode(t, "x", "y", "z")
 		n.State().SetRoute("x", "+", fsm.Members{All: 1})
-		index, y := n.remote.index.Load(), n.Forwarder.Peer("y")
+		index := n.remote.index.Load()
+		y := n.Forwarder.Peer("y")
 		for range many {
 			index.Add("t", route{Route: &fsm.Route{Node: "y", Filter: "t"}, peer: y})
 		}
@@ -80,7 +81,8 @@ func TestRoutesOfRestoredSessionsStayUntilTheirSuccessorHasThem(t *testing.T) {
 			for ; n.State().PlanFailover("y", "x").SuccessorOf(id) != "x"; id += "i" {
 			}
 			stored := n.State().StoreForTest(id)
-			stored.Expiry, stored.Subscriptions = 60, fsm.SubscriptionsOf(map[string][]byte{"t": {}, testGroup: {}})
+			stored.Expiry = 60
+			stored.Subscriptions = fsm.SubscriptionsOf(map[string][]byte{"t": {}, testGroup: {}})
 			n.State().Facts().Placements[id] = &fsm.Placement{Node: "y", Owner: "y", Epoch: 1}
 			n.State().SetRoute("x", "of others", one)
 			sm.NodeDown(9, membership.Node{Name: "y"}, "x")
@@ -118,7 +120,8 @@ func TestAnnouncementsTellWhatRestoredSessionsTheyCount(t *testing.T) {
 	require.EqualValues(t, 6, q.RestoredIndex())
 	q.advance(9)
 	require.EqualValues(t, 6, q.RestoredIndex())
-	q.queue, q.restoring = q.queue[2:], 7
+	q.queue = q.queue[2:]
+	q.restoring = 7
 	require.EqualValues(t, 6, q.RestoredIndex())
 	q.markRestored()
 	require.EqualValues(t, 8, q.RestoredIndex())
@@ -197,7 +200,8 @@ func (c *quorumSwitch) Propose(context.Context, []byte) (any, error) {
 // when the majority is back. See TestChaosWithSharedStoreOnDisk with the seed 1798074237225323.
 func TestNodeServesHoweverLongItsAnnouncementTakes(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		n, cluster := newBareNode(t).n, new(quorumSwitch)
+		n := newBareNode(t).n
+		cluster := new(quorumSwitch)
 		n.useCluster(cluster)
 		defer n.cancelAndWait()
 		n.Spawn(n.Routes().Run)

@@ -19,7 +19,10 @@ func (sm *stateMachine) Serve(ctx context.Context, node string, req []byte) ([]b
 	}
 	switch kind := r.Byte(); kind {
 	case membership.CallOffer, membership.CallFetch:
-		id, epoch, cleanStart, index := r.String(), r.Uint(), r.Bool(), r.Uint()
+		id := r.String()
+		epoch := r.Uint()
+		cleanStart := r.Bool()
+		index := r.Uint()
 		stores := r.More() && r.Bool()
 		if r.Err() != nil {
 			return nil, r.Err()

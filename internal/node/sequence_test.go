@@ -91,13 +91,15 @@ func TestOfferedSessionTakesWhatItsNextOwnerCollects(t *testing.T) {
 // tells the successor that the sequence has failed, and its publisher gets an error.
 func TestSuccessorLearnsOfAFailedSequence(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		n, id := newTestNode(t, "x", "y"), sequence.ID{Origin: 4, Number: 1}
+		n := newTestNode(t, "x", "y")
+		id := sequence.ID{Origin: 4, Number: 1}
 		defer n.cancel()
 		var codes []packets.ReasonCode
 		for range 2 {
 			batch := n.b.NewBatch()
 			beginPublish(batch, &packets.Publish{TopicName: "t", QoS: 1}, "p")
-			*batch.Routed().Internals().Sequence, id.Origin = id, batch.Routed().ID().Origin
+			*batch.Routed().Internals().Sequence = id
+			id.Origin = batch.Routed().ID().Origin
 			n.Forwarder.Peer("x").Send(batch, nil)
 			a := batch.Routed().Wait()
 			batch.Release()
@@ -108,7 +110,8 @@ func TestSuccessorLearnsOfAFailedSequence(t *testing.T) {
 		n.machine().NodeDown(9, membership.Node{Name: "x"}, "y")
 		batches[1].fail()
 		synctest.Wait()
-		again, successor := n.takeBatches()[0], newTestNode(t, "x")
+		again := n.takeBatches()[0]
+		successor := newTestNode(t, "x")
 		successor.failovers.advance(9)
 		successor.machine().Receive("x", again.buf, again.done)
 		require.True(t, successor.FailedSequences().Has(id))

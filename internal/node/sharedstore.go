@@ -215,7 +215,8 @@ func (st *sharedStore) StoreNew(ctx context.Context, s *engine.Session, epoch ui
 // all who wait if this node no longer owns any one of the sessions that it has written, which need
 // not be the taker. If that error were returned, the group would get the message a second time.
 func (st *sharedStore) AwaitTaker(r *engine.Routed) {
-	a, taker := r.Pending(), r.Taker()
+	a := r.Pending()
+	taker := r.Taker()
 	if taker == nil {
 		st.AwaitDespiteFailure(a, r.Durability())
 		return

@@ -126,7 +126,8 @@ func (n *clusterNode) nextGeneration(ctx context.Context) (uint64, error) {
 
 // restoreAll restores everything that is in the store.
 func (j joinAttempt) restoreAll(ctx context.Context) error {
-	n, began := j.n, time.Now()
+	n := j.n
+	began := time.Now()
 	// The delivery locks come first, because a session must know its own before it redelivers
 	// messages.
 	if _, err := j.restoreSpace(ctx, kv.SpaceDeliveryLocks, func(r *codec.Reader) []byte {

@@ -40,7 +40,8 @@ func (u *unknownResultCluster) ProposeAsync(_ []byte, done func(any, error)) {
 // unknown. It must ask again. Otherwise it would never serve clients.
 func TestNodeAsksAgainWhetherTheStoreIsRestored(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		n, c := newTestNode(t), new(unknownResultCluster)
+		n := newTestNode(t)
+		c := new(unknownResultCluster)
 		n.useCluster(c)
 		require.NoError(t, sharedPlacement{}.begin(t.Context(), joinAttempt{n: n.clusterNode}))
 		require.Equal(t, 2, c.asked)
@@ -305,7 +306,8 @@ func TestSuccessorEndsNoSessionWhileTheStoreIsRestored(t *testing.T) {
 			n.b.Internals().Cfg.Clock = time.Now
 			n.setUp(true)
 			o := &fsm.Placement{Owner: "self", Epoch: 3, MovedEpoch: 3, FailoverIndex: 5}
-			n.State().Facts().Placements["m"], n.State().Facts().Store.Restored = o, restored
+			n.State().Facts().Placements["m"] = o
+			n.State().Facts().Store.Restored = restored
 			n.failovers.add(&failover{index: 5, failed: "x", sessions: []engine.FailoverSession{
 				{ClientID: "m", Placement: *o, Stored: new(fsm.Session)},
 			}})

@@ -49,7 +49,9 @@ const loaders = 32
 // that are not in the store, because their first CONNECT was never answered, and those that this
 // node already has.
 func (p sharedPlacement) loadFailover(f *failover) {
-	n, began, reroutableAt := p.n, time.Now(), p.n.b.Nano()
+	n := p.n
+	began := time.Now()
+	reroutableAt := p.n.b.Nano()
 	if f.coldStart {
 		reroutableAt = nothingReroutable
 	}

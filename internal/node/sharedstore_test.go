@@ -209,7 +209,9 @@ func TestOnlyTheFailureOfTheTakerIsAnError(t *testing.T) {
 				}
 			}
 			m := n.subscriber("m", testGroup)
-			*m.Internals().Expiry, *m.Internals().Fence, *m.Internals().Durable = 60, fence, true
+			*m.Internals().Expiry = 60
+			*m.Internals().Fence = fence
+			*m.Internals().Durable = true
 			j.Write(kv.SessionPrefix+"other", fence, nil, kv.Op{Space: kv.SessionPrefix + "other"})
 
 			result := make(chan packets.ReasonCode, 1)
@@ -239,7 +241,10 @@ func TestSessionThatIsMovingIsWrittenAgain(t *testing.T) {
 			n := mirrorNode(t, new(emptyStore))
 			j := n.SharedWriter().Lane("")
 			s := n.newSession("x")
-			*s.Internals().Phase, *s.Internals().Durable, *s.Internals().Expiry, *s.Internals().DisconnectedAt = p, p != engine.PhaseRestoring, 60, n.b.Now()
+			*s.Internals().Phase = p
+			*s.Internals().Durable = p != engine.PhaseRestoring
+			*s.Internals().Expiry = 60
+			*s.Internals().DisconnectedAt = n.b.Now()
 			s.Queue().Resume(core.Entry{Seq: 1, QoS: 1, Msg: &core.Message{TopicName: "t"}})
 			n.register(s)
 			_, err := n.RewriteSessions(t.Context(), "")

@@ -82,10 +82,12 @@ func (p logPages) AfterCommit(_ string, a *ack.Pending) {
 
 func (p logPages) ReadPage(_ context.Context, page spool.Page,
 ) (entries []core.Entry, through uint64, err error) {
-	through, size := page.Through, 0
+	through = page.Through
+	size := 0
 	within := fsm.Range{From: page.From, Through: page.Through}
 	err = p.n.State().EachEntry(p.n.Name(), page.ClientID, within, func(e core.Entry) bool {
-		entries, size = append(entries, e), size+e.Msg.Cost()
+		entries = append(entries, e)
+		size = size + e.Msg.Cost()
 		if page.IsFull(len(entries), size) {
 			through = e.Seq
 		}

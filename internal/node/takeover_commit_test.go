@@ -134,9 +134,12 @@ func TestSuccessorDoesNotSendWhatWasReplacedOnTheWay(t *testing.T) {
 	a.n.useCluster(p)
 	a.Facts().Placements["m"] = &fsm.Placement{Node: "self", Owner: "x", Epoch: 9}
 	s := a.n.newSession("m")
-	*s.Internals().Expiry, *s.Internals().Phase, *s.Internals().LastTransferred = 60, engine.PhaseCommitting, 2
+	*s.Internals().Expiry = 60
+	*s.Internals().Phase = engine.PhaseCommitting
+	*s.Internals().LastTransferred = 2
 	limits := *s.Internals().Limits.Internals().Core
-	limits.QueuedMessages, limits.DropOldest = 2, true
+	limits.QueuedMessages = 2
+	limits.DropOldest = true
 	s.Queue().SetLimits(&limits)
 	for seq := range uint64(2) {
 		e := core.Entry{Msg: &core.Message{TopicName: "t", QoS: 1}, Seq: seq + 1, QoS: 1}
@@ -190,7 +193,9 @@ func TestChangesBehindAFailedMoveAreCancelled(t *testing.T) {
 	a.Facts().Placements["m"] = &fsm.Placement{Node: "self", Owner: "self", Epoch: 9, MovedEpoch: 4}
 	a.StoreForTest("m")
 	s := a.n.newSession("m")
-	*s.Internals().Expiry, *s.Internals().Phase, *s.Internals().Epoch = 60, engine.PhaseCommitting, 9
+	*s.Internals().Expiry = 60
+	*s.Internals().Phase = engine.PhaseCommitting
+	*s.Internals().Epoch = 9
 	s.Internals().SetDurable(true)
 	s.Queue().Push(core.Entry{Msg: &core.Message{TopicName: "t", QoS: 1}, QoS: 1})
 	a.n.proposeChanges()

@@ -175,7 +175,8 @@ func TestMoveBeginsAgainIfRepetitionsAreUnknown(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				n, first := newTestNode(t, "x"), true
+				n := newTestNode(t, "x")
+				first := true
 				defer n.cancel()
 				s, _ := fetchFromX(n, func(kind byte, old *engine.Session) {
 					if kind == membership.CallFlush && first {

@@ -109,7 +109,8 @@ func (n *clusterNode) RetryWill(w *engine.Will) {
 		return // the successor publishes it
 	}
 	pause := w.NextPause()
-	k, ended := willKey{w.ClientID(), w.Epoch()}, make(chan struct{})
+	k := willKey{w.ClientID(), w.Epoch()}
+	ended := make(chan struct{})
 	n.mu.Lock()
 	n.willPauses[k] = ended
 	n.mu.Unlock()

@@ -168,7 +168,8 @@ func TestWillWithQoS0ComesOnce(t *testing.T) {
 				}
 				n.State().ChangeForTest(func(f fsm.Facts) {
 					due := f.Placements["ill"].Due[0]
-					due.Node, due.FailedOver = "self", true
+					due.Node = "self"
+					due.FailedOver = true
 					f.Placements["ill"] = &fsm.Placement{Due: []fsm.DueWill{due}}
 				})
 				one, zero := n.subscriber("one", "w"), n.subscriber("zero", "w")

@@ -21,7 +21,8 @@ func (f *Files) askClients(config *tls.Config) error {
 	if err != nil {
 		return err
 	}
-	config.ClientCAs, config.ClientAuth = pool, tls.RequireAndVerifyClientCert
+	config.ClientCAs = pool
+	config.ClientAuth = tls.RequireAndVerifyClientCert
 	if f.OptionalClientCert {
 		config.ClientAuth = tls.VerifyClientCertIfGiven
 	}

@@ -35,7 +35,8 @@ func issue(t *testing.T, authority tls.Certificate, serial int64) tls.Certificat
 	der, err := x509.CreateCertificate(rand.Reader, template, authority.Leaf, own.Leaf.PublicKey,
 		authority.PrivateKey)
 	require.NoError(t, err)
-	own.Certificate, own.Leaf = [][]byte{der}, nil
+	own.Certificate = [][]byte{der}
+	own.Leaf = nil
 	return own
 }
 
@@ -62,7 +63,8 @@ func TestRevokedClientsAreRefused(t *testing.T) {
 	good, bad := issue(t, authority, 7), issue(t, authority, 8)
 	files := write(t, t.TempDir(), "server")
 	list := filepath.Join(t.TempDir(), "revoked.pem")
-	files.ClientCA, files.CRLs = ca.Cert, []string{list}
+	files.ClientCA = ca.Cert
+	files.CRLs = []string{list}
 	later := time.Now().Add(time.Hour)
 	revoke(t, list, authority, later)
 	c, err := certs.Load(files)

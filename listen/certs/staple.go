@@ -55,7 +55,8 @@ func (f *Files) staple(v *versions) error {
 		return fmt.Errorf("%s: %w", f.OCSP, err)
 	}
 	own.OCSPStaple = answer
-	v.stapled, v.until = v.plain.Clone(), until
+	v.stapled = v.plain.Clone()
+	v.until = until
 	v.stapled.Certificates = slices.Clone(v.plain.Certificates)
 	v.stapled.Certificates[0] = own
 	return nil

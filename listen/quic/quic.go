@@ -101,7 +101,9 @@ func listenOn(packets net.PacketConn, config *tls.Config, o Options) (_ net.List
 // the configurations that config returns for single clients.
 func withALPN(config *tls.Config) *tls.Config {
 	c := config.Clone()
-	c.NextProtos, c.MinVersion, c.MaxVersion = []string{alpn}, tls.VersionTLS13, 0
+	c.NextProtos = []string{alpn}
+	c.MinVersion = tls.VersionTLS13
+	c.MaxVersion = 0
 	if get := config.GetConfigForClient; get != nil {
 		c.GetConfigForClient = func(h *tls.ClientHelloInfo) (*tls.Config, error) {
 			found, err := get(h)
@@ -110,7 +112,8 @@ func withALPN(config *tls.Config) *tls.Config {
 			}
 			found = found.Clone()
 			found.NextProtos = []string{alpn}
-			found.MinVersion, found.MaxVersion = tls.VersionTLS13, 0
+			found.MinVersion = tls.VersionTLS13
+			found.MaxVersion = 0
 			return found, nil
 		}
 	}

@@ -46,7 +46,8 @@ func (s *silence) look(received uint64) bool {
 	}
 	s.quiet++
 	if received != s.received {
-		s.received, s.quiet = received, 0
+		s.received = received
+		s.quiet = 0
 	}
 	s.timer.Reset(defaultIdleTimeout / looks)
 	return s.quiet >= looks

@@ -79,7 +79,8 @@ func connectedInMemory(t *testing.T, network *memnet.Network, o Options, opts []
 	require.NoError(t, err)
 	t.Cleanup(func() {
 		require.NoError(t, b.Shutdown(context.Background()))
-		_, _ = c.CloseWithError(0, ""), own.Close()
+		_ = c.CloseWithError(0, "")
+		_ = own.Close()
 		time.Sleep(time.Minute) // the library's timers end
 	})
 	s, err := c.OpenStreamSync(t.Context())

@@ -14,7 +14,8 @@ import (
 )
 
 func TestFormat(t *testing.T) {
-	dir, op := t.TempDir(), shoal.Op{Space: "space", Key: []byte("key"), Value: []byte("value")}
+	dir := t.TempDir()
+	op := shoal.Op{Space: "space", Key: []byte("key"), Value: []byte("value")}
 	formattest.Full(t, &op)
 	s := Open(dir)
 	require.NoError(t, s.Open(t.Context()))

@@ -49,7 +49,8 @@ func (g *garbage) isDue(db *badger.DB, short bool) bool {
 // startGC starts the goroutine that verifies the tables, and then gives space back. Close stops it.
 func (s *Store) startGC(db *badger.DB, unchecked []string) {
 	ctx, stop := context.WithCancel(context.Background())
-	s.stop, s.gcEnded = stop, make(chan struct{})
+	s.stop = stop
+	s.gcEnded = make(chan struct{})
 	go func() {
 		defer close(s.gcEnded)
 		s.checkRest(ctx, unchecked)

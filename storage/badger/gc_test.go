@@ -28,7 +28,8 @@ func allocated(dir string) (sum int64) {
 func TestDeletedEntriesGiveTheirSpaceBack(t *testing.T) {
 	longtest.Only(t, "writes 160 MB")
 	const commits, each, keptEvery = 140, 1000, 100
-	dir, value := t.TempDir(), make([]byte, 1100)
+	dir := t.TempDir()
+	value := make([]byte, 1100)
 	s := opened(t, dir)
 	var kept []string
 	for _, v := range [][]byte{value, nil} {

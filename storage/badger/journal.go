@@ -113,7 +113,8 @@ func decodeOp(data []byte) (*shoal.Op, error) {
 		}
 		data = data[size:]
 		if n > 0 {
-			fields[i], data = data[:n-1:n-1], data[n-1:]
+			fields[i] = data[: n-1 : n-1]
+			data = data[n-1:]
 		}
 	}
 	return &shoal.Op{Space: string(fields[0]), Key: fields[1], Value: fields[2]}, nil

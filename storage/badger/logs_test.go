@@ -47,7 +47,8 @@ func TestLargeLogOfAnEarlierRelease(t *testing.T) {
 			}
 			require.NoError(t, os.WriteFile(filepath.Join(dir, f.Name()), content, 0o600))
 		}
-		s, found := Open(dir, WithNoSync()), 0
+		s := Open(dir, WithNoSync())
+		found := 0
 		require.NoError(t, s.Open(t.Context()))
 		require.NoError(t, s.Scan(t.Context(), "s", nil, func(_, _ []byte) error {
 			found++

@@ -201,7 +201,8 @@ func (s *Store) Close() error {
 	}
 	s.mu.Lock()
 	db := s.db
-	s.db, s.closed = nil, true
+	s.db = nil
+	s.closed = true
 	s.mu.Unlock()
 	var err error
 	if db != nil && s.hasFailed() == nil {

@@ -39,7 +39,10 @@ func WithNoSync() Option { return func(o *options) { o.noSync = true } }
 // WithReserve sets how many bytes must remain free on the disk after a large Commit, because badger
 // needs them to merge its files. The default is 256 MiB, or a quarter of a smaller disk.
 func WithReserve(bytes uint64) Option {
-	return func(o *options) { o.reserve, o.hasReserve = bytes, true }
+	return func(o *options) {
+		o.reserve = bytes
+		o.hasReserve = true
+	}
 }
 
 // WithGCInterval sets how often the store rewrites log files of which at least half is unused.

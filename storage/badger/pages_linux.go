@@ -35,7 +35,8 @@ func (p *smallPages) advise(dir string) {
 		return
 	}
 	p.changed = info.ModTime()
-	logs, newest := mappedLogs(dir), make(map[string]mapping)
+	logs := mappedLogs(dir)
+	newest := make(map[string]mapping)
 	for _, m := range logs {
 		// The numbers in the names have a fixed length.
 		if ext := filepath.Ext(m.path); m.path > newest[ext].path {

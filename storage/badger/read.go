@@ -35,7 +35,9 @@ func (s *Store) read(space string, from []byte, b *batch) error {
 	if err != nil {
 		return err
 	}
-	b.data, b.entries, b.full = b.data[:0], b.entries[:0], false
+	b.data = b.data[:0]
+	b.entries = b.entries[:0]
+	b.full = false
 	return db.View(func(txn *badger.Txn) error {
 		prefix := spacePrefix(space)
 		it := txn.NewIterator(badger.IteratorOptions{Prefix: prefix})

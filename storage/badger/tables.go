@@ -36,7 +36,8 @@ func checkFiles(dir string, opt badger.Options) (unchecked []string, err error) 
 	if err != nil {
 		return nil, damaged(badger.ManifestFilename, err)
 	}
-	newest, left := uint64(0), int64(checkedAtOpen)
+	newest := uint64(0)
+	left := int64(checkedAtOpen)
 	for id := range tables {
 		path := table.NewFilename(id, dir)
 		if left <= 0 {
@@ -46,7 +47,8 @@ func checkFiles(dir string, opt badger.Options) (unchecked []string, err error) 
 		if err != nil {
 			return nil, damaged(filepath.Base(path), err)
 		}
-		newest, left = max(newest, version), left-size
+		newest = max(newest, version)
+		left = left - size
 	}
 	if err := checkUnlisted(dir, tables, newest); err != nil {
 		return nil, damaged(badger.ManifestFilename, err)

@@ -126,7 +126,8 @@ func firstVersion(path string) (uint64, error) {
 		if size <= 0 {
 			return none, nil
 		}
-		lengths[i], at = value, at+size
+		lengths[i] = value
+		at = at + size
 	}
 	const version, longest = 8, 1 << 16
 	if lengths[0] < version || lengths[0] > longest {

@@ -74,8 +74,9 @@ func (s *Store) newWriter(db *badger.DB, parts bool) *writer {
 }
 
 func (w *writer) begin() {
-	w.txn, w.base, w.puts = w.db.NewTransaction(true), w.db.NewTransaction(false),
-		make(map[string][][]byte)
+	w.txn = w.db.NewTransaction(true)
+	w.base = w.db.NewTransaction(false)
+	w.puts = make(map[string][][]byte)
 }
 
 func (w *writer) discard() {

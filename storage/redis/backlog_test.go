@@ -56,7 +56,8 @@ func TestBacklogsShareTheirBodies(t *testing.T) {
 	t.Parallel()
 	aloneAndInACluster(t, func(t *testing.T, server *testservers.Server, start func() *nodes) {
 		const sessions, messages = 6, 20
-		c, do := start(), console(t, server.Addr())
+		c := start()
+		do := console(t, server.Addr())
 		for i := range sessions {
 			sub := c.connect(i, strconv.Itoa(i), true)
 			sub.Subscribe(1, "t")
@@ -91,12 +92,14 @@ func TestBacklogsShareTheirBodies(t *testing.T) {
 func TestFullRedisCanBeDrained(t *testing.T) {
 	t.Parallel()
 	aloneAndInACluster(t, func(t *testing.T, server *testservers.Server, start func() *nodes) {
-		c, do := start(), console(t, server.Addr())
+		c := start()
+		do := console(t, server.Addr())
 		sub := c.connect(0, "sub", true)
 		sub.Subscribe(2, "t")
 		sub.Disconnect()
 		require.NoError(t, do("CONFIG", "SET", "maxmemory", "4mb").Error())
-		pub, accepted := c.connect(1, "pub", true), 0
+		pub := c.connect(1, "pub", true)
+		accepted := 0
 		code := packets.Success
 		for ; accepted < 200; accepted++ {
 			code = pub.Publish(packets.QoS(1+accepted%2), "t", body(accepted))
@@ -244,8 +247,10 @@ func TestSessionMovesInShortCalls(t *testing.T) {
 	for i := range messages {
 		require.Equal(t, packets.Success, pub.Publish(1, "t", body(i)))
 	}
-	moved, connect := c.dial(1), lasting("sub", false)
-	moved.Manual, connect.Properties.ReceiveMaximum = true, packets.Some(uint16(1))
+	moved := c.dial(1)
+	connect := lasting("sub", false)
+	moved.Manual = true
+	connect.Properties.ReceiveMaximum = packets.Some(uint16(1))
 	require.True(t, moved.Connect(connect).SessionPresent)
 	moved.Close()
 	c.stop()

@@ -293,7 +293,9 @@ type bodyPlace struct {
 
 func (s *Store) newCall(client rueidis.Client, number string, changes []change) *call {
 	c := &call{changes: changes, seen: make(map[string]struct{})}
-	tag, useReserve, size := s.tag(changes[0].space), "0", 4
+	tag := s.tag(changes[0].space)
+	useReserve := "0"
+	size := 4
 	c.attempt = s.attemptAt(tag)
 	if c.err == nil && c.shard.memory.hasReserve() {
 		useReserve = "1"
@@ -309,7 +311,8 @@ func (s *Store) newCall(client rueidis.Client, number string, changes []change) 
 	for i := range changes {
 		ch := &changes[i]
 		tag := s.tag(ch.space)
-		guard, fence := tag+fenceSuffix, ""
+		guard := tag + fenceSuffix
+		fence := ""
 		if ch.fenced {
 			fence = digits(ch.fence.Epoch) + digits(ch.fence.Step)
 		} else {

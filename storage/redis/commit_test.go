@@ -48,7 +48,8 @@ func commitPaged(t *testing.T, st *redis.Store, ops ...shoal.PagedOp) {
 func TestBodyIsStoredOnceUntilItsLastEntryEnds(t *testing.T) {
 	t.Parallel()
 	addr := testservers.Redis(t).Addr()
-	do, key := console(t, addr), []byte("k")
+	do := console(t, addr)
+	key := []byte("k")
 	stores := []*redis.Store{openStore(t, "redis://"+addr), openStore(t, "redis://"+addr)}
 	const size = 1 << 20
 	ends := []shoal.PagedOp{{}, {Key: key}, {Key: key, End: []byte("l")}, {Key: key, Value: []byte{}}}
@@ -71,7 +72,8 @@ func TestBodyIsStoredOnceUntilItsLastEntryEnds(t *testing.T) {
 func TestFullServerTakesOnlyTheReserve(t *testing.T) {
 	t.Parallel()
 	addr := testservers.Redis(t).Addr()
-	do, st := console(t, addr), openStore(t, "redis://"+addr)
+	do := console(t, addr)
+	st := openStore(t, "redis://"+addr)
 	require.NoError(t, do("CONFIG", "SET", "appendonly", "no").Error())
 	const size = 16 << 20
 	put := []shoal.Op{{Space: "s", Key: []byte("k"), Value: []byte(strings.Repeat("v", size))}}

@@ -62,7 +62,8 @@ func (s *Store) ShardFull(ctx context.Context, name string) bool {
 	}
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	m.fullAt, m.overLimit = "", 0
+	m.fullAt = ""
+	m.overLimit = 0
 	return false
 }
 

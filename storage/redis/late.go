@@ -65,7 +65,8 @@ func (s *Store) void(ctx context.Context, keys []string) (left []string, failed 
 	for _, key := range keys {
 		a := s.attemptAt(key)
 		if a.err != nil {
-			left, failed = append(left, key), append(failed, a)
+			left = append(left, key)
+			failed = append(failed, a)
 			continue
 		}
 		call := rueidis.LuaExec{Keys: []string{key}, Args: []string{milliseconds(lateTime)}}
@@ -77,7 +78,8 @@ func (s *Store) void(ctx context.Context, keys []string) (left []string, failed 
 			a := attempts[p][i]
 			a.err = result.Error()
 			if a.err != nil {
-				left, failed = append(left, some[i].Keys[0]), append(failed, a)
+				left = append(left, some[i].Keys[0])
+				failed = append(failed, a)
 			}
 		}
 	}

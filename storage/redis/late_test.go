@@ -100,7 +100,9 @@ func TestLateCommitOfASingleBroker(t *testing.T) {
 	server := testservers.Redis(t)
 	link := new(badLink)
 	st := redis.Open("redis://"+server.Addr(), redis.WithClientOption(func(o *rueidis.ClientOption) {
-		o.DialFn, o.DisableRetry, o.ConnWriteTimeout = link.dial, true, 500*time.Millisecond
+		o.DialFn = link.dial
+		o.DisableRetry = true
+		o.ConnWriteTimeout = 500 * time.Millisecond
 	}))
 	require.NoError(t, st.Open(t.Context()))
 	defer func() { _ = st.Close() }()

@@ -131,7 +131,8 @@ func TestNodesShareRedis(t *testing.T) {
 			return func() { server.Signal(syscall.SIGCONT) }
 		},
 	} {
-		undo, undone := trouble(), make(chan struct{})
+		undo := trouble()
+		undone := make(chan struct{})
 		time.AfterFunc(time.Second, func() { undo(); close(undone) })
 		for i := range 5 {
 			publish("t/2", fmt.Sprint(name, " ", i)) // waits, mostly

@@ -159,7 +159,8 @@ func connect(ctx context.Context, option rueidis.ClientOption) (*redisconn.Clien
 func (s *Store) Close() error {
 	s.mu.Lock()
 	client := s.client
-	s.client, s.closed = nil, true
+	s.client = nil
+	s.closed = true
 	s.mu.Unlock()
 	s.stop()
 	if client != nil {

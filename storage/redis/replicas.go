@@ -96,7 +96,8 @@ func (r *replicas) confirm(result rueidis.RedisResult, want int, began time.Time
 	case r.shortSince.IsZero():
 		r.shortSince = began
 	case time.Since(r.shortSince) >= replicaGrace:
-		r.up, r.shortSince = min(r.up, int(got)), time.Time{}
+		r.up = min(r.up, int(got))
+		r.shortSince = time.Time{}
 		return errors.Join(errReplicaLost, err)
 	}
 	return errors.Join(errReplicasBehind, err)
@@ -256,5 +257,6 @@ func (r *replicas) serversOnDisk() int {
 func (r *replicas) limitOnDisk(servers int) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.onDisk, r.limitedUntil = servers, time.Now().Add(syncRetryTime)
+	r.onDisk = servers
+	r.limitedUntil = time.Now().Add(syncRetryTime)
 }

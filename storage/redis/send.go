@@ -41,7 +41,8 @@ func (s *Store) write(ctx context.Context, client *redisconn.Client, changes []c
 				err = fmt.Errorf("slot %d is being moved; if that was interrupted, run redis-cli "+
 					"--cluster fix: %w", c.slot, c.err)
 			}
-			failed, changes = append(failed, c.attempt), append(changes, c.changes...)
+			failed = append(failed, c.attempt)
+			changes = append(changes, c.changes...)
 		}
 		if err == nil && len(failed) > 0 {
 			err = r.allow(ctx, failed...)

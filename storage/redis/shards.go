@@ -182,7 +182,8 @@ func slotRanges(ctx context.Context, node server, addr string) (ranges []slotRan
 
 // layoutOf finds the way to the primaries of some slots.
 func (s *Store) layoutOf(ctx context.Context, client rueidis.Client, ranges []slotRange) *layout {
-	l, nodes := &layout{ranges: ranges, shards: make(map[string]shard)}, client.Nodes()
+	l := &layout{ranges: ranges, shards: make(map[string]shard)}
+	nodes := client.Nodes()
 	for _, r := range ranges {
 		if _, known := l.shards[r.primary]; known {
 			continue

@@ -83,7 +83,8 @@ func TestReshardingRefusesAndLosesNothing(t *testing.T) {
 			var wg sync.WaitGroup
 			defer wg.Wait()
 			defer over.Store(true)
-			pub, sent := c.publisher(0, "pub"), 0
+			pub := c.publisher(0, "pub")
+			sent := 0
 			wg.Go(func() {
 				for ; !over.Load() || sent < sessions; sent++ {
 					code := pub.Publish(1, fmt.Sprint("s", sent%sessions), strconv.Itoa(sent))
@@ -94,7 +95,8 @@ func TestReshardingRefusesAndLosesNothing(t *testing.T) {
 					time.Sleep(2 * time.Millisecond)
 				}
 			})
-			slots, added := longtest.Or(t, 300, 2000), shards.Add()
+			slots := longtest.Or(t, 300, 2000)
+			added := shards.Add()
 			shards.Reshard(shards.Servers[0], added, slots)
 			require.Contains(t, added.RedisInfo("keyspace"), "keys=", "no session has moved")
 			shards.Reshard(added, shards.Servers[1], slots)
@@ -130,9 +132,11 @@ func TestTroubleStaysWithItsSessions(t *testing.T) {
 	longtest.Only(t, "waits twice until messages are refused")
 	shards := (&testservers.Shards{Primaries: 2, Args: steady}).Start(t)
 	one, two := shards.Servers[0], shards.Servers[1]
-	c, store := startOnShards(t, shards, 2), openStore(t, shards.URL())
-	sick, neighbour, other := sessionOn(store, one, "sick"), sessionOn(store, one, "neighbour"),
-		sessionOn(store, two, "other")
+	c := startOnShards(t, shards, 2)
+	store := openStore(t, shards.URL())
+	sick := sessionOn(store, one, "sick")
+	neighbour := sessionOn(store, one, "neighbour")
+	other := sessionOn(store, two, "other")
 	for _, id := range []string{sick, neighbour, other} {
 		c.sleeper(0, id)
 	}

@@ -112,7 +112,8 @@ func testCallersSlices(t *testing.T, s suite) {
 	key, value := []byte("key-1"), []byte("value-1")
 	ops := []shoal.Op{{Space: "s", Key: key, Value: value}}
 	for i := range 5 { // the caller reuses all slices
-		key[4], value[6] = byte('1'+i), byte('1'+i)
+		key[4] = byte('1' + i)
+		value[6] = byte('1' + i)
 		ops[0] = shoal.Op{Space: "s", Key: key, Value: value}
 		commit(t, st, ops...)
 		require.Equal(t, shoal.Op{Space: "s", Key: key, Value: value}, ops[0],

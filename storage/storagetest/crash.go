@@ -39,7 +39,8 @@ func Crash(t *testing.T, open func(dir string) shoal.Storage) {
 	if testing.Short() {
 		t.Skip("processes that are killed")
 	}
-	dir, last := t.TempDir(), 0
+	dir := t.TempDir()
+	last := 0
 	// Kills that all come before the first Commit would show nothing, so then there are more.
 	for kills := killsOf(t); kills > 0 || last == 0; kills-- {
 		printed := killSoon(t, dir, last)

@@ -125,7 +125,10 @@ var damages = []struct {
 	{"the second page zeroed", 1, func(f *file, _ *rand.Rand) { f.clear(page, 2*page) }},
 }
 
-func (f *file) cut(size int64) { f.size, f.data = size, f.data[:min(size, int64(len(f.data)))] }
+func (f *file) cut(size int64) {
+	f.size = size
+	f.data = f.data[:min(size, int64(len(f.data)))]
+}
 
 func (f *file) flip(among int, r *rand.Rand) {
 	among = min(among, len(f.data))
@@ -176,7 +179,7 @@ func useDamaged(ctx context.Context, st shoal.Storage, last int) error {
 	if err := openIt(ctx, st); err != nil {
 		return err
 	}
-	served := error(nil)
+	var served error
 	for n := last - batchesKept; n <= last+1; n++ {
 		count := 0
 		err := st.Scan(ctx, batchSpace(n), nil, func(_, value []byte) error {

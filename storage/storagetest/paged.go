@@ -34,7 +34,8 @@ func delRange(space, from, end string) shoal.PagedOp {
 // testBodiesAndRanges commits random batches with few different bodies, some of them twice, and
 // compares the Storage with a model after each of them.
 func testBodiesAndRanges(t *testing.T, s suite) {
-	st, ctx := s.pagedAndFenced(t), t.Context()
+	st := s.pagedAndFenced(t)
+	ctx := t.Context()
 	spaces := []string{"a", "b", "c"}
 	keys := rapid.StringMatching(`[a-c]{1,2}`)
 	bodies := rapid.SampledFrom([]string{"", "one", "two", strings.Repeat("three", 1000)})

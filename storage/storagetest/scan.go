@@ -93,7 +93,8 @@ func testScanStops(t *testing.T, s suite) {
 	}
 	commit(t, st, ops...)
 	for _, at := range []int{1, 2, 1000, 1024, 2500} {
-		stop, calls := &errStop{"stop"}, 0
+		stop := &errStop{"stop"}
+		calls := 0
 		err := st.Scan(t.Context(), "s", nil, func([]byte, []byte) error {
 			calls++
 			if calls == at {

@@ -137,7 +137,8 @@ var faults = map[string]broken{
 	) error {
 		var keys, values []string
 		err := s.Scan(ctx, space, from, func(key, value []byte) error {
-			keys, values = append(keys, string(key)), append(values, string(value))
+			keys = append(keys, string(key))
+			values = append(values, string(value))
 			return nil
 		})
 		for len(keys) > 0 && err == nil { // as if bytes had a sign

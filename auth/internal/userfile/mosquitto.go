@@ -71,7 +71,8 @@ func ParseMosquittoPasswords(data []byte) (users []*User, doubts []Doubt) {
 			if seen[name] {
 				err = fmt.Errorf("user %q is there twice; this line counts", name)
 			}
-			users, seen[name] = append(users, &User{Name: name, Hash: hash, Line: i + 1}), true
+			users = append(users, &User{Name: name, Hash: hash, Line: i + 1})
+			seen[name] = true
 		}
 		if err != nil && len(doubts) < maxProblems {
 			doubts = append(doubts, Doubt{i + 1, err})
@@ -136,14 +137,16 @@ func checkName(name string) error {
 
 // ParseMosquittoACL parses an acl_file, and refuses lines that would match nothing.
 func ParseMosquittoACL(path string, data []byte) (*MosquittoACL, error) {
-	m, name := newMosquittoACL(), ""
+	m := newMosquittoACL()
+	name := ""
 	err := lines(path, data, func(number int, line string) error {
 		switch word, rest := cutWord(line); word {
 		case "user":
 			if rest == "" {
 				return errors.New("user wants a name")
 			}
-			name, m.Lines[rest] = rest, number
+			name = rest
+			m.Lines[rest] = number
 			return checkName(rest)
 		case "topic", "pattern":
 			r, err := mosquittoRule(rest, word == "pattern")

@@ -44,7 +44,8 @@ const blanks = " \t\n\v\f\r"
 // parseAsMosquitto returns false if mosquitto would refuse the file.
 func parseAsMosquitto(data []byte) (m *MosquittoACL, doubts []Doubt, ok bool) {
 	m = newMosquittoACL()
-	name, number := "", 0
+	name := ""
+	number := 0
 	for line := range strings.Lines(textfile.Decode(data)) {
 		number++
 		line = strings.TrimRight(line, blanks)

@@ -88,14 +88,16 @@ func Send(topic string, l Letter, m *shoal.Message, publish func(shoal.Message) 
 		func(u packets.UserProperty) bool { return u.Key == mark }) {
 		return nil
 	}
-	l.Reason, l.Message = Shorten(l.Reason), document.OfMessage(m)
+	l.Reason = Shorten(l.Reason)
+	l.Message = document.OfMessage(m)
 	l.Message.Time = m.Time().UTC().Format(time.RFC3339Nano)
 	if utf8.Valid(m.Payload) {
 		l.Text = Shorten(string(m.Payload[:min(len(m.Payload), shown+1)]))
 	}
 	err := publish(l.message(topic))
 	if shoal.ReasonCodeOf(err, packets.Success) == packets.PacketTooLarge {
-		l.Truncated, l.Text = true, ""
+		l.Truncated = true
+		l.Text = ""
 		l.Message = &document.Message{
 			Topic: Shorten(m.TopicName), Payload: m.Payload[:min(len(m.Payload), shown)],
 			QoS: byte(m.QoS), Retain: m.Retain, Client: Shorten(m.Publisher), Time: l.Message.Time,
@@ -119,8 +121,11 @@ func (l *Letter) message(topic string) shoal.Message {
 // encode returns the letter as JSON. It inserts the payload itself, because package json would make
 // three copies of it, and a large payload is often the reason for a letter.
 func (l *Letter) encode() []byte {
-	rest, message, payload := *l, *l.Message, l.Message.Payload
-	rest.Message, message.Payload = &message, payload[:0]
+	rest := *l
+	message := *l.Message
+	payload := l.Message.Payload
+	rest.Message = &message
+	message.Payload = payload[:0]
 	text, _ := json.Marshal(&rest) // all fields can be encoded
 	if len(payload) == 0 {
 		return text

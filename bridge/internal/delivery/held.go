@@ -64,7 +64,8 @@ func (d *doubt) isNew() bool {
 // It does for a dead letter, which need not be held because it is kept anyway.
 func (d *doubt) blames(m *shoal.Message, n int) bool {
 	if d.confirming && n == 1 {
-		d.confirming, d.blameUntil = false, time.Now().Add(blameTime)
+		d.confirming = false
+		d.blameUntil = time.Now().Add(blameTime)
 	}
 	_, resent := m.Refusal()
 	return resent || time.Now().Before(d.blameUntil)
@@ -72,11 +73,14 @@ func (d *doubt) blames(m *shoal.Message, n int) bool {
 
 // hold holds the first pending message, which has failed alone.
 func (l *loop) hold(e *Error) {
-	d, m := &l.doubt, l.pending[0]
+	d := &l.doubt
+	m := l.pending[0]
 	if len(d.held) == 0 {
 		d.first, d.retried = time.Now(), time.Now()
 	}
-	d.held, d.bytes, d.err = append(d.held, m), d.bytes+len(m.Payload), e
+	d.held = append(d.held, m)
+	d.bytes = d.bytes + len(m.Payload)
+	d.err = e
 	l.advance(1)
 	l.step, l.suspect = 1, 0
 	l.report(e)
@@ -88,8 +92,11 @@ func (l *loop) release(overtaken bool) {
 	d := &l.doubt
 	d.confirming = overtaken && len(d.held) > 0
 	if len(d.held) > 0 {
-		l.pending, l.step, l.suspect = append(d.held, l.pending...), 1, 0
-		d.held, d.bytes = nil, 0
+		l.pending = append(d.held, l.pending...)
+		l.step = 1
+		l.suspect = 0
+		d.held = nil
+		d.bytes = 0
 	}
 }
 
@@ -103,7 +110,8 @@ func (l *loop) fillBehindHeld(ctx context.Context) error {
 		for _, m := range d.held {
 			l.refuse(ctx, m, d.err)
 		}
-		d.held, d.bytes = nil, 0
+		d.held = nil
+		d.bytes = 0
 		return nil
 	}
 	if !full {
@@ -160,7 +168,8 @@ func (l *loop) retry(ctx context.Context, i int) (failed bool) {
 		l.report(d.err)
 		return d.err.Kind != Unavailable
 	}
-	d.held, d.bytes = slices.Delete(d.held, i, i+1), d.bytes-len(m.Payload)
+	d.held = slices.Delete(d.held, i, i+1)
+	d.bytes = d.bytes - len(m.Payload)
 	switch {
 	case invalid != nil:
 		l.setAside(ctx, m, shoal.Refusal{Reason: invalid[0].Error()})

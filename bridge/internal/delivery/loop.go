@@ -154,7 +154,8 @@ func (l *loop) batchSize() int {
 
 // attempt sends the first pending messages once, and acts on the result.
 func (l *loop) attempt(ctx context.Context) {
-	n, began := l.batchSize(), time.Now()
+	n := l.batchSize()
+	began := time.Now()
 	invalid, err := l.sink.Send(ctx, l.pending[:n])
 	took := time.Since(began)
 	n = l.removeInvalid(ctx, n, invalid)
@@ -200,7 +201,8 @@ func (l *loop) accept(batch []shoal.Message) {
 
 // advance removes the first n pending messages.
 func (l *loop) advance(n int) {
-	l.pending, l.suspect = l.pending[n:], max(l.suspect-n, 0)
+	l.pending = l.pending[n:]
+	l.suspect = max(l.suspect-n, 0)
 }
 
 // grow allows larger batches after n messages were accepted in some time.
@@ -284,7 +286,8 @@ const firstLines = 5
 // report tells the status and the log that the system fails.
 func (l *loop) report(e *Error) {
 	l.Host.SetProblem(e)
-	o, reason := &l.outage, e.Error()
+	o := &l.outage
+	reason := e.Error()
 	if reason != o.reason && (o.lines < firstLines || time.Since(o.at) > time.Minute) {
 		*o = outage{reason, o.lines + 1, time.Now()}
 		l.Host.Logger().Warn(l.Away, "error", e.Err) //nolint:sloglint // a constant of the bridge
@@ -293,7 +296,8 @@ func (l *loop) report(e *Error) {
 
 // answered notes that the system has accepted or refused something.
 func (l *loop) answered() {
-	l.pause, l.doubt.failures = 0, 0
+	l.pause = 0
+	l.doubt.failures = 0
 	if l.outage.reason != "" {
 		l.outage = outage{}
 		l.Host.SetProblem(nil)

@@ -76,7 +76,8 @@ const keptMemory = 64 << 10
 func (in *Input) Value(p *Program) (any, error) {
 	e := &in.env
 	e.prepare(p.uses &^ e.has &^ usesJSON)
-	e.cost, in.vm.MemoryBudget = cost{}, maxMemory
+	e.cost = cost{}
+	in.vm.MemoryBudget = maxMemory
 	if p.uses&usesJSON != 0 {
 		e.cost.parsed = int64(len(e.message.Payload))
 	}

@@ -22,7 +22,8 @@ import (
 // roam connects a client to one node after another until ctx ends. It acknowledges nothing.
 func roam(ctx context.Context, s *installation, id string, node int) {
 	p := connectOf(id, day)
-	p.ProtocolVersion, p.Properties.ReceiveMaximum = packets.V5, packets.Some(uint16(2))
+	p.ProtocolVersion = packets.V5
+	p.Properties.ReceiveMaximum = packets.Some(uint16(2))
 	connect, _ := packets.Append(nil, p, packets.V5)
 	for ; ctx.Err() == nil; node++ {
 		conn, err := s.broker(node).Dial(ctx)

@@ -69,7 +69,8 @@ func (s *installation) startCluster(kind string, opts []shoal.Option) {
 		where = clustertest.WithSharedStorage(store)
 	}
 	c := clustertest.New(s.t, 3, where, clustertest.WithBroker(func(int) []shoal.Option { return opts }))
-	s.cluster, s.restart = c, func() {
+	s.cluster = c
+	s.restart = func() {
 		for _, step := range []func(int){c.Kill, c.StartAgain, c.AwaitServing} {
 			for i := range c.Nodes() {
 				step(i)

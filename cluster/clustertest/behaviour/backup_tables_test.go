@@ -30,7 +30,8 @@ func (s *installation) records(node int, name, prefix string) (all []string) {
 		page, err := s.broker(node).Table(name).List(s.t.Context(), o)
 		require.NoError(s.t, err)
 		for _, r := range page {
-			all, o.After = append(all, r.Key+"="+string(r.Value)), r.Key
+			all = append(all, r.Key+"="+string(r.Value))
+			o.After = r.Key
 		}
 		if len(page) < o.Limit {
 			return all
@@ -53,7 +54,8 @@ func (s *installation) put(node int, name string, pairs ...string) uint64 {
 
 func TestLifeOfATable(t *testing.T) {
 	forKinds(t, kinds, func(t *testing.T, kind string) {
-		s, ctx := newInstallation(t, kind), t.Context()
+		s := newInstallation(t, kind)
+		ctx := t.Context()
 		require.Empty(t, s.records(0, "things", ""))
 		all := []string{"\x00=\xff", "a=1", "a/1=", "a/2=2", "a/3=3", "b=4"}
 		first := s.put(0, "things", all...)
@@ -117,7 +119,8 @@ func TestWriteWaitsForTheWatchersOfAllNodes(t *testing.T) {
 		s := newInstallation(t, kind)
 		ctx, cancel := context.WithCancel(t.Context())
 		var delay atomic.Int64
-		calls, ended := make(chan []string, 10), make(chan error)
+		calls := make(chan []string, 10)
+		ended := make(chan error)
 		go func() {
 			ended <- s.table(1).Watch(ctx, func(ctx context.Context, keys []string) {
 				time.Sleep(time.Duration(delay.Load()))
@@ -150,7 +153,8 @@ func TestWriteWaitsForTheWatchersOfAllNodes(t *testing.T) {
 
 func TestLimitsOfTables(t *testing.T) {
 	forKinds(t, kinds[1:3], func(t *testing.T, kind string) {
-		s, ctx := newInstallation(t, kind, shoal.WithTableLimit(2*int64(65+len("things")+1+100))), t.Context()
+		s := newInstallation(t, kind, shoal.WithTableLimit(2*int64(65+len("things")+1+100)))
+		ctx := t.Context()
 		value := strings.Repeat("v", 100)
 		s.put(0, "things", "a="+value, "b="+value)
 		_, err := s.table(1).Put(ctx, shoal.Record{Key: "c", Value: []byte{}})
@@ -183,11 +187,13 @@ func TestTableBeforeStartAndAfterShutdown(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b, err := shoal.New(shoal.WithAnonymous())
 		require.NoError(t, err)
-		things, ctx := b.Table("things"), t.Context()
+		things := b.Table("things")
+		ctx := t.Context()
 		_, err = things.Get(ctx, "k")
 		require.ErrorIs(t, err, shoal.ErrNotStarted)
 		require.ErrorIs(t, things.Delete(ctx, "k", 0), shoal.ErrNotStarted)
-		calls, ended := make(chan []string, 1), make(chan error)
+		calls := make(chan []string, 1)
+		ended := make(chan error)
 		go func() { ended <- things.Watch(ctx, func(_ context.Context, k []string) { calls <- k }) }()
 		synctest.Wait()
 		require.Empty(t, calls)
@@ -209,7 +215,8 @@ func TestTablesInBackups(t *testing.T) {
 		"storage": "shared store", "shared store": "replicated log", "replicated log": "storage",
 	}
 	forKinds(t, kinds[1:], func(t *testing.T, kind string) {
-		from, ctx := newInstallation(t, kind), t.Context()
+		from := newInstallation(t, kind)
+		ctx := t.Context()
 		large := strings.Repeat("v", 900_000)
 		from.put(0, "things", "a=1", "b=")
 		for i := range 6 {
@@ -237,7 +244,8 @@ func TestTablesInBackups(t *testing.T) {
 
 func TestRestoreReplacesWhatTheBackupLacks(t *testing.T) {
 	forKinds(t, kinds, func(t *testing.T, kind string) {
-		s, ctx := newInstallation(t, kind), t.Context()
+		s := newInstallation(t, kind)
+		ctx := t.Context()
 		fill := func(name string) {
 			s.put(0, "things", name+"=1", "both="+name)
 			s.put(0, "others", name+"=1")
@@ -286,7 +294,8 @@ func (failingAgain) ReadAt([]byte, int64) (int, error) { return 0, io.ErrClosedP
 
 func TestStatusShowsARestoreThatHasFailed(t *testing.T) {
 	forKinds(t, kinds, func(t *testing.T, kind string) {
-		s, ctx := newInstallation(t, kind), t.Context()
+		s := newInstallation(t, kind)
+		ctx := t.Context()
 		c := s.connect(0, "c")
 		c.Subscribe(1, "t")
 		c.Disconnect()

@@ -82,7 +82,8 @@ func expectFilled(s *installation, released, sent uint16) {
 
 	away := s.resume(2, "away")
 	away.ExpectPublish("t/1", "1")
-	second, want := away.ExpectPublish("t/2", "2"), properties
+	second := away.ExpectPublish("t/2", "2")
+	want := properties
 	want.SubscriptionIdentifiers = []uint32{7}
 	require.Equal(t, want, second.Properties)
 	require.True(t, second.Retain)

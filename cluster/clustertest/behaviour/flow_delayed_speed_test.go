@@ -55,7 +55,8 @@ func pipeline(c *mqtttest.Client, qos packets.QoS, n, window int, topic func(i i
 }
 
 func persistentClient(t testing.TB, conn net.Conn, id string) *mqtttest.Client {
-	c, p := mqtttest.New(t, conn, packets.V5), &packets.Connect{ClientID: id}
+	c := mqtttest.New(t, conn, packets.V5)
+	p := &packets.Connect{ClientID: id}
 	p.Properties.SessionExpiryInterval = packets.Some(uint32(3600))
 	c.Connect(p)
 	return c

@@ -116,7 +116,8 @@ func TestDelayedMessagesSurviveTheLossOfEachNode(t *testing.T) {
 			expectAt(sub, due, "a", "m")
 			s.cluster.StartAgain(lost)
 			s.cluster.AwaitServing(lost)
-			later, b := s.later[lost], s.node(lost)
+			later := s.later[lost]
+			b := s.node(lost)
 			s.running.Go(func() { assert.NoError(t, later.Run(t.Context(), b)) })
 			sub.ExpectNoMessage(3 * time.Second)
 			sub.Disconnect()

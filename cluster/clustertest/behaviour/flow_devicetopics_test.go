@@ -32,7 +32,9 @@ func TestMessagesComeUnderTheNameThatWasAskedFor(t *testing.T) {
 	withDeviceTopics(t, []string{alone, inLog, sharedStore}, oldTemperatures, func(t *testing.T, s *site) {
 		pub := s.client(0, "pub", "u")
 		pub.PublishRetained(1, "old/a/temp", "retained")
-		old, member, fresh := s.login(1, packets.V311, "old", "u", nil), s.client(2, "member", "u"), s.client(2, "new", "u")
+		old := s.login(1, packets.V311, "old", "u", nil)
+		member := s.client(2, "member", "u")
+		fresh := s.client(2, "new", "u")
 		old.Subscribe(1, "old/+/temp")
 		old.ExpectPublish("old/a/temp", "retained")
 		fresh.Subscribe(1, "sensors/+/temperature")

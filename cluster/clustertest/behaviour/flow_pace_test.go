@@ -73,7 +73,8 @@ func consumeInBatches(t *testing.T, w *world, first time.Duration) {
 	sub.Subscribe(1, "t")
 	sub.Manual = true
 	defer w.stream(1200, 10*time.Millisecond, 1, 8)()
-	began, got := time.Now(), 0
+	began := time.Now()
+	got := 0
 	for flush := began.Add(first); flush.Sub(began) < 16*time.Second; flush = flush.Add(3 * time.Second) {
 		var ids []uint16
 		for time.Now().Before(flush) {
@@ -82,7 +83,8 @@ func consumeInBatches(t *testing.T, w *world, first time.Duration) {
 			}
 			if len(ids) == 1000 {
 				acknowledge(sub, ids)
-				got, ids = got+len(ids), nil
+				got = got + len(ids)
+				ids = nil
 			}
 		}
 		acknowledge(sub, ids)
@@ -137,7 +139,8 @@ func TestSlowConsumerGetsItsPingAnswered(t *testing.T) {
 					time.Sleep(time.Millisecond)
 				case *packets.Publish:
 					time.Sleep(c.each)
-					got, ids = got+1, append(ids, p.PacketID)
+					got = got + 1
+					ids = append(ids, p.PacketID)
 					if !c.together || got == c.n {
 						acknowledge(sub, ids)
 						ids = nil

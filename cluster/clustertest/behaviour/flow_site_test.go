@@ -104,7 +104,8 @@ func (s *site) login(node int, v packets.Version, id, user string, will *packets
 	s.t.Helper()
 	conn, err := s.node(node).Dial(s.t.Context())
 	require.NoError(s.t, err)
-	c, p := mqtttest.New(s.t, conn, v), &packets.Connect{ClientID: id, UserName: packets.Some(user), Will: will}
+	c := mqtttest.New(s.t, conn, v)
+	p := &packets.Connect{ClientID: id, UserName: packets.Some(user), Will: will}
 	if v == packets.V5 {
 		p.Properties.SessionExpiryInterval = packets.Some(uint32(86_400))
 	}

@@ -198,10 +198,12 @@ func (w *watcher) read(t *testing.T, conn net.Conn) {
 		case *packets.PubRel:
 			writePacket(conn, packets.V311, &packets.PubComp{PacketID: m.PacketID})
 		case *packets.Publish:
-			from, n := m.TopicName[:len(m.TopicName)-2], binary.BigEndian.Uint32(m.Payload)
+			from := m.TopicName[:len(m.TopicName)-2]
+			n := binary.BigEndian.Uint32(m.Payload)
 			if key := fmt.Sprint(from, " ", n); !w.seen[key] {
 				assert.Greater(t, n, w.last[from], "%s from %s", w.id, from)
-				w.seen[key], w.last[from] = true, max(n, w.last[from])
+				w.seen[key] = true
+				w.last[from] = max(n, w.last[from])
 			}
 			if m.QoS == 1 {
 				writePacket(conn, packets.V311, &packets.PubAck{PacketID: m.PacketID})

@@ -94,7 +94,10 @@ type unbuffered struct{ net.Conn }
 
 func (u unbuffered) Read(b []byte) (int, error) { return u.Conn.Read(b[:1]) }
 
-func cleanSession(p *packets.Connect) { p.CleanStart, p.Properties = true, packets.Properties{} }
+func cleanSession(p *packets.Connect) {
+	p.CleanStart = true
+	p.Properties = packets.Properties{}
+}
 
 // peer is a client that reads on a goroutine of its own, as client libraries do.
 type peer struct {

@@ -120,7 +120,8 @@ func TestBurstLosesNothing(t *testing.T) {
 			if l.size != 1<<20 {
 				longtest.Only(t, "further sizes of the same burst")
 			}
-			l.messages, l.window = bytes/l.size, 1000
+			l.messages = bytes / l.size
+			l.window = 1000
 			onOneAndThree(t, func(t *testing.T, s *loadSite) {
 				reader := s.subscriber(1, "reader", "t", l.qos, 20*time.Second/time.Duration(l.messages))
 				healthy := s.subscriber(2, "healthy", "t", l.qos, 0)

@@ -24,7 +24,8 @@ func (w *operated) resume(i int, id string, present bool) *mqtttest.Client {
 
 func TestDisconnect(t *testing.T) {
 	everywhere(t, nil, func(t *testing.T, w *operated) {
-		ctx, b := t.Context(), w.node(0)
+		ctx := t.Context()
+		b := w.node(0)
 		watcher := w.connect(2, "watcher")
 		watcher.Subscribe(1, "wills")
 		c := w.connect(1, "c", will(0))
@@ -46,7 +47,8 @@ func TestDisconnect(t *testing.T) {
 
 func TestDeleteSession(t *testing.T) {
 	everywhere(t, nil, func(t *testing.T, w *operated) {
-		ctx, b := t.Context(), w.node(0)
+		ctx := t.Context()
+		b := w.node(0)
 		watcher := w.connect(2, "watcher", clean)
 		watcher.Subscribe(1, "wills", "$share/g/jobs")
 		present := w.connect(1, "present", will(600))
@@ -92,7 +94,8 @@ func TestDeleteSessionRedeliversToTheGroup(t *testing.T) {
 // The call comes before the cluster has noticed the failure, and waits for the successor.
 func TestActionsOnTheSessionsOfADeadNode(t *testing.T) {
 	inClusters(t, func(t *testing.T, w *operated) {
-		ctx, b := t.Context(), w.node(0)
+		ctx := t.Context()
+		b := w.node(0)
 		watcher := w.connect(0, "watcher", clean)
 		watcher.Subscribe(1, "wills")
 		w.connect(1, "present", will(600)).Subscribe(1, "t")
@@ -116,7 +119,8 @@ func TestActionsOnTheSessionsOfADeadNode(t *testing.T) {
 
 func TestClearQueue(t *testing.T) {
 	everywhere(t, nil, func(t *testing.T, w *operated) {
-		ctx, b := t.Context(), w.node(0)
+		ctx := t.Context()
+		b := w.node(0)
 		c := w.connect(1, "c", func(p *packets.Connect) {
 			p.Properties.ReceiveMaximum = packets.Some[uint16](2)
 		})
@@ -146,7 +150,8 @@ func TestClearQueue(t *testing.T) {
 
 func TestSubscribeForAClient(t *testing.T) {
 	everywhere(t, withRules(), func(t *testing.T, w *operated) {
-		ctx, b := t.Context(), w.node(0)
+		ctx := t.Context()
+		b := w.node(0)
 		subscribe := func(id, filter string) error {
 			return b.SubscribeClient(ctx, id, packets.Subscription{TopicFilter: filter, QoS: 1})
 		}
@@ -188,7 +193,8 @@ func TestSubscribeForAClient(t *testing.T) {
 // The client connects to another node at various moments of the action.
 func TestActionsDuringATakeover(t *testing.T) {
 	inClusters(t, func(t *testing.T, w *operated) {
-		ctx, b := t.Context(), w.node(0)
+		ctx := t.Context()
+		b := w.node(0)
 		bubble.DelayAll(w.cluster, time.Millisecond)
 		for i := range 15 {
 			during := func(id string, action func() error) (*mqtttest.Client, bool) {
@@ -227,7 +233,8 @@ type subscriber struct {
 }
 
 func (s *subscriber) Connected(e shoal.ConnectedEvent) {
-	ctx, id := context.Background(), e.Client.ClientID
+	ctx := context.Background()
+	id := e.Client.ClientID
 	if id == "unwanted" {
 		s.errs <- s.broker().Disconnect(ctx, id, shoal.DisconnectOptions{})
 		return
@@ -253,7 +260,9 @@ func TestActionsInAHook(t *testing.T) {
 
 func TestSessionOfTheProgram(t *testing.T) {
 	everywhere(t, nil, func(t *testing.T, w *operated) {
-		ctx, b, id := t.Context(), w.node(0), "$shoal/own"
+		ctx := t.Context()
+		b := w.node(0)
+		id := "$shoal/own"
 		sub, err := w.node(1).Subscribe(ctx, []string{"t"}, shoal.SubscribeOptions{Name: "own"})
 		require.NoError(t, err)
 		require.True(t, w.client(0, id).Program)

@@ -117,7 +117,8 @@ func addSessions(b *testing.B, nodes []*shoal.Broker, from, to int) {
 
 // BenchmarkPage measures a page of 100 from the middle of a list, with few and with many sessions.
 func BenchmarkPage(b *testing.B) {
-	nodes, have := startBrokers(b), 0
+	nodes := startBrokers(b)
+	have := 0
 	for _, sessions := range []int{1000, *manySessions} {
 		addSessions(b, nodes, have, sessions)
 		have = sessions
@@ -193,7 +194,9 @@ func compare(b *testing.B, delivered func() uint64, turn time.Duration, work fun
 		for _, i := range rand.Perm(2) {
 			fn := []func(context.Context){func(context.Context) {}, work}[i]
 			ctx, cancel := context.WithTimeout(b.Context(), turn)
-			before, began, used := delivered(), time.Now(), processorTime()
+			before := delivered()
+			began := time.Now()
+			used := processorTime()
 			fn(ctx)
 			<-ctx.Done()
 			cancel()
@@ -215,11 +218,13 @@ func compare(b *testing.B, delivered func() uint64, turn time.Duration, work fun
 func BenchmarkTrafficWhileListing(b *testing.B) {
 	nodes := startBrokers(b)
 	addSessions(b, nodes, 0, *manySessions)
-	listed, p := 0, shoal.Paging{Limit: 1000}
+	listed := 0
+	p := shoal.Paging{Limit: 1000}
 	compare(b, startTraffic(b, nodes), time.Second, func(ctx context.Context) {
 		for ctx.Err() == nil {
 			if page, err := nodes[0].ClientsPage(ctx, shoal.ClientQuery{}, p); err == nil {
-				listed, p.Cursor = listed+len(page.Items), page.Next
+				listed = listed + len(page.Items)
+				p.Cursor = page.Next
 			}
 		}
 	})

@@ -31,7 +31,8 @@ func (n *notes) take() (list []string) {
 	time.Sleep(time.Second)
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	list, n.list = n.list, nil
+	list = n.list
+	n.list = nil
 	return list
 }
 

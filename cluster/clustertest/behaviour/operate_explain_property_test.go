@@ -77,7 +77,8 @@ func (s *situation) arrange() {
 	for i := range 3 {
 		require.NoError(s.t, s.node(i).SetLimits(limits))
 	}
-	window, largest := oneOf[uint16](s, 1, 2, 100), oneOf[uint32](s, 500, 1<<20, 1<<20, 1<<20)
+	window := oneOf[uint16](s, 1, 2, 100)
+	largest := oneOf[uint32](s, 500, 1<<20, 1<<20, 1<<20)
 	s.options = []option{user(oneOf(s, "anna", "picky")), func(p *packets.Connect) {
 		p.Properties.ReceiveMaximum = packets.Some(window)
 		p.Properties.MaximumPacketSize = packets.Some(largest)
@@ -120,7 +121,8 @@ func (s *situation) receive(drain bool) (got bool, qos packets.QoS) {
 			return got, qos
 		}
 		if m, ok := p.(*packets.Publish); ok && m.Payload[0] == '!' {
-			got, qos = true, max(qos, m.QoS)
+			got = true
+			qos = max(qos, m.QoS)
 		}
 	}
 }

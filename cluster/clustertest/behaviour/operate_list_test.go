@@ -90,9 +90,11 @@ func TestSearch(t *testing.T) {
 
 func TestClientInDetail(t *testing.T) {
 	everywhere(t, withRules(queueOf(4)), func(t *testing.T, w *operated) {
-		ctx, began := t.Context(), time.Now()
+		ctx := t.Context()
+		began := time.Now()
 		c := w.connect(1, "c", user("anna"), will(30), func(p *packets.Connect) {
-			p.KeepAlive, p.Properties.ReceiveMaximum = 65535, packets.Some[uint16](1)
+			p.KeepAlive = 65535
+			p.Properties.ReceiveMaximum = packets.Some[uint16](1)
 		})
 		c.Manual = true
 		c.SubscribeWith(&packets.Subscribe{
@@ -180,7 +182,8 @@ func TestClientInDetail(t *testing.T) {
 
 func TestSubscriptionsAndGroups(t *testing.T) {
 	everywhere(t, nil, func(t *testing.T, w *operated) {
-		ctx, b := t.Context(), w.node(0)
+		ctx := t.Context()
+		b := w.node(0)
 		w.absent(0, "x", "a/#", "$share/g/a/b")
 		w.absent(1, "y", "a/+/c", "#", "$share/g/a/b")
 		z := w.connect(2, "z")
@@ -230,7 +233,8 @@ func TestSubscriptionsAndGroups(t *testing.T) {
 
 func TestRetainedAndBans(t *testing.T) {
 	everywhere(t, nil, func(t *testing.T, w *operated) {
-		ctx, b := t.Context(), w.node(1)
+		ctx := t.Context()
+		b := w.node(1)
 		all := []string{"/x", "$own/x", "a", "a/", "a/b", "a/b/c", "a/b/d/e", "a/c", "a!", "b/c"}
 		w.retain(0, all...)
 		time.Sleep(time.Minute)
@@ -290,7 +294,8 @@ func TestRetainedAndBans(t *testing.T) {
 
 func TestBadArguments(t *testing.T) {
 	everywhere(t, nil, func(t *testing.T, w *operated) {
-		ctx, b := t.Context(), w.node(0)
+		ctx := t.Context()
+		b := w.node(0)
 		w.connect(1, "c")
 		w.retain(0, "a", "b")
 		second := func(_ any, err error) error { return err }

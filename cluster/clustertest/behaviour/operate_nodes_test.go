@@ -107,7 +107,8 @@ func TestKilledNodeIsMissingUntilItIsRemoved(t *testing.T) {
 
 func TestNodeWithoutAMajority(t *testing.T) {
 	inClusters(t, func(t *testing.T, w *operated) {
-		ctx, b := t.Context(), w.node(0)
+		ctx := t.Context()
+		b := w.node(0)
 		w.absent(0, "here", "t")
 		w.absent(1, "there")
 		w.cluster.Partition([]int{0}, []int{1, 2})
@@ -141,7 +142,8 @@ func TestFailingStoreAndFullDisk(t *testing.T) {
 	t.Parallel()
 	store := clustertest.NewSharedStorage()
 	bubble.In(t, func(t *testing.T, c *clustertest.Cluster) {
-		w, ctx := &operated{t: t, cluster: c}, t.Context()
+		w := &operated{t: t, cluster: c}
+		ctx := t.Context()
 		w.absent(1, "c", "t")
 		store.Fail(errors.New("away"))
 		require.Error(t, w.node(0).Publish(ctx, shoal.Message{TopicName: "t", QoS: 1}))
@@ -165,7 +167,8 @@ func TestFailingStoreAndFullDisk(t *testing.T) {
 // During a rolling upgrade, a node answers for itself and names the others.
 func TestClusterWithAnOldNode(t *testing.T) {
 	inClusters(t, func(t *testing.T, w *operated) {
-		ctx, b := t.Context(), w.node(2)
+		ctx := t.Context()
+		b := w.node(2)
 		w.absent(2, "here")
 		w.absent(0, "there")
 		began := time.Now()
@@ -192,7 +195,8 @@ func TestClusterWithAnOldNode(t *testing.T) {
 func TestListWaitsForTheSuccessors(t *testing.T) {
 	t.Parallel()
 	bubble.BothOf(t, 5, func(t *testing.T, c *clustertest.Cluster) {
-		w, leader := &operated{t: t, cluster: c}, c.Leader()
+		w := &operated{t: t, cluster: c}
+		leader := c.Leader()
 		dead, late := (leader+1)%5, (leader+2)%5
 		for i := range 30 {
 			w.absent(dead, fmt.Sprint(i))
@@ -226,7 +230,8 @@ func TestShortDeadlineStillGetsTheOtherNodes(t *testing.T) {
 func TestClusterWithoutOptionalInterfaces(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		ctx, network := t.Context(), memnet.New(1)
+		ctx := t.Context()
+		network := memnet.New(1)
 		var nodes []*shoal.Broker
 		var join []string
 		for _, name := range []string{"a", "b"} {
@@ -239,7 +244,8 @@ func TestClusterWithoutOptionalInterfaces(t *testing.T) {
 			require.NoError(t, b.Start(ctx))
 			t.Cleanup(func() { require.NoError(t, b.Shutdown(context.Background())) })
 			require.NoError(t, b.Ready(ctx))
-			nodes, join = append(nodes, b), []string{c.Addr()}
+			nodes = append(nodes, b)
+			join = []string{c.Addr()}
 		}
 		(&operated{t: t, single: nodes[1]}).absent(0, "c")
 		w := &operated{t: t, single: nodes[0]}

@@ -201,7 +201,8 @@ func TestRebalanceChoosesItsClients(t *testing.T) {
 		for i := range 3 {
 			conn, err := w.node(0).Dial(t.Context())
 			require.NoError(t, err)
-			local, bridge := mqtttest.New(t, conn, packets.V5), w.dial(0, "192.0.2.1", packets.V311)
+			local := mqtttest.New(t, conn, packets.V5)
+			bridge := w.dial(0, "192.0.2.1", packets.V311)
 			local.Connect(connectPacket(fmt.Sprint("local", i)))
 			bridge.Connect(&packets.Connect{ClientID: fmt.Sprint("bridge", i), Bridge: true})
 			stay = append(stay, local, bridge)

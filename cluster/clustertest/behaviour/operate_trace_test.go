@@ -129,7 +129,8 @@ func TestTraceAnAddress(t *testing.T) {
 
 func TestTraceIsBounded(t *testing.T) {
 	everywhere(t, nil, func(t *testing.T, w *operated) {
-		ctx, b := t.Context(), w.node(0)
+		ctx := t.Context()
+		b := w.node(0)
 		began := time.Now()
 		trace, err := b.Trace(ctx, shoal.TraceOptions{Filter: "#", Duration: 15 * time.Second})
 		require.NoError(t, err)

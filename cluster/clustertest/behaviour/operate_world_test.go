@@ -147,7 +147,8 @@ func (w *operated) dial(i int, ip string, v packets.Version) *mqtttest.Client {
 type option func(*packets.Connect)
 
 func clean(p *packets.Connect) {
-	p.CleanStart, p.Properties.SessionExpiryInterval = true, packets.Optional[uint32]{}
+	p.CleanStart = true
+	p.Properties.SessionExpiryInterval = packets.Optional[uint32]{}
 }
 
 func user(name string) option { return func(p *packets.Connect) { p.UserName = packets.Some(name) } }

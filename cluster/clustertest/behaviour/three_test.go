@@ -34,8 +34,9 @@ func onThreeNodes(dial dialer, opts ...clustertest.Option) behaviourtest.Harness
 // calm lets the nodes talk to each other less often than they do by default: no node fails here,
 // and virtual time is paid for by what happens in it.
 func calm(_ int, c *cluster.Config) {
-	c.LeaseDuration, c.HeartbeatTimeout, c.ElectionTimeout = 8*time.Second, 5*time.Second,
-		5*time.Second
+	c.LeaseDuration = 8 * time.Second
+	c.HeartbeatTimeout = 5 * time.Second
+	c.ElectionTimeout = 5 * time.Second
 }
 
 type threeNodes struct {

@@ -299,7 +299,8 @@ func TestBacklogLimitRefusesOnEveryNode(t *testing.T) {
 		leaveSubscribed(t, c, 0, "sub", 1, "t")
 		live := mqtt.Connect(t, c, 2, "live", mqtt.Expiry(3600))
 		live.Subscribe(1, "t", "other")
-		pub, taken := mqtt.Connect(t, c, 1, "pub", mqtt.Clean), 0
+		pub := mqtt.Connect(t, c, 1, "pub", mqtt.Clean)
+		taken := 0
 		for ; pub.Publish(1, "t", backlogBody(taken, 1000)) == packets.Success; taken++ {
 			receiveBacklog(live, taken, taken+1)
 			time.Sleep(10 * time.Millisecond)

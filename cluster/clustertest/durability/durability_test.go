@@ -26,8 +26,8 @@ func TestDurabilityDecidesTheWait(t *testing.T) {
 				sub := mqtt.Connect(t, c, 0, "sub", mqtt.Expiry(600))
 				sub.Subscribe(qos, "#")
 				sub.Disconnect()
-				near, far := mqtt.Connect(t, c, 0, "near", mqtt.Clean),
-					mqtt.Connect(t, c, 1, "far", mqtt.Clean)
+				near := mqtt.Connect(t, c, 0, "near", mqtt.Clean)
+				far := mqtt.Connect(t, c, 1, "far", mqtt.Clean)
 				time.Sleep(time.Second)
 				for a := range 3 {
 					for b := range 3 {

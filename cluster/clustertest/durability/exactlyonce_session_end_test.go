@@ -134,7 +134,8 @@ func TestPublisherResumesASessionThatEndsWithTheConnection(t *testing.T) {
 				pub.Send(x.p)
 				x.finish(pub)
 				sub.ExpectNoMessage(time.Second)
-				x.p.Dup, x.p.Payload = false, []byte("next")
+				x.p.Dup = false
+				x.p.Payload = []byte("next")
 				pub.Send(x.p)
 				x.finish(pub)
 				require.Equal(t, "next", string(sub.Receive().Payload))

@@ -64,8 +64,8 @@ func (x *exchange) finish(pub *mqtttest.Client) {
 func TestPublisherLostBeforeRouting(t *testing.T) {
 	bubble.Both(t, func(t *testing.T, c *clustertest.Cluster) {
 		r := bubble.RolesOf(t, c)
-		guest, persistent := mqtt.Connect(t, c, r.Other, "guest", mqtt.Clean),
-			mqtt.Connect(t, c, r.Publisher, "lasting", mqtt.Expiry(600))
+		guest := mqtt.Connect(t, c, r.Other, "guest", mqtt.Clean)
+		persistent := mqtt.Connect(t, c, r.Publisher, "lasting", mqtt.Expiry(600))
 		guest.Subscribe(2, "t")
 		persistent.Subscribe(2, "t")
 		pub := mqtt.Connect(t, c, r.Publisher, "pub", mqtt.Expiry(600))
@@ -86,8 +86,8 @@ func TestPublisherLostBeforeRouting(t *testing.T) {
 func TestPublisherLostWhileRouting(t *testing.T) {
 	bubble.Both(t, func(t *testing.T, c *clustertest.Cluster) {
 		r := bubble.RolesOf(t, c)
-		guest, near := mqtt.Connect(t, c, r.Other, "guest", mqtt.Clean),
-			mqtt.Connect(t, c, r.Leader, "near", mqtt.Clean)
+		guest := mqtt.Connect(t, c, r.Other, "guest", mqtt.Clean)
+		near := mqtt.Connect(t, c, r.Leader, "near", mqtt.Clean)
 		guest.Subscribe(2, "t")
 		near.Subscribe(2, "t")
 		pub := mqtt.Connect(t, c, r.Publisher, "pub", mqtt.Expiry(600))
@@ -111,12 +111,12 @@ func TestPublisherLostAfterRouting(t *testing.T) {
 				bubble.Both(t, func(t *testing.T, c *clustertest.Cluster) {
 					r := bubble.RolesOf(t, c)
 					to := map[string]int{"other": r.Other, "leader": r.Leader}[at]
-					guest, low := mqtt.Connect(t, c, r.Other, "guest", mqtt.Clean),
-						mqtt.Connect(t, c, r.Other, "low", mqtt.Clean)
+					guest := mqtt.Connect(t, c, r.Other, "guest", mqtt.Clean)
+					low := mqtt.Connect(t, c, r.Other, "low", mqtt.Clean)
 					guest.Subscribe(2, "t")
 					low.Subscribe(0, "t")
-					persistent, away := mqtt.Connect(t, c, r.Other, "lasting", mqtt.Expiry(600)),
-						mqtt.Connect(t, c, r.Other, "away", mqtt.Expiry(600))
+					persistent := mqtt.Connect(t, c, r.Other, "lasting", mqtt.Expiry(600))
+					away := mqtt.Connect(t, c, r.Other, "away", mqtt.Expiry(600))
 					persistent.Subscribe(2, "t")
 					away.Subscribe(2, "t")
 					away.Disconnect()
@@ -139,8 +139,8 @@ func TestPublisherLostAfterRouting(t *testing.T) {
 					require.NoError(t, err)
 					c.Kill(r.Publisher)
 					if moves {
-						persistent, least = mqtt.Connect(t, c, r.Leader, "lasting", mqtt.Expiry(600)),
-							mqtt.Connect(t, c, r.Leader, "least", mqtt.Expiry(600))
+						persistent = mqtt.Connect(t, c, r.Leader, "lasting", mqtt.Expiry(600))
+						least = mqtt.Connect(t, c, r.Leader, "least", mqtt.Expiry(600))
 						require.True(t, persistent.Ack.SessionPresent)
 						require.True(t, least.Ack.SessionPresent)
 					}
@@ -167,8 +167,8 @@ func TestPublisherLostWithSubscribers(t *testing.T) {
 		t.Run(fmt.Sprintf("taken %t", taken), func(t *testing.T) {
 			bubble.Both(t, func(t *testing.T, c *clustertest.Cluster) {
 				r := bubble.RolesOf(t, c)
-				persistent, guest := mqtt.Connect(t, c, r.Publisher, "lasting", mqtt.Expiry(600)),
-					mqtt.Connect(t, c, r.Other, "guest", mqtt.Clean)
+				persistent := mqtt.Connect(t, c, r.Publisher, "lasting", mqtt.Expiry(600))
+				guest := mqtt.Connect(t, c, r.Other, "guest", mqtt.Clean)
 				persistent.Subscribe(2, "t")
 				guest.Subscribe(2, "t")
 				pub := mqtt.Connect(t, c, r.Publisher, "pub", mqtt.Expiry(600))
@@ -206,8 +206,8 @@ func TestPublishersSuccessorFails(t *testing.T) {
 				rest = append(rest, i)
 			}
 		}
-		guest, persistent := mqtt.Connect(t, c, rest[0], "guest", mqtt.Clean),
-			mqtt.Connect(t, c, rest[1], "lasting", mqtt.Expiry(600))
+		guest := mqtt.Connect(t, c, rest[0], "guest", mqtt.Clean)
+		persistent := mqtt.Connect(t, c, rest[1], "lasting", mqtt.Expiry(600))
 		guest.Subscribe(2, "t")
 		persistent.Subscribe(2, "t")
 		pub := mqtt.Connect(t, c, first, "pub", mqtt.Expiry(600))
@@ -236,8 +236,8 @@ func TestPublisherAndSubscriberLost(t *testing.T) {
 		t.Run(has, func(t *testing.T) {
 			bubble.BothOf(t, 5, func(t *testing.T, c *clustertest.Cluster) {
 				r := bubble.RolesOf(t, c)
-				persistent, watch := mqtt.Connect(t, c, r.Other, "lasting", mqtt.Expiry(600)),
-					mqtt.Connect(t, c, r.Leader, "watch", mqtt.Clean)
+				persistent := mqtt.Connect(t, c, r.Other, "lasting", mqtt.Expiry(600))
+				watch := mqtt.Connect(t, c, r.Leader, "watch", mqtt.Clean)
 				persistent.Subscribe(2, "t")
 				watch.Subscribe(2, "t")
 				pub := mqtt.Connect(t, c, r.Publisher, "pub", mqtt.Expiry(600))
@@ -316,8 +316,8 @@ func TestPublisherLostWithGroup(t *testing.T) {
 func TestRepetitionIsNotRetained(t *testing.T) {
 	bubble.Both(t, func(t *testing.T, c *clustertest.Cluster) {
 		r := bubble.RolesOf(t, c)
-		pub, other := mqtt.Connect(t, c, r.Publisher, "pub", mqtt.Expiry(600)),
-			mqtt.Connect(t, c, r.Other, "second", mqtt.Clean)
+		pub := mqtt.Connect(t, c, r.Publisher, "pub", mqtt.Expiry(600))
+		other := mqtt.Connect(t, c, r.Other, "second", mqtt.Clean)
 		bubble.Delay(c, r.Publisher, r.Other, r.Leader)
 		x := &exchange{&packets.Publish{
 			TopicName: "t", QoS: 2, PacketID: 7, Retain: true,
@@ -400,8 +400,8 @@ func TestSubscriberLostAfterCompletion(t *testing.T) {
 func TestIdentifierUsedAgain(t *testing.T) {
 	bubble.Both(t, func(t *testing.T, c *clustertest.Cluster) {
 		r := bubble.RolesOf(t, c)
-		guest, persistent := mqtt.Connect(t, c, r.Other, "guest", mqtt.Clean),
-			mqtt.Connect(t, c, r.Other, "lasting", mqtt.Expiry(600))
+		guest := mqtt.Connect(t, c, r.Other, "guest", mqtt.Clean)
+		persistent := mqtt.Connect(t, c, r.Other, "lasting", mqtt.Expiry(600))
 		guest.Subscribe(2, "t")
 		persistent.Subscribe(2, "t")
 		pub := mqtt.Connect(t, c, r.Publisher, "pub", mqtt.Expiry(600))
@@ -411,7 +411,8 @@ func TestIdentifierUsedAgain(t *testing.T) {
 		c.Kill(r.Publisher)
 		pub = x.again(t, c, r.Other, true)
 		for i := range 3 {
-			x.p.Dup, x.p.Payload = false, fmt.Append(nil, i)
+			x.p.Dup = false
+			x.p.Payload = fmt.Append(nil, i)
 			pub.Send(x.p)
 			x.finish(pub)
 			require.Equal(t, fmt.Sprint(i), string(guest.Receive().Payload))

@@ -119,8 +119,8 @@ func TestLossUnderLoad(t *testing.T) {
 // Guarantee 5: the state of QoS 2 exchanges in both directions survives the failure of the node.
 func TestQoS2StateSurvivesNodeLoss(t *testing.T) {
 	bubble.Both(t, func(t *testing.T, c *clustertest.Cluster) {
-		pub, sub := mqtt.Connect(t, c, 0, "pub", mqtt.Expiry(600)),
-			mqtt.Connect(t, c, 0, "sub", mqtt.Expiry(600))
+		pub := mqtt.Connect(t, c, 0, "pub", mqtt.Expiry(600))
+		sub := mqtt.Connect(t, c, 0, "sub", mqtt.Expiry(600))
 		sub.Subscribe(2, "t")
 		watch := mqtt.Connect(t, c, 1, "watch", mqtt.Clean)
 		watch.Subscribe(2, "t")
@@ -301,8 +301,8 @@ func TestRunningNodeGetsASnapshot(t *testing.T) {
 		cfg.SnapshotEntries, cfg.SnapshotBytes = 8, 1
 	})
 	bubble.Both(t, func(t *testing.T, c *clustertest.Cluster) {
-		moved, stays := mqtt.Connect(t, c, 2, "moved", mqtt.Expiry(600)),
-			mqtt.Connect(t, c, 2, "stays", mqtt.Expiry(600))
+		moved := mqtt.Connect(t, c, 2, "moved", mqtt.Expiry(600))
+		stays := mqtt.Connect(t, c, 2, "stays", mqtt.Expiry(600))
 		moved.Subscribe(1, "moved", "$share/g/work")
 		stays.Subscribe(2, "stays")
 		c.Partition([]int{0, 1}, []int{2})
@@ -627,7 +627,8 @@ func clientWithSuccessors(c *clustertest.Cluster, gone [][]int, successors []int
 		return names[h.Sum32()%uint32(len(names))]
 	}
 	for n := 0; ; n++ {
-		id, fits := fmt.Sprint("x", n), true
+		id := fmt.Sprint("x", n)
+		fits := true
 		for i, to := range successors {
 			fits = fits && successor(id, gone[i]) == c.Node(to).Name
 		}

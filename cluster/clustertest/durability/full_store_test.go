@@ -20,7 +20,8 @@ func TestQoS2PublisherIsToldThatTheStoreIsFull(t *testing.T) {
 		store := clustertest.NewSharedStorage()
 		c := clustertest.New(t, 3, clustertest.WithSharedStorage(store))
 		connect := func(node int, id string, expiry uint32) *mqtttest.Client {
-			client, p := mqtttest.New(t, c.Dial(t, node), packets.V5), packets.Connect{ClientID: id}
+			client := mqtttest.New(t, c.Dial(t, node), packets.V5)
+			p := packets.Connect{ClientID: id}
 			p.Properties.SessionExpiryInterval = packets.Some(expiry)
 			client.Connect(&p)
 			return client

@@ -187,7 +187,9 @@ func newRedelivery(t *testing.T, shared bool) *redelivery {
 		h.Cluster = clustertest.New(t, 3, bubble.LocalFirst())
 	}
 	r := bubble.RolesOf(t, h.Cluster)
-	h.giver, h.receiver, h.leader = r.Publisher, r.Other, r.Leader
+	h.giver = r.Publisher
+	h.receiver = r.Other
+	h.leader = r.Leader
 	return h
 }
 

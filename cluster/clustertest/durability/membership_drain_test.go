@@ -31,7 +31,8 @@ type load struct {
 func startLoad(t *testing.T, c *clustertest.Cluster, pause time.Duration) *load {
 	l := &load{t: t, stop: make(chan struct{}), over: make(chan struct{})}
 	for i := range 2 * c.Nodes() {
-		node, qos := i%c.Nodes(), packets.QoS(1+i/c.Nodes())
+		node := i % c.Nodes()
+		qos := packets.QoS(1 + i/c.Nodes())
 		s := &subscriber{
 			wanderer: newRoamer(t, c, fmt.Sprint("sub", i), node), qos: qos, stop: l.over,
 			got: make(map[string]map[string]int), last: make(map[string]string),

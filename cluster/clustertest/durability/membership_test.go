@@ -147,8 +147,8 @@ func TestNonVotersServeAndArePromoted(t *testing.T) {
 				others = append(others, i)
 			}
 		}
-		sub, pub := mqtt.Connect(t, c, others[0], "sub", mqtt.Expiry(600)),
-			mqtt.Connect(t, c, others[1], "pub", mqtt.Clean)
+		sub := mqtt.Connect(t, c, others[0], "sub", mqtt.Expiry(600))
+		pub := mqtt.Connect(t, c, others[1], "pub", mqtt.Clean)
 		sub.Subscribe(2, "t")
 		require.Equal(t, packets.Success, pub.Publish(2, "t", "between those that do not vote"))
 		require.Equal(t, "between those that do not vote", string(sub.Receive().Payload))

@@ -235,13 +235,16 @@ func TestServersGetEverythingFromTheWitness(t *testing.T) {
 		require.Equal(t, "59", string(sub.Receive().Payload))
 		require.False(t, sub.PublishRetained(1, "other", "x").IsError())
 	}, clustertest.WithDisk(), clustertest.WithConfig(func(i int, c *cluster.Config) {
-		c.Witness, c.SnapshotEntries, c.SnapshotBytes = i == witness, 16, 512
+		c.Witness = i == witness
+		c.SnapshotEntries = 16
+		c.SnapshotBytes = 512
 	}))
 }
 
 func TestWitnessRefusesWhatNeedsAServer(t *testing.T) {
 	bubble.In(t, func(t *testing.T, c *clustertest.Cluster) {
-		b, ctx := c.Node(witness).Broker(), t.Context()
+		b := c.Node(witness).Broker()
+		ctx := t.Context()
 		second := func(_ any, err error) error { return err }
 		began := time.Now()
 		for name, err := range map[string]error{
@@ -428,7 +431,9 @@ func TestWitnessAsAFounder(t *testing.T) {
 			c.Kill(1)
 			expectQueue(t, c, 2, "s")
 		}, clustertest.WithConfig(func(i int, c *cluster.Config) {
-			c.Witness, c.ExpectNodes, c.Bootstrap = i == 0, expect, i == 0 && expect == 0
+			c.Witness = i == 0
+			c.ExpectNodes = expect
+			c.Bootstrap = i == 0 && expect == 0
 		}))
 	}
 }
@@ -448,7 +453,9 @@ func TestOnlyOneWitnessVotes(t *testing.T) {
 		time.Sleep(5 * time.Second)
 		expectQueue(t, c, 1, "s")
 	}, clustertest.WithConfig(func(i int, c *cluster.Config) {
-		c.Witness, c.Bootstrap, c.ExpectNodes = i >= witness, false, 5
+		c.Witness = i >= witness
+		c.Bootstrap = false
+		c.ExpectNodes = 5
 	}))
 }
 

@@ -129,7 +129,8 @@ func (s *farDisk) Commit(ctx context.Context, ops []shoal.Op) error {
 }
 
 func failingBroker(t *testing.T) failing {
-	network, store := memnet.New(1), &farDisk{Storage: memory.New()}
+	network := memnet.New(1)
+	store := &farDisk{Storage: memory.New()}
 	host := network.Host("broker")
 	address := net.JoinHostPort(host.IP(), "1883")
 	l, err := host.Listen(address)

@@ -175,7 +175,8 @@ func TestLossOnOneShardIsNoticed(t *testing.T) {
 				c.subscriber(0, id).Close()
 				require.Equal(t, packets.Success, pub.Publish(1, id, "kept"))
 			}
-			store, lost := c.store.Storage("test"), 0
+			store := c.store.Storage("test")
+			lost := 0
 			require.NoError(t, store.Spaces(t.Context(), "", func(space string) error {
 				if c.layout.Owner(space) != shard {
 					return nil

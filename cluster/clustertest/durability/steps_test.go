@@ -102,7 +102,8 @@ func (s *farStore) CommitFenced(ctx context.Context, ops []shoal.Op, fences map[
 // withFarStore starts three nodes that share a store, and returns it for each of them.
 func withFarStore(t *testing.T) (*clustertest.Cluster, []*farStore) {
 	t.Helper()
-	shared, stores := clustertest.NewSharedStorage(), make([]*farStore, 3)
+	shared := clustertest.NewSharedStorage()
+	stores := make([]*farStore, 3)
 	return clustertest.New(t, 3, clustertest.WithBroker(func(i int) []shoal.Option {
 		s := shared.Storage(fmt.Sprint(i))
 		stores[i] = &farStore{FencedStorage: s, RunTeller: s.(shoal.RunTeller)}
@@ -149,7 +150,8 @@ func startDevice(t *testing.T, id string, v packets.Version, dial dialer) *devic
 	if v == packets.V5 {
 		connect.Properties.SessionExpiryInterval = packets.Some(uint32(3600))
 	}
-	ctx, done := t.Context(), make(chan struct{})
+	ctx := t.Context()
+	done := make(chan struct{})
 	t.Cleanup(func() { <-done })
 	go func() {
 		defer close(done)

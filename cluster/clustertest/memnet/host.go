@@ -251,7 +251,8 @@ func (h *Host) kill() {
 	h.dead = true
 	h.resume()
 	listeners, packets := h.listeners, h.packets
-	h.listeners, h.packets = make(map[uint16]*listener), make(map[uint16]*packetConn)
+	h.listeners = make(map[uint16]*listener)
+	h.packets = make(map[uint16]*packetConn)
 	h.mu.Unlock()
 	for _, l := range listeners {
 		l.shut()

@@ -299,7 +299,8 @@ func TestSpeed(t *testing.T) {
 	bubble(t, func(t *testing.T, n *Network) {
 		a, b := dialled(t, n)
 		n.SetSpeed("a", "b", 1<<20)
-		began, data := time.Now(), make([]byte, 2<<20)
+		began := time.Now()
+		data := make([]byte, 2<<20)
 		go func() { _, _ = a.Write(data) }()
 		_, err := io.ReadFull(b, data[:1<<20])
 		require.NoError(t, err)

@@ -63,7 +63,8 @@ func (n *Network) Host(name string) *Host {
 	if !ok {
 		i := len(n.ips) + 1
 		ip = netip.AddrFrom4([4]byte{10, 0, byte(i >> 8), byte(i)})
-		n.ips[name], n.names[ip] = ip, name
+		n.ips[name] = ip
+		n.names[ip] = name
 	}
 	h := &Host{
 		net: n, name: name, ip: ip, listeners: make(map[uint16]*listener),

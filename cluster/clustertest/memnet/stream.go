@@ -76,7 +76,8 @@ func (h *half) fail(err error) {
 	defer h.mu.Unlock()
 	if h.err == nil {
 		h.err = err
-		h.segments, h.size = nil, 0
+		h.segments = nil
+		h.size = 0
 		h.wake()
 	}
 }
@@ -262,7 +263,8 @@ func (c *conn) Close() error {
 		c.out.mu.Unlock()
 		c.in.mu.Lock()
 		c.in.noRead = true
-		c.in.segments, c.in.size = nil, 0
+		c.in.segments = nil
+		c.in.size = 0
 		bothClosed := c.in.noWrite
 		c.in.wake()
 		c.in.mu.Unlock()

@@ -119,9 +119,11 @@ func (c *client) openAt(ctx context.Context, node int) (*link, error) {
 	}
 	c.link = l
 	if !ack.SessionPresent {
-		c.inflight, c.granted = nil, make(map[string]bool)
+		c.inflight = nil
+		c.granted = make(map[string]bool)
 	}
-	c.asked, c.dropped = make(map[uint16][]packets.Subscription), make(map[uint16]string)
+	c.asked = make(map[uint16][]packets.Subscription)
+	c.dropped = make(map[uint16]string)
 	c.lastID = 0 // most clients count anew, so the broker sees the same identifiers again and again
 	c.w.wg.Go(l.read)
 	c.w.wg.Go(l.write)
@@ -152,7 +154,8 @@ func (c *client) will() *packets.Will {
 	if c.like.leaves {
 		w.QoS = max(w.QoS, 1)
 	} else if c.rng.IntN(4) == 0 {
-		w.TopicName, w.Retain = "r/will", true
+		w.TopicName = "r/will"
+		w.Retain = true
 	}
 	return w
 }

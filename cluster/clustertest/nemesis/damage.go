@@ -48,9 +48,11 @@ func damageFile(dir string, rng *rand.Rand) (what string, err error) {
 	case 0:
 		return name + " is deleted", os.Remove(path)
 	case 1:
-		what, data = " is empty", nil
+		what = " is empty"
+		data = nil
 	case 2:
-		what, data = " is cut"+where, data[:at]
+		what = " is cut" + where
+		data = data[:at]
 	case 3:
 		what = " has zeros" + where
 		clear(data[at:min(at+sector, len(data))])

@@ -22,7 +22,8 @@ const (
 // populateRoaming makes the clients for Options.Roaming.
 func (w *workload) populateRoaming() {
 	add := func(id string, like profile) {
-		like.version, like.pause = packets.V5, 50*time.Millisecond
+		like.version = packets.V5
+		like.pause = 50 * time.Millisecond
 		if !like.clean {
 			like.expiry = 3600
 		}

@@ -88,7 +88,8 @@ func (s *Step) measure(rng *rand.Rand) {
 	case SlowDisk:
 		s.Size = 1 + rng.IntN(400)
 		if rng.IntN(4) == 0 {
-			s.Size, s.For = noAnswer, between(rng, 6*time.Second, 10*time.Second)
+			s.Size = noAnswer
+			s.For = between(rng, 6*time.Second, 10*time.Second)
 		}
 	case Clock:
 		s.Size = 1 + rng.IntN(7200)

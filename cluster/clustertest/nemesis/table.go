@@ -76,7 +76,8 @@ func (e *editors) increase(ctx context.Context, table *shoal.Table) {
 	if e.confirmed[counter] {
 		e.t.Errorf("seed %d: two writes to a table have both made the counter %d", e.seed, counter)
 	}
-	e.confirmed[counter], e.greatest = true, max(e.greatest, counter)
+	e.confirmed[counter] = true
+	e.greatest = max(e.greatest, counter)
 }
 
 func (e *editors) end() {

@@ -64,7 +64,9 @@ func (h topology) options(seed uint64) (opts []clustertest.Option, store *cluste
 			if h.nodes > 1 {
 				// A node with Bootstrap that has lost its data and is cut off would begin another
 				// cluster.
-				c.Bootstrap, c.ExpectNodes, c.Voters = false, h.nodes, h.votersOf(seed)
+				c.Bootstrap = false
+				c.ExpectNodes = h.nodes
+				c.Voters = h.votersOf(seed)
 			}
 		}), clustertest.WithBroker(func(int) []shoal.Option {
 		return []shoal.Option{

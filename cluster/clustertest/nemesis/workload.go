@@ -322,14 +322,16 @@ func (w *workload) awaitWills(ctx context.Context, o Options) {
 
 // still waits until nothing has arrived for a while.
 func (w *workload) still(ctx context.Context, timeout time.Duration) error {
-	last, since := w.arrived.Load(), time.Now()
+	last := w.arrived.Load()
+	since := time.Now()
 	return w.await(ctx, timeout, func() string {
 		if why := w.missing(true); why != "" {
 			since = time.Now()
 			return why
 		}
 		if now := w.arrived.Load(); now != last {
-			last, since = now, time.Now()
+			last = now
+			since = time.Now()
 		}
 		if time.Since(since) < quietFor {
 			return "messages still arrive"

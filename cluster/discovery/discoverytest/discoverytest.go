@@ -103,7 +103,8 @@ func (s suite) start(t *testing.T, n int) []*running {
 		go func() {
 			err := d.Run(ctx, r.node, r.update)
 			r.mu.Lock()
-			r.err, r.ended = err, true
+			r.err = err
+			r.ended = true
 			r.mu.Unlock()
 			close(r.done)
 		}()

@@ -17,8 +17,8 @@ func TestRun(t *testing.T) {
 		{Kind: history.Connect, Client: "a", Conn: 1, CleanStart: true},
 		{Kind: history.ConnAck, Client: "a", Conn: 1, SessionPresent: true},
 	}
-	goodFile, badFile := filepath.Join(t.TempDir(), "good.jsonl"),
-		filepath.Join(t.TempDir(), "bad.jsonl")
+	goodFile := filepath.Join(t.TempDir(), "good.jsonl")
+	badFile := filepath.Join(t.TempDir(), "bad.jsonl")
 	require.NoError(t, good.WriteFile(goodFile))
 	require.NoError(t, bad.WriteFile(badFile))
 

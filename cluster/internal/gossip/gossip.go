@@ -209,7 +209,8 @@ func (g *Gossip) start(self shoal.Node) (*memberlist.Memberlist, error) {
 	if err != nil {
 		return nil, err
 	}
-	c.Keyring, g.ring = ring, ring
+	c.Keyring = ring
+	g.ring = ring
 	c.GossipVerifyIncoming, c.GossipVerifyOutgoing = !g.cfg.AcceptPlain, !g.cfg.SendPlain
 	g.transport.start()
 	m, err := memberlist.Create(c)

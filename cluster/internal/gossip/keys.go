@@ -82,7 +82,8 @@ func newMemberlistLog(g *Gossip) *log.Logger {
 
 func (c *memberlistLog) Write(p []byte) (int, error) {
 	line := string(bytes.TrimSpace(p))
-	now, last := time.Now().UnixNano(), c.g.refusedAt.Load()
+	now := time.Now().UnixNano()
+	last := c.g.refusedAt.Load()
 	switch {
 	case !strings.Contains(line, "crypt") || strings.Contains(line, "Binding to public address"):
 		return len(p), c.next.Output(2, line)

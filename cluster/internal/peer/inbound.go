@@ -291,12 +291,14 @@ func (e *epoch) ack(stream uint64, anyOrder bool) *peerpb.Ack {
 // finished returns the last batch that is finished, and the earlier ones that are not. It returns
 // nothing if there are no earlier ones. The caller holds e.mu.
 func (e *epoch) finished() (through uint64, pending []uint64) {
-	through, pending = e.batches.Last(), e.batches.Open()
+	through = e.batches.Last()
+	pending = e.batches.Open()
 	if len(pending) > maxPending {
 		through, pending = pending[maxPending]-1, pending[:maxPending]
 	}
 	for len(pending) > 0 && pending[len(pending)-1] == through {
-		through, pending = through-1, pending[:len(pending)-1]
+		through = through - 1
+		pending = pending[:len(pending)-1]
 	}
 	if len(pending) == 0 {
 		return 0, nil

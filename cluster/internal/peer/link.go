@@ -187,7 +187,8 @@ func (l *link) resume(received uint64) error {
 		return fmt.Errorf("node %s has batch %d, which was never sent", l.remote.name, received)
 	}
 	sent := l.after(received)
-	l.sent, l.inFlight = sent, 0
+	l.sent = sent
+	l.inFlight = 0
 	for _, it := range l.items[:sent] {
 		l.inFlight += len(it.batch)
 	}

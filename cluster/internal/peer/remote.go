@@ -71,7 +71,9 @@ func (r *remote) setUp() {
 			lose(shoal.ErrClosed)
 			return
 		}
-		r.link, r.upCtx, r.cancelUp = l, lost, lose
+		r.link = l
+		r.upCtx = lost
+		r.cancelUp = lose
 	}
 }
 

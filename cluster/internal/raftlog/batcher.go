@@ -252,7 +252,8 @@ func (b *batcher) release(ps []proposal) {
 func (b *batcher) up(incarnation uint64) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	b.incarnation, b.seq = incarnation, 0
+	b.incarnation = incarnation
+	b.seq = 0
 	b.notify()
 }
 

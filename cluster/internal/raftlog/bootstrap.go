@@ -164,7 +164,8 @@ func (l *Log) founders(names []string, own raft.ServerAddress) ([]raft.Server, e
 func (l *Log) queryOthers(ctx context.Context) (allAsked, yield bool) {
 	ctx, cancel := context.WithTimeout(ctx, bootstrapWait)
 	defer cancel()
-	allAsked, yield = true, l.identity.Invited()
+	allAsked = true
+	yield = l.identity.Invited()
 	for name := range l.addresses.Live() {
 		if name == l.cfg.Self.Name {
 			continue
@@ -215,7 +216,8 @@ func (p *promiseState) promise(with string) bool {
 	if now.Sub(p.startedAt) < promiseLifetime || with != p.with && now.Before(p.until) {
 		return false
 	}
-	p.with, p.until = with, now.Add(promiseLifetime)
+	p.with = with
+	p.until = now.Add(promiseLifetime)
 	return true
 }
 

@@ -148,7 +148,8 @@ func (l *Log) syncTime(ctx context.Context) {
 			}
 			mu.Lock()
 			defer mu.Unlock()
-			ahead, age = append(ahead, r.at-l.clock.now()), max(age, r.age)
+			ahead = append(ahead, r.at-l.clock.now())
+			age = max(age, r.age)
 		})
 	}
 	wg.Wait()

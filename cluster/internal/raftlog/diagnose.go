@@ -32,7 +32,9 @@ const (
 func (l *Log) watchNotServing(ctx context.Context) {
 	var watch stopwatch.Stopwatch
 	var idle, again time.Duration
-	said, latest, looks := "", "", 0
+	said := ""
+	latest := ""
+	looks := 0
 	t := time.NewTicker(time.Second)
 	defer t.Stop()
 	for {
@@ -43,7 +45,8 @@ func (l *Log) watchNotServing(ctx context.Context) {
 		}
 		elapsed := watch.Tick(2 * time.Second)
 		if l.Serving() || l.leaving.Load() {
-			idle, said = 0, ""
+			idle = 0
+			said = ""
 			l.reason.Store(nil)
 			continue
 		}
@@ -54,14 +57,16 @@ func (l *Log) watchNotServing(ctx context.Context) {
 		why := l.whyNotServing(ctx)
 		l.reason.Store(&why)
 		if why != latest {
-			latest, looks = why, 0
+			latest = why
+			looks = 0
 		}
 		looks++
 		isNews := why != said && (said == "" || looks >= reasonStableChecks)
 		if why == "" || !isNews && again < reasonRepeat {
 			continue
 		}
-		said, again = why, 0
+		said = why
+		again = 0
 		v := l.currentVoters()
 		attrs := []any{
 			"node", l.cfg.Self.Name, "reason", why, "sees", l.addresses.Others(l.cfg.Self.Name),

@@ -43,7 +43,8 @@ func formatOfEntries(t *testing.T, f *formattest.File, node shoal.Node) {
 	formattest.Full(t, &head)
 	formattest.Full(t, &down)
 	check("stable batch", appendCommand(appendBatchHead(nil, head), []byte("command")))
-	head.stable, head.level = false, 0
+	head.stable = false
+	head.level = 0
 	readHead, _, err := readBatchHead(
 		check("batch", appendCommand(appendBatchHead(nil, head), []byte("command"))))
 	require.NoError(t, err)
@@ -88,7 +89,8 @@ func formatOfControl(t *testing.T, f *formattest.File, node shoal.Node) {
 	require.Equal(t, clock, read)
 
 	l := new(Log)
-	l.cfg.Self, l.cfg.Join = node, "join"
+	l.cfg.Self = node
+	l.cfg.Join = "join"
 	l.ownIncarnation.Store(node.Incarnation)
 	described, join, err := Describe(t.Context(),
 		func(ctx context.Context, request []byte) ([]byte, error) {
@@ -118,7 +120,8 @@ func (p *refusingPeers) Control(_ context.Context, _ string, request []byte) ([]
 func idleFollower(t *testing.T) *raft.Raft {
 	t.Helper()
 	cfg, store := raft.DefaultConfig(), raft.NewInmemStore()
-	cfg.LocalID, cfg.LogOutput = "name", io.Discard
+	cfg.LocalID = "name"
+	cfg.LogOutput = io.Discard
 	addr, own := raft.NewInmemTransport("name")
 	_, leader := raft.NewInmemTransport("leader")
 	leader.Connect(addr, own)
@@ -144,8 +147,11 @@ func formatOfRequests(t *testing.T, f *formattest.File, node shoal.Node) {
 	}
 	l.fsm, _ = newTestFSM()
 	l.fsm.watch.applied.Store(501)
-	l.cfg.Self, l.cfg.Peers, l.cfg.ExpectNodes = node, peers, 502
-	l.cfg.Logger, l.cfg.LeaseDuration = l.fsm.log, time.Second
+	l.cfg.Self = node
+	l.cfg.Peers = peers
+	l.cfg.ExpectNodes = 502
+	l.cfg.Logger = l.fsm.log
+	l.cfg.LeaseDuration = time.Second
 	l.ownIncarnation.Store(node.Incarnation)
 	l.clock.synced.Store(true)
 	other := member{node: shoal.Node{Name: "other", Incarnation: 503}}
@@ -153,7 +159,8 @@ func formatOfRequests(t *testing.T, f *formattest.File, node shoal.Node) {
 	check := func(name string, send func(ctx context.Context)) {
 		ctx, cancel := context.WithCancel(t.Context())
 		defer cancel()
-		peers.request, peers.cancel = nil, cancel
+		peers.request = nil
+		peers.cancel = cancel
 		send(ctx)
 		f.Bytes("request, "+name, peers.request)
 	}

@@ -96,7 +96,8 @@ func (f *fsm) member(name string) (m member, isUp bool, last uint64, changed <-c
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	if p := f.up[name]; p != nil {
-		m, isUp = *p, true
+		m = *p
+		isUp = true
 	}
 	return m, isUp, f.last[name], f.changed
 }

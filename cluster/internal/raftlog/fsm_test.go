@@ -68,7 +68,8 @@ func newTestFSM() (*fsm, *recorder) {
 	r := &recorder{}
 	f := newFSM("self", level.Range{Oldest: 1, Newest: 1}, r, noPeers{}, slog.New(slog.DiscardHandler))
 	f.onOwnBatch = func(batchHead, []any, bool) {}
-	f.onOwnUp, f.onOwnDown = func(uint64) {}, func(uint64) {}
+	f.onOwnUp = func(uint64) {}
+	f.onOwnDown = func(uint64) {}
 	f.isUp = func() bool { return true }
 	f.onRestore = func(*member) {}
 	f.onStop = func() {}

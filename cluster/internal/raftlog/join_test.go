@@ -11,7 +11,8 @@ import (
 // the same entry choose different incarnations. Otherwise the second run would take the entry with
 // which the first one joined for its own, and would never join.
 func TestRunsAfterAClockWentBackDiffer(t *testing.T) {
-	last, now := NewIncarnation(time.Unix(1000, 0)), time.Unix(500, 0)
+	last := NewIncarnation(time.Unix(1000, 0))
+	now := time.Unix(500, 0)
 	first, second := nextIncarnation(last, now), nextIncarnation(last, now)
 	require.Greater(t, first, last)
 	require.Greater(t, second, last)

@@ -258,7 +258,8 @@ func (r *leaderTerm) grant(name string, incarnation, applied uint64) (time.Durat
 	if ttl <= 0 {
 		return 0, errNoQuorum
 	}
-	g.silent, g.renewed = 0, true
+	g.silent = 0
+	g.renewed = true
 	if end.After(g.until) {
 		g.until = end
 	}

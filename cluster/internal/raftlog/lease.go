@@ -68,7 +68,8 @@ func (l *lease) drop() {
 func (l *lease) poll() (held, interrupted bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	interrupted, l.interrupted = l.interrupted, false
+	interrupted = l.interrupted
+	l.interrupted = false
 	return l.held(), interrupted
 }
 

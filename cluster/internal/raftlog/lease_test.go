@@ -23,7 +23,8 @@ func TestEveryEndOfTheLeaseIsReported(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				l, resume := newLease(), make(chan struct{})
+				l := newLease()
+				resume := make(chan struct{})
 				var logged []bool
 				ctx, cancel := context.WithCancel(t.Context())
 				defer cancel()

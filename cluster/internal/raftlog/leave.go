@@ -33,7 +33,8 @@ func (l *Log) LeaveOnClose() { l.permanentLeave.Store(true) }
 // leave transfers the leadership and announces that this node leaves, as far as possible in a
 // limited time. It returns an error only if the node leaves permanently.
 func (l *Log) leave() error {
-	permanent, began := l.permanentLeave.Load(), time.Now()
+	permanent := l.permanentLeave.Load()
+	began := time.Now()
 	if !permanent && l.identity.Get() != 0 {
 		l.cfg.Logger.Info("node stops for a restart, and stays a member of the cluster",
 			"node", l.cfg.Self.Name)
@@ -128,7 +129,8 @@ func (r *leaderTerm) release(servers []raft.Server, name string, permanent bool)
 		if string(s.ID) != name {
 			continue
 		}
-		voter, others := s.Suffrage == raft.Voter, countVoters(servers)-1
+		voter := s.Suffrage == raft.Voter
+		others := countVoters(servers) - 1
 		away := r.absentVoters(servers, name)
 		needed := voter && others-len(away) < others/2+1
 		switch {

@@ -73,7 +73,8 @@ func (l *Log) stopped() {
 func (r *leaderTerm) raiseLevel(servers []raft.Server) error {
 	f := r.log.fsm
 	f.mu.Lock()
-	lowest, now := f.levels.Newest, f.level
+	lowest := f.levels.Newest
+	now := f.level
 	for _, s := range servers {
 		newest := f.newest[string(s.ID)] // 0 if the server has never been up
 		if r.log.addresses.WasWitness(string(s.ID)) {

@@ -256,7 +256,8 @@ func (l *Log) run(elected chan bool, fresh bool) {
 	upCtx, upCancel := context.WithCancel(l.ctx)
 	l.upCancel = upCancel
 	completerCtx, cancel := context.WithCancel(context.Background())
-	l.completerCancel, l.completerDone = cancel, make(chan struct{})
+	l.completerCancel = cancel
+	l.completerDone = make(chan struct{})
 	go func() { defer close(l.completerDone); l.completer.run(completerCtx) }()
 	for _, f := range []func(context.Context){
 		func(ctx context.Context) { l.watchLeader(ctx, observations) },

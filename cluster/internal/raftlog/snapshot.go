@@ -244,7 +244,12 @@ func (f *fsm) Restore(rc io.ReadCloser) error {
 	}
 	f.unreadable = nil
 	old := f.up
-	f.change(func() { f.up, f.last, f.newest, f.level = h.up, h.last, h.newest, h.level })
+	f.change(func() {
+		f.up = h.up
+		f.last = h.last
+		f.newest = h.newest
+		f.level = h.level
+	})
 	err = f.sm.Restore(r)
 	// after the broker has dropped the sessions for which it proposes changes
 	f.onRestore(h.up[f.self])

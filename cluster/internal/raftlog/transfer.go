@@ -99,7 +99,8 @@ func (l *Log) transferTarget(excluded []raft.ServerID) (next raft.Server, err er
 	voters = slices.DeleteFunc(voters, func(s raft.Server) bool {
 		return l.knownAsWitness(string(s.ID))
 	})
-	most, err := uint64(0), errNoTransferTarget
+	most := uint64(0)
+	err = errNoTransferTarget
 	for _, s := range voters {
 		if slices.Contains(excluded, s.ID) {
 			continue
@@ -110,7 +111,9 @@ func (l *Log) transferTarget(excluded []raft.ServerID) (next raft.Server, err er
 			applied = r.appliedBy(string(s.ID), m.node.Incarnation)
 		}
 		if err != nil || applied > most {
-			next, most, err = s, applied, nil
+			next = s
+			most = applied
+			err = nil
 		}
 	}
 	return next, err

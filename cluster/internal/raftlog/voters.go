@@ -320,7 +320,8 @@ func (r *leaderTerm) absentFor(name string, long time.Duration) bool {
 // hasLeft reports whether a node has announced that it leaves, and has not started again since. A
 // new start has another incarnation, which is smaller if the node's clock was set back.
 func (l *Log) hasLeft(name string) bool {
-	as, seen := l.fsm.leftAs(name), l.addresses.Incarnation(name)
+	as := l.fsm.leftAs(name)
+	seen := l.addresses.Incarnation(name)
 	return as != 0 && (seen == 0 || seen == as)
 }
 

@@ -79,7 +79,8 @@ func (f *fsm) admits(n shoal.Node) error {
 // failedTransfers). Over a slow link, the witness would then remain the leader.
 func (r *leaderTerm) handOver(ctx context.Context) {
 	l := r.log
-	began, logged := time.Now(), false
+	began := time.Now()
+	logged := false
 	for pause := reachedPause; syncx.Sleep(ctx, pause); {
 		next, ok := r.nextLeader()
 		if !ok {

@@ -125,7 +125,9 @@ func (v *nameConflict) update(other *candidate) <-chan time.Time {
 		return nil
 	}
 	if v.addr != other.addr {
-		v.addr, v.since, v.reported = other.addr, time.Now(), false
+		v.addr = other.addr
+		v.since = time.Now()
+		v.reported = false
 	}
 	wait := reportConflictAfter - time.Since(v.since)
 	if v.reported {

@@ -41,7 +41,9 @@ func Derive(list []string) (*Keys, error) {
 		if err != nil {
 			return nil, err
 		}
-		gossip, private, fingerprint := all[:32:32], ed25519.NewKeyFromSeed(all[32:64]), all[64:]
+		gossip := all[:32:32]
+		private := ed25519.NewKeyFromSeed(all[32:64])
+		fingerprint := all[64:]
 		k.Gossip = append(k.Gossip, gossip)
 		k.public = append(k.public, string(private[ed25519.SeedSize:]))
 		k.Fingerprints = append(k.Fingerprints, hex.EncodeToString(fingerprint))

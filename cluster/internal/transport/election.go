@@ -56,7 +56,9 @@ type newestCandidate struct {
 // record remembers the log of a candidate, unless a newer one is known.
 func (c *newestCandidate) record(term, index uint64) {
 	if !c.refuses(term, index) {
-		c.term, c.index, c.seen = term, index, time.Now()
+		c.term = term
+		c.index = index
+		c.seen = time.Now()
 	}
 }
 

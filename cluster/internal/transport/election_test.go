@@ -30,7 +30,8 @@ func TestVoteForACandidateThatBecameAVoterUnnoticed(t *testing.T) {
 			_, candidate := raft.NewInmemTransport("candidate")
 			candidate.Connect("local", local)
 			cfg := raft.DefaultConfig()
-			cfg.LocalID, cfg.LogOutput = "local", io.Discard
+			cfg.LocalID = "local"
+			cfg.LogOutput = io.Discard
 			cfg.HeartbeatTimeout, cfg.ElectionTimeout = time.Hour, time.Hour
 			require.NoError(t, raft.BootstrapCluster(cfg, store, store, raft.NewInmemSnapshotStore(),
 				local, raft.Configuration{Servers: []raft.Server{
@@ -74,10 +75,11 @@ func TestVoteForACandidateThatBecameAVoterUnnoticed(t *testing.T) {
 // It votes for the older log only when the other candidate has not asked for a long time.
 func TestNodeWithoutALogVotesForTheNewestCandidate(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		tr, seen := &Transport{
+		tr := &Transport{
 			voters:    func() []raft.ServerID { return []raft.ServerID{"a"} },
 			isFounder: func() bool { return false },
-		}, new(newestCandidate)
+		}
+		seen := new(newestCandidate)
 		admits := func(term, index uint64) bool {
 			before := &raft.RequestPreVoteRequest{LastLogTerm: term, LastLogIndex: index}
 			vote := &raft.RequestVoteRequest{LastLogTerm: term, LastLogIndex: index}

@@ -27,8 +27,10 @@ func TestFormat(t *testing.T) {
 	formattest.Check(t, func(f *formattest.File) {
 		f.Text("attributes", AttributeRaft+" "+AttributePeer)
 		f.Text("refusal of a vote", contested)
-		c, id := new(writtenConn), NewIdentity(raft.NewInmemStore(), nil)
-		id.id, id.loaded = 201, true
+		c := new(writtenConn)
+		id := NewIdentity(raft.NewInmemStore(), nil)
+		id.id = 201
+		id.loaded = true
 		s := &streamLayer{
 			self: shoal.Node{Name: "caller", Attributes: map[string]string{AttributePeer: "peer"}},
 			id:   id, ctx: t.Context(), conns: make(map[*outboundConn]struct{}),

@@ -63,7 +63,8 @@ func (i *Identity) Load() error {
 	}
 	i.mu.Lock()
 	defer i.mu.Unlock()
-	i.id, i.loaded = id, true
+	i.id = id
+	i.loaded = true
 	return nil
 }
 
@@ -94,7 +95,8 @@ func (i *Identity) Enter(id uint64) error {
 	i.entering.Lock()
 	defer i.entering.Unlock()
 	i.mu.Lock()
-	isOwn, isFree := id == i.id, i.users == 0 && i.isOpen()
+	isOwn := id == i.id
+	isFree := i.users == 0 && i.isOpen()
 	i.mu.Unlock()
 	switch {
 	case id == 0:

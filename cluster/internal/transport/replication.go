@@ -117,7 +117,9 @@ func (f *follower) recordSend(req *raft.AppendEntriesRequest) {
 // enterTerm discards what belongs to an earlier term. The caller holds f.mu.
 func (f *follower) enterTerm(term uint64) {
 	if f.term < term {
-		f.term, f.confirmed, f.sentCommit = term, time.Time{}, 0
+		f.term = term
+		f.confirmed = time.Time{}
+		f.sentCommit = 0
 		f.matched = raft.AppendEntriesRequest{}
 	}
 }
@@ -277,7 +279,8 @@ func (p *pipeline) relayAnswers() {
 		var out chan raft.AppendFuture
 		var next raft.AppendFuture
 		if len(waiting) > 0 {
-			out, next = p.answers, waiting[0]
+			out = p.answers
+			next = waiting[0]
 		}
 		select {
 		case f := <-p.AppendPipeline.Consumer():
@@ -371,7 +374,8 @@ func (t *Transport) InstallSnapshot(id raft.ServerID, addr raft.ServerAddress,
 	req *raft.InstallSnapshotRequest, resp *raft.InstallSnapshotResponse, data io.Reader,
 ) error {
 	send := func(data io.Reader, growth int64) error {
-		whole, f := *req, t.follower(id, addr)
+		whole := *req
+		f := t.follower(id, addr)
 		whole.Size += growth
 		f.mu.Lock()
 		f.snapshotSize = uint64(whole.Size)
@@ -405,7 +409,8 @@ func (t *Transport) FollowerNeeds(index, grown, room uint64) bool {
 	defer t.mu.Unlock()
 	for _, f := range t.followers {
 		f.mu.Lock()
-		silent, limit := time.Since(f.confirmed), 2*(f.snapshotSize+room)
+		silent := time.Since(f.confirmed)
+		limit := 2 * (f.snapshotSize + room)
 		if silent < promptAnswer {
 			limit = max(limit, burstBytes)
 		}

@@ -157,7 +157,8 @@ func (t *Transport) awaitEarlierRequests(header raft.RPCHeader) {
 
 // beforeAnswer calls fn with the answer of raft to a request, before the answer is sent.
 func (t *Transport) beforeAnswer(rpc *raft.RPC, fn func(raft.RPCResponse)) {
-	answer, to := make(chan raft.RPCResponse, 1), rpc.RespChan
+	answer := make(chan raft.RPCResponse, 1)
+	to := rpc.RespChan
 	rpc.RespChan = answer
 	t.wg.Go(func() {
 		select {

@@ -72,7 +72,8 @@ func startFollower(t *testing.T, dir string) *scriptedLeader {
 	layer.ctx, layer.cancel = context.WithCancel(t.Context())
 	tr := newTransport(in, layer, s.Logs)
 	c := raft.DefaultConfig()
-	c.LocalID, c.Logger = "c01", hclog.NewNullLogger()
+	c.LocalID = "c01"
+	c.Logger = hclog.NewNullLogger()
 	r, err := raft.NewRaft(c, &l.state, tr.Logs(), s.Stable, s.Snapshots, tr)
 	require.NoError(t, err)
 	tr.Start(r)

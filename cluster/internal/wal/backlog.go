@@ -107,9 +107,11 @@ func (b *Backlog) Scan(ctx context.Context, space string, from []byte,
 
 // Commit implements shoal.Storage.
 func (b *Backlog) Commit(ctx context.Context, ops []shoal.Op) error {
-	size, list := 0, make([]diskstore.Op, len(ops))
+	size := 0
+	list := make([]diskstore.Op, len(ops))
 	for i := range ops {
-		size, list[i] = size+len(ops[i].Value), diskstore.Op(ops[i])
+		size = size + len(ops[i].Value)
+		list[i] = diskstore.Op(ops[i])
 		if ops[i].Key == nil {
 			b.mu.Lock()
 			b.discarded = false

@@ -140,7 +140,8 @@ func isSoleVoter(dir, node string) bool {
 			var log raft.Log
 			if readLogRecord(b[next+recordHeader:next+n],
 				&log) == nil && log.Type == raft.LogConfiguration {
-				last, at = decodeConfiguration(log.Data, last), max(at, 1)
+				last = decodeConfiguration(log.Data, last)
+				at = max(at, 1)
 			}
 			b = b[next+n:]
 			next = findRecord(b)

@@ -313,7 +313,8 @@ func testData(t testing.TB, closed bool, c raft.Configuration) string {
 	for i := uint64(1); i <= 40; i++ {
 		e := entryAt(i, testTerm, fmt.Sprint("entry ", i))
 		if i == 1 || i == 30 {
-			e.Type, e.Data = raft.LogConfiguration, raft.EncodeConfiguration(c)
+			e.Type = raft.LogConfiguration
+			e.Data = raft.EncodeConfiguration(c)
 		}
 		require.NoError(t, l.StoreLog(e))
 		if i%10 == 0 && i <= 20 {

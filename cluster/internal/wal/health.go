@@ -86,7 +86,8 @@ func (h *Health) track(size int, fn func() error) error {
 		default:
 		}
 	}
-	h.err, h.size = err, max(h.size, size)
+	h.err = err
+	h.size = max(h.size, size)
 	return err
 }
 
@@ -131,7 +132,8 @@ func (h *Health) recheck() {
 		h.needsRestart = true
 		return
 	}
-	h.err, h.size = nil, 0
+	h.err = nil
+	h.size = 0
 }
 
 // IsBroken reports whether this process cannot write the log any more, even if the disk works.
@@ -244,7 +246,8 @@ func (h *Health) Watch(ctx context.Context, changed func(fault error)) {
 			fault = h.Fault()
 		}
 		if (fault != nil) != faulty || h.NeedsRestart() != needsRestart {
-			faulty, needsRestart = fault != nil, h.NeedsRestart()
+			faulty = fault != nil
+			needsRestart = h.NeedsRestart()
 			changed(fault)
 		}
 		select {

@@ -416,7 +416,9 @@ func (l *diskLog) syncLater() {
 	defer l.syncs.Done()
 	l.mu.Lock()
 	l.timer = nil
-	s, written, behind := l.tail(), l.written, l.dirty
+	s := l.tail()
+	written := l.written
+	behind := l.dirty
 	l.mu.Unlock()
 	if s == nil || !behind {
 		return
@@ -528,7 +530,10 @@ func (l *diskLog) clear() error {
 	}
 	l.mu.Lock()
 	segments := l.segments
-	l.segments, l.first, l.dirty, l.replacing = nil, 0, false, true
+	l.segments = nil
+	l.first = 0
+	l.dirty = false
+	l.replacing = true
 	l.mu.Unlock()
 	return l.removeAll(segments)
 }

@@ -147,7 +147,8 @@ func TestDiskLogModel(t *testing.T) {
 				next += 1000
 				e := entryAt(next, term, "after a snapshot")
 				require.NoError(t, l.StoreLog(e))
-				model, once = []*raft.Log{e}, make(map[uint64]*raft.Log)
+				model = []*raft.Log{e}
+				once = make(map[uint64]*raft.Log)
 				next++
 			},
 			"empty": func(t *rapid.T) {
@@ -157,7 +158,8 @@ func TestDiskLogModel(t *testing.T) {
 				first, err := l.FirstIndex()
 				require.NoError(t, err)
 				require.NoError(t, l.DeleteRange(first, next))
-				model, once = nil, make(map[uint64]*raft.Log)
+				model = nil
+				once = make(map[uint64]*raft.Log)
 				last, err := l.LastIndex()
 				require.NoError(t, err)
 				require.Zero(t, last)

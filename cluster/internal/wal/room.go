@@ -50,7 +50,8 @@ func (s *Stores) MakeRoom(snapshot int64) error {
 	if s.Backlog == nil {
 		return nil
 	}
-	b, need := s.Backlog, 2*snapshot+probeMinBytes
+	b := s.Backlog
+	need := 2*snapshot + probeMinBytes
 	if s.Health.reserve.Ensure(need) == nil {
 		return nil
 	}

@@ -191,8 +191,11 @@ func findRecord(b []byte) int {
 // isLogRecord reports whether b has the parts of a record, and nothing after them.
 func isLogRecord(b []byte) bool {
 	r := codec.NewReader(b)
-	_, _, _, _ = r.Byte(), r.Byte(), r.Uint(), r.Uint() // version, type, term, time
-	_, _ = r.Bytes(), r.Bytes()                         // extensions, data
+	_ = r.Byte()
+	_ = r.Byte()
+	_ = r.Uint()
+	_ = r.Uint()                // version, type, term, time
+	_, _ = r.Bytes(), r.Bytes() // extensions, data
 	return r.Err() == nil && !r.More()
 }
 

@@ -37,7 +37,8 @@ func TestNodeDoesNotBeginWithAnOlderSnapshot(t *testing.T) {
 	require.NoError(t, err)
 	defer func() { require.NoError(t, s.Close()) }()
 	c := raft.DefaultConfig()
-	c.LocalID, c.Logger = "c01", hclog.NewNullLogger()
+	c.LocalID = "c01"
+	c.Logger = hclog.NewNullLogger()
 	_, trans := raft.NewInmemTransport("")
 	_, err = raft.NewRaft(c, &unreadable{state: "state at 20"}, s.Logs, s.Stable, s.Snapshots, trans)
 	require.ErrorContains(t, err, "failed to load any existing snapshots")

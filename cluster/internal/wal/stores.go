@@ -145,7 +145,8 @@ func openDir(cfg Config) (s *Stores, v *votes, err error) {
 	if err != nil {
 		return nil, v, err
 	}
-	l.isLazy, l.segmentSize = cfg.IsLazy, PartOfDisk(dir, segmentBytes, 64)
+	l.isLazy = cfg.IsLazy
+	l.segmentSize = PartOfDisk(dir, segmentBytes, 64)
 	snapshots, err := openSnapshots(dir, disk, logbridge.HC(log))
 	if err == nil {
 		snapshots.reserve = reserve
@@ -173,13 +174,18 @@ func openDir(cfg Config) (s *Stores, v *votes, err error) {
 	}
 	health := newHealth(dir, fs)
 	health.broken = func() error { return errors.Join(l.writable(), backlog.Damage()) }
-	s.Backlog, backlog.health, health.reserve = backlog, health, reserve
+	s.Backlog = backlog
+	backlog.health = health
+	health.reserve = reserve
 	cache, err := newCachedLog(&monitoredLog{l, health})
 	if err != nil {
 		return nil, v, errors.Join(err, l.Close(), backlog.Close())
 	}
-	s.Logs, s.Stable, s.Snapshots, s.Health, s.closer = cache, &retryingVotes{v, disk, health},
-		snapshots, health, func() error { return errors.Join(l.Close(), backlog.Close()) }
+	s.Logs = cache
+	s.Stable = &retryingVotes{v, disk, health}
+	s.Snapshots = snapshots
+	s.Health = health
+	s.closer = func() error { return errors.Join(l.Close(), backlog.Close()) }
 	return s, v, nil
 }
 

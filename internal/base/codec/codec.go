@@ -59,7 +59,10 @@ func (r *Reader) Rest() []byte { return r.b }
 // Fail makes the record malformed for a reason that the caller has found.
 func (r *Reader) Fail() { r.fail() }
 
-func (r *Reader) fail() { r.b, r.err = nil, ErrMalformed }
+func (r *Reader) fail() {
+	r.b = nil
+	r.err = ErrMalformed
+}
 
 // Fixed64 reads eight bytes that AppendFixed64 wrote.
 func (r *Reader) Fixed64() uint64 {

@@ -26,7 +26,8 @@ func ContainerLimit(root fs.FS) (limit int64, file string) {
 			file1 := path.Join(base, group, name)
 			if n, err := strconv.ParseInt(read(file1), 10, 64); err == nil && n > 0 && n < limit &&
 				n < noLimit {
-				limit, file = n, "/"+file1
+				limit = n
+				file = "/" + file1
 			}
 			if group == "/" {
 				return

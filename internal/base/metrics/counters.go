@@ -119,7 +119,8 @@ func (m *Counters) CountDropped(reason DropReason) {
 
 // Snapshot returns the values of the counters. The caller adds the present sizes of its state.
 func (m *Counters) Snapshot() Snapshot {
-	dropped, failed := make(map[DropReason]uint64), noFailures()
+	dropped := make(map[DropReason]uint64)
+	failed := noFailures()
 	m.mu.Lock()
 	maps.Copy(dropped, m.dropped)
 	maps.Copy(failed, m.failed)

@@ -12,7 +12,8 @@ func BenchmarkTiming(b *testing.B) {
 		b.Run(name, func(b *testing.B) {
 			var timers [2]Timer
 			var samplers [2]Sampler
-			began, now := time.Now(), int64(0)
+			began := time.Now()
+			now := int64(0)
 			for b.Loop() {
 				now += int64(gap)
 				for i := range timers {

@@ -49,7 +49,8 @@ func (t *TopicCounts) Choose(filters []string) {
 		t.chosen.Store(nil)
 		return
 	}
-	old, list := t.counters(), make([]*topicCounter, len(filters))
+	old := t.counters()
+	list := make([]*topicCounter, len(filters))
 	for i, filter := range filters {
 		list[i] = &topicCounter{filter: filter}
 		at := slices.IndexFunc(old, func(c *topicCounter) bool { return c.filter == filter })

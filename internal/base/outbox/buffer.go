@@ -131,7 +131,8 @@ type Batch struct {
 // TakeInto moves all data from the Buffer to batch, which must be empty.
 func (b *Buffer) TakeInto(batch *Batch) {
 	batch.pool = b.Pool
-	batch.Traffic, b.traffic = b.traffic, Traffic{}
+	batch.Traffic = b.traffic
+	b.traffic = Traffic{}
 	batch.segs = append(batch.segs[:0], b.full...)
 	if len(b.tail) > 0 {
 		batch.segs = append(batch.segs, segment{b.tail, true})
@@ -144,7 +145,9 @@ func (b *Buffer) TakeInto(batch *Batch) {
 	}
 	batch.Bytes = batch.store
 	clear(b.full)
-	b.full, b.tail, b.n = b.full[:0], nil, 0
+	b.full = b.full[:0]
+	b.tail = nil
+	b.n = 0
 	if cap(b.full) > 64 {
 		b.full = nil
 	}
@@ -171,7 +174,8 @@ func (t *Batch) Release() {
 		t.segs[i] = segment{}
 	}
 	clear(t.store)
-	t.segs, t.Bytes = t.segs[:0], nil
+	t.segs = t.segs[:0]
+	t.Bytes = nil
 }
 
 // Bytes returns a copy of all data in the Buffer.

@@ -59,7 +59,8 @@ func (m *machine) step(t *rapid.T) {
 		if len(m.taken) == 0 {
 			m.batch.Release()
 			m.b.TakeInto(&m.batch)
-			m.taken, m.want = m.want, nil
+			m.taken = m.want
+			m.want = nil
 			require.Zero(t, m.b.Len())
 		}
 	case "consume":

@@ -58,17 +58,25 @@ func (b *Batches) Observe(total uint32, inFlight int, waiting bool, now int64) {
 	}
 	if pause := now - b.last; pause >= minPause {
 		if b.inFlight > 0 { // the last run was no batch
-			b.window, b.ceiling = b.window/2, 0
+			b.window = b.window / 2
+			b.ceiling = 0
 		}
-		b.start, b.pause, b.count, b.inFlight = now, pause, 0, 0
+		b.start = now
+		b.pause = pause
+		b.count = 0
+		b.inFlight = 0
 		if waiting {
 			b.inFlight = inFlight + n
 		}
 	}
-	b.total, b.last, b.count = total, now, b.count+n
+	b.total = total
+	b.last = now
+	b.count = b.count + n
 	switch lasted := now - b.start; {
 	case lasted > max(b.pause, int64(time.Second)): // it acknowledges steadily
-		b.window, b.ceiling, b.inFlight = 0, 0, 0
+		b.window = 0
+		b.ceiling = 0
+		b.inFlight = 0
 	case b.inFlight > 0 && 2*b.count >= b.inFlight && lasted <= b.pause/8:
 		b.judgeBatch()
 	}
@@ -87,7 +95,9 @@ func (b *Batches) judgeBatch() {
 	case b.window == 0 || speed > 1.5*b.speed:
 		b.window = batchGrowth * b.inFlight
 	default: // the earlier batch may also have been a short one
-		b.window, b.ceiling = 0, max(1, b.inFlight/batchGrowth)
+		b.window = 0
+		b.ceiling = max(1, b.inFlight/batchGrowth)
 	}
-	b.speed, b.inFlight = speed, 0
+	b.speed = speed
+	b.inFlight = 0
 }

@@ -36,8 +36,11 @@ type Progress struct {
 
 // Empty records that the queue is empty at now.
 func (p *Progress) Empty(now int64) {
-	p.last, p.seen = now, p.taken
-	p.began, p.at, p.rate = now, p.taken, 0
+	p.last = now
+	p.seen = p.taken
+	p.began = now
+	p.at = p.taken
+	p.rate = 0
 	p.CaughtUp()
 }
 
@@ -62,7 +65,8 @@ func (p *Progress) Taken() { p.taken++ }
 // full. The callers may have read the clock some time ago, and at different times.
 func (p *Progress) Look(now int64) {
 	if p.taken != p.seen {
-		p.seen, p.last = p.taken, max(p.last, now)
+		p.seen = p.taken
+		p.last = max(p.last, now)
 	}
 	since := time.Duration(now - p.began)
 	if since < window {
@@ -72,7 +76,8 @@ func (p *Progress) Look(now int64) {
 	if since < old {
 		p.rate = float64(p.taken-p.at) / since.Seconds()
 	}
-	p.began, p.at = now, p.taken
+	p.began = now
+	p.at = p.taken
 }
 
 // Delay returns how long it probably takes until this number of messages has left the queue, at

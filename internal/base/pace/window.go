@@ -28,7 +28,8 @@ func (r *Rate) Total() uint32 { return r.total }
 func (r *Rate) PerSecond(now int64) int {
 	if since := now - r.began; since >= int64(time.Second) {
 		r.previous = int32(int64(r.current) * int64(time.Second) / since)
-		r.began, r.current = now, 0
+		r.began = now
+		r.current = 0
 	} else if since < -int64(time.Second) { // the clock was set back
 		r.began = now
 	}

@@ -62,7 +62,8 @@ func Address(text string) string {
 		if strings.ContainsAny(rest[:at], "/?#") { // the host may be before or after it
 			return prefix + hidden
 		}
-		prefix, rest = prefix+hidden+"@", rest[at+1:]
+		prefix = prefix + hidden + "@"
+		rest = rest[at+1:]
 	}
 	ends := "/?#;"
 	if plainPath.MatchString(prefix) {

@@ -122,7 +122,9 @@ func addresses(client rueidis.Client) []string { return slices.Sorted(maps.Keys(
 // watchCluster keeps a probe for each server of a Redis Cluster, until ctx ends. Their roles do not
 // matter, since a replica redirects.
 func (c *Client) watchCluster(ctx context.Context, option rueidis.ClientOption) {
-	option.ForceSingleClient, option.ReplicaOnly, option.SendToReplicas = true, false, nil
+	option.ForceSingleClient = true
+	option.ReplicaOnly = false
+	option.SendToReplicas = nil
 	stops := make(map[string]context.CancelFunc)
 	for more := true; more; more = syncx.Sleep(ctx, probeInterval) {
 		servers := addresses(c)

@@ -68,7 +68,9 @@ func (p *probe) ask(ctx context.Context) (err error) {
 
 func (p *probe) connect() error {
 	option := p.conns.trackedIn(p.option)
-	option.DisableRetry, option.DisableCache, option.PipelineMultiplex = true, true, -1
+	option.DisableRetry = true
+	option.DisableCache = true
+	option.PipelineMultiplex = -1
 	option.ReadBufferEachConn, option.WriteBufferEachConn = probeBuffer, probeBuffer
 	// The next attempt begins with another sentinel, since this one may be silent.
 	p.option.InitAddress = slices.Concat(option.InitAddress[1:], option.InitAddress[:1])

@@ -39,7 +39,8 @@ func TestWeakSecretsAreRefused(t *testing.T) {
 }
 
 func TestRandomSecretsAreAccepted(t *testing.T) {
-	random, b := rand.NewChaCha8([32]byte{}), make([]byte, 32)
+	random := rand.NewChaCha8([32]byte{})
+	b := make([]byte, 32)
 	for range 2000 {
 		_, _ = random.Read(b)
 		require.NoError(t, Check([]string{

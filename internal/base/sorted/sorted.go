@@ -119,7 +119,8 @@ func (s *Set[V]) From(first string) iter.Seq[V] {
 	return func(yield func(V) bool) {
 		for chunk, i, _ := s.find(first); chunk < len(s.chunks); {
 			if i == len(s.chunks[chunk]) {
-				chunk, i = chunk+1, 0
+				chunk = chunk + 1
+				i = 0
 				continue
 			}
 			v := s.chunks[chunk][i]

@@ -75,7 +75,8 @@ func TestLoopMayChangeTheSet(t *testing.T) {
 }
 
 func TestLockIsNotHeldInTheLoop(t *testing.T) {
-	s, mu := filled(200), new(sync.Mutex)
+	s := filled(200)
+	mu := new(sync.Mutex)
 	for p := range s.FromLocked("", mu) {
 		require.True(t, mu.TryLock())
 		s.Delete(p.key)
@@ -86,7 +87,8 @@ func TestLockIsNotHeldInTheLoop(t *testing.T) {
 
 func TestCloneIsIndependent(t *testing.T) {
 	s := filled(1000)
-	want, clone := slices.Collect(s.All()), s.Clone()
+	want := slices.Collect(s.All())
+	clone := s.Clone()
 	for _, p := range want {
 		s.Delete(p.key)
 	}

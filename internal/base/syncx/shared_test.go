@@ -17,7 +17,8 @@ func TestShared(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var s Shared
 		var wg sync.WaitGroup
-		calls, failed := 0, errors.New("failed")
+		calls := 0
+		failed := errors.New("failed")
 		fn := func(context.Context) error {
 			time.Sleep(time.Second)
 			calls++

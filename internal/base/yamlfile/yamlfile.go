@@ -125,7 +125,8 @@ var (
 
 // syntaxError adds the line and a remedy to an error of the parser.
 func (f *file) syntaxError(err error) error {
-	line, text := 1, strings.TrimPrefix(err.Error(), "yaml: ")
+	line := 1
+	text := strings.TrimPrefix(err.Error(), "yaml: ")
 	if m := errorLine.FindStringSubmatch(err.Error()); m != nil {
 		line, _ = strconv.Atoi(m[1]) // it has only digits
 		text = m[2]

@@ -201,7 +201,8 @@ func (l *BanList) Put(ban Ban) {
 // add adds a ban. The caller holds l.mu.
 func (l *BanList) add(key banKey, ban Ban) {
 	if l.all == nil {
-		l.all, l.bits = make(map[banKey]Ban), make(map[int]int)
+		l.all = make(map[banKey]Ban)
+		l.bits = make(map[int]int)
 	}
 	l.all[key] = ban
 	if key.kind == banForRange {

@@ -30,7 +30,8 @@ func AppendBan(b []byte, ban *Ban) []byte {
 
 // ReadBan reads what AppendBan wrote.
 func ReadBan(r *codec.Reader) (ban Ban) {
-	kind, name := r.Byte(), r.String()
+	kind := r.Byte()
+	name := r.String()
 	switch kind {
 	case banForClient:
 		ban.ClientID = name

@@ -50,7 +50,8 @@ const maxRejecting = 256
 func NewConnectionLimiter(cfg *ConnectionLimits) *ConnectionLimiter {
 	l := &ConnectionLimiter{cfg: *cfg, listeners: make(map[string]*counter)}
 	l.broker.limit = &l.cfg.Broker
-	l.addresses.limit, l.principals.limit = &l.cfg.Address, &l.cfg.Principal
+	l.addresses.limit = &l.cfg.Address
+	l.principals.limit = &l.cfg.Principal
 	return l
 }
 
@@ -62,7 +63,8 @@ func (l *ConnectionLimiter) Set(cfg *ConnectionLimits) {
 	l.cfg = *cfg // the limits of all counters point into l.cfg, except for those of listeners
 	l.broker.rated = false
 	for name, c := range l.listeners {
-		c.limit, c.rated = l.ofListener(name), false
+		c.limit = l.ofListener(name)
+		c.rated = false
 	}
 	l.addresses.unrate()
 	l.principals.unrate()
@@ -115,7 +117,8 @@ func (c *counter) exceeded(open int, full packets.ReasonCode, now time.Time) pac
 		return packets.Success
 	}
 	if !c.rated {
-		c.rated, c.bucket = true, newBucket(c.limit.PerSecond, c.limit.Burst, now)
+		c.rated = true
+		c.bucket = newBucket(c.limit.PerSecond, c.limit.Burst, now)
 	}
 	if !c.bucket.has(1, now) {
 		return packets.ConnectionRateExceeded
@@ -154,7 +157,8 @@ func (cs *keyedCounters[K]) get(key K, now time.Time) *counter {
 		return c
 	}
 	if cs.m == nil {
-		cs.m, cs.sweep = make(map[K]*counter), firstSweepAt
+		cs.m = make(map[K]*counter)
+		cs.sweep = firstSweepAt
 	}
 	if len(cs.m) >= cs.sweep {
 		crowded := len(cs.m) >= maxCounters

@@ -12,7 +12,8 @@ import (
 )
 
 func TestFormat(t *testing.T) {
-	until, address := time.Unix(0, 1<<62), netip.MustParsePrefix("192.0.2.0/24")
+	until := time.Unix(0, 1<<62)
+	address := netip.MustParsePrefix("192.0.2.0/24")
 	all := Ban{
 		ClientID: "client", Principal: "user", Address: address, Until: until, Reason: "reason",
 	}

@@ -239,7 +239,8 @@ func (k *Keeper) keep(ctx context.Context) {
 	defer func() { k.abandon(waiting) }()
 	for {
 		k.mu.Lock()
-		waiting, k.unstored = append(waiting, k.unstored...), nil
+		waiting = append(waiting, k.unstored...)
+		k.unstored = nil
 		k.mu.Unlock()
 		err := k.attach(ctx, len(waiting) > 0)
 		if err == nil {
@@ -270,7 +271,8 @@ func (k *Keeper) keep(ctx context.Context) {
 // the others are still in the session of the bridge.
 func (k *Keeper) abandon(waiting []unstored) {
 	k.mu.Lock()
-	waiting, k.unstored = append(waiting, k.unstored...), nil
+	waiting = append(waiting, k.unstored...)
+	k.unstored = nil
 	k.mu.Unlock()
 	for _, u := range waiting {
 		if u.Message.QoS == 0 && u.delivery.Source == nil {
@@ -326,7 +328,8 @@ func (k *Keeper) attach(ctx context.Context, create bool) error {
 		return err
 	}
 	_ = sub.Close() // cannot fail
-	k.attached, k.known = true, make(map[identity]bool)
+	k.attached = true
+	k.known = make(map[identity]bool)
 	// After an error, a message may get a second letter.
 	if q, err := Open(ctx, k.b, k.cfg.Bridge); err == nil {
 		last := q.s.LastNumber()
@@ -359,7 +362,8 @@ func (k *Keeper) store(ctx context.Context, letters []unstored) (rest []unstored
 		select {
 		case r := <-results:
 			if r.err != nil {
-				rest, err = append(rest, r.unstored), r.err
+				rest = append(rest, r.unstored)
+				err = r.err
 			} else {
 				k.stored(r.unstored)
 			}

@@ -62,8 +62,11 @@ func decode(id uint64, payload []byte) *Letter {
 		return nil
 	}
 	l := &Letter{ID: id, At: int64(r.Uint()), Arrived: int64(r.Uint())}
-	l.Retry, l.Forwarded = Retry(r.Byte()), r.Bool()
-	l.Reason, l.Rule, l.Key = r.String(), r.String(), r.String()
+	l.Retry = Retry(r.Byte())
+	l.Forwarded = r.Bool()
+	l.Reason = r.String()
+	l.Rule = r.String()
+	l.Key = r.String()
 	l.Message = record.ReadMessage(r)
 	if r.Err() != nil {
 		return nil

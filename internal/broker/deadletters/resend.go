@@ -176,7 +176,9 @@ func (r *resender) round(ctx context.Context) error {
 		r.progress = progress{session: q.s}
 	}
 	if last := q.s.LastNumber(); last != r.last {
-		r.last, r.changedAt, r.weighed = last, r.b.Nano(), 0
+		r.last = last
+		r.changedAt = r.b.Nano()
+		r.weighed = 0
 	}
 	if err := r.settle(ctx, q); err != nil {
 		return err
@@ -212,7 +214,8 @@ func (r *resender) settle(ctx context.Context, q *Queue) error {
 		if err != nil {
 			return err
 		}
-		recovering, refused = recovering || accepted > 0, append(refused, again...)
+		recovering = recovering || accepted > 0
+		refused = append(refused, again...)
 		latest := r.sub.DeliveredAt()
 		for len(refused) > 0 && (!recovering || refused[0].refusedAt.Load() < latest) {
 			r.giveUp(refused[0].Letter)
@@ -317,16 +320,20 @@ func (r *resender) sendAll(ctx context.Context, q *Queue, p *pass) error {
 func (r *resender) sendPage(ctx context.Context, q *Queue, p *pass,
 ) (refused []*offer, accepted int, err error) {
 	var page []*Letter
-	size, bytes, reached := max(p.size, smallestPage), 0, p.within.through
+	size := max(p.size, smallestPage)
+	bytes := 0
+	reached := p.within.through
 	p.over = true
 	err = q.each(ctx, p.within, func(l *Letter) bool {
 		tooNew := p.before != 0 && l.At >= p.before
 		if tooNew || len(page) == size || bytes >= pageBytes {
-			reached, p.over = l.ID-1, tooNew
+			reached = l.ID - 1
+			p.over = tooNew
 			return false
 		}
 		if p.wanted(l) {
-			page, bytes = append(page, l), bytes+l.Message.Cost()
+			page = append(page, l)
+			bytes = bytes + l.Message.Cost()
 		}
 		return true
 	})

@@ -57,7 +57,8 @@ func (e *creatorRemains) Unwrap() error { return ErrOtherPrincipal }
 // checkDeleted returns nil only if the Authenticator says that the owner of a session does not
 // exist. realm is that of the client who wants the ClientID.
 func (b *Broker) checkDeleted(ctx context.Context, owner *Principal, realm *Realm) error {
-	name, ask := owner.Name, realm.UserExists
+	name := owner.Name
+	ask := realm.UserExists
 	if other := owner.realm().Name; other != realm.Name && (other != "" || !realm.Inherits) {
 		return &creatorRemains{fmt.Sprintf("use another ClientID, or delete the session of the user "+
 			"%.64q, who is from another source of users, %q", name, other)}
@@ -65,7 +66,8 @@ func (b *Broker) checkDeleted(ctx context.Context, owner *Principal, realm *Real
 	if realm == &noRealm {
 		ask = b.access.UserExists
 	}
-	exists, err := true, errors.ErrUnsupported
+	exists := true
+	err := errors.ErrUnsupported
 	if ask != nil && !b.cfg.Compatibility.KeepSessionsOfDeletedUsers {
 		err = errPanic
 		b.Guard(func() { exists, err = ask(ctx, name) })
@@ -92,7 +94,8 @@ func (b *Broker) endSessionOf(ctx context.Context, id string, creator fsm.Creato
 		return errStillEnding
 	}
 	defer release()
-	old, cl := b.sessions.Get(id), b.cluster
+	old := b.sessions.Get(id)
+	cl := b.cluster
 	var epoch uint64
 	if cl != nil {
 		claim := fsm.Claim{ClientID: id, CleanStart: true, By: creator}

@@ -215,7 +215,9 @@ func (c *Conn) reauthenticate(e *enhanced, data []byte) error {
 func (c *Conn) endReauthentication() {
 	if e := c.readRare().enhanced; e != nil && e.end != nil {
 		e.end()
-		e.exchange, e.end, e.due = nil, nil, time.Time{}
+		e.exchange = nil
+		e.end = nil
+		e.due = time.Time{}
 	}
 }
 

@@ -101,7 +101,8 @@ func (s *Session) restrict(filter string, r Restriction) {
 	if s.restrictions == nil {
 		s.restrictions = &restrictions{byFilter: make(map[string]Restriction)}
 		if c := s.conn; c != nil {
-			s.restrictions.principal, s.restrictions.epoch = c.check.who.principal, c.check.epoch
+			s.restrictions.principal = c.check.who.principal
+			s.restrictions.epoch = c.check.epoch
 		}
 	}
 	s.restrictions.byFilter[filter] = r

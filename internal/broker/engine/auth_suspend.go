@@ -101,7 +101,9 @@ func (s *Session) expireRestrictions() bool {
 // caller holds no lock.
 func (s *Session) checkAbsent() {
 	s.mu.Lock()
-	old, p, connected := s.restrictions, s.lastPrincipal(), s.conn != nil
+	old := s.restrictions
+	p := s.lastPrincipal()
+	connected := s.conn != nil
 	s.mu.Unlock()
 	if connected || p == nil {
 		return

@@ -75,7 +75,8 @@ func (s *Session) Copy() (c *SessionCopy, ok bool) {
 	}
 	c = &SessionCopy{ClientID: s.clientID, Last: s.queue.Last()}
 	if paged := s.queue.Paged(); paged != nil {
-		c.More, c.After = true, paged.From-1
+		c.More = true
+		c.After = paged.From - 1
 	}
 	persistent := s.expiry > 0 && s.phase != PhaseEnded
 	s.queue.EachStored(func(e *core.Entry) {
@@ -86,7 +87,9 @@ func (s *Session) Copy() (c *SessionCopy, ok bool) {
 	if !persistent {
 		return c, true
 	}
-	c.Expiry, c.DisconnectedAt, c.Creator = s.expiry, s.disconnectedUnix(), s.creator.get()
+	c.Expiry = s.expiry
+	c.DisconnectedAt = s.disconnectedUnix()
+	c.Creator = s.creator.get()
 	c.Received = s.queue.Unreleased()
 	for sub := range s.subs.All() {
 		c.Subscriptions = append(c.Subscriptions, SubscriptionCopy{packets.Subscription{
@@ -103,7 +106,9 @@ func (s *Session) Copy() (c *SessionCopy, ok bool) {
 func (s *Session) CopyMore(ctx context.Context, c *SessionCopy,
 ) (reserved []core.Entry, ok bool, err error) {
 	var entries []core.Entry
-	after, size, more := c.After, 0, false
+	after := c.After
+	size := 0
+	more := false
 	err = s.eachEntryAfter(ctx, after, func(e *core.Entry) bool {
 		if e.Seq > c.Last {
 			return false
@@ -112,8 +117,10 @@ func (s *Session) CopyMore(ctx context.Context, c *SessionCopy,
 		if e.State != core.Released && (c.Expiry > 0 || e.Share != "" && IsRedeliverable(e)) {
 			unsent := *e
 			unsent.PossiblyDelivered = e.PossiblyDelivered || e.State == core.Sent
-			unsent.State, unsent.PacketID = core.Queued, 0
-			entries, size = append(entries, unsent), size+e.Msg.Cost()
+			unsent.State = core.Queued
+			unsent.PacketID = 0
+			entries = append(entries, unsent)
+			size = size + e.Msg.Cost()
 		}
 		more = len(entries) >= sweepPageSize.Len || size >= sweepPageSize.Bytes
 		return !more
@@ -123,7 +130,9 @@ func (s *Session) CopyMore(ctx context.Context, c *SessionCopy,
 	if s.phase.collects() || s.isAtAnotherNode() || errors.Is(err, ErrNotOwner) {
 		return nil, false, nil
 	}
-	c.Entries, c.After, c.More = entries, after, more
+	c.Entries = entries
+	c.After = after
+	c.More = more
 	if !more {
 		s.queue.EachStored(func(e *core.Entry) {
 			if e.Share != "" && IsRedeliverable(e) && s.queue.IsReserved(e.Seq) {
@@ -262,7 +271,8 @@ func (b *Broker) ImportSessions(ctx context.Context, list []FailoverSession) err
 func (b *Broker) importSession(id string, stored *fsm.Session) {
 	s := b.newSession(id)
 	s.setCreator(stored.Creator())
-	s.expiry, s.disconnectedAt = stored.Expiry, b.Now()
+	s.expiry = stored.Expiry
+	s.disconnectedAt = b.Now()
 	if stored.DisconnectedAt != 0 {
 		s.disconnectedAt = time.Unix(stored.DisconnectedAt, 0)
 	}
@@ -342,7 +352,10 @@ func (s *Session) ImportExpiry(expiry uint32) {
 func (s *Session) Append(entries []core.Entry) (err error) {
 	s.mu.Lock()
 	for _, e := range entries {
-		e.Seq, e.PacketID, e.State, e.SharesBody = 0, 0, core.Queued, false
+		e.Seq = 0
+		e.PacketID = 0
+		e.State = core.Queued
+		e.SharesBody = false
 		if s.phase != PhaseOwned || s.queue.Full(e.Msg) || !s.queue.Push(e) {
 			err = fmt.Errorf("the session %q takes no more messages", s.clientID)
 			break
@@ -425,7 +438,10 @@ func (b *Broker) importWill(ctx context.Context, copied WillCopy) error {
 	var expiry uint32
 	var disconnectedAt int64
 	if s != nil {
-		s.Visit(func() { expiry, disconnectedAt = s.expiry, s.disconnectedUnix() })
+		s.Visit(func() {
+			expiry = s.expiry
+			disconnectedAt = s.disconnectedUnix()
+		})
 		if disconnectedAt == 0 {
 			return nil // the client is back
 		}

@@ -190,7 +190,9 @@ func (b *Broker) banLater(ban admission.Ban, now time.Time) {
 
 // ApplyBanCommand applies a command that BanCommand made.
 func (b *Broker) ApplyBanCommand(r *codec.Reader) any {
-	lift, now, ban := r.Bool(), r.Uint(), admission.ReadBan(r)
+	lift := r.Bool()
+	now := r.Uint()
+	ban := admission.ReadBan(r)
 	if r.Err() != nil {
 		return r.Err()
 	}

@@ -198,7 +198,8 @@ func New(cfg Config) *Broker {
 		cfg.Logger = slog.New(slog.DiscardHandler)
 	}
 	if cfg.Access.Authenticate == nil {
-		cfg.Access.Authenticate, cfg.AnyPrincipal = acceptAnybody, true
+		cfg.Access.Authenticate = acceptAnybody
+		cfg.AnyPrincipal = true
 	}
 	b := &Broker{
 		cfg: cfg, caps: cfg.Capabilities, log: cfg.Logger, access: cfg.Access, hooks: cfg.Hooks,
@@ -206,7 +207,8 @@ func New(cfg Config) *Broker {
 		begun: make(chan struct{}), shuttingDown: make(chan struct{}),
 		recheck: make(chan struct{}, 1), origin: rand.Uint64(), began: time.Now(),
 	}
-	b.switching, b.drains = make(chan struct{}, 1), make(map[*context.CancelCauseFunc]struct{})
+	b.switching = make(chan struct{}, 1)
+	b.drains = make(map[*context.CancelCauseFunc]struct{})
 	b.ackFlusher.conns = syncx.NewBatcher[*Conn]()
 	b.heldBack = pace.NewWheel[*ack.Pending]()
 	b.SetLimits(cfg.Limits)

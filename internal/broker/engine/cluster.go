@@ -119,7 +119,8 @@ func (b *Broker) JoinCluster(m *membership.Member, node Node, restores routes.Fa
 	cl.routes = routes.NewAnnouncer(m, cl.rounds, restores,
 		func(name string) fsm.Members { return b.groups.Get(name).Count() })
 	cl.mirror = mirror.NewWriter(m, shared, &b.retainedStore, &b.banList, &b.tables, b.Nano)
-	b.cluster, b.localWriter = cl, nil
+	b.cluster = cl
+	b.localWriter = nil
 	cl.pageSharedStore()
 	return cl
 }

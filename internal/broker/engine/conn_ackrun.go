@@ -62,14 +62,17 @@ func (c *Conn) joinRun(batch *Batch, id uint16) {
 	if run.wait != batch.routed.wait {
 		batch.endRun()
 		r := &batch.routed
-		run.batch, run.wait, run.leaseEpoch = r.batch, r.wait, r.leaseEpoch
+		run.batch = r.batch
+		run.wait = r.wait
+		run.leaseEpoch = r.leaseEpoch
 	}
 	run.ids = append(run.ids, id)
 }
 
 // queueReadyAcks ends a run that waits for nothing.
 func (c *Conn) queueReadyAcks(batch *Batch) {
-	s, run := c.s, &batch.run
+	s := c.s
+	run := &batch.run
 	s.mu.Lock()
 	if s.serves(c) {
 		s.queue.BeginMore(run.begun)
@@ -88,7 +91,9 @@ func (c *Conn) queueReadyAcks(batch *Batch) {
 		c.mu.Unlock()
 	}
 	s.mu.Unlock()
-	run.ready, run.room, run.begun = run.ready[:0], run.room-run.begun, 0
+	run.ready = run.ready[:0]
+	run.room = run.room - run.begun
+	run.begun = 0
 }
 
 // endRun queues the acknowledgements of the run. They are sent when the other node has accepted the
@@ -114,7 +119,8 @@ func (batch *Batch) endRun() {
 }
 
 func (c *Conn) queueRunAcks(run *ackRun, began int64) {
-	s, a := c.s, publishAckOf(run.wait)
+	s := c.s
+	a := publishAckOf(run.wait)
 	slot := AckSlot{Type: packets.TypePubAck, Pending: &a.pending, began: began}
 	a.s, a.slot = s, slot
 	s.mu.Lock()

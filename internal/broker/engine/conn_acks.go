@@ -143,7 +143,8 @@ func (c *Conn) ackPublish(batch *Batch, slot AckSlot, a *ack.Pending) {
 	switch {
 	case batch.routed.reserves:
 		s.queue.ReserveID(slot.ID, p)
-		d, slot := batch.routed.durability, slot
+		d := batch.routed.durability
+		slot := slot
 		a.OnDone(func(code packets.ReasonCode) { s.finishRouted(slot, d, code) })
 	case slot.Type == packets.TypePubRec:
 		s.queue.SetToken(slot.ID, p)
@@ -184,7 +185,8 @@ func (s *Session) resolvingWith(record func(), flush func(*Conn)) {
 		return
 	}
 	record()
-	c, first := s.conn, false
+	c := s.conn
+	first := false
 	if c != nil {
 		c.mu.Lock()
 		c.releaseAcks()
@@ -206,7 +208,8 @@ func (s *Session) recordResult(slot AckSlot, code packets.ReasonCode) {
 		code = packets.ServerBusy
 		slot.Pending.silent = true
 	}
-	slot.Pending.done, slot.Pending.code = true, code
+	slot.Pending.done = true
+	slot.Pending.code = code
 	if code == errCannotStore.ReasonCode {
 		if w := s.b.journal.KVWriter(); w != nil && w.OutOfSpace() {
 			slot.Pending.silent = true
@@ -354,7 +357,8 @@ func FinishAllAcks(list []*ack.Pending, code packets.ReasonCode) {
 			end()
 		}
 		if run == nil {
-			s, run = p.s, list[i:i]
+			s = p.s
+			run = list[i:i]
 		}
 		run = append(run, a)
 	}
@@ -416,10 +420,12 @@ func (q *ackQueue) remove(n int) {
 	rest := q.waiting()
 	switch {
 	case len(rest) == 0 && cap(q.slots) > 256:
-		q.slots, q.gone = nil, 0
+		q.slots = nil
+		q.gone = 0
 	case len(rest) <= q.gone:
 		n := copy(q.slots, rest)
 		clear(q.slots[n:])
-		q.slots, q.gone = q.slots[:n], 0
+		q.slots = q.slots[:n]
+		q.gone = 0
 	}
 }

@@ -58,7 +58,8 @@ func (b *Broker) waits() string {
 	var list []string
 	rest := "the store"
 	if b.cluster != nil {
-		list, rest = b.cluster.node.Waits(), "the replicated log, the store, or a session that moves"
+		list = b.cluster.node.Waits()
+		rest = "the replicated log, the store, or a session that moves"
 	}
 	if b.heldBack.Held() > 0 {
 		list = append(list, "subscribers whose queues are full (Limits.WhenFull, limits.when-full)")

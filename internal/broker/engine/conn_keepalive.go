@@ -80,9 +80,11 @@ func (c *Conn) checkTimeouts() *connEnd {
 
 // aliveUntil returns when the Keep Alive expires unless more bytes arrive.
 func (c *Conn) aliveUntil() time.Time {
-	due, n := c.lastBytes+c.keepAlive, c.rd.Buffered()
+	due := c.lastBytes + c.keepAlive
+	n := c.rd.Buffered()
 	if at := c.rd.RecordArriving(); !at.IsZero() {
-		due, n = max(due, at.Sub(c.started)+c.keepAlive), n+wire.MaxRecord
+		due = max(due, at.Sub(c.started)+c.keepAlive)
+		n = n + wire.MaxRecord
 	}
 	if n > 0 {
 		due = min(due, c.lastRead+c.keepAlive+time.Duration(n)*time.Second/minArrivalRate)

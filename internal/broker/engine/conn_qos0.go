@@ -41,7 +41,9 @@ func (q *qos0Queue) oldestKept(now int64, wait time.Duration) int64 {
 	}
 	period := int64(wait / 4)
 	if now-q.since >= period {
-		q.grew, q.growth, q.since = q.growth > 0, 0, now
+		q.grew = q.growth > 0
+		q.growth = 0
+		q.since = now
 	}
 	oldest, newest := q.items[0].at, q.items[len(q.items)-1].at
 	q.overloaded = q.overloaded || q.grew && now-oldest > int64(wait) && now-newest <= period
@@ -128,7 +130,8 @@ func (s *Session) pushQoS0(c *Conn, it qos0Item, now int64) {
 	if c.qos0 == nil {
 		c.qos0 = &qos0Queue{since: now}
 	}
-	it.at, it.after = now, s.queue.Last()
+	it.at = now
+	it.after = s.queue.Last()
 	c.qos0.items = append(c.qos0.items, it)
 	c.qos0.add(it.size())
 	c.stalled = true

@@ -54,7 +54,8 @@ func (c *Conn) readConnect() (*packets.Connect, error) {
 	err = p.Decode(h, body, 0)
 	c.bridge = p.Bridge
 	// set even after an error, as far as the packet could be read
-	c.version, c.out.Max = p.ProtocolVersion, p.Properties.MaximumPacketSize.Or(0)
+	c.version = p.ProtocolVersion
+	c.out.Max = p.Properties.MaximumPacketSize.Or(0)
 	if err != nil {
 		return nil, err
 	}
@@ -160,7 +161,8 @@ func (c *Conn) connect(ctx context.Context, p *packets.Connect) error {
 	c.setPrincipal(principal)
 	assigned := p.ClientID == ""
 	if id := principal.ClientID; id != "" {
-		p.ClientID, err = id, checkClientID(id)
+		p.ClientID = id
+		err = checkClientID(id)
 		if err != nil {
 			return err
 		}
@@ -362,7 +364,8 @@ func (c *Conn) setProperties(ack *packets.ConnAck, p *packets.Connect, terms *Te
 		return o
 	}
 	if a := c.readRare().enhanced; a != nil { // [MQTT-4.12.0-5, -6]
-		pr.AuthenticationMethod, pr.AuthenticationData = packets.Some(a.method), a.final
+		pr.AuthenticationMethod = packets.Some(a.method)
+		pr.AuthenticationData = a.final
 	}
 	pr.RetainAvailable = off(b.caps.NoRetain)
 	pr.WildcardSubscriptionAvailable = off(b.caps.NoWildcardSubscriptions)

@@ -95,7 +95,8 @@ func (c *Conn) attachInTurn(ctx context.Context, p *packets.Connect, terms *Term
 	if cl == nil {
 		return c.b.attachOrReplace(ctx, c, p, terms, assigned)
 	}
-	key, began := lineKey{persistent: terms.SessionExpiryInterval > 0}, time.Now()
+	key := lineKey{persistent: terms.SessionExpiryInterval > 0}
+	began := time.Now()
 	if placed := cl.State().Placement(p.ClientID); placed != nil {
 		key.owner = placed.Owner
 	}

@@ -128,10 +128,14 @@ func (b *Broker) attach(ctx context.Context, c *Conn, p *packets.Connect, terms 
 		}
 	}
 	s.stopExpiry()
-	s.conn, s.expiry, s.will = c, terms.SessionExpiryInterval, w
+	s.conn = c
+	s.expiry = terms.SessionExpiryInterval
+	s.will = w
 	s.epoch, s.servedEpoch = epoch, epoch
 	if first := s.creator.get(); first.Known || first.Tenant != "" {
-		creator.Known, creator.Name, creator.Tenant = first.Known, first.Name, first.Tenant
+		creator.Known = first.Known
+		creator.Name = first.Name
+		creator.Tenant = first.Tenant
 	}
 	s.creator.set(creator)
 	s.limits = c.limits
@@ -160,7 +164,8 @@ func (b *Broker) attach(ctx context.Context, c *Conn, p *packets.Connect, terms 
 		TopicAliasMaximum: min(p.Properties.TopicAliasMaximum.Or(0), c.limits.OutboundTopicAliases),
 	})
 	s.setOnline(true)
-	released, durable := s.queue.Released(), s.durable
+	released := s.queue.Released()
+	durable := s.durable
 	s.sendQueued(b.Nano())
 	s.mu.Unlock()
 
@@ -315,7 +320,8 @@ func (c *Conn) setPrincipal(p *Principal) {
 func (c *Conn) creator() fsm.Creator {
 	creator := fsm.Creator{Queue: queueLimitsOf(c.principal), Tenant: c.readRare().tenant}
 	if !c.b.cfg.AnyPrincipal && !c.principal.realm().AnySession {
-		creator.Known, creator.Name = true, c.principal.storedName()
+		creator.Known = true
+		creator.Name = c.principal.storedName()
 	}
 	return creator
 }
@@ -350,7 +356,8 @@ func (c *compactCreator) get() (creator fsm.Creator) {
 }
 
 func (c *compactCreator) set(creator fsm.Creator) {
-	c.name, creator.Name = creator.Name, ""
+	c.name = creator.Name
+	creator.Name = ""
 	switch creator {
 	case fsm.Creator{}:
 		c.rest = nil

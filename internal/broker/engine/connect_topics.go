@@ -103,7 +103,8 @@ func (c *Conn) finishGivenSubscriptions() {
 	if len(c.subscribing.all()) == 0 {
 		return
 	}
-	answer, batch := c.subscribing.all()[0].ack, c.b.NewBatch()
+	answer := c.subscribing.all()[0].ack
+	batch := c.b.NewBatch()
 	defer batch.Release()
 	batch.conn = c
 	if c.finishSubscribes(batch) != nil ||

@@ -119,7 +119,8 @@ func (s *Session) sendPubRel(c *Conn, rel *PendingPubRel, code packets.ReasonCod
 // releasePubRels moves PUBRELs from the queue to the outbox, up to the first one that is not ready.
 // The caller holds s.mu and c.mu.
 func (c *Conn) releasePubRels() {
-	n, rels := 0, c.pubRels.all()
+	n := 0
+	rels := c.pubRels.all()
 	for ; n < len(rels) && rels[n].ready; n++ {
 		c.out.Append(rels[n].packet)
 		for _, packet := range rels[n].more {

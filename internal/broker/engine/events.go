@@ -94,7 +94,8 @@ func (cl *Cluster) MemberChanged(name string) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	if e.up == nil {
-		e.up, e.downAt = make(map[string]bool), make(map[string]time.Time)
+		e.up = make(map[string]bool)
+		e.downAt = make(map[string]time.Time)
 	}
 	if !cl.IsUp() {
 		cl.setMember(cl.Name(), false)

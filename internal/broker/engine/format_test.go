@@ -63,14 +63,18 @@ func localMetaOp(ctx context.Context, s *Session) kv.Op {
 func formatOfSession(t *testing.T, f *formattest.File) {
 	t.Helper()
 	f.Constants("flags of a subscription", "subNoLocal")
-	b, loader := New(Config{}), NewSessionLoader()
+	b := New(Config{})
+	loader := NewSessionLoader()
 	load := func(name string, op kv.Op) []byte {
 		committed := f.Op(name, op.Space, op.Key, op.Value)
 		require.NoError(t, loader.Read(op.Key, committed), name)
 		return committed
 	}
-	s, e := b.newSession("client"), formattest.Entry()
-	s.expiry, s.disconnectedAt, s.epoch = 201, time.Unix(202, 0), 203
+	s := b.newSession("client")
+	e := formattest.Entry()
+	s.expiry = 201
+	s.disconnectedAt = time.Unix(202, 0)
+	s.epoch = 203
 	s.creator.set(fsm.Creator{
 		Known: true, Name: "name", Tenant: "tenant",
 		Queue: fsm.QueueLimits{Messages: 204, Bytes: 205},

@@ -107,8 +107,10 @@ func (g *Group) add(sub *Subscription) {
 // replace replaces the subscription old by sub. The caller holds g.mu.
 func (g *Group) replace(old, sub *Subscription) {
 	g.setOnline(old, true) // so that offlineQueuing does not count old, whose QoS may differ
-	sub.place, old.place = old.place, groupPosition{}
-	g.members[sub.place.member-1], g.online[sub.place.online-1] = sub, sub
+	sub.place = old.place
+	old.place = groupPosition{}
+	g.members[sub.place.member-1] = sub
+	g.online[sub.place.online-1] = sub
 	g.refresh(sub)
 }
 
@@ -123,7 +125,8 @@ func (g *Group) remove(sub *Subscription) {
 		g.offlineQueuing--
 	}
 	last := g.members[len(g.members)-1]
-	g.members[sub.place.member-1], last.place.member = last, sub.place.member
+	g.members[sub.place.member-1] = last
+	last.place.member = sub.place.member
 	g.members = shorten(g.members)
 	sub.place = groupPosition{}
 }
@@ -170,7 +173,8 @@ func (g *Group) setOnline(sub *Subscription, online bool) {
 		return
 	}
 	last := g.online[len(g.online)-1]
-	g.online[sub.place.online-1], last.place.online = last, sub.place.online
+	g.online[sub.place.online-1] = last
+	last.place.online = sub.place.online
 	g.online = shorten(g.online)
 	sub.place.online = 0
 	g.offlineQueuing += queuing
@@ -233,7 +237,8 @@ func (g *Group) hasOnlineBesides(list []*Subscription) bool {
 // has taken it. If not, Batch.MemberMoving reports whether there is a member whose session is
 // moving to another node.
 func (b *Broker) DeliverShared(batch *Batch, g *Group) bool {
-	batch.memberMoving, batch.dropReason = false, ""
+	batch.memberMoving = false
+	batch.dropReason = ""
 	c := Chooser{b.StrategyOf(g.name), batch.routed.publisher}
 	first := g.pick(c)
 	if first == nil {

@@ -79,7 +79,8 @@ func (s *Session) checkStall(w *stallWatch) (reserved []core.Entry) {
 	total, rate := s.queue.Acknowledgements(s.b.Nano())
 	w.silent++
 	if total != w.total {
-		w.silent, w.total = 0, total
+		w.silent = 0
+		w.total = total
 	}
 	if stalled := s.stalled.Load(); !stalled && w.silent >= stallChecks {
 		s.setStalled(true)

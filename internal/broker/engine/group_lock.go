@@ -30,7 +30,8 @@ func (s *Session) acquireLocks() {
 	if len(entries) == 0 {
 		return
 	}
-	cl, committed := s.b.cluster, make(chan error, 1)
+	cl := s.b.cluster
+	committed := make(chan error, 1)
 	// The Placement is read first: if the cluster evicts this node after the check, the proposal
 	// has no effect.
 	if placed := cl.State().Placement(s.clientID); placed == nil || s.IsOutdated() {
@@ -52,7 +53,8 @@ func (s *Session) acquireLocks() {
 // finishAcquire handles the result of acquireLocks, and sends the messages whose locks the session
 // now holds. After an error, or if a lock is still free, the session tries again after a pause.
 func (s *Session) finishAcquire(err error) {
-	cl, stateOf := s.b.cluster, s.lockState
+	cl := s.b.cluster
+	stateOf := s.lockState
 	if err != nil {
 		cl.Sleep(kv.RetryInterval)
 		stateOf = func(*core.Entry) core.LockState { return core.LockFree }
@@ -141,7 +143,8 @@ func (s *Session) releaseLocks(entries []core.Entry, evicted func() bool, then f
 }
 
 func (s *Session) releaseLocksOnce(entries []core.Entry) error {
-	cl, result := s.b.cluster, make(chan error, 1)
+	cl := s.b.cluster
+	result := make(chan error, 1)
 	cl.WithinTerm(func() {
 		if s.IsOutdated() { // the successor may have sent the messages
 			result <- membership.ErrEvicted

@@ -238,7 +238,8 @@ func (b *Broker) RedeliverOne(batch *Batch, e *core.Entry, origin *core.Origin,
 func (b *Broker) routeRedelivery(batch *Batch, group string,
 	then func(chosen bool, code packets.ReasonCode),
 ) {
-	r, chosen := &batch.routed, false
+	r := &batch.routed
+	chosen := false
 	if b.cluster != nil {
 		chosen = b.cluster.node.RouteGroup(batch, group)
 	} else if g := b.groups.Get(group); g != nil {
@@ -364,7 +365,8 @@ func (s *Session) awaitRedelivered(life context.Context, evicted func() bool) bo
 		return true
 	}
 	s.mu.Lock()
-	reserved, sweeps := s.queue.Reserved(), s.paging.busy()
+	reserved := s.queue.Reserved()
+	sweeps := s.paging.busy()
 	s.mu.Unlock()
 	if sweeps || s.b.cluster == nil {
 		// The journal of a single broker stores the other members' messages before it deletes the

@@ -31,7 +31,8 @@ func connectedMember(t *testing.T, b *Broker, id string, qos packets.QoS, size i
 	one, other := net.Pipe()
 	t.Cleanup(func() { _, _ = one.Close(), other.Close() })
 	s.conn = NewConn(b, one, InProcess)
-	s.conn.s, s.conn.writing = s, true
+	s.conn.s = s
+	s.conn.writing = true
 	s.Queue().Attach(core.Conn{Version: packets.V5, ReceiveMaximum: 1, MaximumPacketSize: size})
 	s.online.Store(true)
 	b.refreshMember(s.subs.Get(testGroup))

@@ -143,14 +143,16 @@ func (s *Session) Summary() (c view.Client, ip netip.Addr, ok bool) {
 	ok = s.isValid()
 	s.mu.Unlock()
 	if remote != nil { // its methods may be user code
-		c.Address, ip = remote.String(), admission.RemoteIP(remote)
+		c.Address = remote.String()
+		ip = admission.RemoteIP(remote)
 	}
 	return c, ip, ok
 }
 
 // summary is Summary without the address. The caller holds s.mu.
 func (s *Session) summary() (view.Client, net.Addr) {
-	f, inFlight := s.connFacts(), s.queue.InFlight()
+	f := s.connFacts()
+	inFlight := s.queue.InFlight()
 	c := view.Client{
 		ClientID: s.clientID, Node: s.b.NodeName(), State: s.state(), User: f.user,
 		Program: isReserved(s.clientID), Listener: f.listener, Version: f.version,
@@ -298,11 +300,13 @@ func (b *Broker) DescribeRetained(m *core.Message, payloads bool) view.MessageIn
 		return info
 	}
 	// Another message has no time of its own if it was restored, from a store or from the log.
-	at, since := int64(m.Retained), b.began.UnixNano()
+	at := int64(m.Retained)
+	since := b.began.UnixNano()
 	if b.cluster != nil {
 		since = b.cluster.events.joinedAt.Load()
 	}
-	info.Age, info.AgeIsMinimum = max(0, time.Duration(b.Nano()-max(at, since))), at < since
+	info.Age = max(0, time.Duration(b.Nano()-max(at, since)))
+	info.AgeIsMinimum = at < since
 	return info
 }
 
@@ -370,16 +374,20 @@ func (g *Group) EachMember(node string, fn func(m view.GroupMember, backlogBytes
 	members := slices.Clone(g.members)
 	g.mu.Unlock()
 	for _, sub := range members {
-		m, size := view.GroupMember{Node: node, State: view.Connected, QoS: sub.qos}, 0
+		m := view.GroupMember{Node: node, State: view.Connected, QoS: sub.qos}
+		size := 0
 		if s := sub.s; s != nil {
-			m.ClientID, m.State = s.clientID, s.state()
+			m.ClientID = s.clientID
+			m.State = s.state()
 			s.Visit(func() {
 				if paged := s.queue.Paged(); paged != nil {
-					m.Backlog, size = paged.Groups[g.name].Len, paged.Groups[g.name].Bytes
+					m.Backlog = paged.Groups[g.name].Len
+					size = paged.Groups[g.name].Bytes
 				}
 				s.queue.EachStored(func(e *core.Entry) {
 					if e.Share == g.name {
-						m.Backlog, size = m.Backlog+1, size+e.Msg.Cost()
+						m.Backlog = m.Backlog + 1
+						size = size + e.Msg.Cost()
 					}
 				})
 			})
@@ -409,7 +417,8 @@ func (b *Broker) NodeFacts() NodeFacts {
 	f.Failure = b.whyRefusing()
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	f.StartedAt, f.Draining = b.began.Round(0), b.closing
+	f.StartedAt = b.began.Round(0)
+	f.Draining = b.closing
 	for _, l := range b.listeners {
 		f.Listeners = append(f.Listeners, l.name)
 	}

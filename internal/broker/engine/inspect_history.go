@@ -60,14 +60,16 @@ func (b *Broker) recordDrop(e *metrics.DroppedEvent) {
 	if s == nil {
 		return
 	}
-	h, now := s.ensureHistory(), time.Now()
+	h := s.ensureHistory()
+	now := time.Now()
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	i := slices.IndexFunc(h.drops, func(d view.DropCount) bool {
 		return d.Reason == string(e.Reason)
 	})
 	if i < 0 {
-		i, h.drops = len(h.drops), append(h.drops, view.DropCount{Reason: string(e.Reason)})
+		i = len(h.drops)
+		h.drops = append(h.drops, view.DropCount{Reason: string(e.Reason)})
 	}
 	d := &h.drops[i]
 	d.Count++
@@ -132,7 +134,8 @@ func (h *history) droppedSince(topic string, since time.Time) string {
 
 // recordConnect is called for a well-formed CONNECT.
 func (c *Conn) recordConnect(p *packets.Connect) {
-	c.cleanStart, c.isTLS = p.CleanStart, hasTLS(c.nc)
+	c.cleanStart = p.CleanStart
+	c.isTLS = hasTLS(c.nc)
 	c.traceConnect(p)
 }
 

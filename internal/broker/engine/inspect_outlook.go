@@ -45,7 +45,8 @@ type Outlook struct {
 // subscribed and these Subscription Identifiers.
 func (s *Session) Outlook(topic string, size int, qos, subscribed packets.QoS, ids []uint32,
 ) Outlook {
-	b, m := s.b, &core.Message{TopicName: topic}
+	b := s.b
+	m := &core.Message{TopicName: topic}
 	cost := m.Cost() + size
 	o := Outlook{
 		QoS:         b.cfg.Compatibility.outgoing(subscribed, qos),
@@ -56,7 +57,8 @@ func (s *Session) Outlook(topic string, size int, qos, subscribed packets.QoS, i
 	conn := s.queue.Conn()
 	p := packets.Publish{TopicName: strings.TrimPrefix(topic, conn.Mount), QoS: o.QoS, PacketID: 1}
 	p.Properties.SubscriptionIdentifiers = ids
-	o.Size, o.MaxSize = sizeWithPayload(&p, conn.Version, size), conn.MaximumPacketSize
+	o.Size = sizeWithPayload(&p, conn.Version, size)
+	o.MaxSize = conn.MaximumPacketSize
 	if c := s.conn; c != nil {
 		o.WindowFull = s.queue.InFlight() > 0 && !s.queue.HasRoom(b.Nano())
 		c.mu.Lock()
@@ -136,7 +138,8 @@ func (s *Session) MayReceive(ctx context.Context, d *view.ClientSubscription, to
 	a.Restricted = a.Err == nil && !r.Allows(topic)
 	if a.Restricted {
 		// If the Authorizer cannot restrict the subscription, it refuses it, and may name the rule.
-		request.Topic, request.Restriction = topic, nil
+		request.Topic = topic
+		request.Restriction = nil
 		a.Err = cmp.Or(s.ask(ctx, &request).Err, errRestricted)
 		s.Visit(func() { a.Asked = s.lastPrincipal() != nil })
 	}
@@ -145,7 +148,8 @@ func (s *Session) MayReceive(ctx context.Context, d *view.ClientSubscription, to
 
 func (s *Session) ask(ctx context.Context, r *AccessRequest) AccessAnswer {
 	s.mu.Lock()
-	f, p := s.connFacts(), s.lastPrincipal()
+	f := s.connFacts()
+	p := s.lastPrincipal()
 	known := p != nil || s.lastConn != nil || s.creator.get().Known
 	realm := storedPrincipal(s.creator.get().Name).Realm
 	s.mu.Unlock()
@@ -204,7 +208,8 @@ func (sub *Subscription) accessRequest(r *Restriction) AccessRequest {
 
 // authorizeFor asks the Authorizer on a goroutine other than that of the connection.
 func (s *Session) authorizeFor(ctx context.Context, p *Principal, r *AccessRequest) error {
-	r.ClientID, r.Principal = s.clientID, p
+	r.ClientID = s.clientID
+	r.Principal = p
 	err := errPanic
 	s.b.Guard(func() { err = s.b.authorize(ctx, r) })
 	return err

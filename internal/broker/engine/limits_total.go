@@ -23,9 +23,11 @@ type TotalLimits struct {
 
 // Quotas returns the limits as package quota counts them.
 func (l *TotalLimits) Quotas() (q quota.Limits) {
-	q[quota.Sessions], q[quota.Subscriptions], q[quota.QueuedBytes] = int64(l.Sessions),
-		int64(l.Subscriptions), l.QueuedBytes
-	q[quota.RetainedMessages], q[quota.RetainedBytes] = int64(l.RetainedMessages), l.RetainedBytes
+	q[quota.Sessions] = int64(l.Sessions)
+	q[quota.Subscriptions] = int64(l.Subscriptions)
+	q[quota.QueuedBytes] = l.QueuedBytes
+	q[quota.RetainedMessages] = int64(l.RetainedMessages)
+	q[quota.RetainedBytes] = l.RetainedBytes
 	return q
 }
 
@@ -179,7 +181,8 @@ func (b *Broker) mayRetain(p *packets.Publish, publisher string) bool {
 	defer b.totals.Close(a)
 	bytes, messages := int64(len(p.TopicName)+len(p.Payload)), int64(1)
 	if old, known := b.retainedStore.Get(p.TopicName); known {
-		messages, bytes = 0, bytes-retain.MessageSize(old)
+		messages = 0
+		bytes = bytes - retain.MessageSize(old)
 	}
 	for kind, n := range map[quota.Kind]int64{
 		quota.RetainedMessages: messages,

@@ -17,7 +17,8 @@ func TestQueuedBytesCatchUp(t *testing.T) {
 		"leave": func(s *Session) { s.takeConn() },
 	} {
 		b := New(Config{})
-		s, m := b.newSession("client"), &core.Message{TopicName: "t", QoS: 1}
+		s := b.newSession("client")
+		m := &core.Message{TopicName: "t", QoS: 1}
 		s.countInQuota()
 		s.conn = &Conn{b: b, s: s, limits: s.limits}
 		s.setOnline(true)

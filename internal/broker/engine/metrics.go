@@ -24,7 +24,9 @@ func (b *Broker) Metrics() metrics.Snapshot {
 	m.TableRecords, m.TableBytes = b.tables.Total()
 	m.SessionSubscriptions = int(b.totals.Whole.Used(quota.Subscriptions))
 	d := b.depths.of(&b.sessions)
-	m.QueuedMessages, m.LongestQueue, m.FullestQueue = d.all, d.longest, d.fullest
+	m.QueuedMessages = d.all
+	m.LongestQueue = d.longest
+	m.FullestQueue = d.fullest
 	m.Refused = b.refusedByLimits()
 	if b.cluster != nil {
 		m.ExchangesOpen = b.cluster.State().Delivered.Len()
@@ -57,7 +59,9 @@ func (d *queueDepths) of(sessions *Sessions) (now depths) {
 	list := sessions.all()
 	for _, s := range list {
 		s.mu.Lock()
-		n, bytes, l := s.queue.Len(), s.queue.Bytes(), s.limits
+		n := s.queue.Len()
+		bytes := s.queue.Bytes()
+		l := s.limits
 		s.mu.Unlock()
 		now = depths{now.all + n, max(now.longest, n), max(now.fullest,
 			float64(n)/float64(l.QueuedMessages), float64(bytes)/float64(l.QueuedBytes))}
@@ -65,7 +69,8 @@ func (d *queueDepths) of(sessions *Sessions) (now depths) {
 	if len(list) > 1000 {
 		d.mu.Lock()
 		defer d.mu.Unlock()
-		d.last, d.validUntil = now, began.Add(min(100*time.Since(began), 30*time.Second))
+		d.last = now
+		d.validUntil = began.Add(min(100*time.Since(began), 30*time.Second))
 	}
 	return now
 }

@@ -31,7 +31,8 @@ func (c *Conn) timeAck(batch *Batch) int64 {
 // timeQueued may begin to time the entry that the queue has just taken. The caller holds s.mu.
 func (s *Session) timeQueued(now int64) {
 	if c := s.conn; c != nil && c.timing.queued == 0 && c.timing.deliveries.Due(now) {
-		c.timing.queued, c.timing.queuedAt = s.queue.Last(), now
+		c.timing.queued = s.queue.Last()
+		c.timing.queuedAt = now
 	}
 }
 

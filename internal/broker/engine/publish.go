@@ -192,7 +192,8 @@ func (c *Conn) intercept(batch *Batch, p *packets.Publish) packets.ReasonCode {
 	}
 	if err != nil {
 		c.warnOfAcknowledgedDrop(p, err)
-		batch.reason, batch.cause = errs.ReasonStringOf(err), err
+		batch.reason = errs.ReasonStringOf(err)
+		batch.cause = err
 		return c.dropPublish(p, metrics.DropIntercepted,
 			errs.ReasonCodeOf(err, packets.ImplementationSpecificError))
 	}
@@ -238,7 +239,8 @@ func (c *Conn) refusedPublish(batch *Batch, p *packets.Publish,
 		end := &connEnd{code: code, err: errs.ErrNotServing, notify: true, reason: batch.reason}
 		if cl := c.b.cluster; cl != nil {
 			why := cl.redirectReason(batch.reason)
-			end.code, end.reference = why.code, c.b.referenceFor(c.listener.Value(), why.reference)
+			end.code = why.code
+			end.reference = c.b.referenceFor(c.listener.Value(), why.reference)
 		}
 		return end
 	case code == packets.ServerUnavailable || code == packets.ServerBusy:
@@ -288,7 +290,9 @@ const reasonWithheld = "a message was not acknowledged, so that the client sends
 // acceptPublish handles a PUBLISH of QoS 1 or 2: the message is routed, and acknowledged when all
 // recipients have it.
 func (c *Conn) acceptPublish(batch *Batch, p *packets.Publish) *connEnd {
-	s, qos, id := c.s, p.QoS, p.PacketID
+	s := c.s
+	qos := p.QoS
+	id := p.PacketID
 	if !c.catchUp(batch, p) {
 		return c.endFor(new(c.b.cluster.redirectReason("this node has lost contact with the others")))
 	}
@@ -322,7 +326,8 @@ func (c *Conn) acceptPublish(batch *Batch, p *packets.Publish) *connEnd {
 	}
 	if batch.routed.durability == ack.DurabilityMemory {
 		// an interceptor has changed the topic to one with another Durability
-		x.origin, x.reserves = nil, false
+		x.origin = nil
+		x.reserves = false
 	}
 	batch.routed.joins = qos == 1
 	batch.routed.reserves = x.reserves

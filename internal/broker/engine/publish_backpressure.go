@@ -33,9 +33,12 @@ func (r *Routed) holdBack(sub *Subscription, p pace.Pressure, policy QueuePolicy
 	case taken && p.Delay == 0: // too slow to wait for, but within Limits.BurstBytes
 		sub.s.b.lagWarnings.Add("", sub.owner(), sub.filter)
 	case !p.Lags || policy == QueueWaitAlways:
-		r.delay, r.overfull = max(r.delay, p.Delay), r.overfull || p.Overfull
+		r.delay = max(r.delay, p.Delay)
+		r.overfull = r.overfull || p.Overfull
 	case l.slowest == nil:
-		l.slowest, l.delay, l.overfull = sub, p.Delay, p.Overfull
+		l.slowest = sub
+		l.delay = p.Delay
+		l.overfull = p.Overfull
 	case p.Delay < l.delay:
 		l.delay, l.overfull = p.Delay, p.Overfull
 	default:
@@ -58,7 +61,8 @@ func (b *Broker) weighLag(batch *Batch) {
 		b.lagWarnings.Add("", sub.owner(), sub.filter)
 		return
 	}
-	r.delay, r.overfull = max(r.delay, r.lag.delay), r.overfull || r.lag.overfull
+	r.delay = max(r.delay, r.lag.delay)
+	r.overfull = r.overfull || r.lag.overfull
 }
 
 func (b *Broker) logLag(w warnings.Warning) {
@@ -102,7 +106,8 @@ const manyAcks = 64
 func (c *Conn) throttle(batch *Batch) {
 	limit := min(batch.throttleFor/2, MaxThrottle)
 	overfull := batch.overfull
-	batch.throttleFor, batch.overfull = 0, false
+	batch.throttleFor = 0
+	batch.overfull = false
 	c.mu.Lock()
 	overfull = overfull || len(c.acks.waiting()) > manyAcks
 	c.mu.Unlock()

@@ -122,7 +122,8 @@ func (c *Conn) accept(batch *Batch, p *packets.Publish) packets.ReasonCode {
 		if c.version < packets.V5 && !final {
 			code = packets.ServerUnavailable // no acknowledgement, since it may succeed later
 		}
-		batch.reason, batch.cause = errs.ReasonStringOf(err), err
+		batch.reason = errs.ReasonStringOf(err)
+		batch.cause = err
 		return c.dropPublish(p, metrics.DropIntercepted, code)
 	}
 	markHandled(p)
@@ -140,7 +141,8 @@ func (b *Broker) handleLocal(ctx context.Context, m Message) (handled bool, err 
 	if call.handle == nil || call.err != nil {
 		return call.handle != nil, call.err
 	}
-	m.TopicName, m.Publisher = topic, ""
+	m.TopicName = topic
+	m.Publisher = ""
 	if err := b.checkPublishable(ctx, &m); err != nil {
 		return true, err
 	}

@@ -38,7 +38,8 @@ type exchange struct {
 
 // beginExchange counts a PUBLISH of QoS 1 or 2, and answers it if it is a repetition.
 func (c *Conn) beginExchange(batch *Batch, p *packets.Publish) (x exchange) {
-	s, id := c.s, p.PacketID
+	s := c.s
+	id := p.PacketID
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if !s.serves(c) {
@@ -149,7 +150,9 @@ func (s *Session) closeWithoutAck(slot AckSlot) {
 // identifier stays in use, so the exchange continues. When the client sends the message again, it
 // is answered as soon as the store has the identifier.
 func (s *Session) ackWhenStored(slot AckSlot, d ack.Durability) {
-	p, again, later := slot.Pending, new(ackResult), slot
+	p := slot.Pending
+	again := new(ackResult)
+	later := slot
 	later.Pending = again
 	s.mu.Lock()
 	token, _ := s.queue.Pending(slot.ID)

@@ -72,7 +72,8 @@ func (c *Conn) withholdRefusals() {
 
 // refusalsSent lets the connection accept messages again. The caller holds c.mu.
 func (c *Conn) refusalsSent() {
-	c.acks.refusalTimer, c.acks.refusalDue = nil, false
+	c.acks.refusalTimer = nil
+	c.acks.refusalDue = false
 	c.fenced.CompareAndSwap(closeUntilAcked, 0)
 }
 
@@ -120,7 +121,8 @@ func (c *Conn) checkFence() *connEnd {
 	default:
 		end := &connEnd{code: packets.ReasonCode(code), err: errConnClosed}
 		if end.code != packets.SessionTakenOver { // the takeover sends its own DISCONNECT
-			end.reason, end.notify = reasonInDoubt, true
+			end.reason = reasonInDoubt
+			end.notify = true
 		}
 		return end
 	}
@@ -208,7 +210,8 @@ func (s *Session) refuses(batch *Batch, e *core.Entry) bool {
 // fails, or has failed for an earlier message of its publish sequence. failed says that the store
 // failed when the message arrived from another node. The caller holds s.mu.
 func (s *Session) RefusesInSequence(batch *Batch, e *core.Entry, failed bool) bool {
-	cl, id := s.b.cluster, batch.routed.sequence
+	cl := s.b.cluster
+	id := batch.routed.sequence
 	switch {
 	case s.offered != nil && s.conn == nil && cl.MoveMayCommit(s.offered.at) &&
 		!s.b.journalOf(s.clientID).KVWriter().Full():

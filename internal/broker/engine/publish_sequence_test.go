@@ -39,7 +39,8 @@ func withUnfinishedMessage(t *testing.T, version packets.Version) (c *Conn, batc
 // would get those first.
 func TestNothingIsAcceptedBehindAMessageThatComesAgain(t *testing.T) {
 	const v3, v5, puback, rec = packets.V311, packets.V5, packets.TypePubAck, packets.TypePubRec
-	unstored, full := errCannotStore.ReasonCode, packets.QuotaExceeded
+	unstored := errCannotStore.ReasonCode
+	full := packets.QuotaExceeded
 	for name, tc := range map[string]struct {
 		version    packets.Version
 		answer     packets.Type

@@ -126,7 +126,8 @@ func (s *Session) sendRetained(batch *Batch, subs []*Subscription, isNew []bool,
 			continue
 		}
 		if s.replays == nil {
-			s.replays, first = &replays{wake: make(chan struct{}, 1)}, rp
+			s.replays = &replays{wake: make(chan struct{}, 1)}
+			first = rp
 		}
 		s.addReplay(rp)
 	}
@@ -186,7 +187,8 @@ func (s *Session) endReplay(batch *Batch, rp *replay) *replay {
 // replayRest sends the remaining messages, on its own goroutine.
 func (s *Session) replayRest() {
 	s.mu.Lock()
-	rp, wake := s.replays.list[0], s.replays.wake
+	rp := s.replays.list[0]
+	wake := s.replays.wake
 	s.mu.Unlock()
 	for rp != nil {
 		batch := s.b.NewBatch()
@@ -272,7 +274,10 @@ func (b *Broker) findRetained(batch *Batch, rp *replay) {
 	}
 }
 
-func (rp *replay) next() { rp.found, rp.allowed = rp.found[1:], false }
+func (rp *replay) next() {
+	rp.found = rp.found[1:]
+	rp.allowed = false
+}
 
 // mayReplay reports whether m, the first message, is still retained, and its publisher still has
 // the right to it. The latter may call the Authorizer, so the caller must hold no lock.

@@ -80,7 +80,8 @@ func (sub *Subscription) acceptLive(r *Routed) bool {
 // caller holds d.mu.
 func (d *retainedDedup) replaces(topic string, round uint64) {
 	if len(d.latest) >= maxRetainedDedup {
-		d.latest, d.others = nil, round
+		d.latest = nil
+		d.others = round
 	}
 	if d.latest == nil {
 		d.latest = make(map[string]uint64)
@@ -151,7 +152,9 @@ func (d *retainedDedup) takesRetained(m *core.Message, now int64) bool {
 func (d *retainedDedup) end(sub *Subscription) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	d.live, d.latest, d.until = nil, nil, allRetainedSent
+	d.live = nil
+	d.latest = nil
+	d.until = allRetainedSent
 	if len(d.retained) == 0 {
 		sub.retainedDedup.CompareAndSwap(d, nil)
 		return
@@ -184,7 +187,8 @@ func (b *Broker) skipSentAsRetained(batch *Batch, sub *Subscription) {
 	if b.cfg.PerSubscription {
 		filter = sub.filter
 	}
-	s, e := sub.s, core.Entry{Msg: r.Message(), QoS: qos}
+	s := sub.s
+	e := core.Entry{Msg: r.Message(), QoS: qos}
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.stores(&e) {

@@ -37,7 +37,8 @@ func (s *Session) holdQoS0(c *Conn, e core.Entry) bool {
 	c.mu.Unlock()
 	if room {
 		rp := r.list[len(r.list)-1]
-		rp.held, r.heldQoS0 = append(rp.held, e), r.heldQoS0+e.Msg.Cost()
+		rp.held = append(rp.held, e)
+		r.heldQoS0 = r.heldQoS0 + e.Msg.Cost()
 	}
 	return room
 }

@@ -74,7 +74,8 @@ func (b *Broker) AwaitStored(r *Routed) {
 // unless toGroups is set, because in a cluster their members may be on any node.
 func (b *Broker) routeLocal(batch *Batch, toGroups bool) (matched bool) {
 	r := &batch.routed
-	batch.overlap, batch.locals = batch.overlap[:0], batch.locals[:0]
+	batch.overlap = batch.overlap[:0]
+	batch.locals = batch.locals[:0]
 	for _, t := range batch.matches {
 		switch t := t.(type) {
 		case *Subscription:

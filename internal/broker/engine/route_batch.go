@@ -91,7 +91,8 @@ func (batch *Batch) publisher() uint64 {
 // updateClock updates the time.
 func (batch *Batch) updateClock() {
 	b := batch.b
-	batch.now, batch.served = time.Now(), false
+	batch.now = time.Now()
+	batch.served = false
 	if b.cfg.Clock == nil { // Broker.Nano, without reading the clock again
 		batch.nano = b.began.UnixNano() + int64(batch.now.Sub(b.began))
 	} else {
@@ -117,8 +118,12 @@ func (batch *Batch) match() {
 // Release flushes what is left and returns the memory to the pool.
 func (batch *Batch) Release() {
 	batch.Flush()
-	batch.conn, batch.reason, batch.throttleFor, batch.needsRoom = nil, "", 0, false
-	batch.leaseInDoubt, batch.call = false, handlerCall{}
+	batch.conn = nil
+	batch.reason = ""
+	batch.throttleFor = 0
+	batch.needsRoom = false
+	batch.leaseInDoubt = false
+	batch.call = handlerCall{}
 	batch.cause = nil
 	batch.routed.Reset()
 	batch.matches = nil

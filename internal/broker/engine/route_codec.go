@@ -148,10 +148,14 @@ func readNames(r *codec.Reader) (names []string) {
 // Read reads the next message of a batch into f.
 func (f *Forwarded) Read(rd *codec.Reader, now int64) {
 	*f = Forwarded{}
-	f.flags, f.durability = rd.Uint(), ack.Durability(rd.Byte())
-	f.Packet.QoS, f.Packet.Retain = packets.QoS(f.flags&3), f.flags&record.FlagRetain != 0
+	f.flags = rd.Uint()
+	f.durability = ack.Durability(rd.Byte())
+	f.Packet.QoS = packets.QoS(f.flags & 3)
+	f.Packet.Retain = f.flags&record.FlagRetain != 0
 	if f.flags&forwardFailover != 0 {
-		f.FailoverIndex, f.SentAt, f.FirstBatch = rd.Uint(), rd.Uint(), rd.Uint()
+		f.FailoverIndex = rd.Uint()
+		f.SentAt = rd.Uint()
+		f.FirstBatch = rd.Uint()
 	}
 	f.ID = MsgID{Origin: rd.Uint(), Number: rd.Uint()}
 	if f.flags&forwardSequence != 0 {

@@ -161,7 +161,10 @@ func (r *Routed) begin(p *packets.Publish, publisher string, from *Session, batc
 	qos := r.deliveryQoS
 	r.Reset()
 	r.deliveryQoS = qos
-	r.packet, r.publisher, r.from, r.nano = p, publisher, from, batch.nano
+	r.packet = p
+	r.publisher = publisher
+	r.from = from
+	r.nano = batch.nano
 	r.id = batch.b.NewID()
 	if cl := batch.b.cluster; cl == nil || cl.HasLevel(core.TimedLevel) {
 		r.arrived = r.nano
@@ -174,7 +177,8 @@ func (r *Routed) begin(p *packets.Publish, publisher string, from *Session, batc
 
 // Reset clears r, but keeps its buffers.
 func (r *Routed) Reset() {
-	frame3, frame5 := r.frame3[:0], r.frame5[:0]
+	frame3 := r.frame3[:0]
+	frame5 := r.frame5[:0]
 	*r = Routed{frame3: frame3, frame5: frame5}
 }
 
@@ -246,12 +250,15 @@ func (r *Routed) Message() *core.Message {
 	if r.msg == nil {
 		if r.borrowed {
 			r.msg = core.NewMessage(r.packet, r.publisher, r.nano)
-			r.publisher, r.borrowed = r.msg.Publisher, false
+			r.publisher = r.msg.Publisher
+			r.borrowed = false
 		} else {
 			r.msg = core.NewMessage(r.packet, "", r.nano)
 			r.msg.Publisher = r.publisher
 		}
-		r.msg.ID, r.msg.QoS, r.msg.Expires = r.id, r.QoS(), r.expires
+		r.msg.ID = r.id
+		r.msg.QoS = r.QoS()
+		r.msg.Expires = r.expires
 		r.msg.Origin = r.origin
 		r.msg.SetDurability(byte(r.durability))
 		if r.arrived != 0 {
@@ -265,7 +272,12 @@ func (r *Routed) Message() *core.Message {
 // beginAgain prepares r for a message that was routed before. p has the contents of m.
 func (r *Routed) beginAgain(p *packets.Publish, m *core.Message, nano int64) {
 	r.Reset()
-	r.packet, r.publisher, r.nano, r.id, r.expires, r.msg = p, m.Publisher, nano, m.ID, m.Expires, m
+	r.packet = p
+	r.publisher = m.Publisher
+	r.nano = nano
+	r.id = m.ID
+	r.expires = m.Expires
+	r.msg = m
 	r.durability = ack.Durability(m.Durability())
 	if m.IsTimed() {
 		r.arrived = m.ArrivedAt()
@@ -322,7 +334,8 @@ func (r *Routed) frame(v packets.Version) []byte {
 		if err != nil {
 			return nil
 		}
-		*buf, *has = b, true
+		*buf = b
+		*has = true
 	}
 	return *buf
 }
@@ -349,9 +362,16 @@ func (r *Routed) BeginReturned(f *Forwarded, to FailoverTarget, failed bool, nan
 
 func (r *Routed) beginDecoded(f *Forwarded, nano int64) {
 	r.Reset()
-	r.packet, r.publisher, r.borrowed, r.nano = &f.Packet, f.publisher, true, nano
-	r.id, r.expires, r.sequence = f.ID, f.expires, f.Sequence
-	r.durability, r.origin, r.arrived = f.durability, f.Origin, f.arrived
+	r.packet = &f.Packet
+	r.publisher = f.publisher
+	r.borrowed = true
+	r.nano = nano
+	r.id = f.ID
+	r.expires = f.expires
+	r.sequence = f.Sequence
+	r.durability = f.durability
+	r.origin = f.Origin
+	r.arrived = f.arrived
 }
 
 // BeginWaiting prepares batch.r for a message that has waited on this node, or was relayed to it.
@@ -359,7 +379,8 @@ func (r *Routed) beginDecoded(f *Forwarded, nano int64) {
 func (batch *Batch) BeginWaiting(m *core.Message, id sequence.ID, possiblyDelivered bool) {
 	p := publishOfShared(m)
 	batch.routed.beginAgain(&p, m, batch.nano)
-	batch.routed.origin, batch.routed.sequence = m.Origin, id
+	batch.routed.origin = m.Origin
+	batch.routed.sequence = id
 	batch.routed.possiblyDelivered = possiblyDelivered
 }
 
@@ -373,7 +394,9 @@ type FailoverTarget struct {
 
 // LimitToRestored gives the message only to sessions that were restored from a failed node.
 func (r *Routed) LimitToRestored(to FailoverTarget) {
-	r.failoverIndex, r.sentAt, r.firstBatch = to.FailoverIndex, to.SentAt, to.FirstBatch
+	r.failoverIndex = to.FailoverIndex
+	r.sentAt = to.SentAt
+	r.firstBatch = to.FirstBatch
 	r.seenBy, r.heldBack = to.SeenBy, to.HeldBack
 }
 

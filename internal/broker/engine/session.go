@@ -179,7 +179,8 @@ func (s *Session) takeConn() *Conn {
 	if c != nil {
 		c.fenced.Store(uint32(packets.SessionTakenOver))
 		s.endQoS0(c)
-		s.conn, s.oldConn = nil, c
+		s.conn = nil
+		s.oldConn = c
 		s.notifyReplays()
 		s.setOnline(false)
 		s.queue.Detach()

@@ -45,7 +45,9 @@ func (s *Session) forgetSeen(now int64) time.Duration {
 	case now <= s.readRare().seenUntil:
 		return time.Duration(s.readRare().seenUntil-now) + 1
 	}
-	s.rare.seen, s.rare.seenUntil, s.rare.watermarks = nil, 0, nil
+	s.rare.seen = nil
+	s.rare.seenUntil = 0
+	s.rare.watermarks = nil
 	s.releaseRare()
 	return 0
 }

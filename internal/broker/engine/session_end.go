@@ -40,7 +40,9 @@ func (s *Session) markEnded() (cleanUp func()) {
 	if !moved {
 		left = s.reserveRemaining()
 	}
-	held, evicted, stored := s.servedEpoch, s.b.watchEviction(), s.durable
+	held := s.servedEpoch
+	evicted := s.b.watchEviction()
+	stored := s.durable
 	// the successor redelivers the messages
 	moved = moved || (stored && (evicted() || s.IsOutdated()))
 	if !moved {

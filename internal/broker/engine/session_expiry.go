@@ -40,7 +40,9 @@ func (s *Session) sweepExpired(done func()) {
 		done()
 		return
 	}
-	now, first, last := s.b.Nano(), int64(0), s.queue.Last()
+	now := s.b.Nano()
+	first := int64(0)
+	last := s.queue.Last()
 	s.queue.RemoveExpired(now)
 	st := s.sweepState()
 	st.pagedExpiry = 0
@@ -79,7 +81,8 @@ func (s *Session) dropExcess(last uint64) {
 	if s.paging == nil || s.paging.sweeps == nil {
 		return
 	}
-	st, size := s.paging.sweeps, core.Size{Len: s.queue.Len(), Bytes: s.queue.Bytes()}
+	st := s.paging.sweeps
+	size := core.Size{Len: s.queue.Len(), Bytes: s.queue.Bytes()}
 	if !s.queue.MayHaveExpired(s.b.Nano()) {
 		last = math.MaxUint64
 	}

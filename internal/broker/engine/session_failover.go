@@ -88,8 +88,10 @@ func (s *Session) restoreBacklog(in *FailoverSession) {
 		return
 	}
 	p := s.pagingState()
-	p.inDoubt, p.restored = max(in.Stored.MaybeSentUpTo, in.Backlog.InDoubt), in.Stored.Top
-	p.backlog, p.groupInDoubt = in.Backlog, max(in.Stored.MaybeSentUpTo, in.Backlog.GroupInDoubt)
+	p.inDoubt = max(in.Stored.MaybeSentUpTo, in.Backlog.InDoubt)
+	p.restored = in.Stored.Top
+	p.backlog = in.Backlog
+	p.groupInDoubt = max(in.Stored.MaybeSentUpTo, in.Backlog.GroupInDoubt)
 	if in.Paged != nil {
 		s.resumePaged(in.Paged)
 	}

@@ -141,7 +141,8 @@ func (s *Session) page(now int64) {
 	if !s.queue.HasExcess(now) || !s.mayPageOut() || s.queue.Reserved() > 0 {
 		return
 	}
-	p, mark := s.pagingState(), s.queue.Mark()
+	p := s.pagingState()
+	mark := s.queue.Mark()
 	if p.evicting || p.first {
 		return
 	}
@@ -305,12 +306,15 @@ func (s *Session) pageIn(p *paging) (unlocked []func(), err error) {
 	entries, through, err := s.readPage(s.b.life, page)
 	elsewhere := s.isAtAnotherNode()
 	if elsewhere { // nobody must wait for the entries
-		entries, through, err = nil, s.queue.Paged().Through, nil
+		entries = nil
+		through = s.queue.Paged().Through
+		err = nil
 	} else if err == nil && s.queue.Paged().From != page.From {
 		return nil, nil // more has left memory than when the read began
 	}
 	close(p.read)
-	p.read, p.first = make(chan struct{}), false
+	p.read = make(chan struct{})
+	p.first = false
 	if err != nil {
 		if p.sweeps != nil {
 			s.noteSweepFailure(p.sweeps)
@@ -330,7 +334,9 @@ func (s *Session) pageIn(p *paging) (unlocked []func(), err error) {
 	if s.queue.Paged() == nil {
 		s.b.pager.watch(s)
 		if st := p.sweeps; st != nil {
-			st.summaries, st.excess, st.failedAt = nil, nil, time.Time{}
+			st.summaries = nil
+			st.excess = nil
+			st.failedAt = time.Time{}
 		}
 	}
 	if c := s.conn; c != nil {
@@ -367,14 +373,16 @@ func (s *Session) eachEntryAfter(ctx context.Context, seq uint64, fn func(e *cor
 			if paged != nil && e.Seq > paged.Through {
 				return false
 			}
-			seq, more = e.Seq, fn(e)
+			more = fn(e)
+			seq = e.Seq
 			return more
 		})
 		if !more || paged == nil {
 			return nil
 		}
 		page := s.pageOf(paged)
-		page.From, page.Limit = max(page.From, seq+1), core.Size{Len: 256, Bytes: 1 << 20}
+		page.From = max(page.From, seq+1)
+		page.Limit = core.Size{Len: 256, Bytes: 1 << 20}
 		entries, through, err := s.readPage(ctx, page)
 		for i := range entries {
 			if !fn(&entries[i]) {

@@ -50,7 +50,8 @@ func TestDataEndsWithItsPhase(t *testing.T) {
 	for _, from := range allPhases() {
 		for _, to := range allPhases() {
 			s := b.newSession("client")
-			s.phase, s.ensureRare().PhaseData = from, PhaseData{
+			s.phase = from
+			s.ensureRare().PhaseData = PhaseData{
 				Collected: make([]Collected, 1), Early: make([]Collected, 1), Rewrite: true,
 				History: new(dedup.History),
 			}

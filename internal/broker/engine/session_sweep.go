@@ -131,7 +131,8 @@ func (s *Session) startSweep(w *sweep) {
 		return
 	}
 	st := s.sweepState()
-	w.through, st.list = max(paged.Through, w.tail.Through), append(st.list, w)
+	w.through = max(paged.Through, w.tail.Through)
+	st.list = append(st.list, w)
 	s.startReader()
 }
 
@@ -191,8 +192,10 @@ func (s *Session) endFinishedSweeps() {
 		}
 		finished := max(w.next, paged.From) > min(w.through, paged.Through)
 		if finished && w.again {
-			w.next, w.through = 0, max(paged.Through, w.through)
-			w.again, w.tail = false, fsm.Range{}
+			w.next = 0
+			w.through = max(paged.Through, w.through)
+			w.again = false
+			w.tail = fsm.Range{}
 			return false
 		}
 		return finished
@@ -211,7 +214,8 @@ const (
 // nextSweep returns the sweep whose next page is to be read now, or nil. Whatever makes it wait
 // starts the reader again. The caller holds s.mu.
 func (s *Session) nextSweep() *sweep {
-	st, paged := s.paging.sweeps, s.queue.Paged()
+	st := s.paging.sweeps
+	paged := s.queue.Paged()
 	if st == nil || paged == nil || len(st.list) == 0 || st.taken != nil {
 		return nil
 	}
@@ -305,7 +309,8 @@ func (s *Session) sweepStep(st *sweeping) (unlocked func(), err error) {
 	if !slices.Contains(st.list, w) || w.yields() && s.isAboutToMove() {
 		return nil, nil
 	}
-	w.next, st.evicted = through+1, false
+	w.next = through + 1
+	st.evicted = false
 	return s.sweepEntries(w, entries, fsm.Range{From: page.From, Through: through}), nil
 }
 
@@ -322,7 +327,8 @@ func (s *Session) noteSweepFailure(st *sweeping) {
 
 // sweepEntries applies a sweep to all paged entries within a range. The caller holds s.mu.
 func (s *Session) sweepEntries(w *sweep, entries []core.Entry, within fsm.Range) (unlocked func()) {
-	st, summary := s.paging.sweeps, pageSummary{Range: within}
+	st := s.paging.sweeps
+	summary := pageSummary{Range: within}
 	var chosen []core.Entry
 	var fates []fate
 	var firstKept *core.Entry
@@ -336,7 +342,8 @@ func (s *Session) sweepEntries(w *sweep, entries []core.Entry, within fsm.Range)
 			}
 			continue
 		}
-		chosen, fates = append(chosen, *e), append(fates, f)
+		chosen = append(chosen, *e)
+		fates = append(fates, f)
 		if f != fateDiscard && f != fateLeave {
 			st.taken = append(st.taken, e.Seq)
 		}
@@ -435,7 +442,9 @@ func (s *Session) awaitDeletion() {
 		if st.release != nil {
 			st.release()
 		}
-		st.taken, st.deleting, st.release = nil, false, nil
+		st.taken = nil
+		st.deleting = false
+		st.release = nil
 		if s.phase.lives() {
 			s.b.journal.PagedChanged(s) // the store now has the entries that the sums describe
 		}
@@ -507,7 +516,8 @@ func (st *sweeping) remember(m pageSummary, paged *core.Paged) {
 	if at > 0 {
 		if last := &st.summaries[at-1]; last.Through+1 == m.From &&
 			last.entries+m.entries <= sweepPageSize.Len/4 {
-			last.Through, last.entries = m.Through, last.entries+m.entries
+			last.Through = m.Through
+			last.entries = last.entries + m.entries
 			last.firstExpiry = core.Earlier(last.firstExpiry, m.firstExpiry)
 			last.locks = append(last.locks, m.locks...)
 			return

@@ -178,7 +178,8 @@ func (s *Session) encodeTransfer(index, replicated uint64) ([]byte, error) {
 // from the store. Its head has the state Done, which no other entry of a transfer has, and from
 // level 4 the number paging.groupInDoubt.
 func (s *Session) appendPaged(b []byte, paged *core.Paged) []byte {
-	p, head := s.pagingState(), core.Entry{State: core.Done}
+	p := s.pagingState()
+	head := core.Entry{State: core.Done}
 	if s.b.PagesLockable() {
 		head.Seq = p.groupInDoubt
 	}
@@ -195,8 +196,11 @@ func (s *Session) readTransferred(r *codec.Reader) (entries []core.Entry) {
 			entries = append(entries, e)
 			continue
 		}
-		paged, p := record.ReadPaged(r), s.pagingState()
-		p.inDoubt, p.restored, p.groupInDoubt = r.Uint(), r.Uint(), e.Seq
+		paged := record.ReadPaged(r)
+		p := s.pagingState()
+		p.inDoubt = r.Uint()
+		p.restored = r.Uint()
+		p.groupInDoubt = e.Seq
 		if s.b.pager == nil {
 			r.Fail()
 		} else if r.Err() == nil {
@@ -224,7 +228,8 @@ func (cl *Cluster) BeginFetch(id string, offer *codec.Reader) (*Session, []*Subs
 	b := cl.b
 	s := b.newSession(id)
 	s.setCreator(b.cluster.State().CreatorOf(id))
-	s.expiry, s.began = offer.Uint32(), view.BeganMoved
+	s.expiry = offer.Uint32()
+	s.began = view.BeganMoved
 	s.enter(PhaseFetching)
 	var subs []*Subscription
 	for range offer.Count() {

@@ -36,7 +36,8 @@ func (b *Broker) openFormerStorage(ctx context.Context) error {
 // SessionsToImport returns the sessions in Config.FormerStorage by ClientID. It returns nil if
 // there is no such store, or MarkImported was called for it.
 func (b *Broker) SessionsToImport(ctx context.Context) (map[string]*fsm.Session, error) {
-	store, imported := b.cfg.FormerStorage, false
+	store := b.cfg.FormerStorage
+	imported := false
 	if store == nil {
 		return nil, nil
 	}
@@ -66,7 +67,8 @@ func (b *Broker) SessionsToImport(ctx context.Context) (map[string]*fsm.Session,
 		for i := range entries {
 			entries[i].SharesBody = false
 		}
-		l.Session.Entries, sessions[id] = entries, &l.Session
+		l.Session.Entries = entries
+		sessions[id] = &l.Session
 	}
 	return sessions, nil
 }

@@ -38,7 +38,8 @@ type backlogFilters struct {
 
 // countPaged updates the sum of paged entries. The caller holds s.mu.
 func (s *Session) countPaged() {
-	now, p := 0, s.pagingState()
+	now := 0
+	p := s.pagingState()
 	if paged := s.queue.Paged(); paged != nil && s.phase.lives() {
 		now = paged.Bytes
 	}
@@ -104,7 +105,8 @@ func (b *Broker) exceedsBacklog(batch *Batch) bool {
 	}
 	batch.match()
 	for _, t := range batch.matches {
-		members, online := []*Subscription(nil), false
+		var members []*Subscription
+		online := false
 		switch t := t.(type) {
 		case *Subscription:
 			members = append(members, t)
@@ -137,7 +139,8 @@ func (s *Session) addsToBacklog(othersOnline bool) bool {
 // backlogFilters returns the index of backlogFilters. Building it visits all sessions, so it is
 // used for fifty times as long as that has taken, and also while the next one is being built.
 func (b *Broker) backlogFilters() *topics.Index[struct{}] {
-	began, old := time.Now(), b.backlog.filters.Load()
+	began := time.Now()
+	old := b.backlog.filters.Load()
 	if old != nil {
 		extended := &backlogFilters{old.index, began.Add(time.Minute)}
 		if began.Before(old.validUntil) || !b.backlog.filters.CompareAndSwap(old, extended) {

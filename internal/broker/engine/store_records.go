@@ -290,7 +290,8 @@ func NewSessionLoader() *SessionLoader {
 // Read reads one record. Records must come in the order of their keys.
 func (l *SessionLoader) Read(key, value []byte) error {
 	if bytes.Equal(key, metaKey) {
-		l.Found, l.Session.Expiry = true, NeverExpires // unless the record can be read
+		l.Found = true
+		l.Session.Expiry = NeverExpires // unless the record can be read
 	}
 	return l.records.read(key, value)
 }
@@ -298,7 +299,8 @@ func (l *SessionLoader) Read(key, value []byte) error {
 func (l *SessionLoader) readOther(key, value []byte, r *codec.Reader) error {
 	switch {
 	case bytes.Equal(key, metaKey):
-		expiry, disconnectedAt := r.Uint32(), int64(r.Uint())
+		expiry := r.Uint32()
+		disconnectedAt := int64(r.Uint())
 		if r.Err() != nil {
 			return r.Err()
 		}

@@ -138,7 +138,8 @@ func (b *Broker) logAdvice() {
 // runJournal runs the goroutine that commits changes, until the broker stops.
 func (b *Broker) runJournal(run func(context.Context)) {
 	ctx, cancel := context.WithCancel(context.Background())
-	b.journalEnd, b.journalDone = cancel, make(chan struct{})
+	b.journalEnd = cancel
+	b.journalDone = make(chan struct{})
 	go func() {
 		defer close(b.journalDone)
 		run(ctx)
@@ -172,7 +173,9 @@ func (b *Broker) restoreSessions(ctx context.Context) ([]*Session, error) {
 	for _, m := range metas {
 		s := b.newSession(m.id)
 		s.setCreator(m.creator)
-		s.expiry, s.durable, s.disconnectedAt = m.expiry, true, now
+		s.expiry = m.expiry
+		s.durable = true
+		s.disconnectedAt = now
 		if m.disconnectedAt != 0 {
 			s.disconnectedAt = time.Unix(m.disconnectedAt, 0)
 		}
@@ -232,7 +235,8 @@ func (b *Broker) restoreSession(ctx context.Context, s *Session, wasConnected bo
 			if bytes.Equal(key, spool.SummaryKey) {
 				sums := s.ensureSummary().Read(r)
 				if pages {
-					unread, paged = &core.Paged{From: sums.From, Through: sums.Through}, sums
+					unread = &core.Paged{From: sums.From, Through: sums.Through}
+					paged = sums
 				}
 				return nil
 			}

@@ -20,7 +20,8 @@ import (
 // WriteWhole replaces the contents of the session's Space, except for the entries that are only
 // there. For sameThrough, see spool.Replace. The caller holds s.mu.
 func (s *Session) WriteWhole(sameThrough uint64) {
-	space, w := SessionSpace(s.clientID), s.b.cluster.sharedWriter
+	space := SessionSpace(s.clientID)
+	w := s.b.cluster.sharedWriter
 	ops := slices.Concat([]kv.Op{s.MetaOp()}, s.backlogOps(), s.wholeOpsWith(s.SharedEntryOp))
 	for _, seq := range s.endedInRange() {
 		ops = append(ops, EndOps(s.clientID, &core.Entry{Seq: seq})...)
@@ -115,7 +116,9 @@ func (s *Session) MoveIn(placed *fsm.Placement, epoch uint64) {
 		}
 		return
 	}
-	s.epoch, s.servedEpoch, s.fence = epoch, epoch, FenceOf(placed)
+	s.epoch = epoch
+	s.servedEpoch = epoch
+	s.fence = FenceOf(placed)
 	s.durable = true
 	if paged := s.queue.Paged(); paged != nil {
 		// None of them is reroutable: what the last owner has not acknowledged is not rerouted
@@ -184,7 +187,8 @@ func (m *pendingMove) end() []*ack.Pending {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	waits := m.waits
-	m.waits, m.over = nil, true
+	m.waits = nil
+	m.over = true
 	return waits
 }
 
@@ -229,7 +233,8 @@ func (s *Session) dedupRecords() (records []byte) {
 //   - Restored messages that count as committed only here; see fsm.State.TakeUnrecorded. The
 //     next owner node would give the session a repetition as well.
 func (s *Session) HasUnrecorded() (has bool) {
-	cl, recorded := s.b.cluster, uint64(0)
+	cl := s.b.cluster
+	recorded := uint64(0)
 	if in := cl.State().Stored(cl.Name(), s.clientID); in != nil {
 		recorded = in.Stored.Recorded
 	}

@@ -67,7 +67,10 @@ func (p sharedPages) ReadPage(ctx context.Context, page spool.Page) ([]core.Entr
 
 // forgetExchange removes from an entry that has left memory what its deduplication record has told
 // all nodes. That may have been in an earlier cluster, whose logical times mean nothing here.
-func forgetExchange(e *core.Entry) { e.Fresh, e.Msg.Origin = false, nil }
+func forgetExchange(e *core.Entry) {
+	e.Fresh = false
+	e.Msg.Origin = nil
+}
 
 // largeBody is the size from which a body is stored apart even for a client that keeps up.
 const largeBody = 16 << 10
@@ -92,7 +95,8 @@ func (s *Session) backlogOps() []kv.Op {
 	if s.paging == nil {
 		return nil
 	}
-	backlog, paged := &s.paging.backlog, s.queue.Paged()
+	backlog := &s.paging.backlog
+	paged := s.queue.Paged()
 	if paged != nil {
 		backlog.Settle(paged.Through, s.b.Nano())
 	}
@@ -171,7 +175,8 @@ var errSkip = errors.New("the next records are left out")
 func (cl *Cluster) LoadShared(ctx context.Context, in *FailoverSession, reroutableAt int64,
 	each func(key []byte, damage error),
 ) (*SessionLoader, error) {
-	l, whole := NewSessionLoader(), cl.b.pager == nil || cl.b.RestoresWhole()
+	l := NewSessionLoader()
+	whole := cl.b.pager == nil || cl.b.RestoresWhole()
 	var from []byte
 	read := func(key, value []byte) error {
 		if p := l.paged; p != nil && !whole {
@@ -235,7 +240,9 @@ func (l *SessionLoader) GiveBacklog(in *FailoverSession) {
 		e := core.Entry{Msg: new(core.Message)}
 		for _, r := range reroutable {
 			e.Msg.ID, e.Msg.Publisher = r.id, r.publisher
-			e.Seq, e.Share, e.Retain = r.seq, r.share, r.retain
+			e.Seq = r.seq
+			e.Share = r.share
+			e.Retain = r.retain
 			if !yield(&e) {
 				return
 			}

@@ -37,7 +37,8 @@ func (s *Session) noteStored(e *core.Entry) {
 }
 
 func (ls *localStore) PagedChanged(s *Session) {
-	sum, paged := s.ensureSummary(), s.queue.Paged()
+	sum := s.ensureSummary()
+	paged := s.queue.Paged()
 	sum.hasWill = sum.hasWill && s.b.wills.anyUnfinished()
 	// The store may still have reserved entries that the sums lack.
 	if paged == nil || sum.hasWill || !s.durable || !s.phase.lives() || s.queue.Reserved() > 0 {

@@ -197,7 +197,9 @@ func (c *Conn) subscribe(ctx context.Context, p *packets.Subscription, ids []uin
 	if c.bridge && !sub.shared {
 		// as mosquitto does for bridges: this avoids loops and keeps the RETAIN flag, and a bridge
 		// that has lost its retained messages gets them back
-		sub.noLocal, sub.retainAsPublished, sub.ownRetained = true, true, true
+		sub.noLocal = true
+		sub.retainAsPublished = true
+		sub.ownRetained = true
 	}
 	sub.s = c.s
 	isNew, err = c.s.subscribeRestricted(sub, restriction)

@@ -123,7 +123,9 @@ func (l *LocalSubscription) push(r *Routed, sub *Subscription, m *core.Message, 
 		return false
 	}
 	pub := MessageOf(m, l.b.Nano())
-	pub.QoS, pub.Retain, pub.Properties.SubscriptionIdentifiers = qos, retain, ids
+	pub.QoS = qos
+	pub.Retain = retain
+	pub.Properties.SubscriptionIdentifiers = ids
 	l.queue = append(l.queue, pub)
 	l.bytes += cost
 	syncx.Notify(l.signal)
@@ -260,7 +262,8 @@ func (l *LocalSubscription) nextRetained() (m Message, ok bool) {
 				continue
 			}
 			m = MessageOf(found, batch.nano)
-			m.QoS, m.Retain = l.b.cfg.Compatibility.outgoing(rp.sub.qos, found.QoS), true
+			m.QoS = l.b.cfg.Compatibility.outgoing(rp.sub.qos, found.QoS)
+			m.Retain = true
 			m.Properties.SubscriptionIdentifiers = rp.sub.ids()
 			l.b.counters.Delivered.Add(1)
 			return m, true

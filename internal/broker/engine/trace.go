@@ -121,7 +121,9 @@ func (b *Broker) traceDelivery(batch *Batch, sub *Subscription, qos packets.QoS,
 func (b *Broker) addDelivery(batch *Batch, sub *Subscription, qos packets.QoS, taken bool) {
 	r := &batch.routed
 	e := r.event(trace.Delivered)
-	e.ClientID, e.TopicFilter, e.QoS = sub.owner(), sub.filter, qos
+	e.ClientID = sub.owner()
+	e.TopicFilter = sub.filter
+	e.QoS = qos
 	if !b.tracer.Wants(&e) {
 		return
 	}

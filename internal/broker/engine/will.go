@@ -351,7 +351,8 @@ func decodeWill(encoded []byte) (m Message, delay time.Duration, principal strin
 		Retain: flags&record.FlagRetain != 0,
 	}
 	m.Payload = append([]byte(nil), r.Bytes()...)
-	expires, interval := r.Bool(), r.Uint32()
+	expires := r.Bool()
+	interval := r.Uint32()
 	m.Properties = *record.ReadProperties(r)
 	if expires {
 		m.Properties.MessageExpiryInterval = packets.Some(interval)

@@ -34,7 +34,8 @@ func (w *Will) identify(r *Routed) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if w.stored != 0 {
-		r.id, r.mayRepeat = core.ID{Origin: storedWillOrigin, Number: w.stored}, w.restored
+		r.id = core.ID{Origin: storedWillOrigin, Number: w.stored}
+		r.mayRepeat = w.restored
 		w.b.wills.unfinished.Store(w.stored, nil)
 	}
 }
@@ -208,7 +209,8 @@ func (b *Broker) restoreWills(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
-		id, due := r.String(), int64(r.Uint())
+		id := r.String()
+		due := int64(r.Uint())
 		record := slices.Clone(r.Bytes())
 		if r.Err() != nil {
 			return r.Err()
@@ -227,7 +229,8 @@ func (b *Broker) restoreWills(ctx context.Context) error {
 			// a clock that was set back must not prolong the delay
 			at = stored
 		}
-		list, dues = append(list, w), append(dues, at)
+		list = append(list, w)
+		dues = append(dues, at)
 		b.wills.last = w.stored
 		b.wills.unfinished.Store(w.stored, nil)
 		return nil

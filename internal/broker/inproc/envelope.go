@@ -33,7 +33,9 @@ func Wrap(m engine.Message, s Stamp, inbox string) engine.Message {
 	b = codec.AppendUint(codec.AppendUint(b, s.ID.Origin), s.ID.Number)
 	b = codec.AppendBool(codec.AppendUint(b, uint64(s.Arrived)), m.Retain)
 	b = codec.AppendString(codec.AppendString(b, m.TopicName), m.Publisher)
-	m.TopicName, m.Payload, m.Retain = inbox, append(b, m.Payload...), false
+	m.TopicName = inbox
+	m.Payload = append(b, m.Payload...)
+	m.Retain = false
 	return m
 }
 
@@ -44,8 +46,11 @@ func unwrap(m *engine.Message, d *Delivery) bool {
 		return false
 	}
 	d.Stamp = Stamp{ID: engine.MsgID{Origin: r.Uint(), Number: r.Uint()}, Arrived: int64(r.Uint())}
-	m.Retain, m.TopicName, m.Publisher = r.Bool(), r.String(), r.String()
-	m.Payload, d.Forwarded = r.Rest(), true
+	m.Retain = r.Bool()
+	m.TopicName = r.String()
+	m.Publisher = r.String()
+	m.Payload = r.Rest()
+	d.Forwarded = true
 	return r.Err() == nil
 }
 

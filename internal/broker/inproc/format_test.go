@@ -25,14 +25,16 @@ func (c *wantingCluster) Call(_ context.Context, _ string, request []byte) ([]by
 func TestFormat(t *testing.T) {
 	formattest.Check(t, func(f *formattest.File) {
 		f.Constants("states of a named subscription", "stateUnwanted")
-		m, cluster := new(membership.Member), new(wantingCluster)
+		m := new(membership.Member)
+		cluster := new(wantingCluster)
 		*m.Internals().Replicator = cluster
 		require.Equal(t, stateWanted, askState(t.Context(), m, "other", "name"))
 		f.Bytes("request, named state", cluster.request)
 
 		m1 := engine.Message{TopicName: "a/b", Publisher: "p", Retain: true, Payload: []byte("text")}
 		stamp := Stamp{ID: engine.MsgID{Origin: 1001, Number: 1002}, Arrived: 1003}
-		m2, d := Wrap(m1, stamp, "inbox"), new(Delivery)
+		m2 := Wrap(m1, stamp, "inbox")
+		d := new(Delivery)
 		m2.Payload = f.Bytes("envelope", m2.Payload)
 		require.True(t, unwrap(&m2, d))
 		require.Equal(t, m1, m2)

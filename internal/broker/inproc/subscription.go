@@ -100,7 +100,9 @@ func (s *Subscription) Room(e *core.Entry) bool {
 // Take implements session.Taker.
 func (s *Subscription) Take(e *core.Entry, _ bool, now int64) {
 	m := engine.MessageOf(e.Msg, now)
-	m.QoS, m.Retain, m.Properties.SubscriptionIdentifiers = e.QoS, e.Retain, e.SubIDs
+	m.QoS = e.QoS
+	m.Retain = e.Retain
+	m.Properties.SubscriptionIdentifiers = e.SubIDs
 	cost := e.Msg.Cost()
 	d := &Delivery{sub: s, id: e.PacketID, qos: e.QoS, cost: cost}
 	d.Stamp = Stamp{ID: e.Msg.ID, Arrived: cmp.Or(e.Msg.ArrivedAt(), now)}
@@ -241,7 +243,9 @@ func (s *Subscription) end(err error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.err == nil {
-		s.err, s.queue, s.offered = err, nil, nil
+		s.err = err
+		s.queue = nil
+		s.offered = nil
 		s.wake()
 	}
 }

@@ -36,7 +36,8 @@ func (t *terms) end() {
 // ProposeAsMember proposes a command that must not wait until this node has joined again. If the
 // node is not a member, ProposeAsMember calls done at once with an error.
 func (m *Member) ProposeAsMember(cmd []byte, stable bool, done func(any, error)) {
-	propose, isMember := m.replicator.ProposeAsync, false
+	propose := m.replicator.ProposeAsync
+	isMember := false
 	if stable {
 		propose = m.replicator.ProposeStable
 	}

@@ -181,7 +181,8 @@ func (m *Member) setLive(live []Node) {
 	clear(m.live)
 	maps.DeleteFunc(m.referred, func(name string, _ Node) bool { return members[name] == "" })
 	for _, node := range live {
-		m.live[node.Name], m.referred[node.Name] = node, node
+		m.live[node.Name] = node
+		m.referred[node.Name] = node
 	}
 	switch {
 	case len(live) > 1:

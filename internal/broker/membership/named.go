@@ -106,7 +106,8 @@ func namedRequest(name string, request []byte) []byte {
 
 // ServeNamed answers CallNamed.
 func (m *Member) ServeNamed(ctx context.Context, from string, r *codec.Reader) ([]byte, error) {
-	name, request := r.String(), r.Bytes()
+	name := r.String()
+	request := r.Bytes()
 	if r.Err() != nil {
 		return nil, r.Err()
 	}

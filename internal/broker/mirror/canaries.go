@@ -63,7 +63,8 @@ func (w *Writer) runCanaries(rewriteSessions Rewriter) {
 // missingCanaries returns a Space for each shard without a canary. It marks the canaries that have
 // an older one on their shard.
 func (w *Writer) missingCanaries(list []*Canary) (missing []string) {
-	node, shards := w.member.Name(), w.shared.Shards()
+	node := w.member.Name()
+	shards := w.shared.Shards()
 	if len(shards) == 0 && len(list) == 0 {
 		return []string{canarySpace(node, 0)}
 	}
@@ -80,7 +81,8 @@ func (w *Writer) missingCanaries(list []*Canary) (missing []string) {
 	for number := 0; len(shards) > 0 && number < maxCanarySpaces; number++ {
 		space := canarySpace(node, number)
 		if at := slices.Index(shards, w.shared.ShardOf(space)); at >= 0 && !used[space] {
-			missing, shards = append(missing, space), slices.Delete(shards, at, at+1)
+			missing = append(missing, space)
+			shards = slices.Delete(shards, at, at+1)
 		}
 	}
 	return missing
@@ -115,7 +117,8 @@ func isRecent(at time.Time) bool { return time.Since(at) < 3*canaryInterval }
 
 // CanWrite reports whether this node has just written to the shard of a Space.
 func (w *Writer) CanWrite(space string) bool {
-	shard, fails := w.shared.ShardOf(space), w.shared.Lane(space).Fails()
+	shard := w.shared.ShardOf(space)
+	fails := w.shared.Lane(space).Fails()
 	w.canaries.mu.Lock()
 	defer w.canaries.mu.Unlock()
 	return !fails && isRecent(w.canaries.writtenAt[shard])

@@ -90,7 +90,8 @@ func (c *Canary) watch() {
 func (c *Canary) check() {
 	ctx, cancel := context.WithTimeout(c.writer.member.Context(), kv.FailureTimeout)
 	defer cancel()
-	began, shard := time.Now(), c.writer.shared.ShardOf(c.space)
+	began := time.Now()
+	shard := c.writer.shared.ShardOf(c.space)
 	behind := false
 	if c.confirmed > 0 {
 		stored, err := c.stored(ctx)
@@ -100,7 +101,8 @@ func (c *Canary) check() {
 		}
 		behind = stored < c.confirmed
 		if stored == 0 || stored+unsettled < c.confirmed {
-			c.confirmed, c.lost = 0, true
+			c.confirmed = 0
+			c.lost = true
 			c.log(shard).Error("THE STORE HAS LOST DATA: it was emptied, it restarted without " +
 				"data that it had confirmed, or a replica that was behind has taken over. This " +
 				"node writes its data again. Unless there was a failover, check that the store " +

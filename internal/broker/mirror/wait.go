@@ -67,7 +67,8 @@ func (w *Writer) askWriter(ctx context.Context, node, space string, index uint64
 
 // ServeAwait answers CallAwaitMirror. From level 4 on, the request may name a Space.
 func (w *Writer) ServeAwait(ctx context.Context, r *codec.Reader) ([]byte, error) {
-	index, space := r.Uint(), ""
+	index := r.Uint()
+	space := ""
 	if r.More() {
 		space = r.String()
 	}

@@ -92,7 +92,8 @@ func (w *Writer) CheckRole() {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if w.fence != fence {
-		w.fence, w.ready = fence, false
+		w.fence = fence
+		w.ready = false
 	}
 	w.notify() // a failed node may not have deleted sessions that have ended
 }
@@ -102,7 +103,8 @@ func (w *Writer) CheckRole() {
 func (w *Writer) Pause() {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	w.fence, w.ready = kv.Fence{}, false
+	w.fence = kv.Fence{}
+	w.ready = false
 }
 
 // Apply makes a change in memory, and, on the mirror writer, writes the Ops that it returns.

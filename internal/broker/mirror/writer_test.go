@@ -76,7 +76,8 @@ func newTestWriter(t testing.TB, store kv.FencedStorage, bans int) *Writer {
 	m := newMember(t, stubCluster{})
 	m.State().Facts().Store.Sessions = membership.SessionsInStore
 	log := kv.NewFencedWriter(store, m.Log(), nil, func([][]byte, *ack.Pending) {})
-	messages, now := new(retain.Store), func() int64 { return time.Now().UnixNano() }
+	messages := new(retain.Store)
+	now := func() int64 { return time.Now().UnixNano() }
 	messages.Init(new(quota.Book), now, func() bool { return true })
 	w := NewWriter(m, kv.NewSharedWriter(log), messages, list, new(table.State), now)
 	w.fence = kv.Fence{Epoch: 1, Step: 1}

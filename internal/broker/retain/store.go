@@ -39,7 +39,9 @@ type Store struct {
 // Init prepares a zero Store. Messages count against totals, and expire by the clock now, but only
 // while clockReliable returns true.
 func (s *Store) Init(totals *quota.Book, now func() int64, clockReliable func() bool) {
-	s.totals, s.now, s.clockReliable = totals, now, clockReliable
+	s.totals = totals
+	s.now = now
+	s.clockReliable = clockReliable
 	s.names.Store(topics.NewNames[*core.Message]())
 	s.timers = make(map[string]*time.Timer)
 	s.tenants = make(map[string]*quota.Account)

@@ -193,7 +193,8 @@ func (a *Announcer) announceOnce() (more bool, err error) {
 		a.mu.Unlock()
 		return false, nil
 	}
-	cmd, n := fsm.RoutesCommand(a.failovers.RestoredIndex()), 0
+	cmd := fsm.RoutesCommand(a.failovers.RestoredIndex())
+	n := 0
 	for n < len(a.queue) && len(cmd) < maxAnnouncementBytes {
 		cmd = a.appendRoute(cmd, a.queue[n])
 		n++

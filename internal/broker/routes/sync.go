@@ -163,7 +163,8 @@ func (rs *Rounds) askSyncOnce(ctx context.Context, via string, request []byte) e
 // everything that it had retained before. The answer says how many commands include that. If
 // another node is meant, this one relays the request.
 func (rs *Rounds) ServeSync(ctx context.Context, r *codec.Reader) ([]byte, error) {
-	node, applied := r.String(), r.Uint()
+	node := r.String()
+	applied := r.Uint()
 	if r.Err() != nil {
 		return nil, r.Err()
 	}

@@ -144,7 +144,8 @@ type TopicValue struct{ Topic, Text string }
 
 // values returns the present values of the whole tree. It may be called on any goroutine.
 func (t *Tree) values(now time.Time) []TopicValue {
-	m, c := t.b.Snapshot(), t.b.Census()
+	m := t.b.Snapshot()
+	c := t.b.Census()
 	dropped := m.TotalDropped()
 	heap, most := heapBytes()
 	uptime := int64(now.Sub(t.started) / time.Second)

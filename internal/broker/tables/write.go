@@ -117,7 +117,8 @@ func apply(state *table.State, command *codec.Reader) (r result, ops []kv.Op) {
 
 // store makes the write of a single broker.
 func (s *Service) store(ctx context.Context, w *table.Write) (result, error) {
-	writer, command := s.b.StoreWriter(kv.SpaceTables), codec.NewReader(w.Append(nil))
+	writer := s.b.StoreWriter(kv.SpaceTables)
+	command := codec.NewReader(w.Append(nil))
 	s.mu.Lock()
 	r, ops := apply(s.b.Tables(), command)
 	if writer != nil && len(ops) > 0 {

@@ -146,11 +146,13 @@ func (b *Buffer) IsFull() bool { return b.bytes >= b.MaxBytes }
 // Push adds an event, unless the buffer is full.
 func (b *Buffer) Push(e *Event) {
 	if b.IsFull() {
-		b.lost, b.lostOn = b.lost+1, e.Node
+		b.lost = b.lost + 1
+		b.lostOn = e.Node
 		return
 	}
 	b.pushGap()
-	b.events, b.bytes = append(b.events, *e), b.bytes+e.cost()
+	b.events = append(b.events, *e)
+	b.bytes = b.bytes + e.cost()
 }
 
 func (b *Buffer) pushGap() {
@@ -162,7 +164,9 @@ func (b *Buffer) pushGap() {
 		Text: fmt.Sprintf("%d events were lost, because they came faster than they were read; "+
 			"trace less", b.lost),
 	}
-	b.events, b.bytes, b.lost = append(b.events, gap), b.bytes+gap.cost(), 0
+	b.events = append(b.events, gap)
+	b.bytes = b.bytes + gap.cost()
+	b.lost = 0
 }
 
 // Pop removes the oldest event. Len must not be 0.
@@ -172,6 +176,7 @@ func (b *Buffer) Pop() Event {
 	}
 	e := b.events[0]
 	b.events[0] = Event{}
-	b.events, b.bytes = b.events[1:], b.bytes-e.cost()
+	b.events = b.events[1:]
+	b.bytes = b.bytes - e.cost()
 	return e
 }

@@ -145,8 +145,12 @@ func (t *Tracer) mayCover(body []byte) bool {
 }
 
 func describePublish(e *Event, p *packets.Publish, mount string, aliases map[uint16]string) {
-	e.Topic, e.QoS, e.Retain, e.PacketID = p.TopicName, p.QoS, p.Retain, p.PacketID
-	e.Size, e.Payload = len(p.Payload), p.Payload
+	e.Topic = p.TopicName
+	e.QoS = p.QoS
+	e.Retain = p.Retain
+	e.PacketID = p.PacketID
+	e.Size = len(p.Payload)
+	e.Payload = p.Payload
 	if alias, ok := p.Properties.TopicAlias.Get(); ok {
 		e.Text = fmt.Sprintf("Topic Alias %d", alias)
 		if e.Topic == "" {
@@ -166,7 +170,9 @@ func (t *Tracer) describe(c Conn, e *Event, p packets.Packet) {
 	switch p := p.(type) {
 	case *packets.Subscribe:
 		for _, s := range p.Subscriptions {
-			e.PacketID, e.TopicFilter, e.QoS = p.PacketID, mounted(c.Mount, s.TopicFilter), s.QoS
+			e.PacketID = p.PacketID
+			e.TopicFilter = mounted(c.Mount, s.TopicFilter)
+			e.QoS = s.QoS
 			e.Text = fmt.Sprintf("QoS %d", s.QoS)
 			if s.NoLocal {
 				e.Text += ", No Local"
@@ -176,7 +182,8 @@ func (t *Tracer) describe(c Conn, e *Event, p packets.Packet) {
 		return
 	case *packets.Unsubscribe:
 		for _, filter := range p.TopicFilters {
-			e.PacketID, e.TopicFilter = p.PacketID, mounted(c.Mount, filter)
+			e.PacketID = p.PacketID
+			e.TopicFilter = mounted(c.Mount, filter)
 			t.AddOfConn(c, e)
 		}
 		return
@@ -218,7 +225,8 @@ func (e *Event) setCodes(packetID uint16, p *packets.Properties, codes ...packet
 	if reason, ok := p.ReasonString.Get(); ok {
 		words = append(words, fmt.Sprintf("%q", reason))
 	}
-	e.PacketID, e.Text = packetID, strings.Join(words, ", ")
+	e.PacketID = packetID
+	e.Text = strings.Join(words, ", ")
 }
 
 // mounted returns a filter of the client with its mount point.

@@ -79,7 +79,8 @@ func (c *Counter) Run(ctx context.Context, report func(Warning)) {
 		select {
 		case <-c.added:
 		case <-sum:
-			due, sum = true, nil
+			due = true
+			sum = nil
 		case <-ctx.Done():
 			due, ended = true, true
 		}
@@ -97,7 +98,8 @@ func (c *Counter) Run(ctx context.Context, report func(Warning)) {
 func (c *Counter) take(sums bool) (list []Warning, counting bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	list, c.first = c.first, nil
+	list = c.first
+	c.first = nil
 	if sums {
 		for key, n := range c.repeats {
 			if *n == 0 {

@@ -105,7 +105,8 @@ func (d *deployment) startShoal(ctx context.Context, program string, cell Cell) 
 			args = append(args, "-node-name", name, "-gossip-port", gossip,
 				"-raft-port", d.port(), "-grpc-port", d.port())
 			if i == 0 {
-				first, args = local(gossip), append(args, "-raft-bootstrap")
+				first = local(gossip)
+				args = append(args, "-raft-bootstrap")
 			} else {
 				args = append(args, "-members", first)
 			}
@@ -146,7 +147,10 @@ func (d *deployment) run(program, addr string, env, args []string) error {
 	defer log.Close()
 	program, args = pin(d.brokerCore, program, args)
 	cmd := exec.Command(program, args...)
-	cmd.Dir, cmd.Env, cmd.Stdout, cmd.Stderr = d.dir, append(os.Environ(), env...), log, log
+	cmd.Dir = d.dir
+	cmd.Env = append(os.Environ(), env...)
+	cmd.Stdout = log
+	cmd.Stderr = log
 	cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
 	if err := cmd.Start(); err != nil {
 		return err

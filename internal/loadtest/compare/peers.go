@@ -49,7 +49,8 @@ func (d *deployment) write(name, text string) error {
 }
 
 func (d *deployment) mochiArgs(port, transport string) []string {
-	tcp, ws := port, d.port()
+	tcp := port
+	ws := d.port()
 	if transport == "ws" {
 		tcp, ws = ws, tcp
 	}
@@ -93,7 +94,8 @@ func (d *deployment) flashMQConfig(port, transport string) string {
 func (d *deployment) startRMQTT(ctx context.Context, program string, cell Cell) error {
 	var ports, rpcPorts, rpc, raft []string
 	for i := range max(1, cell.Nodes) {
-		ports, rpcPorts = append(ports, d.port()), append(rpcPorts, d.port())
+		ports = append(ports, d.port())
+		rpcPorts = append(rpcPorts, d.port())
 		rpc = append(rpc, fmt.Sprintf(`"%d@%s"`, i+1, local(rpcPorts[i])))
 		raft = append(raft, fmt.Sprintf(`"%d@%s"`, i+1, local(d.port())))
 	}

@@ -203,7 +203,8 @@ func Regression() []Table {
 	t := Table{Name: "regression", Columns: []string{earlier, shoal}, Relative: true}
 	for _, table := range Comparison() {
 		for _, row := range table.Rows {
-			row.Together, row.Base = true, ""
+			row.Together = true
+			row.Base = ""
 			row.Cells = slices.DeleteFunc(row.Cells,
 				func(c Cell) bool { return !slices.Contains(t.Columns, c.Column) })
 			row.Figures = slices.DeleteFunc(row.Figures,

@@ -157,12 +157,14 @@ func (r Results) Markdown(t Table) string {
 // setup describes how a table was measured.
 func (r Results) setup(t Table) string {
 	var noise []float64
-	fewest, most := math.MaxInt, 0
+	fewest := math.MaxInt
+	most := 0
 	for _, row := range t.Rows {
 		for _, cell := range r.Rows[row.ID] {
 			noise = append(noise, cell.Values[noiseKey]...)
 			if n := len(cell.Values[row.Figures[0].Key]); n > 0 {
-				fewest, most = min(fewest, n), max(most, n)
+				fewest = min(fewest, n)
+				most = max(most, n)
 			}
 		}
 	}

@@ -64,7 +64,8 @@ func TestEachScenarioHasItsFiguresInOneTable(t *testing.T) {
 	for _, table := range append(Comparison(), Growth()...) {
 		for _, row := range table.Rows {
 			for _, cell := range row.Cells {
-				cell.Column, cell.Transport = "", cmp.Or(cell.Transport, "tcp")
+				cell.Column = ""
+				cell.Transport = cmp.Or(cell.Transport, "tcp")
 				if !table.Relative {
 					require.Empty(t, seen[cell], "%s repeats it", row.ID)
 					seen[cell] = row.ID

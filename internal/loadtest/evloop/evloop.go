@@ -309,8 +309,13 @@ func (l *Loop) Dial(c *Conn, addr netip.AddrPort, src netip.Addr) error {
 			return fail("bind "+src.String(), err)
 		}
 	}
-	c.fd, c.open, c.opening = int32(fd), true, true
-	c.in, c.out, c.paused, c.missed = nil, nil, false, false
+	c.fd = int32(fd)
+	c.open = true
+	c.opening = true
+	c.in = nil
+	c.out = nil
+	c.paused = false
+	c.missed = false
 	if err := syscall.Connect(fd, sockaddr(addr)); err != nil &&
 		!errors.Is(err, syscall.EINPROGRESS) {
 		c.open = false
@@ -380,7 +385,8 @@ func (l *Loop) acceptAll() {
 			return
 		}
 		c := l.newConn()
-		c.fd, c.open = int32(fd), true
+		c.fd = int32(fd)
+		c.open = true
 		if err := l.register(c); err != nil {
 			l.drop(c, err)
 		}

@@ -31,7 +31,8 @@ type recorder struct {
 func (r *recorder) Opened(*Conn)  { r.opened = true }
 func (r *recorder) Drained(*Conn) { r.drained = true }
 func (r *recorder) Closed(_ *Conn, err error) {
-	r.closed, r.err = true, err
+	r.closed = true
+	r.err = err
 }
 
 func (r *recorder) Data(_ *Conn, b []byte) int {

@@ -46,7 +46,10 @@ type client struct {
 
 func (c *client) init(r *runner, role role, id string, addr netip.AddrPort) {
 	c.conn.H = c
-	c.r, c.role, c.id, c.addr = r, role, id, addr
+	c.r = r
+	c.role = role
+	c.id = id
+	c.addr = addr
 	c.src = source(r.cfg.FirstSource*perSource+r.clients, addr.Addr())
 	r.clients++
 	r.all = append(r.all, c)
@@ -88,7 +91,8 @@ func (c *client) greet() {
 		Username: cfg.Username, Password: cfg.Password,
 	}
 	if cfg.Persistent {
-		connect.KeepSession, connect.SessionExpiry = true, 3600
+		connect.KeepSession = true
+		connect.SessionExpiry = 3600
 	}
 	c.r.scratch = wire.AppendConnect(c.r.scratch[:0], &connect)
 	c.write(c.r.scratch)

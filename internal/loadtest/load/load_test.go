@@ -43,7 +43,8 @@ func reserve(t *testing.T) netip.AddrPort {
 func startRelay(t *testing.T) netip.AddrPort {
 	t.Helper()
 	addr := reserve(t)
-	listening, done := make(chan struct{}), make(chan error, 1)
+	listening := make(chan struct{})
+	done := make(chan error, 1)
 	go func() { done <- relay.Run(t.Context(), addr, func() { close(listening) }) }()
 	select {
 	case <-listening:
@@ -169,7 +170,10 @@ func TestScenariosWithState(t *testing.T) {
 
 func TestFixedRate(t *testing.T) {
 	cfg := config(startRelay(t))
-	cfg.QoS, cfg.Messages, cfg.Duration, cfg.Rate = 1, 0, 50*time.Millisecond, 2000
+	cfg.QoS = 1
+	cfg.Messages = 0
+	cfg.Duration = 50 * time.Millisecond
+	cfg.Rate = 2000
 	rep := passes(t, Pairs, cfg)
 	require.EqualValues(t, 100, value(t, rep, "delivered"))
 	require.Greater(t, value(t, rep, "seconds"), 0.0)
@@ -177,7 +181,9 @@ func TestFixedRate(t *testing.T) {
 
 func TestConnectionsFromTwoProcesses(t *testing.T) {
 	cfg := config(startRelay(t))
-	cfg.Subscribers, cfg.Procs, cfg.Subscribe = 50, 2, true
+	cfg.Subscribers = 50
+	cfg.Procs = 2
+	cfg.Subscribe = true
 	require.EqualValues(t, 50, value(t, passes(t, Conn, cfg), "alive"))
 }
 
@@ -267,7 +273,10 @@ func TestFaultsOfTheBrokerAreDetected(t *testing.T) {
 		t.Run(tc.name, func(t *testing.T) {
 			t.Parallel()
 			cfg := config(startFaulty(t, tc.fault))
-			cfg.QoS, cfg.Publishers, cfg.Messages, cfg.Probe = tc.qos, 1, 20, false
+			cfg.QoS = tc.qos
+			cfg.Publishers = 1
+			cfg.Messages = 20
+			cfg.Probe = false
 			missing := tc.counter == "lost" || tc.counter == "corrupt"
 			if missing {
 				cfg.Drain = time.Second // the run waits this long for the message

@@ -37,7 +37,11 @@ func (r *runner) newPublisher(number int, topic string) *publisher {
 
 // reset prepares for a new phase of n messages.
 func (p *publisher) reset(n uint32) {
-	p.limit, p.due, p.sent, p.arrived, p.reached = n, 0, 0, 0, 0
+	p.limit = n
+	p.due = 0
+	p.sent = 0
+	p.arrived = 0
+	p.reached = 0
 	if p.r.cfg.QoS > 0 && p.free == nil {
 		// More identifiers than fit into the window, so that with the relay, which
 		// passes them on, none is used again while a subscriber is busy with it.

@@ -122,10 +122,12 @@ func Retained(ctx context.Context, cfg Config) (*Report, error) {
 
 // quiet waits for cond until nothing has been delivered for the drain time.
 func (r *runner) quiet(cond func() bool) {
-	before, at := r.delivered, r.loop.Tick()
+	before := r.delivered
+	at := r.loop.Tick()
 	r.until(0, func() bool {
 		if r.delivered != before {
-			before, at = r.delivered, r.loop.Now
+			before = r.delivered
+			at = r.loop.Now
 		}
 		return cond() || r.loop.Now-at > int64(r.cfg.Drain)
 	})

@@ -236,14 +236,17 @@ func (r *runner) advance() {
 
 // connect opens the connections of all clients in list.
 func (r *runner) connect(list []*client) error {
-	next, began := 0, r.loop.Tick()
+	next := 0
+	began := r.loop.Tick()
 	window := max(1, r.cfg.Concurrency)
 	tried := func() int { return r.ok + r.failed }
 	target := tried() + len(list)
-	quiet, before := began, tried()
+	quiet := began
+	before := tried()
 	r.until(0, func() bool {
 		if tried() != before {
-			before, quiet = tried(), r.loop.Now
+			before = tried()
+			quiet = r.loop.Now
 		}
 		if r.loop.Now-quiet > int64(stallTime) {
 			r.err = fmt.Errorf("no handshake finished in %v: %d of %d clients connected",
@@ -306,10 +309,12 @@ func (r *runner) subscribe(list []*subscriber) error {
 		total += s.total
 		s.subscribe()
 	}
-	quiet, before := r.loop.Tick(), 0
+	quiet := r.loop.Tick()
+	before := 0
 	r.until(0, func() bool {
 		if r.subacks != before {
-			before, quiet = r.subacks, r.loop.Now
+			before = r.subacks
+			quiet = r.loop.Now
 		}
 		if r.loop.Now-quiet > int64(stallTime) || r.disconnects > 0 {
 			r.err = fmt.Errorf("%d of %d subscriptions acknowledged", r.subacks, total)
@@ -339,9 +344,21 @@ func (r *runner) subacked(s *subscriber, pid uint16, codes []byte) {
 // startPhase forgets what was counted and gives every publisher n messages.
 func (r *runner) startPhase(n uint32, scheduled bool) {
 	r.phase++
-	r.sent, r.acked, r.delivered, r.dup, r.misordered, r.resent, r.refused = 0, 0, 0, 0, 0, 0, 0
-	r.corrupt, r.unexpected, r.reached = 0, 0, 0
-	r.firstSend, r.lastSend, r.lastAck, r.firstDelivery, r.lastDelivery = 0, 0, 0, 0, 0
+	r.sent = 0
+	r.acked = 0
+	r.delivered = 0
+	r.dup = 0
+	r.misordered = 0
+	r.resent = 0
+	r.refused = 0
+	r.corrupt = 0
+	r.unexpected = 0
+	r.reached = 0
+	r.firstSend = 0
+	r.lastSend = 0
+	r.lastAck = 0
+	r.firstDelivery = 0
+	r.lastDelivery = 0
 	r.latency.Reset()
 	for i := range r.shared {
 		r.shared[i].reset()
@@ -384,10 +401,12 @@ func (r *runner) publish(n uint32, d time.Duration) error {
 		}
 		r.quota = r.sent
 	}
-	progress, at := uint64(0), r.loop.Now
+	progress := uint64(0)
+	at := r.loop.Now
 	r.until(0, func() bool {
 		if now := r.sent + r.acked + r.delivered; now != progress {
-			progress, at = now, r.loop.Now
+			progress = now
+			at = r.loop.Now
 		}
 		silent := time.Duration(r.loop.Now - at)
 		if silent > time.Second && r.cfg.E2E > 0 { // the missing are lost: go on without them

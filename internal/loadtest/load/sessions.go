@@ -13,7 +13,10 @@ import (
 func Sessions(ctx context.Context, cfg Config) (*Report, error) {
 	const sample = 100
 	n := cfg.Subscribers
-	cfg.Persistent, cfg.Subscribe, cfg.QoS, cfg.KeepAlive = true, true, 1, 0
+	cfg.Persistent = true
+	cfg.Subscribe = true
+	cfg.QoS = 1
+	cfg.KeepAlive = 0
 	rep := &Report{Title: fmt.Sprintf("sessions: %d absent sessions with one subscription each", n)}
 	rep.describe(&cfg)
 	_, err := run(ctx, cfg, func(r *runner) error {
@@ -40,13 +43,17 @@ func Sessions(ctx context.Context, cfg Config) (*Report, error) {
 				"RSS bytes per session, mean of the broker's processes")
 		}
 
-		r.absent, r.cfg.Subscribe, r.all = false, false, nil
+		r.absent = false
+		r.cfg.Subscribe = false
+		r.all = nil
 		count := min(n, sample)
 		p := r.newPublisher(0, base)
 		p.topic = func(b []byte, seq uint32) []byte {
 			return strconv.AppendInt(append(b, base...), int64(int(seq)*(n/count)), 10)
 		}
-		r.publishers, r.shared, r.unordered = []*publisher{p}, make([]tracker, 1), true
+		r.publishers = []*publisher{p}
+		r.shared = make([]tracker, 1)
+		r.unordered = true
 		if err := r.connect(r.all); err != nil {
 			return err
 		}

@@ -39,7 +39,9 @@ func (s *subscriber) reset() {
 	for i := range s.tracks {
 		s.tracks[i].reset()
 	}
-	s.firstAt, s.lastAt, s.got = 0, 0, 0
+	s.firstAt = 0
+	s.lastAt = 0
+	s.got = 0
 }
 
 // subscribe sends SUBSCRIBE packets as far as the window allows.
@@ -123,7 +125,8 @@ func (s *subscriber) publish(head byte, body []byte) error {
 		if s.pending == nil {
 			s.pending = make([]uint64, 1<<16/64)
 		}
-		w, bit := &s.pending[m.PID>>6], uint64(1)<<(m.PID&63)
+		w := &s.pending[m.PID>>6]
+		bit := uint64(1) << (m.PID & 63)
 		if *w&bit != 0 {
 			r.resent++ // a retransmission that the protocol hides from the application
 			return nil
@@ -144,7 +147,8 @@ func (s *subscriber) publish(head byte, body []byte) error {
 	}
 	// With a shared subscription, or messages spread over subscribers, one
 	// tracker per publisher counts; order is only promised per subscriber.
-	tracks, i := s.tracks, number-s.first
+	tracks := s.tracks
+	i := number - s.first
 	if r.shared != nil {
 		tracks = r.shared
 	}
@@ -183,7 +187,8 @@ func (s *subscriber) publish(head byte, body []byte) error {
 	if s.got == 1 {
 		s.firstAt = now
 	}
-	r.lastDelivery, s.lastAt = now, now
+	r.lastDelivery = now
+	s.lastAt = now
 	r.latency.Record(now - ts)
 	return nil
 }

@@ -188,7 +188,8 @@ func (t *tunnel) unframe(b []byte) ([]byte, error) {
 		) {
 			return nil, fmt.Errorf("the server answers %q", status)
 		}
-		t.upgraded, b = true, rest
+		t.upgraded = true
+		b = rest
 		t.c.greet()
 	}
 	payloads := t.c.r.unframed[:0]
@@ -218,12 +219,15 @@ func nextFrame(b []byte) (payload []byte, n int) {
 	if len(b) < 2 {
 		return nil, 0
 	}
-	size, head := uint64(b[1]), 2
+	size := uint64(b[1])
+	head := 2
 	switch {
 	case size == length16 && len(b) >= 4:
-		size, head = uint64(binary.BigEndian.Uint16(b[2:])), 4
+		size = uint64(binary.BigEndian.Uint16(b[2:]))
+		head = 4
 	case size == length64 && len(b) >= 10:
-		size, head = binary.BigEndian.Uint64(b[2:]), 10
+		size = binary.BigEndian.Uint64(b[2:])
+		head = 10
 	}
 	if size > uint64(len(b)-head) {
 		return nil, 0

@@ -67,7 +67,9 @@ func (u *usage) sample() {
 	}
 	u.mu.Lock()
 	defer u.mu.Unlock()
-	u.cpu, u.rss, u.peak = cpu, rss, max(u.peak, rss)
+	u.cpu = cpu
+	u.rss = rss
+	u.peak = max(u.peak, rss)
 }
 
 // cpuNow returns the CPU time of the processes so far.

@@ -209,7 +209,8 @@ func Next(b []byte) (header byte, body []byte, n int, err error) {
 		return 0, nil, 0, nil
 	}
 	// The common case, a one-byte remaining length, is kept short.
-	rem, vn := int(b[1]), 1
+	rem := int(b[1])
+	vn := 1
 	if rem >= 0x80 {
 		rem, vn = Varint(b[1:])
 		if vn == 0 {

@@ -24,7 +24,8 @@ func (c *lastCall) Call(_ context.Context, _ string, request []byte) ([]byte, er
 
 // Package engine has samples of the messages in a batch.
 func TestFormat(t *testing.T) {
-	id, serial := BatchID{Index: 201, Number: 202}, engine.Serial{Origin: 203, Number: 204}
+	id := BatchID{Index: 201, Number: 202}
+	serial := engine.Serial{Origin: 203, Number: 204}
 	formattest.Full(t, &id)
 	formattest.Check(t, func(f *formattest.File) {
 		b := appendBatchHeader(nil)
@@ -37,7 +38,8 @@ func TestFormat(t *testing.T) {
 		require.Equal(t, id, read)
 		require.Equal(t, serial, SerialOf(committed))
 
-		m, cluster := new(membership.Member), new(lastCall)
+		m := new(membership.Member)
+		cluster := new(lastCall)
 		m.Internals().SetContext(t.Context())
 		*m.Internals().Replicator = cluster
 		forwarder := &Forwarder{Cluster: &engine.Cluster{Member: m}}

@@ -321,7 +321,8 @@ func (q *Queue) SendTo(work *engine.Batch, groups []string, alone bool) {
 		before = 0
 	}
 	o.buf = engine.AppendForward(o.buf, r, groups)
-	size, qos0 := len(o.buf)-before, 0
+	size := len(o.buf) - before
+	qos0 := 0
 	if qos == 0 {
 		qos0 = size
 	}
@@ -332,7 +333,8 @@ func (q *Queue) SendTo(work *engine.Batch, groups []string, alone bool) {
 		a := r.Pending()
 		a.Add()
 		o.waits = append(o.waits, a)
-		o.sequence, o.topic = r.Sequence(), topic
+		o.sequence = r.Sequence()
+		o.topic = topic
 		m := o.remember(q.forwarder, r)
 		if len(groups) > 0 && qos > 0 {
 			o.picks = append(o.picks, GroupPick{

@@ -118,7 +118,8 @@ func (c *SessionChanges) fitsInto(enc *fsm.Encoder) bool {
 // or too many at once. So messages that do not fit wait for the next group, and so does everybody
 // who waits for this one. The caller holds s.mu.
 func (st *Store) add(enc *fsm.Encoder, g *changeGroup, s *engine.Session, c *SessionChanges) {
-	cost, now := c.cost, st.changesOf(s, c)
+	now := st.changesOf(s, c)
+	cost := c.cost
 	fit := 0
 	for ; fit < len(now.Entries); fit++ {
 		if m := now.Entries[fit].Msg; m != nil && !enc.Has(m) {
@@ -160,7 +161,8 @@ func (st *Store) add(enc *fsm.Encoder, g *changeGroup, s *engine.Session, c *Ses
 	enc.Add(&first)
 	st.mu.Lock()
 	defer st.mu.Unlock()
-	st.waiters, g.waiters = append(g.waiters, st.waiters...), nil
+	st.waiters = append(g.waiters, st.waiters...)
+	g.waiters = nil
 	st.stable = st.stable || g.stable
 }
 
@@ -183,7 +185,8 @@ func (st *Store) changesOf(s *engine.Session, c *SessionChanges) *fsm.Changes {
 			}
 		})
 	}
-	c.ClientID, c.Epoch = s.ClientID(), s.Epoch()
+	c.ClientID = s.ClientID()
+	c.Epoch = s.Epoch()
 	if c.meta {
 		c.Meta = s.Meta()
 	}

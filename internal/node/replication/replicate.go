@@ -200,7 +200,8 @@ func (st *Store) Release() {
 	st.mu.Lock()
 	var waiters []parkedWait
 	if !st.parks() {
-		waiters, st.parked = st.parked, nil
+		waiters = st.parked
+		st.parked = nil
 	}
 	st.mu.Unlock()
 	for _, w := range waiters {
@@ -281,7 +282,9 @@ func (st *Store) propose() *changeGroup {
 	g := &changeGroup{
 		left: 1, stable: st.stable, err: st.closed, waiters: st.waiters, changed: st.dirty,
 	}
-	st.dirty, st.waiters, st.stable = nil, nil, false
+	st.dirty = nil
+	st.waiters = nil
+	st.stable = false
 	st.last = g
 	mustSync := g.stable && st.behind
 	st.mu.Unlock()

@@ -109,7 +109,8 @@ func Check(request any) error {
 		if f.Type.Kind() != reflect.String {
 			continue
 		}
-		text, enum := v.FieldByIndex(f.Index).String(), strings.Fields(f.Tag.Get("enum"))
+		text := v.FieldByIndex(f.Index).String()
+		enum := strings.Fields(f.Tag.Get("enum"))
 		switch {
 		case text == "" && f.Required:
 			return fmt.Errorf("%s is missing", f.Key)

@@ -88,7 +88,8 @@ type storedEntry struct {
 func readEntry(kind byte, r *codec.Reader) storedEntry {
 	e := storedEntry{kind: kind}
 	if kind == kindReference {
-		e.kind, e.body = r.Byte(), int64(r.Uint())
+		e.kind = r.Byte()
+		e.body = int64(r.Uint())
 		if !isEntry(e.kind) || e.body <= 0 {
 			r.Fail()
 		}

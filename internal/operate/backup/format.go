@@ -129,7 +129,8 @@ func readSubscription(r *codec.Reader) engine.SubscriptionCopy {
 // entryRecord leaves out the exchange with the publisher, whose logical times another cluster would
 // compare with its own.
 func entryRecord(kind byte, e core.Entry) []byte {
-	e.Fresh, e.Msg = false, e.Msg.WithoutOrigin()
+	e.Fresh = false
+	e.Msg = e.Msg.WithoutOrigin()
 	return record.AppendEntry([]byte{kind}, &e)
 }
 
@@ -234,7 +235,8 @@ type writer struct {
 // newWriter begins a backup. It writes nothing to w before its buffer is full.
 func newWriter(w io.Writer, level uint64, began time.Time, progress func(Summary)) *writer {
 	f := &writer{out: bufio.NewWriterSize(w, 64<<10), level: level}
-	f.Began, f.progress = time.Unix(0, began.UnixNano()), progress
+	f.Began = time.Unix(0, began.UnixNano())
+	f.progress = progress
 	_, _ = f.out.WriteString(magic) // the buffer has room for both
 	_ = f.write(beginRecord(level, began))
 	if level > plainLevel {

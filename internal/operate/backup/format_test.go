@@ -60,10 +60,15 @@ var sampleTime = time.Unix(0, 1<<60)
 // sharingRecords returns a session whose entries have one large payload.
 func sharingRecords() [][]byte {
 	s := sampleSession()
-	e, m := s.Entries[0], *s.Entries[0].Msg
-	e.Msg, m.Payload = &m, bytes.Repeat([]byte("b"), 256)
+	e := s.Entries[0]
+	m := *s.Entries[0].Msg
+	e.Msg = &m
+	m.Payload = bytes.Repeat([]byte("b"), 256)
 	second := e
-	second.Seq, second.State, second.PacketID, second.Share = e.Seq+1, core.Queued, 0, ""
+	second.Seq = e.Seq + 1
+	second.State = core.Queued
+	second.PacketID = 0
+	second.Share = ""
 	return [][]byte{sessionRecord(s), entryRecord(kindEntry, e), entryRecord(kindEntry, second)}
 }
 
@@ -232,7 +237,8 @@ func TestReferencesStayWithinTheWindow(t *testing.T) {
 	longtest.Only(t, "it writes a quarter of a million entries")
 	s := sampleSession()
 	s.Last = 1 << 20
-	records, e := [][]byte{sessionRecord(s)}, core.Entry{QoS: 1}
+	records := [][]byte{sessionRecord(s)}
+	e := core.Entry{QoS: 1}
 	add := func(number uint64) {
 		e.Seq++
 		e.Msg = &core.Message{ID: core.ID{Origin: 9, Number: number}, TopicName: "t", Payload: make([]byte, 256)}

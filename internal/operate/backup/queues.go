@@ -76,7 +76,8 @@ func (q *queues) entryAt(offset int64) (e storedEntry, next int64, err error) {
 		if _, err := io.ReadFull(f.in, sum[:]); err != nil {
 			return e, 0, f.failed(err)
 		}
-		f.Bytes, f.sum = offset, binary.BigEndian.Uint32(sum[:])
+		f.Bytes = offset
+		f.sum = binary.BigEndian.Uint32(sum[:])
 	}
 	for {
 		rec, err := f.read()
@@ -114,13 +115,15 @@ func (q *queues) complete(e *storedEntry) error {
 			if err != nil {
 				return err
 			}
-			m.Payload, q.payloads[e.body] = first.Msg.Payload, first.Msg.Payload
+			m.Payload = first.Msg.Payload
+			q.payloads[e.body] = first.Msg.Payload
 		}
 	}
 	q.size += m.Cost()
 	if known := q.messages[m.ID]; known != nil && bytes.Equal(known.Payload, m.Payload) &&
 		bytes.Equal(headOf(known), headOf(m)) {
-		e.Msg, q.size = known, q.size-len(m.Payload)
+		e.Msg = known
+		q.size = q.size - len(m.Payload)
 	}
 	q.messages[m.ID] = e.Msg
 	return nil
@@ -280,7 +283,8 @@ func (q *queues) endStep() error {
 }
 
 func (q *queues) beginStep() {
-	q.targets, q.size = nil, 0
+	q.targets = nil
+	q.size = 0
 	clear(q.messages)
 	clear(q.payloads)
 	q.report()

@@ -93,7 +93,9 @@ func (c *contents) read(r io.Reader, progress func(Summary), next func() error) 
 	if err != nil {
 		return nil, err
 	}
-	c.clientIDs, c.once, c.twice = make(map[string]struct{}), make(idSet), make(idSet)
+	c.clientIDs = make(map[string]struct{})
+	c.once = make(idSet)
+	c.twice = make(idSet)
 	defer func() { c.checking = checking{} }()
 	for {
 		if err := next(); err != nil {
@@ -140,13 +142,15 @@ func (c *contents) add(kind byte, r *codec.Reader, offset int64) error {
 		if stored.Key() <= c.lastKey {
 			return errRecord
 		}
-		c.records, c.lastKey = append(c.records, stored), stored.Key()
+		c.records = append(c.records, stored)
+		c.lastKey = stored.Key()
 		c.heldBytes += stored.Size()
 		w := writeOf(stored)
 		return w.Check()
 	case kindRetained:
 		m := record.ReadMessage(r)
-		c.retained, c.heldBytes = append(c.retained, m), c.heldBytes+int64(m.Cost())
+		c.retained = append(c.retained, m)
+		c.heldBytes = c.heldBytes + int64(m.Cost())
 		c.timed = c.timed || m.IsTimed()
 		return checkMessage(m)
 	case kindWill:
@@ -177,7 +181,9 @@ func (c *contents) addSession(s *target) error {
 		return errRecord
 	}
 	c.clientIDs[s.ClientID] = struct{}{}
-	c.sessions, c.last, c.lastSeq = append(c.sessions, s), s, 0
+	c.sessions = append(c.sessions, s)
+	c.last = s
+	c.lastSeq = 0
 	return nil
 }
 
@@ -192,7 +198,8 @@ func (c *contents) addEntry(e storedEntry, offset int64) error {
 	case e.kind == kindGroupEntry && e.Share != "":
 		c.groupEntries = append(c.groupEntries, offset)
 	case e.kind == kindEntry && t != nil && e.Seq > c.lastSeq && e.Seq <= t.Last:
-		t.left, c.lastSeq = t.left+1, e.Seq
+		t.left = t.left + 1
+		c.lastSeq = e.Seq
 		if e.State != core.Queued || e.PacketID != 0 {
 			t.inFlight = t.left
 		}

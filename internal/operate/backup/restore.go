@@ -153,7 +153,9 @@ func (s *Service) restoreTables(ctx context.Context, r io.Reader, o *RestoreOpti
 	if err := errors.Join(s.checkTables(ctx, changes), ctx.Err()); err != nil {
 		return Summary{}, err
 	}
-	taken.Began, taken.Origin, taken.Bytes = f.Began, f.Origin, f.Bytes
+	taken.Began = f.Began
+	taken.Origin = f.Origin
+	taken.Bytes = f.Bytes
 	taken.Names, taken.Others = taken.names.String(), others.String()
 	s.markUnfinished(&taken.Summary, o)
 	return s.finish(&taken.Summary, o, s.restoreRecords(changes, func() { f.report(false) }))
@@ -220,7 +222,8 @@ func (s *Service) adaptTimes(ctx context.Context, c *contents) {
 
 // fits reports whether the broker's memory limit allows what has been read so far.
 func (s *Service) fits(c *contents) bool {
-	needed, limit := c.heldBytes, s.b.MemoryLimit()
+	needed := c.heldBytes
+	limit := s.b.MemoryLimit()
 	if limit > 0 && !s.b.PagesQueues() {
 		needed += c.queuedBytes
 	}
@@ -324,7 +327,8 @@ func (q *queues) restoreSessions() error {
 	}()
 	for list := q.sessions; len(list) > 0; q.beginStep() {
 		n, claims, err := q.createSessions(list)
-		list, releases = list[n:], append(releases, claims...)
+		list = list[n:]
+		releases = append(releases, claims...)
 		if err != nil {
 			return err
 		}
@@ -369,7 +373,8 @@ func (q *queues) createSessions(list []*target) (n int, releases []func(), err e
 			return n, releases, fmt.Errorf("the client %q has connected meanwhile", t.ClientID)
 		}
 		first := *t.stored
-		first.Entries, first.Subscriptions = entries, fsm.Subscriptions{}
+		first.Entries = entries
+		first.Subscriptions = fsm.Subscriptions{}
 		first.Expiry = engine.NeverExpires
 		if t.left > 0 {
 			first.Top = 0 // the remaining entries keep their numbers

@@ -155,7 +155,8 @@ func (p *part) record(e *core.Entry) {
 		return
 	}
 	p.seen[key] = struct{}{}
-	p.withdrawn, p.bytes = append(p.withdrawn, *e), p.bytes+e.Msg.Cost()
+	p.withdrawn = append(p.withdrawn, *e)
+	p.bytes = p.bytes + e.Msg.Cost()
 }
 
 func (p *part) recorded() ([]core.Entry, error) {
@@ -212,7 +213,8 @@ func (s *Service) serve(ctx context.Context, _ string, request []byte) ([]byte, 
 	if err != nil {
 		return nil, err
 	}
-	kind, number := r.Byte(), r.Fixed64()
+	kind := r.Byte()
+	number := r.Fixed64()
 	if err := errors.Join(r.Err(), s.b.Running()); err != nil && kind != askClose {
 		return nil, err
 	}
@@ -267,7 +269,8 @@ func (s *Service) servePage(ctx context.Context, kind byte, number uint64,
 			return nil, err
 		}
 		if rec != nil {
-			answer.records, size = append(answer.records, rec), size+len(rec)
+			answer.records = append(answer.records, rec)
+			size = size + len(rec)
 		}
 	}
 	answer.more = p.rest != nil || len(p.ids) > 0
@@ -290,19 +293,25 @@ func (s *Service) nextRecord(ctx context.Context, p *part, answer *page) (rec []
 			rec = sessionRecord(p.rest.SessionCopy)
 		}
 	case len(c.Subscriptions) > 0:
-		rec, c.Subscriptions = subscriptionRecord(&c.Subscriptions[0]), c.Subscriptions[1:]
+		rec = subscriptionRecord(&c.Subscriptions[0])
+		c.Subscriptions = c.Subscriptions[1:]
 	case len(c.Entries) > 0 && c.Expiry > 0:
-		rec, c.Entries = entryRecord(kindEntry, c.Entries[0]), c.Entries[1:]
+		rec = entryRecord(kindEntry, c.Entries[0])
+		c.Entries = c.Entries[1:]
 	case len(c.Entries) > 0:
-		rec, c.Entries = entryRecord(kindGroupEntry, c.Entries[0]), c.Entries[1:]
+		rec = entryRecord(kindGroupEntry, c.Entries[0])
+		c.Entries = c.Entries[1:]
 	case c.More:
 		var own bool
 		c.loose, own, err = c.session.CopyMore(ctx, c.SessionCopy)
 		if !own {
-			p.rest, answer.elsewhere, err = nil, append(answer.elsewhere, c.ClientID), errMoved
+			p.rest = nil
+			answer.elsewhere = append(answer.elsewhere, c.ClientID)
+			err = errMoved
 		}
 	case len(c.loose) > 0:
-		rec, c.loose = entryRecord(kindGroupEntry, c.loose[0]), c.loose[1:]
+		rec = entryRecord(kindGroupEntry, c.loose[0])
+		c.loose = c.loose[1:]
 	default:
 		p.rest = nil
 	}

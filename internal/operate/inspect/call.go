@@ -433,7 +433,8 @@ const scanTimeout = 10 * time.Second
 func askEach[Request, Answer any](ctx context.Context, nodes []string, ask call[Request, Answer],
 	r Request,
 ) []result[Answer] {
-	results, began := make([]result[Answer], len(nodes)), time.Now()
+	results := make([]result[Answer], len(nodes))
+	began := time.Now()
 	var wg sync.WaitGroup
 	for i, node := range nodes {
 		wg.Go(func() {

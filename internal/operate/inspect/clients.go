@@ -119,7 +119,8 @@ func (in *Inspector) serveClient(ctx context.Context, r clientRequest) (view.Cli
 	if err != nil {
 		return view.ClientDetail{}, err
 	}
-	d, p := s.Detail(r.Payloads), newPart[view.ClientSubscription](MaxLimit)
+	d := s.Detail(r.Payloads)
+	p := newPart[view.ClientSubscription](MaxLimit)
 	addSubscriptions(&p, s, "", anySubscription)
 	d.Subscribed = p.Items
 	return d, nil

@@ -134,7 +134,8 @@ func (in *Inspector) serveDeadLetters(ctx context.Context, r partRequest[DeadLet
 	err = queue.Each(ctx, selection, after, func(l *deadletters.Letter, selected bool) bool {
 		key := strconv.FormatUint(l.ID, 10)
 		if !selected {
-			p.Last, p.More = key, time.Since(began) > searchTime
+			p.Last = key
+			p.More = time.Since(began) > searchTime
 			return !p.More
 		}
 		d := in.describeLetter(l, r.Query.Payloads)
@@ -206,7 +207,8 @@ func (in *Inspector) serveCountDeadLetters(ctx context.Context, q DeadLetterQuer
 		}
 		counts.Count++
 		counts.Bytes += len(l.Message.Payload)
-		k, at := key{l.Kind(), l.Rule}, time.Unix(0, l.At)
+		k := key{l.Kind(), l.Rule}
+		at := time.Unix(0, l.At)
 		if _, known := places[k]; !known && len(places) >= maxReasons {
 			k = key{}
 		}
@@ -216,7 +218,8 @@ func (in *Inspector) serveCountDeadLetters(ctx context.Context, q DeadLetterQuer
 				DeadLetterReason{Reason: k.reason, Rule: k.rule, First: at})
 		}
 		r := &counts.Reasons[places[k]]
-		r.Count, r.Last = r.Count+1, at
+		r.Count = r.Count + 1
+		r.Last = at
 		return true
 	})
 	slices.SortStableFunc(counts.Reasons,

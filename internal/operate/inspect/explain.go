@@ -106,7 +106,9 @@ func (x *Explanation) conclude(clientID string) {
 	worst := slices.MaxFunc(x.Findings, func(a, b Finding) int {
 		return slices.Index(verdicts, a.Verdict) - slices.Index(verdicts, b.Verdict)
 	})
-	x.Verdict, x.Cause, x.Summary = worst.Verdict, worst.Cause, worst.Text
+	x.Verdict = worst.Verdict
+	x.Cause = worst.Cause
+	x.Summary = worst.Text
 	if x.Verdict == delivered {
 		x.Summary = fmt.Sprintf("%q would get the message now, with QoS %d.", clientID, x.QoS)
 	}
@@ -215,7 +217,9 @@ func (in *Inspector) serveExplain(ctx context.Context, r ExplainRequest) (Explan
 	defer cancel()
 	x := explainer{in: in, s: s, r: &r, detail: s.Detail(false)}
 	addDrops(&x.detail, &h)
-	x.Client, x.Drops, x.present = &x.detail.Client, x.detail.Drops, x.detail.Connection != nil
+	x.Client = &x.detail.Client
+	x.Drops = x.detail.Drops
+	x.present = x.detail.Connection != nil
 	x.checkSession(in.beginningText(s.Beginning(), &h))
 	subs := s.Subscriptions(anySubscription)
 	for i := range subs {
@@ -296,15 +300,18 @@ func (x *explainer) checkSubscriptions(ctx context.Context) (usable []view.Clien
 		case notDelivered:
 			obstacles = append(obstacles, f)
 		case maybe:
-			shared, chances = append(shared, sub), append(chances, f)
+			shared = append(shared, sub)
+			chances = append(chances, f)
 		default:
-			usable, x.Findings = append(usable, sub), append(x.Findings, f)
+			usable = append(usable, sub)
+			x.Findings = append(x.Findings, f)
 		}
 	}
 	switch {
 	case len(usable) > 0: // one is enough
 	case len(shared) > 0:
-		usable, x.Findings = shared, append(x.Findings, chances...)
+		usable = shared
+		x.Findings = append(x.Findings, chances...)
 	default:
 		x.Findings = append(x.Findings, obstacles...)
 	}
@@ -312,7 +319,8 @@ func (x *explainer) checkSubscriptions(ctx context.Context) (usable []view.Clien
 }
 
 func (x *explainer) checkSubscription(ctx context.Context, sub *view.ClientSubscription) Finding {
-	id, filter := x.r.ClientID, sub.TopicFilter
+	id := x.r.ClientID
+	filter := sub.TopicFilter
 	a := x.s.MayReceive(ctx, sub, x.r.Topic)
 	switch {
 	case sub.Suspended && a.Err != nil:
@@ -381,7 +389,8 @@ func (x *explainer) checkCopies(subs []view.ClientSubscription) {
 		if len(subs) == 0 {
 			continue
 		}
-		one, rank := *x, 0
+		one := *x
+		rank := 0
 		one.Findings = nil
 		one.checkDelivery(subs)
 		for _, f := range one.Findings {
@@ -391,7 +400,8 @@ func (x *explainer) checkCopies(subs []view.ClientSubscription) {
 			best, bestRank = one, rank
 		}
 	}
-	x.QoS, x.Findings = best.QoS, append(x.Findings, best.Findings...)
+	x.QoS = best.QoS
+	x.Findings = append(x.Findings, best.Findings...)
 }
 
 // checkDelivery checks what the session does with a message that it is offered.

@@ -65,8 +65,12 @@ func addDrops(d *view.ClientDetail, h *view.History) {
 // endedClient describes a client whose session has ended. h.End is not nil.
 func endedClient(h *view.History) view.ClientDetail {
 	d := view.ClientDetail{Client: h.End.Client, DisconnectReason: h.End.DisconnectReason}
-	d.State, d.ExpiresAt = view.Ended, h.End.At
-	d.Subscriptions, d.Queued, d.InFlight, d.QueuedBytes = 0, 0, 0, 0
+	d.State = view.Ended
+	d.ExpiresAt = h.End.At
+	d.Subscriptions = 0
+	d.Queued = 0
+	d.InFlight = 0
+	d.QueuedBytes = 0
 	addDrops(&d, h)
 	return d
 }

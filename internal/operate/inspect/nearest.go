@@ -26,7 +26,8 @@ func nearest(subs []view.ClientSubscription, topic string) (best string) {
 		// If a level is missing or too many, the wildcards stand for the wrong levels.
 		d := min(editDistance(instantiate(filter, topic), topic), editDistance(filter, topic))
 		if least < 0 || d < least {
-			best, least = subs[i].TopicFilter, d
+			best = subs[i].TopicFilter
+			least = d
 		}
 	}
 	return best

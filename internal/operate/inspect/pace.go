@@ -71,14 +71,16 @@ func (p *pacer) observe(packets uint64) {
 		if packets >= p.packets {
 			p.busy = float64(packets-p.packets) >= busyRate*min(passed, time.Minute).Seconds()
 		}
-		p.packets, p.seenAt = packets, time.Now()
+		p.packets = packets
+		p.seenAt = time.Now()
 	}
 }
 
 // wait pauses until the work so far is within the share, or until ctx ends.
 func (p *pacer) wait(ctx context.Context) {
 	p.mu.Lock()
-	pause, busy := time.Until(p.paidAt), p.busy
+	pause := time.Until(p.paidAt)
+	busy := p.busy
 	p.mu.Unlock()
 	if busy && pause > 0 {
 		syncx.Sleep(ctx, min(pause, maxPause))

@@ -98,8 +98,11 @@ func (p *part[T]) add(key string, item *T, size int) bool {
 	if n := len(p.Items); n == 4 { // the list is not one of the many very short ones
 		p.Keys, p.Items = slices.Grow(p.Keys, p.limit-n), slices.Grow(p.Items, p.limit-n)
 	}
-	p.Keys, p.Items = append(p.Keys, key), append(p.Items, *item)
-	p.Last, p.Bytes, p.Work = key, p.Bytes+size+len(key), p.Work+itemWork
+	p.Keys = append(p.Keys, key)
+	p.Items = append(p.Items, *item)
+	p.Last = key
+	p.Bytes = p.Bytes + size + len(key)
+	p.Work = p.Work + itemWork
 	return true
 }
 
@@ -107,7 +110,8 @@ func (p *part[T]) add(key string, item *T, size int) bool {
 // examined.
 func (p *part[T]) skip(key string) bool {
 	p.examined, p.Work = p.examined+1, p.Work+1
-	p.Last, p.More = key, p.examined >= maxExamined
+	p.Last = key
+	p.More = p.examined >= maxExamined
 	return !p.More
 }
 
@@ -161,7 +165,8 @@ func (l *list[Query, T]) page(ctx context.Context, q Query, node string, p Pagin
 		return page, err
 	}
 	l.in.awaitLevel(ctx)
-	more, size := true, 0
+	more := true
+	size := 0
 	for began := time.Now(); more && len(page.Items) < limit && size < maxPageBytes &&
 		time.Since(began) < searchTime; {
 		l.in.pacer.wait(ctx)
@@ -202,7 +207,9 @@ func (l *list[Query, T]) askNodes(ctx context.Context, q Query, only string, c *
 			c.Silent = append(c.Silent, l.in.unanswered(r.node, cmp.Or(r.err, errMalformed)))
 			continue
 		}
-		parts, packets, work = append(parts, *p), packets+p.Packets, max(work, p.Work)
+		parts = append(parts, *p)
+		packets = packets + p.Packets
+		work = max(work, p.Work)
 		if r.node != l.in.b.NodeName() {
 			decoded += len(p.Items)
 		}
@@ -218,14 +225,16 @@ var errMalformed = invalid("the answer is malformed")
 // have further ones before them. It advances c, and reports whether the list continues.
 func (l *list[Query, T]) take(page *Page[T], parts []part[T], c *cursor, limit int) (more bool) {
 	if len(parts) == 1 && page.Items == nil && len(parts[0].Items) <= limit { // saves a copy
-		page.Items, c.After = parts[0].Items, parts[0].Last
+		page.Items = parts[0].Items
+		c.After = parts[0].Last
 		return parts[0].More
 	}
 	var complete string // the key up to which all nodes have sent their items, if more is set
 	count := 0
 	for i := range parts {
 		if p := &parts[i]; p.More && (!more || p.Last < complete) {
-			more, complete = true, p.Last
+			more = true
+			complete = p.Last
 		}
 		count += len(parts[i].Items)
 	}
@@ -246,9 +255,11 @@ func (l *list[Query, T]) take(page *Page[T], parts []part[T], c *cursor, limit i
 		case len(page.Items) == limit:
 			return true
 		default:
-			page.Items, c.After = append(page.Items, first.Items[0]), first.Keys[0]
+			page.Items = append(page.Items, first.Items[0])
+			c.After = first.Keys[0]
 		}
-		first.Keys, first.Items = first.Keys[1:], first.Items[1:]
+		first.Keys = first.Keys[1:]
+		first.Items = first.Items[1:]
 	}
 }
 

@@ -45,7 +45,9 @@ func (in *Inspector) rankedClients(ctx context.Context, q ClientQuery, p Paging,
 	}
 	in.awaitLevel(ctx)
 	r := rankRequest{FormerDrops: make(map[string]uint64)}
-	r.Query, r.After, r.Limit = q, c.After, limit
+	r.Query = q
+	r.After = c.After
+	r.Limit = limit
 	var nodes []string
 	for _, former := range askAll(ctx, in.members(), in.formerDrops, none{}) {
 		for id, n := range former.answer {
@@ -100,7 +102,9 @@ func (r rank) compare(o rank) int {
 }
 
 func (in *Inspector) serveRanked(ctx context.Context, r rankRequest) (part[view.Client], error) {
-	p, q, value := newPart[view.Client](r.Limit), &r.Query, sortValues[r.Query.Sort]
+	p := newPart[view.Client](r.Limit)
+	q := &r.Query
+	value := sortValues[r.Query.Sort]
 	var after rank
 	if r.After != "" {
 		if _, err := fmt.Sscanf(r.After, "%16x", &after.inverted); err != nil || len(r.After) < rankDigits {
@@ -122,13 +126,15 @@ func (in *Inspector) serveRanked(ctx context.Context, r rankRequest) (part[view.
 		rates = in.rates.measure(ctx, in.b.Sessions())
 	}
 	// One more than the limit shows that the list continues.
-	best, wanted := topClients{size: p.limit + 1}, newSearch(q.Search)
+	best := topClients{size: p.limit + 1}
+	wanted := newSearch(q.Search)
 	in.b.Sessions().From(q.Prefix, func(s *engine.Session) bool {
 		c, ip, ok := s.Summary()
 		if !strings.HasPrefix(c.ClientID, q.Prefix) {
 			return false
 		}
-		c.Dropped, c.MessageRate = c.Dropped+r.FormerDrops[c.ClientID], rates[c.ClientID]
+		c.Dropped = c.Dropped + r.FormerDrops[c.ClientID]
+		c.MessageRate = rates[c.ClientID]
 		if at := (rank{math.MaxUint64 - value(&c), c.ClientID}); ok && at.compare(after) > 0 &&
 			q.selects(&c, ip, wanted) {
 			best.add(at, &c)

@@ -110,7 +110,8 @@ func (c rebalancing) Loads(ctx context.Context, countMovable bool) ([]rebalance.
 }
 
 func (in *Inspector) serveLoad(_ context.Context, r loadRequest) (rebalance.Load, error) {
-	facts, name := in.b.NodeFacts(), in.b.NodeName()
+	facts := in.b.NodeFacts()
+	name := in.b.NodeName()
 	l := rebalance.Load{
 		Node: name, Now: time.Now().Round(0), Serving: facts.Serving && !facts.Draining,
 		Full: facts.Failure != nil, Connected: int(in.b.Counters().Online.Load()),

@@ -76,7 +76,8 @@ func TestRebalanceTakesNoNodeBelowItsTarget(t *testing.T) {
 	for seed := range uint64(300) {
 		synctest.Test(t, func(t *testing.T) {
 			random := rand.New(rand.NewPCG(seed, 0))
-			counts, total := []int{120, 120, 30}, 0
+			counts := []int{120, 120, 30}
+			total := 0
 			if seed%5 > 0 {
 				counts = make([]int, 2+random.IntN(5))
 				for i := range counts {
@@ -87,7 +88,8 @@ func TestRebalanceTakesNoNodeBelowItsTarget(t *testing.T) {
 				total += n
 			}
 			m := &modelCluster{connected: slices.Clone(counts), old: slices.Clone(counts)}
-			balancer, turn := random.IntN(4), 0
+			balancer := random.IntN(4)
+			turn := 0
 			never, late := random.Float64()*random.Float64(), random.Float64()
 			m.next = func(sentTo int) (modelReturn, bool) {
 				turn++

@@ -94,7 +94,8 @@ func (l *levelCount) count(m *core.Message, below string, deeper bool) {
 	if !deeper {
 		l.Retained = true
 	} else if l.Children == 0 || child != l.lastChild {
-		l.Children, l.lastChild = l.Children+1, child
+		l.Children = l.Children + 1
+		l.lastChild = child
 	}
 }
 
@@ -113,7 +114,8 @@ func (in *Inspector) DeleteRetained(ctx context.Context, filter string) (deleted
 	flush := func() bool {
 		var n int
 		n, err = in.b.DeleteRetained(ctx, names)
-		deleted, names = deleted+n, names[:0]
+		deleted = deleted + n
+		names = names[:0]
 		return err == nil
 	}
 	if !flush() { // it waits for a lease, without which this node may lack messages
@@ -132,7 +134,8 @@ func (in *Inspector) DeleteRetained(ctx context.Context, filter string) (deleted
 // Bans returns a page of the bans that contain a text.
 func (in *Inspector) Bans(ctx context.Context, text string, p Paging) (Page[admission.Ban], error) {
 	return localPage(ctx, in, "bans", p, func(after string, p *part[admission.Ban]) {
-		wanted, bans := newSearch(text), in.b.Bans()
+		wanted := newSearch(text)
+		bans := in.b.Bans()
 		p.Work += len(bans)
 		first, found := slices.BinarySearchFunc(bans, after, func(b admission.Ban, key string) int {
 			return strings.Compare(banKey(&b), key)
@@ -141,7 +144,8 @@ func (in *Inspector) Bans(ctx context.Context, text string, p Paging) (Page[admi
 			first++
 		}
 		for i := first; i < len(bans); i++ {
-			ban, address := &bans[i], ""
+			ban := &bans[i]
+			address := ""
 			if ban.Address.IsValid() {
 				address = ban.Address.String()
 			}

@@ -61,7 +61,9 @@ func (in *Inspector) Status(ctx context.Context) (ClusterStatus, error) {
 		} else if r.node != in.b.NodeName() {
 			n.RoundTrip = r.took
 		}
-		n.Name, nodes[r.node], applied = r.node, &n, max(applied, n.AppliedIndex)
+		n.Name = r.node
+		nodes[r.node] = &n
+		applied = max(applied, n.AppliedIndex)
 	}
 	if ctx.Err() != nil {
 		return ClusterStatus{}, ctx.Err()
@@ -146,7 +148,9 @@ func (in *Inspector) addReport(s *ClusterStatus, nodes map[string]*NodeStatus) {
 			}
 			nodes[name] = n
 		}
-		n.Voter, n.Leader, n.Attributes = r.Voter, name == s.Leader, maps.Clone(r.Node.Attributes)
+		n.Voter = r.Voter
+		n.Leader = name == s.Leader
+		n.Attributes = maps.Clone(r.Node.Attributes)
 		n.Witness = n.Witness || r.Node.IsWitness()
 	}
 }
@@ -154,7 +158,8 @@ func (in *Inspector) addReport(s *ClusterStatus, nodes map[string]*NodeStatus) {
 var version = sync.OnceValue(release.Version)
 
 func (in *Inspector) serveStatus(context.Context, none) (statusAnswer, error) {
-	facts, report := in.b.NodeFacts(), in.report()
+	facts := in.b.NodeFacts()
+	report := in.report()
 	heap := []runtimemetrics.Sample{{Name: "/memory/classes/heap/objects:bytes"}}
 	runtimemetrics.Read(heap)
 	n := NodeStatus{

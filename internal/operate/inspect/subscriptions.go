@@ -32,9 +32,11 @@ func (in *Inspector) Subscriptions(ctx context.Context, q SubscriptionQuery, p P
 func (in *Inspector) serveSubscriptions(q *SubscriptionQuery, after string,
 	p *part[view.ClientSubscription],
 ) {
-	group, covering := "", q.Filter
+	group := ""
+	covering := q.Filter
 	if share, shared, _ := topics.ParseShare(q.Filter); shared {
-		group, covering = sharePrefix+share.Group+"/", share.Filter
+		group = sharePrefix + share.Group + "/"
+		covering = share.Filter
 	}
 	keep := func(filter, match string) bool {
 		return strings.HasPrefix(filter, group) && (covering == "" || topics.Covers(covering, match)) &&
@@ -127,8 +129,9 @@ func (in *Inspector) serveGroups(q *FilterQuery, after string, p *part[SharedGro
 		share, _, _ := topics.ParseShare(name)
 		g := SharedGroup{Name: name, ShareName: share.Group, TopicFilter: share.Filter}
 		in.b.Groups().Get(name).EachMember(in.b.NodeName(), func(m view.GroupMember, bytes int) {
-			g.MemberCount, g.Backlog, g.BacklogBytes = g.MemberCount+1, g.Backlog+m.Backlog,
-				g.BacklogBytes+bytes
+			g.MemberCount = g.MemberCount + 1
+			g.Backlog = g.Backlog + m.Backlog
+			g.BacklogBytes = g.BacklogBytes + bytes
 			if m.State == view.Connected {
 				g.Connected++
 			}

@@ -249,7 +249,8 @@ func (s *source) run(ctx context.Context) {
 func (s *source) poll(ctx context.Context, wait time.Duration, finish bool) (more bool) {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), wait+answerTimeout)
 	defer cancel()
-	a, err := pollAnswer{}, error(&silence{errs.ErrNodeLost})
+	a := pollAnswer{}
+	err := error(&silence{errs.ErrNodeLost})
 	if slices.Contains(s.t.in.members(), s.node) {
 		a, err = s.t.in.poll(ctx, s.node, s.t.request(wait, finish))
 	}
@@ -272,7 +273,8 @@ func (s *source) handle(a *pollAnswer, err error) {
 	if gap.Text != "" {
 		s.t.add(gap)
 	}
-	s.failing, s.answered = err != nil, s.answered || err == nil
+	s.failing = err != nil
+	s.answered = s.answered || err == nil
 	if len(a.Events) > 0 {
 		s.t.add(a.Events...)
 	}

@@ -84,7 +84,8 @@ func (db *DB) release() {
 				s.Entries = append(s.Entries, core.Entry{Msg: m})
 			}
 			e := &s.Entries[len(s.Entries)-1]
-			e.QoS, e.SubIDs = max(e.QoS, s.sub.QoS), slices.Concat(e.SubIDs, s.sub.IDs)
+			e.QoS = max(e.QoS, s.sub.QoS)
+			e.SubIDs = slices.Concat(e.SubIDs, s.sub.IDs)
 			e.Retain = e.Retain || m.Retain && s.sub.RetainAsPublished
 		}
 	}
@@ -127,7 +128,8 @@ func (c *client) becomeBridge(name string) {
 		return e.State == core.Released
 	})
 	for i := range c.Entries {
-		c.Entries[i].State, c.Entries[i].PacketID = core.Queued, 0
+		c.Entries[i].State = core.Queued
+		c.Entries[i].PacketID = 0
 	}
 }
 
@@ -139,9 +141,11 @@ func (c *client) numberEntries(now time.Time) {
 	for _, e := range c.Entries {
 		switch {
 		case e.State != core.Queued && !used[e.PacketID]:
-			inFlight, used[e.PacketID] = append(inFlight, e), true
+			inFlight = append(inFlight, e)
+			used[e.PacketID] = true
 		case e.State != core.Released && !e.Msg.Expired(now.UnixNano()):
-			e.State, e.PacketID = core.Queued, 0
+			e.State = core.Queued
+			e.PacketID = 0
 			queued = append(queued, e)
 		}
 	}

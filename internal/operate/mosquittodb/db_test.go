@@ -195,7 +195,8 @@ func TestOtherMachines(t *testing.T) {
 func TestOwnersExpiryAndBridges(t *testing.T) {
 	db, err := parse(readSample(t))
 	require.NoError(t, err)
-	db.byID["away"].expires, db.byID["sender"].expires = 1<<32+1000, 1<<32
+	db.byID["away"].expires = 1<<32 + 1000
+	db.byID["sender"].expires = 1 << 32
 	s := summary(t, db, Options{
 		Now: time.Unix(1<<32, 0), Owned: true, SessionExpiry: 1500,
 		Bridges: map[string]string{"busy": "hub"},

@@ -11,7 +11,8 @@ type fields struct {
 // bytes returns the next n bytes, without copying them.
 func (f *fields) bytes(n uint32) []byte {
 	if uint64(n) > uint64(len(f.rest)) {
-		f.rest, f.short = nil, true
+		f.rest = nil
+		f.short = true
 		return make([]byte, min(n, 8))
 	}
 	b := f.rest[:n:n]

@@ -208,14 +208,21 @@ var errValue = errors.New("a field has an impossible value")
 const maxTime = math.MaxInt64 / int64(time.Second)
 
 func (db *DB) addMessage(f *fields) error {
-	number, expires := db.order.Uint64(f.bytes(8)), int64(db.order.Uint64(f.bytes(8)))
-	size, _, publisher, user, topic := f.uint32(), f.uint16(), f.uint16(), f.uint16(), f.uint16()
+	number := db.order.Uint64(f.bytes(8))
+	expires := int64(db.order.Uint64(f.bytes(8)))
+	size := f.uint32()
+	_ = f.uint16()
+	publisher := f.uint16()
+	user := f.uint16()
+	topic := f.uint16()
 	f.uint16() // the port of the listener
 	m := &core.Message{
 		ID: core.ID{Origin: origin, Number: number}, QoS: packets.QoS(f.byte()),
 		Retain: f.byte() != 0, Expires: min(expires, maxTime) * int64(time.Second),
 	}
-	m.Publisher, _, m.TopicName = f.text(publisher), f.text(user), f.text(topic)
+	m.Publisher = f.text(publisher)
+	_ = f.text(user)
+	m.TopicName = f.text(topic)
 	m.Payload = f.bytes(size)
 	if _, twice := db.messages[number]; twice || m.QoS > 2 || expires < 0 {
 		return errValue
@@ -276,11 +283,17 @@ func (db *DB) addClient(f *fields) error {
 }
 
 func (db *DB) addDelivery(f *fields) error {
-	number, packetID, id := db.order.Uint64(f.bytes(8)), uint16(f.uint16()), f.uint16()
-	qos, state, flags, outgoing := packets.QoS(f.byte()), f.byte(), f.byte(), f.byte() != 0
+	number := db.order.Uint64(f.bytes(8))
+	packetID := uint16(f.uint16())
+	id := f.uint16()
+	qos := packets.QoS(f.byte())
+	state := f.byte()
+	flags := f.byte()
+	outgoing := f.byte() != 0
 	clientID := f.text(id)
 	p, err := readProperties(f.rest)
-	c, m := db.byID[clientID], db.message(number)
+	c := db.byID[clientID]
+	m := db.message(number)
 	switch {
 	case err != nil || qos > 2 || state > stateQueued || qos > 0 && packetID == 0:
 		return errValue
@@ -295,7 +308,8 @@ func (db *DB) addDelivery(f *fields) error {
 		}
 		c.Entries = append(c.Entries, e)
 	case qos == 2:
-		c.Received, c.unreleased = append(c.Received, packetID), append(c.unreleased, m)
+		c.Received = append(c.Received, packetID)
+		c.unreleased = append(c.unreleased, m)
 	}
 	return nil
 }
@@ -314,8 +328,11 @@ func stateOf(qos packets.QoS, state byte, dup bool) core.State {
 }
 
 func (db *DB) addSubscription(f *fields) error {
-	identifier, id, filter := f.uint32(), f.uint16(), f.uint16()
-	qos, options := packets.QoS(f.byte()), f.byte()
+	identifier := f.uint32()
+	id := f.uint16()
+	filter := f.uint16()
+	qos := packets.QoS(f.byte())
+	options := f.byte()
 	f.bytes(2) // padding
 	clientID := f.text(id)
 	s := engine.SubscriptionCopy{Subscription: packets.Subscription{

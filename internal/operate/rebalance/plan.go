@@ -38,7 +38,8 @@ func newPlan(loads []Load) (p plan) {
 			p = append(p, &share{Load: l, began: l.Now, before: l.Connected})
 		}
 	}
-	nodes, total := len(p), p.connected()
+	nodes := len(p)
+	total := p.connected()
 	p = slices.DeleteFunc(p, func(s *share) bool { return s.Full && s.Connected*nodes < total })
 	p.aim()
 	return p

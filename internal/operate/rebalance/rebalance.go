@@ -140,7 +140,8 @@ func (r *Run) whyDone() string {
 
 // carryOut runs the rounds, and returns why they have ended.
 func (r *Run) carryOut(ctx context.Context) (string, error) {
-	least, since := r.plan.surplus(), 0
+	least := r.plan.surplus()
+	since := 0
 	for r.whyDone() == "" {
 		if err := r.round(ctx); err != nil {
 			return "", err
@@ -149,7 +150,8 @@ func (r *Run) carryOut(ctx context.Context) (string, error) {
 		// improvement is none.
 		closed := r.plan.disconnected() - since
 		if gain := least - r.plan.surplus(); gain > closed/20 {
-			least, since = r.plan.surplus(), r.plan.disconnected()
+			least = r.plan.surplus()
+			since = r.plan.disconnected()
 		} else if closed >= futileLimit && !r.plan.even() {
 			return "the clients come back to the nodes that they have left; make them follow the " +
 				"Server Reference, or the load balancer choose the node with the fewest connections", nil
@@ -164,7 +166,8 @@ func (r *Run) round(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	wasAway, wasDisconnected := r.plan.away(), r.plan.disconnected()
+	wasAway := r.plan.away()
+	wasDisconnected := r.plan.disconnected()
 	counted := time.Now()
 	for batch := range slices.Chunk(moves, max(1, r.rate/int(time.Second/step))) {
 		next := time.Now().Add(time.Duration(len(batch)) * time.Second / time.Duration(r.rate))
@@ -195,7 +198,8 @@ func (r *Run) round(ctx context.Context) error {
 
 // candidates returns the clients for moves, by their nodes.
 func (r *Run) candidates(ctx context.Context, moves []move) (map[*share][]string, error) {
-	wanted, found := make(map[*share]int), make(map[*share][]string)
+	wanted := make(map[*share]int)
+	found := make(map[*share][]string)
 	for _, m := range moves {
 		wanted[m.from]++
 	}
@@ -281,10 +285,14 @@ func Busy(node string) error {
 func (b *Rebalancer) Start(r *Run, node string, log *slog.Logger, alone func() error,
 	spawn func(func(context.Context)) error,
 ) (Status, error) {
-	began, stop, ended := time.Now().Round(0), make(chan struct{}), make(chan struct{})
+	began := time.Now().Round(0)
+	stop := make(chan struct{})
+	ended := make(chan struct{})
 	progress := func() Status {
 		s := r.Status()
-		s.Running, s.Node, s.StartedAt = true, node, began
+		s.Running = true
+		s.Node = node
+		s.StartedAt = began
 		s.Summary = fmt.Sprintf("%s disconnected, about %d to go", clients(s.Disconnected),
 			s.Remaining)
 		return s
@@ -294,7 +302,9 @@ func (b *Rebalancer) Start(r *Run, node string, log *slog.Logger, alone func() e
 	b.mu.Lock()
 	last := b.status
 	if !last.Running {
-		b.status, b.stop, b.ended = first, stop, ended
+		b.status = first
+		b.stop = stop
+		b.ended = ended
 	}
 	b.mu.Unlock()
 	if last.Running {
@@ -307,7 +317,9 @@ func (b *Rebalancer) Start(r *Run, node string, log *slog.Logger, alone func() e
 			log.Info("rebalancing", "clients", first.Remaining, "rate", first.Rate)
 			why := r.carryOutUntil(ctx, stop)
 			s := progress()
-			s.Running, s.EndedAt, s.Remaining = false, time.Now().Round(0), 0
+			s.Running = false
+			s.EndedAt = time.Now().Round(0)
+			s.Remaining = 0
 			s.Summary = clients(s.Disconnected) + " disconnected; " + why
 			log.Info("the rebalance has ended", "result", s.Summary)
 			b.set(s)
@@ -363,7 +375,8 @@ func (b *Rebalancer) Stop(ctx context.Context) error {
 		close(b.stop)
 		b.stop = nil
 	}
-	running, ended := b.status.Running, b.ended
+	running := b.status.Running
+	ended := b.ended
 	b.mu.Unlock()
 	if !running {
 		return nil

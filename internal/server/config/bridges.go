@@ -137,7 +137,8 @@ func (m *MQTTBridge) validateAddresses(v *validator) {
 }
 
 func (m *MQTTBridge) validateTopic(v *validator, i int) {
-	t, path := &m.Topics[i], fmt.Sprintf("topics[%d]", i)
+	t := &m.Topics[i]
+	path := fmt.Sprintf("topics[%d]", i)
 	v.word(path+".direction", t.Direction, "out", "in", "both")
 	v.oneOf(path+".qos", t.QoS, 0, 2)
 	switch {

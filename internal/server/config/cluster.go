@@ -52,7 +52,8 @@ func (l *Loaded) chooseKind() {
 const nameLetters = "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789-_."
 
 func (v *validator) cluster() {
-	l, c := v.l, &v.l.Cluster
+	l := v.l
+	c := &v.l.Cluster
 	switch {
 	case c.NodeName == "":
 		v.bad("cluster.node-name",
@@ -101,7 +102,8 @@ func (v *validator) cluster() {
 }
 
 func (v *validator) clusterSecret() {
-	c, key := &v.l.Cluster, "cluster.secret"
+	c := &v.l.Cluster
+	key := "cluster.secret"
 	given := c.Secret
 	v.secret(key, &c.Secret, "cluster.secret-file", c.SecretFile)
 	if c.Secret != given {
@@ -119,7 +121,8 @@ func (v *validator) clusterSecret() {
 }
 
 func (v *validator) clusterPorts() {
-	l, c := v.l, &v.l.Cluster
+	l := v.l
+	c := &v.l.Cluster
 	if c.BindPort < 1 || c.BindPort > 65535 {
 		v.bad("cluster.bind-port", "%d is not a port; use 1 to 65535", c.BindPort)
 		return

@@ -59,7 +59,8 @@ func (d *decoder) decode(path string, data []byte, into any) error {
 	if err != nil {
 		return err
 	}
-	d.file, d.lines = path, make(map[string]int)
+	d.file = path
+	d.lines = make(map[string]int)
 	d.section(root, reflect.ValueOf(into).Elem(), "")
 	return errors.Join(d.problems...)
 }
@@ -306,7 +307,8 @@ func (d *decoder) expand(n *yaml.Node, f field) (string, bool) {
 		name, behind, closed := strings.Cut(after, "}")
 		value, set := d.env(name)
 		if !set && f.is == "template" && templateName.MatchString(name) {
-			value, set = "${"+name+"}", true
+			value = "${" + name + "}"
+			set = true
 		}
 		if !closed || !set {
 			if !closed || !variableName.MatchString(name) && (f.is == "secret" || f.is == "url") {

@@ -99,7 +99,8 @@ func (d *decoder) named(n *yaml.Node, v reflect.Value, f field) {
 
 // typed decodes one source or bridge. Its key type says which other keys there are.
 func (d *decoder) typed(name, n *yaml.Node, section string) (Named, bool) {
-	path, names := join(section, name.Value), typeNames(section)
+	path := join(section, name.Value)
+	names := typeNames(section)
 	rest := &yaml.Node{Kind: yaml.MappingNode}
 	var word *yaml.Node
 	for i := 0; n.Kind == yaml.MappingNode && i+1 < len(n.Content); i += 2 {

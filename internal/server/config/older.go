@@ -28,7 +28,9 @@ func (v *validator) storage() {
 	v.secret("storage-url", &l.StorageURL, "storage-url-file", l.StorageURLFile)
 	word := strings.ToLower(l.StorageURL)
 	if slices.Contains(storageWords, word) || word == formerDiskWord { // -storage disk
-		l.Storage, l.StorageURL, l.origins["storage"] = word, "", l.origins["storage-url"]
+		l.Storage = word
+		l.StorageURL = ""
+		l.origins["storage"] = l.origins["storage-url"]
 		delete(l.origins, "storage-url")
 	}
 	if l.Storage == formerDiskWord {
@@ -43,7 +45,8 @@ func (v *validator) storage() {
 	case way == name:
 		v.bad("storage-way", "%s is set too; set only that", v.givenBy("storage"))
 	case l.StorageWay >= 0 && l.StorageWay < len(storageWords):
-		key, l.Storage = "storage-way", storageWords[l.StorageWay]
+		key = "storage-way"
+		l.Storage = storageWords[l.StorageWay]
 	}
 	if l.Storage == "badger" {
 		v.warn(key, "badger is deprecated, and keeps working; to change to disk, restore a backup there")
@@ -136,7 +139,8 @@ func (l *Loaded) authSource() (Settings, error) {
 	switch {
 	case a.AcceptsAll():
 		s := withDefaults[AnonymousSource]()
-		s.ACLFile, s.TrustUserNames = a.ACLFile, true
+		s.ACLFile = a.ACLFile
+		s.TrustUserNames = true
 		return s, nil
 	case a.PasswordFile != "":
 		return &MosquittoSource{a.PasswordFile, a.ACLFile, a.AllowAnonymous, a.StrictACLFile}, nil
@@ -164,8 +168,11 @@ func (a *Auth) database(authMode, aclMode, hash int, hashKey string) Database {
 	modes := []string{"anyone", "user-name", "client-id"}
 	d := withDefaults[Database]()
 	d.Names = Names{modes[authMode], modes[aclMode]}
-	d.PasswordHash, d.HashKey = hashWords[hash], hashKey
-	d.Order, d.FilterOnDelivery, d.Recheck = "longest-wins", a.FilterOnDelivery, a.Recheck
+	d.PasswordHash = hashWords[hash]
+	d.HashKey = hashKey
+	d.Order = "longest-wins"
+	d.FilterOnDelivery = a.FilterOnDelivery
+	d.Recheck = a.Recheck
 	return *d
 }
 

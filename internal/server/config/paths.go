@@ -50,7 +50,8 @@ func (l *Loaded) findLeaf(f leaf) (errs []error) {
 		}
 		if err != nil && f.is == "optional-path" {
 			l.Notes = append(l.Notes, fmt.Sprintf("%s: %v; it is ignored", l.GivenBy(f.path), err))
-			found, err = "", nil
+			found = ""
+			err = nil
 		}
 		if err == nil && found != "" && f.is != "dir" && l.Command == CheckCommand {
 			err = checkReadable(found)

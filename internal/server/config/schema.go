@@ -136,7 +136,8 @@ func schemaOfField(f field) object {
 	}
 	switch {
 	case f.kind == reflect.TypeFor[time.Duration]():
-		s["type"], s["pattern"] = []string{"string", "null"}, `^([0-9.]+ ?(ns|us|ms|s|m|h|d) ?)+$|\$\{`
+		s["type"] = []string{"string", "null"}
+		s["pattern"] = `^([0-9.]+ ?(ns|us|ms|s|m|h|d) ?)+$|\$\{`
 	case f.key == "headers":
 		s["type"] = []string{"array", "object", "string", "null"}
 		s["items"] = object{"type": []string{"string", "object"}}
@@ -145,7 +146,8 @@ func schemaOfField(f field) object {
 	case f.key == "retain" && f.kind.Kind() == reflect.String:
 		s["type"] = []string{"boolean", "string", "null"}
 	case f.kind.Kind() == reflect.Slice:
-		s["type"], s["items"] = []string{"array", "string", "null"}, object{"type": "string"}
+		s["type"] = []string{"array", "string", "null"}
+		s["items"] = object{"type": "string"}
 	case f.kind.Kind() == reflect.Bool:
 		s["type"] = []string{"boolean", "integer", "string", "null"}
 	case f.kind.Kind() == reflect.String:

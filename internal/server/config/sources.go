@@ -214,8 +214,10 @@ func loginOf(settings Settings) any {
 		return s.UserFrom
 	case *JWTSource:
 		login := *s
-		login.Rights, login.ClientTLS = Rights{Order: s.Order}, ClientTLS{}
-		login.SecretFile, login.PublicKeys = "", nil
+		login.Rights = Rights{Order: s.Order}
+		login.ClientTLS = ClientTLS{}
+		login.SecretFile = ""
+		login.PublicKeys = nil
 		return login
 	case *LDAPSource:
 		return []any{
@@ -237,7 +239,8 @@ func (d *Database) usersBy() string { return d.UsersBy }
 // rules checks the words of rules. Package acl checks their topics when the source is created.
 func (v *validator) rules(path string, rules []Rule) {
 	for i := range rules {
-		r, path := &rules[i], path+"["+strconv.Itoa(i)+"]"
+		r := &rules[i]
+		path := path + "[" + strconv.Itoa(i) + "]"
 		if (r.Allow == "") == (r.Deny == "") {
 			v.bad(path, "a rule has either allow or deny, as in {allow: both, topic: a/#}")
 		} else {

@@ -55,7 +55,8 @@ func (v *validator) handshakes() {
 		v.bad("mqtt.tls."+key, "it requires server-cert, which is missing")
 	}
 	for i, l := range v.l.Listeners {
-		path, key := fmt.Sprintf("listeners[%d].tls", i), l.TLS.handshakeKey()
+		path := fmt.Sprintf("listeners[%d].tls", i)
+		key := l.TLS.handshakeKey()
 		switch scheme, _, _ := strings.Cut(l.Address, "://"); {
 		case key == "":
 		case scheme != "tls" && scheme != "wss":
@@ -72,7 +73,8 @@ func (v *validator) handshake(path string, t *TLS) {
 			v.bad(path+"."+key+"-version", "%q is no version of TLS; write 1.0, 1.1, 1.2 or 1.3", name)
 		}
 	}
-	lowest, highest := cmp.Or(tlsVersion(t.MinVersion), tls.VersionTLS12), tlsVersion(t.MaxVersion)
+	lowest := cmp.Or(tlsVersion(t.MinVersion), tls.VersionTLS12)
+	highest := tlsVersion(t.MaxVersion)
 	if highest != 0 && highest < lowest {
 		v.bad(path+".max-version", "it is below min-version, %s; change one of them",
 			tls.VersionName(lowest))

@@ -109,7 +109,8 @@ func (v *validator) notNegative() {
 }
 
 func (v *validator) secrets() {
-	o, info := &v.l.Redis.Options, &v.l.MQTT.Info
+	o := &v.l.Redis.Options
+	info := &v.l.MQTT.Info
 	v.secret("redis.options.password", &o.Password, "redis.options.password-file", o.PasswordFile)
 	v.secret("mqtt.info.operator-token", &info.OperatorToken, "mqtt.info.operator-token-file",
 		info.OperatorTokenFile)

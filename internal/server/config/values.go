@@ -175,7 +175,8 @@ func parseDuration(text string) (time.Duration, error) {
 		if m[2] != "M" { // which may mean months
 			m[2] = strings.ToLower(m[2])
 		}
-		number, unit := m[1], strings.TrimSuffix(m[2], "s")
+		number := m[1]
+		unit := strings.TrimSuffix(m[2], "s")
 		if days, err := strconv.ParseFloat(number, 64); err == nil && (m[2] == "d" || unit == "day") {
 			return strconv.FormatFloat(24*days, 'f', -1, 64) + "h"
 		}

@@ -187,7 +187,8 @@ func TestExamplesOfTheManual(t *testing.T) {
 		}
 	}
 	for _, text := range examples {
-		dir, program := t.TempDir(), single
+		dir := t.TempDir()
+		program := single
 		if strings.Contains(text, "\ncluster:") {
 			program = node
 		}

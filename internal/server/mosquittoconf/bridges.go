@@ -68,10 +68,12 @@ func (c *converter) addBridge(s *section, b *bridge) string {
 }
 
 func (c *converter) bridgeVersion(s *section, b *bridge) {
-	b.Version, b.TryPrivate = "3.1.1", c.flag(s, "try_private", true)
+	b.Version = "3.1.1"
+	b.TryPrivate = c.flag(s, "try_private", true)
 	switch v, l := c.choice(s, "bridge_protocol_version", "mqttv311", "mqttv50", "mqttv31"); v {
 	case "mqttv50":
-		b.Version, b.TryPrivate = "5", false
+		b.Version = "5"
+		b.TryPrivate = false
 	case "mqttv31":
 		c.note(l, "the bridge uses MQTT 3.1.1; check that the other broker accepts it")
 	}

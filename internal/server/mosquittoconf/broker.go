@@ -36,7 +36,8 @@ func (c *converter) convertStorage() {
 }
 
 func (c *converter) convertLimits() {
-	b, set := &c.broker, c.settings.set
+	b := &c.broker
+	set := c.settings.set
 	if n, l := c.number(b, "max_keepalive", 0, math.MaxUint16); l != nil && n%math.MaxUint16 != 0 {
 		set("limits.keep-alive-maximum", n)
 	}
@@ -64,7 +65,8 @@ func (c *converter) convertLimits() {
 
 // convertQueues converts the limits of a queue. Those of Shoal include the messages in flight.
 func (c *converter) convertQueues() {
-	b, set := &c.broker, c.settings.set
+	b := &c.broker
+	set := c.settings.set
 	inFlight, _ := c.number(b, "max_inflight_messages", 0, math.MaxUint16)
 	if inFlight > 0 {
 		set("limits.in-flight", inFlight)
@@ -148,7 +150,9 @@ func (c *converter) convertLogDestinations() bool {
 	for _, l := range c.broker.all("log_dest") {
 		switch kind := l.word(); kind {
 		case "none":
-			file, console, none = "", false, true
+			file = ""
+			console = false
+			none = true
 		case "stdout", "stderr":
 			console = true
 		case "file":

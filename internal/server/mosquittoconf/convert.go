@@ -71,7 +71,8 @@ type remark struct {
 // cannot be translated, and may not be left out.
 func Convert(path string, o Options) (*Result, error) {
 	c := &converter{Options: o, path: path}
-	c.Files, c.Bridges = make(map[string][]byte), make(map[string]string)
+	c.Files = make(map[string][]byte)
+	c.Bridges = make(map[string]string)
 	if err := c.read(path, true); err != nil {
 		return nil, err
 	}

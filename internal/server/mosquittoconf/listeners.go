@@ -51,7 +51,9 @@ func (c *converter) convertListeners() {
 	for _, s := range all {
 		l := &listener{UserAsClientID: c.flag(s, "use_username_as_clientid", false)}
 		connections, _ := c.number(s, "max_connections", math.MinInt32, math.MaxInt32)
-		l.Connections, l.MountPoint, l.TLS = max(connections, 0), c.mountPoint(s), c.listenerTLS(s)
+		l.Connections = max(connections, 0)
+		l.MountPoint = c.mountPoint(s)
+		l.TLS = c.listenerTLS(s)
 		l.Sources = []string{c.sourceOf(s, &l.TLS, isLocal)}
 		var port int
 		l.Address, port = c.address(s, l.TLS.ServerCert != "", isLocal)
@@ -59,7 +61,8 @@ func (c *converter) convertListeners() {
 			c.refuse(cause, "it opens the default listener, whose port %s has too; move it behind "+
 				"that line", s.head.place)
 		}
-		ports[port], c.settings.Listeners = true, append(c.settings.Listeners, l)
+		ports[port] = true
+		c.settings.Listeners = append(c.settings.Listeners, l)
 	}
 	info := 8080
 	for ports[info] {
@@ -104,7 +107,8 @@ func (c *converter) address(s *section, secure, isLocal bool) (address string, p
 		u.Scheme = "tls"
 	}
 	if protocol == "websockets" {
-		u.Scheme, u.Path = map[bool]string{true: "wss", false: "ws"}[secure], "/"
+		u.Scheme = map[bool]string{true: "wss", false: "ws"}[secure]
+		u.Path = "/"
 	}
 	if family != "" {
 		u.RawQuery = "only=" + family
@@ -134,10 +138,12 @@ func (c *converter) convertCommon(listeners []*section) {
 		}
 		qos = append(qos, n)
 		if n, l := c.number(s, "max_topic_alias", 0, math.MaxUint16); l != nil {
-			aliases, lastAliases = append(aliases, n), l
+			aliases = append(aliases, n)
+			lastAliases = l
 		}
 		if l := c.securityOf(s).take("auto_id_prefix"); l != nil {
-			prefixes, lastPrefix = append(prefixes, l.value), l
+			prefixes = append(prefixes, l.value)
+			lastPrefix = l
 		}
 	}
 	const shared = "Shoal has one value for all listeners"

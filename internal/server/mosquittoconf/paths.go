@@ -29,10 +29,12 @@ func below(dir, path string) (rest string, ok bool) {
 
 // onHost returns where an absolute path of mosquitto is on this machine. The innermost volume wins.
 func (c *converter) onHost(path string) string {
-	found, longest := filepath.Join(c.Root, path), 0
+	found := filepath.Join(c.Root, path)
+	longest := 0
 	for _, v := range c.Volumes {
 		if rest, ok := below(v.Container, path); ok && len(v.Container) > longest {
-			found, longest = filepath.Join(v.Host, rest), len(v.Container)
+			found = filepath.Join(v.Host, rest)
+			longest = len(v.Container)
 		}
 	}
 	return found

@@ -57,7 +57,9 @@ func (c *converter) builtinSource(security *section, allowAnonymous bool) string
 	if err != nil {
 		c.refuse(file, "%v", err)
 	}
-	c.dynamicUsers, c.Files[usersName], c.FirstUsers = path, data, []string{usersName}
+	c.dynamicUsers = path
+	c.Files[usersName] = data
+	c.FirstUsers = []string{usersName}
 	if allowAnonymous {
 		c.Files[anonymousName] = []byte("anonymous: true\n")
 		c.FirstUsers = append(c.FirstUsers, anonymousName)

@@ -57,7 +57,8 @@ type section struct {
 func (s *section) all(name string) (found []*line) {
 	for _, l := range s.lines {
 		if l.name == name {
-			l.taken, found = true, append(found, l)
+			l.taken = true
+			found = append(found, l)
 		}
 	}
 	return found
@@ -99,7 +100,8 @@ func (c *converter) read(path string, main bool) error {
 	if err != nil {
 		return err
 	}
-	listener, bridge := &c.implicit, (*section)(nil)
+	listener := &c.implicit
+	var bridge *section
 	for i, raw := range strings.Split(text, "\n") {
 		raw = strings.Trim(raw, " \t")
 		if raw == "" || raw[0] == '#' {
@@ -110,9 +112,11 @@ func (c *converter) read(path string, main bool) error {
 			return fmt.Errorf("%s: %w", l.place, err)
 		}
 		if end := strings.IndexAny(raw, " \t"); end >= 0 {
-			l.written, l.value = raw[:end], strings.TrimSpace(raw[end:])
+			l.written = raw[:end]
+			l.value = strings.TrimSpace(raw[end:])
 		}
-		l.name, c.lines = nameOf(l.written), append(c.lines, l)
+		l.name = nameOf(l.written)
+		c.lines = append(c.lines, l)
 		switch scope := scopes[l.name]; {
 		case c.ignores(l):
 			c.note(l, "it is left out, as --ignore says")
@@ -124,10 +128,12 @@ func (c *converter) read(path string, main bool) error {
 				return err
 			}
 		case l.name == "listener":
-			listener, l.taken = &section{head: l}, true
+			listener = &section{head: l}
+			l.taken = true
 			c.listeners = append(c.listeners, listener)
 		case l.name == "connection":
-			bridge, l.taken = &section{head: l}, true
+			bridge = &section{head: l}
+			l.taken = true
 			c.bridges = append(c.bridges, bridge)
 		default:
 			c.place(l, scope, listener, bridge)
@@ -161,7 +167,8 @@ func (c *converter) place(l *line, scope scope, listener, bridge *section) {
 	case scope == ofBridge:
 		to = bridge
 	}
-	to.lines, c.hasSecurity = append(to.lines, l), c.hasSecurity || scope == ofSecurity
+	to.lines = append(to.lines, l)
+	c.hasSecurity = c.hasSecurity || scope == ofSecurity
 	if l.name == "per_listener_settings" {
 		on := c.flag(to, l.name, false)
 		if on != c.perListener && c.hasSecurity {

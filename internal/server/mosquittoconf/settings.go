@@ -18,7 +18,8 @@ func (s *settings) set(key string, value any) {
 	if s.Others == nil {
 		s.Others = make(map[string]any)
 	}
-	section, path := s.Others, strings.Split(key, ".")
+	section := s.Others
+	path := strings.Split(key, ".")
 	for _, name := range path[:len(path)-1] {
 		inner, ok := section[name].(map[string]any)
 		if !ok {

@@ -35,15 +35,19 @@ func (c *converter) sourceOf(listener *section, tls *listenerTLS, isLocal bool) 
 		c.refuse(l, "the rules of built-in users are only for clients with a password; give this "+
 			"listener an acl_file instead of the plugin")
 	case l != nil:
-		s.Type, s.UserFrom = "certificate", from
+		s.Type = "certificate"
+		s.UserFrom = from
 		return c.addSource("certificates", s)
 	case hasDynamicSecurity(security):
 		return c.builtinSource(security, allowAnonymous)
 	case security.peek("password_file") != nil:
-		s.Type, s.PasswordFile, s.AllowAnonymous = "mosquitto", passwords, allowAnonymous
+		s.Type = "mosquitto"
+		s.PasswordFile = passwords
+		s.AllowAnonymous = allowAnonymous
 		return c.addSource("users", s)
 	case allowAnonymous && s.ACLFile != "":
-		s.Type, s.TrustUserNames = anonymous, true
+		s.Type = anonymous
+		s.TrustUserNames = true
 		c.note(security.peek("acl_file"), "without a password_file, a client gets the rights of "+
 			"any user whose name it sends, as in mosquitto; trust-user-names: false ends that")
 		return c.addSource("guests", s)
@@ -94,8 +98,8 @@ func (c *converter) finishSources() {
 	for _, l := range c.settings.Listeners {
 		s := c.settings.Sources[l.Sources[0]]
 		used[l.Sources[0]] = true
-		hasRules, hasPasswords = hasRules || s.ACLFile != "" || s.FirstUsers != nil,
-			hasPasswords || s.PasswordFile != ""
+		hasRules = hasRules || s.ACLFile != "" || s.FirstUsers != nil
+		hasPasswords = hasPasswords || s.PasswordFile != ""
 		c.OneSource = len(used) == 1 &&
 			(s.UserFrom != "" || s.PasswordFile != "" && !s.AllowAnonymous ||
 				s.FirstUsers != nil && c.Files[anonymousName] == nil)

@@ -17,7 +17,9 @@ func (s *userSource) builtinUsers(f *config.BuiltinSource, base source.Config) (
 		return err
 	}
 	// Unlike other sources, it tells the broker about changes by itself.
-	s.login, s.rights, s.users = s.builtin, s.builtin, s.builtin.Authenticator
+	s.login = s.builtin
+	s.rights = s.builtin
+	s.users = s.builtin.Authenticator
 	s.closers = append(s.closers, s.builtin)
 	return nil
 }

@@ -129,7 +129,8 @@ rules:
 	require.NoError(t, err)
 	ctx, stop := context.WithCancel(t.Context())
 	require.NoError(t, a.Start(ctx, b))
-	ready, done := make(chan struct{}), make(chan error)
+	ready := make(chan struct{})
+	done := make(chan error)
 	go func() { done <- a.Serve(ctx, b, admin.Config{}, func() { close(ready) }) }()
 	defer func() { stop(); assert.NoError(t, <-done) }()
 	<-ready

@@ -130,7 +130,9 @@ func (u *infoUsers) write(name, hash string) error {
 		if user["username"] != name {
 			continue
 		}
-		user["hash"], user["must_change"], user["password_set_at"] = hash, false, time.Now().Unix()
+		user["hash"] = hash
+		user["must_change"] = false
+		user["password_set_at"] = time.Now().Unix()
 		data, err := json.MarshalIndent(list, "", "  ")
 		if err != nil {
 			return err

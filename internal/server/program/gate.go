@@ -143,17 +143,21 @@ func refusal(reason string) error {
 // Authenticate implements shoal.Authenticator. If no source accepts the client, the error is that
 // of the last one, unless one could not answer: the client may then be accepted later.
 func (g *gate) Authenticate(ctx context.Context, c *shoal.Credentials) (*shoal.Principal, error) {
-	a, url := g.now.Load(), g.urlOf(c)
+	a := g.now.Load()
+	url := g.urlOf(c)
 	refused := refusal("the listener was removed")
 	for i, name := range a.entries[url].Sources {
-		s, asked := a.source(name), c
+		s := a.source(name)
+		asked := c
 		switch {
 		case s.Verifies():
 		case i > 0 && c.UserName+string(c.Password) != "", isUnavailable(refused):
 			continue // a wrong password must not make a client anonymous
 		case !a.believes(s):
 			nameless := *c
-			nameless.UserName, nameless.HasUserName, asked = "", false, &nameless
+			nameless.UserName = ""
+			nameless.HasUserName = false
+			asked = &nameless
 		}
 		if i > 0 && s.keysOf != nil {
 			continue // it would only hide why another source has refused the client
@@ -179,8 +183,10 @@ func isUnavailable(err error) bool {
 // admit returns the Principal of a client that s has accepted as p.
 func (a *access) admit(s *userSource, url string, p *shoal.Principal, c *shoal.Credentials,
 ) (*shoal.Principal, error) {
-	e, own := a.entries[url], *p
-	own.Data, own.Realm = &admission{s.origin, url, e.MountPoint, p}, a.realms[s.Name]
+	e := a.entries[url]
+	own := *p
+	own.Data = &admission{s.origin, url, e.MountPoint, p}
+	own.Realm = a.realms[s.Name]
 	if e.MountPoint != "" {
 		own.MountPoint = strings.TrimSuffix(e.MountPoint, "/") + "/" + p.MountPoint
 	}
@@ -204,9 +210,11 @@ func (*gate) AuthenticationMethods() []string { return []string{scram.Method} }
 // BeginAuthentication implements shoal.EnhancedAuthenticator.
 func (g *gate) BeginAuthentication(ctx context.Context, c *shoal.Credentials, method string,
 ) (shoal.AuthenticationExchange, error) {
-	a, url := g.now.Load(), g.urlOf(c)
+	a := g.now.Load()
+	url := g.urlOf(c)
 	for _, name := range a.entries[url].Sources {
-		s, own := a.source(name), *c
+		s := a.source(name)
+		own := *c
 		users, ok := s.login.(*scramUsers)
 		if !ok {
 			continue
@@ -238,14 +246,17 @@ var errSourceChanged = refusal("the source of your user was changed or removed")
 func (a *access) sourceOf(p *shoal.Principal) (s *userSource, known *shoal.Principal) {
 	switch was := admissionOf(p); {
 	case was != nil:
-		s, known = a.source(was.origin.Name), was.principal
+		s = a.source(was.origin.Name)
+		known = was.principal
 		if s != nil && s.origin != was.origin {
 			return nil, nil
 		}
 	case p.Realm != nil && p.Realm.Name != "": // the client has not connected to this process
-		s, known = a.source(p.Realm.Name), p
+		s = a.source(p.Realm.Name)
+		known = p
 	default:
-		s, known = a.heir, p
+		s = a.heir
+		known = p
 	}
 	if s == nil || a.realms[s.Name] == nil {
 		return nil, nil
@@ -270,7 +281,8 @@ func (g *gate) Authorize(ctx context.Context, r *shoal.AccessRequest) error {
 // Review implements shoal.Reviewer. The clients of a listener that was removed stay, as long as
 // another listener asks their source.
 func (g *gate) Review(ctx context.Context, p *shoal.Principal) error {
-	a, was := g.now.Load(), admissionOf(p)
+	a := g.now.Load()
+	was := admissionOf(p)
 	if was == nil {
 		return nil
 	}

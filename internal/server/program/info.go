@@ -136,8 +136,10 @@ func (a *App) adminConfig(cfg admin.Config) admin.Config {
 			a.Log.Warn("there is no operator's token; -operator-token-file sets one", "error", err)
 		}
 	}
-	cfg.Tokens, cfg.TokenFile = slices.Concat(i.tokens, i.own), a.tokenFile
-	cfg.Token, cfg.NoPage = a.MQTT.Info.Token, !a.Dashboard
+	cfg.Tokens = slices.Concat(i.tokens, i.own)
+	cfg.TokenFile = a.tokenFile
+	cfg.Token = a.MQTT.Info.Token
+	cfg.NoPage = !a.Dashboard
 	cfg.Logger, cfg.TempDir = a.Log, a.dir
 	if _, err := (redisUsers{a.auth}).store(); err == nil {
 		cfg.Users = redisUsers{a.auth}
@@ -161,7 +163,8 @@ func (a *App) createToken() error {
 	a.info.cleanups = append(a.info.cleanups, func() { _ = remove() })
 	token, path, err := ownToken(dir, a.Log)
 	if err == nil {
-		a.info.own, a.tokenFile = []admin.Token{token}, path
+		a.info.own = []admin.Token{token}
+		a.tokenFile = path
 	}
 	return err
 }

@@ -81,6 +81,8 @@ func TestOlderLogFlags(t *testing.T) {
 // withUsers returns settings with a file of users for the info listener.
 func withUsers(path string) *config.Loaded {
 	l := new(config.Loaded)
-	l.Dashboard, l.MQTT.HTTP, l.DashboardCfg.UsersFile = true, ":8080", path
+	l.Dashboard = true
+	l.MQTT.HTTP = ":8080"
+	l.DashboardCfg.UsersFile = path
 	return l
 }

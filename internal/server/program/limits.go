@@ -78,7 +78,8 @@ var whenFull = map[string]shoal.QueuePolicy{
 }
 
 func limits(l *config.Loaded) shoal.Limits {
-	c, m := &l.MQTT.Options.Capabilities, &l.Limits
+	c := &l.MQTT.Options.Capabilities
+	m := &l.Limits
 	return shoal.Limits{
 		ReceiveMaximum: c.ReceiveMaximum, MaximumPacketSize: c.MaximumPacketSize,
 		TopicAliasMaximum:    c.TopicAliasMaximum,

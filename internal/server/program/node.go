@@ -173,7 +173,8 @@ func clusterConfig(ctx context.Context, a *App) (cluster.Config, error) {
 // reloadSecret applies the secret in fresh. It returns the key among those that were applied, or
 // among those that need a restart, if the secret has changed.
 func (a *App) reloadSecret(fresh *config.Loaded) (applied, restart []string) {
-	key, secret := []string{"cluster.secret"}, fresh.Cluster.Secret
+	key := []string{"cluster.secret"}
+	secret := fresh.Cluster.Secret
 	if a.node == nil || secret == "" && a.Cluster.Secret == "" {
 		return nil, nil
 	}

@@ -138,7 +138,8 @@ func (ls *listeners) change(ctx context.Context, b listening, l *config.Loaded,
 	}
 	keep, files := make(map[string]bool), make(map[string]bool)
 	for _, p := range wanted {
-		keep[p.id()], files[filesOf(p.tls)] = true, true
+		keep[p.id()] = true
+		files[filesOf(p.tls)] = true
 	}
 	for id, o := range ls.opened {
 		switch {

@@ -73,9 +73,11 @@ func (a *App) reload(ctx context.Context, b *shoal.Broker) {
 		applied = append(applied, path)
 	}
 	rotated, kept := a.reloadSecret(fresh)
-	applied, restart = append(applied, rotated...), append(restart, kept...)
+	applied = append(applied, rotated...)
+	restart = append(restart, kept...)
 	rewritten, waiting := a.reloadTopics(fresh)
-	applied, restart = append(applied, rewritten...), append(restart, waiting...)
+	applied = append(applied, rewritten...)
+	restart = append(restart, waiting...)
 	limitsErr := a.setLimits(b, fresh)
 	if limitsErr != nil {
 		a.Log.Error("limits not changed", "error", limitsErr)

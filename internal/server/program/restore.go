@@ -120,7 +120,8 @@ func writeSynced(path, content string) error {
 	}
 	_, err = f.WriteString(content)
 	if dir, err := os.Open(filepath.Dir(path)); err == nil {
-		_, _ = dir.Sync(), dir.Close() // not all systems can sync a directory
+		_ = dir.Sync() // not all systems can sync a directory
+		_ = dir.Close()
 	}
 	return errors.Join(err, f.Sync(), f.Close())
 }

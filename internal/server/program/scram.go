@@ -43,7 +43,9 @@ func (s *scramUsers) complete(ctx context.Context, p *shoal.Principal) (*shoal.P
 	}
 	own := *p
 	own.Groups = u.Groups
-	own.MountPoint, own.Attributes, own.Expires = u.MountPoint, u.Attributes, u.Expires
+	own.MountPoint = u.MountPoint
+	own.Attributes = u.Attributes
+	own.Expires = u.Expires
 	return &own, nil
 }
 

@@ -49,7 +49,8 @@ func refusesClients(err error) bool {
 // Serve is like the function Serve for the broker of a program. It also runs the info listener, and
 // reloads the configuration.
 func (a *App) Serve(ctx context.Context, b *shoal.Broker, info admin.Config, ready func()) error {
-	info.Broker, info.Delayed = b, a.topics.later
+	info.Broker = b
+	info.Delayed = a.topics.later
 	if !a.Cluster.Witness {
 		info.Rules = shownRules{a.rules.engine, &a.rules.file}
 	}

@@ -100,7 +100,9 @@ func bindingOf(network, address string) binding {
 		b.host = ""
 	default:
 		ip = ip.Unmap()
-		b.host, b.v4, b.v6 = ip.String(), ip.Is4(), ip.Is6()
+		b.host = ip.String()
+		b.v4 = ip.Is4()
+		b.v6 = ip.Is6()
 	}
 	return b
 }

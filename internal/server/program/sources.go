@@ -84,15 +84,19 @@ func (s *userSource) create(base source.Config) error {
 	case *config.BuiltinSource:
 		return s.builtinUsers(f, base)
 	case *config.FileSource:
-		s.what, files.Path, files.FilterOnDelivery = "users of "+f.Path, f.Path, f.FilterOnDelivery
+		s.what = "users of " + f.Path
+		files.Path = f.Path
+		files.FilterOnDelivery = f.FilterOnDelivery
 		return s.files(f.Path, files)
 	case *config.MosquittoSource:
-		s.what, files.MosquittoPasswords = "users of "+f.PasswordFile, f.PasswordFile
+		s.what = "users of " + f.PasswordFile
+		files.MosquittoPasswords = f.PasswordFile
 		files.MosquittoACL, files.StrictACL = f.ACLFile, f.StrictACLFile
 		files.Anonymous = f.AllowAnonymous
 		return s.files(f.PasswordFile, files)
 	case *config.LedgerSource:
-		s.what, s.login = "no users", nobody{}
+		s.what = "no users"
+		s.login = nobody{}
 		if f.Path == "" {
 			return nil
 		}
@@ -125,8 +129,11 @@ func (s *userSource) create(base source.Config) error {
 // use makes a the authenticator of the source, unless there is an error.
 func (s *userSource) use(a *source.Authenticator, err error) error {
 	if err == nil {
-		s.login, s.rights, s.users = a, a, a
-		s.changes, s.closers = append(s.changes, a.OnInvalidate), append(s.closers, a)
+		s.login = a
+		s.rights = a
+		s.users = a
+		s.changes = append(s.changes, a.OnInvalidate)
+		s.closers = append(s.closers, a)
 	}
 	return err
 }
@@ -168,8 +175,11 @@ func (s *userSource) ledger(cfg file.LedgerConfig) error {
 	if err != nil {
 		return err
 	}
-	s.login, s.rights, s.reload[cfg.Path] = l, l, l.Reload
-	s.changes, s.closers = append(s.changes, l.OnChange), append([]io.Closer{l}, s.closers...)
+	s.login = l
+	s.rights = l
+	s.reload[cfg.Path] = l.Reload
+	s.changes = append(s.changes, l.OnChange)
+	s.closers = append([]io.Closer{l}, s.closers...)
 	return nil
 }
 
@@ -183,7 +193,8 @@ func (s *userSource) anonymous(f *config.AnonymousSource, base source.Config) er
 		return s.files(f.ACLFile, aclFile(f.ACLFile, base))
 	case len(f.Rules) > 0:
 		base = withRights(base, &f.Rights)
-		base.Login, base.Local = source.Anyone, true
+		base.Login = source.Anyone
+		base.Local = true
 		return s.use(source.New(everybody{}, base))
 	}
 	s.login = everybody{}
@@ -226,7 +237,8 @@ func (s *userSource) certificates(f *config.CertificateSource, base source.Confi
 
 func withRights(c source.Config, r *config.Rights) source.Config {
 	c.Order, _ = acl.ParseOrder(r.Order) // it was checked
-	c.Everybody, c.FilterOnDelivery = aclRules(r.Rules), r.FilterOnDelivery
+	c.Everybody = aclRules(r.Rules)
+	c.FilterOnDelivery = r.FilterOnDelivery
 	return c
 }
 
@@ -261,7 +273,10 @@ func aclRules(rules []config.Rule) (all []acl.Rule) {
 }
 
 func withLookups(c source.Config, l *config.Lookups, n config.Names) source.Config {
-	c.Timeout, c.TTL, c.Recheck, c.WhenDown = l.Timeout, l.Cache, l.Recheck, source.Down(l.WhenDown)
+	c.Timeout = l.Timeout
+	c.TTL = l.Cache
+	c.Recheck = l.Recheck
+	c.WhenDown = source.Down(l.WhenDown)
 	if l.Cache == 0 {
 		c.TTL = -1
 	}
@@ -396,11 +411,15 @@ func mysqlDSN(u *url.URL) (string, error) {
 	if err != nil {
 		return "", fmt.Errorf("url: %w", err)
 	}
-	dsn.User, dsn.DBName, dsn.Net, dsn.Addr = u.User.Username(), strings.TrimPrefix(u.Path, "/"), "tcp", u.Host
+	dsn.User = u.User.Username()
+	dsn.DBName = strings.TrimPrefix(u.Path, "/")
+	dsn.Net = "tcp"
+	dsn.Addr = u.Host
 	dsn.Passwd, _ = u.User.Password()
 	switch {
 	case socket != "":
-		dsn.Net, dsn.Addr = "unix", socket
+		dsn.Net = "unix"
+		dsn.Addr = socket
 	case u.Port() == "":
 		dsn.Addr = net.JoinHostPort(u.Hostname(), "3306")
 	}

@@ -52,7 +52,8 @@ func (a *App) prepareTopics() (err error) {
 // deviceTopics returns the rules of a configuration, or their mistakes with the lines.
 func (a *App) deviceTopics(l *config.Loaded) (devicetopics.Config, error) {
 	all, err := places(l, len(a.inherited) > 0)
-	mistakes, c := []error{err}, devicetopics.Config{Logger: a.Log}
+	mistakes := []error{err}
+	c := devicetopics.Config{Logger: a.Log}
 	check := func(path string, clients config.Clients, one devicetopics.Config) {
 		if _, err := devicetopics.New(one); err != nil {
 			_, problem, _ := strings.Cut(err.Error(), "[0]: ")
@@ -110,7 +111,8 @@ func (t *topicHooks) InterceptConnect(ctx context.Context, e *shoal.ConnectEvent
 // reloadTopics applies the rules of fresh, and returns their keys as applied or as needing a
 // restart.
 func (a *App) reloadTopics(fresh *config.Loaded) (applied, restart []string) {
-	t, keys := &a.topics, []string{"rewrites", "subscriptions"}
+	t := &a.topics
+	keys := []string{"rewrites", "subscriptions"}
 	next, err := a.deviceTopics(fresh)
 	switch {
 	case err != nil:

@@ -138,7 +138,8 @@ func (c *ctl) saveBackup(ctx context.Context, path string, force bool) error {
 		return fmt.Errorf("no backup was saved: %w", err)
 	}
 	if dir, err := os.Open(filepath.Dir(path)); err == nil {
-		_, _ = dir.Sync(), dir.Close() // not all systems can sync a directory
+		_ = dir.Sync() // not all systems can sync a directory
+		_ = dir.Close()
 	}
 	return c.done(b, "Saved and checked %s: %s.", word(path), contents(b))
 }

@@ -87,7 +87,8 @@ func (c *ctl) showClient() *cobra.Command {
 			if err != nil {
 				q.Ended = true
 				if last, lastErr := get[api.ClientDetail](ctx, c, "/client", q); lastErr == nil {
-					d, err = last, nil
+					d = last
+					err = nil
 				}
 			}
 			switch {

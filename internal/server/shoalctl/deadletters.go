@@ -37,13 +37,15 @@ func selectionFlags(cmd *cobra.Command, s *api.DeadLetterSelection) {
 func (c *ctl) countDeadLetters(use string) *cobra.Command {
 	return c.command(use, "Count the dead letters by their reasons; the rules are the bridge shoal.rules",
 		func(ctx context.Context, args []string) error {
-			names, missing := args, []api.Unanswered(nil)
+			names := args
+			var missing []api.Unanswered
 			if args[0] == "" {
 				page, err := get[api.Page[api.Bridge]](ctx, c, "/bridges", nil)
 				if err != nil {
 					return err
 				}
-				names, missing = bridgeNames(page.Items), page.Unanswered
+				names = bridgeNames(page.Items)
+				missing = page.Unanswered
 			}
 			all := []api.DeadLetterCounts{}
 			for _, name := range names {

@@ -21,7 +21,8 @@ func follow[T any](ctx context.Context, c *ctl, path string, in any, most int, s
 	text func(*T) string,
 ) error {
 	err := c.download(ctx, path, in, func(body io.Reader) (err error) {
-		d, n := json.NewDecoder(body), 0
+		d := json.NewDecoder(body)
+		n := 0
 		var skipped uint64
 		var noted time.Time
 		for err == nil && (most == 0 || n < most) {
@@ -32,7 +33,8 @@ func follow[T any](ctx context.Context, c *ctl, path string, in any, most int, s
 			if line.Skipped > skipped && (time.Since(noted) > time.Second || line.Item == nil) {
 				c.note("%d messages were left out so far, because they come faster than they are read.",
 					line.Skipped)
-				skipped, noted = line.Skipped, time.Now()
+				skipped = line.Skipped
+				noted = time.Now()
 			}
 			switch {
 			case line.Kind == api.LineStarted:
@@ -41,7 +43,8 @@ func follow[T any](ctx context.Context, c *ctl, path string, in any, most int, s
 				c.note("Ended after %s.", counted(n, "line"))
 				return nil
 			case line.Item != nil && c.json:
-				n, err = n+1, json.NewEncoder(c.out).Encode(line.Item)
+				n = n + 1
+				err = json.NewEncoder(c.out).Encode(line.Item)
 			case line.Item != nil:
 				n++
 				_, err = fmt.Fprintln(c.out, text(line.Item))

@@ -139,7 +139,8 @@ func (c *ctl) publish() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			r.Topic, r.Expiry = args[0], uint32(n) //nolint:gosec // seconds has checked it
+			r.Topic = args[0]
+			r.Expiry = uint32(n) //nolint:gosec // seconds has checked it
 			r.Binary, err = c.payload(args[1], file)
 			if err != nil {
 				return exitf(statusUsage, "%v", err)

@@ -95,7 +95,8 @@ func preview(p api.Payload, most int) string {
 }
 
 func size[N int | int64 | uint64](bytes N) string {
-	n, units := float64(bytes), []string{"B", "KiB", "MiB", "GiB", "TiB"}
+	n := float64(bytes)
+	units := []string{"B", "KiB", "MiB", "GiB", "TiB"}
 	if n < 1024 {
 		return fmt.Sprintf("%.0f B", n)
 	}
@@ -220,7 +221,8 @@ const pageSize = 1000
 
 // write fetches one page after another, and writes them as a table or as one JSON array.
 func (l listing[T]) write(ctx context.Context, c *ctl) error {
-	limit, written := l.paging.Limit, 0
+	limit := l.paging.Limit
+	written := 0
 	if limit < 0 {
 		return exitf(statusUsage, "--limit must not be negative")
 	}
@@ -240,7 +242,8 @@ func (l listing[T]) write(ctx context.Context, c *ctl) error {
 		for _, u := range page.Unanswered {
 			missing = append(missing, fmt.Sprintf("%s (%s)", u.Node, u.Reason))
 		}
-		written, l.paging.Cursor = written+len(page.Items), page.Next
+		written = written + len(page.Items)
+		l.paging.Cursor = page.Next
 		more = page.Next != "" && (limit == 0 || written < limit)
 	}
 	var err error
@@ -331,11 +334,16 @@ func (c *ctl) confirm(ctx context.Context, format string, args ...any) error {
 // progress shows what state returns until stop is called: on a terminal in one line, and otherwise
 // in a new line every few seconds.
 func (c *ctl) progress(state func() string) (stop func()) {
-	interval, format, end := 3*time.Second, "%s (%s)\n", ""
+	interval := 3 * time.Second
+	format := "%s (%s)\n"
+	end := ""
 	if isTerminal(c.err) {
-		interval, format, end = 250*time.Millisecond, "\r\x1b[K%s (%s)", "\r\x1b[K"
+		interval = 250 * time.Millisecond
+		format = "\r\x1b[K%s (%s)"
+		end = "\r\x1b[K"
 	}
-	began, stopped := time.Now(), make(chan struct{})
+	began := time.Now()
+	stopped := make(chan struct{})
 	var wg sync.WaitGroup
 	wg.Go(func() {
 		for tick := time.Tick(interval); ; {

@@ -81,7 +81,8 @@ func (c *ctl) followRebalance(ctx context.Context, s api.Rebalance) (err error) 
 			err = fmt.Errorf("the rebalance has ended, because %s has stopped, or another one has "+
 				"followed it", word(s.Node))
 		default:
-			s, answered = now, time.Now()
+			s = now
+			answered = time.Now()
 			summary.Store(&now.Summary)
 		}
 	}

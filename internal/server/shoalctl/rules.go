@@ -59,7 +59,8 @@ func (c *ctl) listRules(name string) *cobra.Command {
 			c.note("No rules.")
 			return nil
 		}
-		t, enabled := c.table("NAME STATE FROM FILTERS MATCHED PASSED FAILED LAST-ERROR"), false
+		t := c.table("NAME STATE FROM FILTERS MATCHED PASSED FAILED LAST-ERROR")
+		enabled := false
 		for i := range l.Items {
 			s := &l.Items[i]
 			enabled = enabled || ruleState(s) == "enabled"
@@ -157,7 +158,8 @@ func (r *ruleFlags) read(c *ctl, name string) (rule spec.Rule, err error) {
 		if r.qos != -1 {
 			r.action.QoS = &r.qos
 		}
-		r.rule.Name, r.rule.Actions = name, []spec.Action{r.action}
+		r.rule.Name = name
+		r.rule.Actions = []spec.Action{r.action}
 		return r.rule, nil
 	}
 	f, err := c.open(r.file)

@@ -181,7 +181,8 @@ func (c *ctl) command(use, short string, run func(ctx context.Context, args []st
 			return c.complete(names[len(args)])(cmd, args, prefix)
 		},
 		RunE: func(cmd *cobra.Command, args []string) error {
-			c.started, c.json = true, c.json || c.output == "json"
+			c.started = true
+			c.json = c.json || c.output == "json"
 			return run(cmd.Context(), append(args, make([]string, len(names)-len(args))...))
 		},
 	}
@@ -192,7 +193,8 @@ func (c *ctl) withList(name, short string, list func(use string) *cobra.Command,
 	others ...*cobra.Command,
 ) *cobra.Command {
 	cmd, sub := list(name), list("list")
-	cmd.Short, sub.Aliases = short, []string{"ls"}
+	cmd.Short = short
+	sub.Aliases = []string{"ls"}
 	cmd.AddCommand(append(others, sub)...)
 	cmd.PreRun = func(cmd *cobra.Command, args []string) {
 		if len(args) > 0 {

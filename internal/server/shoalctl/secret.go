@@ -16,7 +16,8 @@ import (
 func (c *ctl) secret() *cobra.Command {
 	cmd := c.command("secret [FILE]", "Make a secret for the nodes of a cluster",
 		func(_ context.Context, args []string) error {
-			secret, path := secrets.New(), args[0]
+			secret := secrets.New()
+			path := args[0]
 			if path == "" || path == "-" {
 				line := lineBreakFor(c.out) + secret
 				return c.done(map[string]string{"secret": secret}, "%s", line)

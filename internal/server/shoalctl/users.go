@@ -160,7 +160,8 @@ func (e *userEdits) fields(u *api.User) (f api.UserFields, _ error) {
 		if !ok {
 			return f, exitf(statusUsage, "--attribute is %q; write name=value", pair)
 		}
-		attributes[name], f.Attributes = value, &attributes
+		attributes[name] = value
+		f.Attributes = &attributes
 		if value == "" {
 			delete(attributes, name)
 		}
@@ -275,7 +276,9 @@ func (c *ctl) editUser() *cobra.Command {
 }
 
 func (c *ctl) disableUser(verb string) *cobra.Command {
-	short, did, disabled := "Let a disabled user connect again", "Enabled", verb == "disable"
+	short := "Let a disabled user connect again"
+	did := "Enabled"
+	disabled := verb == "disable"
 	if disabled {
 		short, did = "Disconnect and refuse the clients of a user", "Disabled"
 	}
@@ -332,7 +335,9 @@ func (c *ctl) checkAccess() *cobra.Command {
 	cmd := c.command("check USER ACTION TOPIC",
 		"Say whether a user may publish or subscribe, and by which rule",
 		func(ctx context.Context, args []string) error {
-			q.Name, q.Action, q.Topic = args[0], args[1], args[2]
+			q.Name = args[0]
+			q.Action = args[1]
+			q.Topic = args[2]
 			a, err := get[api.Access](ctx, c, "/user/access", q)
 			if err != nil {
 				return err

@@ -41,7 +41,9 @@ func (c *ctl) setUserGroup() *cobra.Command {
 			did := "Changed"
 			g, err := get[api.UserGroup](ctx, c, "/user-group", api.UserRef{Name: args[0]})
 			if exit, ok := errors.AsType[*exitError](err); ok && exit.status == statusNotFound {
-				did, g.Name, err = "Created", args[0], nil
+				did = "Created"
+				g.Name = args[0]
+				err = nil
 			}
 			g.Version = cmp.Or(version, g.Version)
 			if err == nil {

@@ -137,7 +137,8 @@ func (x *Registry) Retract(clientID string, after uint64) {
 		switch {
 		case !d.committed || d.Seq <= after:
 		case d.local:
-			d.committed, d.Seq = false, 0
+			d.committed = false
+			d.Seq = 0
 		default:
 			x.remove(d)
 			x.removeIfEmpty(d.ex)

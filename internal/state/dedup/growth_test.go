@@ -18,7 +18,9 @@ func names(n int) []string {
 
 // oneMessageToMany delivers one message to n sessions, which then end.
 func oneMessageToMany(n int) func() {
-	x, o, sessions := newRegistry(), &session.Origin{PacketID: 7, At: 3}, names(n)
+	x := newRegistry()
+	o := &session.Origin{PacketID: 7, At: 3}
+	sessions := names(n)
 	return func() {
 		for _, name := range sessions {
 			if !x.Take("p", o, Recipient{Kind: Session, Name: name, Filter: "f"}, false) {
@@ -37,7 +39,8 @@ func oneMessageToMany(n int) func() {
 // messagesOfManyMove delivers a message from each of n publishers to another session. Each session
 // then moves to another node.
 func messagesOfManyMove(n int) func() {
-	x, sessions := newRegistry(), names(n)
+	x := newRegistry()
+	sessions := names(n)
 	for _, name := range sessions {
 		x.Take(name, &session.Origin{PacketID: 7, At: 3},
 			Recipient{Kind: Session, Name: name, Filter: "f"}, false)

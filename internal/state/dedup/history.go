@@ -94,7 +94,9 @@ func (ex *exchange) origin(at uint64) *session.Origin {
 func (x *Registry) ReadHistory(r *codec.Reader, clientID string) *History {
 	h := &History{make(map[historyKey]uint64), make(map[historyKey]uint64)}
 	for range r.Count() {
-		committed, publisher, filter := r.Bool(), r.String(), r.String()
+		committed := r.Bool()
+		publisher := r.String()
+		filter := r.String()
 		o := record.ReadOrigin(r)
 		if r.Err() != nil {
 			break

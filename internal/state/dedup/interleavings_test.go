@@ -51,11 +51,13 @@ func TestNoOrderOfStepsLosesACommittedDelivery(t *testing.T) {
 	repetition := &session.Origin{PacketID: 7, At: 12, Again: 11}
 	var walk func(path []step)
 	walk = func(path []step) {
-		x, agreed := newRegistry(), false
+		x := newRegistry()
+		agreed := false
 		var names []string
 		for _, s := range path {
 			s.do(x)
-			agreed, names = agreed || s.agrees, append(names, s.name)
+			agreed = agreed || s.agrees
+			names = append(names, s.name)
 		}
 		x.ForgetLocal()
 		require.Equal(t, !agreed, x.Take("p", repetition, to("s"), false), names)
@@ -96,7 +98,8 @@ func TestRetractedDeliveryDoesNotStayWithASessionThatWasDiscarded(t *testing.T) 
 		"the node is evicted": (*Registry).ForgetLocal,
 	} {
 		t.Run(name, func(t *testing.T) {
-			x, o := newRegistry(), &session.Origin{PacketID: 7, At: 3}
+			x := newRegistry()
+			o := &session.Origin{PacketID: 7, At: 3}
 			x.TakeArriving("p", o, to("s"))
 			x.Agree("p", o, Recipient{Kind: Session, Name: "s", Seq: 4})
 			discard(x)

@@ -124,7 +124,10 @@ func (x *Registry) take(publisher string, o *session.Origin, to Recipient,
 		old.local = true // the session's previous owner has it too, and all nodes know that already
 		return true
 	}
-	old.Recipient, old.at, old.local, old.committed = to, o.At, true, committed
+	old.Recipient = to
+	old.at = o.At
+	old.local = true
+	old.committed = committed
 	return true
 }
 
@@ -141,7 +144,9 @@ func (x *Registry) Agree(publisher string, o *session.Origin, to Recipient) {
 		// The two owners of a moving session have different transmissions.
 		x.add(&delivery{Recipient: to, ex: ex, at: o.At, committed: true})
 	case old != nil && old.at <= o.At:
-		old.at, old.Seq, old.committed = o.At, to.Seq, true
+		old.at = o.At
+		old.Seq = to.Seq
+		old.committed = true
 	case old == nil, to.Kind == Session && !old.committed: // ForgetLocalOf may remove old
 		x.add(&delivery{Recipient: to, ex: ex, at: o.At, committed: true})
 	}

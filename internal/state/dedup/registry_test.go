@@ -25,7 +25,8 @@ func TestRepetitionsAreToldFromLaterMessages(t *testing.T) {
 	at := func(at, again uint64) *session.Origin {
 		return &session.Origin{PacketID: 7, At: at, Again: again}
 	}
-	x, s := newRegistry(), to("s")
+	x := newRegistry()
+	s := to("s")
 	require.True(t, x.Take("p", at(10, 0), s, false))
 	require.True(t, x.Take("p", at(10, 0), s, false),
 		"the same transmission, to both owners of a session that moves")
@@ -76,7 +77,8 @@ func TestWillComesOnceWhoeverPublishesIt(t *testing.T) {
 // TestWhatIsCommittedOutlivesWhatIsLocal checks that a node that discards its sessions deletes only
 // its local deliveries. Those that all nodes know are kept, also in a snapshot.
 func TestWhatIsCommittedOutlivesWhatIsLocal(t *testing.T) {
-	x, o := newRegistry(), &session.Origin{PacketID: 7, At: 3}
+	x := newRegistry()
+	o := &session.Origin{PacketID: 7, At: 3}
 	known := Recipient{Kind: Session, Name: "known", Seq: 4}
 	x.Take("p", o, known, false)
 	x.Agree("p", o, known)
@@ -110,7 +112,8 @@ func TestWhatIsCommittedOutlivesWhatIsLocal(t *testing.T) {
 // the message. They still know that after the next owner has got its copy and lost the session
 // again.
 func TestWhatTheNextOwnerCollectsStaysCommitted(t *testing.T) {
-	x, o := newRegistry(), &session.Origin{PacketID: 7, At: 3}
+	x := newRegistry()
+	o := &session.Origin{PacketID: 7, At: 3}
 	s := Recipient{Kind: Session, Name: "s", Seq: 4}
 	x.Agree("p", o, s)
 	require.True(t, x.Take("p", o, to("s"), false))
@@ -154,7 +157,8 @@ func TestDeliveriesOfASessionEndInAnyOrder(t *testing.T) {
 	for _, order := range [][]string{
 		{"a", "b", "c"}, {"c", "b", "a"}, {"b", "a", "c"}, {"b", "c", "a"},
 	} {
-		x, o := newRegistry(), &session.Origin{PacketID: 7, At: 3}
+		x := newRegistry()
+		o := &session.Origin{PacketID: 7, At: 3}
 		left := map[string]bool{}
 		for _, p := range []string{"a", "b", "c", "d", "e"} {
 			require.True(t, x.Take(p, o, to("s"), false))
@@ -239,7 +243,8 @@ func TestFewEndsAreRemembered(t *testing.T) {
 func TestTwoOwnersHaveDifferentTransmissions(t *testing.T) {
 	first := &session.Origin{PacketID: 7, At: 3}
 	second := &session.Origin{PacketID: 7, At: 6, Again: 5}
-	x, s := newRegistry(), to("s")
+	x := newRegistry()
+	s := to("s")
 	require.True(t, x.TakeArriving("p", first, s))
 	x.Agree("p", second, s)
 	require.False(t, x.TakeArriving("p", second, s))

@@ -44,7 +44,8 @@ func (x *Registry) Restore(r *codec.Reader) {
 func (x *Registry) EndRecords(prefix byte) iter.Seq[[]byte] {
 	x.mu.Lock()
 	defer x.mu.Unlock()
-	before, now := x.ended.before, x.ended.now.clone() // before never changes
+	before := x.ended.before // before never changes
+	now := x.ended.now.clone()
 	return func(yield func([]byte) bool) {
 		b := []byte{prefix}
 		for _, e := range []ends{before, now} {
@@ -63,7 +64,8 @@ func (x *Registry) EndRecords(prefix byte) iter.Seq[[]byte] {
 
 // RestoreEnd reads a record of EndRecords, after its prefix.
 func (x *Registry) RestoreEnd(r *codec.Reader) {
-	publisher, key := r.String(), Key{PacketID: uint16(r.Uint()), Will: r.Uint()}
+	publisher := r.String()
+	key := Key{PacketID: uint16(r.Uint()), Will: r.Uint()}
 	at := r.Uint()
 	if r.Err() == nil {
 		x.mu.Lock()

@@ -65,7 +65,8 @@ func (sp *spooled) clone() *spooled {
 		return nil
 	}
 	c := *sp
-	c.runs, c.sums.Groups = slices.Clone(sp.runs), maps.Clone(sp.sums.Groups)
+	c.runs = slices.Clone(sp.runs)
+	c.sums.Groups = maps.Clone(sp.sums.Groups)
 	return &c
 }
 
@@ -92,7 +93,9 @@ var ErrSpool = errors.New("shoal: cannot read a backlog from the disk")
 func (s *State) UseSpool(spool Spool, lastRun uint64) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.backlog.spool, s.backlog.lastRun, s.backlog.completeRun = spool, lastRun, lastRun
+	s.backlog.spool = spool
+	s.backlog.lastRun = lastRun
+	s.backlog.completeRun = lastRun
 }
 
 // load returns the entries of a session to memory that are within the ranges that needs names.
@@ -131,7 +134,8 @@ again:
 func (s *State) unspool(sess *Session, part Range, before uint64, entries []session.Entry) {
 	sp := sess.spooled
 	i, _, _ := sp.find(part)
-	run, rest := sp.runs[i], make([]Run, 0, 2)
+	run := sp.runs[i]
+	rest := make([]Run, 0, 2)
 	if before >= run.From {
 		rest = append(rest, Run{run.ID, Range{run.From, before}})
 	}
@@ -202,7 +206,8 @@ func (s *State) EachEntry(node, clientID string, within Range, fn func(e session
 ) error {
 	more := true
 	pass := func(e session.Entry) bool {
-		within.From, more = e.Seq+1, fn(e)
+		within.From = e.Seq + 1
+		more = fn(e)
 		return more
 	}
 	for more && within.From <= within.Through {
@@ -249,13 +254,15 @@ const partLen = 256
 func (s *State) nextPart(node, clientID string, within Range) (queuePart, error) {
 	s.mu.RLock()
 	defer s.mu.RUnlock()
-	sess, p := s.sessions[clientID], s.placements.get(clientID)
+	sess := s.sessions[clientID]
+	p := s.placements.get(clientID)
 	if sess == nil || p == nil || p.Owner != node {
 		return queuePart{}, ErrNotOwner
 	}
 	next := queuePart{within: within, maybeSent: sess.MaybeSentUpTo}
 	if i, part, ok := sess.spooled.find(within); ok && part.From == within.From {
-		next.run, next.within = sess.spooled.runs[i], part
+		next.run = sess.spooled.runs[i]
+		next.within = part
 		return next, nil
 	} else if ok {
 		next.within.Through = part.From - 1
@@ -313,14 +320,17 @@ func (s *State) ReadBacklog(node string, in *FailoverSession, whole bool) error 
 			reroutable = min(reroutable, e.Seq)
 		}
 	}
-	entries, err := slices.Clone(sess.Entries[:first]), error(nil)
+	entries := slices.Clone(sess.Entries[:first])
+	var err error
 	if whole {
 		err = s.EachEntry(node, in.ClientID, span, func(e session.Entry) bool {
 			entries = append(entries, e)
 			return true
 		})
 	} else {
-		sp.sums.From, sp.sums.Through, in.Paged = span.From, span.Through, &sp.sums
+		sp.sums.From = span.From
+		sp.sums.Through = span.Through
+		in.Paged = &sp.sums
 	}
 	if !whole && in.MayGetCopies(in.Paged) {
 		in.Reroutable = func(yield func(*session.Entry) bool) {
@@ -329,7 +339,8 @@ func (s *State) ReadBacklog(node string, in *FailoverSession, whole bool) error 
 				func(e session.Entry) bool { return yield(&e) })
 		}
 	}
-	sess.Entries, sess.spooled = slices.Concat(entries, sess.Entries[end:]), nil
+	sess.Entries = slices.Concat(entries, sess.Entries[end:])
+	sess.spooled = nil
 	in.Stored = &sess
 	return err
 }

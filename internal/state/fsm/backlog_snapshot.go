@@ -27,7 +27,8 @@ func (sp *spooled) appendSums(b []byte, period uint64) []byte {
 
 func readSums(r *codec.Reader, period uint64) *spooled {
 	sp := &spooled{sums: record.ReadPaged(r), lockable: int(r.Uint()), period: period}
-	sp.streamed, sp.newest = int64(r.Uint()), [2]uint64{r.Uint(), r.Uint()}
+	sp.streamed = int64(r.Uint())
+	sp.newest = [2]uint64{r.Uint(), r.Uint()}
 	return sp
 }
 
@@ -53,7 +54,8 @@ func framed(n int) int { return n + (bits.Len(uint(n)|1)+6)/7 }
 // writeSpoolRecord writes the record snapSpool, if a session has runs: the last ID of a run, and by
 // how much ExpandSnapshot makes the records after it longer.
 func (s *State) writeSpoolRecord(out *streamWriter) {
-	growth, found := int64(0), false
+	growth := int64(0)
+	found := false
 	for _, sess := range s.sessions {
 		if sp := sess.spooled; sp != nil {
 			found = true

@@ -68,7 +68,8 @@ func (s *State) SpooledBytes() (needed, released int64) {
 func (s *State) TakeWaiting() (seen map[string]uint64) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	seen, s.backlog.waiting = s.backlog.waiting, nil
+	seen = s.backlog.waiting
+	s.backlog.waiting = nil
 	s.backlog.waitingBytes.Store(0)
 	return seen
 }
@@ -86,7 +87,8 @@ type Stretch struct {
 func (s *State) NextStretch(clientID string, seen uint64, maxBytes int) (st Stretch, ok bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	sess, b := s.sessions[clientID], &s.backlog
+	sess := s.sessions[clientID]
+	b := &s.backlog
 	if sess == nil {
 		return st, false
 	}
@@ -94,7 +96,8 @@ func (s *State) NextStretch(clientID string, seen uint64, maxBytes int) (st Stre
 		seen = math.MaxUint64
 	}
 	unsent, sent := sess.unsent()
-	end, due := uint64(math.MaxUint64), 0
+	end := uint64(math.MaxUint64)
+	due := 0
 	for i := range unsent {
 		e := &unsent[i]
 		if e.State == session.Done || e.Seq > seen {
@@ -106,7 +109,8 @@ func (s *State) NextStretch(clientID string, seen uint64, maxBytes int) (st Stre
 			}
 		}
 		if maxBytes > 0 && e.Seq < end {
-			st.Entries, maxBytes = append(st.Entries, *e), maxBytes-e.Msg.Cost()
+			st.Entries = append(st.Entries, *e)
+			maxBytes = maxBytes - e.Msg.Cost()
 		} else {
 			due += e.Msg.Cost()
 		}

@@ -396,7 +396,8 @@ func (s *State) forget(id string, keep Range) {
 		s.deleteSession(id)
 	} else {
 		sess.spooled = old.spooled.clone()
-		sess.Top, sess.MaybeSentUpTo = keep.Through, min(old.MaybeSentUpTo, keep.Through)
+		sess.Top = keep.Through
+		sess.MaybeSentUpTo = min(old.MaybeSentUpTo, keep.Through)
 		for _, e := range old.Entries {
 			if e.State != session.Done && keep.Has(e.Seq) {
 				sess.Add(e)
@@ -406,7 +407,8 @@ func (s *State) forget(id string, keep Range) {
 	if old.version != s.version { // others may read it
 		old = new(Session)
 	}
-	*old, s.sessions[id] = sess, old
+	*old = sess
+	s.sessions[id] = old
 }
 
 // apply applies the changes of the session's properties and subscriptions.
@@ -414,9 +416,11 @@ func (sess *Session) apply(c *Changes) {
 	if m := c.Meta; m != nil {
 		sess.Expiry = m.Expiry
 		if m.DisconnectedAt == 0 {
-			sess.claimed, sess.DisconnectedAt = max(sess.claimed, c.Epoch), 0
+			sess.claimed = max(sess.claimed, c.Epoch)
+			sess.DisconnectedAt = 0
 		} else if c.Epoch >= sess.claimed { // otherwise the client has connected again since
-			sess.claimed, sess.DisconnectedAt = 0, m.DisconnectedAt
+			sess.claimed = 0
+			sess.DisconnectedAt = m.DisconnectedAt
 		}
 		if m.Creator.Known || !sess.Creator().Known {
 			sess.SetCreator(m.Creator)

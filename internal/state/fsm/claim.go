@@ -56,7 +56,10 @@ type Claimed struct {
 // applyClaim makes the proposing node the one that serves the client. For begins, see
 // Claim.BeginCommand.
 func (s *State) applyClaim(node string, r *codec.Reader, begins bool) any {
-	id, will, cleanStart, by := r.String(), readWill(r), r.Bool(), ReadLastCreator(r)
+	id := r.String()
+	will := readWill(r)
+	cleanStart := r.Bool()
+	by := ReadLastCreator(r)
 	conditional := r.More()
 	var follows uint64
 	if conditional {
@@ -91,13 +94,16 @@ func (s *State) applyClaim(node string, r *codec.Reader, begins bool) any {
 	now.Creator.Queue = by.Queue
 	begins = begins && old.Owner == "" && s.sessions[id] == nil
 	if begins {
-		now.Owner, now.MovedEpoch, now.EarlierFailovers = node, now.Epoch, nil
+		now.Owner = node
+		now.MovedEpoch = now.Epoch
+		now.EarlierFailovers = nil
 		s.moveStored(&Move{ClientID: id, What: None})
 	}
 	s.setPlacement(id, now)
 	if old.Owner == node { // otherwise the session must move before anything is sent to the client
 		if sess := s.mutableSession(id); sess != nil && !sess.HasEnded() {
-			sess.claimed, sess.DisconnectedAt = now.Epoch, 0
+			sess.claimed = now.Epoch
+			sess.DisconnectedAt = 0
 		}
 	}
 	s.mu.Unlock()
@@ -210,7 +216,9 @@ func (m *Move) Command() []byte {
 
 func (s *State) applyMove(node string, r *codec.Reader) any {
 	m := Move{ClientID: r.String(), Claimed: Claimed{r.Uint(), r.String()}, What: Moving(r.Byte())}
-	m.FailoverIndex, m.Expiry, m.From = r.Uint(), r.Uint32(), r.Uint()
+	m.FailoverIndex = r.Uint()
+	m.Expiry = r.Uint32()
+	m.From = r.Uint()
 	d := s.newDecoder(r)
 	for range r.Count() {
 		m.Tail = append(m.Tail, d.entry())
@@ -234,7 +242,9 @@ func (s *State) applyMove(node string, r *codec.Reader) any {
 		}
 	}
 	now := *p
-	now.Owner, now.MovedEpoch, now.EarlierFailovers = node, m.Epoch, nil
+	now.Owner = node
+	now.MovedEpoch = m.Epoch
+	now.EarlierFailovers = nil
 	s.setPlacement(m.ClientID, &now)
 	s.moveStored(&m)
 	s.mu.Unlock()
@@ -254,7 +264,9 @@ func (s *State) moveStored(m *Move) {
 		}
 	}
 	sess := s.ensureSession(m.ClientID)
-	sess.Expiry, sess.DisconnectedAt, sess.claimed = m.Expiry, 0, m.Epoch
+	sess.Expiry = m.Expiry
+	sess.DisconnectedAt = 0
+	sess.claimed = m.Epoch
 	if m.What != Whole {
 		return
 	}
@@ -289,7 +301,8 @@ func (p *Placement) IsReleasedBy(node string, epoch uint64) bool {
 }
 
 func (s *State) applyRelease(node string, r *codec.Reader) any {
-	id, epoch := r.String(), r.Uint()
+	id := r.String()
+	epoch := r.Uint()
 	if r.Err() != nil {
 		return r.Err()
 	}

@@ -71,13 +71,16 @@ func (s *State) applyDedupRecords(node string, r *codec.Reader) error {
 	for r.More() {
 		switch kind := r.Byte(); kind {
 		case recordDelivered, recordQoS2Entry:
-			id, epoch, failoverIndex := r.String(), r.Uint(), r.Uint()
+			id := r.String()
+			epoch := r.Uint()
+			failoverIndex := r.Uint()
 			e := session.Entry{Seq: r.Uint(), Share: r.String(), Fresh: kind == recordDelivered}
 			if kind == recordDelivered {
 				e.Msg = &session.Message{Publisher: r.String(), Origin: record.ReadOrigin(r)}
 			} else {
 				id := session.ID{Origin: r.Uint(), Number: r.Uint()}
-				e.QoS, e.Msg = 2, &session.Message{ID: id}
+				e.QoS = 2
+				e.Msg = &session.Message{ID: id}
 			}
 			if r.Err() != nil {
 				return r.Err()
@@ -89,7 +92,9 @@ func (s *State) applyDedupRecords(node string, r *codec.Reader) error {
 			}
 			s.mu.Unlock()
 		case recordReleased:
-			publisher, packetID, at := r.String(), uint16(r.Uint()), r.Uint()
+			publisher := r.String()
+			packetID := uint16(r.Uint())
+			at := r.Uint()
 			if r.Err() != nil {
 				return r.Err()
 			}

@@ -154,7 +154,8 @@ func (s *State) reassignClient(index uint64, plan *FailoverPlan, self, id string
 		now.Due = slices.Clone(p.Due)
 		for i := range now.Due {
 			if d := &now.Due[i]; d.Node == plan.Failed {
-				d.Node, d.FailedOver = successor, true
+				d.Node = successor
+				d.FailedOver = true
 			}
 		}
 	}
@@ -177,7 +178,8 @@ func (s *State) reassignClient(index uint64, plan *FailoverPlan, self, id string
 			sess.markOwnerFailed()
 			if now.Node == successor && !sess.HasEnded() {
 				// The successor serves the client without another claim.
-				sess.claimed, sess.DisconnectedAt = now.Epoch, 0
+				sess.claimed = now.Epoch
+				sess.DisconnectedAt = 0
 			}
 			now.Owner = successor
 			now.recordFailover(index)
@@ -244,7 +246,8 @@ func appendFailure(b []byte, node string, f *Failure) []byte {
 }
 
 func readFailure(r *codec.Reader) (node string, f Failure) {
-	node, f.Index = r.String(), r.Uint()
+	node = r.String()
+	f.Index = r.Uint()
 	for range r.Count() {
 		f.Successors = append(f.Successors, r.String())
 	}
@@ -274,7 +277,8 @@ const MaxFailedNodes = 256
 // than MaxFailedNodes. The caller holds s.mu.
 func (s *State) forgetOldFailures() {
 	for {
-		oldest, failed := "", 0
+		oldest := ""
+		failed := 0
 		for name := range s.failures {
 			if s.isMember(name) {
 				continue

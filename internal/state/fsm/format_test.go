@@ -60,7 +60,9 @@ func formatOfCommands(t *testing.T, f *formattest.File) {
 		require.NotErrorIs(t, err, codec.ErrMalformed, name)
 		return committed
 	}
-	members, follows, changes := Members{401, 402, 403}, uint64(404), sampleChanges()
+	members := Members{401, 402, 403}
+	follows := uint64(404)
+	changes := sampleChanges()
 	claim := Claim{"client", []byte("will"), true, sampleCreator(), &follows}
 	move := Move{
 		ClientID: "client", Claimed: Claimed{405, "owner"}, What: Discarded, Expiry: 406,
@@ -111,7 +113,8 @@ func formatOfCommands(t *testing.T, f *formattest.File) {
 	check("restore lock", RestoreLockCommand(locks[0].Append(nil)))
 
 	qos2 := formattest.Entry()
-	qos2.QoS, qos2.Fresh = 2, false
+	qos2.QoS = 2
+	qos2.Fresh = false
 	records := [][]byte{
 		RecordDelivered("client", 417, 418, formattest.Entry()),
 		RecordDelivered("client", 419, 420, qos2), RecordReleased("client", 421, 422),
@@ -145,9 +148,11 @@ func sampleState(t *testing.T) *State {
 	}
 	failure := Failure{Successors: []string{"a", "b"}, Index: 514, Back: 515}
 	member := Member{Since: 516, Reference: "reference", FailedOver: 517}
-	lock, held := LockFor("client", formattest.Entry()), heldLock{round: 518}
+	lock := LockFor("client", formattest.Entry())
+	held := heldLock{round: 518}
 	held.holder = lock.Holder
-	s.failures["failed"], s.members["member"] = []Failure{failure}, member
+	s.failures["failed"] = []Failure{failure}
+	s.members["member"] = member
 	s.locks = lockTable{map[Digest]heldLock{lock.Message: held}, 519}
 	s.store = Store{SharedStore, "restorer", true, "writer", 520}
 	s.sessions["client"] = &Session{
@@ -208,7 +213,8 @@ func (idleSpool) Relieve() {}
 // records.
 func formatOfSpooled(t *testing.T, f *formattest.File) []byte {
 	t.Helper()
-	s, e := newScenario().state, formattest.Entry()
+	s := newScenario().state
+	e := formattest.Entry()
 	s.UseSpool(idleSpool{}, 601)
 	s.sessions["client"] = &Session{spooled: &spooled{
 		runs: []Run{{602, Range{603, 604}}}, lockable: 605, streamed: int64(streamedSize(e)),

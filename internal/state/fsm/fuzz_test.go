@@ -52,7 +52,8 @@ func FuzzSnapshots(f *testing.F) {
 	f.Add([]byte("\x00\x01\x02\x13\x20\x30\x17\x03\x24\x34\x45\x10\x20"), 8)
 	f.Fuzz(func(t *testing.T, choices []byte, at int) {
 		choices = choices[:min(len(choices), 200)]
-		s, restored := newScenario(), (*scenario)(nil)
+		s := newScenario()
+		var restored *scenario
 		for i, c := range choices {
 			if i == at {
 				restored = restore(t, s)
@@ -91,9 +92,11 @@ func restore(t *testing.T, s *scenario) *scenario {
 // choose returns a line of a scenario that is mostly valid in the current State.
 func (s *scenario) choose(c byte) []string {
 	node, client := string('a'+rune(c&3%3)), string('x'+rune(c>>2&1))
-	epoch, at := uint64(0), "-"
+	epoch := uint64(0)
+	at := "-"
 	if o := s.state.Placement(client); o != nil {
-		epoch, at = o.Epoch, "-"+o.Owner
+		epoch = o.Epoch
+		at = "-" + o.Owner
 	}
 	var line string
 	switch c >> 4 {

@@ -111,7 +111,8 @@ func newExchanges(losses string) *exchanges {
 	} {
 		x.everywhere(func(s *scenario) { s.do(strings.Fields(line)) })
 	}
-	x.epoch, x.connected = 1, x.clocks["a"].Next()
+	x.epoch = 1
+	x.connected = x.clocks["a"].Next()
 	return x
 }
 
@@ -226,7 +227,9 @@ func (x *exchanges) identifier(taken bool) {
 func (x *exchanges) release() {
 	x.identifier(false)
 	x.message++
-	x.answered, x.sent, x.attempts = false, false, 0
+	x.answered = false
+	x.sent = false
+	x.attempts = 0
 }
 
 func (x *exchanges) lose(node string) {
@@ -259,7 +262,9 @@ func (x *exchanges) failOwner() {
 // reconnect connects the client to another node, which gets its session.
 func (x *exchanges) reconnect() {
 	x.onTheWay = nil // what the failed node had sent is not accepted any more
-	x.at, x.sent, x.answered = "b", false, false
+	x.at = "b"
+	x.sent = false
+	x.answered = false
 	claim := Claim{ClientID: "pub"}
 	x.apply("b", claim.Command())
 	o := x.state().Placement("pub")

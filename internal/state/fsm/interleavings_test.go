@@ -135,7 +135,8 @@ func (w *walker) walk(m *model, path []string) {
 	}
 	w.seen[k] = true
 	if m.takes == "" && m.moving == nil && m.epoch == 0 {
-		m.takes, m.epoch = "a", 1
+		m.takes = "a"
+		m.epoch = 1
 	}
 	steps := m.steps()
 	for _, name := range sortedNames(steps) {
@@ -230,13 +231,16 @@ func (m *model) connect(node string) {
 	m.log = append(m.log, applied{node, c.Command()})
 	m.moving = &moving{to: node, claimed: result}
 	if result.Owner == node { // it has taken over the session
-		m.takes, m.epoch, m.moving = node, result.Epoch, nil
+		m.takes = node
+		m.epoch = result.Epoch
+		m.moving = nil
 	}
 }
 
 func (m *model) transfer() {
 	mv := m.moving
-	mv.handed, m.takes = true, ""
+	mv.handed = true
+	m.takes = ""
 	if k := m.state().state.sessions["client"]; k != nil {
 		mv.from = k.Top
 	}
@@ -262,7 +266,8 @@ func (m *model) apply(node string) {
 	case p.message != 0 && atOwner:
 		m.acked = append(m.acked, p.message)
 	case p.message == 0 && result == true:
-		m.takes, m.epoch = node, m.moving.claimed.Epoch
+		m.takes = node
+		m.epoch = m.moving.claimed.Epoch
 		late := m.moving.collected // since the move was proposed
 		m.moving = nil
 		for _, n := range late {

@@ -106,7 +106,9 @@ func readLocks(r *codec.Reader) (list []DeliveryLock) {
 }
 
 func (s *State) applyAcquireLocks(index uint64, node string, r *codec.Reader) error {
-	id, movedEpoch, failoverIndex := r.String(), r.Uint(), r.Uint()
+	id := r.String()
+	movedEpoch := r.Uint()
+	failoverIndex := r.Uint()
 	// A later owner may have redelivered the message, because it knew of no lock.
 	if p := s.Placement(id); p == nil || p.Owner != node || p.MovedEpoch != movedEpoch ||
 		p.FailoverIndex != failoverIndex {
@@ -130,7 +132,8 @@ func (s *State) grantLocks(index uint64, r *codec.Reader) error {
 		}
 		round := s.locks.count / LocksPerRound
 		if round > 0 && s.locks.count%LocksPerRound == 0 {
-			changed, aged = s.locks.forgetOld(round, changed), true
+			changed = s.locks.forgetOld(round, changed)
+			aged = true
 		}
 		s.locks.count++
 		s.locks.byMessage[a.Message] = heldLock{a.Holder, round}

@@ -18,7 +18,8 @@ func lockOf(clientID string, seq, number uint64) DeliveryLock {
 
 // The locks are bounded, and a State from a snapshot forgets the same ones at the same moment.
 func TestLocksOfOldRoundsAreForgotten(t *testing.T) {
-	s, next := newScenario(), uint64(0)
+	s := newScenario()
+	next := uint64(0)
 	grant := func(count int) (told []string) {
 		var list []DeliveryLock
 		for range count {

@@ -16,7 +16,8 @@ func (s *State) Enter(node string, m Member) (was bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	_, was = s.members[node]
-	s.members[node], s.membershipIndex = m, m.Since
+	s.members[node] = m
+	s.membershipIndex = m.Since
 	if failures := s.failures[node]; !was && len(failures) > 0 {
 		failures = slices.Clone(failures) // readers hold no lock while they look at them
 		failures[len(failures)-1].Back = m.Since

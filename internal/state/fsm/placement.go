@@ -62,7 +62,8 @@ func (p *Placement) dueNext(over bool) []DueWill {
 	if p.Will != nil && !p.isConnecting() {
 		d := DueWill{Epoch: p.Epoch, Node: p.Node, Will: p.Will}
 		if p.Successor != "" {
-			d.Node, d.FailedOver = p.Successor, true
+			d.Node = p.Successor
+			d.FailedOver = true
 		}
 		d.Waits = willDelay(p.Will) > 0 && !HasBegun(p.Will)
 		due = append(due, d)
@@ -253,7 +254,8 @@ func ReadLastCreator(r *codec.Reader) (c Creator) {
 	var has byte
 	if r.More() {
 		has = r.Byte()
-		c.Known, c.Name = has&isKnown != 0, r.String()
+		c.Known = has&isKnown != 0
+		c.Name = r.String()
 	}
 	if r.More() {
 		c.Tenant = r.String()

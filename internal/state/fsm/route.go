@@ -60,7 +60,8 @@ func (s *State) applyRoutes(node string, r *codec.Reader) any {
 	s.mu.RUnlock()
 	var left []string
 	for r.More() {
-		filter, m := r.String(), readMembers(r)
+		filter := r.String()
+		m := readMembers(r)
 		if r.Err() != nil {
 			return r.Err()
 		}
@@ -93,7 +94,8 @@ func (s *State) SetRoute(node, filter string, m Members) {
 		if !ok || err != nil {
 			return
 		}
-		now.Group, now.Filter = filter, share.Filter
+		now.Group = filter
+		now.Filter = share.Filter
 	}
 	s.mu.Lock()
 	old := s.routes[node][filter]
@@ -231,7 +233,8 @@ func Announced(cmd []byte) iter.Seq2[string, Members] {
 			return
 		}
 		for r.Uint(); r.More(); {
-			filter, m := r.String(), readMembers(r)
+			filter := r.String()
+			m := readMembers(r)
 			if r.Err() != nil || !yield(filter, m) {
 				return
 			}

@@ -66,8 +66,10 @@ func (s *State) mutableSession(clientID string) *Session {
 	}
 	own := *sess
 	own.version = s.version
-	own.Subscriptions, own.Received = sess.Subscriptions.clone(), maps.Clone(sess.Received)
-	own.Entries, own.spooled = slices.Clone(sess.Entries), sess.spooled.clone()
+	own.Subscriptions = sess.Subscriptions.clone()
+	own.Received = maps.Clone(sess.Received)
+	own.Entries = slices.Clone(sess.Entries)
+	own.spooled = sess.spooled.clone()
 	s.sessions[clientID] = &own
 	return &own
 }
@@ -109,7 +111,8 @@ func (sess *Session) ForgetExchanges() (changed bool) {
 		e := &sess.Entries[i]
 		bare := e.Msg.WithoutOrigin()
 		changed = changed || e.Fresh || bare != e.Msg
-		e.Fresh, e.Msg = false, bare
+		e.Fresh = false
+		e.Msg = bare
 	}
 	return changed
 }
@@ -180,7 +183,8 @@ func (sess *Session) sent(seq uint64) {
 			return // earlier entries were sent before this one
 		}
 		if e.State == session.Queued {
-			e.State, e.PacketID = session.Sent, session.IDOf(e.Seq)
+			e.State = session.Sent
+			e.PacketID = session.IDOf(e.Seq)
 		}
 	}
 }
@@ -228,7 +232,8 @@ func (sess *Session) truncate(seq uint64) {
 func (s *State) Stored(node, clientID string) *FailoverSession {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	sess, p := s.sessions[clientID], s.placements.get(clientID)
+	sess := s.sessions[clientID]
+	p := s.placements.get(clientID)
 	if sess == nil || p == nil || p.Owner != node {
 		return nil
 	}

@@ -96,7 +96,8 @@ func TestClaimThatWasOvertakenMovesNothing(t *testing.T) {
 func TestLossesThatASessionHasBeenThroughAreBounded(t *testing.T) {
 	var o Placement
 	for step := range uint64(2*MaxFailures + 1) {
-		before, earlier := o, slices.Clone(o.EarlierFailovers)
+		before := o
+		earlier := slices.Clone(o.EarlierFailovers)
 		o.recordFailover(step + 1)
 		require.Equal(t, earlier, before.EarlierFailovers)
 	}

@@ -55,7 +55,8 @@ func StoreCommand(change StoreChange, number uint64) []byte {
 }
 
 func (s *State) applyStore(index uint64, node string, r *codec.Reader) any {
-	change, number := StoreChange(r.Byte()), r.Uint()
+	change := StoreChange(r.Byte())
+	number := r.Uint()
 	if r.Err() != nil {
 		return r.Err()
 	}
@@ -65,7 +66,8 @@ func (s *State) applyStore(index uint64, node string, r *codec.Reader) any {
 		s.store.Restorer = node
 		s.epoch = max(s.epoch, FirstEpochOf(number))
 	case change == StoreDone && s.store.Restorer == node:
-		s.store.Restorer, s.store.Restored = "", true
+		s.store.Restorer = ""
+		s.store.Restored = true
 	case change == StoreTakeMirror && s.store.Since == number && s.isMember(node):
 		s.store.MirrorWriter, s.store.Since = node, index
 	}
@@ -105,7 +107,8 @@ func (c *Store) leave(index uint64, node string, members map[string]Member) {
 	if c.MirrorWriter != node {
 		return
 	}
-	c.MirrorWriter, c.Since = "", index
+	c.MirrorWriter = ""
+	c.Since = index
 	if names := sortedNames(members); len(names) > 0 {
 		c.MirrorWriter = names[0]
 	}
@@ -148,7 +151,9 @@ func (b *Backlog) Settle(through uint64, now int64) {
 		return
 	}
 	if now-b.Since >= backlogPeriod {
-		b.Older, b.Newer, b.Since = b.ReroutableAfter(now), b.LastPaged, now
+		b.Older = b.ReroutableAfter(now)
+		b.Newer = b.LastPaged
+		b.Since = now
 	}
 	b.LastPaged = through
 }

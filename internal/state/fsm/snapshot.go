@@ -55,7 +55,8 @@ func (s *State) Snapshot(others iter.Seq[[]byte]) (write func(io.Writer) error) 
 			routes = append(routes, r)
 		}
 	}
-	applied, delivered := s.Applied(), s.Delivered.Records(snapDelivered)
+	applied := s.Applied()
+	delivered := s.Delivered.Records(snapDelivered)
 	ended := s.Delivered.EndRecords(snapEnded)
 	s.version++ // from now on, a session is copied before it changes
 	return func(w io.Writer) error {
@@ -153,7 +154,8 @@ func (sess *Session) appendHead(b []byte) []byte {
 }
 
 func (sess *Session) readHead(r *codec.Reader) {
-	sess.Expiry, sess.DisconnectedAt = r.Uint32(), int64(r.Uint())
+	sess.Expiry = r.Uint32()
+	sess.DisconnectedAt = int64(r.Uint())
 	sess.Top, sess.MaybeSentUpTo = r.Uint(), r.Uint()
 	sess.claimed, sess.Recorded = r.Uint(), r.Uint()
 	sess.SetCreator(ReadCreator(r))
@@ -218,7 +220,9 @@ type restoring struct {
 func (s *State) restore(kind byte, r *codec.Reader, rest *restoring) error {
 	switch kind {
 	case snapRoute:
-		node, filter, m := r.String(), r.String(), readMembers(r)
+		node := r.String()
+		filter := r.String()
+		m := readMembers(r)
 		if r.Err() == nil {
 			s.SetRoute(node, filter, m)
 		}

@@ -14,7 +14,8 @@ func TestSubscriptionsAreLikeAMap(t *testing.T) {
 		var subs Subscriptions
 		want := map[string][]byte{}
 		for range rapid.IntRange(1, 12).Draw(t, "changes") {
-			clone, cloned := subs.clone(), maps.Clone(want)
+			clone := subs.clone()
+			cloned := maps.Clone(want)
 			filter := rapid.StringMatching(`[a-c]`).Draw(t, "filter")
 			if rapid.Bool().Draw(t, "deletes") {
 				subs.delete(filter)

@@ -49,7 +49,8 @@ func BeginWillCommand(clientID string, epoch uint64) []byte {
 }
 
 func (s *State) applyBeginWill(node string, r *codec.Reader) any {
-	id, epoch := r.String(), r.Uint()
+	id := r.String()
+	epoch := r.Uint()
 	if r.Err() != nil {
 		return r.Err()
 	}
@@ -116,7 +117,8 @@ func AcceptCommand(clientID string, epoch uint64) []byte {
 }
 
 func (s *State) applyAccept(node string, r *codec.Reader) any {
-	id, epoch := r.String(), r.Uint()
+	id := r.String()
+	epoch := r.Uint()
 	if r.Err() != nil {
 		return r.Err()
 	}
@@ -138,7 +140,8 @@ func (s *State) applyAccept(node string, r *codec.Reader) any {
 }
 
 func (s *State) applyWillDone(r *codec.Reader) any {
-	id, epoch := r.String(), r.Uint()
+	id := r.String()
+	epoch := r.Uint()
 	if r.Err() != nil {
 		return r.Err()
 	}
@@ -151,7 +154,8 @@ func (s *State) applyWillDone(r *codec.Reader) any {
 	}
 	now := *p
 	if p.Epoch == epoch {
-		now.Will, now.Successor = nil, ""
+		now.Will = nil
+		now.Successor = ""
 	}
 	now.Due = slices.DeleteFunc(slices.Clone(p.Due), func(d DueWill) bool {
 		return d.Epoch == epoch
@@ -317,7 +321,9 @@ func (s *State) applyWills(node string, r *codec.Reader) any {
 		return nil
 	}
 	for r.More() {
-		epoch, due, will := r.Uint(), r.Bool(), readWill(r)
+		epoch := r.Uint()
+		due := r.Bool()
+		will := readWill(r)
 		if due || now.Owner == "" {
 			now.Due = append(now.Due,
 				DueWill{Epoch: epoch, Node: node, Will: will, FailedOver: true})

@@ -39,7 +39,8 @@ func (s *State) session(id string) *storedSession {
 
 func (k *storedSession) add(entries ...*session.Entry) {
 	for _, e := range entries {
-		k.entries[e.Seq], k.top = e, max(k.top, e.Seq)
+		k.entries[e.Seq] = e
+		k.top = max(k.top, e.Seq)
 		if e.State == session.Queued {
 			k.unsent = append(k.unsent, e.Seq)
 		}
@@ -60,7 +61,9 @@ const (
 // change reads the changes of one session, and applies them if the node is its owner.
 func (s *State) change(node string, d *entryReader) {
 	r := d.r
-	id, epoch, has := r.String(), r.Uint(), r.Byte()
+	id := r.String()
+	epoch := r.Uint()
+	has := r.Byte()
 	c := s.clients[id]
 	counts := c != nil && c.owner == node && epoch >= c.movedEpoch
 	if counts && has&(hasForget|hasOver) != 0 {
@@ -78,7 +81,8 @@ func (s *State) change(node string, d *entryReader) {
 		k = newSession() // the changes are read and discarded
 	}
 	if has&hasMeta != 0 {
-		k.expiry, k.disconnectedAt = r.Uint32(), int64(r.Uint())
+		k.expiry = r.Uint32()
+		k.disconnectedAt = int64(r.Uint())
 		if k.disconnectedAt == 0 {
 			k.claimed = max(k.claimed, epoch)
 		} else if epoch >= k.claimed {
@@ -111,7 +115,8 @@ func (s *State) change(node string, d *entryReader) {
 
 func (k *storedSession) readSubscriptions(r *codec.Reader) {
 	for range r.Count() {
-		filter, encoded := r.String(), r.Bytes()
+		filter := r.String()
+		encoded := r.Bytes()
 		delete(k.subscriptions, filter)
 		if len(encoded) > 0 {
 			k.subscriptions[filter] = bytes.Clone(encoded)
@@ -123,11 +128,13 @@ func (k *storedSession) readSubscriptions(r *codec.Reader) {
 func (k *storedSession) readProgress(r *codec.Reader) {
 	for sent := r.Uint(); len(k.unsent) > 0 && k.unsent[0] <= sent; k.unsent = k.unsent[1:] {
 		if e := k.entries[k.unsent[0]]; e != nil && e.State == session.Queued {
-			e.State, e.PacketID = session.Sent, session.IDOf(e.Seq)
+			e.State = session.Sent
+			e.PacketID = session.IDOf(e.Seq)
 		}
 	}
 	for range r.Count() {
-		seq, packetID := r.Uint(), uint16(r.Uint())
+		seq := r.Uint()
+		packetID := uint16(r.Uint())
 		if e := k.entries[seq]; e != nil {
 			e.PacketID = packetID
 		}

@@ -54,7 +54,10 @@ func Restore(in *bufio.Reader) (*State, error) {
 		d.r = r
 		switch {
 		case first:
-			_, s.epoch, _, s.applied = r.Uint(), r.Uint(), r.Uint(), r.Uint()
+			_ = r.Uint()
+			s.epoch = r.Uint()
+			_ = r.Uint()
+			s.applied = r.Uint()
 		case b[0] == snapEntry && last != nil:
 			r.Byte()
 			last.add(d.entry())
@@ -86,8 +89,12 @@ func nextRecord(in *bufio.Reader) ([]byte, error) {
 
 func (s *State) restoreSession(r *codec.Reader) *storedSession {
 	k := s.session(r.String())
-	k.expiry, k.disconnectedAt = r.Uint32(), int64(r.Uint())
-	k.top, k.maybeSentUpTo, k.claimed, _ = r.Uint(), r.Uint(), r.Uint(), r.Uint()
+	k.expiry = r.Uint32()
+	k.disconnectedAt = int64(r.Uint())
+	k.top = r.Uint()
+	k.maybeSentUpTo = r.Uint()
+	k.claimed = r.Uint()
+	_ = r.Uint()
 	k.readSubscriptions(r)
 	for range r.Count() {
 		k.received[uint16(r.Uint())] = struct{}{}
@@ -108,7 +115,8 @@ func (s *State) restoreRecord(r *codec.Reader) {
 		head := codec.AppendUint(codec.AppendBool(nil, false), 0)
 		s.bans = append(s.bans, append(head, r.Rest()...))
 	case snapStore:
-		s.restorer, s.restored = r.String(), r.Bool()
+		s.restorer = r.String()
+		s.restored = r.Bool()
 		s.sharedStore = s.restored || s.restorer != ""
 	default:
 		r.Fail()
@@ -121,13 +129,18 @@ func (s *State) restoreClient(r *codec.Reader) {
 	if will := r.Bytes(); len(will) > 0 {
 		c.will = will
 	}
-	_, c.movedEpoch, _ = r.String(), r.Uint(), r.Uint()
+	_ = r.String()
+	c.movedEpoch = r.Uint()
+	_ = r.Uint()
 	for range r.Count() { // earlier failovers
 		r.Uint()
 	}
 	for range r.Count() {
 		var d dueWill
-		d.epoch, _, d.will, _ = r.Uint(), r.String(), r.Bytes(), r.Bool()
+		d.epoch = r.Uint()
+		_ = r.String()
+		d.will = r.Bytes()
+		_ = r.Bool()
 		c.due = append(c.due, d)
 	}
 	s.clients[id] = c

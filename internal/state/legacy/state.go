@@ -137,7 +137,9 @@ func (s *State) claim(node, id string, will []byte, cleanStart bool) {
 		c.due = append(c.due, dueWill{c.epoch, c.will})
 	}
 	s.epoch++
-	c.node, c.epoch, c.will = node, s.epoch, nil
+	c.node = node
+	c.epoch = s.epoch
+	c.will = nil
 	if len(will) > 0 {
 		c.will = will
 	}
@@ -158,8 +160,12 @@ const (
 )
 
 func (s *State) move(node string, r *codec.Reader) {
-	id, epoch, from := r.String(), r.Uint(), r.String()
-	what, expiry, last := r.Byte(), r.Uint32(), r.Uint()
+	id := r.String()
+	epoch := r.Uint()
+	from := r.String()
+	what := r.Byte()
+	expiry := r.Uint32()
+	last := r.Uint()
 	tail := (&entryReader{r: r}).entries()
 	c := s.clients[id]
 	if r.Err() != nil || c == nil || c.epoch != epoch || c.node != node || c.owner != from ||
@@ -174,7 +180,9 @@ func (s *State) move(node string, r *codec.Reader) {
 		return
 	}
 	k := s.session(id)
-	k.expiry, k.disconnectedAt, k.claimed = expiry, 0, epoch
+	k.expiry = expiry
+	k.disconnectedAt = 0
+	k.claimed = epoch
 	if what == moveWhole && !s.sharedStore {
 		maps.DeleteFunc(k.entries, func(seq uint64, _ *session.Entry) bool { return seq > last })
 		k.unsent = slices.DeleteFunc(k.unsent, func(seq uint64) bool { return seq > last })
@@ -223,7 +231,10 @@ func (s *State) announce(node, id string) {
 	}
 	if c.node == "" && c.owner == "" {
 		s.epoch++
-		c.node, c.owner, c.epoch, c.movedEpoch = node, node, s.epoch, s.epoch
+		c.node = node
+		c.owner = node
+		c.epoch = s.epoch
+		c.movedEpoch = s.epoch
 	}
 }
 
@@ -248,9 +259,11 @@ func (s *State) changeStore(node string, what byte, generation uint64) {
 	s.sharedStore = true
 	switch {
 	case what == begin && s.restorer == "" && !s.restored:
-		s.restorer, s.epoch = node, max(s.epoch, generation<<generationShift)
+		s.restorer = node
+		s.epoch = max(s.epoch, generation<<generationShift)
 	case what == done && s.restorer == node:
-		s.restorer, s.restored = "", true
+		s.restorer = ""
+		s.restored = true
 	}
 }
 

@@ -54,7 +54,8 @@ func ReadEntry(r *codec.Reader) session.Entry {
 // ReadEntryHead reads what AppendEntryHead wrote.
 func ReadEntryHead(r *codec.Reader) (e session.Entry) {
 	flags := r.Byte()
-	e.QoS, e.State = packets.QoS(flags&3), session.State(flags>>4&3)
+	e.QoS = packets.QoS(flags & 3)
+	e.State = session.State(flags >> 4 & 3)
 	e.Retain, e.Fresh = flags&FlagRetain != 0, flags&flagFresh != 0
 	e.PossiblyDelivered = flags&flagPossiblyDelivered != 0
 	e.Redelivered = flags&flagRedelivered != 0

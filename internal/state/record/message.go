@@ -95,7 +95,8 @@ func ReadMessage(r *codec.Reader) *session.Message {
 		m.SetTimed(true)
 		flags = r.Byte()
 	}
-	m.QoS, m.Retain = packets.QoS(flags&3), flags&FlagRetain != 0
+	m.QoS = packets.QoS(flags & 3)
+	m.Retain = flags&FlagRetain != 0
 	m.SetDurability(flags >> flagDurability & 3)
 	m.ID.Origin = r.Uint()
 	m.ID.Number = r.Uint()

@@ -57,7 +57,8 @@ func (f *Failed) Add(id ID) {
 		f.marks = make(map[ID]Mark)
 	}
 	f.last++
-	f.marks[id], f.list = f.last, append(f.list, entry{id, time.Now()})
+	f.marks[id] = f.last
+	f.list = append(f.list, entry{id, time.Now()})
 	f.some.Store(true)
 	f.forget()
 }

@@ -56,7 +56,8 @@ func TestTooLarge(t *testing.T) {
 func TestQueueFull(t *testing.T) {
 	for _, oldest := range []bool{false, true} {
 		l := roomy()
-		l.QueuedMessages, l.DropOldest = 3, oldest
+		l.QueuedMessages = 3
+		l.DropOldest = oldest
 		d := newDesk(t, l)
 		d.attach(Conn{ReceiveMaximum: 1})
 		for i := range 6 {
@@ -77,7 +78,8 @@ func TestQueueFull(t *testing.T) {
 // taken when it is alone.
 func TestOversizedMessage(t *testing.T) {
 	l := roomy()
-	l.QueuedBytes, l.DropOldest = 1000, true
+	l.QueuedBytes = 1000
+	l.DropOldest = true
 	d := newDesk(t, l)
 	require.True(t, d.push(1, "a"))
 	require.False(t, d.push(1, strings.Repeat("x", 2000)))
@@ -90,7 +92,8 @@ func TestOversizedMessage(t *testing.T) {
 // dropped must not pile up.
 func TestDropOldestForLong(t *testing.T) {
 	l := roomy()
-	l.QueuedMessages, l.DropOldest = 100, true
+	l.QueuedMessages = 100
+	l.DropOldest = true
 	d := newDesk(t, l)
 	d.attach(Conn{ReceiveMaximum: 1})
 	d.push(1, "first")
@@ -117,7 +120,9 @@ func TestQueueThatIsWaitedForHasAHardBound(t *testing.T) {
 		"bytes":    {QueuedMessages: 1000, QueuedBytes: 10 * cost},
 	} {
 		t.Run(name, func(t *testing.T) {
-			l.Wait, l.ReceiveMaximum, l.OutboxBytes = true, 10, 1<<20
+			l.Wait = true
+			l.ReceiveMaximum = 10
+			l.OutboxBytes = 1 << 20
 			d := newDesk(t, l)
 			d.attach(Conn{ReceiveMaximum: 1})
 			for i := range 50 {

@@ -116,9 +116,13 @@ func NewMessage(p *packets.Publish, publisher string, now int64) *Message {
 	} else {
 		text = append(append(append(text, p.TopicName...), publisher...), p.Payload...)
 	}
-	m.TopicName, text = aliasString(text[:len(p.TopicName)]), text[len(p.TopicName):]
-	m.Publisher, m.Payload = aliasString(text[:len(publisher)]), text[len(publisher):]
-	m.QoS, m.Retain, m.arrived = p.QoS, p.Retain, arrivalAt(now)
+	m.TopicName = aliasString(text[:len(p.TopicName)])
+	text = text[len(p.TopicName):]
+	m.Publisher = aliasString(text[:len(publisher)])
+	m.Payload = text[len(publisher):]
+	m.QoS = p.QoS
+	m.Retain = p.Retain
+	m.arrived = arrivalAt(now)
 	m.Properties = ForwardedProperties(&p.Properties)
 	if v, ok := p.Properties.MessageExpiryInterval.Get(); ok {
 		m.Expires = now + int64(v)*second

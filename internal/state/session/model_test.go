@@ -123,7 +123,8 @@ func (m *model) sendQueued(t *rapid.T) {
 			e.dealt = true
 			continue
 		}
-		window, bytes := 0, e.m.Cost()
+		window := 0
+		bytes := e.m.Cost()
 		for _, x := range m.queue {
 			if x.counted {
 				window++
@@ -170,7 +171,9 @@ func (m *model) expectPublish(t *rapid.T, e *modelEntry, p *packets.Publish) {
 		e.id = p.PacketID
 	}
 	require.Equal(t, e.id, p.PacketID)
-	e.state, e.dealt, e.counted = Sent, true, true
+	e.state = Sent
+	e.dealt = true
+	e.counted = true
 }
 
 // peek returns what is in the outbox beyond what was seen, leaving it all there.
@@ -292,7 +295,8 @@ func (m *model) step(t *rapid.T) {
 	case "detach":
 		if m.on {
 			m.desk.detach()
-			m.on, m.outLen = false, 0
+			m.on = false
+			m.outLen = 0
 		}
 	case "attach":
 		m.connect(t)
@@ -379,7 +383,10 @@ func (m *model) connect(t *rapid.T) {
 		m.conn.TopicAliasMaximum = rapid.SampledFrom([]uint16{0, 1, 10}).Draw(t,
 			"topic alias maximum")
 	}
-	m.on, m.outLen, m.aliases, m.v = true, 0, make(map[uint16]string), m.conn.Version
+	m.on = true
+	m.outLen = 0
+	m.aliases = make(map[uint16]string)
+	m.v = m.conn.Version
 	var released []uint16
 	for _, e := range m.queue {
 		e.dealt, e.counted = false, false
@@ -428,7 +435,8 @@ func (m *model) restart() {
 	received := m.s.Unreleased()
 	m.s = New(m.limits, m.log, new(Rings))
 	m.out.Reset()
-	m.on, m.outLen = false, 0
+	m.on = false
+	m.outLen = 0
 	for _, e := range stored {
 		m.s.Resume(e)
 	}

@@ -23,7 +23,8 @@ func TestExpiredMessageThatMayHaveBeenSentIsReleased(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			d := newDesk(t, roomy())
 			m := message("m")
-			m.Expires, d.now = 5, 6
+			m.Expires = 5
+			d.now = 6
 			d.s.Resume(Entry{Msg: m, QoS: tc.qos, Seq: 7, PossiblyDelivered: tc.possiblyDelivered})
 			d.attach(Conn{})
 			require.Zero(t, d.s.Len())

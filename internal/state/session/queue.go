@@ -75,9 +75,12 @@ func (s *Session) OfferBeyond(e *Entry, now int64) (p pace.Pressure, allowed boo
 func (s *Session) pressure(cost int, now int64) (p pace.Pressure, taken bool) {
 	p.Full = true
 	if s.attached {
-		over, bytes, progress := s.over(cost), s.bytes+cost, &s.ensurePacing().progress
+		over := s.over(cost)
+		bytes := s.bytes + cost
+		progress := &s.ensurePacing().progress
 		if delay, waits := progress.Delay(over, now); waits {
-			p.Delay, p.Lags = delay, progress.Lags(now)
+			p.Delay = delay
+			p.Lags = progress.Lags(now)
 			p.Overfull = over > s.limits.QueuedMessages/2 || bytes > s.limits.QueuedBytes/2*3
 			taken = over <= s.limits.QueuedMessages && bytes <= 2*s.limits.QueuedBytes
 		}
@@ -138,7 +141,8 @@ func (s *Session) ExpireDue(now int64) {
 	if s.firstExpiry == 0 || now < max(s.firstExpiry, s.nextSearch) {
 		return
 	}
-	s.firstExpiry, s.nextSearch = 0, now+int64(s.out.n)*searchPause
+	s.firstExpiry = 0
+	s.nextSearch = now + int64(s.out.n)*searchPause
 	for i := s.sent; i < s.out.n; i++ {
 		e := s.out.at(i)
 		switch {
@@ -168,7 +172,10 @@ func (s *Session) push(e *Entry) {
 	s.bytes += e.Msg.Cost()
 	s.expiresAt(e.Msg.Expires)
 	p := s.out.push(e)
-	p.Seq, p.State, p.PacketID, p.counted = s.seq, Queued, 0, 0
+	p.Seq = s.seq
+	p.State = Queued
+	p.PacketID = 0
+	p.counted = 0
 	s.arrives(p)
 	s.log.Enqueued(p)
 }
@@ -211,7 +218,8 @@ func (s *Session) finish(e *Entry, why Why) {
 	}
 	s.live--
 	s.bytes -= cost
-	e.State, e.counted = Done, 0
+	e.State = Done
+	e.counted = 0
 	s.leaves(e)
 	s.log.Ended(e, why)
 	e.Msg, e.SubIDs = nil, nil
@@ -220,7 +228,9 @@ func (s *Session) finish(e *Entry, why Why) {
 func (s *Session) compact() {
 	for s.out.n > 0 && s.out.at(0).State == Done {
 		s.out.pop()
-		s.next, s.sent, s.gap = max(0, s.next-1), max(0, s.sent-1), max(0, s.gap-1)
+		s.next = max(0, s.next-1)
+		s.sent = max(0, s.sent-1)
+		s.gap = max(0, s.gap-1)
 	}
 	if s.sent == 0 {
 		s.scattered = false

@@ -35,7 +35,10 @@ func (s *Session) Reserve(fn func(e *Entry) bool) []Entry {
 		}
 		reserved = append(reserved, *e)
 		s.leaves(e)
-		e.State, e.counted, e.Msg, e.SubIDs = Done, 0, nil, nil
+		e.State = Done
+		e.counted = 0
+		e.Msg = nil
+		e.SubIDs = nil
 	}
 	s.addReserved(reserved)
 	s.compact()
@@ -79,7 +82,9 @@ func (s *Session) ReserveLast() (reserved Entry, ok bool) {
 	reserved = *e
 	s.appendReserved(reserved)
 	s.leaves(e)
-	e.State, e.Msg, e.SubIDs = Done, nil, nil
+	e.State = Done
+	e.Msg = nil
+	e.SubIDs = nil
 	s.compact()
 	return reserved, true
 }

@@ -55,7 +55,8 @@ func (r *ring) pop() {
 	r.n--
 	if r.n == 0 && len(r.buf) > keptRing {
 		r.rings.put(r.buf)
-		r.buf, r.head = nil, 0
+		r.buf = nil
+		r.head = 0
 	}
 }
 
@@ -65,7 +66,8 @@ func (r *ring) resize(size int) {
 	copy(buf[n:], r.buf[:r.head])
 	clear(r.buf)
 	r.rings.put(r.buf)
-	r.buf, r.head = buf, 0
+	r.buf = buf
+	r.head = 0
 }
 
 // replace puts entries in the place of those from position i up to j. It frees memory that the

@@ -156,13 +156,19 @@ func (s *Session) SetLimits(limits *Limits) { s.limits = limits }
 // Attach begins a connection. The caller must call SendQueued after it has put CONNACK into the
 // outbox.
 func (s *Session) Attach(c Conn) {
-	s.activate().conn, s.attached = c, true
+	s.activate().conn = c
+	s.attached = true
 	s.aliases = nil
-	s.next, s.window, s.windowBytes, s.inWindow = 0, 0, 0, 0
-	s.allowedUpTo, s.needsIntercept = 0, false
+	s.next = 0
+	s.window = 0
+	s.windowBytes = 0
+	s.inWindow = 0
+	s.allowedUpTo = 0
+	s.needsIntercept = false
 	s.blocked = false
 	if s.pacing != nil {
-		s.pacing.rate, s.pacing.batches = pace.Rate{}, nil
+		s.pacing.rate = pace.Rate{}
+		s.pacing.batches = nil
 	}
 	for i := range s.out.n {
 		s.out.at(i).counted = 0
@@ -183,7 +189,8 @@ func (s *Session) Released() (ids []uint16) {
 
 // Detach ends the connection.
 func (s *Session) Detach() {
-	s.attached, s.next = false, 0
+	s.attached = false
+	s.next = 0
 	// A Maximum Packet Size stays, so that an operator can learn which messages are too large.
 	if s.live == 0 && s.conn.MaximumPacketSize == 0 {
 		s.activity = &inactive
@@ -249,7 +256,9 @@ func (s *Session) SendQueuedThrough(out *outbox.Buffer, now int64, last uint64) 
 	if p := s.pacing; p != nil && p.batches != nil {
 		p.batches.Observe(p.rate.Total(), s.window, s.blocked, now)
 	}
-	s.needsIntercept, s.locking.wanted, s.blocked = false, false, false
+	s.needsIntercept = false
+	s.locking.wanted = false
+	s.blocked = false
 	defer s.startBatches(now)
 	window := s.windowSize(now)
 	for s.attached {
@@ -311,7 +320,8 @@ func (s *Session) SendQueuedThrough(out *outbox.Buffer, now int64, last uint64) 
 		s.next++
 		s.sent = max(s.sent, s.next)
 		s.window++
-		e.counted, e.State = int32(e.Msg.Cost()), Sent //nolint:gosec // a packet has at most 256 MB
+		e.counted = int32(e.Msg.Cost()) //nolint:gosec // a packet has at most 256 MB
+		e.State = Sent
 		s.windowBytes += int(e.counted)
 		if first {
 			s.log.Sent(e)

@@ -127,7 +127,9 @@ func TestIdentifiersRunOut(t *testing.T) {
 // TestAllIdentifiersInUse holds 65,535 messages in flight at once.
 func TestAllIdentifiersInUse(t *testing.T) {
 	l := roomy()
-	l.QueuedMessages, l.QueuedBytes, l.OutboxBytes = 70_000, 1<<30, 1<<30
+	l.QueuedMessages = 70_000
+	l.QueuedBytes = 1 << 30
+	l.OutboxBytes = 1 << 30
 	d := newDesk(t, l)
 	d.attach(Conn{})
 	for range ids + 10 {
@@ -158,7 +160,8 @@ func TestSameIdentifierAfterCrash(t *testing.T) {
 	var stored []Entry
 	d.s.Entries(func(e *Entry) {
 		e2 := *e
-		e2.State, e2.PacketID = Queued, 0
+		e2.State = Queued
+		e2.PacketID = 0
 		stored = append(stored, e2)
 	})
 	before := d.sent()

@@ -72,7 +72,8 @@ func (s *Session) WantsPage(now int64) bool {
 	if s.paged == nil || !s.attached {
 		return false
 	}
-	half, bytes := s.PageSize(now).Len/2, 0
+	half := s.PageSize(now).Len / 2
+	bytes := 0
 	for i := s.next; i < s.out.n && s.out.at(i).Seq < s.paged.From; i++ {
 		if e := s.out.at(i); e.State != Done {
 			bytes += e.Msg.Cost()
@@ -106,7 +107,8 @@ func (s *Session) PageOut(m Mark, now int64, keepLockable bool) bool {
 	if s.holes != m.holes || s.Reserved() > 0 {
 		return false
 	}
-	first, end := max(s.sent, s.next), s.after(m.last)
+	first := max(s.sent, s.next)
+	end := s.after(m.last)
 	if s.attached {
 		limit := end
 		if s.paged != nil {
@@ -167,7 +169,8 @@ func (s *Session) addPaged(e *Entry, cost int) {
 // Add counts an entry that leaves memory.
 func (p *Paged) Add(e *Entry, cost int) {
 	if p.From == 0 || e.Seq <= p.From {
-		p.From, p.ArrivedAt = e.Seq, e.Msg.ArrivedAt()
+		p.From = e.Seq
+		p.ArrivedAt = e.Msg.ArrivedAt()
 	}
 	p.Through = max(p.Through, e.Seq)
 	p.count(e, 1, cost)
@@ -203,7 +206,8 @@ func (e *Entry) awaitsRelease() bool { return e.QoS == 2 && e.PossiblyDelivered 
 // ResumeRange is Resume for all unsent entries that stay in the log. It may be called before or
 // after the calls of Resume. The session keeps p.
 func (s *Session) ResumeRange(p *Paged) {
-	s.seq, s.paged = max(s.seq, p.Through), p
+	s.seq = max(s.seq, p.Through)
+	s.paged = p
 	s.live += p.Len
 	s.bytes += p.Bytes
 }
@@ -211,7 +215,8 @@ func (s *Session) ResumeRange(p *Paged) {
 // PageIn returns entries to memory: all that the log has from Paged.From through a number, in
 // order. After the last page, it returns how many entries were missing in the log.
 func (s *Session) PageIn(entries []Entry, through uint64) (missing int) {
-	p, at := s.paged, s.after(s.paged.Through)
+	p := s.paged
+	at := s.after(s.paged.Through)
 	s.out.replace(at, at, entries)
 	for i := range entries {
 		e := &entries[i]
@@ -229,12 +234,15 @@ func (s *Session) SkipPaged(through uint64, first *Entry) (missing int) {
 	p := s.paged
 	p.From = through + 1
 	if first != nil {
-		p.From, p.ArrivedAt = first.Seq, first.Msg.ArrivedAt()
+		p.From = first.Seq
+		p.ArrivedAt = first.Msg.ArrivedAt()
 	}
 	if p.From <= p.Through {
 		return 0
 	}
-	s.live, s.bytes, s.paged = s.live-p.Len, s.bytes-p.Bytes, nil
+	s.live = s.live - p.Len
+	s.bytes = s.bytes - p.Bytes
+	s.paged = nil
 	return p.Len
 }
 

@@ -56,7 +56,8 @@ func (w *Write) Check() error {
 	if err := CheckName(w.Table); err != nil {
 		return err
 	}
-	size, seen := 0, make(map[string]struct{}, min(len(w.Changes), MaxChanges))
+	size := 0
+	seen := make(map[string]struct{}, min(len(w.Changes), MaxChanges))
 	for _, c := range w.Changes {
 		var problem string
 		size += len(c.Key) + len(c.Value)
@@ -100,7 +101,8 @@ func readWrite(r *codec.Reader) *Write {
 	w := &Write{Table: r.String(), Limit: int64(r.Uint()), NoRoom: r.Bool()}
 	for range r.Count() {
 		c := Change{Key: r.String(), Version: r.Uint()}
-		deletes, value := r.Bool(), r.Bytes()
+		deletes := r.Bool()
+		value := r.Bytes()
 		if !deletes {
 			c.Value = append([]byte{}, value...)
 		}

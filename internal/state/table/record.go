@@ -51,7 +51,9 @@ func (r Record) Append(b []byte) []byte {
 
 // ReadRecord reads what Append has appended.
 func ReadRecord(r *codec.Reader) Record {
-	version, key, value := r.Uint(), r.String(), r.Bytes()
+	version := r.Uint()
+	key := r.String()
+	value := r.Bytes()
 	if version == 0 || !strings.Contains(key, "/") {
 		r.Fail()
 	}

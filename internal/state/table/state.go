@@ -73,7 +73,9 @@ func (s *State) Restore(r Record) {
 func (s *State) Replace(other *State) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.records, s.lens, s.bytes = other.records, other.lens, other.bytes
+	s.records = other.records
+	s.lens = other.lens
+	s.bytes = other.bytes
 	s.allChanged()
 }
 

@@ -12,7 +12,8 @@ import (
 
 func filled(t *testing.T, o Options) (f *File, path string) {
 	t.Helper()
-	path, o.NoSync = filepath.Join(t.TempDir(), "db"), true
+	path = filepath.Join(t.TempDir(), "db")
+	o.NoSync = true
 	f, err := Open(path, o)
 	require.NoError(t, err)
 	for i := range 100 {

@@ -35,13 +35,15 @@ func SpaceName(space string) []byte {
 
 // put stores a value. The key may have any length.
 func put(space *bbolt.Bucket, key, value []byte) error {
-	whole, b := key, space
+	whole := key
+	b := space
 	for len(key) >= chunk {
 		inner, err := b.CreateBucketIfNotExists(key[:chunk])
 		if err != nil {
 			return err
 		}
-		b, key = inner, rest(key)
+		b = inner
+		key = rest(key)
 	}
 	sum := entrySum(whole, value)
 	if old := b.Get(key); old != nil {
@@ -94,14 +96,16 @@ func rest(key []byte) []byte {
 // walk calls fn for the entries of a Space from a key on, until fn returns false.
 func walk(bucket *bbolt.Bucket, from []byte, fn func(key, value []byte) bool) error {
 	var damage error
-	least, first := bytes.Clone(from), true
+	least := bytes.Clone(from)
+	first := true
 	_, err := walkBelow(bucket, nil, from, func(key, value []byte) bool {
 		// Without this check, the Scan of a damaged file might never end.
 		if order := bytes.Compare(key, least); order < 0 || order == 0 && !first {
 			damage = fmt.Errorf("%w: keys are not in order", ErrDamaged)
 			return false
 		}
-		least, first = append(least[:0], key...), false
+		least = append(least[:0], key...)
+		first = false
 		return fn(key, value)
 	})
 	return errors.Join(err, damage)

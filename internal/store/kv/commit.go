@@ -82,7 +82,8 @@ func (w *Writer) take() []unit {
 		bytes += w.units[n].bytes
 		n++
 	}
-	w.committing, w.began = n, time.Now()
+	w.committing = n
+	w.began = time.Now()
 	return w.units[:n:n]
 }
 
@@ -150,7 +151,9 @@ func (w *Writer) committed(units []unit) (done []waiter, upTo uint64) {
 	w.mu.Lock()
 	defer func() { tell() }()
 	defer w.mu.Unlock()
-	w.committing, w.compact, w.completing = 0, 0, true
+	w.committing = 0
+	w.compact = 0
+	w.completing = true
 	if len(units) > 0 {
 		if time.Since(w.began) < w.timeout/4 {
 			w.chunk = min(2*w.chunk, w.maxChunk)
@@ -174,7 +177,8 @@ func (w *Writer) committed(units []unit) (done []waiter, upTo uint64) {
 	for n < len(w.waiters) && w.waiters[n].upTo <= upTo {
 		n++
 	}
-	done, w.waiters = w.waiters[:n:n], w.waiters[n:]
+	done = w.waiters[:n:n]
+	w.waiters = w.waiters[n:]
 	return done, upTo
 }
 
@@ -268,7 +272,9 @@ func compacted(units []unit) []unit {
 		switch c := u.fence.Compare(m.fence); {
 		case c < 0: // obsolete: from before the session left this node and came back
 		case c > 0:
-			m.fence, m.ops, m.dedupRecord = u.fence, u.ops, nil
+			m.fence = u.fence
+			m.ops = u.ops
+			m.dedupRecord = nil
 		default:
 			m.ops = append(m.ops[:len(m.ops):len(m.ops)], u.ops...)
 		}

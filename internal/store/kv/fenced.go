@@ -59,7 +59,8 @@ func NewFencedWriter(s FencedStorage, log *slog.Logger,
 	w := &FencedWriter{store: s, stale: stale, proposeDedup: proposeDedup}
 	w.init(log, FailureTimeout, FailureTimeout, maxSharedCommitBytes)
 	w.teller, _ = s.(FullTeller)
-	w.put, w.afterCommit = w.putFenced, func(wait *ack.Pending) {
+	w.put = w.putFenced
+	w.afterCommit = func(wait *ack.Pending) {
 		w.awaitStaleChecks(nil, wait)
 		w.awaitDedupRecords(nil, wait)
 	}
@@ -86,7 +87,8 @@ func (w *FencedWriter) Write(space string, fence Fence, dedupRecord []byte, ops 
 	}
 	first := len(w.units) == w.committing
 	w.add(u)
-	number, wake := w.last, w.mustWake(first)
+	number := w.last
+	wake := w.mustWake(first)
 	w.mu.Unlock()
 	if wake {
 		w.signal()

@@ -34,7 +34,8 @@ func TestStoreWaitsForDedupRecords(t *testing.T) {
 	var recorded [][]byte
 	w.proposeDedup = func(records [][]byte, wait *ack.Pending) {
 		wait.Add()
-		committed, recorded = append(committed, wait), append(recorded, records...)
+		committed = append(committed, wait)
+		recorded = append(recorded, records...)
 	}
 	w.stale = func(_ []StaleSpace, done func(packets.ReasonCode)) { done(packets.Success) }
 	results := make(chan packets.ReasonCode, 3)
@@ -132,7 +133,8 @@ func TestJournalIsStoredOverASlowLink(t *testing.T) {
 		defer cancel()
 		time.Sleep(40 * FailureTimeout)
 		w.mu.Lock()
-		left, fails := w.bytes, w.health.fails()
+		left := w.bytes
+		fails := w.health.fails()
 		w.mu.Unlock()
 		require.Zero(t, left)
 		require.False(t, fails)

@@ -114,9 +114,13 @@ func (h *health) works() (tell func()) {
 		return func() {}
 	}
 	h.stop()
-	lasted, tries, refused := time.Since(h.since).Round(time.Millisecond), h.tries,
-		h.refused.Swap(0)
-	h.since, h.recovered, h.tries, h.advice = time.Time{}, time.Now(), 0, ""
+	lasted := time.Since(h.since).Round(time.Millisecond)
+	tries := h.tries
+	refused := h.refused.Swap(0)
+	h.since = time.Time{}
+	h.recovered = time.Now()
+	h.tries = 0
+	h.advice = ""
 	h.phase.Store(uint32(Healthy))
 	return func() {
 		h.log.Info("the store works again", "failed_for", lasted, "tries", tries,

@@ -135,7 +135,8 @@ func (w *SharedWriter) laneNamed(shard string) *lane {
 	like := w.first
 	writer := NewFencedWriter(like.store, like.log.With("shard", shard), like.stale,
 		like.proposeDedup)
-	writer.CommitTime, writer.teller = like.CommitTime, shardTeller{w.shards, shard}
+	writer.CommitTime = like.CommitTime
+	writer.teller = shardTeller{w.shards, shard}
 	writer.SetDelay(shardDelay)
 	l := w.addLane(shard, writer)
 	ctx, stop := context.WithCancel(w.life)
@@ -175,7 +176,8 @@ func (w *SharedWriter) pin(space string, l *lane, number uint64) {
 	p := w.pins[space]
 	if p == nil || p.lane != l {
 		p = &pin{space: space, lane: l}
-		w.pins[space], l.pinned = p, append(l.pinned, p)
+		w.pins[space] = p
+		l.pinned = append(l.pinned, p)
 	}
 	p.last = number
 }
@@ -254,10 +256,13 @@ func (w *Writer) takeAway(leaves func(space string) bool) (units []unit, waiters
 		if !leaves(u.space) {
 			return false
 		}
-		units, w.bytes = append(units, u), w.bytes-u.bytes
+		units = append(units, u)
+		w.bytes = w.bytes - u.bytes
 		return true
 	})
-	waiters, w.waiters, tell = w.waiters, nil, func() {}
+	waiters = w.waiters
+	w.waiters = nil
+	tell = func() {}
 	if len(w.units) == 0 {
 		tell = w.health.works()
 	}

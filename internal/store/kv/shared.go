@@ -146,7 +146,8 @@ func (w *SharedWriter) Enqueue(a *ack.Pending, wait Wait) {
 
 // enqueue is Enqueue without Wait.Sync. The caller holds mu.
 func (w *SharedWriter) enqueue(a *ack.Pending, wait Wait) {
-	last, busy := w.first, w.busyLanes(make([]*lane, 0, fewLanes), wait.Spaces)
+	last := w.first
+	busy := w.busyLanes(make([]*lane, 0, fewLanes), wait.Spaces)
 	for i, l := range busy {
 		last = l
 		if i < len(busy)-1 {

@@ -148,7 +148,10 @@ func releaseOps(ops []Op) {
 func (w *Writer) init(log *slog.Logger, limit, failureTimeout time.Duration, maxChunk int) {
 	w.chunk, w.maxChunk = maxChunk, maxChunk
 	w.storeRoom.Store(math.MaxInt64)
-	w.log, w.timeout, w.wake, w.mustWait = log, limit, make(chan struct{}, 1), func() bool {
+	w.log = log
+	w.timeout = limit
+	w.wake = make(chan struct{}, 1)
+	w.mustWait = func() bool {
 		return false
 	}
 	w.health.log, w.health.timeout = log, failureTimeout
@@ -411,7 +414,8 @@ func (w *Writer) awaitGroups() {
 		return
 	}
 	none := make(chan struct{})
-	w.groups.cut, w.groups.none = make(chan struct{}), none
+	w.groups.cut = make(chan struct{})
+	w.groups.none = none
 	w.mu.Unlock()
 	limit := time.NewTimer(groupTimeout)
 	defer limit.Stop()

@@ -44,8 +44,10 @@ func TestFormat(t *testing.T) {
 		})[0])
 		sample("in doubt", InDoubtOp("s", 300))
 
-		store, long := &mapStore{spaces: map[string]map[string][]byte{}}, *m
-		long.ID.Number, long.Payload = 10, make([]byte, ShareFrom)
+		store := &mapStore{spaces: map[string]map[string][]byte{}}
+		long := *m
+		long.ID.Number = 10
+		long.Payload = make([]byte, ShareFrom)
 		runs, _, err := OpenRuns(t.Context(), store)
 		require.NoError(t, err)
 		require.NoError(t, runs.Write(t.Context(), []fsm.Stretch{{Run: 301, Before: 302, Entries: []session.Entry{

@@ -33,7 +33,8 @@ func (p *Pace) Add(entries int) (stored func()) {
 	if p.entries < paceEntries || p.stored != nil {
 		return nil
 	}
-	p.entries, p.stored = 0, make(chan struct{})
+	p.entries = 0
+	p.stored = make(chan struct{})
 	return func() {
 		p.mu.Lock()
 		defer p.mu.Unlock()

@@ -33,7 +33,8 @@ func (p *Page) IsFull(entries, cost int) bool {
 // It leaves out an entry whose body is missing.
 func Read(ctx context.Context, store kv.Storage, p Page,
 ) (entries []session.Entry, through uint64, err error) {
-	through, size := p.Through, 0
+	through = p.Through
+	size := 0
 	err = store.Scan(ctx, p.Space, entryKey(p.From), func(key, value []byte) error {
 		if len(key) != 9 || key[0] != 'q' || binary.BigEndian.Uint64(key[1:]) > p.Through {
 			return errEnough
@@ -47,7 +48,8 @@ func Read(ctx context.Context, store kv.Storage, p Page,
 			inDoubt = p.GroupInDoubt
 		}
 		e.PossiblyDelivered = e.PossiblyDelivered || e.Seq <= inDoubt
-		entries, size = append(entries, e), size+e.Msg.Cost()+missing
+		entries = append(entries, e)
+		size = size + e.Msg.Cost() + missing
 		if p.IsFull(len(entries), size) {
 			through = e.Seq
 			return errEnough

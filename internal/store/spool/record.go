@@ -28,9 +28,11 @@ func EntryOp(space string, e *session.Entry) kv.Op {
 
 // appendEntry returns a new slice with prefix and the record of an entry.
 func appendEntry(prefix []byte, e *session.Entry) []byte {
-	m, shared := *e.Msg, 0
+	m := *e.Msg
+	shared := 0
 	if e.SharesBody {
-		shared, m.Payload = len(m.Payload), nil
+		shared = len(m.Payload)
+		m.Payload = nil
 	}
 	b := make([]byte, 0, 64+len(m.TopicName)+len(m.Publisher)+len(m.Payload))
 	b = append(b, prefix...)

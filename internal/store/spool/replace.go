@@ -27,17 +27,22 @@ func Replace(space string, paged *session.Paged, sameThrough uint64, ops []kv.Op
 	var done, last uint64 // the last entry of commits, and of part
 	size := 0
 	for _, op := range ops {
-		kind, seq := op.Key[0], uint64(0)
+		kind := op.Key[0]
+		seq := uint64(0)
 		if (kind == 'q' || kind == 'p') && op.Value != nil {
 			seq = binary.BigEndian.Uint64(op.Key[1:])
 		}
 		early := seq != 0 && seq <= sameThrough
 		if early && kind == 'q' && size >= partBytes {
 			deletions := deleteRange(space, entryKey(done+1), entryKey(last+1), paged)
-			commits, part, size, done = append(commits, append(deletions, part...)), nil, 0, last
+			commits = append(commits, append(deletions, part...))
+			part = nil
+			size = 0
+			done = last
 		}
 		if early {
-			part, last = append(part, op), seq
+			part = append(part, op)
+			last = seq
 			size += recordBytes + len(op.Value) + len(op.Body)
 		}
 		if !early || kind == 'p' { // the last commit deletes all states

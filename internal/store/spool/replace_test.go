@@ -28,7 +28,8 @@ func (a ages) commit(ops []kv.Op) {
 
 func TestReplaceLosesNoEntryBetweenItsCommits(t *testing.T) {
 	const entries = 30
-	body, most := make([]byte, partBytes/3), 0
+	body := make([]byte, partBytes/3)
+	most := 0
 	for seed := range uint64(300) {
 		r := rand.New(rand.NewPCG(seed, 0))
 		same, sent := r.Uint64N(entries), r.Uint64N(8)
@@ -37,7 +38,8 @@ func TestReplaceLosesNoEntryBetweenItsCommits(t *testing.T) {
 		if seed%2 == 0 {
 			paged = &session.Paged{From: from, Through: from + r.Uint64N(5)}
 		}
-		have, want := ages{"m": "old", "r1": "old", "s1": "old"}, make(ages)
+		have := ages{"m": "old", "r1": "old", "s1": "old"}
+		want := make(ages)
 		var ops []kv.Op
 		put := func(key []byte) {
 			ops = append(ops, kv.Op{Key: key, Value: []byte{1}, Body: body})
@@ -46,7 +48,8 @@ func TestReplaceLosesNoEntryBetweenItsCommits(t *testing.T) {
 		put([]byte("m"))
 		put([]byte("s2"))
 		for seq := uint64(1); seq <= entries; seq++ {
-			key, state := entryKey(seq), binary.BigEndian.AppendUint64([]byte{'p'}, seq)
+			key := entryKey(seq)
+			state := binary.BigEndian.AppendUint64([]byte{'p'}, seq)
 			have[string(key)] = "old"
 			if seq <= sent {
 				have[string(state)] = "old"

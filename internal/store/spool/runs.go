@@ -82,8 +82,10 @@ func (r *Runs) Write(ctx context.Context, list []fsm.Stretch) error {
 		}
 	}
 	var ops []kv.Op
-	lastRun, sums := r.lastRun, make(map[*session.Message]uint32)
-	added, bodies := make(map[string]int64), make(map[string][]byte)
+	lastRun := r.lastRun
+	sums := make(map[*session.Message]uint32)
+	added := make(map[string]int64)
+	bodies := make(map[string][]byte)
 	for _, st := range list {
 		lastRun = max(lastRun, st.Run)
 		for _, e := range st.Entries {
@@ -95,7 +97,8 @@ func (r *Runs) Write(ctx context.Context, list []fsm.Stretch) error {
 					sums[e.Msg] = sum
 				}
 				key := string(sharedKey(e.Msg.ID, sum))
-				added[key], bodies[key] = added[key]+1, e.Msg.Payload
+				added[key] = added[key] + 1
+				bodies[key] = e.Msg.Payload
 			}
 			var head [2 * binary.MaxVarintLen64]byte
 			value := appendEntry(
@@ -143,14 +146,16 @@ type runRecord struct {
 // readRunRecord decodes a value, to which the result refers.
 func readRunRecord(value []byte) (rec runRecord, err error) {
 	r := codec.NewReader(value)
-	distance, sum := r.Uint(), r.Uint32()
+	distance := r.Uint()
+	sum := r.Uint32()
 	rec.Entry, _, err = ReadEntry(r.Rest())
 	if err != nil {
 		return rec, err
 	}
 	rec.before = rec.Seq - distance
 	if rec.SharesBody {
-		rec.shared, rec.SharesBody = sharedKey(rec.Msg.ID, sum), false
+		rec.shared = sharedKey(rec.Msg.ID, sum)
+		rec.SharesBody = false
 	}
 	return rec, nil
 }
@@ -207,7 +212,8 @@ func (r *Runs) readStep(ctx context.Context, run uint64, within fsm.Range, n int
 		if err != nil {
 			return err
 		}
-		records, size = append(records, rec), size+len(value)
+		records = append(records, rec)
+		size = size + len(value)
 		if len(records) == n || size >= maxStepBytes || rec.Seq >= within.Through {
 			return errEnough
 		}
@@ -301,7 +307,8 @@ func (s *Sweep) skipNeeded() bool {
 		case run.ID > s.id || run.ID == s.id && run.From > s.seq:
 			return false
 		case run.ID == s.id && run.Through == math.MaxUint64:
-			s.id, s.seq = s.id+1, 0
+			s.id = s.id + 1
+			s.seq = 0
 			return true
 		case run.ID == s.id && run.Through >= s.seq:
 			s.seq = run.Through + 1

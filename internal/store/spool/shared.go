@@ -15,10 +15,12 @@ import (
 // EntryOpWithBody is EntryOp for such a store. The payload, with which the record ends, is Op.Body.
 func EntryOpWithBody(space string, e *session.Entry) kv.Op {
 	head, m := *e, *e.Msg
-	head.Msg, m.Payload = &m, nil
+	head.Msg = &m
+	m.Payload = nil
 	op := EntryOp(space, &head)
 	size := len(op.Value) - 1 // the place of the payload's size
-	op.Value, op.Body = codec.AppendUint(op.Value[:size], uint64(len(e.Msg.Payload))), e.Msg.Payload
+	op.Value = codec.AppendUint(op.Value[:size], uint64(len(e.Msg.Payload)))
+	op.Body = e.Msg.Payload
 	return op
 }
 

@@ -43,7 +43,9 @@ func (s *Summary) Update(space string, paged *session.Paged) []kv.Op {
 	if paged.Len < s.stored.Len+summaryEntries && paged.Bytes < s.stored.Bytes+summaryBytes {
 		return nil
 	}
-	s.from, s.through, s.stored = paged.From, paged.Through, paged.Size
+	s.from = paged.From
+	s.through = paged.Through
+	s.stored = paged.Size
 	value := record.AppendPaged(codec.AppendBool(record.New(), s.SharesBodies), paged)
 	return []kv.Op{{Space: space, Key: SummaryKey, Value: value}}
 }
@@ -61,7 +63,9 @@ func (s *Summary) Delete(space string) kv.Op {
 func (s *Summary) Read(r *codec.Reader) *session.Paged {
 	s.SharesBodies = r.Bool()
 	paged := record.ReadPaged(r)
-	s.from, s.through, s.stored = paged.From, paged.Through, paged.Size
+	s.from = paged.From
+	s.through = paged.Through
+	s.stored = paged.Size
 	return &paged
 }
 

@@ -190,7 +190,8 @@ func (w *Writer) round() {
 	}
 	var list []fsm.Stretch
 	var err error
-	size, counted := 0, make(map[*session.Message]struct{})
+	size := 0
+	counted := make(map[*session.Message]struct{})
 	flush := func() {
 		if err == nil && len(list) > 0 {
 			err = w.runs.Write(w.ctx, list)
@@ -198,7 +199,8 @@ func (w *Writer) round() {
 			w.countWritten(int64(size))
 		}
 		state.Spooled(list, err == nil)
-		list, size = nil, 0
+		list = nil
+		size = 0
 		clear(counted)
 	}
 	for id, seen := range state.TakeWaiting() {
@@ -211,7 +213,8 @@ func (w *Writer) round() {
 			if _, again := counted[e.Msg]; again && len(e.Msg.Payload) >= ShareFrom {
 				size -= len(e.Msg.Payload)
 			}
-			size, counted[e.Msg] = size+e.Msg.Cost(), struct{}{}
+			size = size + e.Msg.Cost()
+			counted[e.Msg] = struct{}{}
 		}
 		if size >= commitBytes {
 			flush()
@@ -267,16 +270,21 @@ func (w *Writer) BeforeSnapshot() {
 	}
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	w.taken, w.released, w.start.taken = s, released, w.start.old
+	w.taken = s
+	w.released = released
+	w.start.taken = w.start.old
 }
 
 // SnapshotStored is called when the last snapshot is on the disk, and replaces the earlier ones.
 func (w *Writer) SnapshotStored() {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	w.start.old, w.start.taken = w.start.old-w.start.taken, 0
+	w.start.old = w.start.old - w.start.taken
+	w.start.taken = 0
 	if w.taken != nil {
-		w.sweep, w.taken, w.reclaimed = w.taken, nil, w.released
+		w.sweep = w.taken
+		w.taken = nil
+		w.reclaimed = w.released
 		syncx.Notify(w.wake)
 	}
 }
@@ -304,7 +312,8 @@ func (w *Writer) BeforeRestore(snapshot *bufio.Reader) {
 	})
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	w.taken, w.reclaimed = nil, -1
+	w.taken = nil
+	w.reclaimed = -1
 }
 
 // ExpandSnapshot is fsm.ExpandSnapshot. write is nil if the snapshot names no runs, and otherwise

@@ -186,13 +186,15 @@ func (x *twins) change() {
 	case n < 14:
 		c.Ended = []uint64{anywhere(), anywhere()}
 	case n < 15:
-		c.Sent, c.Odd = queue[front()].Seq, []session.Entry{{Seq: queue[front()].Seq}}
+		c.Sent = queue[front()].Seq
+		c.Odd = []session.Entry{{Seq: queue[front()].Seq}}
 	case n < 17:
 		c.Meta = &fsm.Meta{Expiry: 9, DisconnectedAt: x.rng.Int64N(2)}
 	case n < 18:
 		from := front()
 		to := len(queue) - 1 - x.rng.IntN(min(4, len(queue)-from))
-		c.Forget, c.Keep = true, fsm.Range{From: queue[from].Seq, Through: queue[to].Seq}
+		c.Forget = true
+		c.Keep = fsm.Range{From: queue[from].Seq, Through: queue[to].Seq}
 		c.Entries = slices.Concat(queue[:from], queue[to+1:])
 		defer func() { require.Equal(x.t, queue, queueOf(x.t, x.plain, id)) }()
 	case n < 19:
@@ -213,7 +215,8 @@ func (x *twins) takeSnapshot() {
 	var b bytes.Buffer
 	x.w.BeforeSnapshot()
 	require.NoError(x.t, x.state.Snapshot(nil)(&b))
-	x.snapshot, x.log = b.Bytes(), nil
+	x.snapshot = b.Bytes()
+	x.log = nil
 	x.w.SnapshotStored()
 }
 
@@ -330,7 +333,8 @@ func TestEveryMissingRecordIsNoticed(t *testing.T) {
 		require.NotEmpty(t, records)
 		for key, value := range maps.Clone(records) {
 			delete(records, key)
-			x.snapshot, x.damage = local, nil
+			x.snapshot = local
+			x.damage = nil
 			x.restart()
 			require.ErrorIs(t, x.expand(), fsm.ErrSpool)
 			require.ErrorContains(t, x.damage, "missing")

@@ -88,8 +88,8 @@ func receiveMaximumOut(c *context) {
 		pub.Publish(1, "t", strconv.Itoa(i))
 	}
 	for i := 0; i < 8; i += 2 {
-		first, second := sub.ExpectPublish("t", strconv.Itoa(i)),
-			sub.ExpectPublish("t", strconv.Itoa(i+1))
+		first := sub.ExpectPublish("t", strconv.Itoa(i))
+		second := sub.ExpectPublish("t", strconv.Itoa(i+1))
 		sub.ExpectQuiet()
 		sub.Send(&packets.PubAck{PacketID: second.PacketID}) // in any order
 		sub.Send(&packets.PubAck{PacketID: first.PacketID})

@@ -113,7 +113,8 @@ func reservedFlags(c *context) {
 			dup := false
 			switch t {
 			case packets.TypePubRel, packets.TypeSubscribe, packets.TypeUnsubscribe:
-				want, dup = 2, v == packets.V31 // which has a DUP flag there
+				want = 2
+				dup = v == packets.V31 // which has a DUP flag there
 			}
 			for flags := range byte(16) {
 				if flags == want || dup && flags == want|8 {

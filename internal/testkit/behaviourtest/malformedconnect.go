@@ -32,7 +32,8 @@ func malformedConnectText(c *context) {
 
 func malformedConnect(c *context) {
 	h := newHostile(c)
-	m, id := packets.MalformedPacket, text("c")
+	m := packets.MalformedPacket
+	id := text("c")
 	for _, v := range versions {
 		if v > packets.V31 { // which does not say what the flag must be
 			h.refusedConnect(v, "the reserved flag", rawConnect(v, 0x03, "", id), m,

@@ -87,7 +87,8 @@ func sizeOfSubAck(c *context) {
 			sub.Subscriptions = append(sub.Subscriptions, packets.Subscription{TopicFilter: filter})
 			unsub.TopicFilters = append(unsub.TopicFilters, filter)
 		}
-		sub.PacketID, unsub.PacketID = 1, 2
+		sub.PacketID = 1
+		unsub.PacketID = 2
 		if unsubscribe {
 			cl.Send(&unsub)
 		} else {

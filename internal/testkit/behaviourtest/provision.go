@@ -38,7 +38,10 @@ func withUsers() []shoal.Option { return []shoal.Option{shoal.WithAuthenticator(
 func deletedUser(c *context) {
 	pub := c.v5(2, "pub")
 	for i := range 8 {
-		id, node, connected, clean := string(rune('a'+i)), i&1, i&2 != 0, i&4 != 0
+		id := string(rune('a' + i))
+		node := i & 1
+		connected := i&2 != 0
+		clean := i&4 != 0
 		old, _ := c.with(0, as("deleted", persistent(id, true)))
 		old.Subscribe(1, "secret/"+id)
 		if !connected {

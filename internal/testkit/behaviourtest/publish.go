@@ -265,7 +265,8 @@ func propertiesTravel(c *context) {
 			{Key: "", Value: ""},
 		},
 	}
-	sub, old := c.v5(1, "sub"), c.connect(2, packets.V311, "old")
+	sub := c.v5(1, "sub")
+	old := c.connect(2, packets.V311, "old")
 	sub.Subscribe(2, "t")
 	old.Subscribe(2, "t")
 	pub := c.v5(0, "pub")

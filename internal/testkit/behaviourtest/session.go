@@ -225,9 +225,11 @@ func sessionEnds(c *context) {
 			cl.Subscribe(1, "t")
 			leave(cl)
 			cl.Close()
-			after, want := 9900*time.Millisecond, packets.Success
+			after := 9900 * time.Millisecond
+			want := packets.Success
 			if late {
-				after, want = 10900*time.Millisecond, packets.NoMatchingSubscribers
+				after = 10900 * time.Millisecond
+				want = packets.NoMatchingSubscribers
 			}
 			c.pass(after)
 			c.code(want, pub.Publish(1, "t", "m"))

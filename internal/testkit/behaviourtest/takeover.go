@@ -132,7 +132,8 @@ func takeoverFlow(c *context) {
 				continue
 			}
 			require.Greater(c, i, last, "out of order")
-			seen[i], last = true, i
+			seen[i] = true
+			last = i
 			if len(seen) == n {
 				break
 			}

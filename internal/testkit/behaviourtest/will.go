@@ -252,7 +252,8 @@ func willEveryEnd(c *context) {
 		}, 10},
 	} {
 		p := withWill("c", 10, 100)
-		p.Will.Payload, p.KeepAlive = []byte(tc.name), 20
+		p.Will.Payload = []byte(tc.name)
+		p.KeepAlive = 20
 		cl, _ := c.with(i, p)
 		tc.end(cl)
 		began := time.Now()
@@ -268,7 +269,8 @@ func willCancelled(c *context) {
 	cl.Close()
 	c.pass(5 * time.Second)
 	p := withWill("c", 10, 100)
-	p.CleanStart, p.Will = false, nil
+	p.CleanStart = false
+	p.Will = nil
 	_, ack := c.with(2, p)
 	require.True(c, ack.SessionPresent)
 	sub.ExpectNothing(30 * time.Second)
@@ -366,7 +368,8 @@ func willOfConnection(c *context) {
 	cl, _ := c.with(0, withWill("c", 0, 100))
 	cl.Disconnect()
 	p := withWill("c", 0, 100)
-	p.CleanStart, p.Will = false, nil
+	p.CleanStart = false
+	p.Will = nil
 	fresh, ack := c.with(1, p)
 	require.True(c, ack.SessionPresent)
 	fresh.Close() // this connection has none

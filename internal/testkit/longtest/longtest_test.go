@@ -10,7 +10,8 @@ import (
 func TestEachTestIsInOneShare(t *testing.T) {
 	used := make(map[int]bool)
 	for i := range 40 {
-		name, in := fmt.Sprint("Test", i), 0
+		name := fmt.Sprint("Test", i)
+		in := 0
 		for share := 1; share <= 4; share++ {
 			value := fmt.Sprint(share, "/4")
 			long, err := selects(value, name)

@@ -31,7 +31,8 @@ func (l *Link) Write(b []byte) (int, error) {
 // writes them to Conn.
 func (l *Link) Collect(write func()) []byte {
 	l.mu.Lock()
-	l.holding, l.held = true, nil
+	l.holding = true
+	l.held = nil
 	l.mu.Unlock()
 	write()
 	l.mu.Lock()

@@ -17,7 +17,9 @@ func (b *Binary) Output(t testing.TB, stdin string,
 	t.Helper()
 	var out, errs strings.Builder
 	cmd := exec.CommandContext(t.Context(), b.Path(t), args...)
-	cmd.Stdin, cmd.Stdout, cmd.Stderr = strings.NewReader(stdin), &out, &errs
+	cmd.Stdin = strings.NewReader(stdin)
+	cmd.Stdout = &out
+	cmd.Stderr = &errs
 	if err := cmd.Run(); err != nil {
 		require.ErrorAs(t, err, new(*exec.ExitError))
 	}
@@ -29,7 +31,8 @@ func (b *Binary) StartIn(t testing.TB, dir string, env []string, args ...string)
 	t.Helper()
 	return b.StartBy(t, func(path string, args ...string) *exec.Cmd {
 		cmd := exec.Command(path, args...)
-		cmd.Dir, cmd.Env = dir, append(os.Environ(), env...)
+		cmd.Dir = dir
+		cmd.Env = append(os.Environ(), env...)
 		return cmd
 	}, args...)
 }

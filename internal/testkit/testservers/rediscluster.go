@@ -62,7 +62,8 @@ func (c *Shards) startNode() *Server {
 		name = Tool(c.t, "valkey-server")
 	}
 	s := newServer(c.t, name)
-	s.host, s.bus = c.Host, testports.Reserve(c.t, 1)[0]
+	s.host = c.Host
+	s.bus = testports.Reserve(c.t, 1)[0]
 	c.Servers = append(c.Servers, s)
 	return startRedis(c.t, s, append([]string{
 		"--cluster-enabled", "yes", "--cluster-port", strconv.Itoa(s.bus),

@@ -125,7 +125,8 @@ func (s *Server) start() error {
 	if err := cmd.Start(); err != nil {
 		return err
 	}
-	s.cmd, s.ended = cmd, make(chan struct{})
+	s.cmd = cmd
+	s.ended = make(chan struct{})
 	go func() {
 		s.status = cmd.Wait()
 		close(s.ended)
@@ -266,7 +267,9 @@ func try(as *syscall.SysProcAttr, path string, args ...string) error {
 	defer cancel()
 	var out bytes.Buffer
 	cmd := exec.CommandContext(ctx, path, args...)
-	cmd.Stdout, cmd.Stderr, cmd.SysProcAttr = &out, &out, as
+	cmd.Stdout = &out
+	cmd.Stderr = &out
+	cmd.SysProcAttr = as
 	if as != nil {
 		cmd.Dir = os.TempDir() // the user may not be able to read the current directory
 	}

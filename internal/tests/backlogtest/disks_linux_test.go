@@ -34,9 +34,11 @@ func (d *deployment) written(fn func()) (most float64) {
 	fn()
 	for last := before; ; {
 		time.Sleep(6 * time.Second) // longer than the write delay
-		now, quiet := read(), true
+		now := read()
+		quiet := true
 		for i := range now {
-			most, quiet = max(most, now[i]-before[i]), quiet && now[i]-last[i] < 100_000
+			most = max(most, now[i]-before[i])
+			quiet = quiet && now[i]-last[i] < 100_000
 		}
 		last = now
 		if quiet {
@@ -70,7 +72,8 @@ func TestWritesAfterAPartialDrain(t *testing.T) {
 		fresh := d.smallMessages()
 		d.createSessions(sessions)
 		d.report("400 MB published with %.0f MB of writes", d.written(func() { d.fill(sessions, each) })/1e6)
-		full, done := d.stored().disk, 0
+		full := d.stored().disk
+		done := 0
 		for _, through := range []int{sessions / 4, sessions - 1} {
 			freed := float64((through - done) * each * 1000)
 			wrote := d.written(func() {
@@ -99,7 +102,8 @@ func (d *deployment) startWithTenTimes(sessions, each int) {
 		var times, cpu []float64
 		for range 3 {
 			d.kill()
-			times, cpu = append(times, seconds(d.start)), append(cpu, d.cpu())
+			times = append(times, seconds(d.start))
+			cpu = append(cpu, d.cpu())
 		}
 		d.report("started in %.2f s, with %.2f s of CPU", times, cpu)
 		slices.Sort(times)
@@ -168,7 +172,8 @@ func (q *queues) publish(n int, qos packets.QoS) (refused int) {
 			queue := &q.accepted[q.sent%len(q.accepted)]
 			*queue = append(*queue, q.sent)
 		}
-		q.sent, answers = q.sent+1, answers+1
+		q.sent = q.sent + 1
+		answers = answers + 1
 	}
 	return refused
 }

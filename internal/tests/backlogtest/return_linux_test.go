@@ -95,7 +95,8 @@ func TestGroupReturns(t *testing.T) {
 				d.report("filled with a peak of %d MB", filling)
 				d.kill()
 				d.report("started after kill -9 in %.1f s", seconds(d.start))
-				copies, waits := make([]atomic.Int32, messages), make([]float64, members)
+				copies := make([]atomic.Int32, messages)
+				waits := make([]float64, members)
 				var missing atomic.Int64
 				missing.Store(messages)
 				var took float64
@@ -253,7 +254,8 @@ func (d *deployment) withAPI() func(method, path string, body io.Reader, answer 
 // backUpAndRestore takes a backup, empties the deployment, and restores it. It returns the size of the
 // file in MB.
 func (d *deployment) backUpAndRestore() int64 {
-	t, request := d.t, d.withAPI()
+	t := d.t
+	request := d.withAPI()
 	file, err := os.Create(filepath.Join(t.TempDir(), "backup"))
 	require.NoError(t, err)
 	defer func() { require.NoError(t, file.Close()) }()

@@ -156,7 +156,8 @@ func settle() { time.Sleep(6 * time.Second) }
 // receive returns the numbers of the messages that a client gets until none has come for a while.
 func receive(t *testing.T, c *mqtttest.Client) (numbers []int) {
 	t.Helper()
-	c.Manual, c.Timeout = true, 10*time.Second
+	c.Manual = true
+	c.Timeout = 10 * time.Second
 	for {
 		p, err := c.TryNext()
 		require.NoError(t, err)

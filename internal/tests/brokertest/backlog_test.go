@@ -70,7 +70,8 @@ func TestBacklogIsNotInMemory(t *testing.T) {
 			}
 			// Without cgo the store's buffers are on the heap, so the first messages fill them.
 			const warmUp, total = 1000, 2500
-			before, payload := int64(0), strings.Repeat("x", 20_000)
+			before := int64(0)
+			payload := strings.Repeat("x", 20_000)
 			for i := range total {
 				if i == warmUp {
 					before = heap()

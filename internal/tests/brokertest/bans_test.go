@@ -138,7 +138,8 @@ func TestBanEnds(t *testing.T) {
 		p := &packets.Connect{ClientID: "c", CleanStart: true}
 		time.Sleep(time.Minute - time.Second)
 		expectBanned(t, dial(t, b, packets.V5), p, "until 2000-01-01T00:01:00Z: first")
-		ban.Until, ban.Reason = ban.Until.Add(time.Minute), "second"
+		ban.Until = ban.Until.Add(time.Minute)
+		ban.Reason = "second"
 		require.NoError(t, b.Ban(t.Context(), ban))
 		time.Sleep(time.Second)
 		expectBanned(t, dial(t, b, packets.V5), p, "second")

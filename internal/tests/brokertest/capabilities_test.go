@@ -120,9 +120,13 @@ func TestRefusedPublishIsAnsweredWithTheReason(t *testing.T) {
 			var got uint16
 			switch a := cl.Next().(type) {
 			case *packets.PubAck:
-				got, code, reason = a.PacketID, a.ReasonCode, a.Properties.ReasonString.Value
+				got = a.PacketID
+				code = a.ReasonCode
+				reason = a.Properties.ReasonString.Value
 			case *packets.PubRec:
-				got, code, reason = a.PacketID, a.ReasonCode, a.Properties.ReasonString.Value
+				got = a.PacketID
+				code = a.ReasonCode
+				reason = a.Properties.ReasonString.Value
 			}
 			require.Equal(t, id, got)
 		}

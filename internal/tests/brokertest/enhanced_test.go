@@ -36,7 +36,8 @@ func (a *turns) BeginAuthentication(ctx context.Context, c *shoal.Credentials,
 	if method == "other" {
 		return nil, errRefused
 	}
-	a.begun, a.contexts = append(a.begun, c), append(a.contexts, ctx)
+	a.begun = append(a.begun, c)
+	a.contexts = append(a.contexts, ctx)
 	return a, nil
 }
 
@@ -143,7 +144,8 @@ func TestEnhancedAuthentication(t *testing.T) {
 	// The exchange ends with the first step and without a Principal, so the User Name is the name.
 	one := dial(t, b, packets.V5)
 	p := authConnect("I am ")
-	p.ClientID, p.UserName = "one", packets.Some("cat")
+	p.ClientID = "one"
+	p.UserName = packets.Some("cat")
 	ack = one.Connect(p)
 	require.Equal(t, "turns", ack.Properties.AuthenticationMethod.Value)
 	require.Nil(t, ack.Properties.AuthenticationData)

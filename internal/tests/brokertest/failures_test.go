@@ -141,8 +141,10 @@ func TestConnectionLog(t *testing.T) {
 		var log logLines
 		a := listenAnywhere("devices")
 		start(t, shoal.WithLogger(log.logger()), shoal.WithListener(a), shoal.WithConnectionLog())
-		c, p := dialFrom(t, a, "192.0.2.1", packets.V5), device("c", 60)
-		p.UserName, p.Password = packets.Some("anna"), []byte("secret")
+		c := dialFrom(t, a, "192.0.2.1", packets.V5)
+		p := device("c", 60)
+		p.UserName = packets.Some("anna")
+		p.Password = []byte("secret")
 		c.Connect(p)
 		c.Disconnect()
 		synctest.Wait()

@@ -198,7 +198,8 @@ func TestStatusOfADiskThatRetainedMessagesFill(t *testing.T) {
 // The disk has room for the copy of the file, but not for its contents as well.
 func TestRestoreOntoADiskThatIsTooSmall(t *testing.T) {
 	t.Parallel()
-	small, from := testservers.SmallDisk(t, 40), start(t)
+	small := testservers.SmallDisk(t, 40)
+	from := start(t)
 	subscribeAndLeave(t, from, "sub", 1, "t")
 	for range 250 {
 		require.NoError(t, from.Publish(t.Context(),

@@ -61,7 +61,8 @@ func TestInterceptPublish(t *testing.T) {
 		case "odd code":
 			return refuse(packets.KeepAliveTimeout)
 		case "change":
-			e.Message.TopicName, e.Message.Payload = "changed", []byte("by hook")
+			e.Message.TopicName = "changed"
+			e.Message.Payload = []byte("by hook")
 			e.Message.Properties.ContentType = packets.Some("x")
 			e.Message.QoS = 2
 		case "invalid":

@@ -46,8 +46,8 @@ func subscribe(t testing.TB, b *shoal.Broker, o shoal.SubscribeOptions,
 // independent of those of clients and of each other, also if they have the same filter.
 func TestSubscriptionOfTheProgramIsOneOfItsOwn(t *testing.T) {
 	b := start(t)
-	one, two := subscribe(t, b, shoal.SubscribeOptions{QoS: 1}, "t"),
-		subscribe(t, b, shoal.SubscribeOptions{QoS: 1}, "t", "u")
+	one := subscribe(t, b, shoal.SubscribeOptions{QoS: 1}, "t")
+	two := subscribe(t, b, shoal.SubscribeOptions{QoS: 1}, "t", "u")
 	c := connect(t, b, "c")
 	c.Subscribe(1, "t")
 	c.Unsubscribe("t")
@@ -141,8 +141,8 @@ func TestSubscribe(t *testing.T) {
 	require.ErrorIs(t, err, shoal.ErrClosed)
 	none(t, subscribe(t, b, shoal.SubscribeOptions{RetainHandling: 2}, "#"))
 
-	a, z := subscribe(t, b, shoal.SubscribeOptions{QoS: 1}, "$share/g/t"),
-		subscribe(t, b, shoal.SubscribeOptions{QoS: 1}, "$share/g/t")
+	a := subscribe(t, b, shoal.SubscribeOptions{QoS: 1}, "$share/g/t")
+	z := subscribe(t, b, shoal.SubscribeOptions{QoS: 1}, "$share/g/t")
 	c := connect(t, b, "c")
 	c.Subscribe(1, "$share/g/t")
 	for range 9 {

@@ -197,7 +197,8 @@ func TestShutdown(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := start(t)
 		own := subscribe(t, b, shoal.SubscribeOptions{}, "t")
-		five, three := connect(t, b, "five"), dial(t, b, packets.V311)
+		five := connect(t, b, "five")
+		three := dial(t, b, packets.V311)
 		three.Connect(&packets.Connect{ClientID: "three", CleanStart: true})
 		silent := dial(t, b, packets.V5) // no CONNECT yet
 		five.Subscribe(1, "t")

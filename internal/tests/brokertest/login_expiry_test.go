@@ -27,8 +27,9 @@ func TestExpiredLoginEndsTheConnection(t *testing.T) {
 			return p, nil
 		}}))
 		began := time.Now()
-		silent, busy, stays := connect(t, b, "silent"), connect(t, b, "busy"),
-			connect(t, b, "for ever")
+		silent := connect(t, b, "silent")
+		busy := connect(t, b, "busy")
+		stays := connect(t, b, "for ever")
 		alive, _ := connectWith(t, b, &packets.Connect{
 			ClientID: "alive", CleanStart: true,
 			KeepAlive: 600,

@@ -18,7 +18,8 @@ import (
 // their payloads.
 func getsOn(sub *mqtttest.Client, n int, pause time.Duration) <-chan []string {
 	got := make(chan []string, 1)
-	sub.Manual, sub.Timeout = true, time.Minute
+	sub.Manual = true
+	sub.Timeout = time.Minute
 	go func() {
 		var list []string
 		for range n {
@@ -37,7 +38,8 @@ func getsOn(sub *mqtttest.Client, n int, pause time.Duration) <-chan []string {
 func floods(t *testing.T, b *shoal.Broker, version packets.Version, publishers, n,
 	window int,
 ) (quickest, slowest time.Duration) {
-	took, all := make(chan time.Duration, publishers), make(chan struct{})
+	took := make(chan time.Duration, publishers)
+	all := make(chan struct{})
 	for i := range publishers {
 		pub := dial(t, b, version)
 		pub.Connect(&packets.Connect{
@@ -66,7 +68,8 @@ func floods(t *testing.T, b *shoal.Broker, version packets.Version, publishers, 
 	quickest = time.Hour
 	for range publishers {
 		d := <-took
-		quickest, slowest = min(quickest, d), max(slowest, d)
+		quickest = min(quickest, d)
+		slowest = max(slowest, d)
 	}
 	return quickest, slowest
 }
@@ -156,7 +159,8 @@ func TestSubscriberThatIsFarTooSlowHoldsNobodyBackForLong(t *testing.T) {
 		sub := connect(t, b, "sub")
 		sub.Subscribe(1, "t")
 		var over atomic.Bool
-		sub.Manual, sub.Timeout = true, time.Minute
+		sub.Manual = true
+		sub.Timeout = time.Minute
 		go func() {
 			for !over.Load() {
 				p := mqtttest.Expect[*packets.Publish](sub)
@@ -193,7 +197,8 @@ func TestClientsThatFloodEachOtherGetOn(t *testing.T) {
 			ready := make(chan struct{}, 2)
 			for i := range 2 {
 				c := dial(t, b, version)
-				c.Manual, c.Timeout = true, time.Minute
+				c.Manual = true
+				c.Timeout = time.Minute
 				c.Connect(&packets.Connect{
 					ProtocolVersion: version, ClientID: fmt.Sprint("c", i),
 					CleanStart: true,

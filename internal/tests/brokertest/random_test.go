@@ -45,13 +45,16 @@ func TestRandomLifeOfASingleNode(t *testing.T) {
 		try(seed)
 		return
 	}
-	began, lasts, least := time.Now(), time.Duration(0), longtest.Or[uint64](t, 30, 150)
+	began := time.Now()
+	lasts := time.Duration(0)
+	least := longtest.Or[uint64](t, 30, 150)
 	first := longtest.Or(t, 0, uint64(began.UnixMicro())) // the quick tests always have the same seeds
 	if text := os.Getenv("CHAOS_TIME"); text != "" {
 		var err error
 		lasts, err = time.ParseDuration(text)
 		require.NoError(t, err, "CHAOS_TIME")
-		first, least = uint64(began.UnixMicro()), 1
+		first = uint64(began.UnixMicro())
+		least = 1
 	}
 	for seed := first; seed < first+least || time.Since(began) < lasts; seed++ {
 		try(seed)
@@ -176,7 +179,8 @@ func (l *life) happen() {
 		full := !l.process.full.Load()
 		l.tell("the store is full: %t", full)
 		l.process.full.Store(full)
-		l.failed, l.process.failed = true, true
+		l.failed = true
+		l.process.failed = true
 	case 2:
 		if l.rand.IntN(3) == 0 {
 			l.tell("the broker is stopped")
@@ -442,7 +446,8 @@ func (p *publisher) receive() {
 			if a.ReasonCode.IsError() {
 				p.end(a.PacketID)
 			} else if x := p.find(a.PacketID); x != nil {
-				x.received, p.kept = true, true
+				x.received = true
+				p.kept = true
 				p.proceed(x)
 			}
 		case *packets.PubComp:
@@ -558,7 +563,8 @@ func (r *receipts) count(topic string) map[int]int {
 // Two members of a group may get a QoS 2 message if the process is killed, or the store fails,
 // while one redelivers it to the other; see the known gaps in docs/guarantees.md.
 func (r *receipts) check(l *life, who string, p *publisher) {
-	had, count := r.byTopic[p.topic], r.count(p.topic)
+	had := r.byTopic[p.topic]
+	count := r.count(p.topic)
 	for n := range p.next {
 		if !p.refused[n] {
 			require.NotZero(l.t, count[n], "%s: message %d of %s is lost: %v", who, n, p.topic, had)
@@ -570,7 +576,8 @@ func (r *receipts) check(l *life, who string, p *publisher) {
 	if r.shared {
 		return // its members get messages independently of each other
 	}
-	last, seen := -1, map[int]bool{}
+	last := -1
+	seen := map[int]bool{}
 	for _, n := range had {
 		if !seen[n] {
 			require.Greater(l.t, n, last, "%s: order of %s: %v", who, p.topic, had)

@@ -62,7 +62,8 @@ func expectOnly(c *mqtttest.Client, topics ...string) {
 
 func TestRestrictionsFollowTheRules(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		rules, store := newRuleFile(t, "topic read a", aclFile), memory.New()
+		rules := newRuleFile(t, "topic read a", aclFile)
+		store := memory.New()
 		begin := func() *shoal.Broker {
 			b := startWith(t, shoal.WithAuthenticator(rules), shoal.WithStorage(store),
 				shoal.WithLimits(shoal.Limits{QueuedMessages: 3}))
@@ -132,7 +133,8 @@ func TestDeviceIsProvisionedAgainAfterARestart(t *testing.T) {
 			b := startWith(t, opts...)
 			login := func(user string) *packets.ConnAck {
 				p := persistent("device", false)
-				p.UserName, p.Password = packets.Some(user), []byte("pw")
+				p.UserName = packets.Some(user)
+				p.Password = []byte("pw")
 				return dial(t, b, packets.V5).TryConnect(p)
 			}
 			require.Equal(t, packets.Success, login("old").ReasonCode)

@@ -134,7 +134,8 @@ func TestRetainedMessagesUnderLiveTraffic(t *testing.T) {
 					PacketID:      9,
 					Subscriptions: []packets.Subscription{{TopicFilter: "r/#", QoS: qos}},
 				})
-				got, retained := make(map[string]bool), 0
+				got := make(map[string]bool)
+				retained := 0
 				for retained < 4000 {
 					p, ok := sub.Next().(*packets.Publish)
 					if ok && p.Retain {

@@ -49,7 +49,8 @@ func TestChangesThatNobodyWaitsForAreWrittenLazily(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		store := &countedStore{Storage: memory.New()}
 		b := start(t, shoal.WithStorage(store))
-		pub, sent := connect(t, b, "pub"), 0
+		pub := connect(t, b, "pub")
+		sent := 0
 		retain := func(qos packets.QoS, payload string) {
 			sent++
 			pub.PublishWith(&packets.Publish{
@@ -105,7 +106,8 @@ func TestClientThatIgnoresTheReceiveMaximumIsSlowedDown(t *testing.T) {
 			b := start(t, opts...)
 			sub, _ := connectWith(t, b, persistent("sub", true))
 			sub.Subscribe(1, "t")
-			pub, gate := connect(t, b, "pub"), make(chan struct{})
+			pub := connect(t, b, "pub")
+			gate := make(chan struct{})
 			store.gate.Store(&gate)
 			for i := range count {
 				pub.Send(&packets.Publish{

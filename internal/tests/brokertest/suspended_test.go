@@ -53,7 +53,8 @@ func TestSubscriptionWorksAgainWhenItsRightReturns(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			for i := range 4 {
 				synctest.Test(t, func(t *testing.T) {
-					s, store := &scene{T: t, filter: "secret"}, keptOpen{memory.New()}
+					s := &scene{T: t, filter: "secret"}
+					store := keptOpen{memory.New()}
 					if i%2 == 1 {
 						s.filter = "$share/g/secret"
 					}

@@ -58,7 +58,8 @@ func reach(t *testing.T, transport string, opts ...shoal.Option) *reached {
 	r.scheme, r.owner, _ = strings.Cut(transport, " ")
 	server, client := tlsConfigs(t)
 	client.ServerName = "127.0.0.1"
-	r.tls, r.b = client, startWith(t, append(opts, shoal.WithTLSConfig(server))...)
+	r.tls = client
+	r.b = startWith(t, append(opts, shoal.WithTLSConfig(server))...)
 	if r.owner == "handler" {
 		s := httptest.NewUnstartedServer(r.b.WebSocketHandler())
 		s.TLS = server

@@ -156,7 +156,8 @@ func TestTurnsAreDetachedBeforeUserCode(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				mine, brokers := pipe.New("turns")
-				c, detached := &turnConn{Conn: brokers}, make(chan bool, 1)
+				c := &turnConn{Conn: brokers}
+				detached := make(chan bool, 1)
 				b := startWith(t, readerCalls(func(string) { detached <- c.detached.Load() })[name]...)
 				require.NoError(t, b.ServeConn(c))
 				for _, p := range everyStep("c") {
@@ -208,7 +209,8 @@ func TestStuckClientsOnSocketsDelayNobodyElse(t *testing.T) {
 				}
 			})[name], shoal.WithListen("tcp://127.0.0.1:0"))...)
 			for i := range many {
-				conn, steps := dialSocket(t, b), everyStep(fmt.Sprint("stuck", i))
+				conn := dialSocket(t, b)
+				steps := everyStep(fmt.Sprint("stuck", i))
 				// The PINGREQ makes the broker send the message before it reads the PUBACK.
 				_, err := conn.Write(append(encoded(t, packets.V5, append(steps[:3:3], &packets.PingReq{})...),
 					encoded(t, packets.V5, steps[3:]...)...))
@@ -326,7 +328,8 @@ func (c *turnConn) AwaitRead() error {
 	if errors.Is(err, os.ErrDeadlineExceeded) {
 		return err
 	}
-	c.arrived, c.err = buf[:n], err
+	c.arrived = buf[:n]
+	c.err = err
 	return nil
 }
 

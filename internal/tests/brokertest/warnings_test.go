@@ -49,7 +49,8 @@ func TestRefusedClientsAreLogged(t *testing.T) {
 		b := startWith(t, shoal.WithLogger(log.logger()), shoal.WithAuthenticator(users))
 		login := func(id, user, password string) packets.ReasonCode {
 			p := persistent(id, true)
-			p.UserName, p.Password = packets.Some(user), []byte(password)
+			p.UserName = packets.Some(user)
+			p.Password = []byte(password)
 			return dial(t, b, packets.V5).TryConnect(p).ReasonCode
 		}
 		require.Equal(t, packets.Success, login("device", "old", "right"))

@@ -189,7 +189,8 @@ func TestBytesPerReplicatedSession(t *testing.T) {
 	state.Facts().Members[node] = fsm.Member{}
 	apply := func(cmd []byte) any { return state.Apply(state.Applied()+1, node, cmd) }
 	cost := bytesForEach(10_000, func(i int) {
-		id, filter := device(i), "commands/"+device(i)
+		id := device(i)
+		filter := "commands/" + device(i)
 		claimed := apply((&fsm.Claim{ClientID: id}).Command()).(fsm.Claimed)
 		move := fsm.Move{ClientID: id, Claimed: claimed, What: fsm.None, Expiry: 3600}
 		require.Equal(t, true, apply(move.Command()))

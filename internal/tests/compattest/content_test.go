@@ -123,7 +123,8 @@ func fill(t *testing.T, b brokers) {
 		{TopicName: "retained/deleted", Payload: []byte("deleted")},
 		{TopicName: "retained/deleted"},
 	} {
-		p.QoS, p.Retain = 1, true
+		p.QoS = 1
+		p.Retain = true
 		publish(t, pub, p)
 	}
 	for _, ban := range bans() {

@@ -47,7 +47,10 @@ func newMachine(t *testing.T, shared string) *machine {
 	require.NoError(t, err)
 	cmd.Stderr = cmd.Stdout
 	require.NoError(t, cmd.Start())
-	t.Cleanup(func() { _, _ = in.Close(), cmd.Wait() })
+	t.Cleanup(func() {
+		_ = in.Close()
+		_ = cmd.Wait()
+	})
 	if line, _ := bufio.NewReader(out).ReadString('\n'); line != "ready\n" {
 		t.Skipf("no private copy of the file system, as user %d: %s", os.Getuid(), line)
 	}

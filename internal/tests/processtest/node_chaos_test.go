@@ -81,14 +81,16 @@ func chaosOfProcesses(t *testing.T, topology string, seed uint64, lasts time.Dur
 	var shards *redisCluster
 	nodes := nodesOf(seed)
 	if witness {
-		more, nodes = append(more, witnessFlag), 3
+		more = append(more, witnessFlag)
+		nodes = 3
 	}
 	switch sessionsIn {
 	case "Redis":
 		store = newRedis(t, s)
 		more = append(more, "-storage", "redis://"+store.endpoint.Addr().String())
 	case "shards":
-		shards, nodes = newRedisCluster(t, s, seed), 3
+		shards = newRedisCluster(t, s, seed)
+		nodes = 3
 		more = append(more, "-storage", shards.shards.URL())
 	}
 	var p nemesis.Target

@@ -47,7 +47,8 @@ func TestGrowthWithShards(t *testing.T) {
 		t.Skip("make shards runs it")
 	}
 	type shape struct{ shards, nodes int }
-	shapes, runs := []shape{{1, 3}, {3, 3}, {6, 3}, {6, 6}}, make(map[shape][]cost)
+	shapes := []shape{{1, 3}, {3, 3}, {6, 3}, {6, 6}}
+	runs := make(map[shape][]cost)
 	for range *growthRuns {
 		for _, s := range shapes {
 			require.True(t, t.Run(fmt.Sprintf("%d shards, %d nodes", s.shards, s.nodes), func(t *testing.T) {
@@ -98,10 +99,12 @@ func measureGrowth(t *testing.T, shardCount, nodeCount int) (c cost) {
 	var pids, ports []int
 	var empty []float64
 	for _, s := range shards.Servers {
-		pids, empty = append(pids, s.PID()), append(empty, usedMemory(t, s))
+		pids = append(pids, s.PID())
+		empty = append(empty, usedMemory(t, s))
 	}
 	for _, m := range members {
-		pids, ports = append(pids, m.PID()), append(ports, m.tcp)
+		pids = append(pids, m.PID())
+		ports = append(ports, m.tcp)
 	}
 	messages := int(growthTime.Seconds()) * *growthRate
 	publish := startGrowthClients(t, ports)

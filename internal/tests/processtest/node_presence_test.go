@@ -129,7 +129,8 @@ func startForPresence(b *testing.B, nodes int, presence bool) (tcp []int, used f
 				"-members", fmt.Sprint("127.0.0.1:", ports[1]), "-gossip-port", strconv.Itoa(own[1]),
 				"-raft-port", strconv.Itoa(own[2]), "-grpc-port", strconv.Itoa(own[3]))
 		}
-		tcp, processes = append(tcp, own[0]), append(processes, shoal.Start(b, args...))
+		tcp = append(tcp, own[0])
+		processes = append(processes, shoal.Start(b, args...))
 	}
 	for _, p := range processes {
 		p.Await(b, started)

@@ -36,7 +36,9 @@ func (m *member) reload(t *testing.T) {
 // one is refused afterwards.
 func TestSecretIsReplacedBySIGHUP(t *testing.T) {
 	t.Parallel()
-	file, old, fresh := filepath.Join(t.TempDir(), "secret"), secrets.New(), secrets.New()
+	file := filepath.Join(t.TempDir(), "secret")
+	old := secrets.New()
+	fresh := secrets.New()
 	writeSecrets(t, file, old)
 	all := newMembers(t, 4, "-secret-file", file)
 	members, late := all[:3], all[3]
@@ -73,7 +75,8 @@ func TestRunningClusterGetsItsFirstSecret(t *testing.T) {
 	members := newMembers(t, 3, "-data-dir", t.TempDir())
 	startAll(t, members)
 	programtest.PrepareSession(t, members[1].tcp, members[2].tcp)
-	file, secret := filepath.Join(t.TempDir(), "secret"), secrets.New()
+	file := filepath.Join(t.TempDir(), "secret")
+	secret := secrets.New()
 	for _, list := range [][]string{{"none", secret}, {secret, "none"}, {secret}} {
 		writeSecrets(t, file, list...)
 		for i, m := range members {

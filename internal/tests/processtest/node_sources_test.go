@@ -27,7 +27,8 @@ import (
 func TestSourcesAndBridgesInACluster(t *testing.T) {
 	longtest.Only(t, "a failover of processes")
 	t.Parallel()
-	dir, hub := t.TempDir(), testservers.Mosquitto(t)
+	dir := t.TempDir()
+	hub := testservers.Mosquitto(t)
 	write := func(name, text string) string {
 		require.NoError(t, os.WriteFile(filepath.Join(dir, name), []byte(text), 0o600))
 		return filepath.Join(dir, name)

@@ -68,7 +68,8 @@ func (p *spaced) add(node int) {
 	}
 	p.mu.Lock()
 	if node == len(p.members) {
-		p.members, p.hosts = append(p.members, nil), append(p.hosts, 0)
+		p.members = append(p.members, nil)
+		p.hosts = append(p.hosts, 0)
 	}
 	p.hosts[node] = host
 	p.mu.Unlock()

@@ -106,10 +106,12 @@ func (d device) try(t *testing.T, secure *tls.Config) (*mqtttest.Client, *packet
 	if secure != nil {
 		conn = tls.Client(conn, secure)
 	}
-	c, p := mqtttest.New(t, conn, packets.V311), &packets.Connect{ClientID: d.id}
+	c := mqtttest.New(t, conn, packets.V311)
+	p := &packets.Connect{ClientID: d.id}
 	c.Timeout = patience
 	if d.user != "" {
-		p.UserName, p.Password = packets.Some(d.user), []byte("pw")
+		p.UserName = packets.Some(d.user)
+		p.Password = []byte("pw")
 	}
 	return c, c.TryConnect(p)
 }
@@ -231,7 +233,8 @@ func replaceMosquitto(t *testing.T, more []string) {
 // Sessions come along for listeners with different users, certificates and a mount point.
 func TestListenersOfMosquittoAreReplaced(t *testing.T) {
 	t.Parallel()
-	files, ports := t.TempDir(), programtest.FreePorts(t, 2)
+	files := t.TempDir()
+	ports := programtest.FreePorts(t, 2)
 	mosquittoFiles(t, files)
 	old := testservers.Mosquitto(t, "acl_file "+files+"/acl",
 		fmt.Sprint("listener ", ports[0], " 127.0.0.1"), "mount_point plant/",
@@ -271,7 +274,8 @@ func TestDynamicSecurityIsReplaced(t *testing.T) {
 	if err != nil || probe.Close() != nil || len(plugins) == 0 {
 		t.Skip("it needs IPv6, and mosquitto's plugin for dynamic security")
 	}
-	path, port := filepath.Join(t.TempDir(), "d.json"), programtest.FreePorts(t, 1)[0]
+	path := filepath.Join(t.TempDir(), "d.json")
+	port := programtest.FreePorts(t, 1)[0]
 	require.NoError(t, os.WriteFile(path, []byte(`{"clients": [{"username": "ann", "iterations": 101,
 		"password": "vFbTB7Kf+gJLaly5vZjJVEn8l0QbC4MOGo84CxUMylg93aIeQWQJMp9tQfk5VldCj2oBULOWKYvvn1FCLgTk5g==",
 		"salt": "MDEyMzQ1Njc4OWFi"}], "defaultACLAccess":

@@ -69,7 +69,10 @@ bridges:
 	sent, acknowledged := make([]time.Time, n+1), make([]time.Time, n+1)
 	p := &programtest.Publishers{
 		Clients: 12, QoS: 2, Allowed: new(atomic.Int64),
-		Observe: func(number int64, since time.Time) { sent[number], acknowledged[number] = since, time.Now() },
+		Observe: func(number int64, since time.Time) {
+			sent[number] = since
+			acknowledged[number] = time.Now()
+		},
 	}
 	for _, s := range nodes {
 		p.Ports = append(p.Ports, s.tcp)
@@ -103,7 +106,8 @@ bridges:
 	await("all is acknowledged", func() bool { return p.Acknowledged.Load() == int64(n) })
 	<-published
 
-	bad, asked := n/1000, nodes[(active+1)%len(nodes)]
+	bad := n / 1000
+	asked := nodes[(active+1)%len(nodes)]
 	await("the good ones are rows", func() bool { return rows() >= n-bad })
 	await("only the bad ones are left", func() bool { return lettersIn(asked).Count == bad })
 	var list struct{ Items []adminapi.DeadLetter }

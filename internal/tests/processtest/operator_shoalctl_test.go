@@ -28,7 +28,8 @@ func TestOnCallWithShoalctl(t *testing.T) {
 	t.Parallel()
 	const queued = 20
 	nodes := startCluster(t, queued)
-	display, first := troubles(nodes, queued), nodes[0]
+	display := troubles(nodes, queued)
+	first := nodes[0]
 
 	require.Contains(t, first.ctl(0, "status"), "3 of 3 nodes serve clients; 1 voter may fail")
 	require.Regexp(t, `display +c02 +connected`, first.ctl(0, "clients", "disp"))
@@ -89,7 +90,8 @@ func TestBackupUnderLoad(t *testing.T) {
 	defer wg.Wait()
 	defer stop.Store(true)
 	require.Eventually(t, func() bool { return acknowledged.Load() > 200 }, patience, time.Millisecond)
-	before, file := acknowledged.Load(), filepath.Join(t.TempDir(), "backup")
+	before := acknowledged.Load()
+	file := filepath.Join(t.TempDir(), "backup")
 	require.Contains(t, nodes[0].ctl(0, "backup", file), "4 sessions")
 	stop.Store(true)
 
@@ -99,9 +101,11 @@ func TestBackupUnderLoad(t *testing.T) {
 	require.Contains(t, single.ctl(0, "bans"), "mallory")
 	archive := single.connect("archive")
 	for i := range 3 + before {
-		topic, payload := "log/n", fmt.Sprint(i-3)
+		topic := "log/n"
+		payload := fmt.Sprint(i - 3)
 		if i < 3 {
-			topic, payload = "log/boiler", fmt.Sprint("line ", i)
+			topic = "log/boiler"
+			payload = fmt.Sprint("line ", i)
 		}
 		archive.ExpectPublish(topic, payload)
 	}

@@ -185,7 +185,8 @@ func TestSpansOverGRPC(t *testing.T) {
 	t.Parallel()
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	require.NoError(t, err)
-	c, server := collector{requests: make(chan string, 10)}, grpc.NewServer()
+	c := collector{requests: make(chan string, 10)}
+	server := grpc.NewServer()
 	otlp.RegisterTraceServiceServer(server, c)
 	go func() { _ = server.Serve(l) }()
 	defer server.Stop()

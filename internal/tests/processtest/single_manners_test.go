@@ -158,8 +158,9 @@ func TestLogFiles(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
 	port := programtest.FreePorts(t, 1)[0]
-	log, info, errs := filepath.Join(dir, "all.log"), filepath.Join(dir, "info.log"),
-		filepath.Join(dir, "err.log")
+	log := filepath.Join(dir, "all.log")
+	info := filepath.Join(dir, "info.log")
+	errs := filepath.Join(dir, "err.log")
 	taken, err := net.Listen("tcp", "127.0.0.1:0")
 	require.NoError(t, err)
 	defer func() { _ = taken.Close() }()

@@ -48,7 +48,8 @@ const (
 
 func TestVersionsAndSuitesOfAListener(t *testing.T) {
 	t.Parallel()
-	dir, p := t.TempDir(), programtest.FreePorts(t, 3)
+	dir := t.TempDir()
+	p := programtest.FreePorts(t, 3)
 	runOpenSSL(t, dir, rsaCertificate)
 	server := single.Start(t, "-conf", writeAt(t, filepath.Join(dir, "shoal.yml"), fmt.Sprintf(`
 storage-way: 0
@@ -106,7 +107,8 @@ func TestMistakesInHandshakeKeys(t *testing.T) {
 
 func TestRecordsStaySmall(t *testing.T) {
 	t.Parallel()
-	dir, p := t.TempDir(), programtest.FreePorts(t, 4)
+	dir := t.TempDir()
+	p := programtest.FreePorts(t, 4)
 	runOpenSSL(t, dir, rsaCertificate)
 	single.Start(t, "-conf", writeAt(t, filepath.Join(dir, "shoal.yml"), fmt.Sprintf(`
 storage-way: 0
@@ -176,7 +178,8 @@ func largestRecord(t *testing.T, port int, flags string) (largest int) {
 
 func TestRevocationListOfVersion1(t *testing.T) {
 	t.Parallel()
-	dir, port := t.TempDir(), programtest.FreePorts(t, 1)[0]
+	dir := t.TempDir()
+	port := programtest.FreePorts(t, 1)[0]
 	writeAt(t, filepath.Join(dir, "index"), "")
 	writeAt(t, filepath.Join(dir, "ca.cnf"), "[ca]\ndefault_ca=a\n[a]\ndatabase=index\n"+
 		"certificate=rsa.pem\nprivate_key=rsa.key\ndefault_md=sha256\ndefault_crl_days=1\n")

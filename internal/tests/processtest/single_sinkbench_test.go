@@ -33,7 +33,8 @@ type measured struct {
 }
 
 func startMeasured(b *testing.B, conf string) *measured {
-	port, dir := programtest.FreePorts(b, 1)[0], b.TempDir()
+	port := programtest.FreePorts(b, 1)[0]
+	dir := b.TempDir()
 	path := filepath.Join(dir, "shoal.yml")
 	require.NoError(b, os.WriteFile(path, fmt.Appendf(nil, `data-dir: %s
 listeners: [{address: "tcp://127.0.0.1:%d", sources: [anonymous]}]

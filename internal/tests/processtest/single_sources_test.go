@@ -69,7 +69,8 @@ func (s *site) start(conf string, env ...string) {
 	if conf != "" {
 		s.file("shoal.yml", conf)
 	}
-	s.Process, s.reloads = single.StartIn(s.t, s.dir, env, "-conf", "shoal.yml", "-http", ""), 0
+	s.Process = single.StartIn(s.t, s.dir, env, "-conf", "shoal.yml", "-http", "")
+	s.reloads = 0
 	s.Await(s.t, started)
 }
 

@@ -135,9 +135,11 @@ func TestTypesOfSources(t *testing.T) {
 // loginBySCRAM is the client of RFC 5802. It returns the CONNACK.
 func loginBySCRAM(t *testing.T, c *mqtttest.Client, l login) *packets.ConnAck {
 	t.Helper()
-	method, first := packets.Some("SCRAM-SHA-256"), "n="+l.user+",r=nonce"
+	method := packets.Some("SCRAM-SHA-256")
+	first := "n=" + l.user + ",r=nonce"
 	p := login{id: l.id}.packet()
-	p.Properties.AuthenticationMethod, p.Properties.AuthenticationData = method, []byte("n,,"+first)
+	p.Properties.AuthenticationMethod = method
+	p.Properties.AuthenticationData = []byte("n,," + first)
 	c.Send(p)
 	next := c.Next()
 	auth, ok := next.(*packets.Auth)
@@ -157,7 +159,8 @@ func loginBySCRAM(t *testing.T, c *mqtttest.Client, l login) *packets.ConnAck {
 		_, _ = h.Write([]byte(text))
 		return h.Sum(nil)
 	}
-	proof, last := mac(salted, "Client Key"), "c=biws,"+fields[0]
+	proof := mac(salted, "Client Key")
+	last := "c=biws," + fields[0]
 	stored := sha256.Sum256(proof)
 	subtle.XORBytes(proof, proof, mac(stored[:], first+","+challenge+","+last))
 	auth.Properties.AuthenticationData = []byte(last + ",p=" + base64.StdEncoding.EncodeToString(proof))

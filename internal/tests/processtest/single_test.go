@@ -147,7 +147,8 @@ func TestDataDirInUse(t *testing.T) {
 }
 
 func TestTemporaryDataIsRemoved(t *testing.T) {
-	tmp, port := t.TempDir(), programtest.FreePorts(t, 1)[0]
+	tmp := t.TempDir()
+	port := programtest.FreePorts(t, 1)[0]
 	t.Setenv("TMPDIR", tmp)
 	p := single.Start(t, "-tcp", fmt.Sprint(":", port))
 	p.Await(t, started)

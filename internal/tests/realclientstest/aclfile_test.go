@@ -80,7 +80,8 @@ func observeRights(t *testing.T, address string) (lines []string) {
 	login := func(user, id string) *mqtttest.Client {
 		conn, err := new(net.Dialer).DialContext(t.Context(), "tcp", address)
 		require.NoError(t, err)
-		c, p := mqtttest.New(t, conn, packets.V5), &packets.Connect{ClientID: id, CleanStart: true}
+		c := mqtttest.New(t, conn, packets.V5)
+		p := &packets.Connect{ClientID: id, CleanStart: true}
 		if user != "" {
 			p.UserName = packets.Some(user)
 		}

@@ -58,7 +58,8 @@ func TestBurstOfMQTTJS(t *testing.T) {
 	js := javaScript("5")
 	js.require(t)
 	onOneAndThree(t, func(t *testing.T, near, far endpoint) {
-		topic, payloads := unique("burst"), numbers(2000)
+		topic := unique("burst")
+		payloads := numbers(2000)
 		sub := paho5{}.listen(t, far,
 			listening{clientID: unique("sub"), filters: []string{topic}, qos: 1, keep: true})
 		js.publish(t, near, message{topic: topic, qos: 1}, payloads...)
@@ -82,7 +83,8 @@ func TestBridgeOfMosquittoWithABacklog(t *testing.T) {
 	for _, version := range []string{"mqttv311", "mqttv50"} {
 		t.Run(version, func(t *testing.T) {
 			onOneAndThree(t, func(t *testing.T, near, far endpoint) {
-				name, payloads := unique("edge"), numbers(5000)
+				name := unique("edge")
+				payloads := numbers(5000)
 				sub := paho5{}.listen(t, far,
 					listening{clientID: unique("sub"), filters: []string{name + "/#"}, qos: 1, keep: true})
 				uplink := newUplink(t, near)
@@ -125,7 +127,8 @@ func awaitState(t *testing.T, l *listener, want string) {
 func TestBridgeOfMosquittoWithItsDefaults(t *testing.T) {
 	longtest.Only(t, "mosquitto starts several times")
 	test := func(t *testing.T, near, far endpoint) {
-		name, client := unique("edge"), paho5{}
+		name := unique("edge")
+		client := paho5{}
 		state := watchState(t, far, name)
 		client.publish(t, far, message{topic: name + "/down", qos: 1, retain: true}, "before")
 		log := filepath.Join(t.TempDir(), "log")

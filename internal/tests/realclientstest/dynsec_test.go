@@ -54,7 +54,8 @@ func randomDynamicSecurity(random *rand.Rand) object {
 		"rolename": "root", "acls": []object{{"acltype": "publishClientSend", "topic": "#", "allow": true}},
 	}}
 	for _, name := range roleNames {
-		acls, seen := []object{}, make(map[string]bool)
+		acls := []object{}
+		seen := make(map[string]bool)
 		for range 7 {
 			kind := pick("publishClientSend", "publishClientReceive", "subscribePattern", "subscribeLiteral")
 			topic := pick(dynsecTopics...)
@@ -128,9 +129,11 @@ func observeDynamicSecurity(t *testing.T, address string) (lines []string) {
 	login := func(user string) *mqtttest.Client {
 		conn, err := new(net.Dialer).DialContext(t.Context(), "tcp", address)
 		require.NoError(t, err)
-		c, p := mqtttest.New(t, conn, packets.V5), &packets.Connect{ClientID: "c" + user, CleanStart: true}
+		c := mqtttest.New(t, conn, packets.V5)
+		p := &packets.Connect{ClientID: "c" + user, CleanStart: true}
 		if user != "" {
-			p.UserName, p.Password = packets.Some(user), []byte("pw")
+			p.UserName = packets.Some(user)
+			p.Password = []byte("pw")
 		}
 		c.Connect(p)
 		return c

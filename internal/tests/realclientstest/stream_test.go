@@ -153,12 +153,14 @@ func (s *stream) publishAll(topic string, qos packets.QoS, count int) error {
 		var done bool
 		switch p := p.(type) {
 		case *packets.PubAck:
-			code, done = p.ReasonCode, true
+			code = p.ReasonCode
+			done = true
 		case *packets.PubRec:
 			code = p.ReasonCode
 			err = s.put(&packets.PubRel{PacketID: p.PacketID})
 		case *packets.PubComp:
-			code, done = p.ReasonCode, true
+			code = p.ReasonCode
+			done = true
 		default:
 			err = fmt.Errorf("publisher got %+v", p)
 		}

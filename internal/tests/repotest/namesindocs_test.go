@@ -27,7 +27,8 @@ func split(source string, names map[string]bool) (comments string) {
 
 // The options, types, methods and fields that comments and pages name exist.
 func TestDocumentationNamesWhatExists(t *testing.T) {
-	texts, names := make(map[string]string), make(map[string]bool)
+	texts := make(map[string]string)
+	names := make(map[string]bool)
 	err := filepath.WalkDir(".", func(file string, _ fs.DirEntry, err error) error {
 		source := strings.HasSuffix(file, ".go") && !strings.HasSuffix(file, "_test.go")
 		if err != nil || !source && !strings.HasSuffix(file, ".md") {

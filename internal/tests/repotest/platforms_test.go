@@ -47,7 +47,8 @@ func typeCheck(t *testing.T, system, arch string) {
 	cmd.Stderr = &stderr
 	out, err := cmd.Output()
 	require.NoError(t, err, "%s", &stderr)
-	files, checked := token.NewFileSet(), map[string]*types.Package{"unsafe": types.Unsafe}
+	files := token.NewFileSet()
+	checked := map[string]*types.Package{"unsafe": types.Unsafe}
 	for d := json.NewDecoder(bytes.NewReader(out)); d.More(); { // each follows its imports
 		var p struct {
 			ImportPath, Dir string

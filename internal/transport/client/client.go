@@ -416,7 +416,8 @@ func (l *link) connect(ctx context.Context, p *packets.Connect) (*packets.ConnAc
 		MaximumPacketSize: int(ack.Properties.MaximumPacketSize.Or(0)),
 		TopicAliasMaximum: min(ack.Properties.TopicAliasMaximum.Or(0), 64),
 	})
-	l.earlier, l.lastEarlier = len(c.then), c.s.Last()
+	l.earlier = len(c.then)
+	l.lastEarlier = c.s.Last()
 	c.s.SendQueued(&l.out, time.Now().UnixNano())
 	l.sendAllUnsent()
 	return &ack, nil

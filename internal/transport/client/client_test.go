@@ -25,7 +25,8 @@ func served(t *testing.T, c *client.Client, keepAlive uint16,
 	t.Helper()
 	near, far := pipe.New("test")
 	broker := mqtttest.New(t, far, packets.V5)
-	broker.Manual, broker.Timeout = true, time.Minute
+	broker.Manual = true
+	broker.Timeout = time.Minute
 	ended := make(chan error, 1)
 	ctx, cancel := context.WithCancel(t.Context())
 	t.Cleanup(cancel)

@@ -25,9 +25,11 @@ func (c *Client) end(p publication, why session.Why) {
 // enqueue adds a message to the session, with the QoS and RETAIN that the broker supports
 // [MQTT-3.2.2-11] [MQTT-3.2.2-14]. The caller holds c.mu.
 func (c *Client) enqueue(p publication) {
-	e, l := session.Entry{Msg: p.m, QoS: p.qos, Retain: p.retain}, c.link
+	e := session.Entry{Msg: p.m, QoS: p.qos, Retain: p.retain}
+	l := c.link
 	if l != nil {
-		e.QoS, e.Retain = min(e.QoS, l.maxQoS), e.Retain && l.retain
+		e.QoS = min(e.QoS, l.maxQoS)
+		e.Retain = e.Retain && l.retain
 	}
 	now := time.Now().UnixNano()
 	switch {

@@ -133,7 +133,8 @@ const flushInterval = 5 * time.Millisecond
 // their way. It reports whether there were any. It returns false if the connection or ctx ends.
 func (c *Client) Flush(ctx context.Context) (waited bool) {
 	c.mu.Lock()
-	l, last := c.link, c.s.Last()
+	l := c.link
+	last := c.s.Last()
 	waited = len(c.then)+len(c.unconfirmed.unsent)+len(c.unconfirmed.sent) > 0
 	c.mu.Unlock()
 	for c.isBehind(l, last) {

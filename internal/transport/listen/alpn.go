@@ -10,7 +10,8 @@ import (
 // server would refuse MQTT clients that request their protocol.
 func withALPN(config *tls.Config, protocol string) *tls.Config {
 	named, silent := config.Clone(), config.Clone()
-	named.NextProtos, silent.NextProtos = []string{protocol}, nil
+	named.NextProtos = []string{protocol}
+	silent.NextProtos = nil
 	choose := func(h *tls.ClientHelloInfo) *tls.Config {
 		if slices.Contains(h.SupportedProtos, protocol) {
 			return named

@@ -53,7 +53,9 @@ func Parse(raw string) (Endpoint, error) {
 	case "tls", "mqtts":
 		e.TLS = true
 	case "ws", "wss":
-		e.TLS, e.WebSocket, e.Path = u.Scheme == "wss", true, u.Path
+		e.TLS = u.Scheme == "wss"
+		e.WebSocket = true
+		e.Path = u.Path
 		if e.Path == "" {
 			e.Path = "/mqtt"
 		}
@@ -61,7 +63,8 @@ func Parse(raw string) (Endpoint, error) {
 			return Endpoint{}, err
 		}
 	case "unix":
-		e.Network, e.Address = "unix", u.Host+u.Path
+		e.Network = "unix"
+		e.Address = u.Host + u.Path
 		if e.Address == "" {
 			return Endpoint{}, errors.New(`the path is missing, as in "unix:///run/mqtt.sock"`)
 		}

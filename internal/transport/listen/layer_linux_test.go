@@ -35,7 +35,8 @@ func (e *echo) Ready() bool {
 	var n int
 	var err error
 	if c, ok := e.Conn.(*polledTLS); ok && !e.opened {
-		e.opened, err = true, c.HandshakeContext(context.Background())
+		e.opened = true
+		err = c.HandshakeContext(context.Background())
 	}
 	if err == nil {
 		n, err = e.TryRead(e.buf)
@@ -224,7 +225,8 @@ type takes struct {
 
 func (c *takes) TryWrite(b []byte) (int, error) {
 	n := min(len(b), c.room)
-	c.got, c.room = append(c.got, b[:n]...), c.room-n
+	c.got = append(c.got, b[:n]...)
+	c.room = c.room - n
 	return n, nil
 }
 

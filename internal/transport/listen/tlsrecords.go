@@ -83,7 +83,8 @@ func (s *recordState) greet() {
 	if !s.ignoreHello {
 		s.limit(askedRecordSize(s.hello))
 	}
-	s.greeted, s.hello = true, nil
+	s.greeted = true
+	s.hello = nil
 }
 
 // write writes records of the handshake, or later ones.
@@ -102,7 +103,8 @@ func (s *recordState) split(b []byte) []byte {
 	}
 	var out []byte
 	for len(b) >= recordHeader && b[0] == recordHandshake {
-		head, rest := b[:3], fields(b[3:])
+		head := b[:3]
+		rest := fields(b[3:])
 		for body := rest.vector(2); len(body) > 0; {
 			part := body.take(s.piece(len(body)))
 			out = binary.BigEndian.AppendUint16(append(out, head...), uint16(len(part))) //nolint:gosec // at most size
@@ -148,7 +150,8 @@ type fields []byte
 
 func (f *fields) take(n int) (taken fields) {
 	n = min(n, len(*f))
-	taken, *f = (*f)[:n], (*f)[n:]
+	taken = (*f)[:n]
+	*f = (*f)[n:]
 	return taken
 }
 

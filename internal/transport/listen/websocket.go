@@ -54,7 +54,8 @@ func CheckOrigins(patterns []string) error {
 		}
 		scheme, host, ok := strings.Cut(p, "://")
 		if !ok {
-			scheme, host = "", p
+			scheme = ""
+			host = p
 		}
 		if host == "" || strings.Contains(host, "/") {
 			return fmt.Errorf("%q has a path or no host, and so matches no page: a page is known by its scheme, host and port, such as \"https://app.example.org\"", p)

@@ -64,7 +64,8 @@ func (c *blockingWS) pong(payload []byte) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if len(c.pongs) > maxBacklog {
-		c.frames.err, c.frames.status = errBacklog, ws.StatusPolicyViolation
+		c.frames.err = errBacklog
+		c.frames.status = ws.StatusPolicyViolation
 		return
 	}
 	c.pongs.addFrame(ws.OpPong, payload)
@@ -92,7 +93,8 @@ func (c *blockingWS) send(op ws.OpCode, payload []byte) error {
 	defer func() { <-c.writing }()
 	c.mu.Lock()
 	out := c.pongs
-	c.pongs, c.ponging = nil, c.ponging && op != ws.OpPong
+	c.pongs = nil
+	c.ponging = c.ponging && op != ws.OpPong
 	c.mu.Unlock()
 	if op != ws.OpPong {
 		out.addFrame(op, payload)

@@ -62,7 +62,8 @@ func (d *frameDecoder) decode(b []byte, p ponger) (n int) {
 		}
 		part := rest[:min(int64(len(rest)), d.left)]
 		ws.Cipher(part, d.mask, int(d.masked))
-		rest, d.left = rest[len(part):], d.left-int64(len(part))
+		rest = rest[len(part):]
+		d.left = d.left - int64(len(part))
 		d.masked = (d.masked + uint8(len(part)%4)) % 4 //nolint:gosec // below 4
 		if !d.op.IsControl() {
 			n += copy(b[n:], part)
@@ -91,16 +92,22 @@ func (d *frameDecoder) readHeader(b []byte) (used int, complete bool) {
 	}
 	switch {
 	case err != nil:
-		d.err, d.status = fmt.Errorf("%w: %w", ErrFrame, err), ws.StatusProtocolError
+		d.err = fmt.Errorf("%w: %w", ErrFrame, err)
+		d.status = ws.StatusProtocolError
 	case h.OpCode == ws.OpText:
-		d.err, d.status = errText, ws.StatusUnsupportedData
+		d.err = errText
+		d.status = ws.StatusUnsupportedData
 	case h.OpCode.IsControl():
 	case h.Fin:
 		d.state = 0
 	default:
 		d.state = ws.StateFragmented
 	}
-	d.begun, d.op, d.left, d.mask, d.masked = 0, h.OpCode, h.Length, h.Mask, 0
+	d.begun = 0
+	d.op = h.OpCode
+	d.left = h.Length
+	d.mask = h.Mask
+	d.masked = 0
 	return copied - d.source.Len(), d.err == nil
 }
 

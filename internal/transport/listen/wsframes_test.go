@@ -29,11 +29,13 @@ func TestFramesMayBeCutAnywhere(t *testing.T) {
 			size := rapid.SampledFrom([]int{0, 1, 5, 125, 126, 300, 65535, 65536}).Draw(t, "size")
 			payload := bytes.Repeat([]byte{byte(i), 1, 2}, size)[:size]
 			if size < 126 && rapid.Bool().Draw(t, "ping") {
-				stream, pings = append(stream, clientFrame(ws.OpPing, true, payload)...), append(pings, string(payload))
+				stream = append(stream, clientFrame(ws.OpPing, true, payload)...)
+				pings = append(pings, string(payload))
 				continue
 			}
 			fin := rapid.Bool().Draw(t, "fin")
-			stream, want = append(stream, clientFrame(op, fin, payload)...), append(want, payload...)
+			stream = append(stream, clientFrame(op, fin, payload)...)
+			want = append(want, payload...)
 			op = map[bool]ws.OpCode{true: ws.OpBinary, false: ws.OpContinuation}[fin]
 		}
 		stream = slices.Concat(stream, clientFrame(ws.OpClose, true, nil), []byte("ignored"))

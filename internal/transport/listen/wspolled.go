@@ -52,7 +52,8 @@ func (c *polledWS) TryRead(b []byte) (n int, err error) {
 				break
 			}
 		}
-		n, total = c.frames.decode(b[:arrived], c), total+arrived
+		n = c.frames.decode(b[:arrived], c)
+		total = total + arrived
 	}
 	switch {
 	case err != nil:

@@ -25,7 +25,9 @@ func (y *young) init(o WebSocketOptions) {
 	if o.YoungPerHost <= 0 {
 		o.YoungPerHost = o.Young
 	}
-	y.options, y.ends, y.hosts = o, make(map[net.Conn]*time.Timer), make(map[string]int)
+	y.options = o
+	y.ends = make(map[net.Conn]*time.Timer)
+	y.hosts = make(map[string]int)
 }
 
 // note is the ConnState function of the server.

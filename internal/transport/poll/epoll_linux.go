@@ -37,7 +37,8 @@ func (e *epoll) open() (err error) {
 		return os.NewSyscallError("epoll_create1", err)
 	}
 	_ = syscall.SetNonblock(e.fd, true) // the runtime polls only such files; checked below
-	e.file, e.try = os.NewFile(uintptr(e.fd), "epoll"), e.tryWait
+	e.file = os.NewFile(uintptr(e.fd), "epoll")
+	e.try = e.tryWait
 	bell, _, errno := syscall.RawSyscall(syscall.SYS_EVENTFD2, 0,
 		syscall.O_CLOEXEC|syscall.O_NONBLOCK, 0)
 	if errno != 0 {
@@ -89,7 +90,9 @@ func (e *epoll) ready() []syscall.EpollEvent {
 // wait waits for events. With yield, it lets the goroutines run that are ready or whose own sockets
 // are, and then returns at once. runtime.Gosched would not make the runtime look at those sockets.
 func (e *epoll) wait(yield bool) (events []syscall.EpollEvent, slept bool) {
-	e.n, e.yield, e.slept = 0, yield, false
+	e.n = 0
+	e.yield = yield
+	e.slept = false
 	_ = e.raw.Read(e.try) // the file is open and has no deadline
 	return e.events[:e.n], e.slept
 }

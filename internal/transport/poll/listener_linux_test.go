@@ -37,7 +37,8 @@ func accept(t *testing.T, l net.Listener) *socket {
 }
 
 func TestConnectionsHaveTheOptionsOfPackageNet(t *testing.T) {
-	p, plain := start(t), listen(t, "tcp", "127.0.0.1:0")
+	p := start(t)
+	plain := listen(t, "tcp", "127.0.0.1:0")
 	for range 2 { // these cannot inherit the options
 		dial(t, "tcp", plain.Addr().String())
 	}
@@ -57,7 +58,8 @@ func TestConnectionsHaveTheOptionsOfPackageNet(t *testing.T) {
 }
 
 func TestConnectionsHaveTheirOwnAddresses(t *testing.T) {
-	p, plain := start(t), listen(t, "tcp", "127.0.0.1:0")
+	p := start(t)
+	plain := listen(t, "tcp", "127.0.0.1:0")
 	l, _ := p.Listener(plain).(*listener)
 	defer l.Close()
 	addr, _ := l.Addr().(*net.TCPAddr)

@@ -61,7 +61,8 @@ func New() (*Poller, error) {
 		return nil, err
 	}
 	p.needed = make(chan struct{}, p.most)
-	p.watchdog, p.wheel.timer = stoppedTimer(p.watch), stoppedTimer(p.expire)
+	p.watchdog = stoppedTimer(p.watch)
+	p.wheel.timer = stoppedTimer(p.expire)
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.addWorker()
@@ -140,7 +141,8 @@ func (p *Poller) serve(w *worker) (spare bool) {
 // poll queues the sockets that are ready, and waits for some if the queue is empty. It releases
 // p.mu meanwhile, and returns the time.
 func (p *Poller) poll(now time.Duration) time.Duration {
-	idle, yield := p.queue.n == 0, now-p.yieldedAt >= yieldAfter
+	idle := p.queue.n == 0
+	yield := now-p.yieldedAt >= yieldAfter
 	p.polling = true
 	p.active--
 	p.mu.Unlock()
@@ -274,14 +276,16 @@ func (q *queue) push(t turn) {
 	if q.n == len(q.ring) {
 		grown := make([]turn, max(64, 2*q.n))
 		copy(grown[copy(grown, q.ring[q.head:]):], q.ring[:q.head])
-		q.ring, q.head = grown, 0
+		q.ring = grown
+		q.head = 0
 	}
 	q.ring[(q.head+q.n)&(len(q.ring)-1)] = t
 	q.n++
 }
 
 func (q *queue) pop() (t turn) {
-	t, q.ring[q.head] = q.ring[q.head], turn{}
+	t = q.ring[q.head]
+	q.ring[q.head] = turn{}
 	q.head = (q.head + 1) & (len(q.ring) - 1)
 	q.n--
 	return t

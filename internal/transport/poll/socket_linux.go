@@ -89,7 +89,10 @@ func (s *socket) wakeFromOutside() {
 }
 
 func (s *socket) beginTurn(w *worker) {
-	s.worker, s.woken, s.drained, s.empty = w, false, false, false
+	s.worker = w
+	s.woken = false
+	s.drained = false
+	s.empty = false
 }
 
 func (s *socket) endTurn(again bool) {
@@ -240,7 +243,8 @@ func (s *socket) TryRead(b []byte) (int, error) {
 	}
 	n, err := Receive(uintptr(s.fd), b)
 	s.release()
-	s.drained, s.empty = n < len(b), errors.Is(err, syscall.EAGAIN)
+	s.drained = n < len(b)
+	s.empty = errors.Is(err, syscall.EAGAIN)
 	switch {
 	case n > 0 || len(b) == 0:
 		return max(n, 0), nil
@@ -286,7 +290,9 @@ func (s *socket) AwaitRead() error {
 			return err
 		}
 		if s.woken || !s.empty {
-			s.woken, s.drained, s.empty = false, false, false
+			s.woken = false
+			s.drained = false
+			s.empty = false
 			return nil
 		}
 		s.sleep(&s.ensureWaits().read, s.readDeadline)

@@ -72,7 +72,8 @@ func (w *wheel) advance(now time.Duration, due func(*socket)) {
 			s = next
 		}
 	}
-	w.done, w.setAt = last, 0
+	w.done = last
+	w.setAt = 0
 	for at := last + 1; at <= last+slots; at++ {
 		if w.slots[at%slots] != nil {
 			w.set(at, now)

@@ -34,7 +34,8 @@ const looks = 4
 func (p *progress) begin() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.writing, p.timeout = true, time.Duration(p.setting.Load())
+	p.writing = true
+	p.timeout = time.Duration(p.setting.Load())
 	if p.timeout == 0 || p.socket == nil {
 		return
 	}

@@ -69,7 +69,8 @@ func (r *Reader) Init(nc net.Conn, pool *outbox.Pool, maxPacket int) {
 // (wrapped) after the connection's read deadline, upon which it may be called again.
 func (r *Reader) Fill() error {
 	if s := r.raw; s != nil {
-		s.n, s.err = 0, nil
+		s.n = 0
+		s.err = nil
 		err := s.conn.Read(s.try)
 		return r.filled(s.n, cmp.Or(err, s.err))
 	}
@@ -119,7 +120,8 @@ func (r *Reader) FillArrived(quiet time.Duration) (n int, err error) {
 		return r.fillPolled(p)
 	}
 	if s := r.raw; s != nil {
-		s.n, s.err = 0, nil
+		s.n = 0
+		s.err = nil
 		err = s.conn.Control(func(fd uintptr) { s.try(fd) })
 		return s.n, r.filled(s.n, cmp.Or(err, s.err))
 	}
@@ -165,7 +167,9 @@ func (r *Reader) makeRoom() {
 	switch {
 	case r.buf == nil:
 		b := r.pool.Get(r.firstSize())
-		r.buf, r.r, r.w = b[:cap(b)], 0, 0
+		r.buf = b[:cap(b)]
+		r.r = 0
+		r.w = 0
 	case r.r == r.w:
 		r.r, r.w = 0, 0
 	case r.w < len(r.buf):
@@ -176,7 +180,9 @@ func (r *Reader) makeRoom() {
 		grown := make([]byte, 2*len(r.buf))
 		w := copy(grown, r.buf[r.r:r.w])
 		r.pool.Put(r.buf)
-		r.buf, r.r, r.w = grown, 0, w
+		r.buf = grown
+		r.r = 0
+		r.w = w
 	}
 }
 
@@ -248,7 +254,9 @@ func (r *Reader) NextPubAck() (id uint16) {
 func (r *Reader) Release() {
 	if r.buf != nil && r.r == r.w {
 		r.pool.Put(r.buf)
-		r.buf, r.r, r.w = nil, 0, 0
+		r.buf = nil
+		r.r = 0
+		r.w = 0
 	}
 }
 

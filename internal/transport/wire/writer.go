@@ -31,7 +31,9 @@ type rawWriter struct {
 
 // TryWrite is that of poll.Conn.
 func (s *rawWriter) TryWrite(b []byte) (int, error) {
-	s.b, s.n, s.err = b, 0, nil
+	s.b = b
+	s.n = 0
+	s.err = nil
 	err := s.conn.Write(s.try)
 	s.b = nil
 	return s.n, cmp.Or(err, s.err)
@@ -117,7 +119,8 @@ func (w *Writer) Try(batch *outbox.Batch) (all bool, err error) {
 // time given to Finish.
 func (w *Writer) WriteAll(batch *outbox.Batch) error {
 	w.count(batch)
-	watch, piece := w.progress(), smallPiece
+	watch := w.progress()
+	piece := smallPiece
 	if watch.socket != nil {
 		piece = largePiece
 	}

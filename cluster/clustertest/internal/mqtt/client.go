@@ -41,7 +41,8 @@ func Will(topic, payload string, qos packets.QoS, delay uint32) ConnectOption {
 // Over returns an MQTT 5 client that acknowledges only what the test tells it to.
 func Over(t *testing.T, conn net.Conn) *mqtttest.Client {
 	cl := mqtttest.New(t, conn, packets.V5)
-	cl.Manual, cl.Timeout = true, Timeout
+	cl.Manual = true
+	cl.Timeout = Timeout
 	return cl
 }
 

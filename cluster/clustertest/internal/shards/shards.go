@@ -85,7 +85,10 @@ func (l *Layout) Set(shard int, s State) { l.change(func() { l.states[shard] = s
 
 // TakeOver makes a shard work again under another name.
 func (l *Layout) TakeOver(shard int) {
-	l.change(func() { l.states[shard], l.runs[shard] = Works, l.runs[shard]+1 })
+	l.change(func() {
+		l.states[shard] = Works
+		l.runs[shard] = l.runs[shard] + 1
+	})
 }
 
 // Open makes the calls for a slot fail until it is moved.
@@ -93,7 +96,10 @@ func (l *Layout) Open(slot int) { l.change(func() { l.open[slot] = true }) }
 
 // Move gives a slot to a shard.
 func (l *Layout) Move(slot, to int) {
-	l.change(func() { l.owners[slot], l.open[slot] = to, false })
+	l.change(func() {
+		l.owners[slot] = to
+		l.open[slot] = false
+	})
 }
 
 // Reach returns nil when the shards of some Spaces work, and an error if one fails.
@@ -101,7 +107,9 @@ func (l *Layout) Reach(ctx context.Context, spaces ...string) error {
 	for l != nil && len(spaces) > 0 {
 		l.mu.Lock()
 		slot := SlotOf(spaces[0])
-		state, open, changed := l.states[l.owners[slot]], l.open[slot], l.changed
+		state := l.states[l.owners[slot]]
+		open := l.open[slot]
+		changed := l.changed
 		l.mu.Unlock()
 		switch {
 		case open || state == Fails:

@@ -54,11 +54,13 @@ func bySpace(ops []Op) (spaces []*spaceChanges) {
 			s = byName[op.Space]
 			if s == nil {
 				s = &spaceChanges{name: op.Space}
-				byName[op.Space], spaces = s, append(spaces, s)
+				byName[op.Space] = s
+				spaces = append(spaces, s)
 			}
 		}
 		if op.Key == nil {
-			s.deleted, s.changes = true, s.changes[:0]
+			s.deleted = true
+			s.changes = s.changes[:0]
 		} else {
 			s.changes = append(s.changes, change{op, i})
 		}
@@ -85,7 +87,8 @@ func (w *writer) apply(s *spaceChanges) (err error) {
 	slices.SortFunc(s.changes, func(a, b change) int {
 		return cmp.Or(bytes.Compare(a.Key, b.Key), a.place-b.place)
 	})
-	key, replaces := prefix, false
+	key := prefix
+	replaces := false
 	for i := 0; i < len(s.changes) && err == nil; i++ {
 		c := s.changes[i]
 		if i+1 < len(s.changes) && bytes.Equal(c.Key, s.changes[i+1].Key) {

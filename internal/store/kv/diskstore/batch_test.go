@@ -12,7 +12,8 @@ import (
 // The keys are few, so that a Commit often changes one several times. Some are in memory, others
 // in tables.
 func TestCommitHasTheEffectOfItsOpsInOrder(t *testing.T) {
-	s, m := opened(t, config(filepath.Join(t.TempDir(), "db"))), make(model)
+	s := opened(t, config(filepath.Join(t.TempDir(), "db")))
+	m := make(model)
 	random := rand.New(rand.NewPCG(1, 2))
 	alphabet := []byte{0, 1, 'q', 0xff}
 	m.commit(t, s, Op{Space: "a", Key: []byte{0}, Value: []byte{}})

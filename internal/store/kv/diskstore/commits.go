@@ -79,7 +79,8 @@ func (d *database) verify(cfg *Config) error {
 	if err := each(db, []byte{kindCommit}, []byte{kindCommit + 1}, func(it *pebble.Iterator) bool {
 		garbage, _ := binary.Varint(it.Value())
 		d.garbage.Store(garbage)
-		d.last, keys = binary.BigEndian.Uint64(it.Key()[1:]), keys+1
+		d.last = binary.BigEndian.Uint64(it.Key()[1:])
+		keys = keys + 1
 		return true
 	}); err != nil || cfg.AcceptLoss {
 		return err

@@ -61,7 +61,8 @@ func (s *Store) create() (err error) {
 		if err != nil {
 			return err
 		}
-		temp, err = db.dir, db.close()
+		temp = db.dir
+		err = db.close()
 	} else {
 		var file *boltfile.File
 		file, err = boltfile.Open(temp, s.cfg.Options)
@@ -181,7 +182,8 @@ func (s *Store) copySome(ctx context.Context, at *position) (done bool, err erro
 		prefix := spacePrefix(at.space)
 		if err := s.file.Read(at.space, from, func(key, value []byte) bool {
 			e := entry{entryKey(prefix, key), bytes.Clone(value)}
-			entries, size = append(entries, e), size+len(e.key)+len(value)
+			entries = append(entries, e)
+			size = size + len(e.key) + len(value)
 			if size >= copyBytes {
 				at.from = append(bytes.Clone(key), 0)
 			}
@@ -195,8 +197,11 @@ func (s *Store) copySome(ctx context.Context, at *position) (done bool, err erro
 
 // swap puts the complete copy in the place of the file. The caller has the turn.
 func (s *Store) swap() (err error) {
-	path, temp, aside := s.cfg.Path, s.copy.dir, s.cfg.Path+swapSuffix
-	err, s.copy = s.copy.closeDurably(), nil
+	path := s.cfg.Path
+	temp := s.copy.dir
+	aside := s.cfg.Path + swapSuffix
+	err = s.copy.closeDurably()
+	s.copy = nil
 	defer func() { _ = os.RemoveAll(temp) }() // it is gone after a success
 	if err != nil {
 		return err

@@ -180,7 +180,8 @@ func (d *database) open(cfg *Config) error {
 		if err := d.verify(cfg); err != nil || d.readOnly != nil {
 			return err
 		}
-		err, d.pebble = d.pebble.Close(), nil
+		err = d.pebble.Close()
+		d.pebble = nil
 		if err != nil {
 			return err
 		}
@@ -317,7 +318,8 @@ func (d *database) closeFiles() (abandoned bool, err error) {
 	}
 	d.fs.fail(ErrClosed)
 	if !d.fs.crashed.Load() {
-		closed, unfinished := make(chan struct{}), d.unfinished
+		closed := make(chan struct{})
+		unfinished := d.unfinished
 		go func() {
 			defer close(closed)
 			if unfinished != nil {

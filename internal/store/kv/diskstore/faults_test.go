@@ -70,7 +70,8 @@ func faultyLife(t *testing.T, cfg Config, m model, opened func()) *Store {
 // withEntries returns the configuration of a closed store that has a table and a log.
 func withEntries(t *testing.T, inject func(errorfs.Op) error) (Config, model) {
 	t.Helper()
-	cfg, m := config(filepath.Join(t.TempDir(), "db")), make(model)
+	cfg := config(filepath.Join(t.TempDir(), "db"))
+	m := make(model)
 	cfg.Reserve = diskspace.New(cfg.Path, diskspace.Sizes{OneIn: 1})
 	s := opened(t, cfg)
 	m.commit(t, s, Op{Space: "s", Key: []byte("in a table"), Value: make([]byte, 1000)})

@@ -236,7 +236,8 @@ type file struct {
 }
 
 func (f *file) Write(b []byte) (int, error) {
-	u, written := f.use, 0
+	u := f.use
+	written := 0
 	if mayEndValues(b) {
 		u = u.atTheEnd()
 	}

@@ -35,7 +35,8 @@ func (d *database) valuePolicy() pebble.ValueSeparationPolicy {
 		p.TargetGarbageRatio = 0.1
 	}
 	if d.fs.damaged.Load() { // pebble would try the damaged file again and again
-		p.MaxBlobReferenceDepth, p.TargetGarbageRatio = math.MaxInt32, 1
+		p.MaxBlobReferenceDepth = math.MaxInt32
+		p.TargetGarbageRatio = 1
 	}
 	return p
 }
@@ -72,7 +73,8 @@ func (d *database) reclaim(ctx context.Context) {
 func (d *database) merge(ctx context.Context, wasShort bool) error {
 	tables := int64(d.pebble.Metrics().Table.Local.LiveSize)
 	d.tableBytes.Store(tables)
-	garbage, due := d.garbage.Load(), max(minGarbage, tables)
+	garbage := d.garbage.Load()
+	due := max(minGarbage, tables)
 	if d.isShort() {
 		due = max(minGarbageShort, tables/4)
 	}

@@ -75,7 +75,8 @@ func (d *database) checkWritable() error {
 	if err := d.checkRoomToOpen(); err != nil {
 		return err
 	}
-	disk, name := d.fs.FS, filepath.Join(d.dir, probeFile)
+	disk := d.fs.FS
+	name := filepath.Join(d.dir, probeFile)
 	f, err := disk.Create(name, "")
 	if err != nil {
 		return err

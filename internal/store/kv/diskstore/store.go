@@ -221,7 +221,9 @@ func (s *Store) Scan(ctx context.Context, space string, from []byte,
 	// The batches begin small, since fn may want only one entry.
 	for limit, more := 1, true; more; limit = min(8*limit, batchEntries) {
 		readBatch := func() error {
-			data, ends, more = data[:0], append(ends[:0], 0), false
+			data = data[:0]
+			ends = append(ends[:0], 0)
+			more = false
 			return s.read(space, from, func(key, value []byte) bool {
 				data = append(append(data, key...), value...)
 				ends = append(ends, len(data)-len(value), len(data))
@@ -318,7 +320,9 @@ func (s *Store) Close() error {
 func (s *Store) release(failed error) error {
 	s.mu.Lock()
 	db, file := s.db, s.file
-	s.db, s.file, s.failed = nil, nil, failed
+	s.db = nil
+	s.file = nil
+	s.failed = failed
 	s.mu.Unlock()
 	switch {
 	case db != nil:

@@ -109,7 +109,8 @@ func TestFileIsConvertedWhileItChanges(t *testing.T) {
 			dir := t.TempDir()
 			path, link := filepath.Join(dir, "db"), filepath.Join(dir, "link")
 			require.NoError(t, os.Symlink("db", link))
-			cfg, m := config(link), make(model)
+			cfg := config(link)
+			m := make(model)
 			cfg.Backlog = backlog
 			s, allowed := asFile(t, cfg)
 			m.fill(t, s, 5)
@@ -142,7 +143,9 @@ func TestFileIsConvertedWhileItChanges(t *testing.T) {
 
 // The directory is as a crash leaves it at each step of a conversion.
 func TestCrashDuringAConversion(t *testing.T) {
-	before, after, m := filepath.Join(t.TempDir(), "db"), filepath.Join(t.TempDir(), "db"), make(model)
+	before := filepath.Join(t.TempDir(), "db")
+	after := filepath.Join(t.TempDir(), "db")
+	m := make(model)
 	s, _ := asFile(t, config(before))
 	m.fill(t, s, 1)
 	require.NoError(t, s.Close())
@@ -175,7 +178,8 @@ func TestCrashDuringAConversion(t *testing.T) {
 
 func TestFileWithoutRoomForACopyIsConvertedWhenItIsDrained(t *testing.T) {
 	t.Parallel()
-	path, m := filepath.Join(testservers.SmallDisk(t, 32).Dir, "db"), make(model)
+	path := filepath.Join(testservers.SmallDisk(t, 32).Dir, "db")
+	m := make(model)
 	s, _ := asFile(t, config(path))
 	m.fill(t, s, 12)
 	require.NoError(t, s.Close())
@@ -203,7 +207,8 @@ func size(path string) (sum int64) {
 // The queues share their files, and one of them stays. The store is closed before it can reclaim.
 func TestDeletedEntriesGiveTheirSpaceBack(t *testing.T) {
 	t.Parallel()
-	path, m := filepath.Join(t.TempDir(), "db"), make(model)
+	path := filepath.Join(t.TempDir(), "db")
+	m := make(model)
 	s := opened(t, config(path))
 	m.fill(t, s, 24)
 	require.NoError(t, s.db.pebble.Flush())
@@ -229,7 +234,8 @@ func TestDeletedEntriesGiveTheirSpaceBack(t *testing.T) {
 // Another program takes all space, also each part of the reserve that the store releases.
 func TestDiskThatStaysFull(t *testing.T) {
 	t.Parallel()
-	disk, m := testservers.SmallDisk(t, 24), make(model)
+	disk := testservers.SmallDisk(t, 24)
+	m := make(model)
 	path := filepath.Join(disk.Dir, "db")
 	s := opened(t, config(path))
 	m.fill(t, s, 3)
@@ -268,7 +274,8 @@ func TestDiskThatStaysFull(t *testing.T) {
 // Each file is deleted, cut and changed in turn. The store reports that, or has all its entries.
 func TestDamageIsFound(t *testing.T) {
 	t.Parallel()
-	whole, m := filepath.Join(t.TempDir(), "db"), make(model)
+	whole := filepath.Join(t.TempDir(), "db")
+	m := make(model)
 	cfg := config(whole)
 	cfg.Reserve = diskspace.New(t.TempDir(), diskspace.Sizes{OneIn: 1}) // not to be copied
 	s := opened(t, cfg)

@@ -76,7 +76,8 @@ func (d *description) program(ctx context.Context, path string) error {
 	name := filepath.Base(path)
 	run := func(args ...string) (string, error) {
 		cmd := exec.CommandContext(ctx, path, args...)
-		cmd.Dir, cmd.Env = filepath.Dir(path), []string{} // variables would override defaults
+		cmd.Dir = filepath.Dir(path)
+		cmd.Env = []string{} // variables would override defaults
 		out, err := cmd.CombinedOutput()
 		return string(out), err
 	}

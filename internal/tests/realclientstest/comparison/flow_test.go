@@ -26,7 +26,8 @@ func flowScenarios() []scenario {
 
 func changingValues(s *scene) {
 	const topics = 40
-	pub, stale := s.connect(0, "pub"), 0
+	pub := s.connect(0, "pub")
+	stale := 0
 	subs := []*mqtttest.Client{s.connect(0, "a"), s.connect(1, "b"), s.connect(2, "c")}
 	for round := range longtest.Or(s, 5, 100) {
 		for i := range 4 * topics {
@@ -73,7 +74,8 @@ func untilLatest(c *mqtttest.Client, n int, prefix string) (stale int) {
 }
 
 func retainedFirst(s *scene) {
-	n, pub := longtest.Or(s, 300, 3000), s.connect(1, "pub")
+	n := longtest.Or(s, 300, 3000)
+	pub := s.connect(1, "pub")
 	all := make([]*packets.Publish, n)
 	for i := range all {
 		all[i] = s.retained(1, fmt.Sprint(i), strings.Repeat("x", 500))
@@ -96,7 +98,8 @@ func retainedFirst(s *scene) {
 
 // meanwhile publishes n messages on another goroutine, one in each interval.
 func (s *scene) meanwhile(n int, interval time.Duration, message func(i int) *packets.Publish) {
-	pub, done := s.connect(1, "pub"), make(chan struct{})
+	pub := s.connect(1, "pub")
+	done := make(chan struct{})
 	go func() {
 		defer close(done)
 		began := time.Now()
@@ -112,7 +115,8 @@ func (s *scene) meanwhile(n int, interval time.Duration, message func(i int) *pa
 // batchingConsumer acknowledges after it has written what came in 3 s, as Telegraf does.
 func batchingConsumer(s *scene) {
 	const n = 1200
-	c, got := s.connect(0, "consumer", "t"), 0
+	c := s.connect(0, "consumer", "t")
+	got := 0
 	c.Manual = true
 	s.meanwhile(n, 10*time.Millisecond, func(i int) *packets.Publish {
 		p := s.message(1, "t", "m")
@@ -129,7 +133,8 @@ func batchingConsumer(s *scene) {
 				acks = append(acks, &packets.PubAck{PacketID: p.(*packets.Publish).PacketID})
 			}
 		}
-		c.Timeout, got = patience, got+len(acks)
+		c.Timeout = patience
+		got = got + len(acks)
 		c.SendRaw(s.bytes(acks...))
 	}
 	s.saw("%d in 10 batches", got)

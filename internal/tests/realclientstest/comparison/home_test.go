@@ -44,7 +44,9 @@ func homeScenarios() []scenario {
 			s.next(host, 9)
 		}},
 		{name: "a binary will follows the last data", run: func(s *scene) {
-			host, edge, p := s.connect(1, "host", "#"), s.dial(0), s.withWill("edge")
+			host := s.connect(1, "host", "#")
+			edge := s.dial(0)
+			p := s.withWill("edge")
 			p.Will.Payload = []byte("\x08\x00\n\xff\xfe")
 			edge.Connect(p)
 			for i := range 100 {
@@ -55,7 +57,9 @@ func homeScenarios() []scenario {
 			s.saw("%q", describe(host.TryNext()))
 		}},
 		{name: "a list of devices is too large for one client", run: func(s *scene) {
-			pub, c, p := s.connect(1, "pub"), s.over(s.socket(s.node(0).tcp), packets.V5), s.hello("panel")
+			pub := s.connect(1, "pub")
+			c := s.over(s.socket(s.node(0).tcp), packets.V5)
+			p := s.hello("panel")
 			pub.PublishWith(s.retained(1, "bridge/devices", strings.Repeat("x", 1<<20)))
 			pub.PublishWith(s.retained(1, "bridge/state", "online"))
 			p.Properties.MaximumPacketSize = packets.Some(uint32(10_000))

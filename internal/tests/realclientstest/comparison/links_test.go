@@ -30,7 +30,8 @@ func linkScenarios() []scenario {
 			s.rest(watch, watch, "state")
 		}},
 		{name: "the pings of a stalled link arrive at once", run: func(s *scene) {
-			c, answered := s.connect(0, "modem"), 0
+			c := s.connect(0, "modem")
+			answered := 0
 			c.SendRaw(bytes.Repeat(s.bytes(&packets.PingReq{}), 700))
 			for answered < 700 && describe(c.TryNext()) == "PINGRESP" {
 				answered++

@@ -52,7 +52,8 @@ func scenarios() []scenario {
 func TestComparison(t *testing.T) {
 	cert := rsaCertificate(t)
 	brokers := []broker{startMosquitto(t, cert), startShoal(t, cert, 1)}
-	intended, long := differences(t), longtest.Enabled(t)
+	intended := differences(t)
+	long := longtest.Enabled(t)
 	if long {
 		brokers = append(brokers, startShoal(t, cert, 3))
 	}

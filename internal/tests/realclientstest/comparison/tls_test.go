@@ -16,7 +16,8 @@ import (
 
 // modem connects with TLS, and notes the answer to a CONNECT.
 func (s *scene) modem(config *tls.Config) *tls.Conn {
-	config.InsecureSkipVerify, config.ServerName = true, "broker"
+	config.InsecureSkipVerify = true
+	config.ServerName = "broker"
 	conn := tls.Client(s.socket(s.node(0).tls), config)
 	c := s.over(conn, packets.V311)
 	_ = c.TrySend(s.bytes(s.hello("modem"))) // the answer shows it
@@ -70,7 +71,8 @@ func tlsScenarios() []scenario {
 			largest := 0
 			for b := socket.got; len(b) > 0; {
 				n := int(b[3])<<8 | int(b[4])
-				largest, b = max(largest, n), b[5+n:]
+				largest = max(largest, n)
+				b = b[5+n:]
 			}
 			s.saw("records over 1 kB: %v", largest > 1024)
 		}},

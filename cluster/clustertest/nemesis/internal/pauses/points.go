@@ -23,7 +23,8 @@ func (p *points) addTo(name string, source []byte) ([]byte, error) {
 	add := func(pos token.Pos, format, what string) {
 		at := set.Position(pos)
 		out = append(out, source[copied:at.Offset]...)
-		out, copied = fmt.Appendf(out, format, len(*p)), at.Offset
+		out = fmt.Appendf(out, format, len(*p))
+		copied = at.Offset
 		*p = append(*p, fmt.Sprintf("%s:%d %s", name, at.Line, what))
 	}
 	for _, decl := range file.Decls {
