@@ -125,7 +125,7 @@ backlog:
 	go build -o $(BIN)/shoal ./cmd/shoal
 	go test -count=1 -v -timeout 2h -run '$(BACKLOG)' ./internal/tests/backlogtest -program $(abspath $(BIN))/shoal
 
-# What a fixed load costs with 1, 3 and 6 shards of Redis, and with 3 and 6 nodes; see docs/sizing.md. Linux only.
+# What a fixed load costs with 1, 3 and 6 shards of Redis, and with 3 and 6 nodes; see docs/capacity.md. Linux only.
 shards: RUNS ?= 3
 shards:
 	go test -count=1 -v -timeout 30m -run '^TestGrowthWithShards$$' ./internal/tests/processtest -growth $(RUNS)

@@ -19,7 +19,7 @@ import (
 	"github.com/shoalmq/shoal/cluster/clustertest/memnet"
 )
 
-// documented has the nodes in the package documentation and in the README.
+// documented has the nodes in the package documentation.
 func documented() (doc []cluster.Config) {
 	c01 := cluster.Config{Name: "c01", BindIP: "10.0.0.1", Dir: "data/c01", Bootstrap: true}
 	c02 := cluster.Config{
@@ -41,7 +41,7 @@ func TestDocumentedNodesAreThese(t *testing.T) {
 	compiled = strings.ReplaceAll(compiled, ",}", "}") // however it is wrapped
 	literal := regexp.MustCompile(`(?s)cluster\.Config\{.*?\}\)`)
 	found := 0
-	text, err := os.ReadFile("doc.go") // the README's node is examples/node
+	text, err := os.ReadFile("doc.go")
 	require.NoError(t, err)
 	for _, printed := range literal.FindAllString(strings.ReplaceAll(string(text), "//", ""), -1) {
 		printed = strings.Join(strings.Fields(printed[:len(printed)-1]), "")

@@ -25,7 +25,7 @@
 //
 // Each topic has one batch in flight at a time. If Kafka refuses a batch as too large or invalid,
 // the bridge sends it again in smaller ones. Only a record that Kafka refuses alone becomes a dead
-// letter, which the broker keeps and sends again; see docs/delivery.md. So do the records for a
+// letter, which the broker keeps and sends again; see docs/bridges.md. So do the records for a
 // topic that is missing, and for one that Kafka's ACL denies if it comes from a template; if a rule
 // names it, they wait until the ACL is corrected. After all other errors the bridge retries without
 // a limit. A batch has no more records than Kafka has last taken in half of Config.Timeout.

@@ -28,7 +28,7 @@
 // exceeded (0x97), for example because its disk is full, the bridge sends the message again. It
 // may then arrive after later ones. If the other broker accepts others but still refuses this
 // message after two seconds, or answers with another error, the message becomes a dead letter,
-// which the broker keeps and sends again; see docs/delivery.md. MQTT 3.1.1 has no such answers. So
+// which the broker keeps and sends again; see docs/bridges.md. MQTT 3.1.1 has no such answers. So
 // a message also becomes one if three connections in a row end before it is acknowledged, and may
 // then cross twice.
 //

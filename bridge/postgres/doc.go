@@ -9,7 +9,7 @@
 //		},
 //	}))
 //
-// docs/postgres.md describes the table, and docs/rules.md the expressions.
+// docs/bridges.md describes the table and the expressions.
 //
 // # Delivery
 //
@@ -31,5 +31,5 @@
 // too. A batch that exceeds Config.Timeout is written in smaller ones.
 //
 // After errors that come before the first row, such as a wrong password or missing privileges, the
-// bridge keeps trying and the messages wait. docs/delivery.md has the details.
+// bridge keeps trying and the messages wait. docs/bridges.md has the details.
 package postgres

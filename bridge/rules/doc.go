@@ -1,6 +1,6 @@
 // Package rules reshapes messages and publishes them again, or gives them to a bridge. A rule has
 // topic filters, a condition and actions, with expressions of github.com/expr-lang/expr.
-// docs/rules.md describes them.
+// docs/bridges.md describes them.
 //
 //	e, err := rules.New(b, rules.Config{Rules: []spec.Rule{{
 //		Name: "too-hot", Filters: []string{"sensors/+/temperature"}, If: "json.value > 30",

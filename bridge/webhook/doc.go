@@ -51,7 +51,7 @@
 //   - All other responses: the bridge sends the request again. If that goes on, it tries each
 //     message alone. One that fails although another is accepted becomes a dead letter.
 //
-// The server gets no request without items. docs/delivery.md has the details.
+// The server gets no request without items. docs/bridges.md has the details.
 //
 // While the server is unreachable, the queue of the session grows up to the broker's
 // Limits.QueuedMessages and QueuedBytes. Messages that do not fit are handled by

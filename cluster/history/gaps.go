@@ -5,7 +5,7 @@ import (
 	"strings"
 )
 
-// gap is a known gap of docs/guarantees.md that the checker accepts. No gap accepts a lost message.
+// gap is a known gap of docs/gaps.md that the checker accepts. No gap accepts a lost message.
 type gap int
 
 const (

@@ -91,11 +91,11 @@ func TestGapsOfAGroupsBacklog(t *testing.T) {
 func TestEachAcceptedGapIsInTheManual(t *testing.T) {
 	source, err := os.ReadFile("gaps.go")
 	require.NoError(t, err)
-	manual, err := os.ReadFile("../../docs/guarantees.md")
+	manual, err := os.ReadFile("../../docs/gaps.md")
 	require.NoError(t, err)
 	names := regexp.MustCompile(`(?m)^\tgap\w+: +"(.+)",$`).FindAllStringSubmatch(string(source), -1)
 	require.NotEmpty(t, names)
 	for _, name := range names {
-		require.Regexp(t, `(?s)\n\d+\. \*\*[^*]+\*\*\s+\(`+"`"+name[1]+"`"+`\)`, string(manual))
+		require.Contains(t, string(manual), "\n- `"+name[1]+"`: ")
 	}
 }

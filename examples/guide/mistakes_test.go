@@ -168,13 +168,15 @@ func mistakesInClusters(t *testing.T) map[string]string {
 	}
 }
 
-// The page on mistakes has the actual messages, and all mistakes in this file.
+// The tables of mistakes have the actual messages, and all mistakes in this file.
 func TestMistakesOfTheGuide(t *testing.T) {
-	page, err := os.ReadFile("../../docs/mistakes.md")
+	embedding, err := os.ReadFile("../../docs/embedding.md")
+	require.NoError(t, err)
+	clusters, err := os.ReadFile("../../docs/cluster.md")
 	require.NoError(t, err)
 	guide := make(map[string]string)
 	row := regexp.MustCompile("(?m)^\\| (.+?) \\| `` ?(.+?) ?``.* \\|$")
-	for _, m := range row.FindAllStringSubmatch(string(page), -1) {
+	for _, m := range row.FindAllStringSubmatch(string(embedding)+string(clusters), -1) {
 		guide[m[1]] = m[2]
 	}
 	made := 0

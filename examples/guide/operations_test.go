@@ -24,8 +24,8 @@ func quoted(t *testing.T, page, heading string) (found []string) {
 	text, err := os.ReadFile("../../docs/" + page) //nolint:gosec // of this repository
 	require.NoError(t, err)
 	_, rest, _ := strings.Cut(string(text), heading)
-	for _, m := range regexp.MustCompile("(?m)^\\| `([^`]+)` ").FindAllStringSubmatch(rest, -1) {
-		found = append(found, m[1])
+	for _, m := range regexp.MustCompile("(?m)^\\| `([^|]+)` \\|").FindAllStringSubmatch(rest, -1) {
+		found = append(found, strings.Split(m[1], "`, `")...)
 	}
 	require.NotEmpty(t, found)
 	return found

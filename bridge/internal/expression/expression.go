@@ -1,5 +1,5 @@
 // Package expression evaluates expressions of github.com/expr-lang/expr for a message. The columns
-// of bridge/postgres and the rules of bridge/rules use it; docs/rules.md lists the names that an
+// of bridge/postgres and the rules of bridge/rules use it; docs/bridges.md lists the names that an
 // expression has.
 //
 // Operators write the expressions, but any client writes the payloads. So an evaluation has limits

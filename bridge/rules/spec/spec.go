@@ -5,7 +5,7 @@ package spec
 
 import "time"
 
-// Rule says what to do with the messages that match its filters. docs/rules.md describes the
+// Rule says what to do with the messages that match its filters. docs/bridges.md describes the
 // expressions.
 type Rule struct {
 	// Name has 1 to 64 letters, digits, hyphens and underscores.

@@ -1,9 +1,9 @@
 package config
 
 import (
-	"cmp"
 	"fmt"
 	"io"
+	"maps"
 	"os"
 	"path/filepath"
 	"reflect"
@@ -67,8 +67,6 @@ var comqttKeys = map[string]string{
 	"log.env":                "internal/server/program.TestOlderLogFlags",
 }
 
-const deadKeysTest = "internal/server/config.TestDeadKeysAreNamed"
-
 // comqttFlags has the flags of comqtt's programs in all releases since 2.0.
 var comqttFlags = strings.Fields("storage-way auth-way auth-ds auth-path node-name members bind-ip " +
 	"gossip-port raft-port raft-bootstrap raft-log-level grpc-enable grpc-port nodes-file-dir tcp ws " +
@@ -83,24 +81,23 @@ func testOf(path string) string {
 	return ""
 }
 
+// flagsTable returns the flags of comqtt that docs/configuration.md does not have.
 func flagsTable(t *testing.T) string {
 	var b strings.Builder
-	b.WriteString("| Flag | Key | Default |\n|---|---|---|\n| `-conf` | | |\n")
+	b.WriteString("| Flag | Key |\n|---|---|\n")
 	defaults := new(Config)
 	setDefaults(reflect.ValueOf(defaults).Elem())
 	all := leaves(defaults)
 	for _, name := range comqttFlags {
 		if reason := deadFlags[name]; reason != "" {
-			fmt.Fprintf(&b, "| `-%s` | has no effect: %s | |\n", name, reason)
+			fmt.Fprintf(&b, "| `-%s` | has no effect: %s |\n", name, reason)
 			continue
 		}
 		i := slices.IndexFunc(all, func(l leaf) bool { return l.flag == name })
 		require.GreaterOrEqual(t, i, 0, "there is no flag -%s", name)
-		def := ""
-		if all[i].def != "" {
-			def = "`" + all[i].def + "`"
+		if all[i].older {
+			fmt.Fprintf(&b, "| `-%s` | `%s` |\n", name, all[i].path)
 		}
-		fmt.Fprintf(&b, "| `-%s` | `%s` | %s |\n", name, all[i].path, def)
 		requireFlag(t, all[i].field)
 	}
 	return b.String()
@@ -140,47 +137,48 @@ func requireFlag(t *testing.T, f field) {
 	}
 }
 
+// keysTable returns the keys of comqtt that docs/configuration.md does not have, or describes without
+// comqtt's numbers, and then those without an effect.
 func keysTable(t *testing.T) string {
-	rows := make(map[string]string)
+	rows := make(map[string]string) // empty for a key that needs no row
 	defaults := new(Config)
 	setDefaults(reflect.ValueOf(defaults).Elem())
 	for _, l := range leaves(defaults) {
-		test := testOf(l.path)
-		if test == "" {
+		if testOf(l.path) == "" {
 			continue // comqtt does not have this key
 		}
-		doc := cmp.Or(l.comqtt, l.doc)
-		if l.def != "" && l.def != "false" {
-			doc += " (default " + l.def + ")"
-		}
 		for _, key := range l.keys {
-			rows[strings.TrimSuffix(l.path, l.key)+key] = doc + " | `" + test + "`"
+			rows[strings.TrimSuffix(l.path, l.key)+key] = "older name of `" + l.path + "`"
+		}
+		rows[l.path] = l.comqtt
+		if l.comqtt != "" && l.def != "" && l.def != "false" {
+			rows[l.path] += " (default " + l.def + ")"
 		}
 	}
-	for path, reason := range deadKeys {
-		rows[path] = "has no effect: " + reason + " | `" + deadKeysTest + "`"
+	for path := range deadKeys {
+		rows[path] = ""
 	}
 	for path, to := range movedKeys {
-		rows[path] = "older name of `" + to + "` | `" + deadKeysTest + "`"
+		rows[path] = "older name of `" + to + "`"
 	}
 	requireAllKeys(t, rows)
 	var b strings.Builder
-	b.WriteString("| Key | Meaning | Test |\n|---|---|---|\n")
-	paths := make([]string, 0, len(rows))
-	for path := range rows {
-		paths = append(paths, path)
+	b.WriteString("| Key | Meaning |\n|---|---|\n")
+	for _, path := range slices.Sorted(maps.Keys(rows)) {
+		if rows[path] != "" {
+			fmt.Fprintf(&b, "| `%s` | %s |\n", path, rows[path])
+		}
 	}
-	slices.Sort(paths)
-	for _, path := range paths {
-		fmt.Fprintf(&b, "| `%s` | %s |\n", path, rows[path])
-	}
+	fmt.Fprintf(&b, "\nThese keys have no effect, and `-check` says why:\n`%s`.\n",
+		strings.Join(slices.Sorted(maps.Keys(deadKeys)), "`,\n`"))
 	return b.String()
 }
 
 // othersTable returns the table with the keys of comqtt's files for datasources and the bridge.
 func othersTable(t *testing.T) string {
 	var b strings.Builder
-	b.WriteString("| File | Key | Meaning |\n|---|---|---|\n")
+	b.WriteString("| Key | Meaning |\n|---|---|\n")
+	written := make(map[string]bool)
 	for _, f := range []struct {
 		name string
 		into any
@@ -202,9 +200,20 @@ func othersTable(t *testing.T) string {
 		for path, reason := range deadAuthKeys {
 			docs[path] = "has no effect: " + reason
 		}
+		fmt.Fprintf(&b, "| **In `%s`** |\n", f.name)
+		var repeated []string
 		for _, path := range keysOf(t, f.name) {
 			require.NotEmpty(t, docs[path], "%s: %s", f.name, path)
-			fmt.Fprintf(&b, "| `%s` | `%s` | %s |\n", f.name, path, docs[path])
+			row := fmt.Sprintf("| `%s` | %s |\n", path, docs[path])
+			if written[row] {
+				repeated = append(repeated, path)
+				continue
+			}
+			written[row] = true
+			b.WriteString(row)
+		}
+		if len(repeated) > 0 {
+			fmt.Fprintf(&b, "| `%s` | as above |\n", strings.Join(repeated, "`, `"))
 		}
 	}
 	return b.String()
@@ -244,7 +253,7 @@ func keysOf(t *testing.T, name string) (paths []string) {
 	return paths
 }
 
-// docs/from-comqtt.md has all keys and flags of comqtt, with the descriptions in the code.
+// docs/from-comqtt.md has the keys and flags that only comqtt has, with the descriptions in the code.
 func TestFromComqtt(t *testing.T) {
 	content, err := os.ReadFile(fromComqtt)
 	require.NoError(t, err)

@@ -20,8 +20,8 @@ func TestReferenceOfKeys(t *testing.T) {
 	_, after, found := strings.Cut(rest, end)
 	require.True(t, found)
 	var table strings.Builder
-	table.WriteString("\n| Key | Flag | Default | Meaning |\n|---|---|---|---|\n")
-	writeKeys(t, &table, reflect.TypeFor[Config](), "")
+	table.WriteString("\n| Key, flag | Default | Meaning |\n|---|---|---|\n")
+	writeKeys(t, &table, reflect.TypeFor[Config](), "", make(map[reflect.Type]string))
 	for _, section := range []string{"sources", "bridges"} {
 		writeNamed(t, &table, section)
 	}
@@ -33,24 +33,33 @@ func TestReferenceOfKeys(t *testing.T) {
 	require.Equal(t, page, string(content), "UPDATE=1 go test ./internal/server/config writes it anew")
 }
 
-func writeKeys(t *testing.T, table *strings.Builder, section reflect.Type, path string) {
-	code := func(prefix, text string) string {
+// writeKeys writes the keys of a section. A section of a type that is in written refers to the first
+// section of that type.
+func writeKeys(t *testing.T, table *strings.Builder, section reflect.Type, path string,
+	written map[reflect.Type]string,
+) {
+	if first, ok := written[section]; ok {
+		fmt.Fprintf(table, "| `%s` | | has the same keys as `%s` |\n", path, first)
+		return
+	}
+	written[section] = path
+	code := func(before, prefix, text string) string {
 		if text == "" {
 			return ""
 		}
-		return "`" + prefix + text + "`"
+		return before + "`" + prefix + text + "`"
 	}
 	for _, f := range fieldsOf(section, path) {
 		switch {
 		case f.older, f.named:
 		case f.section:
-			writeKeys(t, table, f.kind, f.path)
+			writeKeys(t, table, f.kind, f.path, written)
 		case f.list:
-			writeKeys(t, table, f.kind.Elem(), f.path+"[]")
+			writeKeys(t, table, f.kind.Elem(), f.path+"[]", written)
 		default:
 			require.NotEmpty(t, f.doc, f.path)
-			fmt.Fprintf(table, "| `%s` | %s | %s | %s |\n", f.path, code("-", f.flag), code("", f.def),
-				strings.ReplaceAll(f.doc, "|", `\|`))
+			fmt.Fprintf(table, "| `%s`%s | %s | %s |\n", f.path, code(", ", "-", f.flag),
+				code("", "", f.def), strings.ReplaceAll(f.doc, "|", `\|`))
 		}
 	}
 }
@@ -77,9 +86,14 @@ func writeNamed(t *testing.T, table *strings.Builder, section string) {
 		add(kind.name, kind.settings, "")
 	}
 	slices.SortStableFunc(rows, func(a, b string) int { return len(typesOf[a]) - len(typesOf[b]) })
-	fmt.Fprintf(table, "\n### Keys of %s\n\n| Types | Key | Default | Meaning |\n|---|---|---|---|\n",
-		section)
+	fmt.Fprintf(table, "\n## Keys of %s\n\n| Key | Default | Meaning |\n|---|---|---|\n", section)
+	previous := ""
 	for _, row := range rows {
-		fmt.Fprintf(table, "| %s | %s |\n", strings.Join(typesOf[row], ", "), row)
+		names := strings.Join(typesOf[row], ", ")
+		if names != previous {
+			fmt.Fprintf(table, "| **For %s** |\n", names)
+			previous = names
+		}
+		fmt.Fprintf(table, "| %s |\n", row)
 	}
 }

@@ -94,7 +94,7 @@ func retainOne(t testing.TB, b *shoal.Broker, i int, payload []byte) bool {
 }
 
 // TestMemoryAtEachLimit fills a broker until a limit is reached, and checks how much memory that
-// takes. docs/backlogs.md has the results.
+// takes. docs/capacity.md has the results.
 func TestMemoryAtEachLimit(t *testing.T) {
 	for _, f := range fillings {
 		t.Run(f.limit, func(t *testing.T) {

@@ -41,7 +41,7 @@ const (
 type cost struct{ all, shard, node, memory float64 }
 
 // TestGrowthWithShards measures what a fixed load of persistent QoS 1 messages costs with more
-// shards and more nodes; see docs/sizing.md.
+// shards and more nodes; see docs/capacity.md.
 func TestGrowthWithShards(t *testing.T) {
 	if *growthRuns == 0 {
 		t.Skip("make shards runs it")

@@ -6,6 +6,7 @@ import (
 	"os"
 	"path/filepath"
 	"regexp"
+	"slices"
 	"strings"
 	"testing"
 
@@ -14,17 +15,15 @@ import (
 	"github.com/shoalmq/shoal"
 )
 
-// The programs of the README are those of examples, word for word, so they compile and are tested.
+// The program of the README is one of the examples, word for word, so it compiles.
 func TestReadmePrograms(t *testing.T) {
 	readme, err := os.ReadFile("README.md")
 	require.NoError(t, err)
-	for _, name := range []string{"embed", "node"} {
-		source, err := os.ReadFile(filepath.Join("examples", name, "main.go"))
-		require.NoError(t, err)
-		_, code, found := strings.Cut(string(source), "\npackage main\n")
-		require.True(t, found)
-		require.Contains(t, string(readme), "```go\npackage main\n"+code+"```", name)
-	}
+	source, err := os.ReadFile("examples/minimal/main.go")
+	require.NoError(t, err)
+	_, code, found := strings.Cut(string(source), "\npackage main\n")
+	require.True(t, found)
+	require.Contains(t, string(readme), "```go\npackage main\n"+code+"```")
 }
 
 // Every file and directory that the README and the pages in docs link to exists.
@@ -32,7 +31,7 @@ func TestDocsLinkToFiles(t *testing.T) {
 	pages, err := filepath.Glob("docs/*.md")
 	require.NoError(t, err)
 	link := regexp.MustCompile(`\]\(([^)#]+)\)`)
-	for _, page := range append(pages, "README.md") {
+	for _, page := range append(pages, "README.md", "CHANGELOG.md") {
 		text, err := os.ReadFile(page)
 		require.NoError(t, err)
 		for _, m := range link.FindAllStringSubmatch(string(text), -1) {
@@ -81,8 +80,14 @@ func TestDocsNameTests(t *testing.T) {
 		return err
 	}))
 	reference := regexp.MustCompile("`((?:[a-z/]+\\.)?Test\\w+)`")
+	texts := manual(t)
+	// This file names a test for each key of comqtt.
+	const comqttKeys = "internal/server/config/comqttdoc_test.go"
+	source, err := os.ReadFile(comqttKeys)
+	require.NoError(t, err)
+	texts[comqttKeys] = strings.ReplaceAll(string(source), `"`, "`")
 	found := 0
-	for page, text := range manual(t) {
+	for page, text := range texts {
 		for _, m := range reference.FindAllStringSubmatch(text, -1) {
 			require.True(t, exists[m[1]], "%s: there is no %s", page, m[1])
 			found++
@@ -116,6 +121,40 @@ func TestDocsLinkToHeadings(t *testing.T) {
 		}
 	}
 	require.Positive(t, found)
+}
+
+// Every page that a comment, a message, a script or a chart names exists.
+func TestSourcesNamePagesThatExist(t *testing.T) {
+	page := regexp.MustCompile(`\bdocs/[\w-]+\.md\b`)
+	found := 0
+	require.NoError(t, filepath.WalkDir(".", func(path string, d fs.DirEntry, err error) error {
+		switch {
+		case err != nil:
+			return err
+		case d.IsDir() && slices.Contains([]string{".git", "bin", "testdata"}, d.Name()):
+			return fs.SkipDir
+		case !d.Type().IsRegular():
+			return nil
+		}
+		source, err := os.ReadFile(path)
+		for _, name := range page.FindAllString(string(source), -1) {
+			require.FileExists(t, name, "named in %s", path)
+			found++
+		}
+		return err
+	}))
+	require.Greater(t, found, 30)
+}
+
+// The table of contents links to every page.
+func TestContentsListAllPages(t *testing.T) {
+	pages := manual(t)
+	for path := range pages {
+		name, isPage := strings.CutPrefix(path, "docs/")
+		if isPage && name != "README.md" {
+			require.Contains(t, pages["docs/README.md"], "("+name+")")
+		}
+	}
 }
 
 // manual returns the text of the README, the changelog and each page in docs, by path.
