@@ -62,7 +62,7 @@ func (p *ConnAck) Append(dst []byte, v Version) ([]byte, error) {
 		f.checkReasonCode(p.ReasonCode)
 		size = p.Properties.check(&f, place(TypeConnAck))
 		code = byte(p.ReasonCode)
-		remaining = remaining + withLength(size)
+		remaining += withLength(size)
 	}
 	b := appendFixedHeader(dst, &f, TypeConnAck, 0, remaining)
 	if f.err != nil {

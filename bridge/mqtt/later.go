@@ -97,7 +97,7 @@ func (c *crossing) postpone(s *sending, code packets.ReasonCode) bool {
 		return false
 	}
 	l.list = append(l.list, s)
-	l.bytes = l.bytes + len(s.m.Payload)
+	l.bytes += len(s.m.Payload)
 	first := len(l.list) == 1
 	pause := s.pause
 	l.mu.Unlock()

@@ -34,7 +34,7 @@ func parseTemplate(source string) (t template, err error) {
 	for rest := source; rest != ""; {
 		text, inner, found := strings.Cut(rest, "{")
 		t = append(t, part{text: text})
-		sample = sample + text
+		sample += text
 		if !found {
 			break
 		}
@@ -54,7 +54,7 @@ func parseTemplate(source string) (t template, err error) {
 			return nil, fmt.Errorf("{%s} must not choose the first level, which may be a tenant; write a level in front of it, or use levels[0]", p.text)
 		}
 		t = append(t, p)
-		sample = sample + "x"
+		sample += "x"
 		rest = inner[end+1:]
 	}
 	for _, prefix := range ownPrefixes {

@@ -87,7 +87,7 @@ func (p logPages) ReadPage(_ context.Context, page spool.Page,
 	within := fsm.Range{From: page.From, Through: page.Through}
 	err = p.n.State().EachEntry(p.n.Name(), page.ClientID, within, func(e core.Entry) bool {
 		entries = append(entries, e)
-		size = size + e.Msg.Cost()
+		size += e.Msg.Cost()
 		if page.IsFull(len(entries), size) {
 			through = e.Seq
 		}

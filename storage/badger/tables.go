@@ -48,7 +48,7 @@ func checkFiles(dir string, opt badger.Options) (unchecked []string, err error) 
 			return nil, damaged(filepath.Base(path), err)
 		}
 		newest = max(newest, version)
-		left = left - size
+		left -= size
 	}
 	if err := checkUnlisted(dir, tables, newest); err != nil {
 		return nil, damaged(badger.ManifestFilename, err)

@@ -127,7 +127,7 @@ func firstVersion(path string) (uint64, error) {
 			return none, nil
 		}
 		lengths[i] = value
-		at = at + size
+		at += size
 	}
 	const version, longest = 8, 1 << 16
 	if lengths[0] < version || lengths[0] > longest {

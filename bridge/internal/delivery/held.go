@@ -79,7 +79,7 @@ func (l *loop) hold(e *Error) {
 		d.first, d.retried = time.Now(), time.Now()
 	}
 	d.held = append(d.held, m)
-	d.bytes = d.bytes + len(m.Payload)
+	d.bytes += len(m.Payload)
 	d.err = e
 	l.advance(1)
 	l.step, l.suspect = 1, 0
@@ -169,7 +169,7 @@ func (l *loop) retry(ctx context.Context, i int) (failed bool) {
 		return d.err.Kind != Unavailable
 	}
 	d.held = slices.Delete(d.held, i, i+1)
-	d.bytes = d.bytes - len(m.Payload)
+	d.bytes -= len(m.Payload)
 	switch {
 	case invalid != nil:
 		l.setAside(ctx, m, shoal.Refusal{Reason: invalid[0].Error()})

@@ -83,7 +83,7 @@ func consumeInBatches(t *testing.T, w *world, first time.Duration) {
 			}
 			if len(ids) == 1000 {
 				acknowledge(sub, ids)
-				got = got + len(ids)
+				got += len(ids)
 				ids = nil
 			}
 		}
@@ -139,7 +139,7 @@ func TestSlowConsumerGetsItsPingAnswered(t *testing.T) {
 					time.Sleep(time.Millisecond)
 				case *packets.Publish:
 					time.Sleep(c.each)
-					got = got + 1
+					got++
 					ids = append(ids, p.PacketID)
 					if !c.together || got == c.n {
 						acknowledge(sub, ids)

@@ -223,7 +223,7 @@ func BenchmarkTrafficWhileListing(b *testing.B) {
 	compare(b, startTraffic(b, nodes), time.Second, func(ctx context.Context) {
 		for ctx.Err() == nil {
 			if page, err := nodes[0].ClientsPage(ctx, shoal.ClientQuery{}, p); err == nil {
-				listed = listed + len(page.Items)
+				listed += len(page.Items)
 				p.Cursor = page.Next
 			}
 		}

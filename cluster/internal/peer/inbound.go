@@ -297,7 +297,7 @@ func (e *epoch) finished() (through uint64, pending []uint64) {
 		through, pending = pending[maxPending]-1, pending[:maxPending]
 	}
 	for len(pending) > 0 && pending[len(pending)-1] == through {
-		through = through - 1
+		through--
 		pending = pending[:len(pending)-1]
 	}
 	if len(pending) == 0 {

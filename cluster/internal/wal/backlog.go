@@ -110,7 +110,7 @@ func (b *Backlog) Commit(ctx context.Context, ops []shoal.Op) error {
 	size := 0
 	list := make([]diskstore.Op, len(ops))
 	for i := range ops {
-		size = size + len(ops[i].Value)
+		size += len(ops[i].Value)
 		list[i] = diskstore.Op(ops[i])
 		if ops[i].Key == nil {
 			b.mu.Lock()

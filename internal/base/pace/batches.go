@@ -58,7 +58,7 @@ func (b *Batches) Observe(total uint32, inFlight int, waiting bool, now int64) {
 	}
 	if pause := now - b.last; pause >= minPause {
 		if b.inFlight > 0 { // the last run was no batch
-			b.window = b.window / 2
+			b.window /= 2
 			b.ceiling = 0
 		}
 		b.start = now
@@ -71,7 +71,7 @@ func (b *Batches) Observe(total uint32, inFlight int, waiting bool, now int64) {
 	}
 	b.total = total
 	b.last = now
-	b.count = b.count + n
+	b.count += n
 	switch lasted := now - b.start; {
 	case lasted > max(b.pause, int64(time.Second)): // it acknowledges steadily
 		b.window = 0

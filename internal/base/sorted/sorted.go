@@ -119,7 +119,7 @@ func (s *Set[V]) From(first string) iter.Seq[V] {
 	return func(yield func(V) bool) {
 		for chunk, i, _ := s.find(first); chunk < len(s.chunks); {
 			if i == len(s.chunks[chunk]) {
-				chunk = chunk + 1
+				chunk++
 				i = 0
 				continue
 			}

@@ -333,7 +333,7 @@ func (r *resender) sendPage(ctx context.Context, q *Queue, p *pass,
 		}
 		if p.wanted(l) {
 			page = append(page, l)
-			bytes = bytes + l.Message.Cost()
+			bytes += l.Message.Cost()
 		}
 		return true
 	})

@@ -120,7 +120,7 @@ func (s *Session) CopyMore(ctx context.Context, c *SessionCopy,
 			unsent.State = core.Queued
 			unsent.PacketID = 0
 			entries = append(entries, unsent)
-			size = size + e.Msg.Cost()
+			size += e.Msg.Cost()
 		}
 		more = len(entries) >= sweepPageSize.Len || size >= sweepPageSize.Bytes
 		return !more

@@ -92,7 +92,7 @@ func (c *Conn) queueReadyAcks(batch *Batch) {
 	}
 	s.mu.Unlock()
 	run.ready = run.ready[:0]
-	run.room = run.room - run.begun
+	run.room -= run.begun
 	run.begun = 0
 }
 

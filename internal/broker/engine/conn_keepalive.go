@@ -84,7 +84,7 @@ func (c *Conn) aliveUntil() time.Time {
 	n := c.rd.Buffered()
 	if at := c.rd.RecordArriving(); !at.IsZero() {
 		due = max(due, at.Sub(c.started)+c.keepAlive)
-		n = n + wire.MaxRecord
+		n += wire.MaxRecord
 	}
 	if n > 0 {
 		due = min(due, c.lastRead+c.keepAlive+time.Duration(n)*time.Second/minArrivalRate)

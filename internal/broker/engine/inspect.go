@@ -386,8 +386,8 @@ func (g *Group) EachMember(node string, fn func(m view.GroupMember, backlogBytes
 				}
 				s.queue.EachStored(func(e *core.Entry) {
 					if e.Share == g.name {
-						m.Backlog = m.Backlog + 1
-						size = size + e.Msg.Cost()
+						m.Backlog++
+						size += e.Msg.Cost()
 					}
 				})
 			})

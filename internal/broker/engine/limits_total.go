@@ -182,7 +182,7 @@ func (b *Broker) mayRetain(p *packets.Publish, publisher string) bool {
 	bytes, messages := int64(len(p.TopicName)+len(p.Payload)), int64(1)
 	if old, known := b.retainedStore.Get(p.TopicName); known {
 		messages = 0
-		bytes = bytes - retain.MessageSize(old)
+		bytes -= retain.MessageSize(old)
 	}
 	for kind, n := range map[quota.Kind]int64{
 		quota.RetainedMessages: messages,

@@ -38,7 +38,7 @@ func (s *Session) holdQoS0(c *Conn, e core.Entry) bool {
 	if room {
 		rp := r.list[len(r.list)-1]
 		rp.held = append(rp.held, e)
-		r.heldQoS0 = r.heldQoS0 + e.Msg.Cost()
+		r.heldQoS0 += e.Msg.Cost()
 	}
 	return room
 }

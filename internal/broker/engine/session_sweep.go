@@ -517,7 +517,7 @@ func (st *sweeping) remember(m pageSummary, paged *core.Paged) {
 		if last := &st.summaries[at-1]; last.Through+1 == m.From &&
 			last.entries+m.entries <= sweepPageSize.Len/4 {
 			last.Through = m.Through
-			last.entries = last.entries + m.entries
+			last.entries += m.entries
 			last.firstExpiry = core.Earlier(last.firstExpiry, m.firstExpiry)
 			last.locks = append(last.locks, m.locks...)
 			return

@@ -146,13 +146,13 @@ func (b *Buffer) IsFull() bool { return b.bytes >= b.MaxBytes }
 // Push adds an event, unless the buffer is full.
 func (b *Buffer) Push(e *Event) {
 	if b.IsFull() {
-		b.lost = b.lost + 1
+		b.lost++
 		b.lostOn = e.Node
 		return
 	}
 	b.pushGap()
 	b.events = append(b.events, *e)
-	b.bytes = b.bytes + e.cost()
+	b.bytes += e.cost()
 }
 
 func (b *Buffer) pushGap() {
@@ -165,7 +165,7 @@ func (b *Buffer) pushGap() {
 			"trace less", b.lost),
 	}
 	b.events = append(b.events, gap)
-	b.bytes = b.bytes + gap.cost()
+	b.bytes += gap.cost()
 	b.lost = 0
 }
 
@@ -177,6 +177,6 @@ func (b *Buffer) Pop() Event {
 	e := b.events[0]
 	b.events[0] = Event{}
 	b.events = b.events[1:]
-	b.bytes = b.bytes - e.cost()
+	b.bytes -= e.cost()
 	return e
 }

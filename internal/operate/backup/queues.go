@@ -123,7 +123,7 @@ func (q *queues) complete(e *storedEntry) error {
 	if known := q.messages[m.ID]; known != nil && bytes.Equal(known.Payload, m.Payload) &&
 		bytes.Equal(headOf(known), headOf(m)) {
 		e.Msg = known
-		q.size = q.size - len(m.Payload)
+		q.size -= len(m.Payload)
 	}
 	q.messages[m.ID] = e.Msg
 	return nil

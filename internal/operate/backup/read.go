@@ -150,7 +150,7 @@ func (c *contents) add(kind byte, r *codec.Reader, offset int64) error {
 	case kindRetained:
 		m := record.ReadMessage(r)
 		c.retained = append(c.retained, m)
-		c.heldBytes = c.heldBytes + int64(m.Cost())
+		c.heldBytes += int64(m.Cost())
 		c.timed = c.timed || m.IsTimed()
 		return checkMessage(m)
 	case kindWill:
@@ -198,7 +198,7 @@ func (c *contents) addEntry(e storedEntry, offset int64) error {
 	case e.kind == kindGroupEntry && e.Share != "":
 		c.groupEntries = append(c.groupEntries, offset)
 	case e.kind == kindEntry && t != nil && e.Seq > c.lastSeq && e.Seq <= t.Last:
-		t.left = t.left + 1
+		t.left++
 		c.lastSeq = e.Seq
 		if e.State != core.Queued || e.PacketID != 0 {
 			t.inFlight = t.left

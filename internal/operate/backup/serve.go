@@ -156,7 +156,7 @@ func (p *part) record(e *core.Entry) {
 	}
 	p.seen[key] = struct{}{}
 	p.withdrawn = append(p.withdrawn, *e)
-	p.bytes = p.bytes + e.Msg.Cost()
+	p.bytes += e.Msg.Cost()
 }
 
 func (p *part) recorded() ([]core.Entry, error) {
@@ -270,7 +270,7 @@ func (s *Service) servePage(ctx context.Context, kind byte, number uint64,
 		}
 		if rec != nil {
 			answer.records = append(answer.records, rec)
-			size = size + len(rec)
+			size += len(rec)
 		}
 	}
 	answer.more = p.rest != nil || len(p.ids) > 0

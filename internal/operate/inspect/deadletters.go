@@ -218,7 +218,7 @@ func (in *Inspector) serveCountDeadLetters(ctx context.Context, q DeadLetterQuer
 				DeadLetterReason{Reason: k.reason, Rule: k.rule, First: at})
 		}
 		r := &counts.Reasons[places[k]]
-		r.Count = r.Count + 1
+		r.Count++
 		r.Last = at
 		return true
 	})

@@ -102,7 +102,7 @@ func (p *part[T]) add(key string, item *T, size int) bool {
 	p.Items = append(p.Items, *item)
 	p.Last = key
 	p.Bytes = p.Bytes + size + len(key)
-	p.Work = p.Work + itemWork
+	p.Work += itemWork
 	return true
 }
 
@@ -208,7 +208,7 @@ func (l *list[Query, T]) askNodes(ctx context.Context, q Query, only string, c *
 			continue
 		}
 		parts = append(parts, *p)
-		packets = packets + p.Packets
+		packets += p.Packets
 		work = max(work, p.Work)
 		if r.node != l.in.b.NodeName() {
 			decoded += len(p.Items)

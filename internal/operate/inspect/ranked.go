@@ -133,7 +133,7 @@ func (in *Inspector) serveRanked(ctx context.Context, r rankRequest) (part[view.
 		if !strings.HasPrefix(c.ClientID, q.Prefix) {
 			return false
 		}
-		c.Dropped = c.Dropped + r.FormerDrops[c.ClientID]
+		c.Dropped += r.FormerDrops[c.ClientID]
 		c.MessageRate = rates[c.ClientID]
 		if at := (rank{math.MaxUint64 - value(&c), c.ClientID}); ok && at.compare(after) > 0 &&
 			q.selects(&c, ip, wanted) {

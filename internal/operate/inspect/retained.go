@@ -94,7 +94,7 @@ func (l *levelCount) count(m *core.Message, below string, deeper bool) {
 	if !deeper {
 		l.Retained = true
 	} else if l.Children == 0 || child != l.lastChild {
-		l.Children = l.Children + 1
+		l.Children++
 		l.lastChild = child
 	}
 }
@@ -114,7 +114,7 @@ func (in *Inspector) DeleteRetained(ctx context.Context, filter string) (deleted
 	flush := func() bool {
 		var n int
 		n, err = in.b.DeleteRetained(ctx, names)
-		deleted = deleted + n
+		deleted += n
 		names = names[:0]
 		return err == nil
 	}

@@ -129,9 +129,9 @@ func (in *Inspector) serveGroups(q *FilterQuery, after string, p *part[SharedGro
 		share, _, _ := topics.ParseShare(name)
 		g := SharedGroup{Name: name, ShareName: share.Group, TopicFilter: share.Filter}
 		in.b.Groups().Get(name).EachMember(in.b.NodeName(), func(m view.GroupMember, bytes int) {
-			g.MemberCount = g.MemberCount + 1
-			g.Backlog = g.Backlog + m.Backlog
-			g.BacklogBytes = g.BacklogBytes + bytes
+			g.MemberCount++
+			g.Backlog += m.Backlog
+			g.BacklogBytes += bytes
 			if m.State == view.Connected {
 				g.Connected++
 			}

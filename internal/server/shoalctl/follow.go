@@ -43,7 +43,7 @@ func follow[T any](ctx context.Context, c *ctl, path string, in any, most int, s
 				c.note("Ended after %s.", counted(n, "line"))
 				return nil
 			case line.Item != nil && c.json:
-				n = n + 1
+				n++
 				err = json.NewEncoder(c.out).Encode(line.Item)
 			case line.Item != nil:
 				n++

@@ -242,7 +242,7 @@ func (l listing[T]) write(ctx context.Context, c *ctl) error {
 		for _, u := range page.Unanswered {
 			missing = append(missing, fmt.Sprintf("%s (%s)", u.Node, u.Reason))
 		}
-		written = written + len(page.Items)
+		written += len(page.Items)
 		l.paging.Cursor = page.Next
 		more = page.Next != "" && (limit == 0 || written < limit)
 	}

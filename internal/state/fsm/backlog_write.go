@@ -110,7 +110,7 @@ func (s *State) NextStretch(clientID string, seen uint64, maxBytes int) (st Stre
 		}
 		if maxBytes > 0 && e.Seq < end {
 			st.Entries = append(st.Entries, *e)
-			maxBytes = maxBytes - e.Msg.Cost()
+			maxBytes -= e.Msg.Cost()
 		} else {
 			due += e.Msg.Cost()
 		}

@@ -240,8 +240,8 @@ func (s *Session) SkipPaged(through uint64, first *Entry) (missing int) {
 	if p.From <= p.Through {
 		return 0
 	}
-	s.live = s.live - p.Len
-	s.bytes = s.bytes - p.Bytes
+	s.live -= p.Len
+	s.bytes -= p.Bytes
 	s.paged = nil
 	return p.Len
 }

@@ -257,7 +257,7 @@ func (w *Writer) takeAway(leaves func(space string) bool) (units []unit, waiters
 			return false
 		}
 		units = append(units, u)
-		w.bytes = w.bytes - u.bytes
+		w.bytes -= u.bytes
 		return true
 	})
 	waiters = w.waiters

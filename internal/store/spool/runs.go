@@ -97,7 +97,7 @@ func (r *Runs) Write(ctx context.Context, list []fsm.Stretch) error {
 					sums[e.Msg] = sum
 				}
 				key := string(sharedKey(e.Msg.ID, sum))
-				added[key] = added[key] + 1
+				added[key]++
 				bodies[key] = e.Msg.Payload
 			}
 			var head [2 * binary.MaxVarintLen64]byte
@@ -213,7 +213,7 @@ func (r *Runs) readStep(ctx context.Context, run uint64, within fsm.Range, n int
 			return err
 		}
 		records = append(records, rec)
-		size = size + len(value)
+		size += len(value)
 		if len(records) == n || size >= maxStepBytes || rec.Seq >= within.Through {
 			return errEnough
 		}
@@ -307,7 +307,7 @@ func (s *Sweep) skipNeeded() bool {
 		case run.ID > s.id || run.ID == s.id && run.From > s.seq:
 			return false
 		case run.ID == s.id && run.Through == math.MaxUint64:
-			s.id = s.id + 1
+			s.id++
 			s.seq = 0
 			return true
 		case run.ID == s.id && run.Through >= s.seq:

@@ -213,7 +213,7 @@ func (w *Writer) round() {
 			if _, again := counted[e.Msg]; again && len(e.Msg.Payload) >= ShareFrom {
 				size -= len(e.Msg.Payload)
 			}
-			size = size + e.Msg.Cost()
+			size += e.Msg.Cost()
 			counted[e.Msg] = struct{}{}
 		}
 		if size >= commitBytes {
@@ -279,7 +279,7 @@ func (w *Writer) BeforeSnapshot() {
 func (w *Writer) SnapshotStored() {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	w.start.old = w.start.old - w.start.taken
+	w.start.old -= w.start.taken
 	w.start.taken = 0
 	if w.taken != nil {
 		w.sweep = w.taken

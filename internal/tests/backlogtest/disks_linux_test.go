@@ -172,8 +172,8 @@ func (q *queues) publish(n int, qos packets.QoS) (refused int) {
 			queue := &q.accepted[q.sent%len(q.accepted)]
 			*queue = append(*queue, q.sent)
 		}
-		q.sent = q.sent + 1
-		answers = answers + 1
+		q.sent++
+		answers++
 	}
 	return refused
 }

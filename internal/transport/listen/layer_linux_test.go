@@ -226,7 +226,7 @@ type takes struct {
 func (c *takes) TryWrite(b []byte) (int, error) {
 	n := min(len(b), c.room)
 	c.got = append(c.got, b[:n]...)
-	c.room = c.room - n
+	c.room -= n
 	return n, nil
 }
 

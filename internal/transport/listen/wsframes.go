@@ -63,7 +63,7 @@ func (d *frameDecoder) decode(b []byte, p ponger) (n int) {
 		part := rest[:min(int64(len(rest)), d.left)]
 		ws.Cipher(part, d.mask, int(d.masked))
 		rest = rest[len(part):]
-		d.left = d.left - int64(len(part))
+		d.left -= int64(len(part))
 		d.masked = (d.masked + uint8(len(part)%4)) % 4 //nolint:gosec // below 4
 		if !d.op.IsControl() {
 			n += copy(b[n:], part)

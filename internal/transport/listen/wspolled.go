@@ -53,7 +53,7 @@ func (c *polledWS) TryRead(b []byte) (n int, err error) {
 			}
 		}
 		n = c.frames.decode(b[:arrived], c)
-		total = total + arrived
+		total += arrived
 	}
 	switch {
 	case err != nil:

@@ -87,7 +87,7 @@ func (l *Layout) Set(shard int, s State) { l.change(func() { l.states[shard] = s
 func (l *Layout) TakeOver(shard int) {
 	l.change(func() {
 		l.states[shard] = Works
-		l.runs[shard] = l.runs[shard] + 1
+		l.runs[shard]++
 	})
 }
 

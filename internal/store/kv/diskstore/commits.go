@@ -80,7 +80,7 @@ func (d *database) verify(cfg *Config) error {
 		garbage, _ := binary.Varint(it.Value())
 		d.garbage.Store(garbage)
 		d.last = binary.BigEndian.Uint64(it.Key()[1:])
-		keys = keys + 1
+		keys++
 		return true
 	}); err != nil || cfg.AcceptLoss {
 		return err

@@ -134,7 +134,7 @@ func batchingConsumer(s *scene) {
 			}
 		}
 		c.Timeout = patience
-		got = got + len(acks)
+		got += len(acks)
 		c.SendRaw(s.bytes(acks...))
 	}
 	s.saw("%d in 10 batches", got)
