@@ -85,7 +85,8 @@ func TestWillThatIsOverGoesNowhere(t *testing.T) {
 	o := &core.Origin{Will: 4, At: 3, Again: math.MaxUint64}
 	batch := n.b.Internals().BatchFor(m, "ill")
 	setOrigin(batch, o)
-	require.False(t, n.b.Internals().Route(batch))
+	matched, _ := n.b.Internals().Route(batch)
+	require.False(t, matched)
 	batch.Routed().Reset()
 	r := engine.RoutedFixture{Packet: &packets.Publish{TopicName: "w", QoS: 1}, Publisher: "ill", Origin: o}.Build()
 	accepted := false

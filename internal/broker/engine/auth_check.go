@@ -41,7 +41,7 @@ const (
 )
 
 // mayPublish returns the answer of the Authorizer, from the cache if possible.
-func (c *Conn) mayPublish(batch *Batch, p *packets.Publish) packets.ReasonCode {
+func (c *Conn) mayPublish(batch *Batch, p *packets.Publish) refusal {
 	a := &c.ensureRare().authCache
 	if epoch := c.b.authzEpoch.Load(); a.decided == nil || a.epoch != epoch ||
 		batch.now.After(a.until) || len(a.decided) >= authCacheSize {
@@ -52,23 +52,22 @@ func (c *Conn) mayPublish(batch *Batch, p *packets.Publish) packets.ReasonCode {
 	}
 	key := authKey{p.TopicName, p.QoS, p.Retain}
 	v, known := a.decided[key]
+	var err error
 	if !known {
 		batch.Flush()
-		err := c.b.authorize(c.context(), &AccessRequest{
+		err = c.b.authorize(c.context(), &AccessRequest{
 			ClientID: c.clientID, Principal: c.principal, Action: ActionPublish,
 			Topic: strings.Clone(p.TopicName), QoS: p.QoS, Retain: p.Retain,
 		})
 		if err != nil {
 			v = verdict{errs.ReasonCodeOf(err, packets.NotAuthorized), errs.ReasonStringOf(err)}
 		}
-		batch.cause = err
 		if !errs.IsTemporary(err) { // otherwise the next message asks again
 			key.topic = strings.Clone(key.topic)
 			a.decided[key] = v
 		}
 	}
-	batch.reason = v.reason
-	return v.code
+	return refusal{code: v.code, reason: v.reason, cause: err, drop: metrics.DropNotAuthorized}
 }
 
 func (b *Broker) authorize(ctx context.Context, r *AccessRequest) error {

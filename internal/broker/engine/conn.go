@@ -118,7 +118,6 @@ type rareFields struct {
 	ownRate      *admission.RateLimit // nil if the Authenticator has set none
 	acknowledged *core.Entry          // see observeAcknowledged
 	drainedBytes int                  // bytes read since it is being closed; see drainInput
-	tooFast      bool                 // the connection ends because it exceeded a rate limit
 	caughtUp     bool                 // this node has applied everything up to since; see catchUp
 }
 
@@ -345,9 +344,6 @@ func (c *Conn) handleBatch() *connEnd {
 		c.traceIn(h, body)
 		if end := c.handle(batch, h, body); end != nil {
 			return end
-		}
-		if batch.throttleFor > 0 {
-			c.throttle(batch)
 		}
 	}
 	if end := c.finishSubscribes(batch); end != nil {

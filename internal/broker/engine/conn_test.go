@@ -116,9 +116,8 @@ func TestNodeWithoutALeaseEndsConnectionsThatPublish(t *testing.T) {
 			c := &Conn{b: b, s: s, version: version, limits: s.limits}
 			s.conn = c
 			batch := b.NewBatch()
-			batch.reason = membership.ReasonNotServing
-			end := c.refusedPublish(batch, &packets.Publish{QoS: qos, PacketID: 7},
-				packets.ServerUnavailable)
+			end := c.answerRefused(batch, &packets.Publish{QoS: qos, PacketID: 7},
+				refusal{code: packets.ServerUnavailable, reason: membership.ReasonNotServing})
 			require.NotNil(t, end, "MQTT %v, QoS %d", version, qos)
 			require.Equal(t, packets.ServerUnavailable, end.code)
 			require.ErrorIs(t, end.err, errs.ErrNotServing)

@@ -152,7 +152,7 @@ type BrokerInternals struct {
 	Publish           func(*Message, string, *core.Origin, func(packets.ReasonCode)) error
 	BatchFor          func(m *Message, publisher string) *Batch
 	SendRetained      func(batch *Batch, sub *Subscription, isNew bool)
-	Route             func(batch *Batch) (matched bool)
+	Route             func(batch *Batch) (matched, leaseInDoubt bool)
 	RouteLocal        func(batch *Batch, toGroups bool) (matched bool)
 	NewSession        func(id string) *Session
 	TakeSession       func(

@@ -247,18 +247,16 @@ func (b *Broker) tooManyProperties(p *packets.Properties) bool {
 	return true
 }
 
-// withinLimits applies the limits of the broker to a PUBLISH, and returns the reason code if one
-// is exceeded.
-func (c *Conn) withinLimits(batch *Batch, p *packets.Publish) packets.ReasonCode {
+// withinLimits applies the limits of the broker to a PUBLISH.
+func (c *Conn) withinLimits(batch *Batch, p *packets.Publish) refusal {
 	e, why := c.b.exceedsLimits(p, c.clientID, func() context.Context {
 		batch.Flush()
 		return c.context()
 	})
 	if e == nil {
-		return packets.Success
+		return refusal{}
 	}
-	batch.reason = e.Reason
-	return c.dropPublish(p, why, e.ReasonCode)
+	return refusal{code: e.ReasonCode, reason: e.Reason, drop: why}
 }
 
 // exceedsLimits returns the error and the reason for a message that exceeds a limit, and otherwise

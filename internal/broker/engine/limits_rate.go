@@ -66,21 +66,22 @@ func (c *Conn) takeRates(r *admission.RateLimiters) {
 	}
 }
 
-// applyRateLimits applies the rate limits to a PUBLISH. It waits if the limits say so, or returns
-// the reason code with which to refuse the packet.
-func (c *Conn) applyRateLimits(batch *Batch, p *packets.Publish) packets.ReasonCode {
+// applyRateLimits applies the rate limits to a PUBLISH of size bytes. It waits or refuses, as the
+// limits say.
+func (c *Conn) applyRateLimits(batch *Batch, size int) refusal {
 	var wait time.Duration
 	for _, l := range c.rare.rate {
 		mayWait := l.Limit().Action == admission.RateWait ||
 			(l.Limit().Action == admission.RateRefuse && c.version < packets.V5)
-		w, ok := l.Allow(batch.size, mayWait, batch.now)
+		w, ok := l.Allow(size, mayWait, batch.now)
 		if ok {
 			wait = max(wait, w)
 			continue
 		}
-		batch.reason = l.Limit().Text()
-		c.rare.tooFast = l.Limit().Action == admission.RateDisconnect
-		return c.dropPublish(p, metrics.DropRateLimited, packets.QuotaExceeded)
+		return refusal{
+			code: packets.QuotaExceeded, reason: l.Limit().Text(), drop: metrics.DropRateLimited,
+			disconnects: l.Limit().Action == admission.RateDisconnect,
+		}
 	}
 	if wait > 0 {
 		batch.Flush()
@@ -90,7 +91,7 @@ func (c *Conn) applyRateLimits(batch *Batch, p *packets.Publish) packets.ReasonC
 		c.lastBytes = batch.now.Sub(c.started)
 		c.lastRead = c.lastBytes
 	}
-	return packets.Success
+	return refusal{}
 }
 
 // pause blocks the reader for d, or until the connection is to be closed.

@@ -169,7 +169,6 @@ func (s *sysSource) Publish(values []sys.TopicValue) {
 	defer batch.Release()
 	for _, v := range values {
 		p := packets.Publish{TopicName: v.Topic, Payload: []byte(v.Text), Retain: true}
-		batch.routed.deliveryQoS = packets.Optional[packets.QoS]{}
 		batch.routed.begin(&p, "", nil, batch)
 		b.routeHere(batch)
 	}

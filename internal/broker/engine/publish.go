@@ -13,10 +13,22 @@ import (
 	"github.com/shoalmq/shoal/topics"
 )
 
+// This file has the way of a client's PUBLISH, in the order of its steps. They all run in the
+// reader of the connection, which holds no lock between them.
+//
+// In a cluster, only a node with a lease may acknowledge a message. It asks for the lease twice,
+// and once for many messages if it can:
+//
+//   - Before it accepts a message (permit), so that the message can wait during an election.
+//   - After it has routed the message (Broker.route, or Batch.endRun for a run). The lease may have
+//     ended meanwhile, for example while a hook ran, and then the node may have missed subscribers.
+//
+// If the second check fails, the connection ends without the acknowledgement, and the client sends
+// the message again.
+
 // handlePublish handles a PUBLISH (section 3.3 of the specification).
 func (c *Conn) handlePublish(batch *Batch, h packets.FixedHeader, body []byte) *connEnd {
 	p := &batch.pub
-	batch.size = h.Size + h.Remaining
 	if err := p.Decode(h, body, c.version); err != nil {
 		return c.protocolEnd(err)
 	}
@@ -27,31 +39,79 @@ func (c *Conn) handlePublish(batch *Batch, h packets.FixedHeader, body []byte) *
 	if err := c.checkPublish(p); err != nil {
 		return c.protocolEnd(err)
 	}
-	if c.b.hooks.Handlers != nil {
-		batch.call, p.TopicName = c.b.findHandler(p.TopicName)
+	return c.acceptPublish(batch, p, h.Size+h.Remaining)
+}
+
+// acceptPublish refuses a valid PUBLISH, or routes it. size is that of the packet in bytes.
+func (c *Conn) acceptPublish(batch *Batch, p *packets.Publish, size int) *connEnd {
+	b := c.b
+
+	// Find the topic that the client means.
+	var call handlerCall
+	if b.hooks.Handlers != nil {
+		call, p.TopicName = b.findHandler(p.TopicName)
 	}
 	if c.mount != "" || c.readRare().topics != nil {
 		c.mountPublish(p)
 	}
-	if p.QoS == 0 {
-		code := c.accept(batch, p)
-		if code.IsError() {
-			return c.refusedPublish(batch, p, code)
-		}
-		if c.fenced.Load() != 0 {
-			if end := c.checkFence(); end != nil {
-				return end
-			}
-		}
-		batch.routed.begin(p, c.clientID, c.s, batch)
-		if c.b.cannotStore(batch) {
-			return c.refuseUnstored(batch, p)
-		}
-		batch.b.route(batch)
-		c.published(p)
-		return nil
+
+	// Count the message for the Receive Maximum, and recognise a repetition.
+	var x exchange
+	if p.QoS == 2 && !c.catchUp(batch, p) {
+		return c.endWithoutContact()
 	}
-	return c.acceptPublish(batch, p)
+	if p.QoS == 2 || p.QoS == 1 && !batch.run.begin() {
+		batch.endRun()
+		x = c.beginExchange(batch, p)
+		if x.over {
+			return x.end
+		}
+	}
+
+	// Apply the limits and the rights.
+	if call.err != nil {
+		return c.refusePublish(batch, p, c.refusalOfHandler(call.err))
+	}
+	if r := c.permit(batch, p, size); r.refuses() {
+		return c.refusePublish(batch, p, r)
+	}
+
+	// Let the program change the message, or take it.
+	var deliveryQoS packets.Optional[packets.QoS]
+	if b.hooks.InterceptPublish != nil {
+		qos, r := c.intercept(batch, p)
+		if r.refuses() {
+			return c.refusePublish(batch, p, r)
+		}
+		deliveryQoS = packets.Some(qos)
+	}
+	var handlerResult *ack.Pending
+	if call.handle != nil && p.TopicName != handledTopic {
+		result, err := c.callHandler(batch, call, p, deliveryQoS.Or(p.QoS))
+		if err != nil {
+			return c.refusePublish(batch, p, c.refusalOfHandler(err))
+		}
+		handlerResult = result
+	}
+
+	// Route it, unless it needs a store that cannot take it. A message with QoS 1 or 2 passes the
+	// fence only after that, in joinSequence, which may wait for the same store.
+	if p.QoS == 0 && c.fenced.Load() != 0 {
+		if end := c.checkFence(); end != nil {
+			return end
+		}
+	}
+	batch.routed.begin(p, c.clientID, c.s, batch)
+	batch.routed.deliveryQoS = deliveryQoS
+	if b.cannotStore(batch) {
+		return c.refuseUnstored(batch, p)
+	}
+	if p.QoS > 0 {
+		return c.routeAndAcknowledge(batch, p, x, handlerResult)
+	}
+	b.route(batch)
+	c.published(p)
+	return nil
 }
 
 // resolveAlias replaces a Topic Alias by the TopicName [MQTT-3.3.2-8..12]. All further code sees
@@ -116,42 +176,34 @@ func (c *Conn) checkPublish(p *packets.Publish) error {
 	return nil
 }
 
-// permit checks rate limits, other limits and the authorization, and calls the interceptors, which
-// may change p. It returns Success, or the reason code of a refusal, and then batch.reason is the
-// Reason String.
-func (c *Conn) permit(batch *Batch, p *packets.Publish) packets.ReasonCode {
+// permit checks the rate limits, the lease, the other limits and the client's rights.
+func (c *Conn) permit(batch *Batch, p *packets.Publish, size int) refusal {
 	b := c.b
-	if r := b.rateLimits.Load(); r != c.rates {
-		c.takeRates(r)
+	if rates := b.rateLimits.Load(); rates != c.rates {
+		c.takeRates(rates)
 	}
 	if c.readRare().rate != nil {
-		if code := c.applyRateLimits(batch, p); code.IsError() {
-			return code
+		if r := c.applyRateLimits(batch, size); r.refuses() {
+			return r
 		}
 	}
 	if !batch.serving() && !c.awaitServing(batch) {
-		batch.reason = membership.ReasonNotServing
-		return c.dropPublish(p, metrics.DropNotServing, packets.ServerUnavailable)
+		return refusal{
+			code: packets.ServerUnavailable, reason: membership.ReasonNotServing,
+			drop: metrics.DropNotServing,
+		}
 	}
-	if code := c.withinLimits(batch, p); code.IsError() {
-		return code
+	if r := c.withinLimits(batch, p); r.refuses() {
+		return r
 	}
 	if b.isReadOnly(p.TopicName) || c.outsideMount(p.TopicName) {
 		// clients must not exchange messages under $ topics (section 4.7.2)
-		return c.dropPublish(p, metrics.DropNotAuthorized, packets.NotAuthorized)
-	}
-	if b.access.Authorize == nil && b.hooks.InterceptPublish == nil {
-		return packets.Success
+		return refusal{code: packets.NotAuthorized, drop: metrics.DropNotAuthorized}
 	}
 	if b.access.Authorize != nil {
-		if code := c.mayPublish(batch, p); code.IsError() {
-			return c.dropPublish(p, metrics.DropNotAuthorized, code)
-		}
+		return c.mayPublish(batch, p)
 	}
-	if b.hooks.InterceptPublish == nil {
-		return packets.Success
-	}
-	return c.intercept(batch, p)
+	return refusal{}
 }
 
 // awaitServing waits while the cluster elects a new leader, so that messages need not be refused.
@@ -163,10 +215,10 @@ func (c *Conn) awaitServing(batch *Batch) bool {
 	return c.b.cluster.AwaitServing(ctx) == nil && !c.mustCloseNow()
 }
 
-// intercept calls the interceptors with a copy of the packet. It flushes before, since they may
-// block.
-func (c *Conn) intercept(batch *Batch, p *packets.Publish) packets.ReasonCode {
-	batch.Flush()
+// intercept calls the interceptors with a copy of the packet, and replaces p by their result. The
+// exchange with the publisher keeps its QoS, so the QoS for the subscribers is returned.
+func (c *Conn) intercept(batch *Batch, p *packets.Publish) (packets.QoS, refusal) {
+	batch.Flush() // the interceptors may block
 	own := p.Clone()
 	var packetID uint16
 	if own.QoS > 0 {
@@ -178,26 +230,25 @@ func (c *Conn) intercept(batch *Batch, p *packets.Publish) packets.ReasonCode {
 	}, packetID)
 	if errors.Is(err, ErrConsumed) {
 		markHandled(p)
-		return packets.Success
+		return p.QoS, refusal{}
 	}
 	if err != nil {
 		c.warnOfAcknowledgedDrop(p, err)
-		batch.reason = errs.ReasonStringOf(err)
-		batch.cause = err
-		return c.dropPublish(p, metrics.DropIntercepted,
-			errs.ReasonCodeOf(err, packets.ImplementationSpecificError))
+		return 0, refusal{
+			code:   errs.ReasonCodeOf(err, packets.ImplementationSpecificError),
+			reason: errs.ReasonStringOf(err), cause: err, drop: metrics.DropIntercepted,
+		}
 	}
 	if topics.ValidateName(m.TopicName) != nil || m.QoS > 2 {
 		c.logger().Error("an interceptor made an invalid message; it is refused",
 			"topic", m.TopicName, "qos", m.QoS)
-		return c.dropPublish(p, metrics.DropIntercepted, packets.ImplementationSpecificError)
+		return 0, refusal{code: packets.ImplementationSpecificError, drop: metrics.DropIntercepted}
 	}
-	id, qos := p.PacketID, p.QoS
-	*p = publishOf(&m)
-	p.PacketID = id
-	batch.routed.deliveryQoS = packets.Some(m.QoS)
-	p.QoS = qos // the exchange with the publisher keeps its QoS
-	return packets.Success
+	changed := publishOf(&m)
+	changed.PacketID = p.PacketID
+	changed.QoS = p.QoS
+	*p = changed
+	return m.QoS, refusal{}
 }
 
 // warnOfAcknowledgedDrop logs once that an interceptor may have lost a message by mistake: its
@@ -213,91 +264,77 @@ func (c *Conn) warnOfAcknowledgedDrop(p *packets.Publish, err error) {
 		"topic", strings.Clone(p.TopicName), "error", err)
 }
 
-// acceptPublish handles a PUBLISH of QoS 1 or 2: the message is routed, and acknowledged when all
-// recipients have it.
-func (c *Conn) acceptPublish(batch *Batch, p *packets.Publish) *connEnd {
-	s := c.s
-	qos := p.QoS
-	id := p.PacketID
-	if !c.catchUp(batch, p) {
-		return c.endFor(new(c.b.cluster.redirectReason("this node has lost contact with the others")))
-	}
-	var x exchange
-	if qos != 1 || !batch.run.begin() {
-		batch.endRun()
-		x = c.beginExchange(batch, p)
-		if x.over {
-			return x.end
-		}
-	}
-	if code := c.accept(batch, p); code.IsError() {
-		return c.refusedPublish(batch, p, code)
-	}
-	batch.routed.begin(p, c.clientID, s, batch)
-	if c.b.cannotStore(batch) { // before joinSequence, which may wait for the same store
-		return c.refuseUnstored(batch, p)
-	}
+// routeAndAcknowledge routes a message with QoS 1 or 2, and queues its acknowledgement. That is
+// sent when all recipients have the message, and when handlerResult is complete, unless it is nil.
+func (c *Conn) routeAndAcknowledge(batch *Batch, p *packets.Publish, x exchange,
+	handlerResult *ack.Pending,
+) *connEnd {
 	if end := c.joinSequence(batch); end != nil {
 		return end // the client sends the message again on its next connection
 	}
 	if batch.leaseInDoubt {
+		// The client will send the messages of an earlier run again. This one must not reach the
+		// subscribers before them.
 		return c.endWithoutAck()
 	}
-	batch.routed.durability = c.b.cfg.Durabilities.ForTopic(p.TopicName, c.durability)
-	if result := batch.call.result; result != nil {
-		batch.routed.Pending().Include(result)
+
+	// Decide what the acknowledgement waits for.
+	r := &batch.routed
+	r.durability = c.b.cfg.Durabilities.ForTopic(p.TopicName, c.durability)
+	r.joins = p.QoS == 1
+	if handlerResult != nil {
+		r.Pending().Include(handlerResult)
 		// If the identifier were stored first, a repetition after a crash would be acknowledged
 		// although the Handler has lost the message.
-		x.reserves = x.reserves || qos == 2 && c.b.cluster == nil && c.b.journal != nil
+		x.reserves = x.reserves || p.QoS == 2 && c.b.cluster == nil && c.b.journal != nil
 	}
-	if batch.routed.durability == ack.DurabilityMemory {
-		// an interceptor has changed the topic to one with another Durability
-		x.origin = nil
-		x.reserves = false
+	if r.durability != ack.DurabilityMemory { // an interceptor may have changed the topic
+		r.origin = x.origin
+		r.reserves = x.reserves
 	}
-	batch.routed.joins = qos == 1
-	batch.routed.reserves = x.reserves
-	if x.reserves {
-		batch.routed.Pending() // the identifier is stored when all recipients have it
+	if r.reserves {
+		r.Pending() // the identifier is stored when all recipients have it
 	}
-	batch.routed.origin = x.origin
-	if x.origin != nil {
-		if x.origin.Again != 0 && c.queryGroups(batch) != nil {
-			return c.endFor(new(c.b.cluster.redirectReason("this node has lost contact with the others")))
-		}
+	if r.origin != nil && r.origin.Again != 0 && c.queryGroups(batch) != nil {
+		return c.endWithoutContact()
 	}
-	var matched bool
-	if qos == 2 && !x.reserves {
-		matched = c.routeAndReceive(batch, id)
+
+	var matched, leaseInDoubt bool
+	if p.QoS == 2 && !r.reserves {
+		matched, leaseInDoubt = c.routeAndReceive(batch, p.PacketID)
 	} else {
-		matched = batch.b.route(batch)
+		matched, leaseInDoubt = c.b.route(batch)
 	}
-	if batch.routed.batch != nil {
-		c.joinRun(batch, id)
+	if r.batch != nil { // endRun checks the lease and acknowledges, for the whole run
+		c.joinRun(batch, p.PacketID)
 		c.published(p)
 		return nil
 	}
-	slot := AckSlot{ID: id, Type: packets.TypePubAck, began: c.timeAck(batch)}
-	if qos == 2 {
+
+	// Queue the acknowledgement, behind those of the earlier messages.
+	slot := AckSlot{ID: p.PacketID, Type: packets.TypePubAck, began: c.timeAck(batch)}
+	if p.QoS == 2 {
 		slot.Type = packets.TypePubRec
 	}
-	ready := qos == 1 && batch.routed.wait == nil
+	ready := p.QoS == 1 && r.wait == nil
 	if !ready || batch.run.wait != nil {
 		batch.endRun()
 	}
-	if batch.routed.leaseInDoubt || batch.leaseInDoubt {
+	if leaseInDoubt || batch.leaseInDoubt { // of this message, or of the run that has just ended
 		return c.closeWithoutAck(batch, slot)
 	}
 	if !matched && c.version >= packets.V5 && p.TopicName != handledTopic {
 		slot.code = packets.NoMatchingSubscribers
 	}
-	batch.throttleFor, batch.overfull = batch.routed.delay, batch.routed.overfull
 	if ready {
 		batch.run.ready = append(batch.run.ready, slot)
 	} else {
-		c.ackPublish(batch, slot, batch.routed.wait)
+		c.ackPublish(batch, slot, r.wait)
 	}
 	c.published(p)
+	if r.delay > 0 {
+		c.throttle(batch, r.delay, r.overfull)
+	}
 	return nil
 }
 
@@ -330,10 +367,18 @@ func (c *Conn) closeWithoutAck(batch *Batch, slot AckSlot) *connEnd {
 	return c.endWithoutAck()
 }
 
+// endWithoutContact ends the connection because this node cannot ask the others whether they have
+// had a message that the client repeats.
+func (c *Conn) endWithoutContact() *connEnd {
+	return c.endFor(new(c.b.cluster.redirectReason("this node has lost contact with the others")))
+}
+
+// endWithoutAck ends the connection because the lease of this node is in doubt.
 func (c *Conn) endWithoutAck() *connEnd {
 	return c.endFor(new(c.b.cluster.redirectReason("this node has lost contact with the majority of its cluster")))
 }
 
+// published calls the observers for a message of the client.
 func (c *Conn) published(p *packets.Publish) {
 	if len(c.b.hooks.Published) == 0 || p.TopicName == handledTopic || c.b.killed.Load() {
 		return

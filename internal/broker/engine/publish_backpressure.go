@@ -102,12 +102,9 @@ const manyAcks = 64
 // over its limits, or if the client has many unacknowledged messages. Without this, the queue
 // would grow without limit, and the subscribers would get no processor time to empty it. There is
 // no pause for a client whose own queue is full as well, because its next packets may be
-// acknowledgements that empty it.
-func (c *Conn) throttle(batch *Batch) {
-	limit := min(batch.throttleFor/2, MaxThrottle)
-	overfull := batch.overfull
-	batch.throttleFor = 0
-	batch.overfull = false
+// acknowledgements that empty it. delay and overfull are those of the Routed message.
+func (c *Conn) throttle(batch *Batch, delay time.Duration, overfull bool) {
+	limit := min(delay/2, MaxThrottle)
 	c.mu.Lock()
 	overfull = overfull || len(c.acks.waiting()) > manyAcks
 	c.mu.Unlock()

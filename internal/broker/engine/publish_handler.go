@@ -60,8 +60,6 @@ type handlerCall struct {
 	handle   Handler // nil for any other TopicName
 	argument string
 	err      error // why the TopicName is wrong
-	// result is what the acknowledgement waits for after the call, or nil.
-	result *ack.Pending
 }
 
 // findHandler returns the call for a TopicName, and the topic of its message.
@@ -87,47 +85,40 @@ func (b *Broker) findHandler(name string) (call handlerCall, topic string) {
 // it, so the exchange with the publisher goes on as for a message without subscribers.
 const handledTopic = ReservedPrefix + "handled"
 
-// accept is permit, followed by the call of the message's Handler if it has one.
-func (c *Conn) accept(batch *Batch, p *packets.Publish) packets.ReasonCode {
-	call := batch.call
-	if call.handle == nil {
-		return c.permit(batch, p)
+// callHandler gives a client's message to its Handler, with the QoS that it has for subscribers. It
+// returns what the acknowledgement must wait for, or nil if the Handler has finished.
+func (c *Conn) callHandler(batch *Batch, call handlerCall, p *packets.Publish, qos packets.QoS,
+) (*ack.Pending, error) {
+	batch.Flush() // the handler may block
+	own := p.Clone()
+	if own.QoS == 0 {
+		own.PacketID = 0
 	}
-	batch.call = handlerCall{}
-	err := call.err
-	if err == nil {
-		if code := c.permit(batch, p); code.IsError() || p.TopicName == handledTopic {
-			return code
-		}
-		batch.Flush() // the handler may block
-		own := p.Clone()
-		if own.QoS == 0 {
-			own.PacketID = 0
-		}
-		answer := &HandlerAnswer{b: c.b, dropped: metrics.DroppedEvent{
-			ClientID: c.clientID, TopicName: own.TopicName, QoS: own.QoS,
-			Reason: metrics.DropIntercepted,
-		}}
-		err = call.handle(c.context(), strings.Clone(call.argument), c.info(), Message{
-			TopicName: own.TopicName, Payload: own.Payload, Properties: own.Properties,
-			QoS: batch.routed.deliveryQoS.Or(own.QoS), Retain: own.Retain, Publisher: c.clientID,
-		}, own.PacketID, answer)
-		if err == nil {
-			batch.call.result = answer.pending
-		}
-	}
+	answer := &HandlerAnswer{b: c.b, dropped: metrics.DroppedEvent{
+		ClientID: c.clientID, TopicName: own.TopicName, QoS: own.QoS,
+		Reason: metrics.DropIntercepted,
+	}}
+	err := call.handle(c.context(), strings.Clone(call.argument), c.info(), Message{
+		TopicName: own.TopicName, Payload: own.Payload, Properties: own.Properties,
+		QoS: qos, Retain: own.Retain, Publisher: c.clientID,
+	}, own.PacketID, answer)
 	if err != nil {
-		code := errs.ReasonCodeOf(errs.FromHook(err), packets.ImplementationSpecificError)
-		final := code == packets.TopicNameInvalid || code == packets.NotAuthorized
-		if c.version < packets.V5 && !final {
-			code = packets.ServerUnavailable // no acknowledgement, since it may succeed later
-		}
-		batch.reason = errs.ReasonStringOf(err)
-		batch.cause = err
-		return c.dropPublish(p, metrics.DropIntercepted, code)
+		return nil, err
 	}
 	markHandled(p)
-	return packets.Success
+	return answer.pending, nil
+}
+
+// refusalOfHandler returns the refusal for the error of a Handler, or of its TopicName.
+func (c *Conn) refusalOfHandler(err error) refusal {
+	code := errs.ReasonCodeOf(errs.FromHook(err), packets.ImplementationSpecificError)
+	final := code == packets.TopicNameInvalid || code == packets.NotAuthorized
+	if c.version < packets.V5 && !final {
+		code = packets.ServerUnavailable // no acknowledgement, since it may succeed later
+	}
+	return refusal{
+		code: code, reason: errs.ReasonStringOf(err), cause: err, drop: metrics.DropIntercepted,
+	}
 }
 
 // markHandled replaces a message that the program has taken by one that nobody gets.

@@ -134,7 +134,6 @@ func (b *Broker) CannotPublish(m *Message, publisher string) bool {
 func (b *Broker) batchFor(m *Message, publisher string) *Batch {
 	batch := b.NewBatch()
 	batch.pub = publishOf(m)
-	batch.routed.deliveryQoS = packets.Optional[packets.QoS]{}
 	batch.routed.begin(&batch.pub, publisher, b.sessions.Get(publisher), batch)
 	return batch
 }

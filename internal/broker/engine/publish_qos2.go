@@ -82,11 +82,11 @@ func (c *Conn) reserves(p *packets.Publish) bool {
 }
 
 // catchUp waits until this node knows everything that was in the replicated log before the
-// connection began, if p may be a message that another node has already received: with that, the
-// node recognises a repetition. It returns false if this takes too long.
+// connection began, if the QoS 2 message p may be one that another node has already received: with
+// that, the node recognises a repetition. It returns false if this takes too long.
 func (c *Conn) catchUp(batch *Batch, p *packets.Publish) bool {
 	cl := c.b.cluster
-	if !p.Dup || p.QoS != 2 || cl == nil || c.readRare().caughtUp {
+	if !p.Dup || cl == nil || c.readRare().caughtUp {
 		return true
 	}
 	batch.Flush()
@@ -221,15 +221,15 @@ func (c *Conn) queryGroups(batch *Batch) error {
 	return c.b.cluster.node.QueryGroups(ctx, batch)
 }
 
-// routeAndReceive routes a QoS 2 message and records its packet identifier.
-func (c *Conn) routeAndReceive(batch *Batch, id uint16) (matched bool) {
+// routeAndReceive is Broker.route for a QoS 2 message, whose packet identifier it records.
+func (c *Conn) routeAndReceive(batch *Batch, id uint16) (matched, leaseInDoubt bool) {
 	if store := c.b.journal.steps(); store.BeginExchange(c.s) {
 		defer store.EndExchange()
 	}
-	matched = batch.b.route(batch)
+	matched, leaseInDoubt = c.b.route(batch)
 	batch.endRun()
 	c.received(batch, id)
-	return matched
+	return matched, leaseInDoubt
 }
 
 // received records the packet identifier of a QoS 2 message. This happens after the message was

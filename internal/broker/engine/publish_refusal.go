@@ -9,55 +9,61 @@ import (
 	"github.com/shoalmq/shoal/packets"
 )
 
-func (c *Conn) dropPublish(p *packets.Publish, why metrics.DropReason,
-	code packets.ReasonCode,
-) packets.ReasonCode {
+// refusal says why a PUBLISH is refused. The zero value refuses nothing.
+type refusal struct {
+	code        packets.ReasonCode
+	disconnects bool               // the client has exceeded a rate limit that ends its connection
+	reason      string             // the Reason String
+	cause       error              // the error of the program, if that has refused the message
+	drop        metrics.DropReason // for the counters and the observers
+}
+
+func (r refusal) refuses() bool { return r.code.IsError() }
+
+// refusePublish reports a PUBLISH as dropped, and answers it.
+func (c *Conn) refusePublish(batch *Batch, p *packets.Publish, r refusal) *connEnd {
+	c.dropPublish(p, r.drop)
+	return c.answerRefused(batch, p, r)
+}
+
+func (c *Conn) dropPublish(p *packets.Publish, why metrics.DropReason) {
 	c.b.Drop(metrics.DroppedEvent{
 		ClientID: c.clientID, TopicName: strings.Clone(p.TopicName), QoS: p.QoS,
 		Reason: why,
 	})
-	return code
 }
 
-// refusedPublish answers a PUBLISH that was refused.
-func (c *Conn) refusedPublish(batch *Batch, p *packets.Publish,
-	code packets.ReasonCode,
-) *connEnd {
-	if c.readRare().tooFast {
-		err := &errs.Error{ReasonCode: packets.MessageRateTooHigh, Reason: batch.reason}
-		return c.protocolEnd(err)
-	}
+// answerRefused queues the answer to a refused PUBLISH, or returns how the connection ends instead.
+func (c *Conn) answerRefused(batch *Batch, p *packets.Publish, r refusal) *connEnd {
 	switch {
+	case r.disconnects:
+		return c.protocolEnd(&errs.Error{ReasonCode: packets.MessageRateTooHigh, Reason: r.reason})
 	case p.QoS == 0:
-	case batch.reason == membership.ReasonNotServing:
+		return nil
+	case r.reason == membership.ReasonNotServing:
 		// This node may serve again at the next message. If that were accepted, and the connection
 		// ended before the client had the answer to this one, subscribers would get this one later.
-		end := &connEnd{code: code, err: errs.ErrNotServing, notify: true, reason: batch.reason}
+		end := &connEnd{code: r.code, err: errs.ErrNotServing, notify: true, reason: r.reason}
 		if cl := c.b.cluster; cl != nil {
-			why := cl.redirectReason(batch.reason)
+			why := cl.redirectReason(r.reason)
 			end.code = why.code
 			end.reference = c.b.referenceFor(c.listener.Value(), why.reference)
 		}
 		return end
-	case code == packets.ServerUnavailable || code == packets.ServerBusy:
+	case r.code == packets.ServerUnavailable || r.code == packets.ServerBusy:
 		// A hook or the Authorizer cannot take the message now. Without an answer, the client sends
 		// it again on its next connection, before the later ones [MQTT-4.4.0-1].
 		return &connEnd{
-			code: packets.ServerBusy, reason: batch.reason, notify: true,
-			err: &errs.Error{ReasonCode: code, Reason: reasonWithheld, Err: batch.cause},
+			code: packets.ServerBusy, reason: r.reason, notify: true,
+			err: &errs.Error{ReasonCode: r.code, Reason: reasonWithheld, Err: r.cause},
 		}
-	case batch.reason == reasonNoMemory && c.version < packets.V5:
+	case r.reason == reasonNoMemory && c.version < packets.V5:
 		// MQTT 3.1.1 cannot refuse a message, and it must not be acknowledged, so the connection
 		// is closed.
-		return &connEnd{code: code, err: errNoMemoryForMore, notify: true}
-	}
-	if p.QoS == 0 {
-		batch.reason = ""
-		return nil
+		return &connEnd{code: r.code, err: errNoMemoryForMore, notify: true}
 	}
 	batch.endRun()
-	slot := AckSlot{ID: p.PacketID, Type: packets.TypePubAck, code: code, reason: batch.reason}
-	batch.reason = ""
+	slot := AckSlot{ID: p.PacketID, Type: packets.TypePubAck, code: r.code, reason: r.reason}
 	if p.QoS == 2 {
 		slot.Type = packets.TypePubRec
 	}

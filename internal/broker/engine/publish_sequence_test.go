@@ -63,7 +63,7 @@ func TestNothingIsAcceptedBehindAMessageThatComesAgain(t *testing.T) {
 				second := new(Routed).Pending()
 				if tc.early {
 					p := &packets.Publish{QoS: 1, PacketID: 2}
-					require.Nil(t, c.refusedPublish(batch, p, tc.code))
+					require.Nil(t, c.answerRefused(batch, p, refusal{code: tc.code}))
 				} else {
 					second.Add()
 					second.Finish(tc.code)
@@ -76,7 +76,7 @@ func TestNothingIsAcceptedBehindAMessageThatComesAgain(t *testing.T) {
 				accepted := make(chan bool, 1)
 				go func() {
 					end = c.acceptPublish(batch,
-						&packets.Publish{QoS: 1, PacketID: 3, TopicName: "t"})
+						&packets.Publish{QoS: 1, PacketID: 3, TopicName: "t"}, 0)
 					accepted <- end == nil
 				}()
 				synctest.Wait()
@@ -109,7 +109,7 @@ func TestMessageBehindATemporaryRefusal(t *testing.T) {
 					synctest.Wait()
 					require.True(t, c.hasOutput())
 				}
-				end := c.acceptPublish(batch, &packets.Publish{QoS: 1, PacketID: 2, TopicName: "t"})
+				end := c.acceptPublish(batch, &packets.Publish{QoS: 1, PacketID: 2, TopicName: "t"}, 0)
 				require.Equal(t, waits, end == nil)
 			})
 		})
@@ -124,9 +124,9 @@ func TestNoMessageWaitsLongForTheAnswerToARefusedOne(t *testing.T) {
 		publish := func(id uint16, code packets.ReasonCode) *connEnd {
 			p := &packets.Publish{QoS: 1, PacketID: id, TopicName: "t"}
 			if code.IsError() {
-				return c.refusedPublish(batch, p, code)
+				return c.answerRefused(batch, p, refusal{code: code})
 			}
-			return c.acceptPublish(batch, p)
+			return c.acceptPublish(batch, p, 0)
 		}
 		require.Nil(t, publish(2, packets.NotAuthorized))
 		began := time.Now()

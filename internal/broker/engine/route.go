@@ -14,8 +14,9 @@ type target interface{ isTarget() }
 // route sends the routed message to all matching subscribers: sessions on this node, one member of
 // each shared group, and other nodes. If it has RETAIN, route also stores it as retained. It
 // reports whether there are any subscribers. Afterwards Routed.Wait is what must complete before
-// the message is acknowledged.
-func (b *Broker) route(batch *Batch) (matched bool) {
+// the message is acknowledged. If this node lost its lease meanwhile, leaseInDoubt is set, and the
+// publisher must get no acknowledgement.
+func (b *Broker) route(batch *Batch) (matched, leaseInDoubt bool) {
 	r := &batch.routed
 	if cl := b.cluster; cl != nil {
 		slot := cl.Routing().Enter() // before the message is retained; see retainedSoFar
@@ -31,15 +32,15 @@ func (b *Broker) route(batch *Batch) (matched bool) {
 				r.leaseEpoch = leaseEpoch // endRun does this for several messages
 				return
 			}
-			r.leaseInDoubt = !cl.IsServingSince(leaseEpoch)
-			if r.leaseInDoubt {
+			leaseInDoubt = !cl.IsServingSince(leaseEpoch)
+			if leaseInDoubt {
 				// The lease ended, or the state of the node was replaced, while the message was
 				// being routed. So there may be subscribers that this node did not know.
 				r.Refuse(packets.ServerUnavailable)
 			}
 		}()
 		if !cl.RecordArrival(r) {
-			return false
+			return false, false
 		}
 	}
 	batch.match()
@@ -54,7 +55,7 @@ func (b *Broker) route(batch *Batch) (matched bool) {
 	b.AwaitStored(r)
 	b.WeighLag(batch)
 	b.holdBackAck(r)
-	return matched
+	return matched, false // unless the deferred check of the lease fails
 }
 
 // AwaitStored makes the message wait for the journal if a durable session has taken it. A message

@@ -19,20 +19,13 @@ type Batch struct {
 	// served: this node could accept messages at now; see serving.
 	served bool
 
-	pub  packets.Publish // the decoded PUBLISH
-	call handlerCall     // for pub
+	pub packets.Publish // the decoded PUBLISH
 
-	reason string // Reason String, if pub is refused
-	cause  error  // of the program, if it has refused pub
-	size   int    // size of the packet in bytes
-
-	throttleFor time.Duration // how long full queues need to deliver the messages; see throttle
-	overfull    bool          // these queues are far over their limits
-	needsRoom   bool          // the batch has packets for which awaitRoom must wait
-	delivered   uint64        // Flush adds them to the counter, which all processors share
-	routed      Routed
-	matches     []target // of the routed message; see match
-	recent      topics.Recent[target]
+	needsRoom bool   // the batch has packets for which awaitRoom must wait
+	delivered uint64 // Flush adds them to the counter, which all processors share
+	routed    Routed
+	matches   []target // of the routed message; see match
+	recent    topics.Recent[target]
 
 	overlap      []*Subscription
 	memberMoving bool // a member is moving to another node; see DeliverShared
@@ -119,12 +112,8 @@ func (batch *Batch) match() {
 func (batch *Batch) Release() {
 	batch.Flush()
 	batch.conn = nil
-	batch.reason = ""
-	batch.throttleFor = 0
 	batch.needsRoom = false
 	batch.leaseInDoubt = false
-	batch.call = handlerCall{}
-	batch.cause = nil
 	batch.routed.Reset()
 	batch.matches = nil
 	batch.recent.Forget()

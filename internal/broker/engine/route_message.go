@@ -53,9 +53,6 @@ type Routed struct {
 	takers, refusals int32
 	// taker is the member of the shared group that has taken a message which is redelivered.
 	taker *Session
-	// leaseInDoubt is set if this node lost its lease while the message was being routed. The
-	// publisher then gets no answer.
-	leaseInDoubt bool
 
 	// origin identifies the exchange with the publisher; it is nil unless the message may be
 	// published again through another node. seen is set if the sessions on this node that are not
@@ -158,9 +155,7 @@ func (r *Routed) MayDrop() bool { return r.mayDrop }
 
 // begin prepares r for a new message. The caller must not change p until route has returned.
 func (r *Routed) begin(p *packets.Publish, publisher string, from *Session, batch *Batch) {
-	qos := r.deliveryQoS
 	r.Reset()
-	r.deliveryQoS = qos
 	r.packet = p
 	r.publisher = publisher
 	r.from = from

@@ -116,25 +116,24 @@ func (r *Routed) cannotBeStoredFor(t target) bool {
 // clients, because MQTT 3 cannot refuse a message. It also closes the connection if another node
 // may already have delivered the message, because the client must not consider it refused.
 func (c *Conn) refuseUnstored(batch *Batch, p *packets.Publish) *connEnd {
-	refusal, reason := c.b.storeRefusal()
-	c.dropPublish(p, reason, refusal.ReasonCode)
+	err, why := c.b.storeRefusal()
+	c.dropPublish(p, why)
 	if end := c.checkFence(); end != nil {
 		return end
 	}
 	mayBeOut := p.QoS == 2 && p.Dup && c.b.cluster != nil && c.s.checkPersistent()
 	if p.QoS > 0 && (c.version < packets.V5 || mayBeOut) {
-		return c.protocolEnd(refusal)
+		return c.protocolEnd(err)
 	}
-	batch.reason = refusal.Reason
-	return c.refusedPublish(batch, p, refusal.ReasonCode)
+	return c.answerRefused(batch, p, refusal{code: err.ReasonCode, reason: err.Reason})
 }
 
 // dropUnstored reports a refused message of the program, or a refused will, and returns the error.
 func (b *Broker) dropUnstored(m *Message, publisher string) error {
-	refusal, reason := b.storeRefusal()
+	err, why := b.storeRefusal()
 	b.Drop(metrics.DroppedEvent{
 		ClientID: publisher, TopicName: strings.Clone(m.TopicName), QoS: m.QoS,
-		Reason: reason,
+		Reason: why,
 	})
-	return refusal
+	return err
 }
