@@ -22,8 +22,8 @@ const actions = (request, n) => [
 
 /** @type {import("./page.js").View} */
 export function deadLetters(_, signal) {
-  return [heading("Dead letters", h("span", "muted", "What bridges and rules could not deliver.")),
-    card("", list(signal, "No bridge and no rule keeps a dead letter.", async () => {
+  return [heading("Dead letters", h("span", "muted", "What bridges and message rules could not deliver.")),
+    card("", list(signal, "No bridge and no message rule keeps a dead letter.", async () => {
       const page = await api("GET /bridges", {}, signal);
       return { ...page, items: page.items.filter((b) => b.dead_letters) };
     }, [
@@ -36,7 +36,7 @@ export function deadLetters(_, signal) {
 /** @param {string} bridge @param {Api.DeadLetter} l */
 const letter = (bridge, l) => card(`Dead letter ${l.id}`,
   facts([
-    ["Reason", reasonText(l.reason)], ["Rule", l.rule && name(l.rule)], ["Topic", name(l.topic)],
+    ["Reason", reasonText(l.reason)], ["Message rule", l.rule && name(l.rule)], ["Topic", name(l.topic)],
     ["Publisher", l.publisher && clientLink(l.publisher)], ["Arrived", moment(l.arrived_at)], ["Set aside", moment(l.set_aside_at)],
     ["Message ID", name(l.message_id)], ["QoS", l.qos], ["Size", bytes(l.size)],
     ["Content type", l.content_type && name(l.content_type)], ["Response topic", l.response_topic && name(l.response_topic)],
@@ -74,7 +74,7 @@ export function bridgeLetters(parameters, signal) {
           ["Reason", ({ reason, rule }) => (reason
             ? h("button", { type: "button", class: "link", onclick: () => narrow({ reason, rule }) }, reasonText(reason))
             : "other reasons")],
-          c.reasons.some((r) => r.rule) && ["Rule", (r) => name(r.rule ?? "")],
+          c.reasons.some((r) => r.rule) && ["Message rule", (r) => name(r.rule ?? "")],
           ["Count", (r) => count(r.count), "number"],
           ["First", (r) => moment(r.first), "tight"], ["Last", (r) => moment(r.last), "tight"],
           ["Action", (r) => r.reason && actions({ bridge, reason: r.reason, rule: r.rule }, r.count), "end"],

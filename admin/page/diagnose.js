@@ -32,7 +32,7 @@ function explanation(e, topic) {
         ["Live", h("a", { href: href("trace", { client_id: e.client.client_id }) }, "Trace this client")],
       ]))),
     !!(e.rules ?? e.bridges) && card("Others whose filters match", facts([
-      ["Rules", e.rules?.map((r) => h("div", {}, h("a", { href: href("rule", { name: r }) }, name(r))))],
+      ["Message rules", e.rules?.map((r) => h("div", {}, h("a", { href: href("rule", { name: r }) }, name(r))))],
       ["Bridges", e.bridges?.map((b) => h("div", {}, name(b)))],
     ])),
     e.drops.length > 0 && card("Messages of this client that were dropped before", dropTable(e.drops)),

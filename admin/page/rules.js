@@ -15,7 +15,7 @@ const lastError = (s) => s.problem ?? (s.last_error_at &&
 /** @param {Api.Rule} rule */
 function toggle(rule) {
   const verb = rule.disabled ? "Enable" : "Disable";
-  operate({ title: verb + " this rule?", text: [name(rule.name), " gets no messages while it is disabled."], verb }, async () => {
+  operate({ title: verb + " this message rule?", text: [name(rule.name), " gets no messages while it is disabled."], verb }, async () => {
     await api("POST /rules", { ...rule, disabled: !rule.disabled });
     return `The rule is ${verb.toLowerCase()}d.`;
   });
@@ -23,7 +23,7 @@ function toggle(rule) {
 
 /** @param {Api.Rule} rule */
 function remove(rule) {
-  operate({ title: "Delete this rule?", text: [name(rule.name), " is deleted on all nodes."], verb: "Delete", danger: true }, async () => {
+  operate({ title: "Delete this message rule?", text: [name(rule.name), " is deleted on all nodes."], verb: "Delete", danger: true }, async () => {
     await api("DELETE /rules", { name: rule.name });
     return "The rule is deleted.";
   });
@@ -50,13 +50,13 @@ export function rules(_, signal) {
       const expected = l.items.some((s) => !s.rule.disabled && !s.problem);
       update(element,
         h("div", {}, expected && !l.running && h("p", "notice warn", "No node has answered that it runs the rules, so there are no counters.")),
-        l.items.length ? table(l.items, columns) : empty("There are no rules. A rule republishes messages in another shape, or gives them to a bridge."),
+        l.items.length ? table(l.items, columns) : empty("There are no message rules. Such a rule republishes messages in another shape, or gives them to a bridge."),
         l.running && h("p", "muted", `${count(l.queued)} messages wait.`, l.node && ` The rules run on ${l.node}, and these are its counters.`));
     } catch (error) {
       update(element, failure(error));
     }
   });
-  return [heading("Rules", h("a", { class: "button primary", href: href("rule") }, "Add a rule")), card("", element)];
+  return [heading("Message rules", h("a", { class: "button primary", href: href("rule") }, "Add a rule")), card("", element)];
 }
 
 const results = /** @type {const} */ ({
@@ -151,8 +151,8 @@ export function rule(parameters, signal) {
   const wanted = parameters.get("name"), element = h("div", "stack", empty("Loading…"));
   api("GET /rules", {}, signal).then((list) => {
     const saved = list.items.find((s) => s.rule.name === wanted);
-    if (wanted && !saved) throw new Error("There is no such rule.");
+    if (wanted && !saved) throw new Error("There is no such message rule.");
     element.replaceChildren(...editor(list, saved, signal));
   }).catch((error) => element.replaceChildren(failure(error)));
-  return [heading(wanted ? ["Rule ", name(wanted)] : "A new rule"), element];
+  return [heading(wanted ? ["Message rule ", name(wanted)] : "A new message rule"), element];
 }

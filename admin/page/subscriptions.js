@@ -36,7 +36,7 @@ export function groups(parameters, signal) {
   const get = () => parameters.get("search") ?? "";
   const { element, restart } = list(signal, "No shared subscription matches.",
     (cursor) => api("GET /groups", { search: get(), cursor, limit: 20 }, signal), [
-      ["Group", (g) => name(g.share_name)], ["Filter", (g) => name(g.filter)],
+      ["Shared group", (g) => name(g.share_name)], ["Filter", (g) => name(g.filter)],
       ["Connected", (g) => h("span", g.connected ? "" : "alarming", `${count(g.connected)} of ${count(g.member_count)}`), "number"],
       ["Backlog", (g) => [count(g.backlog), h("small", {}, bytes(g.backlog_bytes))], "number"],
       ["Members", members],

@@ -95,6 +95,6 @@ export function backup(_, signal) {
         progress.textContent = "";
       }
     }, h("div", "tools", submit("Download a backup"), progress)),
-    h("p", "muted", "“shoalctl restore FILE” restores it, or only its users or rules. For many gigabytes, use " +
+    h("p", "muted", "“shoalctl restore FILE” restores it, or only its users or message rules. For many gigabytes, use " +
       "“shoalctl backup FILE”, since the browser holds the file until it is complete."))];
 }

@@ -4,7 +4,7 @@ import { button, checkbox, form, h, input, save, select, submit, toast, update }
 import { capital, count } from "./format.js";
 
 /** @type {[string, string][]} */
-const formats = [["yaml", "YAML, with groups and the policy"], ["csv", "CSV, for a spreadsheet"],
+const formats = [["yaml", "YAML, with user groups and the policy"], ["csv", "CSV, for a spreadsheet"],
   ["mosquitto-passwords", "Password file of mosquitto"], ["mosquitto-acl", "ACL file of mosquitto"]];
 
 /** @param {AbortSignal} signal */

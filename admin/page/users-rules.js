@@ -48,9 +48,9 @@ export function effect(first) {
 function setGroup(g) {
   const affected = effect(g && { group: g });
   operate({
-    title: g ? "Edit the group" : "Add a group", verb: g ? "Save" : "Add",
-    text: g ? ["The members of ", name(g.name), " get their new rights at once."] : "Its rules apply to the users that name it.",
-    fields: [!g && input("Name", { name: "name", required: true }), rulesField("Rules", "rules", g?.rules), affected.element],
+    title: g ? "Edit the user group" : "Add a user group", verb: g ? "Save" : "Add",
+    text: g ? ["The members of ", name(g.name), " get their new rights at once."] : "Its access rules apply to the users that name it.",
+    fields: [!g && input("Name", { name: "name", required: true }), rulesField("Access rules", "rules", g?.rules), affected.element],
   }, async (values) => {
     if (g) await affected.check({ group: { name: g.name, rules: lines(values.rules) } });
     await api("POST /user-group", { name: g?.name ?? values.name.trim(), version: g?.version, rules: lines(values.rules) });
@@ -60,9 +60,9 @@ function setGroup(g) {
 
 /** @param {Api.UserGroup} g */
 function removeGroup(g) {
-  operate({ title: "Delete this group?", verb: "Delete", danger: true, text: [name(g.name), " must have no members."] }, async () => {
+  operate({ title: "Delete this user group?", verb: "Delete", danger: true, text: [name(g.name), " must have no members."] }, async () => {
     await api("DELETE /user-group", { name: g.name, version: g.version });
-    return "The group is deleted.";
+    return "The user group is deleted.";
   });
 }
 
@@ -75,8 +75,8 @@ function editPolicy(p) {
   operate({
     title: "Edit the policy", verb: "Save", text: "All connected clients get their new rights at once.",
     fields: [
-      rulesField("Rules for all", "rules", p.rules), select("Of several rules, this decides", "order", orders, p.order),
-      checkbox("Clients without a user name may connect", "anonymous", p.anonymous), rulesField("Their rules", "own", p.anonymous_rules),
+      rulesField("Access rules for all", "rules", p.rules), select("Of several rules, this decides", "order", orders, p.order),
+      checkbox("Clients without a user name may connect", "anonymous", p.anonymous), rulesField("Their access rules", "own", p.anonymous_rules),
       affected.element,
     ],
   }, async ({ rules, order, anonymous, own }) => {
@@ -91,8 +91,8 @@ function editPolicy(p) {
 
 /** @param {AbortSignal} signal */
 export function groupsAndPolicy(signal) {
-  const groups = list(signal, "There is no group.", (cursor) => api("GET /user-groups", { cursor, limit: 50 }, signal), [
-    ["Group", (g) => h("a", { href: href("users", { group: g.name }) }, name(g.name))], ["Rules", (g) => ruleList(g.rules, 10)],
+  const groups = list(signal, "There is no user group.", (cursor) => api("GET /user-groups", { cursor, limit: 50 }, signal), [
+    ["User group", (g) => h("a", { href: href("users", { group: g.name }) }, name(g.name))], ["Access rules", (g) => ruleList(g.rules, 10)],
     ["Action", (g) => [button("Edit", () => setGroup(g)), " ", button("Delete", () => removeGroup(g), "danger")], "end"],
   ]);
   const policy = h("div", {}, empty("Loading…"));
@@ -100,14 +100,14 @@ export function groupsAndPolicy(signal) {
     try {
       const p = await api("GET /user-policy", {}, signal);
       update(policy, card(["Policy", button("Edit the policy", () => editPolicy(p))], facts([
-        ["Rules for all", ruleList(p.rules, 1000)], ["Of several rules", `${orders.find(([key]) => key === p.order)?.[1]} decides`],
+        ["Access rules for all", ruleList(p.rules, 1000)], ["Of several rules", `${orders.find(([key]) => key === p.order)?.[1]} decides`],
         ["Without a user name", p.anonymous ? "clients may connect" : "clients are refused"],
-        ["Their rules", p.anonymous && ruleList(p.anonymous_rules, 1000)],
+        ["Their access rules", p.anonymous && ruleList(p.anonymous_rules, 1000)],
       ])));
     } catch (error) {
       update(policy, card("Policy", failure(error)));
     }
   });
-  return [heading("Groups and policy", button("Add a group", () => setGroup(), "primary")),
-    h("div", "halves top", card("Groups of users", groups.element), policy)];
+  return [heading("User groups and policy", button("Add a user group", () => setGroup(), "primary")),
+    h("div", "halves top", card("User groups", groups.element), policy)];
 }

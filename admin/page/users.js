@@ -32,7 +32,7 @@ const valuesOf = (u) => ({
 function userFields(u) {
   const was = valuesOf(u);
   return [
-    rulesField("Rules", "rules", u.rules), input("Groups, with commas", { name: "groups", value: was.groups }),
+    rulesField("Access rules", "rules", u.rules), input("User groups, with commas", { name: "groups", value: was.groups }),
     textarea("Attributes, one name=value on each line", "attributes", was.attributes, 2, ""),
     input("Mount point", { name: "mount", value: was.mount }),
     checkbox("Superuser: may do everything", "superuser", u.superuser),
@@ -61,7 +61,7 @@ function changes(now, u) {
 
 function addUser() {
   operate({
-    title: "Add a user", verb: "Add", text: "It can connect to all nodes at once, and may do what its rules allow.",
+    title: "Add a user", verb: "Add", text: "It can connect to all nodes at once, and may do what its access rules allow.",
     fields: [input("Name", { name: "name", required: true }), passwordField(), ...userFields({})],
   }, async (values) => {
     showPassword(await api("POST /users", { name: values.name.trim(), password: values.password, ...changes(values, {}) }));
@@ -135,19 +135,19 @@ export function users(parameters, signal) {
   const { element, restart } = list(signal, "No user matches. A client can connect only with a user.",
     (cursor) => api("GET /users", { search: get("search"), group: get("group"), cursor, limit: 50 }, signal), [
       ["User", (u) => h("a", { href: href("user", { name: u.name }) }, name(u.name))], ["State", state, "tight"],
-      ["Groups", groupLinks], ["Own rules", (u) => ruleList(u.rules, 3)],
+      ["User groups", groupLinks], ["Own access rules", (u) => ruleList(u.rules, 3)],
       ["Action", (u) => button("Edit", () => edit(u)), "end"],
     ]);
   return [
     heading("Users", button("Import", importUsers), button("Export", () => exportUsers(signal)), button("Add a user", addUser, "primary")),
     card("", search(parameters, restart,
       input("Name", { name: "search", type: "search", value: get("search"), "data-first": true }),
-      input("Group", { name: "group", type: "search", value: get("group") })), element),
+      input("User group", { name: "group", type: "search", value: get("group") })), element),
   ];
 }
 
 /** @type {import("./views.js").View} */
-export const userRules = (_, signal) => (mayRead() ? groupsAndPolicy(signal) : [heading("Groups and policy"), loginNeeded()]);
+export const userRules = (_, signal) => (mayRead() ? groupsAndPolicy(signal) : [heading("User groups and policy"), loginNeeded()]);
 
 /** @type {import("./views.js").View} */
 export function user(parameters, signal) {
@@ -163,9 +163,9 @@ export function user(parameters, signal) {
       update(top, heading(name(u.name), button("Edit", () => edit(u), "primary"), button("New password", () => replacePassword(u)),
         button(u.disabled ? "Enable" : "Disable", () => toggle(u)), button("Delete", () => remove(u), "danger")));
       update(about, facts([
-        ["State", state(u)], ["Groups", groupLinks(u)], ["Mount point", u.mount_point && name(u.mount_point)],
+        ["State", state(u)], ["User groups", groupLinks(u)], ["Mount point", u.mount_point && name(u.mount_point)],
         ["Attributes", u.attributes && Object.entries(u.attributes).map(([key, value]) => h("div", {}, name(key), " = ", name(value)))],
-        ["Own rules", ruleList(u.rules, 1000)], ["Clients", h("a", { href: href("clients", { search: u.name }) }, "Show them")],
+        ["Own access rules", ruleList(u.rules, 1000)], ["Clients", h("a", { href: href("clients", { search: u.name }) }, "Show them")],
       ]));
     } catch (error) {
       update(top, heading(name(wanted)));
@@ -181,6 +181,6 @@ export function user(parameters, signal) {
       h("div", {}, h("b", {}, a.allowed ? "Allowed" : "Not allowed"), h("p", {}, name(a.topic)), h("p", {}, capital(a.reason)))));
   }, select("Action", "action", [["publish", "publish"], ["subscribe", "subscribe"]]),
   input("Topic", { name: "topic", required: true, placeholder: "plant/7/temp" }), selectQoS(null),
-  input("ClientID, for rules with %c", { name: "client" }), checkbox("Retain", "retain"), submit("Check"));
+  input("ClientID, for access rules with %c", { name: "client" }), checkbox("Retain", "retain"), submit("Check"));
   return [top, h("div", "halves top", card("User", about), card("May it do this?", question, answer))];
 }

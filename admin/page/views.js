@@ -18,12 +18,12 @@ const all = [
   ["Clients", "clients", "Clients", import("./clients.js").then((m) => m.clients)],
   ["Clients", "client", "Client", import("./clients.js").then((m) => m.client), { below: "clients" }],
   ["Clients", "subscriptions", "Subscriptions", import("./subscriptions.js").then((m) => m.subscriptions)],
-  ["Clients", "groups", "Groups", import("./subscriptions.js").then((m) => m.groups)],
+  ["Clients", "groups", "Shared groups", import("./subscriptions.js").then((m) => m.groups)],
 
   ["Messages", "retained", "Retained", import("./retained.js").then((m) => m.retained)],
   ["Messages", "publish", "Publish", import("./publish.js").then((m) => m.publish), { keep: true }],
-  ["Messages", "rules", "Rules", import("./rules.js").then((m) => m.rules)],
-  ["Messages", "rule", "Rule", import("./rules.js").then((m) => m.rule), { below: "rules", keep: true }],
+  ["Messages", "rules", "Message rules", import("./rules.js").then((m) => m.rules)],
+  ["Messages", "rule", "Message rule", import("./rules.js").then((m) => m.rule), { below: "rules", keep: true }],
   ["Messages", "delayed", "Delayed", import("./delayed.js").then((m) => m.delayed)],
   ["Messages", "dead-letters", "Dead letters", import("./dead-letters.js").then((m) => m.deadLetters)],
   ["Messages", "bridge-letters", "Dead letters", import("./dead-letters.js").then((m) => m.bridgeLetters), { below: "dead-letters" }],
@@ -31,7 +31,7 @@ const all = [
 
   ["Access", "users", "Users", import("./users.js").then((m) => m.users)],
   ["Access", "user", "User", import("./users.js").then((m) => m.user), { below: "users" }],
-  ["Access", "user-rules", "Groups and policy", import("./users.js").then((m) => m.userRules)],
+  ["Access", "user-rules", "User groups and policy", import("./users.js").then((m) => m.userRules)],
   ["Access", "bans", "Bans", import("./bans.js").then((m) => m.bans)],
 
   ["Diagnose", "explain", "Explain", import("./diagnose.js").then((m) => m.explain), { keep: true }],

@@ -122,7 +122,7 @@ func useTools(b *browser, nodes []*server) {
 	const markup = `<img src=x onerror=alert(1)>&amp;"`
 	c := nodes[1].connect(markup + "\u202e")
 	c.Subscribe(1, markup, "$share/<b>/"+markup+"/x")
-	for _, view := range []string{"Clients", "Subscriptions", "Groups"} {
+	for _, view := range []string{"Clients", "Subscriptions", "Shared groups"} {
 		b.open(view)
 		b.see("td .name", markup)
 		b.see("td .invisible", "U+202E")
@@ -160,7 +160,7 @@ func onAPhone(b *browser) {
 	b.click(".account button", "Dark")
 	b.await(`document.documentElement.dataset.theme === "dark"`)
 	b.do(chromedp.EmulateViewport(phoneWidth, 720))
-	for _, view := range strings.Fields("Nodes Clients Subscriptions Groups Retained Publish Rules " +
+	for _, view := range strings.Fields("Nodes Clients Subscriptions Shared Retained Publish Message " +
 		"Topics Delayed Dead Explain Trace Users Bans Listeners Bridges Settings Backup Overview") {
 		b.open(view)
 		b.fitsAPhone(view)

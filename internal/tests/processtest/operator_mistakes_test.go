@@ -65,7 +65,7 @@ func TestDashboardSaysWhomAChangeAffects(t *testing.T) {
 	s.Await(t, started)
 	newFleet([]*server{s, s})
 	b.do(chromedp.Navigate(strings.TrimSpace(s.ctl(0, "dashboard"))))
-	b.open("Groups and policy")
+	b.open("User groups and policy")
 	b.click("td button", "Edit")
 	b.see("dialog", "This affects 2 clients.")
 	b.fill("rules", "allow subscribe comands/#")
@@ -77,7 +77,7 @@ func TestDashboardSaysWhomAChangeAffects(t *testing.T) {
 
 	b.do(chromedp.EmulateViewport(phoneWidth, 720))
 	for view, text := range map[string]string{
-		"user-rules": "comands", "users": "device1", "user?name=device0": "Own rules",
+		"user-rules": "comands", "users": "device1", "user?name=device0": "Own access rules",
 		"client?id=device0": "suspended",
 	} {
 		b.do(chromedp.Evaluate[chromedp.Void](`location.hash = "#/` + view + `"`))

@@ -71,7 +71,7 @@ func TestRulesInTheDashboard(t *testing.T) {
 	c.Subscribe(1, "alarms/#")
 	b := newBrowser(t)
 	b.do(chromedp.Navigate("http://" + s.http + "/#token=" + s.token()))
-	b.open("Rules")
+	b.open("Message rules")
 	b.see("td", "in the server's file")
 	b.click("a", "Add a rule")
 	b.fill("name", "hot")
