@@ -561,7 +561,7 @@ func (r *receipts) count(topic string) map[int]int {
 // check checks the messages of a publisher: everything that was acknowledged has arrived, QoS 2
 // messages only once [MQTT-4.3.3-13], and in the order in which they were published [MQTT-4.6.0-5].
 // Two members of a group may get a QoS 2 message if the process is killed, or the store fails,
-// while one redelivers it to the other; see the known gaps in docs/guarantees.md.
+// while one redelivers it to the other (gap group-copy-after-kill).
 func (r *receipts) check(l *life, who string, p *publisher) {
 	had := r.byTopic[p.topic]
 	count := r.count(p.topic)
