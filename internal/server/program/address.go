@@ -6,35 +6,11 @@ import (
 	"errors"
 	"fmt"
 	"net"
-	"strconv"
-	"strings"
 	"syscall"
 )
 
 // Loopback is the address on which the examples listen by default, because they accept all clients.
 const Loopback = "127.0.0.1"
-
-// ListenAddress parses the value of a flag with the address of a listener. ":1883" and "1883" mean
-// this port on Loopback, "0.0.0.0:1883" means all interfaces. An empty value stays empty.
-func ListenAddress(flagName, value string) (string, error) {
-	if value == "" {
-		return "", nil
-	}
-	if !strings.Contains(value, ":") {
-		value = ":" + value
-	}
-	host, port, err := net.SplitHostPort(value)
-	if n, perr := strconv.ParseUint(port, 10, 16); err != nil || perr != nil {
-		return "", Usagef("%s %q is not an address; write it as \":1883\" or \"192.0.2.1:1883\"",
-			flagName, value)
-	} else if n == 0 {
-		return "", Usagef("%s %q has no port; use 1 to 65535", flagName, value)
-	}
-	if host == "" {
-		host = Loopback
-	}
-	return net.JoinHostPort(host, port), nil
-}
 
 // Port is an address on which the program will listen.
 type Port struct {
