@@ -171,8 +171,8 @@ func (c *config) webSocketOptions() listen.WebSocketOptions {
 	proxies, _ := listen.ParseProxies(c.proxies) // validate has checked it
 	return listen.WebSocketOptions{
 		Origins: c.origins, Proxies: proxies,
-		Timeout: limits.ConnectTimeout, Young: c.connLimits.Broker.Open,
-		YoungPerHost: c.connLimits.Address.Open,
+		Timeout: limits.ConnectTimeout, MaxPending: c.connLimits.Broker.Open,
+		MaxPendingPerHost: c.connLimits.Address.Open,
 	}
 }
 

@@ -51,10 +51,10 @@ func (n *clusterNode) Route(batch *engine.Batch) (matched bool) {
 		matched = n.toGroup(batch, name) || matched
 	}
 	r.AllowRun(held == nil && len(w.sends) == 1 && len(w.sends[0].groups) == 0)
-	alone := r.HasHadNoEffect() && held == nil && groups == nil && len(w.sends) == 1
+	onlyNode := r.HasHadNoEffect() && held == nil && groups == nil && len(w.sends) == 1
 	for i := range w.sends {
 		matched = true
-		w.sends[i].peer.SendTo(batch, w.sends[i].groups, alone)
+		w.sends[i].peer.SendTo(batch, w.sends[i].groups, onlyNode)
 	}
 	for _, index := range held {
 		matched = true

@@ -40,21 +40,21 @@ func (l *Log) resumeVote() {
 // before.
 func (l *Log) watchCatchUp(ctx context.Context) {
 	var watch stopwatch.Stopwatch
-	var alone time.Duration
+	var leaderless time.Duration
 	t := time.NewTicker(nodeUpPause)
 	defer t.Stop()
 	for {
 		if l.incarnation.Load() != 0 {
 			break
 		}
-		alone += watch.Tick(2 * nodeUpPause)
+		leaderless += watch.Tick(2 * nodeUpPause)
 		if _, id := l.raft.LeaderWithID(); id != "" {
-			alone = 0
+			leaderless = 0
 		}
-		if alone >= absentVoterWait && !l.stores.Rebuilding {
+		if leaderless >= absentVoterWait && !l.stores.Rebuilding {
 			break
 		}
-		if alone >= transport.LostLogWait && !l.stores.Rebuilding {
+		if leaderless >= transport.LostLogWait && !l.stores.Rebuilding {
 			l.transport.AllowUnanimousVotes()
 		}
 		select {

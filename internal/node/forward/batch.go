@@ -24,7 +24,7 @@ type OutgoingBatch struct {
 	// store; see engine.Broker.AwaitStored.
 	redelivery bool
 	mayDrop    bool // see Routed.mayDrop
-	alone      bool // none of the messages has a recipient on another node; see Queue.SendTo
+	onlyNode   bool // none of the messages has a recipient on another node; see Queue.SendTo
 	// routedIndex is the index of the last membership change that this node had begun to apply when
 	// it chose the recipients of the messages.
 	routedIndex uint64

@@ -177,9 +177,9 @@ func (q *Queue) accepted(o *OutgoingBatch, number uint64, err error) {
 		q.forwarder.rerouting.add(q, o)
 	case errors.Is(err, errs.ErrClosed):
 		q.refuse(o, packets.ServerShuttingDown)
-	case o.alone && strings.HasSuffix(err.Error(), ErrNoRoom.Error()):
+	case o.onlyNode && strings.HasSuffix(err.Error(), ErrNoRoom.Error()):
 		q.refuse(o, packets.QuotaExceeded)
-	case o.alone && strings.HasSuffix(err.Error(), ErrRefusedByAll.Error()):
+	case o.onlyNode && strings.HasSuffix(err.Error(), ErrRefusedByAll.Error()):
 		q.refuse(o, engine.RefusedByAll)
 	default: // the cluster has evicted the other node, or this one
 		q.refuse(o, packets.ServerUnavailable)
@@ -282,8 +282,8 @@ func (q *Queue) isIdle() bool {
 // Send appends the message to the next batch for the node.
 func (q *Queue) Send(work *engine.Batch, groups []string) { q.SendTo(work, groups, false) }
 
-// SendTo is Send. alone says that no other node gets the message, this one included.
-func (q *Queue) SendTo(work *engine.Batch, groups []string, alone bool) {
+// SendTo is Send. onlyNode says that no other node gets the message, this one included.
+func (q *Queue) SendTo(work *engine.Batch, groups []string, onlyNode bool) {
 	r := work.Routed()
 	qos := r.QoS()
 	q.forwarder.b.TraceHop(trace.Forwarded, r, q.node)
@@ -310,12 +310,12 @@ func (q *Queue) SendTo(work *engine.Batch, groups []string, alone bool) {
 	if first {
 		q.batch = &OutgoingBatch{
 			buf: appendBatchHeader(q.spare.buf), waits: q.spare.waits, redelivery: r.GroupsOnly(),
-			mayDrop: r.MayDrop(), routedIndex: r.RoutedIndex(), alone: true,
+			mayDrop: r.MayDrop(), routedIndex: r.RoutedIndex(), onlyNode: true,
 		}
 		q.spare = spareBatch{}
 	}
 	o := q.batch
-	o.alone = o.alone && alone
+	o.onlyNode = o.onlyNode && onlyNode
 	before := len(o.buf)
 	if first {
 		before = 0

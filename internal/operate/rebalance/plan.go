@@ -18,60 +18,62 @@ type Load struct {
 	Movable int
 }
 
-// share is one node in a rebalance.
-type share struct {
+// participant is one node in a rebalance.
+type participant struct {
 	Load
 	began                        time.Time // by the node's clock
 	before, target, disconnected int
 }
 
 // excess returns how many connections the node has to close.
-func (s *share) excess() int { return max(0, min(s.Connected-s.target, s.Movable)) }
+func (s *participant) excess() int { return max(0, min(s.Connected-s.target, s.Movable)) }
 
 // plan has the nodes that take part, sorted by name.
-type plan []*share
+type plan []*participant
 
 // newPlan leaves out the nodes that do not serve, and those that would get clients and refuse them.
 func newPlan(loads []Load) (p plan) {
 	for _, l := range loads {
 		if l.Serving {
-			p = append(p, &share{Load: l, began: l.Now, before: l.Connected})
+			p = append(p, &participant{Load: l, began: l.Now, before: l.Connected})
 		}
 	}
 	nodes := len(p)
 	total := p.connected()
-	p = slices.DeleteFunc(p, func(s *share) bool { return s.Full && s.Connected*nodes < total })
-	p.aim()
+	p = slices.DeleteFunc(p, func(s *participant) bool {
+		return s.Full && s.Connected*nodes < total
+	})
+	p.setTargets()
 	return p
 }
 
-func (p plan) sum(of func(*share) int) (n int) {
+func (p plan) sum(of func(*participant) int) (n int) {
 	for _, s := range p {
 		n += of(s)
 	}
 	return n
 }
 
-func (p plan) connected() int    { return p.sum(func(s *share) int { return s.Connected }) }
-func (p plan) disconnected() int { return p.sum(func(s *share) int { return s.disconnected }) }
-func (p plan) remaining() int    { return p.sum((*share).excess) }
+func (p plan) connected() int    { return p.sum(func(s *participant) int { return s.Connected }) }
+func (p plan) disconnected() int { return p.sum(func(s *participant) int { return s.disconnected }) }
+func (p plan) remaining() int    { return p.sum((*participant).excess) }
 
 // surplus returns the number of clients above the targets.
 func (p plan) surplus() int {
-	return p.sum(func(s *share) int { return max(0, s.Connected-s.target) })
+	return p.sum(func(s *participant) int { return max(0, s.Connected-s.target) })
 }
 
 // away estimates how many of the clients that were disconnected have not come back.
 func (p plan) away() int {
-	before := p.sum(func(s *share) int { return s.before })
+	before := p.sum(func(s *participant) int { return s.before })
 	return max(0, min(before-p.connected(), p.disconnected()))
 }
 
-// aim sets the targets. Clients that are away count, or else slow ones would lower the targets, and
-// too many would be sent after them. The fullest nodes keep the remainder.
-func (p plan) aim() {
+// setTargets spreads the clients evenly. Clients that are away count, or else slow ones would lower
+// the targets, and too many would be sent after them. The fullest nodes keep the remainder.
+func (p plan) setTargets() {
 	total := p.connected() + p.away()
-	fullest := slices.SortedStableFunc(slices.Values(p), func(a, b *share) int {
+	fullest := slices.SortedStableFunc(slices.Values(p), func(a, b *participant) int {
 		return cmp.Compare(b.Connected, a.Connected)
 	})
 	for i, s := range fullest {
@@ -95,13 +97,13 @@ func (p plan) even() bool {
 }
 
 // move sends one client from a node to another.
-type move struct{ from, to *share }
+type move struct{ from, to *participant }
 
 // moves returns up to n moves, each from the fullest node to the emptiest one at that time. No
 // node gives more than its excess, even if the others then still lack clients that are away.
 func (p plan) moves(n int) (list []move) {
-	gives, gets := make(map[*share]int), make(map[*share]int)
-	over := func(s *share) int { return s.Connected - gives[s] + gets[s] - s.target }
+	gives, gets := make(map[*participant]int), make(map[*participant]int)
+	over := func(s *participant) int { return s.Connected - gives[s] + gets[s] - s.target }
 	for len(list) < n {
 		var m move
 		for _, s := range p {

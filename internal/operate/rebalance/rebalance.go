@@ -197,9 +197,9 @@ func (r *Run) round(ctx context.Context) error {
 }
 
 // candidates returns the clients for moves, by their nodes.
-func (r *Run) candidates(ctx context.Context, moves []move) (map[*share][]string, error) {
-	wanted := make(map[*share]int)
-	found := make(map[*share][]string)
+func (r *Run) candidates(ctx context.Context, moves []move) (map[*participant][]string, error) {
+	wanted := make(map[*participant]int)
+	found := make(map[*participant][]string)
 	for _, m := range moves {
 		wanted[m.from]++
 	}
@@ -218,8 +218,9 @@ func (r *Run) candidates(ctx context.Context, moves []move) (map[*share][]string
 
 // redirect carries out moves with the first candidates, which it removes. It leaves out those of a
 // node that has reached its target since the round began.
-func (r *Run) redirect(ctx context.Context, moves []move, candidates map[*share][]string) error {
-	batches := make(map[*share][]Redirection)
+func (r *Run) redirect(ctx context.Context, moves []move, candidates map[*participant][]string,
+) error {
+	batches := make(map[*participant][]Redirection)
 	for _, m := range moves {
 		if ids := candidates[m.from]; len(ids) > 0 && len(batches[m.from]) < m.from.excess() {
 			batches[m.from] = append(batches[m.from], Redirection{ids[0], m.to.Reference})
@@ -257,7 +258,7 @@ func (r *Run) count(ctx context.Context) error {
 			return fmt.Errorf("node %s refuses new clients", s.Node)
 		}
 	}
-	r.plan.aim()
+	r.plan.setTargets()
 	r.show()
 	return nil
 }
@@ -279,10 +280,10 @@ func Busy(node string) error {
 	}
 }
 
-// Start carries out r on the goroutine that spawn starts. Before that, it calls alone, which
+// Start carries out r on the goroutine that spawn starts. Before that, it calls checkOthers, which
 // returns an error if another node leads a rebalance. By then the others see this one, so of two
 // that begin at the same time, at most one goes on.
-func (b *Rebalancer) Start(r *Run, node string, log *slog.Logger, alone func() error,
+func (b *Rebalancer) Start(r *Run, node string, log *slog.Logger, checkOthers func() error,
 	spawn func(func(context.Context)) error,
 ) (Status, error) {
 	began := time.Now().Round(0)
@@ -310,7 +311,7 @@ func (b *Rebalancer) Start(r *Run, node string, log *slog.Logger, alone func() e
 	if last.Running {
 		return Status{}, Busy(node)
 	}
-	err := alone()
+	err := checkOthers()
 	if err == nil {
 		err = spawn(func(ctx context.Context) {
 			defer close(ended)

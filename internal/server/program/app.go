@@ -45,7 +45,7 @@ type App struct {
 	shown     []inventory.Setting // see showSettings
 	logging   *logging
 	temporary bool // the data is deleted when the program ends
-	auth      *gate
+	auth      *authenticator
 	info      *info
 	dir       string // for data; empty if that is only in memory
 	tokenFile string // of the token that the program has created, if it has
@@ -160,7 +160,7 @@ func (a *App) prepare() (err error) {
 	if err != nil {
 		return &UsageError{Err: err}
 	}
-	a.auth, err = newGate(a.Loaded, len(a.inherited) > 0, a.Log)
+	a.auth, err = newAuthenticator(a.Loaded, len(a.inherited) > 0, a.Log)
 	if err != nil {
 		return err
 	}

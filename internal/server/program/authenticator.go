@@ -19,9 +19,9 @@ import (
 	"github.com/shoalmq/shoal/packets"
 )
 
-// gate is the Authenticator of the program. It passes each client to the sources of its listener,
-// and later asks only the source that has accepted the client.
-type gate struct {
+// authenticator is the Authenticator of the program. It passes each client to the sources of its
+// listener, and later asks only the source that has accepted the client.
+type authenticator struct {
 	now     atomic.Pointer[access]
 	limiter *password.Limiter
 	// absent says that the broker was created with shoal.WithAnonymous instead, which costs less
@@ -38,7 +38,7 @@ var _ interface {
 	shoal.Authorizer
 	shoal.Reviewer
 	shoal.EnhancedAuthenticator
-} = (*gate)(nil)
+} = (*authenticator)(nil)
 
 // socket identifies a listener that the program has opened itself. QUIC may have the same address
 // as TCP.
@@ -58,47 +58,47 @@ type admission struct {
 // Unwrap returns the Principal that the source has returned.
 func (a *admission) Unwrap() *shoal.Principal { return a.principal }
 
-func newGate(l *config.Loaded, inherited bool, log *slog.Logger) (*gate, error) {
-	g := &gate{limiter: password.NewLimiter(0), absent: needsNoGate(l)}
-	a, err := newAccess(l, inherited, nil, g.limiter, log)
-	g.now.Store(a)
-	return g, err
+func newAuthenticator(l *config.Loaded, inherited bool, log *slog.Logger) (*authenticator, error) {
+	au := &authenticator{limiter: password.NewLimiter(0), absent: acceptsEverybody(l)}
+	a, err := newAccess(l, inherited, nil, au.limiter, log)
+	au.now.Store(a)
+	return au, err
 }
 
-func needsNoGate(l *config.Loaded) bool {
+func acceptsEverybody(l *config.Loaded) bool {
 	return !l.InWords() && l.Auth.AcceptsAll() && l.Auth.ACLFile == ""
 }
 
-func (g *gate) option() shoal.Option {
-	if g.absent {
+func (au *authenticator) option() shoal.Option {
+	if au.absent {
 		return shoal.WithAnonymous()
 	}
-	return shoal.WithAuthenticator(g)
+	return shoal.WithAuthenticator(au)
 }
 
 // start makes changes in the sources apply to the clients of b.
-func (g *gate) start(ctx context.Context, b *shoal.Broker) {
-	for _, s := range g.now.Load().sources {
+func (au *authenticator) start(ctx context.Context, b *shoal.Broker) {
+	for _, s := range au.now.Load().sources {
 		s.start(ctx, inventory.Of(b).InvalidateHere)
 	}
 }
 
-func (g *gate) close() error { return g.now.Load().closeExcept(nil) }
+func (au *authenticator) close() error { return au.now.Load().closeExcept(nil) }
 
 // replace puts next in force, and returns the keys of what has changed.
-func (g *gate) replace(ctx context.Context, b *shoal.Broker, next *access, all []place,
+func (au *authenticator) replace(ctx context.Context, b *shoal.Broker, next *access, all []place,
 ) (changed []string, err error) {
-	old := g.now.Load()
+	old := au.now.Load()
 	next.attach(b)
 	for _, s := range next.except(old) {
 		s.start(ctx, inventory.Of(b).InvalidateHere)
 	}
-	g.mu.Lock()
-	g.now.Store(next)
+	au.mu.Lock()
+	au.now.Store(next)
 	for _, s := range old.except(next) {
-		s.addStats(&g.retired)
+		s.addStats(&au.retired)
 	}
-	g.mu.Unlock()
+	au.mu.Unlock()
 	for _, s := range slices.Concat(old.except(next), next.except(old)) {
 		changed = append(changed, "sources."+s.Name)
 	}
@@ -111,25 +111,25 @@ func (g *gate) replace(ctx context.Context, b *shoal.Broker, next *access, all [
 }
 
 // stats returns the sum of the statistics of all sources.
-func (g *gate) stats() source.Stats {
-	g.mu.Lock()
-	defer g.mu.Unlock()
-	sum := g.retired
-	for _, s := range g.now.Load().sources {
+func (au *authenticator) stats() source.Stats {
+	au.mu.Lock()
+	defer au.mu.Unlock()
+	sum := au.retired
+	for _, s := range au.now.Load().sources {
 		s.addStats(&sum)
 	}
 	return sum
 }
 
-// opened tells the gate the URL of a listener that the program has opened itself.
-func (g *gate) opened(addr net.Addr, url string) {
-	g.urls.Store(socket{addr.String(), addr.Network() == "udp"}, url)
+// opened tells the authenticator the URL of a listener that the program has opened itself.
+func (au *authenticator) opened(addr net.Addr, url string) {
+	au.urls.Store(socket{addr.String(), addr.Network() == "udp"}, url)
 }
 
 // urlOf returns the URL of a client's listener.
-func (g *gate) urlOf(c *shoal.Credentials) string {
+func (au *authenticator) urlOf(c *shoal.Credentials) string {
 	udp := c.RemoteAddr != nil && c.RemoteAddr.Network() == "udp"
-	known, _ := g.urls.Load(socket{c.Listener, udp})
+	known, _ := au.urls.Load(socket{c.Listener, udp})
 	if url, ok := known.(string); ok {
 		return url
 	}
@@ -142,9 +142,10 @@ func refusal(reason string) error {
 
 // Authenticate implements shoal.Authenticator. If no source accepts the client, the error is that
 // of the last one, unless one could not answer: the client may then be accepted later.
-func (g *gate) Authenticate(ctx context.Context, c *shoal.Credentials) (*shoal.Principal, error) {
-	a := g.now.Load()
-	url := g.urlOf(c)
+func (au *authenticator) Authenticate(ctx context.Context, c *shoal.Credentials,
+) (*shoal.Principal, error) {
+	a := au.now.Load()
+	url := au.urlOf(c)
 	refused := refusal("the listener was removed")
 	for i, name := range a.entries[url].Sources {
 		s := a.source(name)
@@ -205,13 +206,13 @@ func (a *access) admit(s *userSource, url string, p *shoal.Principal, c *shoal.C
 
 // AuthenticationMethods implements shoal.EnhancedAuthenticator. The broker asks only once, and a
 // reload may add a source of the type scram.
-func (*gate) AuthenticationMethods() []string { return []string{scram.Method} }
+func (*authenticator) AuthenticationMethods() []string { return []string{scram.Method} }
 
 // BeginAuthentication implements shoal.EnhancedAuthenticator.
-func (g *gate) BeginAuthentication(ctx context.Context, c *shoal.Credentials, method string,
-) (shoal.AuthenticationExchange, error) {
-	a := g.now.Load()
-	url := g.urlOf(c)
+func (au *authenticator) BeginAuthentication(ctx context.Context, c *shoal.Credentials,
+	method string, ) (shoal.AuthenticationExchange, error) {
+	a := au.now.Load()
+	url := au.urlOf(c)
 	for _, name := range a.entries[url].Sources {
 		s := a.source(name)
 		own := *c
@@ -265,10 +266,10 @@ func (a *access) sourceOf(p *shoal.Principal) (s *userSource, known *shoal.Princ
 }
 
 // Authorize implements shoal.Authorizer.
-func (g *gate) Authorize(ctx context.Context, r *shoal.AccessRequest) error {
+func (au *authenticator) Authorize(ctx context.Context, r *shoal.AccessRequest) error {
 	own := *r
 	var s *userSource
-	s, own.Principal = g.now.Load().sourceOf(r.Principal)
+	s, own.Principal = au.now.Load().sourceOf(r.Principal)
 	switch {
 	case s == nil:
 		return errSourceChanged
@@ -280,8 +281,8 @@ func (g *gate) Authorize(ctx context.Context, r *shoal.AccessRequest) error {
 
 // Review implements shoal.Reviewer. The clients of a listener that was removed stay, as long as
 // another listener asks their source.
-func (g *gate) Review(ctx context.Context, p *shoal.Principal) error {
-	a := g.now.Load()
+func (au *authenticator) Review(ctx context.Context, p *shoal.Principal) error {
+	a := au.now.Load()
 	was := admissionOf(p)
 	if was == nil {
 		return nil

@@ -23,7 +23,7 @@ type topicHooks struct {
 	tracker *presence.Tracker  // nil unless it is enabled
 	devices *devicetopics.Hook // nil if the program has started without such rules
 	inForce devicetopics.Config
-	gate    *gate
+	auth    *authenticator
 }
 
 // prepareTopics creates the hooks that the configuration asks for.
@@ -44,7 +44,7 @@ func (a *App) prepareTopics() (err error) {
 	if err != nil {
 		return err
 	}
-	t.gate = a.auth
+	t.auth = a.auth
 	t.devices, err = devicetopics.New(t.inForce)
 	return err
 }
@@ -104,7 +104,7 @@ func (t *topicHooks) InterceptConnect(ctx context.Context, e *shoal.ConnectEvent
 	name := e.Client.Listener
 	defer func() { e.Client.Listener = name }()
 	from := shoal.Credentials{Listener: name, RemoteAddr: e.Client.RemoteAddr}
-	e.Client.Listener = t.gate.urlOf(&from)
+	e.Client.Listener = t.auth.urlOf(&from)
 	return t.devices.InterceptConnect(ctx, e)
 }
 

@@ -9,12 +9,12 @@ import (
 
 // redisUsers lets the HTTP API change the users of the first source of the type redis, also after
 // a reload has replaced that.
-type redisUsers struct{ g *gate }
+type redisUsers struct{ auth *authenticator }
 
 var _ admin.UserStore = redisUsers{}
 
 func (r redisUsers) store() (admin.UserStore, error) {
-	for _, s := range r.g.now.Load().sources {
+	for _, s := range r.auth.now.Load().sources {
 		if s.editor != nil {
 			return s.editor, nil
 		}

@@ -18,15 +18,15 @@ import (
 
 // webSocket is a listener for the WebSocket connections that an HTTP server upgrades.
 type webSocket struct {
-	inner  net.Listener
-	server *http.Server
-	young  young
-	conns  chan net.Conn
-	errs   chan error // of inner.Accept
-	closed chan struct{}
-	once   sync.Once
-	served sync.WaitGroup
-	report atomic.Pointer[FailureFunc]
+	inner   net.Listener
+	server  *http.Server
+	pending pendingUpgrades
+	conns   chan net.Conn
+	errs    chan error // of inner.Accept
+	closed  chan struct{}
+	once    sync.Once
+	served  sync.WaitGroup
+	report  atomic.Pointer[FailureFunc]
 }
 
 // WebSocketOptions decide who may upgrade a connection, and limit connections before the upgrade.
@@ -35,15 +35,15 @@ type WebSocketOptions struct {
 	// of a page, or for its scheme and host. Pages from the host to which they connect are always
 	// allowed, and so are programs, which send no Origin. Without Origins, all pages are allowed.
 	Origins []string
-	// Proxies are trusted to report the client's address in X-Forwarded-For. YoungPerHost does not
+	// Proxies are trusted to report the client's address in X-Forwarded-For. MaxPendingPerHost does not
 	// apply to them, because all their clients have the same address before the upgrade.
 	Proxies Proxies
 	// Timeout is the time limit for the upgrade of a connection. Default 10 s.
 	Timeout time.Duration
-	// Young is the maximum number of connections that are not upgraded yet, and YoungPerHost that
+	// MaxPending is the maximum number of connections that are not upgraded yet, and MaxPendingPerHost that
 	// for one address. The default of both is 1,024.
-	Young        int
-	YoungPerHost int
+	MaxPending        int
+	MaxPendingPerHost int
 }
 
 // CheckOrigins returns an error if a pattern is invalid, or cannot match the Origin of any page.
@@ -78,7 +78,7 @@ func WebSocket(inner net.Listener, path string, o WebSocketOptions) net.Listener
 	if o.Timeout <= 0 {
 		o.Timeout = 10 * time.Second
 	}
-	w.young.init(o)
+	w.pending.init(o)
 	mux := http.NewServeMux()
 	mux.HandleFunc(path, func(rw http.ResponseWriter, r *http.Request) {
 		o.upgrade(rw, r, w.accepted, w.failed)
@@ -156,7 +156,7 @@ func (w *webSocket) failed(step, remote string, err error) {
 
 // changed is the ConnState function of the server.
 func (w *webSocket) changed(c net.Conn, state http.ConnState) {
-	w.young.note(c, state)
+	w.pending.track(c, state)
 	if t, ok := c.(*tls.Conn); ok && state == http.StateClosed {
 		// This only returns the result of the server's call.
 		if err := t.HandshakeContext(context.Background()); err != nil && HandshakeFailed(t, err) {
@@ -187,7 +187,7 @@ func (w *webSocket) Close() error {
 		close(w.closed)
 		err = w.server.Close() // also closes connections that are not upgraded
 		w.served.Wait()
-		w.young.stop()
+		w.pending.stop()
 	})
 	if errors.Is(err, net.ErrClosed) {
 		return nil

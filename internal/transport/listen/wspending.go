@@ -7,9 +7,9 @@ import (
 	"time"
 )
 
-// young limits the number of connections that an HTTP server has not upgraded yet, and the time of
-// each.
-type young struct {
+// pendingUpgrades limits the number of connections that an HTTP server has not upgraded yet, and
+// the time of each.
+type pendingUpgrades struct {
 	options WebSocketOptions
 
 	mu      sync.Mutex
@@ -18,74 +18,74 @@ type young struct {
 	stopped bool
 }
 
-func (y *young) init(o WebSocketOptions) {
-	if o.Young <= 0 {
-		o.Young = 1024
+func (p *pendingUpgrades) init(o WebSocketOptions) {
+	if o.MaxPending <= 0 {
+		o.MaxPending = 1024
 	}
-	if o.YoungPerHost <= 0 {
-		o.YoungPerHost = o.Young
+	if o.MaxPendingPerHost <= 0 {
+		o.MaxPendingPerHost = o.MaxPending
 	}
-	y.options = o
-	y.ends = make(map[net.Conn]*time.Timer)
-	y.hosts = make(map[string]int)
+	p.options = o
+	p.ends = make(map[net.Conn]*time.Timer)
+	p.hosts = make(map[string]int)
 }
 
-// note is the ConnState function of the server.
-func (y *young) note(c net.Conn, state http.ConnState) {
+// track is the ConnState function of the server.
+func (p *pendingUpgrades) track(c net.Conn, state http.ConnState) {
 	switch state {
 	case http.StateNew:
-		if !y.add(c) {
+		if !p.add(c) {
 			_ = c.Close()
 		}
 	case http.StateHijacked, http.StateClosed:
-		y.remove(c)
+		p.remove(c)
 	}
 }
 
-func (y *young) add(c net.Conn) bool {
-	host := y.hostOf(c)
-	y.mu.Lock()
-	defer y.mu.Unlock()
-	if y.stopped || len(y.ends) >= y.options.Young || (host != "" &&
-		y.hosts[host] >= y.options.YoungPerHost) {
+func (p *pendingUpgrades) add(c net.Conn) bool {
+	host := p.hostOf(c)
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if p.stopped || len(p.ends) >= p.options.MaxPending || (host != "" &&
+		p.hosts[host] >= p.options.MaxPendingPerHost) {
 		return false
 	}
-	y.hosts[host]++
-	y.ends[c] = time.AfterFunc(y.options.Timeout, func() { _ = c.Close() })
+	p.hosts[host]++
+	p.ends[c] = time.AfterFunc(p.options.Timeout, func() { _ = c.Close() })
 	return true
 }
 
-func (y *young) remove(c net.Conn) {
-	host := y.hostOf(c)
-	y.mu.Lock()
-	defer y.mu.Unlock()
-	timer := y.ends[c]
+func (p *pendingUpgrades) remove(c net.Conn) {
+	host := p.hostOf(c)
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	timer := p.ends[c]
 	if timer == nil {
 		return
 	}
 	timer.Stop()
-	delete(y.ends, c)
-	y.hosts[host]--
-	if y.hosts[host] == 0 {
-		delete(y.hosts, host)
+	delete(p.ends, c)
+	p.hosts[host]--
+	if p.hosts[host] == 0 {
+		delete(p.hosts, host)
 	}
 }
 
 // stop stops all timers when the server ends.
-func (y *young) stop() {
-	y.mu.Lock()
-	defer y.mu.Unlock()
-	y.stopped = true
-	for _, timer := range y.ends {
+func (p *pendingUpgrades) stop() {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.stopped = true
+	for _, timer := range p.ends {
 		timer.Stop()
 	}
 }
 
 // hostOf returns the address of a client without its port. It returns "" if there is none, or if it
 // is that of a trusted proxy.
-func (y *young) hostOf(c net.Conn) string {
+func (p *pendingUpgrades) hostOf(c net.Conn) string {
 	a, ok := c.RemoteAddr().(*net.TCPAddr)
-	if !ok || y.options.Proxies.Trust(a.AddrPort().Addr()) {
+	if !ok || p.options.Proxies.Trust(a.AddrPort().Addr()) {
 		return ""
 	}
 	return a.IP.String()

@@ -70,16 +70,16 @@ func TestAnsweredRequestEndsItsConnection(t *testing.T) {
 // connection that is upgraded or closed makes room for another.
 func TestConnectionsThatAreNotUpgradedAreCounted(t *testing.T) {
 	for name, o := range map[string]WebSocketOptions{
-		"in all":           {Young: 2, Timeout: time.Hour},
-		"from one address": {YoungPerHost: 2, Timeout: time.Hour},
+		"in all":           {MaxPending: 2, Timeout: time.Hour},
+		"from one address": {MaxPendingPerHost: 2, Timeout: time.Hour},
 	} {
 		t.Run(name, func(t *testing.T) {
 			l, address := listening(t, o)
 			w, _ := l.(*webSocket)
 			count := func() int {
-				w.young.mu.Lock()
-				defer w.young.mu.Unlock()
-				return len(w.young.ends)
+				w.pending.mu.Lock()
+				defer w.pending.mu.Unlock()
+				return len(w.pending.ends)
 			}
 			first, second := connected(t, address), connected(t, address)
 			require.Eventually(t, func() bool {
@@ -99,9 +99,9 @@ func TestConnectionsThatAreNotUpgradedAreCounted(t *testing.T) {
 			require.Eventually(t, func() bool {
 				return count() == 0
 			}, 10*time.Second, time.Millisecond)
-			w.young.mu.Lock()
-			require.Empty(t, w.young.hosts)
-			w.young.mu.Unlock()
+			w.pending.mu.Lock()
+			require.Empty(t, w.pending.hosts)
+			w.pending.mu.Unlock()
 			_ = first.Close()
 		})
 	}
