@@ -278,12 +278,8 @@ func convertValues[From, To any](m map[string]From, convert func(From) To) map[s
 	return converted
 }
 
-func init() {
-	inventory.Of = func(broker any) inventory.Source {
-		b, _ := broker.(*Broker)
-		return inventorySource{b.inspector, b.engine}
-	}
-}
+// inventoryHandle gives the embedded field of Broker a name that is not exported.
+type inventoryHandle = inventory.Handle
 
 // inventorySource has the public errors.
 type inventorySource struct {

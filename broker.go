@@ -14,6 +14,7 @@ import (
 	"github.com/shoalmq/shoal/internal/broker/tables"
 	"github.com/shoalmq/shoal/internal/operate/backup"
 	"github.com/shoalmq/shoal/internal/operate/inspect"
+	"github.com/shoalmq/shoal/internal/operate/inventory"
 )
 
 // Broker is an MQTT broker, or a node of a cluster. Create one with [New]. All methods may be
@@ -21,6 +22,8 @@ import (
 // before [Broker.Start], wait for a Start that is under way if they have a context, and return
 // [ErrClosed] after [Broker.Shutdown] has begun.
 type Broker struct {
+	inventoryHandle // for inventory.Of
+
 	engine    *engine.Broker
 	inspector *inspect.Inspector
 	cfg       config
@@ -64,6 +67,7 @@ func New(opts ...Option) (*Broker, error) {
 			b.engine.InvalidateAuthorization)
 	}
 	b.inspector = inspect.New(b.engine)
+	b.inventoryHandle = inventory.NewHandle(inventorySource{b.inspector, b.engine})
 	b.bridges.init(b)
 	b.inspector.SetBridges(b.bridges.describe)
 	b.inspector.SetKeepers(b.bridges.keeperOf)

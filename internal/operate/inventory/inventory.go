@@ -14,8 +14,21 @@ import (
 	"github.com/shoalmq/shoal/internal/base/metrics"
 )
 
-// Of returns the Source of a *shoal.Broker. Package shoal sets it.
-var Of func(broker any) Source
+// Broker is a *shoal.Broker, which embeds a Handle. This package cannot name that type, because
+// package shoal imports it.
+type Broker interface{ inventory() Source }
+
+// Of returns the Source of a broker.
+func Of(b Broker) Source { return b.inventory() }
+
+// Handle has the Source of the broker that embeds it. It has no exported method, since that would
+// become part of the public API.
+type Handle struct{ source Source }
+
+// NewHandle returns the Handle for a Source.
+func NewHandle(s Source) Handle { return Handle{s} }
+
+func (h *Handle) inventory() Source { return h.source }
 
 // Source answers for the cluster of a broker. Its methods may be called at any time.
 type Source interface {
