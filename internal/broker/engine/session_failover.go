@@ -137,7 +137,7 @@ func (s *Session) FinishRestore() {
 // RestoreFromColdStart is RestoreSession for a session of an earlier cluster.
 func (cl *Cluster) RestoreFromColdStart(in *FailoverSession) *Session {
 	changed := in.Stored.ForgetExchanges()
-	in.Stored.ForgetConnections()
+	fsm.MarkPossiblyDelivered(in.Stored.Entries)
 	in.Backlog.InDoubt = max(in.Backlog.InDoubt, in.Backlog.LastPaged)
 	s := cl.RestoreSession(in)
 	s.mu.Lock()

@@ -27,11 +27,13 @@ import (
 // target is a session that is being restored.
 type target struct {
 	*engine.SessionCopy // without entries
-	// offset is that of a frame before the next entry. left is the number of the remaining entries,
-	// and inFlight that of those up to the last one that was sent.
-	offset         int64
-	left, inFlight int
-	next           core.ID // of the next entry, while the target is in the heap
+	// offset is the place in the file from which the next entry is searched.
+	offset int64
+	// left is the number of entries that are still to be read.
+	left int
+	// inFlight is how many of them must be read to reach the last one that the client was sent.
+	inFlight int
+	next     core.ID // of the next entry, while the target is in the heap
 
 	stored  *fsm.Session
 	session *engine.Session // while it lacks entries, and has no subscriptions
@@ -136,15 +138,19 @@ func headOf(m *core.Message) []byte {
 	return record.AppendMessage(nil, &head)
 }
 
-// isFirst leaves one copy of each message of a shared group, which the backup may have found in
-// several places. Copies that a member may have got at QoS 2 all stay.
-func (q *queues) isFirst(e *core.Entry) bool {
-	return e.Share == "" || !engine.IsRedeliverable(e) || q.ofGroup(e.Share).add(e.Msg.ID)
+// keepOnce reports whether an entry is restored. The backup may have found a message of a shared
+// group in several places, so keepOnce records each such message, and keeps only its first copy.
+// Copies that a member may have got at QoS 2 all stay.
+func (q *queues) keepOnce(e *core.Entry) bool {
+	if e.Share == "" || !engine.IsRedeliverable(e) {
+		return true
+	}
+	return q.ofGroup(e.Share).add(e.Msg.ID)
 }
 
 // readInFlight returns the entries of a session up to the last one that was sent.
 func (q *queues) readInFlight(t *target) (list []core.Entry, err error) {
-	for ; t.inFlight > 0; t.inFlight, t.left = t.inFlight-1, t.left-1 {
+	for t.inFlight > 0 {
 		var e storedEntry
 		e, t.offset, err = q.peek(t)
 		if err == nil {
@@ -153,9 +159,11 @@ func (q *queues) readInFlight(t *target) (list []core.Entry, err error) {
 		if err != nil {
 			return nil, err
 		}
-		if q.isFirst(&e.Entry) {
+		if q.keepOnce(&e.Entry) {
 			list = append(list, e.Entry)
 		}
+		t.inFlight--
+		t.left--
 	}
 	return list, nil
 }
@@ -197,7 +205,7 @@ func (q *queues) restoreQueued() error {
 				break
 			}
 			t.offset = next
-			if q.isFirst(&e.Entry) {
+			if q.keepOnce(&e.Entry) {
 				if err := q.add(t, &e); err != nil {
 					return err
 				}
@@ -250,7 +258,7 @@ func (q *queues) add(t *target, e *storedEntry) error {
 		return err
 	}
 	e.SharesBody = q.isShared(e.Msg.ID) && q.b.MayShareBody(e.Msg)
-	e.Redelivered = e.Share != "" && !engine.IsRedeliverable(&e.Entry) // see isFirst
+	e.Redelivered = e.Share != "" && !engine.IsRedeliverable(&e.Entry) // see keepOnce
 	if len(t.pending) == 0 {
 		q.targets = append(q.targets, t)
 	}
@@ -270,7 +278,7 @@ func (q *queues) endStep() error {
 		if t.exists {
 			err = q.appendTo(ctx, t, t.pending)
 		} else if t.session != nil {
-			(&fsm.Session{Entries: t.pending}).ForgetConnections() // as in createSessions
+			fsm.MarkPossiblyDelivered(t.pending) // as in createSessions
 			err = t.session.ImportEntries(t.pending, 0)
 		}
 		t.pending = nil

@@ -260,6 +260,8 @@ const (
 	// A step has at most stepItems items, and ends after the one that exceeds stepBytes.
 	stepItems = 1000
 	stepBytes = 4 << 20
+	// subscriptionBytes is what a subscription counts in a step. It is an estimate.
+	subscriptionBytes = 256
 	// stepTimeout is how long a step may take.
 	stepTimeout = 2 * time.Minute
 )
@@ -290,7 +292,9 @@ func inSteps[T any](life context.Context, list []T, size func(T) int, report fun
 // clients in, or have messages that are due.
 func (q *queues) apply(changes []tableChange) error {
 	life := q.b.Life()
-	banSize := func(ban admission.Ban) int { return len(ban.ClientID + ban.Principal + ban.Reason) }
+	banSize := func(ban admission.Ban) int {
+		return len(ban.ClientID) + len(ban.Principal) + len(ban.Reason)
+	}
 	if err := inSteps(life, q.bans, banSize, q.report, q.b.ImportBans); err != nil {
 		return fmt.Errorf("bans: %w", err)
 	}
@@ -338,7 +342,7 @@ func (q *queues) restoreSessions() error {
 			return err
 		}
 	}
-	size := func(t *target) int { return len(t.Subscriptions) << 8 }
+	size := func(t *target) int { return len(t.Subscriptions) * subscriptionBytes }
 	if err := inSteps(q.b.Life(), q.sessions, size, q.report, q.subscribe); err != nil {
 		return err
 	}
@@ -382,7 +386,8 @@ func (q *queues) createSessions(list []*target) (n int, releases []func(), err e
 		if len(entries) > 0 {
 			first.Top = max(first.Top, entries[len(entries)-1].Seq)
 		}
-		first.ForgetConnections() // the broker of the backup may have sent the messages since
+		// The broker of the backup may have sent the messages since.
+		fsm.MarkPossiblyDelivered(first.Entries)
 		missing = append(missing, engine.FailoverSession{ClientID: t.ClientID, Stored: &first})
 	}
 	if q.cl == nil {
@@ -433,7 +438,7 @@ func (s *Service) appendTo(ctx context.Context, t *target, entries []core.Entry)
 	if len(entries) == 0 {
 		return nil
 	}
-	(&fsm.Session{Entries: entries}).ForgetConnections()
+	fsm.MarkPossiblyDelivered(entries)
 	_, err := s.ask(ctx, t.owner, appendRequest(t.ClientID, entries))
 	return err
 }

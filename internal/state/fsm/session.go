@@ -117,12 +117,12 @@ func (sess *Session) ForgetExchanges() (changed bool) {
 	return changed
 }
 
-// ForgetConnections records that the client may have had a connection that nobody knows of any
-// more, and has got the queued messages on it [MQTT-3.3.1-1]. The QoS 2 messages of shared groups
-// are excepted, since they are not sent before the store knows of the connection.
-func (sess *Session) ForgetConnections() {
-	for i := range sess.Entries {
-		e := &sess.Entries[i]
+// MarkPossiblyDelivered records that the client may have got the queued entries on a connection
+// that nobody knows of any more [MQTT-3.3.1-1]. The QoS 2 messages of shared groups are excepted,
+// since they are not sent before the store knows of the connection.
+func MarkPossiblyDelivered(entries []session.Entry) {
+	for i := range entries {
+		e := &entries[i]
 		if e.State == session.Queued && (e.QoS == 1 || (e.QoS == 2 && e.Share == "")) {
 			e.PossiblyDelivered = true
 		}

@@ -133,7 +133,7 @@ type Backlog struct {
 	// InDoubt is the number up to which the client may have got entries from a failed node.
 	InDoubt uint64
 	// GroupInDoubt takes its place for lockable entries. A new cluster does not raise it, since
-	// they are not sent before the store knows of the connection; see Session.ForgetConnections.
+	// they are not sent before the store knows of the connection; see MarkPossiblyDelivered.
 	GroupInDoubt uint64
 	// Newer and Older are the values that LastPaged had when the last two periods began, and Since
 	// is when the last one began, in Unix nanoseconds.
