@@ -123,7 +123,7 @@ type activity struct {
 type pacing struct {
 	progress pace.Progress // how fast the queue is emptied
 	rate     pace.Rate     // how fast the client acknowledges messages on this connection
-	batches  *pace.Batches // nil until messages have waited for the window
+	batches  *Batches      // nil until messages have waited for the window
 }
 
 // inactive is shared by sessions, and never changed.
@@ -363,7 +363,7 @@ func (s *Session) startBatches(now int64) {
 		return
 	}
 	if p := s.ensurePacing(); p.batches == nil {
-		p.batches = pace.NewBatches(p.rate.Total(), now)
+		p.batches = NewBatches(p.rate.Total(), now)
 	}
 }
 
