@@ -24,12 +24,15 @@ type Range struct{ Oldest, Newest int }
 // Max is the greatest possible level, because it is one byte in the raft log.
 const Max = 255
 
-// Own is the range that this program supports. Level 2 adds named requests between the nodes
-// (membership.CallNamed), and whatever else the broker sends only if Member.HasLevel(2). Level 3
-// adds queues that are not in memory, in moves, commands and snapshots. Level 4 adds tables,
-// witnesses, shards, the marks of rewritten subscriptions, and further named requests. Level 5 adds
-// the time of arrival to each message, queued messages of QoS 0, the withdrawal of a claim, the
-// last resort of a relay, and further named requests.
+// Own returns the range that this program supports. The code that needs a level has a constant for
+// it, such as kv.ShardLevel, and asks membership.Member.HasLevel. The levels add:
+//
+//   - 2: named requests between the nodes (membership.CallNamed).
+//   - 3: queues that are not in memory, in moves, commands and snapshots.
+//   - 4: tables, witnesses, shards, the marks of rewritten subscriptions, QoS 2 messages of shared
+//     groups outside memory, a backlog in pebble, and further named requests.
+//   - 5: the time of arrival of each message, queued messages of QoS 0, the withdrawal of a claim,
+//     the last resort of a relay, and further named requests.
 func Own() Range { return Range{Oldest: 1, Newest: release.FormatLevel} }
 
 // Override is an optional interface of a cluster's Network, for tests of upgrades in which a

@@ -18,7 +18,8 @@ func (r *Rate) Add() {
 	r.total++
 }
 
-// AddCompletion counts a PUBCOMP, which shows progress but belongs to a message that Add has had.
+// AddCompletion counts a second acknowledgement of a message that Add has had. It shows progress,
+// but does not raise the rate.
 func (r *Rate) AddCompletion() { r.total++ }
 
 // Total returns the number of acknowledgements, which wraps around.

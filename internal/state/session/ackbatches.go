@@ -2,7 +2,7 @@ package session
 
 import "time"
 
-// Batches finds the window for a client that reads its messages at once, and acknowledges them
+// ackBatches finds the window for a client that reads its messages at once, and acknowledges them
 // together later, for example when it has written them to a database. Its rate of acknowledgements
 // says nothing about what it can take, because the window causes that rate.
 //
@@ -10,7 +10,7 @@ import "time"
 // each time that happens while messages wait, as long as the client gets faster by it. One that
 // needs its time for each message does not, and keeps a small window, so that a PINGRESP reaches it
 // soon.
-type Batches struct {
+type ackBatches struct {
 	window  int     // the least that the client needs, or 0
 	ceiling int     // the most for the next batch, or 0
 	serial  bool    // the client is no faster with a larger window
@@ -26,17 +26,17 @@ type Batches struct {
 }
 
 const (
-	minPause    = int64(100 * time.Millisecond) // between two batches
-	batchGrowth = 4
+	minBatchPause = int64(100 * time.Millisecond) // between two batches
+	batchGrowth   = 4
 )
 
-// NewBatches begins to watch a client that has acknowledged total messages.
-func NewBatches(total uint32, now int64) *Batches {
-	return &Batches{total: total, last: now, start: now}
+// newAckBatches begins to watch a client that has acknowledged total messages.
+func newAckBatches(total uint32, now int64) *ackBatches {
+	return &ackBatches{total: total, last: now, start: now}
 }
 
-// Window returns the window for the client, given the one that its rate suggests. b may be nil.
-func (b *Batches) Window(byRate int) int {
+// windowFor returns the window for the client, given the one that its rate suggests. b may be nil.
+func (b *ackBatches) windowFor(byRate int) int {
 	switch {
 	case b == nil:
 		return byRate
@@ -46,9 +46,9 @@ func (b *Batches) Window(byRate int) int {
 	return max(byRate, b.window)
 }
 
-// Observe is called before messages are sent, with the acknowledgements so far, the messages that
+// observe is called before messages are sent, with the acknowledgements so far, the messages that
 // are still in flight, and whether others wait.
-func (b *Batches) Observe(total uint32, inFlight int, waiting bool, now int64) {
+func (b *ackBatches) observe(total uint32, inFlight int, waiting bool, now int64) {
 	n := int(total - b.total)
 	if n == 0 {
 		if inFlight == 0 {
@@ -56,7 +56,7 @@ func (b *Batches) Observe(total uint32, inFlight int, waiting bool, now int64) {
 		}
 		return
 	}
-	if pause := now - b.last; pause >= minPause {
+	if pause := now - b.last; pause >= minBatchPause {
 		if b.inFlight > 0 { // the last run was no batch
 			b.window /= 2
 			b.ceiling = 0
@@ -82,7 +82,7 @@ func (b *Batches) Observe(total uint32, inFlight int, waiting bool, now int64) {
 	}
 }
 
-func (b *Batches) judgeBatch() {
+func (b *ackBatches) judgeBatch() {
 	speed := float64(b.inFlight) / float64(b.pause)
 	switch {
 	case b.serial:

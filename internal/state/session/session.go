@@ -123,7 +123,7 @@ type activity struct {
 type pacing struct {
 	progress pace.Progress // how fast the queue is emptied
 	rate     pace.Rate     // how fast the client acknowledges messages on this connection
-	batches  *Batches      // nil until messages have waited for the window
+	batches  *ackBatches   // nil until messages have waited for the window
 }
 
 // inactive is shared by sessions, and never changed.
@@ -254,7 +254,7 @@ func (s *Session) SendQueued(out *outbox.Buffer, now int64) {
 // SendQueuedThrough is SendQueued for the entries up to a number.
 func (s *Session) SendQueuedThrough(out *outbox.Buffer, now int64, last uint64) {
 	if p := s.pacing; p != nil && p.batches != nil {
-		p.batches.Observe(p.rate.Total(), s.window, s.blocked, now)
+		p.batches.observe(p.rate.Total(), s.window, s.blocked, now)
 	}
 	s.needsIntercept = false
 	s.locking.wanted = false
@@ -349,7 +349,7 @@ func (s *Session) windowSize(now int64) int {
 	window := int(s.conn.MinimumWindow)
 	if s.live > 0 || s.pacing != nil {
 		p := s.ensurePacing()
-		window = max(window, p.batches.Window(p.rate.PerSecond(now)))
+		window = max(window, p.batches.windowFor(p.rate.PerSecond(now)))
 	}
 	if s.conn.MinimumWindow == 0 {
 		return int(s.conn.ReceiveMaximum)
@@ -363,7 +363,7 @@ func (s *Session) startBatches(now int64) {
 		return
 	}
 	if p := s.ensurePacing(); p.batches == nil {
-		p.batches = NewBatches(p.rate.Total(), now)
+		p.batches = newAckBatches(p.rate.Total(), now)
 	}
 }
 
