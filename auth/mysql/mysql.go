@@ -7,10 +7,10 @@ import (
 	"fmt"
 	"slices"
 	"strings"
-	"time"
 
 	driver "github.com/go-sql-driver/mysql"
 
+	"github.com/shoalmq/shoal/auth/internal/sqlpool"
 	"github.com/shoalmq/shoal/auth/source"
 	"github.com/shoalmq/shoal/auth/sqlsource"
 )
@@ -34,14 +34,6 @@ type Config struct {
 	Source source.Config
 }
 
-const (
-	defaultOpen = 16
-	// lifetime limits the age of a connection, so that the address of the database is looked up
-	// again.
-	lifetime    = 30 * time.Minute
-	dialTimeout = 5 * time.Second
-)
-
 // New creates an Authenticator. It does no I/O; connections are opened when clients connect.
 func New(cfg Config) (*source.Authenticator, error) {
 	c, err := driver.ParseDSN(cfg.DSN)
@@ -52,7 +44,7 @@ func New(cfg Config) (*source.Authenticator, error) {
 		c.TLS = cfg.TLS
 	}
 	if c.Timeout == 0 {
-		c.Timeout = dialTimeout
+		c.Timeout = sqlpool.DialTimeout
 	}
 	c.InterpolateParams = false // the queries are prepared
 	c.MultiStatements = false
@@ -62,38 +54,18 @@ func New(cfg Config) (*source.Authenticator, error) {
 		return nil, fmt.Errorf("mysql: Config.DSN: %w", err)
 	}
 	db := sql.OpenDB(connector)
-	open := cfg.MaxOpen
-	if open <= 0 {
-		open = defaultOpen
-	}
-	db.SetMaxOpenConns(open)
-	db.SetMaxIdleConns(open)
-	if cfg.MaxIdle > 0 {
-		db.SetMaxIdleConns(cfg.MaxIdle)
-	}
-	db.SetConnMaxLifetime(lifetime)
-	s, err := sqlsource.New(sqlsource.Config{
+	sqlpool.Limit(db, cfg.MaxOpen, cfg.MaxIdle)
+	return sqlpool.NewAuthenticator(sqlsource.Config{
 		Name: "mysql", DB: db, Prepare: true, Tables: cfg.Tables, UserQuery: cfg.UserQuery,
 		RulesQuery: cfg.RulesQuery,
-		Order:      cfg.Source.Order, Dialect: sqlsource.Dialect{
+		Dialect: sqlsource.Dialect{
 			Quote: func(name string) string {
 				return "`" + strings.ReplaceAll(name, "`", "``") + "`"
 			},
 			Placeholder: func(int) string { return "?" },
 			Rejects:     rejects,
 		},
-	})
-	if err != nil {
-		return nil, errors.Join(err, db.Close())
-	}
-	if cfg.Source.Name == "" {
-		cfg.Source.Name = "mysql"
-	}
-	a, err := source.New(s, cfg.Source)
-	if err != nil {
-		return nil, errors.Join(err, db.Close())
-	}
-	return a, nil
+	}, cfg.Source)
 }
 
 // rejects reports whether an error depends on the name in a query.

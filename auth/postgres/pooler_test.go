@@ -11,7 +11,7 @@ import (
 
 	"github.com/shoalmq/shoal"
 	"github.com/shoalmq/shoal/auth/authtest"
-	"github.com/shoalmq/shoal/auth/postgres"
+	"github.com/shoalmq/shoal/auth/internal/sqltest"
 	"github.com/shoalmq/shoal/internal/testkit/testservers"
 )
 
@@ -20,9 +20,9 @@ func behindPgBouncer(t *testing.T, server *testservers.Server) {
 	pooler := testservers.PgBouncer(t, server)
 	var logins sync.WaitGroup
 	for range 10 {
-		a := open(t, postgres.Config{DSN: dsn(pooler)})
+		a := database.Open(t, sqltest.Config{DSN: database.DSN(pooler)})
 		logins.Go(func() {
-			_, err := a.Authenticate(t.Context(), user(authtest.User, authtest.Password))
+			_, err := a.Authenticate(t.Context(), sqltest.User(authtest.User, authtest.Password))
 			assert.NoError(t, err)
 			assert.NoError(t, a.Close())
 		})
@@ -38,17 +38,17 @@ func queriesOfTheManual(t *testing.T, server *testservers.Server) {
 		require.Len(t, found, 1, "this test knows one %s", key)
 		return string(found[0][1])
 	}
-	do := executor(t, server)
+	do := database.Executor(t, server)
 	do("CREATE TABLE customers AS SELECT 'anna' AS login, 'secret' AS hash")
 	do("CREATE TABLE grants AS SELECT 'anna' AS login, 'shop/anna/#' AS filter")
-	a := open(t, postgres.Config{
-		DSN: dsn(server), UserQuery: query("user-query"), RulesQuery: query("rules-query"),
+	a := database.Open(t, sqltest.Config{
+		DSN: database.DSN(server), UserQuery: query("user-query"), RulesQuery: query("rules-query"),
 	})
 	defer func() { require.NoError(t, a.Close()) }()
-	p, err := a.Authenticate(t.Context(), user("anna", "secret"))
+	p, err := a.Authenticate(t.Context(), sqltest.User("anna", "secret"))
 	require.NoError(t, err)
 	for _, action := range []shoal.Action{shoal.ActionPublish, shoal.ActionSubscribe} {
-		request := publish(p, "shop/anna/1")
+		request := sqltest.Publish(p, "shop/anna/1")
 		request.Action = action
 		require.NoError(t, a.Authorize(t.Context(), request))
 		request.Topic = "shop/ben/1"

@@ -6,12 +6,12 @@ import (
 	"slices"
 	"strconv"
 	"strings"
-	"time"
 
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/jackc/pgx/v5/stdlib"
 
+	"github.com/shoalmq/shoal/auth/internal/sqlpool"
 	"github.com/shoalmq/shoal/auth/source"
 	"github.com/shoalmq/shoal/auth/sqlsource"
 )
@@ -36,14 +36,6 @@ type Config struct {
 	Source source.Config
 }
 
-const (
-	defaultOpen = 16
-	// lifetime limits the age of a connection, so that the address of the database is looked up
-	// again.
-	lifetime    = 30 * time.Minute
-	dialTimeout = 5 * time.Second
-)
-
 // New creates an Authenticator. It does no I/O; connections are opened when clients connect.
 func New(cfg Config) (*source.Authenticator, error) {
 	c, err := pgx.ParseConfig(cfg.DSN)
@@ -61,41 +53,21 @@ func New(cfg Config) (*source.Authenticator, error) {
 		c.DefaultQueryExecMode = pgx.QueryExecModeExec
 	}
 	if c.ConnectTimeout == 0 {
-		c.ConnectTimeout = dialTimeout
+		c.ConnectTimeout = sqlpool.DialTimeout
 	}
 	db := stdlib.OpenDB(*c)
-	open := cfg.MaxOpen
-	if open <= 0 {
-		open = defaultOpen
-	}
-	db.SetMaxOpenConns(open)
-	db.SetMaxIdleConns(open)
-	if cfg.MaxIdle > 0 {
-		db.SetMaxIdleConns(cfg.MaxIdle)
-	}
-	db.SetConnMaxLifetime(lifetime)
-	s, err := sqlsource.New(sqlsource.Config{
+	sqlpool.Limit(db, cfg.MaxOpen, cfg.MaxIdle)
+	return sqlpool.NewAuthenticator(sqlsource.Config{
 		Name: "postgres", DB: db, Tables: cfg.Tables, UserQuery: cfg.UserQuery,
 		RulesQuery: cfg.RulesQuery,
-		Order:      cfg.Source.Order, Dialect: sqlsource.Dialect{
+		Dialect: sqlsource.Dialect{
 			Quote: func(name string) string {
 				return `"` + strings.ReplaceAll(name, `"`, `""`) + `"`
 			},
 			Placeholder: func(n int) string { return "$" + strconv.Itoa(n) },
 			Rejects:     rejects,
 		},
-	})
-	if err != nil {
-		return nil, errors.Join(err, db.Close())
-	}
-	if cfg.Source.Name == "" {
-		cfg.Source.Name = "postgres"
-	}
-	a, err := source.New(s, cfg.Source)
-	if err != nil {
-		return nil, errors.Join(err, db.Close())
-	}
-	return a, nil
+	}, cfg.Source)
 }
 
 // verifying returns a copy of c that verifies the certificate of the host.

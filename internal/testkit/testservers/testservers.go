@@ -229,6 +229,12 @@ func (s *Server) end() {
 	s.Kill()
 }
 
+// Suspend makes the process and its children stand still until Resume.
+func (s *Server) Suspend() { s.SignalAll(sigStop) }
+
+// Resume lets them go on.
+func (s *Server) Resume() { s.SignalAll(sigContinue) }
+
 // Signal sends a signal to the process. After SIGSTOP it waits until the process is stopped.
 func (s *Server) Signal(sig os.Signal) {
 	s.t.Helper()
