@@ -12,6 +12,9 @@ import (
 // A subscription that is no longer allowed is suspended, because MQTT cannot tell a client that it
 // has ended. It has a Restriction that allows no topic (auth_restrict.go), and a shared one leaves
 // its group. It is checked like any other, and once a minute, and works again when it is allowed.
+//
+// With Compatibility.EndDeniedSubscriptions, it ends instead (setRights, revokeIfRefused). That
+// cannot be undone, so it happens only while the client is connected (needsCheck, checkAbsent).
 
 // suspension is the Restriction of a suspended subscription.
 var suspension = Restriction{lists: [][]TopicRule{nil}, suspended: true}

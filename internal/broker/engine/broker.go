@@ -36,6 +36,10 @@ import (
 
 // Broker is the MQTT broker of one node. Package shoal documents its exported methods, all of
 // which may be called concurrently.
+//
+// No goroutine owns it: the reader of a connection, or a caller of the program, does all the work
+// for a message itself. mu guards only the fields below it, which concern the broker's life and its
+// connections. The others are set before the first connection, are atomic, or have their own lock.
 type Broker struct {
 	cfg    Config
 	limits atomic.Pointer[activeLimits] // see SetLimits

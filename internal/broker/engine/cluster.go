@@ -18,6 +18,9 @@ import (
 
 // Cluster is what the engine knows of its cluster, and shares with the packages that act for
 // the cluster. Its methods are the steps of takeover and failover that change sessions.
+//
+// It has no lock of its own, and any goroutine may call it. Its fields are set before the broker
+// starts, or synchronise themselves.
 type Cluster struct {
 	*membership.Member
 	b    *Broker

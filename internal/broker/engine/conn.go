@@ -28,6 +28,9 @@ import (
 // conn_turn.go. Other goroutines append packets to its outbox and write them (see conn_write.go).
 // They call kick to end the connection.
 //
+// The fields are grouped by who may use them. The reader needs no lock for its own, since only one
+// turn runs at a time. mu guards the fields below it, and the session's lock guards check.
+//
 // There is one for each idle client. So what few connections need is behind pointers, and the small
 // fields of each group are together, where they need no padding.
 type Conn struct {

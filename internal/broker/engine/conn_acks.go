@@ -378,7 +378,8 @@ func FinishAckNow(a *ack.Pending, code packets.ReasonCode) {
 	a.Deliver()
 }
 
-// ackQueue has the acknowledgements of one connection in the order of its packets.
+// ackQueue has the acknowledgements of one connection in the order of its packets. It is guarded by
+// Conn.mu.
 type ackQueue struct {
 	slots []AckSlot // slots[:gone] have been sent
 	gone  int

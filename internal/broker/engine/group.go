@@ -10,7 +10,8 @@ import (
 	"github.com/shoalmq/shoal/internal/state/fsm"
 )
 
-// Group is a shared subscription and its members on this node.
+// Group is a shared subscription and its members on this node. Any goroutine that routes a message
+// uses it. mu guards the fields below it, and is taken after a session's lock, never before it.
 type Group struct {
 	name     string // "$share/name/filter"
 	filter   string

@@ -11,6 +11,9 @@ import (
 
 // Batch is the working memory for one batch of packets. It avoids allocations while messages
 // are routed, and collects the connections and nodes that have got something to send.
+//
+// It has no lock, and belongs to one goroutine from NewBatch until Release. For the packets of a
+// client, that is the reader of the connection.
 type Batch struct {
 	b    *Broker
 	conn *Conn // the connection that the batch came from, or nil

@@ -14,6 +14,9 @@ import (
 
 // Routed is one message while it is being routed. It refers to the memory of the packet it came in.
 // Message makes a copy that outlives the packet, when the first session needs one.
+//
+// It is part of a Batch, and only the goroutine of that Batch uses it. What must be known later
+// goes into the core.Message or the ack.Pending.
 type Routed struct {
 	packet    *packets.Publish
 	publisher string   // ClientID

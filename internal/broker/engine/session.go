@@ -17,6 +17,10 @@ import (
 
 // Session is a client's session on this node: the protocol state (core), and what the broker
 // knows about it.
+//
+// It has no goroutine. The reader of its connection, the readers of publishers, timers and the
+// requests of other nodes all use it with mu held, which guards the fields below it unless their
+// comments say otherwise. mu is taken before Conn.mu and before Group.mu.
 type Session struct {
 	b        *Broker
 	clientID string

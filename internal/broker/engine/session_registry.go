@@ -9,7 +9,8 @@ import (
 	"github.com/shoalmq/shoal/internal/broker/view"
 )
 
-// Sessions is the registry of all sessions of this node.
+// Sessions is the registry of all sessions of this node. Any goroutine may call it. mu guards the
+// maps and sorted, but not the sessions in them.
 type Sessions struct {
 	mu      sync.RWMutex
 	byID    map[string]*Session

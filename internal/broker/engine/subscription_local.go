@@ -31,6 +31,7 @@ type SubscribeOptions struct {
 }
 
 // LocalSubscription is a subscription of the program without a Name, and so without a session.
+// The goroutines that route messages fill its queue, and the program empties it, both with mu held.
 type LocalSubscription struct {
 	b    *Broker
 	subs []*Subscription

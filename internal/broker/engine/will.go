@@ -16,7 +16,8 @@ import (
 )
 
 // Will is the Will Message of one connection, from the CONNECT until the will is published or
-// cancelled.
+// cancelled. Its timer and the goroutines that end or resume its session share it; mu guards the
+// fields below it.
 type Will struct {
 	b       *Broker
 	client  ClientInfo

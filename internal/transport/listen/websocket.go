@@ -35,13 +35,13 @@ type WebSocketOptions struct {
 	// of a page, or for its scheme and host. Pages from the host to which they connect are always
 	// allowed, and so are programs, which send no Origin. Without Origins, all pages are allowed.
 	Origins []string
-	// Proxies are trusted to report the client's address in X-Forwarded-For. MaxPendingPerHost does not
-	// apply to them, because all their clients have the same address before the upgrade.
+	// Proxies are trusted to report the client's address in X-Forwarded-For. MaxPendingPerHost does
+	// not apply to them, because all their clients have the same address before the upgrade.
 	Proxies Proxies
 	// Timeout is the time limit for the upgrade of a connection. Default 10 s.
 	Timeout time.Duration
-	// MaxPending is the maximum number of connections that are not upgraded yet, and MaxPendingPerHost that
-	// for one address. The default of both is 1,024.
+	// MaxPending is the maximum number of connections that are not upgraded yet, and
+	// MaxPendingPerHost that for one address. The default of both is 1,024.
 	MaxPending        int
 	MaxPendingPerHost int
 }
