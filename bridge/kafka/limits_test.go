@@ -148,7 +148,11 @@ func recreatedTopic(t *testing.T, brokers []string) {
 	require.NoError(t, kerr.ErrorForCode(resp.Topics[0].ErrorCode))
 	createTopic(t, admin, topic)
 	bridgetest.Eventually(t, "the new topic takes records", func() bool {
-		return admin.cl.ProduceSync(t.Context(), &kgo.Record{Topic: topic}).FirstErr() == nil
+		// A client keeps the first ID that it learns, which may still be that of the old topic.
+		cl, err := kgo.NewClient(kgo.SeedBrokers(brokers...))
+		require.NoError(t, err)
+		defer cl.Close()
+		return cl.ProduceSync(t.Context(), &kgo.Record{Topic: topic}).FirstErr() == nil
 	})
 	send()
 	require.Zero(t, b.Metrics().Dropped[shoal.DropRefused])
