@@ -54,9 +54,12 @@ func (p plan) sum(of func(*participant) int) (n int) {
 	return n
 }
 
-func (p plan) connected() int    { return p.sum(func(s *participant) int { return s.Connected }) }
-func (p plan) disconnected() int { return p.sum(func(s *participant) int { return s.disconnected }) }
-func (p plan) remaining() int    { return p.sum((*participant).excess) }
+func (p plan) connected() int { return p.sum(func(s *participant) int { return s.Connected }) }
+func (p plan) remaining() int { return p.sum((*participant).excess) }
+
+func (p plan) disconnected() int {
+	return p.sum(func(s *participant) int { return s.disconnected })
+}
 
 // surplus returns the number of clients above the targets.
 func (p plan) surplus() int {
