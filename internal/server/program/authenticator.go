@@ -210,7 +210,8 @@ func (*authenticator) AuthenticationMethods() []string { return []string{scram.M
 
 // BeginAuthentication implements shoal.EnhancedAuthenticator.
 func (au *authenticator) BeginAuthentication(ctx context.Context, c *shoal.Credentials,
-	method string, ) (shoal.AuthenticationExchange, error) {
+	method string,
+) (shoal.AuthenticationExchange, error) {
 	a := au.now.Load()
 	url := au.urlOf(c)
 	for _, name := range a.entries[url].Sources {
