@@ -1,12 +1,14 @@
 package shoal
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"slices"
 	"strings"
 
 	"github.com/shoalmq/shoal/internal/broker/engine"
+	"github.com/shoalmq/shoal/internal/broker/tenancy"
 )
 
 // accessOf returns the functions with which the engine calls an Authenticator, and those of its
@@ -24,11 +26,7 @@ func accessOf(a Authenticator) (engine.Access, error) {
 	}
 	if a, ok := a.(Authorizer); ok {
 		access.Authorize = func(ctx context.Context, r engine.AccessRequest) error {
-			return a.Authorize(ctx, &AccessRequest{
-				ClientID: r.ClientID, Principal: publicPrincipal(r.Principal),
-				Action: Action(r.Action), Topic: r.Topic, QoS: r.QoS, Retain: r.Retain,
-				Group: r.Group, Will: r.Will, restriction: r.Restriction,
-			})
+			return a.Authorize(ctx, publicRequest(&r))
 		}
 	}
 	if a, ok := a.(Reviewer); ok {
@@ -50,6 +48,21 @@ func accessOf(a Authenticator) (engine.Access, error) {
 		}
 	}
 	return access, checkMethods(access.Methods)
+}
+
+// publicRequest converts a request to the names within the client's tenant.
+func publicRequest(r *engine.AccessRequest) *AccessRequest {
+	tenant, id := tenancy.Split(r.ClientID)
+	prefix := strings.TrimSuffix(r.ClientID, id)
+	topic, within := strings.CutPrefix(r.Topic, prefix)
+	if !within {
+		prefix = ""
+	}
+	return &AccessRequest{
+		ClientID: id, Principal: publicPrincipalIn(tenant, r.Principal), Action: Action(r.Action),
+		Topic: topic, QoS: r.QoS, Retain: r.Retain, Group: r.Group, Will: r.Will,
+		restriction: r.Restriction, prefix: prefix,
+	}
 }
 
 func engineExchange(x AuthenticationExchange, c *Credentials) engine.AuthExchange {
@@ -98,7 +111,7 @@ func enginePrincipal(p *Principal, c *Credentials) *engine.Principal {
 	}
 	return &engine.Principal{
 		Name: p.Name, Expires: p.Expires, ClientID: p.ClientID, MountPoint: p.MountPoint,
-		Limits: p.Limits.toEngine(), Realm: (*engine.Realm)(p.Realm), Public: p,
+		Tenant: p.Tenant, Limits: p.Limits.toEngine(), Realm: (*engine.Realm)(p.Realm), Public: p,
 	}
 }
 
@@ -106,19 +119,23 @@ var engineNameless = &engine.Principal{Public: nameless}
 
 // publicPrincipal returns the Principal that the Authenticator had returned. Of a client that is
 // no longer connected, the engine may know only the name.
-func publicPrincipal(p *engine.Principal) *Principal {
+func publicPrincipal(p *engine.Principal) *Principal { return publicPrincipalIn("", p) }
+
+// publicPrincipalIn is publicPrincipal for a client whose tenant is known.
+func publicPrincipalIn(tenant string, p *engine.Principal) *Principal {
 	if p == nil {
 		return nil
 	}
 	if public, ok := p.Public.(*Principal); ok {
 		return public
 	}
-	return &Principal{Name: p.Name, Realm: (*Realm)(p.Realm)}
+	return &Principal{Name: p.Name, Tenant: tenant, Realm: (*Realm)(p.Realm)}
 }
 
 func publicClient(c *engine.ClientInfo) ClientInfo {
+	tenant, _ := tenancy.Split(c.ClientID)
 	return ClientInfo{
-		ClientID: c.ClientID, Principal: publicPrincipal(c.Principal), Version: c.Version,
-		RemoteAddr: c.RemoteAddr, Listener: c.Listener,
+		ClientID: c.ClientID, Principal: publicPrincipalIn(tenant, c.Principal), Version: c.Version,
+		RemoteAddr: c.RemoteAddr, Listener: c.Listener, Tenant: cmp.Or(tenant, c.Tenant),
 	}
 }

@@ -13,6 +13,7 @@ import (
 	"github.com/shoalmq/shoal/internal/base/redact"
 	"github.com/shoalmq/shoal/internal/broker/admission"
 	"github.com/shoalmq/shoal/internal/broker/engine"
+	"github.com/shoalmq/shoal/internal/broker/tenancy"
 	"github.com/shoalmq/shoal/internal/operate/inspect"
 	"github.com/shoalmq/shoal/internal/operate/inventory"
 )
@@ -288,6 +289,8 @@ type inventorySource struct {
 }
 
 func (s inventorySource) InvalidateHere() { s.engine.InvalidateAuthorization() }
+
+func (s inventorySource) Tenancy() *tenancy.Ledger { return s.engine.Tenants() }
 
 func (s inventorySource) Kill() { s.engine.Kill() }
 

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/shoalmq/shoal/internal/broker/engine"
+	"github.com/shoalmq/shoal/internal/broker/tenancy"
 	"github.com/shoalmq/shoal/packets"
 )
 
@@ -59,10 +60,15 @@ type Principal struct {
 	// ClientID replaces the ClientID that the client has sent, if it is not empty. For example,
 	// it can come from the client's certificate. It is ignored in a re-authentication.
 	ClientID string
+	// Tenant keeps the client apart from all that have another Tenant or none: their topics,
+	// ClientIDs, shared groups and messages are others, even if they have the same names. It must
+	// pass [CheckTenant], or the client is refused. See the section Tenants of the package
+	// documentation.
+	Tenant string
 	// MountPoint is a prefix for all topics of the client, if it is not empty. With "acme" or
 	// "acme/", a message that the client publishes to "a" is published to "acme/a". The client
-	// does not see the prefix, and has no access to other topics. This lets several tenants
-	// share a broker. See the section Mount points of the package documentation.
+	// does not see the prefix, and has no access to other topics. See the section Mount points of
+	// the package documentation.
 	MountPoint string
 	// Limits replaces limits of the broker for this client. The limits of the broker apply
 	// where Limits, or one of its fields, is not set.
@@ -97,6 +103,18 @@ type Realm struct {
 func CheckMountPoint(mount string) error {
 	return engine.CheckMountPoint(mount)
 }
+
+// CheckTenant returns an error unless name is that of a tenant. It has 1 to 64 bytes, begins with a
+// letter or a digit, and goes on with these, inner spaces and the characters - _ . : @
+func CheckTenant(name string) error { return tenancy.Check(name) }
+
+// TenantPrefix returns what the broker puts in front of the ClientIDs and the topics of a tenant,
+// such as "$shoal/tenant/acme/". It is empty for "". With "+" it begins a filter for all tenants.
+func TenantPrefix(tenant string) string { return tenancy.Prefix(tenant) }
+
+// SplitTenant returns the tenant of a ClientID or a topic, and the name that its clients use.
+// Without a [TenantPrefix], tenant is empty and own is name.
+func SplitTenant(name string) (tenant, own string) { return tenancy.Split(name) }
 
 // WithSessionsOfAnyPrincipal allows a client to resume or discard a session that another
 // principal has created with the same ClientID. By default the broker refuses such a client with
@@ -152,11 +170,12 @@ func (a Action) String() string {
 	return "subscribe"
 }
 
-// AccessRequest describes what a client wants to do, for an [Authorizer].
+// AccessRequest describes what a client wants to do, for an [Authorizer]. ClientID and Topic have no
+// [TenantPrefix], so the same rules work in each tenant; Principal has the Tenant.
 type AccessRequest struct {
 	ClientID string
 	// Principal is that of the client. If the request is about the will of a client whose node has
-	// failed, Principal has only a Name, and the name of its Realm.
+	// failed, Principal has only a Name, a Tenant, and the name of its Realm.
 	Principal *Principal
 	Action    Action
 	// Topic is the TopicName of a PUBLISH, also if the client used a topic alias, or the
@@ -168,6 +187,7 @@ type AccessRequest struct {
 	Will   bool   // the request is about the client's will
 
 	restriction *engine.Restriction
+	prefix      string // that was removed from Topic
 }
 
 // TopicRule allows or denies reading the topics that match a filter; see [AccessRequest.Restrict].
@@ -192,8 +212,11 @@ func (r *AccessRequest) Restrict(rules []TopicRule) bool {
 	own := make([]engine.TopicRule, len(rules))
 	for i, rule := range rules {
 		own[i] = engine.TopicRule(rule)
+		if rule.Filter != "" {
+			own[i].Filter = r.prefix + rule.Filter
+		}
 	}
-	r.restriction.Add(r.Topic, own)
+	r.restriction.Add(r.prefix+r.Topic, own)
 	return true
 }
 

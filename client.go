@@ -267,10 +267,7 @@ func (b *Broker) Request(ctx context.Context, m Message) (response Message, err 
 	}
 	filters := []string{topic}
 	if generated {
-		// Any first levels of the request's topic may be a mount point.
-		for depth := range min(strings.Count(m.TopicName, "/"), maxMountLevels) {
-			filters = append(filters, strings.Repeat("+/", depth+1)+topic)
-		}
+		filters = responseFilters(m.TopicName, topic)
 	}
 	request := m.TopicName
 	correlation := bytes.Clone(p.CorrelationData)
@@ -283,6 +280,22 @@ func (b *Broker) Request(ctx context.Context, m Message) (response Message, err 
 		err = fmt.Errorf("%w; a device with a mount point gets only a Response Topic below it", err)
 	}
 	return response, err
+}
+
+// responseFilters returns the filters for a generated Response Topic. The response is in the tenant
+// of the request, and any further levels of the request's topic may be a mount point.
+func responseFilters(request, topic string) []string {
+	filters := []string{topic}
+	var base string
+	tenant, own := SplitTenant(request)
+	if tenant != "" {
+		base = TenantPrefix("+")
+		filters = append(filters, base+topic)
+	}
+	for depth := range min(strings.Count(own, "/"), maxMountLevels) {
+		filters = append(filters, base+strings.Repeat("+/", depth+1)+topic)
+	}
+	return filters
 }
 
 // maxMountLevels is the most levels of a mount point below which Request finds a response.

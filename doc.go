@@ -127,10 +127,23 @@
 // ClientIDs and topics that begin with "$shoal/" are reserved for this, and clients cannot use
 // them.
 //
+// # Tenants
+//
+// An [Authenticator] keeps customers apart with one field, [Principal].Tenant. The broker puts the
+// [TenantPrefix] in front of the ClientID and of all topics of such a client, which does not see it.
+// No other MQTT client can use these names.
+//
+//   - The program uses the full names: in hooks, in [Broker.Publish], [Broker.Subscribe] and
+//     [Broker.Request], in bridges, and in lists and actions. [SplitTenant] takes one apart. The
+//     filter "#" matches no topic of a tenant [MQTT-4.7.2-1]; "$shoal/tenant/+/#" matches all.
+//   - The [Authorizer] gets the names within the tenant.
+//   - The prefix works like a mount point, and a client may have both.
+//
+// Package [tenants] limits, meters, suspends and deletes tenants. A cluster needs format level 5.
+//
 // # Mount points
 //
-// An [Authenticator] can separate the clients of several tenants with [Principal].MountPoint, a
-// prefix for all topics of a client. With the mount point "acme", the client's topic "a" is the
+// [Principal].MountPoint is a prefix for all topics of a client. With the mount point "acme", the client's topic "a" is the
 // topic "acme/a" for everybody else: the Authorizer, hooks, the program, and clients without a
 // mount point.
 //
@@ -142,8 +155,7 @@
 //   - Clients with a mount point cannot use topics that begin with "$". They are refused with
 //     Not authorized (0x87), or Topic Name invalid (0x90) in a will.
 //   - Limits.TopicLevels and Limits.TopicLength include the mount point.
-//   - ClientIDs do not get the prefix. If tenants may choose the same ClientIDs, set
-//     Principal.ClientID.
+//   - ClientIDs do not get the prefix.
 //   - If a client resumes its session with another mount point, the session loses the
 //     subscriptions outside the new one, and the messages that are queued for them.
 //
@@ -169,6 +181,7 @@
 // [bridge]: https://pkg.go.dev/github.com/shoalmq/shoal/bridge
 // [cluster]: https://pkg.go.dev/github.com/shoalmq/shoal/cluster
 // [storage]: https://pkg.go.dev/github.com/shoalmq/shoal/storage
+// [tenants]: https://pkg.go.dev/github.com/shoalmq/shoal/tenants
 // [docs]: https://github.com/shoalmq/shoal/tree/main/docs
 // [docs/protocol.md]: https://github.com/shoalmq/shoal/blob/main/docs/protocol.md
 package shoal

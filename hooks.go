@@ -42,11 +42,19 @@ type ConnectEvent struct {
 
 // ClientInfo describes one connection.
 type ClientInfo struct {
+	// ClientID is unique in the broker, so it has the [TenantPrefix] of Principal.Tenant.
 	ClientID   string
 	Principal  *Principal
 	Version    packets.Version
 	RemoteAddr net.Addr
 	Listener   string // the URL or the name of the listener, as in Credentials
+	Tenant     string // that of the Principal, or else of WithTenantLimits; "" for none
+}
+
+// OwnID returns the ClientID as the client knows it, without a [TenantPrefix].
+func (c ClientInfo) OwnID() string {
+	_, own := SplitTenant(c.ClientID)
+	return own
 }
 
 // SubscribeInterceptor is called for each subscription in a SUBSCRIBE, after authorization and

@@ -151,7 +151,7 @@ type ClientDetail struct {
 	DisconnectReason string
 	// ExpiresAt is when the session of a disconnected client ends; otherwise zero.
 	ExpiresAt time.Time
-	Tenant    string // see WithTenantLimits
+	Tenant    string // see Principal.Tenant and WithTenantLimits
 
 	// Subscribed has the first 1,000 subscriptions; Broker.Subscriptions lists all.
 	Subscribed []ClientSubscription

@@ -262,7 +262,10 @@ func WithTotalLimits(l TotalLimits) Option { return func(c *config) { c.totals =
 // tenant of the Principal with the given Name, or "" if the principal belongs to none. The
 // broker calls it once for each connection, after the authentication, and concurrently. A
 // session stays with the tenant for which it was made. With [WithAnonymous], the Name is the
-// User Name that the client has sent.
+// User Name that the client has sent. If a Principal has a Tenant, that applies instead.
+//
+// Each node has these limits for itself. A client that returns is admitted beyond them, as long as
+// the cluster stays within the sum for all its nodes. Package tenants has limits for the cluster.
 func WithTenantLimits(tenantOf func(principal string) string, each TotalLimits) Option {
 	return func(c *config) { c.tenantOf, c.tenants = tenantOf, &each }
 }

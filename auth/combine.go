@@ -58,8 +58,8 @@ func (m *members) findings(p *shoal.Principal) []*shoal.Principal {
 }
 
 // principal returns a Principal that contains those of the members. It expires when the first of
-// them expires. If several members have set ClientID, MountPoint, Limits or the same attribute, the
-// first one is used.
+// them expires. If several members have set ClientID, Tenant, MountPoint, Limits or the same
+// attribute, the first one is used.
 func (m *members) principal(name string, found []*shoal.Principal) *shoal.Principal {
 	p := &shoal.Principal{Name: name, Data: &findings{m, found}}
 	for _, f := range found {
@@ -68,6 +68,9 @@ func (m *members) principal(name string, found []*shoal.Principal) *shoal.Princi
 		}
 		if !f.Expires.IsZero() && (p.Expires.IsZero() || f.Expires.Before(p.Expires)) {
 			p.Expires = f.Expires
+		}
+		if p.Tenant == "" {
+			p.Tenant = f.Tenant
 		}
 		if p.MountPoint == "" {
 			p.MountPoint = f.MountPoint

@@ -15,9 +15,12 @@ import (
 // Event says that a client has come online or gone offline.
 type Event struct {
 	ClientID string `json:"client_id"`
-	Online   bool   `json:"online"`
-	User     string `json:"user"` // the Name of the Principal
-	Node     string `json:"node"` // of the connection; "" without a cluster
+	// Tenant and OwnID are the parts of the ClientID of a client with a tenant, and otherwise empty.
+	Tenant string `json:"tenant,omitempty"`
+	OwnID  string `json:"own_id,omitempty"`
+	Online bool   `json:"online"`
+	User   string `json:"user"` // the Name of the Principal
+	Node   string `json:"node"` // of the connection; "" without a cluster
 	// Time is when the connection began or ended, by the clock of its node. With NodeDown, it is
 	// when another node noticed that.
 	Time   time.Time `json:"time"`
@@ -25,6 +28,15 @@ type Event struct {
 	// Number is greater than that of all earlier events of the client. An event can come more than
 	// once, so keep it only if its Number is greater than the last one. It is below 2⁵³.
 	Number uint64 `json:"number"`
+}
+
+// eventOf returns an event that has only the names of a client.
+func eventOf(clientID string, why Reason) Event {
+	e := Event{ClientID: clientID, Online: why == Connected, Reason: why}
+	if tenant, own := shoal.SplitTenant(clientID); tenant != "" {
+		e.Tenant, e.OwnID = tenant, own
+	}
+	return e
 }
 
 // Reason says why a client is online or offline.
@@ -125,10 +137,10 @@ func decode(r shoal.Record) Event {
 	if texts[2] != "" {
 		id = texts[2]
 	}
-	reason := reasons[r.Value[0]]
-	return Event{
-		ClientID: id, Online: reason == Connected, Node: texts[0], User: texts[1], Reason: reason,
-		Number: binary.BigEndian.Uint64(r.Value[1:]),
-		Time:   time.UnixMicro(int64(binary.BigEndian.Uint64(r.Value[9:]))).UTC(), //nolint:gosec // see encode
-	}
+	e := eventOf(id, reasons[r.Value[0]])
+	e.Node = texts[0]
+	e.User = texts[1]
+	e.Number = binary.BigEndian.Uint64(r.Value[1:])
+	e.Time = time.UnixMicro(int64(binary.BigEndian.Uint64(r.Value[9:]))).UTC() //nolint:gosec // see encode
+	return e
 }

@@ -44,6 +44,10 @@ func topicOf(clientID string) string {
 func payloadOf(e *Event) []byte {
 	b := make([]byte, 0, 160+len(e.ClientID)+len(e.User)+len(e.Node))
 	b = appendText(append(b, `{"client_id":`...), e.ClientID)
+	if e.Tenant != "" {
+		b = appendText(append(b, `,"tenant":`...), e.Tenant)
+		b = appendText(append(b, `,"own_id":`...), e.OwnID)
+	}
 	b = strconv.AppendBool(append(b, `,"online":`...), e.Online)
 	b = appendText(append(b, `,"user":`...), e.User)
 	b = appendText(append(b, `,"node":`...), e.Node)

@@ -112,7 +112,7 @@ func (t *Tracker) ReservedTopics() []string {
 }
 
 func (t *Tracker) newEvent(c *shoal.ClientInfo, why Reason) Event {
-	e := Event{ClientID: c.ClientID, Online: why == Connected, Reason: why}
+	e := eventOf(c.ClientID, why)
 	if c.Principal != nil {
 		e.User = c.Principal.Name
 	}
@@ -210,7 +210,7 @@ func (t *Tracker) Get(ctx context.Context, clientID string) (Event, error) {
 	if e := decode(r); e.Number != 0 || err != nil {
 		return e, err
 	}
-	return Event{ClientID: clientID, Reason: Unknown}, nil
+	return eventOf(clientID, Unknown), nil
 }
 
 // follow returns changes that get the keys of all writes, until stop is called.

@@ -211,10 +211,10 @@ func (w *watcher) tell(ctx context.Context, records []shoal.Record) error {
 			delete(w.told, r.Key)
 			if before.clientID != "" {
 				// Any later record has a greater Number than this.
-				events = append(events, Event{
-					ClientID: before.clientID, Time: time.Now().UTC(), Reason: Unknown,
-					Number: before.number + 1,
-				})
+				gone := eventOf(before.clientID, Unknown)
+				gone.Time = time.Now().UTC()
+				gone.Number = before.number + 1
+				events = append(events, gone)
 			}
 		case untold && strings.HasPrefix(e.ClientID, w.prefix):
 			now := toldEvent{number: e.Number}

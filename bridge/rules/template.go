@@ -6,6 +6,7 @@ import (
 	"strings"
 
 	"github.com/shoalmq/shoal/bridge/internal/expression"
+	"github.com/shoalmq/shoal/internal/broker/tenancy"
 	"github.com/shoalmq/shoal/topics"
 )
 
@@ -50,6 +51,10 @@ func parseTemplate(source string) (t template, err error) {
 		if err != nil {
 			return nil, fmt.Errorf("{%s}: %w", p.text, err)
 		}
+		inTenants, ok := strings.CutPrefix(sample, tenancy.Root)
+		if ok && !strings.Contains(inTenants, "/") && p.value.ReadsContents() {
+			return nil, fmt.Errorf("{%s} must not choose the tenant; name one, or use levels[2]", p.text)
+		}
 		if !strings.Contains(sample, "/") && (p.value.ReadsContents() || sample != "" && sample[0] == '$') {
 			return nil, fmt.Errorf("{%s} must not choose the first level, which may be a tenant; write a level in front of it, or use levels[0]", p.text)
 		}
@@ -58,7 +63,7 @@ func parseTemplate(source string) (t template, err error) {
 		rest = inner[end+1:]
 	}
 	for _, prefix := range ownPrefixes {
-		if strings.HasPrefix(sample, prefix) {
+		if strings.HasPrefix(sample, prefix) && !strings.HasPrefix(sample, tenancy.Root) {
 			return nil, fmt.Errorf("a rule cannot publish below %s", prefix)
 		}
 	}

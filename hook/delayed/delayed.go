@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/shoalmq/shoal"
+	"github.com/shoalmq/shoal/internal/broker/tenancy"
 	"github.com/shoalmq/shoal/packets"
 )
 
@@ -22,7 +23,8 @@ const Prefix = "$delayed"
 type Config struct {
 	// MaxMessages and MaxBytes limit the messages that wait in the whole cluster. Further ones are
 	// refused with Quota exceeded (0x97). Nodes that write at the same moment may exceed the
-	// limits by up to 8 MiB each. Defaults 100,000 and 128 MiB.
+	// limits by up to 8 MiB each. Defaults 100,000 and 128 MiB. Package tenants has limits for each
+	// tenant.
 	MaxMessages int
 	MaxBytes    int64
 	// MaxDelay is the longest delay. Default 4,294,967 seconds, about 50 days.
@@ -47,6 +49,7 @@ type Publisher struct {
 	running atomic.Bool
 	loaded  chan struct{} // closed when table is set, and the schedule has its messages
 	table   *shoal.Table
+	tenants *tenancy.Ledger // set with table
 }
 
 // New returns a Publisher. It accepts messages while [Publisher.Run] runs.
@@ -90,7 +93,7 @@ func (p *Publisher) Handle(ctx context.Context, argument string, e *shoal.Publis
 	case keyed && (key == "" || len(key) > maxKey), !keyed && when == "cancel":
 		return refusal(packets.TopicNameInvalid, "the key after the colon needs 1 to %d bytes", maxKey)
 	case when == "cancel":
-		return p.store(ctx, e, idOf(&e.Client, key), nil)
+		return p.store(ctx, e, write{record: shoal.Record{Key: idOf(&e.Client, key)}})
 	case err != nil || seconds > most:
 		return refusal(packets.TopicNameInvalid, "the delay is %.20q; use whole seconds from 0 to %d, "+
 			"as in %s/60/topic", when, most, Prefix)
@@ -100,6 +103,9 @@ func (p *Publisher) Handle(ctx context.Context, argument string, e *shoal.Publis
 	if keyed {
 		m.ID = idOf(&e.Client, key)
 	}
+	if m.tenant() == "" {
+		m.limitedAs = e.Client.Tenant
+	}
 	value, err := m.encode()
 	switch {
 	case err != nil:
@@ -107,17 +113,17 @@ func (p *Publisher) Handle(ctx context.Context, argument string, e *shoal.Publis
 	case len(value) > maxSize:
 		return refusal(packets.QuotaExceeded, "a delayed message may have %d bytes", maxSize)
 	}
-	return p.store(ctx, e, m.ID, value)
+	return p.store(ctx, e, write{record: shoal.Record{Key: m.ID, Value: value}, tenant: m.tenant()})
 }
 
-// store writes the record of a message, or deletes it if value is nil.
-func (p *Publisher) store(ctx context.Context, e *shoal.PublishEvent, id string, value []byte,
-) error {
+// store writes the record of a message, or deletes it if it has no value.
+func (p *Publisher) store(ctx context.Context, e *shoal.PublishEvent, w write) error {
 	if err := p.awaitLoaded(ctx); err != nil {
 		return err
 	}
 	var stored chan error // nil if the broker waits instead
-	err := p.enqueue(ctx, shoal.Record{Key: id, Value: value, Version: shoal.AnyVersion},
+	w.record.Version = shoal.AnyVersion
+	err := p.enqueue(ctx, w,
 		func() func(error) {
 			if done, ok := e.AcknowledgeLater(); ok {
 				return done

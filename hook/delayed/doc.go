@@ -13,5 +13,6 @@
 // fails in between, the next one publishes them again.
 //
 // Rights are checked when the message arrives. Later it is published as one of the program, with
-// its QoS, RETAIN flag and properties. Its time follows the clocks of the nodes.
+// its QoS, RETAIN flag and properties. Its time follows the clocks of the nodes. If its tenant has
+// no room for another retained message by then, it is published without RETAIN.
 package delayed

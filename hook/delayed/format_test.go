@@ -31,6 +31,12 @@ func TestFormat(t *testing.T) {
 			_, err := decode(shoal.Record{Key: m.ID, Value: value[:n]})
 			require.ErrorContains(t, err, "damaged")
 		}
+		m.limitedAs = "acme"
+		value, err = m.encode()
+		require.NoError(t, err)
+		read, err = decode(shoal.Record{Key: m.ID, Value: f.Bytes("message of a tenant", value)})
+		require.NoError(t, err)
+		require.Equal(t, m, read)
 		f.Text("table", tableName)
 		f.Text("ID for a key", idOf(&shoal.ClientInfo{
 			ClientID: "client", Principal: &shoal.Principal{Name: "user", Realm: &shoal.Realm{Name: "realm"}},

@@ -9,6 +9,8 @@ import (
 
 	"github.com/shoalmq/shoal"
 	"github.com/shoalmq/shoal/internal/base/syncx"
+	"github.com/shoalmq/shoal/internal/broker/tenancy"
+	"github.com/shoalmq/shoal/internal/operate/inventory"
 	"github.com/shoalmq/shoal/packets"
 )
 
@@ -32,11 +34,13 @@ func (p *Publisher) Run(ctx context.Context, b *shoal.Broker) error {
 		return shoal.ErrStarted
 	}
 	p.table = b.Table(tableName)
+	p.tenants = inventory.Of(b).Tenancy()
 	var leading sync.WaitGroup
 	defer leading.Wait()
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	begin := sync.OnceFunc(func() {
+		p.tenants.SetDelayed(forTenants{p})
 		close(p.loaded)
 		leading.Go(func() { p.campaign(ctx, b) })
 	})
@@ -178,6 +182,9 @@ func (p *Publisher) publishBatch(ctx context.Context, b *shoal.Broker, slots []*
 
 // publish returns nil also for a message that the broker will never accept.
 func (p *Publisher) publish(ctx context.Context, b *shoal.Broker, m *Message) error {
+	if tenant := m.tenant(); tenant != "" {
+		ctx = tenancy.OnBehalfOf(ctx, tenant)
+	}
 	err := b.Publish(ctx, m.Message)
 	if slices.Contains([]packets.ReasonCode{
 		packets.TopicNameInvalid, packets.PacketTooLarge, packets.NotAuthorized,

@@ -17,6 +17,7 @@ type slot struct {
 	position string // the time and the ID, so that it sorts by both
 	due      time.Time
 	size     int64
+	tenant   string
 }
 
 // Key implements sorted.Keyed.
@@ -31,10 +32,11 @@ func positionOf(m *Message) string { return fmt.Sprintf("%016x-%s", m.Due.UnixNa
 
 // schedule has the messages of the table in the order of their times. Every node has one.
 type schedule struct {
-	mu    sync.Mutex
-	slots sorted.Set[*slot]
-	byID  map[string]*slot
-	bytes int64
+	mu      sync.Mutex
+	slots   sorted.Set[*slot]
+	byID    map[string]*slot
+	bytes   int64
+	tenants usage
 }
 
 // set adds or moves a message, or removes it if s is nil.
@@ -45,6 +47,7 @@ func (c *schedule) set(id string, s *slot) {
 		c.slots.Delete(old.position)
 		delete(c.byID, id)
 		c.bytes -= old.size
+		c.tenants.add(old.tenant, -1, -old.size)
 	}
 	if s == nil {
 		return
@@ -55,6 +58,7 @@ func (c *schedule) set(id string, s *slot) {
 	c.slots.Put(s)
 	c.byID[s.id()] = s
 	c.bytes += s.size
+	c.tenants.add(s.tenant, 1, s.size)
 }
 
 func (c *schedule) replace(other *schedule) {
@@ -63,6 +67,7 @@ func (c *schedule) replace(other *schedule) {
 	c.slots = other.slots
 	c.byID = other.byID
 	c.bytes = other.bytes
+	c.tenants = other.tenants
 }
 
 // after returns up to n slots that follow a position.
@@ -126,5 +131,5 @@ func (p *Publisher) slotOf(r shoal.Record) *slot {
 		p.cfg.Logger.Error("a delayed message is not published", "error", err)
 		return nil
 	}
-	return &slot{position: positionOf(&m), due: m.Due, size: int64(len(r.Value))}
+	return &slot{position: positionOf(&m), due: m.Due, size: int64(len(r.Value)), tenant: m.tenant()}
 }

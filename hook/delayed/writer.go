@@ -25,6 +25,7 @@ const (
 // write is a message to store, or a cancellation if its record has no value.
 type write struct {
 	record shoal.Record
+	tenant string // for which the message counts; "" for none
 	done   func(error)
 }
 
@@ -35,9 +36,10 @@ func (w *write) size() int64 { return int64(len(w.record.Value)) + 128 }
 // arrive during one Put share the next one. Its goroutine runs while there are writes, also after
 // Run has returned, because clients publish until the broker has stopped.
 type writer struct {
-	mu    sync.Mutex
-	queue []write // the first ones are being written
-	bytes int64   // the size of queue
+	mu      sync.Mutex
+	queue   []write // the first ones are being written
+	bytes   int64   // the size of queue
+	tenants usage   // of the messages in queue
 	// progress is closed when a Put has returned. It is nil while the goroutine does not run.
 	progress chan struct{}
 	// gathered is closed when queue has the length expected. It is nil unless the goroutine waits
@@ -47,10 +49,9 @@ type writer struct {
 }
 
 // enqueue adds a write as soon as there is room, and then calls accepted for its function done.
-func (p *Publisher) enqueue(ctx context.Context, r shoal.Record, accepted func() func(error),
-) error {
+func (p *Publisher) enqueue(ctx context.Context, next write, accepted func() func(error)) error {
 	for {
-		progress, err := p.tryEnqueue(r, accepted)
+		progress, err := p.tryEnqueue(next, accepted)
 		if progress == nil {
 			return err
 		}
@@ -64,11 +65,16 @@ func (p *Publisher) enqueue(ctx context.Context, r shoal.Record, accepted func()
 
 // tryEnqueue returns a channel if the write has to wait for earlier ones. Near the limits it always
 // does, because those may replace or cancel messages, and only the table knows that.
-func (p *Publisher) tryEnqueue(r shoal.Record, accepted func() func(error),
-) (<-chan struct{}, error) {
-	w := &p.writer
+func (p *Publisher) tryEnqueue(next write, accepted func() func(error)) (<-chan struct{}, error) {
+	w, r := &p.writer, next.record
 	w.mu.Lock()
 	defer w.mu.Unlock()
+	if err := p.checkTenant(&next); err != nil {
+		if w.tenants[next.tenant].messages > 0 {
+			return w.progress, nil
+		}
+		return nil, err
+	}
 	n, bytes := p.schedule.totalsWithout(r.Key)
 	full := r.Value != nil && (n+len(w.queue) >= p.cfg.MaxMessages ||
 		bytes+w.bytes+int64(len(r.Value)) > p.cfg.MaxBytes)
@@ -79,7 +85,8 @@ func (p *Publisher) tryEnqueue(r shoal.Record, accepted func() func(error),
 		return nil, refusal(packets.QuotaExceeded, "%d delayed messages with %d bytes wait, and there "+
 			"is no room for more", n, bytes)
 	}
-	next := write{r, accepted()}
+	next.done = accepted()
+	w.tenants.add(next.tenant, 1, int64(len(r.Value)))
 	w.queue = append(w.queue, next)
 	w.bytes += next.size()
 	if w.gathered != nil && len(w.queue) == w.expected {
@@ -135,6 +142,7 @@ func (w *writer) remove(n int) (gathered <-chan struct{}) {
 	w.expected = len(w.queue)
 	for i := range n {
 		w.bytes -= w.queue[i].size()
+		w.tenants.add(w.queue[i].tenant, -1, -int64(len(w.queue[i].record.Value)))
 	}
 	w.queue = slices.Delete(w.queue, 0, n)
 	close(w.progress)

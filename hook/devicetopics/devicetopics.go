@@ -173,7 +173,7 @@ func expand(template string, client *shoal.ClientInfo) (string, error) {
 		case "%":
 			name = "%"
 		case "c":
-			name = client.ClientID
+			name = client.OwnID()
 		case "u":
 			name = client.Principal.Name
 		default:

@@ -32,12 +32,12 @@ func TestNewSessionWaitsUntilTheGroupHasWhatTheLastOneLeft(t *testing.T) {
 		"to this node": func(ctx context.Context, n *testNode) error {
 			old, err := n.currentSession(ctx, "m", true)
 			if err == nil {
-				_, _, err = n.b.Internals().TakeSession(ctx, "m", fsm.Creator{}, old, true)
+				_, _, err = n.b.Internals().TakeSession(ctx, "m", fsm.Creator{}, old, true, false)
 			}
 			return err
 		},
 		"while the session ends": func(ctx context.Context, n *testNode) error {
-			_, _, err := n.b.Internals().TakeSession(ctx, "m", fsm.Creator{}, n.b.Sessions().Get("m"), true)
+			_, _, err := n.b.Internals().TakeSession(ctx, "m", fsm.Creator{}, n.b.Sessions().Get("m"), true, false)
 			return err
 		},
 	}

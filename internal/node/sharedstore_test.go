@@ -163,7 +163,7 @@ func TestNewSessionHasGreaterNumbersThanAnEndedOne(t *testing.T) {
 	old := n.newSession("m")
 	old.Queue().Skip(70_000)
 	old.End()
-	s, _, err := n.b.Internals().TakeSession(t.Context(), "m", fsm.Creator{}, nil, true)
+	s, _, err := n.b.Internals().TakeSession(t.Context(), "m", fsm.Creator{}, nil, true, false)
 	require.NoError(t, err)
 	require.GreaterOrEqual(t, s.Queue().Last(), uint64(70_000))
 	require.EqualValues(t, 1, core.IDOf(s.Queue().Last()+1))
@@ -176,7 +176,7 @@ func TestNewSessionHasGreaterNumbersThanTheDedupRecords(t *testing.T) {
 	useSharedStore(n.clusterNode)
 	n.State().Facts().Placements["m"] = &fsm.Placement{Node: "self", Owner: "self", Epoch: 2}
 	n.State().StoreForTest("m").Recorded = 5
-	s, _, err := n.b.Internals().TakeSession(t.Context(), "m", fsm.Creator{}, nil, true)
+	s, _, err := n.b.Internals().TakeSession(t.Context(), "m", fsm.Creator{}, nil, true, false)
 	require.NoError(t, err)
 	require.GreaterOrEqual(t, s.Queue().Last(), uint64(5))
 }

@@ -24,6 +24,7 @@ type Principal struct {
 	Name       string
 	Expires    time.Time
 	ClientID   string
+	Tenant     string
 	MountPoint string
 	Limits     *ClientLimits
 	Realm      *Realm // may be nil

@@ -227,12 +227,15 @@ func (c *Conn) reauthenticatedAs(p *Principal) error {
 	if was := c.creator(); was.Known && was.Name != p.storedName() {
 		return ErrOtherPrincipal
 	}
+	if p.Tenant != c.principal.Tenant {
+		return ErrOtherPrincipal
+	}
 	c.setPrincipal(p)
 	c.who.Store(&identity{c.clientID, p})
 	if ban := c.banned(); ban != nil {
 		return ban.Refusal()
 	}
-	if err := c.limitPrincipal(p.Name); err != nil {
+	if err := c.limitPrincipal(p); err != nil {
 		return err
 	}
 	c.ensureRare().authCache = authCache{}

@@ -6,6 +6,7 @@ import (
 	"strings"
 
 	"github.com/shoalmq/shoal/internal/base/errs"
+	"github.com/shoalmq/shoal/internal/broker/tenancy"
 	"github.com/shoalmq/shoal/packets"
 	"github.com/shoalmq/shoal/topics"
 )
@@ -41,12 +42,12 @@ func (c *Conn) applyPrincipal(p *packets.Connect) error {
 			Err:        fmt.Errorf("the Authenticator returned MountPoint %q: %w", mount, err),
 		}
 	}
-	if mount == "" {
-		return nil
+	if mount != "" {
+		mount = strings.TrimSuffix(mount, "/") + "/"
 	}
-	c.mount = strings.TrimSuffix(mount, "/") + "/"
+	c.mount = tenancy.Prefix(c.principal.Tenant) + mount
 	w := p.Will
-	if w == nil {
+	if c.mount == "" || w == nil {
 		return nil
 	}
 	w.TopicName = c.mountTopic(w.TopicName)
@@ -66,10 +67,16 @@ func (c *Conn) applyPrincipal(p *packets.Connect) error {
 func (c *Conn) mountTopic(name string) string { return mounted(c.mount, name) }
 
 func mounted(mount, name string) string {
-	if mount == "" || strings.HasPrefix(name, "$") {
+	switch {
+	case mount == "":
 		return name
+	case !strings.HasPrefix(name, "$"):
+		return mount + name
+	case strings.HasPrefix(name, tenancy.Root):
+		// Unchanged, it would be within the mount point, or a Response Topic of another tenant.
+		return ReservedPrefix + name
 	}
-	return mount + name
+	return name
 }
 
 func (c *Conn) mountPublish(p *packets.Publish) {
@@ -89,7 +96,7 @@ func (c *Conn) outsideMount(topic string) bool { return !strings.HasPrefix(topic
 
 var errOutsideMount = &errs.Error{
 	ReasonCode: packets.NotAuthorized,
-	Reason:     `topics that begin with "$" are not for clients with a mount point`,
+	Reason:     `topics that begin with "$" are not for clients with a tenant or a mount point`,
 }
 
 // outside returns the session's subscriptions that are not below the mount point, from a time

@@ -3,6 +3,7 @@ package engine
 import (
 	"context"
 	"errors"
+	"net/netip"
 	"time"
 
 	"github.com/shoalmq/shoal/internal/base/codec"
@@ -81,10 +82,26 @@ func (b *Broker) applyBan(ban admission.Ban, lift bool, now time.Time) (found bo
 	return found, nil
 }
 
-// checkBans refuses the CONNECT of a banned client, by what is known before the authentication.
+// checkBans refuses the CONNECT of a banned client, by what is known before the authentication. If
+// there are tenants, that is not its ClientID: the ban of one client must not hit those of others.
 func (c *Conn) checkBans(p *packets.Connect) error {
-	if ban := c.b.banList.Find(p.ClientID, p.UserName.Value, admission.RemoteIP(c.remote),
-		time.Now()); ban != nil {
+	id := p.ClientID
+	if c.b.sawTenant.Load() {
+		id = ""
+	}
+	ban := c.b.banList.Find(id, p.UserName.Value, admission.RemoteIP(c.remote), time.Now())
+	if ban != nil {
+		return ban.Refusal()
+	}
+	return nil
+}
+
+// checkSentClientID refuses a client without a tenant if the ClientID that it has sent is banned.
+func (c *Conn) checkSentClientID(id string) error {
+	if c.principal.Tenant != "" || c.principal.ClientID == "" {
+		return nil // the check of its final ClientID is enough
+	}
+	if ban := c.b.banList.Find(id, "", netip.Addr{}, time.Now()); ban != nil {
 		return ban.Refusal()
 	}
 	return nil

@@ -23,6 +23,7 @@ import (
 	"github.com/shoalmq/shoal/internal/broker/quota"
 	"github.com/shoalmq/shoal/internal/broker/retain"
 	"github.com/shoalmq/shoal/internal/broker/sys"
+	"github.com/shoalmq/shoal/internal/broker/tenancy"
 	"github.com/shoalmq/shoal/internal/broker/trace"
 	"github.com/shoalmq/shoal/internal/broker/warnings"
 	core "github.com/shoalmq/shoal/internal/state/session"
@@ -69,6 +70,8 @@ type Broker struct {
 	flaps         *admission.FlapDetector                // nil without WithFlapping
 	sessions      Sessions
 	totals        totals
+	tenants       *tenancy.Ledger
+	sawTenant     atomic.Bool    // a Principal with a Tenant has connected
 	memory        *memory.Budget // nil without a limit
 	reservedIDs   ReservedIDs
 
@@ -231,6 +234,10 @@ func New(cfg Config) *Broker {
 	b.initEvents()
 	b.totals.Init(quota.Limits{}, quota.Limits{})
 	b.SetTotalLimits(cfg.Totals, cfg.TenantTotals)
+	b.tenants = tenancy.New((*tenantSource)(b), &b.totals.Book)
+	if cfg.TenantOf != nil {
+		b.tenants.Enable()
+	}
 
 	b.memory = memory.New(cfg.MemoryLimit)
 	b.dropWarnings, b.refusalWarnings = warnings.New(), warnings.New()
@@ -328,6 +335,7 @@ func (b *Broker) start(ctx context.Context) error {
 	b.wg.Go(b.wakeGroups)
 	b.wg.Go(b.watchAcks)
 	b.wg.Go(b.reportEvents)
+	b.wg.Go(func() { b.tenants.Run(b.life) })
 	b.wg.Go(func() { b.dropWarnings.Run(b.life, b.logDrops) })
 	if b.pager != nil {
 		b.wg.Go(b.removeExpired)

@@ -8,6 +8,7 @@ import (
 
 	"github.com/shoalmq/shoal/internal/base/errs"
 	"github.com/shoalmq/shoal/internal/base/outbox"
+	"github.com/shoalmq/shoal/internal/broker/tenancy"
 	core "github.com/shoalmq/shoal/internal/state/session"
 	"github.com/shoalmq/shoal/internal/transport/pipe"
 	"github.com/shoalmq/shoal/internal/transport/wire"
@@ -24,9 +25,11 @@ import (
 // neither connect with such a ClientID, nor publish or subscribe to such a topic.
 const ReservedPrefix = "$shoal/"
 
-// isReserved reports whether a ClientID or a topic is reserved for the broker.
+// isReserved reports whether a ClientID or a topic is reserved for the broker. Those of tenants
+// are ordinary ones, although they have the prefix.
 func isReserved(name string) bool {
-	return len(name) > 0 && name[0] == '$' && strings.HasPrefix(name, ReservedPrefix)
+	return len(name) > 0 && name[0] == '$' && strings.HasPrefix(name, ReservedPrefix) &&
+		!strings.HasPrefix(name, tenancy.Root)
 }
 
 var errReservedClientID = &errs.Error{

@@ -124,6 +124,7 @@ func (b *Broker) JoinCluster(m *membership.Member, node Node, restores routes.Fa
 	cl.mirror = mirror.NewWriter(m, shared, &b.retainedStore, &b.banList, &b.tables, b.Nano)
 	b.cluster = cl
 	b.localWriter = nil
+	b.tenants.JoinCluster(m)
 	cl.pageSharedStore()
 	return cl
 }

@@ -18,6 +18,7 @@ import (
 	"github.com/shoalmq/shoal/internal/base/errs"
 	"github.com/shoalmq/shoal/internal/base/outbox"
 	"github.com/shoalmq/shoal/internal/broker/admission"
+	"github.com/shoalmq/shoal/internal/broker/tenancy"
 	core "github.com/shoalmq/shoal/internal/state/session"
 	"github.com/shoalmq/shoal/internal/transport/wire"
 	"github.com/shoalmq/shoal/packets"
@@ -49,8 +50,9 @@ type Conn struct {
 	clientID string
 	// mount is the client's mount point with a slash at its end, or "".
 	mount     string
-	limits    *activeLimits // limits for this client
-	keepAlive time.Duration // one and a half times the Keep Alive; 0 for none
+	place     *tenancy.Place // nil unless the client's tenant may have limits
+	limits    *activeLimits  // limits for this client
+	keepAlive time.Duration  // one and a half times the Keep Alive; 0 for none
 	version   packets.Version
 	// durability is that of the listener. It applies to messages whose topics have none of their
 	// own.
@@ -452,7 +454,7 @@ func (c *Conn) observeDisconnect(end *connEnd) {
 func (c *Conn) info() ClientInfo {
 	return ClientInfo{
 		ClientID: c.clientID, Principal: c.principal, Version: c.version, RemoteAddr: c.remote,
-		Listener: c.listener.Value(),
+		Listener: c.listener.Value(), Tenant: c.readRare().tenant,
 	}
 }
 

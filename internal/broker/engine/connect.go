@@ -12,6 +12,7 @@ import (
 	"unicode/utf8"
 
 	"github.com/shoalmq/shoal/internal/base/errs"
+	"github.com/shoalmq/shoal/internal/broker/tenancy"
 	"github.com/shoalmq/shoal/packets"
 	"github.com/shoalmq/shoal/topics"
 )
@@ -159,6 +160,9 @@ func (c *Conn) connect(ctx context.Context, p *packets.Connect) error {
 		return err
 	}
 	c.setPrincipal(principal)
+	if err := c.checkSentClientID(p.ClientID); err != nil {
+		return err
+	}
 	assigned := p.ClientID == ""
 	if id := principal.ClientID; id != "" {
 		p.ClientID = id
@@ -170,14 +174,16 @@ func (c *Conn) connect(ctx context.Context, p *packets.Connect) error {
 		p.ClientID = c.b.cfg.Compatibility.newClientID() // [MQTT-3.1.3-6]
 	}
 	c.clientID = p.ClientID
-	if isReserved(c.clientID) {
-		return errReservedClientID
+	p.ClientID, err = c.qualifyClientID(ctx, p.ClientID)
+	if err != nil {
+		return err
 	}
+	c.clientID = p.ClientID
 	c.who.Store(&identity{c.clientID, c.principal})
 	if ban := c.banned(); ban != nil {
 		return ban.Refusal()
 	}
-	if err := c.limitPrincipal(principal.Name); err != nil {
+	if err := c.limitPrincipal(principal); err != nil {
 		return err
 	}
 	if err := c.applyPrincipal(p); err != nil {
@@ -214,6 +220,9 @@ func (c *Conn) connect(ctx context.Context, p *packets.Connect) error {
 		}
 	}
 	if err := c.checkFlapping(); err != nil {
+		return err
+	}
+	if err := c.takePlace(ctx); err != nil {
 		return err
 	}
 	if err := c.attachInTurn(ctx, p, &terms, assigned); err != nil {
@@ -375,7 +384,8 @@ func (c *Conn) setProperties(ack *packets.ConnAck, p *packets.Connect, terms *Te
 		pr.ResponseInformation = packets.Some(terms.ResponseInformation)
 	}
 	if assigned {
-		pr.AssignedClientIdentifier = packets.Some(p.ClientID)
+		_, own := tenancy.Split(p.ClientID)
+		pr.AssignedClientIdentifier = packets.Some(own)
 	}
 	if terms.KeepAlive != p.KeepAlive {
 		pr.ServerKeepAlive = packets.Some(terms.KeepAlive)

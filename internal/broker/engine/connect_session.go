@@ -33,7 +33,8 @@ func (b *Broker) attach(ctx context.Context, c *Conn, p *packets.Connect, terms 
 	if old != nil && !old.createdBy().Admits(creator) {
 		return ErrOtherPrincipal
 	}
-	if old == nil && !b.mayCreateSession(p.ClientID, creator) {
+	replaces := b.hasSession(p.ClientID)
+	if !replaces && !b.mayCreateSession() {
 		return errTooManySessions // before the claim
 	}
 	if b.cluster != nil {
@@ -62,10 +63,11 @@ func (b *Broker) attach(ctx context.Context, c *Conn, p *packets.Connect, terms 
 			return ErrOtherPrincipal
 		}
 	}
-	s, present, err := b.takeSession(ctx, p.ClientID, creator, old, p.CleanStart)
+	s, present, err := b.takeSession(ctx, p.ClientID, creator, old, p.CleanStart, replaces)
 	if err != nil {
 		return err
 	}
+	c.place.SessionCounted(present)
 	if ctx.Err() != nil { // without ctx, nobody has waited for the end of the old connection
 		if !present {
 			s.End()
@@ -209,10 +211,10 @@ func (b *Broker) cancelDelayedWill(ctx context.Context, s *Session, epoch uint64
 }
 
 // takeSession returns the client's session, after it has ended the connection that uses it. If old
-// is nil or has ended, it creates a new session for creator. The caller holds the ClientID; see
-// Sessions.Claim.
+// is nil or has ended, it creates a new session for creator; replaces says that the client had one.
+// The caller holds the ClientID; see Sessions.Claim.
 func (b *Broker) takeSession(ctx context.Context, id string, creator fsm.Creator, old *Session,
-	cleanStart bool,
+	cleanStart, replaces bool,
 ) (s *Session, present bool, err error) {
 	if old != nil {
 		switch over, err := b.CloseOldConn(ctx, old, cleanStart); {
@@ -236,7 +238,7 @@ func (b *Broker) takeSession(ctx context.Context, id string, creator fsm.Creator
 		s.began = view.BeganCleanStart
 	}
 	b.journal.steps().Created(s)
-	if !s.countNewInQuota(creator) {
+	if !s.countNewInQuota(creator, replaces) {
 		return nil, false, errTooManySessions
 	}
 	b.sessions.put(s)
@@ -311,7 +313,10 @@ func (b *Broker) closeConn(ctx context.Context, s *Session, c *Conn, discard boo
 // new session. The caller holds no lock, because Config.TenantOf is user code.
 func (c *Conn) setPrincipal(p *Principal) {
 	c.principal = p
-	if c.b.cfg.TenantOf != nil {
+	switch {
+	case p.Tenant != "":
+		c.ensureRare().tenant = p.Tenant
+	case c.b.cfg.TenantOf != nil:
 		c.ensureRare().tenant = c.b.cfg.TenantOf(p.Name)
 	}
 }

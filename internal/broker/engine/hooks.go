@@ -58,6 +58,7 @@ type ClientInfo struct {
 	Version    packets.Version
 	RemoteAddr net.Addr
 	Listener   string
+	Tenant     string
 }
 
 // Terms are the parts of a CONNECT that the server may change before it accepts the client.

@@ -367,7 +367,7 @@ func (s *Session) prepareSubscription(ctx context.Context, p *packets.Subscripti
 	switch {
 	case b.topicTooLong(sub.filter):
 		err = errFilterTooLong
-	case isReserved(sub.match()):
+	case isReserved(sub.match()), isForeign(sub.match(), s.clientID):
 		err = errReservedTopic
 	case full:
 		err = errTooManySubscriptions

@@ -158,7 +158,8 @@ func (s *Session) ask(ctx context.Context, r *AccessRequest) AccessAnswer {
 		return AccessAnswer{Asked: true}
 	case !strings.HasPrefix(r.Topic, f.mount):
 		return AccessAnswer{Asked: true, Err: outsideMountError(f.mount)}
-	case isReserved(r.Topic), r.Action == ActionPublish && isSys(r.Topic):
+	case isReserved(r.Topic), isForeign(r.Topic, s.clientID),
+		r.Action == ActionPublish && isSys(r.Topic):
 		return AccessAnswer{Asked: true, Err: errTopicOfServer}
 	case !known:
 		return AccessAnswer{Asked: s.b.access.Authorize == nil}

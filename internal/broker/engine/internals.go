@@ -156,7 +156,7 @@ type BrokerInternals struct {
 	RouteLocal        func(batch *Batch, toGroups bool) (matched bool)
 	NewSession        func(id string) *Session
 	TakeSession       func(
-		context.Context, string, fsm.Creator, *Session, bool,
+		context.Context, string, fsm.Creator, *Session, bool, bool,
 	) (*Session, bool, error)
 	Deliver           func(*Batch, *Subscription, packets.QoS, bool, []uint32, string) bool
 	DeliverAcked      func(*Batch, *Subscription, packets.QoS, bool, []uint32, string) bool

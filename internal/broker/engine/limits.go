@@ -10,7 +10,6 @@ import (
 	"github.com/shoalmq/shoal/internal/base/metrics"
 	"github.com/shoalmq/shoal/internal/broker/admission"
 	"github.com/shoalmq/shoal/internal/broker/quota"
-	"github.com/shoalmq/shoal/internal/state/fsm"
 	core "github.com/shoalmq/shoal/internal/state/session"
 	"github.com/shoalmq/shoal/packets"
 )
@@ -333,21 +332,6 @@ func (c *Conn) checkSubscriptionLimits(p *packets.Subscription, user []packets.U
 		return errNoMemoryForMore
 	}
 	return nil
-}
-
-// mayCreateSession reports whether there is room for a new session. A client that has a session on
-// another node is always admitted.
-func (b *Broker) mayCreateSession(id string, creator fsm.Creator) bool {
-	if b.cluster != nil && b.cluster.State().HasSession(id) {
-		return true
-	}
-	a := b.totals.Open(creator.Tenant)
-	defer b.totals.Close(a)
-	if a.Room(quota.Sessions, 1) {
-		return true
-	}
-	a.Refuse(quota.Sessions)
-	return false
 }
 
 // refusedByLimits returns the value of Snapshot.Refused.

@@ -5,6 +5,7 @@ import (
 
 	"github.com/shoalmq/shoal/internal/base/metrics"
 	"github.com/shoalmq/shoal/internal/broker/admission"
+	"github.com/shoalmq/shoal/internal/broker/tenancy"
 	"github.com/shoalmq/shoal/packets"
 )
 
@@ -29,8 +30,9 @@ func (c *Conn) warnUnanswered() {
 	c.b.refusalWarnings.Add(err.ReasonCode.String()+", closed without CONNACK", "", c.refusalDetail(err))
 }
 
-// uncountConnection undoes what countConnection and limitPrincipal have counted.
+// uncountConnection undoes what countConnection, limitPrincipal and takePlace have counted.
 func (c *Conn) uncountConnection() {
+	c.place.Leave()
 	if c.ticket == nil {
 		return
 	}
@@ -41,18 +43,22 @@ func (c *Conn) uncountConnection() {
 }
 
 // limitPrincipal counts the connection for its Principal, and fails if the Principal has too
-// many.
-func (c *Conn) limitPrincipal(name string) error {
+// many. The same name in two tenants is that of two users.
+func (c *Conn) limitPrincipal(p *Principal) error {
 	own := 0
 	if s := c.b.sessions.Get(c.clientID); s != nil {
 		s.mu.Lock()
 		old := s.conn
 		s.mu.Unlock()
 		if old != nil && old != c {
-			if who := old.who.Load(); who != nil && who.principal.Name == name {
+			if who := old.who.Load(); who != nil && who.principal.Name == p.Name {
 				own = 1
 			}
 		}
+	}
+	name := p.Name
+	if name != "" {
+		name = tenancy.Prefix(p.Tenant) + name
 	}
 	return c.b.connLimits.Identify(c.ticket, name, own, time.Now())
 }
@@ -84,14 +90,19 @@ func (c *Conn) applyRateLimits(batch *Batch, size int) refusal {
 		}
 	}
 	if wait > 0 {
-		batch.Flush()
-		c.pause(wait)
-		batch.now = time.Now()
-		batch.nano = batch.b.Nano()
-		c.lastBytes = batch.now.Sub(c.started)
-		c.lastRead = c.lastBytes
+		c.pauseBatch(batch, wait)
 	}
 	return refusal{}
+}
+
+// pauseBatch is pause in the middle of a batch. The time does not count against the Keep Alive.
+func (c *Conn) pauseBatch(batch *Batch, d time.Duration) {
+	batch.Flush()
+	c.pause(d)
+	batch.now = time.Now()
+	batch.nano = batch.b.Nano()
+	c.lastBytes = batch.now.Sub(c.started)
+	c.lastRead = c.lastBytes
 }
 
 // pause blocks the reader for d, or until the connection is to be closed.

@@ -1,11 +1,11 @@
 package engine
 
 import (
+	"math"
 	"sync/atomic"
 
 	"github.com/shoalmq/shoal/internal/base/errs"
 	"github.com/shoalmq/shoal/internal/broker/quota"
-	"github.com/shoalmq/shoal/internal/broker/retain"
 	"github.com/shoalmq/shoal/internal/state/fsm"
 	core "github.com/shoalmq/shoal/internal/state/session"
 	"github.com/shoalmq/shoal/packets"
@@ -59,11 +59,24 @@ var errTooManySessions = &errs.Error{
 	Reason:     "there are as many sessions as the server allows",
 }
 
-// countNewInQuota counts a new session, and returns false if there are too many. No other goroutine
-// knows the session yet.
-func (s *Session) countNewInQuota(creator fsm.Creator) bool {
+// mayCreateSession reports whether there is room for the session of a client that has none. The
+// limits of its tenant have been checked when it took its place.
+func (b *Broker) mayCreateSession() bool {
+	if b.totals.Whole.Room(quota.Sessions, 1) {
+		return true
+	}
+	b.totals.Whole.Refuse(quota.Sessions)
+	return false
+}
+
+// countNewInQuota counts a new session, and returns false if there are too many. One that replaces
+// an earlier session is always allowed. No other goroutine knows the session yet.
+func (s *Session) countNewInQuota(creator fsm.Creator, replaces bool) bool {
 	a := s.b.totals.Open(creator.Tenant)
-	if !a.Take(quota.Sessions, 1) {
+	switch {
+	case replaces:
+		a.Add(quota.Sessions, 1)
+	case !a.TakeUpTo(quota.Sessions, math.MaxInt64):
 		s.b.totals.Close(a)
 		return false
 	}
@@ -117,15 +130,22 @@ func (s *Session) updateQueuedBytes() {
 // queueChanged is updateQueuedBytes after a single entry. Without a limit, it leaves that to a
 // sendQueuedNow that is due, because all processors share the counter. The caller holds s.mu.
 func (s *Session) queueChanged() {
-	if s.conn == nil || !s.conn.sendDue.Load() || s.b.totals.queued.Load() {
+	if s.conn == nil || !s.conn.sendDue.Load() || s.hasQueuedBytesLimit() {
 		s.updateQueuedBytes()
 	}
+}
+
+// hasQueuedBytesLimit reports whether the queue counts against a limit that it shares with others.
+// The caller holds s.mu.
+func (s *Session) hasQueuedBytesLimit() bool {
+	a := s.charge.account
+	return a != nil && (s.b.totals.queued.Load() || a.HasShare())
 }
 
 // roomFor reports whether QueuedBytes allows another message. It always does for a connected
 // client with a short queue. The caller holds s.mu.
 func (s *Session) roomFor(m *core.Message) bool {
-	if !s.b.totals.queued.Load() || s.charge.account == nil {
+	if !s.hasQueuedBytesLimit() {
 		return true
 	}
 	room := s.conn != nil && s.queue.Len() < int(s.limits.InFlight) ||
@@ -146,7 +166,7 @@ func (s *Session) takeSubscription() bool {
 	c := &s.charge
 	switch {
 	case s.conn != nil && c.account != nil:
-		if !c.account.Take(quota.Subscriptions, 1) {
+		if !s.conn.place.TakeSubscription(c.account) {
 			return false
 		}
 	case c.account != nil:
@@ -171,39 +191,6 @@ var errTooManySubscriptions = &errs.Error{
 }
 
 const reasonRetainedFull = "as much is retained as the server allows"
-
-// mayRetain reports whether the limits allow another retained message.
-func (b *Broker) mayRetain(p *packets.Publish, publisher string) bool {
-	if !b.totals.retain.Load() || !p.Retain || len(p.Payload) == 0 {
-		return true
-	}
-	a := b.totals.Open(b.TenantOfPublisher(publisher))
-	defer b.totals.Close(a)
-	bytes, messages := int64(len(p.TopicName)+len(p.Payload)), int64(1)
-	if old, known := b.retainedStore.Get(p.TopicName); known {
-		messages = 0
-		bytes -= retain.MessageSize(old)
-	}
-	for kind, n := range map[quota.Kind]int64{
-		quota.RetainedMessages: messages,
-		quota.RetainedBytes:    bytes,
-	} {
-		if n > 0 && !a.Room(kind, n) {
-			a.Refuse(kind)
-			return false
-		}
-	}
-	return true
-}
-
-// TenantOfPublisher returns the tenant of a publisher that has a session on any node, and
-// otherwise "".
-func (b *Broker) TenantOfPublisher(publisher string) string {
-	if b.cfg.TenantOf == nil || publisher == "" {
-		return ""
-	}
-	return b.creatorOf(publisher).Tenant
-}
 
 // creatorOf returns the creator of a client's session on this node, or, from the replicated state,
 // on any node.

@@ -187,6 +187,9 @@ func (c *Conn) permit(batch *Batch, p *packets.Publish, size int) refusal {
 			return r
 		}
 	}
+	if c.place != nil {
+		c.keepTenantRates(batch, size)
+	}
 	if !batch.serving() && !c.awaitServing(batch) {
 		return refusal{
 			code: packets.ServerUnavailable, reason: membership.ReasonNotServing,
@@ -196,7 +199,8 @@ func (c *Conn) permit(batch *Batch, p *packets.Publish, size int) refusal {
 	if r := c.withinLimits(batch, p); r.refuses() {
 		return r
 	}
-	if b.isReadOnly(p.TopicName) || c.outsideMount(p.TopicName) {
+	if b.isReadOnly(p.TopicName) || c.outsideMount(p.TopicName) ||
+		isForeign(p.TopicName, c.clientID) {
 		// clients must not exchange messages under $ topics (section 4.7.2)
 		return refusal{code: packets.NotAuthorized, drop: metrics.DropNotAuthorized}
 	}

@@ -19,7 +19,11 @@ func (b *Broker) Publish(ctx context.Context, m Message) error {
 	if handled, err := b.handleLocal(ctx, m); handled {
 		return err
 	}
-	wait, err := b.publishAs(ctx, "", &m)
+	var publisher string
+	if m.Retain {
+		publisher = b.publisherFor(ctx, &m)
+	}
+	wait, err := b.publishAs(ctx, publisher, &m)
 	if err != nil {
 		return err
 	}

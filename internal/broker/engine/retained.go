@@ -411,6 +411,7 @@ func (s *Session) replayHasRoom(cost int) bool {
 func (b *Broker) retain(batch *Batch) {
 	r := &batch.routed
 	if b.cluster != nil {
+		b.expectRetained(r.packet, r.publisher)
 		b.cluster.node.Retain(r)
 		return
 	}

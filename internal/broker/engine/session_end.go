@@ -87,6 +87,9 @@ func (s *Session) clear(held uint64, stored, moved bool) {
 	if stored {
 		s.b.journal.AwaitForgotten(s.b.life)
 	}
+	if s.b.cluster == nil && s.b.tenants.IsEnabled() { // the replicated state tells all nodes
+		s.b.tenants.SessionEnded(s.clientID, s.createdBy().Tenant)
+	}
 	s.b.sessions.remove(s)
 	close(s.cleared)
 	if moved {

@@ -97,6 +97,7 @@ func (b *Broker) drain(ctx context.Context) error {
 	if b.closeAllConns(ctx, 0, nil) != nil { // there is no time left
 		b.kickAll(b.shutdownReason())
 	}
+	b.tenants.Store(ctx)
 	b.sessions.closeLocal()
 	var err error
 	if b.cluster != nil {

@@ -40,6 +40,7 @@ func (c *Conn) handleSubscribe(p *packets.Subscribe) *connEnd {
 	ctx, cancel := c.contextUntil(time.Now().Add(routes.SubscribeTimeout))
 	defer cancel()
 	n := len(p.Subscriptions)
+	c.place.PrepareSubscribe(ctx, n)
 	ps := pendingSubscribe{
 		p: p, ack: &packets.SubAck{
 			PacketID:    p.PacketID,
@@ -237,7 +238,7 @@ func (c *Conn) authorizeSubscription(ctx context.Context, sub *Subscription, r *
 func (c *Conn) maySubscribe(ctx context.Context, p *packets.Subscription, sub *Subscription,
 	user []packets.UserProperty, r *Restriction,
 ) error {
-	if isReserved(sub.match()) {
+	if isReserved(sub.match()) || isForeign(sub.match(), c.clientID) {
 		return errReservedTopic
 	}
 	if c.outsideMount(sub.match()) {

@@ -191,7 +191,7 @@ func (w *Will) PublishNow() {
 	w.mu.Unlock()
 	ctx := b.life
 	var err error
-	if b.isReadOnly(m.TopicName) {
+	if b.isReadOnly(m.TopicName) || isForeign(m.TopicName, client.ClientID) {
 		err = &errs.Error{ReasonCode: packets.NotAuthorized}
 	} else {
 		err = b.ask(func() error {

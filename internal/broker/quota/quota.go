@@ -4,6 +4,8 @@
 package quota
 
 import (
+	"maps"
+	"slices"
 	"sync"
 	"sync/atomic"
 )
@@ -43,8 +45,64 @@ type Account struct {
 	limits  *atomic.Pointer[Limits] // shared by all tenants
 	used    [Kinds]atomic.Int64
 	refused [Kinds]atomic.Uint64
-	users   int // protected by Book.mu
+	share   atomic.Pointer[Share] // nil unless the tenant's queues have a limit in the cluster
+	users   int                   // protected by Book.mu
 }
+
+// Share is this node's part of the limit that a tenant has for QueuedBytes in the whole cluster.
+type Share struct {
+	Most int64
+	// Report gets the name of the tenant, if it has room, when more than ReportAt are in use.
+	ReportAt int64
+	Report   chan<- string
+}
+
+// ShareQueues sets a further limit for QueuedBytes. s may be nil.
+func (a *Account) ShareQueues(s *Share) { a.share.Store(s) }
+
+// HasShare reports whether ShareQueues has set a limit.
+func (a *Account) HasShare() bool { return a.share.Load() != nil }
+
+// withinShare reports whether the Share allows n more bytes in the queues.
+func (a *Account) withinShare(n int64) bool {
+	s := a.share.Load()
+	if s == nil {
+		return true
+	}
+	used := a.used[QueuedBytes].Load()
+	if used > s.ReportAt {
+		select {
+		case s.Report <- a.name:
+		default:
+		}
+	}
+	return used+n <= s.Most
+}
+
+// TakeUpTo is Take for one thing, with most in place of the limit of the tenant, if there is one.
+func (a *Account) TakeUpTo(k Kind, most int64) bool {
+	if a.whole == nil {
+		return a.Take(k, 1)
+	}
+	if a.used[k].Add(1) > most {
+		a.used[k].Add(-1)
+		a.Refuse(k)
+		return false
+	}
+	if !a.whole.Take(k, 1) {
+		a.used[k].Add(-1)
+		return false
+	}
+	return true
+}
+
+// IsEmpty reports whether nothing is in use.
+func (a *Account) IsEmpty() bool {
+	return a.Used(Sessions) == 0 && a.Used(RetainedMessages) == 0
+}
+
+// Tenant returns the name of the account, which is "" for that of all together.
+func (a *Account) Tenant() string { return a.name }
 
 // Take adds n to a kind, unless this would exceed a limit. Then it changes nothing and returns
 // false.
@@ -71,6 +129,9 @@ func (a *Account) Add(k Kind, n int64) {
 
 // Room reports whether Take would succeed now.
 func (a *Account) Room(k Kind, n int64) bool {
+	if k == QueuedBytes && !a.withinShare(n) {
+		return false
+	}
 	for ; a != nil; a = a.whole {
 		if limit := a.limits.Load()[k]; limit > 0 && a.used[k].Load()+n > limit {
 			return false
@@ -98,8 +159,23 @@ type Book struct {
 
 	whole, part atomic.Pointer[Limits]
 
-	mu    sync.Mutex
-	parts map[string]*Account
+	mu     sync.Mutex
+	parts  map[string]*Account
+	opened func() // see OnOpen; it may be nil
+}
+
+// OnOpen has fn called, with the lock held, when a tenant gets an account. It must be called before
+// the first Open.
+func (b *Book) OnOpen(fn func()) { b.opened = fn }
+
+// PartLimits returns the limits for each tenant.
+func (b *Book) PartLimits() Limits { return *b.part.Load() }
+
+// Names returns the tenants with accounts, in no order.
+func (b *Book) Names() []string {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	return slices.Collect(maps.Keys(b.parts))
 }
 
 // Init sets the limits for all tenants together, and for each tenant.
@@ -127,6 +203,9 @@ func (b *Book) Open(name string) *Account {
 	if a == nil {
 		a = &Account{whole: &b.Whole, name: name, limits: &b.part}
 		b.parts[name] = a
+		if b.opened != nil {
+			b.opened()
+		}
 	}
 	a.users++
 	return a

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/shoalmq/shoal/internal/broker/quota"
+	"github.com/shoalmq/shoal/internal/broker/tenancy"
 	"github.com/shoalmq/shoal/internal/state/record"
 	core "github.com/shoalmq/shoal/internal/state/session"
 	"github.com/shoalmq/shoal/internal/store/kv"
@@ -23,8 +24,10 @@ type Store struct {
 	timers map[string]*time.Timer
 	// tenants has the quota accounts of the messages that belong to a tenant, by topic.
 	tenants map[string]*quota.Account
-	totals  *quota.Book
-	closed  bool
+	// expected has the messages that are on their way through the replicated log, by tenant.
+	expected map[string]*expectations
+	totals   *quota.Book
+	closed   bool
 	// write stores changes of a broker without a cluster. It is nil if there is no store. The
 	// caller holds mu, so that the store has them in the same order.
 	write func(...kv.Op)
@@ -101,14 +104,18 @@ func (s *Store) Has(m *core.Message) bool {
 	return ok && now == m
 }
 
-// Set stores m, whose publisher belongs to a tenant, as the retained message of its topic. If m's
-// payload is empty, Set removes the topic's message [MQTT-3.3.1-6, -7].
+// Set stores m as the retained message of its topic. If m's payload is empty, Set removes the
+// topic's message [MQTT-3.3.1-6, -7]. It counts for the tenant of its topic, or else for the given
+// one, which is that of its publisher.
 func (s *Store) Set(m *core.Message, tenant string) { s.put(m, tenant, s.now()) }
 
 // Restore is Set for a message that was retained some time ago.
 func (s *Store) Restore(m *core.Message, tenant string) { s.put(m, tenant, 0) }
 
 func (s *Store) put(m *core.Message, tenant string, now int64) {
+	if ofTopic, _ := tenancy.Split(m.TopicName); ofTopic != "" {
+		tenant = ofTopic
+	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.write != nil {
@@ -124,6 +131,7 @@ func (s *Store) put(m *core.Message, tenant string, now int64) {
 		}
 	}
 	s.remove(m.TopicName)
+	s.endExpectation(tenant, m.TopicName)
 	if len(m.Payload) == 0 {
 		return
 	}

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/shoalmq/shoal/internal/base/metrics"
+	"github.com/shoalmq/shoal/internal/broker/tenancy"
 )
 
 // Broker is a *shoal.Broker, which embeds a Handle. This package cannot name that type, because
@@ -51,6 +52,8 @@ type Source interface {
 	InvalidateHere()
 	// Kill makes the broker call no code of the program any more; see clustertest.Cluster.Kill.
 	Kill()
+	// Tenancy returns what keeps the limits of tenants on this node.
+	Tenancy() *tenancy.Ledger
 }
 
 // RestoreTable has a record for each restore that has begun and not ended, from format level 5 on.

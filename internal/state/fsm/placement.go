@@ -185,11 +185,20 @@ func (s *State) EndedBy(clientID string) (epoch uint64, ended bool) {
 	return s.epoch, true
 }
 
+// OnSessionEnded has fn called when a session has ended on any node, with the tenant of its
+// Creator. The State is locked then, so fn must not ask it for anything. OnSessionEnded must be
+// called before the first command.
+func (s *State) OnSessionEnded(fn func(clientID, tenant string)) { s.ended = fn }
+
 // setPlacement replaces the Placement of a client, or removes it if the new one is empty. The
 // caller holds s.mu.
 func (s *State) setPlacement(clientID string, now *Placement) {
-	if old := s.placements.get(clientID); s.sharesStore() && !old.hasWillsOf(now) {
+	old := s.placements.get(clientID)
+	if s.sharesStore() && !old.hasWillsOf(now) {
 		s.changedWills = append(s.changedWills, clientID)
+	}
+	if s.ended != nil && old != nil && old.Owner != "" && now.Owner == "" {
+		s.ended(clientID, old.Creator.Tenant)
 	}
 	if now.isEmpty() {
 		s.placements.delete(clientID)

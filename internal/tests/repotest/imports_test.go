@@ -23,7 +23,7 @@ import (
 //	internal/…                               packets, topics, internal/…, one small library; never the root
 //	root                                     packets, topics, internal/…; no library but what internal/… brings along
 //	storage, auth, bridge, cluster, admin,
-//	listen, hook, presence                   root, packets, topics, internal/…, packages of their own, their vendor's libraries; auth itself no library;
+//	listen, hook, presence, tenants          root, packets, topics, internal/…, packages of their own, their vendor's libraries; auth itself no library;
 //	                                         auth/… also what authenticators are made of: auth/acl, auth/password, auth/source, auth/sqlsource, auth/internal/…;
 //	                                         bridge/… also what all bridges write: bridge/document, and bridge/internal/…
 //	…test                                    anything; only tests and packages of this row import them
@@ -79,7 +79,7 @@ func rowOf(name string) row {
 		return rowRoot
 	case "packets", "topics":
 		return rowVocabulary
-	case "storage", "auth", "bridge", "cluster", "admin", "listen", "hook", "presence":
+	case "storage", "auth", "bridge", "cluster", "admin", "listen", "hook", "presence", "tenants":
 		return rowDriver
 	case "examples":
 		return rowExamples
@@ -107,7 +107,9 @@ var allowedRows = map[row][]row{
 // import none of these.
 var brokerRows = [][]string{
 	{"kv"},
-	{"retain", "spool", "admission", "sys", "membership"},
+	{"spool", "admission", "sys", "membership"},
+	{"tenancy"},
+	{"retain"},
 	{"routes", "mirror", "trace"},
 	{"engine"},
 	{"tables", "inproc"},

@@ -1,0 +1,95 @@
+package delayed
+
+import (
+	"context"
+	"slices"
+
+	"github.com/shoalmq/shoal"
+	"github.com/shoalmq/shoal/packets"
+)
+
+// usage counts messages by tenant. Those without a tenant are left out.
+type usage map[string]amount
+
+type amount struct{ messages, bytes int64 }
+
+func (u *usage) add(tenant string, messages, bytes int64) {
+	if tenant == "" {
+		return
+	}
+	if *u == nil {
+		*u = make(usage)
+	}
+	sum := (*u)[tenant]
+	sum.messages += messages
+	sum.bytes += bytes
+	if sum.messages == 0 {
+		delete(*u, tenant)
+	} else {
+		(*u)[tenant] = sum
+	}
+}
+
+// amountWithout returns the messages of a tenant other than one, and that one if it waits.
+func (c *schedule) amountWithout(tenant, id string) (others amount, replaced *slot) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	others = c.tenants[tenant]
+	if s := c.byID[id]; s != nil && s.tenant == tenant {
+		return amount{others.messages - 1, others.bytes - s.size}, s
+	}
+	return others, nil
+}
+
+// checkTenant returns an error if the tenant of a message has no room for it beside the writes that
+// are queued. A message may always replace one that is as large. The caller holds writer.mu.
+func (p *Publisher) checkTenant(w *write) error {
+	if w.tenant == "" {
+		return nil
+	}
+	terms := p.tenants.Terms(w.tenant)
+	if terms.Deleted {
+		return terms.Refusal
+	}
+	size := int64(len(w.record.Value))
+	others, replaced := p.schedule.amountWithout(w.tenant, w.record.Key)
+	queued := p.writer.tenants[w.tenant]
+	tooMany := terms.DelayedMessages > 0 && replaced == nil &&
+		others.messages+queued.messages >= terms.DelayedMessages
+	tooLarge := terms.DelayedBytes > 0 && (replaced == nil || size > replaced.size) &&
+		others.bytes+queued.bytes+size > terms.DelayedBytes
+	if tooMany || tooLarge {
+		return refusal(packets.QuotaExceeded, "%d delayed messages with %d bytes wait, and your tenant "+
+			"may have no more", others.messages, others.bytes)
+	}
+	return nil
+}
+
+// forTenants implements tenancy.Delayed.
+type forTenants struct{ p *Publisher }
+
+func (f forTenants) Count(tenant string) (messages, bytes int64) {
+	all, _ := f.p.schedule.amountWithout(tenant, "")
+	return all.messages, all.bytes
+}
+
+func (f forTenants) CancelAll(ctx context.Context, tenant string) error {
+	for page := range slices.Chunk(f.p.schedule.deletionsOf(tenant), putLen) {
+		if _, err := f.p.table.Put(ctx, page...); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// deletionsOf returns the writes that delete the messages of a tenant.
+func (c *schedule) deletionsOf(tenant string) (list []shoal.Record) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	for id, s := range c.byID {
+		if s.tenant == tenant {
+			list = append(list, shoal.Record{Key: id, Version: shoal.AnyVersion})
+		}
+	}
+	return list
+}

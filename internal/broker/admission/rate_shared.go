@@ -1,0 +1,74 @@
+package admission
+
+import (
+	"sync"
+	"sync/atomic"
+	"time"
+)
+
+// SharedLimiter is one node's copy of rates that hold for several nodes together. Each copy has the
+// whole rates, and is charged for what the other nodes have consumed. So the sum is right however
+// the clients are spread, and only a burst can be taken on each node. The zero value has no limit.
+type SharedLimiter struct {
+	limited atomic.Bool
+
+	mu              sync.Mutex
+	messages, bytes bucket // with a rate of 0 if there is none
+	// These are what Take has counted since TakeConsumed.
+	consumedMessages, consumedBytes uint64
+}
+
+// Set sets the rates for each second. 0 means no limit. A burst is what a second allows.
+func (l *SharedLimiter) Set(messages, bytes float64, now time.Time) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if messages != l.messages.rate {
+		l.messages = newBucket(messages, 0, now)
+	}
+	if bytes != l.bytes.rate {
+		l.bytes = newBucket(bytes, 0, now)
+	}
+	l.limited.Store(messages > 0 || bytes > 0)
+}
+
+// Take counts a message, and returns how long it must wait.
+func (l *SharedLimiter) Take(size int, now time.Time) time.Duration {
+	if !l.limited.Load() {
+		return 0
+	}
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.consumedMessages++
+	l.consumedBytes += uint64(size)
+	return l.take(1, float64(size), now)
+}
+
+// Charge counts what another node has consumed.
+func (l *SharedLimiter) Charge(messages, bytes uint64, now time.Time) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.take(float64(messages), float64(bytes), now)
+}
+
+func (l *SharedLimiter) take(messages, bytes float64, now time.Time) (wait time.Duration) {
+	if l.messages.rate > 0 {
+		wait = l.messages.take(messages, now)
+	}
+	if l.bytes.rate > 0 {
+		wait = max(wait, l.bytes.take(bytes, now))
+	}
+	return wait
+}
+
+// TakeConsumed returns what Take has counted since the last call.
+func (l *SharedLimiter) TakeConsumed() (messages, bytes uint64) {
+	if !l.limited.Load() {
+		return 0, 0
+	}
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	messages, bytes = l.consumedMessages, l.consumedBytes
+	l.consumedMessages = 0
+	l.consumedBytes = 0
+	return messages, bytes
+}

@@ -1,0 +1,322 @@
+package tenancy
+
+import (
+	"context"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/shoalmq/shoal/internal/base/codec"
+	"github.com/shoalmq/shoal/internal/base/errs"
+	"github.com/shoalmq/shoal/internal/base/syncx"
+	"github.com/shoalmq/shoal/internal/broker/quota"
+	"github.com/shoalmq/shoal/packets"
+)
+
+const (
+	countRequest = "tenant-count"
+	// countTimeout limits the wait for a node that has failed and is still a member.
+	countTimeout = time.Second
+	// secondLook is the pause before a tenant that seems full is counted again. A client that moves
+	// counts on two nodes for a moment, and one that has just left may still count.
+	secondLook = 200 * time.Millisecond
+)
+
+// Conn is the connection of a tenant's client. Its methods do not block.
+type Conn interface {
+	Traffic() Traffic
+	Close(why *errs.Error)
+}
+
+// Place is what a connection holds while it counts for its tenant.
+type Place struct {
+	l        *Ledger
+	t        *tenant
+	clientID string
+	conn     Conn
+	// mostSubscriptions is how many the tenant may have on this node; see PrepareSubscribe.
+	mostSubscriptions atomic.Int64
+
+	// Ledger.mu guards these.
+	reserves     bool      // its session counts in tenant.reserved
+	returnsUntil time.Time // until then, its subscriptions count as those that it had before
+	heldUntil    time.Time // that of the tenant, if the client counts in tenant.newcomers
+	metered      Traffic   // the part of the connection's traffic that has been taken
+}
+
+// Admit returns the Place of a client that connects, or the error with which it is refused. The
+// Place includes one for a new session, if the client has none. Both results are nil if the Ledger
+// is not enabled.
+func (l *Ledger) Admit(ctx context.Context, tenant, clientID string, conn Conn) (*Place, error) {
+	if !l.enabled.Load() {
+		return nil, nil
+	}
+	l.countNodes()
+	p := &Place{l: l, clientID: clientID, conn: conn}
+	p.mostSubscriptions.Store(unlimited)
+	err := l.admit(ctx, tenant, p)
+	if err != nil && err.ReasonCode == packets.QuotaExceeded && syncx.Sleep(ctx, secondLook) {
+		err = l.admit(ctx, tenant, p)
+	}
+	if err == nil {
+		return p, nil
+	}
+	if err == errSessions {
+		p.t.account.Refuse(quota.Sessions)
+	}
+	return nil, err
+}
+
+var (
+	errConnections = &errs.Error{
+		ReasonCode: packets.QuotaExceeded,
+		Reason:     "there are as many connections as your tenant may have",
+	}
+	errSessions = &errs.Error{
+		ReasonCode: packets.QuotaExceeded,
+		Reason:     "there are as many sessions as your tenant may have",
+	}
+)
+
+func (l *Ledger) admit(ctx context.Context, name string, p *Place) *errs.Error {
+	hasSession := l.engine.HasSession(p.clientID)
+	l.mu.Lock()
+	t := l.open(name, time.Now())
+	limits := l.limitsOf(t)
+	mustAsk := limits[connections] > 0 && t.clients[p.clientID] == nil ||
+		limits[sessions] > 0 && !hasSession
+	l.mu.Unlock()
+	var others census
+	if mustAsk {
+		others = l.askOthers(ctx, name, p.clientID)
+	}
+
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	now := time.Now()
+	t = l.open(name, now)
+	p.t = t
+	if t.terms.Refusal != nil {
+		return t.terms.Refusal
+	}
+	t.observe(l.limitsOf(t), now)
+	connected := t.clients[p.clientID] != nil || others.connected
+	hasSession = hasSession || others.hasSession || connected
+	returning := hasSession || others.hasEnded || t.hasEnded(p.clientID)
+	local := t.local()
+	if !connected && local[connections] >= t.most(connections, &others, returning, now) {
+		return errConnections
+	}
+	if !hasSession && local[sessions] >= l.mostHere(t, sessions, &others, returning, now) {
+		return errSessions
+	}
+	if t.clients == nil {
+		t.clients = make(map[string][]*Place)
+	}
+	t.clients[p.clientID] = append(t.clients[p.clientID], p)
+	if !hasSession {
+		p.reserves = true
+		t.reserved++
+	}
+	if returning {
+		p.returnsUntil = now.Add(grace)
+	} else if now.Before(t.heldUntil) {
+		p.heldUntil = t.heldUntil
+		t.newcomers++
+	}
+	return nil
+}
+
+// mostHere is tenant.most with the limit that each node has for itself. That does not apply to a
+// client that returns, because its place may be on a node that has failed. The caller holds l.mu.
+func (l *Ledger) mostHere(t *tenant, k kind, others *census, returning bool, now time.Time) int64 {
+	most := t.most(k, others, returning, now)
+	each := l.book.PartLimits()[quota.Sessions]
+	if k == subscriptions {
+		each = l.book.PartLimits()[quota.Subscriptions]
+	}
+	if returning || each == 0 {
+		return most
+	}
+	return min(most, each)
+}
+
+// SessionCounted is called when the account has the session of the client. present says that the
+// session is an earlier one, which still has its subscriptions. p may be nil.
+func (p *Place) SessionCounted(present bool) {
+	if p == nil {
+		return
+	}
+	p.l.mu.Lock()
+	defer p.l.mu.Unlock()
+	p.endReservation()
+	if present {
+		p.returnsUntil = time.Time{}
+	}
+}
+
+// endReservation needs Ledger.mu.
+func (p *Place) endReservation() {
+	if p.reserves {
+		p.reserves = false
+		p.t.reserved--
+	}
+}
+
+// Leave gives the Place back when the connection has ended. p may be nil.
+func (p *Place) Leave() {
+	if p == nil {
+		return
+	}
+	p.l.mu.Lock()
+	defer p.l.mu.Unlock()
+	t := p.t
+	p.endReservation()
+	p.meter()
+	if !p.heldUntil.IsZero() && p.heldUntil.Equal(t.heldUntil) {
+		t.newcomers--
+	}
+	rest := slices.DeleteFunc(t.clients[p.clientID], func(other *Place) bool { return other == p })
+	if len(rest) == 0 {
+		delete(t.clients, p.clientID)
+	} else {
+		t.clients[p.clientID] = rest
+	}
+}
+
+// PrepareSubscribe finds out how many subscriptions the tenant may have on this node, before a
+// SUBSCRIBE with n filters. p may be nil.
+func (p *Place) PrepareSubscribe(ctx context.Context, n int) {
+	if p == nil {
+		return
+	}
+	if !p.countSubscriptions(ctx, n) && p.l.cluster != nil && syncx.Sleep(ctx, secondLook) {
+		p.countSubscriptions(ctx, n)
+	}
+}
+
+// countSubscriptions sets mostSubscriptions, and reports whether there is room for n more.
+func (p *Place) countSubscriptions(ctx context.Context, n int) bool {
+	l, t := p.l, p.t
+	l.mu.Lock()
+	limited := l.limitsOf(t)[subscriptions] > 0
+	l.mu.Unlock()
+	var others census
+	if limited {
+		others = l.askOthers(ctx, t.name, "")
+	}
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	now := time.Now()
+	t.observe(l.limitsOf(t), now)
+	most := l.mostHere(t, subscriptions, &others, now.Before(p.returnsUntil), now)
+	p.mostSubscriptions.Store(most)
+	return t.local()[subscriptions]+int64(n) <= most
+}
+
+// TakeSubscription counts a new subscription in the account of the client's session, unless there
+// is no room for it. p may be nil.
+func (p *Place) TakeSubscription(a *quota.Account) bool {
+	if p == nil || a != p.t.account {
+		return a.Take(quota.Subscriptions, 1)
+	}
+	return a.TakeUpTo(quota.Subscriptions, p.mostSubscriptions.Load())
+}
+
+// Pace counts a message, and returns how long the connection must pause to keep the tenant's rates.
+func (p *Place) Pace(size int, now time.Time) time.Duration { return p.t.rate.Take(size, now) }
+
+// census is what the other nodes have of a tenant and of one of its clients.
+type census struct {
+	counts, kept                    counts
+	newcomers                       int64
+	connected, hasSession, hasEnded bool
+	silent                          []string // the nodes that have not answered
+}
+
+func (c *census) append(b []byte) []byte {
+	b = appendCounts(appendCounts(b, c.counts), c.kept)
+	b = codec.AppendUint(b, uint64(c.newcomers))
+	return codec.AppendBool(codec.AppendBool(codec.AppendBool(b, c.connected), c.hasSession),
+		c.hasEnded)
+}
+
+// include adds the answer of a node.
+func (c *census) include(answer []byte) error {
+	r := codec.NewReader(answer)
+	has, kept, newcomers := readCounts(r), readCounts(r), int64(r.Uint())
+	connected, hasSession, hasEnded := r.Bool(), r.Bool(), r.Bool()
+	if r.Err() != nil {
+		return r.Err()
+	}
+	c.counts.add(has)
+	c.kept.raise(kept)
+	c.newcomers += newcomers
+	c.connected = c.connected || connected
+	c.hasSession = c.hasSession || hasSession
+	c.hasEnded = c.hasEnded || hasEnded
+	return nil
+}
+
+// askOthers takes the census of a tenant. clientID may be empty.
+func (l *Ledger) askOthers(ctx context.Context, tenant, clientID string) (c census) {
+	if l.cluster == nil {
+		return c
+	}
+	others := l.otherNodes()
+	l.mu.Lock()
+	l.setPeers(others, time.Now()) // the places on a node that has just failed are held
+	l.mu.Unlock()
+	ctx, cancel := context.WithTimeout(ctx, countTimeout)
+	defer cancel()
+	request := codec.AppendString(codec.AppendString(nil, tenant), clientID)
+	for _, a := range l.askAll(ctx, others, countRequest, request) {
+		if a.Err != nil || c.include(a.Data) != nil {
+			c.silent = append(c.silent, a.Node)
+		}
+	}
+	return c
+}
+
+func (l *Ledger) serveCount(_ context.Context, _ string, request []byte) ([]byte, error) {
+	r := codec.NewReader(request)
+	name, clientID := r.String(), r.String()
+	if r.Err() != nil {
+		return nil, r.Err()
+	}
+	c := census{hasSession: clientID != "" && l.engine.HasSession(clientID)}
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	now := time.Now()
+	t := l.open(name, now)
+	c.counts = t.local()
+	c.kept = t.kept
+	if now.Before(t.heldUntil) {
+		c.newcomers = t.newcomers
+	}
+	c.connected = t.clients[clientID] != nil
+	c.hasEnded = t.hasEnded(clientID)
+	return c.append(nil), nil
+}
+
+// Answer is that of one node.
+type Answer struct {
+	Node string
+	Data []byte
+	Err  error
+}
+
+// askAll sends a named request to nodes, to all at once.
+func (l *Ledger) askAll(ctx context.Context, nodes []string, name string, request []byte) []Answer {
+	answers := make([]Answer, len(nodes))
+	var wg sync.WaitGroup
+	for i, node := range nodes {
+		wg.Go(func() {
+			data, err := l.cluster.Ask(ctx, node, name, request)
+			answers[i] = Answer{node, data, err}
+		})
+	}
+	wg.Wait()
+	return answers
+}

@@ -1,0 +1,27 @@
+package tenancy
+
+import (
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/shoalmq/shoal/internal/broker/quota"
+	"github.com/shoalmq/shoal/internal/testkit/formattest"
+)
+
+func TestFormat(t *testing.T) {
+	var book quota.Book
+	book.Init(quota.Limits{}, quota.Limits{})
+	l := New(nil, &book)
+	l.boot = 7
+	l.open("acme", time.Now()).reported = report{counts{1, 2, 3}, 400}
+	c := census{counts: counts{1, 2, 3}, kept: counts{4, 5, 6}, newcomers: 7, connected: true, hasEnded: true}
+	formattest.Check(t, func(f *formattest.File) {
+		f.Text("names", Prefix("acme")+" "+countRequest+" "+reportRequest+" "+managerRequest)
+		f.Bytes("report", l.takeMessage(&peer{all: true, changed: map[string]consumed{"acme": {5, 600}}}))
+		var read census
+		require.NoError(t, read.include(f.Bytes("census", c.append(nil))))
+		require.Equal(t, c, read)
+	})
+}

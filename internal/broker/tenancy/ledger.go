@@ -1,0 +1,359 @@
+package tenancy
+
+import (
+	"context"
+	"math/rand/v2"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/shoalmq/shoal/internal/base/errs"
+	"github.com/shoalmq/shoal/internal/base/syncx"
+	"github.com/shoalmq/shoal/internal/broker/membership"
+	"github.com/shoalmq/shoal/internal/broker/quota"
+)
+
+// Limits are those of one tenant in the whole cluster. 0 means no limit. See tenants.Limits.
+type Limits struct {
+	Connections       int64
+	Sessions          int64
+	Subscriptions     int64
+	QueuedBytes       int64
+	RetainedMessages  int64
+	RetainedBytes     int64
+	DelayedMessages   int64
+	DelayedBytes      int64
+	MessagesPerSecond int64
+	BytesPerSecond    int64
+}
+
+// Terms are what a tenant may do.
+type Terms struct {
+	Limits
+	// Refusal is the answer to the tenant's clients if they may not be connected, and otherwise nil.
+	Refusal *errs.Error
+	// Deleted says that no message may be kept for the tenant.
+	Deleted bool
+}
+
+// Usage is what a tenant has on one node. See tenants.Usage.
+type Usage struct {
+	Connections      int64
+	Sessions         int64
+	Subscriptions    int64
+	QueuedBytes      int64
+	RetainedMessages int64
+	RetainedBytes    int64
+	DelayedMessages  int64
+	DelayedBytes     int64
+}
+
+// Engine is what the Ledger asks the broker.
+type Engine interface {
+	// HasSession reports whether a client has a session on any node.
+	HasSession(clientID string) bool
+	// SessionsOf returns up to limit ClientIDs of a tenant's sessions on this node.
+	SessionsOf(tenant string, limit int) []string
+	// RetainedOf returns up to limit topics of a tenant's retained messages.
+	RetainedOf(tenant string, limit int) []string
+}
+
+// Delayed is the publisher of delayed messages.
+type Delayed interface {
+	// Count returns the number and the size of a tenant's messages.
+	Count(tenant string) (messages, bytes int64)
+	// CancelAll removes them.
+	CancelAll(ctx context.Context, tenant string) error
+}
+
+// Manager is the part of package tenants that the broker calls.
+type Manager interface {
+	// Answer answers AskManagers.
+	Answer(ctx context.Context, request []byte) ([]byte, error)
+	// Store writes what it has only in memory. It is called when the last client has gone.
+	Store(ctx context.Context)
+}
+
+// Ledger keeps the limits of the tenants on one node. Its methods may be called concurrently.
+type Ledger struct {
+	engine  Engine
+	book    *quota.Book
+	cluster *membership.Member // nil without a cluster
+	boot    uint64             // tells this process from earlier ones of the node
+
+	enabled atomic.Bool   // there may be limits, so that tenants are followed
+	nodes   atomic.Int64  // the size of the cluster, with the nodes that have failed
+	opened  chan struct{} // the book has a new account
+	growing chan string   // the queues of these tenants have grown much since the last report
+
+	mu       sync.Mutex
+	defaults Terms
+	terms    map[string]Terms // of the tenants that have their own
+	tenants  map[string]*tenant
+	peers    map[string]*peer  // the nodes to which this one reports
+	boots    map[string]uint64 // the nodes that have reported to this one
+	manager  Manager           // nil if there is none
+	delayed  Delayed           // nil if there is none
+}
+
+// New returns the Ledger of a broker. It follows tenants from Enable or SetDefaults on.
+func New(engine Engine, book *quota.Book) *Ledger {
+	l := &Ledger{
+		engine: engine, book: book, boot: rand.Uint64(),
+		opened: make(chan struct{}, 1), growing: make(chan string, 64),
+		terms: make(map[string]Terms), tenants: make(map[string]*tenant),
+		peers: make(map[string]*peer), boots: make(map[string]uint64),
+	}
+	l.nodes.Store(1)
+	book.OnOpen(func() { syncx.Notify(l.opened) })
+	return l
+}
+
+// JoinCluster makes the Ledger count for a cluster. It is called before the node is started.
+func (l *Ledger) JoinCluster(m *membership.Member) {
+	l.cluster = m
+	m.Handle(countRequest, l.serveCount)
+	m.Handle(reportRequest, l.serveReport)
+	m.Handle(managerRequest, l.serveManager)
+	m.State().OnSessionEnded(l.SessionEnded)
+}
+
+// Enable makes the Ledger follow the tenants, although they have no Terms.
+func (l *Ledger) Enable() {
+	l.enabled.Store(true)
+	syncx.Notify(l.opened)
+}
+
+// IsEnabled reports whether the Ledger follows tenants.
+func (l *Ledger) IsEnabled() bool { return l.enabled.Load() }
+
+// AwaitLevel returns an error unless all nodes know of tenants.
+func (l *Ledger) AwaitLevel(ctx context.Context) error {
+	if l.cluster == nil {
+		return nil
+	}
+	return l.cluster.AwaitLevel(ctx, Level, "tenants")
+}
+
+// SetDefaults sets the limits of the tenants that have no Terms of their own.
+func (l *Ledger) SetDefaults(limits Limits) {
+	l.Enable()
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.defaults = Terms{Limits: limits}
+	now := time.Now()
+	for _, t := range l.tenants {
+		l.applyTerms(t, now)
+	}
+}
+
+// SetTerms sets the Terms of a tenant, or gives it the defaults if terms is nil. If they have a
+// Refusal, its connections are closed.
+func (l *Ledger) SetTerms(name string, terms *Terms) {
+	l.mu.Lock()
+	if terms == nil {
+		delete(l.terms, name)
+	} else {
+		l.terms[name] = *terms
+	}
+	var refused []*Place
+	if t := l.tenants[name]; t != nil {
+		l.applyTerms(t, time.Now())
+		if t.terms.Refusal != nil {
+			refused = t.places()
+		}
+	}
+	l.mu.Unlock()
+	for _, p := range refused {
+		p.conn.Close(terms.Refusal)
+	}
+}
+
+// Terms returns those of a tenant.
+func (l *Ledger) Terms(name string) Terms {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.termsOf(name)
+}
+
+// termsOf is Terms for a caller that holds l.mu.
+func (l *Ledger) termsOf(name string) Terms {
+	if own, ok := l.terms[name]; ok {
+		return own
+	}
+	return l.defaults
+}
+
+// applyTerms gives t its present Terms. The caller holds l.mu.
+func (l *Ledger) applyTerms(t *tenant, now time.Time) {
+	t.terms = l.termsOf(t.name)
+	t.rate.Set(float64(t.terms.MessagesPerSecond), float64(t.terms.BytesPerSecond), now)
+	t.observe(l.limitsOf(t), now)
+	l.shareQueues(t)
+}
+
+// limitsOf returns the limits of t in the whole cluster. They include the sum of the limits that
+// each node has for itself, which clients would otherwise pass by moving. The caller holds l.mu.
+func (l *Ledger) limitsOf(t *tenant) counts {
+	each, nodes := l.book.PartLimits(), l.nodes.Load()
+	return counts{
+		connections:   t.terms.Connections,
+		sessions:      lower(t.terms.Sessions, times(each[quota.Sessions], nodes)),
+		subscriptions: lower(t.terms.Subscriptions, times(each[quota.Subscriptions], nodes)),
+	}
+}
+
+// countNodes brings l.nodes up to date.
+func (l *Ledger) countNodes() {
+	if l.cluster == nil || !l.book.PartLimits().Any() {
+		return
+	}
+	state := l.cluster.State()
+	l.nodes.Store(int64(max(1, len(state.Members())+len(state.FailedNodes()))))
+}
+
+// open returns the tenant with a name, and begins to follow it if it is new. The caller holds l.mu.
+func (l *Ledger) open(name string, now time.Time) *tenant {
+	t := l.tenants[name]
+	if t == nil {
+		t = &tenant{name: name, account: l.book.Open(name), terms: l.termsOf(name)}
+		t.limits = l.limitsOf(t)
+		l.tenants[name] = t
+		l.applyTerms(t, now)
+	}
+	t.usedAt = now
+	return t
+}
+
+// SessionEnded notes that the session of a client has ended, so that the client still counts as one
+// that returns. tenant is that of its creator, if that is known.
+func (l *Ledger) SessionEnded(clientID, tenant string) {
+	if tenant == "" {
+		tenant, _ = Split(clientID)
+	}
+	if tenant == "" || !l.enabled.Load() {
+		return
+	}
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.open(tenant, time.Now()).noteEnded(clientID)
+}
+
+// Names returns the tenants that have something on this node, or had a short time ago, in no order.
+func (l *Ledger) Names() []string { return l.book.Names() }
+
+// Usage returns what a tenant has on this node.
+func (l *Ledger) Usage(name string) Usage {
+	a := l.book.Open(name)
+	defer l.book.Close(a)
+	u := Usage{
+		Sessions: a.Used(quota.Sessions), Subscriptions: a.Used(quota.Subscriptions),
+		QueuedBytes:      a.Used(quota.QueuedBytes),
+		RetainedMessages: a.Used(quota.RetainedMessages), RetainedBytes: a.Used(quota.RetainedBytes),
+	}
+	if delayed := l.Delayed(); delayed != nil {
+		u.DelayedMessages, u.DelayedBytes = delayed.Count(name)
+	}
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if t := l.tenants[name]; t != nil {
+		u.Connections = int64(len(t.clients))
+	}
+	return u
+}
+
+// Engine returns the broker of the Ledger.
+func (l *Ledger) Engine() Engine { return l.engine }
+
+// SetDelayed tells the Ledger who has the delayed messages.
+func (l *Ledger) SetDelayed(d Delayed) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.delayed = d
+}
+
+// Delayed returns the argument of SetDelayed, or nil.
+func (l *Ledger) Delayed() Delayed {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.delayed
+}
+
+// Run follows the tenants until ctx ends. It sleeps while there are none.
+func (l *Ledger) Run(ctx context.Context) {
+	var sending sync.WaitGroup
+	defer sending.Wait()
+	for {
+		select {
+		case <-l.opened:
+		case <-ctx.Done():
+			return
+		}
+		if l.enabled.Load() {
+			l.follow(ctx, &sending)
+		}
+	}
+}
+
+// follow is Run for as long as there is a tenant.
+func (l *Ledger) follow(ctx context.Context, sending *sync.WaitGroup) {
+	l.adoptAccounts()
+	ticker := time.NewTicker(reportInterval)
+	defer ticker.Stop()
+	for busy := l.tick(time.Now()); busy; {
+		l.sendReports(ctx, sending)
+		select {
+		case <-ticker.C:
+			busy = l.tick(time.Now())
+		case name := <-l.growing:
+			l.reportNow(name)
+		case <-ctx.Done():
+			return
+		}
+	}
+}
+
+// adoptAccounts begins to follow the tenants that have got something without a login, for example
+// at a start or in a failover.
+func (l *Ledger) adoptAccounts() {
+	names, now := l.book.Names(), time.Now()
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	for _, name := range names {
+		if l.tenants[name] == nil {
+			l.open(name, now)
+		}
+	}
+}
+
+// tick notes what has changed for the other nodes, and forgets what is old. It reports whether a
+// tenant remains.
+func (l *Ledger) tick(now time.Time) bool {
+	select {
+	case <-l.opened:
+		l.adoptAccounts()
+	default:
+	}
+	l.countNodes()
+	others := l.otherNodes()
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.setPeers(others, now)
+	for name, t := range l.tenants {
+		t.observe(l.limitsOf(t), now)
+		l.noteChanges(t)
+		if t.isIdle(now) {
+			delete(l.tenants, name)
+			l.book.Close(t.account)
+		}
+	}
+	return len(l.tenants) > 0
+}
+
+// otherNodes returns the members that can be asked.
+func (l *Ledger) otherNodes() []string {
+	if l.cluster == nil || l.cluster.IsWitness() || !l.cluster.HasLevel(Level) {
+		return nil
+	}
+	return l.cluster.OtherMembers()
+}

@@ -1,0 +1,103 @@
+package tenancy
+
+import (
+	"context"
+	"errors"
+)
+
+const managerRequest = "tenant-manager"
+
+// Traffic counts the PUBLISH packets and all bytes of connections. See tenants.Traffic.
+type Traffic struct {
+	MessagesReceived uint64
+	MessagesSent     uint64
+	BytesReceived    uint64
+	BytesSent        uint64
+}
+
+// Plus returns the sum of two counts.
+func (t Traffic) Plus(other Traffic) Traffic {
+	return Traffic{
+		t.MessagesReceived + other.MessagesReceived, t.MessagesSent + other.MessagesSent,
+		t.BytesReceived + other.BytesReceived, t.BytesSent + other.BytesSent,
+	}
+}
+
+// Minus returns what was counted since an earlier count.
+func (t Traffic) Minus(earlier Traffic) Traffic {
+	return Traffic{
+		t.MessagesReceived - earlier.MessagesReceived, t.MessagesSent - earlier.MessagesSent,
+		t.BytesReceived - earlier.BytesReceived, t.BytesSent - earlier.BytesSent,
+	}
+}
+
+// meter adds the new traffic of the connection to that of its tenant, if a Manager will take it.
+// The caller holds Ledger.mu.
+func (p *Place) meter() {
+	if p.l.manager == nil {
+		return
+	}
+	now := p.conn.Traffic()
+	p.t.traffic = p.t.traffic.Plus(now.Minus(p.metered))
+	p.metered = now
+}
+
+// TakeTraffic returns the traffic of a tenant on this node since the last call. Connections count
+// their packets anyway, so a message costs nothing for it.
+func (l *Ledger) TakeTraffic(name string) Traffic {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	t := l.tenants[name]
+	if t == nil {
+		return Traffic{}
+	}
+	for _, places := range t.clients {
+		for _, p := range places {
+			p.meter()
+		}
+	}
+	taken := t.traffic
+	t.traffic = Traffic{}
+	return taken
+}
+
+// SetManager tells the Ledger who manages the tenants on this node.
+func (l *Ledger) SetManager(m Manager) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.manager = m
+}
+
+func (l *Ledger) currentManager() Manager {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.manager
+}
+
+// Store is Manager.Store, if there is a Manager.
+func (l *Ledger) Store(ctx context.Context) {
+	if m := l.currentManager(); m != nil {
+		m.Store(ctx)
+	}
+}
+
+// AskManagers returns the answers of the Managers of all nodes. That of this node is the first.
+func (l *Ledger) AskManagers(ctx context.Context, request []byte) []Answer {
+	own := Answer{}
+	own.Data, own.Err = l.serveManager(ctx, "", request)
+	if l.cluster == nil {
+		return []Answer{own}
+	}
+	own.Node = l.cluster.Name()
+	return append([]Answer{own}, l.askAll(ctx, l.otherNodes(), managerRequest, request)...)
+}
+
+var errNoManager = errors.New("no tenants.Manager runs on this node")
+
+func (l *Ledger) serveManager(ctx context.Context, _ string, request []byte) ([]byte, error) {
+	m := l.currentManager()
+	if m == nil {
+		return nil, errNoManager
+	}
+	return m.Answer(ctx, request)
+}

@@ -1,0 +1,242 @@
+package tenancy
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/shoalmq/shoal/internal/base/codec"
+	"github.com/shoalmq/shoal/internal/broker/quota"
+)
+
+const (
+	reportRequest  = "tenant-report"
+	reportInterval = 250 * time.Millisecond
+	// reportTimeout limits the wait for a node. After that it gets all reports again.
+	reportTimeout = 2 * time.Second
+	// queueSteps makes a node report at once when a tenant's queues have grown by that part of their
+	// limit.
+	queueSteps = 16
+)
+
+// report is what a node has of a tenant. queuedBytes is 0 unless it has a limit.
+type report struct {
+	counts      counts
+	queuedBytes int64
+}
+
+// consumed is what the clients of a tenant have published on a node, if it has a rate.
+type consumed struct{ messages, bytes uint64 }
+
+// peer is another node, to which this one reports. Ledger.mu guards it.
+type peer struct {
+	changed map[string]consumed // the tenants of the next message
+	all     bool                // the next message has all tenants, and replaces the earlier ones
+	sending bool
+}
+
+// setPeers makes the given nodes those that get and send reports. The caller holds l.mu.
+func (l *Ledger) setPeers(nodes []string, now time.Time) {
+	for _, node := range nodes {
+		if l.peers[node] == nil {
+			l.peers[node] = &peer{all: true}
+		}
+	}
+	for node := range l.peers {
+		if !slices.Contains(nodes, node) {
+			delete(l.peers, node)
+		}
+	}
+	for node := range l.boots {
+		if !slices.Contains(nodes, node) {
+			delete(l.boots, node)
+			l.forgetReports(node, true, now)
+		}
+	}
+}
+
+// forgetReports forgets what a node has reported. If it has failed, its places are held for its
+// clients. The caller holds l.mu.
+func (l *Ledger) forgetReports(node string, failed bool, now time.Time) {
+	for _, t := range l.tenants {
+		if _, has := t.others[node]; !has {
+			continue
+		}
+		if failed {
+			t.hold(now)
+		}
+		delete(t.others, node)
+		l.shareQueues(t)
+	}
+}
+
+// noteChanges puts t into the next message to each peer if it has changed. The caller holds l.mu.
+func (l *Ledger) noteChanges(t *tenant) {
+	if l.cluster == nil {
+		return
+	}
+	now := report{counts: t.local()}
+	if t.terms.QueuedBytes > 0 {
+		now.queuedBytes = t.account.Used(quota.QueuedBytes)
+	}
+	messages, bytes := t.rate.TakeConsumed()
+	if now == t.reported && messages == 0 {
+		return
+	}
+	t.reported = now
+	l.shareQueues(t)
+	for _, p := range l.peers {
+		if p.changed == nil {
+			p.changed = make(map[string]consumed)
+		}
+		sum := p.changed[t.name]
+		p.changed[t.name] = consumed{sum.messages + messages, sum.bytes + bytes}
+	}
+}
+
+// reportNow is noteChanges before the next tick.
+func (l *Ledger) reportNow(name string) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if t := l.tenants[name]; t != nil {
+		l.noteChanges(t)
+		l.shareQueues(t)
+	}
+}
+
+// shareQueues tells the account of t how many bytes may be queued on this node. The caller holds
+// l.mu.
+func (l *Ledger) shareQueues(t *tenant) {
+	limit := t.terms.QueuedBytes
+	if limit == 0 {
+		t.account.ShareQueues(nil)
+		return
+	}
+	share := &quota.Share{Most: limit, ReportAt: unlimited, Report: l.growing}
+	for _, r := range t.others {
+		share.Most -= r.queuedBytes
+	}
+	if l.cluster != nil {
+		share.ReportAt = t.reported.queuedBytes + limit/queueSteps
+	}
+	t.account.ShareQueues(share)
+}
+
+// sendReports starts a goroutine for each peer that has something to get, unless one still runs.
+func (l *Ledger) sendReports(ctx context.Context, sending *sync.WaitGroup) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	for node, p := range l.peers {
+		if p.sending || !p.all && len(p.changed) == 0 {
+			continue
+		}
+		p.sending = true
+		sending.Go(func() {
+			for l.send(ctx, node, p) {
+			}
+		})
+	}
+}
+
+// send sends the next message to a peer. It returns true if another one is due at once.
+func (l *Ledger) send(ctx context.Context, node string, p *peer) bool {
+	l.mu.Lock()
+	message := l.takeMessage(p)
+	l.mu.Unlock()
+	ctx, cancel := context.WithTimeout(ctx, reportTimeout)
+	defer cancel()
+	_, err := l.cluster.Ask(ctx, node, reportRequest, message)
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	p.all = err != nil
+	p.sending = err == nil && len(p.changed) > 0
+	return p.sending
+}
+
+// takeMessage returns the next message to a peer: the boot of this node, whether it has all
+// tenants, and for each its name, its report and what it has consumed. The caller holds l.mu.
+func (l *Ledger) takeMessage(p *peer) []byte {
+	b := codec.AppendBool(codec.AppendFixed64(nil, l.boot), p.all)
+	if p.all {
+		for name, t := range l.tenants {
+			b = appendReport(b, name, t.reported, p.changed[name])
+		}
+	} else {
+		for name, used := range p.changed {
+			var r report
+			if t := l.tenants[name]; t != nil {
+				r = t.reported
+			}
+			b = appendReport(b, name, r, used)
+		}
+	}
+	p.changed = nil
+	return b
+}
+
+func appendReport(b []byte, name string, r report, used consumed) []byte {
+	b = appendCounts(codec.AppendString(b, name), r.counts)
+	b = codec.AppendUint(b, uint64(max(0, r.queuedBytes)))
+	return codec.AppendUint(codec.AppendUint(b, used.messages), used.bytes)
+}
+
+func appendCounts(b []byte, c counts) []byte {
+	for _, n := range c {
+		b = codec.AppendUint(b, uint64(max(0, n)))
+	}
+	return b
+}
+
+func readCounts(r *codec.Reader) (c counts) {
+	for k := range c {
+		c[k] = int64(r.Uint())
+	}
+	return c
+}
+
+var errNeedsAll = errors.New("shoal: this node lacks the earlier reports of tenants")
+
+// serveReport takes the message of another node.
+func (l *Ledger) serveReport(_ context.Context, from string, message []byte) ([]byte, error) {
+	r := codec.NewReader(message)
+	boot, all := r.Fixed64(), r.Bool()
+	if r.Err() != nil || !l.cluster.IsMember(from) {
+		return nil, errNeedsAll
+	}
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	now := time.Now()
+	before, known := l.boots[from]
+	switch {
+	case all:
+		l.forgetReports(from, before != boot, now)
+		l.boots[from] = boot
+	case !known || before != boot:
+		return nil, errNeedsAll
+	}
+	for r.More() {
+		name := r.String()
+		has := report{counts: readCounts(r), queuedBytes: int64(r.Uint())}
+		used := consumed{r.Uint(), r.Uint()}
+		if r.Err() == nil {
+			l.hear(l.open(name, now), from, has, used, now)
+		}
+	}
+	return nil, r.Err()
+}
+
+// hear takes the report of a node about t. The caller holds l.mu.
+func (l *Ledger) hear(t *tenant, from string, has report, used consumed, now time.Time) {
+	switch {
+	case has == report{}:
+		delete(t.others, from)
+	case t.others == nil:
+		t.others = map[string]report{from: has}
+	default:
+		t.others[from] = has
+	}
+	t.rate.Charge(used.messages, used.bytes, now)
+	l.shareQueues(t)
+}
