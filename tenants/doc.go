@@ -1,0 +1,19 @@
+// Package tenants limits, meters, suspends and deletes the tenants of a broker or a cluster.
+//
+//	manager, err := tenants.New(tenants.Config{Defaults: tenants.Limits{Connections: 100}})
+//	b, err := shoal.New(shoal.WithHook(manager), …)
+//	go manager.Run(ctx, b)
+//	err = manager.SetLimits(ctx, "acme", tenants.Limits{Connections: 5000})
+//
+// The authenticator names the tenant of a client with [shoal.Principal].Tenant. That alone keeps
+// tenants apart; this package adds the rest. A tenant need not be created: one without limits of
+// its own has the defaults. The tenants of [shoal.WithTenantLimits] are managed too.
+//
+// Every node that serves clients needs a running [Manager]. Limits, states and traffic are records
+// of a [shoal.Table], so they survive what sessions survive, and are in backups. A cluster needs
+// format level 5.
+//
+// The page [docs/tenants.md] says how exact each limit is.
+//
+// [docs/tenants.md]: https://github.com/shoalmq/shoal/blob/main/docs/tenants.md
+package tenants

@@ -1,0 +1,90 @@
+package tenants
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+
+	"github.com/shoalmq/shoal"
+	"github.com/shoalmq/shoal/internal/broker/tenancy"
+)
+
+// Limits are those of one tenant in the whole cluster. A zero field means the default, or no limit
+// if there is no default either. A limit that is lowered ends no connection and deletes nothing.
+type Limits struct {
+	// Connections and Sessions limit clients; Sessions includes those that are disconnected. A
+	// further client is refused with Quota exceeded (0x97), or Server unavailable in MQTT 3.
+	Connections int64 `json:"connections,omitempty"`
+	Sessions    int64 `json:"sessions,omitempty"`
+	// Subscriptions limits those of all sessions. A further one is refused with Quota exceeded.
+	Subscriptions int64 `json:"subscriptions,omitempty"`
+	// QueuedBytes limits the queues of all sessions. Above it, messages are dropped as
+	// [shoal.TotalLimits] describes.
+	QueuedBytes int64 `json:"queued_bytes,omitempty"`
+	// RetainedMessages and RetainedBytes limit the retained messages; see [shoal.TotalLimits].
+	RetainedMessages int64 `json:"retained_messages,omitempty"`
+	RetainedBytes    int64 `json:"retained_bytes,omitempty"`
+	// DelayedMessages and DelayedBytes limit the messages that wait in package hook/delayed. A further
+	// one is refused with Quota exceeded.
+	DelayedMessages int64 `json:"delayed_messages,omitempty"`
+	DelayedBytes    int64 `json:"delayed_bytes,omitempty"`
+	// MessagesPerSecond and BytesPerSecond limit the PUBLISH packets of all clients. Above them, the
+	// broker reads their connections more slowly, so no message is lost.
+	MessagesPerSecond int64 `json:"messages_per_second,omitempty"`
+	BytesPerSecond    int64 `json:"bytes_per_second,omitempty"`
+}
+
+// Unlimited is the value of a field of [Limits] that has no limit, whatever the default is.
+const Unlimited = -1
+
+// maxLimit leaves room for sums, and is exact in JSON.
+const maxLimit = 1 << 53
+
+// field is a field of Limits, with its name for errors.
+type field struct {
+	name  string
+	value *int64
+}
+
+func (l *Limits) fields() []field {
+	return []field{
+		{"connections", &l.Connections},
+		{"sessions", &l.Sessions},
+		{"subscriptions", &l.Subscriptions},
+		{"queued bytes", &l.QueuedBytes},
+		{"retained messages", &l.RetainedMessages},
+		{"retained bytes", &l.RetainedBytes},
+		{"delayed messages", &l.DelayedMessages},
+		{"delayed bytes", &l.DelayedBytes},
+		{"messages per second", &l.MessagesPerSecond},
+		{"bytes per second", &l.BytesPerSecond},
+	}
+}
+
+func (l *Limits) check() error {
+	var wrong []error
+	for _, f := range l.fields() {
+		if *f.value < Unlimited || *f.value > maxLimit {
+			wrong = append(wrong, fmt.Errorf("%w: the limit of %s is %d; use 1 to %d, 0 for the "+
+				"default, or -1 for no limit", shoal.ErrInvalidArgument, f.name, *f.value, maxLimit))
+		}
+	}
+	return errors.Join(wrong...)
+}
+
+// effective returns own with the defaults in place of its zeros. It has no zeros.
+func effective(own, defaults Limits) Limits {
+	others := defaults.fields()
+	for i, f := range own.fields() {
+		*f.value = cmp.Or(*f.value, *others[i].value, Unlimited)
+	}
+	return own
+}
+
+// forLedger converts limits to the form of the ledger, in which 0 is no limit.
+func forLedger(l Limits) tenancy.Limits {
+	for _, f := range l.fields() {
+		*f.value = max(0, *f.value)
+	}
+	return tenancy.Limits(l)
+}

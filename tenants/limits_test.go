@@ -1,0 +1,330 @@
+package tenants_test
+
+import (
+	"fmt"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/shoalmq/shoal"
+	"github.com/shoalmq/shoal/internal/testkit/mqtttest"
+	"github.com/shoalmq/shoal/packets"
+	"github.com/shoalmq/shoal/tenants"
+)
+
+func TestSessionsCountForTheCluster(t *testing.T) {
+	everywhere(t, setup{config: tenants.Config{Defaults: tenants.Limits{Sessions: 2}}}, func(t *testing.T, w *world) {
+		admitted := 0
+		for i := range 12 { // each moves, and so would leave room behind
+			id := fmt.Sprint(i)
+			if w.try(i%3, "acme", id, persistent).Ack.ReasonCode == packets.Success {
+				admitted++
+				w.connect((i+1)%3, "acme", id, persistent).Disconnect()
+			}
+		}
+		require.Equal(t, 2, admitted)
+		w.connect(0, "acme", "0", persistent, cleanStart)
+		w.connect(0, "other", "2")
+		w.connect(0, "", "2")
+		require.NoError(t, w.broker(0).DeleteSession(t.Context(), shoal.TenantPrefix("acme")+"1"))
+		w.connect(2, "acme", "new", persistent)
+		w.refused(packets.QuotaExceeded, "acme", "another")
+		w.limit("acme", tenants.Limits{Sessions: tenants.Unlimited})
+		w.connect(2, "acme", "another")
+	})
+}
+
+func TestConnectionsCountForTheCluster(t *testing.T) {
+	everywhere(t, setup{}, func(t *testing.T, w *world) {
+		w.limit("acme", tenants.Limits{Connections: 2})
+		w.connect(2, "acme", "away", persistent).Disconnect()
+		w.connect(0, "acme", "a", persistent)
+		w.connect(1, "acme", "b")
+		w.refused(packets.QuotaExceeded, "acme", "c")
+		var b *mqtttest.Client
+		for node := range 6 { // the old connections are still open
+			w.connect(node%3, "acme", "a", persistent)
+			b = w.connect((node+1)%3, "acme", "b")
+		}
+		w.refused(packets.QuotaExceeded, "acme", "away", persistent)
+		b.Disconnect()
+		w.connect(2, "acme", "c")
+		w.refused(packets.QuotaExceeded, "acme", "b")
+		require.EqualValues(t, 2, w.get("acme").Usage.Connections)
+	})
+}
+
+// Each node may give out the free places once, and no more.
+func TestLoginsAtTheSameMoment(t *testing.T) {
+	everywhere(t, setup{}, func(t *testing.T, w *world) {
+		for name, l := range map[string]tenants.Limits{"connections": {Connections: 5}, "sessions": {Sessions: 5}} {
+			w.limit(name, l)
+			var clients []*mqtttest.Client
+			for i := range 60 {
+				clients = append(clients, mqtttest.New(t, w.dial(i%3), packets.V5))
+			}
+			var admitted atomic.Int32
+			var wg sync.WaitGroup
+			for i, c := range clients {
+				wg.Go(func() {
+					p := &packets.Connect{ClientID: fmt.Sprint(i), Password: []byte(name)}
+					if c.TryConnect(p).ReasonCode == packets.Success {
+						admitted.Add(1)
+					}
+				})
+			}
+			wg.Wait()
+			most := int32(5)
+			if w.cluster != nil {
+				most = 15
+			}
+			require.GreaterOrEqual(t, admitted.Load(), int32(5), name)
+			require.LessOrEqual(t, admitted.Load(), most, name)
+		}
+	})
+}
+
+func TestSubscriptionsCountForTheCluster(t *testing.T) {
+	everywhere(t, setup{}, func(t *testing.T, w *world) {
+		w.limit("acme", tenants.Limits{Subscriptions: 3})
+		a, b := w.connect(0, "acme", "a", persistent), w.connect(1, "acme", "b")
+		a.Subscribe(1, "1", "2")
+		ack := b.SubscribeWith(&packets.Subscribe{Subscriptions: []packets.Subscription{{TopicFilter: "3"}, {TopicFilter: "4"}}})
+		require.Equal(t, []packets.ReasonCode{packets.Success, packets.QuotaExceeded}, ack.ReasonCodes)
+		a = w.connect(2, "acme", "a", persistent)
+		a.Subscribe(1, "1", "2")
+		require.False(t, a.MaySubscribe("5"))
+		b.Unsubscribe("3")
+		require.True(t, a.MaySubscribe("5"))
+	})
+}
+
+func TestPlacesOfAFailedNodeAreKept(t *testing.T) {
+	for name, wait := range map[string]time.Duration{"at once": 0, "after the failover": 15 * time.Second} {
+		t.Run(name, func(t *testing.T) {
+			inCluster(t, setup{}, func(t *testing.T, w *world) {
+				w.limit("acme", tenants.Limits{Connections: 4, Sessions: 4, Subscriptions: 3})
+				w.connect(0, "acme", "lasting", persistent).Subscribe(1, "t")
+				w.connect(0, "acme", "passing").Subscribe(1, "t")
+				w.connect(1, "acme", "stays").Subscribe(1, "t")
+				time.Sleep(time.Second)
+				w.cluster.Kill(0)
+				time.Sleep(wait)
+				w.connect(2, "acme", "newcomer")
+				w.refused(packets.QuotaExceeded, "acme", "too many")
+				require.True(t, w.connect(1, "acme", "lasting", persistent).Ack.SessionPresent)
+				w.connect(2, "acme", "passing").Subscribe(1, "t")
+				w.refused(packets.QuotaExceeded, "acme", "too many")
+			})
+		})
+	}
+}
+
+func TestPlacesOfClientsThatDoNotReturnBecomeFree(t *testing.T) {
+	inCluster(t, setup{}, func(t *testing.T, w *world) {
+		w.limit("acme", tenants.Limits{Connections: 1})
+		w.connect(0, "acme", "a")
+		time.Sleep(time.Second)
+		w.kill(0)
+		w.refused(packets.QuotaExceeded, "acme", "b")
+		time.Sleep(time.Minute)
+		w.connect(1, "acme", "b")
+	})
+}
+
+func TestLoweredLimitThrowsNobodyOut(t *testing.T) {
+	everywhere(t, setup{}, func(t *testing.T, w *world) {
+		var clients []*mqtttest.Client
+		for i := range 6 {
+			c := w.connect(i%3, "acme", fmt.Sprint(i))
+			c.Subscribe(1, "t")
+			c.PublishRetained(1, fmt.Sprint("retained/", i), "x")
+			clients = append(clients, c)
+		}
+		w.limit("acme", tenants.Limits{Connections: 2, Sessions: 2, Subscriptions: 2, RetainedMessages: 2})
+		time.Sleep(2 * time.Minute)
+		w.refused(packets.QuotaExceeded, "acme", "new")
+		require.False(t, clients[1].MaySubscribe("more"))
+		require.False(t, clients[1].PublishRetained(1, "retained/0", "y").IsError())
+		require.Equal(t, packets.QuotaExceeded, clients[1].PublishRetained(1, "retained/new", "y"))
+		if w.cluster != nil {
+			w.kill(0)
+		}
+		for _, c := range clients {
+			c.Close()
+		}
+		time.Sleep(5 * time.Second)
+		for i := range clients {
+			clients[i] = w.connect(1+i%2, "acme", fmt.Sprint(i))
+			clients[i].Subscribe(1, "t")
+		}
+		got := w.get("acme").Usage
+		require.Equal(t, []int64{6, 6, 6, 6}, []int64{got.Connections, got.Sessions, got.Subscriptions, got.RetainedMessages})
+
+		clients[0].Disconnect() // it stays away, so its place goes
+		time.Sleep(4 * time.Minute)
+		w.refused(packets.QuotaExceeded, "acme", "0")
+	})
+}
+
+func TestQueuedBytesCountForTheCluster(t *testing.T) {
+	everywhere(t, setup{}, func(t *testing.T, w *world) {
+		const limit = 100_000
+		w.limit("acme", tenants.Limits{QueuedBytes: limit})
+		for _, tenant := range []string{"acme", "other"} {
+			for node := range 3 {
+				c := w.connect(node, tenant, fmt.Sprint(node), persistent)
+				c.Subscribe(1, "t")
+				c.Disconnect()
+			}
+			pub := w.connect(0, tenant, "pub")
+			for range 100 {
+				pub.Publish(1, "t", strings.Repeat("x", 1000))
+			}
+		}
+		require.InDelta(t, limit*1.1, w.get("acme").Usage.QueuedBytes, limit*0.12)
+		require.Equal(t, 100, w.connect(0, "other", "1", persistent).Count(time.Second))
+	})
+}
+
+func retainedOf(w *world, prefix string) int {
+	list, err := w.broker(1).Retained(prefix + "#")
+	require.NoError(w.t, err)
+	return len(list)
+}
+
+func TestRetainedMessagesCountForTheCluster(t *testing.T) {
+	everywhere(t, setup{}, func(t *testing.T, w *world) {
+		w.limit("acme", tenants.Limits{RetainedMessages: 2})
+		w.limit("bytes", tenants.Limits{RetainedBytes: 250})
+		for _, tenant := range []string{"acme", "bytes"} {
+			pub := w.connect(0, tenant, "pub")
+			for i := range 50 { // without waiting for the replicated log
+				pub.PublishAsync(&packets.Publish{TopicName: fmt.Sprint(i), Payload: make([]byte, 100), Retain: true})
+			}
+			time.Sleep(time.Second)
+			require.Equal(t, 2, retainedOf(w, shoal.TenantPrefix(tenant)), tenant)
+			pub.Disconnect()
+		}
+		pub := w.connect(2, "acme", "other")
+		require.Equal(t, packets.QuotaExceeded, pub.PublishRetained(1, "new", "x"))
+		pub.PublishRetained(1, "0", "")
+		require.False(t, pub.PublishRetained(1, "new", "x").IsError())
+	})
+}
+
+func TestDelayedMessagesKeepTheLimits(t *testing.T) {
+	everywhere(t, setup{}, func(t *testing.T, w *world) {
+		w.limit("acme", tenants.Limits{RetainedMessages: 2, DelayedMessages: 50})
+		sub := w.connect(1, "acme", "sub")
+		sub.Subscribe(1, "#")
+		var pubs []*mqtttest.Client
+		for node := range 3 {
+			pubs = append(pubs, w.connect(node, "acme", fmt.Sprint(node)))
+		}
+		for i := range 60 {
+			code := pubs[i%3].PublishRetained(1, fmt.Sprintf("$delayed/60:%d/t/%[1]d", i), "x")
+			require.Equal(t, i >= 50, code == packets.QuotaExceeded, i)
+		}
+		require.False(t, pubs[0].PublishRetained(1, "$delayed/60:0/t/0", "y").IsError(), "it replaces one")
+		require.False(t, w.connect(0, "other", "0").Publish(1, "$delayed/60/t", "x").IsError())
+		require.EqualValues(t, 50, w.get("acme").Usage.DelayedMessages)
+		require.Equal(t, 50, sub.Count(70*time.Second))
+		require.Equal(t, 2, retainedOf(w, shoal.TenantPrefix("acme")))
+
+		w.limit("acme", tenants.Limits{DelayedBytes: 1500})
+		require.False(t, pubs[0].Publish(1, "$delayed/60/t", strings.Repeat("x", 1000)).IsError())
+		require.Equal(t, packets.QuotaExceeded, pubs[1].Publish(1, "$delayed/60/t", strings.Repeat("x", 1000)))
+	})
+}
+
+func TestRatesHoldHoweverTheClientsAreSpread(t *testing.T) {
+	inCluster(t, setup{}, func(t *testing.T, w *world) {
+		const seconds = 20
+		applied := w.cluster.Node(1).Status().AppliedIndex
+		for name, c := range map[string]struct {
+			limits tenants.Limits
+			nodes  []int
+		}{
+			"one node":  {tenants.Limits{MessagesPerSecond: 20}, []int{0, 0}},
+			"all nodes": {tenants.Limits{MessagesPerSecond: 20}, []int{0, 1, 2}},
+			"uneven":    {tenants.Limits{BytesPerSecond: 20 * 1000}, []int{0, 0, 0, 0, 1}},
+		} {
+			w.limit(name, c.limits)
+			var clients []*mqtttest.Client
+			for i, node := range c.nodes {
+				clients = append(clients, w.connect(node, name, fmt.Sprint(i)))
+			}
+			var accepted atomic.Int64
+			var wg sync.WaitGroup
+			end := time.Now().Add(seconds * time.Second)
+			for _, pub := range clients {
+				wg.Go(func() {
+					for time.Now().Before(end) && !pub.Publish(1, "t", strings.Repeat("x", 992)).IsError() {
+						accepted.Add(1)
+					}
+				})
+			}
+			wg.Wait()
+			require.GreaterOrEqual(t, accepted.Load(), int64(20*seconds), name)
+			require.LessOrEqual(t, accepted.Load(), int64(20*(seconds+4)), name)
+		}
+		require.Less(t, w.cluster.Node(1).Status().AppliedIndex-applied, uint64(200), "entries for 1,200 messages")
+	})
+}
+
+// The tenants of WithTenantLimits have limits on each node.
+func TestTenantsOfWithTenantLimits(t *testing.T) {
+	each := shoal.WithTenantLimits(func(user string) string { return user },
+		shoal.TotalLimits{Sessions: 2, Subscriptions: 2, RetainedMessages: 2})
+	s := setup{options: []shoal.Option{each}}
+	t.Run("clients that move", func(t *testing.T) {
+		inCluster(t, s, func(t *testing.T, w *world) {
+			admitted := 0
+			for i := range 12 {
+				if w.try(0, "", fmt.Sprint(i), persistent).Ack.ReasonCode == packets.Success {
+					admitted++
+					w.connect(1, "", fmt.Sprint(i), persistent).Disconnect()
+				}
+			}
+			require.Equal(t, 6, admitted)
+		})
+	})
+	t.Run("a node fails", func(t *testing.T) {
+		inCluster(t, s, func(t *testing.T, w *world) {
+			w.connect(0, "", "0").Subscribe(1, "t")
+			w.connect(0, "", "3", persistent).Subscribe(1, "t")
+			require.Equal(t, packets.QuotaExceeded, w.try(0, "", "third").Ack.ReasonCode)
+			for _, i := range []int{1, 2, 4, 5} {
+				w.connect(i%3, "", fmt.Sprint(i)).Subscribe(1, "t")
+			}
+			w.kill(0)
+			w.connect(1, "", "0").Subscribe(1, "t")
+			w.connect(2, "", "3", persistent, cleanStart).Subscribe(1, "t")
+			w.refused(packets.QuotaExceeded, "", "new")
+		})
+	})
+	t.Run("delayed messages", func(t *testing.T) {
+		everywhere(t, s, func(t *testing.T, w *world) {
+			w.limit("ann", tenants.Limits{DelayedMessages: 10})
+			pub := w.connect(0, "", "pub")
+			for i := range 11 {
+				require.Equal(t, i == 10, pub.PublishRetained(1, fmt.Sprint("$delayed/5/t/", i), "x").IsError())
+			}
+			pub.Disconnect()
+			time.Sleep(10 * time.Second)
+			require.Equal(t, 2, retainedOf(w, ""))
+
+			w.connect(2, "", "away", persistent).Disconnect()
+			w.connect(2, "", "other", asUser("bob")).PublishRetained(1, "bob", "x")
+			require.NoError(t, w.managers[1].Delete(t.Context(), "ann"))
+			require.Equal(t, 1, retainedOf(w, ""))
+			_, err := w.broker(0).Client(t.Context(), "away", shoal.ClientOptions{})
+			require.ErrorIs(t, err, shoal.ErrNoSession)
+		})
+	})
+}

@@ -1,0 +1,267 @@
+package tenants
+
+import (
+	"cmp"
+	"context"
+	"encoding/base64"
+	"encoding/json"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/shoalmq/shoal"
+	"github.com/shoalmq/shoal/internal/broker/tenancy"
+)
+
+// Tenant describes a tenant.
+type Tenant struct {
+	Name  string
+	State State
+	// Problem says in plain English why a deletion has not ended yet, if there is a known reason.
+	Problem string
+	// Limits are its own. Effective are those that apply, with the defaults; a field without a limit
+	// is Unlimited.
+	Limits, Effective Limits
+	Usage             Usage
+	Traffic           Traffic
+}
+
+// Usage is what a tenant has in the whole cluster. The fields are those of [Limits].
+type Usage struct {
+	Connections      int64
+	Sessions         int64
+	Subscriptions    int64
+	QueuedBytes      int64
+	RetainedMessages int64
+	RetainedBytes    int64
+	DelayedMessages  int64
+	DelayedBytes     int64
+}
+
+// Traffic counts what has crossed the connections of a tenant on all nodes, since it was created.
+// Messages are PUBLISH packets, and bytes are those of all MQTT packets. Each node stores its part
+// every 30 seconds and when it stops, so one that fails loses the rest.
+type Traffic struct {
+	MessagesReceived uint64
+	MessagesSent     uint64
+	BytesReceived    uint64
+	BytesSent        uint64
+}
+
+// query is what one Manager asks all, as JSON. It selects the tenant Name, or else the first Limit
+// ones after After that begin with Prefix.
+type query struct {
+	Name, Prefix, After string
+	Limit               int
+	Sessions            bool // asks for share.ClientIDs
+}
+
+func (q *query) selects(name string) bool {
+	return name > q.After && strings.HasPrefix(name, q.Prefix)
+}
+
+// share is the answer of a node for one tenant.
+type share struct {
+	Name      string
+	Usage     tenancy.Usage
+	Traffic   tenancy.Traffic
+	Problem   string   `json:",omitempty"`
+	ClientIDs []string `json:",omitempty"` // of some of its sessions on the node
+}
+
+// answerTimeout limits the wait for another node.
+const answerTimeout = 2 * time.Second
+
+// List returns a page of the tenants whose names begin with prefix, in the order of their names. It
+// has those with limits of their own, with anything in the broker, or with traffic, but none that
+// are [Deleted]. It asks all nodes.
+func (m *Manager) List(ctx context.Context, prefix string, p shoal.Paging,
+) (shoal.Page[Tenant], error) {
+	var page shoal.Page[Tenant]
+	after, err := base64.RawURLEncoding.DecodeString(p.Cursor)
+	if err != nil || p.Limit < 0 {
+		return page, fmt.Errorf("%w: the cursor must be Page.Next, and the limit must not be negative",
+			shoal.ErrInvalidArgument)
+	}
+	if err := m.awaitLoaded(ctx); err != nil {
+		return page, err
+	}
+	limit := min(cmp.Or(p.Limit, 100), pageLen)
+	q := query{Prefix: prefix, After: string(after), Limit: limit + 1}
+	names, err := m.storedNames(ctx, &q)
+	if err != nil {
+		return page, err
+	}
+	shares, unanswered := m.ask(ctx, &q)
+	page.Unanswered = unanswered
+	for name := range shares {
+		names = append(names, name)
+	}
+	names = m.firstOf(names, &q)
+	if len(names) > limit {
+		names = names[:limit]
+		page.Next = base64.RawURLEncoding.EncodeToString([]byte(names[limit-1]))
+	}
+	for _, name := range names {
+		t, err := m.describe(ctx, name, shares[name])
+		if err != nil {
+			return shoal.Page[Tenant]{}, err
+		}
+		page.Items = append(page.Items, t)
+	}
+	return page, nil
+}
+
+// Get describes one tenant, which may be [Deleted]. The error is [ErrUnknownTenant] if there is
+// none. With a [*shoal.UnansweredError], the result lacks what is on those nodes.
+func (m *Manager) Get(ctx context.Context, tenant string) (Tenant, error) {
+	if err := checkName(tenant); err != nil {
+		return Tenant{}, err
+	}
+	if err := m.awaitLoaded(ctx); err != nil {
+		return Tenant{}, err
+	}
+	shares, unanswered := m.ask(ctx, &query{Name: tenant})
+	t, err := m.describe(ctx, tenant, shares[tenant])
+	_, stored := m.recordOf(tenant)
+	switch {
+	case err != nil:
+		return Tenant{}, err
+	case len(unanswered) > 0:
+		return t, &shoal.UnansweredError{Nodes: unanswered}
+	case !stored && t.Usage == Usage{} && t.Traffic == Traffic{}:
+		return Tenant{}, fmt.Errorf("%w: %q; names differ by case", ErrUnknownTenant, tenant)
+	}
+	return t, nil
+}
+
+// storedNames returns at least the first names that q selects among those in the tables.
+func (m *Manager) storedNames(ctx context.Context, q *query) (names []string, err error) {
+	o := shoal.TableListOptions{Prefix: q.Prefix, After: q.After}
+	err = eachRecord(ctx, m.meter.table, o, func(r shoal.Record) bool {
+		name, _ := splitTrafficKey(r.Key)
+		isNext := len(names) == 0 || names[len(names)-1] != name
+		if isNext && m.isListed(name, q) {
+			names = append(names, name)
+		}
+		return len(names) < q.Limit
+	})
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	for name := range m.records {
+		names = append(names, name)
+	}
+	return names, err
+}
+
+func (m *Manager) isListed(name string, q *query) bool {
+	if !q.selects(name) || shoal.CheckTenant(name) != nil {
+		return false
+	}
+	r, _ := m.recordOf(name)
+	return r.State != Deleted
+}
+
+// firstOf returns the first names that q selects, sorted.
+func (m *Manager) firstOf(names []string, q *query) []string {
+	names = slices.DeleteFunc(names, func(name string) bool { return !m.isListed(name, q) })
+	slices.Sort(names)
+	names = slices.Compact(names)
+	return names[:min(len(names), q.Limit)]
+}
+
+// ask returns the answers of all nodes, by tenant and by node.
+func (m *Manager) ask(ctx context.Context, q *query,
+) (shares map[string]map[string]share, unanswered []shoal.Unanswered) {
+	ctx, cancel := context.WithTimeout(ctx, answerTimeout)
+	defer cancel()
+	request, _ := json.Marshal(q) // it has only numbers and strings
+	shares = make(map[string]map[string]share)
+	for _, a := range m.ledger.AskManagers(ctx, request) {
+		var list []share
+		if err := cmp.Or(a.Err, json.Unmarshal(a.Data, &list)); err != nil {
+			unanswered = append(unanswered, shoal.Unanswered{Node: a.Node, Reason: err.Error()})
+		}
+		for _, s := range list {
+			if shares[s.Name] == nil {
+				shares[s.Name] = make(map[string]share)
+			}
+			shares[s.Name][a.Node] = s
+		}
+	}
+	return shares, unanswered
+}
+
+// answer answers a query for this node.
+func (m *Manager) answer(ctx context.Context, request []byte) ([]byte, error) {
+	var q query
+	if err := json.Unmarshal(request, &q); err != nil {
+		return nil, err
+	}
+	names := []string{q.Name}
+	if q.Name == "" {
+		names = m.firstOf(m.presentNames(), &q)
+	}
+	list := make([]share, len(names))
+	for i, name := range names {
+		traffic, err := m.meter.read(ctx, name)
+		if err != nil {
+			return nil, err
+		}
+		list[i] = share{
+			Name: name, Usage: m.ledger.Usage(name), Traffic: traffic, Problem: m.obstacleOf(name),
+		}
+		if q.Sessions {
+			list[i].ClientIDs = m.ledger.Engine().SessionsOf(name, deleteBatch)
+		}
+	}
+	return json.Marshal(list)
+}
+
+// presentNames returns the tenants that have something on this node, or traffic that is not stored.
+func (m *Manager) presentNames() []string {
+	names := slices.DeleteFunc(m.ledger.Names(), func(name string) bool {
+		m.meter.collect(name)
+		return m.ledger.Usage(name) == tenancy.Usage{}
+	})
+	return append(names, m.meter.names()...)
+}
+
+// describe adds up the answers of the nodes, and the stored traffic of the others.
+func (m *Manager) describe(ctx context.Context, name string, byNode map[string]share,
+) (Tenant, error) {
+	r, _ := m.recordOf(name)
+	t := Tenant{Name: name, State: r.State, Limits: r.Limits}
+	m.mu.Lock()
+	t.Effective = effective(r.Limits, m.defaults)
+	m.mu.Unlock()
+	var traffic tenancy.Traffic
+	for _, s := range byNode {
+		t.Usage.include(&s.Usage)
+		t.Problem = cmp.Or(t.Problem, s.Problem)
+		traffic = traffic.Plus(s.Traffic)
+	}
+	o := shoal.TableListOptions{Prefix: trafficKey(name, "")}
+	err := eachRecord(ctx, m.meter.table, o, func(r shoal.Record) bool {
+		_, node := splitTrafficKey(r.Key)
+		if _, answered := byNode[node]; !answered {
+			traffic = traffic.Plus(decodeTraffic(r.Value))
+		}
+		return true
+	})
+	t.Traffic = Traffic(traffic)
+	return t, err
+}
+
+// include adds the usage on one node. Retained and delayed messages are on all of them.
+func (u *Usage) include(node *tenancy.Usage) {
+	u.Connections += node.Connections
+	u.Sessions += node.Sessions
+	u.Subscriptions += node.Subscriptions
+	u.QueuedBytes += node.QueuedBytes
+	u.RetainedMessages = max(u.RetainedMessages, node.RetainedMessages)
+	u.RetainedBytes = max(u.RetainedBytes, node.RetainedBytes)
+	u.DelayedMessages = max(u.DelayedMessages, node.DelayedMessages)
+	u.DelayedBytes = max(u.DelayedBytes, node.DelayedBytes)
+}

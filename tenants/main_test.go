@@ -1,0 +1,15 @@
+package tenants_test
+
+import (
+	"testing"
+
+	"github.com/shoalmq/shoal/internal/testkit/leaktest"
+	"github.com/shoalmq/shoal/internal/testkit/longtest"
+)
+
+func TestMain(m *testing.M) {
+	longtest.NotShort()
+	longtest.CollectLess()
+	longtest.OneCore()
+	leaktest.Main(m)
+}

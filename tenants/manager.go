@@ -1,0 +1,256 @@
+package tenants
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/shoalmq/shoal"
+	"github.com/shoalmq/shoal/internal/base/errs"
+	"github.com/shoalmq/shoal/internal/base/syncx"
+	"github.com/shoalmq/shoal/internal/broker/tenancy"
+	"github.com/shoalmq/shoal/internal/operate/inventory"
+	"github.com/shoalmq/shoal/packets"
+)
+
+// Config has the options of a [Manager].
+type Config struct {
+	// Defaults are the limits of a tenant where it has none of its own. Give all nodes the same.
+	Defaults Limits
+	// Delete deletes what the program has of a tenant, such as its users. It may be nil. One node
+	// calls it while the tenant is being deleted, and again until it returns nil. After a failure of
+	// that node, another one may call it once more.
+	Delete func(ctx context.Context, tenant string) error
+	Logger *slog.Logger // default: slog.Default
+}
+
+// Manager applies the limits and the states of the tenants on one node, and lets the program change
+// them for all nodes. Pass it to [shoal.WithHook], and call [Manager.Run]. Its methods may be called
+// concurrently.
+type Manager struct {
+	cfg Config
+
+	running  atomic.Bool
+	loaded   chan struct{} // closed when the ledger has the records, and the next fields are set
+	stopped  chan struct{} // closed when Run has returned
+	broker   *shoal.Broker
+	table    *shoal.Table
+	ledger   *tenancy.Ledger
+	meter    meter
+	deletion chan struct{} // a tenant is to be deleted
+
+	mu       sync.Mutex
+	defaults Limits
+	records  map[string]record // nil until they are loaded
+	// obstacles says, for each tenant that this node is deleting, why the last attempt has failed.
+	obstacles map[string]string
+}
+
+// New returns a Manager.
+func New(c Config) (*Manager, error) {
+	if err := c.Defaults.check(); err != nil {
+		return nil, fmt.Errorf("tenants: Config.Defaults: %w", err)
+	}
+	c.Logger = cmp.Or(c.Logger, slog.Default())
+	return &Manager{
+		cfg: c, defaults: c.Defaults, obstacles: make(map[string]string),
+		loaded: make(chan struct{}), stopped: make(chan struct{}), deletion: make(chan struct{}, 1),
+	}, nil
+}
+
+// Run follows the records of the tenants, stores their traffic and completes deletions, until ctx
+// ends or the broker stops. It may be called before the broker is started, and only once. The
+// limits stay as they are when it has returned.
+func (m *Manager) Run(ctx context.Context, b *shoal.Broker) error {
+	if m.running.Swap(true) {
+		return fmt.Errorf("tenants: Run can be called only once: %w", shoal.ErrStarted)
+	}
+	defer close(m.stopped)
+	if b.IsWitness() {
+		return nil // it has no clients
+	}
+	m.broker = b
+	m.table = b.Table(tableName)
+	m.ledger = inventory.Of(b).Tenancy()
+	m.meter.init(b.Table(trafficTableName), m)
+	var wg sync.WaitGroup
+	defer wg.Wait()
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	begin := sync.OnceFunc(func() {
+		m.ledger.SetManager(forBroker{m})
+		close(m.loaded)
+		wg.Go(func() { m.meter.run(ctx) })
+		wg.Go(func() { m.runDeletions(ctx) })
+	})
+	err := m.table.Watch(ctx, func(ctx context.Context, names []string) {
+		if m.follow(ctx, names) == nil { // reads fail only when the watch ends
+			begin()
+		}
+	})
+	if errors.Is(err, shoal.ErrClosed) || ctx.Err() != nil {
+		return nil
+	}
+	return err
+}
+
+// forBroker has the methods that only the broker calls.
+type forBroker struct{ m *Manager }
+
+func (f forBroker) Answer(ctx context.Context, request []byte) ([]byte, error) {
+	return f.m.answer(ctx, request)
+}
+
+func (f forBroker) Store(ctx context.Context) { f.m.meter.store(ctx) }
+
+// follow applies the records with these names, or all if names is nil.
+func (m *Manager) follow(ctx context.Context, names []string) error {
+	var changed []shoal.Record
+	for _, name := range names {
+		stored, err := m.table.Get(ctx, name)
+		if err != nil {
+			return err
+		}
+		changed = append(changed, stored)
+	}
+	if names == nil {
+		err := eachRecord(ctx, m.table, shoal.TableListOptions{}, func(r shoal.Record) bool {
+			changed = append(changed, r)
+			return true
+		})
+		if err != nil {
+			return err
+		}
+	}
+	for _, err := range m.apply(changed, names == nil) {
+		m.cfg.Logger.Error("the clients of a tenant are refused", "error", err)
+	}
+	return nil
+}
+
+// apply gives records to the ledger, and returns the errors of those that are damaged. If these are
+// all, the other tenants get the defaults.
+func (m *Manager) apply(changed []shoal.Record, all bool) (damaged []error) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	before := m.records
+	if all {
+		m.records = make(map[string]record, len(changed))
+		m.ledger.SetDefaults(forLedger(m.defaults))
+	}
+	for _, stored := range changed {
+		if stored.Version == 0 {
+			delete(m.records, stored.Key)
+			m.ledger.SetTerms(stored.Key, nil)
+			continue
+		}
+		r, err := decode(stored)
+		if err != nil {
+			damaged = append(damaged, err)
+		}
+		m.records[stored.Key] = r
+		m.ledger.SetTerms(stored.Key, termsOf(r, m.defaults))
+		if r.State == Deleting {
+			syncx.Notify(m.deletion)
+		}
+	}
+	if !all {
+		return damaged
+	}
+	for name := range before {
+		if _, stays := m.records[name]; !stays {
+			m.ledger.SetTerms(name, nil)
+		}
+	}
+	return damaged
+}
+
+func termsOf(r record, defaults Limits) *tenancy.Terms {
+	terms := &tenancy.Terms{
+		Limits: forLedger(effective(r.Limits, defaults)), Deleted: r.State.isGone(),
+	}
+	if r.State != Active {
+		terms.Refusal = &errs.Error{
+			ReasonCode: packets.NotAuthorized, Reason: "your tenant is suspended",
+		}
+	}
+	if terms.Deleted {
+		terms.Refusal.Reason = "your tenant was deleted"
+	}
+	return terms
+}
+
+// recordOf returns the record of a tenant, and whether it is stored.
+func (m *Manager) recordOf(name string) (r record, stored bool) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	r, stored = m.records[name]
+	if !stored {
+		r.State = Active
+	}
+	return r, stored
+}
+
+// SetDefaults replaces [Config].Defaults. It concerns only this node; call it on each.
+func (m *Manager) SetDefaults(defaults Limits) error {
+	if err := defaults.check(); err != nil {
+		return err
+	}
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.defaults = defaults
+	if m.records == nil {
+		return nil
+	}
+	m.ledger.SetDefaults(forLedger(defaults))
+	for name, r := range m.records {
+		m.ledger.SetTerms(name, termsOf(r, defaults))
+	}
+	return nil
+}
+
+// InterceptConnect implements [shoal.ConnectInterceptor]. It lets the client of a tenant wait until
+// the records are loaded, since the tenant may be suspended.
+func (m *Manager) InterceptConnect(ctx context.Context, e *shoal.ConnectEvent) error {
+	if e.Client.Tenant == "" {
+		return nil
+	}
+	return m.awaitLoaded(ctx)
+}
+
+var errNotRunning = &shoal.Error{
+	ReasonCode: packets.ServerUnavailable, Reason: "the tenants are not loaded",
+	Err: errors.New("call tenants.Manager.Run on each node that serves clients"),
+}
+
+// startTimeout is how long a call waits for Run, which may have been started at the same time.
+const startTimeout = 5 * time.Second
+
+func (m *Manager) awaitLoaded(ctx context.Context) error {
+	select {
+	case <-m.loaded:
+		return nil
+	default: // only now is a timer needed
+	}
+	timer := time.NewTimer(startTimeout)
+	defer timer.Stop()
+	for {
+		select {
+		case <-m.loaded:
+			return nil
+		case <-m.stopped:
+			return errNotRunning
+		case <-ctx.Done():
+			return ctx.Err()
+		case <-timer.C:
+			if !m.running.Load() {
+				return errNotRunning
+			}
+		}
+	}
+}
