@@ -73,31 +73,31 @@ func (l *ConnectionLimiter) Set(cfg *ConnectionLimits) {
 // Ticket is how a connection was counted.
 type Ticket struct {
 	listener *counter
-	rare     *rareTicket // nil unless the connection is refused, or there are such limits
+	extras   *ticketExtras // nil unless the connection is refused, or there are such limits
 }
 
-type rareTicket struct {
+type ticketExtras struct {
 	refused   *errs.Error // the limit that the connection exceeds; its CONNECT gets this error
 	address   netip.Prefix
 	principal string
 }
 
-func (x *Ticket) ensureRare() *rareTicket {
-	if x.rare == nil {
-		x.rare = new(rareTicket)
+func (x *Ticket) ensureExtras() *ticketExtras {
+	if x.extras == nil {
+		x.extras = new(ticketExtras)
 	}
-	return x.rare
+	return x.extras
 }
 
-func (x *Ticket) readRare() (r rareTicket) {
-	if x.rare != nil {
-		r = *x.rare
+func (x *Ticket) readExtras() (r ticketExtras) {
+	if x.extras != nil {
+		r = *x.extras
 	}
 	return r
 }
 
 // Refused returns the error for a connection that exceeds a limit, and otherwise nil.
-func (x *Ticket) Refused() *errs.Error { return x.readRare().refused }
+func (x *Ticket) Refused() *errs.Error { return x.readExtras().refused }
 
 // counter counts the connections of one kind.
 type counter struct {
@@ -227,11 +227,12 @@ func (l *ConnectionLimiter) Admit(c *Ticket, name string, remote net.Addr, now t
 		if ip.Is6() {
 			bits = 64
 		}
-		c.ensureRare().address, _ = ip.Prefix(bits) // cannot fail: there are as many bits
-		address = l.addresses.get(c.rare.address, now)
+		c.ensureExtras().address, _ = ip.Prefix(bits) // cannot fail: there are as many bits
+		address = l.addresses.get(c.extras.address, now)
 	}
 	refuse := func(code packets.ReasonCode, who string) bool {
-		c.rare = &rareTicket{refused: &errs.Error{ReasonCode: code, Reason: refusalText(code, who)}}
+		refused := &errs.Error{ReasonCode: code, Reason: refusalText(code, who)}
+		c.extras = &ticketExtras{refused: refused}
 		if l.rejecting >= maxRejecting {
 			return false
 		}
@@ -268,18 +269,18 @@ func refusalText(code packets.ReasonCode, who string) string {
 func (l *ConnectionLimiter) Leave(c *Ticket) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	rare := c.readRare()
-	if rare.refused != nil {
+	extras := c.readExtras()
+	if extras.refused != nil {
 		l.rejecting--
 		return
 	}
 	l.broker.open--
 	c.listener.open--
-	if rare.address.IsValid() {
-		l.addresses.done(rare.address)
+	if extras.address.IsValid() {
+		l.addresses.done(extras.address)
 	}
-	if rare.principal != "" {
-		l.principals.done(rare.principal)
+	if extras.principal != "" {
+		l.principals.done(extras.principal)
 	}
 }
 
@@ -289,7 +290,7 @@ func (l *ConnectionLimiter) Leave(c *Ticket) {
 func (l *ConnectionLimiter) Identify(c *Ticket, name string, own int, now time.Time) error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	before := c.readRare().principal
+	before := c.readExtras().principal
 	if l.cfg.Principal.isZero() || name == before {
 		return nil
 	}
@@ -303,7 +304,7 @@ func (l *ConnectionLimiter) Identify(c *Ticket, name string, own int, now time.T
 	if before != "" {
 		l.principals.done(before)
 	}
-	c.ensureRare().principal = name
+	c.ensureExtras().principal = name
 	return nil
 }
 

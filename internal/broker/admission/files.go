@@ -157,6 +157,6 @@ func FileLimitRemedy() string {
 func (l *ConnectionLimiter) RefuseSurplus(c *Ticket) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	c.ensureRare().refused = ErrNoFiles
+	c.ensureExtras().refused = ErrNoFiles
 	l.rejecting++
 }

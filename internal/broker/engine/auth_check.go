@@ -42,7 +42,7 @@ const (
 
 // mayPublish returns the answer of the Authorizer, from the cache if possible.
 func (c *Conn) mayPublish(batch *Batch, p *packets.Publish) refusal {
-	a := &c.ensureRare().authCache
+	a := &c.ensureExtras().authCache
 	if epoch := c.b.authzEpoch.Load(); a.decided == nil || a.epoch != epoch ||
 		batch.now.After(a.until) || len(a.decided) >= authCacheSize {
 		*a = authCache{

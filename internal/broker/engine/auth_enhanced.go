@@ -45,7 +45,7 @@ func (c *Conn) authenticateEnhanced(ctx context.Context, cr Credentials,
 	e := &enhanced{method: p.Properties.AuthenticationMethod.Value, credentials: cr}
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	c.ensureRare().enhanced = e
+	c.ensureExtras().enhanced = e
 	x, err := c.b.access.Begin(ctx, cr, e.method)
 	if err != nil {
 		return nil, errs.WithCode(errs.FromHook(err), packets.NotAuthorized)
@@ -154,7 +154,7 @@ func (e *enhanced) check(p *packets.Auth, want packets.ReasonCode) error {
 // handleAuth handles an AUTH after CONNACK, which begins or continues a re-authentication. Other
 // packets are handled as usual meanwhile, and the client keeps its old Principal until the end.
 func (c *Conn) handleAuth(batch *Batch, p *packets.Auth) *connEnd {
-	e := c.readRare().enhanced
+	e := c.readExtras().enhanced
 	if e == nil {
 		return c.protocolEnd(&packets.Error{
 			Code: packets.ProtocolError, Packet: packets.TypeAuth, Field: "Packet Type",
@@ -213,7 +213,7 @@ func (c *Conn) reauthenticate(e *enhanced, data []byte) error {
 // endReauthentication ends the exchange in progress, if there is one, because it has succeeded or
 // the connection ends.
 func (c *Conn) endReauthentication() {
-	if e := c.readRare().enhanced; e != nil && e.end != nil {
+	if e := c.readExtras().enhanced; e != nil && e.end != nil {
 		e.end()
 		e.exchange = nil
 		e.end = nil
@@ -238,7 +238,7 @@ func (c *Conn) reauthenticatedAs(p *Principal) error {
 	if err := c.limitPrincipal(p); err != nil {
 		return err
 	}
-	c.ensureRare().authCache = authCache{}
+	c.ensureExtras().authCache = authCache{}
 	c.setDeadline(c.nextDue()) // the new login may expire at another time
 	c.s.mu.Lock()
 	w := c.s.will

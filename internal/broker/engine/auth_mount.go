@@ -86,7 +86,7 @@ func (c *Conn) mountPublish(p *packets.Publish) {
 
 func (c *Conn) mountResponse(p *packets.Properties) {
 	if topic, ok := p.ResponseTopic.Get(); ok {
-		topic, _ = c.readRare().topics.ToBrokerAndBack(topic)
+		topic, _ = c.readExtras().topics.ToBrokerAndBack(topic)
 		p.ResponseTopic = packets.Some(c.mountTopic(topic))
 	}
 }

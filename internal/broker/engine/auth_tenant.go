@@ -45,7 +45,7 @@ func (c *Conn) qualifyClientID(ctx context.Context, own string) (string, error) 
 
 // takePlace asks whether the tenant of the client, if it has one, has room for it.
 func (c *Conn) takePlace(ctx context.Context) (err error) {
-	if tenant := c.readRare().tenant; tenant != "" {
+	if tenant := c.readExtras().tenant; tenant != "" {
 		c.place, err = c.b.tenants.Admit(ctx, tenant, c.clientID, (*tenantConn)(c))
 	}
 	return err

@@ -71,10 +71,10 @@ type Conn struct {
 	// since started.
 	lastRead, lastBytes time.Duration
 	since               uint64                     // logical time of the CONNECT, in a cluster
-	subscribing         rareList[pendingSubscribe] // SUBSCRIBEs of this batch without a SUBACK
+	subscribing         lazyList[pendingSubscribe] // SUBSCRIBEs of this batch without a SUBACK
 	sequence            publishSequence
-	rates               *admission.RateLimiters // from which rare.rate was set
-	rare                *rareFields             // nil until ensureRare is called
+	rates               *admission.RateLimiters // from which extras.rate was set
+	extras              *connExtras             // nil until ensureExtras is called
 
 	who     atomic.Pointer[identity] // principal and clientID for other goroutines
 	check   deliveryCheck
@@ -97,7 +97,7 @@ type Conn struct {
 	out     outbox.Buffer
 	wr      wire.Writer
 	acks    ackQueue                 // acknowledgements that are not sent yet, oldest first
-	pubRels rareList[*PendingPubRel] // PUBRELs that are not sent yet
+	pubRels lazyList[*PendingPubRel] // PUBRELs that are not sent yet
 	writes  recentWrite
 	qos0    *qos0Queue // nil while no message of QoS 0 waits; see conn_qos0.go
 	burst   int        // bytes by which the outbox may exceed QoS0Bytes; see hasRoomForQoS0
@@ -112,8 +112,8 @@ type Conn struct {
 	hasStopped bool
 }
 
-// rareFields are the fields of a connection's reader that most connections never set.
-type rareFields struct {
+// connExtras are the fields of a connection's reader that most connections never set.
+type connExtras struct {
 	topics       *core.Topics      // see Terms
 	tenant       string            // see creator
 	aliases      map[uint16]string // Topic Aliases that the client has set
@@ -126,36 +126,36 @@ type rareFields struct {
 	caughtUp     bool                 // this node has applied everything up to since; see catchUp
 }
 
-// ensureRare returns the rare fields for writing.
-func (c *Conn) ensureRare() *rareFields {
-	if c.rare == nil {
-		c.rare = new(rareFields)
+// ensureExtras returns the extras for writing.
+func (c *Conn) ensureExtras() *connExtras {
+	if c.extras == nil {
+		c.extras = new(connExtras)
 	}
-	return c.rare
+	return c.extras
 }
 
-// noRareFields is never changed.
-var noRareFields rareFields
+// noConnExtras is never changed.
+var noConnExtras connExtras
 
-// readRare returns the rare fields for reading.
-func (c *Conn) readRare() *rareFields {
-	if c.rare == nil {
-		return &noRareFields
+// readExtras returns the extras for reading.
+func (c *Conn) readExtras() *connExtras {
+	if c.extras == nil {
+		return &noConnExtras
 	}
-	return c.rare
+	return c.extras
 }
 
-// rareList is a slice that is usually empty, and then has a third of the size.
-type rareList[T any] struct{ items *[]T }
+// lazyList is a slice that is usually empty, and then has a third of the size.
+type lazyList[T any] struct{ items *[]T }
 
-func (l rareList[T]) all() []T {
+func (l lazyList[T]) all() []T {
 	if l.items == nil {
 		return nil
 	}
 	return *l.items
 }
 
-func (l *rareList[T]) add(item T) {
+func (l *lazyList[T]) add(item T) {
 	if l.items == nil {
 		l.items = new([]T)
 	}
@@ -163,13 +163,13 @@ func (l *rareList[T]) add(item T) {
 }
 
 // dropFirst removes n items, and keeps the memory for the next ones.
-func (l *rareList[T]) dropFirst(n int) {
+func (l *lazyList[T]) dropFirst(n int) {
 	if n > 0 {
 		*l.items = slices.Delete(*l.items, 0, n)
 	}
 }
 
-func (l *rareList[T]) release() { l.items = nil }
+func (l *lazyList[T]) release() { l.items = nil }
 
 // NewConn returns a connection that is not served yet.
 func NewConn(b *Broker, nc net.Conn, listener string) *Conn {
@@ -454,7 +454,7 @@ func (c *Conn) observeDisconnect(end *connEnd) {
 func (c *Conn) info() ClientInfo {
 	return ClientInfo{
 		ClientID: c.clientID, Principal: c.principal, Version: c.version, RemoteAddr: c.remote,
-		Listener: c.listener.Value(), Tenant: c.readRare().tenant,
+		Listener: c.listener.Value(), Tenant: c.readExtras().tenant,
 	}
 }
 

@@ -143,9 +143,9 @@ func (c *Conn) awaitStopped(ctx context.Context, limit time.Duration) bool {
 // readRemaining reads bytes that have already arrived on a connection that is being closed. It
 // ends the connection if there are no more.
 func (c *Conn) readRemaining(why *closeReason) *connEnd {
-	if why.drainInput && c.readRare().drainedBytes < drainInputBytes {
+	if why.drainInput && c.readExtras().drainedBytes < drainInputBytes {
 		n, err := c.rd.FillArrived(drainInputQuiet)
-		c.ensureRare().drainedBytes += n
+		c.ensureExtras().drainedBytes += n
 		switch {
 		case err != nil:
 			return &connEnd{code: packets.UnspecifiedError, err: err}

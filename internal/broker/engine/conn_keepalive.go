@@ -63,7 +63,7 @@ func (c *Conn) checkLoginExpiry() *connEnd {
 // expired.
 func (c *Conn) checkTimeouts() *connEnd {
 	now := time.Now()
-	if e := c.readRare().enhanced; e != nil && e.exchange != nil && !now.Before(e.due) {
+	if e := c.readExtras().enhanced; e != nil && e.exchange != nil && !now.Before(e.due) {
 		return &connEnd{
 			code: packets.NotAuthorized, err: os.ErrDeadlineExceeded, notify: true,
 			reason: "the re-authentication took too long",
@@ -97,7 +97,7 @@ func (c *Conn) nextDue() (due time.Time) {
 	if c.keepAlive > 0 {
 		due = c.aliveUntil()
 	}
-	e := c.readRare().enhanced
+	e := c.readExtras().enhanced
 	if e != nil && e.exchange != nil && (due.IsZero() || e.due.Before(due)) {
 		due = e.due
 	}

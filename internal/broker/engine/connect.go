@@ -108,7 +108,7 @@ func (c *Conn) refuse(err error) *connEnd {
 		// After a malformed packet, only an MQTT client gets an answer. The packet shows that it
 		// is one if it is a CONNECT of MQTT 5, or has one of two errors for which MQTT 3.1.1 has
 		// return codes, or if an enhanced authentication has begun.
-		known := c.readRare().enhanced != nil || perr.Packet == packets.TypeConnect &&
+		known := c.readExtras().enhanced != nil || perr.Packet == packets.TypeConnect &&
 			(c.version == packets.V5 ||
 				perr.Code == packets.UnsupportedProtocolVersion ||
 				perr.Code == packets.ClientIdentifierNotValid)
@@ -372,7 +372,7 @@ func (c *Conn) setProperties(ack *packets.ConnAck, p *packets.Connect, terms *Te
 		}
 		return o
 	}
-	if a := c.readRare().enhanced; a != nil { // [MQTT-4.12.0-5, -6]
+	if a := c.readExtras().enhanced; a != nil { // [MQTT-4.12.0-5, -6]
 		pr.AuthenticationMethod = packets.Some(a.method)
 		pr.AuthenticationData = a.final
 	}

@@ -315,15 +315,15 @@ func (c *Conn) setPrincipal(p *Principal) {
 	c.principal = p
 	switch {
 	case p.Tenant != "":
-		c.ensureRare().tenant = p.Tenant
+		c.ensureExtras().tenant = p.Tenant
 	case c.b.cfg.TenantOf != nil:
-		c.ensureRare().tenant = c.b.cfg.TenantOf(p.Name)
+		c.ensureExtras().tenant = c.b.cfg.TenantOf(p.Name)
 	}
 }
 
 // creator returns what a session records if the connection creates it.
 func (c *Conn) creator() fsm.Creator {
-	creator := fsm.Creator{Queue: queueLimitsOf(c.principal), Tenant: c.readRare().tenant}
+	creator := fsm.Creator{Queue: queueLimitsOf(c.principal), Tenant: c.readExtras().tenant}
 	if !c.b.cfg.AnyPrincipal && !c.principal.realm().AnySession {
 		creator.Known = true
 		creator.Name = c.principal.storedName()

@@ -19,7 +19,7 @@ func (c *Conn) applyTopics(terms *Terms) error {
 	if terms.Topics == nil {
 		return nil
 	}
-	c.ensureRare().topics = terms.Topics
+	c.ensureExtras().topics = terms.Topics
 	w := terms.Will
 	if w == nil || c.outsideMount(w.TopicName) {
 		return nil
@@ -37,14 +37,14 @@ func (c *Conn) applyTopics(terms *Terms) error {
 
 // brokerTopic returns the broker's name for a TopicName of the client.
 func (c *Conn) brokerTopic(name string) string {
-	name, _ = c.readRare().topics.ToBroker(name)
+	name, _ = c.readExtras().topics.ToBroker(name)
 	return c.mountTopic(name)
 }
 
 // brokerFilter returns the broker's filter for a TopicFilter of the client, and the Rewrite that
 // has changed it, or nil.
 func (c *Conn) brokerFilter(filter string) (string, *topics.Rewrite) {
-	return filterFor(filter, c.readRare().topics, c.mount)
+	return filterFor(filter, c.readExtras().topics, c.mount)
 }
 
 // filterFor is brokerFilter. Invalid filters stay unchanged, and are refused later.
@@ -83,7 +83,7 @@ func (c *Conn) subscribeAsAsked(ctx context.Context, p *packets.Subscription, id
 // beginGivenSubscriptions makes the subscriptions of Terms.Topics, and returns when all nodes know
 // them. They are a SUBSCRIBE without a Packet Identifier, which gets no SUBACK.
 func (c *Conn) beginGivenSubscriptions() {
-	t := c.readRare().topics
+	t := c.readExtras().topics
 	if t == nil || len(t.Subscriptions) == 0 {
 		return
 	}

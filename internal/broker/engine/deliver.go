@@ -391,8 +391,8 @@ func (s *Session) take(batch *Batch, sub *Subscription, e *core.Entry, filter st
 	r := &batch.routed
 	if s.phase.collects() {
 		if r.failoverIndex != 0 {
-			rare := s.ensureRare()
-			rare.Early = append(rare.Early, Collected{Entry: *e})
+			extras := s.ensureExtras()
+			extras.Early = append(extras.Early, Collected{Entry: *e})
 		} else {
 			s.collect(*e, filter, r.origin)
 		}

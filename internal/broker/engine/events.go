@@ -154,18 +154,18 @@ func (s *Session) entryEnded(e *core.Entry, why core.Why) {
 		s.traceAcknowledged(e)
 	}
 	if c := s.conn; len(s.b.hooks.Acknowledged) > 0 && c != nil && c.local == nil {
-		c.ensureRare().acknowledged = new(*e)
+		c.ensureExtras().acknowledged = new(*e)
 	}
 }
 
 // observeAcknowledged calls the observers if the last packet has completed a delivery. The caller
 // holds no lock.
 func (c *Conn) observeAcknowledged(batch *Batch) {
-	e := c.readRare().acknowledged
+	e := c.readExtras().acknowledged
 	if e == nil {
 		return
 	}
-	c.rare.acknowledged = nil
+	c.extras.acknowledged = nil
 	c.mayBlock()
 	m := MessageOf(e.Msg, batch.nano)
 	m.QoS, m.Retain = e.QoS, e.Retain

@@ -38,10 +38,10 @@ func (s *Session) watchStall(c *Conn, now int64) {
 	if s.stalled.Load() && s.queue.HasRoom(now) {
 		s.setStalled(false)
 	}
-	if w := s.readRare().stallWatch; s.queue.Blocked() && (w == nil || w.conn != c) {
+	if w := s.readExtras().stallWatch; s.queue.Blocked() && (w == nil || w.conn != c) {
 		w = &stallWatch{conn: c, step: firstRedelivery}
 		w.total, _ = s.queue.Acknowledgements(now)
-		s.ensureRare().stallWatch = w
+		s.ensureExtras().stallWatch = w
 		s.checkStallLater(w)
 	}
 }
@@ -65,9 +65,9 @@ func (s *Session) checkStall(w *stallWatch) (reserved []core.Entry) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.conn != w.conn || s.phase != PhaseOwned || !s.queue.Blocked() {
-		if s.readRare().stallWatch == w {
-			s.rare.stallWatch = nil
-			s.releaseRare()
+		if s.readExtras().stallWatch == w {
+			s.extras.stallWatch = nil
+			s.releaseExtras()
 		}
 		return nil
 	}

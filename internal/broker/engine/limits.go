@@ -169,8 +169,8 @@ type ClientLimits struct {
 // applyLimits sets the limits of the client. It treats invalid values as zero.
 func (c *Conn) applyLimits(l *ClientLimits) {
 	c.limits = c.b.limits.Load()
-	if c.rare != nil {
-		c.rare.ownRate = nil
+	if c.extras != nil {
+		c.extras.ownRate = nil
 	}
 	defer func() { c.takeRates(c.b.rateLimits.Load()) }()
 	if l == nil {
@@ -187,7 +187,7 @@ func (c *Conn) applyLimits(l *ClientLimits) {
 	override(&own.SessionExpiryMaximum, min(l.SessionExpiryMaximum, own.SessionExpiryMaximum))
 	c.limits = c.b.newActiveLimits(own)
 	if rate := l.Rate; !rate.IsZero() {
-		c.ensureRare().ownRate = &rate
+		c.ensureExtras().ownRate = &rate
 	}
 }
 

@@ -67,8 +67,9 @@ func (c *Conn) limitPrincipal(p *Principal) error {
 // that of its listener. r may be nil.
 func (c *Conn) takeRates(r *admission.RateLimiters) {
 	c.rates = r
-	if rate := r.Limiters(c.readRare().ownRate, c.listener.Value()); rate != nil || c.rare != nil {
-		c.ensureRare().rate = rate
+	rate := r.Limiters(c.readExtras().ownRate, c.listener.Value())
+	if rate != nil || c.extras != nil {
+		c.ensureExtras().rate = rate
 	}
 }
 
@@ -76,7 +77,7 @@ func (c *Conn) takeRates(r *admission.RateLimiters) {
 // limits say.
 func (c *Conn) applyRateLimits(batch *Batch, size int) refusal {
 	var wait time.Duration
-	for _, l := range c.rare.rate {
+	for _, l := range c.extras.rate {
 		mayWait := l.Limit().Action == admission.RateWait ||
 			(l.Limit().Action == admission.RateRefuse && c.version < packets.V5)
 		w, ok := l.Allow(size, mayWait, batch.now)

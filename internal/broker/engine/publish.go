@@ -51,7 +51,7 @@ func (c *Conn) acceptPublish(batch *Batch, p *packets.Publish, size int) *connEn
 	if b.hooks.Handlers != nil {
 		call, p.TopicName = b.findHandler(p.TopicName)
 	}
-	if c.mount != "" || c.readRare().topics != nil {
+	if c.mount != "" || c.readExtras().topics != nil {
 		c.mountPublish(p)
 	}
 
@@ -133,7 +133,7 @@ func (c *Conn) resolveAlias(p *packets.Publish) error {
 		return invalid("is greater than the server's Topic Alias Maximum", "MQTT-3.3.2-9")
 	}
 	if p.TopicName == "" {
-		name, ok := c.readRare().aliases[alias]
+		name, ok := c.readExtras().aliases[alias]
 		if !ok {
 			return &packets.Error{
 				Code: packets.ProtocolError, Packet: packets.TypePublish, Field: "Topic Alias",
@@ -144,12 +144,12 @@ func (c *Conn) resolveAlias(p *packets.Publish) error {
 		p.TopicName = name
 		return nil
 	}
-	rare := c.ensureRare()
-	if rare.aliases == nil {
-		rare.aliases = make(map[uint16]string)
+	extras := c.ensureExtras()
+	if extras.aliases == nil {
+		extras.aliases = make(map[uint16]string)
 	}
-	if rare.aliases[alias] != p.TopicName {
-		rare.aliases[alias] = strings.Clone(p.TopicName)
+	if extras.aliases[alias] != p.TopicName {
+		extras.aliases[alias] = strings.Clone(p.TopicName)
 	}
 	return nil
 }
@@ -182,7 +182,7 @@ func (c *Conn) permit(batch *Batch, p *packets.Publish, size int) refusal {
 	if rates := b.rateLimits.Load(); rates != c.rates {
 		c.takeRates(rates)
 	}
-	if c.readRare().rate != nil {
+	if c.readExtras().rate != nil {
 		if r := c.applyRateLimits(batch, size); r.refuses() {
 			return r
 		}

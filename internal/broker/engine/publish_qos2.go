@@ -86,14 +86,14 @@ func (c *Conn) reserves(p *packets.Publish) bool {
 // that, the node recognises a repetition. It returns false if this takes too long.
 func (c *Conn) catchUp(batch *Batch, p *packets.Publish) bool {
 	cl := c.b.cluster
-	if !p.Dup || cl == nil || c.readRare().caughtUp {
+	if !p.Dup || cl == nil || c.readExtras().caughtUp {
 		return true
 	}
 	batch.Flush()
 	ctx, cancel := context.WithTimeout(c.context(), membership.LeaseWait)
 	defer cancel()
-	c.ensureRare().caughtUp = cl.Replicator().Barrier(ctx) == nil
-	return c.rare.caughtUp
+	c.ensureExtras().caughtUp = cl.Replicator().Barrier(ctx) == nil
+	return c.extras.caughtUp
 }
 
 // finishRouted is called when all recipients have the message, or have refused it. It stores the

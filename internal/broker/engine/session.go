@@ -46,8 +46,8 @@ type Session struct {
 	began   view.BeginCause
 	expiry  uint32
 	queue   *core.Session
-	rare    *rareSessionFields // nil while none of them is set
-	conn    *Conn              // nil while the client is disconnected
+	extras  *sessionExtras // nil while none of them is set
+	conn    *Conn          // nil while the client is disconnected
 	// cleared is created when the session ends here, and closed when its subscriptions have been
 	// removed from the index.
 	cleared chan struct{}
@@ -88,9 +88,9 @@ type Session struct {
 	limits  *activeLimits // for the client that connected last
 }
 
-// rareSessionFields are needed only around a move or a failover, or for a slow member of groups.
+// sessionExtras are needed only around a move or a failover, or for a slow member of groups.
 // They are guarded by Session.mu.
-type rareSessionFields struct {
+type sessionExtras struct {
 	PhaseData
 	// duplicates are the IDs of messages that were dropped since the offer because the session
 	// already had them.
@@ -108,29 +108,29 @@ type rareSessionFields struct {
 	stallWatch *stallWatch // nil unless a member of groups has a backlog
 }
 
-// ensureRare returns the rare fields for writing.
-func (s *Session) ensureRare() *rareSessionFields {
-	if s.rare == nil {
-		s.rare = new(rareSessionFields)
+// ensureExtras returns the extras for writing.
+func (s *Session) ensureExtras() *sessionExtras {
+	if s.extras == nil {
+		s.extras = new(sessionExtras)
 	}
-	return s.rare
+	return s.extras
 }
 
-// noRareSessionFields is never changed.
-var noRareSessionFields rareSessionFields
+// noSessionExtras is never changed.
+var noSessionExtras sessionExtras
 
-// readRare returns the rare fields for reading.
-func (s *Session) readRare() *rareSessionFields {
-	if s.rare == nil {
-		return &noRareSessionFields
+// readExtras returns the extras for reading.
+func (s *Session) readExtras() *sessionExtras {
+	if s.extras == nil {
+		return &noSessionExtras
 	}
-	return s.rare
+	return s.extras
 }
 
-// releaseRare frees the rare fields if none of them is set.
-func (s *Session) releaseRare() {
-	if s.rare != nil && reflect.ValueOf(s.rare).Elem().IsZero() {
-		s.rare = nil
+// releaseExtras frees the extras if none of them is set.
+func (s *Session) releaseExtras() {
+	if s.extras != nil && reflect.ValueOf(s.extras).Elem().IsZero() {
+		s.extras = nil
 	}
 }
 

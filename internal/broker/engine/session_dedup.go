@@ -28,27 +28,27 @@ func (s *Session) markSeen(e *core.Entry) {
 	if e.Share != "" {
 		return
 	}
-	if s.readRare().seen == nil {
-		s.ensureRare().seen = make(map[MsgID]struct{})
-		s.ensureRare().seenUntil = s.b.Now().Add(RerouteTimeout).UnixNano()
+	if s.readExtras().seen == nil {
+		s.ensureExtras().seen = make(map[MsgID]struct{})
+		s.ensureExtras().seenUntil = s.b.Now().Add(RerouteTimeout).UnixNano()
 		time.AfterFunc(RerouteTimeout, s.expireSeen)
 	}
-	s.ensureRare().seen[e.Msg.ID] = struct{}{}
+	s.ensureExtras().seen[e.Msg.ID] = struct{}{}
 }
 
 // forgetSeen deletes the seen set and the watermarks if they have expired, and otherwise returns
 // how long it is still needed. The caller holds s.mu.
 func (s *Session) forgetSeen(now int64) time.Duration {
 	switch {
-	case s.readRare().seen == nil:
+	case s.readExtras().seen == nil:
 		return 0
-	case now <= s.readRare().seenUntil:
-		return time.Duration(s.readRare().seenUntil-now) + 1
+	case now <= s.readExtras().seenUntil:
+		return time.Duration(s.readExtras().seenUntil-now) + 1
 	}
-	s.rare.seen = nil
-	s.rare.seenUntil = 0
-	s.rare.watermarks = nil
-	s.releaseRare()
+	s.extras.seen = nil
+	s.extras.seenUntil = 0
+	s.extras.watermarks = nil
+	s.releaseExtras()
 	return 0
 }
 
@@ -79,18 +79,18 @@ func (s *Session) raiseWatermark(e *core.Entry) {
 	if e.Share != "" || e.Retain || m.Publisher == "" || isReserved(m.Publisher) {
 		return
 	}
-	if s.readRare().watermarks == nil {
-		s.ensureRare().watermarks = make(map[Stream]uint64)
+	if s.readExtras().watermarks == nil {
+		s.ensureExtras().watermarks = make(map[Stream]uint64)
 	}
 	k := Stream{m.ID.Origin, m.Publisher}
-	s.ensureRare().watermarks[k] = max(s.readRare().watermarks[k], m.ID.Number)
+	s.ensureExtras().watermarks[k] = max(s.readExtras().watermarks[k], m.ID.Number)
 }
 
 // isBelowWatermark reports whether the failed node had already handled a message that was on its
 // way to it. The caller holds s.mu.
 func (s *Session) isBelowWatermark(m *core.Message) bool {
 	return m.Publisher != "" &&
-		m.ID.Number <= s.readRare().watermarks[Stream{m.ID.Origin, m.Publisher}]
+		m.ID.Number <= s.readExtras().watermarks[Stream{m.ID.Origin, m.Publisher}]
 }
 
 // failedNodeMayHaveSent reports whether a node that failed may have sent the client a message of
@@ -107,7 +107,7 @@ func (s *Session) failedNodeMayHaveSent(e *core.Entry) bool {
 // wasSeen reports whether a restored session has already had a message, either from the failed
 // node or from the node that sent it there. The caller holds s.mu.
 func (s *Session) wasSeen(r *Routed, e *core.Entry) bool {
-	_, seen := s.readRare().seen[e.Msg.ID]
+	_, seen := s.readExtras().seen[e.Msg.ID]
 	if r.failoverIndex == 0 {
 		return seen && e.Share == ""
 	}
@@ -257,8 +257,8 @@ func (s *Session) collect(e core.Entry, filter string, o *core.Origin) {
 	if o != nil {
 		c.free = s.b.cluster.State().Delivered.FreeSince(e.Msg.Publisher, o)
 	}
-	rare := s.ensureRare()
-	rare.Collected = append(rare.Collected, c)
+	extras := s.ensureExtras()
+	extras.Collected = append(extras.Collected, c)
 }
 
 // recordDelivery is dedup.Registry.Take for the present phase of the session. The caller holds
@@ -269,7 +269,7 @@ func (s *Session) recordDelivery(m *core.Message, to dedup.Recipient, again bool
 		return delivered.Take(m.Publisher, m.Origin, to, again)
 	}
 	free := delivered.FreeSince(m.Publisher, m.Origin)
-	return !s.readRare().History.Has(m.Publisher, m.Origin, to.Filter, free) &&
+	return !s.readExtras().History.Has(m.Publisher, m.Origin, to.Filter, free) &&
 		delivered.TakeArriving(m.Publisher, m.Origin, to)
 }
 
@@ -280,8 +280,8 @@ const MaxDuplicates = 4096
 // holds s.mu.
 func (s *Session) recordDuplicate(id MsgID) {
 	if s.offered != nil && s.phase != PhaseFetching &&
-		len(s.readRare().duplicates) < MaxDuplicates {
-		rare := s.ensureRare()
-		rare.duplicates = append(rare.duplicates, id)
+		len(s.readExtras().duplicates) < MaxDuplicates {
+		extras := s.ensureExtras()
+		extras.duplicates = append(extras.duplicates, id)
 	}
 }

@@ -121,10 +121,10 @@ func (s *Session) isQuiescent() bool {
 // notifyIfQuiescent wakes the callers of AwaitQuiescent if the session is quiescent. The caller
 // holds s.mu.
 func (s *Session) notifyIfQuiescent() {
-	if s.readRare().quiescent != nil && s.isQuiescent() {
-		close(s.readRare().quiescent)
-		s.rare.quiescent = nil
-		s.releaseRare()
+	if s.readExtras().quiescent != nil && s.isQuiescent() {
+		close(s.readExtras().quiescent)
+		s.extras.quiescent = nil
+		s.releaseExtras()
 	}
 }
 
@@ -138,10 +138,10 @@ func (s *Session) AwaitQuiescent(ctx context.Context) error {
 		s.mu.Unlock()
 		return nil
 	}
-	if s.readRare().quiescent == nil {
-		s.ensureRare().quiescent = make(chan struct{})
+	if s.readExtras().quiescent == nil {
+		s.ensureExtras().quiescent = make(chan struct{})
 	}
-	quiescent := s.readRare().quiescent
+	quiescent := s.readExtras().quiescent
 	s.mu.Unlock()
 	select {
 	case <-quiescent:

@@ -55,7 +55,7 @@ func (cl *Cluster) RestoreSession(in *FailoverSession) *Session {
 	s.restoreBacklog(in)
 	s.queue.Skip(max(in.Stored.Top, in.Stored.Recorded))
 	b.cluster.State().TakeUnrecorded(in)
-	s.ensureRare().Rewrite = len(in.Unrecorded()) > 0 || in.Backlog.LastPaged > 0
+	s.ensureExtras().Rewrite = len(in.Unrecorded()) > 0 || in.Backlog.LastPaged > 0
 	for id := range in.Stored.Received {
 		s.queue.ResumeReceived(id)
 	}
@@ -110,7 +110,7 @@ func (s *Session) restoreBacklog(in *FailoverSession) {
 func (s *Session) FinishRestore() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	restoring := s.readRare().PhaseData
+	restoring := s.readExtras().PhaseData
 	if !s.enter(PhaseOwned) {
 		return
 	}
@@ -119,7 +119,7 @@ func (s *Session) FinishRestore() {
 	s.b.journal.Restored(s, restoring.Rewrite)
 	for i, list := range [][]Collected{restoring.Early, restoring.Collected} {
 		for _, e := range list {
-			_, seen := s.readRare().seen[e.Msg.ID] // it may be paged
+			_, seen := s.readExtras().seen[e.Msg.ID] // it may be paged
 			if !(seen && e.Share == "") && !s.hasQueued(&e.Entry) &&
 				(i > 0 || !s.isBelowWatermark(e.Msg)) {
 				s.queue.Push(e.Entry)
@@ -146,7 +146,7 @@ func (cl *Cluster) RestoreFromColdStart(in *FailoverSession) *Session {
 		s.pagingState().unstored = true // until Replaced
 	}
 	if changed { // the store needs this change
-		s.ensureRare().Rewrite = true
+		s.ensureExtras().Rewrite = true
 	}
 	return s
 }

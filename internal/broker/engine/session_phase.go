@@ -110,12 +110,12 @@ func (s *Session) enter(next Phase) bool {
 		return false
 	}
 	s.phase = next
-	if s.rare != nil {
-		s.rare.PhaseData = PhaseData{}
-		s.releaseRare()
+	if s.extras != nil {
+		s.extras.PhaseData = PhaseData{}
+		s.releaseExtras()
 	}
 	if next == PhaseTransferring {
-		s.ensureRare().Since = time.Now()
+		s.ensureExtras().Since = time.Now()
 	}
 	return true
 }
@@ -134,7 +134,7 @@ func (s *Session) serves(c *Conn) bool { return s.conn == c && s.isValid() }
 // fails, the new node cannot return what it got. The caller holds s.mu.
 func (s *Session) isMoving() bool {
 	return s.phase.arrives() ||
-		(s.phase == PhaseTransferring && s.b.cluster.MoveMayCommit(s.readRare().Since))
+		(s.phase == PhaseTransferring && s.b.cluster.MoveMayCommit(s.readExtras().Since))
 }
 
 // IsOutdated reports whether the cluster has evicted this node since it created or restored the

@@ -51,12 +51,12 @@ func TestDataEndsWithItsPhase(t *testing.T) {
 		for _, to := range allPhases() {
 			s := b.newSession("client")
 			s.phase = from
-			s.ensureRare().PhaseData = PhaseData{
+			s.ensureExtras().PhaseData = PhaseData{
 				Collected: make([]Collected, 1), Early: make([]Collected, 1), Rewrite: true,
 				History: new(dedup.History),
 			}
 			if s.enter(to) {
-				data := s.readRare().PhaseData
+				data := s.readExtras().PhaseData
 				require.Equal(t, PhaseData{Since: data.Since}, data, "%v to %v", from, to)
 			}
 		}

@@ -243,7 +243,7 @@ func (s *Session) nextSweep() *sweep {
 
 // isAboutToMove reports whether another node is fetching the session. The caller holds s.mu.
 func (s *Session) isAboutToMove() bool {
-	return s.isMoving() || s.readRare().quiescent != nil ||
+	return s.isMoving() || s.readExtras().quiescent != nil ||
 		s.offered != nil && s.conn == nil && s.b.cluster.MoveMayCommit(s.offered.at)
 }
 

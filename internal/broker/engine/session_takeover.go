@@ -80,7 +80,7 @@ func (s *Session) EncodeOffer() ([]byte, error) {
 		return nil, ErrSessionBusy
 	}
 	s.offered = &transferOffer{time.Now(), s.b.cluster.failedSequences.Now(), s.queue.Last()}
-	s.ensureRare().duplicates = nil
+	s.ensureExtras().duplicates = nil
 	b := codec.AppendUint(membership.NewAnswer(AnswerSession), uint64(s.expiry))
 	b = codec.AppendUint(b, uint64(s.subs.Len()))
 	for sub := range s.subs.All() {
@@ -143,7 +143,7 @@ func (s *Session) encodeTransfer(index, replicated uint64) ([]byte, error) {
 	}
 	// The next owner must see the IDs of all messages that it may have collected too.
 	paged := s.queue.Paged()
-	if len(s.readRare().duplicates) >= MaxDuplicates ||
+	if len(s.readExtras().duplicates) >= MaxDuplicates ||
 		paged != nil && (s.offered == nil || paged.Through > s.offered.last) {
 		return membership.NewAnswer(AnswerRetry), nil
 	}
@@ -167,8 +167,8 @@ func (s *Session) encodeTransfer(index, replicated uint64) ([]byte, error) {
 		b = codec.AppendUint(b, uint64(id))
 	}
 	b = s.b.cluster.State().Delivered.AppendHistory(b, s.clientID)
-	b = codec.AppendUint(b, uint64(len(s.readRare().duplicates)))
-	for _, id := range s.readRare().duplicates {
+	b = codec.AppendUint(b, uint64(len(s.readExtras().duplicates)))
+	for _, id := range s.readExtras().duplicates {
 		b = codec.AppendUint(codec.AppendUint(b, id.Origin), id.Number)
 	}
 	return b, nil
@@ -278,7 +278,7 @@ func (cl *Cluster) putArriving(s *Session) error {
 func (s *Session) MayHaveCollected() bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return len(s.readRare().Collected) > 0 || !s.phase.lives()
+	return len(s.readExtras().Collected) > 0 || !s.phase.lives()
 }
 
 // FinishFetch puts the messages from the session's owner node in front of those that were collected
@@ -314,9 +314,9 @@ func (cl *Cluster) FinishFetch(s *Session, whole *codec.Reader) error {
 	if cl.sharedWriter != nil {
 		s.fetchedStored(whole)
 	}
-	collected := s.readRare().Collected
+	collected := s.readExtras().Collected
 	s.enter(PhaseCommitting)
-	s.ensureRare().History = known
+	s.ensureExtras().History = known
 	for i := range collected {
 		c := &collected[i]
 		_, twice := seen[c.Msg.ID]

@@ -283,7 +283,7 @@ func (cl *Cluster) RewriteSessions(ctx context.Context, shard string) (count int
 		s.mu.Lock()
 		switch {
 		case s.phase == PhaseRestoring:
-			s.ensureRare().Rewrite = true // it is written when the failover ends
+			s.ensureExtras().Rewrite = true // it is written when the failover ends
 			count++
 		case s.durable && (s.phase == PhaseOwned || s.phase == PhaseTransferring), s.isEnding():
 			s.WriteWhole(s.queue.Last())

@@ -42,7 +42,7 @@ func (c *Conn) traceIn(h packets.FixedHeader, body []byte) {
 }
 
 func (c *Conn) tracePacket(h packets.FixedHeader, body []byte) {
-	c.b.tracer.PacketIn(c.traced(), c.readRare().aliases, h, body)
+	c.b.tracer.PacketIn(c.traced(), c.readExtras().aliases, h, body)
 }
 
 // sending counts and traces the packets that are about to be written. The caller holds c.mu.
