@@ -118,8 +118,8 @@ var scenario = [2][]func(a *actor){{
 }}
 
 func TestEachTenantSeesWhatItSeesAlone(t *testing.T) {
-	play := func(names ...string) (seen [][]string) {
-		inCluster(t, setup{}, func(t *testing.T, w *world) {
+	play := func(s setup, names ...string) (seen [][]string) {
+		inCluster(t, s, func(t *testing.T, w *world) {
 			var actors []*actor
 			for _, name := range names {
 				actors = append(actors, &actor{w: w, tenant: name, clients: make(map[string]*mqtttest.Client)})
@@ -141,7 +141,7 @@ func TestEachTenantSeesWhatItSeesAlone(t *testing.T) {
 		})
 		return seen
 	}
-	alone := play("acme")[0]
+	alone := play(setup{}, "acme")[0]
 	require.Subset(t, alone, []string{
 		"[worker-1 worker-2] have got [jobs=1 jobs=2]",
 		"the program has got answer to ask, <nil>",
@@ -150,9 +150,35 @@ func TestEachTenantSeesWhatItSeesAlone(t *testing.T) {
 		"[away] have got [commands/1=reboot]",
 		"[device] have got [device/will=gone state/a=on]",
 	})
-	for i, seen := range play("acme", "acme-2", "") {
-		require.Equal(t, alone, seen, "tenant %d", i)
+	for _, s := range []setup{{}, {sharedStore: true}} {
+		for i, seen := range play(s, "acme", "acme-2", "") {
+			require.Equal(t, alone, seen, "tenant %d with %+v", i, s)
+		}
 	}
+}
+
+func TestClientsOfMQTT3AndTopicAliases(t *testing.T) {
+	everywhere(t, setup{config: tenants.Config{Defaults: tenants.Limits{Connections: 3}}}, func(t *testing.T, w *world) {
+		connect := func(node int, v packets.Version, tenant, id string) *mqtttest.Client {
+			c := mqtttest.New(t, w.dial(node), v)
+			c.TryConnect(&packets.Connect{ClientID: id, CleanStart: true, UserName: packets.Some("ann"), Password: []byte(tenant)})
+			return c
+		}
+		for _, tenant := range []string{"a", "b"} {
+			old, nameless := connect(0, packets.V31, tenant, strings.Repeat("x", 23)), connect(1, packets.V311, tenant, "")
+			old.Subscribe(2, "#")
+			nameless.Subscribe(0, "+/+")
+			pub := w.connect(2, tenant, "pub")
+			require.Equal(t, packets.ServerUnavailable, connect(0, packets.V311, tenant, "").Ack.ReasonCode)
+			for _, topic := range []string{"/t", ""} {
+				pub.PublishWith(&packets.Publish{
+					TopicName: topic, Payload: []byte(tenant), QoS: 1, Properties: packets.Properties{TopicAlias: packets.Some(uint16(1))},
+				})
+				old.ExpectPublish("/t", tenant)
+				nameless.ExpectPublish("/t", tenant)
+			}
+		}
+	})
 }
 
 func TestNoNameReachesIntoAnotherTenant(t *testing.T) {

@@ -222,11 +222,11 @@ func TestDelete(t *testing.T) {
 }
 
 func TestDeletionSurvivesARestartMidway(t *testing.T) {
-	for _, after := range []time.Duration{20 * time.Millisecond, 300 * time.Millisecond, 5 * time.Second} {
+	for i, after := range []time.Duration{0, 20 * time.Millisecond, 300 * time.Millisecond, 5 * time.Second} {
 		t.Run(after.String(), func(t *testing.T) {
 			var down atomic.Bool
 			down.Store(true)
-			s := setup{cluster: []clustertest.Option{clustertest.WithDisk()}}
+			s := setup{cluster: []clustertest.Option{clustertest.WithDisk()}, sharedStore: i == 0}
 			s.config.Delete = func(context.Context, string) error {
 				if down.Load() {
 					return errors.New("the database is down")

@@ -35,6 +35,8 @@ type setup struct {
 	auth    shoal.Authenticator
 	options []shoal.Option
 	cluster []clustertest.Option
+	// sharedStore gives the nodes a common store, as with Redis.
+	sharedStore bool
 }
 
 // application returns a node's program, with a Manager and delayed messages.
@@ -68,6 +70,7 @@ type world struct {
 	t        testing.TB
 	cluster  *clustertest.Cluster // nil for a single broker
 	single   *shoal.Broker
+	address  string // of the single broker; "" to connect without the network
 	managers [3]*tenants.Manager
 }
 
@@ -75,6 +78,9 @@ func inCluster(t *testing.T, s setup, fn func(t *testing.T, w *world)) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
 		w := &world{t: t}
+		if s.sharedStore {
+			s.cluster = append(s.cluster, clustertest.WithSharedStorage(clustertest.NewSharedStorage()))
+		}
 		w.cluster = clustertest.New(t, 3, append(s.cluster,
 			clustertest.WithApplication(func(i int) (app clustertest.Application) {
 				app, w.managers[i] = s.application(t)
@@ -128,6 +134,11 @@ func (w *world) broker(node int) *shoal.Broker {
 func (w *world) dial(node int) net.Conn {
 	if w.cluster != nil {
 		return w.cluster.Dial(w.t, node)
+	}
+	if w.address != "" {
+		conn, err := net.Dial("tcp", w.address)
+		require.NoError(w.t, err)
+		return conn
 	}
 	conn, err := w.single.Dial(w.t.Context())
 	require.NoError(w.t, err)
