@@ -28,6 +28,7 @@ type deployment struct {
 	ports     []int    // that are left
 	addrs     []string // for clients, one for each broker or node
 	processes []*process
+	startTime time.Duration // see timeStart
 
 	brokerCore, generatorCore string // empty: any
 }
@@ -57,6 +58,9 @@ func local(port string) string { return "127.0.0.1:" + port }
 func (d *deployment) start(ctx context.Context, program string, cell Cell) error {
 	switch cell.Broker {
 	case shoal, earlier:
+		if cell.Start != 0 {
+			return d.timeStart(ctx, program, cell)
+		}
 		return d.startShoal(ctx, program, cell)
 	case rmqtt:
 		return d.startRMQTT(ctx, program, cell)
@@ -84,13 +88,26 @@ func (d *deployment) startRedis(ctx context.Context, program string) error {
 }
 
 func (d *deployment) startShoal(ctx context.Context, program string, cell Cell) error {
+	infos, err := d.runShoal(program, cell)
+	if err != nil {
+		return err
+	}
+	for _, info := range infos {
+		if err := d.await(ctx, func() bool { return isReady(ctx, info) }); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// runShoal starts the processes, and returns the addresses of their HTTP APIs.
+func (d *deployment) runShoal(program string, cell Cell) (infos []string, err error) {
 	// The default reserve would not leave 19,500 of 20,000 file descriptors to clients.
 	env := []string{"SHOAL_LIMITS_FILE_RESERVE=200"}
 	if d.cert != "" {
 		env = append(env, "SHOAL_MQTT_TLS_SERVER_CERT="+d.cert, "SHOAL_MQTT_TLS_SERVER_KEY="+d.key)
 	}
 	var first string
-	var infos []string
 	for i := range max(1, cell.Nodes) {
 		name := "n" + strconv.Itoa(i+1)
 		tcp, ws, info := local(d.port()), local(d.port()), local(d.port())
@@ -116,16 +133,11 @@ func (d *deployment) startShoal(ctx context.Context, program string, cell Cell) 
 			addr = ws
 		}
 		if err := d.run(program, addr, env, args); err != nil {
-			return err
+			return nil, err
 		}
 		infos = append(infos, info)
 	}
-	for _, info := range infos {
-		if err := d.await(ctx, func() bool { return isReady(ctx, info) }); err != nil {
-			return err
-		}
-	}
-	return nil
+	return infos, nil
 }
 
 func isReady(ctx context.Context, info string) bool {
@@ -183,7 +195,7 @@ func (d *deployment) await(ctx context.Context, ready func() bool) error {
 		select {
 		case <-ctx.Done():
 			return fmt.Errorf("the broker is not ready: %w", ctx.Err())
-		case <-time.After(10 * time.Millisecond):
+		case <-time.After(2 * time.Millisecond):
 		}
 	}
 	return nil

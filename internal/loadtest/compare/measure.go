@@ -109,6 +109,7 @@ func (d *deployment) generate(ctx context.Context, program string, cell Cell,
 	if err != nil {
 		return nil, err
 	}
+	report = map[string]any{firstConnAck.Key: d.startTime.Seconds() * 1e3}
 	return report, json.Unmarshal(text, &report)
 }
 

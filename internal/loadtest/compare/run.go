@@ -179,7 +179,7 @@ func isSteady(row Row, results map[string]*Result) bool {
 	for _, result := range results {
 		for _, f := range row.Figures {
 			runs := result.runs(f)
-			if f != latency && len(runs) > 0 && summarise(runs).spread > steadySpread {
+			if !f.isLatency() && len(runs) > 0 && summarise(runs).spread > steadySpread {
 				return false
 			}
 		}

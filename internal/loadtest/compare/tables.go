@@ -48,7 +48,8 @@ type Cell struct {
 	// Across puts the publishers on one node and the subscribers on another. Otherwise the clients
 	// are spread over all nodes.
 	Across bool
-	Redis  bool // the nodes share one
+	Redis  bool  // the nodes share one
+	Start  Start // 0 unless it is timed
 }
 
 // A Figure is a value in the report of mqttload.
@@ -72,20 +73,25 @@ const (
 )
 
 var (
-	perMessage    = Figure{Key: "broker_cpu_us_per_msg", Title: "CPU per message", Unit: "µs"}
-	perConnection = Figure{Key: "broker_cpu_us_per_conn", Title: "CPU per connection", Unit: "µs"}
-	perFilter     = Figure{Key: "broker_cpu_us_per_sub", Title: "CPU per filter", Unit: "µs"}
-	perSession    = Figure{Key: "broker_cpu_us_per_session", Title: "CPU per session", Unit: "µs"}
-	perStore      = Figure{Key: "broker_cpu_us_per_store", Title: "CPU to store one", Unit: "µs"}
-	latency       = Figure{Key: "p99_us", Title: "p99 latency", Unit: "µs"}
-	handshakes    = Figure{Key: "conn/s", Title: "handshakes per second", More: true}
-	idleBytes     = Figure{Key: "broker_bytes_per_conn", Title: "memory of each", Unit: "B"}
-	filterBytes   = Figure{Key: "broker_bytes_per_sub", Title: "memory of each", Unit: "B"}
-	retainedBytes = Figure{Key: "broker_bytes_per_retained", Title: "memory of each", Unit: "B"}
-	sessionBytes  = Figure{
+	perMessage       = Figure{Key: "broker_cpu_us_per_msg", Title: "CPU per message", Unit: "µs"}
+	perConnection    = Figure{Key: "broker_cpu_us_per_conn", Title: "CPU per connection", Unit: "µs"}
+	perFilter        = Figure{Key: "broker_cpu_us_per_sub", Title: "CPU per filter", Unit: "µs"}
+	perSession       = Figure{Key: "broker_cpu_us_per_session", Title: "CPU per session", Unit: "µs"}
+	perStore         = Figure{Key: "broker_cpu_us_per_store", Title: "CPU to store one", Unit: "µs"}
+	latency          = Figure{Key: "p99_us", Title: "p99 latency", Unit: "µs"}
+	handshakes       = Figure{Key: "conn/s", Title: "handshakes per second", More: true}
+	idleBytes        = Figure{Key: "broker_bytes_per_conn", Title: "memory of each", Unit: "B"}
+	filterBytes      = Figure{Key: "broker_bytes_per_sub", Title: "memory of each", Unit: "B"}
+	retainedBytes    = Figure{Key: "broker_bytes_per_retained", Title: "memory of each", Unit: "B"}
+	peakGrowth       = Figure{Key: "broker_rss_peak_growth_mb", Title: "peak of memory", Unit: "MiB"}
+	firstConnAck     = Figure{Key: "first_connack_ms", Title: "until the first CONNACK", Unit: "ms"}
+	bystanderLatency = Figure{Key: "bystander_p99_us", Title: "p99 latency of others", Unit: "µs"}
+	sessionBytes     = Figure{
 		Key: "broker_bytes_per_session", Title: "memory of each, on each node", Unit: "B",
 	}
 )
+
+func (f Figure) isLatency() bool { return f == latency || f == bystanderLatency }
 
 // busiest returns the share of a figure of CPU time that the busiest node has.
 func busiest(f Figure) Figure {
@@ -98,12 +104,29 @@ const (
 	oneAtATime = "pairs --n 100 --window 1 --batch 1" + timed
 	batched    = "pairs --n 100" + timed
 	steady     = "pairs --n 50 --rate 5000" + timed
+	pictures   = "pairs --n 50 --size 16384 --window 8 --batch 1" + timed
 	connecting = "conn --n 19500"
 	hold       = " --hold 2s"
 )
 
 // Comparison returns the tables of `make compare`.
-func Comparison() []Table { return []Table{brokersTable(), persistentTable(), clusterTable()} }
+func Comparison() []Table { return append(loadTables(), startTable()) }
+
+func loadTables() []Table { return []Table{brokersTable(), persistentTable(), clusterTable()} }
+
+func startTable() Table {
+	t := Table{Name: "start", Columns: []string{earlier, shoal}, Ratios: []string{earlier}}
+	add := func(id, title string, nodes int, start Start) {
+		cell := Cell{Args: "conn --n 1 --hold 0", Nodes: nodes, Start: start}
+		t.Rows = append(t.Rows, Row{
+			ID: id, Title: title, Figures: []Figure{firstConnAck}, Cells: cells(cell, t.Columns...),
+		})
+	}
+	add("start", "a new single broker", 0, NewStart)
+	add("node-start", "a new cluster of one node", 1, NewStart)
+	add("node-restart", "the same after it was killed", 1, Restart)
+	return t
+}
 
 func brokersTable() Table {
 	t := Table{
@@ -130,6 +153,12 @@ func brokersTable() Table {
 	add("steady", "5,000 messages/s", "tcp", steady, perMessage, latency)
 	add("batched", "100 pairs, batched", "tcp", batched, perMessage)
 	add("large", "100 pairs, batched, 1 kB", "tcp", batched+" --size 1024", perMessage)
+	add("16k", "50 pairs, 16 kB, 8 in flight", "tcp", pictures, perMessage)
+	add("256k", "20 pairs, 256 kB, 2 in flight", "tcp",
+		"pairs --n 20 --size 262144 --window 2 --batch 1"+timed, perMessage)
+	add("8m", "8 MB to 200 subscribers", "tcp",
+		"fanout --subscribers 200 --size 8388608 --messages 1 --qos 1 --probe=false --bystander "+
+			"--drain 1m", perMessage, peakGrowth, bystanderLatency)
 	add("fanin", "500 publishers to one subscriber", "tcp",
 		"fanin --publishers 500 --e2e-window 16"+timed, perMessage)
 	add("filters", "100,000 filters", "tcp",
@@ -166,6 +195,10 @@ func persistentTable() Table {
 			ID: "persistent", Title: "one broker on disk", Base: "batched",
 			Figures: []Figure{perMessage}, Cells: cells(Cell{Args: args}, earlier, shoal),
 		}, {
+			ID: "persistent-16k", Title: "the same with 16 kB", Base: "16k",
+			Figures: []Figure{perMessage},
+			Cells:   cells(Cell{Args: pictures + " --persistent"}, earlier, shoal),
+		}, {
 			ID: "cluster-persistent", Title: "three nodes, replicated log", Base: "cluster-batched",
 			Figures: []Figure{perMessage, busiest(perMessage)}, Cells: cells(log, earlier, shoal),
 		}, {
@@ -186,6 +219,10 @@ func clusterTable() Table {
 		Base: "batched", Figures: []Figure{perMessage},
 		Cells: cells(Cell{Args: batched, Nodes: 3, Across: true}, all...),
 	}, {
+		ID: "cluster-16k", Title: "50 pairs from one node to another, 16 kB", Base: "16k",
+		Figures: []Figure{perMessage},
+		Cells:   cells(Cell{Args: pictures, Nodes: 3, Across: true}, all...),
+	}, {
 		ID: "cluster-connect", Title: "19,500 new connections", Base: "idle",
 		Figures: []Figure{perConnection, busiest(perConnection)},
 		Cells:   cells(Cell{Args: connecting + " --hold 0", Nodes: 3}, all...),
@@ -197,18 +234,17 @@ func clusterTable() Table {
 	}}}
 }
 
-// Regression returns the table of `make regression`: the scenarios of Comparison, for Shoal and an
+// Regression returns the table of `make regression`: the loads of Comparison, for Shoal and an
 // earlier build together. It leaves out the latency, which they would cause each other.
 func Regression() []Table {
 	t := Table{Name: "regression", Columns: []string{earlier, shoal}, Relative: true}
-	for _, table := range Comparison() {
+	for _, table := range loadTables() {
 		for _, row := range table.Rows {
 			row.Together = true
 			row.Base = ""
 			row.Cells = slices.DeleteFunc(row.Cells,
 				func(c Cell) bool { return !slices.Contains(t.Columns, c.Column) })
-			row.Figures = slices.DeleteFunc(row.Figures,
-				func(f Figure) bool { return f == latency })
+			row.Figures = slices.DeleteFunc(row.Figures, Figure.isLatency)
 			t.Rows = append(t.Rows, row)
 		}
 	}

@@ -34,7 +34,8 @@ type client struct {
 	conn       evloop.Conn
 	r          *runner
 	role       role
-	tunnel     *tunnel // nil for plain TCP
+	tunnel     *tunnel      // nil for plain TCP
+	large      *largePacket // nil unless one is arriving
 	id         string
 	addr       netip.AddrPort
 	src        netip.Addr
@@ -108,13 +109,20 @@ func (c *client) Data(_ *evloop.Conn, b []byte) (used int) {
 
 // receive handles the complete packets in b, and returns their size.
 func (c *client) receive(b []byte) (used int) {
-	for c.conn.Open() {
+	if c.large != nil {
+		used = c.continueLarge(b)
+	}
+	for c.conn.Open() && c.large == nil {
 		header, body, n, err := wire.Next(b[used:])
 		if err != nil {
 			c.fail(err)
 			return used
 		}
 		if n == 0 {
+			c.large = beginLarge(b[used:])
+			if c.large != nil {
+				used = len(b)
+			}
 			break
 		}
 		used += n

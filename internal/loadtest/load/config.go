@@ -55,12 +55,13 @@ type Config struct {
 	Procs       int           // processes to spread idle connections over; 0: as many as needed
 	FirstSource int           // number of the first loopback source address
 
-	Probe   bool
-	Warmup  time.Duration
-	Settle  time.Duration
-	Drain   time.Duration // silence after which missing messages are lost
-	Linger  time.Duration // wait for duplicates after the last message
-	Timeout time.Duration // of the whole run
+	Bystander bool // another pair exchanges small messages meanwhile
+	Probe     bool
+	Warmup    time.Duration
+	Settle    time.Duration
+	Drain     time.Duration // silence after which missing messages are lost
+	Linger    time.Duration // wait for duplicates after the last message
+	Timeout   time.Duration // of the whole run
 
 	PIDs []int // broker processes to sample
 }

@@ -353,3 +353,12 @@ func TestSource(t *testing.T) {
 		t.Error("an IPv4 source for an IPv6 target")
 	}
 }
+
+func TestLargeMessagesBesideABystander(t *testing.T) {
+	cfg := startBroker(t, "tcp")
+	cfg.QoS, cfg.Size, cfg.Publishers, cfg.Messages = 1, 2*largeFrom, 1, 3
+	cfg.Bystander, cfg.Probe = true, false
+	rep := passes(t, FanOut, cfg)
+	require.EqualValues(t, 15, value(t, rep, "delivered"))
+	require.NotNil(t, value(t, rep, "bystander_p99_us"))
+}

@@ -134,6 +134,7 @@ func (r *Report) broker(u *usage, n uint64, unit string) {
 		r.add("busiest_cpu_us_per_"+unit, perUnit(u.busiest, n), "of that, in the busiest process")
 		r.add("broker_rss_mb", mb(u.stopRSS), "broker RSS at the end, MiB")
 		r.add("broker_rss_peak_mb", mb(u.peak), "broker RSS peak, MiB")
+		r.add("broker_rss_peak_growth_mb", mb(u.peak-u.startRSS), "of that, above the start")
 	}
 	r.add("gen_cpu_us_per_"+unit, perUnit(u.self, n), "generator CPU µs per "+unit)
 	r.noise(u)

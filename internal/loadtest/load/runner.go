@@ -66,6 +66,7 @@ type runner struct {
 	unordered  bool
 	reached    int // publisher-subscriber pairs that have seen a message
 	scratch    []byte
+	largeBuf   []byte // see continueLarge
 	acks       []byte
 	topicBuf   []byte
 	filterBuf  []string

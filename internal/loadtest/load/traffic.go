@@ -4,6 +4,7 @@ package load
 
 import (
 	"context"
+	"errors"
 	"fmt"
 )
 
@@ -86,9 +87,14 @@ func traffic(ctx context.Context, cfg Config, fan int, build func(r *runner)) (*
 				return err
 			}
 		}
+		stopBystander := func(*Report) error { return nil }
+		if cfg.Bystander {
+			stopBystander = startBystander(ctx, cfg)
+		}
 		r.usage.start()
 		err := r.publish(cfg.Messages, cfg.Duration)
 		r.usage.stop()
+		err = errors.Join(err, stopBystander(rep))
 		if err == nil {
 			r.linger()
 		}

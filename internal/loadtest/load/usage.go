@@ -87,6 +87,7 @@ func (u *usage) start() {
 	u.startEach = make([]time.Duration, len(u.pids))
 	for i, pid := range u.pids {
 		u.startEach[i], _ = procstat.CPU(pid)
+		_ = procstat.ResetPeak(pid) // otherwise the peak may be an earlier, higher one
 	}
 	u.startAll = procstat.Processes()
 	u.startSteal, _ = procstat.Steal()
@@ -101,7 +102,10 @@ func (u *usage) stop() {
 	u.sample()
 	self, _ := procstat.CPU(os.Getpid())
 	u.busiest = 0
+	var peaks int64
 	for i, pid := range u.pids {
+		_, peak, _ := procstat.RSS(pid)
+		peaks += peak
 		cpu, _ := procstat.CPU(pid) // 0 if the process has gone
 		u.busiest = max(u.busiest, cpu-u.startEach[i])
 	}
@@ -117,7 +121,7 @@ func (u *usage) stop() {
 	}
 	u.mu.Lock()
 	defer u.mu.Unlock()
-	u.stopCPU, u.stopRSS = u.cpu, u.rss
+	u.stopCPU, u.stopRSS, u.peak = u.cpu, u.rss, max(u.peak, peaks)
 	u.self = self - u.startSelf
 	percent := 100 / (time.Since(u.startTime).Seconds() * float64(runtime.NumCPU()))
 	u.other = percent * others.Seconds()

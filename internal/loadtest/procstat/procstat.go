@@ -85,6 +85,11 @@ func RSS(pid int) (now, peak int64, err error) {
 	return f["VmRSS"], f["VmHWM"], nil
 }
 
+// ResetPeak makes the present resident set of a process its peak.
+func ResetPeak(pid int) error {
+	return os.WriteFile(fmt.Sprintf("/proc/%d/clear_refs", pid), []byte("5"), 0)
+}
+
 // Steal returns the time that the machine's processors wanted but the hypervisor
 // gave to others.
 func Steal() (time.Duration, error) {
