@@ -49,8 +49,11 @@ func (d *deployment) port() string {
 			return port
 		}
 	}
-	return "none" // the broker reports that
+	return noPort
 }
+
+// noPort is the port if none is left. The broker reports that.
+const noPort = "none"
 
 func local(port string) string { return "127.0.0.1:" + port }
 

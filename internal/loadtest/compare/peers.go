@@ -6,9 +6,11 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"net"
 	"os"
 	"path/filepath"
 	"strings"
+	"syscall"
 )
 
 // The other brokers run with their defaults, except where these would drop messages, delay small
@@ -27,6 +29,9 @@ func (d *deployment) startPeer(ctx context.Context, program string, cell Cell) (
 		args = []string{"-c", "mosquitto.conf"}
 		err = d.write(args[1], d.mosquittoConfig(port, cell.Transport))
 	case flashMQ:
+		for port != noPort && hasClosedConnections(ctx, port) {
+			port = d.port()
+		}
 		args = []string{"--config-file", filepath.Join(d.dir, "flashmq.conf")}
 		err = d.write("flashmq.conf", d.flashMQConfig(port, cell.Transport))
 	}
@@ -37,6 +42,18 @@ func (d *deployment) startPeer(ctx context.Context, program string, cell Cell) (
 		return err
 	}
 	return d.awaitPort(ctx, port)
+}
+
+// hasClosedConnections reports whether a port can be bound only with SO_REUSEADDR, which FlashMQ
+// does not set. That is so for a minute after a run.
+func hasClosedConnections(ctx context.Context, port string) bool {
+	strict := net.ListenConfig{Control: func(_, _ string, c syscall.RawConn) error {
+		return c.Control(func(fd uintptr) {
+			_ = syscall.SetsockoptInt(int(fd), syscall.SOL_SOCKET, syscall.SO_REUSEADDR, 0)
+		})
+	}}
+	l, err := strict.Listen(ctx, "tcp", local(port))
+	return err != nil || l.Close() != nil
 }
 
 // write writes a file below the directory in which the brokers run.
