@@ -86,3 +86,27 @@ func TestFirstNodeIsKilledWhileItBegins(t *testing.T) {
 		}
 	}
 }
+
+func TestClusterOfOneOnLoopbackServesSoon(t *testing.T) {
+	if listed != nil {
+		t.Skip("only gossip can tell that no other node knows this one")
+	}
+	for _, expectNodes := range []int{0, 1} {
+		bubble(t, func(t *testing.T, w *world) {
+			onDisk(t, w)
+			disk := w.tune
+			w.tune = func(c *Config) {
+				disk(c)
+				c.Join = nil
+				c.AdvertiseIP = "127.0.0.1"
+				c.Bootstrap = expectNodes == 0
+				c.ExpectNodes = expectNodes
+			}
+			n := w.start("c01")
+			eventually(t, 400*time.Millisecond, "the new node serves", n.Serving)
+			n.stop(t)
+			n = w.start("c01")
+			eventually(t, 100*time.Millisecond, "it serves after a restart", n.Serving)
+		})
+	}
+}

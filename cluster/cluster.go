@@ -229,7 +229,7 @@ func (c *Cluster) start(self shoal.Node, sm shoal.StateMachine) (_ *running, err
 		},
 		OnNewIncarnation: c.finder.announceIncarnation,
 		Unreached:        c.finder.unreached, WrongPort: c.wrongPort, Join: join,
-		WrongSecret: c.wrongSecret, Dial: c.dialRaft(mesh),
+		IsUnknown: c.finder.isUnknown, WrongSecret: c.wrongSecret, Dial: c.dialRaft(mesh),
 		LeaseDuration: c.cfg.LeaseDuration, HeartbeatTimeout: c.cfg.HeartbeatTimeout,
 		ElectionTimeout: c.cfg.ElectionTimeout,
 		RemoveLostAfter: c.cfg.RemoveLostAfter, Voters: c.cfg.Voters,

@@ -84,6 +84,9 @@ func (f finder) unreached() []string {
 	return f.probe.Unreached()
 }
 
+// isUnknown reports whether it is certain that no running node knows this one.
+func (f finder) isUnknown() bool { return f.gossip != nil && f.gossip.IsUnknown() }
+
 func (f finder) close() error {
 	if f.gossip == nil {
 		return nil

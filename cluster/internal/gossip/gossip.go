@@ -18,6 +18,7 @@ import (
 	"github.com/shoalmq/shoal"
 	"github.com/shoalmq/shoal/cluster/internal/network"
 	"github.com/shoalmq/shoal/cluster/internal/nodecodec"
+	"github.com/shoalmq/shoal/internal/base/syncx"
 )
 
 const (
@@ -65,8 +66,9 @@ type Config struct {
 
 // Gossip finds the other nodes.
 type Gossip struct {
-	cfg     Config
-	changed chan struct{} // capacity 1
+	cfg          Config
+	changed      chan struct{} // capacity 1
+	addressFound chan struct{} // capacity 1; wakes announceOnLoopback
 
 	encrypts  bool         // there are keys
 	refusedAt atomic.Int64 // when a wrong key was last logged, in Unix nanoseconds
@@ -80,6 +82,7 @@ type Gossip struct {
 	found   map[string]memberInfo // by the name in memberlist
 	// unreached are the addresses in Join at which there is no member.
 	unreached []string
+	resolved  []string // all addresses in Join
 
 	reported map[string]bool // members whose description cannot be read; only for watch
 }
@@ -96,7 +99,7 @@ func New(cfg Config) *Gossip {
 	return &Gossip{
 		cfg: cfg, changed: make(chan struct{}, 1), found: make(map[string]memberInfo),
 		unreached: slices.Clone(cfg.Join), reported: make(map[string]bool),
-		encrypts: len(cfg.Keys) > 0,
+		encrypts: len(cfg.Keys) > 0, addressFound: make(chan struct{}, 1),
 	}
 }
 
@@ -174,6 +177,7 @@ func (g *Gossip) Run(ctx context.Context, self shoal.Node, update func(live []sh
 	var wg sync.WaitGroup
 	joinCtx, cancel := context.WithCancel(ctx)
 	wg.Go(func() { g.join(joinCtx, m) })
+	wg.Go(func() { g.announceOnLoopback(joinCtx, m) })
 	g.watch(ctx, update)
 	cancel()
 	err = m.Leave(leaveTimeout)
@@ -222,10 +226,8 @@ func (g *Gossip) start(self shoal.Node) (*memberlist.Memberlist, error) {
 }
 
 func (g *Gossip) notify() {
-	select {
-	case g.changed <- struct{}{}:
-	default:
-	}
+	syncx.Notify(g.changed)
+	syncx.Notify(g.addressFound)
 }
 
 // watch reports the live processes whenever they may have changed.
@@ -332,9 +334,10 @@ func (g *Gossip) missing(ctx context.Context, seen map[string]time.Time) []strin
 			missing = append(missing, addr)
 		}
 	}
-	var unreached []string
+	var unreached, resolved []string
 	for _, seed := range g.cfg.Join {
 		addrs := g.resolve(ctx, seed)
+		resolved = append(resolved, addrs...)
 		if len(addrs) == 0 || slices.ContainsFunc(addrs, func(addr string) bool {
 			return !here[addr] && !g.isLocalhost(addr)
 		}) {
@@ -348,7 +351,9 @@ func (g *Gossip) missing(ctx context.Context, seen map[string]time.Time) []strin
 	}
 	g.foundMu.Lock()
 	g.unreached = unreached
+	g.resolved = resolved
 	g.foundMu.Unlock()
+	syncx.Notify(g.addressFound)
 	slices.Sort(missing)
 	return missing
 }

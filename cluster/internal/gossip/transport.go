@@ -8,6 +8,7 @@ import (
 	"net/netip"
 	"strconv"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/hashicorp/memberlist"
@@ -37,6 +38,9 @@ type transport struct {
 	wg        sync.WaitGroup
 	once      sync.Once
 	err       error
+
+	startedAt time.Time
+	contacted atomic.Bool // a packet or a stream has arrived
 }
 
 // listen binds the same port for packets and streams.
@@ -89,6 +93,7 @@ func listen(nw network.Network, ip string, port int, advertiseIP string,
 
 // start begins to read.
 func (t *transport) start() {
+	t.startedAt = time.Now()
 	t.wg.Go(t.readPackets)
 	t.wg.Go(t.acceptStreams)
 }
@@ -106,6 +111,7 @@ func (t *transport) readPackets() {
 		if !isGossip(buf[:n]) {
 			continue
 		}
+		t.contacted.Store(true)
 		p := &memberlist.Packet{
 			Buf: append([]byte(nil), buf[:n]...), From: from,
 			Timestamp: time.Now(),
@@ -126,6 +132,7 @@ func (t *transport) acceptStreams() {
 			}
 			continue
 		}
+		t.contacted.Store(true)
 		t.limit.Add(t.ctx, c)
 		select {
 		case t.streamCh <- &checkedStream{Conn: stream{c, &t.limit}}:

@@ -98,7 +98,8 @@ func (l *Log) bootstrap(ctx context.Context) {
 	defer t.Stop()
 	for l.identity.Get() == 0 {
 		looked += watch.Tick(2 * bootstrapPoll)
-		enough := looked >= bootstrapJoinWait || looked >= bootstrapWait && len(l.unreached()) == 0
+		enough := looked >= bootstrapJoinWait || looked >= bootstrapWait && len(l.unreached()) == 0 ||
+			l.isUnknown()
 		allAsked, yield := l.queryOthers(ctx)
 		if allAsked && !yield && !l.transport.HasNameConflict() && enough {
 			l.createCluster(ctx, newIdentity(), []string{l.cfg.Self.Name})
@@ -108,6 +109,28 @@ func (l *Log) bootstrap(ctx context.Context) {
 		case <-ctx.Done():
 			return
 		}
+	}
+}
+
+// isUnknown reports whether no other node is configured, and none knows this one.
+func (l *Log) isUnknown() bool {
+	return l.cfg.IsUnknown != nil && l.cfg.IsUnknown() && len(l.unreached()) == 0
+}
+
+// campaignIfAlone starts an election at once if this node is the only one in raft's configuration.
+// raft would first wait for a heartbeat, which nobody can send.
+func (l *Log) campaignIfAlone() {
+	servers, err := l.servers()
+	if err != nil || len(servers) != 1 || string(servers[0].ID) != l.cfg.Self.Name {
+		return
+	}
+	// raft has no method for this, but a follower looks for a leader when its timeout is lowered.
+	usual := l.raft.ReloadableConfig()
+	longer := usual
+	longer.HeartbeatTimeout++
+	longer.ElectionTimeout++
+	if l.raft.ReloadConfig(longer) == nil {
+		_ = l.raft.ReloadConfig(usual) // it was valid before
 	}
 }
 
@@ -135,6 +158,7 @@ func (l *Log) createCluster(ctx context.Context, id uint64, names []string) {
 		return
 	}
 	l.resumeVote()
+	l.campaignIfAlone()
 	l.cfg.Logger.Info("cluster created", "node", l.cfg.Self.Name, "nodes", names)
 }
 
@@ -279,7 +303,8 @@ func (l *Log) readyFounders(ctx context.Context, differing map[string]bool) []st
 // createClusterWith creates a cluster if all nodes promise.
 func (l *Log) createClusterWith(ctx context.Context, names []string) error {
 	asked := time.Now()
-	if !l.promised.promise(l.cfg.Self.Name) {
+	alone := len(names) == 1 && l.isUnknown() // then no node can have a promise of an earlier run
+	if !alone && !l.promised.promise(l.cfg.Self.Name) {
 		return errNoPromise
 	}
 	id := newIdentity()

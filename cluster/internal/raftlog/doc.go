@@ -61,9 +61,10 @@
 // # Creating a cluster
 //
 // A node with Bootstrap and without a log first looks for members of an existing cluster, so that a
-// restart does not create a second one. Nodes with ExpectNodes create a cluster together
-// (bootstrap.go). If a second cluster is created nevertheless, for example on the other side of a
-// partition, the two do not mix, because each has its own transport.Identity.
+// restart does not create a second one; on loopback that is quick (gossip/loopback.go). A node that
+// is the whole cluster elects itself without waiting for a timeout. Nodes with ExpectNodes create a
+// cluster together (bootstrap.go). If a second cluster is created nevertheless, for example on the
+// other side of a partition, the two do not mix, because each has its own transport.Identity.
 //
 // A node belongs to a cluster when it has a log. A node that a cluster has called, but not sent its
 // log, waits for it for transport.LostLogWait. After that, it may create another cluster. So a

@@ -52,6 +52,9 @@ type Config struct {
 	ExpectNodes int
 	// Unreached returns the configured addresses at which no node was found. It may be nil.
 	Unreached func() []string
+	// IsUnknown reports that no running node knows this one, so that it need not look for its
+	// cluster any longer. It may be nil.
+	IsUnknown func() bool
 	// WrongPort returns what is wrong with these addresses, if they have another port of a running
 	// node. It may be nil.
 	WrongPort func(ctx context.Context) string
@@ -278,6 +281,7 @@ func (l *Log) run(elected chan bool, fresh bool) {
 	if l.transport.VotingRight() == transport.VotesNever {
 		l.wg.Go(func() { l.watchCatchUp(l.ctx) })
 	}
+	l.campaignIfAlone()
 	if fresh {
 		if l.cfg.Bootstrap {
 			l.wg.Go(func() { l.bootstrap(upCtx) })

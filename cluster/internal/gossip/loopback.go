@@ -1,0 +1,69 @@
+package gossip
+
+import (
+	"context"
+	"net/netip"
+	"slices"
+	"time"
+
+	"github.com/hashicorp/memberlist"
+)
+
+// A node without data looks for its cluster before it creates a new one. Across a network that
+// takes seconds. On loopback no packet is lost or late, so it can be quick: each node sends an
+// empty message to the loopback addresses in Join, and to those at which it has seen a node. One
+// that gets nothing for a few intervals is not known to any node that runs.
+
+// announceInterval is the time between these messages.
+const announceInterval = 50 * time.Millisecond
+
+// announceOnLoopback sends the messages until ctx ends.
+func (g *Gossip) announceOnLoopback(ctx context.Context, m *memberlist.Memberlist) {
+	own := g.transport.advertise.String()
+	seen := make(map[string]time.Time)
+	for {
+		for _, addr := range g.knownAddresses() {
+			parsed, err := netip.ParseAddrPort(addr)
+			if err == nil && parsed.Addr().IsLoopback() && addr != own {
+				seen[addr] = time.Now()
+			}
+		}
+		for addr, at := range seen {
+			_ = m.SendToAddress(memberlist.Address{Addr: addr}, nil) // it is repeated anyway
+			if time.Since(at) > forgetAfter {
+				delete(seen, addr)
+			}
+		}
+		var due <-chan time.Time
+		if len(seen) > 0 {
+			due = time.After(announceInterval)
+		}
+		select {
+		case <-due:
+		case <-g.addressFound:
+		case <-ctx.Done():
+			return
+		}
+	}
+}
+
+// knownAddresses returns the addresses of the members, and those in Join.
+func (g *Gossip) knownAddresses() []string {
+	g.foundMu.Lock()
+	defer g.foundMu.Unlock()
+	addrs := slices.Clone(g.resolved)
+	for _, member := range g.found {
+		addrs = append(addrs, member.addr)
+	}
+	return addrs
+}
+
+// IsUnknown reports whether this node is on loopback, has found no other node, and has got nothing
+// from one for six intervals.
+func (g *Gossip) IsUnknown() bool {
+	g.mu.Lock()
+	t, running := g.transport, g.members != nil
+	g.mu.Unlock()
+	return running && t.advertise.Addr().IsLoopback() && !t.contacted.Load() &&
+		time.Since(t.startedAt) >= 6*announceInterval && len(g.memberInfos()) == 1
+}
