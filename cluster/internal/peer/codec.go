@@ -1,6 +1,7 @@
 package peer
 
 import (
+	"bytes"
 	"encoding/binary"
 	"fmt"
 	"io"
@@ -76,6 +77,8 @@ type frameReader interface {
 	io.Reader
 	io.ByteReader
 	Remaining() int
+	Peek(n int, parts [][]byte) ([][]byte, error)
+	Discard(n int) (int, error)
 }
 
 // readFrame decodes a frame. Each batch gets its own memory.
@@ -152,8 +155,12 @@ func readBytes(r frameReader) ([]byte, error) {
 	if n > uint64(r.Remaining()) {
 		return nil, malformed(io.ErrUnexpectedEOF)
 	}
-	b := make([]byte, n)
-	if _, err := io.ReadFull(r, b); err != nil {
+	parts, err := r.Peek(int(n), nil)
+	if err != nil {
+		return nil, malformed(err)
+	}
+	b := bytes.Join(parts, nil) // unlike make, it does not clear the memory before it fills it
+	if _, err := r.Discard(len(b)); err != nil {
 		return nil, malformed(err)
 	}
 	return b, nil

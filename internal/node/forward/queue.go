@@ -81,7 +81,7 @@ type spareBatch struct {
 }
 
 // maxSpareBytes is the size in bytes above which a batch keeps the memory in which it has grown.
-const maxSpareBytes = 64 << 10
+const maxSpareBytes = 512 << 10
 
 // submitAll passes the current batch to the Replicator, after those that have waited. The caller
 // holds q.mu.
