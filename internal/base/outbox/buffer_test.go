@@ -133,7 +133,7 @@ func TestIdleHoldsNothing(t *testing.T) {
 
 func TestPool(t *testing.T) {
 	var p Pool
-	for _, n := range []int{0, 1, SmallChunk, SmallChunk + 1, LargeChunk, LargeChunk + 1} {
+	for _, n := range []int{0, 1, SmallChunk, SmallChunk + 1, LargeChunk, LargeChunk + 1, 2 * LargeChunk, 2*LargeChunk + 1, MaxChunk, MaxChunk + 1} {
 		b := p.Get(n)
 		require.Empty(t, b)
 		require.GreaterOrEqual(t, cap(b), n)

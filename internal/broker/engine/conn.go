@@ -347,6 +347,9 @@ func (c *Conn) handleBatch() *connEnd {
 		}
 		c.lastRead = c.lastBytes
 		c.traceIn(h, body)
+		if c.rd.Disown(body) {
+			batch.ownBody = body
+		}
 		if end := c.handle(batch, h, body); end != nil {
 			return end
 		}

@@ -23,6 +23,8 @@ type Batch struct {
 	served bool
 
 	pub packets.Publish // the decoded PUBLISH
+	// ownBody is the body of a packet that nothing will overwrite, or nil.
+	ownBody []byte
 
 	needsRoom bool   // the batch has packets for which awaitRoom must wait
 	delivered uint64 // Flush adds them to the counter, which all processors share
@@ -84,6 +86,14 @@ func (batch *Batch) publisher() uint64 {
 	return 0
 }
 
+// mayKeep reports whether a message may refer to payload instead of copying it. An interceptor may
+// have replaced the payload of the packet, and an observer gets it only on loan.
+func (batch *Batch) mayKeep(payload []byte) bool {
+	body := batch.ownBody
+	return body != nil && len(payload) > len(body)/2 &&
+		&payload[len(payload)-1] == &body[len(body)-1] && len(batch.b.hooks.Published) == 0
+}
+
 // updateClock updates the time.
 func (batch *Batch) updateClock() {
 	b := batch.b
@@ -117,6 +127,8 @@ func (batch *Batch) Release() {
 	batch.conn = nil
 	batch.needsRoom = false
 	batch.leaseInDoubt = false
+	batch.ownBody = nil
+	batch.pub.Payload = nil
 	batch.routed.Reset()
 	batch.matches = nil
 	batch.recent.Forget()

@@ -72,7 +72,8 @@ type Routed struct {
 	skippedGroups []string
 
 	// borrowed: publisher refers to memory that is reused after the routing.
-	borrowed bool
+	borrowed     bool
+	keepsPayload bool // see Batch.mayKeep
 	// failoverIndex is a log index. It is set for a message that was on its way to a node that was
 	// evicted at that index. Only sessions that were restored from that node get the message. With
 	// heldBack, the message was published on this node and had to wait for these sessions.
@@ -164,6 +165,7 @@ func (r *Routed) begin(p *packets.Publish, publisher string, from *Session, batc
 	r.from = from
 	r.nano = batch.nano
 	r.id = batch.b.NewID()
+	r.keepsPayload = batch.mayKeep(p.Payload)
 	if cl := batch.b.cluster; cl == nil || cl.HasLevel(core.TimedLevel) {
 		r.arrived = r.nano
 	}
@@ -246,11 +248,18 @@ func (r *Routed) QoS() packets.QoS { return r.deliveryQoS.Or(r.packet.QoS) }
 // Message returns the message in memory that outlives the packet.
 func (r *Routed) Message() *core.Message {
 	if r.msg == nil {
-		if r.borrowed {
+		switch {
+		case r.borrowed:
 			r.msg = core.NewMessage(r.packet, r.publisher, r.nano)
 			r.publisher = r.msg.Publisher
 			r.borrowed = false
-		} else {
+		case r.keepsPayload:
+			bare := *r.packet
+			bare.Payload = nil
+			r.msg = core.NewMessage(&bare, "", r.nano)
+			r.msg.Publisher = r.publisher
+			r.msg.Payload = r.packet.Payload
+		default:
 			r.msg = core.NewMessage(r.packet, "", r.nano)
 			r.msg.Publisher = r.publisher
 		}

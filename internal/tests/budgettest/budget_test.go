@@ -269,3 +269,35 @@ func TestAllocationsPerMessage(t *testing.T) {
 		})
 	}
 }
+
+// The memory in which the packet arrives grows in steps, and the last one becomes the message.
+func TestBytesAllocatedForALargeMessageToMany(t *testing.T) {
+	const topic, size, subscribers, figure = "t", 8 << 20, 20, 1.5
+	b := startBroker(t)
+	clients := make([]client, subscribers)
+	for i := range clients {
+		clients[i] = b.connect(device(i), false)
+		defer clients[i].close() //nolint:revive // at the end of the test
+		clients[i].subscribe(t, topic)
+	}
+	publisher := b.connect("publisher", false)
+	defer publisher.close()
+	message := wire.AppendPublish(nil, wire.V4, topic, 1, false, 1, make([]byte, size))
+	var before, after runtime.MemStats
+	runtime.ReadMemStats(&before)
+	transfer := func(call func(int, []byte) (int, error), c client) {
+		for rest := message; len(rest) > 0; {
+			n, err := call(int(c), rest)
+			if n <= 0 && err != syscall.EINTR {
+				t.Fatal(err)
+			}
+			rest = rest[max(n, 0):]
+		}
+	}
+	transfer(syscall.Write, publisher)
+	for _, c := range clients {
+		transfer(syscall.Read, c)
+	}
+	runtime.ReadMemStats(&after)
+	withinBudget(t, float64(after.TotalAlloc-before.TotalAlloc)/size, figure)
+}

@@ -92,8 +92,9 @@ func (l *layer) tryWrite(e encoder, b []byte, piece int) (written int, err error
 // write is tryWrite that waits. The bytes stay in the backlog meanwhile, so that the reader can
 // always send them, and a close frame after them.
 func (l *layer) write(e encoder, b []byte, piece int) (written int, err error) {
+	try := func(b []byte) (int, error) { return l.tryWrite(e, b, piece) }
 	for {
-		n, err := l.tryWrite(e, b[written:], piece)
+		n, err := poll.WriteInBulk(b[written:], try)
 		written += n
 		if err != nil || written == len(b) {
 			return written, err

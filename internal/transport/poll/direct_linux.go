@@ -3,6 +3,7 @@
 package poll
 
 import (
+	"net"
 	"syscall"
 	"unsafe"
 )
@@ -28,4 +29,38 @@ func direct(call, fd uintptr, b []byte, flags uintptr) (int, error) {
 		return 0, errno
 	}
 	return int(n), nil
+}
+
+// messageHeader is the kernel's struct user_msghdr. That of package syscall has different types on
+// each architecture.
+type messageHeader struct {
+	_       uintptr // name
+	_       int32   // its length
+	parts   *syscall.Iovec
+	count   int
+	_, _, _ uintptr // control data, its length, flags
+}
+
+// TryWriteBuffers implements BuffersWriter.
+func (s *socket) TryWriteBuffers(bufs [][]byte) (int, error) {
+	var parts [MaxBuffers]syscall.Iovec
+	for i, b := range bufs {
+		parts[i].Base = unsafe.SliceData(b)
+		parts[i].SetLen(len(b))
+	}
+	header := messageHeader{parts: &parts[0], count: len(bufs)}
+	if !s.use() {
+		return 0, s.failed("write", net.ErrClosed)
+	}
+	n, _, errno := syscall.RawSyscall(syscall.SYS_SENDMSG, uintptr(s.fd),
+		uintptr(unsafe.Pointer(&header)), //nolint:gosec // as in package syscall
+		syscall.MSG_NOSIGNAL|syscall.MSG_DONTWAIT)
+	s.release()
+	switch errno {
+	case 0:
+		return int(n), nil
+	case syscall.EAGAIN:
+		return 0, nil
+	}
+	return 0, s.failed("write", errno)
 }

@@ -36,3 +36,12 @@ type Conn interface {
 	// Later calls h once, after the turns that are due now. h must not block.
 	Later(h Handler)
 }
+
+// BuffersWriter is a Conn that can write several slices with one system call.
+type BuffersWriter interface {
+	// TryWriteBuffers is TryWrite for the bytes of up to MaxBuffers slices.
+	TryWriteBuffers(bufs [][]byte) (int, error)
+}
+
+// MaxBuffers is the number of slices that a BuffersWriter takes at a time.
+const MaxBuffers = 64

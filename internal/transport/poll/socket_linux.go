@@ -339,7 +339,7 @@ func (s *socket) Write(b []byte) (written int, err error) {
 		if err := s.awaitWrite(full); err != nil {
 			return written, err
 		}
-		n, err := s.TryWrite(b[written:])
+		n, err := WriteInBulk(b[written:], s.TryWrite)
 		written += n
 		if err != nil || written == len(b) {
 			return written, err

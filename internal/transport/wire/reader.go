@@ -27,6 +27,8 @@ type Reader struct {
 	// busy reports that the last read has filled a small buffer. It is used only where the buffer
 	// is kept while reading blocks.
 	busy bool
+	// scale is how many times the size of a new buffer is doubled; see adaptScale.
+	scale uint8
 
 	// V31 is set for a client that speaks MQTT 3.1, which has a DUP flag where later versions
 	// have reserved ones.
@@ -34,7 +36,8 @@ type Reader struct {
 	// MaxPacket is the largest packet accepted, in bytes, fixed header included. It may be
 	// changed between packets.
 	MaxPacket uint32
-	// Traffic counts the packets that Next has returned. Whoever reads it may set it back.
+	// Traffic counts the packets that Next has returned. Whoever reads it may set it back
+	// after Release.
 	Traffic outbox.Traffic
 }
 
@@ -95,7 +98,9 @@ func (r *Reader) fillPolled(p poll.Conn) (int, error) {
 	r.makeRoom()
 	n, err := p.TryRead(r.buf[r.w:])
 	err = r.filled(n, err)
-	r.Release()
+	if n == 0 {
+		r.Release()
+	}
 	return n, err
 }
 
@@ -173,38 +178,76 @@ func (r *Reader) makeRoom() {
 	case r.r == r.w:
 		r.r, r.w = 0, 0
 	case r.w < len(r.buf):
-	case r.r > 0 && r.w-r.r <= len(r.buf)/2:
-		r.w = copy(r.buf, r.buf[r.r:r.w])
-		r.r = 0
 	default:
-		grown := make([]byte, 2*len(r.buf))
-		w := copy(grown, r.buf[r.r:r.w])
-		r.pool.Put(r.buf)
-		r.buf = grown
-		r.r = 0
-		r.w = w
+		r.moveTo(max(r.Growth(), min(len(r.buf), outbox.MaxChunk), r.firstSize()))
 	}
+}
+
+// moveTo moves the unread bytes to the beginning of a buffer with at least size bytes.
+func (r *Reader) moveTo(size int) {
+	old := r.buf
+	if size != len(old) {
+		b := r.pool.Get(size)
+		r.buf = b[:cap(b)]
+		defer r.pool.Put(old)
+	}
+	r.w = copy(r.buf, old[r.r:r.w])
+	r.r = 0
 }
 
 // Growth returns how many bytes the next read allocates for a packet that is incomplete, or 0 if
 // the buffer has room.
 func (r *Reader) Growth() int {
 	unread := r.w - r.r
-	if unread == 0 || r.w < len(r.buf) || (r.r > 0 && unread <= len(r.buf)/2) {
+	if r.w < len(r.buf) || unread <= min(len(r.buf), outbox.MaxChunk)/2 {
 		return 0
 	}
-	return 2 * len(r.buf)
+	if 2*unread <= outbox.MaxChunk {
+		return 2 * len(r.buf)
+	}
+	h, err := packets.ParseFixedHeader(r.buf[r.r:r.w])
+	size := h.Size + h.Remaining
+	if err != nil || size <= unread {
+		return 2 * unread
+	}
+	// The pool has no such buffers. So there are few steps, and the last one fits exactly.
+	for size > 4*unread {
+		size = (size + 3) / 4
+	}
+	return max(size, outbox.MaxChunk)
 }
 
 func (r *Reader) firstSize() int {
-	if !r.busy && !r.IsSocket() {
-		return outbox.SmallChunk // small, because it is kept while reading blocks
+	switch {
+	case r.IsSocket():
+		return outbox.LargeChunk << r.scale
+	case r.busy:
+		return outbox.LargeChunk
 	}
-	return outbox.LargeChunk
+	return outbox.SmallChunk // small, because it is kept while reading blocks
+}
+
+// adaptScale chooses the size of the next buffers from the packets in Traffic. One read should
+// return many packets, so that one write can pass them on. But other connections wait while they
+// are handled. So the buffer is larger than usual only if the packets are large.
+func (r *Reader) adaptScale() {
+	const (
+		manyPackets, manyLimit = 32, 256 << 10
+		fewPackets             = 2
+	)
+	if r.Traffic.Packets == 0 {
+		return
+	}
+	mean := int(min(r.Traffic.Bytes/r.Traffic.Packets, outbox.MaxChunk))
+	size := max(min(manyPackets*mean, manyLimit), min(fewPackets*mean, outbox.MaxChunk))
+	r.scale = 0
+	for outbox.LargeChunk<<r.scale < size {
+		r.scale++
+	}
 }
 
 // Next returns the next whole packet's header and body, and whether there was one. The body
-// is valid until the next call of Fill or Release.
+// is valid until the next call of Fill or Release, unless Disown says otherwise.
 func (r *Reader) Next() (h packets.FixedHeader, body []byte, ok bool, err error) {
 	if r.V31 {
 		h, err = packets.ParseFixedHeaderV31(r.buf[r.r:r.w])
@@ -250,13 +293,34 @@ func (r *Reader) NextPubAck() (id uint16) {
 	return id
 }
 
-// Release gives the buffer back if it holds no bytes.
+// Disown reports whether the body that Next has just returned stays valid for ever. That is so for
+// a packet that has a buffer of its own, which the Reader then forgets.
+func (r *Reader) Disown(body []byte) bool {
+	const longestHeader = 5
+	if len(body) <= outbox.MaxChunk || r.r < r.w || len(r.buf) > len(body)+longestHeader {
+		return false
+	}
+	r.forget()
+	return true
+}
+
+func (r *Reader) forget() {
+	r.buf = nil
+	r.r = 0
+	r.w = 0
+}
+
+// Release gives the buffer back if it holds no bytes. If it holds few, and more have not arrived,
+// they move to a smaller one.
 func (r *Reader) Release() {
-	if r.buf != nil && r.r == r.w {
+	r.adaptScale()
+	switch unread := r.w - r.r; {
+	case r.buf == nil:
+	case unread == 0:
 		r.pool.Put(r.buf)
-		r.buf = nil
-		r.r = 0
-		r.w = 0
+		r.forget()
+	case r.w < len(r.buf) && len(r.buf) > max(4*unread, outbox.LargeChunk):
+		r.moveTo(max(2*unread, outbox.LargeChunk))
 	}
 }
 

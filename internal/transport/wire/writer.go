@@ -97,21 +97,64 @@ func (w *Writer) count(batch *outbox.Batch) {
 // that was all. On a connection that cannot tell, it writes nothing.
 func (w *Writer) Try(batch *outbox.Batch) (all bool, err error) {
 	w.count(batch)
-	var to interface{ TryWrite([]byte) (int, error) }
+	var to tryWriter
 	if p, ok := w.nc.(poll.Conn); ok {
 		to = p
 	} else if w.raw != nil {
 		to = w.raw
 	}
 	for to != nil && len(batch.Bytes) > 0 {
-		first := batch.Bytes[0]
-		n, err := to.TryWrite(first)
+		n, offered, err := tryWrite(to, batch.Bytes)
 		batch.Consume(n)
-		if n < len(first) || err != nil {
+		if n < offered || err != nil {
 			return false, err
 		}
 	}
 	return len(batch.Bytes) == 0, nil
+}
+
+type tryWriter interface{ TryWrite([]byte) (int, error) }
+
+// tryWrite offers the beginning of bufs to the connection in one write.
+func tryWrite(to tryWriter, bufs [][]byte) (written, offered int, err error) {
+	if len(bufs) == 1 {
+		written, err = to.TryWrite(bufs[0])
+		return written, len(bufs[0]), err
+	}
+	socket, ok := to.(poll.BuffersWriter)
+	if !ok {
+		return writeJoined(to.TryWrite, bufs, maxJoined)
+	}
+	bufs = bufs[:min(len(bufs), poll.MaxBuffers)]
+	for _, b := range bufs {
+		offered += len(b)
+	}
+	written, err = socket.TryWriteBuffers(bufs)
+	return written, offered, err
+}
+
+// maxJoined is so small that the bytes still fit into an outbox.LargeChunk when TLS or WebSocket
+// has encoded them.
+const maxJoined = 30 << 10
+
+// joinBuffers has the memory of writeJoined.
+var joinBuffers outbox.Pool
+
+// writeJoined calls write once with the beginning of bufs. If the first slice has less than limit
+// bytes, it copies that many together. Otherwise the header of each large message would take a
+// system call and a TCP segment of its own.
+func writeJoined(write func([]byte) (int, error), bufs [][]byte, limit int,
+) (written, offered int, err error) {
+	b := bufs[0]
+	if len(b) < limit {
+		b = joinBuffers.Get(limit)
+		defer joinBuffers.Put(b)
+		for i := 0; i < len(bufs) && len(b) < limit; i++ {
+			b = append(b, bufs[i][:min(len(bufs[i]), limit-len(b))]...)
+		}
+	}
+	written, err = write(b)
+	return written, len(b), err
 }
 
 // WriteAll writes the rest of batch, waiting for the peer. It fails with
@@ -136,6 +179,8 @@ func (w *Writer) WriteAll(batch *outbox.Batch) error {
 		var err error
 		if first := batch.Bytes[0]; len(batch.Bytes) == 1 || len(first) >= piece {
 			n, err = w.nc.Write(first[:min(len(first), piece)])
+		} else if w.raw == nil { // net.Buffers would write each slice by itself
+			n, _, err = writeJoined(w.nc.Write, batch.Bytes, min(piece, maxJoined))
 		} else {
 			var bufs net.Buffers
 			total := 0
