@@ -103,7 +103,7 @@ func TestClusterOfOneOnLoopbackServesSoon(t *testing.T) {
 				c.ExpectNodes = expectNodes
 			}
 			n := w.start("c01")
-			eventually(t, 400*time.Millisecond, "the new node serves", n.Serving)
+			eventually(t, 300*time.Millisecond, "the new node serves", n.Serving)
 			n.stop(t)
 			n = w.start("c01")
 			eventually(t, 100*time.Millisecond, "it serves after a restart", n.Serving)

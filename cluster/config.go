@@ -83,7 +83,7 @@ type Config struct {
 	// Bootstrap makes this node create a new cluster if it has no data and finds no existing
 	// cluster. Set it on exactly one node. The node looks for an existing cluster for one or
 	// two seconds, or for ten seconds if it cannot reach all addresses in Join. With gossip on a
-	// loopback address, 0.3 s are enough if no other node calls.
+	// loopback address, a quarter of a second is enough if no other node calls.
 	//
 	// A node whose data is gone, because it has no Dir or because that was deleted, also creates
 	// a new cluster if it restarts while it is cut off from the existing one. ExpectNodes does

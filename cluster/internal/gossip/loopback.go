@@ -14,8 +14,12 @@ import (
 // empty message to the loopback addresses in Join, and to those at which it has seen a node. One
 // that gets nothing for a few intervals is not known to any node that runs.
 
-// announceInterval is the time between these messages.
-const announceInterval = 50 * time.Millisecond
+const (
+	// announceInterval is the time between these messages.
+	announceInterval = 50 * time.Millisecond
+	// unknownAfter is the time in which a node would have got at least four of them.
+	unknownAfter = 225 * time.Millisecond
+)
 
 // announceOnLoopback sends the messages until ctx ends.
 func (g *Gossip) announceOnLoopback(ctx context.Context, m *memberlist.Memberlist) {
@@ -59,11 +63,11 @@ func (g *Gossip) knownAddresses() []string {
 }
 
 // IsUnknown reports whether this node is on loopback, has found no other node, and has got nothing
-// from one for six intervals.
+// from one for unknownAfter.
 func (g *Gossip) IsUnknown() bool {
 	g.mu.Lock()
 	t, running := g.transport, g.members != nil
 	g.mu.Unlock()
 	return running && t.advertise.Addr().IsLoopback() && !t.contacted.Load() &&
-		time.Since(t.startedAt) >= 6*announceInterval && len(g.memberInfos()) == 1
+		time.Since(t.startedAt) >= unknownAfter && len(g.memberInfos()) == 1
 }

@@ -36,7 +36,7 @@ func TestOnlyANodeOnLoopbackKnowsThatItIsUnknown(t *testing.T) {
 		local, killLocal := runAt(t, host, "127.0.0.1", 7001)
 		public, killPublic := runAt(t, host, "", 7002)
 		require.False(t, local.IsUnknown())
-		time.Sleep(300 * time.Millisecond)
+		time.Sleep(unknownAfter)
 		require.True(t, local.IsUnknown())
 		require.False(t, public.IsUnknown())
 		killLocal()
@@ -59,7 +59,7 @@ func TestNodeOnLoopbackIsKnownWheneverItReturns(t *testing.T) {
 				}
 				time.Sleep(away)
 				g, kill := runAt(t, host, "127.0.0.1", 7001)
-				time.Sleep(300 * time.Millisecond)
+				time.Sleep(unknownAfter)
 				unknown := g.IsUnknown()
 				kill()
 				killOther()

@@ -24,7 +24,10 @@ const (
 	// bootstrapJoinWait is how long it looks for the nodes that it was told to join. These may be a
 	// cluster that this node cannot reach at the moment.
 	bootstrapJoinWait = 10 * time.Second
-	bootstrapPoll     = 50 * time.Millisecond
+	// bootstrapLeastWait is how long it looks in any case. Unlike the wait of Config.IsUnknown, it
+	// does not count the time for which the process is suspended.
+	bootstrapLeastWait = 200 * time.Millisecond
+	bootstrapPoll      = 50 * time.Millisecond
 )
 
 // nodeState is a node's answer to opState.
@@ -98,8 +101,9 @@ func (l *Log) bootstrap(ctx context.Context) {
 	defer t.Stop()
 	for l.identity.Get() == 0 {
 		looked += watch.Tick(2 * bootstrapPoll)
-		enough := looked >= bootstrapJoinWait || looked >= bootstrapWait && len(l.unreached()) == 0 ||
-			l.isUnknown()
+		enough := looked >= bootstrapJoinWait ||
+			looked >= bootstrapWait && len(l.unreached()) == 0 ||
+			looked >= bootstrapLeastWait && l.isUnknown()
 		allAsked, yield := l.queryOthers(ctx)
 		if allAsked && !yield && !l.transport.HasNameConflict() && enough {
 			l.createCluster(ctx, newIdentity(), []string{l.cfg.Self.Name})
