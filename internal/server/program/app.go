@@ -196,6 +196,9 @@ func (a *App) run(ctx context.Context, serve func(ctx context.Context, a *App) e
 		a.Log.Debug("no memory limit found", "error", err)
 	}
 	collectLess()
+	if !a.PprofEnable {
+		stopHeapProfile()
+	}
 	defer releaseAfterBursts()()
 	a.inherited, err = inheritedListeners()
 	if err != nil {

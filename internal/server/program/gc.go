@@ -5,6 +5,7 @@ import (
 	"runtime"
 	"runtime/debug"
 	"runtime/metrics"
+	"sync"
 	"time"
 )
 
@@ -32,6 +33,10 @@ func collectLess() {
 		}
 	})
 }
+
+// stopHeapProfile ends the sampling of allocations, which records a stack for nearly every large
+// message.
+var stopHeapProfile = sync.OnceFunc(func() { runtime.MemProfileRate = 0 })
 
 // gogc returns the value of GOGC for a heap of which live bytes are in use. It is a multiple of 50,
 // because each change stops the program for a moment.
