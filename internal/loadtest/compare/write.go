@@ -216,7 +216,7 @@ func (r Results) Headline(t Table) string {
 	columns := r.measured(t, shoal, mosquitto, mochi, flashMQ, rmqtt)
 	var rows string
 	for _, row := range t.Rows {
-		if slices.Contains([]string{"idle", "single", "batched"}, row.ID) &&
+		if slices.Contains([]string{"idle", "single", "batched", "16k"}, row.ID) &&
 			len(r.Rows[row.ID]) > 0 {
 			f := row.Figures[0]
 			cells := []string{row.Title + ": " + f.Title}
@@ -231,6 +231,28 @@ func (r Results) Headline(t Table) string {
 	}
 	const title = "One node, QoS 1 ([method, and more figures](docs/performance.md))"
 	return heading(append([]string{title}, columns...)...) + rows
+}
+
+// Ceiling returns the rates at which the busiest node would fill one core, by the upper ends of the
+// spreads. It returns "" unless all rows for that were measured.
+func (r Results) Ceiling() string {
+	text := heading("Work in the replicated log", "Row", "Per second, for the whole cluster")
+	for _, work := range []struct {
+		title, row string
+		figure     Figure
+	}{
+		{"new connections", "cluster-connect", perConnection},
+		{"batched QoS 1 messages to persistent sessions", "cluster-persistent", perMessage},
+	} {
+		s, _ := r.summary(work.row, shoal, busiest(work.figure))
+		if s.median <= 0 {
+			return ""
+		}
+		rate := 1e6 / (s.median * (1 + s.spread))
+		step := math.Pow10(int(math.Log10(rate)) - 1) // rounds down to two digits
+		text += line(work.title, "`"+work.row+"`", number(math.Floor(rate/step)*step))
+	}
+	return text
 }
 
 // Chart returns an SVG image with a group of bars for each figure, and a line across the end of

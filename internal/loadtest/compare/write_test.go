@@ -130,3 +130,14 @@ func TestReplaceBlock(t *testing.T) {
 	_, err = ReplaceBlock(other, "a", "")
 	require.Error(t, err)
 }
+
+func TestCeilingFollowsFromTheUpperEndOfTheSpread(t *testing.T) {
+	cell := func(f Figure, runs ...float64) map[string]*Result {
+		return map[string]*Result{shoal: {Values: map[string][]float64{busiest(f).Key: runs}}}
+	}
+	r := Results{Rows: map[string]map[string]*Result{"cluster-connect": cell(perConnection, 70, 80, 90)}}
+	require.Empty(t, r.Ceiling())
+	r.Rows["cluster-persistent"] = cell(perMessage, 6.3)
+	require.Contains(t, r.Ceiling(), "`cluster-connect` | 11,000 |")
+	require.Contains(t, r.Ceiling(), "`cluster-persistent` | 150,000 |")
+}

@@ -130,12 +130,15 @@ func runDocs(args []string) error {
 	}
 	var problems []error
 	measured := false
-	for name, tables := range suites {
+	for _, name := range []string{"compare", "regression"} {
 		results, err := readResults(filepath.Join(out, name))
 		if err != nil {
 			return err
 		}
-		for _, t := range tables {
+		if ceiling := results.Ceiling(); name == "compare" && ceiling != "" {
+			problems = append(problems, replace("docs/performance.md", "ceiling", ceiling))
+		}
+		for _, t := range suites[name] {
 			var missing []string
 			for _, row := range t.Rows {
 				if len(results.Rows[row.ID]) == 0 {
@@ -156,7 +159,7 @@ func runDocs(args []string) error {
 		}
 	}
 	if !measured {
-		return fmt.Errorf("%s has no complete table; run make compare or make growth", out)
+		return fmt.Errorf("%s has no complete table; run make compare or make regression", out)
 	}
 	return errors.Join(problems...)
 }

@@ -11,7 +11,7 @@ var bulkSlots = make(chan struct{}, max(1, runtime.GOMAXPROCS(0)-1))
 // b is large, it first waits until fewer such calls run than there are processors.
 //
 // A large message for hundreds of clients has a goroutine for each. If all of them were ready to
-// run, the workers would wait behind them in the scheduler's queue, and so would each small message.
+// run, the workers and all small messages would wait behind them in the scheduler's queue.
 func WriteInBulk(b []byte, tryWrite func([]byte) (int, error)) (int, error) {
 	if len(b) >= bulkFrom {
 		bulkSlots <- struct{}{}
