@@ -170,8 +170,8 @@ func (a Action) String() string {
 	return "subscribe"
 }
 
-// AccessRequest describes what a client wants to do, for an [Authorizer]. ClientID and Topic have no
-// [TenantPrefix], so the same rules work in each tenant; Principal has the Tenant.
+// AccessRequest describes what a client wants to do, for an [Authorizer]. ClientID and Topic have
+// no [TenantPrefix], so the same rules work in each tenant; Principal has the Tenant.
 type AccessRequest struct {
 	ClientID string
 	// Principal is that of the client. If the request is about the will of a client whose node has

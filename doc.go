@@ -130,8 +130,8 @@
 // # Tenants
 //
 // An [Authenticator] keeps customers apart with one field, [Principal].Tenant. The broker puts the
-// [TenantPrefix] in front of the ClientID and of all topics of such a client, which does not see it.
-// No other MQTT client can use these names.
+// [TenantPrefix] in front of the ClientID and of all topics of such a client, which does not see
+// it. No other MQTT client can use these names.
 //
 //   - The program uses the full names: in hooks, in [Broker.Publish], [Broker.Subscribe] and
 //     [Broker.Request], in bridges, and in lists and actions. [SplitTenant] takes one apart. The

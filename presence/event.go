@@ -15,7 +15,8 @@ import (
 // Event says that a client has come online or gone offline.
 type Event struct {
 	ClientID string `json:"client_id"`
-	// Tenant and OwnID are the parts of the ClientID of a client with a tenant, and otherwise empty.
+	// Tenant and OwnID are the parts of the ClientID of a client with a tenant, and otherwise
+	// empty.
 	Tenant string `json:"tenant,omitempty"`
 	OwnID  string `json:"own_id,omitempty"`
 	Online bool   `json:"online"`

@@ -24,12 +24,12 @@ type Limits struct {
 	// RetainedMessages and RetainedBytes limit the retained messages; see [shoal.TotalLimits].
 	RetainedMessages int64 `json:"retained_messages,omitempty"`
 	RetainedBytes    int64 `json:"retained_bytes,omitempty"`
-	// DelayedMessages and DelayedBytes limit the messages that wait in package hook/delayed. A further
-	// one is refused with Quota exceeded.
+	// DelayedMessages and DelayedBytes limit the messages that wait in package hook/delayed. A
+	// further one is refused with Quota exceeded.
 	DelayedMessages int64 `json:"delayed_messages,omitempty"`
 	DelayedBytes    int64 `json:"delayed_bytes,omitempty"`
-	// MessagesPerSecond and BytesPerSecond limit the PUBLISH packets of all clients. Above them, the
-	// broker reads their connections more slowly, so no message is lost.
+	// MessagesPerSecond and BytesPerSecond limit the PUBLISH packets of all clients. Above them,
+	// the broker reads their connections more slowly, so no message is lost.
 	MessagesPerSecond int64 `json:"messages_per_second,omitempty"`
 	BytesPerSecond    int64 `json:"bytes_per_second,omitempty"`
 }

@@ -20,8 +20,8 @@ type Tenant struct {
 	State State
 	// Problem says in plain English why a deletion has not ended yet, if there is a known reason.
 	Problem string
-	// Limits are its own. Effective are those that apply, with the defaults; a field without a limit
-	// is Unlimited.
+	// Limits are its own. Effective are those that apply, with the defaults; a field without a
+	// limit is Unlimited.
 	Limits, Effective Limits
 	Usage             Usage
 	Traffic           Traffic

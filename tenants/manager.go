@@ -23,15 +23,15 @@ type Config struct {
 	// Defaults are the limits of a tenant where it has none of its own. Give all nodes the same.
 	Defaults Limits
 	// Delete deletes what the program has of a tenant, such as its users. It may be nil. One node
-	// calls it while the tenant is being deleted, and again until it returns nil. After a failure of
-	// that node, another one may call it once more.
+	// calls it while the tenant is being deleted, and again until it returns nil. After a failure
+	// of that node, another one may call it once more.
 	Delete func(ctx context.Context, tenant string) error
 	Logger *slog.Logger // default: slog.Default
 }
 
 // Manager applies the limits and the states of the tenants on one node, and lets the program change
-// them for all nodes. Pass it to [shoal.WithHook], and call [Manager.Run]. Its methods may be called
-// concurrently.
+// them for all nodes. Pass it to [shoal.WithHook], and call [Manager.Run]. Its methods may be
+// called concurrently.
 type Manager struct {
 	cfg Config
 

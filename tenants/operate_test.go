@@ -14,6 +14,7 @@ import (
 
 	"github.com/shoalmq/shoal"
 	"github.com/shoalmq/shoal/cluster/clustertest"
+	"github.com/shoalmq/shoal/internal/operate/inventory"
 	"github.com/shoalmq/shoal/packets"
 	"github.com/shoalmq/shoal/storage/memory"
 	"github.com/shoalmq/shoal/tenants"
@@ -260,4 +261,18 @@ func TestDeletionSurvivesARestartMidway(t *testing.T) {
 			})
 		})
 	}
+}
+
+func TestNodesForgetTenantsThatHaveNothing(t *testing.T) {
+	everywhere(t, setup{config: tenants.Config{Defaults: tenants.Limits{Sessions: 1}}}, func(t *testing.T, w *world) {
+		for i := range 9 {
+			w.connect(i%3, fmt.Sprint(i), "c").Disconnect()
+		}
+		require.Len(t, inventory.Of(w.broker(0)).Tenancy().Names(), 9)
+		time.Sleep(130 * time.Second)
+		for node := range 3 {
+			require.Empty(t, inventory.Of(w.broker(node)).Tenancy().Names())
+		}
+		require.Len(t, names(w, "", 0), 9, "their traffic stays")
+	})
 }

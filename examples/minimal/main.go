@@ -1,5 +1,5 @@
-// Command minimal is the smallest program with an MQTT broker inside. It accepts every client, so it
-// listens only on this machine.
+// Command minimal is the smallest program with an MQTT broker inside. It accepts every client, so
+// it listens only on this machine.
 package main
 
 import (

@@ -131,5 +131,7 @@ func (p *Publisher) slotOf(r shoal.Record) *slot {
 		p.cfg.Logger.Error("a delayed message is not published", "error", err)
 		return nil
 	}
-	return &slot{position: positionOf(&m), due: m.Due, size: int64(len(r.Value)), tenant: m.tenant()}
+	return &slot{
+		position: positionOf(&m), due: m.Due, size: int64(len(r.Value)), tenant: m.tenant(),
+	}
 }

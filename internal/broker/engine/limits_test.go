@@ -127,7 +127,7 @@ func TestIncompletePacketsAreBoundedByTheMemoryLimit(t *testing.T) {
 // A session whose tenant is unknown at first counts only for the total limits. When its tenant is
 // known, it counts for the tenant with all its data, and after its end for nobody.
 func TestSessionCountsForItsTenantOnceThatIsKnown(t *testing.T) {
-	b := New(Config{TenantOf: func(user string) string { return user }})
+	b := New(Config{})
 	s := b.newSession("s")
 	s.enter(PhaseOwned)
 	_, err := s.subscribe(&Subscription{s: s, filter: "t", qos: 1})

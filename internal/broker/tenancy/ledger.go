@@ -30,7 +30,8 @@ type Limits struct {
 // Terms are what a tenant may do.
 type Terms struct {
 	Limits
-	// Refusal is the answer to the tenant's clients if they may not be connected, and otherwise nil.
+	// Refusal is the answer to the tenant's clients if they may not be connected, and otherwise
+	// nil.
 	Refusal *errs.Error
 	// Deleted says that no message may be kept for the tenant.
 	Deleted bool
@@ -249,7 +250,8 @@ func (l *Ledger) Usage(name string) Usage {
 	u := Usage{
 		Sessions: a.Used(quota.Sessions), Subscriptions: a.Used(quota.Subscriptions),
 		QueuedBytes:      a.Used(quota.QueuedBytes),
-		RetainedMessages: a.Used(quota.RetainedMessages), RetainedBytes: a.Used(quota.RetainedBytes),
+		RetainedMessages: a.Used(quota.RetainedMessages),
+		RetainedBytes:    a.Used(quota.RetainedBytes),
 	}
 	if delayed := l.Delayed(); delayed != nil {
 		u.DelayedMessages, u.DelayedBytes = delayed.Count(name)

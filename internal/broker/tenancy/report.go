@@ -16,8 +16,8 @@ const (
 	reportInterval = 250 * time.Millisecond
 	// reportTimeout limits the wait for a node. After that it gets all reports again.
 	reportTimeout = 2 * time.Second
-	// queueSteps makes a node report at once when a tenant's queues have grown by that part of their
-	// limit.
+	// queueSteps makes a node report at once when a tenant's queues have grown by that part of
+	// their limit.
 	queueSteps = 16
 )
 

@@ -72,8 +72,8 @@ type tenant struct {
 	others   map[string]report // by node
 
 	// A lowered limit throws nobody out. So a client that returns is admitted up to kept, which is
-	// what the tenant had when the limit was lowered. It shrinks to the most that the tenant has had
-	// in this period and the one before, each as long as grace.
+	// what the tenant had when the limit was lowered. It shrinks to the most that the tenant has
+	// had in this period and the one before, each as long as grace.
 	limits           counts // as observe has last seen them
 	kept             counts
 	settledAt        time.Time
