@@ -13,7 +13,6 @@ import (
 	"github.com/shoalmq/shoal/bridge/internal/deadletter"
 	"github.com/shoalmq/shoal/bridge/internal/expression"
 	"github.com/shoalmq/shoal/bridge/rules/spec"
-	"github.com/shoalmq/shoal/internal/broker/tenancy"
 	"github.com/shoalmq/shoal/packets"
 	"github.com/shoalmq/shoal/topics"
 )
@@ -115,7 +114,7 @@ func checkFilter(f string) error {
 		return fmt.Errorf("it has more than %d bytes", maxTopic)
 	case strings.HasPrefix(f, "$share/"):
 		return errors.New("a rule runs once for the cluster anyway; leave out $share/NAME/")
-	case strings.HasPrefix(f, "$shoal/") && !strings.HasPrefix(f, tenancy.Root):
+	case strings.HasPrefix(f, "$shoal/") && !strings.HasPrefix(f, tenantsRoot):
 		return errors.New("these topics belong to the broker")
 	case strings.HasPrefix(f, "$events/"):
 		return errors.New("there are no such topics; a webhook or Kafka can get the events of clients")

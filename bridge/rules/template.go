@@ -6,7 +6,6 @@ import (
 	"strings"
 
 	"github.com/shoalmq/shoal/bridge/internal/expression"
-	"github.com/shoalmq/shoal/internal/broker/tenancy"
 	"github.com/shoalmq/shoal/topics"
 )
 
@@ -26,6 +25,9 @@ type part struct {
 
 // ownPrefixes begin the topics that have a meaning for the broker.
 var ownPrefixes = []string{"$shoal/", "$SYS/", "$share/", "$delayed/"}
+
+// tenantsRoot is followed by the name of a tenant. Rules may use these topics.
+const tenantsRoot = "$shoal/tenant/"
 
 func parseTemplate(source string) (t template, err error) {
 	if len(source) > maxTopic {
@@ -51,7 +53,7 @@ func parseTemplate(source string) (t template, err error) {
 		if err != nil {
 			return nil, fmt.Errorf("{%s}: %w", p.text, err)
 		}
-		inTenants, ok := strings.CutPrefix(sample, tenancy.Root)
+		inTenants, ok := strings.CutPrefix(sample, tenantsRoot)
 		if ok && !strings.Contains(inTenants, "/") && p.value.ReadsContents() {
 			return nil, fmt.Errorf("{%s} must not choose the tenant; name one, or use levels[2]", p.text)
 		}
@@ -63,7 +65,7 @@ func parseTemplate(source string) (t template, err error) {
 		rest = inner[end+1:]
 	}
 	for _, prefix := range ownPrefixes {
-		if strings.HasPrefix(sample, prefix) && !strings.HasPrefix(sample, tenancy.Root) {
+		if strings.HasPrefix(sample, prefix) && !strings.HasPrefix(sample, tenantsRoot) {
 			return nil, fmt.Errorf("a rule cannot publish below %s", prefix)
 		}
 	}
