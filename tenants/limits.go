@@ -29,7 +29,7 @@ type Limits struct {
 	DelayedMessages int64 `json:"delayed_messages,omitempty"`
 	DelayedBytes    int64 `json:"delayed_bytes,omitempty"`
 	// MessagesPerSecond and BytesPerSecond limit the PUBLISH packets of all clients. Above them,
-	// the broker reads their connections more slowly, so no message is lost.
+	// the broker reads their connections more slowly.
 	MessagesPerSecond int64 `json:"messages_per_second,omitempty"`
 	BytesPerSecond    int64 `json:"bytes_per_second,omitempty"`
 }

@@ -11,6 +11,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/shoalmq/shoal"
+	"github.com/shoalmq/shoal/cluster/clustertest"
 	"github.com/shoalmq/shoal/internal/testkit/mqtttest"
 	"github.com/shoalmq/shoal/packets"
 	"github.com/shoalmq/shoal/tenants"
@@ -274,6 +275,54 @@ func TestRatesHoldHoweverTheClientsAreSpread(t *testing.T) {
 			require.LessOrEqual(t, accepted.Load(), int64(20*(seconds+4)), name)
 		}
 		require.Less(t, w.cluster.Node(1).Status().AppliedIndex-applied, uint64(200), "entries for 1,200 messages")
+	})
+}
+
+// A takeover lets the old connection handle what has arrived.
+func TestTakeoversDoNotPassTheRates(t *testing.T) {
+	inBubble(t, setup{}, func(t *testing.T, w *world) {
+		w.limit("acme", tenants.Limits{MessagesPerSecond: 1})
+		sub := w.connect(0, "acme", "sub")
+		sub.Subscribe(1, "t")
+		for i := range 10 {
+			var burst []byte
+			for id := range uint16(20) {
+				qos := uint16(i % 2)
+				burst, _ = packets.Append(burst, &packets.Publish{TopicName: "t", QoS: packets.QoS(qos), PacketID: qos * (id + 1)}, packets.V5)
+			}
+			w.connect(0, "acme", "pub").SendRaw(burst)
+			time.Sleep(time.Millisecond)
+		}
+		pub := w.connect(0, "acme", "pub")
+		time.Sleep(time.Second)
+		sub.Quiesce()
+		require.Len(t, sub.Stashed(), 1)
+		began := time.Now()
+		pub.Publish(1, "t", "x")
+		require.Zero(t, time.Since(began), "what was not accepted has left no debt")
+	})
+}
+
+// A node that restarts has forgotten what the others have reported.
+func TestRestartedNodeLearnsTheQueuesOfOthers(t *testing.T) {
+	inCluster(t, setup{cluster: []clustertest.Option{clustertest.WithDisk()}}, func(t *testing.T, w *world) {
+		w.limit("acme", tenants.Limits{QueuedBytes: 10_000})
+		fillQueue := func(node int) {
+			c := w.connect(node, "acme", fmt.Sprint(node), persistent)
+			c.Subscribe(1, fmt.Sprint(node))
+			c.Disconnect()
+			pub := w.connect(node, "acme", fmt.Sprint("pub", node))
+			time.Sleep(time.Second)
+			for range 20 {
+				pub.Publish(1, fmt.Sprint(node), strings.Repeat("x", 1000))
+			}
+		}
+		fillQueue(1)
+		time.Sleep(time.Second)
+		w.cluster.Kill(0)
+		w.cluster.Restart(0)
+		fillQueue(0)
+		require.InDelta(t, 9500, w.get("acme").Usage.QueuedBytes, 500)
 	})
 }
 

@@ -43,6 +43,15 @@ func (l *SharedLimiter) Take(size int, now time.Time) time.Duration {
 	return l.take(1, float64(size), now)
 }
 
+// Return undoes Take. Other nodes may have been charged for the message already.
+func (l *SharedLimiter) Return(size int, now time.Time) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.take(-1, -float64(size), now)
+	l.consumedMessages -= min(l.consumedMessages, 1)
+	l.consumedBytes -= min(l.consumedBytes, uint64(size))
+}
+
 // Charge counts what another node has consumed.
 func (l *SharedLimiter) Charge(messages, bytes uint64, now time.Time) {
 	l.mu.Lock()

@@ -6,6 +6,7 @@ import (
 	"strings"
 
 	"github.com/shoalmq/shoal/internal/base/errs"
+	"github.com/shoalmq/shoal/internal/base/metrics"
 	"github.com/shoalmq/shoal/internal/broker/quota"
 	"github.com/shoalmq/shoal/internal/broker/tenancy"
 	"github.com/shoalmq/shoal/packets"
@@ -51,11 +52,20 @@ func (c *Conn) takePlace(ctx context.Context) (err error) {
 	return err
 }
 
-// keepTenantRates pauses the connection if its tenant publishes too fast.
-func (c *Conn) keepTenantRates(batch *Batch, size int) {
-	if wait := c.place.Pace(size, batch.now); wait > 0 {
-		c.pauseBatch(batch, wait)
+// keepTenantRates pauses the connection if its tenant publishes too fast. If the connection is
+// told to end meanwhile, the message is refused: clients could otherwise pass the rates by
+// takeovers, each of which lets the old connection handle what has arrived.
+func (c *Conn) keepTenantRates(batch *Batch, size int) refusal {
+	wait := c.place.Pace(size, batch.now)
+	if wait == 0 {
+		return refusal{}
 	}
+	c.pauseBatch(batch, wait)
+	if c.closing.Load() == nil {
+		return refusal{}
+	}
+	c.place.Unpace(size, batch.now)
+	return refusal{code: packets.ServerBusy, drop: metrics.DropRateLimited, closing: true}
 }
 
 // isForeign reports whether a TopicName or a TopicFilter is of a tenant that is not the client's.

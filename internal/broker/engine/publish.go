@@ -188,7 +188,9 @@ func (c *Conn) permit(batch *Batch, p *packets.Publish, size int) refusal {
 		}
 	}
 	if c.place != nil {
-		c.keepTenantRates(batch, size)
+		if r := c.keepTenantRates(batch, size); r.refuses() {
+			return r
+		}
 	}
 	if !batch.serving() && !c.awaitServing(batch) {
 		return refusal{

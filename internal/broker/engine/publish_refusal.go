@@ -13,6 +13,7 @@ import (
 type refusal struct {
 	code        packets.ReasonCode
 	disconnects bool               // the client has exceeded a rate limit that ends its connection
+	closing     bool               // the connection has been told to end, so the client sends the message again
 	reason      string             // the Reason String
 	cause       error              // the error of the program, if that has refused the message
 	drop        metrics.DropReason // for the counters and the observers
@@ -40,6 +41,8 @@ func (c *Conn) answerRefused(batch *Batch, p *packets.Publish, r refusal) *connE
 		return c.protocolEnd(&errs.Error{ReasonCode: packets.MessageRateTooHigh, Reason: r.reason})
 	case p.QoS == 0:
 		return nil
+	case r.closing:
+		return c.endFor(c.closing.Load())
 	case r.reason == membership.ReasonNotServing:
 		// This node may serve again at the next message. If that were accepted, and the connection
 		// ended before the client had the answer to this one, subscribers would get this one later.

@@ -227,6 +227,9 @@ func (p *Place) TakeSubscription(a *quota.Account) bool {
 // Pace counts a message, and returns how long the connection must pause to keep the tenant's rates.
 func (p *Place) Pace(size int, now time.Time) time.Duration { return p.t.rate.Take(size, now) }
 
+// Unpace undoes Pace for a message that was not accepted.
+func (p *Place) Unpace(size int, now time.Time) { p.t.rate.Return(size, now) }
+
 // census is what the other nodes have of a tenant and of one of its clients.
 type census struct {
 	counts, kept                    counts

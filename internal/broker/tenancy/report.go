@@ -150,7 +150,7 @@ func (l *Ledger) send(ctx context.Context, node string, p *peer) bool {
 	_, err := l.cluster.Ask(ctx, node, reportRequest, message)
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	p.all = err != nil
+	p.all = p.all || err != nil
 	p.sending = err == nil && len(p.changed) > 0
 	return p.sending
 }
@@ -173,6 +173,7 @@ func (l *Ledger) takeMessage(p *peer) []byte {
 		}
 	}
 	p.changed = nil
+	p.all = false
 	return b
 }
 
@@ -213,6 +214,9 @@ func (l *Ledger) serveReport(_ context.Context, from string, message []byte) ([]
 	case all:
 		l.forgetReports(from, before != boot, now)
 		l.boots[from] = boot
+		if p := l.peers[from]; p != nil && before != boot {
+			p.all = true // it has restarted, and knows nothing
+		}
 	case !known || before != boot:
 		return nil, errNeedsAll
 	}
