@@ -32,15 +32,16 @@ func startBystander(ctx context.Context, cfg Config) (stop func(*Report) error) 
 	return func(rep *Report) error {
 		cancel()
 		wg.Wait()
-		if !errors.Is(failure, context.Canceled) {
-			return fmt.Errorf("the bystander has ended early: %w", cmp.Or(failure, errTimeout))
+		if failure != nil && !errors.Is(failure, context.Canceled) {
+			return fmt.Errorf("the bystander has failed: %w", failure)
 		}
 		rep.quantiles("bystander_", &pair.latency, "latency of the bystander µs")
 		return nil
 	}
 }
 
-// standBy connects one pair, calls ready, and then publishes until the run ends.
+// standBy connects one pair, calls ready, and then publishes until the run ends, or the broker has
+// been silent for stallTime.
 func (r *runner) standBy(ready func()) error {
 	topic := fmt.Sprintf("%s/%s/bystander", r.cfg.Topic, r.id)
 	r.subs = append(r.subs, r.newSubscriber(0, 0, 1, topic))
@@ -53,5 +54,10 @@ func (r *runner) standBy(ready func()) error {
 		return err
 	}
 	ready()
-	return r.publish(0, r.cfg.Timeout)
+	err := r.publish(0, r.cfg.Timeout)
+	// Otherwise a broker that delays all messages until the end would have no latency.
+	for n := r.delivered; n < r.sched; n++ {
+		r.latency.Record(r.loop.Now - r.dueAt(n))
+	}
+	return cmp.Or(r.reason, err)
 }
