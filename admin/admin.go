@@ -25,6 +25,7 @@ import (
 	"github.com/shoalmq/shoal/internal/base/advice"
 	"github.com/shoalmq/shoal/internal/operate/adminapi"
 	"github.com/shoalmq/shoal/internal/operate/inventory"
+	"github.com/shoalmq/shoal/tenants"
 )
 
 // Node describes a node of the cluster in the API.
@@ -75,6 +76,8 @@ type Config struct {
 	Rules RuleEngine
 	// Delayed has the delayed messages. Default: their paths answer 501.
 	Delayed *delayed.Publisher
+	// Tenants is the Manager of this node. Default: the paths for tenants answer 501.
+	Tenants *tenants.Manager
 	// NodeSettings is the response to GET /api/v1/node/config. It must not have secrets.
 	NodeSettings map[string]any
 	// Leave is called for DELETE /api/v1/node/{name}. It must begin to shut the broker down, so
@@ -110,6 +113,8 @@ type Handler struct {
 	attempts  attempts
 	logins    logins
 	actions   actions
+	// limiting has an element while a request reads and writes the limits of a tenant.
+	limiting chan struct{}
 }
 
 // maxUserChecks is the maximum number of passwords that are checked concurrently, because their
@@ -143,6 +148,7 @@ func New(cfg Config) (*Handler, error) {
 		cfg: cfg, mux: http.NewServeMux(), started: time.Now(),
 		inventory: inventory.Of(cfg.Broker),
 		users:     make(chan struct{}, maxUserChecks),
+		limiting:  make(chan struct{}, 1),
 		attempts:  attempts{failures: make(map[netip.Prefix]failures)},
 		logins:    logins{open: make(map[[sha256.Size]byte]login)},
 	}
@@ -170,6 +176,7 @@ func New(cfg Config) (*Handler, error) {
 	h.messageRoutes()
 	h.ruleRoutes()
 	h.delayedRoutes()
+	h.tenantRoutes()
 	h.deadLetterRoutes()
 	h.auditRoutes()
 	h.comqttRoutes()

@@ -98,7 +98,7 @@ func userOf(u builtin.User) api.User {
 	return api.User{
 		Name: u.Name, Groups: u.Groups, Rules: each(u.Rules, builtin.FormatRule),
 		Attributes: u.Attributes, MountPoint: u.MountPoint, Superuser: u.Superuser,
-		Disabled: u.Disabled, Version: fmt.Sprint(u.Version),
+		Tenant: u.Tenant, Disabled: u.Disabled, Version: fmt.Sprint(u.Version),
 	}
 }
 
@@ -111,6 +111,7 @@ func setIfGiven[T any](to, from *T) {
 func setUserFields(u *builtin.User, f *api.UserFields) (err error) {
 	setIfGiven(&u.Groups, f.Groups)
 	setIfGiven(&u.Attributes, f.Attributes)
+	setIfGiven(&u.Tenant, f.Tenant)
 	setIfGiven(&u.MountPoint, f.MountPoint)
 	setIfGiven(&u.Superuser, f.Superuser)
 	setIfGiven(&u.Disabled, f.Disabled)
@@ -122,7 +123,8 @@ func setUserFields(u *builtin.User, f *api.UserFields) (err error) {
 
 func (c usersCall) list(ctx context.Context, q api.UserQuery) (api.Page[api.User], error) {
 	users, next, err := c.users.List(ctx, builtin.ListOptions{
-		Prefix: q.Prefix, Search: q.Search, Group: q.Group, After: q.Cursor, Limit: q.Limit,
+		Prefix: q.Prefix, Search: q.Search, Group: q.Group, Tenant: q.Tenant, After: q.Cursor,
+		Limit: q.Limit,
 	})
 	return api.Page[api.User]{Items: each(users, userOf), Next: next}, err
 }

@@ -62,6 +62,10 @@ func (h *Handler) clients(ctx context.Context, _ *call, in api.ClientQuery,
 	if err != nil {
 		return api.Page[api.Client]{}, err
 	}
+	if err := shoal.CheckTenant(in.Tenant); in.Tenant != "" && err != nil {
+		return api.Page[api.Client]{}, badRequestf("tenant: %v", err)
+	}
+	in.Prefix = shoal.TenantPrefix(in.Tenant) + in.Prefix
 	p, err := h.cfg.Broker.ClientsPage(ctx, shoal.ClientQuery{
 		Prefix: in.Prefix, Search: in.Search, User: in.User, Address: address, Node: in.Node,
 		State: shoal.ClientState(in.State), MinQueued: in.MinQueued, Sort: in.Sort,

@@ -1,6 +1,7 @@
 package admin
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"io/fs"
@@ -12,6 +13,7 @@ import (
 	"github.com/shoalmq/shoal"
 	"github.com/shoalmq/shoal/internal/operate/adminapi"
 	"github.com/shoalmq/shoal/packets"
+	"github.com/shoalmq/shoal/tenants"
 	"github.com/shoalmq/shoal/topics"
 )
 
@@ -24,7 +26,9 @@ func statusOf(err error) int {
 		{http.StatusBadRequest, []error{
 			shoal.ErrInvalidArgument, shoal.ErrInvalidBackup, topics.ErrInvalid, fs.ErrInvalid,
 		}},
-		{http.StatusNotFound, []error{shoal.ErrNoSession, shoal.ErrUnknownNode, fs.ErrNotExist}},
+		{http.StatusNotFound, []error{
+			shoal.ErrNoSession, shoal.ErrUnknownNode, fs.ErrNotExist, tenants.ErrUnknownTenant,
+		}},
 		{http.StatusConflict, []error{
 			shoal.ErrNotConnected, shoal.ErrNodeRunning, shoal.ErrNotEmpty, fs.ErrExist,
 			shoal.ErrConflict,
@@ -91,6 +95,10 @@ var protocols = map[packets.Version]string{
 }
 
 func clientOf(c shoal.Client) adminapi.Client {
+	tenant, ownID := shoal.SplitTenant(c.ClientID)
+	if tenant == "" {
+		ownID = ""
+	}
 	return adminapi.Client{
 		ClientID: c.ClientID, Node: c.Node, State: string(c.State), User: c.User,
 		Program: c.Program, Address: c.Address, Listener: c.Listener,
@@ -100,14 +108,14 @@ func clientOf(c shoal.Client) adminapi.Client {
 		MessagesReceived: c.MessagesReceived, MessagesSent: c.MessagesSent,
 		SessionExpiry: c.SessionExpiryInterval, Subscriptions: c.Subscriptions,
 		Queued: c.Queued, InFlight: c.InFlight, QueuedBytes: c.QueuedBytes, Dropped: c.Dropped,
-		MessageRate: c.MessageRate,
+		MessageRate: c.MessageRate, Tenant: tenant, OwnID: ownID,
 	}
 }
 
 func detailOf(c shoal.ClientDetail) adminapi.ClientDetail {
 	d := adminapi.ClientDetail{
 		Client: clientOf(c.Client), Connection: (*adminapi.Connection)(c.Connection),
-		DisconnectReason: c.DisconnectReason, ExpiresAt: c.ExpiresAt, Tenant: c.Tenant,
+		DisconnectReason: c.DisconnectReason, ExpiresAt: c.ExpiresAt,
 		Subscribed: each(c.Subscribed, subscriptionOf), Drops: each(c.Drops, dropOf),
 		QueueLimit: c.QueueLimit, QueueBytesLimit: c.QueueBytesLimit,
 		OldestAge: c.OldestAge.Seconds(), WillDelay: c.WillDelay.Seconds(),
@@ -117,6 +125,7 @@ func detailOf(c shoal.ClientDetail) adminapi.ClientDetail {
 			}
 		}),
 	}
+	d.Tenant = cmp.Or(d.Tenant, c.Tenant) // that of WithTenantLimits is not in the ClientID
 	if c.Will != nil {
 		d.Will = new(messageOf(*c.Will))
 	}

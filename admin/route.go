@@ -232,7 +232,8 @@ func badRequestf(format string, args ...any) error {
 }
 
 // plain rewords the errors of Go for an operator.
-var plain = strings.NewReplacer("shoal: ", "", "\n", "; ", context.DeadlineExceeded.Error(),
+var plain = strings.NewReplacer("shoal: ", "", "tenants: ", "", "\n", "; ",
+	context.DeadlineExceeded.Error(),
 	"not done in time (it may still take effect; check the status of the cluster)")
 
 // fail responds with an error.

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"slices"
 	"sync"
 	"time"
@@ -130,6 +131,22 @@ func (m *Manager) obstacleOf(tenant string) string {
 		return ""
 	}
 	return m.obstacles[tenant]
+}
+
+// maxWarnings is the most deletions that the status names.
+const maxWarnings = 10
+
+// warnings describes the first deletions that have failed on this node.
+func (m *Manager) warnings() (texts []string) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	for _, tenant := range slices.Sorted(maps.Keys(m.obstacles)) {
+		if m.records[tenant].State == Deleting && len(texts) < maxWarnings {
+			texts = append(texts,
+				fmt.Sprintf("the tenant %q is not deleted yet: %s", tenant, m.obstacles[tenant]))
+		}
+	}
+	return texts
 }
 
 // complete removes all that a tenant has, until two rounds in a row have found nothing.

@@ -108,6 +108,8 @@ func (f forBroker) Answer(ctx context.Context, request []byte) ([]byte, error) {
 
 func (f forBroker) Store(ctx context.Context) { f.m.meter.store(ctx) }
 
+func (f forBroker) Warnings() []string { return f.m.warnings() }
+
 // follow applies the records with these names, or all if names is nil.
 func (m *Manager) follow(ctx context.Context, names []string) error {
 	var changed []shoal.Record

@@ -3,7 +3,7 @@ import { api, mayRead, operate, Refusal } from "./api.js";
 import { addBan } from "./bans.js";
 import {
   badge, button, card, clientLink, empty, facts, failure, h, heading, href, input, name, select, selectQoS,
-  stateBadge, table, update,
+  splitTenant, stateBadge, table, update,
 } from "./dom.js";
 import { age, bytes, compact, count, counted, moment, payload, since, span, words } from "./format.js";
 import { cluster, list, poll, search } from "./live.js";
@@ -23,7 +23,7 @@ export function clients(parameters, signal) {
     // While clients are selected the rows stand still, or else a sorted list would move below the pointer.
     if (selected.isEmpty() || shown?.cursor !== cursor) {
       const page = await api("GET /clients", {
-        search: get("search"), node: get("node"), min_queued: Number(get("min_queued")), cursor, limit: 50,
+        search: get("search"), tenant: get("tenant").trim(), node: get("node"), min_queued: Number(get("min_queued")), cursor, limit: 50,
         state: /** @type {Api.ClientQuery["state"]} */ (get("state")),
         sort: /** @type {Api.ClientQuery["sort"]} */ (get("sort")),
       }, signal);
@@ -49,6 +49,7 @@ export function clients(parameters, signal) {
   const nodes = cluster.status?.nodes.filter((n) => !n.witness).map((n) => [n.name, n.name]) ?? [];
   return [heading("Clients"), card("", search(parameters, () => (shown = undefined, selected.clear(), restart()),
     input("ClientID, user or address", { name: "search", type: "search", value: get("search"), "data-first": true }),
+    input("Tenant", { name: "tenant", type: "search", value: get("tenant") }),
     select("State", "state", [["", "any"], ["connected", "connected"], ["disconnected", "disconnected"]], get("state")),
     clustered && select("Node", "node", [["", "any"], ...nodes], get("node")),
     input("Queued, at least", { name: "min_queued", type: "number", min: 0, value: get("min_queued") }),
@@ -60,7 +61,7 @@ export function clients(parameters, signal) {
 function actions(c) {
   const { client_id } = c;
   return [
-    h("a", { class: "button", href: href("explain", { client_id }) }, "Explain"),
+    h("a", { class: "button", href: href("explain", { client_id: c.own_id ?? client_id, tenant: splitTenant(client_id).tenant }) }, "Explain"),
     h("a", { class: "button", href: href("trace", { client_id }) }, "Trace"),
     c.state === "connected" && button("Disconnect", () => operate({
       title: "Disconnect this client?", verb: "Disconnect", danger: true,
@@ -97,7 +98,7 @@ function connection(c) {
     ["Ended because", c.disconnect_reason],
     ["Node", c.node && h("b", {}, c.node)],
     ["User", c.user && name(c.user)],
-    ["Tenant", c.tenant && name(c.tenant)],
+    ["Tenant", c.tenant && h("a", { href: href("tenants", { prefix: c.tenant }) }, name(c.tenant))],
     ["Address", c.address],
     ["Listener", c.listener && c.listener + (n?.tls ? ", with TLS" : "")],
     ["Protocol", c.protocol && `MQTT ${c.protocol}, keep alive ${c.keep_alive} s${c.clean_start ? ", clean start" : ""}`],
@@ -189,13 +190,14 @@ function queue(client_id, signal) {
 /** @type {import("./page.js").View} */
 export function client(parameters, signal) {
   const client_id = parameters.get("id") ?? "";
-  const top = h("div", "stack", heading(name(client_id))), messages = queue(client_id, signal);
+  const title = () => name(splitTenant(client_id).own);
+  const top = h("div", "stack", heading(title())), messages = queue(client_id, signal);
   messages.hidden = true;
   poll(signal, async () => {
     try {
       const c = await api("GET /client", { client_id, payloads: mayRead(), ended: true }, signal);
       const ended = c.state === "ended";
-      update(top, heading(name(client_id), actions(c).slice(0, ended ? 2 : undefined)),
+      update(top, heading(title(), actions(c).slice(0, ended ? 2 : undefined)),
         h("div", "halves", connection(c), ended ? card("Session", facts([["Ended", moment(c.expires_at ?? "")]])) : session(c)),
         h("div", "stack",
           c.drops.length > 0 && card("Dropped messages", dropTable(c.drops)),
@@ -206,7 +208,7 @@ export function client(parameters, signal) {
       messages.hidden = ended;
     } catch (error) {
       const gone = error instanceof Refusal && error.status === 404;
-      update(top, heading(name(client_id), h("a", { class: "button", href: href("trace", { client_id }) }, "Trace")),
+      update(top, heading(title(), h("a", { class: "button", href: href("trace", { client_id }) }, "Trace")),
         gone ? card("", empty("No node has a session with this ClientID. A trace shows its attempts to connect."))
           : failure(error));
       messages.hidden = true;

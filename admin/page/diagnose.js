@@ -47,14 +47,16 @@ export function explain(parameters, signal) {
   const question = form(async (v) => {
     remember(new URLSearchParams(Object.entries(v).filter(([, value]) => value)));
     result.replaceChildren();
+    const full = (/** @type {string} */ own) => (v.tenant && own ? `$shoal/tenant/${v.tenant.trim()}/${own}` : own);
     result.append(...explanation(await api("GET /explain", {
-      client_id: v.client_id, topic: v.topic, publisher: v.publisher, size: Number(v.size), retain: !!v.retain,
+      client_id: full(v.client_id), topic: full(v.topic), publisher: full(v.publisher), size: Number(v.size), retain: !!v.retain,
       qos: /** @type {Api.ExplainRequest["qos"]} */ (v.qos),
     }, signal), v.topic));
   },
   input("ClientID of the recipient", { name: "client_id", required: true, value: get("client_id"), "data-first": !get("client_id") }),
   input("Topic", { name: "topic", required: true, value: get("topic"), "data-first": !!get("client_id") }),
   input("ClientID of the publisher (optional)", { name: "publisher", value: get("publisher") }),
+  input("Tenant of all three (optional)", { name: "tenant", value: get("tenant") }),
   selectQoS(parameters.get("qos")), input("Bytes", { name: "size", type: "number", min: 0, value: get("size") }),
   checkbox("Retain", "retain", !!get("retain")), submit("Explain"));
   if (get("client_id") && get("topic")) queueMicrotask(() => question.requestSubmit());

@@ -111,8 +111,21 @@ export function href(view, parameters = {}) {
   return "#/" + view + (query.size ? "?" + query : "");
 }
 
-/** @param {string} id */
-export const clientLink = (id) => (id ? h("a", { href: href("client", { id }) }, name(id)) : "–");
+/**
+ * Returns the tenant of a ClientID or a topic, which may be "", and the name that its clients use.
+ * @param {string} text
+ */
+export function splitTenant(text) {
+  const [, tenant = "", own = text] = text.match(/^\$shoal\/tenant\/([^/]+)\/(.*)$/s) ?? [];
+  return { tenant, own };
+}
+
+/** Shows a ClientID as its client knows it, and the tenant. @param {string} id */
+export function clientLink(id) {
+  if (!id) return "–";
+  const { tenant, own } = splitTenant(id);
+  return h("a", { href: href("client", { id }) }, name(own), tenant && h("small", {}, "tenant ", name(tenant)));
+}
 
 /** @param {"good" | "warn" | "bad" | "plain"} tone @param {string} text */
 export const badge = (tone, text) => h("span", "badge " + tone, text);

@@ -24,7 +24,7 @@ const passwordField = () => input("Password; leave it empty to get a generated o
 
 /** The values of the fields of a user, as a form has them. @param {Partial<Api.User>} u */
 const valuesOf = (u) => ({
-  rules: u.rules?.join("\n") ?? "", groups: u.groups?.join(", ") ?? "", mount: u.mount_point ?? "",
+  rules: u.rules?.join("\n") ?? "", groups: u.groups?.join(", ") ?? "", mount: u.mount_point ?? "", tenant: u.tenant ?? "",
   attributes: Object.entries(u.attributes ?? {}).map((pair) => pair.join("=")).join("\n"),
 });
 
@@ -34,7 +34,7 @@ function userFields(u) {
   return [
     rulesField("Access rules", "rules", u.rules), input("User groups, with commas", { name: "groups", value: was.groups }),
     textarea("Attributes, one name=value on each line", "attributes", was.attributes, 2, ""),
-    input("Mount point", { name: "mount", value: was.mount }),
+    input("Tenant", { name: "tenant", value: was.tenant }), input("Mount point", { name: "mount", value: was.mount }),
     checkbox("Superuser: may do everything", "superuser", u.superuser),
   ];
 }
@@ -54,6 +54,7 @@ function changes(now, u) {
     rules: edited("rules") ? lines(now.rules) : undefined,
     groups: edited("groups") ? lines(now.groups.replaceAll(",", "\n")) : undefined,
     attributes: edited("attributes") ? Object.fromEntries(lines(now.attributes).map(attribute)) : undefined,
+    tenant: edited("tenant") ? now.tenant.trim() : undefined,
     mount_point: edited("mount") ? now.mount.trim() : undefined,
     superuser: !!now.superuser !== !!u.superuser ? !!now.superuser : undefined,
   };
@@ -133,8 +134,9 @@ export function users(parameters, signal) {
   if (!mayRead()) return [heading("Users"), loginNeeded()];
   const get = (/** @type {string} */ key) => parameters.get(key) ?? "";
   const { element, restart } = list(signal, "No user matches. A client can connect only with a user.",
-    (cursor) => api("GET /users", { search: get("search"), group: get("group"), cursor, limit: 50 }, signal), [
-      ["User", (u) => h("a", { href: href("user", { name: u.name }) }, name(u.name))], ["State", state, "tight"],
+    (cursor) => api("GET /users", { search: get("search"), group: get("group"), tenant: get("tenant").trim(), cursor, limit: 50 }, signal), [
+      ["User", (u) => h("a", { href: href("user", { name: u.name }) }, name(u.name), u.tenant && h("small", {}, "tenant ", name(u.tenant)))],
+      ["State", state, "tight"],
       ["User groups", groupLinks], ["Own access rules", (u) => ruleList(u.rules, 3)],
       ["Action", (u) => button("Edit", () => edit(u)), "end"],
     ]);
@@ -142,7 +144,8 @@ export function users(parameters, signal) {
     heading("Users", button("Import", importUsers), button("Export", () => exportUsers(signal)), button("Add a user", addUser, "primary")),
     card("", search(parameters, restart,
       input("Name", { name: "search", type: "search", value: get("search"), "data-first": true }),
-      input("User group", { name: "group", type: "search", value: get("group") })), element),
+      input("User group", { name: "group", type: "search", value: get("group") }),
+      input("Tenant", { name: "tenant", type: "search", value: get("tenant") })), element),
   ];
 }
 
@@ -163,7 +166,8 @@ export function user(parameters, signal) {
       update(top, heading(name(u.name), button("Edit", () => edit(u), "primary"), button("New password", () => replacePassword(u)),
         button(u.disabled ? "Enable" : "Disable", () => toggle(u)), button("Delete", () => remove(u), "danger")));
       update(about, facts([
-        ["State", state(u)], ["User groups", groupLinks(u)], ["Mount point", u.mount_point && name(u.mount_point)],
+        ["State", state(u)], ["User groups", groupLinks(u)], ["Tenant", u.tenant && name(u.tenant)],
+        ["Mount point", u.mount_point && name(u.mount_point)],
         ["Attributes", u.attributes && Object.entries(u.attributes).map(([key, value]) => h("div", {}, name(key), " = ", name(value)))],
         ["Own access rules", ruleList(u.rules, 1000)], ["Clients", h("a", { href: href("clients", { search: u.name }) }, "Show them")],
       ]));

@@ -33,6 +33,7 @@ const all = [
   ["Access", "user", "User", import("./users.js").then((m) => m.user), { below: "users" }],
   ["Access", "user-rules", "User groups and policy", import("./users.js").then((m) => m.userRules)],
   ["Access", "bans", "Bans", import("./bans.js").then((m) => m.bans)],
+  ["Access", "tenants", "Tenants", import("./tenants.js").then((m) => m.tenants)],
 
   ["Diagnose", "explain", "Explain", import("./diagnose.js").then((m) => m.explain), { keep: true }],
   ["Diagnose", "trace", "Trace", import("./diagnose.js").then((m) => m.trace), { keep: true }],

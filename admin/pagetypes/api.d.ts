@@ -48,6 +48,12 @@ declare namespace Api {
     "GET /rules/explain": { in: TopicRef; out: Takers };
     "GET /delayed": { in: DelayedQuery; out: DelayedMessagePage };
     "DELETE /delayed": { in: DelayedRef; out: Record<string, never> };
+    "GET /tenants": { in: TenantQuery; out: TenantPage };
+    "GET /tenant": { in: TenantRef; out: Tenant };
+    "POST /tenant": { in: TenantChange; out: Tenant };
+    "POST /tenant/suspend": { in: TenantRef; out: Record<string, never> };
+    "POST /tenant/resume": { in: TenantRef; out: Record<string, never> };
+    "DELETE /tenant": { in: TenantRef; out: Tenant };
     "GET /dead-letters": { in: DeadLetterQuery; out: DeadLetterPage };
     "GET /dead-letters/count": { in: DeadLetterSelection; out: DeadLetterCounts };
     "POST /dead-letters/resend": { in: DeadLetterRequest; out: Count };
@@ -185,6 +191,7 @@ declare namespace Api {
     name: string;
     rules?: string[];
     superuser?: boolean;
+    tenant?: string;
     version: string;
   }
   interface Client {
@@ -203,6 +210,7 @@ declare namespace Api {
     messages_received: number;
     messages_sent: number;
     node: string;
+    own_id?: string;
     program: boolean;
     protocol: string;
     queued: number;
@@ -210,6 +218,7 @@ declare namespace Api {
     session_expiry: number;
     state: "connected" | "disconnected" | "ended";
     subscriptions: number;
+    tenant?: string;
     user: string;
   }
   interface ClientDetail {
@@ -233,6 +242,7 @@ declare namespace Api {
     messages_sent: number;
     node: string;
     oldest_age: number;
+    own_id?: string;
     program: boolean;
     protocol: string;
     queue_bytes_limit: number;
@@ -264,6 +274,7 @@ declare namespace Api {
     search?: string;
     sort?: "queued" | "dropped" | "rate";
     state?: "connected" | "disconnected";
+    tenant?: string;
     user?: string;
   }
   interface ClientRef {
@@ -311,6 +322,7 @@ declare namespace Api {
     password?: string;
     rules?: string[];
     superuser?: boolean;
+    tenant?: string;
   }
   interface DeadLetter {
     age: number;
@@ -610,6 +622,7 @@ declare namespace Api {
     name: string;
     rules?: string[];
     superuser?: boolean;
+    tenant?: string;
   }
   interface Node {
     leader: boolean;
@@ -876,6 +889,70 @@ declare namespace Api {
     bridges?: string[];
     rules?: string[];
   }
+  interface Tenant {
+    effective: TenantLimits;
+    limits: TenantLimits;
+    name: string;
+    problem?: string;
+    state: "active" | "suspended" | "deleting" | "deleted";
+    traffic: TenantTraffic;
+    unanswered?: Unanswered[];
+    usage: TenantUsage;
+  }
+  interface TenantChange {
+    bytes_per_second?: number;
+    connections?: number;
+    delayed_bytes?: number;
+    delayed_messages?: number;
+    messages_per_second?: number;
+    name: string;
+    queued_bytes?: number;
+    retained_bytes?: number;
+    retained_messages?: number;
+    sessions?: number;
+    subscriptions?: number;
+  }
+  interface TenantLimits {
+    bytes_per_second: number;
+    connections: number;
+    delayed_bytes: number;
+    delayed_messages: number;
+    messages_per_second: number;
+    queued_bytes: number;
+    retained_bytes: number;
+    retained_messages: number;
+    sessions: number;
+    subscriptions: number;
+  }
+  interface TenantPage {
+    items: Tenant[];
+    next?: string;
+    unanswered?: Unanswered[];
+  }
+  interface TenantQuery {
+    cursor?: string;
+    limit?: number;
+    prefix?: string;
+  }
+  interface TenantRef {
+    name: string;
+  }
+  interface TenantTraffic {
+    bytes_received: number;
+    bytes_sent: number;
+    messages_received: number;
+    messages_sent: number;
+  }
+  interface TenantUsage {
+    connections: number;
+    delayed_bytes: number;
+    delayed_messages: number;
+    queued_bytes: number;
+    retained_bytes: number;
+    retained_messages: number;
+    sessions: number;
+    subscriptions: number;
+  }
   interface TopicCount {
     bytes: number;
     messages: number;
@@ -925,6 +1002,7 @@ declare namespace Api {
     name: string;
     rules?: string[];
     superuser?: boolean;
+    tenant?: string;
     version: string;
   }
   interface UserChange {
@@ -976,6 +1054,7 @@ declare namespace Api {
     limit?: number;
     prefix?: string;
     search?: string;
+    tenant?: string;
   }
   interface UserRef {
     name: string;
@@ -993,6 +1072,7 @@ declare namespace Api {
     password?: string;
     rules?: string[];
     superuser?: boolean;
+    tenant?: string;
     version: string;
   }
   interface WatchRequest {

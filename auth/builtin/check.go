@@ -66,6 +66,9 @@ func (r *record) checkFields() error {
 		_, err := acl.Compile(r.order, rules)
 		errs = append(errs, err)
 	}
+	if r.tenant != "" {
+		errs = append(errs, shoal.CheckTenant(r.tenant))
+	}
 	if r.mountPoint != "" {
 		errs = append(errs, checkText("the mount point", r.mountPoint, maxValue),
 			shoal.CheckMountPoint(r.mountPoint))

@@ -50,6 +50,9 @@ func (u *Users) Explain(ctx context.Context, name string, r shoal.AccessRequest)
 		v.Reason = "the policy accepts no anonymous clients"
 	case user.disabled:
 		v.Reason = "the user is disabled"
+	case user.tenant != "" && (topics.Match("$SYS/#", r.Topic) || topics.Match("$shoal/#", r.Topic)):
+		v.Reason = fmt.Sprintf("the user is of the tenant %q, and has only the topics of that; name "+
+			"one as its clients do", user.tenant)
 	case r.Action == shoal.ActionPublish && topics.Match("$SYS/#", r.Topic) &&
 		!topics.Match("$SYS/broker/connection/+/state", r.Topic):
 		v.Reason = "only the broker publishes below $SYS"

@@ -98,6 +98,9 @@ func (e *exporter) yamlRecord(r *record) error {
 	if r.superuser {
 		e.printf("    superuser: true\n")
 	}
+	if r.tenant != "" {
+		e.printf("    tenant: %q\n", r.tenant)
+	}
 	if r.mountPoint != "" {
 		e.printf("    mount-point: %q\n", r.mountPoint)
 	}
@@ -140,7 +143,9 @@ const maxColumns = 1000 // for attributes
 
 func (e *exporter) csv(ctx context.Context) error {
 	known := make(map[string]bool)
+	hasTenants := false // without the column, versions that know no tenants can read the file
 	if err := e.each(ctx, userPrefix, func(r *record) error {
+		hasTenants = hasTenants || r.tenant != ""
 		for name := range r.attributes {
 			known[name] = true
 			if len(known) > maxColumns {
@@ -164,6 +169,9 @@ func (e *exporter) csv(ctx context.Context) error {
 		nameColumn, hashColumn, groupsColumn, rulesColumn, mountColumn, superuserColumn,
 		disabledColumn,
 	}
+	if hasTenants {
+		headings = append(headings, tenantColumn)
+	}
 	for _, name := range attributes {
 		headings = append(headings, attributeColumn+name)
 	}
@@ -181,6 +189,11 @@ func (e *exporter) csv(ctx context.Context) error {
 			asText(r.name()), r.hash, asText(strings.Join(r.groups, ", ")),
 			join(r.rules, FormatRule, "; "), asText(r.mountPoint), strconv.FormatBool(r.superuser),
 			strconv.FormatBool(r.disabled),
+		}
+		if hasTenants {
+			cells = append(cells, asText(r.tenant))
+		} else if r.tenant != "" {
+			return failf(shoal.ErrConflict, "%s got a tenant during the export; repeat it", r)
 		}
 		for _, name := range attributes {
 			cells = append(cells, asText(r.attributes[name]))

@@ -18,6 +18,8 @@ func notForMosquitto(r *record) string {
 		return "it may use only one ClientID"
 	case r.disabled:
 		return "it is disabled"
+	case r.tenant != "":
+		return "it has a tenant"
 	case r.mountPoint != "":
 		return "it has a mount point"
 	case strings.Contains(r.name(), ":") || strings.HasPrefix(r.name(), "#"):

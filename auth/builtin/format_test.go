@@ -23,13 +23,15 @@ func TestFormat(t *testing.T) {
 		}},
 		anonymousRules: []acl.Rule{{Actions: acl.Subscribe, Filter: "#", Retain: acl.RetainSet}},
 	}
-	formattest.Full(t, full, "record.key", "record.version")
+	ofTenant := *full
+	ofTenant.tenant = "acme"
+	formattest.Full(t, &ofTenant, "record.key", "record.version")
 	formattest.Check(t, func(f *formattest.File) {
 		f.Text("keys", tableName+" "+userPrefix+" "+groupPrefix+" "+policyKey+" "+firstKey)
 		for _, sample := range []struct {
 			name string
 			r    *record
-		}{{"record", full}, {"deleted first user", &record{first: true}}} {
+		}{{"record", full}, {"deleted first user", &record{first: true}}, {"user of a tenant", &ofTenant}} {
 			value := f.Bytes(sample.name, sample.r.encode())
 			got, err := decode(shoal.Record{Value: value})
 			require.NoError(t, err)

@@ -27,6 +27,7 @@ const (
 	saltColumn      = "salt"
 	groupsColumn    = "groups"
 	rulesColumn     = "rules"
+	tenantColumn    = "tenant"
 	mountColumn     = "mount_point"
 	superuserColumn = "superuser"
 	disabledColumn  = "disabled"
@@ -40,7 +41,7 @@ var columnNames = map[string]string{
 	"password": passwordColumn, "passwordhash": hashColumn, "hash": hashColumn, "salt": saltColumn,
 	"groups": groupsColumn, "group": groupsColumn, "rules": rulesColumn, "mountpoint": mountColumn,
 	"superuser": superuserColumn, "issuperuser": superuserColumn, "disabled": disabledColumn,
-	"passwordsalt": saltColumn,
+	"passwordsalt": saltColumn, "tenant": tenantColumn,
 }
 
 const listSeparators = ",;\n" // between the groups in a cell
@@ -164,7 +165,7 @@ func (p *plan) readHeadings(line int, cells []string) *header {
 			columns = append(columns, ignoredColumn)
 		case column == "" && strings.TrimSpace(heading) != "":
 			p.wrong(line, "the column %.100q is unknown; have unknown columns ignored, or name "+
-				"it name, password, password_hash, salt, groups, rules, mount_point, superuser, "+
+				"it name, password, password_hash, salt, groups, rules, tenant, mount_point, superuser, "+
 				"disabled or attribute.NAME", redact.Word(heading))
 		case column != "" && has[column]:
 			p.wrong(line, "the column %s is there twice", column)
@@ -257,7 +258,7 @@ func isDigest(text string) bool {
 }
 
 func userOfRow(row map[string]string) (*User, error) {
-	u := &User{MountPoint: row[mountColumn]}
+	u := &User{Tenant: row[tenantColumn], MountPoint: row[mountColumn]}
 	var errs [3]error
 	u.Rules, errs[0] = ParseRules(row[rulesColumn])
 	u.Superuser, errs[1] = switchOf(row, superuserColumn)
@@ -290,6 +291,9 @@ func editOf(u *User, hash string, has map[string]bool) func(*record) {
 		}
 		if has[rulesColumn] {
 			r.rules = u.Rules
+		}
+		if has[tenantColumn] {
+			r.tenant = u.Tenant
 		}
 		if has[mountColumn] {
 			r.mountPoint = u.MountPoint

@@ -117,7 +117,7 @@ func (p *plan) readYAML() {
 		p.add(userPrefix+u.Name, u.Line, func(r *record) {
 			r.hash = cmp.Or(u.Hash, r.hash)
 			r.setUser(&User{
-				Groups: u.Groups, Rules: u.Rules, Attributes: u.Attributes,
+				Groups: u.Groups, Rules: u.Rules, Attributes: u.Attributes, Tenant: u.Tenant,
 				MountPoint: u.MountPoint, Superuser: u.Superuser, Disabled: u.Disabled,
 			})
 		})

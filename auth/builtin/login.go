@@ -72,7 +72,7 @@ func (l logins) lookUp(ctx context.Context, name string) (*source.User, error) {
 	return &source.User{
 		Hash: r.user.hash, Verified: name == "", Disabled: r.user.disabled,
 		Superuser: r.user.superuser, Attributes: r.user.attributes, MountPoint: r.user.mountPoint,
-		Groups: r.user.groups, Rules: r.compile(), HasRules: true,
+		Tenant: r.user.tenant, Groups: r.user.groups, Rules: r.compile(), HasRules: true,
 	}, nil
 }
 

@@ -167,17 +167,19 @@ func (p *preview) rightsOf(ctx context.Context, name string) (*changedRights, er
 
 func (r *changedRights) endsLogin() bool {
 	was, now := r.before.user, r.after.user
-	return !now.exists || now.disabled || now.mountPoint != was.mountPoint
+	return !now.exists || now.disabled || now.tenant != was.tenant || now.mountPoint != was.mountPoint
 }
 
 // loses reports whether a subscription is allowed before the change, and not after it.
 func (r *changedRights) loses(sub *shoal.ClientSubscription) bool {
+	_, id := shoal.SplitTenant(sub.ClientID) // rules get the names within the tenant
 	request := shoal.AccessRequest{
-		ClientID: sub.ClientID, Action: shoal.ActionSubscribe, Topic: sub.TopicFilter, QoS: sub.QoS,
+		ClientID: id, Action: shoal.ActionSubscribe, Topic: sub.TopicFilter, QoS: sub.QoS,
 	}
 	request.Topic, _ = topicOf(&request) // the broker has checked the filter
+	_, request.Topic = shoal.SplitTenant(request.Topic)
 	allows := func(by *rights) bool {
-		c := acl.Client{UserName: r.name, ClientID: sub.ClientID, Attributes: by.user.attributes}
+		c := acl.Client{UserName: r.name, ClientID: id, Attributes: by.user.attributes}
 		return by.user.superuser || by.compile().For(c).Decide(&request) == acl.Allowed
 	}
 	return allows(r.before) && !allows(r.after)

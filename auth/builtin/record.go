@@ -37,6 +37,7 @@ type record struct {
 	rules []acl.Rule
 
 	hash, mountPoint    string
+	tenant              string
 	disabled, superuser bool
 	groups              []string
 	attributes          map[string]string
@@ -47,7 +48,10 @@ type record struct {
 }
 
 const (
-	recordFormat  = 1
+	recordFormat = 1
+	// tenantFormat is that of a user with a tenant, which follows the other fields. It needs format
+	// level 5. Earlier versions take it for damaged, and so cannot accept the user without a tenant.
+	tenantFormat  = 2
 	maxRecordSize = 1 << 20
 )
 
@@ -73,7 +77,12 @@ func (r *record) encode() []byte {
 		b = codec.AppendString(codec.AppendString(b, name), r.attributes[name])
 	}
 	b = codec.AppendBool(append(b, byte(r.order)), r.anonymous)
-	return appendRules(b, r.anonymousRules)
+	b = appendRules(b, r.anonymousRules)
+	if r.tenant != "" {
+		b[0] = tenantFormat
+		b = codec.AppendString(b, r.tenant)
+	}
+	return b
 }
 
 func appendRules(b []byte, rules []acl.Rule) []byte {
@@ -98,7 +107,8 @@ func decode(stored shoal.Record) (*record, error) {
 		return r, nil
 	}
 	in := codec.NewReader(stored.Value)
-	if in.Byte() != recordFormat {
+	format := in.Byte()
+	if format != recordFormat && format != tenantFormat {
 		in.Fail()
 	}
 	r.first, r.exists = in.Bool(), in.Bool()
@@ -120,6 +130,9 @@ func decode(stored shoal.Record) (*record, error) {
 		r.order = acl.Order(in.Byte())
 		r.anonymous = in.Bool()
 		r.anonymousRules = readRules(in)
+	}
+	if format == tenantFormat {
+		r.tenant = in.String()
 	}
 	if in.Err() != nil || in.More() {
 		return nil, failf(source.ErrMalformed, "the stored record of %s is damaged", r)

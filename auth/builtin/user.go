@@ -19,6 +19,9 @@ type User struct {
 	Rules  []acl.Rule
 	// Attributes has up to 100 values for rules with %{name}, and for hooks.
 	Attributes map[string]string
+	// Tenant is that of its clients, or "". Rules do not contain it, and the names of users are
+	// unique among all tenants. A cluster needs format level 5 for it.
+	Tenant string
 	// MountPoint is the prefix of all topics of the user. Rules contain it.
 	MountPoint string
 	Superuser  bool // may do everything
@@ -29,7 +32,7 @@ type User struct {
 
 func (r *record) user() User {
 	return User{
-		Name: r.name(), Groups: r.groups, Rules: r.rules, Attributes: r.attributes,
+		Name: r.name(), Groups: r.groups, Rules: r.rules, Attributes: r.attributes, Tenant: r.tenant,
 		MountPoint: r.mountPoint, Superuser: r.superuser, Disabled: r.disabled, Version: r.version,
 	}
 }
@@ -38,6 +41,7 @@ func (r *record) setUser(u *User) {
 	r.groups = u.Groups
 	r.rules = u.Rules
 	r.attributes = u.Attributes
+	r.tenant = u.Tenant
 	r.mountPoint = u.MountPoint
 	r.superuser, r.disabled = u.Superuser, u.Disabled
 }
@@ -64,6 +68,7 @@ type ListOptions struct {
 	Prefix string // the beginning of the name; unlike Search, it needs no look at other names
 	Search string // a part of the name, in upper or lower case
 	Group  string // only the members of this group
+	Tenant string // only the users of this tenant
 	After  string // next of the previous page
 	Limit  int    // default 100, at most 1,000
 }
@@ -89,7 +94,7 @@ func (u *Users) list(ctx context.Context, kind string, o ListOptions, add func(*
 	last := ""
 	err = scan(ctx, t, kind+o.Prefix, kind+o.After, func(r *record) error {
 		matches := strings.Contains(strings.ToLower(r.name()), search) &&
-			(o.Group == "" || r.isMemberOf(o.Group))
+			(o.Group == "" || r.isMemberOf(o.Group)) && (o.Tenant == "" || r.tenant == o.Tenant)
 		scanned++
 		if matches && left == 0 || scanned > maxScanned {
 			next = last
@@ -191,6 +196,9 @@ func (u *Users) change(ctx context.Context, what, key string, version uint64, ed
 		edit(r)
 		if r.exists {
 			if err := r.check(ctx, read); err != nil {
+				return nil, err
+			}
+			if err := u.awaitFormatOf(ctx, r); err != nil {
 				return nil, err
 			}
 		}

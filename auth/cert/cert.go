@@ -151,6 +151,9 @@ func (c *certificates) User(_ context.Context, q *source.Query) (*source.User, e
 			return nil, refused("the certificate has no %s, which is the client ID", c.cfg.ClientID)
 		}
 	}
+	if attribute := c.cfg.Source.TenantAttribute; countValues(leaf, attribute) > 1 {
+		return nil, refused("the certificate has several values for %s, which is the tenant", attribute)
+	}
 	err = errors.Join(c.lists.check(chains),
 		c.cfg.checkStaple(q.Credentials.TLS.OCSPResponse, chains))
 	if err != nil {
@@ -234,4 +237,28 @@ func attributes(c *x509.Certificate) map[string]string {
 		}
 	}
 	return all
+}
+
+// countValues returns how many values a certificate has for one of its attributes that can have
+// several.
+func countValues(c *x509.Certificate, attribute string) (n int) {
+	switch attribute {
+	case "common_name":
+		for _, name := range c.Subject.Names {
+			if name.Type.String() == "2.5.4.3" {
+				n++
+			}
+		}
+	case "organisation": //nolint:misspell // its name
+		n = len(c.Subject.Organization)
+	case "organisational_unit":
+		n = len(c.Subject.OrganizationalUnit)
+	case "dns":
+		n = len(c.DNSNames)
+	case "email":
+		n = len(c.EmailAddresses)
+	case "uri":
+		n = len(c.URIs)
+	}
+	return n
 }

@@ -21,6 +21,7 @@
 //	    groups: [staff]
 //	    rules: []
 //	    attributes: {tenant: t1}      # for rules with %{tenant}
+//	    tenant: acme                  # keeps it apart; rules do not contain it
 //	    mount-point: t1               # prefix of all topics; rules contain it
 //	    superuser: false              # may do everything
 //	    disabled: false               # may not connect

@@ -239,7 +239,7 @@ func wrap(p *shoal.Principal, c *shoal.Credentials) *shoal.Principal {
 	e.next = p
 	return &shoal.Principal{
 		Name: p.Name, Data: e, Expires: p.Expires,
-		ClientID:   p.ClientID,
+		ClientID: p.ClientID, Tenant: p.Tenant,
 		MountPoint: p.MountPoint, Limits: p.Limits, Attributes: p.Attributes, Groups: p.Groups,
 	}
 }

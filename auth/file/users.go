@@ -87,7 +87,7 @@ func usersByName(all []*userfile.User) map[string]*user {
 	for _, u := range all {
 		users[u.Name] = &user{user: source.User{
 			Hash: u.Hash, Disabled: u.Disabled, Superuser: u.Superuser, Attributes: u.Attributes,
-			MountPoint: u.MountPoint, Groups: u.Groups,
+			Tenant: u.Tenant, MountPoint: u.MountPoint, Groups: u.Groups,
 		}}
 	}
 	return users

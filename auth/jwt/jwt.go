@@ -230,6 +230,11 @@ func (t *tokens) user(q *source.Query, claims jwt.MapClaims) (*source.User, erro
 			u.Attributes[key] = strconv.FormatBool(v)
 		}
 	}
+	if claim := t.cfg.Source.TenantAttribute; claim != "" {
+		if _, isText := claims[claim].(string); !isText {
+			delete(u.Attributes, claim) // so that 1 and "1" are not the same tenant
+		}
+	}
 	expires, err := claims.GetExpirationTime()
 	if err != nil {
 		return nil, refused("jwt: %w", err)

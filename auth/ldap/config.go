@@ -38,7 +38,8 @@ type Config struct {
 	// name of the login in lower case.
 	NameAttribute string
 	// Attributes maps the names of client attributes to attributes of the entry. If an
-	// attribute of the entry has several values, the first one is used. Default: none.
+	// attribute of the entry has several values, the first one is used, but a user with several
+	// for Source.TenantAttribute is refused. Default: none.
 	Attributes map[string]string
 	// GroupBaseDN is the subtree with the groups. If it is empty, there are no groups.
 	GroupBaseDN string

@@ -86,6 +86,9 @@ func (d *directory) user(c *conn, name string) (u *source.User, dn string, err e
 	}
 	u = &source.User{Verified: true, Name: d.name(e, name), Data: name}
 	for attribute, of := range d.cfg.Attributes {
+		if attribute == d.cfg.Source.TenantAttribute && len(e.GetEqualFoldAttributeValues(of)) > 1 {
+			continue // their order means nothing, so the user is refused like one without a tenant
+		}
 		if value := e.GetEqualFoldAttributeValue(of); value != "" {
 			if u.Attributes == nil {
 				u.Attributes = make(map[string]string)

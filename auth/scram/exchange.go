@@ -103,6 +103,6 @@ func (x *exchange) final(data []byte) (step shoal.AuthenticationStep, err error)
 		Data: []byte("v=" + base64.StdEncoding.EncodeToString(mac(x.keys.ServerKey[:],
 			message))),
 		Done:      true,
-		Principal: &shoal.Principal{Name: x.userName, Data: login{x.keys.StoredKey}},
+		Principal: principalOf(x.userName, &x.keys),
 	}, nil
 }

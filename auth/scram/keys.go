@@ -32,6 +32,8 @@ type Keys struct {
 	Iterations int
 	StoredKey  [sha256.Size]byte
 	ServerKey  [sha256.Size]byte
+
+	tenant string // of the user, if the keys are from Stored
 }
 
 // NewKeys returns the keys of a password with a new random salt. If iterations is 0,

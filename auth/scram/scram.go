@@ -130,14 +130,21 @@ func (a *Authenticator) Authenticate(ctx context.Context,
 		!known {
 		return nil, errUnknown
 	}
-	return &shoal.Principal{Name: name, Data: login{keys.StoredKey}}, nil
+	return principalOf(name, &keys), nil
+}
+
+func principalOf(name string, k *Keys) *shoal.Principal {
+	return &shoal.Principal{Name: name, Tenant: k.tenant, Data: login{k.StoredKey, k.tenant}}
 }
 
 // login is the Data of a Principal. It has the key with which the client has logged in.
-type login struct{ storedKey [sha256.Size]byte }
+type login struct {
+	storedKey [sha256.Size]byte
+	tenant    string
+}
 
 // Review implements shoal.Reviewer. It refuses a client whose user was removed or has another
-// password.
+// password or tenant.
 func (a *Authenticator) Review(ctx context.Context, p *shoal.Principal) error {
 	l, ok := p.Data.(login)
 	if !ok {
@@ -151,6 +158,10 @@ func (a *Authenticator) Review(ctx context.Context, p *shoal.Principal) error {
 		return &shoal.Error{
 			ReasonCode: packets.NotAuthorized,
 			Reason:     "the user was deleted, or has another password",
+		}
+	case keys.tenant != l.tenant:
+		return &shoal.Error{
+			ReasonCode: packets.NotAuthorized, Reason: "the tenant of the user was changed",
 		}
 	}
 	return nil

@@ -10,7 +10,7 @@ import (
 
 // Stored returns [Users] that reads the keys from a source of users, such as a database. The
 // source must contain the result of [Keys.String] as the password hash. The cache of a is used.
-// Disabled users are treated as unknown.
+// Disabled users are treated as unknown. A client gets the tenant of its user.
 //
 // To use the rules of the source as well, combine the two:
 //
@@ -35,6 +35,7 @@ func (s stored) Keys(ctx context.Context, userName string) (k Keys, ok bool, err
 	if err != nil {
 		return Keys{}, false, fmt.Errorf("scram: the stored password of user %q: %w", userName, err)
 	}
+	k.tenant = u.Tenant
 	return k, true, nil
 }
 

@@ -164,7 +164,11 @@ func (a *Authenticator) judge(
 		Retain: r.Retain, Group: r.Group, Will: r.Will,
 	}
 	flags := string([]byte{byte(r.Action), byte(r.QoS), bit(r.Retain), bit(r.Will)})
-	key := a.mac(s.UserName, s.ClientID, flags, r.Topic, r.Group)
+	var tenant string
+	if r.Principal != nil {
+		tenant = r.Principal.Tenant
+	}
+	key := a.mac(tenant, s.UserName, s.ClientID, flags, r.Topic, r.Group)
 	old, ok, fresh := a.decisions.get(key, time.Now())
 	if fresh {
 		a.n.hits.Add(1)

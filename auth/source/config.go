@@ -67,6 +67,10 @@ type Config struct {
 	// certificate. If MountAttribute is set, users without the attribute and anonymous clients
 	// are refused.
 	MountAttribute string
+	// TenantAttribute is the name of an attribute with the tenant, for users without User.Tenant.
+	// If it is set, every client needs a tenant. Users without a valid one and anonymous clients
+	// are refused, and so are all whom WhenDown would let in without a query.
+	TenantAttribute string
 	// NoPassword also passes clients without a name or a password to the source.
 	NoPassword bool
 	// Passwords is the format of stored passwords. Default: hashes that password.Parse

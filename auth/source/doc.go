@@ -45,7 +45,7 @@
 //	a.OnInvalidate(b.InvalidateAuthorization)
 //
 // Connected clients then get their new rights, also for existing subscriptions. Clients whose
-// user was removed, disabled, or given another password or mount point are disconnected with
+// user was removed, disabled, or given another password, tenant or mount point are disconnected with
 // Not authorized (0x87); see [Authenticator.Review].
 //
 // The packages for files and certificates call Invalidate by themselves. A database or a

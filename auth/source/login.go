@@ -88,6 +88,27 @@ func (a *Authenticator) mountOf(u *User) string {
 	return u.MountPoint
 }
 
+// tenantOf returns the tenant of a user, or the refusal if that is missing or invalid.
+func (a *Authenticator) tenantOf(u *User) (string, error) {
+	tenant := u.Tenant
+	if attribute := a.cfg.TenantAttribute; tenant == "" && attribute != "" {
+		tenant = u.Attributes[attribute]
+		if tenant == "" {
+			return "", notAuthorized("your user needs one text in " + attribute + ", as its tenant")
+		}
+	}
+	if tenant == "" {
+		return "", nil
+	}
+	if err := shoal.CheckTenant(tenant); err != nil {
+		return "", &shoal.Error{
+			ReasonCode: packets.NotAuthorized, Reason: "the tenant of your user is invalid",
+			Err: fmt.Errorf("%s: %w", a.cfg.Name, err),
+		}
+	}
+	return tenant, nil
+}
+
 // principal returns the Principal of a client. If Config.MountAttribute is set and the user has no
 // mount point, it refuses the client, who would otherwise have access to the topics of all tenants.
 func (a *Authenticator) principal(name string, l *login, u *User,
@@ -103,17 +124,23 @@ func (a *Authenticator) principal(name string, l *login, u *User,
 			Err:        fmt.Errorf("%s: user %q: %w", a.cfg.Name, name, err),
 		}
 	}
+	tenant, err := a.tenantOf(u)
+	if err != nil {
+		a.n.otherRefusal.Add(1)
+		return nil, err
+	}
 	a.n.logins.Add(1)
 	l.by = a
 	l.known.Store(&known{u, epoch, a})
 	return &shoal.Principal{
-		Name: name, Data: l, Expires: u.Expires, ClientID: u.ClientID,
+		Name: name, Data: l, Expires: u.Expires, ClientID: u.ClientID, Tenant: tenant,
 		MountPoint: mount, Limits: u.Limits, Attributes: u.Attributes, Groups: u.Groups,
 	}, nil
 }
 
 // Lookup returns a user from the cache or the source, without verifying a password. The errors
 // are [ErrUnknownUser], [ErrRefused] and [ErrMalformed]; others mean that the query has failed.
+// The Tenant of the result follows Config.TenantAttribute.
 func (a *Authenticator) Lookup(ctx context.Context, name string) (*User, error) {
 	found, err := a.user(ctx, &Query{Name: name, Credentials: &shoal.Credentials{UserName: name}})
 	if err == nil {
@@ -123,6 +150,10 @@ func (a *Authenticator) Lookup(ctx context.Context, name string) (*User, error) 
 		return nil, err
 	}
 	known := *found.user
+	known.Tenant, err = a.tenantOf(found.user)
+	if err != nil {
+		return nil, fmt.Errorf("%w: %w", ErrRefused, err)
+	}
 	return &known, nil
 }
 

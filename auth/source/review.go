@@ -38,10 +38,10 @@ func isRevoked(err error) bool {
 }
 
 // Review implements shoal.Reviewer. It refuses a connected client if its user was removed, was
-// disabled or has expired, if the password or the mount point has changed, or if a Source that
-// is a [Reviewer] refuses it. If the Source verifies passwords itself and is no Reviewer,
-// clients stay connected; use Broker.Ban to disconnect them. Clients also stay connected while
-// the Source is unavailable.
+// disabled or has expired, if the password, the tenant or the mount point has changed, or if a
+// Source that is a [Reviewer] refuses it. If the Source verifies passwords itself and is no
+// Reviewer, clients stay connected; use Broker.Ban to disconnect them. Clients also stay connected
+// while the Source is unavailable.
 func (a *Authenticator) Review(ctx context.Context, p *shoal.Principal) error {
 	l := loginOf(p)
 	if l == nil {
@@ -117,6 +117,9 @@ func (a *Authenticator) compare(p *shoal.Principal, was, now *User) error {
 		return &revoked{"the password was changed"}
 	case a.mountOf(now) != p.MountPoint:
 		return &revoked{"the mount point of the user was changed"}
+	}
+	if tenant, err := a.tenantOf(now); err != nil || tenant != p.Tenant {
+		return &revoked{"the tenant of the user was changed"}
 	}
 	return nil
 }

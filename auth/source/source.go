@@ -17,17 +17,17 @@ type Source interface {
 	// ErrMalformed that the stored data is invalid. All other errors but ErrRejected count as
 	// failures of the source.
 	User(ctx context.Context, q *Query) (*User, error)
-	// Rules returns the rules for a client. They may depend only on Subject.Name. A nil List
-	// means that there are no rules. If Rules returns both a List and an error, the List is
-	// used, and the error is logged; see acl.Compile.
+	// Rules returns the rules for a client. They may depend only on Subject.Name, so they are the
+	// same in all tenants. A nil List means that there are no rules. If Rules returns both a List
+	// and an error, the List is used, and the error is logged; see acl.Compile.
 	Rules(ctx context.Context, s *Subject) (*acl.List, error)
 }
 
 // Judge is a [Source] that decides about each topic itself. Its method Rules is not called.
 type Judge interface {
 	Source
-	// Judge decides about a request. The answer is cached for the same client, action, topic,
-	// QoS and RETAIN.
+	// Judge decides about a request. The answer is cached for the same tenant, client, action,
+	// topic, QoS and RETAIN.
 	Judge(ctx context.Context, s *Subject, r *shoal.AccessRequest) (acl.Decision, error)
 }
 
@@ -105,6 +105,8 @@ type User struct {
 	Expires time.Time
 	// ClientID replaces the ClientID of the client, if it is not empty.
 	ClientID string
+	// Tenant is that of the Principal, if it is not empty.
+	Tenant string
 	// MountPoint is the prefix of all topics of the client, if it is not empty.
 	MountPoint string
 	// Limits replaces limits of the broker for this client, if it is not nil.

@@ -23,6 +23,9 @@ type Event struct {
 	Time   string `json:"time"`  // RFC 3339
 	Node   string `json:"node,omitempty"`
 	Client string `json:"client"`
+	// Tenant and OwnID are the parts of Client if that has a tenant, and otherwise missing.
+	Tenant string `json:"tenant,omitempty"`
+	OwnID  string `json:"ownId,omitempty"`
 	// Principal, Remote, Listener and Version describe the client's connection. They are
 	// missing in session-ended events.
 	Principal string `json:"principal,omitempty"`
@@ -57,6 +60,9 @@ func about(kind, node string, c *shoal.ClientInfo) *Event {
 	e := &Event{
 		Event: kind, Time: now(), Node: node, Client: c.ClientID, Listener: c.Listener,
 		Version: byte(c.Version),
+	}
+	if tenant, own := shoal.SplitTenant(c.ClientID); tenant != "" {
+		e.Tenant, e.OwnID = tenant, own
 	}
 	if c.Principal != nil {
 		e.Principal = c.Principal.Name

@@ -12,6 +12,7 @@ import (
 	"github.com/shoalmq/shoal/auth/acl"
 	"github.com/shoalmq/shoal/auth/password"
 	"github.com/shoalmq/shoal/internal/base/redact"
+	"github.com/shoalmq/shoal/internal/base/yamlfile"
 )
 
 // File is a users file in YAML. Its method Err returns the mistakes in it.
@@ -27,6 +28,7 @@ type File struct {
 // User is a user in a file.
 type User struct {
 	Name, Hash, MountPoint string
+	Tenant                 string
 	Disabled, Superuser    bool
 	Attributes             map[string]string
 	Groups                 []string
@@ -109,11 +111,17 @@ func (d *File) readGroups(n *yaml.Node, path string) {
 func (d *File) readUsers(n *yaml.Node, path string) {
 	d.Each(n, path, func(key string, k, v *yaml.Node, path string) {
 		u := &User{Name: key, Line: k.Line, at: k}
-		d.needValues(v, path, "mount-point", "disabled")
+		d.needValues(v, path, "tenant", "mount-point", "disabled")
 		d.Mapping(v, path, Fields{
 			"password": func(n *yaml.Node, path string) {
 				d.Text(&u.Hash)(n, path)
 				if _, err := password.Parse(u.Hash); err != nil {
+					d.Wrong(n, path, "%v", err)
+				}
+			},
+			"tenant": func(n *yaml.Node, path string) {
+				d.Text(&u.Tenant)(n, path)
+				if err := shoal.CheckTenant(u.Tenant); err != nil && !yamlfile.IsNull(n) {
 					d.Wrong(n, path, "%v", err)
 				}
 			},

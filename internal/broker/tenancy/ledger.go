@@ -73,6 +73,8 @@ type Manager interface {
 	Answer(ctx context.Context, request []byte) ([]byte, error)
 	// Store writes what it has only in memory. It is called when the last client has gone.
 	Store(ctx context.Context)
+	// Warnings describes the deletions that this node cannot complete, for the status.
+	Warnings() []string
 }
 
 // Ledger keeps the limits of the tenants on one node. Its methods may be called concurrently.

@@ -81,6 +81,14 @@ func (l *Ledger) Store(ctx context.Context) {
 	}
 }
 
+// Warnings is Manager.Warnings, if there is a Manager.
+func (l *Ledger) Warnings() []string {
+	if m := l.currentManager(); m != nil {
+		return m.Warnings()
+	}
+	return nil
+}
+
 // AskManagers returns the answers of the Managers of all nodes. That of this node is the first.
 func (l *Ledger) AskManagers(ctx context.Context, request []byte) []Answer {
 	own := Answer{}

@@ -24,7 +24,8 @@ type Unanswered struct {
 // ClientQuery selects clients.
 type ClientQuery struct {
 	Search    string `json:"search,omitempty" doc:"part of the ClientID, the user or the address, in any case"`
-	Prefix    string `json:"prefix,omitempty" doc:"beginning of the ClientID"`
+	Tenant    string `json:"tenant,omitempty"`
+	Prefix    string `json:"prefix,omitempty" doc:"beginning of the ClientID; with a tenant, of the own ID"`
 	User      string `json:"user,omitempty"`
 	Address   string `json:"address,omitempty" doc:"IP address or network, such as 192.0.2.0/24"`
 	Node      string `json:"node,omitempty"`
@@ -37,6 +38,8 @@ type ClientQuery struct {
 // Client is a session and its connection, or its last one.
 type Client struct {
 	ClientID         string    `json:"client_id"`
+	Tenant           string    `json:"tenant,omitempty"`
+	OwnID            string    `json:"own_id,omitempty" doc:"the ClientID as the client knows it, if client_id has the prefix of a tenant"`
 	Node             string    `json:"node" doc:"empty without a cluster"`
 	State            string    `json:"state" enum:"connected disconnected ended"`
 	User             string    `json:"user"`
@@ -79,7 +82,6 @@ type ClientDetail struct {
 	Connection       *Connection    `json:"connection,omitempty"`
 	DisconnectReason string         `json:"disconnect_reason,omitempty"`
 	ExpiresAt        time.Time      `json:"expires_at,omitzero"`
-	Tenant           string         `json:"tenant,omitempty"`
 	Subscribed       []Subscription `json:"subscribed" doc:"the first 1000 subscriptions"`
 	Refused          []Refusal      `json:"refused" doc:"the last subscriptions that were refused or revoked"`
 	QueueLimit       int            `json:"queue_limit"`

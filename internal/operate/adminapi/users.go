@@ -6,6 +6,7 @@ type User struct {
 	Groups     []string          `json:"groups,omitempty"`
 	Rules      []string          `json:"rules,omitempty" doc:"such as: allow publish qos=0,1 retain=false sensors/%u/#"`
 	Attributes map[string]string `json:"attributes,omitempty" doc:"values for rules with %{name}"`
+	Tenant     string            `json:"tenant,omitempty" doc:"keeps its clients apart; rules do not contain it"`
 	MountPoint string            `json:"mount_point,omitempty" doc:"prefix of all its topics; rules contain it"`
 	Superuser  bool              `json:"superuser,omitempty" doc:"it may do everything"`
 	Disabled   bool              `json:"disabled,omitempty" doc:"it may not connect"`
@@ -18,6 +19,7 @@ type UserQuery struct {
 	Search string `json:"search,omitempty" doc:"a part of the name, in upper or lower case"`
 	Prefix string `json:"prefix,omitempty" doc:"the beginning of the name; faster than search"`
 	Group  string `json:"group,omitempty" doc:"only the members of this group"`
+	Tenant string `json:"tenant,omitempty" doc:"only the users of this tenant"`
 }
 
 // UserGroupQuery selects groups of users.
@@ -42,6 +44,7 @@ type UserFields struct {
 	Groups     *[]string          `json:"groups,omitempty"`
 	Rules      *[]string          `json:"rules,omitempty" doc:"such as: allow publish qos=0,1 retain=false sensors/%u/#"`
 	Attributes *map[string]string `json:"attributes,omitempty"`
+	Tenant     *string            `json:"tenant,omitempty"`
 	MountPoint *string            `json:"mount_point,omitempty"`
 	Superuser  *bool              `json:"superuser,omitempty"`
 	Disabled   *bool              `json:"disabled,omitempty"`

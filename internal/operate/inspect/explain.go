@@ -12,6 +12,7 @@ import (
 	"github.com/shoalmq/shoal/internal/base/errs"
 	"github.com/shoalmq/shoal/internal/base/metrics"
 	"github.com/shoalmq/shoal/internal/broker/engine"
+	"github.com/shoalmq/shoal/internal/broker/tenancy"
 	"github.com/shoalmq/shoal/internal/broker/view"
 	"github.com/shoalmq/shoal/packets"
 	"github.com/shoalmq/shoal/topics"
@@ -97,7 +98,9 @@ func (in *Inspector) Explain(ctx context.Context, r ExplainRequest) (Explanation
 		return Explanation{}, err
 	}
 	x.Findings = append(before, x.Findings...)
+	x.checkTenants(&r)
 	x.conclude(r.ClientID)
+	x.useOwnNames(&r)
 	return x, nil
 }
 
@@ -268,8 +271,10 @@ func (x *explainer) checkMissingSubscription(ctx context.Context, subs []view.Cl
 	text := fmt.Sprintf("%q has no subscriptions.", id)
 	x.Nearest = nearest(subs, topic)
 	if x.Nearest != "" {
+		prefix := tenancy.Prefix(tenantOf(id)) // the client does not count its levels
 		text = fmt.Sprintf("No subscription of %q matches %q. The nearest is %q: %s.", id, topic,
-			x.Nearest, difference(matchOf(x.Nearest), topic))
+			x.Nearest, difference(strings.TrimPrefix(matchOf(x.Nearest), prefix),
+				strings.TrimPrefix(topic, prefix)))
 	}
 	// A filter with a typing error is often refused, because no rule allows it or it is invalid.
 	for _, r := range x.detail.Refused {
@@ -454,7 +459,8 @@ func (x *explainer) checkQueue(o *engine.Outlook) {
 			"behind are refused.")
 	case o.BrokerFull:
 		x.add(notDelivered, causeOverLimit, "The queues of all sessions together, or of the tenant, "+
-			"are full (TotalLimits.QueuedBytes; limits.total and limits.per-tenant).")
+			"are full (TotalLimits.QueuedBytes; limits.total and limits.per-tenant; or the limit "+
+			"queued-bytes of the tenant).")
 	case o.QueueFull && o.MayHaveExpired:
 		x.add(maybe, causeQueueFull, "The queue of %q is full. The message stays only if enough of "+
 			"those on disk have expired.", c.ClientID)

@@ -185,6 +185,7 @@ func (in *Inspector) serveStatus(context.Context, none) (statusAnswer, error) {
 	if warnings := in.describers.warnings.Load(); warnings != nil {
 		answer.Warnings = (*warnings)()
 	}
+	answer.Warnings = append(answer.Warnings, in.b.Tenants().Warnings()...)
 	return answer, nil
 }
 

@@ -6,6 +6,7 @@ import (
 	"strings"
 
 	"github.com/shoalmq/shoal/internal/base/redact"
+	"github.com/shoalmq/shoal/internal/broker/tenancy"
 	"github.com/shoalmq/shoal/topics"
 )
 
@@ -38,7 +39,7 @@ func (l *Loaded) InWords() bool {
 	return l.Given("sources") || l.Given("bridges") || l.Given("storage") || l.Given("rules") ||
 		l.Given("mqtt.sources") || l.Given("opentelemetry.address") ||
 		slices.ContainsFunc(l.Listeners, func(e Listener) bool {
-			return len(e.Sources) > 0 || e.MountPoint != "" || e.UserAsClientID
+			return len(e.Sources) > 0 || e.Tenant != "" || e.MountPoint != "" || e.UserAsClientID
 		})
 }
 
@@ -118,6 +119,9 @@ func (v *validator) listenerAccess(path string, e *Listener) []string {
 		slices.Contains([]string{"tls", "wss", "quic"}, scheme))
 	if m := e.MountPoint; m != "" && (m[0] == '$' || topics.ValidateName(m) != nil) {
 		v.bad(path+".mount-point", "a mount point is a topic without wildcards, and without $ in front")
+	}
+	if err := tenancy.Check(e.Tenant); e.Tenant != "" && err != nil {
+		v.bad(path+".tenant", "%v", err)
 	}
 	if e.Connections < 0 {
 		v.bad(path+".connections", "it must not be negative; 0 means no limit")

@@ -15,15 +15,15 @@ const MemoryAuto = "auto"
 
 // MemoryBytes returns limits.memory in bytes, or 0 if it is MemoryAuto or empty.
 func (l *Loaded) MemoryBytes() int64 {
-	n, _ := parseBytes(l.Limits.Memory) // it was checked
+	n, _ := ParseBytes(l.Limits.Memory) // it was checked
 	return n
 }
 
 var size = regexp.MustCompile(`^(\d+(?:\.\d+)?) ?(?:([kmgt])(i?))?b?$`)
 
-// parseBytes parses a number of bytes with an optional unit in any case. kB, MB, GB and TB are
+// ParseBytes parses a number of bytes with an optional unit in any case. kB, MB, GB and TB are
 // powers of 1000, and KiB, MiB, GiB and TiB are powers of 1024. The B may be omitted.
-func parseBytes(text string) (int64, error) {
+func ParseBytes(text string) (int64, error) {
 	if m := size.FindStringSubmatch(strings.ToLower(withoutUnderscores(text))); m != nil {
 		n, _ := new(big.Rat).SetString(m[1]) // the pattern has matched
 		base := big.NewRat(1000, 1)

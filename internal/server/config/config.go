@@ -43,6 +43,7 @@ type Config struct {
 	Rules          []MessageRule  `key:"rules" doc:"rules that reshape messages, and publish them or give them to a bridge"`
 	RuleEngine     RuleEngine     `key:"rule-engine"`
 	Delayed        Delayed        `key:"delayed"`
+	Tenants        Tenants        `key:"tenants"`
 	Presence       bool           `key:"presence" empty:"allowed" flag:"presence" doc:"publish to $presence/CLIENT whenever a client comes online or goes offline; set it on all nodes"`
 	Rewrites       []TopicRewrite `key:"rewrites" doc:"rules that translate the topics of devices"`
 	Subscriptions  []AtConnect    `key:"subscriptions" doc:"subscriptions that the broker makes for clients when they connect"`
@@ -162,6 +163,7 @@ type TLS struct {
 type Listener struct {
 	Address         string   `key:"address" empty:"refused" doc:"URL: tcp://, tls://, ws://, wss://, unix:// or quic://"`
 	Sources         []string `key:"sources" empty:"refused" doc:"sources of users that are asked in this order; anonymous accepts all clients, or behind others those without a user name"`
+	Tenant          string   `key:"tenant" empty:"refused" doc:"tenant of all its clients; one whose user has another tenant is refused"`
 	MountPoint      string   `key:"mount-point" empty:"refused" doc:"prefix of all topics of the clients, which they do not see; rules contain it"`
 	UserAsClientID  bool     `key:"user-as-client-id" empty:"refused" doc:"replace the client ID by the user, and refuse clients without one"`
 	Connections     int      `key:"connections" empty:"refused" doc:"maximum number of connections; 0 means no limit"`

@@ -48,9 +48,10 @@ type LedgerSource struct {
 
 // CertificateSource takes the user from the certificate of the client.
 type CertificateSource struct {
-	UserFrom string   `key:"user-from" empty:"allowed" default:"common-name" is:"word" doc:"field of the certificate that is the user: common-name, subject, dns, email, uri or serial; the user name that the client sends is ignored"`
-	CRLs     []string `key:"crl" empty:"refused" is:"path" doc:"certificate revocation lists; a change also disconnects the clients that it revokes"`
-	ACLFile  string   `key:"acl-file" empty:"refused" is:"path" doc:"acl_file of mosquitto with the rules; without it and without rules, clients may do everything"`
+	UserFrom   string   `key:"user-from" empty:"allowed" default:"common-name" is:"word" doc:"field of the certificate that is the user: common-name, subject, dns, email, uri or serial; the user name that the client sends is ignored"`
+	TenantFrom string   `key:"tenant-from" empty:"refused" is:"word" doc:"field of the subject that is the tenant: O or OU; certificates without exactly one are refused (default: none)"`
+	CRLs       []string `key:"crl" empty:"refused" is:"path" doc:"certificate revocation lists; a change also disconnects the clients that it revokes"`
+	ACLFile    string   `key:"acl-file" empty:"refused" is:"path" doc:"acl_file of mosquitto with the rules; without it and without rules, clients may do everything"`
 	Rights
 }
 
@@ -68,6 +69,7 @@ type JWTSource struct {
 	UserClaim       string        `key:"user-claim" empty:"literal" default:"sub" doc:"claim with the user"`
 	RulesClaim      string        `key:"rules-claim" empty:"literal" default:"acl" doc:"claim with further rules of the client"`
 	ClientIDClaim   string        `key:"client-id-claim" empty:"refused" doc:"claim that must be equal to the client ID (default: none)"`
+	TenantClaim     string        `key:"tenant-claim" empty:"refused" doc:"claim with the tenant; tokens without such a text are refused (default: none)"`
 	MountPointClaim string        `key:"mount-point-claim" empty:"refused" doc:"claim with the mount point; tokens without it are refused (default: none)"`
 	Rights
 	ClientTLS
@@ -193,6 +195,8 @@ type Lookups struct {
 	Cache    time.Duration `key:"cache" empty:"allowed" default:"1m" doc:"how long answers are used; 0 asks each time"`
 	Recheck  time.Duration `key:"recheck" empty:"refused" doc:"how often connected clients are checked again (default: never)"`
 	WhenDown string        `key:"when-down" empty:"allowed" default:"refuse" is:"word" doc:"what happens while the server is down: refuse, or stale (use answers for another hour)"`
+
+	TenantAttribute string `key:"tenant-attribute" empty:"refused" doc:"attribute of a user with its tenant, such as a column of user-query; users without exactly one are refused (default: none)"`
 }
 
 // Verifies reports whether a source checks who its clients are.
@@ -211,7 +215,7 @@ func loginOf(settings Settings) any {
 	case *AnonymousSource:
 		return s.TrustUserNames
 	case *CertificateSource:
-		return s.UserFrom
+		return []any{s.UserFrom, s.TenantFrom}
 	case *JWTSource:
 		login := *s
 		login.Rights = Rights{Order: s.Order}
@@ -222,19 +226,19 @@ func loginOf(settings Settings) any {
 	case *LDAPSource:
 		return []any{
 			s.URL, s.BaseDN, s.UserFilter, s.GroupBaseDN, s.GroupFilter, s.RequiredGroup, s.Groups,
-			s.Order,
+			s.Order, s.TenantAttribute,
 		}
 	case *HTTPSource:
-		return []any{s.AuthURL, s.UsersBy, s.Order}
-	case interface{ usersBy() string }:
-		return s.usersBy()
+		return []any{s.AuthURL, s.UsersBy, s.Order, s.TenantAttribute}
+	case interface{ login() any }:
+		return s.login()
 	case *SCRAMSource:
 		return s.Source
 	}
 	return nil
 }
 
-func (d *Database) usersBy() string { return d.UsersBy }
+func (d *Database) login() any { return []any{d.UsersBy, d.TenantAttribute} }
 
 // rules checks the words of rules. Package acl checks their topics when the source is created.
 func (v *validator) rules(path string, rules []Rule) {
@@ -330,6 +334,7 @@ func (s *CertificateSource) validate(v *validator) {
 	fields := []string{"common-name", "subject", "dns", "email", "uri", "serial"}
 	s.UserFrom = spelled(s.UserFrom, fields...)
 	v.word("user-from", s.UserFrom, fields...)
+	v.word("tenant-from", s.TenantFrom, "", "o", "ou")
 	s.validateBeside(v, s.ACLFile)
 }
 

@@ -89,7 +89,7 @@ func (v *validator) memory() {
 		*text = MemoryAuto
 		return
 	}
-	switch n, err := parseBytes(*text); {
+	switch n, err := ParseBytes(*text); {
 	case err != nil:
 		v.bad("limits.memory", "%v, or %s", err, MemoryAuto)
 	case n > 0 && n < leastMemory:
@@ -101,7 +101,8 @@ func (v *validator) memory() {
 // notNegative checks the limits and the sizes of the log.
 func (v *validator) notNegative() {
 	for _, leaf := range leaves(&v.l.Config) {
-		if (strings.HasPrefix(leaf.path, "limits.") || strings.HasPrefix(leaf.path, "log.max")) &&
+		isLimit := strings.HasPrefix(leaf.path, "limits.") || strings.HasPrefix(leaf.path, "tenants.")
+		if (isLimit || strings.HasPrefix(leaf.path, "log.max")) &&
 			leaf.value.CanInt() && leaf.value.Int() < 0 {
 			v.bad(leaf.path, "it must not be negative; write 0 or remove it to get the default")
 		}

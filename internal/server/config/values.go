@@ -78,7 +78,7 @@ func (f field) setInteger(v reflect.Value, text string) error {
 			return err
 		}
 	case f.is == "bytes":
-		n, err = parseBytes(text)
+		n, err = ParseBytes(text)
 		if err != nil {
 			return err
 		}

@@ -190,7 +190,7 @@ func (a *access) describe(log *slog.Logger) {
 func (a *access) allowsAll() bool {
 	for _, e := range a.entries {
 		if s := a.source(e.Sources[0]); s.Verifies() || s.rights != nil || e.MountPoint != "" ||
-			e.UserAsClientID {
+			e.Tenant != "" || e.UserAsClientID {
 			return false
 		}
 	}

@@ -25,6 +25,7 @@ import (
 	"github.com/shoalmq/shoal/internal/base/release"
 	"github.com/shoalmq/shoal/internal/operate/inventory"
 	"github.com/shoalmq/shoal/internal/server/config"
+	"github.com/shoalmq/shoal/tenants"
 )
 
 // Streams are the standard streams of a program.
@@ -52,6 +53,7 @@ type App struct {
 	listeners *listeners
 	node      *cluster.Cluster // nil for a single broker
 	topics    topicHooks
+	tenants   *tenants.Manager
 	bridges   bridgeSet
 	rules     ruleSet
 	traces    *oteltrace.Hook // nil if there is no collector
@@ -177,6 +179,9 @@ func (a *App) prepare() (err error) {
 	}
 	if err == nil {
 		err = a.prepareTopics()
+	}
+	if err == nil {
+		err = a.prepareTenants()
 	}
 	if err != nil {
 		return errors.Join(err, a.auth.close())

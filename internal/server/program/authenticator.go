@@ -1,6 +1,7 @@
 package program
 
 import (
+	"cmp"
 	"context"
 	"log/slog"
 	"net"
@@ -51,6 +52,7 @@ type socket struct {
 type admission struct {
 	origin    *config.Named // see userSource.origin
 	url       string        // of the listener
+	tenant    string        // of the listener
 	mount     string        // of the listener
 	principal *shoal.Principal
 }
@@ -186,8 +188,12 @@ func (a *access) admit(s *userSource, url string, p *shoal.Principal, c *shoal.C
 ) (*shoal.Principal, error) {
 	e := a.entries[url]
 	own := *p
-	own.Data = &admission{s.origin, url, e.MountPoint, p}
+	own.Data = &admission{s.origin, url, e.Tenant, e.MountPoint, p}
 	own.Realm = a.realms[s.Name]
+	own.Tenant = cmp.Or(p.Tenant, e.Tenant)
+	if e.Tenant != "" && e.Tenant != own.Tenant {
+		return nil, refusal("this listener is for another tenant than that of your user")
+	}
 	if e.MountPoint != "" {
 		own.MountPoint = strings.TrimSuffix(e.MountPoint, "/") + "/" + p.MountPoint
 	}
@@ -293,6 +299,8 @@ func (au *authenticator) Review(ctx context.Context, p *shoal.Principal) error {
 	switch {
 	case s == nil, listens && !slices.Contains(e.Sources, s.Name):
 		return errSourceChanged
+	case listens && e.Tenant != was.tenant:
+		return refusal("the tenant of the listener was changed")
 	case listens && e.MountPoint != was.mount:
 		return refusal("the mount point of the listener was changed")
 	case !s.Verifies() && p.Name != "" && s.rights != nil && !a.believes(s):

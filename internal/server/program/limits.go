@@ -21,7 +21,7 @@ func (a *App) setLimits(b *shoal.Broker, fresh *config.Loaded) error {
 		eachTenant = total(&fresh.Limits.PerTenant)
 	}
 	return errors.Join(b.SetLimits(l), a.limitConnections(b, fresh),
-		b.SetRateLimits(rateLimits(&fresh.Limits)),
+		b.SetRateLimits(rateLimits(&fresh.Limits)), a.tenants.SetDefaults(tenantDefaults(fresh)),
 		b.SetTotalLimits(total(&fresh.Limits.Total), eachTenant))
 }
 
@@ -45,7 +45,7 @@ func (a *App) isLimit(key string, fresh *config.Loaded) bool {
 	if strings.HasPrefix(key, "limits.per-tenant.") {
 		return a.Limits.TenantSeparator != ""
 	}
-	return strings.HasPrefix(key, "limits.")
+	return strings.HasPrefix(key, "limits.") || strings.HasPrefix(key, "tenants.defaults.")
 }
 
 // limitConnections applies the limits for connections, also those of the open listeners.

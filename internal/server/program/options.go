@@ -50,6 +50,9 @@ func (a *App) Options() ([]shoal.Option, error) {
 		opts = append(opts, shoal.WithConnectionLog())
 	}
 	opts = append(opts, customs(&l.Customs)...)
+	if a.mayHaveTenants() {
+		opts = append(opts, shoal.WithHook(a.tenants))
+	}
 	opts = append(opts, a.topics.options()...)
 	if separator := l.Limits.TenantSeparator; separator != "" {
 		opts = append(opts, shoal.WithTenantLimits(tenantBefore(separator),

@@ -70,7 +70,7 @@ func places(l *config.Loaded, inherited bool) ([]place, error) {
 			key: fmt.Sprintf("listeners[%d]", i), url: e.Address, tls: e.TLS.OrElse(l.MQTT.TLS),
 			proxies: strings.Join(e.TrustedProxies, ","),
 			entry: config.Listener{
-				Sources: l.SourcesOf(e.Sources), MountPoint: e.MountPoint,
+				Sources: l.SourcesOf(e.Sources), Tenant: e.Tenant, MountPoint: e.MountPoint,
 				UserAsClientID: e.UserAsClientID, Connections: e.Connections,
 			},
 			reference: e.ServerReference,

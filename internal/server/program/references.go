@@ -160,9 +160,13 @@ func (r *references) find(name string) (found *listenerReference) {
 // kind returns what a client notices of a listener, except its address.
 func (p place) kind() string {
 	u, _ := url.Parse(p.url) // places has parsed it
-	return fmt.Sprintf("%s %q %t %t %q %q %t ", u.Scheme, u.Path,
+	kind := fmt.Sprintf("%s %q %t %t %q %q %t ", u.Scheme, u.Path,
 		p.tls.CACert != "" && u.Scheme != "tcp" && u.Scheme != "ws", p.proxies != "",
 		p.entry.Sources, p.entry.MountPoint, p.entry.UserAsClientID)
+	if p.entry.Tenant != "" { // other listeners keep the kind that nodes of earlier versions know
+		kind += fmt.Sprintf("%q ", p.entry.Tenant)
+	}
+	return kind
 }
 
 func (p place) hostName() string {

@@ -53,7 +53,10 @@ func (a *App) Serve(ctx context.Context, b *shoal.Broker, info admin.Config, rea
 	info.Delayed = a.topics.later
 	if !a.Cluster.Witness {
 		info.Rules = shownRules{a.rules.engine, &a.rules.file}
+		info.Tenants = a.tenants
 	}
+	stopTenants := a.runTenants(ctx, b)
+	defer stopTenants()
 	defer a.rules.stop()
 	if err := a.startInfo(ctx, info); err != nil {
 		a.Log.Error("no info listener", "error", err)

@@ -206,6 +206,11 @@ func aclFile(path string, base source.Config) file.Config {
 	return file.Config{MosquittoACL: path, Anonymous: true, Logger: base.Logger}
 }
 
+// subjectAttributes has the attributes of package cert by the values of tenant-from.
+var subjectAttributes = map[string]string{
+	"o": "organisation", "ou": "organisational_unit", //nolint:misspell // its name
+}
+
 func (s *userSource) certificates(f *config.CertificateSource, base source.Config) error {
 	s.what = "the " + f.UserFrom + " of the client's certificate"
 	base = withRights(base, &f.Rights)
@@ -218,6 +223,7 @@ func (s *userSource) certificates(f *config.CertificateSource, base source.Confi
 		}
 	}
 	rules := s.rights
+	base.TenantAttribute = subjectAttributes[f.TenantFrom]
 	c, err := cert.New(cert.Config{
 		Name: cert.Field(f.UserFrom), AnyUserName: true, CRLs: f.CRLs, Logger: base.Logger,
 		Source: base,
@@ -276,6 +282,7 @@ func withLookups(c source.Config, l *config.Lookups, n config.Names) source.Conf
 	c.Timeout = l.Timeout
 	c.TTL = l.Cache
 	c.Recheck = l.Recheck
+	c.TenantAttribute = l.TenantAttribute
 	c.WhenDown = source.Down(l.WhenDown)
 	if l.Cache == 0 {
 		c.TTL = -1
@@ -290,6 +297,7 @@ func withDatabase(c source.Config, d *config.Database) source.Config {
 }
 
 func tokenSource(f *config.JWTSource, base source.Config) (_ *source.Authenticator, err error) {
+	base.TenantAttribute = f.TenantClaim
 	base.MountAttribute = f.MountPointClaim
 	cfg := jwt.Config{
 		JWKS: f.JWKSURL, From: jwt.From(f.TokenIn), Issuer: f.Issuer, Audience: f.Audience,
@@ -320,6 +328,9 @@ func ldapSource(f *config.LDAPSource, base source.Config) (_ *source.Authenticat
 		BaseDN: f.BaseDN, UserFilter: f.UserFilter, GroupBaseDN: f.GroupBaseDN,
 		GroupFilter: f.GroupFilter, Required: f.RequiredGroup, Groups: make(map[string][]acl.Rule),
 		Source: withLookups(withRights(base, &f.Rights), &f.Lookups, config.Names{}),
+	}
+	if f.TenantAttribute != "" {
+		cfg.Attributes = map[string]string{f.TenantAttribute: f.TenantAttribute}
 	}
 	for _, g := range f.Groups {
 		cfg.Groups[g.Name] = append(cfg.Groups[g.Name], aclRules(g.Rules)...)

@@ -56,6 +56,8 @@ func (c *ctl) banFlags(cmd *cobra.Command, b *api.BanRef) {
 	cmd.MarkFlagsOneRequired("client", "user", "address")
 	cmd.MarkFlagsMutuallyExclusive("client", "user", "address")
 	completeFlag(cmd, "client", c.complete("CLIENT"))
+	c.inTenant(cmd)
+	cmd.MarkFlagsMutuallyExclusive("tenant", "user", "address") // these bans hold in all tenants
 }
 
 // seconds converts the duration of a flag. It rounds up, because 0 means a default.

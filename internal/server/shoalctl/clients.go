@@ -10,6 +10,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/shoalmq/shoal"
 	api "github.com/shoalmq/shoal/internal/operate/adminapi"
 )
 
@@ -36,16 +37,16 @@ func (c *ctl) listClients(name string) *cobra.Command {
 				heading += " MESSAGES/S"
 			}
 			return listing[api.Client]{
-				"/clients", &q, &q.Paging, "clients", heading,
+				"/clients", &q, &q.Paging, "clients", heading + " TENANT",
 				func(i api.Client) []any {
 					row := []any{
-						word(i.ClientID), word(i.Node), i.State, since(changedAt(i)), word(i.User),
+						word(ownID(i)), word(i.Node), i.State, since(changedAt(i)), word(i.User),
 						word(i.Address), i.Subscriptions, i.Queued, i.InFlight, i.Dropped,
 					}
 					if q.Sort == "rate" {
 						row = append(row, fmt.Sprintf("%.1f", i.MessageRate))
 					}
-					return row
+					return append(row, word(i.Tenant))
 				},
 			}.write(ctx, c)
 		})
@@ -58,6 +59,7 @@ func (c *ctl) listClients(name string) *cobra.Command {
 	f.IntVar(&q.MinQueued, "min-queued", 0, "least `number` of messages, queued or in flight")
 	f.StringVar(&q.Sort, "sort", "", "`order`: queued, dropped or rate, the most first; use it with --limit")
 	completeFlag(cmd, "sort", cobra.FixedCompletions([]string{"queued", "dropped", "rate"}, noFiles))
+	c.tenantFlag(cmd, &q.Tenant, "only those of this `tenant`")
 	c.nodeFlag(cmd, &q.Node)
 	limitFlag(cmd, &q.Paging)
 	completeFlag(cmd, "state", cobra.FixedCompletions([]string{"connected", "disconnected"}, noFiles))
@@ -68,6 +70,9 @@ func (c *ctl) nodeFlag(cmd *cobra.Command, node *string) {
 	cmd.Flags().StringVar(node, "node", "", "only those on this `node`")
 	completeFlag(cmd, "node", c.complete("NODE"))
 }
+
+// ownID returns the ClientID as the client knows it.
+func ownID(c api.Client) string { return cmp.Or(c.OwnID, c.ClientID) }
 
 // changedAt returns since when a client has its state.
 func changedAt(c api.Client) time.Time {
@@ -98,17 +103,18 @@ func (c *ctl) showClient() *cobra.Command {
 				return c.writeJSON(d)
 			}
 			t := c.table("")
+			c.tenant, _ = shoal.SplitTenant(d.ClientID)
 			describeConnection(t, &d)
-			describeSession(t, &d)
+			c.describeSession(t, &d)
 			return t.flush()
 		})
 	cmd.Aliases = []string{"get", "describe"}
 	cmd.Flags().BoolVar(&q.Payloads, "payloads", false, "show the payload of the will")
-	return cmd
+	return c.inTenant(cmd)
 }
 
 func describeConnection(t table, d *api.ClientDetail) {
-	t.row("Client", quoted(shortened(d.ClientID, maxText)))
+	t.row("Client", quoted(shortened(ownID(d.Client), maxText)))
 	state := d.State
 	if at := changedAt(d.Client); !at.IsZero() {
 		state += fmt.Sprintf(" since %s (%s)", moment(at), since(at))
@@ -147,7 +153,7 @@ func describeConnection(t table, d *api.ClientDetail) {
 	}
 }
 
-func describeSession(t table, d *api.ClientDetail) {
+func (c *ctl) describeSession(t table, d *api.ClientDetail) {
 	switch {
 	case d.State == "ended":
 		t.row("Session ended", moment(d.ExpiresAt))
@@ -167,11 +173,11 @@ func describeSession(t table, d *api.ClientDetail) {
 	}
 	t.row("Queue", queue)
 	if w := d.Will; w != nil {
-		t.row("Will", fmt.Sprintf("%s, QoS %d, retain %t, %s, delay %s %s", word(w.Topic), w.QoS,
+		t.row("Will", fmt.Sprintf("%s, QoS %d, retain %t, %s, delay %s %s", c.own(w.Topic), w.QoS,
 			w.Retain, size(w.Size), span(d.WillDelay), preview(w.Payload, 200)))
 	}
 	for _, s := range d.Subscribed {
-		line := fmt.Sprintf("%s, QoS %d", word(s.Filter), s.QoS)
+		line := fmt.Sprintf("%s, QoS %d", c.own(s.Filter), s.QoS)
 		if o := options(s); o != "-" {
 			line += ", " + o
 		}
@@ -183,7 +189,8 @@ func describeSession(t table, d *api.ClientDetail) {
 		t.row("Subscription", "none")
 	}
 	for _, r := range d.Refused {
-		t.row("Refused", fmt.Sprintf("%s, %s ago: %s", word(r.Filter), since(r.At), sentence(r.Reason)))
+		t.row("Refused",
+			fmt.Sprintf("%s, %s ago: %s", c.own(r.Filter), since(r.At), sentence(r.Reason)))
 	}
 	for _, drop := range d.Drops {
 		t.row("Dropped", dropped(drop))
@@ -228,8 +235,8 @@ func (c *ctl) queue() *cobra.Command {
 				func(m api.QueuedMessage) []any {
 					state := flags(map[string]bool{"in-flight": m.InFlight, "waiting": !m.InFlight})
 					return []any{
-						word(m.Topic), state, m.QoS, size(m.Size), age(m.Message),
-						word(m.Publisher),
+						c.own(m.Topic), state, m.QoS, size(m.Size), age(m.Message),
+						c.own(m.Publisher),
 					}
 				},
 			}
@@ -240,7 +247,7 @@ func (c *ctl) queue() *cobra.Command {
 		})
 	cmd.Flags().BoolVar(&q.Payloads, "payloads", false, "show payloads")
 	limitFlag(cmd, &q.Paging)
-	return cmd
+	return c.inTenant(cmd)
 }
 
 func (c *ctl) disconnect() *cobra.Command {
@@ -256,11 +263,11 @@ func (c *ctl) disconnect() *cobra.Command {
 	f.Uint8Var(&r.ReasonCode, "code", 0, "reason `code` for MQTT 5 (default 0x98, Administrative action)")
 	f.StringVar(&r.Reason, "reason", "", "`text` for MQTT 5 clients")
 	f.StringVar(&r.ServerReference, "server-reference", "", "`address` for the codes 0x9C and 0x9D")
-	return cmd
+	return c.inTenant(cmd)
 }
 
 func (c *ctl) deleteSession() *cobra.Command {
-	return c.command("delete CLIENT", "Disconnect a client, and delete its session",
+	cmd := c.command("delete CLIENT", "Disconnect a client, and delete its session",
 		func(ctx context.Context, args []string) error {
 			ref := api.ClientRef{ClientID: args[0]}
 			d, err := get[api.Client](ctx, c, "/client", ref)
@@ -274,10 +281,11 @@ func (c *ctl) deleteSession() *cobra.Command {
 			return c.act(ctx, http.MethodDelete, "/client", ref, "Deleted the session of %s.",
 				word(d.ClientID))
 		})
+	return c.inTenant(cmd)
 }
 
 func (c *ctl) clearQueue() *cobra.Command {
-	return c.command("clear CLIENT", "Drop the messages that wait for a client",
+	cmd := c.command("clear CLIENT", "Drop the messages that wait for a client",
 		func(ctx context.Context, args []string) error {
 			ref := api.ClientRef{ClientID: args[0]}
 			d, err := get[api.Client](ctx, c, "/client", ref)
@@ -294,6 +302,7 @@ func (c *ctl) clearQueue() *cobra.Command {
 			}
 			return c.done(n, "Dropped %s.", counted(n.Count, "message"))
 		})
+	return c.inTenant(cmd)
 }
 
 func (c *ctl) subscribe() *cobra.Command {
@@ -310,11 +319,11 @@ func (c *ctl) subscribe() *cobra.Command {
 	f.BoolVar(&r.RetainAsPublished, "retain-as-published", false, "messages keep their flag RETAIN")
 	f.Uint8Var(&r.RetainHandling, "retain-handling", 0,
 		"`value` 0 sends retained messages, 1 only for a new subscription, 2 never")
-	return cmd
+	return c.inTenant(cmd)
 }
 
 func (c *ctl) unsubscribe() *cobra.Command {
-	return c.command("unsubscribe CLIENT FILTER", "End a subscription of a client",
+	cmd := c.command("unsubscribe CLIENT FILTER", "End a subscription of a client",
 		func(ctx context.Context, args []string) error {
 			err := c.confirm(ctx, "end the subscription of %s to %s", word(args[0]), word(args[1]))
 			if err != nil {
@@ -324,4 +333,5 @@ func (c *ctl) unsubscribe() *cobra.Command {
 				api.UnsubscribeRequest{ClientID: args[0], Filter: args[1]},
 				"Unsubscribed %s from %s.", word(args[0]), word(args[1]))
 		})
+	return c.inTenant(cmd)
 }

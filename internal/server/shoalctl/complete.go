@@ -3,11 +3,13 @@ package shoalctl
 import (
 	"context"
 	"regexp"
+	"strings"
 	"sync"
 	"time"
 
 	"github.com/spf13/cobra"
 
+	"github.com/shoalmq/shoal"
 	"github.com/shoalmq/shoal/bridge/rules/spec"
 	api "github.com/shoalmq/shoal/internal/operate/adminapi"
 )
@@ -38,9 +40,15 @@ func (c *ctl) complete(kind string) cobra.CompletionFunc {
 		}
 		switch kind {
 		case "CLIENT":
-			page, _ := get[api.Page[api.Client]](ctx, c, "/clients", api.ClientQuery{Prefix: prefix})
+			page, _ := get[api.Page[api.Client]](ctx, c, "/clients",
+				api.ClientQuery{Tenant: c.tenant, Prefix: prefix})
 			for _, client := range page.Items {
-				add(client.ClientID)
+				add(strings.TrimPrefix(client.ClientID, shoal.TenantPrefix(c.tenant)))
+			}
+		case "TENANT":
+			page, _ := get[api.Page[api.Tenant]](ctx, c, "/tenants", api.TenantQuery{Prefix: prefix})
+			for _, tenant := range page.Items {
+				add(tenant.Name)
 			}
 		case "USER":
 			page, _ := get[api.Page[api.User]](ctx, c, "/users", api.UserQuery{Prefix: prefix})

@@ -80,6 +80,8 @@ func (c *ctl) trace() *cobra.Command {
 	f.IntVar(&r.PayloadBytes, "payload-bytes", 0, "show this `number` of bytes of each payload")
 	cmd.MarkFlagsOneRequired("client", "address", "filter")
 	completeFlag(cmd, "client", c.complete("CLIENT"))
+	c.inTenant(cmd)
+	cmd.MarkFlagsMutuallyExclusive("tenant", "address")
 	return cmd
 }
 
@@ -106,11 +108,11 @@ func (c *ctl) watch() *cobra.Command {
 			}
 			return follow(ctx, c, "/watch", api.WatchRequest{Filter: args[0], Seconds: n}, int(most),
 				"Watching "+word(args[0]), func(m *api.Message) string {
-					return fmt.Sprintf("%s  %s  %s", time.Now().Format(clock), word(m.Topic),
+					return fmt.Sprintf("%s  %s  %s", time.Now().Format(clock), c.own(m.Topic),
 						preview(m.Payload, math.MaxInt))
 				})
 		})
 	cmd.Flags().DurationVar(&duration, "for", time.Hour, "how long, at most 1h")
 	cmd.Flags().Uint16VarP(&most, "count", "n", 0, "end after this `number` of messages")
-	return cmd
+	return c.inTenant(cmd)
 }

@@ -33,7 +33,7 @@ func (c *ctl) listRetained(name string) *cobra.Command {
 			l := listing[api.Message]{
 				"/retained", &q, &q.Paging, "retained messages", "TOPIC QOS SIZE AGE PUBLISHER",
 				func(m api.Message) []any {
-					return []any{word(m.Topic), m.QoS, size(m.Size), age(m), word(m.Publisher)}
+					return []any{c.own(m.Topic), m.QoS, size(m.Size), age(m), c.own(m.Publisher)}
 				},
 			}
 			if q.Payloads {
@@ -43,11 +43,11 @@ func (c *ctl) listRetained(name string) *cobra.Command {
 		})
 	cmd.Flags().BoolVar(&q.Payloads, "payloads", false, "show payloads")
 	limitFlag(cmd, &q.Paging)
-	return cmd
+	return c.inTenant(cmd)
 }
 
 func (c *ctl) getRetained() *cobra.Command {
-	return c.command("get TOPIC", "Write the payload of one retained message",
+	cmd := c.command("get TOPIC", "Write the payload of one retained message",
 		func(ctx context.Context, args []string) error {
 			if err := topics.ValidateName(args[0]); err != nil {
 				return exitf(statusUsage, "%v", err)
@@ -72,6 +72,7 @@ func (c *ctl) getRetained() *cobra.Command {
 			}
 			return err
 		})
+	return c.inTenant(cmd)
 }
 
 func (c *ctl) tree() *cobra.Command {
@@ -85,12 +86,12 @@ func (c *ctl) tree() *cobra.Command {
 			return listing[api.Level]{
 				"/retained/levels", &q, &q.Paging, "levels", "TOPIC MESSAGES SIZE CHILDREN",
 				func(l api.Level) []any {
-					return []any{word(l.Topic), l.Messages, size(l.Bytes), l.Children}
+					return []any{c.own(l.Topic), l.Messages, size(l.Bytes), l.Children}
 				},
 			}.write(ctx, c)
 		})
 	limitFlag(cmd, &q.Paging)
-	return cmd
+	return c.inTenant(cmd)
 }
 
 func (c *ctl) deleteRetained() *cobra.Command {
@@ -122,7 +123,7 @@ func (c *ctl) deleteRetained() *cobra.Command {
 		})
 	cmd.Aliases = []string{"remove", "rm"}
 	cmd.Flags().BoolVar(&dryRun, "dry-run", false, "only count them")
-	return cmd
+	return c.inTenant(cmd)
 }
 
 // maxPublish is the largest payload that fits into a request, in base64 and beside a topic.
@@ -172,7 +173,7 @@ func (c *ctl) publish() *cobra.Command {
 	f.StringVar(&r.ContentType, "content-type", "", "Content `Type`")
 	f.StringVar(&r.ResponseTopic, "response-topic", "", "Response `Topic`")
 	f.StringArrayVar(&properties, "property", nil, "User Property as `NAME=VALUE`; may be repeated")
-	return cmd
+	return c.inTenant(cmd)
 }
 
 // payload returns the text, or the contents of the file.
@@ -231,7 +232,7 @@ func (c *ctl) explain() *cobra.Command {
 	f.IntVar(&r.Size, "size", 0, "size of the payload in `bytes`")
 	f.BoolVarP(&r.Retain, "retain", "r", false, "the message is retained")
 	completeFlag(cmd, "publisher", c.complete("CLIENT"))
-	return cmd
+	return c.inTenant(cmd)
 }
 
 func (c *ctl) writeExplanation(e *api.Explanation) error {

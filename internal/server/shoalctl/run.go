@@ -46,6 +46,7 @@ type ctl struct {
 	getenv   func(string) string
 
 	servers, tokenFile, ca, output string
+	tenant                         string // of the ClientIDs and topics in the command; see inTenant
 	json, yes                      bool
 	timeout                        time.Duration
 
@@ -126,7 +127,7 @@ func (c *ctl) root() *cobra.Command {
 		commands []*cobra.Command
 	}{
 		{"Clients:", []*cobra.Command{
-			c.clients(), c.subscriptions(), c.groups(), c.bans(), c.users(),
+			c.clients(), c.subscriptions(), c.groups(), c.bans(), c.users(), c.tenants(),
 		}},
 		{"Messages:", []*cobra.Command{
 			c.explain(), c.trace(), c.retained(), c.publish(), c.watch(), c.topicMetrics(),

@@ -30,7 +30,7 @@ func (c *ctl) listSubscriptions(name string) *cobra.Command {
 				"/subscriptions", &q, &q.Paging, "subscriptions", "FILTER QOS CLIENT NODE STATE OPTIONS",
 				func(s api.Subscription) []any {
 					return []any{
-						word(s.Filter), s.QoS, word(s.ClientID), word(s.Node), s.State, options(s),
+						c.own(s.Filter), s.QoS, c.own(s.ClientID), word(s.Node), s.State, options(s),
 					}
 				},
 			}.write(ctx, c)
@@ -40,7 +40,7 @@ func (c *ctl) listSubscriptions(name string) *cobra.Command {
 	completeFlag(cmd, "client", c.complete("CLIENT"))
 	c.nodeFlag(cmd, &q.Node)
 	limitFlag(cmd, &q.Paging)
-	return cmd
+	return c.inTenant(cmd)
 }
 
 func (c *ctl) filters() *cobra.Command {

@@ -34,16 +34,19 @@ func (c *ctl) listUsers(name string) *cobra.Command {
 	cmd := c.command(name+" [SEARCH]", "List the users", func(ctx context.Context, args []string) error {
 		q.Search = args[0]
 		return listing[api.User]{
-			"/users", &q, &q.Paging, "users", "USER FLAGS GROUPS MOUNT RULES", func(u api.User) []any {
+			"/users", &q, &q.Paging, "users", "USER FLAGS GROUPS MOUNT TENANT RULES",
+			func(u api.User) []any {
 				return []any{
 					word(u.Name), flags(map[string]bool{"disabled": u.Disabled, "superuser": u.Superuser}),
-					word(strings.Join(u.Groups, ",")), word(u.MountPoint), rulesCell(u.Rules),
+					word(strings.Join(u.Groups, ",")), word(u.MountPoint), word(u.Tenant),
+					rulesCell(u.Rules),
 				}
 			},
 		}.write(ctx, c)
 	})
 	cmd.Flags().StringVar(&q.Group, "group", "", "only the members of this `group`")
 	cmd.Flags().StringVar(&q.Prefix, "prefix", "", "only names that begin with this `text`")
+	c.tenantFlag(cmd, &q.Tenant, "only those of this `tenant`")
 	limitFlag(cmd, &q.Paging)
 	return cmd
 }
@@ -79,6 +82,7 @@ func (c *ctl) showUser() *cobra.Command {
 		t.row("Disabled", u.Disabled)
 		t.row("Superuser", u.Superuser)
 		t.row("Groups", quoted(strings.Join(u.Groups, ",")))
+		t.row("Tenant", quoted(u.Tenant))
 		t.row("Mount point", quoted(u.MountPoint))
 		for _, name := range slices.Sorted(maps.Keys(u.Attributes)) {
 			t.row("Attribute", quoted(name)+" = "+quoted(u.Attributes[name]))
@@ -122,7 +126,7 @@ type userEdits struct {
 	flags              *pflag.FlagSet
 	rules              ruleEdits
 	groups, attributes []string
-	mountPoint         string
+	tenant, mountPoint string
 	superuser          bool
 }
 
@@ -131,6 +135,7 @@ func (e *userEdits) addFlags(f *pflag.FlagSet) {
 	f.StringSliceVar(&e.groups, "groups", nil, "all its `groups`, with commas; '' for none")
 	f.StringArrayVar(&e.attributes, "attribute", nil, "`name=value` for rules with %{name}; "+
 		"name= removes it")
+	f.StringVar(&e.tenant, "tenant", "", "its `tenant`; '' for none")
 	f.StringVar(&e.mountPoint, "mount-point", "", "`prefix` of all its topics")
 	f.BoolVar(&e.superuser, "superuser", false, "allow everything; --superuser=false ends that")
 }
@@ -146,6 +151,9 @@ func (e *userEdits) fields(u *api.User) (f api.UserFields, _ error) {
 	}
 	if e.flags.Changed("groups") {
 		f.Groups = new(append([]string{}, e.groups...))
+	}
+	if e.flags.Changed("tenant") {
+		f.Tenant = &e.tenant
 	}
 	if e.flags.Changed("mount-point") {
 		f.MountPoint = &e.mountPoint
@@ -271,7 +279,7 @@ func (c *ctl) editUser() *cobra.Command {
 	versionFlag(cmd, &version)
 	dryRunFlag(cmd, &dryRun)
 	cmd.MarkFlagsOneRequired("rule", "add-rule", "remove-rule", "groups", "attribute", "mount-point",
-		"superuser")
+		"superuser", "tenant")
 	return cmd
 }
 

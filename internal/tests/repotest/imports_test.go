@@ -182,7 +182,7 @@ func mayImportDriver(name, other string) bool {
 	if name == "storage/bolt" && other == "storage/disk" { // its former name
 		return true
 	}
-	if name == "admin" && other == "hook/delayed" {
+	if name == "admin" && (other == "hook/delayed" || other == "tenants") {
 		return true
 	}
 	return driverOf(name) == driverOf(other) || slices.Contains(parts,

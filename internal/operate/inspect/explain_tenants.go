@@ -1,0 +1,59 @@
+package inspect
+
+import (
+	"fmt"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/shoalmq/shoal/internal/broker/engine"
+	"github.com/shoalmq/shoal/internal/broker/tenancy"
+)
+
+func tenantOf(name string) string {
+	tenant, _ := tenancy.Split(name)
+	return tenant
+}
+
+func tenantText(tenant string) string {
+	if tenant == "" {
+		return "no tenant"
+	}
+	return fmt.Sprintf("the tenant %q", tenant)
+}
+
+// checkTenants says so if the topic is outside the client's tenant. That replaces the findings about
+// subscriptions, since none could help.
+func (x *Explanation) checkTenants(r *ExplainRequest) {
+	ofClient, id := tenancy.Split(r.ClientID)
+	ofTopic, topic := tenancy.Split(r.Topic)
+	isProgram := ofClient == "" && strings.HasPrefix(id, engine.ReservedPrefix)
+	if ofClient == ofTopic || isProgram || len(x.Matching) > 0 {
+		return
+	}
+	x.Nearest = ""
+	x.Findings = slices.DeleteFunc(x.Findings, func(f Finding) bool {
+		return f.Cause == causeNoMatchingFilter || f.Cause == causeSubscribeDenied
+	})
+	x.add(notDelivered, causeNoMatchingFilter, "The topic %q belongs to %s, and the client %q to %s. "+
+		"No message enters or leaves a tenant.", topic, tenantText(ofTopic), id, tenantText(ofClient))
+}
+
+// useOwnNames rewords the texts: they name the tenant of a client, and have the ClientIDs and the
+// recipient's topics as the clients know them.
+func (x *Explanation) useOwnNames(r *ExplainRequest) {
+	var pairs []string
+	for _, id := range []string{r.ClientID, r.Publisher} {
+		if tenant, own := tenancy.Split(id); tenant != "" {
+			pairs = append(pairs, strconv.Quote(id), fmt.Sprintf("%q of %s", own, tenantText(tenant)))
+		}
+	}
+	if tenant := tenantOf(r.ClientID); tenant != "" {
+		pairs = append(pairs, tenancy.Prefix(tenant), "")
+	}
+	names := strings.NewReplacer(pairs...)
+	x.Summary = names.Replace(x.Summary)
+	for i := range x.Findings {
+		x.Findings[i].Text = names.Replace(x.Findings[i].Text)
+	}
+}

@@ -1,0 +1,58 @@
+package program
+
+import (
+	"context"
+	"sync"
+
+	"github.com/shoalmq/shoal"
+	"github.com/shoalmq/shoal/auth/builtin"
+	"github.com/shoalmq/shoal/internal/server/config"
+	"github.com/shoalmq/shoal/tenants"
+)
+
+// prepareTenants creates the Manager. A node has one even if none of its own clients can have a
+// tenant, because other nodes ask it.
+func (a *App) prepareTenants() (err error) {
+	a.tenants, err = tenants.New(tenants.Config{
+		Defaults: tenantDefaults(a.Loaded), Delete: a.deleteUsersOf, Logger: a.Log,
+	})
+	if err != nil {
+		return Usagef("tenants.defaults: %v", err)
+	}
+	return nil
+}
+
+func tenantDefaults(l *config.Loaded) tenants.Limits {
+	d := &l.Tenants.Defaults
+	return tenants.Limits{
+		Connections: int64(d.Connections), Sessions: int64(d.Sessions),
+		Subscriptions: int64(d.Subscriptions), QueuedBytes: int64(d.QueuedBytes),
+		RetainedMessages: int64(d.RetainedMessages), RetainedBytes: int64(d.RetainedBytes),
+		DelayedMessages: int64(d.DelayedMessages), DelayedBytes: int64(d.DelayedBytes),
+		MessagesPerSecond: int64(d.MessagesPerSecond), BytesPerSecond: int64(d.BytesPerSecond),
+	}
+}
+
+// mayHaveTenants reports whether a client of this node can have a tenant before its next start.
+func (a *App) mayHaveTenants() bool { return !a.auth.absent || a.Limits.TenantSeparator != "" }
+
+// deleteUsersOf deletes the built-in users of a tenant.
+func (a *App) deleteUsersOf(ctx context.Context, tenant string) error {
+	users := a.auth.now.Load().builtinUsers()
+	if users == nil {
+		return nil
+	}
+	return users.DeleteTenant(builtin.By(ctx, "the deletion of the tenant"), tenant)
+}
+
+// runTenants manages the tenants until stop is called, so also while the broker shuts down.
+func (a *App) runTenants(ctx context.Context, b *shoal.Broker) (stop func()) {
+	ctx, cancel := context.WithCancel(context.WithoutCancel(ctx))
+	var wg sync.WaitGroup
+	wg.Go(func() {
+		if err := a.tenants.Run(ctx, b); err != nil {
+			a.Log.Error("tenants are not managed", "error", err)
+		}
+	})
+	return func() { cancel(); wg.Wait() }
+}

@@ -1,0 +1,76 @@
+package shoalctl
+
+import (
+	"cmp"
+	"slices"
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	"github.com/shoalmq/shoal"
+)
+
+// namingFlags are the flags whose values are ClientIDs, topics or filters.
+var namingFlags = []string{"client", "publisher", "topic", "filter", "response-topic"}
+
+// inTenant gives a command the flag --tenant. With it, the arguments CLIENT, TOPIC and FILTER and
+// the namingFlags are names within that tenant, as its clients use them.
+func (c *ctl) inTenant(cmd *cobra.Command) *cobra.Command {
+	c.tenantFlag(cmd, &c.tenant, "use ClientIDs and topics within this `tenant`")
+	run := cmd.RunE
+	cmd.RunE = func(cmd *cobra.Command, args []string) error {
+		if !cmd.Flags().Changed("tenant") {
+			return run(cmd, args)
+		}
+		// An empty variable must not turn the command into one for the clients without a tenant.
+		if err := shoal.CheckTenant(c.tenant); err != nil {
+			return exitf(statusUsage, "--tenant: %v", err)
+		}
+		for _, name := range namingFlags {
+			if f := cmd.Flags().Lookup(name); f != nil && f.Changed {
+				_ = f.Value.Set(c.fullName(name, f.Value.String())) // it takes any text
+			}
+		}
+		return run(cmd, c.fullArguments(strings.Fields(cmd.Use)[1:], args))
+	}
+	return cmd
+}
+
+func (c *ctl) tenantFlag(cmd *cobra.Command, tenant *string, usage string) {
+	cmd.Flags().StringVar(tenant, "tenant", "", usage)
+	completeFlag(cmd, "tenant", c.complete("TENANT"))
+}
+
+// fullArguments applies fullName to the arguments of a command. kinds are their words in its usage.
+func (c *ctl) fullArguments(kinds, args []string) []string {
+	args = append(slices.Clone(args), make([]string, len(kinds)-len(args))...)
+	for i, kind := range kinds {
+		switch kind {
+		case "CLIENT":
+			args[i] = c.fullName("client", args[i])
+		case "TOPIC", "[TOPIC]", "FILTER":
+			args[i] = c.fullName("topic", args[i])
+		case "[FILTER]":
+			args[i] = c.fullName("filter", cmp.Or(args[i], "#"))
+		}
+	}
+	return args
+}
+
+// fullName returns the broker's name for one within the tenant. kind is one of namingFlags.
+func (c *ctl) fullName(kind, own string) string {
+	prefix := shoal.TenantPrefix(c.tenant)
+	if kind == "client" || kind == "publisher" {
+		return prefix + own
+	}
+	levels := strings.SplitN(own, "/", 3)
+	if len(levels) == 3 && (levels[0] == "$share" || levels[0] == "$delayed") {
+		return levels[0] + "/" + levels[1] + "/" + prefix + levels[2]
+	}
+	return prefix + own
+}
+
+// own is word for a ClientID, a topic or a filter. It leaves out the prefix of --tenant.
+func (c *ctl) own(name string) string {
+	return word(strings.Replace(name, shoal.TenantPrefix(c.tenant), "", 1))
+}
