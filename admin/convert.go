@@ -126,6 +126,9 @@ func detailOf(c shoal.ClientDetail) adminapi.ClientDetail {
 		}),
 	}
 	d.Tenant = cmp.Or(d.Tenant, c.Tenant) // that of WithTenantLimits is not in the ClientID
+	if n := d.Connection; n != nil {
+		_, n.MountPoint = shoal.SplitTenant(n.MountPoint)
+	}
 	if c.Will != nil {
 		d.Will = new(messageOf(*c.Will))
 	}

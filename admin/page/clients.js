@@ -2,8 +2,8 @@
 import { api, mayRead, operate, Refusal } from "./api.js";
 import { addBan } from "./bans.js";
 import {
-  badge, button, card, clientLink, empty, facts, failure, h, heading, href, input, name, select, selectQoS,
-  splitTenant, stateBadge, table, update,
+  badge, button, card, clientLink, empty, facts, failure, h, heading, href, input, inTenant, name, ownName,
+  select, selectQoS, splitTenant, stateBadge, table, update,
 } from "./dom.js";
 import { age, bytes, compact, count, counted, moment, payload, since, span, words } from "./format.js";
 import { cluster, list, poll, search } from "./live.js";
@@ -125,7 +125,7 @@ function session(c) {
     ["In flight", count(c.in_flight) + (c.connection ? ` of at most ${count(c.connection.receive_maximum)}` : "")],
     ["Oldest message", held > 0 && "at least " + span(c.oldest_age)],
     ["Ends", ends],
-    ["Will", c.will ? [name(c.will.topic), h("small", {}, `QoS ${c.will.qos}, ${bytes(c.will.size)}` +
+    ["Will", c.will ? [ownName(c.client_id, c.will.topic), h("small", {}, `QoS ${c.will.qos}, ${bytes(c.will.size)}` +
       `${c.will.retain ? ", retained" : ""}, after ${span(c.will_delay)}`), payload(c.will, 200)] : "none"],
     ["Dropped", h("span", c.dropped ? "alarming" : "", counted(c.dropped, "message"))],
   ]));
@@ -151,7 +151,7 @@ function subscribed({ client_id, subscribed, subscriptions }) {
     title: "Add a subscription", text: ["The client ", name(client_id), " is not told."], verb: "Subscribe",
     fields: [input("Topic filter", { name: "filter", required: true }), selectQoS(null)],
   }, async ({ filter, qos }) => {
-    await api("POST /client/subscriptions", { client_id, filter, qos: Number(qos) });
+    await api("POST /client/subscriptions", { client_id, filter: inTenant(splitTenant(client_id).tenant, filter), qos: Number(qos) });
     return "The subscription is added.";
   });
   const end = (/** @type {string} */ filter) => operate({
@@ -163,7 +163,7 @@ function subscribed({ client_id, subscribed, subscriptions }) {
   const shown = subscribed.slice(0, 50);
   return card(["Subscriptions", button("Add", add)],
     shown.length === 0 ? empty("The client has no subscription.") : table(shown, [
-      ["Filter", (s) => name(s.filter)], ["QoS", (s) => s.qos, "number"], ["Options", options],
+      ["Filter", (s) => ownName(client_id, s.filter)], ["QoS", (s) => s.qos, "number"], ["Options", options],
       ["Action", (s) => button("Unsubscribe", () => end(s.filter)), "end"],
     ]),
     subscriptions > shown.length &&
@@ -179,7 +179,7 @@ function queue(client_id, signal) {
   return card(["Queue", button("Empty the queue", clear, "danger")],
     list(signal, "No message waits.", (cursor) =>
       api("GET /client/messages", { client_id, cursor, limit: 20, payloads: mayRead() }, signal), [
-      ["Topic", (m) => name(m.topic)],
+      ["Topic", (m) => ownName(client_id, m.topic)],
       ["State", (m) => badge(m.in_flight ? "warn" : "plain", m.in_flight ? "in flight" : "waiting")],
       ["QoS", (m) => m.qos, "number"], ["Size", (m) => bytes(m.size), "number"], ["Age", age, "number"],
       ["From", (m) => clientLink(m.publisher)],
@@ -202,7 +202,7 @@ export function client(parameters, signal) {
         h("div", "stack",
           c.drops.length > 0 && card("Dropped messages", dropTable(c.drops)),
           c.refused.length > 0 && card("Refused subscriptions", table(c.refused, [
-            ["Filter", (r) => name(r.filter)], ["Why", (r) => r.reason], ["When", (r) => since(r.at) + " ago", "number"],
+            ["Filter", (r) => ownName(client_id, r.filter)], ["Why", (r) => r.reason], ["When", (r) => since(r.at) + " ago", "number"],
           ]))),
         ended ? h("div", {}) : subscribed(c));
       messages.hidden = ended;

@@ -2,7 +2,7 @@
 import { api, follow } from "./api.js";
 import { dropTable } from "./clients.js";
 import {
-  badge, card, checkbox, clientLink, empty, facts, form, h, heading, href, input, name, select, selectQoS,
+  badge, card, checkbox, clientLink, empty, facts, form, h, heading, href, input, inTenant, name, ownName, select, selectQoS,
   stateBadge, submit,
 } from "./dom.js";
 import { clock, payload, words } from "./format.js";
@@ -27,8 +27,8 @@ function explanation(e, topic) {
       e.client && card("The client", facts([
         ["ClientID", clientLink(e.client.client_id)], ["State", stateBadge(e.client.state)], ["Node", e.client.node],
         ["Topic", name(topic)],
-        ["Matching filters", e.matching.length ? e.matching.map((s) => h("div", {}, name(s.filter))) : "none"],
-        ["Nearest filter", e.nearest && name(e.nearest)],
+        ["Matching filters", e.matching.length ? e.matching.map((s) => h("div", {}, ownName(s.client_id, s.filter))) : "none"],
+        ["Nearest filter", e.nearest && ownName(e.client.client_id, e.nearest)],
         ["Live", h("a", { href: href("trace", { client_id: e.client.client_id }) }, "Trace this client")],
       ]))),
     !!(e.rules ?? e.bridges) && card("Others whose filters match", facts([
@@ -47,7 +47,7 @@ export function explain(parameters, signal) {
   const question = form(async (v) => {
     remember(new URLSearchParams(Object.entries(v).filter(([, value]) => value)));
     result.replaceChildren();
-    const full = (/** @type {string} */ own) => (v.tenant && own ? `$shoal/tenant/${v.tenant.trim()}/${own}` : own);
+    const full = (/** @type {string} */ own) => inTenant(v.tenant.trim(), own);
     result.append(...explanation(await api("GET /explain", {
       client_id: full(v.client_id), topic: full(v.topic), publisher: full(v.publisher), size: Number(v.size), retain: !!v.retain,
       qos: /** @type {Api.ExplainRequest["qos"]} */ (v.qos),

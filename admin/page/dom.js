@@ -120,6 +120,19 @@ export function splitTenant(text) {
   return { tenant, own };
 }
 
+/**
+ * Returns the broker's name for a ClientID, a topic or a filter within a tenant, which may be "".
+ * @param {string} tenant @param {string} own
+ */
+export const inTenant = (tenant, own) =>
+  (tenant && own ? own.replace(/^(\$share\/[^/]+\/)?/, (share) => `${share}$shoal/tenant/${tenant}/`) : own);
+
+/** Shows a topic or a filter as a client knows it. @param {string} id of the client @param {string} topic */
+export function ownName(id, topic) {
+  const { tenant } = splitTenant(id);
+  return name(tenant ? topic.replace(`$shoal/tenant/${tenant}/`, "") : topic);
+}
+
 /** Shows a ClientID as its client knows it, and the tenant. @param {string} id */
 export function clientLink(id) {
   if (!id) return "–";
