@@ -121,11 +121,16 @@ func (l *Log) isUnknown() bool {
 	return l.cfg.IsUnknown != nil && l.cfg.IsUnknown() && len(l.unreached()) == 0
 }
 
+// seesNoOther reports whether no other node is live. Only then does a first node hurry: the others
+// should be in raft's configuration before it is up, or it raises the level without them.
+func (l *Log) seesNoOther() bool { return len(l.addresses.Others(l.cfg.Self.Name)) == 0 }
+
 // campaignIfAlone starts an election at once if this node is the only one in raft's configuration.
 // raft would first wait for a heartbeat, which nobody can send.
 func (l *Log) campaignIfAlone() {
 	servers, err := l.servers()
-	if err != nil || len(servers) != 1 || string(servers[0].ID) != l.cfg.Self.Name {
+	if err != nil || len(servers) != 1 || string(servers[0].ID) != l.cfg.Self.Name ||
+		!l.seesNoOther() {
 		return
 	}
 	// raft has no method for this, but a follower looks for a leader when its timeout is lowered.

@@ -117,7 +117,9 @@ func (r *leaderTerm) run(ctx context.Context) {
 	r.mu.Lock()
 	r.ready = true
 	r.mu.Unlock()
-	r.log.fsm.change(func() {}) // wakes stayUp, which may have waited for the time
+	if r.log.seesNoOther() {
+		r.log.fsm.change(func() {}) // wakes stayUp, which may have waited for the time
+	}
 	r.log.renewSoon()
 	t := time.NewTicker(r.period())
 	defer t.Stop()
