@@ -45,8 +45,8 @@
 //	a.OnInvalidate(b.InvalidateAuthorization)
 //
 // Connected clients then get their new rights, also for existing subscriptions. Clients whose
-// user was removed, disabled, or given another password, tenant or mount point are disconnected with
-// Not authorized (0x87); see [Authenticator.Review].
+// user was removed, disabled, or given another password, tenant or mount point are disconnected
+// with Not authorized (0x87); see [Authenticator.Review].
 //
 // The packages for files and certificates call Invalidate by themselves. A database or a
 // directory does not report changes: call Invalidate, or set Config.Recheck. In a cluster, each

@@ -22,8 +22,8 @@ func tenantText(tenant string) string {
 	return fmt.Sprintf("the tenant %q", tenant)
 }
 
-// checkTenants says so if the topic is outside the client's tenant. That replaces the findings about
-// subscriptions, since none could help.
+// checkTenants says so if the topic is outside the client's tenant. That replaces the findings
+// about subscriptions, since none could help.
 func (x *Explanation) checkTenants(r *ExplainRequest) {
 	ofClient, id := tenancy.Split(r.ClientID)
 	ofTopic, topic := tenancy.Split(r.Topic)

@@ -6,7 +6,6 @@ import (
 	"strings"
 
 	"github.com/shoalmq/shoal/internal/base/redact"
-	"github.com/shoalmq/shoal/internal/broker/tenancy"
 	"github.com/shoalmq/shoal/topics"
 )
 
@@ -119,9 +118,6 @@ func (v *validator) listenerAccess(path string, e *Listener) []string {
 		slices.Contains([]string{"tls", "wss", "quic"}, scheme))
 	if m := e.MountPoint; m != "" && (m[0] == '$' || topics.ValidateName(m) != nil) {
 		v.bad(path+".mount-point", "a mount point is a topic without wildcards, and without $ in front")
-	}
-	if err := tenancy.Check(e.Tenant); e.Tenant != "" && err != nil {
-		v.bad(path+".tenant", "%v", err)
 	}
 	if e.Connections < 0 {
 		v.bad(path+".connections", "it must not be negative; 0 means no limit")

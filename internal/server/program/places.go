@@ -9,6 +9,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/shoalmq/shoal"
 	"github.com/shoalmq/shoal/internal/server/config"
 	"github.com/shoalmq/shoal/internal/transport/listen"
 )
@@ -76,6 +77,9 @@ func places(l *config.Loaded, inherited bool) ([]place, error) {
 			reference: e.ServerReference,
 		}
 		p.givenBy = p.key
+		if err := shoal.CheckTenant(e.Tenant); e.Tenant != "" && err != nil {
+			return nil, Usagef("%s: %v", l.GivenBy(p.key+".tenant"), err)
+		}
 		if err := p.check(); err != nil {
 			return nil, err
 		}

@@ -83,23 +83,29 @@ func limitsOf(t *api.Tenant, change *api.TenantChange) []tenantLimit {
 		{"connections", &u.Connections, own.Connections, most.Connections, &change.Connections},
 		{"sessions", &u.Sessions, own.Sessions, most.Sessions, &change.Sessions},
 		{
-			"subscriptions", &u.Subscriptions, own.Subscriptions, most.Subscriptions, &change.Subscriptions,
+			"subscriptions", &u.Subscriptions, own.Subscriptions, most.Subscriptions,
+			&change.Subscriptions,
 		},
 		{"queued-bytes", &u.QueuedBytes, own.QueuedBytes, most.QueuedBytes, &change.QueuedBytes},
 		{
-			"retained-messages", &u.RetainedMessages, own.RetainedMessages, most.RetainedMessages, &change.RetainedMessages,
+			"retained-messages", &u.RetainedMessages, own.RetainedMessages, most.RetainedMessages,
+			&change.RetainedMessages,
 		},
 		{
-			"retained-bytes", &u.RetainedBytes, own.RetainedBytes, most.RetainedBytes, &change.RetainedBytes,
+			"retained-bytes", &u.RetainedBytes, own.RetainedBytes, most.RetainedBytes,
+			&change.RetainedBytes,
 		},
 		{
-			"delayed-messages", &u.DelayedMessages, own.DelayedMessages, most.DelayedMessages, &change.DelayedMessages,
+			"delayed-messages", &u.DelayedMessages, own.DelayedMessages, most.DelayedMessages,
+			&change.DelayedMessages,
 		},
 		{
-			"delayed-bytes", &u.DelayedBytes, own.DelayedBytes, most.DelayedBytes, &change.DelayedBytes,
+			"delayed-bytes", &u.DelayedBytes, own.DelayedBytes, most.DelayedBytes,
+			&change.DelayedBytes,
 		},
 		{
-			"messages-per-second", nil, own.MessagesPerSecond, most.MessagesPerSecond, &change.MessagesPerSecond,
+			"messages-per-second", nil, own.MessagesPerSecond, most.MessagesPerSecond,
+			&change.MessagesPerSecond,
 		},
 		{"bytes-per-second", nil, own.BytesPerSecond, most.BytesPerSecond, &change.BytesPerSecond},
 	}
@@ -133,7 +139,8 @@ func (c *ctl) writeTenant(tenant *api.Tenant) error {
 		t.row("Problem", sentence(tenant.Problem))
 	}
 	n := &tenant.Traffic
-	t.row("From its clients", fmt.Sprintf("%d messages, %d bytes", n.MessagesReceived, n.BytesReceived))
+	t.row("From its clients",
+		fmt.Sprintf("%d messages, %d bytes", n.MessagesReceived, n.BytesReceived))
 	t.row("To its clients", fmt.Sprintf("%d messages, %d bytes", n.MessagesSent, n.BytesSent))
 	t.row()
 	t.row("LIMIT", "USED", "MAXIMUM")

@@ -99,13 +99,15 @@ func TestSourcesOfTenants(t *testing.T) {
 	s.Interrupt(t)
 
 	status, _, stderr := shoal.Output(t, "", "-check", "-conf", write(t, "wrong.yml", `
-listeners: [{address: "tcp://127.0.0.1:1", sources: [anonymous], tenant: a/b}]
+listeners: [{address: "tcp://127.0.0.1:1", sources: [anonymous]}]
 sources: {devices: {type: certificate, tenant-from: street}}
 tenants: {defaults: {sessions: -1}}`))
 	require.NotZero(t, status)
-	require.Regexp(t, `wrong.yml:2.*no name of a tenant`, stderr)
 	require.Regexp(t, `tenant-from .*wrong.yml:3`, stderr)
 	require.Regexp(t, `wrong.yml:4.*negative`, stderr)
+	_, _, stderr = shoal.Output(t, "", "-check", "-conf", write(t, "wrong.yml", `
+listeners: [{address: "tcp://127.0.0.1:1", tenant: a/b}]`))
+	require.Regexp(t, `wrong.yml:2.*no name of a tenant`, stderr)
 }
 
 func TestTenantsInADirectory(t *testing.T) {
