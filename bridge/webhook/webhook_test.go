@@ -5,6 +5,7 @@ import (
 	"crypto/x509"
 	"fmt"
 	"net/http"
+	"slices"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -195,7 +196,8 @@ func TestServerThatDoesNotAnswer(t *testing.T) {
 	t.Cleanup(func() { close(stuck) })
 	b := start(t, s, func(c *webhook.Config) { c.Timeout = 100 * time.Millisecond })
 	publish(t, b, "a")
-	arrive(t, s, "a")
+	bridgetest.Eventually(t, "it arrives", func() bool { return len(s.payloads()) > 0 })
+	require.Equal(t, []string{"a"}, slices.Compact(s.payloads()), "a later answer may be too late as well")
 }
 
 // Batches are limited by number and size. A single message may have any size.
