@@ -167,7 +167,8 @@ func (p *preview) rightsOf(ctx context.Context, name string) (*changedRights, er
 
 func (r *changedRights) endsLogin() bool {
 	was, now := r.before.user, r.after.user
-	return !now.exists || now.disabled || now.tenant != was.tenant || now.mountPoint != was.mountPoint
+	return !now.exists || now.disabled || now.tenant != was.tenant ||
+		now.mountPoint != was.mountPoint
 }
 
 // loses reports whether a subscription is allowed before the change, and not after it.

@@ -50,7 +50,8 @@ type record struct {
 const (
 	recordFormat = 1
 	// tenantFormat is that of a user with a tenant, which follows the other fields. It needs format
-	// level 5. Earlier versions take it for damaged, and so cannot accept the user without a tenant.
+	// level 5. Earlier versions take it for damaged, and so cannot accept the user without a
+	// tenant.
 	tenantFormat  = 2
 	maxRecordSize = 1 << 20
 )

@@ -23,7 +23,8 @@ func (u *Users) DeleteTenant(ctx context.Context, tenant string) error {
 	err = scan(ctx, t, userPrefix, "", func(r *record) error {
 		if r.tenant == tenant {
 			r.exists = false
-			deletions = append(deletions, shoal.Record{Key: r.key, Value: r.encode(), Version: r.version})
+			deletions = append(deletions,
+				shoal.Record{Key: r.key, Value: r.encode(), Version: r.version})
 		}
 		return nil
 	})

@@ -32,7 +32,8 @@ type User struct {
 
 func (r *record) user() User {
 	return User{
-		Name: r.name(), Groups: r.groups, Rules: r.rules, Attributes: r.attributes, Tenant: r.tenant,
+		Name: r.name(), Groups: r.groups, Rules: r.rules, Attributes: r.attributes,
+		Tenant:     r.tenant,
 		MountPoint: r.mountPoint, Superuser: r.superuser, Disabled: r.disabled, Version: r.version,
 	}
 }

@@ -14,8 +14,8 @@ import (
 )
 
 // runAt runs a node that announces ip until kill is called.
-func runAt(t *testing.T, host *memnet.Host, ip string, port int, join ...string) (g *Gossip, kill func()) {
-	g = New(Config{
+func runAt(t *testing.T, host *memnet.Host, ip string, port int, join ...string) (_ *Gossip, kill func()) {
+	g := New(Config{
 		Network: host, AdvertiseIP: ip, Port: port, Join: join, Logger: slog.New(slog.DiscardHandler),
 	})
 	ctx, cancel := context.WithCancel(t.Context())

@@ -110,9 +110,9 @@ func (c commandLine) check(t *testing.T) (status int, output string) {
 		name, value, _ := strings.Cut(variable, "=")
 		t.Setenv(name, value)
 	}
-	args := make([]string, len(c.args))
-	for i, arg := range c.args {
-		args[i] = here.Replace(arg)
+	var args []string
+	for _, arg := range c.args {
+		args = append(args, here.Replace(arg))
 	}
 	if !regexp.MustCompile(`-(check|print-config|version|hash-)`).MatchString(strings.Join(c.args, " ")) {
 		args = append(args, "-check")

@@ -277,7 +277,7 @@ func TestBytesAllocatedForALargeMessageToMany(t *testing.T) {
 	clients := make([]client, subscribers)
 	for i := range clients {
 		clients[i] = b.connect(device(i), false)
-		defer clients[i].close() //nolint:revive // at the end of the test
+		t.Cleanup(func() { clients[i].close() })
 		clients[i].subscribe(t, topic)
 	}
 	publisher := b.connect("publisher", false)
