@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io"
 	"net"
+	"runtime"
 	"slices"
 	"strings"
 	"sync"
@@ -13,7 +14,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
 	"github.com/shoalmq/shoal"
@@ -23,19 +23,23 @@ import (
 	"github.com/shoalmq/shoal/tenants"
 )
 
-// benchmarkEverywhere runs fn with a single broker, and with three nodes, in real time.
-func benchmarkEverywhere(b *testing.B, s setup, fn func(b *testing.B, w *world)) {
+// benchmarkEverywhere runs fn with single brokers, and with clusters of three nodes, in real time.
+func benchmarkEverywhere(b *testing.B, s setup, fn func(b *testing.B, newWorld func() *world)) {
 	b.Run("single", func(b *testing.B) {
-		w, _ := startSingle(b, s)
-		fn(b, w)
+		fn(b, func() *world {
+			w, _ := startSingle(b, s)
+			return w
+		})
 	})
 	b.Run("cluster", func(b *testing.B) {
-		w := &world{t: b}
-		w.cluster = clustertest.New(b, 3, clustertest.WithApplication(func(i int) (app clustertest.Application) {
-			app, w.managers[i] = s.application(b)
-			return app
-		}))
-		fn(b, w)
+		fn(b, func() *world {
+			w := &world{t: b}
+			w.cluster = clustertest.New(b, 3, clustertest.WithApplication(func(i int) (app clustertest.Application) {
+				app, w.managers[i] = s.application(b)
+				return app
+			}))
+			return w
+		})
 	})
 }
 
@@ -61,40 +65,72 @@ func inParallel(b *testing.B, n int, fn func(i int)) float64 {
 	return float64((cpuTime(b) - began).Microseconds()) / float64(n)
 }
 
-// BenchmarkManyTenants has the same 10,000 clients in one tenant, and in one each. All tenants have
-// all limits. It reports the CPU time of the process, with the clients.
-func BenchmarkManyTenants(b *testing.B) {
-	const clients, far = 10_000, 1 << 40
-	limits := tenants.Limits{
-		Connections: far, Sessions: far, Subscriptions: far, QueuedBytes: far, RetainedMessages: far,
-		MessagesPerSecond: far, BytesPerSecond: far,
-	}
-	for _, n := range []int{1, clients} {
-		b.Run(fmt.Sprint(n), func(b *testing.B) {
-			benchmarkEverywhere(b, setup{}, func(b *testing.B, w *world) {
-				name := func(i int) string { return fmt.Sprintf("%05d", i) }
-				inParallel(b, n, func(i int) { w.limit(name(i), limits) })
-				all := make([]*mqtttest.Client, clients)
-				connect := func(i int) { all[i] = w.connect(i%3, name(i%n), name(i)) }
-				inParallel(b, clients, connect)
-				var logins, messages []float64
-				for b.Loop() {
-					logins = append(logins, inParallel(b, clients, func(i int) {
-						all[i].Disconnect()
-						connect(i)
-					}))
-					inParallel(b, clients, func(i int) { all[i].Subscribe(1, name(i)) })
-					messages = append(messages, inParallel(b, 10*clients, func(i int) {
-						i = i%32 + i/32*32%(clients-clients%32) // each client stays with its goroutine
-						all[i].Publish(1, name(i), "x")
-						all[i].Receive()
-					}))
-				}
-				b.ReportMetric(quantile(logins, 0.5), "µs/login")
-				b.ReportMetric(quantile(messages, 0.5), "µs/message")
-			})
+// population is a broker or a cluster with 10,000 clients.
+type population struct {
+	w       *world
+	tenants int
+	clients [10_000]*mqtttest.Client
+	idle    float64 // the part of a core that the process used when it had this one too, in percent
+}
+
+func nameOf(i int) string { return fmt.Sprintf("%05d", i) }
+
+func newPopulation(b *testing.B, w *world, n int) *population {
+	const far = 1 << 40
+	p := &population{w: w, tenants: n}
+	inParallel(b, n, func(i int) {
+		w.limit(nameOf(i), tenants.Limits{
+			Connections: far, Sessions: far, Subscriptions: far, QueuedBytes: far, RetainedMessages: far,
+			MessagesPerSecond: far, BytesPerSecond: far,
 		})
+	})
+	inParallel(b, len(p.clients), p.connect)
+	runtime.GC()
+	time.Sleep(time.Second)
+	began := cpuTime(b)
+	time.Sleep(2 * time.Second)
+	p.idle = (cpuTime(b) - began).Seconds() / 2 * 100
+	return p
+}
+
+func (p *population) connect(i int) { p.clients[i] = p.w.connect(i%3, nameOf(i%p.tenants), nameOf(i)) }
+
+// measure returns the CPU time for a login, and for a message.
+func (p *population) measure(b *testing.B) (login, message float64) {
+	runtime.GC()
+	login = inParallel(b, len(p.clients), func(i int) {
+		p.clients[i].Disconnect()
+		p.connect(i)
+	})
+	inParallel(b, len(p.clients), func(i int) { p.clients[i].Subscribe(1, nameOf(i)) })
+	runtime.GC()
+	for range 3 {
+		message += inParallel(b, len(p.clients), func(i int) {
+			p.clients[i].Publish(1, nameOf(i), "x")
+			p.clients[i].Receive()
+		}) / 3
 	}
+	return login, message
+}
+
+// BenchmarkManyTenants compares 10,000 clients in one tenant with as many in one each, by turns.
+// The tenants have limits. It takes the CPU time of the process, which includes the clients.
+func BenchmarkManyTenants(b *testing.B) {
+	benchmarkEverywhere(b, setup{}, func(b *testing.B, newWorld func() *world) {
+		one := newPopulation(b, newWorld(), 1)
+		many := newPopulation(b, newWorld(), 10_000)
+		var logins, messages []float64
+		for b.Loop() {
+			login, message := one.measure(b)
+			loginOfMany, messageOfMany := many.measure(b)
+			b.Logf("login: %.0f and %.0f µs; message: %.1f and %.1f µs", login, loginOfMany, message, messageOfMany)
+			logins = append(logins, loginOfMany/login)
+			messages = append(messages, messageOfMany/message)
+		}
+		b.ReportMetric(quantile(logins, 0.5), "login-ratio")
+		b.ReportMetric(quantile(messages, 0.5), "message-ratio")
+		b.ReportMetric(many.idle-2*one.idle, "%core-more-while-idle")
+	})
 }
 
 func quantile(values []float64, q float64) float64 {
@@ -107,7 +143,8 @@ func quantile(values []float64, q float64) float64 {
 // is lost fails it.
 func BenchmarkFlood(b *testing.B) {
 	s := setup{options: []shoal.Option{shoal.WithLogger(quiet)}}
-	benchmarkEverywhere(b, s, func(b *testing.B, w *world) {
+	benchmarkEverywhere(b, s, func(b *testing.B, newWorld func() *world) {
+		w := newWorld()
 		if w.single != nil {
 			addr, err := w.single.Listen(b.Context(), "tcp://127.0.0.1:0")
 			require.NoError(b, err)
@@ -162,7 +199,7 @@ func flood(b *testing.B, w *world) (wait func()) {
 	var wg sync.WaitGroup
 	for i := range 9 {
 		conn := w.connect(i%3, "loud", fmt.Sprint(i)).Conn
-		assert.NoError(b, conn.SetDeadline(time.Time{}))
+		require.NoError(b, conn.SetDeadline(time.Time{}))
 		wg.Go(func() { writeUntilClosed(conn, burst) })
 		wg.Go(func() {
 			_, _ = io.Copy(io.Discard, conn)

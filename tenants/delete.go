@@ -44,9 +44,7 @@ func (m *Manager) Delete(ctx context.Context, tenant string) error {
 		return err
 	}
 	err := m.change(ctx, tenant, func(r *record) error {
-		if r.State != Deleted {
-			*r = record{State: Deleting}
-		}
+		*r = record{State: Deleting} // also after Deleted: the program may have added users
 		return nil
 	})
 	for err == nil {

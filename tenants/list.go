@@ -18,7 +18,8 @@ import (
 type Tenant struct {
 	Name  string
 	State State
-	// Problem says in plain English why a deletion has not ended yet, if there is a known reason.
+	// Problem says in plain English what its limits have refused, dropped or slowed down in the
+	// last minute, or why its deletion has not ended yet. It is empty if there is nothing to say.
 	Problem string
 	// Limits are its own. Effective are those that apply, with the defaults; a field without a
 	// limit is Unlimited.
@@ -67,6 +68,7 @@ type share struct {
 	Usage     tenancy.Usage
 	Traffic   tenancy.Traffic
 	Problem   string   `json:",omitempty"`
+	Effects   []string `json:",omitempty"` // of its limits
 	ClientIDs []string `json:",omitempty"` // of some of its sessions on the node
 }
 
@@ -211,6 +213,7 @@ func (m *Manager) answer(ctx context.Context, request []byte) ([]byte, error) {
 		}
 		list[i] = share{
 			Name: name, Usage: m.ledger.Usage(name), Traffic: traffic, Problem: m.obstacleOf(name),
+			Effects: m.ledger.Effects(name),
 		}
 		if q.Sessions {
 			list[i].ClientIDs = m.ledger.Engine().SessionsOf(name, deleteBatch)
@@ -237,10 +240,16 @@ func (m *Manager) describe(ctx context.Context, name string, byNode map[string]s
 	t.Effective = effective(r.Limits, m.defaults)
 	m.mu.Unlock()
 	var traffic tenancy.Traffic
+	var effects []string
 	for _, s := range byNode {
 		t.Usage.include(&s.Usage)
 		t.Problem = cmp.Or(t.Problem, s.Problem)
 		traffic = traffic.Plus(s.Traffic)
+		effects = append(effects, s.Effects...)
+	}
+	if len(effects) > 0 && !t.State.isGone() {
+		slices.Sort(effects)
+		t.Problem = "in the last minute, " + strings.Join(slices.Compact(effects), "; ")
 	}
 	o := shoal.TableListOptions{Prefix: trafficKey(name, "")}
 	err := eachRecord(ctx, m.meter.table, o, func(r shoal.Record) bool {

@@ -108,7 +108,15 @@ func (f forBroker) Answer(ctx context.Context, request []byte) ([]byte, error) {
 
 func (f forBroker) Store(ctx context.Context) { f.m.meter.store(ctx) }
 
-func (f forBroker) Warnings() []string { return f.m.warnings() }
+func (f forBroker) Warnings() []string {
+	texts := f.m.warnings()
+	dropping := f.m.ledger.Dropping()
+	for _, tenant := range dropping[:min(len(dropping), maxWarnings)] {
+		texts = append(texts, fmt.Sprintf("the tenant %q loses messages at its limit of queued bytes; "+
+			"raise that, or empty its queues", tenant))
+	}
+	return texts
+}
 
 // follow applies the records with these names, or all if names is nil.
 func (m *Manager) follow(ctx context.Context, names []string) error {

@@ -202,6 +202,8 @@ func expectDeleted(t *testing.T, w *world) {
 	w.refused(packets.NotAuthorized, "acme", "away0", persistent)
 	require.ErrorIs(t, w.managers[1].Resume(t.Context(), "acme"), tenants.ErrUnknownTenant)
 	require.NoError(t, w.managers[1].Delete(t.Context(), "acme"))
+	err := w.broker(1).Publish(t.Context(), shoal.Message{TopicName: shoal.TenantPrefix("acme") + "t", Payload: []byte("x"), Retain: true})
+	require.ErrorContains(t, err, "was deleted")
 
 	w.limit("acme", tenants.Limits{})
 	c := w.connect(1, "acme", "away0", persistent)
@@ -274,5 +276,40 @@ func TestNodesForgetTenantsThatHaveNothing(t *testing.T) {
 			require.Empty(t, inventory.Of(w.broker(node)).Tenancy().Names())
 		}
 		require.Len(t, names(w, "", 0), 9, "their traffic stays")
+	})
+}
+
+func TestSecondDeletionCallsTheProgramAgain(t *testing.T) {
+	var calls atomic.Int32
+	inBubble(t, setup{config: tenants.Config{Delete: func(context.Context, string) error {
+		calls.Add(1)
+		return nil
+	}}}, func(t *testing.T, w *world) {
+		w.limit("acme", tenants.Limits{})
+		for range 2 {
+			require.NoError(t, w.managers[0].Delete(t.Context(), "acme"))
+		}
+		require.EqualValues(t, 2, calls.Load())
+	})
+}
+
+func TestTenantSaysWhatItsLimitsHaveDone(t *testing.T) {
+	everywhere(t, setup{}, func(t *testing.T, w *world) {
+		w.limit("acme", tenants.Limits{Connections: 1, QueuedBytes: 64, MessagesPerSecond: 1})
+		away := w.connect(0, "acme", "away", persistent)
+		away.Subscribe(1, "t")
+		away.Disconnect()
+		pub := w.connect(2, "acme", "pub")
+		require.Empty(t, w.get("acme").Problem)
+		w.refused(packets.QuotaExceeded, "acme", "third")
+		pub.Publish(1, "t", "x")
+		pub.Publish(1, "t", "x")
+		require.Equal(t, "in the last minute, clients were refused at the limit of connections; messages were "+
+			"dropped at the limit of queued bytes; publishers were slowed down to the rates", w.get("acme").Problem)
+		status, err := w.broker(1).ClusterStatus(t.Context())
+		require.NoError(t, err)
+		require.Contains(t, fmt.Sprint(status.Warnings), `the tenant "acme" loses messages`)
+		time.Sleep(61 * time.Second)
+		require.Empty(t, w.get("acme").Problem)
 	})
 }

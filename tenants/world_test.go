@@ -100,9 +100,10 @@ func startSingle(t testing.TB, s setup) (w *world, stop func()) {
 	var wg sync.WaitGroup
 	wg.Go(func() { assert.NoError(t, app.Run(ctx, b)) })
 	stop = sync.OnceFunc(func() {
-		assert.NoError(t, b.Shutdown(context.Background()))
+		err := b.Shutdown(context.Background())
 		cancel()
 		wg.Wait()
+		require.NoError(t, err)
 	})
 	t.Cleanup(stop)
 	return &world{t: t, single: b, managers: [3]*tenants.Manager{manager, manager, manager}}, stop

@@ -38,7 +38,7 @@ function edit(t) {
   operate({
     title: t ? "Edit the limits" : "Add a tenant", verb: t ? "Save" : "Add",
     text: [t ? ["The limits of ", name(t.name)] : "Its limits", " count for the whole cluster. An empty field means the default, " +
-      "and “unlimited” no limit. A lower limit disconnects nobody."],
+      "and “unlimited” no limit. A lower limit disconnects nobody, but above that of queued bytes, messages are dropped."],
     fields: [
       !t && input("Name", { name: "name", required: true }),
       h("div", "pairs", limits.map((key) => input(capital(words(key)), {
@@ -47,6 +47,10 @@ function edit(t) {
     ],
   }, async (values) => {
     const changed = limits.filter((key) => values[key] !== was(key)).map((key) => [key, limitOf(key, values[key].trim().toLowerCase())]);
+    if (!t) {
+      const { items } = await api("GET /tenants", { prefix: values.name.trim(), limit: 1 });
+      if (items[0]?.name === values.name.trim()) throw new Error("This tenant exists already. Its row has a button for its limits.");
+    }
     await api("POST /tenant", { name: t?.name ?? values.name.trim(), ...Object.fromEntries(changed) });
     return "The limits hold on all nodes.";
   });

@@ -11,6 +11,7 @@ import (
 // the clients are spread, and only a burst can be taken on each node. The zero value has no limit.
 type SharedLimiter struct {
 	limited atomic.Bool
+	waits   atomic.Uint64
 
 	mu              sync.Mutex
 	messages, bytes bucket // with a rate of 0 if there is none
@@ -40,8 +41,15 @@ func (l *SharedLimiter) Take(size int, now time.Time) time.Duration {
 	defer l.mu.Unlock()
 	l.consumedMessages++
 	l.consumedBytes += uint64(size)
-	return l.take(1, float64(size), now)
+	wait := l.take(1, float64(size), now)
+	if wait > 0 {
+		l.waits.Add(1)
+	}
+	return wait
 }
+
+// Waits returns how many messages have had to wait.
+func (l *SharedLimiter) Waits() uint64 { return l.waits.Load() }
 
 // Return undoes Take. Other nodes may have been charged for the message already.
 func (l *SharedLimiter) Return(size int, now time.Time) {

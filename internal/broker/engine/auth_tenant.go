@@ -133,6 +133,16 @@ func (b *Broker) mayRetain(p *packets.Publish, publisher string) bool {
 	return b.retainedStore.Admits(tenant, p.TopicName, int64(len(p.TopicName)+len(p.Payload)), most)
 }
 
+// whyNotRetained returns the error for a message that mayRetain has refused.
+func (b *Broker) whyNotRetained(topic string) *errs.Error {
+	if tenant, _ := tenancy.Split(topic); b.tenants.Terms(tenant).Deleted {
+		return &errs.Error{
+			ReasonCode: packets.NotAuthorized, Reason: fmt.Sprintf("the tenant %q was deleted", tenant),
+		}
+	}
+	return errRetainedFull
+}
+
 // expectRetained counts a message for its tenant while it is on its way through the replicated log.
 func (b *Broker) expectRetained(p *packets.Publish, publisher string) {
 	if tenant := b.tenantOfRetained(p.TopicName, publisher); tenant != "" && len(p.Payload) > 0 {

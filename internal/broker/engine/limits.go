@@ -271,7 +271,7 @@ func (b *Broker) exceedsLimits(p *packets.Publish, publisher string,
 	case b.memory.Over() && !b.awaitMemory(beforeWait(), 0):
 		return errNoMemoryForMore, metrics.DropMemory
 	case !b.mayRetain(p, publisher):
-		return errRetainedFull, metrics.DropBrokerFull
+		return b.whyNotRetained(p.TopicName), metrics.DropBrokerFull
 	}
 	return nil, ""
 }

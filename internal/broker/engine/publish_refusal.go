@@ -13,7 +13,7 @@ import (
 type refusal struct {
 	code        packets.ReasonCode
 	disconnects bool               // the client has exceeded a rate limit that ends its connection
-	closing     bool               // the connection has been told to end, so the client sends the message again
+	closing     bool               // the connection has been told to end
 	reason      string             // the Reason String
 	cause       error              // the error of the program, if that has refused the message
 	drop        metrics.DropReason // for the counters and the observers

@@ -62,7 +62,12 @@ func (l *Ledger) Admit(ctx context.Context, tenant, clientID string, conn Conn) 
 	if err == nil {
 		return p, nil
 	}
-	if err == errSessions {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	switch err {
+	case errConnections:
+		p.t.refusedConnections++
+	case errSessions:
 		p.t.account.Refuse(quota.Sessions)
 	}
 	return nil, err

@@ -345,6 +345,7 @@ func (l *Ledger) tick(now time.Time) bool {
 	l.setPeers(others, now)
 	for name, t := range l.tenants {
 		t.observe(l.limitsOf(t), now)
+		t.noteEffects(now)
 		l.noteChanges(t)
 		if t.isIdle(now) {
 			delete(l.tenants, name)

@@ -68,6 +68,9 @@ type tenant struct {
 	reserved int64               // sessions that are admitted, and not in the account yet
 	traffic  Traffic             // of connections that have ended, since the last TakeTraffic
 
+	refusedConnections uint64
+	effects            [len(effects)]effect // see reached.go
+
 	reported report            // the last one of this node
 	others   map[string]report // by node
 

@@ -88,6 +88,9 @@ func (in *Inspector) Explain(ctx context.Context, r ExplainRequest) (Explanation
 		if h.End != nil {
 			why = endText(h.End)
 		}
+		if tenantOf(r.ClientID) == "" && len(in.b.Tenants().Names()) > 0 {
+			why += " If it is the client of a tenant, name that too."
+		}
 		x.add(notDelivered, causeNoSession, "%q has no session. %s A session outlives its connection "+
 			"only with a Session Expiry Interval, or in MQTT 3 without Clean Session.", r.ClientID, why)
 	} else if err != nil {

@@ -46,7 +46,7 @@ type ctl struct {
 	getenv   func(string) string
 
 	servers, tokenFile, ca, output string
-	tenant                         string // of the ClientIDs and topics in the command; see inTenant
+	tenant                         string // of the names in the command; see inTenant
 	json, yes                      bool
 	timeout                        time.Duration
 

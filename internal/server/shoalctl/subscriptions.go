@@ -30,7 +30,8 @@ func (c *ctl) listSubscriptions(name string) *cobra.Command {
 				"/subscriptions", &q, &q.Paging, "subscriptions", "FILTER QOS CLIENT NODE STATE OPTIONS",
 				func(s api.Subscription) []any {
 					return []any{
-						c.own(s.Filter), s.QoS, c.own(s.ClientID), word(s.Node), s.State, options(s),
+						c.own(s.Filter), s.QoS, c.own(s.ClientID), word(s.Node), s.State,
+						options(s),
 					}
 				},
 			}.write(ctx, c)

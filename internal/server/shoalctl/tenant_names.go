@@ -22,10 +22,6 @@ func (c *ctl) inTenant(cmd *cobra.Command) *cobra.Command {
 		if !cmd.Flags().Changed("tenant") {
 			return run(cmd, args)
 		}
-		// An empty variable must not turn the command into one for the clients without a tenant.
-		if err := shoal.CheckTenant(c.tenant); err != nil {
-			return exitf(statusUsage, "--tenant: %v", err)
-		}
 		for _, name := range namingFlags {
 			if f := cmd.Flags().Lookup(name); f != nil && f.Changed {
 				_ = f.Value.Set(c.fullName(name, f.Value.String())) // it takes any text
@@ -37,9 +33,25 @@ func (c *ctl) inTenant(cmd *cobra.Command) *cobra.Command {
 }
 
 func (c *ctl) tenantFlag(cmd *cobra.Command, tenant *string, usage string) {
-	cmd.Flags().StringVar(tenant, "tenant", "", usage)
+	cmd.Flags().Var((*tenantName)(tenant), "tenant", usage)
 	completeFlag(cmd, "tenant", c.complete("TENANT"))
 }
+
+// tenantName is the value of --tenant. It refuses the empty one, so that a variable that is not set
+// does not turn a command into one for no tenant, or for all.
+type tenantName string
+
+// Set implements pflag.Value.
+func (n *tenantName) Set(text string) error {
+	*n = tenantName(text)
+	return shoal.CheckTenant(text)
+}
+
+// String implements pflag.Value.
+func (n *tenantName) String() string { return string(*n) }
+
+// Type implements pflag.Value.
+func (*tenantName) Type() string { return "string" }
 
 // fullArguments applies fullName to the arguments of a command. kinds are their words in its usage.
 func (c *ctl) fullArguments(kinds, args []string) []string {

@@ -196,9 +196,26 @@ func (c *ctl) setTenant() *cobra.Command {
 	cmd := c.command("set TENANT", "Create a tenant, or change some of its limits; each may also be "+
 		"default or unlimited", func(ctx context.Context, args []string) error {
 		change.Name = args[0]
+		// If this fails for a tenant that exists, so does the change.
+		before, err := get[api.Tenant](ctx, c, "/tenant", api.TenantRef{Name: change.Name})
+		isNew := err != nil || before.State == string(tenants.Deleted)
+		most := change.QueuedBytes
+		if most != nil && *most > 0 && *most < before.Usage.QueuedBytes {
+			err := c.confirm(ctx, "drop further messages for the absent clients of the tenant %s, whose "+
+				"queues have %s, with a limit of %s", word(change.Name), size(before.Usage.QueuedBytes),
+				size(*most))
+			if err != nil {
+				return err
+			}
+		}
 		t, err := call[api.Tenant](ctx, c, http.MethodPost, "/tenant", change)
 		if err != nil {
 			return err
+		}
+		if isNew && !c.json {
+			if err := c.done(t, "Created the tenant %s.", word(t.Name)); err != nil {
+				return err
+			}
 		}
 		return c.writeTenant(&t)
 	})
@@ -213,7 +230,10 @@ func (c *ctl) setTenant() *cobra.Command {
 func (c *ctl) suspendTenant() *cobra.Command {
 	return c.command("suspend TENANT", "Disconnect and refuse the clients of a tenant; its data stays",
 		func(ctx context.Context, args []string) error {
-			err := c.confirm(ctx, "disconnect and refuse all clients of the tenant %s", word(args[0]))
+			_, err := get[api.Tenant](ctx, c, "/tenant", api.TenantRef{Name: args[0]})
+			if err == nil {
+				err = c.confirm(ctx, "disconnect and refuse all clients of the tenant %s", word(args[0]))
+			}
 			if err != nil {
 				return err
 			}

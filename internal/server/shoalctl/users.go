@@ -123,11 +123,11 @@ func (e *ruleEdits) apply(rules []string) ([]string, error) {
 
 // userEdits are the flags that set the fields of a user.
 type userEdits struct {
-	flags              *pflag.FlagSet
-	rules              ruleEdits
-	groups, attributes []string
-	tenant, mountPoint string
-	superuser          bool
+	flags               *pflag.FlagSet
+	rules               ruleEdits
+	groups, attributes  []string
+	tenant, mountPoint  string
+	superuser, noTenant bool
 }
 
 func (e *userEdits) addFlags(f *pflag.FlagSet) {
@@ -135,7 +135,7 @@ func (e *userEdits) addFlags(f *pflag.FlagSet) {
 	f.StringSliceVar(&e.groups, "groups", nil, "all its `groups`, with commas; '' for none")
 	f.StringArrayVar(&e.attributes, "attribute", nil, "`name=value` for rules with %{name}; "+
 		"name= removes it")
-	f.StringVar(&e.tenant, "tenant", "", "its `tenant`; '' for none")
+	f.Var((*tenantName)(&e.tenant), "tenant", "its `tenant`")
 	f.StringVar(&e.mountPoint, "mount-point", "", "`prefix` of all its topics")
 	f.BoolVar(&e.superuser, "superuser", false, "allow everything; --superuser=false ends that")
 }
@@ -152,7 +152,7 @@ func (e *userEdits) fields(u *api.User) (f api.UserFields, _ error) {
 	if e.flags.Changed("groups") {
 		f.Groups = new(append([]string{}, e.groups...))
 	}
-	if e.flags.Changed("tenant") {
+	if e.flags.Changed("tenant") || e.noTenant {
 		f.Tenant = &e.tenant
 	}
 	if e.flags.Changed("mount-point") {
@@ -276,10 +276,12 @@ func (c *ctl) editUser() *cobra.Command {
 		})
 	e.addFlags(cmd.Flags())
 	e.rules.addFlags(cmd.Flags(), "rule")
+	cmd.Flags().BoolVar(&e.noTenant, "no-tenant", false, "take it out of its tenant")
+	cmd.MarkFlagsMutuallyExclusive("tenant", "no-tenant")
 	versionFlag(cmd, &version)
 	dryRunFlag(cmd, &dryRun)
 	cmd.MarkFlagsOneRequired("rule", "add-rule", "remove-rule", "groups", "attribute", "mount-point",
-		"superuser", "tenant")
+		"superuser", "tenant", "no-tenant")
 	return cmd
 }
 
