@@ -88,45 +88,53 @@ func newPopulation(b *testing.B, w *world, n int) *population {
 	runtime.GC()
 	time.Sleep(time.Second)
 	began := cpuTime(b)
-	time.Sleep(2 * time.Second)
-	p.idle = (cpuTime(b) - began).Seconds() / 2 * 100
+	time.Sleep(10 * time.Second) // as long as the pause between two sweeps over all tenants
+	p.idle = (cpuTime(b) - began).Seconds() / 10 * 100
 	return p
 }
 
 func (p *population) connect(i int) { p.clients[i] = p.w.connect(i%3, nameOf(i%p.tenants), nameOf(i)) }
 
-// measure returns the CPU time for a login, and for a message.
-func (p *population) measure(b *testing.B) (login, message float64) {
-	runtime.GC()
-	login = inParallel(b, len(p.clients), func(i int) {
-		p.clients[i].Disconnect()
-		p.connect(i)
-	})
-	inParallel(b, len(p.clients), func(i int) { p.clients[i].Subscribe(1, nameOf(i)) })
-	runtime.GC()
-	for range 3 {
-		message += inParallel(b, len(p.clients), func(i int) {
-			p.clients[i].Publish(1, nameOf(i), "x")
-			p.clients[i].Receive()
-		}) / 3
+// ratio returns the CPU time of fn for all clients of many, divided by that for those of one. The
+// two take short turns, because the speed of a machine varies.
+func ratio(b *testing.B, one, many *population, fn func(p *population, i int)) float64 {
+	const turn = 250
+	var ratios []float64
+	for first := 0; first < len(one.clients); first += turn {
+		took := make(map[*population]float64)
+		order := []*population{one, many}
+		if first/turn%2 == 1 {
+			slices.Reverse(order)
+		}
+		for _, p := range order {
+			took[p] = inParallel(b, turn, func(i int) { fn(p, first+i) })
+		}
+		ratios = append(ratios, took[many]/took[one])
 	}
-	return login, message
+	return quantile(ratios, 0.5)
 }
 
-// BenchmarkManyTenants compares 10,000 clients in one tenant with as many in one each, by turns.
-// The tenants have limits. It takes the CPU time of the process, which includes the clients.
+// BenchmarkManyTenants compares 10,000 clients in one tenant with as many in one each. The tenants
+// have limits. It takes the CPU time of the process, which includes the clients.
 func BenchmarkManyTenants(b *testing.B) {
 	benchmarkEverywhere(b, setup{}, func(b *testing.B, newWorld func() *world) {
 		one := newPopulation(b, newWorld(), 1)
 		many := newPopulation(b, newWorld(), 10_000)
 		var logins, messages []float64
 		for b.Loop() {
-			login, message := one.measure(b)
-			loginOfMany, messageOfMany := many.measure(b)
-			b.Logf("login: %.0f and %.0f µs; message: %.1f and %.1f µs", login, loginOfMany, message, messageOfMany)
-			logins = append(logins, loginOfMany/login)
-			messages = append(messages, messageOfMany/message)
+			logins = append(logins, ratio(b, one, many, func(p *population, i int) {
+				p.clients[i].Disconnect()
+				p.connect(i)
+			}))
+			for _, p := range []*population{one, many} {
+				inParallel(b, len(p.clients), func(i int) { p.clients[i].Subscribe(1, nameOf(i)) })
+			}
+			messages = append(messages, ratio(b, one, many, func(p *population, i int) {
+				p.clients[i].Publish(1, nameOf(i), "x")
+				p.clients[i].Receive()
+			}))
 		}
+		b.Logf("logins: %.2f; messages: %.2f", logins, messages)
 		b.ReportMetric(quantile(logins, 0.5), "login-ratio")
 		b.ReportMetric(quantile(messages, 0.5), "message-ratio")
 		b.ReportMetric(many.idle-2*one.idle, "%core-more-while-idle")

@@ -271,7 +271,7 @@ func TestNodesForgetTenantsThatHaveNothing(t *testing.T) {
 			w.connect(i%3, fmt.Sprint(i), "c").Disconnect()
 		}
 		require.Len(t, inventory.Of(w.broker(0)).Tenancy().Names(), 9)
-		time.Sleep(130 * time.Second)
+		time.Sleep(150 * time.Second)
 		for node := range 3 {
 			require.Empty(t, inventory.Of(w.broker(node)).Tenancy().Names())
 		}

@@ -32,11 +32,11 @@ func (l *SharedLimiter) Set(messages, bytes float64, now time.Time) {
 	l.limited.Store(messages > 0 || bytes > 0)
 }
 
+// IsLimited reports whether there is a rate. Without one, Take need not be called.
+func (l *SharedLimiter) IsLimited() bool { return l.limited.Load() }
+
 // Take counts a message, and returns how long it must wait.
 func (l *SharedLimiter) Take(size int, now time.Time) time.Duration {
-	if !l.limited.Load() {
-		return 0
-	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.consumedMessages++

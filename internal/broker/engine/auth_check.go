@@ -41,7 +41,7 @@ const (
 )
 
 // mayPublish returns the answer of the Authorizer, from the cache if possible.
-func (c *Conn) mayPublish(batch *Batch, p *packets.Publish) refusal {
+func (c *Conn) mayPublish(batch *Batch, p *packets.Publish) *refusal {
 	a := &c.ensureExtras().authCache
 	if epoch := c.b.authzEpoch.Load(); a.decided == nil || a.epoch != epoch ||
 		batch.now.After(a.until) || len(a.decided) >= authCacheSize {
@@ -67,7 +67,10 @@ func (c *Conn) mayPublish(batch *Batch, p *packets.Publish) refusal {
 			a.decided[key] = v
 		}
 	}
-	return refusal{code: v.code, reason: v.reason, cause: err, drop: metrics.DropNotAuthorized}
+	if !v.code.IsError() {
+		return nil
+	}
+	return &refusal{code: v.code, reason: v.reason, cause: err, drop: metrics.DropNotAuthorized}
 }
 
 func (b *Broker) authorize(ctx context.Context, r *AccessRequest) error {

@@ -47,7 +47,7 @@ func (c *Conn) qualifyClientID(ctx context.Context, own string) (string, error) 
 // takePlace asks whether the tenant of the client, if it has one, has room for it.
 func (c *Conn) takePlace(ctx context.Context) (err error) {
 	if tenant := c.readExtras().tenant; tenant != "" {
-		c.place, err = c.b.tenants.Admit(ctx, tenant, c.clientID, (*tenantConn)(c))
+		c.extras.place, err = c.b.tenants.Admit(ctx, tenant, c.clientID, (*tenantConn)(c))
 	}
 	return err
 }
@@ -55,17 +55,17 @@ func (c *Conn) takePlace(ctx context.Context) (err error) {
 // keepTenantRates pauses the connection if its tenant publishes too fast. If the connection is
 // told to end meanwhile, the message is refused: clients could otherwise pass the rates by
 // takeovers, each of which lets the old connection handle what has arrived.
-func (c *Conn) keepTenantRates(batch *Batch, size int) refusal {
-	wait := c.place.Pace(size, batch.now)
+func (c *Conn) keepTenantRates(batch *Batch, size int) *refusal {
+	wait := c.extras.place.Pace(size, batch.now)
 	if wait == 0 {
-		return refusal{}
+		return nil
 	}
 	c.pauseBatch(batch, wait)
 	if c.closing.Load() == nil {
-		return refusal{}
+		return nil
 	}
-	c.place.Unpace(size, batch.now)
-	return refusal{code: packets.ServerBusy, drop: metrics.DropRateLimited, closing: true}
+	c.extras.place.Unpace(size, batch.now)
+	return &refusal{code: packets.ServerBusy, drop: metrics.DropRateLimited, closing: true}
 }
 
 // isForeign reports whether a TopicName or a TopicFilter is of a tenant that is not the client's.

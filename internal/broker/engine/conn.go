@@ -33,7 +33,8 @@ import (
 // turn runs at a time. mu guards the fields below it, and the session's lock guards check.
 //
 // There is one for each idle client. So what few connections need is behind pointers, and the small
-// fields of each group are together, where they need no padding.
+// fields of each group are together, where they need no padding. One more word would take the next
+// size class of the allocator, which is 128 bytes larger.
 type Conn struct {
 	b        *Broker
 	nc       net.Conn
@@ -50,9 +51,8 @@ type Conn struct {
 	clientID string
 	// mount is the client's mount point with a slash at its end, or "".
 	mount     string
-	place     *tenancy.Place // nil unless the client's tenant may have limits
-	limits    *activeLimits  // limits for this client
-	keepAlive time.Duration  // one and a half times the Keep Alive; 0 for none
+	limits    *activeLimits // limits for this client
+	keepAlive time.Duration // one and a half times the Keep Alive; 0 for none
 	version   packets.Version
 	// durability is that of the listener. It applies to messages whose topics have none of their
 	// own.
@@ -116,6 +116,7 @@ type Conn struct {
 type connExtras struct {
 	topics       *core.Topics      // see Terms
 	tenant       string            // see creator
+	place        *tenancy.Place    // nil unless the client's tenant may have limits
 	aliases      map[uint16]string // Topic Aliases that the client has set
 	authCache    authCache
 	enhanced     *enhanced            // nil if the CONNECT had no Authentication Method

@@ -117,7 +117,7 @@ func TestNodeWithoutALeaseEndsConnectionsThatPublish(t *testing.T) {
 			s.conn = c
 			batch := b.NewBatch()
 			end := c.answerRefused(batch, &packets.Publish{QoS: qos, PacketID: 7},
-				refusal{code: packets.ServerUnavailable, reason: membership.ReasonNotServing})
+				&refusal{code: packets.ServerUnavailable, reason: membership.ReasonNotServing})
 			require.NotNil(t, end, "MQTT %v, QoS %d", version, qos)
 			require.Equal(t, packets.ServerUnavailable, end.code)
 			require.ErrorIs(t, end.err, errs.ErrNotServing)

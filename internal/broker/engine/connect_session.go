@@ -67,7 +67,7 @@ func (b *Broker) attach(ctx context.Context, c *Conn, p *packets.Connect, terms 
 	if err != nil {
 		return err
 	}
-	c.place.SessionCounted(present)
+	c.readExtras().place.SessionCounted(present)
 	if ctx.Err() != nil { // without ctx, nobody has waited for the end of the old connection
 		if !present {
 			s.End()

@@ -247,15 +247,15 @@ func (b *Broker) tooManyProperties(p *packets.Properties) bool {
 }
 
 // withinLimits applies the limits of the broker to a PUBLISH.
-func (c *Conn) withinLimits(batch *Batch, p *packets.Publish) refusal {
+func (c *Conn) withinLimits(batch *Batch, p *packets.Publish) *refusal {
 	e, why := c.b.exceedsLimits(p, c.clientID, func() context.Context {
 		batch.Flush()
 		return c.context()
 	})
 	if e == nil {
-		return refusal{}
+		return nil
 	}
-	return refusal{code: e.ReasonCode, reason: e.Reason, drop: why}
+	return &refusal{code: e.ReasonCode, reason: e.Reason, drop: why}
 }
 
 // exceedsLimits returns the error and the reason for a message that exceeds a limit, and otherwise

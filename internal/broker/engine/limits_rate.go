@@ -32,7 +32,7 @@ func (c *Conn) warnUnanswered() {
 
 // uncountConnection undoes what countConnection, limitPrincipal and takePlace have counted.
 func (c *Conn) uncountConnection() {
-	c.place.Leave()
+	c.readExtras().place.Leave()
 	if c.ticket == nil {
 		return
 	}
@@ -75,7 +75,7 @@ func (c *Conn) takeRates(r *admission.RateLimiters) {
 
 // applyRateLimits applies the rate limits to a PUBLISH of size bytes. It waits or refuses, as the
 // limits say.
-func (c *Conn) applyRateLimits(batch *Batch, size int) refusal {
+func (c *Conn) applyRateLimits(batch *Batch, size int) *refusal {
 	var wait time.Duration
 	for _, l := range c.extras.rate {
 		mayWait := l.Limit().Action == admission.RateWait ||
@@ -85,7 +85,7 @@ func (c *Conn) applyRateLimits(batch *Batch, size int) refusal {
 			wait = max(wait, w)
 			continue
 		}
-		return refusal{
+		return &refusal{
 			code: packets.QuotaExceeded, reason: l.Limit().Text(), drop: metrics.DropRateLimited,
 			disconnects: l.Limit().Action == admission.RateDisconnect,
 		}
@@ -93,7 +93,7 @@ func (c *Conn) applyRateLimits(batch *Batch, size int) refusal {
 	if wait > 0 {
 		c.pauseBatch(batch, wait)
 	}
-	return refusal{}
+	return nil
 }
 
 // pauseBatch is pause in the middle of a batch. The time does not count against the Keep Alive.

@@ -166,7 +166,7 @@ func (s *Session) takeSubscription() bool {
 	c := &s.charge
 	switch {
 	case s.conn != nil && c.account != nil:
-		if !s.conn.place.TakeSubscription(c.account) {
+		if !s.b.tenants.TakeSubscription(c.account, s.clientID) {
 			return false
 		}
 	case c.account != nil:

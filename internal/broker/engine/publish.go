@@ -72,7 +72,7 @@ func (c *Conn) acceptPublish(batch *Batch, p *packets.Publish, size int) *connEn
 	if call.err != nil {
 		return c.refusePublish(batch, p, c.refusalOfHandler(call.err))
 	}
-	if r := c.permit(batch, p, size); r.refuses() {
+	if r := c.permit(batch, p, size); r != nil {
 		return c.refusePublish(batch, p, r)
 	}
 
@@ -80,7 +80,7 @@ func (c *Conn) acceptPublish(batch *Batch, p *packets.Publish, size int) *connEn
 	var deliveryQoS packets.Optional[packets.QoS]
 	if b.hooks.InterceptPublish != nil {
 		qos, r := c.intercept(batch, p)
-		if r.refuses() {
+		if r != nil {
 			return c.refusePublish(batch, p, r)
 		}
 		deliveryQoS = packets.Some(qos)
@@ -177,39 +177,40 @@ func (c *Conn) checkPublish(p *packets.Publish) error {
 }
 
 // permit checks the rate limits, the lease, the other limits and the client's rights.
-func (c *Conn) permit(batch *Batch, p *packets.Publish, size int) refusal {
+func (c *Conn) permit(batch *Batch, p *packets.Publish, size int) *refusal {
 	b := c.b
 	if rates := b.rateLimits.Load(); rates != c.rates {
 		c.takeRates(rates)
 	}
 	if c.readExtras().rate != nil {
-		if r := c.applyRateLimits(batch, size); r.refuses() {
+		if r := c.applyRateLimits(batch, size); r != nil {
 			return r
 		}
 	}
-	if c.place != nil {
-		if r := c.keepTenantRates(batch, size); r.refuses() {
+	if c.readExtras().place != nil {
+		if r := c.keepTenantRates(batch, size); r != nil {
 			return r
 		}
 	}
 	if !batch.serving() && !c.awaitServing(batch) {
-		return refusal{
+		return &refusal{
 			code: packets.ServerUnavailable, reason: membership.ReasonNotServing,
 			drop: metrics.DropNotServing,
 		}
 	}
-	if r := c.withinLimits(batch, p); r.refuses() {
+	if r := c.withinLimits(batch, p); r != nil {
 		return r
 	}
-	if b.isReadOnly(p.TopicName) || c.outsideMount(p.TopicName) ||
-		isForeign(p.TopicName, c.clientID) {
-		// clients must not exchange messages under $ topics (section 4.7.2)
-		return refusal{code: packets.NotAuthorized, drop: metrics.DropNotAuthorized}
+	// Clients must not exchange messages under $ topics (section 4.7.2). All that are read-only, or
+	// those of a tenant, begin like that.
+	if c.outsideMount(p.TopicName) || strings.HasPrefix(p.TopicName, "$") &&
+		(b.isReadOnly(p.TopicName) || isForeign(p.TopicName, c.clientID)) {
+		return &refusal{code: packets.NotAuthorized, drop: metrics.DropNotAuthorized}
 	}
 	if b.access.Authorize != nil {
 		return c.mayPublish(batch, p)
 	}
-	return refusal{}
+	return nil
 }
 
 // awaitServing waits while the cluster elects a new leader, so that messages need not be refused.
@@ -223,7 +224,7 @@ func (c *Conn) awaitServing(batch *Batch) bool {
 
 // intercept calls the interceptors with a copy of the packet, and replaces p by their result. The
 // exchange with the publisher keeps its QoS, so the QoS for the subscribers is returned.
-func (c *Conn) intercept(batch *Batch, p *packets.Publish) (packets.QoS, refusal) {
+func (c *Conn) intercept(batch *Batch, p *packets.Publish) (packets.QoS, *refusal) {
 	batch.Flush() // the interceptors may block
 	own := p.Clone()
 	var packetID uint16
@@ -236,11 +237,11 @@ func (c *Conn) intercept(batch *Batch, p *packets.Publish) (packets.QoS, refusal
 	}, packetID)
 	if errors.Is(err, ErrConsumed) {
 		markHandled(p)
-		return p.QoS, refusal{}
+		return p.QoS, nil
 	}
 	if err != nil {
 		c.warnOfAcknowledgedDrop(p, err)
-		return 0, refusal{
+		return 0, &refusal{
 			code:   errs.ReasonCodeOf(err, packets.ImplementationSpecificError),
 			reason: errs.ReasonStringOf(err), cause: err, drop: metrics.DropIntercepted,
 		}
@@ -248,13 +249,13 @@ func (c *Conn) intercept(batch *Batch, p *packets.Publish) (packets.QoS, refusal
 	if topics.ValidateName(m.TopicName) != nil || m.QoS > 2 {
 		c.logger().Error("an interceptor made an invalid message; it is refused",
 			"topic", m.TopicName, "qos", m.QoS)
-		return 0, refusal{code: packets.ImplementationSpecificError, drop: metrics.DropIntercepted}
+		return 0, &refusal{code: packets.ImplementationSpecificError, drop: metrics.DropIntercepted}
 	}
 	changed := publishOf(&m)
 	changed.PacketID = p.PacketID
 	changed.QoS = p.QoS
 	*p = changed
-	return m.QoS, refusal{}
+	return m.QoS, nil
 }
 
 // warnOfAcknowledgedDrop logs once that an interceptor may have lost a message by mistake: its

@@ -110,13 +110,13 @@ func (c *Conn) callHandler(batch *Batch, call handlerCall, p *packets.Publish, q
 }
 
 // refusalOfHandler returns the refusal for the error of a Handler, or of its TopicName.
-func (c *Conn) refusalOfHandler(err error) refusal {
+func (c *Conn) refusalOfHandler(err error) *refusal {
 	code := errs.ReasonCodeOf(errs.FromHook(err), packets.ImplementationSpecificError)
 	final := code == packets.TopicNameInvalid || code == packets.NotAuthorized
 	if c.version < packets.V5 && !final {
 		code = packets.ServerUnavailable // no acknowledgement, since it may succeed later
 	}
-	return refusal{
+	return &refusal{
 		code: code, reason: errs.ReasonStringOf(err), cause: err, drop: metrics.DropIntercepted,
 	}
 }

@@ -9,7 +9,8 @@ import (
 	"github.com/shoalmq/shoal/packets"
 )
 
-// refusal says why a PUBLISH is refused. The zero value refuses nothing.
+// refusal says why a PUBLISH is refused. A step that accepts it returns nil, which costs less
+// than the zero value.
 type refusal struct {
 	code        packets.ReasonCode
 	disconnects bool               // the client has exceeded a rate limit that ends its connection
@@ -19,10 +20,8 @@ type refusal struct {
 	drop        metrics.DropReason // for the counters and the observers
 }
 
-func (r refusal) refuses() bool { return r.code.IsError() }
-
 // refusePublish reports a PUBLISH as dropped, and answers it.
-func (c *Conn) refusePublish(batch *Batch, p *packets.Publish, r refusal) *connEnd {
+func (c *Conn) refusePublish(batch *Batch, p *packets.Publish, r *refusal) *connEnd {
 	c.dropPublish(p, r.drop)
 	return c.answerRefused(batch, p, r)
 }
@@ -35,7 +34,7 @@ func (c *Conn) dropPublish(p *packets.Publish, why metrics.DropReason) {
 }
 
 // answerRefused queues the answer to a refused PUBLISH, or returns how the connection ends instead.
-func (c *Conn) answerRefused(batch *Batch, p *packets.Publish, r refusal) *connEnd {
+func (c *Conn) answerRefused(batch *Batch, p *packets.Publish, r *refusal) *connEnd {
 	switch {
 	case r.disconnects:
 		return c.protocolEnd(&errs.Error{ReasonCode: packets.MessageRateTooHigh, Reason: r.reason})

@@ -63,7 +63,7 @@ func TestNothingIsAcceptedBehindAMessageThatComesAgain(t *testing.T) {
 				second := new(Routed).Pending()
 				if tc.early {
 					p := &packets.Publish{QoS: 1, PacketID: 2}
-					require.Nil(t, c.answerRefused(batch, p, refusal{code: tc.code}))
+					require.Nil(t, c.answerRefused(batch, p, &refusal{code: tc.code}))
 				} else {
 					second.Add()
 					second.Finish(tc.code)
@@ -124,7 +124,7 @@ func TestNoMessageWaitsLongForTheAnswerToARefusedOne(t *testing.T) {
 		publish := func(id uint16, code packets.ReasonCode) *connEnd {
 			p := &packets.Publish{QoS: 1, PacketID: id, TopicName: "t"}
 			if code.IsError() {
-				return c.answerRefused(batch, p, refusal{code: code})
+				return c.answerRefused(batch, p, &refusal{code: code})
 			}
 			return c.acceptPublish(batch, p, 0)
 		}

@@ -125,7 +125,7 @@ func (c *Conn) refuseUnstored(batch *Batch, p *packets.Publish) *connEnd {
 	if p.QoS > 0 && (c.version < packets.V5 || mayBeOut) {
 		return c.protocolEnd(err)
 	}
-	return c.answerRefused(batch, p, refusal{code: err.ReasonCode, reason: err.Reason})
+	return c.answerRefused(batch, p, &refusal{code: err.ReasonCode, reason: err.Reason})
 }
 
 // dropUnstored reports a refused message of the program, or a refused will, and returns the error.

@@ -1,6 +1,6 @@
 // Package quota counts how much all clients use together, and how much each tenant uses, and
-// enforces limits. Counting needs no lock. The numbers are always exact, and Take never exceeds a
-// limit.
+// enforces limits. Counting rarely needs a lock. The numbers are always exact, and Take never
+// exceeds a limit.
 package quota
 
 import (
@@ -8,6 +8,8 @@ import (
 	"slices"
 	"sync"
 	"sync/atomic"
+
+	"github.com/shoalmq/shoal/internal/base/syncx"
 )
 
 // Kind is a kind of thing that is counted.
@@ -46,7 +48,24 @@ type Account struct {
 	used    [Kinds]atomic.Int64
 	refused [Kinds]atomic.Uint64
 	share   atomic.Pointer[Share] // nil unless the tenant's queues have a limit in the cluster
+	book    *Book                 // nil in the account of all together
+	touched atomic.Bool           // book.touched has the account
 	users   int                   // protected by Book.mu
+}
+
+// Touch makes Book.TakeTouched name the tenant. The account calls it after each change, except for
+// those of queued bytes without a Share.
+func (a *Account) Touch() {
+	if a == nil || a.book == nil || a.touched.Load() {
+		return
+	}
+	a.book.mu.Lock()
+	defer a.book.mu.Unlock()
+	if a.users > 0 {
+		a.touched.Store(true)
+		a.book.touched[a] = struct{}{}
+		syncx.Notify(a.book.changed)
+	}
 }
 
 // Share is this node's part of the limit that a tenant has for QueuedBytes in the whole cluster.
@@ -93,6 +112,7 @@ func (a *Account) TakeUpTo(k Kind, most int64) bool {
 		a.used[k].Add(-1)
 		return false
 	}
+	a.Touch()
 	return true
 }
 
@@ -117,13 +137,17 @@ func (a *Account) Take(k Kind, n int64) bool {
 			return false
 		}
 	}
+	a.Touch()
 	return true
 }
 
 // Add adds n to a kind without a check, for things that exist already. A negative n subtracts.
 func (a *Account) Add(k Kind, n int64) {
-	for ; a != nil; a = a.whole {
-		a.used[k].Add(n)
+	for at := a; at != nil; at = at.whole {
+		at.used[k].Add(n)
+	}
+	if a != nil && a.book != nil && (k != QueuedBytes || a.HasShare()) {
+		a.Touch()
 	}
 }
 
@@ -142,9 +166,10 @@ func (a *Account) Room(k Kind, n int64) bool {
 
 // Refuse counts a refusal, for callers that have used Room instead of Take.
 func (a *Account) Refuse(k Kind) {
-	for ; a != nil; a = a.whole {
-		a.refused[k].Add(1)
+	for at := a; at != nil; at = at.whole {
+		at.refused[k].Add(1)
 	}
+	a.Touch()
 }
 
 // Used returns how much of a kind is in use.
@@ -159,14 +184,28 @@ type Book struct {
 
 	whole, part atomic.Pointer[Limits]
 
-	mu     sync.Mutex
-	parts  map[string]*Account
-	opened func() // see OnOpen; it may be nil
+	mu      sync.Mutex
+	parts   map[string]*Account
+	touched map[*Account]struct{}
+	changed chan struct{} // see Changed
 }
 
-// OnOpen has fn called, with the lock held, when a tenant gets an account. It must be called before
-// the first Open.
-func (b *Book) OnOpen(fn func()) { b.opened = fn }
+// Changed returns a channel that has an element when an account was touched.
+func (b *Book) Changed() chan struct{} { return b.changed }
+
+// TakeTouched returns the tenants whose accounts were touched since the last call, in no order.
+func (b *Book) TakeTouched() (names []string) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	for a := range b.touched {
+		a.touched.Store(false)
+		names = append(names, a.name)
+	}
+	if len(names) > 0 {
+		b.touched = make(map[*Account]struct{}) // an emptied map would be as slow to read as before
+	}
+	return names
+}
 
 // PartLimits returns the limits for each tenant.
 func (b *Book) PartLimits() Limits { return *b.part.Load() }
@@ -183,6 +222,8 @@ func (b *Book) Init(whole, part Limits) {
 	b.Set(whole, part)
 	b.Whole.limits = &b.whole
 	b.parts = make(map[string]*Account)
+	b.touched = make(map[*Account]struct{})
+	b.changed = make(chan struct{}, 1)
 }
 
 // Set changes the limits. Things that exceed the new limits remain.
@@ -201,11 +242,8 @@ func (b *Book) Open(name string) *Account {
 	defer b.mu.Unlock()
 	a := b.parts[name]
 	if a == nil {
-		a = &Account{whole: &b.Whole, name: name, limits: &b.part}
+		a = &Account{whole: &b.Whole, name: name, limits: &b.part, book: b}
 		b.parts[name] = a
-		if b.opened != nil {
-			b.opened()
-		}
 	}
 	a.users++
 	return a
@@ -221,6 +259,7 @@ func (b *Book) Close(a *Account) {
 	a.users--
 	if a.users == 0 {
 		delete(b.parts, a.name)
+		delete(b.touched, a)
 	}
 }
 

@@ -4,7 +4,6 @@ import (
 	"context"
 	"slices"
 	"sync"
-	"sync/atomic"
 	"time"
 
 	"github.com/shoalmq/shoal/internal/base/codec"
@@ -35,14 +34,15 @@ type Place struct {
 	t        *tenant
 	clientID string
 	conn     Conn
-	// mostSubscriptions is how many the tenant may have on this node; see PrepareSubscribe.
-	mostSubscriptions atomic.Int64
 
-	// Ledger.mu guards these.
-	reserves     bool      // its session counts in tenant.reserved
-	returnsUntil time.Time // until then, its subscriptions count as those that it had before
-	heldUntil    time.Time // that of the tenant, if the client counts in tenant.newcomers
-	metered      Traffic   // the part of the connection's traffic that has been taken
+	// Ledger.mu guards the following fields.
+
+	// mostSubscriptions is how many the tenant may have on this node; see PrepareSubscribe.
+	mostSubscriptions int64
+	reserves          bool      // its session counts in tenant.reserved
+	returnsUntil      time.Time // until then, its subscriptions count as those that it had before
+	heldUntil         time.Time // that of the tenant, if the client counts in tenant.newcomers
+	metered           Traffic   // the part of the connection's traffic that has been taken
 }
 
 // Admit returns the Place of a client that connects, or the error with which it is refused. The
@@ -53,8 +53,7 @@ func (l *Ledger) Admit(ctx context.Context, tenant, clientID string, conn Conn) 
 		return nil, nil
 	}
 	l.countNodes()
-	p := &Place{l: l, clientID: clientID, conn: conn}
-	p.mostSubscriptions.Store(unlimited)
+	p := &Place{l: l, clientID: clientID, conn: conn, mostSubscriptions: unlimited}
 	err := l.admit(ctx, tenant, p)
 	if err != nil && err.ReasonCode == packets.QuotaExceeded && syncx.Sleep(ctx, secondLook) {
 		err = l.admit(ctx, tenant, p)
@@ -67,6 +66,7 @@ func (l *Ledger) Admit(ctx context.Context, tenant, clientID string, conn Conn) 
 	switch err {
 	case errConnections:
 		p.t.refusedConnections++
+		p.t.account.Touch()
 	case errSessions:
 		p.t.account.Refuse(quota.Sessions)
 	}
@@ -120,6 +120,7 @@ func (l *Ledger) admit(ctx context.Context, name string, p *Place) *errs.Error {
 		t.clients = make(map[string][]*Place)
 	}
 	t.clients[p.clientID] = append(t.clients[p.clientID], p)
+	t.account.Touch()
 	if !hasSession {
 		p.reserves = true
 		t.reserved++
@@ -166,6 +167,7 @@ func (p *Place) endReservation() {
 	if p.reserves {
 		p.reserves = false
 		p.t.reserved--
+		p.t.account.Touch()
 	}
 }
 
@@ -179,6 +181,7 @@ func (p *Place) Leave() {
 	t := p.t
 	p.endReservation()
 	p.meter()
+	t.account.Touch()
 	if !p.heldUntil.IsZero() && p.heldUntil.Equal(t.heldUntil) {
 		t.newcomers--
 	}
@@ -216,21 +219,38 @@ func (p *Place) countSubscriptions(ctx context.Context, n int) bool {
 	now := time.Now()
 	t.observe(l.limitsOf(t), now)
 	most := l.mostHere(t, subscriptions, &others, now.Before(p.returnsUntil), now)
-	p.mostSubscriptions.Store(most)
+	for _, place := range t.clients[p.clientID] { // a takeover may have begun
+		place.mostSubscriptions = most
+	}
 	return t.local()[subscriptions]+int64(n) <= most
 }
 
-// TakeSubscription counts a new subscription in the account of the client's session, unless there
-// is no room for it. p may be nil.
-func (p *Place) TakeSubscription(a *quota.Account) bool {
-	if p == nil || a != p.t.account {
+// TakeSubscription counts a new subscription of a connected client in the account of its session,
+// unless there is no room for it.
+func (l *Ledger) TakeSubscription(a *quota.Account, clientID string) bool {
+	if a.Tenant() == "" {
 		return a.Take(quota.Subscriptions, 1)
 	}
-	return a.TakeUpTo(quota.Subscriptions, p.mostSubscriptions.Load())
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	t := l.tenants[a.Tenant()]
+	if t == nil || t.clients[clientID] == nil {
+		return a.Take(quota.Subscriptions, 1)
+	}
+	return a.TakeUpTo(quota.Subscriptions, t.clients[clientID][0].mostSubscriptions)
 }
 
 // Pace counts a message, and returns how long the connection must pause to keep the tenant's rates.
-func (p *Place) Pace(size int, now time.Time) time.Duration { return p.t.rate.Take(size, now) }
+func (p *Place) Pace(size int, now time.Time) time.Duration {
+	if !p.t.rate.IsLimited() {
+		return 0
+	}
+	wait := p.t.rate.Take(size, now)
+	if wait > 0 || p.l.cluster != nil {
+		p.t.account.Touch()
+	}
+	return wait
+}
 
 // Unpace undoes Pace for a message that was not accepted.
 func (p *Place) Unpace(size int, now time.Time) { p.t.rate.Return(size, now) }

@@ -12,7 +12,7 @@
 //     enough for queued bytes and rates, and it tells the others what a node had when it fails.
 //   - Retained and delayed messages are on all nodes, so each node knows their number.
 //
-// Ledger.mu guards all tenants. It is taken after the lock of the replicated state, so the Ledger
-// does not ask the state or the engine anything while it holds it. A message takes only the lock of
-// its tenant's rate.
+// Ledger.mu guards all tenants. It is taken after the lock of a session or of the replicated state,
+// so the Ledger does not ask the state or the engine anything while it holds it. A message takes
+// only the lock of its tenant's rate.
 package tenancy

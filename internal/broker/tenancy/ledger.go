@@ -84,10 +84,9 @@ type Ledger struct {
 	cluster *membership.Member // nil without a cluster
 	boot    uint64             // tells this process from earlier ones of the node
 
-	enabled atomic.Bool   // there may be limits, so that tenants are followed
-	nodes   atomic.Int64  // the size of the cluster, with the nodes that have failed
-	opened  chan struct{} // the book has a new account
-	growing chan string   // the queues of these tenants have grown much since the last report
+	enabled atomic.Bool  // there may be limits, so that tenants are followed
+	nodes   atomic.Int64 // the size of the cluster, with the nodes that have failed
+	growing chan string  // the queues of these tenants have grown much since the last report
 
 	mu       sync.Mutex
 	defaults Terms
@@ -95,20 +94,20 @@ type Ledger struct {
 	tenants  map[string]*tenant
 	peers    map[string]*peer  // the nodes to which this one reports
 	boots    map[string]uint64 // the nodes that have reported to this one
-	manager  Manager           // nil if there is none
-	delayed  Delayed           // nil if there is none
+	sweptAt  time.Time
+	manager  Manager // nil if there is none
+	delayed  Delayed // nil if there is none
 }
 
 // New returns the Ledger of a broker. It follows tenants from Enable or SetDefaults on.
 func New(engine Engine, book *quota.Book) *Ledger {
 	l := &Ledger{
 		engine: engine, book: book, boot: rand.Uint64(),
-		opened: make(chan struct{}, 1), growing: make(chan string, 64),
-		terms: make(map[string]Terms), tenants: make(map[string]*tenant),
+		growing: make(chan string, 64),
+		terms:   make(map[string]Terms), tenants: make(map[string]*tenant),
 		peers: make(map[string]*peer), boots: make(map[string]uint64),
 	}
 	l.nodes.Store(1)
-	book.OnOpen(func() { syncx.Notify(l.opened) })
 	return l
 }
 
@@ -124,7 +123,7 @@ func (l *Ledger) JoinCluster(m *membership.Member) {
 // Enable makes the Ledger follow the tenants, although they have no Terms.
 func (l *Ledger) Enable() {
 	l.enabled.Store(true)
-	syncx.Notify(l.opened)
+	syncx.Notify(l.book.Changed())
 }
 
 // IsEnabled reports whether the Ledger follows tenants.
@@ -193,6 +192,7 @@ func (l *Ledger) applyTerms(t *tenant, now time.Time) {
 	t.rate.Set(float64(t.terms.MessagesPerSecond), float64(t.terms.BytesPerSecond), now)
 	t.observe(l.limitsOf(t), now)
 	l.shareQueues(t)
+	t.account.Touch()
 }
 
 // limitsOf returns the limits of t in the whole cluster. They include the sum of the limits that
@@ -289,7 +289,7 @@ func (l *Ledger) Run(ctx context.Context) {
 	defer sending.Wait()
 	for {
 		select {
-		case <-l.opened:
+		case <-l.book.Changed():
 		case <-ctx.Done():
 			return
 		}
@@ -301,7 +301,6 @@ func (l *Ledger) Run(ctx context.Context) {
 
 // follow is Run for as long as there is a tenant.
 func (l *Ledger) follow(ctx context.Context, sending *sync.WaitGroup) {
-	l.adoptAccounts()
 	ticker := time.NewTicker(reportInterval)
 	defer ticker.Stop()
 	for busy := l.tick(time.Now()); busy; {
@@ -317,42 +316,47 @@ func (l *Ledger) follow(ctx context.Context, sending *sync.WaitGroup) {
 	}
 }
 
-// adoptAccounts begins to follow the tenants that have got something without a login, for example
-// at a start or in a failover.
-func (l *Ledger) adoptAccounts() {
-	names, now := l.book.Names(), time.Now()
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	for _, name := range names {
-		if l.tenants[name] == nil {
-			l.open(name, now)
-		}
-	}
-}
+// sweepInterval is how often the tenants are looked at that have not changed.
+const sweepInterval = 10 * time.Second
 
-// tick notes what has changed for the other nodes, and forgets what is old. It reports whether a
-// tenant remains.
+// tick looks at the tenants that have changed, and now and then at all. It begins to follow those
+// that have got something without a login, as in a failover. It reports whether a tenant remains.
 func (l *Ledger) tick(now time.Time) bool {
-	select {
-	case <-l.opened:
-		l.adoptAccounts()
-	default:
-	}
 	l.countNodes()
 	others := l.otherNodes()
 	l.mu.Lock()
-	defer l.mu.Unlock()
 	l.setPeers(others, now)
+	l.mu.Unlock()
+	for _, name := range l.book.TakeTouched() {
+		l.mu.Lock() // for each, so that logins need not wait for all
+		l.update(l.open(name, now), now)
+		l.mu.Unlock()
+	}
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if now.Sub(l.sweptAt) >= sweepInterval {
+		l.sweep(now)
+	}
+	return len(l.tenants) > 0
+}
+
+// update draws the conclusions from the counts of t. The caller holds l.mu.
+func (l *Ledger) update(t *tenant, now time.Time) {
+	t.observe(l.limitsOf(t), now)
+	t.noteEffects(now)
+	l.noteChanges(t)
+}
+
+// sweep updates all tenants, and forgets those that are idle. The caller holds l.mu.
+func (l *Ledger) sweep(now time.Time) {
+	l.sweptAt = now
 	for name, t := range l.tenants {
-		t.observe(l.limitsOf(t), now)
-		t.noteEffects(now)
-		l.noteChanges(t)
+		l.update(t, now)
 		if t.isIdle(now) {
 			delete(l.tenants, name)
 			l.book.Close(t.account)
 		}
 	}
-	return len(l.tenants) > 0
 }
 
 // otherNodes returns the members that can be asked.

@@ -241,6 +241,7 @@ func (l *Ledger) hear(t *tenant, from string, has report, used consumed, now tim
 	default:
 		t.others[from] = has
 	}
+	t.observe(l.limitsOf(t), now)
 	t.rate.Charge(used.messages, used.bytes, now)
 	l.shareQueues(t)
 }

@@ -1,5 +1,9 @@
 package session
 
+import (
+	"encoding/binary"
+)
+
 // Each message has its time of arrival. From format level 5 on, that time is encoded with the
 // message wherever it is stored or sent, and the message is called timed. The node that accepts a
 // message decides this once. So the encoding of a message never changes, and no encoder needs to
@@ -15,22 +19,23 @@ const ArrivalShift = 22
 // Message, and last until the year 2116.
 type arrival [5]byte
 
-func arrivalAt(nano int64) arrival {
+// set writes in place. A copy of bytes that were just written one by one would stall the processor.
+func (a *arrival) set(nano int64) {
 	t := nano >> ArrivalShift
-	return arrival{byte(t), byte(t >> 8), byte(t >> 16), byte(t >> 24), byte(t >> 32)}
+	binary.LittleEndian.PutUint32(a[:], uint32(t))
+	a[4] = byte(t >> 32)
 }
 
 // ArrivedAt returns the time of arrival in Unix nanoseconds. For a timed message, that is when the
 // broker got it from its publisher. For another one it is when this node got it, or 0 if it was
 // read from bytes that lack the time.
 func (m *Message) ArrivedAt() int64 {
-	a := m.arrived
-	t := int64(a[0]) | int64(a[1])<<8 | int64(a[2])<<16 | int64(a[3])<<24 | int64(a[4])<<32
+	t := int64(binary.LittleEndian.Uint32(m.arrived[:])) | int64(m.arrived[4])<<32
 	return t << ArrivalShift
 }
 
 // SetArrivedAt sets the time of arrival of a message that no session has yet.
-func (m *Message) SetArrivedAt(nano int64) { m.arrived = arrivalAt(nano) }
+func (m *Message) SetArrivedAt(nano int64) { m.arrived.set(nano) }
 
 // IsTimed reports whether the time of arrival is encoded with the message.
 func (m *Message) IsTimed() bool { return m.flags&flagTimed != 0 }

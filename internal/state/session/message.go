@@ -122,7 +122,7 @@ func NewMessage(p *packets.Publish, publisher string, now int64) *Message {
 	m.Payload = text[len(publisher):]
 	m.QoS = p.QoS
 	m.Retain = p.Retain
-	m.arrived = arrivalAt(now)
+	m.arrived.set(now)
 	m.Properties = ForwardedProperties(&p.Properties)
 	if v, ok := p.Properties.MessageExpiryInterval.Get(); ok {
 		m.Expires = now + int64(v)*second

@@ -1,0 +1,13 @@
+package engine
+
+import (
+	"testing"
+	"unsafe"
+
+	"github.com/stretchr/testify/require"
+)
+
+// The allocator adds a header of 8 bytes, and its next size class after 768 bytes has 896.
+func TestConnFitsItsSizeClass(t *testing.T) {
+	require.LessOrEqual(t, int(unsafe.Sizeof(Conn{})), 768-8)
+}
