@@ -28,7 +28,8 @@ func newFinder(c *Cluster) (f finder) {
 			AdvertiseIP: cfg.AdvertiseIP, AdvertisePort: cfg.AdvertiseGossipPort,
 			Join: cfg.Join, Resolver: cfg.Resolver,
 			Keys: cfg.GossipKeys, Logger: cfg.Logger, Describe: describe,
-			Serves: func() bool { return c.running.Load().log.Serving() },
+			Serves:      func() bool { return c.running.Load().log.Serving() },
+			IsConnected: func(node string) bool { return c.running.Load().mesh.IsConnected(node) },
 		}
 		if c.keyring != nil {
 			keys := c.keyring.Keys()

@@ -62,6 +62,8 @@ type Config struct {
 	Describe func() shoal.Node
 	// Serves reports whether this node serves clients. It may be nil.
 	Serves func() bool
+	// IsConnected reports whether this node has an open connection to another one. It may be nil.
+	IsConnected func(node string) bool
 }
 
 // Gossip finds the other nodes.

@@ -4,6 +4,7 @@ import (
 	"context"
 	"net/netip"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/hashicorp/memberlist"
@@ -12,7 +13,8 @@ import (
 // A node without data looks for its cluster before it creates a new one. Across a network that
 // takes seconds. On loopback no packet is lost or late, so it can be quick: each node sends an
 // empty message to the loopback addresses in Join, and to those at which it has seen a node. One
-// that gets nothing for a few intervals is not known to any node that runs.
+// that gets nothing for a few intervals is not known to any node that runs. A member with an open
+// connection gets none, because on loopback that closes as soon as its process ends.
 
 const (
 	// announceInterval is the time between these messages.
@@ -32,8 +34,14 @@ func (g *Gossip) announceOnLoopback(ctx context.Context, m *memberlist.Memberlis
 				seen[addr] = time.Now()
 			}
 		}
+		var connected []string
+		if len(seen) > 0 {
+			connected = g.connectedAddresses()
+		}
 		for addr, at := range seen {
-			_ = m.SendToAddress(memberlist.Address{Addr: addr}, nil) // it is repeated anyway
+			if !slices.Contains(connected, addr) {
+				_ = m.SendToAddress(memberlist.Address{Addr: addr}, nil) // it is repeated anyway
+			}
 			if time.Since(at) > forgetAfter {
 				delete(seen, addr)
 			}
@@ -58,6 +66,20 @@ func (g *Gossip) knownAddresses() []string {
 	addrs := slices.Clone(g.resolved)
 	for _, member := range g.found {
 		addrs = append(addrs, member.addr)
+	}
+	return addrs
+}
+
+// connectedAddresses returns those of the members to which this node has an open connection.
+func (g *Gossip) connectedAddresses() (addrs []string) {
+	if g.cfg.IsConnected == nil {
+		return nil
+	}
+	for member, info := range g.memberInfos() {
+		end := strings.LastIndexByte(member, '#') // the incarnation follows
+		if end >= 0 && g.cfg.IsConnected(member[:end]) {
+			addrs = append(addrs, info.addr)
+		}
 	}
 	return addrs
 }

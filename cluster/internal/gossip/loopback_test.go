@@ -69,3 +69,9 @@ func TestNodeOnLoopbackIsKnownWheneverItReturns(t *testing.T) {
 		}
 	}
 }
+
+func TestOnlyMembersWithAConnectionAreSpared(t *testing.T) {
+	g := New(Config{IsConnected: func(node string) bool { return node == "a#b" }})
+	g.found = map[string]memberInfo{"a#b#1": {addr: "127.0.0.1:1"}, "a#2": {addr: "127.0.0.1:2"}}
+	require.Equal(t, []string{"127.0.0.1:1"}, g.connectedAddresses())
+}

@@ -175,6 +175,14 @@ func (m *Mesh) NodeDown(node string) {
 	}
 }
 
+// IsConnected reports whether there is an open connection to a node.
+func (m *Mesh) IsConnected(node string) bool {
+	m.mu.Lock()
+	r := m.remotes[node]
+	m.mu.Unlock()
+	return r != nil && r.isConnected()
+}
+
 // Forward sends a batch to a node; see shoal.Replicator.
 func (m *Mesh) Forward(node string, batch []byte, done func(error)) bool {
 	r := m.remote(node)
