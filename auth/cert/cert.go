@@ -249,8 +249,8 @@ func countValues(c *x509.Certificate, attribute string) (n int) {
 				n++
 			}
 		}
-	case "organisation": //nolint:misspell // its name
-		n = len(c.Subject.Organization)
+	case "organisation":
+		n = len(c.Subject.Organization) //nolint:misspell // the name of the field
 	case "organisational_unit":
 		n = len(c.Subject.OrganizationalUnit)
 	case "dns":

@@ -208,7 +208,7 @@ func aclFile(path string, base source.Config) file.Config {
 
 // subjectAttributes has the attributes of package cert by the values of tenant-from.
 var subjectAttributes = map[string]string{
-	"o": "organisation", "ou": "organisational_unit", //nolint:misspell // its name
+	"o": "organisation", "ou": "organisational_unit",
 }
 
 func (s *userSource) certificates(f *config.CertificateSource, base source.Config) error {
