@@ -38,7 +38,7 @@ type Limits struct {
 const Unlimited = -1
 
 // maxLimit leaves room for sums, and is exact in JSON.
-const maxLimit = 1 << 53
+const maxLimit int64 = 1 << 53
 
 // field is a field of Limits, with its name for errors.
 type field struct {
