@@ -77,7 +77,7 @@ func (cl *Cluster) RestoreSession(in *FailoverSession) *Session {
 				"topic", filter, "error", err)
 		}
 	}
-	s.countInQuota()
+	s.Visit(s.countInQuota) // messages reach it through its subscriptions already
 	cl.putRestored(old, s)
 	return s
 }

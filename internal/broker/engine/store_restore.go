@@ -185,7 +185,7 @@ func (b *Broker) restoreSessions(ctx context.Context) ([]*Session, error) {
 		if err := b.restoreSession(ctx, s, m.disconnectedAt == 0); err != nil {
 			return nil, fmt.Errorf("session %q: %w", m.id, err)
 		}
-		s.countInQuota()
+		s.Visit(s.countInQuota)
 		b.sessions.put(s)
 		restored = append(restored, s)
 	}
