@@ -343,6 +343,21 @@ func TestTenantsOfWithTenantLimits(t *testing.T) {
 			require.Equal(t, 6, admitted)
 		})
 	})
+	t.Run("a lowered limit throws nobody out", func(t *testing.T) {
+		inBubble(t, s, func(t *testing.T, w *world) {
+			clients := []*mqtttest.Client{w.connect(0, "", "0"), w.connect(0, "", "1")}
+			time.Sleep(time.Second)
+			require.NoError(t, w.single.SetTotalLimits(shoal.TotalLimits{}, shoal.TotalLimits{Sessions: 1}))
+			time.Sleep(time.Second)
+			for _, c := range clients {
+				c.Close()
+			}
+			time.Sleep(time.Second)
+			w.connect(0, "", "0")
+			w.connect(0, "", "1")
+			w.refused(packets.QuotaExceeded, "", "new")
+		})
+	})
 	t.Run("a node fails", func(t *testing.T) {
 		inCluster(t, s, func(t *testing.T, w *world) {
 			w.connect(0, "", "0").Subscribe(1, "t")

@@ -95,8 +95,9 @@ type Ledger struct {
 	peers    map[string]*peer  // the nodes to which this one reports
 	boots    map[string]uint64 // the nodes that have reported to this one
 	sweptAt  time.Time
-	manager  Manager // nil if there is none
-	delayed  Delayed // nil if there is none
+	sweptFor quota.Limits // the limits of the Book for each tenant at the last sweep
+	manager  Manager      // nil if there is none
+	delayed  Delayed      // nil if there is none
 }
 
 // New returns the Ledger of a broker. It follows tenants from Enable or SetDefaults on.
@@ -319,8 +320,9 @@ func (l *Ledger) follow(ctx context.Context, sending *sync.WaitGroup) {
 // sweepInterval is how often the tenants are looked at that have not changed.
 const sweepInterval = 10 * time.Second
 
-// tick looks at the tenants that have changed, and now and then at all. It begins to follow those
-// that have got something without a login, as in a failover. It reports whether a tenant remains.
+// tick looks at the tenants that have changed, and at all of them now and then or when their limits
+// have changed. It begins to follow those that have got something without a login, as in a
+// failover. It reports whether a tenant remains.
 func (l *Ledger) tick(now time.Time) bool {
 	l.countNodes()
 	others := l.otherNodes()
@@ -334,7 +336,7 @@ func (l *Ledger) tick(now time.Time) bool {
 	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if now.Sub(l.sweptAt) >= sweepInterval {
+	if now.Sub(l.sweptAt) >= sweepInterval || l.sweptFor != l.book.PartLimits() {
 		l.sweep(now)
 	}
 	return len(l.tenants) > 0
@@ -350,6 +352,7 @@ func (l *Ledger) update(t *tenant, now time.Time) {
 // sweep updates all tenants, and forgets those that are idle. The caller holds l.mu.
 func (l *Ledger) sweep(now time.Time) {
 	l.sweptAt = now
+	l.sweptFor = l.book.PartLimits()
 	for name, t := range l.tenants {
 		l.update(t, now)
 		if t.isIdle(now) {
