@@ -43,7 +43,7 @@ func (h *Handler) clusterRoutes() {
 		return nothing{}, err
 	})
 	restore := changes("POST", "/restore", "restore",
-		"Restore a backup, or only its users or its rules")
+		"Restore a backup, or only its users or its message rules")
 	restore.long = true
 	restore.consumes = binary
 	handle(h, restore, func(ctx context.Context, c *call, in api.RestoreRequest,

@@ -20,8 +20,8 @@ const (
 type BridgeKafka struct {
 	Kafka KafkaOptions `key:"kafka-options"`
 	Rules KafkaRules   `key:"rules"`
-	Out   []KafkaOut   `key:"out" doc:"rules for messages to Kafka, which are sent at least once"`
-	In    []KafkaIn    `key:"in" doc:"rules for records from Kafka"`
+	Out   []KafkaOut   `key:"out" doc:"which messages go to Kafka; they are sent at least once"`
+	In    []KafkaIn    `key:"in" doc:"which records come from Kafka"`
 }
 
 // KafkaOptions says how to connect to Kafka and how to write records.

@@ -50,8 +50,8 @@ type KafkaBridge struct {
 	Spread       bool          `key:"spread" empty:"allowed" doc:"let all nodes send; the order is then kept per node"`
 	EventsTopic  string        `key:"events-topic" empty:"allowed" is:"name" doc:"topic in Kafka for the connections, subscriptions and sessions of clients, as JSON (default: none)"`
 	EventFilters []string      `key:"event-filters" empty:"refused" doc:"filters for the subscriptions whose events are sent (default: all)"`
-	Out          []KafkaOut    `key:"out" doc:"rules for messages to Kafka, which are sent at least once"`
-	In           []KafkaIn     `key:"in" doc:"rules for records from Kafka"`
+	Out          []KafkaOut    `key:"out" doc:"which messages go to Kafka; they are sent at least once"`
+	In           []KafkaIn     `key:"in" doc:"which records come from Kafka"`
 
 	// These come from the file of bridge-path, which also has an event for each message.
 	PublishEvents, PublishWaits, Comqtt bool     `key:"-"`

@@ -15,7 +15,7 @@ type BridgeWebhook struct {
 	EventFilters []string `key:"event-filters" empty:"refused" doc:"filters for the subscriptions whose events are sent (default: all)"`
 	Spread       bool     `key:"spread" empty:"allowed" doc:"let all nodes send; the order is then kept per node"`
 
-	Body        string `key:"body" empty:"allowed" is:"word" doc:"json (a batch of documents), lines (the payloads of a batch, one on each line) or payload (one in each request); with this key, a bridge that only rules feed needs no filters (default: json)"`
+	Body        string `key:"body" empty:"allowed" is:"word" doc:"json (a batch of documents), lines (the payloads of a batch, one on each line) or payload (one in each request); with this key, a bridge that only message rules feed needs no filters (default: json)"`
 	ContentType string `key:"content-type" empty:"allowed" doc:"Content-Type of the requests (default: application/json, and text/plain for lines)"`
 
 	Batch        int           `key:"batch" empty:"allowed" default:"100" doc:"maximum number of messages and events in a request"`

@@ -70,7 +70,7 @@ type Auth struct {
 	Recheck time.Duration `key:"recheck" empty:"refused" comqtt:"how often connected clients are checked again, which disconnects users who were removed from Redis or a database, or whom the HTTP service refuses at review-url (default: never)"`
 
 	PasswordFile   string `key:"password-file" empty:"refused" flag:"password-file" is:"path" doc:"password_file of mosquitto with the users of the source default"`
-	ACLFile        string `key:"acl-file" empty:"refused" flag:"acl-file" is:"path" doc:"acl_file of mosquitto with the rules (default: clients may do everything); without password-file, clients may give any user name"`
+	ACLFile        string `key:"acl-file" empty:"refused" flag:"acl-file" is:"path" doc:"acl_file of mosquitto with the access rules (default: clients may do everything); without password-file, clients may give any user name"`
 	AllowAnonymous bool   `key:"allow-anonymous" empty:"allowed" flag:"allow-anonymous" doc:"accept clients without a user name beside those of password-file"`
 
 	StrictACLFile    bool `key:"strict-acl-file" empty:"refused" doc:"apply acl-file more strictly than mosquitto: refuse subscriptions that it does not allow completely, and lines that match nothing; let deny win over all lines"`
@@ -97,7 +97,7 @@ type Cluster struct {
 	GRPCEnable    bool     `key:"grpc-enable" empty:"allowed" flag:"grpc-enable" doc:"send the traffic of raft through the gRPC port as well; -raft-port is then not opened"`
 	GRPCPort      int      `key:"grpc-port" empty:"allowed" flag:"grpc-port" doc:"port for gRPC, with which the nodes send messages to each other (default: the gossip port + 10000, which is 17946)"`
 	Proxy         string   `key:"proxy" empty:"allowed" flag:"node-proxy" doc:"address of an HTTP proxy for the connections to other nodes; the UDP packets of gossip do not use it"`
-	Witness       bool     `key:"witness" empty:"allowed" flag:"witness" doc:"only vote and keep the replicated log, as the third node beside two servers; the settings for clients, bridges, rules and Redis then have no effect"`
+	Witness       bool     `key:"witness" empty:"allowed" flag:"witness" doc:"only vote and keep the replicated log, as the third node beside two servers; the settings for clients, bridges, message rules and Redis then have no effect"`
 	Voters        int      `key:"voters" empty:"allowed" default:"5" doc:"maximum number of nodes that vote in raft, an odd number"`
 	Secret        string   `key:"secret" empty:"refused" is:"secret" doc:"secret of all nodes, which encrypts and authenticates their traffic; shoalctl secret makes one. Of several, separated by white space, the first is used and all are accepted"`
 	SecretFile    string   `key:"secret-file" empty:"refused" flag:"secret-file" is:"path" doc:"file with the secret of all nodes; SIGHUP reads it again"`
@@ -164,7 +164,7 @@ type Listener struct {
 	Address         string   `key:"address" empty:"refused" doc:"URL: tcp://, tls://, ws://, wss://, unix:// or quic://"`
 	Sources         []string `key:"sources" empty:"refused" doc:"sources of users that are asked in this order; anonymous accepts all clients, or behind others those without a user name"`
 	Tenant          string   `key:"tenant" empty:"refused" doc:"tenant of all its clients; one whose user has another tenant is refused"`
-	MountPoint      string   `key:"mount-point" empty:"refused" doc:"prefix of all topics of the clients, which they do not see; rules contain it"`
+	MountPoint      string   `key:"mount-point" empty:"refused" doc:"prefix of all topics of the clients, which they do not see; access rules contain it"`
 	UserAsClientID  bool     `key:"user-as-client-id" empty:"refused" doc:"replace the client ID by the user, and refuse clients without one"`
 	Connections     int      `key:"connections" empty:"refused" doc:"maximum number of connections; 0 means no limit"`
 	ServerReference string   `key:"server-reference" empty:"allowed" doc:"host:port at which clients reach this listener, for the MQTT 5 clients that other nodes send here from the same kind of listener (default: its port, with its host or that of cluster.server-reference); a change needs a restart"`
@@ -217,8 +217,8 @@ type Limits struct {
 	Memory             string        `key:"memory" empty:"allowed" default:"auto" doc:"memory limit of the process, such as 512MiB, near which new work is refused; auto means nine tenths of the container's memory, 0 no limit"`
 	BacklogBytes       int           `key:"backlog-bytes" empty:"refused" flag:"backlog-bytes" is:"bytes" doc:"maximum size of the queued messages on disk in bytes, at which further ones are refused; 0 means no limit"`
 	BacklogWindow      int           `key:"backlog-window" empty:"allowed" flag:"backlog-window" doc:"number of messages of a backlog that are read from the disk at a time; 0 follows the number in flight"`
-	TableBytes         int           `key:"table-bytes" empty:"allowed" is:"bytes" doc:"maximum size of built-in users, rules, delayed messages and presence together, in bytes; 0 means 1 GiB"`
-	DeadLetterBytes    int           `key:"dead-letter-bytes" empty:"allowed" is:"bytes" doc:"maximum size of the dead letters of each bridge, and of the rules, in bytes, beyond which the oldest are dropped; 0 means 1 GiB"`
+	TableBytes         int           `key:"table-bytes" empty:"allowed" is:"bytes" doc:"maximum size of built-in users, message rules, delayed messages and presence together, in bytes; 0 means 1 GiB"`
+	DeadLetterBytes    int           `key:"dead-letter-bytes" empty:"allowed" is:"bytes" doc:"maximum size of the dead letters of each bridge, and of the message rules, in bytes, beyond which the oldest are dropped; 0 means 1 GiB"`
 	DeadLetterAge      time.Duration `key:"dead-letter-age" empty:"allowed" doc:"how long a dead letter is kept; 0 means seven days"`
 	Total              Total         `key:"total"`
 	PerTenant          Total         `key:"per-tenant"`
@@ -242,7 +242,7 @@ type Customs struct {
 	CheckRetainSource          bool   `key:"check-retain-source" empty:"refused" doc:"send a retained message to new subscribers only if its publisher is still allowed to publish it"`
 	StrictReceiveMaximum       bool   `key:"strict-receive-maximum" empty:"allowed" doc:"disconnect an MQTT 5 client that exceeds the Receive Maximum, even if it could be slowed down"`
 	KeepSessionsOfDeletedUsers bool   `key:"keep-sessions-of-deleted-users" empty:"allowed" doc:"refuse another user with the client ID of a session even if the user who created it was deleted"`
-	EndDeniedSubscriptions     bool   `key:"end-denied-subscriptions" empty:"allowed" doc:"end a subscription that the rules no longer allow, instead of suspending it until they do"`
+	EndDeniedSubscriptions     bool   `key:"end-denied-subscriptions" empty:"allowed" doc:"end a subscription that the access rules no longer allow, instead of suspending it until they do"`
 	NoFileReserve              bool   `key:"no-file-reserve" empty:"allowed" doc:"let clients use all file descriptors, whatever limits.file-reserve says"`
 	ReadOnlySys                bool   `key:"read-only-sys" empty:"allowed" doc:"refuse the messages with which bridges of mosquitto report their state on $SYS/broker/connection/+/state"`
 	TransportKeepAlive         bool   `key:"transport-keep-alive" empty:"allowed" doc:"let TCP and QUIC close the connection of a client that does not answer their probes, after 150 s and 60 s, even if its Keep Alive is longer"`

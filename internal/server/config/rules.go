@@ -7,7 +7,7 @@ import (
 
 // MessageRule is a rule of package bridge/rules, which checks its expressions.
 type MessageRule struct {
-	Name     string       `key:"name" empty:"allowed" is:"name" doc:"name of the rule"`
+	Name     string       `key:"name" empty:"allowed" is:"name" doc:"name of the message rule"`
 	Filters  []string     `key:"filters" empty:"literal" doc:"topic filters of the messages that the rule gets"`
 	If       string       `key:"if" empty:"refused" is:"expression" doc:"condition, such as json.value > 30 (default: all messages pass)"`
 	Actions  []RuleAction `key:"actions" doc:"what the rule makes of a message"`
@@ -54,8 +54,8 @@ func (a *RuleAction) Level() *int {
 
 // RuleEngine has the settings for all rules, also for those of shoalctl and the dashboard.
 type RuleEngine struct {
-	DeadLetterPrefix string `key:"dead-letter-prefix" empty:"allowed" default:"$dead-letter/rule/" doc:"with the name of a rule, the topic for the messages that the rule cannot handle"`
-	QueuedBytes      int    `key:"queued-bytes" empty:"allowed" default:"1073741824" is:"bytes" doc:"size in bytes up to which messages wait for the rules, unless limits.queued-bytes is larger"`
+	DeadLetterPrefix string `key:"dead-letter-prefix" empty:"allowed" default:"$dead-letter/rule/" doc:"with the name of a message rule, the topic for the messages that the rule cannot handle"`
+	QueuedBytes      int    `key:"queued-bytes" empty:"allowed" default:"1073741824" is:"bytes" doc:"size in bytes up to which messages wait for the message rules, unless limits.queued-bytes is larger"`
 }
 
 func (v *validator) messageRules(all []MessageRule) {

@@ -16,34 +16,34 @@ import (
 
 // AnonymousSource accepts all clients.
 type AnonymousSource struct {
-	ACLFile        string `key:"acl-file" empty:"refused" is:"path" doc:"acl_file of mosquitto with the rules; without it and without rules, clients may do everything"`
-	TrustUserNames bool   `key:"trust-user-names" empty:"allowed" doc:"apply the rules to the user name that a client sends, although nobody verifies it; otherwise clients have no name"`
+	ACLFile        string `key:"acl-file" empty:"refused" is:"path" doc:"acl_file of mosquitto with the access rules; without it and without rules, clients may do everything"`
+	TrustUserNames bool   `key:"trust-user-names" empty:"allowed" doc:"apply the access rules to the user name that a client sends, although nobody verifies it; otherwise clients have no name"`
 	Rights
 }
 
 // BuiltinSource has its users in the broker itself.
 type BuiltinSource struct {
 	FirstUsers       []string `key:"first-users" empty:"literal" is:"path" doc:"one or more files whose users are imported once: YAML, CSV, or those of mosquitto"`
-	FilterOnDelivery bool     `key:"filter-on-delivery" empty:"allowed" doc:"accept subscriptions that the rules do not allow completely, and deliver only what they allow"`
+	FilterOnDelivery bool     `key:"filter-on-delivery" empty:"allowed" doc:"accept subscriptions that the access rules do not allow completely, and deliver only what they allow"`
 }
 
 // FileSource has its users in a file of package auth/file.
 type FileSource struct {
-	Path             string `key:"path" empty:"literal" is:"path" doc:"file with the users and their rules"`
-	FilterOnDelivery bool   `key:"filter-on-delivery" empty:"allowed" doc:"accept subscriptions that the rules do not allow completely, and deliver only what they allow"`
+	Path             string `key:"path" empty:"literal" is:"path" doc:"file with the users and their access rules"`
+	FilterOnDelivery bool   `key:"filter-on-delivery" empty:"allowed" doc:"accept subscriptions that the access rules do not allow completely, and deliver only what they allow"`
 }
 
 // MosquittoSource has its users in the files of mosquitto.
 type MosquittoSource struct {
 	PasswordFile   string `key:"password-file" empty:"refused" is:"path" doc:"password_file of mosquitto with the users"`
-	ACLFile        string `key:"acl-file" empty:"refused" is:"path" doc:"acl_file of mosquitto with the rules; without it, clients may do everything"`
+	ACLFile        string `key:"acl-file" empty:"refused" is:"path" doc:"acl_file of mosquitto with the access rules; without it, clients may do everything"`
 	AllowAnonymous bool   `key:"allow-anonymous" empty:"allowed" doc:"accept clients without a user name too"`
 	StrictACLFile  bool   `key:"strict-acl-file" empty:"refused" doc:"refuse subscriptions that acl-file does not allow completely, and lines that match nothing; let deny win over all lines"`
 }
 
 // LedgerSource has its users in a ledger of mochi or comqtt. Without a Path it has no users.
 type LedgerSource struct {
-	Path string `key:"path" empty:"literal" is:"path" doc:"file with the users and their rules"`
+	Path string `key:"path" empty:"literal" is:"path" doc:"file with the users and their access rules"`
 }
 
 // CertificateSource takes the user from the certificate of the client.
@@ -51,7 +51,7 @@ type CertificateSource struct {
 	UserFrom   string   `key:"user-from" empty:"allowed" default:"common-name" is:"word" doc:"field of the certificate that is the user: common-name, subject, dns, email, uri or serial; the user name that the client sends is ignored"`
 	TenantFrom string   `key:"tenant-from" empty:"refused" is:"word" doc:"field of the subject that is the tenant: O or OU; certificates without exactly one are refused (default: none)"`
 	CRLs       []string `key:"crl" empty:"refused" is:"path" doc:"certificate revocation lists; a change also disconnects the clients that it revokes"`
-	ACLFile    string   `key:"acl-file" empty:"refused" is:"path" doc:"acl_file of mosquitto with the rules; without it and without rules, clients may do everything"`
+	ACLFile    string   `key:"acl-file" empty:"refused" is:"path" doc:"acl_file of mosquitto with the access rules; without it and without rules, clients may do everything"`
 	Rights
 }
 
@@ -67,7 +67,7 @@ type JWTSource struct {
 	TokenIn         string        `key:"token-in" empty:"allowed" default:"password" is:"word" doc:"where clients send the token: password or user-name"`
 	AnyUserName     bool          `key:"any-user-name" empty:"allowed" doc:"ignore the user name that a client sends; otherwise it must be empty or that of the token"`
 	UserClaim       string        `key:"user-claim" empty:"literal" default:"sub" doc:"claim with the user"`
-	RulesClaim      string        `key:"rules-claim" empty:"literal" default:"acl" doc:"claim with further rules of the client"`
+	RulesClaim      string        `key:"rules-claim" empty:"literal" default:"acl" doc:"claim with further access rules of the client"`
 	ClientIDClaim   string        `key:"client-id-claim" empty:"refused" doc:"claim that must be equal to the client ID (default: none)"`
 	TenantClaim     string        `key:"tenant-claim" empty:"refused" doc:"claim with the tenant; tokens without such a text are refused (default: none)"`
 	MountPointClaim string        `key:"mount-point-claim" empty:"refused" doc:"claim with the mount point; tokens without it are refused (default: none)"`
@@ -89,7 +89,7 @@ type LDAPSource struct {
 	GroupBaseDN      string      `key:"group-base-dn" empty:"literal" doc:"subtree with the groups (default: no groups)"`
 	GroupFilter      string      `key:"group-filter" empty:"refused" is:"template" doc:"filter for the groups of a user, with ${dn} and ${name} (default: by member, uniqueMember and memberUid)"`
 	RequiredGroup    string      `key:"required-group" empty:"refused" doc:"group whose members may connect (default: all users may)"`
-	Groups           []LDAPGroup `key:"groups" doc:"groups with their rules"`
+	Groups           []LDAPGroup `key:"groups" doc:"LDAP groups with their access rules"`
 	Rights
 	Lookups
 	ClientTLS
@@ -98,18 +98,18 @@ type LDAPSource struct {
 // LDAPGroup has the rules for the members of a group.
 type LDAPGroup struct {
 	Name  string `key:"name" empty:"literal" doc:"common name of the group"`
-	Rules []Rule `key:"rules" doc:"rules for its members"`
+	Rules []Rule `key:"rules" doc:"access rules for its members"`
 }
 
 // HTTPSource asks an HTTP service.
 type HTTPSource struct {
 	AuthURL   string `key:"auth-url" empty:"literal" is:"url" doc:"URL for logins; package auth/http describes the requests and responses"`
-	ACLURL    string `key:"acl-url" empty:"refused" is:"url" doc:"URL for rules (default: only those in the response to a login, and rules)"`
+	ACLURL    string `key:"acl-url" empty:"refused" is:"url" doc:"URL for access rules (default: only those in the response to a login, and rules)"`
 	ReviewURL string `key:"review-url" empty:"refused" is:"url" doc:"URL that is asked at each recheck whether a connected client may stay"`
 	ExistsURL string `key:"exists-url" empty:"allowed" is:"url" doc:"URL that is asked whether a user exists, when another user has the client ID of its session"`
 	Method    string `key:"method" empty:"allowed" default:"post" is:"word" doc:"HTTP method of the requests: get or post"`
 	Form      bool   `key:"form" empty:"allowed" doc:"post forms instead of JSON"`
-	PerTopic  bool   `key:"per-topic" empty:"allowed" doc:"ask acl-url about each topic, and not once for all rules of a client"`
+	PerTopic  bool   `key:"per-topic" empty:"allowed" doc:"ask acl-url about each topic, and not once for all access rules of a client"`
 	RequestHeaders
 	Names
 	Rights
@@ -137,14 +137,14 @@ type Database struct {
 type RedisSource struct {
 	Database
 	UsersKey string `key:"users-key" empty:"literal" default:"comqtt:auth" doc:"key of the hash with all users; package auth/redis describes the data"`
-	RulesKey string `key:"rules-key" empty:"literal" default:"comqtt:acl" doc:"prefix of the keys of the hashes with rules"`
+	RulesKey string `key:"rules-key" empty:"literal" default:"comqtt:acl" doc:"prefix of the keys of the hashes with access rules"`
 }
 
 // SQL has the keys of MySQL and PostgreSQL.
 type SQL struct {
 	Database
 	UserQuery   string `key:"user-query" empty:"refused" is:"template" doc:"query for the user ${name}; package auth/sqlsource describes its columns (default: username, password and allow of the table auth)"`
-	RulesQuery  string `key:"rules-query" empty:"refused" is:"template" doc:"query for the rules of ${name} (default: username, topic and access of the table acl)"`
+	RulesQuery  string `key:"rules-query" empty:"refused" is:"template" doc:"query for the access rules of ${name} (default: username, topic and access of the table acl)"`
 	Connections int    `key:"connections" empty:"allowed" doc:"maximum number of connections to the database (default 16)"`
 
 	// These come from the file of auth.conf-path.
@@ -161,16 +161,16 @@ type PostgresSource struct{ SQL }
 
 // SCRAMSource lets the users of another source log in with SCRAM-SHA-256.
 type SCRAMSource struct {
-	Source     string `key:"source" empty:"allowed" is:"name" doc:"source of the type file, redis, mysql or postgres with the users and their rules; its hashes must be those of -hash-scram"`
+	Source     string `key:"source" empty:"allowed" is:"name" doc:"source of the type file, redis, mysql or postgres with the users and their access rules; its hashes must be those of -hash-scram"`
 	Secret     string `key:"secret" empty:"literal" is:"secret" doc:"at least 16 bytes, the same on all nodes, with which unknown users look like known ones (default: random)"`
 	SecretFile string `key:"secret-file" empty:"refused" is:"path" doc:"file with the secret"`
 }
 
 // Rights has the rules for all clients of a source.
 type Rights struct {
-	Rules            []Rule `key:"rules" doc:"rules for all clients of the source, as in a file of users: allow or deny, topic or topics, qos and retain"`
-	Order            string `key:"order" empty:"allowed" default:"deny-wins" is:"word" doc:"which of several rules decides: deny-wins, as-written or longest-wins"`
-	FilterOnDelivery bool   `key:"filter-on-delivery" empty:"allowed" doc:"accept subscriptions that the rules do not allow completely, and deliver only what they allow"`
+	Rules            []Rule `key:"rules" doc:"access rules for all clients of the source, as in a file of users: allow or deny, topic or topics, qos and retain"`
+	Order            string `key:"order" empty:"allowed" default:"deny-wins" is:"word" doc:"which of several access rules decides: deny-wins, as-written or longest-wins"`
+	FilterOnDelivery bool   `key:"filter-on-delivery" empty:"allowed" doc:"accept subscriptions that the access rules do not allow completely, and deliver only what they allow"`
 }
 
 // Rule is a rule as in a file of users.
@@ -186,7 +186,7 @@ type Rule struct {
 // Names says by what users and rules are found.
 type Names struct {
 	UsersBy string `key:"users-by" empty:"allowed" default:"user-name" is:"word" doc:"by what users are found: user-name or client-id; with anyone, all clients are accepted"`
-	RulesBy string `key:"rules-by" empty:"allowed" default:"user-name" is:"word" doc:"by what rules are found: user-name or client-id; with anyone, everything is allowed"`
+	RulesBy string `key:"rules-by" empty:"allowed" default:"user-name" is:"word" doc:"by what access rules are found: user-name or client-id; with anyone, everything is allowed"`
 }
 
 // Lookups says how a server with users is asked.

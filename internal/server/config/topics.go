@@ -32,7 +32,7 @@ type AtConnect struct {
 type Clients struct {
 	Listeners []string `key:"listeners" empty:"refused" doc:"only for clients of the listeners with these addresses"`
 	Users     []string `key:"users" empty:"refused" doc:"only for these users"`
-	Groups    []string `key:"groups" empty:"refused" doc:"only for users in one of these groups"`
+	Groups    []string `key:"groups" empty:"refused" doc:"only for users in one of these user groups"`
 }
 
 func (v *validator) deviceTopics() {

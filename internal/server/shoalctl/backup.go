@@ -221,7 +221,7 @@ func (c *ctl) restored(b api.Backup, r api.RestoreRequest) error {
 func (c *ctl) restore() *cobra.Command {
 	var r api.RestoreRequest
 	var cmd *cobra.Command
-	cmd = c.command("restore FILE", "Restore a backup, or only its users or its rules",
+	cmd = c.command("restore FILE", "Restore a backup, or only its users or its message rules",
 		func(ctx context.Context, args []string) error {
 			if cmd.Flags().Changed("only") && r.Only != "users" && r.Only != "rules" {
 				return exitf(statusUsage, "--only is %q; use users or rules", r.Only)

@@ -15,7 +15,7 @@ import (
 
 func (c *ctl) deadLetters() *cobra.Command {
 	cmd := c.countDeadLetters("dead-letters [BRIDGE]")
-	cmd.Short = "Count, show, resend and discard the messages that bridges and rules could not deliver"
+	cmd.Short = "Count, show, resend and discard what bridges and message rules could not deliver"
 	cmd.AddCommand(c.countDeadLetters("count [BRIDGE]"), c.listDeadLetters(), c.showDeadLetter(),
 		c.resendDeadLetters(), c.discardDeadLetters())
 	cmd.Example = `  shoalctl dead-letters
@@ -35,7 +35,7 @@ func selectionFlags(cmd *cobra.Command, s *api.DeadLetterSelection) {
 }
 
 func (c *ctl) countDeadLetters(use string) *cobra.Command {
-	return c.command(use, "Count the dead letters by their reasons; the rules are the bridge shoal.rules",
+	return c.command(use, "Count the dead letters by reason; message rules are the bridge shoal.rules",
 		func(ctx context.Context, args []string) error {
 			names := args
 			var missing []api.Unanswered

@@ -19,9 +19,9 @@ import (
 )
 
 func (c *ctl) rules() *cobra.Command {
-	cmd := c.withList("rules", "List, try and change rules", c.listRules, c.showRule(), c.tryRule(),
-		c.setRule(), c.switchRule("enable", false), c.switchRule("disable", true), c.removeRule(),
-		c.explainTopic())
+	cmd := c.withList("rules", "List, try and change message rules", c.listRules, c.showRule(),
+		c.tryRule(), c.setRule(), c.switchRule("enable", false), c.switchRule("disable", true),
+		c.removeRule(), c.explainTopic())
 	cmd.Example = `  shoalctl rules set too-hot --filter 'sensors/+/temperature' --if 'json.value > 30' \
     --topic 'alarms/{levels[1]}' --payload '{celsius: json.value}'
   shoalctl rules try too-hot --sample-topic sensors/hall/temperature --sample '{"value": 31}'

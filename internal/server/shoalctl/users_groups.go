@@ -18,7 +18,7 @@ func (c *ctl) userGroups() *cobra.Command {
 
 func (c *ctl) listUserGroups(name string) *cobra.Command {
 	var q api.UserGroupQuery
-	cmd := c.command(name+" [SEARCH]", "List the groups with their rules",
+	cmd := c.command(name+" [SEARCH]", "List the user groups with their access rules",
 		func(ctx context.Context, args []string) error {
 			q.Search = args[0]
 			return listing[api.UserGroup]{
@@ -36,7 +36,7 @@ func (c *ctl) setUserGroup() *cobra.Command {
 	var e ruleEdits
 	var version string
 	var dryRun bool
-	cmd := c.command("set GROUP", "Create a group, or change its rules",
+	cmd := c.command("set GROUP", "Create a user group, or change its access rules",
 		func(ctx context.Context, args []string) error {
 			did := "Changed"
 			g, err := get[api.UserGroup](ctx, c, "/user-group", api.UserRef{Name: args[0]})
@@ -105,7 +105,7 @@ func (c *ctl) setUserPolicy() (cmd *cobra.Command) {
 	var rules, anonymousRules ruleEdits
 	var given api.UserPolicy
 	var dryRun bool
-	cmd = c.command("set", "Change the rules for all users, their order, or anonymous access",
+	cmd = c.command("set", "Change the access rules for all users, their order, or anonymous access",
 		func(ctx context.Context, _ []string) error {
 			p, err := get[api.UserPolicy](ctx, c, "/user-policy", nil)
 			p.Order, p.Version = cmp.Or(given.Order, p.Order), cmp.Or(given.Version, p.Version)
