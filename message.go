@@ -47,9 +47,9 @@ func (m *Message) ID() (id [16]byte) {
 	return id
 }
 
-// Time returns when the message has arrived at the broker, in steps of about 4 ms, by the clock of
-// the publisher's node. It stays the same through restarts, moves, failovers and backups, unless
-// the message arrived before its broker had format level 5. It is zero where [Message.ID] is.
+// Time returns when the message has arrived at the broker, in steps of about 4 ms; in a cluster by
+// the common time of the nodes. It stays the same through restarts, moves, failovers and backups,
+// unless it arrived before its broker had format level 5. It is zero where [Message.ID] is.
 func (m *Message) Time() time.Time {
 	if m.delivery == nil {
 		return time.Time{}

@@ -124,13 +124,15 @@ bridges:
 	found, _ := conn.Query(t.Context(), "SELECT n, time FROM mqtt_messages ORDER BY n")
 	var number, count int
 	var at time.Time
+	// Times of arrival have steps of 4 ms. The common time of a cluster may also be off by the delay
+	// between its nodes.
+	leeway := longtest.Or(t, 10*time.Millisecond, time.Second)
 	_, err = pgx.ForEachRow(found, []any{&number, &at}, func() error {
-		const step = 10 * time.Millisecond // of the times of arrival, and of the broker's clock
 		count++
 		if number != count {
 			return fmt.Errorf("row %d has the number %d", count, number)
 		}
-		if at.Before(sent[number].Add(-step)) || at.After(acknowledged[number].Add(step)) {
+		if at.Before(sent[number].Add(-leeway)) || at.After(acknowledged[number].Add(leeway)) {
 			return fmt.Errorf("row %d has the time %v, but was sent from %v to %v", number, at,
 				sent[number], acknowledged[number])
 		}
