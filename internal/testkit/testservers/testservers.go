@@ -19,7 +19,7 @@ import (
 
 // startTime is the time limit for the start of a server. It is long because the machine may be
 // busy.
-const startTime = 60 * time.Second
+const startTime = 3 * time.Minute
 
 // program returns the path of a program, which is on PATH or one of others. It skips the test if
 // the program is not installed, and with -short.

@@ -11,7 +11,6 @@ import (
 
 	"github.com/shoalmq/shoal/cluster/clustertest/nemesis"
 	"github.com/shoalmq/shoal/internal/base/syncx"
-	"github.com/shoalmq/shoal/internal/testkit/mqtttest"
 	"github.com/shoalmq/shoal/packets"
 )
 
@@ -38,8 +37,7 @@ func writeToATable(t *testing.T, p nemesis.Target, lasts time.Duration) (check f
 		require.NotEmpty(t, missing)
 		conn, err := p.DialContext(t.Context(), 0)
 		require.NoError(t, err)
-		c := mqtttest.New(t, conn, packets.V5)
-		c.Timeout = time.Minute
+		c := newClient(t, conn, packets.V5)
 		c.Connect(&packets.Connect{ClientID: "table-reader", CleanStart: true})
 		c.Subscribe(1, "table/#")
 		defer func() { require.Empty(t, missing, "these delayed messages were acknowledged") }()

@@ -63,7 +63,7 @@ func overfill(t *testing.T, m *member) (connected []*mqtttest.Client) {
 	dial := func() *mqtttest.Client {
 		conn, err := new(net.Dialer).DialContext(t.Context(), "tcp", fmt.Sprint("127.0.0.1:", m.tcp))
 		require.NoError(t, err)
-		return mqtttest.New(t, conn, packets.V5)
+		return newClient(t, conn, packets.V5)
 	}
 	for i := range 1100 {
 		if i == 1000 {

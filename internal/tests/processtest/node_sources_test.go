@@ -49,8 +49,7 @@ sources:
 	login := func(node int, id, source string) (*mqtttest.Client, *packets.ConnAck) {
 		conn, err := net.Dial("tcp", fmt.Sprint("127.0.0.1:", members[node].tcp))
 		require.NoError(t, err)
-		c := mqtttest.New(t, conn, packets.V5)
-		c.Timeout = time.Minute
+		c := newClient(t, conn, packets.V5)
 		p := &packets.Connect{
 			ClientID: id, UserName: packets.Some("ann"), Password: []byte(source),
 			Will: &packets.Will{TopicName: source, Payload: []byte(id), QoS: 1},

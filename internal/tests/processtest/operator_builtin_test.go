@@ -72,7 +72,7 @@ func (s *server) tryLogin(name, password string, change ...func(*packets.Connect
 	s.t.Helper()
 	conn, err := new(net.Dialer).DialContext(s.t.Context(), "tcp", fmt.Sprint("127.0.0.1:", s.tcp))
 	require.NoError(s.t, err)
-	c := mqtttest.New(s.t, conn, packets.V5)
+	c := newClient(s.t, conn, packets.V5)
 	p := &packets.Connect{ClientID: name, UserName: packets.Some(name), Password: []byte(password)}
 	for _, fn := range change {
 		fn(p)

@@ -96,7 +96,7 @@ func findCauses(b *browser) {
 	b.fill("search", "disp")
 	b.miss("td a", "archive")
 	b.see("tbody tr", "displayc02connected")
-	b.do(chromedp.KeyEvent("\t\t\t\t\t\t\t\t")) // four fields, the table, two boxes, and a link
+	b.do(chromedp.KeyEvent(strings.Repeat("\t", 9))) // five fields, the table, two boxes, and a link
 	b.await(`document.activeElement.textContent === "display"`)
 	b.miss("tbody tr", run(b, chromedp.Evaluate[string](element("tbody tr", "")+".textContent")))
 	b.do(chromedp.KeyEvent("\r")) // the row was refreshed, and still has the focus
@@ -161,7 +161,7 @@ func onAPhone(b *browser) {
 	b.await(`document.documentElement.dataset.theme === "dark"`)
 	b.do(chromedp.EmulateViewport(phoneWidth, 720))
 	for _, view := range strings.Fields("Nodes Clients Subscriptions Shared Retained Publish Message " +
-		"Topics Delayed Dead Explain Trace Users Bans Listeners Bridges Settings Backup Overview") {
+		"Topics Delayed Dead Explain Trace Users Tenants Bans Listeners Bridges Settings Backup Overview") {
 		b.open(view)
 		b.fitsAPhone(view)
 	}

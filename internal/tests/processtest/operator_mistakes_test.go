@@ -221,7 +221,7 @@ func TestDrainRefersToTheSameKindOfListener(t *testing.T) {
 	connect := func(address string) *mqtttest.Client {
 		conn, err := new(net.Dialer).DialContext(t.Context(), "tcp", address)
 		require.NoError(t, err)
-		c := mqtttest.New(t, conn, packets.V5)
+		c := newClient(t, conn, packets.V5)
 		c.Connect(&packets.Connect{CleanStart: true})
 		return c
 	}

@@ -106,9 +106,8 @@ func (d device) try(t *testing.T, secure *tls.Config) (*mqtttest.Client, *packet
 	if secure != nil {
 		conn = tls.Client(conn, secure)
 	}
-	c := mqtttest.New(t, conn, packets.V311)
+	c := newClient(t, conn, packets.V311)
 	p := &packets.Connect{ClientID: d.id}
-	c.Timeout = patience
 	if d.user != "" {
 		p.UserName = packets.Some(d.user)
 		p.Password = []byte("pw")

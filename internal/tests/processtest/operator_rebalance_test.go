@@ -52,8 +52,7 @@ func startFleet(t *testing.T, nodes []*server) *fleet {
 	}
 	conn, err := new(net.Dialer).DialContext(ctx, "tcp", fmt.Sprint("127.0.0.1:", nodes[0].tcp))
 	require.NoError(t, err)
-	publisher := mqtttest.New(t, conn, packets.V311) // a bridge, which no rebalance may disconnect
-	publisher.Timeout = patience
+	publisher := newClient(t, conn, packets.V311) // a bridge, which no rebalance may disconnect
 	publisher.Connect(&packets.Connect{
 		ClientID: "publisher", Bridge: true, UserName: packets.Some("ann"), Password: []byte("pw"),
 	})
@@ -160,7 +159,7 @@ func TestRebalanceWithShoalctl(t *testing.T) {
 	f.settled()
 	nodes[0].ctl(0, "rebalance", "-y")
 	f.requireEven()
-	require.Regexp(t, `MESSAGES/S\n\S+ `, nodes[0].ctl(0, "clients", "--sort", "rate", "-n", "3"))
+	require.Regexp(t, `MESSAGES/S +TENANT\n\S+ `, nodes[0].ctl(0, "clients", "--sort", "rate", "-n", "3"))
 	f.requireNothingLost()
 }
 

@@ -25,6 +25,13 @@ const (
 	hostile = "<img src=x onerror=alert(1)>\u202e\x1b[2J"
 )
 
+// newClient returns a client that waits long, because many processes share the machine.
+func newClient(t *testing.T, conn net.Conn, v packets.Version) *mqtttest.Client {
+	c := mqtttest.New(t, conn, v)
+	c.Timeout = patience
+	return c
+}
+
 // server is a process of cmd/shoal.
 type server struct {
 	*programtest.Process
@@ -85,8 +92,7 @@ func (s *server) connect(id string) *mqtttest.Client {
 	conn, err := new(net.Dialer).DialContext(context.Background(), "tcp",
 		fmt.Sprint("127.0.0.1:", s.tcp))
 	require.NoError(s.t, err)
-	c := mqtttest.New(s.t, conn, packets.V5)
-	c.Timeout = patience
+	c := newClient(s.t, conn, packets.V5)
 	ack := c.TryConnect(&packets.Connect{
 		ClientID: id, UserName: packets.Some("ann"),
 		Password:   []byte("pw"),

@@ -12,7 +12,6 @@ import (
 	mqtt "github.com/eclipse/paho.mqtt.golang"
 	"github.com/stretchr/testify/require"
 
-	"github.com/shoalmq/shoal/internal/testkit/mqtttest"
 	"github.com/shoalmq/shoal/internal/testkit/programtest"
 	"github.com/shoalmq/shoal/internal/testkit/testservers"
 	"github.com/shoalmq/shoal/packets"
@@ -27,7 +26,7 @@ func connackOf(t *testing.T, options string) *packets.ConnAck {
 	p.Await(t, started)
 	nc, err := net.Dial("tcp", fmt.Sprint("127.0.0.1:", port))
 	require.NoError(t, err)
-	c := mqtttest.New(t, nc, packets.V5)
+	c := newClient(t, nc, packets.V5)
 	ack := c.Connect(&packets.Connect{CleanStart: true, Properties: packets.Properties{
 		SessionExpiryInterval: packets.Some(uint32(1000)),
 	}})
@@ -37,7 +36,7 @@ func connackOf(t *testing.T, options string) *packets.ConnAck {
 	}
 	old, err := net.Dial("tcp", fmt.Sprint("127.0.0.1:", port))
 	require.NoError(t, err)
-	answer := mqtttest.New(t, old, packets.V311).TryConnect(&packets.Connect{
+	answer := newClient(t, old, packets.V311).TryConnect(&packets.Connect{
 		CleanStart: true, ClientID: "old",
 	})
 	refused := answer.ReasonCode.IsError()

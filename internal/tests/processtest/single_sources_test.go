@@ -100,9 +100,7 @@ func (s *site) dial(port int, l login) *mqtttest.Client {
 		}
 		conn = tls.Client(conn, conf)
 	}
-	c := mqtttest.New(s.t, conn, packets.V5)
-	c.Timeout = time.Minute
-	return c
+	return newClient(s.t, conn, packets.V5)
 }
 
 func (l login) packet() *packets.Connect {
@@ -366,7 +364,7 @@ sources:
 		for _, word := range []string{"secret", "wrong"} {
 			conn, err := dial()
 			require.NoError(t, err)
-			ack := mqtttest.New(t, conn, packets.V5).TryConnect(
+			ack := newClient(t, conn, packets.V5).TryConnect(
 				login{id: name, user: "ann", password: word}.packet())
 			require.Equal(t, word == "wrong", ack.ReasonCode.IsError(), name)
 		}
@@ -378,7 +376,7 @@ sources:
 	require.NoError(t, err)
 	stream, err := q.OpenStreamSync(t.Context())
 	require.NoError(t, err)
-	c := mqtttest.New(t, quicConn{stream, q}, packets.V5)
+	c := newClient(t, quicConn{stream, q}, packets.V5)
 	c.Connect(login{id: "quic"}.packet())
 	mayOnly(t, c, "localhost", "other")
 	require.NoError(t, q.CloseWithError(0, ""))
@@ -418,7 +416,7 @@ sources: {devices: {type: certificate}, admins: {type: certificate}}
 	for i, port := range []string{"PORT0", "PORT0", "PORT1"} {
 		conn, err := tls.Dial("tcp", s.words.Replace(port), conf)
 		require.NoError(t, err)
-		ack := mqtttest.New(t, conn, packets.V5).TryConnect(login{id: fmt.Sprint(i)}.packet())
+		ack := newClient(t, conn, packets.V5).TryConnect(login{id: fmt.Sprint(i)}.packet())
 		require.Equal(t, i == 1, conn.ConnectionState().DidResume)
 		require.Equal(t, i == 2, ack.ReasonCode.IsError())
 		conf.Certificates = nil

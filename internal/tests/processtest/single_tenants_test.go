@@ -54,10 +54,9 @@ func TestSourcesOfTenants(t *testing.T) {
 		shown := s.authority.Issue(t, func(c *x509.Certificate) {
 			c.Subject.CommonName, c.Subject.OrganizationalUnit = "device", units
 		})
-		c := mqtttest.New(t, tls.Client(conn, &tls.Config{
+		c := newClient(t, tls.Client(conn, &tls.Config{
 			RootCAs: s.authority.Pool, ServerName: "localhost", Certificates: []tls.Certificate{shown},
 		}), packets.V5)
-		c.Timeout = time.Minute
 		c.TryConnect(login{id: "device"}.packet())
 		return c
 	}
