@@ -146,6 +146,12 @@ func (l *Log) renewSoon() {
 }
 
 func (l *Log) renewOnce(ctx context.Context, incarnation uint64) error {
+	// The first renewal begins while the node's NodeUp is being applied. The leader would refuse it
+	// until that has ended, and the node would not serve clients before the next one.
+	self, _, _, _ := l.fsm.member(l.cfg.Self.Name)
+	if err := l.fsm.watch.wait(ctx, self.index); err != nil {
+		return err
+	}
 	body := appendIncarnation(nil, l.cfg.Self.Name, incarnation)
 	body = binary.AppendUvarint(body, l.fsm.watch.applied.Load())
 	body = appendReading(body, l.clock.read())
