@@ -48,6 +48,16 @@ func createTopic(t *testing.T, f *far, name string, settings ...string) {
 	resp, err := req.RequestWith(t.Context(), f.cl)
 	require.NoError(t, err)
 	require.NoError(t, kerr.ErrorForCode(resp.Topics[0].ErrorCode))
+
+	// The controller answers before the broker knows the topic. Until then, the bridge would set
+	// its records aside as dead letters.
+	ask := kmsg.NewPtrMetadataRequest()
+	ask.Topics = []kmsg.MetadataRequestTopic{{Topic: &name}}
+	bridgetest.Eventually(t, "the broker knows the topic", func() bool {
+		known, err := ask.RequestWith(t.Context(), f.cl)
+		return err == nil && known.Topics[0].ErrorCode == 0 &&
+			known.Topics[0].TopicID == resp.Topics[0].TopicID
+	})
 }
 
 func refusedAlone(t *testing.T, brokers []string) {
