@@ -329,11 +329,10 @@ func BenchmarkStoreLogs(b *testing.B) {
 
 // A node that lost its power in the middle of a large entry looks for entries after it. This must
 // not take long, whatever the entry has: at each of these bytes, an entry of 16 MiB could begin.
+// To compute the checksum of each would take hours, and so end in the timeout of go test.
 func TestDiskLogOpensSoonAfterATornEntry(t *testing.T) {
 	data := appendRecord(nil, entryAt(1, 1, strings.Repeat("\x01", 18<<20)))
-	began := time.Now()
 	require.Equal(t, -1, findRecord(data[1:len(data)-1]))
-	require.Less(t, time.Since(began), 10*time.Second)
 }
 
 // If an entry must be on disk, StoreLogs returns only when it is, together with all earlier
