@@ -176,6 +176,12 @@ func TestRequestMatching(t *testing.T) {
 		before := c.Node(0).Status().AppliedIndex
 		for range 2 {
 			var wg sync.WaitGroup
+			// This request must be the oldest. As the last one, it would never be offered a reply.
+			wg.Go(func() {
+				_, err := ask("", func(shoal.Message) bool { panic("a mistake of the program") })
+				assert.ErrorContains(t, err, "panicked")
+			})
+			device.NextPublish()
 			for i := range requests {
 				wg.Go(func() {
 					id := strconv.Itoa(i)
@@ -184,11 +190,7 @@ func TestRequestMatching(t *testing.T) {
 					assert.False(t, reply.Retain)
 				})
 			}
-			wg.Go(func() {
-				_, err := ask("", func(shoal.Message) bool { panic("a mistake of the program") })
-				assert.ErrorContains(t, err, "panicked")
-			})
-			for range requests + 1 {
+			for range requests {
 				device.NextPublish()
 			}
 			for i := range requests {
