@@ -163,17 +163,33 @@ func TestKeepAliveCountsBytesThatArrive(t *testing.T) {
 		r := reach(t, transport, shoal.WithAnonymous())
 		// The broker does not see the records of a tls.Conn that the program has made.
 		r.tls.DynamicRecordSizingDisabled = r.owner == "" || r.owner == "proxy"
-		v := r.open(t)
-		v.Connect(device("c", 1))
-		p := &packets.Publish{TopicName: "t", QoS: 1, Payload: make([]byte, 15_000)}
-		for part := range slices.Chunk(v.link.Collect(func() { v.PublishAsync(p) }), 750) {
-			require.NoError(t, v.link.SetWriteDeadline(time.Time{}))
-			_, err := v.link.Conn.Write(part)
-			require.NoError(t, err)
-			time.Sleep(100 * time.Millisecond)
+		// An attempt does not count if a busy machine makes the client itself miss its Keep Alive.
+		attempt := func() (counts bool) {
+			v := r.open(t)
+			lastWrite := time.Now()
+			v.Connect(device("c", 1))
+			p := &packets.Publish{TopicName: "t", QoS: 1, Payload: make([]byte, 15_000)}
+			for part := range slices.Chunk(v.link.Collect(func() { v.PublishAsync(p) }), 750) {
+				thisWrite := time.Now()
+				err := v.link.SetWriteDeadline(time.Time{})
+				if err == nil {
+					_, err = v.link.Conn.Write(part)
+				}
+				if time.Since(lastWrite) > time.Second {
+					_ = v.link.Conn.Close() // the broker may have closed it
+					return false
+				}
+				require.NoError(t, err)
+				lastWrite = thisWrite
+				time.Sleep(100 * time.Millisecond)
+			}
+			v.Published(p)
+			v.ExpectDisconnect(packets.KeepAliveTimeout)
+			return true
 		}
-		v.Published(p)
-		v.ExpectDisconnect(packets.KeepAliveTimeout)
+		for failed := 1; !attempt(); failed++ {
+			require.Less(t, failed, 10, "the machine is too busy for a Keep Alive of a second")
+		}
 	})
 }
 
