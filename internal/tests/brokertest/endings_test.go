@@ -159,38 +159,44 @@ func TestFailedWriteDoesNotHideADisconnect(t *testing.T) {
 // A packet that takes longer than the Keep Alive keeps its connection, also within one frame or one
 // record. Afterwards, silence ends it [MQTT-3.1.2-22].
 func TestKeepAliveCountsBytesThatArrive(t *testing.T) {
+	longtest.Only(t, "it waits twice for a Keep Alive")
 	onAllTransports(t, func(t *testing.T, transport string) {
-		r := reach(t, transport, shoal.WithAnonymous())
-		// The broker does not see the records of a tls.Conn that the program has made.
-		r.tls.DynamicRecordSizingDisabled = r.owner == "" || r.owner == "proxy"
-		// An attempt does not count if a busy machine makes the client itself miss its Keep Alive.
-		attempt := func() (counts bool) {
-			v := r.open(t)
-			lastWrite := time.Now()
-			v.Connect(device("c", 1))
-			p := &packets.Publish{TopicName: "t", QoS: 1, Payload: make([]byte, 15_000)}
-			for part := range slices.Chunk(v.link.Collect(func() { v.PublishAsync(p) }), 750) {
-				thisWrite := time.Now()
-				err := v.link.SetWriteDeadline(time.Time{})
-				if err == nil {
-					_, err = v.link.Conn.Write(part)
-				}
-				if time.Since(lastWrite) > time.Second {
-					_ = v.link.Conn.Close() // the broker may have closed it
-					return false
-				}
-				require.NoError(t, err)
-				lastWrite = thisWrite
-				time.Sleep(100 * time.Millisecond)
-			}
-			v.Published(p)
-			v.ExpectDisconnect(packets.KeepAliveTimeout)
-			return true
-		}
-		for failed := 1; !attempt(); failed++ {
-			require.Less(t, failed, 10, "the machine is too busy for a Keep Alive of a second")
-		}
+		sendSlowPacket(t, reach(t, transport, shoal.WithAnonymous()))
 	})
+}
+
+// The same in virtual time, for the layers of the broker's own listeners.
+func TestKeepAliveCountsBytesThatArriveInMemory(t *testing.T) {
+	readers := map[string]func(net.Listener) net.Listener{
+		"with a goroutine": func(l net.Listener) net.Listener { return l },
+		"in turns":         func(l net.Listener) net.Listener { return writingTurns{turnListener{l}} },
+	}
+	for _, scheme := range []string{"tcp", "tls", "ws", "wss"} {
+		for reader, wrap := range readers {
+			t.Run(scheme+" "+reader, func(t *testing.T) {
+				synctest.Test(t, func(t *testing.T) { sendSlowPacket(t, reachInMemory(t, scheme, wrap)) })
+			})
+		}
+	}
+}
+
+// sendSlowPacket sends one packet in 20 parts and 8 seconds, on a connection that may be silent for
+// 6 seconds. Then it is silent.
+func sendSlowPacket(t *testing.T, r *reached) {
+	t.Helper()
+	// The broker does not see the records of a tls.Conn that the program has made.
+	r.tls.DynamicRecordSizingDisabled = r.owner == "" || r.owner == "proxy"
+	v := r.open(t)
+	v.Timeout = time.Minute
+	v.Connect(device("c", 4))
+	p := &packets.Publish{TopicName: "t", QoS: 1, Payload: make([]byte, 15_000)}
+	for part := range slices.Chunk(v.link.Collect(func() { v.PublishAsync(p) }), 750) {
+		time.Sleep(400 * time.Millisecond)
+		_, err := v.link.Conn.Write(part)
+		require.NoError(t, err)
+	}
+	v.Published(p)
+	v.ExpectDisconnect(packets.KeepAliveTimeout)
 }
 
 // The deadline of a write that had to wait does not end the connection later.

@@ -49,6 +49,8 @@ type reached struct {
 	addr          string
 	tls           *tls.Config  // of clients
 	accepted      atomic.Value // the broker's end of the last QUIC connection
+	// dialMemory is set if the listener is on a network in memory.
+	dialMemory func(context.Context) (net.Conn, error)
 }
 
 // reach starts a broker that has a transport.
@@ -77,6 +79,19 @@ func reach(t *testing.T, transport string, opts ...shoal.Option) *reached {
 	}
 	r.addr = r.b.Addrs()[0].String()
 	return r
+}
+
+// reachInMemory is reach on a network in memory, for virtual time. wrap returns the listener below
+// TLS and WebSocket.
+func reachInMemory(t *testing.T, scheme string, wrap func(net.Listener) net.Listener) *reached {
+	t.Helper()
+	server, client := tlsConfigs(t)
+	client.ServerName = "127.0.0.1"
+	e, err := listen.Parse(scheme + "://broker:1883")
+	require.NoError(t, err)
+	l, dial := inMemory(t)
+	b := start(t, shoal.WithListener(e.Over(wrap(l), server)))
+	return &reached{one: one{b}, scheme: scheme, tls: client, dialMemory: dial}
 }
 
 // listen returns the program's listener, or nil after the broker has opened one.
@@ -182,6 +197,11 @@ func (r *reached) open(t testing.TB) *visit {
 
 func (r *reached) socket(t testing.TB) net.Conn {
 	t.Helper()
+	if r.dialMemory != nil {
+		c, err := r.dialMemory(t.Context())
+		require.NoError(t, err)
+		return c
+	}
 	if r.scheme != "quic" {
 		network := map[bool]string{false: "tcp", true: "unix"}[r.scheme == "unix"]
 		c, err := new(net.Dialer).DialContext(t.Context(), network, r.addr)

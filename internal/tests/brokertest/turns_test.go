@@ -301,6 +301,9 @@ type turnConn struct {
 	net.Conn
 	arrived []byte
 	err     error // follows arrived
+	// afterRead makes the next AwaitRead return at once, like that of a socket, since TLS may have
+	// read more than its handshake.
+	afterRead bool
 
 	detached atomic.Bool // in the present turn
 
@@ -320,6 +323,15 @@ func (c *turnConn) Serve(h poll.Handler) {
 }
 
 func (c *turnConn) AwaitRead() error {
+	if c.afterRead {
+		c.afterRead = false
+		return nil
+	}
+	return c.fill()
+}
+
+// fill waits until bytes have arrived or the stream has ended.
+func (c *turnConn) fill() error {
 	if len(c.arrived) > 0 || c.err != nil {
 		return nil //nolint:nilerr // TryRead returns it
 	}
@@ -333,12 +345,21 @@ func (c *turnConn) AwaitRead() error {
 	return nil
 }
 
+// Read begins with the bytes that have started the turn, as the handshake of TLS needs them.
+func (c *turnConn) Read(b []byte) (int, error) {
+	if err := c.fill(); err != nil {
+		return 0, err
+	}
+	c.afterRead = true
+	return c.TryRead(b)
+}
+
 func (c *turnConn) TryRead(b []byte) (int, error) {
 	if len(c.arrived) == 0 {
 		c.mu.Lock()
 		_ = c.Conn.SetReadDeadline(time.Now().Add(time.Microsecond))
 		c.mu.Unlock()
-		_ = c.AwaitRead()
+		_ = c.fill()
 		c.mu.Lock()
 		_ = c.Conn.SetReadDeadline(c.deadline)
 		c.mu.Unlock()
