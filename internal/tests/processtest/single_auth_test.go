@@ -82,10 +82,10 @@ func requireUsers(t *testing.T, datasource, path string) {
 	p := single.Start(t, "-tcp", fmt.Sprint("127.0.0.1:", port), "-ws", "", "-http", "",
 		"-auth-way", "1", "-auth-ds", datasource, "-auth-path", path)
 	p.Await(t, started)
-	require.NoError(t, connectAs(port, "zhangsan", "321654"))
-	require.Error(t, connectAs(port, "zhangsan", "x"))
-	require.Error(t, connectAs(port, "lisi", "321654"))
-	require.Error(t, connectAs(port, "", ""))
+	require.NoError(t, connectAs(t, port, "zhangsan", "321654"))
+	require.Error(t, connectAs(t, port, "zhangsan", "x"))
+	require.Error(t, connectAs(t, port, "lisi", "321654"))
+	require.Error(t, connectAs(t, port, "", ""))
 	p.Interrupt(t)
 }
 
@@ -101,7 +101,7 @@ func TestFilesOfMosquitto(t *testing.T) {
 	p := single.Start(t, "-tcp", fmt.Sprint("127.0.0.1:", port), "-ws", "", "-http", "",
 		"-password-file", users, "-acl-file", rules, "-allow-anonymous")
 	p.Await(t, started)
-	require.Error(t, connectAs(port, "ann", "wrong"))
+	require.Error(t, connectAs(t, port, "ann", "wrong"))
 	login := url.UserPassword("ann", "päss word")
 	ann := programtest.ConnectURL(t, fmt.Sprint("tcp://", login, "@127.0.0.1:", port), "a", false)
 	ann.Subscribe(1, "#")
@@ -152,10 +152,10 @@ func TestComqttBlacklist(t *testing.T) {
 			"\nauth: {way: 1, datasource: 5, conf-path: "+users+", blacklist-path: "+list+"}\n")
 	p := single.Start(t, "-conf", conf)
 	p.Await(t, started)
-	require.NoError(t, connectAs(port, "ann", "pw"))
+	require.NoError(t, connectAs(t, port, "ann", "pw"))
 	writeAt(t, list, "auth: [{username: ann, allow: false}]\n")
 	p.Await(t, "blacklist.yml")
-	require.Eventually(t, func() bool { return connectAs(port, "ann", "pw") != nil }, wait, tick)
+	require.Eventually(t, func() bool { return connectAs(t, port, "ann", "pw") != nil }, wait, tick)
 	p.Interrupt(t)
 }
 

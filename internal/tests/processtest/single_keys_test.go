@@ -153,9 +153,7 @@ func TestTrustedProxies(t *testing.T) {
 				SetClientID(client).SetHTTPHeaders(http.Header{"X-Forwarded-For": {client}})
 			c := mqtt.NewClient(o)
 			t.Cleanup(func() { c.Disconnect(0) })
-			token := c.Connect()
-			token.WaitTimeout(wait)
-			return token.Error()
+			return answerToConnect(t, c)
 		}
 		require.NoError(t, connectFrom("203.0.113.1"))
 		require.Equal(t, want, connectFrom("203.0.113.2") == nil)

@@ -60,14 +60,23 @@ func TestCommands(t *testing.T) {
 }
 
 // connectAs connects with a user name and a password.
-func connectAs(port int, user, password string) error {
-	o := mqtt.NewClientOptions().AddBroker(fmt.Sprint("tcp://127.0.0.1:",
-		port)).SetClientID("client-" +
-		user).SetUsername(user).SetPassword(password).SetConnectRetry(false)
+func connectAs(t *testing.T, port int, user, password string) error {
+	t.Helper()
+	o := mqtt.NewClientOptions().AddBroker(fmt.Sprint("tcp://127.0.0.1:", port))
+	o.SetClientID("client-" + user).SetUsername(user).SetPassword(password)
 	c := mqtt.NewClient(o)
-	token := c.Connect()
-	token.WaitTimeout(10 * time.Second)
 	defer c.Disconnect(0)
+	return answerToConnect(t, c)
+}
+
+// answerToConnect returns the broker's refusal, or nil if it has accepted the client. Silence fails
+// the test, since it is neither.
+func answerToConnect(t *testing.T, c mqtt.Client) error {
+	t.Helper()
+	token := c.Connect()
+	if !token.WaitTimeout(wait) {
+		t.Errorf("no answer to CONNECT within %v", wait)
+	}
 	return token.Error()
 }
 
@@ -83,21 +92,21 @@ func TestReload(t *testing.T) {
 	conf := writeAt(t, filepath.Join(dir, "shoal.yml"), settings)
 	p := single.Start(t, "-conf", conf)
 	p.Await(t, started)
-	require.NoError(t, connectAs(port, "ann", "one"))
-	require.Error(t, connectAs(port, "ann", "two"))
+	require.NoError(t, connectAs(t, port, "ann", "one"))
+	require.Error(t, connectAs(t, port, "ann", "two"))
 
 	writeAt(t, path, fmt.Sprintf(users, strings.TrimSpace(other)))
 	writeAt(t, conf, settings+"log: {level: debug}\ncustoms: {auto-id-prefix: x}\n")
 	p.Signal(t, syscall.SIGHUP)
 	p.Await(t, "reloaded")
 	p.Await(t, "users.yml log.level]\" needs_restart=[customs.auto-id-prefix]")
-	require.NoError(t, connectAs(port, "ann", "two"))
+	require.NoError(t, connectAs(t, port, "ann", "two"))
 
 	writeAt(t, conf, "mqtt: {tpc: x}\n")
 	p.Signal(t, syscall.SIGHUP)
 	p.Await(t, "the configuration has a mistake and was not reloaded")
 	p.Await(t, "did you mean")
-	require.NoError(t, connectAs(port, "ann", "two"))
+	require.NoError(t, connectAs(t, port, "ann", "two"))
 	p.Signal(t, syscall.SIGTERM)
 	require.Zero(t, p.Exit(t))
 	require.Contains(t, strings.Join(p.Lines(), "\n"), "stopped")

@@ -70,7 +70,7 @@ func TestReloadWithoutDisconnecting(t *testing.T) {
 	require.True(t, third.MaySubscribe("a"))
 	require.False(t, third.MaySubscribe("b"), "the new limit does not hold")
 	fourth := programtest.ConnectURL(t, fmt.Sprintf("ws://127.0.0.1:%d/mqtt", p[3]), "fourth", false)
-	require.Error(t, connectAs(p[2], "fifth", ""), "the new limit does not hold")
+	require.Error(t, connectAs(t, p[2], "fifth", ""), "the new limit does not hold")
 	for _, c := range []*mqtttest.Client{first, second, fourth} {
 		c.Publish(1, "a", "still here")
 		third.ExpectPublish("a", "still here")
