@@ -187,7 +187,7 @@ func sendSlowPacket(t *testing.T, r *reached) {
 	// The broker does not see the records of a tls.Conn that the program has made.
 	r.tls.DynamicRecordSizingDisabled = r.owner == "" || r.owner == "proxy"
 	v := r.open(t)
-	v.Timeout = time.Minute
+	v.Timeout = 12 * time.Second // twice the silence
 	v.Connect(device("c", 4))
 	p := &packets.Publish{TopicName: "t", QoS: 1, Payload: make([]byte, 15_000)}
 	for part := range slices.Chunk(v.link.Collect(func() { v.PublishAsync(p) }), 750) {
