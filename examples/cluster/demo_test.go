@@ -16,6 +16,7 @@ import (
 	"github.com/shoalmq/shoal/internal/server/program"
 	"github.com/shoalmq/shoal/internal/testkit/longtest"
 	"github.com/shoalmq/shoal/internal/testkit/programtest"
+	"github.com/shoalmq/shoal/internal/testkit/testports"
 )
 
 var binary = programtest.Binary{Name: "cluster", Main: func([]string) int {
@@ -58,8 +59,10 @@ func startTestDemo(t *testing.T, ports []int, dir string) (*output, func() error
 	said := new(output)
 	done := make(chan error, 1)
 	go func() {
-		done <- runDemo(ctx, addresses, "127.0.0.1:0", dir,
+		err := runDemo(ctx, addresses, "127.0.0.1:0", dir,
 			program.NewLogger(said, slog.LevelInfo), said)
+		_, _ = fmt.Fprintln(said, "it has ended:", err) // to memory
+		done <- err
 	}()
 	stop := func() error { cancel(); return <-done }
 	t.Cleanup(func() {
@@ -74,8 +77,9 @@ func startTestDemo(t *testing.T, ports []int, dir string) (*output, func() error
 	return said, stop
 }
 
+// TestDemonstration is not parallel, since it closes ports and opens them again. A process that
+// another test starts in between would keep them in use for a moment.
 func TestDemonstration(t *testing.T) {
-	t.Parallel()
 	ports := programtest.FreePorts(t, 3)
 	dir := t.TempDir()
 	said, stop := startTestDemo(t, ports, dir)
@@ -122,18 +126,17 @@ func TestDemonstrationPortInUse(t *testing.T) {
 // needs them to be free.
 func TestDemonstrationProgram(t *testing.T) {
 	t.Parallel()
-	for _, a := range demoAddresses {
-		l, err := net.Listen("tcp", a)
-		if err != nil {
-			t.Skipf("%s is in use by another program", a)
+	ports := []int{1883, 1885, 1887}
+	for _, port := range ports {
+		if !testports.Free(port) {
+			t.Skipf("port %d is in use by another program", port)
 		}
-		require.NoError(t, l.Close())
 	}
 	p := binary.Start(t)
 	p.Await(t, "Ctrl-C ends it")
 	sub := programtest.Connect(t, 1883, "sub", false)
 	sub.Subscribe(2, "hello/#")
-	for _, port := range []int{1883, 1885, 1887} {
+	for _, port := range ports {
 		pub := programtest.Connect(t, port, "pub", false)
 		pub.Publish(2, "hello/shoal", fmt.Sprint(port))
 		sub.ExpectPublish("hello/shoal", fmt.Sprint(port))

@@ -7,7 +7,9 @@ import (
 	"net"
 	"os"
 	"path/filepath"
+	"runtime"
 	"strconv"
+	"syscall"
 	"testing"
 
 	"github.com/gofrs/flock"
@@ -29,7 +31,7 @@ func Reserve(t testing.TB, n int) []int {
 		if !ok {
 			continue
 		}
-		if !free(port) {
+		if !Free(port) {
 			unlock()
 			continue
 		}
@@ -39,7 +41,15 @@ func Reserve(t testing.TB, n int) []int {
 	return ports
 }
 
-func free(port int) bool {
+// Free reports whether a port is free on 127.0.0.1, for TCP and UDP.
+func Free(port int) bool {
+	// No process may start meanwhile. It would have a copy of the socket until its exec, and so
+	// keep the port in use. On some other systems, package net takes this lock itself.
+	if runtime.GOOS == "linux" {
+		awaitFirstFork()
+		syscall.ForkLock.RLock()
+		defer syscall.ForkLock.RUnlock()
+	}
 	address := net.JoinHostPort("127.0.0.1", strconv.Itoa(port))
 	l, err := net.Listen("tcp", address)
 	if err != nil {
@@ -51,6 +61,14 @@ func free(port int) bool {
 		return false
 	}
 	return pc.Close() == nil
+}
+
+// awaitFirstFork returns when package os has tested its use of pidfd. It does that once, with a
+// child process and without ForkLock.
+func awaitFirstFork() {
+	if self, err := os.FindProcess(os.Getpid()); err == nil {
+		_ = self.Release() // it only closes the pidfd
+	}
 }
 
 // outsideEphemeral returns the larger of the two port ranges below and above the ephemeral ports.
