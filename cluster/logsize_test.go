@@ -3,27 +3,28 @@ package cluster
 import (
 	"bytes"
 	"log/slog"
-	"runtime"
 	"testing"
 	"time"
 
 	"github.com/stretchr/testify/require"
+
+	"github.com/shoalmq/shoal/internal/testkit/alone"
 )
 
 // After a snapshot, the log keeps only a few entries if they are large. Otherwise 64 messages of
 // 50 MB would stay in the memory of all nodes.
 func TestLogKeepsFewLargeCommands(t *testing.T) {
+	if alone.Rerun(t) {
+		return
+	}
 	bubble(t, func(t *testing.T, w *world) {
 		const size = 256 << 10
 		w.tune = func(c *Config) { c.SnapshotBytes = size }
 		n := w.start("c01")
 		w.formed("c01")
-		heap := func() uint64 {
+		heap := func() int64 {
 			n.machine.locked(func() { n.machine.commands = nil })
-			var m runtime.MemStats
-			runtime.GC()
-			runtime.ReadMemStats(&m)
-			return m.HeapAlloc
+			return alone.Heap(t)
 		}
 		before := heap()
 		for range 100 {

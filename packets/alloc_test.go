@@ -6,6 +6,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/shoalmq/shoal/internal/testkit/alone"
 	"github.com/shoalmq/shoal/packets"
 )
 
@@ -39,19 +40,22 @@ func messages() map[string]*packets.Publish {
 }
 
 func TestPublishAllocatesNothing(t *testing.T) {
+	if alone.Rerun(t) {
+		return
+	}
 	for name, p := range messages() {
 		for _, v := range versions {
 			t.Run(fmt.Sprint(name, " ", v), func(t *testing.T) {
 				b, err := p.Append(nil, v)
 				require.NoError(t, err)
 				var q packets.Publish
-				require.Zero(t, testing.AllocsPerRun(100, func() {
+				require.Zero(t, alone.AllocsPerRun(t, 100, func() {
 					b, err = p.Append(b[:0], v)
 					if err != nil {
 						t.Fatal(err)
 					}
 				}), "Append")
-				require.Zero(t, testing.AllocsPerRun(100, func() {
+				require.Zero(t, alone.AllocsPerRun(t, 100, func() {
 					h, err := packets.ParseFixedHeader(b)
 					if err == nil {
 						err = q.Decode(h, b[h.Size:], v)
@@ -60,8 +64,8 @@ func TestPublishAllocatesNothing(t *testing.T) {
 						t.Fatal(err)
 					}
 				}), "Decode")
-				require.Zero(t, testing.AllocsPerRun(100, func() { _ = q.Size(v) }), "Size")
-				require.LessOrEqual(t, testing.AllocsPerRun(100, func() {
+				require.Zero(t, alone.AllocsPerRun(t, 100, func() { _ = q.Size(v) }), "Size")
+				require.LessOrEqual(t, alone.AllocsPerRun(t, 100, func() {
 					_ = q.Clone()
 				}), 4.0, "Clone")
 			})
@@ -70,6 +74,9 @@ func TestPublishAllocatesNothing(t *testing.T) {
 }
 
 func TestAckAllocatesNothing(t *testing.T) {
+	if alone.Rerun(t) {
+		return
+	}
 	types := []packets.Type{
 		packets.TypePubAck, packets.TypePubRec, packets.TypePubRel,
 		packets.TypePubComp,
@@ -77,7 +84,7 @@ func TestAckAllocatesNothing(t *testing.T) {
 	dst := make([]byte, 0, 5)
 	for _, pt := range types {
 		p := packets.New(pt)
-		require.Zero(t, testing.AllocsPerRun(100, func() {
+		require.Zero(t, alone.AllocsPerRun(t, 100, func() {
 			b := packets.AppendAck(dst, pt, packets.V5, 7, packets.PacketIdentifierInUse)
 			b = packets.AppendAck(b[:0], pt, packets.V5, 7, packets.Success)
 			h, err := packets.ParseFixedHeader(b)

@@ -4,12 +4,12 @@ import (
 	"bytes"
 	"errors"
 	"io"
-	"runtime"
 	"testing"
 	"testing/iotest"
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/shoalmq/shoal/internal/testkit/alone"
 	"github.com/shoalmq/shoal/packets"
 )
 
@@ -67,10 +67,12 @@ func TestReadLimit(t *testing.T) {
 // TestReadBelievesNoLength checks that a packet that announces 256 MB and has two bytes does not
 // cause a large allocation.
 func TestReadBelievesNoLength(t *testing.T) {
-	var before, after runtime.MemStats
-	runtime.ReadMemStats(&before)
+	if alone.Rerun(t) {
+		return
+	}
+	before := alone.Allocated(t)
 	_, err := packets.Read(bytes.NewReader([]byte("\x30\xFF\xFF\xFF\x7F\x00\x01")), packets.V5, 0)
-	runtime.ReadMemStats(&after)
+	after := alone.Allocated(t)
 	require.ErrorIs(t, err, io.ErrUnexpectedEOF)
-	require.Less(t, after.TotalAlloc-before.TotalAlloc, uint64(1<<20))
+	require.Less(t, after-before, int64(1<<20))
 }

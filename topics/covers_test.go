@@ -6,6 +6,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/shoalmq/shoal/internal/testkit/alone"
 	"github.com/shoalmq/shoal/topics"
 )
 
@@ -131,8 +132,11 @@ func TestCoversAndOverlapAreWhatMatchSays(t *testing.T) {
 }
 
 func TestCoversDoesNotAllocate(t *testing.T) {
+	if alone.Rerun(t) {
+		return
+	}
 	one, other := strings.Repeat("a/", 1000)+"#", strings.Repeat("a/", 1000)+"+"
-	require.Zero(t, testing.AllocsPerRun(10, func() {
+	require.Zero(t, alone.AllocsPerRun(t, 10, func() {
 		topics.Covers(one, other)
 		topics.Overlap(one, other)
 	}))

@@ -10,6 +10,7 @@ import (
 	"github.com/stretchr/testify/require"
 	"pgregory.net/rapid"
 
+	"github.com/shoalmq/shoal/internal/testkit/alone"
 	"github.com/shoalmq/shoal/topics"
 )
 
@@ -176,6 +177,9 @@ func TestIndexKeepsNoCallersBytes(t *testing.T) {
 }
 
 func TestIndexMatchDoesNotAllocate(t *testing.T) {
+	if alone.Rerun(t) {
+		return
+	}
 	x := topics.NewIndex[int]()
 	for i := range 1000 {
 		for _, f := range []string{"a/%d", "a/%d/#", "+/%d", "a/+/%d", "#"} {
@@ -183,7 +187,7 @@ func TestIndexMatchDoesNotAllocate(t *testing.T) {
 		}
 	}
 	dst := make([]int, 0, 4096)
-	require.Zero(t, testing.AllocsPerRun(100, func() { dst = x.AppendMatches(dst[:0], "a/500") }))
+	require.Zero(t, alone.AllocsPerRun(t, 100, func() { dst = x.AppendMatches(dst[:0], "a/500") }))
 	require.Len(t, dst, 1003)
 }
 

@@ -7,6 +7,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/shoalmq/shoal/internal/testkit/alone"
 	"github.com/shoalmq/shoal/topics"
 )
 
@@ -146,7 +147,10 @@ func TestParseShare(t *testing.T) { // [MQTT-4.8.2-1] [MQTT-4.8.2-2]
 }
 
 func TestChecksDoNotAllocate(t *testing.T) {
-	allocs := testing.AllocsPerRun(100, func() {
+	if alone.Rerun(t) {
+		return
+	}
+	allocs := alone.AllocsPerRun(t, 100, func() {
 		if topics.ValidateName("a/b") != nil || topics.ValidateFilter("$share/g/+/b/#") != nil ||
 			!topics.Match("+/b/#", "a/b") || topics.ValidateFilter("a#") == nil {
 			t.Error("wrong answer")

@@ -2,7 +2,6 @@ package builtin_test
 
 import (
 	"fmt"
-	"runtime"
 	"strings"
 	"testing"
 
@@ -12,6 +11,7 @@ import (
 	"github.com/shoalmq/shoal/auth/acl"
 	"github.com/shoalmq/shoal/auth/builtin"
 	"github.com/shoalmq/shoal/auth/password"
+	"github.com/shoalmq/shoal/internal/testkit/alone"
 )
 
 func TestMistypedFiltersAreRefusedOrNoted(t *testing.T) {
@@ -79,6 +79,9 @@ func TestImportsAreNotMisread(t *testing.T) {
 }
 
 func TestEmptyColumnsCostNoMemory(t *testing.T) {
+	if alone.Rerun(t) {
+		return
+	}
 	r := start(t, builtin.Config{})
 	var attributes strings.Builder
 	for i := range 5000 {
@@ -86,11 +89,10 @@ func TestEmptyColumnsCostNoMemory(t *testing.T) {
 	}
 	for _, headings := range []string{strings.Repeat(",", 16_382), attributes.String()} {
 		text := strings.Replace(devices(0, 200), "\n", headings+"\n", 1)
-		var before, after runtime.MemStats
-		runtime.ReadMemStats(&before)
+		before := alone.Allocated(t)
 		r.mustImport(builtin.ImportOptions{DryRun: true, Passwords: new(strings.Builder)}, text)
-		runtime.ReadMemStats(&after)
-		require.Less(t, after.TotalAlloc-before.TotalAlloc, uint64(30<<20))
+		after := alone.Allocated(t)
+		require.Less(t, after-before, int64(30<<20))
 	}
 }
 

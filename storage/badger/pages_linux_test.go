@@ -9,6 +9,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/shoalmq/shoal/internal/testkit/alone"
 	"github.com/shoalmq/shoal/storage/badger"
 )
 
@@ -27,6 +28,9 @@ func writtenBytes(t *testing.T) (bytes int) {
 // Each Commit adds to both kinds of logs. One has grown to some megabytes, and the other has begun
 // with a large Commit.
 func TestSmallCommitsWriteLittle(t *testing.T) {
+	if alone.Rerun(t) {
+		return
+	}
 	const commits = 40
 	dir := t.TempDir()
 	s := badger.Open(dir)

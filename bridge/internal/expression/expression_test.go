@@ -2,7 +2,6 @@ package expression_test
 
 import (
 	"fmt"
-	"runtime"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -14,6 +13,7 @@ import (
 
 	"github.com/shoalmq/shoal"
 	"github.com/shoalmq/shoal/bridge/internal/expression"
+	"github.com/shoalmq/shoal/internal/testkit/alone"
 	"github.com/shoalmq/shoal/packets"
 )
 
@@ -175,6 +175,9 @@ func TestWhatCannotBeExactIsAnError(t *testing.T) {
 
 // No function allocates much more than the limits allow, whatever the payload is.
 func TestMemoryOfEachFunction(t *testing.T) {
+	if alone.Rerun(t) {
+		return
+	}
 	synctest.Test(t, memoryOfEachFunction) // so that no loop is too slow first
 }
 
@@ -198,14 +201,13 @@ func memoryOfEachFunction(t *testing.T) {
 		`time.Format(payload)`: commas, `fromJSON(payload)`: commas, `repeat(payload, 2)`: commas,
 		`{a: payload}`: strings.Repeat("\x01", 6<<20), `toJSON(json)`: deep, `-json..json`: "9000000000000000000",
 	} {
-		var before, after runtime.MemStats
-		runtime.ReadMemStats(&before)
+		before := alone.Allocated(t)
 		_, err := evaluate(source, payload)
-		runtime.ReadMemStats(&after)
+		after := alone.Allocated(t)
 		if assert.Error(t, err, source) {
 			assert.Less(t, len(err.Error()), 500, source)
 		}
-		assert.Less(t, after.TotalAlloc-before.TotalAlloc, uint64(most), source)
+		assert.Less(t, after-before, int64(most), source)
 	}
 	// The repeat leaves room for 200,000 more bytes and elements.
 	const loop = `let used = repeat("123456789", 910000); count(1..100, %s != nil)`

@@ -4,7 +4,6 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
-	"runtime"
 	"strconv"
 	"strings"
 	"testing"
@@ -17,6 +16,7 @@ import (
 	"github.com/shoalmq/shoal/cluster/clustertest"
 	"github.com/shoalmq/shoal/cluster/clustertest/internal/bubble"
 	"github.com/shoalmq/shoal/cluster/clustertest/internal/mqtt"
+	"github.com/shoalmq/shoal/internal/testkit/alone"
 	"github.com/shoalmq/shoal/internal/testkit/longtest"
 	"github.com/shoalmq/shoal/internal/testkit/mqtttest"
 	"github.com/shoalmq/shoal/packets"
@@ -67,14 +67,6 @@ func backlogBytes(c *clustertest.Cluster, node int) int64 {
 	return c.Node(node).Broker().Metrics().BacklogBytes
 }
 
-func liveHeap() int64 {
-	runtime.GC()
-	runtime.GC()
-	var m runtime.MemStats
-	runtime.ReadMemStats(&m)
-	return int64(m.HeapAlloc)
-}
-
 func fileBytes(t *testing.T, pattern string) (n int64) {
 	t.Helper()
 	files, err := filepath.Glob(pattern)
@@ -98,13 +90,16 @@ func valueBytes(t *testing.T, dir string) int64 {
 // and its space is given back.
 func TestBacklogIsOnlyOnDisk(t *testing.T) {
 	longtest.Only(t, "it writes 60 MB to each of three disks")
+	if alone.Rerun(t) {
+		return
+	}
 	const messages, size = 1500, 40_000
 	withBacklogs(t, func(t *testing.T, c *clustertest.Cluster) {
 		leaveSubscribed(t, c, 0, "sub", 1, "t")
-		before := liveHeap()
+		before := alone.Heap(t)
 		fillBacklog(t, c, 0, 1, 0, messages, size)
 		const pebble = 3 * 10 << 20 // without cgo, its tables in memory and its cache are on the heap
-		require.Less(t, liveHeap()-before, int64(messages*size+pebble), "for all three nodes together")
+		require.Less(t, alone.Heap(t)-before, int64(messages*size+pebble), "for all three nodes together")
 		c.Stop(1)
 		dir := filepath.Join(c.Dir(1), "raft")
 		require.Less(t, fileBytes(t, dir+"/snapshots/*/state.bin"), int64(messages*size/3))

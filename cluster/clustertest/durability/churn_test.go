@@ -2,7 +2,6 @@ package durability_test
 
 import (
 	"fmt"
-	"runtime"
 	"sync"
 	"testing"
 	"time"
@@ -14,6 +13,7 @@ import (
 	"github.com/shoalmq/shoal/cluster"
 	"github.com/shoalmq/shoal/cluster/clustertest"
 	"github.com/shoalmq/shoal/cluster/clustertest/internal/bubble"
+	"github.com/shoalmq/shoal/internal/testkit/alone"
 	"github.com/shoalmq/shoal/internal/testkit/longtest"
 	"github.com/shoalmq/shoal/packets"
 )
@@ -38,10 +38,13 @@ func visit(t *testing.T, b *shoal.Broker, id string) {
 // segment of 16 MiB is deleted.
 func TestHeapLevelsOffUnderChurn(t *testing.T) {
 	longtest.Only(t, "it connects 164,000 clients")
+	if alone.Rerun(t) {
+		return
+	}
 	const round, parallel = 1 << 15, 128
 	bubble.Of(t, 1, func(t *testing.T, c *clustertest.Cluster) {
 		b := c.Node(0).Broker()
-		var heap []uint64
+		var heap []int64
 		for r := range 5 {
 			for first := 0; first < round; first += parallel {
 				var wg sync.WaitGroup
@@ -52,11 +55,7 @@ func TestHeapLevelsOffUnderChurn(t *testing.T) {
 				time.Sleep(100 * time.Millisecond)
 			}
 			time.Sleep(time.Minute)
-			runtime.GC()
-			runtime.GC() // the second one empties the pools
-			var stats runtime.MemStats
-			runtime.ReadMemStats(&stats)
-			heap = append(heap, stats.HeapAlloc>>10)
+			heap = append(heap, alone.Heap(t)>>10)
 		}
 		t.Logf("the heap after each %d clients, in KiB: %v", round, heap)
 		// 16 bytes for each further client would be 1.5 MiB.

@@ -3,6 +3,8 @@ package wire
 import (
 	"bytes"
 	"testing"
+
+	"github.com/shoalmq/shoal/internal/testkit/alone"
 )
 
 func TestVarint(t *testing.T) {
@@ -236,9 +238,12 @@ func TestSubscribe(t *testing.T) {
 }
 
 func TestDecodeDoesNotAllocate(t *testing.T) {
+	if alone.Rerun(t) {
+		return
+	}
 	b := AppendPublish(nil, V5, "a/b", 1, false, 99, make([]byte, 64))
 	var p Publish
-	allocs := testing.AllocsPerRun(100, func() {
+	allocs := alone.AllocsPerRun(t, 100, func() {
 		h, body, _, _ := Next(b)
 		if ParsePublish(h, body, V5, &p) != nil {
 			t.Fatal("parse")

@@ -3,10 +3,11 @@ package shoalctl
 import (
 	"os"
 	"path/filepath"
-	"runtime"
 	"testing"
 
 	"github.com/stretchr/testify/require"
+
+	"github.com/shoalmq/shoal/internal/testkit/alone"
 )
 
 func TestFromMosquittoInAContainer(t *testing.T) {
@@ -40,14 +41,16 @@ func TestFromMosquittoInAContainer(t *testing.T) {
 }
 
 func TestLargeFileThatIsNoDatabaseIsNotRead(t *testing.T) {
+	if alone.Rerun(t) {
+		return
+	}
 	t.Chdir(t.TempDir())
 	require.NoError(t, os.WriteFile("m.conf", nil, 0o600))
 	require.NoError(t, os.WriteFile("db", nil, 0o600))
 	require.NoError(t, os.Truncate("db", 200<<20))
-	var before, after runtime.MemStats
-	runtime.ReadMemStats(&before)
+	before := alone.Allocated(t)
 	_, said := offline(t, "from-mosquitto", "m.conf", "new", "--db", "db")
-	runtime.ReadMemStats(&after)
+	after := alone.Allocated(t)
 	require.Contains(t, said, "no database of mosquitto")
-	require.Less(t, after.TotalAlloc-before.TotalAlloc, uint64(50<<20))
+	require.Less(t, after-before, int64(50<<20))
 }

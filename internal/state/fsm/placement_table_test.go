@@ -5,6 +5,8 @@ import (
 	"testing"
 
 	"github.com/stretchr/testify/require"
+
+	"github.com/shoalmq/shoal/internal/testkit/alone"
 )
 
 // This fails for a new field of Placement until it has a sample, and the table stores it.
@@ -36,12 +38,15 @@ func TestPlacementTableLosesNoField(t *testing.T) {
 
 // Each change of a session reads its Placement.
 func TestReadingAPlacementAllocatesNothing(t *testing.T) {
+	if alone.Rerun(t) {
+		return
+	}
 	if testing.CoverMode() != "" {
 		t.Skip("the counters prevent inlining")
 	}
 	s := New(nil)
 	s.placements.set("client", &Placement{Node: "a", Owner: "a"})
-	require.Zero(t, testing.AllocsPerRun(10, func() {
+	require.Zero(t, alone.AllocsPerRun(t, 10, func() {
 		if s.placements.get("client").Owner != s.Placement("client").Node {
 			t.Error("they differ")
 		}

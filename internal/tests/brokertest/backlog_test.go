@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"math/rand/v2"
-	"runtime"
 	"strconv"
 	"strings"
 	"sync/atomic"
@@ -17,6 +16,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/shoalmq/shoal"
+	"github.com/shoalmq/shoal/internal/testkit/alone"
 	"github.com/shoalmq/shoal/internal/testkit/longtest"
 	"github.com/shoalmq/shoal/internal/testkit/mqtttest"
 	"github.com/shoalmq/shoal/packets"
@@ -53,6 +53,9 @@ func subscribeAndLeave(t *testing.T, b *shoal.Broker, id string, qos packets.QoS
 }
 
 func TestBacklogIsNotInMemory(t *testing.T) {
+	if alone.Rerun(t) {
+		return
+	}
 	for name, connected := range map[string]bool{"absent": false, "behind": true} {
 		t.Run(name, func(t *testing.T) {
 			b := start(t, shoal.WithStorage(disk.Open(t.TempDir()+"/db", disk.WithNoSync())))
@@ -61,25 +64,18 @@ func TestBacklogIsNotInMemory(t *testing.T) {
 			if !connected {
 				c.Disconnect()
 			}
-			heap := func() int64 {
-				var m runtime.MemStats
-				runtime.GC()
-				runtime.GC() // for the pools
-				runtime.ReadMemStats(&m)
-				return int64(m.HeapAlloc)
-			}
 			// Without cgo the store's buffers are on the heap, so the first messages fill them.
 			const warmUp, total = 1000, 2500
 			before := int64(0)
 			payload := strings.Repeat("x", 20_000)
 			for i := range total {
 				if i == warmUp {
-					before = heap()
+					before = alone.Heap(t)
 				}
 				require.NoError(t, b.Publish(t.Context(),
 					shoal.Message{TopicName: "t", QoS: 1, Payload: []byte(strconv.Itoa(i) + payload)}))
 			}
-			require.Less(t, heap()-before, int64(6<<20), "of 30 MB")
+			require.Less(t, alone.Heap(t)-before, int64(6<<20), "of 30 MB")
 			if !connected {
 				c, _ = connectWith(t, b, persistent("sub", false))
 			}

@@ -8,6 +8,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/shoalmq/shoal"
+	"github.com/shoalmq/shoal/internal/testkit/alone"
 	"github.com/shoalmq/shoal/packets"
 )
 
@@ -61,11 +62,14 @@ func BenchmarkFanOut(b *testing.B) {
 // TestPublishOfQoS0AllocatesOnlyItsMessage checks that a message of the program without a waiting
 // receiver causes one allocation, for its copy.
 func TestPublishOfQoS0AllocatesOnlyItsMessage(t *testing.T) {
+	if alone.Rerun(t) {
+		return
+	}
 	b := start(t)
 	m := shoal.Message{TopicName: "t", Payload: make([]byte, 64)}
 	least := 1000.0
 	for range 10 { // another goroutine may allocate meanwhile
-		least = min(least, testing.AllocsPerRun(100, func() { _ = b.Publish(t.Context(), m) }))
+		least = min(least, alone.AllocsPerRun(t, 100, func() { _ = b.Publish(t.Context(), m) }))
 	}
 	require.LessOrEqual(t, least, 1.0)
 }

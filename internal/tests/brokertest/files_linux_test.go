@@ -4,7 +4,6 @@ import (
 	"context"
 	"net"
 	"os"
-	"os/exec"
 	"strconv"
 	"syscall"
 	"testing"
@@ -12,18 +11,14 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/shoalmq/shoal"
+	"github.com/shoalmq/shoal/internal/testkit/alone"
 	"github.com/shoalmq/shoal/internal/testkit/mqtttest"
 	"github.com/shoalmq/shoal/packets"
 )
 
 // Two brokers and their clients share the limit of one process, which the test starts for that.
 func TestBrokersOfOneProcessLeaveTheReserveFree(t *testing.T) {
-	const variable = "SHOAL_TEST_FEW_FILES"
-	if os.Getenv(variable) == "" {
-		cmd := exec.CommandContext(t.Context(), os.Args[0], "-test.run=^"+t.Name()+"$")
-		cmd.Env = append(os.Environ(), variable+"=1")
-		output, err := cmd.CombinedOutput()
-		require.NoError(t, err, "%s", output)
+	if alone.Rerun(t) {
 		return
 	}
 	require.NoError(t, syscall.Setrlimit(syscall.RLIMIT_NOFILE, &syscall.Rlimit{Cur: 256, Max: 256}))

@@ -8,7 +8,6 @@ import (
 	"fmt"
 	"log/slog"
 	"net"
-	"runtime/metrics"
 	"slices"
 	"strings"
 	"sync"
@@ -19,6 +18,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/shoalmq/shoal"
+	"github.com/shoalmq/shoal/internal/testkit/alone"
 	"github.com/shoalmq/shoal/internal/testkit/longtest"
 	"github.com/shoalmq/shoal/internal/testkit/mqtttest"
 	"github.com/shoalmq/shoal/packets"
@@ -37,23 +37,16 @@ func FuzzConnection(f *testing.F) {
 		f.Add(script)
 	}
 	f.Fuzz(func(t *testing.T, script []byte) {
-		if len(script) > 4096 {
+		if len(script) > 4096 || alone.Rerun(t) {
 			return
 		}
-		before := allocated()
+		before := alone.Allocated(t)
 		synctest.Test(t, func(t *testing.T) { fuzzBroker(t, script) })
 		// A broker with its clients needs less than a megabyte. The length that a packet announces
 		// must not be allocated.
-		require.Less(t, allocated()-before, uint64(8<<20+2048*len(script)),
+		require.Less(t, alone.Allocated(t)-before, int64(8<<20+2048*len(script)),
 			"bytes allocated for a script of %d", len(script))
 	})
-}
-
-// allocated returns the number of bytes that were allocated so far.
-func allocated() uint64 {
-	s := []metrics.Sample{{Name: "/gc/heap/allocs:bytes"}}
-	metrics.Read(s)
-	return s[0].Value.Uint64()
 }
 
 // fuzzAuth prevents other clients from publishing to the topics of the two well-behaved clients.

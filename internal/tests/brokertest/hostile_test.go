@@ -16,6 +16,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/shoalmq/shoal"
+	"github.com/shoalmq/shoal/internal/testkit/alone"
 	"github.com/shoalmq/shoal/internal/testkit/longtest"
 	"github.com/shoalmq/shoal/internal/testkit/mqtttest"
 	"github.com/shoalmq/shoal/packets"
@@ -32,12 +33,15 @@ const hostileAtOnce = 4000
 // not read, must not affect other clients, and must leave nothing behind.
 func TestHostileConnections(t *testing.T) {
 	longtest.Only(t, "it waits for timeouts in real time")
+	if alone.Rerun(t) {
+		return
+	}
 	b := start(t, shoal.WithListen("tcp://127.0.0.1:0"), shoal.WithLimits(shoal.Limits{
 		ConnectTimeout: 2 * time.Second, WriteTimeout: 2 * time.Second, QoS0Bytes: 64 << 10,
 		OutboxBytes: 32 << 10,
 	}))
 	addr := b.Addrs()[0].String()
-	goroutines := runtime.NumGoroutine()
+	goroutines := alone.Goroutines(t)
 
 	var failed atomic.Int64
 	began := time.Now()
@@ -71,7 +75,7 @@ func TestHostileConnections(t *testing.T) {
 		return b.Metrics().ConnectionsOpen == 0
 	}, 20*time.Second, 10*time.Millisecond)
 	require.Eventually(t, func() bool {
-		return runtime.NumGoroutine() <= goroutines+2+runtime.GOMAXPROCS(0) // spare workers
+		return alone.Goroutines(t) <= goroutines+2+runtime.GOMAXPROCS(0) // spare workers
 	}, 20*time.Second, 10*time.Millisecond)
 	require.Zero(t, b.Metrics().Sessions)
 }

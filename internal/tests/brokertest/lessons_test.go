@@ -14,6 +14,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/shoalmq/shoal"
+	"github.com/shoalmq/shoal/internal/testkit/alone"
 	"github.com/shoalmq/shoal/internal/testkit/mqtttest"
 	"github.com/shoalmq/shoal/packets"
 )
@@ -355,9 +356,11 @@ func TestStrangersGetNeitherTimeNorMemory(t *testing.T) {
 		})
 	})
 	t.Run("memory", func(t *testing.T) {
+		if alone.Rerun(t) {
+			return
+		}
 		b := start(t, shoal.WithListen("tcp://127.0.0.1:0"))
-		var before, after runtime.MemStats
-		runtime.ReadMemStats(&before)
+		before := alone.Allocated(t)
 		for range 20 {
 			conn, err := net.Dial("tcp", b.Addrs()[0].String())
 			require.NoError(t, err)
@@ -365,22 +368,21 @@ func TestStrangersGetNeitherTimeNorMemory(t *testing.T) {
 			c.SendRaw([]byte("\x10\xff\xff\xff\x7f\x00\x04MQTT\x05")) // 256 MB are announced
 			c.ExpectClosed()
 		}
-		runtime.ReadMemStats(&after)
-		require.Less(t, after.TotalAlloc-before.TotalAlloc, uint64(20<<20))
+		after := alone.Allocated(t)
+		require.Less(t, after-before, int64(20<<20))
 	})
 }
 
 // TestIdleConnectionIsSmall checks that an idle connection needs no buffers, and on Linux no
 // goroutine.
 func TestIdleConnectionIsSmall(t *testing.T) {
+	if alone.Rerun(t) {
+		return
+	}
 	b := start(t, shoal.WithListen("tcp://127.0.0.1:0"))
 	const n = 300
-	goroutines := runtime.NumGoroutine()
-	for range 2 { // pools are empty after the second one
-		runtime.GC()
-	}
-	var before, after runtime.MemStats
-	runtime.ReadMemStats(&before)
+	goroutines := alone.Goroutines(t)
+	before := alone.Heap(t)
 	for i := range n {
 		conn, err := net.Dial("tcp", b.Addrs()[0].String())
 		require.NoError(t, err)
@@ -393,9 +395,7 @@ func TestIdleConnectionIsSmall(t *testing.T) {
 	} else {
 		goroutines += n
 	}
-	require.LessOrEqual(t, runtime.NumGoroutine(), goroutines)
-	runtime.GC()
-	runtime.ReadMemStats(&after)
+	require.LessOrEqual(t, alone.Goroutines(t), goroutines)
 	// This includes the clients of this test, whose buffers of 4 KiB are about half of it.
-	require.Less(t, (int64(after.HeapAlloc)-int64(before.HeapAlloc))/n, int64(20<<10))
+	require.Less(t, (alone.Heap(t)-before)/n, int64(20<<10))
 }

@@ -13,7 +13,6 @@ import (
 	"log/slog"
 	"math/big"
 	"net"
-	"runtime"
 	"strings"
 	"sync"
 	"testing"
@@ -23,6 +22,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/shoalmq/shoal"
+	"github.com/shoalmq/shoal/internal/testkit/alone"
 	"github.com/shoalmq/shoal/internal/testkit/mqtttest"
 	"github.com/shoalmq/shoal/packets"
 )
@@ -80,6 +80,9 @@ func TestErrorReachesABusyClient(t *testing.T) {
 // TestUnauthenticatedMemory checks that connections that announce a large CONNECT, but send little,
 // need little memory.
 func TestUnauthenticatedMemory(t *testing.T) {
+	if alone.Rerun(t) {
+		return
+	}
 	b := start(t, shoal.WithListen("tcp://127.0.0.1:0"))
 	const n = 200
 	conns := make([]*mqtttest.Client, n)
@@ -88,9 +91,7 @@ func TestUnauthenticatedMemory(t *testing.T) {
 		require.NoError(t, err)
 		conns[i] = mqtttest.New(t, conn, packets.V5)
 	}
-	runtime.GC()
-	var before, after runtime.MemStats
-	runtime.ReadMemStats(&before)
+	before := alone.Allocated(t)
 	for _, c := range conns {
 		// The packet announces 512 KiB, and a Client Identifier of 64 KiB.
 		c.SendRaw([]byte("\x10\xf0\xff\x1f\x00\x04MQTT\x05\x02\x00\x00\x00\xff\xff"))
@@ -100,8 +101,8 @@ func TestUnauthenticatedMemory(t *testing.T) {
 	other.Subscribe(1, "t")
 	other.Publish(1, "t", "m")
 	other.ExpectPublish("t", "m")
-	runtime.ReadMemStats(&after)
-	require.Less(t, after.TotalAlloc-before.TotalAlloc, uint64(n*80<<10),
+	after := alone.Allocated(t)
+	require.Less(t, after-before, int64(n*80<<10),
 		"the announced bytes would be %d", n*512<<10)
 }
 

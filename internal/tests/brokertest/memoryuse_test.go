@@ -3,12 +3,12 @@ package brokertest
 import (
 	"encoding/binary"
 	"fmt"
-	"runtime"
 	"testing"
 
 	"github.com/stretchr/testify/require"
 
 	"github.com/shoalmq/shoal"
+	"github.com/shoalmq/shoal/internal/testkit/alone"
 	"github.com/shoalmq/shoal/packets"
 )
 
@@ -96,6 +96,9 @@ func retainOne(t testing.TB, b *shoal.Broker, i int, payload []byte) bool {
 // TestMemoryAtEachLimit fills a broker until a limit is reached, and checks how much memory that
 // takes. docs/capacity.md has the results.
 func TestMemoryAtEachLimit(t *testing.T) {
+	if alone.Rerun(t) {
+		return
+	}
 	for _, f := range fillings {
 		t.Run(f.limit, func(t *testing.T) {
 			b := start(t, f.opt(f.n))
@@ -106,7 +109,7 @@ func TestMemoryAtEachLimit(t *testing.T) {
 					return trySubscribe(cl, fmt.Sprint("f/", i)).IsError()
 				}
 			}
-			before := inUse()
+			before := inUse(t)
 			things := 0
 			for refused := false; !refused; things++ {
 				require.LessOrEqual(t, things, f.n, "the limit does not hold")
@@ -116,7 +119,7 @@ func TestMemoryAtEachLimit(t *testing.T) {
 				}
 				refused = fill(t, b, things, payload)
 			}
-			used := inUse() - before
+			used := inUse(t) - before
 			t.Logf("%s = %d: %d things need %.1f MB, %d bytes each", f.limit, f.n, things,
 				float64(used)/1e6, used/things)
 			require.Less(t, used, f.n*f.most)
@@ -125,10 +128,7 @@ func TestMemoryAtEachLimit(t *testing.T) {
 }
 
 // inUse returns the bytes of all live objects and stacks.
-func inUse() int {
-	runtime.GC()
-	runtime.GC()
-	var m runtime.MemStats
-	runtime.ReadMemStats(&m)
+func inUse(t *testing.T) int {
+	m := alone.Live(t)
 	return int(m.HeapAlloc + m.StackInuse)
 }

@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"log/slog"
-	"runtime"
 	"strconv"
 	"strings"
 	"sync"
@@ -17,6 +16,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/shoalmq/shoal"
+	"github.com/shoalmq/shoal/internal/testkit/alone"
 	"github.com/shoalmq/shoal/internal/testkit/mqtttest"
 	"github.com/shoalmq/shoal/packets"
 	"github.com/shoalmq/shoal/storage/memory"
@@ -410,13 +410,14 @@ func TestClientsAreServedWhileTheStoreIsUnreachable(t *testing.T) {
 // While the store fails, the journal has a limited size. When the store works again, it gets the
 // current state.
 func TestJournalOfAFailingStoreIsBounded(t *testing.T) {
+	if alone.Rerun(t) {
+		return
+	}
 	synctest.Test(t, func(t *testing.T) {
 		store := &gated{Store: memory.New()}
 		b := start(t, shoal.WithStorage(store))
 		fails(t, b, store)
-		var before, after runtime.MemStats
-		runtime.GC()
-		runtime.ReadMemStats(&before)
+		before := alone.Heap(t)
 		payload := make([]byte, 1<<20)
 		for i := range 300 {
 			payload[0] = byte(i)
@@ -430,9 +431,7 @@ func TestJournalOfAFailingStoreIsBounded(t *testing.T) {
 			})
 			time.Sleep(time.Second)
 		}
-		runtime.GC()
-		runtime.ReadMemStats(&after)
-		require.Less(t, int64(after.HeapAlloc)-int64(before.HeapAlloc), int64(200<<20))
+		require.Less(t, alone.Heap(t)-before, int64(200<<20))
 		dropped := b.Metrics().Dropped[shoal.DropStoreAway]
 		require.Greater(t, dropped, uint64(50))
 		lasts := dial(t, b, packets.V5)

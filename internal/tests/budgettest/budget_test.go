@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"math"
 	"net"
-	"runtime"
 	"syscall"
 	"testing"
 	"time"
@@ -18,6 +17,7 @@ import (
 	"github.com/shoalmq/shoal/internal/broker/engine"
 	"github.com/shoalmq/shoal/internal/loadtest/wire"
 	"github.com/shoalmq/shoal/internal/state/fsm"
+	"github.com/shoalmq/shoal/internal/testkit/alone"
 )
 
 // The present costs. Lower a figure when the code gets better; raise it only for a reason.
@@ -45,26 +45,22 @@ func withinBudget(t *testing.T, cost, figure float64) {
 }
 
 // inUse returns the bytes of reachable objects and of goroutine stacks.
-func inUse() float64 {
-	runtime.GC() // a sync.Pool is empty only after the second collection
-	runtime.GC()
-	var stats runtime.MemStats
-	runtime.ReadMemStats(&stats)
+func inUse(t *testing.T) float64 {
 	const smallestStack = 2048 // StackInuse would include stacks that the runtime has cached
-	return float64(stats.HeapAlloc) + float64(smallestStack*runtime.NumGoroutine())
+	return float64(alone.Heap(t)) + float64(smallestStack*alone.Goroutines(t))
 }
 
 // bytesForEach returns the memory that each of n calls of add leaves in use. settle waits until the
 // broker has finished with them.
-func bytesForEach(n int, add func(i int), settle func()) float64 {
+func bytesForEach(t *testing.T, n int, add func(i int), settle func()) float64 {
 	add(n) // the first one also allocates what all share
 	settle()
-	before := inUse()
+	before := inUse(t)
 	for i := range n {
 		add(i)
 	}
 	settle()
-	return (inUse() - before) / float64(n)
+	return (inUse(t) - before) / float64(n)
 }
 
 type broker struct {
@@ -141,6 +137,9 @@ func (c client) subscribe(t *testing.T, filter string) {
 func device(i int) string { return fmt.Sprintf("device-%06d", i) }
 
 func TestBytesPerIdleConnection(t *testing.T) {
+	if alone.Rerun(t) {
+		return
+	}
 	const n = 1500
 	b := startBroker(t)
 	clients := make([]client, 0, n+1)
@@ -149,7 +148,7 @@ func TestBytesPerIdleConnection(t *testing.T) {
 			c.close()
 		}
 	}()
-	withinBudget(t, bytesForEach(n, func(i int) {
+	withinBudget(t, bytesForEach(t, n, func(i int) {
 		clients = append(clients, b.connect(device(i), false))
 	}, func() {
 		for _, c := range clients { // the answer comes when the broker has finished the CONNECT
@@ -160,8 +159,11 @@ func TestBytesPerIdleConnection(t *testing.T) {
 }
 
 func TestBytesPerAbsentSession(t *testing.T) {
+	if alone.Rerun(t) {
+		return
+	}
 	b := startBroker(t)
-	withinBudget(t, bytesForEach(1500, func(i int) {
+	withinBudget(t, bytesForEach(t, 1500, func(i int) {
 		c := b.connect(device(i), true)
 		c.subscribe(t, "commands/"+device(i))
 		c.close()
@@ -184,11 +186,14 @@ func (noNode) SessionMoved(_, _, _ string)       {}
 
 // Each node of a cluster has this much of a session, whichever node owns it.
 func TestBytesPerReplicatedSession(t *testing.T) {
+	if alone.Rerun(t) {
+		return
+	}
 	const node = "node"
 	state := fsm.New(noNode{})
 	state.Facts().Members[node] = fsm.Member{}
 	apply := func(cmd []byte) any { return state.Apply(state.Applied()+1, node, cmd) }
-	cost := bytesForEach(10_000, func(i int) {
+	cost := bytesForEach(t, 10_000, func(i int) {
 		id := device(i)
 		filter := "commands/" + device(i)
 		claimed := apply((&fsm.Claim{ClientID: id}).Command()).(fsm.Claimed)
@@ -203,6 +208,9 @@ func TestBytesPerReplicatedSession(t *testing.T) {
 }
 
 func TestBytesPerFilter(t *testing.T) {
+	if alone.Rerun(t) {
+		return
+	}
 	for format, figure := range map[string]float64{
 		"site/%d/sensor/%d": bytesPerFilter, "site/%d/+/%d": bytesPerWildcardFilter,
 	} {
@@ -213,7 +221,7 @@ func TestBytesPerFilter(t *testing.T) {
 				clients[i] = b.connect(device(i), false)
 				t.Cleanup(clients[i].close)
 			}
-			withinBudget(t, bytesForEach(5000, func(i int) {
+			withinBudget(t, bytesForEach(t, 5000, func(i int) {
 				clients[i%len(clients)].subscribe(t, fmt.Sprintf(format, i%100, i/100))
 			}, func() {}), figure)
 		})
@@ -222,6 +230,9 @@ func TestBytesPerFilter(t *testing.T) {
 
 // The messages come one at a time, so that no allocation is shared by several.
 func TestAllocationsPerMessage(t *testing.T) {
+	if alone.Rerun(t) {
+		return
+	}
 	for qos, figure := range []float64{
 		allocationsPerMessageQoS0, allocationsPerMessageQoS1, allocationsPerMessageQoS2,
 	} {
@@ -257,13 +268,11 @@ func TestAllocationsPerMessage(t *testing.T) {
 			const rounds = 10
 			fewest := uint64(math.MaxUint64)
 			for range rounds {
-				var before, after runtime.MemStats
-				runtime.ReadMemStats(&before)
+				before := alone.Stats(t).Mallocs
 				for range n / rounds {
 					exchange()
 				}
-				runtime.ReadMemStats(&after)
-				fewest = min(fewest, after.Mallocs-before.Mallocs)
+				fewest = min(fewest, alone.Stats(t).Mallocs-before)
 			}
 			withinBudget(t, float64(fewest)*rounds/n, figure)
 		})
@@ -272,6 +281,9 @@ func TestAllocationsPerMessage(t *testing.T) {
 
 // The memory in which the packet arrives grows in steps, and the last one becomes the message.
 func TestBytesAllocatedForALargeMessageToMany(t *testing.T) {
+	if alone.Rerun(t) {
+		return
+	}
 	const topic, size, subscribers, figure = "t", 8 << 20, 20, 1.5
 	b := startBroker(t)
 	clients := make([]client, subscribers)
@@ -283,8 +295,7 @@ func TestBytesAllocatedForALargeMessageToMany(t *testing.T) {
 	publisher := b.connect("publisher", false)
 	defer publisher.close()
 	message := wire.AppendPublish(nil, wire.V4, topic, 1, false, 1, make([]byte, size))
-	var before, after runtime.MemStats
-	runtime.ReadMemStats(&before)
+	before := alone.Allocated(t)
 	transfer := func(call func(int, []byte) (int, error), c client) {
 		for rest := message; len(rest) > 0; {
 			n, err := call(int(c), rest)
@@ -298,6 +309,6 @@ func TestBytesAllocatedForALargeMessageToMany(t *testing.T) {
 	for _, c := range clients {
 		transfer(syscall.Read, c)
 	}
-	runtime.ReadMemStats(&after)
-	withinBudget(t, float64(after.TotalAlloc-before.TotalAlloc)/size, figure)
+	after := alone.Allocated(t)
+	withinBudget(t, float64(after-before)/size, figure)
 }

@@ -6,13 +6,13 @@ import (
 	"io"
 	"net"
 	"os"
-	"runtime"
 	"testing"
 	"time"
 
 	"github.com/stretchr/testify/require"
 
 	"github.com/shoalmq/shoal/internal/base/outbox"
+	"github.com/shoalmq/shoal/internal/testkit/alone"
 	"github.com/shoalmq/shoal/internal/transport/pipe"
 	"github.com/shoalmq/shoal/packets"
 )
@@ -203,18 +203,20 @@ func TestTooLarge(t *testing.T) {
 
 // TestMemoryFollowsBytes checks that the length in a packet does not cause an allocation.
 func TestMemoryFollowsBytes(t *testing.T) {
+	if alone.Rerun(t) {
+		return
+	}
 	each(t, func(t *testing.T, a, b net.Conn) {
 		r := NewReader(b, new(outbox.Pool), packets.MaxRemainingLength+5)
 		_, err := a.Write([]byte{0x30, 0xff, 0xff, 0xff, 0x7f, 0, 1, 't'})
 		require.NoError(t, err)
-		var before, after runtime.MemStats
-		runtime.ReadMemStats(&before)
+		before := alone.Allocated(t)
 		require.NoError(t, r.Fill())
 		_, _, ok, err := r.Next()
 		require.NoError(t, err)
 		require.False(t, ok)
-		runtime.ReadMemStats(&after)
-		require.Less(t, after.TotalAlloc-before.TotalAlloc, uint64(256<<10))
+		after := alone.Allocated(t)
+		require.Less(t, after-before, int64(256<<10))
 		require.LessOrEqual(t, len(r.buf), outbox.LargeChunk)
 	})
 }
