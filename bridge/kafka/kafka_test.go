@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/stretchr/testify/require"
+	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kfake"
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
@@ -21,7 +22,6 @@ import (
 	"github.com/shoalmq/shoal/bridge/kafka"
 	"github.com/shoalmq/shoal/internal/testkit/longtest"
 	"github.com/shoalmq/shoal/internal/testkit/mqtttest"
-	"github.com/shoalmq/shoal/internal/testkit/testservers"
 	"github.com/shoalmq/shoal/packets"
 )
 
@@ -154,24 +154,6 @@ func TestContractFake(t *testing.T) {
 			}
 		}
 		far.Away, far.Back = set(true), set(false)
-		return far
-	})
-}
-
-func TestContractReal(t *testing.T) {
-	longtest.Only(t, "a real Kafka starts four times")
-	t.Parallel()
-	k := testservers.Kafka(t)
-	t.Run("Limits", func(t *testing.T) { limits(t, []string{k.Addr()}) })
-	t.Run("Cluster", func(t *testing.T) {
-		bridgetest.RunCluster(t, contract(t, []string{k.Addr()}, "out-cluster", "in-cluster"))
-	})
-	n := 0
-	bridgetest.Run(t, func(t *testing.T) bridgetest.Far {
-		n++
-		far := contract(t, []string{k.Addr()}, fmt.Sprint("out-", n), fmt.Sprint("in-", n))
-		far.Away = func(testing.TB) { k.Kill() }
-		far.Back = func(testing.TB) { k.Start() }
 		return far
 	})
 }
@@ -349,4 +331,33 @@ func TestRefusedByKafka(t *testing.T) {
 		string(f.records()[1].Value),
 	}, " "))
 	require.EqualValues(t, 3, b.Metrics().Dropped[shoal.DropRefused])
+}
+
+// createTopic creates a topic with two partitions. settings are of the form name=value.
+func createTopic(t *testing.T, f *far, name string, settings ...string) {
+	t.Helper()
+	topic := kmsg.NewCreateTopicsRequestTopic()
+	topic.Topic = name
+	topic.NumPartitions = 2
+	topic.ReplicationFactor = 1
+	for _, s := range settings {
+		key, value, _ := strings.Cut(s, "=")
+		topic.Configs = append(topic.Configs,
+			kmsg.CreateTopicsRequestTopicConfig{Name: key, Value: &value})
+	}
+	req := kmsg.NewPtrCreateTopicsRequest()
+	req.Topics = append(req.Topics, topic)
+	resp, err := req.RequestWith(t.Context(), f.cl)
+	require.NoError(t, err)
+	require.NoError(t, kerr.ErrorForCode(resp.Topics[0].ErrorCode))
+
+	// The controller answers before the broker knows the topic. Until then, the bridge would set
+	// its records aside as dead letters.
+	ask := kmsg.NewPtrMetadataRequest()
+	ask.Topics = []kmsg.MetadataRequestTopic{{Topic: &name}}
+	bridgetest.Eventually(t, "the broker knows the topic", func() bool {
+		known, err := ask.RequestWith(t.Context(), f.cl)
+		return err == nil && known.Topics[0].ErrorCode == 0 &&
+			known.Topics[0].TopicID == resp.Topics[0].TopicID
+	})
 }

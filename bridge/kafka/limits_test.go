@@ -1,3 +1,5 @@
+//go:build integration
+
 package kafka_test
 
 import (
@@ -29,35 +31,6 @@ func limits(t *testing.T, brokers []string) {
 		wg.Go(func() { t.Run(name, func(t *testing.T) { test(t, brokers) }) })
 	}
 	wg.Wait()
-}
-
-// createTopic creates a topic with two partitions. settings are of the form name=value.
-func createTopic(t *testing.T, f *far, name string, settings ...string) {
-	t.Helper()
-	topic := kmsg.NewCreateTopicsRequestTopic()
-	topic.Topic = name
-	topic.NumPartitions = 2
-	topic.ReplicationFactor = 1
-	for _, s := range settings {
-		key, value, _ := strings.Cut(s, "=")
-		topic.Configs = append(topic.Configs,
-			kmsg.CreateTopicsRequestTopicConfig{Name: key, Value: &value})
-	}
-	req := kmsg.NewPtrCreateTopicsRequest()
-	req.Topics = append(req.Topics, topic)
-	resp, err := req.RequestWith(t.Context(), f.cl)
-	require.NoError(t, err)
-	require.NoError(t, kerr.ErrorForCode(resp.Topics[0].ErrorCode))
-
-	// The controller answers before the broker knows the topic. Until then, the bridge would set
-	// its records aside as dead letters.
-	ask := kmsg.NewPtrMetadataRequest()
-	ask.Topics = []kmsg.MetadataRequestTopic{{Topic: &name}}
-	bridgetest.Eventually(t, "the broker knows the topic", func() bool {
-		known, err := ask.RequestWith(t.Context(), f.cl)
-		return err == nil && known.Topics[0].ErrorCode == 0 &&
-			known.Topics[0].TopicID == resp.Topics[0].TopicID
-	})
 }
 
 func refusedAlone(t *testing.T, brokers []string) {

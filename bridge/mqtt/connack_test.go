@@ -2,10 +2,8 @@ package mqtt_test
 
 import (
 	"context"
-	"fmt"
 	"net"
 	"strings"
-	"sync/atomic"
 	"testing"
 
 	"github.com/stretchr/testify/require"
@@ -14,55 +12,8 @@ import (
 	"github.com/shoalmq/shoal/bridge/bridgetest"
 	"github.com/shoalmq/shoal/bridge/mqtt"
 	"github.com/shoalmq/shoal/internal/testkit/mqtttest"
-	"github.com/shoalmq/shoal/internal/testkit/testservers"
 	"github.com/shoalmq/shoal/packets"
 )
-
-// Messages cross with what the other broker supports, on one connection: those that have waited for
-// the CONNACK, and later ones.
-func TestLimitsOfMosquitto(t *testing.T) {
-	t.Parallel()
-	for _, line := range []string{"max_qos 1", "max_qos 0", "retain_available false"} {
-		t.Run(line, func(t *testing.T) {
-			t.Parallel()
-			server := testservers.Mosquitto(t, line)
-			w := join(t, server.Addr(), "observer", "out/#")
-			var dials atomic.Int32
-			waited := make(chan struct{})
-			b := bridgetest.Start(t, mqtt.New(mqtt.Config{
-				Addresses: []string{server.Addr()}, ClientID: "bridge",
-				Out: []mqtt.Rule{{Filter: "out/#"}},
-				Dial: func(ctx context.Context, address string) (net.Conn, error) {
-					dials.Add(1)
-					<-waited
-					return new(net.Dialer).DialContext(ctx, "tcp", address)
-				},
-			}))
-			publish := func(i int) {
-				require.NoError(t, b.Publish(t.Context(), shoal.Message{
-					TopicName: "out/a", QoS: 2, Retain: true, Payload: fmt.Append(nil, i),
-				}))
-			}
-			publish(0)
-			publish(1)
-			bridgetest.Eventually(t, "the bridge has both", func() bool {
-				return b.Bridges()[0].Queued == 2 && dials.Load() == 1
-			})
-			close(waited)
-			bridgetest.Eventually(t, "they arrive, or the bridge reconnects", func() bool {
-				return len(w.received()) == 2 || dials.Load() > 1
-			})
-			require.EqualValues(t, 1, dials.Load())
-			publish(2)
-			w.await(t, 3)
-			require.Equal(t, []string{"0", "1", "2"}, w.payloads())
-			bridgetest.Eventually(t, "the session is empty", func() bool {
-				return b.Bridges()[0].Queued == 0
-			})
-			require.EqualValues(t, 1, dials.Load())
-		})
-	}
-}
 
 // scripted starts a bridge to a broker that the test plays. accept answers the next CONNECT.
 func scripted(t *testing.T, in ...mqtt.Rule) (b *shoal.Broker,

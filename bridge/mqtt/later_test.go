@@ -14,7 +14,6 @@ import (
 	"github.com/shoalmq/shoal/bridge/bridgetest"
 	"github.com/shoalmq/shoal/bridge/mqtt"
 	"github.com/shoalmq/shoal/internal/testkit/longtest"
-	"github.com/shoalmq/shoal/internal/testkit/testservers"
 	"github.com/shoalmq/shoal/packets"
 )
 
@@ -140,23 +139,4 @@ func TestLateRetainedMessageReplacesNoNewerOne(t *testing.T) {
 	retained, err := far.Retained("t")
 	require.NoError(t, err)
 	require.Equal(t, "new", string(retained[0].Payload))
-}
-
-// With MQTT 3.1.1, mosquitto does not announce its limit, and closes the connection.
-func TestMessageAtWhichTheConnectionEnds(t *testing.T) {
-	t.Parallel()
-	m := testservers.Mosquitto(t, "max_packet_size 1000")
-	w := join(t, m.Addr(), "observer", "#")
-	b := bridgetest.Start(t, mqtt.New(mqtt.Config{
-		Addresses: []string{"mqtt://" + m.Addr()}, ClientID: "bridge", Version: packets.V311,
-		Out: []mqtt.Rule{{Filter: "#", QoS: 2}},
-		// The connection then ends before the bridge has subscribed.
-		In: []mqtt.Rule{{Filter: "#"}}, TryPrivate: true,
-	}))
-	for _, payload := range []string{strings.Repeat("x", 2000), "one", "two"} {
-		require.NoError(t, b.Publish(t.Context(), shoal.Message{TopicName: "t", Payload: []byte(payload), QoS: 2}))
-	}
-	w.await(t, 2)
-	require.Equal(t, []string{"one", "two"}, w.payloads())
-	bridgetest.Eventually(t, "the large one is kept", func() bool { return b.Bridges()[0].DeadLetters == 1 })
 }

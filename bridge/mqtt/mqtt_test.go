@@ -15,8 +15,6 @@ import (
 	"github.com/shoalmq/shoal/bridge/bridgetest"
 	"github.com/shoalmq/shoal/bridge/mqtt"
 	"github.com/shoalmq/shoal/internal/state/session"
-	"github.com/shoalmq/shoal/internal/testkit/longtest"
-	"github.com/shoalmq/shoal/internal/testkit/testservers"
 	"github.com/shoalmq/shoal/internal/transport/client"
 	"github.com/shoalmq/shoal/packets"
 	"github.com/shoalmq/shoal/storage/memory"
@@ -117,26 +115,6 @@ func contract(t testing.TB, addr string, v packets.Version) bridgetest.Far {
 	}
 }
 
-func TestContractMosquitto(t *testing.T) {
-	t.Parallel()
-	for name, v := range longtest.SomeOf(t, 1, map[string]packets.Version{"5.0": packets.V5, "3.1.1": packets.V311}) {
-		t.Run(name, func(t *testing.T) {
-			bridgetest.Run(t, func(t *testing.T) bridgetest.Far {
-				m := testservers.Mosquitto(t)
-				far := contract(t, m.Addr(), v)
-				far.Away = func(testing.TB) { m.Stop() }
-				far.Back = func(testing.TB) { m.Start() }
-				return far
-			})
-		})
-	}
-}
-
-func TestCluster(t *testing.T) {
-	longtest.Only(t, "a node is lost in real time")
-	bridgetest.RunCluster(t, contract(t, testservers.Mosquitto(t).Addr(), packets.V5))
-}
-
 // another is a second Shoal broker, which can stop and start again with its data.
 type another struct {
 	addr  string
@@ -170,103 +148,6 @@ func TestContractShoal(t *testing.T) {
 		far.Away, far.Back = a.stop, a.start
 		return far
 	})
-}
-
-// All parts of a message cross in both directions, with the prefix replaced. The message does not
-// come back.
-func TestMessagesKeepWhatTheyHave(t *testing.T) {
-	t.Parallel()
-	for name, open := range map[string]func(t *testing.T) string{
-		"mosquitto": func(t *testing.T) string { return testservers.Mosquitto(t).Addr() },
-		"shoal":     func(t *testing.T) string { return startAnother(t).addr },
-	} {
-		t.Run(name, func(t *testing.T) {
-			addr := open(t)
-			w := join(t, addr, "observer", "#")
-			b := bridgetest.Start(t, mqtt.New(mqtt.Config{
-				Addresses: []string{"mqtt://" + addr}, ClientID: "bridge", Via: "here",
-				Out: []mqtt.Rule{{Filter: "#", LocalPrefix: "t/", RemotePrefix: "x/y/"}},
-				In:  []mqtt.Rule{{Filter: "#", LocalPrefix: "t/", RemotePrefix: "x/y/"}},
-			}))
-			sub, err := b.Subscribe(t.Context(), []string{"t/#"},
-				shoal.SubscribeOptions{QoS: 2, RetainAsPublished: true})
-			require.NoError(t, err)
-			props := packets.Properties{
-				ContentType: packets.Some("text/plain"), ResponseTopic: packets.Some("r"),
-				CorrelationData:        []byte{1, 255},
-				PayloadFormatIndicator: packets.Some(byte(1)),
-				MessageExpiryInterval:  packets.Some(uint32(600)),
-				UserProperties: []packets.UserProperty{
-					{Key: "a", Value: "1"},
-					{Key: "a", Value: "2"},
-				},
-			}
-			check := func(p *packets.Properties, extra ...packets.UserProperty) {
-				t.Helper()
-				require.True(t, p.MessageExpiryInterval.Set)
-				have := *p
-				have.MessageExpiryInterval = props.MessageExpiryInterval
-				have.SubscriptionIdentifiers = nil
-				have.TopicAlias = packets.Optional[uint16]{}
-				want := props
-				want.UserProperties = append(append([]packets.UserProperty(nil),
-					props.UserProperties...), extra...)
-				require.Equal(t, want, have)
-			}
-			require.NoError(t, b.Publish(t.Context(),
-				shoal.Message{
-					TopicName: "t/1", Payload: []byte("out"), QoS: 2, Retain: true,
-					Properties: props,
-				}))
-			p := w.await(t, 1)[0]
-			require.Equal(t, "x/y/1 out", p.TopicName+" "+string(p.Payload))
-			require.True(t, p.Retain)
-			require.Equal(t, packets.QoS(2), p.QoS)
-			check(&p.Properties, packets.UserProperty{Key: "shoal-hop", Value: "here"})
-			m, err := sub.Next(t.Context()) // its own copy
-			require.NoError(t, err)
-			require.Equal(t, "out", string(m.Payload))
-
-			w.publish(t, &packets.Publish{
-				TopicName: "x/y/2", Payload: []byte("in"), QoS: 1,
-				Retain: true, Properties: props,
-			})
-			m, err = sub.Next(t.Context())
-			require.NoError(t, err)
-			require.Equal(t, "t/2 in", m.TopicName+" "+string(m.Payload))
-			require.True(t, m.Retain)
-			check(&m.Properties)
-
-			looped := props
-			looped.UserProperties = []packets.UserProperty{{Key: "shoal-hop", Value: "here"}}
-			w.publish(t, &packets.Publish{
-				TopicName: "x/y/3", Payload: []byte("has been here"),
-				QoS: 1, Properties: looped,
-			})
-			looped.UserProperties = nil
-			for i := range mqtt.MaxHops {
-				looped.UserProperties = append(looped.UserProperties,
-					packets.UserProperty{Key: "shoal-hop", Value: fmt.Sprint(i)})
-			}
-			w.publish(t, &packets.Publish{
-				TopicName: "x/y/4", Payload: []byte("too far"), QoS: 1,
-				Properties: looped,
-			})
-			w.publish(t, &packets.Publish{TopicName: "x/y/5", Payload: []byte("last"), QoS: 2})
-			m, err = sub.Next(t.Context())
-			require.NoError(t, err)
-			require.Equal(t, "last", string(m.Payload))
-			require.EqualValues(t, 1, b.Metrics().Dropped[shoal.DropRefused])
-			require.NoError(t, b.Publish(t.Context(),
-				shoal.Message{TopicName: "t/6", Payload: []byte("end"), QoS: 1}))
-			bridgetest.Eventually(t, "the last one is there", func() bool {
-				list := w.payloads()
-				return len(list) > 0 && list[len(list)-1] == "end"
-			})
-			require.Equal(t, []string{"out", "in", "has been here", "too far", "last", "end"},
-				w.payloads())
-		})
-	}
 }
 
 // The first rule that matches determines the new topic and the QoS.
@@ -334,4 +215,97 @@ func TestConfigIsChecked(t *testing.T) {
 		_, err := shoal.New(shoal.WithAnonymous(), shoal.WithBridge(mqtt.New(c)))
 		require.ErrorContains(t, err, want)
 	}
+}
+
+func TestMessagesKeepWhatTheyHave(t *testing.T) {
+	t.Parallel()
+	messagesKeepWhatTheyHave(t, startAnother(t).addr)
+}
+
+// All parts of a message cross in both directions, with the prefix replaced. The message does not
+// come back.
+func messagesKeepWhatTheyHave(t *testing.T, addr string) {
+	w := join(t, addr, "observer", "#")
+	b := bridgetest.Start(t, mqtt.New(mqtt.Config{
+		Addresses: []string{"mqtt://" + addr}, ClientID: "bridge", Via: "here",
+		Out: []mqtt.Rule{{Filter: "#", LocalPrefix: "t/", RemotePrefix: "x/y/"}},
+		In:  []mqtt.Rule{{Filter: "#", LocalPrefix: "t/", RemotePrefix: "x/y/"}},
+	}))
+	sub, err := b.Subscribe(t.Context(), []string{"t/#"},
+		shoal.SubscribeOptions{QoS: 2, RetainAsPublished: true})
+	require.NoError(t, err)
+	props := packets.Properties{
+		ContentType: packets.Some("text/plain"), ResponseTopic: packets.Some("r"),
+		CorrelationData:        []byte{1, 255},
+		PayloadFormatIndicator: packets.Some(byte(1)),
+		MessageExpiryInterval:  packets.Some(uint32(600)),
+		UserProperties: []packets.UserProperty{
+			{Key: "a", Value: "1"},
+			{Key: "a", Value: "2"},
+		},
+	}
+	check := func(p *packets.Properties, extra ...packets.UserProperty) {
+		t.Helper()
+		require.True(t, p.MessageExpiryInterval.Set)
+		have := *p
+		have.MessageExpiryInterval = props.MessageExpiryInterval
+		have.SubscriptionIdentifiers = nil
+		have.TopicAlias = packets.Optional[uint16]{}
+		want := props
+		want.UserProperties = append(append([]packets.UserProperty(nil),
+			props.UserProperties...), extra...)
+		require.Equal(t, want, have)
+	}
+	require.NoError(t, b.Publish(t.Context(),
+		shoal.Message{
+			TopicName: "t/1", Payload: []byte("out"), QoS: 2, Retain: true,
+			Properties: props,
+		}))
+	p := w.await(t, 1)[0]
+	require.Equal(t, "x/y/1 out", p.TopicName+" "+string(p.Payload))
+	require.True(t, p.Retain)
+	require.Equal(t, packets.QoS(2), p.QoS)
+	check(&p.Properties, packets.UserProperty{Key: "shoal-hop", Value: "here"})
+	m, err := sub.Next(t.Context()) // its own copy
+	require.NoError(t, err)
+	require.Equal(t, "out", string(m.Payload))
+
+	w.publish(t, &packets.Publish{
+		TopicName: "x/y/2", Payload: []byte("in"), QoS: 1,
+		Retain: true, Properties: props,
+	})
+	m, err = sub.Next(t.Context())
+	require.NoError(t, err)
+	require.Equal(t, "t/2 in", m.TopicName+" "+string(m.Payload))
+	require.True(t, m.Retain)
+	check(&m.Properties)
+
+	looped := props
+	looped.UserProperties = []packets.UserProperty{{Key: "shoal-hop", Value: "here"}}
+	w.publish(t, &packets.Publish{
+		TopicName: "x/y/3", Payload: []byte("has been here"),
+		QoS: 1, Properties: looped,
+	})
+	looped.UserProperties = nil
+	for i := range mqtt.MaxHops {
+		looped.UserProperties = append(looped.UserProperties,
+			packets.UserProperty{Key: "shoal-hop", Value: fmt.Sprint(i)})
+	}
+	w.publish(t, &packets.Publish{
+		TopicName: "x/y/4", Payload: []byte("too far"), QoS: 1,
+		Properties: looped,
+	})
+	w.publish(t, &packets.Publish{TopicName: "x/y/5", Payload: []byte("last"), QoS: 2})
+	m, err = sub.Next(t.Context())
+	require.NoError(t, err)
+	require.Equal(t, "last", string(m.Payload))
+	require.EqualValues(t, 1, b.Metrics().Dropped[shoal.DropRefused])
+	require.NoError(t, b.Publish(t.Context(),
+		shoal.Message{TopicName: "t/6", Payload: []byte("end"), QoS: 1}))
+	bridgetest.Eventually(t, "the last one is there", func() bool {
+		list := w.payloads()
+		return len(list) > 0 && list[len(list)-1] == "end"
+	})
+	require.Equal(t, []string{"out", "in", "has been here", "too far", "last", "end"},
+		w.payloads())
 }

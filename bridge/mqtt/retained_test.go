@@ -15,7 +15,6 @@ import (
 	"github.com/shoalmq/shoal"
 	"github.com/shoalmq/shoal/bridge/bridgetest"
 	"github.com/shoalmq/shoal/bridge/mqtt"
-	"github.com/shoalmq/shoal/internal/testkit/testservers"
 	"github.com/shoalmq/shoal/packets"
 )
 
@@ -133,33 +132,4 @@ func TestRetainedMessagesAfterAnOutage(t *testing.T) {
 			})
 		})
 	}
-}
-
-func TestRetainedMessageWhileMosquittoIsDown(t *testing.T) {
-	t.Parallel()
-	far := testservers.Mosquitto(t)
-	w := join(t, far.Addr(), "observer", "value")
-	all := []mqtt.Rule{{Filter: "#", QoS0: true}}
-	near := bridgetest.Start(t, mqtt.New(mqtt.Config{
-		Addresses: []string{"mqtt://" + far.Addr()}, ClientID: "bridge", Version: packets.V311,
-		TryPrivate: true, Out: all, In: all,
-	}))
-	retain(t, near, 0, "value", "old")
-	w.await(t, 1)
-	far.Stop()
-	retain(t, near, 0, "value", "new")
-	sub, err := near.Subscribe(t.Context(), []string{"value"}, shoal.SubscribeOptions{})
-	require.NoError(t, err)
-	ctx, cancel := context.WithTimeout(t.Context(), 30*time.Second)
-	defer cancel()
-	expectNew := func() {
-		m, err := sub.Next(ctx)
-		require.NoError(t, err)
-		require.Equal(t, "new", string(m.Payload))
-	}
-	expectNew() // the retained message here
-	far.Start()
-	expectNew() // the one that the bridge gets for its SUBSCRIBE
-	require.Eventually(t, func() bool { return near.Bridges()[0].Problem == "" },
-		10*time.Second, 10*time.Millisecond, "the status still has the outage")
 }
