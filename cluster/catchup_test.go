@@ -161,7 +161,7 @@ func TestNodeWithoutRoomForASnapshotSaysSo(t *testing.T) {
 			c.Network = &smallDisk{Host: w.net.Host("c03")}
 		}
 		w.start("c03")
-		time.Sleep(time.Minute)
+		time.Sleep(longtest.Or(t, 20*time.Second, time.Minute))
 		require.False(t, w.nodes["c03"].Serving())
 		require.Positive(t, said.count("no space left on device"))
 	})

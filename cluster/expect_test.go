@@ -29,7 +29,7 @@ func TestBeginWhenAllAreThere(t *testing.T) {
 		expecting(w, 3)
 		w.start("c03")
 		w.start("c02")
-		time.Sleep(10 * time.Minute)
+		time.Sleep(longtest.Or(t, time.Minute, 10*time.Minute))
 		require.Empty(t, w.nodes["c03"].Status().Nodes)
 		w.start("c05")
 		began := time.Now()
@@ -60,7 +60,7 @@ func TestOneClusterIsBegun(t *testing.T) {
 				for _, name := range all {
 					w.start(name)
 				}
-				time.Sleep(time.Minute)
+				time.Sleep(longtest.Or(t, 20*time.Second, time.Minute))
 				w.net.Heal()
 				w.formed(all...)
 				w.propose("c01", 2)
@@ -117,7 +117,7 @@ func TestDifferentExpectations(t *testing.T) {
 		for _, name := range []string{"c01", "c02", "c03"} {
 			w.start(name)
 		}
-		time.Sleep(time.Minute)
+		time.Sleep(longtest.Or(t, 20*time.Second, time.Minute))
 		require.Empty(t, w.nodes["c01"].Status().Nodes)
 		require.Positive(t, said.count("ERROR the nodes have different values of ExpectNodes"))
 	})

@@ -29,7 +29,7 @@ func TestTwoClustersStayApart(t *testing.T) {
 		w.propose("c01", 5)
 		w.propose("c02", 7)
 		w.net.Heal()
-		time.Sleep(time.Minute)
+		time.Sleep(longtest.Or(t, 20*time.Second, time.Minute))
 		require.Equal(t, 2, said.count("ERROR two clusters see each other"), "each says so")
 		require.Equal(t, 1, said.count("keep this cluster, which has more"))
 		require.Equal(t, 1, said.count("keep the cluster of node c02, since this one has less"))
@@ -58,7 +58,7 @@ func TestTheLargerClusterIsKept(t *testing.T) {
 				w.propose("c02", 20)
 				if name == "c01" {
 					w.kill("c01")
-					time.Sleep(time.Minute)
+					time.Sleep(longtest.Or(t, 20*time.Second, time.Minute))
 				}
 				w.tune = func(c *Config) {
 					c.Logger = slog.New(other)
@@ -72,7 +72,7 @@ func TestTheLargerClusterIsKept(t *testing.T) {
 				})
 				w.propose(name, 100) // many entries are not many voters
 				w.net.Heal()
-				time.Sleep(2 * time.Minute)
+				time.Sleep(longtest.Or(t, 40*time.Second, 2*time.Minute))
 				require.Equal(t, 1, three.count("keep this cluster, which has more"))
 				require.Zero(t, three.count("keep the cluster of"))
 				require.Zero(t, other.count("keep this cluster"))

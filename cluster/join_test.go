@@ -10,6 +10,8 @@ import (
 	"time"
 
 	"github.com/stretchr/testify/require"
+
+	"github.com/shoalmq/shoal/internal/testkit/longtest"
 )
 
 // dns is a Resolver whose addresses change.
@@ -60,10 +62,11 @@ func TestJoinByName(t *testing.T) {
 		for _, name := range all {
 			w.start(name)
 		}
-		time.Sleep(10 * time.Minute) // the name is not there yet
+		seconds := longtest.Or(t, 60, 600)
+		time.Sleep(time.Duration(seconds) * time.Second) // the name is not there yet
 		require.Len(t, w.nodes["c01"].Status().Nodes, 1)
 		require.Empty(t, w.nodes["c02"].Status().Nodes)
-		require.Greater(t, names.questions("nodes.example"), 3*600)
+		require.Greater(t, names.questions("nodes.example"), 3*seconds)
 		ip := func(host string) string { return w.net.Host(host).IP() }
 		names.set("nodes.example", "10.9.9.9", ip("c03"), ip("c02")) // nobody is at the first
 		w.formed("c02", "c03", "c01")
@@ -78,7 +81,7 @@ func TestJoinByName(t *testing.T) {
 		for _, name := range all {
 			w.start(name)
 		}
-		time.Sleep(time.Minute) // each finds nobody where it looks
+		time.Sleep(longtest.Or(t, 20*time.Second, time.Minute)) // each finds nobody where it looks
 		require.False(t, w.nodes["c01"].Serving())
 		names.set("nodes.example", ip("c02-moved"))
 		w.formed(all...)

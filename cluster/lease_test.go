@@ -8,6 +8,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/shoalmq/shoal"
+	"github.com/shoalmq/shoal/internal/testkit/longtest"
 )
 
 // downAt waits until one node has removed another, and returns the time.
@@ -120,7 +121,7 @@ func TestLeasesDoNotFlap(t *testing.T) {
 			w.net.Heal()
 			time.Sleep(2 * time.Second)
 		}
-		time.Sleep(3 * time.Minute)
+		time.Sleep(longtest.Or(t, 40*time.Second, 3*time.Minute))
 		require.Same(t, leader, w.leader())
 		for _, n := range w.nodes {
 			require.True(t, n.Serving())
@@ -157,7 +158,7 @@ func TestSlowLinks(t *testing.T) {
 		require.NoError(t, err)
 		t.Log("proposed at a follower in", time.Since(began))
 		require.Less(t, time.Since(began), 200*time.Millisecond)
-		time.Sleep(time.Minute)
+		time.Sleep(longtest.Or(t, 20*time.Second, time.Minute))
 		for _, n := range w.nodes {
 			require.Empty(t, falseEdges(n.machine), n.name)
 		}

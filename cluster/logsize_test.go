@@ -9,6 +9,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/shoalmq/shoal/internal/testkit/alone"
+	"github.com/shoalmq/shoal/internal/testkit/longtest"
 )
 
 // After a snapshot, the log keeps only a few entries if they are large. Otherwise 64 messages of
@@ -57,7 +58,7 @@ func TestSnapshotAfterANodeHasLeft(t *testing.T) {
 		w.nodes["c03"].LeaveOnClose()
 		w.nodes["c03"].stop(t)
 		delete(w.nodes, "c03")
-		time.Sleep(time.Minute)
+		time.Sleep(longtest.Or(t, 20*time.Second, time.Minute))
 		require.Empty(t, said.all)
 	})
 }

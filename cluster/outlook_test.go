@@ -111,7 +111,7 @@ func TestBootstrapLooksForThoseItIsToJoin(t *testing.T) {
 		}
 		w.formed("c01", "c02", "c03")
 		w.kill("c01") // it comes back with nothing, and with Bootstrap
-		time.Sleep(time.Minute)
+		time.Sleep(longtest.Or(t, 20*time.Second, time.Minute))
 		w.net.Partition([]string{"c01"}, []string{"c02", "c03"})
 		w.start("c01")
 		time.Sleep(6 * time.Second)

@@ -137,7 +137,7 @@ func TestFastRestart(t *testing.T) {
 func TestJoinThroughAFollower(t *testing.T) {
 	bubble(t, func(t *testing.T, w *world) {
 		w.start("c02") // waits for somebody to begin
-		time.Sleep(time.Minute)
+		time.Sleep(longtest.Or(t, 20*time.Second, time.Minute))
 		w.start("c01")
 		w.formed("c01", "c02")
 		w.tune = func(c *Config) { c.Join = []string{"c02:7946"} }
@@ -172,7 +172,7 @@ func TestLossOfTheMajority(t *testing.T) {
 					<-n.closed
 					_ = n.Close()
 				}
-				time.Sleep(time.Minute)
+				time.Sleep(longtest.Or(t, 20*time.Second, time.Minute))
 				require.False(t, w.nodes["c03"].Serving())
 				w.start("c01")
 				w.start("c02")

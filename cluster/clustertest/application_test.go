@@ -16,6 +16,7 @@ import (
 	"github.com/shoalmq/shoal/cluster/clustertest"
 	"github.com/shoalmq/shoal/cluster/clustertest/internal/bubble"
 	"github.com/shoalmq/shoal/cluster/clustertest/internal/mqtt"
+	"github.com/shoalmq/shoal/internal/testkit/longtest"
 	"github.com/shoalmq/shoal/internal/testkit/mqtttest"
 	"github.com/shoalmq/shoal/packets"
 )
@@ -46,7 +47,7 @@ func TestKilledNodeCallsNothing(t *testing.T) {
 
 		c.Kill(0)
 		require.Zero(t, running[0].Load())
-		time.Sleep(time.Minute)
+		time.Sleep(longtest.Or(t, 20*time.Second, time.Minute))
 		require.Zero(t, hooks[0].calls.Load())
 		c.Restart(0)
 		time.Sleep(time.Second)

@@ -162,7 +162,7 @@ func TestBridgeCrossesOnce(t *testing.T) {
 			send(t, c, i%3, i, i+1)
 		}
 		require.Equal(t, numbers(30), f.await(t, 30))
-		time.Sleep(time.Minute)
+		time.Sleep(longtest.Or(t, 20*time.Second, time.Minute))
 		_, repeated := f.crossed()
 		require.Zero(t, repeated)
 		require.Equal(t, []string{c.Node(owner).Name}, f.nodes())
@@ -300,7 +300,7 @@ func TestBridgeStaysWhereItBegan(t *testing.T) {
 					send(t, c, i%3, i, i+1)
 				}
 				crossed.await(t, 60)
-				time.Sleep(time.Minute)
+				time.Sleep(longtest.Or(t, 20*time.Second, time.Minute))
 				_, repeated := crossed.crossed()
 				require.Zero(t, repeated)
 				require.Len(t, begun.got, 3, "a node had the session, and lost it to another: %v",

@@ -13,6 +13,7 @@ import (
 	"github.com/shoalmq/shoal/cluster/clustertest"
 	"github.com/shoalmq/shoal/cluster/clustertest/internal/bubble"
 	"github.com/shoalmq/shoal/cluster/clustertest/internal/mqtt"
+	"github.com/shoalmq/shoal/internal/testkit/longtest"
 	"github.com/shoalmq/shoal/internal/testkit/mqtttest"
 	"github.com/shoalmq/shoal/packets"
 )
@@ -304,7 +305,7 @@ func (h dropHook) MessageDropped(e shoal.DroppedEvent) { h <- e }
 func TestProgramPublishesWhereNobodyServes(t *testing.T) {
 	bubble.In(t, func(t *testing.T, c *clustertest.Cluster) {
 		c.Partition([]int{0, 1}, []int{2})
-		time.Sleep(time.Minute)
+		time.Sleep(longtest.Or(t, 20*time.Second, time.Minute))
 		for qos := range packets.QoS(3) {
 			began := time.Now()
 			err := c.Node(2).Broker().Publish(t.Context(), shoal.Message{TopicName: "t", QoS: qos})

@@ -152,7 +152,7 @@ func TestJoinThroughAnyNode(t *testing.T) {
 		c.Kill(0) // c03 knows c02 alone; it leads or not
 		c.Restart(0)
 		c.Partition([]int{0}, []int{1, 2})
-		time.Sleep(time.Minute)
+		time.Sleep(longtest.Or(t, 20*time.Second, time.Minute))
 		c.Heal()
 		for i := range 3 {
 			c.AwaitServing(i)

@@ -11,6 +11,7 @@ import (
 	"github.com/shoalmq/shoal/cluster/clustertest"
 	"github.com/shoalmq/shoal/cluster/clustertest/internal/bubble"
 	"github.com/shoalmq/shoal/cluster/clustertest/internal/mqtt"
+	"github.com/shoalmq/shoal/internal/testkit/longtest"
 	"github.com/shoalmq/shoal/internal/testkit/mqtttest"
 	"github.com/shoalmq/shoal/packets"
 )
@@ -90,7 +91,7 @@ func TestWillDelayOverLoss(t *testing.T) {
 		require.Equal(t, "will/gone", watch.Receive().TopicName)
 		require.GreaterOrEqual(t, time.Since(went).Seconds(), float64(delay))
 		require.Less(t, time.Since(went).Seconds(), float64(delay+2))
-		watch.ExpectNoMessage(time.Minute)
+		watch.ExpectNoMessage(longtest.Or(t, 20*time.Second, time.Minute))
 	})
 }
 

@@ -84,7 +84,7 @@ func TestWillsOfFailedNodesAreAuthorized(t *testing.T) {
 		mqtt.Connect(t, c, 2, "two", mqtt.Clean, as, mqtt.Will("bob/will", "2", 1, 0))
 		c.Kill(2)
 		require.Equal(t, "ann/will", sub.Receive().TopicName)
-		sub.ExpectNoMessage(time.Minute)
+		sub.ExpectNoMessage(longtest.Or(t, 20*time.Second, time.Minute))
 	}, clustertest.WithBroker(func(int) []shoal.Option {
 		return []shoal.Option{shoal.WithAuthenticator(nameAuthorizer{})}
 	}))
@@ -99,7 +99,7 @@ func TestWillsOfAQuickRestart(t *testing.T) {
 		c.Kill(2)
 		c.Restart(2)
 		require.Equal(t, "x", string(sub.Receive().Payload))
-		sub.ExpectNoMessage(time.Minute)
+		sub.ExpectNoMessage(longtest.Or(t, 20*time.Second, time.Minute))
 	}, clustertest.WithDisk())
 }
 
@@ -345,7 +345,7 @@ func TestWillOfARefusedConnectDoesNotCome(t *testing.T) {
 				if c.Node(r.Other).Broker() != nil {
 					c.Kill(r.Other)
 				}
-				sub.ExpectNoMessage(time.Minute)
+				sub.ExpectNoMessage(longtest.Or(t, 20*time.Second, time.Minute))
 			})
 		})
 	}

@@ -52,7 +52,7 @@ func fill(s *installation) (released, sent uint16) {
 	for id, expiry := range map[string]uint32{"clean": 0, "gone": day, "back": day} {
 		p := connectOf(id, expiry)
 		p.Will = &packets.Will{TopicName: "will/" + id, Payload: []byte("will"), QoS: 1}
-		p.Will.Properties.WillDelayInterval = packets.Some(uint32(100))
+		p.Will.Properties.WillDelayInterval = packets.Some(uint32(30))
 		s.dial(2).Connect(p)
 	}
 	for _, ban := range []shoal.Ban{
@@ -102,7 +102,7 @@ func expectFilled(s *installation, released, sent uint16) {
 	late := s.connect(0, "late")
 	late.Subscribe(1, "t/#")
 	require.Equal(t, properties, late.ExpectPublish("t/2", "2").Properties)
-	time.Sleep(101 * time.Second)
+	time.Sleep(31 * time.Second)
 	away.ExpectPublish("will/gone", "will")
 	away.ExpectQuiet()
 }
@@ -149,7 +149,7 @@ func TestRestoredSessionsSurviveTheirNode(t *testing.T) {
 		file, _ := from.backup(0)
 		s := restored(t, kind, file)
 		s.cluster.Kill(1)
-		time.Sleep(time.Minute)
+		time.Sleep(longtest.Or(t, 20*time.Second, time.Minute))
 		s.publish("t", "2")
 		c := s.resume(2, "c")
 		c.ExpectPublish("t", "1")

@@ -16,6 +16,7 @@ import (
 	"github.com/shoalmq/shoal/cluster/clustertest"
 	"github.com/shoalmq/shoal/cluster/clustertest/internal/bubble"
 	"github.com/shoalmq/shoal/cluster/clustertest/memnet"
+	"github.com/shoalmq/shoal/internal/testkit/longtest"
 	"github.com/shoalmq/shoal/packets"
 )
 
@@ -84,7 +85,7 @@ func TestKilledNodeIsMissingUntilItIsRemoved(t *testing.T) {
 		require.Equal(t, "b", page.Items[0].ClientID)
 		require.LessOrEqual(t, time.Since(killed), 1100*time.Millisecond, "one wait for both pages")
 
-		time.Sleep(time.Minute)
+		time.Sleep(longtest.Or(t, 20*time.Second, time.Minute))
 		require.Equal(t, []string{"a", "b", "c"}, w.ids(1, shoal.ClientQuery{}))
 		s, states := w.status(1)
 		require.Equal(t, "serving serving missing", states)

@@ -14,6 +14,7 @@ import (
 	"github.com/shoalmq/shoal"
 	"github.com/shoalmq/shoal/cluster/clustertest"
 	"github.com/shoalmq/shoal/cluster/clustertest/internal/bubble"
+	"github.com/shoalmq/shoal/internal/testkit/longtest"
 	"github.com/shoalmq/shoal/internal/testkit/mqtttest"
 	"github.com/shoalmq/shoal/packets"
 )
@@ -187,7 +188,7 @@ func TestRebalanceEndsEarly(t *testing.T) {
 				w.rebalance(shoal.RebalanceOptions{Rate: 1})
 				time.Sleep(2500 * time.Millisecond)
 				end(w)
-				time.Sleep(time.Minute)
+				time.Sleep(longtest.Or(t, 20*time.Second, time.Minute))
 				require.Contains(t, w.rebalanced().Summary, name)
 				require.Equal(t, 3, f.disconnected())
 			})
@@ -296,7 +297,7 @@ func TestUndrainEndsADrainThatIsUnderWay(t *testing.T) {
 		time.Sleep(2500 * time.Millisecond)
 		require.NoError(t, w.node(0).UndrainNode(t.Context(), w.name(node)))
 		require.ErrorContains(t, <-drained, "undone")
-		time.Sleep(time.Minute)
+		time.Sleep(longtest.Or(t, 20*time.Second, time.Minute))
 		require.Equal(t, 3, f.disconnected())
 	})
 }

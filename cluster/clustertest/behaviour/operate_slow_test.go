@@ -13,6 +13,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/shoalmq/shoal"
+	"github.com/shoalmq/shoal/internal/testkit/longtest"
 	"github.com/shoalmq/shoal/packets"
 	"github.com/shoalmq/shoal/storage/memory"
 )
@@ -62,7 +63,7 @@ func TestPublishThatWaitsLongIsLogged(t *testing.T) {
 		w.absent(0, "sub", "t")
 		pub := w.connect(0, "pub")
 		require.Equal(t, packets.Success, pub.Publish(1, "t", "fast"))
-		time.Sleep(time.Minute)
+		time.Sleep(longtest.Or(t, 20*time.Second, time.Minute))
 		require.NotContains(t, log.String(), "no answer for")
 		store.stalls.Store(true)
 		defer store.stalls.Store(false)

@@ -237,7 +237,7 @@ func TestClockIsWrongWhenAllRestart(t *testing.T) {
 						c.Kill(i)
 					}
 					c.SetClock(wrong, off)
-					time.Sleep(time.Minute)
+					time.Sleep(longtest.Or(t, 20*time.Second, time.Minute))
 					for _, i := range []int{wrong, (wrong + 1) % 3, (wrong + 2) % 3} {
 						c.StartAgain(i)
 						time.Sleep(300 * time.Millisecond)

@@ -63,7 +63,7 @@ func TestFullDisk(t *testing.T) {
 				sub.AwaitEnd()
 				require.NotEqual(t, full, leaderSeenBy(t, c, first))
 				require.False(t, c.Node(full).Status().Serving)
-				time.Sleep(time.Minute)
+				time.Sleep(longtest.Or(t, 20*time.Second, time.Minute))
 				require.False(t, c.Node(full).Status().Serving)
 				mqtt.Connect(t, c, second, "sub", mqtt.Expiry(600)).Close()
 				began := time.Now()
@@ -130,7 +130,7 @@ func TestAllDisksFull(t *testing.T) {
 		require.NoError(t, err)
 		require.NoError(t, f.Close())
 		c.StartAgain(2)
-		time.Sleep(time.Minute)
+		time.Sleep(longtest.Or(t, 20*time.Second, time.Minute))
 		for i := range 3 {
 			c.FullDisk(i, false)
 		}

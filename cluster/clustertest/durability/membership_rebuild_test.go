@@ -114,7 +114,7 @@ func TestDamagedNodeDoesNotVote(t *testing.T) {
 				damage(t, dirs[0])
 				c.StartAgain(0)
 				c.StartAgain(2)
-				time.Sleep(2 * time.Minute)
+				time.Sleep(longtest.Or(t, 40*time.Second, 2*time.Minute))
 				require.False(t, c.Node(0).Status().Serving)
 				require.False(t, c.Node(2).Status().Serving)
 				c.Restart(1)

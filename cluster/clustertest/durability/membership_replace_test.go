@@ -165,7 +165,7 @@ func twoToOne(t *testing.T, c *clustertest.Cluster, leaderGoes bool) {
 	serves(t, c, stays, stays)
 	require.NoError(t, c.Node(stays).Cluster().Remove(ctx, c.Node(goes).Name))
 	decide(t, c, time.Second, stays)
-	time.Sleep(time.Minute)
+	time.Sleep(longtest.Or(t, 20*time.Second, time.Minute))
 	serves(t, c, stays, stays)
 	c.Restart(goes)
 	decide(t, c, 10*time.Second, 0, 1)

@@ -234,7 +234,7 @@ func TestQuorumLostAndBack(t *testing.T) {
 				for _, i := range lost {
 					c.Kill(i)
 				}
-				time.Sleep(time.Minute)
+				time.Sleep(longtest.Or(t, 20*time.Second, time.Minute))
 				for i := range 3 {
 					if !slices.Contains(lost, i) {
 						require.False(t, c.Node(i).Status().Serving)
