@@ -1,4 +1,4 @@
-package backlogtest
+package durability_test
 
 import (
 	"fmt"

@@ -1,4 +1,4 @@
-package backlogtest
+package durability_test
 
 import (
 	"bytes"
@@ -23,10 +23,8 @@ import (
 	"github.com/shoalmq/shoal/storage/memory"
 )
 
-// The tests in this file and in sweep_test.go run in virtual time. The quick tests have them for a
-// single broker.
-
-func init() { engine.PageSmallSharedBacklogs.Store(true) }
+// The tests in this file and in longqueue_sweep_test.go are about queues that are only in a store.
+// The quick tests have them for a single broker.
 
 // watchedStore is a paged store that records the most entries that one read has returned.
 type watchedStore struct {
