@@ -2,6 +2,7 @@ version: "2"
 
 run:
   timeout: 30m
+  build-tags: [integration]
   allow-parallel-runners: true # an editor may be checking at the same time
 
 linters:

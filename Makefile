@@ -20,20 +20,24 @@ BACKLOG  ?= .
 PKG      ?= ./...
 PLATFORMS ?= linux/arm linux/arm64 darwin/arm64 windows/amd64
 
-.PHONY: all dist nfpm api api-record upgrade test test-long race lint fmt bench fuzz chaos chaos-pauses chaos-processes hostile backlog shards compare regression growth performance-docs mochi cover gen tools kafka valkey-helm platforms cross test-386 types operator
+.PHONY: all dist nfpm api api-record upgrade test integration test-long race lint fmt bench fuzz chaos chaos-pauses chaos-processes hostile backlog shards compare regression growth performance-docs mochi cover gen tools kafka valkey-helm platforms cross test-386 types operator
 
 all: lint test
 
 test:
 	go test $(PKG)
 
+# The tests with the build tag integration, and no others. They need processes, servers or a browser.
+integration:
+	go test -tags integration -exec $(CURDIR)/.ci/only-integration $$(.ci/only-integration --packages $(PKG))
+
 # All tests at their full length; see docs/contributing.md.
 test-long:
-	SHOAL_TEST_LONG=all go test -timeout 30m $(PKG)
+	SHOAL_TEST_LONG=all go test -tags integration -timeout 30m $(PKG)
 
 # RACEFLAGS=-count=5 for the repetitions that must be clean; they take longer than go test's ten minutes a package on a busy machine.
 race:
-	CGO_ENABLED=1 go test -race -timeout 30m $(RACEFLAGS) $(PKG)
+	CGO_ENABLED=1 go test -tags integration -race -timeout 30m $(RACEFLAGS) $(PKG)
 
 # Type-checks all packages and their libraries for PLATFORMS, in seconds.
 platforms:
@@ -59,7 +63,7 @@ $(TOOLS)/nfpm-$(NFPM):
 
 # The tests of the codec, the topics, the expressions and the broker with an int of 32 bits. It needs Linux on x86.
 test-386:
-	GOARCH=386 go test -short ./bridge/internal/expression ./packets ./topics ./internal/base/codec ./internal/tests/brokertest
+	GOARCH=386 go test -tags integration -short ./bridge/internal/expression ./packets ./topics ./internal/base/codec ./internal/tests/brokertest
 
 # Each checkout has a cache of its own: a common one repeats findings with the paths of other checkouts, which no exclusion matches.
 lint: tools
@@ -75,7 +79,7 @@ $(TOOLS)/typescript-$(TYPESCRIPT):
 
 # What somebody on call does, with shoalctl and with the dashboard. It needs Chromium.
 operator:
-	SHOAL_TEST_LONG=all go test -timeout 10m -parallel 3 ./internal/tests/processtest -run "^($$(sed -n 's/^func \(Test[A-Za-z0-9]*\).*/\1/p' internal/tests/processtest/operator_*.go | paste -sd '|'))$$"
+	SHOAL_TEST_LONG=all go test -tags integration -timeout 10m -parallel 3 ./internal/tests/processtest -run "^($$(sed -n 's/^func \(Test[A-Za-z0-9]*\).*/\1/p' internal/tests/processtest/operator_*.go | paste -sd '|'))$$"
 
 fmt: tools
 	$(TOOLS)/gofumpt -w $$(git ls-files '*.go' | grep -v '\.pb\.go$$')
@@ -90,10 +94,10 @@ api-record: $(TOOLS)/apidiff-$(APIDIFF)
 
 # Replaces three processes of the latest release one by one under load, and goes back again. The first run compiles each release, which takes minutes.
 upgrade:
-	go test -count=1 -timeout 40m -run '^TestUpgrade' -v ./internal/tests/compattest -upgrade
+	go test -tags integration -count=1 -timeout 40m -run '^TestUpgrade' -v ./internal/tests/compattest -upgrade
 
 bench:
-	go test -run '^$$' -bench '$(BENCH)' -benchmem $(PKG)
+	go test -tags integration -run '^$$' -bench '$(BENCH)' -benchmem $(PKG)
 
 # Every fuzz target, one after another, for FUZZTIME each.
 fuzz:
@@ -117,18 +121,18 @@ chaos-pauses:
 # Random faults against three processes of examples/cluster, in real time, for CHAOSTIME in total, with files, with Redis and with a Redis Cluster. As root on Linux each has a host of its own, a network namespace, with
 # links that lose packets; elsewhere there are proxies between them. CHAOS_KINDS, CHAOS_STORE, CHAOS_TOPOLOGY, CHAOS_SEED and CHAOS_PROXIES narrow it down.
 chaos-processes:
-	CHAOS_TIME=$(CHAOSTIME) go test -count=1 -timeout 24h -run '^TestChaos$$' -v ./internal/tests/processtest
+	CHAOS_TIME=$(CHAOSTIME) go test -tags integration -count=1 -timeout 24h -run '^TestChaos$$' -v ./internal/tests/processtest
 
 # The memory, the disk and the times for backlogs of up to 4 GB, with disk, badger, three nodes, and three
 # nodes with Redis. It needs Linux and 20 GB of disk. BACKLOG narrows it down, for example to 400MB/cluster.
 backlog:
 	go build -o $(BIN)/shoal ./cmd/shoal
-	go test -count=1 -v -timeout 2h -run '$(BACKLOG)' ./internal/tests/backlogtest -program $(abspath $(BIN))/shoal
+	go test -tags integration -count=1 -v -timeout 2h -run '$(BACKLOG)' ./internal/tests/backlogtest -program $(abspath $(BIN))/shoal
 
 # What a fixed load costs with 1, 3 and 6 shards of Redis, and with 3 and 6 nodes; see docs/capacity.md. Linux only.
 shards: RUNS ?= 3
 shards:
-	go test -count=1 -v -timeout 30m -run '^TestGrowthWithShards$$' ./internal/tests/processtest -growth $(RUNS)
+	go test -tags integration -count=1 -v -timeout 30m -run '^TestGrowthWithShards$$' ./internal/tests/processtest -growth $(RUNS)
 
 # Shoal beside a relay, and beside mosquitto, mochi (`make mochi`), FlashMQ and rmqtt where they are installed. Linux only.
 # `make regression` divides Shoal's costs by those of the program EARLIER, whose commit EARLIER_COMMIT names. `make growth` has them at 1,
@@ -165,7 +169,7 @@ valkey-helm:
 	ln -sf conda-tests/bin/valkey-server conda-tests/bin/helm $(TOOLS)/
 
 cover:
-	go test -coverpkg=./... -coverprofile=cover.out $(PKG)
+	go test -tags integration -coverpkg=./... -coverprofile=cover.out $(PKG)
 	go tool cover -func=cover.out | tail -n 1
 
 # The protobuf and gRPC code, which is committed. It needs protoc.

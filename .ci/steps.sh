@@ -44,7 +44,7 @@ finish() {
 # failed, the packages in which it did run once more. The arguments have the flags first, then --,
 # and then the packages.
 race() {
-	local flags=(-race -timeout 30m) log again status=0
+	local flags=(-tags integration -race -timeout 30m) log again status=0
 	while [ "$1" != -- ]; do
 		flags+=("$1")
 		shift

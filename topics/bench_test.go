@@ -6,6 +6,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/shoalmq/shoal/internal/testkit/alone"
 	"github.com/shoalmq/shoal/topics"
 )
 
@@ -43,9 +44,9 @@ func BenchmarkIndexMatch(b *testing.B) {
 	}
 	for _, kind := range []string{"exact", "plus", "leading_plus", "hash", "mix"} {
 		b.Run(kind, func(b *testing.B) {
-			before := heap()
+			before := alone.Heap(b)
 			x := fillIndex(b, kind)
-			b.ReportMetric(float64(heap()-before)/million, "B/filter")
+			b.ReportMetric(float64(alone.Heap(b)-before)/million, "B/filter")
 			var dst []*int
 			b.ReportAllocs()
 			b.ResetTimer()
@@ -55,19 +56,10 @@ func BenchmarkIndexMatch(b *testing.B) {
 					b.Fatal("found", len(dst))
 				}
 			}
-			b.ReportMetric(float64(heap()-before)/million, "B/filter")
+			b.ReportMetric(float64(alone.Heap(b)-before)/million, "B/filter")
 			runtime.KeepAlive(x)
 		})
 	}
-}
-
-// heap returns the number of bytes in use, after two garbage collections because of finalizers.
-func heap() int64 {
-	var m runtime.MemStats
-	runtime.GC()
-	runtime.GC()
-	runtime.ReadMemStats(&m)
-	return int64(m.HeapAlloc)
 }
 
 func BenchmarkIndexMatchParallel(b *testing.B) {
@@ -129,9 +121,9 @@ func BenchmarkNames(b *testing.B) {
 		}
 		return x
 	}
-	before := heap()
+	before := alone.Heap(b)
 	x := fill()
-	perName := float64(heap()-before) / million
+	perName := float64(alone.Heap(b)-before) / million
 	v := new(int)
 	b.Run("Set", func(b *testing.B) {
 		b.ReportAllocs()

@@ -18,6 +18,7 @@ import (
 
 	"github.com/shoalmq/shoal"
 	"github.com/shoalmq/shoal/auth/builtin"
+	"github.com/shoalmq/shoal/internal/testkit/alone"
 	"github.com/shoalmq/shoal/internal/testkit/longtest"
 	"github.com/shoalmq/shoal/packets"
 )
@@ -40,28 +41,25 @@ func (r *rig) fleet(n int, passwords *[][]string) {
 	}
 }
 
-func heap() float64 {
-	var m runtime.MemStats
-	runtime.GC()
-	runtime.GC()
-	runtime.ReadMemStats(&m)
-	return float64(m.HeapInuse)
-}
+func heap(t testing.TB) float64 { return float64(alone.Live(t).HeapInuse) }
 
 // bytesPerUser returns the memory for each of n users, all of whom have tried to log in.
 func bytesPerUser(t testing.TB, n int) float64 {
 	t.Helper()
 	r := start(t, builtin.Config{})
-	before := heap()
+	before := heap(t)
 	r.fleet(n, nil)
 	for i := range n {
 		_, err := r.Authenticate(t.Context(), &shoal.Credentials{UserName: fmt.Sprintf("device-%07d", i)})
 		require.Error(t, err)
 	}
-	return (heap() - before) / float64(n)
+	return (heap(t) - before) / float64(n)
 }
 
 func TestUserIsSmall(t *testing.T) {
+	if alone.Rerun(t) {
+		return
+	}
 	require.Less(t, bytesPerUser(t, longtest.Or(t, 5000, 1_000_000)), 600.0)
 }
 

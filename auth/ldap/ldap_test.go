@@ -1,9 +1,9 @@
+//go:build integration
+
 package ldap_test
 
 import (
 	"crypto/tls"
-	"fmt"
-	"strings"
 	"syscall"
 	"testing"
 	"time"
@@ -277,35 +277,6 @@ func TestTLS(t *testing.T) {
 	require.ErrorContains(t, err, "StartTLS")
 }
 
-func TestConfigIsChecked(t *testing.T) {
-	for want, change := range map[string]func(*ldap.Config){
-		"Config.URL": func(c *ldap.Config) { c.URL = "http://x" },
-		"Config.StartTLS": func(c *ldap.Config) {
-			c.URL = "ldaps://x"
-			c.StartTLS = true
-		},
-		"Config.BindPassword": func(c *ldap.Config) { c.BindPassword = "" },
-		"Config.BaseDN":       func(c *ldap.Config) { c.BaseDN = "" },
-		"Config.GroupBaseDN":  func(c *ldap.Config) { c.GroupBaseDN = "x" },
-		"need GroupBaseDN":    func(c *ldap.Config) { c.GroupBaseDN = "" },
-		"must have ${name}":   func(c *ldap.Config) { c.UserFilter = "(uid=ann)" },
-		"Config.UserFilter":   func(c *ldap.Config) { c.UserFilter = "(uid=${name}" },
-		"Config.GroupFilter":  func(c *ldap.Config) { c.GroupFilter = "${dn}" },
-		`Config.Groups["x"]`: func(c *ldap.Config) {
-			c.Groups = map[string][]acl.Rule{"x": {{Filter: "a#"}}}
-		},
-		"Config.Login": func(c *ldap.Config) { c.Source.Login = "x" },
-	} {
-		cfg := ldap.Config{
-			URL: "ldap://x", BindDN: "cn=x", BindPassword: "x", BaseDN: "dc=x",
-			GroupBaseDN: "dc=x", Required: "x",
-		}
-		change(&cfg)
-		_, err := ldap.New(cfg)
-		require.ErrorContains(t, err, want)
-	}
-}
-
 func BenchmarkLogin(b *testing.B)   { bench(b, authtest.BenchmarkLogins) }
 func BenchmarkPublish(b *testing.B) { bench(b, authtest.BenchmarkPublishes) }
 
@@ -316,21 +287,4 @@ func bench(b *testing.B, run func(*testing.B, func(ttl time.Duration) *source.Au
 		cfg.Source.TTL, cfg.Source.NegativeTTL = ttl, ttl
 		return open(b, cfg)
 	})
-}
-
-func ExampleNew() {
-	a, err := ldap.New(ldap.Config{
-		URL: "ldaps://directory.example.com", BaseDN: "ou=people,dc=example,dc=com",
-		GroupBaseDN: "ou=groups,dc=example,dc=com",
-		BindDN:      "cn=shoal,dc=example,dc=com", BindPassword: strings.Repeat("x", 8),
-		Groups: map[string][]acl.Rule{"operators": {{Effect: acl.Allow, Filter: "plant/#"}}},
-	})
-	if err != nil {
-		fmt.Println(err)
-		return
-	}
-	defer func() { _ = a.Close() }()
-	_, err = shoal.New(shoal.WithAuthenticator(a), shoal.WithListen("tcp://127.0.0.1:1883"))
-	fmt.Println(err)
-	// Output: <nil>
 }

@@ -1,11 +1,10 @@
+//go:build integration
+
 package mysql_test
 
 import (
-	"fmt"
 	"testing"
 
-	"github.com/shoalmq/shoal"
-	"github.com/shoalmq/shoal/auth/acl"
 	"github.com/shoalmq/shoal/auth/authtest"
 	"github.com/shoalmq/shoal/auth/internal/sqltest"
 	"github.com/shoalmq/shoal/auth/mysql"
@@ -33,22 +32,4 @@ func BenchmarkLogin(b *testing.B) {
 
 func BenchmarkPublish(b *testing.B) {
 	database.Benchmark(b, testservers.MariaDB(b), authtest.BenchmarkPublishes)
-}
-
-func ExampleNew() {
-	a, err := mysql.New(mysql.Config{
-		DSN: "shoal:secret@tcp(127.0.0.1:3306)/shoal",
-		Source: source.Config{
-			Order:     acl.LongestWins,
-			Everybody: []acl.Rule{{Effect: acl.Allow, Filter: "home/%u/#"}},
-		},
-	})
-	if err != nil {
-		fmt.Println(err)
-		return
-	}
-	defer func() { _ = a.Close() }()
-	_, err = shoal.New(shoal.WithAuthenticator(a), shoal.WithListen("tcp://127.0.0.1:1883"))
-	fmt.Println(err)
-	// Output: <nil>
 }

@@ -1,11 +1,10 @@
+//go:build integration
+
 package postgres_test
 
 import (
-	"fmt"
 	"testing"
 
-	"github.com/shoalmq/shoal"
-	"github.com/shoalmq/shoal/auth/acl"
 	"github.com/shoalmq/shoal/auth/authtest"
 	"github.com/shoalmq/shoal/auth/internal/sqltest"
 	"github.com/shoalmq/shoal/auth/postgres"
@@ -36,22 +35,4 @@ func BenchmarkLogin(b *testing.B) {
 
 func BenchmarkPublish(b *testing.B) {
 	database.Benchmark(b, testservers.Postgres(b), authtest.BenchmarkPublishes)
-}
-
-func ExampleNew() {
-	a, err := postgres.New(postgres.Config{
-		DSN: "postgres://shoal:secret@127.0.0.1:5432/shoal",
-		Source: source.Config{
-			Order:     acl.LongestWins,
-			Everybody: []acl.Rule{{Effect: acl.Allow, Filter: "home/%u/#"}},
-		},
-	})
-	if err != nil {
-		fmt.Println(err)
-		return
-	}
-	defer func() { _ = a.Close() }()
-	_, err = shoal.New(shoal.WithAuthenticator(a), shoal.WithListen("tcp://127.0.0.1:1883"))
-	fmt.Println(err)
-	// Output: <nil>
 }

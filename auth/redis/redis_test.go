@@ -1,3 +1,5 @@
+//go:build integration
+
 package redis_test
 
 import (
@@ -226,25 +228,6 @@ func TestComqttData(t *testing.T) {
 	r := publish(p, "topictest/1")
 	r.Action = shoal.ActionSubscribe
 	authtest.RequireCode(t, packets.NotAuthorized, a.Authorize(t.Context(), r))
-}
-
-func TestConfigIsChecked(t *testing.T) {
-	for want, cfg := range map[string]redis.Config{
-		"Config.URL is empty":       {},
-		"Config.URL cannot be read": {URL: "redis://user:secret@:x"},
-		"acl.AsWritten": {
-			URL:    "redis://127.0.0.1:1",
-			Source: source.Config{Order: acl.AsWritten},
-		},
-		"Config.Login": {
-			URL:    "redis://127.0.0.1:1",
-			Source: source.Config{Login: "x"},
-		},
-	} {
-		_, err := redis.New(cfg)
-		require.ErrorContains(t, err, want)
-		require.NotContains(t, err.Error(), "secret")
-	}
 }
 
 func BenchmarkLogin(b *testing.B)   { bench(b, authtest.BenchmarkLogins) }

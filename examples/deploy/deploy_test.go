@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"maps"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -119,65 +118,6 @@ func TestKubernetes(t *testing.T) {
 	requireKubernetes(t, string(text))
 }
 
-func TestHelm(t *testing.T) {
-	t.Parallel()
-	kinds := requireKubernetes(t, render(t, object{
-		"token": object{"value": "t"}, "clusterSecret": object{"value": secret},
-	}))
-	require.Contains(t, kinds, "Secret test-cluster")
-	kinds = requireKubernetes(t, render(t, object{
-		"replicaCount": 5, "token": object{"existingSecret": "mine"},
-		"clusterSecret":  object{"existingSecret": "mine"},
-		"persistence":    object{"enabled": false},
-		"serviceMonitor": object{"enabled": true},
-		"config":         object{"log": object{"level": "debug"}},
-	}))
-	require.NotContains(t, kinds, "Secret test")
-	require.NotContains(t, kinds, "Secret test-cluster")
-	require.Equal(t, "/metrics", at(t, kinds["ServiceMonitor"], "spec", "endpoints", 0, "path"))
-	tls := render(t, object{
-		"token":  object{"value": "t"},
-		"tls":    object{"existingSecret": "certs"},
-		"config": object{"cluster": object{"gossip-key-file": "keys"}},
-	})
-	require.NotContains(t, tls, "CLUSTER_SECRET")
-	require.Contains(t, tls, "server-cert: /etc/shoal-tls/tls.crt")
-	require.Contains(t, tls, "secretName: certs")
-}
-
-// The command on docs/cluster.md sets all required values of the chart.
-func TestHelmCommandOfTheGuide(t *testing.T) {
-	page, err := os.ReadFile("../../docs/cluster.md")
-	require.NoError(t, err)
-	_, command, found := strings.Cut(string(page), "\nhelm install ")
-	require.True(t, found)
-	command, _, _ = strings.Cut(strings.ReplaceAll(command, "\\\n", " "), "\n")
-	args := strings.Fields(strings.NewReplacer("examples/deploy/", "",
-		"$(openssl rand -hex 20)", "0123abc", "$(openssl rand -hex 32)", secret).Replace(command))
-	requireKubernetes(t, helm(t, append([]string{"template"}, args...)...))
-	helm(t, append([]string{"lint", "--strict"}, args[1:]...)...)
-}
-
-// Kubernetes replaces the pods only if their template changes.
-func TestHelmUpgradeRestartsWhatIsChanged(t *testing.T) {
-	t.Parallel()
-	template := func(set string) any {
-		text := helm(t, "template", "test", "helm/shoal", "--set", "token.value=t",
-			"--set", "clusterSecret.value="+secret, "--set", set)
-		for _, d := range documents(t, text) {
-			if d["kind"] == "StatefulSet" {
-				return at(t, d, "spec", "template")
-			}
-		}
-		return nil
-	}
-	before := template("replicaCount=3")
-	require.NotEqual(t, before, template("config.limits.connections=5"))
-	require.NotEqual(t, before, template("token.value=other"))
-	require.NotEqual(t, before, template("clusterSecret.value="+secret+" "+secrets.New()))
-	require.Equal(t, before, template("replicaCount=5"), "adding nodes restarts none")
-}
-
 // environment returns the environment of a service in a Compose file, with the additions of further
 // files.
 func environment(t *testing.T, service string, files ...string) (env []string) {
@@ -233,28 +173,39 @@ func TestDockerfile(t *testing.T) {
 	require.Contains(t, string(module), "\ngo 1.26", "the version in the Dockerfile")
 }
 
-func TestSystemdUnits(t *testing.T) {
-	text, err := os.ReadFile("systemd/shoal.service")
-	require.NoError(t, err)
-	require.Contains(t, string(text), "ExecReload=/bin/kill -HUP $MAINPID")
-	require.Contains(t, string(text), "SHOAL_DATA_DIR=")
-	require.NotRegexp(t, `(?m)^(RestartPrevent|Success)ExitStatus=.*\b2\b`, string(text),
-		"Go exits with 2 after a panic, and after the SIGABRT of the watchdog")
-	verifier, err := exec.LookPath("systemd-analyze") //nolint:misspell // its name
-	if err != nil {
-		t.Skip("systemd is not there")
+type object = map[string]any
+
+// documents parses a YAML file with several documents.
+func documents(t *testing.T, text string) (all []object) {
+	t.Helper()
+	for d := yaml.NewDecoder(strings.NewReader(text)); ; {
+		var o object
+		if d.Decode(&o) != nil {
+			break
+		}
+		if o != nil {
+			all = append(all, o)
+		}
 	}
-	dir := t.TempDir() // with a program that is there
-	unit := filepath.Join(dir, "shoal.service")
-	require.NoError(t, os.WriteFile(unit, bytes.ReplaceAll(text, []byte("/usr/local/bin/shoal"),
-		[]byte("/bin/true")), 0o600))
-	socket, err := os.ReadFile("systemd/shoal.socket")
-	require.NoError(t, err)
-	require.NoError(t, os.WriteFile(filepath.Join(dir, "shoal.socket"), socket, 0o600))
-	for _, u := range []string{unit, filepath.Join(dir, "shoal.socket")} {
-		out, err := exec.CommandContext(t.Context(), verifier, "verify", "--recursive-errors=no",
-			"--man=no", u).CombinedOutput()
-		require.NoError(t, err, "%s", out)
-		require.NotContains(t, string(out), "Unknown", "%s", out)
+	require.NotEmpty(t, all)
+	return all
+}
+
+// at returns the value at a path of keys and list indices.
+func at(t *testing.T, v any, path ...any) any {
+	t.Helper()
+	for i, p := range path {
+		switch key := p.(type) {
+		case string:
+			o, ok := v.(object)
+			require.True(t, ok, "%v has no %v", path[:i], p)
+			v = o[key]
+		case int:
+			l, ok := v.([]any)
+			require.True(t, ok && key < len(l), "%v has no %v", path[:i], p)
+			v = l[key]
+		}
+		require.NotNil(t, v, "%v", path[:i+1])
 	}
+	return v
 }

@@ -1,3 +1,5 @@
+//go:build integration
+
 package deploy_test
 
 import (
@@ -13,8 +15,6 @@ import (
 	"github.com/shoalmq/shoal/internal/testkit/testcache"
 	"github.com/shoalmq/shoal/internal/testkit/testservers"
 )
-
-type object = map[string]any
 
 // render renders the chart with helm.
 func render(t *testing.T, values object) string {
@@ -37,39 +37,4 @@ func helm(t *testing.T, args ...string) string {
 	out, err := cmd.Output()
 	require.NoError(t, err, "%s%s", out, &stderr)
 	return string(out)
-}
-
-// documents parses a YAML file with several documents.
-func documents(t *testing.T, text string) (all []object) {
-	t.Helper()
-	for d := yaml.NewDecoder(strings.NewReader(text)); ; {
-		var o object
-		if d.Decode(&o) != nil {
-			break
-		}
-		if o != nil {
-			all = append(all, o)
-		}
-	}
-	require.NotEmpty(t, all)
-	return all
-}
-
-// at returns the value at a path of keys and list indices.
-func at(t *testing.T, v any, path ...any) any {
-	t.Helper()
-	for i, p := range path {
-		switch key := p.(type) {
-		case string:
-			o, ok := v.(object)
-			require.True(t, ok, "%v has no %v", path[:i], p)
-			v = o[key]
-		case int:
-			l, ok := v.([]any)
-			require.True(t, ok && key < len(l), "%v has no %v", path[:i], p)
-			v = l[key]
-		}
-		require.NotNil(t, v, "%v", path[:i+1])
-	}
-	return v
 }

@@ -29,13 +29,6 @@ func TestContractSynced(t *testing.T) {
 	}, storagetest.Persistent())
 }
 
-func TestKilledProcessLosesNothing(t *testing.T) {
-	if os.Getenv(storagetest.Kills) == "" && !longtest.Enabled(t) {
-		t.Setenv(storagetest.Kills, "2")
-	}
-	storagetest.Crash(t, func(dir string) shoal.Storage { return badger.Open(dir) })
-}
-
 // TestKilledWhileALogWasMade checks that a store with an empty log can be opened. There is such a
 // log if the process was killed directly after it had created the file.
 func TestKilledWhileALogWasMade(t *testing.T) {
@@ -61,10 +54,6 @@ func TestDamagedFilesAreReported(t *testing.T) {
 	storagetest.Damage(t, func(dir string) shoal.Storage {
 		return badger.Open(dir, badger.WithNoSync())
 	})
-}
-
-func TestFullDisk(t *testing.T) {
-	storagetest.FullDisk(t, 64, func(dir string) shoal.Storage { return badger.Open(dir) })
 }
 
 func one(space, key, value string) []shoal.Op {

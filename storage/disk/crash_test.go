@@ -1,11 +1,11 @@
+//go:build integration
+
 package disk_test
 
 import (
 	"os"
 	"path/filepath"
 	"testing"
-
-	"github.com/stretchr/testify/require"
 
 	"github.com/shoalmq/shoal"
 	"github.com/shoalmq/shoal/internal/testkit/longtest"
@@ -26,15 +26,4 @@ func TestFullDisk(t *testing.T) {
 	storagetest.FullDisk(t, 64, func(dir string) shoal.Storage {
 		return disk.Open(filepath.Join(dir, "mqtt.db"))
 	})
-}
-
-// values returns how often each value occurs in a Space.
-func values(t *testing.T, s *disk.Store, space string) map[string]int {
-	t.Helper()
-	counts := map[string]int{}
-	require.NoError(t, s.Scan(t.Context(), space, nil, func(_, value []byte) error {
-		counts[string(value)]++
-		return nil
-	}))
-	return counts
 }

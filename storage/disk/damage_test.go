@@ -240,3 +240,14 @@ func useAll(t *testing.T, path string) (first error) {
 	note(s.Close())
 	return first
 }
+
+// values returns how often each value occurs in a Space.
+func values(t *testing.T, s *disk.Store, space string) map[string]int {
+	t.Helper()
+	counts := map[string]int{}
+	require.NoError(t, s.Scan(t.Context(), space, nil, func(_, value []byte) error {
+		counts[string(value)]++
+		return nil
+	}))
+	return counts
+}

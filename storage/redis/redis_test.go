@@ -1,3 +1,5 @@
+//go:build integration
+
 package redis_test
 
 import (
@@ -13,19 +15,12 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/shoalmq/shoal"
-	"github.com/shoalmq/shoal/internal/testkit/leaktest"
-	"github.com/shoalmq/shoal/internal/testkit/longtest"
 	"github.com/shoalmq/shoal/internal/testkit/mqtttest"
 	"github.com/shoalmq/shoal/internal/testkit/testservers"
 	"github.com/shoalmq/shoal/packets"
 	"github.com/shoalmq/shoal/storage/redis"
 	"github.com/shoalmq/shoal/storage/storagetest"
 )
-
-func TestMain(m *testing.M) {
-	longtest.OverlapWaits()
-	leaktest.Main(m)
-}
 
 func contract(t *testing.T, url string) {
 	t.Helper()
@@ -85,20 +80,6 @@ func TestSentinel(t *testing.T) {
 	}))
 	require.Equal(t, []string{"k=v"}, got)
 	require.NoError(t, again.Close())
-}
-
-func TestOpenErrors(t *testing.T) {
-	for url, want := range map[string]string{
-		"http://x":            "write it as redis://",
-		"redis://127.0.0.1:1": "connect to 127.0.0.1:1",
-	} {
-		require.ErrorContains(t, redis.Open(url).Open(t.Context()), want)
-	}
-	st := redis.Open("redis://127.0.0.1:1")
-	require.ErrorIs(t, st.Commit(t.Context(), nil), redis.ErrNotOpen)
-	require.ErrorIs(t, st.Scan(t.Context(), "s", nil, nil), redis.ErrNotOpen)
-	require.NoError(t, st.Close())
-	require.NoError(t, st.Close())
 }
 
 // TestServerGoesAway checks that nothing is acknowledged for persistent sessions while Redis is

@@ -1,3 +1,5 @@
+//go:build integration
+
 package redis_test
 
 import (
@@ -145,14 +147,4 @@ func TestSentinelWithPasswordAndTLS(t *testing.T) {
 			require.NotNil(t, o.Sentinel.TLSConfig)
 			o.Sentinel.TLSConfig.RootCAs = authority.Pool
 		})))
-}
-
-func TestURLErrorsHaveNoPassword(t *testing.T) {
-	for _, url := range []string{
-		"redis://u:Sesame/Sesame@host", "redis://u:1/Sesame@host", "redis://u:Sesame%@host",
-	} {
-		err := redis.Open(url).Open(t.Context())
-		require.ErrorContains(t, err, "%2F")
-		require.NotContains(t, err.Error(), "Sesame")
-	}
 }

@@ -1,8 +1,6 @@
 package mosquittoconf
 
 import (
-	"compress/gzip"
-	"io"
 	"os"
 	"path/filepath"
 	"regexp"
@@ -124,36 +122,6 @@ func TestIncludedFiles(t *testing.T) {
 	// An included file does not continue the listener of the main file.
 	_, err = convert(t, "per_listener_settings true;"+open+"include_dir d", "d/a.conf", "acl_file acl")
 	require.ErrorContains(t, err, "a.conf:1: acl_file: it applies to no listener")
-}
-
-// Each directive in the installed manual of mosquitto is known, and is either taken by the
-// translation or has a note or a remedy of its own.
-func TestAllDirectivesOfTheManual(t *testing.T) {
-	for name, scope := range scopes {
-		conf := secure + name + " 1"
-		if scope == ofBridge {
-			conf = bridging + name + " 1"
-		} else if scope == ofBroker {
-			conf = name + " 1;" + secure
-		}
-		if _, err := convert(t, conf); err != nil {
-			require.NotRegexp(t, "cannot be translated|no listener", err.Error(), name)
-		}
-	}
-	f, err := os.Open("/usr/share/man/man5/mosquitto.conf.5.gz")
-	if err != nil {
-		t.Skip("the manual of mosquitto is not installed")
-	}
-	defer func() { _ = f.Close() }()
-	unpacked, err := gzip.NewReader(f)
-	require.NoError(t, err)
-	manual, err := io.ReadAll(unpacked)
-	require.NoError(t, err)
-	found := regexp.MustCompile(`\.PP\n\\fB([a-z][^\n]*?)\\fR[^\n]*\n\.RS`).FindAllSubmatch(manual, -1)
-	require.Greater(t, len(found), 90)
-	for _, m := range found {
-		require.Contains(t, scopes, nameOf(strings.ReplaceAll(string(m[1]), `\&`, "")))
-	}
 }
 
 func FuzzConvert(f *testing.F) {

@@ -30,6 +30,8 @@ func SmallDisk(t testing.TB, mebibytes int) *Disk {
 
 // MountDisk is SmallDisk in a directory of the caller's choice, with an error in place of the skip.
 func MountDisk(t testing.TB, dir string, mebibytes int) (*Disk, error) {
+	t.Helper()
+	requireTag(t)
 	mount := exec.CommandContext(t.Context(), "mount", "-t", "tmpfs", "-o",
 		fmt.Sprintf("size=%dm", mebibytes), "tmpfs", dir)
 	if out, err := mount.CombinedOutput(); err != nil {

@@ -9,7 +9,10 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"runtime/debug"
+	"slices"
 	"strconv"
+	"strings"
 	"syscall"
 	"testing"
 	"time"
@@ -25,6 +28,7 @@ const startTime = 3 * time.Minute
 // the program is not installed, and with -short.
 func program(t testing.TB, name string, others ...string) string {
 	t.Helper()
+	requireTag(t)
 	if testing.Short() {
 		t.Skipf("-short starts no %s", name)
 	}
@@ -38,6 +42,20 @@ func program(t testing.TB, name string, others ...string) string {
 	}
 	t.Skipf("%s is not installed", name)
 	return ""
+}
+
+// requireTag fails a test that was built without the tag integration. On a machine with only Go, such
+// a test would be skipped, and go test ./... would prove less than it seems to.
+func requireTag(t testing.TB) {
+	t.Helper()
+	if info, ok := debug.ReadBuildInfo(); ok {
+		for _, setting := range info.Settings {
+			if setting.Key == "-tags" && slices.Contains(strings.Split(setting.Value, ","), "integration") {
+				return
+			}
+		}
+	}
+	t.Fatal("this test needs more than Go: move it to a file that begins with //go:build integration")
 }
 
 // Tool returns the path of a program that is on PATH, or in ToolsDir. It skips the test if the

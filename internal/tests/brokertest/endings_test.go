@@ -28,7 +28,7 @@ import (
 func TestBehaviourOnAllTransports(t *testing.T) {
 	groups := longtest.Or(t, []string{"takeover"},
 		[]string{"takeover", "will", "connect", "session", "malformed", "refused", "packet size"})
-	onAllTransports(t, func(t *testing.T, transport string) {
+	onEachTransport(t, func(t *testing.T, transport string) {
 		for _, c := range behaviourtest.Cases() {
 			if group, _, _ := strings.Cut(c.Name, "/"); !c.Timed && slices.Contains(groups, group) {
 				t.Run(c.Name, func(t *testing.T) { c.Run(t, reach(t, transport, c.BrokerOptions()...)) })
@@ -83,7 +83,7 @@ func (v *visit) leave(t *testing.T, first func()) (size int) {
 // [MQTT-3.14.4-3]
 func TestDisconnectTogetherWithTheEndOfTheStream(t *testing.T) {
 	rounds := longtest.Or(t, 10, 300)
-	onAllTransports(t, func(t *testing.T, transport string) {
+	onEachTransport(t, func(t *testing.T, transport string) {
 		ended := make(chan error, 1)
 		r := reach(t, transport, shoal.WithAnonymous(),
 			shoal.WithHook(onDisconnected(func(e shoal.DisconnectedEvent) { ended <- e.Err })))
@@ -124,7 +124,7 @@ func busyReader(t *testing.T, transport string) (_ *reached, v *visit, watch *mq
 }
 
 func TestTakeoverReadsALargeMessageThatWaits(t *testing.T) {
-	onAllTransports(t, func(t *testing.T, transport string) {
+	onEachTransport(t, func(t *testing.T, transport string) {
 		r, old, watch, proceed := busyReader(t, transport)
 		large := strings.Repeat("x", 40_000)
 		r.awaitUnread(t, old.leave(t, func() { old.Publish(0, "said", large) }))
@@ -141,7 +141,7 @@ func TestTakeoverReadsALargeMessageThatWaits(t *testing.T) {
 // A client that leaves without reading makes the broker's next write fail. What it has sent counts
 // nevertheless.
 func TestFailedWriteDoesNotHideADisconnect(t *testing.T) {
-	onAllTransports(t, func(t *testing.T, transport string) {
+	onEachTransport(t, func(t *testing.T, transport string) {
 		r, v, watch, proceed := busyReader(t, transport)
 		r.awaitUnread(t, v.leave(t, func() { v.Publish(0, "said", "last") }))
 		require.NoError(t, v.link.Close())

@@ -42,6 +42,14 @@ func onAllTransports(t *testing.T, test func(t *testing.T, transport string)) {
 	all.Wait()
 }
 
+// onEachTransport runs a test for one transport after another, and beside no other test. It is for
+// tests that must act within a limit of the broker that is a second or less, in real time.
+func onEachTransport(t *testing.T, test func(t *testing.T, transport string)) {
+	for _, transport := range transports {
+		t.Run(transport, func(t *testing.T) { test(t, transport) })
+	}
+}
+
 // reached is a broker with one listener.
 type reached struct {
 	one

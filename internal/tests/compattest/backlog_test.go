@@ -7,7 +7,6 @@ import (
 	"slices"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/stretchr/testify/require"
 
@@ -38,12 +37,17 @@ func releasesWithBacklogs() []string { return compattest.Releases()[2:] }
 func releasesWithTables() []string { return compattest.Releases()[3:] }
 
 // TestStoredBacklogs opens the backlogs that each release has stored, and finds all their messages.
-func TestStoredBacklogs(t *testing.T) {
+func TestStoredBacklogs(t *testing.T) { openBacklogs(t, withoutRedis) }
+
+func openBacklogs(t *testing.T, wanted func(dataSet) bool) {
 	t.Parallel()
 	sets := longtest.Cases(t, backlogSets, "backlog-bolt", "backlog-bolt-crashed", "backlog-badger",
 		"backlog-redis", "backlog-cluster-redis", "backlog-cluster-snapshot")
 	for _, commit := range releasesWithBacklogs() {
 		for name, set := range sets {
+			if !wanted(set) {
+				continue
+			}
 			t.Run(commit+"/"+name, func(t *testing.T) {
 				t.Parallel()
 				dir := t.TempDir()
@@ -54,17 +58,26 @@ func TestStoredBacklogs(t *testing.T) {
 	}
 }
 
-// TestStoredBackup restores the backup of each release into each kind of store.
-func TestStoredBackup(t *testing.T) {
-	t.Parallel()
-	targets := longtest.Cases(t, map[string]dataSet{
+// restoreTargets returns the kinds of stores into which a test restores a backup.
+func restoreTargets(t *testing.T) map[string]dataSet {
+	return longtest.Cases(t, map[string]dataSet{
 		"bolt": {store: "bolt"}, "badger": {store: "badger"}, "redis": {store: "redis"},
 		"cluster": {nodes: 3}, "cluster-redis": {store: "redis", nodes: 3},
-	}, "bolt", "cluster")
+	}, "bolt", "redis", "cluster")
+}
+
+// TestStoredBackup restores the backup of each release into each kind of store.
+func TestStoredBackup(t *testing.T) { restoreBacklogs(t, withoutRedis) }
+
+func restoreBacklogs(t *testing.T, wanted func(dataSet) bool) {
+	t.Parallel()
 	for _, commit := range releasesWithBacklogs() {
 		data, err := compattest.ReadCompressed(filepath.Join("testdata", commit, "backup.zst"))
 		require.NoError(t, err)
-		for name, set := range targets {
+		for name, set := range restoreTargets(t) {
+			if !wanted(set) {
+				continue
+			}
 			t.Run(commit+"/"+name, func(t *testing.T) {
 				t.Parallel()
 				b := set.start(t, t.TempDir()).brokers
@@ -74,42 +87,6 @@ func TestStoredBackup(t *testing.T) {
 			})
 		}
 	}
-}
-
-// TestRecordBacklogs writes the data sets. record.sh runs it in the source tree of a release.
-func TestRecordBacklogs(t *testing.T) {
-	if *record == "" {
-		t.Skip("record.sh runs it")
-	}
-	for name, set := range backlogSets {
-		t.Run(name, func(t *testing.T) {
-			set.options = []shoal.Option{shoal.WithBacklogWindow(2)}
-			dir := t.TempDir()
-			r := set.start(t, dir)
-			fill(t, r.brokers)
-			fillTables(t, r.brokers)
-			fillBacklogs(t, r.brokers)
-			require.Eventually(t, func() bool {
-				return r.brokers.at(1).Metrics().BacklogBytes > 0
-			}, time.Minute, 10*time.Millisecond, "no backlog is on the disk")
-			if set.snapshot {
-				forceSnapshots(t, r.brokers, dir)
-			}
-			set.end(t, r, dir)
-			archive(t, dir, filepath.Join(*record, name+".tar.zst"))
-		})
-	}
-	t.Run("backup", func(t *testing.T) {
-		b := dataSet{nodes: 3}.start(t, t.TempDir()).brokers
-		fill(t, b)
-		fillTables(t, b)
-		fillBacklogs(t, b)
-		var data bytes.Buffer
-		_, err := b[0].Backup(t.Context(), &data, shoal.BackupOptions{})
-		require.NoError(t, err)
-		file := filepath.Join(*record, "backup.zst")
-		require.NoError(t, compattest.WriteCompressed(file, data.Bytes()))
-	})
 }
 
 func findEverything(t *testing.T, b brokers, commit string) {

@@ -7,7 +7,7 @@
 //	settings.txt    the flags, configuration keys, HTTP routes and commands of the programs
 //	exceptions.txt  the accepted incompatible changes, each below a comment with its reason
 //	*.tar.zst       data sets that the release has stored; record.sh writes them
-//	backup.zst      a backup that the release has taken
+//	*backup.zst     backups that the release has taken
 //
 // docs/contributing.md says how to run the checks and how to add a release.
 package compattest

@@ -9,8 +9,9 @@ tree=$(mktemp -d)
 trap 'rm -rf "$tree"' EXIT
 
 git -C "$here/../../.." archive "$commit" | tar -x -C "$tree"
+rm -f "$tree"/internal/tests/compattest/*_test.go
 cp "$here"/*_test.go "$tree/internal/tests/compattest/"
 mkdir -p "$here/testdata/$commit"
 cd "$tree"
-SHOAL_REQUIRE_SERVERS=1 go test -trimpath -vet=off ./internal/tests/compattest -count=1 -run "^TestRecord/${2:-}" -v \
+SHOAL_REQUIRE_SERVERS=1 go test -tags integration -trimpath -vet=off ./internal/tests/compattest -count=1 -run "^TestRecord/${2:-}" -v \
 	-record "$here/testdata/$commit"

@@ -11,9 +11,7 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
-	"slices"
 	"testing"
-	"time"
 
 	"github.com/stretchr/testify/require"
 
@@ -44,6 +42,8 @@ type dataSet struct {
 	memory   bool   // the replicated log was only in memory
 	first    bool   // only the first release could write it
 	options  []shoal.Option
+	// access returns the options of a node that decide who may connect. Nil accepts everybody.
+	access func(node int) []shoal.Option
 }
 
 var dataSets = []dataSet{
@@ -63,7 +63,12 @@ var dataSets = []dataSet{
 // TestStoredData opens what each release has stored, and finds everything in it. The latest
 // release must have all data sets. An earlier one has those that it could write, of which the quick
 // tests open some.
-func TestStoredData(t *testing.T) {
+func TestStoredData(t *testing.T) { openDataSets(t, withoutRedis) }
+
+// withoutRedis selects the data sets that need no server. redis_test.go opens the others.
+func withoutRedis(s dataSet) bool { return s.store != "redis" }
+
+func openDataSets(t *testing.T, wanted func(dataSet) bool) {
 	t.Parallel()
 	releases := compattest.Releases()
 	for i, commit := range releases {
@@ -72,6 +77,9 @@ func TestStoredData(t *testing.T) {
 			sets = longtest.Some(t, 4, dataSets)
 		}
 		for _, set := range sets {
+			if !wanted(set) {
+				continue
+			}
 			file := filepath.Join("testdata", commit, set.name+".tar.zst")
 			if _, err := os.Stat(file); errors.Is(err, fs.ErrNotExist) &&
 				(i < len(releases)-1 || set.first) {
@@ -96,28 +104,6 @@ func TestStoredData(t *testing.T) {
 	}
 }
 
-// TestRecord writes the data sets. record.sh runs it in the source tree of a release.
-func TestRecord(t *testing.T) {
-	if *record == "" {
-		t.Skip("record.sh runs it")
-	}
-	for _, set := range dataSets {
-		t.Run(set.name, func(t *testing.T) {
-			if (set.first && !isFirstRelease()) || (set.store == "badger" && isFirstRelease()) {
-				t.Skip("this release cannot write it")
-			}
-			dir := t.TempDir()
-			r := set.start(t, dir)
-			fill(t, r.brokers)
-			if set.snapshot {
-				forceSnapshots(t, r.brokers, dir)
-			}
-			set.end(t, r, dir)
-			archive(t, dir, filepath.Join(*record, set.name+".tar.zst"))
-		})
-	}
-}
-
 // running is what start has started.
 type running struct {
 	brokers brokers
@@ -133,7 +119,11 @@ func (s dataSet) start(t *testing.T, dir string) (r running) {
 		r.redis = testservers.Redis(t, "--dir", dir, "--appendonly", "no")
 	}
 	options := func(node int) []shoal.Option {
-		opts := append([]shoal.Option{shoal.WithAnonymous()}, s.options...)
+		opts := []shoal.Option{shoal.WithAnonymous()}
+		if s.access != nil {
+			opts = s.access(node)
+		}
+		opts = append(opts, s.options...)
 		switch s.store {
 		case "bolt":
 			file := "mqtt.db"
@@ -171,44 +161,8 @@ func (s dataSet) start(t *testing.T, dir string) (r running) {
 	return r
 }
 
-// end leaves the files of the data set in dir. A single broker that is to have crashed keeps
-// running: it is idle, so a copy of its file is what a crash would leave.
-func (s dataSet) end(t *testing.T, r running, dir string) {
-	t.Helper()
-	for i := range s.nodes {
-		if s.crashed {
-			r.cluster.Kill(i)
-		} else {
-			r.cluster.Stop(i)
-		}
-	}
-	if s.nodes == 0 && !s.crashed {
-		require.NoError(t, r.brokers[0].Shutdown(t.Context()))
-	}
-	if r.redis != nil {
-		answer, err := r.redis.Redis("SAVE")
-		require.NoError(t, err)
-		require.Equal(t, "+OK", answer)
-	}
-	if s.nodes > 0 && s.crashed {
-		require.Equal(t, s.snapshot, snapshots(t, dir) > 0)
-	}
-}
-
 // snapshotBytes is more than fill adds to the log, but not more than the backlogs do.
 const snapshotBytes = 256 << 10
-
-// snapshots returns how many nodes have a complete snapshot that is not among the old ones.
-func snapshots(t *testing.T, dir string, old ...string) int {
-	t.Helper()
-	files := slices.DeleteFunc(snapshotNames(t, dir), func(name string) bool {
-		return slices.Contains(old, name)
-	})
-	for i := range files {
-		files[i] = filepath.Dir(filepath.Dir(files[i]))
-	}
-	return len(slices.Compact(files))
-}
 
 // snapshotNames returns a file of each complete snapshot of all nodes.
 func snapshotNames(t *testing.T, dir string) []string {
@@ -216,27 +170,6 @@ func snapshotNames(t *testing.T, dir string) []string {
 	files, err := filepath.Glob(filepath.Join(dir, "*", "snapshots", "*[0-9]", "meta.json"))
 	require.NoError(t, err)
 	return files
-}
-
-// forceSnapshots lets the log grow until each node has taken another snapshot.
-func forceSnapshots(t *testing.T, b brokers, dir string) {
-	t.Helper()
-	old := snapshotNames(t, dir) // these lack a part of the content
-	for _, payload := range [][]byte{make([]byte, snapshotBytes), nil} {
-		require.NoError(t, b[0].Publish(t.Context(),
-			shoal.Message{TopicName: "filler", QoS: 1, Retain: true, Payload: payload}))
-	}
-	require.Eventually(t, func() bool { return snapshots(t, dir, old...) == len(b) },
-		time.Minute, 10*time.Millisecond)
-}
-
-func archive(t *testing.T, dir, file string) {
-	t.Helper()
-	var data bytes.Buffer
-	w := tar.NewWriter(&data)
-	require.NoError(t, w.AddFS(os.DirFS(dir)))
-	require.NoError(t, w.Close())
-	require.NoError(t, compattest.WriteCompressed(file, data.Bytes()))
 }
 
 func extract(t *testing.T, file, dir string) {

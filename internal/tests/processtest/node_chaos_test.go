@@ -1,3 +1,5 @@
+//go:build integration
+
 package processtest
 
 import (
@@ -145,7 +147,7 @@ func TestChaos(t *testing.T) {
 			chaosOfProcesses(t, store, seed, lasts)
 		})
 		if !ok {
-			t.Logf("again: CHAOS_STORE=%s CHAOS_SEED=%d go test ./internal/tests/processtest -run '^TestChaos$' -count=3 -failfast", store, seed)
+			t.Logf("again: CHAOS_STORE=%s CHAOS_SEED=%d go test -tags integration ./internal/tests/processtest -run '^TestChaos$' -count=3 -failfast", store, seed)
 		}
 	}
 	stores := slices.DeleteFunc(

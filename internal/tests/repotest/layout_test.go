@@ -73,3 +73,17 @@ func TestNoTestRunsGoBehindTheCache(t *testing.T) {
 		return err
 	}))
 }
+
+// Other tests add to the heap, the allocations and the goroutines of a process. So a test reads them
+// only through package alone, which gives it a process of its own.
+func TestOnlyTestsThatAreAloneMeasureTheirProcess(t *testing.T) {
+	measures := regexp.MustCompile(`runtime\.(ReadMemStats|NumGoroutine)\(|testing\.AllocsPerRun\(|"runtime/[m]etrics"`)
+	require.NoError(t, filepath.WalkDir(".", func(path string, _ fs.DirEntry, err error) error {
+		if err != nil || !strings.HasSuffix(path, "_test.go") {
+			return err
+		}
+		source, err := os.ReadFile(path)
+		require.Empty(t, measures.FindString(string(source)), "%s: use package alone", path)
+		return err
+	}))
+}

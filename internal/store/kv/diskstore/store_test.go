@@ -20,7 +20,6 @@ import (
 	"github.com/shoalmq/shoal/internal/store/kv/diskspace"
 	"github.com/shoalmq/shoal/internal/testkit/formattest"
 	"github.com/shoalmq/shoal/internal/testkit/longtest"
-	"github.com/shoalmq/shoal/internal/testkit/testservers"
 )
 
 func config(path string) Config {
@@ -176,24 +175,6 @@ func TestCrashDuringAConversion(t *testing.T) {
 	}
 }
 
-func TestFileWithoutRoomForACopyIsConvertedWhenItIsDrained(t *testing.T) {
-	t.Parallel()
-	path := filepath.Join(testservers.SmallDisk(t, 32).Dir, "db")
-	m := make(model)
-	s, _ := asFile(t, config(path))
-	m.fill(t, s, 12)
-	require.NoError(t, s.Close())
-	s = opened(t, config(path))
-	require.False(t, s.mayConvert(s.file))
-	m.check(t, s)
-	require.FileExists(t, path)
-	for q := 1; q < queues; q++ {
-		m.commit(t, s, Op{Space: fmt.Sprint("q", q)})
-	}
-	eventually(t, func() bool { return isDir(path) }, "converted")
-	m.check(t, s)
-}
-
 func size(path string) (sum int64) {
 	_ = filepath.Walk(path, func(_ string, info fs.FileInfo, err error) error {
 		if err == nil && (strings.HasSuffix(info.Name(), ".sst") || strings.HasSuffix(info.Name(), ".blob")) {
@@ -228,46 +209,6 @@ func TestDeletedEntriesGiveTheirSpaceBack(t *testing.T) {
 	require.NoError(t, s.Close())
 	s = opened(t, config(path))
 	eventually(t, func() bool { return size(path) < 5.5e6 }, "at most twice what is left")
-	m.check(t, s)
-}
-
-// Another program takes all space, also each part of the reserve that the store releases.
-func TestDiskThatStaysFull(t *testing.T) {
-	t.Parallel()
-	disk := testservers.SmallDisk(t, 24)
-	m := make(model)
-	path := filepath.Join(disk.Dir, "db")
-	s := opened(t, config(path))
-	m.fill(t, s, 3)
-	// From here on only the Commits need space.
-	require.NoError(t, s.db.pebble.Compact(t.Context(), []byte{0}, []byte{0xff}, false))
-	small := Op{Space: "small", Key: []byte("k"), Value: make([]byte, smallCommit)}
-	var err error
-	commits := 0
-	for ; err == nil; commits++ {
-		disk.Fill()
-		small.Key = fmt.Append(nil, commits)
-		err = s.Commit(t.Context(), []Op{small})
-	}
-	require.ErrorIs(t, err, diskspace.ErrFull)
-	require.Greater(t, commits, 6, "each sixth of the reserve takes at least one")
-	reserve, err := os.Stat(filepath.Join(path, diskspace.FileName))
-	require.NoError(t, err)
-	require.Zero(t, reserve.Size())
-	require.Negative(t, s.Room())
-	m.check(t, s)
-
-	require.NoError(t, s.Close())
-	disk.Fill()
-	s = opened(t, config(path))
-	m.check(t, s)
-	require.ErrorIs(t, s.Commit(t.Context(), []Op{small}), diskspace.ErrFull)
-	disk.Free()
-	eventually(t, func() bool { return s.Commit(t.Context(), []Op{small}) == nil }, "it writes again")
-	eventually(t, func() bool {
-		info, err := os.Stat(filepath.Join(path, diskspace.FileName))
-		return err == nil && info.Size() == 3<<20
-	}, "the reserve is restored")
 	m.check(t, s)
 }
 

@@ -1,0 +1,101 @@
+//go:build integration
+
+package deploy_test
+
+import (
+	"bytes"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/shoalmq/shoal/internal/base/secrets"
+)
+
+func TestHelm(t *testing.T) {
+	t.Parallel()
+	kinds := requireKubernetes(t, render(t, object{
+		"token": object{"value": "t"}, "clusterSecret": object{"value": secret},
+	}))
+	require.Contains(t, kinds, "Secret test-cluster")
+	kinds = requireKubernetes(t, render(t, object{
+		"replicaCount": 5, "token": object{"existingSecret": "mine"},
+		"clusterSecret":  object{"existingSecret": "mine"},
+		"persistence":    object{"enabled": false},
+		"serviceMonitor": object{"enabled": true},
+		"config":         object{"log": object{"level": "debug"}},
+	}))
+	require.NotContains(t, kinds, "Secret test")
+	require.NotContains(t, kinds, "Secret test-cluster")
+	require.Equal(t, "/metrics", at(t, kinds["ServiceMonitor"], "spec", "endpoints", 0, "path"))
+	tls := render(t, object{
+		"token":  object{"value": "t"},
+		"tls":    object{"existingSecret": "certs"},
+		"config": object{"cluster": object{"gossip-key-file": "keys"}},
+	})
+	require.NotContains(t, tls, "CLUSTER_SECRET")
+	require.Contains(t, tls, "server-cert: /etc/shoal-tls/tls.crt")
+	require.Contains(t, tls, "secretName: certs")
+}
+
+// The command on docs/cluster.md sets all required values of the chart.
+func TestHelmCommandOfTheGuide(t *testing.T) {
+	page, err := os.ReadFile("../../docs/cluster.md")
+	require.NoError(t, err)
+	_, command, found := strings.Cut(string(page), "\nhelm install ")
+	require.True(t, found)
+	command, _, _ = strings.Cut(strings.ReplaceAll(command, "\\\n", " "), "\n")
+	args := strings.Fields(strings.NewReplacer("examples/deploy/", "",
+		"$(openssl rand -hex 20)", "0123abc", "$(openssl rand -hex 32)", secret).Replace(command))
+	requireKubernetes(t, helm(t, append([]string{"template"}, args...)...))
+	helm(t, append([]string{"lint", "--strict"}, args[1:]...)...)
+}
+
+// Kubernetes replaces the pods only if their template changes.
+func TestHelmUpgradeRestartsWhatIsChanged(t *testing.T) {
+	t.Parallel()
+	template := func(set string) any {
+		text := helm(t, "template", "test", "helm/shoal", "--set", "token.value=t",
+			"--set", "clusterSecret.value="+secret, "--set", set)
+		for _, d := range documents(t, text) {
+			if d["kind"] == "StatefulSet" {
+				return at(t, d, "spec", "template")
+			}
+		}
+		return nil
+	}
+	before := template("replicaCount=3")
+	require.NotEqual(t, before, template("config.limits.connections=5"))
+	require.NotEqual(t, before, template("token.value=other"))
+	require.NotEqual(t, before, template("clusterSecret.value="+secret+" "+secrets.New()))
+	require.Equal(t, before, template("replicaCount=5"), "adding nodes restarts none")
+}
+
+func TestSystemdUnits(t *testing.T) {
+	text, err := os.ReadFile("systemd/shoal.service")
+	require.NoError(t, err)
+	require.Contains(t, string(text), "ExecReload=/bin/kill -HUP $MAINPID")
+	require.Contains(t, string(text), "SHOAL_DATA_DIR=")
+	require.NotRegexp(t, `(?m)^(RestartPrevent|Success)ExitStatus=.*\b2\b`, string(text),
+		"Go exits with 2 after a panic, and after the SIGABRT of the watchdog")
+	verifier, err := exec.LookPath("systemd-analyze") //nolint:misspell // its name
+	if err != nil {
+		t.Skip("systemd is not there")
+	}
+	dir := t.TempDir() // with a program that is there
+	unit := filepath.Join(dir, "shoal.service")
+	require.NoError(t, os.WriteFile(unit, bytes.ReplaceAll(text, []byte("/usr/local/bin/shoal"),
+		[]byte("/bin/true")), 0o600))
+	socket, err := os.ReadFile("systemd/shoal.socket")
+	require.NoError(t, err)
+	require.NoError(t, os.WriteFile(filepath.Join(dir, "shoal.socket"), socket, 0o600))
+	for _, u := range []string{unit, filepath.Join(dir, "shoal.socket")} {
+		out, err := exec.CommandContext(t.Context(), verifier, "verify", "--recursive-errors=no",
+			"--man=no", u).CombinedOutput()
+		require.NoError(t, err, "%s", out)
+		require.NotContains(t, string(out), "Unknown", "%s", out)
+	}
+}
