@@ -44,8 +44,8 @@ func program(t testing.TB, name string, others ...string) string {
 	return ""
 }
 
-// requireTag fails a test that was built without the tag integration. On a machine with only Go, such
-// a test would be skipped, and go test ./... would prove less than it seems to.
+// requireTag fails a test that was built without the tag integration. On a machine with only Go,
+// such a test would be skipped, and go test ./... would prove less than it seems to.
 func requireTag(t testing.TB) {
 	t.Helper()
 	if info, ok := debug.ReadBuildInfo(); ok {
