@@ -12,6 +12,7 @@ import (
 	"github.com/shoalmq/shoal/internal/base/metrics"
 	"github.com/shoalmq/shoal/internal/base/redact"
 	"github.com/shoalmq/shoal/internal/broker/admission"
+	"github.com/shoalmq/shoal/internal/broker/deadletters"
 	"github.com/shoalmq/shoal/internal/broker/engine"
 	"github.com/shoalmq/shoal/internal/broker/tenancy"
 	"github.com/shoalmq/shoal/internal/operate/inspect"
@@ -45,6 +46,8 @@ func (c *config) toEngine() engine.Config {
 		Flapping:         (*admission.Flapping)(c.flapping),
 		Totals:           engine.TotalLimits(c.totals),
 		TenantOf:         c.tenantOf,
+		Unwrap:           unwrap,
+		DeadLetterBytes:  cmp.Or(c.deadLetters.Bytes, deadletters.DefaultBytes),
 		MemoryLimit:      c.memoryLimit,
 		FileReserve:      admission.FileReserve(c.fileReserve),
 		WriteDelay:       c.writeDelay,
@@ -291,6 +294,10 @@ type inventorySource struct {
 func (s inventorySource) InvalidateHere() { s.engine.InvalidateAuthorization() }
 
 func (s inventorySource) Tenancy() *tenancy.Ledger { return s.engine.Tenants() }
+
+func (s inventorySource) LimitStatus() metrics.LimitStatus { return s.engine.LimitStatus() }
+
+func (s inventorySource) SetRefusing(names []string) { s.engine.SetRefusing(names) }
 
 func (s inventorySource) Kill() { s.engine.Kill() }
 

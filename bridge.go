@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"log/slog"
 	"slices"
+	"strings"
 	"sync/atomic"
 	"time"
 
@@ -150,7 +151,7 @@ type BridgeHost struct {
 }
 
 // bridgePrefix is the prefix of the ClientIDs of bridges, and of their topics.
-const bridgePrefix = engine.ReservedPrefix + "bridge/"
+const bridgePrefix = engine.BridgePrefix
 
 // Name returns the name of the bridge.
 func (h *BridgeHost) Name() string { return h.name }
@@ -222,7 +223,20 @@ func (h *BridgeHost) Forward(ctx context.Context, to, key string, m Message, the
 }
 
 // inboxOf returns the topic on which a bridge gets the messages of Forward.
-func inboxOf(bridge string) string { return bridgePrefix + bridge + "/$inbox" }
+func inboxOf(bridge string) string { return bridgePrefix + bridge + inboxSuffix }
+
+const inboxSuffix = "/$inbox"
+
+// unwrap implements engine.Config.Unwrap.
+func unwrap(topic string, payload []byte) (innerTopic, publisher string) {
+	switch {
+	case strings.HasPrefix(topic, engine.DeadLettersPrefix):
+		return deadletters.Peek(payload)
+	case strings.HasSuffix(topic, inboxSuffix):
+		return inproc.Peek(payload)
+	}
+	return "", ""
+}
 
 func (h *BridgeHost) publish(ctx context.Context, m engine.Message, then func(error)) error {
 	err := h.b.engine.PublishAsync(ctx, h.id, m, func(code packets.ReasonCode) {
@@ -289,6 +303,7 @@ type BridgeSubscription struct {
 	SkipRetained bool
 	// QueuedBytes lets the queue of the session grow to this size, or to Limits.QueuedBytes if
 	// that is larger, whatever the number of its messages. Default: the limits of a client.
+	// A full queue drops messages, unless WithRefuseWhenFull names the bridge.
 	QueuedBytes int
 }
 

@@ -97,6 +97,17 @@ func (bs *bridges) init(b *Broker) {
 	for _, br := range b.cfg.bridges {
 		bs.hosts = append(bs.hosts, bs.newHost(br))
 	}
+	bs.announce()
+	b.engine.SetRefusing(b.cfg.refusing)
+}
+
+// announce tells the engine which bridges there are. The caller holds bs.mu, except in New.
+func (bs *bridges) announce() {
+	names := make([]string, len(bs.hosts))
+	for i, h := range bs.hosts {
+		names[i] = h.name
+	}
+	bs.b.engine.SetBridges(names)
 }
 
 func (bs *bridges) newHost(br Bridge) *BridgeHost {
@@ -205,6 +216,7 @@ func (bs *bridges) add(br Bridge) error {
 		return fmt.Errorf("shoal: AddBridge: there is a bridge %q already; remove it first", h.name)
 	}
 	bs.hosts = append(slices.Clip(bs.hosts), h)
+	bs.announce()
 	bs.start(h)
 	return nil
 }
@@ -232,6 +244,7 @@ func (bs *bridges) remove(ctx context.Context, name string) error {
 	bs.mu.Lock()
 	defer bs.mu.Unlock()
 	bs.hosts = slices.DeleteFunc(slices.Clone(bs.hosts), func(o *BridgeHost) bool { return o == h })
+	bs.announce()
 	return nil
 }
 

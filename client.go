@@ -62,8 +62,8 @@ type SubscribeOptions struct {
 	// Name gives the subscription a persistent session like that of a client. After a restart,
 	// or on another node of the cluster, it continues with the messages that have arrived in
 	// the meantime. Messages of QoS 0 arrive only while the subscription is open.
-	// Limits.QueuedMessages, QueuedBytes and WhenFull apply to its queue. A Name consists of
-	// letters, digits and the characters - _ .
+	// Limits.QueuedMessages, QueuedBytes and WhenFull apply to its queue; see also
+	// WithRefuseWhenFull. A Name consists of letters, digits and the characters - _ .
 	//
 	// In a cluster only one subscription with the same Name is active at a time; Subscribe waits
 	// until this one is. When another one takes over, Next returns ErrTakenOver. When this node

@@ -178,6 +178,20 @@ func (l *Limits) validate() error {
 	return errors.Join(errs...)
 }
 
+// WithRefuseWhenFull names bridges, and subscriptions with a Name, that refuse messages while their
+// queue is full. The others drop acknowledged messages then. The message rules are the bridge
+// "shoal.rules". It may be used several times. Give all nodes the same names.
+//
+// A message of QoS 1 or 2 for a full queue is refused with Quota exceeded (0x97), and no subscriber
+// gets it. An MQTT 3 publisher is disconnected without an acknowledgement. That ends when a tenth
+// of the queue is free. The queue also takes wills, and the messages that were on their way, up to
+// its limit of bytes once more, or 64 MiB if that is more.
+//
+// A subscription also refuses while it is closed. The session of a removed bridge never refuses.
+func WithRefuseWhenFull(names ...string) Option {
+	return func(c *config) { c.refusing = append(c.refusing, names...) }
+}
+
 // ClientLimits are limits for a single client, which an [Authenticator] returns in
 // [Principal].Limits. A zero field means the limit of the broker.
 //
@@ -226,7 +240,8 @@ func ContainerMemoryLimit() (bytes int64, file string) {
 
 // TotalLimits limit what all clients of a broker use together, or all clients of a tenant. A
 // zero field means no limit. In a cluster each node counts its own sessions; retained messages
-// are on all nodes.
+// are on all nodes. The sessions of bridges, of dead letters and of subscriptions with a Name do
+// not count.
 //
 // The limits apply to new data only. Data that is restored at the start, or comes from another
 // node of the cluster, is counted but never refused. Concurrent requests may exceed a limit
@@ -240,9 +255,9 @@ type TotalLimits struct {
 	// refused with Quota exceeded (0x97).
 	Subscriptions int
 	// QueuedBytes limits the size of all messages in the queues of clients, including those in
-	// flight. Above it, the broker drops messages, with the reason broker_full, for
-	// disconnected clients, and for clients that have more than Limits.InFlight messages in
-	// their queue.
+	// flight. At the limit, the longest queues lose messages, with the reason broker_full: they
+	// get no new ones, and give up unsent ones to make room for shorter queues. A connected
+	// client gets new messages as long as its queue has fewer than Limits.InFlight.
 	QueuedBytes int64
 	// RetainedMessages and RetainedBytes limit the number and the size of retained messages.
 	// Further ones are refused with Quota exceeded (0x97). The broker drops them, with the
@@ -301,6 +316,11 @@ func (c *config) validateTotals() error {
 		errs = append(errs, c.tenants.validate("WithTenantLimits"))
 		if c.tenantOf == nil {
 			errs = append(errs, errors.New("shoal: WithTenantLimits: tenantOf is nil; it must name the tenant of a principal"))
+		}
+	}
+	for _, name := range c.refusing {
+		if err := validateName(name); err != nil {
+			errs = append(errs, fmt.Errorf("shoal: WithRefuseWhenFull: the name %q: %w", name, err))
 		}
 	}
 	if c.backlogLimit < 0 {

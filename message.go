@@ -115,10 +115,10 @@ const (
 	DropRateLimited DropReason = "rate_limited"
 	// DropIntercepted: an interceptor refused the message.
 	DropIntercepted DropReason = "intercepted"
-	// DropBrokerFull: a limit of WithTotalLimits or WithTenantLimits is reached.
+	// DropBrokerFull: a limit of WithTotalLimits, of WithTenantLimits or of a tenant is reached.
 	DropBrokerFull DropReason = "broker_full"
 	// DropBacklogFull: the limit of WithBacklogLimit is reached, or the disk of a node is nearly
-	// full. The publisher is told.
+	// full, or a bridge has no room for more; see WithRefuseWhenFull. The publisher is told.
 	DropBacklogFull DropReason = "backlog_full"
 	// DropMemory: the process uses too much memory; see WithMemoryLimit.
 	DropMemory DropReason = "memory"

@@ -52,6 +52,7 @@ type config struct {
 	fileReserve         int
 	writeDelay          time.Duration
 	backlogLimit        int64
+	refusing            []string
 	backlogWindow       int
 	tableLimit          int64
 	deadLetters         deadletters.Limits

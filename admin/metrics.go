@@ -7,6 +7,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/shoalmq/shoal"
+	"github.com/shoalmq/shoal/internal/operate/inventory"
 )
 
 // alarmingDrops are the reasons in the alert rules. Their series begin at 0, because rate() does
@@ -133,6 +134,17 @@ func (c *collector) Collect(to chan<- prometheus.Metric) {
 		"The greatest share of its limits, in messages or bytes, that a queue uses.", m.FullestQueue)
 	emit(gauge, "shoal_queue_limit_messages", "Messages that one queue may have.",
 		float64(c.h.cfg.Broker.Limits().QueuedMessages))
+	limits := inventory.Of(c.h.cfg.Broker).LimitStatus()
+	for limit, ratio := range limits.Used {
+		emit(gauge, "shoal_shared_limit_used_ratio",
+			"The greatest share that is in use of a limit for many clients, by the kind of limit.",
+			ratio, "limit", limit)
+	}
+	for limit, n := range limits.Lost {
+		emit(counter, "shoal_messages_lost_total",
+			"Acknowledged messages that were dropped at a limit for many clients, or by access rules.",
+			float64(n), "limit", limit)
+	}
 	collectLatencies(to, &m.Latency)
 	c.collectStatus(emit)
 	c.collectInventory(emit)

@@ -18,8 +18,10 @@ type Limits struct {
 	Sessions    int64 `json:"sessions,omitempty"`
 	// Subscriptions limits those of all sessions. A further one is refused with Quota exceeded.
 	Subscriptions int64 `json:"subscriptions,omitempty"`
-	// QueuedBytes limits the queues of all sessions. Above it, messages are dropped as
-	// [shoal.TotalLimits] describes.
+	// QueuedBytes limits the queues of all sessions, and the tenant's messages that wait for a
+	// bridge or a subscription with a Name, or are dead letters. At the limit, the longest queues
+	// lose messages as [shoal.TotalLimits] describes. If more waits than any client has, the
+	// tenant's messages of QoS 1 and 2 are refused with Quota exceeded.
 	QueuedBytes int64 `json:"queued_bytes,omitempty"`
 	// RetainedMessages and RetainedBytes limit the retained messages; see [shoal.TotalLimits].
 	RetainedMessages int64 `json:"retained_messages,omitempty"`

@@ -54,6 +54,8 @@ func (f *fleet) options() []shoal.Option {
 		shoal.WithHook(f.tracker),
 		// This is how many readings can wait while the database is down.
 		shoal.WithLimits(shoal.Limits{QueuedMessages: 1_000_000, QueuedBytes: 1 << 30}),
+		// Further ones are refused, so that the devices keep them.
+		shoal.WithRefuseWhenFull("readings"),
 	}
 }
 

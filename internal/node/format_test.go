@@ -29,6 +29,10 @@ func TestFormat(t *testing.T) {
 		formatOfAnswers(t, f)
 		formatOfTakeover(t, f)
 		formatOfStore(t, f)
+		full := []engine.FullQueue{{ClientID: "$shoal/bridge/b", Filters: []string{"a/#", "b"}}}
+		read, err := readFullQueues(f.Bytes(fullRequest, appendFullQueues(nil, full)))
+		require.NoError(t, err)
+		require.Equal(t, full, read)
 	})
 }
 

@@ -19,11 +19,12 @@ import (
 type clusterNode struct {
 	*engine.Cluster
 	*forward.Forwarder
-	b         *engine.Broker
-	logStore  *replication.Store
-	placement placement
-	disks     disks
-	spool     *spool.Writer // nil unless backlogs are on this node's disk
+	b          *engine.Broker
+	logStore   *replication.Store
+	placement  placement
+	disks      disks
+	fullQueues fullQueues
+	spool      *spool.Writer // nil unless backlogs are on this node's disk
 
 	remote    remoteRoutes
 	failovers failovers
@@ -61,6 +62,7 @@ func (n *clusterNode) chooseStore(writer *kv.SharedWriter) {
 // Start joins the cluster, without waiting for other nodes.
 func (n *clusterNode) Start(ctx context.Context) error {
 	n.Handle(roomRequest, n.hearRoom)
+	n.Handle(fullRequest, n.hearFullQueues)
 	n.Handle(inFlightRequest, n.serveInFlight)
 	if err := n.Open(ctx, (*stateMachine)(n)); err != nil {
 		return err
@@ -72,6 +74,7 @@ func (n *clusterNode) Start(ctx context.Context) error {
 	}
 	if n.SharedWriter() == nil {
 		n.Spawn(n.watchDisks)
+		n.Spawn(n.watchFullQueues)
 	}
 	n.Spawn(func() { n.logStore.Run(n.Context()) })
 	n.Spawn(n.Routes().Run)

@@ -122,6 +122,17 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} refuses messages for clients that are away, or soon will. shoalctl clients shows the longest queues."
+      - alert: ShoalSharedLimitNear
+        expr: shoal_shared_limit_used_ratio >= 0.8
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "A limit for many clients ({{ $labels.limit }}) is nearly reached on {{ $labels.instance }}. shoalctl status names the setting."
+      - alert: ShoalAcknowledgedMessagesLost
+        expr: increase(shoal_messages_lost_total[5m]) > 0
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} has dropped acknowledged messages ({{ $labels.limit }}). Its log names the clients and the setting."
       - alert: ShoalMessagesDropped
         expr: rate(shoal_messages_dropped_total{reason=~"queue_full|slow_consumer|peer_full|broker_full|backlog_full|memory|store_away|dead_letters_full"}[5m]) > 0
         for: 1m

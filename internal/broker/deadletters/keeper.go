@@ -6,6 +6,7 @@ import (
 	"log/slog"
 	"math"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/shoalmq/shoal/internal/base/metrics"
@@ -49,6 +50,8 @@ type Keeper struct {
 	wake     chan struct{} // there are letters to store, or to drop
 	cancel   context.CancelFunc
 	running  sync.WaitGroup
+	// replacedAt is when a letter that was sent again has last been replaced by a new one.
+	replacedAt atomic.Int64
 
 	// These belong to the goroutine of keep.
 	attached bool
@@ -132,7 +135,13 @@ func (k *Keeper) Add(m *engine.Message, d *inproc.Delivery, why Refusal) (isNew 
 		d.Release()
 		return false
 	}
-	if !resent {
+	if resent {
+		k.replacedAt.Store(l.At)
+	} else if m.QoS == 0 && k.b.IsFarOverLimit(m.TopicName) { // its publisher cannot be refused
+		k.b.DropAtTenantLimit(k.id, m.TopicName, m.QoS)
+		d.Release()
+		return false
+	} else {
 		k.note(l)
 	}
 	if !resent && why.Retry == RetryNever {

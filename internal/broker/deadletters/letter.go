@@ -40,7 +40,16 @@ type Letter struct {
 
 // SessionID returns the ClientID of the session with the letters of a bridge. It is also the topic
 // to which that session subscribes.
-func SessionID(bridge string) string { return engine.ReservedPrefix + "dead-letters/" + bridge }
+func SessionID(bridge string) string { return engine.DeadLettersPrefix + bridge }
+
+// Peek returns the topic and the publisher of the message in a stored letter, or "".
+func Peek(payload []byte) (topic, publisher string) {
+	l := decode(0, payload)
+	if l == nil {
+		return "", ""
+	}
+	return l.Message.TopicName, l.Message.Publisher
+}
 
 // encode returns the payload of the message in which a letter is stored.
 func (l *Letter) encode() []byte {

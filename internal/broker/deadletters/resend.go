@@ -237,7 +237,8 @@ func (r *resender) settle(ctx context.Context, q *Queue) error {
 // giveUp settles a letter that is refused although other messages are accepted.
 func (r *resender) giveUp(l *Letter) {
 	r.settled = l.ID
-	if l.Retry == RetryInDoubt && l.At >= r.began { // an earlier resender may have counted it
+	// An earlier resender may have counted the letter, or this one the letter that it has replaced.
+	if l.Retry == RetryInDoubt && l.At >= r.began && l.At > r.replacedAt.Load() {
 		r.drop(l, metrics.DropRefused)
 	}
 }

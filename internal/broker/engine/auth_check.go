@@ -390,8 +390,9 @@ func (s *Session) dropUnreadable(suspects []*Subscription) {
 		}
 		return fateDrop
 	}
+	why := cause{limit: causeAccessRules}
 	drop := func(e *core.Entry) {
-		s.b.Drop(metrics.DroppedEvent{
+		s.b.dropFor(why, e.QoS > 0, metrics.DroppedEvent{
 			ClientID: s.clientID, TopicName: e.Msg.TopicName, QoS: e.QoS,
 			Reason: metrics.DropNotAuthorized,
 		})
@@ -414,7 +415,9 @@ func (s *Session) dropUnreadable(suspects []*Subscription) {
 		evicted := s.b.watchEviction()
 		s.b.wg.Go(func() { s.redeliver(forOthers, evicted) })
 	}
-	s.startSweep(&sweep{kind: sweepUnreadable, reason: metrics.DropNotAuthorized, decide: decide})
+	s.startSweep(&sweep{
+		kind: sweepUnreadable, reason: metrics.DropNotAuthorized, cause: why, decide: decide,
+	})
 	if c := s.conn; c != nil {
 		c.check.dropDeferred(func(e *core.Entry) bool {
 			if !lost(e) {

@@ -101,6 +101,9 @@ func (b *Broker) TenantOfPublisher(publisher string) string {
 	if tenant, ok := strings.CutPrefix(publisher, behalfPrefix); ok {
 		return tenant
 	}
+	if isReserved(publisher) {
+		return ""
+	}
 	return b.creatorOf(publisher).Tenant
 }
 

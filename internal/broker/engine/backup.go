@@ -283,7 +283,7 @@ func (b *Broker) importSession(id string, stored *fsm.Session) {
 	for packetID := range stored.Received {
 		s.queue.ResumeReceived(packetID)
 	}
-	s.countInQuota()
+	s.Visit(s.countInQuota)
 	b.sessions.put(s)
 	s.Visit(func() {
 		s.storeOnConnect()
@@ -348,7 +348,8 @@ func (s *Session) ImportExpiry(expiry uint32) {
 	}
 }
 
-// Append adds messages to the queue of the session. It fails if there is no room for one of them.
+// Append adds messages to the queue of the session, whatever its limits. A full queue may exceed
+// them, and its backup must be restored whole.
 func (s *Session) Append(entries []core.Entry) (err error) {
 	s.mu.Lock()
 	for _, e := range entries {
@@ -356,10 +357,11 @@ func (s *Session) Append(entries []core.Entry) (err error) {
 		e.PacketID = 0
 		e.State = core.Queued
 		e.SharesBody = false
-		if s.phase != PhaseOwned || s.queue.Full(e.Msg) || !s.queue.Push(e) {
+		if s.phase != PhaseOwned {
 			err = fmt.Errorf("the session %q takes no more messages", s.clientID)
 			break
 		}
+		s.queue.PushRetained(e)
 	}
 	s.sendQueued(s.b.Nano())
 	c := s.conn

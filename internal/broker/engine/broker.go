@@ -70,6 +70,8 @@ type Broker struct {
 	flaps         *admission.FlapDetector                // nil without WithFlapping
 	sessions      Sessions
 	totals        totals
+	own           ownQueues
+	losses        warnings.Losses
 	tenants       *tenancy.Ledger
 	sawTenant     atomic.Bool    // a Principal with a Tenant has connected
 	memory        *memory.Budget // nil without a limit
@@ -233,6 +235,8 @@ func New(cfg Config) *Broker {
 	b.sessions.init()
 	b.initEvents()
 	b.totals.Init(quota.Limits{}, quota.Limits{})
+	b.totals.debtors.added = make(chan struct{}, 1)
+	b.own.init()
 	b.SetTotalLimits(cfg.Totals, cfg.TenantTotals)
 	b.tenants = tenancy.New((*tenantSource)(b), &b.totals.Book)
 	if cfg.TenantOf != nil {
@@ -335,6 +339,8 @@ func (b *Broker) start(ctx context.Context) error {
 	b.wg.Go(b.wakeGroups)
 	b.wg.Go(b.watchAcks)
 	b.wg.Go(b.reportEvents)
+	b.wg.Go(b.repayDebts)
+	b.wg.Go(b.reviewWaiting)
 	b.wg.Go(func() { b.tenants.Run(b.life) })
 	b.wg.Go(func() { b.dropWarnings.Run(b.life, b.logDrops) })
 	if b.pager != nil {

@@ -37,6 +37,9 @@ type Config struct {
 	Bridges             Bridges // may be nil
 	ResponseInformation func(ClientInfo) string
 	TenantOf            func(principal string) string
+	// Unwrap returns the topic and the publisher of the message in a dead letter or in the envelope
+	// of a bridge. Both are "" for any other message. It may be nil.
+	Unwrap func(topic string, payload []byte) (innerTopic, publisher string)
 	// ServerReferenceOf is the argument of shoal.WithServerReferences, or nil.
 	ServerReferenceOf func(listener string, other membership.Node) string
 
@@ -60,6 +63,7 @@ type Config struct {
 	Flapping             *admission.Flapping
 	Totals, TenantTotals TotalLimits
 	MemoryLimit          int64
+	DeadLetterBytes      int64 // the limit for each bridge, for the status
 	FileReserve          admission.FileReserve
 }
 

@@ -34,7 +34,7 @@ func (b *Broker) attach(ctx context.Context, c *Conn, p *packets.Connect, terms 
 		return ErrOtherPrincipal
 	}
 	replaces := b.hasSession(p.ClientID)
-	if !replaces && !b.mayCreateSession() {
+	if !replaces && !b.mayCreateSession(p.ClientID) {
 		return errTooManySessions // before the claim
 	}
 	if b.cluster != nil {
@@ -314,6 +314,7 @@ func (b *Broker) closeConn(ctx context.Context, s *Session, c *Conn, discard boo
 func (c *Conn) setPrincipal(p *Principal) {
 	c.principal = p
 	switch {
+	case c.local != nil: // the broker's own sessions belong to no tenant
 	case p.Tenant != "":
 		c.ensureExtras().tenant = p.Tenant
 	case c.b.cfg.TenantOf != nil:
@@ -376,6 +377,9 @@ func (c *compactCreator) set(creator fsm.Creator) {
 // setCreator sets the creator of a session that was restored or moved here. The queue has the
 // limits of that principal until the client connects. No other goroutine knows the session yet.
 func (s *Session) setCreator(c fsm.Creator) {
+	if s.own != nil {
+		c.Tenant = "" // earlier releases have stored one
+	}
 	s.creator.set(c)
 	if c.Queue == (fsm.QueueLimits{}) {
 		return
@@ -385,6 +389,9 @@ func (s *Session) setCreator(c fsm.Creator) {
 	override(&own.QueuedBytes, int(c.Queue.Bytes))
 	s.limits = s.b.newActiveLimits(own)
 	s.queue.SetLimits(&s.limits.core)
+	if s.own != nil {
+		s.reviewOwn()
+	}
 }
 
 func (s *Session) createdBy() fsm.Creator {

@@ -346,12 +346,12 @@ func (s *Session) admit(batch *Batch, e *core.Entry) (admitted, refused bool) {
 			ClientID: s.clientID, TopicName: e.Msg.TopicName, QoS: e.QoS, Reason: reason,
 		})
 		return false, true
-	case s.roomFor(e.Msg):
+	case s.roomFor(batch, e.Msg):
 		return true, false
 	case e.Share != "":
 		batch.dropReason = metrics.DropBrokerFull // another member of the group may take it
 	default:
-		s.b.Drop(metrics.DroppedEvent{
+		s.b.dropFor(batch.dropCause, e.QoS > 0, metrics.DroppedEvent{
 			ClientID: s.clientID, TopicName: e.Msg.TopicName, QoS: e.QoS,
 			Reason: metrics.DropBrokerFull,
 		})
@@ -408,6 +408,9 @@ func (s *Session) take(batch *Batch, sub *Subscription, e *core.Entry, filter st
 		}
 	case e.Share != "" && !batch.allowOverfull && s.queue.Full(e.Msg):
 		batch.dropReason = metrics.DropQueueFull // another member of the group may take it
+		if s.own != nil && !s.own.unused {
+			batch.dropCause = cause{causeOwnQueue, s.clientID}
+		}
 		return false
 	case r.QoS() == 0: // a publisher of QoS 0 waits for no acknowledgement that could be delayed
 		if !s.queue.Push(*e) {

@@ -240,6 +240,7 @@ func (g *Group) hasOnlineBesides(list []*Subscription) bool {
 func (b *Broker) DeliverShared(batch *Batch, g *Group) bool {
 	batch.memberMoving = false
 	batch.dropReason = ""
+	batch.dropCause = cause{}
 	c := Chooser{b.StrategyOf(g.name), batch.routed.publisher}
 	first := g.pick(c)
 	if first == nil {
@@ -354,7 +355,11 @@ func (b *Broker) DropForGroup(batch *Batch) {
 	if batch.dropReason != "" {
 		reason = batch.dropReason
 	}
-	b.Drop(metrics.DroppedEvent{
+	var why cause
+	if reason == metrics.DropBrokerFull || reason == metrics.DropQueueFull {
+		why = batch.dropCause
+	}
+	b.dropFor(why, batch.routed.QoS() > 0, metrics.DroppedEvent{
 		TopicName: strings.Clone(batch.routed.packet.TopicName), QoS: batch.routed.QoS(),
 		Reason: reason,
 	})

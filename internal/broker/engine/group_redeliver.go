@@ -158,7 +158,7 @@ func (s *Session) finishRedelivery(e *core.Entry, chosen bool, code packets.Reas
 		s.queue.CommitReserved(e.Seq)
 	case s.phase.lives() && s.isForOtherMembers(e):
 		s.queue.CommitReserved(e.Seq)
-		s.b.Drop(metrics.DroppedEvent{
+		s.b.dropFor(cause{limit: causeAccessRules}, e.QoS > 0, metrics.DroppedEvent{
 			ClientID: s.clientID, TopicName: e.Msg.TopicName, QoS: e.QoS,
 			Reason: metrics.DropNotAuthorized,
 		})

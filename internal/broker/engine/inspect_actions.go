@@ -285,6 +285,7 @@ func (s *Session) RemoveMessages(ctx context.Context, after, through uint64,
 	}
 	n := 0
 	w := &sweep{kind: sweepOrdered, reason: reason, next: after + 1}
+	w.cause = s.b.ownCauseOf(&metrics.DroppedEvent{ClientID: s.clientID, Reason: reason})
 	w.wanted = func() bool { return w.next <= through }
 	w.decide = func(e *core.Entry) fate {
 		if e.Seq <= after || e.Seq > through || e.State != core.Queued || !choose(e.Seq, e.Msg) {

@@ -8,7 +8,6 @@ import (
 	"strings"
 
 	"github.com/shoalmq/shoal/internal/base/errs"
-	"github.com/shoalmq/shoal/internal/broker/quota"
 	"github.com/shoalmq/shoal/internal/broker/view"
 	"github.com/shoalmq/shoal/internal/state/fsm"
 	core "github.com/shoalmq/shoal/internal/state/session"
@@ -79,8 +78,8 @@ func (s *Session) Outlook(topic string, size int, qos, subscribed packets.QoS, i
 		o.UsualSize = max(0, s.queue.Bytes()/queued-(cost-size))
 		o.FullForUsual = s.queue.Bytes()+s.queue.Bytes()/queued > s.limits.QueuedBytes
 	}
-	o.BrokerFull = s.charge.account != nil && (s.conn == nil || queued >= int(s.limits.InFlight)) &&
-		!s.charge.account.Room(quota.QueuedBytes, int64(cost))
+	denier, _ := s.deniedBy(cost)
+	o.BrokerFull = denier != nil
 	o.BacklogFull = s.isPersistent() && (s.conn == nil || s.queue.Paged() != nil) &&
 		b.isBacklogFull()
 	o.StoreFails = s.isPersistent() && b.isStoreFailing(s.clientID)

@@ -37,6 +37,7 @@ type totals struct {
 	queued   atomic.Bool // QueuedBytes has a limit
 	retain   atomic.Bool // retained messages have a limit
 	expiring atomic.Bool // see Broker.expireInMemory
+	debtors  debtors
 }
 
 // set replaces the limits of all sessions together and of each tenant.
@@ -61,8 +62,8 @@ var errTooManySessions = &errs.Error{
 
 // mayCreateSession reports whether there is room for the session of a client that has none. The
 // limits of its tenant have been checked when it took its place.
-func (b *Broker) mayCreateSession() bool {
-	if b.totals.Whole.Room(quota.Sessions, 1) {
+func (b *Broker) mayCreateSession(clientID string) bool {
+	if isReserved(clientID) || b.totals.Whole.Room(quota.Sessions, 1) {
 		return true
 	}
 	b.totals.Whole.Refuse(quota.Sessions)
@@ -72,7 +73,7 @@ func (b *Broker) mayCreateSession() bool {
 // countNewInQuota counts a new session, and returns false if there are too many. One that replaces
 // an earlier session is always allowed. No other goroutine knows the session yet.
 func (s *Session) countNewInQuota(creator fsm.Creator, replaces bool) bool {
-	a := s.b.totals.Open(creator.Tenant)
+	a := s.openAccount(creator.Tenant)
 	switch {
 	case replaces:
 		a.Add(quota.Sessions, 1)
@@ -84,14 +85,21 @@ func (s *Session) countNewInQuota(creator fsm.Creator, replaces bool) bool {
 	return true
 }
 
+// openAccount returns the account in which the session counts.
+func (s *Session) openAccount(tenant string) *quota.Account {
+	if s.own != nil {
+		return &s.b.totals.Own
+	}
+	return s.b.totals.Open(tenant)
+}
+
 // countInQuota counts a session, with its subscriptions and messages, for the tenant of its
-// creator. If it was counted for another tenant, that ends. The caller holds s.mu, unless no other
-// goroutine knows the session yet.
+// creator. If it was counted for another tenant, that ends. The caller holds s.mu.
 func (s *Session) countInQuota() {
 	if s.cleared != nil {
 		return
 	}
-	a := s.b.totals.Open(s.creator.get().Tenant)
+	a := s.openAccount(s.creator.get().Tenant)
 	if a == s.charge.account {
 		s.b.totals.Close(a) // the session already has the account open
 	} else {
@@ -100,6 +108,9 @@ func (s *Session) countInQuota() {
 		s.charge = charge{account: a, subs: subs}
 		a.Add(quota.Sessions, 1)
 		a.Add(quota.Subscriptions, subs)
+	}
+	if s.own != nil {
+		s.beginOwn()
 	}
 	s.updateQueuedBytes()
 }
@@ -115,6 +126,9 @@ func (s *Session) removeFromQuota() {
 	c.account.Add(quota.QueuedBytes, -c.bytes)
 	s.b.totals.Close(c.account)
 	s.charge = charge{}
+	if s.own != nil {
+		s.endOwn()
+	}
 }
 
 // updateQueuedBytes updates the count of queued bytes after the queue has changed. The caller holds
@@ -122,15 +136,18 @@ func (s *Session) removeFromQuota() {
 func (s *Session) updateQueuedBytes() {
 	c := &s.charge
 	if now := int64(s.queue.Bytes()); now != c.bytes && c.account != nil {
-		c.account.Add(quota.QueuedBytes, now-c.bytes)
+		c.account.Resize(c.bytes, now)
 		c.bytes = now
+		if s.own != nil {
+			s.ownChanged()
+		}
 	}
 }
 
 // queueChanged is updateQueuedBytes after a single entry. Without a limit, it leaves that to a
 // sendQueuedNow that is due, because all processors share the counter. The caller holds s.mu.
 func (s *Session) queueChanged() {
-	if s.conn == nil || !s.conn.sendDue.Load() || s.hasQueuedBytesLimit() {
+	if s.conn == nil || !s.conn.sendDue.Load() || s.own != nil || s.hasQueuedBytesLimit() {
 		s.updateQueuedBytes()
 	}
 }
@@ -142,22 +159,37 @@ func (s *Session) hasQueuedBytesLimit() bool {
 	return a != nil && (s.b.totals.queued.Load() || a.HasShare())
 }
 
-// roomFor reports whether QueuedBytes allows another message. It always does for a connected
-// client with a short queue. The caller holds s.mu.
-func (s *Session) roomFor(m *core.Message) bool {
-	if !s.hasQueuedBytesLimit() {
+// deniedBy returns the account whose limit of QueuedBytes keeps a message out of the queue, or nil.
+// borrows is that of quota.Account.Denier. A connected client with a short queue always has room.
+// The caller holds s.mu.
+func (s *Session) deniedBy(cost int) (denier *quota.Account, borrows bool) {
+	if s.conn != nil && s.queue.Len() < int(s.limits.InFlight) {
+		return nil, false
+	}
+	return s.charge.account.Denier(int64(s.queue.Bytes()), int64(cost))
+}
+
+// roomFor reports whether the shared limits of QueuedBytes allow the routed message. If not, it
+// sets batch.dropCause. The caller holds s.mu.
+func (s *Session) roomFor(batch *Batch, m *core.Message) bool {
+	if !s.hasQueuedBytesLimit() || s.own != nil {
 		return true
 	}
-	room := s.conn != nil && s.queue.Len() < int(s.limits.InFlight) ||
-		s.charge.account.Room(quota.QueuedBytes, int64(m.Cost()))
-	if m.Expires != 0 || !room {
+	denier, borrows := s.deniedBy(m.Cost())
+	if m.Expires != 0 || denier != nil || borrows {
 		s.b.expireInMemory()
 	}
-	if room {
-		return true
+	if denier != nil {
+		denier.Refuse(quota.QueuedBytes)
+		batch.dropCause = causeOf(denier, denier.Excess(int64(m.Cost())).Shared)
+		return false
 	}
-	s.charge.account.Refuse(quota.QueuedBytes)
-	return false
+	// A redelivered message gives its room back in the queue of the other member. A message that
+	// the session's own limits drop needs none.
+	if borrows && !batch.routed.groupsOnly && !s.queue.Full(m) {
+		s.charge.account.Borrow(int64(m.Cost()), s.b.totals.debtors.add)
+	}
+	return true
 }
 
 // takeSubscription counts one more subscription, and returns false if there are too many.

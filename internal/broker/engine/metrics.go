@@ -18,11 +18,11 @@ func (b *Broker) Metrics() metrics.Snapshot {
 	m.RetainedMessages = b.retainedStore.Len()
 	m.SessionsOffline = max(0, b.sessions.len()-int(b.counters.Online.Load()))
 	m.HeldBack = b.heldBack.Held()
-	m.QueuedBytes = b.totals.Whole.Used(quota.QueuedBytes)
+	m.QueuedBytes = b.totals.UsedByAll(quota.QueuedBytes)
 	m.BacklogBytes, m.BacklogLimit = b.reportedBacklog()
 	m.RetainedBytes = b.totals.Whole.Used(quota.RetainedBytes)
 	m.TableRecords, m.TableBytes = b.tables.Total()
-	m.SessionSubscriptions = int(b.totals.Whole.Used(quota.Subscriptions))
+	m.SessionSubscriptions = int(b.totals.UsedByAll(quota.Subscriptions))
 	d := b.depths.of(&b.sessions)
 	m.QueuedMessages = d.all
 	m.LongestQueue = d.longest
@@ -116,9 +116,16 @@ func (b *Broker) QueueSize(clientID string) (messages, bytes int) {
 
 // Drop counts a dropped message and reports it to the observers. It never blocks, and the caller
 // may hold a session's lock.
-func (b *Broker) Drop(e metrics.DroppedEvent) {
+func (b *Broker) Drop(e metrics.DroppedEvent) { b.dropFor(b.ownCauseOf(&e), e.QoS > 0, e) }
+
+// dropFor is Drop for a caller that knows the cause, which may be zero. acknowledged says that the
+// publisher takes the message for delivered.
+func (b *Broker) dropFor(why cause, acknowledged bool, e metrics.DroppedEvent) {
+	if acknowledged && why.limit != "" {
+		b.noteLoss(why)
+	}
 	b.counters.CountDropped(e.Reason)
-	b.warnDropped(&e)
+	b.warnDropped(&e, why)
 	b.recordDrop(&e)
 	if writer := b.journal.KVWriter(); writer != nil && e.Reason == metrics.DropStoreAway {
 		writer.CountRefused()

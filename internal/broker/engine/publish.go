@@ -75,6 +75,9 @@ func (c *Conn) acceptPublish(batch *Batch, p *packets.Publish, size int) *connEn
 	if r := c.permit(batch, p, size); r != nil {
 		return c.refusePublish(batch, p, r)
 	}
+	if place := c.readExtras().place; place != nil && p.QoS > 0 && place.Account().RefusesPublishers() {
+		return c.refuseForTenant(batch, p, place.Account())
+	}
 
 	// Let the program change the message, or take it.
 	var deliveryQoS packets.Optional[packets.QoS]
@@ -107,6 +110,9 @@ func (c *Conn) acceptPublish(batch *Batch, p *packets.Publish, size int) *connEn
 		return c.refuseUnstored(batch, p)
 	}
 	if p.QoS > 0 {
+		if full := b.fullQueueFor(batch); full != "" {
+			return c.refuseForQueue(batch, p, full)
+		}
 		return c.routeAndAcknowledge(batch, p, x, handlerResult)
 	}
 	b.route(batch)

@@ -156,6 +156,10 @@ func (b *Broker) submit(m *Message, publisher string, origin *core.Origin) (*ack
 		batch.releaseMessage()
 		return nil, b.dropUnstored(m, publisher)
 	}
+	if err := b.checkOwnQueues(batch); err != nil {
+		batch.releaseMessage()
+		return nil, err
+	}
 	return b.submitWith(batch, m, publisher, origin)
 }
 

@@ -27,7 +27,12 @@ func (c *Conn) refusePublish(batch *Batch, p *packets.Publish, r *refusal) *conn
 }
 
 func (c *Conn) dropPublish(p *packets.Publish, why metrics.DropReason) {
-	c.b.Drop(metrics.DroppedEvent{
+	var at cause
+	if why == metrics.DropBrokerFull {
+		at.limit = causeRetained
+	}
+	// MQTT 3 cannot refuse the message, so its publisher gets an acknowledgement.
+	c.b.dropFor(at, p.QoS > 0 && c.version < packets.V5, metrics.DroppedEvent{
 		ClientID: c.clientID, TopicName: strings.Clone(p.TopicName), QoS: p.QoS,
 		Reason: why,
 	})

@@ -38,6 +38,7 @@ type Batch struct {
 	allowOverfull bool
 	// dropReason is why members of a shared group did not take the message, "" if none was asked.
 	dropReason metrics.DropReason
+	dropCause  cause // the limit behind that, if many share it
 	locals     []*LocalSubscription
 	dirty      []*Conn
 	peers      []Peer    // queues to other nodes that have got messages

@@ -8,6 +8,7 @@ import (
 
 	"github.com/shoalmq/shoal/internal/base/sorted"
 	"github.com/shoalmq/shoal/internal/broker/membership"
+	"github.com/shoalmq/shoal/internal/broker/quota"
 	"github.com/shoalmq/shoal/internal/broker/retain"
 	"github.com/shoalmq/shoal/internal/broker/view"
 	core "github.com/shoalmq/shoal/internal/state/session"
@@ -38,6 +39,7 @@ type Session struct {
 	term    atomic.Uint64
 	created int64                   // when this node got the session, in Unix nanoseconds
 	history atomic.Pointer[history] // nil until something has gone wrong
+	own     *ownQueue               // nil for the session of a client; the pointer never changes
 
 	mu      sync.Mutex // taken before Conn.mu; never held across I/O or user code
 	phase   Phase
@@ -240,6 +242,9 @@ func (b *Broker) newSession(id string) *Session {
 	limits := b.limits.Load()
 	s := &Session{b: b, clientID: id, number: b.sessions.numbers.Add(1), limits: limits}
 	s.created = b.Nano()
+	if isReserved(id) {
+		s.own = &ownQueue{parts: quota.Parts{Book: &b.totals.Book, HasLimit: b.hasQueueLimit}}
+	}
 	s.queue = core.New(&limits.core, (*SessionLog)(s), &b.rings)
 	if b.cluster != nil {
 		s.term.Store(b.cluster.Term())

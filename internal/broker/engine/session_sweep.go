@@ -52,6 +52,7 @@ const (
 type sweep struct {
 	kind   sweepKind
 	reason metrics.DropReason
+	cause  cause // of its drops; may be zero
 	decide func(e *core.Entry) fate
 	skip   func(*pageSummary) bool // reports whether a page needs no reading; may be nil
 	wanted func() bool             // reports whether to go on; may be nil
@@ -408,7 +409,7 @@ func (s *Session) carryOut(w *sweep, reserved []core.Entry, fates []fate) (unloc
 			s.queue.CommitReserved(e.Seq)
 		}
 		if fates[i] == fateDrop || fates[i] == fateDiscard {
-			s.b.Drop(metrics.DroppedEvent{
+			s.b.dropFor(w.cause, e.QoS > 0, metrics.DroppedEvent{
 				ClientID: s.clientID, TopicName: e.Msg.TopicName, QoS: e.QoS, Reason: w.reason,
 			})
 		}

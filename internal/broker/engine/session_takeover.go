@@ -264,7 +264,7 @@ func (cl *Cluster) putArriving(s *Session) error {
 	if old != nil { // from an earlier move
 		old.Abandon()
 	}
-	s.countInQuota()
+	s.Visit(s.countInQuota)
 	// If a failover has begun meanwhile, it has not seen s. Then s must collect nothing.
 	if !cl.b.sessions.putAfter(old, s) || cl.State().IsOwner(cl.Name(), s.clientID) {
 		return ErrRetryMove

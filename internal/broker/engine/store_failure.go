@@ -112,12 +112,17 @@ func (r *Routed) cannotBeStoredFor(t target) bool {
 	return false
 }
 
-// refuseUnstored answers a PUBLISH that cannot be stored. It closes the connection of MQTT 3
-// clients, because MQTT 3 cannot refuse a message. It also closes the connection if another node
-// may already have delivered the message, because the client must not consider it refused.
+// refuseUnstored reports and answers a PUBLISH that cannot be stored.
 func (c *Conn) refuseUnstored(batch *Batch, p *packets.Publish) *connEnd {
 	err, why := c.b.storeRefusal()
 	c.dropPublish(p, why)
+	return c.answerUnstored(batch, p, err)
+}
+
+// answerUnstored answers a PUBLISH that its client must keep. It closes the connection of MQTT 3
+// clients, because MQTT 3 cannot refuse a message. It also closes the connection if another node
+// may already have delivered the message, because the client must not consider it refused.
+func (c *Conn) answerUnstored(batch *Batch, p *packets.Publish, err *errs.Error) *connEnd {
 	if end := c.checkFence(); end != nil {
 		return end
 	}

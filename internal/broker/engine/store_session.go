@@ -24,6 +24,9 @@ var _ core.Log = (*SessionLog)(nil)
 
 // Enqueued records that an entry was added to the queue.
 func (l *SessionLog) Enqueued(e *core.Entry) {
+	if l.own != nil {
+		(*Session)(l).countOwn(e, 1)
+	}
 	(*Session)(l).queueChanged()
 	if e.Redelivered {
 		(*Session)(l).expectCopy(e)
@@ -69,6 +72,9 @@ func (l *SessionLog) Completed(packetID uint16) {
 
 // Ended records that an entry has left the queue, and reports it if it was dropped.
 func (l *SessionLog) Ended(e *core.Entry, why core.Why) {
+	if l.own != nil {
+		(*Session)(l).countOwn(e, -1)
+	}
 	(*Session)(l).queueChanged()
 	(*Session)(l).entryEnded(e, why)
 	if l.b.cluster != nil {

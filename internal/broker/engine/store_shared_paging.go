@@ -49,7 +49,7 @@ var PageSmallSharedBacklogs atomic.Bool
 
 func (b *Broker) keepsSharedBacklogs() bool {
 	return b.cluster != nil && b.cluster.sharedWriter != nil &&
-		b.totals.Whole.Used(quota.QueuedBytes) < keptSharedBytes &&
+		b.totals.UsedByAll(quota.QueuedBytes) < keptSharedBytes &&
 		!(b.hasTinyWindow() && PageSmallSharedBacklogs.Load())
 }
 

@@ -1,8 +1,10 @@
 package engine
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
+	"strings"
 
 	"github.com/shoalmq/shoal/internal/base/errs"
 	"github.com/shoalmq/shoal/internal/base/metrics"
@@ -32,13 +34,24 @@ var dropCauses = map[metrics.DropReason]string{
 }
 
 // warnDropped counts a drop for the log. The caller may hold any lock.
-func (b *Broker) warnDropped(e *metrics.DroppedEvent) {
-	if _, warns := dropCauses[e.Reason]; warns {
-		b.dropWarnings.Add(string(e.Reason), e.ClientID, e.TopicName)
+func (b *Broker) warnDropped(e *metrics.DroppedEvent, why cause) {
+	if _, warns := dropCauses[e.Reason]; !warns {
+		return
 	}
+	key := string(e.Reason)
+	if why.limit != "" {
+		key += " " + why.limit
+	}
+	if why.limit == causeOwnQueue {
+		key += " " + why.whose
+	}
+	b.dropWarnings.Add(key, e.ClientID, e.TopicName)
 }
 
 func (b *Broker) logDrops(w warnings.Warning) {
+	var why cause
+	w.Reason, why.limit, _ = strings.Cut(w.Reason, " ")
+	why.limit, why.whose, _ = strings.Cut(why.limit, " ")
 	attrs := []any{"client_id", warnedClient(w), "reason", w.Reason}
 	if w.Repeats > 0 {
 		b.log.Warn("more messages were dropped", append(attrs, "count", w.Repeats)...)
@@ -46,10 +59,18 @@ func (b *Broker) logDrops(w warnings.Warning) {
 	}
 	reason := metrics.DropReason(w.Reason)
 	attrs = append(attrs, "topic", w.Detail)
+	setting := cmp.Or(b.settingOf(why), dropCauses[reason])
+	if reason == metrics.DropBacklogFull && why.limit != "" {
+		if why.whose != "" {
+			attrs = append(attrs, "queue", why.whose)
+		}
+		b.log.Warn("a message was refused", append(attrs, "setting", setting)...)
+		return
+	}
 	if limit := b.limitFor(reason, w.ClientID); limit != "" {
 		attrs = append(attrs, "limit", limit)
 	}
-	b.log.Warn("a message was dropped", append(attrs, "setting", dropCauses[reason])...)
+	b.log.Warn("a message was dropped", append(attrs, "setting", setting)...)
 }
 
 // limitFor returns the value of the limit that has caused a drop, or "" if there is no single one.

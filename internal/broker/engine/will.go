@@ -213,6 +213,8 @@ func (w *Will) PublishNow() {
 		return
 	case err != nil:
 		drop(reason)
+	case m.QoS > 0 && b.IsFarOverLimit(m.TopicName):
+		b.DropAtTenantLimit(client.ClientID, m.TopicName, m.QoS)
 	default:
 		p := publishOf(&m)
 		// if it cannot be retained, subscribers still get it

@@ -54,6 +54,15 @@ func unwrap(m *engine.Message, d *Delivery) bool {
 	return r.Err() == nil
 }
 
+// Peek returns the topic and the publisher of the message in an envelope, or "".
+func Peek(payload []byte) (topic, publisher string) {
+	m := engine.Message{Payload: payload}
+	if !unwrap(&m, new(Delivery)) {
+		return "", ""
+	}
+	return m.TopicName, m.Publisher
+}
+
 // IsSubscribed reports whether a session on any node gets the messages of an inbox. shared is the
 // TopicFilter with which the members of a group would subscribe to it.
 func IsSubscribed(b *engine.Broker, inbox, shared string) bool {

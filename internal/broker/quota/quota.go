@@ -6,6 +6,7 @@ package quota
 import (
 	"maps"
 	"slices"
+	"strings"
 	"sync"
 	"sync/atomic"
 
@@ -47,10 +48,10 @@ type Account struct {
 	limits  *atomic.Pointer[Limits] // shared by all tenants
 	used    [Kinds]atomic.Int64
 	refused [Kinds]atomic.Uint64
-	share   atomic.Pointer[Share] // nil unless the tenant's queues have a limit in the cluster
-	book    *Book                 // nil in the account of all together
-	touched atomic.Bool           // book.touched has the account
-	users   int                   // protected by Book.mu
+	book    *Book       // nil in the accounts that are not those of tenants
+	touched atomic.Bool // book.touched has the account
+	users   int         // protected by Book.mu
+	queueCounts
 }
 
 // Touch makes Book.TakeTouched name the tenant. The account calls it after each change, except for
@@ -66,36 +67,6 @@ func (a *Account) Touch() {
 		a.book.touched[a] = struct{}{}
 		syncx.Notify(a.book.changed)
 	}
-}
-
-// Share is this node's part of the limit that a tenant has for QueuedBytes in the whole cluster.
-type Share struct {
-	Most int64
-	// Report gets the name of the tenant, if it has room, when more than ReportAt are in use.
-	ReportAt int64
-	Report   chan<- string
-}
-
-// ShareQueues sets a further limit for QueuedBytes. s may be nil.
-func (a *Account) ShareQueues(s *Share) { a.share.Store(s) }
-
-// HasShare reports whether ShareQueues has set a limit.
-func (a *Account) HasShare() bool { return a.share.Load() != nil }
-
-// withinShare reports whether the Share allows n more bytes in the queues.
-func (a *Account) withinShare(n int64) bool {
-	s := a.share.Load()
-	if s == nil {
-		return true
-	}
-	used := a.used[QueuedBytes].Load()
-	if used > s.ReportAt {
-		select {
-		case s.Report <- a.name:
-		default:
-		}
-	}
-	return used+n <= s.Most
 }
 
 // TakeUpTo is Take for one thing, with most in place of the limit of the tenant, if there is one.
@@ -118,7 +89,7 @@ func (a *Account) TakeUpTo(k Kind, most int64) bool {
 
 // IsEmpty reports whether nothing is in use.
 func (a *Account) IsEmpty() bool {
-	return a.Used(Sessions) == 0 && a.Used(RetainedMessages) == 0
+	return a.Used(Sessions) == 0 && a.Used(RetainedMessages) == 0 && a.waiting.Load() == 0
 }
 
 // Tenant returns the name of the account, which is "" for that of all together.
@@ -151,11 +122,8 @@ func (a *Account) Add(k Kind, n int64) {
 	}
 }
 
-// Room reports whether Take would succeed now.
+// Room reports whether Take would succeed now. For QueuedBytes, see Denier.
 func (a *Account) Room(k Kind, n int64) bool {
-	if k == QueuedBytes && !a.withinShare(n) {
-		return false
-	}
 	for ; a != nil; a = a.whole {
 		if limit := a.limits.Load()[k]; limit > 0 && a.used[k].Load()+n > limit {
 			return false
@@ -175,14 +143,19 @@ func (a *Account) Refuse(k Kind) {
 // Used returns how much of a kind is in use.
 func (a *Account) Used(k Kind) int64 { return a.used[k].Load() }
 
+// Limit returns the limit that the account has on this node for a kind, or 0.
+func (a *Account) Limit(k Kind) int64 { return a.limits.Load()[k] }
+
 // Refused returns how often a limit of a kind was reached.
 func (a *Account) Refused(k Kind) uint64 { return a.refused[k].Load() }
 
 // Book has the account of all tenants together, and the accounts of the tenants that are in use.
 type Book struct {
 	Whole Account
+	// Own counts the broker's own sessions. It has no limits, and is no part of Whole.
+	Own Account
 
-	whole, part atomic.Pointer[Limits]
+	whole, part, none atomic.Pointer[Limits]
 
 	mu      sync.Mutex
 	parts   map[string]*Account
@@ -221,6 +194,8 @@ func (b *Book) Names() []string {
 func (b *Book) Init(whole, part Limits) {
 	b.Set(whole, part)
 	b.Whole.limits = &b.whole
+	b.none.Store(new(Limits))
+	b.Own.limits = &b.none
 	b.parts = make(map[string]*Account)
 	b.touched = make(map[*Account]struct{})
 	b.changed = make(chan struct{}, 1)
@@ -242,16 +217,23 @@ func (b *Book) Open(name string) *Account {
 	defer b.mu.Unlock()
 	a := b.parts[name]
 	if a == nil {
-		a = &Account{whole: &b.Whole, name: name, limits: &b.part, book: b}
-		b.parts[name] = a
+		a = &Account{whole: &b.Whole, name: strings.Clone(name), limits: &b.part, book: b}
+		b.parts[a.name] = a
 	}
 	a.users++
 	return a
 }
 
+// Find returns the account of a tenant, or nil if none is open.
+func (b *Book) Find(name string) *Account {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	return b.parts[name]
+}
+
 // Close releases an account of Open. The caller must have subtracted everything that it had added.
 func (b *Book) Close(a *Account) {
-	if a == &b.Whole {
+	if a.book == nil {
 		return
 	}
 	b.mu.Lock()
@@ -262,6 +244,9 @@ func (b *Book) Close(a *Account) {
 		delete(b.touched, a)
 	}
 }
+
+// UsedByAll returns how much of a kind the clients and the broker's own sessions use together.
+func (b *Book) UsedByAll(k Kind) int64 { return b.Whole.Used(k) + b.Own.Used(k) }
 
 // Parts returns the number of tenants with accounts.
 func (b *Book) Parts() int {

@@ -15,11 +15,14 @@ func TestFormat(t *testing.T) {
 	book.Init(quota.Limits{}, quota.Limits{})
 	l := New(nil, &book)
 	l.boot = 7
-	l.open("acme", time.Now()).reported = report{counts{1, 2, 3}, 400}
+	l.open("acme", time.Now()).reported = report{counts{1, 2, 3}, quota.Queues{Bytes: 400, Waiting: 30, Longest: 200, Full: true}}
 	c := census{counts: counts{1, 2, 3}, kept: counts{4, 5, 6}, newcomers: 7, connected: true, hasEnded: true}
 	formattest.Check(t, func(f *formattest.File) {
 		f.Text("names", Prefix("acme")+" "+countRequest+" "+reportRequest+" "+managerRequest)
-		f.Bytes("report", l.takeMessage(&peer{all: true, changed: map[string]consumed{"acme": {5, 600}}}))
+		f.Bytes("report", l.takeMessage(&peer{all: true, changed: map[string]consumed{"acme": {5, 600}}}, reportRequest))
+		f.Text("names for queues", queuesRequest+" "+reclaimRequest)
+		f.Bytes("report with queues", l.takeMessage(&peer{all: true}, queuesRequest))
+		f.Bytes("request for room", appendReclaim("acme", 100, 200))
 		var read census
 		require.NoError(t, read.include(f.Bytes("census", c.append(nil))))
 		require.Equal(t, c, read)

@@ -57,6 +57,12 @@ type Engine interface {
 	SessionsOf(tenant string, limit int) []string
 	// RetainedOf returns up to limit topics of a tenant's retained messages.
 	RetainedOf(tenant string, limit int) []string
+	// Reclaim drops some bytes from the longest queues of a tenant on this node, as far as they
+	// have more than floor. It returns the bytes that it has dropped.
+	Reclaim(ctx context.Context, a *quota.Account, bytes, floor int64) int64
+	// ReviewWaiting makes the broker check what the tenants have in its own sessions. It returns at
+	// once, and the caller may hold any lock.
+	ReviewWaiting()
 }
 
 // Delayed is the publisher of delayed messages.
@@ -117,6 +123,8 @@ func (l *Ledger) JoinCluster(m *membership.Member) {
 	l.cluster = m
 	m.Handle(countRequest, l.serveCount)
 	m.Handle(reportRequest, l.serveReport)
+	m.Handle(queuesRequest, l.serveQueues)
+	m.Handle(reclaimRequest, l.serveReclaim)
 	m.Handle(managerRequest, l.serveManager)
 	m.State().OnSessionEnded(l.SessionEnded)
 }
@@ -144,6 +152,9 @@ func (l *Ledger) SetDefaults(limits Limits) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.defaults = Terms{Limits: limits}
+	if limits.QueuedBytes > 0 || len(l.tenants) > 0 {
+		l.engine.ReviewWaiting()
+	}
 	now := time.Now()
 	for _, t := range l.tenants {
 		l.applyTerms(t, now)
@@ -159,6 +170,7 @@ func (l *Ledger) SetTerms(name string, terms *Terms) {
 	} else {
 		l.terms[name] = *terms
 	}
+	l.engine.ReviewWaiting()
 	var refused []*Place
 	if t := l.tenants[name]; t != nil {
 		l.applyTerms(t, time.Now())
@@ -261,6 +273,9 @@ func (l *Ledger) Usage(name string) Usage {
 	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
+	if !l.termsOf(name).Deleted { // a deletion leaves these messages, and must not wait for them
+		u.QueuedBytes += a.Queues().Waiting
+	}
 	if t := l.tenants[name]; t != nil {
 		u.Connections = int64(len(t.clients))
 	}
@@ -351,6 +366,9 @@ func (l *Ledger) update(t *tenant, now time.Time) {
 
 // sweep updates all tenants, and forgets those that are idle. The caller holds l.mu.
 func (l *Ledger) sweep(now time.Time) {
+	if len(l.tenants) > 0 {
+		l.engine.ReviewWaiting()
+	}
 	l.sweptAt = now
 	l.sweptFor = l.book.PartLimits()
 	for name, t := range l.tenants {

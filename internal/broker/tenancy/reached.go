@@ -18,6 +18,7 @@ var effects = [...]string{
 	"subscriptions were refused at their limit",
 	"messages were not retained at their limit",
 	"publishers were slowed down to the rates",
+	"publishers were refused, because too many of their messages wait for a bridge or a subscription",
 }
 
 // effectTime is how long an effect is remembered.
@@ -35,6 +36,7 @@ func (t *tenant) effectCounts() [len(effects)]uint64 {
 		a.Refused(quota.QueuedBytes), t.refusedConnections, a.Refused(quota.Sessions),
 		a.Refused(quota.Subscriptions),
 		a.Refused(quota.RetainedMessages) + a.Refused(quota.RetainedBytes), t.rate.Waits(),
+		a.TurnedAway(),
 	}
 }
 

@@ -12,7 +12,9 @@ import (
 )
 
 const (
-	reportRequest  = "tenant-report"
+	reportRequest = "tenant-report"
+	// queuesRequest replaces reportRequest from QueuesLevel on. It has all fields of quota.Queues.
+	queuesRequest  = "tenant-queues"
 	reportInterval = 250 * time.Millisecond
 	// reportTimeout limits the wait for a node. After that it gets all reports again.
 	reportTimeout = 2 * time.Second
@@ -21,10 +23,10 @@ const (
 	queueSteps = 16
 )
 
-// report is what a node has of a tenant. queuedBytes is 0 unless it has a limit.
+// report is what a node has of a tenant. queues is zero unless it has a limit for them.
 type report struct {
-	counts      counts
-	queuedBytes int64
+	counts counts
+	queues quota.Queues
 }
 
 // consumed is what the clients of a tenant have published on a node, if it has a rate.
@@ -79,7 +81,7 @@ func (l *Ledger) noteChanges(t *tenant) {
 	}
 	now := report{counts: t.local()}
 	if t.terms.QueuedBytes > 0 {
-		now.queuedBytes = t.account.Used(quota.QueuedBytes)
+		now.queues = t.account.Queues()
 	}
 	messages, bytes := t.rate.TakeConsumed()
 	if now == t.reported && messages == 0 {
@@ -106,7 +108,7 @@ func (l *Ledger) reportNow(name string) {
 	}
 }
 
-// shareQueues tells the account of t how many bytes may be queued on this node. The caller holds
+// shareQueues tells the account of t its limit, and what the other nodes have. The caller holds
 // l.mu.
 func (l *Ledger) shareQueues(t *tenant) {
 	limit := t.terms.QueuedBytes
@@ -114,12 +116,12 @@ func (l *Ledger) shareQueues(t *tenant) {
 		t.account.ShareQueues(nil)
 		return
 	}
-	share := &quota.Share{Most: limit, ReportAt: unlimited, Report: l.growing}
+	share := &quota.Share{Limit: limit, ReportAt: unlimited, Report: l.growing}
 	for _, r := range t.others {
-		share.Most -= r.queuedBytes
+		share.Elsewhere = share.Elsewhere.Plus(r.queues)
 	}
 	if l.cluster != nil {
-		share.ReportAt = t.reported.queuedBytes + limit/queueSteps
+		share.ReportAt = t.reported.queues.Bytes + limit/queueSteps
 	}
 	t.account.ShareQueues(share)
 }
@@ -142,12 +144,16 @@ func (l *Ledger) sendReports(ctx context.Context, sending *sync.WaitGroup) {
 
 // send sends the next message to a peer. It returns true if another one is due at once.
 func (l *Ledger) send(ctx context.Context, node string, p *peer) bool {
+	request := reportRequest
+	if l.cluster.HasLevel(QueuesLevel) {
+		request = queuesRequest
+	}
 	l.mu.Lock()
-	message := l.takeMessage(p)
+	message := l.takeMessage(p, request)
 	l.mu.Unlock()
 	ctx, cancel := context.WithTimeout(ctx, reportTimeout)
 	defer cancel()
-	_, err := l.cluster.Ask(ctx, node, reportRequest, message)
+	_, err := l.cluster.Ask(ctx, node, request, message)
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	p.all = p.all || err != nil
@@ -157,11 +163,11 @@ func (l *Ledger) send(ctx context.Context, node string, p *peer) bool {
 
 // takeMessage returns the next message to a peer: the boot of this node, whether it has all
 // tenants, and for each its name, its report and what it has consumed. The caller holds l.mu.
-func (l *Ledger) takeMessage(p *peer) []byte {
+func (l *Ledger) takeMessage(p *peer, request string) []byte {
 	b := codec.AppendBool(codec.AppendFixed64(nil, l.boot), p.all)
 	if p.all {
 		for name, t := range l.tenants {
-			b = appendReport(b, name, t.reported, p.changed[name])
+			b = appendReport(b, request, name, t.reported, p.changed[name])
 		}
 	} else {
 		for name, used := range p.changed {
@@ -169,7 +175,7 @@ func (l *Ledger) takeMessage(p *peer) []byte {
 			if t := l.tenants[name]; t != nil {
 				r = t.reported
 			}
-			b = appendReport(b, name, r, used)
+			b = appendReport(b, request, name, r, used)
 		}
 	}
 	p.changed = nil
@@ -177,10 +183,27 @@ func (l *Ledger) takeMessage(p *peer) []byte {
 	return b
 }
 
-func appendReport(b []byte, name string, r report, used consumed) []byte {
+func appendReport(b []byte, request, name string, r report, used consumed) []byte {
 	b = appendCounts(codec.AppendString(b, name), r.counts)
-	b = codec.AppendUint(b, uint64(max(0, r.queuedBytes)))
+	b = codec.AppendUint(b, uint64(max(0, r.queues.Bytes)))
+	if request == queuesRequest {
+		b = codec.AppendUint(b, uint64(max(0, r.queues.Waiting)))
+		b = codec.AppendUint(b, uint64(max(0, r.queues.Longest)))
+		b = codec.AppendBool(b, r.queues.Full)
+	}
 	return codec.AppendUint(codec.AppendUint(b, used.messages), used.bytes)
+}
+
+func readQueues(r *codec.Reader, request string) (q quota.Queues) {
+	q.Bytes = int64(r.Uint())
+	if request != queuesRequest {
+		q.Longest = q.Bytes
+		return q
+	}
+	q.Waiting = int64(r.Uint())
+	q.Longest = int64(r.Uint())
+	q.Full = r.Bool()
+	return q
 }
 
 func appendCounts(b []byte, c counts) []byte {
@@ -199,12 +222,20 @@ func readCounts(r *codec.Reader) (c counts) {
 
 var errNeedsAll = errors.New("shoal: this node lacks the earlier reports of tenants")
 
-// serveReport takes the message of another node.
 func (l *Ledger) serveReport(_ context.Context, from string, message []byte) ([]byte, error) {
+	return nil, l.readMessage(from, reportRequest, message)
+}
+
+func (l *Ledger) serveQueues(_ context.Context, from string, message []byte) ([]byte, error) {
+	return nil, l.readMessage(from, queuesRequest, message)
+}
+
+// readMessage takes the message of another node.
+func (l *Ledger) readMessage(from, request string, message []byte) error {
 	r := codec.NewReader(message)
 	boot, all := r.Fixed64(), r.Bool()
 	if r.Err() != nil || !l.cluster.IsMember(from) {
-		return nil, errNeedsAll
+		return errNeedsAll
 	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -218,17 +249,17 @@ func (l *Ledger) serveReport(_ context.Context, from string, message []byte) ([]
 			p.all = true // it has restarted, and knows nothing
 		}
 	case !known || before != boot:
-		return nil, errNeedsAll
+		return errNeedsAll
 	}
 	for r.More() {
 		name := r.String()
-		has := report{counts: readCounts(r), queuedBytes: int64(r.Uint())}
+		has := report{counts: readCounts(r), queues: readQueues(r, request)}
 		used := consumed{r.Uint(), r.Uint()}
 		if r.Err() == nil {
 			l.hear(l.open(name, now), from, has, used, now)
 		}
 	}
-	return nil, r.Err()
+	return r.Err()
 }
 
 // hear takes the report of a node about t. The caller holds l.mu.

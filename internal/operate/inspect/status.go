@@ -52,7 +52,12 @@ func (in *Inspector) Status(ctx context.Context) (ClusterStatus, error) {
 	for _, r := range askAll(ctx, append(in.members(), in.witnesses()...), in.status, none{}) {
 		n := r.answer.NodeStatus
 		s.addBridges(r.node, &r.answer)
-		s.Warnings = append(s.Warnings, r.answer.Warnings...)
+		s.Problems = append(s.Problems, r.answer.Problems...)
+		for _, warning := range r.answer.Warnings {
+			if !slices.Contains(s.Warnings, warning) { // several nodes may warn of one tenant
+				s.Warnings = append(s.Warnings, warning)
+			}
+		}
 		if p := r.answer.Problem; p != "" {
 			apart[p] = append(apart[p], r.node)
 		}
@@ -186,6 +191,9 @@ func (in *Inspector) serveStatus(context.Context, none) (statusAnswer, error) {
 		answer.Warnings = (*warnings)()
 	}
 	answer.Warnings = append(answer.Warnings, in.b.Tenants().Warnings()...)
+	limits := in.b.LimitStatus()
+	answer.Warnings = append(answer.Warnings, limits.Warnings...)
+	answer.Problems = limits.Problems
 	return answer, nil
 }
 
@@ -289,7 +297,8 @@ func (n *NodeStatus) problems() (list []string) {
 			"the store is nearly full: give it more room, or delete queues or retained messages")
 	case atLimit:
 		add("has a backlog at its limit of %d bytes, and refuses messages for clients that are "+
-			"away or behind", m.BacklogLimit)
+			"away or behind: empty their queues, or raise WithBacklogLimit (limits.backlog-bytes)",
+			m.BacklogLimit)
 	}
 	if d := n.Disk; d.Fault != "" {
 		add("cannot write to its disk: %s", d.Fault)

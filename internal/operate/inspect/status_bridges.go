@@ -18,7 +18,8 @@ type statusAnswer struct {
 	NodeStatus
 	Bridges  []inventory.Bridge `json:",omitempty"`
 	Problem  string             `json:",omitempty"` // see shoal.ClusterReport
-	Warnings []string           `json:",omitempty"` // those of the program
+	Warnings []string           `json:",omitempty"` // those of the program, and of the limits
+	Problems []string           `json:",omitempty"` // those of the limits; from level 6 on
 }
 
 // addBridges adds the problems of a node's bridges, and a warning for those with dead letters.

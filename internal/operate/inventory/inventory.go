@@ -52,6 +52,10 @@ type Source interface {
 	InvalidateHere()
 	// Kill makes the broker call no code of the program any more; see clustertest.Cluster.Kill.
 	Kill()
+	// LimitStatus describes the limits that many clients share.
+	LimitStatus() metrics.LimitStatus
+	// SetRefusing replaces the names of shoal.WithRefuseWhenFull on this node.
+	SetRefusing(names []string)
 	// Tenancy returns what keeps the limits of tenants on this node.
 	Tenancy() *tenancy.Ledger
 }

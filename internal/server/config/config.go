@@ -203,6 +203,7 @@ type Limits struct {
 	QoS0Wait           time.Duration `key:"qos0-wait" empty:"allowed" doc:"time after which a message of QoS 0 is dropped if its client gets them faster than it reads; a burst that is over waits four times as long"`
 	BurstBytes         int           `key:"burst-bytes" empty:"allowed" is:"bytes" doc:"bytes by which a client that keeps reading may exceed the default limits of its queue and of QoS 0; 1 turns this off"`
 	WhenFull           string        `key:"when-full" empty:"allowed" default:"wait" is:"word" doc:"what happens when the queue of a client is full: wait (delay the publishers as long as the client reads; for 3 s if others want the messages too), wait-always, drop-newest or drop-oldest"`
+	RefuseWhenFull     []string      `key:"refuse-when-full" empty:"refused" doc:"names of the bridges that refuse messages while their queue is full, instead of dropping them; the message rules are shoal.rules"`
 	ConnectTimeout     time.Duration `key:"connect-timeout" empty:"allowed" doc:"time after which a connection without a CONNECT is closed"`
 	WriteTimeout       time.Duration `key:"write-timeout" empty:"allowed" doc:"time after which a connection is closed if the client reads nothing (default: 30s, or one and a half times the Keep Alive if that is longer)"`
 	KeepAliveMaximum   uint16        `key:"keep-alive-maximum" empty:"refused" is:"seconds" doc:"maximum Keep Alive in seconds"`
@@ -229,7 +230,7 @@ type Limits struct {
 type Total struct {
 	Sessions         int `key:"sessions" empty:"refused" doc:"maximum number of sessions, including those of disconnected clients; 0 means no limit"`
 	Subscriptions    int `key:"subscriptions" empty:"refused" doc:"maximum number of subscriptions in all sessions; 0 means no limit"`
-	QueuedBytes      int `key:"queued-bytes" empty:"refused" is:"bytes" doc:"maximum size of all queues together in bytes; 0 means no limit"`
+	QueuedBytes      int `key:"queued-bytes" empty:"refused" is:"bytes" doc:"maximum size of the queues of these clients together in bytes, at which the longest lose messages; 0 means no limit"`
 	RetainedMessages int `key:"retained-messages" empty:"refused" doc:"maximum number of retained messages; 0 means no limit"`
 	RetainedBytes    int `key:"retained-bytes" empty:"refused" is:"bytes" doc:"maximum size of all retained messages in bytes (topics and payloads); 0 means no limit"`
 }

@@ -104,6 +104,18 @@ func (l *Loaded) AllBridges() ([]Named, error) {
 	return withTLSFiles(all), nil
 }
 
+// refusingBridges checks limits.refuse-when-full. A mistyped name would leave its bridge dropping.
+func (v *validator) refusingBridges() {
+	l := v.l
+	older := map[int]string{BridgeToKafka: "kafka", BridgeToWebhook: "webhook"}[l.BridgeWay]
+	for _, name := range l.Limits.RefuseWhenFull {
+		if name == "" || name != "shoal.rules" && name != older && find(l.Bridges, name) == nil {
+			v.bad("limits.refuse-when-full",
+				"there is no bridge %q; write a name that is below bridges, or shoal.rules", name)
+		}
+	}
+}
+
 // olderBridge checks bridge-way, whose bridge has the name of its type.
 func (v *validator) olderBridge() {
 	l := v.l

@@ -49,6 +49,7 @@ func (l *Loaded) validate() error {
 	v.access()
 	v.olderBridge()
 	v.each("bridges", l.Bridges)
+	v.refusingBridges()
 	v.messageRules(l.Rules)
 	v.within("opentelemetry", &l.OpenTelemetry)
 	v.listeners()

@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"github.com/shoalmq/shoal"
+	"github.com/shoalmq/shoal/internal/operate/inventory"
 	"github.com/shoalmq/shoal/internal/server/config"
 )
 
@@ -20,6 +21,7 @@ func (a *App) setLimits(b *shoal.Broker, fresh *config.Loaded) error {
 	if a.Limits.TenantSeparator != "" {
 		eachTenant = total(&fresh.Limits.PerTenant)
 	}
+	inventory.Of(b).SetRefusing(fresh.Limits.RefuseWhenFull)
 	return errors.Join(b.SetLimits(l), a.limitConnections(b, fresh),
 		b.SetRateLimits(rateLimits(&fresh.Limits)), a.tenants.SetDefaults(tenantDefaults(fresh)),
 		b.SetTotalLimits(total(&fresh.Limits.Total), eachTenant))

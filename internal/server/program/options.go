@@ -26,6 +26,7 @@ func (a *App) Options() ([]shoal.Option, error) {
 		shoal.WithDurability(shoal.Durabilities{Broker: durability}),
 		shoal.WithSharedStrategy(sharedStrategy(l.SharedStrategy)),
 		shoal.WithLimits(limits(l)),
+		shoal.WithRefuseWhenFull(l.Limits.RefuseWhenFull...),
 		shoal.WithCapabilities(capabilities(&caps)),
 		shoal.WithTotalLimits(total(&l.Limits.Total)),
 		shoal.WithMemoryLimit(memoryLimit(l)),

@@ -1,0 +1,203 @@
+package engine
+
+import (
+	"cmp"
+	"context"
+	"maps"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/shoalmq/shoal/internal/base/metrics"
+	"github.com/shoalmq/shoal/internal/base/syncx"
+	"github.com/shoalmq/shoal/internal/broker/quota"
+	core "github.com/shoalmq/shoal/internal/state/session"
+)
+
+// At a limit that queues share, a short queue takes its room from the longest ones; see
+// quota/queues.go. Those may be on the disk or on another node, for which a publisher cannot wait.
+// So the short queue gets its message at once, and one goroutine makes the room afterwards.
+
+// debtors has the accounts that have borrowed room.
+type debtors struct {
+	mu    sync.Mutex
+	set   map[*quota.Account]struct{}
+	added chan struct{} // has one element if there may be some
+}
+
+func (d *debtors) add(a *quota.Account) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	if d.set == nil {
+		d.set = make(map[*quota.Account]struct{})
+	}
+	d.set[a] = struct{}{}
+	syncx.Notify(d.added)
+}
+
+// take returns the accounts. That of all clients is the last, because the room that a tenant makes
+// is room there too.
+func (d *debtors) take() []*quota.Account {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	list := slices.SortedFunc(maps.Keys(d.set), func(x, y *quota.Account) int {
+		return cmp.Compare(y.Tenant(), x.Tenant())
+	})
+	d.set = nil
+	return list
+}
+
+const (
+	// reclaimPause is the least time between two rounds. The first one waits too, because the
+	// account counts the message only after it has borrowed the room.
+	reclaimPause = 10 * time.Millisecond
+	// reclaimRetry is the pause after a round that has made no room.
+	reclaimRetry = 250 * time.Millisecond
+	// reclaimTimeout limits the wait for a store or another node.
+	reclaimTimeout = 5 * time.Second
+)
+
+// repayDebts makes the room that accounts have borrowed, until the broker stops.
+func (b *Broker) repayDebts() {
+	for {
+		select {
+		case <-b.totals.debtors.added:
+		case <-b.life.Done():
+			return
+		}
+		if !syncx.Sleep(b.life, reclaimPause) {
+			return
+		}
+		began := time.Now()
+		queues := b.clientQueues()
+		pause := 10 * time.Since(began) // it has visited all sessions
+		stuck := true
+		for _, a := range b.totals.debtors.take() {
+			if b.repay(a, queues[a.Tenant()]) {
+				stuck = false
+			}
+		}
+		if stuck {
+			pause += reclaimRetry
+		}
+		syncx.Sleep(b.life, pause)
+	}
+}
+
+// repay takes one step to pay the debt of an account, whose queues on this node are given. It
+// reports whether the debt is gone or has become smaller.
+func (b *Broker) repay(a *quota.Account, queues []clientQueue) bool {
+	a.SetLongest(longestOf(queues))
+	debt := a.Debt()
+	if debt.Bytes == 0 {
+		return true
+	}
+	ctx, cancel := context.WithTimeout(b.life, reclaimTimeout)
+	defer cancel()
+	// Nothing can be dropped from a queue whose messages are all in flight. The floor keeps the
+	// short queues from paying in its place.
+	floor := debt.Longest / 2
+	var dropped int64
+	if debt.Shared {
+		dropped = b.tenants.ReclaimElsewhere(ctx, a.Tenant(), debt.Bytes, floor)
+	}
+	if dropped == 0 {
+		dropped = dropFromLongest(ctx, queues, debt.Bytes, floor, causeOf(a, debt.Shared))
+	}
+	a.Repay(dropped)
+	if dropped < debt.Bytes {
+		b.totals.debtors.add(a)
+	}
+	return dropped > 0
+}
+
+// Reclaim implements tenancy.Engine.
+func (b *tenantSource) Reclaim(ctx context.Context, a *quota.Account, bytes, floor int64) int64 {
+	queues := (*Broker)(b).clientQueues()[a.Tenant()]
+	a.SetLongest(longestOf(queues))
+	return dropFromLongest(ctx, queues, bytes, floor, causeOf(a, true))
+}
+
+// clientQueue is a session, and the size that its queue had.
+type clientQueue struct {
+	s     *Session
+	bytes int64
+}
+
+// clientQueues returns the queues of clients that are not empty, by tenant. All of them are under
+// "" too.
+func (b *Broker) clientQueues() map[string][]clientQueue {
+	queues := make(map[string][]clientQueue)
+	for _, s := range b.sessions.all() {
+		s.mu.Lock()
+		c := s.charge
+		s.mu.Unlock()
+		if c.bytes == 0 || s.own != nil {
+			continue
+		}
+		queues[""] = append(queues[""], clientQueue{s, c.bytes})
+		if tenant := c.account.Tenant(); tenant != "" {
+			queues[tenant] = append(queues[tenant], clientQueue{s, c.bytes})
+		}
+	}
+	return queues
+}
+
+func longestOf(queues []clientQueue) (bytes int64) {
+	for _, q := range queues {
+		bytes = max(bytes, q.bytes)
+	}
+	return bytes
+}
+
+// dropFromLongest drops some bytes from the longest queues. These become equally long, but not
+// shorter than floor. It returns the bytes that it has dropped.
+func dropFromLongest(ctx context.Context, queues []clientQueue, bytes, floor int64, why cause,
+) (dropped int64) {
+	slices.SortFunc(queues, func(x, y clientQueue) int { return cmp.Compare(y.bytes, x.bytes) })
+	var sum, level int64
+	for i, q := range queues {
+		sum += q.bytes
+		level = (sum - bytes) / int64(i+1)
+		if i+1 < len(queues) && level >= queues[i+1].bytes {
+			break
+		}
+	}
+	level = max(level, floor)
+	for _, q := range queues {
+		if dropped >= bytes || q.bytes <= level || ctx.Err() != nil {
+			break
+		}
+		dropped += q.s.dropUnsent(ctx, min(q.bytes-level, bytes-dropped), why)
+	}
+	return dropped
+}
+
+// dropUnsent drops unsent messages until they have some bytes together, and returns their bytes.
+// It begins with those in memory, and then with the oldest in the store.
+func (s *Session) dropUnsent(ctx context.Context, bytes int64, why cause) int64 {
+	var dropped int64
+	w := &sweep{kind: sweepOrdered, reason: metrics.DropBrokerFull, cause: why}
+	w.wanted = func() bool { return dropped < bytes }
+	w.decide = func(e *core.Entry) fate {
+		// The client may hold the packet identifier of a QoS 2 message until it gets a PUBREL.
+		if dropped >= bytes || e.State != core.Queued || e.QoS == 2 && e.PossiblyDelivered {
+			return fateKeep
+		}
+		dropped += int64(e.Msg.Cost())
+		return fateDrop
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.mayChange() != nil || s.durable && s.b.isStoreFailing(s.clientID) {
+		return 0
+	}
+	chosen := s.queue.Reserve(func(e *core.Entry) bool { return w.decide(e) == fateDrop })
+	s.carryOut(w, chosen, slices.Repeat([]fate{fateDrop}, len(chosen))) // none is redelivered
+	s.notifyIfQuiescent()
+	if dropped < bytes {
+		_ = s.awaitSweep(ctx, w) // the next round makes up for what is missing
+		bytes = 0                // ends the sweep, if it still runs
+	}
+	return dropped
+}

@@ -1,0 +1,267 @@
+package engine
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/shoalmq/shoal/internal/base/metrics"
+	"github.com/shoalmq/shoal/internal/broker/quota"
+	"github.com/shoalmq/shoal/internal/broker/warnings"
+)
+
+// The status warns for as long as a limit that many share is nearly reached. It has a problem while
+// acknowledged messages are dropped there. The limits of one client's queue concern only that
+// client, and give neither.
+
+// The limits that many share, and the access rules. These are the values of a metric's label.
+const (
+	causeTotal       = "total"
+	causePerTenant   = "per_tenant"
+	causeTenant      = "tenant"
+	causeOwnQueue    = "bridge_or_subscription"
+	causeDeadLetters = "dead_letters"
+	causeRetained    = "retained"
+	causeAccessRules = "access_rules"
+)
+
+// causeSettings has the setting that applies to each cause; see also Broker.settingOf.
+var causeSettings = map[string]string{
+	causeTotal:       "TotalLimits.QueuedBytes (limits.total.queued-bytes)",
+	causePerTenant:   "QueuedBytes of WithTenantLimits (limits.per-tenant.queued-bytes)",
+	causeTenant:      "tenants.Limits.QueuedBytes (shoalctl tenants set --queued-bytes, tenants.defaults.queued-bytes)",
+	causeOwnQueue:    dropCauses[metrics.DropQueueFull],
+	causeDeadLetters: dropCauses[metrics.DropDeadLettersFull],
+	causeRetained:    "RetainedMessages and RetainedBytes (retained-messages and retained-bytes) of the tenant, or of limits.total or per-tenant",
+	causeAccessRules: dropCauses[metrics.DropNotAuthorized],
+}
+
+// cause says which limit has dropped or refused a message. The zero value is none that many share.
+type cause struct {
+	limit string
+	whose string // the tenant, or the ClientID of one of the broker's own sessions, or ""
+}
+
+// causeOf returns the cause for the limit of an account. shared is quota.Excess.Shared.
+func causeOf(a *quota.Account, shared bool) cause {
+	switch {
+	case a.Tenant() == "":
+		return cause{limit: causeTotal}
+	case shared:
+		return cause{causeTenant, a.Tenant()}
+	}
+	return cause{causePerTenant, a.Tenant()}
+}
+
+// ownCauseOf returns the cause of a drop from one of the broker's own queues, if e is one. What a
+// removed bridge has left is like the session of a forgotten device.
+func (b *Broker) ownCauseOf(e *metrics.DroppedEvent) cause {
+	switch {
+	case e.Reason == metrics.DropDeadLettersFull:
+		return cause{causeDeadLetters, e.ClientID}
+	case e.Reason == metrics.DropQueueFull && isReserved(e.ClientID) && !b.own.isRemoved(e.ClientID):
+		return cause{causeOwnQueue, e.ClientID}
+	}
+	return cause{}
+}
+
+// settingOf returns the setting that applies. The caller holds no lock.
+func (b *Broker) settingOf(why cause) string {
+	if s := b.sessions.Get(why.whose); why.limit == causeOwnQueue && s != nil &&
+		s.createdBy().Queue.Bytes > 0 {
+		return "QueuedBytes of the bridge (its key queued-bytes, or rule-engine.queued-bytes)"
+	}
+	return causeSettings[why.limit]
+}
+
+// describe says in plain English what is at a limit.
+func (why cause) describe() string {
+	kind, name := splitOwn(why.whose)
+	switch why.limit {
+	case causeTenant, causePerTenant:
+		return fmt.Sprintf("the queues of the tenant %q", why.whose)
+	case causeOwnQueue:
+		return fmt.Sprintf("the queue of the %s %s", kind, name)
+	case causeDeadLetters:
+		return "the dead letters of the bridge " + name
+	case causeRetained:
+		return "the retained messages"
+	}
+	return "the queues of the clients"
+}
+
+const (
+	// nearEnd is the part of a limit from which on the status warns.
+	nearEnd = 0.8
+	// maxTenantWarnings limits the tenants that the status names.
+	maxTenantWarnings = 10
+)
+
+// LimitStatus describes the limits that many share, as this node sees them.
+func (b *Broker) LimitStatus() metrics.LimitStatus {
+	st := limitStatus{b: b, LimitStatus: metrics.LimitStatus{
+		Used: make(map[string]float64), Lost: make(map[string]uint64),
+	}}
+	if node := b.NodeName(); node != "" {
+		st.where = " on node " + node
+	}
+	st.addTotals()
+	st.addTenants()
+	st.addOwnQueues()
+	st.addLosses()
+	return st.LimitStatus
+}
+
+// limitStatus builds the result of LimitStatus.
+type limitStatus struct {
+	metrics.LimitStatus
+	b     *Broker
+	where string // names this node
+}
+
+// isNearEnd records how much of a limit is in use, and reports whether that needs a warning.
+func (st *limitStatus) isNearEnd(label string, used, limit int64) bool {
+	if limit <= 0 {
+		return false
+	}
+	ratio := float64(used) / float64(limit)
+	st.Used[label] = max(st.Used[label], ratio)
+	return ratio >= nearEnd
+}
+
+func (st *limitStatus) warn(format string, args ...any) {
+	st.Warnings = append(st.Warnings, fmt.Sprintf(format, args...))
+}
+
+func (st *limitStatus) addTotals() {
+	whole := &st.b.totals.Whole
+	for k := range quota.Kind(quota.Kinds) {
+		used, limit := whole.Used(k), whole.Limit(k)
+		switch {
+		case !st.isNearEnd(causeTotal, used, limit):
+		case k == quota.QueuedBytes:
+			st.warn("the queues of the clients%s have %d of %d bytes, and at that limit the longest "+
+				"lose messages: delete forgotten sessions, or raise %s", st.where, used, limit,
+				causeSettings[causeTotal])
+		default:
+			st.warn("the clients%s have %d of %d %s, and more are refused: remove some, or raise "+
+				"WithTotalLimits (limits.total.%s)", st.where, used, limit,
+				strings.ReplaceAll(k.String(), "_", " "), strings.ReplaceAll(k.String(), "_", "-"))
+		}
+	}
+	// At the limit, package inspect reports a problem.
+	if used, limit := st.b.BacklogBytes(); used < limit && float64(used) >= nearEnd*float64(limit) {
+		st.warn("the backlog%s has %d of %d bytes, and at that limit messages are refused: delete "+
+			"forgotten sessions; see %s", st.where, used, limit, dropCauses[metrics.DropBacklogFull])
+	}
+}
+
+func (st *limitStatus) addTenants() {
+	names := st.b.totals.Names()
+	slices.Sort(names)
+	before := len(st.Warnings)
+	for _, name := range names {
+		a := st.b.totals.Find(name)
+		if a == nil {
+			continue
+		}
+		// All nodes know these counts. The texts have none, so that the status shows each once.
+		used, limit := a.SharedUse()
+		near := st.isNearEnd(causeTenant, used, limit)
+		switch {
+		case a.RefusesPublishers() && near:
+			st.warn("the publishers of the tenant %q are refused, because its messages wait for a "+
+				"bridge or a subscription, or are dead letters: get these delivered, or raise %s",
+				name, causeSettings[causeTenant])
+		case near:
+			st.warn("the tenant %q is near or at its limit of %d queued bytes, at which its longest "+
+				"queues lose messages or its publishers are refused: empty its queues, or raise %s",
+				name, limit, causeSettings[causeTenant])
+		}
+		used, limit = a.Used(quota.QueuedBytes), a.Limit(quota.QueuedBytes)
+		if st.isNearEnd(causePerTenant, used, limit) {
+			st.warn("the queues of the tenant %q%s have %d of %d bytes, and at that limit the longest "+
+				"lose messages: delete forgotten sessions, or raise %s", name, st.where, used, limit,
+				causeSettings[causePerTenant])
+		}
+	}
+	st.Warnings = st.Warnings[:min(len(st.Warnings), before+maxTenantWarnings)]
+}
+
+func (st *limitStatus) addOwnQueues() {
+	list := st.b.own.all()
+	slices.SortFunc(list, func(x, y *Session) int { return strings.Compare(x.clientID, y.clientID) })
+	for _, s := range list {
+		s.mu.Lock()
+		size, room, most := s.queueSize(), s.ownRoom(), s.own.parts.Most
+		tenant, part := s.own.parts.LargestLimited()
+		listed, full := s.own.listed, s.own.full
+		s.mu.Unlock()
+		kind, _ := splitOwn(s.clientID)
+		why := cause{causeOwnQueue, s.clientID}
+		switch {
+		case st.b.own.isRemoved(s.clientID):
+			if kind == ownBridge && size.Len > 0 {
+				st.warn("the session %s%s of a removed bridge has %d messages: add the bridge again, "+
+					"or delete the session", s.clientID, st.where, size.Len)
+			}
+			continue
+		case kind == ownDeadLetters:
+			why.limit = causeDeadLetters
+			if limit := st.b.cfg.DeadLetterBytes; st.isNearEnd(why.limit, int64(size.Bytes), limit) {
+				st.warn("%s have %d of %d bytes, and at that limit the oldest are dropped: send them "+
+					"again, discard them, or raise %s", why.describe(), size.Bytes, limit,
+					st.b.settingOf(why))
+			}
+			continue
+		}
+		near := st.isQueueNearEnd(size, room)
+		switch {
+		case full:
+			st.Problems = append(st.Problems, fmt.Sprintf("%s%s is full, so its publishers are "+
+				"refused: get its messages delivered, or raise %s", why.describe(), st.where,
+				st.b.settingOf(why)))
+		case near:
+			effect := "acknowledged messages are dropped"
+			if listed {
+				effect = "publishers are refused"
+			}
+			st.warn("%s%s has %d messages with %d bytes, and at its limit %s: get them delivered, or "+
+				"raise %s", why.describe(), st.where, size.Len, size.Bytes, effect, st.b.settingOf(why))
+		}
+		if st.isQueueNearEnd(part, most) {
+			st.warn("the tenant %q has %d messages with %d bytes in %s%s, and at the limit of that "+
+				"queue its publishers are refused: get them delivered, or raise %s", tenant, part.Len,
+				part.Bytes, why.describe(), st.where, st.b.settingOf(why))
+		}
+	}
+}
+
+func (st *limitStatus) isQueueNearEnd(size, room quota.Size) bool {
+	byLen := st.isNearEnd(causeOwnQueue, int64(size.Len), int64(room.Len))
+	byBytes := st.isNearEnd(causeOwnQueue, int64(size.Bytes), int64(room.Bytes))
+	return byLen || byBytes
+}
+
+func (st *limitStatus) addLosses() {
+	for limit := range causeSettings {
+		st.Lost[limit] = st.b.losses.Total(limit)
+	}
+	for _, loss := range st.b.losses.Recent(time.Now()) {
+		why := cause{loss.Cause, loss.Whose}
+		text := fmt.Sprintf("at the limit for %s: make room, or raise %s", why.describe(),
+			st.b.settingOf(why))
+		if why.limit == causeAccessRules {
+			text = "from the queues of clients that may no longer read them: check the last change " +
+				"of the access rules; the log names the clients"
+		}
+		st.Problems = append(st.Problems, fmt.Sprintf("acknowledged messages were dropped%s in the "+
+			"last minute, %s", st.where, text))
+	}
+}
+
+// noteLoss records that an acknowledged message was dropped. The caller may hold any lock.
+func (b *Broker) noteLoss(why cause) {
+	b.losses.Add(warnings.Loss{Cause: why.limit, Whose: why.whose}, time.Now())
+}

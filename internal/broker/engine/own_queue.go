@@ -1,0 +1,235 @@
+package engine
+
+import (
+	"maps"
+	"math"
+	"slices"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/shoalmq/shoal/internal/base/syncx"
+	"github.com/shoalmq/shoal/internal/broker/quota"
+	core "github.com/shoalmq/shoal/internal/state/session"
+	"github.com/shoalmq/shoal/topics"
+)
+
+// The broker's own sessions are those of bridges, dead letters and subscriptions with a Name. They
+// belong to no tenant, and count for no limit that clients share. Their queues have the messages
+// of many publishers, so the publishers pay for them:
+//
+//   - A tenant's messages count for that tenant (own_queue_tenants.go). If it has a limit, they
+//     take no room from the others.
+//   - A full queue can refuse its publishers instead of dropping (own_queue_refusal.go).
+
+// These begin the ClientIDs of bridges and of their dead letters.
+const (
+	BridgePrefix      = ReservedPrefix + "bridge/"
+	DeadLettersPrefix = ReservedPrefix + "dead-letters/"
+)
+
+// ownKind is the kind of one of the broker's own sessions. The texts are for the status.
+type ownKind string
+
+const (
+	ownBridge       ownKind = "bridge"
+	ownDeadLetters  ownKind = "dead letters"
+	ownSubscription ownKind = "subscription"
+)
+
+// splitOwn returns the kind of a reserved ClientID, and the name of its bridge or subscription.
+func splitOwn(clientID string) (ownKind, string) {
+	if name, ok := strings.CutPrefix(clientID, BridgePrefix); ok {
+		name, _, _ = strings.Cut(name, "@") // a spread bridge has a session on each node
+		return ownBridge, name
+	}
+	if name, ok := strings.CutPrefix(clientID, DeadLettersPrefix); ok {
+		return ownDeadLetters, name
+	}
+	return ownSubscription, strings.TrimPrefix(clientID, ReservedPrefix)
+}
+
+// ownQueues has the broker's own sessions on this node, and what the program has said about them.
+type ownQueues struct {
+	// full counts the queues on this node that refuse messages. It has one more while there is such
+	// a queue on another node. So a message needs one load to pass.
+	full      atomic.Int32
+	elsewhere atomic.Pointer[topics.Index[string]] // see SetFullElsewhere
+	changed   chan struct{}                        // see FullQueuesChanged
+	// hasTenants is set from the first tenant on. Only then is it worth reading a stored queue.
+	hasTenants atomic.Bool
+	review     chan struct{} // has one element if reviewOwnQueues is due
+
+	mu       sync.Mutex // taken after Session.mu
+	sessions map[*Session]struct{}
+	bridges  []string
+	refusing []string
+}
+
+func (o *ownQueues) init() {
+	o.changed = make(chan struct{}, 1)
+	o.review = make(chan struct{}, 1)
+	o.sessions = make(map[*Session]struct{})
+}
+
+func (o *ownQueues) all() []*Session {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	return slices.Collect(maps.Keys(o.sessions))
+}
+
+// isRemoved reports whether a reserved ClientID is of a bridge that this node does not have.
+func (o *ownQueues) isRemoved(clientID string) bool {
+	kind, name := splitOwn(clientID)
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	return kind != ownSubscription && !slices.Contains(o.bridges, name)
+}
+
+// isListed reports whether SetRefusing has named a reserved ClientID.
+func (o *ownQueues) isListed(clientID string) bool {
+	kind, name := splitOwn(clientID)
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	return kind != ownDeadLetters && slices.Contains(o.refusing, name)
+}
+
+// SetBridges tells the broker the names of its bridges.
+func (b *Broker) SetBridges(names []string) {
+	b.own.mu.Lock()
+	b.own.bridges = slices.Clone(names)
+	b.own.mu.Unlock()
+	b.reviewOwnQueues()
+}
+
+// SetRefusing names the bridges and subscriptions whose full queues refuse messages.
+func (b *Broker) SetRefusing(names []string) {
+	b.own.mu.Lock()
+	b.own.refusing = slices.Clone(names)
+	b.own.mu.Unlock()
+	b.reviewOwnQueues()
+}
+
+func (b *Broker) reviewOwnQueues() {
+	for _, s := range b.own.all() {
+		s.Visit(s.reviewOwn)
+	}
+}
+
+// ownQueue is the further state of one of the broker's own sessions. It is guarded by the
+// session's lock.
+type ownQueue struct {
+	// limits are those that the queue applies. They are higher than Session.limits by what must not
+	// be dropped.
+	limits  core.Limits
+	listed  bool // see SetRefusing
+	unused  bool // nobody is going to empty the queue, so it must stop no publisher
+	full    bool // it refuses messages
+	parts   quota.Parts
+	recount *recount // nil unless the queue is being read, or was a moment ago
+}
+
+// unusedAfter is how long a subscription with a Name may be closed before it counts as forgotten.
+const unusedAfter = time.Hour
+
+// beginOwn is called when the session begins to count. The caller holds s.mu.
+func (s *Session) beginOwn() {
+	s.b.own.mu.Lock()
+	s.b.own.sessions[s] = struct{}{}
+	s.b.own.mu.Unlock()
+	s.reviewOwn()
+}
+
+// endOwn undoes beginOwn. The caller holds s.mu.
+func (s *Session) endOwn() {
+	s.b.own.mu.Lock()
+	delete(s.b.own.sessions, s)
+	s.b.own.mu.Unlock()
+	s.own.parts.Replace(nil)
+	s.setFull(false)
+}
+
+// reviewOwn applies changes of the settings to the queue. The caller holds s.mu.
+func (s *Session) reviewOwn() {
+	if s.charge.account == nil {
+		return
+	}
+	o := s.own
+	o.listed = s.b.own.isListed(s.clientID)
+	kind, _ := splitOwn(s.clientID)
+	forgotten := kind == ownSubscription && !o.listed && s.conn == nil &&
+		!s.disconnectedAt.IsZero() && s.b.Now().Sub(s.disconnectedAt) > unusedAfter
+	o.unused = forgotten || s.b.own.isRemoved(s.clientID)
+	o.parts.Most = quota.Size{Len: s.limits.QueuedMessages, Bytes: s.limits.QueuedBytes}
+	if o.unused {
+		o.parts.Replace(nil)
+	}
+	o.parts.Review()
+	o.limits = s.limits.core
+	s.queue.SetLimits(&o.limits)
+	s.ownChanged()
+}
+
+// minHeadroom is the least by which a queue may exceed its limits for messages that it must not
+// drop. It is for those that are on their way while the other nodes learn that they must refuse.
+const minHeadroom = 64 << 20
+
+// plusCapped adds to a limit, and leaves package session room to multiply the result.
+func plusCapped(limit, more int) int { return limit + max(0, min(more, math.MaxInt/4-limit)) }
+
+func (s *Session) headroom() int { return max(s.limits.QueuedBytes, minHeadroom) }
+
+func (s *Session) queueSize() quota.Size {
+	return quota.Size{Len: s.queue.Len(), Bytes: s.queue.Bytes()}
+}
+
+// ownRoom returns the size at which the queue is full. The messages of tenants with a limit take
+// none of it, since their publishers are refused in time. The caller holds s.mu.
+func (s *Session) ownRoom() quota.Size {
+	o := s.own
+	exempt := o.parts.Limited()
+	if s.needsRecount() { // the messages that are not counted yet may be theirs
+		uncounted := s.queueSize().Minus(o.parts.All())
+		exempt = exempt.Plus(quota.Size{Len: max(0, uncounted.Len), Bytes: max(0, uncounted.Bytes)})
+	}
+	return quota.Size{
+		Len:   plusCapped(s.limits.QueuedMessages, exempt.Len),
+		Bytes: plusCapped(s.limits.QueuedBytes, min(exempt.Bytes, s.headroom())),
+	}
+}
+
+// ownChanged draws the conclusions from the size of the queue. The caller holds s.mu.
+func (s *Session) ownChanged() {
+	o := s.own
+	if s.needsRecount() && o.recount == nil {
+		s.startRecount()
+	}
+	room := s.ownRoom()
+	o.limits.QueuedMessages = room.Len
+	o.limits.QueuedBytes = room.Bytes
+	if !o.listed {
+		s.setFull(false)
+		return
+	}
+	// A removed bridge keeps the headroom, so that nothing is lost while it is being replaced.
+	o.limits.QueuedMessages = plusCapped(room.Len, math.MaxInt)
+	o.limits.QueuedBytes = plusCapped(room.Bytes, s.headroom())
+	if o.full { // publishers would otherwise be refused and admitted with each message
+		room = room.Minus(quota.Size{Len: room.Len / 10, Bytes: room.Bytes / 10})
+	}
+	s.setFull(!o.unused && s.queueSize().Reaches(room))
+}
+
+func (s *Session) setFull(full bool) {
+	if s.own.full == full {
+		return
+	}
+	s.own.full = full
+	if full {
+		s.b.own.full.Add(1)
+	} else {
+		s.b.own.full.Add(-1)
+	}
+	syncx.Notify(s.b.own.changed)
+}

@@ -1,0 +1,216 @@
+package quota
+
+import "sync/atomic"
+
+// Many queues share a limit of QueuedBytes. At that limit, whoever has the longest queue pays:
+//
+//   - The longest queues of clients, down to 7/8 of the longest, get no more messages.
+//   - A shorter queue gets its message all the same, and the account borrows the room. The broker
+//     then drops as many bytes from the longest queues, and calls Repay.
+//   - A tenant's messages in the broker's own sessions, such as those of bridges, are "waiting".
+//     They count as one more queue of the tenant, from which nothing may be dropped. While that is
+//     the longest one, the tenant's publishers are refused.
+
+// Queues describes the queues of a tenant on one node, or on several.
+type Queues struct {
+	Bytes   int64 // all of them, with those that are Waiting
+	Waiting int64
+	Longest int64 // the bytes in the longest queue of a client, or more
+	// Full says that the tenant alone has reached the limits of one of the broker's own queues.
+	Full bool
+}
+
+// Plus returns the queues of two nodes together.
+func (q Queues) Plus(other Queues) Queues {
+	return Queues{
+		Bytes: q.Bytes + other.Bytes, Waiting: q.Waiting + other.Waiting,
+		Longest: max(q.Longest, other.Longest), Full: q.Full || other.Full,
+	}
+}
+
+// Share is the limit that a tenant has for QueuedBytes in the whole cluster, with what the other
+// nodes use of it.
+type Share struct {
+	Limit     int64
+	Elsewhere Queues
+	// Report gets the name of the tenant, if it has room, when this node has more than ReportAt.
+	ReportAt int64
+	Report   chan<- string
+}
+
+// queueCounts is the part of an Account for QueuedBytes, besides their sum.
+type queueCounts struct {
+	share   atomic.Pointer[Share] // nil unless the tenant's queues have a limit in the cluster
+	waiting atomic.Int64
+	full    atomic.Int32 // the number of the broker's own queues for which Queues.Full is true
+	// longest rises with each queue, and falls only with SetLongest.
+	longest    atomic.Int64
+	borrowed   atomic.Int64
+	turnedAway atomic.Uint64
+}
+
+// ShareQueues sets a further limit for QueuedBytes. s may be nil.
+func (a *Account) ShareQueues(s *Share) { a.share.Store(s) }
+
+// HasShare reports whether ShareQueues has set a limit.
+func (a *Account) HasShare() bool { return a.share.Load() != nil }
+
+// Queues describes the queues on this node.
+func (a *Account) Queues() Queues {
+	clients, waiting := a.Used(QueuedBytes), a.waiting.Load()
+	return Queues{
+		Bytes: clients + waiting, Waiting: waiting,
+		Longest: min(a.longest.Load(), clients), Full: a.full.Load() > 0,
+	}
+}
+
+// Resize counts the change of a client's queue from one number of bytes to another.
+func (a *Account) Resize(from, to int64) {
+	a.Add(QueuedBytes, to-from)
+	for at := a; at != nil; at = at.whole {
+		for old := at.longest.Load(); to > old && !at.longest.CompareAndSwap(old, to); {
+			old = at.longest.Load()
+		}
+	}
+}
+
+// SetLongest corrects the size of the longest queue, after the caller has looked at all of them.
+func (a *Account) SetLongest(bytes int64) {
+	a.longest.Store(bytes)
+	a.Touch()
+}
+
+// addWaiting counts bytes of the tenant in one of the broker's own queues.
+func (a *Account) addWaiting(n int64) {
+	a.waiting.Add(n)
+	if s := a.share.Load(); s != nil {
+		a.Touch()
+		a.reportGrowth(s)
+	}
+}
+
+// addFull counts a queue for Queues.Full. n is 1 or -1.
+func (a *Account) addFull(n int32) {
+	a.full.Add(n)
+	if s := a.share.Load(); s != nil {
+		a.report(s)
+	}
+	a.Touch()
+}
+
+func (a *Account) reportGrowth(s *Share) {
+	if a.Used(QueuedBytes)+a.waiting.Load() > s.ReportAt {
+		a.report(s)
+	}
+}
+
+func (a *Account) report(s *Share) {
+	select {
+	case s.Report <- a.name:
+	default:
+	}
+}
+
+// Excess says by how much the queues of an account exceed their limit.
+type Excess struct {
+	Bytes int64 // not positive if there is room
+	Limit int64
+	// Longest is the size of the longest queue under that limit.
+	Longest int64
+	// Shared says that the limit is that of the Share, and not that of this node.
+	Shared bool
+}
+
+// Excess returns what the queues would have too much with n more bytes.
+func (a *Account) Excess(n int64) Excess {
+	if limit := a.Limit(QueuedBytes); limit > 0 && a.Used(QueuedBytes)+n > limit {
+		return Excess{Bytes: a.Used(QueuedBytes) + n - limit, Limit: limit, Longest: a.Queues().Longest}
+	}
+	s := a.share.Load()
+	if s == nil {
+		return Excess{}
+	}
+	a.reportGrowth(s)
+	q := a.Queues().Plus(s.Elsewhere)
+	return Excess{q.Bytes + n - s.Limit, s.Limit, max(q.Longest, q.Waiting), true}
+}
+
+// Denier returns the account whose limit keeps n more bytes from a client's queue of a size, which
+// is a or the account of all together. It returns nil if the queue may have them. borrows then says
+// that it needs Borrow for that.
+//
+// An account borrows no more than its limit. The short queues would otherwise have no bound while
+// nothing can be dropped from the long ones.
+func (a *Account) Denier(queue, n int64) (denier *Account, borrows bool) {
+	for at := a; at != nil; at = at.whole {
+		x := at.Excess(n)
+		if x.Bytes <= 0 {
+			continue
+		}
+		// Queues of about the same length would only drop each other's messages in turn.
+		if queue+n > x.Longest-x.Longest/8 || at.borrowed.Load()+n > x.Limit {
+			return at, false
+		}
+		borrows = true
+	}
+	return nil, borrows
+}
+
+// Borrow records n bytes for which there is no room, and calls owes for each account that lacks it.
+func (a *Account) Borrow(n int64, owes func(*Account)) {
+	for at := a; at != nil; at = at.whole {
+		if at.Excess(n).Bytes > 0 {
+			at.borrowed.Add(n)
+			owes(at)
+		}
+	}
+}
+
+// Debt returns how many bytes must be dropped from the longest queues. That is what the account has
+// borrowed, as far as the queues still exceed the limit. So a lowered limit alone drops nothing.
+func (a *Account) Debt() Excess {
+	borrowed := a.borrowed.Load()
+	x := a.Excess(0)
+	x.Bytes = max(0, min(x.Bytes, borrowed))
+	a.Repay(borrowed - x.Bytes)
+	return x
+}
+
+// Repay records that n bytes were dropped. One goroutine at a time may call it and Debt.
+func (a *Account) Repay(n int64) { a.borrowed.Add(-min(n, a.borrowed.Load())) }
+
+// RefusesPublishers reports whether the tenant has so much waiting that it may publish no more.
+func (a *Account) RefusesPublishers() bool {
+	s := a.share.Load()
+	if s == nil {
+		return false
+	}
+	q := a.Queues().Plus(s.Elsewhere)
+	return q.Full || q.Bytes >= s.Limit && q.Waiting >= q.Longest
+}
+
+// IsFarOver reports whether the tenant has twice its limit waiting. Messages that cannot be
+// refused, such as wills, are dropped then.
+func (a *Account) IsFarOver() bool {
+	s := a.share.Load()
+	return s != nil && a.Queues().Plus(s.Elsewhere).Waiting/2 >= s.Limit
+}
+
+// TurnAway counts a message that was refused because of RefusesPublishers.
+func (a *Account) TurnAway() {
+	a.turnedAway.Add(1)
+	a.Touch()
+}
+
+// TurnedAway returns the number of calls of TurnAway.
+func (a *Account) TurnedAway() uint64 { return a.turnedAway.Load() }
+
+// SharedUse returns the bytes of the tenant in the whole cluster, and the limit of its Share. Both
+// are 0 without a Share.
+func (a *Account) SharedUse() (bytes, limit int64) {
+	s := a.share.Load()
+	if s == nil {
+		return 0, 0
+	}
+	return a.Queues().Plus(s.Elsewhere).Bytes, s.Limit
+}

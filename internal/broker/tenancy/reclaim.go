@@ -1,0 +1,76 @@
+package tenancy
+
+import (
+	"context"
+	"time"
+
+	"github.com/shoalmq/shoal/internal/base/codec"
+	"github.com/shoalmq/shoal/internal/broker/quota"
+)
+
+// At a tenant's limit of queued bytes, a short queue takes its room from the longest ones; see
+// quota/queues.go. The reports say which node has the longest, and that node is asked for the room.
+
+// reclaimRequest has the tenant and the arguments of Engine.Reclaim. It exists since QueuesLevel.
+const reclaimRequest = "tenant-reclaim"
+
+// Account returns the account of the client's tenant.
+func (p *Place) Account() *quota.Account { return p.t.account }
+
+// ReclaimElsewhere is Engine.Reclaim on the node with the longest queue of a tenant. It returns 0
+// if that is this node, or if the other one fails.
+func (l *Ledger) ReclaimElsewhere(ctx context.Context, tenant string, bytes, floor int64) int64 {
+	node := l.nodeOfLongest(tenant)
+	if node == "" || !l.cluster.HasLevel(QueuesLevel) {
+		return 0
+	}
+	answer, err := l.cluster.Ask(ctx, node, reclaimRequest, appendReclaim(tenant, bytes, floor))
+	if err != nil {
+		return 0
+	}
+	return int64(codec.NewReader(answer).Uint())
+}
+
+func appendReclaim(tenant string, bytes, floor int64) []byte {
+	b := codec.AppendString(nil, tenant)
+	return codec.AppendUint(codec.AppendUint(b, uint64(bytes)), uint64(floor))
+}
+
+// nodeOfLongest returns the node with the longest queue of a tenant, or "" for this node.
+func (l *Ledger) nodeOfLongest(tenant string) (node string) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	t := l.tenants[tenant]
+	if t == nil {
+		return ""
+	}
+	longest := t.account.Queues().Longest
+	for name, r := range t.others {
+		if r.queues.Longest > longest {
+			node = name
+			longest = r.queues.Longest
+		}
+	}
+	return node
+}
+
+func (l *Ledger) serveReclaim(ctx context.Context, _ string, request []byte) ([]byte, error) {
+	r := codec.NewReader(request)
+	name, bytes, floor := r.String(), int64(r.Uint()), int64(r.Uint())
+	if r.Err() != nil {
+		return nil, r.Err()
+	}
+	l.mu.Lock()
+	t := l.open(name, time.Now())
+	l.mu.Unlock()
+	dropped := l.engine.Reclaim(ctx, t.account, bytes, floor)
+	l.mu.Lock()
+	t.reported.queues = quota.Queues{Bytes: -1} // the sender may have an outdated report
+	l.noteChanges(t)
+	l.mu.Unlock()
+	select {
+	case l.growing <- name: // sends the report before the next tick
+	default:
+	}
+	return codec.AppendUint(nil, uint64(dropped)), nil
+}
