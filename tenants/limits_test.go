@@ -323,6 +323,7 @@ func TestRestartedNodeLearnsTheQueuesOfOthers(t *testing.T) {
 		w.cluster.Kill(0)
 		w.cluster.Restart(0)
 		fillQueue(0)
+		time.Sleep(time.Second) // the other node makes room
 		require.InDelta(t, 9500, w.get("acme").Usage.QueuedBytes, 500)
 	})
 }
