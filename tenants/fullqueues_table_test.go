@@ -98,13 +98,20 @@ func readLimitTable(t *testing.T) (rows [][]string) {
 	return rows
 }
 
-// livesFor returns all lives in a long run. A quick run takes one for each cell, and a single broker
-// where the limit has no effect.
+// quickFailovers has the cells whose quick run includes a failover, one for each thing that the
+// nodes tell each other.
+var quickFailovers = map[string]bool{
+	"limits.queued-messages/refusing bridge": true,
+	"tenants.defaults.queued-bytes/client":   true,
+	"tenants.defaults.queued-bytes/bridge":   true,
+}
+
+// livesFor returns all lives in a long run, and few in a quick one.
 func livesFor(t *testing.T, cell string) map[string]queueLife {
-	if cell == "no effect" {
-		return longtest.Cases(t, queueLives, "one broker")
+	if quickFailovers[cell] {
+		return longtest.Cases(t, queueLives, "one broker, restored", "three nodes, failover")
 	}
-	return longtest.SomeOf(t, 1, queueLives)
+	return longtest.Cases(t, queueLives, "one broker")
 }
 
 func TestTableOfFullQueues(t *testing.T) {
@@ -118,7 +125,7 @@ func TestTableOfFullQueues(t *testing.T) {
 			require.Contains(t, queueKinds, table[0][i+1])
 			for _, kind := range queueKinds[table[0][i+1]] {
 				t.Run(key+"/"+kind.name, func(t *testing.T) {
-					for name, life := range livesFor(t, cell) {
+					for name, life := range livesFor(t, key+"/"+kind.name) {
 						t.Run(name, func(t *testing.T) {
 							synctest.Test(t, func(t *testing.T) {
 								(&cellRun{t: t, row: row, kind: kind}).run(life, cell)
