@@ -101,7 +101,10 @@ const (
 // LimitStatus describes the limits that many share, as this node sees them.
 func (b *Broker) LimitStatus() metrics.LimitStatus {
 	st := limitStatus{b: b, LimitStatus: metrics.LimitStatus{
-		Used: make(map[string]float64), Lost: make(map[string]uint64),
+		Used: map[string]float64{
+			causeTotal: 0, causePerTenant: 0, causeTenant: 0, causeOwnQueue: 0, causeDeadLetters: 0,
+		},
+		Lost: make(map[string]uint64),
 	}}
 	if node := b.NodeName(); node != "" {
 		st.where = " on node " + node
