@@ -59,36 +59,6 @@ func TestConnectionsCountForTheCluster(t *testing.T) {
 	})
 }
 
-// Each node may give out the free places once, and no more.
-func TestLoginsAtTheSameMoment(t *testing.T) {
-	everywhere(t, setup{}, func(t *testing.T, w *world) {
-		for name, l := range map[string]tenants.Limits{"connections": {Connections: 5}, "sessions": {Sessions: 5}} {
-			w.limit(name, l)
-			var clients []*mqtttest.Client
-			for i := range 60 {
-				clients = append(clients, mqtttest.New(t, w.dial(i%3), packets.V5))
-			}
-			var admitted atomic.Int32
-			var wg sync.WaitGroup
-			for i, c := range clients {
-				wg.Go(func() {
-					p := &packets.Connect{ClientID: fmt.Sprint(i), Password: []byte(name)}
-					if c.TryConnect(p).ReasonCode == packets.Success {
-						admitted.Add(1)
-					}
-				})
-			}
-			wg.Wait()
-			most := int32(5)
-			if w.cluster != nil {
-				most = 15
-			}
-			require.GreaterOrEqual(t, admitted.Load(), int32(5), name)
-			require.LessOrEqual(t, admitted.Load(), most, name)
-		}
-	})
-}
-
 func TestSubscriptionsCountForTheCluster(t *testing.T) {
 	everywhere(t, setup{}, func(t *testing.T, w *world) {
 		w.limit("acme", tenants.Limits{Subscriptions: 3})

@@ -20,6 +20,8 @@ const (
 	// secondLook is the pause before a tenant that seems full is counted again. A client that moves
 	// counts on two nodes for a moment, and one that has just left may still count.
 	secondLook = 200 * time.Millisecond
+	// maxCounts is how often a tenant is counted for one CONNECT before that is refused.
+	maxCounts = 12
 )
 
 // Conn is the connection of a tenant's client. Its methods do not block.
@@ -55,9 +57,6 @@ func (l *Ledger) Admit(ctx context.Context, tenant, clientID string, conn Conn) 
 	l.countNodes()
 	p := &Place{l: l, clientID: clientID, conn: conn, mostSubscriptions: unlimited}
 	err := l.admit(ctx, tenant, p)
-	if err != nil && err.ReasonCode == packets.QuotaExceeded && syncx.Sleep(ctx, secondLook) {
-		err = l.admit(ctx, tenant, p)
-	}
 	if err == nil {
 		return p, nil
 	}
@@ -84,54 +83,135 @@ var (
 	}
 )
 
+// admit counts the tenant until the client is admitted, or has found it full twice in a row.
 func (l *Ledger) admit(ctx context.Context, name string, p *Place) *errs.Error {
+	when := reserveIfLikely
+	wasFull := false
+	for n := 1; ; n++ {
+		began := time.Now()
+		reserved, err := l.tryAdmit(ctx, name, p, when)
+		when = reserveNever
+		pause := secondLook
+		switch {
+		case err == errNotReserved:
+			when = reserveAlways
+			wasFull = false
+			continue
+		case err == nil, err.ReasonCode != packets.QuotaExceeded, n >= maxCounts:
+			return err
+		case reserved:
+			pause = l.backoff(time.Since(began))
+		case wasFull:
+			return err
+		}
+		wasFull = !reserved
+		if !syncx.Sleep(ctx, pause) {
+			return err
+		}
+	}
+}
+
+// tryAdmit counts the tenant once. It reports whether it had reserved a place meanwhile.
+func (l *Ledger) tryAdmit(ctx context.Context, name string, p *Place, when reservePolicy,
+) (reserved bool, err *errs.Error) {
 	hasSession := l.engine.HasSession(p.clientID)
+	nodes := l.otherNodes()
+	owner := l.ownerOf(p.clientID)
+
 	l.mu.Lock()
-	t := l.open(name, time.Now())
-	limits := l.limitsOf(t)
-	mustAsk := limits[connections] > 0 && t.clients[p.clientID] == nil ||
-		limits[sessions] > 0 && !hasSession
+	now := time.Now()
+	t := l.open(name, now)
+	t.observe(l.limitsOf(t), now)
+	known := census{hasSession: hasSession, silent: without(nodes, owner)}
+	wanted := t.demandOf(p.clientID, &known)
+	mustAsk := len(nodes) > 0 && t.isLimited(wanted)
+	reserved = mustAsk && (when == reserveAlways ||
+		when == reserveIfLikely && l.isLikely(t, wanted, &known, now))
+	if reserved {
+		t.reservations.add(wanted, 1)
+	}
 	l.mu.Unlock()
+
 	var others census
 	if mustAsk {
 		others = l.askOthers(ctx, name, p.clientID)
 	}
+	others.hasSession = others.hasSession || hasSession
+	// A client whose node does not answer gets its place on that node back.
+	others.silent = without(others.silent, owner)
 
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	now := time.Now()
+	if reserved {
+		t.reservations.add(wanted, -1)
+	}
+	now = time.Now()
 	t = l.open(name, now)
 	p.t = t
 	if t.terms.Refusal != nil {
-		return t.terms.Refusal
+		return reserved, t.terms.Refusal
 	}
 	t.observe(l.limitsOf(t), now)
-	connected := t.clients[p.clientID] != nil || others.connected
-	hasSession = hasSession || others.hasSession || connected
-	returning := hasSession || others.hasEnded || t.hasEnded(p.clientID)
+	needed := t.demandOf(p.clientID, &others)
+	if err := l.checkRoom(t, needed, &others, now); err != nil {
+		return reserved, err
+	}
+	if !reserved && len(nodes) > 0 && t.isLimited(needed) {
+		return false, errNotReserved
+	}
+	t.enter(p, needed, now)
+	return reserved, nil
+}
+
+// demand is what a client that connects needs of its tenant.
+type demand struct {
+	connection, session bool // it has none yet
+	returning           bool // it has a session, or had one a short time ago
+}
+
+func (t *tenant) demandOf(clientID string, others *census) demand {
+	connected := t.clients[clientID] != nil || others.connected
+	hasSession := connected || others.hasSession
+	return demand{
+		connection: !connected, session: !hasSession,
+		returning: hasSession || others.hasEnded || t.hasEnded(clientID),
+	}
+}
+
+// isLimited reports whether a limit applies to a demand.
+func (t *tenant) isLimited(d demand) bool {
+	return d.connection && t.limits[connections] > 0 || d.session && t.limits[sessions] > 0
+}
+
+// checkRoom returns the error for a demand that does not fit. The caller holds l.mu.
+func (l *Ledger) checkRoom(t *tenant, d demand, others *census, now time.Time) *errs.Error {
 	local := t.local()
-	if !connected && local[connections] >= t.most(connections, &others, returning, now) {
+	if d.connection && local[connections] >= t.most(connections, others, d.returning, now) {
 		return errConnections
 	}
-	if !hasSession && local[sessions] >= l.mostHere(t, sessions, &others, returning, now) {
+	if d.session && local[sessions] >= l.mostHere(t, sessions, others, d.returning, now) {
 		return errSessions
 	}
+	return nil
+}
+
+// enter gives a client its Place. The caller holds Ledger.mu.
+func (t *tenant) enter(p *Place, d demand, now time.Time) {
 	if t.clients == nil {
 		t.clients = make(map[string][]*Place)
 	}
 	t.clients[p.clientID] = append(t.clients[p.clientID], p)
 	t.account.Touch()
-	if !hasSession {
+	if d.session {
 		p.reserves = true
 		t.reserved++
 	}
-	if returning {
+	if d.returning {
 		p.returnsUntil = now.Add(grace)
 	} else if now.Before(t.heldUntil) {
 		p.heldUntil = t.heldUntil
 		t.newcomers++
 	}
-	return nil
 }
 
 // mostHere is tenant.most with the limit that each node has for itself. That does not apply to a
@@ -218,7 +298,11 @@ func (p *Place) countSubscriptions(ctx context.Context, n int) bool {
 	defer l.mu.Unlock()
 	now := time.Now()
 	t.observe(l.limitsOf(t), now)
-	most := l.mostHere(t, subscriptions, &others, now.Before(p.returnsUntil), now)
+	returning := now.Before(p.returnsUntil)
+	if returning {
+		others.silent = nil // its former subscriptions may be on such a node
+	}
+	most := l.mostHere(t, subscriptions, &others, returning, now)
 	for _, place := range t.clients[p.clientID] { // a takeover may have begun
 		place.mostSubscriptions = most
 	}
@@ -319,9 +403,10 @@ func (l *Ledger) serveCount(_ context.Context, _ string, request []byte) ([]byte
 	now := time.Now()
 	t := l.open(name, now)
 	c.counts = t.local()
+	c.counts.add(t.reservations.places)
 	c.kept = t.kept
 	if now.Before(t.heldUntil) {
-		c.newcomers = t.newcomers
+		c.newcomers = t.newcomers + t.reservations.newcomers
 	}
 	c.connected = t.clients[clientID] != nil
 	c.hasEnded = t.hasEnded(clientID)

@@ -6,8 +6,8 @@
 // replicated log:
 //
 //   - Before a node admits a connection, a session or a subscription against a limit, it asks the
-//     other nodes for their counts (admit.go). Two nodes that ask at the same moment can both take
-//     the last place.
+//     other nodes for their counts (admit.go). It reserves a connection or a session while it
+//     asks (reserve.go). Two nodes that ask at the same moment can both take the last subscription.
 //   - Each node reports the counts that have changed, four times a second (report.go). That is
 //     enough for queued bytes and rates, and it tells the others what a node had when it fails.
 //   - Retained and delayed messages are on all nodes, so each node knows their number.

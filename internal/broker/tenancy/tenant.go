@@ -68,6 +68,8 @@ type tenant struct {
 	reserved int64               // sessions that are admitted, and not in the account yet
 	traffic  Traffic             // of connections that have ended, since the last TakeTraffic
 
+	reservations reservations // of the clients for which the other nodes are being asked
+
 	refusedConnections uint64
 	effects            [len(effects)]effect // see reached.go
 
@@ -180,13 +182,14 @@ func (t *tenant) most(k kind, others *census, returning bool, now time.Time) int
 	if limit == 0 {
 		return unlimited
 	}
-	if returning { // it may be among those on a node that does not answer
-		return max(limit, t.kept[k], others.kept[k]) - others.counts[k]
-	}
-	most := limit - others.counts[k]
+	elsewhere := others.counts[k]
 	for _, node := range others.silent {
-		most -= t.others[node].counts[k]
+		elsewhere += t.others[node].counts[k]
 	}
+	if returning {
+		return max(limit, t.kept[k], others.kept[k]) - elsewhere
+	}
+	most := limit - elsewhere
 	if !now.Before(t.heldUntil) {
 		return most
 	}
