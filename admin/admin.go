@@ -113,8 +113,6 @@ type Handler struct {
 	attempts  attempts
 	logins    logins
 	actions   actions
-	// limiting has an element while a request reads and writes the limits of a tenant.
-	limiting chan struct{}
 }
 
 // maxUserChecks is the maximum number of passwords that are checked concurrently, because their
@@ -148,7 +146,6 @@ func New(cfg Config) (*Handler, error) {
 		cfg: cfg, mux: http.NewServeMux(), started: time.Now(),
 		inventory: inventory.Of(cfg.Broker),
 		users:     make(chan struct{}, maxUserChecks),
-		limiting:  make(chan struct{}, 1),
 		attempts:  attempts{failures: make(map[netip.Prefix]failures)},
 		logins:    logins{open: make(map[[sha256.Size]byte]login)},
 	}

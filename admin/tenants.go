@@ -72,32 +72,22 @@ func (h *Handler) tenant(ctx context.Context, in api.TenantRef) (api.Tenant, err
 }
 
 func (h *Handler) setTenant(ctx context.Context, in api.TenantChange) (api.Tenant, error) {
-	select {
-	case h.limiting <- struct{}{}:
-		defer func() { <-h.limiting }()
-	case <-ctx.Done():
-		return api.Tenant{}, ctx.Err()
-	}
-	ref := api.TenantRef{Name: in.Name}
-	before, err := h.tenant(ctx, ref)
-	if err != nil && !errors.Is(err, tenants.ErrUnknownTenant) {
+	err := h.cfg.Tenants.ChangeLimits(ctx, in.Name, func(l *tenants.Limits) {
+		setIfGiven(&l.Connections, in.Connections)
+		setIfGiven(&l.Sessions, in.Sessions)
+		setIfGiven(&l.Subscriptions, in.Subscriptions)
+		setIfGiven(&l.QueuedBytes, in.QueuedBytes)
+		setIfGiven(&l.RetainedMessages, in.RetainedMessages)
+		setIfGiven(&l.RetainedBytes, in.RetainedBytes)
+		setIfGiven(&l.DelayedMessages, in.DelayedMessages)
+		setIfGiven(&l.DelayedBytes, in.DelayedBytes)
+		setIfGiven(&l.MessagesPerSecond, in.MessagesPerSecond)
+		setIfGiven(&l.BytesPerSecond, in.BytesPerSecond)
+	})
+	if err != nil {
 		return api.Tenant{}, err
 	}
-	l := tenants.Limits(before.Limits)
-	setIfGiven(&l.Connections, in.Connections)
-	setIfGiven(&l.Sessions, in.Sessions)
-	setIfGiven(&l.Subscriptions, in.Subscriptions)
-	setIfGiven(&l.QueuedBytes, in.QueuedBytes)
-	setIfGiven(&l.RetainedMessages, in.RetainedMessages)
-	setIfGiven(&l.RetainedBytes, in.RetainedBytes)
-	setIfGiven(&l.DelayedMessages, in.DelayedMessages)
-	setIfGiven(&l.DelayedBytes, in.DelayedBytes)
-	setIfGiven(&l.MessagesPerSecond, in.MessagesPerSecond)
-	setIfGiven(&l.BytesPerSecond, in.BytesPerSecond)
-	if err := h.cfg.Tenants.SetLimits(ctx, in.Name, l); err != nil {
-		return api.Tenant{}, err
-	}
-	return h.tenant(ctx, ref)
+	return h.tenant(ctx, api.TenantRef{Name: in.Name})
 }
 
 func (h *Handler) deleteTenant(ctx context.Context, in api.TenantRef) (api.Tenant, error) {

@@ -21,6 +21,13 @@ func (m *Manager) SetLimits(ctx context.Context, tenant string, limits Limits) e
 	if err := limits.check(); err != nil {
 		return err
 	}
+	return m.ChangeLimits(ctx, tenant, func(l *Limits) { *l = limits })
+}
+
+// ChangeLimits is [Manager.SetLimits] for some of the limits: edit changes those that the tenant
+// has. If somebody else changes the tenant at the same moment, on any node, edit is called again
+// with the new limits, so that both changes take effect.
+func (m *Manager) ChangeLimits(ctx context.Context, tenant string, edit func(*Limits)) error {
 	return m.change(ctx, tenant, func(r *record) error {
 		if r.State == Deleting {
 			return beingDeleted(tenant)
@@ -28,8 +35,8 @@ func (m *Manager) SetLimits(ctx context.Context, tenant string, limits Limits) e
 		if r.State == Deleted {
 			r.State = Active
 		}
-		r.Limits = limits
-		return nil
+		edit(&r.Limits)
+		return r.Limits.check()
 	})
 }
 
