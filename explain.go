@@ -46,6 +46,7 @@ type Cause string
 const (
 	CauseNoSession        Cause = "no_session"         // the ClientID has no session
 	CauseBanned           Cause = "banned"             // the client is banned
+	CauseTenantInactive   Cause = "tenant_inactive"    // its tenant is suspended or deleted
 	CauseNotServing       Cause = "not_serving"        // the client's node has no lease
 	CausePublishDenied    Cause = "publish_denied"     // the publisher may not publish it
 	CauseSubscribeDenied  Cause = "subscribe_denied"   // the subscription is refused

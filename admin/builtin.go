@@ -94,11 +94,12 @@ func accessRulesOf(texts []string) ([]acl.Rule, error) {
 	return builtin.ParseRules(strings.Join(texts, "\n"))
 }
 
-func userOf(u builtin.User) api.User {
+func (c usersCall) userOf(u builtin.User) api.User {
 	return api.User{
 		Name: u.Name, Groups: u.Groups, Rules: each(u.Rules, builtin.FormatRule),
 		Attributes: u.Attributes, MountPoint: u.MountPoint, Superuser: u.Superuser,
 		Tenant: u.Tenant, Disabled: u.Disabled, Version: fmt.Sprint(u.Version),
+		TenantNote: c.h.inventory.Tenancy().Note(u.Tenant),
 	}
 }
 
@@ -126,12 +127,12 @@ func (c usersCall) list(ctx context.Context, q api.UserQuery) (api.Page[api.User
 		Prefix: q.Prefix, Search: q.Search, Group: q.Group, Tenant: q.Tenant, After: q.Cursor,
 		Limit: q.Limit,
 	})
-	return api.Page[api.User]{Items: each(users, userOf), Next: next}, err
+	return api.Page[api.User]{Items: each(users, c.userOf), Next: next}, err
 }
 
 func (c usersCall) get(ctx context.Context, in api.UserRef) (api.User, error) {
 	u, err := c.users.Get(ctx, in.Name)
-	return userOf(u), err
+	return c.userOf(u), err
 }
 
 func (c usersCall) create(ctx context.Context, in api.CreateUserRequest,
@@ -141,7 +142,7 @@ func (c usersCall) create(ctx context.Context, in api.CreateUserRequest,
 	if err == nil {
 		u, out.Password, err = c.users.Create(ctx, u, in.Password)
 	}
-	out.User = userOf(u)
+	out.User = c.userOf(u)
 	return out, err
 }
 
@@ -156,7 +157,7 @@ func (c usersCall) change(ctx context.Context, in api.ChangeUserRequest) (api.Us
 	if err == nil {
 		u, err = c.users.Update(ctx, u)
 	}
-	return userOf(u), err
+	return c.userOf(u), err
 }
 
 func (c usersCall) setPassword(ctx context.Context, in api.PasswordRequest,
@@ -166,7 +167,7 @@ func (c usersCall) setPassword(ctx context.Context, in api.PasswordRequest,
 		return api.UserWithPassword{}, err
 	}
 	u, generated, err := c.users.SetPassword(ctx, in.Name, version, in.Password)
-	return api.UserWithPassword{User: userOf(u), Password: generated}, err
+	return api.UserWithPassword{User: c.userOf(u), Password: generated}, err
 }
 
 func (c usersCall) remove(ctx context.Context, in api.UserVersionRef) (nothing, error) {

@@ -20,6 +20,9 @@ function showPassword(u) {
   dialog.showModal();
 }
 
+/** Says if the tenant of a user is suspended, deleted or unknown. @param {Api.User} u */
+const tenantNote = (u) => (u.tenant_note ? capital(u.tenant_note) + "." : "");
+
 const passwordField = () => input("Password; leave it empty to get a generated one", { name: "password", type: "password", autocomplete: "new-password" });
 
 /** The values of the fields of a user, as a form has them. @param {Partial<Api.User>} u */
@@ -65,8 +68,9 @@ function addUser() {
     title: "Add a user", verb: "Add", text: "It can connect to all nodes at once, and may do what its access rules allow.",
     fields: [input("Name", { name: "name", required: true }), passwordField(), ...userFields({})],
   }, async (values) => {
-    showPassword(await api("POST /users", { name: values.name.trim(), password: values.password, ...changes(values, {}) }));
-    return "The user is added.";
+    const added = await api("POST /users", { name: values.name.trim(), password: values.password, ...changes(values, {}) });
+    showPassword(added);
+    return `The user is added. ${tenantNote(added)}`.trim();
   });
 }
 
@@ -78,8 +82,8 @@ function edit(u) {
     text: ["Connected clients of ", name(u.name), " get their new rights at once."],
   }, async (values) => {
     await affected.check({ user: { name: u.name, ...changes(values, u) } });
-    await api("POST /user", { name: u.name, version: u.version, ...changes(values, u) });
-    return "The change holds on all nodes.";
+    const changed = await api("POST /user", { name: u.name, version: u.version, ...changes(values, u) });
+    return `The change holds on all nodes. ${tenantNote(changed)}`.trim();
   });
 }
 
@@ -135,7 +139,7 @@ export function users(parameters, signal) {
   const get = (/** @type {string} */ key) => parameters.get(key) ?? "";
   const { element, restart } = list(signal, "No user matches. A client can connect only with a user.",
     (cursor) => api("GET /users", { search: get("search"), group: get("group"), tenant: get("tenant").trim(), cursor, limit: 50 }, signal), [
-      ["User", (u) => h("a", { href: href("user", { name: u.name }) }, name(u.name), u.tenant && h("small", {}, "tenant ", name(u.tenant)))],
+      ["User", (u) => h("a", { href: href("user", { name: u.name }) }, name(u.name), u.tenant && h("small", { title: u.tenant_note }, "tenant ", name(u.tenant)))],
       ["State", state, "tight"],
       ["User groups", groupLinks], ["Own access rules", (u) => ruleList(u.rules, 3)],
       ["Action", (u) => button("Edit", () => edit(u)), "end"],
@@ -166,7 +170,7 @@ export function user(parameters, signal) {
       update(top, heading(name(u.name), button("Edit", () => edit(u), "primary"), button("New password", () => replacePassword(u)),
         button(u.disabled ? "Enable" : "Disable", () => toggle(u)), button("Delete", () => remove(u), "danger")));
       update(about, facts([
-        ["State", state(u)], ["User groups", groupLinks(u)], ["Tenant", u.tenant && name(u.tenant)],
+        ["State", state(u)], ["User groups", groupLinks(u)], ["Tenant", u.tenant && [name(u.tenant), h("div", {}, tenantNote(u))]],
         ["Mount point", u.mount_point && name(u.mount_point)],
         ["Attributes", u.attributes && Object.entries(u.attributes).map(([key, value]) => h("div", {}, name(key), " = ", name(value)))],
         ["Own access rules", ruleList(u.rules, 1000)], ["Clients", h("a", { href: href("clients", { search: u.name }) }, "Show them")],

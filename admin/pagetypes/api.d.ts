@@ -1003,6 +1003,7 @@ declare namespace Api {
     rules?: string[];
     superuser?: boolean;
     tenant?: string;
+    tenant_note?: string;
     version: string;
   }
   interface UserChange {
@@ -1073,6 +1074,7 @@ declare namespace Api {
     rules?: string[];
     superuser?: boolean;
     tenant?: string;
+    tenant_note?: string;
     version: string;
   }
   interface WatchRequest {

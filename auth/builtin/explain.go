@@ -43,6 +43,7 @@ func (u *Users) Explain(ctx context.Context, name string, r shoal.AccessRequest)
 		r.Topic = strings.TrimSuffix(user.mountPoint, "/") + "/" + r.Topic
 	}
 	v := Verdict{Topic: r.Topic}
+	tenantRefused := u.tenants().WhyRefused(user.tenant)
 	switch {
 	case !user.exists && name != "":
 		return Verdict{}, failf(fs.ErrNotExist, "%s does not exist", user)
@@ -50,6 +51,8 @@ func (u *Users) Explain(ctx context.Context, name string, r shoal.AccessRequest)
 		v.Reason = "the policy accepts no anonymous clients"
 	case user.disabled:
 		v.Reason = "the user is disabled"
+	case tenantRefused != "":
+		v.Reason = tenantRefused
 	case user.tenant != "" && (topics.Match("$SYS/#", r.Topic) || topics.Match("$shoal/#", r.Topic)):
 		v.Reason = fmt.Sprintf("the user is of the tenant %q, and has only the topics of that; name "+
 			"one as its clients do", user.tenant)

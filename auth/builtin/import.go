@@ -122,6 +122,7 @@ func (u *Users) Import(ctx context.Context, o ImportOptions, files ...File) (Imp
 		p.note("mosquitto delivers to a subscription what the rules allow; here one that they do " +
 			"not allow completely is refused, unless filter-on-delivery is set")
 	}
+	u.noteTenants(p)
 	if o.DryRun {
 		p.count(p.writes)
 		return p.result, nil

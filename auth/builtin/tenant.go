@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"github.com/shoalmq/shoal"
+	"github.com/shoalmq/shoal/internal/broker/tenancy"
 	"github.com/shoalmq/shoal/internal/operate/inventory"
 )
 
@@ -48,5 +49,22 @@ func (u *Users) awaitFormatOf(ctx context.Context, r *record) error {
 	if r.tenant == "" {
 		return nil
 	}
-	return inventory.Of(u.broker.Load()).Tenancy().AwaitLevel(ctx)
+	return u.tenants().AwaitLevel(ctx)
+}
+
+func (u *Users) tenants() *tenancy.Ledger { return inventory.Of(u.broker.Load()).Tenancy() }
+
+// noteTenants adds a note for each tenant of an import that is suspended, deleted or unknown.
+func (u *Users) noteTenants(p *plan) {
+	seen := make(map[string]bool)
+	for _, w := range p.writes {
+		tenant := w.record.tenant
+		if seen[tenant] {
+			continue
+		}
+		seen[tenant] = true
+		if note := u.tenants().Note(tenant); note != "" {
+			p.note(note)
+		}
+	}
 }

@@ -11,6 +11,7 @@ type User struct {
 	Superuser  bool              `json:"superuser,omitempty" doc:"it may do everything"`
 	Disabled   bool              `json:"disabled,omitempty" doc:"it may not connect"`
 	Version    string            `json:"version" doc:"another one after each change"`
+	TenantNote string            `json:"tenant_note,omitempty" doc:"says if its tenant is suspended, deleted or unknown"`
 }
 
 // UserQuery selects users.

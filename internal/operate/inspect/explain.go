@@ -33,6 +33,7 @@ var verdicts = []string{delivered, queued, maybe, notDelivered}
 const (
 	causeNoSession        = "no_session"
 	causeBanned           = "banned"
+	causeTenantInactive   = "tenant_inactive"
 	causeNotServing       = "not_serving"
 	causePublishDenied    = "publish_denied"
 	causeSubscribeDenied  = "subscribe_denied"
@@ -102,6 +103,7 @@ func (in *Inspector) Explain(ctx context.Context, r ExplainRequest) (Explanation
 	}
 	x.Findings = append(before, x.Findings...)
 	x.checkTenants(&r)
+	in.checkTenantStates(&x, &r)
 	x.conclude(r.ClientID)
 	x.useOwnNames(&r)
 	return x, nil

@@ -39,6 +39,28 @@ func (x *Explanation) checkTenants(r *ExplainRequest) {
 		"No message enters or leaves a tenant.", topic, tenantText(ofTopic), id, tenantText(ofClient))
 }
 
+// checkTenantStates says so if the tenant of the client or of the publisher is suspended or deleted.
+// These findings come first, because they are the reason why a client is away or has no session.
+func (in *Inspector) checkTenantStates(x *Explanation, r *ExplainRequest) {
+	var found []Finding
+	if why := in.b.Tenants().WhyRefused(tenantOf(r.Publisher)); why != "" {
+		found = append(found,
+			finding(notDelivered, causeTenantInactive, "The publisher cannot connect: %s.", why))
+	}
+	if why := in.b.Tenants().WhyRefused(tenantOf(r.ClientID)); why != "" {
+		f := finding(queued, causeTenantInactive, "The client cannot connect: %s.", why)
+		if slices.ContainsFunc(x.Findings, isLostThroughAbsence) {
+			f.Verdict = notDelivered
+		}
+		found = append(found, f)
+	}
+	x.Findings = append(found, x.Findings...)
+}
+
+func isLostThroughAbsence(f Finding) bool {
+	return f.Verdict == notDelivered && (f.Cause == causeOffline || f.Cause == causeNoSession)
+}
+
 // useOwnNames rewords the texts: they name the tenant of a client, and have the ClientIDs and the
 // recipient's topics as the clients know them.
 func (x *Explanation) useOwnNames(r *ExplainRequest) {

@@ -68,6 +68,7 @@ func (c *ctl) run(ctx context.Context, args []string) int {
 	root := c.root()
 	root.SetArgs(args)
 	cmd, err := root.ExecuteContextC(ctx)
+	c.noteTenant(ctx, cmd, err)
 	if c.conn != nil {
 		c.conn.client.CloseIdleConnections()
 	}

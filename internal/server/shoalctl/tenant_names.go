@@ -2,12 +2,16 @@ package shoalctl
 
 import (
 	"cmp"
+	"context"
+	"errors"
 	"slices"
 	"strings"
 
 	"github.com/spf13/cobra"
 
 	"github.com/shoalmq/shoal"
+	api "github.com/shoalmq/shoal/internal/operate/adminapi"
+	"github.com/shoalmq/shoal/tenants"
 )
 
 // namingFlags are the flags whose values are ClientIDs, topics or filters.
@@ -35,6 +39,31 @@ func (c *ctl) inTenant(cmd *cobra.Command) *cobra.Command {
 func (c *ctl) tenantFlag(cmd *cobra.Command, tenant *string, usage string) {
 	cmd.Flags().Var((*tenantName)(tenant), "tenant", usage)
 	completeFlag(cmd, "tenant", c.complete("TENANT"))
+}
+
+// noteTenant says so if the tenant that a command has named with --tenant is not active. A mistyped
+// or suspended tenant would otherwise look like one without clients. failure is the command's.
+func (c *ctl) noteTenant(ctx context.Context, cmd *cobra.Command, failure error) {
+	flag := cmd.Flags().Lookup("tenant")
+	answered := failure == nil || hasStatus(failure, statusNotFound) ||
+		hasStatus(failure, statusAttention)
+	if flag == nil || !flag.Changed || c.conn == nil || !answered || ctx.Err() != nil {
+		return
+	}
+	name := flag.Value.String()
+	t, err := get[api.Tenant](ctx, c, "/tenant", api.TenantRef{Name: name})
+	switch {
+	case hasStatus(err, statusNotFound):
+		c.note("The tenant %s has no limits of its own, no sessions and no traffic; unless it is new, "+
+			"check its name.", word(name))
+	case err == nil && t.State != string(tenants.Active):
+		c.note("The tenant %s has the state %s, so its clients are refused.", word(name), word(t.State))
+	}
+}
+
+func hasStatus(err error, status int) bool {
+	exit, ok := errors.AsType[*exitError](err)
+	return ok && exit.status == status
 }
 
 // tenantName is the value of --tenant. It refuses the empty one, so that a variable that is not set

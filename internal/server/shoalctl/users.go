@@ -83,6 +83,9 @@ func (c *ctl) showUser() *cobra.Command {
 		t.row("Superuser", u.Superuser)
 		t.row("Groups", quoted(strings.Join(u.Groups, ",")))
 		t.row("Tenant", quoted(u.Tenant))
+		if u.TenantNote != "" {
+			t.row("", sentence(u.TenantNote))
+		}
 		t.row("Mount point", quoted(u.MountPoint))
 		for _, name := range slices.Sorted(maps.Keys(u.Attributes)) {
 			t.row("Attribute", quoted(name)+" = "+quoted(u.Attributes[name]))
