@@ -22,7 +22,7 @@ type Limits struct {
 	ReceiveMaximum uint16
 	// MaximumPacketSize is the largest packet that the broker accepts, in bytes. Default 64
 	// MiB. A cluster can lower it, because a message must fit into one entry of the replicated
-	// log: with package cluster the maximum is 58 MiB.
+	// log: with package cluster the maximum is 58 MiB. So can [WithMemoryLimit].
 	MaximumPacketSize uint32
 	// TopicAliasMaximum is the number of topic aliases that an MQTT 5 client may use when it
 	// publishes. Default 1,024.
@@ -226,6 +226,11 @@ type ClientLimits struct {
 // such publishers. It also closes connections with a large packet for the rest of which there is no
 // memory.
 //
+// What clients leave behind is refused earlier, when live objects take 65 % of the limit: new
+// persistent sessions, their new subscriptions, and further retained and delayed messages. The
+// broker makes copies of a message, so Limits.MaximumPacketSize is at most 1/32 of the
+// limit, or 1 MiB.
+//
 // By default there is no limit; [ContainerMemoryLimit] returns that of the container. The
 // broker does not change the memory limit of the Go runtime. Set that a little lower than this
 // one, with debug.SetMemoryLimit or GOMEMLIMIT, so that the garbage collector runs before the
@@ -280,7 +285,10 @@ func WithTotalLimits(l TotalLimits) Option { return func(c *config) { c.totals =
 // User Name that the client has sent. If a Principal has a Tenant, that applies instead.
 //
 // Each node has these limits for itself. A client that returns is admitted beyond them, as long as
-// the cluster stays within the sum for all its nodes. Package tenants has limits for the cluster.
+// the cluster stays within the sum for all its nodes.
+//
+// Deprecated: Let the Authenticator set [Principal].Tenant, and use package tenants, whose limits
+// hold for the whole cluster. This option keeps working.
 func WithTenantLimits(tenantOf func(principal string) string, each TotalLimits) Option {
 	return func(c *config) { c.tenantOf, c.tenants = tenantOf, &each }
 }

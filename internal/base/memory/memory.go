@@ -20,6 +20,10 @@ type Budget struct {
 	// wanted is the number of bytes for which there was no room since the last measurement.
 	wanted atomic.Uint64
 	asked  time.Time // when the garbage collector was last run
+
+	live      func() uint64 // see reserve.go
+	inReserve atomic.Bool
+	recount   atomic.Bool // something was refused because of inReserve
 }
 
 const (
@@ -39,13 +43,13 @@ func New(limit int64) *Budget {
 	if limit <= 0 {
 		return nil
 	}
-	return NewOf(uint64(limit), Used, debug.FreeOSMemory)
+	return NewOf(uint64(limit), Used, debug.FreeOSMemory).WithLive(liveHeap)
 }
 
 // NewOf is New with functions instead of the Go runtime: used returns the memory in use, and free
 // releases memory that is not needed.
 func NewOf(limit uint64, used func() uint64, free func()) *Budget {
-	return &Budget{limit: limit, used: used, free: free}
+	return &Budget{limit: limit, used: used, free: free, live: func() uint64 { return 0 }}
 }
 
 // Run measures the memory until ctx ends.
@@ -75,6 +79,7 @@ func (b *Budget) look(now time.Time) {
 		b.free()
 		used = b.used()
 	}
+	b.lookAtReserve(now)
 	b.now.Store(used)
 	switch {
 	case used >= b.limit/100*highShare:

@@ -120,6 +120,9 @@ func (b *Broker) mayRetain(p *packets.Publish, publisher string) bool {
 	if !p.Retain || len(p.Payload) == 0 {
 		return true
 	}
+	if b.lacksMemoryToRetain(p) { // also for wills and delayed messages
+		return false
+	}
 	var most quota.Limits
 	tenant := b.tenantOfRetained(p.TopicName, publisher)
 	if tenant != "" {

@@ -37,6 +37,9 @@ func (b *Broker) attach(ctx context.Context, c *Conn, p *packets.Connect, terms 
 	if !replaces && !b.mayCreateSession(p.ClientID) {
 		return errTooManySessions // before the claim
 	}
+	if !replaces && b.lacksMemoryForSession(c, terms) {
+		return errOnlyReserve
+	}
 	if b.cluster != nil {
 		evicted := b.watchEviction()
 		defer func() {

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/shoalmq/shoal/internal/base/errs"
+	"github.com/shoalmq/shoal/internal/base/memory"
 	"github.com/shoalmq/shoal/internal/base/metrics"
 	"github.com/shoalmq/shoal/internal/broker/admission"
 	"github.com/shoalmq/shoal/internal/broker/quota"
@@ -138,6 +139,7 @@ func (b *Broker) SetLimits(l Limits) {
 		l.MaximumPacketSize = min(l.MaximumPacketSize,
 			uint32(max(b.cfg.MaxCommand()-commandOverhead, commandOverhead)))
 	}
+	l.MaximumPacketSize = min(l.MaximumPacketSize, memory.LargestMessage(b.cfg.MemoryLimit))
 	b.caps.limit(&l)
 	b.limits.Store(b.newActiveLimits(l))
 }
@@ -270,6 +272,8 @@ func (b *Broker) exceedsLimits(p *packets.Publish, publisher string,
 		return errTooManyProperties, metrics.DropOverLimit
 	case b.memory.Over() && !b.awaitMemory(beforeWait(), 0):
 		return errNoMemoryForMore, metrics.DropMemory
+	case p.Retain && b.lacksMemoryToRetain(p):
+		return errOnlyReserve, metrics.DropMemory
 	case p.Retain && !b.mayRetain(p, publisher):
 		return b.whyNotRetained(p.TopicName), metrics.DropBrokerFull
 	}

@@ -131,6 +131,9 @@ func (s *Session) subscribeRestricted(sub *Subscription, r Restriction) (isNew b
 			Reason:     "the session has as many subscriptions as the server allows",
 		}
 	}
+	if old == nil && s.lacksMemoryForSubscription() {
+		return false, errOnlyReserve
+	}
 	if old == nil && !s.takeSubscription() {
 		return false, errTooManySubscriptions
 	}

@@ -1,0 +1,66 @@
+package engine
+
+import (
+	"context"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/shoalmq/shoal/internal/base/memory"
+	"github.com/shoalmq/shoal/internal/testkit/mqtttest"
+	"github.com/shoalmq/shoal/packets"
+)
+
+func TestReserveOfMemoryIsNotForWhatStays(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var live atomic.Uint64
+		b := New(Config{MemoryLimit: 1000})
+		b.memory = memory.NewOf(1000, live.Load, func() {}).WithLive(live.Load)
+		require.NoError(t, b.Start(t.Context()))
+		t.Cleanup(func() { _ = b.Shutdown(context.WithoutCancel(t.Context())) })
+		persistent := func(id string) *mqtttest.Client {
+			conn, err := b.Dial(t.Context())
+			require.NoError(t, err)
+			c := mqtttest.New(t, conn, packets.V5)
+			c.TryConnect(&packets.Connect{
+				ClientID: id, Properties: packets.Properties{SessionExpiryInterval: packets.Some[uint32](60)},
+			})
+			return c
+		}
+		device := persistent("device")
+		device.Subscribe(1, "cmd")
+		device.PublishRetained(1, "state", "9")
+		device.Disconnect()
+
+		live.Store(700)
+		time.Sleep(time.Second)
+		require.Equal(t, packets.QuotaExceeded, persistent("new").Ack.ReasonCode)
+		device = persistent("device")
+		require.True(t, device.Ack.SessionPresent)
+		require.True(t, device.MaySubscribe("cmd"))
+		require.False(t, device.MaySubscribe("more"))
+		require.Equal(t, packets.QuotaExceeded, device.PublishRetained(1, "more", "x"))
+		require.Equal(t, packets.QuotaExceeded, device.PublishRetained(1, "state", strings.Repeat("x", 1000)))
+		require.False(t, device.PublishRetained(1, "state", "10").IsError())
+		require.False(t, device.PublishRetained(1, "state", "").IsError())
+		guest, code := connectTo(t, b, packets.V5, "guest")
+		require.Equal(t, packets.Success, code)
+		require.True(t, guest.MaySubscribe("more"))
+		guest.Publish(1, "cmd", "go")
+		device.ExpectPublish("cmd", "go")
+
+		live.Store(600)
+		time.Sleep(time.Second)
+		require.Equal(t, packets.Success, persistent("new").Ack.ReasonCode)
+	})
+}
+
+func TestLargestPacketFollowsTheMemoryLimit(t *testing.T) {
+	for limit, want := range map[int64]uint32{0: 64 << 20, 1: 1 << 20, 512 << 20: 16 << 20, 1 << 40: 64 << 20} {
+		require.Equal(t, want, New(Config{MemoryLimit: limit}).Limits().MaximumPacketSize, limit)
+	}
+}
