@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/shoalmq/shoal"
+	"github.com/shoalmq/shoal/internal/base/memory"
 	"github.com/shoalmq/shoal/internal/broker/tenancy"
 	"github.com/shoalmq/shoal/packets"
 )
@@ -50,6 +51,7 @@ type Publisher struct {
 	loaded  chan struct{} // closed when table is set, and the schedule has its messages
 	table   *shoal.Table
 	tenants *tenancy.Ledger // set with table
+	memory  *memory.Budget  // set with table
 }
 
 // New returns a Publisher. It accepts messages while [Publisher.Run] runs.

@@ -35,6 +35,7 @@ func (p *Publisher) Run(ctx context.Context, b *shoal.Broker) error {
 	}
 	p.table = b.Table(tableName)
 	p.tenants = inventory.Of(b).Tenancy()
+	p.memory = inventory.Of(b).Memory()
 	var leading sync.WaitGroup
 	defer leading.Wait()
 	ctx, cancel := context.WithCancel(ctx)

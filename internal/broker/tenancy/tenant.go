@@ -1,6 +1,7 @@
 package tenancy
 
 import (
+	"hash/maphash"
 	"math"
 	"time"
 
@@ -84,8 +85,9 @@ type tenant struct {
 	settledAt        time.Time
 	peak, peakBefore counts
 	periodEnd        time.Time
-	// ended and endedBefore have the ClientIDs of the sessions that have ended in these periods.
-	ended, endedBefore map[string]struct{}
+	// ended and endedBefore have the sessions that have ended in these periods. They have hashes,
+	// because a client can make a ClientID 65,535 bytes long.
+	ended, endedBefore map[uint64]struct{}
 
 	// The clients of a failed node need time to connect again. So until heldUntil, a new client is
 	// admitted only if there would also be room beside held, which is what the tenant had before,
@@ -153,15 +155,18 @@ func (t *tenant) noteEnded(clientID string) {
 		t.ended = nil
 	}
 	if t.ended == nil {
-		t.ended = make(map[string]struct{})
+		t.ended = make(map[uint64]struct{})
 	}
-	t.ended[clientID] = struct{}{}
+	t.ended[maphash.String(endedSeed, clientID)] = struct{}{}
 }
+
+var endedSeed = maphash.MakeSeed()
 
 // hasEnded reports whether the session of a client has ended a short time ago.
 func (t *tenant) hasEnded(clientID string) bool {
-	_, now := t.ended[clientID]
-	_, before := t.endedBefore[clientID]
+	hash := maphash.String(endedSeed, clientID)
+	_, now := t.ended[hash]
+	_, before := t.endedBefore[hash]
 	return now || before
 }
 

@@ -190,6 +190,7 @@ func (in *Inspector) serveStatus(context.Context, none) (statusAnswer, error) {
 	if warnings := in.describers.warnings.Load(); warnings != nil {
 		answer.Warnings = (*warnings)()
 	}
+	answer.Warnings = append(answer.Warnings, in.memoryWarnings()...)
 	answer.Warnings = append(answer.Warnings, in.b.Tenants().Warnings()...)
 	limits := in.b.LimitStatus()
 	answer.Warnings = append(answer.Warnings, limits.Warnings...)

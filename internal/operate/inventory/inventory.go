@@ -11,6 +11,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/shoalmq/shoal/internal/base/memory"
 	"github.com/shoalmq/shoal/internal/base/metrics"
 	"github.com/shoalmq/shoal/internal/broker/tenancy"
 )
@@ -58,6 +59,9 @@ type Source interface {
 	SetRefusing(names []string)
 	// Tenancy returns what keeps the limits of tenants on this node.
 	Tenancy() *tenancy.Ledger
+	// Memory returns the budget of shoal.WithMemoryLimit. It is nil without a limit, and can be
+	// used anyway.
+	Memory() *memory.Budget
 }
 
 // RestoreTable has a record for each restore that has begun and not ended, from format level 5 on.

@@ -201,6 +201,7 @@ func (a *App) run(ctx context.Context, serve func(ctx context.Context, a *App) e
 		a.Log.Debug("no memory limit found", "error", err)
 	}
 	collectLess()
+	defer collectWithin(a.Loaded)()
 	if !a.PprofEnable {
 		stopHeapProfile()
 	}

@@ -3,10 +3,12 @@ package program
 import (
 	"errors"
 	"math"
+	"os"
 	"runtime/debug"
 	"strings"
 
 	"github.com/shoalmq/shoal"
+	"github.com/shoalmq/shoal/internal/base/memory"
 	"github.com/shoalmq/shoal/internal/operate/inventory"
 	"github.com/shoalmq/shoal/internal/server/config"
 )
@@ -125,4 +127,14 @@ func memoryLimit(l *config.Loaded) int64 {
 		return limit
 	}
 	return 0
+}
+
+// collectWithin makes the garbage collector keep the process within a configured memory limit, until
+// undo is called. It would otherwise let the heap grow to twice what is in use.
+func collectWithin(l *config.Loaded) (undo func()) {
+	before := debug.SetMemoryLimit(-1)
+	if l.Limits.Memory != config.MemoryAuto && l.MemoryBytes() > 0 && os.Getenv("GOMEMLIMIT") == "" {
+		debug.SetMemoryLimit(min(before, memory.CollectorLimit(l.MemoryBytes())))
+	}
+	return func() { debug.SetMemoryLimit(before) }
 }

@@ -55,7 +55,8 @@ func (h rewording) WithGroup(name string) slog.Handler {
 var settingNames = map[string]string{
 	"Join": "-members", "Bootstrap": "-raft-bootstrap", "ExpectNodes": "-raft-expect",
 	"GossipPort": "-gossip-port", "GossipKeys": "cluster.gossip-key-file", "Dir": "-data-dir",
-	"WithTableLimit": "limits.table-bytes", "TLSCommonName": "tls-common-name",
+	"WithMemoryLimit": "limits.memory",
+	"WithTableLimit":  "limits.table-bytes", "TLSCommonName": "tls-common-name",
 	"WithStorage": "-storage", "Secrets": "cluster.secret", "TLS": "cluster.tls",
 }
 
