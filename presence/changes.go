@@ -99,22 +99,56 @@ func (c *changes) flush(ctx context.Context) error {
 	}
 }
 
-// pageLen is the most records that are read or written at once.
-const pageLen = 2000
+const (
+	// A page is read or written at once. It ends at pageLen records, or soon after pageBytes.
+	pageLen   = 2000
+	pageBytes = 2 << 20
+	// listLen is the number of records in one call of List, which copies them whatever their size.
+	listLen = 50
+)
 
 // eachPage calls fn with the records whose keys have a prefix.
 func eachPage(ctx context.Context, table *shoal.Table, prefix string,
 	fn func([]shoal.Record) error,
 ) error {
-	o := shoal.TableListOptions{Prefix: prefix, Limit: pageLen}
+	o := shoal.TableListOptions{Prefix: prefix, Limit: listLen}
+	var page []shoal.Record
+	size := 0
 	for {
-		page, err := table.List(ctx, o)
+		part, err := table.List(ctx, o)
 		if err != nil {
 			return err
 		}
-		if err := fn(page); err != nil || len(page) < pageLen {
+		page = append(page, part...)
+		if len(part) < listLen {
+			return fn(page)
+		}
+		for _, r := range part {
+			size += len(r.Value)
+			o.After = r.Key
+		}
+		if len(page) < pageLen && size < pageBytes {
+			continue
+		}
+		if err := fn(page); err != nil {
 			return err
 		}
-		o.After = page[len(page)-1].Key
+		page = nil
+		size = 0
 	}
+}
+
+// getPage returns the records of the first keys, and the other keys.
+func getPage(ctx context.Context, table *shoal.Table, keys []string,
+) (page []shoal.Record, rest []string, err error) {
+	page = make([]shoal.Record, 0, min(len(keys), pageLen))
+	for size := 0; len(page) < min(len(keys), pageLen) && size < pageBytes; {
+		r, err := table.Get(ctx, keys[len(page)])
+		if err != nil {
+			return nil, nil, err
+		}
+		page = append(page, r)
+		size += len(r.Value)
+	}
+	return page, keys[len(page):], nil
 }

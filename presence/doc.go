@@ -13,4 +13,7 @@
 // survive, and nothing is reported while that table cannot be written. Each node writes the records
 // of its own connections, and corrects any record that contradicts them. All nodes correct the
 // records of a node that is no longer a member.
+//
+// The records of offline clients are limited in number and in bytes. Beyond that, and while the
+// broker is short of memory, a client that goes offline has the reason [Unknown].
 package presence

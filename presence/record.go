@@ -33,6 +33,9 @@ type recorder struct {
 	floor uint64
 	// waiting has the keys of clients that were taken over, for the next round; see takeoverWait.
 	waiting []string
+	// excess is what the records of offline clients have had above usualSize, since excessSince.
+	excess      int
+	excessSince time.Time
 }
 
 // record runs the recorder until ctx ends.
@@ -134,13 +137,9 @@ func (r *recorder) isElsewhere(e *Event) bool {
 // corrections returns one write for the first keys, and the keys that it has not looked at.
 func (r *recorder) corrections(ctx context.Context, keys []string,
 ) (list []shoal.Record, rest []string, err error) {
-	n := min(len(keys), pageLen)
-	records := make([]shoal.Record, n)
-	for i := range records {
-		records[i], err = r.table.Get(ctx, keys[i])
-		if err != nil {
-			return nil, nil, err
-		}
+	records, rest, err := getPage(ctx, r.table, keys)
+	if err != nil {
+		return nil, nil, err
 	}
 	r.members, r.self = r.broker.Members() // after the records, which may name a new member
 	list = records[:0]                     // it never overtakes the loop
@@ -150,14 +149,47 @@ func (r *recorder) corrections(ctx context.Context, keys []string,
 			return list, keys[i:], nil
 		}
 		last := r.read(record)
-		if e, wrong := r.truth(record.Key, &last); wrong {
+		e, wrong := r.truth(record.Key, &last)
+		switch {
+		case !wrong:
+			continue
+		case e.Online || r.mayKeepOffline(&e):
 			e.Number = max(e.Number, last.Number+step, r.floor+step)
 			record.Value = e.encode()
-			list = append(list, record)
-			size += len(record.Key) + len(record.Value)
+		default: // a client without a record is offline too
+			r.forgetEnd(record.Key)
+			if isNew(record) {
+				continue
+			}
+			record.Value = nil
 		}
+		list = append(list, record)
+		size += len(record.Key) + len(record.Value)
 	}
-	return list, keys[n:], nil
+	return list, rest, nil
+}
+
+// mayKeepOffline reports whether there is room for the record of an offline client, and counts it.
+func (r *recorder) mayKeepOffline(e *Event) bool {
+	if time.Since(r.excessSince) >= forgetInterval {
+		r.excess = 0
+		r.excessSince = time.Now()
+	}
+	if r.memory.InReserve() || r.excess+e.excess() > maxNewExcess {
+		return false
+	}
+	r.excess += e.excess()
+	return true
+}
+
+// forgetEnd forgets the end of a connection that is not going to be recorded.
+func (r *recorder) forgetEnd(key string) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if c, isLocal := r.local[key]; isLocal && c.connections == 0 {
+		delete(r.local, key)
+		r.offline -= c.event.size()
+	}
 }
 
 // truth returns the event that must follow the last one of a client, if there is one. Each write
@@ -191,7 +223,7 @@ func (r *recorder) truth(key string, last *Event) (next Event, wrong bool) {
 		return next, wrong
 	case recorded, r.isElsewhere(last), !last.Online && last.Number > next.Number:
 		delete(r.local, key)
-		r.offline--
+		r.offline -= c.event.size()
 		return next, false
 	case next.Reason == TakenOver && time.Since(next.Time).Abs() < takeoverWait:
 		r.waiting = append(r.waiting, key)

@@ -12,6 +12,8 @@ import (
 	"time"
 
 	"github.com/shoalmq/shoal"
+	"github.com/shoalmq/shoal/internal/base/memory"
+	"github.com/shoalmq/shoal/internal/operate/inventory"
 )
 
 // Config has the options of a [Tracker].
@@ -36,10 +38,11 @@ type Tracker struct {
 	stopped chan struct{} // closed when Run has returned
 	broker  *shoal.Broker
 	table   *shoal.Table
+	memory  *memory.Budget
 
 	mu       sync.Mutex
 	local    map[string]localClient // by key
-	offline  int                    // how many of them have no connection
+	offline  int                    // the size of those that have no connection
 	watchers []*changes             // is replaced, never changed, when one is removed
 }
 
@@ -51,9 +54,9 @@ type localClient struct {
 	written     uint64 // the Number with which event was last written
 }
 
-// maxUnrecorded limits the ends that wait while the table cannot be written. Beyond it, a client's
-// record gets the reason NodeDown.
-const maxUnrecorded = 100_000
+// maxUnrecorded limits the size of the ends that wait while the table cannot be written. Beyond it,
+// a client's record gets the reason NodeDown.
+const maxUnrecorded = 16 << 20
 
 // New returns a Tracker.
 func New(c Config) *Tracker {
@@ -71,7 +74,7 @@ func (t *Tracker) Connected(e shoal.ConnectedEvent) {
 	t.mu.Lock()
 	c, known := t.local[key]
 	if known && c.connections == 0 {
-		t.offline--
+		t.offline -= c.event.size()
 	}
 	t.local[key] = localClient{event: event, connections: c.connections + 1}
 	t.mu.Unlock()
@@ -92,7 +95,7 @@ func (t *Tracker) Disconnected(e shoal.DisconnectedEvent) {
 		delete(t.local, key)
 	default:
 		t.local[key] = localClient{event: event}
-		t.offline++
+		t.offline += event.size()
 	}
 	t.mu.Unlock()
 	t.changes.add([]string{key})
@@ -147,6 +150,7 @@ func (t *Tracker) Run(ctx context.Context, b *shoal.Broker) error {
 	}
 	t.broker = b
 	t.table = b.Table(tableName)
+	t.memory = inventory.Of(b).Memory()
 	var wg sync.WaitGroup
 	defer wg.Wait()
 	ctx, cancel := context.WithCancel(ctx)

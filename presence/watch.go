@@ -180,18 +180,15 @@ func (w *watcher) handle(ctx context.Context, r round) error {
 		keys = slices.Sorted(maps.Keys(gone))
 		w.handled = 0 // a table that is replaced may have smaller versions
 	}
-	for part := range slices.Chunk(keys, pageLen) {
-		page := make([]shoal.Record, 0, len(part))
-		for _, key := range part {
-			if !strings.HasPrefix(key, prefix) {
-				continue
-			}
-			record, err := w.table.Get(ctx, key)
-			if err != nil {
-				return err
-			}
-			page = append(page, record)
+	keys = slices.DeleteFunc(slices.Clone(keys), func(key string) bool {
+		return !strings.HasPrefix(key, prefix)
+	})
+	for len(keys) > 0 {
+		page, rest, err := getPage(ctx, w.table, keys)
+		if err != nil {
+			return err
 		}
+		keys = rest
 		if err := w.tell(ctx, page); err != nil {
 			return err
 		}
