@@ -7,8 +7,10 @@ import (
 	"io"
 	"time"
 
+	"github.com/shoalmq/shoal"
 	"github.com/shoalmq/shoal/auth/builtin"
 	api "github.com/shoalmq/shoal/internal/operate/adminapi"
+	"github.com/shoalmq/shoal/packets"
 )
 
 // progressInterval is the time between two lines about the progress of an import.
@@ -22,11 +24,30 @@ func (g generatedPasswords) Write(p []byte) (int, error) {
 	return len(p), g.c.send(api.ImportEvent{Kind: "passwords", Passwords: string(p)})
 }
 
+// readFile reads the body of an import, unless the memory limit has no room even for that.
+func (c usersCall) readFile() ([]byte, error) {
+	const copies = 4 // reading needs two, and the import more
+	most := max(c.h.inventory.Memory().Room(0)/copies, 1<<20)
+	data, err := io.ReadAll(io.LimitReader(c.call, min(most, builtin.MaxFileSize)+1))
+	if err != nil {
+		return nil, badRequestf("the file has not arrived completely: %v", err)
+	}
+	if int64(len(data)) > most {
+		_, _ = io.CopyN(io.Discard, c.call, builtin.MaxFileSize) // so that the sender reads the answer
+		return nil, &shoal.Error{
+			ReasonCode: packets.QuotaExceeded,
+			Reason: "nothing was imported: the memory limit has no room for a file of this size; " +
+				"split the file, or raise the limit (limits.memory, WithMemoryLimit)",
+		}
+	}
+	return data, nil
+}
+
 // importFile begins its response when the file has been checked. A later error is in the last line.
 func (c usersCall) importFile(ctx context.Context, in api.ImportRequest) (api.ImportEvent, error) {
-	data, err := io.ReadAll(io.LimitReader(c.call, builtin.MaxFileSize+1))
+	data, err := c.readFile()
 	if err != nil {
-		return api.ImportEvent{}, badRequestf("the file has not arrived completely: %v", err)
+		return api.ImportEvent{}, err
 	}
 	if err := c.awaitUsers(ctx); err != nil {
 		return api.ImportEvent{}, err

@@ -99,7 +99,9 @@ func (e *ImportError) Error() string {
 func (e *ImportError) Unwrap() error { return fs.ErrInvalid }
 
 // Import adds the users, groups and policy in files, and deletes nothing. It checks all files
-// first; if they have mistakes, it changes nothing and returns an [*ImportError].
+// first; if they have mistakes, it changes nothing and returns an [*ImportError]. If
+// [shoal.WithMemoryLimit] has no room for the files, the error is a [*shoal.Error] with Quota
+// exceeded.
 //
 // Up to 10,000 records and 3 MiB are stored at once. If a later part fails, the result counts what
 // was stored, and another import with KeepExisting adds the rest.
@@ -113,6 +115,9 @@ func (u *Users) Import(ctx context.Context, o ImportOptions, files ...File) (Imp
 		defer func() { <-u.importing }()
 	case <-ctx.Done():
 		return ImportResult{}, context.Cause(ctx)
+	}
+	if err := u.checkMemory(files); err != nil {
+		return ImportResult{}, err
 	}
 	p, err := planFor(ctx, t, o, files)
 	if err != nil {
