@@ -215,7 +215,7 @@ type Limits struct {
 	TopicLevels        int           `key:"topic-levels" empty:"allowed" doc:"maximum number of levels of a topic or a filter"`
 	TopicLength        int           `key:"topic-length" empty:"allowed" is:"bytes" doc:"maximum length of a topic or a filter in bytes"`
 	UserProperties     int           `key:"user-properties" empty:"allowed" doc:"maximum number of User Properties in a packet"`
-	Memory             string        `key:"memory" empty:"allowed" default:"auto" doc:"memory limit of the process, such as 512MiB, near which new work is refused; auto means nine tenths of the container's memory, 0 no limit"`
+	Memory             string        `key:"memory" empty:"allowed" default:"auto" doc:"memory limit of the process, such as 512MiB, near which new work is refused; a packet may have 1/32 of it; auto means nine tenths of the container's memory, 0 no limit"`
 	BacklogBytes       int           `key:"backlog-bytes" empty:"refused" flag:"backlog-bytes" is:"bytes" doc:"maximum size of the queued messages on disk in bytes, at which further ones are refused; 0 means no limit"`
 	BacklogWindow      int           `key:"backlog-window" empty:"allowed" flag:"backlog-window" doc:"number of messages of a backlog that are read from the disk at a time; 0 follows the number in flight"`
 	TableBytes         int           `key:"table-bytes" empty:"allowed" is:"bytes" doc:"maximum size of built-in users, message rules, delayed messages and presence together, in bytes; 0 means 1 GiB"`
@@ -223,7 +223,7 @@ type Limits struct {
 	DeadLetterAge      time.Duration `key:"dead-letter-age" empty:"allowed" doc:"how long a dead letter is kept; 0 means seven days"`
 	Total              Total         `key:"total"`
 	PerTenant          Total         `key:"per-tenant"`
-	TenantSeparator    string        `key:"tenant-separator" empty:"allowed" doc:"character that separates the tenant from the rest of a user name, such as a slash; required for per-tenant"`
+	TenantSeparator    string        `key:"tenant-separator" empty:"allowed" doc:"deprecated with per-tenant, which needs it: character that separates the tenant from the rest of a user name; use tenants.defaults"`
 }
 
 // Total has the limits for all clients together, or for all clients of a tenant.

@@ -43,6 +43,10 @@ func (l *Loaded) validate() error {
 		v.bad("limits.tenant-separator",
 			"is missing; limits.per-tenant needs it to know the tenant of a user")
 	}
+	if l.Limits.TenantSeparator != "" {
+		v.warn("limits.tenant-separator", "this key and limits.per-tenant are deprecated, and keep "+
+			"working; give the users a tenant, and set tenants.defaults (docs/tenants.md)")
+	}
 	v.secrets()
 	v.redis()
 	v.auth()

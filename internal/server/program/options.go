@@ -56,6 +56,7 @@ func (a *App) Options() ([]shoal.Option, error) {
 	}
 	opts = append(opts, a.topics.options()...)
 	if separator := l.Limits.TenantSeparator; separator != "" {
+		//nolint:staticcheck // the deprecated keys keep working
 		opts = append(opts, shoal.WithTenantLimits(tenantBefore(separator),
 			total(&l.Limits.PerTenant)))
 	}
