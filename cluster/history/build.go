@@ -39,6 +39,9 @@ func (b *builder) event(i int, e *Event) {
 			b.lostAll = i
 		}
 		return
+	case Limit:
+		b.limits[e.Client] = *e
+		return
 	case Calm:
 		b.calms = append(b.calms, i)
 		return

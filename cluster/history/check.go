@@ -15,7 +15,9 @@ const (
 	// MessageLost: a message of QoS 1 or 2 was acknowledged, but did not reach a session that had
 	// subscribed before with QoS 1 or 2 (guarantees 1, 2, 4, 5). The rule applies only to sessions
 	// that certainly existed, with the subscription, until they were drained or had got a later
-	// message of the same publisher, topic and QoS.
+	// message of the same publisher, topic and QoS. A session may lose a message if its queue can
+	// have reached its own Limit (gap queue-full), or can have been the longest of a tenant at the
+	// tenant's Limit (gap tenant-queues-full).
 	MessageLost Rule = "message-lost"
 	// ExactlyOnce: a session got a QoS 2 message more often than it was published (4). A PUBLISH
 	// that repeats a packet identifier before its release is part of the same delivery. If a

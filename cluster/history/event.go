@@ -38,6 +38,9 @@ const (
 	// Watched is the last event of presence that a watcher has got for Client, when all connections
 	// are drained. Node is where the client is online, or "".
 	Watched Kind = "watched"
+	// Limit is a limit of queues that holds for the whole history. With Messages, it is that of the
+	// queue of Client. With Bytes, it is that of a tenant, and Client is the tenant's prefix.
+	Limit Kind = "limit"
 )
 
 // These are the values of Event.By.
@@ -99,14 +102,16 @@ type Event struct {
 	// The subscriptions of a SUBSCRIBE, or the filters of an UNSUBSCRIBE.
 	Subscriptions []Subscription `json:"subscriptions,omitempty"`
 
-	Topic   string `json:"topic,omitempty"`
-	QoS     int    `json:"qos,omitempty"`
-	Dup     bool   `json:"dup,omitempty"`
-	Retain  bool   `json:"retain,omitempty"`
-	Message string `json:"message,omitempty"` // name of the message, from its payload
-	Empty   bool   `json:"empty,omitempty"`   // the payload is empty, so the message has no name
-	Expires bool   `json:"expires,omitempty"` // the message has a Message Expiry Interval
-	Corrupt string `json:"corrupt,omitempty"` // what is wrong with a received payload
+	Topic    string `json:"topic,omitempty"`
+	QoS      int    `json:"qos,omitempty"`
+	Dup      bool   `json:"dup,omitempty"`
+	Retain   bool   `json:"retain,omitempty"`
+	Message  string `json:"message,omitempty"`  // name of the message, from its payload
+	Empty    bool   `json:"empty,omitempty"`    // the payload is empty, so the message has no name
+	Expires  bool   `json:"expires,omitempty"`  // the message has a Message Expiry Interval
+	Corrupt  string `json:"corrupt,omitempty"`  // what is wrong with a received payload
+	Bytes    int    `json:"bytes,omitempty"`    // the size of the payload, or a Limit
+	Messages int    `json:"messages,omitempty"` // a Limit
 	// Asked is set in a Drained that follows an answer to the client, such as a PINGRESP. Only
 	// messages that were acknowledged before the client had asked must have arrived.
 	Asked bool `json:"asked,omitempty"`

@@ -5,7 +5,8 @@ import (
 	"strings"
 )
 
-// gap is a known gap of docs/gaps.md that the checker accepts. No gap accepts a lost message.
+// gap is a known gap of docs/gaps.md that the checker accepts. Only those of full queues accept a
+// lost message.
 type gap int
 
 const (
@@ -19,6 +20,8 @@ const (
 	gapWillOfRefusedConnect
 	gapWillWhileStoreFails
 	gapWillAfterTotalLoss
+	gapQueueFull
+	gapTenantQueuesFull
 	numberOfGaps
 )
 
@@ -34,6 +37,8 @@ var gapNames = [numberOfGaps]string{
 	gapWillOfRefusedConnect: "will-of-refused-connect",
 	gapWillWhileStoreFails:  "will-while-store-fails",
 	gapWillAfterTotalLoss:   "will-after-total-loss",
+	gapQueueFull:            "queue-full",
+	gapTenantQueuesFull:     "tenant-queues-full",
 }
 
 // gapCounts says how often each gap was seen.

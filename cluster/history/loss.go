@@ -22,7 +22,7 @@ func (c *checker) checkLoss() {
 				continue
 			}
 			c.Summary.MustArrive++
-			if !got[m] {
+			if !got[m] && !c.acceptsDrop(s, m) {
 				c.found(MessageLost, s.client, m, []int{sub.acked, m.firstSent(), ack, s.drained},
 					"message %q of QoS %d to %q was acknowledged and never came, though the session had subscribed to %q before", m.name, m.qos, m.topic, sub.TopicFilter)
 			}
@@ -54,7 +54,7 @@ func (c *checker) checkGaps(s *session, got map[*message]bool) {
 			continue
 		}
 		c.Summary.MustArrive++
-		if !got[m] {
+		if !got[m] && !c.acceptsDrop(s, m) {
 			c.found(MessageLost, s.client, m, []int{sub.acked, m.firstSent(), ack, d.event},
 				"message %q was acknowledged and never came, though the later message %q did",
 				m.name, d.m.name)

@@ -28,7 +28,8 @@ type model struct {
 	lostAll  int // the last FaultLoseAll, or none
 	faults   []int
 	calms    []int
-	quiet    int // the last Quiet, or none
+	quiet    int              // the last Quiet, or none
+	limits   map[string]Event // by their Client
 
 	excuseLostNodes bool
 }
@@ -134,7 +135,7 @@ func newModel(h History, o Options) *model {
 	m := &model{
 		h: h, byConn: make(map[int]*conn), clients: make(map[string]*client),
 		messages: make(map[string]*message), quiet: none, lostAll: none,
-		excuseLostNodes: o.ExcuseLostNodes,
+		limits: make(map[string]Event), excuseLostNodes: o.ExcuseLostNodes,
 	}
 	b := builder{
 		model: m, published: make(map[exchange]*transmission),

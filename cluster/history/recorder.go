@@ -48,7 +48,8 @@ func (r *Recorder) History() History {
 	return slices.Clone(r.events)
 }
 
-// Conn returns a recorder for a new connection of a client to a node.
+// Conn returns a recorder for a new connection of a client to a node. For the client of a tenant,
+// clientID begins with the tenant's prefix, and the recorder puts that before its topics too.
 func (r *Recorder) Conn(clientID, node string) *ConnRecorder {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -69,6 +70,7 @@ type ConnRecorder struct {
 func (c *ConnRecorder) Sent(p packets.Packet) {
 	e := c.base
 	if sent(&e, p) {
+		e.addTenant()
 		c.r.Record(e)
 	}
 }
@@ -77,6 +79,7 @@ func (c *ConnRecorder) Sent(p packets.Packet) {
 func (c *ConnRecorder) Received(p packets.Packet) {
 	e := c.base
 	if received(&e, p) {
+		e.addTenant()
 		c.r.Record(e)
 	}
 }
@@ -233,6 +236,7 @@ func publish(e *Event, p *packets.Publish) {
 	e.Retain = p.Retain
 	e.PacketID = p.PacketID
 	e.Expires = p.Properties.MessageExpiryInterval.Set
+	e.Bytes = len(p.Payload)
 	e.Empty = len(p.Payload) == 0
 	if !e.Empty {
 		e.Message, e.Corrupt = ParsePayload(p.Payload)

@@ -53,6 +53,7 @@ func chaos(t *testing.T, h topology, seed uint64, lasts time.Duration, o history
 		c := clustertest.New(t, h.nodes, opts...)
 		happened := nemesis.Run(t, c, nemesis.Options{
 			Seed: seed, Kinds: kinds, Lasts: lasts, Store: store, Overlap: seed%2 == 1,
+			Tenants:  hasTenants(seed),
 			Presence: hasPresence(seed), Roaming: h.roaming, Latency: h.roaming || seed%8 >= 4 ||
 				os.Getenv("CHAOS_LATENCY") != "",
 		})

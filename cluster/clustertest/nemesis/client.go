@@ -164,6 +164,9 @@ func (c *client) will() *packets.Will {
 // caller holds c.mu.
 func (c *client) payload(largeEach int) []byte {
 	c.number++
+	if c.like.size > 0 {
+		return history.Payload(history.MessageName(c.id, c.number), c.like.size)
+	}
 	size := c.rng.IntN(200)
 	if c.rng.IntN(50) == 0 {
 		size = 20_000

@@ -22,6 +22,9 @@
 // One message in 200 has 768 kB. There are three shared groups. All members of one have QoS 2, so
 // that no message may reach two of them. The members of another never disconnect by themselves.
 //
+// With four of seven seeds, this package's tests also have two tenants with small limits
+// (tenants.go). The checker accepts a drop only for a queue that can have filled such a limit.
+//
 // # The faults
 //
 // NewSchedule makes a Schedule from a seed: one fault after another (Kind). Afterwards the

@@ -7,6 +7,7 @@ import (
 	"os"
 	"time"
 
+	"github.com/shoalmq/shoal"
 	"github.com/shoalmq/shoal/cluster/history"
 	"github.com/shoalmq/shoal/packets"
 )
@@ -34,6 +35,10 @@ func (l *link) hello() (*packets.ConnAck, error) {
 	p := &packets.Connect{
 		ProtocolVersion: c.like.version, ClientID: c.id, CleanStart: c.like.clean,
 		KeepAlive: uint16(silence / time.Second),
+	}
+	if tenant, own := shoal.SplitTenant(c.id); tenant != "" {
+		p.ClientID = own
+		p.UserName = packets.Some(tenant)
 	}
 	if c.like.version >= packets.V5 {
 		if c.like.expiry > 0 {

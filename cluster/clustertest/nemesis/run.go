@@ -36,6 +36,9 @@ type Options struct {
 	// Presence says that the nodes publish the events of package presence. A client then watches
 	// them, and its final view is part of the history.
 	Presence bool
+	// Tenants says that the nodes run the application [Tenants]. There are then also clients of two
+	// tenants, which reach small limits.
+	Tenants bool
 	// Wills is how long after the work wills may still come. Default 40 s, so that the
 	// checker takes those for lost that have not.
 	Wills time.Duration
@@ -110,6 +113,9 @@ func RunOn(t testing.TB, c Target, o Options) history.History {
 		w.populateRoaming()
 	} else {
 		w.populate()
+	}
+	if o.Tenants {
+		w.addTenants()
 	}
 	if o.Presence {
 		w.addWatcher()

@@ -1,10 +1,13 @@
 package nemesis_test
 
 import (
+	"context"
 	"log/slog"
 	"os"
 	"slices"
 	"strings"
+
+	"golang.org/x/sync/errgroup"
 
 	"github.com/shoalmq/shoal"
 	"github.com/shoalmq/shoal/cluster"
@@ -69,16 +72,8 @@ func (h topology) options(seed uint64) (opts []clustertest.Option, store *cluste
 				c.Voters = h.votersOf(seed)
 			}
 		}), clustertest.WithBroker(func(int) []shoal.Option {
-		return []shoal.Option{
-			shoal.WithAnonymous(), shoal.WithBacklogWindow(nemesis.BacklogWindow(seed)),
-		}
-	}))
-	if hasPresence(seed) {
-		opts = append(opts, clustertest.WithApplication(func(int) clustertest.Application {
-			tracker := presence.New(presence.Config{Publish: true, Logger: slog.New(slog.DiscardHandler)})
-			return clustertest.Application{Options: []shoal.Option{shoal.WithHook(tracker)}, Run: tracker.Run}
-		}))
-	}
+		return []shoal.Option{shoal.WithBacklogWindow(nemesis.BacklogWindow(seed))}
+	}), clustertest.WithApplication(func(int) clustertest.Application { return application(seed) }))
 	if h.onDisk {
 		opts = append(opts, clustertest.WithDisk())
 	}
@@ -88,6 +83,32 @@ func (h topology) options(seed uint64) (opts []clustertest.Option, store *cluste
 	}
 	return opts, store
 }
+
+// application returns what a node runs beside its broker.
+func application(seed uint64) clustertest.Application {
+	options := []shoal.Option{shoal.WithAnonymous()}
+	var runs []func(context.Context, *shoal.Broker) error
+	if hasTenants(seed) {
+		app := nemesis.Tenants()
+		options = app.Options
+		runs = append(runs, app.Run)
+	}
+	if hasPresence(seed) {
+		tracker := presence.New(presence.Config{Publish: true, Logger: slog.New(slog.DiscardHandler)})
+		options = append(options, shoal.WithHook(tracker))
+		runs = append(runs, tracker.Run)
+	}
+	return clustertest.Application{Options: options, Run: func(ctx context.Context, b *shoal.Broker) error {
+		var all errgroup.Group
+		for _, run := range runs {
+			all.Go(func() error { return run(ctx, b) })
+		}
+		return all.Wait()
+	}}
+}
+
+// hasTenants reports whether there are tenants with small limits.
+func hasTenants(seed uint64) bool { return seed%7 < 4 }
 
 // hasPresence reports whether the nodes track presence. With some seeds they do not, since its
 // entries in the log could hide a standstill.

@@ -22,6 +22,7 @@ type profile struct {
 	receiveMaximum uint16
 	subs           []packets.Subscription
 	topics         []topic // that it publishes to
+	size           int     // of its payloads; 0 for sizes of all kinds
 	will           bool
 	leaves         bool          // never returns; its will has a delay and QoS 1 or 2
 	think          time.Duration // between two acts, about
