@@ -9,6 +9,7 @@ import (
 
 	"github.com/shoalmq/shoal"
 	"github.com/shoalmq/shoal/auth/acl"
+	"github.com/shoalmq/shoal/internal/operate/inventory"
 	"github.com/shoalmq/shoal/topics"
 )
 
@@ -43,7 +44,7 @@ func (u *Users) Explain(ctx context.Context, name string, r shoal.AccessRequest)
 		r.Topic = strings.TrimSuffix(user.mountPoint, "/") + "/" + r.Topic
 	}
 	v := Verdict{Topic: r.Topic}
-	tenantRefused := u.tenants().WhyRefused(user.tenant)
+	tenantRefused := inventory.Of(u.broker.Load()).Tenancy().WhyRefused(user.tenant)
 	switch {
 	case !user.exists && name != "":
 		return Verdict{}, failf(fs.ErrNotExist, "%s does not exist", user)

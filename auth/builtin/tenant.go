@@ -6,7 +6,6 @@ import (
 	"slices"
 
 	"github.com/shoalmq/shoal"
-	"github.com/shoalmq/shoal/internal/broker/tenancy"
 	"github.com/shoalmq/shoal/internal/operate/inventory"
 )
 
@@ -49,13 +48,12 @@ func (u *Users) awaitFormatOf(ctx context.Context, r *record) error {
 	if r.tenant == "" {
 		return nil
 	}
-	return u.tenants().AwaitLevel(ctx)
+	return inventory.Of(u.broker.Load()).Tenancy().AwaitLevel(ctx)
 }
-
-func (u *Users) tenants() *tenancy.Ledger { return inventory.Of(u.broker.Load()).Tenancy() }
 
 // noteTenants adds a note for each tenant of an import that is suspended, deleted or unknown.
 func (u *Users) noteTenants(p *plan) {
+	tenants := inventory.Of(u.broker.Load()).Tenancy()
 	seen := make(map[string]bool)
 	for _, w := range p.writes {
 		tenant := w.record.tenant
@@ -63,7 +61,7 @@ func (u *Users) noteTenants(p *plan) {
 			continue
 		}
 		seen[tenant] = true
-		if note := u.tenants().Note(tenant); note != "" {
+		if note := tenants.Note(tenant); note != "" {
 			p.note(note)
 		}
 	}

@@ -3,7 +3,7 @@ package history
 import (
 	"strings"
 
-	"github.com/shoalmq/shoal/internal/broker/tenancy"
+	"github.com/shoalmq/shoal"
 )
 
 // A history has the broker's names of a tenant's ClientIDs and topics. So all rules apply to each
@@ -11,8 +11,8 @@ import (
 
 // prefixOf returns the prefix of a client's tenant, or "".
 func prefixOf(clientID string) string {
-	tenant, _ := tenancy.Split(clientID)
-	return tenancy.Prefix(tenant)
+	tenant, _ := shoal.SplitTenant(clientID)
+	return shoal.TenantPrefix(tenant)
 }
 
 // addTenant puts the prefix of the client's tenant before the topics of an event.
