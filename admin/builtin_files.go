@@ -33,7 +33,8 @@ func (c usersCall) readFile() ([]byte, error) {
 		return nil, badRequestf("the file has not arrived completely: %v", err)
 	}
 	if int64(len(data)) > most {
-		_, _ = io.CopyN(io.Discard, c.call, builtin.MaxFileSize) // so that the sender reads the answer
+		// The sender reads the answer only when it has sent all.
+		_, _ = io.CopyN(io.Discard, c.call, builtin.MaxFileSize)
 		return nil, &shoal.Error{
 			ReasonCode: packets.QuotaExceeded,
 			Reason: "nothing was imported: the memory limit has no room for a file of this size; " +

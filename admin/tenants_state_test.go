@@ -42,7 +42,7 @@ func withTenantsAndUsers(t *testing.T) (*clustertest.Cluster, []*face) {
 		}
 	}))
 	var faces []*face
-	for i, cfg := range configs {
+	for i, cfg := range &configs {
 		cfg.Broker = c.Node(i).Broker()
 		faces = append(faces, newFace(t, cfg))
 	}

@@ -17,9 +17,9 @@ const (
 	collectorShare = 80
 	// recountInterval is the shortest time between two collections that only look for room.
 	recountInterval = 5 * time.Second
-	// messageShare is the limit divided by the largest message. A message that becomes a dead letter
-	// needs about 12 times its size: for the packet, the store, the bridge's request and the letter.
-	// The next message arrives meanwhile.
+	// messageShare is the limit divided by the largest message. A message that becomes a dead
+	// letter needs about 12 times its size: for the packet, the store, the bridge's request and the
+	// letter. The next message arrives meanwhile.
 	messageShare = 32
 	// leastLargestMessage is accepted with any limit.
 	leastLargestMessage = 1 << 20

@@ -28,5 +28,5 @@ func TestReserveEndsWhenObjectsHaveGone(t *testing.T) {
 
 	var none *Budget
 	require.False(t, none.InReserve())
-	require.EqualValues(t, int64(math.MaxInt64), none.Room(1))
+	require.Equal(t, int64(math.MaxInt64), none.Room(1))
 }

@@ -273,7 +273,7 @@ func (b *Broker) exceedsLimits(p *packets.Publish, publisher string,
 	case b.memory.Over() && !b.awaitMemory(beforeWait(), 0):
 		return errNoMemoryForMore, metrics.DropMemory
 	case p.Retain && b.lacksMemoryToRetain(p):
-		return errOnlyReserve, metrics.DropMemory
+		return errNoMemoryForMore, metrics.DropMemory
 	case p.Retain && !b.mayRetain(p, publisher):
 		return b.whyNotRetained(p.TopicName), metrics.DropBrokerFull
 	}

@@ -12,8 +12,7 @@ import (
 
 var errOnlyReserve = &errs.Error{
 	ReasonCode: packets.QuotaExceeded,
-	Reason: "the server has no memory for further persistent sessions, their subscriptions, or " +
-		"retained messages",
+	Reason:     "the server has no memory for further persistent sessions or their subscriptions",
 }
 
 // Memory returns the Budget of WithMemoryLimit. It is nil without a limit, and can be used anyway.

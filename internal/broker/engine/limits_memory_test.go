@@ -52,6 +52,9 @@ func TestReserveOfMemoryIsNotForWhatStays(t *testing.T) {
 		require.True(t, guest.MaySubscribe("more"))
 		guest.Publish(1, "cmd", "go")
 		device.ExpectPublish("cmd", "go")
+		old, _ := connectTo(t, b, packets.V311, "old")
+		old.PublishAsync(&packets.Publish{TopicName: "more", Payload: []byte("x"), QoS: 1, Retain: true})
+		old.ExpectClosed() // MQTT 3 cannot be refused, and must not be acknowledged
 
 		live.Store(600)
 		time.Sleep(time.Second)

@@ -39,7 +39,7 @@ func (x *Explanation) checkTenants(r *ExplainRequest) {
 		"No message enters or leaves a tenant.", topic, tenantText(ofTopic), id, tenantText(ofClient))
 }
 
-// checkTenantStates says so if the tenant of the client or of the publisher is suspended or deleted.
+// checkTenantStates says so if the tenant of the client or the publisher is suspended or deleted.
 // These findings come first, because they are the reason why a client is away or has no session.
 func (in *Inspector) checkTenantStates(x *Explanation, r *ExplainRequest) {
 	var found []Finding

@@ -129,11 +129,12 @@ func memoryLimit(l *config.Loaded) int64 {
 	return 0
 }
 
-// collectWithin makes the garbage collector keep the process within a configured memory limit, until
-// undo is called. It would otherwise let the heap grow to twice what is in use.
+// collectWithin makes the garbage collector keep the process within a configured memory limit,
+// until undo is called. It would otherwise let the heap grow to twice what is in use.
 func collectWithin(l *config.Loaded) (undo func()) {
 	before := debug.SetMemoryLimit(-1)
-	if l.Limits.Memory != config.MemoryAuto && l.MemoryBytes() > 0 && os.Getenv("GOMEMLIMIT") == "" {
+	configured := l.Limits.Memory != config.MemoryAuto && l.MemoryBytes() > 0
+	if configured && os.Getenv("GOMEMLIMIT") == "" {
 		debug.SetMemoryLimit(min(before, memory.CollectorLimit(l.MemoryBytes())))
 	}
 	return func() { debug.SetMemoryLimit(before) }
