@@ -214,11 +214,8 @@ var (
 		Reason:     "the server has no memory for more; connect again later",
 	}
 	errNoMemoryForMore   = &errs.Error{ReasonCode: packets.QuotaExceeded, Reason: reasonNoMemory}
-	errTooManyProperties = &errs.Error{
-		ReasonCode: packets.QuotaExceeded,
-		Reason:     "the packet has more User Properties than the server allows",
-	}
-	errTopicTooLong = &errs.Error{
+	errTooManyProperties = errs.ErrTooManyProperties
+	errTopicTooLong      = &errs.Error{
 		ReasonCode: packets.TopicNameInvalid,
 		Reason:     "the topic has more levels, or bytes, than the server allows",
 	}
@@ -226,7 +223,7 @@ var (
 		ReasonCode: packets.TopicFilterInvalid,
 		Reason:     "the topic filter has more levels, or bytes, than the server allows",
 	}
-	errRetainedFull = &errs.Error{ReasonCode: packets.QuotaExceeded, Reason: reasonRetainedFull}
+	errRetainedFull = errs.ErrRetainedFull
 )
 
 // topicTooLong reports whether a TopicName or TopicFilter exceeds the Limits.

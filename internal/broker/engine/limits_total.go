@@ -222,8 +222,6 @@ var errTooManySubscriptions = &errs.Error{
 	Reason:     "there are as many subscriptions as the server allows",
 }
 
-const reasonRetainedFull = "as much is retained as the server allows"
-
 // creatorOf returns the creator of a client's session on this node, or, from the replicated state,
 // on any node.
 func (b *Broker) creatorOf(id string) (c fsm.Creator) {
