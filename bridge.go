@@ -106,6 +106,7 @@ type BridgeStatus struct {
 	Delivered   uint64        // messages that the bridge has acknowledged, and has not set aside
 	Published   uint64        // messages from the bridge that were accepted
 	Failed      uint64        // messages from the bridge that were not accepted
+	Lag         int64         // messages that wait in the other system; see BridgeHost.SetLag
 
 	// Problem says why the bridge does not deliver at present, or is "". The bridge has reported it
 	// with BridgeHost.SetProblem, or its Run fails, or dead letters cannot be stored. Or it has
@@ -142,6 +143,7 @@ type BridgeHost struct {
 
 	status bridgeStatus
 	spread atomic.Bool
+	lag    atomic.Int64
 	// created is when the bridge was added, and asked has the options of its last Subscribe.
 	created time.Time
 	asked   atomic.Pointer[BridgeSubscription]

@@ -469,6 +469,7 @@ func (h *BridgeHost) enter(state BridgeState, err error) {
 
 func (h *BridgeHost) report() BridgeStatus {
 	st := BridgeStatus{Name: h.name, Published: h.published.Load(), Failed: h.failed.Load()}
+	st.Lag = h.lag.Load()
 	h.status.mu.Lock()
 	st.State = h.status.state
 	st.Since = h.status.since

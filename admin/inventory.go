@@ -80,6 +80,7 @@ var commonReasons = regexp.MustCompile(strings.Join([]string{
 	`^it has stopped delivering`, `^the other broker is unreachable`, `acknowledges nothing`,
 	`^webhook: the server answers \d{3}`, `the database refuses the row`, `connection refused`,
 	`connection reset`, `no such host`, `no route to host`, `timeout`, `failed to verify certificate`,
+	`kafka cannot be read`, `this broker does not accept the message`,
 }, "|"))
 
 // withoutPayload reduces the error of a bridge to its usual phrases, unless the caller may see

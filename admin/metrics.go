@@ -180,6 +180,8 @@ func (c *collector) collectBridges(emit emitter) {
 			float64(br.Queued))
 		gauge("shoal_bridge_oldest_age_seconds",
 			"Time since the oldest of these has arrived; 0 if there is none.", br.OldestAge.Seconds())
+		gauge("shoal_bridge_lag",
+			"Records in Kafka that the bridge has yet to publish, on all nodes together.", float64(br.Lag))
 		gauge("shoal_bridge_dead_letters", "Dead letters that the bridge keeps, if they are here.",
 			float64(br.DeadLetters))
 		gauge("shoal_bridge_dead_letter_bytes", "Their size, as it counts against their limit.",

@@ -1,0 +1,46 @@
+package deadletters
+
+import (
+	"context"
+	"math"
+	"math/rand/v2"
+	"time"
+
+	"github.com/shoalmq/shoal/internal/base/metrics"
+	"github.com/shoalmq/shoal/internal/broker/engine"
+	core "github.com/shoalmq/shoal/internal/state/session"
+	"github.com/shoalmq/shoal/packets"
+)
+
+// StoreIncoming stores a letter for a message from the other system, and calls then with the
+// result, on any goroutine. It works on any node, because a bridge may receive where it stands by.
+// The Keeper of the active bridge applies the limit of bytes, and sends the letter again.
+func StoreIncoming(ctx context.Context, b *engine.Broker, cfg Config, m *engine.Message,
+	why Refusal, then func(error),
+) {
+	cfg.Spread = true // an existing session stays on its node
+	k := &Keeper{cfg: cfg, b: b, id: SessionID(cfg.Bridge)}
+	if err := k.attach(ctx, true); err != nil {
+		then(err)
+		return
+	}
+	why.Reason = Shorten(why.Reason)
+	now := b.Nano()
+	l := &Letter{Refusal: why, At: now, Arrived: now, Message: &core.Message{
+		ID:        core.ID{Origin: rand.Uint64(), Number: 1},
+		TopicName: m.TopicName, Payload: m.Payload, QoS: m.QoS, Retain: m.Retain,
+		Publisher: cfg.ClientID, Properties: core.ForwardedProperties(&m.Properties),
+	}}
+	if seconds, ok := m.Properties.MessageExpiryInterval.Get(); ok {
+		l.Message.Expires = now + int64(seconds)*int64(time.Second)
+	}
+	stored := engine.Message{TopicName: k.id, Payload: l.encode(), QoS: 1}
+	seconds := min((cfg.Age-1)/time.Second+1, math.MaxUint32)
+	stored.Properties.MessageExpiryInterval = packets.Some(uint32(seconds))
+	b.Requeue(ctx, cfg.ClientID, stored, func(err error) {
+		if err == nil && why.Retry == RetryNever {
+			k.drop(l, metrics.DropRefused)
+		}
+		then(err)
+	})
+}
