@@ -15,6 +15,7 @@ import (
 
 	"github.com/shoalmq/shoal"
 	"github.com/shoalmq/shoal/bridge/document"
+	"github.com/shoalmq/shoal/internal/base/errs"
 	"github.com/shoalmq/shoal/internal/base/redact"
 	"github.com/shoalmq/shoal/packets"
 	"github.com/shoalmq/shoal/topics"
@@ -90,7 +91,9 @@ func Send(topic string, l Letter, m *shoal.Message, publish func(shoal.Message) 
 	}
 	l.Reason = Shorten(l.Reason)
 	l.Message = document.OfMessage(m)
-	l.Message.Time = m.Time().UTC().Format(time.RFC3339Nano)
+	if !m.Time().IsZero() { // a message from the other system has none, and arrives now
+		l.Message.Time = m.Time().UTC().Format(time.RFC3339Nano)
+	}
 	if utf8.Valid(m.Payload) {
 		l.Text = Shorten(string(m.Payload[:min(len(m.Payload), shown+1)]))
 	}
@@ -139,15 +142,16 @@ func (l *Letter) encode() []byte {
 
 // IsFinal reports whether the broker would refuse a message again, however long it waits.
 func IsFinal(err error) bool {
-	e, ok := errors.AsType[*shoal.Error](err)
+	e, ok := errs.As[*errs.Error](err)
 	if !ok {
 		return false
 	}
 	switch e.ReasonCode {
-	case packets.TopicNameInvalid, packets.PacketTooLarge, packets.QoSNotSupported:
+	case packets.TopicNameInvalid, packets.PacketTooLarge, packets.QoSNotSupported,
+		packets.NotAuthorized: // the last one is for a tenant that was deleted
 		return true
 	case packets.QuotaExceeded: // also the code for a lack of memory or disk, which passes
-		return strings.Contains(e.Reason, "retained") || strings.Contains(e.Reason, "User Properties")
+		return e == errs.ErrRetainedFull || e == errs.ErrTooManyProperties
 	}
 	return false
 }

@@ -14,4 +14,7 @@
 //   - While the system is unavailable, the batch is repeated without a limit.
 //
 // The system gets nothing but the messages of the bridge's subscription.
+//
+// The bridges to Kafka and MQTT have many messages in flight, and so loops of their own. They share
+// [Kind], [Backoff] and [Problems].
 package delivery

@@ -3,6 +3,8 @@ package delivery
 import (
 	"errors"
 	"time"
+
+	"github.com/shoalmq/shoal"
 )
 
 // Kind says what an error suggests about the messages of a batch.
@@ -35,6 +37,14 @@ func (e *Error) Error() string { return e.Err.Error() }
 
 // Unwrap returns Err.
 func (e *Error) Unwrap() error { return e.Err }
+
+// Refusal returns why a message with this error becomes a dead letter, and when it is sent again.
+func (e *Error) Refusal() shoal.Refusal {
+	if e.Kind == Missing {
+		return shoal.Refusal{Reason: e.Error(), Retry: shoal.RetryAlways}
+	}
+	return shoal.Refusal{Reason: e.Error(), Retry: shoal.RetryInDoubt}
+}
 
 // classify returns err as an *Error.
 func classify(err error) *Error {

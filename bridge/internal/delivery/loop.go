@@ -2,7 +2,6 @@ package delivery
 
 import (
 	"context"
-	"math/rand/v2"
 	"slices"
 	"time"
 
@@ -55,16 +54,18 @@ type loop struct {
 	// suspect is the number of pending messages, from the first, among which one has been refused.
 	suspect int
 
-	pause    time.Duration // before the next attempt, if it follows a failure
+	pauses   Backoff
 	doubt    doubt
 	refusals refusals
-	outage   outage
+	problems Problems
 }
 
 // Run delivers the messages of a subscription until ctx or the subscription ends. Those that it has
 // not acknowledged stay in the session.
 func Run(ctx context.Context, sub *shoal.Subscription, sink Sink, cfg Config) error {
 	l := &loop{Config: cfg, sub: sub, sink: sink, step: cfg.Batch, fit: cfg.Batch}
+	l.pauses = Backoff{First: cfg.FirstPause, Longest: cfg.LongestPause}
+	l.problems.Host = cfg.Host
 	l.open(ctx)
 	for ctx.Err() == nil {
 		if err := l.fill(ctx); err != nil {
@@ -247,10 +248,7 @@ func (l *loop) fail(ctx context.Context, n int, e *Error) {
 
 // refuse makes a dead letter of a message that the system has not accepted.
 func (l *loop) refuse(ctx context.Context, m shoal.Message, e *Error) {
-	why := shoal.Refusal{Reason: e.Error(), Retry: shoal.RetryInDoubt}
-	if e.Kind == Missing {
-		why.Retry = shoal.RetryAlways
-	}
+	why := e.Refusal()
 	l.refusals.add(&m, why)
 	l.setAside(ctx, m, why)
 }
@@ -268,39 +266,21 @@ func (l *loop) backOff(ctx context.Context, e *Error) {
 }
 
 func (l *loop) nextPause(e *Error) time.Duration {
-	l.pause = min(max(2*l.pause, l.FirstPause), l.LongestPause)
-	return min(max(e.RetryAfter, l.pause/2+rand.N(l.pause/2+1)), l.LongestPause)
+	return min(max(e.RetryAfter, l.pauses.Next()), l.LongestPause)
 }
-
-// outage has what was logged since the system began to fail.
-type outage struct {
-	reason string // the last one; "" while the system works
-	lines  int
-	at     time.Time
-}
-
-// firstLines is how many different errors are logged at once. Then it is one a minute, because
-// their texts may never repeat.
-const firstLines = 5
 
 // report tells the status and the log that the system fails.
 func (l *loop) report(e *Error) {
-	l.Host.SetProblem(e)
-	o := &l.outage
-	reason := e.Error()
-	if reason != o.reason && (o.lines < firstLines || time.Since(o.at) > time.Minute) {
-		*o = outage{reason, o.lines + 1, time.Now()}
+	if l.problems.Set("", e) {
 		l.Host.Logger().Warn(l.Away, "error", e.Err) //nolint:sloglint // a constant of the bridge
 	}
 }
 
 // answered notes that the system has accepted or refused something.
 func (l *loop) answered() {
-	l.pause = 0
+	l.pauses.Reset()
 	l.doubt.failures = 0
-	if l.outage.reason != "" {
-		l.outage = outage{}
-		l.Host.SetProblem(nil)
+	if l.problems.Clear("") {
 		l.Host.Logger().Info(l.Back) //nolint:sloglint // a constant of the bridge
 	}
 }

@@ -162,7 +162,7 @@ var parts = []string{
 	"auth/acl", "auth/password", "auth/source", "auth/sqlsource", "auth/internal/userfile",
 	"auth/internal/sqlpool",
 	"bridge/document", "bridge/internal/deadletter", "bridge/internal/delivery",
-	"bridge/internal/expression",
+	"bridge/internal/expression", "bridge/internal/inbound",
 }
 
 // kindOf is what a driver is for: auth, bridge, …
