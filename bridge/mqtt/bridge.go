@@ -3,8 +3,8 @@ package mqtt
 import (
 	"context"
 	"crypto/tls"
+	"errors"
 	"fmt"
-	"math/rand/v2"
 	"net"
 	"slices"
 	"sync"
@@ -12,6 +12,8 @@ import (
 	"time"
 
 	"github.com/shoalmq/shoal"
+	"github.com/shoalmq/shoal/bridge/internal/delivery"
+	"github.com/shoalmq/shoal/bridge/internal/inbound"
 	"github.com/shoalmq/shoal/internal/base/redact"
 	"github.com/shoalmq/shoal/internal/base/syncx"
 	"github.com/shoalmq/shoal/internal/transport/client"
@@ -54,11 +56,15 @@ func (b *Bridge) Run(ctx context.Context, h *shoal.BridgeHost) error {
 	}
 	defer func() { _ = sub.Close() }() // cannot fail
 	c := &crossing{b: b, h: h, ctx: ctx, limits: make(map[string]bool)}
+	c.problems.Host = h
+	c.inbound.Host = h
 	c.refused = syncx.NewBatcher[refusal]()
 	c.remote = client.New(client.Config{
 		Version: b.cfg.Version, Receive: c.receive, Limited: c.limited,
+		Omitted: func(why string) { c.problems.Set(partSubscriptions, errors.New(why)) },
 		BeforeSubscribe: func(ctx context.Context) {
 			c.accepted = true
+			c.problems.Clear(partSubscriptions)
 			c.awaitBacklog(ctx)
 		},
 		QoS2: slices.ContainsFunc(b.cfg.Out, func(r Rule) bool { return r.QoS == 2 }),
@@ -89,7 +95,21 @@ type crossing struct {
 	refused   *syncx.Batcher[refusal] // limited by what the bridge may leave unacknowledged
 	overtaken overtaken
 	fruitless int // connections; see suspect
+
+	problems delivery.Problems
+	inbound  inbound.Publisher
 }
+
+// The parts of a bridge that can have a problem.
+const (
+	partRemote        = "remote" // the other broker is unreachable, or does not accept messages
+	partLocal         = "local"  // this broker does not accept messages
+	partSubscriptions = "subscriptions"
+)
+
+// localRecovery is how long a connection must last to end a problem of this broker. The other broker
+// begins each one with the message that was refused.
+const localRecovery = 3 * time.Second
 
 // limited logs a limit of the other broker once.
 func (c *crossing) limited(what string) {
@@ -103,11 +123,13 @@ func (c *crossing) limited(what string) {
 const (
 	firstPause   = 250 * time.Millisecond
 	longestPause = 30 * time.Second
+	// longestLocalPause applies if this broker is the cause, because outgoing messages wait too.
+	longestLocalPause = 5 * time.Second
 )
 
 // connect connects to the other broker again and again until ctx ends.
 func (c *crossing) connect(ctx context.Context) {
-	pause := firstPause
+	pauses := delivery.Backoff{First: firstPause, Longest: longestPause}
 	c.tellLocally("0")
 	told := false // the failure has been logged
 	for i := 0; ctx.Err() == nil; i++ {
@@ -115,16 +137,19 @@ func (c *crossing) connect(ctx context.Context) {
 		served := false
 		began := time.Now()
 		c.accepted = false
+		stopRecovery := func() bool { return false }
 		err := c.serve(ctx, address, func() {
 			served = true
+			stopRecovery = time.AfterFunc(localRecovery, func() { c.problems.Clear(partLocal) }).Stop
 			c.begun = true
 			if c.fruitless == 0 {
-				c.h.SetProblem(nil)
+				c.problems.Clear(partRemote)
 			}
 			c.tellRemotely()
 			c.tellLocally("1")
 			c.h.Logger().Info("the other broker is reachable", "address", redact.URL(address))
 		})
+		stopRecovery()
 		// If only ctx has ended, another node has taken over, and the state is its own.
 		if served && (ctx.Err() == nil || c.ctx.Err() != nil) {
 			c.tellLocally("0")
@@ -132,15 +157,21 @@ func (c *crossing) connect(ctx context.Context) {
 		if ctx.Err() != nil {
 			return
 		}
-		c.h.SetProblem(fmt.Errorf("the other broker is unreachable: %s: %w", redact.URL(address), err))
+		if refusal, ok := errors.AsType[*inbound.Error](err); ok {
+			c.reportLocal(refusal)
+			syncx.Sleep(ctx, min(pauses.Next(), longestLocalPause))
+			continue
+		}
+		c.problems.Set(partRemote,
+			fmt.Errorf("the other broker is unreachable: %s: %w", redact.URL(address), err))
 		// Messages are sent before the SUBACK, so one may end a connection that has not served.
 		if c.accepted && !client.IsRefusedSubscription(err) && c.suspect(began) {
-			pause = firstPause
+			pauses.Reset()
 		}
 		// A broker that ends each connection at once, for example at a message that it does not
 		// support, gets the same growing pauses as one that is unreachable.
 		if served && (c.progress.Swap(false) || time.Since(began) > time.Second) {
-			pause = firstPause
+			pauses.Reset()
 		}
 		if served || !told {
 			c.h.Logger().Warn("the other broker is unreachable; the bridge keeps trying, and messages wait in its sessions", "address", redact.URL(address), "error", err)
@@ -149,11 +180,15 @@ func (c *crossing) connect(ctx context.Context) {
 		if i%len(c.b.cfg.Addresses) < len(c.b.cfg.Addresses)-1 {
 			continue // try the next address
 		}
-		select {
-		case <-time.After(pause/2 + rand.N(pause/2)):
-		case <-ctx.Done():
-		}
-		pause = min(2*pause, longestPause)
+		syncx.Sleep(ctx, pauses.Next())
+	}
+}
+
+// reportLocal is called when a connection has ended because this broker has refused a message.
+func (c *crossing) reportLocal(refusal error) {
+	c.problems.Clear(partRemote)
+	if c.problems.Set(partLocal, refusal) {
+		c.h.Logger().Warn("messages wait in the other broker, and the bridge keeps trying", "error", refusal)
 	}
 }
 
@@ -207,9 +242,4 @@ func (b *Bridge) dial(ctx context.Context, address string) (net.Conn, error) {
 	}
 	host, _, _ := net.SplitHostPort(hostPort) // parseAddress has joined them
 	return (&tls.Dialer{NetDialer: &d, Config: b.cfg.tlsFor(host)}).DialContext(ctx, "tcp", hostPort)
-}
-
-// failed adds the topic to the error for a message that this broker has not accepted.
-func failed(topic string, err error) error {
-	return fmt.Errorf("mqtt: publish to %q: %w", topic, err)
 }

@@ -1,14 +1,15 @@
 package mqtt
 
 import (
+	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"strings"
 	"time"
 
 	"github.com/shoalmq/shoal"
 	"github.com/shoalmq/shoal/bridge/internal/deadletter"
+	"github.com/shoalmq/shoal/bridge/internal/inbound"
 	"github.com/shoalmq/shoal/internal/state/session"
 	"github.com/shoalmq/shoal/packets"
 	"github.com/shoalmq/shoal/topics"
@@ -29,20 +30,20 @@ func hops(p *packets.Properties, via string) (n int, before bool) {
 	return n, before
 }
 
-// route returns the topic of a message on the other side, and its maximum QoS. ok is false if no
-// rule matches.
+// route returns the topic of a message on the other side, and the rule that applies. rule is nil if
+// none matches.
 func route(rules []Rule, topic string, from, to func(r *Rule) (prefix,
 	filter string),
-) (there string, qos packets.QoS, ok bool) {
+) (there string, rule *Rule) {
 	for i := range rules {
 		prefix, filter := from(&rules[i])
 		rest, has := strings.CutPrefix(topic, prefix)
 		if has && topics.Match(filter, topic) {
 			other, _ := to(&rules[i])
-			return other + rest, rules[i].QoS, true
+			return other + rest, &rules[i]
 		}
 	}
-	return "", 0, false
+	return "", nil
 }
 
 func atLocal(r *Rule) (prefix, filter string)  { return r.LocalPrefix, r.local() }
@@ -55,26 +56,27 @@ func (c *crossing) send(ctx context.Context, sub *shoal.Subscription) error {
 		if err != nil {
 			return err
 		}
-		c.sendOne(&m)
+		if !c.inbound.Resend(ctx, &m) {
+			c.sendOne(&m)
+		}
 	}
 }
 
 func (c *crossing) sendOne(m *shoal.Message) {
 	c.backlog.note(m)
-	topic, qos, ok := route(c.b.cfg.Out, m.TopicName, atLocal, atRemote)
-	if !ok && m.Forwarded() {
+	topic, rule := route(c.b.cfg.Out, m.TopicName, atLocal, atRemote)
+	if rule == nil && m.Forwarded() {
 		topic = m.TopicName
-		qos = 1
-		ok = true
+		rule = &Rule{QoS: 1}
 	}
 	n, _ := hops(&m.Properties, "")
 	_, resent := m.Refusal()
 	switch {
-	case !ok && resent:
+	case rule == nil && resent:
 		c.h.SetAside(m, shoal.Refusal{Reason: "no rule of Out matches the topic any more"})
 		m.Acknowledge()
 		return
-	case !ok: // the subscription belongs to a rule that was removed
+	case rule == nil: // the subscription belongs to a rule that was removed
 		m.Acknowledge()
 		return
 	case topics.ValidateName(topic) != nil:
@@ -86,7 +88,7 @@ func (c *crossing) sendOne(m *shoal.Message) {
 		m.Refuse()
 		return
 	}
-	qos = min(qos, m.QoS)
+	qos := min(rule.QoS, m.QoS)
 	out := c.outgoing(m, topic, qos)
 	if qos == 0 {
 		if !c.remote.PublishQoS0(out, m.Retain) {
@@ -123,47 +125,28 @@ func (c *crossing) outgoing(m *shoal.Message, topic string, qos packets.QoS) *se
 
 // receive forwards a message from the other broker to this one.
 func (c *crossing) receive(p *packets.Publish, accepted func(error)) {
-	topic, qos, ok := route(c.b.cfg.In, p.TopicName, atRemote, atLocal)
+	topic, rule := route(c.b.cfg.In, p.TopicName, atRemote, atLocal)
 	n, before := hops(&p.Properties, c.b.cfg.Via)
 	switch {
-	case !ok || before: // the rule was removed, or the message has been here before
+	case before && p.Retain: // mosquitto answers a SUBSCRIBE with the bridge's own retained messages
 		accepted(nil)
 		return
-	case topics.ValidateName(topic) != nil || topic[0] == '$' || n >= MaxHops:
-		c.h.Drop(topic, p.QoS, shoal.DropRefused)
+	case rule == nil || before || n >= MaxHops: // the rule was removed, or the message loops
+		c.h.Drop(cmp.Or(topic, p.TopicName), p.QoS, shoal.DropRefused)
 		accepted(nil)
 		return
 	}
 	m := shoal.Message{
-		TopicName: topic, Payload: p.Payload, QoS: min(qos, p.QoS), Retain: p.Retain,
+		TopicName: topic, Payload: p.Payload, QoS: min(rule.QoS, p.QoS), Retain: p.Retain,
 		Properties: p.Properties,
 	}
 	m.Properties.SubscriptionIdentifiers = nil
-	err := c.h.PublishAsync(c.ctx, m, func(err error) {
-		if err != nil {
-			err = failed(topic, err)
-		} else {
+	tenant, _ := shoal.SplitTenant(rule.local()) // a wildcard there equals no tenant of a topic
+	from := inbound.Origin{Tenant: tenant, Place: func() string { return "topic " + p.TopicName }}
+	c.inbound.Publish(c.ctx, m, from, func(err error) {
+		if err == nil {
 			c.progress.Store(true)
 		}
 		accepted(err)
 	})
-	switch {
-	case err == nil:
-	case isFault(err):
-		c.h.Drop(topic, p.QoS, shoal.DropRefused)
-		c.h.Logger().Warn("a message from the other broker cannot be published", "topic", topic,
-			"error", err)
-		accepted(nil)
-	default:
-		accepted(failed(topic, err))
-	}
-}
-
-// isFault reports whether this broker will never accept the message.
-func isFault(err error) bool {
-	switch shoal.ReasonCodeOf(err, packets.Success) {
-	case packets.TopicNameInvalid, packets.PacketTooLarge, packets.QoSNotSupported:
-		return !errors.Is(err, shoal.ErrNotServing)
-	}
-	return false
 }

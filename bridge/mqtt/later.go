@@ -2,7 +2,6 @@ package mqtt
 
 import (
 	"cmp"
-	"errors"
 	"sync"
 	"time"
 
@@ -63,16 +62,16 @@ func (c *crossing) publish(s *sending) {
 			c.later.accepted = time.Now()
 			c.later.mu.Unlock()
 			c.progress.Store(true)
-			c.h.SetProblem(nil)
+			c.problems.Clear(partRemote)
 			s.m.Acknowledge()
 		case why == session.Expired:
 			s.m.Refuse()
 		case why == session.Refused && temporary(code) && !resent && c.postpone(s, code):
 		default:
 			if why == session.Refused && !s.since.IsZero() && c.later.acceptedSince(s.since) {
-				c.h.SetProblem(nil) // the dead letters tell the rest
+				c.problems.Clear(partRemote) // the dead letters tell the rest
 			}
-			c.refused.Add(refusal{s.m, refusalOf(why, code)})
+			c.refused.Add(refusal{s.m, errorOf(why, code).Refusal()})
 		}
 	})
 }
@@ -102,7 +101,7 @@ func (c *crossing) postpone(s *sending, code packets.ReasonCode) bool {
 	pause := s.pause
 	l.mu.Unlock()
 	if first {
-		c.h.SetProblem(errors.New(refusalOf(session.Refused, code).Reason))
+		c.problems.Set(partRemote, errorOf(session.Refused, code))
 		c.h.Logger().Warn("the other broker cannot accept a message now; it is sent again",
 			"topic", s.out.TopicName, "code", code.String(), "pause", pause)
 		time.AfterFunc(pause, c.repeat)

@@ -139,3 +139,14 @@ func TestMessagesKeepWhatTheyHaveWithMosquitto(t *testing.T) {
 	t.Parallel()
 	messagesKeepWhatTheyHave(t, testservers.Mosquitto(t).Addr())
 }
+
+func TestInboundFromMosquitto(t *testing.T) {
+	t.Parallel()
+	bridgetest.RunInbound(t, func(t *testing.T) bridgetest.Source {
+		m := testservers.Mosquitto(t)
+		s := source(t, m.Addr())
+		s.Away = func(testing.TB) { m.Stop() }
+		s.Back = func(testing.TB) { m.Start() }
+		return s
+	})
+}

@@ -299,7 +299,7 @@ func messagesKeepWhatTheyHave(t *testing.T, addr string) {
 	m, err = sub.Next(t.Context())
 	require.NoError(t, err)
 	require.Equal(t, "last", string(m.Payload))
-	require.EqualValues(t, 1, b.Metrics().Dropped[shoal.DropRefused])
+	require.EqualValues(t, 2, b.Metrics().Dropped[shoal.DropRefused])
 	require.NoError(t, b.Publish(t.Context(),
 		shoal.Message{TopicName: "t/6", Payload: []byte("end"), QoS: 1}))
 	bridgetest.Eventually(t, "the last one is there", func() bool {

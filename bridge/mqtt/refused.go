@@ -2,6 +2,7 @@ package mqtt
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"strings"
 	"sync"
@@ -9,6 +10,7 @@ import (
 
 	"github.com/shoalmq/shoal"
 	"github.com/shoalmq/shoal/bridge/internal/deadletter"
+	"github.com/shoalmq/shoal/bridge/internal/delivery"
 	"github.com/shoalmq/shoal/internal/state/session"
 	"github.com/shoalmq/shoal/packets"
 )
@@ -19,21 +21,21 @@ type refusal struct {
 	why shoal.Refusal
 }
 
-// refusalOf says why the other broker has not accepted a message.
-func refusalOf(why session.Why, code packets.ReasonCode) shoal.Refusal {
-	r := shoal.Refusal{Retry: shoal.RetryInDoubt}
+// errorOf says why the other broker has not accepted a message.
+func errorOf(why session.Why, code packets.ReasonCode) *delivery.Error {
+	e := &delivery.Error{Kind: delivery.Refused}
 	switch why {
 	case session.TooLarge:
-		r.Reason = "the message exceeds the Maximum Packet Size of the other broker"
+		e.Err = errors.New("the message exceeds the Maximum Packet Size of the other broker")
 	case session.Withdrawn:
-		r.Reason = "the other broker closes the connection instead of acknowledging the message"
+		e.Err = errors.New("the other broker closes the connection instead of acknowledging the message")
 	default:
-		r.Reason = fmt.Sprintf("the other broker refuses the message: %s (0x%02X)", code, byte(code))
+		e.Err = fmt.Errorf("the other broker refuses the message: %s (0x%02X)", code, byte(code))
 	}
 	if why == session.Refused && temporary(code) {
-		r.Retry = shoal.RetryAlways
+		e.Kind = delivery.Missing
 	}
-	return r
+	return e
 }
 
 // setAside makes dead letters of the refused messages until ctx ends. The goroutine that learns of

@@ -85,7 +85,7 @@ func (c *crossing) awaitBacklog(ctx context.Context) {
 			return
 		}
 		if c.fruitless == 0 {
-			c.h.SetProblem(nil) // messages cross again
+			c.problems.Clear(partRemote) // messages cross again
 		}
 		c.remote.Flush(ctx)
 		more = c.backlog.taken.Load() != before

@@ -34,6 +34,8 @@ type Config struct {
 	// Limited is called with a description of each limit in a CONNACK that changes what the client
 	// was asked to do. It may be nil.
 	Limited func(what string)
+	// Omitted is called for each subscription that such a limit prevents. It may be nil.
+	Omitted func(why string)
 	// QoS2 says that the client publishes with QoS 2; see releaseAll.
 	QoS2 bool
 	// BeforeSubscribe is called on each connection before the client subscribes. Messages cross

@@ -134,18 +134,27 @@ func (c *Client) subscribable(subs []packets.Subscription,
 		last := len(groups) - 1
 		switch f := s.TopicFilter; {
 		case ack.WildcardSubscriptionAvailable.Or(1) == 0 && strings.ContainsAny(f, "+#"):
-			c.limited("no subscription to %q, because wildcards are not available", f)
+			c.omit(f, "wildcards are not available")
 		case ack.SharedSubscriptionAvailable.Or(1) == 0 && strings.HasPrefix(f, "$share/"):
-			c.limited("no subscription to %q, because shared subscriptions are not available", f)
+			c.omit(f, "shared subscriptions are not available")
 		case last >= 0 && fits(append(groups[last], s)):
 			groups[last] = append(groups[last], s)
 		case fits([]packets.Subscription{s}):
 			groups = append(groups, []packets.Subscription{s})
 		default:
-			c.limited("no subscription to %q, because it exceeds the Maximum Packet Size", f)
+			c.omit(f, "it exceeds the Maximum Packet Size")
 		}
 	}
 	return groups
+}
+
+// omit reports a subscription that is left out.
+func (c *Client) omit(filter, because string) {
+	why := fmt.Sprintf("no subscription to %q, because %s", filter, because)
+	c.limited("%s", why)
+	if c.cfg.Omitted != nil {
+		c.cfg.Omitted(why)
+	}
 }
 
 // reasonOf returns the Reason String and the Server Reference of a CONNACK or a DISCONNECT.
