@@ -13,7 +13,7 @@ type Message struct {
 	QoS     byte   `json:"qos"`
 	Retain  bool   `json:"retain"`
 	Client  string `json:"client,omitempty"` // the publisher's ClientID
-	Time    string `json:"time"`             // when the bridge wrote it, RFC 3339
+	Time    string `json:"time"`             // RFC 3339; when it was sent, or for Kafka arrived
 
 	ContentType     string         `json:"contentType,omitempty"`
 	ResponseTopic   string         `json:"responseTopic,omitempty"`

@@ -4,16 +4,22 @@ import (
 	"context"
 	"slices"
 	"sync"
+	"sync/atomic"
+	"time"
 
 	"golang.org/x/sync/errgroup"
 
 	"github.com/shoalmq/shoal"
+	"github.com/shoalmq/shoal/bridge/internal/delivery"
+	"github.com/shoalmq/shoal/bridge/internal/inbound"
 )
 
 // Bridge implements [shoal.Bridge]. Create one with [New].
 type Bridge struct {
 	cfg  Config
 	outs []rule
+	// starts has an element for each rule in In. It outlasts a restart of Run.
+	starts []starts
 
 	mu   sync.Mutex
 	host *shoal.BridgeHost
@@ -33,7 +39,7 @@ var (
 func New(cfg Config) shoal.Bridge {
 	cfg.Out, cfg.In = slices.Clone(cfg.Out), slices.Clone(cfg.In)
 	cfg.setDefaults()
-	b := &Bridge{cfg: cfg}
+	b := &Bridge{cfg: cfg, starts: make([]starts, len(cfg.In))}
 	for _, o := range cfg.Out {
 		b.outs = append(b.outs, newRule(o))
 	}
@@ -67,12 +73,44 @@ func (b *Bridge) bound() *shoal.BridgeHost {
 
 // Run implements shoal.Bridge.
 func (b *Bridge) Run(ctx context.Context, h *shoal.BridgeHost) error {
+	run := &running{b: b, h: h}
+	run.problems.Host = h
+	run.inbound.Host = h
 	g, ctx := errgroup.WithContext(ctx)
-	if len(b.outs) > 0 || b.cfg.Events.Topic != "" {
-		g.Go(func() error { return b.runOut(ctx, h) })
-	}
+	g.Go(func() error { return run.runOut(ctx) })
 	for i := range b.cfg.In {
-		g.Go(func() error { return b.runIn(ctx, h, &b.cfg.In[i]) })
+		g.Go(func() error { return newReader(run, i).run(ctx) })
 	}
 	return g.Wait()
+}
+
+// running is what both directions share during one call of Run.
+type running struct {
+	b            *Bridge
+	h            *shoal.BridgeHost
+	problems     delivery.Problems
+	inbound      inbound.Publisher
+	totalLag     atomic.Int64 // of all rules in In
+	warnedOfLoop atomic.Bool
+}
+
+// The limits of the pause between two attempts.
+const (
+	firstPause   = 250 * time.Millisecond
+	longestPause = 5 * time.Second
+)
+
+// report tells the status and the log that a part of the bridge does not work.
+func (r *running) report(part string, err error) {
+	if r.problems.Set(part, err) {
+		r.h.Logger().Warn("kafka: messages wait, and the bridge keeps trying",
+			"brokers", r.b.cfg.Brokers, "error", err)
+	}
+}
+
+// recovered ends what report has begun.
+func (r *running) recovered(part string) {
+	if r.problems.Clear(part) {
+		r.h.Logger().Info("kafka: messages cross again", "part", part)
+	}
 }

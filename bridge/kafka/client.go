@@ -2,11 +2,10 @@ package kafka
 
 import (
 	"context"
-	"fmt"
 	"hash/crc32"
 	"hash/fnv"
-	"log/slog"
 	"math"
+	"time"
 
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/sasl"
@@ -16,9 +15,10 @@ import (
 )
 
 // connection returns the options that all Kafka clients of the bridge have in common.
-func (c *Config) connection(log *slog.Logger) []kgo.Opt {
+func (c *Config) connection(causes *causes) []kgo.Opt {
 	opts := []kgo.Opt{
-		kgo.SeedBrokers(c.Brokers...), kgo.ClientID(c.ClientID), kgo.WithLogger(logger{log}),
+		kgo.SeedBrokers(c.Brokers...), kgo.ClientID(c.ClientID), kgo.WithLogger(causes),
+		kgo.WithHooks(causes), kgo.MetadataMinAge(time.Second),
 		kgo.DialTimeout(c.Timeout), kgo.RequestTimeoutOverhead(c.Timeout),
 	}
 	if c.TLS != nil {
@@ -47,9 +47,8 @@ func (s SASL) mechanism() sasl.Mechanism {
 	return nil
 }
 
-// missingTopicRetries is how often Kafka must answer that a topic does not exist before the bridge
-// sets the messages for it aside. It asks every few seconds. If it asked for long, these messages
-// would fill the bridge, and no others would get through.
+// missingTopicRetries is how often Kafka must answer that a topic no longer exists before the
+// library returns its records. It asks every second.
 const missingTopicRetries = 3
 
 // largestRequest is the default of Kafka's socket.request.max.bytes.
@@ -64,13 +63,9 @@ func (c *Config) producing() []kgo.Opt {
 		kgo.ProducerLinger(0), kgo.ProducerBatchMaxBytes(largestRequest),
 		kgo.ProduceRequestTimeout(c.Timeout),
 		kgo.MaxBufferedRecords(math.MaxInt32),
-	}
-	// A record is sent again as long as it may be accepted later. The messages remain in the
-	// session.
-	if c.CreateTopics {
-		opts = append(opts, kgo.UnknownTopicRetries(-1))
-	} else {
-		opts = append(opts, kgo.UnknownTopicRetries(missingTopicRetries))
+		// After other errors the library repeats a batch without a limit. Only then can Kafka
+		// recognise one that it already has.
+		kgo.UnknownTopicRetries(missingTopicRetries),
 	}
 	switch c.Acks {
 	case AcksAll:
@@ -131,20 +126,4 @@ func fnv1a(key []byte, n int) int {
 		partition = -partition
 	}
 	return int(partition)
-}
-
-// logger passes the log messages of the library to slog. The bridge itself logs when Kafka is
-// unavailable, so the messages of the library are only for a closer analysis.
-type logger struct{ log *slog.Logger }
-
-func (l logger) Level() kgo.LogLevel {
-	if l.log.Enabled(context.Background(), slog.LevelDebug) {
-		return kgo.LogLevelInfo
-	}
-	return kgo.LogLevelNone
-}
-
-func (l logger) Log(level kgo.LogLevel, msg string, keyvals ...any) {
-	l.log.Debug("kafka client", "says", msg, "level", level.String(),
-		"details", fmt.Sprint(keyvals...))
 }

@@ -41,8 +41,8 @@ type Config struct {
 	BatchBytes int
 	// Timeout is the maximum duration of a request, after which it is repeated. Default 10 s.
 	Timeout time.Duration
-	// CreateTopics lets Kafka create missing topics, if Kafka allows that. Without it, messages
-	// for a topic that has been missing for about a minute are refused, and count as dropped.
+	// CreateTopics lets Kafka create missing topics, if Kafka allows that. The documentation of the
+	// package says what happens if a topic stays missing.
 	CreateTopics bool
 
 	// Out has the rules for messages to Kafka. A message is sent once for each rule that
@@ -151,8 +151,9 @@ type In struct {
 	// Group is the consumer group. It is required, and each rule needs its own.
 	Group string
 	// Topic is a template for the TopicName: ${topic} is the topic in Kafka, ${key} the key of
-	// the record, and ${header:NAME} a header. Default "${header:mqtt.topic}". Records that
-	// lead to an invalid TopicName are dropped and counted.
+	// the record, and ${header:NAME} a header. Default "${header:mqtt.topic}". It may name a
+	// tenant, as in "$shoal/tenant/acme/${key}", but a key or a header cannot choose one. Records
+	// that lead to an invalid TopicName, or to one that begins with $, become dead letters.
 	Topic string
 	// QoS and Retain are set in the published messages. QoS is 1 by default; set QoS0 for 0.
 	QoS    packets.QoS
@@ -302,7 +303,11 @@ func (in *In) validate(i int, groups map[string]bool) error {
 	if in.QoS > 2 || in.Batch < 0 {
 		return fmt.Errorf("kafka: In[%d]: QoS %d must be 0, 1 or 2, and Batch %d must not be negative", i, in.QoS, in.Batch)
 	}
-	if _, err := parseTemplate(in.Topic, inNames); err != nil {
+	topic, err := parseTemplate(in.Topic, inNames)
+	if err == nil {
+		err = topic.checkReserved()
+	}
+	if err != nil {
 		return fmt.Errorf("kafka: In[%d]: Topic %q: %w", i, in.Topic, err)
 	}
 	return nil

@@ -5,102 +5,170 @@ import (
 	"errors"
 	"fmt"
 	"strings"
+	"sync/atomic"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
+	"golang.org/x/sync/errgroup"
 
 	"github.com/shoalmq/shoal"
+	"github.com/shoalmq/shoal/bridge/internal/delivery"
+	"github.com/shoalmq/shoal/bridge/internal/inbound"
+	"github.com/shoalmq/shoal/internal/base/syncx"
 	"github.com/shoalmq/shoal/packets"
-	"github.com/shoalmq/shoal/topics"
 )
 
-// metadataMaxAge is how soon a consumer finds a topic that was missing when it joined its group,
-// such as one that is being created again. The library's default is five minutes.
-const metadataMaxAge = 10 * time.Second
+const (
+	// metadataMaxAge is how soon a consumer finds a topic that was missing when it joined its group.
+	// The library's default is five minutes.
+	metadataMaxAge = 5 * time.Second
+	// fetchWait is how long Kafka holds a request for records. A partition that is assigned meanwhile
+	// waits for the next request.
+	fetchWait = time.Second
+	// sessionTimeout is how long the partitions of a killed node wait for another one. The others
+	// learn of that with their next heartbeat.
+	sessionTimeout    = 9 * time.Second
+	heartbeatInterval = time.Second
+	// usualSessionTimeout is Kafka's default, for a server that refuses sessionTimeout.
+	usualSessionTimeout = 45 * time.Second
+)
 
-// runIn publishes the records that a consumer group reads. It processes one batch after another: it
-// reads the next batch when all messages were accepted and the offsets are committed.
-func (b *Bridge) runIn(ctx context.Context, h *shoal.BridgeHost, in *In) error {
-	opts := append(b.cfg.connection(h.Logger()),
-		kgo.ConsumerGroup(in.Group), kgo.DisableAutoCommit(), kgo.BlockRebalanceOnPoll(),
-		kgo.MetadataMaxAge(metadataMaxAge))
+// errDeleted ends a client, because only a new one can read a topic that was deleted and
+// created again.
+var errDeleted = errors.New("kafka: a topic was deleted")
+
+// reader publishes the records that the consumer group of one rule reads.
+type reader struct {
+	*running
+	in       *In
+	topic    template
+	starts   *starts
+	causes   *causes
+	session  time.Duration
+	lag      atomic.Int64
+	failures failures
+}
+
+func newReader(run *running, i int) *reader {
+	r := &reader{
+		running: run, in: &run.b.cfg.In[i], starts: &run.b.starts[i], session: sessionTimeout,
+		causes: &causes{log: run.h.Logger()},
+	}
+	r.topic, _ = parseTemplate(r.in.Topic, inNames) // validate reports errors
+	return r
+}
+
+// run reads until ctx ends. It replaces its client if necessary, instead of returning an error,
+// because a restart of the bridge would send messages to Kafka twice.
+func (r *reader) run(ctx context.Context) error {
+	for {
+		err := r.read(ctx)
+		switch {
+		case errors.Is(err, errDeleted):
+			r.h.Logger().Info("kafka: a topic was deleted; a new one with its name is read from the start",
+				"group", r.in.Group)
+		case errors.Is(err, kerr.InvalidSessionTimeout):
+			r.session = usualSessionTimeout
+		default:
+			return err
+		}
+		if !syncx.Sleep(ctx, firstPause) {
+			return ctx.Err()
+		}
+	}
+}
+
+// read is run with one client.
+func (r *reader) read(ctx context.Context) error {
+	opts := append(r.b.cfg.connection(r.causes),
+		kgo.ConsumerGroup(r.in.Group), kgo.DisableAutoCommit(), kgo.BlockRebalanceOnPoll(),
+		kgo.MetadataMaxAge(metadataMaxAge), kgo.FetchMaxWait(fetchWait),
+		kgo.SessionTimeout(r.session), kgo.HeartbeatInterval(heartbeatInterval),
+		// The markers of transactions are committed too. Otherwise the last one would count as lag.
+		kgo.FetchIsolationLevel(kgo.ReadCommitted()), kgo.KeepControlRecords())
 	var cl *kgo.Client
-	var ends offsets
-	if !in.FromStart {
+	if !r.in.FromStart {
 		opts = append(opts, kgo.AdjustFetchOffsetsFn(func(ctx context.Context,
 			assigned map[string]map[int32]kgo.Offset,
 		) (map[string]map[int32]kgo.Offset, error) {
-			return assigned, commitStart(ctx, cl, in.Group, ends, assigned)
+			return assigned, commitStart(ctx, cl, r.in.Group, r.starts, assigned)
 		}))
 	}
 	cl, err := kgo.NewClient(opts...)
 	if err != nil {
-		return fmt.Errorf("kafka: In %q: %w", in.Group, err)
+		return fmt.Errorf("kafka: In %q: %w", r.in.Group, err)
 	}
 	defer cl.CloseAllowingRebalance()
-	if !in.FromStart {
-		// After an error, commitStart reads the ends when Kafka is reachable.
-		ends, _ = endOffsets(ctx, cl, in.Topics)
+	ids := make(map[string]topicID)
+	if err := r.check(ctx, cl, ids); err != nil { // this notes where a new group starts
+		return err
 	}
-	cl.AddConsumeTopics(in.Topics...)            // the client joins the group now
-	topic, _ := parseTemplate(in.Topic, inNames) // validate reports errors
-	r := &incoming{b: b, h: h, in: in, topic: topic}
-	for {
-		fetches := cl.PollRecords(ctx, in.Batch)
-		if ctx.Err() != nil {
-			return ctx.Err()
-		}
-		for _, e := range fetches.Errors() {
-			if errors.Is(e.Err, kerr.UnknownTopicID) {
-				// Only a new client can read a topic that was deleted and created again.
-				return fmt.Errorf("kafka: read topic %q: %w", e.Topic, e.Err)
-			}
-			h.Logger().Warn("kafka: records cannot be read; the bridge keeps trying",
-				"kafka_topic", e.Topic, "partition", e.Partition, "error", e.Err)
-		}
-		records := fetches.Records()
-		if err := r.publish(ctx, records); err != nil {
-			return err
-		}
-		if len(records) > 0 {
-			if err := cl.CommitRecords(marked(ctx), records...); err != nil {
-				// The records may be published again, as after a crash.
-				h.Logger().Warn("kafka: offsets cannot be committed", "group", in.Group,
-					"error", err)
+	cl.AddConsumeTopics(r.in.Topics...) // the client joins the group now
+	g, polling := errgroup.WithContext(ctx)
+	g.Go(func() error { return r.watch(polling, cl, ids) })
+	g.Go(func() error {
+		for {
+			if err := r.readBatch(ctx, polling, cl); err != nil {
+				return err
 			}
 		}
-		cl.AllowRebalance()
+	})
+	return g.Wait()
+}
+
+// readBatch waits for records until polling ends. It returns when the broker has accepted all of
+// them, and their offsets are committed.
+func (r *reader) readBatch(ctx, polling context.Context, cl *kgo.Client) error {
+	fetches := cl.PollRecords(polling, r.in.Batch)
+	defer cl.AllowRebalance()
+	records := fetches.Records()
+	if err := r.publish(ctx, records); err != nil {
+		return err
 	}
+	if len(records) > 0 {
+		if err := cl.CommitRecords(marked(ctx), records...); err != nil {
+			// The records may be published again, as after a crash.
+			r.h.Logger().Warn("kafka: offsets cannot be committed", "group", r.in.Group, "error", err)
+		}
+	}
+	if polling.Err() != nil {
+		return polling.Err()
+	}
+	for _, e := range fetches.Errors() {
+		switch {
+		case errors.Is(e.Err, kerr.UnknownTopicID):
+			return errDeleted
+		case errors.Is(e.Err, kerr.InvalidSessionTimeout) && r.session == sessionTimeout:
+			return e.Err
+		default:
+			r.failures.add(e.Topic, e.Err)
+		}
+	}
+	return nil
 }
 
-// incoming publishes the records of one rule.
-type incoming struct {
-	b     *Bridge
-	h     *shoal.BridgeHost
-	in    *In
-	topic template
-}
-
-// retryPause is the pause before messages that were not accepted are published again.
-const retryPause = 500 * time.Millisecond
-
-// publish returns when the broker has accepted all records in their order. If one is not accepted,
-// it publishes this one and all later ones again.
-func (r *incoming) publish(ctx context.Context, records []*kgo.Record) error {
-	for len(records) > 0 {
-		done, err := r.try(ctx, records)
+// publish returns when the broker has accepted all records in their order, or has them as dead
+// letters. After a refusal it repeats that record alone until it is accepted, and then the later
+// ones. Otherwise each attempt would repeat those that the broker does accept.
+func (r *reader) publish(ctx context.Context, records []*kgo.Record) error {
+	pauses := delivery.Backoff{First: firstPause, Longest: longestPause}
+	part := "publish " + r.in.Group
+	for n := len(records); len(records) > 0; {
+		done, err := r.try(ctx, records[:n])
 		records = records[done:]
 		if err == nil {
+			r.recovered(part)
+			pauses.Reset()
+			n = min(2*n, len(records))
 			continue
 		}
 		if errors.Is(err, shoal.ErrClosed) || ctx.Err() != nil {
 			return err
 		}
-		r.h.Logger().Debug("kafka: the broker does not accept a record yet", "error", err)
-		select {
-		case <-time.After(retryPause):
-		case <-ctx.Done():
+		r.report(part, fmt.Errorf("the records of the topic %q wait in kafka: %w", records[0].Topic, err))
+		n = 1
+		if !syncx.Sleep(ctx, pauses.Next()) {
 			return ctx.Err()
 		}
 	}
@@ -109,71 +177,51 @@ func (r *incoming) publish(ctx context.Context, records []*kgo.Record) error {
 
 // try publishes records and waits for all results. It returns the number of records before the
 // first one that must be published again.
-func (r *incoming) try(ctx context.Context, records []*kgo.Record) (done int, err error) {
+func (r *reader) try(ctx context.Context, records []*kgo.Record) (done int, err error) {
 	type outcome struct {
 		i   int
 		err error
 	}
 	outcomes := make(chan outcome, len(records))
+	var refused atomic.Bool
 	sent := 0
-	first := len(records) // index of the first record that was not accepted
 	for i, rec := range records {
-		m, ok := r.message(rec)
-		if !ok {
-			continue
-		}
-		err = r.h.PublishAsync(ctx, m, func(err error) {
-			outcomes <- outcome{i, err}
-		})
-		if err != nil {
-			if permanent(err) {
-				r.drop(rec, m.TopicName, err)
-				err = nil
-				continue
-			}
-			first = i
+		if refused.Load() {
 			break
 		}
+		if rec.Attrs.IsControl() {
+			continue
+		}
+		m := r.message(rec)
+		if r.loops(rec, &m) {
+			r.skip(rec, &m)
+			continue
+		}
 		sent++
+		r.inbound.Publish(ctx, m, r.origin(rec), func(err error) {
+			if err != nil {
+				refused.Store(true)
+			}
+			outcomes <- outcome{i, err}
+		})
 	}
+	done = len(records)
 	for range sent {
 		select {
 		case o := <-outcomes:
-			if o.err != nil && o.i < first {
-				first, err = o.i, o.err
+			if o.err != nil && o.i < done {
+				done, err = o.i, o.err
 			}
 		case <-ctx.Done():
 			return 0, ctx.Err()
 		}
 	}
-	return first, err
+	return done, err
 }
 
-// permanent reports whether the broker will never accept the message.
-func permanent(err error) bool {
-	switch shoal.ReasonCodeOf(err, packets.Success) {
-	case packets.TopicNameInvalid, packets.PacketTooLarge, packets.QoSNotSupported:
-		return true
-	}
-	return false
-}
-
-func (r *incoming) drop(rec *kgo.Record, topicName string, why error) {
-	r.h.Drop(topicName, r.in.QoS, shoal.DropRefused)
-	r.h.Logger().Warn("kafka: a record cannot be published and is skipped",
-		"kafka_topic", rec.Topic, "partition", rec.Partition,
-		"offset", rec.Offset, "topic", topicName, "error", why)
-}
-
-// errOwnTopic refuses topics in which only the broker itself publishes.
-var errOwnTopic = errors.New("topics that begin with $ are not for records from Kafka")
-
-// message returns the message for a record, or false if the record is skipped.
-func (r *incoming) message(rec *kgo.Record) (m shoal.Message, ok bool) {
-	if headerOf(rec.Headers, headerBridge) == r.b.cfg.Name {
-		return m, false // the bridge itself has written it
-	}
-	m = shoal.Message{Payload: rec.Value, QoS: r.in.QoS, Retain: r.in.Retain}
+// message returns the message for a record.
+func (r *reader) message(rec *kgo.Record) shoal.Message {
+	m := shoal.Message{Payload: rec.Value, QoS: r.in.QoS, Retain: r.in.Retain}
 	m.TopicName = r.topic.fill(func(name string) string {
 		switch name {
 		case "topic":
@@ -184,14 +232,17 @@ func (r *incoming) message(rec *kgo.Record) (m shoal.Message, ok bool) {
 		header, _ := strings.CutPrefix(name, "header:")
 		return headerOf(rec.Headers, header)
 	})
-	err := topics.ValidateName(m.TopicName)
-	if err == nil && m.TopicName[0] == '$' {
-		err = errOwnTopic
-	}
-	if err != nil {
-		r.drop(rec, m.TopicName, err)
-		return m, false
-	}
 	readHeaders(rec.Headers, &m.Properties)
-	return m, true
+	if headerOf(rec.Headers, headerBridge) == r.b.cfg.Name {
+		m.Properties.UserProperties = append(m.Properties.UserProperties,
+			packets.UserProperty{Key: hopProperty, Value: r.h.ClientID()})
+	}
+	return m
+}
+
+func (r *reader) origin(rec *kgo.Record) inbound.Origin {
+	tenant, _ := shoal.SplitTenant(r.topic.fixedPrefix(rec.Topic))
+	return inbound.Origin{Tenant: tenant, Place: func() string {
+		return fmt.Sprintf("topic %s, partition %d, offset %d", rec.Topic, rec.Partition, rec.Offset)
+	}}
 }

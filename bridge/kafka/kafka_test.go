@@ -220,7 +220,8 @@ func TestRulesAndHeaders(t *testing.T) {
 		}
 	}
 	require.Equal(t, "dev-plant- 21", string(raw.Key)+" "+string(raw.Value))
-	require.Equal(t, "mqtt.topic=plant/1/temp mqtt.qos=2 mqtt.retain=1 mqtt.client=dev mqtt.bridge=k mqtt.content-type=text/plain "+
+	require.Equal(t, "mqtt.topic=plant/1/temp mqtt.qos=2 mqtt.retain=1 mqtt.client=dev mqtt.bridge=k mqtt.id="+
+		header(raw, "mqtt.id")+" mqtt.content-type=text/plain "+
 		"mqtt.response-topic=r mqtt.correlation-data=\x01\xff mqtt.payload-format=1 mqtt.expiry=60 a=1 mqtt.user.mqtt.qos=odd a=2", headers(raw))
 	require.Empty(t, text.Headers)
 	require.Nil(t, text.Key)
@@ -251,9 +252,8 @@ func TestRulesAndHeaders(t *testing.T) {
 		}
 		others = append(others, h)
 	}
-	// The bridge skips records that it has written itself, and those that lead to an invalid topic.
-	f.send(t, &kgo.Record{Topic: "back", Partition: 0, Value: []byte("own"), Headers: raw.Headers},
-		&kgo.Record{Topic: "back", Value: []byte("none")},
+	// Records that lead to an invalid topic are not published.
+	f.send(t, &kgo.Record{Topic: "back", Value: []byte("none")},
 		&kgo.Record{
 			Topic: "back", Value: []byte("forged"),
 			Headers: []kgo.RecordHeader{{

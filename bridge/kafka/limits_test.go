@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"strconv"
 	"strings"
-	"sync"
 	"testing"
 
 	"github.com/stretchr/testify/require"
@@ -23,14 +22,10 @@ import (
 // limits runs the tests of what only a real Kafka enforces. They mostly wait, and so run at the
 // same time.
 func limits(t *testing.T, brokers []string) {
-	var wg sync.WaitGroup
-	for name, test := range map[string]func(*testing.T, []string){
+	together(t, brokers, map[string]kafkaCase{
 		"only what fails alone is refused": refusedAlone, "denied topic": deniedTopic,
 		"start of a group": startOfGroup, "recreated topic": recreatedTopic,
-	} {
-		wg.Go(func() { t.Run(name, func(t *testing.T) { test(t, brokers) }) })
-	}
-	wg.Wait()
+	})
 }
 
 func refusedAlone(t *testing.T, brokers []string) {
@@ -91,7 +86,7 @@ func deniedTopic(t *testing.T, brokers []string) {
 
 	f := open(t, brokers, "allowed")
 	b := bridgetest.Start(t, kafka.New(kafka.Config{Brokers: brokers, Out: []kafka.Out{
-		{Filters: []string{"t/+"}, Topic: "${2}"}, {Filters: []string{"fixed"}, Topic: "denied"},
+		{Filters: []string{"t/+"}, Topic: "${2}"},
 	}}))
 	for range 10 {
 		for _, topic := range []string{"t/denied", "t/allowed"} {
@@ -103,10 +98,14 @@ func deniedTopic(t *testing.T, brokers []string) {
 	require.Equal(t, 10, b.Bridges()[0].DeadLetters)
 	require.NoError(t, b.Bridges()[0].Err)
 
-	// If a rule names the topic, the ACL is a mistake, and the messages wait until it is corrected.
-	require.NoError(t, b.Publish(t.Context(), shoal.Message{TopicName: "fixed", QoS: 1}))
-	bridgetest.Eventually(t, "the bridge fails", func() bool { return b.Bridges()[0].Err != nil })
-	require.Equal(t, 10, b.Bridges()[0].DeadLetters)
+	// If the bridge has no other topic, the messages wait until the ACL is corrected.
+	b = bridgetest.Start(t, kafka.New(kafka.Config{
+		Brokers: brokers, Out: []kafka.Out{{Filters: []string{"fixed"}, Topic: "denied"}},
+	}))
+	publish(t, b, "fixed", 1)
+	awaitProblem(t, b, "TOPIC_AUTHORIZATION_FAILED", `"denied"`)
+	require.Equal(t, 1, b.Bridges()[0].Queued)
+	require.Zero(t, b.Bridges()[0].DeadLetters)
 }
 
 // A topic that is deleted and created again has another ID.
@@ -123,12 +122,7 @@ func recreatedTopic(t *testing.T, brokers []string) {
 		bridgetest.Eventually(t, "it is sent", func() bool { return b.Bridges()[0].Queued == 0 })
 	}
 	send()
-	req := kmsg.NewPtrDeleteTopicsRequest()
-	req.TopicNames = []string{topic}
-	req.Topics = []kmsg.DeleteTopicsRequestTopic{{Topic: kmsg.StringPtr(topic)}}
-	resp, err := req.RequestWith(t.Context(), admin.cl)
-	require.NoError(t, err)
-	require.NoError(t, kerr.ErrorForCode(resp.Topics[0].ErrorCode))
+	deleteTopic(t, admin, topic)
 	createTopic(t, admin, topic)
 	bridgetest.Eventually(t, "the new topic takes records", func() bool {
 		// A client keeps the first ID that it learns, which may still be that of the old topic.
@@ -176,12 +170,7 @@ func startOfGroup(t *testing.T, brokers []string) {
 	produce(0, "old")
 	produce(1, "old")
 	b := start()
-	bridgetest.Eventually(t, "both partitions have an offset", func() bool {
-		req := kmsg.NewPtrOffsetFetchRequest()
-		req.Group = group
-		resp, err := req.RequestWith(t.Context(), admin.cl)
-		return err == nil && len(resp.Topics) == 1 && len(resp.Topics[0].Partitions) == 2
-	})
+	awaitOffsets(t, admin, group)
 	bridgetest.Stop(t, b)
 
 	req := kmsg.NewPtrCreatePartitionsRequest()

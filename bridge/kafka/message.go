@@ -1,10 +1,12 @@
 package kafka
 
 import (
+	"encoding/hex"
 	"encoding/json"
 	"math"
 	"strconv"
 	"strings"
+	"time"
 	"unicode/utf8"
 
 	"github.com/twmb/franz-go/pkg/kgo"
@@ -16,7 +18,9 @@ import (
 )
 
 func encodeMessage(m *shoal.Message) []byte {
-	b, _ := json.Marshal(document.OfMessage(m)) // it cannot fail for this type
+	d := document.OfMessage(m)
+	d.Time = m.Time().UTC().Format(time.RFC3339Nano)
+	b, _ := json.Marshal(d) // it cannot fail for this type
 	return b
 }
 
@@ -29,6 +33,7 @@ const (
 	headerRetain      = "mqtt.retain"
 	headerClient      = "mqtt.client"
 	headerBridge      = "mqtt.bridge"
+	headerID          = "mqtt.id"
 	headerContentType = "mqtt.content-type"
 	headerResponse    = "mqtt.response-topic"
 	headerCorrelation = "mqtt.correlation-data"
@@ -39,7 +44,7 @@ const (
 // headersOf returns the headers of the record for a message.
 func headersOf(m *shoal.Message, bridge string) []kgo.RecordHeader {
 	p := &m.Properties
-	list := make([]kgo.RecordHeader, 0, 5+len(p.UserProperties))
+	list := make([]kgo.RecordHeader, 0, 6+len(p.UserProperties))
 	add := func(name, value string) {
 		list = append(list, kgo.RecordHeader{Key: name, Value: []byte(value)})
 	}
@@ -54,6 +59,7 @@ func headersOf(m *shoal.Message, bridge string) []kgo.RecordHeader {
 		add(headerClient, m.Publisher)
 	}
 	add(headerBridge, bridge)
+	list = append(list, idHeader(m))
 	if v, ok := p.ContentType.Get(); ok {
 		add(headerContentType, v)
 	}
@@ -79,6 +85,12 @@ func headersOf(m *shoal.Message, bridge string) []kgo.RecordHeader {
 	return list
 }
 
+// idHeader returns the header by which consumers recognise a message that was sent twice.
+func idHeader(m *shoal.Message) kgo.RecordHeader {
+	id := m.ID()
+	return kgo.RecordHeader{Key: headerID, Value: hex.AppendEncode(nil, id[:])}
+}
+
 // readHeaders sets the properties of a message from the headers of a record.
 func readHeaders(headers []kgo.RecordHeader, p *packets.Properties) {
 	for _, h := range headers {
@@ -91,7 +103,9 @@ func readHeaders(headers []kgo.RecordHeader, p *packets.Properties) {
 				p.ResponseTopic = packets.Some(value)
 			}
 		case headerCorrelation:
-			p.CorrelationData = h.Value
+			if len(h.Value) <= math.MaxUint16 {
+				p.CorrelationData = h.Value
+			}
 		case headerFormat:
 			if value == "0" || value == "1" {
 				p.PayloadFormatIndicator = packets.Some(value[0] - '0')

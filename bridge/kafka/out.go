@@ -1,13 +1,13 @@
 package kafka
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"slices"
 	"strconv"
 	"strings"
-	"sync"
 	"sync/atomic"
 	"time"
 
@@ -16,6 +16,7 @@ import (
 
 	"github.com/shoalmq/shoal"
 	"github.com/shoalmq/shoal/bridge/internal/deadletter"
+	"github.com/shoalmq/shoal/bridge/internal/delivery"
 	"github.com/shoalmq/shoal/topics"
 )
 
@@ -41,9 +42,9 @@ func (r *rule) matches(name string) bool {
 	return false
 }
 
-// record returns the record for a message, or false if the rule leads to an invalid topic.
-func (r *rule) record(m *shoal.Message, bridge string) (*record, bool) {
-	value := func(name string) string {
+// valuesOf returns the values of the placeholders for a message.
+func valuesOf(m *shoal.Message) func(name string) string {
+	return func(name string) string {
 		switch name {
 		case "topic":
 			return m.TopicName
@@ -53,11 +54,16 @@ func (r *rule) record(m *shoal.Message, bridge string) (*record, bool) {
 		n, _ := strconv.Atoi(name) // parseTemplate has checked it
 		return level(m.TopicName, n)
 	}
+}
+
+// record returns the record for a message, or false if the rule leads to an invalid topic.
+func (r *rule) record(m *shoal.Message, bridge string) (*record, bool) {
+	value := valuesOf(m)
 	topic, ok := kafkaTopic(r.topic.fill(value))
 	if !ok {
 		return nil, false
 	}
-	rec := &kgo.Record{Topic: topic, Value: m.Payload}
+	rec := &kgo.Record{Topic: topic, Value: m.Payload, Timestamp: m.Time()}
 	if r.Key != NoKey {
 		rec.Key = []byte(r.key.fill(value))
 	}
@@ -67,7 +73,19 @@ func (r *rule) record(m *shoal.Message, bridge string) (*record, bool) {
 	if !r.NoHeaders {
 		rec.Headers = headersOf(m, bridge)
 	}
-	return &record{Record: rec, templated: strings.Contains(r.Topic, "${")}, true
+	return &record{Record: rec}, true
+}
+
+// hasOneTopic reports whether all records go to the same topic.
+func (c *Config) hasOneTopic() bool {
+	only := c.Events.Topic
+	for _, o := range c.Out {
+		only = cmp.Or(only, o.Topic)
+		if o.Topic != only || strings.Contains(o.Topic, "${") {
+			return false
+		}
+	}
+	return true
 }
 
 // filters returns the TopicFilters to which the bridge subscribes.
@@ -92,20 +110,18 @@ func (b *Bridge) filters(h *shoal.BridgeHost) (list []string) {
 
 // outgoing sends messages to Kafka.
 type outgoing struct {
-	b        *Bridge
-	h        *shoal.BridgeHost
+	*running
 	producer *producer
-
-	mu       sync.Mutex
-	out      int       // messages that are being sent
-	progress time.Time // time of the last acknowledgement, or when the first was sent
 }
 
-// runOut sends the messages in the bridge's session to Kafka.
-func (b *Bridge) runOut(ctx context.Context, h *shoal.BridgeHost) error {
-	sub, err := h.Subscribe(ctx, shoal.BridgeSubscription{
-		Filters: b.filters(h), QoS: b.cfg.QoS, Buffer: b.cfg.Buffer, BufferBytes: b.cfg.BufferBytes,
-		RetainAsPublished: true, Spread: b.cfg.Spread, Inbox: len(b.outs) > 0,
+// runOut sends the messages in the bridge's session to Kafka. A bridge that only reads has a session
+// too, for its dead letters. It is spread, so that no node seems to stand by.
+func (r *running) runOut(ctx context.Context) error {
+	cfg := &r.b.cfg
+	filters := r.b.filters(r.h)
+	sub, err := r.h.Subscribe(ctx, shoal.BridgeSubscription{
+		Filters: filters, QoS: cfg.QoS, Buffer: cfg.Buffer, BufferBytes: cfg.BufferBytes,
+		RetainAsPublished: true, Spread: cfg.Spread || len(filters) == 0, Inbox: len(cfg.Out) > 0,
 	})
 	if err != nil {
 		return err
@@ -113,21 +129,14 @@ func (b *Bridge) runOut(ctx context.Context, h *shoal.BridgeHost) error {
 	defer func() { _ = sub.Close() }() // cannot fail
 	ctx, fail := context.WithCancelCause(ctx)
 	defer fail(nil)
-	o := &outgoing{b: b, h: h}
-	o.producer, err = newProducer(&b.cfg, h.Logger(), fail)
+	o := &outgoing{running: r}
+	o.producer, err = newProducer(ctx, r, fail)
 	if err != nil {
 		return err
 	}
-	watching := make(chan struct{})
-	go func() {
-		defer close(watching)
-		o.watch(ctx)
-	}()
 	err = o.run(ctx, sub)
 	cause := context.Cause(ctx)
 	o.producer.close(finishTime) // waits, so that records are not sent again that Kafka already has
-	fail(nil)
-	<-watching
 	if errors.Is(err, context.Canceled) && cause != nil {
 		err = cause
 	}
@@ -143,7 +152,9 @@ func (o *outgoing) run(ctx context.Context, sub *shoal.Subscription) error {
 		if err != nil {
 			return err
 		}
-		o.send(ctx, &m, o.records(&m))
+		if !o.inbound.Resend(ctx, &m) {
+			o.send(ctx, &m, o.records(&m))
+		}
 	}
 }
 
@@ -151,9 +162,12 @@ func (o *outgoing) run(ctx context.Context, sub *shoal.Subscription) error {
 // empty. A dead letter gets only the record that was refused, because Kafka has the others.
 func (o *outgoing) records(m *shoal.Message) (recs []*record) {
 	if m.TopicName == o.h.Topic(eventTopic) {
-		return []*record{{Record: &kgo.Record{
-			Topic: o.b.cfg.Events.Topic, Key: []byte(eventKey(m)), Value: m.Payload,
-		}}}
+		rec := &kgo.Record{Topic: o.b.cfg.Events.Topic, Key: []byte(eventKey(m)), Value: m.Payload}
+		if o.b.cfg.Events.Format != FormatComqtt {
+			rec.Timestamp = m.Time()
+			rec.Headers = []kgo.RecordHeader{idHeader(m)}
+		}
+		return []*record{{Record: rec}}
 	}
 	// A message from another bridge whose topic matches no rule follows the first one.
 	unmatched := m.Forwarded() &&
@@ -184,20 +198,19 @@ func (r *record) key() string { return strconv.Itoa(r.rule) }
 
 // refusal says why a record becomes a dead letter. err is nil if its topic is invalid.
 func (r *record) refusal(err error) shoal.Refusal {
-	why := shoal.Refusal{Key: r.key()}
-	switch {
-	case err == nil:
-		why.Reason = fmt.Sprintf("Out[%d] leads to a topic that Kafka does not allow", r.rule)
-		return why
-	case isAny(err, kerr.UnknownTopicOrPartition, kerr.TopicAuthorizationFailed):
-		why.Retry = shoal.RetryAlways
-	default:
-		why.Retry = shoal.RetryInDoubt
+	if err == nil {
+		reason := fmt.Sprintf("Out[%d] leads to a topic that Kafka does not allow", r.rule)
+		return shoal.Refusal{Key: r.key(), Reason: reason}
 	}
 	if e, ok := errors.AsType[*kerr.Error](err); ok {
 		err = e // without the sizes that the library adds
 	}
-	why.Reason = fmt.Sprintf("kafka refuses the record (%v) for the topic: %q", err, r.Topic)
+	e := delivery.Error{
+		Kind: kindOf(err),
+		Err:  fmt.Errorf("kafka refuses the record (%w) for the topic: %q", err, r.Topic),
+	}
+	why := e.Refusal()
+	why.Key = r.key()
 	return why
 }
 
@@ -211,7 +224,6 @@ func (o *outgoing) send(ctx context.Context, m *shoal.Message, recs []*record) {
 		m.Acknowledge()
 		return
 	}
-	o.begin()
 	var left atomic.Int32
 	var refused atomic.Pointer[shoal.Refusal] // the first; only this one is published
 	left.Store(int32(len(recs)))
@@ -222,7 +234,6 @@ func (o *outgoing) send(ctx context.Context, m *shoal.Message, recs []*record) {
 		if left.Add(-1) > 0 {
 			return
 		}
-		o.end()
 		if first := refused.Load(); first != nil {
 			deadletter.SetAside(ctx, o.h, deadletter.TopicOf(o.h.Name()), m, *first)
 		} else {
@@ -242,61 +253,5 @@ func (o *outgoing) send(ctx context.Context, m *shoal.Message, recs []*record) {
 			}
 		}
 		o.producer.add(rec)
-	}
-}
-
-// begin and end count the messages that are being sent, so that watch can notice when Kafka is
-// unavailable.
-func (o *outgoing) begin() {
-	o.mu.Lock()
-	defer o.mu.Unlock()
-	o.out++
-	if o.out == 1 {
-		o.progress = time.Now()
-	}
-}
-
-func (o *outgoing) end() {
-	o.mu.Lock()
-	defer o.mu.Unlock()
-	o.out--
-	o.progress = time.Now()
-}
-
-// stuck returns the time since which nothing was acknowledged. ok is false if no message is being
-// sent.
-func (o *outgoing) stuck() (since time.Time, ok bool) {
-	o.mu.Lock()
-	defer o.mu.Unlock()
-	return o.progress, o.out > 0
-}
-
-// awayAfter is the time without an acknowledgement after which Kafka is considered unavailable.
-// This is logged once, and again when Kafka is available.
-const awayAfter = 10 * time.Second
-
-func (o *outgoing) watch(ctx context.Context) {
-	tick := time.NewTicker(time.Second)
-	defer tick.Stop()
-	away := false
-	for {
-		select {
-		case <-tick.C:
-		case <-ctx.Done():
-			return
-		}
-		since, waits := o.stuck()
-		waits = waits && time.Since(since) > awayAfter
-		switch {
-		case waits && !away:
-			o.h.SetProblem(fmt.Errorf("kafka at %s acknowledges nothing",
-				strings.Join(o.b.cfg.Brokers, ", ")))
-			o.h.Logger().Warn("kafka acknowledges nothing; the bridge keeps trying, and messages wait in its session",
-				"brokers", o.b.cfg.Brokers, "since", since)
-		case !waits && away:
-			o.h.SetProblem(nil)
-			o.h.Logger().Info("kafka acknowledges again")
-		}
-		away = waits
 	}
 }

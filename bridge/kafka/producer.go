@@ -4,13 +4,15 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"log/slog"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
+
+	"github.com/shoalmq/shoal/bridge/internal/delivery"
 )
 
 // producer writes records to Kafka in their order, and refuses only those that fail alone.
@@ -19,25 +21,32 @@ import (
 // partition. To send them again without being overtaken, each topic has one batch in flight at a
 // time. A batch that is refused is sent again in smaller ones.
 type producer struct {
-	cfg  *Config
-	cl   *kgo.Client
-	fail func(error)   // stops the bridge, which leaves the remaining messages in its session
-	stop chan struct{} // closed to end the lingering
+	*running
+	cfg    *Config
+	cl     *kgo.Client
+	causes *causes
+	fail   func(error)     // stops the bridge, which leaves the remaining messages in its session
+	stop   chan struct{}   // closed to end the lingering and the pauses
+	life   context.Context //nolint:containedctx // it ends with the client
+	end    context.CancelFunc
 
 	// handing is held while a batch is handed to the library; see OnBrokerRead.
 	handing sync.RWMutex
 	writers sync.WaitGroup
 
-	mu     sync.Mutex // guards queues, and their fields records and busy
+	mu     sync.Mutex // guards what follows, and the fields records and busy of the queues
 	queues map[string]*queue
+	topics map[string]knownTopic
+	// missedAt is when a topic has last failed to appear; see impatientFor.
+	missedAt time.Time
 }
 
 // record is a record that waits to be written.
 type record struct {
 	*kgo.Record
-	// templated says that the topic depends on the message, and so on what a client has sent.
-	templated bool
-	queued    time.Time
+	queued time.Time
+	// restamped says that the record has the time of sending, because Kafka has refused its own.
+	restamped bool
 	// rule is the index of the Out that has made the record.
 	rule int
 	// done is called with nil when Kafka has the record, or with the reason why it is refused.
@@ -66,24 +75,30 @@ type queue struct {
 	maxRecords  int
 	deniedUntil time.Time
 	denial      error // the answer that has set deniedUntil
+	pauses      delivery.Backoff
 }
 
 const (
 	// maxIdleQueues limits the topics whose batch sizes are remembered.
 	maxIdleQueues = 1024
-	// deniedFor is how long records for a templated topic are refused without asking Kafka again.
-	deniedFor = 5 * time.Second
+	// deniedFor is how long records for a missing or denied topic are refused without asking again.
+	deniedFor = 2 * time.Second
+	// overdue is the time after which a batch without a result is a problem, unless Config.Timeout
+	// is shorter.
+	overdue = 5 * time.Second
 )
 
-func newProducer(cfg *Config, log *slog.Logger, fail func(error)) (p *producer, err error) {
+func newProducer(ctx context.Context, run *running, fail func(error)) (p *producer, err error) {
 	p = &producer{
-		cfg: cfg, fail: fail, stop: make(chan struct{}), queues: make(map[string]*queue),
+		running: run, cfg: &run.b.cfg, causes: &causes{log: run.h.Logger()}, fail: fail,
+		stop: make(chan struct{}), queues: make(map[string]*queue), topics: make(map[string]knownTopic),
 	}
-	opts := append(cfg.connection(log), cfg.producing()...)
+	opts := append(p.cfg.connection(p.causes), p.cfg.producing()...)
 	p.cl, err = kgo.NewClient(append(opts, kgo.WithHooks(p))...)
 	if err != nil {
 		return nil, fmt.Errorf("kafka: %w", err)
 	}
+	p.life, p.end = context.WithCancel(context.WithoutCancel(ctx))
 	return p, nil
 }
 
@@ -99,7 +114,10 @@ func (p *producer) OnBrokerRead(kgo.BrokerMetadata, int16, int, time.Duration, t
 // close waits up to timeout for the remaining records, and closes the client.
 func (p *producer) close(timeout time.Duration) {
 	close(p.stop)
-	closeClient := sync.OnceFunc(p.cl.Close) // this fails the records, which ends the writers
+	closeClient := sync.OnceFunc(func() {
+		p.end()
+		p.cl.Close() // this fails the records, which ends the writers
+	})
 	timer := time.AfterFunc(timeout, closeClient)
 	p.writers.Wait()
 	timer.Stop()
@@ -114,6 +132,7 @@ func (p *producer) add(r *record) {
 	q := p.queues[r.Topic]
 	if q == nil {
 		q = &queue{topic: r.Topic, maxBytes: p.cfg.BatchBytes, maxRecords: 1}
+		q.pauses = delivery.Backoff{First: firstPause, Longest: longestPause}
 		p.queues[r.Topic] = q
 	}
 	q.records = append(q.records, r)
@@ -123,18 +142,53 @@ func (p *producer) add(r *record) {
 	}
 }
 
-// write writes the records of a queue until it is empty, or the bridge fails.
+// write writes the records of a queue until it is empty, or the bridge ends.
 func (p *producer) write(q *queue) {
+	part := "write " + q.topic
 	for batch := p.next(q); batch != nil; batch = p.next(q) {
-		if time.Now().Before(q.deniedUntil) && batch[0].templated {
-			p.finish(q, 1, q.denial)
+		if time.Now().Before(q.deniedUntil) {
+			p.finish(q, len(batch), q.denial)
 			continue
 		}
-		if err := p.send(q, batch); err != nil {
-			p.fail(fmt.Errorf("kafka: write to topic %q: %w", q.topic, err))
+		err := p.awaitTopic(q)
+		if err == nil {
+			err = p.send(q, batch)
+		}
+		// If the bridge has other topics, records must not wait for this one, because they would
+		// fill the bridge. If it has none, waiting keeps their order.
+		if kindOf(err) == delivery.Missing && !p.cfg.hasOneTopic() {
+			q.deniedUntil = time.Now().Add(deniedFor)
+			q.denial = err
+			q.maxRecords = 1
+			err = nil
+		}
+		if err == nil {
+			q.pauses.Reset()
+			p.recovered(part)
+		} else if !p.backOff(q, err) {
 			return
 		}
 	}
+}
+
+// backOff reports why a topic takes no records, and waits. It returns false if the bridge ends.
+// The bridge is not restarted for one topic, because the others would get their records again.
+func (p *producer) backOff(q *queue, err error) bool {
+	if p.life.Err() != nil {
+		return false
+	}
+	p.reportTopic(q.topic, err)
+	q.maxRecords = 1
+	select {
+	case <-time.After(q.pauses.Next()):
+		return true
+	case <-p.stop:
+		return false
+	}
+}
+
+func (p *producer) reportTopic(topic string, err error) {
+	p.report("write "+topic, fmt.Errorf("kafka acknowledges nothing for the topic %q: %w", topic, err))
 }
 
 // next returns the next batch, which stays in the queue. If there is none, it marks the queue as
@@ -187,24 +241,50 @@ func (p *producer) finish(q *queue, n int, refusal error) {
 // produce sends a batch and waits for the results.
 func (p *producer) produce(batch []*record) []error {
 	errs := make([]error, len(batch))
-	var answers sync.WaitGroup
-	answers.Add(len(batch))
+	answered := make(chan struct{})
+	var left atomic.Int64
+	left.Store(int64(len(batch)))
 	p.handing.Lock()
 	for i, r := range batch {
 		// Produce does not block, because its buffer has no limit. The context of the bridge is
 		// not used: a cancelled record may have been written although later ones were not.
 		p.cl.Produce(context.Background(), r.Record, func(_ *kgo.Record, err error) {
 			errs[i] = err
-			answers.Done()
+			if left.Add(-1) == 0 {
+				close(answered)
+			}
 		})
 	}
 	p.handing.Unlock()
-	answers.Wait()
+	p.await(batch[0].Topic, answered)
 	return errs
 }
 
+// await waits until a batch is answered. If that takes long, it tells the status why.
+func (p *producer) await(topic string, answered <-chan struct{}) {
+	// The causes are collected during the second half of the time.
+	tick := time.NewTicker(min(overdue, p.cfg.Timeout) / 2)
+	defer tick.Stop()
+	select {
+	case <-answered:
+		return
+	case <-tick.C:
+	}
+	p.causes.waiting.Add(1)
+	defer p.causes.waiting.Add(-1)
+	defer p.causes.forget(topic)
+	for {
+		select {
+		case <-answered:
+			return
+		case <-tick.C:
+			p.reportTopic(topic, p.causes.ofBatch(topic))
+		}
+	}
+}
+
 // send sends the batch at the start of a queue. Records that must be sent again stay there. It
-// returns an error if the bridge cannot continue.
+// returns an error if the topic takes no records at present.
 func (p *producer) send(q *queue, batch []*record) error {
 	var written, failed []*record
 	var err error
@@ -221,26 +301,26 @@ func (p *producer) send(q *queue, batch []*record) error {
 	}
 	p.mu.Lock()
 	copy(q.records, append(written, failed...)) // the failed ones are in other partitions, or later
-	waiting := len(q.records) - len(written)
 	p.mu.Unlock()
 	p.finish(q, len(written), nil)
 
-	refused := 1
 	tooLarge := isAny(err, kerr.MessageTooLarge, kerr.RecordListTooLarge)
 	switch {
 	case err == nil:
 		q.maxRecords = min(8*q.maxRecords, p.inTime(len(batch), time.Since(began)))
 		return nil
-	case isAny(err, kerr.InvalidTopicException, kerr.UnknownTopicOrPartition):
-		refused = waiting
-		q.maxRecords = 1
-		q.deniedUntil = time.Now().Add(deniedFor)
-		q.denial = err
-	case errors.Is(err, kerr.TopicAuthorizationFailed) && failed[0].templated:
-		q.deniedUntil = time.Now().Add(deniedFor)
-		q.denial = err
-	case !tooLarge && !isAny(err, recordErrors...):
-		return err // also UnknownTopicID: only a new client can use a topic that was created again
+	case errors.Is(err, kerr.UnknownTopicID):
+		p.cl.PurgeTopicsFromProducing(q.topic) // the library keeps to the topic that was deleted
+		p.doubtTopic(q.topic)
+		return err
+	case isMissing(err):
+		p.doubtTopic(q.topic)
+		return err
+	case kindOf(err) != delivery.Refused:
+		p.failWithoutProducerID()
+		return err
+	case errors.Is(err, kerr.InvalidTimestamp) && restamp(failed):
+		return nil
 	case len(batch) > 1 && tooLarge:
 		q.maxBytes = bytes / 2
 		return nil
@@ -248,14 +328,48 @@ func (p *producer) send(q *queue, batch []*record) error {
 		q.maxRecords = len(batch) / 2
 		return nil
 	}
-	p.finish(q, refused, err)
+	p.finish(q, 1, err)
 	return nil
 }
 
-// recordErrors are the answers that a record may have caused, apart from its size.
+// failWithoutProducerID stops the bridge if Kafka has refused the ID for idempotent writing, because
+// the library never asks again.
+func (p *producer) failWithoutProducerID() {
+	ctx, cancel := context.WithTimeout(p.life, p.cfg.Timeout)
+	defer cancel()
+	_, _, err := p.cl.ProducerID(ctx)
+	if e, ok := errors.AsType[*kerr.Error](err); ok && !e.Retriable && !errors.Is(e, kerr.SaslAuthenticationFailed) {
+		p.fail(fmt.Errorf("kafka: get a producer ID: %w", err))
+	}
+}
+
+// restamp gives records the present time, because a topic may limit their age. It returns false if
+// all of them have had that already.
+func restamp(records []*record) (changed bool) {
+	for _, r := range records {
+		changed = changed || !r.restamped
+		r.restamped = true
+		r.Timestamp = time.Now()
+	}
+	return changed
+}
+
+// kindOf says what an answer suggests about the records of a batch.
+func kindOf(err error) delivery.Kind {
+	switch {
+	case isAny(err, kerr.UnknownTopicOrPartition, kerr.TopicAuthorizationFailed,
+		kerr.InvalidTopicException, kerr.InvalidReplicationFactor):
+		return delivery.Missing
+	case isAny(err, recordErrors...):
+		return delivery.Refused
+	}
+	return delivery.Unavailable
+}
+
+// recordErrors are the answers that a record may have caused.
 var recordErrors = []error{
 	kerr.InvalidRecord, kerr.CorruptMessage, kerr.InvalidTimestamp, kerr.PolicyViolation,
-	kerr.UnknownServerError,
+	kerr.UnknownServerError, kerr.MessageTooLarge, kerr.RecordListTooLarge,
 }
 
 // inTime returns how many records Kafka is sure to take within half of the timeout, if n of them

@@ -4,6 +4,7 @@ package kafka_test
 
 import (
 	"fmt"
+	"strconv"
 	"testing"
 
 	"github.com/shoalmq/shoal/bridge/bridgetest"
@@ -16,6 +17,13 @@ func TestContractReal(t *testing.T) {
 	t.Parallel()
 	k := testservers.Kafka(t)
 	t.Run("Limits", func(t *testing.T) { limits(t, []string{k.Addr()}) })
+	t.Run("WithoutAcks", func(t *testing.T) {
+		for i := range 10 {
+			t.Run(strconv.Itoa(i), func(t *testing.T) {
+				withoutAcks(t, []string{k.Addr()}, fmt.Sprint("without-acks-", i))
+			})
+		}
+	})
 	t.Run("Cluster", func(t *testing.T) {
 		bridgetest.RunCluster(t, contract(t, []string{k.Addr()}, "out-cluster", "in-cluster"))
 	})

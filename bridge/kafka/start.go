@@ -1,9 +1,11 @@
 package kafka
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
+	"sync"
 
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
@@ -29,68 +31,49 @@ func marked(ctx context.Context) context.Context {
 	})
 }
 
-// offsets has an offset for partitions, by topic.
-type offsets map[string]map[int32]int64
+// starts has the ends that the topics of a rule had when the bridge first saw them. A new group
+// begins there. All methods may be called concurrently.
+type starts struct {
+	mu    sync.Mutex
+	first map[string]topicState
+}
 
-// endOffsets returns the ends of the partitions of topics. A topic that does not exist has no
-// partitions. A topic whose ends cannot be read now is omitted, so that it does not delay the
-// others.
-func endOffsets(ctx context.Context, cl *kgo.Client, topics []string) (offsets, error) {
-	ask := kmsg.NewPtrMetadataRequest()
-	for _, name := range topics {
-		ask.Topics = append(ask.Topics, kmsg.MetadataRequestTopic{Topic: &name})
-	}
-	metadata, err := ask.RequestWith(ctx, cl)
+// observe returns the present ends of topics, and notes those that it sees for the first time.
+func (s *starts) observe(ctx context.Context, cl *kgo.Client, topics []string,
+) (map[string]topicState, error) {
+	states, err := describe(ctx, cl, topics, false)
 	if err != nil {
 		return nil, err
 	}
-	ends := make(offsets)
-	list := kmsg.NewPtrListOffsetsRequest()
-	for _, t := range metadata.Topics {
-		if t.ErrorCode == kerr.UnknownTopicOrPartition.Code {
-			ends[*t.Topic] = nil
-		}
-		if t.ErrorCode != 0 {
-			continue
-		}
-		topic := kmsg.ListOffsetsRequestTopic{Topic: *t.Topic}
-		for _, p := range t.Partitions {
-			partition := kmsg.NewListOffsetsRequestTopicPartition()
-			partition.Partition = p.Partition
-			partition.Timestamp = -1 // the end
-			topic.Partitions = append(topic.Partitions, partition)
-		}
-		list.Topics = append(list.Topics, topic)
+	ends := listOffsets(ctx, cl, states, atEnd)
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.first == nil {
+		s.first = make(map[string]topicState)
 	}
-	if len(list.Topics) == 0 {
-		return ends, nil
-	}
-	listed, err := list.RequestWith(ctx, cl)
-	if err != nil {
-		return nil, err
-	}
-	for _, t := range listed.Topics {
-		if ends[t.Topic] == nil { // each leader answers for its own partitions
-			ends[t.Topic] = make(map[int32]int64)
-		}
-		for _, p := range t.Partitions {
-			if p.ErrorCode == 0 {
-				ends[t.Topic][p.Partition] = p.Offset
-			}
-		}
-	}
-	for _, t := range list.Topics {
-		if len(ends[t.Topic]) < len(t.Partitions) {
-			delete(ends, t.Topic)
+	for name, end := range ends {
+		if _, seen := s.first[name]; !seen && (end.err == nil || isMissing(states[name].err)) {
+			s.first[name] = end
 		}
 	}
 	return ends, nil
 }
 
+// of returns where a new group begins in a topic. It returns nil, which stands for the oldest
+// record, if the topic was created after the bridge first asked for it.
+func (s *starts) of(topic string, id topicID) map[int32]int64 {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if first := s.first[topic]; first.id == id {
+		return first.offsets
+	}
+	return nil
+}
+
 // commitStart is called when partitions are assigned. For topics that are new to the group, it
-// commits ends, the ends at the start of the bridge, and changes assigned to begin there. Other
+// commits their starts, and changes assigned to begin there. Other
 // partitions without an offset are younger than the group, and are read from their start.
-func commitStart(ctx context.Context, cl *kgo.Client, group string, ends offsets,
+func commitStart(ctx context.Context, cl *kgo.Client, group string, starts *starts,
 	assigned map[string]map[int32]kgo.Offset,
 ) error {
 	committed, started, err := committedOffsets(ctx, cl, group)
@@ -110,17 +93,11 @@ func commitStart(ctx context.Context, cl *kgo.Client, group string, ends offsets
 		if started[topic] || complete {
 			continue
 		}
-		end, known := ends[topic]
-		if !known { // it could not be read at the start
-			now, err := endOffsets(ctx, cl, []string{topic})
-			if err != nil {
-				return err
-			}
-			end, known = now[topic]
-			if !known {
-				return fmt.Errorf("kafka: the end of topic %q cannot be read", topic)
-			}
+		now, err := starts.observe(ctx, cl, []string{topic})
+		if err := cmp.Or(err, now[topic].err); err != nil {
+			return fmt.Errorf("the end of the topic %q cannot be read: %w", topic, err)
 		}
+		end := starts.of(topic, now[topic].id)
 		// All partitions are committed, also those of other members, which may fail before they
 		// do so.
 		start := make(map[int32]kgo.EpochOffset)
@@ -171,7 +148,7 @@ func committedOffsets(ctx context.Context, cl *kgo.Client,
 	if err == nil {
 		err = kerr.ErrorForCode(resp.ErrorCode)
 	}
-	if err != nil {
+	if err != nil && !errors.Is(err, kerr.GroupIDNotFound) {
 		return nil, nil, err
 	}
 	committed = make(offsets)

@@ -3,8 +3,12 @@ package kafka
 import (
 	"errors"
 	"fmt"
+	"slices"
 	"strconv"
 	"strings"
+
+	"github.com/shoalmq/shoal"
+	"github.com/shoalmq/shoal/bridge/internal/inbound"
 )
 
 // template is a text with placeholders for values of a message or a record.
@@ -61,6 +65,30 @@ func (t template) fill(value func(name string) string) string {
 		}
 	}
 	return b.String()
+}
+
+// fixedPrefix returns the beginning of an In template up to the first value that a record's producer
+// chooses. topic is the topic in Kafka, which is one of those in the configuration.
+func (t template) fixedPrefix(topic string) string {
+	n := slices.IndexFunc(t, func(p part) bool { return p.name != "" && p.name != "topic" })
+	if n >= 0 {
+		t = t[:n]
+	}
+	return t.fill(func(string) string { return topic })
+}
+
+// checkReserved returns an error if an In template leads only to topics that records must not reach.
+func (t template) checkReserved() error {
+	prefix := t.fixedPrefix("x")
+	if !strings.HasPrefix(prefix, "$") {
+		return nil
+	}
+	tenant, _ := shoal.SplitTenant(prefix)
+	sample := t.fill(func(string) string { return "x" })
+	if tenant == "" && strings.HasPrefix(prefix, "$shoal/") && prefix != sample {
+		return errors.New("a key or a header must not choose the tenant; name one, as in $shoal/tenant/acme/${key}")
+	}
+	return inbound.CheckTopic(sample, tenant)
 }
 
 // level returns the n-th level of a TopicName, starting with 1, or "" if there is none.

@@ -159,10 +159,6 @@ func (s *bridgeSet) awaitSessions(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, sessionWait)
 	defer cancel()
 	for _, n := range s.all() {
-		if f, ok := n.settings.Settings.(*config.KafkaBridge); ok && len(f.Out) == 0 &&
-			f.EventsTopic == "" {
-			continue // it has no session
-		}
 		select {
 		case <-n.subscribed:
 		case <-ctx.Done():
