@@ -26,12 +26,13 @@
 // Each topic has one batch in flight at a time. If Kafka refuses a batch as too large or invalid,
 // the bridge sends it again in smaller ones. Only a record that Kafka refuses alone becomes a dead
 // letter, which the broker keeps and sends again; see docs/bridges.md. So do the records for a
-// topic that is missing, or that Kafka's ACL denies. If the bridge has only that one topic, they wait
-// in their order instead. After all other errors the bridge retries without a limit, and its status
-// has Kafka's error. A batch has no more records than Kafka has last taken in half of Config.Timeout.
+// topic that is missing, or that Kafka's ACL denies. If the bridge has only that one topic, they
+// wait in their order instead. After all other errors the bridge retries without a limit, and its
+// status has Kafka's error. A batch has no more records than Kafka has last taken in half of
+// Config.Timeout.
 //
-// A record has the time at which its message arrived at the broker. If the topic refuses that as too
-// old, it gets the time of sending.
+// A record has the time at which its message arrived at the broker. If the topic refuses that as
+// too old, it gets the time of sending.
 //
 // # Headers
 //
@@ -56,14 +57,14 @@
 // A record that the broker will never accept becomes a dead letter. While the broker cannot accept
 // one for now, the records wait in Kafka, and the status says why.
 //
-// The bridge skips a record only if it would loop, and counts it as dropped (refused): if the bridge
-// has written it, and a rule in Config.Out leads from its new TopicName to the same topic in Kafka;
-// or if it has been through the bridge 16 times, which the User Property shoal-hop counts.
+// The bridge skips a record only if it would loop, and counts it as dropped (refused): if the
+// bridge has written it, and a rule in Config.Out leads from its new TopicName to the same topic in
+// Kafka; or if it has been through the bridge 16 times, which the User Property shoal-hop counts.
 //
 // A new group commits its start when it joins, so it also gets the records that are written while
 // the bridge is stopped, and all records of partitions that are added later. A topic that is
-// created, or created again, while the bridge runs is read from its start. One that is created while
-// the bridge is stopped is read from its end, unless In.FromStart is set.
+// created, or created again, while the bridge runs is read from its start. One that is created
+// while the bridge is stopped is read from its end, unless In.FromStart is set.
 //
 // # Events
 //

@@ -20,11 +20,11 @@ import (
 )
 
 const (
-	// metadataMaxAge is how soon a consumer finds a topic that was missing when it joined its group.
-	// The library's default is five minutes.
+	// metadataMaxAge is how soon a consumer finds a topic that was missing when it joined its
+	// group. The library's default is five minutes.
 	metadataMaxAge = 5 * time.Second
-	// fetchWait is how long Kafka holds a request for records. A partition that is assigned meanwhile
-	// waits for the next request.
+	// fetchWait is how long Kafka holds a request for records. A partition that is assigned
+	// meanwhile waits for the next request.
 	fetchWait = time.Second
 	// sessionTimeout is how long the partitions of a killed node wait for another one. The others
 	// learn of that with their next heartbeat.

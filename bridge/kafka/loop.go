@@ -10,7 +10,8 @@ import (
 // headers of their input to their output.
 
 // A message that is made from a record with the name of the bridge gets one more hopProperty. So a
-// loop through a message rule or a client ends after maxHops turns. The bridge to MQTT counts alike.
+// loop through a message rule or a client ends after maxHops turns. The bridge to MQTT counts
+// alike.
 const (
 	hopProperty = "shoal-hop"
 	maxHops     = 16

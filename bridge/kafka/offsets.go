@@ -91,7 +91,8 @@ func listOffsets(ctx context.Context, cl *kgo.Client, states map[string]topicSta
 			failed = shard.Err
 			continue
 		}
-		for _, t := range shard.Resp.(*kmsg.ListOffsetsResponse).Topics { //nolint:errcheck,forcetypeassert // the kind of req
+		resp := shard.Resp.(*kmsg.ListOffsetsResponse) //nolint:forcetypeassert // the kind of req
+		for _, t := range resp.Topics {
 			for _, p := range t.Partitions {
 				if p.ErrorCode != 0 {
 					failed = kerr.ErrorForCode(p.ErrorCode)

@@ -114,8 +114,8 @@ type outgoing struct {
 	producer *producer
 }
 
-// runOut sends the messages in the bridge's session to Kafka. A bridge that only reads has a session
-// too, for its dead letters. It is spread, so that no node seems to stand by.
+// runOut sends the messages in the bridge's session to Kafka. A bridge that only reads has a
+// session too, for its dead letters. It is spread, so that no node seems to stand by.
 func (r *running) runOut(ctx context.Context) error {
 	cfg := &r.b.cfg
 	filters := r.b.filters(r.h)

@@ -91,7 +91,8 @@ const (
 func newProducer(ctx context.Context, run *running, fail func(error)) (p *producer, err error) {
 	p = &producer{
 		running: run, cfg: &run.b.cfg, causes: &causes{log: run.h.Logger()}, fail: fail,
-		stop: make(chan struct{}), queues: make(map[string]*queue), topics: make(map[string]knownTopic),
+		stop: make(chan struct{}), queues: make(map[string]*queue),
+		topics: make(map[string]knownTopic),
 	}
 	opts := append(p.cfg.connection(p.causes), p.cfg.producing()...)
 	p.cl, err = kgo.NewClient(append(opts, kgo.WithHooks(p))...)
@@ -332,13 +333,14 @@ func (p *producer) send(q *queue, batch []*record) error {
 	return nil
 }
 
-// failWithoutProducerID stops the bridge if Kafka has refused the ID for idempotent writing, because
-// the library never asks again.
+// failWithoutProducerID stops the bridge if Kafka has refused the ID for idempotent writing,
+// because the library never asks again.
 func (p *producer) failWithoutProducerID() {
 	ctx, cancel := context.WithTimeout(p.life, p.cfg.Timeout)
 	defer cancel()
 	_, _, err := p.cl.ProducerID(ctx)
-	if e, ok := errors.AsType[*kerr.Error](err); ok && !e.Retriable && !errors.Is(e, kerr.SaslAuthenticationFailed) {
+	e, ok := errors.AsType[*kerr.Error](err)
+	if ok && !e.Retriable && !errors.Is(e, kerr.SaslAuthenticationFailed) {
 		p.fail(fmt.Errorf("kafka: get a producer ID: %w", err))
 	}
 }

@@ -67,8 +67,8 @@ func (t template) fill(value func(name string) string) string {
 	return b.String()
 }
 
-// fixedPrefix returns the beginning of an In template up to the first value that a record's producer
-// chooses. topic is the topic in Kafka, which is one of those in the configuration.
+// fixedPrefix returns the beginning of an In template up to the first value that a record's
+// producer chooses. topic is the topic in Kafka, which is one of those in the configuration.
 func (t template) fixedPrefix(topic string) string {
 	n := slices.IndexFunc(t, func(p part) bool { return p.name != "" && p.name != "topic" })
 	if n >= 0 {
@@ -77,7 +77,8 @@ func (t template) fixedPrefix(topic string) string {
 	return t.fill(func(string) string { return topic })
 }
 
-// checkReserved returns an error if an In template leads only to topics that records must not reach.
+// checkReserved returns an error if an In template leads only to topics that records must not
+// reach.
 func (t template) checkReserved() error {
 	prefix := t.fixedPrefix("x")
 	if !strings.HasPrefix(prefix, "$") {

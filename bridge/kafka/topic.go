@@ -17,8 +17,8 @@ const (
 	// creationTime is how long a missing topic is waited for, because Kafka gives the same answer
 	// while it creates one. Config.Timeout may shorten it.
 	creationTime = 5 * time.Second
-	// impatientFor is how long no topic is waited for after one has not appeared. Otherwise a client
-	// that uses new topics all the time would fill the bridge.
+	// impatientFor is how long no topic is waited for after one has not appeared. Otherwise a
+	// client that uses new topics all the time would fill the bridge.
 	impatientFor = time.Minute
 )
 
@@ -34,7 +34,10 @@ func (p *producer) awaitTopic(q *queue) error {
 	pauses := delivery.Backoff{First: 50 * time.Millisecond, Longest: 500 * time.Millisecond}
 	deadline := time.Now().Add(min(creationTime, p.cfg.Timeout))
 	s := p.askForTopic(q.topic)
-	for isComing(s.err) && patient && time.Now().Before(deadline) && syncx.Sleep(p.life, pauses.Next()) {
+	for isComing(s.err) && patient && time.Now().Before(deadline) {
+		if !syncx.Sleep(p.life, pauses.Next()) {
+			break
+		}
 		s = p.askForTopic(q.topic)
 	}
 	if s.err == nil && seen && s.id != known.id {
@@ -52,7 +55,8 @@ func (p *producer) awaitTopic(q *queue) error {
 
 // isComing reports whether Kafka gives this answer while it creates a topic.
 func isComing(err error) bool {
-	return isAny(err, kerr.UnknownTopicOrPartition, kerr.LeaderNotAvailable, kerr.NotLeaderForPartition)
+	return isAny(err, kerr.UnknownTopicOrPartition, kerr.LeaderNotAvailable,
+		kerr.NotLeaderForPartition)
 }
 
 func (p *producer) askForTopic(topic string) topicState {

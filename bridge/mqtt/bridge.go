@@ -107,8 +107,8 @@ const (
 	partSubscriptions = "subscriptions"
 )
 
-// localRecovery is how long a connection must last to end a problem of this broker. The other broker
-// begins each one with the message that was refused.
+// localRecovery is how long a connection must last to end a problem of this broker. The other
+// broker begins each one with the message that was refused.
 const localRecovery = 3 * time.Second
 
 // limited logs a limit of the other broker once.
@@ -140,7 +140,8 @@ func (c *crossing) connect(ctx context.Context) {
 		stopRecovery := func() bool { return false }
 		err := c.serve(ctx, address, func() {
 			served = true
-			stopRecovery = time.AfterFunc(localRecovery, func() { c.problems.Clear(partLocal) }).Stop
+			recovery := time.AfterFunc(localRecovery, func() { c.problems.Clear(partLocal) })
+			stopRecovery = recovery.Stop
 			c.begun = true
 			if c.fruitless == 0 {
 				c.problems.Clear(partRemote)

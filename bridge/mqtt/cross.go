@@ -128,7 +128,8 @@ func (c *crossing) receive(p *packets.Publish, accepted func(error)) {
 	topic, rule := route(c.b.cfg.In, p.TopicName, atRemote, atLocal)
 	n, before := hops(&p.Properties, c.b.cfg.Via)
 	switch {
-	case before && p.Retain: // mosquitto answers a SUBSCRIBE with the bridge's own retained messages
+	case before && p.Retain:
+		// mosquitto answers a SUBSCRIBE with the bridge's own retained messages
 		accepted(nil)
 		return
 	case rule == nil || before || n >= MaxHops: // the rule was removed, or the message loops

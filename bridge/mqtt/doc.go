@@ -32,10 +32,10 @@
 // a message also becomes one if three connections in a row end before it is acknowledged, and may
 // then cross twice.
 //
-// A message from the other broker that this one will never accept becomes a dead letter too. So does
-// one for a topic that begins with $, unless its rule names a tenant, as in the LocalPrefix
-// "$shoal/tenant/acme/". While this broker cannot accept a message for now, the bridge reconnects to
-// get it again, and its status says why.
+// A message from the other broker that this one will never accept becomes a dead letter too. So
+// does one for a topic that begins with $, unless its rule names a tenant, as in the LocalPrefix
+// "$shoal/tenant/acme/". While this broker cannot accept a message for now, the bridge reconnects
+// to get it again, and its status says why.
 //
 // In a cluster, one node connects to the other broker. If it fails, another node takes over.
 //
