@@ -541,7 +541,9 @@ func (b *Broker) DiscardDeadLetters(ctx context.Context, q DeadLetterQuery) (int
 // It works on all nodes, but the bridge must have a subscription on one of them, which needs no
 // filters. A letter that is sent again comes from that subscription. The bridge recognises it by
 // the Key in [Message.Refusal], and publishes it.
-func (h *BridgeHost) SetAsideIncoming(ctx context.Context, m Message, why Refusal, then func(error)) {
+func (h *BridgeHost) SetAsideIncoming(ctx context.Context, m Message, why Refusal,
+	then func(error),
+) {
 	cfg := deadletters.Config{Bridge: h.name, ClientID: h.id, Log: h.log}
 	cfg.Age = cmp.Or(h.b.cfg.deadLetters.Age, deadletters.DefaultAge)
 	refusal := deadletters.Refusal{

@@ -112,7 +112,8 @@ func (p *Publisher) setAside(ctx context.Context, m shoal.Message, why shoal.Ref
 		h.Logger().Warn("a message cannot be published, and is kept as a dead letter; this is logged once a minute at most",
 			"topic", m.TopicName, "error", why.Reason)
 	}
-	letter := deadletter.Letter{Reason: redact.For(h.Logger().Handler(), why.Reason), Bridge: h.Name()}
+	reason := redact.For(h.Logger().Handler(), why.Reason)
+	letter := deadletter.Letter{Reason: reason, Bridge: h.Name()}
 	h.SetAsideIncoming(ctx, m, why, then)
 	// A letter that cannot be published is still kept.
 	_ = deadletter.Send(deadletter.TopicOf(h.Name()), letter, &m, func(l shoal.Message) error {
