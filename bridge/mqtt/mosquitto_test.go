@@ -118,6 +118,8 @@ func TestRetainedMessageWhileMosquittoIsDown(t *testing.T) {
 	retain(t, near, 0, "value", "old")
 	w.await(t, 1)
 	far.Stop()
+	// A message of QoS 0 is lost if the bridge writes it to a connection that it takes for alive.
+	bridgetest.Eventually(t, "the bridge notices", func() bool { return near.Bridges()[0].Problem != "" })
 	retain(t, near, 0, "value", "new")
 	sub, err := near.Subscribe(t.Context(), []string{"value"}, shoal.SubscribeOptions{})
 	require.NoError(t, err)
