@@ -228,8 +228,8 @@ type ClientLimits struct {
 //
 // What clients leave behind is refused earlier, when live objects take 65 % of the limit: new
 // persistent sessions, their new subscriptions, and further retained and delayed messages. The
-// broker makes copies of a message, so Limits.MaximumPacketSize is at most 1/32 of the
-// limit, or 1 MiB.
+// broker makes copies of a message, so the default of Limits.MaximumPacketSize falls to 1/32 of
+// the limit, but not below 1 MiB. If you set a larger size, one message can exceed the limit.
 //
 // By default there is no limit; [ContainerMemoryLimit] returns that of the container. The
 // broker does not change the memory limit of the Go runtime. Set that a little lower than this

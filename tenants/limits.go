@@ -10,7 +10,8 @@ import (
 )
 
 // Limits are those of one tenant in the whole cluster. A zero field means the default, or no limit
-// if there is no default either. A limit that is lowered ends no connection and deletes nothing.
+// if there is no default either. A limit that is lowered ends no connection. Only QueuedBytes
+// then deletes something: the longest queues lose as much as the shorter ones need.
 type Limits struct {
 	// Connections and Sessions limit clients; Sessions includes those that are disconnected. A
 	// further client is refused with Quota exceeded (0x97), or Server unavailable in MQTT 3.

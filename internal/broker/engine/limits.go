@@ -134,12 +134,15 @@ func (b *Broker) SetLimits(l Limits) {
 	old := b.limits.Load()
 	b.writeTimeoutSet.Store(l.WriteTimeout != 0 &&
 		(old == nil || b.writeTimeoutSet.Load() || l.WriteTimeout != old.WriteTimeout))
+	sizeIsChosen := l.MaximumPacketSize != 0
 	l.SetDefaults()
+	if !sizeIsChosen {
+		l.MaximumPacketSize = min(l.MaximumPacketSize, memory.LargestMessage(b.cfg.MemoryLimit))
+	}
 	if b.cfg.MaxCommand != nil { // a message must fit into one entry of the replicated log
 		l.MaximumPacketSize = min(l.MaximumPacketSize,
 			uint32(max(b.cfg.MaxCommand()-commandOverhead, commandOverhead)))
 	}
-	l.MaximumPacketSize = min(l.MaximumPacketSize, memory.LargestMessage(b.cfg.MemoryLimit))
 	b.caps.limit(&l)
 	b.limits.Store(b.newActiveLimits(l))
 }

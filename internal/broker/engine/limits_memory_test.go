@@ -65,5 +65,7 @@ func TestReserveOfMemoryIsNotForWhatStays(t *testing.T) {
 func TestLargestPacketFollowsTheMemoryLimit(t *testing.T) {
 	for limit, want := range map[int64]uint32{0: 64 << 20, 1: 1 << 20, 512 << 20: 16 << 20, 1 << 40: 64 << 20} {
 		require.Equal(t, want, New(Config{MemoryLimit: limit}).Limits().MaximumPacketSize, limit)
+		chosen := New(Config{MemoryLimit: limit, Limits: Limits{MaximumPacketSize: 100 << 20}})
+		require.EqualValues(t, 100<<20, chosen.Limits().MaximumPacketSize, "the program has set it")
 	}
 }

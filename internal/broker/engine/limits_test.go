@@ -104,7 +104,7 @@ func TestLoadIsRefusedWithoutMemory(t *testing.T) {
 // reads no more of them, and closes the connections after a while.
 func TestIncompletePacketsAreBoundedByTheMemoryLimit(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		b := New(Config{MemoryLimit: 1 << 30}) // it allows packets of this size
+		b := New(Config{MemoryLimit: 1, Limits: Limits{MaximumPacketSize: 64 << 20}})
 		b.memory = memory.NewOf(3<<20, func() uint64 { return 1 << 20 }, func() {})
 		require.NoError(t, b.Start(t.Context()))
 		t.Cleanup(func() { _ = b.Shutdown(context.WithoutCancel(t.Context())) })

@@ -142,8 +142,8 @@ func (in *Inspector) explainPublish(ctx context.Context, r ExplainRequest) ([]Fi
 		x.add(notDelivered, causeOverLimit, "The broker would refuse the message: %v.", err)
 	} else if size > most {
 		x.add(notDelivered, causeTooLarge, "The PUBLISH has %d bytes, and the broker accepts %d "+
-			"(Limits.MaximumPacketSize, mqtt.options.capabilities.maximum-packet-size; at most "+
-			"1/32 of the memory limit).", size, most)
+			"(Limits.MaximumPacketSize, mqtt.options.capabilities.maximum-packet-size; by default "+
+			"at most 1/32 of the memory limit).", size, most)
 	}
 	if r.Publisher == "" {
 		return x.Findings, nil
