@@ -1,6 +1,7 @@
 package cluster
 
 import (
+	"fmt"
 	"testing"
 	"time"
 
@@ -20,15 +21,16 @@ func (s speaking) Levels() level.Range { return s.levels }
 
 // A program that finds a snapshot of a later level than it speaks does not start, and says why.
 func TestSnapshotOfALaterLevel(t *testing.T) {
+	later := level.Own().Newest + 1
 	bubble(t, func(t *testing.T, w *world) {
 		onDisk(t, w)
 		disk := w.tune
 		w.tune = func(c *Config) {
 			disk(c)
-			c.Network = speaking{w.net.Host(c.Name), level.Range{Oldest: 1, Newest: 6}}
+			c.Network = speaking{w.net.Host(c.Name), level.Range{Oldest: 1, Newest: later}}
 		}
 		n := w.start("c01")
-		eventually(t, time.Minute, "the next level", func() bool { return n.Status().Level == 6 })
+		eventually(t, time.Minute, "the next level", func() bool { return n.Status().Level == later })
 		w.propose("c01", 100)
 		time.Sleep(3 * time.Second) // a snapshot
 		n.stop(t)
@@ -39,7 +41,8 @@ func TestSnapshotOfALaterLevel(t *testing.T) {
 		self, err := old.Self()
 		require.NoError(t, err)
 		err = old.Start(t.Context(), self, newMachine())
-		require.ErrorContains(t, err, "does not speak the level of the cluster, 6: it speaks 1-5")
+		require.ErrorContains(t, err,
+			fmt.Sprintf("does not speak the level of the cluster, %d: it speaks %v", later, level.Own()))
 		require.NoError(t, old.Close())
 	})
 }

@@ -16,6 +16,7 @@ import (
 	"github.com/shoalmq/shoal/cluster/clustertest"
 	"github.com/shoalmq/shoal/cluster/clustertest/internal/bubble"
 	"github.com/shoalmq/shoal/cluster/clustertest/memnet"
+	"github.com/shoalmq/shoal/internal/base/release"
 	"github.com/shoalmq/shoal/internal/testkit/longtest"
 	"github.com/shoalmq/shoal/packets"
 )
@@ -50,7 +51,7 @@ func TestStatusAndDrain(t *testing.T) {
 		require.False(t, n.StartedAt.IsZero())
 		require.Equal(t, w.cluster != nil, s.Clustered)
 		if s.Clustered {
-			require.Equal(t, []any{3, 2, 5, true}, []any{len(s.Nodes), s.Majority, s.Level, n.Voter})
+			require.Equal(t, []any{3, 2, release.FormatLevel, true}, []any{len(s.Nodes), s.Majority, s.Level, n.Voter})
 			require.True(t, s.Nodes[w.cluster.Leader()].Leader)
 			require.Positive(t, n.AppliedIndex)
 		}
