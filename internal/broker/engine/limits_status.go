@@ -60,7 +60,8 @@ func (b *Broker) ownCauseOf(e *metrics.DroppedEvent) cause {
 	switch {
 	case e.Reason == metrics.DropDeadLettersFull:
 		return cause{causeDeadLetters, e.ClientID}
-	case e.Reason == metrics.DropQueueFull && isReserved(e.ClientID) && !b.own.isRemoved(e.ClientID):
+	case e.Reason == metrics.DropQueueFull && isReserved(e.ClientID) &&
+		!b.own.isRemoved(e.ClientID):
 		return cause{causeOwnQueue, e.ClientID}
 	}
 	return cause{}
@@ -194,7 +195,9 @@ func (st *limitStatus) addTenants() {
 
 func (st *limitStatus) addOwnQueues() {
 	list := st.b.own.all()
-	slices.SortFunc(list, func(x, y *Session) int { return strings.Compare(x.clientID, y.clientID) })
+	slices.SortFunc(list, func(x, y *Session) int {
+		return strings.Compare(x.clientID, y.clientID)
+	})
 	for _, s := range list {
 		s.mu.Lock()
 		size, room, most := s.queueSize(), s.ownRoom(), s.own.parts.Most
@@ -212,7 +215,8 @@ func (st *limitStatus) addOwnQueues() {
 			continue
 		case kind == ownDeadLetters:
 			why.limit = causeDeadLetters
-			if limit := st.b.cfg.DeadLetterBytes; st.isNearEnd(why.limit, int64(size.Bytes), limit) {
+			limit := st.b.cfg.DeadLetterBytes
+			if st.isNearEnd(why.limit, int64(size.Bytes), limit) {
 				st.warn("%s have %d of %d bytes, and at that limit the oldest are dropped: send them "+
 					"again, discard them, or raise %s", why.describe(), size.Bytes, limit,
 					st.b.settingOf(why))

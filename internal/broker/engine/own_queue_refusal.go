@@ -107,7 +107,9 @@ func (b *Broker) FullQueues() (list []FullQueue) {
 			list = append(list, q)
 		})
 	}
-	slices.SortFunc(list, func(x, y FullQueue) int { return strings.Compare(x.ClientID, y.ClientID) })
+	slices.SortFunc(list, func(x, y FullQueue) int {
+		return strings.Compare(x.ClientID, y.ClientID)
+	})
 	return list
 }
 

@@ -28,7 +28,9 @@ func (b *Broker) tenantOfMessage(m *core.Message) string {
 	return tenant
 }
 
-func (b *Broker) hasQueueLimit(tenant string) bool { return b.tenants.Terms(tenant).QueuedBytes > 0 }
+func (b *Broker) hasQueueLimit(tenant string) bool {
+	return b.tenants.Terms(tenant).QueuedBytes > 0
+}
 
 // countOwn counts an entry that enters the queue, if n is 1, or leaves it, if n is -1. The caller
 // holds s.mu.

@@ -75,7 +75,8 @@ func (c *Conn) acceptPublish(batch *Batch, p *packets.Publish, size int) *connEn
 	if r := c.permit(batch, p, size); r != nil {
 		return c.refusePublish(batch, p, r)
 	}
-	if place := c.readExtras().place; place != nil && p.QoS > 0 && place.Account().RefusesPublishers() {
+	if place := c.readExtras().place; place != nil && p.QoS > 0 &&
+		place.Account().RefusesPublishers() {
 		return c.refuseForTenant(batch, p, place.Account())
 	}
 

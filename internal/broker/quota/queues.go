@@ -124,7 +124,9 @@ type Excess struct {
 // Excess returns what the queues would have too much with n more bytes.
 func (a *Account) Excess(n int64) Excess {
 	if limit := a.Limit(QueuedBytes); limit > 0 && a.Used(QueuedBytes)+n > limit {
-		return Excess{Bytes: a.Used(QueuedBytes) + n - limit, Limit: limit, Longest: a.Queues().Longest}
+		return Excess{
+			Bytes: a.Used(QueuedBytes) + n - limit, Limit: limit, Longest: a.Queues().Longest,
+		}
 	}
 	s := a.share.Load()
 	if s == nil {
