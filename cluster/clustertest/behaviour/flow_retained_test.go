@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"io"
 	"net"
+	"slices"
 	"strconv"
 	"sync"
 	"testing"
@@ -181,5 +182,48 @@ func TestLiveMessagesThatWaitEndWithTheirSession(t *testing.T) {
 		w.publish(shoal.Message{TopicName: "live", QoS: 1})
 		w.connect(1, "c", true, nil).ExpectNothing(time.Second)
 		require.Zero(t, w.node(1).Metrics().QueuedBytes)
+	})
+}
+
+// Guarantee 6: a retained message is replaced while a SUBSCRIBE waits for the cluster. The client
+// gets the new values at once, and its node has them in the log only later. The publisher goes on
+// with another topic, which overwrites the memory that its earlier packets were read into.
+func TestReplacedRetainedMessageDoesNotComeLast(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		w := &world{t: t, cluster: clustertest.New(t, 3)}
+		r := bubble.RolesOf(t, w.cluster)
+		sub := w.connect(r.Other, "sub", true, nil)
+		near, far := w.connect(r.Other, "near", true, nil), w.connect(r.Publisher, "far", true, nil)
+		bubble.DelayAll(w.cluster, 5*time.Millisecond)
+		for round := range 64 {
+			pub := []*mqtttest.Client{near, far}[round%2]
+			times := 1 + round/2%2 // a SUBSCRIBE may have a filter twice [MQTT-3.8.4-5]
+			topic := fmt.Sprint("t/", round)
+			retain := func(value string) {
+				pub.Send(&packets.Publish{TopicName: topic, Payload: []byte(value), Retain: true})
+			}
+			got := make(chan []*packets.Publish)
+			retain("0")
+			time.Sleep(30 * time.Millisecond)
+			sub.Send(&packets.Subscribe{
+				PacketID:      1,
+				Subscriptions: slices.Repeat([]packets.Subscription{{TopicFilter: topic}}, times),
+			})
+			go func() { got <- readAll(t, sub, 100*time.Millisecond) }()
+			for range round / 4 { // these make the SUBSCRIBE wait for one more round
+				pub.Send(&packets.Publish{TopicName: "other", Payload: []byte("x"), Retain: true})
+				time.Sleep(4 * time.Millisecond)
+			}
+			retain("1")
+			retain("2")
+			pub.Send(&packets.Publish{TopicName: "elsewhere"})
+			var values []string
+			for _, p := range <-got {
+				values = append(values, string(p.Payload))
+			}
+			assert.True(t, slices.IsSorted(values), "round %d: %v", round, values)
+			assert.Contains(t, values, "2", "round %d", round)
+		}
 	})
 }

@@ -308,19 +308,23 @@ func (s *Session) replayOne(batch *Batch, rp *replay, m *core.Message) replayRes
 	sub := rp.sub
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if !s.phase.lives() || s.subs.Get(sub.filter) == nil {
+	// If the client has sent the filter again, the ordinary messages go to the later subscription.
+	current := s.subs.Get(sub.filter)
+	if !s.phase.lives() || current == nil {
 		return replayEnded
 	}
 	if !s.mayRead(sub.filter, m.TopicName) {
 		return replayContinue
 	}
+	cl := s.b.cluster
+	unsure := cl != nil && current.awaitsReplacement(m.TopicName, cl.rounds)
 	d := rp.dedup
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	switch cl := s.b.cluster; {
+	switch {
 	case d.wasRouted(m):
 		return replayContinue
-	case cl != nil && d.awaits(m.TopicName, cl.rounds):
+	case unsure:
 		return replayUnsure
 	case !s.b.retainedStore.Has(m): // the message that replaces it may have come since mayReplay
 		return replayContinue

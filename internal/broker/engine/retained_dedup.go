@@ -1,7 +1,7 @@
 package engine
 
 import (
-	"strings"
+	"hash/maphash"
 	"sync"
 	"time"
 
@@ -25,7 +25,7 @@ type retainedDedup struct {
 	// latest has, for each topic, the round after which this node has applied the last ordinary
 	// message; see routes.Rounds. Until then, the node may still have the retained message that it
 	// replaces. others is for the topics that were removed from latest since they were too many.
-	latest map[string]uint64
+	latest map[topicHash]uint64
 	others uint64
 	// until is when no more messages are added to live, since those that are retained already have
 	// all been routed. It is 0 before the retained messages are looked up, and allRetainedSent in
@@ -36,6 +36,15 @@ type retainedDedup struct {
 }
 
 const allRetainedSent = -1
+
+// topicHash stands for a topic as the key of a map. The name of a routed message cannot be a key,
+// because it is in a buffer that the next packets overwrite. If two topics have the same hash, a
+// retained message only waits for a round that it does not need.
+type topicHash uint64
+
+var topicSeed = maphash.MakeSeed()
+
+func hashTopic(topic string) topicHash { return topicHash(maphash.String(topicSeed, topic)) }
 
 // maxRetainedDedup bounds the messages that are remembered for a subscription. If it gets more
 // messages with RETAIN at the moment when it is made, some may come twice.
@@ -84,18 +93,21 @@ func (d *retainedDedup) replaces(topic string, round uint64) {
 		d.others = round
 	}
 	if d.latest == nil {
-		d.latest = make(map[string]uint64)
+		d.latest = make(map[topicHash]uint64)
 	}
-	if _, known := d.latest[topic]; !known {
-		topic = strings.Clone(topic) // it may be in the same memory as a payload
-	}
-	d.latest[topic] = round
+	d.latest[hashTopic(topic)] = round
 }
 
-// awaits reports whether an ordinary message may still replace the retained message of a topic. The
-// caller holds d.mu.
-func (d *retainedDedup) awaits(topic string, rounds *routes.Rounds) bool {
-	return max(d.latest[topic], d.others) > rounds.LastRound()
+// awaitsReplacement reports whether the subscription has got an ordinary message that may still
+// replace the retained message of a topic.
+func (sub *Subscription) awaitsReplacement(topic string, rounds *routes.Rounds) bool {
+	d := sub.retainedDedup.Load()
+	if d == nil {
+		return false
+	}
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	return max(d.latest[hashTopic(topic)], d.others) > rounds.LastRound()
 }
 
 // undoAcceptLive is called if the message could not be delivered after acceptLive. The

@@ -226,5 +226,5 @@ func TestRetainedDeduplicationKeepsNoPayload(t *testing.T) {
 	w.replaces(m.TopicName, 1)
 	runtime.GC()
 	require.Nil(t, payload.Value())
-	require.Contains(t, w.latest, "a")
+	require.Contains(t, w.latest, hashTopic("a"))
 }
