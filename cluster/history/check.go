@@ -77,7 +77,7 @@ const (
 	// by the end of any session that has subscribed with QoS 2 [MQTT-4.8.2-5].
 	SharedLost Rule = "shared-lost"
 	// RetainedStale: a new subscription got a retained message that had certainly been replaced
-	// before (6).
+	// before, or got it after the message that replaces it (6).
 	RetainedStale Rule = "retained-stale"
 	// RetainedMissing: a new subscription got no retained message, although there certainly was one
 	// (6).

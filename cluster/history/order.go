@@ -39,6 +39,7 @@ func (c *checker) checkOrder() {
 			c.checkStream(s, list)
 		}
 		c.checkAfterRetained(s)
+		c.checkRetainedComesFirst(s)
 	}
 }
 
@@ -66,6 +67,34 @@ func (c *checker) checkAfterRetained(s *session) {
 			c.found(Disorder, s.client, d.m,
 				[]int{d.m.firstSent(), r.m.firstSent(), r.event, d.event},
 				"message %q came after the retained %q and was sent before it", d.m.name, r.m.name)
+		}
+	}
+}
+
+// checkRetainedComesFirst checks that a retained message does not follow a message that has
+// replaced it, on the same connection. It may if one of them was sent twice, or if the later one
+// was refused or met a fault, so that it may not have been retained.
+func (c *checker) checkRetainedComesFirst(s *session) {
+	type place struct {
+		stream
+		conn *conn
+	}
+	latest := make(map[place]*delivery)
+	for _, d := range s.deliveries {
+		if !d.m.retain || d.dup || d.m.will != nil || len(d.m.sends) != 1 || d.m.refused() {
+			continue
+		}
+		at := place{stream{d.m.client, d.m.topic, d.m.qos, d.qos}, d.conn}
+		later := latest[at]
+		if later == nil || !c.precedes(d.m, later.m) {
+			latest[at] = d
+			continue
+		}
+		if d.retain && c.calm(d.m.firstSent(), d.event) &&
+			!slices.ContainsFunc(s.matching(d.m.topic), (*subscription).isShared) {
+			c.found(RetainedStale, s.client, d.m,
+				[]int{d.m.firstSent(), later.m.firstSent(), later.event, d.event},
+				"retained message %q came after %q, which replaces it", d.m.name, later.m.name)
 		}
 	}
 }

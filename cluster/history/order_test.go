@@ -71,3 +71,17 @@ func TestOlderMessageAfterARetainedOne(t *testing.T) {
 		{"an older one", gets("2", "1"), one(history.Disorder)},
 	}, history.Options{})
 }
+
+func TestRetainedMessageAfterItsReplacement(t *testing.T) {
+	gets := func(live, retained string) func(*script) {
+		return func(s *script) {
+			v := s.transient("v", "t")
+			s.pub().sends("1", 0, retain).sends("2", 0, retain)
+			v.got(live, 0).got(retained, 0, retain).drop()
+		}
+	}
+	run(t, []scenario{
+		{"a newer one", gets("1", "2"), nil},
+		{"an older one", gets("2", "1"), one(history.RetainedStale)},
+	}, history.Options{})
+}

@@ -214,6 +214,9 @@ func (w *workload) start(ctx context.Context) error {
 	if slices.ContainsFunc(w.clients, func(c *client) bool { return c.like.will }) {
 		w.wg.Go(func() { w.sendLeavers(visits) })
 	}
+	if w.isSimulated() {
+		w.wg.Go(func() { w.replaceDuringSubscribes(visits) })
+	}
 	w.wg.Go(func() {
 		rng := rand.New(rand.NewPCG(w.seed, 0x7669736974))
 		for n := 1; visits.Err() == nil; n++ {
