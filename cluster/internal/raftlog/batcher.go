@@ -10,6 +10,7 @@ import (
 	"github.com/shoalmq/shoal"
 	"github.com/shoalmq/shoal/cluster/internal/transport"
 	"github.com/shoalmq/shoal/cluster/internal/wal"
+	state "github.com/shoalmq/shoal/internal/state/fsm"
 )
 
 const (
@@ -88,7 +89,7 @@ func (b *batcher) enqueue(p proposal) error {
 		return errClosed
 	case len(cmd) > MaxCommand:
 		return errTooLarge
-	case b.bytes > 0 && b.bytes+cost > pendingBytes:
+	case b.bytes > 0 && b.bytes+cost > pendingBytes && !state.MustNotBeRefused(cmd):
 		return errPending
 	}
 	b.queue = append(b.queue, p)

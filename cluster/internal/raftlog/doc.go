@@ -16,8 +16,9 @@
 // leader changes. The caller gets the result when this node has applied the command. A command of
 // ProposeStable is not committed before a majority has it, and everything before it, on disk.
 //
-// Up to 64 MiB of commands may wait. More are refused with ErrNotReplicated, and so is a command of
-// more than 60 MiB. Without a leader, commands wait until their context ends.
+// Up to 64 MiB of commands may wait. More are refused with ErrNotReplicated, unless they record
+// what has happened to sessions (fsm.MustNotBeRefused). A command of more than 60 MiB is always
+// refused. Without a leader, commands wait until their context ends.
 //
 // # Membership
 //

@@ -250,3 +250,17 @@ func IsUnawaited(cmd []byte) bool {
 	r, err := record.Open(cmd)
 	return err == nil && kind(r.Byte()) == kindRetain && r.More() && r.Byte()&3 == 0
 }
+
+// MustNotBeRefused reports whether a command records what has already happened to sessions. If the
+// log refused it for lack of room, the other nodes would remember a session or an exchange that is
+// over. The nodes limit these commands themselves: one group of changes is proposed at a time, and
+// clients wait for the others.
+func MustNotBeRefused(cmd []byte) bool {
+	r, err := record.Open(cmd)
+	if err != nil {
+		return false
+	}
+	k := kind(r.Byte())
+	return k == kindChanges || k == kindChangesAfterMove || k == kindRelease ||
+		k == kindDedupRecords
+}
