@@ -83,6 +83,8 @@ func (c *Conn) finishSubscribes(batch *Batch) *connEnd {
 	}
 	pending := c.subscribing.all()
 	batch.Flush() // commitSubscriptions may take long
+	resume := c.pauseGroups()
+	defer resume()
 	var all []*Subscription
 	for i := range pending {
 		all = append(all, pending[i].made...)
@@ -326,6 +328,8 @@ func (c *Conn) handleUnsubscribe(batch *Batch, p *packets.Unsubscribe) *connEnd 
 	c.observeUnsubscribed(p.PacketID, gone)
 	ctx, cancel := c.contextUntil(time.Now().Add(routes.SubscribeTimeout))
 	defer cancel()
+	resume := c.pauseGroups()
+	defer resume()
 	if cl := c.b.cluster; cl != nil && len(gone) > 0 {
 		batch.Flush()
 		// The subscription no longer exists on this node. An error in telling the others is not

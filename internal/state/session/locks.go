@@ -12,6 +12,7 @@ func (e *Entry) NeedsLock() bool { return e.Redelivered && e.QoS == 2 && e.State
 type locking struct {
 	wanted    bool   // SendQueued has stopped at an entry that waits only for its lock
 	open      bool   // a request waits for ApplyLocks
+	pauses    int32  // see PauseGroups
 	requested uint64 // the last entry that NextToLock has returned
 	held      uint64 // the last entry that may be sent
 }
@@ -76,3 +77,10 @@ func (s *Session) ApplyLocks(state func(e *Entry) LockState) (all bool) {
 	}
 	return true
 }
+
+// PauseGroups makes SendQueued stop at the next QoS 2 message of a shared group, until ResumeGroups
+// is called as often, or the connection ends. There must be a connection.
+func (s *Session) PauseGroups() { s.locking.pauses++ }
+
+// ResumeGroups undoes one call of PauseGroups on the same connection.
+func (s *Session) ResumeGroups() { s.locking.pauses-- }

@@ -191,6 +191,7 @@ func (s *Session) Released() (ids []uint16) {
 func (s *Session) Detach() {
 	s.attached = false
 	s.next = 0
+	s.locking.pauses = 0
 	// A Maximum Packet Size stays, so that an operator can learn which messages are too large.
 	if s.live == 0 && s.conn.MaximumPacketSize == 0 {
 		s.activity = &inactive
@@ -296,6 +297,9 @@ func (s *Session) SendQueuedThrough(out *outbox.Buffer, now int64, last uint64) 
 			continue
 		}
 		if first && s.held && e.QoS == 2 && e.Seq > s.stored {
+			return
+		}
+		if s.locking.pauses > 0 && first && e.QoS == 2 && e.Share != "" {
 			return
 		}
 		if s.conn.UseLocks && e.NeedsLock() && e.Seq > s.locking.held {
