@@ -390,6 +390,7 @@ func (ob *stateObserver) Retain(index uint64, r *codec.Reader) any {
 		first = first && !(over && o.Again != 0)
 	}
 	if first {
+		ob.lateWills.observe(m)
 		tenant := ob.b.TenantOfPublisher(m.Publisher)
 		ob.Mirror().Apply(func() []kv.Op {
 			ob.b.RetainedStore().Set(m, tenant)

@@ -40,6 +40,7 @@ type clusterNode struct {
 	mu         sync.Mutex
 	wills      map[willKey]*engine.Will  // restored, delayed, or done; see WillDone
 	willPauses map[willKey]chan struct{} // see RetryWill
+	lateWills  lateWills                 // it has a lock of its own
 	relays     map[relayQueue][]relay
 	relayed    map[uint64]*relayDelivery // by relay.attempt
 }

@@ -65,7 +65,8 @@ func (n *clusterNode) publishPendingWills() {
 }
 
 // BeginWill tells the cluster that this node begins to publish a will, and returns the origin of
-// the message. It returns nil if this node must not publish the will now.
+// the message. It returns nil if this node must not publish the will now. It clears m.Retain if the
+// will is outdated; see will_late.go.
 //
 // If this node fails after that, its successor publishes the will as a duplicate. Recipients with
 // QoS 1 or 2 know whether they have received the will, but those with QoS 0 do not, and get no
@@ -78,6 +79,9 @@ func (n *clusterNode) BeginWill(w *engine.Will, m *engine.Message) *core.Origin 
 	ctx, cancel := context.WithTimeout(n.Context(), membership.LeaseWait)
 	defer cancel()
 	result, err := n.Replicator().Propose(ctx, fsm.BeginWillCommand(w.ClientID(), w.Epoch()))
+	if m.Retain && n.isOutdated(w, m.TopicName) {
+		m.Retain = false
+	}
 	o := &core.Origin{Will: w.Epoch(), At: n.Clock().Next()}
 	switch start, _ := result.(fsm.WillStart); {
 	case err == nil && start == fsm.WillFirst:
@@ -110,6 +114,7 @@ func (n *clusterNode) RetryWill(w *engine.Will) {
 	}
 	pause := w.NextPause()
 	k := willKey{w.ClientID(), w.Epoch()}
+	n.lateWills.watch(k, w.TopicName())
 	ended := make(chan struct{})
 	n.mu.Lock()
 	n.willPauses[k] = ended
@@ -154,7 +159,9 @@ func (n *clusterNode) WillMoved(w *engine.Will) bool {
 	if n.State().PublishesWill(n.Name(), w.ClientID(), w.Epoch()) {
 		return false
 	}
-	if k := (willKey{w.ClientID(), w.Epoch()}); n.wills[k] == w {
+	k := willKey{w.ClientID(), w.Epoch()}
+	n.lateWills.forget(k)
+	if n.wills[k] == w {
 		delete(n.wills, k)
 	}
 	return true
@@ -201,6 +208,7 @@ const willDoneRetry = 100 * time.Millisecond
 // if it gets it back from its earlier incarnation [MQTT-3.14.4-3].
 func (n *clusterNode) WillDone(id string, epoch uint64) <-chan struct{} {
 	k := willKey{id, epoch}
+	n.lateWills.forget(k)
 	n.mu.Lock()
 	n.wills[k] = engine.DoneWill()
 	n.mu.Unlock()

@@ -31,6 +31,7 @@ type Will struct {
 	stored   uint64        // key in the store, 0 if it is not there; see will_store.go
 	restored bool          // it was in the store when the broker started
 	pause    time.Duration // the last pause between two attempts to publish it
+	dueAt    int64         // see DueAt
 }
 
 // Delay returns the Will Delay Interval.
@@ -38,6 +39,16 @@ func (w *Will) Delay() time.Duration { return w.delay }
 
 // Epoch returns the epoch of the claim with which the cluster has the will, or 0.
 func (w *Will) Epoch() uint64 { return w.epoch }
+
+// TopicName returns the Will Topic.
+func (w *Will) TopicName() string { return w.message.TopicName }
+
+// DueAt returns when Publish was called, in Unix nanoseconds of the broker's clock.
+func (w *Will) DueAt() int64 {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	return w.dueAt
+}
 
 // willMessage returns the will of a CONNECT, or nil.
 func willMessage(p *packets.Connect) *Message {
@@ -162,6 +173,9 @@ func (w *Will) Publish() {
 	if !w.Cancel() {
 		return
 	}
+	w.mu.Lock()
+	w.dueAt = w.b.Nano()
+	w.mu.Unlock()
 	if cl := w.b.cluster; cl != nil && !cl.Serving() {
 		cl.node.DeferWill(w)
 		return
