@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 
+	"github.com/shoalmq/shoal/internal/base/ack"
 	"github.com/shoalmq/shoal/internal/broker/engine"
 	"github.com/shoalmq/shoal/internal/state/fsm"
 )
@@ -89,6 +90,24 @@ func (n *clusterNode) Withdraw(w fsm.Withdrawal) {
 	if n.HasLevel(fsm.WithdrawalLevel) {
 		n.ProposeAsMember(w.Command(), false, func(any, error) {})
 	}
+}
+
+// AwaitReplaced returns when the replicated log has the new session s in place of the one that a
+// CONNECT has ended on this node. Otherwise a successor could continue the old session
+// [MQTT-3.1.2-4]. epoch is that of the claim. There is nothing to wait for if the claim came with a
+// move, which replaces the session itself, or if neither session is stored.
+func (n *clusterNode) AwaitReplaced(ctx context.Context, s *engine.Session, epoch uint64,
+	expiry uint32,
+) error {
+	if o := n.State().Placement(s.ClientID()); o == nil || o.MovedEpoch == epoch {
+		return nil
+	}
+	if expiry > 0 {
+		s.WriteIfNew(epoch, expiry)
+	} else if n.State().Stored(n.Name(), s.ClientID()) == nil {
+		return nil
+	}
+	return ack.Await(ctx, func(a *ack.Pending) { n.logStore.Await(a, ack.DurabilityQuorum) })
 }
 
 // hasFailedOver reports whether the owner of a moving session has failed or left, while the claim

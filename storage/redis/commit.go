@@ -25,15 +25,15 @@ var ErrOvertaken = errors.New("redis: overtaken by a later commit")
 // digests, and either its Fence or the key that makes this call void.
 //
 // ARGV are how many milliseconds the Fence of an empty Space is kept, the number of this call,
-// whether the reserve may be used, the number of bodies, and the digest and the bytes of each body.
+// the number of bodies, and the digest and the bytes of each body.
 // For each Space follow its Fence or "", its steps, and "end". A step is a name, the number of its
 // arguments, and these. Fences and numbers have a fixed number of digits, so they can be compared
 // as strings.
 var commitScript = newScript(probe + `
-if full == 1 and ARGV[3] == '1' then redis.call('UNLINK', KEYS[1]) end
+if full == 1 then redis.call('UNLINK', KEYS[1]) end
 local call, ARGV, result = redis.call, ARGV, {full}
-local bodies, given, counts, at = KEYS[2], {}, {}, 5
-for _ = 1, tonumber(ARGV[4]) do
+local bodies, given, counts, at = KEYS[2], {}, {}, 4
+for _ = 1, tonumber(ARGV[3]) do
   given[ARGV[at]] = ARGV[at + 1]
   at = at + 2
 end
@@ -216,7 +216,7 @@ func (s *Store) finish(c *call, result rueidis.RedisResult) (stale []string, err
 		return nil, err
 	}
 	if codes[0]&serverFull != 0 {
-		c.shard.memory.wroteToFull(c.Keys[0], c.bytes)
+		c.shard.memory.wroteToFull(c.Keys[0])
 	}
 	if codes[0]&serverHasDropped != 0 {
 		s.releaseDropped(c.Keys[1])
@@ -294,17 +294,13 @@ type bodyPlace struct {
 func (s *Store) newCall(client rueidis.Client, number string, changes []change) *call {
 	c := &call{changes: changes, seen: make(map[string]struct{})}
 	tag := s.tag(changes[0].space)
-	useReserve := "0"
-	size := 4
+	size := 3
 	c.attempt = s.attemptAt(tag)
-	if c.err == nil && c.shard.memory.hasReserve() {
-		useReserve = "1"
-	}
 	for i := range changes {
 		size += 6 + 2*len(changes[i].ops)
 	}
 	c.Keys = append(make([]string, 0, 2+4*len(changes)), tag+probeSuffix, s.bodiesKey(client, tag))
-	c.Args = append(make([]string, 0, size), milliseconds(shoal.FenceTime), number, useReserve, "0")
+	c.Args = append(make([]string, 0, size), milliseconds(shoal.FenceTime), number, "0")
 	if !isCluster(client) {
 		c.addBodies()
 	}
@@ -346,7 +342,7 @@ func (c *call) addBodies() {
 			}
 		}
 	}
-	c.Args[3] = strconv.Itoa(len(added))
+	c.Args[2] = strconv.Itoa(len(added))
 }
 
 // digestOf returns the digest of an operation's body, or "" if that is not stored apart.

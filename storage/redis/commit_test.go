@@ -71,7 +71,8 @@ func TestBodyIsStoredOnceUntilItsLastEntryEnds(t *testing.T) {
 	}
 }
 
-func TestFullServerTakesOnlyTheReserve(t *testing.T) {
+// Clients must be able to connect and to empty their queues, however much was written before.
+func TestFullServerGoesOnTakingWrites(t *testing.T) {
 	t.Parallel()
 	addr := testservers.Redis(t).Addr()
 	do := console(t, addr)
@@ -80,13 +81,10 @@ func TestFullServerTakesOnlyTheReserve(t *testing.T) {
 	const size = 16 << 20
 	put := []shoal.Op{{Space: "s", Key: []byte("k"), Value: []byte(strings.Repeat("v", size))}}
 	require.NoError(t, do("CONFIG", "SET", "maxmemory", "1").Error())
-	for range (128 << 20) / size {
+	for range (160 << 20) / size {
 		require.NoError(t, st.Commit(t.Context(), put))
 		require.True(t, st.Full(t.Context()))
 	}
-	require.ErrorContains(t, st.Commit(t.Context(), put), "OOM")
 	require.NoError(t, do("CONFIG", "SET", "maxmemory", "0").Error())
 	require.False(t, st.Full(t.Context()))
-	require.NoError(t, do("CONFIG", "SET", "maxmemory", "1").Error())
-	require.NoError(t, st.Commit(t.Context(), put))
 }

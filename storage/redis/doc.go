@@ -74,8 +74,8 @@
 // bodies are deleted a thousand at a time, so the memory returns a little later.
 //
 // When the server reaches its maxmemory, messages that must be stored are refused, and clients can
-// still connect and empty their queues. For that, each broker may write up to 128 MiB beyond
-// maxmemory. After that its writes fail until the server has memory again.
+// still connect and empty their queues. For that, a Store goes on writing beyond maxmemory. When a
+// broker has written 64 MiB there, it also refuses new persistent sessions and subscriptions.
 //
 // # Sharing a store in a cluster
 //

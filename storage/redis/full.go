@@ -10,11 +10,9 @@ import (
 // A server that has reached its maxmemory refuses all writes that need memory. But a client can
 // empty its queue only if the broker may write that it is connected, and which messages it was
 // sent. Redis lets a script finish whose first write was a deletion. So a Store begins with one
-// when the server is full, and tells the broker, which then refuses further messages.
-
-// reserve is how many bytes a Store writes to a server that is full, before its calls fail. It is
-// more than a broker may have accepted and not written yet when it learns of that.
-const reserve = 128 << 20
+// when the server is full, and tells the broker. The broker then refuses further messages, and later
+// also new sessions and subscriptions. The Store itself refuses nothing: the broker's writes have
+// an order, so a write that fails would stop those that make room.
 
 // probe sets the variable full. KEYS[1] does not exist, so the command changes nothing.
 const probe = `
@@ -27,10 +25,8 @@ var probeScript = newScript(probe + `return full`)
 // memory is what a Store knows of the memory of a primary.
 type memory struct {
 	mu sync.Mutex
-	// fullAt is the probe key with which a call has found the server full, or "". overLimit is the
-	// number of bytes that were written since.
-	fullAt    string
-	overLimit int
+	// fullAt is the probe key with which a call has found the server full, or "".
+	fullAt string
 }
 
 // Full implements shoal.FullTeller. It reports whether any server is full.
@@ -63,21 +59,12 @@ func (s *Store) ShardFull(ctx context.Context, name string) bool {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	m.fullAt = ""
-	m.overLimit = 0
 	return false
 }
 
 // wroteToFull records that a call with a probe key has found the server full.
-func (m *memory) wroteToFull(key string, bytes int) {
+func (m *memory) wroteToFull(key string) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	m.fullAt = key
-	m.overLimit += bytes
-}
-
-// hasReserve reports whether the Store may write to the server although it is full.
-func (m *memory) hasReserve() bool {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	return m.overLimit < reserve
 }

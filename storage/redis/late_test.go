@@ -4,9 +4,11 @@ package redis_test
 
 import (
 	"bytes"
+	"context"
 	"crypto/tls"
 	"io"
 	"net"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -130,4 +132,40 @@ func TestLateCommitOfASingleBroker(t *testing.T) {
 			}))
 		}
 	}
+}
+
+// slowConn sends about a megabyte in a second.
+type slowConn struct{ net.Conn }
+
+func (c slowConn) Write(b []byte) (sent int, err error) {
+	for part := range slices.Chunk(b, 16<<10) {
+		time.Sleep(time.Duration(len(part)) * time.Microsecond)
+		n, err := c.Conn.Write(part)
+		sent += n
+		if err != nil {
+			return sent, err
+		}
+	}
+	return sent, nil
+}
+
+// A session that cannot be divided gets the time of its context, and not that of the client.
+func TestLargeCommitOverASlowLink(t *testing.T) {
+	t.Parallel()
+	st := redis.Open("redis://"+testservers.Redis(t).Addr(),
+		redis.WithClientOption(func(o *rueidis.ClientOption) {
+			o.DialFn = func(addr string, _ *net.Dialer, _ *tls.Config) (net.Conn, error) {
+				c, err := net.Dial("tcp", addr)
+				return slowConn{c}, err
+			}
+			o.ConnWriteTimeout = 2 * time.Second
+		}))
+	require.NoError(t, st.Open(t.Context()))
+	defer func() { _ = st.Close() }()
+	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+	defer cancel()
+	put := []shoal.Op{{Space: "s", Key: []byte("k"), Value: []byte("small")}}
+	require.NoError(t, st.Commit(ctx, put)) // the server learns the script
+	put[0].Value = make([]byte, 4<<20)
+	require.NoError(t, st.Commit(ctx, put))
 }

@@ -97,6 +97,8 @@ func (s *Store) sendTo(ctx context.Context, on shard, calls []*call) {
 	var wait []string
 	if replicas > 0 {
 		wait = []string{"WAIT", strconv.Itoa(replicas), milliseconds(waitTimeout)}
+	} else if mayTakeLong(ctx, calls) {
+		wait = []string{"PING"}
 	}
 	scripts := make([]rueidis.LuaExec, len(calls))
 	for i, c := range calls {
@@ -113,4 +115,25 @@ func (s *Store) sendTo(ctx context.Context, on shard, calls []*call) {
 			c.err = err
 		}
 	}
+}
+
+// rueidis gives up after its ConnWriteTimeout, whatever the size of a call. A large call over a
+// slow link would fail again and again, and nothing behind it would be stored. The timeout does not
+// apply if the call is followed by a command that is marked as blocking.
+const (
+	clientTimeout = 10 * time.Second // the default of ConnWriteTimeout
+	largeCalls    = 128 << 10        // bytes
+)
+
+// mayTakeLong reports whether calls are large, and their context gives them more time than rueidis.
+func mayTakeLong(ctx context.Context, calls []*call) bool {
+	deadline, limited := ctx.Deadline()
+	if !limited || time.Until(deadline) <= clientTimeout {
+		return false
+	}
+	bytes := 0
+	for _, c := range calls {
+		bytes += c.bytes
+	}
+	return bytes >= largeCalls
 }

@@ -86,6 +86,8 @@ type Node interface {
 	Claim(ctx context.Context, claim fsm.Claim, expiry uint32, w *Will) (uint64, *Session, error)
 	Accept(ctx context.Context, clientID string, epoch uint64) error
 	Withdraw(w fsm.Withdrawal)
+	// AwaitReplaced comes before Accept if the client gets a new session.
+	AwaitReplaced(ctx context.Context, s *Session, epoch uint64, expiry uint32) error
 	CancelRefusedWill(w *Will, evicted func() bool) bool
 
 	// These send a message that is being routed to other nodes.

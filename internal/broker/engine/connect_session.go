@@ -40,6 +40,10 @@ func (b *Broker) attach(ctx context.Context, c *Conn, p *packets.Connect, terms 
 	if !replaces && b.lacksMemoryForSession(c, terms) {
 		return errOnlyReserve
 	}
+	if !replaces && c.local == nil && terms.SessionExpiryInterval > 0 &&
+		b.isStoreFarOverLimit(p.ClientID) {
+		return errStoreFull
+	}
 	if b.cluster != nil {
 		evicted := b.watchEviction()
 		defer func() {
@@ -92,6 +96,12 @@ func (b *Broker) attach(ctx context.Context, c *Conn, p *packets.Connect, terms 
 	if present {
 		if err := c.authorizeResumed(ctx, s); err != nil {
 			return err
+		}
+	} else if b.cluster != nil {
+		err := b.cluster.node.AwaitReplaced(ctx, s, epoch, terms.SessionExpiryInterval)
+		if err != nil {
+			s.End()
+			return errs.WithCode(err, packets.ServerUnavailable)
 		}
 	}
 	store.StoreConnected(ctx, s)

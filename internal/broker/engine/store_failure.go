@@ -33,6 +33,18 @@ var errCannotStoreSubscription = &errs.Error{
 	Reason:     "the broker's store fails, and the subscription would have to be kept; subscribe again later",
 }
 
+// errStoreFull refuses a new persistent session or subscription; see isStoreFarOverLimit.
+var errStoreFull = &errs.Error{
+	ReasonCode: packets.QuotaExceeded,
+	Reason:     "the broker's store is full; try again when clients have emptied their queues",
+}
+
+// isStoreFarOverLimit reports whether the shard of a session is full, and has used its reserve. It
+// then takes only the changes with which clients connect and empty their queues.
+func (b *Broker) isStoreFarOverLimit(clientID string) bool {
+	return b.journalOf(clientID).KVWriter().FarOverLimit()
+}
+
 // storeRefusal returns the error for a message for which cannotStore is true, and its reason.
 func (b *Broker) storeRefusal() (*errs.Error, metrics.DropReason) {
 	if w := b.journal.KVWriter(); w == nil || !w.Refuses() || w.OutOfSpace() {

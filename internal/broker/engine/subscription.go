@@ -134,6 +134,10 @@ func (s *Session) subscribeRestricted(sub *Subscription, r Restriction) (isNew b
 	if old == nil && s.lacksMemoryForSubscription() {
 		return false, errOnlyReserve
 	}
+	if old == nil && s.conn != nil && s.conn.local == nil && s.expiry > 0 &&
+		s.b.isStoreFarOverLimit(s.clientID) {
+		return false, errStoreFull
+	}
 	if old == nil && !s.takeSubscription() {
 		return false, errTooManySubscriptions
 	}

@@ -16,6 +16,23 @@ const capacityInterval = time.Second
 // AtLimit reports whether the store has said that it is full.
 func (w *Writer) AtLimit() bool { return w.atLimit.Load() }
 
+// overLimitBytes is how much is written to a store that is full until FarOverLimit is true.
+const overLimitBytes = 64 << 20
+
+// FarOverLimit reports whether the store has got so much since it is full that new sessions and
+// subscriptions must be refused too. It returns false for a nil Writer.
+func (w *Writer) FarOverLimit() bool { return w != nil && w.overLimit.Load() >= overLimitBytes }
+
+// countOverLimit counts units that were committed, if the store is full.
+func (w *Writer) countOverLimit(units []unit) {
+	if !w.AtLimit() {
+		return
+	}
+	for i := range units {
+		w.overLimit.Add(int64(units[i].bytes))
+	}
+}
+
 // OnlyAtLimit reports whether the store is full, and does not fail.
 func (w *Writer) OnlyAtLimit() bool { return w.AtLimit() && !w.Refuses() }
 
@@ -74,6 +91,9 @@ func (w *Writer) checkLimit(ctx context.Context) {
 		}
 	}
 	w.limitCheckedAt = time.Now()
+	if !full {
+		w.overLimit.Store(0)
+	}
 	if was := w.atLimit.Swap(full); full && !was {
 		w.logFull("the store is full; messages that must be stored are refused until clients " +
 			"have emptied their queues, or the store has more memory")

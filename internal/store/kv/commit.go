@@ -110,6 +110,7 @@ func (w *Writer) commit(life context.Context) (more bool) {
 		}
 		w.CommitTime.Observe(time.Since(began))
 		w.checkLimit(life)
+		w.countOverLimit(units)
 	}
 	waiters, upTo := w.committed(units)
 	wait := ack.NewPending(func(code packets.ReasonCode) {
@@ -129,14 +130,15 @@ func (w *Writer) commit(life context.Context) (more bool) {
 	return len(w.units) > 0
 }
 
-// maxTimeoutFactor is how many times the time limit a commit may get at most.
+// maxTimeoutFactor is how many times the time limit a commit may get at first. It doubles each time
+// that this is not enough, or one large unit would stop all later changes for ever.
 const maxTimeoutFactor = 32
 
 // contextFor returns the context of a commit whose first unit has a size. A unit cannot be divided.
 // So it gets the time limit once for each chunk that it has, unless the broker stops.
 func (w *Writer) contextFor(life context.Context, bytes int) (context.Context, func()) {
 	w.mu.Lock()
-	chunks := min(bytes/w.chunk, maxTimeoutFactor)
+	chunks := min(bytes/w.chunk, maxTimeoutFactor<<w.overruns)
 	w.mu.Unlock()
 	if chunks <= 1 || life.Err() != nil {
 		return context.WithTimeout(context.WithoutCancel(life), w.timeout)
@@ -155,6 +157,7 @@ func (w *Writer) committed(units []unit) (done []waiter, upTo uint64) {
 	w.compact = 0
 	w.completing = true
 	if len(units) > 0 {
+		w.overruns = 0
 		if time.Since(w.began) < w.timeout/4 {
 			w.chunk = min(2*w.chunk, w.maxChunk)
 		}
@@ -205,6 +208,9 @@ func (w *Writer) failed(began time.Time, err error) {
 	w.mu.Lock()
 	if time.Since(began) >= w.timeout {
 		w.chunk = max(w.chunk/2, minCommitBytes)
+	}
+	if time.Since(began) >= (maxTimeoutFactor*w.timeout)<<w.overruns {
+		w.overruns++
 	}
 	tell := w.health.failed(began, err, w.expire)
 	if errors.Is(err, errs.ErrStorageClosed) || w.bytes >= MaxPendingBytes {

@@ -46,11 +46,13 @@ type Writer struct {
 	teller                       FullTeller // nil if the store is none
 	atLimit, noSpace             atomic.Bool
 	storeRoom                    atomic.Int64 // the last answer of a RoomTeller
+	overLimit                    atomic.Int64 // bytes that were committed since the store is full
 	limitCheckedAt, fullLoggedAt time.Time    // only Run uses these
 
 	mu         sync.Mutex
 	units      []unit
 	chunk      int       // the approximate number of bytes of the next commit
+	overruns   int       // how often maxTimeoutFactor has doubled
 	committing int       // number of units that are being committed
 	began      time.Time // when that commit began
 	bytes      int       // of units
