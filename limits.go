@@ -22,7 +22,9 @@ type Limits struct {
 	ReceiveMaximum uint16
 	// MaximumPacketSize is the largest packet that the broker accepts, in bytes. Default 64
 	// MiB. A cluster can lower it, because a message must fit into one entry of the replicated
-	// log: with package cluster the maximum is 58 MiB. So can [WithMemoryLimit].
+	// log: with package cluster the maximum is 58 MiB. So can [WithMemoryLimit]. A cluster refuses
+	// to retain or to replicate a message of more than 20 MiB, unless this limit is set to more
+	// than that, and to less than the cluster's maximum.
 	MaximumPacketSize uint32
 	// TopicAliasMaximum is the number of topic aliases that an MQTT 5 client may use when it
 	// publishes. Default 1,024.

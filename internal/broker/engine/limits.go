@@ -54,10 +54,6 @@ const (
 
 func (p QueuePolicy) waits() bool { return p == QueueWait || p == QueueWaitAlways }
 
-// commandOverhead is the room that a command of the replicated log needs in addition to its
-// largest message, for smaller messages and headers.
-const commandOverhead = 2 << 20
-
 // Limits below these defaults are strict: BurstBytes does not apply to them.
 const (
 	defaultQueuedMessages = 100_000
@@ -103,6 +99,9 @@ func setDefault[T comparable](p *T, def T) {
 type activeLimits struct {
 	Limits
 	core core.Limits
+	// logLimit is the result of fitIntoLog. Only Broker.limits has it, and the limits of one client
+	// do not.
+	logLimit int
 }
 
 func (b *Broker) newActiveLimits(l Limits) *activeLimits {
@@ -139,12 +138,11 @@ func (b *Broker) SetLimits(l Limits) {
 	if !sizeIsChosen {
 		l.MaximumPacketSize = min(l.MaximumPacketSize, memory.LargestMessage(b.cfg.MemoryLimit))
 	}
-	if b.cfg.MaxCommand != nil { // a message must fit into one entry of the replicated log
-		l.MaximumPacketSize = min(l.MaximumPacketSize,
-			uint32(max(b.cfg.MaxCommand()-commandOverhead, commandOverhead)))
-	}
+	logLimit := b.fitIntoLog(&l, sizeIsChosen)
 	b.caps.limit(&l)
-	b.limits.Store(b.newActiveLimits(l))
+	active := b.newActiveLimits(l)
+	active.logLimit = logLimit
+	b.limits.Store(active)
 }
 
 // SetConnectionLimits replaces the limits for new connections.

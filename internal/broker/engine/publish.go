@@ -107,6 +107,12 @@ func (c *Conn) acceptPublish(batch *Batch, p *packets.Publish, size int) *connEn
 	}
 	batch.routed.begin(p, c.clientID, c.s, batch)
 	batch.routed.deliveryQoS = deliveryQoS
+	size = max(size, len(p.Payload)) // an interceptor may have replaced the payload
+	if size > defaultLogLimit {
+		if err := b.checkLogLimit(&batch.routed, size); err != nil {
+			return c.refuseForLog(batch, p, err)
+		}
+	}
 	if b.cannotStore(batch) {
 		return c.refuseUnstored(batch, p)
 	}

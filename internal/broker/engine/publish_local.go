@@ -152,6 +152,13 @@ func (batch *Batch) releaseMessage() {
 // error, no session has the message.
 func (b *Broker) submit(m *Message, publisher string, origin *core.Origin) (*ack.Pending, error) {
 	batch := b.batchFor(m, publisher)
+	if err := b.checkLogLimit(&batch.routed, len(m.TopicName)+len(m.Payload)); err != nil {
+		batch.releaseMessage()
+		b.Drop(metrics.DroppedEvent{
+			ClientID: publisher, TopicName: m.TopicName, QoS: m.QoS, Reason: metrics.DropOverLimit,
+		})
+		return nil, err
+	}
 	if b.exceedsBacklog(batch) {
 		batch.releaseMessage()
 		return nil, b.dropUnstored(m, publisher)
@@ -167,7 +174,9 @@ func (b *Broker) submit(m *Message, publisher string, origin *core.Origin) (*ack
 func (b *Broker) submitWith(batch *Batch, m *Message, publisher string, origin *core.Origin) (
 	*ack.Pending, error,
 ) {
-	if b.needsFailingStore(batch) {
+	// A will with an origin was checked before the cluster learnt that it has begun. If it were
+	// refused now, subscribers with QoS 0 would never get it; see Node.BeginWill.
+	if origin == nil && b.needsFailingStore(batch) {
 		batch.releaseMessage()
 		return nil, b.dropUnstored(m, publisher)
 	}
