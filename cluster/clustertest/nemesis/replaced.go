@@ -36,6 +36,7 @@ func (w *workload) replaceDuringSubscribes(ctx context.Context) {
 func (w *workload) replaceOnce(ctx context.Context, round int, rng *rand.Rand) {
 	const topics = 12
 	node := rng.IntN(w.target.Nodes())
+	began := time.Now()
 	var links []*link
 	for i, at := range []int{node, node, rng.IntN(w.target.Nodes())} {
 		c := w.newClient(fmt.Sprintf("passer%d-%d", round, i),
@@ -47,6 +48,8 @@ func (w *workload) replaceOnce(ctx context.Context, round int, rng *rand.Rand) {
 		defer l.leave(packets.Success)
 		links = append(links, l)
 	}
+	// The replacements span the time of a SUBSCRIBE, which is about that of three CONNECTs.
+	pause := min(time.Since(began), time.Second) / topics
 	retain := func(topic int) {
 		l := links[0]
 		l.c.mu.Lock()
@@ -58,6 +61,7 @@ func (w *workload) replaceOnce(ctx context.Context, round int, rng *rand.Rand) {
 	for topic := range topics {
 		retain(topic)
 	}
+	sleep(ctx, 10*time.Millisecond) // so that no subscriber gets these as ordinary messages
 	for _, l := range links[1:] {
 		l.c.mu.Lock()
 		l.send(&packets.Subscribe{
@@ -65,7 +69,6 @@ func (w *workload) replaceOnce(ctx context.Context, round int, rng *rand.Rand) {
 		})
 		l.c.mu.Unlock()
 	}
-	pause := between(rng, 0, 30*time.Millisecond)
 	for topic := range topics {
 		sleep(ctx, pause)
 		retain(topic)

@@ -166,3 +166,19 @@ func TestLargeSessionIsStoredOverASlowLink(t *testing.T) {
 		})
 	}
 }
+
+// A session needs more than maxTimeoutFactor times the time limit.
+func TestLargeSessionIsStoredOverAVerySlowLink(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		store := &narrowStore{bytes: maxCommitBytes / (3 * maxTimeoutFactor)}
+		w := NewFencedWriter(store, slog.New(slog.DiscardHandler), nil, nil)
+		w.Write("m", Fence{Epoch: 1}, nil, Op{Key: []byte{1}, Value: make([]byte, maxCommitBytes)})
+		ctx, cancel := context.WithCancel(t.Context())
+		var wg sync.WaitGroup
+		wg.Go(func() { w.Run(ctx) })
+		time.Sleep(10 * maxTimeoutFactor * FailureTimeout)
+		cancel()
+		wg.Wait()
+		require.Zero(t, w.bytes)
+	})
+}
