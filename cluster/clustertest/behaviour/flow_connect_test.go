@@ -220,7 +220,9 @@ func takeOverWhileAway(t *testing.T, c *clustertest.Cluster, store *clustertest.
 // the first one.
 func TestWillComesAlthoughTheStoreBeginsToRefuse(t *testing.T) {
 	t.Parallel()
-	withSharedStore(t, func(t *testing.T, c *clustertest.Cluster, store *clustertest.SharedStorage) {
+	withSharedStore(t, func(t *testing.T, c *clustertest.Cluster,
+		store *clustertest.SharedStorage,
+	) {
 		const devices = 30
 		r := bubble.RolesOf(t, c)
 		sub := mqtt.Connect(t, c, r.Other, "sub", mqtt.Clean)

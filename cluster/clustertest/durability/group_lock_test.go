@@ -247,8 +247,8 @@ func onlyTheStoreKnows(t *testing.T, publisher mqtt.ConnectOption) {
 }
 
 // Guarantee 7: a member begins a new session on its node, which fails before the replicated log has
-// the end of the old session. The deduplication records of the old session must not count for the
-// entries of the new one, or the group gets a message again that its publisher repeats.
+// that session. The deduplication records of the old session must not count for the entries of the
+// new one. The group gets a message once that its publisher repeats.
 func TestDedupRecordsOfAnEndedSessionDoNotCountForTheNext(t *testing.T) {
 	const group = "$share/g/t"
 	withStore(t, func(t *testing.T, c *clustertest.Cluster, _ *clustertest.SharedStorage) {
@@ -271,9 +271,8 @@ func TestDedupRecordsOfAnEndedSessionDoNotCountForTheNext(t *testing.T) {
 		require.Equal(t, uint16(1), first.NextPublish().PacketID)
 		time.Sleep(10 * time.Millisecond)
 		c.Kill(r.Publisher)
-		require.Equal(t, "once", string(other.Receive().Payload))
 		x.again(t, c, r.Leader, true)
-		other.ExpectNoMessage(time.Second)
+		mqtt.Once(other)
 	})
 }
 

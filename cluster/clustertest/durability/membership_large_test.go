@@ -25,6 +25,9 @@ func TestLargestMessage(t *testing.T) {
 		sub.Disconnect()
 		limit := int(sub.Ack.Properties.MaximumPacketSize.Value)
 		require.Equal(t, c.Node(0).Cluster().MaxCommand()-2<<20, limit)
+		// By default, the log takes only smaller messages.
+		require.NoError(t, c.Node(1).Broker().SetLimits(
+			shoal.Limits{MaximumPacketSize: uint32(limit - 1)}))
 		large := bytes.Repeat([]byte("x"), limit-100)
 		err := c.Node(1).Broker().Publish(t.Context(),
 			shoal.Message{TopicName: "t/large", Payload: bytes.Repeat([]byte("x"), limit), QoS: 1})

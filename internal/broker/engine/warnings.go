@@ -28,7 +28,8 @@ var dropCauses = map[metrics.DropReason]string{
 	metrics.DropBrokerFull:    "WithTotalLimits and WithTenantLimits (limits.total and per-tenant)",
 	metrics.DropBacklogFull:   "WithBacklogLimit (limits.backlog-bytes), or a disk that is nearly full",
 	metrics.DropMemory:        "WithMemoryLimit (limits.memory)",
-	metrics.DropOverLimit:     "Limits.TopicLevels, TopicLength and UserProperties (limits.topic-levels, …), or the size that a cluster stores (maximum-packet-size)",
+	metrics.DropOverLimit: "Limits.TopicLevels, TopicLength and UserProperties (limits.topic-levels, …)" +
+		", or the size that a cluster stores (maximum-packet-size)",
 
 	metrics.DropDeadLettersFull: "WithDeadLetterLimits (limits.dead-letter-bytes)",
 }
