@@ -95,6 +95,17 @@ func lettersOf(t *testing.T, b *shoal.Broker) (all []shoal.DeadLetter) {
 	}
 }
 
+// The topic of the dead letters is longer than these limits allow, which are meant for clients.
+func TestDeadLettersDespiteLimitsOfTopics(t *testing.T) {
+	p := &picky{refuses: isAny}
+	bubble.Of(t, 1, func(t *testing.T, c *clustertest.Cluster) {
+		at(t, c)
+		send(t, c, 0, 0, 3)
+		time.Sleep(time.Second)
+		require.Len(t, lettersOf(t, c.Node(0).Broker()), 3)
+	}, p.option(shoal.WithLimits(shoal.Limits{TopicLevels: 2, TopicLength: 8})))
+}
+
 func TestDeadLettersSurviveTheirNode(t *testing.T) {
 	p := new(picky)
 	bubble.Both(t, func(t *testing.T, c *clustertest.Cluster) {

@@ -234,6 +234,9 @@ func (b *Broker) topicTooLong(topic string) bool {
 		strings.Count(topic, "/") < l.TopicLevels) {
 		return false
 	}
+	if isReserved(topic) { // only the broker uses it, for example for dead letters
+		return false
+	}
 	b.counters.TooLong.Add(1)
 	return true
 }
