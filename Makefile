@@ -20,7 +20,7 @@ BACKLOG  ?= .
 PKG      ?= ./...
 PLATFORMS ?= linux/arm linux/arm64 darwin/arm64 windows/amd64
 
-.PHONY: all dist nfpm api api-record upgrade test integration test-long race lint fmt bench fuzz chaos chaos-pauses chaos-processes hostile backlog shards compare regression growth performance-docs mochi cover gen tools kafka valkey-helm platforms cross test-386 types operator
+.PHONY: all dist nfpm api api-record upgrade test integration test-long race lint fmt bench fuzz chaos chaos-pauses chaos-processes hostile backlog fleet shards compare regression growth performance-docs mochi cover gen tools kafka valkey-helm platforms cross test-386 types operator
 
 all: lint test
 
@@ -128,6 +128,15 @@ chaos-processes:
 backlog:
 	go build -o $(BIN)/shoal ./cmd/shoal
 	go test -tags integration -count=1 -v -timeout 2h -run '$(BACKLOG)' ./internal/tests/backlogtest -program $(abspath $(BIN))/shoal
+
+# What a fleet of absent devices costs, and how long other clients wait when a node fails or all devices get a message.
+# It needs Linux. SETUP is cluster, disk or redis. FLEETDIR keeps filled fleets, so that later runs need not fill them.
+fleet: DEVICES ?= 200000
+fleet: SETUP ?= cluster
+fleet:
+	go build -o $(BIN)/shoal ./cmd/shoal
+	go test -tags integration -count=1 -v -timeout 4h -run '^TestFleet$$/^$(SETUP)$$' ./internal/tests/backlogtest \
+		-program $(abspath $(BIN))/shoal -devices $(DEVICES) -fleet-dir '$(abspath $(FLEETDIR))'
 
 # What a fixed load costs with 1, 3 and 6 shards of Redis, and with 3 and 6 nodes; see docs/capacity.md. Linux only.
 shards: RUNS ?= 3

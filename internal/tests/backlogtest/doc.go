@@ -1,3 +1,4 @@
-// Package backlogtest has no code, only the measurement of `make backlog`: the memory and the disk
-// that the program needs for backlogs. It runs on Linux.
+// Package backlogtest has no code, only two measurements that run on Linux. `make backlog` has the
+// memory and the disk that the program needs for backlogs. `make fleet` has what a large fleet of
+// absent devices costs, and what other clients notice of it.
 package backlogtest

@@ -62,6 +62,7 @@ type deployment struct {
 type node struct {
 	t         *testing.T
 	dir, addr string
+	http      string
 	args      []string
 	cmd       *exec.Cmd
 	log       bytes.Buffer // of all its runs; it may be read after kill
@@ -76,18 +77,20 @@ func deploy(t *testing.T, s setup, dirs ...string) *deployment {
 		d.redis = testservers.Redis(t, "--save", "", "--appendonly", "no")
 		store = []string{"-storage", "redis://" + d.redis.Addr()}
 	}
-	ports := programtest.FreePorts(t, 4*s.nodes)
+	ports := programtest.FreePorts(t, 5*s.nodes)
 	for i := range s.nodes {
-		port := func(n int) string { return strconv.Itoa(ports[4*i+n]) }
+		port := func(n int) string { return strconv.Itoa(ports[5*i+n]) }
 		n := &node{t: t, dir: t.TempDir(), addr: "127.0.0.1:" + port(0)}
 		if i < len(dirs) {
 			n.dir = dirs[i]
 		}
-		n.args = append([]string{"-tcp", n.addr, "-ws", "", "-http", "", "-data-dir", n.dir}, store...)
+		n.http = "127.0.0.1:" + port(4)
+		n.args = []string{"-tcp", n.addr, "-ws", "", "-http", n.http, "-data-dir", n.dir}
+		n.args = append(n.args, store...)
 		if s.nodes > 1 {
 			n.args = append(n.args, "-node-name", fmt.Sprint("n", i), "-gossip-port", port(1),
 				"-raft-port", port(2), "-grpc-port", port(3), "-raft-expect", strconv.Itoa(s.nodes),
-				"-members", fmt.Sprintf("127.0.0.1:%d,127.0.0.1:%d", ports[1], ports[5]))
+				"-members", fmt.Sprintf("127.0.0.1:%d,127.0.0.1:%d", ports[1], ports[6]))
 		}
 		d.nodes = append(d.nodes, n)
 		t.Cleanup(func() {
