@@ -194,9 +194,10 @@ type Config struct {
 	// SnapshotEntries and SnapshotBytes say how much the log may grow before the node takes a
 	// snapshot. The limit that is reached first applies, but after a snapshot of more than 8 MiB,
 	// SnapshotEntries applies only to a log of about that size. Small snapshots are taken earlier,
-	// from a quarter of SnapshotBytes. While another node catches up, the log of the leader may
-	// grow by twice the sum of SnapshotBytes and the size of a snapshot, or by 32 MiB if that is
-	// more. Defaults DefaultSnapshotEntries and DefaultSnapshotBytes.
+	// from a quarter of SnapshotBytes. After a large snapshot, the log may always grow by half of
+	// its size. While another node catches up, the log of the leader may grow by twice the sum of
+	// SnapshotBytes and the size of a snapshot, or by 32 MiB if that is more.
+	// Defaults DefaultSnapshotEntries and DefaultSnapshotBytes.
 	SnapshotEntries, SnapshotBytes uint64
 }
 

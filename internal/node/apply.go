@@ -215,10 +215,12 @@ func (sm *stateMachine) Snapshot() (func(io.Writer) error, error) {
 	if sm.migration.isPending() {
 		return nil, errMigrating
 	}
-	var records [][]byte
+	// There may be millions of retained messages and records of tables, so they are encoded later.
+	retained := make([]*core.Message, 0, sm.b.RetainedStore().Len())
 	for _, m := range sm.b.RetainedStore().All {
-		records = append(records, record.AppendMessage([]byte{snapRetained}, m))
+		retained = append(retained, m)
 	}
+	var records [][]byte
 	for _, ban := range sm.b.BanList().Snapshot() {
 		records = append(records, admission.AppendBan([]byte{snapBan}, &ban))
 	}
@@ -226,8 +228,15 @@ func (sm *stateMachine) Snapshot() (func(io.Writer) error, error) {
 	if sm.spool != nil {
 		sm.spool.BeforeSnapshot()
 	}
-	ofTables := sm.b.Tables().All() // there may be millions, so they are encoded later
+	ofTables := sm.b.Tables().All()
 	return sm.State().Snapshot(func(yield func([]byte) bool) {
+		var buf []byte
+		for _, m := range retained {
+			buf = record.AppendMessage(append(buf[:0], snapRetained), m)
+			if !yield(buf) {
+				return
+			}
+		}
 		for _, b := range records {
 			if !yield(b) {
 				return
@@ -291,6 +300,7 @@ func (n *clusterNode) restoreRecord(r *codec.Reader, restored *table.State) erro
 	case snapRetained:
 		m := record.ReadMessage(r)
 		if r.Err() == nil {
+			m.OwnText()
 			n.b.RetainedStore().Restore(m, n.State().CreatorOf(m.Publisher).Tenant)
 		}
 	case snapBan:
@@ -379,7 +389,7 @@ func (ob *stateObserver) Retain(index uint64, r *codec.Reader) any {
 	if r.Err() != nil {
 		return r.Err()
 	}
-	m.Payload = append([]byte(nil), m.Payload...) // the memory of the command is reused
+	m.OwnText() // the memory of the command is reused
 	to := dedup.Recipient{Kind: dedup.Retained, Name: m.TopicName}
 	first := true
 	if o := m.Origin; o != nil {
@@ -416,6 +426,7 @@ func (ob *stateObserver) Table(index uint64, r *codec.Reader) any {
 // successors, as package fsm decides. It runs within Rerouting.ChangeMembers.
 func (n *clusterNode) applyFailure(index uint64, failed, successor string) {
 	plan := n.State().PlanFailover(failed, successor)
+	plan.DefersAbsent = n.State().Store().Sessions != fsm.SharedStore && n.HasLevel(fsm.AbsentLevel)
 	if failed != n.Name() {
 		sent := n.Forwarder.Rerouting().Begin(failed, plan.Candidates())
 		defer n.Spawn(func() { n.Forwarder.Rerouting().Collect(failed, sent, failed == successor) })
@@ -429,10 +440,13 @@ func (n *clusterNode) applyFailure(index uint64, failed, successor string) {
 		filters := slices.Collect(maps.Keys(mine))
 		n.failovers.add(&failover{
 			index: index, failed: failed, sessions: plan.Sessions, filters: filters, begun: begun,
-			term: n.Term(),
+			absent: plan.Absent, term: n.Term(),
 		})
 		if failed != successor {
 			n.remote.hold(index, n.Name(), filters)
+		}
+		if len(plan.Absent) > 0 {
+			n.remote.holdInherited(index)
 		}
 	}
 	n.State().ReassignRoutes(plan)

@@ -28,6 +28,8 @@ import (
 // successors, for the restored sessions only. They arrive before everything that is sent to a
 // successor later (forward/reroute.go). If a message reaches a session both ways, its ID shows
 // that.
+//
+// Many sessions of absent clients are not restored in this way, but later (failover_absent.go).
 
 // failover is what this node does for one entry of the replicated log: it restores sessions, or, if
 // the cluster has evicted this node, deletes all its sessions.
@@ -36,6 +38,7 @@ type failover struct {
 	failed   string
 	discard  bool
 	sessions []engine.FailoverSession
+	absent   []string // see fsm.FailoverPlan.Absent
 	filters  []string // routes that this node may have got with them
 	// begun is closed when the log entry is applied; nil if nothing has to wait for that.
 	begun     chan struct{}
@@ -113,6 +116,7 @@ func (q *failovers) inProgress() bool {
 func (q *failovers) notify() {
 	close(q.idle)
 	q.idle = make(chan struct{})
+	syncx.Notify(q.n.absent.wake)
 }
 
 // Await returns when the sessions of all failovers so far are ready.
@@ -223,6 +227,7 @@ func (q *failovers) run() {
 			}
 		}
 		if f.discard {
+			q.n.absent.discard()
 			q.n.DiscardAll()
 			// These messages were held for sessions that this node no longer has.
 			q.abandon(packets.ServerUnavailable)
@@ -274,6 +279,11 @@ func (n *clusterNode) runFailover(f *failover) {
 		restored = append(restored, create(&f.sessions[i]))
 		restored[i].SetTerm(f.term)
 	}
+	var absent *absentSessions
+	if len(f.absent) > 0 {
+		absent = n.newAbsentSessions(f)
+		n.absent.add(absent)
+	}
 	n.failovers.markRestored()
 	if f.failed != n.Name() {
 		// Now all messages that this node had sent to the failed one are held, in front of later
@@ -288,6 +298,9 @@ func (n *clusterNode) runFailover(f *failover) {
 	_ = n.Routing().Wait(n.Context())
 	for _, h := range n.failovers.release(f.index) {
 		n.deliverHeld(h)
+	}
+	if absent != nil {
+		restored = append(restored, absent.endFailover()...)
 	}
 	for _, s := range restored {
 		s.FinishRestore()

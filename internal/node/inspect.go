@@ -22,5 +22,5 @@ func (n *clusterNode) AwaitFailovers(ctx context.Context, index uint64) error {
 	if n.failovers.unreadable.Load() != nil {
 		return engine.ErrStoreUnavailable
 	}
-	return nil
+	return n.absent.await(ctx)
 }

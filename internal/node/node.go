@@ -28,6 +28,7 @@ type clusterNode struct {
 
 	remote    remoteRoutes
 	failovers failovers
+	absent    absentFailovers
 	attempts  engine.Recent[uint64] // that have succeeded; see relay.attempt
 	// turns has an *atomic.Uint64 for each shared group: the number of messages from this node.
 	turns sync.Map
@@ -70,6 +71,7 @@ func (n *clusterNode) Start(ctx context.Context) error {
 	}
 	n.Spawn(n.leaveWhenHalted)
 	n.Spawn(n.failovers.run)
+	n.Spawn(n.absent.run)
 	if n.spool != nil {
 		n.Spawn(n.spool.Run)
 	}
@@ -133,6 +135,7 @@ func newClusterNode(b *engine.Broker, c membership.Replicator, shared kv.FencedS
 	n.haltedSignal = make(chan struct{})
 	n.remote.Reset()
 	n.failovers.init(n)
+	n.absent = absentFailovers{n: n, wake: make(chan struct{}, 1)}
 	m := membership.NewMember(membership.Options{
 		Cluster: c, State: fsm.New((*stateObserver)(n)), Logger: b.Logger(),
 		SharedStore:  shared != nil,

@@ -2,6 +2,7 @@ package node
 
 import (
 	"errors"
+	"iter"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -74,13 +75,40 @@ func (n *clusterNode) Route(batch *engine.Batch) (matched bool) {
 func (n *clusterNode) matchRoutes(batch *engine.Batch) []route {
 	for {
 		index := n.BegunIndex()
-		found := nodeBatchOf(batch).remote.Matches(n.remote.index.Load(),
-			batch.Routed().Packet().TopicName)
+		x := n.remote.index.Load()
+		version := x.Version()
+		found := nodeBatchOf(batch).remote.Matches(x, batch.Routed().Packet().TopicName)
+		if slices.ContainsFunc(found, route.isInherited) {
+			found = n.toHeirs(found)
+			if x.Version() != version {
+				continue // a node may have announced its own route, and ceased to be an heir
+			}
+		}
 		if n.BegunIndex() == index {
 			batch.Routed().RoutedAt(index)
 			return found
 		}
 	}
+}
+
+// toHeirs returns routes in which those of failed nodes are replaced by routes to their heirs.
+func (n *clusterNode) toHeirs(found []route) (list []route) {
+	for _, rt := range found {
+		heirs, inherited := rt.Heirs()
+		if !inherited {
+			list = append(list, rt)
+		}
+		for _, name := range heirs {
+			if name != n.Name() {
+				list = append(list, route{Route: rt.Route, peer: n.Forwarder.Peer(name)})
+				continue
+			}
+			for _, index := range n.remote.inheritedHolds() {
+				list = append(list, route{Route: rt.Route, failoverIndex: index})
+			}
+		}
+	}
+	return list
 }
 
 // HasOtherRoutes implements engine.ClusterNode.
@@ -189,7 +217,16 @@ type remoteRoutes struct {
 	index atomic.Pointer[topics.Index[route]]
 
 	mu   sync.Mutex
-	held []route
+	held []heldRoute
+	// heldInherited has the failovers in progress that have sessions of absent clients. The routes
+	// that this node has inherited lead to these.
+	heldInherited []uint64
+}
+
+// heldRoute is a route to sessions that are being restored, with its filter in the index.
+type heldRoute struct {
+	route
+	filter string
 }
 
 // route is an fsm.Route with what is needed to send a message.
@@ -204,11 +241,18 @@ type route struct {
 // isHeld reports whether the route leads to sessions that this node is restoring.
 func (rt route) isHeld() bool { return rt.peer == nil && rt.Group == "" }
 
+// isInherited reports whether the route is that of a failed node; see fsm.Route.Heirs.
+func (rt route) isInherited() bool {
+	_, inherited := rt.Heirs()
+	return inherited
+}
+
 func (m *remoteRoutes) Reset() {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	m.index.Store(topics.NewIndex[route]())
 	m.held = nil
+	m.heldInherited = nil
 }
 
 // hold adds the routes to the sessions of the failover at a membership index. They stay until
@@ -217,29 +261,45 @@ func (m *remoteRoutes) hold(index uint64, self string, filters []string) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	for _, name := range filters {
-		r := &fsm.Route{Node: self, Filter: name, Members: fsm.Members{All: 1}}
+		r := &fsm.Route{Node: self, Members: fsm.Members{All: 1}}
+		filter := name
 		if routes.IsSharedFilter(name) {
 			s, ok, err := topics.ParseShare(name)
 			if !ok || err != nil {
 				continue
 			}
 			r.Group = name
-			r.Filter = s.Filter
+			filter = s.Filter
 		}
 		rt := route{Route: r, failoverIndex: index}
-		m.index.Load().Add(r.Filter, rt)
-		m.held = append(m.held, rt)
+		m.index.Load().Add(filter, rt)
+		m.held = append(m.held, heldRoute{rt, filter})
 	}
+}
+
+// holdInherited is hold for the inherited routes.
+func (m *remoteRoutes) holdInherited(index uint64) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.heldInherited = append(m.heldInherited, index)
+}
+
+// inheritedHolds returns the arguments of holdInherited that have not been released.
+func (m *remoteRoutes) inheritedHolds() []uint64 {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return slices.Clone(m.heldInherited)
 }
 
 // release removes the routes to sessions that were restored up to a membership index.
 func (m *remoteRoutes) release(index uint64) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	var later []route
+	m.heldInherited = slices.DeleteFunc(m.heldInherited, func(i uint64) bool { return i <= index })
+	var later []heldRoute
 	for _, rt := range m.held {
 		if rt.failoverIndex <= index {
-			m.index.Load().Remove(rt.Filter, rt)
+			m.index.Load().Remove(rt.filter, rt.route)
 		} else {
 			later = append(later, rt)
 		}
@@ -248,17 +308,17 @@ func (m *remoteRoutes) release(index uint64) {
 }
 
 // RouteChanged implements fsm.Node.
-func (ob *stateObserver) RouteChanged(old, now *fsm.Route) {
+func (ob *stateObserver) RouteChanged(filter string, old, now *fsm.Route) {
 	n := (*clusterNode)(ob)
 	index := n.remote.index.Load()
 	switch {
 	case now == nil && old.Node != n.Name():
-		index.Remove(old.Filter, n.routeOf(old))
-	case now == nil || now.Node == n.Name():
+		index.Remove(filter, n.routeOf(old))
+	case now == nil || now.Node == n.Name() && !(route{Route: now}).isInherited():
 	case old != nil:
-		index.Replace(now.Filter, n.routeOf(old), n.routeOf(now))
+		index.Replace(filter, n.routeOf(old), n.routeOf(now))
 	default:
-		index.AddOwned(now.Filter, n.routeOf(now))
+		index.AddOwned(filter, n.routeOf(now))
 	}
 	if now == nil && old.Group != "" {
 		n.turns.Delete(old.Group)
@@ -272,6 +332,22 @@ func (ob *stateObserver) RouteChanged(old, now *fsm.Route) {
 	}
 }
 
+// InheritanceEnded implements fsm.Node. A route without heirs leads nowhere, so the log need not
+// wait until it has left the index.
+func (ob *stateObserver) InheritanceEnded(r *fsm.Route, filters iter.Seq[string]) {
+	n := (*clusterNode)(ob)
+	index := n.remote.index.Load()
+	rt := n.routeOf(r)
+	n.Spawn(func() {
+		for filter := range filters {
+			index.Remove(filter, rt)
+		}
+	})
+}
+
 func (n *clusterNode) routeOf(r *fsm.Route) route {
+	if r.Node == n.Name() {
+		return route{Route: r}
+	}
 	return route{Route: r, peer: n.Forwarder.Peer(r.Node)}
 }

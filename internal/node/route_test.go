@@ -33,7 +33,7 @@ func TestFailureWhileAMessageIsMatched(t *testing.T) {
 		index := n.remote.index.Load()
 		y := n.Forwarder.Peer("y")
 		for range many {
-			index.Add("t", route{Route: &fsm.Route{Node: "y", Filter: "t"}, peer: y})
+			index.Add("t", route{Route: &fsm.Route{Node: "y"}, peer: y})
 		}
 		routed := make(chan struct{})
 		go func() {

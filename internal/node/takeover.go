@@ -201,5 +201,6 @@ func (n *clusterNode) awaitRestored(ctx context.Context, id string) error {
 	if index > n.failovers.done.Load() {
 		return engine.ErrStoreUnavailable
 	}
+	n.absent.restoreClient(id, index)
 	return nil
 }

@@ -51,6 +51,13 @@ func chaos(t *testing.T, h topology, seed uint64, lasts time.Duration, o history
 				&slog.HandlerOptions{Level: slog.LevelDebug}))))
 		}
 		c := clustertest.New(t, h.nodes, opts...)
+		if store == nil && h.nodes > 1 && hasFleet(seed) {
+			witness := -1
+			if h.witness {
+				witness = witnessOf(seed)
+			}
+			defer leaveFleet(t, c, witness)()
+		}
 		happened := nemesis.Run(t, c, nemesis.Options{
 			Seed: seed, Kinds: kinds, Lasts: lasts, Store: store, Overlap: seed%2 == 1,
 			Tenants:  hasTenants(seed),

@@ -48,7 +48,7 @@ type fsm struct {
 	// stopped is set after an entry that this program does not support.
 	stopped      atomic.Bool
 	onStop       func()
-	snapshotSize atomic.Uint64 // of the last snapshot that this run has written
+	snapshotSize atomic.Uint64 // of the last snapshot that this run has written or restored
 	restores     atomic.Uint64 // number of snapshots that have replaced the state
 	// unreadable is the reason why the last snapshot could not be restored.
 	unreadable error

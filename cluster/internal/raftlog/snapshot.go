@@ -232,7 +232,9 @@ func readHead(r byteReader) (h snapshotHead, err error) {
 func (f *fsm) Restore(rc io.ReadCloser) error {
 	defer rc.Close()
 	f.restores.Add(1)
-	r := bufio.NewReaderSize(rc, 64<<10)
+	counted := countingWriter{Writer: io.Discard}
+	defer func() { f.snapshotSize.Store(counted.n) }()
+	r := bufio.NewReaderSize(io.TeeReader(rc, &counted), 64<<10)
 	h, err := readHead(r)
 	if err == nil && !f.levels.Supports(h.level) {
 		err = fmt.Errorf("%w, %d: it speaks %s; start a version of the program that does", errLevel,
@@ -301,9 +303,13 @@ const smallSnapshot = 8 << 20
 // the node starts.
 func (c *Config) isSnapshotDue(entries, bytes, size uint64) bool {
 	memory := bytes + entries*entryMemory
-	limit := min(c.SnapshotBytes, max(c.SnapshotBytes/4, 2*size))
+	most := c.SnapshotBytes
+	if size > smallSnapshot {
+		most = max(most, size/2)
+	}
+	limit := min(most, max(c.SnapshotBytes/4, 2*size))
 	return bytes >= limit || entries >= c.SnapshotEntries &&
-		(size <= smallSnapshot || memory >= min(size, c.SnapshotBytes))
+		(size <= smallSnapshot || memory >= min(size, most))
 }
 
 // compact takes snapshots. raft itself considers only the number of entries and not their size,

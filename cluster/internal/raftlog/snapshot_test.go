@@ -21,8 +21,10 @@ func TestLargeSnapshotsWaitForALargeLog(t *testing.T) {
 		{1, 16 * mb, mb, true},
 		{1, 39 * mb, 20 * mb, false},
 		{1, 40 * mb, 20 * mb, true},
-		{1, 64 * mb, 500 * mb, true},
-		{64 * mb / entryMemory, 0, 500 * mb, true},
+		{1, 64 * mb, 100 * mb, true},
+		{64 * mb / entryMemory, 0, 100 * mb, true},
+		{1000, 249 * mb, 500 * mb, false},
+		{1, 250 * mb, 500 * mb, true},
 	} {
 		require.Equal(t, c.due, cfg.isSnapshotDue(c.entries, c.bytes, c.size), "%+v", c)
 	}

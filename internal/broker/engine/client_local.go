@@ -32,6 +32,9 @@ func isReserved(name string) bool {
 		!strings.HasPrefix(name, tenancy.Root)
 }
 
+// IsOwnSession reports whether a ClientID is that of one of the broker's own sessions.
+func IsOwnSession(clientID string) bool { return isReserved(clientID) }
+
 var errReservedClientID = &errs.Error{
 	ReasonCode: packets.ClientIdentifierNotValid,
 	Reason:     "Client Identifiers that begin with " + ReservedPrefix + " belong to the server",

@@ -45,7 +45,12 @@ type Cluster struct {
 	// redeliveries counts messages of shared groups that are being redelivered or relayed, and
 	// sessions that wait to redeliver them.
 	redeliveries syncx.PendingCount
+	unrestored   atomic.Bool // see SetUnrestored
 }
+
+// SetUnrestored records whether this node owns sessions that it has not restored yet. If it does,
+// each message calls Node.RestoreSubscribers before it is matched.
+func (cl *Cluster) SetUnrestored(are bool) { cl.unrestored.Store(are) }
 
 // Routes returns the announcer of this node's filters.
 func (cl *Cluster) Routes() *routes.Announcer { return cl.routes }
@@ -89,6 +94,9 @@ type Node interface {
 	// AwaitReplaced comes before Accept if the client gets a new session.
 	AwaitReplaced(ctx context.Context, s *Session, epoch uint64, expiry uint32) error
 	CancelRefusedWill(w *Will, evicted func() bool) bool
+
+	// RestoreSubscribers returns when the index has all subscriptions that match a topic.
+	RestoreSubscribers(topic string)
 
 	// These send a message that is being routed to other nodes.
 	Route(batch *Batch) (matched bool)

@@ -116,8 +116,13 @@ func (batch *Batch) serving() bool {
 
 // match finds the subscribers and shared groups on this node for the routed message.
 func (batch *Batch) match() {
-	if cl := batch.b.cluster; cl != nil && batch.routed.packet.Retain {
-		cl.rounds.NeedRound()
+	if cl := batch.b.cluster; cl != nil {
+		if batch.routed.packet.Retain {
+			cl.rounds.NeedRound()
+		}
+		if cl.unrestored.Load() {
+			cl.node.RestoreSubscribers(batch.routed.packet.TopicName)
+		}
 	}
 	batch.matches = batch.recent.Matches(batch.b.index, batch.routed.packet.TopicName)
 }

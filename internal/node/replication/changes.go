@@ -51,6 +51,10 @@ func (st *Store) subscription(s *engine.Session, filter string, encoded []byte) 
 	c.Subscriptions[filter] = encoded
 }
 
+// broadcastEntryBytes is about what an entry takes in a command that has its message already. If
+// each entry counted the whole message, one broadcast would stop all publishers; see Throttle.
+const broadcastEntryBytes = 32
+
 // Enqueued implements engine.Store.
 func (st *Store) Enqueued(s *engine.Session, e *core.Entry) {
 	c := st.changes(s)
@@ -59,6 +63,9 @@ func (st *Store) Enqueued(s *engine.Session, e *core.Entry) {
 	}
 	c.Entries = append(c.Entries, *e)
 	cost := e.Msg.Cost()
+	if e.Broadcast {
+		cost = broadcastEntryBytes
+	}
 	c.cost += cost
 	st.bytes.Add(int64(cost))
 }

@@ -1,6 +1,7 @@
 package replication
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"slices"
@@ -46,6 +47,7 @@ type Store struct {
 	failovers int             // number of failovers in progress
 	bytes     atomic.Int64    // of messages whose changes are not replicated yet
 	room      syncx.Broadcast // bytes has fallen
+	answered  syncx.Broadcast // a command of last has its result
 	last      *changeGroup    // the group that is being proposed; nil if there is none
 	idle      chan struct{}   // closed, and replaced, when a group is complete
 	wake      chan struct{}
@@ -229,8 +231,12 @@ func (st *Store) Drop(s *engine.Session) {
 	}
 }
 
-// Restored stores the time of disconnection of a restored session.
-func (st *Store) Restored(s *engine.Session, _ bool) { s.LogMeta() }
+// Restored stores the time of disconnection of a restored session, unless that is known.
+func (st *Store) Restored(s *engine.Session, _ bool) {
+	if !st.member.State().IsAway(s.ClientID()) {
+		s.LogMeta()
+	}
+}
 
 // Run proposes changes until ctx ends. Those who still wait then get an error.
 func (st *Store) Run(ctx context.Context) {
@@ -289,17 +295,31 @@ func (st *Store) propose() *changeGroup {
 	mustSync := g.stable && st.behind
 	st.mu.Unlock()
 	var err error
-	st.member.WithinTerm(func() { err = st.sendGroup(g, mustSync) })
+	for rest := g.changed; ; {
+		some := rest[:min(len(rest), sessionsAtOnce)]
+		rest = rest[len(some):]
+		st.member.WithinTerm(func() { err = cmp.Or(st.sendChanges(g, some, mustSync), err) })
+		if len(rest) == 0 {
+			break
+		}
+		// If the node stops, the rest is refused at once.
+		_ = st.answered.Until(st.member.Context(), &st.mu, func() bool { return g.left == 1 })
+	}
 	st.done(g, err)
 	return g
 }
 
-// sendGroup encodes the changes of a group and gives them to the Replicator. If mustSync is set, it
-// proposes a command even if nothing has changed. It returns ErrEvicted if it has left out
-// sessions.
-func (st *Store) sendGroup(g *changeGroup, mustSync bool) (err error) {
+// sessionsAtOnce is the number of sessions whose changes are proposed before their result is
+// awaited. A message for a whole fleet changes very many, and a CONNECT or a SUBSCRIBE must not
+// stand behind all of them in the log.
+const sessionsAtOnce = 8192
+
+// sendChanges encodes the changes of some sessions of a group and gives them to the Replicator. If
+// mustSync is set, it proposes a command even if nothing has changed. It returns ErrEvicted if it
+// has left out sessions.
+func (st *Store) sendChanges(g *changeGroup, some []*engine.Session, mustSync bool) (err error) {
 	enc := new(fsm.Encoder)
-	for _, s := range g.changed {
+	for _, s := range some {
 		s.Visit(func() {
 			c := PendingChanges(s)
 			s.SetChanges(nil)
@@ -362,6 +382,7 @@ func (st *Store) done(g *changeGroup, err error) {
 	}
 	g.left--
 	if g.left > 0 {
+		st.answered.WakeAll()
 		st.mu.Unlock()
 		return
 	}

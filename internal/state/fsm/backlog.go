@@ -196,6 +196,7 @@ func (s *State) deleteSession(id string) {
 	if sess := s.sessions[id]; sess != nil && sess.spooled != nil {
 		s.release(sess.spooled.sums.Bytes)
 	}
+	s.view.sessions.save(id)
 	delete(s.sessions, id)
 	delete(s.backlog.waiting, id)
 }

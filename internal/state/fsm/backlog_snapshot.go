@@ -56,7 +56,7 @@ func framed(n int) int { return n + (bits.Len(uint(n)|1)+6)/7 }
 func (s *State) writeSpoolRecord(out *streamWriter) {
 	growth := int64(0)
 	found := false
-	for _, sess := range s.sessions {
+	for _, sess := range s.view.sessions.all {
 		if sp := sess.spooled; sp != nil {
 			found = true
 			growth += sp.streamed - int64(framed(len(sp.appendSums(nil, s.backlog.period))+1))

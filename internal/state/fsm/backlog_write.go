@@ -19,8 +19,9 @@ type backlog struct {
 	// that the previous round has seen. waitingBytes is the cost of those that have come since.
 	waiting      map[string]uint64
 	waitingBytes atomic.Int64
-	bytes        atomic.Int64 // the cost of all entries in the Spool that the State needs
-	released     atomic.Int64 // the cost of those that it has ceased to need, ever
+	bytes        atomic.Int64           // the cost of all entries in the Spool that the State needs
+	released     atomic.Int64           // the cost of those that it has ceased to need, ever
+	needed       atomic.Pointer[Needed] // see TakeNeeded
 	lastRun      uint64
 	completeRun  uint64 // no run up to this one is being written for the first time
 	period       uint64 // see NextPeriod
@@ -255,24 +256,29 @@ type Needed struct {
 	LastRun uint64
 }
 
-// Needed returns the Needed of a snapshot that is taken before the next command. It must be called
-// before Snapshot.
-func (s *State) Needed() Needed {
-	s.mu.RLock()
-	n := Needed{LastRun: s.backlog.completeRun}
-	for _, sess := range s.sessions {
+// TakeNeeded returns the Needed of the last snapshot that was written, once. After that it returns
+// the zero value, by which all records are needed.
+func (s *State) TakeNeeded() Needed {
+	if n := s.backlog.needed.Swap(nil); n != nil {
+		return *n
+	}
+	return Needed{}
+}
+
+// neededRuns returns Needed.Runs for the view of a snapshot.
+func (s *State) neededRuns() (runs []Run) {
+	for _, sess := range s.view.sessions.all {
 		if sp := sess.spooled; sp != nil {
-			n.Runs = append(n.Runs, sp.runs...)
+			runs = append(runs, sp.runs...)
 			if sp.open {
-				n.Runs[len(n.Runs)-1].Through = math.MaxUint64
+				runs[len(runs)-1].Through = math.MaxUint64
 			}
 		}
 	}
-	s.mu.RUnlock()
-	slices.SortFunc(n.Runs, func(a, b Run) int {
+	slices.SortFunc(runs, func(a, b Run) int {
 		return cmp.Or(cmp.Compare(a.ID, b.ID), cmp.Compare(a.From, b.From))
 	})
-	return n
+	return runs
 }
 
 // EachBacklog calls fn, with the State locked, for the encoded subscriptions of the sessions for

@@ -209,6 +209,10 @@ type decoder struct {
 	changes Changes // result of next, which reuses its slices and maps
 	meta    Meta
 	now     int64 // the time of arrival of messages that are not timed
+	// uses counts the entries of each of msgs so far. broadcasts counts the entries in the last
+	// Changes whose messages are broadcasts; see staysInMemory.
+	uses       []int
+	broadcasts int
 }
 
 func (s *State) newDecoder(r *codec.Reader) decoder {
@@ -230,13 +234,24 @@ func (d *decoder) entry() session.Entry {
 			e.Msg.SetArrivedAt(d.now)
 		}
 		d.msgs = append(d.msgs, e.Msg)
+		d.uses = append(d.uses, 1)
 	case at <= uint64(len(d.msgs)):
 		e.Msg = d.msgs[at-1]
+		d.uses[at-1]++
+		if e.Msg.IsBroadcast(d.uses[at-1]) {
+			d.broadcasts++
+		}
 	default:
 		d.r.Fail()
 		e.Msg = new(session.Message)
 	}
 	return e
+}
+
+// staysInMemory reports whether the n entries that a session has just got are not to be written to
+// the Spool, because they take less memory than what would describe them there.
+func (d *decoder) staysInMemory(sess *Session, n int) bool {
+	return d.broadcasts == n && len(sess.Entries) <= session.KeptBroadcasts
 }
 
 // next reads the Changes of one session. It returns false at the end, or if they are malformed.
@@ -245,6 +260,7 @@ func (d *decoder) next() bool {
 	if !r.More() {
 		return false
 	}
+	d.broadcasts = 0
 	clear(c.Subscriptions)
 	clear(c.Received)
 	*c = Changes{
@@ -339,14 +355,15 @@ func (s *State) applyChanges(node string, r *codec.Reader, afterMove bool) error
 			if err := s.load(c.ClientID, c.Sent, c.touched); err != nil {
 				return err
 			}
-			s.change(p, c)
+			s.change(p, &d)
 		}
 	}
 	return r.Err()
 }
 
-// change applies the Changes of a session at its owner. The caller holds s.mu.
-func (s *State) change(p *Placement, c *Changes) {
+// change applies the Changes that d has read last to a session at its owner. The caller holds s.mu.
+func (s *State) change(p *Placement, d *decoder) {
+	c := &d.changes
 	id := c.ClientID
 	if c.Over != 0 {
 		s.deleteSession(id)
@@ -369,7 +386,9 @@ func (s *State) change(p *Placement, c *Changes) {
 		sess.Add(c.Entries[i])
 	}
 	sess.progress(c)
-	s.markWaiting(id, c.Entries, c.Sent)
+	if !d.staysInMemory(sess, len(c.Entries)) {
+		s.markWaiting(id, c.Entries, c.Sent)
+	}
 	for packetID, i := range c.Received {
 		sess.SetReceived(packetID, i.Taken)
 		s.Delivered.End(id, dedup.Key{PacketID: packetID}, i.Time)
@@ -408,7 +427,7 @@ func (s *State) forget(id string, keep Range) {
 		old = new(Session)
 	}
 	*old = sess
-	s.sessions[id] = old
+	s.putSession(id, old)
 }
 
 // apply applies the changes of the session's properties and subscriptions.

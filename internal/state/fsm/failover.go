@@ -30,6 +30,14 @@ type FailoverPlan struct {
 	Routes map[string]map[string]int
 	// Sessions are those that the applying node must restore.
 	Sessions []FailoverSession
+
+	// DefersAbsent allows ReassignSessions to leave the sessions of absent clients out of Routes
+	// and Sessions; see failover_absent.go. It needs AbsentLevel, and sessions in the State.
+	DefersAbsent bool
+	// Absent has the ClientIDs of the sessions that the applying node gets in that way.
+	Absent   []string
+	deferred bool   // some node gets sessions in that way
+	self     string // the applying node
 }
 
 // FailoverSession is a session that a node must restore.
@@ -90,9 +98,14 @@ func (plan *FailoverPlan) SuccessorOf(clientID string) string {
 	if len(plan.candidates) == 0 {
 		return plan.Successor
 	}
+	return plan.candidates[plan.candidateOf(clientID)]
+}
+
+// candidateOf is SuccessorOf as a position in candidates.
+func (plan *FailoverPlan) candidateOf(clientID string) int {
 	h := fnv.New32a()
 	_, _ = h.Write([]byte(clientID))
-	return plan.candidates[h.Sum32()%uint32(len(plan.candidates))]
+	return int(h.Sum32() % uint32(len(plan.candidates)))
 }
 
 // addRoutes records the routes of a session that a successor gets.
@@ -123,8 +136,10 @@ func (s *State) ReassignSessions(index uint64, plan *FailoverPlan, self string) 
 	if s.store.Restorer == plan.Failed {
 		s.store.Restorer = plan.Successor
 	}
-	for _, id := range s.placements.ids() {
-		s.reassignClient(index, plan, self, id, s.placements.get(id))
+	plan.self = self
+	ids := slices.Collect(maps.Keys(s.placements.full))
+	for _, id := range append(ids, s.reassignAbsent(index, plan)...) {
+		s.reassignClient(index, plan, id, s.placements.get(id))
 	}
 	successors := plan.Successors()
 	for _, name := range successors {
@@ -143,7 +158,7 @@ func (s *State) ReassignSessions(index uint64, plan *FailoverPlan, self string) 
 }
 
 // reassignClient is ReassignSessions for one client. The caller holds s.mu.
-func (s *State) reassignClient(index uint64, plan *FailoverPlan, self, id string, p *Placement) {
+func (s *State) reassignClient(index uint64, plan *FailoverPlan, id string, p *Placement) {
 	successor := plan.SuccessorOf(id)
 	isDue := slices.ContainsFunc(p.Due, func(d DueWill) bool { return d.Node == plan.Failed })
 	if !isDue && p.Node != plan.Failed && p.Owner != plan.Failed && p.Successor != plan.Failed {
@@ -184,7 +199,7 @@ func (s *State) reassignClient(index uint64, plan *FailoverPlan, self, id string
 			now.Owner = successor
 			now.recordFailover(index)
 			plan.addRoutes(successor, sess)
-			if successor == self {
+			if successor == plan.self {
 				plan.Sessions = append(plan.Sessions,
 					FailoverSession{
 						ClientID: id, Stored: sess.freeze(), Placement: now, Served: served,
@@ -209,6 +224,7 @@ func (s *State) ReassignRoutes(plan *FailoverPlan) {
 			s.reassignRoute(successor, filter, members)
 		}
 	}
+	s.bequeathRoutes(plan)
 	s.dropRoutes(plan.Failed)
 }
 
@@ -402,5 +418,6 @@ func (s *State) IsForgotten(node string) bool {
 	s.mu.RLock()
 	defer s.mu.RUnlock()
 	_, known := s.failures[node]
-	return !known && !s.isMember(node) && len(s.routes[node]) == 0 && node != s.store.Restorer
+	return !known && !s.isMember(node) && len(s.routes[node]) == 0 && node != s.store.Restorer &&
+		!slices.ContainsFunc(s.inherited, func(in inheritance) bool { return in.route.Node == node })
 }

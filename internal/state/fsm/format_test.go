@@ -79,6 +79,7 @@ func formatOfCommands(t *testing.T, f *formattest.File) {
 	require.True(t, kept.next())
 	require.Equal(t, Changes{ClientID: "client", Forget: true, Keep: Range{312, 313}}, kept.changes)
 	check("routes", AppendRoute(RoutesCommand(409), "filter", members))
+	check("announced", AnnouncedCommand(425))
 	check("claim", claim.Command())
 	check("claim that begins a session", claim.BeginCommand())
 	check("claim, plain", (&Claim{ClientID: "client"}).Command())
@@ -167,7 +168,7 @@ func sampleState(t *testing.T) *State {
 		formattest.Full(t, sample)
 	}
 	formattest.Full(t, s.sessions["client"], "Session.version", "Session.ended", "Session.Epoch",
-		"Subscriptions.set", // in place of Subscriptions.only
+		"Subscriptions.set", // in place of Subscriptions.packed
 		"Session.spooled")   // see formatOfSpooled
 	return s
 }
@@ -180,7 +181,8 @@ func formatOfSnapshot(t *testing.T, f *formattest.File) {
 
 	var others [][]byte
 	f.Kinds("kinds of snapshot records", "snapRoute",
-		append(kindsOfRecords(t, written.Bytes()), formatOfSpooled(t, f)...))
+		slices.Concat(kindsOfRecords(t, written.Bytes()), formatOfSpooled(t, f),
+			formatOfInheritance(t, f)))
 
 	restored := newScenario().state
 	require.NoError(t, restored.Restore(bytes.NewReader(committed), func(r *codec.Reader) error {
@@ -202,6 +204,22 @@ func kindsOfRecords(t *testing.T, snapshot []byte) []byte {
 		}
 		records = append(records, b)
 	}
+}
+
+// formatOfInheritance checks a snapshot with inherited routes, and returns its kinds of records.
+func formatOfInheritance(t *testing.T, f *formattest.File) []byte {
+	t.Helper()
+	s := newScenario().state
+	in := inheritance{route: &Route{Node: "failed"}, filters: map[string]*Route{"filter": nil}}
+	in.setHeirs([]string{"a", "b"})
+	s.inherited = []inheritance{in}
+	var written, again bytes.Buffer
+	require.NoError(t, s.Snapshot(nil)(&written))
+	committed := f.Bytes("snapshot with inherited routes", written.Bytes())
+	require.NoError(t, s.Restore(bytes.NewReader(committed), nil))
+	require.NoError(t, s.Snapshot(nil)(&again))
+	require.Equal(t, committed, again.Bytes())
+	return kindsOfRecords(t, committed)
 }
 
 // idleSpool is a Spool that nothing is read from.

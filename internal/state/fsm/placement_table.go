@@ -4,36 +4,48 @@ import (
 	"iter"
 	"maps"
 	"slices"
-	"unique"
 )
 
 // placementTable has the Placements by ClientID. Every node has one for each session, so those
-// without wills and earlier failovers are stored in a quarter of the memory.
+// without wills are stored in a quarter of the memory.
 type placementTable struct {
 	full  map[string]*Placement
 	plain map[string]plainPlacement
 	// creator is the last Creator that was stored. Clients of the same user share it.
 	creator *Creator
+	roles   map[roleKey]*role        // so that Placements share them
+	view    *mapView[plainPlacement] // that of State.view
 }
 
-// plainPlacement is a Placement that has no other fields, and in which Node and Owner do not name
+// plainPlacement is a Placement that has no wills, and in which Node and Owner do not name
 // different nodes.
 type plainPlacement struct {
-	node              unique.Handle[role]
+	role              *role
 	creator           *Creator
 	epoch, movedEpoch uint64
 }
 
-// role is a node, and whether it is Placement.Node and Placement.Owner.
+// role has the fields of a Placement that are the same for many clients. It never changes.
 type role struct {
-	node         string
-	serves, owns bool
+	node, owner      string
+	failoverIndex    uint64
+	earlierFailovers []uint64
 }
+
+// roleKey is a role in a form that can be compared.
+type roleKey struct {
+	node, owner   string
+	failoverIndex uint64
+	earlier       [MaxFailures]uint64
+}
+
+// maxRoles limits the roles that are remembered for sharing. Each failover brings new ones.
+const maxRoles = 4096
 
 func newPlacementTable() placementTable {
 	return placementTable{
 		full: make(map[string]*Placement), plain: make(map[string]plainPlacement),
-		creator: new(Creator),
+		creator: new(Creator), roles: make(map[roleKey]*role),
 	}
 }
 
@@ -55,31 +67,46 @@ func (t *placementTable) load(id string, into *Placement) *Placement {
 }
 
 func (p *plainPlacement) expand(into *Placement) *Placement {
-	*into = Placement{Creator: *p.creator, Epoch: p.epoch, MovedEpoch: p.movedEpoch}
-	r := p.node.Value()
-	if r.serves {
-		into.Node = r.node
-	}
-	if r.owns {
-		into.Owner = r.node
+	r := p.role
+	*into = Placement{
+		Node: r.node, Owner: r.owner, FailoverIndex: r.failoverIndex,
+		EarlierFailovers: r.earlierFailovers, Creator: *p.creator, Epoch: p.epoch,
+		MovedEpoch: p.movedEpoch,
 	}
 	return into
 }
 
 // set stores a copy of p.
 func (t *placementTable) set(id string, p *Placement) {
-	if p.Will != nil || p.Successor != "" || len(p.Due) > 0 || p.FailoverIndex != 0 ||
-		len(p.EarlierFailovers) > 0 || p.Node != "" && p.Owner != "" && p.Node != p.Owner {
+	t.view.save(id)
+	if p.Will != nil || p.Successor != "" || len(p.Due) > 0 ||
+		len(p.EarlierFailovers) > MaxFailures ||
+		p.Node != "" && p.Owner != "" && p.Node != p.Owner {
 		stored := *p
 		t.full[id] = &stored
 		delete(t.plain, id)
 		return
 	}
 	t.plain[id] = plainPlacement{
-		node:    unique.Make(role{max(p.Node, p.Owner), p.Node != "", p.Owner != ""}),
-		creator: t.shareCreator(id, p.Creator), epoch: p.Epoch, movedEpoch: p.MovedEpoch,
+		role: t.shareRole(p), creator: t.shareCreator(id, p.Creator), epoch: p.Epoch,
+		movedEpoch: p.MovedEpoch,
 	}
 	delete(t.full, id)
+}
+
+// shareRole returns the role of a Placement.
+func (t *placementTable) shareRole(p *Placement) *role {
+	key := roleKey{node: p.Node, owner: p.Owner, failoverIndex: p.FailoverIndex}
+	copy(key.earlier[:], p.EarlierFailovers)
+	if r := t.roles[key]; r != nil {
+		return r
+	}
+	if len(t.roles) == maxRoles {
+		clear(t.roles)
+	}
+	r := &role{p.Node, p.Owner, p.FailoverIndex, p.EarlierFailovers}
+	t.roles[key] = r
+	return r
 }
 
 // shareCreator returns a pointer to c, which must not be changed. It reuses that of the client's
@@ -95,6 +122,7 @@ func (t *placementTable) shareCreator(id string, c Creator) *Creator {
 }
 
 func (t *placementTable) delete(id string) {
+	t.view.save(id)
 	delete(t.full, id)
 	delete(t.plain, id)
 }
@@ -124,7 +152,3 @@ func (t *placementTable) all() iter.Seq2[string, *Placement] {
 
 // withWills returns at least those Placements that have a Will or Due wills.
 func (t *placementTable) withWills() map[string]*Placement { return t.full }
-
-func (t *placementTable) clone() placementTable {
-	return placementTable{maps.Clone(t.full), maps.Clone(t.plain), t.creator}
-}

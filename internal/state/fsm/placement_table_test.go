@@ -1,7 +1,9 @@
 package fsm
 
 import (
+	"maps"
 	"reflect"
+	"sync"
 	"testing"
 
 	"github.com/stretchr/testify/require"
@@ -25,9 +27,12 @@ func TestPlacementTableLosesNoField(t *testing.T) {
 	for _, before := range samples {
 		for name, p := range samples {
 			table.set("client", &before)
-			clone := table.clone()
+			table.view = viewOf(table.plain)
+			full := maps.Clone(table.full)
 			table.set("client", &p)
 			require.Equal(t, &p, table.get("client"), name)
+			table.view.copy(new(sync.RWMutex))
+			clone := placementTable{full: full, plain: maps.Collect(table.view.all)}
 			require.Equal(t, &before, clone.get("client"))
 			require.Equal(t, []string{"client"}, table.ids())
 		}

@@ -4,6 +4,7 @@ import (
 	"iter"
 	"slices"
 	"strings"
+	"sync/atomic"
 
 	"github.com/shoalmq/shoal/internal/base/codec"
 	"github.com/shoalmq/shoal/internal/state/record"
@@ -11,12 +12,13 @@ import (
 	"github.com/shoalmq/shoal/topics"
 )
 
-// Route records that a node has subscribers for a filter. A Route never changes, but is replaced.
+// Route records that a node has subscribers for a filter. All filters of a node that are not shared
+// have the same Route. Its fields never change; a Route of a shared group is replaced.
 type Route struct {
 	Node    string
-	Filter  string // without "$share/{ShareName}/"
 	Group   string // "$share/{ShareName}/{filter}"; "" for subscriptions that are not shared
 	Members Members
+	heirs   atomic.Pointer[[]string] // see Heirs
 }
 
 // Members counts the members of a shared group on one node. For routes that are not shared, All is
@@ -88,30 +90,50 @@ func (s *State) HasRoute(node, filter string) bool {
 
 // SetRoute updates the route of a node for a filter, which may begin with $share.
 func (s *State) SetRoute(node, filter string, m Members) {
-	now := &Route{Node: node, Filter: filter, Members: m}
-	if isShared(filter) {
-		share, ok, err := topics.ParseShare(filter)
-		if !ok || err != nil {
-			return
-		}
-		now.Group = filter
-		now.Filter = share.Filter
+	match, ok := matchOf(filter)
+	if !ok {
+		return
 	}
 	s.mu.Lock()
+	s.view.routes[node].save(filter)
 	old := s.routes[node][filter]
-	if m.All == 0 {
-		s.dropRoute(old)
-		now = nil
-	} else {
+	var now *Route
+	switch {
+	case m.All == 0:
+		s.dropRoute(filter, old)
+	case isShared(filter):
+		now = &Route{Node: node, Group: filter, Members: m}
 		put(s.routes, node, filter, now)
-		if now.Group != "" {
-			put(s.groups, now.Group, node, now)
-		}
+		put(s.groups, filter, node, now)
+	case old != nil:
+		now = old
+	default:
+		now = s.unsharedRoute(node)
+		put(s.routes, node, filter, now)
 	}
 	s.mu.Unlock()
-	if old != nil || now != nil {
-		s.node.RouteChanged(old, now)
+	if old != now {
+		s.node.RouteChanged(match, old, now)
 	}
+}
+
+// matchOf returns a filter without "$share/{ShareName}/". It returns false if that part is invalid.
+func matchOf(filter string) (match string, ok bool) {
+	if !isShared(filter) {
+		return filter, true
+	}
+	share, ok, err := topics.ParseShare(filter)
+	return share.Filter, ok && err == nil
+}
+
+// unsharedRoute returns the Route of a node's filters that are not shared. The caller holds s.mu.
+func (s *State) unsharedRoute(node string) *Route {
+	r := s.unshared[node]
+	if r == nil {
+		r = &Route{Node: node, Members: Members{All: 1}}
+		s.unshared[node] = r
+	}
+	return r
 }
 
 func put[V any](m map[string]map[string]V, outer, inner string, v V) {
@@ -122,15 +144,14 @@ func put[V any](m map[string]map[string]V, outer, inner string, v V) {
 }
 
 // dropRoute removes a route, which may be nil. The caller holds s.mu.
-func (s *State) dropRoute(r *Route) {
+func (s *State) dropRoute(filter string, r *Route) {
 	if r == nil {
 		return
 	}
+	delete(s.routes[r.Node], filter)
 	if r.Group == "" {
-		delete(s.routes[r.Node], r.Filter)
 		return
 	}
-	delete(s.routes[r.Node], r.Group)
 	delete(s.groups[r.Group], r.Node)
 	if len(s.groups[r.Group]) == 0 {
 		delete(s.groups, r.Group)
@@ -142,12 +163,14 @@ func (s *State) dropRoutes(node string) {
 	s.mu.Lock()
 	routes := s.routes[node]
 	delete(s.routes, node)
-	for _, r := range routes {
-		s.dropRoute(r)
+	delete(s.unshared, node)
+	for filter, r := range routes {
+		s.dropRoute(filter, r)
 	}
 	s.mu.Unlock()
-	for _, r := range routes {
-		s.node.RouteChanged(r, nil)
+	for filter, r := range routes {
+		match, _ := matchOf(filter)
+		s.node.RouteChanged(match, r, nil)
 	}
 }
 

@@ -3,6 +3,7 @@ package fsm
 import (
 	"flag"
 	"fmt"
+	"iter"
 	"os"
 	"path/filepath"
 	"slices"
@@ -85,12 +86,16 @@ func (s *scenario) tell(format string, args ...any) {
 	s.told = append(s.told, fmt.Sprintf(format, args...))
 }
 
-func (s *scenario) RouteChanged(old, now *Route) {
+func (s *scenario) RouteChanged(filter string, old, now *Route) {
 	if now == nil {
-		s.tell("node %s has no more subscribers for %s", old.Node, old.Filter)
+		s.tell("node %s has no more subscribers for %s", old.Node, filter)
 		return
 	}
-	s.tell("node %s has subscribers for %s: %v", now.Node, now.Filter, now.Members)
+	s.tell("node %s has subscribers for %s: %v", now.Node, filter, now.Members)
+}
+
+func (s *scenario) InheritanceEnded(r *Route, filters iter.Seq[string]) {
+	s.tell("nobody inherits the routes of %s any more: %v", r.Node, slices.Sorted(filters))
 }
 
 func (s *scenario) ClientClaimed(node, clientID string, cleanStart bool) {

@@ -70,7 +70,7 @@ func (s *State) mutableSession(clientID string) *Session {
 	own.Received = maps.Clone(sess.Received)
 	own.Entries = slices.Clone(sess.Entries)
 	own.spooled = sess.spooled.clone()
-	s.sessions[clientID] = &own
+	s.putSession(clientID, &own)
 	return &own
 }
 
@@ -81,8 +81,13 @@ func (s *State) ensureSession(clientID string) *Session {
 		return sess
 	}
 	sess := &Session{version: s.version}
-	s.sessions[clientID] = sess
+	s.putSession(clientID, sess)
 	return sess
+}
+
+func (s *State) putSession(clientID string, sess *Session) {
+	s.view.sessions.save(clientID)
+	s.sessions[clientID] = sess
 }
 
 // freeze marks the session as read by others, so that it never changes again.

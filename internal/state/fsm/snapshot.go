@@ -8,6 +8,7 @@ import (
 	"io"
 	"iter"
 	"maps"
+	"slices"
 
 	"github.com/shoalmq/shoal/internal/base/codec"
 	"github.com/shoalmq/shoal/internal/state/record"
@@ -35,36 +36,40 @@ const (
 	snapSums // of the last snapSession, and so are the next two
 	snapRun
 	snapWholeEntry // an entry to whose message no later record refers
+	// These need level 6; see failover_absent.go.
+	snapInheritance
+	snapInheritedFilter // of the last snapInheritance
 )
 
 // Snapshot returns a function that writes the State as it is now. The function may be called later,
 // while more commands are applied. others are records of the Node that belong to the snapshot.
 func (s *State) Snapshot(others iter.Seq[[]byte]) (write func(io.Writer) error) {
+	s.copyLastView()
 	s.mu.Lock()
 	defer s.mu.Unlock()
+	s.setView(s.newView())
 	c := State{
 		epoch: s.epoch, membershipIndex: s.membershipIndex, store: s.store,
 		members: maps.Clone(s.members), failures: maps.Clone(s.failures),
-		placements: s.placements.clone(), sessions: maps.Clone(s.sessions),
+		placements: placementTable{full: maps.Clone(s.placements.full)}, view: s.view,
 		locks:   lockTable{maps.Clone(s.locks.byMessage), s.locks.count},
 		backlog: backlog{lastRun: s.backlog.lastRun, period: s.backlog.period},
 	}
-	var routes []*Route
-	for _, m := range s.routes {
-		for _, r := range m {
-			routes = append(routes, r)
-		}
-	}
+	c.inherited = slices.Clone(s.inherited)
+	completeRun := s.backlog.completeRun
 	applied := s.Applied()
 	delivered := s.Delivered.Records(snapDelivered)
 	ended := s.Delivered.EndRecords(snapEnded)
 	s.version++ // from now on, a session is copied before it changes
 	return func(w io.Writer) error {
+		c.view.copy()
+		s.forgetView(c.view)
+		s.backlog.needed.Store(&Needed{Runs: c.neededRuns(), LastRun: completeRun})
 		out := newStreamWriter(w)
 		head := codec.AppendUint(codec.AppendUint(nil, snapshotVersion), c.epoch)
 		out.put(codec.AppendUint(codec.AppendUint(head, c.membershipIndex), applied))
 		c.writeSpoolRecord(out)
-		c.writeFacts(out, routes)
+		c.writeFacts(out)
 		for _, b := range delivered {
 			out.put(b)
 		}
@@ -73,8 +78,10 @@ func (s *State) Snapshot(others iter.Seq[[]byte]) (write func(io.Writer) error) 
 		}
 		c.writeSessions(out)
 		if others != nil {
+			var buf []byte
 			for b := range others {
-				out.put(append([]byte{snapOther}, b...))
+				buf = append(append(buf[:0], snapOther), b...)
+				out.put(buf)
 			}
 		}
 		return out.end()
@@ -82,17 +89,25 @@ func (s *State) Snapshot(others iter.Seq[[]byte]) (write func(io.Writer) error) 
 }
 
 // writeFacts writes everything except sessions.
-func (s *State) writeFacts(out *streamWriter, routes []*Route) {
-	for _, r := range routes {
-		filter := r.Filter
-		if r.Group != "" {
-			filter = r.Group
+func (s *State) writeFacts(out *streamWriter) {
+	var buf []byte
+	for node, routes := range s.view.routes {
+		for filter, r := range routes.all {
+			buf = codec.AppendString(append(buf[:0], snapRoute), node)
+			buf = r.Members.append(codec.AppendString(buf, filter))
+			out.put(buf)
 		}
-		b := codec.AppendString(codec.AppendString([]byte{snapRoute}, r.Node), filter)
-		out.put(r.Members.append(b))
 	}
-	for id, p := range s.placements.all() {
+	for i := range s.inherited {
+		s.inherited[i].write(out)
+	}
+	for id, p := range s.placements.full {
 		out.put(appendPlacement([]byte{snapPlacement}, id, p))
+	}
+	var expanded Placement
+	for id, p := range s.view.placements.all {
+		buf = appendPlacement(append(buf[:0], snapPlacement), id, p.expand(&expanded))
+		out.put(buf)
 	}
 	for name, losses := range s.failures {
 		for i := range losses {
@@ -109,8 +124,9 @@ func (s *State) writeFacts(out *streamWriter, routes []*Route) {
 
 func (s *State) writeSessions(out *streamWriter) {
 	var e Encoder // writes each message once, even if several sessions have it
-	for id, sess := range s.sessions {
-		out.put(sess.appendHead(codec.AppendString([]byte{snapSession}, id)))
+	for id, sess := range s.view.sessions.all {
+		e.buf = sess.appendHead(codec.AppendString(append(e.buf[:0], snapSession), id))
+		out.put(e.buf)
 		var runs []Run
 		if sp := sess.spooled; sp != nil {
 			out.put(sp.appendSums([]byte{snapSums}, s.backlog.period))
@@ -143,8 +159,8 @@ func (sess *Session) appendHead(b []byte) []byte {
 		b = codec.AppendUint(b, n)
 	}
 	b = codec.AppendUint(sess.Creator().Append(b), uint64(sess.Subscriptions.Len()))
-	for filter, encoded := range sess.Subscriptions.All() {
-		b = codec.AppendBytes(codec.AppendString(b, filter), encoded)
+	for sub := range sess.Subscriptions.each {
+		b = codec.AppendString(codec.AppendString(b, sub.filter), sub.encoded)
 	}
 	b = codec.AppendUint(b, uint64(len(sess.Received)))
 	for packetID := range sess.Received {
@@ -227,6 +243,8 @@ func (s *State) restore(kind byte, r *codec.Reader, rest *restoring) error {
 			s.SetRoute(node, filter, m)
 		}
 		return r.Err()
+	case snapInheritance, snapInheritedFilter:
+		return s.restoreInheritance(kind, r)
 	case snapEnded:
 		s.Delivered.RestoreEnd(r)
 		return r.Err()
@@ -256,10 +274,15 @@ func (s *State) restore(kind byte, r *codec.Reader, rest *restoring) error {
 		rest.clientID = r.String()
 		rest.session = s.ensureSession(rest.clientID)
 		rest.session.readHead(r)
+		if c := rest.session.creator; c != nil {
+			rest.session.creator = s.placements.shareCreator(rest.clientID, *c)
+		}
 	case snapEntry:
 		rest.decoder.r = r
+		rest.decoder.broadcasts = 0
 		s.restoreEntry(rest, rest.decoder.entry(), r)
 	case snapWholeEntry:
+		rest.decoder.broadcasts = 0
 		s.restoreEntry(rest, record.ReadEntry(r), r)
 	case snapSpool, snapSums, snapRun:
 		return s.restoreSpooled(kind, r, rest.session)
@@ -273,7 +296,9 @@ func (s *State) restore(kind byte, r *codec.Reader, rest *restoring) error {
 func (s *State) restoreEntry(rest *restoring, e session.Entry, r *codec.Reader) {
 	if rest.session != nil && r.Err() == nil {
 		rest.session.Add(e)
-		s.markWaiting(rest.clientID, []session.Entry{e}, 0)
+		if !rest.decoder.staysInMemory(rest.session, 1) {
+			s.markWaiting(rest.clientID, []session.Entry{e}, 0)
+		}
 	}
 }
 
@@ -295,8 +320,7 @@ func (s *streamWriter) put(record []byte) {
 	if s.err != nil {
 		return
 	}
-	var n [binary.MaxVarintLen64]byte
-	_, s.err = s.w.Write(n[:binary.PutUvarint(n[:], uint64(len(record)))])
+	_, s.err = s.w.Write(binary.AppendUvarint(s.w.AvailableBuffer(), uint64(len(record))))
 	if s.err == nil {
 		_, s.err = s.w.Write(record)
 	}

@@ -3,6 +3,7 @@ package fsm
 import (
 	"errors"
 	"fmt"
+	"iter"
 	"sync"
 	"sync/atomic"
 
@@ -16,8 +17,11 @@ import (
 // applies, without a lock of its own unless a method says otherwise.
 type Node interface {
 	// RouteChanged reports that a node's Route for a filter has changed. old is nil for a new
-	// route, and now is nil for one that was removed.
-	RouteChanged(old, now *Route)
+	// route, and now is nil for one that was removed. filter has no "$share/{ShareName}/".
+	RouteChanged(filter string, old, now *Route)
+	// InheritanceEnded reports that a Route has no more Heirs, and is removed for all its filters.
+	// The Node may read these later, on any goroutine.
+	InheritanceEnded(r *Route, filters iter.Seq[string])
 	// ClientClaimed reports that a client has connected to a node.
 	ClientClaimed(node, clientID string, cleanStart bool)
 	// ClaimWithdrawn reports that the last CONNECT of a client was refused. owner has its session,
@@ -68,9 +72,12 @@ type State struct {
 	failures        map[string][]Failure         // by node, oldest first; at most MaxFailures each
 	routes          map[string]map[string]*Route // by node, by filter
 	groups          map[string]map[string]*Route // by group, by node
+	unshared        map[string]*Route            // by node; see unsharedRoute
+	inherited       []inheritance
 	placements      placementTable
 	changedWills    []string            // clients whose Wills this command has changed
 	sessions        map[string]*Session // by ClientID
+	view            view                // of the last snapshot, until that is written
 	backlog         backlog
 	locks           lockTable
 	store           Store
@@ -93,8 +100,11 @@ func (s *State) reset() {
 	s.failures = make(map[string][]Failure)
 	s.routes = make(map[string]map[string]*Route)
 	s.groups = make(map[string]map[string]*Route)
+	s.unshared = make(map[string]*Route)
+	s.inherited = nil
 	s.placements = newPlacementTable()
 	s.sessions = make(map[string]*Session)
+	s.view = view{} // its maps change no more
 	s.locks = lockTable{byMessage: make(map[Digest]heldLock)}
 	s.store = Store{}
 	s.release(int(s.backlog.bytes.Load()))
@@ -137,6 +147,7 @@ const (
 	kindClaimAndBegin // from level 3 on
 	kindTable         // from level 4 on
 	kindWithdraw      // from level 5 on
+	kindAnnounced     // from level 6 on
 )
 
 func command(k kind) []byte { return append(record.New(), byte(k)) }
@@ -164,6 +175,8 @@ func (s *State) Apply(index uint64, node string, cmd []byte) any {
 	switch k := kind(r.Byte()); k {
 	case kindRoutes:
 		return s.applyRoutes(node, r)
+	case kindAnnounced:
+		return s.applyAnnounced(node, r)
 	case kindClaim:
 		return s.applyClaim(node, r, false)
 	case kindClaimAndBegin:

@@ -1,6 +1,7 @@
 package fsm
 
 import (
+	"encoding/binary"
 	"iter"
 	"strings"
 
@@ -10,15 +11,46 @@ import (
 // Subscriptions has the encoded subscriptions of a session, sorted by their filters. The zero value
 // is empty.
 type Subscriptions struct {
-	// Most sessions have one subscription, so there is a set only from the second on.
-	only subscription // zero if there is none, or a set
-	set  *sorted.Set[subscription]
+	// Most sessions have few subscriptions, which are packed into one string. Every node has them
+	// for every session, and one string costs the garbage collector least.
+	packed string
+	set    *sorted.Set[subscription] // replaces packed once that exceeds maxPackedBytes
 }
+
+// maxPackedBytes limits what a change of one subscription copies.
+const maxPackedBytes = 512
 
 // subscription is an encoded subscription, which is never empty, with its filter.
 type subscription struct{ filter, encoded string }
 
 func (s subscription) Key() string { return s.filter }
+
+// pack appends the subscription in the form that unpack reads: the length of the encoding, the
+// position and the length of the filter, and the encoding. The filter follows unless the encoding
+// contains it.
+func (s subscription) pack(b []byte) []byte {
+	text := s.encoded
+	at := strings.Index(text, s.filter)
+	if at < 0 {
+		at = len(text)
+		text += s.filter
+	}
+	for _, n := range [...]int{len(s.encoded), at, len(s.filter)} {
+		b = binary.BigEndian.AppendUint16(b, uint16(n))
+	}
+	return append(b, text...)
+}
+
+// unpack returns the first subscription of a packed string, and the rest of the string.
+func unpack(packed string) (sub subscription, rest string) {
+	number := func(i int) int { return int(packed[2*i])<<8 | int(packed[2*i+1]) }
+	encodedEnd := number(0)
+	filterStart := number(1)
+	filterEnd := filterStart + number(2)
+	text := packed[6:]
+	sub = subscription{filter: text[filterStart:filterEnd], encoded: text[:encodedEnd]}
+	return sub, text[max(encodedEnd, filterEnd):]
+}
 
 // SubscriptionsOf returns the encoded subscriptions of a map by filter.
 func SubscriptionsOf(encoded map[string][]byte) (s Subscriptions) {
@@ -29,27 +61,47 @@ func SubscriptionsOf(encoded map[string][]byte) (s Subscriptions) {
 }
 
 func (s *Subscriptions) put(filter string, encoded []byte) {
+	if s.set == nil && len(s.packed)+len(filter)+len(encoded) <= maxPackedBytes {
+		s.repack(filter, subscription{filter, string(encoded)}.pack(nil))
+		return
+	}
+	if s.set == nil {
+		set := new(sorted.Set[subscription])
+		for sub := range s.each {
+			set.Put(sub)
+		}
+		*s = Subscriptions{set: set}
+	}
 	sub := subscription{filter, string(encoded)}
 	if at := strings.Index(sub.encoded, filter); at >= 0 { // then the filter is in memory once
 		sub.filter = sub.encoded[at : at+len(filter)]
 	}
-	if s.set == nil {
-		if s.Len() == 0 || s.only.filter == filter {
-			s.only = sub
-			return
-		}
-		s.set = new(sorted.Set[subscription])
-		s.set.Put(s.only)
-		s.only = subscription{}
-	}
 	s.set.Put(sub)
+}
+
+// repack replaces the packed subscription for a filter by another, or by nothing.
+func (s *Subscriptions) repack(filter string, packed []byte) {
+	b := make([]byte, 0, maxPackedBytes+8)
+	rest := s.packed
+	for rest != "" {
+		sub, after := unpack(rest)
+		if sub.filter > filter {
+			break
+		}
+		if sub.filter < filter {
+			b = append(b, rest[:len(rest)-len(after)]...)
+		}
+		rest = after
+	}
+	b = append(b, packed...)
+	s.packed = string(append(b, rest...))
 }
 
 func (s *Subscriptions) delete(filter string) {
 	if s.set != nil {
 		s.set.Delete(filter)
-	} else if s.only.filter == filter {
-		s.only = subscription{}
+	} else {
+		s.repack(filter, nil)
 	}
 }
 
@@ -61,22 +113,38 @@ func (s *Subscriptions) clone() Subscriptions {
 }
 
 // Len returns the number of subscriptions.
-func (s *Subscriptions) Len() int {
-	switch {
-	case s.set != nil:
+func (s *Subscriptions) Len() (n int) {
+	if s.set != nil {
 		return s.set.Len()
-	case s.only == subscription{}:
-		return 0
 	}
-	return 1
+	for range s.each {
+		n++
+	}
+	return n
 }
 
 func (s *Subscriptions) each(yield func(subscription) bool) {
 	if s.set != nil {
 		s.set.All()(yield)
-	} else if s.Len() > 0 {
-		yield(s.only)
+		return
 	}
+	for rest := s.packed; rest != ""; {
+		var sub subscription
+		sub, rest = unpack(rest)
+		if !yield(sub) {
+			return
+		}
+	}
+}
+
+// hasShared reports whether one of the subscriptions is shared.
+func (s *Subscriptions) hasShared() bool {
+	for sub := range s.each {
+		if isShared(sub.filter) {
+			return true
+		}
+	}
+	return false
 }
 
 // Filters returns the filters.

@@ -13,7 +13,7 @@ import (
 
 func TestFormat(t *testing.T) {
 	formattest.Full(t, formattest.Entry(), "Entry.counted", "Message.Retained",
-		"Message.arrived", "Entry.SharesBody") // package spool has that one
+		"Message.arrived", "Entry.Broadcast", "Entry.SharesBody") // package spool has that one
 	formattest.Check(t, func(f *formattest.File) {
 		f.Bytes("version", New())
 		f.Constants("flags of a message", "FlagRetain")

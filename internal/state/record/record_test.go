@@ -33,8 +33,8 @@ func TestEntriesAreReadAsTheyWereWritten(t *testing.T) {
 	full.Msg.SetDurability(3)
 	full.Msg.SetArrivedAt(1 << 60)
 	full.Msg.SetTimed(true)
-	requireNoZeroField(t, full, "SharesBody")    // package spool stores that
-	requireNoZeroField(t, *full.Msg, "Retained") // sessions do not look at it
+	requireNoZeroField(t, full, "Broadcast", "SharesBody") // package spool stores the latter
+	requireNoZeroField(t, *full.Msg, "Retained")           // sessions do not look at it
 	bare := session.Entry{Msg: &session.Message{TopicName: "a", Payload: []byte{}}}
 	for name, want := range map[string]session.Entry{"all": full, "nothing": bare} {
 		t.Run(name, func(t *testing.T) {

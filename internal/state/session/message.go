@@ -130,6 +130,21 @@ func NewMessage(p *packets.Publish, publisher string, now int64) *Message {
 	return m
 }
 
+// OwnText copies the topic, the publisher and the payload of a message that no session has yet
+// into one piece of new memory.
+func (m *Message) OwnText() {
+	at := strings.Index(m.TopicName, m.Publisher) // the topic often names the device
+	publisher := ""
+	if at < 0 {
+		at = len(m.TopicName)
+		publisher = m.Publisher
+	}
+	text := bytes.Join([][]byte{aliasBytes(m.TopicName), aliasBytes(publisher), m.Payload}, nil)
+	m.Publisher = aliasString(text[at : at+len(m.Publisher)])
+	m.TopicName = aliasString(text[:len(m.TopicName)])
+	m.Payload = text[len(text)-len(m.Payload):]
+}
+
 const second = int64(1e9)
 
 // allocate returns a Message and, if its text of n bytes is short, room for that in the same

@@ -29,6 +29,9 @@ func (s *Session) refuse(e Entry) { s.log.Ended(&e, QueueFull) }
 // Offer is Push for a message whose publisher can be slowed down. With Limits.Wait, a full queue
 // accepts more messages as long as the client acknowledges some.
 func (s *Session) Offer(e *Entry, now int64) (p pace.Pressure, taken bool) {
+	if e.Broadcast && s.pacing == nil && !s.attached && !s.full(e.Msg.Cost()) {
+		return p, s.pushWithinLimits(e) // pacing would take more memory than the entry
+	}
 	progress := &s.ensurePacing().progress
 	switch {
 	case s.live == 0:

@@ -41,7 +41,11 @@ func (r *ring) at(i int) *Entry { return &r.buf[(r.head+i)&(len(r.buf)-1)] }
 
 func (r *ring) push(e *Entry) *Entry {
 	if r.n == len(r.buf) {
-		r.resize(max(4, 2*len(r.buf)))
+		least := 4
+		if e.Broadcast { // it may be the only entry in each of a million queues
+			least = 1
+		}
+		r.resize(max(least, 2*len(r.buf)))
 	}
 	r.n++
 	p := r.at(r.n - 1)

@@ -266,7 +266,7 @@ func (w *Writer) BeforeSnapshot() {
 	w.mu.Unlock()
 	var s *Sweep
 	if !unchanged {
-		s = &Sweep{Needed: w.cfg.State.Needed()}
+		s = new(Sweep)
 	}
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -277,11 +277,13 @@ func (w *Writer) BeforeSnapshot() {
 
 // SnapshotStored is called when the last snapshot is on the disk, and replaces the earlier ones.
 func (w *Writer) SnapshotStored() {
+	needed := w.cfg.State.TakeNeeded()
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.start.old -= w.start.taken
 	w.start.taken = 0
 	if w.taken != nil {
+		w.taken.Needed = needed
 		w.sweep = w.taken
 		w.taken = nil
 		w.reclaimed = w.released

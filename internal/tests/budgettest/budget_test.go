@@ -180,9 +180,9 @@ func TestBytesPerAbsentSession(t *testing.T) {
 // noNode ignores what the replicated state reports.
 type noNode struct{ fsm.Node }
 
-func (noNode) RouteChanged(_, _ *fsm.Route)      {}
-func (noNode) ClientClaimed(_, _ string, _ bool) {}
-func (noNode) SessionMoved(_, _, _ string)       {}
+func (noNode) RouteChanged(_ string, _, _ *fsm.Route) {}
+func (noNode) ClientClaimed(_, _ string, _ bool)      {}
+func (noNode) SessionMoved(_, _, _ string)            {}
 
 // Each node of a cluster has this much of a session, whichever node owns it.
 func TestBytesPerReplicatedSession(t *testing.T) {

@@ -1,0 +1,160 @@
+package durability_test
+
+import (
+	"fmt"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/shoalmq/shoal/cluster"
+	"github.com/shoalmq/shoal/cluster/clustertest"
+	"github.com/shoalmq/shoal/cluster/clustertest/internal/bubble"
+	"github.com/shoalmq/shoal/cluster/clustertest/internal/mqtt"
+	"github.com/shoalmq/shoal/internal/testkit/longtest"
+	"github.com/shoalmq/shoal/packets"
+)
+
+// fleetSize is large enough for a failover that restores absent sessions in the background, also
+// for the half that one successor has got.
+const fleetSize = 700
+
+func deviceName(i int) string { return fmt.Sprint("device-", i) }
+
+// forEachDevice calls fn for every step'th device, all at once.
+func forEachDevice(step int, fn func(name string)) {
+	var wg sync.WaitGroup
+	for i := 0; i < fleetSize; i += step {
+		wg.Go(func() { fn(deviceName(i)) })
+	}
+	wg.Wait()
+}
+
+// leaveFleet leaves the sessions of absent devices on a node. Then it slows the links down, so
+// that the background takes virtual time for them.
+func leaveFleet(t *testing.T, c *clustertest.Cluster, node int) {
+	t.Helper()
+	forEachDevice(1, func(name string) {
+		device := mqtt.Connect(t, c, node, name, mqtt.Expiry(3600))
+		device.Subscribe(2, name+"/#", "all")
+		device.Disconnect()
+	})
+	time.Sleep(time.Second)
+	bubble.DelayAll(c, 40*time.Millisecond)
+}
+
+// sessionsOn returns the number of sessions that some nodes have restored or created.
+func sessionsOn(c *clustertest.Cluster, nodes ...int) (n int) {
+	for _, i := range nodes {
+		n += c.Node(i).Broker().Metrics().Sessions
+	}
+	return n
+}
+
+// awaitSessions waits until a node has begun to restore sessions, or has so many.
+func awaitSessions(t *testing.T, c *clustertest.Cluster, node, least int) {
+	t.Helper()
+	require.Eventually(t, func() bool { return sessionsOn(c, node) >= least }, time.Minute,
+		time.Millisecond)
+}
+
+// expectCommands lets every step'th device return to a node. It must get these payloads, and no
+// others.
+func expectCommands(t *testing.T, c *clustertest.Cluster, node, step int, payloads ...string) {
+	t.Helper()
+	forEachDevice(step, func(name string) {
+		device := mqtt.Connect(t, c, node, name, mqtt.Expiry(3600))
+		require.True(t, device.Ack.SessionPresent, name)
+		for _, want := range payloads {
+			require.Equal(t, want, string(device.Receive().Payload), name)
+		}
+		device.ExpectNoMessage(time.Second)
+	})
+}
+
+// What other clients wait for in a failover does not grow with the number of absent clients.
+func TestFailoverDoesNotWaitForAbsentClients(t *testing.T) {
+	bubble.In(t, func(t *testing.T, c *clustertest.Cluster) {
+		r := bubble.RolesOf(t, c)
+		sub := mqtt.Connect(t, c, r.Leader, "sub", mqtt.Expiry(600))
+		sub.Subscribe(1, "t")
+		pub := mqtt.Connect(t, c, r.Publisher, "pub", mqtt.Clean)
+		leaveFleet(t, c, r.Other)
+		c.Kill(r.Other)
+		awaitSessions(t, c, r.Leader, 2)
+
+		require.Equal(t, packets.Success, pub.Publish(1, "t", "x"))
+		require.Equal(t, "x", string(sub.Receive().Payload))
+		require.Less(t, sessionsOn(c, r.Publisher, r.Leader), fleetSize/2)
+
+		// A device that returns waits for no other either.
+		expectCommands(t, c, r.Leader, fleetSize/2)
+		time.Sleep(10 * time.Second)
+		require.Equal(t, fleetSize+2, sessionsOn(c, r.Publisher, r.Leader))
+
+		// The routes of the failed node have gone.
+		mqtt.Connect(t, c, r.Leader, deviceName(1), mqtt.Clean)
+		require.Equal(t, packets.NoMatchingSubscribers,
+			mqtt.AwaitCode(pub, deviceName(1)+"/x", packets.NoMatchingSubscribers))
+	})
+}
+
+// Guarantees 5 and 8 hold for sessions that are not restored yet.
+func TestMessagesReachSessionsThatAreNotRestoredYet(t *testing.T) {
+	for _, qos := range longtest.Some(t, 1, []packets.QoS{1, 2}) {
+		t.Run(fmt.Sprint("QoS ", qos), func(t *testing.T) {
+			bubble.In(t, func(t *testing.T, c *clustertest.Cluster) {
+				r := bubble.RolesOf(t, c)
+				leaveFleet(t, c, r.Other)
+				const step = 35
+				all := mqtt.Numbered(40)
+				time.AfterFunc(time.Second, func() { c.Kill(r.Other) })
+				forEachDevice(step, func(name string) {
+					pub := mqtt.Connect(t, c, r.Publisher, "to "+name, mqtt.Expiry(600))
+					for _, payload := range all {
+						require.Equal(t, packets.Success, pub.Publish(qos, name+"/x", payload))
+					}
+				})
+				expectCommands(t, c, r.Leader, step, all...)
+			}, clustertest.WithDisk())
+		})
+	}
+}
+
+// The failed node returns while its routes still lead to its successors, and gets them in a
+// snapshot. Then a successor fails too, and the node inherits its own routes.
+func TestSuccessorFailsBeforeItHasRestoredAbsentSessions(t *testing.T) {
+	bubble.Of(t, 5, func(t *testing.T, c *clustertest.Cluster) {
+		r := bubble.RolesOf(t, c)
+		second := 4
+		for second == r.Leader || second == r.Publisher || second == r.Other {
+			second--
+		}
+		pub := mqtt.Connect(t, c, r.Publisher, "pub", mqtt.Clean)
+		leaveFleet(t, c, r.Other)
+		require.Equal(t, packets.Success, pub.Publish(1, "all", "before"))
+		c.Kill(r.Other)
+		awaitSessions(t, c, second, 1)
+		c.StartAgain(r.Other)
+		c.Kill(second)
+		require.Equal(t, packets.Success, pub.Publish(1, "all", "during"))
+		c.AwaitServing(r.Other)
+		late := mqtt.Connect(t, c, r.Other, "late", mqtt.Clean)
+		require.Equal(t, packets.Success, late.Publish(1, "all", "after"))
+		expectCommands(t, c, r.Other, longtest.Or(t, 7, 1), "before", "during", "after")
+	}, clustertest.WithConfig(func(_ int, cfg *cluster.Config) { cfg.SnapshotEntries = 4 }))
+}
+
+// A cluster with an earlier release has no inherited routes.
+func TestFleetFailsOverAtAnEarlierLevel(t *testing.T) {
+	longtest.Only(t, "the failovers of all small fleets take this way")
+	bubble.In(t, func(t *testing.T, c *clustertest.Cluster) {
+		r := bubble.RolesOf(t, c)
+		pub := mqtt.Connect(t, c, r.Publisher, "pub", mqtt.Clean)
+		leaveFleet(t, c, r.Other)
+		c.Kill(r.Other)
+		require.Equal(t, packets.Success, pub.Publish(1, "all", "x"))
+		expectCommands(t, c, r.Leader, 7, "x")
+	}, clustertest.WithLevels(func(int) (oldest, newest int) { return 1, 5 }))
+}

@@ -1,0 +1,259 @@
+package fsm
+
+import (
+	"maps"
+	"slices"
+
+	"github.com/shoalmq/shoal/internal/base/codec"
+	"github.com/shoalmq/shoal/internal/state/session"
+)
+
+// Most sessions of a large fleet belong to clients that are absent. If the entry that evicts a node
+// moved the routes of each of them, the log would stand still for seconds. So that entry only names
+// their new owners. The routes of the failed node stay as they are, and its successors inherit
+// them: a message that matches one goes to all heirs, and each gives it to the sessions that it has.
+//
+// A successor restores these sessions in the background (node/failover_absent.go), and announces
+// their routes like any others. Then it proposes AnnouncedCommand, and is no heir any more. The
+// routes of the failed node are removed after the last heir.
+
+// AbsentLevel is the format level that has introduced inherited routes.
+const AbsentLevel = 6
+
+// fewAbsent is the number of absent clients up to which a failover treats their sessions like all
+// others. That takes a few milliseconds.
+const fewAbsent = 256
+
+// inheritance has the routes of a failed node that are not shared.
+type inheritance struct {
+	route   *Route
+	filters map[string]*Route // its values are route; it never changes
+	heirs   []string          // the same as route.Heirs; it is replaced, and never changed
+}
+
+// Heirs returns the nodes that get the messages for the route of a failed node. inherited is false
+// if the route leads to its own Node.
+func (r *Route) Heirs() (nodes []string, inherited bool) {
+	heirs := r.heirs.Load()
+	if heirs == nil {
+		return nil, false
+	}
+	return *heirs, true
+}
+
+func (in *inheritance) setHeirs(nodes []string) {
+	in.heirs = nodes
+	in.route.heirs.Store(&nodes)
+}
+
+// isAbsent reports whether the client of a session is away, and no shared group depends on the
+// session. sess may be nil.
+func (sess *Session) isAbsent() bool {
+	if sess == nil || sess.claimed != 0 || sess.DisconnectedAt == 0 || sess.Expiry == 0 ||
+		sess.spooled != nil && len(sess.spooled.sums.Groups) > 0 {
+		return false
+	}
+	return !sess.Subscriptions.hasShared() &&
+		!slices.ContainsFunc(sess.Entries, func(e session.Entry) bool { return e.Share != "" })
+}
+
+// IsAway reports whether the State has a client's session, and knows when the client has
+// disconnected.
+func (s *State) IsAway(clientID string) bool {
+	s.mu.RLock()
+	defer s.mu.RUnlock()
+	sess := s.sessions[clientID]
+	return sess != nil && sess.claimed == 0 && sess.DisconnectedAt != 0
+}
+
+// AppendFilters appends the filters of a client's stored subscriptions.
+func (s *State) AppendFilters(filters []string, clientID string) []string {
+	s.mu.RLock()
+	defer s.mu.RUnlock()
+	if sess := s.sessions[clientID]; sess != nil {
+		filters = slices.AppendSeq(filters, sess.Subscriptions.Filters())
+	}
+	return filters
+}
+
+// hasManyAbsent reports whether a node has more than fewAbsent sessions of absent clients. The
+// caller holds s.mu.
+func (s *State) hasManyAbsent(node string) bool {
+	n := 0
+	for id, p := range s.placements.plain {
+		if p.role.owner == node && s.sessions[id].isAbsent() {
+			n++
+		}
+		if n > fewAbsent {
+			return true
+		}
+	}
+	return false
+}
+
+// reassignAbsent gives the sessions of absent clients to their successors, if the plan defers them.
+// It returns the other clients of the failed node that have a plainPlacement. The caller holds s.mu.
+func (s *State) reassignAbsent(index uint64, plan *FailoverPlan) (others []string) {
+	plan.deferred = plan.DefersAbsent && len(plan.candidates) > 0 && s.hasManyAbsent(plan.Failed)
+	roles := make(map[*role][]*role) // by the role before, for each candidate
+	for id, p := range s.placements.plain {
+		if p.role.owner != plan.Failed && p.role.node != plan.Failed {
+			continue
+		}
+		if !plan.deferred || p.role.owner != plan.Failed || !s.sessions[id].isAbsent() {
+			others = append(others, id)
+			continue
+		}
+		if roles[p.role] == nil {
+			roles[p.role] = s.rolesAfterFailover(index, plan, &p)
+		}
+		p.role = roles[p.role][plan.candidateOf(id)]
+		s.placements.view.save(id)
+		s.placements.plain[id] = p
+		if plan.Routes[p.role.owner] == nil {
+			plan.Routes[p.role.owner] = make(map[string]int)
+		}
+		if p.role.owner == plan.self {
+			plan.Absent = append(plan.Absent, id)
+		}
+	}
+	return others
+}
+
+// rolesAfterFailover returns the role that an absent client gets with each candidate. The caller
+// holds s.mu.
+func (s *State) rolesAfterFailover(index uint64, plan *FailoverPlan, p *plainPlacement,
+) (roles []*role) {
+	now := p.expand(new(Placement))
+	now.Node = ""
+	now.recordFailover(index)
+	for _, name := range plan.candidates {
+		now.Owner = name
+		roles = append(roles, s.placements.shareRole(now))
+	}
+	return roles
+}
+
+// bequeathRoutes makes the successors of a failed node the heirs of what that node had inherited.
+// If the plan has deferred sessions, they also inherit the node's own routes that are not shared.
+func (s *State) bequeathRoutes(plan *FailoverPlan) {
+	successors := plan.Successors()
+	s.mu.Lock()
+	for i := range s.inherited {
+		in := &s.inherited[i]
+		if slices.Contains(in.heirs, plan.Failed) {
+			heirs := slices.Concat(without(in.heirs, plan.Failed), successors)
+			slices.Sort(heirs)
+			in.setHeirs(slices.Compact(heirs))
+		}
+	}
+	if !plan.deferred || s.routes[plan.Failed] == nil {
+		s.mu.Unlock()
+		return
+	}
+	in := inheritance{route: s.unsharedRoute(plan.Failed), filters: s.routes[plan.Failed]}
+	delete(s.routes, plan.Failed)
+	for group, routes := range s.groups {
+		if r := routes[plan.Failed]; r != nil {
+			s.view.routes[plan.Failed].save(group)
+			delete(in.filters, group)
+			put(s.routes, plan.Failed, group, r)
+		}
+	}
+	in.setHeirs(successors)
+	s.inherited = append(s.inherited, in)
+	s.mu.Unlock()
+	if plan.Failed == plan.self { // a node has no use for its own routes until they lead to others
+		for filter := range in.filters {
+			s.node.RouteChanged(filter, nil, in.route)
+		}
+	}
+}
+
+func without(names []string, name string) []string {
+	return slices.DeleteFunc(slices.Clone(names), func(n string) bool { return n == name })
+}
+
+// IsHeir reports whether a node gets the messages for routes of a failed node.
+func (s *State) IsHeir(node string) bool {
+	s.mu.RLock()
+	defer s.mu.RUnlock()
+	return slices.ContainsFunc(s.inherited, func(in inheritance) bool {
+		return slices.Contains(in.heirs, node)
+	})
+}
+
+// AnnouncedCommand returns the command of a node that has announced the routes of all sessions that
+// it has got up to a membership index. It has no effect if the node has got more since.
+func AnnouncedCommand(index uint64) []byte {
+	return codec.AppendUint(command(kindAnnounced), index)
+}
+
+func (s *State) applyAnnounced(node string, r *codec.Reader) any {
+	index := r.Uint()
+	if r.Err() != nil {
+		return r.Err()
+	}
+	s.mu.Lock()
+	if index < s.members[node].FailedOver {
+		s.mu.Unlock()
+		return nil
+	}
+	var left, ended []inheritance
+	for _, in := range s.inherited {
+		in.setHeirs(without(in.heirs, node))
+		if len(in.heirs) > 0 {
+			left = append(left, in)
+		} else {
+			ended = append(ended, in)
+		}
+	}
+	s.inherited = left
+	s.mu.Unlock()
+	for _, in := range ended {
+		s.node.InheritanceEnded(in.route, maps.Keys(in.filters))
+	}
+	return nil
+}
+
+// write writes the records of a snapshot.
+func (in *inheritance) write(out *streamWriter) {
+	b := codec.AppendString([]byte{snapInheritance}, in.route.Node)
+	for _, name := range in.heirs {
+		b = codec.AppendString(b, name)
+	}
+	out.put(b)
+	for filter := range in.filters {
+		b = codec.AppendString(append(b[:0], snapInheritedFilter), filter)
+		out.put(b)
+	}
+}
+
+// restoreInheritance restores a record that inheritance.write has written.
+func (s *State) restoreInheritance(kind byte, r *codec.Reader) error {
+	name := r.String()
+	s.mu.Lock()
+	if kind == snapInheritance {
+		defer s.mu.Unlock()
+		in := inheritance{
+			route: &Route{Node: name, Members: Members{All: 1}}, filters: make(map[string]*Route),
+		}
+		var heirs []string
+		for r.More() {
+			heirs = append(heirs, r.String())
+		}
+		in.setHeirs(heirs)
+		s.inherited = append(s.inherited, in)
+		return r.Err()
+	}
+	if len(s.inherited) == 0 || r.Err() != nil {
+		s.mu.Unlock()
+		r.Fail()
+		return r.Err()
+	}
+	in := s.inherited[len(s.inherited)-1]
+	in.filters[name] = in.route
+	s.mu.Unlock()
+	s.node.RouteChanged(name, nil, in.route)
+	return nil
+}

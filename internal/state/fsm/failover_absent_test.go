@@ -1,0 +1,217 @@
+package fsm
+
+import (
+	"bytes"
+	"fmt"
+	"io"
+	"iter"
+	"maps"
+	"math/rand/v2"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/shoalmq/shoal/internal/state/session"
+	"github.com/shoalmq/shoal/internal/testkit/alone"
+)
+
+// routeCounter counts the changes of routes that a State reports.
+type routeCounter struct {
+	Node
+	changes int
+	ended   []string
+}
+
+func (c *routeCounter) RouteChanged(string, *Route, *Route) { c.changes++ }
+
+func (*routeCounter) ClientClaimed(string, string, bool) {}
+
+func (*routeCounter) SessionMoved(string, string, string) {}
+
+func (c *routeCounter) InheritanceEnded(r *Route, _ iter.Seq[string]) {
+	c.ended = append(c.ended, r.Node)
+}
+
+// fleetState returns a State of the nodes a, b and c, with n absent clients that take turns on
+// owners.
+func fleetState(n int, owners ...string) (*State, *routeCounter) {
+	counter := new(routeCounter)
+	s := New(counter)
+	for _, name := range []string{"a", "b", "c"} {
+		s.Enter(name, Member{Since: 1})
+	}
+	for i := range n {
+		id := fmt.Sprint("device-", i)
+		owner := owners[i%len(owners)]
+		s.placements.set(id, &Placement{Node: owner, Owner: owner, Epoch: 1, MovedEpoch: 1})
+		sess := s.ensureSession(id)
+		sess.Expiry = 60
+		sess.DisconnectedAt = 1
+		for _, filter := range []string{id + "/#", "all"} {
+			sess.SetSubscription(filter, []byte("options "+filter))
+			s.SetRoute(owner, filter, Members{All: 1})
+		}
+	}
+	counter.changes = 0
+	return s, counter
+}
+
+// evict applies the eviction of a node, as node b would.
+func evict(s *State, index uint64, failed string, defers bool) *FailoverPlan {
+	s.Leave(index, failed)
+	plan := s.PlanFailover(failed, "b")
+	plan.DefersAbsent = defers
+	s.ReassignSessions(index, plan, "b")
+	s.ReassignRoutes(plan)
+	return plan
+}
+
+func TestDeferredSessionsGetTheSameOwners(t *testing.T) {
+	const n = 4 * fewAbsent
+	states := make(map[bool]*State)
+	plans := make(map[bool]*FailoverPlan)
+	for _, defers := range []bool{false, true} {
+		s, _ := fleetState(n, "a")
+		s.sessions["device-1"].claimed = 1
+		s.sessions["device-2"].SetSubscription("$share/g/t", []byte("options"))
+		s.sessions["device-3"].Add(session.Entry{Seq: 1, Share: "$share/g/t"})
+		states[defers] = s
+		plans[defers] = evict(s, 2, "a", defers)
+	}
+	for _, id := range states[false].placements.ids() {
+		require.Equal(t, states[false].Placement(id), states[true].Placement(id))
+	}
+	require.Equal(t, states[false].failures, states[true].failures)
+	require.Empty(t, plans[false].Absent)
+	require.Len(t, plans[false].Sessions, len(plans[true].Absent)+len(plans[true].Sessions))
+	for i := 1; i <= 3; i++ {
+		id := fmt.Sprint("device-", i)
+		require.True(t, states[true].HasRoute(states[true].Placement(id).Owner, id+"/#"), id)
+	}
+}
+
+func TestRoutesAreInheritedUntilAllHeirsHaveAnnounced(t *testing.T) {
+	s, counter := fleetState(4*fewAbsent, "a")
+	s.SetRoute("a", "$share/g/t", Members{All: 1})
+	route := s.routes["a"]["all"]
+	heirs := func() []string {
+		nodes, inherited := route.Heirs()
+		require.True(t, inherited)
+		return nodes
+	}
+	evict(s, 2, "a", true)
+	require.Equal(t, 2, counter.changes, "only the route of the group has come and gone")
+	require.False(t, s.HasGroup("$share/g/t"))
+	require.Equal(t, []string{"b", "c"}, heirs())
+
+	s.Apply(3, "b", AnnouncedCommand(1))
+	require.Equal(t, []string{"b", "c"}, heirs(), "b did not know of its sessions")
+	s.Apply(4, "b", AnnouncedCommand(2))
+	require.Equal(t, []string{"c"}, heirs())
+	evict(s, 5, "c", true)
+	require.Equal(t, []string{"b"}, heirs(), "b has the sessions of c now")
+
+	var snapshot bytes.Buffer
+	require.NoError(t, s.Snapshot(nil)(&snapshot))
+	require.NoError(t, s.Restore(&snapshot, nil))
+	require.True(t, s.IsHeir("b"))
+	s.Apply(6, "b", AnnouncedCommand(5))
+	require.False(t, s.IsHeir("b"))
+	require.Equal(t, []string{"a"}, counter.ended)
+}
+
+// All other commands wait for these steps. They pass over the sessions, but create nothing for each.
+func TestWorkInTheLogDoesNotGrowWithAbsentClients(t *testing.T) {
+	if alone.Rerun(t) {
+		return
+	}
+	const n = 20_000
+	for name, step := range map[string]func(s *State){
+		"failover": func(s *State) { evict(s, 2, "a", true) },
+		"rejoin":   func(s *State) { s.ReassignSessions(2, s.PlanRejoin("d"), "b") },
+		"snapshot": func(s *State) { s.Snapshot(nil) },
+	} {
+		first, _ := fleetState(n, "a", "b", "c")
+		second, _ := fleetState(n, "a", "b", "c")
+		states := []*State{first, second} // the first run is not counted
+		allocations := alone.AllocsPerRun(t, 1, func() {
+			step(states[0])
+			states = states[1:]
+		})
+		require.Less(t, allocations, float64(n/20), name)
+	}
+}
+
+func TestSubscriptionsBehaveLikeAMap(t *testing.T) {
+	rng := rand.New(rand.NewPCG(1, 2))
+	for _, filters := range []int{3, 100} { // the latter do not stay packed
+		var sess Session
+		want := make(map[string][]byte)
+		for range 1000 {
+			filter := fmt.Sprint("f/", rng.IntN(filters))
+			encoded := []string{"", "x" + filter, "x", filter + strings.Repeat("x", 100)}[rng.IntN(4)]
+			sess.SetSubscription(filter, []byte(encoded))
+			want[filter] = []byte(encoded)
+			if encoded == "" {
+				delete(want, filter)
+			}
+			require.Equal(t, want, maps.Collect(sess.Subscriptions.All()))
+			require.Len(t, want, sess.Subscriptions.Len())
+			require.True(t, slices.IsSorted(slices.Collect(sess.Subscriptions.Filters())))
+		}
+	}
+}
+
+func TestOnlyTheFirstBroadcastsStayInMemory(t *testing.T) {
+	const n = 1000
+	s, _ := fleetState(n, "a")
+	s.UseSpool(clockless{}, 0)
+	waiting := func(seq uint64, size int) int {
+		m := &session.Message{TopicName: "all", Payload: make([]byte, size)}
+		var e Encoder
+		for id := range s.sessions {
+			e.Add(&Changes{ClientID: id, Epoch: 1, Entries: []session.Entry{{Seq: seq, Msg: m}}})
+		}
+		require.Nil(t, s.Apply(seq, "a", e.Take()))
+		return len(s.TakeWaiting())
+	}
+	require.Equal(t, n, waiting(1, 64<<10), "a large message")
+	for seq := uint64(2); seq <= session.KeptBroadcasts; seq++ {
+		require.Less(t, waiting(seq, 100), n/10)
+	}
+	require.Equal(t, n, waiting(session.KeptBroadcasts+1, 100))
+}
+
+// clockless is a Spool that is never read.
+type clockless struct{ Spool }
+
+func (clockless) Now() int64 { return 0 }
+
+// BenchmarkFleet measures the steps for which the log of a node with a million sessions waits.
+func BenchmarkFleet(b *testing.B) {
+	const n = 1_000_000
+	b.Run("failover", func(b *testing.B) {
+		for b.Loop() {
+			b.StopTimer()
+			s, _ := fleetState(n, "a", "b", "c")
+			b.StartTimer()
+			evict(s, 2, "a", true)
+		}
+	})
+	s, _ := fleetState(n, "a", "b", "c")
+	b.Run("rejoin", func(b *testing.B) {
+		for b.Loop() {
+			s.ReassignSessions(2, s.PlanRejoin("d"), "b")
+		}
+	})
+	b.Run("snapshot", func(b *testing.B) {
+		for b.Loop() {
+			write := s.Snapshot(nil)
+			b.StopTimer()
+			require.NoError(b, write(io.Discard))
+			b.StartTimer()
+		}
+	})
+}
