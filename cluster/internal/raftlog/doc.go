@@ -104,7 +104,8 @@
 // A snapshot is taken after SnapshotEntries entries or SnapshotBytes bytes of log, and then most of
 // the entries that it contains are deleted. After a large one, the entries must also need about as
 // much memory as it has bytes. From a quarter of SnapshotBytes, it is enough that the log has twice
-// the size of the last snapshot.
+// the size of the last snapshot. The log may always grow by half the size of a large snapshot, so
+// that the cost of an entry does not grow with the state.
 //
 // While another node catches up, the leader takes no snapshot that would delete entries which the
 // node still needs, unless the log has grown by twice the sum of SnapshotBytes and the size of the

@@ -5,7 +5,8 @@
 //
 //   - which nodes are members (Member), and which are the successors of failed ones (Failure,
 //     FailoverPlan);
-//   - which node has subscribers for which TopicFilter (Route);
+//   - which node has subscribers for which TopicFilter (Route), and who has inherited the routes of
+//     a failed node;
 //   - which node serves a client, which node owns its session, and its wills (Placement);
 //   - the persistent sessions with their queues (Session), unless they are in a shared store;
 //   - who has received which QoS 2 message that its publisher may send again (package dedup);
