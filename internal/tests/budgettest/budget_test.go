@@ -24,7 +24,7 @@ import (
 const (
 	bytesPerConnection        = 1794
 	bytesPerAbsentSession     = 1130
-	bytesPerReplicatedSession = 535
+	bytesPerReplicatedSession = 440
 	bytesPerFilter            = 192
 	bytesPerWildcardFilter    = 232
 
