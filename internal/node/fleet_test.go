@@ -10,6 +10,8 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/shoalmq/shoal/internal/base/ack"
+	"github.com/shoalmq/shoal/internal/broker/engine"
+	"github.com/shoalmq/shoal/internal/broker/membership"
 	"github.com/shoalmq/shoal/internal/node/replication"
 	"github.com/shoalmq/shoal/internal/state/fsm"
 	core "github.com/shoalmq/shoal/internal/state/session"
@@ -72,4 +74,47 @@ func TestSnapshotEncodesRetainedMessagesLater(t *testing.T) {
 	require.NoError(t, err)
 	require.Less(t, allocations, float64(messages/20))
 	require.NoError(t, write(io.Discard))
+}
+
+// absentLevelCluster is a cluster whose failovers do not wait for absent clients.
+type absentLevelCluster struct {
+	stubCluster
+	membership.Reporter
+}
+
+func (absentLevelCluster) FormatLevel() int { return fsm.AbsentLevel }
+
+func (absentLevelCluster) Report() (r membership.Report) { return r }
+
+// A message may be published on a successor just after the eviction, before anything can restore
+// the session of an absent client for it.
+func TestMessageForAnAbsentClientIsHeldUntilItsFailoverBegins(t *testing.T) {
+	n := newTestNode(t, "x")
+	n.useCluster(absentLevelCluster{stubCluster: n.stub()})
+	subscription := engine.AppendSubscription(nil,
+		engine.SubscriptionFixture{Filter: "t", QoS: 1}.Build())
+	for i := range 300 {
+		id := fmt.Sprint("device-", i)
+		claimed := n.State().Apply(1, "x", (&fsm.Claim{ClientID: id}).Command()).(fsm.Claimed)
+		move := fsm.Move{ClientID: id, Claimed: claimed, What: fsm.None, Expiry: 60}
+		n.State().Apply(1, "x", move.Command())
+		var e fsm.Encoder
+		e.Add(&fsm.Changes{
+			ClientID: id, Epoch: claimed.Epoch, Meta: &fsm.Meta{Expiry: 60, DisconnectedAt: 1},
+			Subscriptions: map[string][]byte{"t": subscription},
+		})
+		n.State().Apply(1, "x", e.Take())
+	}
+	n.State().SetRoute("x", "t", fsm.Members{All: 1})
+	n.machine().NodeDown(9, membership.Node{Name: "x"}, "self")
+	require.True(t, n.State().IsHeir("self"))
+
+	for topic, held := range map[string]bool{"t": true, "other": false} {
+		batch := n.b.NewBatch()
+		beginPublish(batch, &packets.Publish{TopicName: topic, QoS: 1}, "publisher")
+		require.Equal(t, held, n.Route(batch), topic)
+		batch.Release()
+	}
+	require.Len(t, n.failovers.held, 1)
+	require.EqualValues(t, 9, n.failovers.held[0].failoverIndex)
 }
