@@ -1,6 +1,7 @@
 package node
 
 import (
+	"context"
 	"fmt"
 	"io"
 	"sync"
@@ -12,6 +13,7 @@ import (
 	"github.com/shoalmq/shoal/internal/base/ack"
 	"github.com/shoalmq/shoal/internal/broker/engine"
 	"github.com/shoalmq/shoal/internal/broker/membership"
+	"github.com/shoalmq/shoal/internal/node/forward"
 	"github.com/shoalmq/shoal/internal/node/replication"
 	"github.com/shoalmq/shoal/internal/state/fsm"
 	core "github.com/shoalmq/shoal/internal/state/session"
@@ -117,4 +119,53 @@ func TestMessageForAnAbsentClientIsHeldUntilItsFailoverBegins(t *testing.T) {
 	}
 	require.Len(t, n.failovers.held, 1)
 	require.EqualValues(t, 9, n.failovers.held[0].failoverIndex)
+}
+
+// Guarantee 8: while a message from another node is delivered to a fleet, the messages of other
+// publishers pass it, and those of its own publisher do not.
+func TestBroadcastHoldsUpOnlyItsOwnPublisher(t *testing.T) {
+	n := newTestNode(t, "x")
+	n.failovers.advance(9)
+	subscribe := func(id, filter string) *engine.Session {
+		s := n.newSession(id)
+		setExpiry(s, 60)
+		sub := engine.SubscriptionFixture{S: s, Filter: filter, QoS: 1}.Build()
+		_, err := s.Internals().Subscribe(sub)
+		require.NoError(t, err)
+		return s
+	}
+	first := subscribe("first", "all")
+	for i := range manySubscriptions {
+		subscribe(fmt.Sprint("device-", i), "all")
+	}
+	last := subscribe("last", "+") // it is matched after the others
+	accepted := make(chan string, 3)
+	number := uint64(0)
+	receive := func(publisher, topic string) {
+		number++
+		batch := batchOf(engine.RoutedFixture{
+			Packet: &packets.Publish{TopicName: topic, QoS: 1}, Publisher: publisher,
+			ID: engine.MsgID{Origin: 4, Number: number},
+		}.Build())
+		forward.StampBatch(batch, forward.BatchID{Index: 9, Number: number})
+		n.machine().Receive("x", batch, func(err error) { accepted <- fmt.Sprint(topic, " ", err) })
+		clear(batch)
+	}
+
+	lockSession(first) // the broadcast stands still
+	receive("backend", "all")
+	receive("bystander", "passes")
+	require.Equal(t, "passes <nil>", <-accepted)
+	ended, cancel := context.WithCancel(t.Context())
+	cancel()
+	require.Error(t, n.Routing().Wait(ended), "a session must not move without the broadcast")
+	var wg sync.WaitGroup
+	wg.Go(func() { receive("backend", "follows") })
+	unlockSession(first)
+	wg.Wait()
+	require.ElementsMatch(t, []string{"all <nil>", "follows <nil>"}, []string{<-accepted, <-accepted})
+	var topics []string
+	last.Queue().Entries(func(e *core.Entry) { topics = append(topics, e.Msg.TopicName) })
+	require.Equal(t, []string{"passes", "all", "follows"}, topics)
+	require.NoError(t, n.Routing().Wait(t.Context()))
 }

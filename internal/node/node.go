@@ -29,7 +29,9 @@ type clusterNode struct {
 	remote    remoteRoutes
 	failovers failovers
 	absent    absentFailovers
-	attempts  engine.Recent[uint64] // that have succeeded; see relay.attempt
+	// background is nil unless a message from another node is being delivered in the background.
+	background atomic.Pointer[backgroundDelivery]
+	attempts   engine.Recent[uint64] // that have succeeded; see relay.attempt
 	// turns has an *atomic.Uint64 for each shared group: the number of messages from this node.
 	turns sync.Map
 

@@ -61,7 +61,7 @@ func (sm *stateMachine) Receive(node string, data []byte, accepted func(error)) 
 	}
 	n.b.Counters().FromNodes.Add(in.received)
 	n.HandledBatches().Add(node, forward.SerialOf(data))
-	n.Routing().Leave(entered)
+	n.leaveRouting(entered, in)
 	n.Forwarder.Arrivals().Add(node, id)
 	n.throttle(batch, in.drain)
 	if in.wait.Result().IsError() {
@@ -91,11 +91,14 @@ func (n *clusterNode) receiveOne(batch *engine.Batch, rd *codec.Reader, in *inbo
 	r := batch.Routed()
 	index := in.id.Index
 	f := &w.received
+	record := rd.Rest()
 	f.Read(rd, batch.Nano())
 	if rd.Err() != nil {
 		return
 	}
+	record = record[:len(record)-len(rd.Rest())]
 	r.BeginForwarded(f, index, batch.Nano())
+	n.awaitEarlierMessage(r.Publisher())
 	n.b.TraceHop(trace.Received, r, in.from)
 	if f.SequenceFailed() {
 		n.FailedSequences().Add(f.Sequence)
@@ -112,7 +115,7 @@ func (n *clusterNode) receiveOne(batch *engine.Batch, rd *codec.Reader, in *inbo
 		w.store.othersRefused = true
 		return
 	}
-	if !n.RecordArrival(r) {
+	if n.deliverInBackground(batch, record, in) || !n.RecordArrival(r) {
 		return
 	}
 	n.b.RouteToSessions(batch)
@@ -148,11 +151,15 @@ type inbound struct {
 	// delay is how long the sender is to delay its acknowledgements, because queues are full.
 	// drain is set if they are far over their limits; see throttle.
 	delay, drain time.Duration
+	background   []*backgroundDelivery
 }
 
 // Complete answers the sender.
 func (in *inbound) Complete(code packets.ReasonCode) {
 	n := in.n
+	for _, d := range in.background {
+		in.delay = max(in.delay, d.delay)
+	}
 	switch {
 	case (code.IsError() && n.HasBegunLeaving()) || n.WasEvictedSince(in.id.Index):
 		// If this node was evicted, the sessions that have got the messages no longer count.

@@ -127,6 +127,16 @@ func (batch *Batch) match() {
 	batch.matches = batch.recent.Matches(batch.b.index, batch.routed.packet.TopicName)
 }
 
+// HasMatches reports whether at least n subscribers and shared groups on this node match the routed
+// message.
+func (batch *Batch) HasMatches(n int) bool {
+	if batch.b.index.Len() < n {
+		return false
+	}
+	batch.match()
+	return len(batch.matches) >= n
+}
+
 // Release flushes what is left and returns the memory to the pool.
 func (batch *Batch) Release() {
 	batch.Flush()
