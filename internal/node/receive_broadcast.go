@@ -11,8 +11,8 @@ import (
 )
 
 // The messages from another node are handled one after another. A message for a whole fleet would
-// hold all later ones up for seconds, so it gets a goroutine of its own. Only the messages of its own
-// publisher must stay behind it (guarantee 8). Its batch stays within Routing until it is
+// hold all later ones up for seconds, so it gets a goroutine of its own. Only the messages of its
+// own publisher must stay behind it (guarantee 8). Its batch stays within Routing until it is
 // delivered, so a session that moves meanwhile gets it first.
 
 // manySubscriptions is the number of matching subscriptions from which on a message is delivered in

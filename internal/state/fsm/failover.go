@@ -418,6 +418,7 @@ func (s *State) IsForgotten(node string) bool {
 	s.mu.RLock()
 	defer s.mu.RUnlock()
 	_, known := s.failures[node]
+	isFromNode := func(in inheritance) bool { return in.route.Node == node }
 	return !known && !s.isMember(node) && len(s.routes[node]) == 0 && node != s.store.Restorer &&
-		!slices.ContainsFunc(s.inherited, func(in inheritance) bool { return in.route.Node == node })
+		!slices.ContainsFunc(s.inherited, isFromNode)
 }

@@ -11,7 +11,7 @@ import (
 // Most sessions of a large fleet belong to clients that are absent. If the entry that evicts a node
 // moved the routes of each of them, the log would stand still for seconds. So that entry only names
 // their new owners. The routes of the failed node stay as they are, and its successors inherit
-// them: a message that matches one goes to all heirs, and each gives it to the sessions that it has.
+// them: a message that matches one goes to all heirs, and each gives it to its own sessions.
 //
 // A successor restores these sessions in the background (node/failover_absent.go), and announces
 // their routes like any others. Then it proposes AnnouncedCommand, and is no heir any more. The
@@ -92,7 +92,8 @@ func (s *State) hasManyAbsent(node string) bool {
 }
 
 // reassignAbsent gives the sessions of absent clients to their successors, if the plan defers them.
-// It returns the other clients of the failed node that have a plainPlacement. The caller holds s.mu.
+// It returns the other clients of the failed node that have a plainPlacement. The caller holds
+// s.mu.
 func (s *State) reassignAbsent(index uint64, plan *FailoverPlan) (others []string) {
 	plan.deferred = plan.DefersAbsent && len(plan.candidates) > 0 && s.hasManyAbsent(plan.Failed)
 	roles := make(map[*role][]*role) // by the role before, for each candidate

@@ -62,7 +62,7 @@ func (s *State) Snapshot(others iter.Seq[[]byte]) (write func(io.Writer) error) 
 	ended := s.Delivered.EndRecords(snapEnded)
 	s.version++ // from now on, a session is copied before it changes
 	return func(w io.Writer) error {
-		c.view.copy()
+		c.view.copyMaps()
 		s.forgetView(c.view)
 		s.backlog.needed.Store(&Needed{Runs: c.neededRuns(), LastRun: completeRun})
 		out := newStreamWriter(w)

@@ -5,17 +5,17 @@ import (
 	"sync"
 )
 
-// view has the large maps of a State as they were at a snapshot. To copy them at once would stop the
-// log for a second in a large fleet. So the goroutine that writes the snapshot copies them, a few
-// entries at a time, and until then each change first saves the value that it replaces.
+// view has the large maps of a State as they were at a snapshot. To copy them at once would stop
+// the log for a second in a large fleet. So the goroutine that writes the snapshot copies them, a
+// few entries at a time. Until then, each change first saves the value that it replaces.
 //
 // The zero view belongs to no snapshot, and saves nothing.
 type view struct {
 	placements *mapView[plainPlacement]
 	sessions   *mapView[*Session]
 	routes     map[string]*mapView[*Route] // by node
-	// copy returns when the maps have been copied. The caller does not hold the State's lock.
-	copy func()
+	// copyMaps returns when the maps are copied. The caller does not hold the State's lock.
+	copyMaps func()
 }
 
 // newView returns the view of the present State. The caller holds s.mu.
@@ -27,7 +27,7 @@ func (s *State) newView() view {
 	for node, routes := range s.routes {
 		v.routes[node] = viewOf(routes)
 	}
-	v.copy = sync.OnceFunc(func() {
+	v.copyMaps = sync.OnceFunc(func() {
 		v.placements.copy(&s.mu)
 		v.sessions.copy(&s.mu)
 		for routes := range maps.Values(v.routes) {
@@ -125,7 +125,7 @@ func (s *State) copyLastView() {
 	s.mu.RLock()
 	last := s.view
 	s.mu.RUnlock()
-	if last.copy != nil {
-		last.copy()
+	if last.copyMaps != nil {
+		last.copyMaps()
 	}
 }
