@@ -36,7 +36,8 @@ type hooks struct {
 	willPublished []WillObserver
 	retained      []RetainedObserver
 	node          []NodeObserver
-	reserved      []string // see TopicReserver
+	reserved      []string  // see TopicReserver
+	services      []Service // see ServiceHook
 }
 
 // addHooks registers the values of WithHook.
@@ -75,6 +76,10 @@ func (h *hooks) add(option string, v any) (found bool, err error) {
 	takeLater[WillEvent](&r, &h.willPublished)
 	takeLater[RetainedEvent](&r, &h.retained)
 	takeLater[NodeEvent](&r, &h.node)
+	if hook, ok := v.(ServiceHook); ok {
+		r.found = true
+		h.services = append(h.services, hook.Services()...)
+	}
 	if reserver, ok := v.(TopicReserver); ok {
 		r.found = true
 		for _, level := range reserver.ReservedTopics() {

@@ -288,7 +288,8 @@ type inventoryHandle = inventory.Handle
 // inventorySource has the public errors.
 type inventorySource struct {
 	*inspect.Inspector
-	engine *engine.Broker
+	engine   *engine.Broker
+	services *services
 }
 
 func (s inventorySource) InvalidateHere() { s.engine.InvalidateAuthorization() }
@@ -299,7 +300,10 @@ func (s inventorySource) LimitStatus() metrics.LimitStatus { return s.engine.Lim
 
 func (s inventorySource) SetRefusing(names []string) { s.engine.SetRefusing(names) }
 
-func (s inventorySource) Kill() { s.engine.Kill() }
+func (s inventorySource) Kill() {
+	s.engine.Kill()
+	s.services.kill()
+}
 
 func (s inventorySource) Settings(ctx context.Context, node string) ([]inventory.Setting, error) {
 	list, err := s.Inspector.Settings(ctx, node)
@@ -321,6 +325,11 @@ func (bs *bridges) describe() (list []inventory.Bridge) {
 		})
 	}
 	return list
+}
+
+// describeWiring describes what the program has given to the broker.
+func (b *Broker) describeWiring() inspect.Wiring {
+	return inspect.Wiring{Problems: b.services.problems()}
 }
 
 // describeLimits returns the settings of an embedded broker. The server replaces them with its

@@ -29,6 +29,7 @@ type Broker struct {
 	cfg       config
 	hooks     hooks
 	bridges   bridges
+	services  services
 	tables    *tables.Service
 	backups   *backup.Service
 
@@ -46,18 +47,20 @@ func New(opts ...Option) (*Broker, error) {
 	}
 	endpoints, err := b.cfg.validate()
 	handlers, wrong := engineHandlers(b.cfg.handlers)
-	if err := errors.Join(err, wrong, b.addHooks(), b.addBridges()); err != nil {
+	err = errors.Join(err, wrong, b.addHooks(), b.addBridges(), b.services.declare(b))
+	if err != nil {
 		return nil, err
 	}
 	cfg := b.cfg.toEngine()
 	cfg.Endpoints = endpoints
 	cfg.Hooks = b.hooks.toEngine()
-	cfg.Bridges = &b.bridges
+	cfg.Bridges = companions{b}
 	cfg.Hooks.Handlers = handlers
 	cfg.Access, err = accessOf(b.cfg.auth[0])
 	if err != nil {
 		return nil, err
 	}
+	b.services.holdClients(&cfg.Access)
 	if len(b.cfg.cluster) == 0 {
 		b.engine = engine.New(cfg)
 	} else {
@@ -67,9 +70,10 @@ func New(opts ...Option) (*Broker, error) {
 			b.engine.InvalidateAuthorization)
 	}
 	b.inspector = inspect.New(b.engine)
-	b.inventoryHandle = inventory.NewHandle(inventorySource{b.inspector, b.engine})
+	b.inventoryHandle = inventory.NewHandle(inventorySource{b.inspector, b.engine, &b.services})
 	b.bridges.init(b)
 	b.inspector.SetBridges(b.bridges.describe)
+	b.inspector.SetWiring(b.describeWiring)
 	b.inspector.SetKeepers(b.bridges.keeperOf)
 	b.inspector.SetSettings(b.describeLimits)
 	b.tables = tables.New(b.engine, cmp.Or(b.cfg.tableLimit, tables.DefaultLimit))
@@ -109,8 +113,9 @@ func (b *Broker) Run(ctx context.Context) error {
 	return b.Shutdown(stop)
 }
 
-// Ready waits until the broker serves clients. In a cluster that is when the node has joined. If
-// ctx ends first, the Reason of the [*Error] says what the node waits for.
+// Ready waits until the broker serves clients. In a cluster that is when the node has joined. It
+// also waits for each [Service] with HoldClients. If ctx ends first, the Reason of the [*Error]
+// says what the node waits for.
 //
 // Ready returns an error at once if the broker is drained, while the disk of its store fails,
 // while a listener keeps failing, or if one was closed other than by [Broker.CloseListener].
@@ -120,7 +125,10 @@ func (b *Broker) Run(ctx context.Context) error {
 //
 // A witness serves no clients. It is ready when it has caught up and is in contact with the leader.
 func (b *Broker) Ready(ctx context.Context) error {
-	return publicError(b.engine.Ready(ctx))
+	if err := b.engine.Ready(ctx); err != nil {
+		return publicError(err)
+	}
+	return b.services.awaitReady(ctx)
 }
 
 // IsWitness reports whether the broker only votes in its cluster; see cluster.Config.Witness. Calls
@@ -195,8 +203,8 @@ func (b *Broker) Drain(ctx context.Context, o DrainOptions) error {
 // within a few seconds. It does not wait for a hook or a storage driver that blocks. The rest
 // of the shutdown follows when that code returns.
 //
-// Further calls wait until the first one has finished, or their ctx ends. A hook may call
-// Shutdown only with a ctx that ends, because Shutdown waits for the hook.
+// Further calls wait until the first one has finished, or their ctx ends. A hook or a
+// [Service] may call Shutdown only with a ctx that ends, because Shutdown waits for it.
 func (b *Broker) Shutdown(ctx context.Context) error {
 	return publicError(b.engine.Shutdown(ctx))
 }

@@ -127,6 +127,12 @@
 // ClientIDs and topics that begin with "$shoal/" are reserved for this, and clients cannot use
 // them.
 //
+// # Services
+//
+// A [Service] is code that runs with the broker, on each node or once for the cluster; see
+// [WithService]. [WithSubscription] declares one that handles messages, and misses none from the
+// first start on.
+//
 // # Tenants
 //
 // An [Authenticator] keeps customers apart with one field, [Principal].Tenant. The broker puts the

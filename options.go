@@ -32,6 +32,8 @@ type config struct {
 	hooks     []any
 	cluster   []Cluster
 	bridges   []Bridge
+	services  []Service
+	consumers []*consumer
 	logger    *slog.Logger
 	limits    Limits
 	caps      Capabilities

@@ -2,10 +2,9 @@
 //
 //	tracker := presence.New(presence.Config{})
 //	b, err := shoal.New(shoal.WithHook(tracker), …)
-//	go tracker.Run(ctx, b)
 //	err = tracker.Watch(ctx, presence.WatchOptions{Name: "database"}, save)
 //
-// Every node that serves clients needs a running [Tracker]. The last event of a client is true,
+// Every node that serves clients needs a [Tracker]. The last event of a client is true,
 // also after a takeover, a partition, the failure of a node or of all nodes, and a restart. Changes
 // that follow each other within about 100 ms, or while a watcher is busy, become one event.
 //

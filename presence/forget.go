@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/shoalmq/shoal"
+	"github.com/shoalmq/shoal/internal/base/syncx"
 )
 
 // The record of an offline client stays for a while, for watchers that begin later.
@@ -37,7 +38,7 @@ func (e *Event) excess() int { return max(0, e.size()-usualSize) }
 // forget deletes old records of offline clients while this node is the first member.
 func (t *Tracker) forget(ctx context.Context) {
 	var before tableSummary
-	for sleep(ctx, forgetInterval) {
+	for syncx.Sleep(ctx, forgetInterval) {
 		if members, self := t.broker.Members(); len(members) > 0 && members[0] != self {
 			before = tableSummary{}
 			continue

@@ -421,17 +421,18 @@ func TestMistakes(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		tracker := presence.New(presence.Config{})
 		_, err := tracker.Get(t.Context(), "device")
-		require.ErrorContains(t, err, "call its method Run")
-
-		b, err := shoal.New(shoal.WithAnonymous(), shoal.WithHook(tracker))
-		require.NoError(t, err)
+		require.ErrorContains(t, err, "shoal.WithHook")
 		soon, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
 		_, err = tracker.Get(soon, "device")
-		require.ErrorContains(t, err, "call its method Run")
+		require.ErrorContains(t, err, "shoal.WithHook")
+
+		b, err := shoal.New(shoal.WithAnonymous(), shoal.WithHook(tracker))
+		require.NoError(t, err)
 		require.ErrorContains(t, presence.New(presence.Config{}).Run(soon, b), "shoal.WithHook")
 		var wg sync.WaitGroup
 		wg.Go(func() { assert.NoError(t, tracker.Run(t.Context(), b)) })
+		synctest.Wait()
 		require.NoError(t, b.Start(t.Context()))
 		e, err := tracker.Get(t.Context(), "device")
 		require.NoError(t, err)

@@ -11,6 +11,8 @@ import (
 	"time"
 
 	"github.com/shoalmq/shoal"
+	"github.com/shoalmq/shoal/internal/base/guard"
+	"github.com/shoalmq/shoal/internal/base/syncx"
 	"github.com/shoalmq/shoal/packets"
 )
 
@@ -66,24 +68,21 @@ func appendText(b []byte, text string) []byte {
 	return append(append(append(b, '"'), text...), '"')
 }
 
-// publish publishes the events whenever it is this node's turn, until ctx ends.
-func (t *Tracker) publish(ctx context.Context) {
-	if t.awaitReady(ctx) == nil {
-		_ = t.retry(ctx, "publishing events", func() error { return t.lead(ctx, tableName, t.publishTurn) })
+// publish publishes the events until ctx ends. One node at a time runs it.
+func (t *Tracker) publish(ctx context.Context, _ *shoal.Broker, report func(error)) error {
+	if err := t.state.Await(ctx); err != nil {
+		return err
 	}
-}
-
-func (t *Tracker) publishTurn(ctx context.Context) {
 	changed, stop := t.follow()
 	defer stop()
 	var unsaved atomic.Bool
 	w := newWatcher(t, "", func(ctx context.Context, events []Event) {
-		t.publishAll(ctx, events)
+		t.publishAll(ctx, events, report)
 		unsaved.Store(true)
 	})
 	saved, err := t.table.Get(ctx, publishedKey)
 	if err != nil {
-		return
+		return err
 	}
 	if len(saved.Value) == 8 {
 		// A backup may have brought the record from a cluster with greater versions.
@@ -95,13 +94,14 @@ func (t *Tracker) publishTurn(ctx context.Context) {
 	var wg sync.WaitGroup
 	defer wg.Wait()
 	wg.Go(func() {
-		for sleep(ctx, saveInterval) {
+		for syncx.Sleep(ctx, saveInterval) {
 			if unsaved.Swap(false) && t.savePublished(ctx, changed) != nil {
 				unsaved.Store(true)
 			}
 		}
 	})
-	w.run(ctx, changed)
+	w.run(ctx, changed, report)
+	return nil
 }
 
 // savePublished records a version up to which all records have been published. To learn one, it
@@ -127,13 +127,13 @@ func (t *Tracker) savePublished(ctx context.Context, changed *changes) error {
 }
 
 // publishAll returns when the broker has accepted the events, or ctx has ended.
-func (t *Tracker) publishAll(ctx context.Context, events []Event) {
+func (t *Tracker) publishAll(ctx context.Context, events []Event, report func(error)) {
 	var next atomic.Int64
 	var wg sync.WaitGroup
 	for range min(len(events), concurrentPublishes) {
 		wg.Go(func() {
 			for i := next.Add(1) - 1; i < int64(len(events)); i = next.Add(1) - 1 {
-				_ = t.retry(ctx, "publishing events", func() error { return t.publishOne(ctx, &events[i]) })
+				_ = guard.Retry(ctx, report, func() error { return t.publishOne(ctx, &events[i]) })
 			}
 		})
 	}

@@ -5,10 +5,11 @@ import (
 	"errors"
 	"maps"
 	"slices"
-	"sync"
 	"time"
 
 	"github.com/shoalmq/shoal"
+	"github.com/shoalmq/shoal/internal/base/guard"
+	"github.com/shoalmq/shoal/internal/base/syncx"
 	"github.com/shoalmq/shoal/packets"
 )
 
@@ -39,13 +40,12 @@ type recorder struct {
 }
 
 // record runs the recorder until ctx ends.
-func (t *Tracker) record(ctx context.Context) {
+func (t *Tracker) record(ctx context.Context, report func(error)) {
 	r := &recorder{Tracker: t}
-	begun := sync.OnceFunc(func() { close(t.ready) })
 	for t.changes.await(ctx) {
 		wrote := false
-		_ = t.retry(ctx, "recording connections", func() (err error) {
-			defer begun() // a table that is full must not keep the watchers from what it has
+		_ = guard.Retry(ctx, report, func() (err error) {
+			defer t.state.SetLoaded() // a full table must not keep the watchers from what it has
 			next := t.changes.take()
 			wrote, err = r.correct(ctx, next)
 			if err != nil { // the next attempt also has the changes that come meanwhile
@@ -54,7 +54,7 @@ func (t *Tracker) record(ctx context.Context) {
 			return err
 		})
 		if wrote || len(r.waiting) > 0 {
-			sleep(ctx, writePause)
+			syncx.Sleep(ctx, writePause)
 		}
 		if len(r.waiting) > 0 {
 			t.changes.add(r.waiting)

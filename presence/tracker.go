@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"fmt"
 	"log/slog"
 	"slices"
 	"sync"
@@ -13,6 +12,7 @@ import (
 
 	"github.com/shoalmq/shoal"
 	"github.com/shoalmq/shoal/internal/base/memory"
+	"github.com/shoalmq/shoal/internal/base/startup"
 	"github.com/shoalmq/shoal/internal/operate/inventory"
 )
 
@@ -25,20 +25,18 @@ type Config struct {
 }
 
 // Tracker records the connections of one node, and lets the program watch those of all nodes. Pass
-// it to [shoal.WithHook], and call [Tracker.Run]. Its methods may be called concurrently.
+// it to [shoal.WithHook]. Its methods may be called concurrently.
 type Tracker struct {
 	cfg     Config
 	changes *changes      // for record
 	highest atomic.Uint64 // the greatest Number that this node has seen in the table
-	logged  atomic.Int64  // the minute of the last warning, in Unix time
+	unnamed atomic.Uint64 // counts the watchers without a Name
 
-	hooked  atomic.Bool // a broker has the Tracker as its hook
-	running atomic.Bool
-	ready   chan struct{} // closed when broker and table are set, and old records are corrected
-	stopped chan struct{} // closed when Run has returned
-	broker  *shoal.Broker
-	table   *shoal.Table
-	memory  *memory.Budget
+	// state is loaded when the next fields are set, and the records of the last run are corrected.
+	state  *startup.State
+	broker *shoal.Broker
+	table  *shoal.Table
+	memory *memory.Budget
 
 	mu       sync.Mutex
 	local    map[string]localClient // by key
@@ -63,7 +61,7 @@ func New(c Config) *Tracker {
 	c.Logger = cmp.Or(c.Logger, slog.Default())
 	return &Tracker{
 		cfg: c, changes: newChanges(), local: make(map[string]localClient),
-		ready: make(chan struct{}), stopped: make(chan struct{}),
+		state: startup.New(errNoHook),
 	}
 }
 
@@ -110,8 +108,18 @@ func (t *Tracker) NodeChanged(e shoal.NodeEvent) {
 
 // ReservedTopics implements [shoal.TopicReserver], so that no client can forge an event.
 func (t *Tracker) ReservedTopics() []string {
-	t.hooked.Store(true)
+	t.state.Expect() // the program's own hook may pass on only this call and the events
 	return []string{Topic}
+}
+
+// Services implements [shoal.ServiceHook].
+func (t *Tracker) Services() []shoal.Service {
+	t.state.Expect()
+	return []shoal.Service{t.service()}
+}
+
+func (t *Tracker) service() shoal.Service {
+	return shoal.Service{Name: inventory.PresenceService, Run: t.run}
 }
 
 func (t *Tracker) newEvent(c *shoal.ClientInfo, why Reason) Event {
@@ -134,35 +142,45 @@ func (t *Tracker) stamp(e *Event) {
 	e.Number = max(uint64(max(0, e.Time.UnixMicro())), t.highest.Load()+step)
 }
 
-// Run records the connections of b until ctx ends or the broker stops. It may be called before the
-// broker is started, and only once. The last clients of a node that stops may go offline with the
-// reason [NodeDown], at a single broker only after its next start.
+var errNoHook = errors.New("presence: the Tracker gets no connections; pass it to shoal.WithHook")
+
+// Run is not needed, because the broker runs its Tracker. It waits until ctx ends or the broker
+// stops, and ends the Tracker then.
 func (t *Tracker) Run(ctx context.Context, b *shoal.Broker) error {
-	if t.running.Swap(true) {
-		return fmt.Errorf("presence: Run can be called only once: %w", shoal.ErrStarted)
+	if !t.state.IsExpected() {
+		return errNoHook
 	}
-	defer close(t.stopped)
-	if !t.hooked.Load() {
-		return errors.New("presence: the Tracker gets no connections; pass it to shoal.WithHook")
+	if err := b.RunService(ctx, t.service()); err != nil {
+		return err
 	}
-	if b.IsWitness() {
-		return nil // it has no clients
+	t.state.SetStopped()
+	return nil
+}
+
+// run records the connections of b. The last clients of a node that stops may go offline with the
+// reason NodeDown, at a single broker only after its next start.
+func (t *Tracker) run(ctx context.Context, b *shoal.Broker, report func(error)) error {
+	err := t.state.Bind(ctx, b, func() {
+		t.broker = b
+		t.table = b.Table(tableName)
+		t.memory = inventory.Of(b).Memory()
+	})
+	if err != nil {
+		return err
 	}
-	t.broker = b
-	t.table = b.Table(tableName)
-	t.memory = inventory.Of(b).Memory()
 	var wg sync.WaitGroup
 	defer wg.Wait()
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	begin := sync.OnceFunc(func() {
-		wg.Go(func() { t.record(ctx) })
+		wg.Go(func() { t.record(ctx, report) })
 		wg.Go(func() { t.forget(ctx) })
 		if t.cfg.Publish {
-			wg.Go(func() { t.publish(ctx) })
+			publisher := shoal.Service{Name: tableName, Once: true, Run: t.publish}
+			wg.Go(func() { _ = b.RunService(ctx, publisher) }) // nothing else has its name
 		}
 	})
-	err := t.table.Watch(ctx, func(_ context.Context, keys []string) {
+	return t.table.Watch(ctx, func(_ context.Context, keys []string) {
 		t.changes.add(keys)
 		t.mu.Lock()
 		watchers := t.watchers
@@ -172,42 +190,12 @@ func (t *Tracker) Run(ctx context.Context, b *shoal.Broker) error {
 		}
 		begin()
 	})
-	if errors.Is(err, shoal.ErrClosed) || ctx.Err() != nil {
-		return nil
-	}
-	return err
-}
-
-var errNotRunning = errors.New("presence: the Tracker is not running; call its method Run")
-
-// awaitReady waits until Run has corrected the records of this node's last run.
-func (t *Tracker) awaitReady(ctx context.Context) error {
-	hint := time.NewTimer(10 * time.Second)
-	defer hint.Stop()
-	for {
-		select {
-		case <-t.ready:
-			return nil
-		case <-t.stopped:
-			return shoal.ErrClosed
-		case <-ctx.Done():
-			if !t.running.Load() {
-				return fmt.Errorf("%w: %w", errNotRunning, ctx.Err())
-			}
-			return ctx.Err()
-		case <-hint.C:
-			if !t.running.Load() {
-				return errNotRunning
-			}
-			t.cfg.Logger.Warn("presence waits until the broker is started and serves clients")
-		}
-	}
 }
 
 // Get returns the last event of a client. If there is none, the client is offline with the reason
 // [Unknown]. Get asks no other node, but waits while this one does not serve clients.
 func (t *Tracker) Get(ctx context.Context, clientID string) (Event, error) {
-	if err := t.awaitReady(ctx); err != nil {
+	if err := t.state.Await(ctx); err != nil {
 		return Event{}, err
 	}
 	r, err := t.table.Get(ctx, keyOf(clientID))
@@ -229,32 +217,4 @@ func (t *Tracker) follow() (c *changes, stop func()) {
 		i := slices.Index(t.watchers, c)
 		t.watchers = slices.Concat(t.watchers[:i], t.watchers[i+1:])
 	}
-}
-
-// sleep waits for d. It returns false if ctx has ended.
-func sleep(ctx context.Context, d time.Duration) bool {
-	timer := time.NewTimer(d)
-	defer timer.Stop()
-	select {
-	case <-timer.C:
-	case <-ctx.Done():
-	}
-	return ctx.Err() == nil
-}
-
-// retry calls fn until it succeeds or ctx ends. The pause grows to 5 s. Of all failures, one in a
-// minute is logged.
-func (t *Tracker) retry(ctx context.Context, what string, fn func() error) error {
-	for pause := 100 * time.Millisecond; ctx.Err() == nil; pause = min(2*pause, 5*time.Second) {
-		err := fn()
-		if err == nil {
-			return nil
-		}
-		minute := time.Now().Unix() / 60
-		if ctx.Err() == nil && !errors.Is(err, shoal.ErrClosed) && t.logged.Swap(minute) != minute {
-			t.cfg.Logger.Warn("presence is out of date, and is tried again", "step", what, "error", err)
-		}
-		sleep(ctx, pause)
-	}
-	return ctx.Err()
 }

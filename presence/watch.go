@@ -1,6 +1,7 @@
 package presence
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -11,7 +12,7 @@ import (
 	"time"
 
 	"github.com/shoalmq/shoal"
-	"github.com/shoalmq/shoal/packets"
+	"github.com/shoalmq/shoal/internal/base/guard"
 )
 
 // WatchOptions are the options of [Tracker.Watch]. The zero value watches all clients.
@@ -29,87 +30,63 @@ type WatchOptions struct {
 }
 
 // Watch calls fn with the last event of each client that is online or has gone offline within about
-// the last hour, and then with the changes. It does so on the caller's goroutine, until ctx ends or
-// [Tracker.Run] returns, and then returns the error of ctx or [shoal.ErrClosed].
+// the last hour, and then with the changes. It does so until ctx ends or the broker stops, and then
+// returns the error of ctx or [shoal.ErrClosed]. Call it in the Run of a [shoal.Service].
 //
-// If fn returns an error, it is called again with the same event after a pause. A watcher that is
-// slow delays no client. It skips events, but gets the last one of each client, unless that has
-// come and gone more than an hour ago.
+// If fn returns an error or panics, it is called again after a pause, and the status has a problem
+// meanwhile. A watcher that is slow delays no client. It skips events, but gets the last one of
+// each client, unless that has come and gone more than an hour ago.
 func (t *Tracker) Watch(ctx context.Context, o WatchOptions,
 	fn func(ctx context.Context, e Event) error,
 ) error {
-	if err := t.awaitReady(ctx); err != nil {
+	if fn == nil {
+		return errors.New("presence: Watch: the function is nil")
+	}
+	if err := t.state.Await(ctx); err != nil {
 		return err
 	}
-	running, cancel := context.WithCancelCause(ctx)
+	running, cancel := context.WithCancel(ctx)
 	var wg sync.WaitGroup
 	defer wg.Wait()
-	defer cancel(nil)
+	defer cancel()
 	wg.Go(func() {
 		select {
-		case <-t.stopped:
-			cancel(shoal.ErrClosed)
+		case <-t.state.Stopped():
+			cancel()
 		case <-running.Done():
 		}
 	})
-	watch := func(ctx context.Context) {
-		changed, stop := t.follow()
-		defer stop()
-		w := newWatcher(t, o.Prefix, func(ctx context.Context, events []Event) {
-			for _, e := range events {
-				_ = t.retry(ctx, "calling a watcher", func() error { return fn(ctx, e) })
-			}
-		})
-		if o.Known != nil {
-			_ = t.retry(ctx, "asking a watcher whom it knows", func() error { return w.learn(ctx, o.Known) })
-		}
-		w.run(ctx, changed)
-	}
+	s := shoal.Service{Name: tableName + "." + o.Name, Once: o.Name != ""}
 	if o.Name == "" {
-		watch(running)
-	} else if err := t.lead(running, tableName+"."+o.Name, watch); err != nil {
+		s.Name = fmt.Sprintf("%s-watcher-%d", tableName, t.unnamed.Add(1))
+	}
+	s.Run = func(ctx context.Context, _ *shoal.Broker, report func(error)) error {
+		return t.watch(ctx, o, fn, report)
+	}
+	if err := t.broker.RunService(running, s); err != nil {
 		return fmt.Errorf("presence: Watch: %w", err)
 	}
-	return context.Cause(running)
+	return cmp.Or(ctx.Err(), shoal.ErrClosed)
 }
 
-// lead calls fn whenever this node has the subscription with a name, which only one node has at a
-// time. The context of fn ends with that. lead returns nil when ctx has ended.
-func (t *Tracker) lead(ctx context.Context, name string, fn func(context.Context)) error {
-	for {
-		// No message is ever published to this filter.
-		turn, err := t.broker.Subscribe(ctx, []string{Topic},
-			shoal.SubscribeOptions{Name: name, Expiry: time.Hour})
-		switch {
-		case err == nil:
-			during(ctx, turn, fn)
-		case ctx.Err() == nil && !isPassing(err):
-			return err
+// watch runs a watcher of the program until ctx ends.
+func (t *Tracker) watch(ctx context.Context, o WatchOptions, fn func(context.Context, Event) error,
+	report func(error),
+) error {
+	changed, stop := t.follow()
+	defer stop()
+	w := newWatcher(t, o.Prefix, func(ctx context.Context, events []Event) {
+		for _, e := range events {
+			_ = guard.Retry(ctx, report, func() error { return fn(ctx, e) })
 		}
-		if !sleep(ctx, time.Second) {
-			return nil
+	})
+	if o.Known != nil {
+		if err := w.learn(ctx, o.Known); err != nil {
+			return fmt.Errorf("WatchOptions.Known: %w", err)
 		}
 	}
-}
-
-// isPassing reports whether an error of the broker comes from its state, and not from an argument.
-func isPassing(err error) bool {
-	return shoal.ReasonCodeOf(err, packets.Success).IsError() || errors.Is(err, shoal.ErrClosed) ||
-		errors.Is(err, shoal.ErrNotServing) || errors.Is(err, shoal.ErrTakenOver)
-}
-
-// during calls fn with a context that ends with a subscription, which it then closes.
-func during(ctx context.Context, turn *shoal.Subscription, fn func(context.Context)) {
-	var wg sync.WaitGroup
-	defer wg.Wait()
-	defer turn.Close()
-	ctx, cancel := context.WithCancel(ctx)
-	defer cancel()
-	wg.Go(func() {
-		defer cancel()
-		_ = turn.Each(ctx, func(shoal.Message) {})
-	})
-	fn(ctx)
+	w.run(ctx, changed, report)
+	return nil
 }
 
 // watcher turns the changes of the table into events. Only one goroutine uses it.
@@ -150,10 +127,10 @@ func (w *watcher) learn(ctx context.Context, known func(context.Context) (map[st
 }
 
 // run handles the changes until ctx ends.
-func (w *watcher) run(ctx context.Context, changed *changes) {
+func (w *watcher) run(ctx context.Context, changed *changes, report func(error)) {
 	for changed.await(ctx) {
 		r := changed.take()
-		if w.retry(ctx, "reading the table", func() error { return w.handle(ctx, r) }) != nil {
+		if guard.Retry(ctx, report, func() error { return w.handle(ctx, r) }) != nil {
 			return
 		}
 		for _, done := range r.done {

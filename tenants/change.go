@@ -96,7 +96,7 @@ func (m *Manager) change(ctx context.Context, tenant string, edit func(*record) 
 	if err := checkName(tenant); err != nil {
 		return err
 	}
-	if err := m.awaitLoaded(ctx); err != nil {
+	if err := m.state.Await(ctx); err != nil {
 		return err
 	}
 	if err := m.ledger.AwaitLevel(ctx); err != nil {

@@ -2,14 +2,13 @@
 //
 //	manager, err := tenants.New(tenants.Config{Defaults: tenants.Limits{Connections: 100}})
 //	b, err := shoal.New(shoal.WithHook(manager), …)
-//	go manager.Run(ctx, b)
 //	err = manager.SetLimits(ctx, "acme", tenants.Limits{Connections: 5000})
 //
 // The authenticator names the tenant of a client with [shoal.Principal].Tenant. That alone keeps
 // tenants apart; this package adds the rest. A tenant need not be created: one without limits of
 // its own has the defaults. The tenants of the deprecated [shoal.WithTenantLimits] are managed too.
 //
-// Every node that serves clients needs a running [Manager]. Limits, states and traffic are records
+// Every node that serves clients needs a [Manager]. Limits, states and traffic are records
 // of a [shoal.Table], so they survive what sessions survive, and are in backups. A cluster needs
 // format level 5.
 //

@@ -86,7 +86,7 @@ func (m *Manager) List(ctx context.Context, prefix string, p shoal.Paging,
 		return page, fmt.Errorf("%w: the cursor must be Page.Next, and the limit must not be negative",
 			shoal.ErrInvalidArgument)
 	}
-	if err := m.awaitLoaded(ctx); err != nil {
+	if err := m.state.Await(ctx); err != nil {
 		return page, err
 	}
 	limit := min(cmp.Or(p.Limit, 100), pageLen)
@@ -121,7 +121,7 @@ func (m *Manager) Get(ctx context.Context, tenant string) (Tenant, error) {
 	if err := checkName(tenant); err != nil {
 		return Tenant{}, err
 	}
-	if err := m.awaitLoaded(ctx); err != nil {
+	if err := m.state.Await(ctx); err != nil {
 		return Tenant{}, err
 	}
 	shares, unanswered := m.ask(ctx, &query{Name: tenant})

@@ -7,11 +7,10 @@ import (
 	"fmt"
 	"log/slog"
 	"sync"
-	"sync/atomic"
-	"time"
 
 	"github.com/shoalmq/shoal"
 	"github.com/shoalmq/shoal/internal/base/errs"
+	"github.com/shoalmq/shoal/internal/base/startup"
 	"github.com/shoalmq/shoal/internal/base/syncx"
 	"github.com/shoalmq/shoal/internal/broker/tenancy"
 	"github.com/shoalmq/shoal/internal/operate/inventory"
@@ -30,14 +29,11 @@ type Config struct {
 }
 
 // Manager applies the limits and the states of the tenants on one node, and lets the program change
-// them for all nodes. Pass it to [shoal.WithHook], and call [Manager.Run]. Its methods may be
-// called concurrently.
+// them for all nodes. Pass it to [shoal.WithHook]. Its methods may be called concurrently.
 type Manager struct {
 	cfg Config
 
-	running  atomic.Bool
-	loaded   chan struct{} // closed when the ledger has the records, and the next fields are set
-	stopped  chan struct{} // closed when Run has returned
+	state    *startup.State // loaded when the ledger has the records, and the next fields are set
 	broker   *shoal.Broker
 	table    *shoal.Table
 	ledger   *tenancy.Ledger
@@ -59,44 +55,52 @@ func New(c Config) (*Manager, error) {
 	c.Logger = cmp.Or(c.Logger, slog.Default())
 	return &Manager{
 		cfg: c, defaults: c.Defaults, obstacles: make(map[string]string),
-		loaded: make(chan struct{}), stopped: make(chan struct{}), deletion: make(chan struct{}, 1),
+		state: startup.New(errNotRunning), deletion: make(chan struct{}, 1),
 	}, nil
 }
 
-// Run follows the records of the tenants, stores their traffic and completes deletions, until ctx
-// ends or the broker stops. It may be called before the broker is started, and only once. The
-// limits stay as they are when it has returned.
+// Services implements [shoal.ServiceHook].
+func (m *Manager) Services() []shoal.Service {
+	m.state.Expect()
+	return []shoal.Service{{Name: inventory.TenantsService, Run: m.run}}
+}
+
+// Run is needed only for a Manager that was not passed to [shoal.WithHook]. It runs the Manager
+// until ctx ends or the broker stops. The limits stay as they are when it has returned.
 func (m *Manager) Run(ctx context.Context, b *shoal.Broker) error {
-	if m.running.Swap(true) {
-		return fmt.Errorf("tenants: Run can be called only once: %w", shoal.ErrStarted)
+	if err := b.RunService(ctx, m.Services()[0]); err != nil {
+		return err
 	}
-	defer close(m.stopped)
-	if b.IsWitness() {
-		return nil // it has no clients
+	m.state.SetStopped()
+	return nil
+}
+
+// run follows the records of the tenants, stores their traffic and completes deletions.
+func (m *Manager) run(ctx context.Context, b *shoal.Broker, _ func(error)) error {
+	err := m.state.Bind(ctx, b, func() {
+		m.broker = b
+		m.table = b.Table(tableName)
+		m.ledger = inventory.Of(b).Tenancy()
+		m.meter.init(b.Table(trafficTableName), m)
+	})
+	if err != nil {
+		return err
 	}
-	m.broker = b
-	m.table = b.Table(tableName)
-	m.ledger = inventory.Of(b).Tenancy()
-	m.meter.init(b.Table(trafficTableName), m)
 	var wg sync.WaitGroup
 	defer wg.Wait()
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	begin := sync.OnceFunc(func() {
 		m.ledger.SetManager(forBroker{m})
-		close(m.loaded)
+		m.state.SetLoaded()
 		wg.Go(func() { m.meter.run(ctx) })
 		wg.Go(func() { m.runDeletions(ctx) })
 	})
-	err := m.table.Watch(ctx, func(ctx context.Context, names []string) {
+	return m.table.Watch(ctx, func(ctx context.Context, names []string) {
 		if m.follow(ctx, names) == nil { // reads fail only when the watch ends
 			begin()
 		}
 	})
-	if errors.Is(err, shoal.ErrClosed) || ctx.Err() != nil {
-		return nil
-	}
-	return err
 }
 
 // forBroker has the methods that only the broker calls.
@@ -230,37 +234,10 @@ func (m *Manager) InterceptConnect(ctx context.Context, e *shoal.ConnectEvent) e
 	if e.Client.Tenant == "" {
 		return nil
 	}
-	return m.awaitLoaded(ctx)
+	return m.state.Await(ctx)
 }
 
 var errNotRunning = &shoal.Error{
 	ReasonCode: packets.ServerUnavailable, Reason: "the tenants are not loaded",
-	Err: errors.New("call tenants.Manager.Run on each node that serves clients"),
-}
-
-// startTimeout is how long a call waits for Run, which may have been started at the same time.
-const startTimeout = 5 * time.Second
-
-func (m *Manager) awaitLoaded(ctx context.Context) error {
-	select {
-	case <-m.loaded:
-		return nil
-	default: // only now is a timer needed
-	}
-	timer := time.NewTimer(startTimeout)
-	defer timer.Stop()
-	for {
-		select {
-		case <-m.loaded:
-			return nil
-		case <-m.stopped:
-			return errNotRunning
-		case <-ctx.Done():
-			return ctx.Err()
-		case <-timer.C:
-			if !m.running.Load() {
-				return errNotRunning
-			}
-		}
-	}
+	Err: errors.New("pass the tenants.Manager to shoal.WithHook on each node that serves clients"),
 }

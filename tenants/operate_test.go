@@ -98,7 +98,7 @@ func TestSlips(t *testing.T) {
 	})
 }
 
-func TestManagerThatDoesNotRunAdmitsNoTenant(t *testing.T) {
+func TestOneOptionRunsTheManager(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		app, manager := setup{}.application(t)
 		b, err := shoal.New(app.Options...)
@@ -107,8 +107,13 @@ func TestManagerThatDoesNotRunAdmitsNoTenant(t *testing.T) {
 		defer func() { require.NoError(t, b.Shutdown(t.Context())) }()
 		w := &world{t: t, single: b}
 		w.connect(0, "", "c")
-		require.Equal(t, packets.ServerUnavailable, w.try(0, "acme", "c").Ack.ReasonCode)
-		require.ErrorContains(t, manager.Suspend(t.Context(), "acme"), "Manager.Run")
+		w.connect(0, "acme", "c")
+		require.NoError(t, manager.Suspend(t.Context(), "acme"))
+		require.Equal(t, packets.NotAuthorized, w.try(0, "acme", "c").Ack.ReasonCode)
+
+		forgotten, err := tenants.New(tenants.Config{})
+		require.NoError(t, err)
+		require.ErrorContains(t, forgotten.Suspend(t.Context(), "acme"), "shoal.WithHook")
 	})
 }
 

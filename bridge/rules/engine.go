@@ -8,12 +8,12 @@ import (
 	"log/slog"
 	"reflect"
 	"sync/atomic"
-	"time"
 
 	"github.com/shoalmq/shoal"
 	"github.com/shoalmq/shoal/bridge/internal/deadletter"
 	"github.com/shoalmq/shoal/bridge/rules/spec"
 	"github.com/shoalmq/shoal/internal/base/syncx"
+	"github.com/shoalmq/shoal/internal/operate/inventory"
 )
 
 // bridgeName is the name of the bridge that runs the rules, and of their table.
@@ -52,6 +52,7 @@ type Engine struct {
 	fixed, stored map[string]*rule
 	hasBridge     bool
 	loaded        chan struct{} // closed when the table has been read
+	isLoaded      bool
 }
 
 // New creates an [Engine] for a broker, which need not have been started. It does no I/O.
@@ -101,7 +102,11 @@ func (e *Engine) compileFixed(all []spec.Rule) (map[string]*rule, error) {
 // Run follows the table and runs the rules, until ctx ends or the broker stops. Then it returns.
 // Messages for the rules wait in their session while no node runs them. Call it once.
 func (e *Engine) Run(ctx context.Context) {
-	_ = e.table.Watch(ctx, e.load) // it fails only for these two reasons
+	err := e.b.RunService(ctx, shoal.Service{Name: inventory.RulesService, Run: e.run})
+	if err != nil {
+		e.cfg.Logger.Error("the rules do not run", "error", err)
+		return
+	}
 	e.changing.Lock()
 	defer e.changing.Unlock()
 	if e.hasBridge {
@@ -111,6 +116,18 @@ func (e *Engine) Run(ctx context.Context) {
 	}
 	e.hasBridge = false
 	e.stored = nil
+}
+
+// run follows the table. It ends at an error, so that the broker starts it again.
+func (e *Engine) run(ctx context.Context, _ *shoal.Broker, _ func(error)) error {
+	ctx, fail := context.WithCancelCause(ctx)
+	defer fail(nil)
+	err := e.table.Watch(ctx, func(ctx context.Context, _ []string) {
+		if err := e.load(ctx); err != nil {
+			fail(err)
+		}
+	})
+	return cmp.Or(context.Cause(ctx), err)
 }
 
 // Ready waits until [Engine.Run] has read the table, and a node has subscribed for the rules. From
@@ -140,31 +157,25 @@ func (e *Engine) SetRules(ctx context.Context, all []spec.Rule) error {
 	e.changing.Lock()
 	defer e.changing.Unlock()
 	fixed, err := e.compileFixed(all)
-	if err == nil {
-		e.fixed = fixed
-		e.install(ctx)
+	if err != nil {
+		return err
 	}
-	return err
+	e.fixed = fixed
+	return e.install(ctx)
 }
-
-// retryInterval is the pause after the broker was not ready for something.
-const retryInterval = 100 * time.Millisecond
 
 // install makes the present rules the wanted ones, and adds or removes the bridge. The caller holds
 // e.changing.
-func (e *Engine) install(ctx context.Context) {
+func (e *Engine) install(ctx context.Context) error {
 	s := newSet(e.fixed, e.stored)
 	close(e.wanted.Swap(s).replaced)
 	switch needed := len(s.filters) > 0; {
 	case e.stored == nil: // without the table, the bridge would unsubscribe from its filters
 	case needed && !e.hasBridge:
 		err := e.b.AddBridge(&runner{e: e})
-		for errors.Is(err, shoal.ErrNotStarted) && syncx.Sleep(ctx, retryInterval) {
-			err = e.b.AddBridge(&runner{e: e})
-		}
 		e.hasBridge = err == nil
 		if err != nil && !errors.Is(err, shoal.ErrClosed) {
-			e.cfg.Logger.Error("the rules do not run", "error", err)
+			return fmt.Errorf("the rules do not run: %w", err)
 		}
 	case !needed && e.hasBridge:
 		// The bridge ends within finishTime, and must be gone before it can be added again.
@@ -172,6 +183,7 @@ func (e *Engine) install(ctx context.Context) {
 		e.hasBridge = false
 		e.deleteSession(ctx)
 	}
+	return nil
 }
 
 // deleteSession ends the session, which would collect messages for rules that are gone. That fails

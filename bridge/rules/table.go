@@ -13,7 +13,6 @@ import (
 
 	"github.com/shoalmq/shoal"
 	"github.com/shoalmq/shoal/bridge/rules/spec"
-	"github.com/shoalmq/shoal/internal/base/syncx"
 )
 
 // A record of the table has the name of a rule as its key, and the rule's JSON as its value.
@@ -56,13 +55,10 @@ func (e *Engine) compile(s spec.Rule) (*rule, error) {
 }
 
 // load reads the table after a change.
-func (e *Engine) load(ctx context.Context, _ []string) {
-	o := shoal.TableListOptions{Limit: 2 * maxRules}
-	records, err := e.table.List(ctx, o)
-	for ; err != nil; records, err = e.table.List(ctx, o) {
-		if errors.Is(err, shoal.ErrClosed) || !syncx.Sleep(ctx, retryInterval) {
-			return
-		}
+func (e *Engine) load(ctx context.Context) error {
+	records, err := e.table.List(ctx, shoal.TableListOptions{Limit: 2 * maxRules})
+	if err != nil {
+		return err
 	}
 	e.changing.Lock()
 	defer e.changing.Unlock()
@@ -79,13 +75,17 @@ func (e *Engine) load(ctx context.Context, _ []string) {
 				"rule", r.Name)
 		}
 	}
-	e.install(ctx)
-	if before == nil {
+	if err := e.install(ctx); err != nil {
+		return err
+	}
+	if !e.isLoaded {
 		if !e.hasBridge {
 			e.deleteSession(ctx) // of fixed rules that were removed before this start
 		}
+		e.isLoaded = true
 		close(e.loaded)
 	}
+	return nil
 }
 
 // bridges returns the names that an action may use.

@@ -13,6 +13,7 @@ import (
 
 	"github.com/shoalmq/shoal"
 	"github.com/shoalmq/shoal/internal/base/memory"
+	"github.com/shoalmq/shoal/internal/base/startup"
 	"github.com/shoalmq/shoal/internal/broker/tenancy"
 	"github.com/shoalmq/shoal/packets"
 )
@@ -47,14 +48,13 @@ type Publisher struct {
 	changed  chan struct{} // the schedule has
 	numbers  atomic.Uint64 // for IDs
 
-	running atomic.Bool
-	loaded  chan struct{} // closed when table is set, and the schedule has its messages
+	state   *startup.State // loaded when table is set, and the schedule has its messages
 	table   *shoal.Table
 	tenants *tenancy.Ledger // set with table
 	memory  *memory.Budget  // set with table
 }
 
-// New returns a Publisher. It accepts messages while [Publisher.Run] runs.
+// New returns a Publisher. Pass its [Publisher.Option] to [shoal.New].
 func New(c Config) (*Publisher, error) {
 	if c.MaxMessages < 0 || c.MaxBytes < 0 || c.MaxDelay < 0 {
 		return nil, errors.New("delayed: a limit is negative; 0 means the default")
@@ -62,28 +62,18 @@ func New(c Config) (*Publisher, error) {
 	c.MaxMessages, c.MaxBytes = cmp.Or(c.MaxMessages, 100_000), cmp.Or(c.MaxBytes, 128<<20)
 	c.MaxDelay = cmp.Or(c.MaxDelay, 4_294_967*time.Second)
 	c.Logger = cmp.Or(c.Logger, slog.New(slog.DiscardHandler))
-	return &Publisher{cfg: c, changed: make(chan struct{}, 1), loaded: make(chan struct{})}, nil
+	return &Publisher{
+		cfg: c, changed: make(chan struct{}, 1), state: startup.New(errNotRunning),
+	}, nil
 }
 
 func refusal(code packets.ReasonCode, format string, args ...any) error {
 	return &shoal.Error{ReasonCode: code, Reason: fmt.Sprintf(format, args...)}
 }
 
-// awaitLoaded waits a while for Run, which may have been started at the same time as the broker.
-func (p *Publisher) awaitLoaded(ctx context.Context) error {
-	select {
-	case <-p.loaded:
-		return nil
-	default: // only now is a timer needed
-	}
-	select {
-	case <-p.loaded:
-		return nil
-	case <-ctx.Done():
-		return ctx.Err()
-	case <-time.After(10 * time.Second):
-		return refusal(packets.ServerUnavailable, "the delayed messages are not loaded yet")
-	}
+var errNotRunning = &shoal.Error{
+	ReasonCode: packets.ServerUnavailable, Reason: "the delayed messages are not loaded",
+	Err: errors.New("pass the Option of the delayed.Publisher to shoal.New on each node"),
 }
 
 // Handle is the argument of [shoal.WithPublishHandler]. The message is acknowledged when it is
@@ -120,7 +110,7 @@ func (p *Publisher) Handle(ctx context.Context, argument string, e *shoal.Publis
 
 // store writes the record of a message, or deletes it if it has no value.
 func (p *Publisher) store(ctx context.Context, e *shoal.PublishEvent, w write) error {
-	if err := p.awaitLoaded(ctx); err != nil {
+	if err := p.state.Await(ctx); err != nil {
 		return err
 	}
 	var stored chan error // nil if the broker waits instead
@@ -147,7 +137,7 @@ func (p *Publisher) store(ctx context.Context, e *shoal.PublishEvent, w write) e
 // Cancel removes a message, and reports whether it was waiting. One that is due may be published
 // nevertheless.
 func (p *Publisher) Cancel(ctx context.Context, id string) (found bool, err error) {
-	if err := p.awaitLoaded(ctx); err != nil {
+	if err := p.state.Await(ctx); err != nil {
 		return false, err
 	}
 	r, err := p.table.Get(ctx, id)
@@ -167,7 +157,7 @@ type Page struct {
 // List returns up to limit messages, and at most 1,000 or 16 MiB. cursor is "", or the Next of a
 // Page.
 func (p *Publisher) List(ctx context.Context, cursor string, limit int) (Page, error) {
-	if err := p.awaitLoaded(ctx); err != nil {
+	if err := p.state.Await(ctx); err != nil {
 		return Page{}, err
 	}
 	var page Page

@@ -2,8 +2,7 @@
 // subscribers of the topic get the message after that many seconds.
 //
 //	later, err := delayed.New(delayed.Config{})
-//	b, err := shoal.New(shoal.WithPublishHandler(delayed.Prefix, later.Handle), …)
-//	go later.Run(ctx, b)
+//	b, err := shoal.New(later.Option(), …)
 //
 // "$delayed/SECONDS:KEY/topic" replaces the publisher's waiting message with that key, and
 // "$delayed/cancel:KEY/topic" cancels it. A key belongs to one ClientID and user.

@@ -22,69 +22,66 @@ const (
 	batchTime = 500 * time.Millisecond
 	// retryInterval is the pause before a message is published again that the broker has refused.
 	retryInterval = time.Second
-	// stopTimeout is how long Run waits for its last batch.
+	// stopTimeout is how long the end of a turn waits for its last batch.
 	stopTimeout = 5 * time.Second
 )
 
-// Run follows the waiting messages, and publishes them if it is this node's turn, until ctx ends or
-// the broker stops. It may be called before the broker is started, and only once. If it has
-// returned before the broker shuts down, no message comes twice.
-func (p *Publisher) Run(ctx context.Context, b *shoal.Broker) error {
-	if p.running.Swap(true) {
-		return shoal.ErrStarted
+// Option gives a broker the handler for [Prefix], and the service that publishes the messages.
+func (p *Publisher) Option() shoal.Option {
+	return both(shoal.WithPublishHandler(Prefix, p.Handle), shoal.WithService(p.service()))
+}
+
+// both returns an option that applies two. It is generic because their argument is not exported.
+func both[Config any](first, second func(Config)) func(Config) {
+	return func(c Config) {
+		first(c)
+		second(c)
 	}
-	p.table = b.Table(tableName)
-	p.tenants = inventory.Of(b).Tenancy()
-	p.memory = inventory.Of(b).Memory()
-	var leading sync.WaitGroup
-	defer leading.Wait()
+}
+
+func (p *Publisher) service() shoal.Service {
+	p.state.Expect()
+	return shoal.Service{Name: inventory.DelayedService, Run: p.run}
+}
+
+// Run is needed only if the broker has got [Publisher.Handle] instead of [Publisher.Option]. It
+// runs the Publisher until ctx ends or the broker stops.
+func (p *Publisher) Run(ctx context.Context, b *shoal.Broker) error {
+	if err := b.RunService(ctx, p.service()); err != nil {
+		return err
+	}
+	p.state.SetStopped()
+	return nil
+}
+
+// run follows the waiting messages, and lets one node at a time publish them.
+func (p *Publisher) run(ctx context.Context, b *shoal.Broker, _ func(error)) error {
+	err := p.state.Bind(ctx, b, func() {
+		p.table = b.Table(tableName)
+		p.tenants = inventory.Of(b).Tenancy()
+		p.memory = inventory.Of(b).Memory()
+	})
+	if err != nil {
+		return err
+	}
+	var wg sync.WaitGroup
+	defer wg.Wait()
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	begin := sync.OnceFunc(func() {
 		p.tenants.SetDelayed(forTenants{p})
-		close(p.loaded)
-		leading.Go(func() { p.campaign(ctx, b) })
+		p.state.SetLoaded()
+		publisher := shoal.Service{Name: "shoal.delayed", Once: true, Run: p.lead}
+		wg.Go(func() { _ = b.RunService(ctx, publisher) }) // nothing else has its name
 	})
-	err := p.table.Watch(ctx, func(ctx context.Context, ids []string) {
+	return p.table.Watch(ctx, func(ctx context.Context, ids []string) {
 		p.follow(ctx, p.table, ids)
 		begin()
 	})
-	if errors.Is(err, shoal.ErrClosed) || ctx.Err() != nil {
-		return nil
-	}
-	return err
-}
-
-// campaign publishes whenever this node has the named subscription, which only one node of a
-// cluster has at a time. No message is ever published to its filter.
-func (p *Publisher) campaign(ctx context.Context, b *shoal.Broker) {
-	for ctx.Err() == nil {
-		turn, err := b.Subscribe(ctx, []string{Prefix},
-			shoal.SubscribeOptions{Name: "shoal.delayed", Expiry: time.Hour})
-		if err == nil {
-			p.lead(ctx, b, turn)
-		} else if errors.Is(err, shoal.ErrClosed) {
-			return
-		} else if ctx.Err() == nil {
-			p.cfg.Logger.Warn("this node cannot publish delayed messages now", "error", err)
-		}
-		syncx.Sleep(ctx, retryInterval)
-	}
 }
 
 // lead publishes the messages as they become due, until the turn of this node ends.
-func (p *Publisher) lead(ctx context.Context, b *shoal.Broker, turn *shoal.Subscription) {
-	var watching sync.WaitGroup
-	defer watching.Wait()
-	defer turn.Close()
-	ctx, cancel := context.WithCancel(ctx)
-	defer cancel()
-	watching.Go(func() {
-		defer cancel()
-		for err := error(nil); err == nil; {
-			_, err = turn.Next(ctx)
-		}
-	})
+func (p *Publisher) lead(ctx context.Context, b *shoal.Broker, _ func(error)) error {
 	// position is that of the last message that was tried. Earlier ones are tried again after
 	// retryInterval, so that a message that is refused holds up no others.
 	position := ""
@@ -102,7 +99,7 @@ func (p *Publisher) lead(ctx context.Context, b *shoal.Broker, turn *shoal.Subsc
 		if wait <= 0 {
 			last, refused := p.publishBatch(ctx, b, next)
 			if errors.Is(refused, shoal.ErrClosed) {
-				return
+				return refused
 			}
 			if refused != nil {
 				p.cfg.Logger.Warn("a delayed message was refused, and is tried again", "error", refused)
@@ -117,6 +114,7 @@ func (p *Publisher) lead(ctx context.Context, b *shoal.Broker, turn *shoal.Subsc
 		case <-ctx.Done():
 		}
 	}
+	return nil
 }
 
 // dueMessage is a message, and the write that deletes it unless it has been replaced.

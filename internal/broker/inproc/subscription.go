@@ -284,6 +284,9 @@ func (s *Subscription) ClientID() string { return s.id }
 // Ended returns a channel that is closed when the connection has ended.
 func (s *Subscription) Ended() <-chan struct{} { return s.ended }
 
+// HasEnded reports whether Next returns an error from now on.
+func (s *Subscription) HasEnded() bool { return s.endedBy(nil) != nil }
+
 // DeliveredAt returns when Delivered has last grown, in Unix nanoseconds, or 0.
 func (s *Subscription) DeliveredAt() int64 { return s.deliveredAt.Load() }
 

@@ -17,6 +17,7 @@ import (
 // describers has the functions that describe what this package does not know.
 type describers struct {
 	bridges func() []inventory.Bridge
+	wiring  func() Wiring
 	// tableLimit is that of shoal.WithTableLimit, or 0 if it is not known.
 	tableLimit int64
 	settings   atomic.Pointer[func() []inventory.Setting]

@@ -195,6 +195,7 @@ func (in *Inspector) serveStatus(context.Context, none) (statusAnswer, error) {
 	limits := in.b.LimitStatus()
 	answer.Warnings = append(answer.Warnings, limits.Warnings...)
 	answer.Problems = limits.Problems
+	in.addWiring(&answer)
 	return answer, nil
 }
 

@@ -140,3 +140,11 @@ type Counters struct {
 	Acknowledge, Deliver           []uint64
 	CPUTime                        time.Duration
 }
+
+// The names of the services that this module's packages run on each node.
+const (
+	PresenceService = "shoal.presence-tracker"
+	TenantsService  = "shoal.tenants"
+	DelayedService  = "shoal.delayed-schedule"
+	RulesService    = "shoal.rules"
+)

@@ -53,6 +53,8 @@ func (a *App) Options() ([]shoal.Option, error) {
 	opts = append(opts, customs(&l.Customs)...)
 	if a.mayHaveTenants() {
 		opts = append(opts, shoal.WithHook(a.tenants))
+	} else { // its clients need no hook
+		opts = append(opts, shoal.WithService(a.tenants.Services()...))
 	}
 	opts = append(opts, a.topics.options()...)
 	if separator := l.Limits.TenantSeparator; separator != "" {

@@ -55,8 +55,6 @@ func (a *App) Serve(ctx context.Context, b *shoal.Broker, info admin.Config, rea
 		info.Rules = shownRules{a.rules.engine, &a.rules.file}
 		info.Tenants = a.tenants
 	}
-	stopTenants := a.runTenants(ctx, b)
-	defer stopTenants()
 	defer a.rules.stop()
 	if err := a.startInfo(ctx, info); err != nil {
 		a.Log.Error("no info listener", "error", err)
@@ -65,10 +63,6 @@ func (a *App) Serve(ctx context.Context, b *shoal.Broker, info admin.Config, rea
 	a.auth.start(ctx, b)
 	wait := a.watch(ctx, b)
 	defer wait()
-	stopPresence := a.runPresence(ctx, b)
-	defer stopPresence()
-	ctx, stopDelayed := a.runDelayed(ctx, b)
-	defer stopDelayed()
 	return serve(ctx, a.Log, a.DrainTimeout, func() {
 		ready()
 		notify(daemon.SdNotifyReady)

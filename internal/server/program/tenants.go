@@ -2,9 +2,7 @@ package program
 
 import (
 	"context"
-	"sync"
 
-	"github.com/shoalmq/shoal"
 	"github.com/shoalmq/shoal/auth/builtin"
 	"github.com/shoalmq/shoal/internal/server/config"
 	"github.com/shoalmq/shoal/tenants"
@@ -43,16 +41,4 @@ func (a *App) deleteUsersOf(ctx context.Context, tenant string) error {
 		return nil
 	}
 	return users.DeleteTenant(builtin.By(ctx, "the deletion of the tenant"), tenant)
-}
-
-// runTenants manages the tenants until stop is called, so also while the broker shuts down.
-func (a *App) runTenants(ctx context.Context, b *shoal.Broker) (stop func()) {
-	ctx, cancel := context.WithCancel(context.WithoutCancel(ctx))
-	var wg sync.WaitGroup
-	wg.Go(func() {
-		if err := a.tenants.Run(ctx, b); err != nil {
-			a.Log.Error("tenants are not managed", "error", err)
-		}
-	})
-	return func() { cancel(); wg.Wait() }
 }

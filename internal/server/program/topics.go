@@ -7,7 +7,6 @@ import (
 	"reflect"
 	"slices"
 	"strings"
-	"sync"
 
 	"github.com/shoalmq/shoal"
 	"github.com/shoalmq/shoal/hook/delayed"
@@ -88,7 +87,7 @@ func (a *App) deviceTopics(l *config.Loaded) (devicetopics.Config, error) {
 
 func (t *topicHooks) options() (opts []shoal.Option) {
 	if t.later != nil {
-		opts = append(opts, shoal.WithPublishHandler(delayed.Prefix, t.later.Handle))
+		opts = append(opts, t.later.Option())
 	}
 	if t.tracker != nil {
 		opts = append(opts, shoal.WithHook(t.tracker))
@@ -133,38 +132,4 @@ func (a *App) reloadTopics(fresh *config.Loaded) (applied, restart []string) {
 
 func isDeviceTopic(key string) bool {
 	return strings.HasPrefix(key, "rewrites") || strings.HasPrefix(key, "subscriptions")
-}
-
-// runDelayed publishes delayed messages until ctx ends. The context that it returns ends after
-// that, so that the broker stops only when the last messages are deleted, and none comes twice.
-func (a *App) runDelayed(ctx context.Context, b *shoal.Broker) (_ context.Context, stop func()) {
-	if a.topics.later == nil {
-		return ctx, func() {}
-	}
-	running, cancel := context.WithCancel(ctx)
-	after, ended := context.WithCancel(context.WithoutCancel(ctx))
-	var wg sync.WaitGroup
-	wg.Go(func() {
-		defer ended()
-		if err := a.topics.later.Run(running, b); err != nil {
-			a.Log.Error("delayed messages are not published", "error", err)
-		}
-		<-running.Done()
-	})
-	return after, func() { cancel(); wg.Wait() }
-}
-
-// runPresence tracks the clients until stop is called, so also while they are sent away.
-func (a *App) runPresence(ctx context.Context, b *shoal.Broker) (stop func()) {
-	if a.topics.tracker == nil {
-		return func() {}
-	}
-	ctx, cancel := context.WithCancel(context.WithoutCancel(ctx))
-	var wg sync.WaitGroup
-	wg.Go(func() {
-		if err := a.topics.tracker.Run(ctx, b); err != nil {
-			a.Log.Error("presence is not published", "error", err)
-		}
-	})
-	return func() { cancel(); wg.Wait() }
 }
