@@ -11,6 +11,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/shoalmq/shoal/internal/base/guard"
 	"github.com/shoalmq/shoal/internal/base/metrics"
 	"github.com/shoalmq/shoal/internal/base/redact"
 	"github.com/shoalmq/shoal/internal/broker/deadletters"
@@ -139,7 +140,8 @@ type BridgeHost struct {
 	id     string // ClientID of the session, and publisher of the bridge's messages
 	log    *slog.Logger
 
-	task *bridgeTask // nil until the bridge starts
+	task    *bridgeTask // nil until the bridge starts
+	bindErr error       // a panic in Bind, after which the bridge does not run
 
 	status bridgeStatus
 	spread atomic.Bool
@@ -248,12 +250,20 @@ func (h *BridgeHost) publish(ctx context.Context, m engine.Message, then func(er
 		} else {
 			h.published.Add(1)
 		}
-		then(publicError(err))
+		h.callBack(then, err)
 	})
 	if err != nil {
 		h.failed.Add(1)
 	}
 	return publicError(err)
+}
+
+// callBack gives a bridge a result, on a goroutine of the broker that must survive a panic.
+func (h *BridgeHost) callBack(then func(error), result error) {
+	_ = guard.Call(h.log, func() error { // it logs the panic
+		then(publicError(result))
+		return nil
+	})
 }
 
 // PublishEvent publishes a message with QoS 1 to a topic of the bridge (see
@@ -555,7 +565,7 @@ func (h *BridgeHost) SetAsideIncoming(ctx context.Context, m Message, why Refusa
 			h.setAside.Add(1)
 			h.letters.Add(time.Now(), refusal.Reason, h.deliveredSoFar())
 		}
-		then(publicError(err))
+		h.callBack(then, err)
 	})
 }
 

@@ -12,11 +12,11 @@ import (
 	"sync"
 	"time"
 
-	"github.com/shoalmq/shoal/internal/operate/inventory"
-
+	"github.com/shoalmq/shoal/internal/base/guard"
 	"github.com/shoalmq/shoal/internal/base/syncx"
 	"github.com/shoalmq/shoal/internal/broker/deadletters"
 	"github.com/shoalmq/shoal/internal/broker/inproc"
+	"github.com/shoalmq/shoal/internal/operate/inventory"
 	"github.com/shoalmq/shoal/packets"
 )
 
@@ -127,7 +127,7 @@ func (bs *bridges) all() []*BridgeHost {
 // Start binds all bridges and runs each on a goroutine, until Stop or the end of life.
 func (bs *bridges) Start(life context.Context) {
 	for _, h := range bs.all() {
-		h.bridge.Bind(h)
+		h.bindErr = h.bind()
 	}
 	bs.mu.Lock()
 	defer bs.mu.Unlock()
@@ -135,6 +135,14 @@ func (bs *bridges) Start(life context.Context) {
 	for _, h := range bs.hosts {
 		bs.start(h)
 	}
+}
+
+// bind calls Bind. It returns an error if that panics.
+func (h *BridgeHost) bind() error {
+	return guard.Call(h.log, func() error {
+		h.bridge.Bind(h)
+		return nil
+	})
 }
 
 // bridgeTask is the goroutine of a bridge.
@@ -206,7 +214,9 @@ func (bs *bridges) add(br Bridge) error {
 		return err
 	}
 	h := bs.newHost(br)
-	br.Bind(h)
+	if err := h.bind(); err != nil {
+		return err
+	}
 	bs.mu.Lock()
 	defer bs.mu.Unlock()
 	if err := bs.running(); err != nil {
@@ -367,6 +377,9 @@ func (h *BridgeHost) once(ctx context.Context) (err error) {
 		}
 		h.hold(nil, nil)
 	}()
+	if h.bindErr != nil {
+		return fmt.Errorf("shoal: Bind: %w", h.bindErr)
+	}
 	h.log.Info("bridge started")
 	h.enter(BridgeRunning, nil)
 	return h.bridge.Run(ctx, h)

@@ -19,8 +19,8 @@ import (
 
 // Broker is an MQTT broker, or a node of a cluster. Create one with [New]. All methods may be
 // called concurrently, and at any time. Those that need a running broker return [ErrNotStarted]
-// before [Broker.Start], wait for a Start that is under way if they have a context, and return
-// [ErrClosed] after [Broker.Shutdown] has begun.
+// before [Broker.Start], and [ErrClosed] after [Broker.Shutdown] has begun. If they have a context,
+// they first wait a second for another goroutine to call Start, and then until that has returned.
 type Broker struct {
 	inventoryHandle // for inventory.Of
 
@@ -42,7 +42,10 @@ type Broker struct {
 // no I/O and starts no goroutine.
 func New(opts ...Option) (*Broker, error) {
 	b := &Broker{responseTopic: newResponseTopic()}
-	for _, o := range opts {
+	for i, o := range opts {
+		if o == nil {
+			return nil, fmt.Errorf("shoal: New: option %d of %d is nil; leave it out", i+1, len(opts))
+		}
 		o(&b.cfg)
 	}
 	endpoints, err := b.cfg.validate()

@@ -77,7 +77,7 @@ type SubscribeOptions struct {
 	// AcknowledgeByHand keeps each message of QoS 1 and 2 in the session until the program
 	// calls Message.Acknowledge or Message.Refuse. Next returns no more messages than Buffer
 	// and BufferBytes allow before that. By default Next acknowledges each message.
-	// AcknowledgeByHand needs a Name.
+	// AcknowledgeByHand needs a Name, and raises a QoS of 0 to 1.
 	AcknowledgeByHand bool
 	// Expiry is how long the session of a Name is kept while there is no subscription with that
 	// Name. By default it does not expire.
@@ -117,6 +117,9 @@ func (b *Broker) Subscribe(ctx context.Context, filters []string,
 		}
 		if err := validateName(opts.Name); err != nil {
 			return nil, fmt.Errorf("shoal: Subscribe: Name %q: %w", opts.Name, err)
+		}
+		if opts.AcknowledgeByHand {
+			opts.QoS = max(opts.QoS, 1) // a session keeps no message of QoS 0
 		}
 		return b.subscribeByName(ctx, engine.ReservedPrefix+opts.Name, filters,
 			inproc.Options{SubscribeOptions: engine.SubscribeOptions(opts)})
@@ -250,6 +253,9 @@ func (l *Subscription) Close() error {
 // to a second, is also the Message Expiry Interval, unless m has one. So a device that is away does
 // not get the request after that. But MQTT repeats a message of QoS 1 or 2 that was sent already,
 // also to a connection that was dead [MQTT-4.4.0-1]; QoS 0 excludes that.
+//
+// The broker reads nothing from a client while a hook runs for it. So a hook must make a request to
+// its own client on another goroutine.
 func (b *Broker) Request(ctx context.Context, m Message) (response Message, err error) {
 	p := &m.Properties
 	topic := p.ResponseTopic.Value
@@ -346,6 +352,10 @@ func (b *Broker) request(ctx context.Context, m Message, filters []string, again
 		sent = err == nil
 		return err
 	})
+	if err != nil && sent && inproc.IsInHook() {
+		err = fmt.Errorf("%w; this call is in a hook, whose own client cannot answer until the hook "+
+			"has returned: make the request on another goroutine", err)
+	}
 	if err != nil && sent {
 		return Message{}, fmt.Errorf("shoal: no response to the request on %q: %w", m.TopicName, err)
 	}

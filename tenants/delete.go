@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/shoalmq/shoal"
+	"github.com/shoalmq/shoal/internal/base/guard"
 	"github.com/shoalmq/shoal/internal/base/syncx"
 )
 
@@ -178,7 +179,8 @@ func (m *Manager) complete(ctx context.Context, tenant string) error {
 		}
 	}
 	if m.cfg.Delete != nil {
-		if err := m.cfg.Delete(ctx, tenant); err != nil {
+		err := guard.Call(m.cfg.Logger, func() error { return m.cfg.Delete(ctx, tenant) })
+		if err != nil {
 			return err
 		}
 	}

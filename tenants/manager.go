@@ -22,8 +22,8 @@ type Config struct {
 	// Defaults are the limits of a tenant where it has none of its own. Give all nodes the same.
 	Defaults Limits
 	// Delete deletes what the program has of a tenant, such as its users. It may be nil. One node
-	// calls it while the tenant is being deleted, and again until it returns nil. After a failure
-	// of that node, another one may call it once more.
+	// calls it while the tenant is being deleted, and again after an error or a panic. After a
+	// failure of that node, another one may call it once more.
 	Delete func(ctx context.Context, tenant string) error
 	Logger *slog.Logger // default: slog.Default
 }

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"time"
 
 	"github.com/shoalmq/shoal/internal/base/errs"
 	"github.com/shoalmq/shoal/packets"
@@ -40,13 +41,35 @@ func (s brokerState) check() error {
 	return errs.ErrClosed
 }
 
-// AwaitRunning is Running, but waits for a Start that is under way. Each call of the program that
-// needs the stored state or the cluster begins with it.
-func (b *Broker) AwaitRunning(ctx context.Context) error {
+// startPatience is how long a call waits for a Start that another goroutine is about to make.
+const startPatience = time.Second
+
+// awaitStartCall returns the state when Start has been called, or after startPatience.
+func (b *Broker) awaitStartCall(ctx context.Context) brokerState {
+	if state := b.currentState(); state != stateNew {
+		return state
+	}
+	timer := time.NewTimer(startPatience)
+	defer timer.Stop()
+	select {
+	case <-b.begun:
+	case <-b.stopped:
+	case <-timer.C:
+	case <-ctx.Done():
+	}
+	return b.currentState()
+}
+
+func (b *Broker) currentState() brokerState {
 	b.mu.Lock()
-	state := b.state
-	b.mu.Unlock()
-	if state != stateStarting {
+	defer b.mu.Unlock()
+	return b.state
+}
+
+// AwaitRunning is Running, but waits for a Start that is under way or comes in a moment. Each call
+// of the program that needs the stored state or the cluster begins with it.
+func (b *Broker) AwaitRunning(ctx context.Context) error {
+	if state := b.awaitStartCall(ctx); state != stateStarting {
 		return state.check()
 	}
 	select {
