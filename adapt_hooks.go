@@ -220,6 +220,7 @@ func (h *hooks) toEngine() engine.Hooks {
 			func(c engine.ClientInfo, code packets.ReasonCode, err error, after time.Duration) {
 				o.Disconnected(DisconnectedEvent{
 					Client: publicClient(&c), ReasonCode: code, Err: publicError(err), After: after,
+					Number: 2*c.Number + 1,
 				})
 			})
 	}
@@ -368,6 +369,7 @@ func (h *hooks) observeConnected(c engine.ClientInfo, sessionPresent, cleanStart
 	for _, o := range h.connected {
 		o.Connected(ConnectedEvent{
 			Client: publicClient(&c), SessionPresent: sessionPresent, CleanStart: cleanStart,
+			Number: 2 * c.Number,
 		})
 	}
 }

@@ -180,9 +180,13 @@ type ConnectedEvent struct {
 	Client         ClientInfo
 	SessionPresent bool
 	CleanStart     bool
+	// Number orders the ConnectedEvents and DisconnectedEvents of one client, also across nodes:
+	// the later one has the greater Number. A new cluster begins again with small ones.
+	Number uint64
 }
 
-// DisconnectObserver is called when a connection of an accepted client has ended.
+// DisconnectObserver is called when a connection of an accepted client has ended. On one node,
+// that is before the [ConnectObserver] is called for the client's next connection.
 type DisconnectObserver interface {
 	Disconnected(e DisconnectedEvent)
 }
@@ -194,6 +198,7 @@ type DisconnectedEvent struct {
 	ReasonCode packets.ReasonCode
 	Err        error
 	After      time.Duration // how long the client was connected
+	Number     uint64        // see ConnectedEvent
 }
 
 // SubscriptionObserver is called for each subscription that a client has made.

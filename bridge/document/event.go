@@ -33,6 +33,10 @@ type Event struct {
 	Listener  string `json:"listener,omitempty"`
 	Version   byte   `json:"protocolVersion,omitempty"` // 3, 4 or 5
 
+	// Number orders the connected and disconnected events of one client, which may arrive out of
+	// order from different nodes. The later one has the greater Number.
+	Number uint64 `json:"number,omitempty"`
+
 	CleanStart     *bool `json:"cleanStart,omitempty"`     // connected
 	SessionPresent *bool `json:"sessionPresent,omitempty"` // connected
 	ReasonCode     *byte `json:"reasonCode,omitempty"`     // disconnected
@@ -76,6 +80,7 @@ func about(kind, node string, c *shoal.ClientInfo) *Event {
 // OfConnected returns the document for a new connection.
 func OfConnected(node string, ev *shoal.ConnectedEvent) *Event {
 	e := about(KindConnected, node, &ev.Client)
+	e.Number = ev.Number
 	cleanStart, sessionPresent := ev.CleanStart, ev.SessionPresent
 	e.CleanStart, e.SessionPresent = &cleanStart, &sessionPresent
 	return e
@@ -84,6 +89,7 @@ func OfConnected(node string, ev *shoal.ConnectedEvent) *Event {
 // OfDisconnected returns the document for a connection that has ended.
 func OfDisconnected(node string, ev *shoal.DisconnectedEvent) *Event {
 	e := about(KindDisconnected, node, &ev.Client)
+	e.Number = ev.Number
 	code := byte(ev.ReasonCode)
 	e.ReasonCode = &code
 	e.Seconds = ev.After.Seconds()

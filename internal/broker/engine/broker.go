@@ -76,6 +76,8 @@ type Broker struct {
 	sawTenant     atomic.Bool    // a Principal with a Tenant has connected
 	memory        *memory.Budget // nil without a limit
 	reservedIDs   ReservedIDs
+	endings       endings
+	lastSince     atomic.Uint64 // see nextSince
 
 	journal *journal // nil if nothing is stored
 	// localWriter writes retained messages, bans and wills to the Storage of a broker without a

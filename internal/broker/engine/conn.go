@@ -70,7 +70,7 @@ type Conn struct {
 	// lastRead is the arrival of the last packet, and lastBytes that of the last bytes, as times
 	// since started.
 	lastRead, lastBytes time.Duration
-	since               uint64                     // logical time of the CONNECT, in a cluster
+	since               uint64                     // logical time of the CONNECT; see nextSince
 	subscribing         lazyList[pendingSubscribe] // SUBSCRIBEs of this batch without a SUBACK
 	sequence            publishSequence
 	rates               *admission.RateLimiters // from which extras.rate was set
@@ -223,6 +223,7 @@ func (c *Conn) finish(end *connEnd) {
 	c.endReauthentication()
 	c.uncountConnection() // before anybody can know that the client may connect again
 	c.recordEnd(end)
+	tellObservers := c.noteEnd(end)
 	var cancelled <-chan struct{}
 	if c.established {
 		cancelled = c.detach()
@@ -233,9 +234,7 @@ func (c *Conn) finish(end *connEnd) {
 		AwaitCancelled(cancelled)
 	}
 	c.sendDisconnect(end)
-	if c.established {
-		c.observeDisconnect(end)
-	}
+	tellObservers()
 	c.logEnd(end)
 }
 
@@ -442,14 +441,12 @@ func (c *Conn) linger() {
 
 func (c *Conn) observeConnected(present, cleanStart bool) {
 	if observe := c.b.hooks.Connected; observe != nil && c.local == nil && !c.b.killed.Load() {
+		c.b.endings.tellOf(c.clientID)
 		observe(c.info(), present, cleanStart)
 	}
 }
 
 func (c *Conn) observeDisconnect(end *connEnd) {
-	if c.local != nil {
-		return
-	}
 	for _, observe := range c.b.hooks.Disconnected {
 		c.b.Guard(func() { observe(c.info(), end.code, end.err, time.Since(c.started)) })
 	}
@@ -458,7 +455,7 @@ func (c *Conn) observeDisconnect(end *connEnd) {
 func (c *Conn) info() ClientInfo {
 	return ClientInfo{
 		ClientID: c.clientID, Principal: c.principal, Version: c.version, RemoteAddr: c.remote,
-		Listener: c.listener.Value(), Tenant: c.readExtras().tenant,
+		Listener: c.listener.Value(), Tenant: c.readExtras().tenant, Number: c.number(),
 	}
 }
 

@@ -146,9 +146,7 @@ func (b *Broker) attach(ctx context.Context, c *Conn, p *packets.Connect, terms 
 	s.limits = c.limits
 	s.queue.SetLimits(&c.limits.core)
 	s.countInQuota() // a session from another node may belong to a tenant that was not known here
-	if b.cluster != nil {
-		c.since = b.cluster.Clock().Next()
-	}
+	c.since = b.nextSince()
 	c.s, c.will = s, w != nil
 	c.setAuthorized(c.check.epoch, c.who.Load())
 	s.storeOnConnect()

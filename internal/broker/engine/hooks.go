@@ -59,6 +59,7 @@ type ClientInfo struct {
 	RemoteAddr net.Addr
 	Listener   string
 	Tenant     string
+	Number     uint64 // of an accepted connection; see Conn.number
 }
 
 // Terms are the parts of a CONNECT that the server may change before it accepts the client.

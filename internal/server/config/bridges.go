@@ -48,7 +48,7 @@ type KafkaBridge struct {
 	Partitioner  string        `key:"partitioner" empty:"allowed" default:"murmur2" is:"word" doc:"how the partition is chosen: by the key with murmur2 (as Kafka's own clients), fnv-1a or crc32; round-robin; or least-bytes"`
 	Timeout      time.Duration `key:"timeout" empty:"allowed" default:"10s" doc:"maximum duration of a request"`
 	Spread       bool          `key:"spread" empty:"allowed" doc:"let all nodes send; the order is then kept per node"`
-	EventsTopic  string        `key:"events-topic" empty:"allowed" is:"name" doc:"topic in Kafka for the connections, subscriptions and sessions of clients, as JSON (default: none)"`
+	EventsTopic  string        `key:"events-topic" empty:"allowed" is:"name" doc:"topic in Kafka for the connections, subscriptions and sessions of clients, as JSON; to know who is online, use presence (default: none)"`
 	EventFilters []string      `key:"event-filters" empty:"refused" doc:"filters for the subscriptions whose events are sent (default: all)"`
 	Out          []KafkaOut    `key:"out" doc:"which messages go to Kafka; they are sent at least once"`
 	In           []KafkaIn     `key:"in" doc:"which records come from Kafka"`

@@ -11,7 +11,7 @@ type BridgeWebhook struct {
 
 	Filters      []string `key:"filters" empty:"literal" doc:"topic filters of the messages that are sent"`
 	QoS          int      `key:"qos" empty:"allowed" default:"1" doc:"maximum QoS of the messages, 1 or 2"`
-	Events       []string `key:"events" empty:"allowed" is:"word" doc:"events that are sent: connected, disconnected, subscribed, unsubscribed, session-ended (default: none)"`
+	Events       []string `key:"events" empty:"allowed" is:"word" doc:"events that are sent: connected, disconnected, subscribed, unsubscribed, session-ended; to know who is online, use presence (default: none)"`
 	EventFilters []string `key:"event-filters" empty:"refused" doc:"filters for the subscriptions whose events are sent (default: all)"`
 	Spread       bool     `key:"spread" empty:"allowed" doc:"let all nodes send; the order is then kept per node"`
 
