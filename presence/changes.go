@@ -4,6 +4,7 @@ import (
 	"context"
 	"slices"
 	"sync"
+	"time"
 
 	"github.com/shoalmq/shoal"
 )
@@ -61,6 +62,17 @@ func (c *changes) await(ctx context.Context) bool {
 	case <-c.added:
 	case <-ctx.Done():
 	}
+	return ctx.Err() == nil
+}
+
+// awaitUntil is await, but also returns true at a deadline, unless that is zero.
+func (c *changes) awaitUntil(ctx context.Context, deadline time.Time) bool {
+	if deadline.IsZero() {
+		return c.await(ctx)
+	}
+	limited, cancel := context.WithDeadline(ctx, deadline)
+	defer cancel()
+	c.await(limited)
 	return ctx.Err() == nil
 }
 

@@ -13,6 +13,7 @@ import (
 
 	"github.com/shoalmq/shoal"
 	"github.com/shoalmq/shoal/internal/base/guard"
+	"github.com/shoalmq/shoal/internal/base/syncx"
 )
 
 // WatchOptions are the options of [Tracker.Watch]. The zero value watches all clients.
@@ -33,9 +34,10 @@ type WatchOptions struct {
 // the last hour, and then with the changes. It does so until ctx ends or the broker stops, and then
 // returns the error of ctx or [shoal.ErrClosed]. Call it in the Run of a [shoal.Service].
 //
-// If fn returns an error or panics, it is called again after a pause, and the status has a problem
-// meanwhile. A watcher that is slow delays no client. It skips events, but gets the last one of
-// each client, unless that has come and gone more than an hour ago.
+// If fn returns an error or panics, it gets that client's last event again after a pause. The other
+// clients go on, and the status has a problem meanwhile. A watcher that is slow delays no client.
+// It skips events, but gets the last one of each client, unless that has come and gone more than an
+// hour ago.
 func (t *Tracker) Watch(ctx context.Context, o WatchOptions,
 	fn func(ctx context.Context, e Event) error,
 ) error {
@@ -69,17 +71,27 @@ func (t *Tracker) Watch(ctx context.Context, o WatchOptions,
 	return cmp.Or(ctx.Err(), shoal.ErrClosed)
 }
 
+// refusalPause follows each event that the program refuses, to spare a database that fails.
+const refusalPause = time.Millisecond
+
 // watch runs a watcher of the program until ctx ends.
 func (t *Tracker) watch(ctx context.Context, o WatchOptions, fn func(context.Context, Event) error,
 	report func(error),
 ) error {
 	changed, stop := t.follow()
 	defer stop()
-	w := newWatcher(t, o.Prefix, func(ctx context.Context, events []Event) {
+	w := newWatcher(t, o.Prefix, nil)
+	w.emit = func(ctx context.Context, events []Event) {
 		for _, e := range events {
-			_ = guard.Retry(ctx, report, func() error { return fn(ctx, e) })
+			if ctx.Err() != nil {
+				return
+			}
+			if err := guard.Call(t.cfg.Logger, func() error { return fn(ctx, e) }); err != nil {
+				w.refuse(e.ClientID, err)
+				syncx.Sleep(ctx, refusalPause)
+			}
 		}
-	})
+	}
 	if o.Known != nil {
 		if err := w.learn(ctx, o.Known); err != nil {
 			return fmt.Errorf("WatchOptions.Known: %w", err)
@@ -99,19 +111,30 @@ type watcher struct {
 	told map[string]toldEvent
 	// handled is the version up to which an earlier watcher has handled the records.
 	handled uint64
+	// refused has the keys whose last event the program has refused, and refusal the last reason.
+	refused map[string]struct{}
+	refusal error
 }
 
 // toldEvent is what a watcher remembers of an Event.
 type toldEvent struct {
-	number uint64
+	recorded uint64 // the Number in the record; 0 for a client of WatchOptions.Known
+	number   uint64 // the greatest Number that the program has got
 	// clientID is "" if the client is offline.
 	clientID string
-	// byProgram is set if the event is from WatchOptions.Known, and so has not been emitted.
-	byProgram bool
 }
 
 func newWatcher(t *Tracker, prefix string, emit func(context.Context, []Event)) *watcher {
-	return &watcher{Tracker: t, prefix: prefix, emit: emit, told: make(map[string]toldEvent)}
+	return &watcher{
+		Tracker: t, prefix: prefix, emit: emit,
+		told: make(map[string]toldEvent), refused: make(map[string]struct{}),
+	}
+}
+
+// refuse is called by emit for an event that has to come again.
+func (w *watcher) refuse(clientID string, why error) {
+	w.refused[keyOf(clientID)] = struct{}{}
+	w.refusal = fmt.Errorf("the event of %.200q: %w", clientID, why)
 }
 
 // learn adds the clients of WatchOptions.Known.
@@ -120,7 +143,7 @@ func (w *watcher) learn(ctx context.Context, known func(context.Context) (map[st
 	numbers, err := known(ctx)
 	for id, number := range numbers {
 		if err == nil && strings.HasPrefix(id, w.prefix) {
-			w.told[keyOf(id)] = toldEvent{number: number, clientID: id, byProgram: true}
+			w.told[keyOf(id)] = toldEvent{number: number, clientID: id}
 		}
 	}
 	return err
@@ -128,13 +151,33 @@ func (w *watcher) learn(ctx context.Context, known func(context.Context) (map[st
 
 // run handles the changes until ctx ends.
 func (w *watcher) run(ctx context.Context, changed *changes, report func(error)) {
-	for changed.await(ctx) {
+	var pause time.Duration
+	var retryAt time.Time // zero while no event is refused
+	for changed.awaitUntil(ctx, retryAt) {
 		r := changed.take()
+		if !retryAt.IsZero() && !time.Now().Before(retryAt) {
+			retryAt = time.Time{}
+			r.keys = slices.AppendSeq(r.keys, maps.Keys(w.refused))
+			slices.Sort(r.keys)
+			r.keys = slices.Compact(r.keys)
+		}
 		if guard.Retry(ctx, report, func() error { return w.handle(ctx, r) }) != nil {
 			return
 		}
 		for _, done := range r.done {
 			close(done)
+		}
+		if len(w.refused) == 0 {
+			pause = 0
+			retryAt = time.Time{}
+			report(nil)
+			continue
+		}
+		report(fmt.Errorf("the watcher is out of date for %d of the clients, because its function "+
+			"refuses %w", len(w.refused), w.refusal))
+		if retryAt.IsZero() {
+			pause = guard.NextPause(pause)
+			retryAt = time.Now().Add(pause)
 		}
 	}
 }
@@ -144,6 +187,7 @@ func (w *watcher) handle(ctx context.Context, r round) error {
 	prefix := keyPrefix(w.prefix)
 	keys := r.keys
 	if r.all {
+		clear(w.refused)           // all of them are tried again
 		gone := maps.Clone(w.told) // those whose records are not found
 		err := eachPage(ctx, w.table, prefix, func(page []shoal.Record) error {
 			for _, record := range page {
@@ -176,33 +220,57 @@ func (w *watcher) handle(ctx context.Context, r round) error {
 // tell emits what is new in some records.
 func (w *watcher) tell(ctx context.Context, records []shoal.Record) error {
 	events := make([]Event, 0, len(records))
-	for _, r := range records {
-		e := decode(r)
-		before := w.told[r.Key]
-		untold := e.Number != before.number || before.byProgram
-		switch {
-		case e.Number == 0:
-			delete(w.told, r.Key)
-			if before.clientID != "" {
-				// Any later record has a greater Number than this.
-				gone := eventOf(before.clientID, Unknown)
-				gone.Time = time.Now().UTC()
-				gone.Number = before.number + 1
-				events = append(events, gone)
-			}
-		case untold && strings.HasPrefix(e.ClientID, w.prefix):
-			now := toldEvent{number: e.Number}
-			if e.Online {
-				now.clientID = e.ClientID
-			}
-			w.told[r.Key] = now
-			if r.Version > w.handled {
-				events = append(events, e)
-			}
+	after := make([]toldEvent, len(records))
+	for i, r := range records {
+		delete(w.refused, r.Key)
+		var e Event
+		e, after[i] = w.next(r)
+		if e.Number != 0 {
+			events = append(events, e)
 		}
 	}
 	if len(events) > 0 {
 		w.emit(ctx, events)
 	}
+	for i, r := range records {
+		switch _, refused := w.refused[r.Key]; {
+		case refused: // the program knows what it knew before
+		case after[i] == toldEvent{}:
+			delete(w.told, r.Key)
+		default:
+			w.told[r.Key] = after[i]
+		}
+	}
 	return ctx.Err()
+}
+
+// next returns the event for a record, and what the program knows after it. The event has the
+// Number 0 if there is nothing new.
+func (w *watcher) next(r shoal.Record) (Event, toldEvent) {
+	e := decode(r)
+	before := w.told[r.Key]
+	switch {
+	case e.Number == 0 && before.clientID != "":
+		// Any later record has a greater Number than this.
+		gone := eventOf(before.clientID, Unknown)
+		gone.Time = time.Now().UTC()
+		gone.Number = before.number + 1
+		return gone, toldEvent{}
+	case e.Number == 0:
+		return Event{}, toldEvent{}
+	case e.Number == before.recorded, !strings.HasPrefix(e.ClientID, w.prefix):
+		return Event{}, before
+	}
+	now := toldEvent{recorded: e.Number, number: max(e.Number, before.number)}
+	if e.Online {
+		now.clientID = e.ClientID
+	} else if e.Number < before.number {
+		// A restore has brought an older record back, whose event the program would ignore.
+		e.Number = before.number + 1
+		now.number = e.Number
+	}
+	if r.Version <= w.handled {
+		return Event{}, now
+	}
+	return e, now
 }
