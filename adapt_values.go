@@ -5,7 +5,9 @@ import (
 	"context"
 	"fmt"
 	"log/slog"
+	"maps"
 	"reflect"
+	"slices"
 	"strings"
 
 	"github.com/shoalmq/shoal/internal/base/ack"
@@ -329,7 +331,52 @@ func (bs *bridges) describe() (list []inventory.Bridge) {
 
 // describeWiring describes what the program has given to the broker.
 func (b *Broker) describeWiring() inspect.Wiring {
-	return inspect.Wiring{Problems: b.services.problems()}
+	w := inspect.Wiring{
+		Problems: b.services.problems(), Filters: make(map[string][]string),
+		Settings: map[string]string{
+			"WithRefuseWhenFull (limits.refuse-when-full)": fmt.Sprint(b.refusingBeyondConsumers()),
+			"WithBacklogLimit (limits.backlog-bytes)":      fmt.Sprint(b.cfg.backlogLimit),
+			"WithSharedStrategy (shared-strategy)":         b.cfg.describeStrategies(),
+			"WithQueuedQoS0 (customs.queue-qos0-messages)": fmt.Sprint(b.cfg.compat.QueueQoS0),
+		},
+	}
+	for _, s := range b.services.all() {
+		if s.declared {
+			w.Services = append(w.Services, s.Name)
+		}
+	}
+	for _, c := range b.cfg.consumers {
+		w.Filters["the subscription "+c.name] = c.filters
+	}
+	for _, h := range b.cfg.handlers {
+		w.Others = append(w.Others, "the publish handler "+h.name)
+	}
+	for _, h := range b.bridges.all() {
+		name := "the bridge " + h.name
+		w.Others = append(w.Others, name)
+		if filters := h.filters.Load(); filters != nil {
+			w.Filters[name] = *filters
+		}
+	}
+	return w
+}
+
+// refusingBeyondConsumers returns the sorted names of WithRefuseWhenFull. It leaves out those of
+// WithSubscription, since the status names a missing subscription already.
+func (b *Broker) refusingBeyondConsumers() []string {
+	names := slices.DeleteFunc(b.engine.Refusing(), func(name string) bool {
+		isNamed := func(c *consumer) bool { return c.name == name }
+		return slices.ContainsFunc(b.cfg.consumers, isNamed)
+	})
+	slices.Sort(names)
+	return slices.Compact(names)
+}
+
+// describeStrategies returns the same text for options that have the same effect.
+func (c *config) describeStrategies() string {
+	all := map[string]SharedStrategy{"": SharedRoundRobin}
+	maps.Copy(all, c.strategies)
+	return fmt.Sprint(all)
 }
 
 // describeLimits returns the settings of an embedded broker. The server replaces them with its

@@ -149,6 +149,7 @@ type BridgeHost struct {
 	// created is when the bridge was added, and asked has the options of its last Subscribe.
 	created time.Time
 	asked   atomic.Pointer[BridgeSubscription]
+	filters atomic.Pointer[[]string] // of that Subscribe, or of SetFilters; for the status
 
 	published, failed, delivered, setAside atomic.Uint64
 	letters                                deadletters.Recent
@@ -360,6 +361,7 @@ func (h *BridgeHost) Subscribe(ctx context.Context, s BridgeSubscription) (*Subs
 		o.Expiry = spreadExpiry
 	}
 	h.asked.Store(&s)
+	h.filters.Store(new(slices.Clone(s.Filters)))
 	h.enter(BridgeStandby, nil)
 	sub, err := h.b.subscribeByName(ctx, id, s.filters(h.name, s.Filters), o)
 	if err != nil {
@@ -386,6 +388,7 @@ func (h *BridgeHost) SetFilters(ctx context.Context, filters []string) error {
 	if sub == nil {
 		return ErrClosed
 	}
+	h.filters.Store(new(slices.Clone(filters)))
 	err := sub.named.SetFilters(ctx, h.asked.Load().filters(h.name, filters))
 	if err != nil {
 		_ = sub.Close() // cannot fail

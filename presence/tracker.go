@@ -6,6 +6,7 @@ import (
 	"errors"
 	"log/slog"
 	"slices"
+	"strconv"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -164,6 +165,7 @@ func (t *Tracker) run(ctx context.Context, b *shoal.Broker, report func(error)) 
 		t.broker = b
 		t.table = b.Table(tableName)
 		t.memory = inventory.Of(b).Memory()
+		inventory.Of(b).SetCommon("presence.Config.Publish", strconv.FormatBool(t.cfg.Publish))
 	})
 	if err != nil {
 		return err

@@ -155,7 +155,7 @@ func (m *Manager) apply(changed []shoal.Record, all bool) (damaged []error) {
 	before := m.records
 	if all {
 		m.records = make(map[string]record, len(changed))
-		m.ledger.SetDefaults(forLedger(m.defaults))
+		m.applyDefaults()
 	}
 	for _, stored := range changed {
 		if stored.Version == 0 {
@@ -182,6 +182,13 @@ func (m *Manager) apply(changed []shoal.Record, all bool) (damaged []error) {
 		}
 	}
 	return damaged
+}
+
+// applyDefaults gives the defaults to the ledger and the status. The caller holds m.mu.
+func (m *Manager) applyDefaults() {
+	limits := forLedger(m.defaults)
+	m.ledger.SetDefaults(limits)
+	inventory.Of(m.broker).SetCommon("tenants.Config.Defaults (tenants.defaults)", fmt.Sprint(limits))
 }
 
 func termsOf(r record, defaults Limits) *tenancy.Terms {
@@ -221,7 +228,7 @@ func (m *Manager) SetDefaults(defaults Limits) error {
 	if m.records == nil {
 		return nil
 	}
-	m.ledger.SetDefaults(forLedger(defaults))
+	m.applyDefaults()
 	for name, r := range m.records {
 		m.ledger.SetTerms(name, termsOf(r, defaults))
 	}

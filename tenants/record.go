@@ -9,11 +9,12 @@ import (
 	"github.com/shoalmq/shoal"
 	"github.com/shoalmq/shoal/internal/base/codec"
 	"github.com/shoalmq/shoal/internal/broker/tenancy"
+	"github.com/shoalmq/shoal/internal/operate/inventory"
 )
 
 const (
 	// tableName is that of the table with the records of the tenants, by their names.
-	tableName = "shoal.tenants"
+	tableName = inventory.TenantsTable
 	// trafficTableName is that of the table with the traffic of each tenant on each node.
 	trafficTableName = "shoal.tenant-traffic"
 	// pageLen is the most records that are read or written at once.

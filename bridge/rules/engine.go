@@ -6,7 +6,9 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"maps"
 	"reflect"
+	"slices"
 	"sync/atomic"
 
 	"github.com/shoalmq/shoal"
@@ -167,6 +169,7 @@ func (e *Engine) SetRules(ctx context.Context, all []spec.Rule) error {
 // install makes the present rules the wanted ones, and adds or removes the bridge. The caller holds
 // e.changing.
 func (e *Engine) install(ctx context.Context) error {
+	e.announceFixed()
 	s := newSet(e.fixed, e.stored)
 	close(e.wanted.Swap(s).replaced)
 	switch needed := len(s.filters) > 0; {
@@ -184,6 +187,15 @@ func (e *Engine) install(ctx context.Context) error {
 		e.deleteSession(ctx)
 	}
 	return nil
+}
+
+// announceFixed lets the status compare the fixed rules with those of the other nodes.
+func (e *Engine) announceFixed() {
+	var all []byte
+	for _, name := range slices.Sorted(maps.Keys(e.fixed)) {
+		all = append(all, encode(e.fixed[name].Rule)...)
+	}
+	inventory.Of(e.b).SetCommon("rules.Config.Rules (rules)", string(all))
 }
 
 // deleteSession ends the session, which would collect messages for rules that are gone. That fails

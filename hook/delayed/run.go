@@ -3,6 +3,7 @@ package delayed
 import (
 	"context"
 	"errors"
+	"fmt"
 	"slices"
 	"sync"
 	"time"
@@ -60,6 +61,8 @@ func (p *Publisher) run(ctx context.Context, b *shoal.Broker, _ func(error)) err
 		p.table = b.Table(tableName)
 		p.tenants = inventory.Of(b).Tenancy()
 		p.memory = inventory.Of(b).Memory()
+		inventory.Of(b).SetCommon("the limits in delayed.Config (delayed)",
+			fmt.Sprint(p.cfg.MaxMessages, p.cfg.MaxBytes, p.cfg.MaxDelay))
 	})
 	if err != nil {
 		return err

@@ -19,6 +19,9 @@ import (
 // Tenants returns the Ledger of the broker.
 func (b *Broker) Tenants() *tenancy.Ledger { return b.tenants }
 
+// SawTenant reports whether a client with a tenant has connected to this node.
+func (b *Broker) SawTenant() bool { return b.sawTenant.Load() }
+
 // qualifyClientID returns the broker's ClientID for the one that the client has.
 func (c *Conn) qualifyClientID(ctx context.Context, own string) (string, error) {
 	if strings.HasPrefix(own, ReservedPrefix) {

@@ -111,6 +111,13 @@ func (b *Broker) SetRefusing(names []string) {
 	b.reviewOwnQueues()
 }
 
+// Refusing returns a copy of the names of SetRefusing.
+func (b *Broker) Refusing() []string {
+	b.own.mu.Lock()
+	defer b.own.mu.Unlock()
+	return slices.Clone(b.own.refusing)
+}
+
 func (b *Broker) reviewOwnQueues() {
 	for _, s := range b.own.all() {
 		s.Visit(s.reviewOwn)

@@ -74,6 +74,9 @@ func (l *Ledger) currentManager() Manager {
 	return l.manager
 }
 
+// HasManager reports whether SetManager was called.
+func (l *Ledger) HasManager() bool { return l.currentManager() != nil }
+
 // Store is Manager.Store, if there is a Manager.
 func (l *Ledger) Store(ctx context.Context) {
 	if m := l.currentManager(); m != nil {

@@ -60,6 +60,7 @@ func TestFormat(t *testing.T) {
 				Topics: []metrics.TopicCount{{}},
 			}},
 			{"setting", inventory.Setting{}},
+			{"what nodes have in common", common{[]string{"extension"}, map[string]string{"setting": digest("value")}}},
 			{"sample", inventory.Sample{Nodes: []inventory.Counters{{Dropped: map[string]uint64{"reason": 1}}}}},
 			{"history", view.History{Beginning: &view.Beginning{}, End: &view.End{}}},
 		} {

@@ -7,6 +7,7 @@ import (
 	"crypto/x509"
 	"net"
 	"slices"
+	"sync"
 	"sync/atomic"
 	"time"
 
@@ -20,6 +21,7 @@ type describers struct {
 	wiring  func() Wiring
 	// tableLimit is that of shoal.WithTableLimit, or 0 if it is not known.
 	tableLimit int64
+	common     sync.Map // the digests of SetCommon, by setting
 	settings   atomic.Pointer[func() []inventory.Setting]
 	warnings   atomic.Pointer[func() []string]
 }

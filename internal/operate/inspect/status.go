@@ -49,10 +49,18 @@ func (in *Inspector) Status(ctx context.Context) (ClusterStatus, error) {
 	s := ClusterStatus{Clustered: in.cluster != nil, Self: in.b.NodeName()}
 	var applied uint64
 	apart := make(map[string][]string) // the nodes that report each statusAnswer.Problem
+	commons := make(map[string]*common)
 	for _, r := range askAll(ctx, append(in.members(), in.witnesses()...), in.status, none{}) {
 		n := r.answer.NodeStatus
 		s.addBridges(r.node, &r.answer)
-		s.Problems = append(s.Problems, r.answer.Problems...)
+		if r.answer.Common != nil && n.State == nodeServing {
+			commons[r.node] = r.answer.Common
+		}
+		for _, problem := range r.answer.Problems {
+			if !slices.Contains(s.Problems, problem) {
+				s.Problems = append(s.Problems, problem)
+			}
+		}
 		for _, warning := range r.answer.Warnings {
 			if !slices.Contains(s.Warnings, warning) { // several nodes may warn of one tenant
 				s.Warnings = append(s.Warnings, warning)
@@ -87,6 +95,10 @@ func (in *Inspector) Status(ctx context.Context) (ClusterStatus, error) {
 	}
 	if problem := in.fullTables(); problem != "" {
 		s.Problems = append(s.Problems, problem)
+	}
+	s.Problems = append(s.Problems, differences(commons)...)
+	if warning := in.pendingUpgrade(); warning != "" {
+		s.Warnings = append(s.Warnings, warning)
 	}
 	s.judge()
 	s.addApart(apart)

@@ -20,6 +20,7 @@ type statusAnswer struct {
 	Problem  string             `json:",omitempty"` // see shoal.ClusterReport
 	Warnings []string           `json:",omitempty"` // those of the program, and of the limits
 	Problems []string           `json:",omitempty"` // those of the limits; from level 6 on
+	Common   *common            `json:",omitempty"` // from level 6 on; nil for a witness
 }
 
 // addBridges adds the problems of a node's bridges, and a warning for those with dead letters.

@@ -44,6 +44,9 @@ type Source interface {
 	SetSettings(describe func() []Setting)
 	// SetWarnings sets the function that returns warnings of the program, for the status.
 	SetWarnings(describe func() []string)
+	// SetCommon sets the value of a setting that must be the same on all nodes. The status names it
+	// if the nodes that have called this differ, and shows no value.
+	SetCommon(setting, value string)
 	// Record makes the broker record samples while it runs.
 	Record()
 	// Timeline returns the samples of the last hour, the oldest first.

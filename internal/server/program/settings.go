@@ -29,6 +29,11 @@ func (a *App) showSettings(b *shoal.Broker, restart []string) {
 		}
 	}
 	slices.SortFunc(list, func(a, b inventory.Setting) int { return strings.Compare(a.Key, b.Key) })
+	for key, value := range a.inForce.Common() {
+		if !waits(inventory.Setting{Key: key}) {
+			inventory.Of(b).SetCommon(key, value)
+		}
+	}
 	a.shown = list
 	inventory.Of(b).SetSettings(func() []inventory.Setting { return list })
 }
