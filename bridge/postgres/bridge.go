@@ -27,6 +27,14 @@ func New(cfg Config) *Bridge {
 	cfg.setDefaults()
 	conn, connErr := cfg.connection()
 	columns, columnErr := compileColumns(cfg.Columns)
+	if cfg.AllTenants {
+		isTenant := func(c column) bool { return c.name == tenantColumn.name }
+		if slices.ContainsFunc(columns, isTenant) {
+			columnErr = errors.Join(columnErr,
+				errors.New(`postgres: column "tenant": AllTenants writes it; remove it from Columns`))
+		}
+		columns = append(columns, tenantColumn)
+	}
 	return &Bridge{cfg, conn, columns, errors.Join(connErr, cfg.validate(), columnErr)}
 }
 
@@ -53,6 +61,7 @@ func (b *Bridge) Run(ctx context.Context, h *shoal.BridgeHost) error {
 	}
 	defer func() { _ = sub.Close() }() // cannot fail
 	w := &writer{b: b, h: h}
+	w.rows.allTenants = b.cfg.AllTenants
 	defer w.disconnect(ctx)
 	return delivery.Run(ctx, sub, w, delivery.Config{
 		Host: h, Subscription: options, Open: w.open, DeadLetterTopic: b.cfg.DeadLetterTopic,

@@ -13,6 +13,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/shoalmq/shoal/bridge/internal/deadletter"
+	"github.com/shoalmq/shoal/internal/operate/inventory"
 	"github.com/shoalmq/shoal/topics"
 )
 
@@ -29,6 +30,10 @@ type Config struct {
 	// Filters are the TopicFilters of the messages that are written. Without any, the bridge
 	// writes only what rules give it.
 	Filters []string
+	// AllTenants applies the Filters within each tenant too, and makes "#" their default. The table
+	// gets the column tenant, which is NULL for a message without one. Columns and expressions have
+	// the topic and the ClientID as the tenant's clients know them.
+	AllTenants bool
 	// Table is the name of the table, with a schema and a dot in front if it needs one. Its case
 	// matters. The bridge creates it if it does not exist, unless there is one whose name differs
 	// only in case. Default "mqtt_messages".
@@ -70,6 +75,12 @@ func (c *Config) setDefaults() {
 	c.Batch, c.BatchBytes = cmp.Or(c.Batch, 2000), cmp.Or(c.BatchBytes, 4<<20)
 	c.Linger, c.Timeout = cmp.Or(c.Linger, 20*time.Millisecond), cmp.Or(c.Timeout, 30*time.Second)
 	c.QueuedBytes = cmp.Or(c.QueuedBytes, 1<<30)
+	if c.AllTenants && len(c.Filters) == 0 {
+		c.Filters = []string{"#"}
+	}
+	if c.AllTenants {
+		c.Filters = inventory.WithAllTenants(c.Filters)
+	}
 }
 
 const (

@@ -72,6 +72,18 @@ var standardColumns = []column{
 	}},
 }
 
+// tenantColumn is that of Config.AllTenants. It is added to a table that lacks it, since the rows
+// of different tenants could not be told apart there.
+var tenantColumn = column{
+	name: "tenant", sqlType: "text", configured: true,
+	value: func(e *encoder, c *column) error {
+		if e.tenant == "" {
+			return e.value(c, nil)
+		}
+		return e.bytes(c, []byte(e.tenant))
+	},
+}
+
 // payload appends the payload as it is. So for a column with JSON it is a document, and no string.
 func payload(e *encoder, c *column) error {
 	if c.hasJSON() {
@@ -127,6 +139,9 @@ const (
 
 // encoder turns messages into rows.
 type encoder struct {
+	allTenants bool   // see Config
+	tenant     string // of m, with allTenants
+
 	m    *shoal.Message
 	in   expression.Input
 	data []byte
@@ -143,6 +158,9 @@ func (e *encoder) encode(columns []column, batch []shoal.Message) []row {
 	}
 	for i := range batch {
 		e.m = &batch[i]
+		if e.allTenants {
+			e.tenant, e.m = withinTenant(batch[i])
+		}
 		e.in.Set(e.m)
 		from := len(e.data)
 		err := e.line(columns)
@@ -152,9 +170,16 @@ func (e *encoder) encode(columns []column, batch []shoal.Message) []row {
 		if err != nil {
 			e.data = e.data[:from]
 		}
-		e.rows = append(e.rows, row{e.m, e.data[from:], err})
+		e.rows = append(e.rows, row{&batch[i], e.data[from:], err})
 	}
 	return e.rows
+}
+
+// withinTenant returns the tenant of a message, and the message with the names in that tenant.
+func withinTenant(m shoal.Message) (tenant string, own *shoal.Message) {
+	tenant, m.TopicName = shoal.SplitTenant(m.TopicName)
+	m.Publisher = strings.TrimPrefix(m.Publisher, shoal.TenantPrefix(tenant))
+	return tenant, &m
 }
 
 func (e *encoder) line(columns []column) error {

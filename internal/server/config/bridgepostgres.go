@@ -14,6 +14,7 @@ type PostgresBridge struct {
 	PasswordFile string `key:"password-file" empty:"literal" is:"path" doc:"file with the password"`
 
 	Filters         []string         `key:"filters" empty:"literal" doc:"topic filters of the messages that are written (default: only what message rules give to the bridge)"`
+	AllTenants      bool             `key:"all-tenants" empty:"allowed" doc:"apply the filters, by default #, within each tenant too, and write the tenant into the column tenant"`
 	Table           string           `key:"table" empty:"allowed" default:"mqtt_messages" is:"name" doc:"NAME or SCHEMA.NAME of the table, which is created if it does not exist"`
 	Columns         []PostgresColumn `key:"columns" doc:"columns in addition to the standard ones, or in place of one with the same name"`
 	DeadLetterTopic string           `key:"dead-letter-topic" empty:"allowed" doc:"topic for messages that cannot become a row (default: $dead-letter/bridge/NAME)"`

@@ -51,6 +51,7 @@ type KafkaBridge struct {
 	EventsTopic  string        `key:"events-topic" empty:"allowed" is:"name" doc:"topic in Kafka for the connections, subscriptions and sessions of clients, as JSON; to know who is online, use presence (default: none)"`
 	EventFilters []string      `key:"event-filters" empty:"refused" doc:"filters for the subscriptions whose events are sent (default: all)"`
 	Out          []KafkaOut    `key:"out" doc:"which messages go to Kafka; they are sent at least once"`
+	AllTenants   bool          `key:"all-tenants" empty:"allowed" doc:"apply the filters of out within each tenant too; the topics then begin with $shoal/tenant/NAME/"`
 	In           []KafkaIn     `key:"in" doc:"which records come from Kafka"`
 
 	// These come from the file of bridge-path, which also has an event for each message.
@@ -83,6 +84,7 @@ func (k *KafkaBridge) validate(v *validator) {
 	v.filters("event-filters", k.EventFilters)
 	v.needs("events-topic", k.EventsTopic != "", "a topic", "event-filters")
 	v.required("out, in or events-topic", len(k.Out)+len(k.In) > 0 || k.EventsTopic != "")
+	v.requires("all-tenants", k.AllTenants, "out", len(k.Out) > 0)
 	v.kafkaRules(k.Out, k.In)
 }
 

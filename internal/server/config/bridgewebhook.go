@@ -10,6 +10,7 @@ type BridgeWebhook struct {
 	RequestHeaders
 
 	Filters      []string `key:"filters" empty:"literal" doc:"topic filters of the messages that are sent"`
+	AllTenants   bool     `key:"all-tenants" empty:"allowed" doc:"apply the filters within each tenant too; the topics then begin with $shoal/tenant/NAME/"`
 	QoS          int      `key:"qos" empty:"allowed" default:"1" doc:"maximum QoS of the messages, 1 or 2"`
 	Events       []string `key:"events" empty:"allowed" is:"word" doc:"events that are sent: connected, disconnected, subscribed, unsubscribed, session-ended; to know who is online, use presence (default: none)"`
 	EventFilters []string `key:"event-filters" empty:"refused" doc:"filters for the subscriptions whose events are sent (default: all)"`
@@ -46,6 +47,7 @@ func (w *BridgeWebhook) validate(v *validator) {
 	v.httpURL("url", w.URL, w.tlsKey(v))
 	w.RequestHeaders.validate(v)
 	v.filters("filters", w.Filters)
+	v.requires("all-tenants", w.AllTenants, "filters", len(w.Filters) > 0)
 	v.filters("event-filters", w.EventFilters)
 	for i := range w.Events {
 		w.Events[i] = spelled(w.Events[i], webhookEvents...)

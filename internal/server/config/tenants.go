@@ -1,5 +1,14 @@
 package config
 
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/shoalmq/shoal/internal/operate/inventory"
+)
+
 // Tenants has the settings of package tenants.
 type Tenants struct {
 	Defaults TenantLimits `key:"defaults"`
@@ -17,4 +26,87 @@ type TenantLimits struct {
 	DelayedBytes      int `key:"delayed-bytes" empty:"refused" is:"bytes" doc:"maximum size of its delayed messages in bytes; 0 means no limit"`
 	MessagesPerSecond int `key:"messages-per-second" empty:"refused" doc:"messages per second above which its publishers are slowed down; 0 means no limit"`
 	BytesPerSecond    int `key:"bytes-per-second" empty:"refused" is:"bytes" doc:"bytes per second above which its publishers are slowed down; 0 means no limit"`
+}
+
+// namesTenants reports whether a key gives clients a tenant. Users can have one without such a key.
+func (l *Loaded) namesTenants() bool {
+	keys := []string{"tenant", "tenant-from", "tenant-claim", "tenant-attribute"}
+	return slices.ContainsFunc(allLeaves(&l.Config), func(f leaf) bool {
+		return slices.Contains(keys, f.key) && text(f.value) != "" ||
+			strings.HasPrefix(f.path, "tenants.") && l.Given(f.path)
+	})
+}
+
+// filtersOfTenants warns of bridges and message rules that get no message of a tenant.
+func (v *validator) filtersOfTenants() {
+	l := v.l
+	if !l.namesTenants() {
+		return
+	}
+	check := func(path string, filters []string, remedy string) {
+		if f := inventory.MissesTenants(filters); f != "" {
+			v.warn(path, "it gets no message of a tenant, because %q matches none of their topics; %s",
+				f, cmp.Or(remedy, "add the filter "+inventory.InAllTenants(f)))
+		}
+	}
+	for _, n := range l.Bridges {
+		filters, remedy := outgoingFilters(n.Settings)
+		check("bridges."+n.Name, filters, remedy)
+	}
+	for _, name := range l.UnfedBridges() {
+		v.warn("bridges."+name, "%s", Unfed)
+	}
+	for i, r := range l.Rules {
+		check(fmt.Sprintf("rules[%d]", i), r.Filters, "")
+	}
+}
+
+// outgoingFilters returns the filters of a bridge, and how they can be made to match in tenants.
+func outgoingFilters(s Settings) (filters []string, remedy string) {
+	var allTenants bool
+	remedy = "set all-tenants: true"
+	switch b := s.(type) {
+	case *PostgresBridge:
+		filters, allTenants = b.Filters, b.AllTenants
+	case *BridgeWebhook:
+		filters, allTenants = b.Filters, b.AllTenants
+	case *KafkaBridge:
+		allTenants = b.AllTenants
+		for _, o := range b.Out {
+			filters = append(filters, o.Filters...)
+		}
+	case *MQTTBridge:
+		remedy = "add an entry to topics whose local-prefix begins with $shoal/tenant/"
+		for _, t := range b.Topics {
+			if t.Direction != "in" {
+				filters = append(filters, t.LocalPrefix+t.Filter)
+			}
+		}
+	}
+	if allTenants {
+		return nil, ""
+	}
+	return filters, remedy
+}
+
+// Unfed is the warning about each of UnfedBridges.
+const Unfed = "it has no filters, so it gets only what stored message rules give it, and no " +
+	"other message of a tenant; set all-tenants: true to write the messages of all tenants"
+
+// UnfedBridges returns the names of the bridges to PostgreSQL that get nothing from their own
+// filters or from a rule in the file, if the configuration has tenants.
+func (l *Loaded) UnfedBridges() (names []string) {
+	fed := make(map[string]bool)
+	for _, r := range l.Rules {
+		for _, a := range r.Actions {
+			fed[a.Bridge] = true
+		}
+	}
+	for _, n := range l.Bridges {
+		p, ok := n.Settings.(*PostgresBridge)
+		if ok && len(p.Filters) == 0 && !p.AllTenants && !fed[n.Name] && l.namesTenants() {
+			names = append(names, n.Name)
+		}
+	}
+	return names
 }

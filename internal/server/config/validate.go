@@ -56,6 +56,7 @@ func (l *Loaded) validate() error {
 	v.refusingBridges()
 	v.messageRules(l.Rules)
 	v.within("opentelemetry", &l.OpenTelemetry)
+	v.filtersOfTenants()
 	v.listeners()
 	v.handshakes()
 	v.deviceTopics()

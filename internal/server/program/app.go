@@ -257,7 +257,6 @@ func (a *App) Start(ctx context.Context, b *shoal.Broker) (err error) {
 	for _, n := range a.leftBehind(a.dir) {
 		a.Log.Warn(n) //nolint:sloglint // the message is a whole sentence
 	}
-	inventory.Of(b).SetWarnings(func() []string { return a.leftBehind(a.dir) })
 	a.auth.now.Load().attach(b)
 	if err := a.createRules(b); err != nil {
 		return err

@@ -9,6 +9,7 @@ import (
 	"github.com/shoalmq/shoal/bridge/mqtt"
 	"github.com/shoalmq/shoal/bridge/postgres"
 	"github.com/shoalmq/shoal/bridge/webhook"
+	"github.com/shoalmq/shoal/internal/operate/inventory"
 	"github.com/shoalmq/shoal/internal/server/config"
 	"github.com/shoalmq/shoal/packets"
 )
@@ -83,6 +84,9 @@ func bridgeToWebhook(name string, f *config.BridgeWebhook) (_ shoal.Bridge, err 
 		Body: webhook.Body(f.Body), ContentType: f.ContentType,
 		Timeout: f.Timeout, RetryFirst: f.RetryFirst, RetryLongest: f.RetryLongest,
 	}
+	if f.AllTenants {
+		cfg.Filters = inventory.WithAllTenants(f.Filters)
+	}
 	cfg.TLS, err = clientTLS(f.ClientTLS, false)
 	if err != nil {
 		return nil, err
@@ -92,7 +96,7 @@ func bridgeToWebhook(name string, f *config.BridgeWebhook) (_ shoal.Bridge, err 
 
 func bridgeToPostgres(name string, f *config.PostgresBridge) (_ shoal.Bridge, err error) {
 	cfg := postgres.Config{
-		Name: name, DSN: f.DSN(), Filters: f.Filters, Table: f.Table,
+		Name: name, DSN: f.DSN(), Filters: f.Filters, AllTenants: f.AllTenants, Table: f.Table,
 		DeadLetterTopic: f.DeadLetterTopic, Batch: f.Batch, BatchBytes: f.BatchBytes,
 		Linger: cmp.Or(f.Linger, -1), QueuedBytes: f.QueuedBytes, Timeout: f.Timeout,
 	}
@@ -149,6 +153,9 @@ func bridgeToKafka(name string, f *config.KafkaBridge) (_ shoal.Bridge, err erro
 	}
 	for _, o := range f.Out {
 		out := kafka.Out{Filters: o.Filters, Topic: o.Topic, Key: o.Key}
+		if f.AllTenants {
+			out.Filters = inventory.WithAllTenants(o.Filters)
+		}
 		if o.Format == "json" {
 			out.Format = kafka.FormatJSON
 		}

@@ -6,10 +6,11 @@ import (
 
 	"github.com/shoalmq/shoal"
 	"github.com/shoalmq/shoal/internal/operate/inventory"
+	"github.com/shoalmq/shoal/internal/server/config"
 )
 
-// showSettings gives the broker the settings in force, for the dashboard. The keys in restart, and
-// those below them, keep the values that they had.
+// showSettings gives the broker the settings in force, for the dashboard and the status. The keys
+// in restart, and those below them, keep the values that they had.
 func (a *App) showSettings(b *shoal.Broker, restart []string) {
 	waits := func(s inventory.Setting) bool {
 		return slices.ContainsFunc(restart, func(key string) bool {
@@ -36,4 +37,20 @@ func (a *App) showSettings(b *shoal.Broker, restart []string) {
 	}
 	a.shown = list
 	inventory.Of(b).SetSettings(func() []inventory.Setting { return list })
+	unfed := a.inForce.UnfedBridges()
+	inventory.Of(b).SetWarnings(func() []string {
+		return append(a.leftBehind(a.dir), idleBridges(b, unfed)...)
+	})
+}
+
+// idleBridges returns a warning for each of the unfed bridges that is active here, and has not got
+// a message.
+func idleBridges(b *shoal.Broker, unfed []string) (warnings []string) {
+	for _, s := range b.Bridges() {
+		if slices.Contains(unfed, s.Name) && s.State == shoal.BridgeRunning && s.Delivered == 0 &&
+			s.Queued == 0 {
+			warnings = append(warnings, "bridge "+s.Name+": "+config.Unfed)
+		}
+	}
+	return warnings
 }
