@@ -11,6 +11,7 @@ import (
 	"maps"
 	"regexp"
 	"slices"
+	"strconv"
 	"strings"
 	"unicode/utf8"
 
@@ -42,6 +43,7 @@ var columnNames = map[string]string{
 	"groups": groupsColumn, "group": groupsColumn, "rules": rulesColumn, "mountpoint": mountColumn,
 	"superuser": superuserColumn, "issuperuser": superuserColumn, "disabled": disabledColumn,
 	"passwordsalt": saltColumn, "tenant": tenantColumn,
+	"namespace": tenantColumn, // as EMQX calls it
 }
 
 const listSeparators = ",;\n" // between the groups in a cell
@@ -106,9 +108,7 @@ func (p *plan) readCSV(text string) {
 			"CSV with a row of headings such as name,password,groups")
 		return
 	}
-	for range skip {
-		_, text, _ = strings.Cut(text, "\n")
-	}
+	text = p.skipAboveHeadings(text, skip)
 	limited := &io.LimitedReader{R: strings.NewReader(text)}
 	r := newCSVReader(limited, comma)
 	// Whoever types a space behind each separator of the headings does so in the rows too.
@@ -153,6 +153,52 @@ func (p *plan) readCSV(text string) {
 			}
 		}
 	}
+}
+
+// skipAboveHeadings returns the text after its first lines, with a note unless those are empty. The
+// note does not quote them, because they may have passwords.
+func (p *plan) skipAboveHeadings(text string, lines int) string {
+	var skipped []int
+	for i := range lines {
+		var line string
+		line, text, _ = strings.Cut(text, "\n")
+		if strings.Trim(line, ",;|\" \t\r") != "" {
+			skipped = append(skipped, i+1)
+		}
+	}
+	if len(skipped) > 0 {
+		p.noteOfFile("line %d was taken for the headings, and what is above it was skipped (%s); if "+
+			"those are users, put a row of headings first", lines+1, namedLines(skipped))
+	}
+	return text
+}
+
+// namedLines returns the numbers of the first lines as a text.
+func namedLines(lines []int) string {
+	const most = 20
+	var numbers []string
+	for _, line := range lines[:min(len(lines), most)] {
+		numbers = append(numbers, strconv.Itoa(line))
+	}
+	text := strings.Join(numbers, ", ")
+	switch {
+	case len(lines) == 1:
+		return "line " + text
+	case len(lines) > most:
+		text += fmt.Sprintf(" and %d more", len(lines)-most)
+	}
+	return "lines " + text
+}
+
+// noteTenantless adds a note if the file that was read gives only some of its users a tenant.
+func (p *plan) noteTenantless() {
+	if p.hasTenant && len(p.tenantless) > 0 {
+		p.noteOfFile("some users have no tenant (%s), so they share their topics with all others "+
+			"that have none; if a spreadsheet has merged cells, write the tenant into each row",
+			namedLines(p.tenantless))
+	}
+	p.hasTenant = false
+	p.tenantless = nil
 }
 
 // readHeadings returns nil if there is a mistake.
@@ -239,6 +285,11 @@ func (p *plan) addRow(line int, has map[string]bool, row map[string]string) erro
 	u, err := userOfRow(row)
 	if err != nil {
 		return err
+	}
+	if u.Tenant == "" {
+		p.tenantless = append(p.tenantless, line)
+	} else {
+		p.hasTenant = true
 	}
 	p.doubtRules(line, u.Rules)
 	p.add(userPrefix+row[nameColumn], line, editOf(u, hash, has)).password = secret

@@ -144,7 +144,12 @@ func (d *dynsecImport) readRole(role *dynsecRole) {
 		if a.Allow {
 			r.Effect = acl.Allow
 		}
-		switch kind := strings.ToLower(a.ACLType); {
+		kind := strings.ToLower(a.ACLType)
+		if strings.HasPrefix(kind, "subscribe") && strings.HasPrefix(a.Topic, "$share/") &&
+			!d.unshare(role, &r) {
+			continue
+		}
+		switch {
 		case strings.HasPrefix(a.Topic, "$CONTROL/"):
 			d.noteOfFile("the ACLs for $CONTROL were left out; shoalctl and the dashboard manage users")
 		case kind == "publishclientsend":
@@ -172,6 +177,29 @@ func (d *dynsecImport) readRole(role *dynsecRole) {
 	}
 	rules.subscribe = append(literal, rules.subscribe...)
 	d.roles[role.RoleName] = rules
+}
+
+// unshare converts the rule for a shared subscription, and returns false if it is to be left out.
+// mosquitto judges the whole filter, and the rules here only what follows the group.
+func (d *dynsecImport) unshare(role *dynsecRole, r *acl.Rule) bool {
+	if r.Effect == acl.Deny {
+		d.noteOfFile("the role %.100q no longer refuses %.100q: whoever may subscribe to a filter may "+
+			"join any group for it", role.RoleName, r.Filter)
+		return false
+	}
+	group, filter, _ := strings.Cut(strings.TrimPrefix(r.Filter, "$share/"), "/")
+	if group == "#" {
+		filter = "#"
+	}
+	if filter == "" {
+		d.noteOfFile("%.100q in the role %.100q has no filter, and was left out", r.Filter, role.RoleName)
+		return false
+	}
+	d.noteOfFile("%.100q in the role %.100q has become %.100q: every client that may subscribe to "+
+		"that may also join the group, which mosquitto refuses, and this role may subscribe without it",
+		r.Filter, role.RoleName, filter)
+	r.Filter = filter
+	return true
 }
 
 // filterOf converts the topic of an ACL, in which only a whole level can be a placeholder.

@@ -131,8 +131,12 @@ func (p *plan) readEMQXRules(line int, entry []byte) error {
 	}
 	p.note(emqxDefault)
 	p.doubtRules(line, rules)
-	p.policyAllows = true // EMQX has the rules for all in another list
-	rules = p.firstMatch(rules)
+	if p.deniesByDefault {
+		rules = p.withoutFinalDenial(rules)
+	} else {
+		p.policyAllows = true // EMQX has the rules for all in another list
+		rules = p.firstMatch(rules)
+	}
 	p.addRules(userPrefix+user.UserName, line, func(r *record) { r.rules = rules })
 	return nil
 }
@@ -160,6 +164,9 @@ func (p *plan) readEMQXExport(data []byte) {
 	}
 	p.note(emqxDefault)
 	all, byUser := p.exportedRules(export.Rules)
+	if p.deniesByDefault {
+		all = withoutDenialOfAll(all)
+	}
 	for _, u := range slices.Concat(export.Users, export.OlderUsers) {
 		name := cmp.Or(u.Login, u.UserName)
 		if u.Type == "clientid" {
@@ -172,6 +179,10 @@ func (p *plan) readEMQXExport(data []byte) {
 			continue
 		}
 		rules := byUser[name]
+		if p.deniesByDefault && !allowsAny(all) {
+			rules = p.withoutFinalDenial(rules)
+		}
+		p.policyAllows = true
 		p.firstMatch(slices.Concat(rules, all)) // its rules may be exceptions to those for all
 		p.add(userPrefix+name, 0, func(r *record) { r.hash, r.rules = hash, rules })
 	}
@@ -218,6 +229,18 @@ func (p *plan) exportedRules(list []emqxExportedRule,
 			p.wrong(0, "the rule for %.100q has the unknown type %.100q", e.Topic, e.Type)
 		}
 	}
-	p.policyAllows = true
 	return all, byUser
+}
+
+// withoutDenialOfAll removes "deny #" from the end of the rules for all. It is the default, and in
+// the policy it would win over the rules of every user.
+func withoutDenialOfAll(rules []acl.Rule) []acl.Rule {
+	for len(rules) > 0 {
+		last := rules[len(rules)-1]
+		if last.Effect != acl.Deny || last.Filter != "#" {
+			break
+		}
+		rules = rules[:len(rules)-1]
+	}
+	return rules
 }

@@ -118,6 +118,23 @@ func (p *plan) firstMatch(rules []acl.Rule) (kept []acl.Rule) {
 	return kept
 }
 
+func allowsAny(rules []acl.Rule) bool {
+	return slices.ContainsFunc(rules, func(r acl.Rule) bool { return r.Effect == acl.Allow })
+}
+
+// withoutFinalDenial is firstMatch for a broker with users, whose order an import does not change.
+// There "allow a/#, deny #" would deny everything. While the policy allows nothing, the rules mean
+// the same without the second one.
+func (p *plan) withoutFinalDenial(rules []acl.Rule) []acl.Rule {
+	p.policyAllows = false
+	kept := p.firstMatch(rules)
+	if len(kept) < len(rules) {
+		p.note("rules that deny the rest were left out, because that is the default here; what you " +
+			"later allow in the policy is allowed to these users too")
+	}
+	return kept
+}
+
 // anyValue returns a filter with + for each level that has a placeholder.
 func anyValue(filter string) string {
 	if !strings.Contains(filter, "%") {

@@ -36,11 +36,16 @@ type plan struct {
 	filtersOnDelivery bool // the files are from a broker that does so
 	needsOrder        bool // rules keep their meaning only if they apply as written
 	policyAllows      bool // rules for all may allow what those of a user do not
-	comparisons       int64
+	// deniesByDefault says that the stored policy lets rules that deny win, and allows nothing.
+	deniesByDefault bool
+	comparisons     int64
 
 	byKey    map[string]*write
 	file     *File // the one that is being read
 	mistakes ImportError
+
+	hasTenant  bool  // a row of that file has one
+	tenantless []int // the lines of the rows that have none
 }
 
 // write is what the files say about one record.
@@ -82,10 +87,16 @@ func newPlan(ctx context.Context, read reader, isFirst bool, o ImportOptions, fi
 		return nil, invalidf("iterations are for pbkdf2; name its digest too")
 	}
 	p := &plan{ImportOptions: o, isFirst: isFirst, byKey: make(map[string]*write)}
+	policy, err := read(ctx, policyKey)
+	if err != nil {
+		return nil, err
+	}
+	p.deniesByDefault = !isFirst && policy.order != acl.AsWritten && !allowsAny(policy.rules)
 	for _, f := range files {
 		f.Name = cmp.Or(f.Name, "file")
 		p.file = &f
 		p.readFile()
+		p.noteTenantless()
 	}
 	if err := p.compare(ctx, read); err != nil {
 		return nil, err
@@ -231,7 +242,8 @@ func (p *plan) compare(ctx context.Context, read reader) error {
 	policy, err := planned(ctx, policyKey)
 	if err == nil && p.needsOrder && policy.order != acl.AsWritten {
 		p.doubts = append(p.doubts, "some rules allow exceptions to later ones that deny, which "+
-			"works only if the order of the policy is as-written; that applies to all users")
+			"works only if the order of the policy is as-written; that applies to all users, "+
+			"and until then such exceptions allow nothing")
 	}
 	if err == nil && powerless > 0 && len(policy.rules) == 0 {
 		p.note(fmt.Sprintf("%d of the users can neither publish nor subscribe yet: they have no "+
