@@ -91,6 +91,7 @@ type Broker struct {
 	dropEvents  chan metrics.DroppedEvent // nil without a DropObserver
 	killed      atomic.Bool               // see Kill
 	warnedOfAck atomic.Bool               // see warnOfAcknowledgedDrop
+	hintedShare atomic.Bool               // see hintAtShare
 	authzEpoch  atomic.Uint32             // incremented by InvalidateAuthorization
 	recheck     chan struct{}             // wakes runAuthorizationChecks
 	ackFlusher  ackFlusher

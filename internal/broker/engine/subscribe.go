@@ -49,6 +49,7 @@ func (c *Conn) handleSubscribe(p *packets.Subscribe) *connEnd {
 		made: make([]*Subscription, n), isNew: make([]bool, n),
 	}
 	for i := range p.Subscriptions {
+		c.hintAtShare(ps.ack, p.Subscriptions[i].TopicFilter)
 		ps.made[i], ps.isNew[i], err = c.subscribeAsAsked(ctx, &p.Subscriptions[i], ids,
 			p.Properties.UserProperties)
 		if err == nil {

@@ -17,41 +17,42 @@ import "time"
 //	doc      the description in -h, in the schema and in docs/configuration.md
 //	comqtt   the description in docs/from-comqtt.md; a key without doc is only there
 type Config struct {
-	DataDir        string         `key:"data-dir" empty:"allowed" flag:"data-dir" is:"dir" doc:"directory for data (default: data if there is a configuration file or the storage is chosen; otherwise the data is temporary and is deleted when the program ends)"`
-	Storage        string         `key:"storage" empty:"allowed" default:"disk" is:"word" doc:"where sessions and retained messages are stored: memory, disk or redis; in a cluster, disk means the replicated log on disk; deprecated: bolt, which is disk, and badger"`
-	StorageWay     int            `key:"storage-way" empty:"allowed" flag:"storage-way" default:"1" comqtt:"where sessions and retained messages are stored: 0 in memory, 1 on disk (in a cluster the replicated log), 2 on disk (badger, deprecated; in a cluster the same as 1), 3 in Redis"`
-	StoragePath    string         `key:"storage-path" empty:"allowed" flag:"storage-path" is:"dir" only:"single" doc:"directory of the store, for disk or badger (default DATA-DIR/mqtt.db or DATA-DIR/badger)"`
-	StorageURL     string         `key:"storage-url" empty:"allowed" flag:"storage" is:"url" doc:"URL of the Redis server, in the format of package storage/redis; it replaces redis.options and implies the storage redis; the flag also takes the name of a storage"`
-	StorageURLFile string         `key:"storage-url-file" empty:"literal" is:"path" doc:"file with the URL, if that has a password"`
-	Restore        string         `key:"restore" empty:"allowed" flag:"restore" is:"path" doc:"backup that is restored into the empty broker at its first start, before the listeners open and the bridges connect; or the store of a single broker, whose data is added once"`
-	Durability     string         `key:"durability" empty:"allowed" flag:"durability" is:"word" doc:"where a message for a persistent session must be stored before it is acknowledged: memory, quorum or fsync (default quorum)"`
-	WriteDelay     time.Duration  `key:"write-delay" empty:"allowed" default:"5s" doc:"how long a single broker collects changes that nobody waits for, such as retained messages of QoS 0, before it writes them; 0 writes them at once, and makes a node of a cluster sync them within 50 ms instead of 250 ms"`
-	DrainTimeout   time.Duration  `key:"drain-timeout" empty:"allowed" flag:"drain-timeout" default:"20s" doc:"how long the program may take to stop"`
-	Leave          bool           `key:"leave" empty:"allowed" flag:"leave" only:"cluster" doc:"leave the cluster for good when the program stops"`
-	SharedStrategy string         `key:"shared-strategy" empty:"allowed" flag:"shared-strategy" default:"round-robin" is:"word" doc:"which member of a shared subscription gets a message: round-robin (in turn, in the whole cluster), local-first (in turn, among those on the node of the publisher if there are any), random, sticky, by-client or least-loaded"`
-	BridgeWay      int            `key:"bridge-way" empty:"allowed" comqtt:"0 no bridge, 1 Kafka, 2 a webhook"`
-	BridgePath     string         `key:"bridge-path" empty:"allowed" is:"path" comqtt:"configuration file of the bridge"`
-	PprofEnable    bool           `key:"pprof-enable" empty:"allowed" flag:"pprof" doc:"serve profiles on 127.0.0.1:6060"`
-	Dashboard      bool           `key:"dashboard-enable" empty:"allowed" default:"true" doc:"serve the dashboard on the info listener"`
-	DashboardCfg   DashboardUsers `key:"dashboard"`
-	Auth           Auth           `key:"auth" empty:"refused"`
-	Cluster        Cluster        `key:"cluster" only:"cluster"`
-	MQTT           MQTT           `key:"mqtt"`
-	Listeners      []Listener     `key:"listeners" doc:"listeners for clients"`
-	Sources        []Named        `key:"sources" empty:"refused" doc:"sources of users, by their names"`
-	Bridges        []Named        `key:"bridges" doc:"bridges to other systems, by their names"`
-	Rules          []MessageRule  `key:"rules" doc:"rules that reshape messages, and publish them or give them to a bridge"`
-	RuleEngine     RuleEngine     `key:"rule-engine"`
-	Delayed        Delayed        `key:"delayed"`
-	Tenants        Tenants        `key:"tenants"`
-	Presence       bool           `key:"presence" empty:"allowed" flag:"presence" doc:"publish to $presence/CLIENT whenever a client comes online or goes offline; set it on all nodes"`
-	Rewrites       []TopicRewrite `key:"rewrites" doc:"rules that translate the topics of devices"`
-	Subscriptions  []AtConnect    `key:"subscriptions" doc:"subscriptions that the broker makes for clients when they connect"`
-	OpenTelemetry  OpenTelemetry  `key:"opentelemetry"`
-	Limits         Limits         `key:"limits"`
-	Customs        Customs        `key:"customs"`
-	Redis          Redis          `key:"redis"`
-	Log            Log            `key:"log"`
+	DataDir             string         `key:"data-dir" empty:"allowed" flag:"data-dir" is:"dir" doc:"directory for data (default: data if there is a configuration file or the storage is chosen; otherwise the data is temporary and is deleted when the program ends)"`
+	Storage             string         `key:"storage" empty:"allowed" default:"disk" is:"word" doc:"where sessions and retained messages are stored: memory, disk or redis; in a cluster, disk means the replicated log on disk; deprecated: bolt, which is disk, and badger"`
+	StorageWay          int            `key:"storage-way" empty:"allowed" flag:"storage-way" default:"1" comqtt:"where sessions and retained messages are stored: 0 in memory, 1 on disk (in a cluster the replicated log), 2 on disk (badger, deprecated; in a cluster the same as 1), 3 in Redis"`
+	StoragePath         string         `key:"storage-path" empty:"allowed" flag:"storage-path" is:"dir" only:"single" doc:"directory of the store, for disk or badger (default DATA-DIR/mqtt.db or DATA-DIR/badger)"`
+	StorageURL          string         `key:"storage-url" empty:"allowed" flag:"storage" is:"url" doc:"URL of the Redis server, in the format of package storage/redis; it replaces redis.options and implies the storage redis; the flag also takes the name of a storage"`
+	StorageURLFile      string         `key:"storage-url-file" empty:"literal" is:"path" doc:"file with the URL, if that has a password"`
+	Restore             string         `key:"restore" empty:"allowed" flag:"restore" is:"path" doc:"backup that is restored into the empty broker at its first start, before the listeners open and the bridges connect; or the store of a single broker, whose data is added once"`
+	Durability          string         `key:"durability" empty:"allowed" flag:"durability" is:"word" doc:"where a message for a persistent session must be stored before it is acknowledged: memory, quorum or fsync (default quorum)"`
+	WriteDelay          time.Duration  `key:"write-delay" empty:"allowed" default:"5s" doc:"how long a single broker collects changes that nobody waits for, such as retained messages of QoS 0, before it writes them; 0 writes them at once, and makes a node of a cluster sync them within 50 ms instead of 250 ms"`
+	DrainTimeout        time.Duration  `key:"drain-timeout" empty:"allowed" flag:"drain-timeout" default:"20s" doc:"how long the program may take to stop"`
+	Leave               bool           `key:"leave" empty:"allowed" flag:"leave" only:"cluster" doc:"leave the cluster for good when the program stops"`
+	SharedStrategy      string         `key:"shared-strategy" empty:"allowed" flag:"shared-strategy" default:"round-robin" is:"word" doc:"which member of a shared subscription gets a message: round-robin (in turn, in the whole cluster), local-first (in turn, among those on the node of the publisher if there are any), random, sticky, by-client or least-loaded"`
+	BridgeWay           int            `key:"bridge-way" empty:"allowed" comqtt:"0 no bridge, 1 Kafka, 2 a webhook"`
+	BridgePath          string         `key:"bridge-path" empty:"allowed" is:"path" comqtt:"configuration file of the bridge"`
+	PprofEnable         bool           `key:"pprof-enable" empty:"allowed" flag:"pprof" doc:"serve profiles on 127.0.0.1:6060"`
+	Dashboard           bool           `key:"dashboard-enable" empty:"allowed" default:"true" doc:"serve the dashboard on the info listener"`
+	DashboardCfg        DashboardUsers `key:"dashboard"`
+	Auth                Auth           `key:"auth" empty:"refused"`
+	Cluster             Cluster        `key:"cluster" only:"cluster"`
+	MQTT                MQTT           `key:"mqtt"`
+	Listeners           []Listener     `key:"listeners" doc:"listeners for clients"`
+	Sources             []Named        `key:"sources" empty:"refused" doc:"sources of users, by their names"`
+	Bridges             []Named        `key:"bridges" doc:"bridges to other systems, by their names"`
+	Rules               []MessageRule  `key:"rules" doc:"rules that reshape messages, and publish them or give them to a bridge"`
+	RuleEngine          RuleEngine     `key:"rule-engine"`
+	Delayed             Delayed        `key:"delayed"`
+	Tenants             Tenants        `key:"tenants"`
+	Presence            bool           `key:"presence" empty:"allowed" flag:"presence" doc:"publish to $presence/CLIENT whenever a client comes online or goes offline; set it on all nodes"`
+	Rewrites            []TopicRewrite `key:"rewrites" doc:"rules that translate the topics of devices"`
+	Subscriptions       []AtConnect    `key:"subscriptions" doc:"subscriptions that the broker makes for clients when they connect"`
+	OpenTelemetry       OpenTelemetry  `key:"opentelemetry"`
+	Limits              Limits         `key:"limits"`
+	ResponseInformation string         `key:"response-information" empty:"allowed" doc:"Response Information for MQTT 5 clients that ask for it, such as replies/%c; %c is the client ID, %u the user, and %% a percent sign (default: none)"`
+	Customs             Customs        `key:"customs"`
+	Redis               Redis          `key:"redis"`
+	Log                 Log            `key:"log"`
 }
 
 // DashboardUsers says who may use the info listener.

@@ -61,6 +61,7 @@ type JWTSource struct {
 	SecretFile      string        `key:"secret-file" empty:"literal" is:"path" doc:"file with the secret"`
 	PublicKeys      []string      `key:"public-key" empty:"literal" is:"path" doc:"one or more files, each with a public key or a certificate in PEM format"`
 	JWKSURL         string        `key:"jwks-url" empty:"literal" is:"url" doc:"URL of a JWK set with the public keys"`
+	JWKSRefresh     time.Duration `key:"jwks-refresh" empty:"allowed" default:"1h" doc:"time after which the JWK set is fetched again"`
 	Issuer          string        `key:"issuer" empty:"refused" doc:"value that the claim iss must have (default: any)"`
 	Audience        string        `key:"audience" empty:"refused" doc:"value that the claim aud must have (default: any)"`
 	Leeway          time.Duration `key:"leeway" empty:"allowed" doc:"tolerated difference between clocks"`
@@ -222,6 +223,7 @@ func loginOf(settings Settings) any {
 		login.ClientTLS = ClientTLS{}
 		login.SecretFile = ""
 		login.PublicKeys = nil
+		login.JWKSRefresh = 0
 		return login
 	case *LDAPSource:
 		return []any{
@@ -355,7 +357,10 @@ func (s *JWTSource) validate(v *validator) {
 	v.required("secret, public-key or jwks-url",
 		v.hasValue("secret", "secret-file", "jwks-url") || len(s.PEMs) > 0)
 	v.httpURL("jwks-url", s.JWKSURL, s.tlsKey(v))
-	v.needs("jwks-url", s.JWKSURL != "", "a URL", "tls-ca", "tls-cert")
+	v.needs("jwks-url", s.JWKSURL != "", "a URL", "tls-ca", "tls-cert", "jwks-refresh")
+	if s.JWKSRefresh < time.Second {
+		v.bad("jwks-refresh", "it must be at least 1s")
+	}
 	s.TokenIn = spelled(s.TokenIn, "user-name")
 	v.word("token-in", s.TokenIn, "password", "user-name")
 	s.Rights.validate(v)

@@ -13,6 +13,7 @@ import (
 
 	"github.com/shoalmq/shoal/internal/base/redact"
 	"github.com/shoalmq/shoal/internal/base/redisurl"
+	"github.com/shoalmq/shoal/topics"
 )
 
 // validate checks all values, and reads the files with secrets.
@@ -37,6 +38,7 @@ func (l *Loaded) validate() error {
 	if _, err := l.LogLevel(); err != nil {
 		v.bad("log.level", "%v", err)
 	}
+	v.responseInformation()
 	v.memory()
 	v.notNegative()
 	if l.Limits.PerTenant != (Total{}) && l.Limits.TenantSeparator == "" {
@@ -64,6 +66,16 @@ func (l *Loaded) validate() error {
 		v.cluster()
 	}
 	return errors.Join(v.errs...)
+}
+
+// responseInformation checks the template, which clients take for the beginning of a topic.
+func (v *validator) responseInformation() {
+	sample := strings.NewReplacer("%%", "x", "%c", "x", "%u", "x").Replace(v.l.ResponseInformation)
+	if strings.Contains(sample, "%") {
+		v.bad("response-information", "the placeholders are %%c, %%u, and %%%% for a percent sign")
+	} else if err := topics.ValidateName(sample); sample != "" && err != nil {
+		v.bad("response-information", "it must be a topic: %v", err)
+	}
 }
 
 func (v *validator) restore() {

@@ -9,6 +9,7 @@ import (
 	"github.com/shoalmq/shoal"
 	"github.com/shoalmq/shoal/internal/server/config"
 	"github.com/shoalmq/shoal/packets"
+	"github.com/shoalmq/shoal/topics"
 )
 
 // Options returns the options of the broker from the configuration, except those for the storage
@@ -47,6 +48,9 @@ func (a *App) Options() ([]shoal.Option, error) {
 	if a.traces != nil {
 		opts = append(opts, shoal.WithHook(a.traces))
 	}
+	if template := l.ResponseInformation; template != "" {
+		opts = append(opts, shoal.WithResponseInformation(responseInformation(template)))
+	}
 	if l.Log.Connections {
 		opts = append(opts, shoal.WithConnectionLog())
 	}
@@ -76,6 +80,25 @@ func (a *App) TCPAddress() string {
 		return ""
 	}
 	return hostFor(a.Loaded, "mqtt.tcp", a.MQTT.TCP)
+}
+
+// responseInformation returns the function for a template. A client gets nothing if a placeholder
+// would be empty or more than a plain level, since the topic could then be that of another client.
+func responseInformation(template string) func(shoal.ClientInfo) string {
+	return func(c shoal.ClientInfo) string {
+		level := func(value string) string {
+			if value == "" || strings.ContainsAny(value, "/+#") {
+				return "#" // which makes the topic invalid
+			}
+			return value
+		}
+		topic := strings.NewReplacer("%%", "%", "%c", level(c.OwnID()), "%u", level(c.Principal.Name)).
+			Replace(template)
+		if topics.ValidateName(topic) != nil {
+			return ""
+		}
+		return topic
+	}
 }
 
 func parseDurability(name string) (shoal.Durability, error) {

@@ -300,7 +300,8 @@ func tokenSource(f *config.JWTSource, base source.Config) (_ *source.Authenticat
 	base.TenantAttribute = f.TenantClaim
 	base.MountAttribute = f.MountPointClaim
 	cfg := jwt.Config{
-		JWKS: f.JWKSURL, From: jwt.From(f.TokenIn), Issuer: f.Issuer, Audience: f.Audience,
+		JWKS: f.JWKSURL, Refresh: f.JWKSRefresh,
+		From: jwt.From(f.TokenIn), Issuer: f.Issuer, Audience: f.Audience,
 		Leeway: f.Leeway, NameClaim: f.UserClaim, AnyUserName: f.AnyUserName,
 		ClientIDClaim: f.ClientIDClaim, RulesClaim: f.RulesClaim,
 		Source: withRights(base, &f.Rights),
