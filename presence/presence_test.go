@@ -105,8 +105,8 @@ func (d *database) application(o presence.WatchOptions, opts ...shoal.Option) cl
 	}
 }
 
-// inCluster runs a test with three nodes that have one watcher together.
-func inCluster(t *testing.T, fn func(t *testing.T, c *clustertest.Cluster, d *database),
+// watchInCluster runs a test with three nodes that have one watcher together.
+func watchInCluster(t *testing.T, fn func(t *testing.T, c *clustertest.Cluster, d *database),
 	opts ...clustertest.Option,
 ) {
 	t.Helper()
@@ -130,8 +130,8 @@ func connect(t *testing.T, conn net.Conn, id string) *mqtttest.Client {
 	return cl
 }
 
-func TestReasons(t *testing.T) {
-	inCluster(t, func(t *testing.T, c *clustertest.Cluster, d *database) {
+func TestReasonsOfPresence(t *testing.T) {
+	watchInCluster(t, func(t *testing.T, c *clustertest.Cluster, d *database) {
 		long := strings.Repeat("é", 2000)
 		polite, lost := connect(t, c.Dial(t, 0), "polite"), connect(t, c.Dial(t, 1), "lost")
 		connect(t, c.Dial(t, 2), "kicked")
@@ -153,7 +153,7 @@ func TestReasons(t *testing.T) {
 
 // A takeover is one event, on the same node and on another one, however fast they follow.
 func TestTakeoverIsNeverOffline(t *testing.T) {
-	inCluster(t, func(t *testing.T, c *clustertest.Cluster, d *database) {
+	watchInCluster(t, func(t *testing.T, c *clustertest.Cluster, d *database) {
 		time.Sleep(3 * time.Second)
 		for i := range 30 {
 			node := i * i / 3 % 3
@@ -171,7 +171,7 @@ func TestTakeoverIsNeverOffline(t *testing.T) {
 
 // Each node fails in turn, so one of them has the watcher.
 func TestClientsOfAFailedNodeGoOffline(t *testing.T) {
-	inCluster(t, func(t *testing.T, c *clustertest.Cluster, d *database) {
+	watchInCluster(t, func(t *testing.T, c *clustertest.Cluster, d *database) {
 		for node := range 3 {
 			connect(t, c.Dial(t, node), "stays")
 			connect(t, c.Dial(t, node), "moves")
@@ -190,8 +190,8 @@ func TestClientsOfAFailedNodeGoOffline(t *testing.T) {
 	})
 }
 
-func TestPartition(t *testing.T) {
-	inCluster(t, func(t *testing.T, c *clustertest.Cluster, d *database) {
+func TestPresenceInAPartition(t *testing.T) {
+	watchInCluster(t, func(t *testing.T, c *clustertest.Cluster, d *database) {
 		for node := range 3 {
 			other := (node + 1) % 3
 			connect(t, c.Dial(t, node), "device")
@@ -338,7 +338,7 @@ func TestFullTableStillLetsClientsGoOffline(t *testing.T) {
 
 // A restore deletes the records of clients that have connected since the backup.
 func TestConnectedClientsAreOnlineAfterARestore(t *testing.T) {
-	inCluster(t, func(t *testing.T, c *clustertest.Cluster, d *database) {
+	watchInCluster(t, func(t *testing.T, c *clustertest.Cluster, d *database) {
 		b := c.Node(0).Broker()
 		var backup bytes.Buffer
 		_, err := b.Backup(t.Context(), &backup, shoal.BackupOptions{})
@@ -358,8 +358,8 @@ func TestConnectedClientsAreOnlineAfterARestore(t *testing.T) {
 	})
 }
 
-func TestMessages(t *testing.T) {
-	inCluster(t, func(t *testing.T, c *clustertest.Cluster, _ *database) {
+func TestMessagesOfPresence(t *testing.T) {
+	watchInCluster(t, func(t *testing.T, c *clustertest.Cluster, _ *database) {
 		sub, all := connect(t, c.Dial(t, 0), "sub"), connect(t, c.Dial(t, 0), "all")
 		time.Sleep(3 * time.Second)
 		sub.Subscribe(1, "$presence/#")
@@ -403,7 +403,7 @@ func TestMessages(t *testing.T) {
 }
 
 func TestManyClientsOfAKilledNode(t *testing.T) {
-	inCluster(t, func(t *testing.T, c *clustertest.Cluster, d *database) {
+	watchInCluster(t, func(t *testing.T, c *clustertest.Cluster, d *database) {
 		want := make(map[string]string)
 		for i := range longtest.Or(t, 100, 6000) {
 			id := fmt.Sprint(i)
@@ -417,7 +417,7 @@ func TestManyClientsOfAKilledNode(t *testing.T) {
 	})
 }
 
-func TestMistakes(t *testing.T) {
+func TestMistakesWithPresence(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		tracker := presence.New(presence.Config{})
 		_, err := tracker.Get(t.Context(), "device")

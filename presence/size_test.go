@@ -24,7 +24,7 @@ func tableBytes(t *testing.T, b *shoal.Broker) (bytes int) {
 }
 
 func TestLongNamesOfOfflineClientsAreLimitedInBytes(t *testing.T) {
-	inCluster(t, func(t *testing.T, c *clustertest.Cluster, d *database) {
+	watchInCluster(t, func(t *testing.T, c *clustertest.Cluster, d *database) {
 		long := strings.Repeat("x", 65_000)
 		visit := func(id, user string, stays time.Duration) {
 			cl := mqtttest.New(t, c.Dial(t, 0), packets.V5)
@@ -53,7 +53,7 @@ func TestLongNamesOfOfflineClientsAreLimitedInBytes(t *testing.T) {
 
 // An earlier release may have left such records.
 func TestLongNamesOfOfflineClientsAreForgottenEarly(t *testing.T) {
-	inCluster(t, func(t *testing.T, c *clustertest.Cluster, _ *database) {
+	watchInCluster(t, func(t *testing.T, c *clustertest.Cluster, _ *database) {
 		cl := mqtttest.New(t, c.Dial(t, 0), packets.V5)
 		cl.Connect(&packets.Connect{ClientID: "first", UserName: packets.Some(strings.Repeat("x", 65_000))})
 		cl.Disconnect()
