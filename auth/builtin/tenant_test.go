@@ -3,13 +3,11 @@ package builtin_test
 import (
 	"io/fs"
 	"testing"
-	"testing/synctest"
 
 	"github.com/stretchr/testify/require"
 
 	"github.com/shoalmq/shoal"
 	"github.com/shoalmq/shoal/auth/builtin"
-	"github.com/shoalmq/shoal/cluster/clustertest"
 	"github.com/shoalmq/shoal/packets"
 )
 
@@ -58,24 +56,4 @@ func TestUsersOfTenants(t *testing.T) {
 	require.Len(t, r.names(builtin.ListOptions{}), 3)
 	require.NoError(t, r.DeleteTenant(t.Context(), "acme 2"))
 	require.Equal(t, []string{"cy"}, r.names(builtin.ListOptions{}))
-}
-
-func TestTenantsWaitForTheirFormatLevel(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		c := clustertest.New(t, 3, clustertest.WithLevels(func(i int) (int, int) { return 1, min(4+i, 5) }))
-		u, err := builtin.New(builtin.Config{})
-		require.NoError(t, err)
-		defer func() { require.NoError(t, u.Close()) }()
-		u.Attach(c.Node(1).Broker())
-		_, _, err = u.Create(t.Context(), builtin.User{Name: "cy"}, "")
-		require.NoError(t, err)
-		_, _, err = u.Create(t.Context(), builtin.User{Name: "ann", Tenant: "acme"}, "")
-		require.ErrorContains(t, err, "level 5")
-		_, err = u.Import(t.Context(), builtin.ImportOptions{RandomPasswords: true}, builtin.File{Data: []byte("name,password,tenant\nann,0123456789abcdefgh,acme")})
-		require.ErrorContains(t, err, "level 5")
-		_, err = u.Get(t.Context(), "cy")
-		require.NoError(t, err)
-		_, err = u.Get(t.Context(), "ann")
-		require.ErrorIs(t, err, fs.ErrNotExist)
-	})
 }

@@ -1,4 +1,4 @@
-package presence_test
+package tenants_test
 
 import (
 	"fmt"

@@ -1,4 +1,4 @@
-package presence_test
+package tenants_test
 
 import (
 	"bytes"
@@ -6,7 +6,6 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"log/slog"
 	"maps"
 	"net"
 	"strings"
@@ -88,8 +87,6 @@ func (d *database) expect(after time.Duration, want map[string]string) {
 	time.Sleep(after)
 	require.Equal(d.t, want, d.view())
 }
-
-var quiet = slog.New(slog.DiscardHandler)
 
 // application tracks presence, and saves it with a watcher.
 func (d *database) application(o presence.WatchOptions, opts ...shoal.Option) clustertest.Application {
