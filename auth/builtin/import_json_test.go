@@ -108,3 +108,48 @@ func TestImportJSONOfEMQX(t *testing.T) {
 		assert.ErrorContains(t, err, says, text)
 	}
 }
+
+func TestImportNotesRowsThatWereSkippedOrHaveNoTenant(t *testing.T) {
+	notes := func(text string) string {
+		return strings.Join(start(t, builtin.Config{}).mustImport(builtin.ImportOptions{DryRun: true}, text).Notes, "\n")
+	}
+	assert.Contains(t, notes("nora,pw\nuser,password\nguest,guest"), "skipped (line 1)")
+	assert.NotContains(t, notes("\n,\nuser,password\nguest,guest"), "skipped")
+	assert.Contains(t, notes("tenant,name,password\nacme,a1,pw\n,a2,pw\nbeta,b1,pw\n,b2,pw"), "no tenant (lines 3, 5)")
+	assert.NotContains(t, notes("tenant,name,password\n,a1,pw"), "no tenant")
+}
+
+func TestImportNamespacesAndRulesOfEMQX(t *testing.T) {
+	r := start(t, builtin.Config{})
+	r.mustImport(builtin.ImportOptions{}, `[{"user_id": "a1", "password_hash": "HASH", "namespace": "acme"},
+		{"user_id": "pump", "password_hash": "HASH", "namespace": null}]`)
+	assert.Equal(t, []string{"a1"}, r.names(builtin.ListOptions{Tenant: "acme"}))
+	r.mustImport(builtin.ImportOptions{}, `{"data": [{"username": "pump", "rules": [
+		{"permission": "allow", "action": "all", "topic": "d/${username}/#", "qos": [0, 1, 2], "retain": "all"},
+		{"permission": "deny", "action": "all", "topic": "#", "qos": [0, 1, 2], "retain": "all"}]}]}`)
+	assert.True(t, r.mayPublish("pump", "d/pump/x"))
+	assert.False(t, r.mayPublish("pump", "d/other/x"))
+
+	digest := fmt.Sprintf("%x", sha256.Sum256([]byte("saltpw")))
+	r.mustImport(builtin.ImportOptions{}, `{"auth_mnesia": [{"login": "four", "type": "username",
+		"password": "`+base64.StdEncoding.EncodeToString([]byte("salt"+digest))+`"}], "acl_mnesia": [
+		{"type": "username", "type_value": "four", "topic": "b/%u", "action": "pub", "access": "allow"},
+		{"type": "all", "topic": "#", "action": "pubsub", "access": "deny"}]}`)
+	assert.True(t, r.mayPublish("four", "b/four") && r.mayPublish("pump", "d/pump/x"))
+	assert.False(t, r.mayPublish("four", "c"))
+}
+
+func TestImportSharedFilterOfDynamicSecurity(t *testing.T) {
+	r := start(t, builtin.Config{})
+	notes := r.mustImport(builtin.ImportOptions{}, `{
+		"clients": [{"username": "worker", "roles": [{"rolename": "worker"}], `+dynsecPassword+`}],
+		"roles": [{"rolename": "worker", "acls": [
+			{"acltype": "subscribePattern", "topic": "$share/work/a/#", "allow": true},
+			{"acltype": "publishClientReceive", "topic": "a/#", "allow": true}]}]}`).Notes
+	assert.Contains(t, strings.Join(notes, "\n"), "may also join the group")
+	worker := r.connect("worker", "pw")
+	worker.Subscribe(1, "$share/work/a/#")
+	require.NoError(t, r.b.Publish(t.Context(), shoal.Message{TopicName: "a/b", QoS: 1}))
+	assert.Equal(t, "a/b", worker.NextPublish().TopicName)
+	assert.False(t, worker.MaySubscribe("$share/work/b/#"))
+}

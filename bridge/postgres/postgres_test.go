@@ -164,7 +164,7 @@ func TestWithServer(t *testing.T) {
 		"Exact": exactValues, "Remedies": remedies,
 		"Standard": standardColumns, "Expressions": expressions, "Refused": refusedRows,
 		"Repeated": repeatedBatch, "Existing": existingTable, "Privileges": privileges,
-		"Waiting": waitingBeyondTheLimitsOfClients, "Grafana": grafana,
+		"Waiting": waitingBeyondTheLimitsOfClients, "Grafana": grafana, "Tenants": allTenants,
 	} {
 		t.Run(name, func(t *testing.T) { run(t, newDatabase(t, s)) })
 	}
@@ -218,6 +218,20 @@ func expressions(t *testing.T, d *database) {
 	require.Equal(t, []string{`1.500000 1500 a 21.50 1234567 {"a,\"}",NULL} "x"`, "2.500000 2500 a"},
 		d.texts(t, `SELECT concat_ws(' ', extract(epoch FROM time)::numeric(9, 6), payload->'at',
 			"the ""sensor""", value, serial, tags, note) FROM mqtt_messages ORDER BY time`))
+}
+
+func allTenants(t *testing.T, d *database) {
+	d.exec(t, "CREATE TABLE mqtt_messages (topic text)")
+	cfg := d.config()
+	cfg.AllTenants = true
+	cfg.Columns = []postgres.Column{{Name: "sensor", Value: "levels[1]"}}
+	b := bridgetest.Start(t, postgres.New(cfg))
+	for _, topic := range []string{"out/a", "$shoal/tenant/acme/out/b", "$shoal/tenant/acme/other"} {
+		publish(t, b, topic, "1")
+	}
+	awaitWritten(t, b)
+	require.Equal(t, []string{"none out/a a", "acme out/b b"},
+		d.texts(t, "SELECT concat_ws(' ', coalesce(tenant, 'none'), topic, sensor) FROM mqtt_messages ORDER BY topic"))
 }
 
 func refusedRows(t *testing.T, d *database) {

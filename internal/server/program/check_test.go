@@ -172,3 +172,23 @@ rules:
 	require.NoError(t, err)
 	assert.NotContains(t, string(logged), secret)
 }
+
+func TestCheckWarnsOfBridgesThatMissTheTenants(t *testing.T) {
+	const start = "listeners: [{address: 'tcp://127.0.0.1:1883', sources: [anonymous], tenant: acme}]\n" +
+		"bridges:\n  history: {type: postgres, url: 'postgres://shoal@127.0.0.1:5432/plant'"
+	for keys, warns := range map[string]bool{
+		"": true, ", filters: ['#']": true, ", all-tenants: true": false,
+		", filters: ['$shoal/tenant/acme/#']": false, ", filters: ['$presence/#']": false,
+	} {
+		status, output := check(t, start+keys+"}\n")
+		require.Zero(t, status, output)
+		require.Equal(t, warns, strings.Contains(output, "set all-tenants: true"), "%s: %s", keys, output)
+	}
+}
+
+func TestCheckOfResponseInformation(t *testing.T) {
+	for template, valid := range map[string]bool{"replies/%u/%c": true, "replies/#": false, "replies/%x": false} {
+		status, output := check(t, "response-information: '"+template+"'\n")
+		require.Equal(t, valid, status == 0, output)
+	}
+}
