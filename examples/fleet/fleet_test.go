@@ -12,6 +12,7 @@ import (
 	"net/http"
 	"net/http/httptest"
 	"runtime"
+	"slices"
 	"strconv"
 	"strings"
 	"testing"
@@ -47,22 +48,27 @@ type site struct {
 	kill, restart func(node int)
 }
 
+func application(f *fleet, options []shoal.Option) clustertest.Application {
+	return clustertest.Application{Options: options, Run: func(ctx context.Context, _ *shoal.Broker) error {
+		<-ctx.Done()
+		f.db.Close()
+		return nil
+	}}
+}
+
 func TestInClustertest(t *testing.T) {
 	server := testservers.Postgres(t)
 	c := clustertest.New(t, 3, clustertest.WithApplication(func(int) clustertest.Application {
 		f, err := newFleet(t.Context(), urlOf(server))
 		require.NoError(t, err)
-		return clustertest.Application{Options: f.options(), Run: func(ctx context.Context, b *shoal.Broker) error {
-			defer f.db.Close()
-			return f.run(ctx, b)
-		}}
+		return application(f, f.options())
 	}))
 	scenario(t, server, site{
 		dial: func(node int) (net.Conn, error) { return c.DialContext(t.Context(), node) },
 		command: func(node int, path string) string {
 			w := httptest.NewRecorder()
 			r := httptest.NewRequestWithContext(t.Context(), http.MethodPost, path, strings.NewReader("unlock"))
-			commands(c.Node(node).Broker()).ServeHTTP(w, r)
+			new(fleet).api(c.Node(node).Broker()).ServeHTTP(w, r)
 			return w.Body.String()
 		},
 		kill: c.Kill, restart: c.Restart,
@@ -126,7 +132,7 @@ func (s site) login(t *testing.T, node int, id, token string) (device *mqtttest.
 		device = mqtttest.New(t, conn, packets.V311)
 		device.Timeout = 30 * time.Second
 		ack := device.TryConnect(&packets.Connect{
-			ClientID: id, UserName: packets.Some(id), Password: []byte(token),
+			ClientID: id, UserName: packets.Some("acme/" + id), Password: []byte(token),
 		})
 		if ack.ReasonCode != packets.ServerUnavailable {
 			return device
@@ -141,10 +147,10 @@ func scenario(t *testing.T, server *testservers.Server, s site) {
 	f, err := newFleet(t.Context(), urlOf(server))
 	require.NoError(t, err)
 	defer f.db.Close()
-	_, err = f.db.Exec(t.Context(), `INSERT INTO devices (id, token_hash)
-		VALUES ('door', sha256('secret')), ('lamp', sha256('secret'))`)
+	_, err = f.db.Exec(t.Context(), `INSERT INTO devices (tenant, id, token_hash)
+		VALUES ('acme', 'door', sha256('secret')), ('acme', 'lamp', sha256('secret')), ('beta', 'door', sha256('other'))`)
 	require.NoError(t, err)
-	require.True(t, s.login(t, 0, "door", "wrong").Ack.ReasonCode.IsError())
+	require.True(t, s.login(t, 0, "door", "other").Ack.ReasonCode.IsError())
 
 	const online = "SELECT coalesce(string_agg(id, ' ' ORDER BY id), '') FROM devices WHERE online"
 	sent := 0
@@ -177,7 +183,7 @@ func scenario(t *testing.T, server *testservers.Server, s site) {
 			fmt.Sprint(sent, " ", sent))
 
 		reply := make(chan string, 1)
-		go func() { reply <- s.command((victim+2)%3, "/devices/door/command") }()
+		go func() { reply <- s.command((victim+2)%3, "/tenants/acme/devices/door/command") }()
 		command := door.NextPublish()
 		door.Publish(1, strings.Replace(command.TopicName, "command", "reply", 1), "unlocked")
 		require.Equal(t, "unlocked", <-reply)
@@ -195,4 +201,70 @@ func await(t *testing.T, db *pgxpool.Pool, query, want string) {
 		require.NoError(c, db.QueryRow(t.Context(), query).Scan(&got))
 		require.Equal(c, want, got)
 	}, 30*time.Second, 50*time.Millisecond, query)
+}
+
+// wiring has what names each of fleet.options if it is missing. "" means that this does no harm.
+var wiring = []string{"WithAuthenticator", "tenants.Manager", "presence.Tracker", "service online", "service readings", ""}
+
+func awaitProblem(t *testing.T, b *shoal.Broker, text string) {
+	t.Helper()
+	require.EventuallyWithT(t, func(c *assert.CollectT) {
+		status, err := b.ClusterStatus(t.Context())
+		require.NoError(c, err)
+		if text == "" {
+			require.Empty(c, status.Problems)
+		}
+		require.Contains(c, strings.Join(status.Problems, "\n"), text)
+	}, time.Minute, 100*time.Millisecond)
+}
+
+func TestEachOptionThatOneNodeLacksIsNamed(t *testing.T) {
+	server := testservers.Postgres(t)
+	create := func(without int) (*fleet, []shoal.Option) {
+		f, err := newFleet(t.Context(), urlOf(server))
+		require.NoError(t, err)
+		options := f.options()
+		require.Len(t, options, len(wiring))
+		if without >= 0 {
+			options = slices.Delete(options, without, without+1)
+		}
+		return f, options
+	}
+	f, options := create(0)
+	defer f.db.Close()
+	_, err := shoal.New(options...)
+	require.ErrorContains(t, err, wiring[0])
+	_, err = f.db.Exec(t.Context(), "INSERT INTO devices (tenant, id, token_hash) VALUES ('acme', 'door', sha256('secret'))")
+	require.NoError(t, err)
+
+	missing := 1
+	var last *fleet // of the third node
+	c := clustertest.New(t, 3, clustertest.WithApplication(func(node int) clustertest.Application {
+		if node < 2 {
+			return application(create(-1))
+		}
+		f, options := create(missing)
+		last = f
+		return application(f, options)
+	}))
+	s := site{dial: func(node int) (net.Conn, error) { return c.DialContext(t.Context(), node) }}
+	for {
+		// The first reading is published at the very first start, and none may be lost.
+		door := s.login(t, 2, "door", "secret")
+		door.Publish(1, "devices/door/reading", "21.5")
+		await(t, f.db, "SELECT count(*)::text FROM readings WHERE tenant = 'acme' AND device = 'door'", strconv.Itoa(missing))
+		awaitProblem(t, c.Node(0).Broker(), wiring[missing])
+		if wiring[missing] == "tenants.Manager" {
+			soon, cancel := context.WithTimeout(t.Context(), 10*time.Millisecond)
+			require.ErrorContains(t, last.manager.Suspend(soon, "acme"), "shoal.WithHook")
+			cancel()
+		}
+		missing++
+		if missing == len(wiring) {
+			break
+		}
+		c.Stop(2)
+		c.Restart(2)
+	}
+	await(t, f.db, "SELECT count(*)::text FROM devices WHERE online", "1")
 }

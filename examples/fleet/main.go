@@ -1,6 +1,6 @@
-// Command fleet is a service for devices, with a node of a cluster inside. It checks their logins,
-// knows who is online, stores each reading once in PostgreSQL, and passes commands on. Run it once
-// for each node; docs/application.md explains it.
+// Command fleet is a service for the devices of several tenants, with a node of a cluster inside.
+// It checks their logins, knows who is online, stores each reading once in PostgreSQL, and passes
+// commands on. Run it once for each node; docs/application.md explains it.
 package main
 
 import (
@@ -59,23 +59,20 @@ func serve(args []string) error {
 	if err != nil {
 		return err
 	}
-	if err := b.Start(ctx); err != nil {
-		return err
-	}
 	// Whoever reaches this port can command the devices.
 	web := &http.Server{
-		Addr: net.JoinHostPort(*address, "8080"), Handler: commands(b), ReadTimeout: 10 * time.Second,
+		Addr: net.JoinHostPort(*address, "8080"), Handler: f.api(b), ReadTimeout: 10 * time.Second,
 	}
 	group, running := errgroup.WithContext(ctx)
-	group.Go(web.ListenAndServe)
-	group.Go(func() error { return f.run(running, b) })
-	<-running.Done() // a signal, or one of the two has failed
-	stopping, cancel := context.WithTimeout(context.Background(), 30*time.Second)
-	defer cancel()
-	stopped := errors.Join(web.Shutdown(stopping), b.Shutdown(stopping))
-	err = group.Wait()
-	if ctx.Err() == nil {
-		return err
-	}
-	return stopped
+	group.Go(func() error {
+		if err := web.ListenAndServe(); !errors.Is(err, http.ErrServerClosed) {
+			return err
+		}
+		return nil
+	})
+	group.Go(func() error {
+		defer web.Close()
+		return b.Run(running) // until a signal comes, or the web server fails
+	})
+	return group.Wait()
 }
