@@ -70,5 +70,6 @@
 //
 // Connections, subscriptions and the ends of sessions are sent to Kafka as JSON objects
 // ([document.Event]), or in the exact format of comqtt's bridge (FormatComqtt). Events of all
-// nodes wait in the bridge's session, like messages.
+// nodes wait in the bridge's session, like messages. Those from different nodes may arrive out of
+// order, and a node that fails sends none. To know who is online, use package presence.
 package kafka

@@ -28,6 +28,9 @@
 // a status 2xx. So do the events of all nodes. The session is stored and replicated like those
 // of clients.
 //
+// Events from different nodes may arrive out of order, and a node that fails sends none. To know
+// who is online, use package presence.
+//
 // Events and messages of QoS 1 and 2 are sent at least once. They may be sent twice if a node,
 // the bridge or a response fails; after a restart of the bridge, the batch has another
 // Shoal-Batch. Messages of QoS 0 are lost while the bridge is not running.
