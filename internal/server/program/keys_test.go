@@ -10,6 +10,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/shoalmq/shoal"
 	"github.com/shoalmq/shoal/auth/password"
 	"github.com/shoalmq/shoal/internal/server/config"
 )
@@ -85,4 +86,29 @@ func withUsers(path string) *config.Loaded {
 	l.MQTT.HTTP = ":8080"
 	l.DashboardCfg.UsersFile = path
 	return l
+}
+
+func TestResponseInformationStaysWithinItsClient(t *testing.T) {
+	of := responseInformation("100%%/%u/%c")
+	for id, want := range map[string]string{
+		"door": "100%/ann/door", "$shoal/tenant/acme/door": "100%/ann/door", "a/b": "", "+": "",
+	} {
+		require.Equal(t, want, of(shoal.ClientInfo{ClientID: id, Principal: &shoal.Principal{Name: "ann"}}), id)
+	}
+}
+
+func TestKeysThatTheNodesCompare(t *testing.T) {
+	common := func(keys string) map[string]string {
+		conf := withFiles(t, "bridges:\n  history: {type: postgres, filters: [a], "+keys+"}\n")
+		l, err := config.Load(config.Program{Name: "shoal", Either: true}, []string{"-conf", conf}, nil, new(bytes.Buffer))
+		require.NoError(t, err)
+		return l.Common()
+	}
+	usual := common("url: 'postgres://127.0.0.1:5432/plant'")
+	require.Equal(t, usual, common("url: 'postgres://127.0.0.1:6432/plant', password: other"))
+	other := common("url: 'postgres://127.0.0.1:5432/plant', table: t, columns: [{name: n, value: topic}]")
+	for _, key := range []string{"bridges.history.table", "bridges.history.columns"} {
+		require.Contains(t, usual, key)
+		require.NotEqual(t, usual[key], other[key])
+	}
 }
