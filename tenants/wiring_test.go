@@ -193,6 +193,7 @@ func TestDeclaredSubscriptionMissesNothing(t *testing.T) {
 		w.connect(victim, "acme", "c")
 		problems, warnings := statusOf(t, w.broker(0))
 		require.Empty(t, problems)
+		require.Contains(t, warnings, "pass a tenants.Manager")
 		require.Contains(t, warnings, `the subscription readings gets no message of a tenant`)
 		require.Contains(t, warnings, `"$shoal/tenant/+/r/#"`)
 	})

@@ -98,6 +98,10 @@ func (in *Inspector) checkTenants(a *statusAnswer, w *Wiring) {
 	if !in.b.SawTenant() {
 		return
 	}
+	if !managed {
+		a.Warnings = append(a.Warnings, "clients have tenants, but these have no limits and cannot be "+
+			"suspended: pass a tenants.Manager to WithHook on each node")
+	}
 	for _, whose := range slices.Sorted(maps.Keys(w.Filters)) {
 		if filter := inventory.MissesTenants(w.Filters[whose]); filter != "" {
 			a.Warnings = append(a.Warnings, fmt.Sprintf("%s gets no message of a tenant, because %.200q "+
