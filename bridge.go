@@ -11,6 +11,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/shoalmq/shoal/internal/base/guard"
 	"github.com/shoalmq/shoal/internal/base/metrics"
 	"github.com/shoalmq/shoal/internal/base/redact"
 	"github.com/shoalmq/shoal/internal/broker/deadletters"
@@ -139,7 +140,8 @@ type BridgeHost struct {
 	id     string // ClientID of the session, and publisher of the bridge's messages
 	log    *slog.Logger
 
-	task *bridgeTask // nil until the bridge starts
+	task    *bridgeTask // nil until the bridge starts
+	bindErr error       // a panic in Bind, after which the bridge does not run
 
 	status bridgeStatus
 	spread atomic.Bool
@@ -147,6 +149,7 @@ type BridgeHost struct {
 	// created is when the bridge was added, and asked has the options of its last Subscribe.
 	created time.Time
 	asked   atomic.Pointer[BridgeSubscription]
+	filters atomic.Pointer[[]string] // of that Subscribe, or of SetFilters; for the status
 
 	published, failed, delivered, setAside atomic.Uint64
 	letters                                deadletters.Recent
@@ -248,12 +251,20 @@ func (h *BridgeHost) publish(ctx context.Context, m engine.Message, then func(er
 		} else {
 			h.published.Add(1)
 		}
-		then(publicError(err))
+		h.callBack(then, err)
 	})
 	if err != nil {
 		h.failed.Add(1)
 	}
 	return publicError(err)
+}
+
+// callBack gives a bridge a result, on a goroutine of the broker that must survive a panic.
+func (h *BridgeHost) callBack(then func(error), result error) {
+	_ = guard.Call(h.log, func() error { // it logs the panic
+		then(publicError(result))
+		return nil
+	})
 }
 
 // PublishEvent publishes a message with QoS 1 to a topic of the bridge (see
@@ -350,6 +361,7 @@ func (h *BridgeHost) Subscribe(ctx context.Context, s BridgeSubscription) (*Subs
 		o.Expiry = spreadExpiry
 	}
 	h.asked.Store(&s)
+	h.filters.Store(new(slices.Clone(s.Filters)))
 	h.enter(BridgeStandby, nil)
 	sub, err := h.b.subscribeByName(ctx, id, s.filters(h.name, s.Filters), o)
 	if err != nil {
@@ -376,6 +388,7 @@ func (h *BridgeHost) SetFilters(ctx context.Context, filters []string) error {
 	if sub == nil {
 		return ErrClosed
 	}
+	h.filters.Store(new(slices.Clone(filters)))
 	err := sub.named.SetFilters(ctx, h.asked.Load().filters(h.name, filters))
 	if err != nil {
 		_ = sub.Close() // cannot fail
@@ -555,7 +568,7 @@ func (h *BridgeHost) SetAsideIncoming(ctx context.Context, m Message, why Refusa
 			h.setAside.Add(1)
 			h.letters.Add(time.Now(), refusal.Reason, h.deliveredSoFar())
 		}
-		then(publicError(err))
+		h.callBack(then, err)
 	})
 }
 

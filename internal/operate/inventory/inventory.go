@@ -44,6 +44,9 @@ type Source interface {
 	SetSettings(describe func() []Setting)
 	// SetWarnings sets the function that returns warnings of the program, for the status.
 	SetWarnings(describe func() []string)
+	// SetCommon sets the value of a setting that must be the same on all nodes. The status names it
+	// if the nodes that have called this differ, and shows no value.
+	SetCommon(setting, value string)
 	// Record makes the broker record samples while it runs.
 	Record()
 	// Timeline returns the samples of the last hour, the oldest first.
@@ -140,3 +143,11 @@ type Counters struct {
 	Acknowledge, Deliver           []uint64
 	CPUTime                        time.Duration
 }
+
+// The names of the services that this module's packages run on each node.
+const (
+	PresenceService = "shoal.presence-tracker"
+	TenantsService  = "shoal.tenants"
+	DelayedService  = "shoal.delayed-schedule"
+	RulesService    = "shoal.rules"
+)
