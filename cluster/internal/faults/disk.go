@@ -31,3 +31,12 @@ func (SoundDisk) Write(size int) (int, error) { return size, nil }
 
 // Sync implements Disk.
 func (SoundDisk) Sync() error { return nil }
+
+// Cache is an optional interface of a Disk, for tests that cut its power. It learns which parts of
+// the log's files are only in the cache of the operating system.
+type Cache interface {
+	// Dirty is called before a file is written from a position on.
+	Dirty(path string, from int64)
+	// Clean is called when all of a file is on the disk.
+	Clean(path string)
+}

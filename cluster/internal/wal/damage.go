@@ -74,6 +74,9 @@ func quarantine(dir, node string, v *votes, d *damageError) error {
 	if err := writeDurably(filepath.Join(dir, RebuildFile), []byte(text)); err != nil {
 		return err
 	}
+	if err := syncDir(dir); err != nil { // the file must be there before any data is gone
+		return err
+	}
 	if err := os.RemoveAll(filepath.Join(dir, damagedDir)); err != nil {
 		return err
 	}

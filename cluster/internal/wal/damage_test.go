@@ -59,6 +59,8 @@ func TestDamageIsNoticed(t *testing.T) {
 					(change.do == nil || len(change.do(bytes.Clone(whole))) == 0):
 					// as if the node had been killed before it was written
 					requireData(t, s, 40, change.what)
+				case filepath.Base(file) == syncedFile: // a power cut may lose it
+					requireData(t, s, 40, change.what)
 				case change.do == nil && file == oldest: // the snapshot has all of it
 					requireData(t, s, 40, change.what)
 				case strings.HasPrefix(file, filepath.Join(snapshotsDir, "7-10-")):
@@ -123,7 +125,7 @@ func TestDamageAfterKill(t *testing.T) {
 		try(what, whole[:at:at], func(s *Stores, said, _ string) {
 			require.False(t, s.Rebuilding, what)
 			require.Equal(t, !atEnd, strings.Contains(said, "was incomplete and is removed"), what)
-			require.Equal(t, !atEnd, s.MayLackEntries, what)
+			require.True(t, s.MayLackEntries, what)
 			if last > 20 {
 				requireData(t, s, last, what)
 			}
@@ -331,6 +333,7 @@ func testData(t testing.TB, closed bool, c raft.Configuration) string {
 		require.NoError(t, l.Close())
 		return dir
 	}
+	require.NoError(t, l.Sync())
 	copied := filepath.Join(quickDir(t), "copy")
 	require.NoError(t, os.CopyFS(copied, os.DirFS(dir)))
 	require.NoError(t, l.Close())

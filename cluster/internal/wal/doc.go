@@ -12,7 +12,8 @@
 //	lock         held by the process that uses the directory
 //	node         the name of the node to which the directory belongs
 //	votes        term, vote, cluster identity, and how far the log is known to be on disk
-//	log/         segments of about 16 MiB, named after their first index
+//	log/         segments of about 16 MiB, named after their first index, and how far they are
+//	             synced
 //	snapshots/   the last two snapshots, in raft's format with a checksum for the metadata
 //	backlog.db   the queues that snapshots refer to; see [Backlog]
 //	catching-up  exists while the log may lack entries that the node has acknowledged
@@ -23,10 +24,10 @@
 //
 // A node acknowledges an entry when its operating system has it. The entry then survives the
 // process, and so the loss of any minority of machines. An entry for which [Config].NeedsSync is
-// true is on disk, with everything before it, before it is acknowledged. Other entries are on disk
-// 50 ms later, or 250 ms later if [Config].IsLazy is true for them. A machine that loses its power
-// in this time lacks entries that it had acknowledged, until the leader sends them again. Committed
-// entries are lost only if this happens to a majority at the same time.
+// true is on disk, with everything before it, before it is acknowledged. The sync of other entries
+// begins 50 ms later, or 250 ms later if [Config].IsLazy is true for them. A machine that loses its
+// power before that sync ends lacks entries that it had acknowledged, until the leader sends them
+// again. Committed entries are lost if this happens to a majority at the same time.
 //
 // # Damaged data
 //
@@ -38,7 +39,10 @@
 // the node may have acknowledged the entry, so Open sets MayLackEntries. It also does so if the
 // last segment is full, since the next one may have been deleted.
 //
-// Everything else is damage: for example a wrong entry with a valid one after it, missing or
+// A disk writes what is not synced in any order. So a wrong entry that was not synced is removed in
+// the same way, with everything after it; see syncedMark.
+//
+// Everything else is damage: for example a synced entry that is wrong and not the last, missing or
 // changed votes, or a log that is shorter than it was at the last shutdown. Open moves the data to
 // damaged/ and sets Rebuilding. If only a snapshot is damaged, and the rest is complete without it,
 // only the snapshot is moved. If the node is the only voter, Open returns [ErrDamaged].

@@ -21,8 +21,8 @@ import (
 //
 // StoreLogs writes entries to the operating system, which keeps them when the process is killed.
 // Only for some entries (Config.NeedsSync) does it wait until they, and all entries before them,
-// are on the disk. Other entries are on the disk after syncDelay, and may be lost if the machine
-// loses its power before that. This is the difference between the durabilities quorum and fsync.
+// are on the disk. The sync of other entries begins after syncDelay, and a power cut before its end
+// may lose them. This is the difference between the durabilities quorum and fsync.
 //
 // raft appends and replaces entries on one goroutine, deletes those that a snapshot has on another,
 // and reads on others.
@@ -37,6 +37,7 @@ type diskLog struct {
 
 	fs        fileOps
 	bound     logBound // nil if there is none
+	mark      syncedMark
 	needsSync func(*raft.Log) bool
 	isLazy    func(*raft.Log) bool // see Config.IsLazy
 
@@ -61,7 +62,7 @@ const (
 	// segmentBytes is the default of diskLog.segmentSize. After a snapshot, old entries are deleted
 	// only in whole segments.
 	segmentBytes = 16 << 20
-	// syncDelay is the time after which entries are on the disk if nothing waits for them.
+	// syncDelay is the time after which entries are synced if nothing waits for them.
 	syncDelay = 50 * time.Millisecond
 	// lazySyncDelay replaces it while all those entries are lazy. Each sync writes a whole page, so
 	// small entries that come one by one wear flash memory.
@@ -84,7 +85,7 @@ type logBound interface {
 	markIncomplete() error
 }
 
-// openDiskLog opens or creates the log in a directory. end reports that the last entry was
+// openDiskLog opens or creates the log in a directory. end reports that the end of the log was
 // incomplete or wrong, and has been removed; it is errTorn, errChecksum or nil. All other faults
 // are returned as a damageError.
 func openDiskLog(dir string, fs fileOps, bound logBound, needsSync func(*raft.Log) bool,
@@ -102,17 +103,18 @@ func openDiskLog(dir string, fs fileOps, bound logBound, needsSync func(*raft.Lo
 }
 
 func (l *diskLog) open() (end error, err error) {
-	if err := os.MkdirAll(l.dir, 0o755); err != nil {
+	if err := makeDir(l.dir); err != nil {
 		return nil, err
 	}
 	files, err := segmentFiles(l.dir)
 	if err != nil {
 		return nil, err
 	}
+	l.mark.open(l.dir)
 	var buf bytes.Buffer
 	for i, name := range files {
 		first, _ := segmentIndex(name)
-		s, err := openSegment(filepath.Join(l.dir, name), first, l.fs, &buf)
+		s, err := openSegment(filepath.Join(l.dir, name), first, l.mark.index, l.fs, &buf)
 		switch {
 		case err == nil:
 		case isBadTail(err) && i == len(files)-1:
@@ -125,12 +127,25 @@ func (l *diskLog) open() (end error, err error) {
 		}
 		l.segments = append(l.segments, s)
 	}
-	if end != nil && l.bound != nil { // check removes the evidence
+	if (end != nil || l.last() < l.mark.index) && l.bound != nil { // the evidence is removed next
 		if err := l.bound.markIncomplete(); err != nil {
 			return nil, err
 		}
 	}
-	return end, l.check(end != nil)
+	if err := l.check(end != nil); err != nil {
+		return nil, err
+	}
+	if err := l.mark.lower(l.last()); err != nil {
+		return nil, err
+	}
+	// A process that was killed may have written entries and not synced them. raft acknowledges
+	// those without storing them again.
+	if l.last() > l.mark.index {
+		l.dirty = true
+		l.mark.wrote(l.tail())
+		return end, l.sync(l.tail())
+	}
+	return end, nil
 }
 
 // segmentFiles returns the names of the segments in a directory, in order.
@@ -161,7 +176,7 @@ func (l *diskLog) check(cut bool) error {
 		s := l.segments[n-1]
 		if len(s.ends) == 0 {
 			l.segments = l.segments[:n-1]
-			if err := s.remove(); err != nil {
+			if err := l.removeAll([]*segment{s}); err != nil {
 				return err
 			}
 		} else if err := s.truncate(s.last() + 1); err != nil {
@@ -281,6 +296,7 @@ func (l *diskLog) StoreLogs(logs []*raft.Log) error {
 	if err := l.append(s, logs); err != nil {
 		return err
 	}
+	l.mark.wrote(s)
 	if slices.ContainsFunc(logs, l.needsSync) {
 		return l.sync(s)
 	}
@@ -340,20 +356,23 @@ func (l *diskLog) addSegment(first uint64) (*segment, error) {
 			return nil, err
 		}
 	}
+	if tail := l.tail(); tail != nil && len(tail.ends) == 0 {
+		// It goes first, because a gap between it and the new segment would be damage.
+		l.mu.Lock()
+		l.segments = l.segments[:len(l.segments)-1]
+		l.mu.Unlock()
+		if err := l.removeAll([]*segment{tail}); err != nil {
+			return nil, err
+		}
+	}
 	s, err := createSegment(l.dir, first, l.fs)
 	if err != nil {
 		return nil, err
 	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if tail := l.tail(); tail != nil && len(tail.ends) == 0 {
-		l.segments = l.segments[:len(l.segments)-1]
-		if tail.path != s.path {
-			err = tail.remove()
-		}
-	}
 	l.segments = append(l.segments, s)
-	return s, err
+	return s, nil
 }
 
 // Close syncs and closes the files.
@@ -383,7 +402,7 @@ func (l *diskLog) Close() error {
 	for _, s := range l.segments {
 		errs = append(errs, s.file.Close())
 	}
-	return errors.Join(errs...)
+	return errors.Join(append(errs, l.mark.closeFile())...)
 }
 
 // sync waits until the last segment is on the disk. The caller holds write.
@@ -394,10 +413,20 @@ func (l *diskLog) sync(s *segment) error {
 	if !behind {
 		return nil
 	}
-	err := l.fs.flush(s.file)
+	err := l.flush(s)
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.synced(err)
+	return err
+}
+
+// flush waits until a segment is on the disk, and records that in the mark.
+func (l *diskLog) flush(s *segment) error {
+	synced := l.mark.beginSync(s)
+	err := l.fs.flush(s.file)
+	if err == nil {
+		synced()
+	}
 	return err
 }
 
@@ -423,7 +452,7 @@ func (l *diskLog) syncLater() {
 	if s == nil || !behind {
 		return
 	}
-	err := l.fs.flush(s.file)
+	err := l.flush(s)
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	switch {
@@ -450,6 +479,9 @@ func (l *diskLog) raiseBound() error {
 
 // lowerBound records that the log ends at an index from now on. The caller holds write.
 func (l *diskLog) lowerBound(last uint64) error {
+	if err := l.mark.lower(last); err != nil {
+		return err
+	}
 	if l.bound == nil {
 		return nil
 	}
@@ -538,13 +570,18 @@ func (l *diskLog) clear() error {
 	return l.removeAll(segments)
 }
 
+// removeAll removes segments in order. It waits for the disk after each one, so that a power cut
+// leaves no gap.
 func (l *diskLog) removeAll(segments []*segment) error {
 	for _, s := range segments {
 		if err := s.remove(); err != nil {
 			return err
 		}
+		if err := l.fs.flushDir(l.dir); err != nil {
+			return err
+		}
 	}
-	return l.fs.flushDir(l.dir)
+	return nil
 }
 
 // trim removes the entries before first. The caller holds write.

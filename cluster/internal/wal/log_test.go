@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"math"
 	"os"
 	"path/filepath"
 	"slices"
@@ -292,7 +293,7 @@ func FuzzSegment(f *testing.F) {
 	f.Add(append(slices.Clone(head), 0xff, 0xff, 0xff, 0xff, 0, 0, 0, 0))
 	f.Fuzz(func(t *testing.T, data []byte) {
 		s := &segment{first: 1}
-		_ = s.scan(data)
+		_ = s.scan(data, math.MaxUint64)
 		for i := range s.ends {
 			from, to := s.bounds(uint64(i) + 1)
 			require.LessOrEqual(t, to, int64(len(data)))

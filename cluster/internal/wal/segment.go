@@ -43,8 +43,9 @@ const (
 
 // These are the faults that the end of the last segment may have after a crash.
 var (
-	// errTorn means that the last entry is incomplete. A crash has interrupted its write, or
-	// the file has lost its end. In the second case, the node may have acknowledged the entry.
+	// errTorn means that the end is incomplete. A crash has interrupted a write, a power cut has
+	// left a hole in what was not synced, or the file has lost its end. The node may have
+	// acknowledged the entries.
 	errTorn = errors.New("incomplete entry")
 	// errChecksum means that the last entry has its full length but the wrong contents. The reason
 	// may be that the machine lost its power before the entry was on the disk, or damage. The node
@@ -84,8 +85,10 @@ func segmentIndex(name string) (uint64, bool) {
 }
 
 // openSegment opens a segment and finds its entries. If only the end is wrong, the error is errTorn
-// or errChecksum, and the segment has the entries before that. It reads the file into buf.
-func openSegment(path string, first uint64, fs fileOps, buf *bytes.Buffer) (*segment, error) {
+// or errChecksum, and the segment has the entries before that. synced is an index up to which the
+// log has been on the disk. openSegment reads the file into buf.
+func openSegment(path string, first, synced uint64, fs fileOps, buf *bytes.Buffer,
+) (*segment, error) {
 	f, err := os.OpenFile(path, os.O_RDWR, 0)
 	if err != nil {
 		return nil, err
@@ -98,7 +101,7 @@ func openSegment(path string, first uint64, fs fileOps, buf *bytes.Buffer) (*seg
 		_, err = buf.ReadFrom(f)
 	}
 	if err == nil {
-		err = s.scan(buf.Bytes())
+		err = s.scan(buf.Bytes(), synced)
 	}
 	if err != nil && !isBadTail(err) {
 		return nil, errors.Join(err, f.Close())
@@ -110,9 +113,11 @@ func openSegment(path string, first uint64, fs fileOps, buf *bytes.Buffer) (*seg
 // removed.
 func isBadTail(err error) bool { return errors.Is(err, errTorn) || errors.Is(err, errChecksum) }
 
-func (s *segment) scan(data []byte) error {
+func (s *segment) scan(data []byte, synced uint64) error {
 	switch {
 	case allZero(data) || len(data) < int(segmentHeader):
+		return errTorn
+	case s.first > synced && allZero(data[:segmentHeader]): // it is synced with the first entry
 		return errTorn
 	case string(data[:len(segmentMagic)]) != segmentMagic ||
 		binary.BigEndian.Uint64(data[len(segmentMagic):]) != s.first:
@@ -122,7 +127,7 @@ func (s *segment) scan(data []byte) error {
 	for at < len(data) {
 		n, err := checkRecord(data[at:])
 		if err != nil {
-			return s.classifyBadRecord(data, at, err)
+			return s.classifyBadRecord(data, at, synced, err)
 		}
 		at += n
 		s.ends = append(s.ends, int64(at))
@@ -130,10 +135,13 @@ func (s *segment) scan(data []byte) error {
 	return nil
 }
 
-// classifyBadRecord returns the error for a bad record at a position. It is damage if a valid
-// record follows, and otherwise an interrupted write at the end.
-func (s *segment) classifyBadRecord(data []byte, at int, err error) error {
-	if next := findRecord(data[at+1:]); next >= 0 {
+// classifyBadRecord returns the error for a bad record at a position. It is damage if the record
+// was synced and a valid one follows, and otherwise an interrupted write at the end.
+func (s *segment) classifyBadRecord(data []byte, at int, synced uint64, err error) error {
+	if findRecord(data[at+1:]) >= 0 {
+		if s.last() >= synced {
+			return errTorn
+		}
 		return &damageError{s.path, fmt.Sprintf("entry %d, at byte %d, has a wrong checksum, although valid entries follow", s.last()+1, at)}
 	}
 	if allZero(data[at:]) {
@@ -344,8 +352,12 @@ type fileOps struct {
 // newFileOps returns the operations for the operating system's files, on a disk that may have
 // faults.
 func newFileOps(disk faults.Disk) fileOps {
+	cache, _ := disk.(faults.Cache)
 	return fileOps{
 		write: func(f *os.File, b []byte, at int64) error {
+			if cache != nil {
+				cache.Dirty(f.Name(), at)
+			}
 			room, err := disk.Write(len(b))
 			if err != nil {
 				_, werr := f.WriteAt(b[:room], at)
@@ -358,7 +370,11 @@ func newFileOps(disk faults.Disk) fileOps {
 			if err := disk.Sync(); err != nil {
 				return &os.PathError{Op: "sync", Path: f.Name(), Err: err}
 			}
-			return f.Sync()
+			err := f.Sync()
+			if err == nil && cache != nil {
+				cache.Clean(f.Name())
+			}
+			return err
 		},
 	}
 }

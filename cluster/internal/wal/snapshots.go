@@ -183,13 +183,16 @@ func writeMetaSum(dir string) error {
 	if err == nil {
 		err = writeDurably(filepath.Join(dir, sumFile), []byte(checksum(b)))
 	}
+	if err == nil {
+		err = syncDir(dir) // raft syncs the files of a snapshot, but not their names
+	}
 	return err
 }
 
 func checksum(b []byte) string { return fmt.Sprintf("%08x", crc32.Checksum(b, castagnoli())) }
 
-// readMeta reads the metadata of a snapshot. It checks the checksum, which is missing or empty if
-// the node was killed before it could write it.
+// readMeta reads the metadata of a snapshot. It checks the checksum, which is missing, empty or
+// only zeros if the node failed before it could sync it.
 func readMeta(dir string) (m snapshotMeta, err error) {
 	path := filepath.Join(dir, metaFile)
 	b, err := os.ReadFile(path)
@@ -197,7 +200,7 @@ func readMeta(dir string) (m snapshotMeta, err error) {
 		return m, &damageError{path, err.Error()}
 	}
 	sum, err := os.ReadFile(filepath.Join(dir, sumFile))
-	if err == nil && len(sum) > 0 && string(sum) != checksum(b) {
+	if err == nil && !allZero(sum) && string(sum) != checksum(b) {
 		return m, &damageError{path, "its checksum is not that in " + sumFile}
 	}
 	m.dir = dir

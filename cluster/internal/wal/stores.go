@@ -88,7 +88,7 @@ func Open(cfg Config) (*Stores, error) {
 		mem := raft.NewInmemStore()
 		return &Stores{Logs: mem, Stable: mem, Snapshots: newMemorySnapshots()}, nil
 	}
-	if err := os.MkdirAll(dir, 0o755); err != nil {
+	if err := makeDir(dir); err != nil {
 		return nil, fmt.Errorf("raft's directory: %w", err)
 	}
 	unlock, err := lockDir(dir, log)
@@ -114,6 +114,22 @@ func Open(cfg Config) (*Stores, error) {
 	s.closer = func() error { return errors.Join(stores(), unlock()) }
 	s.Rebuilding = isRebuilding(dir)
 	return s, nil
+}
+
+// makeDir creates a directory and its parents, and waits until their names are on the disk.
+func makeDir(dir string) error {
+	parent := filepath.Dir(dir)
+	if _, err := os.Stat(dir); !errors.Is(err, os.ErrNotExist) || parent == dir {
+		return os.MkdirAll(dir, 0o755) // reports a file with this name
+	}
+	if err := makeDir(parent); err != nil {
+		return err
+	}
+	if err := os.MkdirAll(dir, 0o755); err != nil {
+		return err
+	}
+	_ = syncDir(parent) // the node may lack the right to read it
+	return nil
 }
 
 // lockDir keeps other processes from using dir.
