@@ -149,7 +149,8 @@ func newNode(cfg engine.Config, c Cluster) *engine.Broker {
 	if _, shared := cfg.Storage.(kv.FencedStorage); !shared {
 		cfg.Storage, cfg.FormerStorage = nil, cfg.Storage
 	}
-	return node.New(cfg, clusterAdapter{c})
+	replicator := adaptCluster(&cfg, c)
+	return node.New(cfg, replicator)
 }
 
 // adaptReferences converts the argument of WithServerReferences, which may be nil.

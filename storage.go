@@ -297,16 +297,17 @@ type Durability uint8
 
 const (
 	// DurabilityDefault means that the next more general setting applies (see Durabilities). If
-	// all of them are DurabilityDefault, DurabilityQuorum applies.
+	// all of them are DurabilityDefault, DurabilityFsync applies to a node that keeps its sessions
+	// in its own log on a disk, and DurabilityQuorum to all other brokers.
 	DurabilityDefault Durability = iota
 	// DurabilityMemory acknowledges when the data is in the memory of the node that has the
 	// session. If that node fails or restarts, data that it acknowledged shortly before may be
 	// lost.
 	DurabilityMemory
 	// DurabilityQuorum acknowledges when a majority of the cluster's nodes has the data where it
-	// survives the end of the process, but not necessarily on disk. Data is lost only if a majority
-	// of the nodes fails permanently, or has a power failure within the same 50 ms. A broker
-	// without a cluster acknowledges when its Storage has the data.
+	// survives the end of the process, but not necessarily on disk. If a majority of the nodes
+	// loses its power, whatever their disks had not written yet is lost, and messages of QoS 2 may
+	// be repeated. A broker without a cluster acknowledges when its Storage has the data.
 	DurabilityQuorum
 	// DurabilityFsync acknowledges when a majority of the cluster's nodes has the data on disk.
 	// The nodes need a data directory for it (cluster.Config.Dir). With a shared store it also
@@ -354,7 +355,8 @@ func ParseDurability(name string) (Durability, error) {
 //  4. Broker
 //
 // For changes of a session other than messages, such as subscriptions, Listeners and Broker
-// apply.
+// apply. If one of these is DurabilityFsync, a node syncs all that it writes to the replicated log,
+// except messages with a weaker durability.
 //
 // In a cluster the node to which the publisher is connected decides. The nodes should have the
 // same settings, but do not need to.
@@ -369,8 +371,8 @@ type Durabilities struct {
 	Topics map[string]Durability
 }
 
-// WithDurability sets what the broker waits for before it acknowledges a message. The default
-// is DurabilityQuorum.
+// WithDurability sets what the broker waits for before it acknowledges a message. For the default,
+// see [DurabilityDefault].
 func WithDurability(d Durabilities) Option { return func(c *config) { c.durabilities = d } }
 
 // WithWriteDelay sets how long a broker without a cluster collects changes that nobody waits for,

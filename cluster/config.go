@@ -104,8 +104,9 @@ type Config struct {
 	// sessions. If it is empty, they are kept in memory. A node that restarts then copies
 	// everything from the other nodes, and all data is lost when all nodes are down at once.
 	Dir string
-	// NoLazySync syncs retained messages of QoS 0 to the disk within 50 ms, like all other entries
-	// of the log. By default they may wait for 250 ms, which spares flash memory.
+	// NoLazySync syncs retained messages of QoS 0 to the disk after 50 ms, like all other entries
+	// of the log. By default they may wait for 250 ms, which spares flash memory. With the
+	// durability fsync, all entries are synced at once.
 	NoLazySync bool
 	// ServerReference is the address at which MQTT clients reach this node ("host:port"). It
 	// may be empty. When another node stops, it sends its clients here.

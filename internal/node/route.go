@@ -6,7 +6,6 @@ import (
 	"sync"
 	"sync/atomic"
 
-	"github.com/shoalmq/shoal/internal/base/ack"
 	"github.com/shoalmq/shoal/internal/base/errs"
 	"github.com/shoalmq/shoal/internal/base/metrics"
 	"github.com/shoalmq/shoal/internal/broker/engine"
@@ -108,7 +107,7 @@ func (n *clusterNode) Retain(r *engine.Routed) {
 	log.ReserveNow(len(cmd))
 	entered := n.Rounds().BeginRetain()
 	if r.Packet().QoS == 0 {
-		n.ProposeAsMember(cmd, false, func(_ any, err error) {
+		n.ProposeAsMember(cmd, r.Durability(), func(_ any, err error) {
 			n.Rounds().EndRetain(entered)
 			log.Unreserve(len(cmd))
 			if err != nil && !errors.Is(err, errs.ErrResultUnknown) {
@@ -122,7 +121,7 @@ func (n *clusterNode) Retain(r *engine.Routed) {
 	}
 	a := r.Pending()
 	a.Add()
-	n.ProposeAsMember(cmd, r.Durability() == ack.DurabilityFsync, func(result any, err error) {
+	n.ProposeAsMember(cmd, r.Durability(), func(result any, err error) {
 		n.Rounds().EndRetain(entered)
 		log.Unreserve(len(cmd))
 		if err != nil && !errors.Is(err, errs.ErrResultUnknown) {

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 
+	"github.com/shoalmq/shoal/internal/base/ack"
 	"github.com/shoalmq/shoal/internal/broker/engine"
 	"github.com/shoalmq/shoal/internal/state/fsm"
 )
@@ -87,7 +88,7 @@ func (n *clusterNode) Claim(ctx context.Context, claim fsm.Claim, expiry uint32,
 // local claim on the ClientID, so the command comes before that of the client's next CONNECT here.
 func (n *clusterNode) Withdraw(w fsm.Withdrawal) {
 	if n.HasLevel(fsm.WithdrawalLevel) {
-		n.ProposeAsMember(w.Command(), false, func(any, error) {})
+		n.ProposeAsMember(w.Command(), ack.DurabilityDefault, func(any, error) {})
 	}
 }
 

@@ -74,12 +74,12 @@ func readBatchHead(b []byte) (h batchHead, rest []byte, err error) {
 }
 
 // needsDisk reports whether an entry must be on disk before it counts as stored. This is so for
-// stable batches, and for the entries of raft itself.
+// all entries but the batches that are not stable.
 func needsDisk(l *raft.Log) bool {
 	if l.Type != raft.LogCommand {
 		return true
 	}
-	return len(l.Data) > 1 && l.Data[1] == kindStableBatch
+	return len(l.Data) > 1 && l.Data[1] != kindBatch
 }
 
 // checkCommands returns an error unless b has exactly count commands, so that a batch is applied

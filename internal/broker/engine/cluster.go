@@ -195,7 +195,7 @@ func (b *Broker) whenReplicatedUnless(clientID string, evicted func() bool, fn f
 			}
 			fn()
 		})
-	}, ack.DurabilityQuorum)
+	}, b.storedSafely())
 }
 
 // watchEviction returns a function that reports whether the cluster has evicted this node since,

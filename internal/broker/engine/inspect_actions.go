@@ -125,7 +125,7 @@ func (s *Session) beginChange() (*Conn, error) {
 	return s.conn, s.mayChange()
 }
 
-// storedSafely is the durability of an operator's changes.
+// storedSafely is the durability of an operator's changes, and of steps that must not be repeated.
 func (b *Broker) storedSafely() ack.Durability { return max(b.durability, ack.DurabilityQuorum) }
 
 // Disconnect closes the connection of the session, with the reason code and the texts of why. It

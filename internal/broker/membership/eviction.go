@@ -7,6 +7,7 @@ import (
 	"sync"
 	"sync/atomic"
 
+	"github.com/shoalmq/shoal/internal/base/ack"
 	"github.com/shoalmq/shoal/internal/base/errs"
 	"github.com/shoalmq/shoal/packets"
 )
@@ -33,18 +34,32 @@ func (t *terms) end() {
 	t.present.Add(1)
 }
 
+// IsSyncing reports whether commands are stable unless they are proposed with a weaker durability.
+func (m *Member) IsSyncing() bool {
+	_, syncing := m.replicator.(Syncing)
+	return syncing
+}
+
+// ProposeWith is Replicator.ProposeAsync with a durability. DurabilityDefault is that of the node.
+func (m *Member) ProposeWith(d ack.Durability, cmd []byte, done func(any, error)) {
+	switch syncing, isSyncing := m.replicator.(Syncing); {
+	case d == ack.DurabilityFsync:
+		m.replicator.ProposeStable(cmd, done)
+	case d != ack.DurabilityDefault && isSyncing:
+		syncing.ProposeUnsynced(cmd, done)
+	default:
+		m.replicator.ProposeAsync(cmd, done)
+	}
+}
+
 // ProposeAsMember proposes a command that must not wait until this node has joined again. If the
 // node is not a member, ProposeAsMember calls done at once with an error.
-func (m *Member) ProposeAsMember(cmd []byte, stable bool, done func(any, error)) {
-	propose := m.replicator.ProposeAsync
+func (m *Member) ProposeAsMember(cmd []byte, d ack.Durability, done func(any, error)) {
 	isMember := false
-	if stable {
-		propose = m.replicator.ProposeStable
-	}
 	m.WithinTerm(func() {
 		isMember = m.up.Load()
 		if isMember {
-			propose(cmd, done)
+			m.ProposeWith(d, cmd, done)
 		}
 	})
 	if !isMember {

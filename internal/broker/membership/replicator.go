@@ -42,6 +42,13 @@ type Replicator interface {
 	Close() error
 }
 
+// Syncing is a Replicator whose Propose and ProposeAsync make every command stable. A node has one
+// if its durability is fsync.
+type Syncing interface {
+	// ProposeUnsynced is ProposeAsync for a message with a weaker durability.
+	ProposeUnsynced(cmd []byte, done func(result any, err error))
+}
+
 // Yielder is the internal form of shoal.Yielder, which has the documentation.
 type Yielder interface {
 	Yield(ctx context.Context) error

@@ -3,6 +3,7 @@ package replication
 import (
 	"slices"
 
+	"github.com/shoalmq/shoal/internal/base/ack"
 	"github.com/shoalmq/shoal/internal/broker/engine"
 	"github.com/shoalmq/shoal/internal/state/fsm"
 	core "github.com/shoalmq/shoal/internal/state/session"
@@ -15,6 +16,8 @@ type SessionChanges struct {
 	whole bool // propose the whole session, which replaces its replicated state
 	meta  bool // expiry, creator or the time of disconnection has changed
 	cost  int  // memory used by the entries
+	// strongest is the greatest durability of the messages that the changes concern.
+	strongest ack.Durability
 }
 
 // Meta implements engine.Store.
@@ -51,9 +54,18 @@ func (st *Store) subscription(s *engine.Session, filter string, encoded []byte) 
 	c.Subscriptions[filter] = encoded
 }
 
+// changesOfEntry is changes for a change of one entry.
+func (st *Store) changesOfEntry(s *engine.Session, e *core.Entry) *SessionChanges {
+	c := st.changes(s)
+	if e.Msg != nil {
+		c.strongest = max(c.strongest, ack.Durability(e.Msg.Durability()))
+	}
+	return c
+}
+
 // Enqueued implements engine.Store.
 func (st *Store) Enqueued(s *engine.Session, e *core.Entry) {
-	c := st.changes(s)
+	c := st.changesOfEntry(s, e)
 	if c.whole {
 		return
 	}
@@ -65,7 +77,7 @@ func (st *Store) Enqueued(s *engine.Session, e *core.Entry) {
 
 // Sent implements engine.Store.
 func (st *Store) Sent(s *engine.Session, e *core.Entry) {
-	c := st.changes(s)
+	c := st.changesOfEntry(s, e)
 	c.Sent = max(c.Sent, e.Seq)
 	if e.PacketID != core.IDOf(e.Seq) || s.Queue().IsLate() {
 		c.Odd = append(c.Odd, core.Entry{Seq: e.Seq, PacketID: e.PacketID})
@@ -74,14 +86,14 @@ func (st *Store) Sent(s *engine.Session, e *core.Entry) {
 
 // PubRecReceived implements engine.Store.
 func (st *Store) PubRecReceived(s *engine.Session, e *core.Entry) {
-	c := st.changes(s)
+	c := st.changesOfEntry(s, e)
 	c.Released = append(c.Released, e.Seq)
 }
 
 // EntryEnded records that a message has left the queue. If the message itself was not proposed
 // yet, it never is.
 func (st *Store) EntryEnded(s *engine.Session, e *core.Entry) {
-	c := st.changes(s)
+	c := st.changesOfEntry(s, e)
 	if len(c.Entries) > 0 && e.Seq >= c.Entries[0].Seq {
 		if i, ok := fsm.FindEntry(c.Entries, e.Seq); ok {
 			c.Entries[i].Msg = nil

@@ -55,7 +55,8 @@ type Store struct {
 type changeGroup struct {
 	left      int // commands without a result, plus 1 while more are being added
 	stable    bool
-	sent      bool // at least one command was proposed
+	strongest ack.Durability // see SessionChanges
+	sent      bool           // at least one command was proposed
 	err       error
 	mustRetry bool // it has failed, and the next group begins with its sessions
 	waiters   []*ack.Pending
@@ -305,6 +306,7 @@ func (st *Store) sendGroup(g *changeGroup, mustSync bool) (err error) {
 			s.SetChanges(nil)
 			if c != nil {
 				g.bytes += c.cost
+				g.strongest = max(g.strongest, c.strongest)
 			}
 			if enc.Len() >= CommandBytes && !c.fitsInto(enc) {
 				st.send(g, enc.Take())
@@ -331,18 +333,21 @@ func (st *Store) sendGroup(g *changeGroup, mustSync bool) (err error) {
 	return err
 }
 
+// send proposes a command of a group. Its durability is that of the group's messages, or of the
+// node if there are none. It is fsync if somebody waits for the disks.
 func (st *Store) send(g *changeGroup, cmd []byte) {
+	d := g.strongest
 	st.mu.Lock()
+	if g.stable || d == ack.DurabilityDefault && st.member.IsSyncing() {
+		d = ack.DurabilityFsync
+	}
+	g.stable = d == ack.DurabilityFsync
 	g.left++
 	g.sent = true
 	st.behind = true
 	st.mu.Unlock()
-	propose := st.member.Replicator().ProposeAsync
-	if g.stable {
-		propose = st.member.Replicator().ProposeStable
-	}
 	began := time.Now()
-	propose(cmd, func(_ any, err error) {
+	st.member.ProposeWith(d, cmd, func(_ any, err error) {
 		if err == nil {
 			st.CommitTime.Observe(time.Since(began))
 		}

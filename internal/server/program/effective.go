@@ -43,6 +43,9 @@ func effective(l *config.Loaded, b *shoal.Broker) map[string]string {
 		slices.Index([]string{storeMemory, storeDisk, storeBadger, storeRedis}, l.Storage))
 	if l.Durability == "" {
 		set("durability", shoal.DurabilityQuorum)
+		if l.Program.Cluster && l.Storage != storeMemory && l.Storage != storeRedis {
+			set("durability", shoal.DurabilityFsync)
+		}
 	}
 	if consoleFormat(l) == "" {
 		set("log.format", "console")
