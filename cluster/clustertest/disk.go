@@ -39,9 +39,13 @@ type plate struct {
 	mu    sync.Mutex
 	delay time.Duration
 	full  bool
-	now   *head // the process that uses the disk now
+	// stalled makes each sync wait until the process is killed.
+	stalled bool
+	now     *head // the process that uses the disk now
 	// turned is closed when delay changes. It is nil if nothing waits for that.
 	turned chan struct{}
+	// synced has how many bytes of each file of the log are on the disk, by the name of the file.
+	synced map[string]int64
 }
 
 // head is a process that uses a plate.
@@ -65,6 +69,7 @@ func (p *plate) pull() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	close(p.now.gone)
+	p.stalled = false
 }
 
 // wait returns how much longer an operation takes that has begun at a time. The channel is closed
@@ -115,6 +120,12 @@ func (h *head) Write(size int) (room int, err error) {
 
 // Sync implements faults.Disk.
 func (h *head) Sync() error {
+	h.plate.mu.Lock()
+	stalled := h.plate.stalled
+	h.plate.mu.Unlock()
+	if stalled {
+		<-h.gone
+	}
 	_, err := h.turn()
 	return err
 }

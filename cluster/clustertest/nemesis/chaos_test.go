@@ -14,6 +14,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/shoalmq/shoal"
 	"github.com/shoalmq/shoal/cluster/clustertest"
 	"github.com/shoalmq/shoal/cluster/clustertest/internal/shards"
 	"github.com/shoalmq/shoal/cluster/clustertest/nemesis"
@@ -94,7 +95,8 @@ func TestEachFault(t *testing.T) {
 }
 
 func everyKind() []nemesis.Kind {
-	return slices.Concat(nemesis.Kinds(), nemesis.DiskKinds(), nemesis.StoreKinds(), nemesis.ShardKinds())
+	return slices.Concat(nemesis.Kinds(), nemesis.DiskKinds(), nemesis.StoreKinds(),
+		nemesis.ShardKinds(), nemesis.PowerKinds())
 }
 
 // one is the seed that CHAOS_SEED names, or 1.
@@ -126,6 +128,7 @@ var runs = map[string]run{
 	"TestChaosOfFive":                allKinds("five"),
 	"TestChaosOfNarrowLinks":         narrowLinks,
 	"TestChaosOfRoamingSessions":     roamingSessions,
+	"TestChaosOfPowerCuts":           powerCuts,
 }
 
 func TestChaos(t *testing.T)                      { fixedSeeds(t, 0, 2) }
@@ -140,6 +143,7 @@ func TestChaosOfTwo(t *testing.T)                 { fixedSeeds(t, 0, 1) }
 func TestChaosOfFive(t *testing.T)                { fixedSeeds(t, 0, 1) }
 func TestChaosOfNarrowLinks(t *testing.T)         { fixedSeeds(t, 0, 1) }
 func TestChaosOfRoamingSessions(t *testing.T)     { fixedSeeds(t, 0, 1) }
+func TestChaosOfPowerCuts(t *testing.T)           { fixedSeeds(t, 0, 5) }
 
 // fixedSeeds tries the run of a test with the first seeds, or with the one that CHAOS_SEED names.
 // quick and long are the numbers of seeds in the quick and in the long tests.
@@ -211,6 +215,19 @@ func narrowLinks(t *testing.T, seed uint64) {
 	for range len(kinds) / 3 {
 		kinds = append(kinds, nemesis.Narrow)
 	}
+	chaos(t, h, seed, 10*time.Second, history.Options{}, kinds...)
+}
+
+// powerCuts has power cuts as two of three faults. With CHAOS_DURABILITY=quorum, it shows what
+// they lose.
+func powerCuts(t *testing.T, seed uint64) {
+	t.Helper()
+	h := topologies[[]string{"disk", "witness", "disk", "five", "two", "disk"}[seed/2%6]]
+	kinds := h.chosen()
+	kinds = append(kinds, slices.Repeat(nemesis.PowerKinds(), len(kinds)*2/3)...)
+	var err error
+	h.durability, err = shoal.ParseDurability(os.Getenv("CHAOS_DURABILITY"))
+	require.NoError(t, err)
 	chaos(t, h, seed, 10*time.Second, history.Options{}, kinds...)
 }
 

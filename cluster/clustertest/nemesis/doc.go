@@ -54,6 +54,8 @@
 // CHAOS_KINDS names the kinds of faults, with commas between. TestEachFault tries each kind with
 // one of the clusters in topologies_test.go, or with all of them if CHAOS_ALL is set.
 //
+// TestChaosOfPowerCuts has mostly power cuts. It fails with CHAOS_DURABILITY=quorum.
+//
 // CHAOS_LATENCY=1 sets Options.Latency in all tests.
 //
 // CHAOS_LOG names a file for the nodes' logs, CHAOS_DIR the directory that the clients'

@@ -61,6 +61,11 @@ const (
 	// Damage kills a node, or stops it, and damages one of its files before it is started again.
 	// The file gets a wrong bit or a sector of zeros, or is cut, emptied or deleted.
 	Damage Kind = "damage"
+	// PowerCut cuts the power of a node, PowerCutMost of all nodes but one, and PowerCutAll of all
+	// nodes. Their disks forget, tear and reorder what was not synced.
+	PowerCut     Kind = "power-cut"
+	PowerCutMost Kind = "power-cut-most"
+	PowerCutAll  Kind = "power-cut-all"
 	// Replace puts a new node with another name in the place of one, ReplaceAll in that of
 	// each, one after another. The old ones say Farewell, one of three.
 	Replace    Kind = "replace"
@@ -93,6 +98,9 @@ func Kinds() []Kind {
 
 // DiskKinds returns those that a cluster on disk must survive as well.
 func DiskKinds() []Kind { return []Kind{KillTwo, KillAll, SlowDisk, FullDisk, Wipe, Damage} }
+
+// PowerKinds returns those that a cluster on disk must survive as well if its durability is fsync.
+func PowerKinds() []Kind { return []Kind{PowerCut, PowerCutMost, PowerCutAll} }
 
 // StoreKinds returns those that a cluster with a shared store must survive as well.
 func StoreKinds() []Kind {
@@ -139,6 +147,8 @@ func Possible(t Target, kinds []Kind) []Kind {
 			_, able = t.(Wiper)
 		case Damage:
 			_, able = t.(Files)
+		case PowerCut, PowerCutMost, PowerCutAll:
+			_, able = t.(Powered)
 		case Replace, ReplaceAll, Resize:
 			_, able = t.(Replacer)
 		case StoreCrash, StoreStall, StoreEmpty, StoreFull:

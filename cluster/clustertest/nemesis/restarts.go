@@ -23,6 +23,12 @@ func (f *faults) restarts(ctx context.Context, s Step, a int, detail string) boo
 		f.wipe(ctx, s, a, detail)
 	case Damage:
 		f.damage(ctx, s, a, detail)
+	case PowerCut:
+		f.cutPower(ctx, s, s.Nodes[:1], detail)
+	case PowerCutMost:
+		f.cutPower(ctx, s, s.Nodes[:max(1, len(s.Nodes)-1)], detail)
+	case PowerCutAll:
+		f.cutPower(ctx, s, s.Nodes, detail)
 	default:
 		return false
 	}

@@ -17,7 +17,8 @@ type Step struct {
 	// Size is how much, for kinds that have a measure: the delay in milliseconds, the speed in KiB
 	// a second, the share that is lost in percent, how many times in a row, the seconds that a
 	// clock is ahead, or, negative, behind. For Damage it is the seed that chooses the file and the
-	// damage. For a switch of the primary it is 1 if the old one stands still.
+	// damage. For a switch of the primary it is 1 if the old one stands still. Before a power
+	// cut, the syncs stall if it is even, and otherwise the disks take so many milliseconds.
 	Size int
 }
 
@@ -91,6 +92,8 @@ func (s *Step) measure(rng *rand.Rand) {
 			s.Size = noAnswer
 			s.For = between(rng, 6*time.Second, 10*time.Second)
 		}
+	case PowerCut, PowerCutMost, PowerCutAll:
+		s.Size = rng.IntN(60)
 	case Clock:
 		s.Size = 1 + rng.IntN(7200)
 		if rng.IntN(2) == 0 {

@@ -33,6 +33,7 @@ var (
 	_ Speeds   = (*simulated)(nil)
 	_ Wiper    = (*simulated)(nil)
 	_ Files    = (*simulated)(nil)
+	_ Powered  = (*simulated)(nil)
 	_ Replacer = (*simulated)(nil)
 	_ Stores   = (*simulated)(nil)
 )
@@ -104,6 +105,9 @@ func (s *simulated) Cut(from, to int)      { s.c.Cut(s.at(from), s.at(to)) }
 func (s *simulated) Heal()                 { s.c.Heal() }
 func (s *simulated) Wipe(node int)         { s.c.Wipe(s.at(node)) }
 func (s *simulated) Dir(node int) string   { return s.c.Dir(s.at(node)) }
+
+func (s *simulated) CutPower(nodes ...int) { s.c.CutPower(s.all(nodes)...) }
+func (s *simulated) stallSyncs(node int)   { s.c.StallSyncs(s.at(node)) }
 
 func (s *simulated) Partition(groups ...[]int) {
 	there := make([][]int, len(groups))

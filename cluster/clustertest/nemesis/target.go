@@ -80,6 +80,12 @@ type Files interface {
 	Dir(node int) string
 }
 
+// Powered is what a Target has whose nodes can lose their power, as the kind PowerCut does.
+type Powered interface {
+	// CutPower kills nodes at the same moment. Their disks keep only what was synced for certain.
+	CutPower(nodes ...int)
+}
+
 // Farewell is how a node goes that does not come back. Each is graceful.
 type Farewell int
 

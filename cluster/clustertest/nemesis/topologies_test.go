@@ -19,19 +19,23 @@ import (
 // topology is the size of a cluster, and where it stores its data.
 type topology struct {
 	nodes, voters int
-	onDisk        bool           // the replicated log is on disks, and not in memory
-	shared        bool           // sessions are in a store that all nodes share
-	shards        int            // of that store; 0 if it has none
-	witness       bool           // one of the first nodes is a witness; see witnessOf
-	roaming       bool           // see nemesis.Options
-	kinds         []nemesis.Kind // the faults that it must survive
+	onDisk        bool             // the replicated log is on disks, and not in memory
+	shared        bool             // sessions are in a store that all nodes share
+	shards        int              // of that store; 0 if it has none
+	witness       bool             // one of the first nodes is a witness; see witnessOf
+	durability    shoal.Durability // of the brokers
+	roaming       bool             // see nemesis.Options
+	kinds         []nemesis.Kind   // the faults that it must survive
 }
 
 func join(lists ...[]nemesis.Kind) []nemesis.Kind { return slices.Concat(lists...) }
 
+// ownDisks are the faults of nodes that keep their sessions in their logs on disks.
+var ownDisks = join(nemesis.Kinds(), nemesis.DiskKinds(), nemesis.PowerKinds())
+
 var topologies = map[string]topology{
 	"memory": {nodes: 3, voters: 3, kinds: nemesis.Kinds()},
-	"disk":   {nodes: 3, voters: 3, onDisk: true, kinds: join(nemesis.Kinds(), nemesis.DiskKinds())},
+	"disk":   {nodes: 3, voters: 3, onDisk: true, kinds: ownDisks},
 	"shared": {
 		nodes: 3, voters: 3, shared: true, kinds: join(nemesis.Kinds(), nemesis.StoreKinds()),
 	},
@@ -44,18 +48,18 @@ var topologies = map[string]topology{
 		kinds: join(nemesis.Kinds(), nemesis.StoreKinds(), nemesis.StoreKinds(), nemesis.ShardKinds(),
 			nemesis.ShardKinds()),
 	},
-	"five": {nodes: 5, voters: 3, onDisk: true, kinds: join(nemesis.Kinds(), nemesis.DiskKinds())},
+	"five": {nodes: 5, voters: 3, onDisk: true, kinds: ownDisks},
 	"witness": {
 		nodes: 3, voters: 3, onDisk: true, witness: true,
-		kinds: join(nemesis.Kinds(), nemesis.DiskKinds()),
+		kinds: ownDisks,
 	},
 	"witness-shared": {
 		nodes: 3, voters: 3, onDisk: true, shared: true, witness: true,
 		kinds: join(nemesis.Kinds(), nemesis.DiskKinds(), nemesis.StoreKinds()),
 	},
 	// Two nodes, and one alone. Without a majority nobody serves.
-	"two": {nodes: 2, voters: 2, onDisk: true, kinds: nemesis.PairKinds()},
-	"one": {nodes: 1, onDisk: true, kinds: nemesis.LonelyKinds()},
+	"two": {nodes: 2, voters: 2, onDisk: true, kinds: join(nemesis.PairKinds(), nemesis.PowerKinds())},
+	"one": {nodes: 1, onDisk: true, kinds: append(nemesis.LonelyKinds(), nemesis.PowerCut)},
 }
 
 // options returns the options of a cluster for a seed, and its shared store, if it has one.
@@ -72,7 +76,10 @@ func (h topology) options(seed uint64) (opts []clustertest.Option, store *cluste
 				c.Voters = h.votersOf(seed)
 			}
 		}), clustertest.WithBroker(func(int) []shoal.Option {
-		return []shoal.Option{shoal.WithBacklogWindow(nemesis.BacklogWindow(seed))}
+		return []shoal.Option{
+			shoal.WithBacklogWindow(nemesis.BacklogWindow(seed)),
+			shoal.WithDurability(shoal.Durabilities{Broker: h.durability}),
+		}
 	}), clustertest.WithApplication(func(int) clustertest.Application { return application(seed) }))
 	if h.onDisk {
 		opts = append(opts, clustertest.WithDisk())

@@ -33,8 +33,15 @@ var (
 
 func startProxied(t *testing.T, n int, more ...string) *proxied {
 	t.Helper()
+	return startProxiedOf(newProcesses(t), n, more...)
+}
+
+// startProxiedOf is startProxied for processes whose directories the caller has prepared.
+func startProxiedOf(nodes *processes, n int, more ...string) *proxied {
+	t := nodes.t
+	t.Helper()
 	p := &proxied{
-		processes: newProcesses(t), owner: make(map[string]int),
+		processes: nodes, owner: make(map[string]int),
 		cut: make(map[[2]int]bool), delay: make(map[[2]int]time.Duration),
 	}
 	p.members = newMembers(t, n, append(more, "-data-dir", p.data)...)
