@@ -58,7 +58,9 @@ var topologies = map[string]topology{
 		kinds: join(nemesis.Kinds(), nemesis.DiskKinds(), nemesis.StoreKinds()),
 	},
 	// Two nodes, and one alone. Without a majority nobody serves.
-	"two": {nodes: 2, voters: 2, onDisk: true, kinds: join(nemesis.PairKinds(), nemesis.PowerKinds())},
+	"two": {
+		nodes: 2, voters: 2, onDisk: true, kinds: join(nemesis.PairKinds(), nemesis.PowerKinds()),
+	},
 	"one": {nodes: 1, onDisk: true, kinds: append(nemesis.LonelyKinds(), nemesis.PowerCut)},
 }
 

@@ -23,6 +23,9 @@ const (
 	commandOverhead = 64 // memory of a waiting command in addition to its bytes
 	retryMin        = 10 * time.Millisecond
 	retryMax        = 200 * time.Millisecond
+	// manyCommands and maxGroupDelay are for batcher.groupDelay.
+	manyCommands  = 6
+	maxGroupDelay = 4 * time.Millisecond
 )
 
 // The log on disk must have room for the largest command. Otherwise this does not compile.
@@ -119,11 +122,27 @@ func (b *batcher) run(ctx context.Context) {
 			if bt == nil {
 				break
 			}
+			began := time.Now()
 			if !b.submitUntilApplied(ctx, bt) {
 				return
 			}
+			time.Sleep(b.groupDelay(bt, time.Since(began)))
 		}
 	}
+}
+
+// groupDelay returns how long commands collect after a batch that has taken some time. Each stable
+// batch costs a sync on every node. While many callers propose, those of the last batch are about
+// to propose again, and a short wait lets them share a sync with those who wait already. A few
+// callers are never delayed, nor is a batch that is full.
+func (b *batcher) groupDelay(last *batch, took time.Duration) time.Duration {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	isFull := len(b.queue) >= batchCommands || b.bytes >= batchBytes
+	if !last.head.stable || isFull || len(last.proposals)+len(b.queue) < manyCommands {
+		return 0
+	}
+	return min(took, maxGroupDelay)
 }
 
 // next returns the next batch, or nil if there are no proposals or this node is not up.
