@@ -114,6 +114,8 @@ func confirmations() map[string]confirmation {
 		"a new session": {func(t *testing.T, c *cluster, _ *client) {
 			mqtt.Connect(t, c, 1, "new", mqtt.Expiry(600))
 		}, func(t *testing.T, c *cluster) { resume(t, c, "new") }},
+		"Clean Start":                          cleanStartOn(0, 600),
+		"Clean Start without expiry":           cleanStartOn(0, 0),
 		"Clean Start on another node":          cleanStartOn(1, 600),
 		"Clean Start without expiry elsewhere": cleanStartOn(1, 0),
 		"a will": {func(t *testing.T, c *cluster, _ *client) {
