@@ -135,13 +135,24 @@ func (s *Session) removeFromQuota() {
 // s.mu.
 func (s *Session) updateQueuedBytes() {
 	c := &s.charge
-	if now := int64(s.queue.Bytes()); now != c.bytes && c.account != nil {
+	now := int64(s.queue.Bytes())
+	if s.phase == PhaseTransferring && s.countsAtNextOwner() {
+		now = 0
+	}
+	if now != c.bytes && c.account != nil {
 		c.account.Resize(c.bytes, now)
 		c.bytes = now
 		if s.own != nil {
 			s.ownChanged()
 		}
 	}
+}
+
+// countsAtNextOwner reports whether the queue of a session that is being sent to another node is
+// left out of its tenant's bytes here. If it counted on both nodes, the tenant could lose messages
+// at half of its limit. The caller holds s.mu.
+func (s *Session) countsAtNextOwner() bool {
+	return s.charge.account != nil && s.charge.account.HasShare() && s.isMoving()
 }
 
 // queueChanged is updateQueuedBytes after a single entry. Without a limit, it leaves that to a

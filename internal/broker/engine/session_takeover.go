@@ -98,6 +98,10 @@ func (s *Session) BeginTransfer() error {
 	if s.conn != nil || !s.isQuiescent() || !s.enter(PhaseTransferring) {
 		return ErrSessionBusy
 	}
+	if s.countsAtNextOwner() {
+		s.updateQueuedBytes()
+		s.charge.account.ReportNow() // so that it arrives before the session
+	}
 	return nil
 }
 

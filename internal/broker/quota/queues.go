@@ -104,6 +104,13 @@ func (a *Account) reportGrowth(s *Share) {
 	}
 }
 
+// ReportNow tells the other nodes about the queues of a tenant with a Share, before the next tick.
+func (a *Account) ReportNow() {
+	if s := a.share.Load(); s != nil {
+		a.report(s)
+	}
+}
+
 func (a *Account) report(s *Share) {
 	select {
 	case s.Report <- a.name:

@@ -59,6 +59,15 @@ func (l *Ledger) setPeers(nodes []string, now time.Time) {
 	}
 }
 
+// ForgetFailedNodes forgets the reports of nodes that are no members any more. A node calls it
+// before any successor restores their sessions, whose queues would otherwise count twice.
+func (l *Ledger) ForgetFailedNodes() {
+	others := l.otherNodes()
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.setPeers(others, time.Now())
+}
+
 // forgetReports forgets what a node has reported. If it has failed, its places are held for its
 // clients. The caller holds l.mu.
 func (l *Ledger) forgetReports(node string, failed bool, now time.Time) {
