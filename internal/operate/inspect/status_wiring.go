@@ -128,7 +128,7 @@ var levelFeatures = map[int]string{
 	3: "backlogs outside memory",
 	4: "tables, built-in users, delayed messages, stored rules",
 	5: "tenants, presence, queued messages of QoS 0",
-	6: "full queues that refuse publishers on other nodes",
+	6: "full queues that refuse publishers on other nodes, quick failovers of large fleets",
 }
 
 // pendingUpgrade returns a warning with the features that wait for nodes of an earlier release, or
