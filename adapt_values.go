@@ -19,6 +19,7 @@ import (
 	"github.com/shoalmq/shoal/internal/broker/tenancy"
 	"github.com/shoalmq/shoal/internal/operate/inspect"
 	"github.com/shoalmq/shoal/internal/operate/inventory"
+	"github.com/shoalmq/shoal/internal/store/kv"
 )
 
 // Public types are declared in this package, so that their documentation shows their fields. The
@@ -346,7 +347,14 @@ func (b *Broker) describeWiring() inspect.Wiring {
 		}
 	}
 	for _, c := range b.cfg.consumers {
-		w.Filters["the subscription "+c.name] = c.filters
+		name := "the subscription " + c.name
+		w.Filters[name] = c.filters
+		limits := b.engine.Limits()
+		w.Settings["the queue of "+name+" (WithLimits)"] = fmt.Sprint(limits.QueuedMessages,
+			limits.QueuedBytes)
+		if remedy := b.cfg.remedyForNoStore(); remedy != "" {
+			w.Warnings = append(w.Warnings, name+" has its messages only in memory: "+remedy)
+		}
 	}
 	for _, h := range b.cfg.handlers {
 		w.Others = append(w.Others, "the publish handler "+h.name)
@@ -359,6 +367,18 @@ func (b *Broker) describeWiring() inspect.Wiring {
 		}
 	}
 	return w
+}
+
+// remedyForNoStore says how to keep sessions over a restart, or returns "" if the broker does.
+func (c *config) remedyForNoStore() string {
+	_, shared := engineStorage(c.storage).(kv.FencedStorage)
+	switch {
+	case len(c.cluster) == 0 && c.storage == nil:
+		return "add WithStorage"
+	case len(c.cluster) > 0 && !shared && !c.cluster[0].Stable():
+		return "set cluster.Config.Dir on each node"
+	}
+	return ""
 }
 
 // refusingBeyondConsumers returns the sorted names of WithRefuseWhenFull. It leaves out those of

@@ -194,6 +194,7 @@ func TestDeclaredSubscriptionMissesNothing(t *testing.T) {
 		problems, warnings := statusOf(t, w.broker(0))
 		require.Empty(t, problems)
 		require.Contains(t, warnings, "pass a tenants.Manager")
+		require.Contains(t, warnings, "only in memory: set cluster.Config.Dir")
 		require.Contains(t, warnings, `the subscription readings gets no message of a tenant`)
 		require.Contains(t, warnings, `"$shoal/tenant/+/r/#"`)
 	})

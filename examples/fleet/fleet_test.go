@@ -203,17 +203,14 @@ func await(t *testing.T, db *pgxpool.Pool, query, want string) {
 	}, 30*time.Second, 50*time.Millisecond, query)
 }
 
-// wiring has what names each of fleet.options if it is missing. "" means that this does no harm.
-var wiring = []string{"WithAuthenticator", "tenants.Manager", "presence.Tracker", "service online", "service readings", ""}
+// wiring has what names each of fleet.options if it is missing.
+var wiring = []string{"WithAuthenticator", "tenants.Manager", "presence.Tracker", "service online", "service readings", "WithLimits"}
 
 func awaitProblem(t *testing.T, b *shoal.Broker, text string) {
 	t.Helper()
 	require.EventuallyWithT(t, func(c *assert.CollectT) {
 		status, err := b.ClusterStatus(t.Context())
 		require.NoError(c, err)
-		if text == "" {
-			require.Empty(c, status.Problems)
-		}
 		require.Contains(c, strings.Join(status.Problems, "\n"), text)
 	}, time.Minute, 100*time.Millisecond)
 }

@@ -18,6 +18,7 @@ import (
 // Wiring describes what the program has given to the broker of this node.
 type Wiring struct {
 	Problems []string // of its services
+	Warnings []string
 	Services []string // the names of those that New has got
 	// Others names the bridges and the publish handlers, as in "the bridge history".
 	Others []string
@@ -66,6 +67,7 @@ func (in *Inspector) addWiring(a *statusAnswer) {
 	}
 	w := in.describers.wiring()
 	a.Problems = append(a.Problems, w.Problems...)
+	a.Warnings = append(a.Warnings, w.Warnings...)
 	in.checkTenants(a, &w)
 	a.Common = &common{Extensions: w.Others, Settings: make(map[string]string)}
 	for _, name := range w.Services {
