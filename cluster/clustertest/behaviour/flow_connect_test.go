@@ -240,7 +240,7 @@ func TestWillComesAlthoughTheStoreBeginsToRefuse(t *testing.T) {
 			time.Sleep(30 * time.Millisecond)
 		}
 		store.Fail(nil)
-		require.Equal(t, devices, len(readAll(t, sub, 10*time.Second)))
+		require.Len(t, readAll(t, sub, 10*time.Second), devices)
 	})
 }
 

@@ -98,8 +98,7 @@ func readAll(t *testing.T, c *mqtttest.Client, pause time.Duration) (list []*pac
 	defer func(old time.Duration) { c.Timeout = old }(c.Timeout)
 	for c.Timeout = pause; ; {
 		p, err := c.TryNext()
-		require.NoError(t, err)
-		if p == nil {
+		if !assert.NoError(t, err) || p == nil { // it may run on a goroutine of its own
 			return list
 		}
 		if m, ok := p.(*packets.Publish); ok {
@@ -203,14 +202,15 @@ func TestReplacedRetainedMessageDoesNotComeLast(t *testing.T) {
 			retain := func(value string) {
 				pub.Send(&packets.Publish{TopicName: topic, Payload: []byte(value), Retain: true})
 			}
-			got := make(chan []*packets.Publish)
+			var got []*packets.Publish
+			var reader sync.WaitGroup
 			retain("0")
 			time.Sleep(30 * time.Millisecond)
 			sub.Send(&packets.Subscribe{
 				PacketID:      1,
 				Subscriptions: slices.Repeat([]packets.Subscription{{TopicFilter: topic}}, times),
 			})
-			go func() { got <- readAll(t, sub, 100*time.Millisecond) }()
+			reader.Go(func() { got = readAll(t, sub, 100*time.Millisecond) })
 			for range round / 4 { // these make the SUBSCRIBE wait for one more round
 				pub.Send(&packets.Publish{TopicName: "other", Payload: []byte("x"), Retain: true})
 				time.Sleep(4 * time.Millisecond)
@@ -219,7 +219,8 @@ func TestReplacedRetainedMessageDoesNotComeLast(t *testing.T) {
 			retain("2")
 			pub.Send(&packets.Publish{TopicName: "elsewhere"})
 			var values []string
-			for _, p := range <-got {
+			reader.Wait()
+			for _, p := range got {
 				values = append(values, string(p.Payload))
 			}
 			assert.True(t, slices.IsSorted(values), "round %d: %v", round, values)

@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"math/rand/v2"
+	"slices"
 	"time"
 
 	"github.com/shoalmq/shoal/packets"
@@ -38,6 +39,11 @@ func (w *workload) replaceOnce(ctx context.Context, round int, rng *rand.Rand) {
 	node := rng.IntN(w.target.Nodes())
 	began := time.Now()
 	var links []*link
+	defer func() {
+		for _, l := range slices.Backward(links) {
+			l.leave(packets.Success)
+		}
+	}()
 	for i, at := range []int{node, node, rng.IntN(w.target.Nodes())} {
 		c := w.newClient(fmt.Sprintf("passer%d-%d", round, i),
 			profile{version: packets.V5, clean: true, size: 32})
@@ -45,7 +51,6 @@ func (w *workload) replaceOnce(ctx context.Context, round int, rng *rand.Rand) {
 		if err != nil {
 			return
 		}
-		defer l.leave(packets.Success)
 		links = append(links, l)
 	}
 	// The replacements span the time of a SUBSCRIBE, which is about that of three CONNECTs.

@@ -81,7 +81,7 @@ func (m *mapView[V]) copy(mu *sync.RWMutex) {
 		copied = append(copied, keyed[V]{key, value})
 		if len(copied)%copiedTogether == 0 {
 			mu.RUnlock()
-			mu.RLock() //nolint:staticcheck // a writer that waits gets the lock in between
+			mu.RLock() // a writer that waits gets the lock in between
 		}
 	}
 	mu.RUnlock()
