@@ -425,7 +425,7 @@ func (ob *stateObserver) Table(index uint64, r *codec.Reader) any {
 // applyFailure applies the log entry that evicts a failed node: its sessions and routes go to its
 // successors, as package fsm decides. It runs within Rerouting.ChangeMembers.
 func (n *clusterNode) applyFailure(index uint64, failed, successor string) {
-	n.b.Tenants().ForgetFailedNodes()
+	n.b.Tenants().ForgetQueuesOf(failed)
 	plan := n.State().PlanFailover(failed, successor)
 	plan.DefersAbsent = n.State().Store().Sessions != fsm.SharedStore && n.HasLevel(fsm.AbsentLevel)
 	if failed != n.Name() {

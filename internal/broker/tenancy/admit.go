@@ -130,6 +130,7 @@ func (l *Ledger) tryAdmit(ctx context.Context, name string, p *Place, when reser
 	if reserved {
 		t.reservations.add(wanted, 1)
 	}
+	heldUntil := t.heldUntil
 	l.mu.Unlock()
 
 	var others census
@@ -150,6 +151,9 @@ func (l *Ledger) tryAdmit(ctx context.Context, name string, p *Place, when reser
 	p.t = t
 	if t.terms.Refusal != nil {
 		return reserved, t.terms.Refusal
+	}
+	if mustAsk && !t.heldUntil.Equal(heldUntil) {
+		return false, errNotReserved // a node has failed, and the answers may lack the newcomers
 	}
 	t.observe(l.limitsOf(t), now)
 	needed := t.demandOf(p.clientID, &others)
@@ -398,9 +402,11 @@ func (l *Ledger) serveCount(_ context.Context, _ string, request []byte) ([]byte
 		return nil, r.Err()
 	}
 	c := census{hasSession: clientID != "" && l.engine.HasSession(clientID)}
+	others := l.otherNodes()
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	now := time.Now()
+	l.setPeers(others, now) // so that the answer has the newcomers since a node has just failed
 	t := l.open(name, now)
 	c.counts = t.local()
 	c.counts.add(t.reservations.places)

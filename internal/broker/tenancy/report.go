@@ -59,13 +59,17 @@ func (l *Ledger) setPeers(nodes []string, now time.Time) {
 	}
 }
 
-// ForgetFailedNodes forgets the reports of nodes that are no members any more. A node calls it
-// before any successor restores their sessions, whose queues would otherwise count twice.
-func (l *Ledger) ForgetFailedNodes() {
-	others := l.otherNodes()
+// ForgetQueuesOf stops counting the queues that a failed node has reported. A node calls it before
+// any successor restores their sessions, because the queues would otherwise count twice.
+func (l *Ledger) ForgetQueuesOf(node string) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.setPeers(others, time.Now())
+	for _, t := range l.tenants {
+		if r, has := t.others[node]; has {
+			t.others[node] = report{counts: r.counts}
+			l.shareQueues(t)
+		}
+	}
 }
 
 // forgetReports forgets what a node has reported. If it has failed, its places are held for its

@@ -178,7 +178,8 @@ func (t *tenant) hold(now time.Time) {
 	}
 	t.held.raise(t.withOthers(t.reported.counts))
 	t.heldUntil = now.Add(grace)
-	t.newcomers = 0
+	// No node has counted in held the clients that have connected since the last report.
+	t.newcomers = max(0, t.local()[connections]-t.reported.counts[connections])
 }
 
 // most returns how many places of a kind may be taken on this node in all.
