@@ -98,7 +98,8 @@ func readAll(t *testing.T, c *mqtttest.Client, pause time.Duration) (list []*pac
 	defer func(old time.Duration) { c.Timeout = old }(c.Timeout)
 	for c.Timeout = pause; ; {
 		p, err := c.TryNext()
-		if !assert.NoError(t, err) || p == nil { // it may run on a goroutine of its own
+		require.NoError(t, err)
+		if p == nil {
 			return list
 		}
 		if m, ok := p.(*packets.Publish); ok {
