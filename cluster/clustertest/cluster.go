@@ -68,7 +68,7 @@ func New(t testing.TB, nodes int, opts ...Option) *Cluster {
 
 func (c *Cluster) newNode(i int) *Node {
 	name := fmt.Sprintf("c%02d", i+1)
-	n := &Node{Name: name, at: name, levels: level.Own()}
+	n := &Node{plate: new(plate), Name: name, at: name, levels: level.Own()}
 	if c.opts.levels != nil {
 		n.levels.Oldest, n.levels.Newest = c.opts.levels(i)
 	}

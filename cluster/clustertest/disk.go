@@ -11,7 +11,7 @@ import (
 // SlowDisk delays each write to the disk of a node, and each sync, until it is called with 0.
 // It affects raft's log and snapshots, also after a restart. The cluster needs [WithDisk].
 func (c *Cluster) SlowDisk(i int, delay time.Duration) {
-	p := &c.nodes[i].plate
+	p := c.nodes[i].plate
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.delay = delay
@@ -28,7 +28,7 @@ func (c *Cluster) SlowDisk(i int, delay time.Duration) {
 // Other nodes and clients treat a node with a full disk as lost. It returns by itself when
 // there is space again.
 func (c *Cluster) FullDisk(i int, full bool) {
-	p := &c.nodes[i].plate
+	p := c.nodes[i].plate
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.full = full

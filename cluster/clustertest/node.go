@@ -21,7 +21,7 @@ type Node struct {
 	broker  *shoal.Broker
 	cluster *cluster.Cluster
 	disk    puller // nil without storage
-	plate   plate
+	plate   *plate
 	wall    wall
 	app     *runningApplication // nil if Application.Run is not running
 
