@@ -63,9 +63,12 @@ func (m image) shutDown() {
 	_ = dir.Close() // the file system has failed
 }
 
-// remount drops what was only in memory.
+// remount drops what was only in memory. It mounts a copy of the image, because the mount namespace
+// of another test may keep the failed file system alive.
 func (m image) remount() {
 	require.NoError(m.t, m.run("umount", m.dir))
+	require.NoError(m.t, m.run("cp", "--sparse=always", m.file, m.file+".copy"))
+	require.NoError(m.t, os.Rename(m.file+".copy", m.file))
 	require.NoError(m.t, m.run("mount", "-o", "loop", m.file, m.dir))
 }
 
