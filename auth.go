@@ -261,6 +261,9 @@ type Reviewer interface {
 //   - If the Authorizer refuses an existing subscription, the broker suspends it until it is
 //     allowed again. Messages that are queued for it go to other members of its shared group, or
 //     are dropped with the reason not_authorized. For an absent client, they stay until it returns.
+//   - The broker cannot check an absent client whose login is no longer valid, or that has not
+//     connected since a restart or a failover. Such a client collects all messages of its
+//     subscriptions. When it returns, it gets only the messages that it may read.
 //
 // The method returns before these checks are complete, and an Authorizer may call it. But no
 // client publishes or receives a message on the old decisions. It waits up to a second for a node

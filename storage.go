@@ -93,7 +93,9 @@ type PagedStorage interface {
 	// Paged gets the Storage that the broker uses. A driver returns true only if that is the driver
 	// itself, so that a type which embeds it and replaces some methods is not paged by accident.
 	// Such a type asks for paging with a Paged method of its own. If it has replaced Commit or
-	// CommitFenced of a PagedFencedStorage, it must then replace CommitPaged too.
+	// CommitFenced of a PagedFencedStorage, it must then replace CommitPaged too. The broker calls
+	// only that method, also without a cluster. A type that changes the values, for example to
+	// encrypt them, must change both Value and Body of a [PagedOp]. Scan returns the two as one.
 	Paged(used Storage) bool
 }
 

@@ -16,6 +16,10 @@ import (
 // Reads ask no other node, and see every write that has returned on any node. So they wait, until
 // their context ends, while this node does not serve clients. They may also see a write that has
 // not returned yet. The methods keep working while [Broker.Shutdown] sends the clients away.
+//
+// Large tables have a cost beyond memory. Each snapshot of a node contains all records. With Redis,
+// one node copies the records there, and compares all of them with Redis whenever it takes over
+// that task. Retained messages and wills wait for this comparison.
 type Table struct {
 	service *tables.Service
 	name    string

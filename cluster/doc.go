@@ -87,6 +87,9 @@
 // it hands the leadership to the first of them that has caught up. At most one witness votes, and
 // only if that makes the number of voters odd.
 //
+// A node that restarts with another value of Config.Witness changes its role and keeps its data.
+// The last server becomes a witness only when another server has taken its sessions.
+//
 // # Disks
 //
 // If the disk of a node is full or does not respond, the node logs an error and stops

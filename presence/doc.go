@@ -13,6 +13,11 @@
 // of its own connections, and corrects any record that contradicts them. All nodes correct the
 // records of a node that is no longer a member.
 //
-// The records of offline clients are limited in number and in bytes. Beyond that, and while the
-// broker is short of memory, a client that goes offline has the reason [Unknown].
+// The record of an offline client stays for an hour. It stays only for a minute or two if there are
+// more than 100,000 such records.
+//
+// Long names have limits of their own, which count what each record has above 512 bytes. If that is
+// more than 4 MiB in all, the long records stay only for a minute or two. A node writes at most
+// 2 MiB of it in a minute. Beyond that, and while the broker is short of memory, a client that goes
+// offline has the reason [Unknown].
 package presence

@@ -31,5 +31,9 @@
 // salted SHA-512, which lets thousands of devices log in each second. Only [Users.Export] gives
 // out hashes, and only on request.
 //
+// The time that a refused login takes can reveal that a user exists in two cases: for the first
+// login with a slow hash after a start, and if users have slow hashes of different kinds, as they
+// may after an import.
+//
 // docs/users.md describes the files of [Users.Import].
 package builtin

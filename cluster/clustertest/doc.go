@@ -12,9 +12,9 @@
 //		})
 //	}
 //
-// Use it with package testing/synctest, which makes time virtual: a test in which ten minutes
-// pass takes less than a second. A test that waits for something that never happens fails after
-// half an hour of virtual time, which takes a few seconds; see [WithTimeLimit]. (Package
+// Use it with package testing/synctest, which makes time virtual: a minute of an idle cluster takes
+// 300 to 400 ms. A test that waits for something that never happens fails after half an hour of
+// virtual time, which takes about ten seconds; see [WithTimeLimit]. (Package
 // synctest does not detect this, because the nodes are never idle.) Without synctest, a cluster
 // runs in real time.
 //

@@ -8,7 +8,7 @@ import (
 )
 
 // DefaultTimeLimit is the default of [WithTimeLimit]. With virtual time, an idle cluster of
-// three nodes needs a few seconds for it.
+// three nodes needs about ten seconds for it.
 const DefaultTimeLimit = 30 * time.Minute
 
 // WithTimeLimit sets how long the test may take, measured by its own clock, which is virtual

@@ -30,7 +30,7 @@ type Files struct {
 	OptionalClientCert bool
 	// CRLs are files with certificate revocation lists of these authorities, in PEM or DER
 	// format. Clients with a revoked certificate are refused. If the list of an authority has
-	// expired, all its clients are refused.
+	// expired, all its clients are refused. A list may have version 1 or 2.
 	CRLs []string
 	// OCSP is a file with an OCSP response for Cert in DER format, which the server staples to
 	// the certificate while the response is valid. Cert must also contain the certificate of
