@@ -332,15 +332,11 @@ func (ob *stateObserver) ClientClaimed(node, clientID string, cleanStart bool) {
 	}
 }
 
-// ClaimWithdrawn implements fsm.Node. If the session has ended while the claim was open, its
-// release has had no effect, so this node repeats it.
+// ClaimWithdrawn implements fsm.Node.
 func (ob *stateObserver) ClaimWithdrawn(owner, clientID string) {
 	n := (*clusterNode)(ob)
-	if owner != n.Name() || !n.IsUp() || n.b.Sessions().Get(clientID) != nil {
-		return
-	}
-	if n.Serving() && n.State().Stored(owner, clientID) == nil {
-		n.SessionEnded(clientID, 0)
+	if owner == n.Name() && n.IsUp() && n.b.Sessions().Get(clientID) == nil {
+		n.Spawn(func() { n.repeatRelease(clientID) })
 	}
 }
 

@@ -92,6 +92,28 @@ func (n *clusterNode) Withdraw(w fsm.Withdrawal) {
 	}
 }
 
+// repeatRelease releases a ClientID whose session has ended while a claim was open. The first
+// release has had no effect, and the node that made the claim has withdrawn it since.
+func (n *clusterNode) repeatRelease(id string) {
+	ctx := n.Context()
+	// The end of the session may be among the changes that are not in the log yet. If the store
+	// fails, the replicated state still has the session, and nothing is released.
+	_ = n.b.FlushSession(ctx, id)
+	if n.AwaitServing(ctx) != nil {
+		return
+	}
+	release, err := n.b.Sessions().Claim(id, ctx.Done())
+	if err != nil {
+		return
+	}
+	defer release()
+	n.WithinTerm(func() {
+		if n.Serving() && n.b.Sessions().Get(id) == nil && n.State().Stored(n.Name(), id) == nil {
+			n.SessionEnded(id, 0)
+		}
+	})
+}
+
 // AwaitReplaced returns when the replicated log has the new session s in place of the one that a
 // CONNECT has ended on this node. Otherwise a successor could continue the old session
 // [MQTT-3.1.2-4]. epoch is that of the claim. There is nothing to wait for if the claim came with a

@@ -93,3 +93,29 @@ func TestRefusedConnectDoesNotReserveTheClientID(t *testing.T) {
 		}
 	}, clustertest.WithBroker(impatientWithUsers))
 }
+
+// A refused Clean Start has ended the session. The log may learn of that end after the refusal,
+// because the changes of other sessions are on their way.
+func TestRefusedCleanStartBehindOtherChangesFreesTheClientID(t *testing.T) {
+	bubble.In(t, func(t *testing.T, c *clustertest.Cluster) {
+		r := bubble.RolesOf(t, c)
+		node, leader := c.Node(r.Other).Name, c.Node(r.Leader).Name
+		mqtt.Connect(t, c, r.Other, "device", user("ann"), mqtt.Expiry(3600)).Disconnect()
+		first := mqtt.Connect(t, c, r.Other, "first", user("ann"), mqtt.Expiry(3600))
+		second := mqtt.Connect(t, c, r.Other, "second", user("ann"), mqtt.Expiry(3600))
+		time.Sleep(time.Second)
+
+		c.Network().SetDelay(node, leader, 200*time.Millisecond)
+		first.Disconnect() // so that the claim is applied only after 400 ms
+		time.Sleep(10 * time.Millisecond)
+		cl := mqtt.Dial(t, c, r.Other)
+		mqtt.SendConnect(cl, "device", mqtt.Clean, user("ann"))
+		time.Sleep(300 * time.Millisecond)
+		second.Disconnect()
+		require.True(t, mqtttest.Expect[*packets.ConnAck](cl).ReasonCode.IsError())
+		c.Network().SetDelay(node, leader, 0)
+		time.Sleep(2 * time.Second)
+
+		mqtt.Connect(t, c, r.Leader, "device", user("bob")).Disconnect()
+	}, clustertest.WithBroker(impatientWithUsers))
+}
