@@ -12,6 +12,19 @@ import (
 // Limits are those of one tenant in the whole cluster. A zero field means the default, or no limit
 // if there is no default either. A limit that is lowered ends no connection. Only QueuedBytes
 // then deletes something: the longest queues lose as much as the shorter ones need.
+//
+// The limits of connections and sessions are exact, and internal/broker/tenancy/admit.go enforces
+// them. A tenant can exceed the other limits a little. In a cluster of n nodes:
+//
+//   - Subscriptions: nodes that count at the same moment can each give out all the subscriptions
+//     that are still free, so the tenant may get n times as many as were free.
+//   - Retained messages: each node may fill the free room until it has applied the messages of the
+//     other nodes, which usually takes milliseconds. On one node, several publishers that publish
+//     at the same moment can each store the last message that fits.
+//   - Delayed messages: nodes that write at the same moment can each fill the free room.
+//   - Rates: over t seconds, the tenant gets at most 1 + 1.25*n/t times its rate, however its
+//     clients are spread over the nodes.
+//   - Queued bytes: see "Full queues" in docs/capacity.md.
 type Limits struct {
 	// Connections and Sessions limit clients; Sessions includes those that are disconnected. A
 	// further client is refused with Quota exceeded (0x97), or Server unavailable in MQTT 3.

@@ -29,7 +29,7 @@
 // topic that is missing, or that Kafka's ACL denies. If the bridge has only that one topic, they
 // wait in their order instead. After all other errors the bridge retries without a limit, and its
 // status has Kafka's error. A batch has no more records than Kafka has last taken in half of
-// Config.Timeout.
+// Config.Timeout, and batches shrink to the topic's max.message.bytes.
 //
 // A record has the time at which its message arrived at the broker. If the topic refuses that as
 // too old, it gets the time of sending.
@@ -72,4 +72,6 @@
 // ([document.Event]), or in the exact format of comqtt's bridge (FormatComqtt). Events of all
 // nodes wait in the bridge's session, like messages. Those from different nodes may arrive out of
 // order, and a node that fails sends none. To know who is online, use package presence.
+//
+// A record with FormatComqtt has no headers, and its time is the time of sending.
 package kafka

@@ -63,6 +63,9 @@
 // the other broker sets the flag only for messages that were retained before the bridge
 // subscribed.
 //
+// A dead letter that is sent again must not replace a newer retained message. So the bridge clears
+// its RETAIN flag if it has sent a newer retained message for the topic since the bridge started.
+//
 // The last retained message of each topic crosses after an outage even with QoS 0. It waits in
 // memory, up to 64 MiB for all topics, so not through a restart of the bridge. If topics cross in
 // both directions, the bridge subscribes only when the other broker has what was waiting, or after

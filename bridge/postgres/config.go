@@ -40,7 +40,13 @@ type Config struct {
 	Table string
 	// Columns are written in addition to the standard columns: time, topic, client_id, qos, retain,
 	// payload, properties and id. A column with one of these names replaces the standard one. If
-	// the table exists, it gets only those standard columns that it has.
+	// the table exists, the bridge fills only the standard columns that the table has, and time,
+	// retain and id only if their types fit. It adds each of these Columns that the table lacks,
+	// or logs the statement for that if the user may not.
+	//
+	// The column time is the arrival of the message, which restarts and backups keep. A message
+	// becomes a dead letter if real or double precision would change a digit before the point, or
+	// if a text has invalid UTF-8 or a NUL byte.
 	Columns []Column
 	// DeadLetterTopic is where messages are published that cannot become a row. Default
 	// "$dead-letter/bridge/" and the Name.

@@ -21,8 +21,35 @@
 // made of it are accepted. So a rule runs at least once for each message of QoS 1 and 2, and twice
 // only after a failure. It has no session, and no bridge, while there are no rules.
 //
+// The counters of a rule, such as the metric shoal_rule_matched_total, belong to the node that runs
+// the rules. They begin again when the rule changes.
+//
+// # Results
+//
+// A result keeps the MQTT 5 properties of its message. If the action gives it a new payload, it
+// loses the Content Type and the Payload Format Indicator.
+//
+// An action may give a result to a bridge that has no entry for the result's topic. A bridge to
+// MQTT then sends the result with at most QoS 1. A bridge to Kafka follows its first entry in Out.
+//
 // # Loops
 //
 // The session does not get what the bridge publishes. Instead the bridge applies the other rules to
 // such a message at once. It knows then which rules have led to the message, and leaves those out.
+// At most 1,000 results of one message go on to other rules.
+//
+// # Limits of expressions
+//
+// These limits also apply to the columns of package bridge/postgres.
+//
+//   - An expression has at most 16 KiB and 2,000 nodes in its syntax tree. It cannot use uniq, and
+//     the pattern of matches must be a constant.
+//   - In one evaluation, json and fromJSON together read at most 4 MiB. They ignore a byte order
+//     mark.
+//   - An evaluation creates at most 8,388,608 bytes and elements, of which a map takes 16 or more.
+//     A list or a map that is its result has at most 32 MiB.
+//   - The loops of an evaluation make at most 1,000,000 turns. Loops and sorting take at most one
+//     second.
+//   - The text of a date, a duration or a time zone has at most 256 bytes. Time zones need no files
+//     on the machine.
 package rules
