@@ -280,37 +280,37 @@ func (h *hooks) addStateObservers(e *engine.Hooks) {
 }
 
 func (h *hooks) interceptConnect(ctx context.Context, c engine.ClientInfo, p *packets.Connect,
-	terms engine.Terms,
-) (engine.Terms, error) {
+	settings engine.ConnectSettings,
+) (engine.ConnectSettings, error) {
 	e := &ConnectEvent{
 		Client: publicClient(&c), CleanStart: p.CleanStart,
-		SessionExpiryInterval: terms.SessionExpiryInterval, KeepAlive: terms.KeepAlive,
+		SessionExpiryInterval: settings.SessionExpiryInterval, KeepAlive: settings.KeepAlive,
 		UserProperties:      p.Properties.UserProperties,
-		ResponseInformation: terms.ResponseInformation,
+		ResponseInformation: settings.ResponseInformation,
 	}
-	if terms.Will != nil {
-		e.Will = new(publicMessage(terms.Will))
+	if settings.Will != nil {
+		e.Will = new(publicMessage(settings.Will))
 	}
 	for _, i := range h.connect {
 		if err := i.InterceptConnect(ctx, e); err != nil {
-			return terms, errs.FromHook(err)
+			return settings, errs.FromHook(err)
 		}
 	}
-	terms = engine.Terms{
+	settings = engine.ConnectSettings{
 		SessionExpiryInterval: e.SessionExpiryInterval, KeepAlive: e.KeepAlive,
 		ResponseInformation: e.ResponseInformation,
 	}
 	if e.Will != nil {
-		terms.Will = new(e.Will.toEngine())
+		settings.Will = new(e.Will.toEngine())
 	}
 	if len(e.Rewrites)+len(e.Subscriptions) > 0 {
 		rewrites := slices.DeleteFunc(slices.Clone(e.Rewrites),
 			func(r *topics.Rewrite) bool { return r == nil })
-		terms.Topics = &session.Topics{
+		settings.Topics = &session.Topics{
 			Rewrites: rewrites, Subscriptions: slices.Clone(e.Subscriptions),
 		}
 	}
-	return terms, nil
+	return settings, nil
 }
 
 func (h *hooks) interceptSubscribe(ctx context.Context, c engine.ClientInfo,

@@ -297,7 +297,7 @@ type inventorySource struct {
 
 func (s inventorySource) InvalidateHere() { s.engine.InvalidateAuthorization() }
 
-func (s inventorySource) Tenancy() *tenancy.Ledger { return s.engine.Tenants() }
+func (s inventorySource) Tenancy() *tenancy.Limiter { return s.engine.Tenants() }
 
 func (s inventorySource) LimitStatus() metrics.LimitStatus { return s.engine.LimitStatus() }
 

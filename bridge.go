@@ -446,8 +446,8 @@ func (h *BridgeHost) SetAside(m *Message, why Refusal) {
 	if m.delivery == nil {
 		return
 	}
-	keeper := h.keeper()
-	if keeper == nil || !m.delivery.IsFrom(keeper.Subscription()) {
+	store := h.deadLetterStore()
+	if store == nil || !m.delivery.IsFrom(store.Subscription()) {
 		m.delivery.Hold() // its subscription has ended, and the next one gets the message again
 		return
 	}
@@ -455,9 +455,9 @@ func (h *BridgeHost) SetAside(m *Message, why Refusal) {
 		Reason: redact.For(h.log.Handler(), why.Reason),
 		Rule:   why.Rule, Key: why.Key, Retry: deadletters.Retry(why.Retry),
 	}
-	if keeper.Add(new(m.toEngine()), m.delivery, refusal) {
+	if store.Add(new(m.toEngine()), m.delivery, refusal) {
 		h.setAside.Add(1)
-		h.letters.Add(time.Now(), why.Reason, h.delivered.Load()+keeper.Subscription().Delivered())
+		h.letters.Add(time.Now(), why.Reason, h.delivered.Load()+store.Subscription().Delivered())
 	}
 }
 
@@ -575,8 +575,8 @@ func (h *BridgeHost) SetAsideIncoming(ctx context.Context, m Message, why Refusa
 // deliveredSoFar returns the value of BridgeStatus.Delivered.
 func (h *BridgeHost) deliveredSoFar() uint64 {
 	n := h.delivered.Load()
-	if keeper := h.keeper(); keeper != nil {
-		n += keeper.Subscription().Delivered()
+	if store := h.deadLetterStore(); store != nil {
+		n += store.Subscription().Delivered()
 	}
 	return n
 }

@@ -198,10 +198,10 @@ func (bs *bridges) find(name string) *BridgeHost {
 	return bs.named(name)
 }
 
-// keeperOf returns nil unless a bridge is active on this node.
-func (bs *bridges) keeperOf(name string) *deadletters.Keeper {
+// deadLettersOf returns nil unless a bridge is active on this node.
+func (bs *bridges) deadLettersOf(name string) *deadletters.Store {
 	if h := bs.find(name); h != nil {
-		return h.keeper()
+		return h.deadLetterStore()
 	}
 	return nil
 }
@@ -393,7 +393,7 @@ type bridgeStatus struct {
 	err      error
 	restarts uint64
 	sub      *Subscription
-	keeper   *deadletters.Keeper // of sub
+	store    *deadletters.Store // of sub
 
 	reported problem // see SetProblem
 	failure  problem // of Run; see lastingFailure
@@ -434,27 +434,27 @@ func (h *BridgeHost) setFailure(err error) {
 }
 
 // hold replaces the subscription of the bridge, and closes the one before. sub may be nil.
-func (h *BridgeHost) hold(sub *Subscription, keeper *deadletters.Keeper) {
+func (h *BridgeHost) hold(sub *Subscription, store *deadletters.Store) {
 	s := &h.status
 	s.mu.Lock()
-	old, oldKeeper := s.sub, s.keeper
+	old, oldStore := s.sub, s.store
 	s.failure = s.lastingFailure()
 	s.sub = sub
-	s.keeper = keeper
+	s.store = store
 	s.reported = problem{}
 	s.mu.Unlock()
 	if old != nil {
 		_ = old.Close() // cannot fail
 		h.delivered.Add(old.named.Delivered())
-		oldKeeper.Stop()
+		oldStore.Stop()
 	}
 }
 
-// keeper returns nil unless the bridge has a subscription.
-func (h *BridgeHost) keeper() *deadletters.Keeper {
+// deadLetterStore returns nil unless the bridge has a subscription.
+func (h *BridgeHost) deadLetterStore() *deadletters.Store {
 	h.status.mu.Lock()
 	defer h.status.mu.Unlock()
-	return h.status.keeper
+	return h.status.store
 }
 
 // enter changes the state and tells the observers.
@@ -488,11 +488,11 @@ func (h *BridgeHost) report() BridgeStatus {
 	st.Since = h.status.since
 	st.Err = h.status.err
 	st.Restarts = h.status.restarts
-	sub, keeper := h.status.sub, h.status.keeper
+	sub, store := h.status.sub, h.status.store
 	p := cmp.Or(h.status.reported, h.status.lastingFailure())
 	h.status.mu.Unlock()
-	if p.text == "" && keeper != nil {
-		p.text, p.since = keeper.Problem()
+	if p.text == "" && store != nil {
+		p.text, p.since = store.Problem()
 	}
 	st.Delivered, st.SetAside = h.delivered.Load(), h.setAside.Load()
 	st.DeadLetters, st.DeadLetterBytes = h.b.engine.QueueSize(deadletters.SessionID(h.name))

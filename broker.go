@@ -77,7 +77,7 @@ func New(opts ...Option) (*Broker, error) {
 	b.bridges.init(b)
 	b.inspector.SetBridges(b.bridges.describe)
 	b.inspector.SetWiring(b.describeWiring)
-	b.inspector.SetKeepers(b.bridges.keeperOf)
+	b.inspector.SetStores(b.bridges.deadLettersOf)
 	b.inspector.SetSettings(b.describeLimits)
 	b.tables = tables.New(b.engine, cmp.Or(b.cfg.tableLimit, tables.DefaultLimit))
 	b.inspector.SetTableLimit(b.tables.Limit())

@@ -149,7 +149,7 @@ func (r *recorder) corrections(ctx context.Context, keys []string,
 			return list, keys[i:], nil
 		}
 		last := r.read(record)
-		e, wrong := r.truth(record.Key, &last)
+		e, wrong := r.correction(record.Key, &last)
 		switch {
 		case !wrong:
 			continue
@@ -192,9 +192,9 @@ func (r *recorder) forgetEnd(key string) {
 	}
 }
 
-// truth returns the event that must follow the last one of a client, if there is one. Each write
-// brings its key here again, and only then is the end of a connection forgotten.
-func (r *recorder) truth(key string, last *Event) (next Event, wrong bool) {
+// correction returns the event that must follow the last one of a client, if there is one. Each
+// write brings its key here again, and only then is the end of a connection forgotten.
+func (r *recorder) correction(key string, last *Event) (next Event, wrong bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	c, isLocal := r.local[key]

@@ -97,8 +97,8 @@ func effective(own, defaults Limits) Limits {
 	return own
 }
 
-// forLedger converts limits to the form of the ledger, in which 0 is no limit.
-func forLedger(l Limits) tenancy.Limits {
+// forLimiter converts limits to the form of the limiter, in which 0 is no limit.
+func forLimiter(l Limits) tenancy.Limits {
 	for _, f := range l.fields() {
 		*f.value = max(0, *f.value)
 	}

@@ -33,10 +33,10 @@ type Config struct {
 type Manager struct {
 	cfg Config
 
-	state    *startup.State // loaded when the ledger has the records, and the next fields are set
+	state    *startup.State // loaded when the limiter has the records, and the next fields are set
 	broker   *shoal.Broker
 	table    *shoal.Table
-	ledger   *tenancy.Ledger
+	limiter  *tenancy.Limiter
 	meter    meter
 	deletion chan struct{} // a tenant is to be deleted
 
@@ -80,7 +80,7 @@ func (m *Manager) run(ctx context.Context, b *shoal.Broker, _ func(error)) error
 	err := m.state.Bind(ctx, b, func() {
 		m.broker = b
 		m.table = b.Table(tableName)
-		m.ledger = inventory.Of(b).Tenancy()
+		m.limiter = inventory.Of(b).Tenancy()
 		m.meter.init(b.Table(trafficTableName), m)
 	})
 	if err != nil {
@@ -91,7 +91,7 @@ func (m *Manager) run(ctx context.Context, b *shoal.Broker, _ func(error)) error
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	begin := sync.OnceFunc(func() {
-		m.ledger.SetManager(forBroker{m})
+		m.limiter.SetManager(forBroker{m})
 		m.state.SetLoaded()
 		wg.Go(func() { m.meter.run(ctx) })
 		wg.Go(func() { m.runDeletions(ctx) })
@@ -114,7 +114,7 @@ func (f forBroker) Store(ctx context.Context) { f.m.meter.store(ctx) }
 
 func (f forBroker) Warnings() []string {
 	texts := f.m.warnings()
-	dropping := f.m.ledger.Dropping()
+	dropping := f.m.limiter.Dropping()
 	for _, tenant := range dropping[:min(len(dropping), maxWarnings)] {
 		texts = append(texts, fmt.Sprintf("the tenant %q loses messages at its limit of queued bytes; "+
 			"raise that, or empty its queues", tenant))
@@ -147,8 +147,8 @@ func (m *Manager) follow(ctx context.Context, names []string) error {
 	return nil
 }
 
-// apply gives records to the ledger, and returns the errors of those that are damaged. If these are
-// all, the other tenants get the defaults.
+// apply gives records to the limiter, and returns the errors of those that are damaged. If these
+// are all, the other tenants get the defaults.
 func (m *Manager) apply(changed []shoal.Record, all bool) (damaged []error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -160,7 +160,7 @@ func (m *Manager) apply(changed []shoal.Record, all bool) (damaged []error) {
 	for _, stored := range changed {
 		if stored.Version == 0 {
 			delete(m.records, stored.Key)
-			m.ledger.SetTerms(stored.Key, nil)
+			m.limiter.SetPolicy(stored.Key, nil)
 			continue
 		}
 		r, err := decode(stored)
@@ -168,7 +168,7 @@ func (m *Manager) apply(changed []shoal.Record, all bool) (damaged []error) {
 			damaged = append(damaged, err)
 		}
 		m.records[stored.Key] = r
-		m.ledger.SetTerms(stored.Key, termsOf(r, m.defaults))
+		m.limiter.SetPolicy(stored.Key, policyOf(r, m.defaults))
 		if r.State == Deleting {
 			syncx.Notify(m.deletion)
 		}
@@ -178,32 +178,32 @@ func (m *Manager) apply(changed []shoal.Record, all bool) (damaged []error) {
 	}
 	for name := range before {
 		if _, stays := m.records[name]; !stays {
-			m.ledger.SetTerms(name, nil)
+			m.limiter.SetPolicy(name, nil)
 		}
 	}
 	return damaged
 }
 
-// applyDefaults gives the defaults to the ledger and the status. The caller holds m.mu.
+// applyDefaults gives the defaults to the limiter and the status. The caller holds m.mu.
 func (m *Manager) applyDefaults() {
-	limits := forLedger(m.defaults)
-	m.ledger.SetDefaults(limits)
+	limits := forLimiter(m.defaults)
+	m.limiter.SetDefaults(limits)
 	inventory.Of(m.broker).SetCommon("tenants.Config.Defaults (tenants.defaults)", fmt.Sprint(limits))
 }
 
-func termsOf(r record, defaults Limits) *tenancy.Terms {
-	terms := &tenancy.Terms{
-		Limits: forLedger(effective(r.Limits, defaults)), Deleted: r.State.isGone(),
+func policyOf(r record, defaults Limits) *tenancy.Policy {
+	policy := &tenancy.Policy{
+		Limits: forLimiter(effective(r.Limits, defaults)), Deleted: r.State.isGone(),
 	}
 	if r.State != Active {
-		terms.Refusal = &errs.Error{
+		policy.Refusal = &errs.Error{
 			ReasonCode: packets.NotAuthorized, Reason: "your tenant is suspended",
 		}
 	}
-	if terms.Deleted {
-		terms.Refusal.Reason = "your tenant was deleted"
+	if policy.Deleted {
+		policy.Refusal.Reason = "your tenant was deleted"
 	}
-	return terms
+	return policy
 }
 
 // recordOf returns the record of a tenant, and whether it is stored.
@@ -230,7 +230,7 @@ func (m *Manager) SetDefaults(defaults Limits) error {
 	}
 	m.applyDefaults()
 	for name, r := range m.records {
-		m.ledger.SetTerms(name, termsOf(r, defaults))
+		m.limiter.SetPolicy(name, policyOf(r, defaults))
 	}
 	return nil
 }

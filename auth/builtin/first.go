@@ -28,8 +28,8 @@ func readFirst(paths []string, log *slog.Logger) (files []File, err error) {
 	if err != nil {
 		return nil, err
 	}
-	for _, doubt := range p.doubts {
-		log.Warn("the first users may not get the rights that their file means", "note", doubt)
+	for _, warning := range p.warnings {
+		log.Warn("the first users may not get the rights that their file means", "note", warning)
 	}
 	return files, nil
 }

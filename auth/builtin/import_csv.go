@@ -291,7 +291,7 @@ func (p *plan) addRow(line int, has map[string]bool, row map[string]string) erro
 	} else {
 		p.hasTenant = true
 	}
-	p.doubtRules(line, u.Rules)
+	p.warnOfTypos(line, u.Rules)
 	p.add(userPrefix+row[nameColumn], line, editOf(u, hash, has)).password = secret
 	return nil
 }

@@ -173,7 +173,7 @@ func (d *dynsecImport) readRole(role *dynsecRole) {
 		case !a.Allow:
 			d.noteOfFile("the role %.100q no longer keeps clients from unsubscribing", role.RoleName)
 		}
-		d.doubtRules(0, []acl.Rule{r})
+		d.warnOfTypos(0, []acl.Rule{r})
 	}
 	rules.subscribe = append(literal, rules.subscribe...)
 	d.roles[role.RoleName] = rules

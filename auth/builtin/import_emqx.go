@@ -130,7 +130,7 @@ func (p *plan) readEMQXRules(line int, entry []byte) error {
 		rules = append(rules, converted...)
 	}
 	p.note(emqxDefault)
-	p.doubtRules(line, rules)
+	p.warnOfTypos(line, rules)
 	if p.deniesByDefault {
 		rules = p.withoutFinalDenial(rules)
 	} else {
@@ -213,7 +213,7 @@ func (p *plan) exportedRules(list []emqxExportedRule,
 		rules, err := emqxRule{
 			Topic: olderPlaceholders.Replace(e.Topic), Permission: e.Access, Action: e.Action,
 		}.rules()
-		p.doubtRules(0, rules)
+		p.warnOfTypos(0, rules)
 		switch {
 		case e.Type == "clientid" && e.Access == "allow":
 			p.noteOfFile("the rules for the ClientID %.100q were left out", e.Name)

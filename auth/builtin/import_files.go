@@ -98,7 +98,7 @@ func (p *plan) readYAML() {
 		return
 	}
 	for _, d := range f.Typos {
-		p.doubt(d.Line, d.Problem)
+		p.warn(d.Line, d.Problem)
 	}
 	policy := &Policy{
 		Order: f.Order, Rules: f.Rules, Anonymous: f.Anonymous, AnonymousRules: f.AnonymousRules,
@@ -125,12 +125,12 @@ func (p *plan) readYAML() {
 }
 
 func (p *plan) readPasswords() {
-	users, doubts := userfile.ParseMosquittoPasswords(p.file.Data)
-	for _, d := range doubts {
+	users, warnings := userfile.ParseMosquittoPasswords(p.file.Data)
+	for _, d := range warnings {
 		p.wrong(d.Line, "%s", strings.NewReplacer("it is ignored: ", "", "; this line counts", "").
 			Replace(d.Problem.Error()))
 	}
-	if len(doubts) > 0 {
+	if len(warnings) > 0 {
 		return
 	}
 	for _, u := range users {
@@ -144,7 +144,7 @@ func (p *plan) readACL() {
 		return
 	}
 	for _, d := range m.Typos {
-		p.doubt(d.Line, d.Problem)
+		p.warn(d.Line, d.Problem)
 	}
 	p.filtersOnDelivery = true
 	if len(m.Everybody)+len(m.Anonymous) > 0 {

@@ -169,5 +169,5 @@ func (p *plan) addForeignPolicy(all, anonymous []acl.Rule) {
 	})
 }
 
-// noteOfFile is a doubt about the whole file that is being read.
-func (p *plan) noteOfFile(format string, args ...any) { p.doubt(0, fmt.Errorf(format, args...)) }
+// noteOfFile is a warning about the whole file that is being read.
+func (p *plan) noteOfFile(format string, args ...any) { p.warn(0, fmt.Errorf(format, args...)) }

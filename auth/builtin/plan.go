@@ -27,10 +27,10 @@ type plan struct {
 	writes []*write       // the users last, so that they find their groups
 	last   []shoal.Record // stored with the last of the writes
 	result ImportResult
-	// doubts are the notes about rules and users that do not do what the files say. They come first
-	// in the result.
-	doubts     []string
-	moreDoubts int
+	// warnings are the notes about rules and users that do not do what the files say. They come
+	// first in the result.
+	warnings     []string
+	moreWarnings int
 
 	isFirst           bool // the table is empty
 	filtersOnDelivery bool // the files are from a broker that does so
@@ -105,10 +105,10 @@ func newPlan(ctx context.Context, read reader, isFirst bool, o ImportOptions, fi
 	if len(p.mistakes.Problems) > 0 {
 		return nil, &p.mistakes
 	}
-	if p.moreDoubts > 0 {
-		p.doubts = append(p.doubts, fmt.Sprintf("and %d more of such notes", p.moreDoubts))
+	if p.moreWarnings > 0 {
+		p.warnings = append(p.warnings, fmt.Sprintf("and %d more of such notes", p.moreWarnings))
 	}
-	p.result.Notes = slices.Concat(p.doubts, p.result.Notes)
+	p.result.Notes = slices.Concat(p.warnings, p.result.Notes)
 	return p, nil
 }
 
@@ -124,22 +124,22 @@ func (p *plan) place(line int) string {
 	return fmt.Sprint(p.file.Name, ":", line)
 }
 
-// doubt records that a line of the file that is being read may not do what it says.
-func (p *plan) doubt(line int, why error) {
+// warn records that a line of the file that is being read may not do what it says.
+func (p *plan) warn(line int, why error) {
 	switch text := p.place(line) + ": " + why.Error(); {
-	case slices.Contains(p.doubts, text):
-	case len(p.doubts) < maxProblems:
-		p.doubts = append(p.doubts, text)
+	case slices.Contains(p.warnings, text):
+	case len(p.warnings) < maxProblems:
+		p.warnings = append(p.warnings, text)
 	default:
-		p.moreDoubts++
+		p.moreWarnings++
 	}
 }
 
-// doubtRules records the filters that look mistyped.
-func (p *plan) doubtRules(line int, rules []acl.Rule) {
+// warnOfTypos records the filters that look mistyped.
+func (p *plan) warnOfTypos(line int, rules []acl.Rule) {
 	for _, r := range rules {
 		if err := typo.InFilter(r.Filter, r.Effect == acl.Deny); err != nil {
-			p.doubt(line, err)
+			p.warn(line, err)
 		}
 	}
 }
@@ -241,9 +241,10 @@ func (p *plan) compare(ctx context.Context, read reader) error {
 	}
 	policy, err := planned(ctx, policyKey)
 	if err == nil && p.needsOrder && policy.order != acl.AsWritten {
-		p.doubts = append(p.doubts, "some rules allow exceptions to later ones that deny, which "+
-			"works only if the order of the policy is as-written; that applies to all users, "+
-			"and until then such exceptions allow nothing")
+		p.warnings = append(p.warnings,
+			"some rules allow exceptions to later ones that deny, which "+
+				"works only if the order of the policy is as-written; that applies to all users, "+
+				"and until then such exceptions allow nothing")
 	}
 	if err == nil && powerless > 0 && len(policy.rules) == 0 {
 		p.note(fmt.Sprintf("%d of the users can neither publish nor subscribe yet: they have no "+

@@ -189,7 +189,7 @@ func (f *files) use(data map[string]string) error {
 	return nil
 }
 
-func logTypos(log *slog.Logger, path string, typos []userfile.Doubt) {
+func logTypos(log *slog.Logger, path string, typos []userfile.Warning) {
 	for _, d := range typos {
 		log.Warn("a rule probably has no effect", "file", path, "line", d.Line, "problem", d.Problem)
 	}
@@ -200,13 +200,13 @@ func (f *files) parse(data map[string]string) (*contents, error) {
 		return parseUsers(p, []byte(data[p]))
 	}
 	passwords, rules := f.cfg.MosquittoPasswords, f.cfg.MosquittoACL
-	listed, doubts := userfile.ParseMosquittoPasswords([]byte(data[passwords]))
+	listed, warnings := userfile.ParseMosquittoPasswords([]byte(data[passwords]))
 	users := usersByName(listed)
-	if len(doubts) > 0 && !strings.Contains(data[passwords], ":") {
+	if len(warnings) > 0 && !strings.Contains(data[passwords], ":") {
 		return nil, fmt.Errorf("%s:%d: no line is user:hash; name the file that mosquitto_passwd "+
-			"has written", passwords, doubts[0].Line)
+			"has written", passwords, warnings[0].Line)
 	}
-	for _, d := range doubts {
+	for _, d := range warnings {
 		f.log.Warn("a line of the password_file has a mistake", "file", passwords, "line", d.Line,
 			"problem", d.Problem)
 	}
@@ -214,7 +214,7 @@ func (f *files) parse(data map[string]string) (*contents, error) {
 		users: users, anonymous: f.cfg.Anonymous, unruled: rules == "", anyName: passwords == "",
 	}
 	var err error
-	doubts = nil
+	warnings = nil
 	switch {
 	case c.unruled:
 		return c, nil
@@ -224,18 +224,18 @@ func (f *files) parse(data map[string]string) (*contents, error) {
 			err = c.compileStrictly()
 		}
 	default:
-		c.mosquitto, doubts, err = userfile.LoadMosquittoACL(rules, []byte(data[rules]))
+		c.mosquitto, warnings, err = userfile.LoadMosquittoACL(rules, []byte(data[rules]))
 	}
 	if err != nil {
 		return nil, err
 	}
-	for _, d := range doubts {
+	for _, d := range warnings {
 		f.log.Warn("a line of the acl_file probably has no effect, as in mosquitto", "file", rules,
 			"line", d.Line, "problem", d.Problem)
 	}
-	c.typos = slices.DeleteFunc(c.mosquitto.Typos, func(typo userfile.Doubt) bool {
-		sameLine := func(d userfile.Doubt) bool { return d.Line == typo.Line }
-		return slices.ContainsFunc(doubts, sameLine)
+	c.typos = slices.DeleteFunc(c.mosquitto.Typos, func(typo userfile.Warning) bool {
+		sameLine := func(d userfile.Warning) bool { return d.Line == typo.Line }
+		return slices.ContainsFunc(warnings, sameLine)
 	})
 	for name, line := range c.mosquitto.Lines {
 		if users[name] == nil && !c.anyName { // mosquitto accepts this, for users of other sources

@@ -25,7 +25,7 @@ type ledger struct {
 	acl   []ledgerACL
 
 	blacklist bool
-	typos     []userfile.Doubt
+	typos     []userfile.Warning
 }
 
 // match is a pattern. An empty one and "*" match everything. "abc*" matches all longer texts that
@@ -154,7 +154,7 @@ func (l *ledger) findTypos(data []byte, filters map[string]int) {
 	for filter, access := range filters {
 		if err := typo.InFilter(filter, access != 3); err != nil && len(l.typos) < most {
 			line := lineAt(data, int64(max(0, bytes.Index(data, []byte(filter)))))
-			l.typos = append(l.typos, userfile.Doubt{Line: line, Problem: err})
+			l.typos = append(l.typos, userfile.Warning{Line: line, Problem: err})
 		}
 	}
 }

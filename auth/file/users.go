@@ -19,7 +19,7 @@ type contents struct {
 	// mosquitto has the rules of an acl_file. anyName is set if there is no password_file.
 	mosquitto *userfile.MosquittoACL
 	anyName   bool
-	typos     []userfile.Doubt // in the users file or the acl_file
+	typos     []userfile.Warning // in the users file or the acl_file
 }
 
 type user struct {

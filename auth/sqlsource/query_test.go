@@ -88,6 +88,6 @@ func TestRowsOfRules(t *testing.T) {
 		"": false, "0": false, "f": false, "false": false, "\x00": false, "no": false, "1": true,
 		"t": true, "True": true, "2": true, "\x01": true,
 	} {
-		require.Equal(t, want, truth(text), "%q", text)
+		require.Equal(t, want, parseBool(text), "%q", text)
 	}
 }

@@ -203,9 +203,9 @@ func (s *Source) User(ctx context.Context, q *source.Query) (*source.User, error
 	r := rows[0]
 	u := &source.User{Hash: r["password"], Salt: r["salt"]}
 	if allow, ok := r["allow"]; ok {
-		u.Disabled = !truth(allow)
+		u.Disabled = !parseBool(allow)
 	}
-	u.Superuser = truth(r["superuser"])
+	u.Superuser = parseBool(r["superuser"])
 	for name, value := range r {
 		switch name {
 		case "name", "password", "salt", "allow", "superuser":
@@ -219,8 +219,8 @@ func (s *Source) User(ctx context.Context, q *source.Query) (*source.User, error
 	return u, nil
 }
 
-// truth parses a number or a boolean in the formats of databases.
-func truth(s string) bool {
+// parseBool parses a number or a boolean in the formats of databases.
+func parseBool(s string) bool {
 	switch strings.ToLower(s) {
 	case "t", "true", "y", "yes":
 		return true
@@ -290,7 +290,7 @@ func (s *Source) rule(r row) ([]acl.Rule, error) {
 	}
 	if retain, ok := r["retain"]; ok {
 		spec.Retain = new(bool)
-		*spec.Retain = truth(retain)
+		*spec.Retain = parseBool(retain)
 	}
 	rules, err := spec.Rules()
 	if err != nil {

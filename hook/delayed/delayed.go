@@ -50,8 +50,8 @@ type Publisher struct {
 
 	state   *startup.State // loaded when table is set, and the schedule has its messages
 	table   *shoal.Table
-	tenants *tenancy.Ledger // set with table
-	memory  *memory.Budget  // set with table
+	tenants *tenancy.Limiter // set with table
+	memory  *memory.Budget   // set with table
 }
 
 // New returns a Publisher. Pass its [Publisher.Option] to [shoal.New].

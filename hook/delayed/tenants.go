@@ -47,17 +47,17 @@ func (p *Publisher) checkTenant(w *write) error {
 	if w.tenant == "" {
 		return nil
 	}
-	terms := p.tenants.Terms(w.tenant)
-	if terms.Deleted {
-		return terms.Refusal
+	policy := p.tenants.Policy(w.tenant)
+	if policy.Deleted {
+		return policy.Refusal
 	}
 	size := int64(len(w.record.Value))
 	others, replaced := p.schedule.amountWithout(w.tenant, w.record.Key)
 	queued := p.writer.tenants[w.tenant]
-	tooMany := terms.DelayedMessages > 0 && replaced == nil &&
-		others.messages+queued.messages >= terms.DelayedMessages
-	tooLarge := terms.DelayedBytes > 0 && (replaced == nil || size > replaced.size) &&
-		others.bytes+queued.bytes+size > terms.DelayedBytes
+	tooMany := policy.DelayedMessages > 0 && replaced == nil &&
+		others.messages+queued.messages >= policy.DelayedMessages
+	tooLarge := policy.DelayedBytes > 0 && (replaced == nil || size > replaced.size) &&
+		others.bytes+queued.bytes+size > policy.DelayedBytes
 	if tooMany || tooLarge {
 		return refusal(packets.QuotaExceeded, "%d delayed messages with %d bytes wait, and your tenant "+
 			"may have no more", others.messages, others.bytes)

@@ -22,7 +22,7 @@ const maxProblems = 20
 // Document reads a YAML file, and collects its errors with their positions.
 type Document struct {
 	Path     string
-	Typos    []Doubt // the filters that look mistyped
+	Typos    []Warning // the filters that look mistyped
 	problems []error
 	more     int
 }
@@ -42,17 +42,17 @@ func (d *Document) CheckFilter(n *yaml.Node, filter string, denies bool) {
 	d.Typos = withTypo(d.Typos, n.Line, filter, denies)
 }
 
-// withTypo adds a doubt if a filter looks mistyped. Beyond maxProblems, one that denies takes the
+// withTypo adds a warning if a filter looks mistyped. Beyond maxProblems, one that denies takes the
 // place of the last.
-func withTypo(doubts []Doubt, line int, filter string, denies bool) []Doubt {
+func withTypo(warnings []Warning, line int, filter string, denies bool) []Warning {
 	switch err := typo.InFilter(filter, denies); {
 	case err == nil:
-	case len(doubts) < maxProblems:
-		return append(doubts, Doubt{line, err})
+	case len(warnings) < maxProblems:
+		return append(warnings, Warning{line, err})
 	case denies:
-		doubts[len(doubts)-1] = Doubt{line, err}
+		warnings[len(warnings)-1] = Warning{line, err}
 	}
-	return doubts
+	return warnings
 }
 
 // needValues records an error for each of the keys that a mapping has without a value. They

@@ -57,7 +57,7 @@ func checkUnquoted(text string) error {
 
 // ParseMosquittoPasswords parses a password_file, whose lines are "user:hash". Like mosquitto 2.0,
 // it skips the lines that it cannot use, and the last valid line of a user counts.
-func ParseMosquittoPasswords(data []byte) (users []*User, doubts []Doubt) {
+func ParseMosquittoPasswords(data []byte) (users []*User, warnings []Warning) {
 	seen := make(map[string]bool)
 	for i, line := range strings.Split(textfile.Decode(data), "\n") {
 		line = strings.TrimSpace(line)
@@ -74,11 +74,11 @@ func ParseMosquittoPasswords(data []byte) (users []*User, doubts []Doubt) {
 			users = append(users, &User{Name: name, Hash: hash, Line: i + 1})
 			seen[name] = true
 		}
-		if err != nil && len(doubts) < maxProblems {
-			doubts = append(doubts, Doubt{i + 1, err})
+		if err != nil && len(warnings) < maxProblems {
+			warnings = append(warnings, Warning{i + 1, err})
 		}
 	}
-	return users, doubts
+	return users, warnings
 }
 
 func parsePasswordLine(line string) (name, hash string, err error) {
@@ -107,7 +107,7 @@ type MosquittoACL struct {
 	Everybody []acl.Rule // from "pattern" lines
 	Users     map[string][]acl.Rule
 	Lines     map[string]int // the line of each user
-	Typos     []Doubt        // the filters that look mistyped
+	Typos     []Warning      // the filters that look mistyped
 }
 
 func newMosquittoACL() *MosquittoACL {

@@ -11,16 +11,16 @@ import (
 	"github.com/shoalmq/shoal/topics"
 )
 
-// Doubt is a line of an acl_file that probably does not do what its author meant.
-type Doubt struct {
+// Warning is a line of an acl_file that probably does not do what its author meant.
+type Warning struct {
 	Line    int
 	Problem error
 }
 
 // LoadMosquittoACL reads an acl_file as mosquitto 2.0 does. If mosquitto would refuse the file,
 // ParseMosquittoACL decides, which accepts tabs and indented comments, and explains errors.
-func LoadMosquittoACL(path string, data []byte) (m *MosquittoACL, doubts []Doubt, err error) {
-	m, doubts, ok := parseAsMosquitto(data)
+func LoadMosquittoACL(path string, data []byte) (m *MosquittoACL, warnings []Warning, err error) {
+	m, warnings, ok := parseAsMosquitto(data)
 	if !ok {
 		m, err = ParseMosquittoACL(path, data)
 		if err != nil {
@@ -32,7 +32,7 @@ func LoadMosquittoACL(path string, data []byte) (m *MosquittoACL, doubts []Doubt
 	}
 	slices.SortStableFunc(m.Anonymous, deniesFirst)
 	slices.SortStableFunc(m.Everybody, deniesFirst)
-	return m, doubts, nil
+	return m, warnings, nil
 }
 
 func deniesFirst(a, b acl.Rule) int { return cmp.Compare(a.Effect, b.Effect) }
@@ -42,7 +42,7 @@ func deniesFirst(a, b acl.Rule) int { return cmp.Compare(a.Effect, b.Effect) }
 const blanks = " \t\n\v\f\r"
 
 // parseAsMosquitto returns false if mosquitto would refuse the file.
-func parseAsMosquitto(data []byte) (m *MosquittoACL, doubts []Doubt, ok bool) {
+func parseAsMosquitto(data []byte) (m *MosquittoACL, warnings []Warning, ok bool) {
 	m = newMosquittoACL()
 	name := ""
 	number := 0
@@ -76,11 +76,11 @@ func parseAsMosquitto(data []byte) (m *MosquittoACL, doubts []Doubt, ok bool) {
 		default:
 			return nil, nil, false
 		}
-		if problem != nil && len(doubts) < maxProblems {
-			doubts = append(doubts, Doubt{number, problem})
+		if problem != nil && len(warnings) < maxProblems {
+			warnings = append(warnings, Warning{number, problem})
 		}
 	}
-	return m, doubts, true
+	return m, warnings, true
 }
 
 // ruleAsMosquitto parses what follows "topic" or "pattern". A single word is always the topic.

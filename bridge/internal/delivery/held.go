@@ -24,8 +24,8 @@ const (
 	patientAttempts = 3
 	// roundInterval is the time for which new messages are collected while others are held.
 	roundInterval = time.Second
-	// blameTime is how long failures count as refusals.
-	blameTime = time.Minute
+	// refusalTime is how long failures count as refusals.
+	refusalTime = time.Minute
 	// crowdPatience is how long the messages of several publishers may leave no room for others.
 	// It is unlikely that they are all bad.
 	crowdPatience = time.Minute
@@ -34,8 +34,8 @@ const (
 	maxHeldBytes = 16 << 20
 )
 
-// doubt is what the loop knows about failures that a message may have caused.
-type doubt struct {
+// failureState is what the loop knows about failures that a message may have caused.
+type failureState struct {
 	failures int       // since the system has last accepted or refused something
 	since    time.Time // of the first of them
 
@@ -47,12 +47,12 @@ type doubt struct {
 	retried time.Time // when the first was last tried
 	turn    int       // counts the retries of the others
 	// confirming is set if the first pending message was held, and another has been accepted since.
-	confirming bool
-	blameUntil time.Time
+	confirming  bool
+	refuseUntil time.Time
 }
 
 // isNew notes a failure, and reports whether it is too early to try other messages.
-func (d *doubt) isNew() bool {
+func (d *failureState) isNew() bool {
 	if d.failures == 0 {
 		d.since = time.Now()
 	}
@@ -60,20 +60,20 @@ func (d *doubt) isNew() bool {
 	return len(d.held) == 0 && (d.failures < patientAttempts || time.Since(d.since) < patience)
 }
 
-// blames reports whether the failure of n messages, of which m is the first, counts as a refusal.
-// It does for a dead letter, which need not be held because it is kept anyway.
-func (d *doubt) blames(m *shoal.Message, n int) bool {
+// countsAsRefusal reports whether the failure of n messages, of which m is the first, counts as a
+// refusal. It does for a dead letter, which need not be held because it is kept anyway.
+func (d *failureState) countsAsRefusal(m *shoal.Message, n int) bool {
 	if d.confirming && n == 1 {
 		d.confirming = false
-		d.blameUntil = time.Now().Add(blameTime)
+		d.refuseUntil = time.Now().Add(refusalTime)
 	}
 	_, resent := m.Refusal()
-	return resent || time.Now().Before(d.blameUntil)
+	return resent || time.Now().Before(d.refuseUntil)
 }
 
 // hold holds the first pending message, which has failed alone.
 func (l *loop) hold(e *Error) {
-	d := &l.doubt
+	d := &l.failed
 	m := l.pending[0]
 	if len(d.held) == 0 {
 		d.first, d.retried = time.Now(), time.Now()
@@ -89,7 +89,7 @@ func (l *loop) hold(e *Error) {
 // release makes the held messages the first pending ones, after a message was accepted. overtaken
 // says that this was a later one than all of them, or than the first.
 func (l *loop) release(overtaken bool) {
-	d := &l.doubt
+	d := &l.failed
 	d.confirming = overtaken && len(d.held) > 0
 	if len(d.held) > 0 {
 		l.pending = append(d.held, l.pending...)
@@ -103,7 +103,7 @@ func (l *loop) release(overtaken bool) {
 // fillBehindHeld is fill while messages are held. If there is no new one, it waits until the next
 // retry is due, or one arrives.
 func (l *loop) fillBehindHeld(ctx context.Context) error {
-	d := &l.doubt
+	d := &l.failed
 	full := len(d.held) >= min(cmp.Or(l.Subscription.Buffer, maxHeld), maxHeld) ||
 		d.bytes >= cmp.Or(l.Subscription.BufferBytes, maxHeldBytes)/2
 	if full && (d.hasOnePublisher() || time.Since(d.first) > crowdPatience) {
@@ -136,7 +136,7 @@ func (l *loop) gatherWithin(ctx context.Context, d time.Duration) error {
 	return l.gather(ctx, first)
 }
 
-func (d *doubt) hasOnePublisher() bool {
+func (d *failureState) hasOnePublisher() bool {
 	return !slices.ContainsFunc(d.held,
 		func(m shoal.Message) bool { return m.Publisher != d.held[0].Publisher })
 }
@@ -144,7 +144,7 @@ func (d *doubt) hasOnePublisher() bool {
 // retryHeld tries the first held message if that is due. If there is no new message that could show
 // that the system works, it tries the other held ones in turn, because the first may be bad.
 func (l *loop) retryHeld(ctx context.Context) {
-	d := &l.doubt
+	d := &l.failed
 	if len(d.held) == 0 || time.Since(d.retried) < roundInterval {
 		return
 	}
@@ -157,7 +157,7 @@ func (l *loop) retryHeld(ctx context.Context) {
 
 // retry sends one held message, and reports whether it has failed again.
 func (l *loop) retry(ctx context.Context, i int) (failed bool) {
-	d := &l.doubt
+	d := &l.failed
 	m := d.held[i]
 	invalid, err := l.sink.Send(ctx, d.held[i:i+1])
 	if ctx.Err() != nil && err != nil {

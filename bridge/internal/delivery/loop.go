@@ -55,7 +55,7 @@ type loop struct {
 	suspect int
 
 	pauses   Backoff
-	doubt    doubt
+	failed   failureState
 	refusals refusals
 	problems Problems
 }
@@ -97,7 +97,7 @@ func (l *loop) fill(ctx context.Context) error {
 	switch {
 	case len(l.pending) > 0:
 		return nil
-	case len(l.doubt.held) > 0:
+	case len(l.failed.held) > 0:
 		return l.fillBehindHeld(ctx)
 	}
 	return l.gather(ctx, ctx)
@@ -222,11 +222,11 @@ func (l *loop) fail(ctx context.Context, n int, e *Error) {
 	switch {
 	case e.Kind == Unavailable:
 		l.backOff(ctx, e)
-		l.doubt.retried = time.Now() // a held message may crash the system each time it goes first
+		l.failed.retried = time.Now() // a held message may crash the system each time it goes first
 	case e.Kind == TimedOut && n > 1:
 		l.fit = max(n/4, 1)
 		l.report(e)
-	case e.Kind >= Refused || l.doubt.blames(&l.pending[0], n):
+	case e.Kind >= Refused || l.failed.countsAsRefusal(&l.pending[0], n):
 		if n > 1 {
 			l.suspect = n
 			return
@@ -234,10 +234,10 @@ func (l *loop) fail(ctx context.Context, n int, e *Error) {
 		l.refuse(ctx, l.pending[0], e)
 		l.advance(1)
 		l.step, l.suspect = 1, 0
-		if len(l.doubt.held) == 0 {
+		if len(l.failed.held) == 0 {
 			l.answered()
 		}
-	case l.doubt.isNew():
+	case l.failed.isNew():
 		l.backOff(ctx, e)
 	case n > 1:
 		l.suspect = n
@@ -279,7 +279,7 @@ func (l *loop) report(e *Error) {
 // answered notes that the system has accepted or refused something.
 func (l *loop) answered() {
 	l.pauses.Reset()
-	l.doubt.failures = 0
+	l.failed.failures = 0
 	if l.problems.Clear("") {
 		l.Host.Logger().Info(l.Back) //nolint:sloglint // a constant of the bridge
 	}

@@ -69,6 +69,6 @@ func (l *loop) skipRefusedSources(ctx context.Context) {
 		l.refusals.add(m, run.why)
 		l.setAside(ctx, *m, run.why)
 		l.advance(1)
-		l.doubt.confirming = false
+		l.failed.confirming = false
 	}
 }

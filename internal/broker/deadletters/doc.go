@@ -10,7 +10,7 @@
 //
 //	letter  the stored form
 //	queue   reading and removing letters, on the owner node of the session
-//	keeper  storing letters, the session and the limits
+//	store   storing letters, the session and the limits
 //	resend  sending letters again: for an operator, and by itself
 //	recent  whether a bridge makes many letters
 package deadletters

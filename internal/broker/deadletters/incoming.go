@@ -14,12 +14,12 @@ import (
 
 // StoreIncoming stores a letter for a message from the other system, and calls then with the
 // result, on any goroutine. It works on any node, because a bridge may receive where it stands by.
-// The Keeper of the active bridge applies the limit of bytes, and sends the letter again.
+// The Store of the active bridge applies the limit of bytes, and sends the letter again.
 func StoreIncoming(ctx context.Context, b *engine.Broker, cfg Config, m *engine.Message,
 	why Refusal, then func(error),
 ) {
 	cfg.Spread = true // an existing session stays on its node
-	k := &Keeper{cfg: cfg, b: b, id: SessionID(cfg.Bridge)}
+	k := &Store{cfg: cfg, b: b, id: SessionID(cfg.Bridge)}
 	if err := k.attach(ctx, true); err != nil {
 		then(err)
 		return

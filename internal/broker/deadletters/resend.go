@@ -83,7 +83,7 @@ var errTooManyRequests = &errs.Error{
 }
 
 // Resend begins to send the letters of a selection again, and returns their number.
-func (k *Keeper) Resend(ctx context.Context, q *Queue, s *Selection) (n int, err error) {
+func (k *Store) Resend(ctx context.Context, q *Queue, s *Selection) (n int, err error) {
 	r := request{s, q.spanOf(s)}
 	err = q.each(ctx, r.within, func(l *Letter) bool {
 		if s.has(l) {
@@ -102,10 +102,10 @@ func (k *Keeper) Resend(ctx context.Context, q *Queue, s *Selection) (n int, err
 	}
 }
 
-// resender is the goroutine of a Keeper that sends letters again. Its times are in Unix
+// resender is the goroutine of a Store that sends letters again. Its times are in Unix
 // nanoseconds.
 type resender struct {
-	*Keeper
+	*Store
 	began int64
 	progress
 }
@@ -116,9 +116,10 @@ type progress struct {
 	last    uint64 // the ID of the last letter at the last round
 	settled uint64 // no letter up to this ID is in doubt
 	closed  uint64 // no letter up to this ID is a sample
-	// weighed is the time of the last delivery that settle has used for the letters up to last.
-	// outdated is that of one after which the other system may have begun to refuse everything.
-	weighed, outdated int64
+	// usedDelivery is the time of the last delivery that settle has used for the letters up to
+	// last. outdated is that of one after which the other system may have begun to refuse
+	// everything.
+	usedDelivery, outdated int64
 	// changedAt is when a letter was last added or accepted, and sampledAt when samples were sent.
 	changedAt, sampledAt int64
 }
@@ -178,7 +179,7 @@ func (r *resender) round(ctx context.Context) error {
 	if last := q.s.LastNumber(); last != r.last {
 		r.last = last
 		r.changedAt = r.b.Nano()
-		r.weighed = 0
+		r.usedDelivery = 0
 	}
 	if err := r.settle(ctx, q); err != nil {
 		return err
@@ -200,7 +201,7 @@ func (r *resender) mayRetry(l *Letter) bool {
 // settle sends the letters in doubt again that were set aside before the last delivery.
 func (r *resender) settle(ctx context.Context, q *Queue) error {
 	deliveredAt := r.sub.DeliveredAt()
-	if deliveredAt <= max(r.weighed, r.outdated) || r.settled >= r.last {
+	if deliveredAt <= max(r.usedDelivery, r.outdated) || r.settled >= r.last {
 		return nil
 	}
 	p := pass{within: span{r.settled, r.last}, wanted: r.mayRetry, before: deliveredAt}
@@ -229,7 +230,7 @@ func (r *resender) settle(ctx context.Context, q *Queue) error {
 		}
 	}
 	if p.over {
-		r.weighed = deliveredAt
+		r.usedDelivery = deliveredAt
 	}
 	return nil
 }
@@ -350,7 +351,7 @@ func (r *resender) sendPage(ctx context.Context, q *Queue, p *pass,
 	return refused, len(page) - len(refused), err
 }
 
-// removeTimeout limits the removal of delivered letters, which goes on when the Keeper stops.
+// removeTimeout limits the removal of delivered letters, which goes on when the Store stops.
 const removeTimeout = 5 * time.Second
 
 // send gives letters to the bridge, waits for it, and removes all but those that stay refused.

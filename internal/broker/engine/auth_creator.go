@@ -16,11 +16,11 @@ import (
 // a new one.
 
 // attachOrReplace is attach, but first ends the session if it belongs to a deleted user.
-func (b *Broker) attachOrReplace(ctx context.Context, c *Conn, p *packets.Connect, terms *Terms,
-	assigned bool,
+func (b *Broker) attachOrReplace(ctx context.Context, c *Conn, p *packets.Connect,
+	settings *ConnectSettings, assigned bool,
 ) error {
 	own := c.creator()
-	err := b.attach(ctx, c, p, terms, assigned, own)
+	err := b.attach(ctx, c, p, settings, assigned, own)
 	if !errors.Is(err, ErrOtherPrincipal) || errors.Is(err, errWillInDoubt) {
 		return err
 	}
@@ -45,7 +45,7 @@ func (b *Broker) attachOrReplace(ctx context.Context, c *Conn, p *packets.Connec
 		b.log.Info("the session of a deleted user was ended, because another user has its ClientID",
 			"client_id", p.ClientID, "deleted_user", owner.Name, "user", c.principal.Name)
 	}
-	return b.attach(ctx, c, p, terms, assigned, own)
+	return b.attach(ctx, c, p, settings, assigned, own)
 }
 
 // creatorRemains is ErrOtherPrincipal with the cause and the remedy, for the log.

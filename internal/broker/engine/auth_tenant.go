@@ -14,10 +14,10 @@ import (
 
 // The client of a tenant gets tenancy.Prefix in front of its ClientID and of its mount point. That
 // is all that keeps tenants apart: sessions, topics, groups and wills differ by these names.
-// Package tenancy has the limits, and this file has what the engine and its Ledger ask each other.
+// Package tenancy has the limits, and this file has what the engine and its Limiter ask each other.
 
-// Tenants returns the Ledger of the broker.
-func (b *Broker) Tenants() *tenancy.Ledger { return b.tenants }
+// Tenants returns the Limiter of the broker.
+func (b *Broker) Tenants() *tenancy.Limiter { return b.tenants }
 
 // SawTenant reports whether a client with a tenant has connected to this node.
 func (b *Broker) SawTenant() bool { return b.sawTenant.Load() }
@@ -47,10 +47,10 @@ func (c *Conn) qualifyClientID(ctx context.Context, own string) (string, error) 
 	return id, checkClientID(id)
 }
 
-// takePlace asks whether the tenant of the client, if it has one, has room for it.
-func (c *Conn) takePlace(ctx context.Context) (err error) {
+// admitForTenant asks whether the tenant of the client, if it has one, has room for it.
+func (c *Conn) admitForTenant(ctx context.Context) (err error) {
 	if tenant := c.readExtras().tenant; tenant != "" {
-		c.extras.place, err = c.b.tenants.Admit(ctx, tenant, c.clientID, (*tenantConn)(c))
+		c.extras.admission, err = c.b.tenants.Admit(ctx, tenant, c.clientID, (*tenantConn)(c))
 	}
 	return err
 }
@@ -59,7 +59,7 @@ func (c *Conn) takePlace(ctx context.Context) (err error) {
 // told to end meanwhile, the message is refused: clients could otherwise pass the rates by
 // takeovers, each of which lets the old connection handle what has arrived.
 func (c *Conn) keepTenantRates(batch *Batch, size int) *refusal {
-	wait := c.extras.place.Pace(size, batch.now)
+	wait := c.extras.admission.Pace(size, batch.now)
 	if wait == 0 {
 		return nil
 	}
@@ -67,7 +67,7 @@ func (c *Conn) keepTenantRates(batch *Batch, size int) *refusal {
 	if c.closing.Load() == nil {
 		return nil
 	}
-	c.extras.place.Unpace(size, batch.now)
+	c.extras.admission.Unpace(size, batch.now)
 	return &refusal{code: packets.ServerBusy, drop: metrics.DropRateLimited, closing: true}
 }
 
@@ -129,12 +129,12 @@ func (b *Broker) mayRetain(p *packets.Publish, publisher string) bool {
 	var most quota.Limits
 	tenant := b.tenantOfRetained(p.TopicName, publisher)
 	if tenant != "" {
-		terms := b.tenants.Terms(tenant)
-		if terms.Deleted {
+		policy := b.tenants.Policy(tenant)
+		if policy.Deleted {
 			return false
 		}
-		most[quota.RetainedMessages] = terms.RetainedMessages
-		most[quota.RetainedBytes] = terms.RetainedBytes
+		most[quota.RetainedMessages] = policy.RetainedMessages
+		most[quota.RetainedBytes] = policy.RetainedBytes
 	}
 	if !most.Any() && !b.totals.retain.Load() {
 		return true
@@ -144,7 +144,7 @@ func (b *Broker) mayRetain(p *packets.Publish, publisher string) bool {
 
 // whyNotRetained returns the error for a message that mayRetain has refused.
 func (b *Broker) whyNotRetained(topic string) *errs.Error {
-	if tenant, _ := tenancy.Split(topic); b.tenants.Terms(tenant).Deleted {
+	if tenant, _ := tenancy.Split(topic); b.tenants.Policy(tenant).Deleted {
 		return &errs.Error{
 			ReasonCode: packets.NotAuthorized, Reason: fmt.Sprintf("the tenant %q was deleted", tenant),
 		}

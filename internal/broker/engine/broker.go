@@ -72,7 +72,7 @@ type Broker struct {
 	totals        totals
 	own           ownQueues
 	losses        warnings.Losses
-	tenants       *tenancy.Ledger
+	tenants       *tenancy.Limiter
 	sawTenant     atomic.Bool    // a Principal with a Tenant has connected
 	memory        *memory.Budget // nil without a limit
 	reservedIDs   ReservedIDs
@@ -234,14 +234,14 @@ func New(cfg Config) *Broker {
 	b.index = topics.NewIndex[target]()
 	b.groups.init()
 	b.waker.init()
-	b.retainedStore.Init(&b.totals.Book, b.Nano, b.clockReliable)
+	b.retainedStore.Init(&b.totals.Accounts, b.Nano, b.clockReliable)
 	b.sessions.init()
 	b.initEvents()
 	b.totals.Init(quota.Limits{}, quota.Limits{})
 	b.totals.debtors.added = make(chan struct{}, 1)
 	b.own.init()
 	b.SetTotalLimits(cfg.Totals, cfg.TenantTotals)
-	b.tenants = tenancy.New((*tenantSource)(b), &b.totals.Book)
+	b.tenants = tenancy.New((*tenantSource)(b), &b.totals.Accounts)
 	if cfg.TenantOf != nil {
 		b.tenants.Enable()
 	}

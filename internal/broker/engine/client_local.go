@@ -97,13 +97,15 @@ func (c *Conn) connectLocal(ctx context.Context, p *packets.Connect) error {
 		c.applyLimits(c.principal.Limits)
 	}
 	c.who.Store(&identity{c.clientID, c.principal})
-	terms := &Terms{SessionExpiryInterval: p.Properties.SessionExpiryInterval.Or(NeverExpires)}
+	settings := &ConnectSettings{
+		SessionExpiryInterval: p.Properties.SessionExpiryInterval.Or(NeverExpires),
+	}
 	if cl := c.b.cluster; cl != nil {
 		if err := cl.AwaitServing(ctx); err != nil {
 			return errs.WithCode(err, packets.ServerUnavailable)
 		}
 	}
-	return c.b.attach(ctx, c, p, terms, false, c.creator())
+	return c.b.attach(ctx, c, p, settings, false, c.creator())
 }
 
 // LocalClient is a client inside the program. It gets its messages without their being encoded,

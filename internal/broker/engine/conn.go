@@ -114,10 +114,10 @@ type Conn struct {
 
 // connExtras are the fields of a connection's reader that most connections never set.
 type connExtras struct {
-	topics       *core.Topics      // see Terms
-	tenant       string            // see creator
-	place        *tenancy.Place    // nil unless the client's tenant may have limits
-	aliases      map[uint16]string // Topic Aliases that the client has set
+	topics       *core.Topics       // see ConnectSettings
+	tenant       string             // see creator
+	admission    *tenancy.Admission // nil unless the client's tenant may have limits
+	aliases      map[uint16]string  // Topic Aliases that the client has set
 	authCache    authCache
 	enhanced     *enhanced            // nil if the CONNECT had no Authentication Method
 	rate         []*admission.Limiter // for the client's messages

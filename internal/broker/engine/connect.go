@@ -189,31 +189,32 @@ func (c *Conn) connect(ctx context.Context, p *packets.Connect) error {
 	if err := c.applyPrincipal(p); err != nil {
 		return err
 	}
-	terms := Terms{
+	settings := ConnectSettings{
 		SessionExpiryInterval: c.sessionExpiry(p), KeepAlive: p.KeepAlive, Will: willMessage(p),
 	}
 	asked := p.Properties.RequestResponseInformation.Or(0) == 1
 	if fn := c.b.cfg.ResponseInformation; asked && fn != nil {
-		terms.ResponseInformation = fn(c.info())
+		settings.ResponseInformation = fn(c.info())
 	}
 	if intercept := c.b.hooks.InterceptConnect; intercept != nil {
-		terms, err = intercept(ctx, c.info(), p, terms)
+		settings, err = intercept(ctx, c.info(), p, settings)
 		if err != nil {
 			return errs.WithCode(err, packets.NotAuthorized)
 		}
-		if err := c.applyTopics(&terms); err != nil {
+		if err := c.applyTopics(&settings); err != nil {
 			return err
 		}
 	}
 	if !asked {
-		terms.ResponseInformation = "" // [MQTT-3.1.2-28]
+		settings.ResponseInformation = "" // [MQTT-3.1.2-28]
 	}
-	terms.SessionExpiryInterval = min(terms.SessionExpiryInterval, c.limits.SessionExpiryMaximum)
+	settings.SessionExpiryInterval = min(settings.SessionExpiryInterval,
+		c.limits.SessionExpiryMaximum)
 	if limit := c.limits.KeepAliveMaximum; limit > 0 &&
-		(terms.KeepAlive == 0 || terms.KeepAlive > limit) {
-		terms.KeepAlive = limit
+		(settings.KeepAlive == 0 || settings.KeepAlive > limit) {
+		settings.KeepAlive = limit
 	}
-	c.setKeepAlive(terms.KeepAlive)
+	c.setKeepAlive(settings.KeepAlive)
 	if cl := c.b.cluster; cl != nil {
 		if err := cl.AwaitServing(ctx); err != nil {
 			return errs.WithCode(err, packets.ServerUnavailable)
@@ -222,10 +223,10 @@ func (c *Conn) connect(ctx context.Context, p *packets.Connect) error {
 	if err := c.checkFlapping(); err != nil {
 		return err
 	}
-	if err := c.takePlace(ctx); err != nil {
+	if err := c.admitForTenant(ctx); err != nil {
 		return err
 	}
-	if err := c.attachInTurn(ctx, p, &terms, assigned); err != nil {
+	if err := c.attachInTurn(ctx, p, &settings, assigned); err != nil {
 		return err
 	}
 	c.finishGivenSubscriptions()
@@ -329,11 +330,12 @@ func (c *Conn) sessionExpiry(p *packets.Connect) uint32 {
 }
 
 // encodeConnAck returns the CONNACK for an accepted CONNECT, without Session Present.
-func (c *Conn) encodeConnAck(p *packets.Connect, terms *Terms, assigned bool) ([]byte, error) {
+func (c *Conn) encodeConnAck(p *packets.Connect, settings *ConnectSettings, assigned bool,
+) ([]byte, error) {
 	ack, _ := connAcks.Get().(*packets.ConnAck)
 	defer connAcks.Put(ack)
 	if p.ProtocolVersion >= packets.V5 {
-		c.setProperties(ack, p, terms, assigned)
+		c.setProperties(ack, p, settings, assigned)
 	}
 	b, err := c.encodeResponse(ack)
 	*ack = packets.ConnAck{}
@@ -350,13 +352,13 @@ func setSessionPresent(connAck []byte) {
 }
 
 // setProperties sets the properties of the CONNACK for an accepted CONNECT.
-func (c *Conn) setProperties(ack *packets.ConnAck, p *packets.Connect, terms *Terms,
+func (c *Conn) setProperties(ack *packets.ConnAck, p *packets.Connect, settings *ConnectSettings,
 	assigned bool,
 ) {
 	b := c.b
 	pr := &ack.Properties
-	if asked := p.Properties.SessionExpiryInterval.Or(0); asked != terms.SessionExpiryInterval {
-		pr.SessionExpiryInterval = packets.Some(terms.SessionExpiryInterval)
+	if asked := p.Properties.SessionExpiryInterval.Or(0); asked != settings.SessionExpiryInterval {
+		pr.SessionExpiryInterval = packets.Some(settings.SessionExpiryInterval)
 	}
 	pr.ReceiveMaximum = packets.Some(c.limits.ReceiveMaximum)
 	pr.MaximumPacketSize = packets.Some(c.limits.MaximumPacketSize)
@@ -380,14 +382,14 @@ func (c *Conn) setProperties(ack *packets.ConnAck, p *packets.Connect, terms *Te
 	pr.WildcardSubscriptionAvailable = off(b.caps.NoWildcardSubscriptions)
 	pr.SubscriptionIdentifierAvailable = off(b.caps.NoSubscriptionIdentifiers)
 	pr.SharedSubscriptionAvailable = off(b.caps.NoSharedSubscriptions)
-	if terms.ResponseInformation != "" {
-		pr.ResponseInformation = packets.Some(terms.ResponseInformation)
+	if settings.ResponseInformation != "" {
+		pr.ResponseInformation = packets.Some(settings.ResponseInformation)
 	}
 	if assigned {
 		_, own := tenancy.Split(p.ClientID)
 		pr.AssignedClientIdentifier = packets.Some(own)
 	}
-	if terms.KeepAlive != p.KeepAlive {
-		pr.ServerKeepAlive = packets.Some(terms.KeepAlive)
+	if settings.KeepAlive != p.KeepAlive {
+		pr.ServerKeepAlive = packets.Some(settings.KeepAlive)
 	}
 }

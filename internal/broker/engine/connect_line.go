@@ -88,14 +88,14 @@ func (l *connectLines) take(ctx context.Context, key lineKey) (release func(), e
 const hangUpAfter = 500 * time.Millisecond
 
 // attachInTurn is attachOrReplace, after the wait in line on a node of a cluster.
-func (c *Conn) attachInTurn(ctx context.Context, p *packets.Connect, terms *Terms,
+func (c *Conn) attachInTurn(ctx context.Context, p *packets.Connect, settings *ConnectSettings,
 	assigned bool,
 ) error {
 	cl := c.b.cluster
 	if cl == nil {
-		return c.b.attachOrReplace(ctx, c, p, terms, assigned)
+		return c.b.attachOrReplace(ctx, c, p, settings, assigned)
 	}
-	key := lineKey{persistent: terms.SessionExpiryInterval > 0}
+	key := lineKey{persistent: settings.SessionExpiryInterval > 0}
 	began := time.Now()
 	if placed := cl.State().Placement(p.ClientID); placed != nil {
 		key.owner = placed.Owner
@@ -120,5 +120,5 @@ func (c *Conn) attachInTurn(ctx context.Context, p *packets.Connect, terms *Term
 			return ban.Refusal()
 		}
 	}
-	return c.b.attachOrReplace(ctx, c, p, terms, assigned)
+	return c.b.attachOrReplace(ctx, c, p, settings, assigned)
 }

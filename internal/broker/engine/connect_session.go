@@ -12,7 +12,7 @@ import (
 
 // attach attaches the connection to the client's session, which it finds, fetches or creates, and
 // answers with CONNACK.
-func (b *Broker) attach(ctx context.Context, c *Conn, p *packets.Connect, terms *Terms,
+func (b *Broker) attach(ctx context.Context, c *Conn, p *packets.Connect, settings *ConnectSettings,
 	assigned bool, creator fsm.Creator,
 ) (err error) {
 	release, err := b.sessions.Claim(p.ClientID, ctx.Done())
@@ -23,11 +23,11 @@ func (b *Broker) attach(ctx context.Context, c *Conn, p *packets.Connect, terms 
 		}
 	}
 	defer release()
-	connAck, err := c.encodeConnAck(p, terms, assigned)
+	connAck, err := c.encodeConnAck(p, settings, assigned)
 	if err != nil {
 		return err // a CONNACK that the client cannot receive must not change its session
 	}
-	w := newWill(b, c, p, terms.Will)
+	w := newWill(b, c, p, settings.Will)
 	var epoch uint64
 	old := b.sessions.Get(p.ClientID)
 	if old != nil && !old.createdBy().Admits(creator) {
@@ -37,10 +37,10 @@ func (b *Broker) attach(ctx context.Context, c *Conn, p *packets.Connect, terms 
 	if !replaces && !b.mayCreateSession(p.ClientID) {
 		return errTooManySessions // before the claim
 	}
-	if !replaces && b.lacksMemoryForSession(c, terms) {
+	if !replaces && b.lacksMemoryForSession(c, settings) {
 		return errOnlyReserve
 	}
-	if !replaces && c.local == nil && terms.SessionExpiryInterval > 0 &&
+	if !replaces && c.local == nil && settings.SessionExpiryInterval > 0 &&
 		b.isStoreFarOverLimit(p.ClientID) {
 		return errStoreFull
 	}
@@ -56,7 +56,7 @@ func (b *Broker) attach(ctx context.Context, c *Conn, p *packets.Connect, terms 
 		if c.local != nil {
 			claim.Follows = new(c.local.LastClaim())
 		}
-		epoch, old, err = b.cluster.node.Claim(ctx, claim, terms.SessionExpiryInterval, w)
+		epoch, old, err = b.cluster.node.Claim(ctx, claim, settings.SessionExpiryInterval, w)
 		if err != nil {
 			return errs.WithCode(err, packets.ServerUnavailable)
 		}
@@ -74,7 +74,7 @@ func (b *Broker) attach(ctx context.Context, c *Conn, p *packets.Connect, terms 
 	if err != nil {
 		return err
 	}
-	c.readExtras().place.SessionCounted(present)
+	c.readExtras().admission.SessionCounted(present)
 	if ctx.Err() != nil { // without ctx, nobody has waited for the end of the old connection
 		if !present {
 			s.End()
@@ -84,13 +84,13 @@ func (b *Broker) attach(ctx context.Context, c *Conn, p *packets.Connect, terms 
 			Reason:     "the connection was told to end while it was being set up",
 		}
 	}
-	if terms.SessionExpiryInterval > 0 && !present && b.isStoreFailing(p.ClientID) &&
+	if settings.SessionExpiryInterval > 0 && !present && b.isStoreFailing(p.ClientID) &&
 		b.journalOf(p.ClientID).KVWriter().Full() {
 		s.End()
 		return ErrStoreUnavailable // the journal has no room for new sessions while the store fails
 	}
 	store := b.journal.steps()
-	if err := store.StoreNew(ctx, s, epoch, terms.SessionExpiryInterval, present); err != nil {
+	if err := store.StoreNew(ctx, s, epoch, settings.SessionExpiryInterval, present); err != nil {
 		return err
 	}
 	if present {
@@ -98,7 +98,7 @@ func (b *Broker) attach(ctx context.Context, c *Conn, p *packets.Connect, terms 
 			return err
 		}
 	} else if b.cluster != nil {
-		err := b.cluster.node.AwaitReplaced(ctx, s, epoch, terms.SessionExpiryInterval)
+		err := b.cluster.node.AwaitReplaced(ctx, s, epoch, settings.SessionExpiryInterval)
 		if err != nil {
 			s.End()
 			return errs.WithCode(err, packets.ServerUnavailable)
@@ -113,7 +113,7 @@ func (b *Broker) attach(ctx context.Context, c *Conn, p *packets.Connect, terms 
 		return err
 	}
 	if w != nil {
-		store.StoreWill(ctx, s, terms.SessionExpiryInterval, w, c.durability)
+		store.StoreWill(ctx, s, settings.SessionExpiryInterval, w, c.durability)
 	}
 	defer func() {
 		if err != nil && w != nil {
@@ -144,7 +144,7 @@ func (b *Broker) attach(ctx context.Context, c *Conn, p *packets.Connect, terms 
 	}
 	s.stopExpiry()
 	s.conn = c
-	s.expiry = terms.SessionExpiryInterval
+	s.expiry = settings.SessionExpiryInterval
 	s.will = w
 	s.epoch, s.servedEpoch = epoch, epoch
 	if first := s.creator.get(); first.Known || first.Tenant != "" {
@@ -172,7 +172,7 @@ func (b *Broker) attach(ctx context.Context, c *Conn, p *packets.Connect, terms 
 		ReceiveMaximum:    min(p.Properties.ReceiveMaximum.Or(65535), c.limits.InFlight),
 		MinimumWindow:     c.minimumWindow(p),
 		Mount:             c.mount,
-		Topics:            terms.Topics,
+		Topics:            settings.Topics,
 		MaximumPacketSize: int(p.Properties.MaximumPacketSize.Or(0)),
 		TopicAliasMaximum: min(p.Properties.TopicAliasMaximum.Or(0), c.limits.OutboundTopicAliases),
 	})

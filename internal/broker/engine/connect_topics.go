@@ -14,13 +14,14 @@ import (
 // Interceptors can give a connection rewrites and subscriptions. Like the mount point, a rewrite
 // exists only at the boundary to the client. It is applied first, and the mount point second.
 
-// applyTopics gives the connection Terms.Topics, and rewrites its will, which is mounted already.
-func (c *Conn) applyTopics(terms *Terms) error {
-	if terms.Topics == nil {
+// applyTopics gives the connection ConnectSettings.Topics, and rewrites its will, which is mounted
+// already.
+func (c *Conn) applyTopics(settings *ConnectSettings) error {
+	if settings.Topics == nil {
 		return nil
 	}
-	c.ensureExtras().topics = terms.Topics
-	w := terms.Will
+	c.ensureExtras().topics = settings.Topics
+	w := settings.Will
 	if w == nil || c.outsideMount(w.TopicName) {
 		return nil
 	}
@@ -80,8 +81,8 @@ func (c *Conn) subscribeAsAsked(ctx context.Context, p *packets.Subscription, id
 	return c.subscribe(ctx, p, ids, user)
 }
 
-// beginGivenSubscriptions makes the subscriptions of Terms.Topics, and returns when all nodes know
-// them. They are a SUBSCRIBE without a Packet Identifier, which gets no SUBACK.
+// beginGivenSubscriptions makes the subscriptions of ConnectSettings.Topics, and returns when all
+// nodes know them. They are a SUBSCRIBE without a Packet Identifier, which gets no SUBACK.
 func (c *Conn) beginGivenSubscriptions() {
 	t := c.readExtras().topics
 	if t == nil || len(t.Subscriptions) == 0 {

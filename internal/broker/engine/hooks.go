@@ -17,7 +17,8 @@ import (
 // means that there is no such hook. The engine holds no lock while it calls them.
 type Hooks struct {
 	// An interceptor returns its argument, perhaps changed, or an error to refuse it.
-	InterceptConnect   func(context.Context, ClientInfo, *packets.Connect, Terms) (Terms, error)
+	InterceptConnect func(context.Context, ClientInfo, *packets.Connect,
+		ConnectSettings) (ConnectSettings, error)
 	InterceptSubscribe func(context.Context, ClientInfo, packets.Subscription,
 		[]packets.UserProperty) (packets.QoS, error)
 	InterceptPublish func(_ context.Context, _ ClientInfo, _ Message, packetID uint16) (Message,
@@ -62,8 +63,9 @@ type ClientInfo struct {
 	Number     uint64 // of an accepted connection; see Conn.number
 }
 
-// Terms are the parts of a CONNECT that the server may change before it accepts the client.
-type Terms struct {
+// ConnectSettings are the parts of a CONNECT that the server may change before it accepts the
+// client.
+type ConnectSettings struct {
 	SessionExpiryInterval uint32 // seconds
 	KeepAlive             uint16 // seconds
 	Will                  *Message

@@ -28,8 +28,8 @@ func (b *Broker) refusesLasting() bool {
 }
 
 // lacksMemoryForSession reports whether a new session is refused. The program's own never are.
-func (b *Broker) lacksMemoryForSession(c *Conn, terms *Terms) bool {
-	return c.local == nil && terms.SessionExpiryInterval > 0 && b.refusesLasting()
+func (b *Broker) lacksMemoryForSession(c *Conn, settings *ConnectSettings) bool {
+	return c.local == nil && settings.SessionExpiryInterval > 0 && b.refusesLasting()
 }
 
 // lacksMemoryForSubscription reports whether a new subscription is refused. Those of sessions that

@@ -30,9 +30,9 @@ func (c *Conn) warnUnanswered() {
 	c.b.refusalWarnings.Add(err.ReasonCode.String()+", closed without CONNACK", "", c.refusalDetail(err))
 }
 
-// uncountConnection undoes what countConnection, limitPrincipal and takePlace have counted.
+// uncountConnection undoes what countConnection, limitPrincipal and admitForTenant have counted.
 func (c *Conn) uncountConnection() {
-	c.readExtras().place.Leave()
+	c.readExtras().admission.Leave()
 	if c.ticket == nil {
 		return
 	}

@@ -33,7 +33,7 @@ func (l *TotalLimits) Quotas() (q quota.Limits) {
 
 // totals counts what all sessions use together, and the sessions of each tenant.
 type totals struct {
-	quota.Book
+	quota.Accounts
 	queued   atomic.Bool // QueuedBytes has a limit
 	retain   atomic.Bool // retained messages have a limit
 	expiring atomic.Bool // see Broker.expireInMemory

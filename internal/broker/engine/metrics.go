@@ -160,11 +160,11 @@ type sysSource Broker
 
 func (s *sysSource) Snapshot() metrics.Snapshot { return (*Broker)(s).Metrics() }
 
-func (s *sysSource) Census() sys.Census {
+func (s *sysSource) Totals() sys.Totals {
 	b := (*Broker)(s)
 	inFlight, queued, bytes := b.sessions.countMessages()
 	all, shared := b.countSubscriptions()
-	return sys.Census{
+	return sys.Totals{
 		Node: b.NodeName(), InFlight: inFlight, Queued: queued, QueuedBytes: bytes,
 		Subscriptions: all, Shared: shared,
 	}

@@ -29,7 +29,7 @@ func (b *Broker) tenantOfMessage(m *core.Message) string {
 }
 
 func (b *Broker) hasQueueLimit(tenant string) bool {
-	return b.tenants.Terms(tenant).QueuedBytes > 0
+	return b.tenants.Policy(tenant).QueuedBytes > 0
 }
 
 // countOwn counts an entry that enters the queue, if n is 1, or leaves it, if n is -1. The caller

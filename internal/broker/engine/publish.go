@@ -75,9 +75,9 @@ func (c *Conn) acceptPublish(batch *Batch, p *packets.Publish, size int) *connEn
 	if r := c.permit(batch, p, size); r != nil {
 		return c.refusePublish(batch, p, r)
 	}
-	if place := c.readExtras().place; place != nil && p.QoS > 0 &&
-		place.Account().RefusesPublishers() {
-		return c.refuseForTenant(batch, p, place.Account())
+	if admitted := c.readExtras().admission; admitted != nil && p.QoS > 0 &&
+		admitted.Account().RefusesPublishers() {
+		return c.refuseForTenant(batch, p, admitted.Account())
 	}
 
 	// Let the program change the message, or take it.
@@ -200,7 +200,7 @@ func (c *Conn) permit(batch *Batch, p *packets.Publish, size int) *refusal {
 			return r
 		}
 	}
-	if c.readExtras().place != nil {
+	if c.readExtras().admission != nil {
 		if r := c.keepTenantRates(batch, size); r != nil {
 			return r
 		}

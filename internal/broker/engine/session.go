@@ -243,7 +243,9 @@ func (b *Broker) newSession(id string) *Session {
 	s := &Session{b: b, clientID: id, number: b.sessions.numbers.Add(1), limits: limits}
 	s.created = b.Nano()
 	if isReserved(id) {
-		s.own = &ownQueue{parts: quota.Parts{Book: &b.totals.Book, HasLimit: b.hasQueueLimit}}
+		s.own = &ownQueue{
+			parts: quota.Parts{Accounts: &b.totals.Accounts, HasLimit: b.hasQueueLimit},
+		}
 	}
 	s.queue = core.New(&limits.core, (*SessionLog)(s), &b.rings)
 	if b.cluster != nil {

@@ -40,7 +40,7 @@ func (c *Conn) handleSubscribe(p *packets.Subscribe) *connEnd {
 	ctx, cancel := c.contextUntil(time.Now().Add(routes.SubscribeTimeout))
 	defer cancel()
 	n := len(p.Subscriptions)
-	c.readExtras().place.PrepareSubscribe(ctx, n)
+	c.readExtras().admission.PrepareSubscribe(ctx, n)
 	ps := pendingSubscribe{
 		p: p, ack: &packets.SubAck{
 			PacketID:    p.PacketID,

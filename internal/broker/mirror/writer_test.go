@@ -78,7 +78,7 @@ func newTestWriter(t testing.TB, store kv.FencedStorage, bans int) *Writer {
 	log := kv.NewFencedWriter(store, m.Log(), nil, func([][]byte, *ack.Pending) {})
 	messages := new(retain.Store)
 	now := func() int64 { return time.Now().UnixNano() }
-	messages.Init(new(quota.Book), now, func() bool { return true })
+	messages.Init(new(quota.Accounts), now, func() bool { return true })
 	w := NewWriter(m, kv.NewSharedWriter(log), messages, list, new(table.State), now)
 	w.fence = kv.Fence{Epoch: 1, Step: 1}
 	return w

@@ -15,7 +15,7 @@ func (s Size) Reaches(limit Size) bool { return s.Len >= limit.Len || s.Bytes >=
 // Parts counts how much of one queue belongs to each tenant, and charges that to their accounts as
 // Queues.Waiting. It is for a queue that tenants share, and its owner guards it.
 type Parts struct {
-	Book *Book
+	Accounts *Accounts
 	// HasLimit reports whether a tenant has a limit of queued bytes.
 	HasLimit func(tenant string) bool
 	// Most is the size at which the part of a tenant with a limit is full; see Queues.Full.
@@ -72,7 +72,7 @@ func (p *Parts) open(tenant string) *part {
 	if p.byTenant == nil {
 		p.byTenant = make(map[string]*part)
 	}
-	t = &part{account: p.Book.Open(tenant), hasLimit: p.HasLimit(tenant)}
+	t = &part{account: p.Accounts.Open(tenant), hasLimit: p.HasLimit(tenant)}
 	p.byTenant[t.account.name] = t
 	t.account.Touch()
 	return t
@@ -120,7 +120,7 @@ func (p *Parts) Review() {
 		}
 		p.resize(t, t.Size)
 		if t.Len == 0 {
-			p.Book.Close(t.account)
+			p.Accounts.Close(t.account)
 			delete(p.byTenant, tenant)
 		}
 	}

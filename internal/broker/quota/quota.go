@@ -43,29 +43,29 @@ func (l Limits) Any() bool { return l != Limits{} }
 // Account counts what one tenant uses. It also adds everything to the account of all tenants
 // together.
 type Account struct {
-	whole   *Account // the account of all together; nil in that account itself
-	name    string
-	limits  *atomic.Pointer[Limits] // shared by all tenants
-	used    [Kinds]atomic.Int64
-	refused [Kinds]atomic.Uint64
-	book    *Book       // nil in the accounts that are not those of tenants
-	touched atomic.Bool // book.touched has the account
-	users   int         // protected by Book.mu
+	whole    *Account // the account of all together; nil in that account itself
+	name     string
+	limits   *atomic.Pointer[Limits] // shared by all tenants
+	used     [Kinds]atomic.Int64
+	refused  [Kinds]atomic.Uint64
+	accounts *Accounts   // nil in the accounts that are not those of tenants
+	touched  atomic.Bool // accounts.touched has the account
+	users    int         // protected by Accounts.mu
 	queueCounts
 }
 
-// Touch makes Book.TakeTouched name the tenant. The account calls it after each change, except for
-// those of queued bytes without a Share.
+// Touch makes Accounts.TakeTouched name the tenant. The account calls it after each change, except
+// for those of queued bytes without a Share.
 func (a *Account) Touch() {
-	if a == nil || a.book == nil || a.touched.Load() {
+	if a == nil || a.accounts == nil || a.touched.Load() {
 		return
 	}
-	a.book.mu.Lock()
-	defer a.book.mu.Unlock()
+	a.accounts.mu.Lock()
+	defer a.accounts.mu.Unlock()
 	if a.users > 0 {
 		a.touched.Store(true)
-		a.book.touched[a] = struct{}{}
-		syncx.Notify(a.book.changed)
+		a.accounts.touched[a] = struct{}{}
+		syncx.Notify(a.accounts.changed)
 	}
 }
 
@@ -117,7 +117,7 @@ func (a *Account) Add(k Kind, n int64) {
 	for at := a; at != nil; at = at.whole {
 		at.used[k].Add(n)
 	}
-	if a != nil && a.book != nil && (k != QueuedBytes || a.HasShare()) {
+	if a != nil && a.accounts != nil && (k != QueuedBytes || a.HasShare()) {
 		a.Touch()
 	}
 }
@@ -149,8 +149,9 @@ func (a *Account) Limit(k Kind) int64 { return a.limits.Load()[k] }
 // Refused returns how often a limit of a kind was reached.
 func (a *Account) Refused(k Kind) uint64 { return a.refused[k].Load() }
 
-// Book has the account of all tenants together, and the accounts of the tenants that are in use.
-type Book struct {
+// Accounts has the account of all tenants together, and the accounts of the tenants that are in
+// use.
+type Accounts struct {
 	Whole Account
 	// Own counts the broker's own sessions. It has no limits, and is no part of Whole.
 	Own Account
@@ -164,10 +165,10 @@ type Book struct {
 }
 
 // Changed returns a channel that has an element when an account was touched.
-func (b *Book) Changed() chan struct{} { return b.changed }
+func (b *Accounts) Changed() chan struct{} { return b.changed }
 
 // TakeTouched returns the tenants whose accounts were touched since the last call, in no order.
-func (b *Book) TakeTouched() (names []string) {
+func (b *Accounts) TakeTouched() (names []string) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	for a := range b.touched {
@@ -181,17 +182,17 @@ func (b *Book) TakeTouched() (names []string) {
 }
 
 // PartLimits returns the limits for each tenant.
-func (b *Book) PartLimits() Limits { return *b.part.Load() }
+func (b *Accounts) PartLimits() Limits { return *b.part.Load() }
 
 // Names returns the tenants with accounts, in no order.
-func (b *Book) Names() []string {
+func (b *Accounts) Names() []string {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	return slices.Collect(maps.Keys(b.parts))
 }
 
 // Init sets the limits for all tenants together, and for each tenant.
-func (b *Book) Init(whole, part Limits) {
+func (b *Accounts) Init(whole, part Limits) {
 	b.Set(whole, part)
 	b.Whole.limits = &b.whole
 	b.none.Store(new(Limits))
@@ -202,14 +203,14 @@ func (b *Book) Init(whole, part Limits) {
 }
 
 // Set changes the limits. Things that exceed the new limits remain.
-func (b *Book) Set(whole, part Limits) {
+func (b *Accounts) Set(whole, part Limits) {
 	b.whole.Store(&whole)
 	b.part.Store(&part)
 }
 
 // Open returns the account of a tenant. It exists until Close has been called as often as Open. For
 // "" it returns an account without a tenant.
-func (b *Book) Open(name string) *Account {
+func (b *Accounts) Open(name string) *Account {
 	if name == "" {
 		return &b.Whole
 	}
@@ -217,7 +218,7 @@ func (b *Book) Open(name string) *Account {
 	defer b.mu.Unlock()
 	a := b.parts[name]
 	if a == nil {
-		a = &Account{whole: &b.Whole, name: strings.Clone(name), limits: &b.part, book: b}
+		a = &Account{whole: &b.Whole, name: strings.Clone(name), limits: &b.part, accounts: b}
 		b.parts[a.name] = a
 	}
 	a.users++
@@ -225,15 +226,15 @@ func (b *Book) Open(name string) *Account {
 }
 
 // Find returns the account of a tenant, or nil if none is open.
-func (b *Book) Find(name string) *Account {
+func (b *Accounts) Find(name string) *Account {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	return b.parts[name]
 }
 
 // Close releases an account of Open. The caller must have subtracted everything that it had added.
-func (b *Book) Close(a *Account) {
-	if a.book == nil {
+func (b *Accounts) Close(a *Account) {
+	if a.accounts == nil {
 		return
 	}
 	b.mu.Lock()
@@ -246,10 +247,10 @@ func (b *Book) Close(a *Account) {
 }
 
 // UsedByAll returns how much of a kind the clients and the broker's own sessions use together.
-func (b *Book) UsedByAll(k Kind) int64 { return b.Whole.Used(k) + b.Own.Used(k) }
+func (b *Accounts) UsedByAll(k Kind) int64 { return b.Whole.Used(k) + b.Own.Used(k) }
 
 // Parts returns the number of tenants with accounts.
-func (b *Book) Parts() int {
+func (b *Accounts) Parts() int {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	return len(b.parts)

@@ -15,7 +15,7 @@ func limits(k quota.Kind, n int64) (l quota.Limits) {
 }
 
 func TestPartsCountForTheWhole(t *testing.T) {
-	var b quota.Book
+	var b quota.Accounts
 	b.Init(limits(quota.Sessions, 5), limits(quota.Sessions, 3))
 	x, y := b.Open("x"), b.Open("y")
 	require.True(t, x.Take(quota.Sessions, 3))
@@ -36,7 +36,7 @@ func TestPartsCountForTheWhole(t *testing.T) {
 }
 
 func TestAccountsLastAsLongAsTheyAreUsed(t *testing.T) {
-	var b quota.Book
+	var b quota.Accounts
 	b.Init(quota.Limits{}, limits(quota.QueuedBytes, 10))
 	require.Same(t, &b.Whole, b.Open(""))
 	b.Close(&b.Whole)
@@ -51,7 +51,7 @@ func TestAccountsLastAsLongAsTheyAreUsed(t *testing.T) {
 }
 
 func TestNoLimitIsPassedByManyAtOnce(t *testing.T) {
-	var b quota.Book
+	var b quota.Accounts
 	b.Init(limits(quota.RetainedBytes, 1000), quota.Limits{})
 	var wg sync.WaitGroup
 	var mu sync.Mutex
@@ -80,7 +80,7 @@ func TestKindsHaveNames(t *testing.T) {
 
 // New limits apply at once, also to existing accounts. What was used before remains.
 func TestSet(t *testing.T) {
-	var b quota.Book
+	var b quota.Accounts
 	b.Init(quota.Limits{}, quota.Limits{})
 	part := b.Open("a")
 	require.True(t, part.Take(quota.Sessions, 4))

@@ -26,7 +26,7 @@ type Store struct {
 	tenants map[string]*quota.Account
 	// expected has the messages that are on their way through the replicated log, by tenant.
 	expected map[string]*expectations
-	totals   *quota.Book
+	totals   *quota.Accounts
 	closed   bool
 	// write stores changes of a broker without a cluster. It is nil if there is no store. The
 	// caller holds mu, so that the store has them in the same order.
@@ -41,7 +41,7 @@ type Store struct {
 
 // Init prepares a zero Store. Messages count against totals, and expire by the clock now, but only
 // while clockReliable returns true.
-func (s *Store) Init(totals *quota.Book, now func() int64, clockReliable func() bool) {
+func (s *Store) Init(totals *quota.Accounts, now func() int64, clockReliable func() bool) {
 	s.totals = totals
 	s.now = now
 	s.clockReliable = clockReliable

@@ -145,7 +145,7 @@ type TopicValue struct{ Topic, Text string }
 // values returns the present values of the whole tree. It may be called on any goroutine.
 func (t *Tree) values(now time.Time) []TopicValue {
 	m := t.b.Snapshot()
-	c := t.b.Census()
+	c := t.b.Totals()
 	dropped := m.TotalDropped()
 	heap, most := heapBytes()
 	uptime := int64(now.Sub(t.started) / time.Second)
@@ -233,15 +233,15 @@ func heapBytes() (live, most uint64) {
 
 // Source is what the tree needs from its broker.
 type Source interface {
-	// Snapshot is cheap; the time that Census takes grows with the number of sessions.
+	// Snapshot is cheap; the time that Totals takes grows with the number of sessions.
 	Snapshot() metrics.Snapshot
-	Census() Census
+	Totals() Totals
 	// Publish sends the values to the subscribers on this node.
 	Publish(values []TopicValue)
 }
 
-// Census has the values of the tree that are not in a metrics.Snapshot.
-type Census struct {
+// Totals has the values of the tree that are not in a metrics.Snapshot.
+type Totals struct {
 	Node                          string // "" without a cluster
 	InFlight, Queued, QueuedBytes int    // messages in the sessions of this node
 	Subscriptions, Shared         int

@@ -30,14 +30,14 @@ type Conn interface {
 	Close(why *errs.Error)
 }
 
-// Place is what a connection holds while it counts for its tenant.
-type Place struct {
-	l        *Ledger
+// Admission is what a connection holds while it counts for its tenant.
+type Admission struct {
+	l        *Limiter
 	t        *tenant
 	clientID string
 	conn     Conn
 
-	// Ledger.mu guards the following fields.
+	// Limiter.mu guards the following fields.
 
 	// mostSubscriptions is how many the tenant may have on this node; see PrepareSubscribe.
 	mostSubscriptions int64
@@ -47,15 +47,16 @@ type Place struct {
 	metered           Traffic   // the part of the connection's traffic that has been taken
 }
 
-// Admit returns the Place of a client that connects, or the error with which it is refused. The
-// Place includes one for a new session, if the client has none. Both results are nil if the Ledger
-// is not enabled.
-func (l *Ledger) Admit(ctx context.Context, tenant, clientID string, conn Conn) (*Place, error) {
+// Admit returns the Admission of a client that connects, or the error with which it is refused. The
+// Admission includes one for a new session, if the client has none. Both results are nil if the
+// Limiter is not enabled.
+func (l *Limiter) Admit(ctx context.Context, tenant, clientID string, conn Conn,
+) (*Admission, error) {
 	if !l.enabled.Load() {
 		return nil, nil
 	}
 	l.countNodes()
-	p := &Place{l: l, clientID: clientID, conn: conn, mostSubscriptions: unlimited}
+	p := &Admission{l: l, clientID: clientID, conn: conn, mostSubscriptions: unlimited}
 	err := l.admit(ctx, tenant, p)
 	if err == nil {
 		return p, nil
@@ -84,7 +85,7 @@ var (
 )
 
 // admit counts the tenant until the client is admitted, or has found it full twice in a row.
-func (l *Ledger) admit(ctx context.Context, name string, p *Place) *errs.Error {
+func (l *Limiter) admit(ctx context.Context, name string, p *Admission) *errs.Error {
 	when := reserveIfLikely
 	wasFull := false
 	for n := 1; ; n++ {
@@ -112,7 +113,7 @@ func (l *Ledger) admit(ctx context.Context, name string, p *Place) *errs.Error {
 }
 
 // tryAdmit counts the tenant once. It reports whether it had reserved a place meanwhile.
-func (l *Ledger) tryAdmit(ctx context.Context, name string, p *Place, when reservePolicy,
+func (l *Limiter) tryAdmit(ctx context.Context, name string, p *Admission, when reservePolicy,
 ) (reserved bool, err *errs.Error) {
 	hasSession := l.engine.HasSession(p.clientID)
 	nodes := l.otherNodes()
@@ -122,7 +123,7 @@ func (l *Ledger) tryAdmit(ctx context.Context, name string, p *Place, when reser
 	now := time.Now()
 	t := l.open(name, now)
 	t.observe(l.limitsOf(t), now)
-	known := census{hasSession: hasSession, silent: without(nodes, owner)}
+	known := peerCounts{hasSession: hasSession, silent: without(nodes, owner)}
 	wanted := t.demandOf(p.clientID, &known)
 	mustAsk := len(nodes) > 0 && t.isLimited(wanted)
 	reserved = mustAsk && (when == reserveAlways ||
@@ -133,7 +134,7 @@ func (l *Ledger) tryAdmit(ctx context.Context, name string, p *Place, when reser
 	heldUntil := t.heldUntil
 	l.mu.Unlock()
 
-	var others census
+	var others peerCounts
 	if mustAsk {
 		others = l.askOthers(ctx, name, p.clientID)
 	}
@@ -149,8 +150,8 @@ func (l *Ledger) tryAdmit(ctx context.Context, name string, p *Place, when reser
 	now = time.Now()
 	t = l.open(name, now)
 	p.t = t
-	if t.terms.Refusal != nil {
-		return reserved, t.terms.Refusal
+	if t.policy.Refusal != nil {
+		return reserved, t.policy.Refusal
 	}
 	if mustAsk && !t.heldUntil.Equal(heldUntil) {
 		return false, errNotReserved // a node has failed, and the answers may lack the newcomers
@@ -173,7 +174,7 @@ type demand struct {
 	returning           bool // it has a session, or had one a short time ago
 }
 
-func (t *tenant) demandOf(clientID string, others *census) demand {
+func (t *tenant) demandOf(clientID string, others *peerCounts) demand {
 	connected := t.clients[clientID] != nil || others.connected
 	hasSession := connected || others.hasSession
 	return demand{
@@ -188,7 +189,7 @@ func (t *tenant) isLimited(d demand) bool {
 }
 
 // checkRoom returns the error for a demand that does not fit. The caller holds l.mu.
-func (l *Ledger) checkRoom(t *tenant, d demand, others *census, now time.Time) *errs.Error {
+func (l *Limiter) checkRoom(t *tenant, d demand, others *peerCounts, now time.Time) *errs.Error {
 	local := t.local()
 	if d.connection && local[connections] >= t.most(connections, others, d.returning, now) {
 		return errConnections
@@ -199,10 +200,10 @@ func (l *Ledger) checkRoom(t *tenant, d demand, others *census, now time.Time) *
 	return nil
 }
 
-// enter gives a client its Place. The caller holds Ledger.mu.
-func (t *tenant) enter(p *Place, d demand, now time.Time) {
+// enter gives a client its Admission. The caller holds Limiter.mu.
+func (t *tenant) enter(p *Admission, d demand, now time.Time) {
 	if t.clients == nil {
-		t.clients = make(map[string][]*Place)
+		t.clients = make(map[string][]*Admission)
 	}
 	t.clients[p.clientID] = append(t.clients[p.clientID], p)
 	t.account.Touch()
@@ -220,11 +221,12 @@ func (t *tenant) enter(p *Place, d demand, now time.Time) {
 
 // mostHere is tenant.most with the limit that each node has for itself. That does not apply to a
 // client that returns, because its place may be on a node that has failed. The caller holds l.mu.
-func (l *Ledger) mostHere(t *tenant, k kind, others *census, returning bool, now time.Time) int64 {
+func (l *Limiter) mostHere(t *tenant, k kind, others *peerCounts, returning bool, now time.Time,
+) int64 {
 	most := t.most(k, others, returning, now)
-	each := l.book.PartLimits()[quota.Sessions]
+	each := l.accounts.PartLimits()[quota.Sessions]
 	if k == subscriptions {
-		each = l.book.PartLimits()[quota.Subscriptions]
+		each = l.accounts.PartLimits()[quota.Subscriptions]
 	}
 	if returning || each == 0 {
 		return most
@@ -234,7 +236,7 @@ func (l *Ledger) mostHere(t *tenant, k kind, others *census, returning bool, now
 
 // SessionCounted is called when the account has the session of the client. present says that the
 // session is an earlier one, which still has its subscriptions. p may be nil.
-func (p *Place) SessionCounted(present bool) {
+func (p *Admission) SessionCounted(present bool) {
 	if p == nil {
 		return
 	}
@@ -246,8 +248,8 @@ func (p *Place) SessionCounted(present bool) {
 	}
 }
 
-// endReservation needs Ledger.mu.
-func (p *Place) endReservation() {
+// endReservation needs Limiter.mu.
+func (p *Admission) endReservation() {
 	if p.reserves {
 		p.reserves = false
 		p.t.reserved--
@@ -255,8 +257,8 @@ func (p *Place) endReservation() {
 	}
 }
 
-// Leave gives the Place back when the connection has ended. p may be nil.
-func (p *Place) Leave() {
+// Leave gives the Admission back when the connection has ended. p may be nil.
+func (p *Admission) Leave() {
 	if p == nil {
 		return
 	}
@@ -269,7 +271,8 @@ func (p *Place) Leave() {
 	if !p.heldUntil.IsZero() && p.heldUntil.Equal(t.heldUntil) {
 		t.newcomers--
 	}
-	rest := slices.DeleteFunc(t.clients[p.clientID], func(other *Place) bool { return other == p })
+	rest := slices.DeleteFunc(t.clients[p.clientID],
+		func(other *Admission) bool { return other == p })
 	if len(rest) == 0 {
 		delete(t.clients, p.clientID)
 	} else {
@@ -279,7 +282,7 @@ func (p *Place) Leave() {
 
 // PrepareSubscribe finds out how many subscriptions the tenant may have on this node, before a
 // SUBSCRIBE with n filters. p may be nil.
-func (p *Place) PrepareSubscribe(ctx context.Context, n int) {
+func (p *Admission) PrepareSubscribe(ctx context.Context, n int) {
 	if p == nil {
 		return
 	}
@@ -289,12 +292,12 @@ func (p *Place) PrepareSubscribe(ctx context.Context, n int) {
 }
 
 // countSubscriptions sets mostSubscriptions, and reports whether there is room for n more.
-func (p *Place) countSubscriptions(ctx context.Context, n int) bool {
+func (p *Admission) countSubscriptions(ctx context.Context, n int) bool {
 	l, t := p.l, p.t
 	l.mu.Lock()
 	limited := l.limitsOf(t)[subscriptions] > 0
 	l.mu.Unlock()
-	var others census
+	var others peerCounts
 	if limited {
 		others = l.askOthers(ctx, t.name, "")
 	}
@@ -315,7 +318,7 @@ func (p *Place) countSubscriptions(ctx context.Context, n int) bool {
 
 // TakeSubscription counts a new subscription of a connected client in the account of its session,
 // unless there is no room for it.
-func (l *Ledger) TakeSubscription(a *quota.Account, clientID string) bool {
+func (l *Limiter) TakeSubscription(a *quota.Account, clientID string) bool {
 	if a.Tenant() == "" {
 		return a.Take(quota.Subscriptions, 1)
 	}
@@ -329,7 +332,7 @@ func (l *Ledger) TakeSubscription(a *quota.Account, clientID string) bool {
 }
 
 // Pace counts a message, and returns how long the connection must pause to keep the tenant's rates.
-func (p *Place) Pace(size int, now time.Time) time.Duration {
+func (p *Admission) Pace(size int, now time.Time) time.Duration {
 	if !p.t.rate.IsLimited() {
 		return 0
 	}
@@ -341,17 +344,17 @@ func (p *Place) Pace(size int, now time.Time) time.Duration {
 }
 
 // Unpace undoes Pace for a message that was not accepted.
-func (p *Place) Unpace(size int, now time.Time) { p.t.rate.Return(size, now) }
+func (p *Admission) Unpace(size int, now time.Time) { p.t.rate.Return(size, now) }
 
-// census is what the other nodes have of a tenant and of one of its clients.
-type census struct {
+// peerCounts is what the other nodes have of a tenant and of one of its clients.
+type peerCounts struct {
 	counts, kept                    counts
 	newcomers                       int64
 	connected, hasSession, hasEnded bool
 	silent                          []string // the nodes that have not answered
 }
 
-func (c *census) append(b []byte) []byte {
+func (c *peerCounts) append(b []byte) []byte {
 	b = appendCounts(appendCounts(b, c.counts), c.kept)
 	b = codec.AppendUint(b, uint64(c.newcomers))
 	return codec.AppendBool(codec.AppendBool(codec.AppendBool(b, c.connected), c.hasSession),
@@ -359,7 +362,7 @@ func (c *census) append(b []byte) []byte {
 }
 
 // include adds the answer of a node.
-func (c *census) include(answer []byte) error {
+func (c *peerCounts) include(answer []byte) error {
 	r := codec.NewReader(answer)
 	has, kept, newcomers := readCounts(r), readCounts(r), int64(r.Uint())
 	connected, hasSession, hasEnded := r.Bool(), r.Bool(), r.Bool()
@@ -375,8 +378,8 @@ func (c *census) include(answer []byte) error {
 	return nil
 }
 
-// askOthers takes the census of a tenant. clientID may be empty.
-func (l *Ledger) askOthers(ctx context.Context, tenant, clientID string) (c census) {
+// askOthers asks the other nodes for their counts of a tenant. clientID may be empty.
+func (l *Limiter) askOthers(ctx context.Context, tenant, clientID string) (c peerCounts) {
 	if l.cluster == nil {
 		return c
 	}
@@ -395,13 +398,13 @@ func (l *Ledger) askOthers(ctx context.Context, tenant, clientID string) (c cens
 	return c
 }
 
-func (l *Ledger) serveCount(_ context.Context, _ string, request []byte) ([]byte, error) {
+func (l *Limiter) serveCount(_ context.Context, _ string, request []byte) ([]byte, error) {
 	r := codec.NewReader(request)
 	name, clientID := r.String(), r.String()
 	if r.Err() != nil {
 		return nil, r.Err()
 	}
-	c := census{hasSession: clientID != "" && l.engine.HasSession(clientID)}
+	c := peerCounts{hasSession: clientID != "" && l.engine.HasSession(clientID)}
 	others := l.otherNodes()
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -427,7 +430,8 @@ type Answer struct {
 }
 
 // askAll sends a named request to nodes, to all at once.
-func (l *Ledger) askAll(ctx context.Context, nodes []string, name string, request []byte) []Answer {
+func (l *Limiter) askAll(ctx context.Context, nodes []string, name string, request []byte,
+) []Answer {
 	answers := make([]Answer, len(nodes))
 	var wg sync.WaitGroup
 	for i, node := range nodes {

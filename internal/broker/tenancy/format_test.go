@@ -11,19 +11,19 @@ import (
 )
 
 func TestFormat(t *testing.T) {
-	var book quota.Book
-	book.Init(quota.Limits{}, quota.Limits{})
-	l := New(nil, &book)
+	var accounts quota.Accounts
+	accounts.Init(quota.Limits{}, quota.Limits{})
+	l := New(nil, &accounts)
 	l.boot = 7
 	l.open("acme", time.Now()).reported = report{counts{1, 2, 3}, quota.Queues{Bytes: 400, Waiting: 30, Longest: 200, Full: true}}
-	c := census{counts: counts{1, 2, 3}, kept: counts{4, 5, 6}, newcomers: 7, connected: true, hasEnded: true}
+	c := peerCounts{counts: counts{1, 2, 3}, kept: counts{4, 5, 6}, newcomers: 7, connected: true, hasEnded: true}
 	formattest.Check(t, func(f *formattest.File) {
 		f.Text("names", Prefix("acme")+" "+countRequest+" "+reportRequest+" "+managerRequest)
 		f.Bytes("report", l.takeMessage(&peer{all: true, changed: map[string]consumed{"acme": {5, 600}}}, reportRequest))
 		f.Text("names for queues", queuesRequest+" "+reclaimRequest)
 		f.Bytes("report with queues", l.takeMessage(&peer{all: true}, queuesRequest))
 		f.Bytes("request for room", appendReclaim("acme", 100, 200))
-		var read census
+		var read peerCounts
 		require.NoError(t, read.include(f.Bytes("census", c.append(nil))))
 		require.Equal(t, c, read)
 	})

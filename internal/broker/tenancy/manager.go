@@ -32,8 +32,8 @@ func (t Traffic) Minus(earlier Traffic) Traffic {
 }
 
 // meter adds the new traffic of the connection to that of its tenant, if a Manager will take it.
-// The caller holds Ledger.mu.
-func (p *Place) meter() {
+// The caller holds Limiter.mu.
+func (p *Admission) meter() {
 	if p.l.manager == nil {
 		return
 	}
@@ -44,7 +44,7 @@ func (p *Place) meter() {
 
 // TakeTraffic returns the traffic of a tenant on this node since the last call. Connections count
 // their packets anyway, so a message costs nothing for it.
-func (l *Ledger) TakeTraffic(name string) Traffic {
+func (l *Limiter) TakeTraffic(name string) Traffic {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	t := l.tenants[name]
@@ -61,31 +61,31 @@ func (l *Ledger) TakeTraffic(name string) Traffic {
 	return taken
 }
 
-// SetManager tells the Ledger who manages the tenants on this node.
-func (l *Ledger) SetManager(m Manager) {
+// SetManager tells the Limiter who manages the tenants on this node.
+func (l *Limiter) SetManager(m Manager) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.manager = m
 }
 
-func (l *Ledger) currentManager() Manager {
+func (l *Limiter) currentManager() Manager {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return l.manager
 }
 
 // HasManager reports whether SetManager was called.
-func (l *Ledger) HasManager() bool { return l.currentManager() != nil }
+func (l *Limiter) HasManager() bool { return l.currentManager() != nil }
 
 // Store is Manager.Store, if there is a Manager.
-func (l *Ledger) Store(ctx context.Context) {
+func (l *Limiter) Store(ctx context.Context) {
 	if m := l.currentManager(); m != nil {
 		m.Store(ctx)
 	}
 }
 
 // Warnings is Manager.Warnings, if there is a Manager.
-func (l *Ledger) Warnings() []string {
+func (l *Limiter) Warnings() []string {
 	if m := l.currentManager(); m != nil {
 		return m.Warnings()
 	}
@@ -93,7 +93,7 @@ func (l *Ledger) Warnings() []string {
 }
 
 // AskManagers returns the answers of the Managers of all nodes. That of this node is the first.
-func (l *Ledger) AskManagers(ctx context.Context, request []byte) []Answer {
+func (l *Limiter) AskManagers(ctx context.Context, request []byte) []Answer {
 	own := Answer{}
 	own.Data, own.Err = l.serveManager(ctx, "", request)
 	if l.cluster == nil {
@@ -105,7 +105,7 @@ func (l *Ledger) AskManagers(ctx context.Context, request []byte) []Answer {
 
 var errNoManager = errors.New("no tenants.Manager runs on this node")
 
-func (l *Ledger) serveManager(ctx context.Context, _ string, request []byte) ([]byte, error) {
+func (l *Limiter) serveManager(ctx context.Context, _ string, request []byte) ([]byte, error) {
 	m := l.currentManager()
 	if m == nil {
 		return nil, errNoManager

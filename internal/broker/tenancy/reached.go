@@ -52,7 +52,7 @@ func (e *effect) isRecent(now time.Time) bool { return e.count > 0 && now.Sub(e.
 
 // Effects says in plain English what the limits of a tenant have done on this node in the last
 // minute.
-func (l *Ledger) Effects(name string) (texts []string) {
+func (l *Limiter) Effects(name string) (texts []string) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	t, now := l.tenants[name], time.Now()
@@ -73,7 +73,7 @@ func (l *Ledger) Effects(name string) (texts []string) {
 
 // Dropping returns the tenants whose limit of queued bytes has dropped messages on this node in the
 // last minute, sorted.
-func (l *Ledger) Dropping() (names []string) {
+func (l *Limiter) Dropping() (names []string) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	now := time.Now()

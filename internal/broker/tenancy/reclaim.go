@@ -15,11 +15,11 @@ import (
 const reclaimRequest = "tenant-reclaim"
 
 // Account returns the account of the client's tenant.
-func (p *Place) Account() *quota.Account { return p.t.account }
+func (p *Admission) Account() *quota.Account { return p.t.account }
 
 // ReclaimElsewhere is Engine.Reclaim on the node with the longest queue of a tenant. It returns 0
 // if that is this node, or if the other one fails.
-func (l *Ledger) ReclaimElsewhere(ctx context.Context, tenant string, bytes, floor int64) int64 {
+func (l *Limiter) ReclaimElsewhere(ctx context.Context, tenant string, bytes, floor int64) int64 {
 	node := l.nodeOfLongest(tenant)
 	if node == "" || !l.cluster.HasLevel(QueuesLevel) {
 		return 0
@@ -37,7 +37,7 @@ func appendReclaim(tenant string, bytes, floor int64) []byte {
 }
 
 // nodeOfLongest returns the node with the longest queue of a tenant, or "" for this node.
-func (l *Ledger) nodeOfLongest(tenant string) (node string) {
+func (l *Limiter) nodeOfLongest(tenant string) (node string) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	t := l.tenants[tenant]
@@ -54,7 +54,7 @@ func (l *Ledger) nodeOfLongest(tenant string) (node string) {
 	return node
 }
 
-func (l *Ledger) serveReclaim(ctx context.Context, _ string, request []byte) ([]byte, error) {
+func (l *Limiter) serveReclaim(ctx context.Context, _ string, request []byte) ([]byte, error) {
 	r := codec.NewReader(request)
 	name, bytes, floor := r.String(), int64(r.Uint()), int64(r.Uint())
 	if r.Err() != nil {

@@ -32,7 +32,7 @@ type report struct {
 // consumed is what the clients of a tenant have published on a node, if it has a rate.
 type consumed struct{ messages, bytes uint64 }
 
-// peer is another node, to which this one reports. Ledger.mu guards it.
+// peer is another node, to which this one reports. Limiter.mu guards it.
 type peer struct {
 	changed map[string]consumed // the tenants of the next message
 	all     bool                // the next message has all tenants, and replaces the earlier ones
@@ -40,7 +40,7 @@ type peer struct {
 }
 
 // setPeers makes the given nodes those that get and send reports. The caller holds l.mu.
-func (l *Ledger) setPeers(nodes []string, now time.Time) {
+func (l *Limiter) setPeers(nodes []string, now time.Time) {
 	for _, node := range nodes {
 		if l.peers[node] == nil {
 			l.peers[node] = &peer{all: true}
@@ -61,7 +61,7 @@ func (l *Ledger) setPeers(nodes []string, now time.Time) {
 
 // ForgetQueuesOf stops counting the queues that a failed node has reported. A node calls it before
 // any successor restores their sessions, because the queues would otherwise count twice.
-func (l *Ledger) ForgetQueuesOf(node string) {
+func (l *Limiter) ForgetQueuesOf(node string) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	for _, t := range l.tenants {
@@ -74,7 +74,7 @@ func (l *Ledger) ForgetQueuesOf(node string) {
 
 // forgetReports forgets what a node has reported. If it has failed, its places are held for its
 // clients. The caller holds l.mu.
-func (l *Ledger) forgetReports(node string, failed bool, now time.Time) {
+func (l *Limiter) forgetReports(node string, failed bool, now time.Time) {
 	for _, t := range l.tenants {
 		if _, has := t.others[node]; !has {
 			continue
@@ -88,12 +88,12 @@ func (l *Ledger) forgetReports(node string, failed bool, now time.Time) {
 }
 
 // noteChanges puts t into the next message to each peer if it has changed. The caller holds l.mu.
-func (l *Ledger) noteChanges(t *tenant) {
+func (l *Limiter) noteChanges(t *tenant) {
 	if l.cluster == nil {
 		return
 	}
 	now := report{counts: t.local()}
-	if t.terms.QueuedBytes > 0 {
+	if t.policy.QueuedBytes > 0 {
 		now.queues = t.account.Queues()
 	}
 	messages, bytes := t.rate.TakeConsumed()
@@ -112,7 +112,7 @@ func (l *Ledger) noteChanges(t *tenant) {
 }
 
 // reportNow is noteChanges before the next tick.
-func (l *Ledger) reportNow(name string) {
+func (l *Limiter) reportNow(name string) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if t := l.tenants[name]; t != nil {
@@ -123,8 +123,8 @@ func (l *Ledger) reportNow(name string) {
 
 // shareQueues tells the account of t its limit, and what the other nodes have. The caller holds
 // l.mu.
-func (l *Ledger) shareQueues(t *tenant) {
-	limit := t.terms.QueuedBytes
+func (l *Limiter) shareQueues(t *tenant) {
+	limit := t.policy.QueuedBytes
 	if limit == 0 {
 		t.account.ShareQueues(nil)
 		return
@@ -140,7 +140,7 @@ func (l *Ledger) shareQueues(t *tenant) {
 }
 
 // sendReports starts a goroutine for each peer that has something to get, unless one still runs.
-func (l *Ledger) sendReports(ctx context.Context, sending *sync.WaitGroup) {
+func (l *Limiter) sendReports(ctx context.Context, sending *sync.WaitGroup) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	for node, p := range l.peers {
@@ -156,7 +156,7 @@ func (l *Ledger) sendReports(ctx context.Context, sending *sync.WaitGroup) {
 }
 
 // send sends the next message to a peer. It returns true if another one is due at once.
-func (l *Ledger) send(ctx context.Context, node string, p *peer) bool {
+func (l *Limiter) send(ctx context.Context, node string, p *peer) bool {
 	request := reportRequest
 	if l.cluster.HasLevel(QueuesLevel) {
 		request = queuesRequest
@@ -176,7 +176,7 @@ func (l *Ledger) send(ctx context.Context, node string, p *peer) bool {
 
 // takeMessage returns the next message to a peer: the boot of this node, whether it has all
 // tenants, and for each its name, its report and what it has consumed. The caller holds l.mu.
-func (l *Ledger) takeMessage(p *peer, request string) []byte {
+func (l *Limiter) takeMessage(p *peer, request string) []byte {
 	b := codec.AppendBool(codec.AppendFixed64(nil, l.boot), p.all)
 	if p.all {
 		for name, t := range l.tenants {
@@ -235,16 +235,16 @@ func readCounts(r *codec.Reader) (c counts) {
 
 var errNeedsAll = errors.New("shoal: this node lacks the earlier reports of tenants")
 
-func (l *Ledger) serveReport(_ context.Context, from string, message []byte) ([]byte, error) {
+func (l *Limiter) serveReport(_ context.Context, from string, message []byte) ([]byte, error) {
 	return nil, l.readMessage(from, reportRequest, message)
 }
 
-func (l *Ledger) serveQueues(_ context.Context, from string, message []byte) ([]byte, error) {
+func (l *Limiter) serveQueues(_ context.Context, from string, message []byte) ([]byte, error) {
 	return nil, l.readMessage(from, queuesRequest, message)
 }
 
 // readMessage takes the message of another node.
-func (l *Ledger) readMessage(from, request string, message []byte) error {
+func (l *Limiter) readMessage(from, request string, message []byte) error {
 	r := codec.NewReader(message)
 	boot, all := r.Fixed64(), r.Bool()
 	if r.Err() != nil || !l.cluster.IsMember(from) {
@@ -276,7 +276,7 @@ func (l *Ledger) readMessage(from, request string, message []byte) error {
 }
 
 // hear takes the report of a node about t. The caller holds l.mu.
-func (l *Ledger) hear(t *tenant, from string, has report, used consumed, now time.Time) {
+func (l *Limiter) hear(t *tenant, from string, has report, used consumed, now time.Time) {
 	switch {
 	case has == report{}:
 		delete(t.others, from)

@@ -50,7 +50,7 @@ var errNotReserved = &errs.Error{ReasonCode: packets.ServerBusy}
 
 // isLikely reports whether the last reports of the other nodes leave room for a demand. They do not
 // say how many places are free while those of a failed node are held. The caller holds l.mu.
-func (l *Ledger) isLikely(t *tenant, d demand, known *census, now time.Time) bool {
+func (l *Limiter) isLikely(t *tenant, d demand, known *peerCounts, now time.Time) bool {
 	if !d.returning && now.Before(t.heldUntil) {
 		return false
 	}
@@ -62,7 +62,7 @@ const leastBackoff = 20 * time.Millisecond
 
 // backoff returns the pause after a reservation has found no room. The nodes take turns in the
 // order of their names. A turn has two counts, each about as long as the last one.
-func (l *Ledger) backoff(lastCount time.Duration) time.Duration {
+func (l *Limiter) backoff(lastCount time.Duration) time.Duration {
 	turn := min(2*lastCount, countTimeout) + leastBackoff
 	pause := turn / 2 // for the others to cancel
 	for _, node := range l.otherNodes() {
@@ -74,7 +74,7 @@ func (l *Ledger) backoff(lastCount time.Duration) time.Duration {
 }
 
 // ownerOf returns the node of a cluster that has the session of a client, or "".
-func (l *Ledger) ownerOf(clientID string) string {
+func (l *Limiter) ownerOf(clientID string) string {
 	if l.cluster == nil {
 		return ""
 	}

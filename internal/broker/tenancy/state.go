@@ -4,11 +4,11 @@ import "fmt"
 
 // WhyRefused says for an operator why the clients of a tenant may not connect. It returns "" if
 // they may, and for no tenant.
-func (l *Ledger) WhyRefused(tenant string) string {
-	switch terms := l.Terms(tenant); {
-	case terms.Refusal == nil:
+func (l *Limiter) WhyRefused(tenant string) string {
+	switch policy := l.Policy(tenant); {
+	case policy.Refusal == nil:
 		return ""
-	case terms.Deleted:
+	case policy.Deleted:
 		return fmt.Sprintf("the tenant %q was deleted, and its clients are refused until its limits "+
 			"are set again", tenant)
 	}
@@ -17,13 +17,13 @@ func (l *Ledger) WhyRefused(tenant string) string {
 }
 
 // Note is WhyRefused, and also points out a name that may be mistyped. It asks no other node.
-func (l *Ledger) Note(tenant string) string {
+func (l *Limiter) Note(tenant string) string {
 	if why := l.WhyRefused(tenant); why != "" || tenant == "" {
 		return why
 	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	_, hasTerms := l.terms[tenant]
+	_, hasTerms := l.policies[tenant]
 	if hasTerms || l.tenants[tenant] != nil || l.manager == nil {
 		return ""
 	}

@@ -57,17 +57,17 @@ const (
 	minEnded = 1024
 )
 
-// tenant is what a node knows of one tenant. Ledger.mu guards all fields but account and rate.
+// tenant is what a node knows of one tenant. Limiter.mu guards all fields but account and rate.
 type tenant struct {
 	name    string
 	account *quota.Account
 	rate    admission.SharedLimiter
-	terms   Terms
+	policy  Policy
 	usedAt  time.Time
 
-	clients  map[string][]*Place // by ClientID; there are several during a takeover
-	reserved int64               // sessions that are admitted, and not in the account yet
-	traffic  Traffic             // of connections that have ended, since the last TakeTraffic
+	clients  map[string][]*Admission // by ClientID; there are several during a takeover
+	reserved int64                   // sessions that are admitted, and not in the account yet
+	traffic  Traffic                 // of connections that have ended, since the last TakeTraffic
 
 	reservations reservations // of the clients for which the other nodes are being asked
 
@@ -116,7 +116,7 @@ func (t *tenant) withOthers(sum counts) counts {
 	return sum
 }
 
-func (t *tenant) places() (all []*Place) {
+func (t *tenant) places() (all []*Admission) {
 	for _, places := range t.clients {
 		all = append(all, places...)
 	}
@@ -183,7 +183,7 @@ func (t *tenant) hold(now time.Time) {
 }
 
 // most returns how many places of a kind may be taken on this node in all.
-func (t *tenant) most(k kind, others *census, returning bool, now time.Time) int64 {
+func (t *tenant) most(k kind, others *peerCounts, returning bool, now time.Time) int64 {
 	limit := t.limits[k]
 	if limit == 0 {
 		return unlimited

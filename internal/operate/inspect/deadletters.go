@@ -60,7 +60,7 @@ type letterCalls struct {
 	count   call[DeadLetterQuery, DeadLetterCounts]
 	resend  call[DeadLetterQuery, int]
 	discard call[DeadLetterQuery, int]
-	keeper  func(bridge string) *deadletters.Keeper
+	storeOf func(bridge string) *deadletters.Store
 }
 
 func (in *Inspector) handleDeadLetters() {
@@ -70,10 +70,10 @@ func (in *Inspector) handleDeadLetters() {
 	in.letters.discard = handle(in, "discard dead letters", in.serveDiscardDeadLetters)
 }
 
-// SetKeepers must be called before the broker starts. keeper returns nil unless a bridge is active
+// SetStores must be called before the broker starts. storeOf returns nil unless a bridge is active
 // on this node.
-func (in *Inspector) SetKeepers(keeper func(bridge string) *deadletters.Keeper) {
-	in.letters.keeper = keeper
+func (in *Inspector) SetStores(storeOf func(bridge string) *deadletters.Store) {
+	in.letters.storeOf = storeOf
 }
 
 // lettersTimeout is how long a request may take that reads all dead letters of a bridge.
@@ -238,11 +238,11 @@ func (in *Inspector) serveResendDeadLetters(ctx context.Context, q DeadLetterQue
 	if err != nil {
 		return 0, err
 	}
-	keeper := in.letters.keeper(q.Bridge)
-	if keeper == nil { // the node on which the bridge becomes active fetches the session
+	store := in.letters.storeOf(q.Bridge)
+	if store == nil { // the node on which the bridge becomes active fetches the session
 		return 0, engine.ErrSessionBusy
 	}
-	return keeper.Resend(ctx, queue, q.selection())
+	return store.Resend(ctx, queue, q.selection())
 }
 
 // DiscardDeadLetters removes the dead letters that q selects.

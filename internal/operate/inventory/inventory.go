@@ -61,7 +61,7 @@ type Source interface {
 	// SetRefusing replaces the names of shoal.WithRefuseWhenFull on this node.
 	SetRefusing(names []string)
 	// Tenancy returns what keeps the limits of tenants on this node.
-	Tenancy() *tenancy.Ledger
+	Tenancy() *tenancy.Limiter
 	// Memory returns the budget of shoal.WithMemoryLimit. It is nil without a limit, and can be
 	// used anyway.
 	Memory() *memory.Budget

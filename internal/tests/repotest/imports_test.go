@@ -189,9 +189,9 @@ func mayImportDriver(name, other string) bool {
 		other) && kindOf(name) == kindOf(other)
 }
 
-// sharesLedger reports whether an import is one by which two drivers reach the broker's ledger of
+// sharesLimiter reports whether an import is one by which two drivers reach the broker's limiter of
 // tenants. A public interface for that would have many names, and no other user.
-func sharesLedger(name, other string) bool {
+func sharesLimiter(name, other string) bool {
 	return other == "internal/broker/tenancy" &&
 		slices.Contains([]string{"tenants", "hook/delayed", "internal/operate/inventory"}, name)
 }
@@ -219,7 +219,7 @@ func violations(packages map[string]*listed) (wrong []string) {
 					rowOf(q.name())))
 			case wingOf(p.name()) >= 0 && wingOf(q.name()) > wingOf(p.name()):
 				wrong = append(wrong, fmt.Sprintf("%s imports %s, which is in a later wing", p.ImportPath, path))
-			case sharesLedger(p.name(), q.name()):
+			case sharesLimiter(p.name(), q.name()):
 			case r == rowInternal && rowOf(q.name()) == rowInternal && !isBelow(q.name(), p.name()):
 				wrong = append(wrong, fmt.Sprintf("%s imports %s, which is not in a lower row of brokerRows", p.ImportPath, path))
 			case r == rowDriver && rowOf(q.name()) == rowInternal && brokerRow(q.name()) >= 0:

@@ -29,7 +29,7 @@ const (
 	DefaultAge   = 7 * 24 * time.Hour
 )
 
-// Config is the configuration of a Keeper.
+// Config is the configuration of a Store.
 type Config struct {
 	Limits
 	Bridge   string
@@ -39,9 +39,9 @@ type Config struct {
 	Log    *slog.Logger
 }
 
-// Keeper stores the letters of a bridge and sends them again, for as long as one subscription of
+// Store stores the letters of a bridge and sends them again, for as long as one subscription of
 // that bridge lasts. All methods may be called concurrently.
-type Keeper struct {
+type Store struct {
 	cfg      Config
 	b        *engine.Broker
 	sub      *inproc.Subscription
@@ -81,14 +81,14 @@ type streak struct {
 	reason      string
 }
 
-// Start starts the Keeper for a subscription.
-func Start(b *engine.Broker, sub *inproc.Subscription, cfg Config) *Keeper {
+// Start starts the Store for a subscription.
+func Start(b *engine.Broker, sub *inproc.Subscription, cfg Config) *Store {
 	ctx, cancel := context.WithCancel(b.Life())
-	k := &Keeper{
+	k := &Store{
 		cfg: cfg, b: b, sub: sub, id: SessionID(cfg.Bridge), cancel: cancel,
 		requests: make(chan request, maxRequests), wake: make(chan struct{}, 1),
 	}
-	r := &resender{Keeper: k, began: b.Nano()}
+	r := &resender{Store: k, began: b.Nano()}
 	k.running.Go(func() { k.keep(ctx) })
 	k.running.Go(func() { r.run(ctx) })
 	k.running.Go(func() {
@@ -101,15 +101,15 @@ func Start(b *engine.Broker, sub *inproc.Subscription, cfg Config) *Keeper {
 	return k
 }
 
-// Stop stops the Keeper and waits for it. Messages whose letters are not stored yet stay in the
+// Stop stops the Store and waits for it. Messages whose letters are not stored yet stay in the
 // session of the bridge.
-func (k *Keeper) Stop() {
+func (k *Store) Stop() {
 	k.cancel()
 	k.running.Wait()
 }
 
 // Subscription returns the subscription of the bridge.
-func (k *Keeper) Subscription() *inproc.Subscription { return k.sub }
+func (k *Store) Subscription() *inproc.Subscription { return k.sub }
 
 // maxQoS0Bytes limits the letters of QoS 0 that wait to be stored. The others are limited by what
 // the subscription may leave unacknowledged.
@@ -117,7 +117,7 @@ const maxQoS0Bytes = 16 << 20
 
 // Add makes a letter of a message, and delays its acknowledgement until that is stored. It reports
 // whether the message is a new dead letter, and not one that was sent again.
-func (k *Keeper) Add(m *engine.Message, d *inproc.Delivery, why Refusal) (isNew bool) {
+func (k *Store) Add(m *engine.Message, d *inproc.Delivery, why Refusal) (isNew bool) {
 	why.Reason = Shorten(why.Reason)
 	l := &Letter{
 		Refusal: why, At: k.b.Nano(), Arrived: d.Arrived, Forwarded: d.Forwarded,
@@ -155,7 +155,7 @@ func (k *Keeper) Add(m *engine.Message, d *inproc.Delivery, why Refusal) (isNew 
 }
 
 // enqueue returns false if there is no room.
-func (k *Keeper) enqueue(u unstored) bool {
+func (k *Store) enqueue(u unstored) bool {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	if u.Message.QoS == 0 && u.delivery.Source == nil && k.qos0Bytes > maxQoS0Bytes {
@@ -175,7 +175,7 @@ func (l *Letter) qos0Cost() int {
 }
 
 // note records a new letter for Problem and for the log.
-func (k *Keeper) note(l *Letter) {
+func (k *Store) note(l *Letter) {
 	k.mu.Lock()
 	if k.streak.count == 0 || k.sub.DeliveredAt() > k.streak.last {
 		k.streak = streak{first: l.At}
@@ -198,7 +198,7 @@ func (k *Keeper) note(l *Letter) {
 		attrs...)
 }
 
-func (k *Keeper) drop(l *Letter, reason metrics.DropReason) {
+func (k *Store) drop(l *Letter, reason metrics.DropReason) {
 	e := metrics.DroppedEvent{
 		ClientID: k.id, TopicName: l.Message.TopicName, QoS: l.Message.QoS, Reason: reason,
 	}
@@ -213,7 +213,7 @@ const longStreak = 10
 
 // Problem returns why letters cannot be stored, or why the bridge makes nothing but letters, and
 // since when. It returns "" if neither is the case.
-func (k *Keeper) Problem() (problem string, since time.Time) {
+func (k *Store) Problem() (problem string, since time.Time) {
 	kept, _ := k.b.QueueSize(k.id)
 	k.mu.Lock()
 	defer k.mu.Unlock()
@@ -229,7 +229,7 @@ func (k *Keeper) Problem() (problem string, since time.Time) {
 }
 
 const (
-	// checkInterval is how often the Keeper looks for a session that a failover or a restore has
+	// checkInterval is how often the Store looks for a session that a failover or a restore has
 	// brought, and for letters that other nodes have stored.
 	checkInterval = 5 * time.Second
 	// failurePause is the pause after letters could not be stored.
@@ -241,7 +241,7 @@ const (
 )
 
 // keep stores the letters and applies the limit of bytes, until ctx ends.
-func (k *Keeper) keep(ctx context.Context) {
+func (k *Store) keep(ctx context.Context) {
 	tick := time.NewTicker(checkInterval)
 	defer tick.Stop()
 	var waiting []unstored
@@ -276,9 +276,9 @@ func (k *Keeper) keep(ctx context.Context) {
 	}
 }
 
-// abandon counts the letters of QoS 0 that are not stored when the Keeper stops. The messages of
+// abandon counts the letters of QoS 0 that are not stored when the Store stops. The messages of
 // the others are still in the session of the bridge.
-func (k *Keeper) abandon(waiting []unstored) {
+func (k *Store) abandon(waiting []unstored) {
 	k.mu.Lock()
 	waiting = append(waiting, k.unstored...)
 	k.unstored = nil
@@ -291,7 +291,7 @@ func (k *Keeper) abandon(waiting []unstored) {
 }
 
 // setFailure records why letters cannot be stored, or "", and returns for how long that is so.
-func (k *Keeper) setFailure(failure string) time.Duration {
+func (k *Store) setFailure(failure string) time.Duration {
 	k.mu.Lock()
 	begins := k.failure == "" && failure != ""
 	k.failure = failure
@@ -309,14 +309,14 @@ func (k *Keeper) setFailure(failure string) time.Duration {
 
 const (
 	attachTimeout = 15 * time.Second
-	// knownLetters is the size of Keeper.known. It is the default of Limits.InFlight.
+	// knownLetters is the size of Store.known. It is the default of Limits.InFlight.
 	knownLetters = 16384
 	// noLimit leaves the engine room to multiply it.
 	noLimit = math.MaxInt / 4
 )
 
 // attach brings the session to this node. With create, it creates the session if there is none.
-func (k *Keeper) attach(ctx context.Context, create bool) error {
+func (k *Store) attach(ctx context.Context, create bool) error {
 	exists := inproc.IsSubscribed(k.b, k.id, k.id)
 	if !exists && !create || exists && k.cfg.Spread {
 		return nil
@@ -351,7 +351,7 @@ func (k *Keeper) attach(ctx context.Context, create bool) error {
 }
 
 // store stores letters. It returns those that it could not store, with the reason.
-func (k *Keeper) store(ctx context.Context, letters []unstored) (rest []unstored, err error) {
+func (k *Store) store(ctx context.Context, letters []unstored) (rest []unstored, err error) {
 	type result struct {
 		unstored
 		err error
@@ -383,7 +383,7 @@ func (k *Keeper) store(ctx context.Context, letters []unstored) (rest []unstored
 	return rest, err
 }
 
-func (k *Keeper) stored(u unstored) {
+func (k *Store) stored(u unstored) {
 	k.mu.Lock()
 	k.qos0Bytes -= u.qos0Cost()
 	k.mu.Unlock()
@@ -391,7 +391,7 @@ func (k *Keeper) stored(u unstored) {
 }
 
 // trim drops the oldest letters if they exceed the limit, and the session is on this node.
-func (k *Keeper) trim(ctx context.Context) {
+func (k *Store) trim(ctx context.Context) {
 	_, bytes := k.b.QueueSize(k.id)
 	excess := int64(bytes) - k.cfg.Bytes
 	if excess <= 0 {

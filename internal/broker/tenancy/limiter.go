@@ -27,8 +27,8 @@ type Limits struct {
 	BytesPerSecond    int64
 }
 
-// Terms are what a tenant may do.
-type Terms struct {
+// Policy is what a tenant may do.
+type Policy struct {
 	Limits
 	// Refusal is the answer to the tenant's clients if they may not be connected, and otherwise
 	// nil.
@@ -49,7 +49,7 @@ type Usage struct {
 	DelayedBytes     int64
 }
 
-// Engine is what the Ledger asks the broker.
+// Engine is what the Limiter asks the broker.
 type Engine interface {
 	// HasSession reports whether a client has a session on any node.
 	HasSession(clientID string) bool
@@ -83,43 +83,43 @@ type Manager interface {
 	Warnings() []string
 }
 
-// Ledger keeps the limits of the tenants on one node. Its methods may be called concurrently.
-type Ledger struct {
-	engine  Engine
-	book    *quota.Book
-	cluster *membership.Member // nil without a cluster
-	boot    uint64             // tells this process from earlier ones of the node
+// Limiter keeps the limits of the tenants on one node. Its methods may be called concurrently.
+type Limiter struct {
+	engine   Engine
+	accounts *quota.Accounts
+	cluster  *membership.Member // nil without a cluster
+	boot     uint64             // tells this process from earlier ones of the node
 
 	enabled atomic.Bool  // there may be limits, so that tenants are followed
 	nodes   atomic.Int64 // the size of the cluster, with the nodes that have failed
 	growing chan string  // the queues of these tenants have grown much since the last report
 
 	mu       sync.Mutex
-	defaults Terms
-	terms    map[string]Terms // of the tenants that have their own
+	defaults Policy
+	policies map[string]Policy // of the tenants that have their own
 	tenants  map[string]*tenant
 	peers    map[string]*peer  // the nodes to which this one reports
 	boots    map[string]uint64 // the nodes that have reported to this one
 	sweptAt  time.Time
-	sweptFor quota.Limits // the limits of the Book for each tenant at the last sweep
+	sweptFor quota.Limits // the limits of the Accounts for each tenant at the last sweep
 	manager  Manager      // nil if there is none
 	delayed  Delayed      // nil if there is none
 }
 
-// New returns the Ledger of a broker. It follows tenants from Enable or SetDefaults on.
-func New(engine Engine, book *quota.Book) *Ledger {
-	l := &Ledger{
-		engine: engine, book: book, boot: rand.Uint64(),
-		growing: make(chan string, 64),
-		terms:   make(map[string]Terms), tenants: make(map[string]*tenant),
+// New returns the Limiter of a broker. It follows tenants from Enable or SetDefaults on.
+func New(engine Engine, accounts *quota.Accounts) *Limiter {
+	l := &Limiter{
+		engine: engine, accounts: accounts, boot: rand.Uint64(),
+		growing:  make(chan string, 64),
+		policies: make(map[string]Policy), tenants: make(map[string]*tenant),
 		peers: make(map[string]*peer), boots: make(map[string]uint64),
 	}
 	l.nodes.Store(1)
 	return l
 }
 
-// JoinCluster makes the Ledger count for a cluster. It is called before the node is started.
-func (l *Ledger) JoinCluster(m *membership.Member) {
+// JoinCluster makes the Limiter count for a cluster. It is called before the node is started.
+func (l *Limiter) JoinCluster(m *membership.Member) {
 	l.cluster = m
 	m.Handle(countRequest, l.serveCount)
 	m.Handle(reportRequest, l.serveReport)
@@ -129,80 +129,80 @@ func (l *Ledger) JoinCluster(m *membership.Member) {
 	m.State().OnSessionEnded(l.SessionEnded)
 }
 
-// Enable makes the Ledger follow the tenants, although they have no Terms.
-func (l *Ledger) Enable() {
+// Enable makes the Limiter follow the tenants, although they have no Policy.
+func (l *Limiter) Enable() {
 	l.enabled.Store(true)
-	syncx.Notify(l.book.Changed())
+	syncx.Notify(l.accounts.Changed())
 }
 
-// IsEnabled reports whether the Ledger follows tenants.
-func (l *Ledger) IsEnabled() bool { return l.enabled.Load() }
+// IsEnabled reports whether the Limiter follows tenants.
+func (l *Limiter) IsEnabled() bool { return l.enabled.Load() }
 
 // AwaitLevel returns an error unless all nodes know of tenants.
-func (l *Ledger) AwaitLevel(ctx context.Context) error {
+func (l *Limiter) AwaitLevel(ctx context.Context) error {
 	if l.cluster == nil {
 		return nil
 	}
 	return l.cluster.AwaitLevel(ctx, Level, "tenants")
 }
 
-// SetDefaults sets the limits of the tenants that have no Terms of their own.
-func (l *Ledger) SetDefaults(limits Limits) {
+// SetDefaults sets the limits of the tenants that have no Policy of their own.
+func (l *Limiter) SetDefaults(limits Limits) {
 	l.Enable()
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.defaults = Terms{Limits: limits}
+	l.defaults = Policy{Limits: limits}
 	if limits.QueuedBytes > 0 || len(l.tenants) > 0 {
 		l.engine.ReviewWaiting()
 	}
 	now := time.Now()
 	for _, t := range l.tenants {
-		l.applyTerms(t, now)
+		l.applyPolicy(t, now)
 	}
 }
 
-// SetTerms sets the Terms of a tenant, or gives it the defaults if terms is nil. If they have a
+// SetPolicy sets the Policy of a tenant, or gives it the defaults if policy is nil. If it has a
 // Refusal, its connections are closed.
-func (l *Ledger) SetTerms(name string, terms *Terms) {
+func (l *Limiter) SetPolicy(name string, policy *Policy) {
 	l.mu.Lock()
-	if terms == nil {
-		delete(l.terms, name)
+	if policy == nil {
+		delete(l.policies, name)
 	} else {
-		l.terms[name] = *terms
+		l.policies[name] = *policy
 	}
 	l.engine.ReviewWaiting()
-	var refused []*Place
+	var refused []*Admission
 	if t := l.tenants[name]; t != nil {
-		l.applyTerms(t, time.Now())
-		if t.terms.Refusal != nil {
+		l.applyPolicy(t, time.Now())
+		if t.policy.Refusal != nil {
 			refused = t.places()
 		}
 	}
 	l.mu.Unlock()
 	for _, p := range refused {
-		p.conn.Close(terms.Refusal)
+		p.conn.Close(policy.Refusal)
 	}
 }
 
-// Terms returns those of a tenant.
-func (l *Ledger) Terms(name string) Terms {
+// Policy returns what a tenant may do.
+func (l *Limiter) Policy(name string) Policy {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	return l.termsOf(name)
+	return l.policyOf(name)
 }
 
-// termsOf is Terms for a caller that holds l.mu.
-func (l *Ledger) termsOf(name string) Terms {
-	if own, ok := l.terms[name]; ok {
+// policyOf is Policy for a caller that holds l.mu.
+func (l *Limiter) policyOf(name string) Policy {
+	if own, ok := l.policies[name]; ok {
 		return own
 	}
 	return l.defaults
 }
 
-// applyTerms gives t its present Terms. The caller holds l.mu.
-func (l *Ledger) applyTerms(t *tenant, now time.Time) {
-	t.terms = l.termsOf(t.name)
-	t.rate.Set(float64(t.terms.MessagesPerSecond), float64(t.terms.BytesPerSecond), now)
+// applyPolicy gives t its present Policy. The caller holds l.mu.
+func (l *Limiter) applyPolicy(t *tenant, now time.Time) {
+	t.policy = l.policyOf(t.name)
+	t.rate.Set(float64(t.policy.MessagesPerSecond), float64(t.policy.BytesPerSecond), now)
 	t.observe(l.limitsOf(t), now)
 	l.shareQueues(t)
 	t.account.Touch()
@@ -210,18 +210,18 @@ func (l *Ledger) applyTerms(t *tenant, now time.Time) {
 
 // limitsOf returns the limits of t in the whole cluster. They include the sum of the limits that
 // each node has for itself, which clients would otherwise pass by moving. The caller holds l.mu.
-func (l *Ledger) limitsOf(t *tenant) counts {
-	each, nodes := l.book.PartLimits(), l.nodes.Load()
+func (l *Limiter) limitsOf(t *tenant) counts {
+	each, nodes := l.accounts.PartLimits(), l.nodes.Load()
 	return counts{
-		connections:   t.terms.Connections,
-		sessions:      lower(t.terms.Sessions, times(each[quota.Sessions], nodes)),
-		subscriptions: lower(t.terms.Subscriptions, times(each[quota.Subscriptions], nodes)),
+		connections:   t.policy.Connections,
+		sessions:      lower(t.policy.Sessions, times(each[quota.Sessions], nodes)),
+		subscriptions: lower(t.policy.Subscriptions, times(each[quota.Subscriptions], nodes)),
 	}
 }
 
 // countNodes brings l.nodes up to date.
-func (l *Ledger) countNodes() {
-	if l.cluster == nil || !l.book.PartLimits().Any() {
+func (l *Limiter) countNodes() {
+	if l.cluster == nil || !l.accounts.PartLimits().Any() {
 		return
 	}
 	state := l.cluster.State()
@@ -229,13 +229,13 @@ func (l *Ledger) countNodes() {
 }
 
 // open returns the tenant with a name, and begins to follow it if it is new. The caller holds l.mu.
-func (l *Ledger) open(name string, now time.Time) *tenant {
+func (l *Limiter) open(name string, now time.Time) *tenant {
 	t := l.tenants[name]
 	if t == nil {
-		t = &tenant{name: name, account: l.book.Open(name), terms: l.termsOf(name)}
+		t = &tenant{name: name, account: l.accounts.Open(name), policy: l.policyOf(name)}
 		t.limits = l.limitsOf(t)
 		l.tenants[name] = t
-		l.applyTerms(t, now)
+		l.applyPolicy(t, now)
 	}
 	t.usedAt = now
 	return t
@@ -243,7 +243,7 @@ func (l *Ledger) open(name string, now time.Time) *tenant {
 
 // SessionEnded notes that the session of a client has ended, so that the client still counts as one
 // that returns. tenant is that of its creator, if that is known.
-func (l *Ledger) SessionEnded(clientID, tenant string) {
+func (l *Limiter) SessionEnded(clientID, tenant string) {
 	if tenant == "" {
 		tenant, _ = Split(clientID)
 	}
@@ -256,12 +256,12 @@ func (l *Ledger) SessionEnded(clientID, tenant string) {
 }
 
 // Names returns the tenants that have something on this node, or had a short time ago, in no order.
-func (l *Ledger) Names() []string { return l.book.Names() }
+func (l *Limiter) Names() []string { return l.accounts.Names() }
 
 // Usage returns what a tenant has on this node.
-func (l *Ledger) Usage(name string) Usage {
-	a := l.book.Open(name)
-	defer l.book.Close(a)
+func (l *Limiter) Usage(name string) Usage {
+	a := l.accounts.Open(name)
+	defer l.accounts.Close(a)
 	u := Usage{
 		Sessions: a.Used(quota.Sessions), Subscriptions: a.Used(quota.Subscriptions),
 		QueuedBytes:      a.Used(quota.QueuedBytes),
@@ -273,7 +273,7 @@ func (l *Ledger) Usage(name string) Usage {
 	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if !l.termsOf(name).Deleted { // a deletion leaves these messages, and must not wait for them
+	if !l.policyOf(name).Deleted { // a deletion leaves these messages, and must not wait for them
 		u.QueuedBytes += a.Queues().Waiting
 	}
 	if t := l.tenants[name]; t != nil {
@@ -282,30 +282,30 @@ func (l *Ledger) Usage(name string) Usage {
 	return u
 }
 
-// Engine returns the broker of the Ledger.
-func (l *Ledger) Engine() Engine { return l.engine }
+// Engine returns the broker of the Limiter.
+func (l *Limiter) Engine() Engine { return l.engine }
 
-// SetDelayed tells the Ledger who has the delayed messages.
-func (l *Ledger) SetDelayed(d Delayed) {
+// SetDelayed tells the Limiter who has the delayed messages.
+func (l *Limiter) SetDelayed(d Delayed) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.delayed = d
 }
 
 // Delayed returns the argument of SetDelayed, or nil.
-func (l *Ledger) Delayed() Delayed {
+func (l *Limiter) Delayed() Delayed {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return l.delayed
 }
 
 // Run follows the tenants until ctx ends. It sleeps while there are none.
-func (l *Ledger) Run(ctx context.Context) {
+func (l *Limiter) Run(ctx context.Context) {
 	var sending sync.WaitGroup
 	defer sending.Wait()
 	for {
 		select {
-		case <-l.book.Changed():
+		case <-l.accounts.Changed():
 		case <-ctx.Done():
 			return
 		}
@@ -316,7 +316,7 @@ func (l *Ledger) Run(ctx context.Context) {
 }
 
 // follow is Run for as long as there is a tenant.
-func (l *Ledger) follow(ctx context.Context, sending *sync.WaitGroup) {
+func (l *Limiter) follow(ctx context.Context, sending *sync.WaitGroup) {
 	ticker := time.NewTicker(reportInterval)
 	defer ticker.Stop()
 	for busy := l.tick(time.Now()); busy; {
@@ -338,50 +338,50 @@ const sweepInterval = 10 * time.Second
 // tick looks at the tenants that have changed, and at all of them now and then or when their limits
 // have changed. It begins to follow those that have got something without a login, as in a
 // failover. It reports whether a tenant remains.
-func (l *Ledger) tick(now time.Time) bool {
+func (l *Limiter) tick(now time.Time) bool {
 	l.countNodes()
 	others := l.otherNodes()
 	l.mu.Lock()
 	l.setPeers(others, now)
 	l.mu.Unlock()
-	for _, name := range l.book.TakeTouched() {
+	for _, name := range l.accounts.TakeTouched() {
 		l.mu.Lock() // for each, so that logins need not wait for all
 		l.update(l.open(name, now), now)
 		l.mu.Unlock()
 	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if now.Sub(l.sweptAt) >= sweepInterval || l.sweptFor != l.book.PartLimits() {
+	if now.Sub(l.sweptAt) >= sweepInterval || l.sweptFor != l.accounts.PartLimits() {
 		l.sweep(now)
 	}
 	return len(l.tenants) > 0
 }
 
 // update draws the conclusions from the counts of t. The caller holds l.mu.
-func (l *Ledger) update(t *tenant, now time.Time) {
+func (l *Limiter) update(t *tenant, now time.Time) {
 	t.observe(l.limitsOf(t), now)
 	t.noteEffects(now)
 	l.noteChanges(t)
 }
 
 // sweep updates all tenants, and forgets those that are idle. The caller holds l.mu.
-func (l *Ledger) sweep(now time.Time) {
+func (l *Limiter) sweep(now time.Time) {
 	if len(l.tenants) > 0 {
 		l.engine.ReviewWaiting()
 	}
 	l.sweptAt = now
-	l.sweptFor = l.book.PartLimits()
+	l.sweptFor = l.accounts.PartLimits()
 	for name, t := range l.tenants {
 		l.update(t, now)
 		if t.isIdle(now) {
 			delete(l.tenants, name)
-			l.book.Close(t.account)
+			l.accounts.Close(t.account)
 		}
 	}
 }
 
 // otherNodes returns the members that can be asked.
-func (l *Ledger) otherNodes() []string {
+func (l *Limiter) otherNodes() []string {
 	if l.cluster == nil || l.cluster.IsWitness() || !l.cluster.HasLevel(Level) {
 		return nil
 	}
