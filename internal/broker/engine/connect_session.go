@@ -10,11 +10,30 @@ import (
 	"github.com/shoalmq/shoal/packets"
 )
 
+// attachment is a CONNECT on its way from the authentication to the CONNACK. The steps of attach
+// fill in its fields.
+type attachment struct {
+	b        *Broker
+	c        *Conn
+	packet   *packets.Connect
+	settings *ConnectSettings
+	creator  fsm.Creator
+	connAck  []byte
+	will     *Will // nil if the client has none
+
+	old      *Session // the client's earlier session on this node; nil if there is none
+	replaces bool     // the client has a session on some node
+	epoch    uint64   // of the claim; 0 without a cluster
+
+	s       *Session // the session that the connection gets
+	present bool     // s is the earlier session
+}
+
 // attach attaches the connection to the client's session, which it finds, fetches or creates, and
 // answers with CONNACK.
 func (b *Broker) attach(ctx context.Context, c *Conn, p *packets.Connect, settings *ConnectSettings,
 	assigned bool, creator fsm.Creator,
-) (err error) {
+) error {
 	release, err := b.sessions.Claim(p.ClientID, ctx.Done())
 	if err != nil {
 		return &errs.Error{
@@ -23,116 +42,168 @@ func (b *Broker) attach(ctx context.Context, c *Conn, p *packets.Connect, settin
 		}
 	}
 	defer release()
-	connAck, err := c.encodeConnAck(p, settings, assigned)
+	a := attachment{b: b, c: c, packet: p, settings: settings, creator: creator}
+	a.connAck, err = c.encodeConnAck(p, settings, assigned)
 	if err != nil {
 		return err // a CONNACK that the client cannot receive must not change its session
 	}
-	w := newWill(b, c, p, settings.Will)
-	var epoch uint64
-	old := b.sessions.Get(p.ClientID)
-	if old != nil && !old.createdBy().Admits(creator) {
+	a.will = newWill(b, c, p, settings.Will)
+	a.old = b.sessions.Get(p.ClientID)
+	if err := a.checkCreator(); err != nil {
+		return err
+	}
+	a.replaces = b.hasSession(p.ClientID)
+	if err := a.checkRoom(); err != nil {
+		return err
+	}
+	if b.cluster == nil {
+		return a.connect(ctx)
+	}
+	evicted := b.watchEviction()
+	err = a.claimAndConnect(ctx)
+	if err != nil && a.will != nil && a.will.epoch != 0 &&
+		!b.cluster.node.CancelRefusedWill(a.will, evicted) {
+		return WithWillInDoubt(err)
+	}
+	return err
+}
+
+// checkCreator refuses a client whose ClientID belongs to another principal.
+func (a *attachment) checkCreator() error {
+	if a.old != nil && !a.old.createdBy().Admits(a.creator) {
 		return ErrOtherPrincipal
 	}
-	replaces := b.hasSession(p.ClientID)
-	if !replaces && !b.mayCreateSession(p.ClientID) {
-		return errTooManySessions // before the claim
-	}
-	if !replaces && b.lacksMemoryForSession(c, settings) {
+	return nil
+}
+
+// checkRoom refuses a client that needs a new session while a limit is reached. It comes before the
+// claim, so that such a client costs the cluster nothing.
+func (a *attachment) checkRoom() error {
+	id := a.packet.ClientID
+	switch {
+	case a.replaces:
+		return nil
+	case !a.b.mayCreateSession(id):
+		return errTooManySessions
+	case a.b.lacksMemoryForSession(a.c, a.settings):
 		return errOnlyReserve
-	}
-	if !replaces && c.local == nil && settings.SessionExpiryInterval > 0 &&
-		b.isStoreFarOverLimit(p.ClientID) {
+	case a.c.local == nil && a.isPersistent() && a.b.isStoreFarOverLimit(id):
 		return errStoreFull
 	}
-	if b.cluster != nil {
-		evicted := b.watchEviction()
-		defer func() {
-			if err != nil && w != nil && w.epoch != 0 &&
-				!b.cluster.node.CancelRefusedWill(w, evicted) {
-				err = WithWillInDoubt(err)
-			}
-		}()
-		claim := fsm.Claim{ClientID: p.ClientID, CleanStart: p.CleanStart, By: creator}
-		if c.local != nil {
-			claim.Follows = new(c.local.LastClaim())
-		}
-		epoch, old, err = b.cluster.node.Claim(ctx, claim, settings.SessionExpiryInterval, w)
-		if err != nil {
-			return errs.WithCode(err, packets.ServerUnavailable)
-		}
-		defer func() {
-			if err != nil {
-				b.withdrawClaim(p.ClientID, epoch, old == nil)
-			}
-		}()
-		if old != nil && !old.createdBy().Admits(creator) {
-			// The session was only in the shared store, so the cluster did not know its creator.
-			return ErrOtherPrincipal
-		}
+	return nil
+}
+
+func (a *attachment) isPersistent() bool { return a.settings.SessionExpiryInterval > 0 }
+
+// claimAndConnect is connect in a cluster. It first claims the ClientID, which also fetches the
+// session from another node. If the CONNECT is refused after that, it withdraws the claim.
+func (a *attachment) claimAndConnect(ctx context.Context) (err error) {
+	p := a.packet
+	claim := fsm.Claim{ClientID: p.ClientID, CleanStart: p.CleanStart, By: a.creator}
+	if a.c.local != nil {
+		claim.Follows = new(a.c.local.LastClaim())
 	}
-	s, present, err := b.takeSession(ctx, p.ClientID, creator, old, p.CleanStart, replaces)
+	expiry := a.settings.SessionExpiryInterval
+	a.epoch, a.old, err = a.b.cluster.node.Claim(ctx, claim, expiry, a.will)
+	if err != nil {
+		return errs.WithCode(err, packets.ServerUnavailable)
+	}
+	// If the session was only in the shared store, the cluster did not know its creator.
+	err = a.checkCreator()
+	if err == nil {
+		err = a.connect(ctx)
+	}
+	if err != nil {
+		a.b.withdrawClaim(p.ClientID, a.epoch, a.old == nil)
+	}
+	return err
+}
+
+// connect takes the session, stores what the CONNACK promises, and sends the CONNACK.
+func (a *attachment) connect(ctx context.Context) error {
+	if err := a.take(ctx); err != nil {
+		return err
+	}
+	if err := a.storeSession(ctx); err != nil {
+		return err
+	}
+	if err := a.b.cancelDelayedWill(ctx, a.s, a.epoch); err != nil {
+		return a.refuse(err)
+	}
+	if a.will != nil {
+		expiry := a.settings.SessionExpiryInterval
+		a.b.journal.steps().StoreWill(ctx, a.s, expiry, a.will, a.c.durability)
+	}
+	err := a.accept()
+	if err != nil && a.will != nil {
+		a.will.unstore()
+	}
+	return err
+}
+
+// refuse ends the session if this CONNECT has created it, and returns err.
+func (a *attachment) refuse(err error) error {
+	if !a.present {
+		a.s.End()
+	}
+	return err
+}
+
+// take ends the client's old connection, and finds or creates the session.
+func (a *attachment) take(ctx context.Context) (err error) {
+	b, id := a.b, a.packet.ClientID
+	a.s, a.present, err = b.takeSession(ctx, id, a.creator, a.old, a.packet.CleanStart, a.replaces)
 	if err != nil {
 		return err
 	}
-	c.readExtras().admission.SessionCounted(present)
+	a.c.readExtras().admission.SessionCounted(a.present)
 	if ctx.Err() != nil { // without ctx, nobody has waited for the end of the old connection
-		if !present {
-			s.End()
-		}
-		return &errs.Error{
+		return a.refuse(&errs.Error{
 			ReasonCode: packets.ServerUnavailable,
 			Reason:     "the connection was told to end while it was being set up",
-		}
+		})
 	}
-	if settings.SessionExpiryInterval > 0 && !present && b.isStoreFailing(p.ClientID) &&
-		b.journalOf(p.ClientID).KVWriter().Full() {
-		s.End()
-		return ErrStoreUnavailable // the journal has no room for new sessions while the store fails
+	if a.isPersistent() && !a.present && b.isStoreFailing(id) && b.journalOf(id).KVWriter().Full() {
+		// The journal has no room for new sessions while the store fails.
+		return a.refuse(ErrStoreUnavailable)
 	}
-	store := b.journal.steps()
-	if err := store.StoreNew(ctx, s, epoch, settings.SessionExpiryInterval, present); err != nil {
+	return nil
+}
+
+// storeSession returns when the store and the cluster know that the client has connected, and the
+// first messages of the session are in memory.
+func (a *attachment) storeSession(ctx context.Context) error {
+	store := a.b.journal.steps()
+	expiry := a.settings.SessionExpiryInterval
+	if err := store.StoreNew(ctx, a.s, a.epoch, expiry, a.present); err != nil {
 		return err
 	}
-	if present {
-		if err := c.authorizeResumed(ctx, s); err != nil {
+	if a.present {
+		if err := a.c.authorizeResumed(ctx, a.s); err != nil {
 			return err
 		}
-	} else if b.cluster != nil {
-		err := b.cluster.node.AwaitReplaced(ctx, s, epoch, settings.SessionExpiryInterval)
-		if err != nil {
-			s.End()
-			return errs.WithCode(err, packets.ServerUnavailable)
+	} else if a.b.cluster != nil {
+		if err := a.b.cluster.node.AwaitReplaced(ctx, a.s, a.epoch, expiry); err != nil {
+			return a.refuse(errs.WithCode(err, packets.ServerUnavailable))
 		}
 	}
-	store.StoreConnected(ctx, s)
-	s.awaitFirstPage(ctx)
-	if err := b.cancelDelayedWill(ctx, s, epoch); err != nil {
-		if !present {
-			s.End()
-		}
-		return err
-	}
-	if w != nil {
-		store.StoreWill(ctx, s, settings.SessionExpiryInterval, w, c.durability)
-	}
-	defer func() {
-		if err != nil && w != nil {
-			w.unstore()
-		}
-	}()
-	if present && c.version != packets.V31 {
-		setSessionPresent(connAck)
-	}
+	store.StoreConnected(ctx, a.s)
+	a.s.awaitFirstPage(ctx)
+	return nil
+}
 
+// accept attaches the connection to the session, and sends the CONNACK and the queued messages.
+func (a *attachment) accept() error {
+	b, c, s := a.b, a.c, a.s
+	if a.present && c.version != packets.V31 {
+		setSessionPresent(a.connAck)
+	}
 	s.mu.Lock()
-	if b.cluster != nil && !b.cluster.State().Holds(b.cluster.Name(), s.clientID, epoch) {
+	if b.cluster != nil && !b.cluster.State().Holds(b.cluster.Name(), s.clientID, a.epoch) {
 		// Another node has claimed the ClientID, or the cluster has evicted this node. If that
 		// happens from now on, the connection is already attached to the session, and is fenced.
 		s.mu.Unlock()
-		if !present {
-			s.End()
-		}
-		return ErrSuperseded
+		return a.refuse(ErrSuperseded)
 	}
 	if !s.enter(PhaseOwned) {
 		// The session has expired, because its previous connection took too long to end.
@@ -142,41 +213,8 @@ func (b *Broker) attach(ctx context.Context, c *Conn, p *packets.Connect, settin
 			Reason:     "the session ended while it was being taken; connect again",
 		}
 	}
-	s.stopExpiry()
-	s.conn = c
-	s.expiry = settings.SessionExpiryInterval
-	s.will = w
-	s.epoch, s.servedEpoch = epoch, epoch
-	if first := s.creator.get(); first.Known || first.Tenant != "" {
-		creator.Known = first.Known
-		creator.Name = first.Name
-		creator.Tenant = first.Tenant
-	}
-	s.creator.set(creator)
-	s.limits = c.limits
-	s.queue.SetLimits(&c.limits.core)
-	s.countInQuota() // a session from another node may belong to a tenant that was not known here
-	c.since = b.nextSince()
-	c.s, c.will = s, w != nil
-	c.setAuthorized(c.check.epoch, c.who.Load())
-	s.storeOnConnect()
-	store.Attached(s)
-	c.mu.Lock()
-	c.out.Append(connAck)
-	c.mu.Unlock()
-	s.queue.Attach(core.Conn{
-		Taker:             c.local,
-		Intercept:         b.hooks.InterceptDeliver != nil,
-		UseLocks:          b.cluster != nil,
-		Version:           p.ProtocolVersion,
-		ReceiveMaximum:    min(p.Properties.ReceiveMaximum.Or(65535), c.limits.InFlight),
-		MinimumWindow:     c.minimumWindow(p),
-		Mount:             c.mount,
-		Topics:            settings.Topics,
-		MaximumPacketSize: int(p.Properties.MaximumPacketSize.Or(0)),
-		TopicAliasMaximum: min(p.Properties.TopicAliasMaximum.Or(0), c.limits.OutboundTopicAliases),
-	})
-	s.setOnline(true)
+	a.link()
+	a.beginSending()
 	released := s.queue.Released()
 	durable := s.durable
 	s.sendQueued(b.Nano())
@@ -186,11 +224,59 @@ func (b *Broker) attach(ctx context.Context, c *Conn, p *packets.Connect, settin
 	c.resendPubRels(released, durable)
 	c.beginGivenSubscriptions() // so that a message that is published after the CONNACK arrives
 	c.Flush()
-	c.logConnected(p, present)
-	c.observeConnected(present, p.CleanStart)
+	c.logConnected(a.packet, a.present)
+	c.observeConnected(a.present, a.packet.CleanStart)
 	s.refreshGroups()
 	c.kickBanned() // if the client was banned meanwhile
 	return nil
+}
+
+// link makes the session and the connection know each other. The caller holds the session's lock.
+func (a *attachment) link() {
+	c, s := a.c, a.s
+	s.stopExpiry()
+	s.conn = c
+	s.expiry = a.settings.SessionExpiryInterval
+	s.will = a.will
+	s.epoch, s.servedEpoch = a.epoch, a.epoch
+	creator := a.creator
+	if first := s.creator.get(); first.Known || first.Tenant != "" {
+		creator.Known = first.Known
+		creator.Name = first.Name
+		creator.Tenant = first.Tenant
+	}
+	s.creator.set(creator)
+	s.limits = c.limits
+	s.queue.SetLimits(&c.limits.core)
+	s.countInQuota() // a session from another node may belong to a tenant that was not known here
+	c.since = a.b.nextSince()
+	c.s = s
+	c.will = a.will != nil
+	c.setAuthorized(c.check.epoch, c.who.Load())
+	s.storeOnConnect()
+	a.b.journal.steps().Attached(s)
+}
+
+// beginSending adds the CONNACK to the outbox, and lets the queue send behind it [MQTT-3.2.0-1].
+// The caller holds the session's lock.
+func (a *attachment) beginSending() {
+	c, p := a.c, a.packet
+	c.mu.Lock()
+	c.out.Append(a.connAck)
+	c.mu.Unlock()
+	a.s.queue.Attach(core.Conn{
+		Taker:             c.local,
+		Intercept:         a.b.hooks.InterceptDeliver != nil,
+		UseLocks:          a.b.cluster != nil,
+		Version:           p.ProtocolVersion,
+		ReceiveMaximum:    min(p.Properties.ReceiveMaximum.Or(65535), c.limits.InFlight),
+		MinimumWindow:     c.minimumWindow(p),
+		Mount:             c.mount,
+		Topics:            a.settings.Topics,
+		MaximumPacketSize: int(p.Properties.MaximumPacketSize.Or(0)),
+		TopicAliasMaximum: min(p.Properties.TopicAliasMaximum.Or(0), c.limits.OutboundTopicAliases),
+	})
+	a.s.setOnline(true)
 }
 
 // withdrawClaim withdraws the claim of a refused CONNECT. begun says that it has found no session.
