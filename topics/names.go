@@ -1,6 +1,7 @@
 package topics
 
 import (
+	"iter"
 	"sync"
 )
 
@@ -79,14 +80,22 @@ func (x *Names[V]) MatchFrom(filter, first string, fn func(name string, v V) boo
 func (x *Names[V]) All(fn func(name string, v V) bool) { x.From("", fn) }
 
 // From is All for the names that are not less than first; see MatchFrom.
-func (x *Names[V]) From(first string, fn func(name string, v V) bool) {
+func (x *Names[V]) From(first string, fn func(name string, v V) bool) { x.snapshotFrom(first)(fn) }
+
+// Snapshot returns an iterator over the names as they are now, in the order of All. It copies
+// nothing, and the iterator does not see later changes.
+func (x *Names[V]) Snapshot() iter.Seq2[string, V] { return x.snapshotFrom("") }
+
+func (x *Names[V]) snapshotFrom(first string) iter.Seq2[string, V] {
 	x.mu.Lock()
 	root := x.tree.freeze()
 	x.mu.Unlock()
-	var c cursor[V]
-	c.seek(root, []byte(first))
-	for it := c.item(); it != nil && fn(it.name, it.v); it = c.item() {
-		c.next()
+	return func(yield func(string, V) bool) {
+		var c cursor[V]
+		c.seek(root, []byte(first))
+		for it := c.item(); it != nil && yield(it.name, it.v); it = c.item() {
+			c.next()
+		}
 	}
 }
 

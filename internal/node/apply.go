@@ -216,10 +216,7 @@ func (sm *stateMachine) Snapshot() (func(io.Writer) error, error) {
 		return nil, errMigrating
 	}
 	// There may be millions of retained messages and records of tables, so they are encoded later.
-	retained := make([]*core.Message, 0, sm.b.RetainedStore().Len())
-	for _, m := range sm.b.RetainedStore().All {
-		retained = append(retained, m)
-	}
+	retained := sm.b.RetainedStore().Snapshot()
 	var records [][]byte
 	for _, ban := range sm.b.BanList().Snapshot() {
 		records = append(records, admission.AppendBan([]byte{snapBan}, &ban))

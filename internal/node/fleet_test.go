@@ -1,6 +1,7 @@
 package node
 
 import (
+	"bytes"
 	"context"
 	"fmt"
 	"io"
@@ -73,9 +74,18 @@ func TestSnapshotEncodesRetainedMessagesLater(t *testing.T) {
 	var write func(io.Writer) error
 	var err error
 	allocations := alone.AllocsPerRun(t, 1, func() { write, err = n.machine().Snapshot() })
+	n.b.RetainedStore().Set(&core.Message{TopicName: "later", Payload: []byte("x")}, "")
+	n.b.RetainedStore().Set(&core.Message{TopicName: "7"}, "")
 	require.NoError(t, err)
 	require.Less(t, allocations, float64(messages/20))
-	require.NoError(t, write(io.Discard))
+	var snapshot bytes.Buffer
+	require.NoError(t, write(&snapshot))
+	restored := newTestNode(t)
+	restored.setUp(false)
+	require.NoError(t, restored.machine().Restore(&snapshot))
+	require.Equal(t, messages, restored.b.RetainedStore().Len())
+	_, has := restored.b.RetainedStore().Get("7")
+	require.True(t, has, "the snapshot has the messages of its own time")
 }
 
 // absentLevelCluster is a cluster whose failovers do not wait for absent clients.

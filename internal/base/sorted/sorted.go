@@ -166,6 +166,9 @@ func (s *Set[V]) FromLocked(first string, mu sync.Locker) iter.Seq[V] {
 	}
 }
 
+// Values returns the values in order. It copies whole chunks, and so is much faster than All.
+func (s *Set[V]) Values() []V { return slices.Concat(s.chunks...) }
+
 // Clone returns a Set with the same values.
 func (s *Set[V]) Clone() Set[V] {
 	clone := Set[V]{chunks: slices.Clone(s.chunks), n: s.n}

@@ -79,15 +79,11 @@ func (r *Sessions) remove(s *Session) {
 	}
 }
 
-// all returns all sessions, in no order.
+// all returns all sessions. A loop over byID would keep CONNECTs from the lock for too long.
 func (r *Sessions) all() []*Session {
 	r.mu.RLock()
 	defer r.mu.RUnlock()
-	list := make([]*Session, 0, len(r.byID))
-	for _, s := range r.byID {
-		list = append(list, s)
-	}
-	return list
+	return r.sorted.Values()
 }
 
 // Claim makes the caller the only one that sets up a connection for a ClientID, or moves its

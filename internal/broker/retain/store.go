@@ -1,6 +1,7 @@
 package retain
 
 import (
+	"iter"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -65,6 +66,9 @@ func (s *Store) Match(filter string, fn func(topic string, m *core.Message) bool
 func (s *Store) All(yield func(topic string, m *core.Message) bool) {
 	s.names.Load().All(yield)
 }
+
+// Snapshot is All for the messages that are retained now. It copies nothing.
+func (s *Store) Snapshot() iter.Seq2[string, *core.Message] { return s.names.Load().Snapshot() }
 
 // From is Match for the topics that are not less than first. The filter "" matches all.
 func (s *Store) From(filter, first string, fn func(topic string, m *core.Message) bool) {

@@ -1,7 +1,6 @@
 package table
 
 import (
-	"slices"
 	"strings"
 	"sync"
 
@@ -112,7 +111,7 @@ func (s *State) List(table, prefix, after string, limit int) (list []Record) {
 func (s *State) All() []Record {
 	s.mu.RLock()
 	defer s.mu.RUnlock()
-	return slices.AppendSeq(make([]Record, 0, s.records.Len()), s.records.All())
+	return s.records.Values()
 }
 
 // Len returns the number of records in a table.
