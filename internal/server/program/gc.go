@@ -72,22 +72,34 @@ const (
 	// A burst has allocated at least leastBurst bytes, and a quarter of what is in use. This limits
 	// the processor time of the additional collections.
 	leastBurst = 8 << 20
-	// A burst has ended if an interval has allocated less than quietBytes, and a 256th of what is
-	// in use.
+	// An interval is quiet if it has allocated less than quietBytes, and a 1024th of what is in use.
 	quietBytes = 256 << 10
+	// A burst has ended after one quiet interval, and one more for each largeHeap bytes in use. The
+	// collection of a large heap takes seconds, so it must not follow each short pause of the work.
+	largeHeap = 128 << 20
 )
 
-// bursts finds the ends of bursts. Its fields count the bytes allocated since the program began.
-type bursts struct{ lastLook, lastEnd uint64 }
+// bursts finds the ends of bursts.
+type bursts struct {
+	lastLook uint64 // the bytes allocated since the program began
+	size     uint64 // the bytes allocated since the last end, in intervals that were not quiet
+	quiet    uint64 // the number of quiet intervals in a row
+}
 
 // ended reports whether a burst has ended since the last call.
 func (b *bursts) ended(allocated, live uint64) bool {
-	quiet := allocated-b.lastLook < quietBytes+live/256
+	more := allocated - b.lastLook
 	b.lastLook = allocated
-	if !quiet || allocated-b.lastEnd < leastBurst+live/4 {
+	if more >= quietBytes+live/1024 {
+		b.size += more
+		b.quiet = 0
 		return false
 	}
-	b.lastEnd = allocated
+	b.quiet++
+	if b.quiet <= live/largeHeap || b.size < leastBurst+live/4 {
+		return false
+	}
+	b.size = 0
 	return true
 }
 
@@ -109,10 +121,14 @@ func releaseAfterBursts() (stop func()) {
 			case <-tick:
 			}
 			metrics.Read(allocated[:])
-			if b.ended(allocated[0].Value.Uint64(), heapInUse()) {
-				runtime.GC() // a sync.Pool is empty only after the second collection
-				debug.FreeOSMemory()
+			live := heapInUse()
+			if !b.ended(allocated[0].Value.Uint64(), live) {
+				continue
 			}
+			if live < 4*largeHeap {
+				runtime.GC() // a sync.Pool is empty only after the second collection
+			}
+			debug.FreeOSMemory()
 		}
 	}()
 	return func() {

@@ -69,3 +69,22 @@ func TestMemoryIsReleasedOnceAfterABurst(t *testing.T) {
 		require.Equal(t, step.ended, b.ended(allocated, step.live), step.what)
 	}
 }
+
+// While a large fleet connects, the work has short pauses, and allocates little for its heap.
+func TestLargeHeapIsNotCollectedDuringWork(t *testing.T) {
+	const mb, live = 1 << 20, 1500 << 20
+	var b bursts
+	var allocated uint64
+	for i := range 1000 {
+		allocated += uint64(i%4) * 3 * mb
+		require.False(t, b.ended(allocated, live), "interval %d", i)
+	}
+	ends := 0
+	for range 1000 { // a trickle is no burst, however long it lasts
+		allocated += mb
+		if b.ended(allocated, live) {
+			ends++
+		}
+	}
+	require.Equal(t, 1, ends)
+}
