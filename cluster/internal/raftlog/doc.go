@@ -40,6 +40,9 @@
 // answer. For one LeaseDuration after its election, it assumes that all nodes that are up have a
 // lease, and evicts none. So an evicted node has stopped serving before the others take over.
 //
+// A node that has no lease yet gets more time if the leader itself has needed long for the log or
+// for a NodeUp, as it does with a large fleet.
+//
 // A leader whose process or machine was suspended could not notice the requests of the others. It
 // evicts a node only after it has waited for a request for the duration of a lease, not counting
 // the time of the suspension (package stopwatch), and while a majority confirms it as the leader.

@@ -3,6 +3,7 @@ package raftlog
 import (
 	"context"
 	"errors"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -35,6 +36,9 @@ type leaderTerm struct {
 	granted  map[string]*grant
 	awake    stopwatch.Stopwatch
 	absences map[string]*absence
+	// graceEnd is the time before which no node is evicted that has not got a lease from this
+	// leader yet; see extendGrace.
+	graceEnd time.Time
 }
 
 // grant is the lease of one incarnation of a node, as the leader sees it.
@@ -105,6 +109,7 @@ func (l *Log) beginLeaderTerm(ctx context.Context) (end func()) {
 
 // run waits until all entries of earlier leaders are applied, and then manages the leases.
 func (r *leaderTerm) run(ctx context.Context) {
+	began := time.Now()
 	barrier := func() error { return r.log.raft.Barrier(enqueueTimeout).Error() }
 	for r.log.inFlight.do(barrier) != nil {
 		select {
@@ -113,9 +118,13 @@ func (r *leaderTerm) run(ctx context.Context) {
 		case <-time.After(retryMin):
 		}
 	}
+	replay := time.Since(began)
 	r.log.syncTime(ctx) // now it is known which nodes are up
 	r.mu.Lock()
 	r.ready = true
+	if replay > longReplay {
+		r.extendGrace(replay)
+	}
 	r.mu.Unlock()
 	if r.log.seesNoOther() {
 		r.log.fsm.change(func() {}) // wakes stayUp, which may have waited for the time
@@ -137,6 +146,21 @@ func (r *leaderTerm) run(ctx context.Context) {
 			return
 		}
 	}
+}
+
+// longReplay is the time from which on a new leader must have been applying a long log, as after a
+// start, and has not just been waiting for a slow network.
+const longReplay = 5 * time.Second
+
+// extendGrace gives the nodes without a lease more time. A node asks for its first lease when it
+// has applied the log up to its own NodeUp. With a large fleet that takes seconds on every node,
+// and a node may be slower than the leader. Its eviction would cause a failover, and another slow
+// NodeUp. The caller holds r.mu.
+func (r *leaderTerm) extendGrace(d time.Duration) {
+	if now := time.Now(); r.graceEnd.Before(now) {
+		r.graceEnd = now
+	}
+	r.graceEnd = r.graceEnd.Add(d)
 }
 
 // period is the time between two checks of the leases.
@@ -169,12 +193,16 @@ func (r *leaderTerm) expired() []nodeDown {
 	now := time.Now()
 	confirmed := err == nil && now.Before(end)
 	elapsed := r.awake.Tick(2 * r.period())
+	applied := r.log.fsm.watch.applied.Load()
+	if slices.ContainsFunc(members, func(m member) bool { return m.index > applied }) {
+		r.extendGrace(3 * elapsed) // others may take three times as long as the leader
+	}
 	var candidates []string
 	var lost []member
 	for _, m := range members {
 		g := r.grantOf(m)
 		g.silent += elapsed
-		if !confirmed {
+		if !confirmed || !g.renewed && now.Before(r.graceEnd) {
 			g.silent = 0
 		}
 		if g.revoked || g.silent >= r.log.cfg.LeaseDuration &&

@@ -19,6 +19,7 @@ func testLeaderTerm(quorum *bool) *leaderTerm {
 	for i, name := range []string{"c01", "c02", "c03"} {
 		f.apply(uint64(i+1), encodeNodeUp(shoal.Node{Name: name, Incarnation: 1}))
 	}
+	f.watch.reach(3)
 	l := &Log{cfg: Config{Self: shoal.Node{Name: "c01"}, LeaseDuration: testLease}, fsm: f}
 	r := newLeaderTerm(l, 1)
 	r.ready = true
@@ -92,6 +93,22 @@ func TestLeaderThatIsSuspendedRepeatedly(t *testing.T) {
 			require.NoError(t, err)
 		}
 		require.Equal(t, map[string]bool{"c01": true, "c03": true}, lost)
+	})
+}
+
+// With a large fleet, the entry with which a node restarts takes seconds, and longer on that node
+// than on the leader.
+func TestNodeIsNotEvictedWhileItsNodeUpIsSlow(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		quorum := true
+		r := testLeaderTerm(&quorum)
+		r.log.fsm.apply(4, encodeNodeUp(shoal.Node{Name: "c03", Incarnation: 2}))
+		lost, _ := runLeases(t, r, 3*time.Second, "c01", "c02")
+		require.Empty(t, lost, "the leader is still applying the entry")
+		r.log.fsm.watch.reach(4)
+		lost, after := runLeases(t, r, time.Minute, "c01", "c02")
+		require.Equal(t, []string{"c03"}, lost)
+		require.InDelta(t, 6*time.Second+testLease, after, float64(time.Second))
 	})
 }
 
