@@ -94,7 +94,7 @@ func (f *snapshotFiles) Create(version raft.SnapshotVersion, index, term uint64,
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	f.open[sink.ID()] = true
-	return &snapshotSink{sink, f}, nil
+	return &snapshotSink{SnapshotSink: sink, files: f}, nil
 }
 
 // useReserve makes room for so many bytes and the metadata, if the disk is full. Only a snapshot
@@ -108,10 +108,29 @@ func (f *snapshotFiles) useReserve(bytes int) {
 // snapshotSink is a snapshot that is being written.
 type snapshotSink struct {
 	raft.SnapshotSink
-	files *snapshotFiles
+	files    *snapshotFiles
+	unsynced int // bytes
+}
+
+// syncedTogether is the most bytes of a snapshot that are written before a sync. raft syncs only at
+// the end. The syncs of the log would then wait until the disk has hundreds of megabytes.
+const syncedTogether = 8 << 20
+
+// syncSoFar syncs what raft has written. The last sync, which is raft's, reports any error.
+func (s *snapshotSink) syncSoFar() {
+	s.unsynced = 0
+	path := filepath.Join(s.files.dir, s.ID()+tempSuffix, "state.bin")
+	if f, err := os.OpenFile(path, os.O_WRONLY, 0); err == nil {
+		_ = f.Sync()
+		_ = f.Close()
+	}
 }
 
 func (s *snapshotSink) Write(b []byte) (int, error) {
+	if s.unsynced >= syncedTogether {
+		s.syncSoFar()
+	}
+	s.unsynced += len(b)
 	s.files.useReserve(len(b))
 	room, err := s.files.disk.Write(len(b))
 	if err == nil {
