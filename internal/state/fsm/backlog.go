@@ -199,6 +199,7 @@ func (s *State) deleteSession(id string) {
 	s.view.sessions.save(id)
 	delete(s.sessions, id)
 	delete(s.backlog.waiting, id)
+	s.noteAbsence(id)
 }
 
 // EachEntry calls fn for the entries of a session of a node that are within a range, in order and

@@ -356,6 +356,9 @@ func (s *State) applyChanges(node string, r *codec.Reader, afterMove bool) error
 				return err
 			}
 			s.change(p, &d)
+			if c.mayChangeAbsence() {
+				s.noteAbsence(c.ClientID)
+			}
 		}
 	}
 	return r.Err()

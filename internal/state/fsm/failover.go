@@ -93,19 +93,14 @@ func (s *State) PlanRejoin(node string) *FailoverPlan {
 	}
 }
 
-// SuccessorOf returns the node that gets the session of a client.
+// SuccessorOf returns the node that gets the session of a client, unless that is among Absent.
 func (plan *FailoverPlan) SuccessorOf(clientID string) string {
 	if len(plan.candidates) == 0 {
 		return plan.Successor
 	}
-	return plan.candidates[plan.candidateOf(clientID)]
-}
-
-// candidateOf is SuccessorOf as a position in candidates.
-func (plan *FailoverPlan) candidateOf(clientID string) int {
 	h := fnv.New32a()
 	_, _ = h.Write([]byte(clientID))
-	return int(h.Sum32() % uint32(len(plan.candidates)))
+	return plan.candidates[h.Sum32()%uint32(len(plan.candidates))]
 }
 
 // addRoutes records the routes of a session that a successor gets.

@@ -53,8 +53,27 @@ func (sess *Session) isAbsent() bool {
 		sess.spooled != nil && len(sess.spooled.sums.Groups) > 0 {
 		return false
 	}
-	return !sess.Subscriptions.hasShared() &&
-		!slices.ContainsFunc(sess.Entries, func(e session.Entry) bool { return e.Share != "" })
+	return !sess.Subscriptions.hasShared() && !hasGroupEntry(sess.Entries)
+}
+
+// noteAbsence records in the placement of a client whether its session is absent. A failover then
+// need not look that session up, which would take most of its time. Whatever can end the absence
+// must set the placement or call noteAbsence. The caller holds s.mu.
+func (s *State) noteAbsence(id string) {
+	p, ok := s.placements.plain[id]
+	if ok && p.knownAbsent != s.sessions[id].isAbsent() {
+		p.knownAbsent = !p.knownAbsent
+		s.placements.plain[id] = p
+	}
+}
+
+// mayChangeAbsence reports whether Changes can begin or end the absence of their session.
+func (c *Changes) mayChangeAbsence() bool {
+	return c.Meta != nil || c.Forget || len(c.Subscriptions) > 0 || hasGroupEntry(c.Entries)
+}
+
+func hasGroupEntry(entries []session.Entry) bool {
+	return slices.ContainsFunc(entries, func(e session.Entry) bool { return e.Share != "" })
 }
 
 // IsAway reports whether the State has a client's session, and knows when the client has
@@ -101,14 +120,15 @@ func (s *State) reassignAbsent(index uint64, plan *FailoverPlan) (others []strin
 		if p.role.owner != plan.Failed && p.role.node != plan.Failed {
 			continue
 		}
-		if !plan.deferred || p.role.owner != plan.Failed || !s.sessions[id].isAbsent() {
+		if !plan.deferred || p.role.owner != plan.Failed ||
+			!p.knownAbsent && !s.sessions[id].isAbsent() {
 			others = append(others, id)
 			continue
 		}
 		if roles[p.role] == nil {
 			roles[p.role] = s.rolesAfterFailover(index, plan, &p)
 		}
-		p.role = roles[p.role][plan.candidateOf(id)]
+		p.role = roles[p.role][spread(p.epoch, index, len(plan.candidates))]
 		s.placements.view.save(id)
 		s.placements.plain[id] = p
 		if plan.Routes[p.role.owner] == nil {
@@ -119,6 +139,16 @@ func (s *State) reassignAbsent(index uint64, plan *FailoverPlan) (others []strin
 		}
 	}
 	return others
+}
+
+// spread returns a number below n for the epoch of a claim. It differs from one failover to the
+// next. A hash of the ClientID would give all sessions that a node has got in an earlier failover
+// to the same successor.
+func spread(epoch, index uint64, n int) int {
+	const goldenRatio = 0x9e3779b97f4a7c15 // of 2^64
+	h := (epoch + index<<32) * goldenRatio
+	h = (h ^ h>>32) * goldenRatio
+	return int(h >> 32 % uint64(n))
 }
 
 // rolesAfterFailover returns the role that an absent client gets with each candidate. The caller

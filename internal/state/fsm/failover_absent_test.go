@@ -45,7 +45,7 @@ func fleetState(n int, owners ...string) (*State, *routeCounter) {
 	for i := range n {
 		id := fmt.Sprint("device-", i)
 		owner := owners[i%len(owners)]
-		s.placements.set(id, &Placement{Node: owner, Owner: owner, Epoch: 1, MovedEpoch: 1})
+		s.placements.set(id, &Placement{Node: owner, Owner: owner, Epoch: uint64(1 + i), MovedEpoch: 1})
 		sess := s.ensureSession(id)
 		sess.Expiry = 60
 		sess.DisconnectedAt = 1
@@ -68,7 +68,7 @@ func evict(s *State, index uint64, failed string, defers bool) *FailoverPlan {
 	return plan
 }
 
-func TestDeferredSessionsGetTheSameOwners(t *testing.T) {
+func TestDeferredSessionsFailOverLikeOthers(t *testing.T) {
 	const n = 4 * fewAbsent
 	states := make(map[bool]*State)
 	plans := make(map[bool]*FailoverPlan)
@@ -81,15 +81,38 @@ func TestDeferredSessionsGetTheSameOwners(t *testing.T) {
 		plans[defers] = evict(s, 2, "a", defers)
 	}
 	for _, id := range states[false].placements.ids() {
-		require.Equal(t, states[false].Placement(id), states[true].Placement(id))
+		want, got := *states[false].Placement(id), *states[true].Placement(id)
+		require.Contains(t, []string{"b", "c"}, got.Owner)
+		want.Owner = got.Owner // they are spread in another way
+		require.Equal(t, want, got)
 	}
 	require.Equal(t, states[false].failures, states[true].failures)
 	require.Empty(t, plans[false].Absent)
-	require.Len(t, plans[false].Sessions, len(plans[true].Absent)+len(plans[true].Sessions))
+	require.Len(t, ownedBy(states[true], "b"), len(plans[true].Absent)+len(plans[true].Sessions))
 	for i := 1; i <= 3; i++ {
 		id := fmt.Sprint("device-", i)
 		require.True(t, states[true].HasRoute(states[true].Placement(id).Owner, id+"/#"), id)
 	}
+}
+
+func ownedBy(s *State, node string) (ids []string) {
+	for id, p := range s.placements.all() {
+		if p.Owner == node {
+			ids = append(ids, id)
+		}
+	}
+	return ids
+}
+
+// The sessions that a node has got in one failover are divided again in the next one.
+func TestRepeatedFailoversSpreadAbsentSessions(t *testing.T) {
+	const n = 16 * fewAbsent
+	s, _ := fleetState(n, "a")
+	evict(s, 2, "a", true)
+	require.InEpsilon(t, n/2, len(ownedBy(s, "c")), 0.1)
+	s.Enter("a", Member{Since: 3})
+	evict(s, 4, "c", true)
+	require.InEpsilon(t, n/4, len(ownedBy(s, "a")), 0.1)
 }
 
 func TestRoutesAreInheritedUntilAllHeirsHaveAnnounced(t *testing.T) {
@@ -214,4 +237,43 @@ func BenchmarkFleet(b *testing.B) {
 			b.StartTimer()
 		}
 	})
+}
+
+// A failover trusts the mark in a placement, and does not look at the session.
+func TestMarkOfAbsenceFollowsTheSession(t *testing.T) {
+	const id = "device-0"
+	change := func(c Changes) []byte {
+		c.ClientID, c.Epoch = id, 1
+		var e Encoder
+		e.Add(&c)
+		return e.Take()
+	}
+	entry := session.Entry{Seq: 1, Msg: new(session.Message)}
+	ofGroup := entry
+	ofGroup.Share = "$share/g/t"
+	for name, c := range map[string]struct {
+		cmd    []byte
+		absent bool
+	}{
+		"message":          {change(Changes{Entries: []session.Entry{entry}}), true},
+		"message of group": {change(Changes{Entries: []session.Entry{ofGroup}}), false},
+		"joins a group": {
+			change(Changes{Subscriptions: map[string][]byte{ofGroup.Share: {1}}}), false,
+		},
+		"connected": {change(Changes{Meta: &Meta{Expiry: 60}}), false},
+		"ended":     {change(Changes{Over: 1}), false},
+		"claimed":   {(&Claim{ClientID: id}).Command(), false},
+		"withdrawn": {Withdrawal{ClientID: id, After: 1, Begun: 1}.Command(), false},
+	} {
+		s, _ := fleetState(1, "a")
+		s.Apply(2, "a", change(Changes{Meta: &Meta{Expiry: 60, DisconnectedAt: 1}}))
+		require.True(t, s.placements.plain[id].knownAbsent, name)
+		s.Apply(3, "a", c.cmd)
+		require.Equal(t, c.absent, s.placements.plain[id].knownAbsent, name)
+
+		var snapshot bytes.Buffer
+		require.NoError(t, s.Snapshot(nil)(&snapshot))
+		require.NoError(t, s.Restore(&snapshot, nil))
+		require.Equal(t, c.absent, s.placements.plain[id].knownAbsent, name)
+	}
 }

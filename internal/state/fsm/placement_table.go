@@ -23,6 +23,8 @@ type plainPlacement struct {
 	role              *role
 	creator           *Creator
 	epoch, movedEpoch uint64
+	// knownAbsent is set only if Session.isAbsent is true; see State.noteAbsence.
+	knownAbsent bool
 }
 
 // role has the fields of a Placement that are the same for many clients. It never changes.

@@ -221,6 +221,7 @@ func (s *State) Restore(src io.Reader, other func(r *codec.Reader) error) error 
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
+	s.noteAbsence(rest.clientID)
 	s.epoch, s.membershipIndex = epoch, index
 	s.applied.Store(applied)
 	return nil
@@ -271,6 +272,7 @@ func (s *State) restore(kind byte, r *codec.Reader, rest *restoring) error {
 	case snapLockCount:
 		s.locks.count = r.Uint()
 	case snapSession:
+		s.noteAbsence(rest.clientID) // of the session before, which is complete now
 		rest.clientID = r.String()
 		rest.session = s.ensureSession(rest.clientID)
 		rest.session.readHead(r)

@@ -161,6 +161,7 @@ func (s *State) applyWillDone(r *codec.Reader) any {
 		return d.Epoch == epoch
 	})
 	s.setPlacement(id, &now)
+	s.noteAbsence(id)
 	return nil
 }
 
