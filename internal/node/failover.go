@@ -2,6 +2,8 @@ package node
 
 import (
 	"context"
+	"slices"
+	"strings"
 	"sync"
 	"sync/atomic"
 
@@ -135,10 +137,8 @@ func (q *failovers) awaitReadable(ctx context.Context) error {
 // accepted after one that was not. The successors would then take the earlier one for a message
 // that its session has received, and it would be lost; see isBelowWatermark in package engine.
 func (q *failovers) awaitReadableIndex(ctx context.Context, index uint64) error {
-	select {
-	case <-q.n.StoppedReceiving():
+	if q.n.HasStoppedReceiving() {
 		return errs.ErrClosed
-	default:
 	}
 	if index <= q.done.Load() {
 		return nil
@@ -261,6 +261,17 @@ func (q *failovers) finish() {
 	q.notify()
 }
 
+// inClientOrder returns the elements of a list in the order of their ClientIDs. The engine keeps
+// sessions and filters sorted, and adds them about twice as fast in that order.
+func inClientOrder[T any](list []T, clientID func(*T) string) []*T {
+	ordered := make([]*T, len(list))
+	for i := range list {
+		ordered[i] = &list[i]
+	}
+	slices.SortFunc(ordered, func(a, b *T) int { return strings.Compare(clientID(a), clientID(b)) })
+	return ordered
+}
+
 // runFailover restores the sessions of one failover.
 func (n *clusterNode) runFailover(f *failover) {
 	if f.begun != nil {
@@ -275,9 +286,11 @@ func (n *clusterNode) runFailover(f *failover) {
 		create = n.RestoreFromColdStart
 	}
 	restored := make([]*engine.Session, 0, len(f.sessions))
-	for i := range f.sessions {
-		restored = append(restored, create(&f.sessions[i]))
-		restored[i].SetTerm(f.term)
+	clientID := func(in *engine.FailoverSession) string { return in.ClientID }
+	for _, in := range inClientOrder(f.sessions, clientID) {
+		s := create(in)
+		s.SetTerm(f.term)
+		restored = append(restored, s)
 	}
 	var absent *absentSessions
 	if len(f.absent) > 0 {

@@ -151,14 +151,15 @@ func (a *absentSessions) discard() {
 // restoreAll restores the remaining sessions.
 func (a *absentSessions) restoreAll(ctx context.Context) {
 	<-a.indexed
-	for rest, n := a.list, leastTogether; len(rest) > 0; n = min(2*n, mostTogether) {
+	ordered := inClientOrder(a.list, func(s *absentSession) string { return s.clientID })
+	for rest, n := ordered, leastTogether; len(rest) > 0; n = min(2*n, mostTogether) {
 		if ctx.Err() != nil || a.n.Term() != a.term {
 			return
 		}
 		some := rest[:min(n, len(rest))]
 		rest = rest[len(some):]
-		for i := range some {
-			a.restore(&some[i])
+		for _, s := range some {
+			a.restore(s)
 		}
 		_ = a.n.Routes().AwaitAllPropagated(ctx) // it only sets the pace
 	}

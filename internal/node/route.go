@@ -314,6 +314,7 @@ func (ob *stateObserver) RouteChanged(filter string, old, now *fsm.Route) {
 	case now == nil && old.Node != n.Name():
 		index.Remove(filter, n.routeOf(old))
 	case now == nil || now.Node == n.Name() && !(route{Route: now}).isInherited():
+	case now.Node == n.Name() && n.HasStoppedReceiving(): // it must not wait for a large fleet
 	case old != nil:
 		index.Replace(filter, n.routeOf(old), n.routeOf(now))
 	default:

@@ -201,7 +201,7 @@ func (cl *Cluster) MarkAllEvicted() {
 // have them.
 func (cl *Cluster) DiscardAll() {
 	for _, s := range cl.b.sessions.all() {
-		if cl.Context().Err() != nil {
+		if cl.HasStoppedReceiving() {
 			return // the node stops, and must not wait for a large fleet
 		}
 		if s.IsElsewhere() || cl.isStray(s) { // otherwise the session has moved here since

@@ -279,3 +279,13 @@ func (m *Member) FailoverIndex(id string) uint64 {
 func (m *Member) Generation() uint64 {
 	return fsm.GenerationOf(m.state.Epoch())
 }
+
+// HasStoppedReceiving reports whether StoppedReceiving is closed.
+func (m *Member) HasStoppedReceiving() bool {
+	select {
+	case <-m.StoppedReceiving():
+		return true
+	default:
+		return false
+	}
+}
