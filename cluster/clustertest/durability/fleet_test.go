@@ -158,3 +158,27 @@ func TestFleetFailsOverAtAnEarlierLevel(t *testing.T) {
 		expectCommands(t, c, r.Leader, 7, "x")
 	}, clustertest.WithLevels(func(int) (oldest, newest int) { return 1, 5 }))
 }
+
+// The sessions of a fleet that are due at the same moment end in parts. So a client that connects
+// meanwhile stands behind few of them in the log.
+func TestFleetExpiresInParts(t *testing.T) {
+	bubble.Both(t, func(t *testing.T, c *clustertest.Cluster) {
+		r := bubble.RolesOf(t, c)
+		var connected sync.WaitGroup
+		connected.Add(fleetSize)
+		forEachDevice(1, func(name string) {
+			device := mqtt.Connect(t, c, r.Other, name, mqtt.Expiry(2))
+			device.Subscribe(1, name)
+			connected.Done()
+			connected.Wait()
+			device.Disconnect()
+		})
+		bubble.DelayAll(c, 40*time.Millisecond)
+		time.Sleep(2*time.Second + 20*time.Millisecond)
+		require.Less(t, sessionsOn(c, r.Other), fleetSize)
+		require.Positive(t, sessionsOn(c, r.Other))
+		time.Sleep(2 * time.Second)
+		require.Zero(t, sessionsOn(c, r.Other))
+		require.False(t, mqtt.Connect(t, c, r.Leader, deviceName(0)).Ack.SessionPresent)
+	})
+}

@@ -105,6 +105,7 @@ type Broker struct {
 	handshakeWarnings, endWarnings *warnings.Counter
 	connectLines                   connectLines
 	depths                         queueDepths
+	expiries                       syncx.Limited // of sessions
 	// qos0Burst is the sum of Conn.burst.
 	qos0Burst atomic.Int64
 	// acknowledgements that are delayed because of full queues
