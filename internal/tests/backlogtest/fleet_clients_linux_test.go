@@ -4,7 +4,6 @@ package backlogtest
 
 import (
 	"context"
-	"crypto/sha256"
 	"errors"
 	"fmt"
 	"io"
@@ -109,18 +108,18 @@ func (c *client) leave() error {
 
 // deviceID returns ClientIDs that are in no order, like serial numbers from many factories.
 func deviceID(i int) string {
-	sum := sha256.Sum256(fmt.Append(nil, i))
-	return fmt.Sprintf("dev-%x", sum[:6])
+	const goldenRatio = 0x9e3779b1 // of 2^32; it is odd, so no two devices get the same ID
+	return fmt.Sprintf("device-%08x", uint32(i)*goldenRatio)
 }
 
 // enroll connects a new device, which leaves again.
 func enroll(t *testing.T, addr, id string) error {
 	t.Helper()
-	status := "fleet/" + id + "/status"
+	status := "dev/" + id + "/status"
 	c := dial(t, addr, &packets.Connect{ClientID: id, Will: &packets.Will{
 		TopicName: status, Payload: []byte("lost"), QoS: 1, Retain: true,
 	}})
-	c.subscribe(1, "fleet/"+id+"/commands/#", "fleet/commands")
+	c.subscribe(1, "dev/"+id+"/cmd/#", "all/cmd")
 	c.publish(status, `{"state":"asleep","version":"2.0.0","charge":64,"signal":-80}`, true)
 	return c.leave()
 }

@@ -67,7 +67,7 @@ func measureFleet(t *testing.T, s setup) {
 	for range 2 {
 		f.step("a message for all devices", nil, func() {
 			backend := f.node(0).connect("backend", true)
-			require.False(t, backend.Publish(1, "fleet/commands", command).IsError())
+			require.False(t, backend.Publish(1, "all/cmd", command).IsError())
 			backend.Disconnect()
 		})
 	}
@@ -77,23 +77,28 @@ func measureFleet(t *testing.T, s setup) {
 		f.start()
 		f.letReturn(f.nodes, 2)
 	})
+	f.add(*devices, *devices/10)
 }
 
 const command = `{"install":"2.0.1","from":"https://example.com/images/2.0.1"}`
 
-// fill creates the devices in four parts, and reports what each costs.
+// fill creates the devices in four parts.
 func (f *fleet) fill() {
 	for part := range 4 {
 		first := *devices * part / 4
-		n := *devices*(part+1)/4 - first
-		before := f.cpu()
-		f.step(fmt.Sprintf("devices up to %d", first+n), nil, func() {
-			eachDevice(f.t, n, func(i, try int) error {
-				return enroll(f.t, f.node(i+try).addr, deviceID(first+i))
-			})
-		})
-		f.t.Logf("    %.2f ms of CPU for each", (f.cpu()-before)*1000/float64(n))
+		f.add(first, *devices*(part+1)/4-first)
 	}
+}
+
+// add creates n devices, and reports what each costs.
+func (f *fleet) add(first, n int) {
+	before := f.cpu()
+	f.step(fmt.Sprintf("devices up to %d", first+n), nil, func() {
+		eachDevice(f.t, n, func(i, try int) error {
+			return enroll(f.t, f.node(i+try).addr, deviceID(first+i))
+		})
+	})
+	f.t.Logf("    %.2f ms of CPU for each", (f.cpu()-before)*1000/float64(n))
 }
 
 // loseNodes kills a follower and stops the leader. Both return, the latter without its data.

@@ -88,7 +88,7 @@ func deploy(t *testing.T, s setup, dirs ...string) *deployment {
 		n.args = []string{"-tcp", n.addr, "-ws", "", "-http", n.http, "-data-dir", n.dir}
 		n.args = append(n.args, store...)
 		if s.nodes > 1 {
-			n.args = append(n.args, "-node-name", fmt.Sprint("n", i), "-gossip-port", port(1),
+			n.args = append(n.args, "-node-name", fmt.Sprint("c0", i+1), "-gossip-port", port(1),
 				"-raft-port", port(2), "-grpc-port", port(3), "-raft-expect", strconv.Itoa(s.nodes),
 				"-members", fmt.Sprintf("127.0.0.1:%d,127.0.0.1:%d", ports[1], ports[6]))
 		}
