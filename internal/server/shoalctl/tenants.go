@@ -201,7 +201,7 @@ func (c *ctl) setTenant() *cobra.Command {
 		isNew := err != nil || before.State == string(tenants.Deleted)
 		most := change.QueuedBytes
 		if most != nil && *most > 0 && *most < before.Usage.QueuedBytes {
-			err := c.confirm(ctx, "drop further messages for the absent clients of the tenant %s, whose "+
+			err := c.confirm(ctx, "drop messages from the longest queues of the tenant %s, whose "+
 				"queues have %s, with a limit of %s", word(change.Name), size(before.Usage.QueuedBytes),
 				size(*most))
 			if err != nil {
