@@ -155,7 +155,7 @@ compare regression growth:
 		$(EARLIER:%=--earlier %) $(EARLIER_COMMIT:%=--earlier-commit %) \
 		$(RUNS:%=--runs % --most-runs 0) $(DURATION:%=--duration %)
 
-# Copies the tables that compare and regression have completed, and the chart, into the documentation.
+# Copies the tables that compare has completed, and the chart, into the documentation.
 performance-docs:
 	go run ./internal/loadtest/mqttload docs $(RESULTS) .
 

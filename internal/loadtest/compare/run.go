@@ -40,7 +40,6 @@ type Config struct {
 // Setup is what the measurements of one Results have in common.
 type Setup struct {
 	Versions string
-	Missing  string // the other brokers that are not installed
 	Machine  string
 	Duration time.Duration
 }
@@ -87,13 +86,9 @@ func Run(ctx context.Context, cfg Config, tables []Table, before Results) (Resul
 		return before, errors.New("there is nothing to compare with; name the program of an " +
 			"earlier Shoal with --earlier, or with EARLIER for make")
 	}
-	missing := slices.DeleteFunc([]string{mosquitto, mochi, flashMQ, rmqtt},
-		func(broker string) bool { return programs[broker] != "" })
 	results := Results{
-		Setup: Setup{
-			versions(programs, &cfg), strings.Join(missing, ", "), machine(), cfg.Duration,
-		},
-		Rows: make(map[string]map[string]*Result),
+		Setup: Setup{versions(programs, &cfg), machine(), cfg.Duration},
+		Rows:  make(map[string]map[string]*Result),
 	}
 	if before.Setup == results.Setup && before.Rows != nil {
 		results.Rows = before.Rows

@@ -174,9 +174,6 @@ func (r Results) setup(t Table) string {
 	}
 	s := r.Setup
 	text := s.Versions + ".\n"
-	if t.Rivals && s.Missing != "" {
-		text += "Not installed, and so not measured: " + s.Missing + ".\n"
-	}
 	text += fmt.Sprintf("%s.\nRuns for each median: %s. Messages were sent for %v.\n",
 		s.Machine, runs, s.Duration)
 	if len(noise) > 0 && !t.Rows[0].Together { // where each broker is noise to the other

@@ -130,36 +130,34 @@ func runDocs(args []string) error {
 	}
 	var problems []error
 	measured := false
-	for _, name := range []string{"compare", "regression"} {
-		results, err := readResults(filepath.Join(out, name))
-		if err != nil {
-			return err
+	results, err := readResults(filepath.Join(out, "compare"))
+	if err != nil {
+		return err
+	}
+	if ceiling := results.Ceiling(); ceiling != "" {
+		problems = append(problems, replace("docs/performance.md", "ceiling", ceiling))
+	}
+	for _, t := range suites["compare"] {
+		var missing []string
+		for _, row := range t.Rows {
+			if len(results.Rows[row.ID]) == 0 {
+				missing = append(missing, row.ID)
+			}
 		}
-		if ceiling := results.Ceiling(); name == "compare" && ceiling != "" {
-			problems = append(problems, replace("docs/performance.md", "ceiling", ceiling))
+		if len(missing) > 0 {
+			fmt.Printf("the table %s is left as it is; not measured: %s\n", t.Name,
+				strings.Join(missing, ","))
+			continue
 		}
-		for _, t := range suites[name] {
-			var missing []string
-			for _, row := range t.Rows {
-				if len(results.Rows[row.ID]) == 0 {
-					missing = append(missing, row.ID)
-				}
-			}
-			if len(missing) > 0 {
-				fmt.Printf("the table %s is left as it is; not measured: %s\n", t.Name,
-					strings.Join(missing, ","))
-				continue
-			}
-			measured = true
-			problems = append(problems, replace("docs/performance.md", t.Name, results.Markdown(t)))
-			if t.Rivals {
-				problems = append(problems, replace("README.md", "headline", results.Headline(t)),
-					write(filepath.Join(root, "docs", "performance.svg"), results.Chart(t)))
-			}
+		measured = true
+		problems = append(problems, replace("docs/performance.md", t.Name, results.Markdown(t)))
+		if t.Rivals {
+			problems = append(problems, replace("README.md", "headline", results.Headline(t)),
+				write(filepath.Join(root, "docs", "performance.svg"), results.Chart(t)))
 		}
 	}
 	if !measured {
-		return fmt.Errorf("%s has no complete table; run make compare or make regression", out)
+		return fmt.Errorf("%s has no complete table; run make compare", out)
 	}
 	return errors.Join(problems...)
 }
