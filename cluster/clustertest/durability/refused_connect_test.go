@@ -1,6 +1,7 @@
 package durability_test
 
 import (
+	"fmt"
 	"testing"
 	"time"
 
@@ -99,23 +100,33 @@ func TestRefusedConnectDoesNotReserveTheClientID(t *testing.T) {
 func TestRefusedCleanStartBehindOtherChangesFreesTheClientID(t *testing.T) {
 	bubble.In(t, func(t *testing.T, c *clustertest.Cluster) {
 		r := bubble.RolesOf(t, c)
-		node, leader := c.Node(r.Other).Name, c.Node(r.Leader).Name
-		mqtt.Connect(t, c, r.Other, "device", user("ann"), mqtt.Expiry(3600)).Disconnect()
-		first := mqtt.Connect(t, c, r.Other, "first", user("ann"), mqtt.Expiry(3600))
-		second := mqtt.Connect(t, c, r.Other, "second", user("ann"), mqtt.Expiry(3600))
-		time.Sleep(time.Second)
-
-		c.Network().SetDelay(node, leader, 200*time.Millisecond)
-		first.Disconnect() // so that the claim is applied only after 400 ms
-		time.Sleep(10 * time.Millisecond)
-		cl := mqtt.Dial(t, c, r.Other)
-		mqtt.SendConnect(cl, "device", mqtt.Clean, user("ann"))
-		time.Sleep(300 * time.Millisecond)
-		second.Disconnect()
-		require.True(t, mqtttest.Expect[*packets.ConnAck](cl).ReasonCode.IsError())
-		c.Network().SetDelay(node, leader, 0)
-		time.Sleep(2 * time.Second)
-
-		mqtt.Connect(t, c, r.Leader, "device", user("bob")).Disconnect()
+		var ids []string
+		for i := range 20 {
+			id := fmt.Sprint("device-", i)
+			ids = append(ids, id)
+			mqtt.Connect(t, c, r.Other, id, user("ann"), mqtt.Expiry(5)).Disconnect()
+		}
+		time.Sleep(100 * time.Millisecond)
+		c.Network().SetDelay(c.Node(r.Other).Name, c.Node(r.Leader).Name, 130*time.Millisecond)
+		var clients []*mqtttest.Client
+		for _, id := range ids {
+			cl := mqtt.Dial(t, c, r.Other)
+			mqtt.SendConnect(cl, id, mqtt.Clean, user("ann"))
+			clients = append(clients, cl)
+			time.Sleep(70 * time.Millisecond)
+		}
+		refused := 0
+		for _, cl := range clients {
+			if mqtttest.Expect[*packets.ConnAck](cl).ReasonCode.IsError() {
+				refused++
+			}
+			cl.Close()
+		}
+		require.Positive(t, refused)
+		bubble.DelayAll(c, 0)
+		time.Sleep(40 * time.Second) // a CONNECT that has begun delays the expiry
+		for _, id := range ids {
+			mqtt.Connect(t, c, r.Leader, id, user("bob")).Disconnect()
+		}
 	}, clustertest.WithBroker(impatientWithUsers))
 }
