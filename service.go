@@ -2,7 +2,20 @@ package shoal
 
 import (
 	"context"
+	"errors"
 	"fmt"
+	"log/slog"
+	"slices"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/shoalmq/shoal/internal/base/guard"
+	"github.com/shoalmq/shoal/internal/base/redact"
+	"github.com/shoalmq/shoal/internal/base/syncx"
+	"github.com/shoalmq/shoal/internal/broker/engine"
+	"github.com/shoalmq/shoal/packets"
 )
 
 // Service is code that runs with the broker. It starts before the broker serves clients, is started
@@ -80,4 +93,376 @@ func (s *Service) validate(caller string) error {
 			"ever; leave out Once or HoldClients", caller, s.Name)
 	}
 	return nil
+}
+
+// services runs the services of a broker.
+type services struct {
+	b    *Broker
+	list atomic.Pointer[[]*service] // replaced under mu, and never changed
+
+	mu      sync.Mutex
+	started bool
+}
+
+// service is a Service with its state.
+type service struct {
+	Service
+	log        *slog.Logger
+	declared   bool // New has got it
+	stopsFirst bool // it ends when Shutdown begins
+	owned      bool // a call of RunService ends it; guarded by services.mu
+
+	ctx      context.Context //nolint:containedctx // it may be cancelled before Start
+	cancel   context.CancelFunc
+	ready    chan struct{} // closed when it holds no clients any more
+	setReady func()
+	done     chan struct{} // closed when its goroutine has returned
+
+	mu       sync.Mutex
+	reported error     // by Run
+	failure  error     // of the last Run; see recoveryTime
+	began    time.Time // of the present Run; zero during a pause
+	logged   time.Time // of the last warning
+}
+
+// recoveryTime is how long Run must last until its last failure is no problem any more.
+const recoveryTime = 5 * time.Second
+
+// declare checks and adds the services of the options. The broker has no engine yet.
+func (ss *services) declare(b *Broker) error {
+	ss.b = b
+	ss.list.Store(new([]*service))
+	var errs []error
+	add := func(option string, s Service) *service {
+		errs = append(errs, s.validate(option))
+		if ss.named(s.Name) != nil {
+			errs = append(errs, fmt.Errorf("shoal: %s: the Name %q is there twice", option, s.Name))
+		}
+		r := ss.insert(context.Background(), s)
+		r.declared = true
+		return r
+	}
+	for _, s := range b.hooks.services {
+		add("WithHook", s)
+	}
+	for _, s := range b.cfg.services {
+		add("WithService", s)
+	}
+	for _, c := range b.cfg.consumers {
+		errs = append(errs, c.validate())
+		r := add("WithSubscription", Service{Name: c.name, HoldClients: true, Run: c.run})
+		r.stopsFirst = true
+	}
+	if b.cfg.isWitness() {
+		ss.list.Store(new([]*service))
+	}
+	return errors.Join(errs...)
+}
+
+func (ss *services) all() []*service { return *ss.list.Load() }
+
+// named returns the service with a name, or nil.
+func (ss *services) named(name string) *service {
+	for _, r := range ss.all() {
+		if r.Name == name {
+			return r
+		}
+	}
+	return nil
+}
+
+// insert adds a service that is not started. The caller holds ss.mu, except in New.
+func (ss *services) insert(ctx context.Context, s Service) *service {
+	r := &service{
+		Service: s, stopsFirst: s.Once, ready: make(chan struct{}), done: make(chan struct{}),
+	}
+	r.ctx, r.cancel = context.WithCancel(ctx)
+	r.setReady = sync.OnceFunc(func() { close(r.ready) })
+	if !s.HoldClients {
+		r.setReady()
+	}
+	ss.list.Store(new(append(slices.Clip(ss.all()), r)))
+	return r
+}
+
+// add returns the service for a call of RunService.
+func (ss *services) add(ctx context.Context, s Service) (*service, error) {
+	ss.mu.Lock()
+	defer ss.mu.Unlock()
+	r := ss.named(s.Name)
+	switch {
+	case r == nil:
+		r = ss.insert(ctx, s)
+		if ss.started {
+			ss.spawn(r)
+		}
+	case r.owned:
+		return nil, fmt.Errorf("shoal: RunService: the service %q runs already: %w", s.Name, ErrStarted)
+	}
+	r.owned = true
+	return r, nil
+}
+
+// remove ends a service and waits for it.
+func (ss *services) remove(r *service) {
+	r.cancel()
+	ss.mu.Lock()
+	started := ss.started // otherwise start finds the service cancelled
+	ss.mu.Unlock()
+	if started {
+		<-r.done
+	}
+	r.setReady()
+	ss.mu.Lock()
+	defer ss.mu.Unlock()
+	ss.list.Store(new(slices.DeleteFunc(slices.Clone(ss.all()),
+		func(other *service) bool { return other == r })))
+}
+
+func (ss *services) start() {
+	ss.mu.Lock()
+	defer ss.mu.Unlock()
+	ss.started = true
+	for _, r := range ss.all() {
+		ss.spawn(r)
+	}
+}
+
+func (ss *services) spawn(r *service) {
+	r.log = ss.b.engine.Logger().With("service", r.Name)
+	err := ss.b.engine.Spawn(func(life context.Context) {
+		defer close(r.done)
+		defer r.cancel()
+		defer context.AfterFunc(life, r.cancel)()
+		r.supervise(ss.b)
+	})
+	if err != nil { // Shutdown has begun
+		close(r.done)
+	}
+}
+
+// stopFirst ends the services that stop when Shutdown begins, and waits for them until ctx ends.
+func (ss *services) stopFirst(ctx context.Context) {
+	ss.mu.Lock()
+	var first []*service
+	for _, r := range ss.all() {
+		if r.stopsFirst && ss.started {
+			r.cancel()
+			first = append(first, r)
+		}
+	}
+	ss.mu.Unlock()
+	for _, r := range first {
+		select {
+		case <-r.done:
+		case <-ctx.Done():
+		}
+	}
+}
+
+// kill ends all services without waiting for them.
+func (ss *services) kill() {
+	for _, r := range ss.all() {
+		r.cancel()
+	}
+}
+
+// awaitReady returns when no service holds the clients back.
+func (ss *services) awaitReady(ctx context.Context) error {
+	for _, r := range ss.all() {
+		if r.isReady() {
+			continue
+		}
+		refusal := &Error{
+			ReasonCode: packets.ServerUnavailable,
+			Reason:     fmt.Sprintf("the service %s is not ready", r.Name),
+		}
+		select {
+		case <-r.ready:
+			continue
+		case <-ctx.Done():
+			refusal.Err = ctx.Err()
+		case <-ss.b.engine.Stopping():
+			refusal.Err = ErrClosed
+		}
+		return refusal
+	}
+	return nil
+}
+
+// holdClients lets each authentication wait for the services, whose data it may need.
+func (ss *services) holdClients(a *engine.Access) {
+	authenticate := a.Authenticate
+	a.Authenticate = func(ctx context.Context, c engine.Credentials) (*engine.Principal, error) {
+		if err := ss.awaitReady(ctx); err != nil {
+			return nil, err
+		}
+		return authenticate(ctx, c)
+	}
+	begin := a.Begin
+	if begin == nil {
+		return
+	}
+	a.Begin = func(ctx context.Context, c engine.Credentials, method string,
+	) (engine.AuthExchange, error) {
+		if err := ss.awaitReady(ctx); err != nil {
+			return nil, err
+		}
+		return begin(ctx, c, method)
+	}
+}
+
+// problems describes the trouble of the services on this node.
+func (ss *services) problems() (list []string) {
+	where := ""
+	if node := ss.b.engine.NodeName(); node != "" {
+		where = " on node " + node
+	}
+	for _, r := range ss.all() {
+		if problem := r.problem(); problem != "" {
+			problem = redact.Text(redact.For(ss.b.engine.Logger().Handler(), problem))
+			problem = strings.Join(strings.Fields(problem), " ")
+			list = append(list, fmt.Sprintf("the service %s%s %.500s", r.Name, where, problem))
+		}
+	}
+	return list
+}
+
+// supervise runs the service until it is done or has to end.
+func (r *service) supervise(b *Broker) {
+	var pause time.Duration
+	for r.ctx.Err() == nil {
+		r.begin()
+		err := r.run(b)
+		switch {
+		case r.ctx.Err() != nil:
+			return
+		case err == nil:
+			r.finish()
+			return
+		case errors.Is(b.engine.Running(), ErrClosed):
+			return
+		}
+		if r.fail(err) >= recoveryTime {
+			pause = 0
+		}
+		pause = guard.NextPause(pause)
+		syncx.Sleep(r.ctx, pause)
+	}
+}
+
+// turnExpiry is how long the session of a service with Once outlives its last node.
+const turnExpiry = time.Hour
+
+// run calls Run, or with Once does so whenever it is this node's turn.
+func (r *service) run(b *Broker) error {
+	call := func(ctx context.Context) error {
+		return guard.Call(r.log, func() error { return r.Run(ctx, b, r.report) })
+	}
+	if !r.Once {
+		return call(r.ctx)
+	}
+	o := SubscribeOptions{Name: r.Name, Expiry: turnExpiry}
+	return b.whileSubscribed(r.ctx, nil, o, func(ctx context.Context, _ *Subscription) error {
+		err := call(ctx)
+		r.report(nil)
+		if err == nil {
+			<-ctx.Done() // otherwise the next node would do the same work
+		}
+		return err
+	})
+}
+
+func (r *service) isReady() bool {
+	select {
+	case <-r.ready:
+		return true
+	default:
+		return false
+	}
+}
+
+func (r *service) begin() {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.began = time.Now()
+	r.reported = nil
+}
+
+func (r *service) finish() {
+	r.mu.Lock()
+	r.failure = nil
+	r.mu.Unlock()
+	r.report(nil)
+}
+
+// fail records the error of a Run, and returns how long that Run has lasted.
+func (r *service) fail(err error) time.Duration {
+	r.warn("a service has failed and is started again", err)
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	lasted := time.Since(r.began)
+	r.failure = err
+	r.began = time.Time{}
+	return lasted
+}
+
+// report is the argument of Service.Run.
+func (r *service) report(err error) {
+	r.mu.Lock()
+	r.reported = err
+	r.mu.Unlock()
+	if err == nil {
+		r.setReady()
+	} else if !errors.Is(err, ErrClosed) {
+		r.warn("a service has a problem", err)
+	}
+}
+
+// warn logs one error in a minute.
+func (r *service) warn(message string, err error) {
+	r.mu.Lock()
+	due := r.logged.IsZero() || time.Since(r.logged) >= time.Minute
+	if due {
+		r.logged = time.Now()
+	}
+	r.mu.Unlock()
+	if due {
+		r.log.Warn(message, "error", err) //nolint:sloglint // both callers pass a constant
+	}
+}
+
+// problem returns the rest of a sentence about the service, or "" if it is well.
+func (r *service) problem() string {
+	r.mu.Lock()
+	reported, failure := r.reported, r.failure
+	if !r.began.IsZero() && time.Since(r.began) >= recoveryTime {
+		failure = nil
+	}
+	r.mu.Unlock()
+	var parts []string
+	if !r.isReady() {
+		parts = append(parts, "holds the clients back until it is ready")
+	}
+	if failure != nil {
+		parts = append(parts, "has failed and is started again: "+failure.Error())
+	} else if reported != nil {
+		parts = append(parts, "has a problem: "+reported.Error())
+	}
+	return strings.Join(parts, ", and ")
+}
+
+// companions implements engine.Bridges for all that starts and stops with the broker.
+type companions struct{ b *Broker }
+
+// Start implements engine.Bridges.
+func (c companions) Start(life context.Context) {
+	c.b.bridges.Start(life)
+	c.b.services.start()
+}
+
+// Stop implements engine.Bridges. The services come first, because they may publish for bridges.
+func (c companions) Stop(ctx context.Context) {
+	c.b.services.stopFirst(ctx)
+	c.b.bridges.Stop(ctx)
 }
