@@ -46,7 +46,7 @@ func TestCompareLeavesOutWhatIsNotInstalled(t *testing.T) {
 	table, err := os.ReadFile(filepath.Join(out, "compare.md"))
 	require.NoError(t, err)
 	require.Regexp(t, `CPU per message \| [0-9.,]+ µs \|\n`, string(table))
-	require.Contains(t, string(table), "not measured: mosquitto, mochi, FlashMQ, rmqtt.")
+	require.Contains(t, string(table), "| Scenario | Figure | relay |\n")
 	require.FileExists(t, filepath.Join(out, "compare.svg"))
 	require.ErrorContains(t, run([]string{"docs", out, out}), "no complete table")
 }
