@@ -72,7 +72,8 @@ const (
 	// A burst has allocated at least leastBurst bytes, and a quarter of what is in use. This limits
 	// the processor time of the additional collections.
 	leastBurst = 8 << 20
-	// An interval is quiet if it has allocated less than quietBytes, and a 1024th of what is in use.
+	// An interval is quiet if it has allocated less than quietBytes, and a 1024th of what is in
+	// use.
 	quietBytes = 256 << 10
 	// A burst has ended after one quiet interval, and one more for each largeHeap bytes in use. The
 	// collection of a large heap takes seconds, so it must not follow each short pause of the work.
