@@ -15,6 +15,7 @@ import (
 	"strconv"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"syscall"
 	"testing"
 	"time"
@@ -65,6 +66,7 @@ type node struct {
 	http      string
 	args      []string
 	cmd       *exec.Cmd
+	pid       atomic.Int64 // that of cmd, for other goroutines
 	log       bytes.Buffer // of all its runs; it may be read after kill
 }
 
@@ -127,6 +129,7 @@ func (n *node) start() {
 	n.cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL} // if the test is killed
 	n.cmd.Stdout, n.cmd.Stderr = &n.log, &n.log
 	require.NoError(n.t, n.cmd.Start())
+	n.pid.Store(int64(n.cmd.Process.Pid))
 }
 
 func (n *node) kill() {
@@ -166,7 +169,7 @@ var anonymous = regexp.MustCompile(`RssAnon:\s*(\d+) kB`)
 // memory returns the anonymous resident memory of the largest node, in MB.
 func (d *deployment) memory() (most int64) {
 	for _, n := range d.nodes {
-		status, _ := os.ReadFile(fmt.Sprintf("/proc/%d/status", n.cmd.Process.Pid))
+		status, _ := os.ReadFile(fmt.Sprintf("/proc/%d/status", n.pid.Load()))
 		if found := anonymous.FindSubmatch(status); found != nil { // otherwise it was killed
 			kB, _ := strconv.ParseInt(string(found[1]), 10, 64) // digits only
 			most = max(most, kB*1024/1e6)
