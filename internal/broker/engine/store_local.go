@@ -124,9 +124,9 @@ func (ls *localStore) Forget(s *Session) {
 		kv.Op{Space: kv.SpaceSessions, Key: []byte(s.clientID)})
 	s.queue.EachStored(func(e *core.Entry) {
 		if e.SharesBody {
-			ls.beforeEnd(s, e)
+			ls.beforeChange(s, e)
 			e.SharesBody = false
-			s.b.bodies.Release(e.Msg.ID)
+			s.releaseBody(e)
 		}
 	})
 }
@@ -158,7 +158,7 @@ func (ls *localStore) PubRecReceived(s *Session, e *core.Entry) {
 }
 
 func (ls *localStore) EntryEnded(s *Session, e *core.Entry) {
-	ls.beforeEnd(s, e)
+	ls.beforeChange(s, e)
 	var ops [2]kv.Op
 	ls.log.Write(appendEndOps(ops[:0], ls.space(s), e)...)
 }

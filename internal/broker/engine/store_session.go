@@ -85,7 +85,7 @@ func (l *SessionLog) Ended(e *core.Entry, why core.Why) {
 		l.b.journal.EntryEnded((*Session)(l), e)
 	}
 	if e.Seq != 0 && e.SharesBody {
-		l.b.bodies.Release(e.Msg.ID)
+		(*Session)(l).releaseBody(e)
 	}
 	if why == core.Withdrawn && e.Share != "" && IsRedeliverable(e) {
 		l.b.withdrawals.notify(e)

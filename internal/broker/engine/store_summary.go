@@ -56,12 +56,13 @@ func (ls *localStore) beforeChange(s *Session, e *core.Entry) {
 	}
 }
 
-// beforeEnd is beforeChange for an entry whose body is released next.
-func (ls *localStore) beforeEnd(s *Session, e *core.Entry) {
-	ls.beforeChange(s, e)
+// releaseBody releases the body that an entry shares. The caller holds s.mu.
+func (s *Session) releaseBody(e *core.Entry) {
+	var uncounted *spool.Uncounted
 	if s.sums != nil {
-		s.b.bodies.CountNow(s.sums.uncounted, e)
+		uncounted = s.sums.uncounted
 	}
+	s.b.bodies.Release(uncounted, e)
 }
 
 // countBodies reads which bodies the entries share that the start has left out. Until it has ended,

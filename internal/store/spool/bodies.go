@@ -61,26 +61,18 @@ func (b *Bodies) Acquire(m *session.Message) {
 	}
 }
 
-// Release counts an entry whose deletion has been written, and deletes the body after the last one.
-func (b *Bodies) Release(id session.ID) {
+// Release counts an entry that has ended, and deletes the body after the last one. u has the
+// Uncounted entries of its session, and may be nil. The caller holds the lock of the session.
+func (b *Bodies) Release(u *Uncounted, e *session.Entry) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
+	id := e.Msg.ID
+	if u.end(e.Seq) { // it must not take the count of another session's entry with it
+		b.add(id, 1)
+	}
 	if b.add(id, -1) == 0 && !b.incomplete {
 		b.write(kv.Op{Space: kv.SpaceBodies, Key: bodyKey(id)})
 	}
-}
-
-// CountNow counts an entry that is about to be deleted and released, if it is Uncounted. u may be
-// nil. The caller holds the lock of the session.
-func (b *Bodies) CountNow(u *Uncounted, e *session.Entry) {
-	if u == nil || !e.SharesBody || e.Seq < u.From || e.Seq > u.Through {
-		return
-	}
-	if u.ended == nil {
-		u.ended = make(map[uint64]struct{})
-	}
-	u.ended[e.Seq] = struct{}{}
-	b.Restore(e.Msg.ID)
 }
 
 // Uncounted returns that for a range of entries that the start does not read.

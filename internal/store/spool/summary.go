@@ -94,7 +94,19 @@ func ScanAround(ctx context.Context, store kv.Storage, space string, skip **sess
 // of them yet. The lock of the session guards it.
 type Uncounted struct {
 	From, Through uint64
-	ended         map[uint64]struct{} // those that CountNow has counted
+	ended         map[uint64]struct{} // those that Count must leave out
+}
+
+// end notes that an entry has ended, and reports whether it was not counted yet. u may be nil.
+func (u *Uncounted) end(seq uint64) bool {
+	if u == nil || seq < u.From || seq > u.Through {
+		return false
+	}
+	if u.ended == nil {
+		u.ended = make(map[uint64]struct{})
+	}
+	u.ended[seq] = struct{}{}
+	return true
 }
 
 // Reference is an entry that shares the body of a message.

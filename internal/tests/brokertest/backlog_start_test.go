@@ -11,6 +11,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/shoalmq/shoal"
+	"github.com/shoalmq/shoal/packets"
 	"github.com/shoalmq/shoal/storage/memory"
 )
 
@@ -96,6 +97,38 @@ func TestSharedBodiesAreCountedAfterTheStart(t *testing.T) {
 		time.Sleep(time.Minute)
 		require.Equal(t, messages, countEntries(t, store, "bodies"))
 		drain("b")
+		require.Zero(t, countEntries(t, store, "bodies"))
+	})
+}
+
+// A session that ends with its connection stores no acknowledgements. It drains its queue and ends
+// before the broker has counted its entries, and the bodies stay for the other session.
+func TestSharedBodiesOutlastASessionThatWasNeverCounted(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const messages = 200
+		store := &countedScans{Storage: memory.New(), release: make(chan struct{})}
+		b := start(t, shoal.WithStorage(store))
+		subscribeAndLeave(t, b, "a", 1, "t")
+		subscribeAndLeave(t, b, "b", 1, "t")
+		publishRange(t, b, "t", 0, messages)
+		time.Sleep(time.Minute)
+		stop(t, b)
+
+		store.held = "session/a"
+		b = start(t, shoal.WithStorage(store))
+		drain := func(connect *packets.Connect) {
+			c, _ := connectWith(t, b, connect)
+			for i := range messages {
+				c.ExpectPublish("t", numberedBody(i))
+			}
+			c.Disconnect()
+			time.Sleep(time.Minute)
+		}
+		drain(&packets.Connect{ClientID: "b"})
+		close(store.release)
+		time.Sleep(time.Minute)
+		require.Equal(t, messages, countEntries(t, store, "bodies"))
+		drain(persistent("a", false))
 		require.Zero(t, countEntries(t, store, "bodies"))
 	})
 }
