@@ -60,6 +60,18 @@ func (d *failureState) isNew() bool {
 	return len(d.held) == 0 && (d.failures < patientAttempts || time.Since(d.since) < patience)
 }
 
+// backOffWithinPatience is backOff after a failure that is new. If the batch has had enough
+// attempts, the pause ends with the patience, so that a bad message holds the others up no longer.
+func (l *loop) backOffWithinPatience(ctx context.Context, e *Error) {
+	l.report(e)
+	pause := l.nextPause(e)
+	if l.failed.failures >= patientAttempts {
+		left := patience - time.Since(l.failed.since)
+		pause = min(pause, max(left, e.RetryAfter))
+	}
+	syncx.Sleep(ctx, pause)
+}
+
 // countsAsRefusal reports whether the failure of n messages, of which m is the first, counts as a
 // refusal. It does for a dead letter, which need not be held because it is kept anyway.
 func (d *failureState) countsAsRefusal(m *shoal.Message, n int) bool {

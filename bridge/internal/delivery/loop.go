@@ -238,7 +238,7 @@ func (l *loop) fail(ctx context.Context, n int, e *Error) {
 			l.answered()
 		}
 	case l.failed.isNew():
-		l.backOff(ctx, e)
+		l.backOffWithinPatience(ctx, e)
 	case n > 1:
 		l.suspect = n
 	default:
