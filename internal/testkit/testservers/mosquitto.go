@@ -1,7 +1,9 @@
 package testservers
 
 import (
+	"context"
 	"fmt"
+	"net"
 	"os"
 	"path/filepath"
 	"strings"
@@ -26,8 +28,26 @@ func Mosquitto(t testing.TB, lines ...string) *Server {
 		"max_inflight_messages 0",
 	}, lines...), "\n")+"\n")
 	s.args = []string{"-c", conf}
+	s.ready = func() error { return dialListeners(t.Context(), lines) }
 	s.begin()
 	return s
+}
+
+// dialListeners returns an error unless all listeners in lines of a configuration are open.
+// Mosquitto opens them one after another, so the first does not show that.
+func dialListeners(ctx context.Context, lines []string) error {
+	for _, line := range lines {
+		var port, host string
+		if _, err := fmt.Sscanf(line, "listener %s %s", &port, &host); err != nil {
+			continue
+		}
+		conn, err := new(net.Dialer).DialContext(ctx, "tcp", net.JoinHostPort(host, port))
+		if err != nil {
+			return err
+		}
+		_ = conn.Close()
+	}
+	return nil
 }
 
 // Conf returns the path of the configuration of a Mosquitto.
