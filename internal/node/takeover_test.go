@@ -104,6 +104,38 @@ func TestArrivingSessionHasOnlyWhatWasTransferred(t *testing.T) {
 	}
 }
 
+// Guarantee 8: the previous owner drops a message at a limit, and has room for a later one. The
+// next owner has collected both, and must not queue the dropped one behind the later one.
+func TestMessageThatWasDroppedDuringAMoveStaysDropped(t *testing.T) {
+	m := newSessionMove(t)
+	allocate(m.old.Internals().Offered)
+	limits := *m.old.Internals().Limits.Internals().Core
+	limits.QueuedBytes = 5000
+	m.old.Queue().SetLimits(&limits)
+	var last uint64
+	publish := func(size int, nodes ...*testNode) {
+		last++
+		r := engine.RoutedFixture{
+			Packet:    &packets.Publish{TopicName: "t", QoS: 1, Payload: make([]byte, size)},
+			Publisher: "p", ID: engine.MsgID{Origin: 4, Number: last},
+		}.Build()
+		for _, n := range nodes {
+			n.machine().Receive("x", batchOf(r), func(error) {})
+		}
+	}
+	for _, size := range []int{3000, 3000, 1} {
+		publish(size, m.owner, m.here)
+	}
+	for range engine.MaxDuplicates { // a flood of drops does not make the move begin again
+		publish(3000, m.owner)
+	}
+	m.transfer()
+	m.install()
+	var numbers []uint64
+	m.s.Queue().Entries(func(e *core.Entry) { numbers = append(numbers, e.Msg.ID.Number) })
+	require.Equal(t, []uint64{1, 3}, numbers)
+}
+
 // If the node takes over a session whose move has failed, it knows what all others know.
 func TestFailedMoveLeavesTheCommittedDeliveries(t *testing.T) {
 	for name, steps := range map[string]func(m *sessionMove){

@@ -351,6 +351,7 @@ func (s *Session) admit(batch *Batch, e *core.Entry) (admitted, refused bool) {
 	case e.Share != "":
 		batch.dropReason = metrics.DropBrokerFull // another member of the group may take it
 	default:
+		s.recordDropAtLimit(e)
 		s.b.dropFor(batch.dropCause, e.QoS > 0, metrics.DroppedEvent{
 			ClientID: s.clientID, TopicName: e.Msg.TopicName, QoS: e.QoS,
 			Reason: metrics.DropBrokerFull,

@@ -93,7 +93,7 @@ type Session struct {
 type sessionExtras struct {
 	PhaseData
 	// duplicates are the IDs of messages that were dropped since the offer because the session
-	// already had them.
+	// already had them, or had no room for them.
 	duplicates []MsgID
 	// quiescent is closed when all QoS 2 messages from the client have been delivered to their
 	// recipients. It is nil if nobody waits for that.

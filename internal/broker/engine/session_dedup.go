@@ -285,3 +285,13 @@ func (s *Session) recordDuplicate(id MsgID) {
 		extras.duplicates = append(extras.duplicates, id)
 	}
 }
+
+// recordDropAtLimit records a message for which the session has no room. The next owner may have
+// collected it, and would queue it behind later ones [MQTT-4.6.0-5]. Drops fill only half of the
+// duplicates, since a flood would otherwise make the move begin again for ever. The caller holds
+// s.mu.
+func (s *Session) recordDropAtLimit(e *core.Entry) {
+	if e.Share == "" && len(s.readExtras().duplicates) < MaxDuplicates/2 {
+		s.recordDuplicate(e.Msg.ID)
+	}
+}

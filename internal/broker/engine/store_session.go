@@ -102,6 +102,7 @@ func (l *SessionLog) Ended(e *core.Entry, why core.Why) {
 		reason = metrics.DropTooLarge
 	case core.QueueFull:
 		reason = metrics.DropQueueFull
+		(*Session)(l).recordDropAtLimit(e)
 	case core.InDoubt:
 		reason = metrics.DropOffline
 	default:
