@@ -302,7 +302,9 @@ func TestWitnessIsHealthyAndGetsNoClients(t *testing.T) {
 
 		// The last server has nobody to send its clients or the leadership to.
 		c.Stop(1)
-		time.Sleep(time.Second) // gossip may tell the witness first
+		awaitThat(t, "gossip has told the last server", func() bool {
+			return !slices.Contains(c.Node(0).Status().Seen, c.Node(1).Name)
+		})
 		require.NoError(t, c.Node(0).Broker().Drain(t.Context(), shoal.DrainOptions{}))
 		require.Empty(t, client.AwaitEnd().Properties.ServerReference)
 		require.Equal(t, 0, c.Leader())
