@@ -28,3 +28,22 @@ func TestQueuedBytesCatchUp(t *testing.T) {
 		require.EqualValues(t, m.Cost(), b.totals.Whole.Used(quota.QueuedBytes), name)
 	}
 }
+
+// The next owner of a session must learn which messages a shared limit has dropped since the offer.
+// It would queue them behind later ones otherwise [MQTT-4.6.0-5].
+func TestDropAtASharedLimitMovesWithTheSession(t *testing.T) {
+	b := New(Config{Totals: TotalLimits{QueuedBytes: 1000}})
+	require.NoError(t, b.Start(t.Context()))
+	defer func() { require.NoError(t, b.Shutdown(t.Context())) }()
+	s := b.newSession("client")
+	s.countInQuota()
+	s.offered = new(transferOffer)
+	batch := b.NewBatch()
+	defer batch.Release()
+	m := &core.Message{
+		ID: MsgID{Origin: 4, Number: 1}, TopicName: "t", QoS: 1, Payload: make([]byte, 3000),
+	}
+	admitted, _ := s.admit(batch, &core.Entry{Msg: m, QoS: 1})
+	require.False(t, admitted)
+	require.Equal(t, []MsgID{m.ID}, s.readExtras().duplicates)
+}
