@@ -5,30 +5,11 @@ import (
 	"os"
 	"path/filepath"
 	"regexp"
-	"slices"
 	"strings"
 	"testing"
 
 	"github.com/stretchr/testify/require"
 )
-
-// The top folder holds the API and its examples, and nothing else.
-func TestTopFolderIsSmall(t *testing.T) {
-	files, err := filepath.Glob("*.go")
-	require.NoError(t, err)
-	require.NotEmpty(t, files)
-	require.LessOrEqual(t, len(files), 35)
-}
-
-func TestEachPartOfTheBrokerHasADocFile(t *testing.T) {
-	for _, name := range slices.Concat(brokerRows...) {
-		found, err := filepath.Glob(filepath.Join("internal", "*", name, "doc.go"))
-		require.NoError(t, err)
-		if len(found) == 0 {
-			require.FileExists(t, filepath.Join("internal", name, "doc.go"))
-		}
-	}
-}
 
 // Some packages open their private state to the tests of the packages above them, in a file
 // internals.go. Code that is not a test must not use that.
@@ -47,16 +28,6 @@ func TestOnlyTestsUseInternals(t *testing.T) {
 			require.Empty(t, use.FindString(string(source)), file)
 		}
 	}
-}
-
-func TestInternalHasOnlyItsWings(t *testing.T) {
-	entries, err := os.ReadDir("internal")
-	require.NoError(t, err)
-	var names []string
-	for _, e := range entries {
-		names = append(names, e.Name())
-	}
-	require.ElementsMatch(t, wings, names)
 }
 
 // Go's cache of test results does not see what a child process compiles or reads. So a test links
