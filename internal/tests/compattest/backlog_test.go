@@ -37,15 +37,15 @@ func releasesWithBacklogs() []string { return compattest.Releases()[2:] }
 func releasesWithTables() []string { return compattest.Releases()[3:] }
 
 // TestStoredBacklogs opens the backlogs that each release has stored, and finds all their messages.
-func TestStoredBacklogs(t *testing.T) { openBacklogs(t, withoutRedis) }
+func TestStoredBacklogs(t *testing.T) { openBacklogs(t, quickSets) }
 
-func openBacklogs(t *testing.T, wanted func(dataSet) bool) {
+func openBacklogs(t *testing.T, wanted selection) {
 	t.Parallel()
 	sets := longtest.Cases(t, backlogSets, "backlog-bolt", "backlog-bolt-crashed", "backlog-badger",
 		"backlog-redis", "backlog-cluster-redis", "backlog-cluster-snapshot")
 	for _, commit := range releasesWithBacklogs() {
 		for name, set := range sets {
-			if !wanted(set) {
+			if !wanted(commit, set) {
 				continue
 			}
 			t.Run(commit+"/"+name, func(t *testing.T) {
@@ -67,15 +67,15 @@ func restoreTargets(t *testing.T) map[string]dataSet {
 }
 
 // TestStoredBackup restores the backup of each release into each kind of store.
-func TestStoredBackup(t *testing.T) { restoreBacklogs(t, withoutRedis) }
+func TestStoredBackup(t *testing.T) { restoreBacklogs(t, quickSets) }
 
-func restoreBacklogs(t *testing.T, wanted func(dataSet) bool) {
+func restoreBacklogs(t *testing.T, wanted selection) {
 	t.Parallel()
 	for _, commit := range releasesWithBacklogs() {
 		data, err := compattest.ReadCompressed(filepath.Join("testdata", commit, "backup.zst"))
 		require.NoError(t, err)
 		for name, set := range restoreTargets(t) {
-			if !wanted(set) {
+			if !wanted(commit, set) {
 				continue
 			}
 			t.Run(commit+"/"+name, func(t *testing.T) {

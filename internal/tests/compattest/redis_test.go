@@ -34,7 +34,7 @@ func TestSharedStoreWithoutTheLog(t *testing.T) {
 	}
 }
 
-func withRedis(s dataSet) bool { return !withoutRedis(s) }
+func withRedis(_ string, s dataSet) bool { return s.store == "redis" }
 
 func TestStoredDataInRedis(t *testing.T) { openDataSets(t, withRedis) }
 

@@ -63,12 +63,19 @@ var dataSets = []dataSet{
 // TestStoredData opens what each release has stored, and finds everything in it. The latest
 // release must have all data sets. An earlier one has those that it could write, of which the quick
 // tests open some.
-func TestStoredData(t *testing.T) { openDataSets(t, withoutRedis) }
+func TestStoredData(t *testing.T) { openDataSets(t, quickSets) }
 
-// withoutRedis selects the data sets that need no server. redis_test.go opens the others.
-func withoutRedis(s dataSet) bool { return s.store != "redis" }
+// selection says whether a test opens a data set of a release.
+type selection func(commit string, s dataSet) bool
 
-func openDataSets(t *testing.T, wanted func(dataSet) bool) {
+// quickSets selects the data sets of the latest release that need no server. older_test.go and
+// redis_test.go open the others.
+func quickSets(commit string, s dataSet) bool {
+	releases := compattest.Releases()
+	return commit == releases[len(releases)-1] && s.store != "redis"
+}
+
+func openDataSets(t *testing.T, wanted selection) {
 	t.Parallel()
 	releases := compattest.Releases()
 	for i, commit := range releases {
@@ -77,7 +84,7 @@ func openDataSets(t *testing.T, wanted func(dataSet) bool) {
 			sets = longtest.Some(t, 4, dataSets)
 		}
 		for _, set := range sets {
-			if !wanted(set) {
+			if !wanted(commit, set) {
 				continue
 			}
 			file := filepath.Join("testdata", commit, set.name+".tar.zst")

@@ -42,13 +42,13 @@ const tenantsBackup = "tenants-backup.zst"
 func releasesWithTenants() []string { return compattest.Releases()[4:] }
 
 // TestStoredTenants opens the tenants, presence and dead letters that each release has stored.
-func TestStoredTenants(t *testing.T) { openTenants(t, withoutRedis) }
+func TestStoredTenants(t *testing.T) { openTenants(t, quickSets) }
 
-func openTenants(t *testing.T, wanted func(dataSet) bool) {
+func openTenants(t *testing.T, wanted selection) {
 	t.Parallel()
 	for _, commit := range releasesWithTenants() {
 		for _, set := range tenantSets {
-			if !wanted(set) {
+			if !wanted(commit, set) {
 				continue
 			}
 			t.Run(commit+"/"+set.name, func(t *testing.T) {
@@ -62,15 +62,15 @@ func openTenants(t *testing.T, wanted func(dataSet) bool) {
 }
 
 // TestStoredBackupWithTenants restores the same content from the backup of each release.
-func TestStoredBackupWithTenants(t *testing.T) { restoreTenants(t, withoutRedis) }
+func TestStoredBackupWithTenants(t *testing.T) { restoreTenants(t, quickSets) }
 
-func restoreTenants(t *testing.T, wanted func(dataSet) bool) {
+func restoreTenants(t *testing.T, wanted selection) {
 	t.Parallel()
 	for _, commit := range releasesWithTenants() {
 		data, err := compattest.ReadCompressed(filepath.Join("testdata", commit, tenantsBackup))
 		require.NoError(t, err)
 		for name, set := range restoreTargets(t) {
-			if !wanted(set) {
+			if !wanted(commit, set) {
 				continue
 			}
 			t.Run(commit+"/"+name, func(t *testing.T) {
