@@ -2,100 +2,113 @@ package main
 
 import (
 	"context"
+	"crypto/rand"
 	"errors"
 	"fmt"
-	"io"
 	"log/slog"
+	"net"
+	"net/http"
 	"path/filepath"
+	"sync"
+	"time"
 
 	"github.com/shoalmq/shoal"
+	"github.com/shoalmq/shoal/admin"
 	"github.com/shoalmq/shoal/cluster"
-	"github.com/shoalmq/shoal/internal/base/secrets"
-	"github.com/shoalmq/shoal/internal/server/program"
 )
 
-// demoAddresses are the addresses for clients of the nodes c01, c02 and c03.
-var demoAddresses = []string{"127.0.0.1:1883", "127.0.0.1:1885", "127.0.0.1:1887"}
+// demo is a cluster in one process, with a dashboard. Its nodes talk through sockets, like nodes on
+// different machines. This file uses only the public API, so you can copy it.
+type demo struct {
+	addresses []string     // for MQTT clients, one for each node, such as "127.0.0.1:1883"
+	dir       string       // for the data
+	dashboard net.Listener // for HTTP
+	token     admin.Token  // logs an operator in to the dashboard
+	tokenFile string       // where shoalctl finds the token; it may be empty
 
-// demoDashboard is the address of the dashboard, which node c01 serves.
-const demoDashboard = "127.0.0.1:8080"
-
-// runDemo runs one node for each address in this process until ctx ends, and then shuts them down.
-// The nodes communicate through sockets on free ports, like nodes on different machines.
-func runDemo(ctx context.Context, addresses []string, dashboard, dataDir string,
-	log *slog.Logger, stderr io.Writer,
-) (err error) {
-	var ports []program.Port
-	for i, a := range addresses {
-		ports = append(ports, program.Port{
-			Flag: "node " + nodeName(i) +
-				" of the demonstration; to choose, run one node per process with -node-name and -tcp", Address: a,
-		})
-	}
-	if err := program.CheckPorts(ctx, ports); err != nil {
-		return err
-	}
-	dir, remove, err := program.DataDir(dataDir)
-	if err != nil {
-		return err
-	}
-	defer func() { err = errors.Join(err, remove()) }()
-	log.Info("shoal initializing: three nodes in one process")
-	log.Warn("all clients are accepted: there is no authentication in this example")
-	program.SayStorage(log, dataDir, dir)
-	brokers, err := startDemo(ctx, addresses, dir, log)
-	if err != nil {
-		return errors.Join(err, program.Stop(ctx, brokers...))
-	}
-	link, stop, err := program.ServeDashboard(ctx, brokers[0], dashboard, dir, log)
-	if err != nil {
-		return errors.Join(err, program.Stop(ctx, brokers...))
-	}
-	defer stop()
-	return program.Serve(ctx, log, func() {
-		log.Info("shoal server started")
-		_, _ = fmt.Fprintf(stderr, "\nThe dashboard: %s\n", link)
-		program.HowToTry(stderr, "One broker, three nodes. Subscribe at one node, publish at another:", addresses[0], addresses[len(addresses)-1])
-	}, brokers...)
+	log *slog.Logger
+	// quietLog is for the cluster's events on all nodes but the first, which tells the same.
+	quietLog *slog.Logger
 }
 
-// startDemo starts the nodes. If there is an error, it returns the nodes that were started.
-func startDemo(ctx context.Context, addresses []string, dir string,
-	log *slog.Logger,
-) (brokers []*shoal.Broker, err error) {
+// run serves clients until ctx ends. It calls ready when they can connect.
+func (d demo) run(ctx context.Context, ready func()) (err error) {
+	var brokers []*shoal.Broker
+	defer func() { err = errors.Join(err, shutDown(ctx, brokers)) }()
+
+	// The first node creates the cluster, and the others join it.
 	var join []string
-	secret := secrets.New() // so that no other process can join
-	for i, address := range addresses {
-		said := log
-		if i > 0 { // one node is enough to tell what happens in the cluster
-			said = program.AtLeast(log, slog.LevelWarn)
-		}
-		b, c, err := newBroker(cluster.Config{
-			Name: nodeName(i), Bootstrap: i == 0, GossipPort: cluster.AnyPort, Join: join,
-			ServerReference: address, Secrets: []string{secret}, Logger: said,
-		}, []string{"tcp://" + address}, dir, log)
+	secret := rand.Text() + rand.Text() // so that no other process can join
+	clusterLog := d.log
+	for i, address := range d.addresses {
+		name := nodeName(i)
+		dir := filepath.Join(d.dir, name)
+		node := cluster.New(cluster.Config{
+			Name:            name,
+			Dir:             filepath.Join(dir, "raft"),
+			Bootstrap:       i == 0,
+			Join:            join,
+			GossipPort:      cluster.AnyPort,
+			Secrets:         []string{secret},
+			ServerReference: address,
+			Logger:          clusterLog,
+		})
+		b, err := shoal.New(
+			shoal.WithCluster(node),
+			shoal.WithListen("tcp://"+address),
+			shoal.WithAnonymous(),
+			shoal.WithLogger(d.log),
+		)
 		if err != nil {
-			return brokers, err
+			return err
 		}
 		if err := b.Start(ctx); err != nil {
-			return brokers, fmt.Errorf("node %s, data in %s: %w", nodeName(i),
-				filepath.Join(dir, nodeName(i)), err)
+			return fmt.Errorf("node %s, data in %s: %w", name, dir, err)
 		}
 		brokers = append(brokers, b)
-		join = append(join, c.Addr())
+		join = append(join, node.Addr())
+		clusterLog = d.quietLog
 	}
-	return brokers, nil
+
+	// The dashboard of any node shows the whole cluster.
+	handler, err := admin.New(admin.Config{
+		Broker:    brokers[0],
+		Tokens:    []admin.Token{d.token},
+		TokenFile: d.tokenFile,
+		Logger:    d.log,
+	})
+	if err != nil {
+		return err
+	}
+	server := &http.Server{Handler: handler, ReadTimeout: 10 * time.Second}
+	go func() { _ = server.Serve(d.dashboard) }() // until Close
+	defer func() { _ = server.Close() }()
+
+	// Start does not wait for the other nodes. Ready does.
+	for _, b := range brokers {
+		if err := b.Ready(ctx); err != nil && ctx.Err() == nil {
+			return err
+		}
+	}
+	if ctx.Err() == nil {
+		ready()
+	}
+	<-ctx.Done()
+	d.log.Info("draining; a second signal stops at once")
+	return nil
+}
+
+// shutDown stops all nodes together, even if ctx has ended. They store their sessions first.
+func shutDown(ctx context.Context, brokers []*shoal.Broker) error {
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), 20*time.Second)
+	defer cancel()
+	errs := make([]error, len(brokers))
+	var wg sync.WaitGroup
+	for i, b := range brokers {
+		wg.Go(func() { errs[i] = b.Shutdown(ctx) })
+	}
+	wg.Wait()
+	return errors.Join(errs...)
 }
 
 func nodeName(i int) string { return fmt.Sprintf("c%02d", i+1) }
-
-// newBroker creates a node of the demonstration, whose log is in its own directory in dir.
-func newBroker(cfg cluster.Config, listeners []string, dir string,
-	log *slog.Logger,
-) (*shoal.Broker, *cluster.Cluster, error) {
-	cfg.Dir = filepath.Join(dir, cfg.Name, "raft")
-	c := cluster.New(cfg)
-	b, err := shoal.New(shoal.WithListen(listeners...), shoal.WithAnonymous(), shoal.WithCluster(c),
-		shoal.WithLogger(log))
-	return b, c, err
-}

@@ -9,7 +9,13 @@ package main
 
 import (
 	"context"
+	"errors"
+	"fmt"
+	"io"
+	"log/slog"
+	"net"
 	"os"
+	"syscall"
 
 	"github.com/shoalmq/shoal"
 	"github.com/shoalmq/shoal/internal/server/config"
@@ -55,4 +61,55 @@ func run(ctx context.Context, a *program.App) error {
 		return program.RunNode(ctx, a)
 	}
 	return runDemo(ctx, demoAddresses, demoDashboard, a.Loaded.DataDir, a.Log, a.Err)
+}
+
+// demoAddresses are the addresses for clients of the nodes c01, c02 and c03.
+var demoAddresses = []string{"127.0.0.1:1883", "127.0.0.1:1885", "127.0.0.1:1887"}
+
+// demoDashboard is the address of the dashboard, unless it is in use.
+const demoDashboard = "127.0.0.1:8080"
+
+// runDemo checks the ports, prepares the directory and the token, and runs the demonstration.
+func runDemo(ctx context.Context, addresses []string, dashboard, dataDir string,
+	log *slog.Logger, stderr io.Writer,
+) (err error) {
+	var ports []program.Port
+	for i, a := range addresses {
+		ports = append(ports, program.Port{
+			Flag: "node " + nodeName(i) +
+				" of the demonstration; to choose, run one node per process with -node-name and -tcp", Address: a,
+		})
+	}
+	if err := program.CheckPorts(ctx, ports); err != nil {
+		return err
+	}
+	dir, remove, err := program.DataDir(dataDir)
+	if err != nil {
+		return err
+	}
+	defer func() { err = errors.Join(err, remove()) }()
+	log.Info("shoal initializing: three nodes in one process")
+	log.Warn("all clients are accepted: there is no authentication in this example")
+	program.SayStorage(log, dataDir, dir)
+
+	d := demo{addresses: addresses, dir: dir, log: log}
+	d.quietLog = program.AtLeast(log, slog.LevelWarn)
+	d.token, d.tokenFile, err = program.OwnToken(dir, log)
+	if err != nil {
+		return err
+	}
+	d.dashboard, err = net.Listen("tcp", dashboard)
+	if errors.Is(err, syscall.EADDRINUSE) {
+		d.dashboard, err = net.Listen("tcp", "127.0.0.1:0")
+	}
+	if err != nil {
+		return err
+	}
+	defer func() { _ = d.dashboard.Close() }() // the server may have closed it
+	return d.run(ctx, func() {
+		log.Info("shoal server started")
+		_, _ = fmt.Fprintf(stderr, "\nThe dashboard: http://%s/#token=%s\n", d.dashboard.Addr(), d.token.Secret)
+		program.HowToTry(stderr, "One broker, three nodes. Subscribe at one node, publish at another:",
+			addresses[0], addresses[len(addresses)-1])
+	})
 }

@@ -15,7 +15,6 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/shoalmq/shoal"
 	"github.com/shoalmq/shoal/admin"
 	"github.com/shoalmq/shoal/auth/builtin"
 	"github.com/shoalmq/shoal/internal/server/config"
@@ -161,7 +160,7 @@ func (a *App) createToken() error {
 		return err
 	}
 	a.info.cleanups = append(a.info.cleanups, func() { _ = remove() })
-	token, path, err := ownToken(dir, a.Log)
+	token, path, err := OwnToken(dir, a.Log)
 	if err == nil {
 		a.info.own = []admin.Token{token}
 		a.tokenFile = path
@@ -246,32 +245,6 @@ func (i *info) stop(ctx context.Context) {
 		cleanup()
 	}
 	i.wg.Wait()
-}
-
-// ServeDashboard serves the dashboard and the HTTP API of a demonstration until stop is called. It
-// uses a free port if address is in use. The link contains the operator's token, which is in dir.
-func ServeDashboard(ctx context.Context, b *shoal.Broker, address, dir string, log *slog.Logger,
-) (link string, stop func(), err error) {
-	token, path, err := ownToken(dir, log)
-	if err != nil {
-		return "", nil, err
-	}
-	h, err := admin.New(admin.Config{
-		Broker: b, Tokens: []admin.Token{token}, TokenFile: path, Logger: log,
-	})
-	if err != nil {
-		return "", nil, err
-	}
-	l, err := net.Listen("tcp", address)
-	if errors.Is(err, syscall.EADDRINUSE) {
-		l, err = net.Listen("tcp", net.JoinHostPort(Loopback, "0"))
-	}
-	if err != nil {
-		return "", nil, err
-	}
-	i := new(info)
-	i.serve(l, h, log)
-	return fmt.Sprintf("http://%s/#token=%s", l.Addr(), token.Secret), func() { i.stop(ctx) }, nil
 }
 
 // Attributes returns the attributes of this node for comqtt's list of nodes. advertised is the IP

@@ -4,8 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"log/slog"
-	"sync"
 	"time"
 
 	"github.com/coreos/go-systemd/v22/daemon"
@@ -14,40 +12,13 @@ import (
 	"github.com/shoalmq/shoal/admin"
 )
 
-// drainTime is how long brokers may take to stop, for programs that do not configure it.
-const drainTime = 20 * time.Second
-
-// Serve waits until the brokers, which must have been started, serve clients. Then it calls ready,
-// waits until ctx ends, and shuts the brokers down.
-func Serve(ctx context.Context, log *slog.Logger, ready func(), brokers ...*shoal.Broker) error {
-	return serve(ctx, log, drainTime, ready, brokers...)
-}
-
-func serve(ctx context.Context, log *slog.Logger, drain time.Duration, ready func(),
-	brokers ...*shoal.Broker,
-) error {
-	for _, b := range brokers {
-		// A broker that is drained or full has started nevertheless.
-		if err := b.Ready(ctx); err != nil && ctx.Err() == nil && !refusesClients(err) {
-			return errors.Join(err, stop(ctx, drain, brokers...))
-		}
-	}
-	if ctx.Err() == nil {
-		ready()
-	}
-	<-ctx.Done()
-	notify(daemon.SdNotifyStopping)
-	log.Info("draining; a second signal stops at once")
-	return stop(ctx, drain, brokers...)
-}
-
 func refusesClients(err error) bool {
 	_, hasCode := errors.AsType[*shoal.Error](err)
 	return hasCode && !errors.Is(err, shoal.ErrClosed)
 }
 
-// Serve is like the function Serve for the broker of a program. It also runs the info listener, and
-// reloads the configuration.
+// Serve waits until a broker that was started serves clients. Then it calls ready, waits until ctx
+// ends, and shuts the broker down. It also runs the info listener, and reloads the configuration.
 func (a *App) Serve(ctx context.Context, b *shoal.Broker, info admin.Config, ready func()) error {
 	info.Broker = b
 	info.Delayed = a.topics.later
@@ -63,29 +34,26 @@ func (a *App) Serve(ctx context.Context, b *shoal.Broker, info admin.Config, rea
 	a.auth.start(ctx, b)
 	wait := a.watch(ctx, b)
 	defer wait()
-	return serve(ctx, a.Log, a.DrainTimeout, func() {
+	// A broker that is drained or full has started nevertheless.
+	if err := b.Ready(ctx); err != nil && ctx.Err() == nil && !refusesClients(err) {
+		return errors.Join(err, stop(ctx, a.DrainTimeout, b))
+	}
+	if ctx.Err() == nil {
 		ready()
 		notify(daemon.SdNotifyReady)
-	}, b)
+	}
+	<-ctx.Done()
+	notify(daemon.SdNotifyStopping)
+	a.Log.Info("draining; a second signal stops at once")
+	return stop(ctx, a.DrainTimeout, b)
 }
 
-// Stop shuts brokers down, even if ctx has ended. It waits up to 20 seconds.
-func Stop(ctx context.Context, brokers ...*shoal.Broker) error {
-	return stop(ctx, drainTime, brokers...)
-}
-
-func stop(ctx context.Context, drain time.Duration, brokers ...*shoal.Broker) error {
+// stop shuts a broker down, even if ctx has ended.
+func stop(ctx context.Context, drain time.Duration, b *shoal.Broker) error {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), drain)
 	defer cancel()
-	errs := make([]error, len(brokers))
-	var wg sync.WaitGroup
-	for i, b := range brokers {
-		wg.Go(func() {
-			if err := b.Shutdown(ctx); err != nil {
-				errs[i] = fmt.Errorf("the broker did not stop completely: %w", err)
-			}
-		})
+	if err := b.Shutdown(ctx); err != nil {
+		return fmt.Errorf("the broker did not stop completely: %w", err)
 	}
-	wg.Wait()
-	return errors.Join(errs...)
+	return nil
 }
