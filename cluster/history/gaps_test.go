@@ -31,10 +31,10 @@ func TestGapsOfAGroupsBacklog(t *testing.T) {
 			a.add(history.Event{Kind: history.Acknowledge, PacketID: 1})
 		}
 	}
-	copies := func(fault bool, qos, n int) func(*script) {
+	copies := func(kills, qos, n int) func(*script) {
 		return func(s *script) {
 			b := backlog(s, qos)
-			if fault {
+			for range kills {
 				s.fault(history.FaultKill, "n2")
 			}
 			for range n {
@@ -60,10 +60,12 @@ func TestGapsOfAGroupsBacklog(t *testing.T) {
 			s.pub().pub1("m").pub1("n")
 			b.got("n", 1).got("m", 1)
 		}, history.Disorder, ""},
-		"a copy after a failure":     {copies(true, 1, 2), "", "group-backlog-copy 1"},
-		"two copies after a failure": {copies(true, 1, 3), history.Repeated, ""},
-		"a copy without a failure":   {copies(false, 1, 2), history.Repeated, ""},
-		"a copy of QoS 2":            {copies(true, 2, 2), history.ExactlyOnce, ""},
+		"a copy after a failure":       {copies(1, 1, 2), "", "group-backlog-copy 1"},
+		"two copies after a failure":   {copies(1, 1, 3), history.Repeated, ""},
+		"two copies after two kills":   {copies(2, 1, 3), "", "group-backlog-copy 1"},
+		"three copies after two kills": {copies(2, 1, 4), history.Repeated, ""},
+		"a copy without a failure":     {copies(0, 1, 2), history.Repeated, ""},
+		"a copy of QoS 2":              {copies(1, 2, 2), history.ExactlyOnce, ""},
 		"a copy without a backlog": {func(s *script) {
 			b := s.persistent("b", group)
 			s.wait(5 * time.Second)

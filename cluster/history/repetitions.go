@@ -120,18 +120,30 @@ func (c *checker) checkAtLeastOnce(s *session, m *message, list []*delivery, mos
 }
 
 // backlogCopies returns how many more copies than most a session may have got of a QoS 1 message.
-// If a node fails while a group passes on a backlog, each publication in it may come twice.
+// If a node fails while a group passes on a backlog, each publication in it may come twice. Each
+// further kill can add a copy.
 func (c *checker) backlogCopies(s *session, list []*delivery, most, got int) int {
-	if got <= most || got > 2*most {
+	if got <= most {
 		return 0
 	}
 	m := list[0].m
 	last := list[len(list)-1].event
-	if c.calm(m.sentAt(), last) || !c.passedOn(s, m, last) {
+	copies := most * max(1, c.killsBetween(m.sentAt(), last))
+	if got > most+copies || c.calm(m.sentAt(), last) || !c.passedOn(s, m, last) {
 		return 0
 	}
 	c.accept(gapGroupBacklogCopy)
-	return most
+	return copies
+}
+
+// killsBetween returns how often a node was killed between two events.
+func (m *model) killsBetween(from, to int) (n int) {
+	for _, f := range m.faults {
+		if from <= f && f <= to && m.h[f].Fault == FaultKill {
+			n++
+		}
+	}
+	return n
 }
 
 // countFresh returns the number of deliveries without DUP.

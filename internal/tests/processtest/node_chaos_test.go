@@ -181,4 +181,5 @@ func TestChaos(t *testing.T) {
 	run(t, "files", 13, 6*time.Second)
 	run(t, "Redis", 7, 6*time.Second)
 	run(t, "files"+besideAWitness, 2, 6*time.Second)
+	run(t, withoutCluster, 1798802861981111, 30*time.Second) // two kills within half a second
 }
