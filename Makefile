@@ -111,12 +111,12 @@ fuzz:
 # Random faults against all kinds of clusters in virtual time, with new seeds, for CHAOSTIME in total.
 # A seed that fails is printed with the command that runs it again.
 chaos:
-	CHAOS_TIME=$(CHAOSTIME) go test -count=1 -timeout 24h -run '^TestNewSeeds$$' -v ./cluster/clustertest/nemesis
+	CHAOS_TIME=$(CHAOSTIME) go test -tags integration -count=1 -timeout 24h -run '^TestNewSeeds$$' -v ./cluster/clustertest/nemesis
 
 # The same, while goroutines of the broker are suspended at random; see the command's documentation. The first run compiles Go's runtime anew.
 chaos-pauses:
 	go run ./cluster/clustertest/nemesis/internal/pauses $(BIN)/pauses
-	CHAOS_PAUSES=$(BIN)/pauses/log CHAOS_TIME=$(CHAOSTIME) go test -vet=off -overlay $(BIN)/pauses/overlay.json -count=1 -failfast -timeout 24h -run '^TestNewSeeds$$' -v ./cluster/clustertest/nemesis
+	CHAOS_PAUSES=$(BIN)/pauses/log CHAOS_TIME=$(CHAOSTIME) go test -tags integration -vet=off -overlay $(BIN)/pauses/overlay.json -count=1 -failfast -timeout 24h -run '^TestNewSeeds$$' -v ./cluster/clustertest/nemesis
 
 # Random faults against three processes of examples/cluster, in real time, for CHAOSTIME in total, with files, with Redis and with a Redis Cluster. As root on Linux each has a host of its own, a network namespace, with
 # links that lose packets; elsewhere there are proxies between them. CHAOS_KINDS, CHAOS_STORE, CHAOS_TOPOLOGY, CHAOS_SEED and CHAOS_PROXIES narrow it down.

@@ -1,3 +1,5 @@
+//go:build integration
+
 package durability_test
 
 import (
@@ -35,15 +37,6 @@ func withBacklogs(t *testing.T, fn func(t *testing.T, c *clustertest.Cluster), o
 var tinyWindow = shoal.WithBacklogWindow(2)
 
 func backlogBody(i, size int) string { return fmt.Sprintf("%-*d", size, i) }
-
-func leaveSubscribed(t *testing.T, c *clustertest.Cluster, node int, id string, qos packets.QoS,
-	filter string,
-) {
-	t.Helper()
-	sub := mqtt.Connect(t, c, node, id, mqtt.Expiry(3600))
-	sub.Subscribe(qos, filter)
-	sub.Disconnect()
-}
 
 // fillBacklog publishes the messages from one number up to another, and lets the nodes write them.
 func fillBacklog(t *testing.T, c *clustertest.Cluster, node int, qos packets.QoS, from, to, size int) {

@@ -637,3 +637,12 @@ func clientWithSuccessors(c *clustertest.Cluster, gone [][]int, successors []int
 		}
 	}
 }
+
+func leaveSubscribed(t *testing.T, c *clustertest.Cluster, node int, id string, qos packets.QoS,
+	filter string,
+) {
+	t.Helper()
+	sub := mqtt.Connect(t, c, node, id, mqtt.Expiry(3600))
+	sub.Subscribe(qos, filter)
+	sub.Disconnect()
+}

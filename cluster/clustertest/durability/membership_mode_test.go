@@ -1,3 +1,5 @@
+//go:build integration
+
 package durability_test
 
 import (

@@ -1,3 +1,5 @@
+//go:build integration
+
 package nemesis_test
 
 import (
@@ -166,6 +168,14 @@ func fixedSeeds(t *testing.T, quick, long uint64) {
 	for seed := range longtest.Or(t, quick, long) {
 		try(t, t.Name(), seed)
 	}
+	for _, seed := range longtest.Or(t, nil, mendedSeeds[t.Name()]) {
+		try(t, t.Name(), seed)
+	}
+}
+
+// mendedSeeds has the seeds that have shown a fault, by their tests. The long tests run them.
+var mendedSeeds = map[string][]uint64{
+	"TestChaosOfTwo": {1798816085319898}, // a limit drops a message while its session moves
 }
 
 // TestNewSeeds tries the runs in turn with new seeds, for CHAOS_TIME in total. It begins no run for
@@ -200,7 +210,7 @@ func TestNewSeeds(t *testing.T) {
 func try(t *testing.T, test string, seed uint64) {
 	t.Helper()
 	if !t.Run(fmt.Sprint(seed), func(t *testing.T) { runs[test](t, seed) }) {
-		t.Logf("again: CHAOS_SEED=%d go test ./cluster/clustertest/nemesis -run '^%s$' "+
+		t.Logf("again: CHAOS_SEED=%d go test -tags integration ./cluster/clustertest/nemesis -run '^%s$' "+
 			"-count=10 -failfast", seed, test)
 	}
 }

@@ -49,7 +49,7 @@
 // mostly, not always: run it several times (go test -count). A test that fails prints the
 // seed and the command that runs it again, with the same kinds of faults:
 //
-//	CHAOS_SEED=7 go test ./cluster/clustertest/nemesis -run '^TestChaos$' -count=10 -failfast
+//	CHAOS_SEED=7 go test -tags integration ./cluster/clustertest/nemesis -run '^TestChaos$' -count=10 -failfast
 //
 // CHAOS_KINDS names the kinds of faults, with commas between. TestEachFault tries each kind with
 // one of the clusters in topologies_test.go, or with all of them if CHAOS_ALL is set.

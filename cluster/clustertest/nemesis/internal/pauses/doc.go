@@ -14,7 +14,7 @@
 // Usage, in the root of the module:
 //
 //	go run ./cluster/clustertest/nemesis/internal/pauses DIR
-//	go test -vet=off -overlay DIR/overlay.json ./cluster/clustertest/nemesis
+//	go test -tags integration -vet=off -overlay DIR/overlay.json ./cluster/clustertest/nemesis
 //
 // If the environment of the test names a file in CHAOS_PAUSES, the pauses of the last seed are
 // written there: the time in seconds, the duration, and the point.
