@@ -43,8 +43,8 @@ type hooks struct {
 // addHooks registers the values of WithHook.
 func (b *Broker) addHooks() error {
 	var all []error
-	for _, h := range b.cfg.hooks {
-		found, err := b.hooks.add("WithHook", h)
+	for _, h := range partsOf(b).cfg.hooks {
+		found, err := partsOf(b).hooks.add("WithHook", h)
 		if err == nil && !found {
 			err = fmt.Errorf("shoal: WithHook: %T has no method of a hook interface, such as Connected or InterceptPublish", h)
 		}
@@ -422,10 +422,13 @@ func engineHandlers(list []handler) (all map[string]engine.Handler, err error) {
 		all[h.name] = func(ctx context.Context, argument string, c engine.ClientInfo,
 			m engine.Message, packetID uint16, answer *engine.HandlerAnswer,
 		) error {
-			return h.handle(ctx, argument, &PublishEvent{
+			e := &PublishEvent{
 				Client: publicClient(&c), Message: publicMessage(&m), PacketID: packetID,
-				answer: answer,
-			})
+			}
+			if answer != nil {
+				e.answer = answer
+			}
+			return h.handle(ctx, argument, e)
 		}
 	}
 	return all, err

@@ -26,8 +26,8 @@ import (
 // internal packages have their own types, and the functions here convert between the two where a
 // Go conversion cannot. TestConversionsCopyEveryField fails if one of them forgets a field.
 
-// toEngine converts the options, except for those that call code of the program.
-func (c *config) toEngine() engine.Config {
+// engineConfig converts the options, except for those that call code of the program.
+func engineConfig(c *config) engine.Config {
 	_, anonymous := c.auth[0].(anonymous)
 	cfg := engine.Config{
 		Listeners:        c.listeners,
@@ -333,36 +333,36 @@ func (bs *bridges) describe() (list []inventory.Bridge) {
 // describeWiring describes what the program has given to the broker.
 func (b *Broker) describeWiring() inspect.Wiring {
 	w := inspect.Wiring{
-		Problems: b.services.problems(), Filters: make(map[string][]string),
+		Problems: partsOf(b).services.problems(), Filters: make(map[string][]string),
 		Settings: map[string]string{
 			"WithRefuseWhenFull (limits.refuse-when-full)": fmt.Sprint(b.refusingBeyondConsumers()),
-			"WithBacklogLimit (limits.backlog-bytes)":      fmt.Sprint(b.cfg.backlogLimit),
-			"WithSharedStrategy (shared-strategy)":         b.cfg.describeStrategies(),
-			"WithQueuedQoS0 (customs.queue-qos0-messages)": fmt.Sprint(b.cfg.compat.QueueQoS0),
+			"WithBacklogLimit (limits.backlog-bytes)":      fmt.Sprint(partsOf(b).cfg.backlogLimit),
+			"WithSharedStrategy (shared-strategy)":         partsOf(b).cfg.describeStrategies(),
+			"WithQueuedQoS0 (customs.queue-qos0-messages)": fmt.Sprint(partsOf(b).cfg.compat.QueueQoS0),
 		},
 	}
-	for _, s := range b.services.all() {
+	for _, s := range partsOf(b).services.all() {
 		if s.declared {
 			w.Services = append(w.Services, s.Name)
 		}
 	}
-	for _, c := range b.cfg.consumers {
+	for _, c := range partsOf(b).cfg.consumers {
 		name := "the subscription " + c.name
 		w.Filters[name] = c.filters
-		limits := b.engine.Limits()
+		limits := partsOf(b).engine.Limits()
 		w.Settings["the queue of "+name+" (WithLimits)"] = fmt.Sprint(limits.QueuedMessages,
 			limits.QueuedBytes)
-		if remedy := b.cfg.remedyForNoStore(); remedy != "" {
+		if remedy := partsOf(b).cfg.remedyForNoStore(); remedy != "" {
 			w.Warnings = append(w.Warnings, name+" has its messages only in memory: "+remedy)
 		}
 	}
-	for _, h := range b.cfg.handlers {
+	for _, h := range partsOf(b).cfg.handlers {
 		w.Others = append(w.Others, "the publish handler "+h.name)
 	}
-	for _, h := range b.bridges.all() {
+	for _, h := range partsOf(b).bridges.all() {
 		name := "the bridge " + h.name
 		w.Others = append(w.Others, name)
-		if filters := h.filters.Load(); filters != nil {
+		if filters := statusOf(h).filters.Load(); filters != nil {
 			w.Filters[name] = *filters
 		}
 	}
@@ -384,9 +384,9 @@ func (c *config) remedyForNoStore() string {
 // refusingBeyondConsumers returns the sorted names of WithRefuseWhenFull. It leaves out those of
 // WithSubscription, since the status names a missing subscription already.
 func (b *Broker) refusingBeyondConsumers() []string {
-	names := slices.DeleteFunc(b.engine.Refusing(), func(name string) bool {
+	names := slices.DeleteFunc(partsOf(b).engine.Refusing(), func(name string) bool {
 		isNamed := func(c *consumer) bool { return c.name == name }
-		return slices.ContainsFunc(b.cfg.consumers, isNamed)
+		return slices.ContainsFunc(partsOf(b).cfg.consumers, isNamed)
 	})
 	slices.Sort(names)
 	return slices.Compact(names)

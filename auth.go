@@ -269,9 +269,9 @@ type Reviewer interface {
 // client publishes or receives a message on the old decisions. It waits up to a second for a node
 // that does not answer, and then goes on telling it. Below format level 5, only this node is told.
 func (b *Broker) InvalidateAuthorization() {
-	b.engine.InvalidateAuthorization()
-	if cl := b.engine.Cluster(); cl != nil && cl.HasLevel(invalidationLevel) {
-		b.invalidation.Send(time.Second, b.engine.Spawn)
+	partsOf(b).engine.InvalidateAuthorization()
+	if cl := partsOf(b).engine.Cluster(); cl != nil && cl.HasLevel(invalidationLevel) {
+		partsOf(b).invalidation.Send(time.Second, partsOf(b).engine.Spawn)
 	}
 }
 

@@ -91,7 +91,7 @@ func (b *Broker) Backup(ctx context.Context, w io.Writer, o BackupOptions) (Back
 	if o.Plain {
 		o.Level = 2
 	}
-	s, err := b.backups.Take(ctx, w, o.Level, o.progress())
+	s, err := partsOf(b).backups.Take(ctx, w, o.Level, o.progress())
 	return BackupSummary(s), publicError(err)
 }
 
@@ -110,9 +110,9 @@ func (b *Broker) Restore(ctx context.Context, r io.Reader, o BackupOptions) (Bac
 	if err := b.refuseOnWitness(); err != nil {
 		return BackupSummary{}, err
 	}
-	s, err := b.backups.Restore(ctx, r, &backup.RestoreOptions{
+	s, err := partsOf(b).backups.Restore(ctx, r, &backup.RestoreOptions{
 		Progress: o.progress(), TempDir: o.TempDir, Tables: o.Tables, Replace: o.Replace,
-		KeepSessions: o.KeepSessions, Inspector: b.inspector,
+		KeepSessions: o.KeepSessions, Inspector: partsOf(b).inspector,
 	})
 	return BackupSummary(s), publicError(err)
 }

@@ -37,7 +37,7 @@ func (b *Broker) Ban(ctx context.Context, ban Ban) error {
 	if err := b.refuseOnWitness(); err != nil {
 		return err
 	}
-	_, err := b.engine.ChangeBan(ctx, admission.Ban(ban), false)
+	_, err := partsOf(b).engine.ChangeBan(ctx, admission.Ban(ban), false)
 	return publicError(err)
 }
 
@@ -47,14 +47,14 @@ func (b *Broker) Unban(ctx context.Context, ban Ban) (found bool, err error) {
 	if err := b.refuseOnWitness(); err != nil {
 		return false, err
 	}
-	found, err = b.engine.ChangeBan(ctx, admission.Ban(ban), true)
+	found, err = partsOf(b).engine.ChangeBan(ctx, admission.Ban(ban), true)
 	return found, publicError(err)
 }
 
 // Bans returns the bans that are in effect, in a fixed order. All nodes of a cluster have the same
 // ones.
 func (b *Broker) Bans() []Ban {
-	active := b.engine.Bans()
+	active := partsOf(b).engine.Bans()
 	list := make([]Ban, len(active))
 	for i, ban := range active {
 		list[i] = Ban(ban)

@@ -56,14 +56,16 @@ func (b *Broker) AddBridge(br Bridge) error {
 	if err := b.refuseOnWitness(); err != nil {
 		return err
 	}
-	return b.bridges.add(br)
+	return partsOf(b).bridges.add(br)
 }
 
 // RemoveBridge stops a bridge that has no methods of a hook, and waits for it until ctx ends. Its
 // session stays, and goes on collecting messages; [Broker.DeleteSession] ends it. It concerns only
 // this node; call it on each.
+//
+//go:noinline
 func (b *Broker) RemoveBridge(ctx context.Context, name string) error {
-	return b.bridges.remove(ctx, name)
+	return partsOf(b).bridges.remove(ctx, name)
 }
 
 // BridgeState is the state of a bridge on this node.
@@ -124,7 +126,7 @@ type BridgeStatus struct {
 
 // Bridges returns the status of the bridges on this node, in the order of their registration.
 func (b *Broker) Bridges() []BridgeStatus {
-	hosts := b.bridges.all()
+	hosts := partsOf(b).bridges.all()
 	list := make([]BridgeStatus, 0, len(hosts))
 	for _, h := range hosts {
 		list = append(list, h.report())
@@ -143,13 +145,11 @@ type BridgeHost struct {
 	task    *bridgeTask // nil until the bridge starts
 	bindErr error       // a panic in Bind, after which the bridge does not run
 
-	status bridgeStatus
+	status any // see statusOf
 	spread atomic.Bool
 	lag    atomic.Int64
 	// created is when the bridge was added, and asked has the options of its last Subscribe.
 	created time.Time
-	asked   atomic.Pointer[BridgeSubscription]
-	filters atomic.Pointer[[]string] // of that Subscribe, or of SetFilters; for the status
 
 	published, failed, delivered, setAside atomic.Uint64
 	letters                                deadletters.Recent
@@ -166,8 +166,10 @@ func (h *BridgeHost) Name() string { return h.name }
 func (h *BridgeHost) ClientID() string { return h.id }
 
 // Node returns the name of this node, or "" without a cluster.
+//
+//go:noinline
 func (h *BridgeHost) Node() string {
-	return h.b.engine.NodeName()
+	return partsOf(h.b).engine.NodeName()
 }
 
 // Logger returns a logger that adds the name of the bridge.
@@ -191,7 +193,7 @@ func (h *BridgeHost) Publish(ctx context.Context, m Message) error {
 		return err
 	case <-ctx.Done():
 		return ctx.Err()
-	case <-h.b.engine.Done():
+	case <-partsOf(h.b).engine.Done():
 		return ErrClosed
 	}
 }
@@ -215,16 +217,16 @@ func (h *BridgeHost) PublishAsync(ctx context.Context, m Message, then func(erro
 // recognised there too. Give different keys to the messages that are made from the same one.
 func (h *BridgeHost) Forward(ctx context.Context, to, key string, m Message, then func(error),
 ) error {
-	if m.delivery == nil {
+	if deliveryOf(&m) == nil {
 		return errors.New("shoal: Forward: the message must come from the bridge's subscription")
 	}
 	if err := topics.ValidateName(m.TopicName); err != nil {
 		return &Error{ReasonCode: packets.TopicNameInvalid, Err: err}
 	}
-	if err := h.b.bridges.awaitInbox(ctx, to); err != nil {
+	if err := partsOf(h.b).bridges.awaitInbox(ctx, to); err != nil {
 		return err
 	}
-	return h.publish(ctx, inproc.Wrap(m.toEngine(), m.delivery.Derive(key), inboxOf(to)), then)
+	return h.publish(ctx, inproc.Wrap(m.toEngine(), deliveryOf(&m).Derive(key), inboxOf(to)), then)
 }
 
 // inboxOf returns the topic on which a bridge gets the messages of Forward.
@@ -244,7 +246,7 @@ func unwrap(topic string, payload []byte) (innerTopic, publisher string) {
 }
 
 func (h *BridgeHost) publish(ctx context.Context, m engine.Message, then func(error)) error {
-	err := h.b.engine.PublishAsync(ctx, h.id, m, func(code packets.ReasonCode) {
+	err := partsOf(h.b).engine.PublishAsync(ctx, h.id, m, func(code packets.ReasonCode) {
 		err := engine.PublishResult(code)
 		if err != nil {
 			h.failed.Add(1)
@@ -272,18 +274,22 @@ func (h *BridgeHost) callBack(then func(error), result error) {
 // stored, it is dropped and counted.
 func (h *BridgeHost) PublishEvent(m Message) {
 	m.QoS = 1
-	h.b.engine.PublishOrDrop(h.id, m.toEngine())
+	partsOf(h.b).engine.PublishOrDrop(h.id, m.toEngine())
 }
 
 // KeepEvent is PublishEvent, but waits until the message is stored, as [Broker.Publish] does.
+//
+//go:noinline
 func (h *BridgeHost) KeepEvent(ctx context.Context, m Message) error {
 	m.QoS = 1
 	return h.b.Publish(ctx, m)
 }
 
 // Drop counts a message from the other system as dropped, because it cannot be published.
+//
+//go:noinline
 func (h *BridgeHost) Drop(topicName string, qos packets.QoS, reason DropReason) {
-	h.b.engine.Drop(metrics.DroppedEvent{
+	partsOf(h.b).engine.Drop(metrics.DroppedEvent{
 		ClientID: h.id, TopicName: topicName, QoS: qos, Reason: metrics.DropReason(reason),
 	})
 }
@@ -291,9 +297,9 @@ func (h *BridgeHost) Drop(topicName string, qos packets.QoS, reason DropReason) 
 // SetProblem reports why the bridge cannot deliver at present, for [BridgeStatus]. nil says that it
 // can again. A problem ends with the bridge's subscription. err must contain no secrets.
 func (h *BridgeHost) SetProblem(err error) {
-	h.status.mu.Lock()
-	defer h.status.mu.Unlock()
-	h.status.reported.set(err)
+	statusOf(h).mu.Lock()
+	defer statusOf(h).mu.Unlock()
+	statusOf(h).reported.set(err)
 }
 
 // BridgeSubscription has the options of [BridgeHost.Subscribe].
@@ -360,17 +366,18 @@ func (h *BridgeHost) Subscribe(ctx context.Context, s BridgeSubscription) (*Subs
 		id += "@" + h.Node()
 		o.Expiry = spreadExpiry
 	}
-	h.asked.Store(&s)
-	h.filters.Store(new(slices.Clone(s.Filters)))
+	statusOf(h).asked.Store(&s)
+	statusOf(h).filters.Store(new(slices.Clone(s.Filters)))
 	h.enter(BridgeStandby, nil)
 	sub, err := h.b.subscribeByName(ctx, id, s.filters(h.name, s.Filters), o)
 	if err != nil {
 		return nil, err
 	}
-	h.hold(sub, deadletters.Start(h.b.engine, sub.named, deadletters.Config{
+	b := partsOf(h.b).engine
+	holdSubscription(h, sub, deadletters.Start(b, namedOf(sub), deadletters.Config{
 		Bridge: h.name, ClientID: h.id, Spread: s.Spread, Log: h.log, Limits: deadletters.Limits{
-			Bytes: cmp.Or(h.b.cfg.deadLetters.Bytes, deadletters.DefaultBytes),
-			Age:   cmp.Or(h.b.cfg.deadLetters.Age, deadletters.DefaultAge),
+			Bytes: cmp.Or(partsOf(h.b).cfg.deadLetters.Bytes, deadletters.DefaultBytes),
+			Age:   cmp.Or(partsOf(h.b).cfg.deadLetters.Age, deadletters.DefaultAge),
 		},
 	}))
 	h.log.Info("the bridge has taken over its session")
@@ -382,14 +389,14 @@ func (h *BridgeHost) Subscribe(ctx context.Context, s BridgeSubscription) (*Subs
 // it returns, the new ones are active on all nodes. Only one goroutine at a time may call it. An
 // error closes the subscription.
 func (h *BridgeHost) SetFilters(ctx context.Context, filters []string) error {
-	h.status.mu.Lock()
-	sub := h.status.sub
-	h.status.mu.Unlock()
+	statusOf(h).mu.Lock()
+	sub := statusOf(h).sub
+	statusOf(h).mu.Unlock()
 	if sub == nil {
 		return ErrClosed
 	}
-	h.filters.Store(new(slices.Clone(filters)))
-	err := sub.named.SetFilters(ctx, h.asked.Load().filters(h.name, filters))
+	statusOf(h).filters.Store(new(slices.Clone(filters)))
+	err := namedOf(sub).SetFilters(ctx, statusOf(h).asked.Load().filters(h.name, filters))
 	if err != nil {
 		_ = sub.Close() // cannot fail
 	}
@@ -443,30 +450,32 @@ const (
 // Time, and is removed when the bridge acknowledges it. If the bridge sets it aside again, it
 // stays.
 func (h *BridgeHost) SetAside(m *Message, why Refusal) {
-	if m.delivery == nil {
+	if deliveryOf(m) == nil {
 		return
 	}
-	store := h.deadLetterStore()
-	if store == nil || !m.delivery.IsFrom(store.Subscription()) {
-		m.delivery.Hold() // its subscription has ended, and the next one gets the message again
+	store := deadLetterStore(h)
+	if store == nil || !deliveryOf(m).IsFrom(store.Subscription()) {
+		deliveryOf(m).Hold() // its subscription has ended, and the next one gets the message again
 		return
 	}
 	refusal := deadletters.Refusal{
 		Reason: redact.For(h.log.Handler(), why.Reason),
 		Rule:   why.Rule, Key: why.Key, Retry: deadletters.Retry(why.Retry),
 	}
-	if store.Add(new(m.toEngine()), m.delivery, refusal) {
+	if store.Add(new(m.toEngine()), deliveryOf(m), refusal) {
 		h.setAside.Add(1)
 		h.letters.Add(time.Now(), why.Reason, h.delivered.Load()+store.Subscription().Delivered())
 	}
 }
 
 // Refusal returns why the message was set aside, if it is a dead letter that is sent again.
+//
+//go:noinline
 func (m *Message) Refusal() (why Refusal, ok bool) {
-	if m.delivery == nil {
+	if deliveryOf(m) == nil {
 		return why, false
 	}
-	r, ok := deadletters.RefusalOf(m.delivery)
+	r, ok := deadletters.RefusalOf(deliveryOf(m))
 	return Refusal{Reason: r.Reason, Rule: r.Rule, Key: r.Key, Retry: Retry(r.Retry)}, ok
 }
 
@@ -518,14 +527,14 @@ type DeadLetterReason struct {
 // works on any node.
 func (b *Broker) DeadLettersPage(ctx context.Context, q DeadLetterQuery, p Paging,
 ) (Page[DeadLetter], error) {
-	return onePage[DeadLetter](ctx, b.inspector.DeadLetters, q, p)
+	return onePage[DeadLetter](ctx, partsOf(b).inspector.DeadLetters, q, p)
 }
 
 // CountDeadLetters counts dead letters by their reasons. It reads all of them from the disk;
 // [BridgeStatus] has their number without that. It counts those of the whole cluster.
 func (b *Broker) CountDeadLetters(ctx context.Context, q DeadLetterQuery,
 ) (DeadLetterCounts, error) {
-	counts, err := b.inspector.CountDeadLetters(ctx, inspect.DeadLetterQuery(q))
+	counts, err := partsOf(b).inspector.CountDeadLetters(ctx, inspect.DeadLetterQuery(q))
 	return publicResult[DeadLetterCounts](counts, err)
 }
 
@@ -533,18 +542,20 @@ func (b *Broker) CountDeadLetters(ctx context.Context, q DeadLetterQuery,
 // waiting for that. Each is kept until it has been delivered. If the bridge is restarted or moves
 // to another node before that, the call must be repeated for the rest.
 func (b *Broker) ResendDeadLetters(ctx context.Context, q DeadLetterQuery) (int, error) {
-	if !b.IsWitness() && b.bridges.find(q.Bridge) == nil {
+	if !b.IsWitness() && partsOf(b).bridges.find(q.Bridge) == nil {
 		return 0, fmt.Errorf("%w: there is no bridge %q that could send dead letters again",
 			ErrInvalidArgument, q.Bridge)
 	}
-	return publicResult[int](b.inspector.ResendDeadLetters(ctx, inspect.DeadLetterQuery(q)))
+	inspector := partsOf(b).inspector
+	return publicResult[int](inspector.ResendDeadLetters(ctx, inspect.DeadLetterQuery(q)))
 }
 
 // DiscardDeadLetters drops dead letters with the reason [DropCleared], and returns their number
 // when that is stored. A letter that is being sent again may still arrive. It acts on the whole
 // cluster.
 func (b *Broker) DiscardDeadLetters(ctx context.Context, q DeadLetterQuery) (int, error) {
-	return publicResult[int](b.inspector.DiscardDeadLetters(ctx, inspect.DeadLetterQuery(q)))
+	inspector := partsOf(b).inspector
+	return publicResult[int](inspector.DiscardDeadLetters(ctx, inspect.DeadLetterQuery(q)))
 }
 
 // SetAsideIncoming keeps a message from the other system as a dead letter, because the broker does
@@ -558,12 +569,13 @@ func (h *BridgeHost) SetAsideIncoming(ctx context.Context, m Message, why Refusa
 	then func(error),
 ) {
 	cfg := deadletters.Config{Bridge: h.name, ClientID: h.id, Log: h.log}
-	cfg.Age = cmp.Or(h.b.cfg.deadLetters.Age, deadletters.DefaultAge)
+	cfg.Age = cmp.Or(partsOf(h.b).cfg.deadLetters.Age, deadletters.DefaultAge)
 	refusal := deadletters.Refusal{
 		Reason: redact.For(h.log.Handler(), why.Reason),
 		Rule:   why.Rule, Key: why.Key, Retry: deadletters.Retry(why.Retry),
 	}
-	deadletters.StoreIncoming(ctx, h.b.engine, cfg, new(m.toEngine()), refusal, func(err error) {
+	b := partsOf(h.b).engine
+	deadletters.StoreIncoming(ctx, b, cfg, new(m.toEngine()), refusal, func(err error) {
 		if err == nil {
 			h.setAside.Add(1)
 			h.letters.Add(time.Now(), refusal.Reason, h.deliveredSoFar())
@@ -575,7 +587,7 @@ func (h *BridgeHost) SetAsideIncoming(ctx context.Context, m Message, why Refusa
 // deliveredSoFar returns the value of BridgeStatus.Delivered.
 func (h *BridgeHost) deliveredSoFar() uint64 {
 	n := h.delivered.Load()
-	if store := h.deadLetterStore(); store != nil {
+	if store := deadLetterStore(h); store != nil {
 		n += store.Subscription().Delivered()
 	}
 	return n

@@ -10,6 +10,7 @@ import (
 	"runtime/debug"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/shoalmq/shoal/internal/base/guard"
@@ -35,7 +36,7 @@ const (
 func (b *Broker) addBridges() error {
 	var errs []error
 	names := make(map[string]bool)
-	for _, br := range b.cfg.bridges {
+	for _, br := range partsOf(b).cfg.bridges {
 		errs = append(errs, checkBridge("WithBridge", br))
 		if br == nil {
 			continue
@@ -45,7 +46,7 @@ func (b *Broker) addBridges() error {
 			errs = append(errs, fmt.Errorf("shoal: WithBridge: two bridges have the Name %q; give each its own", name))
 		}
 		names[name] = true
-		_, err := b.hooks.add(fmt.Sprintf("WithBridge %q", name), br)
+		_, err := partsOf(b).hooks.add(fmt.Sprintf("WithBridge %q", name), br)
 		errs = append(errs, err)
 	}
 	return errors.Join(errs...)
@@ -94,11 +95,11 @@ type bridges struct {
 
 func (bs *bridges) init(b *Broker) {
 	bs.b = b
-	for _, br := range b.cfg.bridges {
+	for _, br := range partsOf(b).cfg.bridges {
 		bs.hosts = append(bs.hosts, bs.newHost(br))
 	}
 	bs.announce()
-	b.engine.SetRefusing(b.cfg.refusing)
+	partsOf(b).engine.SetRefusing(partsOf(b).cfg.refusing)
 }
 
 // announce tells the engine which bridges there are. The caller holds bs.mu, except in New.
@@ -107,14 +108,14 @@ func (bs *bridges) announce() {
 	for i, h := range bs.hosts {
 		names[i] = h.name
 	}
-	bs.b.engine.SetBridges(names)
+	partsOf(bs.b).engine.SetBridges(names)
 }
 
 func (bs *bridges) newHost(br Bridge) *BridgeHost {
 	h := &BridgeHost{b: bs.b, bridge: br, name: br.Name(), created: time.Now()}
 	h.id = bridgePrefix + h.name
-	h.log = inventory.RememberWarnings(bs.b.engine.Logger().With("bridge", h.name))
-	h.status.state = BridgeWaiting
+	h.log = inventory.RememberWarnings(partsOf(bs.b).engine.Logger().With("bridge", h.name))
+	h.status = &bridgeStatus{state: BridgeWaiting}
 	return h
 }
 
@@ -160,7 +161,7 @@ func (bs *bridges) start(h *BridgeHost) {
 		defer close(h.task.done)
 		h.run(ctx)
 	}()
-	if len(bs.b.cfg.cluster) > 0 && bs.redelivering == nil {
+	if len(partsOf(bs.b).cfg.cluster) > 0 && bs.redelivering == nil {
 		done := make(chan struct{})
 		bs.redelivering = done
 		go func() {
@@ -201,7 +202,7 @@ func (bs *bridges) find(name string) *BridgeHost {
 // deadLettersOf returns nil unless a bridge is active on this node.
 func (bs *bridges) deadLettersOf(name string) *deadletters.Store {
 	if h := bs.find(name); h != nil {
-		return h.deadLetterStore()
+		return deadLetterStore(h)
 	}
 	return nil
 }
@@ -291,14 +292,14 @@ const (
 // also exists while the bridge is being replaced.
 func (bs *bridges) awaitInbox(ctx context.Context, name string) error {
 	spread := BridgeSubscription{Inbox: true, Spread: true}
-	for !inproc.IsSubscribed(bs.b.engine, inboxOf(name), spread.filters(name, nil)[0]) {
+	for !inproc.IsSubscribed(partsOf(bs.b).engine, inboxOf(name), spread.filters(name, nil)[0]) {
 		h := bs.find(name)
 		refusal := &Error{ReasonCode: packets.TopicNameInvalid}
 		if h == nil {
 			refusal.Reason = fmt.Sprintf("there is no bridge %q", name)
 			return refusal
 		}
-		if s := h.asked.Load(); s != nil && !s.Inbox ||
+		if s := statusOf(h).asked.Load(); s != nil && !s.Inbox ||
 			s == nil && time.Since(h.created) > inboxPatience {
 			refusal.Reason = fmt.Sprintf("the bridge %q takes no messages from other bridges", name)
 			return refusal
@@ -325,10 +326,10 @@ func (bs *bridges) redeliverFromFailed(ctx context.Context) {
 		case <-ctx.Done():
 			return
 		}
-		for _, name := range bs.b.engine.FailedNodes() {
+		for _, name := range partsOf(bs.b).engine.FailedNodes() {
 			for _, h := range bs.all() {
 				if h.spread.Load() {
-					bs.b.engine.RedeliverGroupMessages(h.id + "@" + name)
+					partsOf(bs.b).engine.RedeliverGroupMessages(h.id + "@" + name)
 				}
 			}
 		}
@@ -375,7 +376,7 @@ func (h *BridgeHost) once(ctx context.Context) (err error) {
 			h.log.Error("panic in a bridge", "panic", p, "stack", string(debug.Stack()))
 			err = fmt.Errorf("shoal: panic in the bridge: %v", p)
 		}
-		h.hold(nil, nil)
+		holdSubscription(h, nil, nil)
 	}()
 	if h.bindErr != nil {
 		return fmt.Errorf("shoal: Bind: %w", h.bindErr)
@@ -387,6 +388,9 @@ func (h *BridgeHost) once(ctx context.Context) (err error) {
 
 // bridgeStatus is the state behind a BridgeStatus.
 type bridgeStatus struct {
+	asked   atomic.Pointer[BridgeSubscription]
+	filters atomic.Pointer[[]string] // of that Subscribe, or of SetFilters; for the status
+
 	mu       sync.Mutex
 	state    BridgeState
 	since    time.Time
@@ -398,6 +402,9 @@ type bridgeStatus struct {
 	reported problem // see SetProblem
 	failure  problem // of Run; see lastingFailure
 }
+
+// statusOf returns the state of a bridge. See partsOf.
+func statusOf(h *BridgeHost) *bridgeStatus { return h.status.(*bridgeStatus) }
 
 // problem is a reason why a bridge does not deliver, with the time since which there has been one.
 type problem struct {
@@ -420,22 +427,23 @@ func (p *problem) set(err error) {
 // fails again and again is running for a moment each time. The caller holds s.mu.
 func (s *bridgeStatus) lastingFailure() problem {
 	if s.state != BridgeFailed && time.Since(s.since) >= longestRestart ||
-		s.sub != nil && s.sub.named.Delivered() > 0 {
+		s.sub != nil && namedOf(s.sub).Delivered() > 0 {
 		s.failure = problem{}
 	}
 	return s.failure
 }
 
 func (h *BridgeHost) setFailure(err error) {
-	h.status.mu.Lock()
-	defer h.status.mu.Unlock()
-	h.status.failure = h.status.lastingFailure()
-	h.status.failure.set(err)
+	statusOf(h).mu.Lock()
+	defer statusOf(h).mu.Unlock()
+	statusOf(h).failure = statusOf(h).lastingFailure()
+	statusOf(h).failure.set(err)
 }
 
-// hold replaces the subscription of the bridge, and closes the one before. sub may be nil.
-func (h *BridgeHost) hold(sub *Subscription, store *deadletters.Store) {
-	s := &h.status
+// holdSubscription replaces the subscription of the bridge, and closes the one before. sub may be
+// nil.
+func holdSubscription(h *BridgeHost, sub *Subscription, store *deadletters.Store) {
+	s := statusOf(h)
 	s.mu.Lock()
 	old, oldStore := s.sub, s.store
 	s.failure = s.lastingFailure()
@@ -445,36 +453,36 @@ func (h *BridgeHost) hold(sub *Subscription, store *deadletters.Store) {
 	s.mu.Unlock()
 	if old != nil {
 		_ = old.Close() // cannot fail
-		h.delivered.Add(old.named.Delivered())
+		h.delivered.Add(namedOf(old).Delivered())
 		oldStore.Stop()
 	}
 }
 
 // deadLetterStore returns nil unless the bridge has a subscription.
-func (h *BridgeHost) deadLetterStore() *deadletters.Store {
-	h.status.mu.Lock()
-	defer h.status.mu.Unlock()
-	return h.status.store
+func deadLetterStore(h *BridgeHost) *deadletters.Store {
+	statusOf(h).mu.Lock()
+	defer statusOf(h).mu.Unlock()
+	return statusOf(h).store
 }
 
 // enter changes the state and tells the observers.
 func (h *BridgeHost) enter(state BridgeState, err error) {
-	h.status.mu.Lock()
-	changed := h.status.state != state
-	h.status.state = state
+	statusOf(h).mu.Lock()
+	changed := statusOf(h).state != state
+	statusOf(h).state = state
 	if changed {
-		h.status.since = time.Now()
+		statusOf(h).since = time.Now()
 	}
 	if err != nil {
-		h.status.err = err
-		h.status.restarts++
+		statusOf(h).err = err
+		statusOf(h).restarts++
 	}
-	h.status.mu.Unlock()
+	statusOf(h).mu.Unlock()
 	if !changed {
 		return
 	}
-	for _, o := range h.b.hooks.bridge {
-		h.b.engine.Guard(func() {
+	for _, o := range partsOf(h.b).hooks.bridge {
+		partsOf(h.b).engine.Guard(func() {
 			o.BridgeChanged(BridgeEvent{Bridge: h.name, State: state, Err: err})
 		})
 	}
@@ -483,30 +491,31 @@ func (h *BridgeHost) enter(state BridgeState, err error) {
 func (h *BridgeHost) report() BridgeStatus {
 	st := BridgeStatus{Name: h.name, Published: h.published.Load(), Failed: h.failed.Load()}
 	st.Lag = h.lag.Load()
-	h.status.mu.Lock()
-	st.State = h.status.state
-	st.Since = h.status.since
-	st.Err = h.status.err
-	st.Restarts = h.status.restarts
-	sub, store := h.status.sub, h.status.store
-	p := cmp.Or(h.status.reported, h.status.lastingFailure())
-	h.status.mu.Unlock()
+	statusOf(h).mu.Lock()
+	st.State = statusOf(h).state
+	st.Since = statusOf(h).since
+	st.Err = statusOf(h).err
+	st.Restarts = statusOf(h).restarts
+	sub, store := statusOf(h).sub, statusOf(h).store
+	p := cmp.Or(statusOf(h).reported, statusOf(h).lastingFailure())
+	statusOf(h).mu.Unlock()
 	if p.text == "" && store != nil {
 		p.text, p.since = store.Problem()
 	}
 	st.Delivered, st.SetAside = h.delivered.Load(), h.setAside.Load()
-	st.DeadLetters, st.DeadLetterBytes = h.b.engine.QueueSize(deadletters.SessionID(h.name))
+	letters := deadletters.SessionID(h.name)
+	st.DeadLetters, st.DeadLetterBytes = partsOf(h.b).engine.QueueSize(letters)
 	id := h.id
 	if sub != nil {
-		id = sub.named.ClientID()
-		st.Delivered += sub.named.Delivered()
+		id = namedOf(sub).ClientID()
+		st.Delivered += namedOf(sub).Delivered()
 	}
-	st.Queued, st.QueuedBytes = h.b.engine.QueueSize(id)
-	if s := h.b.engine.Sessions().Get(id); s != nil {
+	st.Queued, st.QueuedBytes = partsOf(h.b).engine.QueueSize(id)
+	if s := partsOf(h.b).engine.Sessions().Get(id); s != nil {
 		st.OldestAge = s.Detail(false).OldestAge
 	}
 	if p.text == "" && sub != nil {
-		p = h.observedProblem(&st, time.Unix(0, sub.named.DeliveredAt()))
+		p = h.observedProblem(&st, time.Unix(0, namedOf(sub).DeliveredAt()))
 	}
 	st.Problem, st.ProblemSince = p.text, p.since
 	return st
@@ -519,7 +528,7 @@ const stallTime = 30 * time.Second
 // for example because it hangs. deliveredAt is when it has last delivered a message.
 func (h *BridgeHost) observedProblem(st *BridgeStatus, deliveredAt time.Time) (p problem) {
 	now := time.Now()
-	idle := min(st.OldestAge, now.Sub(st.Since), h.b.engine.Now().Sub(deliveredAt),
+	idle := min(st.OldestAge, now.Sub(st.Since), partsOf(h.b).engine.Now().Sub(deliveredAt),
 		now.Sub(h.letters.Last()))
 	if idle >= stallTime {
 		p = problem{"it has stopped delivering", now.Add(-idle)}

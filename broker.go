@@ -24,6 +24,20 @@ import (
 type Broker struct {
 	inventoryHandle // for inventory.Of
 
+	parts any // see partsOf
+}
+
+// partsOf returns the parts of a broker.
+//
+// A package that mentions a type compiles all generic types again that it can reach from there,
+// through fields, the signatures of methods and inlined bodies. For the engine that takes seconds,
+// after each edit of an embedder. So public types keep their internal parts in interfaces, and
+// plain functions such as this one take them out. A method that calls one must not be inlined.
+// TestUsersCompileLittle holds this.
+func partsOf(b *Broker) *brokerParts { return b.parts.(*brokerParts) }
+
+// brokerParts is what a Broker consists of.
+type brokerParts struct {
 	engine    *engine.Broker
 	inspector *inspect.Inspector
 	cfg       config
@@ -41,47 +55,48 @@ type Broker struct {
 // New creates a [Broker]. It checks all options and returns all errors joined into one. It does
 // no I/O and starts no goroutine.
 func New(opts ...Option) (*Broker, error) {
-	b := &Broker{responseTopic: newResponseTopic()}
+	p := &brokerParts{responseTopic: newResponseTopic()}
+	b := &Broker{parts: p}
 	for i, o := range opts {
 		if o == nil {
 			return nil, fmt.Errorf("shoal: New: option %d of %d is nil; leave it out", i+1, len(opts))
 		}
-		o(&b.cfg)
+		o(&p.cfg)
 	}
-	endpoints, err := b.cfg.validate()
-	handlers, wrong := engineHandlers(b.cfg.handlers)
-	err = errors.Join(err, wrong, b.addHooks(), b.addBridges(), b.services.declare(b))
+	endpoints, err := p.cfg.validate()
+	handlers, wrong := engineHandlers(p.cfg.handlers)
+	err = errors.Join(err, wrong, b.addHooks(), b.addBridges(), p.services.declare(b))
 	if err != nil {
 		return nil, err
 	}
-	cfg := b.cfg.toEngine()
+	cfg := engineConfig(&p.cfg)
 	cfg.Endpoints = endpoints
-	cfg.Hooks = b.hooks.toEngine()
+	cfg.Hooks = p.hooks.toEngine()
 	cfg.Bridges = companions{b}
 	cfg.Hooks.Handlers = handlers
-	cfg.Access, err = accessOf(b.cfg.auth[0])
+	cfg.Access, err = accessOf(p.cfg.auth[0])
 	if err != nil {
 		return nil, err
 	}
-	b.services.holdClients(&cfg.Access)
-	if len(b.cfg.cluster) == 0 {
-		b.engine = engine.New(cfg)
+	p.services.holdClients(&cfg.Access)
+	if len(p.cfg.cluster) == 0 {
+		p.engine = engine.New(cfg)
 	} else {
-		cfg.ServerReferenceOf = adaptReferences(b.cfg.serverReferenceOf)
-		b.engine = newNode(cfg, b.cfg.cluster[0])
-		b.invalidation = b.engine.Cluster().NewSignal(invalidationRequest,
-			b.engine.InvalidateAuthorization)
+		cfg.ServerReferenceOf = adaptReferences(p.cfg.serverReferenceOf)
+		p.engine = newNode(cfg, p.cfg.cluster[0])
+		p.invalidation = p.engine.Cluster().NewSignal(invalidationRequest,
+			p.engine.InvalidateAuthorization)
 	}
-	b.inspector = inspect.New(b.engine)
-	b.inventoryHandle = inventory.NewHandle(inventorySource{b.inspector, b.engine, &b.services})
-	b.bridges.init(b)
-	b.inspector.SetBridges(b.bridges.describe)
-	b.inspector.SetWiring(b.describeWiring)
-	b.inspector.SetStores(b.bridges.deadLettersOf)
-	b.inspector.SetSettings(b.describeLimits)
-	b.tables = tables.New(b.engine, cmp.Or(b.cfg.tableLimit, tables.DefaultLimit))
-	b.inspector.SetTableLimit(b.tables.Limit())
-	b.backups = backup.New(b.engine, b.tables)
+	p.inspector = inspect.New(p.engine)
+	b.inventoryHandle = inventory.NewHandle(inventorySource{p.inspector, p.engine, &p.services})
+	p.bridges.init(b)
+	p.inspector.SetBridges(p.bridges.describe)
+	p.inspector.SetWiring(b.describeWiring)
+	p.inspector.SetStores(p.bridges.deadLettersOf)
+	p.inspector.SetSettings(b.describeLimits)
+	p.tables = tables.New(p.engine, cmp.Or(p.cfg.tableLimit, tables.DefaultLimit))
+	p.inspector.SetTableLimit(p.tables.Limit())
+	p.backups = backup.New(p.engine, p.tables)
 	return b, nil
 }
 
@@ -93,11 +108,11 @@ func New(opts ...Option) (*Broker, error) {
 // In a cluster, Start does not wait for other nodes; [Broker.Ready] does. Clients that connect
 // before the node has joined wait, for up to Limits.ConnectTimeout.
 func (b *Broker) Start(ctx context.Context) error {
-	if err := b.engine.Start(ctx); err != nil {
+	if err := partsOf(b).engine.Start(ctx); err != nil {
 		return publicError(err)
 	}
-	b.inspector.Start()
-	_ = b.engine.Spawn(b.countChosenTopics) // or else it is shutting down already
+	partsOf(b).inspector.Start()
+	_ = partsOf(b).engine.Spawn(b.countChosenTopics) // or else it is shutting down already
 	return nil
 }
 
@@ -109,7 +124,7 @@ func (b *Broker) Run(ctx context.Context) error {
 	}
 	select {
 	case <-ctx.Done():
-	case <-b.engine.Stopped():
+	case <-partsOf(b).engine.Stopped():
 	}
 	stop, cancel := context.WithTimeout(context.WithoutCancel(ctx), 30*time.Second)
 	defer cancel()
@@ -128,23 +143,25 @@ func (b *Broker) Run(ctx context.Context) error {
 //
 // A witness serves no clients. It is ready when it has caught up and is in contact with the leader.
 func (b *Broker) Ready(ctx context.Context) error {
-	if err := b.engine.Ready(ctx); err != nil {
+	if err := partsOf(b).engine.Ready(ctx); err != nil {
 		return publicError(err)
 	}
-	return b.services.awaitReady(ctx)
+	return partsOf(b).services.awaitReady(ctx)
 }
 
 // IsWitness reports whether the broker only votes in its cluster; see cluster.Config.Witness. Calls
 // that need a node which serves clients then return [ErrNotServing].
+//
+//go:noinline
 func (b *Broker) IsWitness() bool {
-	cl := b.engine.Cluster()
+	cl := partsOf(b).engine.Cluster()
 	return cl != nil && cl.IsWitness()
 }
 
 // Members returns the sorted names of the nodes that serve clients, as this node knows them, and
 // its own name. It asks no other node. Without a cluster, both results are empty.
 func (b *Broker) Members() (names []string, self string) {
-	cl := b.engine.Cluster()
+	cl := partsOf(b).engine.Cluster()
 	if cl == nil {
 		return nil, ""
 	}
@@ -194,7 +211,7 @@ func (b *Broker) Drain(ctx context.Context, o DrainOptions) error {
 		return fmt.Errorf("shoal: DrainOptions.Rate is %d; use connections per second, or 0 for %d",
 			o.Rate, DefaultDrainRate)
 	}
-	return publicError(b.engine.Drain(ctx, o.Rate, false))
+	return publicError(partsOf(b).engine.Drain(ctx, o.Rate, false))
 }
 
 // Shutdown stops the broker without losing data. It stops accepting connections, disconnects
@@ -209,7 +226,7 @@ func (b *Broker) Drain(ctx context.Context, o DrainOptions) error {
 // Further calls wait until the first one has finished, or their ctx ends. A hook or a
 // [Service] may call Shutdown only with a ctx that ends, because Shutdown waits for it.
 func (b *Broker) Shutdown(ctx context.Context) error {
-	return publicError(b.engine.Shutdown(ctx))
+	return publicError(partsOf(b).engine.Shutdown(ctx))
 }
 
 // Version returns the version of this module in the running program, or "(devel)" if it is

@@ -36,13 +36,13 @@ import (
 // electing a leader. Then it returns [ErrNotServing], with the reason code Server unavailable
 // (0x88), and the message is not delivered to anybody.
 func (b *Broker) Publish(ctx context.Context, m Message) error {
-	return publicError(b.engine.Publish(ctx, m.toEngine()))
+	return publicError(partsOf(b).engine.Publish(ctx, m.toEngine()))
 }
 
 // Retained returns the retained messages whose topics match a TopicFilter. All nodes of a cluster
 // have the same ones.
 func (b *Broker) Retained(filter string) ([]Message, error) {
-	found, err := b.engine.Retained(filter)
+	found, err := partsOf(b).engine.Retained(filter)
 	var list []Message
 	for i := range found {
 		list = append(list, publicMessage(&found[i]))
@@ -96,8 +96,18 @@ type SubscribeOptions struct {
 
 // Subscription receives messages for the program. [Broker.Subscribe] makes one.
 type Subscription struct {
-	unnamed *engine.LocalSubscription // nil with a Name
-	named   *inproc.Subscription      // nil without a Name
+	inner any // see partsOf
+}
+
+// namedOf returns nil for a subscription without a Name.
+func namedOf(l *Subscription) *inproc.Subscription {
+	named, _ := l.inner.(*inproc.Subscription)
+	return named
+}
+
+// unnamedOf is for a subscription without a Name.
+func unnamedOf(l *Subscription) *engine.LocalSubscription {
+	return l.inner.(*engine.LocalSubscription)
 }
 
 // Subscribe subscribes the program to one or more TopicFilters, which may be
@@ -107,7 +117,7 @@ type Subscription struct {
 func (b *Broker) Subscribe(ctx context.Context, filters []string,
 	opts SubscribeOptions,
 ) (*Subscription, error) {
-	if err := b.engine.AwaitRunning(ctx); err != nil {
+	if err := partsOf(b).engine.AwaitRunning(ctx); err != nil {
 		return nil, err
 	}
 	if err := b.refuseOnWitness(); err != nil {
@@ -132,22 +142,22 @@ func (b *Broker) Subscribe(ctx context.Context, filters []string,
 	if opts.AcknowledgeByHand || opts.Expiry != 0 {
 		return nil, errors.New("shoal: Subscribe: AcknowledgeByHand and Expiry need a Name: only a session keeps messages")
 	}
-	sub, err := b.engine.Subscribe(ctx, filters, engine.SubscribeOptions(opts))
+	sub, err := partsOf(b).engine.Subscribe(ctx, filters, engine.SubscribeOptions(opts))
 	if err != nil {
 		return nil, publicError(err)
 	}
-	return &Subscription{unnamed: sub}, nil
+	return &Subscription{inner: sub}, nil
 }
 
 // subscribeByName makes a subscription with the persistent session of clientID.
 func (b *Broker) subscribeByName(ctx context.Context, clientID string, filters []string,
 	opts inproc.Options,
 ) (*Subscription, error) {
-	sub, err := inproc.Subscribe(ctx, b.engine, clientID, filters, opts)
+	sub, err := inproc.Subscribe(ctx, partsOf(b).engine, clientID, filters, opts)
 	if err != nil {
 		return nil, publicError(err)
 	}
-	return &Subscription{named: sub}, nil
+	return &Subscription{inner: sub}, nil
 }
 
 // validateName reports what is wrong with the Name of a subscription or a bridge.
@@ -172,13 +182,15 @@ func validateName(name string) error {
 // After Close it returns the remaining messages, and then [ErrClosed]. A subscription with a
 // Name returns an error as soon as it has ended; the remaining messages stay in its session.
 func (l *Subscription) Next(ctx context.Context) (Message, error) {
-	if l.named == nil {
-		m, err := l.unnamed.Next(ctx)
+	if namedOf(l) == nil {
+		m, err := unnamedOf(l).Next(ctx)
 		return publicMessage(&m), publicError(err)
 	}
-	m, delivery, err := l.named.Next(ctx)
+	m, delivery, err := namedOf(l).Next(ctx)
 	public := publicMessage(&m)
-	public.delivery = delivery
+	if delivery != nil {
+		public.delivery = delivery
+	}
 	return public, publicError(err)
 }
 
@@ -221,28 +233,28 @@ func (l *Subscription) Each(ctx context.Context, fn func(Message)) error {
 
 // Skipped returns how many messages were left out so far; see SubscribeOptions.SkipWhenFull.
 func (l *Subscription) Skipped() uint64 {
-	if l.named != nil {
+	if namedOf(l) != nil {
 		return 0
 	}
-	return l.unnamed.Skipped()
+	return unnamedOf(l).Skipped()
 }
 
 // Remove closes a subscription with a Name and deletes its session, with all messages in it.
 func (l *Subscription) Remove() error {
-	if l.named == nil {
-		return l.unnamed.Close()
+	if namedOf(l) == nil {
+		return unnamedOf(l).Close()
 	}
-	l.named.Remove()
+	namedOf(l).Remove()
 	return nil
 }
 
 // Close ends the subscription. If it has a Name, its session is kept. Close may be called more
 // than once.
 func (l *Subscription) Close() error {
-	if l.named == nil {
-		return l.unnamed.Close()
+	if namedOf(l) == nil {
+		return unnamedOf(l).Close()
 	}
-	return l.named.Close()
+	return namedOf(l).Close()
 }
 
 // Request publishes a message and waits for the first response, using the Request / Response
@@ -268,7 +280,7 @@ func (b *Broker) Request(ctx context.Context, m Message) (response Message, err 
 	shared := p.CorrelationData == nil
 	switch {
 	case generated && shared:
-		topic = b.responseTopic
+		topic = partsOf(b).responseTopic
 	case generated: // the Correlation Data may be the same in several requests
 		topic = newResponseTopic()
 	}
@@ -338,14 +350,15 @@ func (b *Broker) RequestMatching(ctx context.Context, m Message, filter string,
 func (b *Broker) request(ctx context.Context, m Message, filters []string, again bool,
 	matches func(*engine.Message) bool,
 ) (Message, error) {
-	if err := b.engine.AwaitRunning(ctx); err != nil {
+	if err := partsOf(b).engine.AwaitRunning(ctx); err != nil {
 		return Message{}, err
 	}
 	if err := b.refuseOnWitness(); err != nil {
 		return Message{}, err
 	}
 	sent := false
-	reply, err := b.replies.Await(ctx, b.engine, filters, again, matches, func() error {
+	p := partsOf(b)
+	reply, err := p.replies.Await(ctx, p.engine, filters, again, matches, func() error {
 		if deadline, ok := ctx.Deadline(); ok && !m.Properties.MessageExpiryInterval.Set {
 			seconds := min(max(1, math.Ceil(time.Until(deadline).Seconds())), math.MaxUint32)
 			m.Properties.MessageExpiryInterval = packets.Some(uint32(seconds))
@@ -377,7 +390,7 @@ func (b *Broker) Dial(ctx context.Context) (net.Conn, error) {
 	if err := b.refuseOnWitness(); err != nil {
 		return nil, err
 	}
-	return b.engine.Dial(ctx)
+	return partsOf(b).engine.Dial(ctx)
 }
 
 // WithSubscription gives handle each message that matches the filters, one after another and on one
@@ -434,7 +447,7 @@ func (c *consumer) run(ctx context.Context, b *Broker, report func(error)) error
 	ready := sync.OnceFunc(func() { report(nil) })
 	wg.Go(func() { // Subscribe does not return while another node has the session
 		for syncx.Sleep(ctx, markerInterval) {
-			if inproc.IsSubscribed(b.engine, c.marker(), c.marker()) {
+			if inproc.IsSubscribed(partsOf(b).engine, c.marker(), c.marker()) {
 				ready()
 				return
 			}
@@ -459,7 +472,7 @@ func (c *consumer) try(ctx context.Context, b *Broker, m Message) error {
 	if err := ctx.Err(); err != nil {
 		return err
 	}
-	err := guard.Call(b.engine.Logger(), func() error { return c.handle(ctx, m) })
+	err := guard.Call(partsOf(b).engine.Logger(), func() error { return c.handle(ctx, m) })
 	if err != nil {
 		return fmt.Errorf("messages wait behind one on %.200q: %w", m.TopicName, err)
 	}
@@ -507,11 +520,11 @@ func during(ctx context.Context, sub *Subscription, fn func(context.Context, *Su
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	wg.Go(func() {
-		<-sub.named.Ended()
+		<-namedOf(sub).Ended()
 		cancel()
 	})
 	err := fn(ctx, sub)
-	if sub.named.HasEnded() {
+	if namedOf(sub).HasEnded() {
 		return nil
 	}
 	return err

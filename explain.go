@@ -97,7 +97,7 @@ type Finding struct {
 // A client without a session is a result, and no error. The error is an [*UnansweredError] if the
 // client's node does not answer.
 func (b *Broker) Explain(ctx context.Context, r ExplainRequest) (Explanation, error) {
-	return publicResult[Explanation](b.inspector.Explain(ctx, inspect.ExplainRequest(r)))
+	return publicResult[Explanation](partsOf(b).inspector.Explain(ctx, inspect.ExplainRequest(r)))
 }
 
 // TraceOptions say what a [Trace] follows. At least one of ClientID, Address and Filter is
@@ -167,7 +167,9 @@ type TraceEvent struct {
 }
 
 // Trace is a running trace. [Broker.Trace] starts one.
-type Trace struct{ trace *inspect.Trace }
+type Trace struct {
+	trace any // an *inspect.Trace; see partsOf
+}
 
 // Trace starts to follow a client, an address or a TopicFilter on all nodes. When it returns, the
 // nodes record events; one that does not answer is reported by a [TraceGap]. The trace ends at the
@@ -177,7 +179,7 @@ type Trace struct{ trace *inspect.Trace }
 // (0x97). A trace never makes clients wait: if the caller reads too slowly, events are lost, and a
 // TraceGap says how many.
 func (b *Broker) Trace(ctx context.Context, o TraceOptions) (*Trace, error) {
-	t, err := b.inspector.Trace(ctx, inspect.TraceOptions(o))
+	t, err := partsOf(b).inspector.Trace(ctx, inspect.TraceOptions(o))
 	if err != nil {
 		return nil, inspectError(err)
 	}
@@ -188,7 +190,7 @@ func (b *Broker) Trace(ctx context.Context, o TraceOptions) (*Trace, error) {
 // all its events were read. The events of each node are in order; those of different nodes may
 // not be.
 func (t *Trace) Next(ctx context.Context) (TraceEvent, error) {
-	e, err := t.trace.Next(ctx)
+	e, err := t.trace.(*inspect.Trace).Next(ctx)
 	return reshape.To[TraceEvent](e), err
 }
 
@@ -207,7 +209,9 @@ func (t *Trace) All(ctx context.Context) iter.Seq2[TraceEvent, error] {
 
 // Close ends the trace on all nodes. Next still returns the events that were recorded until then.
 // Close may be called more than once.
+//
+//go:noinline
 func (t *Trace) Close() error {
-	t.trace.Close()
+	t.trace.(*inspect.Trace).Close()
 	return nil
 }

@@ -5,7 +5,6 @@ import (
 	"net"
 	"time"
 
-	"github.com/shoalmq/shoal/internal/broker/engine"
 	"github.com/shoalmq/shoal/packets"
 	"github.com/shoalmq/shoal/topics"
 )
@@ -94,7 +93,7 @@ type PublishEvent struct {
 	Message  Message
 	PacketID uint16 // Packet Identifier of the PUBLISH; 0 for QoS 0 and wills
 
-	answer   *engine.HandlerAnswer // nil unless a client's message is given to a handler
+	answer   interface{ Later() func(error) } // nil unless a client's message is given to a handler
 	consumed bool
 }
 

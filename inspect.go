@@ -336,14 +336,15 @@ func (b *Broker) Clients(ctx context.Context, q ClientQuery) iter.Seq2[Client, e
 
 // ClientsPage returns one page of [Broker.Clients]. It covers the whole cluster.
 func (b *Broker) ClientsPage(ctx context.Context, q ClientQuery, p Paging) (Page[Client], error) {
-	return onePage[Client](ctx, b.inspector.Clients, q, p)
+	return onePage[Client](ctx, partsOf(b).inspector.Clients, q, p)
 }
 
 // Client describes one client, on whichever node it is. The error is [ErrNoSession] if it has no
 // session, and an [*UnansweredError] if its node does not answer.
 func (b *Broker) Client(ctx context.Context, clientID string, o ClientOptions,
 ) (ClientDetail, error) {
-	return publicResult[ClientDetail](b.inspector.Client(ctx, clientID, o.Payloads, o.Ended))
+	inspector := partsOf(b).inspector
+	return publicResult[ClientDetail](inspector.Client(ctx, clientID, o.Payloads, o.Ended))
 }
 
 // QueuedMessages returns an iterator over the messages of a session, in the order of their
@@ -357,7 +358,7 @@ func (b *Broker) QueuedMessages(ctx context.Context, q QueueQuery,
 // QueuedMessagesPage returns one page of [Broker.QueuedMessages]. The session may be on any node.
 func (b *Broker) QueuedMessagesPage(ctx context.Context, q QueueQuery, p Paging,
 ) (Page[QueuedMessage], error) {
-	return onePage[QueuedMessage](ctx, b.inspector.QueuedMessages, q, p)
+	return onePage[QueuedMessage](ctx, partsOf(b).inspector.QueuedMessages, q, p)
 }
 
 // Subscriptions returns an iterator over the subscriptions of all sessions in the cluster, sorted
@@ -370,7 +371,7 @@ func (b *Broker) Subscriptions(ctx context.Context, q SubscriptionQuery,
 // SubscriptionsPage returns one page of [Broker.Subscriptions]. It covers the whole cluster.
 func (b *Broker) SubscriptionsPage(ctx context.Context, q SubscriptionQuery, p Paging,
 ) (Page[ClientSubscription], error) {
-	return onePage[ClientSubscription](ctx, b.inspector.Subscriptions, q, p)
+	return onePage[ClientSubscription](ctx, partsOf(b).inspector.Subscriptions, q, p)
 }
 
 // Filters returns an iterator over the TopicFilters that have subscribers in the cluster, in
@@ -382,7 +383,7 @@ func (b *Broker) Filters(ctx context.Context, q FilterQuery) iter.Seq2[FilterCou
 // FiltersPage returns one page of [Broker.Filters]. It covers the whole cluster.
 func (b *Broker) FiltersPage(ctx context.Context, q FilterQuery, p Paging,
 ) (Page[FilterCount], error) {
-	return onePage[FilterCount](ctx, b.inspector.Filters, q, p)
+	return onePage[FilterCount](ctx, partsOf(b).inspector.Filters, q, p)
 }
 
 // SharedGroups returns an iterator over the shared subscriptions of the cluster, sorted by Name.
@@ -393,7 +394,7 @@ func (b *Broker) SharedGroups(ctx context.Context, q FilterQuery) iter.Seq2[Shar
 // SharedGroupsPage returns one page of [Broker.SharedGroups]. It covers the whole cluster.
 func (b *Broker) SharedGroupsPage(ctx context.Context, q FilterQuery, p Paging,
 ) (Page[SharedGroup], error) {
-	return onePage[SharedGroup](ctx, b.inspector.SharedGroups, q, p)
+	return onePage[SharedGroup](ctx, partsOf(b).inspector.SharedGroups, q, p)
 }
 
 // RetainedMessages returns an iterator over retained messages, sorted by the levels of their
@@ -407,7 +408,7 @@ func (b *Broker) RetainedMessages(ctx context.Context, q RetainedQuery,
 // RetainedMessagesPage returns one page of [Broker.RetainedMessages]. It covers the whole cluster.
 func (b *Broker) RetainedMessagesPage(ctx context.Context, q RetainedQuery, p Paging,
 ) (Page[MessageInfo], error) {
-	return onePage[MessageInfo](ctx, b.inspector.RetainedMessages, q, p)
+	return onePage[MessageInfo](ctx, partsOf(b).inspector.RetainedMessages, q, p)
 }
 
 // RetainedLevels returns an iterator over the children of one level in the tree of retained
@@ -422,14 +423,14 @@ func (b *Broker) RetainedLevels(ctx context.Context, prefix string,
 // RetainedLevelsPage returns one page of [Broker.RetainedLevels]. It covers the whole cluster.
 func (b *Broker) RetainedLevelsPage(ctx context.Context, prefix string, p Paging,
 ) (Page[RetainedLevel], error) {
-	return onePage[RetainedLevel](ctx, b.inspector.RetainedLevels, prefix, p)
+	return onePage[RetainedLevel](ctx, partsOf(b).inspector.RetainedLevels, prefix, p)
 }
 
 // BansPage returns one page of the bans in effect whose ClientID, Principal, Address or Reason
 // contains search, in any case. [Broker.Bans] returns all at once. They are those of the whole
 // cluster.
 func (b *Broker) BansPage(ctx context.Context, search string, p Paging) (Page[Ban], error) {
-	return onePage[Ban](ctx, b.inspector.Bans, search, p)
+	return onePage[Ban](ctx, partsOf(b).inspector.Bans, search, p)
 }
 
 // Health sums up a [ClusterStatus].
@@ -524,7 +525,7 @@ type NodeStatus struct {
 // ClusterStatus asks all nodes for their state and their [Metrics]. Nodes that do not answer are
 // part of the result, and no error.
 func (b *Broker) ClusterStatus(ctx context.Context) (ClusterStatus, error) {
-	return publicResult[ClusterStatus](b.inspector.Status(ctx))
+	return publicResult[ClusterStatus](partsOf(b).inspector.Status(ctx))
 }
 
 // DisconnectOptions are the options of [Broker.Disconnect].
@@ -546,7 +547,8 @@ type DisconnectOptions struct {
 // session is moving or failing over, they wait for up to 15 seconds. The session of a bridge or
 // Subscription cannot be changed while it is open, except by [Broker.ClearQueue].
 func (b *Broker) Disconnect(ctx context.Context, clientID string, o DisconnectOptions) error {
-	return inspectError(b.inspector.Disconnect(ctx, clientID, inspect.DisconnectOptions(o)))
+	inspector := partsOf(b).inspector
+	return inspectError(inspector.Disconnect(ctx, clientID, inspect.DisconnectOptions(o)))
 }
 
 // DeleteSession disconnects a client with Administrative action (0x98) and ends its session, as if
@@ -555,7 +557,7 @@ func (b *Broker) Disconnect(ctx context.Context, clientID string, o DisconnectOp
 // of the client's connection, so these must call it on another goroutine. The session may be on any
 // node.
 func (b *Broker) DeleteSession(ctx context.Context, clientID string) error {
-	return inspectError(b.inspector.DeleteSession(ctx, clientID))
+	return inspectError(partsOf(b).inspector.DeleteSession(ctx, clientID))
 }
 
 // ClearQueue drops the messages that wait in a session, with the reason [DropCleared], and returns
@@ -563,7 +565,7 @@ func (b *Broker) DeleteSession(ctx context.Context, clientID string) error {
 // is 2, because the protocol requires that their exchange is completed. The session may be on any
 // node.
 func (b *Broker) ClearQueue(ctx context.Context, clientID string) (dropped int, err error) {
-	return publicResult[int](b.inspector.ClearQueue(ctx, clientID))
+	return publicResult[int](partsOf(b).inspector.ClearQueue(ctx, clientID))
 }
 
 // SubscribeClient adds a subscription to the session of a client, connected or not, or replaces the
@@ -576,7 +578,7 @@ func (b *Broker) ClearQueue(ctx context.Context, clientID string) (dropped int, 
 // asked when the client returns.
 func (b *Broker) SubscribeClient(ctx context.Context, clientID string, s packets.Subscription,
 ) error {
-	return inspectError(b.inspector.Subscribe(ctx, clientID, s))
+	return inspectError(partsOf(b).inspector.Subscribe(ctx, clientID, s))
 }
 
 // UnsubscribeClient ends a subscription of a client, and reports whether there was one. It returns
@@ -584,14 +586,14 @@ func (b *Broker) SubscribeClient(ctx context.Context, clientID string, s packets
 // is called. The session may be on any node.
 func (b *Broker) UnsubscribeClient(ctx context.Context, clientID, filter string,
 ) (found bool, err error) {
-	return publicResult[bool](b.inspector.Unsubscribe(ctx, clientID, filter))
+	return publicResult[bool](partsOf(b).inspector.Unsubscribe(ctx, clientID, filter))
 }
 
 // DeleteRetained deletes the retained messages that match a TopicFilter, on all nodes, and returns
 // their number when that is stored. Subscribers get no message. After an error, some messages may
 // remain, and deleted counts those that are known to be gone.
 func (b *Broker) DeleteRetained(ctx context.Context, filter string) (deleted int, err error) {
-	deleted, err = b.inspector.DeleteRetained(ctx, filter)
+	deleted, err = partsOf(b).inspector.DeleteRetained(ctx, filter)
 	return deleted, inspectError(err)
 }
 
@@ -600,7 +602,7 @@ func (b *Broker) DeleteRetained(ctx context.Context, filter string) (deleted int
 // without a cluster. Unlike Drain, it leaves the listeners that the program has made open, since it
 // could not open them again, and closes each connection that they accept.
 func (b *Broker) DrainNode(ctx context.Context, node string, o DrainOptions) error {
-	return inspectError(b.inspector.Drain(ctx, node, o.Rate))
+	return inspectError(partsOf(b).inspector.Drain(ctx, node, o.Rate))
 }
 
 // UndrainNode makes a drained node accept connections again, and ends a drain that is under way.
@@ -610,7 +612,7 @@ func (b *Broker) DrainNode(ctx context.Context, node string, o DrainOptions) err
 // If a listener cannot be opened again, the node stays drained, and the [*Error] says why. For a
 // node of an earlier version, the error is errors.ErrUnsupported.
 func (b *Broker) UndrainNode(ctx context.Context, node string) error {
-	return inspectError(b.inspector.Undrain(ctx, node))
+	return inspectError(partsOf(b).inspector.Undrain(ctx, node))
 }
 
 // RemoveNode removes a node that has failed or stopped from the cluster, so that it no longer
@@ -620,7 +622,7 @@ func (b *Broker) UndrainNode(ctx context.Context, node string) error {
 // The errors are [ErrUnknownNode], [ErrNodeRunning], and errors.ErrUnsupported if the [Cluster] is
 // no [NodeRemover].
 func (b *Broker) RemoveNode(ctx context.Context, node string) error {
-	return inspectError(b.inspector.RemoveNode(ctx, node))
+	return inspectError(partsOf(b).inspector.RemoveNode(ctx, node))
 }
 
 // RebalanceOptions are the options of [Broker.Rebalance]. The zero value has the defaults.
@@ -676,19 +678,19 @@ func (b *Broker) Rebalance(ctx context.Context, o RebalanceOptions) (RebalanceSt
 	if err := b.refuseOnWitness(); err != nil {
 		return RebalanceStatus{}, err
 	}
-	return publicResult[RebalanceStatus](b.inspector.Rebalance(ctx, o.Rate, o.DryRun))
+	return publicResult[RebalanceStatus](partsOf(b).inspector.Rebalance(ctx, o.Rate, o.DryRun))
 }
 
 // RebalanceStatus describes the rebalance that is running, or else the last one, whichever node
 // leads it.
 func (b *Broker) RebalanceStatus(ctx context.Context) (RebalanceStatus, error) {
-	return publicResult[RebalanceStatus](b.inspector.RebalanceStatus(ctx, false))
+	return publicResult[RebalanceStatus](partsOf(b).inspector.RebalanceStatus(ctx, false))
 }
 
 // StopRebalance ends the rebalance that is running, if there is one, and describes it. Clients stay
 // where they are. After an [*UnansweredError], that node may still lead one.
 func (b *Broker) StopRebalance(ctx context.Context) (RebalanceStatus, error) {
-	return publicResult[RebalanceStatus](b.inspector.RebalanceStatus(ctx, true))
+	return publicResult[RebalanceStatus](partsOf(b).inspector.RebalanceStatus(ctx, true))
 }
 
 // onePage converts the query and the result of a list in package inspect.

@@ -133,7 +133,7 @@ func WithLimits(l Limits) Option { return func(c *config) { c.limits = l } }
 // Limits returns the limits in force, with their defaults. MaximumPacketSize and the limits for
 // topic aliases may be lower than configured, because of the cluster or of [Capabilities].
 func (b *Broker) Limits() Limits {
-	return publicLimits(b.engine.Limits())
+	return publicLimits(partsOf(b).engine.Limits())
 }
 
 // SetLimits replaces the limits of [WithLimits]. Zero fields mean the default. No client is
@@ -143,7 +143,7 @@ func (b *Broker) SetLimits(l Limits) error {
 	if err := l.validate(); err != nil {
 		return err
 	}
-	b.engine.SetLimits(l.toEngine())
+	partsOf(b).engine.SetLimits(l.toEngine())
 	return nil
 }
 
@@ -300,13 +300,13 @@ func WithTenantLimits(tenantOf func(principal string) string, each TotalLimits) 
 // messages that exceed the new limits are kept. It concerns only this node; call it on each.
 func (b *Broker) SetTotalLimits(all, eachTenant TotalLimits) error {
 	err := errors.Join(all.validate("SetTotalLimits"), eachTenant.validate("SetTotalLimits"))
-	if b.cfg.tenantOf == nil && eachTenant != (TotalLimits{}) {
+	if partsOf(b).cfg.tenantOf == nil && eachTenant != (TotalLimits{}) {
 		err = errors.Join(err, errors.New("shoal: SetTotalLimits: there are no tenants, because WithTenantLimits was not used"))
 	}
 	if err != nil {
 		return err
 	}
-	b.engine.SetTotalLimits(engine.TotalLimits(all), engine.TotalLimits(eachTenant))
+	partsOf(b).engine.SetTotalLimits(engine.TotalLimits(all), engine.TotalLimits(eachTenant))
 	return nil
 }
 
@@ -441,10 +441,11 @@ func WithConnectionLimits(l ConnectionLimits) Option { return func(c *config) { 
 // connections that are already open do not count for the new one. Listeners may also name those
 // that were added while the broker runs. It concerns only this node; call it on each.
 func (b *Broker) SetConnectionLimits(l ConnectionLimits) error {
-	if err := l.validate(append(b.cfg.listenerNames(), b.engine.ListenerNames()...)); err != nil {
+	listeners := append(partsOf(b).cfg.listenerNames(), partsOf(b).engine.ListenerNames()...)
+	if err := l.validate(listeners); err != nil {
 		return err
 	}
-	b.engine.SetConnectionLimits(l.toEngine())
+	partsOf(b).engine.SetConnectionLimits(l.toEngine())
 	return nil
 }
 
@@ -521,10 +522,10 @@ func WithRateLimits(l RateLimits) Option { return func(c *config) { c.rateLimits
 // limits from their next message on. It does not change rates that an [Authenticator] has set for a
 // client. It concerns only this node; call it on each.
 func (b *Broker) SetRateLimits(l RateLimits) error {
-	if err := l.validate(b.cfg.listenerNames()); err != nil {
+	if err := l.validate(partsOf(b).cfg.listenerNames()); err != nil {
 		return err
 	}
-	b.engine.SetRateLimits(l.toEngine())
+	partsOf(b).engine.SetRateLimits(l.toEngine())
 	return nil
 }
 

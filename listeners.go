@@ -74,11 +74,11 @@ func (b *Broker) Listen(ctx context.Context, url string) (net.Addr, error) {
 	if err := b.refuseOnWitness(); err != nil {
 		return nil, err
 	}
-	e, err := b.cfg.endpoint(url)
+	e, err := partsOf(b).cfg.endpoint(url)
 	if err != nil {
 		return nil, fmt.Errorf("shoal: Listen %q: %w", url, err)
 	}
-	return b.engine.Listen(ctx, e)
+	return partsOf(b).engine.Listen(ctx, e)
 }
 
 // ServeListener accepts connections from a listener that the program has created, like
@@ -88,26 +88,32 @@ func (b *Broker) ServeListener(l net.Listener) error {
 	if err := b.refuseOnWitness(); err != nil {
 		return err
 	}
-	return b.engine.ServeListener(l)
+	return partsOf(b).engine.ServeListener(l)
 }
 
 // CloseListener closes the listener with the given address, which must be one of [Broker.Addrs].
 // Connections that it has accepted stay open. It concerns only this node.
+//
+//go:noinline
 func (b *Broker) CloseListener(addr net.Addr) error {
-	return b.engine.CloseListener(addr)
+	return partsOf(b).engine.CloseListener(addr)
 }
 
 // ServeConn serves an MQTT connection that the program has accepted. It returns at once. The broker
 // closes the connection, even if ServeConn returns an error. In limits and durabilities, the
 // listener has the name "served-conn". It concerns only this node.
+//
+//go:noinline
 func (b *Broker) ServeConn(nc net.Conn) error {
-	return b.engine.ServeConn(nc)
+	return partsOf(b).engine.ServeConn(nc)
 }
 
 // Addrs returns the addresses of the listeners: those of [WithListen] first, then those of
 // [WithListener], then those that were added while the broker runs. It concerns only this node.
+//
+//go:noinline
 func (b *Broker) Addrs() []net.Addr {
-	return b.engine.Addrs()
+	return partsOf(b).engine.Addrs()
 }
 
 // webSocketHandler is the listener's name for connections of Broker.WebSocketHandler.
@@ -147,15 +153,15 @@ func WithTrustedProxies(addresses ...string) Option {
 //     that have not been upgraded yet. After the upgrade, Limits.ConnectTimeout applies.
 //   - In limits and durabilities, the listener has the name "websocket-handler".
 func (b *Broker) WebSocketHandler() http.Handler {
-	upgrade := listen.Upgrade(b.cfg.webSocketOptions(), func(c net.Conn) bool {
-		if b.engine.Running() != nil {
+	upgrade := listen.Upgrade(partsOf(b).cfg.webSocketOptions(), func(c net.Conn) bool {
+		if partsOf(b).engine.Running() != nil {
 			return false
 		}
-		b.engine.Serve(c, webSocketHandler)
+		partsOf(b).engine.Serve(c, webSocketHandler)
 		return true
-	}, b.engine.HandshakeFailed)
+	}, partsOf(b).engine.HandshakeFailed)
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		if b.engine.Running() != nil {
+		if partsOf(b).engine.Running() != nil {
 			http.Error(w, "the broker does not run", http.StatusServiceUnavailable)
 			return
 		}

@@ -29,7 +29,13 @@ type Message struct {
 	// set in messages that the broker passes to the program.
 	Durability Durability
 
-	delivery *inproc.Delivery // nil unless the program acknowledges the message
+	delivery any // see deliveryOf
+}
+
+// deliveryOf returns nil unless the program acknowledges the message. See partsOf.
+func deliveryOf(m *Message) *inproc.Delivery {
+	d, _ := m.delivery.(*inproc.Delivery)
+	return d
 }
 
 // ID returns a key with which a receiver can recognise a repetition. It is the same whenever the
@@ -39,8 +45,10 @@ type Message struct {
 //
 // ID is zero unless the message comes from the subscription of a bridge, or from one with
 // AcknowledgeByHand.
+//
+//go:noinline
 func (m *Message) ID() (id [16]byte) {
-	if d := m.delivery; d != nil {
+	if d := deliveryOf(m); d != nil {
 		binary.BigEndian.PutUint64(id[:8], d.ID.Origin)
 		binary.BigEndian.PutUint64(id[8:], d.ID.Number)
 	}
@@ -51,15 +59,17 @@ func (m *Message) ID() (id [16]byte) {
 // the common time of the nodes. It stays the same through restarts, moves, failovers and backups,
 // unless it arrived before its broker had format level 5. It is zero where [Message.ID] is.
 func (m *Message) Time() time.Time {
-	if m.delivery == nil {
+	if deliveryOf(m) == nil {
 		return time.Time{}
 	}
-	return time.Unix(0, m.delivery.Arrived)
+	return time.Unix(0, deliveryOf(m).Arrived)
 }
 
 // Forwarded reports whether another bridge has sent the message with [BridgeHost.Forward], so that
 // its topic need not match a filter.
-func (m *Message) Forwarded() bool { return m.delivery != nil && m.delivery.Forwarded }
+//
+//go:noinline
+func (m *Message) Forwarded() bool { return deliveryOf(m) != nil && deliveryOf(m).Forwarded }
 
 // Acknowledge tells the session that the program has handled a message, so that it is not
 // delivered again. It is for subscriptions with AcknowledgeByHand. For messages of QoS 0, and
@@ -69,8 +79,8 @@ func (m *Message) Forwarded() bool { return m.delivery != nil && m.delivery.Forw
 // before, Acknowledge has no effect, and the next subscription with the same Name gets the
 // message again.
 func (m *Message) Acknowledge() {
-	if m.delivery != nil {
-		m.delivery.Acknowledge()
+	if deliveryOf(m) != nil {
+		deliveryOf(m).Acknowledge()
 	}
 }
 
@@ -78,8 +88,8 @@ func (m *Message) Acknowledge() {
 // again, and counts as dropped with the reason refused. A bridge can keep such a message with
 // [BridgeHost.SetAside] instead.
 func (m *Message) Refuse() {
-	if m.delivery != nil {
-		m.delivery.Refuse()
+	if deliveryOf(m) != nil {
+		deliveryOf(m).Refuse()
 	}
 }
 

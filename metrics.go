@@ -162,7 +162,7 @@ func (h Histogram) Quantile(q float64) time.Duration {
 
 // Metrics returns the current metrics of this node. It may be called at any time.
 func (b *Broker) Metrics() Metrics {
-	return publicMetrics(b.engine.Metrics())
+	return publicMetrics(partsOf(b).engine.Metrics())
 }
 
 // countChosenTopics keeps the filters that this node counts equal to those in the table.
@@ -170,7 +170,7 @@ func (b *Broker) countChosenTopics(ctx context.Context) {
 	table := b.Table(inventory.CountedTable)
 	_ = table.Watch(ctx, func(ctx context.Context, _ []string) { // until the broker stops
 		if r, err := table.Get(ctx, inventory.CountedKey); err == nil {
-			b.engine.TopicCounts().Choose(inventory.DecodeCounted(r.Value))
+			partsOf(b).engine.TopicCounts().Choose(inventory.DecodeCounted(r.Value))
 		}
 	})
 }

@@ -68,16 +68,16 @@ func (b *Broker) RunService(ctx context.Context, s Service) error {
 	if b.IsWitness() {
 		return nil
 	}
-	r, err := b.services.add(ctx, s)
+	r, err := partsOf(b).services.add(ctx, s)
 	if err != nil {
 		return err
 	}
 	select {
 	case <-r.done:
 	case <-ctx.Done():
-	case <-b.engine.Stopped():
+	case <-partsOf(b).engine.Stopped():
 	}
-	b.services.remove(r)
+	partsOf(b).services.remove(r)
 	return nil
 }
 
@@ -142,18 +142,18 @@ func (ss *services) declare(b *Broker) error {
 		r.declared = true
 		return r
 	}
-	for _, s := range b.hooks.services {
+	for _, s := range partsOf(b).hooks.services {
 		add("WithHook", s)
 	}
-	for _, s := range b.cfg.services {
+	for _, s := range partsOf(b).cfg.services {
 		add("WithService", s)
 	}
-	for _, c := range b.cfg.consumers {
+	for _, c := range partsOf(b).cfg.consumers {
 		errs = append(errs, c.validate())
 		r := add("WithSubscription", Service{Name: c.name, HoldClients: true, Run: c.run})
 		r.stopsFirst = true
 	}
-	if b.cfg.isWitness() {
+	if partsOf(b).cfg.isWitness() {
 		ss.list.Store(new([]*service))
 	}
 	return errors.Join(errs...)
@@ -229,8 +229,8 @@ func (ss *services) start() {
 }
 
 func (ss *services) spawn(r *service) {
-	r.log = ss.b.engine.Logger().With("service", r.Name)
-	err := ss.b.engine.Spawn(func(life context.Context) {
+	r.log = partsOf(ss.b).engine.Logger().With("service", r.Name)
+	err := partsOf(ss.b).engine.Spawn(func(life context.Context) {
 		defer close(r.done)
 		defer r.cancel()
 		defer context.AfterFunc(life, r.cancel)()
@@ -282,7 +282,7 @@ func (ss *services) awaitReady(ctx context.Context) error {
 			continue
 		case <-ctx.Done():
 			refusal.Err = ctx.Err()
-		case <-ss.b.engine.Stopping():
+		case <-partsOf(ss.b).engine.Stopping():
 			refusal.Err = ErrClosed
 		}
 		return refusal
@@ -315,12 +315,12 @@ func (ss *services) holdClients(a *engine.Access) {
 // problems describes the trouble of the services on this node.
 func (ss *services) problems() (list []string) {
 	where := ""
-	if node := ss.b.engine.NodeName(); node != "" {
+	if node := partsOf(ss.b).engine.NodeName(); node != "" {
 		where = " on node " + node
 	}
 	for _, r := range ss.all() {
 		if problem := r.problem(); problem != "" {
-			problem = redact.Text(redact.For(ss.b.engine.Logger().Handler(), problem))
+			problem = redact.Text(redact.For(partsOf(ss.b).engine.Logger().Handler(), problem))
 			problem = strings.Join(strings.Fields(problem), " ")
 			list = append(list, fmt.Sprintf("the service %s%s %.500s", r.Name, where, problem))
 		}
@@ -340,7 +340,7 @@ func (r *service) supervise(b *Broker) {
 		case err == nil:
 			r.finish()
 			return
-		case errors.Is(b.engine.Running(), ErrClosed):
+		case errors.Is(partsOf(b).engine.Running(), ErrClosed):
 			return
 		}
 		if r.fail(err) >= recoveryTime {
@@ -457,12 +457,12 @@ type companions struct{ b *Broker }
 
 // Start implements engine.Bridges.
 func (c companions) Start(life context.Context) {
-	c.b.bridges.Start(life)
-	c.b.services.start()
+	partsOf(c.b).bridges.Start(life)
+	partsOf(c.b).services.start()
 }
 
 // Stop implements engine.Bridges. The services come first, because they may publish for bridges.
 func (c companions) Stop(ctx context.Context) {
-	c.b.services.stopFirst(ctx)
-	c.b.bridges.Stop(ctx)
+	partsOf(c.b).services.stopFirst(ctx)
+	partsOf(c.b).bridges.Stop(ctx)
 }

@@ -5,7 +5,6 @@ import (
 	"context"
 	"fmt"
 
-	"github.com/shoalmq/shoal/internal/broker/tables"
 	"github.com/shoalmq/shoal/internal/state/table"
 )
 
@@ -21,15 +20,15 @@ import (
 // one node copies the records there, and compares all of them with Redis whenever it takes over
 // that task. Retained messages and wills wait for this comparison.
 type Table struct {
-	service *tables.Service
-	name    string
+	b    *Broker
+	name string
 }
 
 // Table returns the table with a name, which need not be created. A name has 1 to 64 lowercase
 // letters, digits, dots, underscores and hyphens; otherwise the methods return an error. Names that
 // begin with "shoal." are those of this module's packages. It is the same on all nodes of a
 // cluster.
-func (b *Broker) Table(name string) *Table { return &Table{b.tables, name} }
+func (b *Broker) Table(name string) *Table { return &Table{b, name} }
 
 // WithTableLimit limits the size of all tables together, which each node has in memory. A record
 // counts with its key, its value, the name of its table and 65 bytes. In a cluster, the limit of
@@ -55,7 +54,7 @@ var ErrConflict = table.ErrConflict
 // Get returns the record with a key. If there is none, its Version is 0 and its Value nil. Either
 // can be changed and passed to [Table.Put], which fails if somebody else has written meanwhile.
 func (t *Table) Get(ctx context.Context, key string) (Record, error) {
-	state, err := t.service.Read(ctx, t.name)
+	state, err := partsOf(t.b).tables.Read(ctx, t.name)
 	if err != nil {
 		return Record{}, publicError(err)
 	}
@@ -79,7 +78,7 @@ func (t *Table) List(ctx context.Context, o TableListOptions) ([]Record, error) 
 		return nil, fmt.Errorf("shoal: TableListOptions.Limit is %d; use 1 to %d, or 0 for 100",
 			o.Limit, table.MaxChanges)
 	}
-	state, err := t.service.Read(ctx, t.name)
+	state, err := partsOf(t.b).tables.Read(ctx, t.name)
 	if err != nil {
 		return nil, publicError(err)
 	}
@@ -94,7 +93,7 @@ func (t *Table) List(ctx context.Context, o TableListOptions) ([]Record, error) 
 
 // Len returns the number of records.
 func (t *Table) Len(ctx context.Context) (int, error) {
-	state, err := t.service.Read(ctx, t.name)
+	state, err := partsOf(t.b).tables.Read(ctx, t.name)
 	if err != nil {
 		return 0, publicError(err)
 	}
@@ -116,7 +115,7 @@ func (t *Table) Put(ctx context.Context, records ...Record) (version uint64, err
 	for i, r := range records {
 		changes[i] = table.Change(r)
 	}
-	version, err = t.service.Write(ctx, t.name, changes)
+	version, err = partsOf(t.b).tables.Write(ctx, t.name, changes)
 	return version, publicError(err)
 }
 
@@ -134,5 +133,5 @@ func (t *Table) Delete(ctx context.Context, key string, version uint64) error {
 // A write waits up to 5 s for fn to return, on all serving nodes. So what fn does with a change
 // holds everywhere when the write returns. A write with the context of fn does not wait.
 func (t *Table) Watch(ctx context.Context, fn func(ctx context.Context, keys []string)) error {
-	return publicError(t.service.Watch(ctx, t.name, fn))
+	return publicError(partsOf(t.b).tables.Watch(ctx, t.name, fn))
 }

@@ -87,7 +87,7 @@ func (h *Handler) SetTokens(tokens []Token) error {
 		}
 		all = append(all, t)
 	}
-	h.tokens.Store(&all)
+	h.tokens.Store(all)
 	return nil
 }
 
@@ -124,7 +124,7 @@ func (h *Handler) identify(r *http.Request) (caller, error) {
 
 func (h *Handler) checkToken(r *http.Request, secret string) (caller, error) {
 	var who caller
-	for _, t := range *h.tokens.Load() {
+	for _, t := range h.tokens.Load().([]Token) {
 		if same(secret, t.Secret) {
 			who = caller{t.Name, t.Role}
 		}
@@ -173,7 +173,7 @@ func (h *Handler) authorize(r *http.Request, rt *route) (caller, error) {
 	if r.Method != http.MethodGet && r.Method != http.MethodHead || rt.role.includes(RoleRead) {
 		unsafe := *r
 		unsafe.Method = http.MethodPost
-		if h.origins.Check(&unsafe) != nil {
+		if new(http.CrossOriginProtection).Check(&unsafe) != nil {
 			return caller{}, failf(http.StatusForbidden, "requests from other sites are refused")
 		}
 	}

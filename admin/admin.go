@@ -100,19 +100,17 @@ type Config struct {
 
 // Handler is an [http.Handler]. Create one with [New].
 type Handler struct {
-	cfg       Config
-	inventory inventory.Source
-	mux       *http.ServeMux
-	started   time.Time
-	users     chan struct{} // limits concurrent checks of passwords
-	long      longRequests
-	routes    []*route
-	origins   http.CrossOriginProtection
-	tokens    atomic.Pointer[[]Token]
-	name      atomic.Pointer[string] // of this node; see self
-	attempts  attempts
-	logins    logins
-	actions   actions
+	cfg      Config
+	mux      *http.ServeMux
+	started  time.Time
+	users    chan struct{} // limits concurrent checks of passwords
+	long     longRequests
+	routes   []*route
+	tokens   atomic.Value // a []Token; partsOf in package shoal says why it is not generic
+	name     atomic.Value // the string that names this node; see self
+	attempts attempts
+	logins   logins
+	actions  actions
 }
 
 // maxUserChecks is the maximum number of passwords that are checked concurrently, because their
@@ -144,10 +142,9 @@ func New(cfg Config) (*Handler, error) {
 	}
 	h := &Handler{
 		cfg: cfg, mux: http.NewServeMux(), started: time.Now(),
-		inventory: inventory.Of(cfg.Broker),
-		users:     make(chan struct{}, maxUserChecks),
-		attempts:  attempts{failures: make(map[netip.Prefix]failures)},
-		logins:    logins{open: make(map[[sha256.Size]byte]login)},
+		users:    make(chan struct{}, maxUserChecks),
+		attempts: attempts{failures: make(map[netip.Prefix]failures)},
+		logins:   logins{open: make(map[[sha256.Size]byte]login)},
 	}
 	if err := h.SetTokens(cfg.Tokens); err != nil {
 		return nil, err
@@ -183,7 +180,7 @@ func New(cfg Config) (*Handler, error) {
 	h.mux.HandleFunc(anyAPIPath, h.noRoute)
 	if !cfg.NoPage {
 		h.page()
-		h.inventory.Record()
+		inventory.Of(h.cfg.Broker).Record()
 	}
 	return h, nil
 }

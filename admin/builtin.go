@@ -12,6 +12,7 @@ import (
 	"github.com/shoalmq/shoal/auth/acl"
 	"github.com/shoalmq/shoal/auth/builtin"
 	api "github.com/shoalmq/shoal/internal/operate/adminapi"
+	"github.com/shoalmq/shoal/internal/operate/inventory"
 	"github.com/shoalmq/shoal/packets"
 )
 
@@ -99,7 +100,7 @@ func (c usersCall) userOf(u builtin.User) api.User {
 		Name: u.Name, Groups: u.Groups, Rules: each(u.Rules, builtin.FormatRule),
 		Attributes: u.Attributes, MountPoint: u.MountPoint, Superuser: u.Superuser,
 		Tenant: u.Tenant, Disabled: u.Disabled, Version: fmt.Sprint(u.Version),
-		TenantNote: c.h.inventory.Tenancy().Note(u.Tenant),
+		TenantNote: inventory.Of(c.h.cfg.Broker).Tenancy().Note(u.Tenant),
 	}
 }
 

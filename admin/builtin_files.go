@@ -10,6 +10,7 @@ import (
 	"github.com/shoalmq/shoal"
 	"github.com/shoalmq/shoal/auth/builtin"
 	api "github.com/shoalmq/shoal/internal/operate/adminapi"
+	"github.com/shoalmq/shoal/internal/operate/inventory"
 	"github.com/shoalmq/shoal/packets"
 )
 
@@ -27,7 +28,7 @@ func (g generatedPasswords) Write(p []byte) (int, error) {
 // readFile reads the body of an import, unless the memory limit has no room even for that.
 func (c usersCall) readFile() ([]byte, error) {
 	const copies = 4 // reading needs two, and the import more
-	most := max(c.h.inventory.Memory().Room(0)/copies, 1<<20)
+	most := max(inventory.Of(c.h.cfg.Broker).Memory().Room(0)/copies, 1<<20)
 	data, err := io.ReadAll(io.LimitReader(c.call, min(most, builtin.MaxFileSize)+1))
 	if err != nil {
 		return nil, badRequestf("the file has not arrived completely: %v", err)

@@ -212,12 +212,12 @@ func paged[T any](all iter.Seq2[T, error], p comqttPaging, total int, texts func
 
 // self returns the name of this node in its cluster, or "" for a single broker.
 func (h *Handler) self(ctx context.Context) (string, error) {
-	if name := h.name.Load(); name != nil {
-		return *name, nil
+	if name, ok := h.name.Load().(string); ok {
+		return name, nil
 	}
 	s, err := h.cfg.Broker.ClusterStatus(ctx)
 	if err == nil {
-		h.name.Store(&s.Self)
+		h.name.Store(s.Self)
 	}
 	return s.Self, err
 }

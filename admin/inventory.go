@@ -27,7 +27,7 @@ func (h *Handler) inventoryRoutes() {
 
 // inventories returns those of all nodes, and an empty page that names the nodes without one.
 func inventories[T any](ctx context.Context, h *Handler) ([]inventory.Node, api.Page[T], error) {
-	nodes, silent, err := h.inventory.Inventories(ctx)
+	nodes, silent, err := inventory.Of(h.cfg.Broker).Inventories(ctx)
 	return nodes, api.Page[T]{
 		Items: []T{},
 		Unanswered: each(silent, func(u inventory.Unanswered) api.Unanswered {
@@ -95,14 +95,14 @@ func (c *call) withoutPayload(text string) string {
 
 func (h *Handler) settings(ctx context.Context, _ *call, in api.SettingsQuery,
 ) (api.Page[api.Setting], error) {
-	list, err := h.inventory.Settings(ctx, in.Node)
+	list, err := inventory.Of(h.cfg.Broker).Settings(ctx, in.Node)
 	return api.Page[api.Setting]{
 		Items: each(list, func(s inventory.Setting) api.Setting { return api.Setting(s) }),
 	}, err
 }
 
 func (h *Handler) history(ctx context.Context, _ *call, _ nothing) (api.History, error) {
-	samples, err := h.inventory.Timeline(ctx)
+	samples, err := inventory.Of(h.cfg.Broker).Timeline(ctx)
 	return api.History{Samples: each(samples, func(s inventory.Sample) api.Sample {
 		return api.Sample{Time: s.Time, Nodes: each(s.Nodes, countersOf)}
 	})}, err
@@ -120,7 +120,7 @@ func countersOf(c inventory.Counters) api.Counters {
 
 // collectInventory emits the counts of the chosen topic filters, and the ends of certificates.
 func (c *collector) collectInventory(emit emitter) {
-	own := c.h.inventory.Inventory()
+	own := inventory.Of(c.h.cfg.Broker).Inventory()
 	for _, t := range own.Topics {
 		emit(prometheus.CounterValue, "shoal_topic_messages_total",
 			"Messages that were published on this node, by chosen topic filter.",

@@ -45,13 +45,13 @@ type Cluster struct {
 	// ownLogger is set if Config has a Logger.
 	ownLogger bool
 	configErr error
-	self      shoal.Node // as Self returns it
-	finder    finder
+	self      shoal.Node      // as Self returns it
+	finder    any             // see finderOf
 	keyring   *secure.Keyring // nil without Config.Secrets
 
 	started      chan struct{} // closed when Start has succeeded
 	closed       chan struct{} // closed when Close begins
-	running      atomic.Pointer[running]
+	running      atomic.Value  // see runningOf
 	addresses    peerAddresses
 	leaveOnClose atomic.Bool // Close leaves the cluster
 
@@ -78,6 +78,13 @@ type running struct {
 	mesh *peer.Mesh
 	log  *raftlog.Log
 	open bool // see isOpen
+}
+
+// runningOf returns nil until Start has succeeded. partsOf in package shoal says why the fields of
+// a Cluster do not name this type, nor finder.
+func runningOf(c *Cluster) *running {
+	r, _ := c.running.Load().(*running)
+	return r
 }
 
 // New creates a [Cluster]. It does no I/O and starts no goroutine. If cfg is invalid,
@@ -118,7 +125,7 @@ func (c *Cluster) TakeLogger(l *slog.Logger) {
 // has the attributes with its addresses only after Start.
 func (c *Cluster) Self() (shoal.Node, error) {
 	n := c.self
-	if r := c.running.Load(); r != nil {
+	if r := runningOf(c); r != nil {
 		n = r.log.Self()
 	}
 	n.Attributes = maps.Clone(n.Attributes)
@@ -128,14 +135,14 @@ func (c *Cluster) Self() (shoal.Node, error) {
 // Addr returns the address at which other nodes reach this one: for Config.Join, or, with
 // Config.Discovery, for the list of the Discovery. Before Start it returns "".
 func (c *Cluster) Addr() string {
-	r := c.running.Load()
+	r := runningOf(c)
 	if r == nil {
 		return ""
 	}
-	if c.finder.gossip == nil {
+	if finderOf(c).gossip == nil {
 		return r.self.Attributes[AttributePeer]
 	}
-	addr, err := c.finder.gossip.Listen()
+	addr, err := finderOf(c).gossip.Listen()
 	if err != nil {
 		return ""
 	}
@@ -152,7 +159,7 @@ func (c *Cluster) Run(ctx context.Context, _ shoal.Node, update func(live []shoa
 	case <-ctx.Done():
 		return nil
 	}
-	return c.finder.roster.Run(ctx, c.running.Load().log.Self(), update)
+	return finderOf(c).roster.Run(ctx, runningOf(c).log.Self(), update)
 }
 
 // Start implements shoal.Replicator.
@@ -178,14 +185,14 @@ func (c *Cluster) Start(ctx context.Context, self shoal.Node, sm shoal.StateMach
 	if err := ctx.Err(); err != nil {
 		return err
 	}
-	r, err := c.start(self, sm)
+	r, err := start(c, self, sm)
 	if err != nil {
 		return fmt.Errorf("cluster: starting node %s: %w", self.Name, err)
 	}
 	c.running.Store(r)
 	close(c.started)
 	found := "gossip"
-	if c.finder.gossip == nil {
+	if finderOf(c).gossip == nil {
 		found = "discovery"
 	}
 	c.cfg.Logger.Info("cluster node started", "node", self.Name, found, c.Addr(),
@@ -196,7 +203,7 @@ func (c *Cluster) Start(ctx context.Context, self shoal.Node, sm shoal.StateMach
 }
 
 // start binds all ports and creates the parts of the node.
-func (c *Cluster) start(self shoal.Node, sm shoal.StateMachine) (_ *running, err error) {
+func start(c *Cluster, self shoal.Node, sm shoal.StateMachine) (_ *running, err error) {
 	var undo []func() error
 	defer func() {
 		if err != nil {
@@ -205,11 +212,11 @@ func (c *Cluster) start(self shoal.Node, sm shoal.StateMachine) (_ *running, err
 			}
 		}
 	}()
-	join, err := c.finder.listen(c.cfg.Logger)
+	join, err := finderOf(c).listen(c.cfg.Logger)
 	if err != nil {
 		return nil, err
 	}
-	undo = append(undo, c.finder.close)
+	undo = append(undo, finderOf(c).close)
 	peerListener, peerAddr, err := c.listen(c.cfg.PeerPort, c.cfg.AdvertisePeerPort)
 	if err != nil {
 		return nil, portError(c.cfg.Logger, "PeerPort", err)
@@ -225,11 +232,11 @@ func (c *Cluster) start(self shoal.Node, sm shoal.StateMachine) (_ *running, err
 		Dir: c.cfg.Dir, Disk: faults.DiskOf(c.cfg.Network), Wall: faults.Wall(c.cfg.Network),
 		Bootstrap: c.cfg.Bootstrap, ExpectNodes: c.cfg.ExpectNodes, SM: sm, Logger: c.cfg.Logger,
 		Peers: &peers{
-			self: self.Name, mesh: mesh, addresses: &c.addresses, roster: c.finder.roster,
+			self: self.Name, mesh: mesh, addresses: &c.addresses, roster: finderOf(c).roster,
 		},
-		OnNewIncarnation: c.finder.announceIncarnation,
-		Unreached:        c.finder.unreached, WrongPort: c.wrongPort, Join: join,
-		IsUnknown: c.finder.isUnknown, WrongSecret: c.wrongSecret, Dial: c.dialRaft(mesh),
+		OnNewIncarnation: finderOf(c).announceIncarnation,
+		Unreached:        finderOf(c).unreached, WrongPort: c.wrongPort, Join: join,
+		IsUnknown: finderOf(c).isUnknown, WrongSecret: c.wrongSecret, Dial: dialRaft(c, mesh),
 		LeaseDuration: c.cfg.LeaseDuration, HeartbeatTimeout: c.cfg.HeartbeatTimeout,
 		ElectionTimeout: c.cfg.ElectionTimeout,
 		RemoveLostAfter: c.cfg.RemoveLostAfter, Voters: c.cfg.Voters,
@@ -289,7 +296,7 @@ func (c *Cluster) listen(port, advertised int) (net.Listener, string, error) {
 
 // dialRaft returns a function that connects to the raft address that another node has
 // announced.
-func (c *Cluster) dialRaft(mesh *peer.Mesh) func(context.Context, string) (net.Conn, error) {
+func dialRaft(c *Cluster, mesh *peer.Mesh) func(context.Context, string) (net.Conn, error) {
 	dial := c.dialer()
 	return func(ctx context.Context, addr string) (net.Conn, error) {
 		if name, ok := strings.CutPrefix(addr, tunnelPrefix); ok {
@@ -318,7 +325,7 @@ func withAddresses(attributes map[string]string, from shoal.Node) map[string]str
 // if the cluster has not noticed yet that the node is gone, so use a ctx with a deadline. It
 // returns nil if the cluster does not know the node.
 func (c *Cluster) Remove(ctx context.Context, node string) error {
-	r := c.running.Load()
+	r := runningOf(c)
 	if r == nil {
 		return shoal.ErrNotStarted
 	}
@@ -342,14 +349,14 @@ func (c *Cluster) LeaveOnClose() { c.leaveOnClose.Store(true) }
 // the first one and return its error. The caller must also end the context of Run.
 func (c *Cluster) Close() error {
 	if c.beginClose() {
-		if r := c.running.Load(); r != nil {
+		if r := runningOf(c); r != nil {
 			if c.leaveOnClose.Load() {
 				r.log.LeaveOnClose()
 			}
 			c.closeErr = r.log.Close()
 			r.mesh.Close()
 		}
-		c.closeErr = errors.Join(c.closeErr, c.finder.close())
+		c.closeErr = errors.Join(c.closeErr, finderOf(c).close())
 		close(c.stopped)
 	}
 	<-c.stopped

@@ -18,18 +18,20 @@ type finder struct {
 	roster *roster.Roster
 }
 
+func finderOf(c *Cluster) finder { return c.finder.(finder) }
+
 func newFinder(c *Cluster) (f finder) {
 	var source shoal.Discovery
 	cfg := &c.cfg
-	describe := func() shoal.Node { return c.running.Load().log.Self() }
+	describe := func() shoal.Node { return runningOf(c).log.Self() }
 	if cfg.Discovery == nil {
 		g := gossip.Config{
 			Network: cfg.Network, IP: cfg.BindIP, Port: max(cfg.GossipPort, 0),
 			AdvertiseIP: cfg.AdvertiseIP, AdvertisePort: cfg.AdvertiseGossipPort,
 			Join: cfg.Join, Resolver: cfg.Resolver,
 			Keys: cfg.GossipKeys, Logger: cfg.Logger, Describe: describe,
-			Serves:      func() bool { return c.running.Load().log.Serving() },
-			IsConnected: func(node string) bool { return c.running.Load().mesh.IsConnected(node) },
+			Serves:      func() bool { return runningOf(c).log.Serving() },
+			IsConnected: func(node string) bool { return runningOf(c).mesh.IsConnected(node) },
 		}
 		if c.keyring != nil {
 			keys := c.keyring.Keys()
@@ -46,13 +48,13 @@ func newFinder(c *Cluster) (f finder) {
 				n, _, err := c.describe(ctx, addr)
 				return n, err
 			},
-			Forget: func(addr string) { c.running.Load().mesh.Forget(addr) },
+			Forget: func(addr string) { runningOf(c).mesh.Forget(addr) },
 		})
 		source = f.probe
 	}
 	f.roster = roster.New(roster.Config{
 		Source: source, Describe: describe, Logger: cfg.Logger,
-		OnNameConflict: func(is bool) { c.running.Load().log.SetNameConflict(is) },
+		OnNameConflict: func(is bool) { runningOf(c).log.SetNameConflict(is) },
 	})
 	return f
 }

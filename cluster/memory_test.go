@@ -157,7 +157,7 @@ func TestNodesForgetAClusterThatIsGone(t *testing.T) {
 		require.NoError(t, err)
 		leader := raft.NewNetworkTransport(caller{at, gone.Dial}, 1, time.Second, nil)
 		for _, name := range names {
-			addr := w.nodes[name].running.Load().self.Attributes[raftlog.AttributeRaft]
+			addr := runningOf(w.nodes[name].Cluster).self.Attributes[raftlog.AttributeRaft]
 			var answer raft.AppendEntriesResponse
 			require.NoError(t, leader.AppendEntries(raft.ServerID(name), raft.ServerAddress(addr),
 				&raft.AppendEntriesRequest{

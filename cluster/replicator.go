@@ -14,7 +14,7 @@ import (
 
 // SetPeers implements shoal.Replicator.
 func (c *Cluster) SetPeers(live []shoal.Node) {
-	r := c.running.Load()
+	r := runningOf(c)
 	if r == nil {
 		return
 	}
@@ -29,7 +29,7 @@ func (c *Cluster) SetPeers(live []shoal.Node) {
 
 // Propose implements shoal.Replicator.
 func (c *Cluster) Propose(ctx context.Context, cmd []byte) (any, error) {
-	r := c.running.Load()
+	r := runningOf(c)
 	if r == nil {
 		return nil, errNotStarted
 	}
@@ -39,19 +39,23 @@ func (c *Cluster) Propose(ctx context.Context, cmd []byte) (any, error) {
 var errNotStarted = fmt.Errorf("%w: %w", shoal.ErrNotReplicated, shoal.ErrNotStarted)
 
 // ProposeAsync implements shoal.Replicator.
+//
+//go:noinline
 func (c *Cluster) ProposeAsync(cmd []byte, done func(result any, err error)) {
-	c.proposeAsync((*raftlog.Log).ProposeAsync, cmd, done)
+	proposeAsync(c, (*raftlog.Log).ProposeAsync, cmd, done)
 }
 
 // ProposeStable implements shoal.Replicator.
+//
+//go:noinline
 func (c *Cluster) ProposeStable(cmd []byte, done func(result any, err error)) {
-	c.proposeAsync((*raftlog.Log).ProposeStable, cmd, done)
+	proposeAsync(c, (*raftlog.Log).ProposeStable, cmd, done)
 }
 
-func (c *Cluster) proposeAsync(propose func(*raftlog.Log, []byte, func(any, error)), cmd []byte,
+func proposeAsync(c *Cluster, propose func(*raftlog.Log, []byte, func(any, error)), cmd []byte,
 	done func(any, error),
 ) {
-	r := c.running.Load()
+	r := runningOf(c)
 	switch {
 	case r != nil:
 		propose(r.log, cmd, done)
@@ -68,7 +72,7 @@ func (c *Cluster) Stable() bool { return c.cfg.Dir != "" }
 
 // Barrier implements shoal.Replicator.
 func (c *Cluster) Barrier(ctx context.Context) error {
-	r := c.running.Load()
+	r := runningOf(c)
 	if r == nil {
 		return shoal.ErrNotStarted
 	}
@@ -77,14 +81,14 @@ func (c *Cluster) Barrier(ctx context.Context) error {
 
 // Forward implements shoal.Replicator.
 func (c *Cluster) Forward(node string, batch []byte, done func(error)) bool {
-	r := c.running.Load()
+	r := runningOf(c)
 	return r != nil && r.mesh.Forward(node, batch, done)
 }
 
 // Call implements shoal.Replicator. If the other node's StateMachine.Serve returns an error,
 // Call returns an error with the same text.
 func (c *Cluster) Call(ctx context.Context, node string, request []byte) ([]byte, error) {
-	r := c.running.Load()
+	r := runningOf(c)
 	if r == nil {
 		return nil, shoal.ErrNotStarted
 	}
@@ -93,7 +97,7 @@ func (c *Cluster) Call(ctx context.Context, node string, request []byte) ([]byte
 
 // Yield implements shoal.Yielder.
 func (c *Cluster) Yield(ctx context.Context) error {
-	r := c.running.Load()
+	r := runningOf(c)
 	if r == nil {
 		return shoal.ErrNotStarted
 	}
@@ -102,7 +106,7 @@ func (c *Cluster) Yield(ctx context.Context) error {
 
 // Serving implements shoal.Replicator.
 func (c *Cluster) Serving() bool {
-	r := c.running.Load()
+	r := runningOf(c)
 	return r != nil && r.log.Serving()
 }
 

@@ -72,8 +72,8 @@ func (c *Cluster) setSecrets(list []string) error {
 		return nil
 	case keys.AcceptsPlain != old.AcceptsPlain || keys.SendsPlain != old.SendsPlain:
 		return fmt.Errorf("a change of %q among the secrets needs a restart", secrets.None)
-	case c.finder.gossip != nil:
-		if err := c.finder.gossip.SetKeys(keys.Gossip); err != nil {
+	case finderOf(c).gossip != nil:
+		if err := finderOf(c).gossip.SetKeys(keys.Gossip); err != nil {
 			return err
 		}
 	}
@@ -88,8 +88,8 @@ func (c *Cluster) setSecrets(list []string) error {
 
 // wrongSecret returns why this node may see no other one, if that is a secret.
 func (c *Cluster) wrongSecret() string {
-	if c.keyring == nil && c.finder.gossip != nil {
-		return c.finder.gossip.WrongKey()
+	if c.keyring == nil && finderOf(c).gossip != nil {
+		return finderOf(c).gossip.WrongKey()
 	}
 	if c.keyring == nil || !c.keyring.HasRefused() {
 		return ""

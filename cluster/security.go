@@ -56,10 +56,10 @@ func (c *Cluster) SetGossipKeys(keys [][]byte) error {
 	if c.keyring != nil {
 		return errors.New("cluster: the gossip keys come from Config.Secrets; call SetSecrets")
 	}
-	if c.finder.gossip == nil {
+	if finderOf(c).gossip == nil {
 		return errors.New("cluster: there are no gossip keys with Config.Discovery")
 	}
-	if err := c.finder.gossip.SetKeys(keys); err != nil {
+	if err := finderOf(c).gossip.SetKeys(keys); err != nil {
 		return fmt.Errorf("cluster: gossip keys: %w", err)
 	}
 	c.startMu.Lock()

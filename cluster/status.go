@@ -40,7 +40,7 @@ type Status struct {
 
 // Status returns the state of the cluster as this node sees it.
 func (c *Cluster) Status() Status {
-	r := c.running.Load()
+	r := runningOf(c)
 	if r == nil {
 		return Status{}
 	}
@@ -55,7 +55,7 @@ func (c *Cluster) Status() Status {
 
 // FormatLevel implements shoal.Reporter.
 func (c *Cluster) FormatLevel() int {
-	if r := c.running.Load(); r != nil {
+	if r := runningOf(c); r != nil {
 		return r.log.Level()
 	}
 	return 1
@@ -63,7 +63,7 @@ func (c *Cluster) FormatLevel() int {
 
 // Report implements shoal.Reporter.
 func (c *Cluster) Report() shoal.ClusterReport {
-	r := c.running.Load()
+	r := runningOf(c)
 	if r == nil {
 		return shoal.ClusterReport{}
 	}
@@ -79,7 +79,7 @@ func (c *Cluster) Report() shoal.ClusterReport {
 
 // Now implements shoal.Timekeeper. Before Start it returns the time of this node's clock.
 func (c *Cluster) Now() time.Time {
-	if r := c.running.Load(); r != nil {
+	if r := runningOf(c); r != nil {
 		return r.log.Now()
 	}
 	return faults.Wall(c.cfg.Network)

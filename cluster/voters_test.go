@@ -47,8 +47,8 @@ func TestNoMoreVotersThanMay(t *testing.T) {
 				time.Sleep(50 * time.Millisecond)
 				const nodeUp = 2
 				request := nodecodec.Append(binary.AppendUvarint([]byte{1, nodeUp}, 1<<40),
-					n.running.Load().self)
-				_, err := leader.running.Load().log.Control(ctx, name, request)
+					runningOf(n.Cluster).self)
+				_, err := runningOf(leader.Cluster).log.Control(ctx, name, request)
 				assert.NoError(t, err)
 			})
 		}

@@ -22,7 +22,7 @@ const wrongPortTimeout = 500 * time.Millisecond
 func (c *Cluster) wrongPort(ctx context.Context) string {
 	ctx, cancel := context.WithTimeout(ctx, wrongPortTimeout)
 	defer cancel()
-	unreached := c.finder.unreached()
+	unreached := finderOf(c).unreached()
 	hints := make([]string, len(unreached))
 	var wg sync.WaitGroup
 	for i, addr := range unreached {
@@ -32,7 +32,7 @@ func (c *Cluster) wrongPort(ctx context.Context) string {
 			continue
 		}
 		peerPorts := []int{port, port + peerAboveGossip - raftAboveGossip}
-		if c.finder.probe != nil {
+		if finderOf(c).probe != nil {
 			peerPorts[0] = port + peerAboveGossip
 		}
 		for _, peerPort := range peerPorts {
@@ -56,11 +56,11 @@ func (c *Cluster) wrongPort(ctx context.Context) string {
 func (c *Cluster) hintFor(ctx context.Context, configured, host string, peerPort int) string {
 	addr := net.JoinHostPort(host, strconv.Itoa(peerPort))
 	node, join, err := c.describe(ctx, addr)
-	c.running.Load().mesh.Forget(addr)
+	runningOf(c).mesh.Forget(addr)
 	switch {
 	case err != nil || node.Name == c.cfg.Name:
 		return ""
-	case c.finder.probe != nil:
+	case finderOf(c).probe != nil:
 		return fmt.Sprintf("Config.Discovery lists %s, but the address of node %s is that of its PeerPort, %s",
 			configured, node.Name, addr)
 	case join == "" || join == configured:
@@ -77,6 +77,6 @@ func (c *Cluster) describe(ctx context.Context, addr string) (
 	n shoal.Node, join string, err error,
 ) {
 	return raftlog.Describe(ctx, func(ctx context.Context, request []byte) ([]byte, error) {
-		return c.running.Load().mesh.Ask(ctx, addr, request)
+		return runningOf(c).mesh.Ask(ctx, addr, request)
 	})
 }

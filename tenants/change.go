@@ -99,7 +99,7 @@ func (m *Manager) change(ctx context.Context, tenant string, edit func(*record) 
 	if err := m.state.Await(ctx); err != nil {
 		return err
 	}
-	if err := m.limiter.AwaitLevel(ctx); err != nil {
+	if err := limiterOf(m).AwaitLevel(ctx); err != nil {
 		return err
 	}
 	for {

@@ -211,7 +211,7 @@ func (m *Manager) removeSome(ctx context.Context, tenant string) (found bool, er
 		return false, err
 	}
 	// These are of a tenant of WithTenantLimits, whose topics have no common prefix.
-	for _, topic := range m.limiter.Engine().RetainedOf(tenant, deleteBatch) {
+	for _, topic := range limiterOf(m).Engine().RetainedOf(tenant, deleteBatch) {
 		if _, err := m.broker.DeleteRetained(ctx, topic); err != nil {
 			return false, err
 		}
@@ -262,7 +262,7 @@ func (m *Manager) removeSessions(ctx context.Context, ids []string) error {
 }
 
 func (m *Manager) removeDelayed(ctx context.Context, tenant string) error {
-	if delayed := m.limiter.Delayed(); delayed != nil {
+	if delayed := limiterOf(m).Delayed(); delayed != nil {
 		return delayed.CancelAll(ctx, tenant)
 	}
 	n, err := m.broker.Table(delayedTableName).Len(ctx)

@@ -180,7 +180,7 @@ func (m *Manager) ask(ctx context.Context, q *query,
 	defer cancel()
 	request, _ := json.Marshal(q) // it has only numbers and strings
 	shares = make(map[string]map[string]share)
-	for _, a := range m.limiter.AskManagers(ctx, request) {
+	for _, a := range limiterOf(m).AskManagers(ctx, request) {
 		var list []share
 		if err := cmp.Or(a.Err, json.Unmarshal(a.Data, &list)); err != nil {
 			unanswered = append(unanswered, shoal.Unanswered{Node: a.Node, Reason: err.Error()})
@@ -212,11 +212,12 @@ func (m *Manager) answer(ctx context.Context, request []byte) ([]byte, error) {
 			return nil, err
 		}
 		list[i] = share{
-			Name: name, Usage: m.limiter.Usage(name), Traffic: traffic, Problem: m.obstacleOf(name),
-			Effects: m.limiter.Effects(name),
+			Name: name, Usage: limiterOf(m).Usage(name), Traffic: traffic,
+			Problem: m.obstacleOf(name),
+			Effects: limiterOf(m).Effects(name),
 		}
 		if q.Sessions {
-			list[i].ClientIDs = m.limiter.Engine().SessionsOf(name, deleteBatch)
+			list[i].ClientIDs = limiterOf(m).Engine().SessionsOf(name, deleteBatch)
 		}
 	}
 	return json.Marshal(list)
@@ -224,9 +225,9 @@ func (m *Manager) answer(ctx context.Context, request []byte) ([]byte, error) {
 
 // presentNames returns the tenants that have something on this node, or traffic that is not stored.
 func (m *Manager) presentNames() []string {
-	names := slices.DeleteFunc(m.limiter.Names(), func(name string) bool {
+	names := slices.DeleteFunc(limiterOf(m).Names(), func(name string) bool {
 		m.meter.collect(name)
-		return m.limiter.Usage(name) == tenancy.Usage{}
+		return limiterOf(m).Usage(name) == tenancy.Usage{}
 	})
 	return append(names, m.meter.names()...)
 }

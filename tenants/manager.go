@@ -36,7 +36,6 @@ type Manager struct {
 	state    *startup.State // loaded when the limiter has the records, and the next fields are set
 	broker   *shoal.Broker
 	table    *shoal.Table
-	limiter  *tenancy.Limiter
 	meter    meter
 	deletion chan struct{} // a tenant is to be deleted
 
@@ -80,7 +79,6 @@ func (m *Manager) run(ctx context.Context, b *shoal.Broker, _ func(error)) error
 	err := m.state.Bind(ctx, b, func() {
 		m.broker = b
 		m.table = b.Table(tableName)
-		m.limiter = inventory.Of(b).Tenancy()
 		m.meter.init(b.Table(trafficTableName), m)
 	})
 	if err != nil {
@@ -91,7 +89,7 @@ func (m *Manager) run(ctx context.Context, b *shoal.Broker, _ func(error)) error
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	begin := sync.OnceFunc(func() {
-		m.limiter.SetManager(forBroker{m})
+		limiterOf(m).SetManager(forBroker{m})
 		m.state.SetLoaded()
 		wg.Go(func() { m.meter.run(ctx) })
 		wg.Go(func() { m.runDeletions(ctx) })
@@ -114,7 +112,7 @@ func (f forBroker) Store(ctx context.Context) { f.m.meter.store(ctx) }
 
 func (f forBroker) Warnings() []string {
 	texts := f.m.warnings()
-	dropping := f.m.limiter.Dropping()
+	dropping := limiterOf(f.m).Dropping()
 	for _, tenant := range dropping[:min(len(dropping), maxWarnings)] {
 		texts = append(texts, fmt.Sprintf("the tenant %q loses messages at its limit of queued bytes; "+
 			"raise that, or empty its queues", tenant))
@@ -160,7 +158,7 @@ func (m *Manager) apply(changed []shoal.Record, all bool) (damaged []error) {
 	for _, stored := range changed {
 		if stored.Version == 0 {
 			delete(m.records, stored.Key)
-			m.limiter.SetPolicy(stored.Key, nil)
+			limiterOf(m).SetPolicy(stored.Key, nil)
 			continue
 		}
 		r, err := decode(stored)
@@ -168,7 +166,7 @@ func (m *Manager) apply(changed []shoal.Record, all bool) (damaged []error) {
 			damaged = append(damaged, err)
 		}
 		m.records[stored.Key] = r
-		m.limiter.SetPolicy(stored.Key, policyOf(r, m.defaults))
+		limiterOf(m).SetPolicy(stored.Key, policyOf(r, m.defaults))
 		if r.State == Deleting {
 			syncx.Notify(m.deletion)
 		}
@@ -178,7 +176,7 @@ func (m *Manager) apply(changed []shoal.Record, all bool) (damaged []error) {
 	}
 	for name := range before {
 		if _, stays := m.records[name]; !stays {
-			m.limiter.SetPolicy(name, nil)
+			limiterOf(m).SetPolicy(name, nil)
 		}
 	}
 	return damaged
@@ -187,7 +185,7 @@ func (m *Manager) apply(changed []shoal.Record, all bool) (damaged []error) {
 // applyDefaults gives the defaults to the limiter and the status. The caller holds m.mu.
 func (m *Manager) applyDefaults() {
 	limits := forLimiter(m.defaults)
-	m.limiter.SetDefaults(limits)
+	limiterOf(m).SetDefaults(limits)
 	inventory.Of(m.broker).SetCommon("tenants.Config.Defaults (tenants.defaults)", fmt.Sprint(limits))
 }
 
@@ -230,7 +228,7 @@ func (m *Manager) SetDefaults(defaults Limits) error {
 	}
 	m.applyDefaults()
 	for name, r := range m.records {
-		m.limiter.SetPolicy(name, policyOf(r, defaults))
+		limiterOf(m).SetPolicy(name, policyOf(r, defaults))
 	}
 	return nil
 }
@@ -248,3 +246,7 @@ var errNotRunning = &shoal.Error{
 	ReasonCode: packets.ServerUnavailable, Reason: "the tenants are not loaded",
 	Err: errors.New("pass the tenants.Manager to shoal.WithHook on each node that serves clients"),
 }
+
+// limiterOf returns what keeps the limits on this node. partsOf in package shoal says why that is
+// no field.
+func limiterOf(m *Manager) *tenancy.Limiter { return inventory.Of(m.broker).Tenancy() }

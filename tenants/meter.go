@@ -57,7 +57,7 @@ func (e *meter) run(ctx context.Context) {
 
 // collect takes the new traffic of a tenant from the limiter. That of a deleted one is dropped.
 func (e *meter) collect(tenant string) unstored {
-	fresh := e.m.limiter.TakeTraffic(tenant)
+	fresh := limiterOf(e.m).TakeTraffic(tenant)
 	r, _ := e.m.recordOf(tenant)
 	e.mu.Lock()
 	defer e.mu.Unlock()
@@ -103,7 +103,7 @@ func (e *meter) read(ctx context.Context, tenant string) (tenancy.Traffic, error
 
 // store writes the traffic of all tenants. What cannot be written waits for the next call.
 func (e *meter) store(ctx context.Context) {
-	for _, tenant := range e.m.limiter.Names() {
+	for _, tenant := range limiterOf(e.m).Names() {
 		e.collect(tenant)
 	}
 	ctx, cancel := context.WithTimeout(ctx, storeTimeout)

@@ -40,9 +40,9 @@ type Users struct {
 	*source.Authenticator
 
 	cfg    Config
-	first  []File // nil after they have been imported
-	broker atomic.Pointer[shoal.Broker]
-	table  atomic.Pointer[shoal.Table]
+	first  []File       // nil after they have been imported
+	broker atomic.Value // a *shoal.Broker; partsOf in package shoal says why it is not generic
+	table  atomic.Value // a *shoal.Table
 	inUse  keySet
 	// ready is closed when changes are watched, and the first users have been tried.
 	ready chan struct{}
@@ -110,7 +110,7 @@ var errNoBroker = errors.New("builtin: Users.Attach has not been called")
 
 // open returns the table for a call that manages users.
 func (u *Users) open(ctx context.Context) (*shoal.Table, error) {
-	t := u.table.Load()
+	t, _ := u.table.Load().(*shoal.Table)
 	if t == nil {
 		return nil, errNoBroker
 	}

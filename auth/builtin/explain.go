@@ -44,7 +44,7 @@ func (u *Users) Explain(ctx context.Context, name string, r shoal.AccessRequest)
 		r.Topic = strings.TrimSuffix(user.mountPoint, "/") + "/" + r.Topic
 	}
 	v := Verdict{Topic: r.Topic}
-	tenantRefused := inventory.Of(u.broker.Load()).Tenancy().WhyRefused(user.tenant)
+	tenantRefused := inventory.Of(u.broker.Load().(*shoal.Broker)).Tenancy().WhyRefused(user.tenant)
 	switch {
 	case !user.exists && name != "":
 		return Verdict{}, failf(fs.ErrNotExist, "%s does not exist", user)

@@ -41,7 +41,7 @@ func (u *Users) checkMemory(files []File) error {
 	if needed < 1<<20 {
 		return nil
 	}
-	room := inventory.Of(u.broker.Load()).Memory().Room(needed)
+	room := inventory.Of(u.broker.Load().(*shoal.Broker)).Memory().Room(needed)
 	if needed <= room {
 		return nil
 	}

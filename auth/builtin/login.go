@@ -40,7 +40,7 @@ var _ interface {
 
 // read is the reader for clients.
 func (l logins) read(ctx context.Context, key string) (*record, error) {
-	t := l.u.table.Load()
+	t, _ := l.u.table.Load().(*shoal.Table)
 	if t == nil {
 		return nil, errNoBroker
 	}

@@ -44,7 +44,7 @@ func (u *Users) Preview(ctx context.Context, c Change) (Effect, error) {
 	}
 	limited, cancel := context.WithTimeout(ctx, previewTime)
 	defer cancel()
-	err = p.count(limited, u.broker.Load())
+	err = p.count(limited, u.broker.Load().(*shoal.Broker))
 	if errors.As(err, new(*shoal.UnansweredError)) || limited.Err() != nil {
 		p.Partial = true
 		err = ctx.Err()

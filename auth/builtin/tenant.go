@@ -48,12 +48,12 @@ func (u *Users) awaitFormatOf(ctx context.Context, r *record) error {
 	if r.tenant == "" {
 		return nil
 	}
-	return inventory.Of(u.broker.Load()).Tenancy().AwaitLevel(ctx)
+	return inventory.Of(u.broker.Load().(*shoal.Broker)).Tenancy().AwaitLevel(ctx)
 }
 
 // noteTenants adds a note for each tenant of an import that is suspended, deleted or unknown.
 func (u *Users) noteTenants(p *plan) {
-	tenants := inventory.Of(u.broker.Load()).Tenancy()
+	tenants := inventory.Of(u.broker.Load().(*shoal.Broker)).Tenancy()
 	seen := make(map[string]bool)
 	for _, w := range p.writes {
 		tenant := w.record.tenant

@@ -135,9 +135,9 @@ func query[V any](ctx context.Context, a *Authenticator,
 func (a *Authenticator) rejected(err error) {
 	total := a.n.rejected.Add(1)
 	now := time.Now()
-	last := a.lastRejection.Load()
+	last := cachesOf(a).lastRejection.Load()
 	if (last == nil || now.Sub(*last) >= time.Minute) &&
-		a.lastRejection.CompareAndSwap(last, &now) {
+		cachesOf(a).lastRejection.CompareAndSwap(last, &now) {
 		a.cfg.Logger.Warn("a source of users has rejected a query, and the client is refused",
 			"source", a.cfg.Name, "total", total, "error", fmt.Sprintf("%.500s", err))
 	}

@@ -28,11 +28,7 @@ type Authenticator struct {
 	everybody *acl.List
 	macKey    []byte
 
-	users     *cache[answer]
-	proofs    *cache[struct{}] // HMACs of correct passwords
-	lists     *cache[*acl.List]
-	decisions *cache[acl.Decision]
-	decoy     atomic.Pointer[password.Hash] // the passwords of unknown users are compared with it
+	caches any // see cachesOf
 
 	flight  singleflight.Group
 	slots   chan struct{}
@@ -43,8 +39,6 @@ type Authenticator struct {
 	// foundByName is set after a login of a user with a Hash and the name of the query, and
 	// foundOtherwise after any other; see UserExists.
 	foundByName, foundOtherwise atomic.Bool
-
-	lastRejection atomic.Pointer[time.Time] // when a rejected query was logged
 
 	life   context.Context
 	cancel context.CancelFunc
@@ -78,8 +72,10 @@ func New(s Source, cfg Config) (*Authenticator, error) {
 	}
 	a := &Authenticator{
 		cfg: cfg, source: s, everybody: everybody, macKey: []byte(rand.Text()),
-		users: newCache[answer](cfg.Entries), proofs: newCache[struct{}](cfg.Entries),
-		lists: newCache[*acl.List](cfg.Entries), decisions: newCache[acl.Decision](cfg.Entries),
+		caches: &caches{
+			users: newCache[answer](cfg.Entries), proofs: newCache[struct{}](cfg.Entries),
+			lists: newCache[*acl.List](cfg.Entries), decisions: newCache[acl.Decision](cfg.Entries),
+		},
 		slots: make(chan struct{}, cfg.Questions),
 	}
 	a.life, a.cancel = context.WithCancel(context.Background())
@@ -150,15 +146,15 @@ func (a *Authenticator) Invalidate(name string) { a.invalidate(name, false) }
 
 // InvalidateAll removes all cached answers. Then it calls the functions of OnInvalidate.
 func (a *Authenticator) InvalidateAll() {
-	a.proofs.drop("", true)
+	cachesOf(a).proofs.drop("", true)
 	a.invalidate("", true)
 }
 
 func (a *Authenticator) invalidate(name string, all bool) {
 	a.epoch.Add(1) // so that answers to current queries are not cached
-	a.users.drop(a.label(name), all)
-	a.lists.drop(name, all)
-	a.decisions.drop(name, all)
+	cachesOf(a).users.drop(a.label(name), all)
+	cachesOf(a).lists.drop(name, all)
+	cachesOf(a).decisions.drop(name, all)
 	a.mu.Lock()
 	hearers := slices.Clone(a.hearers)
 	a.mu.Unlock()
@@ -210,3 +206,17 @@ func (a *Authenticator) until(positive bool) time.Duration {
 	}
 	return a.cfg.NegativeTTL
 }
+
+// caches has what an Authenticator remembers.
+type caches struct {
+	users     *cache[answer]
+	proofs    *cache[struct{}] // HMACs of correct passwords
+	lists     *cache[*acl.List]
+	decisions *cache[acl.Decision]
+
+	decoy         atomic.Pointer[password.Hash] // for the passwords of unknown users
+	lastRejection atomic.Pointer[time.Time]     // when a rejected query was logged
+}
+
+// cachesOf returns the caches of an Authenticator; see partsOf in package shoal.
+func cachesOf(a *Authenticator) *caches { return a.caches.(*caches) }

@@ -114,12 +114,12 @@ func (a *Authenticator) rules(ctx context.Context, s *Subject) (*acl.List, error
 		})
 	}
 	key := s.Name
-	old, ok, fresh := a.lists.get(key, time.Now())
+	old, ok, fresh := cachesOf(a).lists.get(key, time.Now())
 	if fresh {
 		a.n.hits.Add(1)
 		return old, nil
 	}
-	return ask(ctx, a, a.lists, question[*acl.List]{
+	return ask(ctx, a, cachesOf(a).lists, question[*acl.List]{
 		kind: "rules", key: key, name: s.Name,
 		ask: func(ctx context.Context) (*acl.List, error) { return a.askRules(ctx, s) },
 		keep: func(list *acl.List) (string, time.Duration) {
@@ -169,12 +169,12 @@ func (a *Authenticator) judge(
 		tenant = r.Principal.Tenant
 	}
 	key := a.mac(tenant, s.UserName, s.ClientID, flags, r.Topic, r.Group)
-	old, ok, fresh := a.decisions.get(key, time.Now())
+	old, ok, fresh := cachesOf(a).decisions.get(key, time.Now())
 	if fresh {
 		a.n.hits.Add(1)
 		return old, nil
 	}
-	return ask(ctx, a, a.decisions, question[acl.Decision]{
+	return ask(ctx, a, cachesOf(a).decisions, question[acl.Decision]{
 		kind: "judge", key: key, name: s.Name,
 		ask: func(ctx context.Context) (acl.Decision, error) { return j.Judge(ctx, s, r) },
 		keep: func(d acl.Decision) (string, time.Duration) {

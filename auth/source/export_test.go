@@ -2,10 +2,10 @@ package source
 
 // CacheKeys returns the keys of all cached answers.
 func (a *Authenticator) CacheKeys() (keys []string) {
-	for key := range a.users.entries {
+	for key := range cachesOf(a).users.entries {
 		keys = append(keys, key)
 	}
-	for key := range a.proofs.entries {
+	for key := range cachesOf(a).proofs.entries {
 		keys = append(keys, key)
 	}
 	return keys

@@ -174,7 +174,7 @@ func (a *Authenticator) user(ctx context.Context, q *Query) (answer, error) {
 	var old answer
 	var stale bool
 	for _, key := range []string{byName, byPassword} {
-		found, ok, fresh := a.users.get(key, now)
+		found, ok, fresh := cachesOf(a).users.get(key, now)
 		if fresh {
 			a.n.hits.Add(1)
 			return found, nil
@@ -184,7 +184,7 @@ func (a *Authenticator) user(ctx context.Context, q *Query) (answer, error) {
 			stale = true
 		}
 	}
-	return ask(ctx, a, a.users, question[answer]{
+	return ask(ctx, a, cachesOf(a).users, question[answer]{
 		kind: "user", key: byPassword, name: a.label(q.Name),
 		ask: func(ctx context.Context) (answer, error) { return a.askUser(ctx, q) },
 		keep: func(found answer) (string, time.Duration) {
@@ -273,9 +273,9 @@ func (a *Authenticator) verifyHash(ctx context.Context, q *Query, u *User, given
 	}
 	var proof string
 	if h.Slow() {
-		a.decoy.CompareAndSwap(nil, h)
+		cachesOf(a).decoy.CompareAndSwap(nil, h)
 		proof = a.mac("proof", u.Hash, u.Salt, string(given))
-		if _, known, _ := a.proofs.get(proof, time.Now()); known {
+		if _, known, _ := cachesOf(a).proofs.get(proof, time.Now()); known {
 			return nil
 		}
 	}
@@ -291,7 +291,7 @@ func (a *Authenticator) verifyHash(ctx context.Context, q *Query, u *User, given
 		return badPassword(ErrRefused)
 	}
 	if proof != "" && a.cfg.TTL > 0 {
-		a.proofs.put(proof, a.label(q.Name), struct{}{}, time.Now(), a.cfg.TTL, 0)
+		cachesOf(a).proofs.put(proof, a.label(q.Name), struct{}{}, time.Now(), a.cfg.TTL, 0)
 	}
 	return nil
 }
@@ -299,7 +299,7 @@ func (a *Authenticator) verifyHash(ctx context.Context, q *Query, u *User, given
 // verifyDecoy makes a refusal take as long as that of a user with a slow hash, so that its time
 // does not tell which users exist.
 func (a *Authenticator) verifyDecoy(ctx context.Context, q *Query) {
-	if h := a.decoy.Load(); h != nil {
+	if h := cachesOf(a).decoy.Load(); h != nil {
 		_, _ = a.cfg.Limiter.VerifyFrom(ctx, hostOf(q), h, q.Credentials.Password)
 	}
 }

@@ -47,8 +47,8 @@ func (a *Authenticator) Stats() Stats {
 		s.Entries += entries
 		s.Evicted += evicted
 	}
-	add(a.users.stats())
-	add(a.lists.stats())
-	add(a.decisions.stats())
+	add(cachesOf(a).users.stats())
+	add(cachesOf(a).lists.stats())
+	add(cachesOf(a).decisions.stats())
 	return s
 }

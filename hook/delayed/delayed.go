@@ -14,7 +14,6 @@ import (
 	"github.com/shoalmq/shoal"
 	"github.com/shoalmq/shoal/internal/base/memory"
 	"github.com/shoalmq/shoal/internal/base/startup"
-	"github.com/shoalmq/shoal/internal/broker/tenancy"
 	"github.com/shoalmq/shoal/packets"
 )
 
@@ -43,15 +42,15 @@ const (
 // concurrently.
 type Publisher struct {
 	cfg      Config
-	schedule schedule
+	schedule any // see scheduleOf
 	writer   writer
 	changed  chan struct{} // the schedule has
 	numbers  atomic.Uint64 // for IDs
 
-	state   *startup.State // loaded when table is set, and the schedule has its messages
-	table   *shoal.Table
-	tenants *tenancy.Limiter // set with table
-	memory  *memory.Budget   // set with table
+	state  *startup.State // loaded when table is set, and the schedule has its messages
+	table  *shoal.Table
+	broker *shoal.Broker  // set with table
+	memory *memory.Budget // set with table
 }
 
 // New returns a Publisher. Pass its [Publisher.Option] to [shoal.New].
@@ -64,6 +63,7 @@ func New(c Config) (*Publisher, error) {
 	c.Logger = cmp.Or(c.Logger, slog.New(slog.DiscardHandler))
 	return &Publisher{
 		cfg: c, changed: make(chan struct{}, 1), state: startup.New(errNotRunning),
+		schedule: new(schedule),
 	}, nil
 }
 
@@ -161,9 +161,9 @@ func (p *Publisher) List(ctx context.Context, cursor string, limit int) (Page, e
 		return Page{}, err
 	}
 	var page Page
-	page.Total, _ = p.schedule.totalsWithout("")
+	page.Total, _ = scheduleOf(p).totalsWithout("")
 	limit = min(max(limit, 1), 1000)
-	slots := p.schedule.after(cursor, limit+1)
+	slots := scheduleOf(p).after(cursor, limit+1)
 	size := int64(0)
 	for i, s := range slots {
 		size += s.size

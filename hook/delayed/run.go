@@ -59,7 +59,7 @@ func (p *Publisher) Run(ctx context.Context, b *shoal.Broker) error {
 func (p *Publisher) run(ctx context.Context, b *shoal.Broker, _ func(error)) error {
 	err := p.state.Bind(ctx, b, func() {
 		p.table = b.Table(tableName)
-		p.tenants = inventory.Of(b).Tenancy()
+		p.broker = b
 		p.memory = inventory.Of(b).Memory()
 		inventory.Of(b).SetCommon("the limits in delayed.Config (delayed)",
 			fmt.Sprint(p.cfg.MaxMessages, p.cfg.MaxBytes, p.cfg.MaxDelay))
@@ -72,7 +72,7 @@ func (p *Publisher) run(ctx context.Context, b *shoal.Broker, _ func(error)) err
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	begin := sync.OnceFunc(func() {
-		p.tenants.SetDelayed(forTenants{p})
+		inventory.Of(b).Tenancy().SetDelayed(forTenants{p})
 		p.state.SetLoaded()
 		publisher := shoal.Service{Name: "shoal.delayed", Once: true, Run: p.lead}
 		wg.Go(func() { _ = b.RunService(ctx, publisher) }) // nothing else has its name
@@ -95,7 +95,7 @@ func (p *Publisher) lead(ctx context.Context, b *shoal.Broker, _ func(error)) er
 			began = time.Now()
 		}
 		wait := retryInterval
-		next := p.schedule.after(position, batchLen)
+		next := scheduleOf(p).after(position, batchLen)
 		if len(next) > 0 {
 			wait = min(wait, time.Until(next[0].due))
 		}

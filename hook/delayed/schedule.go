@@ -98,7 +98,7 @@ func (p *Publisher) follow(ctx context.Context, table *shoal.Table, ids []string
 	defer syncx.Notify(p.changed)
 	for _, id := range ids {
 		if r, err := table.Get(ctx, id); err == nil {
-			p.schedule.set(id, p.slotOf(r))
+			scheduleOf(p).set(id, p.slotOf(r))
 		}
 	}
 	if ids != nil {
@@ -115,7 +115,7 @@ func (p *Publisher) follow(ctx context.Context, table *shoal.Table, ids []string
 			o.After = r.Key
 		}
 		if len(page) < o.Limit {
-			p.schedule.replace(fresh)
+			scheduleOf(p).replace(fresh)
 			return
 		}
 	}
@@ -135,3 +135,6 @@ func (p *Publisher) slotOf(r shoal.Record) *slot {
 		position: positionOf(&m), due: m.Due, size: int64(len(r.Value)), tenant: m.tenant(),
 	}
 }
+
+// scheduleOf returns the schedule of a Publisher; see partsOf in package shoal.
+func scheduleOf(p *Publisher) *schedule { return p.schedule.(*schedule) }

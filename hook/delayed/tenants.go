@@ -5,6 +5,7 @@ import (
 	"slices"
 
 	"github.com/shoalmq/shoal"
+	"github.com/shoalmq/shoal/internal/operate/inventory"
 	"github.com/shoalmq/shoal/packets"
 )
 
@@ -47,12 +48,12 @@ func (p *Publisher) checkTenant(w *write) error {
 	if w.tenant == "" {
 		return nil
 	}
-	policy := p.tenants.Policy(w.tenant)
+	policy := inventory.Of(p.broker).Tenancy().Policy(w.tenant)
 	if policy.Deleted {
 		return policy.Refusal
 	}
 	size := int64(len(w.record.Value))
-	others, replaced := p.schedule.amountWithout(w.tenant, w.record.Key)
+	others, replaced := scheduleOf(p).amountWithout(w.tenant, w.record.Key)
 	queued := p.writer.tenants[w.tenant]
 	tooMany := policy.DelayedMessages > 0 && replaced == nil &&
 		others.messages+queued.messages >= policy.DelayedMessages
@@ -69,12 +70,12 @@ func (p *Publisher) checkTenant(w *write) error {
 type forTenants struct{ p *Publisher }
 
 func (f forTenants) Count(tenant string) (messages, bytes int64) {
-	all, _ := f.p.schedule.amountWithout(tenant, "")
+	all, _ := scheduleOf(f.p).amountWithout(tenant, "")
 	return all.messages, all.bytes
 }
 
 func (f forTenants) CancelAll(ctx context.Context, tenant string) error {
-	for page := range slices.Chunk(f.p.schedule.deletionsOf(tenant), putLen) {
+	for page := range slices.Chunk(scheduleOf(f.p).deletionsOf(tenant), putLen) {
 		if _, err := f.p.table.Put(ctx, page...); err != nil {
 			return err
 		}

@@ -75,7 +75,7 @@ func (p *Publisher) tryEnqueue(next write, accepted func() func(error)) (<-chan 
 		}
 		return nil, err
 	}
-	n, bytes := p.schedule.totalsWithout(r.Key)
+	n, bytes := scheduleOf(p).totalsWithout(r.Key)
 	full := r.Value != nil && (n+len(w.queue) >= p.cfg.MaxMessages || p.memory.InReserve() ||
 		bytes+w.bytes+int64(len(r.Value)) > p.cfg.MaxBytes)
 	switch {

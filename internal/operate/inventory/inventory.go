@@ -18,19 +18,19 @@ import (
 
 // Broker is a *shoal.Broker, which embeds a Handle. This package cannot name that type, because
 // package shoal imports it.
-type Broker interface{ inventory() Source }
+type Broker interface{ inventory() any }
 
 // Of returns the Source of a broker.
-func Of(b Broker) Source { return b.inventory() }
+func Of(b Broker) Source { return b.inventory().(Source) }
 
 // Handle has the Source of the broker that embeds it. It has no exported method, since that would
-// become part of the public API.
-type Handle struct{ source Source }
+// become part of the public API. partsOf in package shoal says why it does not name the type.
+type Handle struct{ source any }
 
 // NewHandle returns the Handle for a Source.
 func NewHandle(s Source) Handle { return Handle{s} }
 
-func (h *Handle) inventory() Source { return h.source }
+func (h *Handle) inventory() any { return h.source }
 
 // Source answers for the cluster of a broker. Its methods may be called at any time.
 type Source interface {
