@@ -15,12 +15,13 @@ TOOLS    := $(or $(SHOAL_TOOLS),$(HOME)/.cache/shoal)
 BIN      := $(CURDIR)/bin
 FUZZTIME ?= 10s
 CHAOSTIME ?= 10m
+MODELTIME ?= 10m
 BENCH    ?= .
 BACKLOG  ?= .
 PKG      ?= ./...
 PLATFORMS ?= linux/arm linux/arm64 darwin/arm64 windows/amd64
 
-.PHONY: all dist nfpm api api-record upgrade test integration test-long race lint fmt bench fuzz chaos chaos-pauses chaos-processes hostile backlog fleet shards compare regression growth performance-docs mochi cover gen tools kafka valkey-helm platforms cross test-386 types operator
+.PHONY: all dist nfpm api api-record upgrade test integration test-long race lint fmt bench fuzz model chaos chaos-pauses chaos-processes hostile backlog fleet shards compare regression growth performance-docs mochi cover gen tools kafka valkey-helm platforms cross test-386 types operator
 
 all: lint test
 
@@ -107,6 +108,11 @@ fuzz:
 			go test -run '^$$' -fuzz "^$$target\$$" -fuzztime $(FUZZTIME) -fuzzminimizetime 1x $$package; \
 		done; \
 	done
+
+# Random scripts against the model of sessions and against Shoal, with new seeds, for MODELTIME.
+# A difference is printed as a short script.
+model:
+	MODEL_TIME=$(MODELTIME) go test -count=1 -timeout 24h -run '^TestNewSeeds$$' -v ./internal/tests/modeltest
 
 # Random faults against all kinds of clusters in virtual time, with new seeds, for CHAOSTIME in total.
 # A seed that fails is printed with the command that runs it again.

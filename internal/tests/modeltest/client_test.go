@@ -1,0 +1,334 @@
+package modeltest_test
+
+import (
+	"bufio"
+	"cmp"
+	"fmt"
+	"net"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/shoalmq/shoal/internal/base/syncx"
+	"github.com/shoalmq/shoal/internal/tests/modeltest"
+	"github.com/shoalmq/shoal/packets"
+)
+
+// conn is a connection of a client.
+type conn struct {
+	net.Conn
+	client  string
+	node    int
+	connect *packets.Connect
+	manual  bool
+
+	accepted, givenUp, ended bool
+	unanswered               []packets.Packet // PUBLISH and PUBREL
+}
+
+func (c *conn) isV5() bool { return c.connect.ProtocolVersion == packets.V5 }
+
+// event is a packet from the broker, or the error that has ended a connection.
+type event struct {
+	conn   *conn
+	at     time.Time
+	packet packets.Packet
+	err    error
+}
+
+// inbox has the events of all connections in their order.
+type inbox struct {
+	mu      sync.Mutex
+	events  []event
+	arrived chan struct{}
+}
+
+// readFrom returns when the connection has ended.
+func (in *inbox) readFrom(c *conn) {
+	defer func() { _ = c.Close() }() // it is in memory
+	for reader := bufio.NewReader(c); ; {
+		p, err := packets.Read(reader, c.connect.ProtocolVersion, 1<<20)
+		in.mu.Lock()
+		in.events = append(in.events, event{c, time.Now(), p, err})
+		in.mu.Unlock()
+		syncx.Notify(in.arrived)
+		if err != nil {
+			return
+		}
+	}
+}
+
+func (in *inbox) take() []event {
+	in.mu.Lock()
+	defer in.mu.Unlock()
+	events := in.events
+	in.events = nil
+	return events
+}
+
+func (r *run) handle(e event) {
+	c := e.conn
+	if e.err != nil {
+		c.ended = true
+		if !c.givenUp {
+			r.check(fmt.Errorf("connection ended: %s: %w", c.client, e.err))
+		}
+		return
+	}
+	r.log(e.at, "%s < %s", c.client, modeltest.Describe(e.packet))
+	publish, isPublish := e.packet.(*packets.Publish)
+	switch {
+	case c.givenUp && isPublish:
+		r.model.Unread(c.client, publish)
+	case c.givenUp:
+	case !c.accepted:
+		ack, ok := e.packet.(*packets.ConnAck)
+		if !ok || ack.ReasonCode != packets.Success {
+			r.check(fmt.Errorf("not accepted: %s", c.client))
+		}
+		c.accepted = true
+		r.check(r.model.Connected(c.connect, ack))
+	default:
+		r.check(r.model.Got(c.client, e.packet))
+		if isPublish && publish.QoS > 0 || e.packet.Type() == packets.TypePubRel {
+			c.unanswered = append(c.unanswered, e.packet)
+		}
+	}
+}
+
+func (r *run) send(c *conn, p packets.Packet) {
+	r.log(time.Now(), "%s > %s", c.client, modeltest.Describe(p))
+	data, err := p.Append(nil, c.connect.ProtocolVersion)
+	r.check(err)
+	r.model.Sent(c.client, p)
+	_, err = c.Write(data)
+	r.check(err)
+}
+
+// ask sends a packet, and waits for its answer.
+func (r *run) ask(c *conn, p packets.Packet) {
+	r.send(c, p)
+	r.await("answer", c, func() bool { return !r.model.AwaitsAnswer(c.client) })
+}
+
+func (r *run) await(what string, c *conn, hasCome func() bool) {
+	r.check(r.receiveUntil(patience, func() error {
+		if hasCome() {
+			return nil
+		}
+		return fmt.Errorf("missing %s: for %s", what, c.client)
+	}))
+}
+
+func (r *run) awaitEnd(c *conn) { r.await("end of the connection", c, func() bool { return c.ended }) }
+
+// giveUp makes a client ignore its connection from now on.
+func (r *run) giveUp(c *conn) {
+	c.givenUp = true
+	delete(r.conns, c.client)
+}
+
+// longExpiry is a Session Expiry Interval that outlasts each script.
+const longExpiry = 3600
+
+// connOf returns the connection of a step's client. A client that is away resumes its session.
+func (r *run) connOf(s step) *conn {
+	if r.conns[s.Client] == nil {
+		r.connect(step{Client: s.Client, Node: s.Node, Expiry: longExpiry})
+		r.waitUntil(r.model.NextStepAt)
+	}
+	return r.conns[s.Client]
+}
+
+func optional[T uint16 | uint32](n int) packets.Optional[T] {
+	return packets.Optional[T]{Value: T(max(n, 0)), Set: n != 0}
+}
+
+func (r *run) connect(s step) {
+	p := &packets.Connect{
+		ProtocolVersion: packets.Version(cmp.Or(s.Version, 5)), ClientID: s.Client, CleanStart: s.Clean,
+	}
+	if p.ProtocolVersion == packets.V31 && !r.model.IsCertain(s.Client) {
+		p.ProtocolVersion = packets.V311
+	}
+	c := &conn{client: s.Client, node: r.system.serving(s.Node), connect: p, manual: s.Manual}
+	if s.Topic != "" {
+		m := r.newMessage(c, s)
+		p.Will = &packets.Will{
+			TopicName: s.Topic + "/" + s.Client, Payload: m.Payload, QoS: m.QoS, Retain: m.Retain,
+			Properties: m.Properties,
+		}
+	}
+	if c.isV5() {
+		p.Properties.SessionExpiryInterval = optional[uint32](s.Expiry)
+		p.Properties.ReceiveMaximum = optional[uint16](s.Receive)
+		p.Properties.TopicAliasMaximum = optional[uint16](s.Aliases)
+		if s.Small {
+			p.Properties.MaximumPacketSize = packets.Some[uint32](200)
+		}
+		if p.Will != nil {
+			p.Will.Properties.WillDelayInterval = optional[uint32](s.Delay)
+		}
+	}
+	var err error
+	c.Conn, err = r.system.dial(c.node)
+	r.check(err)
+	r.t.Cleanup(func() { _ = c.Close() })
+	go r.inbox.readFrom(c)
+	old := r.conns[c.client]
+	if old != nil {
+		r.giveUp(old)
+	}
+	r.conns[c.client] = c
+	r.send(c, p)
+	r.await("CONNACK", c, func() bool { return c.accepted })
+	if old != nil {
+		r.awaitEnd(old) // [MQTT-3.1.4-3]
+	}
+}
+
+func (r *run) disconnect(c *conn, s step) {
+	p := new(packets.Disconnect)
+	if c.isV5() && r.model.Expiry(c.client) > 0 { // section 3.14.2.2.2
+		p.Properties.SessionExpiryInterval = optional[uint32](s.Expiry)
+	}
+	if c.isV5() && s.Refuse {
+		p.ReasonCode = packets.DisconnectWithWillMessage
+	}
+	r.giveUp(c)
+	r.send(c, p)
+	r.awaitEnd(c)
+}
+
+// requestID is the Packet Identifier of SUBSCRIBE and UNSUBSCRIBE. Messages have lower ones.
+const requestID = 1000
+
+func (r *run) subscribe(c *conn, s step) {
+	p := &packets.Subscribe{PacketID: requestID}
+	for filter := range strings.SplitSeq(s.Topic, ",") {
+		sub := packets.Subscription{TopicFilter: filter, QoS: packets.QoS(s.QoS)}
+		if c.isV5() {
+			sub.NoLocal = s.NoLocal
+			sub.RetainAsPublished = s.AsPublished
+			sub.RetainHandling = byte(s.Handling)
+		}
+		p.Subscriptions = append(p.Subscriptions, sub)
+	}
+	if c.isV5() && s.ID > 0 {
+		p.Properties.SubscriptionIdentifiers = []uint32{uint32(s.ID)}
+	}
+	r.ask(c, p)
+}
+
+func (r *run) unsubscribe(c *conn, s step) {
+	r.ask(c, &packets.Unsubscribe{PacketID: requestID, TopicFilters: strings.Split(s.Topic, ",")})
+}
+
+func (r *run) newMessage(c *conn, s step) *packets.Publish {
+	r.messages++
+	p := &packets.Publish{QoS: packets.QoS(s.QoS), Retain: s.Retain}
+	if !s.Empty {
+		p.Payload = fmt.Appendf(nil, "m%d%s", r.messages, strings.Repeat(".", s.Size))
+	}
+	if c.isV5() && s.Properties {
+		p.Properties = packets.Properties{
+			PayloadFormatIndicator: packets.Some[byte](1),
+			ContentType:            packets.Some("text"),
+			ResponseTopic:          packets.Some("reply"),
+			CorrelationData:        []byte{0, byte(r.messages)},
+			UserProperties:         []packets.UserProperty{{Key: "k", Value: "2"}, {Key: "k", Value: "1"}},
+		}
+	}
+	if c.isV5() {
+		p.Properties.MessageExpiryInterval = optional[uint32](s.Lifetime)
+	}
+	return p
+}
+
+// freeID returns the lowest identifier that is free, so that each is used again as soon as possible.
+func (r *run) freeID(c *conn) uint16 {
+	id := uint16(1)
+	for r.model.IsUnreleased(c.client, id) {
+		id++
+	}
+	return id
+}
+
+func (r *run) publish(c *conn, s step) {
+	for i := range s.More + 1 {
+		r.waitUntil(r.model.NextStepAt)
+		p := r.newMessage(c, s)
+		p.TopicName = strings.ReplaceAll(s.Topic, "*", fmt.Sprint(i))
+		if p.QoS > 0 {
+			p.PacketID = r.freeID(c)
+		}
+		isLast := i == s.More
+		if isLast && p.QoS == 2 && s.Fault != "" {
+			c = r.interrupt(c, p, s)
+		}
+		r.ask(c, p)
+		switch {
+		case p.QoS < 2:
+		case isLast && s.Open:
+			r.unreleased[exchange{c.client, p.PacketID}] = p
+		default:
+			r.ask(c, &packets.PubRel{PacketID: p.PacketID})
+		}
+	}
+}
+
+// interrupt sends a PUBLISH, lets a fault hit the client's node, and returns its next connection.
+func (r *run) interrupt(c *conn, p *packets.Publish, s step) *conn {
+	r.heal()
+	r.waitUntil(r.model.NextFaultAt)
+	p.Properties.MessageExpiryInterval = packets.Optional[uint32]{} // it could count from either PUBLISH
+	r.send(c, p)
+	time.Sleep(time.Duration(s.Millis) * r.latency)
+	r.read()
+	r.fail(step{Do: s.Fault, Node: c.node})
+	r.receive()
+	p.Dup = s.Dup
+	r.connect(step{Client: c.client, Node: s.Node, Expiry: longExpiry})
+	return r.conns[c.client]
+}
+
+// exchange identifies a QoS 2 message of a client.
+type exchange struct {
+	client string
+	id     uint16
+}
+
+// release completes the client's open exchanges. The step "repeat" first sends each PUBLISH again.
+func (r *run) release(c *conn, s step) {
+	for id := range uint16(requestID) {
+		if !r.model.IsUnreleased(c.client, id) {
+			continue
+		}
+		if s.Do == "repeat" {
+			p := r.unreleased[exchange{c.client, id}]
+			p.Dup = s.Dup
+			r.ask(c, p)
+		}
+		r.ask(c, &packets.PubRel{PacketID: id})
+	}
+}
+
+// acknowledge answers the oldest packet that needs an answer.
+func (r *run) acknowledge(c *conn, refuse bool) {
+	code := packets.Success
+	if refuse && c.isV5() {
+		code = packets.UnspecifiedError
+	}
+	oldest := c.unanswered[0]
+	c.unanswered = c.unanswered[1:]
+	switch p := oldest.(type) {
+	case *packets.PubRel:
+		r.send(c, &packets.PubComp{PacketID: p.PacketID})
+	case *packets.Publish:
+		if p.QoS == 1 {
+			r.send(c, &packets.PubAck{PacketID: p.PacketID, ReasonCode: code})
+		} else {
+			r.send(c, &packets.PubRec{PacketID: p.PacketID, ReasonCode: code})
+		}
+	}
+}

@@ -1,0 +1,140 @@
+package modeltest_test
+
+import (
+	"cmp"
+	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
+	"strconv"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/shoalmq/shoal/internal/broker/engine"
+	"github.com/shoalmq/shoal/internal/testkit/leaktest"
+	"github.com/shoalmq/shoal/internal/testkit/longtest"
+)
+
+func TestMain(m *testing.M) {
+	engine.PageSmallSharedBacklogs.Store(true)
+	longtest.NotShort()
+	longtest.CollectLess()
+	longtest.OneCore()
+	leaktest.Main(m)
+}
+
+// TestScripts runs the scripts that have shown a fault. The long tests run each in all set-ups.
+func TestScripts(t *testing.T) {
+	files, err := filepath.Glob("testdata/*.txt")
+	require.NoError(t, err)
+	require.NotEmpty(t, files)
+	for _, file := range files {
+		t.Run(strings.TrimSuffix(filepath.Base(file), ".txt"), func(t *testing.T) {
+			text, err := os.ReadFile(file)
+			require.NoError(t, err)
+			s, err := parseScript(string(text))
+			require.NoError(t, err)
+			for _, s[0].Do = range longtest.Or(t, []string{s[0].Do}, setUps) {
+				report(t, s, play(t, s))
+			}
+		})
+	}
+}
+
+// TestSeeds runs the first seeds in each set-up, or the one that MODEL_SEED names.
+func TestSeeds(t *testing.T) {
+	first, count := uint64(1), longtest.Or[uint64](t, 3, 30)
+	if text := os.Getenv("MODEL_SEED"); text != "" {
+		var err error
+		first, err = strconv.ParseUint(text, 10, 64)
+		require.NoError(t, err, "MODEL_SEED")
+		count = 1
+	}
+	for _, setUp := range setUps {
+		for i := range count {
+			trySeed(t, setUp, first+i)
+		}
+	}
+}
+
+// TestNewSeeds runs new seeds for MODEL_TIME, of which each set-up gets the same share.
+func TestNewSeeds(t *testing.T) {
+	if os.Getenv("MODEL_TIME") == "" {
+		t.Skip("make model runs it")
+	}
+	limit, err := time.ParseDuration(os.Getenv("MODEL_TIME"))
+	require.NoError(t, err, "MODEL_TIME")
+	chosen := setUps
+	if name := os.Getenv("MODEL_SETUP"); name != "" {
+		chosen = strings.Split(name, ",")
+	}
+	spent := make(map[string]time.Duration)
+	scripts := make(map[string]int)
+	gaps := make(map[string]int)
+	began := time.Now()
+	for seed := uint64(began.UnixMicro()); time.Since(began) < limit; seed++ {
+		setUp := slices.MinFunc(chosen, func(a, b string) int { return cmp.Compare(spent[a], spent[b]) })
+		start := time.Now()
+		for name, n := range trySeed(t, setUp, seed).gaps {
+			gaps[name] += n
+		}
+		spent[setUp] += time.Since(start)
+		scripts[setUp]++
+	}
+	t.Logf("scripts: %v; accepted gaps: %v", scripts, gaps)
+}
+
+// trySeed runs the script of a seed. After a difference, it shrinks the script for MODEL_SHRINK.
+func trySeed(t *testing.T, setUp string, seed uint64) (o outcome) {
+	t.Helper()
+	limit, err := time.ParseDuration(cmp.Or(os.Getenv("MODEL_SHRINK"), "1m"))
+	require.NoError(t, err, "MODEL_SHRINK")
+	passed := t.Run(fmt.Sprint(setUp, "/", seed), func(t *testing.T) {
+		s := generate(setUp, seed)
+		o = play(t, s)
+		if o.difference != nil {
+			began := time.Now()
+			s = shrink(s[:min(len(s), o.steps+1)], func(shorter script) bool {
+				if time.Since(began) > limit {
+					return false
+				}
+				next := play(t, shorter)
+				if kindOf(next.difference) != kindOf(o.difference) {
+					return false
+				}
+				o = next
+				return true
+			})
+		}
+		report(t, s, o)
+	})
+	if !passed {
+		t.Logf("again: MODEL_SEED=%d go test ./internal/tests/modeltest -run TestSeeds/%s -count=10 -failfast",
+			seed, setUp)
+	}
+	return o
+}
+
+// kindOf returns the text of a difference up to its colon.
+func kindOf(difference error) string {
+	kind, _, _ := strings.Cut(fmt.Sprint(difference), ":")
+	return kind
+}
+
+// report fails the test for a difference, and for a gap that the manual does not have.
+func report(t *testing.T, s script, o outcome) {
+	t.Helper()
+	if o.difference != nil {
+		t.Errorf("%v\n\nThe script:\n%v\nThe packets:\n%s", o.difference, s, strings.Join(o.trace, "\n"))
+	}
+	manual, err := os.ReadFile("../../../docs/gaps.md")
+	require.NoError(t, err)
+	for name := range o.gaps {
+		if !strings.Contains(string(manual), "\n- `"+name+"`: ") {
+			t.Errorf("the model has accepted the gap %s, which docs/gaps.md does not have", name)
+		}
+	}
+}

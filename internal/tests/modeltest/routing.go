@@ -1,0 +1,202 @@
+package modeltest
+
+import (
+	"maps"
+	"slices"
+	"strings"
+
+	"github.com/shoalmq/shoal/packets"
+)
+
+// message is an Application Message.
+type message struct {
+	packets.Publish
+	publisher string
+	at        span // when the broker has got it
+	isWill    bool
+}
+
+func (m *Model) mayBeExpired(msg *message) bool {
+	interval, ok := msg.Properties.MessageExpiryInterval.Get()
+	return ok && !m.now.Before(msg.at.after(interval).earliest)
+}
+
+// subscription is a Subscription with its identifier.
+type subscription struct {
+	packets.Subscription
+	ids []uint32
+	// interrupted is set if the broker has crashed before the client had all its retained messages.
+	interrupted bool
+}
+
+func (sub *subscription) isShared() bool { return strings.HasPrefix(sub.TopicFilter, "$share/") }
+
+// matches implements section 4.7.
+func (sub *subscription) matches(topic string) bool {
+	filter := strings.Split(sub.TopicFilter, "/")
+	if sub.isShared() {
+		filter = filter[2:]
+	}
+	levels := strings.Split(topic, "/")
+	if strings.HasPrefix(topic, "$") && filter[0] != levels[0] {
+		return false // [MQTT-4.7.2-1]
+	}
+	for i, f := range filter {
+		if f == "#" {
+			return true
+		}
+		if i == len(levels) || f != "+" && f != levels[i] {
+			return false
+		}
+	}
+	return len(filter) == len(levels)
+}
+
+// wants reports whether a session gets a message through a subscription that is not shared.
+func (s *session) wants(sub *subscription, msg *message) bool {
+	own := sub.NoLocal && msg.publisher == s.id // [MQTT-3.8.3-3]
+	return !sub.isShared() && !own && sub.matches(msg.TopicName)
+}
+
+// deliveryOf returns a message as a subscription gets it [MQTT-3.8.4-8] [MQTT-3.3.1-12, -13].
+func (sub *subscription) deliveryOf(msg *message) *delivery {
+	return &delivery{
+		msg: msg, qos: min(msg.QoS, sub.QoS), retain: msg.Retain && sub.RetainAsPublished, ids: sub.ids,
+	}
+}
+
+func (m *Model) subscribe(s *session, p *packets.Subscribe) {
+	ack := &packets.SubAck{PacketID: p.PacketID}
+	for _, asked := range p.Subscriptions {
+		sub := &subscription{Subscription: asked, ids: p.Properties.SubscriptionIdentifiers}
+		isNew := s.subscriptions[sub.TopicFilter] == nil
+		s.subscriptions[sub.TopicFilter] = sub // [MQTT-3.8.4-3]
+		ack.ReasonCodes = append(ack.ReasonCodes, packets.ReasonCode(sub.QoS))
+		if sub.RetainHandling == 0 || sub.RetainHandling == 1 && isNew { // [MQTT-3.3.1-9..11]
+			m.addRetained(s, sub)
+		}
+	}
+	m.offerToMember(s)
+	s.conn.expect(ack)
+}
+
+// addRetained gives a session the retained messages for a subscription, and returns them.
+func (m *Model) addRetained(s *session, sub *subscription) (added []*delivery) {
+	for _, topic := range slices.Sorted(maps.Keys(m.retained)) {
+		if msg := m.retained[topic]; s.wants(sub, msg) {
+			d := sub.deliveryOf(msg)
+			d.retain = true
+			d.retainedFor = sub.TopicFilter
+			m.add(s, d)
+			added = append(added, d)
+		}
+	}
+	return added
+}
+
+// repeatRetained lets a client that returns after a crash get retained messages once more.
+func (m *Model) repeatRetained(s *session) {
+	for _, sub := range s.subscriptions {
+		if !sub.interrupted {
+			continue
+		}
+		sub.interrupted = false
+		for _, d := range m.addRetained(s, sub) {
+			d.optional = true
+			d.gap = "retained-again"
+		}
+	}
+}
+
+func (m *Model) unsubscribe(s *session, p *packets.Unsubscribe) {
+	ack := &packets.UnsubAck{PacketID: p.PacketID}
+	for _, filter := range p.TopicFilters {
+		code := packets.Success
+		if s.subscriptions[filter] == nil {
+			code = packets.NoSubscriptionExisted
+		}
+		if s.conn.isV5() {
+			ack.ReasonCodes = append(ack.ReasonCodes, code)
+		}
+		delete(s.subscriptions, filter)
+		for _, d := range s.deliveries {
+			d.optional = d.optional || d.retainedFor == filter && d.state == queued // section 3.10.4
+		}
+	}
+	s.conn.expect(ack)
+}
+
+func (m *Model) publish(s *session, p *packets.Publish) {
+	matched := false
+	if !s.received[p.PacketID] { // whether it has DUP or not [MQTT-4.3.3-10]
+		matched = m.route(&message{Publish: *p, publisher: s.id, at: m.soon()})
+	}
+	codes := []packets.ReasonCode{packets.Success}
+	if !matched {
+		codes = append(codes, packets.NoMatchingSubscribers)
+	}
+	for _, code := range codes {
+		switch p.QoS {
+		case 1:
+			s.conn.expect(&packets.PubAck{PacketID: p.PacketID, ReasonCode: code})
+		case 2:
+			s.conn.expect(&packets.PubRec{PacketID: p.PacketID, ReasonCode: code})
+			s.received[p.PacketID] = true
+		default:
+			m.routedAt = later(m.routedAt, m.soon().latest)
+		}
+	}
+}
+
+// route gives a message to all who must get it, and reports whether there certainly is somebody.
+func (m *Model) route(msg *message) (matched bool) {
+	if msg.Retain {
+		m.retain(msg)
+	}
+	for _, s := range m.allSessions() {
+		for _, d := range m.copiesFor(s, msg) {
+			m.add(s, d)
+			matched = matched || !m.mayHaveExpired(s) && !m.IsRecovering()
+		}
+	}
+	m.routeToGroups(msg)
+	return matched
+}
+
+// copiesFor returns one copy for all matching subscriptions, or one for each [MQTT-3.3.4-2..5].
+func (m *Model) copiesFor(s *session, msg *message) (copies []*delivery) {
+	for _, sub := range s.subscriptions {
+		if !s.wants(sub, msg) {
+			continue
+		}
+		d := sub.deliveryOf(msg)
+		if len(copies) == 0 || m.options.PerSubscription {
+			copies = append(copies, d)
+			continue
+		}
+		one := copies[0]
+		one.qos = max(one.qos, d.qos)
+		one.retain = one.retain || d.retain
+		one.ids = slices.Concat(one.ids, d.ids)
+	}
+	return copies
+}
+
+// retain replaces or removes the retained message of a topic [MQTT-3.3.1-5..7]. A client that still
+// waits for the old one need not get it.
+func (m *Model) retain(msg *message) {
+	for _, s := range m.sessions {
+		for _, d := range s.deliveries {
+			if d.retainedFor != "" && d.msg.TopicName == msg.TopicName && d.state == queued {
+				d.optional = true
+			}
+		}
+	}
+	m.retained[msg.TopicName] = msg
+	if len(msg.Payload) == 0 {
+		delete(m.retained, msg.TopicName)
+	}
+	if msg.QoS == 0 {
+		m.storedAt = msg.at.latest.Add(writeDelay)
+	}
+}

@@ -1,0 +1,254 @@
+package modeltest_test
+
+import (
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/shoalmq/shoal"
+	"github.com/shoalmq/shoal/internal/tests/modeltest"
+	"github.com/shoalmq/shoal/packets"
+)
+
+// run is one run of a script against a broker and the model. Only the readers of its connections
+// have goroutines of their own.
+type run struct {
+	t      *testing.T
+	model  *modeltest.Model
+	system system
+	// latency is the time of one trip between the nodes, or of one commit.
+	latency time.Duration
+
+	conns      map[string]*conn // of the connected clients
+	inbox      inbox
+	unreleased map[exchange]*packets.Publish
+	messages   int // how many there have been, which makes their payloads differ
+
+	began time.Time
+	trace []string
+}
+
+// outcome is the result of a run.
+type outcome struct {
+	difference error // nil if there is none
+	steps      int   // how many have begun
+	trace      []string
+	gaps       map[string]int
+}
+
+// difference ends a run, as the value of a panic.
+type difference struct{ error }
+
+// patience is how long a packet that is due may take.
+const patience = 20 * time.Second
+
+func play(t *testing.T, s script) (o outcome) {
+	t.Helper()
+	synctest.Test(t, func(t *testing.T) {
+		setUp := s[0]
+		r := &run{
+			t: t, system: startSystem(t, setUp), latency: millis(setUp.Latency),
+			model: modeltest.New(modeltest.Options{
+				PerSubscription: setUp.PerSubscription, QueueQoS0: setUp.QueueQoS0,
+			}),
+			unreleased: make(map[exchange]*packets.Publish),
+			conns:      make(map[string]*conn), inbox: inbox{arrived: make(chan struct{}, 1)}, began: time.Now(),
+		}
+		defer func() {
+			o.trace = r.trace
+			o.gaps = r.model.Gaps
+			switch v := recover().(type) {
+			case nil:
+			case difference:
+				o.difference = v.error
+			default:
+				panic(v)
+			}
+		}()
+		for _, next := range slices.Concat(s[1:], ending(s)) {
+			o.steps++
+			r.waitUntil(r.model.NextStepAt)
+			r.log(time.Now(), "-- %v", next)
+			r.do(next)
+			r.check(r.receiveUntil(patience, r.model.Due))
+			if !next.Hurry {
+				r.settle()
+			}
+		}
+		r.check(r.system.compareNodes())
+	})
+	return o
+}
+
+// ending returns the steps that show all that the broker still has: each client returns and takes
+// its messages, and a new one gets the retained messages.
+func ending(s script) (steps script) {
+	for _, earlier := range s {
+		back := step{Do: "return", Client: earlier.Client}
+		if back.Client != "" && !slices.Contains(steps, back) {
+			steps = append(steps, back)
+		}
+	}
+	return append(steps,
+		step{Do: "subscribe", Client: "last", Topic: "#,$t/#", QoS: 1},
+		step{Do: "sleep", Millis: 2000})
+}
+
+func millis(n int) time.Duration { return time.Duration(n) * time.Millisecond }
+
+func (r *run) log(at time.Time, format string, args ...any) {
+	r.trace = append(r.trace, fmt.Sprintf("%7.3f ", at.Sub(r.began).Seconds())+fmt.Sprintf(format, args...))
+}
+
+func (r *run) check(err error) {
+	if err != nil {
+		panic(difference{err})
+	}
+}
+
+func (r *run) do(s step) {
+	switch s.Do {
+	case "connect":
+		r.connect(s)
+	case "subscribe":
+		r.subscribe(r.connOf(s), s)
+	case "publish":
+		r.publish(r.connOf(s), s)
+	case "return":
+		r.connOf(s).manual = false
+	case "sleep":
+		r.sleep(millis(s.Millis))
+	case "clock":
+		r.system.correctClocks()
+	case "heal":
+		r.heal()
+	case "restart", "restart-all", "stop", "drain", "kill", "failover", "power", "restore":
+		r.heal()
+		r.waitUntil(r.model.NextFaultAt)
+		r.fail(s)
+	case "ack", "unsubscribe", "release", "repeat", "disconnect", "close", "kick":
+		if c := r.conns[s.Client]; c != nil {
+			r.doConnected(c, s)
+		}
+	default:
+		r.t.Fatalf("there is no step %q", s.Do)
+	}
+}
+
+func (r *run) doConnected(c *conn, s step) {
+	switch s.Do {
+	case "ack":
+		for i := 0; i <= s.More && len(c.unanswered) > 0; i++ {
+			r.acknowledge(c, s.Refuse)
+			r.settle()
+		}
+	case "unsubscribe":
+		r.unsubscribe(c, s)
+	case "release", "repeat":
+		r.release(c, s)
+	case "disconnect":
+		r.disconnect(c, s)
+	case "close":
+		r.giveUp(c)
+		r.model.Closed(c.client)
+		_ = c.Close() // it is in memory
+	case "kick":
+		r.giveUp(c)
+		r.model.Closed(c.client)
+		r.check(r.system.broker(c.node).Disconnect(r.t.Context(), c.client, shoal.DisconnectOptions{}))
+		r.awaitEnd(c)
+	}
+}
+
+// heal brings back the node that is away, since the guarantees hold for one fault at a time.
+func (r *run) heal() {
+	r.waitUntil(r.model.NextFaultAt)
+	r.check(r.system.heal())
+	r.check(r.receiveUntil(patience, r.model.Due))
+}
+
+// fail causes a fault. The model learns of it before the packets that have arrived meanwhile.
+func (r *run) fail(s step) {
+	s.Node = r.system.serving(s.Node)
+	f := modeltest.Fault{Crash: slices.Contains([]string{"kill", "failover", "power", "restore"}, s.Do)}
+	hitsAll := slices.Contains([]string{"restart-all", "power", "restore"}, s.Do)
+	for _, client := range slices.Sorted(maps.Keys(r.conns)) {
+		if c := r.conns[client]; hitsAll || c.node == s.Node {
+			r.giveUp(c)
+			f.Clients = append(f.Clients, client)
+		}
+	}
+	r.log(time.Now(), "%s hits %v", s.Do, f.Clients)
+	recovery, err := r.system.fail(s)
+	r.check(err)
+	f.Recovered = time.Now().Add(recovery)
+	r.model.Fail(f)
+}
+
+// receive handles packets until the broker and the clients have nothing more to do at this moment.
+func (r *run) receive() {
+	for busy := true; busy; {
+		r.read()
+		busy = false
+		for _, c := range r.conns {
+			for !c.manual && len(c.unanswered) > 0 {
+				r.acknowledge(c, false)
+				busy = true
+			}
+		}
+	}
+}
+
+// read is receive without answers.
+func (r *run) read() {
+	synctest.Wait()
+	for _, e := range r.inbox.take() {
+		r.model.Advance(e.at)
+		r.handle(e)
+	}
+	r.model.Advance(time.Now())
+}
+
+// receiveUntil handles packets until pending returns nil, for a limited time. It returns the last
+// result of pending.
+func (r *run) receiveUntil(limit time.Duration, pending func() error) error {
+	timer := time.NewTimer(limit)
+	defer timer.Stop()
+	for timedOut := false; ; {
+		r.receive()
+		if err := pending(); err == nil || timedOut {
+			return err
+		}
+		select {
+		case <-r.inbox.arrived:
+		case <-timer.C:
+			timedOut = true
+		}
+	}
+}
+
+var errSleeping = errors.New("sleeping")
+
+func (r *run) sleep(d time.Duration) { _ = r.receiveUntil(d, func() error { return errSleeping }) }
+
+// settle waits for all packets that are due, and until what they have caused is over.
+func (r *run) settle() {
+	for lines := -1; lines != len(r.trace); {
+		r.check(r.receiveUntil(patience, r.model.Due))
+		lines = len(r.trace)
+		r.sleep(20 * r.latency)
+	}
+}
+
+// waitUntil lets time pass until a moment that may move meanwhile.
+func (r *run) waitUntil(moment func() time.Time) {
+	r.receive()
+	for !time.Now().After(moment()) {
+		r.sleep(time.Until(moment()) + time.Millisecond)
+		r.settle()
+	}
+}

@@ -1,0 +1,281 @@
+package modeltest_test
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"log/slog"
+	"net"
+	"os"
+	"path/filepath"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/shoalmq/shoal"
+	"github.com/shoalmq/shoal/cluster"
+	"github.com/shoalmq/shoal/cluster/clustertest"
+	"github.com/shoalmq/shoal/storage/disk"
+)
+
+// system is the broker of a set-up.
+type system interface {
+	// serving returns a node, or another one if that node takes no clients.
+	serving(node int) int
+	broker(node int) *shoal.Broker
+	dial(node int) (net.Conn, error)
+	// fail causes a fault, and returns how much longer the system may need to recover from it.
+	fail(s step) (recovery time.Duration, err error)
+	heal() error
+	correctClocks()
+	// compareNodes returns an error if the nodes differ in their replicated state.
+	compareNodes() error
+}
+
+var setUps = []string{"single", "cluster", "shared"}
+
+func startSystem(t *testing.T, setUp step) system {
+	t.Helper()
+	require.Contains(t, setUps, setUp.Do)
+	if setUp.Do == "single" {
+		s := &single{t: t, setUp: setUp, dir: t.TempDir()}
+		require.NoError(t, s.start())
+		return s
+	}
+	s := &threeNodes{t: t, setUp: setUp}
+	s.start()
+	return s
+}
+
+func brokerOptions(setUp step) []shoal.Option {
+	opts := []shoal.Option{shoal.WithAnonymous(), shoal.WithBacklogWindow(setUp.Window)}
+	if setUp.PerSubscription {
+		opts = append(opts, shoal.WithDeliveryPerSubscription())
+	}
+	if setUp.QueueQoS0 {
+		opts = append(opts, shoal.WithQueuedQoS0())
+	}
+	return opts
+}
+
+// logger prints the logs of the brokers if MODEL_LOG is set.
+func logger() *slog.Logger {
+	if os.Getenv("MODEL_LOG") == "" {
+		return slog.New(slog.DiscardHandler)
+	}
+	return slog.New(slog.NewTextHandler(os.Stdout, &slog.HandlerOptions{Level: slog.LevelDebug}))
+}
+
+// restoreInto takes a backup, lets replace start an empty system, and restores the backup there.
+func restoreInto(ctx context.Context, s system, node int, replace func() error) error {
+	var backup bytes.Buffer
+	if _, err := s.broker(node).Backup(ctx, &backup, shoal.BackupOptions{}); err != nil {
+		return err
+	}
+	if err := replace(); err != nil {
+		return err
+	}
+	_, err := s.broker(node).Restore(ctx, &backup, shoal.BackupOptions{})
+	return err
+}
+
+// single is one broker on a disk.
+type single struct {
+	t     *testing.T
+	setUp step
+	dir   string
+	b     *shoal.Broker
+	store *killableStore
+}
+
+// killableStore writes nothing after its broker was killed. Each commit of a real broker is synced,
+// so a power cut leaves the same.
+type killableStore struct {
+	*disk.Store
+	latency time.Duration
+	killed  atomic.Bool
+}
+
+func (s *killableStore) Commit(ctx context.Context, ops []shoal.Op) error {
+	time.Sleep(s.latency)
+	if s.killed.Load() {
+		return errors.New("the broker was killed")
+	}
+	return s.Store.Commit(ctx, ops)
+}
+
+func (s *killableStore) Paged(shoal.Storage) bool { return true }
+
+func (s *single) start() error {
+	s.store = &killableStore{
+		Store: disk.Open(filepath.Join(s.dir, "mqtt.db"), disk.WithNoSync()), latency: millis(s.setUp.Latency),
+	}
+	b, err := shoal.New(append(brokerOptions(s.setUp), shoal.WithStorage(s.store), shoal.WithLogger(logger()))...)
+	if err != nil {
+		return err
+	}
+	s.b = b
+	s.t.Cleanup(func() { _ = b.Shutdown(context.Background()) }) // it may have been killed
+	return b.Start(s.t.Context())
+}
+
+func (s *single) kill() {
+	s.store.killed.Store(true)
+	ctx, cancel := context.WithTimeout(s.t.Context(), time.Millisecond)
+	defer cancel()
+	_ = s.b.Shutdown(ctx)           // it cannot store anything
+	_ = s.b.Shutdown(s.t.Context()) // this call waits until the store is closed
+}
+
+func (s *single) fail(f step) (time.Duration, error) {
+	switch f.Do {
+	case "restore":
+		return 0, restoreInto(s.t.Context(), s, 0, func() error {
+			s.kill()
+			s.dir = s.t.TempDir()
+			return s.start()
+		})
+	case "kill", "failover", "power":
+		s.kill()
+	default:
+		if err := s.b.Shutdown(s.t.Context()); err != nil {
+			return 0, err
+		}
+	}
+	time.Sleep(millis(f.Millis))
+	return 0, s.start()
+}
+
+func (s *single) serving(int) int            { return 0 }
+func (s *single) broker(int) *shoal.Broker   { return s.b }
+func (s *single) dial(int) (net.Conn, error) { return s.b.Dial(s.t.Context()) }
+func (s *single) heal() error                { return nil }
+func (s *single) compareNodes() error        { return nil }
+func (s *single) correctClocks()             {}
+
+// threeNodes is a cluster with its sessions on the disks of the nodes, or in a shared store.
+type threeNodes struct {
+	t     *testing.T
+	setUp step
+	c     *clustertest.Cluster
+	away  int // the node that is down or drained, or -1
+}
+
+const nodes = 3
+
+func (s *threeNodes) start() {
+	opts := []clustertest.Option{
+		clustertest.WithDisk(), clustertest.WithLogger(logger()),
+		clustertest.WithBroker(func(int) []shoal.Option {
+			return append(brokerOptions(s.setUp),
+				shoal.WithDurability(shoal.Durabilities{Broker: shoal.DurabilityFsync}))
+		}),
+		clustertest.WithConfig(func(_ int, c *cluster.Config) {
+			c.Bootstrap = false
+			c.ExpectNodes = nodes
+			if s.setUp.Snapshots {
+				c.SnapshotBytes = 32 << 10
+			}
+		}),
+	}
+	if s.setUp.Do == "shared" {
+		store := clustertest.NewSharedStorage()
+		store.Page()
+		opts = append(opts, clustertest.WithSharedStorage(store))
+	}
+	s.c = clustertest.New(s.t, 0, opts...)
+	s.away = -1
+	for range nodes {
+		i := s.c.AddStopped()
+		s.c.Network().Host(s.c.Node(i).Name)
+		if s.setUp.Behind {
+			s.c.SetClock(i, -2*time.Hour)
+		}
+	}
+	s.startAll()
+	for i := range nodes {
+		for j := range nodes {
+			s.c.Network().SetDelay(s.c.Node(i).Name, s.c.Node(j).Name, millis(s.setUp.Latency))
+		}
+	}
+}
+
+func (s *threeNodes) startAll() {
+	each(s.c.StartAgain)
+	each(s.c.AwaitServing)
+}
+
+func each(fn func(node int)) {
+	for i := range nodes {
+		fn(i)
+	}
+}
+
+func (s *threeNodes) fail(f step) (recovery time.Duration, err error) {
+	const eviction = 5 * time.Second
+	switch f.Do {
+	case "restore":
+		return time.Second, restoreInto(s.t.Context(), s, f.Node, func() error {
+			each(s.c.Kill)
+			s.start()
+			return nil
+		})
+	case "power", "restart-all":
+		if f.Do == "power" {
+			s.c.CutPower(0, 1, 2)
+		} else {
+			each(s.c.Stop)
+		}
+		time.Sleep(millis(f.Millis))
+		s.startAll()
+		return 2 * time.Second, nil
+	case "drain":
+		err = s.broker(f.Node).Drain(s.t.Context(), shoal.DrainOptions{})
+	case "stop", "restart":
+		s.c.Stop(f.Node)
+	case "kill", "failover":
+		s.c.Kill(f.Node)
+	}
+	s.away = f.Node
+	switch f.Do {
+	case "failover":
+		return eviction, nil
+	case "kill", "restart":
+		time.Sleep(millis(f.Millis))
+		err = s.heal()
+	}
+	return 2 * time.Second, err
+}
+
+func (s *threeNodes) heal() error {
+	node := s.away
+	s.away = -1
+	switch {
+	case node < 0:
+	case s.broker(node) != nil:
+		return s.broker(node).UndrainNode(s.t.Context(), s.c.Node(node).Name)
+	default:
+		s.c.Restart(node)
+	}
+	return nil
+}
+
+func (s *threeNodes) serving(node int) int {
+	if node == s.away {
+		node++
+	}
+	return node % nodes
+}
+
+func (s *threeNodes) broker(node int) *shoal.Broker { return s.c.Node(node).Broker() }
+
+func (s *threeNodes) dial(node int) (net.Conn, error) { return s.c.DialContext(s.t.Context(), node) }
+
+func (s *threeNodes) correctClocks() {
+	s.setUp.Behind = false
+	each(func(node int) { s.c.SetClock(node, 0) })
+}
+
+func (s *threeNodes) compareNodes() error { return nil }
