@@ -27,7 +27,7 @@ func errorOf(why session.Why, code packets.ReasonCode) *delivery.Error {
 	switch why {
 	case session.TooLarge:
 		e.Err = errors.New("the message exceeds the Maximum Packet Size of the other broker")
-	case session.Withdrawn:
+	case session.Removed:
 		e.Err = errors.New("the other broker closes the connection instead of acknowledging the message")
 	default:
 		e.Err = fmt.Errorf("the other broker refuses the message: %s (0x%02X)", code, byte(code))

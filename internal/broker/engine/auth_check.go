@@ -391,12 +391,6 @@ func (s *Session) dropUnreadable(suspects []*Subscription) {
 		return fateDrop
 	}
 	why := cause{limit: causeAccessRules}
-	drop := func(e *core.Entry) {
-		s.b.dropFor(why, e.QoS > 0, metrics.DroppedEvent{
-			ClientID: s.clientID, TopicName: e.Msg.TopicName, QoS: e.QoS,
-			Reason: metrics.DropNotAuthorized,
-		})
-	}
 	s.releaseAllHeld(s.b.Nano())
 	var forOthers []core.Entry
 	for _, e := range s.queue.Reserve(func(e *core.Entry) bool {
@@ -408,8 +402,7 @@ func (s *Session) dropUnreadable(suspects []*Subscription) {
 			forOthers = append(forOthers, e)
 			continue
 		}
-		s.queue.CommitReserved(e.Seq)
-		drop(&e)
+		s.dropReserved(&e, metrics.DropNotAuthorized, why)
 	}
 	if len(forOthers) > 0 {
 		evicted := s.b.watchEviction()
@@ -423,7 +416,7 @@ func (s *Session) dropUnreadable(suspects []*Subscription) {
 			if !lost(e) {
 				return false
 			}
-			drop(e)
+			s.reportDrop(e, metrics.DropNotAuthorized, why)
 			return true
 		})
 	}

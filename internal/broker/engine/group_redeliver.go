@@ -157,11 +157,7 @@ func (s *Session) finishRedelivery(e *core.Entry, chosen bool, code packets.Reas
 	case chosen && !code.IsError(), s.b.cluster != nil && s.b.cluster.isSurplus(e):
 		s.queue.CommitReserved(e.Seq)
 	case s.phase.lives() && s.isForOtherMembers(e):
-		s.queue.CommitReserved(e.Seq)
-		s.b.dropFor(cause{limit: causeAccessRules}, e.QoS > 0, metrics.DroppedEvent{
-			ClientID: s.clientID, TopicName: e.Msg.TopicName, QoS: e.QoS,
-			Reason: metrics.DropNotAuthorized,
-		})
+		s.dropReserved(e, metrics.DropNotAuthorized, cause{limit: causeAccessRules})
 	case s.phase.lives():
 		s.queue.RollBack(e.Seq)
 		s.sendQueued(s.b.Nano())
@@ -175,14 +171,10 @@ func (s *Session) finishRedelivery(e *core.Entry, chosen bool, code packets.Reas
 			s.retryRedelivery(e, evicted)
 		})
 		return
-	default:
+	case s.phase == PhaseEnded:
+		s.dropReserved(e, metrics.DropSessionEnded, cause{})
+	default: // another node has the session, with this entry
 		s.queue.CommitReserved(e.Seq)
-		if s.phase == PhaseEnded {
-			s.b.Drop(metrics.DroppedEvent{
-				ClientID: s.clientID, TopicName: e.Msg.TopicName, QoS: e.QoS,
-				Reason: metrics.DropSessionEnded,
-			})
-		}
 	}
 	s.notifyIfQuiescent()
 	s.page(s.b.Nano())

@@ -233,14 +233,10 @@ func (s *Session) clearQueue(ctx context.Context) (int, error) {
 		}
 		return e.State == core.Queued || s.conn == nil
 	}
+	s.releaseAllHeld(s.b.Nano())
 	cleared := s.queue.Reserve(clearable)
 	for i := range cleared {
-		e := &cleared[i]
-		s.queue.CommitReserved(e.Seq)
-		s.b.Drop(metrics.DroppedEvent{
-			ClientID: s.clientID, TopicName: e.Msg.TopicName, QoS: e.QoS,
-			Reason: metrics.DropCleared,
-		})
+		s.dropReserved(&cleared[i], metrics.DropCleared, cause{})
 	}
 	s.notifyIfQuiescent()
 	s.notifyReplays()
@@ -281,7 +277,7 @@ func (s *Session) RemoveMessages(ctx context.Context, after, through uint64,
 ) (int, error) {
 	removal := fateDrop
 	if reason == "" {
-		removal = fateWithdraw
+		removal = fateRemove
 	}
 	n := 0
 	w := &sweep{kind: sweepOrdered, reason: reason, next: after + 1}

@@ -47,9 +47,14 @@ func (s *Session) holdQoS0(c *Conn, e core.Entry) bool {
 // calls sendQueued afterwards.
 func (s *Session) releaseHeld(rp *replay, now int64) {
 	r, c := s.replays, s.conn
+	if w := s.b.journalOf(s.clientID).KVWriter(); w != nil {
+		// A crash must not find both the old entry of a message and the new one.
+		w.JoinAtomic()
+		defer w.EndAtomic()
+	}
 	for i := range rp.held {
 		e := &rp.held[i]
-		if e.QoS > 0 {
+		if e.Seq != 0 { // from holdLast, which may be one of QoS 0 too
 			r.heldQueued -= e.Msg.Cost()
 			s.queue.RollBack(e.Seq)
 			continue

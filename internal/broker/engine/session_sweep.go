@@ -29,6 +29,7 @@ const (
 	fateKeep      fate = iota
 	fateRedeliver      // another member of its group gets it
 	fateWithdraw       // another entry sends the message
+	fateRemove         // the program has taken it out of a queue of its own
 	fateDrop           // it is reported with sweep.reason, and deleted
 	fateDiscard        // it is reported, and deleted with its session
 	fateLeave          // it stays in the store for another node
@@ -403,15 +404,17 @@ func (s *Session) carryOut(w *sweep, reserved []core.Entry, fates []fate) (unloc
 		switch fates[i] {
 		case fateRedeliver:
 			others = append(others, *e)
-		case fateDiscard, fateLeave:
-			s.queue.ForgetReserved(e.Seq)
-		default:
+		case fateWithdraw:
 			s.queue.CommitReserved(e.Seq)
-		}
-		if fates[i] == fateDrop || fates[i] == fateDiscard {
-			s.b.dropFor(w.cause, e.QoS > 0, metrics.DroppedEvent{
-				ClientID: s.clientID, TopicName: e.Msg.TopicName, QoS: e.QoS, Reason: w.reason,
-			})
+		case fateRemove:
+			s.queue.RemoveReserved(e.Seq)
+		case fateDrop:
+			s.dropReserved(e, w.reason, w.cause)
+		case fateDiscard:
+			s.queue.ForgetReserved(e.Seq)
+			s.reportDrop(e, w.reason, w.cause)
+		case fateLeave:
+			s.queue.ForgetReserved(e.Seq)
 		}
 	}
 	s.updateQueuedBytes()

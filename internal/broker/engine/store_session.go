@@ -87,10 +87,11 @@ func (l *SessionLog) Ended(e *core.Entry, why core.Why) {
 	if e.Seq != 0 && e.SharesBody {
 		(*Session)(l).releaseBody(e)
 	}
-	if why == core.Withdrawn && e.Share != "" && IsRedeliverable(e) {
+	if (why == core.Withdrawn || why == core.Requeued) && e.Share != "" && IsRedeliverable(e) {
 		l.b.withdrawals.notify(e)
 	}
 	var reason metrics.DropReason
+	//exhaustive:enforce
 	switch why {
 	case core.Refused:
 		reason = metrics.DropRefused
@@ -105,12 +106,26 @@ func (l *SessionLog) Ended(e *core.Entry, why core.Why) {
 		(*Session)(l).recordDropAtLimit(e)
 	case core.InDoubt:
 		reason = metrics.DropOffline
-	default:
-		return
+	case core.Acknowledged, core.SentOnce, core.Withdrawn, core.Requeued:
+		return // the client or another entry has the message
+	case core.Withheld, core.Removed:
+		return // dropIfRefused and dropReserved report it
 	}
 	l.b.Drop(metrics.DroppedEvent{
 		ClientID: l.clientID, TopicName: e.Msg.TopicName, QoS: e.QoS,
 		Reason: reason,
+	})
+}
+
+// dropReserved removes a reserved entry, and reports it as dropped. The caller holds s.mu.
+func (s *Session) dropReserved(e *core.Entry, reason metrics.DropReason, why cause) {
+	s.queue.RemoveReserved(e.Seq)
+	s.reportDrop(e, reason, why)
+}
+
+func (s *Session) reportDrop(e *core.Entry, reason metrics.DropReason, why cause) {
+	s.b.dropFor(why, e.QoS > 0, metrics.DroppedEvent{
+		ClientID: s.clientID, TopicName: e.Msg.TopicName, QoS: e.QoS, Reason: reason,
 	})
 }
 

@@ -58,10 +58,12 @@ const (
 	TooLarge                // larger than the client's Maximum Packet Size
 	Outside                 // its topic is not below the client's mount point
 	QueueFull               // no room in the queue
-	Withdrawn               // another session has it
+	Withdrawn               // another entry of its shared group has the message
 	Withheld                // the caller of Intercepted did not allow it
 	SentOnce                // it has QoS 0, and was sent
 	InDoubt                 // it has QoS 0, and a failed node may have sent it
+	Requeued                // a new entry at the end of the same queue has the message
+	Removed                 // the caller of RemoveReserved knows why, and reports that
 )
 
 // QueuedQoS0Level is the format level from which on an Entry may have QoS 0.
@@ -71,7 +73,7 @@ const QueuedQoS0Level = 5
 func (w Why) String() string {
 	return [...]string{
 		"acknowledged", "refused", "expired", "too_large", "outside", "queue_full",
-		"withdrawn", "withheld", "sent_once", "in_doubt",
+		"withdrawn", "withheld", "sent_once", "in_doubt", "requeued", "removed",
 	}[w]
 }
 

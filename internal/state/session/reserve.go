@@ -108,10 +108,20 @@ func (s *Session) ReservedUnsent(fn func(e *Entry)) {
 	}
 }
 
-// CommitReserved ends a reserved entry, because another session has it.
+// CommitReserved ends a reserved entry, because another member of its shared group has the message.
+// That is never true of an entry without a group, which therefore returns to the queue.
 func (s *Session) CommitReserved(seq uint64) {
-	if e, ok := s.unreserve(seq); ok {
+	if i, ok := s.findReserved(seq); ok && s.reserved.entries[i].Share == "" {
+		s.RollBack(seq)
+	} else if e, ok := s.unreserve(seq); ok {
 		s.log.Ended(&e, Withdrawn)
+	}
+}
+
+// RemoveReserved ends a reserved entry that nobody else has. The caller reports why.
+func (s *Session) RemoveReserved(seq uint64) {
+	if e, ok := s.unreserve(seq); ok {
+		s.log.Ended(&e, Removed)
 	}
 }
 
@@ -129,13 +139,13 @@ func (s *Session) RollBack(seq uint64) {
 	}
 	again := e
 	again.PossiblyDelivered = e.PossiblyDelivered || e.State == Sent
-	again.Redelivered = true // the other session may have it, although this is not certain
+	again.Redelivered = e.Share != "" // another member may have it, although this is not certain
 	// All nodes know who has the message, or the exchange with its publisher is over. If the entry
 	// were recorded again, a later exchange with the same packet identifier could be taken for this
 	// one.
 	again.Fresh = false
 	s.push(&again)
-	s.log.Ended(&e, Withdrawn)
+	s.log.Ended(&e, Requeued)
 }
 
 func (s *Session) findReserved(seq uint64) (i int, ok bool) {

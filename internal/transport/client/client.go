@@ -153,7 +153,7 @@ func (c *Client) HasUnanswered() bool {
 	return len(c.then) > 0
 }
 
-// WithdrawFirst ends the first message that was sent and has no answer, with session.Withdrawn. It
+// WithdrawFirst ends the first message that was sent and has no answer, with session.Removed. It
 // reports whether there was one. It must not be called while there is a connection.
 func (c *Client) WithdrawFirst() bool {
 	c.mu.Lock()
@@ -169,7 +169,7 @@ func (c *Client) WithdrawFirst() bool {
 		if e.QoS == 2 {
 			c.withdrawn = append(c.withdrawn, e.PacketID)
 		}
-		c.s.CommitReserved(e.Seq)
+		c.s.RemoveReserved(e.Seq)
 	}
 	return found
 }
