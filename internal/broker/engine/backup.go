@@ -40,6 +40,9 @@ type SessionCopy struct {
 	// After.
 	More  bool
 	After uint64
+	// held are the entries after that number which waited behind retained messages. No page has
+	// them, and they get new numbers when they return to the queue.
+	held []core.Entry
 }
 
 // SubscriptionCopy is a subscription of a SessionCopy.
@@ -80,8 +83,12 @@ func (s *Session) Copy() (c *SessionCopy, ok bool) {
 	}
 	persistent := s.expiry > 0 && s.phase != PhaseEnded
 	s.queue.EachStored(func(e *core.Entry) {
-		if (persistent || e.Share != "" && IsRedeliverable(e)) && (!c.More || e.Seq <= c.After) {
+		switch {
+		case !persistent && (e.Share == "" || !IsRedeliverable(e)):
+		case !c.More || e.Seq <= c.After:
 			c.Entries = append(c.Entries, *e)
+		case e.Share == "" && s.queue.IsReserved(e.Seq):
+			c.held = append(c.held, *e)
 		}
 	})
 	if !persistent {
@@ -128,7 +135,15 @@ func (s *Session) CopyMore(ctx context.Context, c *SessionCopy,
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.phase.collects() || s.isAtAnotherNode() || errors.Is(err, ErrNotOwner) {
+		if len(c.held) > 0 { // the next owner could not tell which they are
+			return nil, true, fmt.Errorf("the session %q has moved while its queue was copied", s.clientID)
+		}
 		return nil, false, nil
+	}
+	for len(c.held) > 0 && (!more || c.held[0].Seq < after) {
+		at, _ := fsm.FindEntry(entries, c.held[0].Seq)
+		entries = slices.Insert(entries, at, c.held[0])
+		c.held = c.held[1:]
 	}
 	c.Entries = entries
 	c.After = after
