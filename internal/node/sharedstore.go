@@ -155,7 +155,7 @@ func (st *sharedStore) ReleasedAgain(s *engine.Session, packetID uint16) {
 }
 
 // StoreWill waits for the mirror writer, which writes the wills of all clients.
-func (st *sharedStore) StoreWill(ctx context.Context, _ *engine.Session, _ uint32, _ *engine.Will,
+func (st *sharedStore) StoreWill(ctx context.Context, _ *engine.Session, _ *engine.Will,
 	d ack.Durability,
 ) {
 	if d != ack.DurabilityMemory {

@@ -452,13 +452,9 @@ func (b *Broker) importWill(ctx context.Context, copied WillCopy) error {
 	}
 	defer release()
 	s := b.sessions.Get(copied.ClientID)
-	var expiry uint32
 	var disconnectedAt int64
 	if s != nil {
-		s.Visit(func() {
-			expiry = s.expiry
-			disconnectedAt = s.disconnectedUnix()
-		})
+		s.Visit(func() { disconnectedAt = s.disconnectedUnix() })
 		if disconnectedAt == 0 {
 			return nil // the client is back
 		}
@@ -468,7 +464,7 @@ func (b *Broker) importWill(ctx context.Context, copied WillCopy) error {
 		return err
 	}
 	if s != nil && w.delay > 0 {
-		b.journal.steps().StoreWill(ctx, s, expiry, w, ack.DurabilityMemory)
+		b.journal.steps().StoreWill(ctx, s, w, ack.DurabilityMemory)
 		s.Visit(func() { s.will = w })
 	}
 	w.ConnectionEnded(s == nil || s.HasEnded())

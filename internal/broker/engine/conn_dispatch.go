@@ -2,6 +2,7 @@ package engine
 
 import (
 	"errors"
+	"time"
 
 	"github.com/shoalmq/shoal/internal/base/ack"
 	"github.com/shoalmq/shoal/packets"
@@ -220,10 +221,20 @@ func (c *Conn) handleDisconnect(p *packets.Disconnect) *connEnd {
 				Problem: "must not be set when it was 0 in CONNECT", Clause: "section 3.14.2.2.2",
 			})
 		}
+		v = min(v, c.limits.SessionExpiryMaximum)
+		longer := c.s.conn == c && v > c.s.expiry
 		if c.s.conn == c {
-			c.s.expiry = min(v, c.limits.SessionExpiryMaximum)
+			c.s.expiry = v
+		}
+		if longer {
+			c.s.LogMeta()
 		}
 		c.s.mu.Unlock()
+		if longer { // a client that waits until the broker closes the connection can rely on it
+			ctx, cancel := c.contextUntil(time.Now().Add(time.Second))
+			defer cancel()
+			_ = c.s.flushJournal(ctx, c.durability) // a store that fails gets the change later
+		}
 	}
 	if p.ReasonCode == packets.NormalDisconnection {
 		c.will = false // [MQTT-3.1.2-10]

@@ -131,8 +131,7 @@ func (a *attachment) connect(ctx context.Context) error {
 		return a.refuse(err)
 	}
 	if a.will != nil {
-		expiry := a.settings.SessionExpiryInterval
-		a.b.journal.steps().StoreWill(ctx, a.s, expiry, a.will, a.c.durability)
+		a.b.journal.steps().StoreWill(ctx, a.s, a.will, a.c.durability)
 	}
 	err := a.accept()
 	if err != nil && a.will != nil {
@@ -187,7 +186,10 @@ func (a *attachment) storeSession(ctx context.Context) error {
 			return a.refuse(errs.WithCode(err, packets.ServerUnavailable))
 		}
 	}
-	store.StoreConnected(ctx, a.s)
+	store.StoreConnected(ctx, a.s, expiry)
+	if a.b.cluster != nil && a.s.prolong(expiry) {
+		_ = a.s.flushJournal(ctx, a.c.durability) // a store that fails gets the change later
+	}
 	a.s.awaitFirstPage(ctx)
 	return nil
 }

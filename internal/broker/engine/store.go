@@ -123,10 +123,10 @@ type sessionSteps interface {
 
 	// StoreNew stores a new persistent session. An error refuses the CONNECT.
 	StoreNew(ctx context.Context, s *Session, epoch uint64, expiry uint32, present bool) error
-	// StoreConnected stores that the client is connected.
-	StoreConnected(ctx context.Context, s *Session)
-	// StoreWill stores the will of the client. expiry is its Session Expiry Interval.
-	StoreWill(ctx context.Context, s *Session, expiry uint32, w *Will, d ack.Durability)
+	// StoreConnected stores that the client is connected, with this Session Expiry Interval.
+	StoreConnected(ctx context.Context, s *Session, expiry uint32)
+	// StoreWill stores the will of the client.
+	StoreWill(ctx context.Context, s *Session, w *Will, d ack.Durability)
 	// Attached precedes the first message to the client. The caller holds s.mu.
 	Attached(s *Session)
 
@@ -180,10 +180,10 @@ func (NoStoreSteps) Created(*Session) {}
 func (NoStoreSteps) StoreNew(context.Context, *Session, uint64, uint32, bool) error { return nil }
 
 // StoreConnected does nothing.
-func (NoStoreSteps) StoreConnected(context.Context, *Session) {}
+func (NoStoreSteps) StoreConnected(context.Context, *Session, uint32) {}
 
 // StoreWill does nothing.
-func (NoStoreSteps) StoreWill(context.Context, *Session, uint32, *Will, ack.Durability) {}
+func (NoStoreSteps) StoreWill(context.Context, *Session, *Will, ack.Durability) {}
 
 // Attached does nothing.
 func (NoStoreSteps) Attached(*Session) {}

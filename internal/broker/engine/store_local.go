@@ -35,28 +35,36 @@ func (ls *localStore) space(s *Session) string {
 }
 
 func (ls *localStore) Meta(s *Session) {
-	ls.log.Write(kv.Op{
+	write := ls.log.Write
+	if s.conn == nil && s.expiry != NeverExpires {
+		write = ls.log.WriteNow // after a crash, the interval would otherwise count from the restart
+	}
+	write(kv.Op{
 		Space: kv.SpaceSessions, Key: []byte(s.clientID),
 		Value: s.creator.get().Append(appendMeta(record.New(), s)),
 	})
 }
 
-// StoreConnected stores that the client of a session is connected, if unsent messages wait for it.
-// If the broker crashes after it has sent them, it marks them as duplicates after the restart
-// [MQTT-3.3.1-1]. If the store fails, a member of a shared group does not get the QoS 2 messages
-// until it works again: after a crash, the broker could otherwise redeliver them to another member.
-func (ls *localStore) StoreConnected(ctx context.Context, s *Session) {
+// StoreConnected returns when the store has a persistent session, and knows that its client is
+// connected. After a crash, the session then expires no earlier than the CONNECT has asked, and its
+// unsent messages are marked as duplicates [MQTT-3.3.1-1]. A session that never expires and has no
+// such messages need not wait.
+//
+// If the store fails, a member of a shared group does not get the QoS 2 messages until it works
+// again: after a crash, the broker could otherwise redeliver them to another member.
+func (ls *localStore) StoreConnected(ctx context.Context, s *Session, expiry uint32) {
 	fails := ls.log.Fails()
+	isNew := expiry > 0 && ls.writeIfNew(s, expiry)
 	s.mu.Lock()
-	waits := s.queue.Paged() != nil
-	if s.durable {
-		s.queue.Entries(func(e *core.Entry) { waits = waits || e.State == core.Queued })
-	}
-	if waits && !fails {
-		since := s.disconnectedAt
-		s.disconnectedAt = time.Time{}
+	unsent := s.queue.Paged() != nil
+	s.queue.Entries(func(e *core.Entry) { unsent = unsent || e.State == core.Queued })
+	waits := s.durable && (isNew || unsent || min(s.expiry, expiry) != NeverExpires)
+	if waits && !fails && !isNew {
+		// The session itself changes only when the CONNECT is accepted.
+		since, interval := s.disconnectedAt, s.expiry
+		s.disconnectedAt, s.expiry = time.Time{}, expiry
 		s.LogMeta()
-		s.disconnectedAt = since
+		s.disconnectedAt, s.expiry = since, interval
 	}
 	s.mu.Unlock()
 	if !waits || (!fails && s.b.journal.flush(ctx, ack.DurabilityQuorum) == nil) {
@@ -69,17 +77,17 @@ func (ls *localStore) StoreConnected(ctx context.Context, s *Session) {
 	}
 }
 
-// storeBeforeWill stores a new persistent session before the will of its client. If the broker
-// crashed with only the will in the store, it would publish the will without its delay, as after
-// the end of a session.
-func (ls *localStore) storeBeforeWill(s *Session, expiry uint32) {
+// writeIfNew writes a session that the store does not have yet, and reports whether it did so.
+func (ls *localStore) writeIfNew(s *Session, expiry uint32) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if !s.durable && s.phase.lives() {
-		s.expiry = expiry
-		s.setDurable(true)
-		ls.Replace(s)
+	if s.durable || !s.phase.lives() {
+		return false
 	}
+	s.expiry = expiry
+	s.setDurable(true)
+	ls.Replace(s)
+	return true
 }
 
 // AwaitForgotten returns when the store has forgotten a session that has ended. After a crash, the
@@ -214,12 +222,7 @@ func (ls *localStore) AcksWhenStored(s *Session, slot AckSlot) bool {
 
 // StoreWill stores a will before its CONNECT is answered. While the store fails, the CONNECT does
 // not wait: the will is stored when the store works again, or not at all if the journal is full.
-func (ls *localStore) StoreWill(ctx context.Context, s *Session, expiry uint32, w *Will,
-	d ack.Durability,
-) {
-	if w.delay > 0 && expiry > 0 {
-		ls.storeBeforeWill(s, expiry)
-	}
+func (ls *localStore) StoreWill(ctx context.Context, s *Session, w *Will, d ack.Durability) {
 	if ls.log.Full() {
 		return
 	}

@@ -189,6 +189,19 @@ func (s *Session) storeOnConnect() {
 	}
 }
 
+// prolong raises the Session Expiry Interval of a stored session for a client that is connecting,
+// and reports whether it has. A shorter interval waits until the CONNECT is accepted.
+func (s *Session) prolong(expiry uint32) bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if !s.isPersistent() || expiry <= s.expiry {
+		return false
+	}
+	s.expiry = expiry
+	s.LogMeta()
+	return true
+}
+
 // setDurable sets whether the session is durable. The entries that it has are stored already, or
 // need not be. The caller holds s.mu.
 func (s *Session) setDurable(durable bool) {
