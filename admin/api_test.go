@@ -183,7 +183,7 @@ func tryNodes(_ *testing.T, s *scene) {
 
 func tryBackup(t *testing.T, s *scene) {
 	const levelAt = len("shoal backup\n") + 5 // behind the length and the kind of the first record
-	for asked, level := range map[string]byte{"": 2, "4": 4, "5": 5, "99": 5} {
+	for asked, level := range map[string]byte{"": 2, "4": 4, "5": 5, "6": 5, "7": 7, "99": 7} {
 		w := s.send(operator, "GET /api/v2/backup", "", header("Shoal-Backup-Level", asked))
 		require.Equal(t, level, w.Body.Bytes()[levelAt], asked)
 	}

@@ -48,7 +48,8 @@ type SessionCopy struct {
 // SubscriptionCopy is a subscription of a SessionCopy.
 type SubscriptionCopy struct {
 	packets.Subscription
-	IDs []uint32
+	IDs             []uint32
+	RetainedPending bool // see retained_resume.go
 }
 
 // WillCopy is a will that has not been published or cancelled.
@@ -102,7 +103,7 @@ func (s *Session) Copy() (c *SessionCopy, ok bool) {
 		c.Subscriptions = append(c.Subscriptions, SubscriptionCopy{packets.Subscription{
 			TopicFilter: sub.filter, QoS: sub.qos, NoLocal: sub.noLocal,
 			RetainAsPublished: sub.retainAsPublished, RetainHandling: sub.retainHandling,
-		}, sub.ids()})
+		}, sub.ids(), sub.retainedPending})
 	}
 	return c, true
 }
@@ -265,6 +266,7 @@ func (b *Broker) ToStored(c *SessionCopy) (*fsm.Session, error) {
 			return nil, fmt.Errorf("this broker does not allow the subscription %q of %q: %w",
 				copied.TopicFilter, c.ClientID, err)
 		}
+		sub.retainedPending = copied.RetainedPending && b.storesRetainedPending()
 		stored.SetSubscription(sub.filter, AppendSubscription(nil, sub))
 	}
 	for _, id := range c.Received {

@@ -217,6 +217,7 @@ func (a *attachment) accept() error {
 	}
 	a.link()
 	a.beginSending()
+	s.resumeRetained()
 	released := s.queue.Released()
 	durable := s.durable
 	s.sendQueued(b.Nano())

@@ -107,9 +107,10 @@ func formatOfSession(t *testing.T, f *formattest.File) {
 	formattest.Full(t, sub, "Subscription.s", "Subscription.local", "Subscription.shared",
 		"subscriptionExtras.place", "subscriptionExtras.groupFilter",
 		"Subscription.ended", "Subscription.retainedDedup",
-		"Subscription.ownRetained")
+		"Subscription.ownRetained", "Subscription.retainedPending")
 	for name, sub := range map[string]*Subscription{
 		"subscription": sub, "subscription, no local": {filter: "f", noLocal: true},
+		"subscription, retained pending": {filter: "f", retainedPending: true},
 	} {
 		read, err := b.readSubscription(codec.NewReader(load(name, SubscriptionOp("client", sub))[1:]))
 		require.NoError(t, err)

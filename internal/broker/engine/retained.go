@@ -23,7 +23,8 @@ import (
 // Messages that arrive for the session after the SUBACK wait until then; see retained_hold.go.
 //
 // If the client disconnects before, and its session is persistent, the remaining messages are put
-// into the session's queue. Those that exceed its limits are dropped and counted.
+// into the session's queue. Those that exceed its limits are dropped and counted. For a crash, see
+// retained_resume.go.
 //
 // For a subscription of the program without a Name, Next returns the retained messages before all
 // others. They do not count towards its Buffer.
@@ -246,6 +247,7 @@ func (b *Broker) replay(batch *Batch, s *Session, rp *replay) (done bool) {
 	rp.unsure = false
 	s.mu.Lock()
 	defer s.mu.Unlock()
+	s.retainedQueued(rp)
 	// Until the last one has left the queue, a message of QoS 0 would pass it.
 	return s.conn == nil || !s.phase.lives() || s.hasSentReplayed()
 }
@@ -402,7 +404,11 @@ func (s *Session) replayHasRoom(cost int) bool {
 	if s.hasSentReplayed() {
 		r.count, r.bytes = 0, 0
 	}
-	if r.count > 0 && (r.count >= replayAhead || r.bytes+cost > replayAheadBytes) {
+	ahead := replayAhead
+	if s.b.hasTinyWindow() {
+		ahead = s.b.cfg.PageLen
+	}
+	if r.count > 0 && (r.count >= ahead || r.bytes+cost > replayAheadBytes) {
 		return false
 	}
 	r.count++

@@ -84,7 +84,11 @@ func (s *Session) EncodeOffer() ([]byte, error) {
 	b := codec.AppendUint(membership.NewAnswer(AnswerSession), uint64(s.expiry))
 	b = codec.AppendUint(b, uint64(s.subs.Len()))
 	for sub := range s.subs.All() {
+		flags := len(b)
 		b = AppendSubscription(b, sub)
+		if s.replays != nil { // they fill the queue before the session moves
+			b[flags] &^= subRetainedPending
+		}
 	}
 	return b, nil
 }

@@ -124,8 +124,9 @@ func SubscriptionOp(client string, sub *Subscription) kv.Op {
 const (
 	subNoLocal = 1 << (2 + iota) // the lower two bits are the QoS
 	subRetainAsPublished
-	subHandlingShift = 4
-	subHasWatermarks = 1 << 6
+	subHandlingShift   = 4
+	subHasWatermarks   = 1 << 6
+	subRetainedPending = 1 << 7 // from RetainedPendingLevel on
 )
 
 // AppendSubscription appends the encoding of a subscription.
@@ -139,6 +140,9 @@ func AppendSubscription(b []byte, sub *Subscription) []byte {
 	}
 	if sub.watermarks != nil {
 		flags |= subHasWatermarks
+	}
+	if sub.retainedPending {
+		flags |= subRetainedPending
 	}
 	b = append(b, flags)
 	b = codec.AppendString(b, sub.filter)
@@ -180,6 +184,7 @@ func (b *Broker) readSubscription(r *codec.Reader) (*Subscription, error) {
 		return nil, nil
 	}
 	sub.watermarks = watermarks
+	sub.retainedPending = flags&subRetainedPending != 0
 	return sub, nil
 }
 

@@ -90,7 +90,12 @@ func (c *Conn) finishSubscribes(batch *Batch) *connEnd {
 	for i := range pending {
 		all = append(all, pending[i].made...)
 	}
-	if err := c.b.commitSubscriptions((*waitContext)(c), all, c.durability); err != nil {
+	c.s.markRetainedPending(pending)
+	err := c.b.commitSubscriptions((*waitContext)(c), all, c.durability)
+	if err == nil && c.s.markRetainedPending(pending) { // this node has only now got the first one
+		err = c.b.commitSubscriptions((*waitContext)(c), all, c.durability)
+	}
+	if err != nil {
 		for i := range pending {
 			c.rollBackSubscribe(&pending[i], err)
 		}

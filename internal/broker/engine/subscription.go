@@ -10,7 +10,7 @@ import (
 )
 
 // Subscription is one subscription of a session, or of the program. Once it is in the index, only
-// ended, place and retainedDedup change; a new SUBSCRIBE replaces it.
+// ended, retainedPending, place and retainedDedup change; a new SUBSCRIBE replaces it.
 type Subscription struct {
 	s     *Session           // nil for a subscription of the program
 	local *LocalSubscription // nil for a subscription of a session
@@ -23,6 +23,7 @@ type Subscription struct {
 	retainHandling    byte
 	shared            bool
 	ended             bool // it has ended, and was not replaced; guarded by s.mu
+	retainedPending   bool // see retained_resume.go; guarded by s.mu
 	// subscriptionExtras is nil unless the subscription is shared or has an identifier.
 	*subscriptionExtras
 	// retainedDedup is nil unless the subscription is new, and gets retained messages.
@@ -143,6 +144,7 @@ func (s *Session) subscribeRestricted(sub *Subscription, r Restriction) (isNew b
 	}
 	if old != nil {
 		s.setRight(old, r) // a suspended member returns to its group
+		sub.retainedPending = old.retainedPending
 	}
 	s.subs.Put(sub)
 	s.restrict(sub.filter, r)

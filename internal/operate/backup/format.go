@@ -31,12 +31,13 @@ import (
 const magic = "shoal backup\n"
 
 // level is the format level of the backups that this version writes, and the highest that it reads.
-const level = core.TimedLevel
+const level = engine.RetainedPendingLevel
 
 // A backup has an earlier level if its cluster or its reader needs that.
 const (
-	untimedLevel = 4 // its messages have no time of arrival
-	plainLevel   = 2 // nor does it have kindReference and kindTable
+	timedLevel   = core.TimedLevel // its subscriptions have no RetainedPending
+	untimedLevel = 4               // nor have its messages a time of arrival
+	plainLevel   = 2               // nor does it have kindReference and kindTable
 )
 
 // The kinds of records.
@@ -112,6 +113,9 @@ func subscriptionRecord(s *engine.SubscriptionCopy) []byte {
 	for _, id := range s.IDs {
 		b = codec.AppendUint(b, uint64(id))
 	}
+	if s.RetainedPending {
+		b = codec.AppendBool(b, true)
+	}
 	return b
 }
 
@@ -123,6 +127,7 @@ func readSubscription(r *codec.Reader) engine.SubscriptionCopy {
 	for range r.Count() {
 		s.IDs = append(s.IDs, r.Uint32())
 	}
+	s.RetainedPending = r.More() && r.Bool()
 	return s
 }
 
@@ -246,6 +251,11 @@ func newWriter(w io.Writer, level uint64, began time.Time, progress func(Summary
 }
 
 func (f *writer) write(rec []byte) error {
+	if f.level <= timedLevel && rec[0] == kindSubscription {
+		s := readSubscription(codec.NewReader(rec[1:]))
+		s.RetainedPending = false
+		rec = subscriptionRecord(&s)
+	}
 	if f.level <= untimedLevel {
 		rec = withoutTime(rec)
 	}

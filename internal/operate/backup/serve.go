@@ -365,6 +365,8 @@ func (s *Service) level() uint64 {
 	switch {
 	case s.cl == nil || s.cl.HasLevel(level):
 		return level
+	case s.cl.HasLevel(timedLevel):
+		return timedLevel
 	case s.cl.HasLevel(untimedLevel):
 		return untimedLevel
 	}

@@ -54,6 +54,8 @@ func (s *Service) Take(ctx context.Context, w io.Writer, highest int, progress f
 		written := s.level()
 		switch {
 		case highest == 0 || highest >= level:
+		case highest >= timedLevel:
+			written = min(written, timedLevel)
 		case highest < untimedLevel && len(t.records) == 0:
 			written = plainLevel
 		default:

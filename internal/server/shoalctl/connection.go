@@ -186,7 +186,7 @@ func (c *ctl) send(ctx context.Context, method, path string, in any) (io.ReadClo
 		r.Header.Set("Authorization", "Bearer "+conn.token)
 	}
 	if path == "/backup" {
-		r.Header.Set("Shoal-Backup-Level", "5") // the highest that CheckBackup reads
+		r.Header.Set("Shoal-Backup-Level", "7") // the highest that CheckBackup reads
 	}
 	if isStream {
 		r.Header.Set("Expect", "100-continue") // a refusal then comes before the upload

@@ -1,0 +1,90 @@
+package engine
+
+import (
+	"github.com/shoalmq/shoal/internal/base/ack"
+	core "github.com/shoalmq/shoal/internal/state/session"
+	"github.com/shoalmq/shoal/packets"
+)
+
+// Only a few retained messages of a SUBSCRIBE are in the session's queue at a time, so a crash would
+// lose the others. Therefore the subscription is stored with retainedPending before the SUBACK, and
+// stored again when its last retained message is in the queue. A client that resumes a session with
+// that flag gets all retained messages of the subscription again (gap retained-again).
+
+// RetainedPendingLevel is the format level that has introduced Subscription.retainedPending.
+const RetainedPendingLevel = 7
+
+func (b *Broker) storesRetainedPending() bool {
+	return b.cluster == nil || b.cluster.HasLevel(RetainedPendingLevel)
+}
+
+// markRetainedPending sets the flag of the new subscriptions that have retained messages to get. It
+// reports whether it has changed any.
+func (s *Session) markRetainedPending(pending []pendingSubscribe) (changed bool) {
+	if !s.checkPersistent() || !s.b.storesRetainedPending() {
+		return false
+	}
+	for _, ps := range pending {
+		for i, sub := range ps.made {
+			if sub == nil || sub.qos == 0 || !sub.getsRetained(ps.isNew[i]) || !s.b.hasRetained(sub) {
+				continue
+			}
+			s.mu.Lock()
+			changed = s.setRetainedPending(sub.filter, true) || changed
+			s.mu.Unlock()
+		}
+	}
+	return changed
+}
+
+func (b *Broker) hasRetained(sub *Subscription) (found bool) {
+	b.retainedStore.Match(sub.match(), func(string, *core.Message) bool {
+		found = true
+		return false
+	})
+	return found
+}
+
+// setRetainedPending sets and stores the flag, and reports whether it has changed. The caller holds
+// s.mu.
+func (s *Session) setRetainedPending(filter string, pending bool) bool {
+	sub := s.subs.Get(filter)
+	if sub == nil || sub.retainedPending == pending || !s.phase.lives() {
+		return false
+	}
+	sub.retainedPending = pending
+	s.logSubscription(sub)
+	return true
+}
+
+// retainedQueued clears the flag after the last message of a replay, unless the client has sent the
+// filter again for another replay. The caller holds s.mu.
+func (s *Session) retainedQueued(rp *replay) {
+	sub := s.subs.Get(rp.sub.filter)
+	if sub != nil && sub.retainedDedup.Load() == rp.dedup && s.setRetainedPending(sub.filter, false) {
+		// This ends the write delay, during which a crash would repeat the messages.
+		s.b.journalOf(s.clientID).later(func(packets.ReasonCode) {}, ack.DurabilityQuorum)
+	}
+}
+
+// resumeRetained begins the replays again that a crash has ended. The caller holds s.mu, and has
+// attached the connection.
+func (s *Session) resumeRetained() {
+	if s.replays != nil {
+		return // those of the last connection go on
+	}
+	var list []*replay
+	for sub := range s.subs.All() {
+		if !sub.retainedPending {
+			continue
+		}
+		dedup := new(retainedDedup)
+		dedup.begin(s.b.Nano())
+		sub.retainedDedup.Store(dedup)
+		list = append(list, &replay{sub: sub, dedup: dedup, lastNumber: s.b.retainedStore.LastNumber()})
+	}
+	if list != nil {
+		s.replays = &replays{list: list, wake: make(chan struct{}, 1)}
+		s.b.wg.Go(s.replayRest)
+	}
+}
