@@ -67,6 +67,7 @@ func (n *clusterNode) chooseStore(writer *kv.SharedWriter) {
 func (n *clusterNode) Start(ctx context.Context) error {
 	n.Handle(roomRequest, n.hearRoom)
 	n.Handle(fullRequest, n.hearFullQueues)
+	n.Handle(exchangesRequest, n.serveExchanges)
 	n.Handle(inFlightRequest, n.serveInFlight)
 	if err := n.Open(ctx, (*stateMachine)(n)); err != nil {
 		return err

@@ -65,6 +65,7 @@ type Conn struct {
 	// These belong to the reader.
 	will        bool // publish the will when the connection ends; false after a DISCONNECT
 	established bool
+	resumed     bool // the session is from an earlier connection
 	rd          wire.Reader
 	principal   *Principal // replaced by a re-authentication
 	// lastRead is the arrival of the last packet, and lastBytes that of the last bytes, as times
@@ -124,6 +125,7 @@ type connExtras struct {
 	ownRate      *admission.RateLimit // nil if the Authenticator has set none
 	acknowledged *core.Entry          // see observeAcknowledged
 	drainedBytes int                  // bytes read since it is being closed; see drainInput
+	earlier      *earlierExchanges    // nil until the first QoS 2 message
 	caughtUp     bool                 // this node has applied everything up to since; see catchUp
 }
 

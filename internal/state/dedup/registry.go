@@ -195,6 +195,18 @@ func (x *Registry) find(publisher string, o *session.Origin, who Recipient) *del
 	return nil
 }
 
+// PacketIDs returns the packet identifiers of a publisher's exchanges.
+func (x *Registry) PacketIDs(publisher string) (ids []uint16) {
+	x.mu.Lock()
+	defer x.mu.Unlock()
+	for key := range x.byPublisher[publisher] {
+		if key.Will == 0 {
+			ids = append(ids, key.PacketID)
+		}
+	}
+	return ids
+}
+
 // Len returns the number of exchanges.
 func (x *Registry) Len() (n int) {
 	x.mu.Lock()
