@@ -187,6 +187,9 @@ type Reporter interface {
 	// FormatLevel returns the newest format level that all nodes support, those that are away
 	// included. It is at least 1, and never decreases. It must be fast, and may be called before
 	// Start and during StateMachine.Apply.
+	//
+	// The StateMachine calls it while it applies an entry, also before Start has returned. All nodes
+	// must get the same result for the same entry.
 	FormatLevel() int
 	// Report describes the cluster as this node sees it, without asking other nodes.
 	Report() ClusterReport

@@ -52,6 +52,7 @@ type Cluster struct {
 	started      chan struct{} // closed when Start has succeeded
 	closed       chan struct{} // closed when Close begins
 	running      atomic.Value  // see runningOf
+	level        atomic.Int64  // see FormatLevel
 	addresses    peerAddresses
 	leaveOnClose atomic.Bool // Close leaves the cluster
 
@@ -242,6 +243,7 @@ func start(c *Cluster, self shoal.Node, sm shoal.StateMachine) (_ *running, err 
 		RemoveLostAfter: c.cfg.RemoveLostAfter, Voters: c.cfg.Voters,
 		Levels: level.Of(c.cfg.Network), SnapshotEntries: c.cfg.SnapshotEntries,
 		SnapshotBytes: c.cfg.SnapshotBytes, NoLazySync: c.cfg.NoLazySync,
+		OnLevel: func(level int) { c.level.Store(int64(level)) },
 	}
 	if c.cfg.RaftOverGRPC {
 		rc.Addr = tunnelPrefix + self.Name

@@ -2,6 +2,7 @@ package cluster
 
 import (
 	"fmt"
+	"io"
 	"testing"
 	"time"
 
@@ -44,5 +45,36 @@ func TestSnapshotOfALaterLevel(t *testing.T) {
 		require.ErrorContains(t, err,
 			fmt.Sprintf("does not speak the level of the cluster, %d: it speaks %v", later, level.Own()))
 		require.NoError(t, old.Close())
+	})
+}
+
+// levelReader notes the format level that a state machine finds while it is restored.
+type levelReader struct {
+	*machine
+	cluster *Cluster
+	level   int
+}
+
+func (m *levelReader) Restore(r io.Reader) error {
+	m.level = m.cluster.FormatLevel()
+	return m.machine.Restore(r)
+}
+
+// The effect of an entry may depend on the level, and Start applies entries before it returns.
+func TestLevelFollowsTheLogDuringStart(t *testing.T) {
+	bubble(t, func(t *testing.T, w *world) {
+		onDisk(t, w)
+		n := w.start("c01")
+		eventually(t, time.Minute, "the level", func() bool { return n.FormatLevel() == level.Own().Newest })
+		w.propose("c01", 100)
+		time.Sleep(3 * time.Second) // a snapshot
+		n.stop(t)
+		delete(w.nodes, "c01")
+		m := &levelReader{machine: newMachine(), cluster: New(n.cfg)}
+		self, err := m.cluster.Self()
+		require.NoError(t, err)
+		require.NoError(t, m.cluster.Start(t.Context(), self, m))
+		require.NoError(t, m.cluster.Close())
+		require.Equal(t, level.Own().Newest, m.level)
 	})
 }

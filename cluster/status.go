@@ -53,13 +53,9 @@ func (c *Cluster) Status() Status {
 	}
 }
 
-// FormatLevel implements shoal.Reporter.
-func (c *Cluster) FormatLevel() int {
-	if r := runningOf(c); r != nil {
-		return r.log.Level()
-	}
-	return 1
-}
+// FormatLevel implements shoal.Reporter. It follows the log also during Start, which applies
+// entries already.
+func (c *Cluster) FormatLevel() int { return max(1, int(c.level.Load())) }
 
 // Report implements shoal.Reporter.
 func (c *Cluster) Report() shoal.ClusterReport {

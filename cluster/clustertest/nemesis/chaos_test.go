@@ -22,6 +22,7 @@ import (
 	"github.com/shoalmq/shoal/cluster/clustertest/nemesis"
 	"github.com/shoalmq/shoal/cluster/history"
 	"github.com/shoalmq/shoal/internal/testkit/longtest"
+	"github.com/shoalmq/shoal/internal/testkit/replicatest"
 )
 
 // chaos runs a seed in a topology. If the environment names a file in CHAOS_LOG, the nodes log
@@ -68,6 +69,7 @@ func chaos(t *testing.T, h topology, seed uint64, lasts time.Duration, o history
 				os.Getenv("CHAOS_LATENCY") != "",
 		})
 		nemesis.Verify(t, happened, t.Name(), o)
+		require.NoError(t, replicatest.Compare(c))
 	})
 }
 

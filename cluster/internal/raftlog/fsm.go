@@ -41,6 +41,7 @@ type fsm struct {
 	watch       indexWatch
 	lastApplied uint64
 	levels      level.Range
+	onLevel     func(level int) // see Config.OnLevel
 	// isUp reports whether this node is up. Until then it replays old entries, and logs the changes
 	// of membership at Debug.
 	isUp      func() bool
@@ -72,8 +73,9 @@ func newFSM(self string, levels level.Range, sm shoal.StateMachine, peers Peers,
 ) *fsm {
 	return &fsm{
 		self: self, levels: levels, sm: sm, peers: peers, log: log, level: 1,
-		newest: make(map[string]int),
-		up:     make(map[string]*member), last: make(map[string]uint64),
+		onLevel: func(int) {},
+		newest:  make(map[string]int),
+		up:      make(map[string]*member), last: make(map[string]uint64),
 		left:    make(map[string]uint64),
 		changed: make(chan struct{}),
 	}

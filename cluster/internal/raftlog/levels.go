@@ -58,6 +58,7 @@ func (f *fsm) applyLevel(index uint64, data []byte) error {
 		return nil
 	}
 	f.change(func() { f.level = at })
+	f.onLevel(at)
 	f.log.Info("all nodes support a later format of the cluster, which is now in use", "level", at)
 	return nil
 }

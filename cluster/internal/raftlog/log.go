@@ -82,8 +82,10 @@ type Config struct {
 	RemoveLostAfter  time.Duration
 	Voters           int // the greatest number of voters
 	Levels           level.Range
-	SnapshotEntries  uint64
-	SnapshotBytes    uint64
+	// OnLevel gets the level of the cluster before SM gets an entry or a snapshot of that level.
+	OnLevel         func(level int)
+	SnapshotEntries uint64
+	SnapshotBytes   uint64
 }
 
 const (
@@ -165,6 +167,7 @@ func Start(cfg Config) (*Log, error) {
 		completer: l.completer, log: cfg.Logger, wake: make(chan struct{}, 1),
 	}
 	l.fsm = newFSM(cfg.Self.Name, cfg.Levels, cfg.SM, cfg.Peers, cfg.Logger)
+	l.fsm.onLevel = cfg.OnLevel
 	l.fsm.onStop = l.stopped
 	l.fsm.onOwnBatch = l.batcher.applied
 	l.fsm.onOwnUp = l.ownUp

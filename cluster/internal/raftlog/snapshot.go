@@ -252,6 +252,7 @@ func (f *fsm) Restore(rc io.ReadCloser) error {
 		f.newest = h.newest
 		f.level = h.level
 	})
+	f.onLevel(h.level)
 	err = f.sm.Restore(r)
 	// after the broker has dropped the sessions for which it proposes changes
 	f.onRestore(h.up[f.self])

@@ -56,6 +56,8 @@ type Source interface {
 	InvalidateHere()
 	// Kill makes the broker call no code of the program any more; see clustertest.Cluster.Kill.
 	Kill()
+	// Checksums is for tests of clusters; see fsm.Checksums.
+	Checksums() map[string]uint64
 	// LimitStatus describes the limits that many clients share.
 	LimitStatus() metrics.LimitStatus
 	// SetRefusing replaces the names of shoal.WithRefuseWhenFull on this node.

@@ -17,6 +17,7 @@ import (
 	"github.com/shoalmq/shoal"
 	"github.com/shoalmq/shoal/cluster"
 	"github.com/shoalmq/shoal/cluster/clustertest"
+	"github.com/shoalmq/shoal/internal/testkit/replicatest"
 	"github.com/shoalmq/shoal/storage/disk"
 )
 
@@ -278,4 +279,4 @@ func (s *threeNodes) correctClocks() {
 	each(func(node int) { s.c.SetClock(node, 0) })
 }
 
-func (s *threeNodes) compareNodes() error { return nil }
+func (s *threeNodes) compareNodes() error { return replicatest.Compare(s.c) }

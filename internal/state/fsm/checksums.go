@@ -1,0 +1,65 @@
+package fsm
+
+import (
+	"fmt"
+	"hash/fnv"
+	"maps"
+	"slices"
+
+	"github.com/shoalmq/shoal/internal/state/session"
+)
+
+// Checksums has a checksum for each part of the replicated state. Nodes that have applied the same
+// entries must have the same, which tests compare.
+type Checksums map[string]uint64
+
+// Add adds a record to a part. The order of the records does not matter.
+func (c Checksums) Add(part string, fields ...any) {
+	h := fnv.New64a()
+	_, _ = fmt.Fprintln(h, fields...) // a hash does not fail
+	c[part] += h.Sum64()
+}
+
+// Checksums reads the whole State, and holds up the log meanwhile. It only counts the unsent entries
+// of a session, because each node decides for itself which of them are on its disk.
+func (s *State) Checksums() Checksums {
+	s.mu.RLock()
+	defer s.mu.RUnlock()
+	c := Checksums{"applied": s.Applied(), "epoch": s.epoch}
+	c.Add("members", s.membershipIndex, s.members, s.failures, s.store)
+	c.Add("locks", s.locks.byMessage, s.locks.count)
+	for node, routes := range s.routes {
+		for filter, r := range routes {
+			c.Add("routes", node, filter, r.Members)
+		}
+	}
+	for _, in := range s.inherited {
+		c.Add("inherited routes", in.route.Node, in.heirs, slices.Sorted(maps.Keys(in.filters)))
+	}
+	for id, p := range s.placements.full {
+		c.Add("placements", appendPlacement(nil, id, p))
+	}
+	for id, p := range s.placements.plain {
+		c.Add("placements", appendPlacement(nil, id, p.expand(new(Placement))))
+	}
+	for id, sess := range s.sessions {
+		c.Add("sessions", id, sess.Expiry, sess.DisconnectedAt, sess.Top, sess.MaybeSentUpTo,
+			sess.claimed, sess.Recorded, sess.Creator(), sess.Received)
+		for sub := range sess.Subscriptions.each {
+			c.Add("subscriptions", id, sub.encoded)
+		}
+		unsent := 0
+		if sess.spooled != nil {
+			unsent = sess.spooled.sums.Len
+		}
+		for _, e := range sess.Entries {
+			if e.State == session.Queued {
+				unsent++
+			} else if e.State != session.Done {
+				c.Add("entries in flight", id, e.Seq, e.State, e.PacketID, e.Msg.ID)
+			}
+		}
+		c.Add("unsent entries", id, unsent)
+	}
+	return c
+}
