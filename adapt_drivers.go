@@ -7,6 +7,7 @@ import (
 	"math"
 
 	"github.com/shoalmq/shoal/internal/base/ack"
+	"github.com/shoalmq/shoal/internal/base/clock"
 	"github.com/shoalmq/shoal/internal/broker/engine"
 	"github.com/shoalmq/shoal/internal/broker/membership"
 	"github.com/shoalmq/shoal/internal/node"
@@ -142,7 +143,8 @@ func newNode(cfg engine.Config, c Cluster) *engine.Broker {
 		t.TakeLogger(cfg.Logger)
 	}
 	if t, ok := c.(Timekeeper); ok {
-		cfg.Clock = t.Now
+		cfg.Clock = clock.Of(c)
+		cfg.Clock.Now = func() int64 { return t.Now().UnixNano() }
 	}
 	if l, ok := c.(CommandLimiter); ok {
 		cfg.MaxCommand = l.MaxCommand

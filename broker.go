@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/shoalmq/shoal/internal/base/release"
+	"github.com/shoalmq/shoal/internal/broker/clockwatch"
 	"github.com/shoalmq/shoal/internal/broker/engine"
 	"github.com/shoalmq/shoal/internal/broker/inproc"
 	"github.com/shoalmq/shoal/internal/broker/membership"
@@ -46,6 +47,7 @@ type brokerParts struct {
 	services  services
 	tables    *tables.Service
 	backups   *backup.Service
+	clock     *clockwatch.Watcher
 
 	invalidation  *membership.Signal // nil without a cluster
 	replies       inproc.Replies
@@ -96,6 +98,7 @@ func New(opts ...Option) (*Broker, error) {
 	p.inspector.SetSettings(b.describeLimits)
 	p.tables = tables.New(p.engine, cmp.Or(p.cfg.tableLimit, tables.DefaultLimit))
 	p.inspector.SetTableLimit(p.tables.Limit())
+	p.clock = clockwatch.New(p.engine, p.tables)
 	p.backups = backup.New(p.engine, p.tables)
 	return b, nil
 }
@@ -113,6 +116,7 @@ func (b *Broker) Start(ctx context.Context) error {
 	}
 	partsOf(b).inspector.Start()
 	_ = partsOf(b).engine.Spawn(b.countChosenTopics) // or else it is shutting down already
+	_ = partsOf(b).engine.Spawn(partsOf(b).clock.Run)
 	return nil
 }
 
@@ -226,6 +230,7 @@ func (b *Broker) Drain(ctx context.Context, o DrainOptions) error {
 // Further calls wait until the first one has finished, or their ctx ends. A hook or a
 // [Service] may call Shutdown only with a ctx that ends, because Shutdown waits for it.
 func (b *Broker) Shutdown(ctx context.Context) error {
+	partsOf(b).clock.Check(ctx) // the clock may have been set just now
 	return publicError(partsOf(b).engine.Shutdown(ctx))
 }
 

@@ -20,6 +20,7 @@ import (
 	"github.com/shoalmq/shoal/cluster/internal/peer"
 	"github.com/shoalmq/shoal/cluster/internal/raftlog"
 	"github.com/shoalmq/shoal/cluster/internal/secure"
+	"github.com/shoalmq/shoal/internal/base/clock"
 )
 
 // AttributePeer is the name of the attribute of a [shoal.Node] with the address ("host:port")
@@ -41,6 +42,8 @@ const (
 // Programs normally call only the methods Addr, Status, LeaveOnClose, Remove, SetSecrets and
 // SetGossipKeys. The others are for the broker.
 type Cluster struct {
+	clockHandle
+
 	cfg Config
 	// ownLogger is set if Config has a Logger.
 	ownLogger bool
@@ -105,6 +108,7 @@ func New(cfg Config) *Cluster {
 	if c.configErr == nil {
 		c.configErr = c.deriveKeys()
 	}
+	c.clockHandle = clock.NewHandle(clock.Source{Began: c.timeBegan, System: c.systemTime})
 	c.finder = newFinder(c)
 	return c
 }

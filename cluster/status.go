@@ -5,6 +5,7 @@ import (
 
 	"github.com/shoalmq/shoal"
 	"github.com/shoalmq/shoal/cluster/internal/faults"
+	"github.com/shoalmq/shoal/internal/base/clock"
 	"github.com/shoalmq/shoal/internal/store/kv/diskspace"
 )
 
@@ -80,3 +81,15 @@ func (c *Cluster) Now() time.Time {
 	}
 	return faults.Wall(c.cfg.Network)
 }
+
+// clockHandle gives the embedded field of Cluster a name that is not exported.
+type clockHandle = clock.Handle
+
+func (c *Cluster) timeBegan() int64 {
+	if r := runningOf(c); r != nil {
+		return r.log.TimeBegan()
+	}
+	return c.systemTime()
+}
+
+func (c *Cluster) systemTime() int64 { return faults.Wall(c.cfg.Network).UnixNano() }

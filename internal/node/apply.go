@@ -274,6 +274,7 @@ func (sm *stateMachine) Restore(src io.Reader) error {
 		return err
 	}
 	n.b.Tables().Replace(restored)
+	n.b.LoadClock()
 	n.AppliedCommands().Notify()
 	n.Mirror().CheckRole()
 	n.b.DisconnectAllBanned()

@@ -128,7 +128,11 @@ func (n *clusterNode) nextGeneration(ctx context.Context) (uint64, error) {
 func (j joinAttempt) restoreAll(ctx context.Context) error {
 	n := j.n
 	began := time.Now()
-	// The delivery locks come first, because a session must know its own before it redelivers
+	// The tables have the correction of the clock, by which sessions and messages expire.
+	if err := j.restoreTables(ctx); err != nil {
+		return fmt.Errorf("shoal: restore tables: %w", err)
+	}
+	// The delivery locks come next, because a session must know its own before it redelivers
 	// messages.
 	if _, err := j.restoreSpace(ctx, kv.SpaceDeliveryLocks, func(r *codec.Reader) []byte {
 		return fsm.RestoreLockCommand(fsm.ReadLock(r).Append(nil))
@@ -180,9 +184,6 @@ func (j joinAttempt) restoreAll(ctx context.Context) error {
 	})
 	if err != nil {
 		return fmt.Errorf("shoal: restore bans: %w", err)
-	}
-	if err := j.restoreTables(ctx); err != nil {
-		return fmt.Errorf("shoal: restore tables: %w", err)
 	}
 	n.Log().Info("the new cluster begins with the data in the store",
 		"sessions", sessions, "wills", wills, "retained", messages, "bans", bans, "took",

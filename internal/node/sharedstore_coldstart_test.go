@@ -11,6 +11,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/shoalmq/shoal/internal/base/clock"
 	"github.com/shoalmq/shoal/internal/base/codec"
 	"github.com/shoalmq/shoal/internal/base/errs"
 	"github.com/shoalmq/shoal/internal/broker/engine"
@@ -238,7 +239,7 @@ func TestEarlierAnnouncementDoesNotLetTheNodeServe(t *testing.T) {
 func TestRestoredSessionEndsWhenItsNodeServes(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := newRestorer(t, 0, func(s *oneSessionStore) kv.FencedStorage { return s })
-		n.b.Internals().Cfg.Clock = time.Now
+		n.b.Internals().Cfg.Clock = clock.Local(time.Now())
 		n.machine().NodeUp(2, n.identity())
 		time.Sleep(time.Second)
 		require.NotNil(t, n.State().Stored("self", "m"))
@@ -303,7 +304,7 @@ func TestSuccessorEndsNoSessionWhileTheStoreIsRestored(t *testing.T) {
 	for _, restored := range []bool{false, true} {
 		synctest.Test(t, func(t *testing.T) {
 			n := newRestorer(t, 0, func(s *oneSessionStore) kv.FencedStorage { return s })
-			n.b.Internals().Cfg.Clock = time.Now
+			n.b.Internals().Cfg.Clock = clock.Local(time.Now())
 			n.setUp(true)
 			o := &fsm.Placement{Owner: "self", Epoch: 3, MovedEpoch: 3, FailoverIndex: 5}
 			n.State().Facts().Placements["m"] = o

@@ -95,6 +95,7 @@ func (n *clusterNode) isOutdated(w *engine.Will, topic string) bool {
 	if n.b.Nano()-due < int64(dueWillTimeout/2) {
 		return false
 	}
+	due += n.b.Clock().Correction() // times of arrival are wall times
 	if m, ok := n.b.RetainedStore().Get(topic); ok && !isWill(m) && m.ArrivedAt() > due {
 		return true
 	}

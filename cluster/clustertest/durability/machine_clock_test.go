@@ -10,6 +10,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/shoalmq/shoal"
 	"github.com/shoalmq/shoal/cluster/clustertest"
 	"github.com/shoalmq/shoal/cluster/clustertest/internal/bubble"
 	"github.com/shoalmq/shoal/cluster/clustertest/internal/mqtt"
@@ -280,4 +281,71 @@ func TestClockIsAheadInANewClusterWithAnOldStore(t *testing.T) {
 			}, clustertest.WithSharedStorage(clustertest.NewSharedStorage()))
 		})
 	}
+}
+
+// All machines start with a wrong clock, which is then corrected. Sessions expire in time, also after
+// a restart of all nodes, and users see the corrected time.
+func TestClocksAreCorrected(t *testing.T) {
+	for _, off := range []time.Duration{-2 * time.Hour, 2 * time.Hour} {
+		for name, store := range map[string]clustertest.Option{
+			"disks":        clustertest.WithDisk(),
+			"only a store": clustertest.WithSharedStorage(clustertest.NewSharedStorage()),
+		} {
+			t.Run(fmt.Sprint(name, off), func(t *testing.T) {
+				bubble.In(t, func(t *testing.T, c *clustertest.Cluster) { correctClocks(t, c, off) }, store)
+			})
+		}
+	}
+}
+
+func correctClocks(t *testing.T, c *clustertest.Cluster, off time.Duration) {
+	t.Helper()
+	restartWith := func(offset time.Duration) {
+		for i := range 3 {
+			c.Kill(i)
+			c.SetClock(i, offset)
+		}
+		for i := range 3 {
+			c.StartAgain(i)
+		}
+		for i := range 3 {
+			c.AwaitServing(i)
+		}
+	}
+	warnings := func() string {
+		time.Sleep(time.Second)
+		status, err := c.Node(1).Broker().ClusterStatus(t.Context())
+		require.NoError(t, err)
+		return fmt.Sprint(status.Warnings)
+	}
+	restartWith(off)
+	began := time.Now()
+	mqtt.Connect(t, c, 0, "before", mqtt.Expiry(30)).Disconnect()
+	mqtt.Connect(t, c, 0, "late", mqtt.Expiry(30)).Disconnect()
+	c.SetClock(0, 0)
+	require.Contains(t, warnings(), fmt.Sprint("the system clock differs by ", -off))
+	c.SetClock(1, 0)
+	c.SetClock(2, 0)
+	require.NotContains(t, warnings(), "clock")
+	mqtt.Connect(t, c, 1, "after", mqtt.Expiry(30)).Disconnect()
+
+	for range 2 {
+		b := c.Node(2).Broker()
+		detail, err := b.Client(t.Context(), "before", shoal.ClientOptions{})
+		require.NoError(t, err)
+		require.WithinDuration(t, began.Add(30*time.Second), detail.ExpiresAt, 2*time.Second)
+		sub, err := b.Subscribe(t.Context(), []string{"t"}, shoal.SubscribeOptions{Name: "n", AcknowledgeByHand: true})
+		require.NoError(t, err)
+		require.NoError(t, c.Node(0).Broker().Publish(t.Context(), shoal.Message{TopicName: "t", QoS: 1}))
+		m, err := sub.Next(t.Context())
+		require.NoError(t, err)
+		require.WithinDuration(t, time.Now(), m.Time(), time.Second)
+		require.NoError(t, sub.Remove())
+		require.NotContains(t, warnings(), "clock")
+		restartWith(0)
+	}
+	require.True(t, mqtt.Connect(t, c, 2, "before").Ack.SessionPresent)
+	require.True(t, mqtt.Connect(t, c, 2, "after").Ack.SessionPresent)
+	time.Sleep(time.Until(began.Add(33 * time.Second)))
+	require.False(t, mqtt.Connect(t, c, 2, "late").Ack.SessionPresent)
 }

@@ -25,8 +25,8 @@ type clock struct {
 	offset atomic.Int64 // the time at base, in Unix nanoseconds
 	synced atomic.Bool  // another node has told the time, or there is none
 
-	mu    sync.Mutex // held while the clock changes
-	began int64      // when this common time began, by the common time itself
+	mu    sync.Mutex   // held while the clock changes
+	began atomic.Int64 // when this common time began, by the common time itself
 }
 
 // sameTime is the difference up to which two ages are considered to be those of the same common
@@ -41,8 +41,9 @@ type reading struct {
 }
 
 func newClock(wall time.Time) *clock {
-	c := &clock{base: time.Now(), began: wall.UnixNano()}
-	c.offset.Store(c.began)
+	c := &clock{base: time.Now()}
+	c.began.Store(wall.UnixNano())
+	c.offset.Store(c.began.Load())
 	return c
 }
 
@@ -53,7 +54,7 @@ func (c *clock) read() reading {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	now := c.now()
-	return reading{now, time.Duration(now - c.began), c.synced.Load()}
+	return reading{now, time.Duration(now - c.began.Load()), c.synced.Load()}
 }
 
 // older reports whether a reading is of a common time that is older than that of this clock.
@@ -68,7 +69,7 @@ func (c *clock) adjust(r reading, sent time.Time) {
 	defer c.mu.Unlock()
 	took := time.Since(sent)
 	earliest, latest := r.at-int64(time.Since(c.base)), r.at-int64(sent.Sub(c.base))
-	switch age := time.Duration(c.now() - c.began); {
+	switch age := time.Duration(c.now() - c.began.Load()); {
 	case r.age+took+sameTime < age:
 		return
 	case r.age > age+sameTime:
@@ -76,7 +77,7 @@ func (c *clock) adjust(r reading, sent time.Time) {
 	default:
 		c.offset.Store(min(max(c.offset.Load(), earliest), latest))
 	}
-	c.began = r.at - int64(r.age)
+	c.began.Store(r.at - int64(r.age))
 }
 
 // useMedian sets a clock when no node knows a common time, because all have just started. It uses
@@ -93,8 +94,7 @@ func (c *clock) useMedian(ahead []int64, age time.Duration) {
 	slices.Sort(all)
 	median := all[(len(all)-1)/2]
 	c.offset.Add(median)
-	c.began += median
-	c.began = min(c.began, c.now()-int64(age))
+	c.began.Store(min(c.began.Load()+median, c.now()-int64(age)))
 	c.synced.Store(true)
 }
 
@@ -120,6 +120,9 @@ func readReading(b []byte) (r reading, err error) {
 
 // Now returns the common time of the cluster.
 func (l *Log) Now() time.Time { return time.Unix(0, l.clock.now()) }
+
+// TimeBegan returns when the common time has begun, in its own Unix nanoseconds.
+func (l *Log) TimeBegan() int64 { return l.clock.began.Load() }
 
 // syncTime asks the other nodes for the cluster's clock, if this node is the leader and its process
 // has just started. It waits as long as one of them may still have a lease. If all nodes have just

@@ -26,7 +26,7 @@ func StoreIncoming(ctx context.Context, b *engine.Broker, cfg Config, m *engine.
 	}
 	why.Reason = Shorten(why.Reason)
 	now := b.Nano()
-	l := &Letter{Refusal: why, At: now, Arrived: now, Message: &core.Message{
+	l := &Letter{Refusal: why, At: now, Arrived: b.Clock().Wall(), Message: &core.Message{
 		ID:        core.ID{Origin: rand.Uint64(), Number: 1},
 		TopicName: m.TopicName, Payload: m.Payload, QoS: m.QoS, Retain: m.Retain,
 		Publisher: cfg.ClientID, Properties: core.ForwardedProperties(&m.Properties),

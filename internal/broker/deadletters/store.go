@@ -225,7 +225,7 @@ func (k *Store) Problem() (problem string, since time.Time) {
 		return "", time.Time{}
 	}
 	return fmt.Sprintf("the last %d messages have become dead letters: %s", s.count, s.reason),
-		time.Unix(0, s.first)
+		k.b.Clock().Show(s.first)
 }
 
 const (

@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/shoalmq/shoal/internal/base/ack"
+	"github.com/shoalmq/shoal/internal/base/clock"
 	"github.com/shoalmq/shoal/internal/base/errs"
 	"github.com/shoalmq/shoal/internal/base/memory"
 	"github.com/shoalmq/shoal/internal/base/metrics"
@@ -121,6 +122,7 @@ type Broker struct {
 	_        [128]byte
 
 	began time.Time // when New was called
+	clock clock.Clock
 
 	life context.Context // ends when the broker has drained
 	kill context.CancelFunc
@@ -219,6 +221,10 @@ func New(cfg Config) *Broker {
 		conns: make(map[*Conn]struct{}), stopped: make(chan struct{}),
 		begun: make(chan struct{}), shuttingDown: make(chan struct{}),
 		recheck: make(chan struct{}, 1), origin: rand.Uint64(), began: time.Now(),
+	}
+	b.clock.Source = cfg.Clock
+	if cfg.Clock.Now == nil {
+		b.clock.Source = clock.Local(b.began)
 	}
 	b.switching = make(chan struct{}, 1)
 	b.drains = make(map[*context.CancelCauseFunc]struct{})
@@ -414,25 +420,28 @@ func (b *Broker) NewID() core.ID {
 	return core.ID{Origin: b.origin, Number: b.numbers.Add(1)}
 }
 
-// Now returns the time for the expiry of messages and sessions. In a cluster it is the time on
-// which the nodes agree. Otherwise it is the system time at the start of the broker plus the time
-// that has passed since. So a change of the system clock makes nothing expire too early or too
-// late.
+// Now returns the steady time, by which messages and sessions expire; see package clock.
 //
 // Timeouts within this process use time.Now, which has a monotonic reading. Bans end at a system
 // time.
-func (b *Broker) Now() time.Time {
-	if b.cfg.Clock != nil {
-		return b.cfg.Clock()
+func (b *Broker) Now() time.Time { return time.Unix(0, b.Nano()) }
+
+// Clock returns the clock of Now, which also has the time that users see.
+func (b *Broker) Clock() *clock.Clock { return &b.clock }
+
+// LoadClock gives the clock its stored correction. It follows each change of the tables at once,
+// because the next step of a start may already need the time.
+func (b *Broker) LoadClock() {
+	if r := b.tables.Get(table.Key(clock.Table, clock.Key)); r.Version != 0 {
+		b.clock.Load([]byte(r.Value()))
 	}
-	return b.began.Add(time.Since(b.began)).Round(0)
 }
 
 // Nano returns Now in Unix nanoseconds.
-func (b *Broker) Nano() int64 { return b.Now().UnixNano() }
+func (b *Broker) Nano() int64 { return b.clock.Now() }
 
 // clockReliable reports whether Now is reliable. It is not on a node of a cluster that has just
 // started and does not know the cluster's time yet. Nothing expires until then.
 func (b *Broker) clockReliable() bool {
-	return b.cfg.Clock == nil || b.cluster == nil || b.cluster.IsReady()
+	return b.cfg.Clock.Now == nil || b.cluster == nil || b.cluster.IsReady()
 }

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/shoalmq/shoal/internal/base/ack"
+	"github.com/shoalmq/shoal/internal/base/clock"
 	"github.com/shoalmq/shoal/internal/broker/admission"
 	"github.com/shoalmq/shoal/internal/broker/membership"
 	"github.com/shoalmq/shoal/internal/store/kv"
@@ -43,9 +44,9 @@ type Config struct {
 	// ServerReferenceOf is the argument of shoal.WithServerReferences, or nil.
 	ServerReferenceOf func(listener string, other membership.Node) string
 
-	// Clock returns the common time of a cluster, and MaxCommand the size of the largest entry of
-	// its replicated log. Both may be nil.
-	Clock      func() time.Time
+	// Clock has the common time of a cluster, and MaxCommand the size of the largest entry of
+	// its replicated log. Both may be zero.
+	Clock      clock.Source
 	MaxCommand func() int
 
 	Capabilities    Capabilities

@@ -164,9 +164,17 @@ func (s *Session) summary() (view.Client, net.Addr) {
 		Dropped: s.history.Load().totalDropped(),
 	}
 	if s.conn == nil {
-		c.DisconnectedAt = s.disconnectedAt
+		c.DisconnectedAt = s.shownDisconnectedAt()
 	}
 	return c, f.remote
+}
+
+// shownDisconnectedAt returns disconnectedAt in wall time. The caller holds s.mu.
+func (s *Session) shownDisconnectedAt() time.Time {
+	if s.disconnectedAt.IsZero() {
+		return time.Time{}
+	}
+	return s.b.clock.Show(s.disconnectedAt.UnixNano())
 }
 
 // timeOf converts Unix nanoseconds, of which 0 means none.
@@ -188,7 +196,8 @@ func (s *Session) Detail(payloads bool) view.ClientDetail {
 	d.Client, remote = s.summary()
 	d.Drops, d.Refused = s.history.Load().describe(&s.subs)
 	if paged := s.queue.Paged(); paged != nil {
-		d.OldestAge = max(0, time.Duration(s.b.Nano()-cmp.Or(paged.ArrivedAt, s.created)))
+		arrived := cmp.Or(paged.ArrivedAt, s.created+s.b.clock.Correction())
+		d.OldestAge = max(0, time.Duration(s.b.clock.Wall()-arrived))
 	}
 	s.queue.EntriesAfter(0, func(e *core.Entry) bool {
 		d.OldestAge = max(d.OldestAge, s.describeEntry(e, false).Age)
@@ -199,7 +208,7 @@ func (s *Session) Detail(payloads bool) view.ClientDetail {
 	} else {
 		d.DisconnectReason = s.connFacts().endedBecause
 		if s.expiry != NeverExpires {
-			d.ExpiresAt = s.disconnectedAt.Add(time.Duration(s.expiry) * time.Second)
+			d.ExpiresAt = s.shownDisconnectedAt().Add(time.Duration(s.expiry) * time.Second)
 		}
 	}
 	w := s.will
@@ -268,7 +277,7 @@ func (w *Will) describe(payloads bool) (*view.MessageInfo, time.Duration) {
 		return nil, 0
 	}
 	m := &w.message
-	return new(describeMessage(&core.Message{
+	return new(w.b.describeMessage(&core.Message{
 		TopicName: m.TopicName, Payload: m.Payload, QoS: m.QoS, Retain: m.Retain,
 		Publisher: w.client.ClientID, Properties: core.ForwardedProperties(&m.Properties),
 	}, payloads)), w.delay
@@ -278,10 +287,10 @@ func (w *Will) describe(payloads bool) (*view.MessageInfo, time.Duration) {
 const maxDescribedPayload = 64 << 10
 
 // describeMessage describes a message, except for its age.
-func describeMessage(m *core.Message, payloads bool) view.MessageInfo {
+func (b *Broker) describeMessage(m *core.Message, payloads bool) view.MessageInfo {
 	info := view.MessageInfo{
 		TopicName: m.TopicName, QoS: m.QoS, Retain: m.Retain, Publisher: m.Publisher,
-		Size: len(m.Payload), ExpiresAt: timeOf(m.Expires),
+		Size: len(m.Payload), ExpiresAt: b.clock.Show(m.Expires),
 	}
 	if payloads {
 		info.Payload = bytes.Clone(m.Payload[:min(len(m.Payload), maxDescribedPayload)])
@@ -294,9 +303,9 @@ func describeMessage(m *core.Message, payloads bool) view.MessageInfo {
 
 // DescribeRetained describes a retained message.
 func (b *Broker) DescribeRetained(m *core.Message, payloads bool) view.MessageInfo {
-	info := describeMessage(m, payloads)
+	info := b.describeMessage(m, payloads)
 	if m.IsTimed() {
-		info.Age = max(0, time.Duration(b.Nano()-m.ArrivedAt()))
+		info.Age = max(0, time.Duration(b.clock.Wall()-m.ArrivedAt()))
 		return info
 	}
 	// Another message has no time of its own if it was restored, from a store or from the log.
@@ -313,16 +322,16 @@ func (b *Broker) DescribeRetained(m *core.Message, payloads bool) view.MessageIn
 // describeEntry is called with s.mu held.
 func (s *Session) describeEntry(e *core.Entry, payloads bool) view.QueuedMessage {
 	m := view.QueuedMessage{
-		MessageInfo: describeMessage(e.Msg, payloads), InFlight: e.State != core.Queued,
+		MessageInfo: s.b.describeMessage(e.Msg, payloads), InFlight: e.State != core.Queued,
 		PacketID: e.PacketID, Group: e.Share,
 	}
 	m.QoS, m.Retain = e.QoS, e.Retain
 	at := e.Msg.ArrivedAt()
 	m.AgeIsMinimum = at == 0
 	if m.AgeIsMinimum {
-		at = s.created
+		at = s.created + s.b.clock.Correction()
 	}
-	m.Age = max(0, time.Duration(s.b.Nano()-at))
+	m.Age = max(0, time.Duration(s.b.clock.Wall()-at))
 	return m
 }
 
@@ -417,7 +426,7 @@ func (b *Broker) NodeFacts() NodeFacts {
 	f.Failure = b.whyRefusing()
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	f.StartedAt = b.began.Round(0)
+	f.StartedAt = time.Now().Round(0).Add(-time.Since(b.began)).Round(time.Millisecond)
 	f.Draining = b.closing
 	for _, l := range b.listeners {
 		f.Listeners = append(f.Listeners, l.name)

@@ -164,7 +164,7 @@ func (r *Sessions) Histories() *view.Histories { return &r.histories }
 
 // Beginning says when and how this node has got the session.
 func (s *Session) Beginning() view.Beginning {
-	return view.Beginning{At: timeOf(s.created), Cause: s.began}
+	return view.Beginning{At: s.b.clock.Show(s.created), Cause: s.began}
 }
 
 // leaveHistory describes a session that ends on this node. The caller holds s.mu, and calls
@@ -179,7 +179,8 @@ func (s *Session) leaveHistory(moved bool) (remember func()) {
 		return func() {}
 	case !moved:
 		h.End = &view.End{
-			At: s.b.Now(), Cause: view.EndedReplaced, DisconnectReason: s.connFacts().endedBecause,
+			At: s.b.clock.Show(s.b.Nano()), Cause: view.EndedReplaced,
+			DisconnectReason: s.connFacts().endedBecause,
 		}
 		h.End.Client, remote = s.summary()
 		switch {

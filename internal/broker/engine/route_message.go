@@ -167,7 +167,7 @@ func (r *Routed) begin(p *packets.Publish, publisher string, from *Session, batc
 	r.id = batch.b.NewID()
 	r.keepsPayload = batch.mayKeep(p.Payload)
 	if cl := batch.b.cluster; cl == nil || cl.HasLevel(core.TimedLevel) {
-		r.arrived = r.nano
+		r.arrived = r.nano + batch.b.clock.Correction()
 	}
 	r.durability = batch.b.cfg.Durabilities.ForTopic(p.TopicName, batch.b.durability)
 	if v, ok := p.Properties.MessageExpiryInterval.Get(); ok {

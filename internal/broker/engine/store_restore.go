@@ -48,14 +48,15 @@ func (b *Broker) openStorage(ctx context.Context) error {
 		b.runJournal(b.cluster.sharedWriter.Run)
 		return nil
 	}
+	if err := b.restoreTables(ctx); err != nil {
+		return fmt.Errorf("shoal: restore tables: %w", err)
+	}
+	b.LoadClock()
 	if err := b.restoreRetained(ctx); err != nil {
 		return fmt.Errorf("shoal: restore retained messages: %w", err)
 	}
 	if err := b.restoreBans(ctx); err != nil {
 		return fmt.Errorf("shoal: restore bans: %w", err)
-	}
-	if err := b.restoreTables(ctx); err != nil {
-		return fmt.Errorf("shoal: restore tables: %w", err)
 	}
 	restored, err := b.restoreSessions(ctx)
 	if err != nil {

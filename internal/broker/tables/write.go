@@ -121,6 +121,7 @@ func (s *Service) store(ctx context.Context, w *table.Write) (result, error) {
 	command := codec.NewReader(w.Append(nil))
 	s.mu.Lock()
 	r, ops := apply(s.b.Tables(), command)
+	s.b.LoadClock()
 	if writer != nil && len(ops) > 0 {
 		writer.Write(ops...)
 	}
@@ -171,6 +172,7 @@ func Apply(b *engine.Broker, index uint64, command *codec.Reader) any {
 	mirror := b.Cluster().Mirror()
 	mirror.Apply(func() (ops []kv.Op) {
 		r, ops = apply(b.Tables(), command)
+		b.LoadClock()
 		return ops
 	})
 	mirror.Advance(index)

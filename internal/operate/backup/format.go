@@ -231,10 +231,11 @@ func (c *counter) report(last bool) {
 // writer writes frames.
 type writer struct {
 	counter
-	out    *bufio.Writer
-	sum    uint32
-	level  uint64
-	bodies *writtenBodies // nil at plainLevel
+	out        *bufio.Writer
+	sum        uint32
+	level      uint64
+	bodies     *writtenBodies // nil at plainLevel
+	correction int64          // see shiftRecord
 }
 
 // newWriter begins a backup. It writes nothing to w before its buffer is full.
@@ -251,6 +252,9 @@ func newWriter(w io.Writer, level uint64, began time.Time, progress func(Summary
 }
 
 func (f *writer) write(rec []byte) error {
+	if f.correction != 0 {
+		rec = shiftRecord(rec, f.correction)
+	}
 	if f.level <= timedLevel && rec[0] == kindSubscription {
 		s := readSubscription(codec.NewReader(rec[1:]))
 		s.RetainedPending = false

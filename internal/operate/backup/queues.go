@@ -107,9 +107,11 @@ func (q *queues) peek(t *target) (e storedEntry, next int64, err error) {
 	return e, next, err
 }
 
-// complete gives an entry its payload. It shares the message with the other entries of the step.
+// complete gives an entry its payload and its steady time. It shares the message with the other
+// entries of the step.
 func (q *queues) complete(e *storedEntry) error {
 	m := e.Msg
+	shiftMessage(m, -q.b.Clock().Correction())
 	if e.body != 0 {
 		m.Payload = q.payloads[e.body]
 		if m.Payload == nil {

@@ -146,12 +146,11 @@ type part struct {
 }
 
 // record records a message that has left a member of its group.
-func (p *part) record(e *core.Entry) {
+func (p *part) record(e *core.Entry, now int64) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	key := engine.GroupMessage{ID: e.Msg.ID, Group: e.Share}
-	if _, twice := p.seen[key]; twice || p.bytes > maxWithdrawnBytes ||
-		e.Msg.Expired(time.Now().UnixNano()) {
+	if _, twice := p.seen[key]; twice || p.bytes > maxWithdrawnBytes || e.Msg.Expired(now) {
 		return
 	}
 	p.seen[key] = struct{}{}
@@ -179,7 +178,7 @@ func (s *Service) open(number uint64) error {
 		return fmt.Errorf("%d backups are running already", maxParts)
 	}
 	p := &part{turn: make(chan struct{}, 1), seen: make(map[engine.GroupMessage]struct{})}
-	p.stopWatching = s.b.WatchWithdrawals(p.record)
+	p.stopWatching = s.b.WatchWithdrawals(func(e *core.Entry) { p.record(e, s.b.Nano()) })
 	p.timer = time.AfterFunc(partTimeout, func() { s.close(number) })
 	s.parts[number] = p
 	return nil

@@ -7,6 +7,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/shoalmq/shoal/internal/base/clock"
 	"github.com/shoalmq/shoal/internal/base/setting"
 	"github.com/shoalmq/shoal/internal/operate/inventory"
 	"github.com/shoalmq/shoal/internal/state/table"
@@ -16,7 +17,7 @@ import (
 func (s *Service) copyTables() []table.Record {
 	return slices.DeleteFunc(s.b.Tables().All(), func(r table.Record) bool {
 		name, _ := r.Split()
-		return name == "" || name == inventory.RestoreTable
+		return name == "" || name == inventory.RestoreTable || name == clock.Table
 	})
 }
 

@@ -61,7 +61,9 @@ func (s *Service) Take(ctx context.Context, w io.Writer, highest int, progress f
 		default:
 			written = min(written, untimedLevel)
 		}
-		return newWriter(w, written, s.b.Now(), progress)
+		out := newWriter(w, written, s.b.Clock().Show(s.b.Nano()), progress)
+		out.correction = s.b.Clock().Correction()
+		return out
 	})
 	if err != nil {
 		return Summary{}, fmt.Errorf("shoal: the backup is not complete; take it again: %w", err)

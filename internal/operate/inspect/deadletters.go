@@ -152,14 +152,14 @@ func (in *Inspector) describeLetter(l *deadletters.Letter, payloads bool) DeadLe
 	id := codec.AppendFixed64(codec.AppendFixed64(nil, m.ID.Origin), m.ID.Number)
 	d := DeadLetter{
 		ID: l.ID, Reason: l.Reason, Rule: l.Rule, MessageID: hex.EncodeToString(id),
-		SetAsideAt: time.Unix(0, l.At), ArrivedAt: time.Unix(0, l.Arrived),
+		SetAsideAt: in.b.Clock().Show(l.At), ArrivedAt: time.Unix(0, l.Arrived),
 		Message: view.MessageInfo{
 			TopicName: m.TopicName, QoS: m.QoS, Retain: m.Retain, Publisher: m.Publisher,
-			Size: len(m.Payload), Age: max(0, time.Duration(in.b.Nano()-l.Arrived)),
+			Size: len(m.Payload), Age: max(0, time.Duration(in.b.Clock().Wall()-l.Arrived)),
 		},
 	}
 	if m.Expires != 0 {
-		d.Message.ExpiresAt = time.Unix(0, m.Expires)
+		d.Message.ExpiresAt = in.b.Clock().Show(m.Expires)
 	}
 	if payloads {
 		d.Message.Payload = bytes.Clone(m.Payload[:min(len(m.Payload), maxLetterPayload)])
@@ -208,7 +208,7 @@ func (in *Inspector) serveCountDeadLetters(ctx context.Context, q DeadLetterQuer
 		counts.Count++
 		counts.Bytes += len(l.Message.Payload)
 		k := key{l.Kind(), l.Rule}
-		at := time.Unix(0, l.At)
+		at := in.b.Clock().Show(l.At)
 		if _, known := places[k]; !known && len(places) >= maxReasons {
 			k = key{}
 		}

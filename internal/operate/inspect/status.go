@@ -202,6 +202,10 @@ func (in *Inspector) serveStatus(context.Context, none) (statusAnswer, error) {
 	if warnings := in.describers.warnings.Load(); warnings != nil {
 		answer.Warnings = (*warnings)()
 	}
+	if skew := in.b.Clock().Skew(); skew != 0 {
+		answer.Warnings = append(answer.Warnings, fmt.Sprintf("the system clock differs by %v from "+
+			"the broker's time; synchronise the clocks of all nodes", skew.Round(time.Second)))
+	}
 	answer.Warnings = append(answer.Warnings, in.memoryWarnings()...)
 	answer.Warnings = append(answer.Warnings, in.b.Tenants().Warnings()...)
 	limits := in.b.LimitStatus()

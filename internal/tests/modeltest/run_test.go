@@ -123,7 +123,9 @@ func (r *run) do(s step) {
 	case "sleep":
 		r.sleep(millis(s.Millis))
 	case "clock":
+		r.waitUntil(r.model.NextFaultAt)
 		r.system.correctClocks()
+		r.sleep(500 * time.Millisecond) // a crash before that is the gap clock-set-unseen
 	case "heal":
 		r.heal()
 	case "restart", "restart-all", "stop", "drain", "kill", "failover", "power", "restore":

@@ -17,6 +17,7 @@ import (
 	"github.com/shoalmq/shoal"
 	"github.com/shoalmq/shoal/cluster"
 	"github.com/shoalmq/shoal/cluster/clustertest"
+	"github.com/shoalmq/shoal/internal/base/clock"
 	"github.com/shoalmq/shoal/internal/testkit/replicatest"
 	"github.com/shoalmq/shoal/storage/disk"
 )
@@ -42,6 +43,10 @@ func startSystem(t *testing.T, setUp step) system {
 	require.Contains(t, setUps, setUp.Do)
 	if setUp.Do == "single" {
 		s := &single{t: t, setUp: setUp, dir: t.TempDir()}
+		if setUp.Behind {
+			clock.TestOffset.Store(int64(-2 * time.Hour))
+			t.Cleanup(s.correctClocks)
+		}
 		require.NoError(t, s.start())
 		return s
 	}
@@ -154,7 +159,7 @@ func (s *single) broker(int) *shoal.Broker   { return s.b }
 func (s *single) dial(int) (net.Conn, error) { return s.b.Dial(s.t.Context()) }
 func (s *single) heal() error                { return nil }
 func (s *single) compareNodes() error        { return nil }
-func (s *single) correctClocks()             {}
+func (s *single) correctClocks()             { clock.TestOffset.Store(0) }
 
 // threeNodes is a cluster with its sessions on the disks of the nodes, or in a shared store.
 type threeNodes struct {

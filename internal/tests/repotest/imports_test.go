@@ -113,7 +113,7 @@ var brokerRows = [][]string{
 	{"routes", "mirror", "trace"},
 	{"engine"},
 	{"tables", "inproc"},
-	{"deadletters"},
+	{"deadletters", "clockwatch"},
 	{"forward", "replication", "inspect"},
 	{"backup"},
 	{"node", "mosquittodb"},

@@ -1,0 +1,81 @@
+package clock_test
+
+import (
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/shoalmq/shoal/internal/base/clock"
+	"github.com/shoalmq/shoal/internal/testkit/formattest"
+)
+
+const hour = int64(time.Hour)
+
+// machine has a system clock that a test can set.
+type machine struct {
+	uptime, system int64
+	stored         []byte
+}
+
+func (m *machine) start() *clock.Clock {
+	began, uptime := m.system, m.uptime
+	c := &clock.Clock{Source: clock.Source{
+		Now:    func() int64 { return began + m.uptime - uptime },
+		Began:  func() int64 { return began },
+		System: func() int64 { return m.system },
+	}}
+	c.Load(m.stored)
+	return c
+}
+
+func (m *machine) pass(d int64) {
+	m.uptime += d
+	m.system += d
+}
+
+func (m *machine) set(c *clock.Clock, to int64) {
+	m.system = to
+	m.stored = c.Encode(c.Needed())
+	c.Load(m.stored)
+}
+
+func TestSteadyTimeSurvivesCorrectionsAndRestarts(t *testing.T) {
+	m := &machine{system: 100 * hour}
+	c := m.start()
+	for _, step := range []int64{2 * hour, -9 * hour, 7 * hour, 30 * hour} {
+		m.pass(hour)
+		m.set(c, m.system+step)
+		for range 3 {
+			require.Equal(t, 100*hour+m.uptime, c.Now())
+			require.Equal(t, m.system, c.Wall())
+			m.pass(3 * hour)
+			c = m.start()
+		}
+	}
+}
+
+func TestMachineThatBootsIn1970(t *testing.T) {
+	m := new(machine)
+	last := int64(0)
+	for boot := range int64(3) {
+		m.system = (10 + boot) * int64(time.Second)
+		c := m.start()
+		require.GreaterOrEqual(t, c.Now(), last)
+		m.pass(hour)
+		m.set(c, 500_000*hour+m.uptime)
+		require.Equal(t, m.system, c.Wall())
+		last = c.Now()
+	}
+	require.InDelta(t, 3*hour, last, float64(time.Minute))
+}
+
+func TestFormat(t *testing.T) {
+	formattest.Check(t, func(f *formattest.File) {
+		m := &machine{system: 100 * hour}
+		m.set(m.start(), 102*hour)
+		c := m.start()
+		m.pass(hour)
+		f.Bytes(clock.Table+"/"+clock.Key, c.Encode(-5*hour))
+	})
+}

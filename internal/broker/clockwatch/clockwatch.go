@@ -1,0 +1,90 @@
+// Package clockwatch notices that the system clock has been set, and stores the correction; see
+// package clock. In a cluster, most nodes must agree, so that one wrong clock changes nothing.
+package clockwatch
+
+import (
+	"context"
+	"time"
+
+	"github.com/shoalmq/shoal/internal/base/clock"
+	"github.com/shoalmq/shoal/internal/base/codec"
+	"github.com/shoalmq/shoal/internal/base/syncx"
+	"github.com/shoalmq/shoal/internal/broker/engine"
+	"github.com/shoalmq/shoal/internal/broker/tables"
+	"github.com/shoalmq/shoal/internal/state/table"
+)
+
+// request is empty, and its answer is the result of Clock.Needed.
+const request = "clock"
+
+const (
+	interval = 250 * time.Millisecond // between two looks at the system clock
+	timeout  = time.Second            // for the answer of a node, and for the write
+)
+
+// Watcher watches the system clock of one broker.
+type Watcher struct {
+	b      *engine.Broker
+	tables *tables.Service
+}
+
+// New returns the Watcher of a broker that has not been started.
+func New(b *engine.Broker, t *tables.Service) *Watcher {
+	if cl := b.Cluster(); cl != nil {
+		cl.Handle(request, func(context.Context, string, []byte) ([]byte, error) {
+			return codec.AppendUint(nil, uint64(b.Clock().Needed())), nil
+		})
+	}
+	return &Watcher{b, t}
+}
+
+// Run calls Check until ctx ends.
+func (w *Watcher) Run(ctx context.Context) {
+	for syncx.Sleep(ctx, interval) {
+		w.Check(ctx)
+	}
+}
+
+// Check stores a correction if one is needed. If that fails, the status shows the difference.
+func (w *Watcher) Check(ctx context.Context) {
+	c := w.b.Clock()
+	skew := c.Skew()
+	if skew == 0 || w.b.Running() != nil {
+		return
+	}
+	needed := c.Needed()
+	if !w.mostAgree(ctx, needed) {
+		return
+	}
+	ctx, cancel := context.WithTimeout(ctx, timeout)
+	defer cancel()
+	change := table.Change{Key: clock.Key, Value: c.Encode(needed), Version: table.AnyVersion}
+	if _, err := w.tables.Write(ctx, clock.Table, []table.Change{change}); err == nil {
+		w.b.Logger().Info("the system clock has been set; nothing expires earlier or later for that",
+			"by", skew.Round(time.Second))
+	}
+}
+
+// mostAgree reports whether the system clocks of most nodes need the same correction.
+func (w *Watcher) mostAgree(ctx context.Context, needed int64) bool {
+	cl := w.b.Cluster()
+	if cl == nil {
+		return true
+	}
+	if !cl.Serving() || !cl.HasLevel(clock.Level) {
+		return false
+	}
+	members := cl.State().Members()
+	agreeing := 0
+	for _, node := range members {
+		limited, cancel := context.WithTimeout(ctx, timeout)
+		answer, err := cl.Ask(limited, node, request, nil)
+		cancel()
+		theirs := int64(codec.NewReader(answer).Uint())
+		// With the whole Tolerance, two nodes could each have the vote of a third between them.
+		if err == nil && time.Duration(theirs-needed).Abs() < clock.Tolerance/2 {
+			agreeing++
+		}
+	}
+	return 2*agreeing > len(members)
+}
