@@ -202,9 +202,9 @@ func (b *builder) publish(i int, e *Event, c *conn) {
 		b.messages[name] = m
 		b.order = append(b.order, m)
 	}
-	if e.QoS == 2 && e.Dup && c.present {
+	if e.QoS == 2 && c.present {
 		for _, before := range m.sends {
-			if before.packetID == t.packetID && before.conn.session == c.session {
+			if before.packetID == t.packetID && before.isRepeatedBy(e, c) {
 				t.continues = true
 				t.again = t.again || before.event > b.lostAll
 			}
@@ -213,10 +213,17 @@ func (b *builder) publish(i int, e *Event, c *conn) {
 	m.sends = append(m.sends, t)
 }
 
+// isRepeatedBy reports whether a PUBLISH of the same message and packet identifier continues the
+// exchange. It needs no DUP for that if the client had no answer when it connected.
+func (t *transmission) isRepeatedBy(e *Event, c *conn) bool {
+	unanswered := t.conn != c && (t.ack == none || t.ack > c.connect)
+	return t.conn.session == c.session && (e.Dup || unanswered)
+}
+
 // emptyBefore returns the empty message whose exchange of QoS 2 a PUBLISH continues, nil if there
 // is none.
 func (b *builder) emptyBefore(e *Event, c *conn) *message {
-	if e.QoS != 2 || !e.Dup || !c.present {
+	if e.QoS != 2 || !c.present {
 		return nil
 	}
 	for _, m := range slices.Backward(b.order) {
@@ -224,7 +231,7 @@ func (b *builder) emptyBefore(e *Event, c *conn) *message {
 			continue
 		}
 		if last := m.sends[len(m.sends)-1]; last.packetID == e.PacketID {
-			if last.conn.session == c.session {
+			if last.isRepeatedBy(e, c) {
 				return m
 			}
 			return nil

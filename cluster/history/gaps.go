@@ -14,6 +14,7 @@ const (
 	gapDupAfterResend
 	gapMemberWithoutQoS2
 	gapGroupBacklogCopy
+	gapRetainedAgain
 	gapRefusedBySome
 	gapGroupOrder
 	gapWillAfterDisconnect
@@ -31,6 +32,7 @@ var gapNames = [numberOfGaps]string{
 	gapDupAfterResend:       "dup-after-resend",
 	gapMemberWithoutQoS2:    "member-without-qos2",
 	gapGroupBacklogCopy:     "group-backlog-copy",
+	gapRetainedAgain:        "retained-again",
 	gapRefusedBySome:        "refused-by-some",
 	gapGroupOrder:           "group-order",
 	gapWillAfterDisconnect:  "will-after-disconnect",

@@ -11,7 +11,8 @@ func (c *checker) checkRepetitions() {
 			c.checkMessage(s, list, m.exchanges()*s.copies(m.topic))
 		}
 		for _, list := range s.byMessage(true) {
-			c.checkMessage(s, list, s.retainedCopies(list[0].m))
+			most := s.retainedCopies(list[0].m)
+			c.checkMessage(s, list, most+c.retainedAgain(list, most))
 		}
 	}
 }
@@ -26,6 +27,20 @@ func (s *session) retainedCopies(m *message) (n int) {
 		}
 	}
 	return max(1, n)
+}
+
+// retainedAgain returns how many more copies than most a session may get of a retained message: one
+// for each that has come on a later connection, after a fault.
+func (c *checker) retainedAgain(list []*delivery, most int) (n int) {
+	for i, d := range list[1:] {
+		if d.conn != list[i].conn && !c.calm(list[0].conn.connect, d.event) {
+			n++
+		}
+	}
+	if n > 0 && len(list) > most {
+		c.accept(gapRetainedAgain)
+	}
+	return n
 }
 
 // live returns the deliveries of each message that are not retained messages.

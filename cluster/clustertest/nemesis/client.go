@@ -14,7 +14,7 @@ import (
 
 // client is one client over all its connections. It does what the specification asks of
 // clients: it goes on with its session when the broker has it, sends again what was not
-// acknowledged, with DUP, and drops what it knew when the broker has no session.
+// acknowledged, and drops what it knew when the broker has no session.
 type client struct {
 	w    *workload
 	id   string
@@ -133,7 +133,7 @@ func (c *client) openAt(ctx context.Context, node int) (*link, error) {
 			l.send(&packets.PubRel{PacketID: s.p.PacketID})
 			continue
 		}
-		s.p.Dup = true
+		s.p.Dup = !c.like.omitsDup
 		l.send(s.p)
 	}
 	c.subscribe(l)

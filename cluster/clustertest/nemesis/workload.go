@@ -36,6 +36,7 @@ type profile struct {
 	fickle  bool // unsubscribes now and then
 	// takes the lowest packet identifier that is free, instead of the next one
 	reusesIDs bool
+	omitsDup  bool // repeats a PUBLISH without DUP, as MQTT.js does
 }
 
 type topic struct {
@@ -109,7 +110,7 @@ func (w *workload) populate() {
 	// Publishers. Two do not wait for long: they connect elsewhere and send again.
 	for i, like := range []profile{
 		{version: packets.V5, expiry: long, moves: 0.03, timeout: 1500 * time.Millisecond},
-		{version: packets.V311, moves: 0.02, timeout: 3 * time.Second},
+		{version: packets.V311, moves: 0.02, timeout: 3 * time.Second, omitsDup: true},
 		{version: packets.V5, clean: true, moves: 0.02},
 		{version: packets.V311, clean: true, moves: 0.01},
 	} {
@@ -140,6 +141,13 @@ func (w *workload) populate() {
 		version: packets.V5, expiry: long, subs: sub(2, "p/pub0/#", "p/pub3/2"),
 		moves: 0.5, pause: 8 * time.Second,
 	})
+	// Slow subscribers of retained messages. After each SUBSCRIBE, later messages wait behind those.
+	for _, id := range []string{"reader0", "reader1"} {
+		add(id, profile{
+			version: packets.V5, expiry: long, receiveMaximum: 1, subs: sub(2, "r/#", "p/pub1/2"),
+			think: 100 * time.Millisecond, moves: 0.01, lazy: true, fickle: true,
+		})
+	}
 	// Those whose sessions end with their connections.
 	add("guest", profile{version: packets.V5, clean: true, subs: sub(2, "p/#"), moves: 0.02})
 	add("oldguest", profile{version: packets.V311, clean: true, subs: sub(1, "p/#"), moves: 0.02})
