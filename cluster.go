@@ -188,8 +188,8 @@ type Reporter interface {
 	// included. It is at least 1, and never decreases. It must be fast, and may be called before
 	// Start and during StateMachine.Apply.
 	//
-	// The StateMachine calls it while it applies an entry, also before Start has returned. All nodes
-	// must get the same result for the same entry.
+	// The StateMachine calls it while it applies an entry, also before Start has returned. All
+	// nodes must get the same result for the same entry.
 	FormatLevel() int
 	// Report describes the cluster as this node sees it, without asking other nodes.
 	Report() ClusterReport

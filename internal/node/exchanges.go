@@ -7,8 +7,8 @@ import (
 	"github.com/shoalmq/shoal/internal/base/codec"
 )
 
-// exchangesRequest asks which QoS 2 exchanges of a publisher a node knows. It has a membership index
-// and the ClientID. The answer has the packet identifiers.
+// exchangesRequest asks which QoS 2 exchanges of a publisher a node knows. It has a membership
+// index and the ClientID. The answer has the packet identifiers.
 const exchangesRequest = "exchanges"
 
 // exchangesLevel is the format level that has introduced exchangesRequest.

@@ -67,7 +67,8 @@ const Tolerance = 2 * time.Second
 type record struct {
 	At         int64 // the steady time at that moment
 	Correction int64
-	// Began identifies the Source of that moment, and Lead is how far it is ahead of the steady time.
+	// Began identifies the Source of that moment, and Lead is how far it is ahead of the steady
+	// time.
 	Began, Lead int64
 }
 

@@ -106,8 +106,8 @@ type Node interface {
 	HasOtherRoutes(batch *Batch, group string) bool
 	Retain(r *Routed)
 	QueryGroups(ctx context.Context, batch *Batch) error
-	// OpenExchanges returns the packet identifiers of a client's QoS 2 messages that have reached any
-	// node, and that the client may send again.
+	// OpenExchanges returns the packet identifiers of a client's QoS 2 messages that have reached
+	// any node, and that the client may send again.
 	OpenExchanges(ctx context.Context, clientID string) ([]uint16, error)
 	// FlushPeers waits for the messages that other nodes have routed to this one so far.
 	FlushPeers(ctx context.Context) error

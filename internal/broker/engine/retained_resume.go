@@ -6,10 +6,10 @@ import (
 	"github.com/shoalmq/shoal/packets"
 )
 
-// Only a few retained messages of a SUBSCRIBE are in the session's queue at a time, so a crash would
-// lose the others. Therefore the subscription is stored with retainedPending before the SUBACK, and
-// stored again when its last retained message is in the queue. A client that resumes a session with
-// that flag gets all retained messages of the subscription again (gap retained-again).
+// Only a few retained messages of a SUBSCRIBE are in the session's queue at a time, so a crash
+// would lose the others. Therefore the subscription is stored with retainedPending before the
+// SUBACK, and stored again when its last retained message is in the queue. A client that resumes a
+// session with that flag gets all retained messages of the subscription again (gap retained-again).
 
 // RetainedPendingLevel is the format level that has introduced Subscription.retainedPending.
 const RetainedPendingLevel = 7
@@ -26,7 +26,8 @@ func (s *Session) markRetainedPending(pending []pendingSubscribe) (changed bool)
 	}
 	for _, ps := range pending {
 		for i, sub := range ps.made {
-			if sub == nil || sub.qos == 0 || !sub.getsRetained(ps.isNew[i]) || !s.b.hasRetained(sub) {
+			if sub == nil || sub.qos == 0 || !sub.getsRetained(ps.isNew[i]) ||
+				!s.b.hasRetained(sub) {
 				continue
 			}
 			s.mu.Lock()
@@ -61,7 +62,8 @@ func (s *Session) setRetainedPending(filter string, pending bool) bool {
 // filter again for another replay. The caller holds s.mu.
 func (s *Session) retainedQueued(rp *replay) {
 	sub := s.subs.Get(rp.sub.filter)
-	if sub != nil && sub.retainedDedup.Load() == rp.dedup && s.setRetainedPending(sub.filter, false) {
+	isLast := sub != nil && sub.retainedDedup.Load() == rp.dedup
+	if isLast && s.setRetainedPending(sub.filter, false) {
 		// This ends the write delay, during which a crash would repeat the messages.
 		s.b.journalOf(s.clientID).later(func(packets.ReasonCode) {}, ack.DurabilityQuorum)
 	}
@@ -81,7 +83,8 @@ func (s *Session) resumeRetained() {
 		dedup := new(retainedDedup)
 		dedup.begin(s.b.Nano())
 		sub.retainedDedup.Store(dedup)
-		list = append(list, &replay{sub: sub, dedup: dedup, lastNumber: s.b.retainedStore.LastNumber()})
+		last := s.b.retainedStore.LastNumber()
+		list = append(list, &replay{sub: sub, dedup: dedup, lastNumber: last})
 	}
 	if list != nil {
 		s.replays = &replays{list: list, wake: make(chan struct{}, 1)}

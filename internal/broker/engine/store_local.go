@@ -37,7 +37,8 @@ func (ls *localStore) space(s *Session) string {
 func (ls *localStore) Meta(s *Session) {
 	write := ls.log.Write
 	if s.conn == nil && s.expiry != NeverExpires {
-		write = ls.log.WriteNow // after a crash, the interval would otherwise count from the restart
+		// After a crash, the interval would otherwise count from the restart.
+		write = ls.log.WriteNow
 	}
 	write(kv.Op{
 		Space: kv.SpaceSessions, Key: []byte(s.clientID),

@@ -20,8 +20,8 @@ func (c Checksums) Add(part string, fields ...any) {
 	c[part] += h.Sum64()
 }
 
-// Checksums reads the whole State, and holds up the log meanwhile. It only counts the unsent entries
-// of a session, because each node decides for itself which of them are on its disk.
+// Checksums reads the whole State, and holds up the log meanwhile. It only counts the unsent
+// entries of a session, because each node decides for itself which of them are on its disk.
 func (s *State) Checksums() Checksums {
 	s.mu.RLock()
 	defer s.mu.RUnlock()

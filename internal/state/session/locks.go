@@ -5,8 +5,8 @@ package session
 // gets the next ones from NextToLock, acquires their delivery locks without holding the session's
 // mutex, calls ApplyLocks, and then SendQueued again.
 
-// NeedsLock reports whether the entry needs a delivery lock before it is sent. Only the message of a
-// shared group does, although earlier releases have stored other entries with Redelivered too.
+// NeedsLock reports whether the entry needs a delivery lock before it is sent. Only the message of
+// a shared group does, although earlier releases have stored other entries with Redelivered too.
 func (e *Entry) NeedsLock() bool { return e.Redelivered && e.IsLockable() && e.State == Queued }
 
 // locking is the state of a session's requests for delivery locks.

@@ -47,6 +47,8 @@ func generate(setUp string, seed uint64) script {
 
 func (g *generator) addSteps(client string) {
 	switch n := g.IntN(100); {
+	case n < 4:
+		g.addWaiting()
 	case n < 30:
 		g.add(g.publish(oneOf(g, client, "p")))
 	case n < 40:
@@ -77,9 +79,36 @@ func (g *generator) addSteps(client string) {
 	}
 }
 
+// addWaiting lets all clients wait at once: behind a backlog, then behind retained messages, and for
+// the same later messages.
+func (g *generator) addWaiting() {
+	for _, client := range g.clients {
+		if g.now("backlogs", 1) {
+			g.add(step{Do: "close", Client: client})
+		}
+	}
+	retained := g.publish("p")
+	retained.Retain = true
+	retained.More = oneOf(g, 2, 6)
+	g.add(retained)
+	for _, client := range g.clients {
+		slow := g.connect(client)
+		slow.Manual = true
+		slow.Receive = 1
+		g.add(slow, g.subscribeToTopics(client))
+	}
+	g.add(g.publish("p"))
+	if g.IntN(2) == 0 {
+		g.addFault()
+	}
+}
+
 func (g *generator) addFault() {
 	fault := oneOf(g, "restart", "kill", "kill", "power", "failover", "failover", "stop", "drain",
-		"restart-all", "restore")
+		"restart-all", "restore", "restore")
+	if g.has("calm") && g.IntN(4) > 0 {
+		return
+	}
 	if g.script[0].Behind && g.IntN(2) == 0 {
 		g.add(step{Do: "clock"})
 	}
