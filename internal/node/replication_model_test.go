@@ -125,7 +125,7 @@ func (m *logModel) endReservation() {
 	if len(m.reserved) == 0 {
 		return
 	}
-	end := m.s.Queue().CommitReserved
+	end := m.s.Queue().RemoveReserved
 	if m.IntN(2) == 0 {
 		end = m.s.Queue().RollBack
 	}

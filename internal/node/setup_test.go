@@ -55,7 +55,7 @@ func useSharedWriter(n *clusterNode, lane *kv.FencedWriter) {
 func takeAll(s *engine.Session) []core.Entry {
 	list := s.Queue().Reserve(func(*core.Entry) bool { return true })
 	for i := range list {
-		s.Queue().CommitReserved(list[i].Seq)
+		s.Queue().RemoveReserved(list[i].Seq)
 	}
 	return list
 }

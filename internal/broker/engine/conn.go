@@ -65,7 +65,6 @@ type Conn struct {
 	// These belong to the reader.
 	will        bool // publish the will when the connection ends; false after a DISCONNECT
 	established bool
-	resumed     bool // the session is from an earlier connection
 	rd          wire.Reader
 	principal   *Principal // replaced by a re-authentication
 	// lastRead is the arrival of the last packet, and lastBytes that of the last bytes, as times

@@ -194,11 +194,13 @@ func (s *Session) sendQueuedQoS0(c *Conn, now int64) {
 
 // encodeQoS0 puts a message into the outbox. The caller holds s.mu and c.mu.
 func (s *Session) encodeQoS0(c *Conn, e *core.Entry, now int64) {
-	if s.queue.SendQoS0(&c.out, e, now) {
-		return
-	}
 	reason := metrics.DropTooLarge
-	if c.local != nil {
+	switch {
+	case e.Msg.Expired(now): // while it has waited [MQTT-3.3.2-5]
+		reason = metrics.DropExpired
+	case s.queue.SendQoS0(&c.out, e, now):
+		return
+	case c.local != nil:
 		reason = metrics.DropQueueFull
 	}
 	s.b.Drop(metrics.DroppedEvent{ClientID: s.clientID, TopicName: e.Msg.TopicName, Reason: reason})

@@ -224,7 +224,6 @@ func (a *attachment) accept() error {
 	s.mu.Unlock()
 
 	c.established = true
-	c.resumed = a.present
 	c.resendPubRels(released, durable)
 	c.beginGivenSubscriptions() // so that a message that is published after the CONNACK arrives
 	c.Flush()

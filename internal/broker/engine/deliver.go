@@ -147,7 +147,11 @@ func (s *Session) queuesQoS0(r *Routed, share string) bool {
 		return false
 	}
 	s.mu.Lock()
-	waits := s.expiry > 0 && (s.conn == nil || s.queue.Unsent() != 0)
+	waits := s.expiry > 0
+	if c := s.conn; c != nil {
+		// A resumed session has its queue even if it ends with this connection.
+		waits = (waits || !c.cleanStart) && s.queue.Unsent() != 0
+	}
 	s.mu.Unlock()
 	return waits && !b.isBacklogFull() && !b.isStoreFailing(s.clientID)
 }

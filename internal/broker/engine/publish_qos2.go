@@ -100,7 +100,7 @@ const exchangesTimeout, exchangesPause = time.Second, 10 * time.Second
 // To take a new message for a possible repetition is safe, but slow. So the first such PUBLISH of a
 // connection asks the nodes which identifiers are concerned.
 func (c *Conn) mayRepeat(batch *Batch, id uint16) bool {
-	if c.b.cluster == nil || !c.resumed {
+	if c.b.cluster == nil || c.cleanStart {
 		return false
 	}
 	x := c.ensureExtras()

@@ -364,6 +364,8 @@ func (s *Session) sendReplay(batch *Batch, e *core.Entry) replayResult {
 		}
 		s.replays.last = s.queue.PushRetained(*e)
 		s.send(c, batch.nano)
+	case s.b.cfg.Compatibility.QueueQoS0 && s.queue.Unsent() != 0:
+		return replayWaits // the queue may have older messages of its topic with QoS 0
 	case !c.sendsAtOnce(batch.nano):
 		if len(c.check.deferred.all()) >= replayAhead || !c.deferQoS0(*e, batch.nano) {
 			return replayWaits

@@ -89,8 +89,15 @@ func fileAt(t testing.TB, level uint64, records ...[]byte) []byte {
 }
 
 func TestFormat(t *testing.T) {
-	formattest.Full(t, &sampleSession().Subscriptions[0])
+	formattest.Full(t, &sampleSession().Subscriptions[0], "SubscriptionCopy.RetainedPending")
 	formattest.Check(t, func(f *formattest.File) {
+		pending := sampleSession().Subscriptions[0]
+		plain := subscriptionRecord(&pending)
+		pending.RetainedPending = true
+		rec := f.Bytes("subscription with retained messages pending", subscriptionRecord(&pending))
+		require.Equal(t, pending, readSubscription(codec.NewReader(rec[1:])))
+		require.Equal(t, fileAt(t, timedLevel, plain), fileAt(t, timedLevel, rec))
+
 		kinds := []byte{kindBegin, kindEnd}
 		for _, rec := range sampleRecords() {
 			kinds = append(kinds, rec[0])

@@ -111,7 +111,7 @@ func (q *queues) peek(t *target) (e storedEntry, next int64, err error) {
 // entries of the step.
 func (q *queues) complete(e *storedEntry) error {
 	m := e.Msg
-	shiftMessage(m, -q.b.Clock().Correction())
+	shiftMessage(m, -q.correction)
 	if e.body != 0 {
 		m.Payload = q.payloads[e.body]
 		if m.Payload == nil {

@@ -34,6 +34,8 @@ func Check(ctx context.Context, r io.Reader, progress func(Summary)) (Summary, e
 // contents is what a restore keeps of a backup: everything but the entries, of which it has the
 // places.
 type contents struct {
+	correction int64 // of the clock of the broker that restores; see shiftRecord
+
 	timed    bool // it has timed messages, and these are to stay so
 	bans     []admission.Ban
 	retained []*core.Message

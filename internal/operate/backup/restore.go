@@ -96,15 +96,16 @@ func (s *Service) Restore(ctx context.Context, r io.Reader, o *RestoreOptions) (
 	if err != nil {
 		return Summary{}, cmp.Or(in.failed, err)
 	}
+	c.correction = s.b.Clock().Correction()
 	for _, t := range c.sessions {
-		shiftSession(t.SessionCopy, -s.b.Clock().Correction())
+		shiftSession(t.SessionCopy, -c.correction)
 		t.stored, err = s.b.ToStored(t.SessionCopy)
 		if err != nil {
 			return Summary{}, fmt.Errorf("shoal: nothing was restored: %w", err)
 		}
 	}
 	for _, m := range c.retained {
-		shiftMessage(m, -s.b.Clock().Correction())
+		shiftMessage(m, -c.correction)
 	}
 	changes, others := s.planTables(c.records, o)
 	err = errors.Join(s.checkTables(ctx, changes), s.checkBroker(ctx, c, o), ctx.Err())

@@ -43,7 +43,7 @@ func reserveAll(n int) func() {
 	return func() {
 		reserved := s.Reserve(func(*Entry) bool { return true })
 		for i := range reserved {
-			s.CommitReserved(reserved[len(reserved)-1-i].Seq)
+			s.RemoveReserved(reserved[len(reserved)-1-i].Seq)
 		}
 	}
 }
@@ -70,7 +70,7 @@ func TestNothingIsCountedForAnEmptyQueue(t *testing.T) {
 	require.True(t, s.Has(handed.ID, ""))
 	reserved := s.Reserve(func(*Entry) bool { return true })
 	require.Nil(t, s.present)
-	s.CommitReserved(reserved[0].Seq)
+	s.RemoveReserved(reserved[0].Seq)
 	require.Empty(t, s.reserved)
 }
 

@@ -1,6 +1,8 @@
 package session
 
 import (
+	"cmp"
+
 	"github.com/shoalmq/shoal/internal/base/outbox"
 	"github.com/shoalmq/shoal/packets"
 )
@@ -45,11 +47,14 @@ func (s *Session) PubRec(out *outbox.Buffer, id uint16, code packets.ReasonCode)
 		packets.Success))
 }
 
-// releasePossiblyDelivered appends a PUBREL if a failed node may have sent a QoS 2 message that is
-// not sent again. Otherwise the client would keep its packet identifier [MQTT-4.3.3-10].
-func (s *Session) releasePossiblyDelivered(out *outbox.Buffer, e *Entry) {
-	if id := idOf(e.Seq); e.PossiblyDelivered && e.QoS == 2 && s.conn.Taker == nil &&
-		s.find(id) == nil {
+// discard ends an entry whose turn has come, instead of sending it. If the client may have had it
+// at QoS 2, discard appends a PUBREL. Otherwise the client would keep the packet identifier, and
+// take a later message for a copy [MQTT-4.3.3-10].
+func (s *Session) discard(out *outbox.Buffer, e *Entry, why Why) {
+	id := cmp.Or(e.PacketID, idOf(e.Seq))
+	release := e.QoS == 2 && (e.PossiblyDelivered || e.State == Sent) && s.conn.Taker == nil
+	s.end(e, why)
+	if release && s.find(id) == nil {
 		out.Commit(packets.AppendAck(out.Reserve(8), packets.TypePubRel, s.conn.Version, id,
 			packets.Success))
 	}

@@ -288,12 +288,11 @@ func (s *Session) SendQueuedThrough(out *outbox.Buffer, now int64, last uint64) 
 		}
 		first := e.State == Queued
 		if first && e.Msg.Expired(now) {
-			s.releasePossiblyDelivered(out, e)
-			s.end(e, Expired) // [MQTT-3.3.2-5]
+			s.discard(out, e, Expired) // [MQTT-3.3.2-5]
 			continue
 		}
 		if !s.within(e.Msg) {
-			s.end(e, Outside)
+			s.discard(out, e, Outside)
 			continue
 		}
 		if first && s.held && e.QoS == 2 && e.Seq > s.stored {
@@ -318,7 +317,7 @@ func (s *Session) SendQueuedThrough(out *outbox.Buffer, now int64, last uint64) 
 			return
 		}
 		if !s.appendPublish(out, e, !first || e.PossiblyDelivered, now) { // [MQTT-3.3.1-1]
-			s.end(e, TooLarge) // [MQTT-3.1.2-25]
+			s.discard(out, e, TooLarge) // [MQTT-3.1.2-25]
 			continue
 		}
 		s.next++

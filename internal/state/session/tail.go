@@ -200,7 +200,7 @@ func (p *Paged) Remove(e *Entry) {
 }
 
 // awaitsRelease reports whether the client may need a PUBREL for an entry that is not sent again;
-// see releasePossiblyDelivered.
+// see discard.
 func (e *Entry) awaitsRelease() bool { return e.QoS == 2 && e.PossiblyDelivered }
 
 // ResumeRange is Resume for all unsent entries that stay in the log. It may be called before or

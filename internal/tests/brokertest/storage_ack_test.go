@@ -3,6 +3,7 @@ package brokertest
 import (
 	"context"
 	"errors"
+	"math"
 	"strconv"
 	"sync"
 	"testing"
@@ -146,7 +147,7 @@ func TestPubRelOfTheLastConnectionWaitsForItsPubRec(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		store := &gated{Store: memory.New()}
 		b := start(t, shoal.WithStorage(store))
-		sub, _ := connectWith(t, b, persistent("sub", true))
+		sub, _ := connectWith(t, b, neverExpiring("sub"))
 		sub.Manual = true
 		sub.Subscribe(2, "t")
 		require.Equal(t, packets.Success, connect(t, b, "pub").Publish(2, "t", "m"))
@@ -155,7 +156,7 @@ func TestPubRelOfTheLastConnectionWaitsForItsPubRec(t *testing.T) {
 		store.set(gate, nil)
 		sub.Send(&packets.PubRec{PacketID: id})
 		synctest.Wait()
-		sub, _ = connectWith(t, b, persistent("sub", false))
+		sub, _ = connectWith(t, b, neverExpiring("sub"))
 		sub.Manual = true
 		sub.ExpectNothing(time.Second)
 		store.set(nil, nil)
@@ -228,13 +229,13 @@ func TestRepeatedWhilePending(t *testing.T) {
 		b := start(t, shoal.WithStorage(store))
 		sub, _ := connectWith(t, b, persistent("sub", true))
 		sub.Subscribe(2, "t")
-		pub, _ := connectWith(t, b, persistent("pub", true))
+		pub, _ := connectWith(t, b, neverExpiring("pub"))
 		gate := make(chan struct{})
 		store.set(gate, nil)
 		p := &packets.Publish{QoS: 2, PacketID: 5, TopicName: "t", Payload: []byte("m")}
 		pub.Send(p)
 		pub.ExpectNothing(time.Second)
-		pub, ack := connectWith(t, b, persistent("pub", false))
+		pub, ack := connectWith(t, b, neverExpiring("pub"))
 		require.True(t, ack.SessionPresent)
 		p.Dup = true
 		pub.Send(p)
@@ -340,4 +341,11 @@ func TestRepeatedPubRelWaitsForTheStore(t *testing.T) {
 		pub.Send(&packets.PubRel{PacketID: 1})
 		pub.Expect(packets.TypePubComp)
 	})
+}
+
+// neverExpiring returns a CONNECT that resumes a session without waiting for the store.
+func neverExpiring(id string) *packets.Connect {
+	p := persistent(id, false)
+	p.Properties.SessionExpiryInterval = packets.Some[uint32](math.MaxUint32)
+	return p
 }

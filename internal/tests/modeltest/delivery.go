@@ -42,6 +42,8 @@ type delivery struct {
 	inDoubt  bool   // after a fault, the broker may not know whether it has sent it
 	// late is set for a retained message that was not sent at a crash. It may follow later messages.
 	late bool
+	// resumed is set if it has come about before the present connection.
+	resumed bool
 }
 
 // packet returns the PUBLISH without the fields that depend on the moment.
@@ -246,14 +248,17 @@ func (m *Model) checkOrder(s *session, d *delivery) error {
 		return nil
 	}
 	for _, before := range s.deliveries[:slices.Index(s.deliveries, d)] {
-		if before.group != nil || !precedes(before, d) || !m.mustPublish(s, before) {
+		if before.group != nil || before.gap != "" || !precedes(before, d) || !m.mustPublish(s, before) {
 			continue
 		}
-		if before.late {
+		switch {
+		case before.late:
 			m.Gaps["retained-again"]++
-			continue
+		case before.resumed && before.qos > 0 && d.qos == 0:
+			m.Gaps["order-after-resume"]++
+		default:
+			return fmt.Errorf("wrong order: it overtakes %s", contentOf(before.packet(s.conn)))
 		}
-		return fmt.Errorf("wrong order: it overtakes %s", contentOf(before.packet(s.conn)))
 	}
 	return nil
 }
@@ -297,7 +302,10 @@ func (m *Model) gotPubRel(s *session, p *packets.PubRel) error {
 	case d != nil && d.state == released: // [MQTT-4.4.0-1]
 		c.open[p.PacketID] = false
 		return nil
-	case s.crashed && (d == nil || !m.mustPublish(s, d)): // it only frees the identifier
+	case d == nil && s.crashed, d != nil && !m.mustPublish(s, d): // it only frees the identifier
+		if d != nil {
+			d.state = done
+		}
 		c.open[p.PacketID] = false
 		return nil
 	}
@@ -337,6 +345,9 @@ func (m *Model) deliveriesFail(s *session, crash, hit bool) {
 		if sub != nil && hit && (d.state == queued || m.now.Sub(d.changed) < instant) {
 			sub.interrupted = true
 			d.late = true
+			if d.state == sent && d.qos == 1 { // it may have been sent before it was stored
+				d.state = queued
+			}
 		}
 		// The broker answers neither a PUBACK nor a refusal, so the client cannot count on them.
 		if d.state == done && (d.qos == 1 || d.refused) && m.now.Sub(d.changed) < writeDelay {

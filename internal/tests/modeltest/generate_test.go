@@ -105,7 +105,7 @@ func (g *generator) addWaiting() {
 
 func (g *generator) addFault() {
 	fault := oneOf(g, "restart", "kill", "kill", "power", "failover", "failover", "stop", "drain",
-		"restart-all", "restore", "restore")
+		"wipe", "restart-all", "restore", "restore")
 	if g.has("calm") && g.IntN(4) > 0 {
 		return
 	}
@@ -150,7 +150,8 @@ func (g *generator) connect(client string) step {
 		Do: "connect", Client: client, Node: g.IntN(3), Expiry: g.expiry(), Clean: g.now("clean", 5),
 		Receive: oneOf(g, 0, 1, 1, 2, 5), Manual: g.IntN(3) > 0, Small: g.now("small packets", 6),
 	}
-	if g.now("MQTT 3", 3) {
+	// MQTT 3 hides the identifiers, by which the model tells the copies of a message apart.
+	if g.now("MQTT 3", 3) && !(g.script[0].PerSubscription && g.has("identifiers")) {
 		s.Version = oneOf(g, 3, 4, 4)
 	}
 	if g.now("aliases", 2) {

@@ -89,7 +89,11 @@ func (m *Model) memberEnds(s *session) {
 			g.optional = true
 		case g.holder == nil && slices.Contains(g.inDoubt, s):
 			g.optional = true
-			m.Gaps["member-after-kill"]++
+			if m.options.Cluster {
+				m.Gaps["member-node-fails"]++
+			} else {
+				m.Gaps["member-after-kill"]++
+			}
 		}
 	}
 }

@@ -12,6 +12,7 @@ import (
 
 // Options are the settings of the broker that change what clients get.
 type Options struct {
+	Cluster         bool
 	PerSubscription bool // see shoal.WithDeliveryPerSubscription
 	QueueQoS0       bool // see shoal.WithQueuedQoS0
 }

@@ -9,6 +9,8 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/stretchr/testify/require"
+
 	"github.com/shoalmq/shoal"
 	"github.com/shoalmq/shoal/internal/tests/modeltest"
 	"github.com/shoalmq/shoal/packets"
@@ -53,7 +55,7 @@ func play(t *testing.T, s script) (o outcome) {
 		r := &run{
 			t: t, system: startSystem(t, setUp), latency: millis(setUp.Latency),
 			model: modeltest.New(modeltest.Options{
-				PerSubscription: setUp.PerSubscription, QueueQoS0: setUp.QueueQoS0,
+				Cluster: setUp.Do != "single", PerSubscription: setUp.PerSubscription, QueueQoS0: setUp.QueueQoS0,
 			}),
 			unreleased: make(map[exchange]*packets.Publish),
 			conns:      make(map[string]*conn), inbox: inbox{arrived: make(chan struct{}, 1)}, began: time.Now(),
@@ -128,16 +130,15 @@ func (r *run) do(s step) {
 		r.sleep(500 * time.Millisecond) // a crash before that is the gap clock-set-unseen
 	case "heal":
 		r.heal()
-	case "restart", "restart-all", "stop", "drain", "kill", "failover", "power", "restore":
-		r.heal()
-		r.waitUntil(r.model.NextFaultAt)
-		r.fail(s)
 	case "ack", "unsubscribe", "release", "repeat", "disconnect", "close", "kick":
 		if c := r.conns[s.Client]; c != nil {
 			r.doConnected(c, s)
 		}
 	default:
-		r.t.Fatalf("there is no step %q", s.Do)
+		require.Contains(r.t, faults, s.Do, "there is no such step")
+		r.heal()
+		r.waitUntil(r.model.NextFaultAt)
+		r.fail(s)
 	}
 }
 
@@ -166,6 +167,20 @@ func (r *run) doConnected(c *conn, s step) {
 	}
 }
 
+// faults are the steps that end a node, or all nodes. A single broker is killed for each crash, and
+// restarted for each other fault.
+var faults = map[string]struct{ crash, hitsAll bool }{
+	"restart":     {},
+	"stop":        {},            // it stays away until the next fault, or the step "heal"
+	"drain":       {},            // the same
+	"failover":    {crash: true}, // the same
+	"kill":        {crash: true},
+	"wipe":        {crash: true}, // it returns with an empty disk
+	"power":       {crash: true, hitsAll: true},
+	"restart-all": {crash: true, hitsAll: true}, // the last nodes stop without a majority
+	"restore":     {crash: true, hitsAll: true}, // an empty system gets a backup
+}
+
 // heal brings back the node that is away, since the guarantees hold for one fault at a time.
 func (r *run) heal() {
 	r.waitUntil(r.model.NextFaultAt)
@@ -176,8 +191,8 @@ func (r *run) heal() {
 // fail causes a fault. The model learns of it before the packets that have arrived meanwhile.
 func (r *run) fail(s step) {
 	s.Node = r.system.serving(s.Node)
-	f := modeltest.Fault{Crash: slices.Contains([]string{"kill", "failover", "power", "restore"}, s.Do)}
-	hitsAll := slices.Contains([]string{"restart-all", "power", "restore"}, s.Do)
+	f := modeltest.Fault{Crash: faults[s.Do].crash}
+	hitsAll := faults[s.Do].hitsAll
 	for _, client := range slices.Sorted(maps.Keys(r.conns)) {
 		if c := r.conns[client]; hitsAll || c.node == s.Node {
 			r.giveUp(c)

@@ -98,6 +98,7 @@ func (m *Model) Connected(p *packets.Connect, ack *packets.ConnAck) error {
 	}
 	for _, d := range s.deliveries {
 		d.optional = d.optional || !s.conn.takes(d.msg) && d.state != released // [MQTT-3.1.2-25]
+		d.resumed = true
 	}
 	m.offerToMember(s)
 	m.repeatRetained(s)

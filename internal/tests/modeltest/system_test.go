@@ -136,14 +136,14 @@ func (s *single) kill() {
 }
 
 func (s *single) fail(f step) (time.Duration, error) {
-	switch f.Do {
-	case "restore":
+	switch {
+	case f.Do == "restore":
 		return 0, restoreInto(s.t.Context(), s, 0, func() error {
 			s.kill()
 			s.dir = s.t.TempDir()
 			return s.start()
 		})
-	case "kill", "failover", "power":
+	case faults[f.Do].crash:
 		s.kill()
 	default:
 		if err := s.b.Shutdown(s.t.Context()); err != nil {
@@ -243,12 +243,15 @@ func (s *threeNodes) fail(f step) (recovery time.Duration, err error) {
 		s.c.Stop(f.Node)
 	case "kill", "failover":
 		s.c.Kill(f.Node)
+	case "wipe":
+		s.c.Kill(f.Node)
+		s.c.Wipe(f.Node)
 	}
 	s.away = f.Node
 	switch f.Do {
 	case "failover":
 		return eviction, nil
-	case "kill", "restart":
+	case "kill", "wipe", "restart":
 		time.Sleep(millis(f.Millis))
 		err = s.heal()
 	}
