@@ -8,7 +8,6 @@ import (
 
 	"github.com/shoalmq/shoal/internal/base/clock"
 	"github.com/shoalmq/shoal/internal/base/codec"
-	"github.com/shoalmq/shoal/internal/base/syncx"
 	"github.com/shoalmq/shoal/internal/broker/engine"
 	"github.com/shoalmq/shoal/internal/broker/tables"
 	"github.com/shoalmq/shoal/internal/state/table"
@@ -40,8 +39,15 @@ func New(b *engine.Broker, t *tables.Service) *Watcher {
 
 // Run calls Check until ctx ends.
 func (w *Watcher) Run(ctx context.Context) {
-	for syncx.Sleep(ctx, interval) {
-		w.Check(ctx)
+	ticker := time.NewTicker(interval)
+	defer ticker.Stop()
+	for {
+		select {
+		case <-ticker.C:
+			w.Check(ctx)
+		case <-ctx.Done():
+			return
+		}
 	}
 }
 

@@ -239,6 +239,7 @@ func (a *attachment) link() {
 	c, s := a.c, a.s
 	s.stopExpiry()
 	s.conn = c
+	s.resumed = a.present
 	s.expiry = a.settings.SessionExpiryInterval
 	s.will = a.will
 	s.epoch, s.servedEpoch = a.epoch, a.epoch

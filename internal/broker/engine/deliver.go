@@ -148,9 +148,9 @@ func (s *Session) queuesQoS0(r *Routed, share string) bool {
 	}
 	s.mu.Lock()
 	waits := s.expiry > 0
-	if c := s.conn; c != nil {
+	if s.conn != nil {
 		// A resumed session has its queue even if it ends with this connection.
-		waits = (waits || !c.cleanStart) && s.queue.Unsent() != 0
+		waits = (waits || s.resumed) && s.queue.Unsent() != 0
 	}
 	s.mu.Unlock()
 	return waits && !b.isBacklogFull() && !b.isStoreFailing(s.clientID)

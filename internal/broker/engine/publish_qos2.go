@@ -100,7 +100,7 @@ const exchangesTimeout, exchangesPause = time.Second, 10 * time.Second
 // To take a new message for a possible repetition is safe, but slow. So the first such PUBLISH of a
 // connection asks the nodes which identifiers are concerned.
 func (c *Conn) mayRepeat(batch *Batch, id uint16) bool {
-	if c.b.cluster == nil || c.cleanStart {
+	if c.b.cluster == nil || !c.s.isResumed() {
 		return false
 	}
 	x := c.ensureExtras()
@@ -117,6 +117,12 @@ func (c *Conn) mayRepeat(batch *Batch, id uint16) bool {
 	n := len(x.earlier.ids)
 	x.earlier.ids = slices.DeleteFunc(x.earlier.ids, func(open uint16) bool { return open == id })
 	return len(x.earlier.ids) < n || !x.earlier.askAgain.IsZero()
+}
+
+func (s *Session) isResumed() bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.resumed
 }
 
 // catchUp waits until this node knows everything that was in the replicated log before the

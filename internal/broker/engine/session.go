@@ -85,6 +85,7 @@ type Session struct {
 	move    *pendingMove
 	replays *replays // retained messages that are still to be sent; nil if there are none
 	charge  charge
+	resumed bool          // the last CONNACK had Session Present
 	limits  *activeLimits // for the client that connected last
 }
 
