@@ -165,6 +165,9 @@ func (s *Session) acknowledged(batch *Batch, fn func()) {
 func (c *Conn) handlePubRel(batch *Batch, id uint16) {
 	s := c.s
 	batch.endRun()
+	if x := c.earlierExchanges(); x != nil {
+		x.use(id)
+	}
 	s.mu.Lock()
 	if !s.serves(c) {
 		s.mu.Unlock()

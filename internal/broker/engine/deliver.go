@@ -373,7 +373,7 @@ func (s *Session) isDuplicate(batch *Batch, e *core.Entry, filter string) bool {
 		// this is a second copy: a node failed before it could report the result
 		return true
 	}
-	if r.mayRepeat && (s.queue.Has(e.Msg.ID, e.Share) || s.hadWill(e)) {
+	if r.mayRepeat && s.hadWill(e) {
 		return true
 	}
 	e.Redelivered = e.Share != "" && r.groupsOnly

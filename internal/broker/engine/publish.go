@@ -57,8 +57,8 @@ func (c *Conn) acceptPublish(batch *Batch, p *packets.Publish, size int) *connEn
 
 	// Count the message for the Receive Maximum, and recognise a repetition.
 	var x exchange
-	if p.QoS == 2 && !p.Dup {
-		p.Dup = c.mayRepeat(batch, p.PacketID)
+	if p.QoS == 2 {
+		c.markRepetition(batch, p)
 	}
 	if p.QoS == 2 && !c.catchUp(batch, p) {
 		return c.endWithoutContact()

@@ -2,8 +2,6 @@ package engine
 
 import (
 	"context"
-	"slices"
-	"time"
 
 	"github.com/shoalmq/shoal/internal/base/ack"
 	"github.com/shoalmq/shoal/internal/broker/membership"
@@ -81,48 +79,6 @@ var errReceiveMaximum = &packets.Error{
 func (c *Conn) reserves(p *packets.Publish) bool {
 	return p.QoS == 2 && c.b.cluster != nil && (c.s.isPersistent() || (p.Dup && c.s.durable)) &&
 		c.b.cfg.Durabilities.ForTopic(p.TopicName, c.durability) != ack.DurabilityMemory
-}
-
-// earlierExchanges are the QoS 2 exchanges that a client has left open on earlier connections.
-type earlierExchanges struct {
-	ids []uint16
-	// askAgain is zero, unless the nodes could not say which they are.
-	askAgain time.Time
-}
-
-// The nodes have exchangesTimeout to answer. After a failure, a connection asks again after
-// exchangesPause.
-const exchangesTimeout, exchangesPause = time.Second, 10 * time.Second
-
-// mayRepeat reports whether a QoS 2 PUBLISH without DUP may repeat one that another node has
-// received. Its packet identifier alone decides [MQTT-4.3.3-10], and some clients never set DUP.
-//
-// To take a new message for a possible repetition is safe, but slow. So the first such PUBLISH of a
-// connection asks the nodes which identifiers are concerned.
-func (c *Conn) mayRepeat(batch *Batch, id uint16) bool {
-	if c.b.cluster == nil || !c.s.isResumed() {
-		return false
-	}
-	x := c.ensureExtras()
-	if x.earlier == nil || !x.earlier.askAgain.IsZero() && batch.now.After(x.earlier.askAgain) {
-		batch.Flush()
-		ctx, cancel := context.WithTimeout(c.context(), exchangesTimeout)
-		defer cancel()
-		ids, err := c.b.cluster.node.OpenExchanges(ctx, c.clientID)
-		x.earlier = &earlierExchanges{ids: ids}
-		if err != nil {
-			x.earlier.askAgain = time.Now().Add(exchangesPause)
-		}
-	}
-	n := len(x.earlier.ids)
-	x.earlier.ids = slices.DeleteFunc(x.earlier.ids, func(open uint16) bool { return open == id })
-	return len(x.earlier.ids) < n || !x.earlier.askAgain.IsZero()
-}
-
-func (s *Session) isResumed() bool {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	return s.resumed
 }
 
 // catchUp waits until this node knows everything that was in the replicated log before the

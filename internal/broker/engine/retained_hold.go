@@ -71,6 +71,9 @@ func (s *Session) releaseHeld(rp *replay, now int64) {
 		}
 	}
 	rp.held = nil
+	if s.paging != nil {
+		s.awaitDeletion() // a sweep waits while any entry is reserved
+	}
 }
 
 // releaseAllHeld is releaseHeld for all replays.

@@ -219,6 +219,7 @@ func (b *Broker) restoreSession(ctx context.Context, s *Session, wasConnected bo
 				lastSent = slices.Max(slices.Collect(maps.Keys(records.sent)))
 			}
 			s.noteStored(&e)
+			s.noteWill(&e)
 			if e.SharesBody {
 				b.bodies.Restore(e.Msg.ID)
 			}
@@ -229,7 +230,6 @@ func (b *Broker) restoreSession(ctx context.Context, s *Session, wasConnected bo
 			e.PossiblyDelivered = e.PossiblyDelivered || wasConnected
 			paged = cmp.Or(paged, new(core.Paged))
 			paged.Add(&e, e.Msg.Cost()+records.missing)
-			s.restorePagedWill(&e)
 		},
 		received: s.queue.ResumeReceived,
 		other: func(key, _ []byte, r *codec.Reader) error {
@@ -297,8 +297,8 @@ func (b *Broker) restoreSession(ctx context.Context, s *Session, wasConnected bo
 	return nil
 }
 
-// restorePagedWill remembers an entry that stays in the store, if it is a stored will.
-func (s *Session) restorePagedWill(e *core.Entry) {
+// noteWill remembers a restored entry if it is a stored will; see hadWill.
+func (s *Session) noteWill(e *core.Entry) {
 	if e.Msg.ID.Origin == storedWillOrigin {
 		p := s.pagingState()
 		if p.wills == nil {
