@@ -105,6 +105,7 @@ func (c *Conn) finishSubscribes(batch *Batch) *connEnd {
 		return &connEnd{code: packets.SessionTakenOver, err: errConnClosed}
 	}
 	c.subscribing.release()
+	batch.nano = c.b.Nano() // retained messages have aged during the wait
 	for i := range pending {
 		ps := &pending[i]
 		c.s.sendRetained(batch, ps.made, ps.isNew, lastNumber, func() {

@@ -181,6 +181,17 @@ func (r *run) connect(s step) {
 	}
 	r.conns[c.client] = c
 	r.send(c, p)
+	if publisher := r.conns["p"]; publisher != nil && publisher != c {
+		for i := range s.During {
+			m := r.newMessage(publisher, step{QoS: 1 + i%2})
+			m.TopicName = "t/0"
+			m.PacketID = r.freeID(publisher)
+			r.ask(publisher, m)
+			if m.QoS == 2 {
+				r.ask(publisher, &packets.PubRel{PacketID: m.PacketID})
+			}
+		}
+	}
 	r.await("CONNACK", c, func() bool { return c.accepted })
 	if old != nil {
 		r.awaitEnd(old) // [MQTT-3.1.4-3]

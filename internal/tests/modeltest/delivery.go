@@ -28,6 +28,8 @@ type delivery struct {
 	qos    packets.QoS
 	retain bool
 	ids    []uint32
+	// anyIDs is set if the client has got this or another copy without its identifiers, in MQTT 3.
+	anyIDs bool
 	// retainedFor is the filter of the SUBSCRIBE that has found it as a retained message, or "".
 	retainedFor string
 	group       *groupMessage // nil unless it has come through a shared subscription
@@ -40,7 +42,7 @@ type delivery struct {
 	optional bool   // the broker need not send it, or not again
 	gap      string // names the gap if the broker should not send it at all
 	inDoubt  bool   // after a fault, the broker may not know whether it has sent it
-	// late is set for a retained message that was not sent at a crash. It may follow later messages.
+	// late is set for a retained message whose client a crash has hit. It may follow later messages.
 	late bool
 	// resumed is set if it has come about before the present connection.
 	resumed bool
@@ -57,7 +59,11 @@ func (d *delivery) packet(c *connection) *packets.Publish {
 }
 
 func (d *delivery) equals(c *connection, p *packets.Publish) bool {
-	return bytes.Equal(d.msg.Payload, p.Payload) && contentOf(d.packet(c)) == contentOf(p)
+	want := d.packet(c)
+	if d.anyIDs {
+		want.Properties.SubscriptionIdentifiers = p.Properties.SubscriptionIdentifiers
+	}
+	return bytes.Equal(d.msg.Payload, p.Payload) && contentOf(want) == contentOf(p)
 }
 
 func (m *Model) add(s *session, d *delivery) {
@@ -65,7 +71,7 @@ func (m *Model) add(s *session, d *delivery) {
 	d.inDoubt = m.IsRecovering()
 	switch {
 	case d.qos > 0:
-	case s.conn == nil && d.msg.isWill, m.IsRecovering(): // the client may be connecting just now
+	case s.connecting, m.IsRecovering(): // at most once
 		d.optional = true
 	case s.conn == nil && !m.options.QueueQoS0:
 		return
@@ -123,6 +129,11 @@ func (m *Model) gotPublish(s *session, p *packets.Publish) error {
 	}
 	if d.state == queued && p.Dup && d.gap == "" {
 		m.Gaps["dup-after-failure"]++
+	}
+	for _, other := range s.deliveries {
+		if !s.conn.isV5() && other.msg == d.msg && (d.group != nil || !slices.Equal(other.ids, d.ids)) {
+			d.anyIDs, other.anyIDs = true, true
+		}
 	}
 	d.optional = false
 	d.state = sent
@@ -341,10 +352,10 @@ func (m *Model) deliveriesFail(s *session, crash, hit bool) {
 		if !crash || s.conn != nil && !hit {
 			continue
 		}
+		d.late = d.late || d.retainedFor != "" && hit
 		sub := s.subscriptions[d.retainedFor]
 		if sub != nil && hit && (d.state == queued || m.now.Sub(d.changed) < instant) {
 			sub.interrupted = true
-			d.late = true
 			if d.state == sent && d.qos == 1 { // it may have been sent before it was stored
 				d.state = queued
 			}

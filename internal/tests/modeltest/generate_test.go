@@ -3,6 +3,8 @@ package modeltest_test
 import (
 	"math/rand/v2"
 	"slices"
+
+	"github.com/shoalmq/shoal"
 )
 
 // generator draws a script. Each script uses only some features, and those often. A script with
@@ -35,6 +37,7 @@ func generate(setUp string, seed uint64) script {
 	g.add(step{
 		Do: setUp, Window: oneOf(g, 0, 1, 1, 2), Latency: oneOf(g, 0, 1), Snapshots: g.has("snapshots"),
 		Behind: g.now("clock", 3), PerSubscription: g.now("copies", 4), QueueQoS0: g.now("queued QoS 0", 4),
+		Intercept: g.now("hook", 3), Strategy: oneOf(g, 0, g.IntN(int(shoal.SharedLeastLoaded)+1)),
 	})
 	for _, client := range g.clients {
 		g.add(g.connect(client), g.subscribe(client))
@@ -105,7 +108,7 @@ func (g *generator) addWaiting() {
 
 func (g *generator) addFault() {
 	fault := oneOf(g, "restart", "kill", "kill", "power", "failover", "failover", "stop", "drain",
-		"wipe", "restart-all", "restore", "restore")
+		"wipe", "isolate", "restart-all", "restore", "restore")
 	if g.has("calm") && g.IntN(4) > 0 {
 		return
 	}
@@ -150,9 +153,11 @@ func (g *generator) connect(client string) step {
 		Do: "connect", Client: client, Node: g.IntN(3), Expiry: g.expiry(), Clean: g.now("clean", 5),
 		Receive: oneOf(g, 0, 1, 1, 2, 5), Manual: g.IntN(3) > 0, Small: g.now("small packets", 6),
 	}
-	// MQTT 3 hides the identifiers, by which the model tells the copies of a message apart.
-	if g.now("MQTT 3", 3) && !(g.script[0].PerSubscription && g.has("identifiers")) {
+	if g.now("MQTT 3", 3) {
 		s.Version = oneOf(g, 3, 4, 4)
+	}
+	if g.now("messages during a move", 3) {
+		s.During = oneOf(g, 1, 4, 8)
 	}
 	if g.now("aliases", 2) {
 		s.Aliases = 2

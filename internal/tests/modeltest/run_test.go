@@ -174,6 +174,7 @@ var faults = map[string]struct{ crash, hitsAll bool }{
 	"stop":        {},            // it stays away until the next fault, or the step "heal"
 	"drain":       {},            // the same
 	"failover":    {crash: true}, // the same
+	"isolate":     {crash: true}, // the same, but it runs on without the others
 	"kill":        {crash: true},
 	"wipe":        {crash: true}, // it returns with an empty disk
 	"power":       {crash: true, hitsAll: true},

@@ -28,6 +28,8 @@ type step struct {
 	Behind          bool // the clocks are two hours behind, until the step "clock"
 	PerSubscription bool
 	QueueQoS0       bool
+	Intercept       bool // a hook allows each delivery
+	Strategy        int  // a shoal.SharedStrategy
 
 	// CONNECT. With a Topic it has a will, to which the fields of PUBLISH apply.
 	Version int // the protocol level; 5 by default
@@ -38,6 +40,7 @@ type step struct {
 	Aliases int
 	Manual  bool // the client acknowledges only in the step "ack"
 	Delay   int  // of the will, in seconds
+	During  int  // how many messages the client p publishes before the CONNACK has come
 
 	// SUBSCRIBE and UNSUBSCRIBE, whose filters are in Topic, separated by commas.
 	NoLocal     bool

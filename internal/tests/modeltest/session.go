@@ -9,11 +9,12 @@ import (
 
 // session is the state of section 4.1.
 type session struct {
-	id     string
-	conn   *connection // nil while the client is away
-	left   span        // when its last connection has ended
-	expiry uint32
-	will   *packets.Will
+	id         string
+	conn       *connection // nil while the client is away
+	connecting bool        // it waits for its CONNACK
+	left       span        // when its last connection has ended
+	expiry     uint32
+	will       *packets.Will
 
 	subscriptions map[string]*subscription
 	deliveries    []*delivery     // in the order in which they came about
@@ -63,10 +64,15 @@ func (m *Model) mayHaveExpired(s *session) bool {
 
 // connect does what other clients may notice before the CONNACK.
 func (m *Model) connect(p *packets.Connect) {
-	if s := m.sessions[p.ClientID]; s != nil && s.conn != nil {
+	s := m.sessions[p.ClientID]
+	if s == nil {
+		return
+	}
+	s.connecting = true
+	if s.conn != nil {
 		m.Closed(s.id) // [MQTT-3.1.4-3]
 	}
-	if s := m.sessions[p.ClientID]; s != nil && p.CleanStart {
+	if p.CleanStart {
 		m.endSession(s) // [MQTT-3.1.2-4]
 	}
 }
@@ -91,6 +97,7 @@ func (m *Model) Connected(p *packets.Connect, ack *packets.ConnAck) error {
 		m.sessions[s.id] = s
 	}
 	s.conn = &connection{Connect: p, aliases: make(map[uint16]string), open: make(map[uint16]bool)}
+	s.connecting = false
 	s.will = p.Will // a will that is still delayed is not sent [MQTT-3.1.3-9]
 	s.expiry = p.Properties.SessionExpiryInterval.Value
 	if !s.conn.isV5() && !p.CleanStart {

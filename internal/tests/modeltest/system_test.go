@@ -60,11 +60,19 @@ func brokerOptions(setUp step) []shoal.Option {
 	if setUp.PerSubscription {
 		opts = append(opts, shoal.WithDeliveryPerSubscription())
 	}
+	if setUp.Intercept {
+		opts = append(opts, shoal.WithHook(allowAll{}))
+	}
+	opts = append(opts, shoal.WithSharedStrategy(shoal.SharedStrategy(setUp.Strategy)))
 	if setUp.QueueQoS0 {
 		opts = append(opts, shoal.WithQueuedQoS0())
 	}
 	return opts
 }
+
+type allowAll struct{}
+
+func (allowAll) InterceptDeliver(context.Context, *shoal.DeliverEvent) error { return nil }
 
 // logger prints the logs of the brokers if MODEL_LOG is set.
 func logger() *slog.Logger {
@@ -166,7 +174,8 @@ type threeNodes struct {
 	t     *testing.T
 	setUp step
 	c     *clustertest.Cluster
-	away  int // the node that is down or drained, or -1
+	away  int    // the node that takes no clients, or -1
+	fault string // why
 }
 
 const nodes = 3
@@ -243,13 +252,16 @@ func (s *threeNodes) fail(f step) (recovery time.Duration, err error) {
 		s.c.Stop(f.Node)
 	case "kill", "failover":
 		s.c.Kill(f.Node)
+	case "isolate":
+		s.c.Partition([]int{f.Node}, []int{(f.Node + 1) % nodes, (f.Node + 2) % nodes})
 	case "wipe":
 		s.c.Kill(f.Node)
 		s.c.Wipe(f.Node)
 	}
 	s.away = f.Node
+	s.fault = f.Do
 	switch f.Do {
-	case "failover":
+	case "failover", "isolate":
 		return eviction, nil
 	case "kill", "wipe", "restart":
 		time.Sleep(millis(f.Millis))
@@ -263,7 +275,10 @@ func (s *threeNodes) heal() error {
 	s.away = -1
 	switch {
 	case node < 0:
-	case s.broker(node) != nil:
+	case s.fault == "isolate":
+		s.c.Heal()
+		s.c.AwaitServing(node)
+	case s.fault == "drain":
 		return s.broker(node).UndrainNode(s.t.Context(), s.c.Node(node).Name)
 	default:
 		s.c.Restart(node)
