@@ -155,7 +155,7 @@ func (c *checker) checkDup(s *session, d *delivery) {
 		return
 	}
 	isMember := slices.ContainsFunc(subs, (*subscription).isShared)
-	if (d.conn.present || isMember) && c.repeatedAfterFault(d) {
+	if (d.conn.present || isMember) && (c.repeatedAfterFault(d) || c.mayLookRepeated(d)) {
 		c.accept(gapDupAfterResend)
 		return
 	}
@@ -210,4 +210,12 @@ func (c *checker) checkIdentifiers(s *session) {
 		}
 		open[e.PacketID] = d
 	}
+}
+
+// mayLookRepeated reports whether a message of QoS 2 was delivered with QoS 1, and a fault may have
+// kept the nodes from saying whether its publisher had sent it on an earlier connection.
+func (m *model) mayLookRepeated(d *delivery) bool {
+	return d.qos == 1 && d.m.qos == 2 && slices.ContainsFunc(d.m.sends, func(t *transmission) bool {
+		return t.conn.present && !m.calm(t.conn.connect, d.event)
+	})
 }

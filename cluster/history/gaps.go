@@ -12,6 +12,7 @@ type gap int
 const (
 	gapDupAfterFailure gap = iota
 	gapDupAfterResend
+	gapCopyWithoutDup
 	gapMemberWithoutQoS2
 	gapGroupBacklogCopy
 	gapRetainedAgain
@@ -30,6 +31,7 @@ const (
 var gapNames = [numberOfGaps]string{
 	gapDupAfterFailure:      "dup-after-failure",
 	gapDupAfterResend:       "dup-after-resend",
+	gapCopyWithoutDup:       "copy-without-dup",
 	gapMemberWithoutQoS2:    "member-without-qos2",
 	gapGroupBacklogCopy:     "group-backlog-copy",
 	gapRetainedAgain:        "retained-again",

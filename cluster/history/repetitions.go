@@ -127,11 +127,23 @@ func (c *checker) checkAtLeastOnce(s *session, m *message, list []*delivery, mos
 			return
 		}
 	}
-	if len(fresh) > most {
+	if len(fresh) > most && len(fresh) <= most+c.unmarkedRepetitions(m) {
+		c.accept(gapCopyWithoutDup)
+	} else if len(fresh) > most {
 		c.found(r, s.client, m, eventsOf(fresh),
 			"QoS 1 message %q came %d times without DUP and was published %s", m.name, len(fresh),
 			times(most))
 	}
+}
+
+// unmarkedRepetitions returns how often a QoS 2 message was repeated without DUP after a fault.
+func (m *model) unmarkedRepetitions(msg *message) (n int) {
+	for _, t := range msg.sends {
+		if t.continues && !t.dup && !m.calm(msg.sentAt(), t.event) {
+			n++
+		}
+	}
+	return n
 }
 
 // backlogCopies returns how many more copies than most a session may have got of a QoS 1 message.
