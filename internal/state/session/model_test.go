@@ -144,6 +144,9 @@ func (m *model) sendQueued(t *rapid.T) {
 		if m.conn.MaximumPacketSize > 0 && len(e.m.Payload) > m.conn.MaximumPacketSize {
 			// sizes are chosen so that this decides
 			m.end(e, TooLarge)
+			if e.state == Sent && e.qos == 2 { // the client may hold its identifier
+				require.Equal(t, e.id, next().(*packets.PubRel).PacketID)
+			}
 			continue
 		}
 		m.expectPublish(t, e, next().(*packets.Publish))

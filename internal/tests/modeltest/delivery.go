@@ -360,6 +360,10 @@ func (m *Model) deliveriesFail(s *session, crash, hit bool) {
 				d.state = queued
 			}
 		}
+		if d.msg.isOpen && d.state == sent && d.qos == 1 && d.group == nil {
+			d.state = queued
+			d.gap = "copy-without-dup"
+		}
 		// The broker answers neither a PUBACK nor a refusal, so the client cannot count on them.
 		if d.state == done && (d.qos == 1 || d.refused) && m.now.Sub(d.changed) < writeDelay {
 			again := *d

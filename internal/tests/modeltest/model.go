@@ -175,6 +175,9 @@ func (m *Model) Got(client string, packet packets.Packet) error {
 		return fmt.Errorf("wrong answer: expected %q", s.conn.answers)
 	}
 	s.conn.answers = nil
+	if s.published != nil {
+		s.published.isOpen = false
+	}
 	return nil
 }
 

@@ -14,6 +14,7 @@ type message struct {
 	publisher string
 	at        span // when the broker has got it
 	isWill    bool
+	isOpen    bool // its publisher has neither PUBACK nor PUBREC yet
 }
 
 func (m *Model) mayBeExpired(msg *message) bool {
@@ -129,7 +130,8 @@ func (m *Model) unsubscribe(s *session, p *packets.Unsubscribe) {
 func (m *Model) publish(s *session, p *packets.Publish) {
 	matched := false
 	if !s.received[p.PacketID] { // whether it has DUP or not [MQTT-4.3.3-10]
-		matched = m.route(&message{Publish: *p, publisher: s.id, at: m.soon()})
+		s.published = &message{Publish: *p, publisher: s.id, at: m.soon(), isOpen: p.QoS > 0}
+		matched = m.route(s.published)
 	}
 	codes := []packets.ReasonCode{packets.Success}
 	if !matched {

@@ -19,6 +19,7 @@ type session struct {
 	subscriptions map[string]*subscription
 	deliveries    []*delivery     // in the order in which they came about
 	received      map[uint16]bool // the client's QoS 2 messages without a PUBREL
+	published     *message        // the last one of its client
 	// crashed is set once the broker has crashed. It may then repeat a PUBREL.
 	crashed bool
 }
