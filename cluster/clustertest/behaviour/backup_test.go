@@ -141,6 +141,33 @@ func TestBackupRestoresAnywhere(t *testing.T) {
 	}
 }
 
+func TestRestoredSessionGetsTheRestOfItsRetainedMessages(t *testing.T) {
+	forKinds(t, kinds, func(t *testing.T, kind string) {
+		const count = 50
+		from := newInstallation(t, kinds[1])
+		pub := from.connect(0, "pub")
+		for i := range count {
+			pub.PublishWith(&packets.Publish{
+				QoS: 1, Retain: true, TopicName: fmt.Sprint("t/", i), Payload: []byte("m"),
+			})
+		}
+		connect := connectOf("slow", day)
+		connect.Properties.ReceiveMaximum = packets.Some(uint16(1))
+		slow := from.dial(0)
+		slow.Connect(connect)
+		slow.Manual = true
+		slow.Subscribe(1, "t/#")
+		file, _ := from.backup(0)
+
+		c := restored(t, kind, file).resume(0, "slow")
+		got := make(map[string]bool)
+		for len(got) < count {
+			got[mqtttest.Expect[*packets.Publish](c).TopicName] = true
+		}
+		synctest.Wait()
+	})
+}
+
 func TestRestoredSessionsSurviveTheirNode(t *testing.T) {
 	forKinds(t, kinds[2:], func(t *testing.T, kind string) {
 		from := newInstallation(t, "memory")

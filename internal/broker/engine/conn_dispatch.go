@@ -53,7 +53,7 @@ func (c *Conn) handle(batch *Batch, h packets.FixedHeader, body []byte) *connEnd
 	case *packets.PingReq:
 		return c.handlePing(batch)
 	case *packets.Disconnect:
-		return c.handleDisconnect(p)
+		return c.handleDisconnect(batch, p)
 	case *packets.Auth:
 		c.mayBlock()
 		return c.handleAuth(batch, p)
@@ -213,7 +213,7 @@ func (c *Conn) handlePubRel(batch *Batch, id uint16) {
 }
 
 // handleDisconnect handles the client's DISCONNECT.
-func (c *Conn) handleDisconnect(p *packets.Disconnect) *connEnd {
+func (c *Conn) handleDisconnect(batch *Batch, p *packets.Disconnect) *connEnd {
 	if v, ok := p.Properties.SessionExpiryInterval.Get(); ok {
 		c.s.mu.Lock()
 		if c.s.expiry == 0 && v != 0 {
@@ -234,6 +234,7 @@ func (c *Conn) handleDisconnect(p *packets.Disconnect) *connEnd {
 		}
 		c.s.mu.Unlock()
 		if longer { // a client that waits until the broker closes the connection can rely on it
+			batch.Flush()
 			ctx, cancel := c.contextUntil(time.Now().Add(time.Second))
 			defer cancel()
 			_ = c.s.flushJournal(ctx, c.durability) // a store that fails gets the change later

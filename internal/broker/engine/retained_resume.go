@@ -63,7 +63,7 @@ func (s *Session) setRetainedPending(filter string, pending bool) bool {
 func (s *Session) retainedQueued(rp *replay) {
 	sub := s.subs.Get(rp.sub.filter)
 	isLast := sub != nil && sub.retainedDedup.Load() == rp.dedup
-	if isLast && s.setRetainedPending(sub.filter, false) {
+	if isLast && s.setRetainedPending(sub.filter, false) && s.durable {
 		// This ends the write delay, during which a crash would repeat the messages.
 		s.b.journalOf(s.clientID).later(func(packets.ReasonCode) {}, ack.DurabilityQuorum)
 	}
