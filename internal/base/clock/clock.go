@@ -63,13 +63,20 @@ const (
 // Tolerance is the difference up to which two clocks count as the same.
 const Tolerance = 2 * time.Second
 
+// Refresh is the age at which a record is stale. A restart may set the steady time back by that.
+const Refresh = time.Minute
+
 // record is what the broker stores when the system clock has been set.
 type record struct {
-	At         int64 // the steady time at that moment
+	At         int64 // the steady time at which it was stored
 	Correction int64
 	// Began identifies the Source of that moment, and Lead is how far it is ahead of the steady
 	// time.
 	Began, Lead int64
+}
+
+func (r *record) isOf(began int64) bool {
+	return time.Duration(began-r.Began).Abs() < time.Millisecond
 }
 
 // Clock has the steady time and the wall time. Its methods may be called concurrently.
@@ -85,12 +92,16 @@ func (c *Clock) offsets() (lead, correction int64) {
 		return 0, 0
 	}
 	began := c.Source.Began()
-	if time.Duration(began-r.Began).Abs() < time.Millisecond {
+	if r.isOf(began) {
 		return r.Lead, r.Correction
 	}
-	// A machine without a battery begins with a wrong clock each time. The steady time must not go
-	// back by that again and again.
-	lead = min(r.Correction, began-r.At)
+	// Some machines begin with the wrong clock each time. If it is behind, the steady time must not
+	// go back. If it is ahead, that looks like a long stop, so the shorter stop is assumed.
+	most := began - r.At
+	lead = min(r.Correction, most)
+	if r.Lead <= most {
+		lead = max(lead, r.Lead)
+	}
 	return lead, lead
 }
 
@@ -150,4 +161,14 @@ func (c *Clock) Load(stored []byte) {
 	if _, err := binary.Decode(stored, binary.BigEndian, r); err == nil && c.Source.Began != nil {
 		c.last.Store(r)
 	}
+}
+
+// IsStale reports whether the record should be stored again with the present time. That is so while
+// the next Source may begin with either the wrong or the corrected clock.
+func (c *Clock) IsStale() bool {
+	r := c.last.Load()
+	if r == nil || r.Lead == r.Correction {
+		return false
+	}
+	return !r.isOf(c.Source.Began()) || c.Now()-r.At >= int64(Refresh)
 }

@@ -34,6 +34,15 @@ func (m *machine) pass(d int64) {
 	m.system += d
 }
 
+// run lets time pass while the broker runs.
+func (m *machine) run(c *clock.Clock, d int64) {
+	m.pass(d)
+	if c.IsStale() {
+		m.stored = c.Encode(c.Correction())
+		c.Load(m.stored)
+	}
+}
+
 func (m *machine) set(c *clock.Clock, to int64) {
 	m.system = to
 	m.stored = c.Encode(c.Needed())
@@ -49,6 +58,7 @@ func TestSteadyTimeSurvivesCorrectionsAndRestarts(t *testing.T) {
 		for range 3 {
 			require.Equal(t, 100*hour+m.uptime, c.Now())
 			require.Equal(t, m.system, c.Wall())
+			m.run(c, 20*hour)
 			m.pass(3 * hour)
 			c = m.start()
 		}
@@ -65,9 +75,22 @@ func TestMachineThatBootsIn1970(t *testing.T) {
 		m.pass(hour)
 		m.set(c, 500_000*hour+m.uptime)
 		require.Equal(t, m.system, c.Wall())
+		m.run(c, 99*hour)
 		last = c.Now()
 	}
-	require.InDelta(t, 3*hour, last, float64(time.Minute))
+	require.InDelta(t, 300*hour, last, float64(time.Minute))
+}
+
+func TestMachineThatBootsAhead(t *testing.T) {
+	m := &machine{system: 100 * hour}
+	for range 3 {
+		m.system += 2 * hour
+		c := m.start()
+		require.Equal(t, 102*hour+m.uptime, c.Now())
+		m.set(c, m.system-2*hour)
+		m.run(c, 20*hour)
+		m.pass(hour)
+	}
 }
 
 func TestFormat(t *testing.T) {

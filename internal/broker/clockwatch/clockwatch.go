@@ -37,14 +37,19 @@ func New(b *engine.Broker, t *tables.Service) *Watcher {
 	return &Watcher{b, t}
 }
 
-// Run calls Check until ctx ends.
+// Run calls Check and keeps the record fresh until ctx ends.
 func (w *Watcher) Run(ctx context.Context) {
 	ticker := time.NewTicker(interval)
 	defer ticker.Stop()
+	var refreshed time.Time
 	for {
 		select {
 		case <-ticker.C:
 			w.Check(ctx)
+			if c := w.b.Clock(); c.IsStale() && time.Since(refreshed) >= clock.Refresh {
+				refreshed = time.Now()
+				_ = w.store(ctx, c.Correction()) // the record stays stale, so it is tried again
+			}
 		case <-ctx.Done():
 			return
 		}
@@ -62,13 +67,19 @@ func (w *Watcher) Check(ctx context.Context) {
 	if !w.mostAgree(ctx, needed) {
 		return
 	}
-	ctx, cancel := context.WithTimeout(ctx, timeout)
-	defer cancel()
-	change := table.Change{Key: clock.Key, Value: c.Encode(needed), Version: table.AnyVersion}
-	if _, err := w.tables.Write(ctx, clock.Table, []table.Change{change}); err == nil {
+	if err := w.store(ctx, needed); err == nil {
 		w.b.Logger().Info("the system clock has been set; nothing expires earlier or later for that",
 			"by", skew.Round(time.Second))
 	}
+}
+
+func (w *Watcher) store(ctx context.Context, correction int64) error {
+	ctx, cancel := context.WithTimeout(ctx, timeout)
+	defer cancel()
+	record := w.b.Clock().Encode(correction)
+	change := table.Change{Key: clock.Key, Value: record, Version: table.AnyVersion}
+	_, err := w.tables.Write(ctx, clock.Table, []table.Change{change})
+	return err
 }
 
 // mostAgree reports whether the system clocks of most nodes need the same correction.
