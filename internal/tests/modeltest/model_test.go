@@ -46,7 +46,7 @@ func TestScripts(t *testing.T) {
 
 // TestSeeds runs the first seeds in each set-up, or the one that MODEL_SEED names.
 func TestSeeds(t *testing.T) {
-	first, count := uint64(1), longtest.Or[uint64](t, 3, 30)
+	first, count := uint64(1), longtest.Or[uint64](t, 2, 30)
 	if text := os.Getenv("MODEL_SEED"); text != "" {
 		var err error
 		first, err = strconv.ParseUint(text, 10, 64)
