@@ -68,7 +68,7 @@ const Refresh = time.Minute
 
 // record is what the broker stores when the system clock has been set.
 type record struct {
-	At         int64 // the steady time at which it was stored
+	At         int64 // the steady time does not go back beyond it
 	Correction int64
 	// Began identifies the Source of that moment, and Lead is how far it is ahead of the steady
 	// time.
@@ -151,6 +151,9 @@ func (c *Clock) Skew() time.Duration {
 func (c *Clock) Encode(correction int64) []byte {
 	lead, _ := c.offsets()
 	r := record{At: c.Now(), Correction: correction, Began: c.Source.Began(), Lead: lead}
+	if last := c.last.Load(); last != nil && lead == correction {
+		r.At = last.At // a cluster may yet adopt the time of a node that has begun a little earlier
+	}
 	b, _ := binary.Append(nil, binary.BigEndian, r) // all fields have a fixed size
 	return b
 }

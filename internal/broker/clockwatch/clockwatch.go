@@ -46,7 +46,8 @@ func (w *Watcher) Run(ctx context.Context) {
 		select {
 		case <-ticker.C:
 			w.Check(ctx)
-			if c := w.b.Clock(); c.IsStale() && time.Since(refreshed) >= clock.Refresh {
+			c := w.b.Clock()
+			if c.IsStale() && w.mayStore() && time.Since(refreshed) >= clock.Refresh {
 				refreshed = time.Now()
 				_ = w.store(ctx, c.Correction()) // the record stays stale, so it is tried again
 			}
@@ -60,7 +61,7 @@ func (w *Watcher) Run(ctx context.Context) {
 func (w *Watcher) Check(ctx context.Context) {
 	c := w.b.Clock()
 	skew := c.Skew()
-	if skew == 0 || w.b.Running() != nil {
+	if skew == 0 || !w.mayStore() {
 		return
 	}
 	needed := c.Needed()
@@ -71,6 +72,13 @@ func (w *Watcher) Check(ctx context.Context) {
 		w.b.Logger().Info("the system clock has been set; nothing expires earlier or later for that",
 			"by", skew.Round(time.Second))
 	}
+}
+
+// mayStore reports whether the broker may store a record. A node that does not serve may still have
+// a time of its own instead of the common one.
+func (w *Watcher) mayStore() bool {
+	cl := w.b.Cluster()
+	return w.b.Running() == nil && (cl == nil || cl.Serving() && cl.HasLevel(clock.Level))
 }
 
 func (w *Watcher) store(ctx context.Context, correction int64) error {
@@ -87,9 +95,6 @@ func (w *Watcher) mostAgree(ctx context.Context, needed int64) bool {
 	cl := w.b.Cluster()
 	if cl == nil {
 		return true
-	}
-	if !cl.Serving() || !cl.HasLevel(clock.Level) {
-		return false
 	}
 	members := cl.State().Members()
 	agreeing := 0

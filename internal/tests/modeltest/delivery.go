@@ -277,7 +277,7 @@ func (m *Model) checkOrder(s *session, d *delivery) error {
 // precedes reports whether a must be sent before b, which came about later.
 func precedes(a, b *delivery) bool {
 	if a.retainedFor != "" { // guarantee 6
-		return b.retainedFor == "" && (a.state == queued || b.qos > 0)
+		return b.retainedFor == "" && (a.state == queued || b.state == queued && b.qos > 0)
 	}
 	x, y := a.msg, b.msg // [MQTT-4.6.0-5]
 	return x != y && x.publisher == y.publisher && x.TopicName == y.TopicName && x.QoS == y.QoS &&

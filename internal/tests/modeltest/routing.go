@@ -102,6 +102,10 @@ func (m *Model) repeatRetained(s *session) {
 			continue
 		}
 		sub.interrupted = false
+		for _, d := range s.deliveries { // the client may have subscribed again, with No Local
+			isCutOff := d.retainedFor == sub.TopicFilter && d.state == queued
+			d.optional = d.optional || isCutOff && !s.wants(sub, d.msg)
+		}
 		for _, d := range m.addRetained(s, sub) {
 			d.optional = true
 			d.gap = "retained-again"
