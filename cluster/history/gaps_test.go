@@ -90,6 +90,50 @@ func TestGapsOfAGroupsBacklog(t *testing.T) {
 	}
 }
 
+func TestRetainedMessageComesAgainOnlyAfterAFault(t *testing.T) {
+	again := func(kills, copies int) func(*script) {
+		return func(s *script) {
+			s.pub().pub2("m", retain)
+			k := s.persistent("k", "t").got2("m", retain).drop()
+			for range kills {
+				s.fault(history.FaultKill, "n1")
+			}
+			k = k.at("n2").open(keep, present)
+			for range copies {
+				k.got2("m", retain)
+			}
+		}
+	}
+	run(t, []scenario{
+		{"once after a kill", again(1, 1), nil},
+		{"twice after a kill", again(1, 2), one(history.ExactlyOnce)},
+		{"without a fault", again(0, 1), one(history.ExactlyOnce)},
+	}, history.Options{})
+}
+
+func TestRepetitionWithoutDup(t *testing.T) {
+	repeats := func(kills, qos int) func(*script) {
+		return func(s *script) {
+			k := s.persistent("k", "t")
+			p := s.as("pub", "n2").open(keep).sends("m", 2, id(1)).drop()
+			for range kills {
+				s.fault(history.FaultKill, "n2")
+			}
+			p.at("n3").open(keep, present).pub2("m", id(1))
+			if qos == 2 {
+				k.got2("m").got2("m", id(2))
+			} else {
+				k.got("m", 1).drop().open(keep, present).got("m", 1, id(2))
+			}
+		}
+	}
+	run(t, []scenario{
+		{"a copy of QoS 1 after a kill", repeats(1, 1), nil},
+		{"a copy of QoS 1 without a fault", repeats(0, 1), one(history.Repeated)},
+		{"a copy of QoS 2 after a kill", repeats(1, 2), one(history.ExactlyOnce)},
+	}, history.Options{})
+}
+
 func TestEachAcceptedGapIsInTheManual(t *testing.T) {
 	source, err := os.ReadFile("gaps.go")
 	require.NoError(t, err)
