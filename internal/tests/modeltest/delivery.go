@@ -360,9 +360,14 @@ func (m *Model) deliveriesFail(s *session, crash, hit bool) {
 				d.state = queued
 			}
 		}
-		if d.msg.isOpen && d.state == sent && d.qos == 1 && d.group == nil {
+		if d.msg.isOpen && d.state == sent && d.qos == 1 { // it was sent before it was stored
+			m.Gaps["copy-without-dup"]++
 			d.state = queued
-			d.gap = "copy-without-dup"
+			if d.group != nil { // any member may get it now
+				d.state = done
+				d.group.holder = nil
+				continue
+			}
 		}
 		// The broker answers neither a PUBACK nor a refusal, so the client cannot count on them.
 		if d.state == done && (d.qos == 1 || d.refused) && m.now.Sub(d.changed) < writeDelay {
