@@ -127,7 +127,7 @@ func (a *attachment) connect(ctx context.Context) error {
 	if err := a.storeSession(ctx); err != nil {
 		return err
 	}
-	if err := a.b.cancelDelayedWill(ctx, a.s, a.epoch); err != nil {
+	if err := a.cancelDelayedWill(ctx); err != nil {
 		return a.refuse(err)
 	}
 	if a.will != nil {
@@ -295,18 +295,25 @@ func (b *Broker) withdrawClaim(id string, epoch uint64, begun bool) {
 // cancelDelayedWill cancels the will of the client's last connection if it is still delayed, and
 // waits for wills that are due. After this, the CONNECT is refused only if the client connects
 // again at the same time.
-func (b *Broker) cancelDelayedWill(ctx context.Context, s *Session, epoch uint64) error {
+func (a *attachment) cancelDelayedWill(ctx context.Context) error {
+	b, s := a.b, a.s
 	if b.cluster == nil {
 		b.wills.publishPending(s.clientID)
 		b.wills.replaceRefused(s.clientID)
-	} else if err := b.cluster.node.Accept(ctx, s.clientID, epoch); err != nil {
+	} else if err := b.cluster.node.Accept(ctx, s.clientID, a.epoch); err != nil {
 		return err
 	}
 	s.mu.Lock()
 	w := s.will
 	s.mu.Unlock()
-	if w != nil {
-		w.replaced()
+	if w == nil {
+		return nil
+	}
+	w.replaced()
+	// A crash after the CONNACK must not publish it [MQTT-3.1.3-9]. For a new will, StoreWill
+	// waits.
+	if a.will == nil && b.localWriter != nil && !b.localWriter.Fails() {
+		_ = b.journal.flush(ctx, a.c.durability) // a store that fails gets the change later
 	}
 	return nil
 }

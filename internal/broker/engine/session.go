@@ -278,6 +278,9 @@ func (s *Session) send(c *Conn, now int64) {
 		c.stalled = c.mustQueueQoS0()
 	}
 	c.mu.Unlock()
+	if ids := s.queue.TakeDiscarded(); ids != nil {
+		s.b.wg.Go(func() { c.resendPubRels(ids, true) })
+	}
 	if s.shares > 0 {
 		s.watchStall(c, now)
 	}

@@ -54,10 +54,26 @@ func (s *Session) discard(out *outbox.Buffer, e *Entry, why Why) {
 	id := cmp.Or(e.PacketID, idOf(e.Seq))
 	release := e.QoS == 2 && (e.PossiblyDelivered || e.State == Sent) && s.conn.Taker == nil
 	s.end(e, why)
-	if release && s.find(id) == nil {
+	switch {
+	case !release || s.find(id) != nil:
+	case s.held:
+		p := s.ensurePacing()
+		p.discarded = append(p.discarded, id)
+	default:
 		out.Commit(packets.AppendAck(out.Reserve(8), packets.TypePubRel, s.conn.Version, id,
 			packets.Success))
 	}
+}
+
+// TakeDiscarded returns the packet identifiers whose PUBREL SendQueued has left to the caller,
+// because of Hold. The end of their entries must be stored first. After a crash, the client could
+// otherwise get the PUBLISH again when it has forgotten the identifier.
+func (s *Session) TakeDiscarded() (ids []uint16) {
+	if p := s.pacing; p != nil && p.discarded != nil {
+		ids = p.discarded
+		p.discarded = nil
+	}
+	return ids
 }
 
 // PubComp handles the client's PUBCOMP and reports whether the identifier was known.

@@ -121,9 +121,10 @@ type activity struct {
 
 // pacing is what a client needs only if it gets messages of QoS 1 or 2.
 type pacing struct {
-	progress pace.Progress // how fast the queue is emptied
-	rate     pace.Rate     // how fast the client acknowledges messages on this connection
-	batches  *ackBatches   // nil until messages have waited for the window
+	progress  pace.Progress // how fast the queue is emptied
+	rate      pace.Rate     // how fast the client acknowledges messages on this connection
+	batches   *ackBatches   // nil until messages have waited for the window
+	discarded []uint16      // see TakeDiscarded
 }
 
 // inactive is shared by sessions, and never changed.
