@@ -371,11 +371,17 @@ func (m *Model) deliveriesFail(s *session, crash, hit bool) {
 		}
 		// The broker answers neither a PUBACK nor a refusal, so the client cannot count on them.
 		if d.state == done && (d.qos == 1 || d.refused) && m.now.Sub(d.changed) < writeDelay {
-			again := *d
-			again.state = queued
-			again.optional = true
-			again.gap = "copy-after-kill"
-			s.deliveries = append(s.deliveries, &again)
+			s.allowCopy(*d, "copy-after-kill")
+		}
+		if d.state == done && d.qos == 0 && d.msg.isOpen {
+			s.allowCopy(*d, "copy-without-dup")
 		}
 	}
+}
+
+func (s *session) allowCopy(d delivery, gap string) {
+	d.state = queued
+	d.optional = true
+	d.gap = gap
+	s.deliveries = append(s.deliveries, &d)
 }
