@@ -135,6 +135,9 @@ func (m *Model) gotPublish(s *session, p *packets.Publish) error {
 			d.anyIDs, other.anyIDs = true, true
 		}
 	}
+	if g := d.group; g != nil && (g.holder == nil || g.holder.state != done) {
+		g.holder = d
+	}
 	d.optional = false
 	d.state = sent
 	d.changed = m.now
@@ -220,9 +223,6 @@ func (m *Model) checkResent(s *session, d *delivery, p *packets.Publish) error {
 	if !p.Dup {
 		return errors.New("DUP missing: [MQTT-3.3.1-1]")
 	}
-	if d.group != nil {
-		d.group.holder = d
-	}
 	return cmp.Or(m.checkOrder(s, d), m.checkInterval(s, d.msg, p))
 }
 
@@ -288,6 +288,9 @@ func (m *Model) complete(s *session, d *delivery) {
 	delete(s.conn.open, d.packetID)
 	d.state = done
 	d.changed = m.now
+	if d.group != nil { // another member may have a copy, which it need not acknowledge
+		d.group.holder = d
+	}
 }
 
 func (m *Model) pubRecSent(s *session, p *packets.PubRec) {
