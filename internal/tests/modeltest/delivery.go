@@ -131,7 +131,8 @@ func (m *Model) gotPublish(s *session, p *packets.Publish) error {
 		m.Gaps["dup-after-failure"]++
 	}
 	for _, other := range s.deliveries {
-		if !s.conn.isV5() && other.msg == d.msg && (d.group != nil || !slices.Equal(other.ids, d.ids)) {
+		isAlike := other.msg == d.msg && other.qos == d.qos
+		if !s.conn.isV5() && isAlike && (d.group != nil || other != d) {
 			d.anyIDs, other.anyIDs = true, true
 		}
 	}
