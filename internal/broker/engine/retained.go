@@ -169,7 +169,7 @@ func (s *Session) endReplay(batch *Batch, rp *replay) *replay {
 	defer s.mu.Unlock()
 	rp.dedup.end(rp.sub)
 	if len(rp.held) > 0 && s.phase.lives() {
-		s.releaseHeld(rp, batch.nano)
+		s.releaseHeld(1, batch.nano)
 		s.sendQueuedSoon(batch)
 	}
 	r := s.replays

@@ -43,15 +43,47 @@ func (s *Session) holdQoS0(c *Conn, e core.Entry) bool {
 	return room
 }
 
-// releaseHeld passes on the messages that have waited for a replay. The caller holds s.mu, and
-// calls sendQueued afterwards.
-func (s *Session) releaseHeld(rp *replay, now int64) {
-	r, c := s.replays, s.conn
+// releaseHeld passes on the messages that have waited for the first n replays. The caller holds
+// s.mu, and calls sendQueued afterwards.
+func (s *Session) releaseHeld(n int, now int64) {
 	if w := s.b.journalOf(s.clientID).KVWriter(); w != nil {
 		// A crash must not find both the old entry of a message and the new one.
 		w.JoinAtomic()
 		defer w.EndAtomic()
 	}
+	list := s.replays.list
+	released := make(map[string]bool)
+	for _, rp := range list[:n] {
+		for i := range rp.held {
+			if e := &rp.held[i]; e.Seq != 0 && n < len(list) {
+				released[e.Msg.TopicName] = true
+			}
+		}
+		s.releaseHeldOf(rp, now)
+	}
+	for _, rp := range list[n:] {
+		s.holdAgain(rp, released)
+	}
+}
+
+// holdAgain gives new numbers to the held messages with these topics. Stores and backups have
+// entries in the order of their numbers, so they would otherwise come before the older messages
+// that have just gone to the end of the queue (guarantee 8).
+func (s *Session) holdAgain(rp *replay, topics map[string]bool) {
+	for i := range rp.held {
+		e := &rp.held[i]
+		if !topics[e.Msg.TopicName] || !s.queue.IsReserved(e.Seq) {
+			continue
+		}
+		s.queue.RollBack(e.Seq)
+		if again, ok := s.queue.ReserveLast(); ok {
+			*e = again
+		}
+	}
+}
+
+func (s *Session) releaseHeldOf(rp *replay, now int64) {
+	r, c := s.replays, s.conn
 	for i := range rp.held {
 		e := &rp.held[i]
 		if e.Seq != 0 { // from holdLast, which may be one of QoS 0 too
@@ -79,8 +111,6 @@ func (s *Session) releaseHeld(rp *replay, now int64) {
 // releaseAllHeld is releaseHeld for all replays.
 func (s *Session) releaseAllHeld(now int64) {
 	if s.replays != nil && s.phase.lives() {
-		for _, rp := range s.replays.list {
-			s.releaseHeld(rp, now)
-		}
+		s.releaseHeld(len(s.replays.list), now)
 	}
 }
