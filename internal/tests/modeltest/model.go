@@ -130,8 +130,13 @@ func (m *Model) Fail(f Fault) {
 		hit := slices.Contains(f.Clients, s.id)
 		m.deliveriesFail(s, f.Crash, hit)
 	}
+	ended := make(map[*session]*connection)
 	for _, id := range f.Clients {
+		ended[m.sessions[id]] = m.sessions[id].conn
 		m.Closed(id)
+	}
+	for s, c := range ended { // in any order, so a will may still come on any of them
+		s.excuseTooLarge(c)
 	}
 }
 

@@ -104,13 +104,20 @@ func (m *Model) Connected(p *packets.Connect, ack *packets.ConnAck) error {
 	if !s.conn.isV5() && !p.CleanStart {
 		s.expiry = math.MaxUint32
 	}
+	s.excuseTooLarge(s.conn)
 	for _, d := range s.deliveries {
-		d.optional = d.optional || !s.conn.takes(d.msg) && d.state != released // [MQTT-3.1.2-25]
 		d.resumed = true
 	}
 	m.offerToMember(s)
 	m.repeatRetained(s)
 	return nil
+}
+
+// excuseTooLarge lets the broker discard what a connection does not take [MQTT-3.1.2-25].
+func (s *session) excuseTooLarge(c *connection) {
+	for _, d := range s.deliveries {
+		d.optional = d.optional || !c.takes(d.msg) && d.state != released
+	}
 }
 
 // IsCertain reports whether the model knows without a CONNACK if a client has a session.
