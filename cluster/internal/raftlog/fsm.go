@@ -34,7 +34,7 @@ type fsm struct {
 	// These are called on Apply's goroutine, with what happens to this node's own batches and
 	// incarnations.
 	onOwnBatch  func(h batchHead, results []any, applied bool)
-	onOwnUp     func(incarnation uint64)
+	onOwnUp     func(n shoal.Node)
 	onOwnDown   func(incarnation uint64)
 	onRestore   func(own *member)
 	onApplied   func(index uint64, size int)
@@ -242,7 +242,7 @@ func (f *fsm) applyNodeUp(index uint64, data []byte) error {
 		if old != nil {
 			f.onOwnDown(old.node.Incarnation)
 		}
-		f.onOwnUp(n.Incarnation)
+		f.onOwnUp(n)
 	}
 	// First the broker must know which node has the sessions now. Then it gets back the messages
 	// that were on their way to the earlier incarnation.

@@ -68,7 +68,7 @@ func newTestFSM() (*fsm, *recorder) {
 	r := &recorder{}
 	f := newFSM("self", level.Range{Oldest: 1, Newest: 1}, r, noPeers{}, slog.New(slog.DiscardHandler))
 	f.onOwnBatch = func(batchHead, []any, bool) {}
-	f.onOwnUp = func(uint64) {}
+	f.onOwnUp = func(shoal.Node) {}
 	f.onOwnDown = func(uint64) {}
 	f.isUp = func() bool { return true }
 	f.onRestore = func(*member) {}

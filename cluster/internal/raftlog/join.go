@@ -7,6 +7,7 @@ import (
 	"math/rand/v2"
 	"time"
 
+	"github.com/shoalmq/shoal"
 	"github.com/shoalmq/shoal/cluster/internal/nodecodec"
 	"github.com/shoalmq/shoal/cluster/internal/transport"
 )
@@ -30,8 +31,7 @@ func (l *Log) stayUp(ctx context.Context) {
 			return
 		}
 		switch {
-		case isUp && m.node.Incarnation == self.Incarnation &&
-			l.outdated.Load() != self.Incarnation:
+		case isUp && l.isSelf(m.node) && l.outdated.Load() != self.Incarnation:
 			l.joinError.Store(nil)
 			select {
 			case <-changed:
@@ -75,6 +75,13 @@ func (l *Log) stayUp(ctx context.Context) {
 			return
 		}
 	}
+}
+
+// isSelf reports whether a node with this name is the present incarnation of this process. An
+// earlier run has the same incarnation if it began at the same time of the clock.
+func (l *Log) isSelf(n shoal.Node) bool {
+	return n.Incarnation == l.ownIncarnation.Load() &&
+		n.Attributes[shoal.AttributeRun] == l.cfg.Self.Attributes[shoal.AttributeRun]
 }
 
 // NewIncarnation returns an incarnation for a node that starts now: the time in microseconds.

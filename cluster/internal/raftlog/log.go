@@ -327,14 +327,14 @@ func (l *Log) leaderChanged() <-chan struct{} {
 
 // The following functions are called on Apply's goroutine.
 
-func (l *Log) ownUp(incarnation uint64) {
-	if incarnation != l.ownIncarnation.Load() {
+func (l *Log) ownUp(n shoal.Node) {
+	if !l.isSelf(n) {
 		return // from an earlier run of this node, while the log is replayed
 	}
-	l.incarnation.Store(incarnation)
+	l.incarnation.Store(n.Incarnation)
 	l.resumeVote() // the node has everything that was committed before
 	l.transport.ClearInstallError()
-	l.batcher.up(incarnation)
+	l.batcher.up(n.Incarnation)
 	l.renewSoon()
 }
 
