@@ -387,7 +387,7 @@ func (s *Session) isDuplicate(batch *Batch, e *core.Entry, filter string) bool {
 		e.PossiblyDelivered = e.QoS == 1
 	}
 	s.forgetSeen(batch.nano)
-	return !s.phase.collects() && s.wasSeen(r, e)
+	return !s.phase.collects() && s.wasSeen(r, e) && !s.isForFurtherSubscription(e, filter)
 }
 
 // take puts the message into the queue, or, depending on the phase, into a list of collected
@@ -397,7 +397,7 @@ func (s *Session) take(batch *Batch, sub *Subscription, e *core.Entry, filter st
 	if s.phase.collects() {
 		if r.failoverIndex != 0 {
 			extras := s.ensureExtras()
-			extras.Early = append(extras.Early, Collected{Entry: *e})
+			extras.Early = append(extras.Early, Collected{Entry: *e, filter: filter})
 		} else {
 			s.collect(*e, filter, r.origin)
 		}
@@ -435,7 +435,7 @@ func (s *Session) take(batch *Batch, sub *Subscription, e *core.Entry, filter st
 		}
 	}
 	if r.failoverIndex != 0 {
-		s.markSeen(e)
+		s.markSeenFor(e, filter)
 	}
 	if s.stores(e) {
 		r.storeFor(s)

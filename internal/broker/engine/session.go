@@ -103,6 +103,9 @@ type sessionExtras struct {
 	// until seenUntil, since copies that were on their way to the failed node may still arrive.
 	seen      map[MsgID]struct{}
 	seenUntil int64 // Unix nanoseconds
+	// seenFor has the TopicFilters for which the session has got a message of seen since it was
+	// restored, with WithDeliveryPerSubscription.
+	seenFor map[MsgID][]string
 	// watermarks is kept for the same time. It says, for each stream, which message was the last
 	// one that the failed node had handled; see raiseWatermark.
 	watermarks map[Stream]uint64

@@ -36,6 +36,26 @@ func (s *Session) markSeen(e *core.Entry) {
 	s.ensureExtras().seen[e.Msg.ID] = struct{}{}
 }
 
+// markSeenFor is markSeen for a message that arrives after a failover. filter is that of Collected.
+func (s *Session) markSeenFor(e *core.Entry, filter string) {
+	s.markSeen(e)
+	if filter == "" || e.Share != "" {
+		return
+	}
+	extras := s.ensureExtras()
+	if extras.seenFor == nil {
+		extras.seenFor = make(map[MsgID][]string)
+	}
+	extras.seenFor[e.Msg.ID] = append(extras.seenFor[e.Msg.ID], filter)
+}
+
+// isForFurtherSubscription reports whether the session has got a message since it was restored, but
+// only for other subscriptions. The caller holds s.mu.
+func (s *Session) isForFurtherSubscription(e *core.Entry, filter string) bool {
+	filters := s.readExtras().seenFor[e.Msg.ID]
+	return e.Share == "" && len(filters) > 0 && !slices.Contains(filters, filter)
+}
+
 // forgetSeen deletes the seen set and the watermarks if they have expired, and otherwise returns
 // how long it is still needed. The caller holds s.mu.
 func (s *Session) forgetSeen(now int64) time.Duration {
@@ -46,6 +66,7 @@ func (s *Session) forgetSeen(now int64) time.Duration {
 		return time.Duration(s.readExtras().seenUntil-now) + 1
 	}
 	s.extras.seen = nil
+	s.extras.seenFor = nil
 	s.extras.seenUntil = 0
 	s.extras.watermarks = nil
 	s.releaseExtras()

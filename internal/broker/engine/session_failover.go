@@ -120,10 +120,11 @@ func (s *Session) FinishRestore() {
 	for i, list := range [][]Collected{restoring.Early, restoring.Collected} {
 		for _, e := range list {
 			_, seen := s.readExtras().seen[e.Msg.ID] // it may be paged
-			if !(seen && e.Share == "") && !s.hasQueued(&e.Entry) &&
-				(i > 0 || !s.isBelowWatermark(e.Msg)) {
+			had := (seen && e.Share == "") || s.hasQueued(&e.Entry) ||
+				(i == 0 && s.isBelowWatermark(e.Msg))
+			if !had || s.isForFurtherSubscription(&e.Entry, e.filter) {
 				s.queue.Push(e.Entry)
-				s.markSeen(&e.Entry)
+				s.markSeenFor(&e.Entry, e.filter)
 			}
 		}
 	}
