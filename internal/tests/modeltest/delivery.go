@@ -198,6 +198,7 @@ func (m *Model) identify(s *session, p *packets.Publish) (*delivery, error) {
 			err := m.checkFirst(s, d, p)
 			if err == nil {
 				s.excuseLate(d)
+				m.excuseEqual(s, d, p)
 				return d, nil
 			}
 			wrong = cmp.Or(wrong, err)
@@ -207,6 +208,20 @@ func (m *Model) identify(s *session, p *packets.Publish) (*delivery, error) {
 		return nil, wrong
 	}
 	return m.identifyShared(s, p)
+}
+
+// excuseEqual makes the next equal delivery optional if the one that a packet was taken for may
+// have expired. In MQTT 3, nothing tells two empty messages of a topic apart.
+func (m *Model) excuseEqual(s *session, got *delivery, p *packets.Publish) {
+	if !m.mayBeExpired(got.msg) {
+		return
+	}
+	for _, d := range s.deliveries {
+		if d.state == queued && m.mustPublish(s, d) && d.equals(s.conn, p) {
+			d.optional = true
+			return
+		}
+	}
 }
 
 // excuseLate lets a retained message that is sent again stand for those that a crash has cut off.

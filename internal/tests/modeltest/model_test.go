@@ -60,6 +60,12 @@ func TestSeeds(t *testing.T) {
 	}
 }
 
+// TestFixedSeeds runs the seeds that have shown a fault for which there is no short script.
+func TestFixedSeeds(t *testing.T) {
+	trySeed(t, "cluster", 1798849963355561) // two runs of a node have the same incarnation
+	trySeed(t, "single", 1798849963356108)  // of two equal messages, the first one expires
+}
+
 // TestNewSeeds runs new seeds for MODEL_TIME, of which each set-up gets the same share.
 func TestNewSeeds(t *testing.T) {
 	if os.Getenv("MODEL_TIME") == "" {
