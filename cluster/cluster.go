@@ -347,8 +347,10 @@ func (c *Cluster) Remove(ctx context.Context, node string) error {
 //
 // [shoal.Broker.Shutdown] then returns an error if the cluster does not confirm the removal
 // within a few seconds. In that case, call [Cluster.Remove] on another node. A node cannot leave
-// while others are away and the rest would have no majority without it: remove those first. The
-// last node of a cluster cannot leave it.
+// while others are away and the rest would have no majority without it: remove those first.
+//
+// Any number of nodes may leave at once. If all do, the last one remains the cluster's only member,
+// and its Dir has the data.
 func (c *Cluster) LeaveOnClose() { c.leaveOnClose.Store(true) }
 
 // Close implements shoal.Replicator. It returns within a few seconds. Further calls wait for

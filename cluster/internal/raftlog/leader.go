@@ -30,12 +30,15 @@ type leaderTerm struct {
 	refused   sync.Map // names of the nodes whose level has been reported
 	// handingOver is set while a witness refuses proposals; see handOverTo.
 	handingOver atomic.Bool
+	// triedTransfer is set when a leader that leaves has tried to hand over; see releaseSelf.
+	triedTransfer atomic.Bool
 
 	mu       sync.Mutex
 	ready    bool
 	granted  map[string]*grant
 	awake    stopwatch.Stopwatch
 	absences map[string]*absence
+	leaving  map[string]time.Time // until when a node counts as leaving; see isLeaving
 	// graceEnd is the time before which no node is evicted that has not got a lease from this
 	// leader yet; see extendGrace.
 	graceEnd time.Time
@@ -84,6 +87,7 @@ func newLeaderTerm(l *Log, term uint64) *leaderTerm {
 		log: l, number: term, foreign: make(map[string]bool),
 		keptOut: make(map[string]int), unreached: make(map[string]int),
 		granted: make(map[string]*grant), absences: make(map[string]*absence),
+		leaving: make(map[string]time.Time),
 	}
 	r.ownLeaseEnd = r.confirmedUntil
 	return r

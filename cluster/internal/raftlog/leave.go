@@ -1,9 +1,12 @@
 package raftlog
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
+	"maps"
+	"slices"
 	"time"
 
 	"github.com/hashicorp/raft"
@@ -20,11 +23,17 @@ const (
 	// majority, which will soon have a leader. If the others do not hear that the node stops, it
 	// keeps its vote, and they may need it for a majority.
 	permanentLeaveTimeout = 10 * time.Second
+	// leaveRequestTimeout is the time limit for one request to the leader.
+	leaveRequestTimeout = time.Second
 )
 
 var (
 	errNotLeft = errors.New("this node has not left for good, and is still waited for: remove it, from another node, when a majority is there again")
-	errLast    = errors.New("this node is the last one that decides; nobody is there to leave the cluster to")
+	errLast    = errors.New("this node is the last voter, and the nodes that are away need it: start it again, and start or remove them first")
+	// errAlone is no failure: no node remains that could wait for this one.
+	errAlone       = errors.New("this node is the whole cluster")
+	errLeads       = errors.New("another node must become the leader first")
+	errOthersFirst = errors.New("the leader first removes the other nodes that leave")
 )
 
 // LeaveOnClose makes Close remove this node from the cluster.
@@ -41,26 +50,28 @@ func (l *Log) leave() error {
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), permanentLeaveTimeout)
 	defer cancel()
-	yielding, stop := context.WithTimeout(ctx, leaveTimeout)
-	if err := l.Yield(yielding); err != nil {
-		l.cfg.Logger.Debug("leadership not handed over", "error", err)
-	}
-	stop()
+	l.tryYield(ctx)
 	var why error // the last one that says more than that an attempt took too long
 	for {
 		err := l.leaveOnce(ctx, permanent)
 		if why == nil || !errors.Is(err, context.DeadlineExceeded) {
 			why = err
 		}
+		late := time.Since(began) > leaveTimeout
 		switch {
 		case err == nil && permanent:
 			l.cfg.Logger.Info("node has left for good", "node", l.cfg.Self.Name)
 			return nil
 		case err == nil, l.identity.Get() == 0:
 			return nil
-		case errors.Is(err, errLast), errors.Is(err, errLastServer):
-			return err
-		case !permanent && time.Since(began) > leaveTimeout && !l.currentVoters().hasQuorum():
+		case errors.Is(err, errAlone):
+			l.cfg.Logger.Info("the last node of the cluster stops", "node", l.cfg.Self.Name)
+			return nil
+		case errors.Is(err, errLeads):
+			l.tryYield(ctx)
+		case late && (errors.Is(err, errLast) || errors.Is(err, errLastServer)):
+			return err // until then, the others may have been about to leave too
+		case !permanent && late && !l.currentVoters().hasQuorum():
 			return nil
 		}
 		l.cfg.Logger.Debug("leaving", "error", err)
@@ -75,6 +86,15 @@ func (l *Log) leave() error {
 	}
 }
 
+// tryYield transfers the leadership, if that is possible within leaveTimeout.
+func (l *Log) tryYield(ctx context.Context) {
+	ctx, cancel := context.WithTimeout(ctx, leaveTimeout)
+	defer cancel()
+	if err := l.Yield(ctx); err != nil {
+		l.cfg.Logger.Debug("leadership not handed over", "error", err)
+	}
+}
+
 func (l *Log) leaveOnce(ctx context.Context, permanent bool) error {
 	incarnation := l.ownIncarnation.Load()
 	if m, isUp, _, _ := l.fsm.member(l.cfg.Self.Name); isUp {
@@ -84,7 +104,7 @@ func (l *Log) leaveOnce(ctx context.Context, permanent bool) error {
 	if permanent {
 		body = append(body, 1)
 	}
-	_, err := l.toLeader(ctx, time.Second, opLeave, body)
+	_, err := l.toLeader(ctx, leaveRequestTimeout, opLeave, body)
 	return err
 }
 
@@ -99,6 +119,9 @@ func (l *Log) serveLeave(ctx context.Context, body []byte) error {
 	r := l.term.Load()
 	if r == nil {
 		return errNotLeader
+	}
+	if permanent {
+		r.noteLeaving(name)
 	}
 	d, err := r.beginLeave(name, incarnation)
 	if errors.Is(err, errLastServer) && !permanent {
@@ -116,7 +139,35 @@ func (l *Log) serveLeave(ctx context.Context, body []byte) error {
 		return err
 	}
 	// If the others can then lose one more node, this node loses its vote before it is gone.
-	return r.adjustVoters(ctx, "")
+	err = r.adjustVoters(ctx, "")
+	if permanent {
+		return nil // the node is removed, and reconcileVoters tries again
+	}
+	return err
+}
+
+// noteLeaving records that a node has just asked to leave permanently.
+func (r *leaderTerm) noteLeaving(name string) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	now := time.Now()
+	maps.DeleteFunc(r.leaving, func(_ string, until time.Time) bool { return now.After(until) })
+	r.leaving[name] = now.Add(leaveRequestTimeout + 2*nodeUpPause)
+}
+
+// isLeaving reports whether a node keeps asking to leave permanently. The log has such a node as
+// down, but it votes until it is removed.
+func (r *leaderTerm) isLeaving(name string) bool {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return time.Now().Before(r.leaving[name])
+}
+
+// countLeaving returns how many nodes had recently asked to leave at the last noteLeaving.
+func (r *leaderTerm) countLeaving() int {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return len(r.leaving)
 }
 
 // release removes a node that leaves permanently. If a node that stops is one of two voters,
@@ -132,12 +183,12 @@ func (r *leaderTerm) release(servers []raft.Server, name string, permanent bool)
 		voter := s.Suffrage == raft.Voter
 		others := countVoters(servers) - 1
 		away := r.absentVoters(servers, name)
-		needed := voter && others-len(away) < others/2+1
+		needed := voter && others > 0 && others-len(away) < others/2+1
 		switch {
-		case permanent && voter && others == 0:
-			return errLast
 		case permanent && needed:
 			return fmt.Errorf("without this node, the other voters have no majority while %v are away: start this node again, and remove those first", away)
+		case permanent && name == l.cfg.Self.Name:
+			return r.releaseSelf(servers)
 		case permanent:
 			l.cfg.Logger.Info("node leaves for good", "node", name)
 			return l.removeServer(s.ID)
@@ -149,11 +200,47 @@ func (r *leaderTerm) release(servers []raft.Server, name string, permanent bool)
 	return nil
 }
 
+// releaseSelf handles a leader that leaves permanently. It goes after the other nodes that leave,
+// and lets the next leader remove it, so that nobody waits for an election. It is down already, so
+// the leadership does not come back to it.
+func (r *leaderTerm) releaseSelf(servers []raft.Server) error {
+	l := r.log
+	self := raft.ServerID(l.cfg.Self.Name)
+	others := slices.DeleteFunc(slices.Clone(servers), func(s raft.Server) bool {
+		return s.ID == self
+	})
+	switch {
+	case len(others) == 0 && r.countLeaving() > 1:
+		return errOthersFirst // the answers to them may still be on their way
+	case len(others) == 0:
+		return errAlone
+	case slices.ContainsFunc(others, func(s raft.Server) bool { return r.isLeaving(string(s.ID)) }):
+		return errOthersFirst
+	case countVoters(others) == 0:
+		return r.promoteSpare(others)
+	case !r.triedTransfer.Swap(true):
+		return errLeads
+	}
+	return l.removeServer(self) // the transfer has failed, so the others elect a leader
+}
+
+// promoteSpare gives a vote to a spare, because the only voter leaves. It returns errLeads if that
+// has succeeded.
+func (r *leaderTerm) promoteSpare(spares []raft.Server) error {
+	for _, s := range spares {
+		name := string(s.ID)
+		if r.availability(name) == available && !r.log.knownAsWitness(name) {
+			return cmp.Or(r.log.addVoter(s.ID, s.Address), errLeads)
+		}
+	}
+	return errLast
+}
+
 // absentVoters returns the voters that are not there, apart from one node.
 func (r *leaderTerm) absentVoters(servers []raft.Server, except string) (names []string) {
 	for _, s := range servers {
 		if name := string(s.ID); s.Suffrage == raft.Voter && name != except &&
-			r.availability(name) != available {
+			r.availability(name) != available && !r.isLeaving(name) {
 			names = append(names, name)
 		}
 	}

@@ -46,7 +46,11 @@ func (l *Log) Yield(ctx context.Context) error {
 	}
 	transferred := make(chan error, 1)
 	l.wg.Go(func() {
-		failed, err := l.transfer(failed)
+		// A transfer must not interrupt the removal of a node, which would never hear the result.
+		err := l.withVoterLock(ctx, func([]raft.Server) (err error) {
+			failed, err = l.transfer(failed)
+			return err
+		})
 		l.transferLock <- failed
 		transferred <- err
 	})
