@@ -356,6 +356,7 @@ func (b *Broker) describeWiring() inspect.Wiring {
 			w.Warnings = append(w.Warnings, name+" has its messages only in memory: "+remedy)
 		}
 	}
+	describeConsumers(b, &w)
 	for _, h := range partsOf(b).cfg.handlers {
 		w.Others = append(w.Others, "the publish handler "+h.name)
 	}

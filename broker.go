@@ -45,6 +45,7 @@ type brokerParts struct {
 	hooks     hooks
 	bridges   bridges
 	services  services
+	workers   map[string]*inproc.Worker // of cfg.consumers, by name
 	tables    *tables.Service
 	backups   *backup.Service
 	clock     *clockwatch.Watcher
@@ -75,6 +76,7 @@ func New(opts ...Option) (*Broker, error) {
 	cfg.Endpoints = endpoints
 	cfg.Hooks = p.hooks.toEngine()
 	cfg.Bridges = companions{b}
+	cfg.AwaitSubscriptions = p.services.awaitConsumers
 	cfg.Hooks.Handlers = handlers
 	cfg.Access, err = accessOf(p.cfg.auth[0])
 	if err != nil {
@@ -89,6 +91,7 @@ func New(opts ...Option) (*Broker, error) {
 		p.invalidation = p.engine.Cluster().NewSignal(invalidationRequest,
 			p.engine.InvalidateAuthorization)
 	}
+	p.workers = newWorkers(p.engine, p.cfg.consumers)
 	p.inspector = inspect.New(p.engine)
 	b.inventoryHandle = inventory.NewHandle(inventorySource{p.inspector, p.engine, &p.services})
 	p.bridges.init(b)
@@ -222,6 +225,10 @@ func (b *Broker) Drain(ctx context.Context, o DrainOptions) error {
 // all clients, stores their sessions and leaves the cluster. When Shutdown returns, the process
 // may exit. In a cluster, Shutdown sends the clients to other nodes, a limited number per
 // second; see [Broker.Drain].
+//
+// Before that, a running handler of [WithSubscription] may finish. Its context ends after nine
+// tenths of the time that ctx leaves, or after 30 seconds if ctx has no deadline. Handlers and
+// hooks can call [Broker.Publish] until the last client has left.
 //
 // If ctx ends first, Shutdown closes the remaining connections and returns the error of ctx
 // within a few seconds. It does not wait for a hook or a storage driver that blocks. The rest

@@ -31,7 +31,9 @@ import (
 //
 // If this node is not serving, Publish waits for up to 5 seconds, because the cluster may be
 // electing a leader. Then it returns [ErrNotServing], with the reason code Server unavailable
-// (0x88), and the message is not delivered to anybody.
+// (0x88), and the message is not delivered to anybody. After Start it waits in the same way until
+// the subscriptions of [WithSubscription] exist. During [Broker.Shutdown] it works until the last
+// client has left.
 func (b *Broker) Publish(ctx context.Context, m Message) error {
 	return publicError(partsOf(b).engine.Publish(ctx, m.toEngine()))
 }
@@ -335,7 +337,7 @@ func newResponseTopic() string { return session.ResponsePrefix + rand.Text() }
 func (b *Broker) RequestMatching(ctx context.Context, m Message, filter string,
 	isReply func(Message) bool,
 ) (reply Message, err error) {
-	if isReply == nil || strings.HasPrefix(filter, "$share/") {
+	if isReply == nil || isSharedFilter(filter) {
 		return Message{}, fmt.Errorf("%w: RequestMatching needs a function, and a filter that is "+
 			"not shared", ErrInvalidArgument)
 	}

@@ -2,33 +2,46 @@ package shoal
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"slices"
+	"strings"
 	"sync"
 	"time"
 
-	"github.com/shoalmq/shoal/internal/base/guard"
+	"github.com/shoalmq/shoal/internal/base/metrics"
 	"github.com/shoalmq/shoal/internal/base/syncx"
 	"github.com/shoalmq/shoal/internal/broker/engine"
 	"github.com/shoalmq/shoal/internal/broker/inproc"
+	"github.com/shoalmq/shoal/internal/broker/membership"
+	"github.com/shoalmq/shoal/internal/operate/inspect"
+	"github.com/shoalmq/shoal/packets"
 	"github.com/shoalmq/shoal/topics"
 )
 
 // WithSubscription gives handle each message that matches the filters, one after another and on one
-// node at a time. It is a subscription with a Name (see [SubscribeOptions]) that exists before the
-// first client is served, and runs as a [Service]. Give all nodes the same.
+// node at a time. If all filters are shared, as in "$share/group/filter", all nodes work at the
+// same time instead, each on one message, and the order is not kept.
 //
-// A message of QoS 1 or 2 is acknowledged when handle returns nil. After an error or a panic, the
-// status has a problem, and handle gets the same message again while the later ones wait. So call
-// [Message.Refuse] and return nil for a message that can never be handled. After a failure, a
-// message may come a second time, with the same [Message.ID].
+// It is a subscription with a Name (see [SubscribeOptions]), has one queue for the whole cluster,
+// and runs as a [Service]. Clients, bridges and [Broker.Publish] wait until it exists. Give all
+// nodes the same.
 //
-// A full queue refuses further messages, as with [WithRefuseWhenFull].
+// A message of QoS 1 or 2 is acknowledged when handle returns nil. After an error or a panic,
+// handle gets the same message again, on another node if it keeps failing. The status then has a
+// problem, and later messages may wait. So call [Message.Refuse] and return nil for a message that
+// can never be handled. After a failure, a message may come a second time, with the same
+// [Message.ID].
+//
+// A full queue refuses further messages, as with [WithRefuseWhenFull]. If handle publishes, it must
+// pass ctx, or a context derived from it. Its messages are then accepted although a queue or a
+// tenant is at its limit, so that the queue can drain. ctx may end as soon as handle has returned.
 func WithSubscription(name string, filters []string,
 	handle func(ctx context.Context, m Message) error,
 ) Option {
 	return func(c *config) {
-		c.consumers = append(c.consumers, &consumer{name, slices.Clone(filters), handle})
+		c.consumers = append(c.consumers,
+			&consumer{name: name, filters: slices.Clone(filters), handle: handle})
 		c.refusing = append(c.refusing, name)
 	}
 }
@@ -52,6 +65,36 @@ func (c *consumer) validate() error {
 	return nil
 }
 
+// newWorkers returns a Worker for each consumer, by its name.
+func newWorkers(e *engine.Broker, consumers []*consumer) map[string]*inproc.Worker {
+	workers := make(map[string]*inproc.Worker)
+	for _, c := range consumers {
+		handle := func(ctx context.Context, m engine.Message, d *inproc.Delivery) error {
+			public := publicMessage(&m)
+			public.delivery = d
+			return c.handle(ctx, public)
+		}
+		workers[c.name] = inproc.NewWorker(e, c.name, handle)
+	}
+	return workers
+}
+
+func isSharedFilter(filter string) bool { return strings.HasPrefix(filter, "$share/") }
+
+// whyOrdered returns why the messages must keep their order, or "" if all nodes may work at once.
+func (c *consumer) whyOrdered(b *Broker) string {
+	for _, f := range c.filters {
+		if !isSharedFilter(f) {
+			return fmt.Sprintf("%.200q is not shared: give it a subscription of its own", f)
+		}
+		s := partsOf(b).engine.StrategyOf(f)
+		if s == engine.SharedSticky || s == engine.SharedByClient {
+			return fmt.Sprintf("the strategy of %.200q keeps the order: see WithSharedStrategy", f)
+		}
+	}
+	return ""
+}
+
 // marker returns a filter to which nobody publishes. The session subscribes to it last, so a node
 // that knows its route also knows the other filters.
 func (c *consumer) marker() string { return engine.ReservedPrefix + "subscribed/" + c.name }
@@ -59,43 +102,122 @@ func (c *consumer) marker() string { return engine.ReservedPrefix + "subscribed/
 // markerInterval is how often a node that holds its clients looks for the marker.
 const markerInterval = 100 * time.Millisecond
 
-// run is the Run of the consumer's Service.
+// awaitMarker calls ready when any node has subscribed, unless ctx ends first.
+func (c *consumer) awaitMarker(ctx context.Context, b *Broker, ready func()) {
+	for syncx.Sleep(ctx, markerInterval) {
+		if inproc.IsSubscribed(partsOf(b).engine, c.marker(), c.marker()) {
+			ready()
+			return
+		}
+	}
+}
+
+// run is the Run of the consumer's Service. When Shutdown begins, it returns by itself after the
+// running handlers. The end of ctx interrupts these.
 func (c *consumer) run(ctx context.Context, b *Broker, report func(error)) error {
 	var wg sync.WaitGroup
 	defer wg.Wait()
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
+	clustered := partsOf(b).engine.Cluster() != nil
 	ready := sync.OnceFunc(func() { report(nil) })
-	wg.Go(func() { // Subscribe does not return while another node has the session
-		for syncx.Sleep(ctx, markerInterval) {
-			if inproc.IsSubscribed(partsOf(b).engine, c.marker(), c.marker()) {
-				ready()
-				return
-			}
-		}
+	if clustered { // Subscribe does not return while another node has the session
+		wg.Go(func() { c.awaitMarker(ctx, b, ready) })
+	}
+	worker := partsOf(b).workers[c.name]
+	working, stop := context.WithCancel(ctx)
+	wg.Go(func() {
+		worker.Run(ctx)
+		stop()
 	})
 	// With QoS 2 the session recognises a message that its publisher repeats after a failover.
 	o := SubscribeOptions{Name: c.name, QoS: 2, RetainHandling: 1, AcknowledgeByHand: true}
 	filters := append(slices.Clip(c.filters), c.marker())
-	return b.whileSubscribed(ctx, filters, o, func(ctx context.Context, sub *Subscription) error {
+	dispatch := func(turn context.Context, s *Subscription) error {
 		ready()
 		defer report(nil) // the node that has the session next reports for itself
-		return sub.Each(ctx, func(m Message) {
-			err := guard.Retry(ctx, report, func() error { return c.try(ctx, b, m) })
-			if err == nil {
-				m.Acknowledge()
-			}
-		})
-	})
+		d := inproc.Dispatcher{
+			Worker: worker, Subscription: namedOf(s), Report: report,
+			Spread: clustered && c.whyOrdered(b) == "",
+		}
+		return d.Run(turn, ctx)
+	}
+	err := b.whileSubscribed(working, filters, o, dispatch)
+	if partsOf(b).engine.Running() != nil {
+		<-working.Done() // the handler may have a message from another node
+		return ErrClosed
+	}
+	return err
 }
 
-func (c *consumer) try(ctx context.Context, b *Broker, m Message) error {
-	if err := ctx.Err(); err != nil {
-		return err
-	}
-	err := guard.Call(partsOf(b).engine.Logger(), func() error { return c.handle(ctx, m) })
-	if err != nil {
-		return fmt.Errorf("messages wait behind one on %.200q: %w", m.TopicName, err)
+// awaitConsumers returns when the subscriptions of all consumers exist, so that they get a message
+// that is published now.
+func (ss *services) awaitConsumers(ctx context.Context) error {
+	for _, r := range ss.all() {
+		if !r.isConsumer || r.isReady() {
+			continue
+		}
+		refusal := &Error{
+			ReasonCode: packets.ServerUnavailable, Err: ErrNotServing,
+			Reason: fmt.Sprintf("the subscription %s does not exist yet; publish again later", r.Name),
+		}
+		select {
+		case <-r.ready:
+			continue
+		case <-time.After(membership.LeaseWait):
+		case <-ctx.Done():
+			refusal.Err = errors.Join(ErrNotServing, ctx.Err())
+		case <-partsOf(ss.b).engine.Stopping():
+			return ErrClosed
+		}
+		return refusal
 	}
 	return nil
 }
+
+// describeConsumers adds the trouble of this node's handlers, and the queues that nobody reads.
+func describeConsumers(b *Broker, w *inspect.Wiring) {
+	p := partsOf(b)
+	where := p.services.where()
+	for _, c := range p.cfg.consumers {
+		st := p.workers[c.name].Status()
+		handler := "the handler of the subscription " + c.name + where
+		if running := st.Running(); running >= stallTime {
+			w.Problems = append(w.Problems, fmt.Sprintf("%s has not returned for %v from a message on "+
+				"%.200q: restart the program there, and give the handler a time limit", handler,
+				running.Round(time.Second), st.Topic))
+		}
+		if p.engine.Cluster() == nil {
+			continue
+		}
+		if st.Err != nil && time.Since(st.FailedAt) < time.Minute {
+			w.Warnings = append(w.Warnings, fmt.Sprintf("%s has failed in its last call: %s", handler,
+				p.services.forStatus(st.Err.Error())))
+		}
+		if why := c.whyOrdered(b); why != "" && slices.ContainsFunc(c.filters, isSharedFilter) {
+			w.Warnings = append(w.Warnings, fmt.Sprintf("the subscription %s runs on one node at a "+
+				"time, because %s", c.name, why))
+		}
+	}
+	for _, q := range p.engine.NamedQueues() {
+		if !q.Open && q.Messages > 0 && p.workers[q.Name] == nil {
+			w.Warnings = append(w.Warnings, fmt.Sprintf("the subscription %s%s has %d messages, and "+
+				"nothing reads them: subscribe with that name again, or delete the session %s", q.Name,
+				where, q.Messages, engine.ReservedPrefix+q.Name))
+		}
+	}
+}
+
+// Handlers implements inventory.Source.
+func (s inventorySource) Handlers() (list []metrics.Handler) {
+	for name, worker := range partsOf(s.services.b).workers {
+		st := worker.Status()
+		list = append(list, metrics.Handler{
+			Name: name, Running: st.Running(), Failures: st.Failures,
+		})
+	}
+	return list
+}
+
+// NamedQueues implements inventory.Source.
+func (s inventorySource) NamedQueues() []metrics.NamedQueue { return s.engine.NamedQueues() }

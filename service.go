@@ -109,7 +109,7 @@ type service struct {
 	Service
 	log        *slog.Logger
 	declared   bool // New has got it
-	stopsFirst bool // it ends when Shutdown begins
+	isConsumer bool // see WithSubscription
 	owned      bool // a call of RunService ends it; guarded by services.mu
 
 	ctx      context.Context //nolint:containedctx // it may be cancelled before Start
@@ -151,7 +151,7 @@ func (ss *services) declare(b *Broker) error {
 	for _, c := range partsOf(b).cfg.consumers {
 		errs = append(errs, c.validate())
 		r := add("WithSubscription", Service{Name: c.name, HoldClients: true, Run: c.run})
-		r.stopsFirst = true
+		r.isConsumer = true
 	}
 	if partsOf(b).cfg.isWitness() {
 		ss.list.Store(new([]*service))
@@ -174,7 +174,7 @@ func (ss *services) named(name string) *service {
 // insert adds a service that is not started. The caller holds ss.mu, except in New.
 func (ss *services) insert(ctx context.Context, s Service) *service {
 	r := &service{
-		Service: s, stopsFirst: s.Once, ready: make(chan struct{}), done: make(chan struct{}),
+		Service: s, ready: make(chan struct{}), done: make(chan struct{}),
 	}
 	r.ctx, r.cancel = context.WithCancel(ctx)
 	r.setReady = sync.OnceFunc(func() { close(r.ready) })
@@ -241,13 +241,30 @@ func (ss *services) spawn(r *service) {
 	}
 }
 
+// handlerGrace returns how long Shutdown lets the handler of a subscription go on. The node needs
+// the rest of the time to store its sessions and to leave. There is always a limit, because a
+// handler may wait for the end of its context.
+func handlerGrace(ctx context.Context) time.Duration {
+	if deadline, ok := ctx.Deadline(); ok {
+		return time.Until(deadline) / 10 * 9
+	}
+	return stallTime
+}
+
 // stopFirst ends the services that stop when Shutdown begins, and waits for them until ctx ends.
 func (ss *services) stopFirst(ctx context.Context) {
+	grace, cancel := context.WithTimeout(ctx, handlerGrace(ctx))
+	defer cancel()
 	ss.mu.Lock()
 	var first []*service
 	for _, r := range ss.all() {
-		if r.stopsFirst && ss.started {
+		switch {
+		case !ss.started:
+		case r.Once:
 			r.cancel()
+			first = append(first, r)
+		case r.isConsumer: // it returns by itself after its handler
+			context.AfterFunc(grace, r.cancel)
 			first = append(first, r)
 		}
 	}
@@ -314,18 +331,26 @@ func (ss *services) holdClients(a *engine.Access) {
 
 // problems describes the trouble of the services on this node.
 func (ss *services) problems() (list []string) {
-	where := ""
-	if node := partsOf(ss.b).engine.NodeName(); node != "" {
-		where = " on node " + node
-	}
 	for _, r := range ss.all() {
 		if problem := r.problem(); problem != "" {
-			problem = redact.Text(redact.For(partsOf(ss.b).engine.Logger().Handler(), problem))
-			problem = strings.Join(strings.Fields(problem), " ")
-			list = append(list, fmt.Sprintf("the service %s%s %.500s", r.Name, where, problem))
+			list = append(list, "the service "+r.Name+ss.where()+" "+ss.forStatus(problem))
 		}
 	}
 	return list
+}
+
+// where names this node in a sentence. It is "" without a cluster.
+func (ss *services) where() string {
+	if node := partsOf(ss.b).engine.NodeName(); node != "" {
+		return " on node " + node
+	}
+	return ""
+}
+
+// forStatus returns a text of the program as one short line without secrets.
+func (ss *services) forStatus(text string) string {
+	text = redact.Text(redact.For(partsOf(ss.b).engine.Logger().Handler(), text))
+	return fmt.Sprintf("%.500s", strings.Join(strings.Fields(text), " "))
 }
 
 // supervise runs the service until it is done or has to end.

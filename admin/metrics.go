@@ -126,6 +126,7 @@ func (c *collector) Collect(to chan<- prometheus.Metric) {
 		emit(counter, name, help, float64(n), "rule", rule)
 	})
 	c.collectBridges(emit)
+	c.collectSubscriptions(emit)
 	emit(gauge, "shoal_queued_messages", "Messages in the queues of this node's sessions.",
 		float64(m.QueuedMessages))
 	emit(gauge, "shoal_longest_queue_messages", "Messages in the longest of these queues.",
@@ -158,6 +159,25 @@ func (c *collector) Collect(to chan<- prometheus.Metric) {
 	if c.h.cfg.Nodes != nil {
 		emit(gauge, "shoal_cluster_nodes", "Nodes that are up, as this one sees them.",
 			float64(len(c.h.cfg.Nodes())))
+	}
+}
+
+// collectSubscriptions emits the state of the program's subscriptions with a Name on this node.
+func (c *collector) collectSubscriptions(emit emitter) {
+	const label = "subscription"
+	source := inventory.Of(c.h.cfg.Broker)
+	for _, q := range source.NamedQueues() {
+		emit(prometheus.GaugeValue, "shoal_subscription_queued",
+			"Messages that wait for a subscription of the program.", float64(q.Messages), label, q.Name)
+		emit(prometheus.GaugeValue, "shoal_subscription_oldest_age_seconds",
+			"How long the oldest of these messages has waited.", q.OldestAge.Seconds(), label, q.Name)
+	}
+	for _, h := range source.Handlers() {
+		emit(prometheus.GaugeValue, "shoal_subscription_handler_running_seconds",
+			"How long the handler on this node has had its present message; 0 if it has none.",
+			h.Running.Seconds(), label, h.Name)
+		emit(prometheus.CounterValue, "shoal_subscription_handler_failures_total",
+			"Errors and panics of the handler on this node.", float64(h.Failures), label, h.Name)
 	}
 }
 

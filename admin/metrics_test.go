@@ -1,6 +1,8 @@
 package admin_test
 
 import (
+	"context"
+	"errors"
 	"os"
 	"regexp"
 	"strings"
@@ -8,6 +10,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/shoalmq/shoal"
 	"github.com/shoalmq/shoal/admin"
 )
 
@@ -25,4 +28,31 @@ func TestDropsThatRaiseAnAlertBeginAtZero(t *testing.T) {
 		}
 	}
 	require.Empty(t, b.Metrics().Dropped)
+}
+
+func TestMetricsOfSubscriptions(t *testing.T) {
+	hangs := make(chan struct{})
+	failed := false
+	b, err := shoal.New(shoal.WithAnonymous(), shoal.WithSubscription("new", []string{"t"}, func(context.Context, shoal.Message) error {
+		if !failed {
+			failed = true
+			return errors.New("no database")
+		}
+		close(hangs)
+		<-t.Context().Done()
+		return nil
+	}))
+	require.NoError(t, err)
+	require.NoError(t, b.Start(t.Context()))
+	t.Cleanup(func() { require.NoError(t, b.Shutdown(context.Background())) })
+	old, err := b.Subscribe(t.Context(), []string{"t"}, shoal.SubscribeOptions{Name: "old", QoS: 1})
+	require.NoError(t, err)
+	require.NoError(t, old.Close())
+	require.NoError(t, b.Publish(t.Context(), shoal.Message{TopicName: "t", QoS: 1}))
+	<-hangs
+	f := newFace(t, admin.Config{Broker: b})
+	f.ok("GET /metrics", "", `shoal_subscription_queued{subscription="old"} 1`)
+	f.ok("GET /metrics", "", `shoal_subscription_oldest_age_seconds{subscription="old"}`)
+	f.ok("GET /metrics", "", `shoal_subscription_handler_failures_total{subscription="new"} 1`)
+	f.ok("GET /metrics", "", `shoal_subscription_handler_running_seconds{subscription="new"}`)
 }

@@ -33,6 +33,10 @@ func TestFormat(t *testing.T) {
 		read, err := readFullQueues(f.Bytes(fullRequest, appendFullQueues(nil, full)))
 		require.NoError(t, err)
 		require.Equal(t, full, read)
+		full[0].HasReserve = true
+		read, err = readFullQueues(f.Bytes(fullRequest+", with a reserve", appendFullQueues(nil, full)))
+		require.NoError(t, err)
+		require.Equal(t, full, read)
 	})
 }
 

@@ -25,6 +25,8 @@ const (
 	fullValid    = 5 * time.Second
 	// fullPause is the least time between two reports.
 	fullPause = 5 * time.Millisecond
+	// From reserveLevel on, an empty string precedes the ClientID of a queue with HasReserve.
+	reserveLevel = 7
 )
 
 // fullQueues has the last report of each other node.
@@ -42,6 +44,9 @@ type fullReport struct {
 
 func appendFullQueues(b []byte, list []engine.FullQueue) []byte {
 	for _, q := range list {
+		if q.HasReserve {
+			b = codec.AppendString(b, "")
+		}
 		b = codec.AppendString(b, q.ClientID)
 		b = codec.AppendUint(b, uint64(len(q.Filters)))
 		for _, filter := range q.Filters {
@@ -55,6 +60,9 @@ func readFullQueues(encoded []byte) (list []engine.FullQueue, err error) {
 	r := codec.NewReader(encoded)
 	for r.More() {
 		q := engine.FullQueue{ClientID: r.String()}
+		if q.ClientID == "" {
+			q = engine.FullQueue{ClientID: r.String(), HasReserve: true}
+		}
 		for n := r.Uint(); n > 0 && r.Err() == nil; n-- {
 			q.Filters = append(q.Filters, r.String())
 		}
@@ -72,6 +80,9 @@ func (n *clusterNode) watchFullQueues() {
 	var fullAt time.Time
 	for n.Sleep(fullPause) {
 		list := n.b.FullQueues()
+		for i := range list {
+			list[i].HasReserve = list[i].HasReserve && n.HasLevel(reserveLevel)
+		}
 		now := time.Now()
 		if len(list) > 0 {
 			fullAt = now

@@ -135,6 +135,7 @@ type Broker struct {
 	wasReady atomic.Bool // Ready has returned nil
 
 	begun        chan struct{} // closed when start has returned
+	clientsLeft  atomic.Bool   // Shutdown has closed all connections
 	shuttingDown chan struct{} // closed when Shutdown begins
 
 	// switching has a value while listeners are added, or closed or opened for a drain.

@@ -1,6 +1,7 @@
 package engine
 
 import (
+	"context"
 	"sync"
 	"time"
 
@@ -14,6 +15,8 @@ import (
 
 // endings has the ends of connections of which the observers may not know yet.
 type endings struct {
+	untold syncx.PendingCount // the ends whose observers have not returned yet
+
 	mu       sync.Mutex
 	byClient map[string]*ending
 }
@@ -30,6 +33,7 @@ func (c *Conn) noteEnd(end *connEnd) (tell func()) {
 	}
 	all := &c.b.endings
 	e := &ending{sync.OnceFunc(func() { c.observeDisconnect(end) })}
+	all.untold.Add()
 	all.mu.Lock()
 	defer all.mu.Unlock()
 	if all.byClient == nil {
@@ -38,12 +42,28 @@ func (c *Conn) noteEnd(end *connEnd) (tell func()) {
 	all.byClient[c.clientID] = e
 	return func() {
 		e.tell()
+		all.untold.Done()
 		all.mu.Lock()
 		defer all.mu.Unlock()
 		if all.byClient[c.clientID] == e {
 			delete(all.byClient, c.clientID)
 		}
 	}
+}
+
+// observerGrace is the longest that Shutdown keeps the node serving for the observers.
+const observerGrace = 5 * time.Second
+
+// awaitTold waits for the observers of all ends so far, which may publish. It leaves half of the
+// time of ctx, so that one which blocks does not keep the node from leaving its cluster.
+func (all *endings) awaitTold(ctx context.Context) {
+	grace := observerGrace
+	if deadline, ok := ctx.Deadline(); ok {
+		grace = min(grace, time.Until(deadline)/2)
+	}
+	ctx, cancel := context.WithTimeout(ctx, grace)
+	defer cancel()
+	all.untold.Await(ctx)
 }
 
 // tellOf returns when the observers know of the end of a client's last connection.

@@ -9,6 +9,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/shoalmq/shoal/internal/base/metrics"
 	"github.com/shoalmq/shoal/internal/base/syncx"
 	"github.com/shoalmq/shoal/internal/broker/quota"
 	core "github.com/shoalmq/shoal/internal/state/session"
@@ -55,8 +56,8 @@ type ownQueues struct {
 	// full counts the queues on this node that refuse messages. It has one more while there is such
 	// a queue on another node. So a message needs one load to pass.
 	full      atomic.Int32
-	elsewhere atomic.Pointer[topics.Index[string]] // see SetFullElsewhere
-	changed   chan struct{}                        // see FullQueuesChanged
+	elsewhere atomic.Pointer[topics.Index[*FullQueue]] // see SetFullElsewhere
+	changed   chan struct{}                            // see FullQueuesChanged
 	// hasTenants is set from the first tenant on. Only then is it worth reading a stored queue.
 	hasTenants atomic.Bool
 	review     chan struct{} // has one element if reviewOwnQueues is due
@@ -118,6 +119,25 @@ func (b *Broker) Refusing() []string {
 	return slices.Clone(b.own.refusing)
 }
 
+// NamedQueues describes the sessions of subscriptions with a Name on this node, sorted by name.
+func (b *Broker) NamedQueues() (list []metrics.NamedQueue) {
+	for _, s := range b.own.all() {
+		kind, name := splitOwn(s.clientID)
+		if kind != ownSubscription || b.sessions.Get(s.clientID) != s {
+			continue
+		}
+		messages, _ := b.QueueSize(s.clientID)
+		list = append(list, metrics.NamedQueue{
+			Name: name, Open: b.IsConnected(s.clientID), Messages: messages,
+			OldestAge: s.Detail(false).OldestAge,
+		})
+	}
+	slices.SortFunc(list, func(x, y metrics.NamedQueue) int {
+		return strings.Compare(x.Name, y.Name)
+	})
+	return list
+}
+
 func (b *Broker) reviewOwnQueues() {
 	for _, s := range b.own.all() {
 		s.Visit(s.reviewOwn)
@@ -129,12 +149,13 @@ func (b *Broker) reviewOwnQueues() {
 type ownQueue struct {
 	// limits are those that the queue applies. They are higher than Session.limits by what must not
 	// be dropped.
-	limits  core.Limits
-	listed  bool // see SetRefusing
-	unused  bool // nobody is going to empty the queue, so it must stop no publisher
-	full    bool // it refuses messages
-	parts   quota.Parts
-	recount *recount // nil unless the queue is being read, or was a moment ago
+	limits     core.Limits
+	listed     bool // see SetRefusing
+	unused     bool // nobody is going to empty the queue, so it must stop no publisher
+	full       bool // it refuses messages
+	hasReserve bool // see FullQueue
+	parts      quota.Parts
+	recount    *recount // nil unless the queue is being read, or was a moment ago
 }
 
 // unusedAfter is how long a subscription with a Name may be closed before it counts as forgotten.
@@ -222,6 +243,11 @@ func (s *Session) ownChanged() {
 	// A removed bridge keeps the headroom, so that nothing is lost while it is being replaced.
 	o.limits.QueuedMessages = plusCapped(room.Len, math.MaxInt)
 	o.limits.QueuedBytes = plusCapped(room.Bytes, s.headroom())
+	hasReserve := s.queue.Bytes() < plusCapped(room.Bytes, s.handlerReserve())
+	if o.full && hasReserve != o.hasReserve {
+		syncx.Notify(s.b.own.changed)
+	}
+	o.hasReserve = hasReserve
 	if o.full { // publishers would otherwise be refused and admitted with each message
 		room = room.Minus(quota.Size{Len: room.Len / 10, Bytes: room.Bytes / 10})
 	}

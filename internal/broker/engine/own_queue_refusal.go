@@ -18,7 +18,6 @@ import (
 // the others from node/fullqueues.go, and the tenants' counts from package tenancy. Both come a
 // little late, so a queue still takes what was accepted meanwhile; see minHeadroom.
 
-// Package bridge/rules takes an error that mentions retained messages for final. These pass.
 var (
 	errQueueFull = &errs.Error{
 		ReasonCode: packets.QuotaExceeded,
@@ -31,14 +30,14 @@ var (
 )
 
 // fullQueueFor returns the ClientID of a full queue that refuses the routed message, or "".
-func (b *Broker) fullQueueFor(batch *Batch) string {
+func (b *Broker) fullQueueFor(batch *Batch, byHandler bool) string {
 	if b.own.full.Load() == 0 {
 		return ""
 	}
-	return b.findFullQueue(batch)
+	return b.findFullQueue(batch, byHandler)
 }
 
-func (b *Broker) findFullQueue(batch *Batch) string {
+func (b *Broker) findFullQueue(batch *Batch, byHandler bool) string {
 	r := &batch.routed
 	if r.QoS() == 0 || r.packet.QoS == 0 {
 		return ""
@@ -49,9 +48,9 @@ func (b *Broker) findFullQueue(batch *Batch) string {
 		return clientID == r.publisher
 	}
 	if index := b.own.elsewhere.Load(); index != nil {
-		for _, clientID := range index.AppendMatches(nil, r.packet.TopicName) {
-			if !isPublisher(clientID) {
-				return clientID
+		for _, q := range index.AppendMatches(nil, r.packet.TopicName) {
+			if (!byHandler || !q.HasReserve) && !isPublisher(q.ClientID) {
+				return q.ClientID
 			}
 		}
 	}
@@ -67,7 +66,8 @@ func (b *Broker) findFullQueue(batch *Batch) string {
 			t.mu.Unlock()
 		}
 		for _, sub := range subs {
-			if s := sub.s; s != nil && sub.qos > 0 && s.isFull() && !isPublisher(s.clientID) {
+			s := sub.s
+			if s != nil && sub.qos > 0 && s.isFullFor(byHandler) && !isPublisher(s.clientID) {
 				return s.clientID
 			}
 		}
@@ -75,20 +75,22 @@ func (b *Broker) findFullQueue(batch *Batch) string {
 	return ""
 }
 
-// isFull reports whether the session refuses messages.
-func (s *Session) isFull() bool {
+// isFullFor reports whether the session has no room for a message.
+func (s *Session) isFullFor(byHandler bool) bool {
 	if s.own == nil {
 		return false
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return s.own.full
+	return s.own.full && (!byHandler || !s.own.hasReserve)
 }
 
 // FullQueue is a queue that refuses the messages which match its filters.
 type FullQueue struct {
 	ClientID string
 	Filters  []string
+	// HasReserve says that it still takes the messages of handlers; see own_queue_handlers.go.
+	HasReserve bool
 }
 
 // FullQueues returns those of this node, sorted by ClientID.
@@ -98,7 +100,7 @@ func (b *Broker) FullQueues() (list []FullQueue) {
 			if !s.own.full {
 				return
 			}
-			q := FullQueue{ClientID: s.clientID}
+			q := FullQueue{ClientID: s.clientID, HasReserve: s.own.hasReserve}
 			for sub := range s.subs.All() {
 				if sub.qos > 0 {
 					q.Filters = append(q.Filters, sub.match())
@@ -119,14 +121,14 @@ func (b *Broker) FullQueuesChanged() chan struct{} { return b.own.changed }
 
 // SetFullElsewhere tells the broker the full queues of all other nodes.
 func (b *Broker) SetFullElsewhere(list []FullQueue) {
-	var index *topics.Index[string]
+	var index *topics.Index[*FullQueue]
 	if len(list) > 0 {
-		index = topics.NewIndex[string]()
+		index = topics.NewIndex[*FullQueue]()
 		b.own.full.Add(1)
 	}
 	for _, q := range list {
 		for _, filter := range q.Filters {
-			index.Add(filter, q.ClientID)
+			index.Add(filter, &q)
 		}
 	}
 	if b.own.elsewhere.Swap(index) != nil {
@@ -156,15 +158,15 @@ func (c *Conn) refuseForTenant(batch *Batch, p *packets.Publish, a *quota.Accoun
 }
 
 // checkOwnQueues returns an error if a message of the program or of a bridge is refused. A bridge
-// is not refused for one tenant, because the messages of the others would wait behind that one.
-func (b *Broker) checkOwnQueues(batch *Batch) error {
+// or a handler is not refused for one tenant, because the messages of the others would wait.
+func (b *Broker) checkOwnQueues(batch *Batch, byHandler bool) error {
 	r := &batch.routed
 	topic := r.packet.TopicName
-	if clientID := b.fullQueueFor(batch); clientID != "" {
+	if clientID := b.fullQueueFor(batch, byHandler); clientID != "" {
 		b.dropRefused(r.publisher, topic, r.QoS(), cause{causeOwnQueue, clientID})
 		return errQueueFull
 	}
-	if r.QoS() == 0 || strings.HasPrefix(r.publisher, BridgePrefix) {
+	if r.QoS() == 0 || byHandler || strings.HasPrefix(r.publisher, BridgePrefix) {
 		return nil
 	}
 	a := b.accountOfTopic(topic)

@@ -120,7 +120,7 @@ func (c *Conn) acceptPublish(batch *Batch, p *packets.Publish, size int) *connEn
 		return c.refuseUnstored(batch, p)
 	}
 	if p.QoS > 0 {
-		if full := b.fullQueueFor(batch); full != "" {
+		if full := b.fullQueueFor(batch, false); full != "" {
 			return c.refuseForQueue(batch, p, full)
 		}
 		return c.routeAndAcknowledge(batch, p, x, handlerResult)

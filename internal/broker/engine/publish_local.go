@@ -46,7 +46,7 @@ func (b *Broker) Publish(ctx context.Context, m Message) error {
 // checkPublishable waits until the node may publish. It returns an error if the message is
 // invalid.
 func (b *Broker) checkPublishable(ctx context.Context, m *Message) error {
-	if err := b.AwaitRunning(ctx); err != nil {
+	if err := b.AwaitRunning(ctx); err != nil && !b.stillPublishes() {
 		return err
 	}
 	if err := topics.ValidateName(m.TopicName); err != nil {
@@ -78,7 +78,16 @@ func (b *Broker) checkPublishable(ctx context.Context, m *Message) error {
 				"(mqtt.options.capabilities.maximum-packet-size) allows %d", size, most),
 		}
 	}
-	return b.awaitCluster(ctx)
+	if err := b.awaitCluster(ctx); err != nil || b.cfg.AwaitSubscriptions == nil {
+		return err
+	}
+	return b.cfg.AwaitSubscriptions(ctx)
+}
+
+// stillPublishes reports whether the node serves, and Shutdown has not closed all connections yet.
+// Until then hooks are called, and may publish.
+func (b *Broker) stillPublishes() bool {
+	return b.HasRun() && !b.clientsLeft.Load() && !b.killed.Load() && b.serving()
 }
 
 // awaitCluster waits until the node serves, and the other nodes can take a message.
@@ -150,7 +159,7 @@ func (batch *Batch) releaseMessage() {
 // submit routes a message that does not come from a connection. The caller begins to wait for the
 // returned ack.Pending, which is nil if the message is accepted already. If submit returns an
 // error, no session has the message.
-func (b *Broker) submit(m *Message, publisher string, origin *core.Origin) (*ack.Pending, error) {
+func (b *Broker) submit(m *Message, publisher string, byHandler bool) (*ack.Pending, error) {
 	batch := b.batchFor(m, publisher)
 	if err := b.checkLogLimit(&batch.routed, len(m.TopicName)+len(m.Payload)); err != nil {
 		batch.releaseMessage()
@@ -159,15 +168,16 @@ func (b *Broker) submit(m *Message, publisher string, origin *core.Origin) (*ack
 		})
 		return nil, err
 	}
-	if b.exceedsBacklog(batch) {
+	inReserve := byHandler && b.hasBacklogReserve(len(m.Payload))
+	if !inReserve && b.exceedsBacklog(batch) {
 		batch.releaseMessage()
 		return nil, b.dropUnstored(m, publisher)
 	}
-	if err := b.checkOwnQueues(batch); err != nil {
+	if err := b.checkOwnQueues(batch, byHandler); err != nil {
 		batch.releaseMessage()
 		return nil, err
 	}
-	return b.submitWith(batch, m, publisher, origin)
+	return b.submitWith(batch, m, publisher, nil)
 }
 
 // submitWith is submit with the result of batchFor, which it releases.
@@ -214,7 +224,7 @@ func (b *Broker) publishAs(ctx context.Context, publisher string, m *Message,
 		return nil, err
 	}
 	defer leave()
-	return b.submit(m, publisher, nil)
+	return b.submit(m, publisher, isForHandler(ctx))
 }
 
 // PublishResult returns the error for the reason code with which a message was acknowledged.
@@ -272,7 +282,7 @@ func (b *Broker) Requeue(ctx context.Context, publisher string, m Message, then 
 // PublishOrDrop publishes a message without waiting, so that hooks may call it. If that is not
 // possible, it reports the message as dropped for clientID.
 func (b *Broker) PublishOrDrop(clientID string, m Message) {
-	if b.Running() != nil || !b.serving() {
+	if !b.stillPublishes() {
 		b.Drop(metrics.DroppedEvent{
 			ClientID: clientID, TopicName: m.TopicName, QoS: m.QoS, Reason: metrics.DropNotServing,
 		})

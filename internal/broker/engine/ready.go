@@ -88,12 +88,15 @@ var errDrained = &errs.Error{
 	Reason: "this node is drained, and accepts no connections until it is undrained or restarted",
 }
 
+// IsDrained reports whether the node accepts no connections, because of Drain or Shutdown.
+func (b *Broker) IsDrained() bool { return b.checkAccepting() != nil }
+
 // Ready waits until the broker serves clients, and returns an error if a client cannot connect now.
 func (b *Broker) Ready(ctx context.Context) error {
 	if err := b.AwaitRunning(ctx); err != nil {
 		return err
 	}
-	if b.checkAccepting() != nil {
+	if b.IsDrained() {
 		return errDrained
 	}
 	if err := b.failedListener(); err != nil {

@@ -97,6 +97,8 @@ func (b *Broker) drain(ctx context.Context) error {
 	if b.closeAllConns(ctx, 0, nil) != nil { // there is no time left
 		b.kickAll(b.shutdownReason())
 	}
+	b.endings.awaitTold(ctx)
+	b.clientsLeft.Store(true)
 	b.tenants.Store(ctx)
 	b.sessions.closeLocal()
 	var err error

@@ -39,5 +39,15 @@ func TestFormat(t *testing.T) {
 		require.True(t, unwrap(&m2, d))
 		require.Equal(t, m1, m2)
 		require.Equal(t, stamp, d.Stamp)
+
+		f.Constants("answers of a handler", "answerHandled")
+		m1.QoS = 2
+		m1.Properties.CorrelationData = []byte("c")
+		request, err := encodeJob(queued{m1, d})
+		require.NoError(t, err)
+		q, err := decodeJob(f.Bytes("request, "+handleRequest, request))
+		require.NoError(t, err)
+		require.Equal(t, m1, q.message)
+		require.Equal(t, stamp, q.delivery.Stamp)
 	})
 }

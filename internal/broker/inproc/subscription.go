@@ -54,7 +54,7 @@ type Delivery struct {
 	// Source is nil for a message of the session; see Offer.
 	Source Source
 
-	sub  *Subscription
+	sub  *Subscription // nil if the session is on another node
 	id   uint16
 	qos  packets.QoS
 	cost int
@@ -186,7 +186,7 @@ func (d *Delivery) Acknowledge() {
 	if d.answered.Swap(true) {
 		return
 	}
-	if !d.held.Load() {
+	if d.sub != nil && !d.held.Load() {
 		d.sub.delivered.Add(1)
 		d.sub.deliveredAt.Store(d.sub.b.Nano())
 	}

@@ -131,7 +131,8 @@ var levelFeatures = map[int]string{
 	4: "tables, built-in users, delayed messages, stored rules",
 	5: "tenants, presence, queued messages of QoS 0",
 	6: "full queues that refuse publishers on other nodes, quick failovers of large fleets",
-	7: "retained messages that go on after a failover, corrections of the clock",
+	7: "retained messages that go on after a failover, corrections of the clock, " +
+		"handlers of WithSubscription on several nodes",
 }
 
 // pendingUpgrade returns a warning with the features that wait for nodes of an earlier release, or

@@ -60,6 +60,9 @@ type Source interface {
 	Checksums() map[string]uint64
 	// LimitStatus describes the limits that many clients share.
 	LimitStatus() metrics.LimitStatus
+	// NamedQueues and Handlers describe the program's subscriptions on this node.
+	NamedQueues() []metrics.NamedQueue
+	Handlers() []metrics.Handler
 	// SetRefusing replaces the names of shoal.WithRefuseWhenFull on this node.
 	SetRefusing(names []string)
 	// Tenancy returns what keeps the limits of tenants on this node.

@@ -1,0 +1,18 @@
+package metrics
+
+import "time"
+
+// NamedQueue describes the queue of a subscription with a Name, on the node that has its session.
+type NamedQueue struct {
+	Name      string
+	Open      bool // the program reads it
+	Messages  int
+	OldestAge time.Duration
+}
+
+// Handler describes the function of a shoal.WithSubscription on one node.
+type Handler struct {
+	Name     string
+	Running  time.Duration // of the present call; 0 if there is none
+	Failures uint64
+}

@@ -1,0 +1,34 @@
+package engine
+
+import "context"
+
+// The handler of a shoal.WithSubscription may have to publish before its message leaves the queue.
+// If a limit that this queue has filled refused the handler, the queue would never drain. So the
+// limit of a tenant does not refuse a handler, and full queues and the limit of the backlog have a
+// reserve for handlers. That holds for all queues, because two handlers may publish to each other.
+
+type handlerKey struct{}
+
+// ForHandler returns the context for a handler, by which Publish recognises it.
+func ForHandler(ctx context.Context) context.Context {
+	return context.WithValue(ctx, handlerKey{}, true)
+}
+
+func isForHandler(ctx context.Context) bool { return ctx.Value(handlerKey{}) != nil }
+
+// handlerReserve returns the bytes by which handlers may exceed the limit of the queue. The rest of
+// the headroom is for messages that are on their way.
+func (s *Session) handlerReserve() int { return s.headroom() / 2 }
+
+// hasBacklogReserve reports whether a handler may add to a backlog that is at its limit. A store or
+// a disk without room has no reserve.
+func (b *Broker) hasBacklogReserve(payload int) bool {
+	if w := b.journal.KVWriter(); w != nil && w.LacksRoom(payload) {
+		return false
+	}
+	bytes, limit := b.BacklogBytes()
+	if short := b.backlog.shortAt.Load(); short > 0 && bytes >= short {
+		return false
+	}
+	return bytes-limit < minHeadroom/2
+}

@@ -1,0 +1,155 @@
+package inproc
+
+import (
+	"context"
+	"errors"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/shoalmq/shoal/internal/base/guard"
+	"github.com/shoalmq/shoal/internal/broker/engine"
+)
+
+// Handler is the function of a shoal.WithSubscription.
+type Handler func(context.Context, engine.Message, *Delivery) error
+
+// Worker calls the Handler on this node, with one message after another. The messages come from the
+// node that has the session; see dispatch.go.
+type Worker struct {
+	b      *engine.Broker
+	name   string // of the subscription
+	handle Handler
+	jobs   chan job
+	runs   atomic.Pointer[context.Context] // the argument of Run; nil before
+
+	mu       sync.Mutex
+	status   WorkerStatus
+	loggedAt time.Time
+}
+
+// WorkerStatus describes the calls of a Handler on one node.
+type WorkerStatus struct {
+	// Began is zero unless the Handler is running. Topic is that of its message.
+	Began time.Time
+	Topic string
+	// Err is the result of the last call.
+	Err      error
+	FailedAt time.Time
+	Failures uint64
+}
+
+// Running returns how long the present call has lasted, or 0 if there is none.
+func (s *WorkerStatus) Running() time.Duration {
+	if s.Began.IsZero() {
+		return 0
+	}
+	return time.Since(s.Began)
+}
+
+// job is one call of a Handler.
+type job struct {
+	queued
+	ctx    context.Context //nolint:containedctx // it is passed to another goroutine
+	result chan error      // has room for the one result
+}
+
+// NewWorker must be called before the broker starts.
+func NewWorker(b *engine.Broker, name string, handle Handler) *Worker {
+	w := &Worker{b: b, name: name, handle: handle, jobs: make(chan job)}
+	if cl := b.Cluster(); cl != nil {
+		cl.Handle(handleRequest+name, w.serve)
+	}
+	return w
+}
+
+// Run takes messages until ctx ends or Shutdown begins. It returns after the running Handler, whose
+// context ends with ctx.
+func (w *Worker) Run(ctx context.Context) {
+	w.runs.Store(&ctx)
+	for ctx.Err() == nil && !w.isStopping() {
+		select {
+		case j := <-w.jobs:
+			j.result <- w.call(j)
+		case <-w.b.Stopping():
+		case <-ctx.Done():
+		}
+	}
+}
+
+func (w *Worker) isStopping() bool {
+	select {
+	case <-w.b.Stopping():
+		return true
+	default:
+		return false
+	}
+}
+
+func (w *Worker) call(j job) error {
+	w.mu.Lock()
+	w.status.Began = time.Now()
+	w.status.Topic = j.message.TopicName
+	w.mu.Unlock()
+	err := guard.Call(w.b.Logger(), func() error {
+		return w.handle(engine.ForHandler(j.ctx), j.message, j.delivery)
+	})
+	if err != nil && (j.ctx.Err() != nil || w.isStopping()) {
+		w.record(nil) // the Handler was interrupted, which is not its fault
+		return errUnavailable
+	}
+	if w.record(err) {
+		w.b.Logger().Warn("the handler of a subscription has failed", "service", w.name, "error", err)
+	}
+	return err
+}
+
+// record notes the end of a call. It returns true for one error in a minute.
+func (w *Worker) record(err error) (log bool) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	w.status = WorkerStatus{Failures: w.status.Failures}
+	if err == nil {
+		return false
+	}
+	w.status.Err = err
+	w.status.FailedAt = time.Now()
+	w.status.Failures++
+	if time.Since(w.loggedAt) < time.Minute {
+		return false
+	}
+	w.loggedAt = time.Now()
+	return true
+}
+
+// Status may be called at any time.
+func (w *Worker) Status() WorkerStatus {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	return w.status
+}
+
+// errUnavailable means that a node has not handled a message, although its Handler has not failed.
+var errUnavailable = errors.New("the node takes no message now")
+
+// busyWait is how long a message waits for a Worker. One that is busy has its message from an
+// earlier connection of the session, and may hang.
+const busyWait = time.Second
+
+// submit gives Run a message, and returns the result of the Handler, or errUnavailable.
+func (w *Worker) submit(ctx context.Context, q queued) error {
+	j := job{queued: q, ctx: ctx, result: make(chan error, 1)}
+	select {
+	case w.jobs <- j:
+	case <-w.b.Stopping():
+		return errUnavailable
+	case <-time.After(busyWait):
+		return errUnavailable
+	}
+	select {
+	case err := <-j.result:
+		return err
+	case <-ctx.Done():
+		return errUnavailable
+	}
+}
