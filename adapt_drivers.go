@@ -8,6 +8,7 @@ import (
 
 	"github.com/shoalmq/shoal/internal/base/ack"
 	"github.com/shoalmq/shoal/internal/base/clock"
+	"github.com/shoalmq/shoal/internal/base/disposable"
 	"github.com/shoalmq/shoal/internal/broker/engine"
 	"github.com/shoalmq/shoal/internal/broker/membership"
 	"github.com/shoalmq/shoal/internal/node"
@@ -153,6 +154,9 @@ func newNode(cfg engine.Config, c Cluster) *engine.Broker {
 		cfg.Storage, cfg.FormerStorage = nil, cfg.Storage
 	}
 	replicator := adaptCluster(&cfg, c)
+	if log := disposable.Of(c); log != nil {
+		return node.NewReplica(cfg, replicator, log)
+	}
 	return node.New(cfg, replicator)
 }
 

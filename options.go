@@ -10,6 +10,7 @@ import (
 	"time"
 	"unicode/utf8"
 
+	"github.com/shoalmq/shoal/internal/base/disposable"
 	"github.com/shoalmq/shoal/internal/broker/deadletters"
 	"github.com/shoalmq/shoal/internal/broker/engine"
 	"github.com/shoalmq/shoal/internal/transport/listen"
@@ -310,6 +311,9 @@ func (c *config) validate() (endpoints []engine.Endpoint, err error) {
 	}
 	if len(c.cluster) > 0 && c.storage != nil {
 		errs = append(errs, checkSharedStorage(c.storage, c.cluster[0]))
+	}
+	if len(c.cluster) > 0 && c.storage == nil && disposable.Of(c.cluster[0]) != nil {
+		errs = append(errs, errors.New("shoal: cluster.Config.Disposable needs a store that all replicas share: add WithStorage, for example with storage/redis"))
 	}
 	for _, u := range c.listen {
 		e, err := c.endpoint(u)

@@ -19,6 +19,7 @@ import (
 	"github.com/shoalmq/shoal/cluster/internal/level"
 	"github.com/shoalmq/shoal/cluster/internal/peer"
 	"github.com/shoalmq/shoal/cluster/internal/raftlog"
+	"github.com/shoalmq/shoal/cluster/internal/roster"
 	"github.com/shoalmq/shoal/cluster/internal/secure"
 	"github.com/shoalmq/shoal/internal/base/clock"
 )
@@ -43,13 +44,14 @@ const (
 // SetGossipKeys. The others are for the broker.
 type Cluster struct {
 	clockHandle
+	disposableHandle
 
 	cfg Config
 	// ownLogger is set if Config has a Logger.
 	ownLogger bool
 	configErr error
 	self      shoal.Node      // as Self returns it
-	finder    any             // see finderOf
+	finder    atomic.Value    // see finderOf
 	keyring   *secure.Keyring // nil without Config.Secrets
 
 	started      chan struct{} // closed when Start has succeeded
@@ -78,10 +80,15 @@ var (
 
 // running has what exists only after Start.
 type running struct {
-	self shoal.Node // with addresses
-	mesh *peer.Mesh
-	log  *raftlog.Log
-	open bool // see isOpen
+	self   shoal.Node // with addresses
+	mesh   *peer.Mesh
+	log    *raftlog.Log
+	open   bool // see isOpen
+	sm     shoal.StateMachine
+	roster *roster.Roster
+	// current ends with replace, when a disposable replica has entered another cluster.
+	current context.Context
+	replace context.CancelFunc
 }
 
 // runningOf returns nil until Start has succeeded. partsOf in package shoal says why the fields of
@@ -109,7 +116,10 @@ func New(cfg Config) *Cluster {
 		c.configErr = c.deriveKeys()
 	}
 	c.clockHandle = clock.NewHandle(clock.Source{Began: c.timeBegan, System: c.systemTime})
-	c.finder = newFinder(c)
+	if cfg.Disposable {
+		makeDisposable(c)
+	}
+	c.finder.Store(newFinder(c))
 	return c
 }
 
@@ -122,7 +132,7 @@ func (c *Cluster) TakeLogger(l *slog.Logger) {
 		if c.keyring != nil {
 			c.keyring.SetLogger(l)
 		}
-		c.finder = newFinder(c)
+		c.finder.Store(newFinder(c))
 	}
 }
 
@@ -164,7 +174,20 @@ func (c *Cluster) Run(ctx context.Context, _ shoal.Node, update func(live []shoa
 	case <-ctx.Done():
 		return nil
 	}
-	return finderOf(c).roster.Run(ctx, runningOf(c).log.Self(), update)
+	for {
+		r := runningOf(c)
+		if err := r.discover(ctx, update); err != nil || runningOf(c) == r {
+			return err
+		}
+	}
+}
+
+// discover reports the live nodes until ctx ends, or r is replaced.
+func (r *running) discover(ctx context.Context, update func(live []shoal.Node)) error {
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	defer context.AfterFunc(r.current, cancel)()
+	return r.roster.Run(ctx, r.log.Self(), update)
 }
 
 // Start implements shoal.Replicator.
@@ -174,10 +197,11 @@ func (c *Cluster) Start(ctx context.Context, self shoal.Node, sm shoal.StateMach
 	}
 	c.startMu.Lock()
 	defer c.startMu.Unlock()
-	select {
-	case <-c.closed:
+	if c.isClosed() {
 		return shoal.ErrClosed
-	default:
+	}
+	if p := replicaOf(c); p != nil && !p.taken.Load() {
+		return errHidden
 	}
 	c.starts++
 	if c.starts > 1 {
@@ -249,6 +273,11 @@ func start(c *Cluster, self shoal.Node, sm shoal.StateMachine) (_ *running, err 
 		SnapshotBytes: c.cfg.SnapshotBytes, NoLazySync: c.cfg.NoLazySync,
 		OnLevel: func(level int) { c.level.Store(int64(level)) },
 	}
+	if p := replicaOf(c); p != nil {
+		rc.Disposable = &raftlog.Disposable{
+			Founds: p.founds, Level: disposableLevel, WhyNoLeader: p.whyNoLeader,
+		}
+	}
 	if c.cfg.RaftOverGRPC {
 		rc.Addr = tunnelPrefix + self.Name
 		rc.Accept = mesh.AcceptTunnel
@@ -276,7 +305,12 @@ func start(c *Cluster, self shoal.Node, sm shoal.StateMachine) (_ *running, err 
 		return nil, err
 	}
 	h.log.Store(log)
-	return &running{self: self, mesh: mesh, log: log, open: c.isOpen(peerListener)}, nil
+	r := &running{
+		self: self, mesh: mesh, log: log, open: c.isOpen(peerListener), sm: sm,
+		roster: finderOf(c).roster,
+	}
+	r.current, r.replace = context.WithCancel(context.Background())
+	return r, nil
 }
 
 // listen opens a listener and returns the address at which other nodes reach it.
@@ -364,6 +398,9 @@ func (c *Cluster) Close() error {
 			c.closeErr = r.log.Close()
 			r.mesh.Close()
 		}
+		if p := replicaOf(c); p != nil {
+			p.closing.Wait()
+		}
 		c.closeErr = errors.Join(c.closeErr, finderOf(c).close())
 		close(c.stopped)
 	}
@@ -375,11 +412,18 @@ func (c *Cluster) Close() error {
 func (c *Cluster) beginClose() bool {
 	c.startMu.Lock()
 	defer c.startMu.Unlock()
+	if c.isClosed() {
+		return false
+	}
+	close(c.closed)
+	return true
+}
+
+func (c *Cluster) isClosed() bool {
 	select {
 	case <-c.closed:
-		return false
-	default:
-		close(c.closed)
 		return true
+	default:
+		return false
 	}
 }

@@ -48,7 +48,7 @@ const (
 const maxName = 64
 
 // Config is the configuration of a node. Name is required. A node also needs Bootstrap,
-// ExpectNodes or Join, unless other nodes join it.
+// ExpectNodes or Join, unless other nodes join it. A Disposable replica needs none of them.
 type Config struct {
 	// Name identifies this node. It must be unique in the cluster and stay the same after a
 	// restart. It has up to 64 printable characters without spaces.
@@ -200,11 +200,25 @@ type Config struct {
 	// SnapshotBytes and the size of a snapshot, or by 32 MiB if that is more.
 	// Defaults DefaultSnapshotEntries and DefaultSnapshotBytes.
 	SnapshotEntries, SnapshotBytes uint64
+
+	// Disposable makes this node one of any number of identical replicas without a disk, which
+	// share a store ([shoal.WithStorage]). It finds the living cluster through the store, or founds
+	// it, and leaves it when it stops. If the majority is lost, the replicas that remain disconnect
+	// their clients, and form the cluster again from the store after about twelve seconds.
+	//
+	// Set Secrets, and BindIP unless all replicas are on one machine. On a loopback address, the
+	// ports are AnyPort by default. There is no gossip. The name of the replica is Name, or else
+	// that of the host, with a random suffix. The default of RemoveLostAfter is ten seconds. Dir,
+	// Join, Discovery, Bootstrap, ExpectNodes and Witness must not be set.
+	Disposable bool
 }
 
 // withDefaults replaces zero fields by their defaults.
 func (c Config) withDefaults() Config {
 	setDefault(&c.BindIP, DefaultBindIP)
+	if c.Disposable {
+		c.setDisposableDefaults()
+	}
 	setDefault(&c.GossipPort, DefaultGossipPort)
 	setDefault(&c.RaftPort, portAbove(c.GossipPort, raftAboveGossip))
 	setDefault(&c.PeerPort, portAbove(c.GossipPort, peerAboveGossip))

@@ -18,7 +18,7 @@ type finder struct {
 	roster *roster.Roster
 }
 
-func finderOf(c *Cluster) finder { return c.finder.(finder) }
+func finderOf(c *Cluster) finder { return c.finder.Load().(finder) }
 
 func newFinder(c *Cluster) (f finder) {
 	var source shoal.Discovery

@@ -82,6 +82,9 @@ func (c *Cluster) handshaker() secure.Handshaker {
 // withTLS returns a listener for those connections of l that have sent anything. With Secrets or
 // TLS, they must have shown a valid certificate.
 func (c *Cluster) withTLS(l net.Listener) net.Listener {
+	if p := replicaOf(c); p != nil {
+		l = secure.ListenInCluster(l, p.clusterID)
+	}
 	if h := c.handshaker(); h != nil {
 		return secure.Listen(l, h)
 	}
@@ -90,8 +93,12 @@ func (c *Cluster) withTLS(l net.Listener) net.Listener {
 
 // dialer returns the function that connects to other nodes.
 func (c *Cluster) dialer() func(context.Context, string) (net.Conn, error) {
-	if h := c.handshaker(); h != nil {
-		return secure.Dialer(h, c.cfg.Network.Dial)
+	dial := c.cfg.Network.Dial
+	if p := replicaOf(c); p != nil {
+		dial = secure.DialInCluster(dial, p.clusterID)
 	}
-	return c.cfg.Network.Dial
+	if h := c.handshaker(); h != nil {
+		return secure.Dialer(h, dial)
+	}
+	return dial
 }

@@ -47,6 +47,7 @@ func (c Config) validate() error {
 		a.IsUnspecified()) {
 		bad("AdvertiseIP", "%q is not an IP address that others can reach", c.AdvertiseIP)
 	}
+	c.validateDisposable(bad)
 	c.validatePorts(bad)
 	c.validateReachable(bad)
 	for _, gossips := range []struct {

@@ -126,6 +126,10 @@ func (c *Cluster) start(i int) {
 	if c.opts.config != nil {
 		c.opts.config(i, &cfg)
 	}
+	if cfg.Disposable {
+		cfg.Bootstrap = false
+		cfg.Join = nil
+	}
 	cl := cluster.New(cfg)
 	opts := []shoal.Option{shoal.WithCluster(cl), shoal.WithLogger(c.opts.logger.With("node", n.Name))}
 	var d puller
@@ -147,6 +151,7 @@ func (c *Cluster) start(i int) {
 	}
 	n.mu.Lock()
 	n.host = host
+	_, n.member = b.Members()
 	n.broker = b
 	n.cluster = cl
 	n.disk = d

@@ -13,14 +13,14 @@ func (c *Cluster) Leader() int {
 	votes := make(map[string]int)
 	for i, n := range c.nodes {
 		leader := n.Status().Leader
-		if leader == n.Name {
+		if leader == n.memberName() {
 			return i
 		}
 		votes[leader]++
 	}
 	best := -1
 	for i, n := range c.nodes {
-		if votes[n.Name] > 0 && (best < 0 || votes[n.Name] > votes[c.nodes[best].Name]) {
+		if votes[n.memberName()] > 0 && (best < 0 || votes[n.memberName()] > votes[c.nodes[best].memberName()]) {
 			best = i
 		}
 	}
@@ -34,7 +34,7 @@ func (c *Cluster) Remove(i int) {
 	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
 	defer cancel()
 	for {
-		err := c.remove(ctx, c.nodes[i].Name)
+		err := c.remove(ctx, c.nodes[i].memberName())
 		if err == nil {
 			return
 		}

@@ -1,6 +1,7 @@
 package clustertest
 
 import (
+	"cmp"
 	"sync"
 
 	"github.com/shoalmq/shoal"
@@ -16,6 +17,7 @@ type Node struct {
 	mu      sync.Mutex
 	at      string      // the host on which it runs
 	levels  level.Range // the levels that its program supports
+	member  string      // its name in the cluster; that of a disposable replica has a suffix
 	moves   int
 	host    *memnet.Host
 	broker  *shoal.Broker
@@ -63,4 +65,11 @@ func (n *Node) Status() cluster.Status {
 		return cluster.Status{}
 	}
 	return n.cluster.Status()
+}
+
+// memberName returns the name that the node had in the cluster at its last start.
+func (n *Node) memberName() string {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	return cmp.Or(n.member, n.Name)
 }

@@ -64,7 +64,8 @@ type Application struct {
 func WithApplication(f func(i int) Application) Option { return func(o *options) { o.app = f } }
 
 // WithConfig changes the configuration of each node before the node starts. A node that it makes a
-// witness gets no listeners, no storage, and none of the options of [WithBroker].
+// witness gets no listeners, no storage, and none of the options of [WithBroker]. For disposable
+// replicas, set only Disposable, and add [WithSharedStorage].
 func WithConfig(f func(i int, c *cluster.Config)) Option {
 	return func(o *options) { o.config = f }
 }

@@ -11,6 +11,7 @@ import (
 	"github.com/shoalmq/shoal/internal/base/advice"
 	"github.com/shoalmq/shoal/internal/base/codec"
 	"github.com/shoalmq/shoal/internal/base/setting"
+	"github.com/shoalmq/shoal/internal/base/syncx"
 	"github.com/shoalmq/shoal/internal/broker/admission"
 	"github.com/shoalmq/shoal/internal/broker/membership"
 	"github.com/shoalmq/shoal/internal/broker/retain"
@@ -33,6 +34,7 @@ var _ membership.StateMachine = (*stateMachine)(nil)
 // Apply implements StateMachine. It never skips a command: if it cannot read one, the node halts.
 func (sm *stateMachine) Apply(index uint64, node string, cmd []byte) any {
 	n := (*clusterNode)(sm)
+	index += n.FirstIndex()
 	defer n.AppliedCommands().Notify()
 	if n.halted.Load() {
 		return errHalted
@@ -111,6 +113,7 @@ func (sm *stateMachine) NodeUp(index uint64, node membership.Node) {
 	if n.halted.Load() {
 		return
 	}
+	index += n.FirstIndex()
 	n.migration.nodeUp(node, n.State().Store().Sessions == "")
 	joins := n.IsSelf(node) && !n.migration.isPending()
 	if joins {
@@ -138,6 +141,7 @@ func (sm *stateMachine) NodeDown(index uint64, node membership.Node, successor s
 	if n.halted.Load() {
 		return
 	}
+	index += n.FirstIndex()
 	n.migration.nodeDown(node.Name, successor)
 	if n.IsSelf(node) {
 		n.onEvicted()
@@ -183,6 +187,9 @@ func (sm *stateMachine) ServingChanged(serving bool) {
 		n.Log().Warn("not serving clients: no lease from the cluster's leader", "node", n.Name())
 	}
 	n.LeaseChanged(serving)
+	if serving && n.storeLease != nil {
+		syncx.Notify(n.storeLease.wake)
+	}
 }
 
 // logServing is called when this node has a lease.

@@ -4,13 +4,16 @@ import (
 	"context"
 	"sync"
 	"sync/atomic"
+	"time"
 
+	"github.com/shoalmq/shoal/internal/base/disposable"
 	"github.com/shoalmq/shoal/internal/broker/engine"
 	"github.com/shoalmq/shoal/internal/broker/membership"
 	"github.com/shoalmq/shoal/internal/node/forward"
 	"github.com/shoalmq/shoal/internal/node/replication"
 	"github.com/shoalmq/shoal/internal/state/fsm"
 	"github.com/shoalmq/shoal/internal/store/kv"
+	"github.com/shoalmq/shoal/internal/store/lease"
 	"github.com/shoalmq/shoal/internal/store/spool"
 )
 
@@ -24,6 +27,7 @@ type clusterNode struct {
 	placement  placement
 	disks      disks
 	fullQueues fullQueues
+	storeLease *storeLease   // nil unless the nodes share a store
 	spool      *spool.Writer // nil unless backlogs are on this node's disk
 
 	remote    remoteRoutes
@@ -69,6 +73,9 @@ func (n *clusterNode) Start(ctx context.Context) error {
 	n.Handle(fullRequest, n.hearFullQueues)
 	n.Handle(exchangesRequest, n.serveExchanges)
 	n.Handle(inFlightRequest, n.serveInFlight)
+	if n.storeLease != nil {
+		n.SetStoreLease(time.Now())
+	}
 	if err := n.Open(ctx, (*stateMachine)(n)); err != nil {
 		return err
 	}
@@ -87,6 +94,7 @@ func (n *clusterNode) Start(ctx context.Context) error {
 	n.Spawn(n.Rounds().Run)
 	if n.SharedWriter() != nil {
 		n.Mirror().Start(n.RewriteSessions)
+		n.Spawn(n.storeLease.run)
 	}
 	n.Discover()
 	return nil
@@ -111,6 +119,9 @@ func (n *clusterNode) Stop(ctx context.Context) error {
 	// Otherwise they might give messages that this node has accepted to further members of groups.
 	n.b.FlushJournal(ctx)
 	err := n.ShutDown()
+	if n.storeLease != nil {
+		n.storeLease.release(ctx)
+	}
 	n.mu.Lock()
 	for _, w := range n.wills {
 		w.Stop()
@@ -125,6 +136,13 @@ func New(cfg engine.Config, c membership.Replicator) *engine.Broker {
 	b := engine.New(cfg)
 	shared, _ := cfg.Storage.(kv.FencedStorage)
 	newClusterNode(b, c, shared)
+	return b
+}
+
+// NewReplica is New for a disposable replica, whose cfg.Storage must be a FencedStorage.
+func NewReplica(cfg engine.Config, c membership.Replicator, log disposable.Log) *engine.Broker {
+	b := engine.New(cfg)
+	newClusterNode(b, c, cfg.Storage.(kv.FencedStorage)).storeLease.replica = log
 	return b
 }
 
@@ -149,6 +167,7 @@ func newClusterNode(b *engine.Broker, c membership.Replicator, shared kv.FencedS
 		lane := kv.NewFencedWriter(shared, b.Logger(), n.checkStale, n.proposeDedupRecords)
 		lane.CommitTime = &b.Counters().CommitTime
 		writer = kv.NewSharedWriter(lane)
+		n.storeLease = &storeLease{n: n, lease: lease.New(shared), wake: make(chan struct{}, 1)}
 	}
 	n.Cluster = b.JoinCluster(m, n, &n.failovers, writer)
 	n.Forwarder = forward.NewForwarder(b, n.Cluster, &n.failovers)

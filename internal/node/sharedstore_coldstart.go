@@ -1,7 +1,6 @@
 package node
 
 import (
-	"bytes"
 	"context"
 	"errors"
 	"fmt"
@@ -41,6 +40,7 @@ const (
 //
 // The epochs of the new cluster must be greater than those of the old one, since Fences have them.
 // So the store counts the clusters. This number, the generation, is the upper part of each epoch.
+// The cluster gets it with the lease of the store (sharedstore_lease.go).
 
 // isColdStart reports whether the cluster has not restored all data of its shared store yet.
 func (p sharedPlacement) isColdStart() bool { return !p.n.State().Store().Restored }
@@ -54,12 +54,14 @@ func (sharedPlacement) begin(ctx context.Context, j joinAttempt) error {
 		switch {
 		case err != nil: // ask again
 		case c.Restored:
-			return nil
+			syncx.Notify(n.storeLease.wake)
+			return n.AwaitStoreLease(ctx)
 		case c.Restorer == "":
-			var generation uint64
-			generation, err = n.nextGeneration(ctx)
-			if err == nil {
+			if generation := n.storeLease.generation(); generation != 0 {
 				_, err = j.proposeStoreChange(ctx, fsm.StoreBegin, generation)
+				if err == nil {
+					continue
+				}
 			}
 		case c.Restorer == n.Name():
 			err = j.restoreAll(ctx)
@@ -95,39 +97,13 @@ func (j joinAttempt) proposeStoreChange(ctx context.Context, change fsm.StoreCha
 	return c, nil
 }
 
-// nextGeneration returns the next generation and stores it. If two nodes do this at the same
-// time, the replicated log accepts only one of them.
-func (n *clusterNode) nextGeneration(ctx context.Context) (uint64, error) {
-	store := n.SharedWriter().Store()
-	var last uint64
-	err := store.Scan(ctx, kv.SpaceCluster, kv.GenerationKey, func(key, value []byte) error {
-		if !bytes.Equal(key, kv.GenerationKey) {
-			return nil
-		}
-		r, err := record.Open(value)
-		if err != nil {
-			return err
-		}
-		last = r.Uint()
-		return r.Err()
-	})
-	if err != nil {
-		return 0, err
-	}
-	last++
-	if last > fsm.MaxGeneration {
-		return 0, fmt.Errorf("shoal: the store has had %d clusters: it is damaged", last-1)
-	}
-	op := kv.Op{
-		Space: kv.SpaceCluster, Key: kv.GenerationKey, Value: codec.AppendUint(record.New(), last),
-	}
-	return last, store.Commit(ctx, []kv.Op{op})
-}
-
 // restoreAll restores everything that is in the store.
 func (j joinAttempt) restoreAll(ctx context.Context) error {
 	n := j.n
 	began := time.Now()
+	if err := n.Mirror().ExcludeEarlierClusters(ctx); err != nil {
+		return fmt.Errorf("shoal: exclude the earlier cluster: %w", err)
+	}
 	// The tables have the correction of the clock, by which sessions and messages expire.
 	if err := j.restoreTables(ctx); err != nil {
 		return fmt.Errorf("shoal: restore tables: %w", err)

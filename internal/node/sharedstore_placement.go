@@ -204,7 +204,7 @@ func (n *clusterNode) checkStaleSpace(ctx context.Context, sp kv.StaleSpace) pac
 func (n *clusterNode) hasLeft(id string, fence kv.Fence) (code packets.ReasonCode, gone bool) {
 	o := n.State().Placement(id)
 	switch {
-	case !n.IsUp():
+	case !n.IsUp() || fence.Epoch < n.FirstIndex():
 		return packets.ServerUnavailable, true // this node was evicted
 	case o == nil:
 		return packets.Success, true // the session has ended

@@ -134,9 +134,8 @@ func (m *Mesh) Start() {
 	})
 }
 
-// Close fails all queued batches with ErrClosed, closes all connections and waits for all
-// goroutines.
-func (m *Mesh) Close() {
+// Disconnect is the part of Close that does not wait for the Handler. It frees the port.
+func (m *Mesh) Disconnect() {
 	m.mu.Lock()
 	m.closed = true
 	remotes := slices.AppendSeq(slices.Collect(maps.Values(m.remotes)), maps.Values(m.unnamed))
@@ -146,10 +145,15 @@ func (m *Mesh) Close() {
 		r.setDown(shoal.ErrClosed)
 		r.disconnect()
 	}
+	_ = m.cfg.Listener.Close()
+}
+
+// Close fails all queued batches with ErrClosed, closes all connections and waits for all
+// goroutines.
+func (m *Mesh) Close() {
+	m.Disconnect()
 	if m.server != nil {
 		m.server.Stop()
-	} else {
-		_ = m.cfg.Listener.Close()
 	}
 	m.wg.Wait()
 }

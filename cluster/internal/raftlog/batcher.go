@@ -72,7 +72,7 @@ type batcher struct {
 	wake      chan struct{} // capacity 1
 
 	mu          sync.Mutex
-	closed      bool
+	closed      error // nil until all commands fail with it
 	queue       []proposal
 	bytes       int // size of queue and current
 	incarnation uint64
@@ -88,8 +88,8 @@ func (b *batcher) enqueue(p proposal) error {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	switch {
-	case b.closed:
-		return errClosed
+	case b.closed != nil:
+		return b.closed
 	case len(cmd) > MaxCommand:
 		return errTooLarge
 	case b.bytes > 0 && b.bytes+cost > pendingBytes && !state.MustNotBeRefused(cmd):
@@ -150,7 +150,7 @@ func (b *batcher) groupDelay(last *batch, took time.Duration) time.Duration {
 func (b *batcher) next() *batch {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	if b.closed || b.incarnation == 0 || len(b.queue) == 0 || b.current != nil {
+	if b.closed != nil || b.incarnation == 0 || len(b.queue) == 0 || b.current != nil {
 		return nil
 	}
 	n, size := 0, 0
@@ -290,7 +290,7 @@ func (b *batcher) down() {
 func (b *batcher) restored(own *member) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	if b.incarnation == 0 || b.closed {
+	if b.incarnation == 0 || b.closed != nil {
 		return
 	}
 	if own != nil && own.node.Incarnation == b.incarnation && b.current != nil &&
@@ -313,13 +313,14 @@ func (b *batcher) failAll(err error) {
 	}
 }
 
-func (b *batcher) close() {
+func (b *batcher) close() { b.failFromNow(errClosed) }
+
+// failFromNow fails the waiting commands, and all later ones.
+func (b *batcher) failFromNow(err error) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	if !b.closed {
-		b.closed = true
-		b.failAll(errClosed)
-	}
+	b.closed = err
+	b.failAll(err)
 }
 
 // propose implements Replicator.Propose.

@@ -109,6 +109,8 @@ func (l *Log) whyNotServing(ctx context.Context) string {
 		}
 	}
 	switch {
+	case l.cfg.Disposable != nil && leader == "":
+		return l.cfg.Disposable.WhyNoLeader(l.unreached())
 	case l.hasNoLog() && l.stores.Rebuilding:
 		return "the data of this node was damaged, and it waits for other nodes to send it again: start the other nodes; see also the file " + wal.RebuildFile
 	case l.hasNoLog():

@@ -46,6 +46,8 @@ type Config struct {
 	Disk      faults.Disk
 	Wall      time.Time // the time of the wall clock
 	Bootstrap bool
+	// Disposable is nil for an ordinary node.
+	Disposable *Disposable
 	// NoLazySync is cluster.Config.NoLazySync.
 	NoLazySync bool
 	// ExpectNodes is the number of nodes that create a cluster together, unless it is 0.
@@ -168,6 +170,10 @@ func Start(cfg Config) (*Log, error) {
 	}
 	l.fsm = newFSM(cfg.Self.Name, cfg.Levels, cfg.SM, cfg.Peers, cfg.Logger)
 	l.fsm.onLevel = cfg.OnLevel
+	if cfg.Disposable != nil {
+		l.fsm.level = cfg.Disposable.Level
+		cfg.OnLevel(l.fsm.level)
+	}
 	l.fsm.onStop = l.stopped
 	l.fsm.onOwnBatch = l.batcher.applied
 	l.fsm.onOwnUp = l.ownUp
@@ -285,6 +291,9 @@ func (l *Log) run(elected chan bool, fresh bool) {
 		l.wg.Go(func() { l.watchCatchUp(l.ctx) })
 	}
 	l.campaignIfAlone()
+	if d := l.cfg.Disposable; d != nil && d.Founds {
+		l.createCluster(upCtx, newIdentity(), []string{l.cfg.Self.Name})
+	}
 	if fresh {
 		if l.cfg.Bootstrap {
 			l.wg.Go(func() { l.bootstrap(upCtx) })
@@ -387,12 +396,31 @@ func (l *Log) ProposeStable(cmd []byte, done func(any, error)) {
 // It takes at most stopTimeout, in addition to twice leaveTimeout, or to permanentLeaveTimeout if
 // the node leaves permanently. It must be called only once.
 func (l *Log) Close() error {
+	if l.ctx.Err() != nil { // it was abandoned
+		l.batcher.close()
+		return nil
+	}
+	l.beginStop()
+	var left error
+	if l.cfg.Disposable != nil {
+		l.leaveIfPossible()
+	} else {
+		left = l.leave()
+	}
+	l.batcher.close()
+	l.inFlight.close(leaveTimeout)
+	return errors.Join(left, l.stop(time.After(stopTimeout)))
+}
+
+// beginStop ends the lease, and keeps this node from coming up again.
+func (l *Log) beginStop() {
 	l.leaving.Store(true)
 	l.lease.drop()
 	l.upCancel()
-	left := l.leave()
-	l.batcher.close()
-	l.inFlight.close(leaveTimeout)
+}
+
+// stop stops raft, for which it waits until the time limit, and all goroutines.
+func (l *Log) stop(limit <-chan time.Time) error {
 	stopped := make(chan error, 1)
 	go func() {
 		l.transport.Isolate(true)
@@ -404,7 +432,7 @@ func (l *Log) Close() error {
 	var err error
 	select {
 	case err = <-stopped:
-	case <-time.After(stopTimeout):
+	case <-limit:
 		// The state machine does not return, or a snapshot is being written. The rest ends when
 		// that does.
 		err = errors.New("raftlog: raft did not stop in time")
@@ -414,7 +442,7 @@ func (l *Log) Close() error {
 	l.wg.Wait()
 	l.completerCancel()
 	<-l.completerDone
-	return errors.Join(left, err)
+	return err
 }
 
 // State is the state of the cluster as one node sees it.

@@ -27,6 +27,12 @@ func (b *Broker) ChangeBan(ctx context.Context, ban admission.Ban, lift bool,
 	if err != nil {
 		return false, err
 	}
+	if b.cluster != nil && b.cluster.sharedWriter != nil {
+		// Before that, this node may have no cluster yet, or not know the bans of the store.
+		if err := b.cluster.AwaitServing(ctx); err != nil {
+			return false, err
+		}
+	}
 	if b.cluster != nil {
 		result, err := b.cluster.Replicator().Propose(ctx, admission.BanCommand(ban, lift, now))
 		if err != nil {

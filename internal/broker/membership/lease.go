@@ -13,7 +13,7 @@ import (
 // Serving reports whether this node may accept and acknowledge messages: it has a lease, and the
 // cluster knows its subscriptions.
 func (m *Member) Serving() bool {
-	return m.up.Load() && m.announced.Load() && m.replicator.Serving()
+	return m.up.Load() && m.announced.Load() && m.replicator.Serving() && m.hasStoreLease()
 }
 
 // RoutesAnnounced records that the cluster knows all subscriptions of this node. The caller calls

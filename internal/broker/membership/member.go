@@ -58,7 +58,10 @@ type Member struct {
 	// accepts nothing more from other nodes.
 	leaving       atomic.Bool
 	end           chan struct{}
-	haltedBecause atomic.Pointer[string] // see Halt
+	haltedBecause atomic.Pointer[string]    // see Halt
+	waitsBecause  atomic.Pointer[string]    // see SetWaitReason
+	storeLeaseEnd atomic.Pointer[time.Time] // see SetStoreLease
+	firstIndex    atomic.Uint64             // see FirstIndex
 	// redirected counts the clients that were sent to other nodes, to distribute them evenly.
 	redirected atomic.Uint32
 

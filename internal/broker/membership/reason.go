@@ -26,6 +26,9 @@ func (m *Member) report() (r Report, ownFault bool) {
 		r.Reason = *why
 		return r, true
 	}
+	if why := m.waitsBecause.Load(); why != nil && !m.Serving() {
+		r.Reason = cmp.Or(*why, r.Reason)
+	}
 	return r, false
 }
 

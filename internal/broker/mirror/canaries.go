@@ -24,6 +24,7 @@ type canaries struct {
 	// take that for a restart.
 	runs      map[string]struct{}
 	writtenAt map[string]time.Time // by shard
+	spaces    []string             // of all canaries so far
 }
 
 // maxCanarySpaces is how many names a node tries. Of Redis's 16,384 slots, they reach nearly all.
@@ -32,7 +33,7 @@ const maxCanarySpaces = 1 << 16
 // canarySpace returns the name of a Space for a node's canary.
 func canarySpace(node string, number int) string {
 	if number == 0 {
-		return "sign/" + node
+		return kv.CanaryPrefix + node
 	}
 	return "sign-" + strconv.Itoa(number) + "/" + node
 }
@@ -49,6 +50,7 @@ func (w *Writer) runCanaries(rewriteSessions Rewriter) {
 				fence: kv.Fence{Epoch: uint64(time.Now().UnixNano())},
 			}
 			list = append(list, c)
+			w.canaries.addSpace(space)
 			n.Spawn(func() {
 				defer c.ended.Store(true)
 				c.watch()
@@ -86,6 +88,21 @@ func (w *Writer) missingCanaries(list []*Canary) (missing []string) {
 		}
 	}
 	return missing
+}
+
+func (c *canaries) addSpace(space string) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if !slices.Contains(c.spaces, space) {
+		c.spaces = append(c.spaces, space)
+	}
+}
+
+// CanarySpaces returns the Spaces in which this node may have a canary.
+func (w *Writer) CanarySpaces() []string {
+	w.canaries.mu.Lock()
+	defer w.canaries.mu.Unlock()
+	return slices.Clone(w.canaries.spaces)
 }
 
 // addRuns records runs, and reports whether one of them is new.

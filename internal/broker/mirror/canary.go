@@ -9,7 +9,6 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/shoalmq/shoal/internal/base/codec"
 	"github.com/shoalmq/shoal/internal/base/syncx"
 	"github.com/shoalmq/shoal/internal/state/record"
 	"github.com/shoalmq/shoal/internal/store/kv"
@@ -54,6 +53,7 @@ type Canary struct {
 
 	space     string
 	run       uint64
+	term      uint64 // see Member.Term
 	number    uint64 // of the last canary that was written
 	confirmed uint64 // of the last canary that the store has confirmed
 	fence     kv.Fence
@@ -92,6 +92,10 @@ func (c *Canary) check() {
 	defer cancel()
 	began := time.Now()
 	shard := c.writer.shared.ShardOf(c.space)
+	if term := c.writer.member.Term(); term != c.term && c.writer.member.FirstIndex() != 0 {
+		c.term = term
+		c.confirmed = 0 // the canary of a disposable replica is deleted after its eviction
+	}
 	behind := false
 	if c.confirmed > 0 {
 		stored, err := c.stored(ctx)
@@ -122,15 +126,6 @@ func (c *Canary) check() {
 	ops := []kv.Op{{Space: c.space, Key: canaryKey, Value: value}}
 	if c.confirmed == 0 {
 		ops = append(ops, kv.Op{Space: c.space, Key: markerKey, Value: value})
-	}
-	// The store may also have lost its data while no node was running. The generation is 0 while
-	// the replicated state is being replaced.
-	if generation := c.writer.member.Generation(); c.confirmed == 0 && generation > 0 &&
-		c.writer.shared.ShardOf(kv.SpaceCluster) == shard {
-		ops = append(ops, kv.Op{
-			Space: kv.SpaceCluster, Key: kv.GenerationKey,
-			Value: codec.AppendUint(record.New(), generation),
-		})
 	}
 	stale, err := store.CommitFenced(ctx, ops, map[string]kv.Fence{c.space: c.fence})
 	switch {

@@ -26,9 +26,7 @@ func (s *lossyStore) CommitFenced(_ context.Context, ops []kv.Op,
 		clear(s.entries)
 	}
 	for _, op := range ops {
-		if op.Space != kv.SpaceCluster {
-			s.entries[string(op.Key)] = op.Value
-		}
+		s.entries[string(op.Key)] = op.Value
 	}
 	return nil, nil
 }

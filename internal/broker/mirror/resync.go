@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"math"
 
+	"github.com/shoalmq/shoal/internal/state/fsm"
 	"github.com/shoalmq/shoal/internal/state/record"
 	"github.com/shoalmq/shoal/internal/store/kv"
 )
@@ -46,18 +47,30 @@ func (w *Writer) deleteEnded(ctx context.Context) error {
 	})
 }
 
+// raiseFences keeps writers with a smaller Fence from changing what belongs to no session.
+func (w *Writer) raiseFences(ctx context.Context, fence kv.Fence) (stale []string, err error) {
+	fences := make(map[string]kv.Fence)
+	for _, space := range spaces {
+		fences[space] = fence
+	}
+	ctx, cancel := context.WithTimeout(ctx, kv.FailureTimeout)
+	defer cancel()
+	return w.shared.Store().CommitFenced(ctx, nil, fences)
+}
+
+// ExcludeEarlierClusters is called before a new cluster reads the store. Otherwise the mirror
+// writer of an earlier one could still confirm changes that the new one never learns of.
+func (w *Writer) ExcludeEarlierClusters(ctx context.Context) error {
+	_, err := w.raiseFences(ctx, kv.Fence{Epoch: fsm.FirstEpochOf(w.member.Generation())})
+	return err
+}
+
 // resyncAll writes everything that belongs to no session to the store, where it differs.
 func (w *Writer) resyncAll(ctx context.Context) error {
 	w.mu.Lock()
 	fence, missed := w.fence, w.missed
 	w.mu.Unlock()
-	fences := make(map[string]kv.Fence)
-	for _, space := range spaces {
-		fences[space] = fence
-	}
-	first, cancel := context.WithTimeout(ctx, kv.FailureTimeout)
-	stale, err := w.shared.Store().CommitFenced(first, nil, fences)
-	cancel()
+	stale, err := w.raiseFences(ctx, fence)
 	if err != nil {
 		return err
 	}

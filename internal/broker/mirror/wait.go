@@ -20,6 +20,7 @@ import (
 // log index, or those of all Spaces if space is "". If the mirror writer cannot write to the store,
 // and this node can, this one becomes the mirror writer.
 func (w *Writer) AwaitWritten(ctx context.Context, space string, index uint64) error {
+	first := w.member.FirstIndex()
 	for {
 		now := w.member.State().Store()
 		err := errNotWriter
@@ -29,6 +30,9 @@ func (w *Writer) AwaitWritten(ctx context.Context, space string, index uint64) e
 			err = w.awaitOwnWrites(ctx, space, index)
 		default:
 			err = w.askWriter(ctx, now.MirrorWriter, space, index)
+		}
+		if w.member.FirstIndex() != first {
+			return membership.ErrEvicted // the next cluster may never have had the changes
 		}
 		if err == nil {
 			return nil
@@ -152,7 +156,7 @@ func (w *Writer) runWaits(space string) {
 }
 
 func (w *Writer) finish(space string, err error) {
-	waits := w.waits[space].Take()
+	waits := slices.DeleteFunc(w.waits[space].Take(), w.failIfOutdated)
 	if len(waits) == 0 {
 		return
 	}
@@ -166,6 +170,18 @@ func (w *Writer) finish(space string, err error) {
 		cancel()
 	}
 	for _, wt := range waits {
-		wt.then(err)
+		if !w.failIfOutdated(wt) {
+			wt.then(err)
+		}
 	}
+}
+
+// failIfOutdated ends the wait for a change in the log of an earlier cluster, and reports whether
+// it was one.
+func (w *Writer) failIfOutdated(wt indexWaiter) bool {
+	outdated := wt.index != 0 && wt.index < w.member.FirstIndex()
+	if outdated {
+		wt.then(membership.ErrEvicted)
+	}
+	return outdated
 }

@@ -95,10 +95,11 @@ func (rs *Rounds) Run() {
 
 // sync is one round. It waits for a node until that answers or is evicted.
 func (rs *Rounds) sync(ctx context.Context) error {
+	first := rs.member.FirstIndex()
 	applied := rs.member.State().Applied()
 	var wg sync.WaitGroup
 	for _, node := range rs.member.OtherMembers() {
-		wg.Go(func() { rs.askSync(ctx, node, applied) })
+		wg.Go(func() { rs.askSync(ctx, node, first, applied) })
 	}
 	err := rs.retaining.Wait(ctx)
 	wg.Wait()
@@ -112,8 +113,11 @@ const detourAfter = 200 * time.Millisecond
 // askSync returns when a node has applied a number of commands, and this node has applied what that
 // one had retained before; or when the node is evicted. The link to it may be interrupted although
 // it is a member of the cluster, so its answer may come through another node.
-func (rs *Rounds) askSync(ctx context.Context, node string, applied uint64) {
-	ctx, cancel := syncx.ContextWhile(ctx, func() bool { return rs.member.IsMember(node) })
+func (rs *Rounds) askSync(ctx context.Context, node string, first, applied uint64) {
+	ctx, cancel := syncx.ContextWhile(ctx, func() bool {
+		// The number means nothing in the log of another cluster.
+		return rs.member.IsMember(node) && rs.member.FirstIndex() == first
+	})
 	defer cancel()
 	request := codec.AppendUint(codec.AppendString(membership.NewRequest(membership.CallSync),
 		node), applied)
@@ -188,6 +192,9 @@ func (rs *Rounds) EndRetain(entered uint32) {
 	syncx.StoreMax(&rs.lastRetained, rs.member.State().Applied())
 	rs.retaining.Leave(entered)
 }
+
+// Reset is called after the count of commands has begun again.
+func (rs *Rounds) Reset() { rs.lastRetained.Store(0) }
 
 // NewRounds returns the rounds of a node.
 func NewRounds(n *membership.Member) *Rounds {

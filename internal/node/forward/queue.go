@@ -124,7 +124,9 @@ func (q *Queue) submit(o *OutgoingBatch) {
 			q.noteRedelivery(o, number)
 			return
 		}
-		code = packets.ServerShuttingDown
+		if q.forwarder.IsLeaving() { // otherwise a disposable replica has abandoned its cluster
+			code = packets.ServerShuttingDown
+		}
 	}
 	// This runs on another goroutine, since the caller may hold locks that refuse needs.
 	q.forwarder.Spawn(func() { q.refuse(o, code) })
@@ -175,7 +177,7 @@ func (q *Queue) accepted(o *OutgoingBatch, number uint64, err error) {
 		}
 	case errors.Is(err, errs.ErrNodeLost):
 		q.forwarder.rerouting.add(q, o)
-	case errors.Is(err, errs.ErrClosed):
+	case errors.Is(err, errs.ErrClosed) && q.forwarder.IsLeaving():
 		q.refuse(o, packets.ServerShuttingDown)
 	case o.onlyNode && strings.HasSuffix(err.Error(), ErrNoRoom.Error()):
 		q.refuse(o, packets.QuotaExceeded)

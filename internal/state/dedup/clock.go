@@ -39,3 +39,6 @@ func (c *Clock) Next() uint64 {
 		}
 	}
 }
+
+// Reset forgets the earlier times, after the count of commands has begun again.
+func (c *Clock) Reset() { c.last.Store(0) }

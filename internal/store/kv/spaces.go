@@ -25,7 +25,8 @@ const SpaceTables = "tables"
 // of the stored format, so it cannot follow the name.
 const SpaceDeliveryLocks = "awards"
 
-// SpaceCluster has the generation of the cluster, under GenerationKey.
+// SpaceCluster has the generation of the cluster, under GenerationKey, and its lease; see package
+// lease.
 const SpaceCluster = "cluster"
 
 // GenerationKey is the key of the cluster's generation in SpaceCluster.
@@ -33,3 +34,6 @@ var GenerationKey = []byte("generation")
 
 // SpaceBodies has the payloads that several sessions of a single broker wait for.
 const SpaceBodies = "bodies"
+
+// CanaryPrefix and the name of a node are the name of the Space of its first canary.
+const CanaryPrefix = "sign/"

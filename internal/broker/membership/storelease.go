@@ -1,0 +1,50 @@
+package membership
+
+import (
+	"context"
+	"time"
+)
+
+// SetStoreLease sets when the lease of the shared store ends for this node; see package lease.
+// Before the first call, the node needs no such lease.
+func (m *Member) SetStoreLease(end time.Time) {
+	before := m.storeLeaseEnd.Swap(&end)
+	if before != nil && time.Until(*before) <= 0 {
+		m.Notify()
+	}
+}
+
+func (m *Member) hasStoreLease() bool {
+	end := m.storeLeaseEnd.Load()
+	return end == nil || time.Until(*end) > 0
+}
+
+// AwaitStoreLease returns nil as soon as this node has the lease of the shared store.
+func (m *Member) AwaitStoreLease(ctx context.Context) error {
+	for {
+		m.mu.Lock()
+		changed := m.changed
+		m.mu.Unlock()
+		if m.hasStoreLease() {
+			return nil
+		}
+		select {
+		case <-changed:
+		case <-ctx.Done():
+			return ctx.Err()
+		}
+	}
+}
+
+// SetWaitReason records why this node waits for the lease of the shared store, or "".
+func (m *Member) SetWaitReason(reason string) { m.waitsBecause.Store(&reason) }
+
+// FirstIndex returns what this node adds to the indexes of the replicated log. It is 0, except on a
+// disposable replica, where it grows with each cluster that the replica enters.
+func (m *Member) FirstIndex() uint64 { return m.firstIndex.Load() }
+
+// BeginLog records that this node gets a new replicated log, after its state was emptied.
+func (m *Member) BeginLog(firstIndex uint64) {
+	m.clock.Reset()
+	m.firstIndex.Store(firstIndex)
+}
