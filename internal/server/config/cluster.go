@@ -55,6 +55,7 @@ func (v *validator) cluster() {
 	l := v.l
 	c := &v.l.Cluster
 	switch {
+	case c.NodeName == "" && c.Disposable:
 	case c.NodeName == "":
 		v.bad("cluster.node-name",
 			"each node of a cluster needs its own name: add -node-name, for example -node-name c01")
@@ -97,8 +98,37 @@ func (v *validator) cluster() {
 		t.ServerName == "") {
 		v.bad("cluster.tls", "set cert, key, ca and server-name; one of them is missing")
 	}
+	if c.Disposable {
+		v.disposable()
+	}
 	v.clusterSecret()
 	v.clusterPorts()
+}
+
+func (v *validator) disposable() {
+	c := &v.l.Cluster
+	if v.l.Storage != "redis" {
+		v.bad("cluster.disposable", "the replicas keep their data in Redis: add -storage redis://HOST:6379")
+	}
+	if v.l.Restore != "" {
+		v.bad("restore", "each start of a disposable replica would restore the backup; use shoalctl restore")
+	}
+	for _, k := range []struct {
+		key string
+		set bool
+	}{
+		{"cluster.members", len(c.Members) > 0},
+		{"cluster.raft-dir", c.RaftDir != ""},
+		{"cluster.raft-bootstrap", c.RaftBootstrap},
+		{"cluster.raft-expect", c.RaftExpect != 0},
+		{"cluster.gossip-key-file", c.GossipKeyFile != ""},
+		{"cluster.witness", c.Witness},
+	} {
+		if k.set {
+			v.bad(k.key, "a disposable replica has its data and finds its cluster in Redis: "+
+				"remove this setting, or cluster.disposable")
+		}
+	}
 }
 
 func (v *validator) clusterSecret() {

@@ -99,6 +99,7 @@ type Cluster struct {
 	GRPCPort      int      `key:"grpc-port" empty:"allowed" flag:"grpc-port" doc:"port for gRPC, with which the nodes send messages to each other (default: the gossip port + 10000, which is 17946)"`
 	Proxy         string   `key:"proxy" empty:"allowed" flag:"node-proxy" doc:"address of an HTTP proxy for the connections to other nodes; the UDP packets of gossip do not use it"`
 	Witness       bool     `key:"witness" empty:"allowed" flag:"witness" doc:"only vote and keep the replicated log, as the third node beside two servers; the settings for clients, bridges, message rules and Redis then have no effect"`
+	Disposable    bool     `key:"disposable" empty:"allowed" flag:"disposable" doc:"be one of many identical replicas without a disk or a fixed name, which find their cluster through Redis, and form it again after a lost majority"`
 	Voters        int      `key:"voters" empty:"allowed" default:"5" doc:"maximum number of nodes that vote in raft, an odd number"`
 	Secret        string   `key:"secret" empty:"refused" is:"secret" doc:"secret of all nodes, which encrypts and authenticates their traffic; shoalctl secret makes one. Of several, separated by white space, the first is used and all are accepted"`
 	SecretFile    string   `key:"secret-file" empty:"refused" flag:"secret-file" is:"path" doc:"file with the secret of all nodes; SIGHUP reads it again"`

@@ -341,7 +341,7 @@ const everyone = "all clients are accepted: there is no authentication"
 // Directory returns the directory for data, and a function that deletes it if it is temporary. The
 // path is empty if the data is only in memory.
 func (a *App) Directory() (path string, remove func() error, err error) {
-	if a.Storage == storeMemory && a.DataDir == "" {
+	if (a.Storage == storeMemory || a.Cluster.Disposable) && a.DataDir == "" {
 		return "", func() error { return nil }, nil
 	}
 	dir := dataDir(a.Loaded)

@@ -80,8 +80,8 @@ func effectivePlaces(l *config.Loaded, set func(key string, value any)) {
 		dir = "(temporary)"
 	}
 	c := &l.Cluster
-	inLog := l.Program.Cluster && l.Storage != storeMemory
-	if l.Storage != storeMemory {
+	inLog := l.Program.Cluster && l.Storage != storeMemory && !c.Disposable
+	if l.Storage != storeMemory && !c.Disposable {
 		set("data-dir", dir)
 	}
 	if inLog && c.RaftDir == "" {

@@ -33,9 +33,13 @@ func RunNode(ctx context.Context, a *App) (err error) {
 	}
 	defer func() { err = errors.Join(err, remove()) }()
 	_, _, where := nodeStorage(a.Loaded, dir)
-	a.Greet(where, "node", a.Cluster.NodeName)
 	c := &a.Cluster
-	if !c.RaftBootstrap && c.RaftExpect == 0 && len(c.Members) == 0 {
+	if c.Disposable {
+		a.Greet(where) // it has no name yet
+	} else {
+		a.Greet(where, "node", c.NodeName)
+	}
+	if !c.Disposable && !c.RaftBootstrap && c.RaftExpect == 0 && len(c.Members) == 0 {
 		a.Log.Warn("neither -members nor -raft-bootstrap is set: waiting until another node " +
 			"contacts this one")
 	}
@@ -59,8 +63,9 @@ func RunNode(ctx context.Context, a *App) (err error) {
 	a.Log.Info("waiting for the cluster")
 	ctx, stop := context.WithCancel(ctx)
 	defer stop()
+	_, name := b.Members()
 	return a.Serve(ctx, b, admin.Config{
-		Self: c.NodeName, NodeSettings: nodeSettings(c),
+		Self: name, NodeSettings: nodeSettings(c),
 		Nodes: func() (nodes []admin.Node) {
 			for _, n := range cl.Status().Nodes {
 				nodes = append(nodes, admin.NodeOf(n))
@@ -71,7 +76,7 @@ func RunNode(ctx context.Context, a *App) (err error) {
 			cl.LeaveOnClose()
 			stop()
 		},
-	}, func() { a.Log.Info("shoal server started", "node", c.NodeName) })
+	}, func() { a.Log.Info("shoal server started", "node", name) })
 }
 
 // nodeSettings returns those settings of a node that comqtt has too.
@@ -153,6 +158,9 @@ func clusterConfig(ctx context.Context, a *App) (cluster.Config, error) {
 		RemoveLostAfter: c.RemoveLostAfter, NoLazySync: a.WriteDelay <= 0,
 		Secrets: secrets.Split(c.Secret), Witness: c.Witness,
 	}
+	if c.Disposable {
+		makeDisposable(a.Loaded, &cfg)
+	}
 	if !strings.EqualFold(c.RaftLogLevel, "debug") { // raft and gossip log at the level Debug
 		cfg.Logger = AtLeast(a.Log, slog.LevelInfo)
 	}
@@ -168,6 +176,22 @@ func clusterConfig(ctx context.Context, a *App) (cluster.Config, error) {
 		return cluster.Config{}, fmt.Errorf("cluster.gossip-key-file: %w", err)
 	}
 	return cfg, nil
+}
+
+// makeDisposable leaves those defaults to package cluster in which a disposable replica differs.
+func makeDisposable(l *config.Loaded, cfg *cluster.Config) {
+	cfg.Disposable = true
+	for key, port := range map[string]*int{
+		"cluster.bind-port": &cfg.GossipPort, "cluster.raft-port": &cfg.RaftPort,
+		"cluster.grpc-port": &cfg.PeerPort,
+	} {
+		if !l.Given(key) {
+			*port = 0
+		}
+	}
+	if !l.Given("cluster.remove-lost-after") {
+		cfg.RemoveLostAfter = 0
+	}
 }
 
 // reloadSecret applies the secret in fresh. It returns the key among those that were applied, or
@@ -233,6 +257,9 @@ func gossipKeys(path string) (keys [][]byte, err error) {
 
 // nodePorts returns the ports on which the node will listen for other nodes.
 func nodePorts(c *config.Cluster) []Port {
+	if c.Disposable {
+		return nil // it may take any free ones
+	}
 	at := func(port int) string { return net.JoinHostPort(c.BindAddr, strconv.Itoa(port)) }
 	ports := []Port{
 		{Flag: "-gossip-port", Address: at(c.BindPort), UDP: true},

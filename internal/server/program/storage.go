@@ -98,6 +98,9 @@ func ClusterStorage(l *config.Loaded, dir string) (store shoal.Storage, logDir, 
 		return nil, "", "the replicated log, in memory: a node that restarts copies it from the others"
 	case storeRedis:
 		store, where = redisStore(l)
+		if l.Cluster.Disposable {
+			return store, "", where + ", which all replicas share"
+		}
 		return store, logDir, fmt.Sprintf("%s, which all nodes share, and the replicated log, in %s",
 			where, logDir)
 	}

@@ -58,6 +58,7 @@ var settingNames = map[string]string{
 	"WithMemoryLimit": "limits.memory",
 	"WithTableLimit":  "limits.table-bytes", "TLSCommonName": "tls-common-name",
 	"WithStorage": "-storage", "Secrets": "cluster.secret", "TLS": "cluster.tls",
+	"BindIP": "-bind-ip",
 }
 
 // SettingName implements setting.Namer.
