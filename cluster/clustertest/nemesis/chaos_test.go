@@ -107,7 +107,7 @@ func TestEachFault(t *testing.T) {
 
 func everyKind() []nemesis.Kind {
 	return slices.Concat(nemesis.Kinds(), nemesis.DiskKinds(), nemesis.StoreKinds(),
-		nemesis.ShardKinds(), nemesis.PowerKinds())
+		nemesis.ShardKinds(), nemesis.PowerKinds(), majorityKinds)
 }
 
 // one is the seed that CHAOS_SEED names, or 1.
@@ -134,6 +134,7 @@ var runs = map[string]run{
 	"TestChaosWithShards":            allKinds("shards"),
 	"TestChaosWithWitness":           allKinds("witness"),
 	"TestChaosWithWitnessAndStore":   allKinds("witness-shared"),
+	"TestChaosOfReplicas":            replicas,
 	"TestChaosOfOne":                 allKinds("one"),
 	"TestChaosOfTwo":                 allKinds("two"),
 	"TestChaosOfFive":                allKinds("five"),
@@ -149,6 +150,7 @@ func TestChaosWithSharedStoreOnDisk(t *testing.T) { fixedSeeds(t, 0, 1) }
 func TestChaosWithShards(t *testing.T)            { fixedSeeds(t, 0, 2) }
 func TestChaosWithWitness(t *testing.T)           { fixedSeeds(t, 0, 2) }
 func TestChaosWithWitnessAndStore(t *testing.T)   { fixedSeeds(t, 0, 1) }
+func TestChaosOfReplicas(t *testing.T)            { fixedSeeds(t, 1, 3) }
 func TestChaosOfOne(t *testing.T)                 { fixedSeeds(t, 1, 1) }
 func TestChaosOfTwo(t *testing.T)                 { fixedSeeds(t, 0, 1) }
 func TestChaosOfFive(t *testing.T)                { fixedSeeds(t, 0, 1) }
@@ -226,6 +228,14 @@ func allKinds(name string) run {
 		h := topologies[name]
 		chaos(t, h, seed, 10*time.Second, history.Options{}, h.chosen()...)
 	}
+}
+
+// replicas has two to five disposable replicas. It lasts long enough for a second new cluster.
+func replicas(t *testing.T, seed uint64) {
+	t.Helper()
+	h := topologies["replicas"]
+	h.nodes = []int{3, 2, 3, 5, 3, 4}[seed/3%6]
+	chaos(t, h, seed, 18*time.Second, history.Options{}, h.chosen()...)
 }
 
 // narrowLinks has much data on links that carry little.

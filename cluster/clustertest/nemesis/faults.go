@@ -53,7 +53,8 @@ func (f *faults) do(ctx context.Context, s Step) {
 	a, b := s.Nodes[0], s.Nodes[len(s.Nodes)-1]
 	detail := s.String()
 	if f.restarts(ctx, s, a, detail) || f.stalls(ctx, s, detail) || f.members(ctx, s, a, detail) ||
-		f.stores(ctx, s, detail) || f.shards(ctx, s, detail) || f.system(ctx, s, detail) {
+		f.stores(ctx, s, detail) || f.shards(ctx, s, detail) || f.system(ctx, s, detail) ||
+		f.majority(ctx, s, detail) {
 		return
 	}
 	switch s.Kind {

@@ -20,6 +20,9 @@ var aloneKinds = []Kind{StoreEmpty}
 // not lose all of their data, since the store may not have all of it yet.
 var storeFaults = []Kind{StoreCrash, StoreStall, StoreFull, StoreApart, storeReshard, storeSwitch}
 
+// losesLog are the kinds after which only the data of the store is left.
+var losesLog = []Kind{LoseAll, killMost, pauseMost, splitAll}
+
 // schedulesOf returns what is done to a cluster at the same time. With o.Overlap, faults of links
 // happen beside those of nodes: a node fails while others are cut off, for example.
 func schedulesOf(o Options, nodes int) []Schedule {
@@ -27,7 +30,7 @@ func schedulesOf(o Options, nodes int) []Schedule {
 	if o.Overlap && o.Seed%4 == 3 {
 		beside = slices.Concat(linkKinds, storeFaults)
 		o.Kinds = slices.DeleteFunc(slices.Clone(o.Kinds),
-			func(k Kind) bool { return k == LoseAll })
+			func(k Kind) bool { return slices.Contains(losesLog, k) })
 	}
 	onLink := func(k Kind) bool { return slices.Contains(beside, k) }
 	onNode := func(k Kind) bool { return !onLink(k) }

@@ -7,11 +7,13 @@ import (
 	"path/filepath"
 	"strconv"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 
 	"github.com/shoalmq/shoal/cluster/clustertest"
 	"github.com/shoalmq/shoal/cluster/history"
+	"github.com/shoalmq/shoal/internal/base/disposable"
 )
 
 // Options say what is done. The zero value is a run of seed 0 without faults.
@@ -51,6 +53,8 @@ type Options struct {
 	tamper tamper
 	// beforeSettling ends other work, whose entries in the log could hide a standstill.
 	beforeSettling func()
+	// watch records further faults until its context ends. It may be nil.
+	watch func(context.Context, *history.Recorder)
 }
 
 // Run lets clients work with the cluster while faults happen to it, lets the cluster recover,
@@ -62,7 +66,14 @@ func Run(t testing.TB, c *clustertest.Cluster, o Options) history.History {
 	editors := startEditors(t, target, o.Seed)
 	defer editors.end()
 	o.beforeSettling = editors.end
+	if cl := c.Node(0).Cluster(); o.Store != nil && cl != nil && disposable.Of(cl) != nil {
+		target.reader = o.Store.Storage("nemesis")
+		o.watch = target.watchMajority
+	}
 	h := RunOn(t, withShards(target, o.Seed), o)
+	if o.watch != nil {
+		target.markNewClusters(h)
+	}
 	editors.check()
 	checkExchanges(t, c, o)
 	return h
@@ -106,6 +117,12 @@ func RunOn(t testing.TB, c Target, o Options) history.History {
 		}
 	}()
 	f := &faults{t: t, c: c, rec: rec, herd: &w.herd}
+	if o.watch != nil {
+		var watching sync.WaitGroup
+		watching.Go(func() { o.watch(ctx, rec) })
+		defer watching.Wait()
+		defer cancel()
+	}
 	if o.Latency {
 		f.spreadLatencies(o.Seed)
 	}

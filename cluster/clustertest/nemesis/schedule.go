@@ -114,6 +114,8 @@ func (s *Step) measure(rng *rand.Rand) {
 		if rng.IntN(3) == 0 {
 			s.For = between(rng, 5*time.Second, 9*time.Second)
 		}
+	case pauseMost, splitAll:
+		s.For = between(rng, 9*time.Second, 16*time.Second)
 	case Partition:
 		if rng.IntN(4) == 0 {
 			s.For = between(rng, 15*time.Second, 20*time.Second) // so that streams time out

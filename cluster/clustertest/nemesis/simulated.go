@@ -16,9 +16,10 @@ import (
 // simulated is a cluster in memory as a Target. Nodes that are replaced keep their number
 // here, and are others there.
 type simulated struct {
-	c     *clustertest.Cluster
-	store *clustertest.SharedStorage // nil without
-	rng   *rand.Rand
+	c      *clustertest.Cluster
+	store  *clustertest.SharedStorage // nil without
+	reader shoal.Storage              // of store, if the nodes are disposable replicas
+	rng    *rand.Rand
 
 	mu    sync.Mutex
 	there []int // by number here

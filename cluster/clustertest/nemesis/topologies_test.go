@@ -24,6 +24,7 @@ type topology struct {
 	onDisk        bool             // the replicated log is on disks, and not in memory
 	shared        bool             // sessions are in a store that all nodes share
 	shards        int              // of that store; 0 if it has none
+	disposable    bool             // the nodes are disposable replicas
 	witness       bool             // one of the first nodes is a witness; see witnessOf
 	durability    shoal.Durability // of the brokers
 	roaming       bool             // see nemesis.Options
@@ -34,6 +35,9 @@ func join(lists ...[]nemesis.Kind) []nemesis.Kind { return slices.Concat(lists..
 
 // ownDisks are the faults of nodes that keep their sessions in their logs on disks.
 var ownDisks = join(nemesis.Kinds(), nemesis.DiskKinds(), nemesis.PowerKinds())
+
+// majorityKinds take the majority from disposable replicas.
+var majorityKinds = []nemesis.Kind{"kill-most", "stop-most", "pause-most", "split-all"}
 
 var topologies = map[string]topology{
 	"memory": {nodes: 3, voters: 3, kinds: nemesis.Kinds()},
@@ -49,6 +53,10 @@ var topologies = map[string]topology{
 		nodes: 3, voters: 3, onDisk: true, shared: true, shards: 3,
 		kinds: join(nemesis.Kinds(), nemesis.StoreKinds(), nemesis.StoreKinds(), nemesis.ShardKinds(),
 			nemesis.ShardKinds()),
+	},
+	"replicas": {
+		nodes: 3, shared: true, disposable: true,
+		kinds: join(nemesis.Kinds(), nemesis.StoreKinds(), slices.Repeat(majorityKinds, 5)),
 	},
 	"five": {nodes: 5, voters: 3, onDisk: true, kinds: ownDisks},
 	"witness": {
@@ -72,7 +80,8 @@ func (h topology) options(seed uint64) (opts []clustertest.Option, store *cluste
 		func(i int, c *cluster.Config) {
 			c.Witness = h.witness && i == witnessOf(seed)
 			c.SnapshotBytes = nemesis.SnapshotBytes(seed)
-			if h.nodes > 1 {
+			c.Disposable = h.disposable
+			if h.nodes > 1 && !h.disposable {
 				// A node with Bootstrap that has lost its data and is cut off would begin another
 				// cluster.
 				c.Bootstrap = false

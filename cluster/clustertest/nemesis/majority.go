@@ -1,0 +1,125 @@
+package nemesis
+
+import (
+	"context"
+	"fmt"
+	"sync"
+	"time"
+
+	"github.com/shoalmq/shoal/cluster/history"
+	"github.com/shoalmq/shoal/internal/store/kv"
+)
+
+// These kinds are for disposable replicas, which form a new cluster after a lost majority.
+const (
+	killMost  Kind = "kill-most"  // all nodes but one are killed, and that one must serve again
+	stopMost  Kind = "stop-most"  // the same, but they stop gracefully, all at once
+	pauseMost Kind = "pause-most" // all nodes but one stand still, about as long as the lease lasts
+	splitAll  Kind = "split-all"  // for as long, each node reaches the store and no other node
+)
+
+// majority does what a step says if the majority is lost by it. It returns whether it is.
+func (f *faults) majority(ctx context.Context, s Step, detail string) bool {
+	most := s.Nodes[1:]
+	switch s.Kind {
+	case killMost:
+		sleep(ctx, rewritten-time.Since(f.storeWell))
+		for _, i := range most {
+			f.kill(i, detail)
+		}
+		f.replaceMost(ctx, s)
+	case stopMost:
+		f.record(Stop, detail, most...)
+		var stopping sync.WaitGroup
+		for _, i := range most {
+			stopping.Go(func() { f.c.Stop(i) })
+		}
+		stopping.Wait()
+		f.replaceMost(ctx, s)
+	case pauseMost:
+		f.record(Pause, detail, most...)
+		for _, i := range most {
+			f.c.Pause(i)
+			defer f.c.(StoreLinks).CutStore(i)()
+			defer f.c.Resume(i)
+		}
+		sleep(ctx, s.For)
+		f.record("resume", "", most...)
+	case splitAll:
+		f.record(Partition, detail, s.Nodes...)
+		var groups [][]int
+		for _, i := range s.Nodes {
+			groups = append(groups, []int{i})
+		}
+		f.c.Partition(groups...)
+		f.heal(ctx, s.For)
+	default:
+		return false
+	}
+	return true
+}
+
+// replaceMost starts all nodes of a step but the first one again. In half of the steps, that one
+// must serve alone before.
+func (f *faults) replaceMost(ctx context.Context, s Step) {
+	sleep(ctx, s.For)
+	if s.For.Milliseconds()%2 == 0 {
+		f.c.AwaitServing(s.Nodes[0])
+	}
+	for _, i := range s.Nodes[1:] {
+		f.record("start", "", i)
+		f.c.StartAgain(i)
+	}
+	f.allServe()
+}
+
+// noMajority is the fault of a moment from which no node has a lease. Its detail is the generation
+// in the store.
+const noMajority = "no-majority"
+
+// watchMajority records noMajority until ctx ends.
+func (s *simulated) watchMajority(ctx context.Context, rec *history.Recorder) {
+	had := true
+	generation := ""
+	for ctx.Err() == nil {
+		sleep(ctx, 50*time.Millisecond)
+		has := false
+		s.mu.Lock()
+		for _, i := range s.there {
+			cl := s.c.Node(i).Cluster()
+			has = has || cl != nil && cl.Serving()
+		}
+		s.mu.Unlock()
+		if has {
+			generation = s.generation(generation)
+		} else if had {
+			rec.Fault(noMajority, "", generation)
+		}
+		had = has
+	}
+}
+
+// generation returns the generation in the store, or last if that does not answer.
+func (s *simulated) generation(last string) string {
+	ctx, cancel := context.WithTimeout(context.Background(), time.Millisecond)
+	defer cancel()
+	_ = s.reader.Scan(ctx, kv.SpaceCluster, kv.GenerationKey, func(key, value []byte) error {
+		if string(key) == string(kv.GenerationKey) {
+			last = fmt.Sprintf("%x", value)
+		}
+		return nil
+	})
+	return last
+}
+
+// markNewClusters makes FaultLoseAll of each noMajority that a new cluster has followed, since that
+// has only the data of the store.
+func (s *simulated) markNewClusters(h history.History) {
+	next := s.generation("")
+	for i := len(h) - 1; i >= 0; i-- {
+		if e := &h[i]; e.Fault == noMajority && e.Reason != next {
+			e.Fault = history.FaultLoseAll
+			next = e.Reason
+		}
+	}
+}
