@@ -5,15 +5,23 @@ package durability_test
 import (
 	"context"
 	"errors"
+	"math/rand/v2"
+	"sync"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
 
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
+	"github.com/shoalmq/shoal"
 	"github.com/shoalmq/shoal/cluster"
 	"github.com/shoalmq/shoal/cluster/clustertest"
 	"github.com/shoalmq/shoal/cluster/clustertest/internal/mqtt"
+	"github.com/shoalmq/shoal/internal/state/record"
+	"github.com/shoalmq/shoal/internal/store/kv"
+	"github.com/shoalmq/shoal/internal/store/lease"
 )
 
 // startStray starts a node that has the same store, and is a cluster of its own.
@@ -108,5 +116,67 @@ func TestClusterThatMissedItsRenewalsStops(t *testing.T) {
 		require.ErrorContains(t, readyWithin(blue, 0, time.Second), "a later cluster has used the store")
 		client.AwaitEnd()
 		require.NoError(t, readyWithin(green, 1, time.Millisecond))
+	})
+}
+
+// Nodes that try to begin at the same moment, over slow links, get one generation in all.
+func TestOneOfManyAcquiresTheLease(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		for range 200 {
+			s := clustertest.NewSharedStorage()
+			var winners atomic.Int32
+			var all sync.WaitGroup
+			for range 4 {
+				l := lease.New(jitteryStore{s.Storage("any")})
+				all.Go(func() {
+					for winners.Load() == 0 {
+						assert.NoError(t, l.Update(t.Context(), lease.Record{}, false))
+						if _, err := l.Acquire(t.Context(), 0); err == nil {
+							winners.Add(1)
+						}
+						time.Sleep(rand.N(50 * time.Millisecond))
+					}
+				})
+			}
+			all.Wait()
+			require.EqualValues(t, 1, winners.Load())
+		}
+	})
+}
+
+// jitteryStore is a store for package lease whose commits take a random time.
+type jitteryStore struct{ shoal.FencedStorage }
+
+func (s jitteryStore) Commit(ctx context.Context, ops []kv.Op) error {
+	time.Sleep(rand.N(5 * time.Millisecond))
+	defer time.Sleep(rand.N(5 * time.Millisecond))
+	var public []shoal.Op
+	for _, op := range ops {
+		public = append(public, shoal.Op{Space: op.Space, Key: op.Key, Value: op.Value})
+	}
+	return s.FencedStorage.Commit(ctx, public)
+}
+
+func (jitteryStore) CommitFenced(context.Context, []kv.Op, map[string]kv.Fence) ([]string, error) {
+	return nil, errors.ErrUnsupported
+}
+
+// A cluster from before format level 7 has no lease, and shows by its canaries that it lives.
+func TestClusterOfAnEarlierVersionIsWaitedFor(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := clustertest.NewSharedStorage()
+		write := func(space, key string, number byte) {
+			op := shoal.Op{Space: space, Key: []byte(key), Value: append(record.New(), number)}
+			require.NoError(t, s.Storage("old").Commit(t.Context(), []shoal.Op{op}))
+		}
+		write("cluster", "generation", 1)
+		write("sign/old", "s", 0)
+		green := startStray(t, s, true)
+		for i := range byte(20) {
+			write("sign/old", "s", i)
+			require.Error(t, readyWithin(green, 0, time.Second))
+		}
+		require.ErrorContains(t, readyWithin(green, 0, time.Millisecond), "earlier version")
+		require.NoError(t, readyWithin(green, 0, 7*time.Second))
 	})
 }
