@@ -118,7 +118,7 @@ func startLoad(t *testing.T, ports []int) *load {
 	wg.Go(func() { publishers.Run(ctx, math.MaxInt32) })
 	wg.Go(func() {
 		for syncx.Sleep(ctx, 10*time.Millisecond) {
-			// The load follows the machine: it stays 200 readings ahead of the service.
+			// The load follows the machine: it has up to 500 readings a second, and 200 messages on their way.
 			l.mu.Lock()
 			publishers.Allowed.Store(min(publishers.Allowed.Load()+5, int64(len(l.received)/2+100)))
 			l.mu.Unlock()

@@ -69,6 +69,7 @@ func (s *storeLease) leaveCluster() {
 	s.replica.Abandon()
 	if s.n.IsUp() {
 		s.n.onEvicted()
+		s.n.MemberChanged(s.n.Name())
 	}
 }
 

@@ -117,6 +117,7 @@ func TestForwardWhileStopping(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := newBareNode(t).n
 		n.useCluster(stubCluster{}) // closed
+		n.BeginLeaving()
 		batch := n.b.NewBatch()
 		p := packets.Publish{TopicName: "t", QoS: 1}
 		beginPublish(batch, &p, "publisher")

@@ -157,6 +157,7 @@ func (s *storeLease) stopSuperseded() {
 		"generation", s.cluster.Generation, "generation_of_store", s.lease.Generation())
 	_ = n.Replicator().Close() // Stop closes it again, and returns the error
 	n.onEvicted()
+	n.MemberChanged(n.Name())
 }
 
 // release gives up this node's part of the lease, after run has returned.

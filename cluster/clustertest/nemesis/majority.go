@@ -123,3 +123,16 @@ func (s *simulated) markNewClusters(h history.History) {
 		}
 	}
 }
+
+// trimNames removes the random suffixes from the names of running replicas, where presence has
+// reported them. The rest of a history has the names of the nodes of the test.
+func (s *simulated) trimNames(h history.History) {
+	for node := range s.Nodes() {
+		_, name := s.broker(node).Members()
+		for i := range h {
+			if h[i].Node == name {
+				h[i].Node = s.Name(node)
+			}
+		}
+	}
+}

@@ -73,6 +73,7 @@ func Run(t testing.TB, c *clustertest.Cluster, o Options) history.History {
 	h := RunOn(t, withShards(target, o.Seed), o)
 	if o.watch != nil {
 		target.markNewClusters(h)
+		target.trimNames(h)
 	}
 	editors.check()
 	checkExchanges(t, c, o)

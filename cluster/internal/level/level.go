@@ -35,8 +35,8 @@ const Max = 255
 //     the last resort of a relay, and further named requests.
 //   - 6: named requests about full queues, and about the longest queues of tenants.
 //   - 7: the flag of a subscription whose retained messages are not all queued yet, the
-//     correction of the clock, and named requests about clocks and open exchanges. The lease of a shared
-//     store comes with it, but is written at any level, since earlier versions ignore it.
+//     correction of the clock, and named requests about clocks and open exchanges. The lease of a
+//     shared store comes with it, but is written at any level, since earlier versions ignore it.
 func Own() Range { return Range{Oldest: 1, Newest: release.FormatLevel} }
 
 // Override is an optional interface of a cluster's Network, for tests of upgrades in which a

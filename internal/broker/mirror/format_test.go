@@ -33,13 +33,12 @@ func TestFormat(t *testing.T) {
 	store := new(lastCommit)
 	m := membership.NewMember(membership.Options{Cluster: namedCluster{}, State: fsm.New(nil)})
 	m.Internals().SetContext(t.Context())
-	*m.State().Facts().Epoch = fsm.FirstEpochOf(203)
 	w := &Writer{
 		member: m, shared: kv.NewSharedWriter(kv.NewFencedWriter(store, slog.New(slog.DiscardHandler), nil, nil)),
 	}
 	(&Canary{writer: w, space: canarySpace("node", 0), run: 201, number: 202}).check()
 	formattest.Check(t, func(f *formattest.File) {
-		for i, name := range []string{"canary", "marker", "generation"} {
+		for i, name := range []string{"canary", "marker"} {
 			f.Op(name, store.ops[i].Space, store.ops[i].Key, store.ops[i].Value)
 		}
 		f.Text("space of a further canary", canarySpace("node", 204))

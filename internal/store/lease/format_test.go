@@ -15,6 +15,7 @@ func TestFormat(t *testing.T) {
 	}
 	formattest.Check(t, func(f *formattest.File) {
 		f.Text("keys", leasedKey+" "+nodePrefix)
+		f.Bytes("generation", encodeNumber(203))
 		f.Bytes("record of a node", r.encode())
 	})
 	read, err := decodeRecord(r.encode())

@@ -12,9 +12,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/shoalmq/shoal/internal/base/codec"
 	"github.com/shoalmq/shoal/internal/state/fsm"
-	"github.com/shoalmq/shoal/internal/state/record"
 	"github.com/shoalmq/shoal/internal/store/kv"
 )
 
@@ -219,7 +217,7 @@ func (l *Lease) checkFree() error {
 func (l *Lease) storeGeneration(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
-	value := codec.AppendUint(record.New(), l.own.Cluster.Generation)
+	value := encodeNumber(l.own.Cluster.Generation)
 	return l.store.Commit(ctx, []kv.Op{put(string(kv.GenerationKey), value), put(leasedKey, value)})
 }
 

@@ -56,6 +56,8 @@ func decodeRecord(value []byte) (Record, error) {
 	return r, in.Err()
 }
 
+func encodeNumber(n uint64) []byte { return codec.AppendUint(record.New(), n) }
+
 func decodeNumber(value []byte) (uint64, error) {
 	in, err := record.Open(value)
 	if err != nil {
