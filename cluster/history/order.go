@@ -116,6 +116,9 @@ func (c *checker) checkStream(s *session, list []*delivery) {
 				inGap = true
 				continue
 			}
+			if isResentBetween(d, before) && c.acceptsDrop(s, d.m) {
+				continue // a limit has dropped its first copy
+			}
 			c.found(Disorder, s.client, d.m,
 				[]int{d.m.firstSent(), before.m.firstSent(), before.event, d.event},
 				"message %q came after %q and was sent before it", d.m.name, before.m.name)
@@ -155,6 +158,11 @@ func sentAgain(s *session, late, early *delivery) bool {
 			return false
 		}
 	}
+	return isResentBetween(late, early)
+}
+
+// isResentBetween reports whether the publisher has sent a late message again after the other one.
+func isResentBetween(late, early *delivery) bool {
 	return slices.ContainsFunc(late.m.sends, func(t *transmission) bool {
 		return t.event > early.m.firstSent() && t.event < late.event
 	})
