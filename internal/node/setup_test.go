@@ -48,6 +48,9 @@ func useSharedWriter(n *clusterNode, lane *kv.FencedWriter) {
 	*n.Cluster.Internals().SharedWriter = writer
 	*n.Mirror().Internals().Log = writer
 	n.chooseStore(writer)
+	n.storeLease = new(storeLease)
+	n.storeLease.n = n
+	n.storeLease.acquired.Store(1)
 	n.State().Facts().Store.Sessions = membership.SessionsInStore
 }
 

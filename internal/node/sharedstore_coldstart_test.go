@@ -44,7 +44,7 @@ func TestNodeAsksAgainWhetherTheStoreIsRestored(t *testing.T) {
 		n := newTestNode(t)
 		c := new(unknownResultCluster)
 		n.useCluster(c)
-		n.storeLease = new(storeLease)
+		useSharedStore(n.clusterNode)
 		require.NoError(t, sharedPlacement{}.begin(t.Context(), joinAttempt{n: n.clusterNode}))
 		require.Equal(t, 2, c.asked)
 	})
