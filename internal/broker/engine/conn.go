@@ -71,7 +71,7 @@ type Conn struct {
 	// since started.
 	lastRead, lastBytes time.Duration
 	since               uint64                     // logical time of the CONNECT; see nextSince
-	subscribing         lazyList[pendingSubscribe] // SUBSCRIBEs of this batch without a SUBACK
+	subscribing         lazyList[pendingSubscribe] // see finishSubscribes
 	sequence            publishSequence
 	rates               *admission.RateLimiters // from which extras.rate was set
 	extras              *connExtras             // nil until ensureExtras is called

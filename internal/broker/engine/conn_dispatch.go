@@ -10,7 +10,8 @@ import (
 
 // handle handles one packet after CONNECT.
 func (c *Conn) handle(batch *Batch, h packets.FixedHeader, body []byte) *connEnd {
-	if len(c.subscribing.all()) > 0 && h.Type != packets.TypeSubscribe {
+	if len(c.subscribing.all()) > 0 && h.Type != packets.TypeSubscribe &&
+		h.Type != packets.TypeUnsubscribe {
 		if end := c.finishSubscribes(batch); end != nil {
 			return end
 		}
@@ -46,7 +47,10 @@ func (c *Conn) handle(batch *Batch, h packets.FixedHeader, body []byte) *connEnd
 		c.handleAck(batch, h.Type, p.PacketID, p.ReasonCode)
 	case *packets.Subscribe:
 		c.mayBlock()
-		return c.handleSubscribe(p)
+		if end := c.handleSubscribe(p); end != nil {
+			return end
+		}
+		batch.noteUnanswered(c.subscribing.all())
 	case *packets.Unsubscribe:
 		c.mayBlock()
 		return c.handleUnsubscribe(batch, p)

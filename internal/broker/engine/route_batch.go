@@ -15,6 +15,8 @@ import (
 // It has no lock, and belongs to one goroutine from NewBatch until Release. For the packets of a
 // client, that is the reader of the connection.
 type Batch struct {
+	unanswered map[string]bool // see noteUnanswered
+
 	b    *Broker
 	conn *Conn // the connection that the batch came from, or nil
 	now  time.Time
@@ -139,6 +141,7 @@ func (batch *Batch) HasMatches(n int) bool {
 
 // Release flushes what is left and returns the memory to the pool.
 func (batch *Batch) Release() {
+	batch.unanswered = nil
 	batch.Flush()
 	batch.conn = nil
 	batch.needsRoom = false

@@ -2,6 +2,7 @@ package engine
 
 import (
 	"context"
+	"slices"
 	"time"
 
 	"github.com/shoalmq/shoal/internal/base/ack"
@@ -13,12 +14,14 @@ import (
 )
 
 // pendingSubscribe is a SUBSCRIBE whose subscriptions exist on this node, but may not be known to
-// the other nodes yet.
+// the other nodes yet. An UNSUBSCRIBE waits in the same list, so that the answers keep their order.
 type pendingSubscribe struct {
 	p     *packets.Subscribe
 	ack   *packets.SubAck
 	made  []*Subscription // nil for refused subscriptions
 	isNew []bool
+	// unsubscribe is set for an UNSUBSCRIBE, and then no other field is.
+	unsubscribe *pendingUnsubscribe
 }
 
 // handleSubscribe creates the subscriptions of a SUBSCRIBE. finishSubscribes sends the SUBACK,
@@ -76,8 +79,8 @@ func (c *Conn) refuseSubscription(ps *pendingSubscribe, i int, err error,
 	}
 }
 
-// finishSubscribes waits until all nodes know the new subscriptions (guarantee 1), and sends
-// SUBACK.
+// finishSubscribes waits until all nodes know the new subscriptions (guarantee 1) and the ended
+// ones, and sends the SUBACKs and UNSUBACKs.
 func (c *Conn) finishSubscribes(batch *Batch) *connEnd {
 	if len(c.subscribing.all()) == 0 {
 		return nil
@@ -100,14 +103,23 @@ func (c *Conn) finishSubscribes(batch *Batch) *connEnd {
 			c.rollBackSubscribe(&pending[i], err)
 		}
 	}
+	if err := c.commitUnsubscribes(pending); err != nil {
+		return &connEnd{code: packets.ImplementationSpecificError, err: err, notify: true}
+	}
 	lastNumber := c.b.retainedSoFar((*waitContext)(c), all)
 	if c.s.isDetached(c) {
 		return &connEnd{code: packets.SessionTakenOver, err: errConnClosed}
 	}
 	c.subscribing.release()
+	batch.unanswered = nil
 	batch.nano = c.b.Nano() // retained messages have aged during the wait
 	for i := range pending {
 		ps := &pending[i]
+		if ps.unsubscribe != nil {
+			c.appendPacket(ps.unsubscribe.ack)
+			batch.markDirty(c)
+			continue
+		}
 		c.s.sendRetained(batch, ps.made, ps.isNew, lastNumber, func() {
 			if ps.p.PacketID != 0 { // see beginGivenSubscriptions
 				c.appendPacket(ps.ack)
@@ -314,8 +326,36 @@ func (s *Session) isDetached(c *Conn) bool {
 	return !s.serves(c)
 }
 
-// handleUnsubscribe handles an UNSUBSCRIBE.
+// pendingUnsubscribe is an UNSUBSCRIBE whose subscriptions have ended on this node.
+type pendingUnsubscribe struct {
+	ack  *packets.UnsubAck
+	gone []*Subscription
+}
+
+// noteUnanswered records the filters of the last pending SUBSCRIBE, which waits for its SUBACK.
+func (batch *Batch) noteUnanswered(pending []pendingSubscribe) {
+	if batch.unanswered == nil {
+		batch.unanswered = make(map[string]bool)
+	}
+	for _, sub := range pending[len(pending)-1].made {
+		if sub != nil {
+			batch.unanswered[sub.filter] = true
+		}
+	}
+}
+
+// handleUnsubscribe ends the subscriptions of an UNSUBSCRIBE. finishSubscribes sends the UNSUBACK.
 func (c *Conn) handleUnsubscribe(batch *Batch, p *packets.Unsubscribe) *connEnd {
+	isUnanswered := func(filter string) bool {
+		own, _ := c.brokerFilter(filter)
+		return batch.unanswered[own]
+	}
+	// A subscription gets its SUBACK and its retained messages before it ends.
+	if slices.ContainsFunc(p.TopicFilters, isUnanswered) {
+		if end := c.finishSubscribes(batch); end != nil {
+			return end
+		}
+	}
 	ack := &packets.UnsubAck{
 		PacketID:    p.PacketID,
 		ReasonCodes: make([]packets.ReasonCode, len(p.TopicFilters)),
@@ -333,22 +373,31 @@ func (c *Conn) handleUnsubscribe(batch *Batch, p *packets.Unsubscribe) *connEnd 
 		}
 	}
 	c.observeUnsubscribed(p.PacketID, gone)
+	c.subscribing.add(pendingSubscribe{unsubscribe: &pendingUnsubscribe{ack, gone}})
+	return nil
+}
+
+// commitUnsubscribes returns when the other nodes and the store know of the pending UNSUBSCRIBEs.
+func (c *Conn) commitUnsubscribes(pending []pendingSubscribe) error {
+	var gone []*Subscription
+	some := false
+	for _, ps := range pending {
+		if ps.unsubscribe != nil {
+			some = true
+			gone = append(gone, ps.unsubscribe.gone...)
+		}
+	}
+	if !some {
+		return nil
+	}
 	ctx, cancel := c.contextUntil(time.Now().Add(routes.SubscribeTimeout))
 	defer cancel()
-	resume := c.pauseGroups()
-	defer resume()
 	if cl := c.b.cluster; cl != nil && len(gone) > 0 {
-		batch.Flush()
-		// The subscription no longer exists on this node. An error in telling the others is not
+		// The subscriptions no longer exist on this node. An error in telling the others is not
 		// worth a refusal.
 		_ = cl.AwaitRoutes(ctx, gone)
 	}
-	if err := c.s.flushJournal(ctx, c.durability); err != nil {
-		return &connEnd{code: packets.ImplementationSpecificError, err: err, notify: true}
-	}
-	c.appendPacket(ack)
-	batch.markDirty(c)
-	return nil
+	return c.s.flushJournal(ctx, c.durability)
 }
 
 func (s *Session) flushJournal(ctx context.Context, d ack.Durability) error {
