@@ -10,6 +10,7 @@ import (
 	"maps"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/shoalmq/shoal/auth/acl"
 	"github.com/shoalmq/shoal/internal/base/redact"
@@ -141,12 +142,73 @@ func (p *plan) readEMQXRules(line int, entry []byte) error {
 	return nil
 }
 
-// emqxExport is what "emqx_ctl data export" of EMQX 4.2 to 4.4 writes. Its key users has those of
+// emqxExport is what "emqx_ctl data export" of EMQX 4.3 and 4.4 writes. Its key users has those of
 // the dashboard.
 type emqxExport struct {
 	Users      []emqxExportedUser `json:"auth_mnesia"`
 	OlderUsers []emqxExportedUser `json:"auth_username"`
 	Rules      []emqxExportedRule `json:"acl_mnesia"`
+	Bans       []emqxExportedBan  `json:"blacklist"`
+	Version    any
+}
+
+// isTooOld reports whether the export has users or rules in the form of EMQX 4.2 and earlier.
+func (e *emqxExport) isTooOld() bool {
+	version := fmt.Sprint(e.Version) + "."
+	older := slices.ContainsFunc([]string{"4.0.", "4.1.", "4.2."}, func(prefix string) bool {
+		return strings.HasPrefix(version, prefix)
+	})
+	return older &&
+		(slices.ContainsFunc(e.Rules, func(r emqxExportedRule) bool { return r.Type == "" }) ||
+			slices.ContainsFunc(e.Users, func(u emqxExportedUser) bool { return u.Type == "" }))
+}
+
+type emqxExportedBan struct {
+	Who   map[string]any // by username, clientid or peerhost
+	Until any            // in Unix seconds, if the ban ends
+}
+
+// bannedUsers returns the users of the export that are banned now, and notes all other bans.
+func (p *plan) bannedUsers(export *emqxExport) map[string]bool {
+	isUser := make(map[string]bool)
+	for _, u := range slices.Concat(export.Users, export.OlderUsers) {
+		if u.Type != "clientid" {
+			isUser[cmp.Or(u.Login, u.UserName)] = true
+		}
+	}
+	banned := make(map[string]bool)
+	for _, ban := range export.Bans {
+		if until, ends := ban.Until.(float64); ends && until < float64(time.Now().Unix()) {
+			continue
+		}
+		for kind, who := range ban.Who {
+			name := fmt.Sprint(who)
+			if kind == "username" && isUser[name] {
+				banned[name] = true
+				p.noteOfFile("%.100q is disabled, because the blacklist bans it; enable the user when "+
+					"the ban should end", name)
+				continue
+			}
+			p.noteOfFile("the ban of the %.20s %.100q was left out; add it with shoalctl bans add",
+				kind, name)
+		}
+	}
+	return banned
+}
+
+// noteOtherParts names the lists of an export that have entries, and are not imported.
+func (p *plan) noteOtherParts(data []byte) {
+	imported := []string{"auth_mnesia", "auth_username", "acl_mnesia", "blacklist"}
+	var parts map[string]json.RawMessage
+	_ = json.Unmarshal(data, &parts) // it is a valid object
+	for _, name := range slices.Sorted(maps.Keys(parts)) {
+		part := parts[name]
+		hasEntries := part[0] == '[' && len(bytes.Trim(part, "[] \t\r\n")) > 0
+		if hasEntries && !slices.Contains(imported, name) {
+			p.noteOfFile("the part %.100q was left out; only the users of MQTT clients and their "+
+				"access rules are imported", name)
+		}
+	}
 }
 
 type emqxExportedUser struct{ Login, UserName, Type, Password string }
@@ -162,7 +224,14 @@ func (p *plan) readEMQXExport(data []byte) {
 	if !p.decodeJSON(data, &export) {
 		return
 	}
+	if export.isTooOld() {
+		p.wrong(0, "it is an export of EMQX %.20s, and only those of 4.3 and 4.4 can be read; import "+
+			"it into EMQX 4.3, and export it from there", fmt.Sprint(export.Version))
+		return
+	}
 	p.note(emqxDefault)
+	p.noteOtherParts(data)
+	banned := p.bannedUsers(&export)
 	all, byUser := p.exportedRules(export.Rules)
 	if p.deniesByDefault {
 		all = withoutDenialOfAll(all)
@@ -184,7 +253,11 @@ func (p *plan) readEMQXExport(data []byte) {
 		}
 		p.policyAllows = true
 		p.firstMatch(slices.Concat(rules, all)) // its rules may be exceptions to those for all
-		p.add(userPrefix+name, 0, func(r *record) { r.hash, r.rules = hash, rules })
+		p.add(userPrefix+name, 0, func(r *record) {
+			r.hash = hash
+			r.rules = rules
+			r.disabled = r.disabled || banned[name]
+		})
 	}
 	p.addForeignPolicy(all, nil)
 }

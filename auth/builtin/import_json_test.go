@@ -153,3 +153,36 @@ func TestImportSharedFilterOfDynamicSecurity(t *testing.T) {
 	assert.Equal(t, "a/b", worker.NextPublish().TopicName)
 	assert.False(t, worker.MaySubscribe("$share/work/b/#"))
 }
+
+func TestImportBansOfEMQX(t *testing.T) {
+	r := start(t, builtin.Config{})
+	hash := base64.StdEncoding.EncodeToString(fmt.Appendf(nil, "salt%x", sha256.Sum256([]byte("saltpw"))))
+	notes := strings.Join(r.mustImport(builtin.ImportOptions{}, `{"version": "4.3", "auth_mnesia": [
+		{"login": "stolen", "type": "username", "password": "`+hash+`"},
+		{"login": "forgiven", "type": "username", "password": "`+hash+`"}],
+		"rules": [{"id": "r"}], "apps": [], "blacklist": [
+		{"who": {"username": "stolen"}, "until": 4000000000},
+		{"who": {"username": "forgiven"}, "until": 2},
+		{"who": {"username": "stranger"}, "until": "undefined"},
+		{"who": {"clientid": "forgiven"}, "until": 4000000000}]}`).Notes, "\n")
+	assert.Contains(t, notes, `"stolen" is disabled`)
+	assert.Contains(t, notes, `the ban of the username "stranger" was left out`)
+	assert.Contains(t, notes, `the ban of the clientid "forgiven" was left out`)
+	assert.Contains(t, notes, `the part "rules" was left out`)
+	assert.NotContains(t, notes, "apps")
+	stolen, err := r.Get(t.Context(), "stolen")
+	require.NoError(t, err)
+	assert.True(t, stolen.Disabled)
+	r.connect("forgiven", "pw")
+}
+
+func TestImportNamesAnEMQXThatIsTooOld(t *testing.T) {
+	r := start(t, builtin.Config{})
+	for _, parts := range []string{
+		`"auth_mnesia": [], "acl_mnesia": [{"login": "c", "topic": "t", "action": "sub", "allow": true}]`,
+		`"auth_mnesia": [{"login": "c", "password": "pw", "is_superuser": false}]`,
+	} {
+		_, err := r.Import(t.Context(), builtin.ImportOptions{}, files(`{"version": "4.2.11", `+parts+`}`)...)
+		assert.ErrorContains(t, err, "EMQX 4.2")
+	}
+}

@@ -161,8 +161,16 @@ func (c *converter) bridgeState(s *section, b *bridge) {
 
 func (c *converter) bridgeTopics(s *section, b *bridge) {
 	var lines []bridgeTopic
-	for _, l := range s.all("topic") {
+	written := s.all("topic")
+	for _, l := range written {
 		lines = append(lines, c.bridgeTopic(l))
+	}
+	for i, t := range lines {
+		if b.Version != "5" && !b.TryPrivate && slices.ContainsFunc(lines, t.returnsBy) {
+			c.refuse(written[i], "with try_private false, the other broker would send these messages "+
+				"back, and they could circulate for ever; set try_private true or "+
+				"bridge_protocol_version mqttv50, or use different topics for in and out")
+		}
 	}
 	var changed bool
 	b.Topics, changed = resolveOverlaps(lines)
@@ -171,6 +179,12 @@ func (c *converter) bridgeTopics(s *section, b *bridge) {
 			"so the entries differ from the lines, and give each message the topic that mosquitto "+
 			"gives it, and the highest QoS of its lines")
 	}
+}
+
+// returnsBy reports whether another line subscribes to messages that t sends.
+func (t bridgeTopic) returnsBy(other bridgeTopic) bool {
+	return t.Direction != "in" && other.Direction != "out" &&
+		topics.Overlap(t.RemotePrefix+t.Filter, other.RemotePrefix+other.Filter)
 }
 
 // bridgeTopic converts: topic PATTERN [DIRECTION [QOS [LOCAL-PREFIX [REMOTE-PREFIX]]]].

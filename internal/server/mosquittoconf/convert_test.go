@@ -146,3 +146,15 @@ func TestPathsThatTheUnitHidesAreNoted(t *testing.T) {
 	require.Contains(t, notes[0], "hides /home/pi/pw from it")
 	require.Contains(t, notes[1], "for /srv/shoal, change")
 }
+
+func TestBridgeThatWouldEchoIsRefusedAtItsLine(t *testing.T) {
+	const bridge = "connection far\naddress 127.0.0.1:18830\ntry_private false\n"
+	for _, lines := range []string{"topic # both 1\n", "topic a/# out\ntopic +/b in\n"} {
+		_, err := convert(t, bridge+lines)
+		require.ErrorContains(t, err, ":4: topic: with try_private false")
+		_, err = convert(t, bridge+lines+"bridge_protocol_version mqttv50\n")
+		require.NoError(t, err)
+	}
+	_, err := convert(t, bridge+"topic a/# out\ntopic b/# in\n")
+	require.NoError(t, err)
+}
