@@ -404,3 +404,37 @@ func TestFullQueuesDuringAnUpgrade(t *testing.T) {
 		require.Equal(t, accepted, s.open())
 	})
 }
+
+func TestOldestMessagesGoAmongEqualQueues(t *testing.T) {
+	const forgotten, limit = 60, 50 << 10
+	for _, tenant := range []string{"", "acme"} {
+		t.Run("tenant="+tenant, func(t *testing.T) {
+			onOneAndThree(t, func(t *testing.T, start func(setup) *world) {
+				var w *world
+				deviceNode := 0
+				if tenant == "" {
+					w = start(setup{options: []shoal.Option{
+						shoal.WithTotalLimits(shoal.TotalLimits{QueuedBytes: limit}),
+					}})
+				} else {
+					w = start(setup{})
+					w.limit(tenant, tenants.Limits{QueuedBytes: limit})
+					deviceNode = 1
+				}
+				for i := range forgotten {
+					w.leave(0, tenant, fmt.Sprint("forgotten", i), "all")
+				}
+				w.leave(deviceNode, tenant, "device", "cmd")
+				c := w.connect(0, tenant, "publisher")
+				publishSome(t, c, "all", "a", 1)
+				for range 5 {
+					time.Sleep(time.Second)
+					publishSome(t, c, "cmd", "a", 1)
+				}
+				time.Sleep(time.Second)
+				require.InDelta(t, forgotten+5-limit>>10, w.dropped(shoal.DropBrokerFull), 2)
+				require.Equal(t, 5, w.connect(deviceNode, tenant, "device", persistent).Count(time.Second))
+			})
+		})
+	}
+}

@@ -87,7 +87,8 @@ func (b *Broker) repayDebts() {
 // repay takes one step to pay the debt of an account, whose queues on this node are given. It
 // reports whether the debt is gone or has become smaller.
 func (b *Broker) repay(a *quota.Account, queues []clientQueue) bool {
-	a.SetLongest(longestOf(queues))
+	longest := longestOf(queues)
+	a.SetLongest(longest.bytes)
 	debt := a.Debt()
 	if debt.Bytes == 0 {
 		return true
@@ -98,11 +99,15 @@ func (b *Broker) repay(a *quota.Account, queues []clientQueue) bool {
 	// short queues from paying in its place.
 	floor := debt.Longest / 2
 	var dropped int64
-	if debt.Shared {
+	switch {
+	case !debt.Shared:
+	case longest.bytes >= debt.Longest && longest.isSmall(debt.Limit):
+		dropped = b.tenants.ReclaimOnFullest(ctx, a.Tenant(), debt.Bytes)
+	default:
 		dropped = b.tenants.ReclaimElsewhere(ctx, a.Tenant(), debt.Bytes, floor)
 	}
 	if dropped == 0 {
-		dropped = dropFromLongest(ctx, queues, debt.Bytes, floor, causeOf(a, debt.Shared))
+		dropped = makeRoom(ctx, queues, debt.Bytes, floor, debt.Limit, causeOf(a, debt.Shared))
 	}
 	a.Repay(dropped)
 	if dropped < debt.Bytes {
@@ -114,14 +119,21 @@ func (b *Broker) repay(a *quota.Account, queues []clientQueue) bool {
 // Reclaim implements tenancy.Engine.
 func (b *tenantSource) Reclaim(ctx context.Context, a *quota.Account, bytes, floor int64) int64 {
 	queues := (*Broker)(b).clientQueues()[a.Tenant()]
-	a.SetLongest(longestOf(queues))
-	return dropFromLongest(ctx, queues, bytes, floor, causeOf(a, true))
+	a.SetLongest(longestOf(queues).bytes)
+	_, limit := a.SharedUse()
+	return makeRoom(ctx, queues, bytes, floor, limit, causeOf(a, true))
 }
 
 // clientQueue is a session, and the size that its queue had.
 type clientQueue struct {
-	s     *Session
-	bytes int64
+	s        *Session
+	bytes    int64
+	messages int
+	oldest   int64 // when its first message arrived
+}
+
+func (q clientQueue) isSmall(limit int64) bool {
+	return quota.Size{Len: q.messages, Bytes: int(q.bytes)}.IsSmall(limit)
 }
 
 // clientQueues returns the queues of clients that are not empty, by tenant. All of them are under
@@ -131,30 +143,91 @@ func (b *Broker) clientQueues() map[string][]clientQueue {
 	for _, s := range b.sessions.all() {
 		s.mu.Lock()
 		c := s.charge
+		q := clientQueue{s, c.bytes, s.queue.Len(), s.firstArrival()}
 		s.mu.Unlock()
 		if c.bytes == 0 || s.own != nil {
 			continue
 		}
-		queues[""] = append(queues[""], clientQueue{s, c.bytes})
+		queues[""] = append(queues[""], q)
 		if tenant := c.account.Tenant(); tenant != "" {
-			queues[tenant] = append(queues[tenant], clientQueue{s, c.bytes})
+			queues[tenant] = append(queues[tenant], q)
 		}
 	}
 	return queues
 }
 
-func longestOf(queues []clientQueue) (bytes int64) {
-	for _, q := range queues {
-		bytes = max(bytes, q.bytes)
+// firstArrival returns when the oldest message of the queue arrived. The caller holds s.mu.
+func (s *Session) firstArrival() (at int64) {
+	if paged := s.queue.Paged(); paged != nil {
+		at = paged.ArrivedAt
 	}
-	return bytes
+	s.queue.EntriesAfter(0, func(e *core.Entry) bool {
+		at = core.Earlier(at, e.Msg.ArrivedAt())
+		return false
+	})
+	return at
+}
+
+func longestOf(queues []clientQueue) (longest clientQueue) {
+	for _, q := range queues {
+		if q.bytes > longest.bytes {
+			longest = q
+		}
+	}
+	return longest
+}
+
+// makeRoom drops some bytes from queues that share a limit, unless no queue is longer than floor.
+// It returns the bytes that it has dropped.
+func makeRoom(ctx context.Context, queues []clientQueue, bytes, floor, limit int64, why cause,
+) int64 {
+	slices.SortFunc(queues, func(x, y clientQueue) int {
+		return cmp.Or(cmp.Compare(y.bytes, x.bytes), cmp.Compare(x.oldest, y.oldest))
+	})
+	if len(queues) > 0 && queues[0].bytes > floor && queues[0].isSmall(limit) {
+		return dropOldest(ctx, queues, bytes, why)
+	}
+	return dropFromLongest(ctx, queues, bytes, floor, why)
+}
+
+// dropOldest drops one message from each queue, the oldest first, until these have some bytes
+// together. queues begins with the longest. Those below half of the median lose nothing.
+func dropOldest(ctx context.Context, queues []clientQueue, bytes int64, why cause) (dropped int64) {
+	floor := medianOf(queues) / 2
+	slices.SortStableFunc(queues, func(x, y clientQueue) int {
+		return cmp.Compare(x.oldest, y.oldest)
+	})
+	for _, q := range queues {
+		if dropped >= bytes || ctx.Err() != nil {
+			break
+		}
+		if q.bytes >= floor {
+			dropped += q.s.dropUnsent(ctx, 1, why)
+		}
+	}
+	return dropped
+}
+
+// medianOf returns the length of the queue at which the sorted queues reach half of all their
+// bytes.
+func medianOf(queues []clientQueue) int64 {
+	var all, sum int64
+	for _, q := range queues {
+		all += q.bytes
+	}
+	for _, q := range queues {
+		sum += q.bytes
+		if sum >= all/2 {
+			return q.bytes
+		}
+	}
+	return 0
 }
 
 // dropFromLongest drops some bytes from the longest queues. These become equally long, but not
-// shorter than floor. It returns the bytes that it has dropped.
+// shorter than floor. queues begins with the longest.
 func dropFromLongest(ctx context.Context, queues []clientQueue, bytes, floor int64, why cause,
 ) (dropped int64) {
-	slices.SortFunc(queues, func(x, y clientQueue) int { return cmp.Compare(y.bytes, x.bytes) })
 	var sum, level int64
 	for i, q := range queues {
 		sum += q.bytes

@@ -177,7 +177,7 @@ func (s *Session) deniedBy(cost int) (denier *quota.Account, borrows bool) {
 	if s.conn != nil && s.queue.Len() < int(s.limits.InFlight) {
 		return nil, false
 	}
-	return s.charge.account.Denier(int64(s.queue.Bytes()), int64(cost))
+	return s.charge.account.Denier(s.queueSize(), int64(cost))
 }
 
 // roomFor reports whether the shared limits of QueuedBytes allow the routed message. If not, it

@@ -7,6 +7,8 @@ import "sync/atomic"
 //   - The longest queues of clients, down to 7/8 of the longest, get no more messages.
 //   - A shorter queue gets its message all the same, and the account borrows the room. The broker
 //     then drops as many bytes from the longest queues, and calls Repay.
+//   - Small queues count as equally long, and always get their message. If even the longest queue
+//     is small, as after one message to a whole fleet, the oldest messages are dropped.
 //   - A tenant's messages in the broker's own sessions, such as those of bridges, are "waiting".
 //     They count as one more queue of the tenant, from which nothing may be dropped. While that is
 //     the longest one, the tenant's publishers are refused.
@@ -144,20 +146,33 @@ func (a *Account) Excess(n int64) Excess {
 	return Excess{q.Bytes + n - s.Limit, s.Limit, max(q.Longest, q.Waiting), true}
 }
 
+// A small queue has at most smallLen messages, and the limit divided by smallShare.
+const (
+	smallLen   = 10
+	smallShare = 8
+)
+
+// IsSmall reports whether a queue is too small to be the cause of reaching a limit.
+func (s Size) IsSmall(limit int64) bool {
+	return s.Len <= smallLen && int64(s.Bytes) <= limit/smallShare
+}
+
 // Denier returns the account whose limit keeps n more bytes from a client's queue of a size, which
 // is a or the account of all together. It returns nil if the queue may have them. borrows then says
 // that it needs Borrow for that.
 //
 // An account borrows no more than its limit. The short queues would otherwise have no bound while
 // nothing can be dropped from the long ones.
-func (a *Account) Denier(queue, n int64) (denier *Account, borrows bool) {
+func (a *Account) Denier(queue Size, n int64) (denier *Account, borrows bool) {
+	grown := queue.Plus(Size{1, int(n)})
 	for at := a; at != nil; at = at.whole {
 		x := at.Excess(n)
 		if x.Bytes <= 0 {
 			continue
 		}
-		// Queues of about the same length would only drop each other's messages in turn.
-		if queue+n > x.Longest-x.Longest/8 || at.borrowed.Load()+n > x.Limit {
+		// Long queues of about the same length would only drop each other's messages in turn.
+		isShorter := int64(grown.Bytes) <= x.Longest-x.Longest/8 || queue.Len == 0 && n <= x.Longest
+		if !isShorter && !grown.IsSmall(x.Limit) || at.borrowed.Load()+n > x.Limit {
 			return at, false
 		}
 		borrows = true

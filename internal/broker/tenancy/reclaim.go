@@ -20,7 +20,17 @@ func (p *Admission) Account() *quota.Account { return p.t.account }
 // ReclaimElsewhere is Engine.Reclaim on the node with the longest queue of a tenant. It returns 0
 // if that is this node, or if the other one fails.
 func (l *Limiter) ReclaimElsewhere(ctx context.Context, tenant string, bytes, floor int64) int64 {
-	node := l.nodeOfLongest(tenant)
+	node := l.nodeWithMost(tenant, func(q quota.Queues) int64 { return q.Longest })
+	return l.reclaimOn(ctx, node, tenant, bytes, floor)
+}
+
+// ReclaimOnFullest is ReclaimElsewhere on the node where the tenant's clients have the most bytes.
+func (l *Limiter) ReclaimOnFullest(ctx context.Context, tenant string, bytes int64) int64 {
+	node := l.nodeWithMost(tenant, func(q quota.Queues) int64 { return q.Bytes - q.Waiting })
+	return l.reclaimOn(ctx, node, tenant, bytes, 0)
+}
+
+func (l *Limiter) reclaimOn(ctx context.Context, node, tenant string, bytes, floor int64) int64 {
 	if node == "" || !l.cluster.HasLevel(QueuesLevel) {
 		return 0
 	}
@@ -36,19 +46,19 @@ func appendReclaim(tenant string, bytes, floor int64) []byte {
 	return codec.AppendUint(codec.AppendUint(b, uint64(bytes)), uint64(floor))
 }
 
-// nodeOfLongest returns the node with the longest queue of a tenant, or "" for this node.
-func (l *Limiter) nodeOfLongest(tenant string) (node string) {
+// nodeWithMost returns the node where the queues of a tenant measure most, or "" for this node.
+func (l *Limiter) nodeWithMost(tenant string, measure func(quota.Queues) int64) (node string) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	t := l.tenants[tenant]
 	if t == nil {
 		return ""
 	}
-	longest := t.account.Queues().Longest
+	most := measure(t.account.Queues())
 	for name, r := range t.others {
-		if r.queues.Longest > longest {
+		if measure(r.queues) > most {
 			node = name
-			longest = r.queues.Longest
+			most = measure(r.queues)
 		}
 	}
 	return node
