@@ -212,11 +212,15 @@ func (l *RateLimit) toEngine() admission.RateLimit {
 	}
 }
 
-func publicMetrics(m metrics.Snapshot) Metrics {
-	dropped := make(map[DropReason]uint64, len(m.Dropped))
-	for reason, n := range m.Dropped {
-		dropped[DropReason(reason)] = n
+func publicDrops(counts map[metrics.DropReason]uint64) map[DropReason]uint64 {
+	public := make(map[DropReason]uint64, len(counts))
+	for reason, n := range counts {
+		public[DropReason(reason)] = n
 	}
+	return public
+}
+
+func publicMetrics(m metrics.Snapshot) Metrics {
 	return Metrics{
 		ConnectionsAccepted:  m.ConnectionsAccepted,
 		ConnectionsOpen:      m.ConnectionsOpen,
@@ -248,7 +252,8 @@ func publicMetrics(m metrics.Snapshot) Metrics {
 		MessagesHeldBack:     m.MessagesHeldBack,
 		HeldBack:             m.HeldBack,
 		ExchangesOpen:        m.ExchangesOpen,
-		Dropped:              dropped,
+		Dropped:              publicDrops(m.Dropped),
+		PublishesRefused:     publicDrops(m.PublishesRefused),
 		DropEventsLost:       m.DropEventsLost,
 		MemoryUsed:           m.MemoryUsed,
 		MemoryLimit:          m.MemoryLimit,

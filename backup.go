@@ -68,6 +68,9 @@ type BackupSummary struct {
 	// Others is the same for what Restore has found in the broker and not in the backup. It has
 	// left these as they were, or deleted them because of Replace. Others is "" if there were none.
 	Others string
+	// Resumed is the same for the tenants that were suspended or deleted, and that Restore has made
+	// active again, as they were at the time of the backup.
+	Resumed string
 }
 
 func (o BackupOptions) progress() func(backup.Summary) {

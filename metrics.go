@@ -70,6 +70,9 @@ type Metrics struct {
 	// reported; see DropObserver.
 	Dropped        map[DropReason]uint64
 	DropEventsLost uint64
+	// PublishesRefused is the part of Dropped that is no loss: the publisher got an error or no
+	// acknowledgement, and can send the message again. Each attempt counts.
+	PublishesRefused map[DropReason]uint64
 
 	// MemoryUsed and MemoryLimit are 0 without WithMemoryLimit.
 	MemoryUsed  uint64 // memory of the process in bytes

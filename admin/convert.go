@@ -264,6 +264,10 @@ func nodeStatusOf(n shoal.NodeStatus) adminapi.Node {
 			Commit: m.Latency.Commit.Counts[:], Login: m.Latency.Login.Counts[:],
 		},
 	}
+	node.Report.Refused = make(map[string]uint64)
+	for reason, count := range m.PublishesRefused {
+		node.Report.Refused[string(reason)] = count
+	}
 	for reason, count := range m.Dropped {
 		if count > 0 {
 			node.Report.Dropped[string(reason)] = count

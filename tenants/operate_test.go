@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"strings"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
@@ -316,5 +317,55 @@ func TestTenantSaysWhatItsLimitsHaveDone(t *testing.T) {
 		require.Contains(t, fmt.Sprint(status.Warnings), `the tenant "acme" loses messages`)
 		time.Sleep(61 * time.Second)
 		require.Empty(t, w.get("acme").Problem)
+	})
+}
+
+func TestPropertiesCountAsRetainedBytes(t *testing.T) {
+	everywhere(t, setup{}, func(t *testing.T, w *world) {
+		w.limit("acme", tenants.Limits{RetainedBytes: 4000})
+		c := w.connect(0, "acme", "device")
+		retain := func(p packets.Properties) packets.ReasonCode {
+			return c.PublishWith(&packets.Publish{
+				TopicName: "t", Payload: []byte("x"), QoS: 1, Retain: true, Properties: p,
+			})
+		}
+		long := strings.Repeat("x", 4000)
+		for _, p := range []packets.Properties{
+			{UserProperties: []packets.UserProperty{{Key: "k", Value: long}}},
+			{UserProperties: make([]packets.UserProperty, 1000)},
+			{CorrelationData: []byte(long)},
+			{ContentType: packets.Some(long)},
+			{ResponseTopic: packets.Some(long)},
+		} {
+			require.Equal(t, packets.QuotaExceeded, retain(p))
+		}
+		require.False(t, retain(packets.Properties{CorrelationData: make([]byte, 3000)}).IsError())
+		require.InDelta(t, 3000, w.get("acme").Usage.RetainedBytes, 50)
+		c.PublishRetained(1, "t", "")
+		require.Zero(t, w.get("acme").Usage.RetainedBytes)
+	})
+}
+
+func TestRestoreNamesTheTenantsThatItResumes(t *testing.T) {
+	everywhere(t, setup{}, func(t *testing.T, w *world) {
+		manager := w.managers[0]
+		for _, tenant := range []string{"active", "before", "deleted", "suspended"} {
+			w.limit(tenant, tenants.Limits{Connections: 5})
+		}
+		require.NoError(t, manager.Suspend(t.Context(), "before"))
+		var backup bytes.Buffer
+		_, err := w.broker(0).Backup(t.Context(), &backup, shoal.BackupOptions{})
+		require.NoError(t, err)
+		require.NoError(t, manager.Suspend(t.Context(), "suspended"))
+		w.limit("new", tenants.Limits{Connections: 5})
+		require.NoError(t, manager.Suspend(t.Context(), "new"))
+		require.NoError(t, manager.Delete(t.Context(), "deleted"))
+		resumed := func(o shoal.BackupOptions) string {
+			summary, err := w.broker(0).Restore(t.Context(), bytes.NewReader(backup.Bytes()), o)
+			require.NoError(t, err)
+			return summary.Resumed
+		}
+		require.Equal(t, `2 tenants ("deleted", "suspended")`, resumed(shoal.BackupOptions{}))
+		require.Equal(t, `1 tenant ("new")`, resumed(shoal.BackupOptions{Replace: true}))
 	})
 }

@@ -115,8 +115,12 @@ function dropTable(status) {
   const reasons = [...new Set(status.nodes.flatMap((n) => Object.keys(n.report?.dropped ?? {})))].sort();
   if (reasons.length === 0) return empty("No message was dropped.");
   /** @type {import("./dom.js").Column<string>[]} */
-  const columns = status.nodes.map((n) =>
-    [nodeName(n), (reason) => (n.report ? count(n.report.dropped[reason] ?? 0) : "–"), "number"]);
+  const columns = status.nodes.map((n) => [nodeName(n), (reason) => {
+    if (!n.report) return "–";
+    const refused = n.report.refused?.[reason] ?? 0;
+    const dropped = count((n.report.dropped[reason] ?? 0) - refused);
+    return refused ? `${dropped} (${counted(refused, "attempt")} refused)` : dropped;
+  }, "number"]);
   return table(reasons, [["Reason", words], ...columns]);
 }
 

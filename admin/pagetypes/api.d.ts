@@ -110,6 +110,7 @@ declare namespace Api {
     origin?: string;
     others?: string;
     records: number;
+    resumed?: string;
     retained: number;
     rules: number;
     sessions: number;
@@ -734,6 +735,7 @@ declare namespace Api {
     messages_sent: number;
     queued_bytes: number;
     queued_messages: number;
+    refused?: Record<string, number>;
     retained_bytes: number;
     retained_messages: number;
     round_trip: number;

@@ -49,6 +49,7 @@ type Snapshot struct {
 	ExchangesOpen        int
 	Dropped              map[DropReason]uint64
 	DropEventsLost       uint64
+	PublishesRefused     map[DropReason]uint64 `json:",omitempty"`
 	MemoryUsed           uint64
 	MemoryLimit          uint64
 	Refused              map[string]uint64
@@ -68,6 +69,7 @@ type Counters struct {
 
 	mu      sync.Mutex
 	dropped map[DropReason]uint64
+	refused map[DropReason]uint64
 	failed  map[string]uint64
 }
 
@@ -117,12 +119,23 @@ func (m *Counters) CountDropped(reason DropReason) {
 	m.dropped[reason]++
 }
 
+// CountRefusal records that the publisher of a message that CountDropped has counted still has it.
+func (m *Counters) CountRefusal(reason DropReason) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if m.refused == nil {
+		m.refused = make(map[DropReason]uint64)
+	}
+	m.refused[reason]++
+}
+
 // Snapshot returns the values of the counters. The caller adds the present sizes of its state.
 func (m *Counters) Snapshot() Snapshot {
 	dropped := make(map[DropReason]uint64)
 	failed := noFailures()
 	m.mu.Lock()
 	maps.Copy(dropped, m.dropped)
+	refused := maps.Clone(m.refused)
 	maps.Copy(failed, m.failed)
 	m.mu.Unlock()
 	return Snapshot{
@@ -145,6 +158,7 @@ func (m *Counters) Snapshot() Snapshot {
 		MessagesHeldBack:     m.HeldBack.Load(),
 		DropEventsLost:       m.EventsLost.Load(),
 		Dropped:              dropped,
+		PublishesRefused:     refused,
 		ConnectionsFailed:    failed,
 		Latency: Latencies{
 			Acknowledge: m.AcknowledgeTime.histogram(), Deliver: m.DeliverTime.histogram(),

@@ -139,7 +139,7 @@ func (b *Broker) mayRetain(p *packets.Publish, publisher string) bool {
 	if !most.Any() && !b.totals.retain.Load() {
 		return true
 	}
-	return b.retainedStore.Admits(tenant, p.TopicName, int64(len(p.TopicName)+len(p.Payload)), most)
+	return b.retainedStore.Admits(tenant, p.TopicName, int64(sizeOfPublish(p)), most)
 }
 
 // whyNotRetained returns the error for a message that mayRetain has refused.
@@ -155,7 +155,7 @@ func (b *Broker) whyNotRetained(topic string) *errs.Error {
 // expectRetained counts a message for its tenant while it is on its way through the replicated log.
 func (b *Broker) expectRetained(p *packets.Publish, publisher string) {
 	if tenant := b.tenantOfRetained(p.TopicName, publisher); tenant != "" && len(p.Payload) > 0 {
-		size := int64(len(p.TopicName) + len(p.Payload))
+		size := int64(sizeOfPublish(p))
 		b.retainedStore.Expect(tenant, strings.Clone(p.TopicName), size)
 	}
 }

@@ -346,7 +346,7 @@ func (s *Session) admit(batch *Batch, e *core.Entry) (admitted, refused bool) {
 		if s.b.journalOf(s.clientID).KVWriter().OnlyAtLimit() {
 			reason = metrics.DropBacklogFull
 		}
-		s.b.Drop(metrics.DroppedEvent{
+		s.b.reportRefusal(metrics.DroppedEvent{
 			ClientID: s.clientID, TopicName: e.Msg.TopicName, QoS: e.QoS, Reason: reason,
 		})
 		return false, true

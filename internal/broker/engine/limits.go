@@ -318,7 +318,7 @@ func (b *Broker) mayPublish(ctx context.Context, m *Message, publisher string) e
 	if e == nil {
 		return nil
 	}
-	b.Drop(metrics.DroppedEvent{
+	b.reportRefusal(metrics.DroppedEvent{
 		ClientID: publisher, TopicName: m.TopicName, QoS: m.QoS, Reason: why,
 	})
 	return e

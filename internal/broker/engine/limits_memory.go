@@ -3,7 +3,6 @@ package engine
 import (
 	"github.com/shoalmq/shoal/internal/base/errs"
 	"github.com/shoalmq/shoal/internal/base/memory"
-	"github.com/shoalmq/shoal/internal/broker/retain"
 	"github.com/shoalmq/shoal/packets"
 )
 
@@ -46,7 +45,7 @@ func (b *Broker) lacksMemoryToRetain(p *packets.Publish) bool {
 		return false
 	}
 	old, replaces := b.retainedStore.Get(p.TopicName)
-	if replaces && int64(len(p.TopicName)+len(p.Payload)) <= retain.MessageSize(old)+slack {
+	if replaces && sizeOfPublish(p) <= old.Size()+slack {
 		return false
 	}
 	return b.refusesLasting()

@@ -17,6 +17,12 @@ type Message struct {
 	Durability ack.Durability
 }
 
+func (m *Message) size() int { return core.SizeOf(m.TopicName, m.Payload, &m.Properties) }
+
+func sizeOfPublish(p *packets.Publish) int {
+	return core.SizeOf(p.TopicName, p.Payload, &p.Properties)
+}
+
 // MsgID identifies a message in the whole cluster.
 type MsgID = core.ID
 

@@ -118,6 +118,12 @@ func (b *Broker) QueueSize(clientID string) (messages, bytes int) {
 // may hold a session's lock.
 func (b *Broker) Drop(e metrics.DroppedEvent) { b.dropFor(b.ownCauseOf(&e), e.QoS > 0, e) }
 
+// reportRefusal is Drop for a message whose publisher gets an error, and so still has it.
+func (b *Broker) reportRefusal(e metrics.DroppedEvent) {
+	b.Drop(e)
+	b.counters.CountRefusal(e.Reason)
+}
+
 // dropFor is Drop for a caller that knows the cause, which may be zero. acknowledged says that the
 // publisher takes the message for delivered.
 func (b *Broker) dropFor(why cause, acknowledged bool, e metrics.DroppedEvent) {

@@ -142,6 +142,7 @@ func (b *Broker) dropRefused(publisher, topic string, qos packets.QoS, why cause
 		ClientID: publisher, TopicName: strings.Clone(topic), QoS: qos,
 		Reason: metrics.DropBacklogFull,
 	})
+	b.counters.CountRefusal(metrics.DropBacklogFull)
 }
 
 // refuseForQueue answers a PUBLISH that the full queue of a session refuses.

@@ -91,6 +91,7 @@ func (c *Conn) acceptPublish(batch *Batch, p *packets.Publish, size int) *connEn
 			return c.refusePublish(batch, p, r)
 		}
 		deliveryQoS = packets.Some(qos)
+		size = max(size, sizeOfPublish(p))
 	}
 	var handlerResult *ack.Pending
 	if call.handle != nil && p.TopicName != handledTopic {
@@ -110,7 +111,6 @@ func (c *Conn) acceptPublish(batch *Batch, p *packets.Publish, size int) *connEn
 	}
 	batch.routed.begin(p, c.clientID, c.s, batch)
 	batch.routed.deliveryQoS = deliveryQoS
-	size = max(size, len(p.Payload)) // an interceptor may have replaced the payload
 	if size > defaultLogLimit {
 		if err := b.checkLogLimit(&batch.routed, size); err != nil {
 			return c.refuseForLog(batch, p, err)

@@ -42,6 +42,9 @@ func (a *HandlerAnswer) Later() func(error) {
 		code := packets.Success
 		if err != nil {
 			a.b.Drop(a.dropped)
+			if a.dropped.QoS > 0 {
+				a.b.counters.CountRefusal(a.dropped.Reason)
+			}
 			code = errs.ReasonCodeOf(err, packets.UnspecifiedError)
 		}
 		// The code of a failing store would say that the store has the message when it works again.

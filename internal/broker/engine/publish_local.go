@@ -71,10 +71,10 @@ func (b *Broker) checkPublishable(ctx context.Context, m *Message) error {
 		}
 	}
 	most := b.limits.Load().MaximumPacketSize
-	if size := len(m.TopicName) + len(m.Payload); size > int(most) {
+	if size := m.size(); size > int(most) {
 		return &errs.Error{
 			ReasonCode: packets.PacketTooLarge,
-			Reason: fmt.Sprintf("topic and payload have %d bytes; Limits.MaximumPacketSize "+
+			Reason: fmt.Sprintf("topic, payload and properties have %d bytes; Limits.MaximumPacketSize "+
 				"(mqtt.options.capabilities.maximum-packet-size) allows %d", size, most),
 		}
 	}
@@ -107,7 +107,7 @@ func (b *Broker) enterJournal(ctx context.Context, m *Message) (leave func(), er
 	if b.journal == nil || (m.QoS == 0 && !m.Retain) {
 		return func() {}, nil
 	}
-	size := len(m.TopicName) + len(m.Payload)
+	size := m.size()
 	if err := b.journal.Reserve(ctx, size); err != nil {
 		return nil, fmt.Errorf("shoal: there is no room for the message while those before it are being stored: %w", err)
 	}
@@ -161,17 +161,21 @@ func (batch *Batch) releaseMessage() {
 // error, no session has the message.
 func (b *Broker) submit(m *Message, publisher string, byHandler bool) (*ack.Pending, error) {
 	batch := b.batchFor(m, publisher)
-	if err := b.checkLogLimit(&batch.routed, len(m.TopicName)+len(m.Payload)); err != nil {
+	if err := b.checkLogLimit(&batch.routed, m.size()); err != nil {
 		batch.releaseMessage()
-		b.Drop(metrics.DroppedEvent{
+		b.reportRefusal(metrics.DroppedEvent{
 			ClientID: publisher, TopicName: m.TopicName, QoS: m.QoS, Reason: metrics.DropOverLimit,
 		})
 		return nil, err
 	}
-	inReserve := byHandler && b.hasBacklogReserve(len(m.Payload))
-	if !inReserve && b.exceedsBacklog(batch) {
+	inReserve := byHandler && b.hasBacklogReserve(m.size())
+	if !inReserve && b.exceedsBacklog(batch) || b.needsFailingStore(batch) {
 		batch.releaseMessage()
-		return nil, b.dropUnstored(m, publisher)
+		err, why := b.storeRefusal()
+		b.reportRefusal(metrics.DroppedEvent{
+			ClientID: publisher, TopicName: m.TopicName, QoS: m.QoS, Reason: why,
+		})
+		return nil, err
 	}
 	if err := b.checkOwnQueues(batch, byHandler); err != nil {
 		batch.releaseMessage()

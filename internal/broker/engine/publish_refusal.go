@@ -23,7 +23,11 @@ type refusal struct {
 // refusePublish reports a PUBLISH as dropped, and answers it.
 func (c *Conn) refusePublish(batch *Batch, p *packets.Publish, r *refusal) *connEnd {
 	c.dropPublish(p, r.drop)
-	return c.answerRefused(batch, p, r)
+	end := c.answerRefused(batch, p, r)
+	if p.QoS > 0 && (c.version >= packets.V5 || end != nil) { // otherwise nothing tells the client
+		c.b.counters.CountRefusal(r.drop)
+	}
+	return end
 }
 
 func (c *Conn) dropPublish(p *packets.Publish, why metrics.DropReason) {

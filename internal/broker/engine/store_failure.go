@@ -99,7 +99,7 @@ func (b *Broker) needsFailingStore(batch *Batch) bool {
 
 // isTooMuchFor reports whether a store is too full for the message.
 func (r *Routed) isTooMuchFor(w *kv.Writer) bool {
-	return w.AtLimit() || w.LacksRoom(len(r.packet.Payload)-reserveForLiveClients)
+	return w.AtLimit() || w.LacksRoom(sizeOfPublish(r.packet)-reserveForLiveClients)
 }
 
 // cannotBeStoredFor reports whether the message must be stored for a subscription or group, and
@@ -128,6 +128,9 @@ func (r *Routed) cannotBeStoredFor(t target) bool {
 func (c *Conn) refuseUnstored(batch *Batch, p *packets.Publish) *connEnd {
 	err, why := c.b.storeRefusal()
 	c.dropPublish(p, why)
+	if p.QoS > 0 {
+		c.b.counters.CountRefusal(why)
+	}
 	return c.answerUnstored(batch, p, err)
 }
 

@@ -97,7 +97,7 @@ func (b *Broker) lacksRoom(payload int) bool {
 // exceedsBacklog reports whether the routed message would add to a backlog that is at its limit.
 func (b *Broker) exceedsBacklog(batch *Batch) bool {
 	r := &batch.routed
-	if r.QoS() == 0 || !b.lacksRoom(len(r.packet.Payload)) {
+	if r.QoS() == 0 || !b.lacksRoom(sizeOfPublish(r.packet)) {
 		return false
 	}
 	if b.hasWholeBacklog() {

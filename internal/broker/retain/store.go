@@ -144,7 +144,7 @@ func (s *Store) put(m *core.Message, tenant string, now int64) {
 	s.names.Load().Set(m.TopicName, m)
 	a := s.totals.Open(tenant)
 	a.Add(quota.RetainedMessages, 1)
-	a.Add(quota.RetainedBytes, MessageSize(m))
+	a.Add(quota.RetainedBytes, int64(m.Size()))
 	if tenant != "" {
 		s.tenants[m.TopicName] = a
 	}
@@ -166,7 +166,7 @@ func (s *Store) remove(topic string) {
 		delete(s.tenants, topic)
 	}
 	a.Add(quota.RetainedMessages, -1)
-	a.Add(quota.RetainedBytes, -MessageSize(old))
+	a.Add(quota.RetainedBytes, -int64(old.Size()))
 	s.totals.Close(a)
 }
 
@@ -245,9 +245,6 @@ func OpFor(m *core.Message) kv.Op {
 		Value: record.AppendMessage(record.NewFor(m), m),
 	}
 }
-
-// MessageSize returns what a retained message counts against quotas, in bytes.
-func MessageSize(m *core.Message) int64 { return int64(len(m.TopicName) + len(m.Payload)) }
 
 // ClockRetryInterval is the time until the next check of something that may have expired while the
 // clock was not reliable.

@@ -67,7 +67,7 @@ func (s *Store) Admits(tenant, topic string, size int64, most quota.Limits) bool
 func (s *Store) growth(tenant, topic string, size int64) (messages, bytes int64) {
 	messages, bytes = 1, size
 	if old, retained := s.Get(topic); retained {
-		messages, bytes = 0, size-MessageSize(old)
+		messages, bytes = 0, size-int64(old.Size())
 	}
 	s.sweepExpectations(tenant)
 	e := s.expected[tenant]

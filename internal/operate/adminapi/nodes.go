@@ -60,6 +60,7 @@ type Report struct {
 	BytesReceived    uint64            `json:"bytes_received"`
 	BytesSent        uint64            `json:"bytes_sent"`
 	Dropped          map[string]uint64 `json:"dropped" doc:"messages, by reason"`
+	Refused          map[string]uint64 `json:"refused,omitempty" doc:"the part of dropped that publishers were told of, and can send again; each attempt counts"`
 	Latency          Latency           `json:"latency"`
 }
 
@@ -98,6 +99,7 @@ type Backup struct {
 	Rules         int       `json:"rules" doc:"stored ones"`
 	Names         string    `json:"names,omitempty" doc:"its users, groups, rules and sessions, with the first names, in plain English"`
 	Others        string    `json:"others,omitempty" doc:"the same for what the broker had besides; it is still there, unless replace has deleted it"`
+	Resumed       string    `json:"resumed,omitempty" doc:"the same for the tenants that were suspended or deleted, and are active again"`
 }
 
 // RestoreRequest has the options of a restore. The backup is the body.

@@ -171,6 +171,7 @@ type Summary struct {
 	Rules         int
 	Names         string
 	Others        string
+	Resumed       string
 }
 
 // progressInterval is the shortest time between two reports of the progress.

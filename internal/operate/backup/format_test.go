@@ -108,7 +108,7 @@ func TestFormat(t *testing.T) {
 		read, err := c.read(bytes.NewReader(file), nil, func() error { return nil })
 		require.NoError(t, err)
 		require.Equal(t, Summary{
-			sampleTime, 1, 1, 2, 1, 1, 1, 0, int64(len(file)), "", 0, 0, read.Names, "",
+			sampleTime, 1, 1, 2, 1, 1, 1, 0, int64(len(file)), "", 0, 0, read.Names, "", "",
 		}, read.Summary)
 		require.Equal(t, sessionRecord(sampleSession()), sessionRecord(c.sessions[0].SessionCopy))
 		require.Equal(t, sampleSession().Subscriptions, c.sessions[0].Subscriptions)

@@ -30,13 +30,14 @@ const (
 	nounRetained
 	nounBan
 	nounDelayed
+	nounTenant
 	nounRecord
 	nouns
 )
 
 var nounTexts = [nouns]string{
 	"user", "group", "", "rule", "session", "retained message", "ban", "delayed message",
-	"other record",
+	"tenant", "other record",
 }
 
 // maxNames is how many things of a kind are named.

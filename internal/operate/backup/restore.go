@@ -113,6 +113,7 @@ func (s *Service) Restore(ctx context.Context, r io.Reader, o *RestoreOptions) (
 		return Summary{}, err
 	}
 	s.adaptTimes(ctx, c)
+	f.Resumed = s.resumedBy(changes)
 	// It is of no use to stop halfway, so ctx counts no more.
 	s.markUnfinished(&f.Summary, o)
 	report := func() { f.report(false) }
@@ -161,6 +162,7 @@ func (s *Service) restoreTables(ctx context.Context, r io.Reader, o *RestoreOpti
 	taken.Began = f.Began
 	taken.Origin = f.Origin
 	taken.Bytes = f.Bytes
+	taken.Resumed = s.resumedBy(changes)
 	taken.Names, taken.Others = taken.names.String(), others.String()
 	s.markUnfinished(&taken.Summary, o)
 	return s.finish(&taken.Summary, o, s.restoreRecords(changes, func() { f.report(false) }))
@@ -181,6 +183,10 @@ func (s *Service) planTables(records []table.Record, o *RestoreOptions,
 
 // finish ends a restore that has begun to change the broker, and returns its result.
 func (s *Service) finish(done *Summary, o *RestoreOptions, err error) (Summary, error) {
+	if done.Resumed != "" { // also after an error, because a second restore would find them active
+		s.b.Logger().Warn("the restore makes tenants active that were suspended or deleted; suspend "+
+			"or delete them again to keep their clients out", "tenants", done.Resumed)
+	}
 	if err == nil {
 		err = s.markFinished(o)
 	}

@@ -2,6 +2,7 @@ package backup
 
 import (
 	"context"
+	"encoding/json"
 	"fmt"
 	"slices"
 	"strings"
@@ -60,6 +61,29 @@ func changesOf(records, deleted []table.Record) (changes []tableChange) {
 		return strings.Compare(first, second)
 	})
 	return changes
+}
+
+// resumedBy names the tenants that are suspended or deleted now, and active after the changes.
+func (s *Service) resumedBy(changes []tableChange) string {
+	var resumed names
+	for _, c := range changes {
+		name, tenant := c.Split()
+		if name != inventory.TenantsTable {
+			continue
+		}
+		old := s.b.Tables().Get(c.Key())
+		if old.Version != 0 && !isActiveTenant(old) && (c.deletes || isActiveTenant(c.Record)) {
+			resumed.add(nounTenant, tenant)
+		}
+	}
+	return resumed.String()
+}
+
+// isActiveTenant reads a record of package tenants.
+func isActiveTenant(r table.Record) bool {
+	var tenant struct{ State string }
+	err := json.Unmarshal([]byte(r.Value()), &tenant)
+	return err == nil && tenant.State == "active"
 }
 
 // checkTables returns an error if the broker cannot take the changes.

@@ -186,6 +186,9 @@ func (in *Inspector) serveStatus(context.Context, none) (statusAnswer, error) {
 		HeapBytes: heap[0].Value.Uint64(), Metrics: in.b.Metrics(), Open: report.Open,
 		CPUTime: cpuTime(), Shards: facts.Shards, Witness: in.isWitness(),
 	}
+	if in.cluster != nil && !in.cluster.HasLevel(refusalsLevel) {
+		n.Metrics.PublishesRefused = nil
+	}
 	switch {
 	case n.Witness && in.cluster.IsReady():
 		n.State = nodeWitnessing
@@ -328,3 +331,6 @@ func (n *NodeStatus) problems() (list []string) {
 	}
 	return list
 }
+
+// refusalsLevel is the format level from which the status of a node tells refusals from drops.
+const refusalsLevel = 7

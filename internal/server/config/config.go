@@ -234,7 +234,7 @@ type Total struct {
 	Subscriptions    int `key:"subscriptions" empty:"refused" doc:"maximum number of subscriptions in all sessions; 0 means no limit"`
 	QueuedBytes      int `key:"queued-bytes" empty:"refused" is:"bytes" doc:"maximum size of the queues of these clients together in bytes, at which the longest lose messages; 0 means no limit"`
 	RetainedMessages int `key:"retained-messages" empty:"refused" doc:"maximum number of retained messages; 0 means no limit"`
-	RetainedBytes    int `key:"retained-bytes" empty:"refused" is:"bytes" doc:"maximum size of all retained messages in bytes (topics and payloads); 0 means no limit"`
+	RetainedBytes    int `key:"retained-bytes" empty:"refused" is:"bytes" doc:"maximum size of all retained messages in bytes (topics, payloads and properties); 0 means no limit"`
 }
 
 // Customs has options for clients that expect the behaviour of another broker.

@@ -215,6 +215,10 @@ func (c *ctl) restored(b api.Backup, r api.RestoreRequest) error {
 		text += fmt.Sprintf("\nStill there, although the backup does not have them: %s. A restore "+
 			"with --replace deletes them.", escaped(b.Others))
 	}
+	if b.Resumed != "" {
+		text += fmt.Sprintf("\nNo longer suspended or deleted: %s. Suspend or delete them again to "+
+			"keep their clients out.", escaped(b.Resumed))
+	}
 	return c.done(b, "%s", text)
 }
 

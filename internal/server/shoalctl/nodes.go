@@ -38,6 +38,7 @@ func (c *ctl) writeStatus(s *api.Status) error {
 	var sum api.Report
 	var serving, witnesses, voters, reports int
 	drops := make(map[string]uint64)
+	refusals := make(map[string]uint64)
 	for _, n := range s.Nodes {
 		if n.State == "serving" {
 			serving++
@@ -59,7 +60,12 @@ func (c *ctl) writeStatus(s *api.Status) error {
 			sum.MessagesSent += r.MessagesSent
 			sum.RetainedMessages = max(sum.RetainedMessages, r.RetainedMessages)
 			for reason, count := range r.Dropped {
-				drops[reason] += count
+				if count > r.Refused[reason] {
+					drops[reason] += count - r.Refused[reason]
+				}
+			}
+			for reason, count := range r.Refused {
+				refusals[reason] += count
 			}
 		}
 	}
@@ -93,6 +99,10 @@ func (c *ctl) writeStatus(s *api.Status) error {
 		sum.RetainedMessages))
 	for _, reason := range slices.Sorted(maps.Keys(drops)) {
 		t.row("Dropped", fmt.Sprintf("%d for %s", drops[reason], reason))
+	}
+	for _, reason := range slices.Sorted(maps.Keys(refusals)) {
+		t.row("Refused", fmt.Sprintf("%d for %s; each attempt to publish counts", refusals[reason],
+			reason))
 	}
 	if s.Clustered {
 		t.row("Counted", fmt.Sprintf("by %d of %s, each since its start; not by nodes that have "+

@@ -79,7 +79,28 @@ func (m *Message) WithoutOrigin() *Message {
 // payload, in bytes.
 const perMessage = 128
 
-// Cost returns what the message counts against limits in bytes.
+// perUserProperty is what a User Property has in a packet besides its key and its value.
+const perUserProperty = 5
+
+// SizeOf returns the size of a message for all limits in bytes: its topic, its payload and the
+// properties that are forwarded. p may be nil.
+func SizeOf(topic string, payload []byte, p *packets.Properties) int {
+	n := len(topic) + len(payload)
+	if p == nil {
+		return n
+	}
+	n += len(p.ContentType.Value) + len(p.ResponseTopic.Value) + len(p.CorrelationData)
+	for _, u := range p.UserProperties {
+		n += perUserProperty + len(u.Key) + len(u.Value)
+	}
+	return n
+}
+
+// Size returns the result of SizeOf.
+func (m *Message) Size() int { return SizeOf(m.TopicName, m.Payload, m.Properties) }
+
+// Cost returns what the message counts in a queue. Stores have sums of it, so it must not change.
+// That is why it leaves out perUserProperty.
 func (m *Message) Cost() int {
 	n := perMessage + len(m.TopicName) + len(m.Payload)
 	if m.Properties != nil {
@@ -89,11 +110,7 @@ func (m *Message) Cost() int {
 }
 
 func propertiesCost(p *packets.Properties) int {
-	n := len(p.ContentType.Value) + len(p.ResponseTopic.Value) + len(p.CorrelationData)
-	for _, u := range p.UserProperties {
-		n += len(u.Key) + len(u.Value)
-	}
-	return n
+	return SizeOf("", nil, p) - perUserProperty*len(p.UserProperties)
 }
 
 // Expired reports whether the message has expired at now, in Unix nanoseconds.

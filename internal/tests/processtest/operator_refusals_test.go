@@ -150,3 +150,18 @@ func lettersIn(s *server) (counts adminapi.DeadLetterCounts) {
 	require.NoError(s.t, json.Unmarshal([]byte(text), &counts))
 	return counts
 }
+
+func TestStatusTellsRefusalsFromDrops(t *testing.T) {
+	t.Parallel()
+	s := start(t, "-conf", write(t, "shoal.yml",
+		"mqtt: {sources: [anonymous]}\nlimits: {total: {retained-bytes: 5}}\n"))
+	s.Await(t, started)
+	c := programtest.Connect(t, s.tcp, "c", false)
+	for range 17 {
+		require.True(t, c.PublishRetained(1, "t", "too large").IsError())
+	}
+	require.NotContains(t, s.ctl(0, "status"), "Dropped")
+	c.PublishRetained(0, "t", "too large")
+	c.Quiesce()
+	require.Regexp(t, `Dropped +1 for broker_full\nRefused +17 for broker_full`, s.ctl(0, "status"))
+}
