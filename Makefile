@@ -191,8 +191,9 @@ cover:
 gen:
 	GOBIN=$(TOOLS) go install google.golang.org/protobuf/cmd/protoc-gen-go@$(PROTOC_GO)
 	GOBIN=$(TOOLS) go install google.golang.org/grpc/cmd/protoc-gen-go-grpc@$(PROTOC_GRPC)
-	cd cluster/internal/peer/peerpb && PATH="$(TOOLS):$$PATH" protoc --go_out=. --go_opt=paths=source_relative \
-		--go-grpc_out=. --go-grpc_opt=paths=source_relative peer.proto
+	PATH="$(TOOLS):$$PATH" protoc -Igithub.com/shoalmq/shoal=cluster/internal/peer/peerpb \
+		--go_out=. --go_opt=module=github.com/shoalmq/shoal \
+		--go-grpc_out=. --go-grpc_opt=module=github.com/shoalmq/shoal github.com/shoalmq/shoal/peer.proto
 
 tools: $(TOOLS)/golangci-lint-$(GOLANGCI_LINT) $(TOOLS)/gofumpt-$(GOFUMPT)
 

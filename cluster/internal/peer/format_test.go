@@ -13,7 +13,7 @@ import (
 // Each field is a sample of its own, because older programs ignore a new one.
 func TestFormat(t *testing.T) {
 	formattest.Check(t, func(f *formattest.File) {
-		file := peerpb.File_peer_proto
+		file := peerpb.File_github_com_shoalmq_shoal_peer_proto
 		for i := range file.Messages().Len() {
 			fields := file.Messages().Get(i).Fields()
 			for j := range fields.Len() {

@@ -4,16 +4,17 @@
 // versions:
 // 	protoc-gen-go v1.36.12
 // 	protoc        v3.21.12
-// source: peer.proto
+// source: github.com/shoalmq/shoal/peer.proto
 
 package peerpb
 
 import (
-	protoreflect "google.golang.org/protobuf/reflect/protoreflect"
-	protoimpl "google.golang.org/protobuf/runtime/protoimpl"
 	reflect "reflect"
 	sync "sync"
 	unsafe "unsafe"
+
+	protoreflect "google.golang.org/protobuf/reflect/protoreflect"
+	protoimpl "google.golang.org/protobuf/runtime/protoimpl"
 )
 
 const (
@@ -30,8 +31,8 @@ type Hello struct {
 	// from and to are the names of the nodes; a callee of another name refuses.
 	From string `protobuf:"bytes,2,opt,name=from,proto3" json:"from,omitempty"`
 	To   string `protobuf:"bytes,3,opt,name=to,proto3" json:"to,omitempty"`
-	// boot differs at every start of the caller; link counts its links to this callee. Together they name one sequence
-	// of batches.
+	// boot differs at every start of the caller; link counts its links to this callee. Together
+	// they name one sequence of batches.
 	Boot uint64 `protobuf:"varint,4,opt,name=boot,proto3" json:"boot,omitempty"`
 	Link uint64 `protobuf:"varint,5,opt,name=link,proto3" json:"link,omitempty"`
 	// first is the sequence number of the first batch that the callee has not acknowledged.
@@ -44,7 +45,7 @@ type Hello struct {
 
 func (x *Hello) Reset() {
 	*x = Hello{}
-	mi := &file_peer_proto_msgTypes[0]
+	mi := &file_github_com_shoalmq_shoal_peer_proto_msgTypes[0]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -56,7 +57,7 @@ func (x *Hello) String() string {
 func (*Hello) ProtoMessage() {}
 
 func (x *Hello) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_proto_msgTypes[0]
+	mi := &file_github_com_shoalmq_shoal_peer_proto_msgTypes[0]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -69,7 +70,7 @@ func (x *Hello) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Hello.ProtoReflect.Descriptor instead.
 func (*Hello) Descriptor() ([]byte, []int) {
-	return file_peer_proto_rawDescGZIP(), []int{0}
+	return file_github_com_shoalmq_shoal_peer_proto_rawDescGZIP(), []int{0}
 }
 
 func (x *Hello) GetVersion() uint32 {
@@ -133,7 +134,7 @@ type Frame struct {
 
 func (x *Frame) Reset() {
 	*x = Frame{}
-	mi := &file_peer_proto_msgTypes[1]
+	mi := &file_github_com_shoalmq_shoal_peer_proto_msgTypes[1]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -145,7 +146,7 @@ func (x *Frame) String() string {
 func (*Frame) ProtoMessage() {}
 
 func (x *Frame) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_proto_msgTypes[1]
+	mi := &file_github_com_shoalmq_shoal_peer_proto_msgTypes[1]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -158,7 +159,7 @@ func (x *Frame) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Frame.ProtoReflect.Descriptor instead.
 func (*Frame) Descriptor() ([]byte, []int) {
-	return file_peer_proto_rawDescGZIP(), []int{1}
+	return file_github_com_shoalmq_shoal_peer_proto_rawDescGZIP(), []int{1}
 }
 
 func (x *Frame) GetHello() *Hello {
@@ -186,16 +187,18 @@ type Ack struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// version, in the first Ack alone: the level that both speak.
 	Version uint32 `protobuf:"varint,1,opt,name=version,proto3" json:"version,omitempty"`
-	// received, in the first Ack alone: the last sequence number of this link that the callee has; 0 for none.
+	// received, in the first Ack alone: the last sequence number of this link that the callee has;
+	// 0 for none.
 	Received uint64 `protobuf:"varint,2,opt,name=received,proto3" json:"received,omitempty"`
 	// accepted: this batch and all before it are done with.
 	Accepted uint64 `protobuf:"varint,3,opt,name=accepted,proto3" json:"accepted,omitempty"`
 	// refused names those among the finished batches that were not accepted.
 	Refused []*Refusal `protobuf:"bytes,4,rep,name=refused,proto3" json:"refused,omitempty"`
-	// held names those among them that were accepted, and whose publishers are to be answered later.
+	// held names those among them that were accepted, and whose publishers are to be answered
+	// later.
 	Held []*Held `protobuf:"bytes,5,rep,name=held,proto3" json:"held,omitempty"`
-	// through, if it is greater than accepted: this batch and all before it are done with, except for those in pending,
-	// which is in order.
+	// through, if it is greater than accepted: this batch and all before it are done with, except
+	// for those in pending, which is in order.
 	Through       uint64   `protobuf:"varint,6,opt,name=through,proto3" json:"through,omitempty"`
 	Pending       []uint64 `protobuf:"varint,7,rep,packed,name=pending,proto3" json:"pending,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -204,7 +207,7 @@ type Ack struct {
 
 func (x *Ack) Reset() {
 	*x = Ack{}
-	mi := &file_peer_proto_msgTypes[2]
+	mi := &file_github_com_shoalmq_shoal_peer_proto_msgTypes[2]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -216,7 +219,7 @@ func (x *Ack) String() string {
 func (*Ack) ProtoMessage() {}
 
 func (x *Ack) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_proto_msgTypes[2]
+	mi := &file_github_com_shoalmq_shoal_peer_proto_msgTypes[2]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -229,7 +232,7 @@ func (x *Ack) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Ack.ProtoReflect.Descriptor instead.
 func (*Ack) Descriptor() ([]byte, []int) {
-	return file_peer_proto_rawDescGZIP(), []int{2}
+	return file_github_com_shoalmq_shoal_peer_proto_rawDescGZIP(), []int{2}
 }
 
 func (x *Ack) GetVersion() uint32 {
@@ -291,7 +294,7 @@ type Held struct {
 
 func (x *Held) Reset() {
 	*x = Held{}
-	mi := &file_peer_proto_msgTypes[3]
+	mi := &file_github_com_shoalmq_shoal_peer_proto_msgTypes[3]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -303,7 +306,7 @@ func (x *Held) String() string {
 func (*Held) ProtoMessage() {}
 
 func (x *Held) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_proto_msgTypes[3]
+	mi := &file_github_com_shoalmq_shoal_peer_proto_msgTypes[3]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -316,7 +319,7 @@ func (x *Held) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Held.ProtoReflect.Descriptor instead.
 func (*Held) Descriptor() ([]byte, []int) {
-	return file_peer_proto_rawDescGZIP(), []int{3}
+	return file_github_com_shoalmq_shoal_peer_proto_rawDescGZIP(), []int{3}
 }
 
 func (x *Held) GetSequence() uint64 {
@@ -343,7 +346,7 @@ type Refusal struct {
 
 func (x *Refusal) Reset() {
 	*x = Refusal{}
-	mi := &file_peer_proto_msgTypes[4]
+	mi := &file_github_com_shoalmq_shoal_peer_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -355,7 +358,7 @@ func (x *Refusal) String() string {
 func (*Refusal) ProtoMessage() {}
 
 func (x *Refusal) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_proto_msgTypes[4]
+	mi := &file_github_com_shoalmq_shoal_peer_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -368,7 +371,7 @@ func (x *Refusal) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Refusal.ProtoReflect.Descriptor instead.
 func (*Refusal) Descriptor() ([]byte, []int) {
-	return file_peer_proto_rawDescGZIP(), []int{4}
+	return file_github_com_shoalmq_shoal_peer_proto_rawDescGZIP(), []int{4}
 }
 
 func (x *Refusal) GetSequence() uint64 {
@@ -401,7 +404,7 @@ type CallRequest struct {
 
 func (x *CallRequest) Reset() {
 	*x = CallRequest{}
-	mi := &file_peer_proto_msgTypes[5]
+	mi := &file_github_com_shoalmq_shoal_peer_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -413,7 +416,7 @@ func (x *CallRequest) String() string {
 func (*CallRequest) ProtoMessage() {}
 
 func (x *CallRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_proto_msgTypes[5]
+	mi := &file_github_com_shoalmq_shoal_peer_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -426,7 +429,7 @@ func (x *CallRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CallRequest.ProtoReflect.Descriptor instead.
 func (*CallRequest) Descriptor() ([]byte, []int) {
-	return file_peer_proto_rawDescGZIP(), []int{5}
+	return file_github_com_shoalmq_shoal_peer_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *CallRequest) GetVersion() uint32 {
@@ -475,7 +478,7 @@ type CallResponse struct {
 
 func (x *CallResponse) Reset() {
 	*x = CallResponse{}
-	mi := &file_peer_proto_msgTypes[6]
+	mi := &file_github_com_shoalmq_shoal_peer_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -487,7 +490,7 @@ func (x *CallResponse) String() string {
 func (*CallResponse) ProtoMessage() {}
 
 func (x *CallResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_proto_msgTypes[6]
+	mi := &file_github_com_shoalmq_shoal_peer_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -500,7 +503,7 @@ func (x *CallResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CallResponse.ProtoReflect.Descriptor instead.
 func (*CallResponse) Descriptor() ([]byte, []int) {
-	return file_peer_proto_rawDescGZIP(), []int{6}
+	return file_github_com_shoalmq_shoal_peer_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *CallResponse) GetBody() []byte {
@@ -526,7 +529,7 @@ type Bytes struct {
 
 func (x *Bytes) Reset() {
 	*x = Bytes{}
-	mi := &file_peer_proto_msgTypes[7]
+	mi := &file_github_com_shoalmq_shoal_peer_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -538,7 +541,7 @@ func (x *Bytes) String() string {
 func (*Bytes) ProtoMessage() {}
 
 func (x *Bytes) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_proto_msgTypes[7]
+	mi := &file_github_com_shoalmq_shoal_peer_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -551,7 +554,7 @@ func (x *Bytes) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Bytes.ProtoReflect.Descriptor instead.
 func (*Bytes) Descriptor() ([]byte, []int) {
-	return file_peer_proto_rawDescGZIP(), []int{7}
+	return file_github_com_shoalmq_shoal_peer_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *Bytes) GetData() []byte {
@@ -561,12 +564,11 @@ func (x *Bytes) GetData() []byte {
 	return nil
 }
 
-var File_peer_proto protoreflect.FileDescriptor
+var File_github_com_shoalmq_shoal_peer_proto protoreflect.FileDescriptor
 
-const file_peer_proto_rawDesc = "" +
+const file_github_com_shoalmq_shoal_peer_proto_rawDesc = "" +
 	"\n" +
-	"\n" +
-	"peer.proto\x12\rshoal.peer.v1\"\xa0\x01\n" +
+	"#github.com/shoalmq/shoal/peer.proto\x12\rshoal.peer.v1\"\xa0\x01\n" +
 	"\x05Hello\x12\x18\n" +
 	"\aversion\x18\x01 \x01(\rR\aversion\x12\x12\n" +
 	"\x04from\x18\x02 \x01(\tR\x04from\x12\x0e\n" +
@@ -610,29 +612,32 @@ const file_peer_proto_rawDesc = "" +
 	"\x06Tunnel\x12\x14.shoal.peer.v1.Bytes\x1a\x14.shoal.peer.v1.Bytes(\x010\x01B7Z5github.com/shoalmq/shoal/cluster/internal/peer/peerpbb\x06proto3"
 
 var (
-	file_peer_proto_rawDescOnce sync.Once
-	file_peer_proto_rawDescData []byte
+	file_github_com_shoalmq_shoal_peer_proto_rawDescOnce sync.Once
+	file_github_com_shoalmq_shoal_peer_proto_rawDescData []byte
 )
 
-func file_peer_proto_rawDescGZIP() []byte {
-	file_peer_proto_rawDescOnce.Do(func() {
-		file_peer_proto_rawDescData = protoimpl.X.CompressGZIP(unsafe.Slice(unsafe.StringData(file_peer_proto_rawDesc), len(file_peer_proto_rawDesc)))
+func file_github_com_shoalmq_shoal_peer_proto_rawDescGZIP() []byte {
+	file_github_com_shoalmq_shoal_peer_proto_rawDescOnce.Do(func() {
+		file_github_com_shoalmq_shoal_peer_proto_rawDescData = protoimpl.X.CompressGZIP(unsafe.Slice(unsafe.StringData(file_github_com_shoalmq_shoal_peer_proto_rawDesc), len(file_github_com_shoalmq_shoal_peer_proto_rawDesc)))
 	})
-	return file_peer_proto_rawDescData
+	return file_github_com_shoalmq_shoal_peer_proto_rawDescData
 }
 
-var file_peer_proto_msgTypes = make([]protoimpl.MessageInfo, 8)
-var file_peer_proto_goTypes = []any{
-	(*Hello)(nil),        // 0: shoal.peer.v1.Hello
-	(*Frame)(nil),        // 1: shoal.peer.v1.Frame
-	(*Ack)(nil),          // 2: shoal.peer.v1.Ack
-	(*Held)(nil),         // 3: shoal.peer.v1.Held
-	(*Refusal)(nil),      // 4: shoal.peer.v1.Refusal
-	(*CallRequest)(nil),  // 5: shoal.peer.v1.CallRequest
-	(*CallResponse)(nil), // 6: shoal.peer.v1.CallResponse
-	(*Bytes)(nil),        // 7: shoal.peer.v1.Bytes
-}
-var file_peer_proto_depIdxs = []int32{
+var (
+	file_github_com_shoalmq_shoal_peer_proto_msgTypes = make([]protoimpl.MessageInfo, 8)
+	file_github_com_shoalmq_shoal_peer_proto_goTypes  = []any{
+		(*Hello)(nil),        // 0: shoal.peer.v1.Hello
+		(*Frame)(nil),        // 1: shoal.peer.v1.Frame
+		(*Ack)(nil),          // 2: shoal.peer.v1.Ack
+		(*Held)(nil),         // 3: shoal.peer.v1.Held
+		(*Refusal)(nil),      // 4: shoal.peer.v1.Refusal
+		(*CallRequest)(nil),  // 5: shoal.peer.v1.CallRequest
+		(*CallResponse)(nil), // 6: shoal.peer.v1.CallResponse
+		(*Bytes)(nil),        // 7: shoal.peer.v1.Bytes
+	}
+)
+
+var file_github_com_shoalmq_shoal_peer_proto_depIdxs = []int32{
 	0, // 0: shoal.peer.v1.Frame.hello:type_name -> shoal.peer.v1.Hello
 	4, // 1: shoal.peer.v1.Ack.refused:type_name -> shoal.peer.v1.Refusal
 	3, // 2: shoal.peer.v1.Ack.held:type_name -> shoal.peer.v1.Held
@@ -649,26 +654,26 @@ var file_peer_proto_depIdxs = []int32{
 	0, // [0:3] is the sub-list for field type_name
 }
 
-func init() { file_peer_proto_init() }
-func file_peer_proto_init() {
-	if File_peer_proto != nil {
+func init() { file_github_com_shoalmq_shoal_peer_proto_init() }
+func file_github_com_shoalmq_shoal_peer_proto_init() {
+	if File_github_com_shoalmq_shoal_peer_proto != nil {
 		return
 	}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
-			RawDescriptor: unsafe.Slice(unsafe.StringData(file_peer_proto_rawDesc), len(file_peer_proto_rawDesc)),
+			RawDescriptor: unsafe.Slice(unsafe.StringData(file_github_com_shoalmq_shoal_peer_proto_rawDesc), len(file_github_com_shoalmq_shoal_peer_proto_rawDesc)),
 			NumEnums:      0,
 			NumMessages:   8,
 			NumExtensions: 0,
 			NumServices:   1,
 		},
-		GoTypes:           file_peer_proto_goTypes,
-		DependencyIndexes: file_peer_proto_depIdxs,
-		MessageInfos:      file_peer_proto_msgTypes,
+		GoTypes:           file_github_com_shoalmq_shoal_peer_proto_goTypes,
+		DependencyIndexes: file_github_com_shoalmq_shoal_peer_proto_depIdxs,
+		MessageInfos:      file_github_com_shoalmq_shoal_peer_proto_msgTypes,
 	}.Build()
-	File_peer_proto = out.File
-	file_peer_proto_goTypes = nil
-	file_peer_proto_depIdxs = nil
+	File_github_com_shoalmq_shoal_peer_proto = out.File
+	file_github_com_shoalmq_shoal_peer_proto_goTypes = nil
+	file_github_com_shoalmq_shoal_peer_proto_depIdxs = nil
 }

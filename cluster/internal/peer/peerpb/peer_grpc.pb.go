@@ -4,12 +4,13 @@
 // versions:
 // - protoc-gen-go-grpc v1.6.2
 // - protoc             v3.21.12
-// source: peer.proto
+// source: github.com/shoalmq/shoal/peer.proto
 
 package peerpb
 
 import (
 	context "context"
+
 	grpc "google.golang.org/grpc"
 	codes "google.golang.org/grpc/codes"
 	status "google.golang.org/grpc/status"
@@ -28,10 +29,11 @@ const (
 
 // PeerClient is the client API for Peer service.
 //
-// For semantics around ctx use and closing/ending streaming RPCs, please refer to https://pkg.go.dev/google.golang.org/grpc/?tab=doc#ClientConn.NewStream.
+// For semantics around ctx use and closing/ending streaming RPCs, please refer to
+// https://pkg.go.dev/google.golang.org/grpc/?tab=doc#ClientConn.NewStream.
 type PeerClient interface {
-	// Link carries batches from the caller to the callee, in order, and acknowledgements back. The first Frame holds a
-	// Hello and nothing else; the first Ack answers it.
+	// Link carries batches from the caller to the callee, in order, and acknowledgements back. The
+	// first Frame holds a Hello and nothing else; the first Ack answers it.
 	Link(ctx context.Context, opts ...grpc.CallOption) (grpc.BidiStreamingClient[Frame, Ack], error)
 	// Call is one request and its answer.
 	Call(ctx context.Context, in *CallRequest, opts ...grpc.CallOption) (*CallResponse, error)
@@ -57,7 +59,8 @@ func (c *peerClient) Link(ctx context.Context, opts ...grpc.CallOption) (grpc.Bi
 	return x, nil
 }
 
-// This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
+// This type alias is provided for backwards compatibility with existing code that references the
+// prior non-generic stream type by name.
 type Peer_LinkClient = grpc.BidiStreamingClient[Frame, Ack]
 
 func (c *peerClient) Call(ctx context.Context, in *CallRequest, opts ...grpc.CallOption) (*CallResponse, error) {
@@ -80,15 +83,16 @@ func (c *peerClient) Tunnel(ctx context.Context, opts ...grpc.CallOption) (grpc.
 	return x, nil
 }
 
-// This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
+// This type alias is provided for backwards compatibility with existing code that references the
+// prior non-generic stream type by name.
 type Peer_TunnelClient = grpc.BidiStreamingClient[Bytes, Bytes]
 
 // PeerServer is the server API for Peer service.
 // All implementations must embed UnimplementedPeerServer
 // for forward compatibility.
 type PeerServer interface {
-	// Link carries batches from the caller to the callee, in order, and acknowledgements back. The first Frame holds a
-	// Hello and nothing else; the first Ack answers it.
+	// Link carries batches from the caller to the callee, in order, and acknowledgements back. The
+	// first Frame holds a Hello and nothing else; the first Ack answers it.
 	Link(grpc.BidiStreamingServer[Frame, Ack]) error
 	// Call is one request and its answer.
 	Call(context.Context, *CallRequest) (*CallResponse, error)
@@ -107,9 +111,11 @@ type UnimplementedPeerServer struct{}
 func (UnimplementedPeerServer) Link(grpc.BidiStreamingServer[Frame, Ack]) error {
 	return status.Error(codes.Unimplemented, "method Link not implemented")
 }
+
 func (UnimplementedPeerServer) Call(context.Context, *CallRequest) (*CallResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method Call not implemented")
 }
+
 func (UnimplementedPeerServer) Tunnel(grpc.BidiStreamingServer[Bytes, Bytes]) error {
 	return status.Error(codes.Unimplemented, "method Tunnel not implemented")
 }
@@ -138,7 +144,8 @@ func _Peer_Link_Handler(srv interface{}, stream grpc.ServerStream) error {
 	return srv.(PeerServer).Link(&grpc.GenericServerStream[Frame, Ack]{ServerStream: stream})
 }
 
-// This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
+// This type alias is provided for backwards compatibility with existing code that references the
+// prior non-generic stream type by name.
 type Peer_LinkServer = grpc.BidiStreamingServer[Frame, Ack]
 
 func _Peer_Call_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
@@ -163,7 +170,8 @@ func _Peer_Tunnel_Handler(srv interface{}, stream grpc.ServerStream) error {
 	return srv.(PeerServer).Tunnel(&grpc.GenericServerStream[Bytes, Bytes]{ServerStream: stream})
 }
 
-// This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
+// This type alias is provided for backwards compatibility with existing code that references the
+// prior non-generic stream type by name.
 type Peer_TunnelServer = grpc.BidiStreamingServer[Bytes, Bytes]
 
 // Peer_ServiceDesc is the grpc.ServiceDesc for Peer service.
@@ -192,5 +200,5 @@ var Peer_ServiceDesc = grpc.ServiceDesc{
 			ClientStreams: true,
 		},
 	},
-	Metadata: "peer.proto",
+	Metadata: "github.com/shoalmq/shoal/peer.proto",
 }
