@@ -69,13 +69,21 @@ func requireKubernetes(t *testing.T, text string) map[string]object {
 	for _, p := range container["ports"].([]any) {
 		ports[at(t, p, "name").(string)] = at(t, p, "containerPort").(int)
 	}
-	require.Len(t, services, 2)
+	require.Equal(t, 1, at(t, set, "spec", "updateStrategy", "rollingUpdate", "maxUnavailable"))
+	require.Equal(t, "512Mi", at(t, container, "resources", "requests", "memory"),
+		"twice the 250 MB of docs/capacity.md")
+	infoPorts := 0
 	for _, s := range services {
 		require.Equal(t, labels, at(t, s, "spec", "selector"))
 		for _, p := range at(t, s, "spec", "ports").([]any) {
 			require.Contains(t, ports, at(t, p, "name"))
+			if at(t, p, "name") == "info" {
+				infoPorts++
+				require.Contains(t, []any{nil, "ClusterIP"}, s["spec"].(object)["type"])
+			}
 		}
 	}
+	require.Equal(t, 1, infoPorts)
 	require.Equal(t, at(t, services[0], "metadata", "name"), at(t, set, "spec", "serviceName"))
 	require.Equal(t, true, at(t, services[0], "spec", "publishNotReadyAddresses"),
 		"nodes find each other before they are ready")

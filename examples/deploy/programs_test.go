@@ -24,6 +24,7 @@ func TestHelm(t *testing.T) {
 	kinds = requireKubernetes(t, render(t, object{
 		"replicaCount": 5, "token": object{"existingSecret": "mine"},
 		"clusterSecret":  object{"existingSecret": "mine"},
+		"service":        object{"type": "LoadBalancer"},
 		"persistence":    object{"enabled": false},
 		"serviceMonitor": object{"enabled": true},
 		"config":         object{"log": object{"level": "debug"}},

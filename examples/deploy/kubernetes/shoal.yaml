@@ -41,6 +41,14 @@ spec:
   ports:
     - {name: mqtt, port: 1883}
     - {name: ws, port: 1882}
+---
+# The dashboard, the HTTP API and the metrics stay internal if you make the service above a LoadBalancer.
+apiVersion: v1
+kind: Service
+metadata: {name: shoal-info, labels: {app: shoal}}
+spec:
+  selector: {app: shoal}
+  ports:
     - {name: info, port: 8080}
 ---
 apiVersion: policy/v1
@@ -56,7 +64,11 @@ metadata: {name: shoal, labels: {app: shoal}}
 spec:
   serviceName: shoal-nodes
   replicas: 3
-  podManagementPolicy: Parallel
+  podManagementPolicy: Parallel # no pod is ready before a majority runs
+  minReadySeconds: 10
+  # A roll stops no pod while another one is not ready. This needs the feature gate
+  # MaxUnavailableStatefulSet; see "Kubernetes" in docs/cluster.md.
+  updateStrategy: {type: RollingUpdate, rollingUpdate: {maxUnavailable: 1}}
   selector: {matchLabels: {app: shoal}}
   template:
     metadata: {labels: {app: shoal}}
@@ -90,7 +102,7 @@ spec:
           livenessProbe: {httpGet: {path: /livez, port: info}, periodSeconds: 10, failureThreshold: 6}
           readinessProbe: {httpGet: {path: /readyz, port: info}, periodSeconds: 2}
           lifecycle: {preStop: {sleep: {seconds: 3}}} # until the services send no new clients; SIGTERM then sends the others away
-          resources: {requests: {cpu: 100m, memory: 128Mi}, limits: {memory: 1Gi}}
+          resources: {requests: {cpu: 100m, memory: 512Mi}, limits: {memory: 1Gi}}
           securityContext: {allowPrivilegeEscalation: false, readOnlyRootFilesystem: true, capabilities: {drop: [ALL]}}
           volumeMounts:
             - {name: data, mountPath: /data}

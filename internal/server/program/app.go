@@ -12,6 +12,7 @@ import (
 	"os/signal"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"syscall"
 
 	"github.com/KimMachineGun/automemlimit/memlimit"
@@ -42,6 +43,7 @@ type App struct {
 
 	args      []string
 	hangups   <-chan os.Signal
+	started   atomic.Bool         // the server has been ready
 	inForce   *config.Loaded      // the settings of the last reload; Loaded has those of the start
 	shown     []inventory.Setting // see showSettings
 	logging   *logging

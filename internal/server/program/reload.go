@@ -36,9 +36,7 @@ func (a *App) watch(ctx context.Context, b *shoal.Broker) (wait func()) {
 			case <-ctx.Done():
 				return
 			case <-a.hangups:
-				notify("RELOADING=1\nMONOTONIC_USEC=" + monotonic())
-				a.reload(ctx, b)
-				notify(daemon.SdNotifyReady)
+				a.reloadAndNotify(ctx, b)
 			}
 		}
 	})
@@ -46,6 +44,16 @@ func (a *App) watch(ctx context.Context, b *shoal.Broker) (wait func()) {
 		wg.Go(func() { feedWatchdog(ctx, interval/2, func() { b.Metrics() }, a.Log) })
 	}
 	return wg.Wait
+}
+
+// reloadAndNotify tells systemd of a reload, unless the server is still starting. The end of a
+// reload is the same message as the end of the start.
+func (a *App) reloadAndNotify(ctx context.Context, b *shoal.Broker) {
+	if a.started.Load() {
+		notify("RELOADING=1\nMONOTONIC_USEC=" + monotonic())
+		defer notify(daemon.SdNotifyReady)
+	}
+	a.reload(ctx, b)
 }
 
 // reload reads the configuration and all its files again, and applies the changes. It logs which

@@ -39,6 +39,7 @@ func (a *App) Serve(ctx context.Context, b *shoal.Broker, info admin.Config, rea
 		return errors.Join(err, stop(ctx, a.DrainTimeout, b))
 	}
 	if ctx.Err() == nil {
+		a.started.Store(true)
 		ready()
 		notify(daemon.SdNotifyReady)
 	}

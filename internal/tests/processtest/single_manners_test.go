@@ -248,3 +248,26 @@ func TestNotifiesSystemd(t *testing.T) {
 	await("STOPPING=1")
 	require.Zero(t, p.Exit(t))
 }
+
+func TestReloadDoesNotReportAWaitingNodeAsReady(t *testing.T) {
+	t.Parallel()
+	socket := filepath.Join(t.TempDir(), "notify")
+	l, err := net.ListenUnixgram("unixgram", &net.UnixAddr{Name: socket, Net: "unixgram"})
+	require.NoError(t, err)
+	defer func() { _ = l.Close() }()
+	ports := programtest.FreePorts(t, 4)
+	p := shoal.StartIn(t, t.TempDir(), []string{"NOTIFY_SOCKET=" + socket}, "-node-name", "c01",
+		"-raft-expect", "3", "-tcp", fmt.Sprint("127.0.0.1:", ports[0]), "-ws", "", "-http", "",
+		"-gossip-port", fmt.Sprint(ports[1]), "-raft-port", fmt.Sprint(ports[2]),
+		"-grpc-port", fmt.Sprint(ports[3]))
+	p.Await(t, "waiting for the cluster")
+	p.Signal(t, syscall.SIGHUP)
+	p.Await(t, "reloaded")
+	p.Signal(t, syscall.SIGTERM)
+	require.Zero(t, p.Exit(t))
+	require.NoError(t, l.SetReadDeadline(time.Now().Add(20*time.Second)))
+	first := make([]byte, 1000)
+	n, err := l.Read(first)
+	require.NoError(t, err)
+	require.Equal(t, "STOPPING=1", string(first[:n]))
+}

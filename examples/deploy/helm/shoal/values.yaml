@@ -23,11 +23,14 @@ clusterSecret: {value: "", existingSecret: "", key: cluster-secret}
 # default the listeners use plain text.
 tls: {existingSecret: "", clientCA: false}
 
+# With any type but ClusterIP, the port info (dashboard, HTTP API, metrics) is not exposed. It is then
+# on the internal service RELEASE-info.
 service: {type: ClusterIP, annotations: {}, mqtt: 1883, ws: 1882, info: 8080}
 
 persistence: {enabled: true, size: 5Gi, storageClass: ""}
 
-resources: {requests: {cpu: 100m, memory: 128Mi}, limits: {memory: 1Gi}}
+# "Memory" in docs/capacity.md says how much to plan.
+resources: {requests: {cpu: 100m, memory: 512Mi}, limits: {memory: 1Gi}}
 
 # The affinity of the pods. By default they prefer different machines.
 affinity: {}

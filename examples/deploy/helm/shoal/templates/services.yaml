@@ -30,6 +30,19 @@ spec:
   ports:
     - {name: mqtt, port: {{ .Values.service.mqtt }}, targetPort: mqtt}
     - {name: ws, port: {{ .Values.service.ws }}, targetPort: ws}
+{{- if ne .Values.service.type "ClusterIP" }}
+---
+apiVersion: v1
+kind: Service
+metadata:
+  name: {{ include "shoal.name" . }}-info
+  labels:
+    {{- include "shoal.labels" . | nindent 4 }}
+spec:
+  selector:
+    {{- include "shoal.labels" . | nindent 4 }}
+  ports:
+{{- end }}
     - {name: info, port: {{ .Values.service.info }}, targetPort: info}
 ---
 apiVersion: policy/v1

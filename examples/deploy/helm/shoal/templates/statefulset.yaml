@@ -7,7 +7,11 @@ metadata:
 spec:
   serviceName: {{ include "shoal.name" . }}-nodes
   replicas: {{ .Values.replicaCount }}
-  podManagementPolicy: Parallel
+  podManagementPolicy: Parallel # no pod is ready before a majority runs
+  minReadySeconds: 10
+  # A roll stops no pod while another one is not ready. This needs the feature gate
+  # MaxUnavailableStatefulSet; see "Kubernetes" in docs/cluster.md.
+  updateStrategy: {type: RollingUpdate, rollingUpdate: {maxUnavailable: 1}}
   selector:
     matchLabels:
       {{- include "shoal.labels" . | nindent 6 }}
