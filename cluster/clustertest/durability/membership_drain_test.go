@@ -12,6 +12,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/shoalmq/shoal"
+	"github.com/shoalmq/shoal/cluster"
 	"github.com/shoalmq/shoal/cluster/clustertest"
 	"github.com/shoalmq/shoal/cluster/clustertest/internal/bubble"
 	"github.com/shoalmq/shoal/cluster/clustertest/internal/mqtt"
@@ -141,6 +142,18 @@ func TestDrain(t *testing.T) {
 			shoal.DrainOptions{Rate: -1}), "Rate")
 		c.Stop(node)
 	})
+}
+
+// Behind a load balancer, the nodes have no Server Reference.
+func TestDrainIsPacedWithoutServerReferences(t *testing.T) {
+	bubble.In(t, func(t *testing.T, c *clustertest.Cluster) {
+		for i := range 11 {
+			mqtt.Connect(t, c, 1, fmt.Sprint("c", i), mqtt.Clean)
+		}
+		began := time.Now()
+		require.NoError(t, c.Node(1).Broker().Drain(t.Context(), shoal.DrainOptions{Rate: 5}))
+		require.InDelta(t, 2, time.Since(began).Seconds(), 0.1)
+	}, clustertest.WithConfig(func(_ int, cfg *cluster.Config) { cfg.ServerReference = "" }))
 }
 
 // Shutdown ends a slow Drain when its own time is over.

@@ -156,7 +156,7 @@ func (b *Broker) closeAllConns(ctx context.Context, perSecond int, abort <-chan 
 	paced := false
 	if cl := b.cluster; cl != nil {
 		cl.Yield(ctx)
-		paced = cl.ServerReference() != ""
+		paced = len(cl.OtherMembers()) > 0
 	}
 	conns := b.allConns()
 	rate := float64(perSecond)
