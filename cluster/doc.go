@@ -51,13 +51,14 @@
 //
 //   - When a voter stops or fails, a spare replaces it within seconds. To replace a machine, start
 //     the new node, wait until it serves, and stop the old one.
-//   - If there is no spare, a voter that is away remains a voter, because it is expected to
+//   - If there is no spare, a voter that is away remains a voter for now, because it is expected to
 //     return. A cluster of two nodes is an exception: when one of them is stopped, the other
 //     continues alone. If both are stopped, the cluster needs the one that was stopped last.
-//   - Nodes that stay away lose their vote if that allows the cluster to survive one more loss. For
-//     example, two of five voters lose their vote, or one of four. This happens at once for nodes
-//     that were stopped, and after Config.RemoveLostAfter for nodes that have failed. A majority of
-//     Config.Voters always remains.
+//   - Nodes that were stopped lose their vote at once if that allows the cluster to survive one
+//     more loss, and a majority of Config.Voters remains. For example, two of five voters lose
+//     their vote, or one of four.
+//   - A node that has been away for Config.RemoveLostAfter is removed, also the third of three.
+//     Only two servers and a witness wait for each other for ever.
 //   - To remove a node permanently, call [Cluster.LeaveOnClose] before [shoal.Broker.Shutdown]. If
 //     it is already gone, call [Cluster.Remove] on another node.
 //

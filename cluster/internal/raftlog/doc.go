@@ -57,8 +57,8 @@
 // # Voters
 //
 // The leader adds live nodes as non-voters. voterSelection decides which nodes vote; the
-// documentation of package cluster has its rules for operators. A node that does not answer is not
-// removed for this reason alone.
+// documentation of package cluster has its rules for operators. A node that does not answer is
+// removed only after RemoveLostAfter.
 //
 // Some nodes may be witnesses, which only vote and keep the log; see witness.go.
 //

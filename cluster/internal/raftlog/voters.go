@@ -64,11 +64,9 @@ func (r *leaderTerm) reconcile(ctx context.Context) error {
 	var errs []error
 	for _, s := range servers {
 		known[s.ID] = true
-		if s.Suffrage != raft.Voter && r.availability(string(s.ID)) == longAbsent &&
+		if r.availability(string(s.ID)) == longAbsent &&
 			r.absentFor(string(s.ID), l.cfg.RemoveLostAfter) {
-			l.cfg.Logger.Info("node removed from the cluster", "node", string(s.ID),
-				"absent", l.cfg.RemoveLostAfter)
-			errs = append(errs, l.removeServer(s.ID))
+			errs = append(errs, r.removeLost(ctx, s))
 		}
 	}
 	for name, addr := range l.addresses.Live() {
@@ -90,6 +88,22 @@ func (r *leaderTerm) reconcile(ctx context.Context) error {
 	}
 	errs = append(errs, r.adjustVoters(ctx, ""), r.raiseLevel(servers))
 	return errors.Join(errs...)
+}
+
+// removeLost removes a node that has been away for RemoveLostAfter. The others need no larger
+// majority without it. But two servers and a witness stay together, so that any two of them can go
+// on.
+func (r *leaderTerm) removeLost(ctx context.Context, lost raft.Server) error {
+	l := r.log
+	return l.withVoterLock(ctx, func(servers []raft.Server) error {
+		name := string(lost.ID)
+		if lost.Suffrage == raft.Voter && countVoters(servers) <= 3 && l.hasWitness() {
+			return nil
+		}
+		l.cfg.Logger.Info("node removed from the cluster", "node", name,
+			"absent", l.cfg.RemoveLostAfter)
+		return l.removeServer(lost.ID)
+	})
 }
 
 // withVoterLock calls fn with raft's servers, and lets no other node become a voter in the
