@@ -176,13 +176,15 @@ type Config struct {
 
 	// LeaseDuration is how long a node continues to serve clients without contact to the leader. It
 	// also determines how soon other nodes take over from a failed node. It must be the same on all
-	// nodes. Default DefaultLeaseDuration.
+	// nodes. Raise it if the program keeps all processors busy for seconds; see docs/embedding.md.
+	// Default DefaultLeaseDuration.
 	LeaseDuration time.Duration
 	// HeartbeatTimeout and ElectionTimeout are the timeouts of raft. Defaults
-	// DefaultHeartbeatTimeout and DefaultElectionTimeout.
+	// DefaultHeartbeatTimeout and DefaultElectionTimeout. If neither is set, both are at least a
+	// quarter of LeaseDuration.
 	HeartbeatTimeout, ElectionTimeout time.Duration
-	// RemoveLostAfter is how long the cluster waits for a failed node before it removes the node
-	// and, if possible, its vote; see the section Voters of the package documentation. A negative
+	// RemoveLostAfter is how long the cluster waits for a node that has failed or stopped before it
+	// removes the node; see the section Voters of the package documentation. A negative
 	// value means for ever. Other nodes take over its sessions, and a spare its vote, long before
 	// that. A removed node may return, with or without its data. The time starts again when the
 	// leader changes. Default DefaultRemoveLostAfter.
@@ -223,6 +225,11 @@ func (c Config) withDefaults() Config {
 	setDefault(&c.RaftPort, portAbove(c.GossipPort, raftAboveGossip))
 	setDefault(&c.PeerPort, portAbove(c.GossipPort, peerAboveGossip))
 	setDefault(&c.LeaseDuration, DefaultLeaseDuration)
+	if c.HeartbeatTimeout == 0 && c.ElectionTimeout == 0 {
+		// A leader steps down after HeartbeatTimeout, and grants no lease then, however long.
+		c.HeartbeatTimeout = max(DefaultHeartbeatTimeout, c.LeaseDuration/4)
+		c.ElectionTimeout = max(DefaultElectionTimeout, c.LeaseDuration/4)
+	}
 	setDefault(&c.HeartbeatTimeout, DefaultHeartbeatTimeout)
 	setDefault(&c.ElectionTimeout, DefaultElectionTimeout)
 	setDefault(&c.RemoveLostAfter, DefaultRemoveLostAfter)

@@ -183,3 +183,20 @@ func TestServingChangedFiresOnBothEdges(t *testing.T) {
 		require.False(t, n.machine.edges[1].serving)
 	})
 }
+
+// One setting lets the leader and a follower be late by seconds, again and again.
+func TestLongLeaseOutlastsLateNodes(t *testing.T) {
+	bubble(t, func(t *testing.T, w *world) {
+		w.tune = func(c *Config) { c.LeaseDuration = 30 * time.Second }
+		names := w.startNodes(3)
+		for _, from := range names {
+			for _, to := range names {
+				w.net.SetDelay(from, to, time.Second)
+			}
+		}
+		time.Sleep(40 * time.Second)
+		for name, n := range w.nodes {
+			require.Empty(t, falseEdges(n.machine), name)
+		}
+	})
+}

@@ -14,6 +14,9 @@ import (
 // renewals is how often a lease is renewed in its duration.
 const renewals = 8
 
+// renewTimeout returns the time limit for one renewal of a lease.
+func renewTimeout(lease time.Duration) time.Duration { return lease / 4 }
+
 // lease is the lease of this node.
 type lease struct {
 	base time.Time
@@ -121,7 +124,11 @@ func (l *Log) renew(ctx context.Context) {
 	period := l.cfg.LeaseDuration / renewals
 	t := time.NewTicker(period)
 	defer t.Stop()
+	late := lateness{lease: l.cfg.LeaseDuration, log: l.cfg.Logger.With("node", l.cfg.Self.Name)}
 	for {
+		if !l.leaving.Load() {
+			late.check(time.Now(), l.Serving())
+		}
 		changed := l.leaderChanged()
 		if inc := l.incarnation.Load(); inc != 0 && l.stores.Health.Fault() == nil {
 			if err := l.renewOnce(ctx, inc); err != nil && ctx.Err() == nil {
@@ -156,7 +163,7 @@ func (l *Log) renewOnce(ctx context.Context, incarnation uint64) error {
 	body = binary.AppendUvarint(body, l.fsm.watch.applied.Load())
 	body = appendReading(body, l.clock.read())
 	sent := time.Now()
-	answer, err := l.toLeader(ctx, l.cfg.LeaseDuration/4, opRenew, body)
+	answer, err := l.toLeader(ctx, renewTimeout(l.cfg.LeaseDuration), opRenew, body)
 	if err != nil {
 		return err
 	}
