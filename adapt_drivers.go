@@ -2,13 +2,15 @@ package shoal
 
 import (
 	"context"
-	"errors"
-	"fmt"
+	"log/slog"
 	"math"
+	"slices"
+	"sync/atomic"
 
 	"github.com/shoalmq/shoal/internal/base/ack"
 	"github.com/shoalmq/shoal/internal/base/clock"
 	"github.com/shoalmq/shoal/internal/base/disposable"
+	"github.com/shoalmq/shoal/internal/base/guard"
 	"github.com/shoalmq/shoal/internal/broker/engine"
 	"github.com/shoalmq/shoal/internal/broker/membership"
 	"github.com/shoalmq/shoal/internal/node"
@@ -17,17 +19,18 @@ import (
 )
 
 // engineStorage returns s as the engine calls it, or nil if s is nil.
-func engineStorage(s Storage) kv.Storage {
+func engineStorage(s Storage, log *slog.Logger) kv.Storage {
 	if s == nil {
 		return nil
 	}
+	plain := adaptStorage(s, log)
 	fenced, ok := s.(FencedStorage)
 	if !ok || !fenced.Shared() {
-		return storageAdapter{s}
+		return plain
 	}
-	adapter := fencedStorageAdapter{storageAdapter{s}, withoutShards{}, fenced}
+	adapter := fencedStorageAdapter{plain, withoutShards{}, fenced}
 	if sharded, ok := s.(ShardedStorage); ok {
-		adapter.ShardedStorage = sharded
+		adapter.ShardedStorage = &shardsAdapter{sharded: sharded, panics: plain.panics}
 	}
 	if paged, ok := s.(PagedFencedStorage); ok && isPaged(s) {
 		return pagedStorageAdapter{adapter, paged}
@@ -36,14 +39,35 @@ func engineStorage(s Storage) kv.Storage {
 }
 
 // storageAdapter converts the operations of a Storage. It has all optional methods; those that
-// the Storage lacks do nothing.
-type storageAdapter struct{ Storage }
+// the Storage lacks do nothing. A panic of the Storage counts as an error of that call.
+type storageAdapter struct {
+	Storage
+	panics *guard.Driver
+}
 
-func (a storageAdapter) Commit(ctx context.Context, ops []kv.Op) error {
+func adaptStorage(s Storage, log *slog.Logger) storageAdapter {
+	return storageAdapter{s, &guard.Driver{Name: "Storage", Log: log}}
+}
+
+func (a storageAdapter) Scan(ctx context.Context, space string, from []byte,
+	fn func(key, value []byte) error,
+) (err error) {
+	defer a.panics.Recover(&err)
+	return a.Storage.Scan(ctx, space, from, fn)
+}
+
+func (a storageAdapter) Close() (err error) {
+	defer a.panics.Recover(&err)
+	return a.Storage.Close()
+}
+
+func (a storageAdapter) Commit(ctx context.Context, ops []kv.Op) (err error) {
+	defer a.panics.Recover(&err)
 	return a.Storage.Commit(ctx, publicOps(ops))
 }
 
-func (a storageAdapter) Open(ctx context.Context) error {
+func (a storageAdapter) Open(ctx context.Context) (err error) {
+	defer a.panics.Recover(&err)
 	if o, ok := a.Storage.(Opener); ok {
 		return o.Open(ctx)
 	}
@@ -51,6 +75,7 @@ func (a storageAdapter) Open(ctx context.Context) error {
 }
 
 func (a storageAdapter) Advice() []string {
+	defer a.panics.Recover(nil)
 	if adviser, ok := a.Storage.(StorageAdviser); ok {
 		return adviser.Advice()
 	}
@@ -58,18 +83,22 @@ func (a storageAdapter) Advice() []string {
 }
 
 func (a storageAdapter) Full(ctx context.Context) bool {
+	defer a.panics.Recover(nil)
 	teller, ok := a.Storage.(FullTeller)
 	return ok && teller.Full(ctx)
 }
 
-func (a storageAdapter) Room(ctx context.Context) int64 {
+func (a storageAdapter) Room(ctx context.Context) (room int64) {
+	defer a.panics.Recover(nil)
+	room = math.MaxInt64
 	if teller, ok := a.Storage.(RoomTeller); ok {
 		return teller.Room(ctx)
 	}
-	return math.MaxInt64
+	return room
 }
 
-func (a storageAdapter) Runs(ctx context.Context) ([]string, error) {
+func (a storageAdapter) Runs(ctx context.Context) (_ []string, err error) {
+	defer a.panics.Recover(&err)
 	if teller, ok := a.Storage.(RunTeller); ok {
 		return teller.Runs(ctx)
 	}
@@ -90,7 +119,45 @@ func (withoutShards) ShardOf(string) string                            { return 
 func (withoutShards) ShardFull(context.Context, string) bool           { return false }
 func (withoutShards) ShardRun(context.Context, string) (string, error) { return "", nil }
 
-func (a fencedStorageAdapter) Sync(ctx context.Context, shard string) error {
+// shardsAdapter keeps to the contract of a ShardedStorage that panics.
+type shardsAdapter struct {
+	sharded ShardedStorage
+	panics  *guard.Driver
+	last    atomic.Pointer[[]string] // the last result of Shards that was not nil
+}
+
+func (a *shardsAdapter) Shards() (names []string) {
+	defer a.panics.Recover(nil)
+	if last := a.last.Load(); last != nil {
+		names = *last
+	}
+	now := a.sharded.Shards()
+	if !slices.Equal(now, names) {
+		a.last.Store(new(slices.Clone(now)))
+	}
+	return now
+}
+
+func (a *shardsAdapter) ShardOf(space string) (shard string) {
+	defer a.panics.Recover(nil)
+	if a.last.Load() != nil {
+		shard = "unknown" // a commit reaches its Spaces wherever they are
+	}
+	return a.sharded.ShardOf(space)
+}
+
+func (a *shardsAdapter) ShardFull(ctx context.Context, shard string) bool {
+	defer a.panics.Recover(nil)
+	return a.sharded.ShardFull(ctx, shard)
+}
+
+func (a *shardsAdapter) ShardRun(ctx context.Context, shard string) (_ string, err error) {
+	defer a.panics.Recover(&err)
+	return a.sharded.ShardRun(ctx, shard)
+}
+
+func (a fencedStorageAdapter) Sync(ctx context.Context, shard string) (err error) {
+	defer a.panics.Recover(&err)
 	if syncer, ok := a.Storage.(Syncer); ok {
 		return syncer.Sync(ctx, shard)
 	}
@@ -100,12 +167,14 @@ func (a fencedStorageAdapter) Sync(ctx context.Context, shard string) error {
 func (a fencedStorageAdapter) CommitFenced(ctx context.Context, ops []kv.Op,
 	fences map[string]kv.Fence,
 ) (stale []string, err error) {
+	defer a.panics.Recover(&err)
 	return a.fenced.CommitFenced(ctx, publicOps(ops), publicFences(fences))
 }
 
 func (a fencedStorageAdapter) Spaces(ctx context.Context, prefix string,
 	fn func(space string) error,
-) error {
+) (err error) {
+	defer a.panics.Recover(&err)
 	return a.fenced.Spaces(ctx, prefix, fn)
 }
 
@@ -125,6 +194,7 @@ func (a pagedStorageAdapter) Commit(ctx context.Context, ops []kv.Op) error {
 func (a pagedStorageAdapter) CommitFenced(ctx context.Context, ops []kv.Op,
 	fences map[string]kv.Fence,
 ) (stale []string, err error) {
+	defer a.panics.Recover(&err)
 	return a.paged.CommitPaged(ctx, convertAll(ops, func(op kv.Op) PagedOp { return PagedOp(op) }),
 		publicFences(fences))
 }
@@ -143,17 +213,20 @@ func newNode(cfg engine.Config, c Cluster) *engine.Broker {
 	if t, ok := c.(LogTaker); ok {
 		t.TakeLogger(cfg.Logger)
 	}
-	if t, ok := c.(Timekeeper); ok {
+	warnWithoutLevels(c, cfg.Logger)
+	guarded := guardCluster(c, cfg.Logger)
+	if _, ok := c.(Timekeeper); ok {
 		cfg.Clock = clock.Of(c)
-		cfg.Clock.Now = func() int64 { return t.Now().UnixNano() }
+		cfg.Clock.Now = func() int64 { return guarded.Now().UnixNano() }
 	}
 	if l, ok := c.(CommandLimiter); ok {
-		cfg.MaxCommand = l.MaxCommand
+		most := l.MaxCommand()
+		cfg.MaxCommand = func() int { return most }
 	}
 	if _, shared := cfg.Storage.(kv.FencedStorage); !shared {
 		cfg.Storage, cfg.FormerStorage = nil, cfg.Storage
 	}
-	replicator := adaptCluster(&cfg, c)
+	replicator := adaptCluster(&cfg, guarded)
 	if log := disposable.Of(c); log != nil {
 		return node.NewReplica(cfg, replicator, log)
 	}
@@ -162,7 +235,7 @@ func newNode(cfg engine.Config, c Cluster) *engine.Broker {
 
 // adaptCluster sets the default durability of a node, and returns its Replicator. cfg.Storage is
 // nil unless the nodes share a store.
-func adaptCluster(cfg *engine.Config, c Cluster) membership.Replicator {
+func adaptCluster(cfg *engine.Config, c *guardedCluster) membership.Replicator {
 	d := &cfg.Durabilities
 	if d.Broker == ack.DurabilityDefault && cfg.Storage == nil && c.Stable() {
 		d.Broker = ack.DurabilityFsync
@@ -209,7 +282,7 @@ func (s syncingCluster) ProposeAsync(cmd []byte, done func(result any, err error
 }
 
 func (s syncingCluster) ProposeUnsynced(cmd []byte, done func(result any, err error)) {
-	s.Cluster.ProposeAsync(cmd, done)
+	s.guardedCluster.ProposeAsync(cmd, done)
 }
 
 // adaptReferences converts the argument of WithServerReferences, which may be nil.
@@ -221,67 +294,45 @@ func adaptReferences(of func(string, Node) string) func(string, membership.Node)
 }
 
 // clusterAdapter converts the arguments of a Cluster.
-type clusterAdapter struct{ Cluster }
+type clusterAdapter struct{ *guardedCluster }
 
 func (a clusterAdapter) Self() (membership.Node, error) {
-	self, err := a.Cluster.Self()
+	self, err := a.guardedCluster.Self()
 	return membership.Node(self), err
 }
 
 func (a clusterAdapter) Run(ctx context.Context, self membership.Node,
 	update func(live []membership.Node),
 ) error {
-	return a.Cluster.Run(ctx, Node(self), func(live []Node) {
+	return a.guardedCluster.Run(ctx, Node(self), func(live []Node) {
 		update(convertAll(live, func(n Node) membership.Node { return membership.Node(n) }))
 	})
 }
 
 func (a clusterAdapter) Start(ctx context.Context, self membership.Node, sm membership.StateMachine,
 ) error {
-	return a.Cluster.Start(ctx, Node(self), stateMachineAdapter{sm, sm.(node.Spooler)})
+	own := stateMachineAdapter{sm, sm.(node.Spooler), a.panics.Log}
+	return a.guardedCluster.Start(a.throughWrappers(ctx, own), Node(self), own)
 }
 
 func (a clusterAdapter) SetPeers(live []membership.Node) {
-	a.Cluster.SetPeers(convertAll(live, func(n membership.Node) Node { return Node(n) }))
-}
-
-func (a clusterAdapter) Yield(ctx context.Context) error {
-	if y, ok := a.Cluster.(Yielder); ok {
-		return y.Yield(ctx)
-	}
-	return nil
-}
-
-func (a clusterAdapter) FormatLevel() int {
-	if r, ok := a.Cluster.(Reporter); ok {
-		return r.FormatLevel()
-	}
-	return 0
+	a.guardedCluster.SetPeers(convertAll(live, func(n membership.Node) Node { return Node(n) }))
 }
 
 func (a clusterAdapter) Report() membership.Report {
-	if r, ok := a.Cluster.(Reporter); ok {
-		return reshape.To[membership.Report](r.Report())
-	}
-	return membership.Report{}
-}
-
-func (a clusterAdapter) Remove(ctx context.Context, name string) error {
-	if r, ok := a.Cluster.(NodeRemover); ok {
-		return r.Remove(ctx, name)
-	}
-	return fmt.Errorf("shoal: %T cannot remove nodes: %w", a.Cluster, errors.ErrUnsupported)
+	return reshape.To[membership.Report](a.guardedCluster.Report())
 }
 
 // stateMachineAdapter converts the arguments of the node's StateMachine.
 type stateMachineAdapter struct {
 	membership.StateMachine
 	node.Spooler
+	log *slog.Logger
 }
 
 // UseSpool and the other methods of node.Spooler are for package cluster alone.
 func (a stateMachineAdapter) UseSpool(store Storage, damaged func(error)) error {
-	return a.Spooler.UseSpool(storageAdapter{store}, damaged)
+	return a.Spooler.UseSpool(adaptStorage(store, a.log), damaged)
 }
 
 func (a stateMachineAdapter) Admits(n Node) error {

@@ -29,13 +29,14 @@ import (
 // engineConfig converts the options, except for those that call code of the program.
 func engineConfig(c *config) engine.Config {
 	_, anonymous := c.auth[0].(anonymous)
+	log := cmp.Or(c.logger, slog.New(slog.DiscardHandler))
 	cfg := engine.Config{
 		Listeners:        c.listeners,
-		Storage:          engineStorage(c.storage),
+		Storage:          engineStorage(c.storage, log),
 		Paged:            c.cluster == nil && isPaged(c.storage),
 		PageLen:          c.backlogWindow,
 		BacklogLimit:     c.backlogLimit,
-		Logger:           cmp.Or(c.logger, slog.New(slog.DiscardHandler)),
+		Logger:           log,
 		Capabilities:     engine.Capabilities(c.caps),
 		Compatibility:    c.compat,
 		ConnectionLog:    c.connectionLog,
@@ -377,7 +378,7 @@ func (b *Broker) describeWiring() inspect.Wiring {
 
 // remedyForNoStore says how to keep sessions over a restart, or returns "" if the broker does.
 func (c *config) remedyForNoStore() string {
-	_, shared := engineStorage(c.storage).(kv.FencedStorage)
+	_, shared := engineStorage(c.storage, c.logger).(kv.FencedStorage)
 	switch {
 	case len(c.cluster) == 0 && c.storage == nil:
 		return "add WithStorage"

@@ -79,7 +79,8 @@ type Discovery interface {
 // After Start has returned, all methods may be called on any goroutine, also concurrently.
 type Replicator interface {
 	// Start binds the listeners and starts to take part in the cluster. It does not wait for
-	// other nodes or for a leader. ctx limits the time of Start only.
+	// other nodes or for a leader. ctx limits the time of Start only. A wrapper of package cluster
+	// must pass on ctx, or a context derived from it; see docs/extending.md.
 	Start(ctx context.Context, self Node, sm StateMachine) error
 
 	// SetPeers receives the full set of live nodes from the Discovery, this one included. A node
@@ -182,7 +183,8 @@ type Timekeeper interface {
 
 // Reporter is for authors of Replicator drivers: an optional interface of a [Replicator] that knows
 // more about the cluster than its members. Without it, [Broker.ClusterStatus] shows no leader and
-// no missing nodes, and the broker proposes only commands of format level 1.
+// no missing nodes, and the broker proposes only commands of format level 1, so a [Table] does not
+// work. A wrapper of package cluster has the level of that package in any case.
 type Reporter interface {
 	// FormatLevel returns the newest format level that all nodes support, those that are away
 	// included. It is at least 1, and never decreases. It must be fast, and may be called before

@@ -233,6 +233,8 @@ type ClientLimits struct {
 // broker makes copies of a message, so the default of Limits.MaximumPacketSize falls to 1/32 of
 // the limit, but not below 1 MiB. If you set a larger size, one message can exceed the limit.
 //
+// The memory of the whole process counts, also what the program uses for itself.
+//
 // By default there is no limit; [ContainerMemoryLimit] returns that of the container. The
 // broker does not change the memory limit of the Go runtime. Set that a little lower than this
 // one, with debug.SetMemoryLimit or GOMEMLIMIT, so that the garbage collector runs before the
@@ -362,7 +364,7 @@ func (c *config) validateTotals() error {
 // whyNoBacklogLimit returns why the broker cannot limit its backlog, with the remedy, or "".
 func (c *config) whyNoBacklogLimit() string {
 	const inMemory = "; limit the queues in memory with TotalLimits.QueuedBytes instead"
-	_, shared := engineStorage(c.storage).(kv.FencedStorage)
+	_, shared := engineStorage(c.storage, c.logger).(kv.FencedStorage)
 	switch {
 	case len(c.cluster) == 0 && !isPaged(c.storage):
 		return "the broker has no store that keeps backlogs" + inMemory

@@ -24,7 +24,7 @@ import (
 // calls in any case.
 //
 // Commit and Scan return the error of ctx if that has ended. An error that concerns one Space names
-// it.
+// it. A panic counts as an error of that call.
 type Storage interface {
 	// Commit applies ops in order, and returns when they are durable. The operations on one
 	// Space are atomic: after a crash, either all of them are stored or none. The whole Commit

@@ -22,6 +22,7 @@ import (
 	"github.com/shoalmq/shoal/cluster/internal/roster"
 	"github.com/shoalmq/shoal/cluster/internal/secure"
 	"github.com/shoalmq/shoal/internal/base/clock"
+	"github.com/shoalmq/shoal/internal/base/wrapped"
 )
 
 // AttributePeer is the name of the attribute of a [shoal.Node] with the address ("host:port")
@@ -214,7 +215,7 @@ func (c *Cluster) Start(ctx context.Context, self shoal.Node, sm shoal.StateMach
 	if err := ctx.Err(); err != nil {
 		return err
 	}
-	r, err := start(c, self, sm)
+	r, err := start(c, self, wrapped.Connect(ctx, sm, c.FormatLevel))
 	if err != nil {
 		return fmt.Errorf("cluster: starting node %s: %w", self.Name, err)
 	}

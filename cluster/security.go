@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"net"
 
+	"github.com/shoalmq/shoal/cluster/internal/network"
 	"github.com/shoalmq/shoal/cluster/internal/secure"
 )
 
@@ -93,7 +94,7 @@ func (c *Cluster) withTLS(l net.Listener) net.Listener {
 
 // dialer returns the function that connects to other nodes.
 func (c *Cluster) dialer() func(context.Context, string) (net.Conn, error) {
-	dial := c.cfg.Network.Dial
+	dial := network.Guard(c.cfg.Network, c.cfg.Logger).Dial
 	if p := replicaOf(c); p != nil {
 		dial = secure.DialInCluster(dial, p.clusterID)
 	}

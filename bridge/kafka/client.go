@@ -12,6 +12,8 @@ import (
 	"github.com/twmb/franz-go/pkg/sasl/oauth"
 	"github.com/twmb/franz-go/pkg/sasl/plain"
 	"github.com/twmb/franz-go/pkg/sasl/scram"
+
+	"github.com/shoalmq/shoal/internal/base/guard"
 )
 
 // connection returns the options that all Kafka clients of the bridge have in common.
@@ -22,7 +24,7 @@ func (c *Config) connection(causes *causes) []kgo.Opt {
 		kgo.DialTimeout(c.Timeout), kgo.RequestTimeoutOverhead(c.Timeout),
 	}
 	if c.TLS != nil {
-		opts = append(opts, kgo.DialTLSConfig(c.TLS))
+		opts = append(opts, kgo.DialTLSConfig(guard.TLS(c.TLS)))
 	}
 	if m := c.SASL.mechanism(); m != nil {
 		opts = append(opts, kgo.SASL(m))
@@ -39,7 +41,8 @@ func (s SASL) mechanism() sasl.Mechanism {
 	case "SCRAM-SHA-512":
 		return scram.Auth{User: s.User, Pass: s.Password}.AsSha512Mechanism()
 	case "OAUTHBEARER":
-		return oauth.Oauth(func(ctx context.Context) (oauth.Auth, error) {
+		return oauth.Oauth(func(ctx context.Context) (_ oauth.Auth, err error) {
+			defer guard.AsError(&err)
 			token, err := s.Token(ctx)
 			return oauth.Auth{Token: token}, err
 		})

@@ -14,6 +14,7 @@ import (
 	"github.com/shoalmq/shoal"
 	"github.com/shoalmq/shoal/bridge/internal/delivery"
 	"github.com/shoalmq/shoal/bridge/internal/inbound"
+	"github.com/shoalmq/shoal/internal/base/guard"
 	"github.com/shoalmq/shoal/internal/base/redact"
 	"github.com/shoalmq/shoal/internal/base/syncx"
 	"github.com/shoalmq/shoal/internal/transport/client"
@@ -227,7 +228,8 @@ func (c *crossing) serve(ctx context.Context, address string, connected func()) 
 	return c.remote.Run(ctx, nc, p, cfg.subscriptions(), connected)
 }
 
-func (b *Bridge) dial(ctx context.Context, address string) (net.Conn, error) {
+func (b *Bridge) dial(ctx context.Context, address string) (_ net.Conn, err error) {
+	defer guard.AsError(&err)
 	ctx, cancel := context.WithTimeout(ctx, b.cfg.ConnectTimeout)
 	defer cancel()
 	if b.cfg.Dial != nil {

@@ -96,6 +96,8 @@ func (r *replica) apply() {
 		r.mu.Unlock()
 		var result any
 		switch {
+		case e.up && r.sm.Admits(e.node) != nil:
+			e.up = false
 		case e.up:
 			r.sm.NodeUp(index, e.node)
 		case e.down:

@@ -72,7 +72,12 @@ func testOrder(t *testing.T, all []*node) {
 
 func testStable(t *testing.T, all []*node) {
 	done := make(chan error, 1)
-	all[1].ProposeStable([]byte("stable"), func(_ any, err error) { done <- err })
+	all[1].ProposeStable([]byte("stable"), func(got any, err error) {
+		if err == nil && got != result(all[1].name, "stable") {
+			err = fmt.Errorf("the result is %v, instead of what Apply returned", got)
+		}
+		done <- err
+	})
 	select {
 	case err := <-done:
 		if err != nil {

@@ -65,6 +65,7 @@ func ownClusters(b *bus, nodes int) (all []shoal.Cluster) {
 }
 
 func TestOwnReplicator(t *testing.T) {
+	t.Parallel()
 	replicatortest.Run(t, func(_ *testing.T, nodes int) []shoal.Cluster {
 		return ownClusters(newBus(), nodes)
 	})

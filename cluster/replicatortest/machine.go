@@ -1,6 +1,7 @@
 package replicatortest
 
 import (
+	"bytes"
 	"context"
 	"encoding/json"
 	"errors"
@@ -28,9 +29,27 @@ type machine struct {
 	slow     time.Duration // the duration of each Apply
 	broken   []string      // violations of the interface by the Replicator
 	applying bool
+	index    uint64 // of the last entry
+
+	refuses             string          // the node that Admits refuses
+	asked               map[string]bool // the nodes for which Admits was called
+	snapshots, restores int             // how many were written and read
 }
 
-func newMachine() *machine { return &machine{received: make(map[string][]string)} }
+func newMachine() *machine {
+	return &machine{received: make(map[string][]string), asked: make(map[string]bool)}
+}
+
+// pad fills a command up to a size. The machine does not keep it.
+const pad = "\x00"
+
+// advance checks the index of an entry. The caller holds mu.
+func (m *machine) advance(index uint64) {
+	if index == 0 || index < m.index {
+		m.broken = append(m.broken, "the index of an entry is 0, or less than that of an earlier one")
+	}
+	m.index = index
+}
 
 // enter begins a call that must be on the goroutine of Apply. It records an error if there is
 // another such call at the same time.
@@ -53,22 +72,37 @@ func (m *machine) enter() (leave func()) {
 // result returns the result of Apply for a command of a node.
 func result(node, cmd string) any { return "done " + node + ":" + cmd }
 
-func (m *machine) Apply(_ uint64, node string, cmd []byte) any {
+func (m *machine) Apply(index uint64, node string, cmd []byte) any {
 	defer m.enter()()
+	m.advance(index)
+	cmd, _, _ = bytes.Cut(cmd, []byte(pad))
 	m.state.Commands = append(m.state.Commands, node+":"+string(cmd))
 	return result(node, string(cmd))
 }
 
-func (m *machine) Admits(shoal.Node) error { return nil }
+func (m *machine) Admits(n shoal.Node) error {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.asked[n.Name] = true
+	if n.Name == m.refuses {
+		return errors.New("the test does not admit this node")
+	}
+	return nil
+}
 
-func (m *machine) NodeUp(_ uint64, n shoal.Node) {
+func (m *machine) NodeUp(index uint64, n shoal.Node) {
 	defer m.enter()()
+	m.advance(index)
+	if !m.asked[n.Name] {
+		m.broken = append(m.broken, "NodeUp was called without Admits")
+	}
 	m.state.Up = append(without(m.state.Up, n.Name), n.Name)
 	m.state.Events = append(m.state.Events, "up "+n.Name)
 }
 
-func (m *machine) NodeDown(_ uint64, n shoal.Node, successor string) {
+func (m *machine) NodeDown(index uint64, n shoal.Node, successor string) {
 	defer m.enter()()
+	m.advance(index)
 	m.state.Up = without(m.state.Up, n.Name)
 	m.state.Events = append(m.state.Events, "down "+n.Name+" successor "+successor)
 }
@@ -88,6 +122,7 @@ func (m *machine) Snapshot() (func(io.Writer) error, error) {
 	text, err := json.Marshal(m.state)
 	return func(w io.Writer) error {
 		_, err := w.Write(text)
+		m.read(func() { m.snapshots++ })
 		return err
 	}, err
 }
@@ -95,6 +130,7 @@ func (m *machine) Snapshot() (func(io.Writer) error, error) {
 func (m *machine) Restore(r io.Reader) error {
 	defer m.enter()()
 	m.state = state{}
+	m.restores++
 	return json.NewDecoder(r).Decode(&m.state)
 }
 
@@ -134,4 +170,9 @@ func (m *machine) read(fn func()) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	fn()
+}
+
+func (m *machine) countSnapshots() (n int) {
+	m.read(func() { n = m.snapshots })
+	return n
 }

@@ -19,8 +19,12 @@ const timeLimit = 20 * time.Second
 // several times.
 //
 // The subtests cover the order and the results of commands, barriers, messages and calls
-// between nodes, and nodes that leave. They do not cover crashes, partitions and disk failures.
-// Use the network and the disks of package clustertest for those.
+// between nodes, nodes that join late, are refused or leave, and the optional interfaces. They do
+// not cover crashes, partitions and disk failures. Use the network and the disks of package
+// clustertest for those.
+//
+// A subtest that is skipped says what was not tested. For snapshots, the first two of four nodes
+// must form a cluster, and compact their logs within 32,768 commands of 4 KiB.
 func Run(t *testing.T, clusters func(t *testing.T, nodes int) []shoal.Cluster) {
 	t.Run("BeforeStart", func(t *testing.T) { testBeforeStart(t, clusters(t, 1)[0]) })
 	t.Run("Cluster", func(t *testing.T) {
@@ -36,18 +40,18 @@ func Run(t *testing.T, clusters func(t *testing.T, nodes int) []shoal.Cluster) {
 			{"Forward", testForward},
 			{"ForwardRefused", testForwardRefused},
 			{"Call", testCall},
-			{"Leave", testLeave}, // must be the last one, because a node leaves
+			{"Reporter", testReporter},
+			{"Timekeeper", testTimekeeper},
+			{"CommandLimiter", testCommandLimiter},
+			{"Yielder", testYielder},
+			{"Leave", testLeave}, // from here on, the third node is gone
+			{"NodeRemover", testNodeRemover},
 		} {
 			t.Run(c.name, func(t *testing.T) { c.run(t, all) })
 		}
-		for _, n := range all {
-			n.machine.read(func() {
-				for _, what := range n.machine.broken {
-					t.Errorf("node %s: %s", n.name, what)
-				}
-			})
-		}
+		reportBroken(t, all)
 	})
+	t.Run("Join", func(t *testing.T) { testJoin(t, clusters(t, 4)) })
 	t.Run("Closed", func(t *testing.T) { testClosed(t, start(t, clusters(t, 1))[0]) })
 }
 
@@ -66,26 +70,7 @@ func start(t *testing.T, clusters []shoal.Cluster) []*node {
 	t.Helper()
 	var all []*node
 	for _, c := range clusters {
-		self, err := c.Self()
-		if err != nil {
-			t.Fatalf("Self: %v", err)
-		}
-		n := &node{Cluster: c, name: self.Name, machine: newMachine(), done: make(chan struct{})}
-		if err := c.Start(t.Context(), self, n.machine); err != nil {
-			t.Fatalf("node %s: Start: %v", n.name, err)
-		}
-		self, err = c.Self() // now with the addresses
-		if err != nil {
-			t.Fatalf("node %s: Self after Start: %v", n.name, err)
-		}
-		var ctx context.Context
-		ctx, n.cancel = context.WithCancel(context.Background())
-		go func() {
-			defer close(n.done)
-			_ = c.Run(ctx, self, c.SetPeers) // package discoverytest checks the error
-		}()
-		t.Cleanup(n.stop)
-		all = append(all, n)
+		all = append(all, startNode(t, c, newMachine()))
 	}
 	for _, n := range all {
 		until(t, "node "+n.name+" serves, and knows all nodes", func() (ok bool) {
@@ -94,6 +79,46 @@ func start(t *testing.T, clusters []shoal.Cluster) []*node {
 		})
 	}
 	return all
+}
+
+// startNode starts one node like a broker.
+func startNode(t *testing.T, c shoal.Cluster, m *machine) *node {
+	t.Helper()
+	stable := c.Stable()
+	self, err := c.Self()
+	if err != nil {
+		t.Fatalf("Self: %v", err)
+	}
+	n := &node{Cluster: c, name: self.Name, machine: m, done: make(chan struct{})}
+	if err := c.Start(t.Context(), self, n.machine); err != nil {
+		t.Fatalf("node %s: Start: %v", n.name, err)
+	}
+	self, err = c.Self() // now with the addresses
+	if err != nil {
+		t.Fatalf("node %s: Self after Start: %v", n.name, err)
+	}
+	var ctx context.Context
+	ctx, n.cancel = context.WithCancel(context.Background())
+	go func() {
+		defer close(n.done)
+		_ = c.Run(ctx, self, c.SetPeers) // package discoverytest checks the error
+	}()
+	t.Cleanup(n.stop)
+	if self.Name != n.name || c.Stable() != stable {
+		t.Errorf("node %s: Start has changed its name, or the result of Stable", n.name)
+	}
+	return n
+}
+
+// reportBroken fails the test for each wrong call of a state machine.
+func reportBroken(t *testing.T, all []*node) {
+	for _, n := range all {
+		n.machine.read(func() {
+			for _, what := range slices.Compact(n.machine.broken) {
+				t.Errorf("node %s: %s", n.name, what)
+			}
+		})
+	}
 }
 
 func (n *node) stop() {
@@ -107,11 +132,19 @@ func (n *node) stop() {
 // until waits until a condition holds.
 func until(t *testing.T, what string, holds func() bool) {
 	t.Helper()
-	for end := time.Now().Add(timeLimit); !holds(); time.Sleep(2 * time.Millisecond) {
+	if !within(timeLimit, holds) {
+		t.Fatalf("after %v it is not so that %s", timeLimit, what)
+	}
+}
+
+// within reports whether a condition holds within a time.
+func within(limit time.Duration, holds func() bool) bool {
+	for end := time.Now().Add(limit); !holds(); time.Sleep(2 * time.Millisecond) {
 		if time.Now().After(end) {
-			t.Fatalf("after %v it is not so that %s", timeLimit, what)
+			return false
 		}
 	}
+	return true
 }
 
 // soon calls fn, and fails the test if that takes longer than timeLimit.
@@ -173,6 +206,10 @@ func testClosed(t *testing.T, n *node) {
 	if n.Serving() {
 		t.Error("Serving reports true after Close")
 	}
+	until(t, "ServingChanged has reported the end of the lease", func() (ended bool) {
+		n.machine.read(func() { ended = !n.machine.serving })
+		return ended
+	})
 	if n.Forward(n.name, []byte("x"), func(error) { t.Error("done was called") }) {
 		t.Error("Forward reports true after Close")
 	}

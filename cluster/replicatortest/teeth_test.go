@@ -5,14 +5,21 @@ package replicatortest_test
 import (
 	"context"
 	"errors"
+	"io"
+	"maps"
 	"os"
 	"os/exec"
+	"slices"
+	"strings"
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/require"
 
 	"github.com/shoalmq/shoal"
+	"github.com/shoalmq/shoal/cluster/clustertest/memnet"
 	"github.com/shoalmq/shoal/cluster/replicatortest"
+	"github.com/shoalmq/shoal/internal/testkit/longtest"
 )
 
 // Each of these Replicators has one fault.
@@ -95,6 +102,39 @@ func (r stutterer) Start(ctx context.Context, self shoal.Node, sm shoal.StateMac
 	return r.own.Start(ctx, self, machine{sm, same, self.Name == "c02"})
 }
 
+// These have a fault in an optional interface.
+type (
+	withoutLevel struct{ own }
+	withoutRoom  struct{ own }
+	ownClock     struct{ own }
+	refusing     struct{ own }
+)
+
+func (withoutLevel) FormatLevel() int                 { return 0 }
+func (withoutLevel) Report() shoal.ClusterReport      { return shoal.ClusterReport{} }
+func (withoutRoom) MaxCommand() int                   { return 0 }
+func (r ownClock) Now() time.Time                     { return time.Now().AddDate(0, 0, int(r.name[2])) }
+func (refusing) Yield(context.Context) error          { return errors.ErrUnsupported }
+func (refusing) Remove(context.Context, string) error { return errors.ErrUnsupported }
+
+// These wrappers of the state machine do not pass one method on.
+type (
+	withoutAdmits   struct{ shoal.StateMachine }
+	withoutSnapshot struct{ shoal.StateMachine }
+	withoutRestore  struct{ shoal.StateMachine }
+)
+
+func (withoutAdmits) Admits(shoal.Node) error                    { return nil }
+func (withoutSnapshot) Snapshot() (func(io.Writer) error, error) { return nil, errors.ErrUnsupported }
+func (withoutRestore) Restore(io.Reader) error                   { return nil }
+
+// wrapperFaults are tried around package cluster, which compacts its log.
+var wrapperFaults = map[string]func(shoal.StateMachine) shoal.StateMachine{
+	"Join/Admits":             func(sm shoal.StateMachine) shoal.StateMachine { return withoutAdmits{sm} },
+	"Join/Snapshot taking":    func(sm shoal.StateMachine) shoal.StateMachine { return withoutSnapshot{sm} },
+	"Join/Snapshot restoring": func(sm shoal.StateMachine) shoal.StateMachine { return withoutRestore{sm} },
+}
+
 // faults has Replicators with a fault, by the subtest that must find it.
 var faults = map[string]func(own) shoal.Cluster{
 	"BeforeStart":            func(o own) shoal.Cluster { return eager{o} },
@@ -106,6 +146,11 @@ var faults = map[string]func(own) shoal.Cluster{
 	"Cluster/ForwardRefused": func(o own) shoal.Cluster { return deaf{o} },
 	"Cluster/Call":           func(o own) shoal.Cluster { return polite{o} },
 	"Cluster/Leave":          func(o own) shoal.Cluster { return selfish{o} },
+	"Cluster/Reporter":       func(o own) shoal.Cluster { return withoutLevel{o} },
+	"Cluster/Timekeeper":     func(o own) shoal.Cluster { return ownClock{o} },
+	"Cluster/CommandLimiter": func(o own) shoal.Cluster { return withoutRoom{o} },
+	"Cluster/Yielder":        func(o own) shoal.Cluster { return refusing{o} },
+	"Cluster/NodeRemover":    func(o own) shoal.Cluster { return refusing{o} },
 	"Closed":                 func(o own) shoal.Cluster { return stubborn{o} },
 }
 
@@ -113,6 +158,16 @@ const faultVariable = "SHOAL_TEST_REPLICATOR_FAULT"
 
 // TestFault is run by TestSuiteFindsFaults in another process, because it must fail.
 func TestFault(t *testing.T) {
+	if wrap, ok := wrapperFaults[os.Getenv(faultVariable)]; ok {
+		replicatortest.Run(t, func(_ *testing.T, nodes int) (all []shoal.Cluster) {
+			network := memnet.New(1)
+			for i := range nodes {
+				all = append(all, wrapper{builtIn(network, i, ""), wrap})
+			}
+			return all
+		})
+		return
+	}
 	fault, ok := faults[os.Getenv(faultVariable)]
 	if !ok {
 		t.Skip("is run by TestSuiteFindsFaults")
@@ -128,14 +183,18 @@ func TestFault(t *testing.T) {
 
 func TestSuiteFindsFaults(t *testing.T) {
 	t.Parallel()
-	for name := range faults {
+	for _, name := range slices.AppendSeq(slices.Collect(maps.Keys(faults)), maps.Keys(wrapperFaults)) {
 		t.Run(name, func(t *testing.T) {
+			if wrapperFaults[name] != nil {
+				longtest.Only(t, "a cluster in real time")
+			}
 			t.Parallel()
-			cmd := exec.CommandContext(t.Context(), os.Args[0], "-test.run=^TestFault$", "-test.v")
+			subtest, _, _ := strings.Cut(name, " ")
+			cmd := exec.CommandContext(t.Context(), os.Args[0], "-test.run=^TestFault$/"+subtest, "-test.v")
 			cmd.Env = append(os.Environ(), faultVariable+"="+name)
 			out, err := cmd.CombinedOutput()
 			require.Error(t, err, "the suite passed a Replicator with this fault")
-			require.Contains(t, string(out), "--- FAIL: TestFault/"+name)
+			require.Contains(t, string(out), "--- FAIL: TestFault/"+subtest)
 			require.NotContains(t, string(out), "panic:")
 		})
 	}

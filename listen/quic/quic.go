@@ -19,6 +19,7 @@ import (
 
 	"github.com/quic-go/quic-go"
 
+	"github.com/shoalmq/shoal/internal/base/guard"
 	"github.com/shoalmq/shoal/internal/transport/listen"
 )
 
@@ -100,11 +101,11 @@ func listenOn(packets net.PacketConn, config *tls.Config, o Options) (_ net.List
 // withALPN returns a copy of config with the name of the protocol and TLS 1.3. This also applies to
 // the configurations that config returns for single clients.
 func withALPN(config *tls.Config) *tls.Config {
-	c := config.Clone()
+	c := guard.TLS(config)
 	c.NextProtos = []string{alpn}
 	c.MinVersion = tls.VersionTLS13
 	c.MaxVersion = 0
-	if get := config.GetConfigForClient; get != nil {
+	if get := c.GetConfigForClient; get != nil {
 		c.GetConfigForClient = func(h *tls.ClientHelloInfo) (*tls.Config, error) {
 			found, err := get(h)
 			if found == nil || err != nil {

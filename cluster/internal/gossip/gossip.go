@@ -18,6 +18,7 @@ import (
 	"github.com/shoalmq/shoal"
 	"github.com/shoalmq/shoal/cluster/internal/network"
 	"github.com/shoalmq/shoal/cluster/internal/nodecodec"
+	"github.com/shoalmq/shoal/internal/base/guard"
 	"github.com/shoalmq/shoal/internal/base/syncx"
 )
 
@@ -68,6 +69,7 @@ type Config struct {
 
 // Gossip finds the other nodes.
 type Gossip struct {
+	lookups      *guard.Driver // for panics of the Resolver
 	cfg          Config
 	changed      chan struct{} // capacity 1
 	addressFound chan struct{} // capacity 1; wakes announceOnLoopback
@@ -102,6 +104,7 @@ func New(cfg Config) *Gossip {
 		cfg: cfg, changed: make(chan struct{}, 1), found: make(map[string]memberInfo),
 		unreached: slices.Clone(cfg.Join), reported: make(map[string]bool),
 		encrypts: len(cfg.Keys) > 0, addressFound: make(chan struct{}, 1),
+		lookups: &guard.Driver{Name: "Resolver", Log: cfg.Logger},
 	}
 }
 
@@ -118,7 +121,8 @@ func (g *Gossip) Listen() (string, error) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	if g.transport == nil {
-		t, err := listen(g.cfg.Network, g.cfg.IP, g.cfg.Port, g.cfg.AdvertiseIP,
+		guarded := network.Guard(g.cfg.Network, g.cfg.Logger)
+		t, err := listen(guarded, g.cfg.IP, g.cfg.Port, g.cfg.AdvertiseIP,
 			g.cfg.AdvertisePort)
 		if err != nil {
 			return "", fmt.Errorf("listen for gossip: %w", err)
@@ -386,6 +390,7 @@ func (g *Gossip) resolve(ctx context.Context, seed string) []string {
 	}
 	ctx, cancel := context.WithTimeout(ctx, lookupTimeout)
 	defer cancel()
+	defer g.lookups.Recover(nil)
 	ips, err := r.LookupHost(ctx, host)
 	if err != nil {
 		g.cfg.Logger.Debug("looking up a node to join", "host", host, "error", err)

@@ -9,6 +9,7 @@ import (
 
 	"github.com/shoalmq/shoal"
 	"github.com/shoalmq/shoal/cluster/internal/roster"
+	"github.com/shoalmq/shoal/internal/base/guard"
 )
 
 const (
@@ -86,7 +87,9 @@ func (pr *Prober) Run(ctx context.Context, self shoal.Node, update func([]shoal.
 // runSource runs Source, and starts it again if it ends too early.
 func (pr *Prober) runSource(ctx context.Context, self shoal.Node) {
 	for {
-		err := pr.cfg.Source.Run(ctx, self, pr.list)
+		err := guard.Call(pr.cfg.Logger, func() error {
+			return pr.cfg.Source.Run(ctx, self, pr.list)
+		})
 		if ctx.Err() != nil {
 			return
 		}

@@ -19,6 +19,7 @@ import (
 	"github.com/shoalmq/shoal/cluster/internal/logbridge"
 	"github.com/shoalmq/shoal/cluster/internal/transport"
 	"github.com/shoalmq/shoal/cluster/internal/wal"
+	"github.com/shoalmq/shoal/internal/base/wrapped"
 )
 
 // These are the attributes of a node that the others need: the addresses of its raft and of its
@@ -26,7 +27,7 @@ import (
 const (
 	AttributeRaft   = transport.AttributeRaft
 	AttributePeer   = transport.AttributePeer
-	AttributeLevels = "levels"
+	AttributeLevels = wrapped.AttributeLevels
 )
 
 // Peers connects a Log to the other nodes.

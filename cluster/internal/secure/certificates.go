@@ -7,6 +7,8 @@ import (
 	"fmt"
 	"log/slog"
 	"net"
+
+	"github.com/shoalmq/shoal/internal/base/guard"
 )
 
 // Certificates is the Handshaker for certificates that an authority has signed.
@@ -41,7 +43,7 @@ func NewCertificates(cfg *tls.Config, log *slog.Logger) *Certificates {
 // Client implements Handshaker.
 func (c *Certificates) Client(ctx context.Context, raw net.Conn) (net.Conn, error) {
 	conn := tls.Client(raw, c.client)
-	err := conn.HandshakeContext(ctx)
+	err := guardedHandshake(ctx, conn)
 	if err != nil {
 		c.log.Log(ctx, c.dialled.level(),
 			"a node that does not show a valid certificate is not talked to",
@@ -53,11 +55,17 @@ func (c *Certificates) Client(ctx context.Context, raw net.Conn) (net.Conn, erro
 // Server implements Handshaker.
 func (c *Certificates) Server(ctx context.Context, raw net.Conn) (net.Conn, error) {
 	conn := tls.Server(raw, c.server)
-	err := conn.HandshakeContext(ctx)
+	err := guardedHandshake(ctx, conn)
 	if err != nil && !errors.Is(ctx.Err(), context.Canceled) {
 		c.log.Log(ctx, c.arrived.level(),
 			"a node that does not show a valid certificate was refused",
 			"address", raw.RemoteAddr().String(), "error", err)
 	}
 	return conn, err
+}
+
+// guardedHandshake returns an error if a callback in the program's tls.Config panics.
+func guardedHandshake(ctx context.Context, conn *tls.Conn) (err error) {
+	defer guard.AsError(&err)
+	return conn.HandshakeContext(ctx)
 }

@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"github.com/shoalmq/shoal/internal/base/errs"
+	"github.com/shoalmq/shoal/internal/base/guard"
 	"github.com/shoalmq/shoal/internal/broker/admission"
 	"github.com/shoalmq/shoal/internal/transport/listen"
 	"github.com/shoalmq/shoal/internal/transport/pipe"
@@ -30,7 +31,8 @@ type listener struct {
 	closed  atomic.Bool // by the broker
 }
 
-func (l *listener) close() error {
+func (l *listener) close() (err error) {
+	defer guard.AsError(&err)
 	if l.closed.Swap(true) {
 		return nil
 	}
@@ -274,7 +276,7 @@ func (b *Broker) accept(l *listener) {
 		if n%acceptsPerTurn == 0 {
 			runtime.Gosched()
 		}
-		nc, err := l.Accept()
+		nc, err := l.guardedAccept()
 		if err == nil {
 			delay = 5 * time.Millisecond
 			if needsFiles {
@@ -304,6 +306,12 @@ func (b *Broker) accept(l *listener) {
 			return
 		}
 	}
+}
+
+// guardedAccept returns an error if a listener of the program panics.
+func (l *listener) guardedAccept() (_ net.Conn, err error) {
+	defer guard.AsError(&err)
+	return l.Accept()
 }
 
 // InProcess is the name of the listener for connections of Dial.

@@ -43,12 +43,20 @@ func (m *Member) AwaitLevel(ctx context.Context, level int, things string) error
 		if time.Since(began) > levelTimeout || !syncx.Sleep(ctx, 20*time.Millisecond) {
 			return &errs.Error{
 				ReasonCode: packets.ServerUnavailable, Err: ctx.Err(),
-				Reason: fmt.Sprintf("%s need format level %d, and the cluster has level %d: upgrade all "+
-					"nodes", things, level, m.Level()),
+				Reason: fmt.Sprintf("%s need format level %d, and the cluster has level %d: %s",
+					things, level, m.Level(), m.levelRemedy()),
 			}
 		}
 	}
 	return nil
+}
+
+// levelRemedy says how the cluster gets a higher level.
+func (m *Member) levelRemedy() string {
+	if r, ok := m.replicator.(Reporter); ok && r.FormatLevel() == 0 {
+		return "give the Cluster of all nodes the methods of shoal.Reporter"
+	}
+	return "upgrade all nodes"
 }
 
 // A named request lets a package above the node call its counterpart on another node, without a

@@ -1,0 +1,33 @@
+// Package wrapped lets the broker and package cluster reach each other through a Replicator of the
+// program that wraps one or both, and so hides their optional methods. They use the context of
+// Replicator.Start, which a wrapper passes on.
+package wrapped
+
+import "context"
+
+// Func gets the state machine as it has arrived in package cluster, and a function that returns the
+// cluster's format level. It returns the state machine to use. M is shoal.StateMachine.
+type Func[M any] func(sm M, level func() int) M
+
+type key struct{}
+
+// With returns a context for which Connect calls f.
+func With[M any](ctx context.Context, f Func[M]) context.Context {
+	return context.WithValue(ctx, key{}, f)
+}
+
+// Connect calls the Func of ctx. It returns sm if there is none.
+func Connect[M any](ctx context.Context, sm M, level func() int) M {
+	if f, ok := ctx.Value(key{}).(Func[M]); ok {
+		return f(sm, level)
+	}
+	return sm
+}
+
+// AttributeLevels is the attribute with the format levels that a node supports. Only package
+// cluster sets it, so it shows before Start that this package is behind a wrapper.
+const AttributeLevels = "levels"
+
+// Level is the first format level that a broker uses if a wrapper hides shoal.Reporter. Earlier
+// releases applied all entries with level 1 then, and all nodes must apply an entry alike.
+const Level = 7
