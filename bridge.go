@@ -136,6 +136,8 @@ func (b *Broker) Bridges() []BridgeStatus {
 
 // BridgeHost is the broker as a [Bridge] sees it. Its methods may be called on any goroutine.
 type BridgeHost struct {
+	inventoryHandle // for inventory.Of
+
 	b      *Broker
 	bridge Bridge
 	name   string

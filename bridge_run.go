@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/shoalmq/shoal/internal/base/guard"
+	"github.com/shoalmq/shoal/internal/base/metrics"
 	"github.com/shoalmq/shoal/internal/base/syncx"
 	"github.com/shoalmq/shoal/internal/broker/deadletters"
 	"github.com/shoalmq/shoal/internal/broker/inproc"
@@ -113,6 +114,7 @@ func (bs *bridges) announce() {
 
 func (bs *bridges) newHost(br Bridge) *BridgeHost {
 	h := &BridgeHost{b: bs.b, bridge: br, name: br.Name(), created: time.Now()}
+	h.inventoryHandle = bs.b.inventoryHandle
 	h.id = bridgePrefix + h.name
 	h.log = inventory.RememberWarnings(partsOf(bs.b).engine.Logger().With("bridge", h.name))
 	h.status = &bridgeStatus{state: BridgeWaiting}
@@ -543,4 +545,15 @@ func (h *BridgeHost) observedProblem(st *BridgeStatus, deliveredAt time.Time) (p
 	}
 	p.text, p.since = h.letters.Problem(now, st.Delivered, kept)
 	return p
+}
+
+// AcceptsMessages implements inventory.Source.
+func (s inventorySource) AcceptsMessages() bool {
+	cl := s.engine.Cluster()
+	return (cl == nil || cl.Serving()) && !s.engine.Memory().Over()
+}
+
+// CountExpired implements inventory.Source.
+func (s inventorySource) CountExpired(n uint64) {
+	s.engine.Counters().AddDropped(metrics.DropExpired, n)
 }

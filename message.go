@@ -98,7 +98,8 @@ type DropReason string
 
 // The reasons for which the broker drops messages.
 const (
-	// DropExpired: the Message Expiry Interval has passed.
+	// DropExpired: the Message Expiry Interval has passed, or Kafka has deleted a record before the
+	// bridge read it.
 	DropExpired DropReason = "expired"
 	// DropTooLarge: the packet would exceed the client's Maximum Packet Size.
 	DropTooLarge DropReason = "too_large"

@@ -134,6 +134,7 @@ var kafkaCases = map[string]kafkaCase{
 	"time and ID": timeAndID, "stream processor": streamProcessor, "real loop": realLoop,
 	"created again": createdAgain, "aborted transaction": abortedTransaction,
 	"topic to read is missing": topicToReadIsMissing, "invalid topic": invalidTopic,
+	"hand over": handOver, "deleted unread": deletedUnread, "compressed backlog": compressedBacklog,
 }
 
 // together runs cases at the same time, because they mostly wait.

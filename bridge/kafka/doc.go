@@ -55,7 +55,10 @@
 // Properties. Records of transactions are published after their commit.
 //
 // A record that the broker will never accept becomes a dead letter. While the broker cannot accept
-// one for now, the records wait in Kafka, and the status says why.
+// one for now, the records wait in Kafka, and the status says why. After about ten seconds, the
+// node leaves its partitions to the other members of the group, if there are any.
+//
+// Records that Kafka has deleted before they were read count as dropped (expired).
 //
 // The bridge skips a record only if it would loop, and counts it as dropped (refused): if the
 // bridge has written it, and a rule in Config.Out leads from its new TopicName to the same topic in

@@ -1,6 +1,7 @@
 package kafka
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -48,6 +49,14 @@ type reader struct {
 	session  time.Duration
 	lag      atomic.Int64
 	failures failures
+
+	decompressor limitedDecompressor
+	positions    positions
+	lostAt       atomic.Pointer[time.Time] // see countDeleted
+
+	publishing   atomic.Bool               // records wait for the broker
+	waitingSince atomic.Pointer[time.Time] // see noteProgress
+	rejoinAt     time.Time
 }
 
 func newReader(run *running, i int) *reader {
@@ -55,6 +64,7 @@ func newReader(run *running, i int) *reader {
 		running: run, in: &run.b.cfg.In[i], starts: &run.b.starts[i], session: sessionTimeout,
 		causes: &causes{log: run.h.Logger()},
 	}
+	r.decompressor.inner = kgo.DefaultDecompressor()
 	r.topic, _ = parseTemplate(r.in.Topic, inNames) // validate reports errors
 	return r
 }
@@ -68,6 +78,9 @@ func (r *reader) run(ctx context.Context) error {
 		case errors.Is(err, errDeleted):
 			r.h.Logger().Info("kafka: a topic was deleted; a new one with its name is read from the start",
 				"group", r.in.Group)
+		case errors.Is(err, errHandOver):
+			r.report("join "+r.in.Group, err)
+			r.rejoinAt = time.Now().Add(rejoinAfter)
 		case errors.Is(err, kerr.InvalidSessionTimeout):
 			r.session = usualSessionTimeout
 		default:
@@ -85,16 +98,20 @@ func (r *reader) read(ctx context.Context) error {
 		kgo.ConsumerGroup(r.in.Group), kgo.DisableAutoCommit(), kgo.BlockRebalanceOnPoll(),
 		kgo.MetadataMaxAge(metadataMaxAge), kgo.FetchMaxWait(fetchWait),
 		kgo.SessionTimeout(r.session), kgo.HeartbeatInterval(heartbeatInterval),
+		kgo.FetchMaxBytes(fetchBytes),
+		kgo.WithDecompressor(&r.decompressor), kgo.WithHooks(&r.decompressor),
 		// The markers of transactions are committed too. Otherwise the last one would count as lag.
 		kgo.FetchIsolationLevel(kgo.ReadCommitted()), kgo.KeepControlRecords())
 	var cl *kgo.Client
-	if !r.in.FromStart {
-		opts = append(opts, kgo.AdjustFetchOffsetsFn(func(ctx context.Context,
-			assigned map[string]map[int32]kgo.Offset,
-		) (map[string]map[int32]kgo.Offset, error) {
-			return assigned, commitStart(ctx, cl, r.in.Group, r.starts, assigned)
-		}))
+	onAssigned := func(ctx context.Context, assigned map[string]map[int32]kgo.Offset,
+	) (_ map[string]map[int32]kgo.Offset, err error) {
+		if !r.in.FromStart {
+			err = commitStart(ctx, cl, r.in.Group, r.starts, assigned)
+		}
+		r.positions.assign(assigned)
+		return assigned, err
 	}
+	opts = append(opts, kgo.AdjustFetchOffsetsFn(onAssigned))
 	cl, err := kgo.NewClient(opts...)
 	if err != nil {
 		return fmt.Errorf("kafka: In %q: %w", r.in.Group, err)
@@ -104,12 +121,23 @@ func (r *reader) read(ctx context.Context) error {
 	if err := r.check(ctx, cl, ids); err != nil { // this notes where a new group starts
 		return err
 	}
-	cl.AddConsumeTopics(r.in.Topics...) // the client joins the group now
 	g, polling := errgroup.WithContext(ctx)
-	g.Go(func() error { return r.watch(polling, cl, ids) })
+	// If a topic was deleted, the records that were polled are still published.
+	publishing, handOver := context.WithCancelCause(ctx)
+	defer handOver(nil)
 	g.Go(func() error {
+		err := r.watch(polling, cl, ids)
+		if errors.Is(err, errHandOver) {
+			handOver(err)
+		}
+		return err
+	})
+	g.Go(func() error {
+		if err := r.join(polling, cl); err != nil {
+			return err
+		}
 		for {
-			if err := r.readBatch(ctx, polling, cl); err != nil {
+			if err := r.readBatch(ctx, polling, publishing, cl); err != nil {
 				return err
 			}
 		}
@@ -118,25 +146,26 @@ func (r *reader) read(ctx context.Context) error {
 }
 
 // readBatch waits for records until polling ends. It returns when the broker has accepted all of
-// them, and their offsets are committed.
-func (r *reader) readBatch(ctx, polling context.Context, cl *kgo.Client) error {
+// them or publishing has ended, and the offsets of the accepted ones are committed.
+func (r *reader) readBatch(ctx, polling, publishing context.Context, cl *kgo.Client) error {
 	fetches := cl.PollRecords(polling, r.in.Batch)
 	defer cl.AllowRebalance()
+	r.decompressor.renew(cl)
+	fetches.EachPartition(r.countDeleted)
 	records := fetches.Records()
-	if err := r.publish(ctx, records); err != nil {
-		return err
-	}
-	if len(records) > 0 {
-		if err := cl.CommitRecords(marked(ctx), records...); err != nil {
+	left, err := r.publish(publishing, records)
+	if accepted := records[:len(records)-left]; len(accepted) > 0 && ctx.Err() == nil {
+		if err := cl.CommitRecords(marked(ctx), accepted...); err != nil {
 			// The records may be published again, as after a crash.
 			r.h.Logger().Warn("kafka: offsets cannot be committed", "group", r.in.Group, "error", err)
 		}
 	}
-	if polling.Err() != nil {
-		return polling.Err()
+	if err := cmp.Or(context.Cause(publishing), err, polling.Err()); err != nil {
+		return err
 	}
 	for _, e := range fetches.Errors() {
 		switch {
+		case errors.Is(e.Err, errNoRoom): // the batch is fetched again
 		case errors.Is(e.Err, kerr.UnknownTopicID):
 			return errDeleted
 		case errors.Is(e.Err, kerr.InvalidSessionTimeout) && r.session == sessionTimeout:
@@ -150,8 +179,12 @@ func (r *reader) readBatch(ctx, polling context.Context, cl *kgo.Client) error {
 
 // publish returns when the broker has accepted all records in their order, or has them as dead
 // letters. After a refusal it repeats that record alone until it is accepted, and then the later
-// ones. Otherwise each attempt would repeat those that the broker does accept.
-func (r *reader) publish(ctx context.Context, records []*kgo.Record) error {
+// ones. Otherwise each attempt would repeat those that the broker does accept. With an error, it
+// returns how many records are left.
+func (r *reader) publish(ctx context.Context, records []*kgo.Record) (left int, _ error) {
+	r.noteProgress()
+	r.publishing.Store(true)
+	defer r.publishing.Store(false)
 	pauses := delivery.Backoff{First: firstPause, Longest: longestPause}
 	part := "publish " + r.in.Group
 	for n := len(records); len(records) > 0; {
@@ -164,15 +197,15 @@ func (r *reader) publish(ctx context.Context, records []*kgo.Record) error {
 			continue
 		}
 		if errors.Is(err, shoal.ErrClosed) || ctx.Err() != nil {
-			return err
+			return len(records), err
 		}
 		r.report(part, fmt.Errorf("the records of the topic %q wait in kafka: %w", records[0].Topic, err))
 		n = 1
 		if !syncx.Sleep(ctx, pauses.Next()) {
-			return ctx.Err()
+			return len(records), ctx.Err()
 		}
 	}
-	return nil
+	return 0, nil
 }
 
 // try publishes records and waits for all results. It returns the number of records before the
@@ -209,7 +242,9 @@ func (r *reader) try(ctx context.Context, records []*kgo.Record) (done int, err 
 	for range sent {
 		select {
 		case o := <-outcomes:
-			if o.err != nil && o.i < done {
+			if o.err == nil {
+				r.noteProgress()
+			} else if o.i < done {
 				done, err = o.i, o.err
 			}
 		case <-ctx.Done():

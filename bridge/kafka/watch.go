@@ -58,11 +58,15 @@ func (f *failures) of(topic string) error {
 	return latest.err
 }
 
-// watch calls check at intervals, until that fails or ctx ends.
+// watch calls check at intervals, until that fails, the node must hand over, or ctx ends.
 func (r *reader) watch(ctx context.Context, cl *kgo.Client, ids map[string]topicID) error {
 	for syncx.Sleep(ctx, checkInterval) {
 		if err := r.check(ctx, cl, ids); err != nil {
 			return err
+		}
+		r.expireLoss()
+		if r.mustHandOver(ctx, cl) {
+			return errHandOver
 		}
 	}
 	return ctx.Err()

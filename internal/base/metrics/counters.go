@@ -110,13 +110,16 @@ func (m *Counters) Opened() {
 }
 
 // CountDropped counts a dropped message.
-func (m *Counters) CountDropped(reason DropReason) {
+func (m *Counters) CountDropped(reason DropReason) { m.AddDropped(reason, 1) }
+
+// AddDropped counts n dropped messages.
+func (m *Counters) AddDropped(reason DropReason, n uint64) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if m.dropped == nil {
 		m.dropped = make(map[DropReason]uint64)
 	}
-	m.dropped[reason]++
+	m.dropped[reason] += n
 }
 
 // CountRefusal records that the publisher of a message that CountDropped has counted still has it.

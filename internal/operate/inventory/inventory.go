@@ -16,8 +16,8 @@ import (
 	"github.com/shoalmq/shoal/internal/broker/tenancy"
 )
 
-// Broker is a *shoal.Broker, which embeds a Handle. This package cannot name that type, because
-// package shoal imports it.
+// Broker is a *shoal.Broker or a *shoal.BridgeHost, which embed a Handle. This package cannot name
+// those types, because package shoal imports it.
 type Broker interface{ inventory() any }
 
 // Of returns the Source of a broker.
@@ -63,6 +63,10 @@ type Source interface {
 	// NamedQueues and Handlers describe the program's subscriptions on this node.
 	NamedQueues() []metrics.NamedQueue
 	Handlers() []metrics.Handler
+	// AcceptsMessages reports whether this node serves, and is below its limit of memory.
+	AcceptsMessages() bool
+	// CountExpired counts messages that another system has deleted before a bridge read them.
+	CountExpired(n uint64)
 	// SetRefusing replaces the names of shoal.WithRefuseWhenFull on this node.
 	SetRefusing(names []string)
 	// Tenancy returns what keeps the limits of tenants on this node.

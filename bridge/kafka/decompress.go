@@ -1,0 +1,54 @@
+package kafka
+
+import (
+	"errors"
+	"sync/atomic"
+
+	"github.com/twmb/franz-go/pkg/kgo"
+)
+
+// The library limits the compressed bytes of a fetch, and decompresses all of it at once.
+// Repetitive records then need a thousand times as much memory. So the reader stops decompressing
+// at a limit of its own. The library keeps the batches before that, and fetches the others again.
+
+const (
+	// fetchBytes limits one answer of one Kafka server. Kafka sends a larger batch alone.
+	fetchBytes = 2 << 20
+	// decompressedBytes limits the records of one rule that wait in memory. They may take half as
+	// much again, and one batch.
+	decompressedBytes = 8 << 20
+	// recordOverhead is about the size of a kgo.Record, which counts for very small records.
+	recordOverhead = 256
+)
+
+var errNoRoom = errors.New("kafka: earlier records must be published first")
+
+// limitedDecompressor is a kgo.Decompressor and a kgo.HookFetchBatchRead.
+type limitedDecompressor struct {
+	inner kgo.Decompressor
+	used  atomic.Int64 // by the compressed batches since the last renewal
+}
+
+func (d *limitedDecompressor) Decompress(src []byte, codec kgo.CompressionCodecType,
+) ([]byte, error) {
+	if d.used.Load() >= decompressedBytes {
+		return nil, errNoRoom
+	}
+	return d.inner.Decompress(src, codec)
+}
+
+func (d *limitedDecompressor) OnFetchBatchRead(_ kgo.BrokerMetadata, _ string, _ int32,
+	m kgo.FetchBatchMetrics,
+) {
+	if m.CompressionType != 0 {
+		d.used.Add(int64(m.UncompressedBytes) + int64(m.NumRecords)*recordOverhead)
+	}
+}
+
+// renew is called after each poll. It makes room again once most records have left the client.
+func (d *limitedDecompressor) renew(cl *kgo.Client) {
+	waiting := cl.BufferedFetchBytes() + cl.BufferedFetchRecords()*recordOverhead
+	if d.used.Load() >= decompressedBytes && waiting < decompressedBytes/2 {
+		d.used.Store(0)
+	}
+}
