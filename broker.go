@@ -20,8 +20,9 @@ import (
 
 // Broker is an MQTT broker, or a node of a cluster. Create one with [New]. All methods may be
 // called concurrently, and at any time. Those that need a running broker return [ErrNotStarted]
-// before [Broker.Start], and [ErrClosed] after [Broker.Shutdown] has begun. If they have a context,
-// they first wait a second for another goroutine to call Start, and then until that has returned.
+// before [Broker.Start], and [ErrClosed] after [Broker.Shutdown] has begun, except as Shutdown
+// says. If they have a context, they first wait a second for another goroutine to call Start, and
+// then until that has returned.
 type Broker struct {
 	inventoryHandle // for inventory.Of
 

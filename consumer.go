@@ -33,7 +33,7 @@ import (
 // can never be handled. After a failure, a message may come a second time, with the same
 // [Message.ID].
 //
-// A full queue refuses further messages, as with [WithRefuseWhenFull]. If handle publishes, it must
+// A full queue refuses further messages, as with [WithRefuseWhenFull]. If handle publishes, let it
 // pass ctx, or a context derived from it. Its messages are then accepted although a queue or a
 // tenant is at its limit, so that the queue can drain. ctx may end as soon as handle has returned.
 func WithSubscription(name string, filters []string,

@@ -463,3 +463,22 @@ func TestSubscriptionLeavesDrainedNodes(t *testing.T) {
 		require.Equal(t, 10, h.on(2))
 	})
 }
+
+func TestSubscriptionDrainsIfItsHandlerPassesAnotherContext(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var h handled
+		var b *shoal.Broker
+		full := make(chan struct{})
+		options := h.subscription("r/#", func(_ context.Context, _ int, m shoal.Message) error {
+			<-full
+			if m.TopicName == "r/next" {
+				return nil
+			}
+			return b.Publish(t.Context(), shoal.Message{TopicName: "r/next", QoS: 1}) //nolint:contextcheck // what is tested
+		})(0)
+		b = alone(t, append(options, shoal.WithLimits(shoal.Limits{QueuedMessages: 20}))...).single
+		n := publishUntilRefused(t.Context(), t, b, "r/a", 1)
+		close(full)
+		h.await(t, 2*n)
+	})
+}

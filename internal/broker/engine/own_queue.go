@@ -62,6 +62,8 @@ type ownQueues struct {
 	hasTenants atomic.Bool
 	review     chan struct{} // has one element if reviewOwnQueues is due
 
+	assumedHandlers atomic.Int32 // see AssumeHandler
+
 	mu       sync.Mutex // taken after Session.mu
 	sessions map[*Session]struct{}
 	bridges  []string

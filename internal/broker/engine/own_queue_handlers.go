@@ -1,6 +1,9 @@
 package engine
 
-import "context"
+import (
+	"context"
+	"strings"
+)
 
 // The handler of a shoal.WithSubscription may have to publish before its message leaves the queue.
 // If a limit that this queue has filled refused the handler, the queue would never drain. So the
@@ -14,7 +17,17 @@ func ForHandler(ctx context.Context) context.Context {
 	return context.WithValue(ctx, handlerKey{}, true)
 }
 
-func isForHandler(ctx context.Context) bool { return ctx.Value(handlerKey{}) != nil }
+// AssumeHandler lets all messages of the program count as those of a handler, until end is called.
+// It is for a handler that does not pass its context to Publish.
+func (b *Broker) AssumeHandler() (end func()) {
+	b.own.assumedHandlers.Add(1)
+	return func() { b.own.assumedHandlers.Add(-1) }
+}
+
+func (b *Broker) isByHandler(ctx context.Context, publisher string) bool {
+	return !strings.HasPrefix(publisher, BridgePrefix) &&
+		(ctx.Value(handlerKey{}) != nil || b.own.assumedHandlers.Load() > 0)
+}
 
 // handlerReserve returns the bytes by which handlers may exceed the limit of the queue. The rest of
 // the headroom is for messages that are on their way.

@@ -228,7 +228,7 @@ func (b *Broker) publishAs(ctx context.Context, publisher string, m *Message,
 		return nil, err
 	}
 	defer leave()
-	return b.submit(m, publisher, isForHandler(ctx))
+	return b.submit(m, publisher, b.isByHandler(ctx, publisher))
 }
 
 // PublishResult returns the error for the reason code with which a message was acknowledged.

@@ -7,8 +7,10 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/shoalmq/shoal/internal/base/errs"
 	"github.com/shoalmq/shoal/internal/base/guard"
 	"github.com/shoalmq/shoal/internal/broker/engine"
+	"github.com/shoalmq/shoal/packets"
 )
 
 // Handler is the function of a shoal.WithSubscription.
@@ -22,6 +24,8 @@ type Worker struct {
 	handle Handler
 	jobs   chan job
 	runs   atomic.Pointer[context.Context] // the argument of Run; nil before
+	// refusedAt is when the Handler has last failed with Quota exceeded. Only Run uses it.
+	refusedAt time.Time
 
 	mu       sync.Mutex
 	status   WorkerStatus
@@ -86,7 +90,14 @@ func (w *Worker) isStopping() bool {
 	}
 }
 
+// assumeTime is how long after a refusal the calls of a Handler get engine.Broker.AssumeHandler. It
+// must be longer than a failing message needs to come back to this node.
+const assumeTime = 5 * time.Minute
+
 func (w *Worker) call(j job) error {
+	if !w.refusedAt.IsZero() && time.Since(w.refusedAt) < assumeTime {
+		defer w.b.AssumeHandler()()
+	}
 	w.mu.Lock()
 	w.status.Began = time.Now()
 	w.status.Topic = j.message.TopicName
@@ -97,6 +108,9 @@ func (w *Worker) call(j job) error {
 	if err != nil && (j.ctx.Err() != nil || w.isStopping()) {
 		w.record(nil) // the Handler was interrupted, which is not its fault
 		return errUnavailable
+	}
+	if err != nil && errs.ReasonCodeOf(err, packets.Success) == packets.QuotaExceeded {
+		w.refusedAt = time.Now()
 	}
 	if w.record(err) {
 		w.b.Logger().Warn("the handler of a subscription has failed", "service", w.name, "error", err)
