@@ -15,6 +15,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/shoalmq/shoal"
+	"github.com/shoalmq/shoal/cluster"
 	"github.com/shoalmq/shoal/cluster/clustertest"
 	"github.com/shoalmq/shoal/packets"
 	"github.com/shoalmq/shoal/storage/disk"
@@ -480,5 +481,40 @@ func TestSubscriptionDrainsIfItsHandlerPassesAnotherContext(t *testing.T) {
 		n := publishUntilRefused(t.Context(), t, b, "r/a", 1)
 		close(full)
 		h.await(t, 2*n)
+	})
+}
+
+// Each replica is the only survivor once, and forms the cluster again. Then all of them stop.
+func TestSubscriptionOutlivesClustersOfDisposableReplicas(t *testing.T) {
+	withBothFilters(t, func(t *testing.T, filter string) {
+		var h handled
+		w := threeWith(t, h.subscription(filter, takes(100*time.Millisecond)),
+			clustertest.WithSharedStorage(clustertest.NewSharedStorage()),
+			clustertest.WithConfig(func(_ int, c *cluster.Config) { c.Disposable = true }))
+		for survivor := range 3 {
+			publishReadings(t, w.broker(survivor), 30)
+			time.Sleep(250 * time.Millisecond)
+			others := []int{(survivor + 1) % 3, (survivor + 2) % 3}
+			for _, node := range others {
+				w.cluster.Kill(node)
+			}
+			time.Sleep(5 * time.Second)
+			w.cluster.AwaitServing(survivor)
+			publishReadings(t, w.broker(survivor), 2)
+			h.await(t, 32*(survivor+1))
+			for _, node := range others {
+				w.cluster.Restart(node)
+			}
+		}
+		publishReadings(t, w.broker(0), 104)
+		for node := range 3 {
+			w.cluster.Stop(node)
+		}
+		require.Less(t, h.distinct(), 200)
+		w.cluster.Restart(0)
+		h.await(t, 200)
+		time.Sleep(time.Second)
+		require.Equal(t, 1, w.broker(0).Metrics().Sessions)
+		require.Zero(t, w.broker(0).Metrics().QueuedMessages)
 	})
 }

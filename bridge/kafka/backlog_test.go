@@ -2,7 +2,6 @@ package kafka_test
 
 import (
 	"bytes"
-	"runtime"
 	"strconv"
 	"testing"
 
@@ -105,18 +104,12 @@ func TestCompressedBacklogNeedsLittleMemory(t *testing.T) {
 	if alone.Rerun(t) {
 		return
 	}
-	heap := func() int64 {
-		var m runtime.MemStats
-		runtime.GC()
-		runtime.ReadMemStats(&m)
-		return int64(m.HeapAlloc)
-	}
 	_, brokers := fake(t, "in")
 	write(t, brokers, "in", 3, 7000, bytes.Repeat([]byte("reading "), 1250))
-	before := heap()
+	before := alone.Heap(t)
 	b := start(t, reading(brokers, "in"))
 	bridgetest.Eventually(t, "the records are published", func() bool {
-		require.Less(t, heap()-before, int64(80<<20))
+		require.Less(t, alone.Heap(t)-before, int64(80<<20))
 		return b.Bridges()[0].Published == 21_000
 	})
 	require.Empty(t, b.Bridges()[0].Problem)
