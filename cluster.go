@@ -208,8 +208,8 @@ type ClusterReport struct {
 	Disk         Disk   // of this node
 	// Open is set if anybody on another machine can use the ports that this node has for others.
 	Open bool
-	// Problem is a mistake that keeps another node apart from this one, such as a wrong secret, in
-	// plain English. It is "" if this node knows of none.
+	// Problem is a mistake that keeps another node apart from this one, such as a wrong secret, or
+	// a slow disk, in plain English. It is "" if this node knows of none.
 	Problem string
 }
 

@@ -3,6 +3,8 @@ package cluster
 import (
 	"bytes"
 	"context"
+	"fmt"
+	"slices"
 	"sync/atomic"
 	"syscall"
 	"testing"
@@ -101,4 +103,64 @@ func TestNodeAsksForARestartWhenItsDiskWorksAgain(t *testing.T) {
 		w.start("c01")
 		w.formed("c01")
 	})
+}
+
+// slowSyncs is the network of a node whose disk takes its time for each write and each sync. A vote
+// is simulated as one of each, and needs two syncs on a real disk.
+type slowSyncs struct {
+	*memnet.Host
+	delay time.Duration
+}
+
+func (d slowSyncs) Disk() faults.Disk { return d }
+
+func (d slowSyncs) Write(size int) (int, error) { return size, d.Sync() }
+
+func (d slowSyncs) Sync() error {
+	time.Sleep(d.delay)
+	return nil
+}
+
+func TestElectionsWithSlowSyncs(t *testing.T) {
+	const ms = time.Millisecond
+	all := [][3]time.Duration{{500 * ms, 500 * ms, 500 * ms}, {150 * ms, 150 * ms, 150 * ms}, {0, 500 * ms, 500 * ms}}
+	for _, delays := range all[:longtest.Or(t, 1, len(all))] {
+		t.Run(fmt.Sprint(delays), func(t *testing.T) {
+			bubble(t, func(t *testing.T, w *world) {
+				names := []string{"c01", "c02", "c03"}
+				onDisk(t, w)
+				disk := w.tune
+				w.tune = func(c *Config) {
+					disk(c)
+					c.Bootstrap = false
+					c.ExpectNodes = 3
+					c.Network = slowSyncs{w.net.Host(c.Name), delays[slices.Index(names, c.Name)]}
+				}
+				allServe := func(after string) {
+					began := time.Now()
+					for _, n := range w.nodes {
+						eventually(t, 4*time.Minute, n.name+" commits after "+after, func() bool {
+							ctx, cancel := context.WithTimeout(t.Context(), 20*time.Second)
+							defer cancel()
+							_, err := n.Propose(ctx, []byte("x"))
+							return err == nil && n.Serving()
+						})
+					}
+					t.Log(after, time.Since(began).Round(time.Second))
+				}
+				for _, after := range []string{"the first start", "a restart"} {
+					w.stopAll()
+					time.Sleep(10 * time.Second) // until the directories are unlocked
+					for _, name := range names {
+						w.start(name)
+					}
+					allServe(after)
+				}
+				require.Contains(t, w.nodes["c03"].Report().Problem, "disk")
+				eventually(t, time.Minute, "a leader", func() bool { return w.leader() != nil })
+				w.kill(w.leader().name)
+				allServe("the leader's kill")
+			})
+		})
+	}
 }

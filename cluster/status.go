@@ -1,6 +1,7 @@
 package cluster
 
 import (
+	"cmp"
 	"time"
 
 	"github.com/shoalmq/shoal"
@@ -66,7 +67,7 @@ func (c *Cluster) Report() shoal.ClusterReport {
 	}
 	report := r.log.Report()
 	report.Open = r.open
-	report.Problem = c.wrongSecret()
+	report.Problem = cmp.Or(c.wrongSecret(), report.Problem)
 	if c.cfg.Dir != "" {
 		disk := diskspace.Of(c.cfg.Dir)
 		report.Disk.TotalBytes, report.Disk.FreeBytes = uint64(disk.Total), uint64(disk.Free)

@@ -133,14 +133,7 @@ func (l *Log) campaignIfAlone() {
 		!l.seesNoOther() {
 		return
 	}
-	// raft has no method for this, but a follower looks for a leader when its timeout is lowered.
-	usual := l.raft.ReloadableConfig()
-	longer := usual
-	longer.HeartbeatTimeout++
-	longer.ElectionTimeout++
-	if l.raft.ReloadConfig(longer) == nil {
-		_ = l.raft.ReloadConfig(usual) // it was valid before
-	}
+	l.restartTimers()
 }
 
 func newIdentity() uint64 { return rand.Uint64() | 1 }

@@ -90,7 +90,8 @@
 // sessions. When the disk works again, it continues as a follower that is behind.
 //
 // A slow disk of the leader delays all proposals. A slow disk of a follower delays nothing if a
-// majority is faster, except Barriers, which wait for every node.
+// majority is faster, except Barriers, which wait for every node. Slow votes raise the election
+// timeout (slowvotes.go).
 //
 // # Time
 //

@@ -95,6 +95,8 @@ const (
 	proposeTimeout = 10 * time.Second
 	commitTimeout  = 300 * time.Millisecond
 	stopTimeout    = 5 * time.Second
+	// slowSync is the duration of a sync from which the status names the disk.
+	slowSync = 100 * time.Millisecond
 )
 
 // Log is the replicated log on one node.
@@ -224,7 +226,7 @@ func (l *Log) openRaft(elected chan bool) (fresh bool, err error) {
 		Self: l.cfg.Self, Identity: l.identity, Addresses: l.addresses, Logs: l.stores.Logs,
 		Addr: l.cfg.Addr, Accept: l.cfg.Accept, CloseListener: l.cfg.CloseListener,
 		Find: l.address, Dial: l.cfg.Dial, ElectionTimeout: l.cfg.ElectionTimeout, Logger: hc,
-		Expand: l.fsm.sendExpanded, MakeRoom: l.stores.MakeRoom,
+		Expand: l.fsm.sendExpanded, MakeRoom: l.stores.MakeRoom, VoteAnswered: l.voteAnswered,
 	})
 	fresh = !existing && !l.stores.Rebuilding
 	if fresh || l.stores.Rebuilding || l.stores.MayLackEntries {
@@ -242,8 +244,8 @@ func (l *Log) openRaft(elected chan bool) (fresh bool, err error) {
 	rc.ShutdownOnRemove = false
 	rc.NotifyCh = elected
 	rc.NoLegacyTelemetry = true
-	l.raft, err = raft.NewRaft(rc, l.fsm, l.transport.Logs(), l.stores.Stable, l.stores.Snapshots,
-		l.transport)
+	l.raft, err = raft.NewRaft(rc, l.fsm, l.transport.Logs(), timedVotes{l.stores.Stable, l},
+		l.stores.Snapshots, l.transport)
 	if err != nil {
 		return false, errors.Join(fmt.Errorf("starting raft: %w", err), l.fsm.unreadable,
 			l.transport.Close(), l.stores.Close())
@@ -323,6 +325,7 @@ func (l *Log) watchLeader(ctx context.Context, observations <-chan raft.Observat
 		}
 		l.mu.Unlock()
 		if differs && id != "" {
+			l.resetElectionTimeout()
 			l.cfg.Logger.Info("leader changed", "leader", string(id))
 		}
 	}
@@ -487,6 +490,10 @@ func (l *Log) Report() shoal.ClusterReport {
 	}
 	if err := l.stores.Health.Fault(); err != nil {
 		r.Disk.Fault = err.Error()
+	}
+	if took := l.stores.SyncTime(); took >= slowSync {
+		r.Problem = fmt.Sprintf("the disk is slow: a sync takes %v, which delays acknowledgements "+
+			"and failovers", took.Round(50*time.Millisecond))
 	}
 	servers, _ := l.servers() // there are none after Close
 	l.fsm.mu.Lock()

@@ -333,10 +333,9 @@ func (l *Log) compact(ctx context.Context) {
 		}
 		// For followers that are a little behind, keep about as many bytes of log as have led to
 		// the snapshot.
-		rc := l.raft.ReloadableConfig()
-		rc.TrailingLogs = min(max(l.cfg.SnapshotBytes/(bytes/entries+1), trailingMin), trailingMax)
-		if last := l.raft.LastIndex(); last > rc.TrailingLogs && l.transport.FollowerNeeds(
-			last-rc.TrailingLogs, bytes+entries*entryMemory, l.cfg.SnapshotBytes) {
+		trailing := min(max(l.cfg.SnapshotBytes/(bytes/entries+1), trailingMin), trailingMax)
+		if last := l.raft.LastIndex(); last > trailing && l.transport.FollowerNeeds(
+			last-trailing, bytes+entries*entryMemory, l.cfg.SnapshotBytes) {
 			continue
 		}
 		// The log of a backlog that has come and gone may not fit on the disk of a node that was
@@ -344,11 +343,9 @@ func (l *Log) compact(ctx context.Context) {
 		if last := l.raft.LastIndex(); drained && last > trailingMin &&
 			uint64(l.fsm.spooler.SpooledBytes()) < l.cfg.SnapshotBytes &&
 			!l.transport.FollowerNeeds(last-trailingMin, 0, l.cfg.SnapshotBytes) {
-			rc.TrailingLogs = trailingMin
+			trailing = trailingMin
 		}
-		if err := l.raft.ReloadConfig(rc); err != nil {
-			l.cfg.Logger.Error("raft refuses its configuration", "error", err)
-		}
+		l.reconfigure(func(c *raft.ReloadableConfig) { c.TrailingLogs = trailing })
 		restores := l.fsm.restores.Load()
 		err := l.inFlight.do(func() error { return l.raft.Snapshot().Error() })
 		isSuperseded := l.fsm.restores.Load() != restores // see errSuperseded

@@ -35,7 +35,7 @@ func testLayer(name, peerAddr string) *streamLayer {
 	s := &streamLayer{
 		self:      shoal.Node{Name: name, Attributes: map[string]string{AttributePeer: peerAddr}},
 		addresses: NewAddressBook(),
-		id:        &Identity{stable: raft.NewInmemStore(), id: 7, loaded: true},
+		id:        &Identity{stable: raft.NewInmemStore(), id: 7, loaded: true, entering: make(chan struct{}, 1)},
 		find:      func(name string) (string, error) { return name, nil },
 		conns:     make(map[*outboundConn]struct{}),
 	}

@@ -189,7 +189,12 @@ func (t *Transport) RequestVote(id raft.ServerID, addr raft.ServerAddress,
 		marked.Candidate = []byte(contested) //nolint:staticcheck // see contested
 		req = &marked
 	}
-	return t.NetworkTransport.RequestVote(id, addr, req, resp)
+	began := time.Now()
+	err := t.NetworkTransport.RequestVote(id, addr, req, resp)
+	if err == nil && t.voteAnswered != nil {
+		t.voteAnswered(time.Since(began))
+	}
+	return err
 }
 
 // isContested reports whether the candidate says that it lacks the pre-vote of a voter.

@@ -24,8 +24,8 @@ type Identity struct {
 	// hasNoLog reports whether this node has no log and no snapshot.
 	hasNoLog func() bool
 
-	// entering is held during enter, which may wait for the disk. Everything else needs only mu.
-	entering sync.Mutex
+	// entering is full during enter, which may wait for the disk. Everything else needs only mu.
+	entering chan struct{}
 
 	mu       sync.Mutex
 	id       uint64
@@ -38,7 +38,7 @@ type Identity struct {
 // NewIdentity returns the identity of a node that has not loaded or been told one yet. hasNoLog
 // reports whether the node has neither a log nor a snapshot.
 func NewIdentity(stable raft.StableStore, hasNoLog func() bool) *Identity {
-	return &Identity{stable: stable, hasNoLog: hasNoLog}
+	return &Identity{stable: stable, hasNoLog: hasNoLog, entering: make(chan struct{}, 1)}
 }
 
 // Promise records the identity that a new cluster will have.
@@ -92,8 +92,8 @@ func (i *Identity) Invited() bool {
 // Enter is called before raft does something for a cluster. It returns an error if this node
 // belongs to another one. Otherwise the node belongs to no other cluster until exit is called.
 func (i *Identity) Enter(id uint64) error {
-	i.entering.Lock()
-	defer i.entering.Unlock()
+	i.entering <- struct{}{}
+	defer func() { <-i.entering }()
 	i.mu.Lock()
 	isOwn := id == i.id
 	isFree := i.users == 0 && i.isOpen()

@@ -16,7 +16,7 @@ import (
 func TestNodeWithoutALogChangesClusters(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		logless := true
-		i := &Identity{stable: raft.NewInmemStore(), hasNoLog: func() bool { return logless }}
+		i := NewIdentity(raft.NewInmemStore(), func() bool { return logless })
 		require.False(t, i.Invited())
 		require.ErrorIs(t, i.Enter(0), errPreamble)
 		i.Promise(2)
@@ -50,7 +50,7 @@ func TestNodeWithoutALogChangesClusters(t *testing.T) {
 func TestNodeWithDataKeepsItsCluster(t *testing.T) {
 	stable := raft.NewInmemStore()
 	require.NoError(t, stable.SetUint64([]byte(wal.KeyCluster), 1))
-	i := &Identity{stable: stable, hasNoLog: func() bool { return true }}
+	i := NewIdentity(stable, func() bool { return true })
 	require.NoError(t, i.Load())
 	require.EqualValues(t, 1, i.Get())
 	require.ErrorIs(t, i.Enter(2), errOtherCluster)

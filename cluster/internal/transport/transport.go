@@ -59,6 +59,10 @@ type Config struct {
 	// error it refuses the snapshot. MakeRoom may be nil.
 	MakeRoom func(size int64) error
 
+	// VoteAnswered gets the time that a node has needed to answer a request for its vote. It may be
+	// nil.
+	VoteAnswered func(took time.Duration)
+
 	ElectionTimeout time.Duration
 	Logger          hclog.Logger
 }
@@ -78,17 +82,18 @@ var errNoVote = errors.New("this node has restarted without its log, or with les
 //   - It handles requests that overlap the snapshot of this node; see snapshotLog.
 type Transport struct {
 	*raft.NetworkTransport
-	layer       *streamLayer
-	logs        *snapshotLog
-	expand      Expander
-	makeRoom    func(size int64) error
-	local       *localRaft
-	consumer    chan raft.RPC
-	ctx         context.Context
-	cancel      context.CancelFunc
-	wg          sync.WaitGroup
-	votingRight atomic.Uint32 // a VotingRight
-	preVotes    preVotes
+	layer        *streamLayer
+	logs         *snapshotLog
+	expand       Expander
+	makeRoom     func(size int64) error
+	voteAnswered func(took time.Duration)
+	local        *localRaft
+	consumer     chan raft.RPC
+	ctx          context.Context
+	cancel       context.CancelFunc
+	wg           sync.WaitGroup
+	votingRight  atomic.Uint32 // a VotingRight
+	preVotes     preVotes
 	// isFounder reports whether this node has promised to help create its cluster. It cannot have
 	// voted in a cluster that did not exist when the node started, so it votes regardless of
 	// votingRight.
@@ -123,6 +128,7 @@ func New(cfg Config) *Transport {
 		Timeout:               rpcTimeout,
 	}), layer, cfg.Logs)
 	t.expand, t.makeRoom = cfg.Expand, cfg.MakeRoom
+	t.voteAnswered = cfg.VoteAnswered
 	t.preVotes.validFor = preVoteLifetime(cfg.ElectionTimeout)
 	return t
 }

@@ -49,6 +49,7 @@ type Stores struct {
 	Snapshots raft.SnapshotStore
 	Health    *Health      // nil in memory
 	Backlog   *Backlog     // nil in memory
+	syncs     *syncTimes   // nil in memory
 	closer    func() error // nil in memory
 	// Rebuilding is set if the node must copy everything from the others before it votes.
 	// MayLackEntries is set if the end of its log may be missing.
@@ -157,6 +158,8 @@ func openDir(cfg Config) (s *Stores, v *votes, err error) {
 	}
 	reserve := diskspace.New(dir, reserveSizes)
 	fs := newFileOps(disk)
+	syncs := new(syncTimes)
+	fs.flush = syncs.measured(fs.flush)
 	l, end, err := openDiskLog(filepath.Join(dir, logDir), fs, v, cfg.NeedsSync)
 	if err != nil {
 		return nil, v, err
@@ -201,6 +204,7 @@ func openDir(cfg Config) (s *Stores, v *votes, err error) {
 	s.Stable = &retryingVotes{v, disk, health}
 	s.Snapshots = snapshots
 	s.Health = health
+	s.syncs = syncs
 	s.closer = func() error { return errors.Join(l.Close(), backlog.Close()) }
 	return s, v, nil
 }
