@@ -141,7 +141,8 @@ func (a *shardsAdapter) Shards() (names []string) {
 func (a *shardsAdapter) ShardOf(space string) (shard string) {
 	defer a.panics.Recover(nil)
 	if a.last.Load() != nil {
-		shard = "unknown" // a commit reaches its Spaces wherever they are
+		// A commit reaches its Spaces wherever they are.
+		shard = "unknown" //nolint:wastedassign // it is the result after a panic
 	}
 	return a.sharded.ShardOf(space)
 }

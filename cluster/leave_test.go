@@ -32,10 +32,11 @@ func (w *world) leaveAtOnce(names []string) {
 		delete(w.nodes, name)
 		wg.Go(func() {
 			n.LeaveOnClose()
-			assert.NoError(w.t, n.Close(), name)
+			err := n.Close()
 			n.cancel()
 			<-n.done
 			w.net.Kill(name)
+			assert.NoError(w.t, err, name)
 		})
 	}
 	wg.Wait()

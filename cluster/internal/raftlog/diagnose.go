@@ -143,7 +143,7 @@ func (l *Log) whyNotServing(ctx context.Context) string {
 		return fmt.Sprintf("there is no leader; if a voter has lost its log, it waits up to "+
 			"a minute for these missing ones: %v; start them again, with their data", v.Missing)
 	}
-	return fmt.Sprintf("there is no majority: %s; start them again, with their data", v)
+	return fmt.Sprintf("there is no majority: %s; start them again, with their data, or, if that is lost for good, with the same names and empty directories", v)
 }
 
 // diskReason returns why the disk keeps this node from serving, or "". Clients get the text too, so

@@ -13,8 +13,8 @@ func TestLogSaysWhenLatenessHasEndedTheLease(t *testing.T) {
 	var said strings.Builder
 	w := lateness{lease: 8 * time.Second, log: slog.New(slog.NewTextHandler(&said, nil))}
 	now := time.Now()
-	after := func(seconds time.Duration, held bool) (warnings int) {
-		now = now.Add(seconds * time.Second)
+	after := func(seconds int, held bool) (warnings int) {
+		now = now.Add(time.Duration(seconds) * time.Second)
 		w.check(now, held)
 		return strings.Count(said.String(), "too busy")
 	}
