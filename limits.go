@@ -235,10 +235,15 @@ type ClientLimits struct {
 //
 // The memory of the whole process counts, also what the program uses for itself.
 //
+// What waits in memory for all clients may take a quarter of the limit, or TotalLimits.QueuedBytes
+// if that is more. Beyond that, the clients that hold the most lose messages, and may be
+// disconnected. For a session that ends with its connection, the default of Limits.QueuedBytes
+// falls to 1/16 of the limit. docs/capacity.md has the steps.
+//
 // By default there is no limit; [ContainerMemoryLimit] returns that of the container. The
 // broker does not change the memory limit of the Go runtime. Set that a little lower than this
 // one, with debug.SetMemoryLimit or GOMEMLIMIT, so that the garbage collector runs before the
-// broker refuses work.
+// broker refuses work. The buffers for stores and nodes, and password hashes, follow it too.
 func WithMemoryLimit(bytes int64) Option { return func(c *config) { c.memoryLimit = bytes } }
 
 // ContainerMemoryLimit returns the memory limit that the control groups (version 1 or 2) set

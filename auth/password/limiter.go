@@ -26,7 +26,8 @@ type host struct {
 }
 
 // NewLimiter returns a Limiter for n concurrent hashes. If n is 0 or less, it is one less than
-// the number of processors, but at least one. Each hash may use up to 256 MiB of memory.
+// the number of processors, but at least one. Each hash may use up to 256 MiB of memory. If the Go
+// runtime has a memory limit, a hash also waits while others would take more than a sixth with it.
 func NewLimiter(n int) *Limiter {
 	if n <= 0 {
 		n = max(1, runtime.GOMAXPROCS(0)-1)

@@ -13,6 +13,8 @@ import (
 	"golang.org/x/crypto/argon2"
 	"golang.org/x/crypto/bcrypt"
 	"golang.org/x/crypto/scrypt"
+
+	"github.com/shoalmq/shoal/internal/base/memory"
 )
 
 // The limits for the parameters of a stored hash.
@@ -35,15 +37,15 @@ func parseArgon2(scheme string, parts []string) (*Hash, error) {
 	if err != nil {
 		return nil, err
 	}
-	memory, passes, lanes := n[0], n[1], n[2]
+	kiB, passes, lanes := n[0], n[1], n[2]
 	switch {
 	case lanes < 1 || lanes > maxLanes:
 		return nil, malformed("%s: p must be from 1 to %d", scheme, maxLanes)
-	case memory < 8*lanes || memory > maxMemory/1024:
+	case kiB < 8*lanes || kiB > maxMemory/1024:
 		return nil, malformed("%s: m must be from 8p to %d KiB", scheme, maxMemory/1024)
-	case passes < 1 || passes > maxPasses/1024/memory:
+	case passes < 1 || passes > maxPasses/1024/kiB:
 		return nil, malformed("%s: t must be from 1 to %d with this m", scheme,
-			maxPasses/1024/memory)
+			maxPasses/1024/kiB)
 	}
 	salt, key, err := saltAndKey(scheme, parts[2], parts[3])
 	if err != nil {
@@ -54,8 +56,10 @@ func parseArgon2(scheme string, parts []string) (*Hash, error) {
 		derive = argon2.Key
 	}
 	return &Hash{scheme: scheme, slow: true, verify: func(password []byte) bool {
+		release := memory.Acquire(int64(kiB) << 10)
+		defer release()
 		// The conversions are safe, because the numbers were checked above.
-		got := derive(password, salt, uint32(passes), uint32(memory), uint8(lanes),
+		got := derive(password, salt, uint32(passes), uint32(kiB), uint8(lanes),
 			uint32(len(key)))
 		return equal(got, key)
 	}}, nil
@@ -95,6 +99,8 @@ func parseScrypt(parts []string) (*Hash, error) {
 		return nil, err
 	}
 	return &Hash{scheme: "scrypt", slow: true, verify: func(password []byte) bool {
+		release := memory.Acquire(int64(128*r) << ln)
+		defer release()
 		got, err := scrypt.Key(password, salt, 1<<ln, r, p, len(key))
 		return err == nil && equal(got, key)
 	}}, nil

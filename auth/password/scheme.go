@@ -14,6 +14,8 @@ import (
 	"golang.org/x/crypto/argon2"
 	"golang.org/x/crypto/bcrypt"
 	"golang.org/x/crypto/scrypt"
+
+	"github.com/shoalmq/shoal/internal/base/memory"
 )
 
 // Scheme is an algorithm for new hashes.
@@ -64,6 +66,8 @@ func Make(s Scheme, password []byte) (string, error) {
 	_, _ = rand.Read(salt) // never fails
 	switch s {
 	case Argon2id, "":
+		release := memory.Acquire(argonMemory << 10)
+		defer release()
 		key := argon2.IDKey(password, salt, argonTime, argonMemory, 1, sha256.Size)
 		return fmt.Sprintf("$argon2id$v=%d$m=%d,t=%d,p=1$%s$%s", argon2.Version, argonMemory,
 			argonTime,
@@ -76,6 +80,8 @@ func Make(s Scheme, password []byte) (string, error) {
 		h, err := bcrypt.GenerateFromPassword(password, bcryptCost)
 		return string(h), err
 	case Scrypt:
+		release := memory.Acquire(128 * scryptR << scryptLn)
+		defer release()
 		key, err := scrypt.Key(password, salt, 1<<scryptLn, scryptR, 1, sha256.Size)
 		return fmt.Sprintf("$scrypt$ln=%d,r=%d,p=1$%s$%s", scryptLn, scryptR, raw64(salt),
 			raw64(key)), err

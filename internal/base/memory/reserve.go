@@ -13,6 +13,8 @@ import (
 const (
 	// lastingShare is the percentage of the limit that live objects take when the reserve begins.
 	lastingShare = 65
+	// farShare is the percentage for FarInReserve.
+	farShare = 70
 	// collectorShare is the percentage of the limit at which the garbage collector should run.
 	collectorShare = 80
 	// recountInterval is the shortest time between two collections that only look for room.
@@ -31,6 +33,9 @@ func (b *Budget) WithLive(live func() uint64) *Budget {
 	return b
 }
 
+// Live returns the bytes that the last garbage collection has found in use.
+func (b *Budget) Live() uint64 { return b.live() }
+
 // InReserve reports whether only the reserve is left, so that nothing may be added that stays.
 func (b *Budget) InReserve() bool {
 	if b == nil || !b.inReserve.Load() {
@@ -39,6 +44,9 @@ func (b *Budget) InReserve() bool {
 	b.recount.Store(true)
 	return true
 }
+
+// FarInReserve reports whether live objects have taken a part of the reserve too.
+func (b *Budget) FarInReserve() bool { return b.live() > b.limit/100*farShare }
 
 // lookAtReserve decides whether only the reserve is left. Only a collection shows that objects have
 // gone, and an idle process has none for minutes.

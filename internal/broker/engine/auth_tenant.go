@@ -123,7 +123,7 @@ func (b *Broker) mayRetain(p *packets.Publish, publisher string) bool {
 	if !p.Retain || len(p.Payload) == 0 {
 		return true
 	}
-	if b.lacksMemoryToRetain(p) { // also for wills and delayed messages
+	if b.lacksMemoryToRetain(p, publisher) { // also for wills and delayed messages
 		return false
 	}
 	var most quota.Limits

@@ -76,6 +76,7 @@ type Broker struct {
 	tenants       *tenancy.Limiter
 	sawTenant     atomic.Bool    // a Principal with a Tenant has connected
 	memory        *memory.Budget // nil without a limit
+	shortOfMemory atomic.Bool    // see core.Limits.ShortOfMemory
 	reservedIDs   ReservedIDs
 	endings       endings
 	lastSince     atomic.Uint64 // see nextSince
@@ -364,6 +365,7 @@ func (b *Broker) start(ctx context.Context) error {
 	b.wg.Go(func() { b.heldBack.Run(b.life, func(a *ack.Pending) { a.Finish(packets.Success) }) })
 	if b.memory != nil {
 		b.wg.Go(func() { b.memory.Run(b.life) })
+		b.wg.Go((&shedder{b: b}).run)
 	}
 	if b.dropEvents != nil {
 		b.wg.Go(b.reportDrops)

@@ -110,6 +110,8 @@ type Conn struct {
 	stalled bool
 	// hasStopped is set when the connection no longer uses the session.
 	hasStopped bool
+	// buffered is the size of a large read buffer, and of a write that waits. It needs no lock.
+	buffered atomic.Int32
 }
 
 // connExtras are the fields of a connection's reader that most connections never set.
@@ -123,6 +125,7 @@ type connExtras struct {
 	rate         []*admission.Limiter // for the client's messages
 	ownRate      *admission.RateLimit // nil if the Authenticator has set none
 	acknowledged *core.Entry          // see observeAcknowledged
+	readBuffer   int                  // its part of Conn.buffered
 	drainedBytes int                  // bytes read since it is being closed; see drainInput
 	earlier      *earlierExchanges    // nil until the first QoS 2 message
 	caughtUp     bool                 // this node has applied everything up to since; see catchUp
@@ -359,6 +362,7 @@ func (c *Conn) handleBatch() *connEnd {
 		return end
 	}
 	c.rd.Release()
+	c.countReadBuffer()
 	c.countReceived()
 	batch.Flush()
 	if batch.leaseInDoubt {

@@ -198,7 +198,11 @@ func (c *Conn) write(batch *outbox.Batch) {
 	c.mu.Unlock()
 	for {
 		began := time.Now()
-		if err := c.wr.WriteAll(batch); err != nil {
+		size := int32(min(batch.Traffic.Bytes, 1<<30))
+		c.buffered.Add(size)
+		err := c.wr.WriteAll(batch)
+		c.buffered.Add(-size)
+		if err != nil {
 			c.endWrite(batch, err)
 			return
 		}

@@ -81,7 +81,7 @@ func (c *Conn) nextPacket() (packets.FixedHeader, []byte, error) {
 		if ok || err != nil {
 			return h, body, err
 		}
-		if n := c.rd.Growth(); n > largeConnect && !c.b.memory.Fits(n) {
+		if n := c.rd.Growth(); n > largeConnect && (c.b.memory.InReserve() || !c.b.memory.Fits(n)) {
 			c.b.counters.NoMemory.Add(1)
 			c.warnRefused(errNoMemory.ReasonCode, errNoMemory)
 			return h, nil, errIncomplete // the version is not known, so there is no CONNACK
@@ -150,7 +150,7 @@ func (c *Conn) connect(ctx context.Context, p *packets.Connect) error {
 	if err := c.checkBans(p); err != nil {
 		return err
 	}
-	if c.b.memory.Over() {
+	if c.b.lacksMemoryForConnect(p) {
 		c.b.counters.NoMemory.Add(1)
 		return errNoMemory
 	}

@@ -251,7 +251,10 @@ func (a *attachment) link() {
 	}
 	s.creator.set(creator)
 	s.limits = c.limits
-	s.queue.SetLimits(&c.limits.core)
+	if s.expiry == 0 && c.local == nil && c.limits.clean != nil {
+		s.limits = c.limits.clean
+	}
+	s.queue.SetLimits(&s.limits.core)
 	s.countInQuota() // a session from another node may belong to a tenant that was not known here
 	c.since = a.b.nextSince()
 	c.s = s

@@ -102,6 +102,8 @@ type activeLimits struct {
 	// logLimit is the result of fitIntoLog. Only Broker.limits has it, and the limits of one client
 	// do not.
 	logLimit int
+	// clean, unless it is nil, replaces the limits for sessions that end with their connections.
+	clean *activeLimits
 }
 
 func (b *Broker) newActiveLimits(l Limits) *activeLimits {
@@ -110,7 +112,8 @@ func (b *Broker) newActiveLimits(l Limits) *activeLimits {
 		l.QueuedBytes < defaultQueuedBytes {
 		burst = 0
 	}
-	return &activeLimits{Limits: l, core: core.Limits{
+	return &activeLimits{Limits: l, clean: b.cleanLimits(l), core: core.Limits{
+		ShortOfMemory:  &b.shortOfMemory,
 		QueuedMessages: l.QueuedMessages,
 		QueuedBytes:    l.QueuedBytes,
 		DropOldest:     l.WhenFull == QueueDropOldest,
@@ -273,7 +276,7 @@ func (b *Broker) exceedsLimits(p *packets.Publish, publisher string,
 		return errTooManyProperties, metrics.DropOverLimit
 	case b.memory.Over() && !b.awaitMemory(beforeWait(), 0):
 		return errNoMemoryForMore, metrics.DropMemory
-	case p.Retain && b.lacksMemoryToRetain(p):
+	case p.Retain && b.lacksMemoryToRetain(p, publisher):
 		return errNoMemoryForMore, metrics.DropMemory
 	case p.Retain && !b.mayRetain(p, publisher):
 		return b.whyNotRetained(p.TopicName), metrics.DropBrokerFull

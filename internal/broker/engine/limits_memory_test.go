@@ -2,6 +2,7 @@ package engine
 
 import (
 	"context"
+	"fmt"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -11,6 +12,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/shoalmq/shoal/internal/base/memory"
+	"github.com/shoalmq/shoal/internal/base/metrics"
 	"github.com/shoalmq/shoal/internal/testkit/mqtttest"
 	"github.com/shoalmq/shoal/packets"
 )
@@ -34,6 +36,7 @@ func TestReserveOfMemoryIsNotForWhatStays(t *testing.T) {
 		device := persistent("device")
 		device.Subscribe(1, "cmd")
 		device.PublishRetained(1, "state", "9")
+		device.PublishRetained(1, "level", "9")
 		device.Disconnect()
 
 		live.Store(700)
@@ -56,6 +59,12 @@ func TestReserveOfMemoryIsNotForWhatStays(t *testing.T) {
 		old.PublishAsync(&packets.Publish{TopicName: "more", Payload: []byte("x"), QoS: 1, Retain: true})
 		old.ExpectClosed() // MQTT 3 cannot be refused, and must not be acknowledged
 
+		require.False(t, guest.MaySubscribe(strings.Repeat("x", 1000)))
+
+		live.Store(750)
+		require.Equal(t, packets.QuotaExceeded, device.PublishRetained(1, "level", "10"))
+		require.False(t, device.PublishRetained(1, "level", "8").IsError())
+
 		live.Store(600)
 		time.Sleep(time.Second)
 		require.Equal(t, packets.Success, persistent("new").Ack.ReasonCode)
@@ -68,4 +77,48 @@ func TestLargestPacketFollowsTheMemoryLimit(t *testing.T) {
 		chosen := New(Config{MemoryLimit: limit, Limits: Limits{MaximumPacketSize: 100 << 20}})
 		require.EqualValues(t, 100<<20, chosen.Limits().MaximumPacketSize, "the program has set it")
 	}
+}
+
+func TestStalledClientsPayForMemory(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const limit = 32 << 20
+		var live atomic.Uint64
+		b := New(Config{MemoryLimit: limit})
+		b.memory = memory.NewOf(limit, live.Load, func() {}).WithLive(live.Load)
+		require.NoError(t, b.Start(t.Context()))
+		t.Cleanup(func() { _ = b.Shutdown(context.WithoutCancel(t.Context())) })
+		publish := func(topic string, n int) {
+			for range n {
+				m := Message{TopicName: topic, QoS: 1, Payload: make([]byte, 50_000)}
+				require.NoError(t, b.PublishAsync(t.Context(), "", m, func(packets.ReasonCode) {}))
+			}
+		}
+		use := func(percent uint64) {
+			live.Store(limit / 100 * percent)
+			time.Sleep(5 * time.Second)
+		}
+		for i := range 10 {
+			stalled, _ := connectTo(t, b, packets.V5, fmt.Sprint(i))
+			stalled.Subscribe(1, "all", fmt.Sprint(i))
+		}
+		modest, _ := connectTo(t, b, packets.V5, "modest")
+		modest.Subscribe(1, "modest")
+		publish("modest", 1)
+
+		publish("all", 20)
+		use(30)
+		require.Empty(t, b.Metrics().Dropped, "a message that queues share counts once")
+
+		for i := range 10 {
+			publish(fmt.Sprint(i), 20)
+		}
+		use(50)
+		require.NotZero(t, b.Metrics().Dropped[metrics.DropBrokerFull])
+		require.Contains(t, strings.Join(b.LimitStatus().Problems, "\n"), "limits.memory")
+		require.Equal(t, 11, b.Metrics().Sessions)
+
+		use(70)
+		require.Equal(t, 1, b.Metrics().Sessions)
+		require.Equal(t, "modest", modest.NextPublish().TopicName)
+	})
 }

@@ -253,8 +253,7 @@ func (s *Session) dropUnsent(ctx context.Context, bytes int64, why cause) int64 
 	w := &sweep{kind: sweepOrdered, reason: metrics.DropBrokerFull, cause: why}
 	w.wanted = func() bool { return dropped < bytes }
 	w.decide = func(e *core.Entry) fate {
-		// The client may hold the packet identifier of a QoS 2 message until it gets a PUBREL.
-		if dropped >= bytes || e.State != core.Queued || e.QoS == 2 && e.PossiblyDelivered {
+		if dropped >= bytes || !isDroppable(e) {
 			return fateKeep
 		}
 		dropped += int64(e.Msg.Cost())
@@ -262,15 +261,32 @@ func (s *Session) dropUnsent(ctx context.Context, bytes int64, why cause) int64 
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.mayChange() != nil || s.durable && s.b.isStoreFailing(s.clientID) {
+	if !s.mayDrop() {
 		return 0
 	}
-	chosen := s.queue.Reserve(func(e *core.Entry) bool { return w.decide(e) == fateDrop })
-	s.carryOut(w, chosen, slices.Repeat([]fate{fateDrop}, len(chosen))) // none is redelivered
-	s.notifyIfQuiescent()
+	s.dropInMemory(why, func(e *core.Entry) bool { return w.decide(e) == fateDrop })
 	if dropped < bytes {
 		_ = s.awaitSweep(ctx, w) // the next round makes up for what is missing
 		bytes = 0                // ends the sweep, if it still runs
 	}
 	return dropped
+}
+
+// isDroppable reports whether an entry is unsent. A QoS 2 message that the client may have had is
+// not, because the client holds its packet identifier until it gets a PUBREL.
+func isDroppable(e *core.Entry) bool {
+	return e.State == core.Queued && (e.QoS != 2 || !e.PossiblyDelivered)
+}
+
+// mayDrop reports whether entries can be removed now. The caller holds s.mu.
+func (s *Session) mayDrop() bool {
+	return s.mayChange() == nil && (!s.durable || !s.b.isStoreFailing(s.clientID))
+}
+
+// dropInMemory drops the entries in memory that choose selects. The caller holds s.mu.
+func (s *Session) dropInMemory(why cause, choose func(*core.Entry) bool) {
+	w := &sweep{reason: metrics.DropBrokerFull, cause: why}
+	chosen := s.queue.Reserve(choose)
+	s.carryOut(w, chosen, slices.Repeat([]fate{fateDrop}, len(chosen))) // none is redelivered
+	s.notifyIfQuiescent()
 }

@@ -23,6 +23,7 @@ const (
 	causeOwnQueue    = "bridge_or_subscription"
 	causeDeadLetters = "dead_letters"
 	causeRetained    = "retained"
+	causeMemory      = "memory"
 	causeAccessRules = "access_rules"
 )
 
@@ -34,6 +35,7 @@ var causeSettings = map[string]string{
 	causeOwnQueue:    dropCauses[metrics.DropQueueFull],
 	causeDeadLetters: dropCauses[metrics.DropDeadLettersFull],
 	causeRetained:    "RetainedMessages and RetainedBytes (retained-messages and retained-bytes) of the tenant, or of limits.total or per-tenant",
+	causeMemory:      dropCauses[metrics.DropMemory],
 	causeAccessRules: dropCauses[metrics.DropNotAuthorized],
 }
 
@@ -86,6 +88,8 @@ func (why cause) describe() string {
 		return fmt.Sprintf("the queue of the %s %s", kind, name)
 	case causeDeadLetters:
 		return "the dead letters of the bridge " + name
+	case causeMemory:
+		return "the queues in memory"
 	case causeRetained:
 		return "the retained messages"
 	}

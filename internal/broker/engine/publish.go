@@ -165,6 +165,9 @@ func (c *Conn) resolveAlias(p *packets.Publish) error {
 		extras.aliases = make(map[uint16]string)
 	}
 	if extras.aliases[alias] != p.TopicName {
+		if len(p.TopicName) > modestTopic && c.b.refusesLasting() {
+			return errNoMemoryForAlias
+		}
 		extras.aliases[alias] = strings.Clone(p.TopicName)
 	}
 	return nil

@@ -7,6 +7,7 @@ import (
 
 	"github.com/shoalmq/shoal/internal/base/ack"
 	"github.com/shoalmq/shoal/internal/base/codec"
+	"github.com/shoalmq/shoal/internal/base/memory"
 	"github.com/shoalmq/shoal/internal/broker/quota"
 	"github.com/shoalmq/shoal/internal/state/fsm"
 	"github.com/shoalmq/shoal/internal/state/record"
@@ -49,7 +50,8 @@ var PageSmallSharedBacklogs atomic.Bool
 
 func (b *Broker) keepsSharedBacklogs() bool {
 	return b.cluster != nil && b.cluster.sharedWriter != nil &&
-		b.totals.UsedByAll(quota.QueuedBytes) < keptSharedBytes &&
+		b.totals.UsedByAll(quota.QueuedBytes) <
+			min(keptSharedBytes, 2*int64(memory.LargestMessage(b.cfg.MemoryLimit))) &&
 		!(b.hasTinyWindow() && PageSmallSharedBacklogs.Load())
 }
 

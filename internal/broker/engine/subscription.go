@@ -132,7 +132,7 @@ func (s *Session) subscribeRestricted(sub *Subscription, r Restriction) (isNew b
 			Reason:     "the session has as many subscriptions as the server allows",
 		}
 	}
-	if old == nil && s.lacksMemoryForSubscription() {
+	if old == nil && s.lacksMemoryForSubscription(sub.filter) {
 		return false, errOnlyReserve
 	}
 	if old == nil && s.conn != nil && s.conn.local == nil && s.expiry > 0 &&

@@ -8,6 +8,7 @@ import (
 	"sync/atomic"
 
 	"github.com/shoalmq/shoal/internal/base/ack"
+	"github.com/shoalmq/shoal/internal/base/memory"
 	"github.com/shoalmq/shoal/internal/base/syncx"
 	"github.com/shoalmq/shoal/internal/broker/engine"
 	"github.com/shoalmq/shoal/internal/state/sequence"
@@ -91,7 +92,10 @@ func (f *Forwarder) Peer(node string) *Queue {
 	defer f.mu.Unlock()
 	q := f.peers[node]
 	if q == nil {
-		q = &Queue{forwarder: f, node: node, mu: syncx.NewMutex()}
+		q = &Queue{
+			forwarder: f, node: node, mu: syncx.NewMutex(),
+			pauseAbove: memory.Buffer(PauseAbove), dropQoS0Above: memory.Buffer(DropQoS0Above),
+		}
 		f.peers[node] = q
 	}
 	return q

@@ -25,6 +25,8 @@ import (
 type Queue struct {
 	forwarder *Forwarder
 	node      string
+	// These are PauseAbove and DropQoS0Above, or less with little memory.
+	pauseAbove, dropQoS0Above int
 
 	mu    *syncx.Mutex
 	batch *OutgoingBatch
@@ -215,7 +217,7 @@ func (q *Queue) finish(o *OutgoingBatch) (last bool) {
 func (q *Queue) notify() { q.changed.WakeAll() }
 
 // isCongested reports whether publishers must pause. The caller holds q.mu.
-func (q *Queue) isCongested() bool { return q.outstanding-q.qos0 >= PauseAbove }
+func (q *Queue) isCongested() bool { return q.outstanding-q.qos0 >= q.pauseAbove }
 
 // count changes the number of outstanding bytes, and the part of it that has QoS 0. The caller
 // holds q.mu.
@@ -300,7 +302,7 @@ func (q *Queue) SendTo(work *engine.Batch, groups []string, onlyNode bool) {
 		q.endBatch()
 		q.submitUnlessHeld()
 	}
-	if qos == 0 && q.qos0 > DropQoS0Above {
+	if qos == 0 && q.qos0 > q.dropQoS0Above {
 		q.mu.Unlock()
 		q.forwarder.b.Drop(metrics.DroppedEvent{
 			TopicName: strings.Clone(r.Packet().TopicName),

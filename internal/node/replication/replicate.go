@@ -11,6 +11,7 @@ import (
 
 	"github.com/shoalmq/shoal/internal/base/ack"
 	"github.com/shoalmq/shoal/internal/base/errs"
+	"github.com/shoalmq/shoal/internal/base/memory"
 	"github.com/shoalmq/shoal/internal/base/metrics"
 	"github.com/shoalmq/shoal/internal/base/syncx"
 	"github.com/shoalmq/shoal/internal/broker/engine"
@@ -28,6 +29,8 @@ type Store struct {
 	engine.NoStoreSteps
 	// CommitTime, unless it is nil, gets the duration of each proposal that succeeds.
 	CommitTime *metrics.Timer
+
+	maxBytes int64 // MaxUnreplicatedBytes, or less with little memory
 
 	member *membership.Member
 	// unreadable reports whether this node must restore sessions that it cannot read.
@@ -87,7 +90,8 @@ const (
 // NewStore returns the store of a node. For metadataOnly and unreadable, see the fields.
 func NewStore(n *membership.Member, metadataOnly bool, unreadable func() bool) *Store {
 	return &Store{
-		member: n, metadataOnly: metadataOnly, unreadable: unreadable,
+		maxBytes: int64(memory.Buffer(MaxUnreplicatedBytes)),
+		member:   n, metadataOnly: metadataOnly, unreadable: unreadable,
 		idle: make(chan struct{}), wake: make(chan struct{}, 1),
 	}
 }
@@ -423,9 +427,9 @@ func (st *Store) Throttle(ctx context.Context) { _ = st.Reserve(ctx, 0) }
 
 // Reserve waits until there is room for more changes, and then reserves it. Unreserve returns it.
 func (st *Store) Reserve(ctx context.Context, bytes int) error {
-	hasRoom := func() bool { return st.bytes.Load() < MaxUnreplicatedBytes }
+	hasRoom := func() bool { return st.bytes.Load() < st.maxBytes }
 	for {
-		if now := st.bytes.Load(); now >= MaxUnreplicatedBytes {
+		if now := st.bytes.Load(); now >= st.maxBytes {
 			if err := st.room.Until(ctx, &st.mu, hasRoom); err != nil {
 				return err
 			}

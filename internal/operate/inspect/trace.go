@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/shoalmq/shoal/internal/base/errs"
+	"github.com/shoalmq/shoal/internal/base/memory"
 	"github.com/shoalmq/shoal/internal/base/syncx"
 	"github.com/shoalmq/shoal/internal/broker/trace"
 	"github.com/shoalmq/shoal/packets"
@@ -119,7 +120,7 @@ type Trace struct {
 func (in *Inspector) Trace(ctx context.Context, o TraceOptions) (*Trace, error) {
 	t := &Trace{
 		in: in, id: rand.Text(), options: trace.Options(o), done: make(chan struct{}),
-		unread: trace.Buffer{MaxBytes: unreadBytes},
+		unread: trace.Buffer{MaxBytes: memory.Buffer(unreadBytes)},
 	}
 	if err := cmp.Or(in.begin(ctx), completeOptions(&t.options)); err != nil {
 		return nil, err

@@ -46,6 +46,7 @@ type App struct {
 	started   atomic.Bool         // the server has been ready
 	inForce   *config.Loaded      // the settings of the last reload; Loaded has those of the start
 	shown     []inventory.Setting // see showSettings
+	memory    int64               // the limit in bytes, or 0
 	logging   *logging
 	temporary bool // the data is deleted when the program ends
 	auth      *authenticator
@@ -203,7 +204,8 @@ func (a *App) run(ctx context.Context, serve func(ctx context.Context, a *App) e
 		a.Log.Debug("no memory limit found", "error", err)
 	}
 	collectLess()
-	defer collectWithin(a.Loaded)()
+	a.memory = memoryLimit(a.Loaded)
+	defer collectWithin(a.memory)()
 	if !a.PprofEnable {
 		stopHeapProfile()
 	}

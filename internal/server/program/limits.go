@@ -3,7 +3,6 @@ package program
 import (
 	"errors"
 	"math"
-	"os"
 	"runtime/debug"
 	"strings"
 
@@ -129,13 +128,12 @@ func memoryLimit(l *config.Loaded) int64 {
 	return 0
 }
 
-// collectWithin makes the garbage collector keep the process within a configured memory limit,
-// until undo is called. It would otherwise let the heap grow to twice what is in use.
-func collectWithin(l *config.Loaded) (undo func()) {
+// collectWithin makes the garbage collector run well below the broker's memory limit, until undo is
+// called. Garbage alone would otherwise make the broker refuse clients.
+func collectWithin(limit int64) (undo func()) {
 	before := debug.SetMemoryLimit(-1)
-	configured := l.Limits.Memory != config.MemoryAuto && l.MemoryBytes() > 0
-	if configured && os.Getenv("GOMEMLIMIT") == "" {
-		debug.SetMemoryLimit(min(before, memory.CollectorLimit(l.MemoryBytes())))
+	if limit > 0 {
+		debug.SetMemoryLimit(min(before, memory.CollectorLimit(limit)))
 	}
 	return func() { debug.SetMemoryLimit(before) }
 }

@@ -1,6 +1,9 @@
 package session
 
-import "unsafe"
+import (
+	"strings"
+	"unsafe"
+)
 
 // aliasString returns b as a string without copying. b must not be changed afterwards.
 func aliasString(b []byte) string { return unsafe.String(unsafe.SliceData(b), len(b)) }
@@ -33,5 +36,5 @@ func (a *topicAliases) learn(topic string, alias uint16) {
 	if *a == nil {
 		*a = make(topicAliases)
 	}
-	(*a)[topic] = alias
+	(*a)[strings.Clone(topic)] = alias // the topic shares its memory with the payload
 }

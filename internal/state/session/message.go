@@ -113,6 +113,16 @@ func propertiesCost(p *packets.Properties) int {
 	return SizeOf("", nil, p) - perUserProperty*len(p.UserProperties)
 }
 
+// Memory returns about how many bytes of memory the message takes.
+func (m *Message) Memory() int {
+	const properties, userProperty = 320, 32
+	n := m.Cost() + len(m.Publisher)
+	if m.Properties != nil {
+		n += properties + userProperty*len(m.Properties.UserProperties)
+	}
+	return n
+}
+
 // Expired reports whether the message has expired at now, in Unix nanoseconds.
 func (m *Message) Expired(now int64) bool { return m.Expires != 0 && now >= m.Expires }
 

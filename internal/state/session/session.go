@@ -2,6 +2,7 @@ package session
 
 import (
 	"math"
+	"sync/atomic"
 
 	"github.com/shoalmq/shoal/internal/base/outbox"
 	"github.com/shoalmq/shoal/internal/base/pace"
@@ -30,6 +31,8 @@ type Limits struct {
 	// InFlightBytes limits the cost of the messages in flight. 0 means no limit. One message may
 	// always be in flight.
 	InFlightBytes int
+	// ShortOfMemory, which may be nil, lowers that to leastInFlightBytes while it is true.
+	ShortOfMemory *atomic.Bool
 	// PageLen, unless it is 0, is the number of entries in a page; see PageSize.
 	PageLen int
 }
@@ -384,8 +387,14 @@ func (s *Session) Acknowledgements(now int64) (total uint32, perSecond int) {
 	return rate.Total(), rate.PerSecond(now)
 }
 
+const leastInFlightBytes = 32 << 10
+
 // fitsInFlight reports whether InFlightBytes allows another message in flight.
 func (s *Session) fitsInFlight(e *Entry) bool {
+	short := s.limits.ShortOfMemory
+	if s.windowBytes > leastInFlightBytes && short != nil && short.Load() && s.conn.Taker == nil {
+		return false
+	}
 	return s.limits.InFlightBytes == 0 || s.window == 0 ||
 		s.windowBytes+e.Msg.Cost() <= s.limits.InFlightBytes
 }

@@ -213,7 +213,7 @@ func (w *Writer) failed(began time.Time, err error) {
 		w.overruns++
 	}
 	tell := w.health.failed(began, err, w.expire)
-	if errors.Is(err, errs.ErrStorageClosed) || w.bytes >= MaxPendingBytes {
+	if errors.Is(err, errs.ErrStorageClosed) || w.bytes >= w.maxPending {
 		w.health.refuse()
 	}
 	w.notifyRoom()

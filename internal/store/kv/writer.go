@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/shoalmq/shoal/internal/base/ack"
+	"github.com/shoalmq/shoal/internal/base/memory"
 	"github.com/shoalmq/shoal/internal/base/metrics"
 	"github.com/shoalmq/shoal/internal/base/syncx"
 	"github.com/shoalmq/shoal/packets"
@@ -37,11 +38,12 @@ type Writer struct {
 	// completed is the number up to which the waits for changes are over.
 	completed atomic.Uint64
 
-	timeout  time.Duration // for one commit
-	maxChunk int           // the limit for chunk
-	delay    time.Duration // of changes that nobody waits for; see lazy.go
-	log      *slog.Logger
-	health   health
+	timeout    time.Duration // for one commit
+	maxPending int           // MaxPendingBytes, or less with little memory
+	maxChunk   int           // the limit for chunk
+	delay      time.Duration // of changes that nobody waits for; see lazy.go
+	log        *slog.Logger
+	health     health
 
 	teller                       FullTeller // nil if the store is none
 	atLimit, noSpace             atomic.Bool
@@ -149,6 +151,7 @@ func releaseOps(ops []Op) {
 
 func (w *Writer) init(log *slog.Logger, limit, failureTimeout time.Duration, maxChunk int) {
 	w.chunk, w.maxChunk = maxChunk, maxChunk
+	w.maxPending = memory.Buffer(MaxPendingBytes)
 	w.storeRoom.Store(math.MaxInt64)
 	w.log = log
 	w.timeout = limit
@@ -205,7 +208,7 @@ func (w *Writer) addUnit(u unit) uint64 {
 // grow counts added bytes. The caller holds mu.
 func (w *Writer) grow(size int) {
 	w.bytes += size
-	if w.bytes >= MaxPendingBytes {
+	if w.bytes >= w.maxPending {
 		w.health.refuse()
 	}
 }
@@ -229,7 +232,7 @@ func (w *Writer) Full() bool {
 	}
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	return w.bytes >= MaxPendingBytes
+	return w.bytes >= w.maxPending
 }
 
 // Lags reports whether a commit has been running for d, or more is pending than one commit takes.
@@ -302,7 +305,7 @@ func (w *Writer) Throttle(ctx context.Context) { _ = w.Reserve(ctx, 0) }
 // Reserve reserves room in the Writer until Release.
 func (w *Writer) Reserve(ctx context.Context, bytes int) error {
 	return w.until(ctx, func() bool {
-		ok := w.bytes+w.reserved < MaxPendingBytes || (w.Refuses() && w.reserved < maxReservedBytes)
+		ok := w.bytes+w.reserved < w.maxPending || (w.Refuses() && w.reserved < maxReservedBytes)
 		if ok {
 			w.reserved += bytes
 		}
@@ -312,7 +315,7 @@ func (w *Writer) Reserve(ctx context.Context, bytes int) error {
 
 // AwaitRoom returns when the Writer has room, even while the store fails.
 func (w *Writer) AwaitRoom(ctx context.Context) error {
-	return w.until(ctx, func() bool { return w.bytes < MaxPendingBytes })
+	return w.until(ctx, func() bool { return w.bytes < w.maxPending })
 }
 
 // until returns when enough returns true. It calls enough, with mu held, whenever there may be more

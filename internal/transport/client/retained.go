@@ -4,6 +4,7 @@ import (
 	"context"
 	"time"
 
+	"github.com/shoalmq/shoal/internal/base/memory"
 	"github.com/shoalmq/shoal/internal/base/syncx"
 	"github.com/shoalmq/shoal/internal/state/session"
 )
@@ -49,7 +50,7 @@ func (u *unconfirmed) forget(topic string) (unsent bool) {
 func (c *Client) publishRetained(m *session.Message) bool {
 	u := &c.unconfirmed
 	replaced := u.forget(m.TopicName)
-	if u.cost+m.Cost() > maxUnconfirmed {
+	if u.cost+m.Cost() > memory.Buffer(maxUnconfirmed) {
 		return c.link.hasRoom() && c.link.sendQoS0(m, true)
 	}
 	u.unsent[m.TopicName] = m

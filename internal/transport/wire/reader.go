@@ -166,6 +166,9 @@ func (r *Reader) IsSocket() bool {
 // Buffered returns how many bytes have been read that make no packet yet.
 func (r *Reader) Buffered() int { return r.w - r.r }
 
+// BufferSize returns the memory that the Reader keeps for these bytes.
+func (r *Reader) BufferSize() int { return len(r.buf) }
+
 // makeRoom provides space after the unread bytes. The buffer grows with the data that has arrived,
 // and not with the length that a packet announces.
 func (r *Reader) makeRoom() {

@@ -1,0 +1,290 @@
+package engine
+
+import (
+	"math"
+	"time"
+
+	"github.com/shoalmq/shoal/internal/base/syncx"
+	"github.com/shoalmq/shoal/internal/broker/quota"
+	core "github.com/shoalmq/shoal/internal/state/session"
+	"github.com/shoalmq/shoal/packets"
+)
+
+// With a memory limit, what waits in memory for all clients together has a part of that limit, the
+// allowance. Without it, a few clients that do not read would take the broker to the point where it
+// refuses everybody. Beyond the allowance, the clients that hold the most pay:
+//
+//  1. Queues that cannot go to the disk lose their oldest unsent messages.
+//  2. No client gets much more in flight, because those messages cannot leave memory.
+//  3. If only the reserve is left, a client that acknowledges nothing is disconnected.
+//  4. If the broker still refuses everybody, so is one that does acknowledge. An absent client then
+//     loses the QoS 1 messages that it was sent, because a restart would load them again.
+//
+// The accounts of package quota cannot decide this: they count backlogs on the disk, and a message
+// once for each session that shares it. So one goroutine measures the sessions when memory grows.
+
+const (
+	// allowanceShare is the memory limit divided by the allowance. reserveAllowanceShare replaces
+	// it while only the reserve is left.
+	allowanceShare        = 4
+	reserveAllowanceShare = 16
+	// growthShare is the memory limit divided by the growth that causes a measurement.
+	growthShare = 32
+	// shedInterval is the shortest time between two measurements.
+	shedInterval = 20 * time.Millisecond
+	// pausePerVisit lengthens it for each session and entry, so that measuring takes little time.
+	pausePerVisit = 2 * time.Microsecond
+	// shedGrace is how long a client may hold too much before steps 3 and 4.
+	shedGrace = time.Second
+	// harmlessBytes is what any client may hold without these two steps.
+	harmlessBytes = 64 << 10
+	// entryBytes is the memory of an entry whose message another queue has too.
+	entryBytes = 80
+
+	reasonHoldsMemory = "the server is short of memory, and too much waits on this connection"
+)
+
+// holder is a session, and the memory that it had. It includes messages that others share.
+type holder struct {
+	s       *Session
+	queued  int64 // in the session's queue
+	qos0    int64
+	buffers int64  // of the connection
+	pages   bool   // unsent messages go to the disk
+	acks    uint32 // see core.Session.Acknowledgements
+}
+
+func (h holder) all() int64 { return h.queued + h.qos0 + h.buffers }
+
+// unpaged returns the bytes in queues that cannot go to the disk.
+func (h holder) unpaged() int64 {
+	if h.pages {
+		return h.qos0
+	}
+	return h.queued + h.qos0
+}
+
+// holdings is a measurement of all sessions. Its sums have each message once.
+type holdings struct {
+	holders                 []holder
+	unpaged, paged, buffers int64
+	seen                    map[*core.Message]struct{}
+	visited                 int // sessions and entries
+}
+
+// count adds a message to a sum, and returns its memory.
+func (all *holdings) count(sum *int64, m *core.Message) int64 {
+	bytes := int64(m.Memory())
+	all.visited++
+	*sum += entryBytes
+	if _, seen := all.seen[m]; !seen {
+		all.seen[m] = struct{}{}
+		*sum += bytes
+	}
+	return entryBytes + bytes
+}
+
+// add measures the session of a client. pages is Broker.PagesQueues.
+func (all *holdings) add(s *Session, pages bool) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	c := s.conn
+	if s.own != nil || c != nil && c.local != nil {
+		return
+	}
+	h := holder{s: s, pages: pages && s.isPersistent()}
+	sum := &all.unpaged
+	if h.pages {
+		sum = &all.paged
+	}
+	s.queue.Entries(func(e *core.Entry) { h.queued += all.count(sum, e.Msg) })
+	if c != nil {
+		all.addConn(&h, c)
+	}
+	if c != nil && h.queued > 0 {
+		h.acks, _ = s.queue.Acknowledgements(s.b.Nano())
+	}
+	if h.unpaged() > 0 || h.all() > harmlessBytes {
+		all.holders = append(all.holders, h)
+	}
+}
+
+// addConn measures a connection. The caller holds the session's lock.
+func (all *holdings) addConn(h *holder, c *Conn) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	h.buffers = int64(c.out.Len()) + int64(c.buffered.Load())
+	if r := h.s.replays; r != nil {
+		h.buffers += int64(r.heldQueued + r.heldQoS0)
+	}
+	all.buffers += h.buffers
+	if c.qos0 == nil {
+		return
+	}
+	for _, it := range c.qos0.items {
+		h.qos0 += int64(cap(it.frames))
+		all.unpaged += int64(cap(it.frames))
+		if it.entry != nil {
+			h.qos0 += all.count(&all.unpaged, it.entry.Msg)
+		}
+	}
+}
+
+// level returns the size from which a holder pays. It is as far below the largest one as the
+// allowance is below the sum, since a shared message is freed only when all its holders drop it.
+func (all *holdings) level(size func(holder) int64, sum, allowance int64) int64 {
+	if sum <= allowance {
+		return math.MaxInt64
+	}
+	var largest int64
+	for _, h := range all.holders {
+		largest = max(largest, size(h))
+	}
+	return int64(float64(largest) * float64(allowance) / float64(sum))
+}
+
+// shedder keeps the clients within the allowance. Only its own goroutine uses it.
+type shedder struct {
+	b *Broker
+	// large has the sessions that were above the level of steps 3 and 4 at the last measurement.
+	large map[*Session]observation
+}
+
+// observation is the number of a client's acknowledgements at a time.
+type observation struct {
+	at   time.Time
+	acks uint32
+}
+
+// run measures and sheds until the broker stops.
+func (sh *shedder) run() {
+	b := sh.b
+	var lowest uint64 // since the last measurement
+	exceeded := false
+	for syncx.Sleep(b.life, shedInterval) {
+		used, limit := b.memory.Now()
+		// The first stops growing at the collector's limit, and the second lags by one collection.
+		now := used + b.memory.Live()
+		lowest = min(lowest, now)
+		grown := now-lowest >= limit/growthShare && used >= limit/allowanceShare
+		if !grown && !exceeded && !b.memory.Over() {
+			continue
+		}
+		lowest = now
+		all := sh.measure()
+		pause := time.Duration(all.visited) * pausePerVisit
+		exceeded = sh.shed(all)
+		syncx.Sleep(b.life, pause)
+	}
+}
+
+func (sh *shedder) measure() *holdings {
+	all := &holdings{seen: make(map[*core.Message]struct{})}
+	pages := sh.b.PagesQueues()
+	for _, s := range sh.b.sessions.all() {
+		all.visited++
+		all.add(s, pages)
+	}
+	return all
+}
+
+// shed takes the steps that are due, and reports whether the clients exceed the allowance.
+func (sh *shedder) shed(all *holdings) (exceeded bool) {
+	b := sh.b
+	inReserve := b.memory.InReserve() || b.memory.Over()
+	allowance := max(b.cfg.MemoryLimit/allowanceShare, b.totals.Whole.Limit(quota.QueuedBytes))
+	if inReserve {
+		allowance = b.cfg.MemoryLimit / reserveAllowanceShare
+	}
+	b.shortOfMemory.Store(all.unpaged+all.paged > allowance)
+	level := all.level(holder.unpaged, all.unpaged, allowance)
+	for _, h := range all.holders {
+		if h.unpaged() > level {
+			h.dropPart(1 - float64(level)/float64(h.unpaged()))
+		}
+	}
+	sum := all.unpaged + all.paged + all.buffers
+	before := sh.large
+	sh.large = make(map[*Session]observation)
+	level = max(all.level(holder.all, sum, allowance), harmlessBytes)
+	for _, h := range all.holders {
+		if inReserve && h.all() > level {
+			sh.large[h.s] = sh.observe(h, before[h.s])
+		}
+	}
+	return sum > allowance
+}
+
+// observe takes step 3 or 4 for a session that has held too much since an observation, which is
+// zero the first time. It returns the observation to keep.
+func (sh *shedder) observe(h holder, since observation) observation {
+	switch over := sh.b.memory.Over(); {
+	case since.at.IsZero():
+	case time.Since(since.at) < shedGrace:
+		return since
+	case h.acks == since.acks || over:
+		h.s.releaseMemory(over)
+	}
+	return observation{time.Now(), h.acks}
+}
+
+// dropPart drops a part, from 0 to 1, of the queues that cannot go to the disk.
+func (h holder) dropPart(part float64) {
+	s := h.s
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if c := s.conn; c != nil {
+		c.mu.Lock()
+		if q := c.qos0; q != nil {
+			last := int(part * float64(len(q.items)-1))
+			s.dropStaleQoS0(c, q.items[last].at+1)
+		}
+		c.mu.Unlock()
+	}
+	if h.pages {
+		return
+	}
+	left := int64(part * float64(h.queued))
+	s.dropForMemory(func(e *core.Entry) bool {
+		if left <= 0 || !isDroppable(e) {
+			return false
+		}
+		left -= entryBytes + int64(e.Msg.Memory())
+		return true
+	})
+}
+
+// releaseMemory disconnects the client. If it is absent and dropSent is set, it loses its messages
+// of QoS 1 in flight.
+func (s *Session) releaseMemory(dropSent bool) {
+	s.mu.Lock()
+	c := s.conn
+	if c == nil && dropSent {
+		s.dropForMemory(func(e *core.Entry) bool { return e.QoS == 1 && e.State == core.Sent })
+	}
+	s.mu.Unlock()
+	if c != nil && c.closing.Load() == nil {
+		c.kick(closeReason{code: packets.QuotaExceeded, reason: reasonHoldsMemory})
+		c.logger().Warn("a client is disconnected, because too much waits on its connection",
+			"setting", causeSettings[causeMemory])
+	}
+}
+
+// dropForMemory drops the entries in memory that choose selects. The caller holds s.mu.
+func (s *Session) dropForMemory(choose func(*core.Entry) bool) {
+	if s.mayDrop() {
+		s.dropInMemory(cause{limit: causeMemory}, choose)
+	}
+}
+
+// countReadBuffer updates Conn.buffered after the reader's buffer has changed.
+func (c *Conn) countReadBuffer() {
+	size := c.rd.BufferSize()
+	if size <= harmlessBytes {
+		size = 0
+	}
+	if change := size - c.readExtras().readBuffer; change != 0 {
+		c.ensureExtras().readBuffer = size
+		c.buffered.Add(int32(change)) //nolint:gosec // a packet has at most 256 MB
+	}
+}
