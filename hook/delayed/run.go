@@ -134,7 +134,7 @@ func (p *Publisher) publishBatch(ctx context.Context, b *shoal.Broker, slots []*
 	size := int64(0)
 	for _, s := range slots {
 		size += s.size
-		if last != "" && (time.Until(s.due) > 0 || size > batchBytes) {
+		if last != "" && (time.Until(s.due) > 0 || size > p.buffer(batchBytes)) {
 			break
 		}
 		last = s.position

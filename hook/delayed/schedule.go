@@ -105,7 +105,8 @@ func (p *Publisher) follow(ctx context.Context, table *shoal.Table, ids []string
 		return
 	}
 	fresh := new(schedule)
-	for o := (shoal.TableListOptions{Limit: 100}); ; {
+	const pageLen = 4 // a page is a copy, and each record may have maxSize
+	for o := (shoal.TableListOptions{Limit: pageLen}); ; {
 		page, err := table.List(ctx, o)
 		if err != nil {
 			return

@@ -79,7 +79,7 @@ func (p *Publisher) tryEnqueue(next write, accepted func() func(error)) (<-chan 
 	full := r.Value != nil && (n+len(w.queue) >= p.cfg.MaxMessages || p.memory.InReserve() ||
 		bytes+w.bytes+int64(len(r.Value)) > p.cfg.MaxBytes)
 	switch {
-	case len(w.queue) > 0 && (full || w.bytes > maxUnwritten):
+	case len(w.queue) > 0 && (full || w.bytes > p.buffer(maxUnwritten)):
 		return w.progress, nil
 	case full:
 		return nil, refusal(packets.QuotaExceeded, "%d delayed messages with %d bytes wait, and there "+
@@ -97,6 +97,16 @@ func (p *Publisher) tryEnqueue(next write, accepted func() func(error)) (<-chan 
 		go p.writeAll()
 	}
 	return nil, nil
+}
+
+// buffer returns the usual size of a buffer, or less if the broker has little memory. Messages are
+// copied several times on their way into the table and out of it.
+func (p *Publisher) buffer(usual int64) int64 {
+	const share = 128
+	if _, limit := p.memory.Now(); limit > 0 {
+		return min(usual, int64(limit/share)) //nolint:gosec // it is far below 2^63
+	}
+	return usual
 }
 
 // writeAll writes until the queue is empty. A publisher with a window of messages sends a further

@@ -321,7 +321,7 @@ func (b *Broker) restoreRetained(ctx context.Context) error {
 	now := b.Nano()
 	defer b.retainedStore.WriteTo(b.localWriter.Write)
 	return b.cfg.Storage.Scan(ctx, kv.SpaceRetained, nil, func(key, value []byte) error {
-		r, err := record.Open(append([]byte(nil), value...))
+		r, err := record.Open(value)
 		if err != nil {
 			return err
 		}
@@ -330,6 +330,7 @@ func (b *Broker) restoreRetained(ctx context.Context) error {
 		case r.Err() != nil:
 			return r.Err()
 		case !m.Expired(now):
+			m.OwnText()
 			b.retainedStore.Restore(m, "")
 		case b.clockReliable():
 			b.localWriter.Write(kv.Op{Space: kv.SpaceRetained, Key: bytes.Clone(key)})

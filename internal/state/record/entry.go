@@ -1,6 +1,8 @@
 package record
 
 import (
+	"bytes"
+
 	"github.com/shoalmq/shoal/internal/base/codec"
 	"github.com/shoalmq/shoal/internal/state/session"
 	"github.com/shoalmq/shoal/packets"
@@ -44,10 +46,17 @@ func AppendEntryHead(b []byte, e *session.Entry) []byte {
 	return b
 }
 
-// ReadEntry reads what AppendEntry wrote. The payload refers to the record.
+// ReadEntry reads what AppendEntry wrote. The payload may refer to the record.
 func ReadEntry(r *codec.Reader) session.Entry {
 	e := ReadEntryHead(r)
-	e.Msg = ReadMessage(r)
+	m := ReadMessage(r)
+	// Names and properties are copies. If the payload kept the record, they would be in memory
+	// twice.
+	const worthCopying = 1 << 10
+	if m.Memory()-len(m.Payload) > worthCopying {
+		m.Payload = bytes.Clone(m.Payload)
+	}
+	e.Msg = m
 	return e
 }
 

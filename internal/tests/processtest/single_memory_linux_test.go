@@ -69,6 +69,14 @@ var waysToFill = map[string]func(s *smallServer){
 	"no acknowledgements":      func(s *smallServer) { s.feed(80, 1, 0, s.discardInput) },
 	"stored and in flight":     func(s *smallServer) { s.feed(80, 1, 3600, s.discardInput) },
 	"in flight with QoS 2":     func(s *smallServer) { s.feed(80, 2, 3600, s.discardInput) },
+	"large and in flight": func(s *smallServer) {
+		s.subscribe(100, 1, 3600, s.discardInput)
+		s.repeat(100, func(i int) packets.Packet { return messageTo("t/", i, 1, tooMuch/100) })
+	},
+	"a broadcast in flight": func(s *smallServer) {
+		s.subscribe(100, 1, 3600, s.discardInput)
+		s.repeat(1, func(int) packets.Packet { return messageTo("all/", 0, 1, tooMuch/100) })
+	},
 	"retained, then stalled": func(s *smallServer) {
 		s.retainPictures()
 		s.feed(10, 1, 0, stall)
@@ -148,7 +156,7 @@ func TestNoClientFillsASmallServer(t *testing.T) {
 	conf := write(t, "shoal.yml", fmt.Sprintf("mqtt: {sources: [users]}\ndelayed: {enabled: true}\n"+
 		"limits: {write-timeout: 10m}\n"+ // it would end the clients that do not read
 		"sources: {users: {type: file, path: %s}}\n", write(t, "users.yml", strings.Join(users, "\n"))))
-	quick := []string{"retained messages that grow", "two stalled subscribers", "logins"}
+	quick := []string{"retained properties", "two stalled subscribers", "logins"}
 	for name, fill := range longtest.Cases(t, waysToFill, quick...) {
 		t.Run(name, func(t *testing.T) {
 			s := &smallServer{t: t, address: fmt.Sprint("127.0.0.1:", programtest.FreePorts(t, 1)[0])}
@@ -157,6 +165,8 @@ func TestNoClientFillsASmallServer(t *testing.T) {
 			s.start(args)
 			fill(s)
 			s.requireWell("filled")
+			c, _ := s.connect(hello("", 0))
+			c.PublishRetained(1, "other", "") // waits until the store has all that came before
 			s.process.Kill()
 			s.start(args)
 			s.requireWell("restarted")
@@ -263,14 +273,19 @@ func (s *smallServer) retainPictures() {
 	s.repeat(tooMuch/picture, func(i int) packets.Packet { return retained(i, picture) })
 }
 
-// feed sends pictures to n subscribers, each of which has a topic of its own.
-func (s *smallServer) feed(n int, qos packets.QoS, expiry uint32, behave func(*mqtttest.Client)) {
+// subscribe connects n subscribers, each of which also has a topic of its own.
+func (s *smallServer) subscribe(n int, qos packets.QoS, expiry uint32, behave func(*mqtttest.Client)) {
+	s.requireWell("before the subscribers")
 	for i := range n {
-		require.Eventually(s.t, s.serves, patience, time.Millisecond)
 		c, _ := s.connect(hello(fmt.Sprint(i), expiry))
-		c.Subscribe(qos, fmt.Sprint("t/", i))
+		c.Subscribe(qos, fmt.Sprint("t/", i), "all/#")
 		behave(c)
 	}
+}
+
+// feed sends different pictures to n subscribers.
+func (s *smallServer) feed(n int, qos packets.QoS, expiry uint32, behave func(*mqtttest.Client)) {
+	s.subscribe(n, qos, expiry, behave)
 	s.repeat(tooMuch/picture, func(i int) packets.Packet {
 		return messageTo("t/", i%n, max(qos, 1), picture)
 	})
