@@ -57,29 +57,31 @@ type Broker struct {
 	batches      sync.Pool // of *Batch
 	rings        core.Rings
 
-	index         *topics.Index[target]
-	groups        Groups
-	waker         groupWaker
-	withdrawals   withdrawalWatchers
-	retainedStore retain.Store
-	wills         storedWills
-	banList       admission.BanList
-	tables        table.State
-	durability    ack.Durability // for messages that do not come from a listener
-	connLimits    *admission.ConnectionLimiter
-	rateLimits    atomic.Pointer[admission.RateLimiters] // nil without limits
-	flaps         *admission.FlapDetector                // nil without WithFlapping
-	sessions      Sessions
-	totals        totals
-	own           ownQueues
-	losses        warnings.Losses
-	tenants       *tenancy.Limiter
-	sawTenant     atomic.Bool    // a Principal with a Tenant has connected
-	memory        *memory.Budget // nil without a limit
-	shortOfMemory atomic.Bool    // see core.Limits.ShortOfMemory
-	reservedIDs   ReservedIDs
-	endings       endings
-	lastSince     atomic.Uint64 // see nextSince
+	index          *topics.Index[target]
+	groups         Groups
+	waker          groupWaker
+	withdrawals    withdrawalWatchers
+	retainedStore  retain.Store
+	wills          storedWills
+	banList        admission.BanList
+	tables         table.State
+	durability     ack.Durability // for messages that do not come from a listener
+	connLimits     *admission.ConnectionLimiter
+	rateLimits     atomic.Pointer[admission.RateLimiters] // nil without limits
+	flaps          *admission.FlapDetector                // nil without WithFlapping
+	sessions       Sessions
+	totals         totals
+	own            ownQueues
+	losses         warnings.Losses
+	tenants        *tenancy.Limiter
+	sawTenant      atomic.Bool    // a Principal with a Tenant has connected
+	memory         *memory.Budget // nil without a limit
+	shortOfMemory  atomic.Bool    // see core.Limits.ShortOfMemory
+	holdsBackLarge atomic.Bool    // step 4 of limits_shed.go
+	loaded         spool.Loaded
+	reservedIDs    ReservedIDs
+	endings        endings
+	lastSince      atomic.Uint64 // see nextSince
 
 	journal *journal // nil if nothing is stored
 	// localWriter writes retained messages, bans and wills to the Storage of a broker without a

@@ -276,7 +276,7 @@ func (b *Broker) exceedsLimits(p *packets.Publish, publisher string,
 		return errTooManyProperties, metrics.DropOverLimit
 	case b.memory.Over() && !b.awaitMemory(beforeWait(), 0):
 		return errNoMemoryForMore, metrics.DropMemory
-	case p.Retain && b.lacksMemoryToRetain(p, publisher):
+	case p.Retain && b.lacksMemoryToRetain(p, publisher), b.lacksMemoryToQueue(p):
 		return errNoMemoryForMore, metrics.DropMemory
 	case p.Retain && !b.mayRetain(p, publisher):
 		return b.whyNotRetained(p.TopicName), metrics.DropBrokerFull

@@ -15,10 +15,11 @@ import (
 // refuses everybody. Beyond the allowance, the clients that hold the most pay:
 //
 //  1. Queues that cannot go to the disk lose their oldest unsent messages.
-//  2. No client gets much more in flight, because those messages cannot leave memory.
-//  3. If only the reserve is left, a client that acknowledges nothing is disconnected.
-//  4. If the broker still refuses everybody, so is one that does acknowledge. An absent client then
-//     loses the QoS 1 messages that it was sent, because a restart would load them again.
+//  2. No client gets much more in flight, or much of its backlog into memory.
+//  3. If only the reserve is left, a client that acknowledges nothing is disconnected. While the
+//     broker refuses everybody, so is one that does acknowledge.
+//  4. Stored messages in flight stay in memory, also after a disconnection and a restart, and are
+//     never dropped. If they are many, large messages are refused, and stay in their backlogs.
 //
 // The accounts of package quota cannot decide this: they count backlogs on the disk, and a message
 // once for each session that shares it. So one goroutine measures the sessions when memory grows.
@@ -34,10 +35,13 @@ const (
 	shedInterval = 20 * time.Millisecond
 	// pausePerVisit lengthens it for each session and entry, so that measuring takes little time.
 	pausePerVisit = 2 * time.Microsecond
-	// shedGrace is how long a client may hold too much before steps 3 and 4.
+	// shedGrace is how long a client may hold too much before step 3.
 	shedGrace = time.Second
-	// harmlessBytes is what any client may hold without these two steps.
+	// harmlessBytes is what any client may hold without step 3. A larger message is large for step
+	// 4.
 	harmlessBytes = 64 << 10
+	// pageRetry is the time after which a backlog that step 4 holds back is looked at again.
+	pageRetry = 100 * time.Millisecond
 	// entryBytes is the memory of an entry whose message another queue has too.
 	entryBytes = 80
 
@@ -54,7 +58,8 @@ type holder struct {
 	acks    uint32 // see core.Session.Acknowledgements
 }
 
-func (h holder) all() int64 { return h.queued + h.qos0 + h.buffers }
+// releasable returns the bytes that steps 1 and 3 may free.
+func (h holder) releasable() int64 { return h.unpaged() + h.buffers }
 
 // unpaged returns the bytes in queues that cannot go to the disk.
 func (h holder) unpaged() int64 {
@@ -68,6 +73,7 @@ func (h holder) unpaged() int64 {
 type holdings struct {
 	holders                 []holder
 	unpaged, paged, buffers int64
+	lasting                 int64 // the part in the queues of persistent sessions
 	seen                    map[*core.Message]struct{}
 	visited                 int // sessions and entries
 }
@@ -97,14 +103,18 @@ func (all *holdings) add(s *Session, pages bool) {
 	if h.pages {
 		sum = &all.paged
 	}
+	before := *sum
 	s.queue.Entries(func(e *core.Entry) { h.queued += all.count(sum, e.Msg) })
+	if s.expiry > 0 {
+		all.lasting += *sum - before
+	}
 	if c != nil {
 		all.addConn(&h, c)
 	}
 	if c != nil && h.queued > 0 {
 		h.acks, _ = s.queue.Acknowledgements(s.b.Nano())
 	}
-	if h.unpaged() > 0 || h.all() > harmlessBytes {
+	if h.unpaged() > 0 || h.releasable() > harmlessBytes {
 		all.holders = append(all.holders, h)
 	}
 }
@@ -146,7 +156,7 @@ func (all *holdings) level(size func(holder) int64, sum, allowance int64) int64 
 // shedder keeps the clients within the allowance. Only its own goroutine uses it.
 type shedder struct {
 	b *Broker
-	// large has the sessions that were above the level of steps 3 and 4 at the last measurement.
+	// large has the sessions that were above the level of step 3 at the last measurement.
 	large map[*Session]observation
 }
 
@@ -197,33 +207,34 @@ func (sh *shedder) shed(all *holdings) (exceeded bool) {
 		allowance = b.cfg.MemoryLimit / reserveAllowanceShare
 	}
 	b.shortOfMemory.Store(all.unpaged+all.paged > allowance)
+	b.holdsBackLarge.Store(all.lasting > allowance*3/2)
 	level := all.level(holder.unpaged, all.unpaged, allowance)
 	for _, h := range all.holders {
 		if h.unpaged() > level {
 			h.dropPart(1 - float64(level)/float64(h.unpaged()))
 		}
 	}
-	sum := all.unpaged + all.paged + all.buffers
+	sum := all.unpaged + all.buffers
 	before := sh.large
 	sh.large = make(map[*Session]observation)
-	level = max(all.level(holder.all, sum, allowance), harmlessBytes)
+	level = max(all.level(holder.releasable, sum, allowance), harmlessBytes)
 	for _, h := range all.holders {
-		if inReserve && h.all() > level {
+		if inReserve && h.releasable() > level {
 			sh.large[h.s] = sh.observe(h, before[h.s])
 		}
 	}
-	return sum > allowance
+	return sum+all.paged > allowance
 }
 
-// observe takes step 3 or 4 for a session that has held too much since an observation, which is
+// observe takes step 3 for a session that has held too much since an observation, which is
 // zero the first time. It returns the observation to keep.
 func (sh *shedder) observe(h holder, since observation) observation {
-	switch over := sh.b.memory.Over(); {
+	switch {
 	case since.at.IsZero():
 	case time.Since(since.at) < shedGrace:
 		return since
-	case h.acks == since.acks || over:
-		h.s.releaseMemory(over)
+	case h.acks == since.acks || sh.b.memory.Over():
+		h.s.disconnectForMemory()
 	}
 	return observation{time.Now(), h.acks}
 }
@@ -241,11 +252,11 @@ func (h holder) dropPart(part float64) {
 		}
 		c.mu.Unlock()
 	}
-	if h.pages {
+	if h.pages || !s.mayDrop() {
 		return
 	}
 	left := int64(part * float64(h.queued))
-	s.dropForMemory(func(e *core.Entry) bool {
+	s.dropInMemory(cause{limit: causeMemory}, func(e *core.Entry) bool {
 		if left <= 0 || !isDroppable(e) {
 			return false
 		}
@@ -254,14 +265,9 @@ func (h holder) dropPart(part float64) {
 	})
 }
 
-// releaseMemory disconnects the client. If it is absent and dropSent is set, it loses its messages
-// of QoS 1 in flight.
-func (s *Session) releaseMemory(dropSent bool) {
+func (s *Session) disconnectForMemory() {
 	s.mu.Lock()
 	c := s.conn
-	if c == nil && dropSent {
-		s.dropForMemory(func(e *core.Entry) bool { return e.QoS == 1 && e.State == core.Sent })
-	}
 	s.mu.Unlock()
 	if c != nil && c.closing.Load() == nil {
 		c.kick(closeReason{code: packets.QuotaExceeded, reason: reasonHoldsMemory})
@@ -270,11 +276,15 @@ func (s *Session) releaseMemory(dropSent bool) {
 	}
 }
 
-// dropForMemory drops the entries in memory that choose selects. The caller holds s.mu.
-func (s *Session) dropForMemory(choose func(*core.Entry) bool) {
-	if s.mayDrop() {
-		s.dropInMemory(cause{limit: causeMemory}, choose)
-	}
+// lacksMemoryToQueue reports whether step 4 refuses a message.
+func (b *Broker) lacksMemoryToQueue(p *packets.Publish) bool {
+	return b.holdsBackLarge.Load() && p.QoS > 0 && sizeOfPublish(p) > harmlessBytes
+}
+
+// lacksMemoryForPage reports whether step 4 holds back the paged entries. The caller holds s.mu.
+func (s *Session) lacksMemoryForPage() bool {
+	paged := s.queue.Paged()
+	return s.b.holdsBackLarge.Load() && s.own == nil && paged.Bytes/harmlessBytes > paged.Len
 }
 
 // countReadBuffer updates Conn.buffered after the reader's buffer has changed.

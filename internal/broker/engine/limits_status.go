@@ -158,6 +158,11 @@ func (st *limitStatus) addTotals() {
 				strings.ReplaceAll(k.String(), "_", " "), strings.ReplaceAll(k.String(), "_", "-"))
 		}
 	}
+	if st.b.holdsBackLarge.Load() {
+		st.warn("unacknowledged messages of persistent sessions take much of the memory%s, so large "+
+			"messages are refused or stay on the disk: delete the sessions that do not acknowledge, or "+
+			"raise %s", st.where, causeSettings[causeMemory])
+	}
 	// At the limit, package inspect reports a problem.
 	if used, limit := st.b.BacklogBytes(); used < limit && float64(used) >= nearEnd*float64(limit) {
 		st.warn("the backlog%s has %d of %d bytes, and at that limit messages are refused: delete "+

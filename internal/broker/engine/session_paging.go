@@ -259,9 +259,15 @@ func (s *Session) readNext(p *paging) bool {
 		return false
 	}
 	first := p.first
+	waits := sends && s.lacksMemoryForPage()
+	sweeps := !sends || waits && s.nextSweep() != nil
 	s.mu.Unlock()
-	if !sends {
+	if sweeps {
 		s.sweepPage(p)
+		return true
+	}
+	if waits {
+		syncx.Sleep(s.b.life, pageRetry)
 		return true
 	}
 	if !first { // a CONNECT waits for that page
@@ -298,6 +304,9 @@ func (s *Session) isAtAnotherNode() bool {
 func (s *Session) pageIn(p *paging) (unlocked []func(), err error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+	if s.lacksMemoryForPage() { // since the reader began to wait for its turn
+		return nil, nil
+	}
 	page := s.pageOf(s.queue.Paged())
 	page.Limit = s.queue.PageSize(s.b.Nano())
 	if s.stalled.Load() {
@@ -324,6 +333,7 @@ func (s *Session) pageIn(p *paging) (unlocked []func(), err error) {
 	if stored := s.b.pager.pace.Add(len(entries)); stored != nil {
 		s.b.journal.later(func(packets.ReasonCode) { stored() }, ack.DurabilityQuorum)
 	}
+	s.b.loaded.Share(entries)
 	missing := s.queue.PageIn(entries, through)
 	if !elsewhere {
 		s.reportMissing(missing)

@@ -272,6 +272,7 @@ func (b *Broker) restoreSession(ctx context.Context, s *Session, wasConnected bo
 		b.log.Error("messages of a queue are missing in the store", "client_id", s.clientID,
 			"count", n-len(entries))
 	}
+	b.loaded.Share(entries)
 	for _, e := range entries {
 		e.PossiblyDelivered = e.PossiblyDelivered || wasConnected && e.State == core.Queued
 		s.queue.Resume(e)

@@ -1,6 +1,8 @@
 package record
 
 import (
+	"slices"
+
 	"github.com/shoalmq/shoal/internal/base/codec"
 	"github.com/shoalmq/shoal/internal/state/session"
 	"github.com/shoalmq/shoal/packets"
@@ -174,7 +176,9 @@ func ReadProperties(r *codec.Reader) *packets.Properties {
 	if has&hasCorrelation != 0 {
 		p.CorrelationData = append([]byte{}, r.Bytes()...)
 	}
-	for range r.Count() {
+	n := r.Count()
+	p.UserProperties = slices.Grow(p.UserProperties, n)
+	for range n {
 		p.UserProperties = append(p.UserProperties,
 			packets.UserProperty{Key: r.String(), Value: r.String()})
 	}

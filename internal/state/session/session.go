@@ -31,7 +31,8 @@ type Limits struct {
 	// InFlightBytes limits the cost of the messages in flight. 0 means no limit. One message may
 	// always be in flight.
 	InFlightBytes int
-	// ShortOfMemory, which may be nil, lowers that to leastInFlightBytes while it is true.
+	// ShortOfMemory, which may be nil, lowers that and the size of pages to fewBytes while it is
+	// set.
 	ShortOfMemory *atomic.Bool
 	// PageLen, unless it is 0, is the number of entries in a page; see PageSize.
 	PageLen int
@@ -387,12 +388,16 @@ func (s *Session) Acknowledgements(now int64) (total uint32, perSecond int) {
 	return rate.Total(), rate.PerSecond(now)
 }
 
-const leastInFlightBytes = 32 << 10
+const fewBytes = 32 << 10
+
+func (s *Session) isShortOfMemory() bool {
+	short := s.limits.ShortOfMemory
+	return short != nil && short.Load() && s.conn.Taker == nil
+}
 
 // fitsInFlight reports whether InFlightBytes allows another message in flight.
 func (s *Session) fitsInFlight(e *Entry) bool {
-	short := s.limits.ShortOfMemory
-	if s.windowBytes > leastInFlightBytes && short != nil && short.Load() && s.conn.Taker == nil {
+	if s.windowBytes > fewBytes && s.isShortOfMemory() {
 		return false
 	}
 	return s.limits.InFlightBytes == 0 || s.window == 0 ||

@@ -47,12 +47,19 @@ const (
 	keptBytes = 512 << 10
 )
 
+func (s *Session) pageBytes() int {
+	if s.isShortOfMemory() {
+		return fewBytes
+	}
+	return keptBytes
+}
+
 // PageSize returns how many unsent entries the client should have in memory.
 func (s *Session) PageSize(now int64) Size {
 	if s.limits.PageLen > 0 {
-		return Size{s.limits.PageLen, keptBytes}
+		return Size{s.limits.PageLen, s.pageBytes()}
 	}
-	return Size{max(minKept, s.windowSize(now)), keptBytes}
+	return Size{max(minKept, s.windowSize(now)), s.pageBytes()}
 }
 
 // HasExcess reports whether PageOut is worth calling.
@@ -63,7 +70,7 @@ func (s *Session) HasExcess(now int64) bool {
 	if s.paged != nil {
 		return s.out.n > 0 && s.out.at(s.out.n-1).Seq > s.paged.Through
 	}
-	return s.next < s.out.n && (s.bytes-s.windowBytes > 4*keptBytes ||
+	return s.next < s.out.n && (s.bytes-s.windowBytes > 4*s.pageBytes() ||
 		s.out.n-s.next > 8*s.PageSize(now).Len)
 }
 
@@ -77,7 +84,7 @@ func (s *Session) WantsPage(now int64) bool {
 	for i := s.next; i < s.out.n && s.out.at(i).Seq < s.paged.From; i++ {
 		if e := s.out.at(i); e.State != Done {
 			bytes += e.Msg.Cost()
-			if i-s.next >= half || bytes > keptBytes/2 {
+			if i-s.next >= half || bytes > s.pageBytes()/2 {
 				return false
 			}
 		}

@@ -73,6 +73,47 @@ var waysToFill = map[string]func(s *smallServer){
 		s.subscribe(100, 1, 3600, s.discardInput)
 		s.repeat(100, func(i int) packets.Packet { return messageTo("t/", i, 1, tooMuch/100) })
 	},
+	"backlogs fetched at once": func(s *smallServer) {
+		s.feed(200, 1, 3600, (*mqtttest.Client).Close)
+		var all sync.WaitGroup
+		for i := range 200 {
+			p := hello(fmt.Sprint(i), 3600)
+			p.CleanStart = false
+			all.Go(func() { s.connect(p) })
+		}
+		all.Wait()
+	},
+	"a fleet that reads loses nothing": func(s *smallServer) {
+		const fleet = 200
+		s.feed(fleet, 1, 3600, (*mqtttest.Client).Close)
+		var all sync.WaitGroup
+		for i := range fleet {
+			p := hello(fmt.Sprint(i), 3600)
+			p.CleanStart = false
+			all.Go(func() {
+				c, accepted := s.connect(p)
+				for ; !accepted; c, accepted = s.connect(p) {
+					time.Sleep(100 * time.Millisecond)
+				}
+				time.Sleep(2 * time.Second) // a slow link
+				for range tooMuch / picture / fleet {
+					c.NextPublish()
+				}
+			})
+		}
+		all.Wait()
+	},
+	"a slow reader loses nothing": func(s *smallServer) {
+		s.feed(1, 1, 0, func(c *mqtttest.Client) {
+			s.readers.Go(func() {
+				for range tooMuch / picture {
+					c.NextPublish()
+					time.Sleep(5 * time.Millisecond)
+				}
+			})
+		})
+		s.readers.Wait()
+	},
 	"a broadcast in flight": func(s *smallServer) {
 		s.subscribe(100, 1, 3600, s.discardInput)
 		s.repeat(1, func(int) packets.Packet { return messageTo("all/", 0, 1, tooMuch/100) })
