@@ -6,6 +6,7 @@ import (
 	"context"
 	"encoding/json"
 	"fmt"
+	"net"
 	"net/http"
 	"slices"
 	"strings"
@@ -18,8 +19,10 @@ import (
 
 	"github.com/shoalmq/shoal/internal/operate/adminapi"
 	"github.com/shoalmq/shoal/internal/testkit/longtest"
+	"github.com/shoalmq/shoal/internal/testkit/mqtttest"
 	"github.com/shoalmq/shoal/internal/testkit/programtest"
 	"github.com/shoalmq/shoal/internal/testkit/testservers"
+	"github.com/shoalmq/shoal/packets"
 )
 
 // Each acknowledged message becomes one row with its true time, although the table refuses
@@ -156,7 +159,10 @@ func TestStatusTellsRefusalsFromDrops(t *testing.T) {
 	s := start(t, "-conf", write(t, "shoal.yml",
 		"mqtt: {sources: [anonymous]}\nlimits: {total: {retained-bytes: 5}}\n"))
 	s.Await(t, started)
-	c := programtest.Connect(t, s.tcp, "c", false)
+	conn, err := net.Dial("tcp", fmt.Sprint("127.0.0.1:", s.tcp))
+	require.NoError(t, err)
+	c := mqtttest.New(t, conn, packets.V5)
+	c.Connect(&packets.Connect{ClientID: "c"})
 	for range 17 {
 		require.True(t, c.PublishRetained(1, "t", "too large").IsError())
 	}
