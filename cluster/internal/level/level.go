@@ -37,6 +37,7 @@ const Max = 255
 //   - 7: the flag of a subscription whose retained messages are not all queued yet, the
 //     correction of the clock, and named requests about clocks and open exchanges. The lease of a
 //     shared store comes with it, but is written at any level, since earlier versions ignore it.
+//     A forwarded message says whether its acknowledgement may linger.
 func Own() Range { return Range{Oldest: 1, Newest: release.FormatLevel} }
 
 // Override is an optional interface of a cluster's Network, for tests of upgrades in which a

@@ -17,6 +17,7 @@ type Pending struct {
 	// The last call of Finish calls callback, or completer if callback is nil.
 	callback  func(packets.ReasonCode)
 	completer Completer
+	mayLinger bool // see AllowLinger
 }
 
 // Completer receives the result of a Pending. A struct that has the Pending as a field and

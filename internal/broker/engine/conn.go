@@ -70,6 +70,7 @@ type Conn struct {
 	// lastRead is the arrival of the last packet, and lastBytes that of the last bytes, as times
 	// since started.
 	lastRead, lastBytes time.Duration
+	lastPublish         time.Duration              // lastRead at the last call of wasIdle
 	since               uint64                     // logical time of the CONNECT; see nextSince
 	subscribing         lazyList[pendingSubscribe] // see finishSubscribes
 	sequence            publishSequence

@@ -67,6 +67,9 @@ func (b *Broker) AwaitStored(r *Routed) {
 	case r.groupsOnly:
 		b.journalOfSpaces(r.spaces...).AwaitTaker(r)
 	default:
+		if r.mayLinger {
+			r.Pending().AllowLinger()
+		}
 		b.journalOfSpaces(r.spaces...).Await(r.Pending(), r.durability)
 	}
 }

@@ -43,7 +43,11 @@ const (
 	forwardSequence          = 1 << 12
 	forwardSequenceFailed    = 1 << 13 // see Routed.sequenceFailed
 	forwardMayDrop           = 1 << 14
+	forwardMayLinger         = 1 << 15 // from lingerLevel on
 )
+
+// lingerLevel is the format level that has introduced forwardMayLinger.
+const lingerLevel = 7
 
 // AppendForward appends the encoding of r for another node. groups are the shared groups for which
 // that node chooses a member.
@@ -108,6 +112,9 @@ func (r *Routed) forwardFlags() uint64 {
 	}
 	if r.groupsOnly {
 		flags |= forwardGroupsOnly
+	}
+	if r.mayLinger {
+		flags |= forwardMayLinger
 	}
 	if r.mayDrop {
 		flags |= forwardMayDrop

@@ -217,7 +217,7 @@ func (s *Session) sendWhenStored() {
 		return
 	}
 	s.storing = true
-	s.b.journalOf(s.clientID).later(func(code packets.ReasonCode) {
+	stored := ack.NewPending(func(code packets.ReasonCode) {
 		if code.IsError() {
 			s.retryStore()
 			return
@@ -235,7 +235,11 @@ func (s *Session) sendWhenStored() {
 		if c != nil {
 			c.Flush()
 		}
-	}, ack.DurabilityQuorum)
+	})
+	if !s.queue.MayAwaitStore() {
+		stored.AllowLinger()
+	}
+	s.b.journalOf(s.clientID).Enqueue(stored, ack.DurabilityQuorum)
 }
 
 // retryStore calls sendWhenStored again after a pause, because the journal could not store the

@@ -186,6 +186,9 @@ func cells(cell Cell, brokers ...string) (list []Cell) {
 // a disk.
 func persistentTable() Table {
 	const args = batched + " --persistent"
+	// Each device sends one reading in 15 seconds.
+	const readings = "fanin --publishers 15000 --subscribers 3 --share workers --rate 1000 " +
+		"--size 200 --window 1 --batch 1 --persistent --qos 1 --duration 15s --warmup 0s --probe=false"
 	log := Cell{Args: args, Nodes: 3, Across: true}
 	shared := log
 	shared.Redis = true
@@ -204,6 +207,12 @@ func persistentTable() Table {
 		}, {
 			ID: "cluster-redis", Title: "three nodes, shared Redis", Base: "cluster-batched",
 			Figures: []Figure{perMessage}, Cells: cells(shared, earlier, shoal),
+		}, {
+			ID: "readings", Title: "one broker, 1,000 readings/s from 15,000 devices",
+			Figures: []Figure{perMessage}, Cells: cells(Cell{Args: readings}, earlier, shoal),
+		}, {
+			ID: "cluster-readings", Title: "the same on three nodes", Figures: []Figure{perMessage},
+			Cells: cells(Cell{Args: readings, Nodes: 3}, earlier, shoal),
 		}},
 	}
 }

@@ -54,9 +54,12 @@ func (st *Store) subscription(s *engine.Session, filter string, encoded []byte) 
 	c.Subscriptions[filter] = encoded
 }
 
-// changesOfEntry is changes for a change of one entry.
-func (st *Store) changesOfEntry(s *engine.Session, e *core.Entry) *SessionChanges {
-	c := st.changes(s)
+// changesOfEntry is changes for a change of one entry. due applies to QoS 1.
+func (st *Store) changesOfEntry(s *engine.Session, e *core.Entry, due urgency) *SessionChanges {
+	if e.QoS != 1 || st.bytes.Load() >= CommandBytes {
+		due = dueNow
+	}
+	c := st.changesDue(s, due)
 	if e.Msg != nil {
 		c.strongest = max(c.strongest, ack.Durability(e.Msg.Durability()))
 	}
@@ -69,7 +72,7 @@ const broadcastEntryBytes = 32
 
 // Enqueued implements engine.Store.
 func (st *Store) Enqueued(s *engine.Session, e *core.Entry) {
-	c := st.changesOfEntry(s, e)
+	c := st.changesOfEntry(s, e, dueSoon)
 	if c.whole {
 		return
 	}
@@ -84,7 +87,7 @@ func (st *Store) Enqueued(s *engine.Session, e *core.Entry) {
 
 // Sent implements engine.Store.
 func (st *Store) Sent(s *engine.Session, e *core.Entry) {
-	c := st.changesOfEntry(s, e)
+	c := st.changesOfEntry(s, e, dueLater)
 	c.Sent = max(c.Sent, e.Seq)
 	if e.PacketID != core.IDOf(e.Seq) || s.Queue().IsLate() {
 		c.Odd = append(c.Odd, core.Entry{Seq: e.Seq, PacketID: e.PacketID})
@@ -93,14 +96,14 @@ func (st *Store) Sent(s *engine.Session, e *core.Entry) {
 
 // PubRecReceived implements engine.Store.
 func (st *Store) PubRecReceived(s *engine.Session, e *core.Entry) {
-	c := st.changesOfEntry(s, e)
+	c := st.changesOfEntry(s, e, dueNow)
 	c.Released = append(c.Released, e.Seq)
 }
 
 // EntryEnded records that a message has left the queue. If the message itself was not proposed
 // yet, it never is.
 func (st *Store) EntryEnded(s *engine.Session, e *core.Entry) {
-	c := st.changesOfEntry(s, e)
+	c := st.changesOfEntry(s, e, dueLater)
 	if len(c.Entries) > 0 && e.Seq >= c.Entries[0].Seq {
 		if i, ok := fsm.FindEntry(c.Entries, e.Seq); ok {
 			c.Entries[i].Msg = nil

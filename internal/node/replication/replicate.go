@@ -54,6 +54,7 @@ type Store struct {
 	last      *changeGroup    // the group that is being proposed; nil if there is none
 	idle      chan struct{}   // closed, and replaced, when a group is complete
 	wake      chan struct{}
+	urgency   atomic.Int32 // of dirty and waiters
 }
 
 // changeGroup is a group of changes that is proposed together.
@@ -97,7 +98,10 @@ func NewStore(n *membership.Member, metadataOnly bool, unreadable func() bool) *
 }
 
 // changes returns the changes of a session that are not proposed yet. The caller holds s.mu.
-func (st *Store) changes(s *engine.Session) *SessionChanges {
+func (st *Store) changes(s *engine.Session) *SessionChanges { return st.changesDue(s, dueNow) }
+
+// changesDue is changes for a change that may wait.
+func (st *Store) changesDue(s *engine.Session, due urgency) *SessionChanges {
 	c := PendingChanges(s)
 	if c == nil {
 		c = new(SessionChanges)
@@ -105,8 +109,8 @@ func (st *Store) changes(s *engine.Session) *SessionChanges {
 		st.mu.Lock()
 		st.dirty = append(st.dirty, s)
 		st.mu.Unlock()
-		st.signal()
 	}
+	st.hurry(due)
 	return c
 }
 
@@ -157,9 +161,13 @@ func (st *Store) Enqueue(a *ack.Pending, d ack.Durability) {
 	default:
 		st.waiters = append(st.waiters, a)
 		st.stable = st.stable || stable
+		if a.MayLinger() {
+			st.hurry(dueSoon)
+		} else {
+			st.hurry(dueNow)
+		}
 	}
 	st.mu.Unlock()
-	st.signal()
 }
 
 // Park postpones new waits until Unpark. It is called while sessions are being restored, because
@@ -245,6 +253,9 @@ func (st *Store) Restored(s *engine.Session, _ bool) {
 
 // Run proposes changes until ctx ends. Those who still wait then get an error.
 func (st *Store) Run(ctx context.Context) {
+	timer := time.NewTimer(0)
+	defer timer.Stop()
+	var last time.Time
 	for {
 		select {
 		case <-st.wake:
@@ -252,7 +263,11 @@ func (st *Store) Run(ctx context.Context) {
 			st.fail()
 			return
 		}
+		st.awaitDue(ctx.Done(), timer, last)
 		g := st.propose()
+		if g != nil {
+			last = time.Now()
+		}
 		// The next group collects while this one is in flight.
 		st.mu.Lock()
 		idle, busy := st.idle, st.last != nil
@@ -286,6 +301,7 @@ func (st *Store) fail() {
 // propose proposes the changes that have collected, and returns their group, or nil.
 func (st *Store) propose() *changeGroup {
 	st.mu.Lock()
+	st.urgency.Store(int32(nothingDue))
 	if len(st.dirty) == 0 && len(st.waiters) == 0 {
 		st.mu.Unlock()
 		return nil

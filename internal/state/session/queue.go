@@ -171,6 +171,9 @@ func (s *Session) PushRetained(e Entry) (seq uint64) {
 
 func (s *Session) push(e *Entry) {
 	s.seq++
+	if e.QoS == 2 {
+		s.hasNewQoS2 = true
+	}
 	s.live++
 	s.bytes += e.Msg.Cost()
 	s.expiresAt(e.Msg.Expires)

@@ -113,6 +113,7 @@ type Session struct {
 	blocked        bool   // SendQueued has stopped because the window or the outbox is full
 	attached       bool
 	held           bool // QoS 2 entries must be stored before they are sent
+	hasNewQoS2     bool // see MayAwaitStore
 	needsIntercept bool // the next entry waits only for Intercepted
 }
 
@@ -410,7 +411,15 @@ func (s *Session) fitsInFlight(e *Entry) bool {
 func (s *Session) Hold(held bool, stored uint64) { s.held, s.stored = held, stored }
 
 // Stored records that the entries up to seq have been stored.
-func (s *Session) Stored(seq uint64) { s.stored = max(s.stored, seq) }
+func (s *Session) Stored(seq uint64) {
+	s.stored = max(s.stored, seq)
+	if s.stored >= s.seq {
+		s.hasNewQoS2 = false
+	}
+}
+
+// MayAwaitStore reports whether an entry of QoS 2 was added since all entries were last stored.
+func (s *Session) MayAwaitStore() bool { return s.hasNewQoS2 }
 
 // Unstored returns the number of the last entry, and whether there are entries that wait for
 // Stored.

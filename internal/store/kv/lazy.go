@@ -33,7 +33,11 @@ func (w *Writer) untilDue() time.Duration {
 	if w.delay <= 0 || len(w.units) == 0 || w.isUrgent() {
 		return 0
 	}
-	return w.delay - time.Since(w.units[0].since)
+	left := w.delay - time.Since(w.units[0].since)
+	if len(w.waiters) > 0 {
+		left = min(left, ack.Linger-time.Since(w.began))
+	}
+	return left
 }
 
 // mustWake reports whether Run must look at a new change. It sets its timer for the first one after
@@ -42,5 +46,6 @@ func (w *Writer) mustWake(first bool) bool { return first || w.delay <= 0 || w.i
 
 // isUrgent reports whether the changes must be committed without a delay. The caller holds mu.
 func (w *Writer) isUrgent() bool {
-	return len(w.waiters) > 0 || w.bytes+w.reserved >= maxLazyBytes
+	return len(w.waiters) > 0 && w.waiters[0].upTo <= w.urgentUpTo ||
+		w.bytes+w.reserved >= maxLazyBytes
 }

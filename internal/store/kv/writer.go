@@ -63,6 +63,7 @@ type Writer struct {
 	compact    int // the value of bytes after the last compaction
 	last       uint64
 	waiters    []waiter
+	urgentUpTo uint64 // the upTo of the last waiter that may not linger; see ack.Linger
 	// completing is set from the commit of units until then or afterCommit has added what their
 	// waiters must also wait for.
 	completing bool
@@ -278,8 +279,14 @@ func (w *Writer) EnqueueDespiteFailure(a *ack.Pending) {
 func (w *Writer) addWaiter(a *ack.Pending, wait Wait) {
 	w.mu.Lock()
 	w.waiters = append(w.waiters, waiter{w.last, a, wait.DespiteFailure, wait.Spaces})
+	if !a.MayLinger() {
+		w.urgentUpTo = w.last
+	}
+	wake := w.mustWake(len(w.waiters) == 1) || len(w.units) == w.committing || w.health.fails()
 	w.mu.Unlock()
-	w.signal()
+	if wake {
+		w.signal()
+	}
 }
 
 // Refuses reports whether messages that must be stored are refused at present.
