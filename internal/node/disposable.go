@@ -2,9 +2,11 @@ package node
 
 import (
 	"context"
+	"errors"
 	"math/rand/v2"
 	"time"
 
+	"github.com/shoalmq/shoal/internal/base/errs"
 	"github.com/shoalmq/shoal/internal/base/syncx"
 	"github.com/shoalmq/shoal/internal/state/fsm"
 	"github.com/shoalmq/shoal/internal/state/table"
@@ -84,7 +86,8 @@ func (s *storeLease) enterCluster(next lease.Cluster, found bool) {
 		if err == nil {
 			break
 		}
-		if n.IsLeaving() {
+		if errors.Is(err, errs.ErrClosed) || n.IsLeaving() {
+			n.halted.Store(true) // so that it leaves the lease to others
 			return
 		}
 		n.SetWaitReason(err.Error())

@@ -150,7 +150,7 @@ type jitteryStore struct{ shoal.FencedStorage }
 func (s jitteryStore) Commit(ctx context.Context, ops []kv.Op) error {
 	time.Sleep(rand.N(5 * time.Millisecond))
 	defer time.Sleep(rand.N(5 * time.Millisecond))
-	var public []shoal.Op
+	public := make([]shoal.Op, 0, len(ops))
 	for _, op := range ops {
 		public = append(public, shoal.Op{Space: op.Space, Key: op.Key, Value: op.Value})
 	}

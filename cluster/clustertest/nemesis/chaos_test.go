@@ -135,6 +135,7 @@ var runs = map[string]run{
 	"TestChaosWithWitness":           allKinds("witness"),
 	"TestChaosWithWitnessAndStore":   allKinds("witness-shared"),
 	"TestChaosOfReplicas":            replicas,
+	"TestChaosOfSlowDisks":           slowDisks,
 	"TestChaosOfOne":                 allKinds("one"),
 	"TestChaosOfTwo":                 allKinds("two"),
 	"TestChaosOfFive":                allKinds("five"),
@@ -151,6 +152,7 @@ func TestChaosWithShards(t *testing.T)            { fixedSeeds(t, 0, 2) }
 func TestChaosWithWitness(t *testing.T)           { fixedSeeds(t, 0, 2) }
 func TestChaosWithWitnessAndStore(t *testing.T)   { fixedSeeds(t, 0, 1) }
 func TestChaosOfReplicas(t *testing.T)            { fixedSeeds(t, 1, 3) }
+func TestChaosOfSlowDisks(t *testing.T)           { fixedSeeds(t, 0, 2) }
 func TestChaosOfOne(t *testing.T)                 { fixedSeeds(t, 1, 1) }
 func TestChaosOfTwo(t *testing.T)                 { fixedSeeds(t, 0, 1) }
 func TestChaosOfFive(t *testing.T)                { fixedSeeds(t, 0, 1) }
@@ -236,6 +238,15 @@ func replicas(t *testing.T, seed uint64) {
 	h := topologies["replicas"]
 	h.nodes = []int{3, 2, 3, 5, 3, 4}[seed/3%6]
 	chaos(t, h, seed, 18*time.Second, history.Options{}, h.chosen()...)
+}
+
+// slowDisks has slow disks on all nodes as every second fault.
+func slowDisks(t *testing.T, seed uint64) {
+	t.Helper()
+	h := topologies[[]string{"disk", "witness", "shared-disk", "five"}[seed/2%4]]
+	kinds := h.chosen()
+	kinds = append(kinds, slices.Repeat([]nemesis.Kind{"slow-disks"}, len(kinds))...)
+	chaos(t, h, seed, 10*time.Second, history.Options{}, kinds...)
 }
 
 // narrowLinks has much data on links that carry little.

@@ -31,6 +31,8 @@ const (
 	Reset  Kind = "reset" // all streams between two nodes break
 	// a node's disk takes its time, or does not answer at all: for clusters on disk
 	SlowDisk Kind = "slow-disk"
+	// the disks of all nodes take up to half a second, while the leader is killed and returns
+	slowDisks Kind = "slow-disks"
 	// a node's clock is set, and the node is killed and started again, mostly
 	Clock    Kind = "clock"
 	FullDisk Kind = "full-disk" // a node's disk has no room: for clusters on disk

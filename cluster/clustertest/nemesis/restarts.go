@@ -15,6 +15,8 @@ func (f *faults) restarts(ctx context.Context, s Step, a int, detail string) boo
 		f.back(ctx, a, detail, s.For)
 	case KillLeader:
 		f.back(ctx, f.leader(a), detail, s.For)
+	case slowDisks:
+		f.restartOnSlowDisks(ctx, s, detail)
 	case MovedRestart:
 		f.moved(ctx, s, a, detail)
 	case CrashLoop:
@@ -40,6 +42,21 @@ func (f *faults) back(ctx context.Context, node int, detail string, after time.D
 	f.kill(node, detail)
 	sleep(ctx, after)
 	f.restart(node)
+}
+
+// restartOnSlowDisks kills the leader while all disks are slow. They stay so until all nodes serve.
+func (f *faults) restartOnSlowDisks(ctx context.Context, s Step, detail string) {
+	f.record(SlowDisk, detail, s.Nodes...)
+	for _, i := range s.Nodes {
+		f.c.(Disks).SlowDisk(i, time.Duration(s.Size)*time.Millisecond)
+	}
+	sleep(ctx, s.For)
+	f.back(ctx, f.leader(s.Nodes[0]), detail, s.For)
+	f.allServe()
+	f.record("disk well", "", s.Nodes...)
+	for _, i := range s.Nodes {
+		f.c.(Disks).SlowDisk(i, 0)
+	}
 }
 
 // leader returns the node that leads, or another if none does.

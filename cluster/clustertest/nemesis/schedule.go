@@ -86,6 +86,8 @@ func (s *Step) measure(rng *rand.Rand) {
 	case Narrow:
 		s.Size = 1 << (7 + rng.IntN(8)) // 128 KiB to 16 MiB
 		s.For = between(rng, 2*time.Second, 15*time.Second)
+	case slowDisks:
+		s.Size = 50 + rng.IntN(451)
 	case SlowDisk:
 		s.Size = 1 + rng.IntN(400)
 		if rng.IntN(4) == 0 {

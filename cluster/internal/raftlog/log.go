@@ -400,7 +400,7 @@ func (l *Log) ProposeStable(cmd []byte, done func(any, error)) {
 // It takes at most stopTimeout, in addition to twice leaveTimeout, or to permanentLeaveTimeout if
 // the node leaves permanently. It must be called only once.
 func (l *Log) Close() error {
-	if l.ctx.Err() != nil { // it was abandoned
+	if l.leaving.Load() { // it was abandoned
 		l.batcher.close()
 		return nil
 	}

@@ -70,7 +70,6 @@ type Conn struct {
 	// lastRead is the arrival of the last packet, and lastBytes that of the last bytes, as times
 	// since started.
 	lastRead, lastBytes time.Duration
-	lastPublish         time.Duration              // lastRead at the last call of wasIdle
 	since               uint64                     // logical time of the CONNECT; see nextSince
 	subscribing         lazyList[pendingSubscribe] // see finishSubscribes
 	sequence            publishSequence
@@ -350,6 +349,7 @@ func (c *Conn) handleBatch() *connEnd {
 		if !ok || c.b.killed.Load() {
 			break
 		}
+		batch.afterIdle = c.lastBytes-c.lastRead >= ack.IdleAfter
 		c.lastRead = c.lastBytes
 		c.traceIn(h, body)
 		if c.rd.Disown(body) {

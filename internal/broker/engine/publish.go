@@ -308,7 +308,8 @@ func (c *Conn) routeAndAcknowledge(batch *Batch, p *packets.Publish, x exchange,
 	r := &batch.routed
 	r.durability = c.b.cfg.Durabilities.ForTopic(p.TopicName, c.durability)
 	r.joins = p.QoS == 1
-	r.mayLinger = c.wasIdle() && p.QoS == 1
+	r.mayLinger = batch.afterIdle && p.QoS == 1 &&
+		(c.b.cluster == nil || c.b.cluster.HasLevel(lingerLevel))
 	if handlerResult != nil {
 		r.Pending().Include(handlerResult)
 		// If the identifier were stored first, a repetition after a crash would be acknowledged
@@ -363,13 +364,6 @@ func (c *Conn) routeAndAcknowledge(batch *Batch, p *packets.Publish, x exchange,
 		c.throttle(batch, r.delay, r.overfull)
 	}
 	return nil
-}
-
-// wasIdle records a PUBLISH that needs an answer, and reports whether that may linger.
-func (c *Conn) wasIdle() bool {
-	idle := c.lastRead-c.lastPublish >= ack.IdleAfter
-	c.lastPublish = c.lastRead
-	return idle && (c.b.cluster == nil || c.b.cluster.HasLevel(lingerLevel))
 }
 
 // closeWithoutAck closes the connection without an acknowledgement, because this node may have lost

@@ -49,6 +49,8 @@ type Batch struct {
 	// leaseInDoubt: this node may have lost its lease while it routed messages of conn, which
 	// therefore gets no more answers.
 	leaseInDoubt bool
+	// afterIdle is set if the connection has been idle before its present packet; see ack.Linger.
+	afterIdle bool
 }
 
 // Nano returns the time of the batch, in Unix nanoseconds.

@@ -107,7 +107,7 @@ var allowedRows = map[row][]row{
 // import none of these.
 var brokerRows = [][]string{
 	{"kv"},
-	{"spool", "admission", "sys", "membership"},
+	{"spool", "lease", "admission", "sys", "membership"},
 	{"tenancy"},
 	{"retain"},
 	{"routes", "mirror", "trace"},
