@@ -214,6 +214,9 @@ func (l *RateLimit) toEngine() admission.RateLimit {
 }
 
 func publicDrops(counts map[metrics.DropReason]uint64) map[DropReason]uint64 {
+	if counts == nil {
+		return nil
+	}
 	public := make(map[DropReason]uint64, len(counts))
 	for reason, n := range counts {
 		public[DropReason(reason)] = n
