@@ -18,6 +18,7 @@ import (
 	"github.com/cockroachdb/pebble/v2"
 	"github.com/cockroachdb/pebble/v2/vfs"
 
+	"github.com/shoalmq/shoal/internal/base/memory"
 	"github.com/shoalmq/shoal/internal/store/kv/diskspace"
 )
 
@@ -63,18 +64,23 @@ type database struct {
 	reclaiming atomic.Bool
 }
 
+// bufferSize returns the size of the block cache, and the largest memtable: 4 MiB, or less with
+// little memory. A start fills the cache, on top of all that the broker had in memory before.
+func bufferSize() int64 { return int64(memory.Buffer(24<<20) / 6) }
+
 // memTableSize returns how much pebble collects in memory. It keeps up to four logs of that size.
 func memTableSize(disk diskspace.Usage) uint64 {
-	if disk.Total == 0 {
-		return 4 << 20
+	size := bufferSize()
+	if disk.Total != 0 {
+		size = min(size, disk.Total/64)
 	}
-	return uint64(min(max(disk.Total/64, 256<<10), 4<<20))
+	return uint64(max(size, 256<<10))
 }
 
 func (d *database) options() *pebble.Options {
 	o := &pebble.Options{
 		FS: d.fs, Logger: d.fs, FormatMajorVersion: pebble.FormatValueSeparation,
-		MemTableSize: uint64(d.memTable), CacheSize: 4<<20 + 2*d.memTable,
+		MemTableSize: uint64(d.memTable), CacheSize: bufferSize() + 2*d.memTable,
 		MaxOpenFiles: 74, MaxManifestFileSize: d.memTable / 4,
 		// Merging can take seconds, during which Commits must not stop.
 		L0CompactionThreshold: 8, L0StopWritesThreshold: 200,
