@@ -407,7 +407,7 @@ func (d *Durabilities) validate(listeners []string, cl Cluster) error {
 		case v > DurabilityFsync:
 			errs = append(errs, fmt.Errorf("shoal: WithDurability: %s is %v, which does not exist; use one of the constants", where, v))
 		case v == DurabilityFsync && cl != nil && !cl.Stable():
-			errs = append(errs, fmt.Errorf("shoal: WithDurability: %s is fsync, and this node's log is in memory: give the cluster a directory (cluster.Config.Dir)", where))
+			errs = append(errs, fmt.Errorf("shoal: WithDurability: %s is fsync, and this node's log is in memory: give the cluster a directory (cluster.Config.Dir); for disposable replicas, keep the default and let the store sync, as Redis does with appendfsync always", where))
 		}
 	})
 	for name := range d.Listeners {

@@ -67,9 +67,10 @@ type disposableHandle = disposable.Handle
 
 // replica implements disposable.Log. It is also the Discovery of its Cluster.
 type replica struct {
-	c      *Cluster
-	taken  atomic.Bool   // a broker has asked for the Log
-	listed chan []string // capacity 1: the addresses that Run has not passed on yet
+	c       *Cluster
+	taken   atomic.Bool   // a broker has asked for the Log
+	entered atomic.Bool   // Enter has been called
+	listed  chan []string // capacity 1: the addresses that Run has not passed on yet
 	// closing has the goroutines that close the meshes of earlier clusters.
 	closing sync.WaitGroup
 
@@ -125,6 +126,7 @@ func (p *replica) Enter(id uint64, found bool) error {
 	}
 	p.clusterID = id
 	p.founds = found
+	p.entered.Store(true)
 	old := runningOf(c)
 	self := old.self
 	self.Incarnation = raftlog.NewIncarnation(faults.Wall(c.cfg.Network))
@@ -180,6 +182,9 @@ func (p *replica) Run(ctx context.Context, _ shoal.Node, update func([]shoal.Nod
 
 // whyNoLeader implements raftlog.Disposable.WhyNoLeader.
 func (p *replica) whyNoLeader(unreached []string) string {
+	if !p.entered.Load() {
+		return "" // it waits for the store, and the broker says why
+	}
 	return setting.Sprintf(p.c.cfg.Logger, "this replica has no leader, and does not reach the "+
 		"replicas at %v. If these have ended, it forms the cluster again by itself. If they run, "+
 		"check the network, and that each has its own address as {BindIP}", unreached)

@@ -123,7 +123,7 @@ func (s *storeLease) generation() uint64 {
 
 // report tells the status and the log why this node waits for the lease. err is nil if it does not.
 func (s *storeLease) report(err error) {
-	if err == nil {
+	if err == nil || s.n.Serving() {
 		s.n.SetWaitReason("")
 		s.waitingSince = time.Time{}
 		return
@@ -151,7 +151,7 @@ func (s *storeLease) stopSuperseded() {
 		return
 	}
 	why := setting.Sprintf(n.Log(), "a later cluster has used the store, so the state of this "+
-		"cluster is outdated: stop all its nodes, empty their {Dir}, and start them again")
+		"cluster is outdated: stop all nodes that say this, empty their {Dir}, and start them again")
 	n.Halt(why)
 	n.Log().Error("this node does not serve clients", "node", n.Name(), "reason", why,
 		"generation", s.cluster.Generation, "generation_of_store", s.lease.Generation())

@@ -79,7 +79,7 @@ func TestNextClusterConfirmsNothingOfTheLastOne(t *testing.T) {
 }
 
 // Replicas that stop at once interrupt nobody else, and leave nothing in the store. Nor do those
-// that are killed.
+// that are killed, or that return after they were removed.
 func TestReplicasLeaveNothingBehind(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := clustertest.NewSharedStorage()
@@ -88,7 +88,13 @@ func TestReplicasLeaveNothingBehind(t *testing.T) {
 		client := mqtt.Connect(t, c, 0, "x", mqtt.Clean)
 		time.Sleep(2 * time.Second)
 		c.Kill(4)
+		c.Pause(3)
+		s.Hold("c04")
 		time.Sleep(20 * time.Second)
+		c.Resume(3)
+		s.Resume()
+		c.AwaitServing(3)
+		time.Sleep(5 * time.Second)
 		var stopping sync.WaitGroup
 		for _, node := range []int{1, 2, 3} {
 			stopping.Go(func() { c.Stop(node) })

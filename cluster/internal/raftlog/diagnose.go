@@ -100,6 +100,9 @@ func (l *Log) whyNotServing(ctx context.Context) string {
 	if closed := l.closedPort(slices.Sorted(maps.Keys(states))); closed != "" {
 		return closed
 	}
+	if l.cfg.Disposable != nil && leader == "" {
+		return l.cfg.Disposable.WhyNoLeader(l.unreached())
+	}
 	if silent := l.silentPeer(states, string(leader)); silent != "" {
 		return silent
 	}
@@ -109,8 +112,6 @@ func (l *Log) whyNotServing(ctx context.Context) string {
 		}
 	}
 	switch {
-	case l.cfg.Disposable != nil && leader == "":
-		return l.cfg.Disposable.WhyNoLeader(l.unreached())
 	case l.hasNoLog() && l.stores.Rebuilding:
 		return "the data of this node was damaged, and it waits for other nodes to send it again: start the other nodes; see also the file " + wal.RebuildFile
 	case l.hasNoLog():

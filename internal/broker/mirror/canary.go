@@ -94,7 +94,9 @@ func (c *Canary) check() {
 	shard := c.writer.shared.ShardOf(c.space)
 	if term := c.writer.member.Term(); term != c.term && c.writer.member.FirstIndex() != 0 {
 		c.term = term
-		c.confirmed = 0 // the canary of a disposable replica is deleted after its eviction
+		// The canary of an evicted disposable replica is deleted, with that time as the Fence.
+		c.confirmed = 0
+		c.fence.Epoch = max(c.fence.Epoch, uint64(began.UnixNano()))
 	}
 	behind := false
 	if c.confirmed > 0 {
