@@ -15,6 +15,7 @@ import (
 	"github.com/shoalmq/shoal/cluster/clustertest"
 	"github.com/shoalmq/shoal/cluster/clustertest/internal/bubble"
 	"github.com/shoalmq/shoal/cluster/clustertest/internal/mqtt"
+	"github.com/shoalmq/shoal/packets"
 )
 
 // While a retained message is being replaced, a new subscription waits for a round between the
@@ -42,5 +43,40 @@ func TestMessagesAfterTheSubAckComeWhileRetainedOnesKeepChanging(t *testing.T) {
 			topic = sub.Receive().TopicName
 		}
 		require.Less(t, time.Since(began), 5*time.Second)
+	})
+}
+
+// A node that is cut off stores a QoS 2 message for a client that is behind retained messages. The
+// client disconnects, which moves the message to the end of its queue. The successor must still
+// recognise the message when its publisher repeats it.
+func TestHeldMessageIsRecognisedAfterAFailover(t *testing.T) {
+	withStore(t, func(t *testing.T, c *clustertest.Cluster, _ *clustertest.SharedStorage) {
+		pub := mqtt.Connect(t, c, 2, "pub", mqtt.Expiry(3600))
+		for i := range 3 {
+			pub.PublishRetained(1, "t/"+strconv.Itoa(i), "retained")
+		}
+		sub := mqtt.Connect(t, c, 2, "sub", mqtt.Expiry(3600), func(p *packets.Connect) {
+			p.Properties.ReceiveMaximum = packets.Some[uint16](1)
+		})
+		sub.Subscribe(2, "t/#")
+		time.Sleep(time.Second)
+		c.Partition([]int{2}, []int{0, 1})
+		once := &packets.Publish{TopicName: "t/once", QoS: 2, PacketID: 77, Payload: []byte("x")}
+		pub.Send(once)
+		time.Sleep(100 * time.Millisecond)
+		sub.Close()
+		time.Sleep(5 * time.Second)
+
+		pub = mqtt.Connect(t, c, 0, "pub", mqtt.Expiry(3600))
+		once.Dup = true
+		pub.Send(once)
+		require.False(t, pub.Published(once).IsError())
+		pub.Publish(2, "t/last", "x")
+		sub = mqtt.Connect(t, c, 1, "sub", mqtt.Expiry(3600))
+		got := make(map[string]int)
+		for got["t/last"] == 0 {
+			got[sub.Receive().TopicName]++
+		}
+		require.Equal(t, 1, got["t/once"])
 	})
 }

@@ -1,6 +1,9 @@
 package engine
 
-import core "github.com/shoalmq/shoal/internal/state/session"
+import (
+	"github.com/shoalmq/shoal/internal/state/dedup"
+	core "github.com/shoalmq/shoal/internal/state/session"
+)
 
 // All retained messages of a SUBSCRIBE come before the messages that are published after its
 // SUBACK, since programs take the first ordinary message for the end of the retained ones. Those
@@ -75,7 +78,7 @@ func (s *Session) holdAgain(rp *replay, topics map[string]bool) {
 		if !topics[e.Msg.TopicName] || !s.queue.IsReserved(e.Seq) {
 			continue
 		}
-		s.queue.RollBack(e.Seq)
+		s.requeueHeld(e)
 		if again, ok := s.queue.ReserveLast(); ok {
 			*e = again
 		}
@@ -88,7 +91,7 @@ func (s *Session) releaseHeldOf(rp *replay, now int64) {
 		e := &rp.held[i]
 		if e.Seq != 0 { // from holdLast, which may be one of QoS 0 too
 			r.heldQueued -= e.Msg.Cost()
-			s.queue.RollBack(e.Seq)
+			s.requeueHeld(e)
 			continue
 		}
 		r.heldQoS0 -= e.Msg.Cost()
@@ -106,6 +109,29 @@ func (s *Session) releaseHeldOf(rp *replay, now int64) {
 	if s.paging != nil {
 		s.awaitDeletion() // a sweep waits while any entry is reserved
 	}
+}
+
+// requeueHeld moves a held entry to the end of the queue. If this node fails before the others know
+// of the delivery, only the new entry can tell its successor that a repetition is a duplicate.
+func (s *Session) requeueHeld(e *core.Entry) {
+	s.queue.Requeue(e.Seq, e.Fresh && s.b.cluster != nil && s.isRecordedOnlyHere(e.Msg))
+}
+
+// isRecordedOnlyHere reports whether only this node knows that the session has got a message whose
+// exchange with the publisher is open. The caller holds s.mu.
+func (s *Session) isRecordedOnlyHere(m *core.Message) bool {
+	delivered := &s.b.cluster.State().Delivered
+	to := dedup.Recipient{Kind: dedup.Session, Name: s.clientID}
+	if !s.b.cfg.PerSubscription {
+		return delivered.HasLocally(m.Publisher, m.Origin, to)
+	}
+	for sub := range s.subs.All() {
+		to.Filter = sub.filter
+		if delivered.HasLocally(m.Publisher, m.Origin, to) {
+			return true
+		}
+	}
+	return false
 }
 
 // releaseAllHeld is releaseHeld for all replays.

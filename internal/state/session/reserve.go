@@ -128,7 +128,11 @@ func (s *Session) RemoveReserved(seq uint64) {
 // RollBack returns a reserved entry to the end of the queue, since later entries may have been
 // sent. If the shared group has delivered the message to this session again meanwhile, it stays
 // only there.
-func (s *Session) RollBack(seq uint64) {
+func (s *Session) RollBack(seq uint64) { s.Requeue(seq, false) }
+
+// Requeue is RollBack. If unrecorded is set, the other nodes do not know yet that this session has
+// the message, so the new entry stays Fresh.
+func (s *Session) Requeue(seq uint64, unrecorded bool) {
 	e, ok := s.unreserve(seq)
 	if !ok {
 		return
@@ -140,10 +144,10 @@ func (s *Session) RollBack(seq uint64) {
 	again := e
 	again.PossiblyDelivered = e.PossiblyDelivered || e.State == Sent
 	again.Redelivered = e.Share != "" // another member may have it, although this is not certain
-	// All nodes know who has the message, or the exchange with its publisher is over. If the entry
-	// were recorded again, a later exchange with the same packet identifier could be taken for this
-	// one.
-	again.Fresh = false
+	// Otherwise all nodes know who has the message, or its exchange with the publisher is over. If
+	// the entry were recorded again, a later exchange with the same packet identifier could be
+	// taken for this one.
+	again.Fresh = e.Fresh && unrecorded
 	s.push(&again)
 	s.log.Ended(&e, Requeued)
 }
