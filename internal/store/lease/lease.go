@@ -109,6 +109,11 @@ func (l *Lease) read(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+	if own := l.own.Cluster.Generation; l.own.renewals > 0 && leased < own {
+		// This cluster is from an earlier version. Several of its nodes may have raised the
+		// generation at its start, so a greater one proves nothing.
+		generation = min(generation, own)
+	}
 	l.afterLoss = max(0, l.afterLoss-elapsed)
 	if generation < l.generation {
 		l.afterLoss = Duration
