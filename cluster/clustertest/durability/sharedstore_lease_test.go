@@ -130,7 +130,9 @@ func TestOneOfManyAcquiresTheLease(t *testing.T) {
 				l := lease.New(jitteryStore{s.Storage("any")})
 				all.Go(func() {
 					for winners.Load() == 0 {
-						assert.NoError(t, l.Update(t.Context(), lease.Record{}, false))
+						if !assert.NoError(t, l.Update(t.Context(), lease.Record{}, false)) {
+							return
+						}
 						if _, err := l.Acquire(t.Context(), 0); err == nil {
 							winners.Add(1)
 						}

@@ -1,6 +1,7 @@
 package nemesis
 
 import (
+	"bytes"
 	"context"
 	"fmt"
 	"sync"
@@ -38,13 +39,17 @@ func (f *faults) majority(ctx context.Context, s Step, detail string) bool {
 		f.replaceMost(ctx, s)
 	case pauseMost:
 		f.record(Pause, detail, most...)
+		joinStore := make(map[int]func())
 		for _, i := range most {
 			f.c.Pause(i)
-			defer f.c.(StoreLinks).CutStore(i)()
-			defer f.c.Resume(i)
+			joinStore[i] = f.c.(StoreLinks).CutStore(i)
 		}
 		sleep(ctx, s.For)
 		f.record("resume", "", most...)
+		for _, i := range most {
+			f.c.Resume(i)
+			joinStore[i]()
+		}
 	case splitAll:
 		f.record(Partition, detail, s.Nodes...)
 		var groups [][]int
@@ -104,7 +109,7 @@ func (s *simulated) generation(last string) string {
 	ctx, cancel := context.WithTimeout(context.Background(), time.Millisecond)
 	defer cancel()
 	_ = s.reader.Scan(ctx, kv.SpaceCluster, kv.GenerationKey, func(key, value []byte) error {
-		if string(key) == string(kv.GenerationKey) {
+		if bytes.Equal(key, kv.GenerationKey) {
 			last = fmt.Sprintf("%x", value)
 		}
 		return nil
