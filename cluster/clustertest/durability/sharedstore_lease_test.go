@@ -12,7 +12,6 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
 	"github.com/shoalmq/shoal"
@@ -130,7 +129,8 @@ func TestOneOfManyAcquiresTheLease(t *testing.T) {
 				l := lease.New(jitteryStore{s.Storage("any")})
 				all.Go(func() {
 					for winners.Load() == 0 {
-						if !assert.NoError(t, l.Update(t.Context(), lease.Record{}, false)) {
+						if err := l.Update(t.Context(), lease.Record{}, false); err != nil {
+							t.Error(err)
 							return
 						}
 						if _, err := l.Acquire(t.Context(), 0); err == nil {

@@ -131,6 +131,8 @@ func startPlatform(t *testing.T, set dataSet, dir string) *platform {
 	p.running = set.start(t, dir)
 	for i, n := range p.nodes {
 		n.users.Attach(p.brokers[i])
+		// A node is ready a moment before its Manager answers the others. Any call waits for that.
+		_, _ = n.tenants.Get(t.Context(), "acme")
 	}
 	return p
 }
