@@ -24,7 +24,7 @@ import (
 // The old entries stay until the next snapshot, which has the converted state. So a node that
 // crashes at any step finds the same log again, and comes to the same result.
 //
-// The release 5ace59a started on such a log without a migration, and stored new data in it. That
+// The release 0.2 started on such a log without a migration, and stored new data in it. That
 // data must not be lost either. So package fsm gets the old entries too, and skips those that it
 // cannot read, as that release did. If a command of that release follows, its state counts.
 
@@ -46,7 +46,7 @@ const (
 	migrationReminder = 30 * time.Second
 )
 
-var errMigrating = errors.New("shoal: the data of release f6bca0d is not migrated yet")
+var errMigrating = errors.New("shoal: the data of release 0.1 is not migrated yet")
 
 // isFirstRelease reports whether a node runs the first release, which had no AttributeSessions.
 func isFirstRelease(node membership.Node) bool {
@@ -147,13 +147,13 @@ func (n *clusterNode) applyBeforeMigration(index uint64, from string, cmd []byte
 			n.migrate(index, from)
 		}
 	default:
-		n.Log().Warn("release 5ace59a has run on data of release f6bca0d without a migration; "+
+		n.Log().Warn("release 0.2 has run on data of release 0.1 without a migration; "+
 			"the sessions from before are not restored",
 			"node", n.Name(), "index", index)
 		m.state = nil
 		m.update()
 		if self, ok := m.members[n.Name()]; ok && n.IsSelf(self) {
-			n.halt(index, from, errors.New("release 5ace59a wrote it while this node waited for a "+
+			n.halt(index, from, errors.New("release 0.2 wrote it while this node waited for a "+
 				"migration; restart this node"))
 		}
 		return false
@@ -178,7 +178,7 @@ func (n *clusterNode) migrate(index uint64, from string) {
 		(*stateMachine)(n).NodeUp(index, members[name])
 	}
 	if n.IsUp() {
-		n.Log().Info("the data of release f6bca0d is migrated", "node", n.Name())
+		n.Log().Info("the data of release 0.1 is migrated", "node", n.Name())
 		if n.Replicator().Serving() {
 			n.logServing()
 		}

@@ -12,8 +12,8 @@ import (
 	"github.com/shoalmq/shoal/internal/state/session"
 )
 
-// Release is the released commit that wrote the first format.
-const Release = "f6bca0d"
+// Release is the release that wrote the first format.
+const Release = "0.1"
 
 // State is the replicated state of the first format. It must be used on one goroutine.
 type State struct {
