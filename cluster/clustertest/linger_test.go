@@ -40,7 +40,7 @@ func checkReadings(t *testing.T, dial func(number int) *mqtttest.Client, commits
 		sent := time.Now()
 		sending.Go(func() {
 			assert.Equal(t, packets.Success, d.Publish(1, "t", "x"))
-			assert.LessOrEqual(t, time.Since(sent), 10*time.Millisecond)
+			assert.LessOrEqual(t, time.Since(sent), 15*time.Millisecond)
 		})
 		worker.Receive()
 		require.Zero(t, time.Since(sent), "the delivery has waited")

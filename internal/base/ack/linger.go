@@ -9,7 +9,7 @@ import "time"
 
 const (
 	// Linger is how long after the beginning of a commit the next one is due for these readings.
-	Linger = 10 * time.Millisecond
+	Linger = 15 * time.Millisecond
 	// IdleAfter is how long a connection must have sent nothing for its message to be one. So a
 	// publisher that waits for each answer never loses more than a tenth of its rate.
 	IdleAfter = 10 * Linger

@@ -42,7 +42,10 @@ func (st *Store) awaitDue(done <-chan struct{}, timer *time.Timer, last time.Tim
 		case dueLater:
 			left = laterDelay - time.Since(began)
 		case dueSoon:
-			left = ack.Linger - time.Since(last)
+			// All nodes propose at the same multiples of Linger, so that the leader can write their
+			// entries together. Clocks that differ only cost more syncs.
+			late := time.Duration(last.UnixNano()) % ack.Linger
+			left = ack.Linger - late.Abs() - time.Since(last)
 		}
 		if left <= 0 {
 			return
