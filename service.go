@@ -28,6 +28,7 @@ type Service struct {
 	// Once runs the service on one node of the cluster at a time. If that node fails, stops or gets
 	// an error from Run, another one takes over. The nodes decide this by a subscription with the
 	// same Name. A node that is cut off may take a moment to notice that it has been replaced.
+	// A node that takes over calls Run even if Run has returned nil before.
 	//
 	// Such a service ends as soon as Shutdown begins. The others go on until the clients have left.
 	Once bool

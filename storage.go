@@ -16,8 +16,8 @@ import (
 //
 // Entries are grouped in Spaces. A Space is one session, for example, or all retained messages,
 // and each batch changes a Space atomically. The broker decides what is stored and for how
-// long; a driver only writes and reads bytes. Package storage/storagetest tests an
-// implementation.
+// long; a driver only writes and reads bytes. A key and the name of a Space may each have up to
+// 65,600 bytes. Package storage/storagetest tests an implementation.
 //
 // The broker calls Commit on one goroutine at a time, and Scan only while it starts. A
 // [PagedStorage] and a [FencedStorage] are used differently. Implementations must allow concurrent

@@ -108,10 +108,34 @@ func (r Results) cell(t Table, row Row, f Figure, column string) string {
 // Markdown returns a table with its ratios, its setup, its failures and the rows that Shoal loses.
 // It returns "" if no row was measured.
 func (r Results) Markdown(t Table) string {
-	columns, ratios := r.measured(t, t.Columns...), r.measured(t, t.Ratios...)
-	if len(columns) == 0 {
+	if len(r.measured(t, t.Columns...)) == 0 {
 		return ""
 	}
+	return r.figures(t) + "\n" + r.Conditions(t) + r.remarks(t)
+}
+
+// Manual is Markdown for the manual, which describes the setup once for all tables. It leaves out
+// the unsteady figures, but still lists a loss in one of them.
+func (r Results) Manual(t Table) string { return r.figures(r.WithoutUnsteady(t)) + r.remarks(t) }
+
+// WithoutUnsteady returns t without the figures that have a spread of 100 % or more in any column.
+func (r Results) WithoutUnsteady(t Table) Table {
+	t.Rows = slices.Clone(t.Rows)
+	for i, row := range t.Rows {
+		isUnsteady := func(f Figure) bool {
+			return slices.ContainsFunc(t.Columns, func(column string) bool {
+				s, _ := r.summary(row.ID, column, f)
+				return s.spread >= 1
+			})
+		}
+		t.Rows[i].Figures = slices.DeleteFunc(slices.Clone(row.Figures), isUnsteady)
+	}
+	return t
+}
+
+// figures returns a table with its ratios.
+func (r Results) figures(t Table) string {
+	columns, ratios := r.measured(t, t.Columns...), r.measured(t, t.Ratios...)
 	titles := []string{"Scenario", "Figure"}
 	if t.Relative {
 		columns = r.measured(t, t.Columns[1:]...)
@@ -151,11 +175,11 @@ func (r Results) Markdown(t Table) string {
 			text += line(cells...)
 		}
 	}
-	return text + "\n" + r.setup(t) + r.remarks(t)
+	return text
 }
 
-// setup describes how a table was measured.
-func (r Results) setup(t Table) string {
+// Conditions describes how a table was measured.
+func (r Results) Conditions(t Table) string {
 	var noise []float64
 	fewest := math.MaxInt
 	most := 0

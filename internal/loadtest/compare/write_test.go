@@ -36,6 +36,16 @@ func TestTableHasMediansRatiosAndLosses(t *testing.T) {
 	require.NoError(t, results.ShoalFailures([]Table{table}))
 }
 
+func TestManualLeavesOutTheSetupAndUnsteadyFigures(t *testing.T) {
+	table, results := example()
+	results.Rows["batched"][shoal] = cpu(19, 20, 60)
+	text := results.Manual(table)
+	require.Contains(t, text, "`single`")
+	require.NotContains(t, text, "`batched`")
+	require.NotContains(t, text, "Runs for each median")
+	require.Contains(t, results.Markdown(table), "±200 %")
+}
+
 func TestNobodyWinsWithinTheSpread(t *testing.T) {
 	table, results := example()
 	results.Rows = map[string]map[string]*Result{"single": {

@@ -150,10 +150,12 @@ func runDocs(args []string) error {
 			continue
 		}
 		measured = true
-		problems = append(problems, replace("docs/performance.md", t.Name, results.Markdown(t)))
+		problems = append(problems, replace("docs/performance.md", t.Name, results.Manual(t)))
+		fmt.Print("Its section Method must agree with this:\n", results.Conditions(t))
 		if t.Rivals {
+			chart := results.Chart(results.WithoutUnsteady(t))
 			problems = append(problems, replace("README.md", "headline", results.Headline(t)),
-				write(filepath.Join(root, "docs", "performance.svg"), results.Chart(t)))
+				write(filepath.Join(root, "docs", "performance.svg"), chart))
 		}
 	}
 	if !measured {

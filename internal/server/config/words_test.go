@@ -177,7 +177,10 @@ func TestExamplesOfTheManual(t *testing.T) {
 		regexp.MustCompile(`(?m)^#(\w|  +(-|[\w-]+:))`).ReplaceAllString(read("packaging/shoal.yml"), "$1"),
 		read("examples/deploy/readings/shoal.yml"),
 	}
-	for _, page := range []string{"docs/server.md", "docs/install.md", "docs/bridges.md", "docs/application.md", "docs/delays-and-rewrites.md"} {
+	for _, page := range []string{
+		"docs/server.md", "docs/install.md", "docs/bridges.md", "docs/application.md",
+		"docs/delays-and-rewrites.md", "docs/capacity.md",
+	} {
 		blocks := regexp.MustCompile("(?s)```yaml\n(.*?)```").FindAllStringSubmatch(read(page), -1)
 		require.NotEmpty(t, blocks)
 		for _, block := range blocks {

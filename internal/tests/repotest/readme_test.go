@@ -15,15 +15,19 @@ import (
 	"github.com/shoalmq/shoal"
 )
 
-// The program of the README is one of the examples, word for word, so it compiles.
+// The Go code of the README is a whole example, word for word, so it compiles and its test runs.
 func TestReadmePrograms(t *testing.T) {
-	readme, err := os.ReadFile("README.md")
+	readme := manual(t)["README.md"]
+	files, err := filepath.Glob("examples/quickstart/*.go")
 	require.NoError(t, err)
-	source, err := os.ReadFile("examples/minimal/main.go")
-	require.NoError(t, err)
-	_, code, found := strings.Cut(string(source), "\npackage main\n")
-	require.True(t, found)
-	require.Contains(t, string(readme), "```go\npackage main\n"+code+"```")
+	require.Len(t, files, strings.Count(readme, "```go\n"))
+	for _, file := range files {
+		source, err := os.ReadFile(file)
+		require.NoError(t, err)
+		_, code, found := strings.Cut(string(source), "package main\n")
+		require.True(t, found, file)
+		require.Contains(t, readme, "```go\npackage main\n"+code+"```", file)
+	}
 }
 
 // Every file and directory that the README and the pages in docs link to exists.
