@@ -405,7 +405,7 @@ func (s *Session) take(batch *Batch, sub *Subscription, e *core.Entry, filter st
 		return true
 	}
 	e.SharesBody = s.sharesBody(batch, e)
-	e.Broadcast = e.Msg.IsBroadcast(len(batch.matches))
+	e.Broadcast = batch.isBroadcast(e.Msg, s.queue.Bytes())
 	s.queue.Expire(e.Msg, batch.nano)
 	switch {
 	case s.queue.MayExceed(e.Msg, batch.nano):

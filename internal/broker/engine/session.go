@@ -9,6 +9,7 @@ import (
 	"github.com/shoalmq/shoal/internal/base/sorted"
 	"github.com/shoalmq/shoal/internal/broker/quota"
 	"github.com/shoalmq/shoal/internal/broker/view"
+	"github.com/shoalmq/shoal/internal/state/fsm"
 	core "github.com/shoalmq/shoal/internal/state/session"
 	"github.com/shoalmq/shoal/internal/store/kv"
 	"github.com/shoalmq/shoal/packets"
@@ -103,6 +104,8 @@ type sessionExtras struct {
 	// until seenUntil, since copies that were on their way to the failed node may still arrive.
 	seen      map[MsgID]struct{}
 	seenUntil int64 // Unix nanoseconds
+	// seenBroadcasts count as a part of seen and of watermarks.
+	seenBroadcasts *fsm.Broadcasts
 	// seenFor has the TopicFilters for which the session has got a message of seen since it was
 	// restored, with WithDeliveryPerSubscription.
 	seenFor map[MsgID][]string

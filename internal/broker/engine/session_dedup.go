@@ -28,12 +28,31 @@ func (s *Session) markSeen(e *core.Entry) {
 	if e.Share != "" {
 		return
 	}
+	s.ensureSeen()
+	s.extras.seen[e.Msg.ID] = struct{}{}
+}
+
+// hasSeen reports whether a message is in the seen set. The caller holds s.mu.
+func (s *Session) hasSeen(id MsgID) bool {
+	if s.extras == nil {
+		return false
+	}
+	for _, e := range s.extras.seenBroadcasts.Backward {
+		if e.Msg.ID == id {
+			return true
+		}
+	}
+	_, seen := s.extras.seen[id]
+	return seen
+}
+
+// ensureSeen creates the seen set, and the timer that frees it.
+func (s *Session) ensureSeen() {
 	if s.readExtras().seen == nil {
 		s.ensureExtras().seen = make(map[MsgID]struct{})
 		s.ensureExtras().seenUntil = s.b.Now().Add(RerouteTimeout).UnixNano()
 		time.AfterFunc(RerouteTimeout, s.expireSeen)
 	}
-	s.ensureExtras().seen[e.Msg.ID] = struct{}{}
 }
 
 // markSeenFor is markSeen for a message that arrives after a failover. filter is that of Collected.
@@ -67,6 +86,7 @@ func (s *Session) forgetSeen(now int64) time.Duration {
 	}
 	s.extras.seen = nil
 	s.extras.seenFor = nil
+	s.extras.seenBroadcasts = nil
 	s.extras.seenUntil = 0
 	s.extras.watermarks = nil
 	s.releaseExtras()
@@ -97,7 +117,7 @@ type Stream struct {
 // No other goroutine knows the session yet.
 func (s *Session) raiseWatermark(e *core.Entry) {
 	m := e.Msg
-	if e.Share != "" || e.Retain || m.Publisher == "" || isReserved(m.Publisher) {
+	if !isInStream(e) {
 		return
 	}
 	if s.readExtras().watermarks == nil {
@@ -107,9 +127,20 @@ func (s *Session) raiseWatermark(e *core.Entry) {
 	s.ensureExtras().watermarks[k] = max(s.readExtras().watermarks[k], m.ID.Number)
 }
 
+// isInStream reports whether an entry counts for raiseWatermark.
+func isInStream(e *core.Entry) bool {
+	return e.Share == "" && !e.Retain && e.Msg.Publisher != "" && !isReserved(e.Msg.Publisher)
+}
+
 // isBelowWatermark reports whether the failed node had already handled a message that was on its
 // way to it. The caller holds s.mu.
 func (s *Session) isBelowWatermark(m *core.Message) bool {
+	for _, e := range s.readExtras().seenBroadcasts.Backward {
+		if isInStream(e) && e.Msg.Publisher == m.Publisher && e.Msg.ID.Origin == m.ID.Origin &&
+			e.Msg.ID.Number >= m.ID.Number {
+			return true
+		}
+	}
 	return m.Publisher != "" &&
 		m.ID.Number <= s.readExtras().watermarks[Stream{m.ID.Origin, m.Publisher}]
 }
@@ -128,7 +159,7 @@ func (s *Session) failedNodeMayHaveSent(e *core.Entry) bool {
 // wasSeen reports whether a restored session has already had a message, either from the failed
 // node or from the node that sent it there. The caller holds s.mu.
 func (s *Session) wasSeen(r *Routed, e *core.Entry) bool {
-	_, seen := s.readExtras().seen[e.Msg.ID]
+	seen := s.hasSeen(e.Msg.ID)
 	if r.failoverIndex == 0 {
 		return seen && e.Share == ""
 	}

@@ -48,8 +48,10 @@ func (cl *Cluster) RestoreSession(in *FailoverSession) *Session {
 			e.PossiblyDelivered = e.PossiblyDelivered ||
 				(e.State == core.Queued && e.Seq <= in.Stored.MaybeSentUpTo)
 			s.queue.Resume(e)
-			s.markSeen(&e)
-			s.raiseWatermark(&e)
+			if !in.NothingRerouted {
+				s.markSeen(&e)
+				s.raiseWatermark(&e)
+			}
 		}
 	}
 	s.restoreBacklog(in)
@@ -96,6 +98,10 @@ func (s *Session) restoreBacklog(in *FailoverSession) {
 		s.resumePaged(in.Paged)
 	}
 	s.queue.Entries(s.expectCopy)
+	if in.Broadcasts != nil {
+		s.ensureSeen()
+		s.extras.seenBroadcasts = in.Broadcasts
+	}
 	if in.Reroutable != nil {
 		for e := range in.Reroutable {
 			s.expectCopy(e)
@@ -119,7 +125,7 @@ func (s *Session) FinishRestore() {
 	s.b.journal.Restored(s, restoring.Rewrite)
 	for i, list := range [][]Collected{restoring.Early, restoring.Collected} {
 		for _, e := range list {
-			_, seen := s.readExtras().seen[e.Msg.ID] // it may be paged
+			seen := s.hasSeen(e.Msg.ID) // it may be paged
 			had := (seen && e.Share == "") || s.hasQueued(&e.Entry) ||
 				(i == 0 && s.isBelowWatermark(e.Msg))
 			if !had || s.isForFurtherSubscription(&e.Entry, e.filter) {

@@ -36,7 +36,7 @@ func (l *SessionLog) Enqueued(e *core.Entry) {
 	}
 	if (*Session)(l).stores(e) {
 		l.b.journal.Enqueued((*Session)(l), e)
-		if l.conn == nil && !(e.Broadcast && l.queue.Len() <= core.KeptBroadcasts) {
+		if l.conn == nil {
 			(*Session)(l).page(0) // the time matters only for a connected client
 		}
 	}

@@ -130,7 +130,8 @@ func (st *Store) identifier(s *engine.Session, packetID uint16, taken bool) {
 // fitsInto reports whether a command that is large already is to have these changes too, because it
 // is large by their messages. The next command would have the same messages again. c may be nil.
 func (c *SessionChanges) fitsInto(enc *fsm.Encoder) bool {
-	return c != nil && enc.Len() < CommandBytes+c.cost && !c.whole && len(c.Subscriptions) == 0 &&
+	return c != nil && enc.LenWithoutMessages() < CommandBytes && !c.whole &&
+		len(c.Subscriptions) == 0 &&
 		!slices.ContainsFunc(c.Entries, func(e core.Entry) bool {
 			return e.Msg != nil && !enc.Has(e.Msg)
 		})

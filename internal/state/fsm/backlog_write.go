@@ -36,7 +36,9 @@ func (s *State) markWaiting(id string, entries []session.Entry, sent uint64) {
 	}
 	cost := 0
 	for i := len(entries) - 1; i >= 0 && entries[i].Seq > sent; i-- {
-		cost += entries[i].Msg.Cost()
+		if m := entries[i].Msg; m != nil {
+			cost += m.Cost()
+		}
 	}
 	if cost > 0 {
 		b.wait(id, 0, cost)
@@ -108,6 +110,9 @@ func (s *State) NextStretch(clientID string, seen uint64, maxBytes int) (st Stre
 			if _, next, ok := sess.spooled.find(after(e.Seq)); ok {
 				end = next.From
 			}
+			if shared, next := sess.broadcasts.find(after(e.Seq)); shared != nil {
+				end = min(end, next.From)
+			}
 		}
 		if maxBytes > 0 && e.Seq < end {
 			st.Entries = append(st.Entries, *e)
@@ -124,7 +129,8 @@ func (s *State) NextStretch(clientID string, seen uint64, maxBytes int) (st Stre
 	}
 	st.ClientID = clientID
 	if last := sess.spooled.openRun(); last != nil && sent < last.Through &&
-		last.Through < st.Entries[0].Seq {
+		last.Through < st.Entries[0].Seq &&
+		!sess.broadcasts.overlaps(Range{last.Through, st.Entries[0].Seq}) {
 		st.Run, st.Before = last.ID, last.Through
 	} else {
 		b.lastRun++
@@ -206,7 +212,7 @@ func (s *State) moveOut(sess *Session, st *Stretch) bool {
 		n++
 	}
 	at, _, overlaps := sess.spooled.find(span)
-	if n < len(st.Entries) || overlaps {
+	if n < len(st.Entries) || overlaps || sess.broadcasts.overlaps(span) {
 		return false
 	}
 	if sess.spooled == nil {

@@ -78,8 +78,9 @@ func (c *Changes) parts() (has byte) {
 // Encoder encodes the Changes of many sessions as one command. The command contains each message
 // once, even if several sessions have it. The zero Encoder is ready for use.
 type Encoder struct {
-	buf  []byte
-	msgs map[*session.Message]uint64
+	buf          []byte
+	msgs         map[*session.Message]uint64
+	messageBytes int
 }
 
 // EncoderAfterMove returns an Encoder for one command with Changes of sessions whose Move has no
@@ -90,6 +91,9 @@ func EncoderAfterMove() *Encoder { return &Encoder{buf: command(kindChangesAfter
 
 // Len returns how many bytes the command has so far.
 func (e *Encoder) Len() int { return len(e.buf) }
+
+// LenWithoutMessages is Len without the bytes of the messages.
+func (e *Encoder) LenWithoutMessages() int { return len(e.buf) - e.messageBytes }
 
 // Has reports whether the command already has a message.
 func (e *Encoder) Has(m *session.Message) bool {
@@ -176,9 +180,14 @@ func (e *Encoder) entries(entries []session.Entry) {
 }
 
 // entry appends an entry with its message. If the command already has the message, entry appends
-// the position of the message in the command.
+// the position of the message in the command. The head has no bit left for Broadcast, so an unsent
+// broadcast has the state Done, which no other entry has here.
 func (e *Encoder) entry(entry *session.Entry) {
-	e.buf = record.AppendEntryHead(e.buf, entry)
+	head := *entry
+	if head.Broadcast && head.State == session.Queued {
+		head.State = session.Done
+	}
+	e.buf = record.AppendEntryHead(e.buf, &head)
 	at, known := e.msgs[entry.Msg]
 	e.buf = codec.AppendUint(e.buf, at)
 	if known {
@@ -188,7 +197,9 @@ func (e *Encoder) entry(entry *session.Entry) {
 		e.msgs = make(map[*session.Message]uint64)
 	}
 	e.msgs[entry.Msg] = uint64(len(e.msgs)) + 1
+	before := len(e.buf)
 	e.buf = record.AppendMessage(e.buf, entry.Msg)
+	e.messageBytes += len(e.buf) - before
 }
 
 // appendNumbers appends numbers as their differences, which are small if the numbers ascend.
@@ -208,11 +219,8 @@ type decoder struct {
 	msgs    []*session.Message
 	changes Changes // result of next, which reuses its slices and maps
 	meta    Meta
-	now     int64 // the time of arrival of messages that are not timed
-	// uses counts the entries of each of msgs so far. broadcasts counts the entries in the last
-	// Changes whose messages are broadcasts; see staysInMemory.
-	uses       []int
-	broadcasts int
+	now     int64      // the time of arrival of messages that are not timed
+	links   *linkTable // nil unless the State is locked
 }
 
 func (s *State) newDecoder(r *codec.Reader) decoder {
@@ -225,6 +233,10 @@ func (s *State) newDecoder(r *codec.Reader) decoder {
 // entry reads an entry. It copies the message, since the State must not keep memory of the command.
 func (d *decoder) entry() session.Entry {
 	e := record.ReadEntryHead(d.r)
+	if e.State == session.Done {
+		e.State = session.Queued
+		e.Broadcast = true
+	}
 	at := d.r.Uint()
 	switch {
 	case at == 0:
@@ -233,25 +245,17 @@ func (d *decoder) entry() session.Entry {
 		if !e.Msg.IsTimed() {
 			e.Msg.SetArrivedAt(d.now)
 		}
+		if d.links != nil && d.links.bytes > 0 {
+			e.Msg = d.links.known(e.Msg)
+		}
 		d.msgs = append(d.msgs, e.Msg)
-		d.uses = append(d.uses, 1)
 	case at <= uint64(len(d.msgs)):
 		e.Msg = d.msgs[at-1]
-		d.uses[at-1]++
-		if e.Msg.IsBroadcast(d.uses[at-1]) {
-			d.broadcasts++
-		}
 	default:
 		d.r.Fail()
 		e.Msg = new(session.Message)
 	}
 	return e
-}
-
-// staysInMemory reports whether the n entries that a session has just got are not to be written to
-// the Spool, because they take less memory than what would describe them there.
-func (d *decoder) staysInMemory(sess *Session, n int) bool {
-	return d.broadcasts == n && len(sess.Entries) <= session.KeptBroadcasts
 }
 
 // next reads the Changes of one session. It returns false at the end, or if they are malformed.
@@ -260,7 +264,6 @@ func (d *decoder) next() bool {
 	if !r.More() {
 		return false
 	}
-	d.broadcasts = 0
 	clear(c.Subscriptions)
 	clear(c.Received)
 	*c = Changes{
@@ -347,6 +350,7 @@ func (s *State) applyChanges(node string, r *codec.Reader, afterMove bool) error
 	d := s.newDecoder(r)
 	s.mu.Lock()
 	defer s.mu.Unlock()
+	d.links = &s.links
 	for d.next() {
 		c := &d.changes
 		p := s.placements.get(c.ClientID)
@@ -385,13 +389,17 @@ func (s *State) change(p *Placement, d *decoder) {
 	}
 	sess.apply(c)
 	for i := range c.Entries {
-		s.recordEntry(id, &c.Entries[i])
-		sess.Add(c.Entries[i])
+		e := &c.Entries[i]
+		s.recordEntry(id, e)
+		if s.addBroadcast(sess, e) {
+			e.Msg = nil // it does not wait for the Spool
+		} else {
+			sess.Add(*e)
+		}
 	}
+	s.copyTouched(sess, c)
 	sess.progress(c)
-	if !d.staysInMemory(sess, len(c.Entries)) {
-		s.markWaiting(id, c.Entries, c.Sent)
-	}
+	s.markWaiting(id, c.Entries, c.Sent)
 	for packetID, i := range c.Received {
 		sess.SetReceived(packetID, i.Taken)
 		s.Delivered.End(id, dedup.Key{PacketID: packetID}, i.Time)
@@ -417,6 +425,10 @@ func (s *State) forget(id string, keep Range) {
 	if keep == (Range{}) {
 		s.deleteSession(id)
 	} else {
+		old = s.mutableSession(id)
+		s.copyBroadcasts(old, Range{1, keep.From - 1})
+		s.copyBroadcasts(old, after(keep.Through))
+		sess.broadcasts = old.broadcasts
 		sess.spooled = old.spooled.clone()
 		sess.Top = keep.Through
 		sess.MaybeSentUpTo = min(old.MaybeSentUpTo, keep.Through)

@@ -53,6 +53,8 @@ type FailoverSession struct {
 	// Both may be nil.
 	Paged      *session.Paged
 	Reroutable iter.Seq[*session.Entry]
+	// Broadcasts are reroutable too. They are too many to note for each session.
+	Broadcasts *Broadcasts
 	// PagesLockable lets ReadBacklog leave lockable entries in the Spool.
 	PagesLockable bool
 	// NothingRerouted is set if no node has a message that was on its way to the failed one.

@@ -187,31 +187,6 @@ func TestSubscriptionsBehaveLikeAMap(t *testing.T) {
 	}
 }
 
-func TestOnlyTheFirstBroadcastsStayInMemory(t *testing.T) {
-	const n = 1000
-	s, _ := fleetState(n, "a")
-	s.UseSpool(clockless{}, 0)
-	waiting := func(seq uint64, size int) int {
-		m := &session.Message{TopicName: "all", Payload: make([]byte, size)}
-		var e Encoder
-		for id := range s.sessions {
-			e.Add(&Changes{ClientID: id, Epoch: 1, Entries: []session.Entry{{Seq: seq, Msg: m}}})
-		}
-		require.Nil(t, s.Apply(seq, "a", e.Take()))
-		return len(s.TakeWaiting())
-	}
-	require.Equal(t, n, waiting(1, 64<<10), "a large message")
-	for seq := uint64(2); seq <= session.KeptBroadcasts; seq++ {
-		require.Less(t, waiting(seq, 100), n/10)
-	}
-	require.Equal(t, n, waiting(session.KeptBroadcasts+1, 100))
-}
-
-// clockless is a Spool that is never read.
-type clockless struct{ Spool }
-
-func (clockless) Now() int64 { return 0 }
-
 // BenchmarkFleet measures the steps for which the log of a node with a million sessions waits.
 func BenchmarkFleet(b *testing.B) {
 	const n = 1_000_000

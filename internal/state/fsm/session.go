@@ -1,6 +1,7 @@
 package fsm
 
 import (
+	"cmp"
 	"maps"
 	"slices"
 	"sort"
@@ -25,8 +26,10 @@ type Session struct {
 	Subscriptions  Subscriptions
 	// Entries are in the order of their numbers. Entries that have ended have no message.
 	Entries []session.Entry
-	spooled *spooled // nil if Entries are all that the session has
-	Top     uint64   // the greatest number of all entries so far
+	// spooled and broadcasts have the entries that are not among Entries. Both may be nil.
+	spooled    *spooled
+	broadcasts *Broadcasts
+	Top        uint64 // the greatest number of all entries so far
 	// MaybeSentUpTo is the number up to which a failed node may have sent entries without telling
 	// the others.
 	MaybeSentUpTo uint64
@@ -259,10 +262,12 @@ func (s *State) Numbers(clientID string, upTo uint64, except Range) (list []uint
 			list = append(list, e.Seq)
 		}
 	}
-	if sess.spooled == nil {
-		return list
+	for seq := range sess.broadcasts.Backward {
+		if seq <= upTo && !except.Has(seq) {
+			list = append(list, seq)
+		}
 	}
-	for _, run := range sess.spooled.runs {
+	for _, run := range cmp.Or(sess.spooled, new(spooled)).runs {
 		for seq := run.From; seq <= min(run.Through, upTo); seq++ {
 			if except.Has(seq) {
 				seq = except.Through

@@ -39,6 +39,9 @@ const (
 	// These need level 6; see failover_absent.go.
 	snapInheritance
 	snapInheritedFilter // of the last snapInheritance
+	// These need level 7; see broadcast.go.
+	snapLink
+	snapBroadcasts // of the last snapSession
 )
 
 // Snapshot returns a function that writes the State as it is now. The function may be called later,
@@ -124,9 +127,11 @@ func (s *State) writeFacts(out *streamWriter) {
 
 func (s *State) writeSessions(out *streamWriter) {
 	var e Encoder // writes each message once, even if several sessions have it
+	links := make(map[*link]uint64)
 	for id, sess := range s.view.sessions.all {
 		e.buf = sess.appendHead(codec.AppendString(append(e.buf[:0], snapSession), id))
 		out.put(e.buf)
+		sess.broadcasts.write(out, &e, links)
 		var runs []Run
 		if sp := sess.spooled; sp != nil {
 			out.put(sp.appendSums([]byte{snapSums}, s.backlog.period))
@@ -232,6 +237,7 @@ type restoring struct {
 	decoder  decoder
 	clientID string
 	session  *Session
+	links    []*link
 }
 
 func (s *State) restore(kind byte, r *codec.Reader, rest *restoring) error {
@@ -281,10 +287,18 @@ func (s *State) restore(kind byte, r *codec.Reader, rest *restoring) error {
 		}
 	case snapEntry:
 		rest.decoder.r = r
-		rest.decoder.broadcasts = 0
-		s.restoreEntry(rest, rest.decoder.entry(), r)
+		messages := len(rest.decoder.msgs)
+		e := rest.decoder.entry()
+		if len(rest.decoder.msgs) == messages && rest.session != nil {
+			// Another session has the message too. Level 6 has kept such entries in memory for a
+			// whole fleet, and a start must not wait until they are in the Spool.
+			rest.session.Add(e)
+		} else {
+			s.restoreEntry(rest, e, r)
+		}
+	case snapLink, snapBroadcasts:
+		s.restoreBroadcasts(kind, r, rest)
 	case snapWholeEntry:
-		rest.decoder.broadcasts = 0
 		s.restoreEntry(rest, record.ReadEntry(r), r)
 	case snapSpool, snapSums, snapRun:
 		return s.restoreSpooled(kind, r, rest.session)
@@ -298,9 +312,7 @@ func (s *State) restore(kind byte, r *codec.Reader, rest *restoring) error {
 func (s *State) restoreEntry(rest *restoring, e session.Entry, r *codec.Reader) {
 	if rest.session != nil && r.Err() == nil {
 		rest.session.Add(e)
-		if !rest.decoder.staysInMemory(rest.session, 1) {
-			s.markWaiting(rest.clientID, []session.Entry{e}, 0)
-		}
+		s.markWaiting(rest.clientID, []session.Entry{e}, 0)
 	}
 }
 

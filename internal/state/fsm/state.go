@@ -79,6 +79,7 @@ type State struct {
 	sessions        map[string]*Session // by ClientID
 	view            view                // of the last snapshot, until that is written
 	backlog         backlog
+	links           linkTable
 	locks           lockTable
 	store           Store
 	epoch           uint64 // the last that was given to a claim
@@ -107,6 +108,7 @@ func (s *State) reset() {
 	s.view = view{} // its maps change no more
 	s.locks = lockTable{byMessage: make(map[Digest]heldLock)}
 	s.store = Store{}
+	s.links.reset()
 	s.release(int(s.backlog.bytes.Load()))
 	s.epoch = 0 // so that EndedBy excludes no session that is still to be restored
 	s.applied.Store(0)

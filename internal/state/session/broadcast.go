@@ -1,20 +1,17 @@
 package session
 
-// A broadcast is a small message for many sessions, such as a command for a whole fleet. Its
-// entries share the message, so each takes less memory than the description of an entry that is on
-// the disk. The first few in the queue of an absent client therefore stay in memory.
+// A broadcast is a message for many sessions, such as a command for a whole fleet. The nodes of a
+// cluster keep it in memory once, in place of an entry on the disk for each absent client.
 
-// KeptBroadcasts is the length of a queue up to which its broadcasts stay in memory.
-const KeptBroadcasts = 8
+// BroadcastLevel is the format level from which on the replicated log has Entry.Broadcast.
+const BroadcastLevel = 7
 
-const (
-	minBroadcastRecipients = 64
-	// maxBroadcastCost limits what a session keeps in memory after all others have got their
-	// messages.
-	maxBroadcastCost = 4 << 10
-)
+// broadcastBytes is the memory that broadcasts may take for each of their recipients. So a few
+// sessions with long queues leave that memory to a large fleet.
+const broadcastBytes = 4 << 10
 
-// IsBroadcast reports whether a message with so many recipients is a broadcast.
-func (m *Message) IsBroadcast(recipients int) bool {
-	return recipients >= minBroadcastRecipients && m.Cost() <= maxBroadcastCost
+// IsWorthSharing reports whether a message for so many recipients should be kept as a broadcast,
+// behind a queue of some bytes.
+func (m *Message) IsWorthSharing(recipients, queued int) bool {
+	return (queued+m.Cost())/broadcastBytes < recipients
 }

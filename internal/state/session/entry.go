@@ -38,8 +38,8 @@ type Entry struct {
 	Fresh bool
 	// SharesBody is set if the store has the payload apart from the entry; see package spool.
 	SharesBody bool
-	// Broadcast is set if the entry has just come with a broadcast; see Message.IsBroadcast. It is
-	// not stored.
+	// Broadcast is set if the entry has come with a broadcast; see broadcast.go. Only the
+	// replicated log stores it.
 	Broadcast bool
 	// counted is the cost of the message while it counts against the client's Receive Maximum on
 	// this connection, and otherwise 0. So an acknowledgement need not read the message, which has
