@@ -199,7 +199,7 @@ func (c *Conn) checkLater() {
 func (c *Conn) checkAuthorization() {
 	s := c.s
 	for {
-		s.mu.Lock()
+		s.lock()
 		if s.conn != c || c.isAuthorized(s.b.Nano()) {
 			c.check.checking = false
 			if s.conn == c {
@@ -222,7 +222,7 @@ func (c *Conn) checkAuthorization() {
 			}
 			continue
 		}
-		s.mu.Lock()
+		s.lock()
 		if s.conn == c { // otherwise the next connection has a check of its own
 			s.applyRights(rights)
 		}
@@ -341,7 +341,7 @@ func (c *Conn) authorizeResumed(ctx context.Context, s *Session) error {
 		}
 	}
 	outside := s.outside(c.mount)
-	s.mu.Lock()
+	s.lock()
 	defer s.mu.Unlock()
 	s.revoke(outside)
 	s.applyRights(r)

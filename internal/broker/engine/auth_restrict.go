@@ -110,7 +110,7 @@ func (s *Session) restrict(filter string, r Restriction) {
 
 // restrictAgain replaces the Restriction of a subscription. The caller holds no lock.
 func (s *Session) restrictAgain(sub *Subscription, r Restriction) {
-	s.mu.Lock()
+	s.lock()
 	defer s.mu.Unlock()
 	if s.subs.Get(sub.filter) == sub {
 		s.setRight(sub, r)

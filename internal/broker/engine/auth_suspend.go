@@ -65,7 +65,7 @@ func (c *Conn) revokeIfRefused(filter string, err error) {
 	}
 	denied := errors.As(err, new(deniedError))
 	s := c.s
-	s.mu.Lock()
+	s.lock()
 	defer s.mu.Unlock()
 	old := s.subs.Get(filter)
 	if old == nil {
@@ -103,7 +103,7 @@ func (s *Session) expireRestrictions() bool {
 // if the last login is no longer valid: the client may return with a new token or password. The
 // caller holds no lock.
 func (s *Session) checkAbsent() {
-	s.mu.Lock()
+	s.lock()
 	old := s.restrictions
 	p := s.lastPrincipal()
 	connected := s.conn != nil
@@ -117,7 +117,7 @@ func (s *Session) checkAbsent() {
 	r, answered := s.askDecided(ctx, p)
 	keep := !answered || len(r.denied) > 0 &&
 		(b.cfg.Compatibility.EndDeniedSubscriptions || b.review(ctx, p) != nil)
-	s.mu.Lock()
+	s.lock()
 	if !keep && r.epoch == b.authzEpoch.Load() && s.restrictions == old && s.conn == nil &&
 		s.lastPrincipal() == p && s.phase == PhaseOwned {
 		s.setRights(r)

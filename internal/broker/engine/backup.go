@@ -72,8 +72,8 @@ func IsProgram(clientID string) bool { return isReserved(clientID) }
 
 // Copy returns a copy of the session. ok is false if this node does not have all of it.
 func (s *Session) Copy() (c *SessionCopy, ok bool) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
+	s.peek()
+	defer s.endPeek()
 	if s.phase.collects() || s.isAtAnotherNode() {
 		return nil, false
 	}
@@ -133,7 +133,7 @@ func (s *Session) CopyMore(ctx context.Context, c *SessionCopy,
 		more = len(entries) >= sweepPageSize.Len || size >= sweepPageSize.Bytes
 		return !more
 	})
-	s.mu.Lock()
+	s.lock()
 	defer s.mu.Unlock()
 	if s.phase.collects() || s.isAtAnotherNode() || errors.Is(err, ErrNotOwner) {
 		if len(c.held) > 0 { // the next owner could not tell which they are
@@ -325,7 +325,7 @@ func (s *Session) ImportSubscriptions(stored *fsm.Session) error {
 
 // StoreImported stores the whole of a session that a node of a cluster has just created.
 func (s *Session) StoreImported() {
-	s.mu.Lock()
+	s.lock()
 	defer s.mu.Unlock()
 	if s.phase.lives() {
 		s.b.journal.Replace(s)
@@ -337,7 +337,7 @@ func (s *Session) StoreImported() {
 // numbers, from which their packet identifiers follow. Later entries get numbers after last. A
 // session that was deleted meanwhile takes none.
 func (s *Session) ImportEntries(entries []core.Entry, last uint64) error {
-	s.mu.Lock()
+	s.lock()
 	defer s.mu.Unlock()
 	switch {
 	case s.phase == PhaseEnded:
@@ -356,7 +356,7 @@ func (s *Session) ImportEntries(entries []core.Entry, last uint64) error {
 // ImportExpiry gives an imported session its Session Expiry Interval, unless its client has
 // returned.
 func (s *Session) ImportExpiry(expiry uint32) {
-	s.mu.Lock()
+	s.lock()
 	defer s.mu.Unlock()
 	if s.phase == PhaseOwned && s.conn == nil {
 		s.expiry = expiry
@@ -368,7 +368,7 @@ func (s *Session) ImportExpiry(expiry uint32) {
 // Append adds messages to the queue of the session, whatever its limits. A full queue may exceed
 // them, and its backup must be restored whole.
 func (s *Session) Append(entries []core.Entry) (err error) {
-	s.mu.Lock()
+	s.lock()
 	for _, e := range entries {
 		e.Seq = 0
 		e.PacketID = 0

@@ -143,7 +143,7 @@ func (b *Broker) disconnectBanned(ban *admission.Ban) {
 		if s == nil {
 			return
 		}
-		s.mu.Lock()
+		s.lock()
 		c := s.conn
 		s.mu.Unlock()
 		if c != nil {

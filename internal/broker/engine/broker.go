@@ -354,6 +354,8 @@ func (b *Broker) start(ctx context.Context) error {
 	b.wg.Go(b.watchAcks)
 	b.wg.Go(b.reportEvents)
 	b.wg.Go(b.repayDebts)
+	b.wg.Go(b.letSessionsSleep)
+	b.wg.Go(b.storeBroadcasts)
 	b.wg.Go(b.reviewWaiting)
 	b.wg.Go(func() { b.tenants.Run(b.life) })
 	b.wg.Go(func() { b.dropWarnings.Run(b.life, b.logDrops) })

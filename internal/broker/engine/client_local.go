@@ -128,7 +128,7 @@ func (b *Broker) NewReader(client net.Conn) *wire.Reader {
 // has no effect if the session has another connection by now, or none.
 func (c *Conn) Acknowledge(qos packets.QoS, id uint16, code packets.ReasonCode) {
 	s := c.s
-	s.mu.Lock()
+	s.lock()
 	defer s.mu.Unlock()
 	if s.conn != c || !s.phase.lives() {
 		return
@@ -147,7 +147,7 @@ func (c *Conn) Acknowledge(qos packets.QoS, id uint16, code packets.ReasonCode) 
 
 // Filters returns the filters of the session's subscriptions. It is valid after the CONNACK.
 func (c *Conn) Filters() []string {
-	c.s.mu.Lock()
+	c.s.lock()
 	defer c.s.mu.Unlock()
 	var filters []string
 	for sub := range c.s.subs.All() {

@@ -230,7 +230,7 @@ func (c *Conn) connect(ctx context.Context, p *packets.Connect) error {
 		return err
 	}
 	c.finishGivenSubscriptions()
-	c.s.mu.Lock()
+	c.s.lock()
 	defer c.s.mu.Unlock()
 	if !c.isAuthorized(c.b.Nano()) { // permissions may have changed since the authentication
 		c.checkLater()

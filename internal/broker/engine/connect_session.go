@@ -200,7 +200,7 @@ func (a *attachment) accept() error {
 	if a.present && c.version != packets.V31 {
 		setSessionPresent(a.connAck)
 	}
-	s.mu.Lock()
+	s.lock()
 	if b.cluster != nil && !b.cluster.State().Holds(b.cluster.Name(), s.clientID, a.epoch) {
 		// Another node has claimed the ClientID, or the cluster has evicted this node. If that
 		// happens from now on, the connection is already attached to the session, and is fenced.
@@ -306,7 +306,7 @@ func (a *attachment) cancelDelayedWill(ctx context.Context) error {
 	} else if err := b.cluster.node.Accept(ctx, s.clientID, a.epoch); err != nil {
 		return err
 	}
-	s.mu.Lock()
+	s.lock()
 	w := s.will
 	s.mu.Unlock()
 	if w == nil {
@@ -363,7 +363,7 @@ func (b *Broker) takeSession(ctx context.Context, id string, creator fsm.Creator
 // AwaitCleared.
 func (b *Broker) CloseOldConn(ctx context.Context, s *Session, discard bool,
 ) (over bool, err error) {
-	s.mu.Lock()
+	s.lock()
 	c := s.conn
 	s.mu.Unlock()
 	if !b.closeConn(ctx, s, c, discard) {
@@ -378,7 +378,7 @@ func (b *Broker) closeConn(ctx context.Context, s *Session, c *Conn, discard boo
 	if c != nil {
 		c.drainInput(ctx)
 	}
-	s.mu.Lock()
+	s.lock()
 	if s.conn != nil && s.conn != c {
 		s.mu.Unlock()
 		return false
@@ -397,7 +397,7 @@ func (b *Broker) closeConn(ctx context.Context, s *Session, c *Conn, discard boo
 	if old != nil {
 		old.kick(closeReason{code: packets.SessionTakenOver, reason: reasonTakenOver})
 		if old.awaitStopped(ctx, CloseTimeout) {
-			s.mu.Lock()
+			s.lock()
 			s.oldConn = nil
 			s.mu.Unlock()
 			if w != nil && (!old.will || b.cfg.Compatibility.NoWillOnTakeover) {
@@ -506,8 +506,8 @@ func (s *Session) setCreator(c fsm.Creator) {
 }
 
 func (s *Session) createdBy() fsm.Creator {
-	s.mu.Lock()
-	defer s.mu.Unlock()
+	s.peek()
+	defer s.endPeek()
 	return s.creator.get()
 }
 

@@ -302,19 +302,27 @@ func (s *Session) deliverQueued(batch *Batch, sub *Subscription, e *core.Entry,
 	if !s.stillGets(sub, e.Msg.TopicName) {
 		return false
 	}
+	defers := s.conn == nil && s.mayDefer(batch, e)
+	if s.conn == nil && !defers {
+		s.wake()
+	}
 	admitted, refused := s.admit(batch, e)
 	if !admitted {
 		return refused
 	}
-	if s.move != nil && batch.routed.durability != ack.DurabilityMemory {
+	if !defers && s.move != nil && batch.routed.durability != ack.DurabilityMemory {
 		s.move.await(&batch.routed)
 	}
-	taken = s.isDuplicate(batch, e, filter)
-	if taken {
+	taken = true
+	switch {
+	case s.isDuplicate(batch, e, filter):
+		s.wake() // the first copy may be deferred
 		if s.stores(e) || s.phase.collects() {
 			batch.routed.storeFor(s)
 		}
-	} else {
+	case defers:
+		s.deferEntry(batch, e)
+	default:
 		taken = s.take(batch, sub, e, filter)
 	}
 	if taken && e.Share != "" && batch.routed.groupsOnly {
@@ -405,7 +413,7 @@ func (s *Session) take(batch *Batch, sub *Subscription, e *core.Entry, filter st
 		return true
 	}
 	e.SharesBody = s.sharesBody(batch, e)
-	e.Broadcast = batch.isBroadcast(e.Msg, s.queue.Bytes())
+	e.Broadcast = s.sharesEntry(batch, e.Msg)
 	s.queue.Expire(e.Msg, batch.nano)
 	switch {
 	case s.queue.MayExceed(e.Msg, batch.nano):

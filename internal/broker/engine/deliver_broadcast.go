@@ -1,13 +1,147 @@
 package engine
 
-import core "github.com/shoalmq/shoal/internal/state/session"
+import (
+	"slices"
 
-// manyRecipients is the number of matching subscriptions from which on a message is a broadcast.
-const manyRecipients = 64
+	"github.com/shoalmq/shoal/internal/base/ack"
+	"github.com/shoalmq/shoal/internal/broker/quota"
+	core "github.com/shoalmq/shoal/internal/state/session"
+	"github.com/shoalmq/shoal/packets"
+)
 
-// isBroadcast returns core.Entry.Broadcast for the routed message, in a queue with some bytes.
-func (batch *Batch) isBroadcast(m *core.Message, queued int) bool {
-	cl := batch.b.cluster
-	return len(batch.matches) >= manyRecipients && m.IsWorthSharing(len(batch.matches), queued) &&
+// If a message for a whole fleet woke all sessions at once, every other message would wait behind
+// their changes. So the routing only decides that the session of an absent client takes a
+// broadcast, and notes that in a deferredEntry. The entry joins the queue when the session is next
+// woken, and so before anything else can happen to it. One goroutine wakes these sessions, a
+// portion for each commit. The publisher's acknowledgement waits until the last one is stored.
+
+const (
+	// manyRecipients is the number of matching subscriptions from which on a message is a
+	// broadcast.
+	manyRecipients = 64
+	// A portion ends at one of these.
+	portionSessions = 2048
+	portionEntries  = 16 * portionSessions
+)
+
+// deferredEntry is an entry that a session has taken, and that is not in its queue yet. It never
+// changes, and sessions share it.
+type deferredEntry struct {
+	entry core.Entry
+	// wait is the acknowledgement. It has one count for each session with this entry.
+	wait    *ack.Pending
+	earlier *deferredEntry
+	size    quota.Size // with the earlier ones
+}
+
+// hasManyRecipients reports whether the routed message is a broadcast.
+func (batch *Batch) hasManyRecipients() bool {
+	return len(batch.matches) >= manyRecipients || batch.b.sleepsAtOnce()
+}
+
+// sharesEntry returns core.Entry.Broadcast for the routed message. The caller holds s.mu.
+func (s *Session) sharesEntry(batch *Batch, m *core.Message) bool {
+	cl := s.b.cluster
+	return batch.hasManyRecipients() && m.IsWorthSharing(len(batch.matches), s.queueSize().Bytes) &&
 		(cl == nil || cl.HasLevel(core.BroadcastLevel))
+}
+
+// mayDefer reports whether an entry for an absent client can be deferred. The caller holds s.mu.
+func (s *Session) mayDefer(batch *Batch, e *core.Entry) bool {
+	r := &batch.routed
+	switch {
+	case !batch.hasManyRecipients() || e.Share != "" || s.own != nil:
+		return false
+	case r.packet.QoS == 0 || r.durability == ack.DurabilityMemory:
+		return false // no acknowledgement would keep the publisher from running ahead
+	case r.failoverIndex != 0 || r.mayRepeat:
+		return false // only the queue can tell whether it is a duplicate
+	case s.b.cluster == nil && (r.packet.QoS == 2 || e.Msg.ID.Origin <= storedWillOrigin):
+		return false // all its entries belong to one commit; see BeginExchange
+	}
+	return s.phase == PhaseOwned && s.isPersistent() && !s.isAboutToMove() && !s.isFull(e.Msg)
+}
+
+// isFull is core.Session.Full, without waking the session. The caller holds s.mu.
+func (s *Session) isFull(m *core.Message) bool {
+	return s.limits.core.IsFull(core.Size(s.queueSize()), m.Cost())
+}
+
+// deferEntry is take after mayDefer. The caller holds s.mu.
+func (s *Session) deferEntry(batch *Batch, e *core.Entry) {
+	r := &batch.routed
+	e.SharesBody = s.sharesBody(batch, e)
+	e.Broadcast = s.sharesEntry(batch, e.Msg)
+	d := r.deferred
+	if d == nil || d.earlier != s.deferred || !d.entry.IsLike(e) {
+		d = &deferredEntry{entry: *e, wait: r.Pending(), earlier: s.deferred}
+		d.size = quota.Size{Len: 1, Bytes: e.Msg.Cost()}
+		if d.earlier != nil {
+			d.size = d.size.Plus(d.earlier.size)
+		}
+		r.deferred = d
+	}
+	r.mayLinger = false // other goroutines use the acknowledgement from now on
+	d.wait.Add()
+	s.deferred = d
+	s.updateQueuedBytes()
+	if !s.wakeDue {
+		s.wakeDue = true
+		s.b.sessions.toWake.add(s)
+	}
+}
+
+// queueDeferred moves the deferred entries to the queue, and makes their acknowledgements wait for
+// the store. The caller holds s.mu.
+func (s *Session) queueDeferred() {
+	var list []*deferredEntry
+	for d := s.deferred; d != nil; d = d.earlier {
+		list = append(list, d)
+	}
+	s.deferred = nil
+	store := s.b.journalOf(s.clientID)
+	for _, d := range slices.Backward(list) {
+		if s.isValid() {
+			s.queue.Push(d.entry)
+		} else {
+			d.wait.Fail(packets.ServerUnavailable) // the session's next owner lacks the message
+		}
+		store.Enqueue(d.wait, ack.Durability(d.entry.Msg.Durability()))
+	}
+}
+
+// storeBroadcasts wakes the sessions with deferred entries, until the broker stops.
+func (b *Broker) storeBroadcasts() {
+	var rest []*Session
+	for b.life.Err() == nil {
+		if len(rest) == 0 {
+			rest = b.sessions.toWake.take(b.life.Done())
+			continue
+		}
+		portion := wakePortion(rest)
+		rest = rest[len(portion):]
+		_ = b.FlushStore(b.life) // it only sets the pace; the acknowledgements have their own waits
+		for _, s := range portion {
+			s.visitIfAwake(s.sleep)
+		}
+		clear(portion)
+	}
+}
+
+// wakePortion wakes the first sessions of a list, and returns them.
+func wakePortion(list []*Session) []*Session {
+	entries := 0
+	for i, s := range list {
+		if i == portionSessions || entries >= portionEntries {
+			return list[:i]
+		}
+		s.mu.Lock()
+		s.wakeDue = false
+		if s.deferred != nil {
+			entries += s.deferred.size.Len
+			s.wake()
+		}
+		s.mu.Unlock()
+	}
+	return list
 }

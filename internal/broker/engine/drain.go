@@ -151,7 +151,7 @@ func (s *Session) redirectable(before time.Time) bool {
 
 // Redirect closes the connection with Use another server, if the session is Redirectable.
 func (s *Session) Redirect(before time.Time, reason, reference string) bool {
-	s.mu.Lock()
+	s.lock()
 	defer s.mu.Unlock()
 	ok := s.redirectable(before)
 	if ok {

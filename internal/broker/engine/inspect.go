@@ -138,10 +138,10 @@ func (s *Session) state() string {
 // Summary describes the session, and returns the IP address of its client. ok is false if the
 // session has ended or is on another node.
 func (s *Session) Summary() (c view.Client, ip netip.Addr, ok bool) {
-	s.mu.Lock()
+	s.peek()
 	c, remote := s.summary()
 	ok = s.isValid()
-	s.mu.Unlock()
+	s.endPeek()
 	if remote != nil { // its methods may be user code
 		c.Address = remote.String()
 		ip = admission.RemoteIP(remote)
@@ -187,7 +187,7 @@ func timeOf(nano int64) time.Time {
 
 // Detail describes the session, except for its subscriptions. payloads includes that of the will.
 func (s *Session) Detail(payloads bool) view.ClientDetail {
-	s.mu.Lock()
+	s.peek()
 	d := view.ClientDetail{
 		Tenant: s.creator.get().Tenant, QueueLimit: s.limits.QueuedMessages,
 		QueueBytesLimit: s.limits.QueuedBytes,
@@ -212,7 +212,7 @@ func (s *Session) Detail(payloads bool) view.ClientDetail {
 		}
 	}
 	w := s.will
-	s.mu.Unlock()
+	s.endPeek()
 	if remote != nil {
 		d.Address = remote.String()
 	}

@@ -152,7 +152,7 @@ func (c *Conn) recordEnd(end *connEnd) {
 	if c.b.access.Authorize != nil {
 		f.principal = c.who.Load().principal
 	}
-	s.mu.Lock()
+	s.lock()
 	defer s.mu.Unlock()
 	if s.conn == c || s.conn == nil {
 		s.lastConn = &f

@@ -51,7 +51,7 @@ func (s *Session) Outlook(topic string, size int, qos, subscribed packets.QoS, i
 		QoS:         b.cfg.Compatibility.outgoing(subscribed, qos),
 		Intercepted: b.hooks.InterceptDeliver != nil,
 	}
-	s.mu.Lock()
+	s.lock()
 	defer s.mu.Unlock()
 	conn := s.queue.Conn()
 	p := packets.Publish{TopicName: strings.TrimPrefix(topic, conn.Mount), QoS: o.QoS, PacketID: 1}
@@ -146,7 +146,7 @@ func (s *Session) MayReceive(ctx context.Context, d *view.ClientSubscription, to
 }
 
 func (s *Session) ask(ctx context.Context, r *AccessRequest) AccessAnswer {
-	s.mu.Lock()
+	s.lock()
 	f := s.connFacts()
 	p := s.lastPrincipal()
 	known := p != nil || s.lastConn != nil || s.creator.get().Known
@@ -176,6 +176,8 @@ func (s *Session) lastPrincipal() *Principal {
 	switch {
 	case s.conn != nil:
 		return s.conn.who.Load().principal
+	case s.record != nil:
+		return s.record.principal
 	case s.lastConn != nil:
 		return s.lastConn.principal
 	case s.restrictions != nil:

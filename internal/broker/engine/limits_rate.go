@@ -47,7 +47,7 @@ func (c *Conn) uncountConnection() {
 func (c *Conn) limitPrincipal(p *Principal) error {
 	own := 0
 	if s := c.b.sessions.Get(c.clientID); s != nil {
-		s.mu.Lock()
+		s.lock()
 		old := s.conn
 		s.mu.Unlock()
 		if old != nil && old != c {

@@ -141,10 +141,10 @@ func (q clientQueue) isSmall(limit int64) bool {
 func (b *Broker) clientQueues() map[string][]clientQueue {
 	queues := make(map[string][]clientQueue)
 	for _, s := range b.sessions.all() {
-		s.mu.Lock()
+		s.peek()
 		c := s.charge
-		q := clientQueue{s, c.bytes, s.queue.Len(), s.firstArrival()}
-		s.mu.Unlock()
+		q := clientQueue{s, c.bytes, s.queueSize().Len, s.firstArrival()}
+		s.endPeek()
 		if c.bytes == 0 || s.own != nil {
 			continue
 		}
@@ -259,7 +259,7 @@ func (s *Session) dropUnsent(ctx context.Context, bytes int64, why cause) int64 
 		dropped += int64(e.Msg.Cost())
 		return fateDrop
 	}
-	s.mu.Lock()
+	s.lock()
 	defer s.mu.Unlock()
 	if !s.mayDrop() {
 		return 0

@@ -95,7 +95,7 @@ func (all *holdings) add(s *Session, pages bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	c := s.conn
-	if s.own != nil || c != nil && c.local != nil {
+	if s.record != nil || s.own != nil || c != nil && c.local != nil {
 		return
 	}
 	h := holder{s: s, pages: pages && s.isPersistent()}
@@ -242,7 +242,7 @@ func (sh *shedder) observe(h holder, since observation) observation {
 // dropPart drops a part, from 0 to 1, of the queues that cannot go to the disk.
 func (h holder) dropPart(part float64) {
 	s := h.s
-	s.mu.Lock()
+	s.lock()
 	defer s.mu.Unlock()
 	if c := s.conn; c != nil {
 		c.mu.Lock()
@@ -266,7 +266,7 @@ func (h holder) dropPart(part float64) {
 }
 
 func (s *Session) disconnectForMemory() {
-	s.mu.Lock()
+	s.lock()
 	c := s.conn
 	s.mu.Unlock()
 	if c != nil && c.closing.Load() == nil {

@@ -208,7 +208,7 @@ func (st *limitStatus) addOwnQueues() {
 		return strings.Compare(x.clientID, y.clientID)
 	})
 	for _, s := range list {
-		s.mu.Lock()
+		s.lock()
 		size, room, most := s.queueSize(), s.ownRoom(), s.own.parts.Most
 		tenant, part := s.own.parts.LargestLimited()
 		listed, full := s.own.listed, s.own.full

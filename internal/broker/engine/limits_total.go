@@ -135,7 +135,7 @@ func (s *Session) removeFromQuota() {
 // s.mu.
 func (s *Session) updateQueuedBytes() {
 	c := &s.charge
-	now := int64(s.queue.Bytes())
+	now := int64(s.queueSize().Bytes)
 	if s.phase == PhaseTransferring && s.countsAtNextOwner() {
 		now = 0
 	}
@@ -197,7 +197,7 @@ func (s *Session) roomFor(batch *Batch, m *core.Message) bool {
 	}
 	// A redelivered message gives its room back in the queue of the other member. A message that
 	// the session's own limits drop needs none.
-	if borrows && !batch.routed.groupsOnly && !s.queue.Full(m) {
+	if borrows && !batch.routed.groupsOnly && !s.isFull(m) {
 		s.charge.account.Borrow(int64(m.Cost()), s.b.totals.debtors.add)
 	}
 	return true

@@ -59,8 +59,8 @@ func (d *queueDepths) of(sessions *Sessions) (now depths) {
 	list := sessions.all()
 	for _, s := range list {
 		s.mu.Lock()
-		n := s.queue.Len()
-		bytes := s.queue.Bytes()
+		size := s.queueSize()
+		n, bytes := size.Len, size.Bytes
 		l := s.limits
 		s.mu.Unlock()
 		now = depths{now.all + n, max(now.longest, n), max(now.fullest,
@@ -94,9 +94,12 @@ func (b *Broker) countSubscriptions() (all, shared int) {
 func (r *Sessions) countMessages() (inFlight, queued, bytes int) {
 	for _, s := range r.all() {
 		s.mu.Lock()
-		inFlight += s.queue.InFlight()
-		queued += s.queue.Len()
-		bytes += s.queue.Bytes()
+		if s.record == nil {
+			inFlight += s.queue.InFlight()
+		}
+		size := s.queueSize()
+		queued += size.Len
+		bytes += size.Bytes
 		s.mu.Unlock()
 	}
 	return inFlight, queued, bytes
@@ -109,7 +112,7 @@ func (b *Broker) QueueSize(clientID string) (messages, bytes int) {
 	if s == nil {
 		return 0, 0
 	}
-	s.mu.Lock()
+	s.lock()
 	defer s.mu.Unlock()
 	return s.queue.Len(), s.queue.Bytes()
 }

@@ -210,10 +210,6 @@ func plusCapped(limit, more int) int { return limit + max(0, min(more, math.MaxI
 
 func (s *Session) headroom() int { return max(s.limits.QueuedBytes, minHeadroom) }
 
-func (s *Session) queueSize() quota.Size {
-	return quota.Size{Len: s.queue.Len(), Bytes: s.queue.Bytes()}
-}
-
 // ownRoom returns the size at which the queue is full. The messages of tenants with a limit take
 // none of it, since their publishers are refused in time. The caller holds s.mu.
 func (s *Session) ownRoom() quota.Size {

@@ -80,7 +80,7 @@ func (s *Session) isFullFor(byHandler bool) bool {
 	if s.own == nil {
 		return false
 	}
-	s.mu.Lock()
+	s.lock()
 	defer s.mu.Unlock()
 	return s.own.full && (!byHandler || !s.own.hasReserve)
 }

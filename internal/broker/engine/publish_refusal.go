@@ -78,7 +78,7 @@ func (c *Conn) answerRefused(batch *Batch, p *packets.Publish, r *refusal) *conn
 	if p.QoS == 2 {
 		slot.Type = packets.TypePubRec
 	}
-	c.s.mu.Lock()
+	c.s.lock()
 	defer c.s.mu.Unlock()
 	if c.s.conn != c {
 		return &connEnd{code: packets.SessionTakenOver, err: errConnClosed}

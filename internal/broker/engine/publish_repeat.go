@@ -55,7 +55,7 @@ func (c *Conn) earlierExchanges() *earlierExchanges {
 }
 
 func (s *Session) isResumed() bool {
-	s.mu.Lock()
+	s.lock()
 	defer s.mu.Unlock()
 	return s.resumed
 }

@@ -119,7 +119,7 @@ func (s *Session) sendRetained(batch *Batch, subs []*Subscription, isNew []bool,
 	subAck func(),
 ) {
 	var first *replay // nil if another goroutine sends them
-	s.mu.Lock()
+	s.lock()
 	subAck()
 	for i, sub := range subs {
 		rp := newReplay(sub, isNew[i], lastNumber, batch.nano)
@@ -165,7 +165,7 @@ func (s *Session) addReplay(rp *replay) {
 
 // endReplay removes the present replay and returns the next one, nil if there is none.
 func (s *Session) endReplay(batch *Batch, rp *replay) *replay {
-	s.mu.Lock()
+	s.lock()
 	defer s.mu.Unlock()
 	rp.dedup.end(rp.sub)
 	if len(rp.held) > 0 && s.phase.lives() {
@@ -187,7 +187,7 @@ func (s *Session) endReplay(batch *Batch, rp *replay) *replay {
 
 // replayRest sends the remaining messages, on its own goroutine.
 func (s *Session) replayRest() {
-	s.mu.Lock()
+	s.lock()
 	rp := s.replays.list[0]
 	wake := s.replays.wake
 	s.mu.Unlock()
@@ -245,7 +245,7 @@ func (b *Broker) replay(batch *Batch, s *Session, rp *replay) (done bool) {
 		}
 	}
 	rp.unsure = false
-	s.mu.Lock()
+	s.lock()
 	defer s.mu.Unlock()
 	s.retainedQueued(rp)
 	// Until the last one has left the queue, a message of QoS 0 would pass it.
@@ -308,7 +308,7 @@ const (
 // meanwhile.
 func (s *Session) replayOne(batch *Batch, rp *replay, m *core.Message) replayResult {
 	sub := rp.sub
-	s.mu.Lock()
+	s.lock()
 	defer s.mu.Unlock()
 	// If the client has sent the filter again, the ordinary messages go to the later subscription.
 	current := s.subs.Get(sub.filter)

@@ -201,7 +201,7 @@ func (b *Broker) skipSentAsRetained(batch *Batch, sub *Subscription) {
 	}
 	s := sub.s
 	e := core.Entry{Msg: r.Message(), QoS: qos}
-	s.mu.Lock()
+	s.lock()
 	defer s.mu.Unlock()
 	if s.stores(&e) {
 		r.storeFor(s)

@@ -30,7 +30,7 @@ func (s *Session) markRetainedPending(pending []pendingSubscribe) (changed bool)
 				!s.b.hasRetained(sub) {
 				continue
 			}
-			s.mu.Lock()
+			s.lock()
 			changed = s.setRetainedPending(sub.filter, true) || changed
 			s.mu.Unlock()
 		}

@@ -56,7 +56,8 @@ type Routed struct {
 	// get an error, and refusals the latter.
 	takers, refusals int32
 	// taker is the member of the shared group that has taken a message which is redelivered.
-	taker *Session
+	taker    *Session
+	deferred *deferredEntry // the last one that was made for the message
 
 	// origin identifies the exchange with the publisher; it is nil unless the message may be
 	// published again through another node. seen is set if the sessions on this node that are not

@@ -33,22 +33,57 @@ type Session struct {
 	// several is set while the session has more than one subscription, so that one message can
 	// match several of them.
 	several atomic.Bool
-	shares  int32 // number of shared subscriptions; guarded by mu
+	expiry  uint32 // guarded by mu
 	// term is the term of this node in which it got the session; see IsOutdated.
 	term    atomic.Uint64
 	created int64                   // when this node got the session, in Unix nanoseconds
 	history atomic.Pointer[history] // nil until something has gone wrong
 	own     *ownQueue               // nil for the session of a client; the pointer never changes
+	// failoverIndex is the log index at which this node restored the session from a failed node, 0
+	// if it did not; see node/failover.go.
+	failoverIndex uint64
+	// earlierFailovers are the log indexes at which the session had failed over before, in order.
+	// It is nil if there are none.
+	earlierFailovers *[]uint64
 
 	mu      sync.Mutex // taken before Conn.mu; never held across I/O or user code
 	phase   Phase
 	durable bool // the journal stores the session; see setDurable
-	storing bool // QoS 2 messages are sent only when they are stored
 	began   view.BeginCause
-	expiry  uint32
-	queue   *core.Session
-	extras  *sessionExtras // nil while none of them is set
-	conn    *Conn          // nil while the client is disconnected
+	// sleepDue and wakeDue are set while the session is in Sessions.toSleep and Sessions.toWake.
+	sleepDue, wakeDue bool
+	conn              *Conn // nil while the client is disconnected
+	// Either awakeState or record is nil; see session_sleep.go.
+	*awakeState
+	record       *sleepRecord
+	deferred     *deferredEntry // the last one, or nil
+	extras       *sessionExtras // nil while none of them is set
+	restrictions *restrictions  // nil if the client may read all topics of subs
+	limits       *activeLimits  // for the client that connected last
+	charge       charge
+	subs         sorted.Set[*Subscription]
+	will         *Will
+	timer        *time.Timer
+	offered      *transferOffer // nil if no other node has asked for the session
+}
+
+// awakeState is the part of a Session that it lacks while it sleeps. A new field must be in the
+// record, or keep the session awake; see Session.isIdle.
+type awakeState struct {
+	queue   core.Session
+	shares  int32    // number of shared subscriptions
+	storing bool     // QoS 2 messages are sent only when they are stored
+	resumed bool     // the last CONNACK had Session Present
+	replays *replays // retained messages that are still to be sent; nil if there are none
+	paging  *paging  // nil until the queue is paged
+	sums    *summary // nil unless a single broker has paged the queue
+	// changes belongs to the store, which records there what it has not stored yet; nil if there is
+	// nothing.
+	changes any
+	// move is the move that brings the session here. fence guards this node's writes of the session
+	// to a store that all nodes share. See store_shared.go.
+	move  *pendingMove
+	fence kv.Fence
 	// cleared is created when the session ends here, and closed when its subscriptions have been
 	// removed from the index.
 	cleared chan struct{}
@@ -58,36 +93,15 @@ type Session struct {
 	// the node has restored the session and no client has resumed it since.
 	servedEpoch    uint64
 	disconnectedAt time.Time
-	subs           sorted.Set[*Subscription]
-	restrictions   *restrictions // nil if the client may read all topics of subs
-	will           *Will
-	timer          *time.Timer
-
-	offered  *transferOffer // nil if no other node has asked for the session
-	oldConn  *Conn          // the previous connection, until it has stopped
-	lastConn *connFacts     // nil until a connection to this node has ended
-	paging   *paging        // nil until the queue is paged
-	sums     *summary       // nil unless a single broker has paged the queue
-	// changes belongs to the store, which records there what it has not stored yet; nil if there is
-	// nothing.
-	changes any
-	// failoverIndex is the log index at which this node restored the session from a failed node, 0
-	// if it did not; see node/failover.go.
-	failoverIndex uint64
-	// earlierFailovers are the log indexes at which the session had failed over before, in order.
-	// It is nil if there are none, and is read without mu.
-	earlierFailovers *[]uint64
+	oldConn        *Conn      // the previous connection, until it has stopped
+	lastConn       *connFacts // nil until a connection to this node has ended
 	// lastTransferred is the number of the last entry that came with the session from its previous
 	// owner node, and that all nodes know.
 	lastTransferred uint64
-	// fence guards this node's writes of the session to a store that all nodes share. move is the
-	// move that brings the session here. See store_shared.go.
-	fence   kv.Fence
-	move    *pendingMove
-	replays *replays // retained messages that are still to be sent; nil if there are none
-	charge  charge
-	resumed bool          // the last CONNACK had Session Present
-	limits  *activeLimits // for the client that connected last
+}
+
+func (s *Session) initAwakeState() {
+	s.awakeState = &awakeState{queue: *core.New(&s.limits.core, (*SessionLog)(s), &s.b.rings)}
 }
 
 // sessionExtras are needed only around a move or a failover, or for a slow member of groups.
@@ -148,7 +162,7 @@ func (s *Session) ClientID() string { return s.clientID }
 func (s *Session) Key() string { return s.clientID }
 
 // Queue returns the protocol state and the messages. The caller holds the session's lock.
-func (s *Session) Queue() *core.Session { return s.queue }
+func (s *Session) Queue() *core.Session { return &s.queue }
 
 // Phase returns the phase. The caller holds the session's lock.
 func (s *Session) Phase() Phase { return s.phase }
@@ -169,7 +183,11 @@ func (s *Session) Changes() any { return s.changes }
 func (s *Session) FailoverIndex() uint64 { return s.failoverIndex }
 
 // LastTransferred returns the number of the last entry from the previous owner node.
-func (s *Session) LastTransferred() uint64 { return s.lastTransferred }
+func (s *Session) LastTransferred() uint64 {
+	s.lock()
+	defer s.mu.Unlock()
+	return s.lastTransferred
+}
 
 // Fence returns the Fence for writes to a shared store. The caller holds the session's lock.
 func (s *Session) Fence() kv.Fence { return s.fence }
@@ -179,7 +197,7 @@ func (s *Session) version() packets.Version { return s.queue.Version() }
 // detachConn detaches the session's connection and returns it, or nil if there is none. After this,
 // the connection neither delivers nor acknowledges messages [MQTT-3.1.4-3].
 func (s *Session) detachConn() *Conn {
-	s.mu.Lock()
+	s.lock()
 	defer s.mu.Unlock()
 	return s.takeConn()
 }
@@ -214,6 +232,7 @@ func (s *Session) setOnline(online bool) {
 		}
 	} else {
 		s.b.counters.Online.Add(-1)
+		s.sleepLater()
 	}
 	if s.shares == 0 {
 		return
@@ -231,7 +250,7 @@ func (s *Session) refreshGroups() {
 	if s.b.cluster == nil {
 		return
 	}
-	s.mu.Lock()
+	s.lock()
 	defer s.mu.Unlock()
 	if s.shares == 0 {
 		return
@@ -252,7 +271,7 @@ func (b *Broker) newSession(id string) *Session {
 			parts: quota.Parts{Accounts: &b.totals.Accounts, HasLimit: b.hasQueueLimit},
 		}
 	}
-	s.queue = core.New(&limits.core, (*SessionLog)(s), &b.rings)
+	s.initAwakeState()
 	if b.cluster != nil {
 		s.term.Store(b.cluster.Term())
 	}
@@ -299,7 +318,7 @@ func (s *Session) send(c *Conn, now int64) {
 // the result of Will.cancelByClient.
 func (c *Conn) detach() (cancelled <-chan struct{}) {
 	s := c.s
-	s.mu.Lock()
+	s.lock()
 	if s.conn != c {
 		s.mu.Unlock()
 		return nil // the client connected again, and closeConn has done the rest

@@ -4,6 +4,7 @@ import (
 	"maps"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/shoalmq/shoal/internal/base/codec"
@@ -185,6 +186,7 @@ type Serial = MsgID
 type HandledBatches struct {
 	mu   sync.Mutex
 	from map[string]Serial
+	last atomic.Pointer[Watermarks] // see share
 }
 
 // Add records that a batch from node was completely handled.
@@ -215,6 +217,17 @@ func (h *HandledBatches) all() *Watermarks {
 	return &last
 }
 
+// share returns its last result if that equals marks, so that subscriptions need no copy each.
+func (h *HandledBatches) share(marks *Watermarks) *Watermarks {
+	last := h.last.Load()
+	differs := func(s Serial) bool { return !slices.Contains(*last, s) }
+	if last != nil && len(*last) == len(*marks) && !slices.ContainsFunc(*marks, differs) {
+		return last
+	}
+	h.last.Store(marks)
+	return marks
+}
+
 // Watermarks has the last batch from each node that was handled before a subscription existed.
 type Watermarks []Serial
 
@@ -227,6 +240,9 @@ func (s *Session) setWatermarks(sub, old *Subscription) {
 		sub.watermarks = old.watermarks
 	case s.conn != nil && s.durable && !sub.shared && s.b.cluster != nil:
 		sub.watermarks = s.withoutOverlap(sub, s.b.cluster.handledBatches.all())
+	}
+	if sub.watermarks != nil && s.b.cluster != nil {
+		sub.watermarks = s.b.cluster.handledBatches.share(sub.watermarks)
 	}
 }
 

@@ -12,7 +12,7 @@ import (
 
 // End ends the session and deletes its state [MQTT-4.1.0-2]. It may be called twice.
 func (s *Session) End() {
-	s.mu.Lock()
+	s.lock()
 	cleanUp := s.markEnded()
 	s.mu.Unlock()
 	cleanUp()
@@ -72,7 +72,7 @@ func (s *Session) markEnded() (cleanUp func()) {
 			// successor redelivers its messages. The successor may be this node, when it has joined
 			// again.
 			moved = evicted() || s.b.cluster != nil && s.b.cluster.Context().Err() != nil
-			s.mu.Lock()
+			s.lock()
 			moved = moved || s.b.life.Err() != nil && s.paging.busy()
 			forget()
 			s.mu.Unlock()
@@ -133,7 +133,7 @@ func (s *Session) notifyIfQuiescent() {
 // that are being redelivered would stay in the replicated state, and the successor of the next
 // owner node would find them there, although other members have them.
 func (s *Session) AwaitQuiescent(ctx context.Context) error {
-	s.mu.Lock()
+	s.lock()
 	if s.isQuiescent() {
 		s.mu.Unlock()
 		return nil
@@ -153,7 +153,7 @@ func (s *Session) AwaitQuiescent(ctx context.Context) error {
 
 // HasEnded reports whether the session has ended on this node.
 func (s *Session) HasEnded() bool {
-	s.mu.Lock()
+	s.lock()
 	defer s.mu.Unlock()
 	return s.cleared != nil
 }

@@ -218,7 +218,7 @@ func (b *Broker) expireInMemory() {
 			began = time.Now()
 			more := false
 			for _, s := range b.sessions.all() {
-				s.Visit(func() {
+				s.visitIfAwake(func() {
 					if s.phase == PhaseOwned && !s.isAboutToMove() {
 						s.queue.ExpireDue(b.Nano())
 					}

@@ -114,7 +114,7 @@ func (s *Session) restoreBacklog(in *FailoverSession) {
 // FinishRestore appends to the restored queue the messages that were on their way to the failed
 // node, and then those that arrived here since.
 func (s *Session) FinishRestore() {
-	s.mu.Lock()
+	s.lock()
 	defer s.mu.Unlock()
 	restoring := s.readExtras().PhaseData
 	if !s.enter(PhaseOwned) {
@@ -147,7 +147,7 @@ func (cl *Cluster) RestoreFromColdStart(in *FailoverSession) *Session {
 	fsm.MarkPossiblyDelivered(in.Stored.Entries)
 	in.Backlog.InDoubt = max(in.Backlog.InDoubt, in.Backlog.LastPaged)
 	s := cl.RestoreSession(in)
-	s.mu.Lock()
+	s.lock()
 	defer s.mu.Unlock()
 	if s.b.pager != nil && s.queue.Len() > 0 {
 		s.pagingState().unstored = true // until Replaced
@@ -178,7 +178,7 @@ func (cl *Cluster) putRestored(old, s *Session) {
 // state, so that the session need not be read.
 func (cl *Cluster) IsCurrent(s *Session) bool {
 	placed := cl.State().Placement(s.clientID)
-	s.mu.Lock()
+	s.lock()
 	defer s.mu.Unlock()
 	return placed != nil && placed.Owner == cl.Name() && FenceOf(placed) == s.fence &&
 		s.phase.lives()
@@ -187,7 +187,7 @@ func (cl *Cluster) IsCurrent(s *Session) bool {
 // forgetEarlierDeliveries forgets the local deliveries to earlier sessions of the client on this
 // node. Their messages are not in s, so s must take them if they come again.
 func (s *Session) forgetEarlierDeliveries() {
-	s.mu.Lock()
+	s.lock()
 	defer s.mu.Unlock()
 	if s.phase.lives() {
 		s.b.cluster.State().Delivered.ForgetLocalOf(s.clientID)
@@ -242,7 +242,7 @@ func (s *Session) disown(next Phase) {
 func (s *Session) Abandon() {
 	c := s.detachConn()
 	s.disown(PhaseMoved) // has no effect if the phase is PhaseEvicted already
-	s.mu.Lock()
+	s.lock()
 	s.b.journal.Drop(s)
 	s.mu.Unlock()
 	s.EndMove(packets.ServerUnavailable)

@@ -148,7 +148,7 @@ func (s *Session) page(now int64) {
 	}
 	p.evicting = true
 	s.b.pager.store.AfterCommit(s.clientID, ack.NewPending(func(code packets.ReasonCode) {
-		s.mu.Lock()
+		s.lock()
 		defer s.mu.Unlock()
 		p.evicting = false
 		if p.sweeps != nil && len(p.sweeps.list) > 0 {
@@ -178,7 +178,7 @@ func (s *Session) page(now int64) {
 // awaitFirstPage reads the first messages for a client that is connecting, so that they follow its
 // CONNACK at once.
 func (s *Session) awaitFirstPage(ctx context.Context) {
-	s.mu.Lock()
+	s.lock()
 	if s.queue.Paged() == nil {
 		s.mu.Unlock()
 		return
@@ -231,7 +231,7 @@ func (s *Session) readPage(ctx context.Context, page spool.Page) ([]core.Entry, 
 	taken := p.takenEntries() // the store may have them until the read ends
 	s.mu.Unlock()
 	entries, through, err := s.b.pager.store.ReadPage(ctx, page)
-	s.mu.Lock()
+	s.lock()
 	entries = slices.DeleteFunc(entries, func(e core.Entry) bool {
 		_, found := slices.BinarySearch(taken, e.Seq)
 		return found
@@ -249,7 +249,7 @@ const stalledPage = 1024
 
 // readNext reads a page for the client or for a sweep, and reports whether to go on.
 func (s *Session) readNext(p *paging) bool {
-	s.mu.Lock()
+	s.lock()
 	s.endFinishedSweeps()
 	sends := s.queue.Paged() != nil && (p.first || s.queue.WantsPage(s.b.Nano()))
 	if s.b.life.Err() != nil || !sends && s.nextSweep() == nil {
@@ -302,7 +302,7 @@ func (s *Session) isAtAnotherNode() bool {
 // pageIn gives the queue its next page, and returns what must be done without the lock. Only the
 // reader ends the paged range, so there still is one.
 func (s *Session) pageIn(p *paging) (unlocked []func(), err error) {
-	s.mu.Lock()
+	s.lock()
 	defer s.mu.Unlock()
 	if s.lacksMemoryForPage() { // since the reader began to wait for its turn
 		return nil, nil
@@ -372,7 +372,7 @@ func (s *Session) reportMissing(n int) {
 // s.mu held, until it returns false. The queue stays where it is.
 func (s *Session) eachEntryAfter(ctx context.Context, seq uint64, fn func(e *core.Entry) bool,
 ) error {
-	s.mu.Lock()
+	s.lock()
 	defer s.mu.Unlock()
 	for more := true; ; {
 		paged := s.queue.Paged()

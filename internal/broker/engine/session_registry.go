@@ -21,10 +21,14 @@ type Sessions struct {
 	histories view.Histories
 	// claims holds a channel for each ClientID that a goroutine holds; see Claim.
 	claims map[string]chan struct{}
+	// toSleep is for letSessionsSleep, and toWake for storeBroadcasts.
+	toSleep, toWake sessionList
 }
 
 func (r *Sessions) init() {
 	r.byID = make(map[string]*Session)
+	r.toSleep.added = make(chan struct{}, 1)
+	r.toWake.added = make(chan struct{}, 1)
 	r.local = make(map[Closer]struct{})
 	r.claims = make(map[string]chan struct{})
 }
@@ -45,7 +49,7 @@ func (r *Sessions) Get(id string) *Session {
 // DeferExpiry keeps the session of a client that is connecting.
 func (r *Sessions) DeferExpiry(id string) {
 	if s := r.Get(id); s != nil {
-		s.mu.Lock()
+		s.lock()
 		defer s.mu.Unlock()
 		s.deferExpiry()
 	}

@@ -42,7 +42,7 @@ func (cl *Cluster) FenceClient(id string, cleanStart bool) {
 	if s == nil || !cl.IsUp() {
 		return
 	}
-	s.mu.Lock()
+	s.lock()
 	c := s.conn
 	s.deferExpiry()
 	s.mu.Unlock()
@@ -54,7 +54,7 @@ func (cl *Cluster) FenceClient(id string, cleanStart bool) {
 
 // UnsharedSubscriptions returns the subscriptions whose messages the next owner node collects.
 func (s *Session) UnsharedSubscriptions() (subs []*Subscription) {
-	s.mu.Lock()
+	s.lock()
 	defer s.mu.Unlock()
 	for sub := range s.subs.All() {
 		if !sub.shared {
@@ -74,7 +74,7 @@ type transferOffer struct {
 
 // EncodeOffer returns the answer to CallOffer.
 func (s *Session) EncodeOffer() ([]byte, error) {
-	s.mu.Lock()
+	s.lock()
 	defer s.mu.Unlock()
 	if !s.phase.lives() {
 		return nil, ErrSessionBusy
@@ -97,7 +97,7 @@ func (s *Session) EncodeOffer() ([]byte, error) {
 // shared groups, and redelivers none: if another member did not take them, they would come back
 // when the session has left.
 func (s *Session) BeginTransfer() error {
-	s.mu.Lock()
+	s.lock()
 	defer s.mu.Unlock()
 	if s.conn != nil || !s.isQuiescent() || !s.enter(PhaseTransferring) {
 		return ErrSessionBusy
@@ -111,7 +111,7 @@ func (s *Session) BeginTransfer() error {
 
 // LastSeq returns the number of the last entry.
 func (s *Session) LastSeq() uint64 {
-	s.mu.Lock()
+	s.lock()
 	defer s.mu.Unlock()
 	return s.queue.Last()
 }
@@ -127,7 +127,7 @@ func (s *Session) Transfer(ctx context.Context, index, replicated uint64) ([]byt
 	}
 	after := s.LastSeq()
 	err = s.b.cluster.Routing().Wait(ctx)
-	s.mu.Lock()
+	s.lock()
 	defer s.mu.Unlock()
 	transferred := make(map[MsgID]bool)
 	s.queue.Entries(func(e *core.Entry) {
@@ -144,7 +144,7 @@ func (s *Session) Transfer(ctx context.Context, index, replicated uint64) ([]byt
 // that all nodes know. The session may have begun to redeliver a message since AwaitQuiescent has
 // returned, so encodeTransfer checks again that it is quiescent.
 func (s *Session) encodeTransfer(index, replicated uint64) ([]byte, error) {
-	s.mu.Lock()
+	s.lock()
 	defer s.mu.Unlock()
 	if s.conn != nil || s.phase.arrives() || !s.isQuiescent() || !s.enter(PhaseTransferring) {
 		return nil, ErrSessionBusy
@@ -284,7 +284,7 @@ func (cl *Cluster) putArriving(s *Session) error {
 // MayHaveCollected reports whether messages have arrived for a session that is being moved here. A
 // session that has ended no longer knows that.
 func (s *Session) MayHaveCollected() bool {
-	s.mu.Lock()
+	s.lock()
 	defer s.mu.Unlock()
 	return len(s.readExtras().Collected) > 0 || !s.phase.lives()
 }
@@ -292,7 +292,7 @@ func (s *Session) MayHaveCollected() bool {
 // FinishFetch puts the messages from the session's owner node in front of those that were collected
 // here.
 func (cl *Cluster) FinishFetch(s *Session, whole *codec.Reader) error {
-	s.mu.Lock()
+	s.lock()
 	defer s.mu.Unlock()
 	if !s.phase.lives() { // before ReadHistory, which changes shared state
 		return ErrSuperseded
@@ -339,7 +339,7 @@ func (cl *Cluster) FinishFetch(s *Session, whole *codec.Reader) error {
 // owner node, and passes it to propose. It does so with the session's lock held, so that later
 // changes are proposed after the move. It returns false if the session has ended here.
 func (s *Session) ProposeMove(m fsm.Move, propose func(cmd []byte)) bool {
-	s.mu.Lock()
+	s.lock()
 	defer s.mu.Unlock()
 	if !s.phase.lives() {
 		return false
@@ -360,7 +360,7 @@ func (s *Session) ProposeMove(m fsm.Move, propose func(cmd []byte)) bool {
 
 // MoveCommitted is called when the replicated log has the move of ProposeMove.
 func (s *Session) MoveCommitted() {
-	s.mu.Lock()
+	s.lock()
 	defer s.mu.Unlock()
 	if s.phase == PhaseCommitting {
 		s.enter(PhaseOwned) // not before, since the session could not return what its groups got

@@ -32,7 +32,7 @@ const concurrentExpiries = 512
 // expire ends the session if timer is still its timer, and reports whether it has. timer is guarded
 // by s.mu.
 func (s *Session) expire(timer **time.Timer) bool {
-	s.mu.Lock()
+	s.lock()
 	if s.timer != *timer || s.conn != nil || s.cleared != nil || s.b.life.Err() != nil {
 		s.mu.Unlock()
 		return false

@@ -197,7 +197,7 @@ func (b *Broker) restoreSessions(ctx context.Context) ([]*Session, error) {
 		}
 	}
 	for _, s := range restored { // messages of shared groups may go to any of the others
-		s.mu.Lock()
+		s.lock()
 		s.startExpiry(max(s.remainingExpiry(), 0))
 		s.mu.Unlock()
 	}
@@ -278,7 +278,7 @@ func (b *Broker) restoreSession(ctx context.Context, s *Session, wasConnected bo
 		s.queue.Resume(e)
 	}
 	s.queue.Skip(records.inDoubt) // later entries are not in doubt
-	s.mu.Lock()
+	s.lock()
 	defer s.mu.Unlock()
 	if wasConnected && s.queue.Len() > 0 {
 		records.inDoubt = s.queue.Last()

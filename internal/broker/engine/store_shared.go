@@ -54,7 +54,7 @@ func (s *Session) WriteRestored(rewrite bool) {
 // WriteIfNew writes a persistent session that the store does not have yet, and reports whether it
 // did so. epoch is that of the client's claim.
 func (s *Session) WriteIfNew(epoch uint64, expiry uint32) bool {
-	s.mu.Lock()
+	s.lock()
 	defer s.mu.Unlock()
 	if s.durable || !s.phase.lives() {
 		return false
@@ -95,7 +95,7 @@ func (s *Session) fetchedStored(rest *codec.Reader) {
 // BeginMove makes new messages wait until the shared store has the session from this node. It
 // reports whether this node has already collected messages for the session.
 func (s *Session) BeginMove() (collected bool) {
-	s.mu.Lock()
+	s.lock()
 	defer s.mu.Unlock()
 	s.move = new(pendingMove)
 	return s.queue.Last() > s.lastTransferred
@@ -104,7 +104,7 @@ func (s *Session) BeginMove() (collected bool) {
 // MoveIn writes a session to the shared store whose owner node is now this node. placed is its
 // present Placement, and epoch that of the move.
 func (s *Session) MoveIn(placed *fsm.Placement, epoch uint64) {
-	s.mu.Lock()
+	s.lock()
 	m := s.move
 	s.move = nil
 	if m == nil || placed == nil || placed.MovedEpoch != epoch || !s.enter(PhaseOwned) {
@@ -195,7 +195,7 @@ func (m *pendingMove) end() []*ack.Pending {
 // EndMove ends the move of a session that will not be stored by this node, with a result for the
 // acknowledgements that wait.
 func (s *Session) EndMove(code packets.ReasonCode) {
-	s.mu.Lock()
+	s.lock()
 	m := s.move
 	s.move = nil
 	s.mu.Unlock()
@@ -239,7 +239,7 @@ func (s *Session) HasUnrecorded() (has bool) {
 		recorded = in.Stored.Recorded
 	}
 	to := dedup.Recipient{Kind: dedup.Session, Name: s.clientID}
-	s.mu.Lock()
+	s.lock()
 	defer s.mu.Unlock()
 	s.queue.Entries(func(e *core.Entry) {
 		if e.Share != "" {
@@ -280,7 +280,7 @@ func (cl *Cluster) RewriteSessions(ctx context.Context, shard string) (count int
 		if err := w.Lane(space).AwaitRoom(ctx); err != nil {
 			return count, err
 		}
-		s.mu.Lock()
+		s.lock()
 		switch {
 		case s.phase == PhaseRestoring:
 			s.ensureExtras().Rewrite = true // it is written when the failover ends

@@ -91,7 +91,7 @@ func (b *Broker) countBodies(sessions []*Session) {
 }
 
 func (s *Session) countBodies(ctx context.Context) error {
-	s.mu.Lock()
+	s.lock()
 	defer s.mu.Unlock()
 	for u := s.sums.uncounted; u.From <= u.Through && s.durable; {
 		from, through := u.From, u.Through
@@ -99,7 +99,7 @@ func (s *Session) countBodies(ctx context.Context) error {
 		list, last, err := spool.ReadReferences(ctx, s.b.cfg.Storage,
 			SessionSpace(s.clientID), from,
 			through)
-		s.mu.Lock()
+		s.lock()
 		if err != nil {
 			return err
 		}

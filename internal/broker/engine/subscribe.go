@@ -289,7 +289,7 @@ func (b *Broker) commitSubscriptions(ctx context.Context, subs []*Subscription, 
 			some = true
 			retained = retained || sub.retainedDedup.Load() != nil
 			if sub.s != nil {
-				sub.s.mu.Lock()
+				sub.s.lock()
 				if sub.s.durable {
 					durable = append(durable, SessionSpace(sub.s.clientID))
 				}
@@ -321,7 +321,7 @@ func (b *Broker) commitSubscriptions(ctx context.Context, subs []*Subscription, 
 
 // isDetached reports whether c is no longer the session's connection.
 func (s *Session) isDetached(c *Conn) bool {
-	s.mu.Lock()
+	s.lock()
 	defer s.mu.Unlock()
 	return !s.serves(c)
 }
@@ -401,7 +401,7 @@ func (c *Conn) commitUnsubscribes(pending []pendingSubscribe) error {
 }
 
 func (s *Session) flushJournal(ctx context.Context, d ack.Durability) error {
-	s.mu.Lock()
+	s.lock()
 	durable := s.durable
 	s.mu.Unlock()
 	if durable {

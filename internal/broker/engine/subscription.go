@@ -119,7 +119,7 @@ func (s *Session) subscribe(sub *Subscription) (isNew bool, err error) {
 
 // subscribeRestricted is subscribe for a client that may read only the topics that r allows.
 func (s *Session) subscribeRestricted(sub *Subscription, r Restriction) (isNew bool, err error) {
-	s.mu.Lock()
+	s.lock()
 	defer s.mu.Unlock()
 	if !s.phase.lives() {
 		return false, errConnClosed
@@ -203,7 +203,7 @@ func (b *Broker) removeSubscription(sub *Subscription) {
 
 // unsubscribe ends a subscription and returns it, or nil if there was none.
 func (s *Session) unsubscribe(filter string) *Subscription {
-	s.mu.Lock()
+	s.lock()
 	defer s.mu.Unlock()
 	sub := s.subs.Get(filter)
 	if sub == nil || !s.endSubscription(sub) {

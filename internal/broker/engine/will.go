@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/shoalmq/shoal/internal/base/codec"
@@ -24,6 +25,9 @@ type Will struct {
 	message Message
 	delay   time.Duration
 	epoch   uint64 // of the claim of the ClientID, in a cluster
+
+	// isOver is set when the will is published or cancelled, and will not be tried again.
+	isOver atomic.Bool
 
 	mu       sync.Mutex
 	timer    *time.Timer
@@ -277,6 +281,7 @@ func (w *Will) send(m *Message) {
 		if code.IsError() {
 			cl.node.RetryWill(w)
 		} else {
+			w.isOver.Store(true)
 			cl.node.WillDone(w.client.ClientID, w.epoch)
 		}
 		cl.pendingWills.Done()
@@ -424,7 +429,7 @@ func (w *Will) Backdate(began time.Time) {
 	if s == nil {
 		return
 	}
-	s.mu.Lock()
+	s.lock()
 	since, connected := s.disconnectedAt, s.conn != nil
 	s.mu.Unlock()
 	w.mu.Lock()

@@ -87,6 +87,7 @@ func (w *Will) storeAgain(due int64) {
 
 // unstore removes a will that was published or cancelled from the store.
 func (w *Will) unstore() {
+	w.isOver.Store(true)
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if w.stored == 0 {
@@ -255,7 +256,7 @@ func (b *Broker) restoreWills(ctx context.Context) error {
 // restoreWill attaches a will to its restored session until it is due. It returns false if the
 // will is due now, or the session has ended.
 func (s *Session) restoreWill(w *Will, due time.Time) bool {
-	s.mu.Lock()
+	s.lock()
 	defer s.mu.Unlock()
 	left := due.Sub(s.b.Now())
 	if s.phase == PhaseEnded || left <= 0 {

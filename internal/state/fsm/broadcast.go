@@ -321,7 +321,8 @@ func (s *State) restoreBroadcasts(kind byte, r *codec.Reader, rest *restoring) {
 	numbers := Range{r.Uint(), r.Uint()}
 	sess := rest.session
 	if l == nil || sess == nil || numbers.From == 0 || numbers.From > numbers.Through ||
-		numbers.Through-numbers.From >= l.length || sess.broadcasts.overlaps(after(numbers.From-1)) {
+		numbers.Through-numbers.From >= l.length ||
+		sess.broadcasts.overlaps(after(numbers.From-1)) {
 		r.Fail()
 		return
 	}

@@ -119,7 +119,12 @@ func (s *Session) DropsUnsent() bool {
 
 // full reports whether there is no room for a message.
 func (s *Session) full(cost int) bool {
-	return s.live > 0 && (s.live >= s.limits.QueuedMessages || s.bytes+cost > s.limits.QueuedBytes)
+	return s.limits.IsFull(Size{s.live, s.bytes}, cost)
+}
+
+// IsFull reports whether a queue of a size has no room for a message.
+func (l *Limits) IsFull(size Size, cost int) bool {
+	return size.Len > 0 && (size.Len >= l.QueuedMessages || size.Bytes+cost > l.QueuedBytes)
 }
 
 // Full reports whether Push would drop m or others.

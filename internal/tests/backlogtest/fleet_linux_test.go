@@ -12,6 +12,7 @@ import (
 	"regexp"
 	"slices"
 	"strconv"
+	"strings"
 	"syscall"
 	"testing"
 	"time"
@@ -20,8 +21,9 @@ import (
 )
 
 var (
-	devices  = flag.Int("devices", 0, "size of the fleet; without it, TestFleet measures nothing")
-	fleetDir = flag.String("fleet-dir", "", "keeps the data of filled fleets for later runs")
+	devices    = flag.Int("devices", 0, "size of the fleet; without it, TestFleet measures nothing")
+	broadcasts = flag.Int("broadcasts", 12, "number of messages for all devices, at least 2")
+	fleetDir   = flag.String("fleet-dir", "", "keeps the data of filled fleets for later runs")
 )
 
 // returning is the number of devices that return after a step.
@@ -64,23 +66,30 @@ func measureFleet(t *testing.T, s setup) {
 	if len(f.nodes) > 1 {
 		f.loseNodes()
 	}
-	for range 2 {
-		f.step("a message for all devices", nil, func() {
-			backend := f.node(0).connect("backend", true)
-			require.False(t, backend.Publish(1, "all/cmd", command).IsError())
-			backend.Disconnect()
-		})
-	}
-	f.step("devices return", nil, func() { f.letReturn(f.nodes, 2) })
+	f.broadcast(1, command)
+	f.broadcast(*broadcasts-2, command)
+	f.broadcast(1, strings.Repeat("x", 20_000))
+	f.step("devices return", nil, func() { f.letReturn(f.nodes, *broadcasts) })
 	f.step("all nodes restart, and devices return", f.nodes, func() {
 		f.kill()
 		f.start()
-		f.letReturn(f.nodes, 2)
+		f.letReturn(f.nodes, *broadcasts)
 	})
 	f.add(*devices, *devices/10)
 }
 
 const command = `{"install":"2.0.1","from":"https://example.com/images/2.0.1"}`
+
+// broadcast publishes n messages for all devices, one after another.
+func (f *fleet) broadcast(n int, payload string) {
+	f.step(fmt.Sprintf("%d × %d bytes for all devices", n, len(payload)), nil, func() {
+		backend := f.node(0).connect("backend", true)
+		for range n {
+			require.False(f.t, backend.Publish(1, "all/cmd", payload).IsError())
+		}
+		backend.Disconnect()
+	})
+}
 
 // fill creates the devices in four parts.
 func (f *fleet) fill() {

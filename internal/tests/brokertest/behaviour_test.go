@@ -60,6 +60,20 @@ func TestBehaviour(t *testing.T) {
 	})
 }
 
+// TestBehaviourWithAndWithoutSleep runs all cases with the extremes of engine.SleepByWindow.
+func TestBehaviourWithAndWithoutSleep(t *testing.T) {
+	for name, window := range map[string]int{"at once": 1, "never": 2} {
+		t.Run(name, func(t *testing.T) {
+			behaviourtest.Run(t, func(t *testing.T, c *behaviourtest.Case,
+				body func(*testing.T, behaviourtest.Env),
+			) {
+				options := append(c.BrokerOptions(), shoal.WithBacklogWindow(window))
+				synctest.Test(t, func(t *testing.T) { body(t, one{startWith(t, options...)}) })
+			})
+		})
+	}
+}
+
 // TestBehaviourTCP runs all cases over TCP. Cases about time use a network in memory with virtual
 // time.
 func TestBehaviourTCP(t *testing.T) {

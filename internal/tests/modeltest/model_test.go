@@ -19,6 +19,7 @@ import (
 )
 
 func TestMain(m *testing.M) {
+	engine.SleepByWindow.Store(true)
 	engine.PageSmallSharedBacklogs.Store(true)
 	longtest.NotShort()
 	longtest.CollectLess()
