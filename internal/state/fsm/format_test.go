@@ -168,8 +168,9 @@ func sampleState(t *testing.T) *State {
 		formattest.Full(t, sample)
 	}
 	formattest.Full(t, s.sessions["client"], "Session.version", "Session.ended", "Session.Epoch",
-		"Subscriptions.set", // in place of Subscriptions.packed
-		"Session.spooled")   // see formatOfSpooled
+		"Subscriptions.set",  // in place of Subscriptions.packed
+		"Session.broadcasts", // see formatOfBroadcasts
+		"Session.spooled")    // see formatOfSpooled
 	return s
 }
 
@@ -182,7 +183,7 @@ func formatOfSnapshot(t *testing.T, f *formattest.File) {
 	var others [][]byte
 	f.Kinds("kinds of snapshot records", "snapRoute",
 		slices.Concat(kindsOfRecords(t, written.Bytes()), formatOfSpooled(t, f),
-			formatOfInheritance(t, f)))
+			formatOfInheritance(t, f), formatOfBroadcasts(t, f)))
 
 	restored := newScenario().state
 	require.NoError(t, restored.Restore(bytes.NewReader(committed), func(r *codec.Reader) error {
@@ -219,6 +220,26 @@ func formatOfInheritance(t *testing.T, f *formattest.File) []byte {
 	require.NoError(t, s.Restore(bytes.NewReader(committed), nil))
 	require.NoError(t, s.Snapshot(nil)(&again))
 	require.Equal(t, committed, again.Bytes())
+	return kindsOfRecords(t, committed)
+}
+
+// formatOfBroadcasts checks a command and a snapshot with broadcasts, and returns the kinds of
+// records in that.
+func formatOfBroadcasts(t *testing.T, f *formattest.File) []byte {
+	t.Helper()
+	s := newScenario().state
+	s.Apply(1, "node", codec.AppendString(SessionsCommand(), "client"))
+	changes := Changes{ClientID: "client", Epoch: 1, Meta: &Meta{Expiry: 701, DisconnectedAt: 702}}
+	m := formattest.Entry().Msg
+	for _, seq := range []uint64{703, 704, 706} {
+		changes.Entries = append(changes.Entries, session.Entry{Msg: m, Seq: seq, QoS: 1, Broadcast: true})
+	}
+	var e Encoder
+	e.Add(&changes)
+	require.Nil(t, s.Apply(2, "node", f.Bytes("command, broadcasts", e.Take())))
+	committed := f.Bytes("snapshot with broadcasts", snapshotBytes(t, s).Bytes())
+	require.NoError(t, s.Restore(bytes.NewReader(committed), nil))
+	require.Equal(t, committed, snapshotBytes(t, s).Bytes())
 	return kindsOfRecords(t, committed)
 }
 

@@ -190,25 +190,29 @@ func startBystanders(t *testing.T, nodes []*node) *bystanders {
 			})
 		})
 		next := nodes[(i+1)%len(nodes)]
-		var pub, sub *client
-		wg.Go(func() {
-			b.repeat(t.Context(), []*node{n, next}, func() error {
-				if pub == nil {
-					sub = login(next, name+"/sub")
-					sub.subscribe(0, name)
-					pub = login(n, name+"/pub")
-				}
-				pub.publish(name, "x", false)
-				if pub.err == nil {
-					sub.await(packets.TypePublish)
-				}
-				if pub.err == nil && sub.err == nil {
-					return nil
-				}
-				defer func() { pub = nil }()
-				return errors.Join(pub.leave(), sub.leave())
+		// The subscriber with QoS 1 has a persistent session.
+		for qos := range packets.QoS(2) {
+			name := fmt.Sprint(name, "/", qos)
+			var pub, sub *client
+			wg.Go(func() {
+				b.repeat(t.Context(), []*node{n, next}, func() error {
+					if pub == nil {
+						sub = dial(t, next.addr, &packets.Connect{ClientID: name + "/sub", CleanStart: qos == 0})
+						sub.subscribe(qos, name)
+						pub = login(n, name+"/pub")
+					}
+					pub.publish(name, "x", false)
+					if pub.err == nil {
+						sub.await(packets.TypePublish)
+					}
+					if pub.err == nil && sub.err == nil {
+						return nil
+					}
+					defer func() { pub = nil }()
+					return errors.Join(pub.leave(), sub.leave())
+				})
 			})
-		})
+		}
 	}
 	return b
 }
