@@ -8,8 +8,9 @@ import (
 // Names maps TopicNames to values, and finds the names that match a TopicFilter. It is made for
 // retained messages.
 //
-// All methods may be called concurrently. Names does not keep the strings that it is given. The
-// zero Names is empty and ready to use. A Names must not be copied. The names should be valid.
+// All methods may be called concurrently. Names does not keep the strings that it is given, except
+// by SetOwned. The zero Names is empty and ready to use. A Names must not be copied. The names
+// should be valid.
 type Names[V any] struct {
 	mu   sync.RWMutex // not held while a function of the caller runs
 	tree tree[V]
@@ -22,7 +23,15 @@ func NewNames[V any]() *Names[V] { return new(Names[V]) }
 func (x *Names[V]) Set(name string, v V) (old V, replaced bool) {
 	x.mu.Lock()
 	defer x.mu.Unlock()
-	return x.tree.set(name, v)
+	return x.tree.set(name, v, false)
+}
+
+// SetOwned is Set, but Names keeps name instead of a copy, and lets go of the equal name that it
+// had. That saves memory if v contains name. name must not refer to a buffer that is reused.
+func (x *Names[V]) SetOwned(name string, v V) (old V, replaced bool) {
+	x.mu.Lock()
+	defer x.mu.Unlock()
+	return x.tree.set(name, v, true)
 }
 
 // Delete removes name and returns its value, if there was one.

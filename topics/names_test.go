@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"unsafe"
 
 	"github.com/stretchr/testify/require"
 	"pgregory.net/rapid"
@@ -195,5 +196,20 @@ func TestNamesAllHasHiddenNames(t *testing.T) {
 	}
 	for range topics.NewNames[int]().All {
 		t.Error("there is no name")
+	}
+}
+
+// A name may be a part of its value, so the name of a value that was replaced must not stay.
+func TestSetOwnedKeepsTheLastName(t *testing.T) {
+	x := topics.NewNames[int]()
+	for i := range 2 {
+		name := strings.Clone("a/b")
+		_, replaced := x.SetOwned(name, i)
+		require.Equal(t, i > 0, replaced)
+		require.Equal(t, 1, x.Len())
+		for kept, v := range x.All {
+			require.Same(t, unsafe.StringData(name), unsafe.StringData(kept))
+			require.Equal(t, i, v)
+		}
 	}
 }

@@ -53,7 +53,8 @@ func (t *tree[V]) get(name string) *item[V] {
 	return nil
 }
 
-func (t *tree[V]) set(name string, v V) (old V, replaced bool) {
+// set keeps name itself if it is owned, and otherwise a copy.
+func (t *tree[V]) set(name string, v V, owned bool) (old V, replaced bool) {
 	if t.root == nil {
 		t.root = &page[V]{epoch: t.epoch}
 	}
@@ -73,9 +74,15 @@ func (t *tree[V]) set(name string, v V) (old V, replaced bool) {
 		case found:
 			old = p.items[i].v
 			p.items[i].v = v
+			if owned {
+				p.items[i].name = name
+			}
 			return old, true
 		case p.below == nil:
-			p.items = slices.Insert(p.items, i, item[V]{strings.Clone(name), v})
+			if !owned {
+				name = strings.Clone(name)
+			}
+			p.items = slices.Insert(p.items, i, item[V]{name, v})
 			t.size++
 			return old, false
 		}
@@ -168,9 +175,10 @@ func (t *tree[V]) feedBelow(p *page[V], i int) {
 func (t *tree[V]) splitBelow(p *page[V], i int) {
 	left := t.ownBelow(p, i)
 	middle := left.items[minItems]
-	right := &page[V]{epoch: t.epoch, items: slices.Clone(left.items[minItems+1:])}
-	clear(left.items[minItems:])
-	left.items = left.items[:minItems]
+	// The right half gets the spare room. If names are added in order, the left one never grows.
+	items := left.items
+	left.items = slices.Clone(items[:minItems])
+	right := &page[V]{epoch: t.epoch, items: slices.Delete(items, 0, minItems+1)}
 	if left.below != nil {
 		right.below = slices.Clone(left.below[minItems+1:])
 		clear(left.below[minItems+1:])

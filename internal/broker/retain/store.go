@@ -134,14 +134,16 @@ func (s *Store) put(m *core.Message, tenant string, now int64) {
 			defer s.changed(old, m)
 		}
 	}
-	s.remove(m.TopicName)
 	s.endExpectation(tenant, m.TopicName)
 	if len(m.Payload) == 0 {
+		s.remove(m.TopicName)
 		return
 	}
 	m.Retained = max(s.number.Load()+1, uint64(now))
 	s.number.Store(m.Retained)
-	s.names.Load().Set(m.TopicName, m)
+	if old, replaced := s.names.Load().SetOwned(m.TopicName, m); replaced {
+		s.releaseQuota(old)
+	}
 	a := s.totals.Open(tenant)
 	a.Add(quota.RetainedMessages, 1)
 	a.Add(quota.RetainedBytes, int64(m.Size()))
@@ -155,15 +157,17 @@ func (s *Store) put(m *core.Message, tenant string, now int64) {
 
 // remove removes the message of a topic, if there is one. The caller holds mu.
 func (s *Store) remove(topic string) {
-	old, known := s.names.Load().Get(topic)
-	if !known {
-		return
+	if old, known := s.names.Load().Delete(topic); known {
+		s.releaseQuota(old)
 	}
-	s.names.Load().Delete(topic)
+}
+
+// releaseQuota subtracts a message that is no longer retained. The caller holds mu.
+func (s *Store) releaseQuota(old *core.Message) {
 	a := &s.totals.Whole
-	if tenant := s.tenants[topic]; tenant != nil {
+	if tenant := s.tenants[old.TopicName]; tenant != nil {
 		a = tenant
-		delete(s.tenants, topic)
+		delete(s.tenants, old.TopicName)
 	}
 	a.Add(quota.RetainedMessages, -1)
 	a.Add(quota.RetainedBytes, -int64(old.Size()))
@@ -219,10 +223,9 @@ func (s *Store) Clear() {
 		t.Stop()
 	}
 	clear(s.timers)
-	for topic := range s.names.Load().All {
-		s.remove(topic)
+	for _, m := range s.names.Swap(topics.NewNames[*core.Message]()).All {
+		s.releaseQuota(m)
 	}
-	s.names.Store(topics.NewNames[*core.Message]())
 }
 
 // Stop stops the timers when the broker shuts down.
