@@ -40,6 +40,10 @@ type Announcer struct {
 // enough for one command, and so that the first SUBSCRIBE does not wait for all later ones.
 const maxAnnouncementBytes = 1 << 20
 
+// maxAnnouncementFilters limits the time for which an announcement holds the lock, if its filters
+// add no bytes.
+const maxAnnouncementFilters = 1 << 15
+
 // Add counts a subscription that the caller has added to the index. Remove does the reverse.
 func (a *Announcer) Add(filter string) {
 	a.mu.Lock()
@@ -195,7 +199,7 @@ func (a *Announcer) announceOnce() (more bool, err error) {
 	}
 	cmd := fsm.RoutesCommand(a.failovers.RestoredIndex())
 	n := 0
-	for n < len(a.queue) && len(cmd) < maxAnnouncementBytes {
+	for n < min(len(a.queue), maxAnnouncementFilters) && len(cmd) < maxAnnouncementBytes {
 		cmd = a.appendRoute(cmd, a.queue[n])
 		n++
 	}
@@ -230,17 +234,22 @@ func (a *Announcer) announceOnce() (more bool, err error) {
 	}
 	if len(a.queue) == 0 {
 		a.queue = nil
+		a.changed = make(map[string]uint64) // it is empty, but has the memory of its largest size
 	}
 	close(a.done)
 	a.done = make(chan struct{})
 	return len(a.queue) > 0, nil
 }
 
-// appendRoute appends the present state of one route. The caller holds a.mu.
+// appendRoute appends the present state of one route, unless the replicated state has that route
+// already, as it has all routes of a node that restarts. Only an eviction can remove the route
+// meanwhile, and AnnounceAll follows that. The caller holds a.mu.
 func (a *Announcer) appendRoute(cmd []byte, filter string) []byte {
 	members := fsm.Members{All: min(a.plain[filter], 1)}
 	if IsSharedFilter(filter) {
 		members = a.members(filter)
+	} else if members.All > 0 && a.member.State().HasRoute(a.member.Name(), filter) {
+		return cmd
 	}
 	return fsm.AppendRoute(cmd, filter, members)
 }

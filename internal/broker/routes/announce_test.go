@@ -177,3 +177,18 @@ func TestRoutesThatWereLeftAreAnnouncedAgain(t *testing.T) {
 		require.Equal(t, []map[string]bool{{"gone": false}, {"gone": false}}, announced)
 	})
 }
+
+// A node that restarts does not write the routes of its fleet to the log again.
+func TestKnownRoutesAreNotAnnouncedAgain(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		l, s := startAnnouncer(t)
+		l.member.State().ChangeForTest(func(f fsm.Facts) {
+			f.Routes[l.member.Name()] = map[string]*fsm.Route{"known": {}, "gone": {}}
+		})
+		l.Add("known")
+		l.Add("new")
+		l.AnnounceAgain([]string{"known", "gone"})
+		require.NoError(t, l.AwaitAllPropagated(t.Context()))
+		require.Equal(t, map[string]bool{"new": true, "gone": false}, s.known())
+	})
+}
