@@ -478,7 +478,7 @@ func TestNextSuccessorKnowsWhatTheFirstSuccessorSentLate(t *testing.T) {
 	s.Queue().Attach(core.Conn{Version: packets.V5, ReceiveMaximum: 10})
 	s.Queue().SendQueued(&out, 0)
 	a.n.machine().Apply(1, "self", changesNow(s))
-	for i, e := range a.Facts().Sessions["m"].Entries {
+	for i, e := range a.Facts().Sessions()["m"].Entries {
 		require.Equal(t, core.Sent, e.State, i)
 		require.Equal(t, uint16(i+1), e.PacketID)
 	}

@@ -51,7 +51,7 @@ func TestBroadcastGoesThroughTheLogInParts(t *testing.T) {
 			synctest.Wait()
 			require.False(t, acknowledged)
 			c.apply(n)
-			now := len(n.State().Facts().Sessions)
+			now := len(n.State().Facts().Sessions())
 			require.Greater(t, now, stored)
 			require.Less(t, now-stored, sessions/2)
 			stored = now

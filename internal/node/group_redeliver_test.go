@@ -173,8 +173,8 @@ func TestMemberThatGetsItsOwnRedeliveryHasItOnce(t *testing.T) {
 				n.machine().Apply(9, "self", cmd)
 			}
 			live := 0
-			for i := range n.State().Facts().Sessions["s"].Entries {
-				if n.State().Facts().Sessions["s"].Entries[i].State != core.Done {
+			for i := range n.State().Facts().Sessions()["s"].Entries {
+				if n.State().Facts().Sessions()["s"].Entries[i].State != core.Done {
 					live++
 				}
 			}
@@ -310,7 +310,7 @@ func TestReservedMessageDoesNotCountAsSent(t *testing.T) {
 	for seq := uint64(2); seq < 4; seq++ {
 		a.n.logStore.Sent(s, &core.Entry{Seq: seq, PacketID: core.IDOf(seq)})
 		a.n.machine().Apply(1, "self", changesNow(s))
-		entries := a.Facts().Sessions["x"].Entries
+		entries := a.Facts().Sessions()["x"].Entries
 		require.Equal(t, core.Queued, entries[0].State)
 		require.Zero(t, entries[0].PacketID)
 		require.Equal(t, core.Sent, entries[1].State)

@@ -68,7 +68,7 @@ func connectDuringRedelivery(t *testing.T, ended bool,
 	}
 	isStored := func() bool {
 		n.proposeChanges()
-		return n.State().Facts().Sessions["m"] != nil
+		return n.State().Facts().Sessions()["m"] != nil
 	}
 
 	err := attempt()
@@ -96,7 +96,7 @@ func TestEndedSessionIsStoredWholeWhileItsMessagesAreReserved(t *testing.T) {
 		m.Internals().StoreOnConnect()
 		m.End()
 		n.proposeChanges()
-		stored := n.State().Facts().Sessions["m"]
+		stored := n.State().Facts().Sessions()["m"]
 		require.NotNil(t, stored)
 		require.Len(t, stored.Entries, 1)
 	})
@@ -362,7 +362,7 @@ func TestSessionEndsWhileItsMessagesAreReserved(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				n := newTestNode(t, "x")
 				m := n.storedMember(fsm.Members{All: 1, Online: 1})
-				require.Len(t, n.State().Facts().Sessions["m"].Entries, 1)
+				require.Len(t, n.State().Facts().Sessions()["m"].Entries, 1)
 				if reserved {
 					redeliverGroups(m)
 				}
@@ -371,7 +371,7 @@ func TestSessionEndsWhileItsMessagesAreReserved(t *testing.T) {
 				time.Sleep(engine.RedeliverTimeout / 2)
 				n.proposeChanges()
 				require.Len(t, n.takeBatches(), 1, "x has not accepted it yet")
-				require.NotNil(t, n.State().Facts().Sessions["m"],
+				require.NotNil(t, n.State().Facts().Sessions()["m"],
 					"if this node fails now, nobody has the message")
 				time.Sleep(engine.RedeliverTimeout)
 				synctest.Wait()
@@ -395,7 +395,7 @@ func TestLeftMessageIsRefused(t *testing.T) {
 		synctest.Wait()
 		n.proposeChanges()
 		again := len(n.takeBatches())
-		require.True(t, again > 0 || n.State().Facts().Sessions["m"] != nil,
+		require.True(t, again > 0 || n.State().Facts().Sessions()["m"] != nil,
 			"the message is neither sent again nor stored")
 		time.Sleep(2 * engine.RedeliverTimeout)
 		synctest.Wait()

@@ -146,7 +146,7 @@ func (m *logModel) commit() {
 	line := func(e *core.Entry) string { return fmt.Sprint(e.Seq, e.QoS, e.State, e.PacketID) }
 	var here, committed []string
 	m.s.Queue().EachStored(func(e *core.Entry) { here = append(here, line(e)) })
-	if k := m.Facts().Sessions["c"]; k != nil {
+	if k := m.Facts().Sessions()["c"]; k != nil {
 		for i := range k.Entries {
 			if e := &k.Entries[i]; e.State != core.Done {
 				committed = append(committed, line(e))

@@ -100,7 +100,7 @@ func TestQoS2WaitsForTheCluster(t *testing.T) {
 	(*engine.SessionLog)(s).PubRecReceived(&e)
 	require.Equal(t, fsm.RecordOwner(), last())
 	require.Nil(t, a.apply("self", last(), s.DedupRecordFor(entryFrom("pub", 3, 10))))
-	require.Equal(t, uint64(3), a.Facts().Sessions["x"].Recorded)
+	require.Equal(t, uint64(3), a.Facts().Sessions()["x"].Recorded)
 }
 
 // When a session moves, the command for the move contains the number of the last message that the
@@ -357,7 +357,7 @@ func TestNarrowReplication(t *testing.T) {
 	unlockSession(s)
 	a.Facts().Placements["x"] = &fsm.Placement{Node: "self", Owner: "self", Epoch: 1, MovedEpoch: 1}
 	n.machine().Apply(1, "self", enc.Take())
-	k := a.Facts().Sessions["x"]
+	k := a.Facts().Sessions()["x"]
 	require.Equal(t, uint32(60), k.Expiry)
 	require.Empty(t, k.Entries)
 	require.Contains(t, slices.Collect(k.Subscriptions.Filters()), "t", "they decide what the session's successor is sent")

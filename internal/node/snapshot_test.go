@@ -199,7 +199,7 @@ func TestSnapshotForARunningNode(t *testing.T) {
 					EarlierFailovers: []uint64{4, 5},
 				}
 				source.StoreForTest("mine").Expiry = 60
-				source.Facts().Sessions["mine"].Add(core.Entry{
+				source.StoreForTest("mine").Add(core.Entry{
 					Msg: &core.Message{TopicName: "t"}, Seq: 1,
 					QoS: 1,
 				})

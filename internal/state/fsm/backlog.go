@@ -103,7 +103,7 @@ func (s *State) UseSpool(spool Spool, lastRun uint64) {
 // reads. It is called only on the goroutine that applies.
 func (s *State) load(id string, sent uint64, needs func(sp *spooled) []Range) error {
 again:
-	sess := s.sessions[id]
+	sess := s.unpacked[id]
 	if sess == nil || sess.spooled == nil {
 		return nil
 	}
@@ -193,14 +193,15 @@ func after(seq uint64) Range { return Range{seq + 1, math.MaxUint64} }
 
 // deleteSession deletes a stored session, if there is one. The caller holds s.mu.
 func (s *State) deleteSession(id string) {
-	if sess := s.sessions[id]; sess != nil {
+	s.unpack(id)
+	if sess := s.session(id); sess != nil {
 		s.links.replace(sess.broadcasts, nil)
 		if sess.spooled != nil {
 			s.release(sess.spooled.sums.Bytes)
 		}
 	}
 	s.view.sessions.save(id)
-	delete(s.sessions, id)
+	delete(s.unpacked, id)
 	delete(s.backlog.waiting, id)
 	s.noteAbsence(id)
 }
@@ -259,7 +260,7 @@ const partLen = 256
 func (s *State) nextPart(node, clientID string, within Range) (queuePart, error) {
 	s.mu.RLock()
 	defer s.mu.RUnlock()
-	sess := s.sessions[clientID]
+	sess := s.session(clientID)
 	p := s.placements.get(clientID)
 	if sess == nil || p == nil || p.Owner != node {
 		return queuePart{}, ErrNotOwner
@@ -298,7 +299,7 @@ func (s *State) nextPart(node, clientID string, within Range) (queuePart, error)
 func (s *State) Refers(run Run) bool {
 	s.mu.RLock()
 	defer s.mu.RUnlock()
-	for _, sess := range s.sessions {
+	for _, sess := range s.unpacked {
 		if i, part, ok := sess.spooled.find(run.Range); ok && part == run.Range &&
 			sess.spooled.runs[i].ID == run.ID {
 			return true

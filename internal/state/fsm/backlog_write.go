@@ -90,7 +90,7 @@ type Stretch struct {
 func (s *State) NextStretch(clientID string, seen uint64, maxBytes int) (st Stretch, ok bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	sess := s.sessions[clientID]
+	sess := s.session(clientID)
 	b := &s.backlog
 	if sess == nil {
 		return st, false
@@ -292,7 +292,7 @@ func (s *State) neededRuns() (runs []Run) {
 func (s *State) EachBacklog(fn func(subscription []byte, away bool)) {
 	s.mu.RLock()
 	defer s.mu.RUnlock()
-	for _, sess := range s.sessions {
+	for _, sess := range s.unpacked {
 		if away := sess.claimed == 0; sess.Expiry > 0 && (away || sess.spooled != nil) {
 			for _, subscription := range sess.Subscriptions.All() {
 				fn(subscription, away)

@@ -8,7 +8,7 @@ func (s *State) ClientIDs(persistent bool) (ids []string) {
 	s.mu.RLock()
 	defer s.mu.RUnlock()
 	for id, p := range s.placements.all() {
-		if p.Owner != "" && (!persistent || s.sessions[id] != nil && s.sessions[id].Expiry > 0) {
+		if p.Owner != "" && (!persistent || s.session(id) != nil && s.session(id).Expiry > 0) {
 			ids = append(ids, id)
 		}
 	}

@@ -359,8 +359,10 @@ func (s *State) applyChanges(node string, r *codec.Reader, afterMove bool) error
 			if err := s.load(c.ClientID, c.Sent, c.touched); err != nil {
 				return err
 			}
+			wasPacked := s.unpacked[c.ClientID] == nil
 			s.change(p, &d)
-			if c.mayChangeAbsence() {
+			s.pack(c.ClientID)
+			if wasPacked || c.mayChangeAbsence() {
 				s.noteAbsence(c.ClientID)
 			}
 		}
@@ -417,7 +419,8 @@ func (s *State) change(p *Placement, d *decoder) {
 // forget replaces a stored session by one that has only the entries within keep. The Spool has no
 // others, unless keep is empty. The caller holds s.mu.
 func (s *State) forget(id string, keep Range) {
-	old := s.sessions[id]
+	s.unpack(id)
+	old := s.unpacked[id]
 	if old == nil {
 		return
 	}

@@ -42,7 +42,7 @@ func (s *State) Checksums() Checksums {
 	for id, p := range s.placements.plain {
 		c.Add("placements", appendPlacement(nil, id, p.expand(new(Placement))))
 	}
-	for id, sess := range s.sessions {
+	for id, sess := range s.allSessions {
 		c.Add("sessions", id, sess.Expiry, sess.DisconnectedAt, sess.Top, sess.MaybeSentUpTo,
 			sess.claimed, sess.Recorded, sess.Creator(), sess.Received)
 		for sub := range sess.Subscriptions.each {

@@ -92,7 +92,7 @@ func (s *State) applyClaim(node string, r *codec.Reader, begins bool) any {
 		now.Creator = by
 	}
 	now.Creator.Queue = by.Queue
-	begins = begins && old.Owner == "" && s.sessions[id] == nil
+	begins = begins && old.Owner == "" && s.session(id) == nil
 	if begins {
 		now.Owner = node
 		now.MovedEpoch = now.Epoch
@@ -230,7 +230,7 @@ func (s *State) applyMove(node string, r *codec.Reader) any {
 	p := s.placements.get(m.ClientID)
 	if p == nil || p.Epoch != m.Epoch || p.Node != node || p.Owner != m.Owner ||
 		(m.Owner != "" && p.FailoverIndex > m.FailoverIndex) ||
-		(m.What == None && s.sessions[m.ClientID] != nil) {
+		(m.What == None && s.session(m.ClientID) != nil) {
 		s.mu.Unlock()
 		return false
 	}

@@ -66,7 +66,7 @@ func TestOlderDedupRecordChangesNothing(t *testing.T) {
 	for _, seq := range []uint64{3, 5, 3} {
 		require.Nil(t, applyRecords(s, "a", RecordDelivered("client", 1, 0, entryFrom("pub", seq, 10))))
 	}
-	require.Equal(t, uint64(5), s.sessions["client"].Recorded)
+	require.Equal(t, uint64(5), s.session("client").Recorded)
 }
 
 // Records about a session are ignored if they come from a node that is not its owner.
@@ -133,7 +133,7 @@ func TestMoveTellsWhatTheNewOwnerHasCollected(t *testing.T) {
 	m := Move{ClientID: "client", Claimed: Claimed{2, "a"}, Expiry: 60, From: 4}
 	m.Tail = []session.Entry{*entryFrom("pub", 5, 10)}
 	require.Equal(t, true, s.state.Apply(1, "b", m.Command()))
-	k := s.state.sessions["client"]
+	k := s.state.session("client")
 	require.Len(t, k.Entries, 2)
 	require.Equal(t, uint64(5), k.Recorded)
 	require.True(t, s.state.Delivered.Has("pub", again, client))

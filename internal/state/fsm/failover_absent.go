@@ -61,9 +61,8 @@ func (sess *Session) isAbsent() bool {
 // must set the placement or call noteAbsence. The caller holds s.mu.
 func (s *State) noteAbsence(id string) {
 	p, ok := s.placements.plain[id]
-	if ok && p.knownAbsent != s.sessions[id].isAbsent() {
+	if ok && !p.hasSession() && p.knownAbsent != s.session(id).isAbsent() {
 		p.knownAbsent = !p.knownAbsent
-		s.placements.plain[id] = p
 	}
 }
 
@@ -81,7 +80,7 @@ func hasGroupEntry(entries []session.Entry) bool {
 func (s *State) IsAway(clientID string) bool {
 	s.mu.RLock()
 	defer s.mu.RUnlock()
-	sess := s.sessions[clientID]
+	sess := s.session(clientID)
 	return sess != nil && sess.claimed == 0 && sess.DisconnectedAt != 0
 }
 
@@ -89,7 +88,7 @@ func (s *State) IsAway(clientID string) bool {
 func (s *State) AppendFilters(filters []string, clientID string) []string {
 	s.mu.RLock()
 	defer s.mu.RUnlock()
-	if sess := s.sessions[clientID]; sess != nil {
+	if sess := s.session(clientID); sess != nil {
 		filters = slices.AppendSeq(filters, sess.Subscriptions.Filters())
 	}
 	return filters
@@ -100,7 +99,7 @@ func (s *State) AppendFilters(filters []string, clientID string) []string {
 func (s *State) hasManyAbsent(node string) bool {
 	n := 0
 	for id, p := range s.placements.plain {
-		if p.role.owner == node && s.sessions[id].isAbsent() {
+		if p.role.owner == node && s.session(id).isAbsent() {
 			n++
 		}
 		if n > fewAbsent {
@@ -121,16 +120,15 @@ func (s *State) reassignAbsent(index uint64, plan *FailoverPlan) (others []strin
 			continue
 		}
 		if !plan.deferred || p.role.owner != plan.Failed ||
-			!p.knownAbsent && !s.sessions[id].isAbsent() {
+			!p.knownAbsent && !s.session(id).isAbsent() {
 			others = append(others, id)
 			continue
 		}
 		if roles[p.role] == nil {
-			roles[p.role] = s.rolesAfterFailover(index, plan, &p)
+			roles[p.role] = s.rolesAfterFailover(index, plan, p)
 		}
-		p.role = roles[p.role][spread(p.epoch, index, len(plan.candidates))]
 		s.placements.view.save(id)
-		s.placements.plain[id] = p
+		p.role = roles[p.role][spread(p.epoch, index, len(plan.candidates))]
 		if plan.Routes[p.role.owner] == nil {
 			plan.Routes[p.role.owner] = make(map[string]int)
 		}

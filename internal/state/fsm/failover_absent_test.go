@@ -53,6 +53,7 @@ func fleetState(n int, owners ...string) (*State, *routeCounter) {
 			sess.SetSubscription(filter, []byte("options "+filter))
 			s.SetRoute(owner, filter, Members{All: 1})
 		}
+		s.pack(id)
 	}
 	counter.changes = 0
 	return s, counter
@@ -74,9 +75,9 @@ func TestDeferredSessionsFailOverLikeOthers(t *testing.T) {
 	plans := make(map[bool]*FailoverPlan)
 	for _, defers := range []bool{false, true} {
 		s, _ := fleetState(n, "a")
-		s.sessions["device-1"].claimed = 1
-		s.sessions["device-2"].SetSubscription("$share/g/t", []byte("options"))
-		s.sessions["device-3"].Add(session.Entry{Seq: 1, Share: "$share/g/t"})
+		s.mutableSession("device-1").claimed = 1
+		s.mutableSession("device-2").SetSubscription("$share/g/t", []byte("options"))
+		s.mutableSession("device-3").Add(session.Entry{Seq: 1, Share: "$share/g/t"})
 		states[defers] = s
 		plans[defers] = evict(s, 2, "a", defers)
 	}

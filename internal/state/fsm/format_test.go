@@ -156,7 +156,7 @@ func sampleState(t *testing.T) *State {
 	s.members["member"] = member
 	s.locks = lockTable{map[Digest]heldLock{lock.Message: held}, 519}
 	s.store = Store{SharedStore, "restorer", true, "writer", 520}
-	s.sessions["client"] = &Session{
+	s.unpacked["client"] = &Session{
 		Expiry: 521, creator: new(sampleCreator()), DisconnectedAt: 522, Entries: sampleEntries(),
 		Subscriptions: SubscriptionsOf(map[string][]byte{"filter": []byte("subscription")}), Top: 2523,
 		MaybeSentUpTo: 524, claimed: 525, Recorded: 526, Received: map[uint16]struct{}{527: {}},
@@ -167,7 +167,7 @@ func sampleState(t *testing.T) *State {
 	for _, sample := range []any{s.placements.get("client"), &failure, &member, &s.store, &held} {
 		formattest.Full(t, sample)
 	}
-	formattest.Full(t, s.sessions["client"], "Session.version", "Session.ended", "Session.Epoch",
+	formattest.Full(t, s.session("client"), "Session.version", "Session.ended", "Session.Epoch",
 		"Subscriptions.set",  // in place of Subscriptions.packed
 		"Session.broadcasts", // see formatOfBroadcasts
 		"Session.spooled")    // see formatOfSpooled
@@ -203,7 +203,7 @@ func kindsOfRecords(t *testing.T, snapshot []byte) []byte {
 			require.ErrorIs(t, err, io.EOF)
 			return firstBytes(records[1:])
 		}
-		records = append(records, b)
+		records = append(records, bytes.Clone(b))
 	}
 }
 
@@ -255,14 +255,14 @@ func formatOfSpooled(t *testing.T, f *formattest.File) []byte {
 	s := newScenario().state
 	e := formattest.Entry()
 	s.UseSpool(idleSpool{}, 601)
-	s.sessions["client"] = &Session{spooled: &spooled{
+	s.unpacked["client"] = &Session{spooled: &spooled{
 		runs: []Run{{602, Range{603, 604}}}, lockable: 605, streamed: int64(streamedSize(e)),
 		newest: [2]uint64{606, 607}, sums: session.Paged{
 			From: 608, Through: 609, Size: session.Size{Len: 610, Bytes: 611}, FirstExpiry: 612,
 			ArrivedAt: 613, Groups: map[string]session.Size{"group": {Len: 614, Bytes: 615}},
 		},
 	}}
-	sp := s.sessions["client"].spooled
+	sp := s.session("client").spooled
 	formattest.Full(t, &sp.sums)
 	formattest.Full(t, sp, "spooled.open", "spooled.period")
 	var local, whole, again bytes.Buffer
@@ -279,6 +279,6 @@ func formatOfSpooled(t *testing.T, f *formattest.File) []byte {
 	require.NoError(t, write(&whole))
 	require.EqualValues(t, whole.Len()-local.Len(), growth)
 	require.NoError(t, s.Restore(bytes.NewReader(f.Bytes("expanded snapshot", whole.Bytes())), nil))
-	require.Equal(t, []session.Entry{*e}, s.sessions["client"].Entries)
+	require.Equal(t, []session.Entry{*e}, s.session("client").Entries)
 	return append(kindsOfRecords(t, local.Bytes()), kindsOfRecords(t, whole.Bytes())...)
 }

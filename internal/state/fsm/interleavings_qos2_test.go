@@ -129,14 +129,14 @@ func (x *exchanges) apply(node string, cmd []byte) {
 func (x *exchanges) state() *State { return x.nodes["x"].state }
 
 func (x *exchanges) received() (payloads []string) {
-	for _, e := range x.state().sessions["sub"].Entries {
+	for _, e := range x.state().session("sub").Entries {
 		payloads = append(payloads, string(e.Msg.Payload))
 	}
 	return payloads
 }
 
 func (x *exchanges) key() string {
-	taken := x.state().sessions["pub"].Received
+	taken := x.state().session("pub").Received
 	return fmt.Sprint(x.losses, x.at, x.owner, x.message, x.answered, x.sent, x.attempts, x.onTheWay,
 		x.proposed, x.received(), taken)
 }
@@ -165,7 +165,7 @@ func (x *exchanges) steps() map[string]func() {
 func (x *exchanges) publish() {
 	x.sent = true
 	x.attempts++
-	if _, taken := x.state().sessions["pub"].Received[7]; taken {
+	if _, taken := x.state().session("pub").Received[7]; taken {
 		x.answered = true // the node knows that everybody has the message
 		return
 	}
@@ -188,7 +188,7 @@ func (x *exchanges) arrive(i int) {
 		x.proposed = append(x.proposed, proposed{NoChangesCommand(), m})
 		return
 	}
-	last := owner.sessions["sub"].Top
+	last := owner.session("sub").Top
 	last += uint64(len(x.proposed))
 	var e Encoder
 	e.Add(&Changes{ClientID: "sub", Epoch: 2, Entries: []session.Entry{{

@@ -156,7 +156,7 @@ func (w *walker) check(m *model, path []string) {
 	require.NotNil(w.t, o, path)
 	require.Equal(w.t, m.takes, o.Owner, path)
 	var stored []uint64
-	for _, e := range s.sessions["client"].Entries {
+	for _, e := range s.session("client").Entries {
 		stored = append(stored, number(string(e.Msg.Payload)))
 	}
 	require.True(w.t, slices.IsSorted(stored), "%v: %v", path, stored)
@@ -241,7 +241,7 @@ func (m *model) transfer() {
 	mv := m.moving
 	mv.handed = true
 	m.takes = ""
-	if k := m.state().state.sessions["client"]; k != nil {
+	if k := m.state().state.session("client"); k != nil {
 		mv.from = k.Top
 	}
 	move := Move{ClientID: "client", Claimed: mv.claimed, Expiry: 60, From: mv.from}

@@ -143,9 +143,9 @@ func appendPlacement(b []byte, clientID string, p *Placement) []byte {
 	return p.Creator.Append(b)
 }
 
-func readPlacement(r *codec.Reader) (clientID string, p *Placement) {
+func readPlacement(r *codec.Reader) (clientID string, p Placement) {
 	clientID = r.String()
-	p = &Placement{
+	p = Placement{
 		Node: r.String(), Owner: r.String(), Epoch: r.Uint(), Will: readWill(r),
 		Successor: r.String(), MovedEpoch: r.Uint(), FailoverIndex: r.Uint(),
 	}
@@ -179,7 +179,7 @@ func (s *State) EndedBy(clientID string) (epoch uint64, ended bool) {
 	s.mu.RLock()
 	defer s.mu.RUnlock()
 	p := s.placements.get(clientID)
-	if s.sessions[clientID] != nil || p != nil && (p.Owner != "" || p.Node != "") {
+	if s.session(clientID) != nil || p != nil && (p.Owner != "" || p.Node != "") {
 		return 0, false
 	}
 	return s.epoch, true
@@ -190,8 +190,8 @@ func (s *State) EndedBy(clientID string) (epoch uint64, ended bool) {
 // called before the first command.
 func (s *State) OnSessionEnded(fn func(clientID, tenant string)) { s.ended = fn }
 
-// setPlacement replaces the Placement of a client, or removes it if the new one is empty. The
-// caller holds s.mu.
+// setPlacement replaces the Placement of a client, or removes it if the new one is empty. It may
+// pack the client's session; see pack. The caller holds s.mu.
 func (s *State) setPlacement(clientID string, now *Placement) {
 	old := s.placements.get(clientID)
 	if s.sharesStore() && !old.hasWillsOf(now) {
@@ -200,11 +200,13 @@ func (s *State) setPlacement(clientID string, now *Placement) {
 	if s.ended != nil && old != nil && old.Owner != "" && now.Owner == "" {
 		s.ended(clientID, old.Creator.Tenant)
 	}
+	s.unpack(clientID)
 	if now.isEmpty() {
 		s.placements.delete(clientID)
 		return
 	}
 	s.placements.set(clientID, now)
+	s.pack(clientID)
 }
 
 // Creator is the Principal that created a session and owns it (MQTT 5.0, section 5.4.2). The zero

@@ -10,11 +10,11 @@ import (
 // without wills are stored in a quarter of the memory.
 type placementTable struct {
 	full  map[string]*Placement
-	plain map[string]plainPlacement
+	plain map[string]*plainPlacement
 	// creator is the last Creator that was stored. Clients of the same user share it.
 	creator *Creator
-	roles   map[roleKey]*role        // so that Placements share them
-	view    *mapView[plainPlacement] // that of State.view
+	roles   map[roleKey]*role         // so that Placements share them
+	view    *mapView[*plainPlacement] // that of State.view
 }
 
 // plainPlacement is a Placement that has no wills, and in which Node and Owner do not name
@@ -23,9 +23,10 @@ type plainPlacement struct {
 	role              *role
 	creator           *Creator
 	epoch, movedEpoch uint64
-	// knownAbsent is set only if Session.isAbsent is true; see State.noteAbsence.
-	knownAbsent bool
+	packedSession
 }
+
+func (p *plainPlacement) clone() *plainPlacement { return new(*p) }
 
 // role has the fields of a Placement that are the same for many clients. It never changes.
 type role struct {
@@ -46,7 +47,7 @@ const maxRoles = 4096
 
 func newPlacementTable() placementTable {
 	return placementTable{
-		full: make(map[string]*Placement), plain: make(map[string]plainPlacement),
+		full: make(map[string]*Placement), plain: make(map[string]*plainPlacement),
 		creator: new(Creator), roles: make(map[roleKey]*role),
 	}
 }
@@ -78,7 +79,7 @@ func (p *plainPlacement) expand(into *Placement) *Placement {
 	return into
 }
 
-// set stores a copy of p.
+// set stores a copy of p. The session of the client must not be packed.
 func (t *placementTable) set(id string, p *Placement) {
 	t.view.save(id)
 	if p.Will != nil || p.Successor != "" || len(p.Due) > 0 ||
@@ -89,7 +90,12 @@ func (t *placementTable) set(id string, p *Placement) {
 		delete(t.plain, id)
 		return
 	}
-	t.plain[id] = plainPlacement{
+	stored := t.plain[id]
+	if stored == nil {
+		stored = &plainPlacement{creator: t.creator}
+		t.plain[id] = stored
+	}
+	*stored = plainPlacement{
 		role: t.shareRole(p), creator: t.shareCreator(id, p.Creator), epoch: p.Epoch,
 		movedEpoch: p.MovedEpoch,
 	}

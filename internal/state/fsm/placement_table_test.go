@@ -28,6 +28,7 @@ func TestPlacementTableLosesNoField(t *testing.T) {
 		for name, p := range samples {
 			table.set("client", &before)
 			table.view = viewOf(table.plain)
+			table.view.clone = (*plainPlacement).clone
 			full := maps.Clone(table.full)
 			table.set("client", &p)
 			require.Equal(t, &p, table.get("client"), name)

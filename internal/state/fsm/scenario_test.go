@@ -334,8 +334,8 @@ func (s *State) describe() (lines []string) {
 		}
 		lines = append(lines, line)
 	}
-	for _, id := range sortedNames(s.sessions) {
-		k := s.sessions[id]
+	for _, id := range sortedNames(s.Facts().Sessions()) {
+		k := s.session(id)
 		line := fmt.Sprintf("stored of %s: disconnected at %d, subscriptions %v, messages", id, k.DisconnectedAt,
 			slices.Collect(k.Subscriptions.Filters()))
 		for _, e := range k.Entries {

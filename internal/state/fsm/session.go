@@ -63,8 +63,11 @@ func (sess *Session) SetCreator(c Creator) {
 // mutableSession returns the stored session of a client for changes, nil if there is none. The
 // caller holds s.mu, as for all unexported functions in this file.
 func (s *State) mutableSession(clientID string) *Session {
-	sess := s.sessions[clientID]
-	if sess == nil || sess.version == s.version {
+	sess := s.unpacked[clientID]
+	if sess == nil {
+		return s.unpack(clientID)
+	}
+	if sess.version == s.version {
 		return sess
 	}
 	own := *sess
@@ -90,7 +93,7 @@ func (s *State) ensureSession(clientID string) *Session {
 
 func (s *State) putSession(clientID string, sess *Session) {
 	s.view.sessions.save(clientID)
-	s.sessions[clientID] = sess
+	s.unpacked[clientID] = sess
 }
 
 // freeze marks the session as read by others, so that it never changes again.
@@ -240,7 +243,7 @@ func (sess *Session) truncate(seq uint64) {
 func (s *State) Stored(node, clientID string) *FailoverSession {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	sess := s.sessions[clientID]
+	sess := s.session(clientID)
 	p := s.placements.get(clientID)
 	if sess == nil || p == nil || p.Owner != node {
 		return nil
@@ -253,7 +256,7 @@ func (s *State) Stored(node, clientID string) *FailoverSession {
 func (s *State) Numbers(clientID string, upTo uint64, except Range) (list []uint64) {
 	s.mu.RLock()
 	defer s.mu.RUnlock()
-	sess := s.sessions[clientID]
+	sess := s.session(clientID)
 	if sess == nil {
 		return nil
 	}
@@ -285,7 +288,7 @@ func (s *State) Numbers(clientID string, upTo uint64, except Range) (list []uint
 func (s *State) Share(clientID string, entries []session.Entry) {
 	s.mu.RLock()
 	defer s.mu.RUnlock()
-	sess := s.sessions[clientID]
+	sess := s.session(clientID)
 	if sess == nil {
 		return
 	}

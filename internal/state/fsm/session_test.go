@@ -35,10 +35,10 @@ func TestSessionsThatWereHandedOutDoNotChange(t *testing.T) {
 	require.NoError(t, write(&b))
 	restored := newScenario().state
 	require.NoError(t, restored.Restore(&b, func(*codec.Reader) error { return nil }))
-	require.Len(t, restored.sessions["client"].Entries, 1)
-	require.Equal(t, "one", string(restored.sessions["client"].Entries[0].Msg.Payload))
-	require.Len(t, s.state.sessions["client"].Entries, 1)
-	require.Equal(t, "two", string(s.state.sessions["client"].Entries[0].Msg.Payload))
+	require.Len(t, restored.session("client").Entries, 1)
+	require.Equal(t, "one", string(restored.session("client").Entries[0].Msg.Payload))
+	require.Len(t, s.state.session("client").Entries, 1)
+	require.Equal(t, "two", string(s.state.session("client").Entries[0].Msg.Payload))
 }
 
 // If a client was connected when its node failed, any queued message may have been sent to it. The
@@ -51,7 +51,7 @@ func TestMessagesOfAFailedNodeArePossiblyDelivered(t *testing.T) {
 		s.do([]string{"move", "a", "client", "1", "-", "none"})
 		s.do([]string{"change", "a", "client", "1", "2:two", change})
 		s.down("a", "self")
-		require.Equal(t, doubt, s.state.sessions["client"].MaybeSentUpTo, change)
+		require.Equal(t, doubt, s.state.session("client").MaybeSentUpTo, change)
 	}
 }
 
@@ -69,8 +69,8 @@ func TestMessagesOfASuccessorThatTheClientHadChosenArePossiblyDelivered(t *testi
 	s.down("a", "b")
 	s.do(strings.Fields("change b client 1 offline"))
 	s.down("b", "self")
-	require.Equal(t, uint64(2), s.state.sessions["client"].MaybeSentUpTo)
-	require.Zero(t, s.state.sessions["client"].DisconnectedAt, "the delay of its will would count from then")
+	require.Equal(t, uint64(2), s.state.session("client").MaybeSentUpTo)
+	require.Zero(t, s.state.session("client").DisconnectedAt, "the delay of its will would count from then")
 }
 
 // Guarantee 3: two nodes claim a session one after another. The first one can no longer move it.
@@ -131,8 +131,8 @@ func TestEndOfAnEarlierConnectionDoesNotCount(t *testing.T) {
 			s.do(strings.Fields(line))
 		}
 		s.down("a", "self")
-		assert.Zero(t, s.state.sessions["client"].DisconnectedAt, end)
-		assert.Equal(t, uint64(2), s.state.sessions["client"].MaybeSentUpTo, end)
+		assert.Zero(t, s.state.session("client").DisconnectedAt, end)
+		assert.Equal(t, uint64(2), s.state.session("client").MaybeSentUpTo, end)
 	}
 }
 

@@ -128,7 +128,7 @@ func (s *State) writeFacts(out *streamWriter) {
 func (s *State) writeSessions(out *streamWriter) {
 	var e Encoder // writes each message once, even if several sessions have it
 	links := make(map[*link]uint64)
-	for id, sess := range s.view.sessions.all {
+	for id, sess := range sessionsOf(s.view.sessions.all, s.view.placements.all) {
 		e.buf = sess.appendHead(codec.AppendString(append(e.buf[:0], snapSession), id))
 		out.put(e.buf)
 		sess.broadcasts.write(out, &e, links)
@@ -180,16 +180,15 @@ func (sess *Session) readHead(r *codec.Reader) {
 	sess.Top, sess.MaybeSentUpTo = r.Uint(), r.Uint()
 	sess.claimed, sess.Recorded = r.Uint(), r.Uint()
 	sess.SetCreator(ReadCreator(r))
-	for range r.Count() {
-		sess.SetSubscription(r.String(), r.Bytes())
-	}
+	sess.Subscriptions = readSubscriptions(r)
 	for range r.Count() {
 		sess.SetReceived(uint16(r.Uint()), true)
 	}
 }
 
 // Restore replaces the State by that of a snapshot. It calls other with each record of the Node,
-// after it has restored everything else. If the snapshot cannot be read, the State is undefined.
+// after it has restored everything else. other must copy what it keeps. If the snapshot cannot be
+// read, the State is undefined.
 func (s *State) Restore(src io.Reader, other func(r *codec.Reader) error) error {
 	s.reset()
 	in := newStreamReader(src)
@@ -212,10 +211,14 @@ func (s *State) Restore(src io.Reader, other func(r *codec.Reader) error) error 
 		if err != nil {
 			return err
 		}
+		if b[0] == snapWholeEntry {
+			b = slices.Clone(b) // the payload of its message refers to it
+		}
+		*r = *codec.NewReader(b[1:])
 		if b[0] == snapOther {
-			err = other(codec.NewReader(b[1:]))
+			err = other(r)
 		} else {
-			err = s.restore(b[0], codec.NewReader(b[1:]), &rest)
+			err = s.restore(b[0], r, &rest)
 		}
 		if err != nil {
 			return err
@@ -226,7 +229,7 @@ func (s *State) Restore(src io.Reader, other func(r *codec.Reader) error) error 
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.noteAbsence(rest.clientID)
+	s.finishSession(&rest)
 	s.epoch, s.membershipIndex = epoch, index
 	s.applied.Store(applied)
 	return nil
@@ -264,7 +267,7 @@ func (s *State) restore(kind byte, r *codec.Reader, rest *restoring) error {
 	switch kind {
 	case snapPlacement:
 		id, p := readPlacement(r)
-		s.placements.set(id, p)
+		s.placements.set(id, &p)
 	case snapFailure:
 		name, l := readFailure(r)
 		s.failures[name] = append(s.failures[name], l)
@@ -278,9 +281,13 @@ func (s *State) restore(kind byte, r *codec.Reader, rest *restoring) error {
 	case snapLockCount:
 		s.locks.count = r.Uint()
 	case snapSession:
-		s.noteAbsence(rest.clientID) // of the session before, which is complete now
+		s.finishSession(rest)
 		rest.clientID = r.String()
-		rest.session = s.ensureSession(rest.clientID)
+		if rest.session == nil {
+			rest.session = new(Session)
+		}
+		*rest.session = Session{version: s.version}
+		s.putSession(rest.clientID, rest.session)
 		rest.session.readHead(r)
 		if c := rest.session.creator; c != nil {
 			rest.session.creator = s.placements.shareCreator(rest.clientID, *c)
@@ -306,6 +313,16 @@ func (s *State) restore(kind byte, r *codec.Reader, rest *restoring) error {
 		return fmt.Errorf("shoal: snapshot has a record of the unknown kind %d", kind)
 	}
 	return r.Err()
+}
+
+// finishSession is called after the last record of a session. If the session is packed, the next
+// one gets its memory. The caller holds s.mu.
+func (s *State) finishSession(rest *restoring) {
+	s.pack(rest.clientID)
+	if s.unpacked[rest.clientID] != nil {
+		s.noteAbsence(rest.clientID)
+		rest.session = nil
+	}
 }
 
 // restoreEntry adds an entry that was read from r. The caller holds s.mu.
@@ -348,13 +365,16 @@ func (s *streamWriter) end() error {
 	return s.w.Flush()
 }
 
-type streamReader struct{ r *bufio.Reader }
+type streamReader struct {
+	r   *bufio.Reader
+	buf []byte
+}
 
 func newStreamReader(r io.Reader) *streamReader {
 	return &streamReader{r: bufio.NewReaderSize(r, 64<<10)}
 }
 
-// next returns the next record, or io.EOF after the last. The caller may keep it.
+// next returns the next record, or io.EOF after the last. It is valid until the next call.
 func (s *streamReader) next() ([]byte, error) {
 	n, err := binary.ReadUvarint(s.r)
 	if err != nil {
@@ -367,7 +387,8 @@ func (s *streamReader) next() ([]byte, error) {
 	if n > maxStreamRecord {
 		return nil, fmt.Errorf("shoal: snapshot is damaged: a record of %d bytes", n)
 	}
-	b := make([]byte, n)
+	s.buf = slices.Grow(s.buf[:0], int(n))
+	b := s.buf[:n]
 	if _, err := io.ReadFull(s.r, b); err != nil {
 		return nil, fmt.Errorf("shoal: snapshot ends early: %w", err)
 	}

@@ -11,8 +11,8 @@ import (
 //
 // The zero view belongs to no snapshot, and saves nothing.
 type view struct {
-	placements *mapView[plainPlacement]
-	sessions   *mapView[*Session]
+	placements *mapView[*plainPlacement]
+	sessions   *mapView[*Session]          // those that are not packed
 	routes     map[string]*mapView[*Route] // by node
 	// copyMaps returns when the maps are copied. The caller does not hold the State's lock.
 	copyMaps func()
@@ -21,9 +21,10 @@ type view struct {
 // newView returns the view of the present State. The caller holds s.mu.
 func (s *State) newView() view {
 	v := view{
-		placements: viewOf(s.placements.plain), sessions: viewOf(s.sessions),
+		placements: viewOf(s.placements.plain), sessions: viewOf(s.unpacked),
 		routes: make(map[string]*mapView[*Route], len(s.routes)),
 	}
+	v.placements.clone = (*plainPlacement).clone
 	for node, routes := range s.routes {
 		v.routes[node] = viewOf(routes)
 	}
@@ -41,6 +42,7 @@ func (s *State) newView() view {
 // never changes afterwards.
 type mapView[V any] struct {
 	live    map[string]V // nil after copy
+	clone   func(V) V    // copies a value that is changed in place
 	copied  []keyed[V]
 	changed map[string]bool // the keys that have changed before copy has returned
 	saved   []keyed[V]      // the values that these had
@@ -52,17 +54,17 @@ type keyed[V any] struct {
 }
 
 func viewOf[V any](live map[string]V) *mapView[V] {
-	return &mapView[V]{live: live, changed: make(map[string]bool)}
+	return &mapView[V]{live: live, clone: func(v V) V { return v }, changed: make(map[string]bool)}
 }
 
-// save is called before a key of the map is set or deleted. m may be nil.
+// save is called before a key of the map is set or deleted, or its value changes. m may be nil.
 func (m *mapView[V]) save(key string) {
 	if m == nil || m.live == nil || m.changed[key] {
 		return
 	}
 	m.changed[key] = true
 	if value, ok := m.live[key]; ok {
-		m.saved = append(m.saved, keyed[V]{key, value})
+		m.saved = append(m.saved, keyed[V]{key, m.clone(value)})
 	}
 }
 
@@ -78,7 +80,7 @@ func (m *mapView[V]) copy(mu *sync.RWMutex) {
 	copied := make([]keyed[V], 0, size+copiedTogether)
 	mu.RLock()
 	for key, value := range m.live {
-		copied = append(copied, keyed[V]{key, value})
+		copied = append(copied, keyed[V]{key, m.clone(value)})
 		if len(copied)%copiedTogether == 0 {
 			mu.RUnlock()
 			mu.RLock() // a writer that waits gets the lock in between

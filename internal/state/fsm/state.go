@@ -76,7 +76,7 @@ type State struct {
 	inherited       []inheritance
 	placements      placementTable
 	changedWills    []string            // clients whose Wills this command has changed
-	sessions        map[string]*Session // by ClientID
+	unpacked        map[string]*Session // by ClientID; see State.session for all sessions
 	view            view                // of the last snapshot, until that is written
 	backlog         backlog
 	links           linkTable
@@ -104,7 +104,7 @@ func (s *State) reset() {
 	s.unshared = make(map[string]*Route)
 	s.inherited = nil
 	s.placements = newPlacementTable()
-	s.sessions = make(map[string]*Session)
+	s.unpacked = make(map[string]*Session)
 	s.view = view{} // its maps change no more
 	s.locks = lockTable{byMessage: make(map[Digest]heldLock)}
 	s.store = Store{}

@@ -7,7 +7,7 @@ import "github.com/shoalmq/shoal/topics"
 func (s *State) HasStoredSubscriber(topic string) bool {
 	s.mu.RLock()
 	defer s.mu.RUnlock()
-	for _, sess := range s.sessions {
+	for _, sess := range s.allSessions {
 		for filter := range sess.Subscriptions.Filters() {
 			if share, shared, _ := topics.ParseShare(filter); shared {
 				filter = share.Filter

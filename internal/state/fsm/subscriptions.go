@@ -5,6 +5,7 @@ import (
 	"iter"
 	"strings"
 
+	"github.com/shoalmq/shoal/internal/base/codec"
 	"github.com/shoalmq/shoal/internal/base/sorted"
 )
 
@@ -56,6 +57,30 @@ func unpack(packed string) (sub subscription, rest string) {
 func SubscriptionsOf(encoded map[string][]byte) (s Subscriptions) {
 	for filter, b := range encoded {
 		s.put(filter, b)
+	}
+	return s
+}
+
+// readSubscriptions reads a count, and then filters with their encoded subscriptions. It packs them
+// in one step as long as they are few and sorted.
+func readSubscriptions(r *codec.Reader) (s Subscriptions) {
+	packed := make([]byte, 0, maxPackedBytes+8)
+	var others []subscription
+	last := ""
+	for range r.Count() {
+		sub := subscription{filter: r.StringRef(), encoded: r.StringRef()}
+		switch {
+		case sub.encoded == "":
+		case sub.filter > last && len(packed)+len(sub.filter)+len(sub.encoded) <= maxPackedBytes:
+			packed = sub.pack(packed)
+			last = sub.filter
+		default:
+			others = append(others, sub)
+		}
+	}
+	s.packed = string(packed)
+	for _, sub := range others {
+		s.put(strings.Clone(sub.filter), []byte(sub.encoded))
 	}
 	return s
 }

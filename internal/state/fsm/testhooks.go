@@ -6,11 +6,12 @@ package fsm
 type Facts struct {
 	// Placements has those with wills, and those that a test has put there. See State.Placement.
 	Placements map[string]*Placement
-	Sessions   map[string]*Session
-	Failures   map[string][]Failure
-	Members    map[string]Member
-	Routes     map[string]map[string]*Route
-	Store      *Store
+	// Sessions returns copies of the sessions. StoreForTest returns one for changes.
+	Sessions func() map[string]*Session
+	Failures map[string][]Failure
+	Members  map[string]Member
+	Routes   map[string]map[string]*Route
+	Store    *Store
 	// Epoch and MembershipIndex are the last ones that the State has assigned.
 	Epoch, MembershipIndex *uint64
 }
@@ -18,11 +19,19 @@ type Facts struct {
 // Facts returns the Facts of a State. They are invalid after Restore.
 func (s *State) Facts() Facts {
 	return Facts{
-		Placements: s.placements.full, Sessions: s.sessions, Failures: s.failures,
+		Placements: s.placements.full, Sessions: s.copySessions, Failures: s.failures,
 		Members: s.members,
 		Routes:  s.routes, Store: &s.store,
 		Epoch: &s.epoch, MembershipIndex: &s.membershipIndex,
 	}
+}
+
+func (s *State) copySessions() map[string]*Session {
+	copies := make(map[string]*Session)
+	for id, sess := range s.allSessions {
+		copies[id] = new(*sess)
+	}
+	return copies
 }
 
 // ChangeForTest lets a test change the Facts of a State that other goroutines use.

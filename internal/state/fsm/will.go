@@ -225,7 +225,7 @@ func (s *State) PendingWills(node string) (list []PendingWill) {
 	defer s.mu.RUnlock()
 	for id, p := range s.placements.withWills() {
 		disconnectedAt := int64(0)
-		if sess := s.sessions[id]; sess != nil {
+		if sess := s.session(id); sess != nil {
 			disconnectedAt = sess.DisconnectedAt
 		}
 		if p.Successor == node && p.Will != nil {

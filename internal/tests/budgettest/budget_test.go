@@ -24,7 +24,8 @@ import (
 const (
 	bytesPerConnection        = 1794
 	bytesPerAbsentSession     = 1130
-	bytesPerReplicatedSession = 440
+	bytesPerReplicatedSession = 487
+	bytesPerReplicatedAbsent  = 299
 	bytesPerFilter            = 192
 	bytesPerWildcardFilter    = 232
 
@@ -189,6 +190,12 @@ func TestBytesPerReplicatedSession(t *testing.T) {
 	if alone.Rerun(t) {
 		return
 	}
+	withinBudget(t, bytesPerSessionOfState(t, 0), bytesPerReplicatedSession)
+	withinBudget(t, bytesPerSessionOfState(t, 1), bytesPerReplicatedAbsent)
+}
+
+func bytesPerSessionOfState(t *testing.T, disconnectedAt int64) float64 {
+	t.Helper()
 	const node = "node"
 	state := fsm.New(noNode{})
 	state.Facts().Members[node] = fsm.Member{}
@@ -202,9 +209,15 @@ func TestBytesPerReplicatedSession(t *testing.T) {
 		state.StoreForTest(id).SetSubscription(filter,
 			engine.AppendSubscription(nil, engine.SubscriptionFixture{Filter: filter}.Build()))
 		state.SetRoute(node, filter, fsm.Members{All: 1})
+		var changes fsm.Encoder
+		changes.Add(&fsm.Changes{
+			ClientID: id, Epoch: claimed.Epoch,
+			Meta: &fsm.Meta{Expiry: 3600, DisconnectedAt: disconnectedAt},
+		})
+		require.Nil(t, apply(changes.Take()))
 	}, func() {})
 	require.True(t, state.IsOwner(node, device(0)))
-	withinBudget(t, cost, bytesPerReplicatedSession)
+	return cost
 }
 
 func TestBytesPerFilter(t *testing.T) {
