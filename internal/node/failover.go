@@ -10,6 +10,7 @@ import (
 	"github.com/shoalmq/shoal/internal/base/errs"
 	"github.com/shoalmq/shoal/internal/base/syncx"
 	"github.com/shoalmq/shoal/internal/broker/engine"
+	"github.com/shoalmq/shoal/internal/state/fsm"
 	"github.com/shoalmq/shoal/packets"
 )
 
@@ -31,7 +32,7 @@ import (
 // successor later (forward/reroute.go). If a message reaches a session both ways, its ID shows
 // that.
 //
-// Many sessions of absent clients are not restored in this way, but later (failover_absent.go).
+// The sessions of absent clients are not restored in this way, but later (failover_absent.go).
 
 // failover is what this node does for one entry of the replicated log: it restores sessions, or, if
 // the cluster has evicted this node, deletes all its sessions.
@@ -40,8 +41,8 @@ type failover struct {
 	failed   string
 	discard  bool
 	sessions []engine.FailoverSession
-	absent   []string // see fsm.FailoverPlan.Absent
-	filters  []string // routes that this node may have got with them
+	absent   []fsm.AbsentSession // see fsm.FailoverPlan.Absent
+	filters  []string            // routes that this node may have got with them
 	// begun is closed when the log entry is applied; nil if nothing has to wait for that.
 	begun     chan struct{}
 	term      uint64 // of this node; see Member.Term
@@ -85,7 +86,7 @@ func (q *failovers) add(list ...*failover) {
 	q.queue = append(q.queue, list...)
 	if x := q.unreadable.Load(); x != nil {
 		for _, f := range list {
-			f.list(x)
+			f.list(x, q.n.State())
 		}
 	}
 	q.mu.Unlock()
@@ -278,6 +279,7 @@ func (n *clusterNode) runFailover(f *failover) {
 		<-f.begun
 	}
 	if !f.imported {
+		n.takeOwnSessions(f)
 		n.checkRerouting(f)
 		n.placement.loadFailover(f)
 	}
@@ -313,7 +315,7 @@ func (n *clusterNode) runFailover(f *failover) {
 		n.deliverHeld(h)
 	}
 	if absent != nil {
-		restored = append(restored, absent.endFailover()...)
+		absent.endFailover()
 	}
 	for _, s := range restored {
 		s.FinishRestore()

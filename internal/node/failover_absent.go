@@ -13,10 +13,11 @@ import (
 	"github.com/shoalmq/shoal/topics"
 )
 
-// A failover does not wait for the sessions of absent clients, if there are many. The successor
-// restores them in the background. A session that is needed earlier is restored at once, by the
-// goroutine that needs it: before its client is served, and before a matching message is routed. So
-// nobody can tell whether a session has been restored yet, and nobody waits for the others.
+// A failover does not wait for the sessions of absent clients. The successor restores them in the
+// background. A session that is needed earlier is restored at once, by the goroutine that needs it:
+// before its client is served, and before a matching message is routed. So nobody can tell whether
+// a session has been restored yet, and nobody waits for the others. With a shared store, its queue
+// is read afterwards (sharedstore_unread.go).
 //
 // Meanwhile the routes of the failed node lead to its successors; see fsm/failover_absent.go.
 
@@ -32,6 +33,10 @@ type absentSessions struct {
 	term   uint64 // see Member.Term
 	failed string
 	list   []absentSession
+	reader *sessionReader // nil unless the nodes share a store
+	// ctx ends when no more sessions are restored. discard cancels it with mu held.
+	ctx    context.Context
+	cancel context.CancelFunc
 
 	// byID and byFilter are complete when indexed is closed, and do not change afterwards.
 	indexed  chan struct{}
@@ -41,30 +46,57 @@ type absentSessions struct {
 	mu sync.Mutex
 	// collecting has the sessions that were restored while the failover was in progress. They are
 	// finished together with its other sessions, and isOver is set then.
-	collecting []*engine.Session
+	collecting []restoredSession
 	isOver     bool
-	discarded  bool           // no more sessions are restored
 	restoring  sync.WaitGroup // counts the sessions that are being restored
 }
 
+// restoredSession is a session that collects messages until FinishRestore.
+type restoredSession interface{ FinishRestore() }
+
 // absentSession is one of the absentSessions.
 type absentSession struct {
-	clientID string
+	fsm.AbsentSession
 	restored sync.Once
 }
 
-// newAbsentSessions returns the sessions of a failover. The broker's own sessions are restored
-// already, because they refuse publishers when they are full.
+// takeOwnSessions has the broker's own sessions restored with the failover, because they refuse
+// publishers when they are full.
+func (n *clusterNode) takeOwnSessions(f *failover) {
+	f.absent = slices.DeleteFunc(f.absent, func(s fsm.AbsentSession) bool {
+		if !engine.IsOwnSession(s.ClientID) {
+			return false
+		}
+		if in := n.storedAbsent(s, f.index); in != nil {
+			f.sessions = append(f.sessions, *in)
+		}
+		return true
+	})
+}
+
+// storedAbsent returns the replicated state of a session that this node has got at a membership
+// index, or nil if this node has been evicted since.
+func (n *clusterNode) storedAbsent(s fsm.AbsentSession, index uint64) *engine.FailoverSession {
+	in := n.State().Stored(n.Name(), s.ClientID)
+	if in == nil || in.Placement.FailoverIndex != index {
+		return nil
+	}
+	in.Served = s.Served
+	return in
+}
+
+// newAbsentSessions returns the sessions of a failover.
 func (n *clusterNode) newAbsentSessions(f *failover) *absentSessions {
 	a := &absentSessions{
 		n: n, index: f.index, term: f.term, failed: f.failed, indexed: make(chan struct{}),
 		list: make([]absentSession, len(f.absent)),
 	}
-	for i, id := range f.absent {
-		a.list[i].clientID = id
-		if engine.IsOwnSession(id) {
-			a.restore(&a.list[i])
-		}
+	a.ctx, a.cancel = context.WithCancel(n.Context())
+	for i, s := range f.absent {
+		a.list[i].AbsentSession = s
+	}
+	if n.SharedWriter() != nil {
+		a.reader = newSessionReader(a)
 	}
 	return a
 }
@@ -76,8 +108,8 @@ func (a *absentSessions) buildIndex() {
 	var filters []string
 	for i := range a.list {
 		s := &a.list[i]
-		a.byID[s.clientID] = s
-		filters = a.n.State().AppendFilters(filters[:0], s.clientID)
+		a.byID[s.ClientID] = s
+		filters = a.n.State().AppendFilters(filters[:0], s.ClientID)
 		for _, filter := range filters {
 			a.byFilter.AddOwned(filter, s)
 		}
@@ -97,28 +129,37 @@ func (a *absentSessions) isIndexed() bool {
 func (a *absentSessions) restore(s *absentSession) {
 	s.restored.Do(func() {
 		a.mu.Lock()
-		if a.discarded {
+		if a.ctx.Err() != nil {
 			a.mu.Unlock()
 			return
 		}
 		a.restoring.Add(1)
 		a.mu.Unlock()
 		defer a.restoring.Done()
-		a.create(s.clientID)
+		a.create(s.AbsentSession)
 	})
 }
 
-func (a *absentSessions) create(clientID string) {
+func (a *absentSessions) create(absent fsm.AbsentSession) {
 	n := a.n
-	in := n.State().Stored(n.Name(), clientID)
-	if in == nil || in.Placement.FailoverIndex != a.index {
-		return // this node has been evicted
+	in := n.storedAbsent(absent, a.index)
+	if in == nil {
+		return
+	}
+	if a.reader != nil {
+		a.reader.add(in)
+		return
 	}
 	if found, _ := n.placement.load(n.Context(), in); !found {
 		return // see logPlacement.loadFailover
 	}
 	s := n.RestoreSession(in)
 	s.SetTerm(a.term)
+	a.finish(s)
+}
+
+// finish calls FinishRestore, or leaves that to endFailover.
+func (a *absentSessions) finish(s restoredSession) {
 	a.mu.Lock()
 	isOver := a.isOver
 	if !isOver {
@@ -130,28 +171,31 @@ func (a *absentSessions) create(clientID string) {
 	}
 }
 
-// endFailover returns the sessions that have been restored so far, which the caller finishes.
-func (a *absentSessions) endFailover() []*engine.Session {
+// endFailover finishes the sessions that have been restored so far.
+func (a *absentSessions) endFailover() {
 	a.mu.Lock()
-	defer a.mu.Unlock()
 	a.isOver = true
 	list := a.collecting
 	a.collecting = nil
-	return list
+	a.mu.Unlock()
+	for _, s := range list {
+		s.FinishRestore()
+	}
 }
 
 // discard returns when no further session will be restored.
 func (a *absentSessions) discard() {
 	a.mu.Lock()
-	a.discarded = true
+	a.cancel()
 	a.mu.Unlock()
 	a.restoring.Wait()
 }
 
 // restoreAll restores the remaining sessions.
-func (a *absentSessions) restoreAll(ctx context.Context) {
+func (a *absentSessions) restoreAll() {
+	ctx := a.ctx
 	<-a.indexed
-	ordered := inClientOrder(a.list, func(s *absentSession) string { return s.clientID })
+	ordered := inClientOrder(a.list, func(s *absentSession) string { return s.ClientID })
 	for rest, n := ordered, leastTogether; len(rest) > 0; n = min(2*n, mostTogether) {
 		if ctx.Err() != nil || a.n.Term() != a.term {
 			return
@@ -162,6 +206,9 @@ func (a *absentSessions) restoreAll(ctx context.Context) {
 			a.restore(s)
 		}
 		_ = a.n.Routes().AwaitAllPropagated(ctx) // it only sets the pace
+		if a.reader != nil {
+			a.reader.awaitAll()
+		}
 	}
 	a.n.Log().Info("sessions of absent clients adopted", "node", a.failed, "sessions", len(a.list))
 }
@@ -174,7 +221,7 @@ type absentFailovers struct {
 	wake chan struct{}
 
 	mu      sync.Mutex
-	removed syncx.Broadcast
+	changed syncx.Broadcast // see await
 }
 
 func (q *absentFailovers) all() []*absentSessions {
@@ -205,7 +252,7 @@ func (q *absentFailovers) remove(a *absentSessions) {
 	}
 	q.list.Store(nil)
 	q.n.SetUnrestored(false)
-	q.removed.WakeAll()
+	q.changed.WakeAll()
 }
 
 // discard forgets all sessions, after the cluster has evicted this node.
@@ -215,14 +262,34 @@ func (q *absentFailovers) discard() {
 	}
 }
 
-// await returns when all sessions are restored.
+// await returns when all sessions are restored, or ErrStoreUnavailable.
 func (q *absentFailovers) await(ctx context.Context) error {
-	return q.removed.Until(ctx, &q.mu, func() bool { return q.list.Load() == nil })
+	failing := false
+	err := q.changed.Until(ctx, &q.mu, func() bool {
+		failing = slices.ContainsFunc(q.all(), func(a *absentSessions) bool {
+			return a.reader != nil && a.reader.isFailing()
+		})
+		return failing || len(q.all()) == 0
+	})
+	if failing {
+		return engine.ErrStoreUnavailable
+	}
+	return err
 }
 
+// notify lets await look at the sessions again.
+func (q *absentFailovers) notify() {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	q.changed.WakeAll()
+}
+
+// hasUnread reports whether sessions must still be read from a shared store.
+func (q *absentFailovers) hasUnread() bool { return q.n.SharedWriter() != nil && len(q.all()) > 0 }
+
 // restoreClient restores a client's session, if that has come with the failover at a membership
-// index and is not restored yet.
-func (q *absentFailovers) restoreClient(clientID string, index uint64) {
+// index and is not restored yet. It returns ErrStoreUnavailable if the session cannot be read.
+func (q *absentFailovers) restoreClient(ctx context.Context, clientID string, index uint64) error {
 	for _, a := range q.all() {
 		if a.index != index {
 			continue
@@ -231,7 +298,11 @@ func (q *absentFailovers) restoreClient(clientID string, index uint64) {
 		if s := a.byID[clientID]; s != nil {
 			a.restore(s)
 		}
+		if a.reader != nil {
+			return a.reader.await(ctx, clientID)
+		}
 	}
+	return nil
 }
 
 // RestoreSubscribers implements engine.Node.
@@ -241,8 +312,12 @@ func (n *clusterNode) RestoreSubscribers(topic string) {
 			continue // the message is for none of them, and need not wait
 		}
 		<-a.indexed
-		for _, s := range a.byFilter.AppendMatches(nil, topic) {
+		matches := a.byFilter.AppendMatches(nil, topic)
+		for _, s := range matches {
 			a.restore(s)
+			if a.reader != nil && len(matches) <= loaders { // it passes a message for a fleet
+				a.reader.hurry(s.ClientID)
+			}
 		}
 	}
 }
@@ -261,7 +336,7 @@ func (q *absentFailovers) run() {
 		index := n.failovers.done.Load()
 		switch list := q.all(); {
 		case len(list) > 0 && list[0].index <= index:
-			list[0].restoreAll(n.Context())
+			list[0].restoreAll()
 			q.remove(list[0])
 		case len(list) == 0 && n.IsUp() && index == n.AppliedIndex() && n.State().IsHeir(n.Name()):
 			if !q.announce(index) {

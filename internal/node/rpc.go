@@ -2,6 +2,7 @@ package node
 
 import (
 	"context"
+	"errors"
 	"fmt"
 
 	"github.com/shoalmq/shoal/internal/broker/engine"
@@ -33,11 +34,10 @@ func (sm *stateMachine) Serve(ctx context.Context, node string, req []byte) ([]b
 		if err := n.failovers.awaitReadableIndex(ctx, index); err != nil {
 			return nil, err
 		}
-		if err := n.failovers.awaitReadable(ctx); err != nil {
-			return nil, err
-		}
-		if n.waitsForStore(id) {
+		if err := n.awaitRestored(ctx, id); errors.Is(err, engine.ErrStoreUnavailable) {
 			return membership.NewAnswer(engine.AnswerStoreUnavailable), nil
+		} else if err != nil {
+			return nil, err
 		}
 		if kind == membership.CallOffer {
 			return n.offer(ctx, id, epoch, cleanStart, stores)

@@ -174,6 +174,10 @@ func (st *sharedStore) RefusesEntry(s *engine.Session, batch *engine.Batch, e *c
 	failed := len(v.refusing) > 0 &&
 		slices.Contains(v.refusing, st.log.Lane(engine.SessionSpace(s.ClientID())).Base())
 	refuses := s.RefusesInSequence(batch, e, failed)
+	if u := s.Unread(); u != nil && (failed || u.Refuses() || st.n.storeRefuses(s.ClientID())) {
+		st.n.FailedSequences().Add(batch.Routed().Sequence())
+		refuses = true
+	}
 	v.othersRefused = v.othersRefused || refuses && !failed
 	return refuses
 }

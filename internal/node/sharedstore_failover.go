@@ -4,7 +4,9 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"iter"
 	"math"
+	"slices"
 	"strconv"
 	"sync"
 	"time"
@@ -62,7 +64,7 @@ func (p sharedPlacement) loadFailover(f *failover) {
 	}
 	failed := func(id string) {
 		if n.hasWaited(began, id) {
-			n.failovers.markUnreadable(replicated)
+			n.failovers.markUnreadable(replicated, f.absent...)
 		}
 	}
 	defer n.failovers.markReadable()
@@ -94,10 +96,10 @@ func (p sharedPlacement) loadFailover(f *failover) {
 // loadWithIdleTimeout reads one session. It gives up when the store has not sent anything for
 // FailureTimeout. A session with many messages may take longer over a slow link. Nobody should wait
 // for that, so it calls late after each record.
-func (n *clusterNode) loadWithIdleTimeout(in *engine.FailoverSession, reroutableAt int64,
-	late func(),
+func (n *clusterNode) loadWithIdleTimeout(ctx context.Context, in *engine.FailoverSession,
+	reroutableAt int64, late func(),
 ) (found bool, err error) {
-	ctx, cancel := context.WithCancel(n.Context())
+	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	silent := time.AfterFunc(kv.FailureTimeout, cancel)
 	defer silent.Stop()
@@ -118,7 +120,7 @@ func (n *clusterNode) loadOne(in *engine.FailoverSession, reroutableAt int64, fa
 			engine.FenceOf(n.State().Placement(in.ClientID)) != engine.FenceOf(&in.Placement) {
 			return false
 		}
-		found, err := n.loadWithIdleTimeout(in, reroutableAt, failed)
+		found, err := n.loadWithIdleTimeout(n.Context(), in, reroutableAt, failed)
 		switch {
 		case errors.Is(err, errTakenOver) && time.Since(began) > staleTimeout:
 			// Usually the replicated log says much earlier that this node was evicted. Until then,
@@ -208,9 +210,9 @@ func (n *clusterNode) loadStored(ctx context.Context, in *engine.FailoverSession
 // they have subscribed: a filter, or "$share/name/filter".
 type unreadableIndex = topics.Index[string]
 
-// markUnreadable records that the store with these sessions does not answer. Messages that wait for
+// markUnreadable records that the sessions of a failover cannot be read. Messages that wait for
 // them, or for sessions that are to be read later, are refused.
-func (q *failovers) markUnreadable(sessions []*fsm.Session) {
+func (q *failovers) markUnreadable(sessions []*fsm.Session, absent ...fsm.AbsentSession) {
 	q.mu.Lock()
 	if q.unreadable.Load() != nil {
 		q.mu.Unlock()
@@ -218,10 +220,11 @@ func (q *failovers) markUnreadable(sessions []*fsm.Session) {
 	}
 	x := topics.NewIndex[string]()
 	for _, sess := range sessions {
-		listSubscriptions(x, sess)
+		listSubscriptions(x, sess.Subscriptions.Filters())
 	}
+	listAbsent(x, q.n.State(), absent)
 	for _, f := range q.queue {
-		f.list(x)
+		f.list(x, q.n.State())
 	}
 	q.unreadable.Store(x)
 	held := q.held
@@ -242,14 +245,21 @@ func (q *failovers) markReadable() {
 }
 
 // list adds the subscriptions of a failover's sessions.
-func (f *failover) list(x *unreadableIndex) {
+func (f *failover) list(x *unreadableIndex, state *fsm.State) {
 	for i := range f.sessions {
-		listSubscriptions(x, f.sessions[i].Stored)
+		listSubscriptions(x, f.sessions[i].Stored.Subscriptions.Filters())
+	}
+	listAbsent(x, state, f.absent)
+}
+
+func listAbsent(x *unreadableIndex, state *fsm.State, absent []fsm.AbsentSession) {
+	for _, s := range absent {
+		listSubscriptions(x, slices.Values(state.AppendFilters(nil, s.ClientID)))
 	}
 }
 
-func listSubscriptions(x *unreadableIndex, sess *fsm.Session) {
-	for name := range sess.Subscriptions.Filters() {
+func listSubscriptions(x *unreadableIndex, names iter.Seq[string]) {
+	for name := range names {
 		filter := name
 		if routes.IsSharedFilter(name) {
 			s, ok, err := topics.ParseShare(name)
@@ -308,15 +318,6 @@ func (n *clusterNode) isForUnreadable(name string, groups []string, qos packets.
 		}
 	}
 	return false
-}
-
-// waitsForStore reports whether this node must restore a session and cannot read it.
-func (n *clusterNode) waitsForStore(id string) bool {
-	if n.failovers.unreadable.Load() == nil {
-		return false
-	}
-	o := n.State().Placement(id)
-	return o != nil && o.Owner == n.Name() && o.FailoverIndex > n.failovers.done.Load()
 }
 
 // hasWaited reports whether reading a session has taken so long since a given time that nobody

@@ -223,6 +223,5 @@ func (n *clusterNode) awaitRestored(ctx context.Context, id string) error {
 	if index > n.failovers.done.Load() {
 		return engine.ErrStoreUnavailable
 	}
-	n.absent.restoreClient(id, index)
-	return nil
+	return n.absent.restoreClient(ctx, id, index)
 }

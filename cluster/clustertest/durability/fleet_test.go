@@ -18,8 +18,7 @@ import (
 	"github.com/shoalmq/shoal/packets"
 )
 
-// fleetSize is large enough for a failover that restores absent sessions in the background, also
-// for the half that one successor has got.
+// fleetSize is so large that a successor needs several rounds to restore its part.
 const fleetSize = 700
 
 func deviceName(i int) string { return fmt.Sprint("device-", i) }
@@ -77,7 +76,7 @@ func expectCommands(t *testing.T, c *clustertest.Cluster, node, step int, payloa
 
 // What other clients wait for in a failover does not grow with the number of absent clients.
 func TestFailoverDoesNotWaitForAbsentClients(t *testing.T) {
-	bubble.In(t, func(t *testing.T, c *clustertest.Cluster) {
+	bubble.Both(t, func(t *testing.T, c *clustertest.Cluster) {
 		r := bubble.RolesOf(t, c)
 		sub := mqtt.Connect(t, c, r.Leader, "sub", mqtt.Expiry(600))
 		sub.Subscribe(1, "t")
@@ -106,7 +105,7 @@ func TestFailoverDoesNotWaitForAbsentClients(t *testing.T) {
 func TestMessagesReachSessionsThatAreNotRestoredYet(t *testing.T) {
 	for _, qos := range longtest.Some(t, 1, []packets.QoS{1, 2}) {
 		t.Run(fmt.Sprint("QoS ", qos), func(t *testing.T) {
-			bubble.In(t, func(t *testing.T, c *clustertest.Cluster) {
+			bubble.Both(t, func(t *testing.T, c *clustertest.Cluster) {
 				r := bubble.RolesOf(t, c)
 				leaveFleet(t, c, r.Other)
 				const step = 35
@@ -127,7 +126,7 @@ func TestMessagesReachSessionsThatAreNotRestoredYet(t *testing.T) {
 // The failed node returns while its routes still lead to its successors, and gets them in a
 // snapshot. Then a successor fails too, and the node inherits its own routes.
 func TestSuccessorFailsBeforeItHasRestoredAbsentSessions(t *testing.T) {
-	bubble.Of(t, 5, func(t *testing.T, c *clustertest.Cluster) {
+	bubble.BothOf(t, 5, func(t *testing.T, c *clustertest.Cluster) {
 		r := bubble.RolesOf(t, c)
 		second := 4
 		for second == r.Leader || second == r.Publisher || second == r.Other {
@@ -150,7 +149,7 @@ func TestSuccessorFailsBeforeItHasRestoredAbsentSessions(t *testing.T) {
 
 // A cluster with an earlier release has no inherited routes.
 func TestFleetFailsOverAtAnEarlierLevel(t *testing.T) {
-	longtest.Only(t, "the failovers of all small fleets take this way")
+	longtest.Only(t, "the sessions of connected clients take this way")
 	bubble.In(t, func(t *testing.T, c *clustertest.Cluster) {
 		r := bubble.RolesOf(t, c)
 		pub := mqtt.Connect(t, c, r.Publisher, "pub", mqtt.Clean)

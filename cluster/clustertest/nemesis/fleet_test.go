@@ -14,8 +14,8 @@ import (
 	"github.com/shoalmq/shoal/packets"
 )
 
-// devicesPerNode is so many that a failover restores the sessions of absent clients in the
-// background, and with them those of the workload's clients that are away.
+// devicesPerNode is so many that further faults meet a successor which is still restoring sessions
+// in the background.
 const devicesPerNode = 400
 
 // hasFleet reports whether a run with sessions in the replicated log has absent devices. The checker

@@ -284,7 +284,7 @@ func (s *Session) dropSlow(topic string) {
 // dropOffline reports a message of QoS 0 for a persistent session without a connection. While the
 // session moves, its client may get the message from the other node. The caller holds s.mu.
 func (s *Session) dropOffline(topic string) {
-	if s.expiry > 0 && s.phase == PhaseOwned {
+	if s.expiry > 0 && (s.phase == PhaseOwned || s.Unread() != nil) {
 		s.b.Drop(metrics.DroppedEvent{
 			ClientID: s.clientID, TopicName: topic, Reason: metrics.DropOffline,
 		})
@@ -312,6 +312,9 @@ func (s *Session) deliverQueued(batch *Batch, sub *Subscription, e *core.Entry,
 	}
 	if !defers && s.move != nil && batch.routed.durability != ack.DurabilityMemory {
 		s.move.await(&batch.routed)
+	}
+	if u := s.Unread(); u != nil {
+		u.await(&batch.routed)
 	}
 	taken = true
 	switch {

@@ -17,15 +17,23 @@ type FailoverSession = fsm.FailoverSession
 // RestoreSession creates a session from the stored state of a failed node's session. It collects
 // messages until FinishRestore.
 func (cl *Cluster) RestoreSession(in *FailoverSession) *Session {
+	old, s := cl.beginRestore(in)
+	s.restoreContents(in)
+	cl.exposeRestored(old, s, in)
+	return s
+}
+
+// beginRestore returns an empty session that no other goroutine knows yet, and the abandoned one
+// that it is to replace, or nil.
+func (cl *Cluster) beginRestore(in *FailoverSession) (old, s *Session) {
 	b := cl.b
-	old := b.sessions.Get(in.ClientID)
+	old = b.sessions.Get(in.ClientID)
 	if old != nil {
 		old.Abandon() // the replicated state is newer
 	}
-	s := b.newSession(in.ClientID)
+	s = b.newSession(in.ClientID)
 	s.enter(PhaseRestoring)
 	s.forgetEarlierDeliveries()
-	s.expiry = in.Stored.Expiry
 	s.epoch, s.failoverIndex = in.Placement.Epoch, in.Placement.FailoverIndex
 	if in.Placement.Node != "" && s.epoch > in.Placement.MovedEpoch {
 		s.epoch-- // the client is just connecting, and has got nothing with its last claim
@@ -40,6 +48,13 @@ func (cl *Cluster) RestoreSession(in *FailoverSession) *Session {
 		s.earlierFailovers = new(in.Placement.EarlierFailovers)
 	}
 	s.disconnectedAt = b.Now()
+	return old, s
+}
+
+// restoreContents restores all of a session but its subscriptions. The caller holds s.mu, unless no
+// other goroutine knows the session yet.
+func (s *Session) restoreContents(in *FailoverSession) {
+	s.expiry = in.Stored.Expiry
 	if in.Stored.DisconnectedAt != 0 {
 		s.disconnectedAt = time.Unix(in.Stored.DisconnectedAt, 0)
 	}
@@ -56,32 +71,38 @@ func (cl *Cluster) RestoreSession(in *FailoverSession) *Session {
 	}
 	s.restoreBacklog(in)
 	s.queue.Skip(max(in.Stored.Top, in.Stored.Recorded))
-	b.cluster.State().TakeUnrecorded(in)
-	s.ensureExtras().Rewrite = len(in.Unrecorded()) > 0 || in.Backlog.LastPaged > 0
+	s.b.cluster.State().TakeUnrecorded(in)
+	if len(in.Unrecorded()) > 0 || in.Backlog.LastPaged > 0 {
+		s.ensureExtras().Rewrite = true
+	}
 	for id := range in.Stored.Received {
 		s.queue.ResumeReceived(id)
 	}
+}
+
+// exposeRestored lets messages and clients find a session from beginRestore.
+func (cl *Cluster) exposeRestored(old, s *Session, in *FailoverSession) {
 	for filter, record := range in.Stored.Subscriptions.All() {
-		sub, err := b.readSubscription(codec.NewReader(record))
-		if err != nil {
-			b.log.Error("cannot restore a subscription after the loss of its node",
-				"client_id", in.ClientID,
-				"topic", filter, "error", err)
-		}
-		if sub == nil {
-			continue
-		}
-		sub.s = s
-		if _, err := s.subscribe(sub); err != nil {
-			b.log.Error("a subscription is not restored after the loss of its node, "+
-				"because it is not allowed",
-				"client_id", in.ClientID,
-				"topic", filter, "error", err)
-		}
+		s.restoreSubscription(filter, record)
 	}
 	s.Visit(s.countInQuota) // messages reach it through its subscriptions already
 	cl.putRestored(old, s)
-	return s
+}
+
+func (s *Session) restoreSubscription(filter string, record []byte) {
+	sub, err := s.b.readSubscription(codec.NewReader(record))
+	if err != nil {
+		s.b.log.Error("cannot restore a subscription after the loss of its node",
+			"client_id", s.clientID, "topic", filter, "error", err)
+	}
+	if sub == nil {
+		return
+	}
+	sub.s = s
+	if _, err := s.subscribe(sub); err != nil {
+		s.b.log.Error("a subscription is not restored after the loss of its node, "+
+			"because it is not allowed", "client_id", s.clientID, "topic", filter, "error", err)
+	}
 }
 
 // restoreBacklog is the part of RestoreSession for the entries that stay in the store.
@@ -129,7 +150,7 @@ func (s *Session) FinishRestore() {
 			had := (seen && e.Share == "") || s.hasQueued(&e.Entry) ||
 				(i == 0 && s.isBelowWatermark(e.Msg))
 			if !had || s.isForFurtherSubscription(&e.Entry, e.filter) {
-				s.queue.Push(e.Entry)
+				s.pushCollected(&e.Entry)
 				s.markSeenFor(&e.Entry, e.filter)
 			}
 		}
@@ -139,6 +160,18 @@ func (s *Session) FinishRestore() {
 	if placed := s.b.cluster.State().Placement(s.clientID); placed != nil && placed.Node != "" && placed.Epoch > placed.MovedEpoch {
 		s.deferExpiry() // the client has been connecting since before the session was here
 	}
+}
+
+// pushCollected adds a collected message to the queue. As in take, expired messages make room for
+// it. The caller holds s.mu.
+func (s *Session) pushCollected(e *core.Entry) {
+	now := s.b.Nano()
+	s.queue.Expire(e.Msg, now)
+	if s.queue.MayExceed(e.Msg, now) {
+		s.offerBeyond(e, now)
+		return
+	}
+	s.queue.Push(*e)
 }
 
 // RestoreFromColdStart is RestoreSession for a session of an earlier cluster.

@@ -59,6 +59,8 @@ type PhaseData struct {
 	// PhaseRestoring: the shared store gets the whole session when the failover ends; see
 	// WriteRestored.
 	Rewrite bool
+	// PhaseRestoring: nil unless the session was created before it was read from the shared store.
+	unread *UnreadSession
 	// PhaseCommitting: which messages the session has had at its previous owner node.
 	History *dedup.History
 }

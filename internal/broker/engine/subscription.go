@@ -143,8 +143,10 @@ func (s *Session) subscribeRestricted(sub *Subscription, r Restriction) (isNew b
 		return false, errTooManySubscriptions
 	}
 	if old != nil {
-		s.setRight(old, r) // a suspended member returns to its group
-		sub.retainedPending = old.retainedPending
+		s.setRight(old, r)             // a suspended member returns to its group
+		if s.phase != PhaseRestoring { // otherwise sub is the stored one
+			sub.retainedPending = old.retainedPending
+		}
 	}
 	s.subs.Put(sub)
 	s.restrict(sub.filter, r)

@@ -31,11 +31,11 @@ type FailoverPlan struct {
 	// Sessions are those that the applying node must restore.
 	Sessions []FailoverSession
 
-	// DefersAbsent allows ReassignSessions to leave the sessions of absent clients out of Routes
-	// and Sessions; see failover_absent.go. It needs AbsentLevel, and sessions in the State.
-	DefersAbsent bool
-	// Absent has the ClientIDs of the sessions that the applying node gets in that way.
-	Absent   []string
+	// Level is the format level of the cluster. It decides whether ReassignSessions leaves the
+	// sessions of absent clients out of Routes and Sessions; see failover_absent.go.
+	Level int
+	// Absent has the sessions that the applying node gets in that way.
+	Absent   []AbsentSession
 	deferred bool   // some node gets sessions in that way
 	self     string // the applying node
 }

@@ -16,13 +16,23 @@ import (
 // A successor restores these sessions in the background (node/failover_absent.go), and announces
 // their routes like any others. Then it proposes AnnouncedCommand, and is no heir any more. The
 // routes of the failed node are removed after the last heir.
+//
+// If the nodes share a store, the State does not know who has disconnected. All clients of the
+// failed node then count as absent, unless a will or a shared group depends on their sessions.
 
 // AbsentLevel is the format level that has introduced inherited routes.
 const AbsentLevel = 6
 
-// fewAbsent is the number of absent clients up to which a failover treats their sessions like all
-// others. That takes a few milliseconds.
-const fewAbsent = 256
+// AllAbsentLevel is the format level from which a failover defers the sessions of absent clients
+// with any store, and however few they are. Before, they must be in the State, and more than
+// fewAbsent.
+const AllAbsentLevel, fewAbsent = 7, 256
+
+// AbsentSession is a session that its successor restores after the failover.
+type AbsentSession struct {
+	ClientID string
+	Served   uint64 // see FailoverSession.Served
+}
 
 // inheritance has the routes of a failed node that are not shared.
 type inheritance struct {
@@ -54,6 +64,15 @@ func (sess *Session) isAbsent() bool {
 		return false
 	}
 	return !sess.Subscriptions.hasShared() && !hasGroupEntry(sess.Entries)
+}
+
+// countsAsAbsent reports whether a failover may defer a client's session. The caller holds s.mu.
+func (s *State) countsAsAbsent(id string) bool {
+	sess := s.session(id)
+	if s.sharesStore() {
+		return sess != nil && sess.Expiry > 0 && !sess.Subscriptions.hasShared()
+	}
+	return sess.isAbsent()
 }
 
 // noteAbsence records in the placement of a client whether its session is absent. A failover then
@@ -109,34 +128,77 @@ func (s *State) hasManyAbsent(node string) bool {
 	return false
 }
 
+// defersAbsent reports whether a failover leaves the sessions of absent clients for later. The
+// caller holds s.mu.
+func (s *State) defersAbsent(plan *FailoverPlan) bool {
+	switch {
+	case len(plan.candidates) == 0:
+		return false
+	case s.sharesStore(): // the next Restorer reads all its sessions anyway
+		return plan.Level >= AllAbsentLevel && s.store.Restored
+	case plan.Level == AbsentLevel:
+		return s.hasManyAbsent(plan.Failed)
+	}
+	return plan.Level >= AllAbsentLevel
+}
+
 // reassignAbsent gives the sessions of absent clients to their successors, if the plan defers them.
 // It returns the other clients of the failed node that have a plainPlacement. The caller holds
 // s.mu.
 func (s *State) reassignAbsent(index uint64, plan *FailoverPlan) (others []string) {
-	plan.deferred = plan.DefersAbsent && len(plan.candidates) > 0 && s.hasManyAbsent(plan.Failed)
+	defers := s.defersAbsent(plan)
+	bounds := s.shareBounds(plan)
 	roles := make(map[*role][]*role) // by the role before, for each candidate
 	for id, p := range s.placements.plain {
 		if p.role.owner != plan.Failed && p.role.node != plan.Failed {
 			continue
 		}
-		if !plan.deferred || p.role.owner != plan.Failed ||
-			!p.knownAbsent && !s.session(id).isAbsent() {
+		if !defers || p.role.owner != plan.Failed || !p.knownAbsent && !s.countsAsAbsent(id) {
 			others = append(others, id)
 			continue
 		}
+		plan.deferred = true
 		if roles[p.role] == nil {
 			roles[p.role] = s.rolesAfterFailover(index, plan, p)
 		}
 		s.placements.view.save(id)
-		p.role = roles[p.role][spread(p.epoch, index, len(plan.candidates))]
+		candidate, _ := slices.BinarySearch(bounds, 1+spread(p.epoch, index, bounds[len(bounds)-1]))
+		p.role = roles[p.role][candidate]
 		if plan.Routes[p.role.owner] == nil {
 			plan.Routes[p.role.owner] = make(map[string]int)
 		}
 		if p.role.owner == plan.self {
-			plan.Absent = append(plan.Absent, id)
+			absent := AbsentSession{ClientID: id}
+			if !p.knownAbsent {
+				absent.Served = s.session(id).claimed
+			}
+			plan.Absent = append(plan.Absent, absent)
 		}
 	}
 	return others
+}
+
+// shareBounds returns the running sums of the candidates' shares of the absent sessions. From
+// AllAbsentLevel on, a share is what the candidate lacks of an even distribution. Absent clients do
+// not move by themselves, so equal shares would let a rolling restart gather them on one node. The
+// caller holds s.mu.
+func (s *State) shareBounds(plan *FailoverPlan) (bounds []int) {
+	owned := make([]int, len(plan.candidates))
+	all := 0
+	if plan.Level >= AllAbsentLevel && len(plan.candidates) > 1 {
+		for _, p := range s.placements.plain {
+			all++
+			if i := slices.Index(plan.candidates, p.role.owner); i >= 0 {
+				owned[i]++
+			}
+		}
+	}
+	sum := 0
+	for _, has := range owned {
+		sum += 1 + max(0, all/len(owned)-has)
+		bounds = append(bounds, sum)
+	}
+	return bounds
 }
 
 // spread returns a number below n for the epoch of a claim. It differs from one failover to the

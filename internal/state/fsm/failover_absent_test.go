@@ -63,7 +63,9 @@ func fleetState(n int, owners ...string) (*State, *routeCounter) {
 func evict(s *State, index uint64, failed string, defers bool) *FailoverPlan {
 	s.Leave(index, failed)
 	plan := s.PlanFailover(failed, "b")
-	plan.DefersAbsent = defers
+	if defers {
+		plan.Level = AllAbsentLevel
+	}
 	s.ReassignSessions(index, plan, "b")
 	s.ReassignRoutes(plan)
 	return plan
@@ -105,15 +107,15 @@ func ownedBy(s *State, node string) (ids []string) {
 	return ids
 }
 
-// The sessions that a node has got in one failover are divided again in the next one.
+// In a rolling restart, the two nodes that run always have half of the sessions each.
 func TestRepeatedFailoversSpreadAbsentSessions(t *testing.T) {
 	const n = 16 * fewAbsent
-	s, _ := fleetState(n, "a")
-	evict(s, 2, "a", true)
-	require.InEpsilon(t, n/2, len(ownedBy(s, "c")), 0.1)
-	s.Enter("a", Member{Since: 3})
-	evict(s, 4, "c", true)
-	require.InEpsilon(t, n/4, len(ownedBy(s, "a")), 0.1)
+	s, _ := fleetState(n, "a", "b", "c")
+	for i, node := range []string{"a", "c", "a"} {
+		evict(s, uint64(2+2*i), node, true)
+		require.InEpsilon(t, n/2, len(ownedBy(s, "b")), 0.1)
+		s.Enter(node, Member{Since: uint64(3 + 2*i)})
+	}
 }
 
 func TestRoutesAreInheritedUntilAllHeirsHaveAnnounced(t *testing.T) {
