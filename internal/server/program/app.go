@@ -203,7 +203,7 @@ func (a *App) run(ctx context.Context, serve func(ctx context.Context, a *App) e
 	if _, err := memlimit.Set(); err != nil && !errors.Is(err, memlimit.ErrNoLimit) {
 		a.Log.Debug("no memory limit found", "error", err)
 	}
-	collectLess()
+	adjustGOGC()
 	a.memory = memoryLimit(a.Loaded)
 	defer collectWithin(a.memory)()
 	if !a.PprofEnable {

@@ -17,11 +17,16 @@ const (
 	// defaultGOGC is Go's default: the heap may grow by as much as is in use.
 	defaultGOGC = 100
 	highestGOGC = 400
+	// A heap with more than mostGrowth bytes in use may grow by only that much, but always by
+	// lowestGOGC percent. Such a heap is mostly sessions and retained messages, which stay.
+	mostGrowth = 640 << 20
+	lowestGOGC = 50
 )
 
-// collectLess sets GOGC after each garbage collection, so that the heap can grow to leastHeap. It
-// does nothing if the environment sets GOGC, or if the memory limit of the process is low.
-func collectLess() {
+// adjustGOGC sets GOGC after each garbage collection, so that a small heap can grow to leastHeap,
+// and a large one does not double. It does nothing if the environment sets GOGC, or if the memory
+// limit of the process is low.
+func adjustGOGC() {
 	if os.Getenv("GOGC") != "" || debug.SetMemoryLimit(-1) < 8*leastHeap {
 		return
 	}
@@ -38,9 +43,12 @@ func collectLess() {
 // message.
 var stopHeapProfile = sync.OnceFunc(func() { runtime.MemProfileRate = 0 })
 
-// gogc returns the value of GOGC for a heap of which live bytes are in use. It is a multiple of 50,
+// gogc returns the value of GOGC for a heap of which live bytes are in use. It changes in steps,
 // because each change stops the program for a moment.
 func gogc(live uint64) int {
+	if live > mostGrowth {
+		return int(max(mostGrowth*10/live*10, lowestGOGC))
+	}
 	free := int64(leastHeap) - int64(live) //nolint:gosec // no heap has 2^63 bytes
 	percent := free * 100 / int64(max(live, 1)) / 50 * 50
 	return int(min(max(percent, defaultGOGC), highestGOGC))

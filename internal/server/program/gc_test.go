@@ -18,7 +18,9 @@ func TestSmallHeapsAreCollectedLessOften(t *testing.T) {
 		{16 << 20, 300},
 		{20 << 20, 200},
 		{32 << 20, 100},
-		{1 << 30, 100},
+		{640 << 20, 100},
+		{1 << 30, 60},
+		{8 << 30, 50},
 	} {
 		require.Equal(t, c.gogc, gogc(c.live), "with %d bytes in use", c.live)
 	}
