@@ -32,6 +32,9 @@ const (
 	minItems = maxItems / 2
 )
 
+// spareItems is the room by which a leaf grows.
+const spareItems = 4
+
 // freeze returns the root of a view of the current contents. The view can be read without a lock,
 // and is valid for ever.
 func (t *tree[V]) freeze() *page[V] {
@@ -81,6 +84,9 @@ func (t *tree[V]) set(name string, v V, owned bool) (old V, replaced bool) {
 		case p.below == nil:
 			if !owned {
 				name = strings.Clone(name)
+			}
+			if n := len(p.items); n == cap(p.items) { // Insert would double the memory
+				p.items = append(make([]item[V], 0, n+spareItems), p.items...)
 			}
 			p.items = slices.Insert(p.items, i, item[V]{name, v})
 			t.size++

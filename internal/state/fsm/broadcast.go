@@ -32,12 +32,25 @@ type Broadcasts struct {
 	earlier *Broadcasts
 }
 
-// link is an entry that sessions share. Only refs changes, under the State's lock.
+// link is an entry that sessions share. Only refs and single change, under the State's lock.
 type link struct {
 	entry  session.Entry // without a number
 	before *link
-	length uint64 // of the list that ends here
-	refs   int    // the links and the sessions that point to it
+	length uint64      // of the list that ends here
+	refs   int         // the links and the sessions that point to it
+	single *Broadcasts // see internBroadcasts
+}
+
+// internBroadcasts returns Broadcasts that are equal to b. Most sessions of a fleet have a single
+// range with the same numbers, so they get the same pointer. The caller holds the State's lock.
+func internBroadcasts(b Broadcasts) *Broadcasts {
+	if b.earlier != nil {
+		return new(b)
+	}
+	if l := b.last; l.single == nil || *l.single != b {
+		l.single = new(b)
+	}
+	return b.last.single
 }
 
 // linkKey has all in which two links can differ.
@@ -155,7 +168,7 @@ func (s *State) addBroadcast(sess *Session, e *session.Entry) bool {
 		return false
 	}
 	old := sess.broadcasts
-	now := &Broadcasts{numbers: Range{e.Seq, e.Seq}, earlier: old}
+	now := Broadcasts{numbers: Range{e.Seq, e.Seq}, earlier: old}
 	var before *link
 	// A list whose first entries have ended does not grow, so that its memory is freed in the end.
 	if old != nil && old.numbers.Through+1 == e.Seq && old.numbers.From+old.last.length == e.Seq {
@@ -172,8 +185,8 @@ func (s *State) addBroadcast(sess *Session, e *session.Entry) bool {
 	if now.last == nil {
 		now.last = s.links.add(before, *e)
 	}
-	s.links.replace(old, now)
-	sess.broadcasts = now
+	sess.broadcasts = internBroadcasts(now)
+	s.links.replace(old, sess.broadcasts)
 	sess.Top = e.Seq
 	return true
 }
@@ -327,5 +340,5 @@ func (s *State) restoreBroadcasts(kind byte, r *codec.Reader, rest *restoring) {
 		return
 	}
 	l.refs++
-	sess.broadcasts = &Broadcasts{numbers, l, sess.broadcasts}
+	sess.broadcasts = internBroadcasts(Broadcasts{numbers, l, sess.broadcasts})
 }
