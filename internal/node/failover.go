@@ -213,6 +213,7 @@ func (q *failovers) run() {
 		var f *failover
 		if len(q.queue) > 0 {
 			f = q.queue[0]
+			q.queue[0] = nil // or the array would keep all its sessions in memory
 			q.queue = q.queue[1:]
 			q.busy = true
 			q.restoring = f.index
