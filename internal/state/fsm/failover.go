@@ -149,7 +149,8 @@ func (s *State) ReassignSessions(index uint64, plan *FailoverPlan, self string) 
 		s.recordFailure(plan.Failed, Failure{Successors: successors, Index: index})
 	}
 	s.mu.Unlock()
-	if len(plan.candidates) == 0 {
+	// A node that has restarted keeps its routes, so the other nodes need no copy of them.
+	if len(plan.candidates) == 0 && (plan.Successor != plan.Failed || plan.Successor == self) {
 		plan.Routes[plan.Successor] = s.RouteCounts(plan.Failed)
 	}
 }

@@ -149,8 +149,19 @@ func (s *State) reassignAbsent(index uint64, plan *FailoverPlan) (others []strin
 	defers := s.defersAbsent(plan)
 	bounds := s.shareBounds(plan)
 	roles := make(map[*role][]*role) // by the role before, for each candidate
-	for id, p := range s.placements.plain {
-		if p.role.owner != plan.Failed && p.role.node != plan.Failed {
+	hasFailed := func(r *role) bool { return r.owner == plan.Failed || r.node == plan.Failed }
+	var kept []keyed[*plainPlacement]
+	for id, p := range s.placements.plainWhere(hasFailed) {
+		if plan.Successor == plan.Failed && p.role.owner == plan.Failed && p.hasSession() {
+			// Its owner has restarted. reassignClient would change nothing but the role either.
+			if roles[p.role] == nil {
+				roles[p.role] = s.rolesAfterFailover(index, plan, p)
+			}
+			s.placements.view.save(id)
+			p.role = roles[p.role][0]
+			if plan.Failed == plan.self {
+				kept = append(kept, keyed[*plainPlacement]{id, p})
+			}
 			continue
 		}
 		if !defers || p.role.owner != plan.Failed || !p.knownAbsent && !s.countsAsAbsent(id) {
@@ -175,6 +186,15 @@ func (s *State) reassignAbsent(index uint64, plan *FailoverPlan) (others []strin
 			plan.Absent = append(plan.Absent, absent)
 		}
 	}
+	if len(kept) > 0 {
+		plan.Sessions = make([]FailoverSession, 0, len(kept)+len(others)+len(s.placements.full))
+	}
+	for _, e := range kept {
+		plan.Sessions = append(plan.Sessions, FailoverSession{
+			ClientID: e.key, Stored: e.value.copySession(new(Session)),
+			Placement: *e.value.expand(new(Placement)),
+		})
+	}
 	return others
 }
 
@@ -186,8 +206,9 @@ func (s *State) shareBounds(plan *FailoverPlan) (bounds []int) {
 	owned := make([]int, len(plan.candidates))
 	all := 0
 	if plan.Level >= AllAbsentLevel && len(plan.candidates) > 1 {
-		for _, p := range s.placements.plain {
-			all++
+		all = len(s.placements.plain)
+		stays := func(r *role) bool { return r.owner != plan.Failed }
+		for _, p := range s.placements.plainWhere(stays) {
 			if i := slices.Index(plan.candidates, p.role.owner); i >= 0 {
 				owned[i]++
 			}
@@ -218,7 +239,7 @@ func (s *State) rolesAfterFailover(index uint64, plan *FailoverPlan, p *plainPla
 	now := p.expand(new(Placement))
 	now.Node = ""
 	now.recordFailover(index)
-	for _, name := range plan.candidates {
+	for _, name := range plan.Candidates() {
 		now.Owner = name
 		roles = append(roles, s.placements.shareRole(now))
 	}

@@ -158,5 +158,34 @@ func (t *placementTable) all() iter.Seq2[string, *Placement] {
 	}
 }
 
+// plainWhere returns the plain placements whose roles match, in no order. The loop may
+// change them, but must not add or delete one.
+//
+// Nearly each placement is a miss of the processor's cache, and the log waits meanwhile. So a short
+// loop reads many of them together, in which the misses overlap.
+func (t *placementTable) plainWhere(matches func(*role) bool) iter.Seq2[string, *plainPlacement] {
+	return func(yield func(string, *plainPlacement) bool) {
+		var roles [128]*role
+		batch := make([]keyed[*plainPlacement], 0, len(roles))
+		left := len(t.plain)
+		for id, p := range t.plain {
+			batch = append(batch, keyed[*plainPlacement]{id, p})
+			left--
+			if len(batch) < len(roles) && left > 0 {
+				continue
+			}
+			for i, e := range batch {
+				roles[i] = e.value.role
+			}
+			for i, e := range batch {
+				if matches(roles[i]) && !yield(e.key, e.value) {
+					return
+				}
+			}
+			batch = batch[:0]
+		}
+	}
+}
+
 // withWills returns at least those Placements that have a Will or Due wills.
 func (t *placementTable) withWills() map[string]*Placement { return t.full }

@@ -77,3 +77,20 @@ func TestSnapshotIgnoresLaterPacking(t *testing.T) {
 	require.Equal(t, want, s.Checksums())
 	require.Empty(t, s.unpacked)
 }
+
+// Nodes may differ in which sessions they have packed, and must reach the same state.
+func TestRestartIsTheSameForPackedSessions(t *testing.T) {
+	packed, _ := fleetState(300, "a", "b")
+	unpacked, _ := fleetState(300, "a", "b")
+	for i, node := range []string{"a", "b", "b"} {
+		for _, id := range unpacked.placements.ids() {
+			unpacked.unpack(id)
+		}
+		want, got := unpacked.PlanFailover(node, node), packed.PlanFailover(node, node)
+		unpacked.ReassignSessions(uint64(2+i), want, "b")
+		packed.ReassignSessions(uint64(2+i), got, "b")
+		require.Equal(t, unpacked.Checksums(), packed.Checksums())
+		require.ElementsMatch(t, want.Sessions, got.Sessions)
+		require.Equal(t, want.Routes["b"], got.Routes["b"])
+	}
+}
