@@ -60,13 +60,16 @@ func (c *client) send(p packets.Packet) {
 	}
 }
 
-// await returns the next packet of a type, or nil after an error. It counts the messages, and does
-// not acknowledge them, so that they come again if the client must try again.
+// await returns the next packet of a type, or nil after an error. It counts and acknowledges the
+// messages.
 func (c *client) await(want packets.Type) (p packets.Packet) {
 	for c.err == nil {
 		p, c.err = c.c.Read(c.c.Timeout)
-		if c.err == nil && p.Type() == packets.TypePublish {
+		if m, ok := p.(*packets.Publish); ok {
 			c.received++
+			if m.QoS > 0 {
+				c.send(&packets.PubAck{PacketID: m.PacketID})
+			}
 		}
 		if c.err == nil && p.Type() == want {
 			return p

@@ -1,0 +1,85 @@
+//go:build integration
+
+package durability_test
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/shoalmq/shoal"
+	"github.com/shoalmq/shoal/cluster"
+	"github.com/shoalmq/shoal/cluster/clustertest"
+	"github.com/shoalmq/shoal/cluster/clustertest/internal/bubble"
+	"github.com/shoalmq/shoal/cluster/clustertest/internal/mqtt"
+	"github.com/shoalmq/shoal/internal/testkit/longtest"
+	"github.com/shoalmq/shoal/packets"
+)
+
+// Messages for all come in turn with messages for single devices, while the owner of the sessions
+// is killed. Then all nodes restart from snapshots.
+func TestBroadcastsSurviveAFailoverAndARestart(t *testing.T) {
+	for _, qos := range longtest.Some(t, 1, []packets.QoS{2, 1}) {
+		t.Run(fmt.Sprint("QoS ", qos), func(t *testing.T) {
+			bubble.Both(t, func(t *testing.T, c *clustertest.Cluster) {
+				const step = 100
+				r := bubble.RolesOf(t, c)
+				leaveFleet(t, c, r.Other)
+				pub := mqtt.Connect(t, c, r.Publisher, "pub", mqtt.Expiry(600))
+				var killing sync.WaitGroup
+				all := mqtt.Numbered(16)
+				for i, payload := range all {
+					if i == 9 {
+						killing.Go(func() {
+							time.Sleep(100 * time.Millisecond)
+							c.Kill(r.Other)
+						})
+					}
+					if i%5 != 2 {
+						require.Equal(t, packets.Success, pub.Publish(qos, "all", payload))
+						continue
+					}
+					for device := 0; device < fleetSize; device += step {
+						require.Equal(t, packets.Success, pub.Publish(qos, deviceName(device)+"/x", payload))
+					}
+				}
+				killing.Wait()
+				c.Kill(r.Leader)
+				c.Kill(r.Publisher)
+				for i := range c.Nodes() {
+					c.StartAgain(i)
+				}
+				c.AwaitServing(r.Other)
+				expectCommands(t, c, r.Other, step, all...)
+			}, clustertest.WithDisk(),
+				clustertest.WithConfig(func(_ int, cfg *cluster.Config) { cfg.SnapshotEntries = 40 }))
+		})
+	}
+}
+
+func TestBroadcastsStayOffTheDiskAndWithinTheLimitOfAQueue(t *testing.T) {
+	const limit = 20
+	bubble.In(t, func(t *testing.T, c *clustertest.Cluster) {
+		leaveFleet(t, c, 0)
+		b := c.Node(0).Broker()
+		payload := strings.Repeat("x", 20_000)
+		var publishing sync.WaitGroup
+		for range limit + 2 { // all at once, so that most are still deferred when the last one comes
+			publishing.Go(func() {
+				require.NoError(t, b.Publish(t.Context(), shoal.Message{TopicName: "all", QoS: 1, Payload: []byte(payload)}))
+			})
+		}
+		publishing.Wait()
+		time.Sleep(5 * time.Second)
+		require.Equal(t, limit*fleetSize, b.Metrics().QueuedMessages)
+		require.Zero(t, b.Metrics().BacklogBytes)
+		expectCommands(t, c, 1, 200, slices.Repeat([]string{payload}, limit)...)
+	}, clustertest.WithDisk(), clustertest.WithBroker(func(int) []shoal.Option {
+		return []shoal.Option{shoal.WithAnonymous(), shoal.WithLimits(shoal.Limits{QueuedMessages: limit})}
+	}))
+}
