@@ -169,13 +169,13 @@ func TestBroadcastHoldsUpOnlyItsOwnPublisher(t *testing.T) {
 	ended, cancel := context.WithCancel(t.Context())
 	cancel()
 	require.Error(t, n.Routing().Wait(ended), "a session must not move without the broadcast")
-	var wg sync.WaitGroup
-	wg.Go(func() { receive("backend", "follows") })
+	receive("backend", "follows")
+	receive("bystander", "passes too")
+	require.Equal(t, "passes too <nil>", <-accepted)
 	unlockSession(first)
-	wg.Wait()
 	require.ElementsMatch(t, []string{"all <nil>", "follows <nil>"}, []string{<-accepted, <-accepted})
 	var topics []string
 	last.Queue().Entries(func(e *core.Entry) { topics = append(topics, e.Msg.TopicName) })
-	require.Equal(t, []string{"passes", "all", "follows"}, topics)
+	require.Equal(t, []string{"passes", "passes too", "all", "follows"}, topics)
 	require.NoError(t, n.Routing().Wait(t.Context()))
 }

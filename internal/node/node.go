@@ -30,11 +30,10 @@ type clusterNode struct {
 	storeLease *storeLease   // nil unless the nodes share a store
 	spool      *spool.Writer // nil unless backlogs are on this node's disk
 
-	remote    remoteRoutes
-	failovers failovers
-	absent    absentFailovers
-	// background is nil unless a message from another node is being delivered in the background.
-	background atomic.Pointer[backgroundDelivery]
+	remote     remoteRoutes
+	failovers  failovers
+	absent     absentFailovers
+	background backgroundQueue
 	attempts   engine.Recent[uint64] // that have succeeded; see relay.attempt
 	// turns has an *atomic.Uint64 for each shared group: the number of messages from this node.
 	turns sync.Map

@@ -98,7 +98,6 @@ func (n *clusterNode) receiveOne(batch *engine.Batch, rd *codec.Reader, in *inbo
 	}
 	record = record[:len(record)-len(rd.Rest())]
 	r.BeginForwarded(f, index, batch.Nano())
-	n.awaitEarlierMessage(r.Publisher())
 	n.b.TraceHop(trace.Received, r, in.from)
 	if f.SequenceFailed() {
 		n.FailedSequences().Add(f.Sequence)

@@ -3,6 +3,8 @@ package node
 import (
 	"bytes"
 	"strings"
+	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/shoalmq/shoal/internal/base/codec"
@@ -19,8 +21,10 @@ import (
 // the background. A delivery to so many takes about a twentieth of a second.
 const manySubscriptions = 1 << 14
 
-// backgroundDelivery is a message from another node that is being delivered in the background. A
-// node has one at most.
+// maxBackground is the number of messages that may wait for their delivery in the background.
+const maxBackground = 4096
+
+// backgroundDelivery is a message from another node that is being delivered in the background.
 type backgroundDelivery struct {
 	publisher string
 	done      chan struct{}
@@ -29,36 +33,80 @@ type backgroundDelivery struct {
 	delay time.Duration
 }
 
-// awaitEarlierMessage returns when no message of a publisher is being delivered in the background.
-func (n *clusterNode) awaitEarlierMessage(publisher string) {
-	if d := n.background.Load(); d != nil && d.publisher == publisher {
-		<-d.done
-	}
+// backgroundQueue has these messages, which are delivered one after another.
+type backgroundQueue struct {
+	len    atomic.Int32
+	mu     sync.Mutex
+	last   *backgroundDelivery
+	lastOf map[string]*backgroundDelivery // by publisher
 }
 
-// deliverInBackground begins to deliver the message in the batch if it has many recipients, and
-// reports whether it has. record is its encoding. It leaves out the messages whose order also
-// matters for others than their publisher: retained ones, and those for which a shared store, a
-// shared group or a failover has rules.
+// lastFrom returns the last message of a publisher that is not delivered yet, or nil.
+func (q *backgroundQueue) lastFrom(publisher string) *backgroundDelivery {
+	if q.len.Load() == 0 {
+		return nil
+	}
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	return q.lastOf[publisher]
+}
+
+// add appends a message, and returns the one before it, or nil.
+func (q *backgroundQueue) add(d *backgroundDelivery) (before *backgroundDelivery) {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	if q.lastOf == nil {
+		q.lastOf = make(map[string]*backgroundDelivery)
+	}
+	before = q.last
+	q.last = d
+	q.lastOf[d.publisher] = d
+	q.len.Add(1)
+	return before
+}
+
+// finish records that a message is delivered.
+func (q *backgroundQueue) finish(d *backgroundDelivery) {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	if q.lastOf[d.publisher] == d {
+		delete(q.lastOf, d.publisher)
+	}
+	q.len.Add(-1)
+	close(d.done)
+}
+
+// deliverInBackground begins to deliver the message in the batch if it has many recipients, or
+// follows such a message of its publisher. It reports whether it has. record is its encoding.
+//
+// It leaves out the messages whose order also matters for others than their publisher: retained
+// ones, and those for which a shared store, a shared group or a failover has rules. For these, it
+// waits until the publisher's earlier messages are delivered.
 func (n *clusterNode) deliverInBackground(batch *engine.Batch, record []byte, in *inbound) bool {
 	f := &nodeBatchOf(batch).received
-	if !batch.HasMatches(manySubscriptions) || f.Packet.Retain || len(f.Groups) > 0 ||
-		f.FailoverIndex != 0 || n.SharedWriter() != nil {
+	publisher := batch.Routed().Publisher()
+	earlier := n.background.lastFrom(publisher)
+	if earlier == nil && !batch.HasMatches(manySubscriptions) {
 		return false
 	}
-	d := &backgroundDelivery{
-		publisher: strings.Clone(batch.Routed().Publisher()), done: make(chan struct{}),
-	}
-	if !n.background.CompareAndSwap(nil, d) {
+	if f.Packet.Retain || len(f.Groups) > 0 || f.FailoverIndex != 0 || n.SharedWriter() != nil ||
+		n.background.len.Load() >= maxBackground {
+		if earlier != nil {
+			<-earlier.done
+		}
 		return false
 	}
+	d := &backgroundDelivery{publisher: strings.Clone(publisher), done: make(chan struct{})}
+	before := n.background.add(d)
 	in.background = append(in.background, d)
 	in.wait.Add()
 	record = bytes.Clone(record) // the memory of the batch is reused
 	n.Spawn(func() {
+		if before != nil {
+			<-before.done
+		}
 		n.deliverRecord(record, in, d)
-		n.background.Store(nil)
-		close(d.done)
+		n.background.finish(d)
 		in.wait.Finish(packets.Success)
 	})
 	return true
@@ -93,7 +141,7 @@ func (n *clusterNode) leaveRouting(entered uint32, in *inbound) {
 		n.Routing().Leave(entered)
 		return
 	}
-	last := in.background[len(in.background)-1] // the others were over before it began
+	last := in.background[len(in.background)-1] // the others end before it
 	n.Spawn(func() {
 		<-last.done
 		n.Routing().Leave(entered)

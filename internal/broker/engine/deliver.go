@@ -15,8 +15,10 @@ import (
 // of these subscriptions [MQTT-3.3.4-2, -4].
 func (b *Broker) deliverOverlapping(batch *Batch) {
 	subs := batch.overlap
-	if len(subs) > 1 {
-		slices.SortStableFunc(subs, func(x, y *Subscription) int {
+	// Subscriptions with the same filter belong to different sessions.
+	differs := func(sub *Subscription) bool { return sub.filter != subs[0].filter }
+	if slices.ContainsFunc(subs, differs) {
+		slices.SortFunc(subs, func(x, y *Subscription) int {
 			return cmp.Compare(x.s.number, y.s.number)
 		})
 	}
