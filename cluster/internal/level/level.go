@@ -34,7 +34,8 @@ const Max = 255
 //   - 5: the time of arrival of each message, queued messages of QoS 0, the withdrawal of a claim,
 //     the last resort of a relay, and further named requests.
 //   - 6: named requests about full queues, and about the longest queues of tenants.
-//   - 7: the flag of a subscription whose retained messages are not all queued yet, the
+//   - 7: broadcasts that sessions share, in commands and snapshots (fsm/broadcast.go),
+//     the flag of a subscription whose retained messages are not all queued yet, the
 //     correction of the clock, and named requests about clocks and open exchanges. The lease of a
 //     shared store comes with it, but is written at any level, since earlier versions ignore it.
 //     A forwarded message says whether its acknowledgement may linger.

@@ -17,7 +17,7 @@
 //	route_           finding the subscribers of a message
 //	deliver_         putting it into a session and sending it
 //	subscribe        SUBSCRIBE and UNSUBSCRIBE; retained_ sends retained messages for them
-//	session_         the life of a session, and the steps of takeover and failover
+//	session_         the life of a session, its sleep, and the steps of takeover and failover
 //	group_           shared subscriptions
 //	store_           where and when sessions are stored
 //	will_, auth_, limits_, bans, warnings
