@@ -22,16 +22,65 @@ const (
 	// A portion ends at one of these.
 	portionSessions = 2048
 	portionEntries  = 16 * portionSessions
+	// maxDeferredBytes limits the messages with deferred entries, of which Store.Throttle does not
+	// know yet.
+	maxDeferredBytes = 32 << 20
+	// maxSharedEntries limits the search for an equal deferredEntry.
+	maxSharedEntries = 64
 )
 
 // deferredEntry is an entry that a session has taken, and that is not in its queue yet. It never
 // changes, and sessions share it.
 type deferredEntry struct {
-	entry core.Entry
-	// wait is the acknowledgement. It has one count for each session with this entry.
-	wait    *ack.Pending
+	entry   core.Entry
+	wait    *ack.Pending // that of its deferral
 	earlier *deferredEntry
 	size    quota.Size // with the earlier ones
+}
+
+// deferral has the deferred entries of the message that is being routed.
+type deferral struct {
+	// wait is a part of the acknowledgement. It has a count for each session, and one until
+	// endDeferral.
+	wait    *ack.Pending
+	entries []*deferredEntry // the last ones
+}
+
+func (b *Broker) newDeferral(r *Routed) *deferral {
+	bytes := int64(r.Message().Memory())
+	b.sessions.roomToDefer.Add(-bytes)
+	whole := r.Pending()
+	whole.Add()
+	return &deferral{wait: ack.NewPending(func(code packets.ReasonCode) {
+		b.sessions.roomToDefer.Add(bytes)
+		whole.Finish(code)
+	})}
+}
+
+// entryFor returns a deferredEntry for e that follows an earlier one, which may be nil.
+func (d *deferral) entryFor(e *core.Entry, earlier *deferredEntry) *deferredEntry {
+	for _, known := range slices.Backward(d.entries) {
+		if known.earlier == earlier && known.entry.IsLike(e) {
+			return known
+		}
+	}
+	size := quota.Size{Len: 1, Bytes: e.Msg.Cost()}
+	if earlier != nil {
+		size = size.Plus(earlier.size)
+	}
+	if len(d.entries) == maxSharedEntries {
+		d.entries = d.entries[:0]
+	}
+	d.entries = append(d.entries, &deferredEntry{*e, d.wait, earlier, size})
+	return d.entries[len(d.entries)-1]
+}
+
+// endDeferral is called when all sessions on this node have taken the message.
+func (r *Routed) endDeferral() {
+	if r.deferral != nil {
+		r.deferral.wait.Finish(packets.Success)
+		r.deferral = nil
+	}
 }
 
 // hasManyRecipients reports whether the routed message is a broadcast.
@@ -51,6 +100,8 @@ func (s *Session) mayDefer(batch *Batch, e *core.Entry) bool {
 	r := &batch.routed
 	switch {
 	case !batch.hasManyRecipients() || e.Share != "" || s.own != nil:
+		return false
+	case r.deferral == nil && s.b.sessions.roomToDefer.Load() <= 0:
 		return false
 	case r.packet.QoS == 0 || r.durability == ack.DurabilityMemory:
 		return false // no acknowledgement would keep the publisher from running ahead
@@ -72,18 +123,11 @@ func (s *Session) deferEntry(batch *Batch, e *core.Entry) {
 	r := &batch.routed
 	e.SharesBody = s.sharesBody(batch, e)
 	e.Broadcast = s.sharesEntry(batch, e.Msg)
-	d := r.deferred
-	if d == nil || d.earlier != s.deferred || !d.entry.IsLike(e) {
-		d = &deferredEntry{entry: *e, wait: r.Pending(), earlier: s.deferred}
-		d.size = quota.Size{Len: 1, Bytes: e.Msg.Cost()}
-		if d.earlier != nil {
-			d.size = d.size.Plus(d.earlier.size)
-		}
-		r.deferred = d
+	if r.deferral == nil {
+		r.deferral = s.b.newDeferral(r)
 	}
-	r.mayLinger = false // other goroutines use the acknowledgement from now on
-	d.wait.Add()
-	s.deferred = d
+	r.deferral.wait.Add()
+	s.deferred = r.deferral.entryFor(e, s.deferred)
 	s.updateQueuedBytes()
 	if !s.wakeDue {
 		s.wakeDue = true

@@ -114,6 +114,7 @@ func (b *Broker) routeLocal(batch *Batch, toGroups bool) (matched bool) {
 	if len(batch.overlap) > 0 {
 		b.deliverOverlapping(batch)
 	}
+	r.endDeferral()
 	return matched
 }
 

@@ -57,7 +57,7 @@ type Routed struct {
 	takers, refusals int32
 	// taker is the member of the shared group that has taken a message which is redelivered.
 	taker    *Session
-	deferred *deferredEntry // the last one that was made for the message
+	deferral *deferral // nil unless sessions have deferred the message
 
 	// origin identifies the exchange with the publisher; it is nil unless the message may be
 	// published again through another node. seen is set if the sessions on this node that are not

@@ -5,6 +5,7 @@ import (
 	"sync/atomic"
 
 	"github.com/shoalmq/shoal/internal/base/errs"
+	"github.com/shoalmq/shoal/internal/base/memory"
 	"github.com/shoalmq/shoal/internal/base/sorted"
 	"github.com/shoalmq/shoal/internal/broker/view"
 )
@@ -23,12 +24,14 @@ type Sessions struct {
 	claims map[string]chan struct{}
 	// toSleep is for letSessionsSleep, and toWake for storeBroadcasts.
 	toSleep, toWake sessionList
+	roomToDefer     atomic.Int64 // what is left of maxDeferredBytes
 }
 
 func (r *Sessions) init() {
 	r.byID = make(map[string]*Session)
 	r.toSleep.added = make(chan struct{}, 1)
 	r.toWake.added = make(chan struct{}, 1)
+	r.roomToDefer.Store(int64(memory.Buffer(maxDeferredBytes)))
 	r.local = make(map[Closer]struct{})
 	r.claims = make(map[string]chan struct{})
 }
