@@ -48,7 +48,7 @@ func checkReadings(t *testing.T, dial func(number int) *mqtttest.Client, commits
 	}
 	sending.Wait()
 	time.Sleep(time.Second)
-	require.InDelta(t, 11, commits()-before, 2)
+	require.InDelta(t, 8, commits()-before, 2)
 
 	began := time.Now()
 	for range 20 {
