@@ -328,7 +328,7 @@ func (n *clusterNode) runFailover(f *failover) {
 		}
 	}
 	n.b.WakeGroupsNamed(f.filters...) // the failed node may have been redelivering
-	if len(restored) > 0 && !f.imported {
+	if len(restored) > 0 && !f.coldStart {
 		n.Log().Info("sessions adopted", "node", f.failed, "sessions", len(restored))
 	}
 }

@@ -71,6 +71,7 @@ func (n *clusterNode) Start(ctx context.Context) error {
 	n.Handle(roomRequest, n.hearRoom)
 	n.Handle(fullRequest, n.hearFullQueues)
 	n.Handle(exchangesRequest, n.serveExchanges)
+	n.Handle(restoreRequest, n.serveRestore)
 	n.Handle(inFlightRequest, n.serveInFlight)
 	if n.storeLease != nil {
 		n.SetStoreLease(time.Now())

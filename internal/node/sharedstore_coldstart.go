@@ -34,9 +34,8 @@ const (
 // nodes were restarted, and their replicated log was only in memory, or its disks are gone.
 //
 // The replicated log chooses one node, the restorer. Before any node serves clients, the restorer
-// creates the sessions of the store, waits until all nodes know their routes, and proposes the
-// wills, retained messages, bans and tables. Each session later moves to the node to which its
-// client connects.
+// has the members create the sessions of the store (sharedstore_spread.go), waits until all nodes
+// know their routes, and proposes the wills, retained messages, bans and tables.
 //
 // The epochs of the new cluster must be greater than those of the old one, since Fences have them.
 // So the store counts the clusters. This number, the generation, is the upper part of each epoch.
@@ -182,15 +181,6 @@ func (j joinAttempt) restoreTables(ctx context.Context) error {
 	return errors.Join(tooEarly, err)
 }
 
-// restoreSessions makes this node the owner of all sessions in the store that have none.
-func (j joinAttempt) restoreSessions(ctx context.Context) (count int, err error) {
-	own, err := j.claimStored(ctx)
-	if err != nil {
-		return 0, err
-	}
-	return j.restoreClaimed(ctx, own)
-}
-
 // restoreClaimed creates and replicates the sessions that claimSessions has returned.
 func (j joinAttempt) restoreClaimed(ctx context.Context, own []engine.FailoverSession) (count int,
 	err error,
@@ -227,8 +217,8 @@ func (j joinAttempt) restoreClaimed(ctx context.Context, own []engine.FailoverSe
 	return count, nil
 }
 
-// claimStored claims the sessions in the store, and returns those whose owner is this node then.
-func (j joinAttempt) claimStored(ctx context.Context) (own []engine.FailoverSession, err error) {
+// restoreSessions gives an owner to all sessions in the store that have none.
+func (j joinAttempt) restoreSessions(ctx context.Context) (count int, err error) {
 	n := j.n
 	seen := make(map[string]struct{})
 	var ids []string
@@ -241,9 +231,9 @@ func (j joinAttempt) claimStored(ctx context.Context) (own []engine.FailoverSess
 		return nil
 	})
 	if err != nil {
-		return nil, err
+		return 0, err
 	}
-	return j.claimSessions(ctx, ids)
+	return j.spreadSessions(ctx, ids)
 }
 
 // claimSessions makes this node the owner of those sessions that have none, and returns all that

@@ -389,3 +389,31 @@ func TestStoreKnowsItsClusterAfterALossWhileNobodyRan(t *testing.T) {
 		require.True(t, mqtt.Connect(t, c, 1, "x", mqtt.Expiry(3600)).Ack.SessionPresent)
 	}, clustertest.WithDisk())
 }
+
+// A new cluster divides the sessions among the nodes that can write to the store.
+func TestColdStartSpreadsTheSessions(t *testing.T) {
+	for name, want := range map[string][]int{"all": {24, 23, 23}, "not the last": {47, 23, 0}} {
+		t.Run(name, func(t *testing.T) {
+			withStore(t, func(t *testing.T, c *clustertest.Cluster, s *clustertest.SharedStorage) {
+				leaveDevices(t, c, 0)
+				for i := range 3 {
+					c.Kill(i)
+				}
+				if want[2] == 0 {
+					s.Hold(c.Node(2).Name)
+				}
+				for i := range 3 {
+					c.StartAgain(i)
+				}
+				c.AwaitServing(0)
+				c.AwaitServing(1)
+				require.ElementsMatch(t, want,
+					[]int{sessionsOn(c, 0), sessionsOn(c, 1), sessionsOn(c, 2)})
+				s.Resume()
+				backend := mqtt.Connect(t, c, 0, "backend", mqtt.Clean)
+				require.Equal(t, packets.Success, backend.Publish(1, "all", "after"))
+				expectCommands(t, c, 1, everyTenth, "before", "after")
+			})
+		})
+	}
+}
