@@ -305,14 +305,26 @@ func (q *absentFailovers) restoreClient(ctx context.Context, clientID string, in
 	return nil
 }
 
+// matching returns the sessions that have subscribed to a topic, whether they are restored or not.
+func (a *absentSessions) matching(topic string) []*absentSession {
+	if !a.isIndexed() && !a.n.matchesInherited(topic) {
+		return nil // the message is for none of them, and need not wait
+	}
+	<-a.indexed
+	return a.byFilter.AppendMatches(nil, topic)
+}
+
+// matchesMany reports whether a message may have to restore more sessions than one round of reads.
+func (q *absentFailovers) matchesMany(topic string) bool {
+	return slices.ContainsFunc(q.all(), func(a *absentSessions) bool {
+		return len(a.matching(topic)) > loaders
+	})
+}
+
 // RestoreSubscribers implements engine.Node.
 func (n *clusterNode) RestoreSubscribers(topic string) {
 	for _, a := range n.absent.all() {
-		if !a.isIndexed() && !n.matchesInherited(topic) {
-			continue // the message is for none of them, and need not wait
-		}
-		<-a.indexed
-		matches := a.byFilter.AppendMatches(nil, topic)
+		matches := a.matching(topic)
 		for _, s := range matches {
 			a.restore(s)
 			if a.reader != nil && len(matches) <= loaders { // it passes a message for a fleet

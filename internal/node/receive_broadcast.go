@@ -76,21 +76,29 @@ func (q *backgroundQueue) finish(d *backgroundDelivery) {
 	close(d.done)
 }
 
-// deliverInBackground begins to deliver the message in the batch if it has many recipients, or
-// follows such a message of its publisher. It reports whether it has. record is its encoding.
-//
-// It leaves out the messages whose order also matters for others than their publisher: retained
-// ones, and those for which a shared store, a shared group or a failover has rules. For these, it
-// waits until the publisher's earlier messages are delivered.
-func (n *clusterNode) deliverInBackground(batch *engine.Batch, record []byte, in *inbound) bool {
-	f := &nodeBatchOf(batch).received
-	publisher := batch.Routed().Publisher()
-	earlier := n.background.lastFrom(publisher)
-	if earlier == nil && !batch.HasMatches(manySubscriptions) {
+// mayBeOvertaken reports whether the order of a message matters only for its publisher. That is not
+// so for a retained one, nor if a shared group or a failing store has rules for it.
+func (n *clusterNode) mayBeOvertaken(w *nodeBatch) bool {
+	f := &w.received
+	if f.Packet.Retain || len(f.Groups) > 0 || len(w.store.refusing) > 0 {
 		return false
 	}
-	if f.Packet.Retain || len(f.Groups) > 0 || f.FailoverIndex != 0 || n.SharedWriter() != nil ||
-		n.background.len.Load() >= maxBackground {
+	// Rerouted messages and those for a shared store leave the link only to restore sessions.
+	return len(n.absent.all()) > 0 || f.FailoverIndex == 0 && n.SharedWriter() == nil
+}
+
+// deliverInBackground begins to deliver the message in the batch if it has many recipients, or
+// follows such a message of its publisher. It reports whether it has. record is its encoding.
+// If the message may not pass to the background, it waits for the publisher's earlier ones.
+func (n *clusterNode) deliverInBackground(batch *engine.Batch, record []byte, in *inbound) bool {
+	w := nodeBatchOf(batch)
+	publisher := batch.Routed().Publisher()
+	earlier := n.background.lastFrom(publisher)
+	if earlier == nil && !n.absent.matchesMany(w.received.Packet.TopicName) &&
+		!batch.HasMatches(manySubscriptions) { // it comes last, because it restores sessions
+		return false
+	}
+	if !n.mayBeOvertaken(w) || n.background.len.Load() >= maxBackground {
 		if earlier != nil {
 			<-earlier.done
 		}

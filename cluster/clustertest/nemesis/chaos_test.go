@@ -55,7 +55,7 @@ func chaos(t *testing.T, h topology, seed uint64, lasts time.Duration, o history
 				&slog.HandlerOptions{Level: slog.LevelDebug}))))
 		}
 		c := clustertest.New(t, h.nodes, opts...)
-		if store == nil && h.nodes > 1 && hasFleet(seed) {
+		if h.nodes > 1 && hasFleet(seed) {
 			witness := -1
 			if h.witness {
 				witness = witnessOf(seed)

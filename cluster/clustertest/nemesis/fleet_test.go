@@ -18,8 +18,7 @@ import (
 // in the background.
 const devicesPerNode = 400
 
-// hasFleet reports whether a run with sessions in the replicated log has absent devices. The checker
-// of presence would not know them.
+// hasFleet reports whether a run has absent devices. The checker of presence would not know them.
 func hasFleet(seed uint64) bool { return !hasPresence(seed) }
 
 // servers returns the nodes that serve clients. witness is the number of that node, or -1.
