@@ -35,17 +35,7 @@ var (
 // spreadSessions has the sessions of the store restored, and returns how many exist.
 func (j joinAttempt) spreadSessions(ctx context.Context, ids []string) (count int, err error) {
 	n := j.n
-	s := spread{
-		j: j, withWill: make(map[string]bool), restored: make(map[string]int),
-		unable: make(map[string]bool),
-	}
-	err = n.SharedWriter().Store().Scan(ctx, kv.SpaceClientWills, nil, func(id, _ []byte) error {
-		s.withWill[string(id)] = true
-		return nil
-	})
-	if err != nil {
-		return 0, err
-	}
+	s := spread{j: j, restored: make(map[string]int), unable: make(map[string]bool)}
 	for some := range slices.Chunk(ids, restoredAtOnce) {
 		if err := s.round(ctx, some); err != nil {
 			return 0, err
@@ -66,20 +56,30 @@ func (j joinAttempt) spreadSessions(ctx context.Context, ids []string) (count in
 // spread is one run of spreadSessions.
 type spread struct {
 	j        joinAttempt
-	withWill map[string]bool // by ClientID
+	withWill map[string]bool // by ClientID; nil until there is another member
 	restored map[string]int  // the number of sessions, by node
 	unable   map[string]bool // the nodes that have answered with an error
 }
 
+// findWills sets withWill.
+func (s *spread) findWills(ctx context.Context) error {
+	s.withWill = make(map[string]bool)
+	store := s.j.n.SharedWriter().Store()
+	return store.Scan(ctx, kv.SpaceClientWills, nil, func(id, _ []byte) error {
+		s.withWill[string(id)] = true
+		return nil
+	})
+}
+
 // divide gives each session to the node that has the fewest so far. One with a will stays with the
 // restorer, which publishes the will, and needs the time of disconnection for that.
-func (s *spread) divide(ids []string) (parts map[string][]string) {
+func (s *spread) divide(ids, others []string) (parts map[string][]string) {
 	n := s.j.n
 	if !n.HasLevel(restoreLevel) {
 		return map[string][]string{n.Name(): ids}
 	}
 	parts = make(map[string][]string)
-	nodes := slices.DeleteFunc(n.OtherMembers(), func(node string) bool { return s.unable[node] })
+	nodes := slices.DeleteFunc(others, func(node string) bool { return s.unable[node] })
 	nodes = slices.Insert(nodes, 0, n.Name())
 	migrates := n.migration.wills.Load() != nil // then the wills are not in the store
 	byLoad := func(a, b string) int {
@@ -100,7 +100,13 @@ func (s *spread) divide(ids []string) (parts map[string][]string) {
 // round restores some sessions. The restorer takes the part of a node that cannot restore it.
 func (s *spread) round(ctx context.Context, ids []string) error {
 	self := s.j.n.Name()
-	parts := s.divide(ids)
+	others := s.j.n.OtherMembers()
+	if len(others) > 0 && s.withWill == nil {
+		if err := s.findWills(ctx); err != nil {
+			return err
+		}
+	}
+	parts := s.divide(ids, others)
 	nodes := slices.Sorted(maps.Keys(parts))
 	counts := make([]int, len(nodes))
 	failures := make([]error, len(nodes))
