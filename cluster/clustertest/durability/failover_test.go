@@ -554,7 +554,7 @@ func testSuccessorRecords(t *testing.T, publisher []mqtt.ConnectOption) {
 		owner, successor, sender, last := (leader+1)%5, (leader+2)%5, (leader+3)%5, (leader+4)%5
 		id := clientWithSuccessors(c, [][]int{{owner}}, []int{successor})
 		x := mqtt.Connect(t, c, owner, id, mqtt.Clean, mqtt.Expiry(3600))
-		x.Subscribe(2, "t")
+		x.Subscribe(2, "t", unusedGroup)
 		x.Disconnect()
 		pub := mqtt.Connect(t, c, sender, "pub", publisher...)
 		for _, i := range []int{leader, successor, last} {
@@ -590,7 +590,7 @@ func TestLateReadDoesNotEndASession(t *testing.T) {
 		id := clientWithSuccessors(c, [][]int{{owner}, {owner, slow}, {owner, other}},
 			[]int{slow, other, slow})
 		x := mqtt.Connect(t, c, owner, id, mqtt.Clean, mqtt.Expiry(3600))
-		x.Subscribe(1, "t")
+		x.Subscribe(1, "t", unusedGroup)
 		x.Disconnect()
 		pub := mqtt.Connect(t, c, last, "pub", mqtt.Clean)
 		require.Equal(t, packets.Success, pub.Publish(1, "t", "1"))
@@ -611,8 +611,12 @@ func TestLateReadDoesNotEndASession(t *testing.T) {
 	}, clustertest.WithSharedStorage(s))
 }
 
+// unusedGroup keeps a failover from leaving a session for later. Its successor would then not
+// follow from its ClientID.
+const unusedGroup = "$share/unused/unused"
+
 // clientWithSuccessors returns a ClientID whose session goes to successors[i] while the nodes
-// gone[i] are not members.
+// gone[i] are not members. The client must subscribe to unusedGroup.
 func clientWithSuccessors(c *clustertest.Cluster, gone [][]int, successors []int) string {
 	successor := func(id string, gone []int) string {
 		var names []string
