@@ -83,8 +83,8 @@ func (n *clusterNode) mayBeOvertaken(w *nodeBatch) bool {
 	if f.Packet.Retain || len(f.Groups) > 0 || len(w.store.refusing) > 0 {
 		return false
 	}
-	// Rerouted messages and those for a shared store leave the link only to restore sessions.
-	return len(n.absent.all()) > 0 || f.FailoverIndex == 0 && n.SharedWriter() == nil
+	// Rerouted messages leave the link only to restore sessions.
+	return len(n.absent.all()) > 0 || f.FailoverIndex == 0
 }
 
 // deliverInBackground begins to deliver the message in the batch if it has many recipients, or

@@ -55,6 +55,11 @@ func (n *clusterNode) Route(batch *engine.Batch) (matched bool) {
 	for i := range w.sends {
 		matched = true
 		w.sends[i].peer.SendTo(batch, w.sends[i].groups, onlyNode)
+		if r.WasDeferred() {
+			// The other node may take as long as this one. A batch has one result, so the messages
+			// of other publishers must not join it.
+			w.sends[i].peer.Flush()
+		}
 	}
 	for _, index := range held {
 		matched = true

@@ -80,8 +80,12 @@ func (r *Routed) endDeferral() {
 	if r.deferral != nil {
 		r.deferral.wait.Finish(packets.Success)
 		r.deferral = nil
+		r.wasDeferred = true
 	}
 }
+
+// WasDeferred reports whether the message is a broadcast for absent clients on this node.
+func (r *Routed) WasDeferred() bool { return r.wasDeferred }
 
 // hasManyRecipients reports whether the routed message is a broadcast.
 func (batch *Batch) hasManyRecipients() bool {

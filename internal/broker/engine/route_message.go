@@ -56,8 +56,9 @@ type Routed struct {
 	// get an error, and refusals the latter.
 	takers, refusals int32
 	// taker is the member of the shared group that has taken a message which is redelivered.
-	taker    *Session
-	deferral *deferral // nil unless sessions have deferred the message
+	taker       *Session
+	deferral    *deferral // nil unless sessions are deferring the message
+	wasDeferred bool
 
 	// origin identifies the exchange with the publisher; it is nil unless the message may be
 	// published again through another node. seen is set if the sessions on this node that are not

@@ -18,6 +18,9 @@ import (
 	"time"
 
 	"github.com/stretchr/testify/require"
+
+	"github.com/shoalmq/shoal/internal/testkit/mqtttest"
+	"github.com/shoalmq/shoal/packets"
 )
 
 var (
@@ -80,12 +83,15 @@ func measureFleet(t *testing.T, s setup) {
 
 const command = `{"install":"2.0.1","from":"https://example.com/images/2.0.1"}`
 
-// broadcast publishes n messages for all devices, one after another.
+// broadcast publishes n messages for all devices, and only then waits for their PUBACKs.
 func (f *fleet) broadcast(n int, payload string) {
 	f.step(fmt.Sprintf("%d × %d bytes for all devices", n, len(payload)), nil, func() {
 		backend := f.node(0).connect("backend", true)
+		for i := range uint16(n) {
+			backend.Send(&packets.Publish{TopicName: "all/cmd", QoS: 1, PacketID: i + 1, Payload: []byte(payload)})
+		}
 		for range n {
-			require.False(f.t, backend.Publish(1, "all/cmd", payload).IsError())
+			mqtttest.Expect[*packets.PubAck](backend)
 		}
 		backend.Disconnect()
 	})
