@@ -21,7 +21,7 @@ const (
 	manyRecipients = 64
 	// A portion ends at one of these.
 	portionSessions = 2048
-	portionEntries  = 16 * portionSessions
+	portionEntries  = 8 * portionSessions
 	// maxDeferredBytes limits the messages with deferred entries, of which Store.Throttle does not
 	// know yet.
 	maxDeferredBytes = 32 << 20
