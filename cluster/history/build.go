@@ -95,6 +95,9 @@ func (b *builder) event(i int, e *Event) {
 	case Release:
 		if c.session != nil {
 			delete(c.session.unreleased, e.PacketID)
+			if d := c.session.lastQoS2[e.PacketID]; d != nil {
+				d.released = i
+			}
 		}
 	case Subscribe, Unsubscribe, SubAck, UnsubAck:
 		b.subscription(i, e, c)
@@ -170,6 +173,7 @@ func (b *builder) connack(i int, e *Event, c *conn) {
 		s = &session{
 			client: c.client, owner: cl, drained: none, due: none, uncertain: never,
 			unreleased: make(map[uint16]*delivery), fromNothing: c.present,
+			lastQoS2: make(map[uint16]*delivery),
 		}
 		cl.sessions = append(cl.sessions, s)
 		b.sessions = append(b.sessions, s)
@@ -273,6 +277,7 @@ func (b *builder) deliver(i int, e *Event, c *conn) {
 	d := &delivery{m: m, conn: c, event: i, qos: e.QoS, dup: e.Dup, retain: e.Retain}
 	if e.QoS == 2 {
 		s.unreleased[e.PacketID] = d
+		s.lastQoS2[e.PacketID] = d
 	}
 	s.deliveries = append(s.deliveries, d)
 }

@@ -56,7 +56,7 @@ func (c *checker) acceptsDrop(s *session, m *message) bool {
 func (c *checker) mostQueued(s *session, since *message, until int) (messages, bytes int) {
 	lastDelivery := make(map[*message]int, len(s.deliveries))
 	for _, d := range s.deliveries {
-		lastDelivery[d.m] = d.event
+		lastDelivery[d.m] = max(d.event, d.released) // QoS 2 stays in the queue until its PUBCOMP
 	}
 	began := c.h[since.firstSent()].At
 	for _, m := range c.order {

@@ -47,6 +47,15 @@ func TestDropsAtLimits(t *testing.T) {
 			pub.pub1("late")
 			sub.drained()
 		}, lost},
+		{"its queue is full of messages that wait for their PUBCOMP", func(s *script) {
+			s.add(history.Event{Kind: history.Limit, Client: "a", Messages: 1})
+			sub, pub := s.persistent("a", "t"), s.pub()
+			pub.pub2("first")
+			sub.got("first", 2).add(history.Event{Kind: history.Acknowledge, PacketID: 1}).drop()
+			s.wait(time.Minute)
+			pub.pub1("late")
+			sub.open(keep, present).add(history.Event{Kind: history.Release, PacketID: 1}).drained()
+		}, nil},
 		{"the longest queue of a full tenant", func(s *script) { s.add(tenantLimit); misses(s, acme+"a", "t", 6, 4) }, nil},
 		{"the tenant has room", func(s *script) { s.add(tenantLimit); misses(s, acme+"a", "t", 3, 2) }, lost},
 		{"a short queue of a full tenant", func(s *script) {

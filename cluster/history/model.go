@@ -75,7 +75,8 @@ type session struct {
 	due         int // what was accepted before this event must have arrived at drained
 	uncertain   int // the event from which on the session may have ended; never if it has not
 	unreleased  map[uint16]*delivery
-	fromNothing bool // the first CONNACK has Session Present, although no session was known
+	lastQoS2    map[uint16]*delivery // by packet identifier
+	fromNothing bool                 // the first CONNACK has Session Present, although no session was known
 }
 
 // subscription is a filter of a SUBSCRIBE.
@@ -122,13 +123,14 @@ type transmission struct {
 // delivery is a PUBLISH to a client. Repetitions in the same exchange of QoS 2 belong to the first
 // one.
 type delivery struct {
-	m       *message
-	conn    *conn
-	event   int
-	qos     int
-	dup     bool
-	retain  bool
-	repeats []int // repetitions in the same exchange
+	m        *message
+	conn     *conn
+	event    int
+	qos      int
+	dup      bool
+	retain   bool
+	repeats  []int // repetitions in the same exchange
+	released int   // the last PUBREL; 0 if there was none
 }
 
 func newModel(h History, o Options) *model {
