@@ -66,17 +66,18 @@ type request struct{ sent, answered int }
 
 // session is a session of a client. It begins with a CONNACK without Session Present.
 type session struct {
-	client      string
-	owner       *client
-	conns       []*conn
-	subs        []*subscription
-	deliveries  []*delivery
-	drained     int // the last Drained of its connections
-	due         int // what was accepted before this event must have arrived at drained
-	uncertain   int // the event from which on the session may have ended; never if it has not
-	unreleased  map[uint16]*delivery
-	lastQoS2    map[uint16]*delivery // by packet identifier
-	fromNothing bool                 // the first CONNACK has Session Present, although no session was known
+	client     string
+	owner      *client
+	conns      []*conn
+	subs       []*subscription
+	deliveries []*delivery
+	drained    int // the last Drained of its connections
+	due        int // what was accepted before this event must have arrived at drained
+	uncertain  int // the event from which on the session may have ended; never if it has not
+	unreleased map[uint16]*delivery
+	lastQoS2   map[uint16]*delivery // by packet identifier
+	// fromNothing: the first CONNACK has Session Present, although no session was known.
+	fromNothing bool
 }
 
 // subscription is a filter of a SUBSCRIBE.
