@@ -183,12 +183,16 @@ func (n *clusterNode) checkStaleSpace(ctx context.Context, sp kv.StaleSpace) pac
 		return packets.ServerUnavailable
 	}
 	for {
+		applied := n.State().Applied()
 		if code, gone := n.hasLeft(id, sp.Fence); gone {
 			return code
 		}
-		select {
-		case <-time.After(stalePollInterval):
-		case <-ctx.Done():
+		// Each command ends the pause. A node that has joined again would otherwise serve before
+		// the next look, and new messages would get the error for a write from before its eviction.
+		pause, cancel := context.WithTimeout(ctx, stalePollInterval)
+		_ = n.AppliedCommands().Await(pause, applied+1)
+		cancel()
+		if ctx.Err() != nil {
 			if n.Context().Err() == nil {
 				n.Log().Error("another cluster may be using the same store: it has a session "+
 					"that belongs to this node", "client_id", id)
