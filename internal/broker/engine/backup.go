@@ -254,9 +254,9 @@ func (cl *Cluster) Node() Node { return cl.node }
 // ToStored converts a copy, without its entries, for ImportSessions. It fails if the Capabilities
 // of this broker do not allow one of the subscriptions.
 func (b *Broker) ToStored(c *SessionCopy) (*fsm.Session, error) {
+	now := b.Now().Add(time.Second - 1).Unix() // rounded up, as in disconnectedUnix
 	stored := &fsm.Session{
-		Expiry: c.Expiry, DisconnectedAt: min(c.DisconnectedAt, b.Now().Unix()),
-		Top: c.Last,
+		Expiry: c.Expiry, DisconnectedAt: min(c.DisconnectedAt, now), Top: c.Last,
 	}
 	stored.SetCreator(c.Creator)
 	for i := range c.Subscriptions {
