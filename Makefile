@@ -139,10 +139,11 @@ backlog:
 # It needs Linux. SETUP is cluster, disk or redis. FLEETDIR keeps filled fleets, so that later runs need not fill them.
 fleet: DEVICES ?= 200000
 fleet: SETUP ?= cluster
+fleet: BROADCASTS ?= 12
 fleet:
 	go build -o $(BIN)/shoal ./cmd/shoal
 	go test -tags integration -count=1 -v -timeout 4h -run '^TestFleet$$/^$(SETUP)$$' ./internal/tests/backlogtest \
-		-program $(abspath $(BIN))/shoal -devices $(DEVICES) -fleet-dir '$(abspath $(FLEETDIR))'
+		-program $(abspath $(BIN))/shoal -devices $(DEVICES) -broadcasts $(BROADCASTS) -fleet-dir '$(abspath $(FLEETDIR))'
 
 # What a fixed load costs with 1, 3 and 6 shards of Redis, and with 3 and 6 nodes; see docs/capacity.md. Linux only.
 shards: RUNS ?= 3
