@@ -105,7 +105,7 @@ func (s *Session) mayDefer(batch *Batch, e *core.Entry) bool {
 	switch {
 	case !batch.hasManyRecipients() || e.Share != "" || s.own != nil:
 		return false
-	case s.record == nil && s.replays != nil:
+	case s.replays != nil:
 		return false // the entry must wait behind retained messages; see holdLast
 	case r.deferral == nil && s.b.sessions.roomToDefer.Load() <= 0:
 		return false

@@ -65,16 +65,19 @@ type Session struct {
 	will         *Will
 	timer        *time.Timer
 	offered      *transferOffer // nil if no other node has asked for the session
+	replays      *replays       // retained messages that are still to be sent; nil if there are none
 }
 
 // awakeState is the part of a Session that it lacks while it sleeps. A new field must be in the
 // record, or keep the session awake; see Session.isIdle.
+//
+// With more than 416 bytes, it would share its pages with the garbage of packets.Connect, and an
+// idle connection would take a seventh more memory.
 type awakeState struct {
 	queue   core.Session
 	shares  int32    // number of shared subscriptions
 	storing bool     // QoS 2 messages are sent only when they are stored
 	resumed bool     // the last CONNACK had Session Present
-	replays *replays // retained messages that are still to be sent; nil if there are none
 	paging  *paging  // nil until the queue is paged
 	sums    *summary // nil unless a single broker has paged the queue
 	// changes belongs to the store, which records there what it has not stored yet; nil if there is

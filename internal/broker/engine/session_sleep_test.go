@@ -38,7 +38,7 @@ func TestSessionWakesAsItFellAsleep(t *testing.T) {
 			Paged: core.Paged{From: 27, Through: 38, Size: core.Size{Len: 3, Bytes: 400}, FirstExpiry: 28, ArrivedAt: 29},
 		})
 		// A new field belongs in the sample and in the record, or in this list and in isIdle.
-		formattest.Full(t, s.awakeState, "awakeState.shares", "awakeState.storing", "awakeState.replays",
+		formattest.Full(t, s.awakeState, "awakeState.shares", "awakeState.storing",
 			"awakeState.changes", "awakeState.move", "awakeState.cleared", "awakeState.oldConn",
 			"paging.evicting", "paging.read", "paging.wake", "paging.first", "paging.sweeps",
 			"paging.unstored", "paging.copies", "paging.wills",
