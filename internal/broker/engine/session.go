@@ -65,7 +65,7 @@ type Session struct {
 	will         *Will
 	timer        *time.Timer
 	offered      *transferOffer // nil if no other node has asked for the session
-	replays      *replays       // retained messages that are still to be sent; nil if there are none
+	replays      *replays       // retained messages that are still to be sent, or nil
 }
 
 // awakeState is the part of a Session that it lacks while it sleeps. A new field must be in the
