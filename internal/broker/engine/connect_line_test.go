@@ -33,6 +33,7 @@ func TestConnectsTakeTurns(t *testing.T) {
 		for _, release := range releases[1:] {
 			release()
 		}
+		synctest.Wait() // for the timer, which releases the last turn
 		require.Empty(t, lines.byKey)
 	})
 }
