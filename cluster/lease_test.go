@@ -189,14 +189,21 @@ func TestLongLeaseOutlastsLateNodes(t *testing.T) {
 	bubble(t, func(t *testing.T, w *world) {
 		w.tune = func(c *Config) { c.LeaseDuration = 30 * time.Second }
 		names := w.startNodes(3)
-		for _, from := range names {
-			for _, to := range names {
-				w.net.SetDelay(from, to, time.Second)
+		delayAll := func(d time.Duration) {
+			for _, from := range names {
+				for _, to := range names {
+					w.net.SetDelay(from, to, d)
+				}
 			}
 		}
+		delayAll(time.Second)
 		time.Sleep(40 * time.Second)
 		for name, n := range w.nodes {
 			require.Empty(t, falseEdges(n.machine), name)
 		}
+		// A round trip takes exactly as long as a stopping node waits for raft, which never answers
+		// for an entry that commits just then; see inFlight in package raftlog.
+		delayAll(0)
+		time.Sleep(2 * time.Second)
 	})
 }
