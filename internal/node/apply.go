@@ -447,7 +447,7 @@ func (n *clusterNode) applyFailure(index uint64, failed, successor string) {
 		if failed != successor {
 			n.remote.hold(index, n.Name(), filters)
 		}
-		if len(plan.Absent) > 0 {
+		if failed != successor && len(plan.Absent) > 0 {
 			n.remote.holdInherited(index)
 		}
 	}
@@ -461,12 +461,12 @@ func (n *clusterNode) applyFailure(index uint64, failed, successor string) {
 func (n *clusterNode) applyRejoin(index uint64, node string) {
 	plan := n.State().PlanRejoin(node)
 	n.State().ReassignSessions(index, plan, n.Name())
-	if len(plan.Sessions) > 0 && n.IsUp() {
+	if len(plan.Sessions)+len(plan.Absent) > 0 && n.IsUp() {
 		begun := make(chan struct{})
 		defer close(begun)
 		n.failovers.add(&failover{
 			index: index, failed: node, sessions: plan.Sessions, begun: begun,
-			term:    n.Term(),
+			absent: plan.Absent, term: n.Term(),
 			filters: slices.Collect(maps.Keys(plan.Routes[node])),
 		})
 	}

@@ -48,6 +48,8 @@ type failover struct {
 	term      uint64 // of this node; see Member.Term
 	coldStart bool   // the sessions are those of an earlier cluster; see sharedstore_coldstart.go
 	imported  bool   // they come from a backup, so the shared store does not have them yet
+
+	nothingRerouted bool // see checkRerouting
 }
 
 // failovers runs the failovers of this node one after another.
@@ -299,6 +301,9 @@ func (n *clusterNode) runFailover(f *failover) {
 	if len(f.absent) > 0 {
 		absent = n.newAbsentSessions(f)
 		n.absent.add(absent)
+		if f.failed == n.Name() {
+			absent.keepRoutes(f)
+		}
 	}
 	n.failovers.markRestored()
 	if f.failed != n.Name() {

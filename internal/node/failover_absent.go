@@ -5,10 +5,12 @@ import (
 	"slices"
 	"sync"
 	"sync/atomic"
+	"time"
 
 	"github.com/shoalmq/shoal/internal/base/syncx"
 	"github.com/shoalmq/shoal/internal/broker/engine"
 	"github.com/shoalmq/shoal/internal/broker/membership"
+	"github.com/shoalmq/shoal/internal/broker/routes"
 	"github.com/shoalmq/shoal/internal/state/fsm"
 	"github.com/shoalmq/shoal/topics"
 )
@@ -20,6 +22,7 @@ import (
 // is read afterwards (sharedstore_unread.go).
 //
 // Meanwhile the routes of the failed node lead to its successors; see fsm/failover_absent.go.
+// A node that has restarted is its own successor, and keeps all its routes meanwhile.
 
 // The background restores some sessions, and then waits until their routes are announced, so that a
 // SUBSCRIBE stands behind few announcements. It begins with the least number, since the clients of
@@ -34,6 +37,10 @@ type absentSessions struct {
 	failed string
 	list   []absentSession
 	reader *sessionReader // nil unless the nodes share a store
+
+	nothingRerouted bool   // see checkRerouting
+	releaseRoutes   func() // set by keepRoutes, or nil
+
 	// ctx ends when no more sessions are restored. discard cancels it with mu held.
 	ctx    context.Context
 	cancel context.CancelFunc
@@ -89,7 +96,7 @@ func (n *clusterNode) storedAbsent(s fsm.AbsentSession, index uint64) *engine.Fa
 func (n *clusterNode) newAbsentSessions(f *failover) *absentSessions {
 	a := &absentSessions{
 		n: n, index: f.index, term: f.term, failed: f.failed, indexed: make(chan struct{}),
-		list: make([]absentSession, len(f.absent)),
+		list: make([]absentSession, len(f.absent)), nothingRerouted: f.nothingRerouted,
 	}
 	a.ctx, a.cancel = context.WithCancel(n.Context())
 	for i, s := range f.absent {
@@ -99,6 +106,16 @@ func (n *clusterNode) newAbsentSessions(f *failover) *absentSessions {
 		a.reader = newSessionReader(a)
 	}
 	return a
+}
+
+// keepRoutes lets messages find the sessions of a node that has restarted. No inherited route tells
+// which messages must wait for the index, so the failover does.
+func (a *absentSessions) keepRoutes(f *failover) {
+	a.releaseRoutes = a.n.Routes().KeepRoutes()
+	f.filters = slices.DeleteFunc(f.filters, func(filter string) bool {
+		return !routes.IsSharedFilter(filter) // releaseRoutes corrects these
+	})
+	<-a.indexed
 }
 
 // buildIndex makes the sessions known by their ClientIDs and their filters.
@@ -146,6 +163,7 @@ func (a *absentSessions) create(absent fsm.AbsentSession) {
 	if in == nil {
 		return
 	}
+	in.NothingRerouted = a.nothingRerouted
 	if a.reader != nil {
 		a.reader.add(in)
 		return
@@ -243,6 +261,9 @@ func (q *absentFailovers) add(a *absentSessions) {
 // remove forgets sessions, once none of them is being restored.
 func (q *absentFailovers) remove(a *absentSessions) {
 	a.discard()
+	if a.releaseRoutes != nil && q.n.Context().Err() == nil { // the next start needs them
+		a.releaseRoutes()
+	}
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	left := slices.DeleteFunc(slices.Clone(q.all()), func(o *absentSessions) bool { return o == a })
@@ -275,6 +296,17 @@ func (q *absentFailovers) await(ctx context.Context) error {
 		return engine.ErrStoreUnavailable
 	}
 	return err
+}
+
+// startDelay is how long a node that starts waits for the sessions of absent clients. Unless they
+// are many, its metrics and the quotas of tenants then count all of them from the first client on.
+const startDelay = time.Second
+
+// awaitAtStart is await for at most startDelay.
+func (q *absentFailovers) awaitAtStart() {
+	ctx, cancel := context.WithTimeout(q.n.Context(), startDelay)
+	defer cancel()
+	_ = q.await(ctx) // the others follow while the node serves
 }
 
 // notify lets await look at the sessions again.

@@ -27,10 +27,11 @@ const (
 
 // checkRerouting sets NothingRerouted for the sessions that this node restores when it joins.
 func (n *clusterNode) checkRerouting(f *failover) {
-	if f.failed != n.Name() || f.coldStart || len(f.sessions) == 0 ||
+	if f.failed != n.Name() || f.coldStart || len(f.sessions)+len(f.absent) == 0 ||
 		!n.HasLevel(inFlightLevel) || !n.peersAreIdle(f.index) {
 		return
 	}
+	f.nothingRerouted = true
 	for i := range f.sessions {
 		f.sessions[i].NothingRerouted = true
 	}

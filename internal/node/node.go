@@ -194,6 +194,7 @@ func (j joinAttempt) run() {
 	if n.placement.begin(n.Context(), j) != nil {
 		return
 	}
+	n.absent.awaitAtStart()
 	if j.announceRoutes() != nil || j.ifMember(func() { n.RoutesAnnounced() }) != nil {
 		return
 	}

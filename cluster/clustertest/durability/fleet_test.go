@@ -147,6 +147,31 @@ func TestSuccessorFailsBeforeItHasRestoredAbsentSessions(t *testing.T) {
 	}, clustertest.WithConfig(func(_ int, cfg *cluster.Config) { cfg.SnapshotEntries = 4 }))
 }
 
+func TestRestartDoesNotWaitForAbsentClients(t *testing.T) {
+	bubble.Both(t, func(t *testing.T, c *clustertest.Cluster) {
+		const last = "device-99" // in the order in which they are restored
+		r := bubble.RolesOf(t, c)
+		mqtt.Connect(t, c, r.Other, "gone", mqtt.Clean).Subscribe(1, "gone")
+		leaveFleet(t, c, r.Other)
+		bubble.DelayAll(c, 100*time.Millisecond)
+		restartAll(c)
+		require.Less(t, sessionsOn(c, r.Other), fleetSize)
+
+		// The next start finds the routes of the sessions that this one has not restored.
+		restartAll(c)
+		require.Less(t, sessionsOn(c, r.Other), fleetSize)
+		pub := mqtt.Connect(t, c, r.Publisher, "pub", mqtt.Clean)
+		require.Equal(t, packets.Success, pub.Publish(2, last+"/x", "one"))
+		require.Equal(t, packets.Success, pub.Publish(1, "all", "two"))
+		device := mqtt.Connect(t, c, r.Leader, last, mqtt.Expiry(3600))
+		require.Equal(t, "one", string(device.Receive().Payload))
+		expectCommands(t, c, r.Leader, 35, "two")
+
+		time.Sleep(10 * time.Second)
+		require.Equal(t, packets.NoMatchingSubscribers, pub.Publish(1, "gone", "x"))
+	}, clustertest.WithDisk())
+}
+
 // A cluster with an earlier release has no inherited routes.
 func TestFleetFailsOverAtAnEarlierLevel(t *testing.T) {
 	longtest.Only(t, "the sessions of connected clients take this way")

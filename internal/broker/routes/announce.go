@@ -34,6 +34,7 @@ type Announcer struct {
 	changed    map[string]uint64 // number of a filter's last change, until it is propagated
 	done       chan struct{}     // closed, and replaced, when propagated grows
 	wake       chan struct{}
+	keepers    int // see KeepRoutes
 }
 
 // maxAnnouncementBytes is the approximate number of bytes that are announced together. It is small
@@ -112,6 +113,30 @@ func (a *Announcer) AnnounceAgain(filters []string) {
 	defer a.mu.Unlock()
 	for _, f := range filters {
 		a.enqueue(f)
+	}
+}
+
+// KeepRoutes stops the removal of routes that are not shared, because they may belong to sessions
+// that are not counted yet. release removes those that have no subscription by then.
+func (a *Announcer) KeepRoutes() (release func()) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	a.keepers++
+	return sync.OnceFunc(func() {
+		a.mu.Lock()
+		a.keepers--
+		a.mu.Unlock()
+		for filter := range a.member.State().RouteCounts(a.member.Name()) {
+			a.removeIfUnused(filter)
+		}
+	})
+}
+
+func (a *Announcer) removeIfUnused(filter string) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	if a.counts(filter)[filter] == 0 {
+		a.enqueue(filter)
 	}
 }
 
@@ -246,9 +271,12 @@ func (a *Announcer) announceOnce() (more bool, err error) {
 // meanwhile, and AnnounceAll follows that. The caller holds a.mu.
 func (a *Announcer) appendRoute(cmd []byte, filter string) []byte {
 	members := fsm.Members{All: min(a.plain[filter], 1)}
-	if IsSharedFilter(filter) {
+	switch {
+	case IsSharedFilter(filter):
 		members = a.members(filter)
-	} else if members.All > 0 && a.member.State().HasRoute(a.member.Name(), filter) {
+	case members.All == 0 && a.keepers > 0:
+		return cmd
+	case members.All > 0 && a.member.State().HasRoute(a.member.Name(), filter):
 		return cmd
 	}
 	return fsm.AppendRoute(cmd, filter, members)

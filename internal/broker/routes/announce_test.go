@@ -70,7 +70,7 @@ func (s *routeRecorder) known() map[string]bool {
 func newMember(t testing.TB, cluster membership.Replicator) *membership.Member {
 	t.Helper()
 	m := membership.NewMember(membership.Options{
-		Cluster: cluster, State: fsm.New(nil), Logger: slog.New(slog.DiscardHandler),
+		Cluster: cluster, State: fsm.New(noObserver{}), Logger: slog.New(slog.DiscardHandler),
 	})
 	m.Internals().SetContext(t.Context())
 	t.Cleanup(m.Internals().Wg.Wait)
@@ -192,3 +192,28 @@ func TestKnownRoutesAreNotAnnouncedAgain(t *testing.T) {
 		require.Equal(t, map[string]bool{"new": true, "gone": false}, s.known())
 	})
 }
+
+// A client's UNSUBSCRIBE must not remove the route of a session that is not restored yet.
+func TestKeptRoutesAreRemovedOnlyIfUnusedAtTheEnd(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		a, cluster := startAnnouncer(t)
+		release := a.KeepRoutes()
+		for _, filter := range []string{"restored", "unused"} {
+			a.member.State().SetRoute(a.member.Name(), filter, fsm.Members{All: 1})
+			a.Add(filter)
+			a.Remove(filter)
+		}
+		require.NoError(t, a.AwaitAllPropagated(t.Context()))
+		require.Empty(t, cluster.known())
+
+		a.Add("restored")
+		release()
+		require.NoError(t, a.AwaitAllPropagated(t.Context()))
+		require.Equal(t, map[string]bool{"unused": false}, cluster.known())
+	})
+}
+
+// noObserver ignores the changes of routes.
+type noObserver struct{ fsm.Node }
+
+func (noObserver) RouteChanged(string, *fsm.Route, *fsm.Route) {}

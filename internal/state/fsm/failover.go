@@ -197,7 +197,12 @@ func (s *State) reassignClient(index uint64, plan *FailoverPlan, id string, p *P
 			now.Owner = successor
 			now.recordFailover(index)
 			plan.addRoutes(successor, sess)
-			if successor == plan.self {
+			switch {
+			case successor != plan.self:
+			case s.placements.plain[id] != nil && s.countsAsAbsent(id) &&
+				s.defersOwn(plan, sess.Subscriptions):
+				plan.Absent = append(plan.Absent, AbsentSession{ClientID: id, Served: served})
+			default:
 				plan.Sessions = append(plan.Sessions,
 					FailoverSession{
 						ClientID: id, Stored: sess.freeze(), Placement: now, Served: served,

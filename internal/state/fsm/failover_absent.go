@@ -17,6 +17,9 @@ import (
 // their routes like any others. Then it proposes AnnouncedCommand, and is no heir any more. The
 // routes of the failed node are removed after the last heir.
 //
+// A node that restarts keeps its routes, so nothing is inherited. It restores its sessions in the
+// background too, which only that node needs to know.
+//
 // If the nodes share a store, the State does not know who has disconnected. All clients of the
 // failed node then count as absent, unless a will or a shared group depends on their sessions.
 
@@ -150,9 +153,10 @@ func (s *State) reassignAbsent(index uint64, plan *FailoverPlan) (others []strin
 	bounds := s.shareBounds(plan)
 	roles := make(map[*role][]*role) // by the role before, for each candidate
 	hasFailed := func(r *role) bool { return r.owner == plan.Failed || r.node == plan.Failed }
-	var kept []keyed[*plainPlacement]
 	for id, p := range s.placements.plainWhere(hasFailed) {
-		if plan.Successor == plan.Failed && p.role.owner == plan.Failed && p.hasSession() {
+		subs := Subscriptions{packed: p.subscriptions}
+		if plan.Successor == plan.Failed && p.role.owner == plan.Failed && p.hasSession() &&
+			(plan.Failed != plan.self || s.defersOwn(plan, subs)) {
 			// Its owner has restarted. reassignClient would change nothing but the role either.
 			if roles[p.role] == nil {
 				roles[p.role] = s.rolesAfterFailover(index, plan, p)
@@ -160,7 +164,7 @@ func (s *State) reassignAbsent(index uint64, plan *FailoverPlan) (others []strin
 			s.placements.view.save(id)
 			p.role = roles[p.role][0]
 			if plan.Failed == plan.self {
-				kept = append(kept, keyed[*plainPlacement]{id, p})
+				plan.Absent = append(plan.Absent, AbsentSession{ClientID: id})
 			}
 			continue
 		}
@@ -186,16 +190,22 @@ func (s *State) reassignAbsent(index uint64, plan *FailoverPlan) (others []strin
 			plan.Absent = append(plan.Absent, absent)
 		}
 	}
-	if len(kept) > 0 {
-		plan.Sessions = make([]FailoverSession, 0, len(kept)+len(others)+len(s.placements.full))
-	}
-	for _, e := range kept {
-		plan.Sessions = append(plan.Sessions, FailoverSession{
-			ClientID: e.key, Stored: e.value.copySession(new(Session)),
-			Placement: *e.value.expand(new(Placement)),
-		})
-	}
 	return others
+}
+
+// defersOwn reports whether the applying node has restarted, and may leave an absent client's
+// session for later. Messages must find the node meanwhile, so it needs a route for each
+// subscription. The caller holds s.mu.
+func (s *State) defersOwn(plan *FailoverPlan, subs Subscriptions) bool {
+	if plan.Failed != plan.self || s.sharesStore() && !s.store.Restored {
+		return false
+	}
+	for filter := range subs.Filters() {
+		if s.routes[plan.self][filter] == nil {
+			return false
+		}
+	}
+	return true
 }
 
 // shareBounds returns the running sums of the candidates' shares of the absent sessions. From

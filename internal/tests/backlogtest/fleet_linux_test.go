@@ -116,7 +116,8 @@ func (f *fleet) add(first, n int) {
 	f.t.Logf("    %.2f ms of CPU for each", (f.cpu()-before)*1000/float64(n))
 }
 
-// loseNodes kills a follower and stops the leader. Both return, the latter without its data.
+// loseNodes kills a follower, and stops the leader right after that has returned. The leader
+// returns without its data.
 func (f *fleet) loseNodes() {
 	lose := func(name string, lost *node, stop func()) {
 		others := slices.DeleteFunc(slices.Clone(f.nodes), func(n *node) bool { return n == lost })
@@ -128,7 +129,6 @@ func (f *fleet) loseNodes() {
 			lost.start()
 			lost.connect("ready", true).Disconnect()
 		})
-		f.step("afterwards", nil, func() { time.Sleep(20 * time.Second) })
 	}
 	follower := f.node(f.leader() + 1)
 	lose("a follower is killed", follower, follower.kill)
@@ -140,6 +140,7 @@ func (f *fleet) loseNodes() {
 		f.t.Logf("the leader has ended after %.1f s, with the error %v", took, err)
 		require.NoError(f.t, os.RemoveAll(leader.dir))
 	})
+	f.step("afterwards", nil, func() { time.Sleep(20 * time.Second) })
 }
 
 // letReturn lets devices return that have not returned before. Each must find its session, with so
