@@ -183,6 +183,9 @@ func (b *Broker) readSubscription(r *codec.Reader) (*Subscription, error) {
 			"topic", p.TopicFilter, "error", err)
 		return nil, nil
 	}
+	if watermarks != nil && b.cluster != nil {
+		watermarks = b.cluster.handledBatches.share(watermarks)
+	}
 	sub.watermarks = watermarks
 	sub.retainedPending = flags&subRetainedPending != 0
 	return sub, nil
