@@ -65,6 +65,7 @@ func measureFleet(t *testing.T, s setup) {
 		f.fill()
 		f.keep(kept)
 	}
+	f.restart(0)
 	f.step("at rest", nil, func() { time.Sleep(20 * time.Second) })
 	if len(f.nodes) > 1 {
 		f.loseNodes()
@@ -73,11 +74,7 @@ func measureFleet(t *testing.T, s setup) {
 	f.broadcast(*broadcasts-2, command)
 	f.broadcast(1, strings.Repeat("x", 20_000))
 	f.step("devices return", nil, func() { f.letReturn(f.nodes, *broadcasts) })
-	f.step("all nodes restart, and devices return", f.nodes, func() {
-		f.kill()
-		f.start()
-		f.letReturn(f.nodes, *broadcasts)
-	})
+	f.restart(*broadcasts)
 	f.add(*devices, *devices/10)
 }
 
@@ -166,20 +163,48 @@ func (f *fleet) step(name string, down []*node, fn func()) {
 		f.memory(), peak)
 }
 
-var leads = regexp.MustCompile(`(?m)^shoal_cluster_is_leader\S* 1$`)
+// restart kills and starts all nodes. So many messages wait for each device.
+func (f *fleet) restart(messages int) {
+	f.step("all nodes restart, and devices return", f.nodes, func() {
+		f.kill()
+		f.start()
+		f.letReturn(f.nodes, messages)
+	})
+	f.step("the other sessions are restored", nil, func() {
+		for end := time.Now().Add(patience); f.sessions() < *devices; time.Sleep(time.Second / 4) {
+			require.True(f.t, time.Now().Before(end), "sessions are missing")
+		}
+	})
+}
+
+func (f *fleet) sessions() (sum int) {
+	for _, n := range f.nodes {
+		sum += f.gauge(n, "shoal_sessions")
+	}
+	return sum
+}
+
+// gauge returns a metric of a node.
+func (f *fleet) gauge(n *node, name string) int {
+	request, err := http.NewRequestWithContext(f.t.Context(), http.MethodGet,
+		"http://"+n.http+"/metrics", nil)
+	require.NoError(f.t, err)
+	response, err := http.DefaultClient.Do(request)
+	require.NoError(f.t, err)
+	metrics, err := io.ReadAll(response.Body)
+	require.NoError(f.t, err)
+	require.NoError(f.t, response.Body.Close())
+	found := regexp.MustCompile(`(?m)^` + name + `(?:{.*})? (.*)$`).FindSubmatch(metrics)
+	require.NotNil(f.t, found, name)
+	value, err := strconv.ParseFloat(string(found[1]), 64)
+	require.NoError(f.t, err)
+	return int(value)
+}
 
 // leader returns the number of the leader.
 func (f *fleet) leader() int {
 	for i, n := range f.nodes {
-		request, err := http.NewRequestWithContext(f.t.Context(), http.MethodGet,
-			"http://"+n.http+"/metrics", nil)
-		require.NoError(f.t, err)
-		response, err := http.DefaultClient.Do(request)
-		require.NoError(f.t, err)
-		metrics, err := io.ReadAll(response.Body)
-		require.NoError(f.t, err)
-		require.NoError(f.t, response.Body.Close())
-		if leads.Match(metrics) {
+		if f.gauge(n, "shoal_cluster_is_leader") == 1 {
 			return i
 		}
 	}
