@@ -31,6 +31,7 @@ func (t tokens) Authenticate(_ context.Context, c *shoal.Credentials) (*shoal.Pr
 func service(save func(context.Context, shoal.Message) error) []shoal.Option {
 	return []shoal.Option{
 		shoal.WithAuthenticator(tokens{"door": "secret"}),
+		// Nodes that use the same name share the subscription.
 		shoal.WithSubscription("readings", []string{"readings/#"}, save),
 	}
 }
