@@ -50,6 +50,10 @@ func (s *Session) redeliverReplicated() (waits bool) {
 		s.mu.Unlock()
 		return false
 	}
+	if s.holdsUpMove() {
+		s.mu.Unlock()
+		return true
+	}
 	if s.hasPagedForOthers() {
 		s.startSweep(&sweep{
 			kind: sweepRedeliver, done: s.redeliverTail,
@@ -70,6 +74,13 @@ func (s *Session) redeliverReplicated() (waits bool) {
 	s.mu.Unlock()
 	s.redeliver(reserved, s.b.watchEviction())
 	return waits
+}
+
+// holdsUpMove reports whether another node waits until the session is quiescent. No redelivery may
+// begin then: messages that no other member takes come back, so some would always be on their way.
+// The caller holds s.mu.
+func (s *Session) holdsUpMove() bool {
+	return s.offered != nil && s.readExtras().quiescent != nil && !s.isQuiescent()
 }
 
 // redeliverTail redelivers the entries in memory when the sweep has ended. It reserves them at
