@@ -63,7 +63,9 @@ func (c *client) run(ctx context.Context) {
 			continue
 		}
 		c.live(ctx, l)
-		if !c.w.settling.Load() {
+		if c.w.settling.Load() {
+			c.sleep(ctx, reconnectPause)
+		} else {
 			c.sleep(ctx, c.around(c.like.pause))
 		}
 	}
@@ -74,6 +76,10 @@ func (c *client) run(ctx context.Context) {
 		l.leave(packets.Success)
 	}
 }
+
+// reconnectPause lets virtual time pass if each connection of a client ends at once. Otherwise
+// the nodes would never notice that the last fault is over.
+const reconnectPause = 10 * time.Millisecond
 
 // around returns a time near d.
 func (c *client) around(d time.Duration) time.Duration {
