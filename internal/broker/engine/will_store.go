@@ -5,6 +5,7 @@ import (
 	"encoding/binary"
 	"fmt"
 	"maps"
+	"math/rand/v2"
 	"slices"
 	"sync"
 	"time"
@@ -29,6 +30,11 @@ import (
 // storedWillOrigin is the Origin in the message IDs of stored wills. The Number is the will's.
 const storedWillOrigin = 1
 
+// A start skips a random count of numbers, up to maxWillGap. Queues may still have wills of earlier
+// runs, and a session would take a will with the same number for a copy. The time would not do,
+// because the clock may be set back.
+const maxWillGap = 1 << 44
+
 // identify gives the message in r the ID of the will, if the will is stored.
 func (w *Will) identify(r *Routed) {
 	w.mu.Lock()
@@ -43,7 +49,7 @@ func (w *Will) identify(r *Routed) {
 // storedWills are the wills in the broker's Storage.
 type storedWills struct {
 	mu      sync.Mutex
-	last    uint64             // number; they begin with the time, so that they never repeat
+	last    uint64             // number; a later will has a higher one
 	due     map[*Will]struct{} // wills with a running timer
 	closed  bool
 	pending map[string]*pendingWills // by ClientID
@@ -239,7 +245,7 @@ func (b *Broker) restoreWills(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	b.wills.last = max(b.wills.last, uint64(now.UnixNano()))
+	b.wills.last += rand.Uint64N(maxWillGap)
 	newest := make(map[string]*Will)
 	for _, w := range list {
 		newest[w.client.ClientID] = w
