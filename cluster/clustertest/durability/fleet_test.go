@@ -172,6 +172,16 @@ func TestRestartDoesNotWaitForAbsentClients(t *testing.T) {
 	}, clustertest.WithDisk())
 }
 
+func TestRestartCountsASmallFleetBeforeItServes(t *testing.T) {
+	bubble.Both(t, func(t *testing.T, c *clustertest.Cluster) {
+		r := bubble.RolesOf(t, c)
+		leaveFleet(t, c, r.Other)
+		bubble.DelayAll(c, 5*time.Millisecond)
+		restartAll(c)
+		require.Equal(t, fleetSize, sessionsOn(c, r.Other))
+	}, clustertest.WithDisk())
+}
+
 // A cluster with an earlier release has no inherited routes.
 func TestFleetFailsOverAtAnEarlierLevel(t *testing.T) {
 	longtest.Only(t, "the sessions of connected clients take this way")

@@ -98,6 +98,17 @@ func TestDeferredSessionsFailOverLikeOthers(t *testing.T) {
 	}
 }
 
+// No message would find a session without its route, so the start must not leave it for later.
+func TestRestartDefersOnlySessionsThatHaveTheirRoutes(t *testing.T) {
+	s, _ := fleetState(2, "b")
+	s.SetRoute("b", "device-1/#", Members{})
+	plan := s.PlanFailover("b", "b")
+	s.ReassignSessions(2, plan, "b")
+	require.Equal(t, []AbsentSession{{ClientID: "device-0"}}, plan.Absent)
+	require.Len(t, plan.Sessions, 1)
+	require.Equal(t, "device-1", plan.Sessions[0].ClientID)
+}
+
 func ownedBy(s *State, node string) (ids []string) {
 	for id, p := range s.placements.all() {
 		if p.Owner == node {
