@@ -269,7 +269,7 @@ func (s *State) bequeathRoutes(plan *FailoverPlan) {
 			in.setHeirs(slices.Compact(heirs))
 		}
 	}
-	if !plan.deferred || s.routes[plan.Failed] == nil {
+	if !plan.deferred || len(s.routes[plan.Failed]) == 0 {
 		s.mu.Unlock()
 		return
 	}

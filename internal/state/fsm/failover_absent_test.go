@@ -129,6 +129,24 @@ func TestRepeatedFailoversSpreadAbsentSessions(t *testing.T) {
 	}
 }
 
+// A snapshot does not say whether a node without routes ever had some. So that must not decide
+// whether it has heirs.
+func TestNodeThatHasRemovedItsRoutesHasNoHeirs(t *testing.T) {
+	for _, fromSnapshot := range []bool{false, true} {
+		s, _ := fleetState(1, "a")
+		for filter := range s.RouteCounts("a") {
+			s.SetRoute("a", filter, Members{})
+		}
+		if fromSnapshot {
+			var snapshot bytes.Buffer
+			require.NoError(t, s.Snapshot(nil)(&snapshot))
+			require.NoError(t, s.Restore(&snapshot, nil))
+		}
+		require.True(t, evict(s, 2, "a", true).deferred)
+		require.False(t, s.IsHeir("b"), "from a snapshot: %v", fromSnapshot)
+	}
+}
+
 func TestRoutesAreInheritedUntilAllHeirsHaveAnnounced(t *testing.T) {
 	s, counter := fleetState(4*fewAbsent, "a")
 	s.SetRoute("a", "$share/g/t", Members{All: 1})
