@@ -41,8 +41,9 @@ finish() {
 #
 # In bubbles of testing/synctest the detector itself may crash (golang/go#78156), with a failed
 # check or a bare signal. That says nothing about the tests. So if it has crashed and no test has
-# failed, the packages in which it did run once more. The arguments have the flags first, then --,
-# and then the packages.
+# failed, the packages in which it did run once more. They then get one core, because the crash
+# needs two timers that fire in parallel. The arguments have the flags first, then --, and then the
+# packages.
 race() {
 	local flags=(-tags integration -race -timeout 30m) log again status=0
 	while [ "$1" != -- ]; do
@@ -58,7 +59,7 @@ race() {
 		echo 'The race detector has crashed; the packages in which it did run again.'
 		mapfile -t again < <(awk '$1 == "FAIL" && NF > 1 { print $2 }' "$log")
 		status=0
-		CGO_ENABLED=1 go test "${flags[@]}" "${again[@]}" || status=$?
+		GOMAXPROCS=1 CGO_ENABLED=1 go test "${flags[@]}" "${again[@]}" || status=$?
 	fi
 	rm -f "$log"
 	return "$status"
