@@ -163,7 +163,8 @@ type ClientDetail struct {
 	QueueBytesLimit int
 	OldestAge       time.Duration // MessageInfo.Age of the first message; 0 if there is none
 	// Drops counts the messages for and from the client that were dropped, on all nodes and also in
-	// earlier sessions of its ClientID. A node forgets its share when it is restarted.
+	// earlier sessions of its ClientID. A node forgets its share when it is restarted. While the
+	// session moves, the share of its former node may be missing, or count twice.
 	Drops []DropCount
 
 	// Will is nil if there is none, or if it has been published or cancelled.

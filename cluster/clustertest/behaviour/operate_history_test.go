@@ -37,6 +37,7 @@ func TestDropsFollowTheClientID(t *testing.T) {
 			c.ExpectPublish("t", "1")
 			c.ExpectPublish("t", "2")
 			c.Quiesce()
+			synctest.Wait() // the former owner may learn of the move after the CONNACK
 			d := w.client(2, "c")
 			require.Len(t, d.Drops, 1)
 			require.Equal(t, []uint64{want, want}, []uint64{d.Dropped, d.Drops[0].Count})
@@ -46,6 +47,7 @@ func TestDropsFollowTheClientID(t *testing.T) {
 			c.Disconnect()
 		}
 		w.connect(2, "c", cleanStart)
+		synctest.Wait()
 		require.Equal(t, want, w.client(0, "c").Dropped)
 	})
 }
