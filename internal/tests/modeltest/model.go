@@ -38,6 +38,8 @@ const (
 	instant = 200 * time.Millisecond
 	// rounding is how late a timer may be. MQTT counts whole seconds.
 	rounding = time.Second + instant
+	// commitDelay is how long a cluster may take to store a change that it has proposed.
+	commitDelay = 20 * time.Millisecond
 	// writeDelay is how long a single broker may keep a change for which no client waits.
 	writeDelay = 5*time.Second + instant
 )
@@ -129,6 +131,9 @@ func (m *Model) Fail(f Fault) {
 	for _, s := range m.allSessions() {
 		hit := slices.Contains(f.Clients, s.id)
 		m.deliveriesFail(s, f.Crash, hit)
+		if hit && f.Crash && m.options.Cluster && m.now.Sub(s.conn.since) < commitDelay {
+			s.staleExpiry = s.conn.formerExpiry
+		}
 	}
 	ended := make(map[*session]*connection)
 	for _, id := range f.Clients {

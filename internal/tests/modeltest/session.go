@@ -3,6 +3,7 @@ package modeltest
 import (
 	"errors"
 	"math"
+	"time"
 
 	"github.com/shoalmq/shoal/packets"
 )
@@ -15,6 +16,8 @@ type session struct {
 	left       span        // when its last connection has ended
 	expiry     uint32
 	will       *packets.Will
+	// staleExpiry is a longer interval that may hold instead; see the gap expiry-not-lowered.
+	staleExpiry uint32
 
 	subscriptions map[string]*subscription
 	deliveries    []*delivery     // in the order in which they came about
@@ -27,6 +30,9 @@ type session struct {
 // connection is what lasts only from a CONNECT to the end of its connection.
 type connection struct {
 	*packets.Connect
+	since        time.Time // of its CONNACK
+	formerExpiry uint32    // of its session
+
 	answers []string // one of these must answer the client's last request
 	pubRels []uint16 // the PUBRECs that the broker has not answered yet
 	aliases map[uint16]string
@@ -52,11 +58,18 @@ func (c *connection) takes(msg *message) bool {
 	return uint32(len(msg.Payload)) < c.Properties.MaximumPacketSize.Or(math.MaxUint32)
 }
 
-func (s *session) endsAt() span { return s.left.after(s.expiry) }
+func (s *session) endsAt() span { return s.endsWithin(math.MaxUint32) }
+
+// endsWithin is the end of the session, or some seconds after its connection if that is earlier.
+func (s *session) endsWithin(seconds uint32) span {
+	least := min(seconds, s.expiry)
+	most := min(seconds, max(s.expiry, s.staleExpiry))
+	return span{s.left.after(least).earliest, s.left.after(most).latest}
+}
 
 // willAt is the end of the delay or of the session, whichever is first [MQTT-3.1.2-8].
 func (s *session) willAt() span {
-	return s.left.after(min(s.expiry, s.will.Properties.WillDelayInterval.Value))
+	return s.endsWithin(s.will.Properties.WillDelayInterval.Value)
 }
 
 func (m *Model) mayHaveExpired(s *session) bool {
@@ -90,6 +103,8 @@ func (m *Model) Connected(p *packets.Connect, ack *packets.ConnAck) error {
 	case !ack.SessionPresent && s != nil:
 		m.endSession(s)
 		s = nil
+	case ack.SessionPresent && s.staleExpiry > s.expiry && m.mayHaveExpired(s):
+		m.Gaps["expiry-not-lowered"]++
 	}
 	if s == nil {
 		s = &session{
@@ -97,7 +112,11 @@ func (m *Model) Connected(p *packets.Connect, ack *packets.ConnAck) error {
 		}
 		m.sessions[s.id] = s
 	}
-	s.conn = &connection{Connect: p, aliases: make(map[uint16]string), open: make(map[uint16]bool)}
+	s.conn = &connection{
+		Connect: p, since: m.now, formerExpiry: max(s.expiry, s.staleExpiry),
+		aliases: make(map[uint16]string), open: make(map[uint16]bool),
+	}
+	s.staleExpiry = 0
 	s.connecting = false
 	s.will = p.Will // a will that is still delayed is not sent [MQTT-3.1.3-9]
 	s.expiry = p.Properties.SessionExpiryInterval.Value
@@ -149,7 +168,7 @@ func (m *Model) Closed(client string) {
 		d.optional = d.optional || d.qos == 0
 	}
 	m.memberLeaves(s)
-	if s.expiry == 0 {
+	if s.expiry == 0 && s.staleExpiry == 0 {
 		m.endSession(s)
 	}
 	m.Advance(m.now)
