@@ -126,7 +126,7 @@ func TestSessionMovesWithWhatTheStoreLacks(t *testing.T) {
 func TestSuccessorKeepsASessionUntilItsMessagesAreRecorded(t *testing.T) {
 	withStore(t, func(t *testing.T, c *clustertest.Cluster, s *clustertest.SharedStorage) {
 		r := bubble.RolesOf(t, c)
-		subs := roamersOn(t, c, r.Other, 4) // so that each of the other nodes is a successor
+		subs := roamersOn(t, c, r.Other, 20) // so that each of the other nodes is a successor
 		pub := mqtt.Connect(t, c, r.Publisher, "pub", mqtt.Expiry(600))
 		time.Sleep(time.Second)
 		c.Cut(r.Other, r.Leader)
@@ -137,9 +137,9 @@ func TestSuccessorKeepsASessionUntilItsMessagesAreRecorded(t *testing.T) {
 		s.Hold(successor)
 		defer s.Resume()
 		c.Kill(r.Other)
-		for c.Node(r.Publisher).Broker().Metrics().Sessions == 1 { // until the node fails
-			time.Sleep(10 * time.Millisecond)
-		}
+		require.Eventually(t, func() bool {
+			return c.Node(r.Publisher).Broker().Metrics().Sessions > 1
+		}, 10*time.Second, 10*time.Millisecond, "the publisher's node has got no session")
 		time.Sleep(100 * time.Millisecond)
 		s.Resume() // the successor reads its sessions
 		s.Hold(successor)
