@@ -8,6 +8,8 @@ import (
 	"log/slog"
 	"path/filepath"
 	"testing"
+	"testing/synctest"
+	"time"
 
 	"github.com/stretchr/testify/require"
 
@@ -37,19 +39,27 @@ func TestStoredFailover(t *testing.T) {
 				t.Parallel()
 				dir := t.TempDir()
 				extract(t, filepath.Join("testdata", commit, set.name+".tar.zst"), dir)
-				b := set.start(t, dir).brokers
-				backend := b.visitor(t, 2, "backend")
-				require.Equal(t, packets.Success, backend.Publish(1, "fleet/all", "after"))
-				for i := range absentDevices {
-					own := "fleet/" + deviceName(i)
-					require.Equal(t, packets.Success, backend.Publish(1, own, "own"))
-					device := b.connect(t, i, deviceName(i), true, nil)
-					expect(t, device, 1, "fleet/all", "before")
-					expect(t, device, 1, "fleet/all", "after")
-					expect(t, device, 1, own, "own")
-				}
+				today := time.Now()
+				synctest.Test(t, func(t *testing.T) { // so that a busy machine costs no lease
+					time.Sleep(time.Until(today))
+					checkDevices(t, set.start(t, dir).brokers)
+				})
 			})
 		}
+	}
+}
+
+func checkDevices(t *testing.T, b brokers) {
+	t.Helper()
+	backend := b.visitor(t, 2, "backend")
+	require.Equal(t, packets.Success, backend.Publish(1, "fleet/all", "after"))
+	for i := range absentDevices {
+		own := "fleet/" + deviceName(i)
+		require.Equal(t, packets.Success, backend.Publish(1, own, "own"))
+		device := b.connect(t, i, deviceName(i), true, nil)
+		expect(t, device, 1, "fleet/all", "before")
+		expect(t, device, 1, "fleet/all", "after")
+		expect(t, device, 1, own, "own")
 	}
 }
 
