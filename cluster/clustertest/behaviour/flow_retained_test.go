@@ -229,3 +229,46 @@ func TestReplacedRetainedMessageDoesNotComeLast(t *testing.T) {
 		}
 	})
 }
+
+// Guarantee 6: a node fails before a client has all retained messages, so they come again when it
+// resumes its session. Some are replaced just then, which its new node has in the log only later.
+func TestReplacedRetainedMessageDoesNotComeLastAfterAFailover(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		const count = 50
+		w := &world{t: t, cluster: clustertest.New(t, 3)}
+		r := bubble.RolesOf(t, w.cluster)
+		w.retainMany("t", count, 1)
+		connect := connectOf("sub", day)
+		connect.Properties.ReceiveMaximum = packets.Some(uint16(1))
+		slow := mqtttest.New(t, w.cluster.Dial(t, r.Other), packets.V5)
+		slow.Connect(connect)
+		slow.Manual = true
+		slow.Subscribe(1, "t/#")
+		w.cluster.Kill(r.Other)
+		time.Sleep(20 * time.Second)
+
+		pub := w.connect(r.Publisher, "pub", true, nil)
+		bubble.DelayAll(w.cluster, 10*time.Millisecond)
+		var publisher sync.WaitGroup
+		publisher.Go(func() {
+			for i := range count {
+				pub.PublishAsync(&packets.Publish{
+					TopicName: fmt.Sprint("t/", i), Payload: []byte("new"), QoS: 1, Retain: true,
+				})
+				time.Sleep(4 * time.Millisecond)
+			}
+		})
+		time.Sleep(10 * time.Millisecond)
+		sub := mqtttest.New(t, w.cluster.Dial(t, r.Publisher), packets.V5)
+		require.True(t, sub.Connect(connectOf("sub", day)).SessionPresent)
+		endsWithNew := make(map[string]bool)
+		for _, p := range readAll(t, sub, time.Second) {
+			endsWithNew[p.TopicName] = string(p.Payload) == "new"
+		}
+		publisher.Wait()
+		for i := range count {
+			assert.True(t, endsWithNew[fmt.Sprint("t/", i)], "t/%d", i)
+		}
+	})
+}

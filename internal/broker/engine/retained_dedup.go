@@ -24,7 +24,8 @@ type retainedDedup struct {
 	live map[MsgID]struct{}
 	// latest has, for each topic, the round after which this node has applied the last ordinary
 	// message; see routes.Rounds. Until then, the node may still have the retained message that it
-	// replaces. others is for the topics that were removed from latest since they were too many.
+	// replaces. others is for all topics that latest lacks, because they were too many or their
+	// messages came before the client resumed its session.
 	latest map[topicHash]uint64
 	others uint64
 	// until is when no more messages are added to live, since those that are retained already have

@@ -82,6 +82,11 @@ func (s *Session) resumeRetained() {
 		}
 		dedup := new(retainedDedup)
 		dedup.begin(s.b.Nano())
+		if cl := s.b.cluster; cl != nil {
+			// The replay waits for a round, because the queue may already have messages that
+			// replace retained ones, and which this node has not applied yet (guarantee 6).
+			dedup.others = cl.rounds.NextRound()
+		}
 		sub.retainedDedup.Store(dedup)
 		last := s.b.retainedStore.LastNumber()
 		list = append(list, &replay{sub: sub, dedup: dedup, lastNumber: last})
