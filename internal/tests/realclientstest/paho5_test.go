@@ -81,13 +81,13 @@ func (k paho5) listen(t *testing.T, at endpoint, how listening) *listener {
 func (k paho5) publish(t *testing.T, at endpoint, m message, payloads ...string) {
 	t.Helper()
 	c, _, _ := k.connect(t, at, listening{clientID: unique("pub")}, func(*paho.Publish) {})
-	ctx, cancel := context.WithTimeout(t.Context(), patience)
-	defer cancel()
 	for _, p := range payloads {
+		ctx, cancel := context.WithTimeout(t.Context(), patience)
 		_, err := c.Publish(ctx, &paho.Publish{
 			Topic: m.topic, QoS: m.qos, Retain: m.retain,
 			Payload: []byte(p),
 		})
+		cancel()
 		require.NoError(t, err)
 	}
 	require.NoError(t, c.Disconnect(&paho.Disconnect{}))
