@@ -6,12 +6,15 @@ import (
 	"context"
 	"errors"
 	"os"
+	"os/exec"
+	"path/filepath"
 	"strconv"
 	"strings"
 	"testing"
 	"time"
 
 	"github.com/redis/rueidis"
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
 	"github.com/shoalmq/shoal"
@@ -160,9 +163,22 @@ func TestServerGoesAway(t *testing.T) {
 
 func TestKilledServerLosesNothing(t *testing.T) {
 	t.Parallel()
-	// Redis 7.0 repairs a transaction that a kill has torn only up to its last complete command,
-	// and leaves the MULTI in the file. If a rewrite begins another file next and is killed as
-	// well, Redis refuses to start: "the truncated file is not the last file".
-	server := testservers.Redis(t, "--auto-aof-rewrite-percentage", "0")
-	storagetest.CrashServer(t, redis.Open("redis://"+server.Addr()), server.Kill, server.Start)
+	server, repairAndStart := strictRedis(t)
+	storagetest.CrashServer(t, redis.Open("redis://"+server.Addr()), server.Kill, repairAndStart)
+}
+
+// strictRedis starts a server that refuses an incomplete file. The function starts it again as the
+// remedy of the gap redis-torn-write says.
+func strictRedis(t *testing.T) (server *testservers.Server, repairAndStart func()) {
+	dir := t.TempDir()
+	server = testservers.Redis(t, "--dir", dir, "--aof-load-truncated", "no")
+	manifest := filepath.Join(dir, "appendonlydir", "appendonly.aof.manifest")
+	tool := testservers.Tool(t, "redis-check-aof")
+	return server, func() {
+		repair := exec.CommandContext(t.Context(), tool, "--fix", manifest)
+		repair.Stdin = strings.NewReader("y\n")
+		output, err := repair.CombinedOutput()
+		assert.NoError(t, err, "%s", output)
+		server.Start()
+	}
 }
