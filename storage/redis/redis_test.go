@@ -14,7 +14,6 @@ import (
 	"time"
 
 	"github.com/redis/rueidis"
-	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
 	"github.com/shoalmq/shoal"
@@ -177,8 +176,9 @@ func strictRedis(t *testing.T) (server *testservers.Server, repairAndStart func(
 	return server, func() {
 		repair := exec.CommandContext(t.Context(), tool, "--fix", manifest)
 		repair.Stdin = strings.NewReader("y\n")
-		output, err := repair.CombinedOutput()
-		assert.NoError(t, err, "%s", output)
+		if output, err := repair.CombinedOutput(); err != nil {
+			t.Errorf("%v: %s", err, output)
+		}
 		server.Start()
 	}
 }
