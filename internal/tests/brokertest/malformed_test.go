@@ -65,7 +65,9 @@ func TestErrorReachesABusyClient(t *testing.T) {
 				c.Connect(&packets.Connect{ClientID: "busy", CleanStart: true})
 				c.SendRaw([]byte(bad.raw))
 				junk := make([]byte, 256<<10)
-				for range 24 {
+				// The broker reads for one second, so a slow machine must send less.
+				end := time.Now().Add(250 * time.Millisecond)
+				for i := 0; i < 24 && time.Now().Before(end); i++ {
 					if c.TrySend(junk) != nil { // a WebSocket ends both ways at once
 						require.Equal(t, "ws", name)
 						break
