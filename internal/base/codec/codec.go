@@ -47,6 +47,11 @@ type Reader struct {
 // NewReader reads b. Slices that Bytes returns refer to b.
 func NewReader(b []byte) *Reader { return &Reader{b: b} }
 
+// NewStringReader reads s without a copy. Slices that Bytes returns must not be changed.
+func NewStringReader(s string) *Reader {
+	return NewReader(unsafe.Slice(unsafe.StringData(s), len(s)))
+}
+
 // Err returns ErrMalformed if anything read was not there.
 func (r *Reader) Err() error { return r.err }
 

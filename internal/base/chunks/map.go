@@ -1,0 +1,238 @@
+// Package chunks keeps millions of small records in little memory, and without work for the garbage
+// collector. The records lie one after another in chunks, which are strings: they have no pointers,
+// and never change. A change replaces one chunk. So keys and values are returned without a copy,
+// and a snapshot shares all chunks with its Map.
+//
+// A key or a value keeps its whole chunk in memory. Copy what is kept for long.
+package chunks
+
+import (
+	"encoding/binary"
+	"iter"
+	"slices"
+	"sync"
+)
+
+const (
+	// maxChunk is the size of a chunk in bytes, unless it has only one entry. It balances the bytes
+	// that a change copies against the number of chunks.
+	maxChunk = 1024
+	// maxBlock is the number of chunks in a block.
+	maxBlock = 128
+)
+
+// Map is a map of strings that is sorted by its keys. Any goroutine may call it. The zero Map is
+// empty.
+type Map struct {
+	mu         sync.RWMutex
+	blocks     []block // in the order of the keys; none is empty
+	generation uint64  // grows with each Snapshot
+	len, bytes int
+}
+
+// block has consecutive chunks. A snapshot may share it, unless it has the generation of its Map.
+type block struct {
+	chunks     []string
+	generation uint64
+}
+
+// position names a chunk.
+type position struct{ block, chunk int }
+
+// Len returns the number of entries.
+func (m *Map) Len() int {
+	m.mu.RLock()
+	defer m.mu.RUnlock()
+	return m.len
+}
+
+// Bytes returns the size of all chunks.
+func (m *Map) Bytes() int {
+	m.mu.RLock()
+	defer m.mu.RUnlock()
+	return m.bytes
+}
+
+// Get returns the value of a key.
+func (m *Map) Get(key string) (value string, ok bool) {
+	m.mu.RLock()
+	defer m.mu.RUnlock()
+	if m.len == 0 {
+		return "", false
+	}
+	_, value, _, ok = cut(m.chunk(m.find(key)), key)
+	return value, ok
+}
+
+// Put sets the value of a key, and returns the one that it replaces. It keeps neither argument.
+func (m *Map) Put(key, value string) (old string, replaced bool) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if m.len == 0 {
+		m.blocks = []block{{chunks: []string{""}, generation: m.generation}}
+	}
+	at := m.find(key)
+	before, old, after, replaced := cut(m.chunk(at), key)
+	if replaced && old == value {
+		return old, true
+	}
+	if !replaced {
+		m.len++
+	}
+	var buf [2 * binary.MaxVarintLen64]byte
+	lengths := binary.AppendUvarint(buf[:0], uint64(len(key)))
+	lengths = binary.AppendUvarint(lengths, uint64(len(value)))
+	size := len(lengths) + len(key) + len(value)
+	switch {
+	case len(before)+size+len(after) <= maxChunk:
+		m.replace(at, 1, before+string(lengths)+key+value+after)
+	case max(len(before), size, len(after)) > maxChunk:
+		// A large entry has a chunk of its own, so that its neighbours never copy it.
+		m.replace(at, 1, own(before), string(lengths)+key+value, own(after))
+	default:
+		m.replace(at, 1, divide(before+string(lengths)+key+value+after)...)
+	}
+	return old, replaced
+}
+
+// Delete removes a key, and returns its value.
+func (m *Map) Delete(key string) (old string, found bool) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if m.len == 0 {
+		return "", false
+	}
+	at := m.find(key)
+	before, old, after, found := cut(m.chunk(at), key)
+	if !found {
+		return "", false
+	}
+	m.len--
+	chunks := m.blocks[at.block].chunks
+	following := at.chunk + 1
+	switch {
+	case following < len(chunks) && len(before)+len(after)+len(chunks[following]) <= maxChunk/2:
+		m.replace(at, 2, before+after+chunks[following])
+	case before == "" || after == "":
+		m.replace(at, 1, own(before+after))
+	default:
+		m.replace(at, 1, before+after)
+	}
+	return old, true
+}
+
+// Clear removes all entries.
+func (m *Map) Clear() {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.blocks = nil
+	m.len = 0
+	m.bytes = 0
+}
+
+// Snapshot returns a Map with the present entries. It copies neither chunks nor blocks.
+func (m *Map) Snapshot() *Map {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.generation++
+	blocks := slices.Clone(m.blocks)
+	return &Map{blocks: blocks, generation: m.generation, len: m.len, bytes: m.bytes}
+}
+
+// Seek returns the first entry whose key is not less than first.
+func (m *Map) Seek(first string) (key, value string, ok bool) {
+	rest := m.seek(first, false)
+	if rest == "" {
+		return "", "", false
+	}
+	key, value, _ = next(rest)
+	return key, value, true
+}
+
+// From returns the entries whose keys are not less than first, in order. It holds no lock during
+// the loop, which may change the Map. The loop meets each key once that stays in the Map meanwhile,
+// but may get a value that has just been replaced or deleted.
+func (m *Map) From(first string) iter.Seq2[string, string] {
+	return func(yield func(key, value string) bool) {
+		for rest := m.seek(first, false); rest != ""; {
+			var key, value string
+			key, value, rest = next(rest)
+			if !yield(key, value) {
+				return
+			}
+			if rest == "" {
+				rest = m.seek(key, true)
+			}
+		}
+	}
+}
+
+// seek returns the part of a chunk that begins with the first entry from a key on, or after it.
+func (m *Map) seek(key string, skipsKey bool) string {
+	m.mu.RLock()
+	defer m.mu.RUnlock()
+	if m.len == 0 {
+		return ""
+	}
+	at := m.find(key)
+	chunk := m.chunk(at)
+	before, _, rest, _ := cut(chunk, key)
+	if !skipsKey {
+		rest = chunk[len(before):]
+	}
+	switch {
+	case rest != "":
+		return rest
+	case at.chunk+1 < len(m.blocks[at.block].chunks):
+		return m.chunk(position{at.block, at.chunk + 1})
+	case at.block+1 < len(m.blocks):
+		return m.chunk(position{at.block + 1, 0})
+	}
+	return ""
+}
+
+func (m *Map) chunk(at position) string { return m.blocks[at.block].chunks[at.chunk] }
+
+// find returns the last chunk whose first key is not greater than key, or else the first chunk.
+func (m *Map) find(key string) (at position) {
+	for high := len(m.blocks) - 1; at.block < high; {
+		if mid := (at.block + high + 1) / 2; firstKey(m.blocks[mid].chunks[0]) <= key {
+			at.block = mid
+		} else {
+			high = mid - 1
+		}
+	}
+	chunks := m.blocks[at.block].chunks
+	for high := len(chunks) - 1; at.chunk < high; {
+		if mid := (at.chunk + high + 1) / 2; firstKey(chunks[mid]) <= key {
+			at.chunk = mid
+		} else {
+			high = mid - 1
+		}
+	}
+	return at
+}
+
+// replace replaces n chunks of one block by those of list that are not empty.
+func (m *Map) replace(at position, n int, list ...string) {
+	b := &m.blocks[at.block]
+	if b.generation != m.generation {
+		*b = block{slices.Clone(b.chunks), m.generation}
+	}
+	list = slices.DeleteFunc(list, func(chunk string) bool { return chunk == "" })
+	for _, chunk := range b.chunks[at.chunk : at.chunk+n] {
+		m.bytes -= len(chunk)
+	}
+	for _, chunk := range list {
+		m.bytes += len(chunk)
+	}
+	b.chunks = slices.Replace(b.chunks, at.chunk, at.chunk+n, list...)
+	switch size := len(b.chunks); {
+	case size == 0:
+		m.blocks = slices.Delete(m.blocks, at.block, at.block+1)
+	case size > maxBlock:
+		second := block{slices.Clone(b.chunks[size/2:]), m.generation}
+		b.chunks = slices.Clone(b.chunks[:size/2])
+		m.blocks = slices.Insert(m.blocks, at.block+1, second)
+	}
+}
