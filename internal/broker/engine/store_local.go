@@ -161,17 +161,17 @@ func (ls *localStore) Enqueued(s *Session, e *core.Entry) {
 
 func (ls *localStore) Sent(s *Session, e *core.Entry) {
 	ls.beforeChange(s, e)
-	ls.log.Write(stateOp(ls.space(s), e))
+	ls.log.Write(spool.StateOp(ls.space(s), e))
 }
 
 func (ls *localStore) PubRecReceived(s *Session, e *core.Entry) {
-	ls.log.Write(stateOp(ls.space(s), e))
+	ls.log.Write(spool.StateOp(ls.space(s), e))
 }
 
 func (ls *localStore) EntryEnded(s *Session, e *core.Entry) {
 	ls.beforeChange(s, e)
 	var ops [2]kv.Op
-	ls.log.Write(appendEndOps(ops[:0], ls.space(s), e)...)
+	ls.log.Write(spool.AppendEndOps(ops[:0], ls.space(s), e)...)
 }
 
 func (ls *localStore) Received(s *Session, packetID uint16) {

@@ -2,7 +2,6 @@ package engine
 
 import (
 	"bytes"
-	"encoding/binary"
 	"fmt"
 
 	"github.com/shoalmq/shoal/internal/base/codec"
@@ -30,49 +29,26 @@ import (
 // SessionSpace returns the name of the Space that has the records of a session.
 func SessionSpace(id string) string { return kv.SessionPrefix + id }
 
-func numberKey(kind byte, n uint64) []byte {
-	return binary.BigEndian.AppendUint64(append(make([]byte, 0, 9), kind), n)
-}
-
-func receivedKey(id uint16) []byte { return binary.BigEndian.AppendUint16([]byte{'r'}, id) }
-
 // EntryOp returns the Op that stores an entry of a client's queue.
 func EntryOp(client string, e *core.Entry) kv.Op {
 	return kv.Op{
-		Space: SessionSpace(client), Key: numberKey('q', e.Seq),
+		Space: SessionSpace(client), Key: spool.EntryKey(e.Seq),
 		Value: record.AppendEntry(record.NewFor(e.Msg), e),
 	}
 }
 
 // StateOp returns the Op that stores the packet identifier and the state of an entry.
-func StateOp(client string, e *core.Entry) kv.Op { return stateOp(SessionSpace(client), e) }
-
-func stateOp(space string, e *core.Entry) kv.Op {
-	v := codec.AppendUint(record.Append(make([]byte, 0, 8)), uint64(e.PacketID))
-	return kv.Op{Space: space, Key: numberKey('p', e.Seq), Value: append(v, byte(e.State))}
-}
+func StateOp(client string, e *core.Entry) kv.Op { return spool.StateOp(SessionSpace(client), e) }
 
 // EndOps returns the Ops that delete an entry.
 func EndOps(client string, e *core.Entry) []kv.Op {
-	return appendEndOps(make([]kv.Op, 0, 2), SessionSpace(client), e)
-}
-
-func appendEndOps(ops []kv.Op, space string, e *core.Entry) []kv.Op {
-	ops = append(ops, kv.Op{Space: space, Key: numberKey('q', e.Seq)})
-	if e.PacketID != 0 {
-		ops = append(ops, kv.Op{Space: space, Key: numberKey('p', e.Seq)})
-	}
-	return ops
+	return spool.AppendEndOps(make([]kv.Op, 0, 2), SessionSpace(client), e)
 }
 
 // ReceivedOp returns the Op that stores the packet identifier of a QoS 2 message from the client,
 // or deletes it unless taken is set.
 func ReceivedOp(client string, packetID uint16, taken bool) kv.Op {
-	op := kv.Op{Space: SessionSpace(client), Key: receivedKey(packetID)}
-	if taken {
-		op.Value = []byte{}
-	}
-	return op
+	return spool.ReceivedOp(SessionSpace(client), packetID, taken)
 }
 
 // wholeOps returns the Ops that write the subscriptions, messages and received identifiers into
@@ -205,70 +181,6 @@ func (b *Broker) readSubscription(r *codec.Reader) (*Subscription, error) {
 	return sub, nil
 }
 
-// queueReader reads the records of one session in a Storage, in the order of their keys.
-type queueReader struct {
-	sent map[uint64]core.Entry // the records "p", which come before the records "q"
-	// entry and received get the messages in their order, and the packet identifiers of the
-	// client's QoS 2 messages. other gets all other records.
-	entry    func(e core.Entry)
-	received func(packetID uint16)
-	other    func(key, value []byte, r *codec.Reader) error
-
-	inDoubt uint64 // the record "d"
-	missing int    // during entry, the size of a body that the entry shares and lacks
-}
-
-// read reads one record. It ignores one that is damaged, and returns the error.
-func (q *queueReader) read(key, value []byte) error {
-	switch {
-	case len(key) == 0:
-		return codec.ErrMalformed
-	case len(key) == 3 && key[0] == 'r':
-		q.received(binary.BigEndian.Uint16(key[1:]))
-		return nil
-	}
-	value = bytes.Clone(value) // the entries refer to the copy
-	if key[0] == 'q' && len(key) == 9 {
-		return q.readEntry(value)
-	}
-	r, err := record.Open(value)
-	if err != nil {
-		return err
-	}
-	switch {
-	case key[0] == 'p' && len(key) == 9:
-		sent := core.Entry{PacketID: uint16(r.Uint()), State: core.State(r.Byte())}
-		if r.Err() == nil {
-			if q.sent == nil {
-				q.sent = make(map[uint64]core.Entry)
-			}
-			q.sent[binary.BigEndian.Uint64(key[1:])] = sent
-		}
-	case bytes.Equal(key, spool.InDoubtKey):
-		q.inDoubt = r.Uint()
-	default:
-		if err := q.other(key, value, r); err != nil {
-			return err
-		}
-	}
-	return r.Err()
-}
-
-func (q *queueReader) readEntry(value []byte) error {
-	e, missing, err := spool.ReadEntry(value)
-	if err != nil {
-		return err
-	}
-	if sent, ok := q.sent[e.Seq]; ok {
-		e.PacketID, e.State = sent.PacketID, sent.State
-	} else if e.Seq <= q.inDoubt && e.State == core.Queued {
-		e.PossiblyDelivered = true
-	}
-	q.missing = missing
-	q.entry(e)
-	return nil
-}
-
 func errUnknownKey(key []byte) error { return fmt.Errorf("%w: key %q", codec.ErrMalformed, key) }
 
 var metaKey = []byte{'m'}
@@ -290,7 +202,7 @@ func MetaOpOf(client string, value []byte) kv.Op {
 type SessionLoader struct {
 	Session fsm.Session
 	Found   bool // the Space has the record "m"
-	records queueReader
+	records spool.QueueReader
 
 	// These are from a shared store that is paged; see LoadShared.
 	backlog    fsm.Backlog
@@ -301,10 +213,10 @@ type SessionLoader struct {
 // NewSessionLoader returns a loader for one session.
 func NewSessionLoader() *SessionLoader {
 	l := new(SessionLoader)
-	l.records = queueReader{
-		entry:    l.addEntry,
-		received: func(packetID uint16) { l.Session.SetReceived(packetID, true) },
-		other:    l.readOther,
+	l.records = spool.QueueReader{
+		Entry:    l.addEntry,
+		Received: func(packetID uint16) { l.Session.SetReceived(packetID, true) },
+		Other:    l.readOther,
 	}
 	return l
 }
@@ -315,7 +227,7 @@ func (l *SessionLoader) Read(key, value []byte) error {
 		l.Found = true
 		l.Session.Expiry = NeverExpires // unless the record can be read
 	}
-	return l.records.read(key, value)
+	return l.records.Read(key, value)
 }
 
 func (l *SessionLoader) readOther(key, value []byte, r *codec.Reader) error {

@@ -210,14 +210,14 @@ func (b *Broker) restoreSessions(ctx context.Context) ([]*Session, error) {
 func (b *Broker) restoreSession(ctx context.Context, s *Session, wasConnected bool) error {
 	s.enter(PhaseRestoring)
 	var entries []core.Entry // those that stay in memory
-	var records queueReader
+	var records spool.QueueReader
 	var lastSent uint64
 	var unread, paged *core.Paged // the entries of the summary, and all that stay in the store
 	pages := b.pager != nil && !s.limits.core.DropOldest
-	records = queueReader{
-		entry: func(e core.Entry) {
-			if lastSent == 0 && len(records.sent) > 0 {
-				lastSent = slices.Max(slices.Collect(maps.Keys(records.sent)))
+	records = spool.QueueReader{
+		Entry: func(e core.Entry) {
+			if lastSent == 0 && len(records.Sent) > 0 {
+				lastSent = slices.Max(slices.Collect(maps.Keys(records.Sent)))
 			}
 			s.noteStored(&e)
 			s.noteWill(&e)
@@ -230,10 +230,10 @@ func (b *Broker) restoreSession(ctx context.Context, s *Session, wasConnected bo
 			}
 			e.PossiblyDelivered = e.PossiblyDelivered || wasConnected
 			paged = cmp.Or(paged, new(core.Paged))
-			paged.Add(&e, e.Msg.Cost()+records.missing)
+			paged.Add(&e, e.Msg.Cost()+records.Missing)
 		},
-		received: s.queue.ResumeReceived,
-		other: func(key, _ []byte, r *codec.Reader) error {
+		Received: s.queue.ResumeReceived,
+		Other: func(key, _ []byte, r *codec.Reader) error {
 			if bytes.Equal(key, spool.SummaryKey) {
 				sums := s.ensureSummary().Read(r)
 				if pages {
@@ -254,7 +254,7 @@ func (b *Broker) restoreSession(ctx context.Context, s *Session, wasConnected bo
 			return err
 		},
 	}
-	err := spool.ScanAround(ctx, b.cfg.Storage, SessionSpace(s.clientID), &unread, records.read)
+	err := spool.ScanAround(ctx, b.cfg.Storage, SessionSpace(s.clientID), &unread, records.Read)
 	if err != nil {
 		return err
 	}
@@ -278,15 +278,15 @@ func (b *Broker) restoreSession(ctx context.Context, s *Session, wasConnected bo
 		e.PossiblyDelivered = e.PossiblyDelivered || wasConnected && e.State == core.Queued
 		s.queue.Resume(e)
 	}
-	s.queue.Skip(records.inDoubt) // later entries are not in doubt
+	s.queue.Skip(records.InDoubt) // later entries are not in doubt
 	s.lock()
 	defer s.mu.Unlock()
 	if wasConnected && s.queue.Len() > 0 {
-		records.inDoubt = s.queue.Last()
-		b.localWriter.Write(spool.InDoubtOp(SessionSpace(s.clientID), records.inDoubt))
+		records.InDoubt = s.queue.Last()
+		b.localWriter.Write(spool.InDoubtOp(SessionSpace(s.clientID), records.InDoubt))
 	}
-	if b.pager != nil && records.inDoubt > 0 {
-		s.pagingState().inDoubt = records.inDoubt
+	if b.pager != nil && records.InDoubt > 0 {
+		s.pagingState().inDoubt = records.InDoubt
 	}
 	if s.queue.Paged() != nil {
 		b.pager.watch(s)

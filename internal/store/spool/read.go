@@ -35,7 +35,7 @@ func Read(ctx context.Context, store kv.Storage, p Page,
 ) (entries []session.Entry, through uint64, err error) {
 	through = p.Through
 	size := 0
-	err = store.Scan(ctx, p.Space, entryKey(p.From), func(key, value []byte) error {
+	err = store.Scan(ctx, p.Space, EntryKey(p.From), func(key, value []byte) error {
 		if len(key) != 9 || key[0] != 'q' || binary.BigEndian.Uint64(key[1:]) > p.Through {
 			return errEnough
 		}

@@ -15,7 +15,8 @@ const (
 	timedVersion = 4 // the same without the time, which a timed message has itself
 )
 
-func entryKey(seq uint64) []byte { return binary.BigEndian.AppendUint64([]byte{'q'}, seq) }
+// EntryKey returns the key of an entry in the Space of its session.
+func EntryKey(seq uint64) []byte { return numberKey('q', seq) }
 
 func bodyKey(id session.ID) []byte {
 	return binary.BigEndian.AppendUint64(binary.BigEndian.AppendUint64(nil, id.Origin), id.Number)
@@ -23,7 +24,7 @@ func bodyKey(id session.ID) []byte {
 
 // EntryOp returns the Op that stores an entry, without its body if that is shared.
 func EntryOp(space string, e *session.Entry) kv.Op {
-	return kv.Op{Space: space, Key: entryKey(e.Seq), Value: appendEntry(nil, e)}
+	return kv.Op{Space: space, Key: EntryKey(e.Seq), Value: appendEntry(nil, e)}
 }
 
 // appendEntry returns a new slice with prefix and the record of an entry.

@@ -34,7 +34,7 @@ func Replace(space string, paged *session.Paged, sameThrough uint64, ops []kv.Op
 		}
 		early := seq != 0 && seq <= sameThrough
 		if early && kind == 'q' && size >= partBytes {
-			deletions := deleteRange(space, entryKey(done+1), entryKey(last+1), paged)
+			deletions := deleteRange(space, EntryKey(done+1), EntryKey(last+1), paged)
 			commits = append(commits, append(deletions, part...))
 			part = nil
 			size = 0
@@ -52,8 +52,8 @@ func Replace(space string, paged *session.Paged, sameThrough uint64, ops []kv.Op
 	first, end := []byte{0}, []byte{0xff}
 	deletions := []kv.Op{{Space: space}}
 	if done > 0 {
-		deletions = append(deleteRange(space, first, entryKey(1), nil),
-			deleteRange(space, entryKey(done+1), end, paged)...)
+		deletions = append(deleteRange(space, first, EntryKey(1), nil),
+			deleteRange(space, EntryKey(done+1), end, paged)...)
 	} else if paged != nil {
 		deletions = deleteRange(space, first, end, paged)
 	}
@@ -66,8 +66,8 @@ func deleteRange(space string, from, end []byte, paged *session.Paged) []kv.Op {
 	ops := []kv.Op{{Space: space, Key: from, End: end}}
 	if paged != nil {
 		ops = append(ops, ops[0])
-		ops[0].End = slices.MinFunc([][]byte{end, entryKey(paged.From)}, bytes.Compare)
-		ops[1].Key = slices.MaxFunc([][]byte{from, entryKey(paged.Through + 1)}, bytes.Compare)
+		ops[0].End = slices.MinFunc([][]byte{end, EntryKey(paged.From)}, bytes.Compare)
+		ops[1].Key = slices.MaxFunc([][]byte{from, EntryKey(paged.Through + 1)}, bytes.Compare)
 	}
 	return slices.DeleteFunc(ops, func(op kv.Op) bool { return bytes.Compare(op.Key, op.End) >= 0 })
 }

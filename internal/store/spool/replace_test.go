@@ -48,7 +48,7 @@ func TestReplaceLosesNoEntryBetweenItsCommits(t *testing.T) {
 		put([]byte("m"))
 		put([]byte("s2"))
 		for seq := uint64(1); seq <= entries; seq++ {
-			key := entryKey(seq)
+			key := EntryKey(seq)
 			state := binary.BigEndian.AppendUint64([]byte{'p'}, seq)
 			have[string(key)] = "old"
 			if seq <= sent {
@@ -69,7 +69,7 @@ func TestReplaceLosesNoEntryBetweenItsCommits(t *testing.T) {
 		for _, commit := range commits {
 			require.Equal(t, "old", have["m"])
 			for seq := same + 1; seq <= entries; seq++ {
-				require.Equal(t, "old", have[string(entryKey(seq))], "it may be another message")
+				require.Equal(t, "old", have[string(EntryKey(seq))], "it may be another message")
 			}
 			have.commit(commit)
 			for key := range want {

@@ -27,8 +27,8 @@ func EntryOpWithBody(space string, e *session.Entry) kv.Op {
 // Skip returns the key at which a Scan continues that leaves out the entries from one number
 // through another. It returns nil if key is not among these.
 func Skip(key []byte, from, through uint64) (next []byte) {
-	next = entryKey(through + 1)
-	if bytes.Compare(key, entryKey(from)) < 0 ||
+	next = EntryKey(through + 1)
+	if bytes.Compare(key, EntryKey(from)) < 0 ||
 		bytes.Compare(key, next) >= 0 {
 		return nil
 	}

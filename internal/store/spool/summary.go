@@ -120,8 +120,8 @@ type Reference struct {
 func ReadReferences(ctx context.Context, store kv.Storage, space string, from, through uint64,
 ) (list []Reference, last uint64, err error) {
 	last = through
-	end := entryKey(through + 1)
-	err = store.Scan(ctx, space, entryKey(from), func(key, value []byte) error {
+	end := EntryKey(through + 1)
+	err = store.Scan(ctx, space, EntryKey(from), func(key, value []byte) error {
 		if bytes.Compare(key, end) >= 0 {
 			return errEnough
 		}
