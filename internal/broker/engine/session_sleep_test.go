@@ -11,6 +11,7 @@ import (
 	"github.com/shoalmq/shoal/internal/state/fsm"
 	core "github.com/shoalmq/shoal/internal/state/session"
 	"github.com/shoalmq/shoal/internal/store/kv"
+	"github.com/shoalmq/shoal/internal/store/spool"
 	"github.com/shoalmq/shoal/internal/testkit/formattest"
 	"github.com/shoalmq/shoal/packets"
 )
@@ -43,7 +44,7 @@ func TestSessionWakesAsItFellAsleep(t *testing.T) {
 			"paging.evicting", "paging.read", "paging.wake", "paging.first", "paging.sweeps",
 			"paging.unstored", "paging.copies", "paging.wills",
 			"awakeState.sums", "connFacts.principal") // the record keeps these two pointers
-		s.sums = &summary{hasWill: true}
+		s.sums = &summary{uncounted: new(spool.Uncounted)}
 		s.lastConn.principal = &Principal{Name: "p"}
 		before := *s.awakeState
 

@@ -140,6 +140,7 @@ func (ls *localStore) Forget(s *Session) {
 			s.releaseBody(e)
 		}
 	})
+	ls.b.bodies.Forget(SessionSpace(s.clientID))
 }
 
 func (ls *localStore) Subscribed(s *Session, sub *Subscription) {

@@ -262,7 +262,7 @@ func (b *Broker) restoreSession(ctx context.Context, s *Session, wasConnected bo
 		s.queue.ResumeRange(paged)
 	}
 	if unread != nil && s.sums.SharesBodies {
-		s.sums.uncounted = b.bodies.Uncounted(unread.From, unread.Through)
+		s.sums.uncounted = b.bodies.Uncounted(SessionSpace(s.clientID), unread.From, unread.Through)
 	}
 	n := len(entries)
 	entries, err = spool.ReadBodies(ctx, b.cfg.Storage, entries)

@@ -1,8 +1,6 @@
 package engine
 
 import (
-	"context"
-
 	"github.com/shoalmq/shoal/internal/base/syncx"
 	core "github.com/shoalmq/shoal/internal/state/session"
 	"github.com/shoalmq/shoal/internal/store/kv"
@@ -15,10 +13,8 @@ import (
 // summary is the state of a session for that. It is guarded by the session's lock.
 type summary struct {
 	spool.Summary
-	uncounted *spool.Uncounted // nil unless the start has left shared bodies out
-	// hasWill is set if the queue may have a will that is still stored. The start must read that
-	// entry; see Routed.mayRepeat.
-	hasWill bool
+	// uncounted tells openStorage that the start has left shared bodies out. Nothing else needs it.
+	uncounted *spool.Uncounted
 }
 
 func (s *Session) ensureSummary() *summary {
@@ -32,16 +28,16 @@ func (s *Session) ensureSummary() *summary {
 func (s *Session) noteStored(e *core.Entry) {
 	if will := e.Msg.ID.Origin == storedWillOrigin; will || e.SharesBody {
 		sum := s.ensureSummary()
-		sum.hasWill, sum.SharesBodies = sum.hasWill || will, sum.SharesBodies || e.SharesBody
+		sum.HasWill, sum.SharesBodies = sum.HasWill || will, sum.SharesBodies || e.SharesBody
 	}
 }
 
 func (ls *localStore) PagedChanged(s *Session) {
 	sum := s.ensureSummary()
 	paged := s.queue.Paged()
-	sum.hasWill = sum.hasWill && s.b.wills.anyUnfinished()
+	sum.HasWill = sum.HasWill && s.b.wills.anyUnfinished()
 	// The store may still have reserved entries that the sums lack.
-	if paged == nil || sum.hasWill || !s.durable || !s.phase.lives() || s.queue.Reserved() > 0 {
+	if paged == nil || sum.HasWill || !s.durable || !s.phase.lives() || s.queue.Reserved() > 0 {
 		return
 	}
 	if ops := sum.Update(SessionSpace(s.clientID), paged); ops != nil {
@@ -57,13 +53,7 @@ func (ls *localStore) beforeChange(s *Session, e *core.Entry) {
 }
 
 // releaseBody releases the body that an entry shares. The caller holds s.mu.
-func (s *Session) releaseBody(e *core.Entry) {
-	var uncounted *spool.Uncounted
-	if s.sums != nil {
-		uncounted = s.sums.uncounted
-	}
-	s.b.bodies.Release(uncounted, e)
-}
+func (s *Session) releaseBody(e *core.Entry) { s.b.bodies.Release(SessionSpace(s.clientID), e) }
 
 // countBodies reads which bodies the entries share that the start has left out. Until it has ended,
 // no body is deleted.
@@ -83,29 +73,10 @@ func (b *Broker) countBodies(sessions []*Session) {
 		}
 	}
 	for _, s := range sessions {
-		if !retry(func() error { return s.countBodies(b.life) }) {
+		space := SessionSpace(s.clientID)
+		if !retry(func() error { return b.bodies.Count(b.life, b.cfg.Storage, space) }) {
 			return
 		}
 	}
 	retry(func() error { return b.bodies.Sweep(b.life, b.cfg.Storage, b.localWriter.Flush) })
-}
-
-func (s *Session) countBodies(ctx context.Context) error {
-	s.lock()
-	defer s.mu.Unlock()
-	for u := s.sums.uncounted; u.From <= u.Through && s.durable; {
-		from, through := u.From, u.Through
-		s.mu.Unlock()
-		list, last, err := spool.ReadReferences(ctx, s.b.cfg.Storage,
-			SessionSpace(s.clientID), from,
-			through)
-		s.lock()
-		if err != nil {
-			return err
-		}
-		if s.durable { // otherwise the Space may be that of the client's next session
-			s.b.bodies.Count(u, list, last)
-		}
-	}
-	return nil
 }

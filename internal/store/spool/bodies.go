@@ -21,8 +21,9 @@ type Bodies struct {
 	mu sync.Mutex // held while a change is written, so that the changes keep their order
 	// blocks has the counts of consecutive IDs together, which needs a fifth of the memory.
 	blocks map[session.ID]*block
-	// incomplete is set while there are Uncounted entries. No body is deleted until Sweep.
-	incomplete bool
+	// uncounted has the Uncounted entries by Space. From the first of them until Sweep it is not
+	// nil, and no body is deleted.
+	uncounted map[string]*Uncounted
 }
 
 type block [16]uint32
@@ -61,26 +62,17 @@ func (b *Bodies) Acquire(m *session.Message) {
 	}
 }
 
-// Release counts an entry that has ended, and deletes the body after the last one. u has the
-// Uncounted entries of its session, and may be nil. The caller holds the lock of the session.
-func (b *Bodies) Release(u *Uncounted, e *session.Entry) {
+// Release counts an entry that has ended, and deletes the body after the last one.
+func (b *Bodies) Release(space string, e *session.Entry) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	id := e.Msg.ID
-	if u.end(e.Seq) { // it must not take the count of another session's entry with it
+	if b.uncounted[space].end(e.Seq) { // it must not take the count of another entry with it
 		b.add(id, 1)
 	}
-	if b.add(id, -1) == 0 && !b.incomplete {
+	if b.add(id, -1) == 0 && b.uncounted == nil {
 		b.write(kv.Op{Space: kv.SpaceBodies, Key: bodyKey(id)})
 	}
-}
-
-// Uncounted returns that for a range of entries that the start does not read.
-func (b *Bodies) Uncounted(from, through uint64) *Uncounted {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	b.incomplete = true
-	return &Uncounted{From: from, Through: through}
 }
 
 // Restore counts an entry that the store has at the start.
@@ -96,7 +88,7 @@ func (b *Bodies) Sweep(ctx context.Context, store kv.Storage,
 	flush func(context.Context) error,
 ) error {
 	b.mu.Lock()
-	b.incomplete = false
+	b.uncounted = nil
 	b.mu.Unlock()
 	if err := flush(ctx); err != nil {
 		return err

@@ -1,7 +1,6 @@
 package spool
 
 import (
-	"bytes"
 	"context"
 	"errors"
 
@@ -25,13 +24,40 @@ const (
 	summaryBytes   = 1 << 20
 )
 
-// Summary is what a session knows of its record.
+// Summary is what a session knows of its records. It has no pointers.
 type Summary struct {
 	// SharesBodies is set if an entry of the session may share its body.
 	SharesBodies bool
+	// HasWill is set if the queue may have a will that is still stored. The start must read that
+	// entry, so the record is not updated meanwhile.
+	HasWill bool
 
 	from, through uint64 // the range of the record; 0 if there is none
 	stored        session.Size
+}
+
+// Append appends the Summary, for ReadSummary in the same process. The encoding is no format.
+func (s *Summary) Append(b []byte) []byte {
+	b = codec.AppendBool(b, *s != Summary{})
+	if *s == (Summary{}) {
+		return b
+	}
+	b = codec.AppendBool(codec.AppendBool(b, s.SharesBodies), s.HasWill)
+	b = codec.AppendUint(codec.AppendUint(b, s.from), s.through)
+	return codec.AppendUint(codec.AppendUint(b, uint64(s.stored.Len)), uint64(s.stored.Bytes))
+}
+
+// ReadSummary reads what Append wrote.
+func ReadSummary(r *codec.Reader) (s Summary) {
+	if !r.Bool() {
+		return s
+	}
+	s.SharesBodies = r.Bool()
+	s.HasWill = r.Bool()
+	s.from = r.Uint()
+	s.through = r.Uint()
+	s.stored = session.Size{Len: int(r.Uint()), Bytes: int(r.Uint())}
+	return s
 }
 
 // Update returns the Op, if any, that follows a change of the paged entries. The store must have
@@ -55,7 +81,8 @@ func (s *Summary) Covers(seq uint64) bool { return s.from <= seq && seq <= s.thr
 
 // Delete returns the Op that deletes the record.
 func (s *Summary) Delete(space string) kv.Op {
-	*s = Summary{SharesBodies: s.SharesBodies}
+	s.from, s.through = 0, 0
+	s.stored = session.Size{}
 	return kv.Op{Space: space, Key: SummaryKey}
 }
 
@@ -88,69 +115,4 @@ func ScanAround(ctx context.Context, store kv.Storage, space string, skip **sess
 		return store.Scan(ctx, space, next, fn)
 	}
 	return err
-}
-
-// Uncounted are the entries of a session that the start has not read, so that Bodies does not know
-// of them yet. The lock of the session guards it.
-type Uncounted struct {
-	From, Through uint64
-	ended         map[uint64]struct{} // those that Count must leave out
-}
-
-// end notes that an entry has ended, and reports whether it was not counted yet. u may be nil.
-func (u *Uncounted) end(seq uint64) bool {
-	if u == nil || seq < u.From || seq > u.Through {
-		return false
-	}
-	if u.ended == nil {
-		u.ended = make(map[uint64]struct{})
-	}
-	u.ended[seq] = struct{}{}
-	return true
-}
-
-// Reference is an entry that shares the body of a message.
-type Reference struct {
-	seq uint64
-	id  session.ID
-}
-
-// ReadReferences returns the references of some entries from a number on, and the number through
-// which it has read.
-func ReadReferences(ctx context.Context, store kv.Storage, space string, from, through uint64,
-) (list []Reference, last uint64, err error) {
-	last = through
-	end := EntryKey(through + 1)
-	err = store.Scan(ctx, space, EntryKey(from), func(key, value []byte) error {
-		if bytes.Compare(key, end) >= 0 {
-			return errEnough
-		}
-		e, _, err := ReadEntry(value)
-		if err != nil || !e.SharesBody {
-			return err
-		}
-		list = append(list, Reference{e.Seq, e.Msg.ID})
-		if len(list) == maxStep {
-			last = e.Seq
-			return errEnough
-		}
-		return nil
-	})
-	if errors.Is(err, errEnough) {
-		err = nil
-	}
-	return list, last, err
-}
-
-// Count counts the result of ReadReferences. The caller holds the lock of the session.
-func (b *Bodies) Count(u *Uncounted, list []Reference, last uint64) {
-	for _, r := range list {
-		if _, ended := u.ended[r.seq]; !ended {
-			b.Restore(r.id)
-		}
-	}
-	u.From = last + 1
-	if u.From > u.Through {
-		u.ended = nil
-	}
 }

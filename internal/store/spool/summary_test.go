@@ -1,0 +1,25 @@
+package spool
+
+import (
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/shoalmq/shoal/internal/base/codec"
+	"github.com/shoalmq/shoal/internal/state/session"
+	"github.com/shoalmq/shoal/internal/testkit/formattest"
+)
+
+func TestSummaryIsReadAsItWasAppended(t *testing.T) {
+	full := Summary{
+		SharesBodies: true, HasWill: true, from: 1, through: 300,
+		stored: session.Size{Len: 200, Bytes: 4000},
+	}
+	formattest.Full(t, &full)
+	for _, s := range []Summary{full, {}} {
+		r := codec.NewReader(s.Append(nil))
+		require.Equal(t, s, ReadSummary(r))
+		require.NoError(t, r.Err())
+		require.False(t, r.More())
+	}
+}
