@@ -456,14 +456,17 @@ func (n *clusterNode) applyFailure(index uint64, failed, successor string) {
 		begun := make(chan struct{})
 		defer close(begun)
 		filters := slices.Collect(maps.Keys(mine))
+		if failed == successor {
+			filters = slices.AppendSeq(filters, n.State().Routes(failed))
+		}
 		n.failovers.add(&failover{
 			index: index, failed: failed, sessions: plan.Sessions, filters: filters, begun: begun,
-			absent: plan.Absent, term: n.Term(),
+			absent: n.absentClients(index, plan), term: n.Term(),
 		})
 		if failed != successor {
 			n.remote.hold(index, n.Name(), filters)
 		}
-		if failed != successor && len(plan.Absent) > 0 {
+		if failed != successor && plan.HasAbsent {
 			n.remote.holdInherited(index)
 		}
 	}
@@ -477,12 +480,12 @@ func (n *clusterNode) applyFailure(index uint64, failed, successor string) {
 func (n *clusterNode) applyRejoin(index uint64, node string) {
 	plan := n.State().PlanRejoin(node)
 	n.State().ReassignSessions(index, plan, n.Name())
-	if len(plan.Sessions)+len(plan.Absent) > 0 && n.IsUp() {
+	if (len(plan.Sessions) > 0 || plan.HasAbsent) && n.IsUp() {
 		begun := make(chan struct{})
 		defer close(begun)
 		n.failovers.add(&failover{
 			index: index, failed: node, sessions: plan.Sessions, begun: begun,
-			absent: plan.Absent, term: n.Term(),
+			absent: n.absentClients(index, plan), term: n.Term(),
 			filters: slices.Collect(maps.Keys(plan.Routes[node])),
 		})
 	}

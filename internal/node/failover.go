@@ -10,7 +10,6 @@ import (
 	"github.com/shoalmq/shoal/internal/base/errs"
 	"github.com/shoalmq/shoal/internal/base/syncx"
 	"github.com/shoalmq/shoal/internal/broker/engine"
-	"github.com/shoalmq/shoal/internal/state/fsm"
 	"github.com/shoalmq/shoal/packets"
 )
 
@@ -43,8 +42,8 @@ type failover struct {
 	// afterDiscard, unless it is nil, is called when the sessions are deleted.
 	afterDiscard func()
 	sessions     []engine.FailoverSession
-	absent       []fsm.AbsentSession // see fsm.FailoverPlan.Absent
-	filters      []string            // routes that this node may have got with them
+	absent       []absentClient // see fsm.FailoverPlan.HasAbsent
+	filters      []string       // routes that this node may have got with them
 	// begun is closed when the log entry is applied; nil if nothing has to wait for that.
 	begun     chan struct{}
 	term      uint64 // of this node; see Member.Term

@@ -63,14 +63,37 @@ type restoredSession interface{ FinishRestore() }
 
 // absentSession is one of the absentSessions.
 type absentSession struct {
-	fsm.AbsentSession
+	absentClient
 	restored sync.Once
+}
+
+// absentClient is a client whose session this node restores after the failover.
+type absentClient struct {
+	ClientID string
+	Served   uint64 // see fsm.FailoverSession.Served
+}
+
+// absentClients returns the clients whose sessions a plan has left for later.
+func (n *clusterNode) absentClients(index uint64, plan *fsm.FailoverPlan) (list []absentClient) {
+	if !plan.HasAbsent {
+		return nil
+	}
+	planned := make(map[string]bool)
+	for i := range plan.Sessions {
+		planned[plan.Sessions[i].ClientID] = true
+	}
+	for in := range n.State().Got(n.Name(), index) {
+		if !planned[in.ClientID] {
+			list = append(list, absentClient{in.ClientID, in.Served})
+		}
+	}
+	return list
 }
 
 // takeOwnSessions has the broker's own sessions and the protected ones restored with the failover,
 // because they refuse publishers when they are full.
 func (n *clusterNode) takeOwnSessions(f *failover) {
-	f.absent = slices.DeleteFunc(f.absent, func(s fsm.AbsentSession) bool {
+	f.absent = slices.DeleteFunc(f.absent, func(s absentClient) bool {
 		if !engine.IsOwnSession(s.ClientID) && !n.b.IsProtectedClient(s.ClientID) {
 			return false
 		}
@@ -83,7 +106,7 @@ func (n *clusterNode) takeOwnSessions(f *failover) {
 
 // storedAbsent returns the replicated state of a session that this node has got at a membership
 // index, or nil if this node has been evicted since.
-func (n *clusterNode) storedAbsent(s fsm.AbsentSession, index uint64) *engine.FailoverSession {
+func (n *clusterNode) storedAbsent(s absentClient, index uint64) *engine.FailoverSession {
 	in := n.State().Stored(n.Name(), s.ClientID)
 	if in == nil || in.Placement.FailoverIndex != index {
 		return nil
@@ -100,7 +123,7 @@ func (n *clusterNode) newAbsentSessions(f *failover) *absentSessions {
 	}
 	a.ctx, a.cancel = context.WithCancel(n.Context())
 	for i, s := range f.absent {
-		a.list[i].AbsentSession = s
+		a.list[i].absentClient = s
 	}
 	if n.SharedWriter() != nil {
 		a.reader = newSessionReader(a)
@@ -153,11 +176,11 @@ func (a *absentSessions) restore(s *absentSession) {
 		a.restoring.Add(1)
 		a.mu.Unlock()
 		defer a.restoring.Done()
-		a.create(s.AbsentSession)
+		a.create(s.absentClient)
 	})
 }
 
-func (a *absentSessions) create(absent fsm.AbsentSession) {
+func (a *absentSessions) create(absent absentClient) {
 	n := a.n
 	in := n.storedAbsent(absent, a.index)
 	if in == nil {

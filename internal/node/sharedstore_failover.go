@@ -214,7 +214,7 @@ type unreadableIndex = topics.Index[string]
 
 // markUnreadable records that the sessions of a failover cannot be read. Messages that wait for
 // them, or for sessions that are to be read later, are refused.
-func (q *failovers) markUnreadable(sessions []*fsm.Session, absent ...fsm.AbsentSession) {
+func (q *failovers) markUnreadable(sessions []*fsm.Session, absent ...absentClient) {
 	q.mu.Lock()
 	if q.unreadable.Load() != nil {
 		q.mu.Unlock()
@@ -254,7 +254,7 @@ func (f *failover) list(x *unreadableIndex, state *fsm.State) {
 	listAbsent(x, state, f.absent)
 }
 
-func listAbsent(x *unreadableIndex, state *fsm.State, absent []fsm.AbsentSession) {
+func listAbsent(x *unreadableIndex, state *fsm.State, absent []absentClient) {
 	for _, s := range absent {
 		listSubscriptions(x, slices.Values(state.AppendFilters(nil, s.ClientID)))
 	}

@@ -195,6 +195,7 @@ func after(seq uint64) Range { return Range{seq + 1, math.MaxUint64} }
 func (s *State) deleteSession(id string) {
 	s.unpack(id)
 	if sess := s.session(id); sess != nil {
+		s.countBytes(id, sess, -1)
 		s.links.replace(sess.broadcasts, nil)
 		if sess.spooled != nil {
 			s.release(sess.spooled.sums.Bytes)

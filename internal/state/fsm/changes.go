@@ -386,10 +386,19 @@ func (s *State) change(p *Placement, d *decoder) {
 	if sess == nil && c.Meta != nil {
 		sess = s.ensureSession(id)
 	}
-	if sess == nil {
+	switch {
+	case sess == nil:
 		sess = new(Session) // the session is not stored, and only the end of its exchanges matters
+	case len(c.Subscriptions) > 0:
+		s.countBytes(id, sess, -1)
+		for filter, encoded := range c.Subscriptions {
+			sess.SetSubscription(filter, encoded)
+		}
+		s.countBytes(id, sess, 1)
 	}
-	sess.apply(c)
+	if c.Meta != nil {
+		sess.applyMeta(c.Meta, c.Epoch)
+	}
 	for i := range c.Entries {
 		e := &c.Entries[i]
 		s.recordEntry(id, e)
@@ -429,6 +438,7 @@ func (s *State) forget(id string, keep Range) {
 		s.deleteSession(id)
 	} else {
 		old = s.mutableSession(id)
+		s.countBytes(id, old, -1)
 		s.copyBroadcasts(old, Range{1, keep.From - 1})
 		s.copyBroadcasts(old, after(keep.Through))
 		sess.broadcasts = old.broadcasts
@@ -445,26 +455,22 @@ func (s *State) forget(id string, keep Range) {
 		old = new(Session)
 	}
 	*old = sess
+	s.countBytes(id, old, 1)
 	s.putSession(id, old)
 }
 
-// apply applies the changes of the session's properties and subscriptions.
-func (sess *Session) apply(c *Changes) {
-	if m := c.Meta; m != nil {
-		sess.Expiry = m.Expiry
-		if m.DisconnectedAt == 0 {
-			sess.claimed = max(sess.claimed, c.Epoch)
-			sess.DisconnectedAt = 0
-		} else if c.Epoch >= sess.claimed { // otherwise the client has connected again since
-			sess.claimed = 0
-			sess.DisconnectedAt = m.DisconnectedAt
-		}
-		if m.Creator.Known || !sess.Creator().Known {
-			sess.SetCreator(m.Creator)
-		}
+// applyMeta applies the Meta of Changes with an epoch.
+func (sess *Session) applyMeta(m *Meta, epoch uint64) {
+	sess.Expiry = m.Expiry
+	if m.DisconnectedAt == 0 {
+		sess.claimed = max(sess.claimed, epoch)
+		sess.DisconnectedAt = 0
+	} else if epoch >= sess.claimed { // otherwise the client has connected again since
+		sess.claimed = 0
+		sess.DisconnectedAt = m.DisconnectedAt
 	}
-	for filter, encoded := range c.Subscriptions {
-		sess.SetSubscription(filter, encoded)
+	if m.Creator.Known || !sess.Creator().Known {
+		sess.SetCreator(m.Creator)
 	}
 }
 

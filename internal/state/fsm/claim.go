@@ -102,8 +102,7 @@ func (s *State) applyClaim(node string, r *codec.Reader, begins bool) any {
 	s.setPlacement(id, now)
 	if old.Owner == node { // otherwise the session must move before anything is sent to the client
 		if sess := s.mutableSession(id); sess != nil && !sess.HasEnded() {
-			sess.claimed = now.Epoch
-			sess.DisconnectedAt = 0
+			sess.claim(now.Epoch, now.FailoverIndex)
 		}
 	}
 	s.mu.Unlock()

@@ -34,10 +34,10 @@ type FailoverPlan struct {
 	// Level is the format level of the cluster. It decides whether ReassignSessions leaves the
 	// sessions of absent clients out of Routes and Sessions; see failover_absent.go.
 	Level int
-	// Absent has the sessions that the applying node gets in that way.
-	Absent   []AbsentSession
-	deferred bool   // some node gets sessions in that way
-	self     string // the applying node
+	// HasAbsent is set if the applying node may have got sessions in that way; see State.Got.
+	HasAbsent bool
+	deferred  bool   // some node gets sessions in that way
+	self      string // the applying node
 }
 
 // FailoverSession is a session that a node must restore.
@@ -95,7 +95,7 @@ func (s *State) PlanRejoin(node string) *FailoverPlan {
 	}
 }
 
-// SuccessorOf returns the node that gets the session of a client, unless that is among Absent.
+// SuccessorOf returns the node that gets the session of a client, unless the plan defers it.
 func (plan *FailoverPlan) SuccessorOf(clientID string) string {
 	if len(plan.candidates) == 0 {
 		return plan.Successor
@@ -149,8 +149,16 @@ func (s *State) ReassignSessions(index uint64, plan *FailoverPlan, self string) 
 		s.recordFailure(plan.Failed, Failure{Successors: successors, Index: index})
 	}
 	s.mu.Unlock()
-	// A node that has restarted keeps its routes, so the other nodes need no copy of them.
-	if len(plan.candidates) == 0 && (plan.Successor != plan.Failed || plan.Successor == self) {
+	switch {
+	case plan.Successor == plan.Failed: // it keeps its routes, but must count its members anew
+		for _, name := range s.GroupNames() {
+			for r := range s.Group(name) {
+				if r.Node == plan.Failed {
+					plan.Routes[r.Node][name] = r.Members.All
+				}
+			}
+		}
+	case len(plan.candidates) == 0:
 		plan.Routes[plan.Successor] = s.RouteCounts(plan.Failed)
 	}
 }
@@ -191,18 +199,17 @@ func (s *State) reassignClient(index uint64, plan *FailoverPlan, id string, p *P
 			sess.markOwnerFailed()
 			if now.Node == successor && !sess.HasEnded() {
 				// The successor serves the client without another claim.
-				sess.claimed = now.Epoch
-				sess.DisconnectedAt = 0
+				sess.claim(now.Epoch, index)
 			}
 			now.Owner = successor
 			now.recordFailover(index)
-			plan.addRoutes(successor, sess)
 			switch {
 			case successor != plan.self:
-			case s.placements.plain[id] != nil && s.countsAsAbsent(id) &&
-				s.defersOwn(plan, sess.Subscriptions):
-				plan.Absent = append(plan.Absent, AbsentSession{ClientID: id, Served: served})
+				plan.addRoutes(successor, sess)
+			case s.placements.plain[id] != nil && s.countsAsAbsent(id) && s.defersOwn(plan):
+				plan.HasAbsent = true
 			default:
+				plan.addRoutes(successor, sess)
 				plan.Sessions = append(plan.Sessions,
 					FailoverSession{
 						ClientID: id, Stored: sess.freeze(), Placement: now, Served: served,

@@ -1,6 +1,7 @@
 package fsm
 
 import (
+	"iter"
 	"maps"
 	"slices"
 
@@ -31,10 +32,31 @@ const AbsentLevel = 6
 // fewAbsent.
 const AllAbsentLevel, fewAbsent = 7, 256
 
-// AbsentSession is a session that its successor restores after the failover.
-type AbsentSession struct {
-	ClientID string
-	Served   uint64 // see FailoverSession.Served
+// Got returns the stored sessions that a node has got in the failover at a membership index and
+// still owns, in the order of their ClientIDs. They include FailoverPlan.Sessions. Any goroutine
+// may call it, and the loop holds no lock. It may get a session as it was when the loop began. A
+// FailoverSession and its Stored are valid until the next one; their fields stay valid.
+func (s *State) Got(node string, index uint64) iter.Seq[*FailoverSession] {
+	return func(yield func(*FailoverSession) bool) {
+		var ids []string
+		s.mu.RLock()
+		for id, p := range s.placements.all() {
+			if p.Owner == node && p.FailoverIndex == index {
+				ids = append(ids, id)
+			}
+		}
+		s.mu.RUnlock()
+		slices.Sort(ids)
+		for _, id := range ids {
+			in := s.Stored(node, id)
+			if in != nil && in.Placement.FailoverIndex == index {
+				in.Served = in.Stored.servedBefore(index)
+				if !yield(in) {
+					return
+				}
+			}
+		}
+	}
 }
 
 // inheritance has the routes of a failed node that are not shared.
@@ -154,18 +176,15 @@ func (s *State) reassignAbsent(index uint64, plan *FailoverPlan) (others []strin
 	roles := make(map[*role][]*role) // by the role before, for each candidate
 	hasFailed := func(r *role) bool { return r.owner == plan.Failed || r.node == plan.Failed }
 	for id, p := range s.placements.plainWhere(hasFailed) {
-		subs := Subscriptions{packed: p.subscriptions}
 		if plan.Successor == plan.Failed && p.role.owner == plan.Failed && p.hasSession() &&
-			(plan.Failed != plan.self || s.defersOwn(plan, subs)) {
+			(plan.Failed != plan.self || s.defersOwn(plan)) {
 			// Its owner has restarted. reassignClient would change nothing but the role either.
 			if roles[p.role] == nil {
 				roles[p.role] = s.rolesAfterFailover(index, plan, p)
 			}
 			s.placements.view.save(id)
 			p.role = roles[p.role][0]
-			if plan.Failed == plan.self {
-				plan.Absent = append(plan.Absent, AbsentSession{ClientID: id})
-			}
+			plan.HasAbsent = plan.Failed == plan.self
 			continue
 		}
 		if !defers || p.role.owner != plan.Failed || !p.knownAbsent && !s.countsAsAbsent(id) {
@@ -182,30 +201,15 @@ func (s *State) reassignAbsent(index uint64, plan *FailoverPlan) (others []strin
 		if plan.Routes[p.role.owner] == nil {
 			plan.Routes[p.role.owner] = make(map[string]int)
 		}
-		if p.role.owner == plan.self {
-			absent := AbsentSession{ClientID: id}
-			if !p.knownAbsent {
-				absent.Served = s.session(id).claimed
-			}
-			plan.Absent = append(plan.Absent, absent)
-		}
+		plan.HasAbsent = plan.HasAbsent || p.role.owner == plan.self
 	}
 	return others
 }
 
-// defersOwn reports whether the applying node has restarted, and may leave an absent client's
-// session for later. Messages must find the node meanwhile, so it needs a route for each
-// subscription. The caller holds s.mu.
-func (s *State) defersOwn(plan *FailoverPlan, subs Subscriptions) bool {
-	if plan.Failed != plan.self || s.sharesStore() && !s.store.Restored {
-		return false
-	}
-	for filter := range subs.Filters() {
-		if s.routes[plan.self][filter] == nil {
-			return false
-		}
-	}
-	return true
+// defersOwn reports whether the applying node has restarted, and may leave the sessions of absent
+// clients for later. The caller holds s.mu.
+func (s *State) defersOwn(plan *FailoverPlan) bool {
+	return plan.Failed == plan.self && (!s.sharesStore() || s.store.Restored)
 }
 
 // shareBounds returns the running sums of the candidates' shares of the absent sessions. From

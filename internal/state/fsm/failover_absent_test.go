@@ -90,23 +90,38 @@ func TestDeferredSessionsFailOverLikeOthers(t *testing.T) {
 		require.Equal(t, want, got)
 	}
 	require.Equal(t, states[false].failures, states[true].failures)
-	require.Empty(t, plans[false].Absent)
-	require.Len(t, ownedBy(states[true], "b"), len(plans[true].Absent)+len(plans[true].Sessions))
+	require.False(t, plans[false].HasAbsent)
+	require.True(t, plans[true].HasAbsent)
+	require.ElementsMatch(t, ownedBy(states[true], "b"), got(states[true], "b", 2))
 	for i := 1; i <= 3; i++ {
 		id := fmt.Sprint("device-", i)
 		require.True(t, states[true].HasRoute(states[true].Placement(id).Owner, id+"/#"), id)
 	}
 }
 
-// No message would find a session without its route, so the start must not leave it for later.
-func TestRestartDefersOnlySessionsThatHaveTheirRoutes(t *testing.T) {
-	s, _ := fleetState(2, "b")
-	s.SetRoute("b", "device-1/#", Members{})
+func got(s *State, node string, index uint64) (ids []string) {
+	for in := range s.Got(node, index) {
+		ids = append(ids, in.ClientID)
+	}
+	return ids
+}
+
+func TestNodeThatRestartsGetsItsSessionsBack(t *testing.T) {
+	s, _ := fleetState(4, "b", "c")
+	s.SetRoute("b", "$share/g/t", Members{All: 2})
 	plan := s.PlanFailover("b", "b")
 	s.ReassignSessions(2, plan, "b")
-	require.Equal(t, []AbsentSession{{ClientID: "device-0"}}, plan.Absent)
-	require.Len(t, plan.Sessions, 1)
-	require.Equal(t, "device-1", plan.Sessions[0].ClientID)
+	require.True(t, plan.HasAbsent)
+	require.Empty(t, plan.Sessions)
+	require.Equal(t, map[string]int{"$share/g/t": 2}, plan.Routes["b"])
+	require.Equal(t, []string{"$share/g/t", "all", "device-0/#", "device-2/#"},
+		slices.Collect(s.Routes("b")))
+
+	s.Apply(3, "b", (&Claim{ClientID: "device-0"}).Command())
+	require.Equal(t, []string{"device-0", "device-2"}, got(s, "b", 2))
+	for in := range s.Got("b", 2) {
+		require.Zero(t, in.Served, "%s was away in the failover", in.ClientID)
+	}
 }
 
 func ownedBy(s *State, node string) (ids []string) {

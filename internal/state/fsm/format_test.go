@@ -170,7 +170,8 @@ func sampleState(t *testing.T) *State {
 		formattest.Full(t, sample)
 	}
 	formattest.Full(t, s.session("client"), "Session.version", "Session.ended", "Session.Epoch",
-		"Subscriptions.set",  // in place of Subscriptions.packed
+		"Subscriptions.set",                  // in place of Subscriptions.packed
+		"Session.served", "Session.servedAt", // they only matter until the node restarts
 		"Session.broadcasts", // see formatOfBroadcasts
 		"Session.spooled")    // see formatOfSpooled
 	return s

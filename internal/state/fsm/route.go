@@ -218,6 +218,13 @@ func (s *State) RouteCounts(node string) map[string]int {
 	return counts
 }
 
+// Routes returns the filters for which a node has subscribers, with those of shared groups, in
+// order. It leaves out what the node has inherited. Any goroutine may call it, and the loop holds
+// no lock.
+func (s *State) Routes(node string) iter.Seq[string] {
+	return slices.Values(sortedNames(s.RouteCounts(node)))
+}
+
 // Group returns the routes of a shared group, one for each node that has members, in no order. The
 // State is locked during the loop, which must be short.
 func (s *State) Group(name string) iter.Seq[*Route] {

@@ -39,6 +39,9 @@ type Session struct {
 	// claimed is the epoch of the last claim, 0 if the client has disconnected since. If the nodes
 	// share a store, the State does not know when clients disconnect.
 	claimed uint64
+	// served is what claimed was in the failover at the membership index servedAt. Both are set by
+	// the first claim after that failover, and are not in a snapshot.
+	served, servedAt uint64
 	// Recorded is the number up to which all entries are recorded; see dedup_records.go.
 	Recorded uint64
 	Received map[uint16]struct{} // packet identifiers of QoS 2 messages from the client
@@ -87,6 +90,7 @@ func (s *State) ensureSession(clientID string) *Session {
 		return sess
 	}
 	sess := &Session{version: s.version}
+	s.countBytes(clientID, sess, 1)
 	s.putSession(clientID, sess)
 	return sess
 }
@@ -105,6 +109,61 @@ func (sess *Session) freeze() *Session {
 // HasEnded reports whether the session has ended with its connection. It is still stored for the
 // messages that it redelivers, and no later connection of its client gets these from it.
 func (sess *Session) HasEnded() bool { return sess.Expiry == 0 && sess.DisconnectedAt != 0 }
+
+// claim records that the owner has claimed the client. failoverIndex is that of the Placement.
+func (sess *Session) claim(epoch, failoverIndex uint64) {
+	if sess.servedAt != failoverIndex {
+		sess.served = sess.claimed
+		sess.servedAt = failoverIndex
+	}
+	sess.claimed = epoch
+	sess.DisconnectedAt = 0
+}
+
+// servedBefore returns FailoverSession.Served for the last failover of the session.
+func (sess *Session) servedBefore(failoverIndex uint64) uint64 {
+	if sess.servedAt == failoverIndex {
+		return sess.served
+	}
+	return sess.claimed
+}
+
+// Queued returns the number and the cost of the messages that are queued or in flight, wherever
+// they are. None of them can be removed as expired before firstExpiry, which is 0 for never.
+func (sess *Session) Queued() (size session.Size, firstExpiry int64) {
+	if sess.spooled != nil {
+		size = sess.spooled.sums.Size
+		firstExpiry = sess.spooled.sums.FirstExpiry
+	}
+	count := func(e *session.Entry) {
+		size.Len++
+		size.Bytes += e.Msg.Cost()
+		if e.State == session.Queued {
+			firstExpiry = session.Earlier(firstExpiry, e.ExpiresUnsent())
+		}
+	}
+	for i := range sess.Entries {
+		if e := &sess.Entries[i]; e.State != session.Done {
+			count(e)
+		}
+	}
+	for _, e := range sess.broadcasts.Backward {
+		count(e)
+	}
+	return size, firstExpiry
+}
+
+// RecordBytes returns about how much memory the ClientIDs and the subscriptions of all stored
+// sessions take.
+func (s *State) RecordBytes() int { return max(0, int(s.recordBytes.Load())) }
+
+// recordOverhead is about what a record has besides its ClientID and its subscriptions.
+const recordOverhead = 32
+
+// countBytes adds a session to RecordBytes if sign is 1, and subtracts it if sign is -1.
+func (s *State) countBytes(clientID string, sess *Session, sign int) {
+	s.recordBytes.Add(int64(sign * (recordOverhead + len(clientID) + sess.Subscriptions.bytes())))
+}
 
 // markOwnerFailed records that the owner of the session failed. If the client was connected, the
 // owner may have sent all queued messages.

@@ -38,7 +38,8 @@ func TestPackingLosesNoField(t *testing.T) {
 	}
 	for field := range reflect.TypeFor[Session]().Fields() {
 		// ended counts Entries, and no session in a State has an Epoch.
-		if name := field.Name; name != "version" && name != "ended" && name != "Epoch" {
+		if name := field.Name; name != "version" && name != "ended" && name != "Epoch" &&
+			name != "served" && name != "servedAt" {
 			require.Contains(t, samples, name)
 		}
 	}

@@ -297,6 +297,7 @@ func (s *State) restore(kind byte, r *codec.Reader, rest *restoring) error {
 		*rest.session = Session{version: s.version}
 		s.putSession(rest.clientID, rest.session)
 		rest.session.readHead(r)
+		s.countBytes(rest.clientID, rest.session, 1)
 		if c := rest.session.creator; c != nil {
 			rest.session.creator = s.placements.shareCreator(rest.clientID, *c)
 		}

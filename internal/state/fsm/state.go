@@ -65,7 +65,8 @@ type State struct {
 	// to this node.
 	Delivered dedup.Registry
 
-	applied atomic.Uint64 // the number of commands, which is the same on all nodes
+	applied     atomic.Uint64 // the number of commands, which is the same on all nodes
+	recordBytes atomic.Int64  // see RecordBytes
 
 	mu              sync.RWMutex
 	members         map[string]Member
@@ -112,6 +113,7 @@ func (s *State) reset() {
 	s.release(int(s.backlog.bytes.Load()))
 	s.epoch = 0 // so that EndedBy excludes no session that is still to be restored
 	s.applied.Store(0)
+	s.recordBytes.Store(0)
 	s.Delivered.Reset()
 }
 

@@ -15,7 +15,17 @@ type Subscriptions struct {
 	// Most sessions have few subscriptions, which are packed into one string. Every node has them
 	// for every session, and one string costs the garbage collector least.
 	packed string
-	set    *sorted.Set[subscription] // replaces packed once that exceeds maxPackedBytes
+	set    *subscriptionSet // replaces packed once that exceeds maxPackedBytes
+}
+
+type subscriptionSet struct {
+	sorted.Set[subscription]
+	bytes int // what the subscriptions would take if they were packed
+}
+
+func (set *subscriptionSet) put(sub subscription) {
+	set.bytes += sub.size() - set.Get(sub.filter).size()
+	set.Put(sub)
 }
 
 // maxPackedBytes limits what a change of one subscription copies.
@@ -40,6 +50,14 @@ func (s subscription) pack(b []byte) []byte {
 		b = binary.BigEndian.AppendUint16(b, uint16(n))
 	}
 	return append(b, text...)
+}
+
+// size returns the number of bytes that pack appends, and 0 for the zero value.
+func (s subscription) size() int {
+	if s.encoded == "" {
+		return 0
+	}
+	return len(s.pack(make([]byte, 0, maxPackedBytes)))
 }
 
 // unpack returns the first subscription of a packed string, and the rest of the string.
@@ -91,9 +109,9 @@ func (s *Subscriptions) put(filter string, encoded []byte) {
 		return
 	}
 	if s.set == nil {
-		set := new(sorted.Set[subscription])
+		set := new(subscriptionSet)
 		for sub := range s.each {
-			set.Put(sub)
+			set.put(sub)
 		}
 		*s = Subscriptions{set: set}
 	}
@@ -101,7 +119,7 @@ func (s *Subscriptions) put(filter string, encoded []byte) {
 	if at := strings.Index(sub.encoded, filter); at >= 0 { // then the filter is in memory once
 		sub.filter = sub.encoded[at : at+len(filter)]
 	}
-	s.set.Put(sub)
+	s.set.put(sub)
 }
 
 // repack replaces the packed subscription for a filter by another, or by nothing.
@@ -124,6 +142,7 @@ func (s *Subscriptions) repack(filter string, packed []byte) {
 
 func (s *Subscriptions) delete(filter string) {
 	if s.set != nil {
+		s.set.bytes -= s.set.Get(filter).size()
 		s.set.Delete(filter)
 	} else {
 		s.repack(filter, nil)
@@ -134,7 +153,15 @@ func (s *Subscriptions) clone() Subscriptions {
 	if s.set == nil {
 		return *s
 	}
-	return Subscriptions{set: new(s.set.Clone())}
+	return Subscriptions{set: &subscriptionSet{s.set.Clone(), s.set.bytes}}
+}
+
+// bytes returns the size of the subscriptions when they are packed.
+func (s *Subscriptions) bytes() int {
+	if s.set != nil {
+		return s.set.bytes
+	}
+	return len(s.packed)
 }
 
 // Len returns the number of subscriptions.
