@@ -11,6 +11,7 @@ import (
 	"iter"
 	"slices"
 	"sync"
+	"unsafe"
 )
 
 const (
@@ -28,6 +29,8 @@ type Map struct {
 	blocks     []block // in the order of the keys; none is empty
 	generation uint64  // grows with each Snapshot
 	len, bytes int
+	// tail has the bytes of the last chunk that has grown at the end of the Map, and room for more.
+	tail []byte
 }
 
 // block has consecutive chunks. A snapshot may share it, unless it has the generation of its Map.
@@ -84,6 +87,8 @@ func (m *Map) Put(key, value string) (old string, replaced bool) {
 	lengths = binary.AppendUvarint(lengths, uint64(len(value)))
 	size := len(lengths) + len(key) + len(value)
 	switch {
+	case !replaced && after == "" && size <= maxChunk && m.isLast(at):
+		m.append(at, lengths, key, value)
 	case len(before)+size+len(after) <= maxChunk:
 		m.replace(at, 1, before+string(lengths)+key+value+after)
 	case max(len(before), size, len(after)) > maxChunk:
@@ -94,6 +99,30 @@ func (m *Map) Put(key, value string) (old string, replaced bool) {
 	}
 	return old, replaced
 }
+
+// append adds an entry after the last one, which is in the chunk at a position. It writes behind
+// that chunk if there is room, which no reader of the chunk can see. So a Map that is loaded in the
+// order of its keys copies each entry once, and has full chunks.
+func (m *Map) append(at position, lengths []byte, key, value string) {
+	last := m.chunk(at)
+	full := ""
+	switch {
+	case len(last)+len(lengths)+len(key)+len(value) > maxChunk:
+		full = last
+		m.tail = make([]byte, 0, maxChunk)
+	case len(last) != len(m.tail) || unsafe.StringData(last) != unsafe.SliceData(m.tail):
+		m.tail = []byte(last)
+	}
+	m.tail = append(append(append(m.tail, lengths...), key...), value...)
+	m.replace(at, 1, full, unsafe.String(unsafe.SliceData(m.tail), len(m.tail)))
+}
+
+func (m *Map) isLast(at position) bool {
+	return at.block == len(m.blocks)-1 && at.chunk == len(m.blocks[at.block].chunks)-1
+}
+
+// HasOwnChunk reports whether a value is so large that it keeps no other entry in memory.
+func HasOwnChunk(value string) bool { return len(value) > maxChunk }
 
 // Delete removes a key, and returns its value.
 func (m *Map) Delete(key string) (old string, found bool) {
@@ -126,6 +155,7 @@ func (m *Map) Clear() {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	m.blocks = nil
+	m.tail = nil
 	m.len = 0
 	m.bytes = 0
 }
