@@ -229,7 +229,7 @@ func (sm *stateMachine) Snapshot() (func(io.Writer) error, error) {
 		return nil, errMigrating
 	}
 	// There may be millions of retained messages and records of tables, so they are encoded later.
-	retained := sm.b.RetainedStore().Snapshot()
+	retained := sm.b.RetainedStore().Snapshot(snapRetained)
 	var records [][]byte
 	for _, ban := range sm.b.BanList().Snapshot() {
 		records = append(records, admission.AppendBan([]byte{snapBan}, &ban))
@@ -240,10 +240,8 @@ func (sm *stateMachine) Snapshot() (func(io.Writer) error, error) {
 	}
 	ofTables := sm.b.Tables().All()
 	return sm.State().Snapshot(func(yield func([]byte) bool) {
-		var buf []byte
-		for _, m := range retained {
-			buf = record.AppendMessage(append(buf[:0], snapRetained), m)
-			if !yield(buf) {
+		for b := range retained {
+			if !yield(b) {
 				return
 			}
 		}
@@ -309,10 +307,10 @@ func (n *clusterNode) clearReplicated() {
 func (n *clusterNode) restoreRecord(r *codec.Reader, restored *table.State) error {
 	switch r.Byte() {
 	case snapRetained:
-		m := record.ReadMessage(r)
+		var m core.Message
+		record.ViewMessage(r, &m)
 		if r.Err() == nil {
-			m.OwnText()
-			n.b.RetainedStore().Restore(m, n.State().CreatorOf(m.Publisher).Tenant)
+			n.b.RetainedStore().Restore(&m, n.State().CreatorOf(m.Publisher).Tenant)
 		}
 	case snapBan:
 		ban := admission.ReadBan(r)
@@ -406,7 +404,6 @@ func (ob *stateObserver) Retain(index uint64, r *codec.Reader) any {
 	if r.Err() != nil {
 		return r.Err()
 	}
-	m.OwnText() // the memory of the command is reused
 	to := dedup.Recipient{Kind: dedup.Retained, Name: m.TopicName}
 	first := true
 	if o := m.Origin; o != nil {

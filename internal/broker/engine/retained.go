@@ -3,12 +3,12 @@ package engine
 import (
 	"context"
 	"strings"
-	"weak"
 
 	"github.com/shoalmq/shoal/internal/base/errs"
 	"github.com/shoalmq/shoal/internal/base/metrics"
 	"github.com/shoalmq/shoal/internal/base/syncx"
 	"github.com/shoalmq/shoal/internal/broker/membership"
+	"github.com/shoalmq/shoal/internal/broker/retain"
 	core "github.com/shoalmq/shoal/internal/state/session"
 	"github.com/shoalmq/shoal/packets"
 	"github.com/shoalmq/shoal/topics"
@@ -39,13 +39,10 @@ type replay struct {
 	dedup *retainedDedup // of sub
 	// lastNumber is the number of the last retained message when the subscription became known.
 	lastNumber uint64
-	begun      bool
-	// found are the messages that are not sent yet. Those that are replaced do not stay in memory
-	// for a slow client.
-	found []weak.Pointer[core.Message]
-	sys   []*core.Message // those of found for $SYS topics, which nobody else has
-	// allowed: the publisher's authorization for the first message has been checked.
-	allowed bool
+	// found has the messages that are not sent yet. It is nil until the replay begins.
+	found *retain.Cursor
+	// allowed is the number of the last message whose publisher was found to be authorized.
+	allowed uint64
 	// unsure: the client has got an ordinary message for the topic of the first one, and this node
 	// does not know yet which of them replaces the other.
 	unsure bool
@@ -84,9 +81,8 @@ func (b *Broker) retainedSoFar(ctx context.Context, subs []*Subscription) (lastN
 	recent := false
 	for _, sub := range subs {
 		if sub != nil && sub.getsRetained(true) && !recent {
-			b.retainedStore.Match(sub.match(), func(_ string, m *core.Message) bool {
-				recent = m.ID.Origin != b.origin && int64(m.Retained) >= since
-				return !recent
+			recent = b.retainedStore.Any(sub.match(), func(number uint64, id core.ID) bool {
+				return id.Origin != b.origin && int64(number) >= since
 			})
 		}
 	}
@@ -225,15 +221,14 @@ func (s *Session) notifyReplays() {
 
 // replay sends as many messages as there is room for. It returns false if some remain.
 func (b *Broker) replay(batch *Batch, s *Session, rp *replay) (done bool) {
-	if !rp.begun {
+	if rp.found == nil {
 		b.findRetained(batch, rp)
 	}
-	for ; len(rp.found) > 0; rp.next() {
-		m := rp.found[0].Value()
-		if m == nil || !b.mayReplay(batch, rp, m) {
+	for m := rp.found.Peek(); m != nil; m = rp.found.Next() {
+		if !b.mayReplay(batch, rp, m) {
 			continue
 		}
-		rp.allowed = true
+		rp.allowed = m.Retained
 		result := s.replayOne(batch, rp, m)
 		rp.unsure = result == replayUnsure
 		switch result {
@@ -263,34 +258,20 @@ func (s *Session) hasSentReplayed() bool {
 
 // findRetained looks up the messages to send.
 func (b *Broker) findRetained(batch *Batch, rp *replay) {
-	rp.begun = true
-	b.retainedStore.Match(rp.sub.match(), func(_ string, m *core.Message) bool {
-		if m.Retained <= rp.lastNumber {
-			rp.found = append(rp.found, weak.Make(m))
-		}
-		return true
-	})
-	rp.sys = b.sys.Messages(rp.sub.match(), batch.now)
-	for _, m := range rp.sys {
-		rp.found = append(rp.found, weak.Make(m))
-	}
+	filter := rp.sub.match()
+	rp.found = b.retainedStore.Cursor(filter, rp.lastNumber, b.sys.Messages(filter, batch.now))
 }
 
-func (rp *replay) next() {
-	rp.found = rp.found[1:]
-	rp.allowed = false
-}
-
-// mayReplay reports whether m, the first message, is still retained, and its publisher still has
+// mayReplay reports whether m, the first message, has not expired, and its publisher still has
 // the right to it. The latter may call the Authorizer, so the caller must hold no lock.
 func (b *Broker) mayReplay(batch *Batch, rp *replay, m *core.Message) bool {
 	sub := rp.sub
 	switch {
-	case !b.retainedStore.Has(m), m.Expired(batch.nano),
+	case m.Expired(batch.nano),
 		sub.noLocal && !sub.ownRetained && m.Publisher == sub.owner() && m.Publisher != "":
 		return false
 	}
-	return rp.allowed || b.publisherMayRetain(batch, m)
+	return rp.allowed == m.Retained || b.publisherMayRetain(batch, m)
 }
 
 // replayResult is the result of replayOne.
@@ -328,7 +309,7 @@ func (s *Session) replayOne(batch *Batch, rp *replay, m *core.Message) replayRes
 		return replayContinue
 	case unsure:
 		return replayUnsure
-	case !s.b.retainedStore.Has(m): // the message that replaces it may have come since mayReplay
+	case !s.b.retainedStore.Has(m): // the message that replaces it may have come since Peek
 		return replayContinue
 	}
 	e := core.Entry{

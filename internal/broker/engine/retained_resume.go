@@ -36,12 +36,8 @@ func (s *Session) markRetainedPending(pending []pendingSubscribe) (changed bool)
 	return changed
 }
 
-func (b *Broker) hasRetained(sub *Subscription) (found bool) {
-	b.retainedStore.Match(sub.match(), func(string, *core.Message) bool {
-		found = true
-		return false
-	})
-	return found
+func (b *Broker) hasRetained(sub *Subscription) bool {
+	return b.retainedStore.Any(sub.match(), func(uint64, core.ID) bool { return true })
 }
 
 // setRetainedPending sets and stores the flag, and reports whether it has changed. The caller holds

@@ -188,17 +188,18 @@ func TestSlowSubscriberDoesNotKeepReplacedMessages(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := quietBroker(t, Limits{InFlight: 1})
 		const topics = 200
+		const size = 2000 // so that a payload has memory of its own in the store
 		publish := func(from int) {
 			for i := from; i < topics; i++ {
 				require.NoError(t, b.Publish(t.Context(), Message{
-					TopicName: fmt.Sprint("a/", i), Payload: make([]byte, 1000), Retain: true, QoS: 1,
+					TopicName: fmt.Sprint("a/", i), Payload: make([]byte, size), Retain: true, QoS: 1,
 				}))
 			}
 		}
 		publish(0)
-		var old []weak.Pointer[core.Message]
+		var old []weak.Pointer[byte]
 		b.retainedStore.Match("#", func(_ string, m *core.Message) bool {
-			old = append(old, weak.Make(m))
+			old = append(old, weak.Make(&m.Payload[0]))
 			return true
 		})
 		c := clientOf(t, b, &packets.Connect{ClientID: "c", CleanStart: true})

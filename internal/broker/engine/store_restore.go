@@ -332,7 +332,6 @@ func (b *Broker) restoreRetained(ctx context.Context) error {
 		case r.Err() != nil:
 			return r.Err()
 		case !m.Expired(now):
-			m.OwnText()
 			b.retainedStore.Restore(m, "")
 		case b.clockReliable():
 			b.localWriter.Write(kv.Op{Space: kv.SpaceRetained, Key: bytes.Clone(key)})

@@ -4,10 +4,8 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"slices"
 	"sync"
 	"time"
-	"weak"
 
 	"github.com/shoalmq/shoal/internal/base/errs"
 	"github.com/shoalmq/shoal/internal/base/metrics"
@@ -230,20 +228,13 @@ func (l *LocalSubscription) Close() error {
 	return nil
 }
 
-// beginReplays removes the messages that would be returned twice because they match several
+// beginReplays leaves out the messages that would be returned twice because they match several
 // filters.
 func (l *LocalSubscription) beginReplays() {
-	topics := make(map[string]struct{})
+	var earlier []string
 	for _, rp := range l.replays {
-		rp.found = slices.DeleteFunc(rp.found, func(p weak.Pointer[core.Message]) bool {
-			m := p.Value()
-			if m == nil {
-				return true
-			}
-			_, twice := topics[m.TopicName]
-			topics[m.TopicName] = struct{}{}
-			return twice
-		})
+		rp.found.Except = earlier
+		earlier = append(earlier, rp.sub.match())
 	}
 	if len(l.replays) == 0 {
 		l.retainedDedup.end(l.subs[0])
@@ -259,10 +250,10 @@ func (l *LocalSubscription) nextRetained() (m Message, ok bool) {
 	batch := l.b.NewBatch()
 	defer batch.Release()
 	for ; len(l.replays) > 0; l.replays = l.replays[1:] {
-		for rp := l.replays[0]; len(rp.found) > 0; {
-			found := rp.found[0].Value()
-			may := found != nil && l.b.mayReplay(batch, rp, found)
-			rp.next()
+		rp := l.replays[0]
+		for found := rp.found.Peek(); found != nil; found = rp.found.Peek() {
+			rp.found.Pass()
+			may := l.b.mayReplay(batch, rp, found)
 			if !may || !l.retainedDedup.takesRetained(found, batch.nano) {
 				continue
 			}

@@ -9,7 +9,7 @@ import (
 // expire, since each node removes these by its own timer.
 func (in *Inspector) Checksums() map[string]uint64 {
 	sums := in.cluster.State().Checksums()
-	for _, m := range in.b.RetainedStore().Snapshot() {
+	for _, m := range in.b.RetainedStore().All {
 		if m.Expires == 0 {
 			sums.Add("retained messages", string(record.AppendMessage(nil, m)))
 		}

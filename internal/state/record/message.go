@@ -2,6 +2,7 @@ package record
 
 import (
 	"slices"
+	"strings"
 
 	"github.com/shoalmq/shoal/internal/base/codec"
 	"github.com/shoalmq/shoal/internal/state/session"
@@ -91,6 +92,15 @@ func ReadOrigin(r *codec.Reader) *session.Origin {
 // ReadMessage reads what AppendMessage wrote. The payload refers to the record.
 func ReadMessage(r *codec.Reader) *session.Message {
 	m := new(session.Message)
+	ViewMessage(r, m)
+	m.TopicName = strings.Clone(m.TopicName)
+	m.Publisher = strings.Clone(m.Publisher)
+	return m
+}
+
+// ViewMessage is ReadMessage into m, whose topic and publisher then refer to the record too.
+func ViewMessage(r *codec.Reader, m *session.Message) {
+	*m = session.Message{}
 	flags := r.Byte()
 	if flags == markTimed {
 		m.SetArrivedAt(ReadArrival(r))
@@ -102,8 +112,8 @@ func ReadMessage(r *codec.Reader) *session.Message {
 	m.SetDurability(flags >> flagDurability & 3)
 	m.ID.Origin = r.Uint()
 	m.ID.Number = r.Uint()
-	m.TopicName = r.String()
-	m.Publisher = r.String()
+	m.TopicName = r.StringRef()
+	m.Publisher = r.StringRef()
 	if flags&flagExpires != 0 {
 		m.Expires = int64(r.Uint())
 	}
@@ -114,7 +124,6 @@ func ReadMessage(r *codec.Reader) *session.Message {
 		m.Origin = ReadOrigin(r)
 	}
 	m.Payload = r.Bytes()
-	return m
 }
 
 const (

@@ -1,0 +1,159 @@
+package retain
+
+import (
+	"iter"
+	"slices"
+
+	"github.com/shoalmq/shoal/internal/state/record"
+	core "github.com/shoalmq/shoal/internal/state/session"
+	"github.com/shoalmq/shoal/topics"
+)
+
+// Len returns the number of retained messages.
+func (s *Store) Len() int { return s.records.Len() }
+
+// LastNumber returns the number of the last message that was retained; see Message.Retained.
+func (s *Store) LastNumber() uint64 { return s.number.Load() }
+
+// Get returns the retained message of a topic.
+func (s *Store) Get(topic string) (*core.Message, bool) {
+	var room [usualKey]byte
+	key := aliasString(appendKey(room[:0], topic))
+	rec, ok := s.records.Get(key)
+	if !ok {
+		return nil, false
+	}
+	return s.decode(key, rec), true
+}
+
+// Has reports whether m is still the retained message of its topic. It always is for $SYS topics,
+// whose messages are created on demand.
+func (s *Store) Has(m *core.Message) bool {
+	if m.Retained == 0 {
+		return true
+	}
+	var room [usualKey]byte
+	rec, ok := s.records.Get(aliasString(appendKey(room[:0], m.TopicName)))
+	return ok && numberOf(rec) == m.Retained
+}
+
+// All is an iterator over all messages, by topic. It does not see later changes.
+func (s *Store) All(yield func(topic string, m *core.Message) bool) { s.From("", "", yield) }
+
+// Match is All for the messages whose topics match a filter.
+func (s *Store) Match(filter string, fn func(topic string, m *core.Message) bool) {
+	s.From(filter, "", fn)
+}
+
+// From is Match for the topics that are not less than first. The filter "" matches all.
+func (s *Store) From(filter, first string, fn func(topic string, m *core.Message) bool) {
+	each := func(key, rec string) bool {
+		m := s.decode(key, rec)
+		return fn(m.TopicName, m)
+	}
+	switch {
+	case filter == "":
+		s.records.Snapshot().From(keyOf(first))(each)
+	case topics.HasWildcard(filter):
+		match(s.records.Snapshot(), keyOf(filter), keyOf(first), each)
+	default:
+		match(&s.records, keyOf(filter), keyOf(first), each)
+	}
+}
+
+// Any reports whether a message that matches a filter meets a condition. The condition gets the
+// numbers that the message has as Retained and as ID.
+func (s *Store) Any(filter string, meets func(number uint64, id core.ID) bool) (found bool) {
+	var room [usualKey]byte
+	match(&s.records, aliasString(appendKey(room[:0], filter)), "", func(key, rec string) bool {
+		var m core.Message
+		readRecord(&m, key, rec)
+		found = meets(m.Retained, m.ID)
+		return !found
+	})
+	return found
+}
+
+// Snapshot returns the messages that are retained now, each as record.AppendMessage appends it to
+// prefix. They are encoded during the loop, in a buffer that is reused.
+func (s *Store) Snapshot(prefix ...byte) iter.Seq[[]byte] {
+	records := s.records.Snapshot()
+	return func(yield func([]byte) bool) {
+		var m core.Message
+		var topic, b []byte
+		for key, rec := range records.From("") {
+			topic = appendTopic(topic[:0], key)
+			readRecord(&m, aliasString(topic), rec)
+			b = record.AppendMessage(append(b[:0], prefix...), &m)
+			if !yield(b) {
+				return
+			}
+		}
+	}
+}
+
+// A Cursor goes through the messages for a new subscription, as slowly as its client takes them. It
+// has only its position, so a message that is replaced meanwhile is freed, and is left out.
+type Cursor struct {
+	// Except has TopicFilters whose messages are left out.
+	Except []string
+
+	s          *Store
+	filter     string // as a key
+	from       []byte // the least key that is still to come
+	lastNumber uint64
+	ended      bool // the Store has no further message
+	then       []*core.Message
+}
+
+// Cursor returns a Cursor for the messages up to a number that match a filter. It ends with the
+// messages of then, which are not in the Store.
+func (s *Store) Cursor(filter string, lastNumber uint64, then []*core.Message) *Cursor {
+	return &Cursor{s: s, filter: keyOf(filter), lastNumber: lastNumber, then: then}
+}
+
+// Peek returns the first message that the Cursor has not passed, or nil if there is none.
+func (c *Cursor) Peek() *core.Message {
+	for {
+		m := c.first()
+		matches := func(filter string) bool { return topics.Match(filter, m.TopicName) }
+		if m == nil || !slices.ContainsFunc(c.Except, matches) {
+			return m
+		}
+		c.Pass()
+	}
+}
+
+// first is Peek without regard to Except.
+func (c *Cursor) first() (m *core.Message) {
+	if !c.ended {
+		match(&c.s.records, c.filter, aliasString(c.from), func(key, rec string) bool {
+			if numberOf(rec) > c.lastNumber {
+				return true
+			}
+			c.from = append(c.from[:0], key...)
+			m = c.s.decode(key, rec)
+			return false
+		})
+		c.ended = m == nil
+	}
+	if c.ended && len(c.then) > 0 {
+		return c.then[0]
+	}
+	return m
+}
+
+// Pass moves the Cursor behind the message that Peek has just returned.
+func (c *Cursor) Pass() {
+	if c.ended {
+		c.then = c.then[1:]
+		return
+	}
+	c.from = append(c.from, 0)
+}
+
+// Next is Pass and then Peek.
+func (c *Cursor) Next() *core.Message {
+	c.Pass()
+	return c.Peek()
+}

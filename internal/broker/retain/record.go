@@ -1,0 +1,103 @@
+package retain
+
+import (
+	"strings"
+	"sync"
+	"unsafe"
+	"weak"
+
+	"github.com/shoalmq/shoal/internal/base/chunks"
+	"github.com/shoalmq/shoal/internal/base/codec"
+	"github.com/shoalmq/shoal/internal/state/record"
+	core "github.com/shoalmq/shoal/internal/state/session"
+)
+
+// Records exist only in memory, so their format may change at any time. A record has:
+//
+//   - the number of the message, in eight bytes,
+//   - the tenant for which it counts, unless that is the tenant of the topic,
+//   - the time of arrival, unless the message is timed and so has that itself,
+//   - the position and the length of the publisher's name in the topic, which often names it,
+//   - the message as package record encodes it, without the topic and without such a publisher.
+
+// appendRecord appends the record of m.
+func appendRecord(b []byte, m *core.Message, number uint64, tenant string) []byte {
+	b = codec.AppendFixed64(b, number)
+	b = codec.AppendString(b, tenant)
+	var arrived uint64
+	if !m.IsTimed() {
+		arrived = uint64(m.ArrivedAt() >> core.ArrivalShift)
+	}
+	b = codec.AppendUint(b, arrived)
+	rest := *m
+	rest.TopicName = ""
+	at, length := 0, 0
+	if i := strings.Index(m.TopicName, m.Publisher); i >= 0 {
+		at, length = i, len(m.Publisher)
+		rest.Publisher = ""
+	}
+	b = codec.AppendUint(b, uint64(at))
+	b = codec.AppendUint(b, uint64(length))
+	return record.AppendMessage(b, &rest)
+}
+
+// readRecord sets m to the message of a record, which then refers to the arguments.
+func readRecord(m *core.Message, topic, rec string) {
+	r := codec.NewStringReader(rec)
+	number := r.Fixed64()
+	r.Bytes() // the tenant
+	arrived := r.Uint()
+	at := r.Uint()
+	length := r.Uint()
+	record.ViewMessage(r, m)
+	m.Retained = number
+	m.TopicName = topic
+	if length > 0 {
+		m.Publisher = topic[at : at+length]
+	}
+	if !m.IsTimed() {
+		m.SetArrivedAt(int64(arrived) << core.ArrivalShift)
+	}
+}
+
+func numberOf(rec string) uint64 { return codec.NewStringReader(rec).Fixed64() }
+
+func tenantOf(rec string) string { return codec.NewStringReader(rec[8:]).StringRef() }
+
+// decode returns the message of a record, which the caller may keep.
+func (s *Store) decode(key, rec string) *core.Message {
+	if chunks.HasOwnChunk(rec) {
+		return s.large.decode(key, rec)
+	}
+	// The message gets a copy, or it would keep the neighbours of its record in memory.
+	text := appendTopic(make([]byte, 0, len(key)+len(rec)), key)
+	text = append(text, rec...)
+	m := new(core.Message)
+	readRecord(m, aliasString(text[:len(key)]), aliasString(text[len(key):]))
+	return m
+}
+
+// largeMessages decodes the records that have a chunk of their own. Their payloads are not copied.
+// Subscribers who have such a message at the same time mostly get the same Message too, because
+// stores and the limit of memory count a message once only if they find it at one address.
+type largeMessages struct {
+	mu     sync.Mutex
+	recent [251]weak.Pointer[core.Message] // by the remainder of the number
+}
+
+func (l *largeMessages) decode(key, rec string) *core.Message {
+	number := numberOf(rec)
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	recent := &l.recent[number%uint64(len(l.recent))]
+	if m := recent.Value(); m != nil && m.Retained == number {
+		return m
+	}
+	m := new(core.Message)
+	readRecord(m, topicOf(key), rec)
+	*recent = weak.Make(m)
+	return m
+}
+
+// aliasString returns b as a string, which is valid until b changes.
+func aliasString(b []byte) string { return unsafe.String(unsafe.SliceData(b), len(b)) }
