@@ -211,6 +211,9 @@ type ClusterReport struct {
 	// Problem is a mistake that keeps another node apart from this one, such as a wrong secret, or
 	// a slow disk, in plain English. It is "" if this node knows of none.
 	Problem string
+	// Warning is a sentence for the status about this node, which it names, or "". For example, the
+	// node has needed long for an entry of the log.
+	Warning string
 }
 
 // NodeReport describes a node in a [ClusterReport].

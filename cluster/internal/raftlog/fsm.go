@@ -39,6 +39,7 @@ type fsm struct {
 	onRestore   func(own *member)
 	onApplied   func(index uint64, size int)
 	watch       indexWatch
+	steps       stepTimer
 	lastApplied uint64
 	levels      level.Range
 	onLevel     func(level int) // see Config.OnLevel
@@ -74,6 +75,7 @@ func newFSM(self string, levels level.Range, sm shoal.StateMachine, peers Peers,
 	return &fsm{
 		self: self, levels: levels, sm: sm, peers: peers, log: log, level: 1,
 		onLevel: func(int) {},
+		steps:   stepTimer{self: self, log: log},
 		newest:  make(map[string]int),
 		up:      make(map[string]*member), last: make(map[string]uint64),
 		left:    make(map[string]uint64),
@@ -122,7 +124,9 @@ func (f *fsm) change(fn func()) {
 
 // Apply implements raft.FSM.
 func (f *fsm) Apply(l *raft.Log) any {
+	f.beginStep(l.Data)
 	f.apply(l.Index, l.Data)
+	f.steps.end()
 	if f.stopped.Load() {
 		return nil
 	}

@@ -493,6 +493,7 @@ func (l *Log) Report() shoal.ClusterReport {
 	s := l.State()
 	r := shoal.ClusterReport{
 		Leader: s.Leader, Majority: s.Voters.Majority, AppliedIndex: s.Applied, Reason: s.Reason,
+		Warning: l.fsm.steps.warning(),
 	}
 	if err := l.stores.Health.Fault(); err != nil {
 		r.Disk.Fault = err.Error()

@@ -47,7 +47,9 @@ func (f *fsm) Snapshot() (raft.FSMSnapshot, error) {
 		// otherwise raft would assume that the snapshot has entries that were not applied
 		return nil, errLevel
 	}
+	f.beginStep(nil)
 	write, err := f.sm.Snapshot()
+	f.steps.end()
 	if err != nil {
 		return nil, err
 	}

@@ -72,6 +72,7 @@ type Report struct {
 	Disk         Disk
 	Open         bool
 	Problem      string
+	Warning      string
 }
 
 // NodeReport is the internal form of shoal.NodeReport, which has the documentation.

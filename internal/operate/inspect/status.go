@@ -205,6 +205,9 @@ func (in *Inspector) serveStatus(context.Context, none) (statusAnswer, error) {
 	if warnings := in.describers.warnings.Load(); warnings != nil {
 		answer.Warnings = (*warnings)()
 	}
+	if report.Warning != "" {
+		answer.Warnings = append(answer.Warnings, report.Warning)
+	}
 	if skew := in.b.Clock().Skew(); skew != 0 {
 		answer.Warnings = append(answer.Warnings, fmt.Sprintf("the system clock differs by %v from "+
 			"the broker's time; synchronise the clocks of all nodes", skew.Round(time.Second)))
