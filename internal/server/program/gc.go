@@ -17,10 +17,12 @@ const (
 	// defaultGOGC is Go's default: the heap may grow by as much as is in use.
 	defaultGOGC = 100
 	highestGOGC = 400
-	// A heap with more than mostGrowth bytes in use may grow by only that much, but always by
-	// lowestGOGC percent. Such a heap is mostly sessions and retained messages, which stay.
-	mostGrowth = 640 << 20
-	lowestGOGC = 50
+	// A collection takes time for the objects that have pointers, and little for records of sessions
+	// and for payloads. So a heap grows by at most growthPerScanned times the bytes of those objects,
+	// and by at most mostGrowth bytes. But it may always grow by lowestGOGC percent.
+	growthPerScanned = 2
+	mostGrowth       = 640 << 20
+	lowestGOGC       = 25
 )
 
 // adjustGOGC sets GOGC after each garbage collection, so that a small heap can grow to leastHeap,
@@ -32,7 +34,7 @@ func adjustGOGC() {
 	}
 	current := defaultGOGC
 	afterEachCollection(func() {
-		if next := gogc(heapInUse()); next != current {
+		if next := gogc(heapInUse(), heapToScan()); next != current {
 			debug.SetGCPercent(next)
 			current = next
 		}
@@ -43,11 +45,12 @@ func adjustGOGC() {
 // message.
 var stopHeapProfile = sync.OnceFunc(func() { runtime.MemProfileRate = 0 })
 
-// gogc returns the value of GOGC for a heap of which live bytes are in use. It changes in steps,
-// because each change stops the program for a moment.
-func gogc(live uint64) int {
-	if live > mostGrowth {
-		return int(max(mostGrowth*10/live*10, lowestGOGC))
+// gogc returns the value of GOGC for a heap of which live bytes are in use, and scanned bytes have
+// pointers. It changes in steps, because each change stops the program for a moment.
+func gogc(live, scanned uint64) int {
+	growth := min(max(growthPerScanned*scanned, leastHeap), mostGrowth)
+	if growth < live {
+		return int(max(growth*10/live*10, lowestGOGC))
 	}
 	free := int64(leastHeap) - int64(live) //nolint:gosec // no heap has 2^63 bytes
 	percent := free * 100 / int64(max(live, 1)) / 50 * 50
@@ -55,10 +58,15 @@ func gogc(live uint64) int {
 }
 
 // heapInUse returns the bytes that the last garbage collection has found in use.
-func heapInUse() uint64 {
-	live := [1]metrics.Sample{{Name: "/gc/heap/live:bytes"}}
-	metrics.Read(live[:])
-	return live[0].Value.Uint64()
+func heapInUse() uint64 { return readMetric("/gc/heap/live:bytes") }
+
+// heapToScan returns the bytes of the heap in which a garbage collection looks for pointers.
+func heapToScan() uint64 { return readMetric("/gc/scan/heap:bytes") }
+
+func readMetric(name string) uint64 {
+	sample := [1]metrics.Sample{{Name: name}}
+	metrics.Read(sample[:])
+	return sample[0].Value.Uint64()
 }
 
 // afterEachCollection calls f after each garbage collection, on the goroutine of the finalizers.
@@ -83,9 +91,11 @@ const (
 	// An interval is quiet if it has allocated less than quietBytes, and a 1024th of what is in
 	// use.
 	quietBytes = 256 << 10
-	// A burst has ended after one quiet interval, and one more for each largeHeap bytes in use. The
-	// collection of a large heap takes seconds, so it must not follow each short pause of the work.
-	largeHeap = 128 << 20
+	// A burst has ended after one quiet interval, and quietPerLargeHeap more for each largeHeap bytes
+	// in use. A node that waits for another node is quiet too. To collect a large heap and return its
+	// memory would make it slow just when the work goes on.
+	largeHeap         = 128 << 20
+	quietPerLargeHeap = 4
 )
 
 // bursts finds the ends of bursts.
@@ -105,7 +115,7 @@ func (b *bursts) ended(allocated, live uint64) bool {
 		return false
 	}
 	b.quiet++
-	if b.quiet <= live/largeHeap || b.size < leastBurst+live/4 {
+	if b.quiet <= live/largeHeap*quietPerLargeHeap || b.size < leastBurst+live/4 {
 		return false
 	}
 	b.size = 0
@@ -122,19 +132,17 @@ func releaseAfterBursts() (stop func()) {
 	go func() {
 		defer close(stopped)
 		var b bursts
-		allocated := [1]metrics.Sample{{Name: "/gc/heap/allocs:bytes"}}
 		for tick := time.Tick(burstInterval); ; {
 			select {
 			case <-stopping:
 				return
 			case <-tick:
 			}
-			metrics.Read(allocated[:])
 			live := heapInUse()
-			if !b.ended(allocated[0].Value.Uint64(), live) {
+			if !b.ended(readMetric("/gc/heap/allocs:bytes"), live) {
 				continue
 			}
-			if live < 4*largeHeap {
+			if live < largeHeap {
 				runtime.GC() // a sync.Pool is empty only after the second collection
 			}
 			debug.FreeOSMemory()

@@ -20,10 +20,18 @@ func TestSmallHeapsAreCollectedLessOften(t *testing.T) {
 		{32 << 20, 100},
 		{640 << 20, 100},
 		{1 << 30, 60},
-		{8 << 30, 50},
+		{8 << 30, 25},
 	} {
-		require.Equal(t, c.gogc, gogc(c.live), "with %d bytes in use", c.live)
+		require.Equal(t, c.gogc, gogc(c.live, c.live), "with %d bytes in use", c.live)
 	}
+}
+
+func TestHeapWithFewPointersGrowsLess(t *testing.T) {
+	const mb = 1 << 20
+	require.Equal(t, 100, gogc(60*mb, mb))
+	require.Equal(t, 100, gogc(500*mb, 250*mb))
+	require.Equal(t, 40, gogc(500*mb, 100*mb))
+	require.Equal(t, 25, gogc(500*mb, 10*mb))
 }
 
 func TestAfterEachCollectionIsCalledAgain(t *testing.T) {
@@ -80,6 +88,9 @@ func TestLargeHeapIsNotCollectedDuringWork(t *testing.T) {
 	for i := range 1000 {
 		allocated += uint64(i%4) * 3 * mb
 		require.False(t, b.ended(allocated, live), "interval %d", i)
+	}
+	for i := range 20 {
+		require.False(t, b.ended(allocated, live), "the node has waited for %d intervals", i)
 	}
 	ends := 0
 	for range 1000 { // a trickle is no burst, however long it lasts
