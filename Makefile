@@ -21,7 +21,7 @@ BACKLOG  ?= .
 PKG      ?= ./...
 PLATFORMS ?= linux/arm linux/arm64 darwin/arm64 windows/amd64
 
-.PHONY: all dist nfpm api api-record upgrade test integration test-long race lint fmt bench fuzz model chaos chaos-pauses chaos-processes hostile backlog fleet shards compare regression growth performance-docs mochi cover gen tools kafka valkey-helm platforms cross test-386 types operator
+.PHONY: all dist nfpm api api-record upgrade test integration test-long race lint fmt bench fuzz model chaos chaos-pauses chaos-processes hostile backlog fleet fleet-roll shards compare regression growth performance-docs mochi cover gen tools kafka valkey-helm platforms cross test-386 types operator
 
 all: lint test
 
@@ -144,6 +144,12 @@ fleet:
 	go build -o $(BIN)/shoal ./cmd/shoal
 	go test -tags integration -count=1 -v -timeout 4h -run '^TestFleet$$/^$(SETUP)$$' ./internal/tests/backlogtest \
 		-program $(abspath $(BIN))/shoal -devices $(DEVICES) -broadcasts $(BROADCASTS) -fleet-dir '$(abspath $(FLEETDIR))'
+
+# Three nodes of 256 MiB are filled until they refuse sessions. After a rolling restart, all must still fit. Linux only.
+fleet-roll:
+	go build -o $(BIN)/shoal ./cmd/shoal
+	go test -tags integration -count=1 -v -timeout 1h -run '^TestFullFleetFitsAfterARoll$$' ./internal/tests/backlogtest \
+		-program $(abspath $(BIN))/shoal
 
 # What a fixed load costs with 1, 3 and 6 shards of Redis, and with 3 and 6 nodes; see docs/capacity.md. Linux only.
 shards: RUNS ?= 3

@@ -67,7 +67,25 @@ type node struct {
 	args      []string
 	cmd       *exec.Cmd
 	pid       atomic.Int64 // that of cmd, for other goroutines
-	log       bytes.Buffer // of all its runs; it may be read after kill
+	log       output       // of all its runs
+}
+
+// output is what a process has written.
+type output struct {
+	mu   sync.Mutex
+	text bytes.Buffer
+}
+
+func (o *output) Write(b []byte) (int, error) {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	return o.text.Write(b)
+}
+
+func (o *output) String() string {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	return o.text.String()
 }
 
 // deploy starts a setup. The first nodes have their data in dirs.
@@ -135,6 +153,12 @@ func (n *node) start() {
 func (n *node) kill() {
 	_ = n.cmd.Process.Kill() // it may have ended already
 	_ = n.cmd.Wait()
+}
+
+// terminate stops the node with SIGTERM, and waits for its end.
+func (n *node) terminate() error {
+	require.NoError(n.t, n.cmd.Process.Signal(syscall.SIGTERM))
+	return n.cmd.Wait()
 }
 
 const patience = 5 * time.Minute
