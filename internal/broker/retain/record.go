@@ -4,7 +4,6 @@ import (
 	"strings"
 	"sync"
 	"unsafe"
-	"weak"
 
 	"github.com/shoalmq/shoal/internal/base/chunks"
 	"github.com/shoalmq/shoal/internal/base/codec"
@@ -67,7 +66,7 @@ func tenantOf(rec string) string { return codec.NewStringReader(rec[8:]).StringR
 // decode returns the message of a record, which the caller may keep.
 func (s *Store) decode(key, rec string) *core.Message {
 	if chunks.HasOwnChunk(rec) {
-		return s.large.decode(key, rec)
+		return s.decodeLarge(key, rec)
 	}
 	// The message gets a copy, or it would keep the neighbours of its record in memory.
 	text := appendTopic(make([]byte, 0, len(key)+len(rec)), key)
@@ -77,26 +76,45 @@ func (s *Store) decode(key, rec string) *core.Message {
 	return m
 }
 
-// largeMessages decodes the records that have a chunk of their own. Their payloads are not copied.
-// Subscribers who have such a message at the same time mostly get the same Message too, because
-// stores and the limit of memory count a message once only if they find it at one address.
+// largeMessages has some decoded messages of the records that have a chunk of their own. So
+// subscribers who have such a message at the same time mostly have the same Message. Stores and the
+// limit of memory count a message once only if they find it at one address.
+//
+// Weak pointers would be simpler, but reading one can wait for the end of a garbage collection.
 type largeMessages struct {
 	mu     sync.Mutex
-	recent [251]weak.Pointer[core.Message] // by the remainder of the number
+	recent [251]*core.Message // by the remainder of the number; all are still retained
 }
 
-func (l *largeMessages) decode(key, rec string) *core.Message {
+func (l *largeMessages) slot(number uint64) **core.Message {
+	return &l.recent[number%uint64(len(l.recent))]
+}
+
+// decodeLarge is decode without a copy of the payload.
+func (s *Store) decodeLarge(key, rec string) *core.Message {
 	number := numberOf(rec)
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	recent := &l.recent[number%uint64(len(l.recent))]
-	if m := recent.Value(); m != nil && m.Retained == number {
+	s.large.mu.Lock()
+	defer s.large.mu.Unlock()
+	slot := s.large.slot(number)
+	if m := *slot; m != nil && m.Retained == number {
 		return m
 	}
 	m := new(core.Message)
 	readRecord(m, topicOf(key), rec)
-	*recent = weak.Make(m)
+	if s.Has(m) {
+		*slot = m
+	}
 	return m
+}
+
+// forget is called after the record with a number has been removed.
+func (l *largeMessages) forget(number uint64) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	slot := l.slot(number)
+	if m := *slot; m != nil && m.Retained == number {
+		*slot = nil
+	}
 }
 
 // aliasString returns b as a string, which is valid until b changes.

@@ -145,6 +145,7 @@ func (s *Store) release(topic, key, rec string) {
 	a.Add(quota.RetainedMessages, -1)
 	a.Add(quota.RetainedBytes, -int64(m.Size()))
 	s.totals.Close(a)
+	s.large.forget(m.Retained)
 	if m.Expires != 0 {
 		s.expiring.Delete(expiryKey(m.Expires, key))
 	}

@@ -10,6 +10,7 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+	"weak"
 
 	"github.com/stretchr/testify/require"
 	"pgregory.net/rapid"
@@ -147,6 +148,13 @@ func TestSubscribersShareALargeMessage(t *testing.T) {
 	first := f.Cursor("#", f.LastNumber(), nil).Peek()
 	runtime.GC()
 	require.Same(t, first, f.Cursor("firmware", f.LastNumber(), nil).Peek())
+
+	payload := weak.Make(&first.Payload[0])
+	f.OnChange(func(_, _ *core.Message) {}) // which decodes the old message again
+	f.set("firmware", "")
+	runtime.GC()
+	require.Nil(t, payload.Value(), "the store keeps a message that is no longer retained")
+	runtime.KeepAlive(f)
 }
 
 func TestExpiry(t *testing.T) {
