@@ -391,7 +391,9 @@ func (n *clusterNode) RestoreSubscribers(topic string) {
 
 // matchesInherited reports whether a topic matches a route of a failed node.
 func (n *clusterNode) matchesInherited(topic string) bool {
-	return slices.ContainsFunc(n.remote.index.Load().AppendMatches(nil, topic), route.isInherited)
+	return slices.ContainsFunc(n.State().AppendRoutes(nil, topic), func(r *fsm.Route) bool {
+		return route{Route: r}.isInherited()
+	})
 }
 
 // run restores sessions in the background, until the node stops. After the last one, it tells the

@@ -1,8 +1,8 @@
 package node
 
 import (
+	"context"
 	"errors"
-	"iter"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -79,20 +79,65 @@ func (n *clusterNode) Route(batch *engine.Batch) (matched bool) {
 func (n *clusterNode) matchRoutes(batch *engine.Batch) []route {
 	for {
 		index := n.BegunIndex()
-		x := n.remote.index.Load()
-		version := x.Version()
-		found := nodeBatchOf(batch).remote.Matches(x, batch.Routed().Packet().TopicName)
+		found := n.findRoutes(batch)
 		if slices.ContainsFunc(found, route.isInherited) {
 			found = n.toHeirs(found)
-			if x.Version() != version {
-				continue // a node may have announced its own route, and ceased to be an heir
-			}
 		}
 		if n.BegunIndex() == index {
 			batch.Routed().RoutedAt(index)
 			return found
 		}
 	}
+}
+
+// recentRoutes has the routes of the last topic, because publishers often send several messages to
+// one topic in a row.
+type recentRoutes struct {
+	topic    []byte
+	version  routesVersion
+	unshared []*fsm.Route
+	found    []route
+}
+
+// routesVersion changes whenever the routes of a topic may have changed.
+type routesVersion struct {
+	state        fsm.RoutesVersion
+	index        *topics.Index[route]
+	indexVersion uint64
+}
+
+// findRoutes returns the routes that match the message in the batch, without those to this node's
+// present subscribers. The caller must not change the result, which is valid until the next call.
+func (n *clusterNode) findRoutes(batch *engine.Batch) []route {
+	recent := &nodeBatchOf(batch).remote
+	topic := batch.Routed().Packet().TopicName
+	index := n.remote.index.Load()
+	version := routesVersion{n.State().RoutesVersion(), index, index.Version()}
+	if recent.version == version && string(recent.topic) == topic {
+		return recent.found
+	}
+	recent.version = version
+	recent.topic = append(recent.topic[:0], topic...)
+	recent.found = recent.found[:0]
+	// The State comes first: a failover holds the routes to its sessions before it removes those of
+	// the failed node.
+	recent.unshared = n.State().AppendRoutes(recent.unshared[:0], topic)
+	for _, r := range recent.unshared {
+		if _, inherited := r.Heirs(); inherited {
+			recent.found = append(recent.found, route{Route: r})
+		} else if r.Node != n.Name() {
+			recent.found = append(recent.found, n.routeOf(r))
+		}
+	}
+	recent.found = index.AppendMatches(recent.found, topic)
+	return recent.found
+}
+
+// forget removes the references to the routes.
+func (r *recentRoutes) forget() {
+	r.version = routesVersion{}
+	clear(r.unshared[:cap(r.unshared)])
+	clear(r.found[:cap(r.found)])
 }
 
 // toHeirs returns routes in which those of failed nodes are replaced by routes to their heirs.
@@ -117,10 +162,8 @@ func (n *clusterNode) toHeirs(found []route) (list []route) {
 
 // HasOtherRoutes implements engine.ClusterNode.
 func (n *clusterNode) HasOtherRoutes(batch *engine.Batch, group string) bool {
-	found := nodeBatchOf(batch).remote.Matches(n.remote.index.Load(),
-		batch.Routed().Packet().TopicName)
-	return slices.ContainsFunc(found, func(rt route) bool {
-		return rt.peer != nil && (rt.Group == "" || rt.Group != group && rt.Members.Online > 0)
+	return slices.ContainsFunc(n.findRoutes(batch), func(rt route) bool {
+		return rt.Node != n.Name() && (rt.Group == "" || rt.Group != group && rt.Members.Online > 0)
 	})
 }
 
@@ -180,7 +223,7 @@ func (n *clusterNode) Retain(r *engine.Routed) {
 type nodeBatch struct {
 	received engine.Forwarded // the decoded message of another node
 	store    storeView        // for messages from another node
-	remote   topics.Recent[route]
+	remote   recentRoutes
 	sends    []send
 	shares   []shareNode
 }
@@ -199,7 +242,7 @@ func (w *nodeBatch) Reset() {
 	// Both refer to a batch.
 	w.received = engine.Forwarded{}
 	w.store = storeView{}
-	w.remote.Forget()
+	w.remote.forget()
 	clear(w.shares[:cap(w.shares)])
 }
 
@@ -214,9 +257,8 @@ func (w *nodeBatch) sendTo(p *forward.Queue) *send {
 	return &w.sends[len(w.sends)-1]
 }
 
-// remoteRoutes finds the nodes that have subscribers for a topic. It is derived from the routes
-// in the replicated state. Of this node's own routes, it has only those to sessions that are
-// being restored; the others are in Broker.index.
+// remoteRoutes has the routes that fsm.State.AppendRoutes does not find: those of shared groups on
+// other nodes, and those to the sessions that this node is restoring.
 type remoteRoutes struct {
 	index atomic.Pointer[topics.Index[route]]
 
@@ -236,7 +278,7 @@ type heldRoute struct {
 // route is an fsm.Route with what is needed to send a message.
 type route struct {
 	*fsm.Route
-	peer *forward.Queue // nil for this node
+	peer *forward.Queue // nil for this node, and for a route that is inherited
 	// failoverIndex is the membership index of the failover whose sessions the route leads to,
 	// while this node is restoring them; otherwise 0.
 	failoverIndex uint64
@@ -318,17 +360,16 @@ func (ob *stateObserver) RouteChanged(filter string, old, now *fsm.Route) {
 	switch {
 	case now == nil && old.Node != n.Name():
 		index.Remove(filter, n.routeOf(old))
-	case now == nil || now.Node == n.Name() && !(route{Route: now}).isInherited():
-	case now.Node == n.Name() && n.HasStoppedReceiving(): // it must not wait for a large fleet
+	case now == nil || now.Node == n.Name():
 	case old != nil:
 		index.Replace(filter, n.routeOf(old), n.routeOf(now))
 	default:
 		index.AddOwned(filter, n.routeOf(now))
 	}
-	if now == nil && old.Group != "" {
+	if now == nil {
 		n.turns.Delete(old.Group)
 	}
-	if now == nil || now.Group == "" || now.Members.Online == 0 {
+	if now == nil || now.Members.Online == 0 {
 		return
 	}
 	if old == nil || old.Members.Online == 0 ||
@@ -337,17 +378,9 @@ func (ob *stateObserver) RouteChanged(filter string, old, now *fsm.Route) {
 	}
 }
 
-// InheritanceEnded implements fsm.Node. A route without heirs leads nowhere, so the log need not
-// wait until it has left the index.
-func (ob *stateObserver) InheritanceEnded(r *fsm.Route, filters iter.Seq[string]) {
-	n := (*clusterNode)(ob)
-	index := n.remote.index.Load()
-	rt := n.routeOf(r)
-	n.Spawn(func() {
-		for filter := range filters {
-			index.Remove(filter, rt)
-		}
-	})
+// RouteEnded implements fsm.Node.
+func (ob *stateObserver) RouteEnded(_ *fsm.Route, purge func(context.Context)) {
+	ob.Spawn(func() { purge(ob.Context()) })
 }
 
 func (n *clusterNode) routeOf(r *fsm.Route) route {

@@ -241,6 +241,11 @@ func TestRoutesGoToTheSuccessor(t *testing.T) {
 			}
 			sm.NodeDown(4, membership.Node{Name: "x"}, successorName)
 			found := a.n.remote.index.Load().AppendMatches(nil, "t/1")
+			for _, r := range a.AppendRoutes(nil, "t/1") {
+				if r.Node != "self" {
+					found = append(found, a.n.routeOf(r))
+				}
+			}
 			require.NotEmpty(t, found)
 			for _, rt := range found {
 				require.Equal(t, rt.Node == "self", rt.isHeld())
@@ -251,9 +256,9 @@ func TestRoutesGoToTheSuccessor(t *testing.T) {
 				members += rt.Members.All
 			}
 			require.Equal(t, 2, members)
-			require.Empty(t, a.n.remote.index.Load().AppendMatches(nil, "of/guests"),
+			require.Empty(t, a.AppendRoutes(nil, "of/guests"),
 				"of sessions that ended with the node")
-			require.Empty(t, a.Facts().Routes["x"])
+			require.Empty(t, a.RouteCounts("x"))
 		})
 	}
 }

@@ -126,7 +126,7 @@ func TestNothingIsAcceptedWhileASnapshotIsRestored(t *testing.T) {
 		"what was being matched before is not acknowledged either")
 	require.False(t, n.Serving(), "it is up again by a NodeUp of its own")
 	require.False(t, n.IsUp())
-	require.Contains(t, a.Facts().Routes["other"], "t")
+	require.True(t, a.HasRoute("other", "t"))
 }
 
 // A node that restores a snapshot also has the retained messages whose topics begin with '$', which

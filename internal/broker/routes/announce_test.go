@@ -182,9 +182,9 @@ func TestRoutesThatWereLeftAreAnnouncedAgain(t *testing.T) {
 func TestKnownRoutesAreNotAnnouncedAgain(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		l, s := startAnnouncer(t)
-		l.member.State().ChangeForTest(func(f fsm.Facts) {
-			f.Routes[l.member.Name()] = map[string]*fsm.Route{"known": {}, "gone": {}}
-		})
+		for _, filter := range []string{"known", "gone"} {
+			l.member.State().SetRoute(l.member.Name(), filter, fsm.Members{All: 1})
+		}
 		l.Add("known")
 		l.Add("new")
 		l.AnnounceAgain([]string{"known", "gone"})

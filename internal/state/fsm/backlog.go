@@ -8,6 +8,7 @@ import (
 	"slices"
 	"sort"
 
+	"github.com/shoalmq/shoal/internal/base/codec"
 	"github.com/shoalmq/shoal/internal/state/session"
 )
 
@@ -70,6 +71,26 @@ func (sp *spooled) clone() *spooled {
 	return &c
 }
 
+// appendTo appends sp to the record of its session.
+func (sp *spooled) appendTo(b []byte) []byte {
+	b = codec.AppendBool(sp.appendSums(codec.AppendUint(b, sp.period), sp.period), sp.open)
+	b = codec.AppendUint(b, uint64(len(sp.runs)))
+	for _, run := range sp.runs {
+		b = run.appendTo(b)
+	}
+	return b
+}
+
+// readSpooled reads what appendTo wrote.
+func readSpooled(r *codec.Reader) *spooled {
+	sp := readSums(r, r.Uint())
+	sp.open = r.Bool()
+	for range r.Count() {
+		sp.runs = append(sp.runs, readRun(r))
+	}
+	return sp
+}
+
 // find returns the position of the first run with a part within a range, and that part. sp may be
 // nil.
 func (sp *spooled) find(within Range) (i int, part Range, ok bool) {
@@ -100,10 +121,10 @@ func (s *State) UseSpool(spool Spool, lastRun uint64) {
 
 // load returns the entries of a session to memory that are within the ranges that needs names.
 // Those after sent are likely to stay unsent. The caller holds s.mu, which load releases while it
-// reads. It is called only on the goroutine that applies.
+// reads. It is called only on the goroutine that applies, for a client that is unpacked.
 func (s *State) load(id string, sent uint64, needs func(sp *spooled) []Range) error {
 again:
-	sess := s.unpacked[id]
+	sess := s.sessions[id]
 	if sess == nil || sess.spooled == nil {
 		return nil
 	}
@@ -201,10 +222,8 @@ func (s *State) deleteSession(id string) {
 			s.release(sess.spooled.sums.Bytes)
 		}
 	}
-	s.view.sessions.save(id)
-	delete(s.unpacked, id)
+	delete(s.sessions, id)
 	delete(s.backlog.waiting, id)
-	s.noteAbsence(id)
 }
 
 // EachEntry calls fn for the entries of a session of a node that are within a range, in order and
@@ -262,7 +281,7 @@ func (s *State) nextPart(node, clientID string, within Range) (queuePart, error)
 	s.mu.RLock()
 	defer s.mu.RUnlock()
 	sess := s.session(clientID)
-	p := s.placements.get(clientID)
+	p := s.placement(clientID)
 	if sess == nil || p == nil || p.Owner != node {
 		return queuePart{}, ErrNotOwner
 	}
@@ -298,9 +317,7 @@ func (s *State) nextPart(node, clientID string, within Range) (queuePart, error)
 
 // Refers reports whether the State needs all of a run. It looks at all sessions.
 func (s *State) Refers(run Run) bool {
-	s.mu.RLock()
-	defer s.mu.RUnlock()
-	for _, sess := range s.unpacked {
+	for _, sess := range s.view().allSessions {
 		if i, part, ok := sess.spooled.find(run.Range); ok && part == run.Range &&
 			sess.spooled.runs[i].ID == run.ID {
 			return true

@@ -32,9 +32,10 @@ func readSums(r *codec.Reader, period uint64) *spooled {
 	return sp
 }
 
-func (run Run) record() []byte {
-	b := codec.AppendUint([]byte{snapRun}, run.ID)
-	return codec.AppendUint(codec.AppendUint(b, run.From), run.Through)
+func (run Run) record() []byte { return run.appendTo([]byte{snapRun}) }
+
+func (run Run) appendTo(b []byte) []byte {
+	return codec.AppendUint(codec.AppendUint(codec.AppendUint(b, run.ID), run.From), run.Through)
 }
 
 func readRun(r *codec.Reader) Run { return Run{r.Uint(), Range{r.Uint(), r.Uint()}} }
@@ -53,10 +54,10 @@ func framed(n int) int { return n + (bits.Len(uint(n)|1)+6)/7 }
 
 // writeSpoolRecord writes the record snapSpool, if a session has runs: the last ID of a run, and by
 // how much ExpandSnapshot makes the records after it longer.
-func (s *State) writeSpoolRecord(out *streamWriter) {
+func (s *State) writeSpoolRecord(out *streamWriter, v *view) {
 	growth := int64(0)
 	found := false
-	for _, sess := range s.view.sessions.all {
+	for _, sess := range v.allSessions {
 		if sp := sess.spooled; sp != nil {
 			found = true
 			growth += sp.streamed - int64(framed(len(sp.appendSums(nil, s.backlog.period))+1))

@@ -171,6 +171,14 @@ func (s *State) Spooled(list []Stretch, written bool) {
 func (s *State) spooledOne(st *Stretch, written bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+	// A command may be in progress, so only this client is packed.
+	changed := len(s.changed)
+	defer func() {
+		if !slices.Contains(s.changed[:changed], st.ClientID) {
+			s.pack(st.ClientID)
+			s.changed = s.changed[:changed]
+		}
+	}()
 	sess := s.mutableSession(st.ClientID)
 	if sess != nil && written && s.moveOut(sess, st) {
 		return
@@ -272,8 +280,8 @@ func (s *State) TakeNeeded() Needed {
 }
 
 // neededRuns returns Needed.Runs for the view of a snapshot.
-func (s *State) neededRuns() (runs []Run) {
-	for _, sess := range s.view.sessions.all {
+func (v *view) neededRuns() (runs []Run) {
+	for _, sess := range v.allSessions {
 		if sp := sess.spooled; sp != nil {
 			runs = append(runs, sp.runs...)
 			if sp.open {
@@ -287,13 +295,14 @@ func (s *State) neededRuns() (runs []Run) {
 	return runs
 }
 
-// EachBacklog calls fn, with the State locked, for the encoded subscriptions of the sessions for
-// which a message would stay on the disk: those with entries there, and those whose client is away.
+// EachBacklog calls fn, without a lock, for the encoded subscriptions of the sessions for which a
+// message would stay on the disk: those with entries there, and those whose client is away. It
+// leaves out the records without entries, which may be millions.
 func (s *State) EachBacklog(fn func(subscription []byte, away bool)) {
-	s.mu.RLock()
-	defer s.mu.RUnlock()
-	for _, sess := range s.unpacked {
-		if away := sess.claimed == 0; sess.Expiry > 0 && (away || sess.spooled != nil) {
+	v := s.view()
+	for id, sess := range v.allSessions {
+		away := sess.claimed == 0
+		if sess.Expiry > 0 && (sess.spooled != nil || away && v.sessions[id] != nil) {
 			for _, subscription := range sess.Subscriptions.All() {
 				fn(subscription, away)
 			}

@@ -1,15 +1,18 @@
 package fsm
 
-import "github.com/shoalmq/shoal/internal/base/codec"
+import (
+	"strings"
 
-// ClientIDs returns the ClientIDs that have a session on any node, in no order. With persistent, it
+	"github.com/shoalmq/shoal/internal/base/codec"
+)
+
+// ClientIDs returns the ClientIDs that have a session on any node, in order. With persistent, it
 // leaves out the sessions that end with their connections.
 func (s *State) ClientIDs(persistent bool) (ids []string) {
-	s.mu.RLock()
-	defer s.mu.RUnlock()
-	for id, p := range s.placements.all() {
-		if p.Owner != "" && (!persistent || s.session(id) != nil && s.session(id).Expiry > 0) {
-			ids = append(ids, id)
+	for id, c := range s.view().all {
+		hasOwner := c.placement != nil && c.placement.Owner != ""
+		if hasOwner && (!persistent || c.session != nil && c.session.Expiry > 0) {
+			ids = append(ids, strings.Clone(id))
 		}
 	}
 	return ids

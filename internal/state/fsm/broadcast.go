@@ -32,25 +32,35 @@ type Broadcasts struct {
 	earlier *Broadcasts
 }
 
-// link is an entry that sessions share. Only refs and single change, under the State's lock.
+// link is an entry that sessions share. Only refs changes, under the State's lock.
 type link struct {
 	entry  session.Entry // without a number
 	before *link
-	length uint64      // of the list that ends here
-	refs   int         // the links and the sessions that point to it
-	single *Broadcasts // see internBroadcasts
+	length uint64 // of the list that ends here
+	refs   int    // the links and the sessions that point to it
+	number uint32 // in linkTable.numbers
 }
 
-// internBroadcasts returns Broadcasts that are equal to b. Most sessions of a fleet have a single
-// range with the same numbers, so they get the same pointer. The caller holds the State's lock.
-func internBroadcasts(b Broadcasts) *Broadcasts {
-	if b.earlier != nil {
-		return new(b)
+// appendTo appends the Broadcasts to the record of their session.
+func (b *Broadcasts) appendTo(record []byte) []byte {
+	for ; b != nil; b = b.earlier {
+		record = codec.AppendUint(record, b.numbers.From)
+		record = codec.AppendUint(record, b.numbers.Through-b.numbers.From)
+		record = codec.AppendUint(record, uint64(b.last.number))
 	}
-	if l := b.last; l.single == nil || *l.single != b {
-		l.single = new(b)
+	return append(record, 0) // no entry has this number
+}
+
+// readBroadcasts reads what appendTo wrote.
+func readBroadcasts(r *codec.Reader, links *numbered[*link]) *Broadcasts {
+	from := r.Uint()
+	if from == 0 {
+		return nil
 	}
-	return b.last.single
+	b := &Broadcasts{numbers: Range{from, from + r.Uint()}}
+	b.last = links.items[r.Uint()]
+	b.earlier = readBroadcasts(r, links)
+	return b
 }
 
 // linkKey has all in which two links can differ.
@@ -73,6 +83,7 @@ func keyOf(before *link, e *session.Entry) linkKey {
 // linkTable has the links that are in use. It is guarded by the State's lock.
 type linkTable struct {
 	byKey    map[linkKey]*link
+	numbers  numbered[*link]
 	messages map[session.ID]linkedMessage
 	bytes    int // the memory of both
 	maxBytes int // 0 for no limit
@@ -86,6 +97,7 @@ type linkedMessage struct {
 func (t *linkTable) reset() {
 	t.byKey = make(map[linkKey]*link)
 	t.messages = make(map[session.ID]linkedMessage)
+	t.numbers = numbered[*link]{}
 	t.bytes = 0
 }
 
@@ -120,6 +132,7 @@ func (t *linkTable) add(before *link, e session.Entry) *link {
 		before.refs++
 		l.length += before.length
 	}
+	l.number = t.numbers.add(l)
 	t.byKey[keyOf(before, &e)] = l
 	t.count(e.Msg, 1)
 	return l
@@ -133,6 +146,7 @@ func (t *linkTable) release(l *link) {
 			return
 		}
 		delete(t.byKey, keyOf(l.before, &l.entry))
+		t.numbers.remove(l.number)
 		t.count(l.entry.Msg, -1)
 	}
 }
@@ -185,7 +199,7 @@ func (s *State) addBroadcast(sess *Session, e *session.Entry) bool {
 	if now.last == nil {
 		now.last = s.links.add(before, *e)
 	}
-	sess.broadcasts = internBroadcasts(now)
+	sess.broadcasts = new(now)
 	s.links.replace(old, sess.broadcasts)
 	sess.Top = e.Seq
 	return true
@@ -340,5 +354,5 @@ func (s *State) restoreBroadcasts(kind byte, r *codec.Reader, rest *restoring) {
 		return
 	}
 	l.refs++
-	sess.broadcasts = internBroadcasts(Broadcasts{numbers, l, sess.broadcasts})
+	sess.broadcasts = &Broadcasts{numbers, l, sess.broadcasts}
 }

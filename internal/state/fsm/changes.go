@@ -353,18 +353,13 @@ func (s *State) applyChanges(node string, r *codec.Reader, afterMove bool) error
 	d.links = &s.links
 	for d.next() {
 		c := &d.changes
-		p := s.placements.get(c.ClientID)
+		p := s.unpack(c.ClientID)
 		if p != nil && p.Owner == node && c.Epoch >= p.MovedEpoch &&
 			(!afterMove || c.Epoch == p.MovedEpoch) {
 			if err := s.load(c.ClientID, c.Sent, c.touched); err != nil {
 				return err
 			}
-			wasPacked := s.unpacked[c.ClientID] == nil
 			s.change(p, &d)
-			s.pack(c.ClientID)
-			if wasPacked || c.mayChangeAbsence() {
-				s.noteAbsence(c.ClientID)
-			}
 		}
 	}
 	return r.Err()
@@ -415,8 +410,8 @@ func (s *State) change(p *Placement, d *decoder) {
 		sess.SetReceived(packetID, i.Taken)
 		s.Delivered.End(id, dedup.Key{PacketID: packetID}, i.Time)
 	}
-	if c.Meta != nil && sess.creator != nil {
-		sess.creator = s.placements.shareCreator(id, *sess.creator)
+	if c.Meta != nil {
+		sess.shareCreator(p)
 	}
 	if !p.Creator.Known && sess.Creator().Known { // the session comes from a store
 		now := *p
@@ -428,8 +423,7 @@ func (s *State) change(p *Placement, d *decoder) {
 // forget replaces a stored session by one that has only the entries within keep. The Spool has no
 // others, unless keep is empty. The caller holds s.mu.
 func (s *State) forget(id string, keep Range) {
-	s.unpack(id)
-	old := s.unpacked[id]
+	old := s.sessions[id]
 	if old == nil {
 		return
 	}
@@ -456,7 +450,7 @@ func (s *State) forget(id string, keep Range) {
 	}
 	*old = sess
 	s.countBytes(id, old, 1)
-	s.putSession(id, old)
+	s.sessions[id] = old
 }
 
 // applyMeta applies the Meta of Changes with an epoch.

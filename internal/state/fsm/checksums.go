@@ -3,7 +3,6 @@ package fsm
 import (
 	"fmt"
 	"hash/fnv"
-	"maps"
 	"slices"
 
 	"github.com/shoalmq/shoal/internal/state/session"
@@ -23,26 +22,25 @@ func (c Checksums) Add(part string, fields ...any) {
 // Checksums reads the whole State, and holds up the log meanwhile. It only counts the unsent
 // entries of a session, because each node decides for itself which of them are on its disk.
 func (s *State) Checksums() Checksums {
-	s.mu.RLock()
-	defer s.mu.RUnlock()
+	s.mu.Lock()
+	defer s.mu.Unlock()
 	c := Checksums{"applied": s.Applied(), "epoch": s.epoch}
 	c.Add("members", s.membershipIndex, s.members, s.failures, s.store)
 	c.Add("locks", s.locks.byMessage, s.locks.count)
-	for node, routes := range s.routes {
-		for filter, r := range routes {
-			c.Add("routes", node, filter, r.Members, r.rank)
+	routes := s.viewRoutes()
+	for filter, r := range routes.own {
+		c.Add("routes", r.Node, filter, r.Members, r.rank)
+	}
+	for _, r := range routes.inherited {
+		c.Add("inherited routes", r.Node, r.heirs, slices.Collect(filtersOf(routes.pairs, r)))
+	}
+	clients := s.viewLocked()
+	for id, client := range clients.all {
+		if client.placement != nil {
+			c.Add("placements", appendPlacement(nil, id, client.placement))
 		}
 	}
-	for _, in := range s.inherited {
-		c.Add("inherited routes", in.route.Node, in.heirs, slices.Sorted(maps.Keys(in.filters)))
-	}
-	for id, p := range s.placements.full {
-		c.Add("placements", appendPlacement(nil, id, p))
-	}
-	for id, p := range s.placements.plain {
-		c.Add("placements", appendPlacement(nil, id, p.expand(new(Placement))))
-	}
-	for id, sess := range s.allSessions {
+	for id, sess := range clients.allSessions {
 		c.Add("sessions", id, sess.Expiry, sess.DisconnectedAt, sess.Top, sess.MaybeSentUpTo,
 			sess.claimed, sess.Recorded, sess.Creator(), sess.Received)
 		for sub := range sess.Subscriptions.each {

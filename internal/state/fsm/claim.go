@@ -69,7 +69,7 @@ func (s *State) applyClaim(node string, r *codec.Reader, begins bool) any {
 		return r.Err()
 	}
 	s.mu.Lock()
-	old := s.placements.get(id)
+	old := s.unpack(id)
 	if old == nil {
 		old = &Placement{}
 	}
@@ -144,7 +144,7 @@ func (s *State) applyWithdraw(node string, r *codec.Reader) any {
 		return r.Err()
 	}
 	s.mu.Lock()
-	p := s.placements.get(w.ClientID)
+	p := s.placement(w.ClientID)
 	if p == nil || p.Node == "" {
 		s.mu.Unlock()
 		return nil
@@ -226,7 +226,7 @@ func (s *State) applyMove(node string, r *codec.Reader) any {
 		return r.Err()
 	}
 	s.mu.Lock()
-	p := s.placements.get(m.ClientID)
+	p := s.unpack(m.ClientID)
 	if p == nil || p.Epoch != m.Epoch || p.Node != node || p.Owner != m.Owner ||
 		(m.Owner != "" && p.FailoverIndex > m.FailoverIndex) ||
 		(m.What == None && s.session(m.ClientID) != nil) {
@@ -307,7 +307,7 @@ func (s *State) applyRelease(node string, r *codec.Reader) any {
 		return r.Err()
 	}
 	s.mu.Lock()
-	p := s.placements.get(id)
+	p := s.placement(id)
 	if !p.IsReleasedBy(node, epoch) {
 		s.mu.Unlock()
 		return nil
@@ -340,7 +340,7 @@ func (s *State) applySessions(node string, r *codec.Reader) any {
 		if r.Err() != nil {
 			return r.Err()
 		}
-		p := s.placements.get(id)
+		p := s.placement(id)
 		if p == nil {
 			p = new(Placement)
 		}

@@ -86,7 +86,7 @@ func (s *State) applyDedupRecords(node string, r *codec.Reader) error {
 				return r.Err()
 			}
 			s.mu.Lock()
-			if p := s.placements.get(id); p != nil && p.Owner == node &&
+			if p := s.placement(id); p != nil && p.Owner == node &&
 				p.MovedEpoch == epoch && p.FailoverIndex == failoverIndex { // not ended or moved
 				s.recordEntry(id, &e)
 			}

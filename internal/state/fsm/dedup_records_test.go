@@ -164,6 +164,6 @@ func TestSuccessorAloneKnowsWhatWasNotRecordedForAGroup(t *testing.T) {
 	s.TakeUnrecorded(&FailoverSession{ClientID: "client", Stored: &Session{Entries: []session.Entry{*e}}})
 	group := dedup.Recipient{Kind: dedup.Group, Name: e.Share}
 	require.True(t, s.Delivered.HasLocally("pub", again, group))
-	applyRecords(s, "a", RecordDelivered("client", 1, s.placements.get("client").FailoverIndex, e))
+	applyRecords(s, "a", RecordDelivered("client", 1, s.placement("client").FailoverIndex, e))
 	require.True(t, s.Delivered.HasAgreed("pub", again, group))
 }

@@ -100,9 +100,13 @@ func (plan *FailoverPlan) SuccessorOf(clientID string) string {
 	if len(plan.candidates) == 0 {
 		return plan.Successor
 	}
+	return plan.candidates[hashOf(clientID)%uint32(len(plan.candidates))]
+}
+
+func hashOf(clientID string) uint32 {
 	h := fnv.New32a()
 	_, _ = h.Write([]byte(clientID))
-	return plan.candidates[h.Sum32()%uint32(len(plan.candidates))]
+	return h.Sum32()
 }
 
 // addRoutes records the routes of a session that a successor gets.
@@ -134,10 +138,20 @@ func (s *State) ReassignSessions(index uint64, plan *FailoverPlan, self string) 
 		s.store.Restorer = plan.Successor
 	}
 	plan.self = self
-	ids := slices.Collect(maps.Keys(s.placements.full))
-	for _, id := range append(ids, s.reassignAbsent(index, plan)...) {
-		s.reassignClient(index, plan, id, s.placements.get(id))
+	choose := s.reassignRecords(index, plan)
+	for id, p := range s.placements {
+		if choose == nil || p.Owner != plan.Failed || !s.isDeferrable(id, p) {
+			s.reassignClient(index, plan, id, p)
+			continue
+		}
+		now := *p
+		now.Node = ""
+		now.Owner = choose(id, p)
+		now.recordFailover(index)
+		s.setPlacement(id, &now)
+		plan.deferTo(now.Owner)
 	}
+	s.packChanged()
 	successors := plan.Successors()
 	for _, name := range successors {
 		if m, is := s.members[name]; is {
@@ -148,17 +162,13 @@ func (s *State) ReassignSessions(index uint64, plan *FailoverPlan, self string) 
 	if !plan.recorded {
 		s.recordFailure(plan.Failed, Failure{Successors: successors, Index: index})
 	}
-	s.mu.Unlock()
-	switch {
-	case plan.Successor == plan.Failed: // it keeps its routes, but must count its members anew
-		for _, name := range s.GroupNames() {
-			for r := range s.Group(name) {
-				if r.Node == plan.Failed {
-					plan.Routes[r.Node][name] = r.Members.All
-				}
-			}
+	if len(plan.candidates) == 0 {
+		for _, r := range s.groupRoutes(plan.Failed) {
+			plan.Routes[plan.Successor][r.Group] = r.Members.All
 		}
-	case len(plan.candidates) == 0:
+	}
+	s.mu.Unlock()
+	if len(plan.candidates) == 0 && plan.Successor != plan.Failed { // the successor is no member
 		plan.Routes[plan.Successor] = s.RouteCounts(plan.Failed)
 	}
 }
@@ -206,13 +216,13 @@ func (s *State) reassignClient(index uint64, plan *FailoverPlan, id string, p *P
 			switch {
 			case successor != plan.self:
 				plan.addRoutes(successor, sess)
-			case s.placements.plain[id] != nil && s.countsAsAbsent(id) && s.defersOwn(plan):
+			case s.isDeferrable(id, p) && s.defersOwn(plan):
 				plan.HasAbsent = true
 			default:
 				plan.addRoutes(successor, sess)
 				plan.Sessions = append(plan.Sessions,
 					FailoverSession{
-						ClientID: id, Stored: sess.freeze(), Placement: now, Served: served,
+						ClientID: id, Stored: s.freeze(sess), Placement: now, Served: served,
 					})
 			}
 		} else {
@@ -239,20 +249,18 @@ func (s *State) ReassignRoutes(plan *FailoverPlan) {
 }
 
 func (s *State) reassignRoute(successor, filter string, members int) {
-	s.mu.RLock()
-	own := s.routes[successor][filter]
-	s.mu.RUnlock()
-	switch {
-	case isShared(filter) && own != nil:
-		m := own.Members
+	m := Members{All: 1}
+	if isShared(filter) {
+		m = Members{}
+		s.mu.RLock()
+		if own := s.groups[filter][successor]; own != nil {
+			m = own.Members
+		}
+		s.mu.RUnlock()
 		m.All += members
 		m.Queuing += members
-		s.SetRoute(successor, filter, m)
-	case isShared(filter):
-		s.SetRoute(successor, filter, Members{All: members, Queuing: members})
-	case own == nil:
-		s.SetRoute(successor, filter, Members{All: 1})
 	}
+	s.SetRoute(successor, filter, m)
 }
 
 // Failure records that a node has failed. A node may fail several times. A message that was sent to
@@ -430,7 +438,7 @@ func (s *State) IsForgotten(node string) bool {
 	s.mu.RLock()
 	defer s.mu.RUnlock()
 	_, known := s.failures[node]
-	isFromNode := func(in inheritance) bool { return in.route.Node == node }
-	return !known && !s.isMember(node) && len(s.routes[node]) == 0 && node != s.store.Restorer &&
+	isFromNode := func(r *Route) bool { return r.Node == node }
+	return !known && !s.isMember(node) && !s.hasRoutes(node) && node != s.store.Restorer &&
 		!slices.ContainsFunc(s.inherited, isFromNode)
 }

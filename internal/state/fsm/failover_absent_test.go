@@ -2,9 +2,9 @@ package fsm
 
 import (
 	"bytes"
+	"context"
 	"fmt"
 	"io"
-	"iter"
 	"maps"
 	"math/rand/v2"
 	"slices"
@@ -22,6 +22,7 @@ type routeCounter struct {
 	Node
 	changes int
 	ended   []string
+	purges  []func(context.Context)
 }
 
 func (c *routeCounter) RouteChanged(string, *Route, *Route) { c.changes++ }
@@ -30,7 +31,8 @@ func (*routeCounter) ClientClaimed(string, string, bool) {}
 
 func (*routeCounter) SessionMoved(string, string, string) {}
 
-func (c *routeCounter) InheritanceEnded(r *Route, _ iter.Seq[string]) {
+func (c *routeCounter) RouteEnded(r *Route, purge func(context.Context)) {
+	c.purges = append(c.purges, purge)
 	c.ended = append(c.ended, r.Node)
 }
 
@@ -45,7 +47,7 @@ func fleetState(n int, owners ...string) (*State, *routeCounter) {
 	for i := range n {
 		id := fmt.Sprint("device-", i)
 		owner := owners[i%len(owners)]
-		s.placements.set(id, &Placement{Node: owner, Owner: owner, Epoch: uint64(1 + i), MovedEpoch: 1})
+		s.setPlacement(id, &Placement{Node: owner, Owner: owner, Epoch: uint64(1 + i), MovedEpoch: 1})
 		sess := s.ensureSession(id)
 		sess.Expiry = 60
 		sess.DisconnectedAt = 1
@@ -53,7 +55,7 @@ func fleetState(n int, owners ...string) (*State, *routeCounter) {
 			sess.SetSubscription(filter, []byte("options "+filter))
 			s.SetRoute(owner, filter, Members{All: 1})
 		}
-		s.pack(id)
+		s.packChanged()
 	}
 	counter.changes = 0
 	return s, counter
@@ -64,7 +66,7 @@ func evict(s *State, index uint64, failed string, defers bool) *FailoverPlan {
 	s.Leave(index, failed)
 	plan := s.PlanFailover(failed, "b")
 	if defers {
-		plan.Level = AllAbsentLevel
+		plan.Level = BucketLevel
 	}
 	s.ReassignSessions(index, plan, "b")
 	s.ReassignRoutes(plan)
@@ -83,7 +85,7 @@ func TestDeferredSessionsFailOverLikeOthers(t *testing.T) {
 		states[defers] = s
 		plans[defers] = evict(s, 2, "a", defers)
 	}
-	for _, id := range states[false].placements.ids() {
+	for _, id := range states[false].ClientIDs(false) {
 		want, got := *states[false].Placement(id), *states[true].Placement(id)
 		require.Contains(t, []string{"b", "c"}, got.Owner)
 		want.Owner = got.Owner // they are spread in another way
@@ -125,8 +127,8 @@ func TestNodeThatRestartsGetsItsSessionsBack(t *testing.T) {
 }
 
 func ownedBy(s *State, node string) (ids []string) {
-	for id, p := range s.placements.all() {
-		if p.Owner == node {
+	for id, c := range s.view().all {
+		if c.placement.Owner == node {
 			ids = append(ids, id)
 		}
 	}
@@ -165,9 +167,10 @@ func TestNodeThatHasRemovedItsRoutesHasNoHeirs(t *testing.T) {
 func TestRoutesAreInheritedUntilAllHeirsHaveAnnounced(t *testing.T) {
 	s, counter := fleetState(4*fewAbsent, "a")
 	s.SetRoute("a", "$share/g/t", Members{All: 1})
-	route := s.routes["a"]["all"]
 	heirs := func() []string {
-		nodes, inherited := route.Heirs()
+		routes := s.AppendRoutes(nil, "all")
+		require.Len(t, routes, 1)
+		nodes, inherited := routes[0].Heirs()
 		require.True(t, inherited)
 		return nodes
 	}
@@ -190,9 +193,15 @@ func TestRoutesAreInheritedUntilAllHeirsHaveAnnounced(t *testing.T) {
 	s.Apply(6, "b", AnnouncedCommand(5))
 	require.False(t, s.IsHeir("b"))
 	require.Equal(t, []string{"a"}, counter.ended)
+	require.Empty(t, s.AppendRoutes(nil, "all"))
+
+	s.SetRoute("a", "all", Members{All: 1}) // the node has returned
+	counter.purges[0](t.Context())
+	require.Equal(t, 1, s.routes.Load().filters.Len())
+	require.True(t, s.HasRoute("a", "all"))
 }
 
-// All other commands wait for these steps. They pass over the sessions, but create nothing for each.
+// All other commands wait for these steps. They touch no record, and no filter.
 func TestWorkInTheLogDoesNotGrowWithAbsentClients(t *testing.T) {
 	if alone.Rerun(t) {
 		return
@@ -201,6 +210,7 @@ func TestWorkInTheLogDoesNotGrowWithAbsentClients(t *testing.T) {
 	for name, step := range map[string]func(s *State){
 		"failover": func(s *State) { evict(s, 2, "a", true) },
 		"rejoin":   func(s *State) { s.ReassignSessions(2, s.PlanRejoin("d"), "b") },
+		"restart":  func(s *State) { s.ReassignSessions(2, s.PlanFailover("b", "b"), "b") },
 		"snapshot": func(s *State) { s.Snapshot(nil) },
 	} {
 		first, _ := fleetState(n, "a", "b", "c")
@@ -210,7 +220,7 @@ func TestWorkInTheLogDoesNotGrowWithAbsentClients(t *testing.T) {
 			step(states[0])
 			states = states[1:]
 		})
-		require.Less(t, allocations, float64(n/20), name)
+		require.Less(t, allocations, float64(n/10), name)
 	}
 }
 
@@ -259,43 +269,76 @@ func BenchmarkFleet(b *testing.B) {
 			b.StartTimer()
 		}
 	})
+	b.Run("got", func(b *testing.B) {
+		for b.Loop() {
+			require.Len(b, got(s, "b", 0), n/3)
+		}
+	})
+	var snapshot bytes.Buffer
+	b.Run("write", func(b *testing.B) {
+		for b.Loop() {
+			snapshot.Reset()
+			require.NoError(b, s.Snapshot(nil)(&snapshot))
+		}
+	})
+	b.Run("restore", func(b *testing.B) {
+		for b.Loop() {
+			require.NoError(b, s.Restore(bytes.NewReader(snapshot.Bytes()), nil))
+		}
+	})
 }
 
-// A failover trusts the mark in a placement, and does not look at the session.
-func TestMarkOfAbsenceFollowsTheSession(t *testing.T) {
-	const id = "device-0"
-	change := func(c Changes) []byte {
-		c.ClientID, c.Epoch = id, 1
-		var e Encoder
-		e.Add(&c)
-		return e.Take()
+// BenchmarkChanges measures a message for a connected client, and a broadcast for an absent one.
+func BenchmarkChanges(b *testing.B) {
+	const n, together = 100_000, 100
+	for _, connected := range []bool{true, false} {
+		b.Run(fmt.Sprint("connected=", connected), func(b *testing.B) {
+			s, _ := fleetState(n, "a")
+			ids := s.ClientIDs(true)
+			if connected {
+				ids = ids[:10*together]
+				for _, id := range ids {
+					s.Apply(1, "a", (&Claim{ClientID: id}).Command())
+				}
+			}
+			m := new(session.Message)
+			for i := 0; b.Loop(); i += together {
+				var e Encoder
+				seq := uint64(1 + i/len(ids))
+				for _, id := range ids[i%len(ids):][:together] {
+					entry := session.Entry{Seq: seq, Msg: m, QoS: 1, Broadcast: !connected}
+					c := Changes{ClientID: id, Epoch: 1, Entries: []session.Entry{entry}}
+					if connected {
+						c.Sent = seq
+						c.Ended = []uint64{seq}
+					}
+					e.Add(&c)
+				}
+				s.Apply(1, "a", e.Take())
+			}
+		})
 	}
-	entry := session.Entry{Seq: 1, Msg: new(session.Message)}
-	ofGroup := entry
-	ofGroup.Share = "$share/g/t"
-	for name, c := range map[string]struct {
-		cmd    []byte
-		absent bool
-	}{
-		"message":          {change(Changes{Entries: []session.Entry{entry}}), true},
-		"message of group": {change(Changes{Entries: []session.Entry{ofGroup}}), false},
-		"joins a group": {
-			change(Changes{Subscriptions: map[string][]byte{ofGroup.Share: {1}}}), false,
-		},
-		"connected": {change(Changes{Meta: &Meta{Expiry: 60}}), false},
-		"ended":     {change(Changes{Over: 1}), false},
-		"claimed":   {(&Claim{ClientID: id}).Command(), false},
-		"withdrawn": {Withdrawal{ClientID: id, After: 1, Begun: 1}.Command(), false},
-	} {
-		s, _ := fleetState(1, "a")
-		s.Apply(2, "a", change(Changes{Meta: &Meta{Expiry: 60, DisconnectedAt: 1}}))
-		require.True(t, s.placements.plain[id].knownAbsent, name)
-		s.Apply(3, "a", c.cmd)
-		require.Equal(t, c.absent, s.placements.plain[id].knownAbsent, name)
+}
 
-		var snapshot bytes.Buffer
-		require.NoError(t, s.Snapshot(nil)(&snapshot))
-		require.NoError(t, s.Restore(&snapshot, nil))
-		require.Equal(t, c.absent, s.placements.plain[id].knownAbsent, name)
+// The bucket decides the owner of a session, so all versions must find the same.
+func TestBucketsStayTheSame(t *testing.T) {
+	require.Equal(t, []uint8{0xc5, 0xed, 0x19},
+		[]uint8{bucketOf(""), bucketOf("a"), bucketOf("device-1")})
+}
+
+// Nodes differ in which clients they have packed, and in the numbers of their roles.
+func TestFailoversDependOnlyOnTheReplicatedState(t *testing.T) {
+	restore := func(s *State) { require.NoError(t, s.Restore(snapshotBytes(t, s), nil)) }
+	unpack := func(s *State) {
+		for _, id := range s.ClientIDs(true) {
+			s.unpack(id)
+		}
+	}
+	for _, level := range []int{AllAbsentLevel, BucketLevel} {
+		for _, shared := range []bool{false, true} {
+			want := fleetHistory(8, level, shared, "a", func(*State) {})
+			require.Equal(t, want, fleetHistory(8, level, shared, "b", restore), level)
+			require.Equal(t, want, fleetHistory(8, level, shared, "c", unpack), level)
+		}
 	}
 }

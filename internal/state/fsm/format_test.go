@@ -141,7 +141,7 @@ func sampleState(t *testing.T) *State {
 	s.epoch, s.membershipIndex = 501, 502
 	s.applied.Store(503)
 	s.SetRoute("node", "$share/group/filter", Members{504, 505, 506, 0})
-	s.placements.full["client"] = &Placement{
+	s.placements["client"] = &Placement{
 		Node: "node", Owner: "owner", Creator: sampleCreator(), Epoch: 507, Will: []byte("will"),
 		Successor: "successor", MovedEpoch: 508, FailoverIndex: 509,
 		EarlierFailovers: []uint64{510, 511}, Due: []DueWill{
@@ -158,7 +158,7 @@ func sampleState(t *testing.T) *State {
 	s.members["member"] = member
 	s.locks = lockTable{map[Digest]heldLock{lock.Message: held}, 519}
 	s.store = Store{SharedStore, "restorer", true, "writer", 520, 534, 535}
-	s.unpacked["client"] = &Session{
+	s.sessions["client"] = &Session{
 		Expiry: 521, creator: new(sampleCreator()), DisconnectedAt: 522, Entries: sampleEntries(),
 		Subscriptions: SubscriptionsOf(map[string][]byte{"filter": []byte("subscription")}), Top: 2523,
 		MaybeSentUpTo: 524, claimed: 525, Recorded: 526, Received: map[uint16]struct{}{527: {}},
@@ -166,7 +166,7 @@ func sampleState(t *testing.T) *State {
 	s.Delivered.Agree("publisher", &session.Origin{Will: 528, At: 529},
 		dedup.Recipient{Kind: dedup.Session, Name: "client", Seq: 530})
 	s.Delivered.End("ended", dedup.Key{PacketID: 531, Will: 532}, 533)
-	for _, sample := range []any{s.placements.get("client"), &failure, &member, &s.store, &held} {
+	for _, sample := range []any{s.placement("client"), &failure, &member, &s.store, &held} {
 		formattest.Full(t, sample)
 	}
 	formattest.Full(t, s.session("client"), "Session.version", "Session.ended", "Session.Epoch",
@@ -228,9 +228,10 @@ func kindsOfRecords(t *testing.T, snapshot []byte) []byte {
 func formatOfInheritance(t *testing.T, f *formattest.File) []byte {
 	t.Helper()
 	s := newScenario().state
-	in := inheritance{route: &Route{Node: "failed"}, filters: map[string]*Route{"filter": nil}}
-	in.setHeirs([]string{"a", "b"})
-	s.inherited = []inheritance{in}
+	s.SetRoute("failed", "filter", Members{All: 1})
+	s.bequeathRoutes(&FailoverPlan{
+		Failed: "failed", deferred: true, Routes: map[string]map[string]int{"a": nil, "b": nil},
+	})
 	var written, again bytes.Buffer
 	require.NoError(t, s.Snapshot(nil)(&written))
 	committed := f.Bytes("snapshot with inherited routes", written.Bytes())
@@ -272,7 +273,7 @@ func formatOfSpooled(t *testing.T, f *formattest.File) []byte {
 	s := newScenario().state
 	e := formattest.Entry()
 	s.UseSpool(idleSpool{}, 601)
-	s.unpacked["client"] = &Session{spooled: &spooled{
+	s.sessions["client"] = &Session{spooled: &spooled{
 		runs: []Run{{602, Range{603, 604}}}, lockable: 605, streamed: int64(streamedSize(e)),
 		newest: [2]uint64{606, 607}, sums: session.Paged{
 			From: 608, Through: 609, Size: session.Size{Len: 610, Bytes: 611}, FirstExpiry: 612,

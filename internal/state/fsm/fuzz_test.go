@@ -37,7 +37,7 @@ func FuzzCommands(f *testing.F) {
 		s.do(strings.Fields("move a client 1 - none"))
 		s.do(strings.Fields("change a client 1 1:one 4:four"))
 		_ = s.state.Apply(1, "a", cmd)
-		for _, k := range s.state.allSessions {
+		for _, k := range s.state.view().allSessions {
 			for _, e := range k.Entries {
 				require.True(t, e.Msg != nil || e.State == session.Done)
 			}

@@ -2,6 +2,7 @@ package fsm
 
 import (
 	"slices"
+	"strings"
 
 	"github.com/shoalmq/shoal/internal/base/codec"
 )
@@ -85,15 +86,24 @@ func (p *Placement) isEmpty() bool {
 	return p.Node == "" && p.Owner == "" && p.Will == nil && len(p.Due) == 0
 }
 
-// Placement returns the Placement of a client, nil if there is none.
-func (s *State) Placement(clientID string) *Placement {
-	return s.loadPlacement(clientID, new(Placement)) // inlined, like placementTable.get
+// isPlain reports whether the Placement has no wills, and does not name two different nodes.
+func (p *Placement) isPlain() bool {
+	return p.Will == nil && p.Successor == "" && len(p.Due) == 0 &&
+		(p.Node == "" || p.Owner == "" || p.Node == p.Owner)
 }
 
-func (s *State) loadPlacement(clientID string, into *Placement) *Placement {
+// hasOnlyOwner reports whether a record can hold the Placement, which may be nil.
+func (p *Placement) hasOnlyOwner() bool { return p != nil && p.Owner != "" && p.isPlain() }
+
+// Placement returns the Placement of a client, nil if there is none.
+func (s *State) Placement(clientID string) *Placement {
+	return s.lockedPlacement(clientID, new(Placement)) // inlined, like State.placement
+}
+
+func (s *State) lockedPlacement(clientID string, into *Placement) *Placement {
 	s.mu.RLock()
 	defer s.mu.RUnlock()
-	return s.placements.load(clientID, into)
+	return s.loadPlacement(clientID, into)
 }
 
 // IsOwner reports whether a node has the session of a client.
@@ -178,7 +188,7 @@ func (s *State) HasSession(clientID string) bool {
 func (s *State) EndedBy(clientID string) (epoch uint64, ended bool) {
 	s.mu.RLock()
 	defer s.mu.RUnlock()
-	p := s.placements.get(clientID)
+	p := s.placement(clientID)
 	if s.session(clientID) != nil || p != nil && (p.Owner != "" || p.Node != "") {
 		return 0, false
 	}
@@ -190,23 +200,23 @@ func (s *State) EndedBy(clientID string) (epoch uint64, ended bool) {
 // called before the first command.
 func (s *State) OnSessionEnded(fn func(clientID, tenant string)) { s.ended = fn }
 
-// setPlacement replaces the Placement of a client, or removes it if the new one is empty. It may
-// pack the client's session; see pack. The caller holds s.mu.
+// setPlacement replaces the Placement of a client, or removes it if the new one is empty. The
+// caller holds s.mu.
 func (s *State) setPlacement(clientID string, now *Placement) {
-	old := s.placements.get(clientID)
+	old := s.unpack(clientID)
 	if s.sharesStore() && !old.hasWillsOf(now) {
 		s.changedWills = append(s.changedWills, clientID)
 	}
 	if s.ended != nil && old != nil && old.Owner != "" && now.Owner == "" {
 		s.ended(clientID, old.Creator.Tenant)
 	}
-	s.unpack(clientID)
-	if now.isEmpty() {
-		s.placements.delete(clientID)
+	if !now.isEmpty() {
+		s.placements[clientID] = now
 		return
 	}
-	s.placements.set(clientID, now)
-	s.pack(clientID)
+	delete(s.placements, clientID)
+	s.records.byID.Delete(clientID)
+	s.records.longLists.Delete(clientID)
 }
 
 // Creator is the Principal that created a session and owns it (MQTT 5.0, section 5.4.2). The zero
@@ -250,9 +260,19 @@ func (c Creator) Append(b []byte) []byte {
 }
 
 // ReadCreator reads what Append wrote.
-func ReadCreator(r *codec.Reader) Creator {
+func ReadCreator(r *codec.Reader) Creator { return readCreatorRef(r).clone() }
+
+// clone returns c with its strings in memory of their own.
+func (c Creator) clone() Creator {
+	c.Name = strings.Clone(c.Name)
+	c.Tenant = strings.Clone(c.Tenant)
+	return c
+}
+
+// readCreatorRef is ReadCreator with strings that refer to the record.
+func readCreatorRef(r *codec.Reader) Creator {
 	has := r.Byte()
-	c := Creator{Known: has&isKnown != 0, Name: r.String(), Tenant: r.String()}
+	c := Creator{Known: has&isKnown != 0, Name: r.StringRef(), Tenant: r.StringRef()}
 	if has&hasQueueLimits != 0 {
 		c.Queue = QueueLimits{Messages: r.Uint(), Bytes: r.Uint()}
 	}

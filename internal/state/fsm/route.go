@@ -4,7 +4,6 @@ import (
 	"iter"
 	"slices"
 	"strings"
-	"sync/atomic"
 
 	"github.com/shoalmq/shoal/internal/base/codec"
 	"github.com/shoalmq/shoal/internal/state/record"
@@ -13,13 +12,14 @@ import (
 )
 
 // Route records that a node has subscribers for a filter. All filters of a node that are not shared
-// have the same Route. Its fields never change; a Route of a shared group is replaced.
+// have the same Route. A Route never changes, but is replaced.
 type Route struct {
 	Node    string
 	Group   string // "$share/{ShareName}/{filter}"; "" for subscriptions that are not shared
 	Members Members
-	rank    uint64                   // among the routes of a sticky group; see route_active.go
-	heirs   atomic.Pointer[[]string] // see Heirs
+	rank    uint64   // among the routes of a sticky group; see route_active.go
+	number  string   // of a Route that is not shared; see route_index.go
+	heirs   []string // see Heirs
 }
 
 // Members counts the members of a shared group on one node. For routes that are not shared, All is
@@ -101,13 +101,36 @@ func (s *State) applyRoutes(node string, r *codec.Reader, k kind) any {
 	return left
 }
 
-func isShared(filter string) bool { return strings.HasPrefix(filter, "$share/") }
+const sharePrefix = "$share/"
+
+func isShared(filter string) bool { return strings.HasPrefix(filter, sharePrefix) }
 
 // HasRoute reports whether a node has subscribers for a filter.
 func (s *State) HasRoute(node, filter string) bool {
 	s.mu.RLock()
 	defer s.mu.RUnlock()
-	return s.routes[node][filter] != nil
+	if isShared(filter) {
+		return s.groups[filter][node] != nil
+	}
+	own := s.unshared[node]
+	return own != nil && s.routes.Load().filters.Has(filter, own.route.number)
+}
+
+// hasRoutes reports whether a node has subscribers for any filter. The caller holds s.mu.
+func (s *State) hasRoutes(node string) bool {
+	own := s.unshared[node]
+	return own != nil && own.filters > 0 || len(s.groupRoutes(node)) > 0
+}
+
+// groupRoutes returns a node's routes of shared groups, sorted. The caller holds s.mu.
+func (s *State) groupRoutes(node string) (list []*Route) {
+	for _, routes := range s.groups {
+		if r := routes[node]; r != nil {
+			list = append(list, r)
+		}
+	}
+	slices.SortFunc(list, func(a, b *Route) int { return strings.Compare(a.Group, b.Group) })
+	return list
 }
 
 // SetRoute updates the route of a node for a filter, which may begin with $share.
@@ -122,97 +145,58 @@ func (s *State) SetRoute(node, filter string, m Members) {
 }
 
 func (s *State) setRoute(node, filter string, m Members, rank uint64) {
-	match, ok := matchOf(filter)
-	if !ok {
+	if !isShared(filter) {
+		s.setUnshared(node, filter, m.All > 0)
+		return
+	}
+	share, ok, err := topics.ParseShare(filter)
+	if !ok || err != nil {
 		return
 	}
 	s.mu.Lock()
-	s.view.routes[node].save(filter)
-	old := s.routes[node][filter]
+	routes := s.groups[filter]
+	if routes == nil {
+		routes = make(map[string]*Route)
+		s.groups[filter] = routes
+	}
+	old := routes[node]
 	var now *Route
-	switch {
-	case m.All == 0:
-		s.dropRoute(filter, old)
-	case isShared(filter):
+	if m.All > 0 {
 		now = &Route{Node: node, Group: filter, Members: m, rank: rank}
-		put(s.routes, node, filter, now)
-		put(s.groups, filter, node, now)
-	case old != nil:
-		now = old
-	default:
-		now = s.unsharedRoute(node)
-		put(s.routes, node, filter, now)
+		routes[node] = now
+	} else {
+		delete(routes, node)
+	}
+	if len(routes) == 0 {
+		delete(s.groups, filter)
 	}
 	s.mu.Unlock()
 	if old != now {
-		s.node.RouteChanged(match, old, now)
-	}
-}
-
-// matchOf returns a filter without "$share/{ShareName}/". It returns false if that part is invalid.
-func matchOf(filter string) (match string, ok bool) {
-	if !isShared(filter) {
-		return filter, true
-	}
-	share, ok, err := topics.ParseShare(filter)
-	return share.Filter, ok && err == nil
-}
-
-// unsharedRoute returns the Route of a node's filters that are not shared. The caller holds s.mu.
-func (s *State) unsharedRoute(node string) *Route {
-	r := s.unshared[node]
-	if r == nil {
-		r = &Route{Node: node, Members: Members{All: 1}}
-		s.unshared[node] = r
-	}
-	return r
-}
-
-func put[V any](m map[string]map[string]V, outer, inner string, v V) {
-	if m[outer] == nil {
-		m[outer] = make(map[string]V)
-	}
-	m[outer][inner] = v
-}
-
-// dropRoute removes a route, which may be nil. The caller holds s.mu.
-func (s *State) dropRoute(filter string, r *Route) {
-	if r == nil {
-		return
-	}
-	delete(s.routes[r.Node], filter)
-	if r.Group == "" {
-		return
-	}
-	delete(s.groups[r.Group], r.Node)
-	if len(s.groups[r.Group]) == 0 {
-		delete(s.groups, r.Group)
+		s.node.RouteChanged(share.Filter, old, now)
 	}
 }
 
 // dropRoutes removes all routes of a node.
 func (s *State) dropRoutes(node string) {
 	s.mu.Lock()
-	routes := s.routes[node]
-	delete(s.routes, node)
+	groups := s.groupRoutes(node)
+	own := s.unshared[node]
 	delete(s.unshared, node)
-	for filter, r := range routes {
-		s.dropRoute(filter, r)
-	}
+	s.publishRoutes()
 	s.mu.Unlock()
-	for filter, r := range routes {
-		match, _ := matchOf(filter)
-		s.node.RouteChanged(match, r, nil)
+	for _, r := range groups {
+		s.setRoute(node, r.Group, Members{}, 0)
+	}
+	if own != nil && own.filters > 0 {
+		s.endRoute(own.route)
 	}
 }
 
 // RouteCounts returns the filters for which a node has subscribers. The values are the numbers of
 // members for shared groups, and 1 otherwise.
 func (s *State) RouteCounts(node string) map[string]int {
-	s.mu.RLock()
-	defer s.mu.RUnlock()
-	counts := make(map[string]int, len(s.routes[node]))
-	for filter, r := range s.routes[node] {
+	counts := make(map[string]int)
+	for filter, r := range s.routesOf(node) {
 		counts[filter] = r.Members.All
 	}
 	return counts
@@ -220,9 +204,44 @@ func (s *State) RouteCounts(node string) map[string]int {
 
 // Routes returns the filters for which a node has subscribers, with those of shared groups, in
 // order. It leaves out what the node has inherited. Any goroutine may call it, and the loop holds
-// no lock.
+// no lock. It gets the filters that the node had when the loop began.
 func (s *State) Routes(node string) iter.Seq[string] {
-	return slices.Values(sortedNames(s.RouteCounts(node)))
+	return func(yield func(string) bool) {
+		for filter := range s.routesOf(node) {
+			if !yield(filter) {
+				return
+			}
+		}
+	}
+}
+
+// routesOf is Routes with the Route of each filter.
+func (s *State) routesOf(node string) iter.Seq2[string, *Route] {
+	return func(yield func(string, *Route) bool) {
+		s.mu.RLock()
+		groups := s.groupRoutes(node)
+		unshared := new(Route)
+		if own := s.unshared[node]; own != nil {
+			unshared = own.route
+		}
+		pairs := s.routes.Load().filters.Snapshot()
+		s.mu.RUnlock()
+		for filter := range filtersOf(pairs, unshared) {
+			for ; len(groups) > 0 && groups[0].Group < filter; groups = groups[1:] {
+				if !yield(groups[0].Group, groups[0]) {
+					return
+				}
+			}
+			if !yield(strings.Clone(filter), unshared) {
+				return
+			}
+		}
+		for _, r := range groups {
+			if !yield(r.Group, r) {
+				return
+			}
+		}
+	}
 }
 
 // Group returns the routes of a shared group, one for each node that has members, in no order. The

@@ -1,9 +1,9 @@
 package fsm
 
 import (
+	"context"
 	"flag"
 	"fmt"
-	"iter"
 	"os"
 	"path/filepath"
 	"slices"
@@ -94,8 +94,9 @@ func (s *scenario) RouteChanged(filter string, old, now *Route) {
 	s.tell("node %s has subscribers for %s: %v", now.Node, filter, countsOf(now.Members))
 }
 
-func (s *scenario) InheritanceEnded(r *Route, filters iter.Seq[string]) {
-	s.tell("nobody inherits the routes of %s any more: %v", r.Node, slices.Sorted(filters))
+func (s *scenario) RouteEnded(r *Route, purge func(context.Context)) {
+	s.tell("the routes of %s have ended", r.Node)
+	purge(context.Background())
 }
 
 func (s *scenario) ClientClaimed(node, clientID string, cleanStart bool) {
@@ -312,14 +313,17 @@ func (s *State) describe() (lines []string) {
 	for _, node := range sortedNames(s.failures) {
 		lines = append(lines, fmt.Sprintf("failures of %s: %+v", node, s.failures[node]))
 	}
-	for _, node := range sortedNames(s.routes) {
-		for _, filter := range sortedNames(s.routes[node]) {
-			m := countsOf(s.routes[node][filter].Members)
-			lines = append(lines, fmt.Sprintf("route to %s for %s: %v", node, filter, m))
-		}
+	var routes []string
+	for filter, r := range s.viewRoutes().own {
+		routes = append(routes, fmt.Sprintf("route to %s for %s: %v", r.Node, filter, countsOf(r.Members)))
 	}
-	for _, id := range slices.Sorted(slices.Values(s.placements.ids())) {
-		o := *s.placements.get(id)
+	slices.Sort(routes)
+	lines = append(lines, routes...)
+	for id, c := range s.view().all {
+		o := c.placement
+		if o == nil {
+			continue
+		}
 		line := fmt.Sprintf("%s is connected to %q, its session is at %q, epoch %d, moved in epoch %d, "+
 			"failed over at %d", id, o.Node, o.Owner, o.Epoch, o.MovedEpoch, o.FailoverIndex)
 		if o.Will != nil {

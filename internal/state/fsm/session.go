@@ -14,7 +14,7 @@ import (
 // subscriptions, which determine the routes of its successor, and what deduplication records tell
 // (dedup_records.go).
 //
-// A Session that a snapshot or a successor reads never changes. It is replaced by a copy before the
+// A Session that a view or a successor reads never changes. It is replaced by a copy before the
 // next change.
 type Session struct {
 	version uint64 // the Session may be changed while this is State.version
@@ -63,14 +63,19 @@ func (sess *Session) SetCreator(c Creator) {
 	}
 }
 
+// shareCreator lets the session refer to the Creator of a Placement, if that is the same.
+func (sess *Session) shareCreator(p *Placement) {
+	if sess.creator != nil && *sess.creator == p.Creator {
+		sess.creator = &p.Creator
+	}
+}
+
 // mutableSession returns the stored session of a client for changes, nil if there is none. The
 // caller holds s.mu, as for all unexported functions in this file.
 func (s *State) mutableSession(clientID string) *Session {
-	sess := s.unpacked[clientID]
-	if sess == nil {
-		return s.unpack(clientID)
-	}
-	if sess.version == s.version {
+	s.unpack(clientID)
+	sess := s.sessions[clientID]
+	if sess == nil || sess.version == s.version {
 		return sess
 	}
 	own := *sess
@@ -79,7 +84,7 @@ func (s *State) mutableSession(clientID string) *Session {
 	own.Received = maps.Clone(sess.Received)
 	own.Entries = slices.Clone(sess.Entries)
 	own.spooled = sess.spooled.clone()
-	s.putSession(clientID, &own)
+	s.sessions[clientID] = &own
 	return &own
 }
 
@@ -91,18 +96,15 @@ func (s *State) ensureSession(clientID string) *Session {
 	}
 	sess := &Session{version: s.version}
 	s.countBytes(clientID, sess, 1)
-	s.putSession(clientID, sess)
+	s.sessions[clientID] = sess
 	return sess
 }
 
-func (s *State) putSession(clientID string, sess *Session) {
-	s.view.sessions.save(clientID)
-	s.unpacked[clientID] = sess
-}
-
-// freeze marks the session as read by others, so that it never changes again.
-func (sess *Session) freeze() *Session {
-	sess.version = 0
+// freeze marks a session as read by others, so that it never changes again.
+func (s *State) freeze(sess *Session) *Session {
+	if sess.version == s.version { // otherwise others may be reading it already
+		sess.version = 0
+	}
 	return sess
 }
 
@@ -303,11 +305,11 @@ func (s *State) Stored(node, clientID string) *FailoverSession {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	sess := s.session(clientID)
-	p := s.placements.get(clientID)
+	p := s.placement(clientID)
 	if sess == nil || p == nil || p.Owner != node {
 		return nil
 	}
-	return &FailoverSession{ClientID: clientID, Stored: sess.freeze(), Placement: *p}
+	return &FailoverSession{ClientID: clientID, Stored: s.freeze(sess), Placement: *p}
 }
 
 // Numbers returns the numbers of the messages of a stored session up to a number, in order, except

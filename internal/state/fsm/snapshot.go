@@ -47,39 +47,35 @@ const (
 // Snapshot returns a function that writes the State as it is now. The function may be called later,
 // while more commands are applied. others are records of the Node that belong to the snapshot.
 func (s *State) Snapshot(others iter.Seq[[]byte]) (write func(io.Writer) error) {
-	s.copyLastView()
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.setView(s.newView())
+	clients := s.viewLocked()
+	routes := s.viewRoutes()
 	c := State{
 		epoch: s.epoch, membershipIndex: s.membershipIndex, store: s.store,
 		members: maps.Clone(s.members), failures: maps.Clone(s.failures),
-		placements: placementTable{full: maps.Clone(s.placements.full)}, view: s.view,
 		locks:   lockTable{maps.Clone(s.locks.byMessage), s.locks.count},
 		backlog: backlog{lastRun: s.backlog.lastRun, period: s.backlog.period},
 	}
-	c.inherited = slices.Clone(s.inherited)
 	completeRun := s.backlog.completeRun
 	applied := s.Applied()
 	delivered := s.Delivered.Records(snapDelivered)
 	ended := s.Delivered.EndRecords(snapEnded)
-	s.version++ // from now on, a session is copied before it changes
 	return func(w io.Writer) error {
-		c.view.copyMaps()
-		s.forgetView(c.view)
-		s.backlog.needed.Store(&Needed{Runs: c.neededRuns(), LastRun: completeRun})
+		s.backlog.needed.Store(&Needed{Runs: clients.neededRuns(), LastRun: completeRun})
 		out := newStreamWriter(w)
 		head := codec.AppendUint(codec.AppendUint(nil, snapshotVersion), c.epoch)
 		out.put(codec.AppendUint(codec.AppendUint(head, c.membershipIndex), applied))
-		c.writeSpoolRecord(out)
-		c.writeFacts(out)
+		c.writeSpoolRecord(out, clients)
+		writeRoutes(out, routes)
+		c.writeFacts(out, clients)
 		for _, b := range delivered {
 			out.put(b)
 		}
 		for b := range ended {
 			out.put(b)
 		}
-		c.writeSessions(out)
+		c.writeSessions(out, clients)
 		if others != nil {
 			var buf []byte
 			for b := range others {
@@ -91,29 +87,37 @@ func (s *State) Snapshot(others iter.Seq[[]byte]) (write func(io.Writer) error) 
 	}
 }
 
-// writeFacts writes everything except sessions.
-func (s *State) writeFacts(out *streamWriter) {
+func writeRoutes(out *streamWriter, v *routeView) {
 	var buf []byte
-	for node, routes := range s.view.routes {
-		for filter, r := range routes.all {
-			buf = codec.AppendString(append(buf[:0], snapRoute), node)
-			buf = r.Members.append(codec.AppendString(buf, filter))
-			if r.Members.Period != 0 || r.rank != 0 { // from level 8 on
-				buf = codec.AppendUint(codec.AppendUint(buf, r.Members.Period), r.rank)
-			}
+	for filter, r := range v.own {
+		buf = codec.AppendString(append(buf[:0], snapRoute), r.Node)
+		buf = r.Members.append(codec.AppendString(buf, filter))
+		if r.Members.Period != 0 || r.rank != 0 { // from level 8 on
+			buf = codec.AppendUint(codec.AppendUint(buf, r.Members.Period), r.rank)
+		}
+		out.put(buf)
+	}
+	for _, r := range v.inherited {
+		buf = codec.AppendString(append(buf[:0], snapInheritance), r.Node)
+		for _, name := range r.heirs {
+			buf = codec.AppendString(buf, name)
+		}
+		out.put(buf)
+		for filter := range filtersOf(v.pairs, r) {
+			buf = codec.AppendString(append(buf[:0], snapInheritedFilter), filter)
 			out.put(buf)
 		}
 	}
-	for i := range s.inherited {
-		s.inherited[i].write(out)
-	}
-	for id, p := range s.placements.full {
-		out.put(appendPlacement([]byte{snapPlacement}, id, p))
-	}
-	var expanded Placement
-	for id, p := range s.view.placements.all {
-		buf = appendPlacement(append(buf[:0], snapPlacement), id, p.expand(&expanded))
-		out.put(buf)
+}
+
+// writeFacts writes everything except routes and sessions.
+func (s *State) writeFacts(out *streamWriter, v *view) {
+	var buf []byte
+	for id, c := range v.all {
+		if c.placement != nil {
+			buf = appendPlacement(append(buf[:0], snapPlacement), id, c.placement)
+			out.put(buf)
+		}
 	}
 	for name, losses := range s.failures {
 		for i := range losses {
@@ -128,10 +132,10 @@ func (s *State) writeFacts(out *streamWriter) {
 	s.locks.write(out)
 }
 
-func (s *State) writeSessions(out *streamWriter) {
+func (s *State) writeSessions(out *streamWriter, v *view) {
 	var e Encoder // writes each message once, even if several sessions have it
 	links := make(map[*link]uint64)
-	for id, sess := range sessionsOf(s.view.sessions.all, s.view.placements.all) {
+	for id, sess := range v.allSessions {
 		e.buf = sess.appendHead(codec.AppendString(append(e.buf[:0], snapSession), id))
 		out.put(e.buf)
 		sess.broadcasts.write(out, &e, links)
@@ -232,7 +236,7 @@ func (s *State) Restore(src io.Reader, other func(r *codec.Reader) error) error 
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.finishSession(&rest)
+	s.finishRestore()
 	s.epoch, s.membershipIndex = epoch, index
 	s.applied.Store(applied)
 	return nil
@@ -261,8 +265,6 @@ func (s *State) restore(kind byte, r *codec.Reader, rest *restoring) error {
 			s.setRoute(node, filter, m, rank)
 		}
 		return r.Err()
-	case snapInheritance, snapInheritedFilter:
-		return s.restoreInheritance(kind, r)
 	case snapEnded:
 		s.Delivered.RestoreEnd(r)
 		return r.Err()
@@ -272,10 +274,15 @@ func (s *State) restore(kind byte, r *codec.Reader, rest *restoring) error {
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
+	if rest.session != nil && kind != snapSession { // another goroutine may have taken a view
+		rest.session = s.mutableSession(rest.clientID)
+	}
 	switch kind {
 	case snapPlacement:
 		id, p := readPlacement(r)
-		s.placements.set(id, &p)
+		s.restorePlacement(id, &p)
+	case snapInheritance, snapInheritedFilter:
+		s.restoreInheritance(kind, r)
 	case snapFailure:
 		name, l := readFailure(r)
 		s.failures[name] = append(s.failures[name], l)
@@ -289,18 +296,15 @@ func (s *State) restore(kind byte, r *codec.Reader, rest *restoring) error {
 	case snapLockCount:
 		s.locks.count = r.Uint()
 	case snapSession:
-		s.finishSession(rest)
+		s.packChanged()
 		rest.clientID = r.String()
-		if rest.session == nil {
-			rest.session = new(Session)
-		}
-		*rest.session = Session{version: s.version}
-		s.putSession(rest.clientID, rest.session)
+		rest.session = &Session{version: s.version}
 		rest.session.readHead(r)
 		s.countBytes(rest.clientID, rest.session, 1)
-		if c := rest.session.creator; c != nil {
-			rest.session.creator = s.placements.shareCreator(rest.clientID, *c)
+		if p := s.unpack(rest.clientID); p != nil {
+			rest.session.shareCreator(p)
 		}
+		s.sessions[rest.clientID] = rest.session
 	case snapEntry:
 		rest.decoder.r = r
 		messages := len(rest.decoder.msgs)
@@ -324,14 +328,24 @@ func (s *State) restore(kind byte, r *codec.Reader, rest *restoring) error {
 	return r.Err()
 }
 
-// finishSession is called after the last record of a session. If the session is packed, the next
-// one gets its memory. The caller holds s.mu.
-func (s *State) finishSession(rest *restoring) {
-	s.pack(rest.clientID)
-	if s.unpacked[rest.clientID] != nil {
-		s.noteAbsence(rest.clientID)
-		rest.session = nil
+// restorePlacement restores a Placement. The sessions come later in a snapshot, so it may be a
+// record without a session until then. The caller holds s.mu.
+func (s *State) restorePlacement(id string, p *Placement) {
+	if p.hasOnlyOwner() {
+		s.putRecord(id, p, nil)
+	} else {
+		s.placements[id] = new(*p)
 	}
+}
+
+// finishRestore unpacks the records that have got no session. The caller holds s.mu.
+func (s *State) finishRestore() {
+	for id, record := range s.records.byID.From("") {
+		if _, rest := splitRole(record); rest[0]&withSession == 0 {
+			s.unpack(id)
+		}
+	}
+	s.packChanged()
 }
 
 // restoreEntry adds an entry that was read from r. The caller holds s.mu.

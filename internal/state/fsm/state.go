@@ -1,12 +1,13 @@
 package fsm
 
 import (
+	"context"
 	"errors"
 	"fmt"
-	"iter"
 	"sync"
 	"sync/atomic"
 
+	"github.com/shoalmq/shoal/internal/base/chunks"
 	"github.com/shoalmq/shoal/internal/base/codec"
 	"github.com/shoalmq/shoal/internal/state/dedup"
 	"github.com/shoalmq/shoal/internal/state/record"
@@ -16,12 +17,13 @@ import (
 // Node is the node that applies the commands. A State calls its methods on the goroutine that
 // applies, without a lock of its own unless a method says otherwise.
 type Node interface {
-	// RouteChanged reports that a node's Route for a filter has changed. old is nil for a new
-	// route, and now is nil for one that was removed. filter has no "$share/{ShareName}/".
+	// RouteChanged reports that a node's Route for a shared group has changed. old is nil for a new
+	// route, and now is nil for one that was removed. filter has no "$share/{ShareName}/". For the
+	// other routes, see State.AppendRoutes.
 	RouteChanged(filter string, old, now *Route)
-	// InheritanceEnded reports that a Route has no more Heirs, and is removed for all its filters.
-	// The Node may read these later, on any goroutine.
-	InheritanceEnded(r *Route, filters iter.Seq[string])
+	// RouteEnded reports that a Route that is not shared has ended for all its filters. The Node
+	// calls purge on another goroutine, to free their memory.
+	RouteEnded(r *Route, purge func(context.Context))
 	// ClientClaimed reports that a client has connected to a node.
 	ClientClaimed(node, clientID string, cleanStart bool)
 	// ClaimWithdrawn reports that the last CONNECT of a client was refused. owner has its session,
@@ -68,24 +70,35 @@ type State struct {
 	applied     atomic.Uint64 // the number of commands, which is the same on all nodes
 	recordBytes atomic.Int64  // see RecordBytes
 
-	mu              sync.RWMutex
-	members         map[string]Member
-	failures        map[string][]Failure         // by node, oldest first; at most MaxFailures each
-	routes          map[string]map[string]*Route // by node, by filter
-	groups          map[string]map[string]*Route // by group, by node
-	unshared        map[string]*Route            // by node; see unsharedRoute
-	inherited       []inheritance
-	placements      placementTable
-	changedWills    []string            // clients whose Wills this command has changed
-	unpacked        map[string]*Session // by ClientID; see State.session for all sessions
-	view            view                // of the last snapshot, until that is written
+	routes atomic.Pointer[routeTable] // it is replaced with mu held
+
+	mu        sync.RWMutex
+	members   map[string]Member
+	failures  map[string][]Failure         // by node, oldest first; at most MaxFailures each
+	groups    map[string]map[string]*Route // by group, by node
+	unshared  map[string]*ownRoute         // by node
+	inherited []*Route                     // of failed nodes, oldest first
+	lastRoute uint64                       // see Route.number
+
+	// A client has structs or a record; see records.go.
+	placements     map[string]*Placement // by ClientID
+	sessions       map[string]*Session   // by ClientID
+	mostPlacements int                   // since these maps were made
+	records        records
+	roleNumbers    map[string]uint32 // by role.appendKey
+	changed        []string          // clients that this command may have changed
+	changedWills   []string          // clients whose Wills this command has changed
+	// subscribing has the last clients that have changed a long list of subscriptions, and may still
+	// be connected. They are packed later, since each further SUBSCRIBE would encode the whole list.
+	subscribing []string
+
 	backlog         backlog
 	links           linkTable
 	locks           lockTable
 	store           Store
 	epoch           uint64 // the last that was given to a claim
 	membershipIndex uint64 // the last membership index
-	version         uint64 // of sessions; grows with every snapshot, see Session
+	version         uint64 // of sessions; grows with every view, see Session
 }
 
 // New returns an empty State that tells node of its changes.
@@ -100,13 +113,16 @@ func (s *State) reset() {
 	defer s.mu.Unlock()
 	s.members = make(map[string]Member)
 	s.failures = make(map[string][]Failure)
-	s.routes = make(map[string]map[string]*Route)
+	s.routes.Store(&routeTable{filters: new(chunks.Index)})
 	s.groups = make(map[string]map[string]*Route)
-	s.unshared = make(map[string]*Route)
+	s.unshared = make(map[string]*ownRoute)
 	s.inherited = nil
-	s.placements = newPlacementTable()
-	s.unpacked = make(map[string]*Session)
-	s.view = view{} // its maps change no more
+	s.placements = make(map[string]*Placement)
+	s.sessions = make(map[string]*Session)
+	s.records = records{byID: new(chunks.Map), longLists: new(chunks.Map), links: &s.links.numbers}
+	s.roleNumbers = make(map[string]uint32)
+	s.changed = nil
+	s.subscribing = nil
 	s.locks = lockTable{byMessage: make(map[Digest]heldLock)}
 	s.store = Store{}
 	s.links.reset()
@@ -176,7 +192,7 @@ func (s *State) Apply(index uint64, node string, cmd []byte) any {
 	if err != nil {
 		return err
 	}
-	defer s.notifyWills(index)
+	defer s.finishCommand(index)
 	switch k := kind(r.Byte()); k {
 	case kindRoutes, kindRoutesWithPeriods:
 		return s.applyRoutes(node, r, k)
@@ -224,6 +240,19 @@ func (s *State) Apply(index uint64, node string, cmd []byte) any {
 		return s.grantLocks(index, r)
 	default:
 		return fmt.Errorf("%w %d", errUnknownCommand, k)
+	}
+}
+
+// finishCommand packs the clients that a command has changed, and tells the node whose Wills it has
+// changed.
+func (s *State) finishCommand(index uint64) {
+	s.mu.Lock()
+	s.packChanged()
+	changed := s.changedWills
+	s.changedWills = nil
+	s.mu.Unlock()
+	for _, id := range changed {
+		s.node.WillsChanged(index, id)
 	}
 }
 

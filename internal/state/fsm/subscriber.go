@@ -5,9 +5,7 @@ import "github.com/shoalmq/shoal/topics"
 // HasStoredSubscriber reports whether a stored session has a subscription that matches a topic. It
 // takes time in proportion to the number of all their subscriptions.
 func (s *State) HasStoredSubscriber(topic string) bool {
-	s.mu.RLock()
-	defer s.mu.RUnlock()
-	for _, sess := range s.allSessions {
+	for _, sess := range s.view().allSessions {
 		for filter := range sess.Subscriptions.Filters() {
 			if share, shared, _ := topics.ParseShare(filter); shared {
 				filter = share.Filter

@@ -1,7 +1,6 @@
 package fsm
 
 import (
-	"encoding/binary"
 	"iter"
 	"strings"
 
@@ -12,10 +11,9 @@ import (
 // Subscriptions has the encoded subscriptions of a session, sorted by their filters. The zero value
 // is empty.
 type Subscriptions struct {
-	// Most sessions have few subscriptions, which are packed into one string. Every node has them
-	// for every session, and one string costs the garbage collector least.
+	// The subscriptions are packed into one string, which is also their form in a record.
 	packed string
-	set    *subscriptionSet // replaces packed once that exceeds maxPackedBytes
+	set    *subscriptionSet // replaces packed when a change would copy more than maxPackedBytes
 }
 
 type subscriptionSet struct {
@@ -47,7 +45,7 @@ func (s subscription) pack(b []byte) []byte {
 		text += s.filter
 	}
 	for _, n := range [...]int{len(s.encoded), at, len(s.filter)} {
-		b = binary.BigEndian.AppendUint16(b, uint16(n))
+		b = codec.AppendUint(b, uint64(n))
 	}
 	return append(b, text...)
 }
@@ -62,11 +60,11 @@ func (s subscription) size() int {
 
 // unpack returns the first subscription of a packed string, and the rest of the string.
 func unpack(packed string) (sub subscription, rest string) {
-	number := func(i int) int { return int(packed[2*i])<<8 | int(packed[2*i+1]) }
-	encodedEnd := number(0)
-	filterStart := number(1)
-	filterEnd := filterStart + number(2)
-	text := packed[6:]
+	r := codec.NewStringReader(packed)
+	encodedEnd := r.Uint()
+	filterStart := r.Uint()
+	filterEnd := filterStart + r.Uint()
+	text := packed[len(packed)-len(r.Rest()):]
 	sub = subscription{filter: text[filterStart:filterEnd], encoded: text[:encodedEnd]}
 	return sub, text[max(encodedEnd, filterEnd):]
 }
@@ -80,7 +78,7 @@ func SubscriptionsOf(encoded map[string][]byte) (s Subscriptions) {
 }
 
 // readSubscriptions reads a count, and then filters with their encoded subscriptions. It packs them
-// in one step as long as they are few and sorted.
+// in one step as long as they are sorted.
 func readSubscriptions(r *codec.Reader) (s Subscriptions) {
 	packed := make([]byte, 0, maxPackedBytes+8)
 	var others []subscription
@@ -89,7 +87,7 @@ func readSubscriptions(r *codec.Reader) (s Subscriptions) {
 		sub := subscription{filter: r.StringRef(), encoded: r.StringRef()}
 		switch {
 		case sub.encoded == "":
-		case sub.filter > last && len(packed)+len(sub.filter)+len(sub.encoded) <= maxPackedBytes:
+		case sub.filter > last:
 			packed = sub.pack(packed)
 			last = sub.filter
 		default:
@@ -108,18 +106,35 @@ func (s *Subscriptions) put(filter string, encoded []byte) {
 		s.repack(filter, subscription{filter, string(encoded)}.pack(nil))
 		return
 	}
-	if s.set == nil {
-		set := new(subscriptionSet)
-		for sub := range s.each {
-			set.put(sub)
-		}
-		*s = Subscriptions{set: set}
-	}
+	s.ensureSet()
 	sub := subscription{filter, string(encoded)}
 	if at := strings.Index(sub.encoded, filter); at >= 0 { // then the filter is in memory once
 		sub.filter = sub.encoded[at : at+len(filter)]
 	}
 	s.set.put(sub)
+}
+
+func (s *Subscriptions) ensureSet() {
+	if s.set != nil {
+		return
+	}
+	set := new(subscriptionSet)
+	for sub := range s.each {
+		set.put(sub)
+	}
+	*s = Subscriptions{set: set}
+}
+
+// pack returns the subscriptions in the form of Subscriptions.packed.
+func (s *Subscriptions) pack() string {
+	if s.set == nil {
+		return s.packed
+	}
+	b := make([]byte, 0, s.set.bytes)
+	for sub := range s.each {
+		b = sub.pack(b)
+	}
+	return string(b)
 }
 
 // repack replaces the packed subscription for a filter by another, or by nothing.
@@ -141,12 +156,13 @@ func (s *Subscriptions) repack(filter string, packed []byte) {
 }
 
 func (s *Subscriptions) delete(filter string) {
-	if s.set != nil {
-		s.set.bytes -= s.set.Get(filter).size()
-		s.set.Delete(filter)
-	} else {
+	if s.set == nil && len(s.packed) <= maxPackedBytes {
 		s.repack(filter, nil)
+		return
 	}
+	s.ensureSet()
+	s.set.bytes -= s.set.Get(filter).size()
+	s.set.Delete(filter)
 }
 
 func (s *Subscriptions) clone() Subscriptions {
@@ -192,8 +208,8 @@ func (s *Subscriptions) each(yield func(subscription) bool) {
 // hasShared reports whether one of the subscriptions is shared.
 func (s *Subscriptions) hasShared() bool {
 	for sub := range s.each {
-		if isShared(sub.filter) {
-			return true
+		if sub.filter >= sharePrefix { // the filters are sorted, and few come before this
+			return isShared(sub.filter)
 		}
 	}
 	return false

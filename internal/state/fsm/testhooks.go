@@ -4,13 +4,12 @@ package fsm
 // the commands that would have the same effect. Other goroutines must not use the State meanwhile;
 // see ChangeForTest.
 type Facts struct {
-	// Placements has those with wills, and those that a test has put there. See State.Placement.
+	// Placements has those that are not in records. See State.Placement.
 	Placements map[string]*Placement
 	// Sessions returns copies of the sessions. StoreForTest returns one for changes.
 	Sessions func() map[string]*Session
 	Failures map[string][]Failure
 	Members  map[string]Member
-	Routes   map[string]map[string]*Route
 	Store    *Store
 	// Epoch and MembershipIndex are the last ones that the State has assigned.
 	Epoch, MembershipIndex *uint64
@@ -19,17 +18,17 @@ type Facts struct {
 // Facts returns the Facts of a State. They are invalid after Restore.
 func (s *State) Facts() Facts {
 	return Facts{
-		Placements: s.placements.full, Sessions: s.copySessions, Failures: s.failures,
-		Members: s.members,
-		Routes:  s.routes, Store: &s.store,
+		Placements: s.placements, Sessions: s.copySessions, Failures: s.failures,
+		Members: s.members, Store: &s.store,
 		Epoch: &s.epoch, MembershipIndex: &s.membershipIndex,
 	}
 }
 
 func (s *State) copySessions() map[string]*Session {
 	copies := make(map[string]*Session)
-	for id, sess := range s.allSessions {
+	for id, sess := range s.view().allSessions {
 		copies[id] = new(*sess)
+		copies[id].SetCreator(sess.Creator())
 	}
 	return copies
 }
@@ -46,5 +45,7 @@ func (s *State) ChangeForTest(change func(f Facts)) {
 func (s *State) StoreForTest(clientID string) *Session {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return s.ensureSession(clientID)
+	sess := s.ensureSession(clientID)
+	s.changed = nil // the test may keep sess
+	return sess
 }

@@ -59,7 +59,7 @@ func (s *State) applyBeginWill(node string, r *codec.Reader) any {
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	now := *s.placements.get(id)
+	now := *s.placement(id)
 	start := WillFirst
 	begin := func(will *[]byte) {
 		if HasBegun(*will) {
@@ -148,7 +148,7 @@ func (s *State) applyWillDone(r *codec.Reader) any {
 	s.Delivered.End(id, dedup.Key{Will: epoch}, math.MaxUint64)
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	p := s.placements.get(id)
+	p := s.placement(id)
 	if p == nil {
 		return nil
 	}
@@ -161,7 +161,6 @@ func (s *State) applyWillDone(r *codec.Reader) any {
 		return d.Epoch == epoch
 	})
 	s.setPlacement(id, &now)
-	s.noteAbsence(id)
 	return nil
 }
 
@@ -189,7 +188,7 @@ func (s *State) IsWillOver(clientID string, epoch uint64) bool {
 	if epoch > s.epoch {
 		return false
 	}
-	p := s.placements.get(clientID)
+	p := s.placement(clientID)
 	if p == nil {
 		return true
 	}
@@ -223,7 +222,10 @@ type PendingWill struct {
 func (s *State) PendingWills(node string) (list []PendingWill) {
 	s.mu.RLock()
 	defer s.mu.RUnlock()
-	for id, p := range s.placements.withWills() {
+	for id, p := range s.placements {
+		if p.Will == nil && len(p.Due) == 0 {
+			continue
+		}
 		disconnectedAt := int64(0)
 		if sess := s.session(id); sess != nil {
 			disconnectedAt = sess.DisconnectedAt
@@ -268,17 +270,6 @@ func (p *Placement) wills() (list []DueWill) {
 	return list
 }
 
-// notifyWills tells the node whose Wills the present command has changed.
-func (s *State) notifyWills(index uint64) {
-	s.mu.Lock()
-	changed := s.changedWills
-	s.changedWills = nil
-	s.mu.Unlock()
-	for _, id := range changed {
-		s.node.WillsChanged(index, id)
-	}
-}
-
 // Wills returns the wills of a client that are not over, for WillsCommand; nil if there are none.
 func (s *State) Wills(clientID string) []byte {
 	list := s.Placement(clientID).wills()
@@ -296,7 +287,7 @@ func (s *State) Wills(clientID string) []byte {
 func (s *State) ClientsWithWills() (ids []string) {
 	s.mu.RLock()
 	defer s.mu.RUnlock()
-	for id, p := range s.placements.withWills() {
+	for id, p := range s.placements {
 		if p.Will != nil || len(p.Due) > 0 {
 			ids = append(ids, id)
 		}
@@ -315,7 +306,7 @@ func (s *State) applyWills(node string, r *codec.Reader) any {
 	now := new(Placement)
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if p := s.placements.get(id); p != nil {
+	if p := s.placement(id); p != nil {
 		*now = *p
 	}
 	if now.Will != nil || len(now.Due) > 0 {

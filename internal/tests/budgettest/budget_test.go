@@ -24,8 +24,8 @@ import (
 const (
 	bytesPerConnection        = 1794
 	bytesPerAbsentSession     = 1130
-	bytesPerReplicatedSession = 487
-	bytesPerReplicatedAbsent  = 299
+	bytesPerReplicatedSession = 577
+	bytesPerReplicatedAbsent  = 158
 	bytesPerFilter            = 192
 	bytesPerWildcardFilter    = 232
 

@@ -12,7 +12,7 @@ import (
 
 // A snapshot has the State of its moment, whatever happens before and while it is written.
 func TestSnapshotIgnoresLaterChanges(t *testing.T) {
-	const n = 3 * copiedTogether
+	const n = 3000
 	s, _ := fleetState(n, "a", "b", "c")
 	s.SetRoute("a", "$share/g/t", Members{All: 1})
 	change := func(i int) {
