@@ -13,6 +13,9 @@
 //   - which member of a shared group gets a QoS 2 message of which there may be copies
 //     (DeliveryLock).
 //
+// A large fleet of absent clients takes little memory, and no command passes over it; see records.go
+// and route_index.go.
+//
 // Retained messages, bans and tables are replicated too. A Node implements these, since a broker
 // without a cluster needs them as well.
 //
