@@ -14,6 +14,7 @@ import (
 type Index struct {
 	pairs   Map // the key is the filter, a zero byte and the member
 	version atomic.Uint64
+	len     atomic.Int64 // it can be read without a lock
 	// These count the pairs by the level at which their filters have "+", have "#", or end without
 	// "#". Match searches only where there is something to find.
 	plus, hash, ends [countedLevels]atomic.Int64
@@ -31,7 +32,7 @@ func pairOf(key, value string) Pair {
 }
 
 // Len returns the number of pairs.
-func (x *Index) Len() int { return x.pairs.Len() }
+func (x *Index) Len() int { return int(x.len.Load()) }
 
 // Bytes returns the size of all pairs.
 func (x *Index) Bytes() int { return x.pairs.Bytes() }
@@ -75,6 +76,7 @@ func (x *Index) hasPrefix(prefix string) bool {
 }
 
 func (x *Index) count(filter string, n int64) {
+	x.len.Add(n)
 	depth := -1
 	for level := range strings.SplitSeq(filter, "/") {
 		depth = min(depth+1, countedLevels-1)
@@ -92,6 +94,33 @@ func (x *Index) count(filter string, n int64) {
 // From returns the pairs whose filters are not less than first, by filter and then by member. See
 // Map.From for changes during the loop.
 func (x *Index) From(first string) iter.Seq[Pair] { return pairsOf(&x.pairs, first) }
+
+// Filters returns the filters that have members, in order.
+func (x *Index) Filters() iter.Seq[string] {
+	return func(yield func(string) bool) {
+		key, _, ok := x.pairs.Seek("")
+		for ok {
+			filter := pairOf(key, "").Filter
+			if !yield(filter) {
+				return
+			}
+			key, _, ok = x.pairs.Seek(filter + "\x01")
+		}
+	}
+}
+
+// NextFilter returns the first filter that is not less than first, and the number of its members.
+// That is 0 if there is no such filter.
+func (x *Index) NextFilter(first string) (filter string, members int) {
+	for p := range x.From(first) {
+		if members > 0 && p.Filter != filter {
+			break
+		}
+		filter = p.Filter
+		members++
+	}
+	return filter, members
+}
 
 // Snapshot returns the pairs that the Index has now, in the order of From.
 func (x *Index) Snapshot() iter.Seq[Pair] { return pairsOf(x.pairs.Snapshot(), "") }
