@@ -177,7 +177,7 @@ func (n *clusterNode) onEvicted() {
 	// that their clients have not acknowledged.
 	n.MarkAllEvicted()
 	n.b.RedirectAll("this node was separated from its cluster")
-	n.failovers.add(&failover{discard: true})
+	n.failovers.add(&failover{discard: true, term: n.Term()})
 }
 
 // ServingChanged implements StateMachine.
@@ -344,7 +344,7 @@ func (ob *stateObserver) ClientClaimed(node, clientID string, cleanStart bool) {
 // ClaimWithdrawn implements fsm.Node.
 func (ob *stateObserver) ClaimWithdrawn(owner, clientID string) {
 	n := (*clusterNode)(ob)
-	if owner == n.Name() && n.IsUp() && n.b.Sessions().Get(clientID) == nil {
+	if owner == n.Name() && n.IsUp() && !n.b.Sessions().Has(clientID) {
 		n.Spawn(func() { n.repeatRelease(clientID) })
 	}
 }
@@ -453,12 +453,9 @@ func (n *clusterNode) applyFailure(index uint64, failed, successor string) {
 		begun := make(chan struct{})
 		defer close(begun)
 		filters := slices.Collect(maps.Keys(mine))
-		if failed == successor {
-			filters = slices.AppendSeq(filters, n.State().Routes(failed))
-		}
 		n.failovers.add(&failover{
 			index: index, failed: failed, sessions: plan.Sessions, filters: filters, begun: begun,
-			absent: n.absentClients(index, plan), term: n.Term(),
+			adoption: n.adoptions.begin(index, plan), term: n.Term(),
 		})
 		if failed != successor {
 			n.remote.hold(index, n.Name(), filters)
@@ -482,7 +479,7 @@ func (n *clusterNode) applyRejoin(index uint64, node string) {
 		defer close(begun)
 		n.failovers.add(&failover{
 			index: index, failed: node, sessions: plan.Sessions, begun: begun,
-			absent: n.absentClients(index, plan), term: n.Term(),
+			adoption: n.adoptions.begin(index, plan), term: n.Term(),
 			filters: slices.Collect(maps.Keys(plan.Routes[node])),
 		})
 	}

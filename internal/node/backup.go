@@ -32,7 +32,7 @@ func (n *clusterNode) OwnSession(ctx context.Context, id string) (*engine.Sessio
 	}
 	// A session that is not here may have moved away, or be about to arrive.
 	if p := n.State().Placement(id); p == nil || p.Owner != n.Name() || !n.Serving() ||
-		s == nil && (n.b.Sessions().Get(id) != nil || n.State().Stored(n.Name(), id) != nil) {
+		s == nil && (n.b.Sessions().Has(id) || n.State().Stored(n.Name(), id) != nil) {
 		return nil, false, nil
 	}
 	return s, true, nil

@@ -85,7 +85,7 @@ func (s *storeLease) leaveCluster() {
 		n.MemberChanged(n.Name())
 	}
 	// The next cluster gives this replica sessions only after this failover.
-	n.failovers.add(&failover{discard: true, afterDiscard: func() {
+	n.failovers.add(&failover{discard: true, term: n.Term(), afterDiscard: func() {
 		_ = ack.Await(n.Context(), func(a *ack.Pending) {
 			n.SharedWriter().Await(a, kv.Wait{DespiteFailure: true})
 		})

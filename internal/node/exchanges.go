@@ -52,7 +52,7 @@ func (n *clusterNode) serveExchanges(ctx context.Context, _ string, request []by
 	if err := n.failovers.awaitDone(ctx, index); err != nil {
 		return nil, err
 	}
-	if n.absent.hasUnread() {
+	if n.adoptions.hasUnread() {
 		return nil, errExchangesUnknown // an unread session may have unrecorded entries
 	}
 	if err := n.Routing().Wait(ctx); err != nil {

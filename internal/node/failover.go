@@ -6,6 +6,7 @@ import (
 	"strings"
 	"sync"
 	"sync/atomic"
+	"time"
 
 	"github.com/shoalmq/shoal/internal/base/errs"
 	"github.com/shoalmq/shoal/internal/base/syncx"
@@ -31,7 +32,7 @@ import (
 // successor later (forward/reroute.go). If a message reaches a session both ways, its ID shows
 // that.
 //
-// The sessions of absent clients are not restored in this way, but later (failover_absent.go).
+// The sessions of absent clients are not restored, but adopted (failover_absent.go).
 
 // failover is what this node does for one entry of the replicated log: it restores sessions, or, if
 // the cluster has evicted this node, deletes all its sessions.
@@ -42,15 +43,13 @@ type failover struct {
 	// afterDiscard, unless it is nil, is called when the sessions are deleted.
 	afterDiscard func()
 	sessions     []engine.FailoverSession
-	absent       []absentClient // see fsm.FailoverPlan.HasAbsent
-	filters      []string       // routes that this node may have got with them
+	adoption     *adoption // nil unless there are sessions of absent clients
+	filters      []string  // routes that this node may have got with them
 	// begun is closed when the log entry is applied; nil if nothing has to wait for that.
 	begun     chan struct{}
 	term      uint64 // of this node; see Member.Term
 	coldStart bool   // the sessions are those of an earlier cluster; see sharedstore_coldstart.go
 	imported  bool   // they come from a backup, so the shared store does not have them yet
-
-	nothingRerouted bool // see checkRerouting
 }
 
 // failovers runs the failovers of this node one after another.
@@ -66,8 +65,9 @@ type failovers struct {
 	restoring uint64
 	// ending is set while the held messages are delivered after the last failover. Messages are
 	// not held for longer then.
-	ending bool
-	held   []heldMessage
+	ending  bool
+	held    []heldMessage
+	endedAt time.Time // of the last failover
 	// unreadable has the sessions that cannot be read because the shared store fails; nil if there
 	// are none.
 	unreadable atomic.Pointer[unreadableIndex]
@@ -89,7 +89,7 @@ func (q *failovers) add(list ...*failover) {
 	q.queue = append(q.queue, list...)
 	if x := q.unreadable.Load(); x != nil {
 		for _, f := range list {
-			f.list(x, q.n.State())
+			f.list(x)
 		}
 	}
 	q.mu.Unlock()
@@ -118,11 +118,18 @@ func (q *failovers) inProgress() bool {
 	return q.pending()
 }
 
+// isLongDone reports whether all messages have arrived that were on their way to a failed node.
+func (q *failovers) isLongDone() bool {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	return !q.pending() && time.Since(q.endedAt) > engine.RerouteTimeout
+}
+
 // notify wakes everybody who waits in until. The caller holds q.mu.
 func (q *failovers) notify() {
 	close(q.idle)
 	q.idle = make(chan struct{})
-	syncx.Notify(q.n.absent.wake)
+	syncx.Notify(q.n.adoptions.wake)
 }
 
 // Await returns when the sessions of all failovers so far are ready.
@@ -232,7 +239,7 @@ func (q *failovers) run() {
 			}
 		}
 		if f.discard {
-			q.n.absent.discard()
+			q.n.adoptions.discard(f.term)
 			q.n.DiscardAll()
 			// These messages were held for sessions that this node no longer has.
 			q.abandon(packets.ServerUnavailable)
@@ -263,6 +270,7 @@ func (q *failovers) finish() {
 		q.mu.Lock()
 	}
 	q.busy, q.ending = false, false
+	q.endedAt = time.Now()
 	if !q.pending() && q.n.IsUp() {
 		q.done.Store(q.n.AppliedIndex())
 	}
@@ -285,9 +293,14 @@ func (n *clusterNode) runFailover(f *failover) {
 	if f.begun != nil {
 		<-f.begun
 	}
-	if !f.imported {
+	if f.adoption != nil {
 		n.takeOwnSessions(f)
-		n.checkRerouting(f)
+	}
+	n.checkRerouting(f)
+	if f.adoption != nil {
+		n.Spawn(func() { n.adoptions.run(f.adoption) })
+	}
+	if !f.imported {
 		n.placement.loadFailover(f)
 	}
 	create := n.RestoreSession
@@ -301,13 +314,8 @@ func (n *clusterNode) runFailover(f *failover) {
 		s.SetTerm(f.term)
 		restored = append(restored, s)
 	}
-	var absent *absentSessions
-	if len(f.absent) > 0 {
-		absent = n.newAbsentSessions(f)
-		n.absent.add(absent)
-		if f.failed == n.Name() {
-			absent.keepRoutes(f)
-		}
+	if f.failed == n.Name() { // no inherited route tells which messages must wait
+		_ = n.adoptions.awaitAdopted(n.Context(), func(a *adoption) bool { return a == f.adoption })
 	}
 	n.failovers.markRestored()
 	if f.failed != n.Name() {
@@ -323,9 +331,6 @@ func (n *clusterNode) runFailover(f *failover) {
 	_ = n.Routing().Wait(n.Context())
 	for _, h := range n.failovers.release(f.index) {
 		n.deliverHeld(h)
-	}
-	if absent != nil {
-		absent.endFailover()
 	}
 	for _, s := range restored {
 		s.FinishRestore()

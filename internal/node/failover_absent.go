@@ -5,314 +5,167 @@ import (
 	"slices"
 	"sync"
 	"sync/atomic"
-	"time"
 
 	"github.com/shoalmq/shoal/internal/base/syncx"
 	"github.com/shoalmq/shoal/internal/broker/engine"
 	"github.com/shoalmq/shoal/internal/broker/membership"
-	"github.com/shoalmq/shoal/internal/broker/routes"
 	"github.com/shoalmq/shoal/internal/state/fsm"
-	"github.com/shoalmq/shoal/topics"
 )
 
-// A failover does not wait for the sessions of absent clients. The successor restores them in the
-// background. A session that is needed earlier is restored at once, by the goroutine that needs it:
-// before its client is served, and before a matching message is routed. So nobody can tell whether
-// a session has been restored yet, and nobody waits for the others. With a shared store, its queue
-// is read afterwards (sharedstore_unread.go).
+// A failover does not restore the sessions of absent clients. The successor adopts them, which
+// makes none of them live (engine/session_adopt.go). Only their own clients, and the
+// acknowledgements of their messages, wait for that.
 //
-// Meanwhile the routes of the failed node lead to its successors; see fsm/failover_absent.go.
-// A node that has restarted is its own successor, and keeps all its routes meanwhile.
+// The routes of the failed node lead to its successors until these have announced their own; see
+// fsm/failover_absent.go. A node that has restarted is its own successor, and keeps its routes.
 
-// The background restores some sessions, and then waits until their routes are announced, so that a
-// SUBSCRIBE stands behind few announcements. It begins with the least number, since the clients of
-// the failed node reconnect just then, and doubles that up to the most.
-const leastTogether, mostTogether = 16, 512
-
-// absentSessions has the sessions of absent clients that this node has got in one failover.
-type absentSessions struct {
-	n      *clusterNode
+// adoption is the work for the absent sessions that this node has got in one failover.
+type adoption struct {
+	engine.Adoption
 	index  uint64 // the membership index of the failover
-	term   uint64 // see Member.Term
 	failed string
-	list   []absentSession
-	reader *sessionReader // nil unless the nodes share a store
-
-	nothingRerouted bool   // see checkRerouting
-	releaseRoutes   func() // set by keepRoutes, or nil
-
-	// ctx ends when no more sessions are restored. discard cancels it with mu held.
-	ctx    context.Context
-	cancel context.CancelFunc
-
-	// byID and byFilter are complete when indexed is closed, and do not change afterwards.
-	indexed  chan struct{}
-	byID     map[string]*absentSession
-	byFilter topics.Index[*absentSession]
-
-	mu sync.Mutex
-	// collecting has the sessions that were restored while the failover was in progress. They are
-	// finished together with its other sessions, and isOver is set then.
-	collecting []restoredSession
-	isOver     bool
-	restoring  sync.WaitGroup // counts the sessions that are being restored
+	// restored has the ClientIDs of the sessions that the failover restores.
+	restored map[string]bool
+	adopted  chan struct{} // closed when all records exist, or never will
+	ctx      context.Context
+	cancel   context.CancelFunc
 }
 
-// restoredSession is a session that collects messages until FinishRestore.
-type restoredSession interface{ FinishRestore() }
-
-// absentSession is one of the absentSessions.
-type absentSession struct {
-	absentClient
-	restored sync.Once
-}
-
-// absentClient is a client whose session this node restores after the failover.
-type absentClient struct {
-	ClientID string
-	Served   uint64 // see fsm.FailoverSession.Served
-}
-
-// absentClients returns the clients whose sessions a plan has left for later.
-func (n *clusterNode) absentClients(index uint64, plan *fsm.FailoverPlan) (list []absentClient) {
-	if !plan.HasAbsent {
-		return nil
-	}
-	planned := make(map[string]bool)
-	for i := range plan.Sessions {
-		planned[plan.Sessions[i].ClientID] = true
-	}
-	for in := range n.State().Got(n.Name(), index) {
-		if !planned[in.ClientID] {
-			list = append(list, absentClient{in.ClientID, in.Served})
-		}
-	}
-	return list
-}
-
-// takeOwnSessions has the broker's own sessions and the protected ones restored with the failover,
-// because they refuse publishers when they are full.
-func (n *clusterNode) takeOwnSessions(f *failover) {
-	f.absent = slices.DeleteFunc(f.absent, func(s absentClient) bool {
-		if !engine.IsOwnSession(s.ClientID) && !n.b.IsProtectedClient(s.ClientID) {
-			return false
-		}
-		if in := n.storedAbsent(s, f.index); in != nil {
-			f.sessions = append(f.sessions, *in)
-		}
-		return true
-	})
-}
-
-// storedAbsent returns the replicated state of a session that this node has got at a membership
-// index, or nil if this node has been evicted since.
-func (n *clusterNode) storedAbsent(s absentClient, index uint64) *engine.FailoverSession {
-	in := n.State().Stored(n.Name(), s.ClientID)
-	if in == nil || in.Placement.FailoverIndex != index {
-		return nil
-	}
-	in.Served = s.Served
-	return in
-}
-
-// newAbsentSessions returns the sessions of a failover.
-func (n *clusterNode) newAbsentSessions(f *failover) *absentSessions {
-	a := &absentSessions{
-		n: n, index: f.index, term: f.term, failed: f.failed, indexed: make(chan struct{}),
-		list: make([]absentSession, len(f.absent)), nothingRerouted: f.nothingRerouted,
-	}
-	a.ctx, a.cancel = context.WithCancel(n.Context())
-	for i, s := range f.absent {
-		a.list[i].absentClient = s
-	}
-	if n.SharedWriter() != nil {
-		a.reader = newSessionReader(a)
-	}
-	return a
-}
-
-// keepRoutes lets messages find the sessions of a node that has restarted. No inherited route tells
-// which messages must wait for the index, so the failover does.
-func (a *absentSessions) keepRoutes(f *failover) {
-	a.releaseRoutes = a.n.Routes().KeepRoutes()
-	f.filters = slices.DeleteFunc(f.filters, func(filter string) bool {
-		return !routes.IsSharedFilter(filter) // releaseRoutes corrects these
-	})
-	<-a.indexed
-}
-
-// buildIndex makes the sessions known by their ClientIDs and their filters.
-func (a *absentSessions) buildIndex() {
-	defer close(a.indexed)
-	a.byID = make(map[string]*absentSession, len(a.list))
-	var filters []string
-	for i := range a.list {
-		s := &a.list[i]
-		a.byID[s.ClientID] = s
-		filters = a.n.State().AppendFilters(filters[:0], s.ClientID)
-		for _, filter := range filters {
-			a.byFilter.AddOwned(filter, s)
-		}
-	}
-}
-
-func (a *absentSessions) isIndexed() bool {
-	select {
-	case <-a.indexed:
-		return true
-	default:
-		return false
-	}
-}
-
-// restore returns when a session is in the engine, or never will be.
-func (a *absentSessions) restore(s *absentSession) {
-	s.restored.Do(func() {
-		a.mu.Lock()
-		if a.ctx.Err() != nil {
-			a.mu.Unlock()
-			return
-		}
-		a.restoring.Add(1)
-		a.mu.Unlock()
-		defer a.restoring.Done()
-		a.create(s.absentClient)
-	})
-}
-
-func (a *absentSessions) create(absent absentClient) {
-	n := a.n
-	in := n.storedAbsent(absent, a.index)
-	if in == nil {
-		return
-	}
-	in.NothingRerouted = a.nothingRerouted
-	if a.reader != nil {
-		a.reader.add(in)
-		return
-	}
-	if found, _ := n.placement.load(n.Context(), in); !found {
-		return // see logPlacement.loadFailover
-	}
-	s := n.RestoreSession(in)
-	s.SetTerm(a.term)
-	a.finish(s)
-}
-
-// finish calls FinishRestore, or leaves that to endFailover.
-func (a *absentSessions) finish(s restoredSession) {
-	a.mu.Lock()
-	isOver := a.isOver
-	if !isOver {
-		a.collecting = append(a.collecting, s)
-	}
-	a.mu.Unlock()
-	if isOver {
-		s.FinishRestore()
-	}
-}
-
-// endFailover finishes the sessions that have been restored so far.
-func (a *absentSessions) endFailover() {
-	a.mu.Lock()
-	a.isOver = true
-	list := a.collecting
-	a.collecting = nil
-	a.mu.Unlock()
-	for _, s := range list {
-		s.FinishRestore()
-	}
-}
-
-// discard returns when no further session will be restored.
-func (a *absentSessions) discard() {
-	a.mu.Lock()
-	a.cancel()
-	a.mu.Unlock()
-	a.restoring.Wait()
-}
-
-// restoreAll restores the remaining sessions.
-func (a *absentSessions) restoreAll() {
-	ctx := a.ctx
-	<-a.indexed
-	ordered := inClientOrder(a.list, func(s *absentSession) string { return s.ClientID })
-	for rest, n := ordered, leastTogether; len(rest) > 0; n = min(2*n, mostTogether) {
-		if ctx.Err() != nil || a.n.Term() != a.term {
-			return
-		}
-		some := rest[:min(n, len(rest))]
-		rest = rest[len(some):]
-		for _, s := range some {
-			a.restore(s)
-		}
-		_ = a.n.Routes().AwaitAllPropagated(ctx) // it only sets the pace
-		if a.reader != nil {
-			a.reader.awaitAll()
-		}
-	}
-	a.n.Log().Info("sessions of absent clients adopted", "node", a.failed, "sessions", len(a.list))
-}
-
-// absentFailovers has the absentSessions of this node that are not all restored yet.
-type absentFailovers struct {
-	n *clusterNode
-	// list has the oldest first. It is nil if there are none, and is replaced with mu held.
-	list atomic.Pointer[[]*absentSessions]
+// adoptions has those that are not complete, the oldest first.
+type adoptions struct {
+	n    *clusterNode
+	list atomic.Pointer[[]*adoption] // it is replaced with mu held
 	wake chan struct{}
 
 	mu      sync.Mutex
 	changed syncx.Broadcast // see await
 }
 
-func (q *absentFailovers) all() []*absentSessions {
+func (q *adoptions) all() []*adoption {
 	if list := q.list.Load(); list != nil {
 		return *list
 	}
 	return nil
 }
 
-// add makes sessions available for messages and clients.
-func (q *absentFailovers) add(a *absentSessions) {
+// begin returns the adoption for a plan, or nil if it needs none. It is called on Apply's
+// goroutine, before any message can be routed for the sessions.
+func (q *adoptions) begin(index uint64, plan *fsm.FailoverPlan) *adoption {
+	if !plan.HasAbsent {
+		return nil
+	}
+	a := &adoption{
+		Adoption: q.n.BeginAdoption(), index: index, failed: plan.Failed,
+		restored: make(map[string]bool), adopted: make(chan struct{}),
+	}
+	a.ctx, a.cancel = context.WithCancel(q.n.Context())
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	q.list.Store(new(append(slices.Clone(q.all()), a)))
-	q.n.SetUnrestored(true)
-	q.n.Spawn(a.buildIndex)
+	return a
 }
 
-// remove forgets sessions, once none of them is being restored.
-func (q *absentFailovers) remove(a *absentSessions) {
-	a.discard()
-	if a.releaseRoutes != nil && q.n.Context().Err() == nil { // the next start needs them
-		a.releaseRoutes()
-	}
+func (q *adoptions) remove(a *adoption) {
+	a.cancel()
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	left := slices.DeleteFunc(slices.Clone(q.all()), func(o *absentSessions) bool { return o == a })
-	if len(left) > 0 {
-		q.list.Store(&left)
-		return
-	}
-	q.list.Store(nil)
-	q.n.SetUnrestored(false)
+	q.list.Store(new(slices.DeleteFunc(slices.Clone(q.all()), func(o *adoption) bool {
+		return o == a
+	})))
 	q.changed.WakeAll()
+	syncx.Notify(q.wake)
 }
 
-// discard forgets all sessions, after the cluster has evicted this node.
-func (q *absentFailovers) discard() {
+// discard ends the adoptions from before an eviction, and returns when they add no more records.
+func (q *adoptions) discard(term uint64) {
 	for _, a := range q.all() {
-		q.remove(a)
+		if a.Term < term {
+			a.cancel()
+			<-a.adopted
+		}
 	}
 }
 
-// await returns when all sessions are restored, or ErrStoreUnavailable.
-func (q *absentFailovers) await(ctx context.Context) error {
+// takeOwnSessions has the broker's own sessions and the protected ones restored with the failover,
+// because they refuse publishers when they are full.
+func (n *clusterNode) takeOwnSessions(f *failover) {
+	a := f.adoption
+	for i := range f.sessions {
+		a.restored[f.sessions[i].ClientID] = true
+	}
+	for in := range n.State().Got(n.Name(), f.index) {
+		id := in.ClientID
+		if a.restored[id] || !engine.IsOwnSession(id) && !n.b.IsProtectedClient(id) {
+			continue
+		}
+		if own := n.State().Stored(n.Name(), id); own != nil {
+			own.Served = in.Served
+			f.sessions = append(f.sessions, *own)
+			a.restored[id] = true
+		}
+	}
+}
+
+// run does all the work of an adoption.
+func (q *adoptions) run(a *adoption) {
+	defer q.remove(a)
+	n := q.n
+	count := q.adopt(a)
+	if n.SharedWriter() != nil {
+		q.readAll(a)
+	}
+	if count > 0 && a.ctx.Err() == nil {
+		n.Log().Info("sessions of absent clients adopted", "node", a.failed, "sessions", count)
+	}
+}
+
+// adopt makes the records, after those of earlier failovers, and returns their number.
+func (q *adoptions) adopt(a *adoption) (count int) {
+	defer close(a.adopted)
+	for _, earlier := range q.all() {
+		if earlier.index < a.index {
+			<-earlier.adopted
+		}
+	}
+	for in := range q.n.State().Got(q.n.Name(), a.index) {
+		if a.ctx.Err() != nil || q.n.Term() != a.Term {
+			break
+		}
+		if !a.restored[in.ClientID] {
+			q.n.Adopt(in, a.Adoption)
+			count++
+		}
+	}
+	return count
+}
+
+// readTogether is the number of sessions that readAll wakes at a time.
+const readTogether = 512
+
+// readAll reads each session from a shared store once. Only the store knows when it expires, and
+// how much its queue takes of the limits.
+func (q *adoptions) readAll(a *adoption) {
+	n := q.n
+	woken := 0
+	for in := range n.State().Got(n.Name(), a.index) {
+		if woken%readTogether == 0 && n.reader.awaitAll(a.ctx) != nil {
+			return
+		}
+		n.b.Sessions().Get(in.ClientID)
+		woken++
+	}
+	_ = n.reader.awaitAll(a.ctx) // the adoption ends in any case
+}
+
+// await returns when all sessions are adopted, and read if the nodes share a store. Otherwise it
+// returns ErrStoreUnavailable.
+func (q *adoptions) await(ctx context.Context) error {
+	if q.n.SharedWriter() == nil {
+		return q.awaitAdopted(ctx, func(*adoption) bool { return true })
+	}
 	failing := false
 	err := q.changed.Until(ctx, &q.mu, func() bool {
-		failing = slices.ContainsFunc(q.all(), func(a *absentSessions) bool {
-			return a.reader != nil && a.reader.isFailing()
-		})
+		failing = q.n.reader.isFailing()
 		return failing || len(q.all()) == 0
 	})
 	if failing {
@@ -321,72 +174,54 @@ func (q *absentFailovers) await(ctx context.Context) error {
 	return err
 }
 
-// startDelay is how long a node that starts waits for the sessions of absent clients. Unless they
-// are many, its metrics and the quotas of tenants then count all of them from the first client on.
-const startDelay = time.Second
-
-// awaitAtStart is await for at most startDelay.
-func (q *absentFailovers) awaitAtStart() {
-	ctx, cancel := context.WithTimeout(q.n.Context(), startDelay)
-	defer cancel()
-	_ = q.await(ctx) // the others follow while the node serves
+// awaitIndex returns when the sessions of the failover at a membership index are adopted.
+func (q *adoptions) awaitIndex(ctx context.Context, index uint64) error {
+	if err := q.n.failovers.AwaitIndex(ctx, index); err != nil {
+		return err
+	}
+	return q.awaitAdopted(ctx, func(a *adoption) bool { return a.index == index })
 }
 
-// notify lets await look at the sessions again.
-func (q *absentFailovers) notify() {
+func (q *adoptions) awaitAdopted(ctx context.Context, counts func(*adoption) bool) error {
+	for _, a := range q.all() {
+		if !counts(a) {
+			continue
+		}
+		select {
+		case <-a.adopted:
+		case <-ctx.Done():
+			return ctx.Err()
+		}
+	}
+	return nil
+}
+
+// notify lets await look at the reader again.
+func (q *adoptions) notify() {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	q.changed.WakeAll()
 }
 
 // hasUnread reports whether sessions must still be read from a shared store.
-func (q *absentFailovers) hasUnread() bool { return q.n.SharedWriter() != nil && len(q.all()) > 0 }
+func (q *adoptions) hasUnread() bool { return q.n.SharedWriter() != nil && len(q.all()) > 0 }
 
-// restoreClient restores a client's session, if that has come with the failover at a membership
-// index and is not restored yet. It returns ErrStoreUnavailable if the session cannot be read.
-func (q *absentFailovers) restoreClient(ctx context.Context, clientID string, index uint64) error {
-	for _, a := range q.all() {
-		if a.index != index {
-			continue
-		}
-		<-a.indexed
-		if s := a.byID[clientID]; s != nil {
-			a.restore(s)
-		}
-		if a.reader != nil {
-			return a.reader.await(ctx, clientID)
-		}
+// AdoptionFor implements engine.Node.
+func (n *clusterNode) AdoptionFor(topic string) <-chan struct{} {
+	list := n.adoptions.all()
+	if len(list) == 0 {
+		return nil
 	}
-	return nil
-}
-
-// matching returns the sessions that have subscribed to a topic, whether they are restored or not.
-func (a *absentSessions) matching(topic string) []*absentSession {
-	if !a.isIndexed() && !a.n.matchesInherited(topic) {
-		return nil // the message is for none of them, and need not wait
+	last := list[len(list)-1].adopted // the others end before it
+	select {
+	case <-last:
+		return nil
+	default:
 	}
-	<-a.indexed
-	return a.byFilter.AppendMatches(nil, topic)
-}
-
-// matchesMany reports whether a message may have to restore more sessions than one round of reads.
-func (q *absentFailovers) matchesMany(topic string) bool {
-	return slices.ContainsFunc(q.all(), func(a *absentSessions) bool {
-		return len(a.matching(topic)) > loaders
-	})
-}
-
-// RestoreSubscribers implements engine.Node.
-func (n *clusterNode) RestoreSubscribers(topic string) {
-	for _, a := range n.absent.all() {
-		matches := a.matching(topic)
-		for _, s := range matches {
-			a.restore(s)
-			if a.reader != nil && len(matches) <= loaders { // it passes a message for a fleet
-				a.reader.hurry(s.ClientID)
-			}
-		}
+	if !n.matchesInherited(topic) {
+		return nil
 	}
+	return last
 }
 
 // matchesInherited reports whether a topic matches a route of a failed node.
@@ -396,34 +231,29 @@ func (n *clusterNode) matchesInherited(topic string) bool {
 	})
 }
 
-// run restores sessions in the background, until the node stops. After the last one, it tells the
-// cluster that this node needs the routes of failed nodes no longer.
-func (q *absentFailovers) run() {
+// endInheritance tells the cluster, after the last adoption, that this node needs the routes of
+// failed nodes no longer. It runs until the node stops.
+func (q *adoptions) endInheritance() {
 	n := q.n
 	for n.Context().Err() == nil {
-		// This comes first. The sessions of all failovers up to it are in the list by then.
+		// This comes first. The adoptions of all failovers up to it are in the list by then.
 		index := n.failovers.done.Load()
-		switch list := q.all(); {
-		case len(list) > 0 && list[0].index <= index:
-			list[0].restoreAll()
-			q.remove(list[0])
-		case len(list) == 0 && n.IsUp() && index == n.AppliedIndex() && n.State().IsHeir(n.Name()):
-			if !q.announce(index) {
-				n.Sleep(membership.CallRetryInterval)
-			}
-		default:
+		if len(q.all()) > 0 || !n.IsUp() || index != n.AppliedIndex() ||
+			!n.State().IsHeir(n.Name()) {
 			select {
 			case <-q.wake:
 			case <-n.Context().Done():
 			}
+		} else if !q.announce(index) {
+			n.Sleep(membership.CallRetryInterval)
 		}
 	}
 }
 
 // announce proposes fsm.AnnouncedCommand, and reports whether this node is no heir any more.
-func (q *absentFailovers) announce(index uint64) bool {
+func (q *adoptions) announce(index uint64) bool {
 	n := q.n
-	if n.Routes().AwaitAllPropagated(n.Context()) != nil {
+	if n.Routes().AnnounceMissing(n.Context(), n.AbsentFilters()) != nil {
 		return false
 	}
 	_, err := n.Replicator().Propose(n.Context(), fsm.AnnouncedCommand(index))

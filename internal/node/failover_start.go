@@ -27,11 +27,13 @@ const (
 
 // checkRerouting sets NothingRerouted for the sessions that this node restores when it joins.
 func (n *clusterNode) checkRerouting(f *failover) {
-	if f.failed != n.Name() || f.coldStart || len(f.sessions)+len(f.absent) == 0 ||
+	if f.failed != n.Name() || f.coldStart || len(f.sessions) == 0 && f.adoption == nil ||
 		!n.HasLevel(inFlightLevel) || !n.peersAreIdle(f.index) {
 		return
 	}
-	f.nothingRerouted = true
+	if f.adoption != nil {
+		f.adoption.NothingRerouted = true
+	}
 	for i := range f.sessions {
 		f.sessions[i].NothingRerouted = true
 	}

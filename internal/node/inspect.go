@@ -22,5 +22,5 @@ func (n *clusterNode) AwaitFailovers(ctx context.Context, index uint64) error {
 	if n.failovers.unreadable.Load() != nil {
 		return engine.ErrStoreUnavailable
 	}
-	return n.absent.await(ctx)
+	return n.adoptions.await(ctx)
 }

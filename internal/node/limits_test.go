@@ -129,6 +129,9 @@ func TestSeenSetOfARestoredSessionIsFreedInTime(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := newTestNode(t)
 		s, later := n.newSession("s"), n.newSession("later")
+		n.register(s)
+		n.register(later)
+		n.Spawn(n.b.Sessions().Internals().RunTimers)
 		lockSession(s)
 		for i := range uint64(1000) {
 			s.Internals().MarkSeen(&core.Entry{Msg: &core.Message{ID: engine.MsgID{Number: i}}})

@@ -70,7 +70,7 @@ func (j joinAttempt) importMissing(ctx context.Context, stored map[string]*fsm.S
 		}
 		defer release() //nolint:gocritic,revive // all are held until the end
 		if !n.State().HasSession(id) || (n.State().IsOwner(n.Name(), id) &&
-			n.b.Sessions().Get(id) == nil) { // or an earlier attempt has claimed it
+			!n.b.Sessions().Has(id)) { // or an earlier attempt has claimed it
 			ids = append(ids, id)
 		}
 	}

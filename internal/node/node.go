@@ -32,7 +32,8 @@ type clusterNode struct {
 
 	remote     remoteRoutes
 	failovers  failovers
-	absent     absentFailovers
+	adoptions  adoptions
+	reader     sessionReader
 	background backgroundQueue
 	attempts   engine.Recent[uint64] // that have succeeded; see relay.attempt
 	// turns has an *atomic.Uint64 for each shared group: the number of messages from this node.
@@ -84,7 +85,7 @@ func (n *clusterNode) Start(ctx context.Context) error {
 	}
 	n.Spawn(n.leaveWhenHalted)
 	n.Spawn(n.failovers.run)
-	n.Spawn(n.absent.run)
+	n.Spawn(n.adoptions.endInheritance)
 	if n.spool != nil {
 		n.Spawn(n.spool.Run)
 	}
@@ -173,7 +174,8 @@ func newClusterNode(b *engine.Broker, c membership.Replicator, store lease.Confi
 	n.haltedSignal = make(chan struct{})
 	n.remote.Reset()
 	n.failovers.init(n)
-	n.absent = absentFailovers{n: n, wake: make(chan struct{}, 1)}
+	n.adoptions = adoptions{n: n, wake: make(chan struct{}, 1)}
+	n.reader = sessionReader{n: n, unread: make(map[*engine.UnreadSession]*sessionRead)}
 	m := membership.NewMember(membership.Options{
 		Cluster: c, State: fsm.New((*stateObserver)(n)), Logger: b.Logger(),
 		SharedStore:  shared != nil,
@@ -213,12 +215,12 @@ func (j joinAttempt) run() {
 	if n.placement.begin(n.Context(), j) != nil {
 		return
 	}
-	n.absent.awaitAtStart()
 	if j.announceRoutes() != nil || j.ifMember(func() { n.RoutesAnnounced() }) != nil {
 		return
 	}
 	n.Notify()
 	n.publishPendingWills()
+	_ = n.Routes().RemoveUnused(n.Context()) // a route too many does no harm
 }
 
 // isOutdated reports whether the cluster has evicted the node since.
@@ -242,8 +244,8 @@ func (j joinAttempt) announceRoutes() error {
 	n := j.n
 	n.Routes().AnnounceAll()
 	for {
-		if err := n.Routes().AwaitAllPropagated(n.Context()); err == nil ||
-			n.Context().Err() != nil || j.isOutdated() {
+		err := n.Routes().AnnounceMissing(n.Context(), n.AbsentFilters())
+		if err == nil || n.Context().Err() != nil || j.isOutdated() {
 			return err
 		}
 	}

@@ -35,6 +35,8 @@ type placement interface {
 	// loadFailover is load for the sessions of a failover. While the store fails, it waits. It
 	// removes from the list those that need not be created.
 	loadFailover(a *failover)
+	// loadAdopted is load for a session that this node has adopted at a time.
+	loadAdopted(in *engine.FailoverSession, at int64) (found bool, err error)
 
 	// willRestored is called for a restored will whose delay has begun now, because the replicated
 	// state does not know when its client has disconnected.
@@ -61,6 +63,10 @@ func (p logPlacement) load(_ context.Context, in *engine.FailoverSession) (bool,
 	in.PagesLockable = p.n.b.PagesLockable()
 	err := p.n.readBacklog(in)
 	return err == nil, err
+}
+
+func (p logPlacement) loadAdopted(in *engine.FailoverSession, _ int64) (bool, error) {
+	return p.load(p.n.Context(), in)
 }
 
 // loadFailover leaves out a session that cannot be read. This node has been evicted then, or its

@@ -77,14 +77,11 @@ func (q *backgroundQueue) finish(d *backgroundDelivery) {
 }
 
 // mayBeOvertaken reports whether the order of a message matters only for its publisher. That is not
-// so for a retained one, nor if a shared group or a failing store has rules for it.
-func (n *clusterNode) mayBeOvertaken(w *nodeBatch) bool {
+// so for a retained or a rerouted one, nor if a shared group or a failing store has rules for it.
+func (w *nodeBatch) mayBeOvertaken() bool {
 	f := &w.received
-	if f.Packet.Retain || len(f.Groups) > 0 || len(w.store.refusing) > 0 {
-		return false
-	}
-	// Rerouted messages leave the link only to restore sessions.
-	return len(n.absent.all()) > 0 || f.FailoverIndex == 0
+	return !f.Packet.Retain && len(f.Groups) == 0 && len(w.store.refusing) == 0 &&
+		f.FailoverIndex == 0
 }
 
 // deliverInBackground begins to deliver the message in the batch if it has many recipients, or
@@ -94,11 +91,10 @@ func (n *clusterNode) deliverInBackground(batch *engine.Batch, record []byte, in
 	w := nodeBatchOf(batch)
 	publisher := batch.Routed().Publisher()
 	earlier := n.background.lastFrom(publisher)
-	if earlier == nil && !n.absent.matchesMany(w.received.Packet.TopicName) &&
-		!batch.HasMatches(manySubscriptions) { // it comes last, because it restores sessions
+	if earlier == nil && !batch.HasMatches(manySubscriptions) {
 		return false
 	}
-	if !n.mayBeOvertaken(w) || n.background.len.Load() >= maxBackground {
+	if !w.mayBeOvertaken() || n.background.len.Load() >= maxBackground {
 		if earlier != nil {
 			<-earlier.done
 		}

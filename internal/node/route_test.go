@@ -208,7 +208,7 @@ func TestNodeServesHoweverLongItsAnnouncementTakes(t *testing.T) {
 		n.Spawn(n.Rounds().Run)
 
 		n.setUp(true)
-		n.Routes().Add("a")
+		n.Routes().Count("a", 1)
 		n.Spawn(joinAttempt{n: n}.run)
 		time.Sleep(10 * routes.SubscribeTimeout)
 		require.False(t, n.Member.Internals().Announced.Load())

@@ -269,7 +269,7 @@ func (j joinAttempt) claimSessions(ctx context.Context, ids []string) (own []eng
 // replicateRestored tells the replicated log that a session exists. It returns false if the
 // session has ended since it was restored.
 func (n *clusterNode) replicateRestored(s *engine.Session) (lives bool) {
-	s.Visit(func() {
+	s.VisitLive(func(s *engine.Session) {
 		lives = s.Phase() == engine.PhaseOwned
 		if lives {
 			n.logStore.Replace(s)

@@ -219,7 +219,7 @@ func TestEarlierAnnouncementDoesNotLetTheNodeServe(t *testing.T) {
 		defer n.cancel()
 		n.useCluster(singleNodeCluster{n.stub(), n.State()})
 		sm := n.machine()
-		n.Routes().Add("t")
+		n.Routes().Count("t", 1)
 		n.setUp(false)
 		n.State().Leave(1, "self")
 		sm.NodeUp(2, n.identity())
@@ -241,6 +241,7 @@ func TestRestoredSessionEndsWhenItsNodeServes(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := newRestorer(t, 0, func(s *oneSessionStore) kv.FencedStorage { return s })
 		n.b.Internals().Cfg.Clock = clock.Local(time.Now())
+		n.Spawn(n.b.Sessions().Internals().RunTimers)
 		n.machine().NodeUp(2, n.identity())
 		time.Sleep(time.Second)
 		require.NotNil(t, n.State().Stored("self", "m"))

@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"iter"
 	"math"
-	"slices"
 	"strconv"
 	"sync"
 	"time"
@@ -64,7 +63,7 @@ func (p sharedPlacement) loadFailover(f *failover) {
 	}
 	failed := func(id string) {
 		if n.hasWaited(began, id) {
-			n.failovers.markUnreadable(replicated, f.absent...)
+			n.failovers.markUnreadable(replicated)
 		}
 	}
 	defer n.failovers.markReadable()
@@ -107,6 +106,10 @@ func (n *clusterNode) loadWithIdleTimeout(ctx context.Context, in *engine.Failov
 		silent.Reset(kv.FailureTimeout)
 		late()
 	})
+}
+
+func (p sharedPlacement) loadAdopted(in *engine.FailoverSession, at int64) (bool, error) {
+	return p.n.loadWithIdleTimeout(p.n.Context(), in, at, func() {})
 }
 
 // loadOne reads one session. It repeats this until the store answers, or the session no longer
@@ -213,8 +216,8 @@ func (n *clusterNode) loadStored(ctx context.Context, in *engine.FailoverSession
 type unreadableIndex = topics.Index[string]
 
 // markUnreadable records that the sessions of a failover cannot be read. Messages that wait for
-// them, or for sessions that are to be read later, are refused.
-func (q *failovers) markUnreadable(sessions []*fsm.Session, absent ...absentClient) {
+// them, or for those of later failovers, are refused.
+func (q *failovers) markUnreadable(sessions []*fsm.Session) {
 	q.mu.Lock()
 	if q.unreadable.Load() != nil {
 		q.mu.Unlock()
@@ -224,9 +227,8 @@ func (q *failovers) markUnreadable(sessions []*fsm.Session, absent ...absentClie
 	for _, sess := range sessions {
 		listSubscriptions(x, sess.Subscriptions.Filters())
 	}
-	listAbsent(x, q.n.State(), absent)
 	for _, f := range q.queue {
-		f.list(x, q.n.State())
+		f.list(x)
 	}
 	q.unreadable.Store(x)
 	held := q.held
@@ -247,16 +249,9 @@ func (q *failovers) markReadable() {
 }
 
 // list adds the subscriptions of a failover's sessions.
-func (f *failover) list(x *unreadableIndex, state *fsm.State) {
+func (f *failover) list(x *unreadableIndex) {
 	for i := range f.sessions {
 		listSubscriptions(x, f.sessions[i].Stored.Subscriptions.Filters())
-	}
-	listAbsent(x, state, f.absent)
-}
-
-func listAbsent(x *unreadableIndex, state *fsm.State, absent []absentClient) {
-	for _, s := range absent {
-		listSubscriptions(x, slices.Values(state.AppendFilters(nil, s.ClientID)))
 	}
 }
 

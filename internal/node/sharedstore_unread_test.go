@@ -24,12 +24,15 @@ func storedWith(filters ...string) *fsm.Session {
 	return sess
 }
 
-// restoreUnread creates the unread session "m". read completes it with what the store has.
+// restoreUnread adopts and wakes the session "m". read completes it with what the store has.
 func restoreUnread(n *testNode, replicated *fsm.Session) (read func(*fsm.Session) *engine.Session) {
 	useSharedStore(n.clusterNode)
 	o := fsm.Placement{Owner: "self", Epoch: 3, MovedEpoch: 3, FailoverIndex: 9}
 	in := &engine.FailoverSession{ClientID: "m", Placement: o, Stored: replicated}
-	u := n.RestoreUnread(in, n.Term())
+	n.reader.workers = loaders // so that none is started
+	n.reader.isWatched = true
+	n.Adopt(in, n.BeginAdoption())
+	u := n.b.Sessions().Get("m").Unread()
 	return func(stored *fsm.Session) *engine.Session {
 		applyLoaded(in, stored)
 		u.Fill(in)

@@ -108,7 +108,7 @@ func (n *clusterNode) repeatRelease(id string) {
 	}
 	defer release()
 	n.WithinTerm(func() {
-		if n.Serving() && n.b.Sessions().Get(id) == nil && n.State().Stored(n.Name(), id) == nil {
+		if n.Serving() && !n.b.Sessions().Has(id) && n.State().Stored(n.Name(), id) == nil {
 			n.SessionEnded(id, 0)
 		}
 	})
@@ -155,6 +155,11 @@ func (n *clusterNode) move(ctx context.Context, m *fsm.Move, cleanStart bool,
 	default:
 		m.What = fsm.None
 	}
+	// Its last failover may have given this node other sessions, and must not count it among them.
+	if err := n.adoptions.awaitIndex(ctx, m.FailoverIndex); err != nil {
+		n.DiscardFetched(s)
+		return nil, err
+	}
 	return s, n.placement.commitMove(ctx, s, *m)
 }
 
@@ -170,6 +175,7 @@ func (n *clusterNode) ownedSession(ctx context.Context, id string) (*engine.Sess
 		if s.HasEnded() {
 			return nil, s.AwaitCleared(ctx)
 		}
+		s.Activate()
 		return s, nil
 	}
 	in := n.State().Stored(n.Name(), id)
@@ -223,5 +229,13 @@ func (n *clusterNode) awaitRestored(ctx context.Context, id string) error {
 	if index > n.failovers.done.Load() {
 		return engine.ErrStoreUnavailable
 	}
-	return n.absent.restoreClient(ctx, id, index)
+	if err := n.adoptions.awaitIndex(ctx, index); err != nil {
+		return err
+	}
+	s := n.b.Sessions().Get(id)
+	if s == nil {
+		return nil
+	}
+	s.Visit(func() { n.Hurry(s.Unread()) })
+	return s.AwaitRead(ctx)
 }

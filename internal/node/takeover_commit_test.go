@@ -59,7 +59,7 @@ func TestSessionStaysWhereItsMoveMayBeCommittedYet(t *testing.T) {
 			require.Equal(t, tc.stays, n.b.Sessions().Get("m") == s)
 			if tc.stays {
 				require.Equal(t, 2, s.Queue().Len())
-				require.NotNil(t, s.Internals().Timer(), "it expires, since nobody has it")
+				require.NotZero(t, *s.Internals().ExpiresAt, "it expires, since nobody has it")
 				stopExpiry(s)
 			}
 			n.cancelAndWait()

@@ -10,7 +10,7 @@ func (n *clusterNode) Waits() (list []string) {
 	for _, node := range n.Forwarder.Stalled() {
 		list = append(list, "node "+node+", which has not accepted the messages from this one")
 	}
-	if n.failovers.inProgress() || n.absent.hasUnread() {
+	if n.failovers.inProgress() || n.adoptions.hasUnread() {
 		list = append(list, "the sessions of a failed node, which are being restored")
 	}
 	n.mu.Lock()

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"math"
-	"slices"
 	"time"
 
 	"github.com/shoalmq/shoal/internal/base/errs"
@@ -111,12 +110,16 @@ func (s *Session) checkAbsentLater() {
 // checkAbsent asks the Authorizer about the subscriptions of an absent client. If it gets no
 // answer, the next message or the next minute begins another check. The caller holds no lock.
 func (s *Session) checkAbsent() {
-	s.peek()
+	s = s.lockLive()
+	if s == nil {
+		return
+	}
+	s.checkDue = true // it stays live
 	old, stamp := s.restrictions, s.rightsStamp
 	last := s.lastPrincipal()
 	creator := s.creator.get()
 	absent := s.conn == nil
-	s.endPeek()
+	s.mu.Unlock()
 	var r rights
 	var answered bool
 	if absent {
@@ -145,7 +148,7 @@ func (b *Broker) finishAbsentChecks(ctx context.Context) {
 	}
 	ctx, cancel := context.WithTimeout(ctx, CloseTimeout)
 	defer cancel()
-	for _, s := range b.sessions.all() {
+	for _, s := range b.sessions.allLive() {
 		for s.awaitsCheck() && b.serving() {
 			if !syncx.Sleep(ctx, time.Millisecond) {
 				return
@@ -161,13 +164,10 @@ func (s *Session) awaitsCheck() bool {
 	return s.checkDue && s.readExtras().firstUnchecked != 0
 }
 
-// applyToAbsent wakes the session only if it has to. The caller holds s.mu.
+// applyToAbsent applies rights, unless they are outdated already. The caller holds s.mu.
 func (s *Session) applyToAbsent(r rights) {
 	if r.epoch != s.b.rightsEpoch() {
 		return
-	}
-	if s.restrictions != nil || s.deferred != nil || r.restricts() {
-		s.wake()
 	}
 	s.setRights(r)
 	s.dropUnchecked()
@@ -222,12 +222,4 @@ func (b *Broker) findPrincipal(ctx context.Context, clientID string, named *Prin
 		return errs.FromHook(err)
 	})
 	return found, err
-}
-
-// hasSuspended reports whether a subscription is suspended. The caller holds s.mu.
-func (s *Session) hasSuspended() bool {
-	return s.restrictions != nil &&
-		slices.ContainsFunc(slices.Collect(s.subs.All()), func(sub *Subscription) bool {
-			return s.isSuspended(sub.filter)
-		})
 }

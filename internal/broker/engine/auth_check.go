@@ -2,6 +2,8 @@ package engine
 
 import (
 	"context"
+	"iter"
+	"maps"
 	"slices"
 	"strings"
 	"sync"
@@ -101,18 +103,18 @@ func (b *Broker) runAuthorizationChecks() {
 	tick := time.NewTicker(authCacheTime)
 	defer tick.Stop()
 	for {
-		var due []*Session
+		var due iter.Seq[*Session]
 		select {
 		case <-b.recheck:
-			due = b.sessionsToCheck((*Session).needsCheck)
+			due = b.sessionsToCheck((*Session).needsCheck, (*references).knowsRights)
 		case <-tick.C:
-			due = b.sessionsToCheck((*Session).expireRestrictions)
+			due = b.sessionsToCheck((*Session).expireRestrictions, (*references).isCheckedAgain)
 		case <-b.sessions.toCheck.added:
-			due = b.sessions.toCheck.takeAdded()
+			due = slices.Values(b.sessions.toCheck.takeAdded())
 		case <-b.life.Done():
 			return
 		}
-		for _, s := range due {
+		for s := range due {
 			select {
 			case slots <- struct{}{}:
 			case <-b.life.Done():
@@ -134,19 +136,41 @@ func (b *Broker) runAuthorizationChecks() {
 	}
 }
 
-// sessionsToCheck returns the sessions that are due. Those of connected clients come first.
-func (b *Broker) sessionsToCheck(isDue func(*Session) bool) []*Session {
-	var connected, absent []*Session
-	for _, s := range b.sessions.all() {
+// sessionsToCheck returns the sessions that are due. Those of connected clients come first. It
+// wakes one that sleeps only when it is next.
+func (b *Broker) sessionsToCheck(isDue func(*Session) bool, wakes func(*references) bool,
+) iter.Seq[*Session] {
+	var connected []*Session
+	var absent []string
+	b.sessions.mu.RLock()
+	live := slices.Collect(maps.Values(b.sessions.live))
+	for id, refs := range b.sessions.references {
+		if wakes(refs) {
+			absent = append(absent, id)
+		}
+	}
+	b.sessions.mu.RUnlock()
+	for _, s := range live {
 		switch {
 		case !isDue(s):
 		case s.online.Load():
 			connected = append(connected, s)
 		default:
-			absent = append(absent, s)
+			absent = append(absent, s.clientID)
 		}
 	}
-	return append(connected, absent...)
+	return func(yield func(*Session) bool) {
+		for _, s := range connected {
+			if !yield(s) {
+				return
+			}
+		}
+		for _, id := range absent {
+			if s := b.sessions.Get(id); s != nil && !yield(s) {
+				return
+			}
+		}
+	}
 }
 
 // maxRecheckers is how many sessions are checked at the same time after InvalidateAuthorization.
@@ -187,6 +211,11 @@ func (s *Session) needsCheck() bool {
 	return !c.check.checking && c.areRightsOutdated()
 }
 
+// knowsRights is needsCheck for a session that sleeps.
+func (refs *references) knowsRights() bool {
+	return refs.restrictions != nil || refs.principal != nil
+}
+
 // beginCheck returns the connection that the caller must check, or nil if there is nothing to
 // check.
 func (s *Session) beginCheck() *Conn {
@@ -215,7 +244,7 @@ func (c *Conn) checkLater() {
 func (c *Conn) checkAuthorization() {
 	s := c.s
 	for {
-		s.lock()
+		s.mu.Lock()
 		if s.conn != c || c.isAuthorized(s.b.Nano()) {
 			c.check.checking = false
 			if s.conn == c {
@@ -243,7 +272,7 @@ func (c *Conn) checkAuthorization() {
 			}
 			continue
 		}
-		s.lock()
+		s.mu.Lock()
 		if s.conn == c { // otherwise the next connection has a check of its own
 			s.applyRights(rights)
 			c.setAuthorized(epoch, who)
@@ -364,7 +393,7 @@ func (c *Conn) authorizeResumed(ctx context.Context, s *Session) error {
 		}
 	}
 	outside := s.outside(c.mount)
-	s.lock()
+	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.revoke(outside)
 	s.applyRights(r)

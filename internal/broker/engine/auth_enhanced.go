@@ -240,7 +240,7 @@ func (c *Conn) reauthenticatedAs(p *Principal) error {
 	}
 	c.ensureExtras().authCache = authCache{}
 	c.setDeadline(c.nextDue()) // the new login may expire at another time
-	c.s.lock()
+	c.s.mu.Lock()
 	w := c.s.will
 	current := c.s.conn == c
 	if current && !c.isAuthorized(c.b.Nano()) {

@@ -185,7 +185,7 @@ func (g *gate) resolve() {
 	if !answered && !syncx.Sleep(c.context(), hookRetryInterval) {
 		return // the next connection asks again
 	}
-	s.lock()
+	s.mu.Lock()
 	if s.conn == c && s.queue.Gate() == g {
 		g.remember(answers)
 		g.redeliverDenied()
@@ -199,7 +199,7 @@ func (g *gate) resolve() {
 // questions returns the requests for the next entries that are undecided, by subjectOf.
 func (g *gate) questions() map[string]AccessRequest {
 	s := g.c.s
-	s.lock()
+	s.mu.Lock()
 	defer s.mu.Unlock()
 	if len(g.answers) >= maxAnswers {
 		clear(g.answers)

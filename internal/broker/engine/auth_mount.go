@@ -102,7 +102,7 @@ var errOutsideMount = &errs.Error{
 // outside returns the session's subscriptions that are not below the mount point, from a time
 // when the client had another one.
 func (s *Session) outside(mount string) (list []*Subscription) {
-	s.lock()
+	s.mu.Lock()
 	defer s.mu.Unlock()
 	for sub := range s.subs.All() {
 		if !strings.HasPrefix(sub.match(), mount) {

@@ -100,16 +100,6 @@ type rights struct {
 	allowed map[*Subscription]Restriction
 }
 
-// restricts reports whether any topic is denied.
-func (r rights) restricts() bool {
-	for _, restriction := range r.allowed {
-		if restriction.lists != nil {
-			return true
-		}
-	}
-	return len(r.denied) > 0
-}
-
 // applyRights is setRights for a client that is connected or connecting. The caller holds s.mu, and
 // calls sendQueued afterwards.
 func (s *Session) applyRights(r rights) {

@@ -101,7 +101,7 @@ func (c *Conn) revokeIfRefused(filter string, err error) {
 	}
 	denied := errors.As(err, new(deniedError))
 	s := c.s
-	s.lock()
+	s.mu.Lock()
 	defer s.mu.Unlock()
 	old := s.subs.Get(filter)
 	if old == nil {
@@ -123,11 +123,23 @@ func (s *Session) expireRestrictions() bool {
 	defer s.mu.Unlock()
 	c := s.conn
 	if c == nil {
-		return s.hasSuspended() || s.readExtras().firstUnchecked != 0
+		return (&references{restrictions: s.restrictions, extras: s.extras}).isCheckedAgain()
 	}
 	if s.restrictions == nil {
 		return false
 	}
 	c.check.until = 0
 	return true
+}
+
+// isCheckedAgain is expireRestrictions for the session of an absent client.
+func (refs *references) isCheckedAgain() bool {
+	if refs.restrictions != nil {
+		for _, r := range refs.restrictions.byFilter {
+			if r.suspended {
+				return true
+			}
+		}
+	}
+	return refs.extras != nil && refs.extras.firstUnchecked != 0
 }

@@ -183,9 +183,14 @@ func (b *tenantSource) HasSession(clientID string) bool {
 }
 
 func (b *tenantSource) SessionsOf(tenant string, limit int) (ids []string) {
-	for _, s := range b.sessions.all() {
+	for _, s := range b.sessions.allLive() {
 		if len(ids) < limit && s.createdBy().Tenant == tenant {
 			ids = append(ids, s.clientID)
+		}
+	}
+	for id, head := range b.sessions.sleeping() {
+		if len(ids) < limit && head.tenant == tenant {
+			ids = append(ids, id)
 		}
 	}
 	return ids
@@ -197,6 +202,6 @@ func (b *tenantSource) RetainedOf(tenant string, limit int) []string {
 
 // hasSession reports whether a client has a session on any node.
 func (b *Broker) hasSession(clientID string) bool {
-	return b.sessions.Get(clientID) != nil ||
+	return b.sessions.Has(clientID) ||
 		b.cluster != nil && b.cluster.State().HasSession(clientID)
 }

@@ -72,8 +72,8 @@ func IsProgram(clientID string) bool { return isReserved(clientID) }
 
 // Copy returns a copy of the session. ok is false if this node does not have all of it.
 func (s *Session) Copy() (c *SessionCopy, ok bool) {
-	s.peek()
-	defer s.endPeek()
+	s.mu.Lock()
+	defer s.mu.Unlock()
 	if s.phase.collects() || s.isAtAnotherNode() {
 		return nil, false
 	}
@@ -133,7 +133,7 @@ func (s *Session) CopyMore(ctx context.Context, c *SessionCopy,
 		more = len(entries) >= sweepPageSize.Len || size >= sweepPageSize.Bytes
 		return !more
 	})
-	s.lock()
+	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.phase.collects() || s.isAtAnotherNode() || errors.Is(err, ErrNotOwner) {
 		if len(c.held) > 0 { // the next owner could not tell which they are
@@ -165,12 +165,14 @@ func (b *Broker) ClientIDs(persistent bool) (ids []string) {
 	if b.cluster != nil {
 		return b.cluster.State().ClientIDs(persistent)
 	}
-	for _, s := range b.sessions.all() {
-		s.mu.Lock()
-		if !persistent || s.expiry > 0 && s.phase.lives() {
-			ids = append(ids, s.clientID)
+	for id := range b.sessions.records.From("") {
+		lasts := true
+		if s := b.sessions.Live(id); s != nil && persistent {
+			s.Visit(func() { lasts = s.expiry > 0 && s.exists() })
 		}
-		s.mu.Unlock()
+		if lasts {
+			ids = append(ids, id)
+		}
 	}
 	return ids
 }
@@ -185,7 +187,7 @@ func (b *Broker) CopyWills() (list []WillCopy) {
 		}
 		return list
 	}
-	for _, s := range b.sessions.all() {
+	for _, s := range b.sessions.allLive() {
 		s.mu.Lock()
 		if w := s.will; w != nil {
 			w.mu.Lock()
@@ -325,7 +327,7 @@ func (s *Session) ImportSubscriptions(stored *fsm.Session) error {
 
 // StoreImported stores the whole of a session that a node of a cluster has just created.
 func (s *Session) StoreImported() {
-	s.lock()
+	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.phase.lives() {
 		s.b.journal.Replace(s)
@@ -337,7 +339,7 @@ func (s *Session) StoreImported() {
 // numbers, from which their packet identifiers follow. Later entries get numbers after last. A
 // session that was deleted meanwhile takes none.
 func (s *Session) ImportEntries(entries []core.Entry, last uint64) error {
-	s.lock()
+	s.mu.Lock()
 	defer s.mu.Unlock()
 	switch {
 	case s.phase == PhaseEnded:
@@ -356,7 +358,7 @@ func (s *Session) ImportEntries(entries []core.Entry, last uint64) error {
 // ImportExpiry gives an imported session its Session Expiry Interval, unless its client has
 // returned.
 func (s *Session) ImportExpiry(expiry uint32) {
-	s.lock()
+	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.phase == PhaseOwned && s.conn == nil {
 		s.expiry = expiry
@@ -368,7 +370,7 @@ func (s *Session) ImportExpiry(expiry uint32) {
 // Append adds messages to the queue of the session, whatever its limits. A full queue may exceed
 // them, and its backup must be restored whole.
 func (s *Session) Append(entries []core.Entry) (err error) {
-	s.lock()
+	s.mu.Lock()
 	for _, e := range entries {
 		e.Seq = 0
 		e.PacketID = 0

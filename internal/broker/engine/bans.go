@@ -143,11 +143,11 @@ func (c *Conn) kickBanned(ban *admission.Ban) {
 // check the bans themselves.
 func (b *Broker) disconnectBanned(ban *admission.Ban) {
 	if ban.ClientID != "" {
-		s := b.sessions.Get(ban.ClientID)
+		s := b.sessions.Live(ban.ClientID)
 		if s == nil {
 			return
 		}
-		s.lock()
+		s.mu.Lock()
 		c := s.conn
 		s.mu.Unlock()
 		if c != nil {

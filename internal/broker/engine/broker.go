@@ -111,7 +111,6 @@ type Broker struct {
 	handshakeWarnings, endWarnings *warnings.Counter
 	connectLines                   connectLines
 	depths                         queueDepths
-	expiries                       syncx.Limited // of sessions
 	// qos0Burst is the sum of Conn.burst.
 	qos0Burst atomic.Int64
 	// acknowledgements that are delayed because of full queues
@@ -248,7 +247,7 @@ func New(cfg Config) *Broker {
 	b.groups.init()
 	b.waker.init()
 	b.retainedStore.Init(&b.totals.Accounts, b.Nano, b.clockReliable)
-	b.sessions.init()
+	b.sessions.init(b)
 	b.initEvents()
 	b.totals.Init(quota.Limits{}, quota.Limits{})
 	b.totals.debtors.added = make(chan struct{}, 1)
@@ -358,7 +357,7 @@ func (b *Broker) start(ctx context.Context) error {
 	b.wg.Go(b.reportEvents)
 	b.wg.Go(b.repayDebts)
 	b.wg.Go(b.letSessionsSleep)
-	b.wg.Go(b.storeBroadcasts)
+	b.wg.Go(b.runTimers)
 	b.wg.Go(b.reviewWaiting)
 	b.wg.Go(func() { b.tenants.Run(b.life) })
 	b.wg.Go(func() { b.dropWarnings.Run(b.life, b.logDrops) })

@@ -137,7 +137,7 @@ func (b *Broker) NewReader(client net.Conn) *wire.Reader {
 // has no effect if the session has another connection by now, or none.
 func (c *Conn) Acknowledge(qos packets.QoS, id uint16, code packets.ReasonCode) {
 	s := c.s
-	s.lock()
+	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.conn != c || !s.phase.lives() {
 		return
@@ -156,7 +156,7 @@ func (c *Conn) Acknowledge(qos packets.QoS, id uint16, code packets.ReasonCode) 
 
 // Filters returns the filters of the session's subscriptions. It is valid after the CONNACK.
 func (c *Conn) Filters() []string {
-	c.s.lock()
+	c.s.mu.Lock()
 	defer c.s.mu.Unlock()
 	var filters []string
 	for sub := range c.s.subs.All() {
@@ -170,7 +170,7 @@ func (c *Conn) Abort() { c.kick(closeReason{code: packets.AdministrativeAction, 
 
 // IsConnected reports whether a client is connected to this node.
 func (b *Broker) IsConnected(clientID string) bool {
-	s := b.sessions.Get(clientID)
+	s := b.sessions.Live(clientID)
 	if s == nil {
 		return false
 	}

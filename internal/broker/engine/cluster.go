@@ -45,12 +45,7 @@ type Cluster struct {
 	// redeliveries counts messages of shared groups that are being redelivered or relayed, and
 	// sessions that wait to redeliver them.
 	redeliveries syncx.PendingCount
-	unrestored   atomic.Bool // see SetUnrestored
 }
-
-// SetUnrestored records whether this node owns sessions that it has not restored yet. If it does,
-// each message calls Node.RestoreSubscribers before it is matched.
-func (cl *Cluster) SetUnrestored(are bool) { cl.unrestored.Store(are) }
 
 // Routes returns the announcer of this node's filters.
 func (cl *Cluster) Routes() *routes.Announcer { return cl.routes }
@@ -95,8 +90,12 @@ type Node interface {
 	AwaitReplaced(ctx context.Context, s *Session, epoch uint64, expiry uint32) error
 	CancelRefusedWill(w *Will, evicted func() bool) bool
 
-	// RestoreSubscribers returns when the index has all subscriptions that match a topic.
-	RestoreSubscribers(topic string)
+	// AdoptionFor returns nil unless sessions that are still to be adopted may match a topic. The
+	// channel is closed when they are.
+	AdoptionFor(topic string) <-chan struct{}
+	// Read has the queue of a session read, and Hurry has that done before others. Neither blocks.
+	Read(u *UnreadSession)
+	Hurry(u *UnreadSession)
 
 	// These send a message that is being routed to other nodes.
 	Route(batch *Batch) (matched bool)
@@ -145,7 +144,8 @@ func (b *Broker) JoinCluster(m *membership.Member, node Node, restores routes.Fa
 ) *Cluster {
 	cl := &Cluster{Member: m, b: b, node: node, sharedWriter: shared, rounds: routes.NewRounds(m)}
 	cl.routes = routes.NewAnnouncer(m, cl.rounds, restores,
-		func(name string) fsm.Members { return b.groups.Get(name).announced() })
+		func(name string) fsm.Members { return b.groups.Get(name).announced() },
+		b.sessions.absent.HasFilter)
 	cl.mirror = mirror.NewWriter(m, shared, &b.retainedStore, &b.banList, &b.tables, b.Nano)
 	b.cluster = cl
 	b.localWriter = nil

@@ -12,7 +12,6 @@ import (
 	"sync"
 	"sync/atomic"
 	"time"
-	"unique"
 
 	"github.com/shoalmq/shoal/internal/base/ack"
 	"github.com/shoalmq/shoal/internal/base/errs"
@@ -38,7 +37,7 @@ import (
 type Conn struct {
 	b        *Broker
 	nc       net.Conn
-	listener unique.Handle[string]
+	listener *string
 	started  time.Time
 	remote   net.Addr          // nil until begin; written with b.mu held
 	ticket   *admission.Ticket // nil for connections of the program, which are not limited
@@ -180,7 +179,7 @@ func (l *lazyList[T]) release() { l.items = nil }
 func NewConn(b *Broker, nc net.Conn, listener string) *Conn {
 	limits := b.limits.Load()
 	c := &Conn{
-		b: b, nc: nc, listener: unique.Make(listener), started: time.Now(),
+		b: b, nc: nc, listener: &listener, started: time.Now(),
 		version: packets.V311, limits: limits,
 	}
 	c.rd.Init(nc, &b.pool, min(maxConnect, int(limits.MaximumPacketSize)))
@@ -461,7 +460,7 @@ func (c *Conn) observeDisconnect(end *connEnd) {
 func (c *Conn) info() ClientInfo {
 	return ClientInfo{
 		ClientID: c.clientID, Principal: c.principal, Version: c.version, RemoteAddr: c.remote,
-		Listener: c.listener.Value(), Tenant: c.readExtras().tenant, Number: c.number(),
+		Listener: *c.listener, Tenant: c.readExtras().tenant, Number: c.number(),
 	}
 }
 

@@ -73,7 +73,7 @@ func (c *Conn) joinRun(batch *Batch, id uint16) {
 func (c *Conn) queueReadyAcks(batch *Batch) {
 	s := c.s
 	run := &batch.run
-	s.lock()
+	s.mu.Lock()
 	if s.serves(c) {
 		s.queue.BeginMore(run.begun)
 		c.mu.Lock()
@@ -123,7 +123,7 @@ func (c *Conn) queueRunAcks(run *ackRun, began int64) {
 	a := publishAckOf(run.wait)
 	slot := AckSlot{Type: packets.TypePubAck, Pending: &a.pending, began: began}
 	a.s, a.slot = s, slot
-	s.lock()
+	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.conn != c {
 		return

@@ -127,7 +127,7 @@ func (c *Conn) appendRefusal(slot *AckSlot) {
 func (c *Conn) ackPublish(batch *Batch, slot AckSlot, a *ack.Pending) {
 	s := c.s
 	if a == nil {
-		s.lock()
+		s.mu.Lock()
 		if s.serves(c) {
 			c.queueAck(slot)
 			batch.markDirty(c)
@@ -139,7 +139,7 @@ func (c *Conn) ackPublish(batch *Batch, slot AckSlot, a *ack.Pending) {
 	p := &answer.pending
 	slot.Pending = p
 	answer.s, answer.slot = s, slot
-	s.lock()
+	s.mu.Lock()
 	switch {
 	case batch.routed.reserves:
 		s.queue.ReserveID(slot.ID, p)
@@ -179,7 +179,7 @@ func (s *Session) resolving(record func()) { s.resolvingWith(record, s.b.ackFlus
 
 // resolvingWith is resolving with another way to flush the connection.
 func (s *Session) resolvingWith(record func(), flush func(*Conn)) {
-	s.lock()
+	s.mu.Lock()
 	if !s.isValid() { // the client sends the message again to the session's next owner node
 		s.mu.Unlock()
 		return

@@ -74,7 +74,7 @@ func (c *Conn) mustCloseNow() bool {
 func (c *Conn) endFor(why *closeReason) *connEnd {
 	reference := why.reference
 	if !why.verbatim {
-		reference = c.b.referenceFor(c.listener.Value(), reference)
+		reference = c.b.referenceFor(*c.listener, reference)
 	}
 	return &connEnd{
 		code: why.code, reason: why.reason, reference: reference, notify: !why.silent,

@@ -73,7 +73,7 @@ func (c *Conn) handlePing(batch *Batch) *connEnd {
 	if !c.b.serving() && !c.awaitServing(batch) {
 		return c.endFor(new(c.b.cluster.redirectReason("this node has no contact with the majority of its cluster")))
 	}
-	c.s.lock()
+	c.s.mu.Lock()
 	defer c.s.mu.Unlock()
 	if c.s.conn != c { // the client has connected again
 		return &connEnd{code: packets.SessionTakenOver, err: errConnClosed}
@@ -156,7 +156,7 @@ func unexpected(t packets.Type) error {
 // acknowledged runs fn, which handles an acknowledgement from the client, and sends the next
 // messages if there is room now.
 func (s *Session) acknowledged(batch *Batch, fn func()) {
-	s.lock()
+	s.mu.Lock()
 	defer s.mu.Unlock()
 	if !s.serves(batch.conn) {
 		return // another connection or node has the session, so nothing is acknowledged here
@@ -172,7 +172,7 @@ func (c *Conn) handlePubRel(batch *Batch, id uint16) {
 	if x := c.earlierExchanges(); x != nil {
 		x.use(id)
 	}
-	s.lock()
+	s.mu.Lock()
 	if !s.serves(c) {
 		s.mu.Unlock()
 		return
@@ -205,7 +205,7 @@ func (c *Conn) handlePubRel(batch *Batch, id uint16) {
 	c.b.journalOf(s.clientID).AwaitDespiteFailure(a, max(c.durability, ack.DurabilityQuorum))
 	s.mu.Unlock()
 	a.Then(func(code packets.ReasonCode) {
-		s.lock()
+		s.mu.Lock()
 		valid := s.isValid()
 		s.mu.Unlock()
 		// In a cluster, the next owner node does not know that the identifier is free if the
@@ -219,7 +219,7 @@ func (c *Conn) handlePubRel(batch *Batch, id uint16) {
 // handleDisconnect handles the client's DISCONNECT.
 func (c *Conn) handleDisconnect(batch *Batch, p *packets.Disconnect) *connEnd {
 	if v, ok := p.Properties.SessionExpiryInterval.Get(); ok {
-		c.s.lock()
+		c.s.mu.Lock()
 		if c.s.expiry == 0 && v != 0 {
 			c.s.mu.Unlock()
 			return c.protocolEnd(&packets.Error{

@@ -116,7 +116,7 @@ func (c *Conn) logLevel() (slog.Level, bool) {
 func (c *Conn) logConnected(p *packets.Connect, present bool) {
 	if level, on := c.logLevel(); on {
 		c.b.log.Log(context.Background(), level, "client connected", "client_id", c.clientID,
-			"remote", fmt.Sprint(c.remote), "listener", c.listener.Value(),
+			"remote", fmt.Sprint(c.remote), "listener", *c.listener,
 			"user", p.UserName.Value,
 			"version", p.ProtocolVersion, "keep_alive", p.KeepAlive, "clean_start", p.CleanStart,
 			"session_present", present)

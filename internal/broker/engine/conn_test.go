@@ -39,7 +39,7 @@ func TestPubRelsKeepTheirOrder(t *testing.T) {
 	defer func() { _, _ = one.Close(), other.Close() }()
 	c := NewConn(b, one, InProcess)
 	c.writing = true // what leaves stays in the outbox
-	s := &Session{b: b, conn: c, awakeState: new(awakeState)}
+	s := &Session{b: b, conn: c}
 	var rels []*PendingPubRel
 	for id := range uint16(4) {
 		rel := &PendingPubRel{packet: packets.AppendAck(nil, packets.TypePubRel, packets.V5, 1+id,

@@ -53,7 +53,7 @@ func (c *Conn) Flush() {
 	c.dirty = false
 	if c.sendDue.Load() {
 		c.mu.Unlock()
-		c.s.lock()
+		c.s.mu.Lock()
 		c.s.sendQueuedNow(c.b.Nano())
 		c.s.mu.Unlock()
 		c.mu.Lock()
@@ -299,7 +299,7 @@ func (c *Conn) sendQueuedIfStalled() {
 	if !stalled || c.s == nil {
 		return
 	}
-	c.s.lock()
+	c.s.mu.Lock()
 	defer c.s.mu.Unlock()
 	if c.s.conn == c {
 		c.s.sendQueued(c.b.Nano())

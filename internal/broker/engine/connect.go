@@ -126,7 +126,7 @@ func (c *Conn) refuse(err error) *connEnd {
 	}
 	ref := errs.ServerReferenceOf(err, end.code)
 	if ref == "" && end.code == packets.UseAnotherServer && c.b.cluster != nil {
-		ref = c.b.referenceFor(c.listener.Value(), c.b.cluster.ServerReference())
+		ref = c.b.referenceFor(*c.listener, c.b.cluster.ServerReference())
 	}
 	if ref != "" {
 		ack.Properties.ServerReference = packets.Some(ref)
@@ -229,7 +229,7 @@ func (c *Conn) connect(ctx context.Context, p *packets.Connect) error {
 		return err
 	}
 	c.finishGivenSubscriptions()
-	c.s.lock()
+	c.s.mu.Lock()
 	defer c.s.mu.Unlock()
 	if !c.isAuthorized(c.b.Nano()) { // permissions may have changed since the authentication
 		c.checkLater()
@@ -297,7 +297,7 @@ func (c *Conn) checkConnect(p *packets.Connect) error {
 
 func (c *Conn) authenticate(ctx context.Context, p *packets.Connect) (*Principal, error) {
 	cr := Credentials{
-		Connect: p, ClientID: p.ClientID, RemoteAddr: c.remote, Listener: c.listener.Value(),
+		Connect: p, ClientID: p.ClientID, RemoteAddr: c.remote, Listener: *c.listener,
 	}
 	switch t := c.nc.(type) {
 	case interface{ ConnectionState() tls.ConnectionState }: // a *tls.Conn, or what embeds it

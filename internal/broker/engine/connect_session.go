@@ -200,7 +200,7 @@ func (a *attachment) accept() error {
 	if a.present && c.version != packets.V31 {
 		setSessionPresent(a.connAck)
 	}
-	s.lock()
+	s.mu.Lock()
 	if b.cluster != nil && !b.cluster.State().Holds(b.cluster.Name(), s.clientID, a.epoch) {
 		// Another node has claimed the ClientID, or the cluster has evicted this node. If that
 		// happens from now on, the connection is already attached to the session, and is fenced.
@@ -314,7 +314,7 @@ func (a *attachment) cancelDelayedWill(ctx context.Context) error {
 	} else if err := b.cluster.node.Accept(ctx, s.clientID, a.epoch); err != nil {
 		return err
 	}
-	s.lock()
+	s.mu.Lock()
 	w := s.will
 	s.mu.Unlock()
 	if w == nil {
@@ -340,6 +340,7 @@ func (b *Broker) takeSession(ctx context.Context, id string, creator fsm.Creator
 		case err != nil:
 			return nil, false, err
 		case !over:
+			old.Activate()
 			return old, true, nil
 		case old.IsElsewhere():
 			return nil, false, ErrSuperseded
@@ -371,7 +372,7 @@ func (b *Broker) takeSession(ctx context.Context, id string, creator fsm.Creator
 // AwaitCleared.
 func (b *Broker) CloseOldConn(ctx context.Context, s *Session, discard bool,
 ) (over bool, err error) {
-	s.lock()
+	s.mu.Lock()
 	c := s.conn
 	s.mu.Unlock()
 	if !b.closeConn(ctx, s, c, discard) {
@@ -386,7 +387,7 @@ func (b *Broker) closeConn(ctx context.Context, s *Session, c *Conn, discard boo
 	if c != nil {
 		c.drainInput(ctx)
 	}
-	s.lock()
+	s.mu.Lock()
 	if s.conn != nil && s.conn != c {
 		s.mu.Unlock()
 		return false
@@ -405,7 +406,7 @@ func (b *Broker) closeConn(ctx context.Context, s *Session, c *Conn, discard boo
 	if old != nil {
 		old.kick(closeReason{code: packets.SessionTakenOver, reason: reasonTakenOver})
 		if old.awaitStopped(ctx, CloseTimeout) {
-			s.lock()
+			s.mu.Lock()
 			s.oldConn = nil
 			s.mu.Unlock()
 			if w != nil && (!old.will || b.cfg.Compatibility.NoWillOnTakeover) {
@@ -514,8 +515,8 @@ func (s *Session) setCreator(c fsm.Creator) {
 }
 
 func (s *Session) createdBy() fsm.Creator {
-	s.peek()
-	defer s.endPeek()
+	s.mu.Lock()
+	defer s.mu.Unlock()
 	return s.creator.get()
 }
 

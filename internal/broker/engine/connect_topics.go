@@ -127,7 +127,7 @@ type TopicsOutlook struct {
 // TopicsOutlook is for a topic with the mount point, and the subscription with a filter, which may
 // be "". The names are empty where no rewrite applies.
 func (s *Session) TopicsOutlook(topic, filter string) (o TopicsOutlook) {
-	s.lock()
+	s.mu.Lock()
 	defer s.mu.Unlock()
 	conn := s.queue.Conn()
 	name, within := strings.CutPrefix(topic, conn.Mount)

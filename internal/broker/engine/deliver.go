@@ -48,7 +48,7 @@ func (b *Broker) deliverMerged(batch *Batch, subs []*Subscription) {
 	var rap bool
 	var ids []uint32
 	for _, sub := range subs {
-		if (sub.noLocal && sub.s == batch.routed.from) || batch.routed.isEarlierThan(sub) {
+		if sub.excludes(&batch.routed) || batch.routed.isEarlierThan(sub) {
 			b.traceDelivery(batch, sub, sub.qos, false)
 			continue
 		}
@@ -79,9 +79,9 @@ func (b *Broker) deliver(batch *Batch, sub *Subscription, qos packets.QoS, rap b
 	share string,
 ) bool {
 	r := &batch.routed
-	if sub.noLocal && sub.s == r.from && r.from != nil {
+	if sub.excludes(r) {
 		b.traceDelivery(batch, sub, qos, false)
-		return false // [MQTT-3.8.3-3]
+		return false
 	}
 	if r.failoverIndex != 0 && (!r.isFor(sub.s) || r.isEarlierThan(sub)) {
 		return false // the session has already had the message, or must not get this copy
@@ -289,7 +289,7 @@ func (s *Session) dropSlow(topic string) {
 // dropOffline reports a message of QoS 0 for a persistent session without a connection. While the
 // session moves, its client may get the message from the other node. The caller holds s.mu.
 func (s *Session) dropOffline(topic string) {
-	if s.expiry > 0 && (s.phase == PhaseOwned || s.Unread() != nil) {
+	if s.expiry > 0 && (s.phase == PhaseOwned || s.phase == PhaseAsleep || s.unread != nil) {
 		s.b.Drop(metrics.DroppedEvent{
 			ClientID: s.clientID, TopicName: topic, Reason: metrics.DropOffline,
 		})
@@ -302,36 +302,34 @@ func (s *Session) dropOffline(topic string) {
 func (s *Session) deliverQueued(batch *Batch, sub *Subscription, e *core.Entry,
 	filter string,
 ) (taken bool) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if !s.stillGets(sub, e.Msg.TopicName) {
+	found := s
+	s = s.lockLive()
+	if s == nil {
 		return false
 	}
-	defers := s.conn == nil && s.mayDefer(batch, e)
-	if s.conn == nil && !defers {
-		s.wake()
+	defer s.mu.Unlock()
+	if s != found { // it has slept since sub was found
+		sub = s.subs.Get(sub.filter)
+	}
+	if sub == nil || !s.stillGets(sub, e.Msg.TopicName) {
+		return false
 	}
 	admitted, refused := s.admit(batch, e)
 	if !admitted {
 		return refused
 	}
-	if !defers && s.move != nil && batch.routed.durability != ack.DurabilityMemory {
+	if s.move != nil && batch.routed.durability != ack.DurabilityMemory {
 		s.move.await(&batch.routed)
 	}
-	if u := s.Unread(); u != nil {
-		u.await(&batch.routed)
+	if s.unread != nil {
+		s.unread.await(&batch.routed)
+		e.Broadcast = s.sharesEntry(batch, e.Msg)
 	}
 	taken = true
-	switch {
-	case s.isDuplicate(batch, e, filter):
-		s.wake() // the first copy may be deferred
-		if s.stores(e) || s.phase.collects() {
-			batch.routed.storeFor(s)
-		}
-	case defers:
-		s.deferEntry(batch, e)
-	default:
+	if !s.isDuplicate(batch, e, filter) {
 		taken = s.take(batch, sub, e, filter)
+	} else if s.stores(e) || s.phase.collects() {
+		batch.routed.storeFor(s)
 	}
 	if taken && e.Share != "" && batch.routed.groupsOnly {
 		batch.routed.taker = s

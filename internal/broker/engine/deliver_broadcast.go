@@ -5,237 +5,263 @@ import (
 	"sync"
 
 	"github.com/shoalmq/shoal/internal/base/ack"
-	"github.com/shoalmq/shoal/internal/base/syncx"
-	"github.com/shoalmq/shoal/internal/broker/quota"
+	"github.com/shoalmq/shoal/internal/base/chunks"
+	"github.com/shoalmq/shoal/internal/base/memory"
 	core "github.com/shoalmq/shoal/internal/state/session"
 	"github.com/shoalmq/shoal/packets"
+	"github.com/shoalmq/shoal/topics"
 )
 
 // A broadcast is a message for many sessions. If it woke all of them at once, every other message
-// would wait behind their changes. So the routing does not wake the session of an absent client,
-// and only gives it a deferredEntry. That entry joins the queue when the session is next woken,
-// which is before anything else can happen to the session.
+// would wait behind their changes. So the routing only notes it for the subscriptions in
+// Sessions.absent. Such a session takes the broadcasts that it has missed whenever Sessions.Get
+// returns it, which is before it can get a later message.
 //
-// One goroutine wakes these sessions, a portion for each commit. It takes them from all broadcasts
-// in turn, so a small broadcast does not wait for a large one. The publisher's acknowledgement
-// waits until the last session of its message is stored.
+// Each broadcast has a goroutine that wakes its sessions, a portion for each commit. These
+// goroutines take turns, so a small broadcast does not wait for a large one. The publisher's
+// acknowledgement waits until the last session is stored.
 
 const (
 	// manyRecipients is the number of matching subscriptions from which on a message is a
-	// broadcast.
-	manyRecipients = 64
+	// broadcast. They are counted up to mostCounted.
+	manyRecipients, mostCounted = 64, 1 << 14
 	// A portion ends at one of these.
 	portionSessions = 2048
 	portionEntries  = 8 * portionSessions
-	// maxDeferredBytes limits the messages with deferred entries, of which Store.Throttle does not
-	// know yet.
-	maxDeferredBytes = 32 << 20
-	// maxSharedEntries limits the search for an equal deferredEntry.
-	maxSharedEntries = 64
+	// maxBroadcastBytes limits the broadcasts in progress, of which Store.Throttle does not know
+	// yet. Each counts with broadcastBytes more than its message.
+	maxBroadcastBytes, broadcastBytes = 32 << 20, 8 << 10
 )
 
-// deferredEntry is an entry that a session has taken, and that is not in its queue yet. It never
-// changes, and sessions share it.
-type deferredEntry struct {
-	entry   core.Entry
-	wait    *ack.Pending // that of its deferral
-	earlier *deferredEntry
-	size    quota.Size // with the earlier ones
+// broadcasts has the broadcasts in progress.
+type broadcasts struct {
+	// These are guarded by Sessions.mu. The elements of list never change.
+	list  []*broadcast
+	last  uint64 // the number of the last broadcast
+	bytes int
+
+	// giving is held while a session takes broadcasts, and before its lock. It guards their batches.
+	giving sync.Mutex
+	turn   chan struct{} // has an element during a portion
 }
 
-// deferral has the deferred entries of the message that is being routed.
-type deferral struct {
-	// wait is a part of the acknowledgement. It has a count for each session, and one until
-	// endDeferral.
-	wait    *ack.Pending
-	entries []*deferredEntry // the last ones
-	toWake  []*Session       // guarded by wakeQueue.mu
+type broadcast struct {
+	number uint64
+	batch  *Batch // nil when all sessions have the message
 }
-
-func (b *Broker) newDeferral(r *Routed) *deferral {
-	bytes := int64(r.Message().Memory())
-	b.sessions.roomToDefer.Add(-bytes)
-	whole := r.Pending()
-	whole.Add()
-	return &deferral{wait: ack.NewPending(func(code packets.ReasonCode) {
-		b.sessions.roomToDefer.Add(bytes)
-		whole.Finish(code)
-	})}
-}
-
-// entryFor returns a deferredEntry for e that follows an earlier one, which may be nil.
-func (d *deferral) entryFor(e *core.Entry, earlier *deferredEntry) *deferredEntry {
-	for _, known := range slices.Backward(d.entries) {
-		if known.earlier == earlier && known.entry.IsLike(e) {
-			return known
-		}
-	}
-	size := quota.Size{Len: 1, Bytes: e.Msg.Cost()}
-	if earlier != nil {
-		size = size.Plus(earlier.size)
-	}
-	if len(d.entries) == maxSharedEntries {
-		d.entries = d.entries[:0]
-	}
-	d.entries = append(d.entries, &deferredEntry{*e, d.wait, earlier, size})
-	return d.entries[len(d.entries)-1]
-}
-
-// endDeferral is called when all sessions on this node have taken the message.
-func (r *Routed) endDeferral() {
-	if r.deferral != nil {
-		r.deferral.wait.Finish(packets.Success)
-		r.deferral = nil
-		r.wasDeferred = true
-	}
-}
-
-// WasDeferred reports whether the message is a broadcast for absent clients on this node.
-func (r *Routed) WasDeferred() bool { return r.wasDeferred }
 
 // hasManyRecipients reports whether the routed message is a broadcast.
 func (batch *Batch) hasManyRecipients() bool {
-	return len(batch.matches) >= manyRecipients || batch.b.sleepsAtOnce()
+	return batch.recipients >= manyRecipients || batch.b.sleepsAtOnce()
 }
 
 // sharesEntry returns core.Entry.Broadcast for the routed message. The caller holds s.mu.
 func (s *Session) sharesEntry(batch *Batch, m *core.Message) bool {
 	cl := s.b.cluster
-	return batch.hasManyRecipients() && m.IsWorthSharing(len(batch.matches), s.queueSize().Bytes) &&
+	return batch.hasManyRecipients() && m.IsWorthSharing(batch.recipients, s.queue.Bytes()) &&
 		(cl == nil || cl.HasLevel(core.BroadcastLevel))
 }
 
-// mayDefer reports whether an entry for an absent client can be deferred. The caller holds s.mu.
-func (s *Session) mayDefer(batch *Batch, e *core.Entry) bool {
-	r := &batch.routed
+// WasDeferred reports whether the message is a broadcast for absent clients on this node.
+func (r *Routed) WasDeferred() bool { return r.wasDeferred }
+
+// isAwaited reports whether the publisher waits until the message is stored.
+func (r *Routed) isAwaited() bool {
+	return r.packet.QoS > 0 && r.durability != ack.DurabilityMemory
+}
+
+// isForManyAbsent reports whether the routed message should be deferred for absent clients.
+func (batch *Batch) isForManyAbsent() bool {
+	b, r := batch.b, &batch.routed
 	switch {
-	case !batch.hasManyRecipients() || e.Share != "" || s.refusing() != nil:
-		return false
-	case s.replays != nil:
-		return false // the entry must wait behind retained messages; see holdLast
-	case r.deferral == nil && s.b.sessions.roomToDefer.Load() <= 0:
-		return false
-	case r.packet.QoS == 0 || r.durability == ack.DurabilityMemory:
+	case !r.isAwaited() || b.journal == nil:
 		return false // no acknowledgement would keep the publisher from running ahead
-	case r.failoverIndex != 0 || r.mayRepeat:
-		return false // only the queue can tell whether it is a duplicate
-	case s.b.cluster == nil && (r.packet.QoS == 2 || e.Msg.ID.Origin <= storedWillOrigin):
+	case b.cluster == nil && (r.packet.QoS == 2 || r.id.Origin <= storedWillOrigin):
 		return false // all its entries belong to one commit; see BeginExchange
 	}
-	return s.phase == PhaseOwned && s.isPersistent() && !s.isAboutToMove() && !s.isFull(e.Msg)
+	absent := 0
+	for _, p := range batch.absent.Matches(&b.sessions.absent, r.packet.TopicName, mostCounted) {
+		if batch.mayQueueFor(p) {
+			absent++
+		}
+	}
+	batch.recipients += absent
+	return absent >= manyRecipients || absent > 0 && b.sleepsAtOnce()
 }
 
-// isFull is core.Session.Full, without waking the session. The caller holds s.mu.
-func (s *Session) isFull(m *core.Message) bool {
-	return s.limits.core.IsFull(core.Size(s.queueSize()), m.Cost())
+// deferForAbsent begins a broadcast, unless there is no room for it. adopted is the result of
+// adoptionFor. Without room, deferForAbsent waits for that.
+func (batch *Batch) deferForAbsent(adopted <-chan struct{}) bool {
+	b, r := batch.b, &batch.routed
+	bc := &broadcast{batch: batch.cloneRouted()}
+	if adopted != nil {
+		bc.batch.recipients = mostCounted // nobody knows yet
+	}
+	bytes := broadcastBytes + r.Message().Memory()
+	q := &b.sessions.broadcasts
+	b.sessions.mu.Lock()
+	if q.bytes >= memory.Buffer(maxBroadcastBytes) {
+		b.sessions.mu.Unlock()
+		b.awaitAdoption(adopted)
+		return false
+	}
+	batch.match() // a subscription may have moved since the last time
+	batch.recipients = bc.batch.recipients
+	q.last++
+	bc.number = q.last
+	q.list = append(slices.Clip(q.list), bc)
+	q.bytes += bytes
+	b.sessions.mu.Unlock()
+
+	r.wasDeferred = true
+	r.takers++
+	finish := func(packets.ReasonCode) {}
+	if r.isAwaited() {
+		r.Pending().Add()
+		finish = r.Pending().Finish
+	}
+	evicted := b.watchEviction()
+	b.wg.Go(func() {
+		b.awaitAdoption(adopted)
+		b.wakeRecipients(bc)
+		b.endBroadcast(bc, bytes, evicted).Then(finish)
+	})
+	return true
 }
 
-// deferEntry is take after mayDefer. The caller holds s.mu.
-func (s *Session) deferEntry(batch *Batch, e *core.Entry) {
+// cloneRouted returns a Batch with the routed message, in memory that outlives its packet.
+func (batch *Batch) cloneRouted() *Batch {
 	r := &batch.routed
-	e.SharesBody = s.sharesBody(batch, e)
-	e.Broadcast = s.sharesEntry(batch, e.Msg)
-	if r.deferral == nil {
-		r.deferral = s.b.newDeferral(r)
-	}
-	r.deferral.wait.Add()
-	s.deferred = r.deferral.entryFor(e, s.deferred)
-	s.updateQueuedBytes()
-	if !s.wakeDue {
-		s.wakeDue = true
-		s.b.sessions.toWake.add(r.deferral, s)
-	}
+	clone := &Batch{b: batch.b, recipients: batch.recipients}
+	clone.pub = publishOfShared(r.Message())
+	clone.pub.QoS, clone.pub.Retain = r.packet.QoS, r.packet.Retain
+	clone.routed = *r
+	c := &clone.routed
+	c.packet, c.seenBy = &clone.pub, slices.Clone(r.seenBy)
+	c.wait, c.batch, c.frame3, c.frame5, c.spaces = nil, nil, nil, nil, nil
+	c.store = true // on all shards
+	return clone
 }
 
-// queueDeferred moves the deferred entries to the queue, and makes their acknowledgements wait for
-// the store. The caller holds s.mu.
-func (s *Session) queueDeferred() {
-	var list []*deferredEntry
-	for d := s.deferred; d != nil; d = d.earlier {
-		list = append(list, d)
-	}
-	s.deferred = nil
-	store := s.b.journalOf(s.clientID)
-	for _, d := range slices.Backward(list) {
-		if s.isValid() {
-			s.queue.Push(d.entry)
-		} else {
-			d.wait.Fail(packets.ServerUnavailable) // the session's next owner lacks the message
+// wakeRecipients returns when all sessions have taken a broadcast, or the broker stops.
+func (b *Broker) wakeRecipients(bc *broadcast) {
+	var ids []string
+	b.sessions.absent.Match(bc.batch.pub.TopicName, func(p chunks.Pair) bool {
+		if !b.sessions.sleepsAfter(p.Member, bc.number) {
+			ids = append(ids, p.Member)
 		}
-		store.Enqueue(d.wait, ack.Durability(d.entry.Msg.Durability()))
-	}
-}
-
-// storeBroadcasts wakes the sessions with deferred entries, until the broker stops.
-func (b *Broker) storeBroadcasts() {
-	for b.life.Err() == nil {
-		portion := b.sessions.toWake.wakePortion()
-		if len(portion) == 0 {
-			select {
-			case <-b.sessions.toWake.added:
-			case <-b.life.Done():
-			}
-			continue
+		for len(ids) >= portionSessions {
+			ids = b.wakePortion(ids)
 		}
-		_ = b.FlushStore(b.life) // it only sets the pace; the acknowledgements have their own waits
-		for _, s := range portion {
-			s.visitIfAwake(s.sleep)
-		}
+		return b.life.Err() == nil
+	})
+	for len(ids) > 0 {
+		ids = b.wakePortion(ids)
 	}
 }
 
-// wakeQueue has the broadcasts with sessions that are still to be woken. A session is listed only
-// for the first of its broadcasts.
-type wakeQueue struct {
-	mu    sync.Mutex // taken after the lock of a session
-	turns []*deferral
-	added chan struct{}
+// sleepsAfter reports whether a session has fallen asleep after it has taken a broadcast.
+func (r *Sessions) sleepsAfter(id string, broadcast uint64) bool {
+	_, record := r.find(id)
+	return record != "" && readHead(record).lastBroadcast >= broadcast
 }
 
-func (q *wakeQueue) add(d *deferral, s *Session) {
-	q.mu.Lock()
-	defer q.mu.Unlock()
-	d.toWake = append(d.toWake, s)
-	if len(d.toWake) == 1 {
-		q.turns = append(q.turns, d)
-		syncx.Notify(q.added)
-	}
-}
-
-// next removes a session of the broadcast whose turn it is. It returns nil if there is none.
-func (q *wakeQueue) next() *Session {
-	q.mu.Lock()
-	defer q.mu.Unlock()
-	if len(q.turns) == 0 {
+// wakePortion waits for its turn, and lets some sessions take their broadcasts and fall asleep
+// again. It returns the ClientIDs of the others, or none if the broker stops.
+func (b *Broker) wakePortion(ids []string) (rest []string) {
+	q := &b.sessions.broadcasts
+	select {
+	case q.turn <- struct{}{}:
+		defer func() { <-q.turn }()
+	case <-b.life.Done():
 		return nil
 	}
-	d := q.turns[0]
-	q.turns[0] = nil
-	q.turns = q.turns[1:]
-	s := d.toWake[0]
-	d.toWake = d.toWake[1:]
-	if len(d.toWake) > 0 {
-		q.turns = append(q.turns, d)
+	list, last := b.sessions.inProgress()
+	n := min(len(ids), max(1, portionEntries/len(list)))
+	var portion []*Session
+	for _, id := range ids[:n] {
+		if b.sessions.sleepsAfter(id, last) {
+			continue // it was in the portion of another broadcast
+		}
+		if s := b.sessions.Get(id); s != nil {
+			portion = append(portion, s)
+		}
 	}
-	return s
+	// The waits only set the pace. The acknowledgements have their own.
+	for _, s := range portion {
+		_ = s.AwaitRead(b.life)
+	}
+	if len(portion) > 0 {
+		_ = b.FlushStore(b.life)
+	}
+	for _, s := range portion {
+		s.sleep()
+	}
+	return ids[n:]
 }
 
-// wakePortion wakes the next sessions, and returns them.
-func (q *wakeQueue) wakePortion() (portion []*Session) {
-	entries := 0
-	for len(portion) < portionSessions && entries < portionEntries {
-		s := q.next()
-		if s == nil {
-			break
-		}
-		portion = append(portion, s)
-		s.mu.Lock()
-		s.wakeDue = false
-		if s.deferred != nil {
-			entries += s.deferred.size.Len
-			s.wake()
-		}
-		s.mu.Unlock()
+func (r *Sessions) inProgress() (list []*broadcast, last uint64) {
+	r.mu.RLock()
+	defer r.mu.RUnlock()
+	return r.broadcasts.list, r.broadcasts.last
+}
+
+// endBroadcast forgets a broadcast, and returns what its acknowledgement must still wait for.
+func (b *Broker) endBroadcast(bc *broadcast, bytes int, evicted func() bool) *ack.Pending {
+	q := &b.sessions.broadcasts
+	q.giving.Lock()
+	batch := bc.batch
+	bc.batch = nil
+	q.giving.Unlock()
+	b.sessions.mu.Lock()
+	q.list = slices.DeleteFunc(slices.Clone(q.list), func(o *broadcast) bool { return o == bc })
+	q.bytes -= bytes
+	b.sessions.mu.Unlock()
+	batch.Flush()
+	r := &batch.routed
+	b.AwaitStored(r)
+	if evicted() || b.life.Err() != nil {
+		r.Refuse(packets.ServerUnavailable) // the next owner of some sessions lacks the message
 	}
-	return portion
+	return r.Pending()
+}
+
+// takeBroadcasts delivers the broadcasts that the session has missed. It returns false if the
+// session has fallen asleep. The caller holds no lock.
+func (s *Session) takeBroadcasts() (isLive bool) {
+	if !s.inAbsent.Load() {
+		return true
+	}
+	r := &s.b.sessions
+	r.broadcasts.giving.Lock()
+	defer r.broadcasts.giving.Unlock()
+	list, last := r.inProgress()
+	for _, bc := range list {
+		if bc.batch != nil && s.matchBroadcast(bc) {
+			bc.batch.updateClock()
+			s.b.routeLocal(bc.batch, false)
+		}
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.lastBroadcast = last
+	return s.phase != PhaseAsleep
+}
+
+// matchBroadcast sets the matches in the batch of a broadcast to the subscriptions for which the
+// session has missed it, and reports whether there are any.
+func (s *Session) matchBroadcast(bc *broadcast) bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if bc.number <= s.lastBroadcast || !s.inAbsent.Load() || !s.phase.lives() {
+		return false
+	}
+	batch := bc.batch
+	batch.matches = batch.matches[:0]
+	for sub := range s.subs.All() {
+		if !sub.shared && topics.Match(sub.filter, batch.pub.TopicName) {
+			batch.matches = append(batch.matches, sub)
+		}
+	}
+	return len(batch.matches) > 0
 }

@@ -154,7 +154,7 @@ func (c *Conn) runInterceptors() {
 // must return. The first n are those of deferQoS0, and the others are from the session's queue.
 func (c *Conn) nextToIntercept(list []core.Entry) (_ []core.Entry, n int) {
 	s := c.s
-	s.lock()
+	s.mu.Lock()
 	defer s.mu.Unlock()
 	check := &c.check
 	c.mu.Lock()
@@ -174,7 +174,7 @@ func (c *Conn) nextToIntercept(list []core.Entry) (_ []core.Entry, n int) {
 // nextToIntercept.
 func (c *Conn) sendIntercepted(list []core.Entry, deferred int, allowed []bool) {
 	s := c.s
-	s.lock()
+	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.conn != c {
 		return // messages that remain in the queue are checked again on the next connection

@@ -78,7 +78,7 @@ func (c *Conn) awaitResumed(rel *PendingPubRel) {
 			return
 		}
 		time.AfterFunc(pubRelRetryInterval, func() {
-			c.s.lock()
+			c.s.mu.Lock()
 			current := c.s.serves(c)
 			c.s.mu.Unlock()
 			if current {
@@ -101,7 +101,7 @@ func (s *Session) sendPubRel(c *Conn, rel *PendingPubRel, code packets.ReasonCod
 		c.kick(closeReason{code: code})
 		return
 	}
-	s.lock()
+	s.mu.Lock()
 	current := s.serves(c)
 	if current {
 		c.mu.Lock()

@@ -145,13 +145,13 @@ func (s *Session) Redirectable(before time.Time) (ok, lasting bool) {
 func (s *Session) redirectable(before time.Time) bool {
 	c := s.conn
 	return c != nil && c.local == nil && !c.bridge && c.closing.Load() == nil &&
-		c.listener.Value() != InProcess && !strings.HasPrefix(c.listener.Value(), "unix:") &&
+		*c.listener != InProcess && !strings.HasPrefix(*c.listener, "unix:") &&
 		!c.started.After(before)
 }
 
 // Redirect closes the connection with Use another server, if the session is Redirectable.
 func (s *Session) Redirect(before time.Time, reason, reference string) bool {
-	s.lock()
+	s.mu.Lock()
 	defer s.mu.Unlock()
 	ok := s.redirectable(before)
 	if ok {

@@ -59,7 +59,7 @@ func (s *Session) checkStallLater(w *stallWatch) {
 		evicted := s.b.watchEviction()
 		if reserved := s.checkStall(w); len(reserved) > 0 {
 			s.redeliver(reserved, evicted)
-			s.lock()
+			s.mu.Lock()
 			s.sendQueued(s.b.Nano()) // it may no longer be blocked
 			s.mu.Unlock()
 			w.conn.Flush()
@@ -70,7 +70,7 @@ func (s *Session) checkStallLater(w *stallWatch) {
 // checkStall decides whether the member has stalled, and then reserves messages for the others. The
 // checks end with the backlog or the connection.
 func (s *Session) checkStall(w *stallWatch) (reserved []core.Entry) {
-	s.lock()
+	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.conn != w.conn || s.phase != PhaseOwned || !s.queue.Blocked() {
 		if s.readExtras().stallWatch == w {

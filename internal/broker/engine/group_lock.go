@@ -59,7 +59,7 @@ func (s *Session) finishAcquire(err error) {
 		cl.Sleep(kv.RetryInterval)
 		stateOf = func(*core.Entry) core.LockState { return core.LockFree }
 	}
-	s.lock()
+	s.mu.Lock()
 	all := !s.phase.lives() || s.queue.ApplyLocks(stateOf)
 	s.mu.Unlock()
 	if !all && err == nil {
@@ -68,7 +68,7 @@ func (s *Session) finishAcquire(err error) {
 	if cl.Context().Err() != nil {
 		return
 	}
-	s.lock()
+	s.mu.Lock()
 	s.sendQueued(s.b.Nano())
 	c := s.conn
 	s.mu.Unlock()
@@ -175,7 +175,7 @@ func (cl *Cluster) awaitLocksStored() error {
 
 // DropAllLockedElsewhere calls dropLockedElsewhere for all sessions.
 func (cl *Cluster) DropAllLockedElsewhere() {
-	for _, s := range cl.b.sessions.all() {
+	for _, s := range cl.b.sessions.allLive() {
 		s.dropLockedElsewhere()
 	}
 }
@@ -184,7 +184,7 @@ func (cl *Cluster) DropAllLockedElsewhere() {
 func (s *Session) dropLockedElsewhere() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.phase != PhaseOwned || s.record != nil { // a sleeping session has no message of a group
+	if s.phase != PhaseOwned {
 		return
 	}
 	isSurplus := func(e *core.Entry) bool {

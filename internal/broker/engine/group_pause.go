@@ -14,7 +14,7 @@ const maxReadTime = 100 * time.Millisecond
 // The reader calls it before it waits for the cluster, and resume afterwards.
 func (c *Conn) pauseGroups() (resume func()) {
 	s := c.s
-	s.lock()
+	s.mu.Lock()
 	defer s.mu.Unlock()
 	if c.b.cluster == nil || s.conn != c || s.expiry > 0 || s.shares == 0 {
 		return func() {}
@@ -27,7 +27,7 @@ func (c *Conn) pauseGroups() (resume func()) {
 // resumeGroups ends one pause, and sends the messages that have waited.
 func (c *Conn) resumeGroups() {
 	s := c.s
-	s.lock()
+	s.mu.Lock()
 	if s.conn != c {
 		s.mu.Unlock()
 		return

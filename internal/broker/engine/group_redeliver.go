@@ -37,7 +37,7 @@ func (s *Session) redeliverGroups() {
 
 // redeliverReplicated is redeliverGroups without waiting. It reports whether messages have to wait.
 func (s *Session) redeliverReplicated() (waits bool) {
-	s.lock()
+	s.mu.Lock()
 	// The session may have left a group since it got messages from it.
 	if s.queue.Len() == 0 || s.phase != PhaseOwned || s.conn != nil || !s.mayRedeliver() {
 		s.mu.Unlock()
@@ -169,7 +169,7 @@ func (s *Session) redeliversAsEnded() bool {
 func (s *Session) finishRedelivery(e *core.Entry, chosen bool, code packets.ReasonCode,
 	evicted func() bool,
 ) {
-	s.lock()
+	s.mu.Lock()
 	switch {
 	case chosen && !code.IsError(), s.b.cluster != nil && s.b.cluster.isSurplus(e):
 		s.queue.CommitReserved(e.Seq)
@@ -379,7 +379,7 @@ func (s *Session) awaitRedelivered(life context.Context, evicted func() bool) bo
 	if s.AwaitQuiescent(ctx) == nil || life.Err() != nil || evicted() {
 		return true
 	}
-	s.lock()
+	s.mu.Lock()
 	reserved := s.queue.Reserved()
 	sweeps := s.paging.busy()
 	s.mu.Unlock()
@@ -402,7 +402,7 @@ func (s *Session) isEnding() bool { return s.phase == PhaseEnded && s.durable &&
 // clientHasReturned reports whether the client has sent a CONNECT since its session ended. It is
 // called only in a cluster.
 func (s *Session) clientHasReturned() bool {
-	s.lock()
+	s.mu.Lock()
 	epoch := s.epoch
 	s.mu.Unlock()
 	return s.b.cluster.IsSuperseded(s.clientID, epoch)

@@ -111,7 +111,7 @@ func (s *Session) owesAcknowledgement(group string) (*Conn, silence) {
 	if kind, _ := splitOwn(s.clientID); kind == ownBridge {
 		return nil, silence{} // the bridge on another node would wait for the same system
 	}
-	s.lock()
+	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.conn == nil || s.queue.InFlight() == 0 || !s.hasMessagesOf(group) {
 		return nil, silence{}

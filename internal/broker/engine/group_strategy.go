@@ -204,7 +204,7 @@ func (sub *Subscription) load() load {
 		return load{len(l.queue), l.bytes}
 	}
 	s := sub.s
-	s.lock()
+	s.mu.Lock()
 	defer s.mu.Unlock()
 	l := load{messages: s.queue.Len()}
 	if c := s.conn; c != nil {

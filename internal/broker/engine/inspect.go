@@ -24,13 +24,7 @@ import (
 // This file describes sessions for package inspect. Each description holds the session's lock for a
 // short time, and changes nothing.
 
-// From calls fn for the sessions whose ClientIDs are not less than first, in that order, until it
-// returns false. fn is called without a lock.
-func (r *Sessions) From(first string, fn func(*Session) bool) {
-	r.sorted.FromLocked(first, r.mu.RLocker())(fn)
-}
-
-// filterCounts counts the subscriptions on this node by their filters.
+// filterCounts counts the subscriptions in Broker.index by their filters.
 type filterCounts struct {
 	mu     sync.Mutex
 	counts sorted.Set[filterCount]
@@ -57,11 +51,30 @@ func (f *filterCounts) add(filter string, n int) {
 // FiltersFrom calls fn for the filters that are not less than first, in that order and with the
 // number of their subscriptions on this node, until it returns false.
 func (b *Broker) FiltersFrom(first string, fn func(filter string, count int) bool) {
-	for c := range b.filters.counts.FromLocked(first, &b.filters.mu) {
-		if !fn(c.filter, c.n) {
+	for {
+		filter, absent := b.sessions.absent.NextFilter(first)
+		live := b.filters.next(first)
+		if live.n > 0 && (absent == 0 || live.filter < filter) {
+			filter, absent = live.filter, 0
+		}
+		if live.filter != filter {
+			live.n = 0
+		}
+		if live.n+absent == 0 || !fn(filter, live.n+absent) {
 			return
 		}
+		first = filter + "\x01" // no filter has a zero byte
 	}
+}
+
+// next returns the first filter that is not less than first, if there is one.
+func (f *filterCounts) next(first string) filterCount {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	for c := range f.counts.From(first) {
+		return c
+	}
+	return filterCount{}
 }
 
 // connTraffic counts the packets of one connection.
@@ -107,7 +120,7 @@ type connFacts struct {
 func (c *Conn) facts() connFacts {
 	t := &c.traffic
 	return connFacts{
-		user: c.who.Load().principal.Name, listener: c.listener.Value(),
+		user: c.who.Load().principal.Name, listener: *c.listener,
 		mount: c.mount, remote: c.remote,
 		started: c.started.UnixNano(), version: c.version, cleanStart: c.cleanStart,
 		keepAlive: uint16(c.keepAlive * 2 / 3 / time.Second),
@@ -139,10 +152,10 @@ func (s *Session) state() string {
 // Summary describes the session, and returns the IP address of its client. ok is false if the
 // session has ended or is on another node.
 func (s *Session) Summary() (c view.Client, ip netip.Addr, ok bool) {
-	s.peek()
+	s.mu.Lock()
 	c, remote := s.summary()
-	ok = s.isValid()
-	s.endPeek()
+	ok = s.exists()
+	s.mu.Unlock()
 	if remote != nil { // its methods may be user code
 		c.Address = remote.String()
 		ip = admission.RemoteIP(remote)
@@ -188,7 +201,7 @@ func timeOf(nano int64) time.Time {
 
 // Detail describes the session, except for its subscriptions. payloads includes that of the will.
 func (s *Session) Detail(payloads bool) view.ClientDetail {
-	s.peek()
+	s.mu.Lock()
 	d := view.ClientDetail{
 		Tenant: s.creator.get().Tenant, QueueLimit: s.limits.QueuedMessages,
 		QueueBytesLimit: s.limits.QueuedBytes,
@@ -213,7 +226,7 @@ func (s *Session) Detail(payloads bool) view.ClientDetail {
 		}
 	}
 	w := s.will
-	s.endPeek()
+	s.mu.Unlock()
 	if remote != nil {
 		d.Address = remote.String()
 	}
@@ -353,7 +366,7 @@ func (s *Session) Subscriptions(keep func(filter, match string) bool,
 ) (list []view.ClientSubscription) {
 	s.mu.Lock()
 	for sub := range s.subs.All() {
-		if keep(sub.filter, sub.match()) && s.isValid() {
+		if keep(sub.filter, sub.match()) && s.exists() {
 			list = append(list, sub.describe())
 		}
 	}

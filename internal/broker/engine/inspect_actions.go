@@ -117,7 +117,7 @@ var errProgramSession = fmt.Errorf("%w: the session belongs to a bridge or Subsc
 // beginChange is mayChange for a session that no subscription of the program uses. It returns the
 // connection, which may be nil.
 func (s *Session) beginChange() (*Conn, error) {
-	s.lock()
+	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.conn != nil && s.conn.local != nil {
 		return nil, errProgramSession
@@ -131,7 +131,7 @@ func (b *Broker) storedSafely() ack.Durability { return max(b.durability, ack.Du
 // Disconnect closes the connection of the session, with the reason code and the texts of why. It
 // also works without a lease.
 func (s *Session) Disconnect(ctx context.Context, why *errs.Error) error {
-	s.lock()
+	s.mu.Lock()
 	c := s.conn
 	s.mu.Unlock()
 	switch {
@@ -218,7 +218,7 @@ func (s *Session) ClearQueue(ctx context.Context) (n int, err error) {
 }
 
 func (s *Session) clearQueue(ctx context.Context) (int, error) {
-	s.lock()
+	s.mu.Lock()
 	defer s.mu.Unlock()
 	err := s.mayChange()
 	if err == nil && s.durable && s.b.isStoreFailing(s.clientID) {
@@ -253,7 +253,7 @@ func (s *Session) clearQueue(ctx context.Context) (int, error) {
 
 // LastNumber returns the number of the message that was queued last.
 func (s *Session) LastNumber() uint64 {
-	s.lock()
+	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.queue.Last()
 }
@@ -287,7 +287,7 @@ func (s *Session) RemoveMessages(ctx context.Context, after, through uint64,
 		n++
 		return removal
 	}
-	s.lock()
+	s.mu.Lock()
 	err := s.mayChange()
 	if err == nil && s.durable && s.b.isStoreFailing(s.clientID) {
 		err = errCannotStoreChange
@@ -353,7 +353,7 @@ func (s *Session) prepareSubscription(ctx context.Context, p *packets.Subscripti
 		return nil, d, errs.WithCode(err, errs.ReasonCodeOf(err, packets.TopicFilterInvalid))
 	}
 	sub.s = s
-	s.lock()
+	s.mu.Lock()
 	// Session.subscribe applies this limit only while the client is connected.
 	full := s.subs.Get(sub.filter) == nil && s.subs.Len() >= s.limits.Subscriptions
 	persistent := s.isPersistent()
@@ -386,7 +386,7 @@ func (s *Session) Unsubscribe(ctx context.Context, filter string) (found bool, e
 	if _, err := s.beginChange(); err != nil {
 		return false, err
 	}
-	s.lock()
+	s.mu.Lock()
 	sub := s.subs.Get(filter)
 	err = s.mayChange()
 	switch {

@@ -56,11 +56,10 @@ func (b *Broker) recordDrop(e *metrics.DroppedEvent) {
 	if e.ClientID == "" || e.Reason == metrics.DropSessionEnded {
 		return
 	}
-	s := b.sessions.Get(e.ClientID)
-	if s == nil {
+	h := b.sessions.historyOf(e.ClientID)
+	if h == nil {
 		return
 	}
-	h := s.ensureHistory()
 	now := time.Now()
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -152,7 +151,7 @@ func (c *Conn) recordEnd(end *connEnd) {
 	if c.b.access.Authorize != nil {
 		f.principal = c.who.Load().principal
 	}
-	s.lock()
+	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.conn == c || s.conn == nil {
 		s.lastConn = &f

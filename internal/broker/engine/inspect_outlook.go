@@ -52,7 +52,7 @@ func (s *Session) Outlook(topic string, size int, qos, subscribed packets.QoS, i
 		QoS:         b.cfg.Compatibility.outgoing(subscribed, qos),
 		Intercepted: b.hooks.InterceptDeliver != nil,
 	}
-	s.lock()
+	s.mu.Lock()
 	defer s.mu.Unlock()
 	conn := s.queue.Conn()
 	p := packets.Publish{TopicName: strings.TrimPrefix(topic, conn.Mount), QoS: o.QoS, PacketID: 1}
@@ -151,7 +151,7 @@ func (s *Session) MayReceive(ctx context.Context, d *view.ClientSubscription, to
 }
 
 func (s *Session) ask(ctx context.Context, r *AccessRequest) AccessAnswer {
-	s.lock()
+	s.mu.Lock()
 	f := s.connFacts()
 	p := s.lastPrincipal()
 	known := p != nil || s.lastConn != nil || s.creator.get().Known
@@ -181,8 +181,6 @@ func (s *Session) lastPrincipal() *Principal {
 	switch {
 	case s.conn != nil:
 		return s.conn.who.Load().principal
-	case s.record != nil:
-		return s.record.principal
 	case s.lastConn != nil:
 		return s.lastConn.principal
 	}

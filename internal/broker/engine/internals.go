@@ -40,7 +40,7 @@ type SessionInternals struct {
 	Durable                 *bool
 	DisconnectedAt          *time.Time
 	Subs                    *sorted.Set[*Subscription]
-	Timer                   func() *time.Timer
+	ExpiresAt               *int64
 	Offered                 **transferOffer
 	Duplicates              func() *[]MsgID
 	PhaseData               func() *PhaseData
@@ -95,7 +95,7 @@ func (s *Session) Internals() SessionInternals {
 		Durable:                 &s.durable,
 		DisconnectedAt:          &s.disconnectedAt,
 		Subs:                    &s.subs,
-		Timer:                   func() *time.Timer { return s.timer },
+		ExpiresAt:               &s.expiresAt,
 		Offered:                 &s.offered,
 		Duplicates:              func() *[]MsgID { return &s.ensureExtras().duplicates },
 		PhaseData:               func() *PhaseData { return &s.ensureExtras().PhaseData },
@@ -118,7 +118,7 @@ func (s *Session) Internals() SessionInternals {
 		Collect:                 s.collect,
 		RecordDuplicate:         s.recordDuplicate,
 		ForgetEarlierDeliveries: s.forgetEarlierDeliveries,
-		Disown:                  s.disown,
+		Disown:                  func(next Phase) { s.Visit(func() { s.disown(next) }) },
 		Enter:                   s.enter,
 		IsMoving:                s.isMoving,
 		EncodeTransfer:          s.encodeTransfer,
@@ -383,6 +383,7 @@ type SessionsInternals struct {
 	Put        func(s *Session)
 	PutAfter   func(old *Session, s *Session) bool
 	Remove     func(s *Session)
+	RunTimers  func()
 	StopTimers func()
 }
 
@@ -392,7 +393,8 @@ func (r *Sessions) Internals() SessionsInternals {
 		Put:        r.put,
 		PutAfter:   r.putAfter,
 		Remove:     r.remove,
-		StopTimers: r.stopTimers,
+		RunTimers:  r.b.runTimers,
+		StopTimers: r.stopWills,
 	}
 }
 
@@ -572,7 +574,7 @@ func (f SessionFixture) Build() *Session {
 	return &Session{
 		clientID:         f.ClientID,
 		failoverIndex:    f.FailoverIndex,
-		earlierFailovers: &f.EarlierFailovers,
+		earlierFailovers: f.EarlierFailovers,
 	}
 }
 

@@ -17,7 +17,7 @@ func (c *Conn) countConnection() bool {
 		c.b.connLimits.RefuseSurplus(c.ticket)
 		return true
 	}
-	if c.b.connLimits.Admit(c.ticket, c.listener.Value(), c.remote, time.Now()) {
+	if c.b.connLimits.Admit(c.ticket, *c.listener, c.remote, time.Now()) {
 		return true
 	}
 	c.warnUnanswered()
@@ -46,8 +46,8 @@ func (c *Conn) uncountConnection() {
 // many. The same name in two tenants is that of two users.
 func (c *Conn) limitPrincipal(p *Principal) error {
 	own := 0
-	if s := c.b.sessions.Get(c.clientID); s != nil {
-		s.lock()
+	if s := c.b.sessions.Live(c.clientID); s != nil {
+		s.mu.Lock()
 		old := s.conn
 		s.mu.Unlock()
 		if old != nil && old != c {
@@ -67,7 +67,7 @@ func (c *Conn) limitPrincipal(p *Principal) error {
 // that of its listener. r may be nil.
 func (c *Conn) takeRates(r *admission.RateLimiters) {
 	c.rates = r
-	rate := r.Limiters(c.readExtras().ownRate, c.listener.Value())
+	rate := r.Limiters(c.readExtras().ownRate, *c.listener)
 	if rate != nil || c.extras != nil {
 		c.ensureExtras().rate = rate
 	}

@@ -126,7 +126,8 @@ func (b *tenantSource) Reclaim(ctx context.Context, a *quota.Account, bytes, flo
 
 // clientQueue is a session, and the size that its queue had.
 type clientQueue struct {
-	s        *Session
+	b        *Broker
+	clientID string
 	bytes    int64
 	messages int
 	oldest   int64 // when its first message arrived
@@ -140,18 +141,23 @@ func (q clientQueue) isSmall(limit int64) bool {
 // "" too.
 func (b *Broker) clientQueues() map[string][]clientQueue {
 	queues := make(map[string][]clientQueue)
-	for _, s := range b.sessions.all() {
-		s.peek()
-		c := s.charge
-		q := clientQueue{s, c.bytes, s.queueSize().Len, s.firstArrival()}
-		s.endPeek()
-		if c.bytes == 0 || s.own != nil {
-			continue
+	add := func(tenant string, q clientQueue) {
+		if q.bytes > 0 {
+			queues[""] = append(queues[""], q)
 		}
-		queues[""] = append(queues[""], q)
-		if tenant := c.account.Tenant(); tenant != "" {
+		if q.bytes > 0 && tenant != "" {
 			queues[tenant] = append(queues[tenant], q)
 		}
+	}
+	for _, s := range b.sessions.allLive() {
+		s.Visit(func() {
+			if c := s.charge; c.bytes > 0 && s.own == nil {
+				add(c.account.Tenant(), clientQueue{b, s.clientID, c.bytes, s.queue.Len(), s.firstArrival()})
+			}
+		})
+	}
+	for id, head := range b.sessions.sleeping() {
+		add(head.tenant, clientQueue{b, id, int64(head.size.Bytes), head.size.Len, head.arrivedAt})
 	}
 	return queues
 }
@@ -202,7 +208,7 @@ func dropOldest(ctx context.Context, queues []clientQueue, bytes int64, why caus
 			break
 		}
 		if q.bytes >= floor {
-			dropped += q.s.dropUnsent(ctx, 1, why)
+			dropped += q.dropUnsent(ctx, 1, why)
 		}
 	}
 	return dropped
@@ -241,14 +247,14 @@ func dropFromLongest(ctx context.Context, queues []clientQueue, bytes, floor int
 		if dropped >= bytes || q.bytes <= level || ctx.Err() != nil {
 			break
 		}
-		dropped += q.s.dropUnsent(ctx, min(q.bytes-level, bytes-dropped), why)
+		dropped += q.dropUnsent(ctx, min(q.bytes-level, bytes-dropped), why)
 	}
 	return dropped
 }
 
 // dropUnsent drops unsent messages until they have some bytes together, and returns their bytes.
 // It begins with those in memory, and then with the oldest in the store.
-func (s *Session) dropUnsent(ctx context.Context, bytes int64, why cause) int64 {
+func (q clientQueue) dropUnsent(ctx context.Context, bytes int64, why cause) int64 {
 	var dropped int64
 	w := &sweep{kind: sweepOrdered, reason: metrics.DropBrokerFull, cause: why}
 	w.wanted = func() bool { return dropped < bytes }
@@ -259,7 +265,10 @@ func (s *Session) dropUnsent(ctx context.Context, bytes int64, why cause) int64 
 		dropped += int64(e.Msg.Cost())
 		return fateDrop
 	}
-	s.lock()
+	s := q.b.sessions.Get(q.clientID).lockLive()
+	if s == nil {
+		return 0
+	}
 	defer s.mu.Unlock()
 	if !s.mayDrop() {
 		return 0

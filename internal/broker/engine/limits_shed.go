@@ -97,7 +97,7 @@ func (all *holdings) add(s *Session, pages bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	c := s.conn
-	if s.record != nil || s.own != nil || c != nil && c.local != nil {
+	if s.own != nil || c != nil && c.local != nil {
 		return
 	}
 	h := holder{s: s, pages: pages && s.isPersistent(), protected: s.isProtected()}
@@ -193,7 +193,7 @@ func (sh *shedder) run() {
 func (sh *shedder) measure() *holdings {
 	all := &holdings{seen: make(map[*core.Message]struct{})}
 	pages := sh.b.PagesQueues()
-	for _, s := range sh.b.sessions.all() {
+	for _, s := range sh.b.sessions.allLive() {
 		all.visited++
 		all.add(s, pages)
 	}
@@ -247,7 +247,7 @@ func (sh *shedder) observe(h holder, since observation) observation {
 // dropPart drops a part, from 0 to 1, of the queues that cannot go to the disk.
 func (h holder) dropPart(part float64) {
 	s := h.s
-	s.lock()
+	s.mu.Lock()
 	defer s.mu.Unlock()
 	if c := s.conn; c != nil {
 		c.mu.Lock()
@@ -271,7 +271,7 @@ func (h holder) dropPart(part float64) {
 }
 
 func (s *Session) disconnectForMemory() {
-	s.lock()
+	s.mu.Lock()
 	c := s.conn
 	s.mu.Unlock()
 	if c != nil && c.closing.Load() == nil {

@@ -74,7 +74,7 @@ func (b *Broker) settingOf(why cause) string {
 	if why.limit == causeShards {
 		return "the Storage, whose shards cannot take QoS 2 from a single broker: " + shardsRemedy
 	}
-	if s := b.sessions.Get(why.whose); why.limit == causeOwnQueue && s != nil {
+	if s := b.sessions.Live(why.whose); why.limit == causeOwnQueue && s != nil {
 		switch own := s.createdBy().Queue; {
 		case s.own != nil && own.Bytes > 0:
 			return "QueuedBytes of the bridge (its key queued-bytes, or rule-engine.queued-bytes)"
@@ -230,7 +230,7 @@ func (st *limitStatus) addOwnQueues() {
 	for _, s := range list {
 		all, groups := st.holdsUp(s)
 		full := all || len(groups) > 0
-		s.lock()
+		s.mu.Lock()
 		size, room, most := s.queueSize(), s.ownRoom(), s.own.parts.Most
 		tenant, part := s.own.parts.LargestLimited()
 		listed := s.own.listed

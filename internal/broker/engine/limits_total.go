@@ -85,6 +85,11 @@ func (s *Session) countNewInQuota(creator fsm.Creator, replaces bool) bool {
 	return true
 }
 
+// isFull is core.Session.Full. The caller holds s.mu.
+func (s *Session) isFull(m *core.Message) bool {
+	return s.limits.core.IsFull(core.Size(s.queueSize()), m.Cost())
+}
+
 // openAccount returns the account in which the session counts.
 func (s *Session) openAccount(tenant string) *quota.Account {
 	if s.own != nil {
@@ -242,7 +247,7 @@ var errTooManySubscriptions = &errs.Error{
 // creatorOf returns the creator of a client's session on this node, or, from the replicated state,
 // on any node.
 func (b *Broker) creatorOf(id string) (c fsm.Creator) {
-	if s := b.sessions.Get(id); s != nil {
+	if s := b.sessions.Peek(id); s != nil {
 		c = s.createdBy()
 	}
 	if !c.Known && b.cluster != nil {

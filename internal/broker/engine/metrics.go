@@ -8,6 +8,7 @@ import (
 	"github.com/shoalmq/shoal/internal/base/metrics"
 	"github.com/shoalmq/shoal/internal/broker/quota"
 	"github.com/shoalmq/shoal/internal/broker/sys"
+	core "github.com/shoalmq/shoal/internal/state/session"
 	"github.com/shoalmq/shoal/internal/state/table"
 	"github.com/shoalmq/shoal/packets"
 )
@@ -15,10 +16,10 @@ import (
 // Metrics returns the current metrics of this node. It may be called at any time.
 func (b *Broker) Metrics() metrics.Snapshot {
 	m := b.counters.Snapshot()
-	m.Sessions = b.sessions.len()
-	m.Subscriptions = b.index.Len()
+	m.Sessions = b.sessions.records.Len()
+	m.Subscriptions = b.index.Len() + b.sessions.absent.Len()
 	m.RetainedMessages = b.retainedStore.Len()
-	m.SessionsOffline = max(0, b.sessions.len()-int(b.counters.Online.Load()))
+	m.SessionsOffline = max(0, m.Sessions-int(b.counters.Online.Load()))
 	m.HeldBack = b.heldBack.Held()
 	m.QueuedBytes = b.totals.UsedByAll(quota.QueuedBytes)
 	for _, s := range b.own.allProtected() { // these count for no shared limit
@@ -54,8 +55,21 @@ type queueDepths struct {
 }
 
 type depths struct {
-	all, longest int
-	fullest      float64
+	all, inFlight, bytes, longest int
+	fullest                       float64
+}
+
+func (d *depths) add(size, limit core.Size) {
+	d.all += size.Len
+	d.bytes += size.Bytes
+	d.longest = max(d.longest, size.Len)
+	d.fullest = max(d.fullest, float64(size.Len)/float64(limit.Len),
+		float64(size.Bytes)/float64(limit.Bytes))
+}
+
+// queueLimit returns the limits of the queue. The caller holds s.mu.
+func (s *Session) queueLimit() core.Size {
+	return core.Size{Len: s.limits.QueuedMessages, Bytes: s.limits.QueuedBytes}
 }
 
 func (d *queueDepths) of(sessions *Sessions) (now depths) {
@@ -66,17 +80,16 @@ func (d *queueDepths) of(sessions *Sessions) (now depths) {
 		return d.last
 	}
 	d.mu.Unlock()
-	list := sessions.all()
-	for _, s := range list {
-		s.mu.Lock()
-		size := s.queueSize()
-		n, bytes := size.Len, size.Bytes
-		l := s.limits
-		s.mu.Unlock()
-		now = depths{now.all + n, max(now.longest, n), max(now.fullest,
-			float64(n)/float64(l.QueuedMessages), float64(bytes)/float64(l.QueuedBytes))}
+	for _, s := range sessions.allLive() {
+		s.Visit(func() {
+			now.inFlight += s.queue.InFlight()
+			now.add(core.Size(s.queueSize()), s.queueLimit())
+		})
 	}
-	if len(list) > 1000 {
+	for _, head := range sessions.sleeping() {
+		now.add(head.size, head.limit)
+	}
+	if sessions.records.Len() > 1000 {
 		d.mu.Lock()
 		defer d.mu.Unlock()
 		d.last = now
@@ -97,32 +110,17 @@ func (b *Broker) countSubscriptions() (all, shared int) {
 	for _, g := range groups {
 		shared += g.Count().All
 	}
-	return max(0, b.index.Len()-len(groups)) + shared, shared
-}
-
-// countMessages counts the messages in the sessions of this node.
-func (r *Sessions) countMessages() (inFlight, queued, bytes int) {
-	for _, s := range r.all() {
-		s.mu.Lock()
-		if s.record == nil {
-			inFlight += s.queue.InFlight()
-		}
-		size := s.queueSize()
-		queued += size.Len
-		bytes += size.Bytes
-		s.mu.Unlock()
-	}
-	return inFlight, queued, bytes
+	return max(0, b.index.Len()-len(groups)) + b.sessions.absent.Len() + shared, shared
 }
 
 // QueueSize returns the number and the size of the messages in the queue of a client. Both are 0
 // if its session is not on this node.
 func (b *Broker) QueueSize(clientID string) (messages, bytes int) {
-	s := b.sessions.Get(clientID)
+	s := b.sessions.Peek(clientID)
 	if s == nil {
 		return 0, 0
 	}
-	s.lock()
+	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.queue.Len(), s.queue.Bytes()
 }
@@ -192,10 +190,10 @@ func (s *sysSource) Snapshot() metrics.Snapshot { return (*Broker)(s).Metrics() 
 
 func (s *sysSource) Totals() sys.Totals {
 	b := (*Broker)(s)
-	inFlight, queued, bytes := b.sessions.countMessages()
+	d := b.depths.of(&b.sessions)
 	all, shared := b.countSubscriptions()
 	return sys.Totals{
-		Node: b.NodeName(), InFlight: inFlight, Queued: queued, QueuedBytes: bytes,
+		Node: b.NodeName(), InFlight: d.inFlight, Queued: d.all, QueuedBytes: d.bytes,
 		Subscriptions: all, Shared: shared,
 	}
 }

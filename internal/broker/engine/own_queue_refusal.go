@@ -170,7 +170,7 @@ func (b *Broker) findFullQueue(batch *Batch, byHandler bool) string {
 		switch t := t.(type) {
 		case *Subscription:
 			s := t.s
-			queues := s != nil && t.qos > 0 && !(t.noLocal && s == r.from)
+			queues := s != nil && t.qos > 0 && !t.excludes(r)
 			if queues && s.isFullFor(t, useReserve) && refuses(s.clientID) {
 				return s.clientID
 			}

@@ -107,7 +107,7 @@ func (s *Session) startRecount() {
 
 // readForRecount reads the queue, and replaces the counts unless that fails.
 func (s *Session) readForRecount(r *recount) {
-	s.lock()
+	s.mu.Lock()
 	needed := s.needsRecount()
 	if needed {
 		*r = recount{
@@ -128,7 +128,7 @@ func (s *Session) readForRecount(r *recount) {
 		}
 		return true
 	})
-	s.lock()
+	s.mu.Lock()
 	defer s.mu.Unlock()
 	if err == nil && s.charge.account != nil && !s.own.unused {
 		s.own.parts.Replace(r.sizes)

@@ -32,13 +32,18 @@ func (b *Broker) setProtected(names *protected.Names) {
 	if b.own.names.Swap(names) == nil && names == nil {
 		return
 	}
-	for _, s := range b.sessions.all() {
-		s.mu.Lock() // the others stay asleep
-		if s.own == nil && s.isNamed() != s.isProtected() {
-			s.wake()
-			s.reviewProtection()
-		}
-		s.mu.Unlock()
+	list := b.sessions.allLive()
+	for _, id := range names.Clients() {
+		list = append(list, b.sessions.Get(id))
+	}
+	for _, s := range list {
+		s.VisitLive(func(live *Session) {
+			if live.own == nil && live.isNamed() != live.isProtected() {
+				live.reviewProtection()
+			}
+			s = live
+		})
+		s.Activate() // only Broker.index finds a queue that refuses
 	}
 }
 
@@ -58,7 +63,7 @@ func (s *Session) isNamed() bool {
 	if names.HasClient(s.clientID) {
 		return true
 	}
-	if !names.HasGroups() || s.record != nil || s.shares == 0 {
+	if !names.HasGroups() || s.shares == 0 {
 		return false
 	}
 	for sub := range s.subs.All() {

@@ -46,7 +46,7 @@ func (st *limitStatus) addProtected() {
 
 func (st *limitStatus) addProtectedQueue(s *Session) {
 	all, groups := st.holdsUp(s)
-	s.lock()
+	s.mu.Lock()
 	if !s.isProtected() {
 		s.mu.Unlock()
 		return

@@ -379,12 +379,12 @@ func (c *Conn) closeWithoutAck(batch *Batch, slot AckSlot) *connEnd {
 	case batch.routed.reserves:
 		p := new(ackResult)
 		slot.Pending = p
-		c.s.lock()
+		c.s.mu.Lock()
 		c.s.queue.ReserveID(slot.ID, p) // until all recipients have the message or have refused it
 		c.s.mu.Unlock()
 		a.OnDone(func(packets.ReasonCode) { c.s.closeWithoutAck(slot) })
 	case slot.Type == packets.TypePubRec:
-		c.s.lock()
+		c.s.mu.Lock()
 		c.s.queue.Release(slot.ID)
 		c.s.mu.Unlock()
 		fallthrough

@@ -140,7 +140,7 @@ func (c *Conn) isOverfull() bool {
 	if c.s == nil {
 		return false
 	}
-	c.s.lock()
+	c.s.mu.Lock()
 	defer c.s.mu.Unlock()
 	return c.s.queue.Overfull()
 }

@@ -147,7 +147,7 @@ func (b *Broker) CannotPublish(m *Message, publisher string) bool {
 func (b *Broker) batchFor(m *Message, publisher string) *Batch {
 	batch := b.NewBatch()
 	batch.pub = publishOf(m)
-	batch.routed.begin(&batch.pub, publisher, b.sessions.Get(publisher), batch)
+	batch.routed.begin(&batch.pub, publisher, b.sessions.Peek(publisher), batch)
 	return batch
 }
 

@@ -40,7 +40,7 @@ type exchange struct {
 func (c *Conn) beginExchange(batch *Batch, p *packets.Publish) (x exchange) {
 	s := c.s
 	id := p.PacketID
-	s.lock()
+	s.mu.Lock()
 	defer s.mu.Unlock()
 	if !s.serves(c) {
 		return exchange{over: true, end: &connEnd{
@@ -101,7 +101,7 @@ func (c *Conn) catchUp(batch *Batch, p *packets.Publish) bool {
 // another node must not consider the message delivered if this node fails.
 func (s *Session) finishRouted(slot AckSlot, d ack.Durability, code packets.ReasonCode) {
 	p := slot.Pending
-	s.lock()
+	s.mu.Lock()
 	token, _ := s.queue.Pending(slot.ID)
 	switch {
 	case token != any(p): // the client has sent PUBREL meanwhile
@@ -135,7 +135,7 @@ func (s *Session) finishRouted(slot AckSlot, d ack.Durability, code packets.Reas
 // cannot say whether all recipients have the message. The client will send the message again.
 func (s *Session) closeWithoutAck(slot AckSlot) {
 	p := slot.Pending
-	s.lock()
+	s.mu.Lock()
 	if token, _ := s.queue.Pending(slot.ID); token == any(p) {
 		s.queue.UnreserveID(slot.ID)
 	}
@@ -154,7 +154,7 @@ func (s *Session) ackWhenStored(slot AckSlot, d ack.Durability) {
 	again := new(ackResult)
 	later := slot
 	later.Pending = again
-	s.lock()
+	s.mu.Lock()
 	token, _ := s.queue.Pending(slot.ID)
 	mine := token == any(p)
 	if mine {
@@ -237,7 +237,7 @@ func (c *Conn) routeAndReceive(batch *Batch, id uint16) (matched, leaseInDoubt b
 // duplicate. If the session is persistent, the identifier is stored before PUBREC is sent.
 func (c *Conn) received(batch *Batch, id uint16) {
 	s := c.s
-	s.lock()
+	s.mu.Lock()
 	s.queue.Receive(id)
 	persistent := s.isPersistent()
 	s.mu.Unlock()

@@ -58,7 +58,7 @@ func (c *Conn) answerRefused(batch *Batch, p *packets.Publish, r *refusal) *conn
 		if cl := c.b.cluster; cl != nil {
 			why := cl.redirectReason(r.reason)
 			end.code = why.code
-			end.reference = c.b.referenceFor(c.listener.Value(), why.reference)
+			end.reference = c.b.referenceFor(*c.listener, why.reference)
 		}
 		return end
 	case r.code == packets.ServerUnavailable || r.code == packets.ServerBusy:
@@ -78,7 +78,7 @@ func (c *Conn) answerRefused(batch *Batch, p *packets.Publish, r *refusal) *conn
 	if p.QoS == 2 {
 		slot.Type = packets.TypePubRec
 	}
-	c.s.lock()
+	c.s.mu.Lock()
 	defer c.s.mu.Unlock()
 	if c.s.conn != c {
 		return &connEnd{code: packets.SessionTakenOver, err: errConnClosed}

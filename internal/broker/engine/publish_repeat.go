@@ -55,7 +55,7 @@ func (c *Conn) earlierExchanges() *earlierExchanges {
 }
 
 func (s *Session) isResumed() bool {
-	s.lock()
+	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.resumed
 }

@@ -115,7 +115,7 @@ func (s *Session) sendRetained(batch *Batch, subs []*Subscription, isNew []bool,
 	subAck func(),
 ) {
 	var first *replay // nil if another goroutine sends them
-	s.lock()
+	s.mu.Lock()
 	subAck()
 	for i, sub := range subs {
 		rp := newReplay(sub, isNew[i], lastNumber, batch.nano)
@@ -161,7 +161,7 @@ func (s *Session) addReplay(rp *replay) {
 
 // endReplay removes the present replay and returns the next one, nil if there is none.
 func (s *Session) endReplay(batch *Batch, rp *replay) *replay {
-	s.lock()
+	s.mu.Lock()
 	defer s.mu.Unlock()
 	rp.dedup.end(rp.sub)
 	if len(rp.held) > 0 && s.phase.lives() {
@@ -183,7 +183,7 @@ func (s *Session) endReplay(batch *Batch, rp *replay) *replay {
 
 // replayRest sends the remaining messages, on its own goroutine.
 func (s *Session) replayRest() {
-	s.lock()
+	s.mu.Lock()
 	rp := s.replays.list[0]
 	wake := s.replays.wake
 	s.mu.Unlock()
@@ -240,7 +240,7 @@ func (b *Broker) replay(batch *Batch, s *Session, rp *replay) (done bool) {
 		}
 	}
 	rp.unsure = false
-	s.lock()
+	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.retainedQueued(rp)
 	// Until the last one has left the queue, a message of QoS 0 would pass it.
@@ -289,7 +289,7 @@ const (
 // meanwhile.
 func (s *Session) replayOne(batch *Batch, rp *replay, m *core.Message) replayResult {
 	sub := rp.sub
-	s.lock()
+	s.mu.Lock()
 	defer s.mu.Unlock()
 	// If the client has sent the filter again, the ordinary messages go to the later subscription.
 	current := s.subs.Get(sub.filter)

@@ -202,7 +202,7 @@ func (b *Broker) skipSentAsRetained(batch *Batch, sub *Subscription) {
 	}
 	s := sub.s
 	e := core.Entry{Msg: r.Message(), QoS: qos}
-	s.lock()
+	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.stores(&e) {
 		r.storeFor(s)

@@ -28,7 +28,7 @@ func (s *Session) markRetainedPending(pending []pendingSubscribe) (changed bool)
 				!s.b.hasRetained(sub) {
 				continue
 			}
-			s.lock()
+			s.mu.Lock()
 			changed = s.setRetainedPending(sub.filter, true) || changed
 			s.mu.Unlock()
 		}

@@ -43,8 +43,8 @@ func (b *Broker) route(batch *Batch) (matched, leaseInDoubt bool) {
 			return false, false
 		}
 	}
-	batch.match()
-	matched = b.routeLocal(batch, b.cluster == nil)
+	matched = batch.matchAll()
+	matched = b.routeLocal(batch, b.cluster == nil) || matched
 	if b.cluster != nil {
 		matched = b.cluster.node.Route(batch) || matched
 	}
@@ -114,20 +114,19 @@ func (b *Broker) routeLocal(batch *Batch, toGroups bool) (matched bool) {
 	if len(batch.overlap) > 0 {
 		b.deliverOverlapping(batch)
 	}
-	r.endDeferral()
 	return matched
 }
 
 // routeHere routes a message of the broker to the sessions and shared groups of this node.
 func (b *Broker) routeHere(batch *Batch) {
-	batch.match()
+	batch.matchAll()
 	b.routeLocal(batch, true)
 }
 
 // RouteToSessions delivers the routed message to the subscriptions on this node that are not
 // shared.
 func (b *Broker) RouteToSessions(batch *Batch) {
-	batch.match()
+	batch.matchAll()
 	b.routeLocal(batch, false)
 }
 

@@ -4,6 +4,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/shoalmq/shoal/internal/base/chunks"
 	"github.com/shoalmq/shoal/internal/base/metrics"
 	"github.com/shoalmq/shoal/packets"
 	"github.com/shoalmq/shoal/topics"
@@ -33,6 +34,10 @@ type Batch struct {
 	routed    Routed
 	matches   []target // of the routed message; see match
 	recent    topics.Recent[target]
+	// These are for matchAll. recipients also counts those for whom the message is deferred.
+	absent     chunks.Recent
+	woken      []target
+	recipients int
 
 	overlap      []*Subscription
 	memberMoving bool // a member is moving to another node; see DeliverShared
@@ -123,17 +128,13 @@ func (batch *Batch) serving() bool {
 	return batch.served
 }
 
-// match finds the subscribers and shared groups on this node for the routed message.
+// match finds the subscribers and shared groups in Broker.index for the routed message.
 func (batch *Batch) match() {
-	if cl := batch.b.cluster; cl != nil {
-		if batch.routed.packet.Retain {
-			cl.rounds.NeedRound()
-		}
-		if cl.unrestored.Load() {
-			cl.node.RestoreSubscribers(batch.routed.packet.TopicName)
-		}
+	if cl := batch.b.cluster; cl != nil && batch.routed.packet.Retain {
+		cl.rounds.NeedRound()
 	}
 	batch.matches = batch.recent.Matches(batch.b.index, batch.routed.packet.TopicName)
+	batch.recipients = len(batch.matches)
 }
 
 // HasMatches reports whether at least n subscribers and shared groups on this node match the routed
@@ -157,7 +158,9 @@ func (batch *Batch) Release() {
 	batch.pub.Payload = nil
 	batch.routed.Reset()
 	batch.matches = nil
+	batch.woken = nil
 	batch.recent.Forget()
+	batch.absent.Forget()
 	if batch.ext != nil {
 		batch.ext.Reset()
 	}

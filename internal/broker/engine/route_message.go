@@ -57,8 +57,7 @@ type Routed struct {
 	takers, refusals int32
 	// taker is the member of the shared group that has taken a message which is redelivered.
 	taker       *Session
-	deferral    *deferral // nil unless sessions are deferring the message
-	wasDeferred bool
+	wasDeferred bool // see deferForAbsent
 
 	// origin identifies the exchange with the publisher; it is nil unless the message may be
 	// published again through another node. seen is set if the sessions on this node that are not
@@ -194,15 +193,11 @@ func (r *Routed) storeFor(s *Session) {
 
 // isFor reports whether a session gets a rerouted message.
 func (r *Routed) isFor(s *Session) bool {
-	var earlier []uint64
-	if s != nil && s.earlierFailovers != nil {
-		earlier = *s.earlierFailovers
+	if s == nil || s.failoverIndex < r.failoverIndex || r.isSeenBy(s) {
+		return false
 	}
+	earlier := s.earlierFailovers
 	switch {
-	case s == nil || s.failoverIndex < r.failoverIndex:
-		return false
-	case r.isSeenBy(s):
-		return false
 	case r.heldBack:
 		return s.failoverIndex == r.failoverIndex
 	case s.failoverIndex == r.failoverIndex:

@@ -12,11 +12,12 @@ import (
 	"github.com/shoalmq/shoal/internal/state/fsm"
 	core "github.com/shoalmq/shoal/internal/state/session"
 	"github.com/shoalmq/shoal/internal/store/kv"
+	"github.com/shoalmq/shoal/internal/store/spool"
 	"github.com/shoalmq/shoal/packets"
 )
 
-// Session is a client's session on this node: the protocol state (core), and what the broker
-// knows about it.
+// Session is a client's session on this node while it is live: the protocol state (core), and what
+// the broker knows about it. session_sleep.go says how it becomes a record.
 //
 // It has no goroutine. The reader of its connection, the readers of publishers, timers and the
 // requests of other nodes all use it with mu held, which guards the fields below it unless their
@@ -33,7 +34,9 @@ type Session struct {
 	// several is set while the session has more than one subscription, so that one message can
 	// match several of them.
 	several atomic.Bool
-	expiry  uint32 // guarded by mu
+	// inAbsent is set while the subscriptions are in Sessions.absent, and changes with mu held.
+	inAbsent atomic.Bool
+	expiry   uint32 // guarded by mu
 	// term is the term of this node in which it got the session; see IsOutdated.
 	term    atomic.Uint64
 	created int64                   // when this node got the session, in Unix nanoseconds
@@ -43,45 +46,35 @@ type Session struct {
 	// if it did not; see node/failover.go.
 	failoverIndex uint64
 	// earlierFailovers are the log indexes at which the session had failed over before, in order.
-	// It is nil if there are none.
-	earlierFailovers *[]uint64
+	earlierFailovers []uint64
 
 	mu      sync.Mutex // taken before Conn.mu; never held across I/O or user code
 	phase   Phase
 	durable bool // the journal stores the session; see setDurable
 	began   view.BeginCause
-	// These are set while the session is in Sessions.toSleep, Sessions.toWake and Sessions.toCheck.
-	sleepDue, wakeDue, checkDue bool
+	// These are set while the session waits for letSessionsSleep, and for checkAbsent.
+	sleepDue, checkDue bool
 	// rightsStamp says when the subscriptions were checked, and is 0 if they were not; see stampOf.
-	rightsStamp uint16
-	conn        *Conn // nil while the client is disconnected
-	// Either awakeState or record is nil; see session_sleep.go.
-	*awakeState
-	record       *sleepRecord
-	deferred     *deferredEntry // the last one, or nil
-	extras       *sessionExtras // nil while none of them is set
-	restrictions *restrictions  // nil if the client may read all topics of subs
-	limits       *activeLimits  // for the client that connected last
-	charge       charge
-	subs         sorted.Set[*Subscription]
-	will         *Will
-	timer        *time.Timer
-	offered      *transferOffer // nil if no other node has asked for the session
-	replays      *replays       // retained messages that are still to be sent, or nil
-}
+	rightsStamp   uint16
+	conn          *Conn          // nil while the client is disconnected
+	lastBroadcast uint64         // the last one that it has taken, while inAbsent is set
+	unread        *UnreadSession // nil unless the queue is only in the store of the cluster
+	extras        *sessionExtras // nil while none of them is set
+	restrictions  *restrictions  // nil if the client may read all topics of subs
+	limits        *activeLimits  // for the client that connected last
+	charge        charge
+	subs          sorted.Set[*Subscription]
+	will          *Will
+	expiresAt     int64          // its time in Sessions.timers, or 0
+	offered       *transferOffer // nil if no other node has asked for the session
+	replays       *replays       // retained messages that are still to be sent, or nil
 
-// awakeState is the part of a Session that it lacks while it sleeps. A new field must be in the
-// record, or keep the session awake; see Session.isIdle.
-//
-// With more than 416 bytes, it would share its pages with the garbage of packets.Connect, and an
-// idle connection would take a seventh more memory.
-type awakeState struct {
 	queue   core.Session
-	shares  int32    // number of shared subscriptions
-	storing bool     // QoS 2 messages are sent only when they are stored
-	resumed bool     // the last CONNACK had Session Present
-	paging  *paging  // nil until the queue is paged
-	sums    *summary // nil unless a single broker has paged the queue
+	shares  int32         // number of shared subscriptions
+	storing bool          // QoS 2 messages are sent only when they are stored
+	resumed bool          // the last CONNACK had Session Present
+	paging  *paging       // nil until the queue is paged
+	sums    spool.Summary // of a single broker
 	// changes belongs to the store, which records there what it has not stored yet; nil if there is
 	// nothing.
 	changes any
@@ -105,8 +98,11 @@ type awakeState struct {
 	lastTransferred uint64
 }
 
-func (s *Session) initAwakeState() {
-	s.awakeState = &awakeState{queue: *core.New(&s.limits.core, (*SessionLog)(s), &s.b.rings)}
+func (s *Session) initQueue() { s.queue = *core.New(&s.limits.core, (*SessionLog)(s), &s.b.rings) }
+
+// queueSize returns the size of the queue. The caller holds s.mu.
+func (s *Session) queueSize() quota.Size {
+	return quota.Size{Len: s.queue.Len(), Bytes: s.queue.Bytes()}
 }
 
 // sessionExtras are needed only around a move, a failover or a change of rights, or for a slow
@@ -166,9 +162,6 @@ func (s *Session) releaseExtras() {
 // ClientID returns the ClientID.
 func (s *Session) ClientID() string { return s.clientID }
 
-// Key implements sorted.Keyed.
-func (s *Session) Key() string { return s.clientID }
-
 // Queue returns the protocol state and the messages. The caller holds the session's lock.
 func (s *Session) Queue() *core.Session { return &s.queue }
 
@@ -190,9 +183,12 @@ func (s *Session) Changes() any { return s.changes }
 // FailoverIndex returns the log index of the failover that brought the session here, or 0.
 func (s *Session) FailoverIndex() uint64 { return s.failoverIndex }
 
+// Created returns when this node has got the session, in Unix nanoseconds.
+func (s *Session) Created() int64 { return s.created }
+
 // LastTransferred returns the number of the last entry from the previous owner node.
 func (s *Session) LastTransferred() uint64 {
-	s.lock()
+	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.lastTransferred
 }
@@ -205,7 +201,7 @@ func (s *Session) version() packets.Version { return s.queue.Version() }
 // detachConn detaches the session's connection and returns it, or nil if there is none. After this,
 // the connection neither delivers nor acknowledges messages [MQTT-3.1.4-3].
 func (s *Session) detachConn() *Conn {
-	s.lock()
+	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.takeConn()
 }
@@ -271,7 +267,7 @@ func (b *Broker) newSession(id string) *Session {
 			parts: quota.Parts{Accounts: &b.totals.Accounts, HasLimit: b.hasQueueLimit},
 		}
 	}
-	s.initAwakeState()
+	s.initQueue()
 	if b.cluster != nil {
 		s.term.Store(b.cluster.Term())
 	}
@@ -318,7 +314,7 @@ func (s *Session) send(c *Conn, now int64) {
 // the result of Will.cancelByClient.
 func (c *Conn) detach() (cancelled <-chan struct{}) {
 	s := c.s
-	s.lock()
+	s.mu.Lock()
 	if s.conn != c {
 		s.mu.Unlock()
 		return nil // the client connected again, and closeConn has done the rest

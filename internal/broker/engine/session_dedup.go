@@ -47,12 +47,12 @@ func (s *Session) hasSeen(id MsgID) bool {
 	return seen
 }
 
-// ensureSeen creates the seen set, and the timer that frees it.
+// ensureSeen creates the seen set, and the timer that frees it when no copy can arrive any more.
 func (s *Session) ensureSeen() {
 	if s.readExtras().seen == nil {
 		s.ensureExtras().seen = make(map[MsgID]struct{})
 		s.ensureExtras().seenUntil = s.b.Now().Add(RerouteTimeout).UnixNano()
-		time.AfterFunc(RerouteTimeout, s.expireSeen)
+		s.b.sessions.addTimer(s.b.sessions.timeAfter(RerouteTimeout+1), s.clientID)
 	}
 }
 
@@ -92,15 +92,6 @@ func (s *Session) forgetSeen(now int64) time.Duration {
 	s.extras.watermarks = nil
 	s.releaseExtras()
 	return 0
-}
-
-// expireSeen frees the seen set when no copy of its messages can arrive any more.
-func (s *Session) expireSeen() {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if left := s.forgetSeen(s.b.Nano()); left > 0 && s.b.cluster.Context().Err() == nil {
-		time.AfterFunc(left, s.expireSeen)
-	}
 }
 
 // Stream identifies the messages that one publisher sent through one node. They reach every other

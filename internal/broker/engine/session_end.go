@@ -12,7 +12,7 @@ import (
 
 // End ends the session and deletes its state [MQTT-4.1.0-2]. It may be called twice.
 func (s *Session) End() {
-	s.lock()
+	s.mu.Lock()
 	cleanUp := s.markEnded()
 	s.mu.Unlock()
 	cleanUp()
@@ -21,7 +21,7 @@ func (s *Session) End() {
 // markEnded ends the session, so that no client can resume it. The caller holds s.mu, and calls
 // cleanUp after it has released the lock.
 func (s *Session) markEnded() (cleanUp func()) {
-	if s.cleared != nil {
+	if s.cleared != nil || s.phase == PhaseAsleep {
 		return func() {}
 	}
 	s.releaseAllHeld(s.b.Nano())
@@ -31,6 +31,7 @@ func (s *Session) markEnded() (cleanUp func()) {
 	s.recordLastNumber()
 	s.removeFromQuota()
 	s.stopExpiry()
+	s.removeFromAbsent()
 	subs := slices.Collect(s.subs.All())
 	var left []core.Entry
 	if s.queue.Paged() != nil {
@@ -72,7 +73,7 @@ func (s *Session) markEnded() (cleanUp func()) {
 			// successor redelivers its messages. The successor may be this node, when it has joined
 			// again.
 			moved = evicted() || s.b.cluster != nil && s.b.cluster.Context().Err() != nil
-			s.lock()
+			s.mu.Lock()
 			moved = moved || s.b.life.Err() != nil && (s.paging.busy() || s.queue.Reserved() > 0)
 			forget()
 			s.mu.Unlock()
@@ -133,7 +134,7 @@ func (s *Session) notifyIfQuiescent() {
 // that are being redelivered would stay in the replicated state, and the successor of the next
 // owner node would find them there, although other members have them.
 func (s *Session) AwaitQuiescent(ctx context.Context) error {
-	s.lock()
+	s.mu.Lock()
 	if s.isQuiescent() {
 		s.mu.Unlock()
 		return nil
@@ -153,7 +154,7 @@ func (s *Session) AwaitQuiescent(ctx context.Context) error {
 
 // HasEnded reports whether the session has ended on this node.
 func (s *Session) HasEnded() bool {
-	s.lock()
+	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.cleared != nil
 }

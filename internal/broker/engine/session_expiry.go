@@ -130,30 +130,19 @@ func dropIf(chosen func(*core.Entry) bool) func(*core.Entry) fate {
 // s.mu.
 func (p *pager) watch(s *Session) {
 	s.countPaged()
-	paged := s.queue.Paged()
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	if paged == nil || paged.FirstExpiry == 0 || !s.phase.lives() {
-		delete(p.expiring, s)
-	} else if p.expiring[s] != paged.FirstExpiry {
-		p.expiring[s] = paged.FirstExpiry
+	var first int64
+	if paged := s.queue.Paged(); paged != nil && s.phase.lives() {
+		first = paged.FirstExpiry
+	}
+	if first == s.paging.watched {
+		return
+	}
+	p.expiring.Remove(s.paging.watched, s.clientID)
+	s.paging.watched = first
+	if first != 0 {
+		p.expiring.Add(first, s.clientID)
 		syncx.Notify(p.earlier)
 	}
-}
-
-// due returns the sessions with paged messages that have expired, and the time until the next one.
-func (p *pager) due(now int64) (list []*Session, next time.Duration) {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	next = math.MaxInt64
-	for s, at := range p.expiring {
-		if at <= now {
-			list = append(list, s)
-		} else {
-			next = min(next, time.Duration(at-now))
-		}
-	}
-	return list, next
 }
 
 // expiryPause returns the pause after a search for expired messages, which limits their share of
@@ -166,7 +155,10 @@ func expiryPause(began time.Time) time.Duration {
 func (b *Broker) removeExpired() {
 	for {
 		began := time.Now()
-		list, next := b.pager.due(b.Nano())
+		var list []string
+		for _, id := range b.pager.expiring.Due(b.Nano()) {
+			list = append(list, id)
+		}
 		b.sweepAllExpired(list)
 		pause := expiryPause(began)
 		if !syncx.Sleep(b.life, pause) {
@@ -177,7 +169,7 @@ func (b *Broker) removeExpired() {
 		}
 		select {
 		case <-b.pager.earlier:
-		case <-time.After(min(next-pause, 24*time.Hour)):
+		case <-time.After(min(time.Duration(b.pager.expiring.Next()-b.Nano()), 24*time.Hour)):
 		case <-b.life.Done():
 			return
 		}
@@ -185,14 +177,18 @@ func (b *Broker) removeExpired() {
 }
 
 // sweepAllExpired sweeps a few sessions at a time. It does not wait long for one that is held up.
-func (b *Broker) sweepAllExpired(list []*Session) {
+func (b *Broker) sweepAllExpired(ids []string) {
 	const together, patience = 16, 5 * time.Second
-	for some := range slices.Chunk(list, together) {
+	for some := range slices.Chunk(ids, together) {
 		done := make(chan struct{}, len(some))
-		for _, s := range some {
-			s.Visit(func() { s.sweepExpired(func() { done <- struct{}{} }) })
+		waiting := 0
+		for _, id := range some {
+			b.sessions.Get(id).VisitLive(func(s *Session) {
+				waiting++
+				s.sweepExpired(func() { done <- struct{}{} })
+			})
 		}
-		for waiting, timeout := len(some), time.After(patience); waiting > 0; waiting-- {
+		for timeout := time.After(patience); waiting > 0; waiting-- {
 			select {
 			case <-done:
 			case <-timeout:
@@ -217,8 +213,8 @@ func (b *Broker) expireInMemory() {
 			running.Store(false)
 			began = time.Now()
 			more := false
-			for _, s := range b.sessions.all() {
-				s.visitIfAwake(func() {
+			for _, s := range b.sessions.allLive() {
+				s.Visit(func() {
 					if s.phase == PhaseOwned && !s.isAboutToMove() {
 						s.queue.ExpireDue(b.Nano())
 					}

@@ -19,7 +19,11 @@ type FailoverSession = fsm.FailoverSession
 func (cl *Cluster) RestoreSession(in *FailoverSession) *Session {
 	old, s := cl.beginRestore(in)
 	s.restoreContents(in)
-	cl.exposeRestored(old, s, in)
+	for filter, record := range in.Stored.Subscriptions.All() {
+		s.restoreSubscription(filter, record)
+	}
+	s.Visit(s.countInQuota) // messages reach it through its subscriptions already
+	cl.putRestored(old, s)
 	return s
 }
 
@@ -28,9 +32,7 @@ func (cl *Cluster) RestoreSession(in *FailoverSession) *Session {
 func (cl *Cluster) beginRestore(in *FailoverSession) (old, s *Session) {
 	b := cl.b
 	old = b.sessions.Get(in.ClientID)
-	if old != nil {
-		old.Abandon() // the replicated state is newer
-	}
+	old.Abandon() // the replicated state is newer
 	s = b.newSession(in.ClientID)
 	s.enter(PhaseRestoring)
 	s.forgetEarlierDeliveries()
@@ -44,9 +46,7 @@ func (cl *Cluster) beginRestore(in *FailoverSession) (old, s *Session) {
 		s.setCreator(in.Stored.Creator())
 	}
 	s.fence = FenceOf(&in.Placement)
-	if len(in.Placement.EarlierFailovers) > 0 {
-		s.earlierFailovers = new(in.Placement.EarlierFailovers)
-	}
+	s.earlierFailovers = in.Placement.EarlierFailovers
 	s.disconnectedAt = b.Now()
 	return old, s
 }
@@ -54,10 +54,7 @@ func (cl *Cluster) beginRestore(in *FailoverSession) (old, s *Session) {
 // restoreContents restores all of a session but its subscriptions. The caller holds s.mu, unless no
 // other goroutine knows the session yet.
 func (s *Session) restoreContents(in *FailoverSession) {
-	s.expiry = in.Stored.Expiry
-	if in.Stored.DisconnectedAt != 0 {
-		s.disconnectedAt = time.Unix(in.Stored.DisconnectedAt, 0)
-	}
+	s.restoreExpiry(in)
 	for _, e := range in.Stored.Entries {
 		if e.State != core.Done && !in.IsForOthers(&e) {
 			e.PossiblyDelivered = e.PossiblyDelivered ||
@@ -80,30 +77,36 @@ func (s *Session) restoreContents(in *FailoverSession) {
 	}
 }
 
-// exposeRestored lets messages and clients find a session from beginRestore.
-func (cl *Cluster) exposeRestored(old, s *Session, in *FailoverSession) {
-	for filter, record := range in.Stored.Subscriptions.All() {
-		s.restoreSubscription(filter, record)
+func (s *Session) restoreExpiry(in *FailoverSession) {
+	s.expiry = in.Stored.Expiry
+	if in.Stored.DisconnectedAt != 0 {
+		s.disconnectedAt = time.Unix(in.Stored.DisconnectedAt, 0)
 	}
-	s.Visit(s.countInQuota) // messages reach it through its subscriptions already
-	cl.putRestored(old, s)
 }
 
 func (s *Session) restoreSubscription(filter string, record []byte) {
+	sub, d := s.readRestored(filter, record)
+	if sub == nil {
+		return
+	}
+	if _, err := s.subscribe(sub, d); err != nil {
+		s.b.log.Error("a subscription is not restored after the loss of its node, "+
+			"because it is not allowed", "client_id", s.clientID, "topic", filter, "error", err)
+	}
+}
+
+// readRestored decodes a stored subscription. It returns nil if that is damaged or not allowed.
+func (s *Session) readRestored(filter string, record []byte) (*Subscription, decision) {
 	r := codec.NewReader(record)
 	sub, err := s.b.readSubscription(r)
 	if err != nil {
 		s.b.log.Error("cannot restore a subscription after the loss of its node",
 			"client_id", s.clientID, "topic", filter, "error", err)
 	}
-	if sub == nil {
-		return
+	if sub != nil {
+		sub.s = s
 	}
-	sub.s = s
-	if _, err := s.subscribe(sub, s.b.readSuspension(r)); err != nil {
-		s.b.log.Error("a subscription is not restored after the loss of its node, "+
-			"because it is not allowed", "client_id", s.clientID, "topic", filter, "error", err)
-	}
+	return sub, s.b.readSuspension(r)
 }
 
 // restoreBacklog is the part of RestoreSession for the entries that stay in the store.
@@ -136,12 +139,13 @@ func (s *Session) restoreBacklog(in *FailoverSession) {
 // FinishRestore appends to the restored queue the messages that were on their way to the failed
 // node, and then those that arrived here since.
 func (s *Session) FinishRestore() {
-	s.lock()
+	s.mu.Lock()
 	defer s.mu.Unlock()
 	restoring := s.readExtras().PhaseData
 	if !s.enter(PhaseOwned) {
 		return
 	}
+	s.unread = nil
 	s.setDurable(true)
 	s.dropGroupDuplicates()
 	s.b.journal.Restored(s, restoring.Rewrite)
@@ -182,7 +186,7 @@ func (cl *Cluster) RestoreFromColdStart(in *FailoverSession) *Session {
 	fsm.MarkPossiblyDelivered(in.Stored.Entries)
 	in.Backlog.InDoubt = max(in.Backlog.InDoubt, in.Backlog.LastPaged)
 	s := cl.RestoreSession(in)
-	s.lock()
+	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.b.pager != nil && s.queue.Len() > 0 {
 		s.pagingState().unstored = true // until Replaced
@@ -198,10 +202,7 @@ func (cl *Cluster) RestoreFromColdStart(in *FailoverSession) *Session {
 func (cl *Cluster) putRestored(old, s *Session) {
 	for !cl.b.sessions.putAfter(old, s) {
 		old = cl.b.sessions.Get(s.clientID)
-		if old == nil {
-			continue
-		}
-		if old.isOwned() {
+		if old != nil && old.isOwned() {
 			s.Abandon() // the client has a new session
 			return
 		}
@@ -213,7 +214,7 @@ func (cl *Cluster) putRestored(old, s *Session) {
 // state, so that the session need not be read.
 func (cl *Cluster) IsCurrent(s *Session) bool {
 	placed := cl.State().Placement(s.clientID)
-	s.lock()
+	s.mu.Lock()
 	defer s.mu.Unlock()
 	return placed != nil && placed.Owner == cl.Name() && FenceOf(placed) == s.fence &&
 		s.phase.lives()
@@ -222,7 +223,7 @@ func (cl *Cluster) IsCurrent(s *Session) bool {
 // forgetEarlierDeliveries forgets the local deliveries to earlier sessions of the client on this
 // node. Their messages are not in s, so s must take them if they come again.
 func (s *Session) forgetEarlierDeliveries() {
-	s.lock()
+	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.phase.lives() {
 		s.b.cluster.State().Delivered.ForgetLocalOf(s.clientID)
@@ -232,21 +233,23 @@ func (s *Session) forgetEarlierDeliveries() {
 // SetTerm sets the term of this node in which it has restored the session.
 func (s *Session) SetTerm(term uint64) { s.term.Store(term) }
 
-// MarkAllEvicted puts all sessions into PhaseEvicted, after the cluster has evicted this node.
+// MarkAllEvicted puts the live sessions into PhaseEvicted, after the cluster has evicted this node.
+// The others enter it when they wake.
 func (cl *Cluster) MarkAllEvicted() {
-	for _, s := range cl.b.sessions.all() {
-		s.disown(PhaseEvicted)
+	for _, s := range cl.b.sessions.allLive() {
+		s.Visit(func() { s.disown(PhaseEvicted) })
 	}
 }
 
 // DiscardAll deletes all sessions after the cluster has evicted this node, since its successors
 // have them.
 func (cl *Cluster) DiscardAll() {
-	for _, s := range cl.b.sessions.all() {
+	for id := range cl.b.sessions.records.From("") {
 		if cl.HasStoppedReceiving() {
 			return // the node stops, and must not wait for a large fleet
 		}
-		if s.IsElsewhere() || cl.isStray(s) { // otherwise the session has moved here since
+		// Any other session has moved here since.
+		if s := cl.b.sessions.Get(id); s != nil && (s.IsElsewhere() || cl.isStray(s)) {
 			s.Abandon()
 		}
 	}
@@ -264,23 +267,29 @@ func (cl *Cluster) isStray(s *Session) bool {
 }
 
 // disown records that another node has the session, so that this node no longer stores its
-// changes. next is PhaseMoved or PhaseEvicted.
+// changes. next is PhaseMoved or PhaseEvicted. The caller holds s.mu.
 func (s *Session) disown(next Phase) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
 	if s.enter(next) {
 		s.durable = false
 	}
 }
 
-// Abandon deletes a session here without telling the cluster, since another node has it.
+// Abandon deletes a session here without telling the cluster, since another node has it. s may be
+// nil.
 func (s *Session) Abandon() {
-	c := s.detachConn()
+	s = s.lockLive()
+	if s == nil {
+		return
+	}
+	c := s.takeConn()
 	s.disown(PhaseMoved) // has no effect if the phase is PhaseEvicted already
-	s.lock()
 	s.b.journal.Drop(s)
+	u := s.unread
 	s.mu.Unlock()
 	s.EndMove(packets.ServerUnavailable)
+	if u != nil {
+		u.Refuse(packets.ServerUnavailable)
+	}
 	if c != nil {
 		c.kick(closeReason{
 			code:   packets.ServerUnavailable,

@@ -4,10 +4,10 @@ import (
 	"context"
 	"errors"
 	"slices"
-	"sync"
 	"time"
 
 	"github.com/shoalmq/shoal/internal/base/ack"
+	"github.com/shoalmq/shoal/internal/base/chunks"
 	"github.com/shoalmq/shoal/internal/base/metrics"
 	"github.com/shoalmq/shoal/internal/base/syncx"
 	"github.com/shoalmq/shoal/internal/state/fsm"
@@ -43,7 +43,7 @@ var ErrNotOwner = fsm.ErrNotOwner
 func (b *Broker) UsePaging(store PagedStore) {
 	b.pager = &pager{
 		store: store, pages: make(chan struct{}, 16), sweeps: make(chan struct{}, 8),
-		expiring: make(map[*Session]int64), earlier: make(chan struct{}, 1),
+		earlier: make(chan struct{}, 1),
 	}
 }
 
@@ -55,9 +55,8 @@ type pager struct {
 	pages, sweeps chan struct{}
 	pace          spool.Pace
 
-	mu       sync.Mutex
-	expiring map[*Session]int64 // Paged.FirstExpiry of the sessions that have one
-	earlier  chan struct{}      // an entry of expiring is new
+	expiring chunks.Schedule // the ClientIDs by Paged.FirstExpiry
+	earlier  chan struct{}   // an entry of expiring is new
 }
 
 // paging is the state of a session's paging. It is guarded by the session's lock.
@@ -72,7 +71,8 @@ type paging struct {
 	inDoubt uint64    // see spool.InDoubtKey
 	// groupInDoubt is inDoubt for the lockable entries in a shared store; see fsm.Backlog.
 	groupInDoubt uint64
-	counted      int // see countPaged
+	counted      int   // see countPaged
+	watched      int64 // its time in pager.expiring, or 0
 	// unstored is set while the store may lack entries that the session has from an import.
 	unstored bool
 	// restored is the last entry that the session had at its failover.
@@ -148,7 +148,7 @@ func (s *Session) page(now int64) {
 	}
 	p.evicting = true
 	s.b.pager.store.AfterCommit(s.clientID, ack.NewPending(func(code packets.ReasonCode) {
-		s.lock()
+		s.mu.Lock()
 		defer s.mu.Unlock()
 		p.evicting = false
 		if p.sweeps != nil && len(p.sweeps.list) > 0 {
@@ -178,7 +178,7 @@ func (s *Session) page(now int64) {
 // awaitFirstPage reads the first messages for a client that is connecting, so that they follow its
 // CONNACK at once.
 func (s *Session) awaitFirstPage(ctx context.Context) {
-	s.lock()
+	s.mu.Lock()
 	if s.queue.Paged() == nil {
 		s.mu.Unlock()
 		return
@@ -231,7 +231,7 @@ func (s *Session) readPage(ctx context.Context, page spool.Page) ([]core.Entry, 
 	taken := p.takenEntries() // the store may have them until the read ends
 	s.mu.Unlock()
 	entries, through, err := s.b.pager.store.ReadPage(ctx, page)
-	s.lock()
+	s.mu.Lock()
 	entries = slices.DeleteFunc(entries, func(e core.Entry) bool {
 		_, found := slices.BinarySearch(taken, e.Seq)
 		return found
@@ -249,7 +249,7 @@ const stalledPage = 1024
 
 // readNext reads a page for the client or for a sweep, and reports whether to go on.
 func (s *Session) readNext(p *paging) bool {
-	s.lock()
+	s.mu.Lock()
 	s.endFinishedSweeps()
 	sends := s.queue.Paged() != nil && (p.first || s.queue.WantsPage(s.b.Nano()))
 	if s.b.life.Err() != nil || !sends && s.nextSweep() == nil {
@@ -302,7 +302,7 @@ func (s *Session) isAtAnotherNode() bool {
 // pageIn gives the queue its next page, and returns what must be done without the lock. Only the
 // reader ends the paged range, so there still is one.
 func (s *Session) pageIn(p *paging) (unlocked []func(), err error) {
-	s.lock()
+	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.lacksMemoryForPage() { // since the reader began to wait for its turn
 		return nil, nil
@@ -372,7 +372,7 @@ func (s *Session) reportMissing(n int) {
 // s.mu held, until it returns false. The queue stays where it is.
 func (s *Session) eachEntryAfter(ctx context.Context, seq uint64, fn func(e *core.Entry) bool,
 ) error {
-	s.lock()
+	s.mu.Lock()
 	defer s.mu.Unlock()
 	for more := true; ; {
 		paged := s.queue.Paged()
@@ -443,6 +443,6 @@ func (s *Session) beginPaging() {
 // sharesBody reports whether an entry for the routed message should refer to a stored body. The ID
 // of a stored will does not identify its body for longer than the will is stored.
 func (s *Session) sharesBody(batch *Batch, e *core.Entry) bool {
-	return s.b.cfg.Paged && len(batch.matches) > 1 && len(e.Msg.Payload) >= spool.ShareFrom &&
+	return s.b.cfg.Paged && batch.recipients > 1 && len(e.Msg.Payload) >= spool.ShareFrom &&
 		e.Msg.ID.Origin > storedWillOrigin && s.stores(e)
 }

@@ -33,7 +33,7 @@ func (s *Session) expectCopy(e *core.Entry) {
 
 // expireCopies frees the numbers when no copy can arrive any more.
 func (s *Session) expireCopies() {
-	s.lock()
+	s.mu.Lock()
 	defer s.mu.Unlock()
 	if left := time.Until(s.paging.copies.until); left > 0 && s.b.cluster.Context().Err() == nil {
 		time.AfterFunc(left, s.expireCopies)

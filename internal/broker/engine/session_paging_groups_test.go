@@ -16,7 +16,7 @@ func TestSecondCopyOfAPagedGroupMessageIsRecognised(t *testing.T) {
 		b.UsePaging(localPages{})
 		b.cluster = &Cluster{b: b}
 		s := &Session{b: b, limits: b.limits.Load()}
-		s.initAwakeState()
+		s.initQueue()
 		entry := func(number uint64, share string) *core.Entry {
 			m := &core.Message{ID: core.ID{Origin: 9, Number: number}, TopicName: "t", QoS: 1}
 			return &core.Entry{Msg: m, QoS: 1, Share: share, Redelivered: true}

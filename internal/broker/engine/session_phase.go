@@ -14,6 +14,7 @@ import (
 //	(new) ───────────────────────────────► Owned ◄────────────────┐
 //	(new) ──► Fetching ──► Committing ─────► │                    │ the move failed
 //	(new) ──► Restoring ───────────────────► │ ──► Transferring ──┘
+//	Owned ──► Asleep           the session has become a record
 //	any of these ──► Moved     the session has another owner node
 //	any of these ──► Evicted   the cluster has evicted this node
 //	any of these ──► Ended     the session has ended
@@ -44,6 +45,8 @@ const (
 	PhaseEvicted
 	// PhaseEnded: the session has ended.
 	PhaseEnded
+	// PhaseAsleep: the session is a record, and this Session only describes it.
+	PhaseAsleep
 )
 
 // PhaseData is what a session has only during its present phase. enter deletes it, so the next
@@ -59,8 +62,6 @@ type PhaseData struct {
 	// PhaseRestoring: the shared store gets the whole session when the failover ends; see
 	// WriteRestored.
 	Rewrite bool
-	// PhaseRestoring: nil unless the session was created before it was read from the shared store.
-	unread *UnreadSession
 	// PhaseCommitting: which messages the session has had at its previous owner node.
 	History *dedup.History
 }
@@ -69,6 +70,7 @@ type PhaseData struct {
 func (p Phase) String() string {
 	return [...]string{
 		"owned", "fetching", "committing", "restoring", "transferring", "moved", "evicted", "ended",
+		"asleep",
 	}[p]
 }
 
@@ -96,6 +98,8 @@ func (p Phase) follows(from Phase) bool {
 		return from == PhaseOwned || from == PhaseTransferring
 	case PhaseMoved, PhaseEvicted, PhaseEnded:
 		return from.lives()
+	case PhaseAsleep:
+		return from == PhaseOwned
 	}
 	return false
 }
@@ -126,6 +130,9 @@ func (s *Session) enter(next Phase) bool {
 // session. Otherwise no change of the session is stored, and a wait for the journal may succeed at
 // once. So nothing may be sent that the successor must know of. The caller holds s.mu.
 func (s *Session) isValid() bool { return s.phase.lives() && !s.IsOutdated() }
+
+// exists is isValid for a description, which a sleeping session has too. The caller holds s.mu.
+func (s *Session) exists() bool { return s.isValid() || s.phase == PhaseAsleep && !s.IsOutdated() }
 
 // serves reports whether the session may answer the packets of a connection. A session in
 // PhaseEvicted keeps its connection until the kick has ended it. The caller holds s.mu.

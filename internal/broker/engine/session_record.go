@@ -2,181 +2,222 @@ package engine
 
 import (
 	"net"
+	"strings"
 	"time"
 
 	"github.com/shoalmq/shoal/internal/base/codec"
-	"github.com/shoalmq/shoal/internal/broker/quota"
 	"github.com/shoalmq/shoal/internal/state/fsm"
 	core "github.com/shoalmq/shoal/internal/state/session"
+	"github.com/shoalmq/shoal/internal/store/spool"
 )
 
-// sleepRecord has the awakeState of a sleeping session. It never leaves the process, so its
-// encoding is no format.
-type sleepRecord struct {
-	encoded   string
-	size      quota.Size // of the queue
-	principal *Principal // see lastPrincipal
-	rare      *rareState // nil if it would be empty
+// The record of a sleeping session never leaves the process, so its encoding is no format. A new
+// field of Session must be in the record, or keep the session live; see Session.isIdle.
+
+// recordHead is the beginning of a record. It has what a pass over all sessions needs.
+type recordHead struct {
+	size, limit   core.Size // of the queue
+	tenant        string    // of the session's quota.Account
+	lastBroadcast uint64
+	arrivedAt     int64 // see firstArrival
 }
 
-// rareState has what few sessions have, and is not encoded.
-type rareState struct {
-	remote net.Addr // unless it is a TCP address
-	sums   *summary
-	conn   *core.Conn
+func (h *recordHead) code(c *codec.Coder) {
+	codec.Numbers(c, &h.size.Len, &h.size.Bytes, &h.limit.Len, &h.limit.Bytes)
+	c.Strings(&h.tenant)
+	codec.Numbers(c, &h.lastBroadcast)
+	codec.Numbers(c, &h.arrivedAt)
 }
 
-// newRecord describes an idle session. The caller holds s.mu.
-func (s *Session) newRecord(queue *core.Idle) *sleepRecord {
-	c := recordCoder{buf: make([]byte, 0, 192)}
-	c.session(s.awakeState, queue)
-	r := &sleepRecord{encoded: string(c.buf), size: quota.Size(queue.Paged.Size)}
-	r.principal = s.lastPrincipal()
-	rare := rareState{conn: queue.Conn}
-	if s.sums != nil && *s.sums != (summary{}) {
-		rare.sums = s.sums
+func readHead(record string) (h recordHead) {
+	h.code(&codec.Coder{Reader: codec.NewStringReader(record)})
+	return h
+}
+
+// references has what a sleeping session keeps beside its record, because it cannot be encoded.
+// Without an Authorizer, few sessions have any.
+type references struct {
+	principal    *Principal // see lastPrincipal
+	restrictions *restrictions
+	history      *history
+	extras       *sessionExtras
+	remote       net.Addr   // unless it is a TCP address
+	conn         *core.Conn // see core.Idle
+}
+
+// takeReferences moves the references out of a session that falls asleep.
+func (s *Session) takeReferences(queue *core.Idle) references {
+	s.releaseExtras()
+	refs := references{
+		principal: s.lastPrincipal(), restrictions: s.restrictions, history: s.history.Load(),
+		extras: s.extras, conn: queue.Conn,
 	}
 	if f := s.lastConn; f != nil {
 		if _, isTCP := f.remote.(*net.TCPAddr); !isTCP {
-			rare.remote = f.remote
+			refs.remote = f.remote
 		}
 	}
-	if rare.remote != nil || rare.sums != nil || rare.conn != nil {
-		r.rare = new(rare)
-	}
-	return r
+	s.restrictions, s.extras = nil, nil
+	return refs
 }
 
-// readRecord makes a new awakeState from the record. The caller holds s.mu.
-func (s *Session) readRecord() {
-	s.initAwakeState()
-	var queue core.Idle
-	c := recordCoder{r: codec.NewReader([]byte(s.record.encoded))}
-	c.session(s.awakeState, &queue)
-	if s.lastConn != nil {
-		s.lastConn.principal = s.record.principal
-	}
-	if rare := s.record.rare; rare != nil {
-		s.sums = rare.sums
-		queue.Conn = rare.conn
-		if rare.remote != nil {
-			s.lastConn.remote = rare.remote
-		}
-	}
-	queue.Paged.Size = core.Size(s.record.size)
-	s.queue.ResumeIdle(&queue)
-}
-
-// recordCoder writes fields to buf, or reads them if it has a Reader. So one list of the fields
-// serves both directions.
-type recordCoder struct {
-	buf []byte
-	r   *codec.Reader
-}
-
-func (c *recordCoder) session(a *awakeState, queue *core.Idle) {
-	codeNumbers(c, &a.epoch, &a.servedEpoch, &a.lastTransferred, &a.fence.Epoch, &a.fence.Step)
-	codeNumbers(c, &queue.Last, &queue.Stored)
-	c.flags(&a.resumed, &queue.Held, &queue.HasNewQoS2)
-	if p := &queue.Paged; c.has(p.From != 0) {
-		codeNumbers(c, &p.From, &p.Through)
-		codeNumbers(c, &p.FirstExpiry, &p.ArrivedAt)
-	}
-	if c.has(!a.disconnectedAt.IsZero()) {
-		nano := a.disconnectedAt.UnixNano()
-		codeNumbers(c, &nano)
-		a.disconnectedAt = time.Unix(0, nano)
-	}
-	creator := a.creator.get()
-	c.creator(&creator)
-	a.creator.set(creator)
-	if codePointer(c, &a.paging) {
-		c.paging(a.paging)
-	}
-	if codePointer(c, &a.lastConn) {
-		c.connFacts(a.lastConn)
-	}
-}
-
-func (c *recordCoder) creator(creator *fsm.Creator) {
-	if c.r == nil {
-		c.buf = creator.Append(c.buf)
-	} else {
-		*creator = fsm.ReadCreator(c.r)
-	}
-}
-
-func (c *recordCoder) paging(p *paging) {
-	codeNumbers(c, &p.inDoubt, &p.groupInDoubt, &p.restored)
-	codeNumbers(c, &p.counted)
-	if b := &p.backlog; c.has(*b != fsm.Backlog{}) {
-		codeNumbers(c, &b.LastPaged, &b.InDoubt, &b.GroupInDoubt, &b.Newer, &b.Older)
-		codeNumbers(c, &b.Since)
-	}
-}
-
-func (c *recordCoder) connFacts(f *connFacts) {
-	c.strings(&f.user, &f.listener, &f.mount, &f.endedBecause)
-	codeNumbers(c, &f.bytesIn, &f.bytesOut, &f.publishesIn, &f.publishesOut)
-	codeNumbers(c, &f.started)
-	codeNumbers(c, &f.keepAlive)
-	codeNumbers(c, &f.version)
-	c.flags(&f.cleanStart)
-	tcp, _ := f.remote.(*net.TCPAddr)
-	if !codePointer(c, &tcp) {
+// giveTo undoes takeReferences for a session that wakes. refs may be nil.
+func (refs *references) giveTo(s *Session) {
+	if refs == nil {
 		return
 	}
-	c.strings(&tcp.Zone)
-	codeNumbers(c, &tcp.Port)
-	if c.r == nil {
-		c.buf = codec.AppendBytes(c.buf, tcp.IP)
+	s.restrictions, s.extras = refs.restrictions, refs.extras
+	s.queue.ResumeConn(refs.conn)
+	refs.describe(s)
+}
+
+// describe is giveTo for a copy of the session, which gets only what it can share.
+func (refs *references) describe(s *Session) {
+	if refs == nil {
+		return
+	}
+	s.history.Store(refs.history)
+	if s.lastConn != nil {
+		s.lastConn.principal = refs.principal
+	}
+	if refs.remote != nil {
+		s.lastConn.remote = refs.remote
+	}
+}
+
+// ensureHistory returns nil if refs is nil.
+func (refs *references) ensureHistory() *history {
+	if refs == nil {
+		return nil
+	}
+	if refs.history == nil {
+		refs.history = new(history)
+	}
+	return refs.history
+}
+
+// putRecord replaces a session by its record. The caller holds s.mu and r.mu.
+func (r *Sessions) putRecord(s *Session, queue *core.Idle) {
+	c := codec.Coder{Buf: make([]byte, 0, 256)}
+	head := recordHead{
+		size: queue.Paged.Size, tenant: s.charge.account.Tenant(), lastBroadcast: s.lastBroadcast,
+		limit: s.queueLimit(), arrivedAt: queue.Paged.ArrivedAt,
+	}
+	head.code(&c)
+	c.Buf = codec.AppendUint(c.Buf, uint64(s.limits.WhenFull))
+	s.code(&c, queue)
+	for sub := range s.subs.All() {
+		c.Buf = appendSubscriptionFields(c.Buf, sub)
+		c.Buf = codec.AppendBool(c.Buf, s.isSuspended(sub.filter))
+	}
+	r.records.Put(s.clientID, string(c.Buf))
+	delete(r.live, s.clientID)
+	if refs := s.takeReferences(queue); refs != (references{}) {
+		r.references[s.clientID] = new(refs)
+	}
+}
+
+// readRecord returns the session of a record, in PhaseAsleep and without its references.
+func (b *Broker) readRecord(id, record string) *Session {
+	c := codec.Coder{Reader: codec.NewStringReader(record)}
+	var head recordHead
+	head.code(&c)
+	s := &Session{b: b, clientID: strings.Clone(id), phase: PhaseAsleep}
+	s.lastBroadcast = head.lastBroadcast
+	s.limits = b.limitsWith(head.limit, QueuePolicy(c.Reader.Uint()))
+	s.initQueue()
+	queue := core.Idle{Paged: core.Paged{Size: head.size, ArrivedAt: head.arrivedAt}}
+	s.code(&c, &queue)
+	s.queue.ResumeIdle(&queue)
+	for c.Reader.More() {
+		sub, _ := b.readSubscription(c.Reader) // the session has had it, so it is valid
+		sub.s = s
+		s.subs.Put(sub)
+		if c.Reader.Bool() {
+			s.restrict(sub.filter, suspension)
+		}
+	}
+	s.several.Store(s.subs.Len() > 1)
+	s.inAbsent.Store(true)
+	s.charge = charge{subs: int64(s.subs.Len()), bytes: int64(head.size.Bytes)}
+	return s
+}
+
+// limitsWith returns the limits of the broker, with those of a queue in place of its own.
+func (b *Broker) limitsWith(queue core.Size, whenFull QueuePolicy) *activeLimits {
+	limits := b.limits.Load()
+	own := limits.Limits
+	if own.QueuedMessages == queue.Len && own.QueuedBytes == queue.Bytes &&
+		own.WhenFull == whenFull {
+		return limits
+	}
+	own.QueuedMessages, own.QueuedBytes, own.WhenFull = queue.Len, queue.Bytes, whenFull
+	return b.newActiveLimits(own)
+}
+
+// code writes or reads the fields of a session, except for its subscriptions.
+func (s *Session) code(c *codec.Coder, queue *core.Idle) {
+	term := s.term.Load()
+	codec.Numbers(c, &term, &s.number, &s.failoverIndex, &s.lastTransferred)
+	s.term.Store(term)
+	codec.Numbers(c, &s.epoch, &s.servedEpoch, &s.fence.Epoch, &s.fence.Step)
+	codec.List(c, &s.earlierFailovers)
+	codec.Numbers(c, &s.created, &s.expiresAt)
+	codec.Numbers(c, &s.expiry)
+	codec.Numbers(c, &s.began)
+	codec.Numbers(c, &s.rightsStamp)
+	c.Flags(&s.durable, &s.resumed)
+	queue.Code(c)
+	if c.Reader == nil {
+		c.Buf = s.sums.Append(c.Buf)
 	} else {
-		tcp.IP = c.r.Bytes()
-		f.remote = tcp
+		s.sums = spool.ReadSummary(c.Reader)
+	}
+	if c.Has(!s.disconnectedAt.IsZero()) {
+		nano := s.disconnectedAt.UnixNano()
+		codec.Numbers(c, &nano)
+		s.disconnectedAt = time.Unix(0, nano)
+	}
+	creator := s.creator.get()
+	c.Flags(&creator.Known)
+	c.Strings(&creator.Name, &creator.Tenant)
+	codec.Numbers(c, &creator.Queue.Messages, &creator.Queue.Bytes)
+	s.creator.set(creator)
+	if codec.Pointer(c, &s.unread) {
+		codec.Numbers(c, &s.unread.Served)
+		c.Flags(&s.unread.nothingRerouted)
+	}
+	if codec.Pointer(c, &s.paging) {
+		s.paging.code(c)
+	}
+	if codec.Pointer(c, &s.lastConn) {
+		s.lastConn.code(c)
 	}
 }
 
-// has codes whether an optional part follows, and returns that. Only writing uses the argument.
-func (c *recordCoder) has(present bool) bool {
-	c.flags(&present)
-	return present
-}
-
-// codePointer is has for a part behind a pointer. Reading allocates the part.
-func codePointer[T any](c *recordCoder, p **T) bool {
-	present := c.has(*p != nil)
-	if present && *p == nil {
-		*p = new(T)
-	}
-	return present
-}
-
-func codeNumbers[T ~uint8 | ~uint16 | ~uint64 | ~int | ~int64](c *recordCoder, fields ...*T) {
-	for _, field := range fields {
-		if c.r == nil {
-			c.buf = codec.AppendUint(c.buf, uint64(*field))
-		} else {
-			*field = T(c.r.Uint())
-		}
+func (p *paging) code(c *codec.Coder) {
+	codec.Numbers(c, &p.inDoubt, &p.groupInDoubt, &p.restored)
+	codec.Numbers(c, &p.counted)
+	codec.Numbers(c, &p.watched)
+	if b := &p.backlog; c.Has(*b != fsm.Backlog{}) {
+		codec.Numbers(c, &b.LastPaged, &b.InDoubt, &b.GroupInDoubt, &b.Newer, &b.Older)
+		codec.Numbers(c, &b.Since)
 	}
 }
 
-func (c *recordCoder) flags(fields ...*bool) {
-	for _, field := range fields {
-		if c.r == nil {
-			c.buf = codec.AppendBool(c.buf, *field)
-		} else {
-			*field = c.r.Bool()
-		}
+func (f *connFacts) code(c *codec.Coder) {
+	c.Strings(&f.user, &f.listener, &f.mount, &f.endedBecause)
+	codec.Numbers(c, &f.bytesIn, &f.bytesOut, &f.publishesIn, &f.publishesOut)
+	codec.Numbers(c, &f.started)
+	codec.Numbers(c, &f.keepAlive)
+	codec.Numbers(c, &f.version)
+	c.Flags(&f.cleanStart)
+	tcp, _ := f.remote.(*net.TCPAddr)
+	if !codec.Pointer(c, &tcp) {
+		return
 	}
-}
-
-func (c *recordCoder) strings(fields ...*string) {
-	for _, field := range fields {
-		if c.r == nil {
-			c.buf = codec.AppendString(c.buf, *field)
-		} else {
-			*field = c.r.StringRef()
-		}
-	}
+	c.Strings(&tcp.Zone)
+	codec.Numbers(c, &tcp.Port)
+	codec.List(c, (*[]byte)(&tcp.IP))
+	f.remote = tcp
 }

@@ -1,99 +1,201 @@
 package engine
 
 import (
+	"iter"
+	"maps"
+	"slices"
+	"strings"
 	"sync"
 	"sync/atomic"
+	"time"
 
+	"github.com/shoalmq/shoal/internal/base/chunks"
 	"github.com/shoalmq/shoal/internal/base/errs"
-	"github.com/shoalmq/shoal/internal/base/memory"
-	"github.com/shoalmq/shoal/internal/base/sorted"
 	"github.com/shoalmq/shoal/internal/broker/view"
 )
 
-// Sessions is the registry of all sessions of this node. Any goroutine may call it. mu guards the
-// maps and sorted, but not the sessions in them.
+// Sessions is the registry of all sessions of this node. Each of them is live, or sleeps as a
+// record; see session_sleep.go. Any goroutine may call it.
 type Sessions struct {
-	mu      sync.RWMutex
-	byID    map[string]*Session
-	sorted  sorted.Set[*Session] // the same sessions, for From
-	local   map[Closer]struct{}  // subscriptions of the program
+	b       *Broker
 	numbers atomic.Uint64
 	// histories has what remains of the sessions that have ended or moved.
 	histories view.Histories
+	// timers has the ClientIDs for runTimers, by the time since began.
+	timers     chunks.Schedule
+	began      time.Time
+	timerAdded chan struct{}
+	// toSleep is for letSessionsSleep, and toCheck for runAuthorizationChecks.
+	toSleep, toCheck sessionList
+
+	// mu is taken after the lock of a session. records and absent may be read without it.
+	mu   sync.RWMutex
+	live map[string]*Session
+	// records has all ClientIDs. The value for a live session is empty, or outdated.
+	records    chunks.Map
+	references map[string]*references // of the records that have any
+	// absent has the subscriptions that are not in Broker.index, with their ClientIDs and QoS.
+	absent     chunks.Index
+	broadcasts broadcasts
+	local      map[Closer]struct{} // subscriptions of the program
 	// claims holds a channel for each ClientID that a goroutine holds; see Claim.
 	claims map[string]chan struct{}
-	// toSleep is for letSessionsSleep, toWake for storeBroadcasts, and toCheck for
-	// runAuthorizationChecks.
-	toSleep, toCheck sessionList
-	toWake           wakeQueue
-	roomToDefer      atomic.Int64 // what is left of maxDeferredBytes
 }
 
-func (r *Sessions) init() {
-	r.byID = make(map[string]*Session)
+func (r *Sessions) init(b *Broker) {
+	r.b = b
+	r.began = time.Now()
+	r.timerAdded = make(chan struct{}, 1)
 	r.toSleep.added = make(chan struct{}, 1)
-	r.toWake.added = make(chan struct{}, 1)
 	r.toCheck.added = make(chan struct{}, 1)
-	r.roomToDefer.Store(int64(memory.Buffer(maxDeferredBytes)))
+	r.live = make(map[string]*Session)
+	r.references = make(map[string]*references)
+	r.broadcasts.turn = make(chan struct{}, 1)
 	r.local = make(map[Closer]struct{})
 	r.claims = make(map[string]chan struct{})
 }
 
-func (r *Sessions) len() int {
-	r.mu.RLock()
-	defer r.mu.RUnlock()
-	return len(r.byID)
+// Has reports whether a client has a session, in either form.
+func (r *Sessions) Has(id string) bool {
+	_, has := r.records.Get(id)
+	return has
 }
 
-// Get returns a session that has not ended, or nil.
-func (r *Sessions) Get(id string) *Session {
+// Live returns the session of a client if that is live, as it is while the client is connected.
+func (r *Sessions) Live(id string) *Session {
 	r.mu.RLock()
 	defer r.mu.RUnlock()
-	return r.byID[id]
+	return r.live[id]
+}
+
+// Get returns the session of a client, or nil, and wakes it if it sleeps. It can fall asleep again
+// at any time, unless the ClientID is claimed. The caller holds no lock of a session.
+func (r *Sessions) Get(id string) *Session {
+	for {
+		s, record := r.find(id)
+		if record != "" {
+			s = r.wake(id, record)
+		} else if s == nil {
+			return nil
+		}
+		if s != nil && s.takeBroadcasts() {
+			return s
+		}
+	}
+}
+
+// Peek is Get for a caller that only describes the session. If that sleeps, it returns a copy.
+func (r *Sessions) Peek(id string) *Session {
+	s, record := r.find(id)
+	if record == "" {
+		return s
+	}
+	s = r.b.readRecord(id, record)
+	r.mu.RLock()
+	defer r.mu.RUnlock()
+	r.references[id].describe(s)
+	return s
+}
+
+// find returns a live session, or a record, or neither.
+func (r *Sessions) find(id string) (s *Session, record string) {
+	r.mu.RLock()
+	defer r.mu.RUnlock()
+	s = r.live[id]
+	if s == nil {
+		record, _ = r.records.Get(id)
+	}
+	return s, record
+}
+
+// From calls fn with the result of Peek for the ClientIDs that are not less than first, in that
+// order, until it returns false.
+func (r *Sessions) From(first string, fn func(*Session) bool) {
+	for id := range r.records.From(first) {
+		if s := r.Peek(id); s != nil && !fn(s) {
+			return
+		}
+	}
+}
+
+// sleeping returns the ClientIDs of the sessions that sleep, with the beginnings of their records.
+func (r *Sessions) sleeping() iter.Seq2[string, recordHead] {
+	return func(yield func(string, recordHead) bool) {
+		for id, record := range r.records.From("") {
+			if record != "" && r.Live(id) == nil && !yield(id, readHead(record)) {
+				return
+			}
+		}
+	}
+}
+
+// allLive returns the sessions that are live, in no order.
+func (r *Sessions) allLive() []*Session {
+	r.mu.RLock()
+	defer r.mu.RUnlock()
+	return slices.AppendSeq(make([]*Session, 0, len(r.live)), maps.Values(r.live))
 }
 
 // DeferExpiry keeps the session of a client that is connecting.
 func (r *Sessions) DeferExpiry(id string) {
-	if s := r.Get(id); s != nil {
-		s.lock()
-		defer s.mu.Unlock()
-		s.deferExpiry()
-	}
+	r.Get(id).VisitLive((*Session).deferExpiry)
 }
 
+// put makes s the session of its client, who has none or one that has ended.
 func (r *Sessions) put(s *Session) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.byID[s.clientID] = s
-	r.sorted.Put(s)
+	r.live[s.clientID] = s
+	r.records.Put(s.clientID, "")
 }
 
 // putAfter is put, unless the client has another session than old, which may have ended.
 func (r *Sessions) putAfter(old, s *Session) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if now := r.byID[s.clientID]; now != nil && now != old {
+	if !r.hasOnly(s.clientID, old) {
 		return false
 	}
-	r.byID[s.clientID] = s
-	r.sorted.Put(s)
+	r.live[s.clientID] = s
+	r.records.Put(s.clientID, "")
 	return true
+}
+
+// hasOnly reports whether a client has no session but s, which may be nil. The caller holds r.mu.
+func (r *Sessions) hasOnly(id string, s *Session) bool {
+	return s != nil && r.live[id] == s || !r.Has(id)
 }
 
 func (r *Sessions) remove(s *Session) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if r.byID[s.clientID] == s {
-		delete(r.byID, s.clientID)
-		r.sorted.Delete(s.clientID)
+	if r.live[s.clientID] == s {
+		delete(r.live, s.clientID)
+		r.records.Delete(s.clientID)
 	}
 }
 
-// all returns all sessions. A loop over byID would keep CONNECTs from the lock for too long.
-func (r *Sessions) all() []*Session {
+// historyOf returns the history of a client's session, or nil if there is no session.
+func (r *Sessions) historyOf(id string) (h *history) {
 	r.mu.RLock()
-	defer r.mu.RUnlock()
-	return r.sorted.Values()
+	if s := r.live[id]; s != nil {
+		h = s.history.Load()
+	} else if refs := r.references[id]; refs != nil {
+		h = refs.history
+	}
+	r.mu.RUnlock()
+	if h != nil || !r.Has(id) {
+		return h
+	}
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if s := r.live[id]; s != nil {
+		return s.ensureHistory()
+	}
+	if r.references[id] == nil && r.Has(id) {
+		r.references[strings.Clone(id)] = new(references)
+	}
+	return r.references[id].ensureHistory()
 }
 
 // Claim makes the caller the only one that sets up a connection for a ClientID, or moves its
@@ -122,11 +224,10 @@ func (r *Sessions) Claim(id string, done <-chan struct{}) (release func(), err e
 	}
 }
 
-// stopTimers stops the timers of all sessions when the broker shuts down.
-func (r *Sessions) stopTimers() {
-	for _, s := range r.all() {
+// stopWills stops the timers of delayed wills when the broker shuts down.
+func (r *Sessions) stopWills() {
+	for _, s := range r.allLive() {
 		s.mu.Lock()
-		s.stopExpiry()
 		if s.will != nil {
 			s.will.Stop()
 		}

@@ -1,111 +1,136 @@
 package engine
 
 import (
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
 
 	"github.com/shoalmq/shoal/internal/base/syncx"
-	"github.com/shoalmq/shoal/internal/broker/quota"
 )
 
-// The session of an absent client falls asleep when its whole queue is stored, and nothing is in
-// progress for it. Its awakeState is then replaced by a short record (session_record.go). The
-// Session itself and its subscriptions stay, so no pointer to them becomes invalid, and a message
-// finds a sleeping session like any other.
+// A session is live, or it sleeps. The session of an absent client falls asleep when its whole
+// queue is stored, and nothing is in progress for it. It is then only a record (session_record.go),
+// and Sessions.Get makes a new Session of that. Waking needs no I/O, and cannot fail.
 //
-// There are three ways to take the lock of a session:
+// The Session that was left behind is in PhaseAsleep. Like one that has ended, it can be read but
+// does not change. So whoever must change a session claims its ClientID, or uses VisitLive.
 //
-//   - lock wakes it, which needs no I/O and cannot fail. Its callers need not know of sleep.
-//   - peek lets the caller read everything, and leaves the session asleep.
-//   - mu.Lock is for code that visits a whole fleet. awakeState may be nil then.
+// When a session first falls asleep, its subscriptions move from Broker.index to Sessions.absent,
+// which needs no pointers. They move back only for its client. So a message that wakes a session
+// changes neither index.
 
-// lock takes s.mu, and wakes the session.
-func (s *Session) lock() {
-	s.mu.Lock()
-	if s.conn == nil {
-		s.wake()
+// VisitLive calls fn with the lock of the session held. If s has fallen asleep, it wakes the
+// session, and calls fn with the new Session, unless that has ended meanwhile. s may be nil.
+func (s *Session) VisitLive(fn func(live *Session)) {
+	s = s.lockLive()
+	if s != nil {
+		defer s.mu.Unlock()
+		fn(s)
 	}
 }
 
-// wake makes the session of an absent client complete. The caller holds s.mu.
-func (s *Session) wake() {
-	if s.record != nil {
-		s.readRecord()
-		s.record = nil
+// lockLive returns the Session for VisitLive with its lock held, or nil.
+func (s *Session) lockLive() *Session {
+	for s != nil {
+		s.mu.Lock()
+		if s.phase != PhaseAsleep {
+			break
+		}
+		s.mu.Unlock()
+		s = s.b.sessions.Get(s.clientID)
 	}
-	if s.deferred != nil {
-		s.queueDeferred()
-	}
-	s.sleepLater()
+	return s
 }
 
-// peek takes s.mu for a caller that changes nothing, and then calls endPeek.
-func (s *Session) peek() {
-	s.mu.Lock()
-	if s.record != nil {
-		s.readRecord()
-	}
-}
-
-func (s *Session) endPeek() {
-	if s.record != nil {
-		s.awakeState = nil
-	}
-	s.mu.Unlock()
-}
-
-// visitIfAwake is Visit for work on the entries in memory, of which a sleeping session has none.
-func (s *Session) visitIfAwake(fn func()) {
+// wake makes a record live. It returns nil if another goroutine has been faster.
+func (r *Sessions) wake(id, record string) *Session {
+	s := r.b.readRecord(id, record)
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.record == nil {
-		fn()
+	r.mu.Lock()
+	if now, _ := r.records.Get(id); now != record || r.live[id] != nil {
+		r.mu.Unlock()
+		return nil
 	}
+	r.live[s.clientID] = s
+	r.references[id].giveTo(s)
+	delete(r.references, id)
+	r.mu.Unlock()
+
+	s.charge.account = r.b.totals.Open(readHead(record).tenant)
+	r.b.totals.Close(s.charge.account) // it has stayed open for the record
+	s.phase = PhaseOwned
+	if s.unread != nil {
+		s.beginReading()
+	}
+	if s.IsOutdated() {
+		s.disown(PhaseEvicted)
+	}
+	s.sleepLater()
+	return s
 }
 
-// queueSize returns the size of the queue, without waking the session. The caller holds s.mu.
-func (s *Session) queueSize() (size quota.Size) {
-	if s.deferred != nil {
-		size = s.deferred.size
-	}
-	if s.record != nil {
-		return size.Plus(s.record.size)
-	}
-	return size.Plus(quota.Size{Len: s.queue.Len(), Bytes: s.queue.Bytes()})
-}
-
-// sleepLater has sleep called soon. Whatever keeps a session awake ends under its lock, which calls
-// sleepLater again. The caller holds s.mu.
+// sleepLater has sleep called soon, and again until the session sleeps or its client is back. The
+// caller holds s.mu.
 func (s *Session) sleepLater() {
-	if !s.sleepDue && s.expiry > 0 && s.own == nil {
+	if !s.sleepDue && s.expiry > 0 && s.own == nil && !s.b.sleepsNever() {
 		s.sleepDue = true
 		s.b.sessions.toSleep.add(s)
 	}
 }
 
-// sleep lets the session fall asleep, if it can. The caller holds s.mu.
-func (s *Session) sleep() {
-	if s.record != nil || !s.isIdle() || s.b.sleepsNever() {
-		return
+// sleep lets the session fall asleep. It returns false if that should be tried again later.
+func (s *Session) sleep() (done bool) {
+	r := &s.b.sessions
+	r.broadcasts.giving.Lock()
+	defer r.broadcasts.giving.Unlock()
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.conn != nil || !s.phase.lives() {
+		s.sleepDue = false
+		return true
 	}
 	queue, ok := s.queue.Idle()
-	if !ok {
-		return
+	if !ok || !s.isIdle() {
+		return false
 	}
-	if s.will != nil && s.will.isOver.Load() {
-		s.will = nil
+	r.mu.Lock()
+	if r.claims[s.clientID] != nil || r.live[s.clientID] != s {
+		r.mu.Unlock()
+		return false
 	}
-	s.record = s.newRecord(&queue)
-	s.awakeState = nil
+	moves := !s.inAbsent.Load()
+	if moves {
+		s.lastBroadcast = r.broadcasts.last
+		s.moveSubscriptions()
+	}
+	r.putRecord(s, &queue)
+	r.mu.Unlock()
+	if moves {
+		s.countFilters(-1)
+	}
+	return s.enter(PhaseAsleep)
 }
 
-// isIdle reports whether a record can describe awakeState, apart from the queue. No goroutine or
-// timer then has a pointer into it. The caller holds s.mu.
+// isIdle reports whether a record can describe the session, apart from its queue. No goroutine has
+// work in progress for it then. The caller holds s.mu.
 func (s *Session) isIdle() bool {
-	return s.conn == nil && s.phase == PhaseOwned && s.expiry > 0 && s.shares == 0 &&
-		s.oldConn == nil && s.move == nil && s.replays == nil && s.changes == nil && !s.storing &&
-		s.paging.isIdle() && !s.isProtected()
+	return s.phase == PhaseOwned && s.expiry > 0 && s.shares == 0 && s.oldConn == nil &&
+		s.move == nil && s.replays == nil && s.changes == nil && !s.storing && !s.checkDue &&
+		s.paging.isIdle() && (s.will == nil || s.will.isOver.Load()) && !s.isProtected() &&
+		!s.isAboutToMove() && !s.IsOutdated() && !s.expectsRetained() && !s.b.sleepsNever()
+}
+
+// expectsRetained reports whether a message that the client has got as a retained one may still
+// arrive as an ordinary one; see retainedDedup. The caller holds s.mu.
+func (s *Session) expectsRetained() bool {
+	for sub := range s.subs.All() {
+		if sub.retainedDedup.Load() != nil {
+			return true
+		}
+	}
+	return false
 }
 
 // isIdle is the part of Session.isIdle for paging. p may be nil.
@@ -122,22 +147,106 @@ func (p *paging) isIdle() bool {
 		p.wills == nil
 }
 
+// Activate moves the subscriptions of a session back to Broker.index, so that it gets each message
+// when that is routed. The caller has claimed the ClientID, and holds no lock. s may be nil.
+func (s *Session) Activate() {
+	for s != nil && s.inAbsent.Load() && s.takeBroadcasts() {
+		s.Visit(s.activate)
+	}
+}
+
+// activate is Activate, unless the session has missed a broadcast. The caller holds s.mu.
+func (s *Session) activate() {
+	if !s.inAbsent.Load() || s.phase == PhaseAsleep {
+		return
+	}
+	r := &s.b.sessions
+	s.countFilters(1) // first, so that the routes stay
+	r.mu.Lock()
+	moves := s.lastBroadcast == r.broadcasts.last
+	if moves {
+		s.moveSubscriptions()
+	}
+	r.mu.Unlock()
+	if !moves {
+		s.countFilters(-1)
+	}
+}
+
+// moveSubscriptions moves the subscriptions to the other index. The caller holds s.mu, and
+// Sessions.mu if the session lives.
+func (s *Session) moveSubscriptions() {
+	r := &s.b.sessions
+	toAbsent := !s.inAbsent.Load()
+	for sub := range s.subs.All() {
+		switch {
+		case sub.shared:
+		case toAbsent:
+			r.addAbsent(sub)
+			s.b.index.Remove(sub.filter, sub)
+		default:
+			s.b.index.AddOwned(sub.filter, sub)
+			r.absent.Remove(sub.filter, s.clientID)
+		}
+	}
+	s.inAbsent.Store(toAbsent)
+}
+
+// removeFromAbsent takes the subscriptions of a session that no longer lives out of Sessions.absent,
+// before the client's next session can add the same ones. The caller holds s.mu.
+func (s *Session) removeFromAbsent() {
+	if s.inAbsent.Load() {
+		s.countFilters(1)
+		s.moveSubscriptions()
+	}
+}
+
+func (r *Sessions) addAbsent(sub *Subscription) {
+	r.absent.Add(sub.filter, sub.s.clientID, string(rune(sub.qos)))
+}
+
+// countFilters adds n to the counts of the filters in Broker.index, for subscriptions that move.
+// The caller holds s.mu.
+func (s *Session) countFilters(n int) {
+	for sub := range s.subs.All() {
+		if sub.shared {
+			continue
+		}
+		s.b.filters.add(sub.filter, n)
+		if cl := s.b.cluster; cl != nil {
+			cl.routes.Move(sub.filter, n)
+		}
+	}
+}
+
 // sleepDelay spares a session that gets message after message a record for each.
 const sleepDelay = time.Second
 
-// letSessionsSleep follows the calls of sleepLater, until the broker stops.
+// letSessionsSleep follows the calls of sleepLater, until the broker stops. It asks the sessions
+// that cannot sleep less and less often.
 func (b *Broker) letSessionsSleep() {
-	for b.life.Err() == nil {
-		list := b.sessions.toSleep.take(b.life.Done())
-		if !b.sleepsAtOnce() && !syncx.Sleep(b.life, sleepDelay) {
+	delay := sleepDelay
+	if b.sleepsAtOnce() {
+		delay = time.Microsecond
+	}
+	var waiting []*Session
+	for retry := delay; ; retry *= 2 {
+		var again <-chan time.Time
+		if len(waiting) > 0 {
+			again = time.After(retry)
+		}
+		select {
+		case <-b.sessions.toSleep.added:
+			retry = delay
+		case <-again:
+		case <-b.life.Done():
 			return
 		}
-		for _, s := range list {
-			s.mu.Lock()
-			s.sleepDue = false
-			s.sleep()
-			s.mu.Unlock()
+		waiting = append(waiting, b.sessions.toSleep.takeAdded()...)
+		if !syncx.Sleep(b.life, delay) {
+			return
 		}
+		waiting = slices.Clone(slices.DeleteFunc(waiting, (*Session).sleep))
 	}
 }
 
@@ -157,17 +266,7 @@ func (l *sessionList) add(s *Session) {
 	}
 }
 
-// take waits for sessions, and returns all of them. It returns nil when done is closed.
-func (l *sessionList) take(done <-chan struct{}) []*Session {
-	select {
-	case <-l.added:
-	case <-done:
-		return nil
-	}
-	return l.takeAdded()
-}
-
-// takeAdded is take for a caller that has received from l.added.
+// takeAdded returns all sessions, and empties the list.
 func (l *sessionList) takeAdded() []*Session {
 	l.mu.Lock()
 	defer l.mu.Unlock()

@@ -2,16 +2,18 @@ package engine
 
 import (
 	"net"
+	"reflect"
+	"slices"
 	"testing"
 	"testing/synctest"
 	"time"
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/shoalmq/shoal/internal/broker/view"
 	"github.com/shoalmq/shoal/internal/state/fsm"
 	core "github.com/shoalmq/shoal/internal/state/session"
 	"github.com/shoalmq/shoal/internal/store/kv"
-	"github.com/shoalmq/shoal/internal/store/spool"
 	"github.com/shoalmq/shoal/internal/testkit/formattest"
 	"github.com/shoalmq/shoal/packets"
 )
@@ -20,39 +22,77 @@ func TestSessionWakesAsItFellAsleep(t *testing.T) {
 	for _, remote := range []net.Addr{
 		&net.TCPAddr{IP: net.ParseIP("fe80::1"), Port: 1, Zone: "eth0"}, &net.UnixAddr{Name: "socket"},
 	} {
-		s := New(Config{}).newSession("device")
-		s.expiry = 60
-		*s.awakeState = awakeState{
-			queue: s.queue, resumed: true, fence: kv.Fence{Epoch: 2, Step: 3}, epoch: 4, servedEpoch: 5,
-			disconnectedAt: time.Unix(6, 7), lastTransferred: 8,
-			paging: &paging{inDoubt: 9, groupInDoubt: 10, counted: 11, restored: 12, backlog: fsm.Backlog{
+		b := New(Config{})
+		s := b.newSession("device")
+		s.expiry, s.expiresAt, s.resumed = 60, 1, true
+		s.fence, s.epoch, s.servedEpoch = kv.Fence{Epoch: 2, Step: 3}, 4, 5
+		s.disconnectedAt, s.lastTransferred = time.Unix(6, 7), 8
+		s.paging = &paging{
+			inDoubt: 9, groupInDoubt: 10, counted: 11, restored: 12, watched: 30,
+			backlog: fsm.Backlog{
 				LastPaged: 13, InDoubt: 14, GroupInDoubt: 15, Newer: 16, Older: 17, Since: -18,
-			}},
-			lastConn: &connFacts{
-				"user", "listener", "mount", remote, 19, 20, 21, 22, 23, "why", nil, 24,
-				packets.V5, true,
 			},
 		}
-		s.creator.set(fsm.Creator{Known: true, Name: "n", Tenant: "t", Queue: fsm.QueueLimits{Bytes: 25}})
+		s.lastConn = &connFacts{
+			"user", "listener", "mount", remote, 19, 20, 21, 22, 23, "why", &Principal{Name: "p"}, 24,
+			packets.V5, true,
+		}
+		s.failoverIndex, s.earlierFailovers, s.rightsStamp = 31, []uint64{32, 33}, 34
+		s.began, s.sums.HasWill = view.BeganMoved, true
+		s.term.Store(35)
+		s.setCreator(fsm.Creator{Known: true, Name: "n", Tenant: "t", Queue: fsm.QueueLimits{Bytes: 2500}})
 		s.queue.ResumeIdle(&core.Idle{
-			Last: 40, Stored: 39, Held: true, HasNewQoS2: true, Conn: &core.Conn{MaximumPacketSize: 26},
+			Last: 40, Stored: 39, Held: true, HasNewQoS2: true,
 			Paged: core.Paged{From: 27, Through: 38, Size: core.Size{Len: 3, Bytes: 400}, FirstExpiry: 28, ArrivedAt: 29},
 		})
-		// A new field belongs in the sample and in the record, or in this list and in isIdle.
-		formattest.Full(t, s.awakeState, "awakeState.shares", "awakeState.storing",
-			"awakeState.changes", "awakeState.move", "awakeState.cleared", "awakeState.oldConn",
-			"paging.evicting", "paging.read", "paging.wake", "paging.first", "paging.sweeps",
-			"paging.unstored", "paging.copies", "paging.wills",
-			"awakeState.sums", "connFacts.principal") // the record keeps these two pointers
-		s.sums = &summary{uncounted: new(spool.Uncounted)}
-		s.lastConn.principal = &Principal{Name: "p"}
-		before := *s.awakeState
+		s.queue.ResumeConn(&core.Conn{MaximumPacketSize: 26})
+		s.ensureHistory()
+		s.ensureExtras().firstUnchecked = 36
+		s.countInQuota()
+		b.sessions.put(s)
+		b.sessions.broadcasts.last = 37
+		for _, filter := range []string{"a/#", "b"} {
+			sub := newSubscription(filter, 1, []uint32{7})
+			sub.s = s
+			_, err := s.subscribe(sub, decision{Restriction: suspension})
+			require.NoError(t, err)
+		}
+		s.durable = true
+		subs, restrictions, extras := s.EncodedSubscriptions(), s.restrictions, s.extras
 
-		s.Visit(s.sleep)
-		require.Nil(t, s.awakeState)
-		s.Visit(func() {})
-		require.Equal(t, before, *s.awakeState)
+		require.True(t, s.sleep())
+		require.Nil(t, b.sessions.Live("device"))
+		woken := b.sessions.Get("device")
+		require.NotSame(t, s, woken)
+		require.Equal(t, subs, woken.EncodedSubscriptions())
+		s.restrictions, s.extras, s.phase, s.sleepDue = restrictions, extras, PhaseOwned, true
+		wanted, _ := s.queue.Idle()
+		queue, _ := woken.queue.Idle()
+		require.Equal(t, wanted, queue)
+
+		// A new field belongs in the sample and in the record, or in this list and in isIdle.
+		keepLive := []string{
+			"online", "stalled", "own", "mu", "phase", "checkDue", "conn", "unread", "will", "offered",
+			"replays", "shares", "storing", "changes", "move", "cleared", "oldConn",
+		}
+		was, is := reflect.ValueOf(s).Elem(), reflect.ValueOf(woken).Elem()
+		for i := range was.NumField() {
+			name := was.Type().Field(i).Name
+			require.Equal(t, slices.Contains(keepLive, name), was.Field(i).IsZero(), name)
+			if name != "queue" && name != "subs" {
+				require.True(t, reflect.DeepEqual(exposed(was.Field(i)), exposed(is.Field(i))), name)
+			}
+		}
+		formattest.Full(t, s.paging, "paging.evicting", "paging.read", "paging.wake", "paging.first",
+			"paging.sweeps", "paging.unstored", "paging.copies", "paging.wills")
+		s.lastConn.principal = nil
+		formattest.Full(t, s.lastConn, "connFacts.principal")
 	}
+}
+
+// exposed returns the value of a field that is not exported.
+func exposed(field reflect.Value) any {
+	return reflect.NewAt(field.Type(), field.Addr().UnsafePointer()).Elem().Interface()
 }
 
 func TestListsAndMetricsWakeNobody(t *testing.T) {
@@ -64,17 +104,13 @@ func TestListsAndMetricsWakeNobody(t *testing.T) {
 		c.Subscribe(1, "t")
 		c.Disconnect()
 		synctest.Wait()
-		s := b.sessions.Get("device")
-		awake := s.Detail(false)
-		isAsleep := func() bool {
-			s.mu.Lock()
-			defer s.mu.Unlock()
-			return s.awakeState == nil
-		}
+		awake := b.sessions.Live("device").Detail(false)
+		isAsleep := func() bool { return b.sessions.Live("device") == nil }
 		require.False(t, isAsleep())
 		time.Sleep(3 * sleepDelay)
 		require.True(t, isAsleep())
 
+		s := b.sessions.Peek("device")
 		require.Equal(t, awake, s.Detail(false))
 		summary, _, _ := s.Summary()
 		require.Equal(t, awake.Client, summary)

@@ -144,7 +144,7 @@ func (s *Session) awaitSweep(ctx context.Context, w *sweep) error {
 	w.done = func(err error) { result <- err }
 	s.startSweep(w)
 	s.mu.Unlock()
-	defer s.lock()
+	defer s.mu.Lock()
 	select {
 	case err := <-result:
 		return err
@@ -264,7 +264,7 @@ func (s *Session) sweepPage(p *paging) {
 		return
 	}
 	release := sync.OnceFunc(func() { <-turns })
-	s.lock()
+	s.mu.Lock()
 	unlocked, err := s.sweepStep(p.sweeps)
 	if st := p.sweeps; st.taken != nil && st.release == nil {
 		// Entries that wait for room in another queue must not stop the sweeps of other sessions.
@@ -432,7 +432,7 @@ func (s *Session) awaitDeletion() {
 	}
 	st.deleting = true
 	s.b.journalOf(s.clientID).later(func(code packets.ReasonCode) {
-		s.lock()
+		s.mu.Lock()
 		defer s.mu.Unlock()
 		if code.IsError() && s.phase.lives() && s.b.life.Err() == nil {
 			time.AfterFunc(StoreRetryInterval, func() {

@@ -38,11 +38,13 @@ var ErrRetryMove = errors.New("shoal: the move of the session must begin again")
 // the session must not expire before that node can fetch it. FenceClient is called on Apply's
 // goroutine. cleanStart tells the will whether the session ends.
 func (cl *Cluster) FenceClient(id string, cleanStart bool) {
-	s := cl.b.sessions.Get(id)
-	if s == nil || !cl.IsUp() {
+	if !cl.IsUp() {
 		return
 	}
-	s.lock()
+	s := cl.b.sessions.Get(id).lockLive()
+	if s == nil {
+		return
+	}
 	c := s.conn
 	s.deferExpiry()
 	s.mu.Unlock()
@@ -54,7 +56,7 @@ func (cl *Cluster) FenceClient(id string, cleanStart bool) {
 
 // UnsharedSubscriptions returns the subscriptions whose messages the next owner node collects.
 func (s *Session) UnsharedSubscriptions() (subs []*Subscription) {
-	s.lock()
+	s.mu.Lock()
 	defer s.mu.Unlock()
 	for sub := range s.subs.All() {
 		if !sub.shared {
@@ -74,7 +76,7 @@ type transferOffer struct {
 
 // EncodeOffer returns the answer to CallOffer.
 func (s *Session) EncodeOffer() ([]byte, error) {
-	s.lock()
+	s.mu.Lock()
 	defer s.mu.Unlock()
 	if !s.phase.lives() {
 		return nil, ErrSessionBusy
@@ -104,7 +106,7 @@ func (s *Session) EncodeOffer() ([]byte, error) {
 // shared groups, and redelivers none: if another member did not take them, they would come back
 // when the session has left.
 func (s *Session) BeginTransfer() error {
-	s.lock()
+	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.conn != nil || !s.isQuiescent() || !s.enter(PhaseTransferring) {
 		return ErrSessionBusy
@@ -118,7 +120,7 @@ func (s *Session) BeginTransfer() error {
 
 // LastSeq returns the number of the last entry.
 func (s *Session) LastSeq() uint64 {
-	s.lock()
+	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.queue.Last()
 }
@@ -134,7 +136,7 @@ func (s *Session) Transfer(ctx context.Context, index, replicated uint64) ([]byt
 	}
 	after := s.LastSeq()
 	err = s.b.cluster.Routing().Wait(ctx)
-	s.lock()
+	s.mu.Lock()
 	defer s.mu.Unlock()
 	transferred := make(map[MsgID]bool)
 	s.queue.Entries(func(e *core.Entry) {
@@ -151,7 +153,7 @@ func (s *Session) Transfer(ctx context.Context, index, replicated uint64) ([]byt
 // that all nodes know. The session may have begun to redeliver a message since AwaitQuiescent has
 // returned, so encodeTransfer checks again that it is quiescent.
 func (s *Session) encodeTransfer(index, replicated uint64) ([]byte, error) {
-	s.lock()
+	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.conn != nil || s.phase.arrives() || !s.isQuiescent() || !s.enter(PhaseTransferring) {
 		return nil, ErrSessionBusy
@@ -228,11 +230,15 @@ func (s *Session) readTransferred(r *codec.Reader) (entries []core.Entry) {
 // DropTransferred deletes a session that has moved to another node. It is called on Apply's
 // goroutine.
 func (cl *Cluster) DropTransferred(id string) {
-	s := cl.b.sessions.Get(id)
-	if s == nil || !cl.IsUp() {
+	if !cl.IsUp() {
+		return
+	}
+	s := cl.b.sessions.Get(id).lockLive()
+	if s == nil {
 		return
 	}
 	s.disown(PhaseMoved)
+	s.mu.Unlock()
 	cl.State().Delivered.ForgetLocalOf(id)
 	cl.Spawn(s.End)
 }
@@ -281,9 +287,7 @@ func (cl *Cluster) putArriving(s *Session) error {
 	if cl.State().IsOwner(cl.Name(), s.clientID) {
 		return ErrRetryMove
 	}
-	if old != nil { // from an earlier move
-		old.Abandon()
-	}
+	old.Abandon() // from an earlier move
 	s.Visit(s.countInQuota)
 	// If a failover has begun meanwhile, it has not seen s. Then s must collect nothing.
 	if !cl.b.sessions.putAfter(old, s) || cl.State().IsOwner(cl.Name(), s.clientID) {
@@ -296,7 +300,7 @@ func (cl *Cluster) putArriving(s *Session) error {
 // MayHaveCollected reports whether messages have arrived for a session that is being moved here. A
 // session that has ended no longer knows that.
 func (s *Session) MayHaveCollected() bool {
-	s.lock()
+	s.mu.Lock()
 	defer s.mu.Unlock()
 	return len(s.readExtras().Collected) > 0 || !s.phase.lives()
 }
@@ -304,7 +308,7 @@ func (s *Session) MayHaveCollected() bool {
 // FinishFetch puts the messages from the session's owner node in front of those that were collected
 // here.
 func (cl *Cluster) FinishFetch(s *Session, whole *codec.Reader) error {
-	s.lock()
+	s.mu.Lock()
 	defer s.mu.Unlock()
 	if !s.phase.lives() { // before ReadHistory, which changes shared state
 		return ErrSuperseded
@@ -351,7 +355,7 @@ func (cl *Cluster) FinishFetch(s *Session, whole *codec.Reader) error {
 // owner node, and passes it to propose. It does so with the session's lock held, so that later
 // changes are proposed after the move. It returns false if the session has ended here.
 func (s *Session) ProposeMove(m fsm.Move, propose func(cmd []byte)) bool {
-	s.lock()
+	s.mu.Lock()
 	defer s.mu.Unlock()
 	if !s.phase.lives() {
 		return false
@@ -372,7 +376,7 @@ func (s *Session) ProposeMove(m fsm.Move, propose func(cmd []byte)) bool {
 
 // MoveCommitted is called when the replicated log has the move of ProposeMove.
 func (s *Session) MoveCommitted() {
-	s.lock()
+	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.phase == PhaseCommitting {
 		s.enter(PhaseOwned) // not before, since the session could not return what its groups got
@@ -418,7 +422,7 @@ func (cl *Cluster) DiscardFetched(s *Session) {
 // DiscardUnlessNewer discards s, unless this node has a newer version of the client's session, or
 // is about to get one: a later CONNECT has fetched it, or it has failed over to this node.
 func (cl *Cluster) DiscardUnlessNewer(s *Session) {
-	if cl.b.sessions.Get(s.clientID) == s && !cl.State().IsOwner(cl.Name(), s.clientID) {
+	if cl.b.sessions.Live(s.clientID) == s && !cl.State().IsOwner(cl.Name(), s.clientID) {
 		cl.DiscardFetched(s)
 	}
 }

@@ -3,6 +3,7 @@ package engine
 import (
 	"time"
 
+	"github.com/shoalmq/shoal/internal/base/syncx"
 	"github.com/shoalmq/shoal/internal/broker/membership"
 	"github.com/shoalmq/shoal/internal/broker/retain"
 )
@@ -10,18 +11,27 @@ import (
 // startExpiry ends the session after d, unless the client connects before. The caller holds s.mu.
 func (s *Session) startExpiry(d time.Duration) {
 	s.stopExpiry()
-	if s.expiry == NeverExpires {
-		return
+	s.sleepLater()
+	if s.expiry != NeverExpires {
+		s.expiresAt = s.b.sessions.timeAfter(d)
+		s.b.sessions.addTimer(s.expiresAt, s.clientID)
 	}
-	var t *time.Timer
-	t = time.AfterFunc(d, func() {
-		s.b.expiries.Do(concurrentExpiries, func() {
-			if s.expire(&t) {
-				s.b.awaitEndKnown(s.clientID)
-			}
-		})
-	})
-	s.timer = t
+}
+
+func (s *Session) stopExpiry() {
+	if s.expiresAt != 0 {
+		s.b.sessions.timers.Remove(s.expiresAt, s.clientID)
+		s.expiresAt = 0
+	}
+}
+
+// timeAfter returns a time for addTimer. It is never 0.
+func (r *Sessions) timeAfter(d time.Duration) int64 { return max(1, int64(time.Since(r.began)+d)) }
+
+// addTimer has onTimer called for a client's session, whether that sleeps then or not.
+func (r *Sessions) addTimer(at int64, id string) {
+	r.timers.Add(at, id)
+	syncx.Notify(r.timerAdded)
 }
 
 // concurrentExpiries is the number of sessions that expire at a time. After an outage, a whole
@@ -29,11 +39,58 @@ func (s *Session) startExpiry(d time.Duration) {
 // SUBSCRIBE must not stand behind all of them.
 const concurrentExpiries = 512
 
-// expire ends the session if timer is still its timer, and reports whether it has. timer is guarded
-// by s.mu.
-func (s *Session) expire(timer **time.Timer) bool {
-	s.lock()
-	if s.timer != *timer || s.conn != nil || s.cleared != nil || s.b.life.Err() != nil {
+// runTimers follows the calls of addTimer, until the broker stops.
+func (b *Broker) runTimers() {
+	r := &b.sessions
+	slots := make(chan struct{}, concurrentExpiries)
+	for {
+		for at, id := range r.timers.Due(r.timeAfter(0)) {
+			select {
+			case slots <- struct{}{}:
+			case <-b.life.Done():
+				return
+			}
+			r.timers.Remove(at, id)
+			b.wg.Go(func() {
+				r.Get(id).onTimer(at)
+				<-slots
+			})
+		}
+		select {
+		case <-time.After(time.Duration(r.timers.Next() - r.timeAfter(0))):
+		case <-r.timerAdded:
+		case <-b.life.Done():
+			return
+		}
+	}
+}
+
+// onTimer does what is due for a session, which may be nil. It returns when the cluster knows of
+// that. The waits only set the pace, so their errors do not matter.
+func (s *Session) onTimer(at int64) {
+	if s == nil {
+		return
+	}
+	b := s.b
+	if s.expire(at) && b.cluster != nil {
+		_ = b.FlushSession(b.life, s.clientID)
+		_ = b.cluster.routes.AwaitAllPropagated(b.life)
+	}
+	_ = s.AwaitRead(b.life)
+}
+
+// expire ends the session if it was to expire at a time, and reports whether it has.
+func (s *Session) expire(at int64) bool {
+	s = s.lockLive()
+	if s == nil {
+		return false
+	}
+	if left := s.forgetSeen(s.b.Nano()); left > 0 {
+		s.b.sessions.addTimer(s.b.sessions.timeAfter(left), s.clientID)
+	}
+	// A session that is being restored gets its timer afterwards.
+	if s.expiresAt != at || s.conn != nil || s.cleared != nil || s.phase == PhaseRestoring ||
+		s.b.life.Err() != nil {
 		s.mu.Unlock()
 		return false
 	}
@@ -63,15 +120,6 @@ func (s *Session) expire(timer **time.Timer) bool {
 	return true
 }
 
-// awaitEndKnown waits until the cluster has the end of a session. It only sets the pace of
-// expiries, so errors do not matter.
-func (b *Broker) awaitEndKnown(clientID string) {
-	if b.cluster != nil {
-		_ = b.FlushSession(b.life, clientID)
-		_ = b.cluster.routes.AwaitAllPropagated(b.life)
-	}
-}
-
 // remainingExpiry returns how much remains of the Session Expiry Interval. The caller holds s.mu.
 func (s *Session) remainingExpiry() time.Duration {
 	if !s.b.clockReliable() {
@@ -91,14 +139,7 @@ func (s *Session) awaitConnect() {
 // deferExpiry keeps the session while its client is connecting, here or to another node. The
 // caller holds s.mu.
 func (s *Session) deferExpiry() {
-	if s.conn == nil && s.timer != nil {
+	if s.conn == nil && s.expiresAt != 0 {
 		s.startExpiry(max(membership.MoveTimeout, s.remainingExpiry()))
-	}
-}
-
-func (s *Session) stopExpiry() {
-	if s.timer != nil {
-		s.timer.Stop()
-		s.timer = nil
 	}
 }

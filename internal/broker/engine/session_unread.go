@@ -2,7 +2,7 @@ package engine
 
 import (
 	"bytes"
-	"maps"
+	"context"
 	"slices"
 	"sync"
 
@@ -13,36 +13,65 @@ import (
 	"github.com/shoalmq/shoal/packets"
 )
 
-// UnreadSession is a session of a failed node whose queue is still only in the shared store. It has
-// the subscriptions that the replicated state knows, and collects messages. So only the
-// acknowledgements of these messages wait for the store, and not the goroutines that route them.
+// UnreadSession is an adopted session that has woken, and whose queue is still only in the store.
+// It has its subscriptions, and collects messages. So only the acknowledgements of these messages
+// wait for the store, and not the goroutines that route them.
 //
-// It ends with Fill and FinishRestore, or with Abandon.
+// Node.Read ends it with Fill and FinishRestore, or with Session.Abandon.
 type UnreadSession struct {
-	s          *Session
-	term       uint64 // see Member.Term
-	replicated *fsm.Session
+	Session         *Session
+	Served          uint64 // see fsm.FailoverSession
+	nothingRerouted bool
 
-	mu        sync.Mutex // after s.mu
+	mu        sync.Mutex // after Session.mu
 	waits     []*ack.Pending
 	strongest ack.Durability // of waits
 	refuses   bool
+	decided   chan struct{} // closed when the session is read, or refuses
+	decide    sync.Once
 }
 
-// RestoreUnread is RestoreSession for a session that has not been read from the shared store. It
-// does no I/O.
-func (cl *Cluster) RestoreUnread(in *FailoverSession, term uint64) *UnreadSession {
-	old, s := cl.beginRestore(in)
-	s.SetTerm(term)
-	u := &UnreadSession{s: s, term: term, replicated: in.Stored}
-	s.expiry = in.Stored.Expiry
-	s.ensureExtras().unread = u
-	cl.exposeRestored(old, s, in)
-	return u
+// beginReading is called when an adopted session wakes. The caller holds s.mu.
+func (s *Session) beginReading() {
+	s.initQueue() // the record had only its size
+	s.enter(PhaseRestoring)
+	s.unread.Session = s
+	s.unread.decided = make(chan struct{})
+	s.b.cluster.node.Read(s.unread)
+}
+
+// AwaitRead returns when the session is no UnreadSession any more, or ErrStoreUnavailable.
+func (s *Session) AwaitRead(ctx context.Context) (err error) {
+	var u *UnreadSession
+	s.Visit(func() { u = s.unread })
+	if u == nil {
+		return nil
+	}
+	select {
+	case <-u.decided:
+	case <-ctx.Done():
+		return ctx.Err()
+	}
+	s.Visit(func() {
+		if s.phase == PhaseRestoring {
+			err = ErrStoreUnavailable
+		}
+	})
+	return err
+}
+
+// NothingRerouted returns that field of the FailoverSession for Fill. isLate says that no further
+// message can arrive that was on its way to the failed node.
+func (u *UnreadSession) NothingRerouted(isLate bool) bool {
+	s := u.Session
+	s.takeBroadcasts()
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return u.nothingRerouted || isLate && len(s.readExtras().Early) == 0
 }
 
 // Unread returns nil unless the session is an UnreadSession. The caller holds s.mu.
-func (s *Session) Unread() *UnreadSession { return s.readExtras().unread }
+func (s *Session) Unread() *UnreadSession { return s.unread }
 
 // await makes the acknowledgement of a message wait until the session is stored with it.
 func (u *UnreadSession) await(r *Routed) {
@@ -70,15 +99,16 @@ func (u *UnreadSession) endWaits(code packets.ReasonCode) {
 	for _, a := range waits {
 		a.Finish(code)
 	}
+	u.decide.Do(func() { close(u.decided) })
 }
 
-// Refuse refuses the messages that wait, and all further ones, because the store does not answer.
-// The session keeps those that it has collected, as the journal does when the store fails.
-func (u *UnreadSession) Refuse() {
+// Refuse gives a result to the messages that wait, and refuses all further ones. The session keeps
+// those that it has collected, as the journal does when the store fails.
+func (u *UnreadSession) Refuse(code packets.ReasonCode) {
 	u.mu.Lock()
 	u.refuses = true
 	u.mu.Unlock()
-	u.endWaits(packets.ImplementationSpecificError)
+	u.endWaits(code)
 }
 
 // Refuses reports whether Refuse has been called.
@@ -90,9 +120,9 @@ func (u *UnreadSession) Refuses() bool {
 
 // Fill gives the session what was read from the store.
 func (u *UnreadSession) Fill(in *FailoverSession) {
-	s := u.s
-	u.correctSubscriptions(in.Stored)
-	s.lock()
+	s := u.Session
+	s.correctSubscriptions(in.Stored)
+	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.phase != PhaseRestoring {
 		return // this node has been evicted
@@ -107,9 +137,9 @@ func (u *UnreadSession) Fill(in *FailoverSession) {
 
 // correctSubscriptions gives the session the subscriptions that the store has. They differ from the
 // replicated ones if the node has failed during a SUBSCRIBE or an UNSUBSCRIBE.
-func (u *UnreadSession) correctSubscriptions(stored *fsm.Session) {
-	s := u.s
-	surplus := maps.Collect(u.replicated.Subscriptions.All())
+func (s *Session) correctSubscriptions(stored *fsm.Session) {
+	var surplus map[string][]byte
+	s.Visit(func() { surplus = s.EncodedSubscriptions() })
 	for filter, record := range stored.Subscriptions.All() {
 		if !bytes.Equal(surplus[filter], record) {
 			s.restoreSubscription(filter, record)
@@ -151,25 +181,28 @@ func (s *Session) dropRepetitions(unrecorded []*core.Entry) {
 // FinishRestore is Session.FinishRestore. The collected messages are acknowledged when they are
 // stored.
 func (u *UnreadSession) FinishRestore() {
-	b := u.s.b
-	journal := b.journalOf(u.s.clientID)
-	u.s.FinishRestore()
+	s := u.Session
+	s.takeBroadcasts() // one may have been on its way to the failed node
+	s.FinishRestore()
+	u.decide.Do(func() { close(u.decided) })
 	u.mu.Lock()
 	awaited := len(u.waits) > 0
 	durability := u.strongest
 	u.mu.Unlock()
 	switch {
-	case b.cluster.Term() != u.term:
+	case s.IsElsewhere():
 		u.endWaits(packets.ServerUnavailable)
 	case awaited:
 		stored := ack.NewPending(u.endWaits)
-		journal.Await(stored, durability)
+		s.b.journalOf(s.clientID).Await(stored, durability)
 		stored.Finish(packets.Success)
 	}
 }
 
-// Abandon is Session.Abandon, with a result for the acknowledgements that wait.
-func (u *UnreadSession) Abandon(code packets.ReasonCode) {
-	u.s.Abandon()
-	u.endWaits(code)
+// Vanish is Session.Abandon for a session that the store does not have. Its messages are
+// acknowledged, since it had ended before they came.
+func (u *UnreadSession) Vanish() {
+	u.Session.Visit(func() { u.Session.disown(PhaseMoved) })
+	u.endWaits(packets.Success)
+	u.Session.Abandon()
 }

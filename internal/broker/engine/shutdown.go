@@ -117,7 +117,7 @@ func (b *Broker) drain(ctx context.Context) error {
 		b.stopBridges(context.WithoutCancel(ctx))
 		b.wg.Wait()
 		b.closePoller()
-		b.sessions.stopTimers()
+		b.sessions.stopWills()
 		b.wills.stop()
 		if b.journalEnd != nil {
 			b.journalEnd()

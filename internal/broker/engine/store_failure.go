@@ -94,7 +94,13 @@ func (b *Broker) needsFailingStore(batch *Batch) bool {
 		return false
 	}
 	batch.match()
-	return slices.ContainsFunc(batch.matches, r.cannotBeStoredFor)
+	return slices.ContainsFunc(batch.matches, r.cannotBeStoredFor) ||
+		batch.queuesForAbsent(func(id string) bool { return r.cannotBeStoredIn(b.journalOf(id)) })
+}
+
+func (r *Routed) cannotBeStoredIn(j *journal) bool {
+	w := j.KVWriter()
+	return w.Refuses() || r.isTooMuchFor(w)
 }
 
 // isTooMuchFor reports whether a store is too full for the message.
@@ -107,15 +113,11 @@ func (r *Routed) isTooMuchFor(w *kv.Writer) bool {
 // with its connection; see storeForGroups.
 func (r *Routed) cannotBeStoredFor(t target) bool {
 	fails := func(sub *Subscription) bool {
-		if sub.s == nil || sub.qos == 0 {
-			return false
-		}
-		w := sub.s.b.journalOf(sub.s.clientID).KVWriter()
-		return w.Refuses() || r.isTooMuchFor(w)
+		return sub.s != nil && sub.qos > 0 && r.cannotBeStoredIn(sub.s.b.journalOf(sub.s.clientID))
 	}
 	switch t := t.(type) {
 	case *Subscription:
-		return fails(t) && (!t.noLocal || t.s != r.from) && t.s.checkPersistent()
+		return fails(t) && !t.excludes(r) && t.s.checkPersistent()
 	case *Group:
 		t.mu.Lock()
 		defer t.mu.Unlock()

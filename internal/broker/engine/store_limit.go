@@ -122,7 +122,7 @@ func (b *Broker) exceedsBacklog(batch *Batch) bool {
 			return true
 		}
 	}
-	return false
+	return batch.queuesForAbsent(func(string) bool { return true })
 }
 
 // addsToBacklog reports whether a message for the session would stay in the store. othersOnline

@@ -57,7 +57,7 @@ func (ls *localStore) Meta(s *Session) {
 func (ls *localStore) StoreConnected(ctx context.Context, s *Session, expiry uint32) {
 	fails := ls.log.Fails()
 	isNew := expiry > 0 && ls.writeIfNew(s, expiry)
-	s.lock()
+	s.mu.Lock()
 	unsent := s.queue.Paged() != nil
 	s.queue.Entries(func(e *core.Entry) { unsent = unsent || e.State == core.Queued })
 	waits := s.durable && (isNew || unsent || min(s.expiry, expiry) != NeverExpires)
@@ -72,7 +72,7 @@ func (ls *localStore) StoreConnected(ctx context.Context, s *Session, expiry uin
 	if !waits || (!fails && s.b.journal.flush(ctx, ack.DurabilityQuorum) == nil) {
 		return
 	}
-	s.lock()
+	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.shares > 0 {
 		s.queue.Hold(s.durable, 0)
@@ -81,7 +81,7 @@ func (ls *localStore) StoreConnected(ctx context.Context, s *Session, expiry uin
 
 // writeIfNew writes a session that the store does not have yet, and reports whether it did so.
 func (ls *localStore) writeIfNew(s *Session, expiry uint32) bool {
-	s.lock()
+	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.durable || !s.phase.lives() {
 		return false
@@ -212,7 +212,7 @@ func (ls *localStore) AcksWhenStored(s *Session, slot AckSlot) bool {
 	slot.Pending = again
 	s.queue.SetToken(slot.ID, again)
 	a := ack.NewPending(func(code packets.ReasonCode) {
-		s.lock()
+		s.mu.Lock()
 		token, _ := s.queue.Pending(slot.ID)
 		s.mu.Unlock()
 		if token == any(again) && !code.IsError() {

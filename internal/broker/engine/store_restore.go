@@ -58,21 +58,17 @@ func (b *Broker) openStorage(ctx context.Context) error {
 	if err := b.restoreBans(ctx); err != nil {
 		return fmt.Errorf("shoal: restore bans: %w", err)
 	}
-	restored, err := b.restoreSessions(ctx)
+	uncounted, err := b.restoreSessions(ctx)
 	if err != nil {
 		return fmt.Errorf("shoal: restore sessions: %w", err)
 	}
 	if err := b.restoreWills(ctx); err != nil {
 		return fmt.Errorf("shoal: restore wills: %w", err)
 	}
-	var uncounted []*Session
-	for _, s := range restored {
+	for _, s := range b.sessions.allLive() {
 		s.Visit(func() {
 			if s.queue.Paged() != nil {
-				b.journal.PagedChanged(s) // after the wills are known
-			}
-			if s.sums != nil && s.sums.uncounted != nil {
-				uncounted = append(uncounted, s)
+				b.journal.PagedChanged(s) // now that the wills are known
 			}
 		})
 	}
@@ -147,7 +143,8 @@ func (b *Broker) runJournal(run func(context.Context)) {
 	}()
 }
 
-func (b *Broker) restoreSessions(ctx context.Context) ([]*Session, error) {
+// restoreSessions returns the Spaces of which it has left shared bodies out.
+func (b *Broker) restoreSessions(ctx context.Context) (uncounted []string, _ error) {
 	type meta struct {
 		id             string
 		expiry         uint32
@@ -170,7 +167,6 @@ func (b *Broker) restoreSessions(ctx context.Context) ([]*Session, error) {
 		return nil, err
 	}
 	now := b.Now()
-	restored := make([]*Session, 0, len(metas))
 	for _, m := range metas {
 		s := b.newSession(m.id)
 		s.setCreator(m.creator)
@@ -183,12 +179,14 @@ func (b *Broker) restoreSessions(ctx context.Context) ([]*Session, error) {
 		if s.disconnectedAt.After(now) {
 			s.disconnectedAt = now // a clock that was set back must not prolong the session
 		}
-		if err := b.restoreSession(ctx, s, m.disconnectedAt == 0); err != nil {
+		if err := b.restoreSession(ctx, s, m.disconnectedAt == 0, &uncounted); err != nil {
 			return nil, fmt.Errorf("session %q: %w", m.id, err)
 		}
-		s.Visit(s.countInQuota)
 		b.sessions.put(s)
-		restored = append(restored, s)
+		s.Visit(s.finishStart)
+		if !s.sleep() {
+			s.Visit(s.sleepLater)
+		}
 	}
 	if b.pager == nil { // the store cannot be read later
 		noFlush := func(context.Context) error { return nil }
@@ -196,18 +194,26 @@ func (b *Broker) restoreSessions(ctx context.Context) ([]*Session, error) {
 			return nil, err
 		}
 	}
-	for _, s := range restored { // messages of shared groups may go to any of the others
-		s.lock()
-		s.startExpiry(max(s.remainingExpiry(), 0))
-		s.checkRestored()
-		s.mu.Unlock()
+	return uncounted, nil
+}
+
+// finishStart completes a session that the start has read. The caller holds s.mu.
+func (s *Session) finishStart() {
+	s.countInQuota()
+	s.sleepDue = true // the caller tries that at once
+	s.startExpiry(max(s.remainingExpiry(), 0))
+	s.sleepDue = false
+	s.checkRestored()
+	if s.queue.Paged() != nil && !s.sums.HasWill {
+		s.b.journal.PagedChanged(s)
 	}
-	return restored, nil
 }
 
 // restoreSession reads one session. From then on, its subscriptions match messages. If the client
 // was connected when the broker ended, queued messages may have been sent.
-func (b *Broker) restoreSession(ctx context.Context, s *Session, wasConnected bool) error {
+func (b *Broker) restoreSession(ctx context.Context, s *Session, wasConnected bool,
+	uncounted *[]string,
+) error {
 	s.enter(PhaseRestoring)
 	var entries []core.Entry // those that stay in memory
 	var records spool.QueueReader
@@ -235,7 +241,7 @@ func (b *Broker) restoreSession(ctx context.Context, s *Session, wasConnected bo
 		Received: s.queue.ResumeReceived,
 		Other: func(key, _ []byte, r *codec.Reader) error {
 			if bytes.Equal(key, spool.SummaryKey) {
-				sums := s.ensureSummary().Read(r)
+				sums := s.sums.Read(r)
 				if pages {
 					unread = &core.Paged{From: sums.From, Through: sums.Through}
 					paged = sums
@@ -262,7 +268,8 @@ func (b *Broker) restoreSession(ctx context.Context, s *Session, wasConnected bo
 		s.queue.ResumeRange(paged)
 	}
 	if unread != nil && s.sums.SharesBodies {
-		s.sums.uncounted = b.bodies.Uncounted(SessionSpace(s.clientID), unread.From, unread.Through)
+		b.bodies.Uncounted(SessionSpace(s.clientID), unread.From, unread.Through)
+		*uncounted = append(*uncounted, SessionSpace(s.clientID))
 	}
 	n := len(entries)
 	entries, err = spool.ReadBodies(ctx, b.cfg.Storage, entries)
@@ -279,7 +286,7 @@ func (b *Broker) restoreSession(ctx context.Context, s *Session, wasConnected bo
 		s.queue.Resume(e)
 	}
 	s.queue.Skip(records.InDoubt) // later entries are not in doubt
-	s.lock()
+	s.mu.Lock()
 	defer s.mu.Unlock()
 	if wasConnected && s.queue.Len() > 0 {
 		records.InDoubt = s.queue.Last()

@@ -200,7 +200,7 @@ func (s *Session) storeOnConnect() {
 // prolong raises the Session Expiry Interval of a stored session for a client that is connecting,
 // and reports whether it has. A shorter interval waits until the CONNECT is accepted.
 func (s *Session) prolong(expiry uint32) bool {
-	s.lock()
+	s.mu.Lock()
 	defer s.mu.Unlock()
 	if !s.isPersistent() || expiry <= s.expiry {
 		return false
@@ -230,7 +230,7 @@ func (s *Session) sendWhenStored() {
 			s.retryStore()
 			return
 		}
-		s.lock()
+		s.mu.Lock()
 		s.storing = false
 		if !s.isValid() {
 			s.mu.Unlock()
@@ -256,7 +256,7 @@ func (s *Session) sendWhenStored() {
 // use their packet identifiers for others.
 func (s *Session) retryStore() {
 	time.AfterFunc(StoreRetryInterval, func() {
-		s.lock()
+		s.mu.Lock()
 		defer s.mu.Unlock()
 		s.storing = false
 		if s.phase.lives() && s.b.life.Err() == nil {
@@ -290,7 +290,7 @@ func (s *Session) logUnsubscribed(filter string) {
 // Visit calls fn with the session's lock held, as the session calls the methods of its store. So
 // fn may use what those may use. It must not block.
 func (s *Session) Visit(fn func()) {
-	s.lock()
+	s.mu.Lock()
 	defer s.mu.Unlock()
 	fn()
 }

@@ -54,7 +54,7 @@ func (s *Session) WriteRestored(rewrite bool) {
 // WriteIfNew writes a persistent session that the store does not have yet, and reports whether it
 // did so. epoch is that of the client's claim.
 func (s *Session) WriteIfNew(epoch uint64, expiry uint32) bool {
-	s.lock()
+	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.durable || !s.phase.lives() {
 		return false
@@ -95,7 +95,7 @@ func (s *Session) fetchedStored(rest *codec.Reader) {
 // BeginMove makes new messages wait until the shared store has the session from this node. It
 // reports whether this node has already collected messages for the session.
 func (s *Session) BeginMove() (collected bool) {
-	s.lock()
+	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.move = new(pendingMove)
 	return s.queue.Last() > s.lastTransferred
@@ -104,7 +104,7 @@ func (s *Session) BeginMove() (collected bool) {
 // MoveIn writes a session to the shared store whose owner node is now this node. placed is its
 // present Placement, and epoch that of the move.
 func (s *Session) MoveIn(placed *fsm.Placement, epoch uint64) {
-	s.lock()
+	s.mu.Lock()
 	m := s.move
 	s.move = nil
 	if m == nil || placed == nil || placed.MovedEpoch != epoch || !s.enter(PhaseOwned) {
@@ -127,7 +127,7 @@ func (s *Session) MoveIn(placed *fsm.Placement, epoch uint64) {
 	}
 	s.WriteWhole(s.lastTransferred) // both nodes have numbered the later entries
 	s.beginPaging()
-	if s.conn == nil && s.timer == nil {
+	if s.conn == nil && s.expiresAt == 0 {
 		s.awaitConnect() // it may have timed out
 	}
 	s.mu.Unlock()
@@ -195,7 +195,7 @@ func (m *pendingMove) end() []*ack.Pending {
 // EndMove ends the move of a session that will not be stored by this node, with a result for the
 // acknowledgements that wait.
 func (s *Session) EndMove(code packets.ReasonCode) {
-	s.lock()
+	s.mu.Lock()
 	m := s.move
 	s.move = nil
 	s.mu.Unlock()
@@ -239,7 +239,7 @@ func (s *Session) HasUnrecorded() (has bool) {
 		recorded = in.Stored.Recorded
 	}
 	to := dedup.Recipient{Kind: dedup.Session, Name: s.clientID}
-	s.lock()
+	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.queue.Entries(func(e *core.Entry) {
 		if e.Share != "" {
@@ -272,15 +272,18 @@ func (s *Session) recordLastNumber() {
 func (cl *Cluster) RewriteSessions(ctx context.Context, shard string) (count int, err error) {
 	w := cl.sharedWriter
 
-	for _, s := range cl.b.sessions.all() {
-		space := SessionSpace(s.clientID)
+	for id := range cl.b.sessions.records.From("") {
+		space := SessionSpace(id)
 		if w.ShardOf(space) != shard {
 			continue
 		}
 		if err := w.Lane(space).AwaitRoom(ctx); err != nil {
 			return count, err
 		}
-		s.lock()
+		s := cl.b.sessions.Get(id).lockLive()
+		if s == nil {
+			continue
+		}
 		switch {
 		case s.phase == PhaseRestoring:
 			s.ensureExtras().Rewrite = true // it is written when the failover ends

@@ -4,36 +4,21 @@ import (
 	"github.com/shoalmq/shoal/internal/base/syncx"
 	core "github.com/shoalmq/shoal/internal/state/session"
 	"github.com/shoalmq/shoal/internal/store/kv"
-	"github.com/shoalmq/shoal/internal/store/spool"
 )
 
 // The start of a single broker reads the sums of a backlog in place of its entries; see
 // spool.Summary.
 
-// summary is the state of a session for that. It is guarded by the session's lock.
-type summary struct {
-	spool.Summary
-	// uncounted tells openStorage that the start has left shared bodies out. Nothing else needs it.
-	uncounted *spool.Uncounted
-}
-
-func (s *Session) ensureSummary() *summary {
-	if s.sums == nil {
-		s.sums = new(summary)
-	}
-	return s.sums
-}
-
 // noteStored records what the summary must know of an entry in the store. The caller holds s.mu.
 func (s *Session) noteStored(e *core.Entry) {
 	if will := e.Msg.ID.Origin == storedWillOrigin; will || e.SharesBody {
-		sum := s.ensureSummary()
+		sum := &s.sums
 		sum.HasWill, sum.SharesBodies = sum.HasWill || will, sum.SharesBodies || e.SharesBody
 	}
 }
 
 func (ls *localStore) PagedChanged(s *Session) {
-	sum := s.ensureSummary()
+	sum := &s.sums
 	paged := s.queue.Paged()
 	sum.HasWill = sum.HasWill && s.b.wills.anyUnfinished()
 	// The store may still have reserved entries that the sums lack.
@@ -47,7 +32,7 @@ func (ls *localStore) PagedChanged(s *Session) {
 
 // beforeChange is called before a record of an entry is written or deleted. The caller holds s.mu.
 func (ls *localStore) beforeChange(s *Session, e *core.Entry) {
-	if s.sums != nil && s.sums.Covers(e.Seq) {
+	if s.sums.Covers(e.Seq) {
 		ls.log.Write(s.sums.Delete(SessionSpace(s.clientID)))
 	}
 }
@@ -57,7 +42,7 @@ func (s *Session) releaseBody(e *core.Entry) { s.b.bodies.Release(SessionSpace(s
 
 // countBodies reads which bodies the entries share that the start has left out. Until it has ended,
 // no body is deleted.
-func (b *Broker) countBodies(sessions []*Session) {
+func (b *Broker) countBodies(spaces []string) {
 	retry := func(step func() error) bool {
 		for logged := false; ; logged = true {
 			err := step()
@@ -72,8 +57,7 @@ func (b *Broker) countBodies(sessions []*Session) {
 			}
 		}
 	}
-	for _, s := range sessions {
-		space := SessionSpace(s.clientID)
+	for _, space := range spaces {
 		if !retry(func() error { return b.bodies.Count(b.life, b.cfg.Storage, space) }) {
 			return
 		}

@@ -277,7 +277,7 @@ func (b *Broker) commitSubscriptions(ctx context.Context, subs []*Subscription, 
 			some = true
 			retained = retained || sub.retainedDedup.Load() != nil
 			if sub.s != nil {
-				sub.s.lock()
+				sub.s.mu.Lock()
 				if sub.s.durable {
 					durable = append(durable, SessionSpace(sub.s.clientID))
 				}
@@ -309,7 +309,7 @@ func (b *Broker) commitSubscriptions(ctx context.Context, subs []*Subscription, 
 
 // isDetached reports whether c is no longer the session's connection.
 func (s *Session) isDetached(c *Conn) bool {
-	s.lock()
+	s.mu.Lock()
 	defer s.mu.Unlock()
 	return !s.serves(c)
 }
@@ -399,7 +399,7 @@ func (c *Conn) commitUnsubscribes(pending []pendingSubscribe) error {
 }
 
 func (s *Session) flushJournal(ctx context.Context, d ack.Durability) error {
-	s.lock()
+	s.mu.Lock()
 	durable := s.durable
 	s.mu.Unlock()
 	if durable {

@@ -23,7 +23,7 @@ import (
 // that overlap another subscription, if one of the two is shared.
 func (c *Conn) replacedBy(filters []string) (replaced []*Subscription) {
 	s := c.s
-	s.lock()
+	s.mu.Lock()
 	defer s.mu.Unlock()
 	if c.b.cluster == nil || c.local == nil && s.shares == 0 {
 		return nil

@@ -121,7 +121,7 @@ type decision struct {
 // subscribe adds a subscription to the session and the index. It replaces an earlier one with the
 // same filter [MQTT-3.8.4-3]. Unless d is still valid, the session has to be checked again.
 func (s *Session) subscribe(sub *Subscription, d decision) (isNew bool, err error) {
-	s.lock()
+	s.mu.Lock()
 	defer s.mu.Unlock()
 	if !s.phase.lives() {
 		return false, errConnClosed
@@ -187,37 +187,54 @@ func (b *Broker) addSubscription(sub, old *Subscription) {
 	switch {
 	case sub.shared:
 		b.join(sub, old)
+	case sub.isInAbsent():
+		b.sessions.addAbsent(sub)
 	case old != nil:
 		b.index.Replace(sub.match(), old, sub)
 	default:
 		b.index.AddOwned(sub.filter, sub)
 	}
-	if old != nil {
-		return
-	}
-	b.sys.Watch(sub.match(), 1)
-	b.filters.add(sub.filter, 1)
-	if b.cluster != nil {
-		b.cluster.routes.Add(sub.filter)
+	if old == nil {
+		b.countSubscription(sub, 1)
 	}
 }
 
 func (b *Broker) removeSubscription(sub *Subscription) {
-	if sub.shared {
+	switch {
+	case sub.shared:
 		b.leave(sub)
-	} else {
+	case sub.isInAbsent():
+		b.sessions.absent.Remove(sub.filter, sub.s.clientID)
+	default:
 		b.index.Remove(sub.match(), sub)
 	}
-	b.sys.Watch(sub.match(), -1)
-	b.filters.add(sub.filter, -1)
-	if b.cluster != nil {
-		b.cluster.routes.Remove(sub.filter)
+	b.countSubscription(sub, -1)
+}
+
+func (sub *Subscription) isInAbsent() bool {
+	return !sub.shared && sub.s != nil && sub.s.inAbsent.Load()
+}
+
+// countSubscription counts one more subscription, or one less.
+func (b *Broker) countSubscription(sub *Subscription, n int) {
+	b.sys.Watch(sub.match(), int64(n))
+	if sub.isInAbsent() {
+		n = 0 // Sessions.absent has it
 	}
+	b.filters.add(sub.filter, n)
+	if b.cluster != nil {
+		b.cluster.routes.Count(sub.filter, n)
+	}
+}
+
+// excludes reports whether No Local keeps a message from the subscription [MQTT-3.8.3-3].
+func (sub *Subscription) excludes(r *Routed) bool {
+	return sub.noLocal && r.from != nil && sub.s != nil && sub.s.clientID == r.from.clientID
 }
 
 // unsubscribe ends a subscription and returns it, or nil if there was none.
 func (s *Session) unsubscribe(filter string) *Subscription {
-	s.lock()
+	s.mu.Lock()
 	defer s.mu.Unlock()
 	sub := s.subs.Get(filter)
 	if sub == nil || !s.endSubscription(sub) {

@@ -133,7 +133,7 @@ func (b *Broker) addDelivery(batch *Batch, sub *Subscription, qos packets.QoS, t
 	case taken:
 	case sub.s == nil:
 		e.Reason = string(metrics.DropQueueFull)
-	case sub.noLocal && sub.s == r.from:
+	case sub.excludes(r):
 		e.Reason = "no_local"
 	case qos == 0 && !sub.connected():
 		e.Reason = string(metrics.DropOffline)

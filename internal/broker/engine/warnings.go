@@ -82,7 +82,7 @@ func (b *Broker) logDrops(w warnings.Warning) {
 // limitFor returns the value of the limit that has caused a drop, or "" if there is no single one.
 func (b *Broker) limitFor(reason metrics.DropReason, clientID string) string {
 	l := b.limits.Load()
-	if s := b.sessions.Get(clientID); s != nil {
+	if s := b.sessions.Peek(clientID); s != nil {
 		s.mu.Lock()
 		l = s.limits
 		s.mu.Unlock()

@@ -425,11 +425,11 @@ func (w *Will) Claimed(epoch uint64) { w.epoch = epoch }
 // Backdate counts the delay from the disconnection of the client, if its session says that this
 // was before began [MQTT-3.1.3-9].
 func (w *Will) Backdate(began time.Time) {
-	s := w.b.sessions.Get(w.client.ClientID)
+	s := w.b.sessions.Peek(w.client.ClientID)
 	if s == nil {
 		return
 	}
-	s.lock()
+	s.mu.Lock()
 	since, connected := s.disconnectedAt, s.conn != nil
 	s.mu.Unlock()
 	w.mu.Lock()

@@ -265,7 +265,7 @@ func (b *Broker) restoreWills(ctx context.Context) error {
 // restoreWill attaches a will to its restored session until it is due. It returns false if the
 // will is due now, or the session has ended.
 func (s *Session) restoreWill(w *Will, due time.Time) bool {
-	s.lock()
+	s.mu.Lock()
 	defer s.mu.Unlock()
 	left := due.Sub(s.b.Now())
 	if s.phase == PhaseEnded || left <= 0 {

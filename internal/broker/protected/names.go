@@ -4,6 +4,8 @@
 package protected
 
 import (
+	"maps"
+	"slices"
 	"errors"
 	"fmt"
 	"strings"
@@ -87,6 +89,14 @@ func Of(names []string) *Names {
 
 // HasClient reports whether a ClientID is named.
 func (n *Names) HasClient(clientID string) bool { return n != nil && n.clients[clientID] }
+
+// Clients returns the ClientIDs that are named.
+func (n *Names) Clients() []string {
+	if n == nil {
+		return nil
+	}
+	return slices.Collect(maps.Keys(n.clients))
+}
 
 // HasGroups reports whether any group is named.
 func (n *Names) HasGroups() bool { return n != nil && len(n.groups) > 0 }

@@ -1,8 +1,10 @@
 package routes
 
 import (
+	"cmp"
 	"context"
 	"errors"
+	"iter"
 	"slices"
 	"strings"
 	"sync"
@@ -24,6 +26,7 @@ type Announcer struct {
 	rounds    *Rounds
 	failovers FailoverProgress
 	members   func(group string) fsm.Members
+	isAbsent  func(filter string) bool // an absent client has it, and plain does not count that
 
 	mu         sync.Mutex
 	plain      map[string]int    // subscriptions by filter
@@ -34,7 +37,6 @@ type Announcer struct {
 	changed    map[string]uint64 // number of a filter's last change, until it is propagated
 	done       chan struct{}     // closed, and replaced, when propagated grows
 	wake       chan struct{}
-	keepers    int // see KeepRoutes
 }
 
 // maxAnnouncementBytes is the approximate number of bytes that are announced together. It is small
@@ -45,29 +47,45 @@ const maxAnnouncementBytes = 1 << 20
 // add no bytes.
 const maxAnnouncementFilters = 1 << 15
 
-// Add counts a subscription that the caller has added to the index. Remove does the reverse.
-func (a *Announcer) Add(filter string) {
+// Count adds n to the subscriptions with a filter, after the caller has changed the index. n is 0
+// for the subscription of an absent client.
+func (a *Announcer) Count(filter string, n int) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	m := a.counts(filter)
-	m[filter]++
-	if IsSharedFilter(filter) || m[filter] == 1 {
+	if now := a.add(filter, n); IsSharedFilter(filter) || now == 0 || now == n {
 		a.enqueue(filter)
 	}
 }
 
-// Remove undoes Add.
-func (a *Announcer) Remove(filter string) {
+// Move is Count for a subscription whose client returns or becomes absent, so that its route stays.
+func (a *Announcer) Move(filter string, n int) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
+	if a.add(filter, n) == n {
+		a.ensure(filter)
+	}
+}
+
+// add changes a count, and returns it. The caller holds a.mu.
+func (a *Announcer) add(filter string, n int) int {
 	m := a.counts(filter)
-	m[filter]--
-	if m[filter] <= 0 {
+	now := max(0, m[filter]+n)
+	if now == 0 {
 		delete(m, filter)
+	} else {
+		m[filter] = now
 	}
-	if IsSharedFilter(filter) || m[filter] == 0 {
-		a.enqueue(filter)
+	return now
+}
+
+// ensure queues a route unless it exists and stays, and reports whether it has. The caller holds
+// a.mu.
+func (a *Announcer) ensure(filter string) bool {
+	if a.changed[filter] <= a.propagated && a.member.State().HasRoute(a.member.Name(), filter) {
+		return false
 	}
+	a.enqueue(filter)
+	return true
 }
 
 func (a *Announcer) counts(filter string) map[string]int {
@@ -116,28 +134,46 @@ func (a *Announcer) AnnounceAgain(filters []string) {
 	}
 }
 
-// KeepRoutes stops the removal of routes that are not shared, because they may belong to sessions
-// that are not counted yet. release removes those that have no subscription by then.
-func (a *Announcer) KeepRoutes() (release func()) {
-	a.mu.Lock()
-	defer a.mu.Unlock()
-	a.keepers++
-	return sync.OnceFunc(func() {
-		a.mu.Lock()
-		a.keepers--
-		a.mu.Unlock()
-		for filter := range a.member.State().RouteCounts(a.member.Name()) {
-			a.removeIfUnused(filter)
+// AnnounceMissing announces those of the filters that have no route.
+func (a *Announcer) AnnounceMissing(ctx context.Context, filters iter.Seq[string]) error {
+	return a.inPortions(ctx, filters, a.ensure)
+}
+
+// RemoveUnused removes the routes of this node that have no subscription.
+func (a *Announcer) RemoveUnused(ctx context.Context) error {
+	return a.inPortions(ctx, a.member.State().Routes(a.member.Name()), func(filter string) bool {
+		unused := a.counts(filter)[filter] == 0 && !a.isAbsent(filter)
+		if unused {
+			a.enqueue(filter)
 		}
+		return unused
 	})
 }
 
-func (a *Announcer) removeIfUnused(filter string) {
-	a.mu.Lock()
-	defer a.mu.Unlock()
-	if a.counts(filter)[filter] == 0 {
-		a.enqueue(filter)
+// portion is the number of a fleet's routes that a SUBSCRIBE may have to wait for.
+const portion = 1024
+
+// inPortions calls queue for each filter with a.mu held, and returns when all nodes know what that
+// has queued.
+func (a *Announcer) inPortions(ctx context.Context, filters iter.Seq[string],
+	queue func(filter string) bool,
+) error {
+	queued := 0
+	for filter := range filters {
+		a.mu.Lock()
+		if queue(filter) {
+			queued++
+		}
+		a.mu.Unlock()
+		if queued < portion && ctx.Err() == nil {
+			continue
+		}
+		if err := cmp.Or(ctx.Err(), a.AwaitAllPropagated(ctx)); err != nil {
+			return err
+		}
+		queued = 0
 	}
+	return a.AwaitAllPropagated(ctx)
 }
 
 // AwaitPropagation returns when all nodes know these subscriptions.
@@ -281,14 +317,15 @@ func (a *Announcer) announceOnce() (more bool, err error) {
 // already, as it has all routes of a node that restarts. Only an eviction can remove the route
 // meanwhile, and AnnounceAll follows that. The caller holds a.mu.
 func (a *Announcer) appendRoute(cmd []byte, filter string) []byte {
-	members := fsm.Members{All: min(a.plain[filter], 1)}
+	var members fsm.Members
 	switch {
 	case IsSharedFilter(filter):
 		members = a.members(filter)
-	case members.All == 0 && a.keepers > 0:
+	case a.plain[filter] == 0 && !a.isAbsent(filter):
+	case a.member.State().HasRoute(a.member.Name(), filter):
 		return cmd
-	case members.All > 0 && a.member.State().HasRoute(a.member.Name(), filter):
-		return cmd
+	default:
+		members.All = 1
 	}
 	return fsm.AppendRoute(cmd, filter, members)
 }
@@ -306,12 +343,12 @@ type FailoverProgress interface {
 }
 
 // NewAnnouncer returns the Announcer of a node without subscriptions. members counts the members of
-// a shared group on this node.
+// a shared group on this node, and isAbsent finds the filters of absent clients.
 func NewAnnouncer(n *membership.Member, rounds *Rounds, failovers FailoverProgress,
-	members func(group string) fsm.Members,
+	members func(group string) fsm.Members, isAbsent func(filter string) bool,
 ) *Announcer {
 	return &Announcer{
-		member: n, rounds: rounds, failovers: failovers, members: members,
+		member: n, rounds: rounds, failovers: failovers, members: members, isAbsent: isAbsent,
 		plain: make(map[string]int), groups: make(map[string]int), changed: make(map[string]uint64),
 		done: make(chan struct{}), wake: make(chan struct{}, 1),
 	}

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"log/slog"
 	"maps"
+	"slices"
 	"strings"
 	"sync"
 	"testing"
@@ -90,7 +91,8 @@ func startAnnouncer(t *testing.T) (*Announcer, *routeRecorder) {
 	cluster := new(routeRecorder)
 	m := newMember(t, cluster)
 	rounds := NewRounds(m)
-	a := NewAnnouncer(m, rounds, noFailovers{}, func(string) fsm.Members { return fsm.Members{} })
+	a := NewAnnouncer(m, rounds, noFailovers{}, func(string) fsm.Members { return fsm.Members{} },
+		func(string) bool { return false })
 	m.Spawn(a.Run)
 	m.Spawn(rounds.Run)
 	return a, cluster
@@ -104,7 +106,7 @@ func TestRoutesAreAnnouncedInTurn(t *testing.T) {
 		subs := make([]string, 50)
 		for i := range subs {
 			subs[i] = fmt.Sprint(strings.Repeat("x", 60_000), i)
-			l.Add(subs[i])
+			l.Count(subs[i], 1)
 		}
 		began := time.Now()
 		require.NoError(t, l.AwaitPropagation(t.Context(), subs[:1]))
@@ -120,7 +122,7 @@ func TestRoutesAreAnnouncedInTurn(t *testing.T) {
 			}
 		}
 		require.Len(t, all, len(subs))
-		l.Remove(subs[0])
+		l.Count(subs[0], -1)
 		require.NoError(t, l.AwaitPropagation(t.Context(), subs[:1]))
 		require.False(t, s.known()[subs[0]])
 		require.Empty(t, l.changed, "something is left behind")
@@ -136,7 +138,7 @@ func TestRoutesWaitWhileThereIsProgress(t *testing.T) {
 		var last string
 		for i := range 30 * maxAnnouncementBytes / 50_000 {
 			last = fmt.Sprint(strings.Repeat("x", 50_000), i)
-			l.Add(last)
+			l.Count(last, 1)
 		}
 		began := time.Now()
 		require.NoError(t, l.AwaitPropagation(t.Context(), []string{last}))
@@ -144,13 +146,13 @@ func TestRoutesWaitWhileThereIsProgress(t *testing.T) {
 
 		s.failing(true)
 		began = time.Now()
-		l.Add("a")
+		l.Count("a", 1)
 		last = "b"
-		l.Add(last)
+		l.Count(last, 1)
 		require.ErrorIs(t, l.AwaitPropagation(t.Context(), []string{last}), errs.ErrNotReplicated)
 		require.Equal(t, SubscribeTimeout, time.Since(began))
 		s.failing(false)
-		l.Remove(last)
+		l.Count(last, -1)
 		require.NoError(t, l.AwaitAllPropagated(t.Context()), "it goes on by itself")
 		known := s.known()
 		require.True(t, known["a"])
@@ -165,8 +167,8 @@ func TestRoutesThatWereLeftAreAnnouncedAgain(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		l, s := startAnnouncer(t)
 		s.leave = []string{"gone"}
-		l.Add("gone")
-		l.Remove("gone")
+		l.Count("gone", 1)
+		l.Count("gone", -1)
 		time.Sleep(time.Minute)
 		s.mu.Lock()
 		defer s.mu.Unlock()
@@ -185,31 +187,34 @@ func TestKnownRoutesAreNotAnnouncedAgain(t *testing.T) {
 		for _, filter := range []string{"known", "gone"} {
 			l.member.State().SetRoute(l.member.Name(), filter, fsm.Members{All: 1})
 		}
-		l.Add("known")
-		l.Add("new")
+		l.Count("known", 1)
+		l.Count("new", 1)
 		l.AnnounceAgain([]string{"known", "gone"})
 		require.NoError(t, l.AwaitAllPropagated(t.Context()))
 		require.Equal(t, map[string]bool{"new": true, "gone": false}, s.known())
 	})
 }
 
-// A client's UNSUBSCRIBE must not remove the route of a session that is not restored yet.
-func TestKeptRoutesAreRemovedOnlyIfUnusedAtTheEnd(t *testing.T) {
+// A client's UNSUBSCRIBE must not remove the route of a session that sleeps.
+func TestRoutesFollowTheFiltersOfAbsentClients(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		a, cluster := startAnnouncer(t)
-		release := a.KeepRoutes()
-		for _, filter := range []string{"restored", "unused"} {
+		absent := []string{"adopted", "asleep"}
+		a.isAbsent = func(filter string) bool { return slices.Contains(absent, filter) }
+		for _, filter := range []string{"asleep", "unused"} {
 			a.member.State().SetRoute(a.member.Name(), filter, fsm.Members{All: 1})
-			a.Add(filter)
-			a.Remove(filter)
 		}
+		a.Count("asleep", 1)
+		a.Count("asleep", -1)
 		require.NoError(t, a.AwaitAllPropagated(t.Context()))
+		a.Move("asleep", 1)
+		require.Empty(t, a.queue, "the client's return needs no announcement")
+		a.Move("asleep", -1)
 		require.Empty(t, cluster.known())
 
-		a.Add("restored")
-		release()
-		require.NoError(t, a.AwaitAllPropagated(t.Context()))
-		require.Equal(t, map[string]bool{"unused": false}, cluster.known())
+		require.NoError(t, a.AnnounceMissing(t.Context(), slices.Values(absent)))
+		require.NoError(t, a.RemoveUnused(t.Context()))
+		require.Equal(t, map[string]bool{"adopted": true, "unused": false}, cluster.known())
 	})
 }
 

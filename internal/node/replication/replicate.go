@@ -509,7 +509,7 @@ func (st *Store) retry(g *changeGroup) {
 		"sessions", len(g.changed), "error", g.err)
 	repeat := func() {
 		for _, s := range g.changed {
-			s.Visit(func() {
+			s.VisitLive(func(s *engine.Session) {
 				if s.NeedsStoring() && st.member.Context().Err() == nil {
 					st.Replace(s)
 				}

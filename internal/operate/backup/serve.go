@@ -417,7 +417,7 @@ func (s *Service) ask(ctx context.Context, node string, request []byte) ([]byte,
 // ownerOf returns the node that has a client's session. ok is false if there is no session.
 func (s *Service) ownerOf(id string) (node string, ok bool) {
 	if s.cl == nil {
-		return "", s.b.Sessions().Get(id) != nil
+		return "", s.b.Sessions().Has(id)
 	}
 	if p := s.cl.State().Placement(id); p != nil {
 		node = p.Owner

@@ -1,5 +1,7 @@
 package session
 
+import "github.com/shoalmq/shoal/internal/base/codec"
+
 // Idle is all that a Session must remember while it has no connection, no entry in memory and no
 // open exchange.
 type Idle struct {
@@ -22,12 +24,12 @@ func (s *Session) Idle() (idle Idle, ok bool) {
 		idle.Paged = *s.paged
 	}
 	if s.conn.MaximumPacketSize != 0 {
-		idle.Conn = &s.conn
+		idle.Conn = new(s.conn)
 	}
 	return idle, true
 }
 
-// ResumeIdle makes a new Session continue the one that has returned idle.
+// ResumeIdle makes a new Session continue the one that has returned idle, except for its Conn.
 func (s *Session) ResumeIdle(idle *Idle) {
 	s.seq = idle.Last
 	s.Hold(idle.Held, idle.Stored)
@@ -35,7 +37,22 @@ func (s *Session) ResumeIdle(idle *Idle) {
 	if idle.Paged.From != 0 {
 		s.ResumeRange(new(idle.Paged))
 	}
-	if idle.Conn != nil {
-		s.activate().conn = *idle.Conn
+}
+
+// ResumeConn is ResumeIdle for Idle.Conn, which may be nil.
+func (s *Session) ResumeConn(c *Conn) {
+	if c != nil {
+		s.activate().conn = *c
+	}
+}
+
+// Code writes or reads idle for a record in the same process, except for Paged.Size,
+// Paged.ArrivedAt and Conn.
+func (idle *Idle) Code(c *codec.Coder) {
+	codec.Numbers(c, &idle.Last, &idle.Stored)
+	c.Flags(&idle.Held, &idle.HasNewQoS2)
+	if p := &idle.Paged; c.Has(p.From != 0) {
+		codec.Numbers(c, &p.From, &p.Through)
+		codec.Numbers(c, &p.FirstExpiry)
 	}
 }
