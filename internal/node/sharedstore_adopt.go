@@ -8,6 +8,7 @@ import (
 
 	"github.com/shoalmq/shoal/internal/broker/engine"
 	"github.com/shoalmq/shoal/internal/store/kv"
+	"github.com/shoalmq/shoal/internal/store/spool"
 )
 
 // adoptSessions makes the sessions that a single broker has left in a store those of a new cluster.
@@ -22,7 +23,11 @@ func adoptSessions(ctx context.Context, store kv.Storage) error {
 	if err != nil || len(metas) == 0 {
 		return err
 	}
-	if body, err := firstKey(ctx, store, kv.SpaceBodies, nil); err != nil || body != nil {
+	body, err := firstKey(ctx, store, kv.SpaceBodies, spool.FirstBodyKey)
+	if err != nil || body != nil {
+		return err
+	}
+	if err := copyBroadcasts(ctx, store, metas); err != nil {
 		return err
 	}
 	for some := range slices.Chunk(metas, restoredAtOnce) {
@@ -48,6 +53,25 @@ func adoptSessions(ctx context.Context, store kv.Storage) error {
 		}
 	}
 	return nil
+}
+
+// copyBroadcasts gives each session its own entries for the broadcasts of a single broker, and then
+// deletes these. The store has no shared bodies.
+func copyBroadcasts(ctx context.Context, store kv.Storage, metas []kv.Op) error {
+	if first, err := firstKey(ctx, store, kv.SpaceBodies, nil); err != nil || first == nil {
+		return err
+	}
+	broadcasts := spool.NewBroadcasts(store, nil)
+	for _, meta := range metas {
+		copies, err := broadcasts.Copies(ctx, meta.Space)
+		if err == nil && len(copies) > 0 {
+			err = store.Commit(ctx, copies)
+		}
+		if err != nil {
+			return err
+		}
+	}
+	return store.Commit(ctx, []kv.Op{{Space: kv.SpaceBodies}})
 }
 
 var errFoundKey = errors.New("a key was found")

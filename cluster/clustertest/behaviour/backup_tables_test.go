@@ -323,6 +323,28 @@ func TestStatusShowsARestoreThatHasFailed(t *testing.T) {
 	})
 }
 
+// The nodes need an entry in each queue where the single broker has stored a broadcast once.
+func TestClusterAdoptsTheBroadcastsOfASingleBroker(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		store := clustertest.NewSharedStorage()
+		store.Page()
+		s := newInstallation(t, "memory", shoal.WithStorage(store.Storage("single")),
+			shoal.WithBacklogWindow(1)) // every message is a broadcast
+		s.absent(0, "one", "t")
+		s.absent(0, "two", "t")
+		synctest.Wait()
+		s.publish("t", "before")
+		require.NoError(t, s.single.Shutdown(t.Context()))
+
+		s.cluster = clustertest.New(t, 3, clustertest.WithSharedStorage(store),
+			clustertest.WithBroker(func(int) []shoal.Option {
+				return []shoal.Option{shoal.WithAuthenticator(named{})}
+			}))
+		s.resume(1, "one").ExpectPublish("t", "before")
+		s.resume(2, "two").ExpectPublish("t", "before")
+	})
+}
+
 // A store that the nodes share needs no backup on the way from a single broker to a cluster.
 func TestClusterAdoptsTheSessionsOfASingleBroker(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {

@@ -88,7 +88,8 @@ type Broker struct {
 	// localWriter writes retained messages, bans and wills to the Storage of a broker without a
 	// cluster. It is nil if there is none. Sessions are written through the journal.
 	localWriter  *kv.Writer
-	bodies       *spool.Bodies // those that sessions share in that Storage
+	bodies       *spool.Bodies     // those that sessions share in that Storage
+	spooled      *spool.Broadcasts // that Storage, as the queues must be read from it
 	pager        *pager
 	backlog      backlogLimit
 	cluster      *Cluster                  // nil without a cluster
@@ -271,8 +272,10 @@ func New(cfg Config) *Broker {
 		b.localWriter.CommitTime = &b.counters.CommitTime
 		b.journal = b.newLocalJournal(b.localWriter)
 		b.bodies = spool.NewBodies(b.localWriter.Write)
+		b.spooled = spool.NewBroadcasts(cfg.Storage, b.bodies)
+		b.localWriter.CommitTo(b.spooled)
 		if cfg.Paged {
-			b.UsePaging(localPages{cfg.Storage, b.localWriter})
+			b.UsePaging(localPages{b.spooled, b.localWriter})
 		}
 	}
 	return b

@@ -22,9 +22,8 @@ import (
 // acknowledgement waits until the last session is stored.
 
 const (
-	// manyRecipients is the number of matching subscriptions from which on a message is a
-	// broadcast. They are counted up to mostCounted.
-	manyRecipients, mostCounted = 64, 1 << 14
+	// The matching subscriptions are counted up to mostCounted.
+	manyRecipients, mostCounted = core.ManyRecipients, 1 << 14
 	// A portion ends at one of these.
 	portionSessions = 2048
 	portionEntries  = 8 * portionSessions

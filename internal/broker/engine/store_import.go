@@ -56,8 +56,9 @@ func (b *Broker) SessionsToImport(ctx context.Context) (map[string]*fsm.Session,
 		return nil, err
 	}
 	sessions := make(map[string]*fsm.Session, len(loaders))
+	queues := spool.NewBroadcasts(store, nil)
 	for id, l := range loaders {
-		if err := store.Scan(ctx, SessionSpace(id), nil, l.Read); err != nil {
+		if err := queues.Scan(ctx, SessionSpace(id), nil, l.Read); err != nil {
 			return nil, fmt.Errorf("session %q: %w", id, err)
 		}
 		entries, err := spool.ReadBodies(ctx, store, l.Session.Entries)

@@ -125,22 +125,20 @@ func (ls *localStore) Replace(s *Session) {
 		ls.Meta(s)
 		return
 	}
-	ops := append([]kv.Op{{Space: SessionSpace(s.clientID)}}, s.wholeOps()...)
-	ls.log.Write(ops...)
+	ls.log.Write(append(s.sums.DeleteSpace(ls.space(s)), s.wholeOps()...)...)
 	ls.Meta(s)
 }
 
 func (ls *localStore) Forget(s *Session) {
-	ls.log.Write(kv.Op{Space: SessionSpace(s.clientID)},
-		kv.Op{Space: kv.SpaceSessions, Key: []byte(s.clientID)})
+	ops := s.sums.DeleteSpace(ls.space(s))
+	ls.log.Write(append(ops, kv.Op{Space: kv.SpaceSessions, Key: []byte(s.clientID)})...)
 	s.queue.EachStored(func(e *core.Entry) {
 		if e.SharesBody {
-			ls.beforeChange(s, e)
 			e.SharesBody = false
 			s.releaseBody(e)
 		}
 	})
-	ls.b.bodies.Forget(SessionSpace(s.clientID))
+	ls.b.bodies.Forget(ls.space(s))
 }
 
 func (ls *localStore) Subscribed(s *Session, sub *Subscription) {
@@ -157,11 +155,17 @@ func (ls *localStore) Enqueued(s *Session, e *core.Entry) {
 		return
 	}
 	s.noteStored(e)
+	if s.conn == nil && spool.IsShareable(e) {
+		ls.log.Write(ls.b.spooled.Add(ls.space(s), &s.sums, e))
+		return
+	}
 	ls.log.Write(spool.EntryOp(ls.space(s), e))
 }
 
 func (ls *localStore) Sent(s *Session, e *core.Entry) {
-	ls.beforeChange(s, e)
+	if s.sums.Covers(e.Seq) {
+		ls.log.Write(s.sums.Delete(ls.space(s)))
+	}
 	ls.log.Write(spool.StateOp(ls.space(s), e))
 }
 
@@ -170,9 +174,8 @@ func (ls *localStore) PubRecReceived(s *Session, e *core.Entry) {
 }
 
 func (ls *localStore) EntryEnded(s *Session, e *core.Entry) {
-	ls.beforeChange(s, e)
-	var ops [2]kv.Op
-	ls.log.Write(spool.AppendEndOps(ops[:0], ls.space(s), e)...)
+	var ops [3]kv.Op
+	ls.log.Write(s.sums.AppendEndOps(ops[:0], ls.space(s), e)...)
 }
 
 func (ls *localStore) Received(s *Session, packetID uint16) {

@@ -22,6 +22,7 @@ import (
 //	                          key "s" + filter       → a subscription
 //	                          key "d"                → see spool.InDoubtKey
 //	                          key "n"                → see spool.SummaryKey
+//	                          key "b" + number       → references to broadcasts; see package spool
 //	Space "bodies"            see package spool
 //	Space "retained"          key TopicName          → the message
 //	Space "wills"             see will_store.go

@@ -218,6 +218,7 @@ func (b *Broker) restoreSession(ctx context.Context, s *Session, wasConnected bo
 	var entries []core.Entry // those that stay in memory
 	var records spool.QueueReader
 	var lastSent uint64
+	var hasLists bool
 	var unread, paged *core.Paged // the entries of the summary, and all that stay in the store
 	pages := b.pager != nil && !s.limits.core.DropOldest
 	records = spool.QueueReader{
@@ -239,6 +240,13 @@ func (b *Broker) restoreSession(ctx context.Context, s *Session, wasConnected bo
 			paged.Add(&e, e.Msg.Cost()+records.Missing)
 		},
 		Received: s.queue.ResumeReceived,
+		List: func(key, value []byte) error {
+			if b.pager == nil { // the lists cannot be read later, when their entries end
+				hasLists = true
+				return nil
+			}
+			return b.spooled.Restore(&s.sums, key, value)
+		},
 		Other: func(key, _ []byte, r *codec.Reader) error {
 			if bytes.Equal(key, spool.SummaryKey) {
 				sums := s.sums.Read(r)
@@ -260,9 +268,16 @@ func (b *Broker) restoreSession(ctx context.Context, s *Session, wasConnected bo
 			return err
 		},
 	}
-	err := spool.ScanAround(ctx, b.cfg.Storage, SessionSpace(s.clientID), &unread, records.Read)
+	err := spool.ScanAround(ctx, b.spooled, SessionSpace(s.clientID), &unread, records.Read)
 	if err != nil {
 		return err
+	}
+	if hasLists {
+		copies, err := b.spooled.Copies(ctx, SessionSpace(s.clientID))
+		if err != nil {
+			return err
+		}
+		b.localWriter.Write(copies...)
 	}
 	if paged != nil {
 		s.queue.ResumeRange(paged)
@@ -285,7 +300,8 @@ func (b *Broker) restoreSession(ctx context.Context, s *Session, wasConnected bo
 		e.PossiblyDelivered = e.PossiblyDelivered || wasConnected && e.State == core.Queued
 		s.queue.Resume(e)
 	}
-	s.queue.Skip(records.InDoubt) // later entries are not in doubt
+	s.queue.Skip(records.InDoubt)  // later entries are not in doubt
+	s.queue.Skip(s.sums.LastRef()) // its broadcast may be missing
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if wasConnected && s.queue.Len() > 0 {

@@ -30,13 +30,6 @@ func (ls *localStore) PagedChanged(s *Session) {
 	}
 }
 
-// beforeChange is called before a record of an entry is written or deleted. The caller holds s.mu.
-func (ls *localStore) beforeChange(s *Session, e *core.Entry) {
-	if s.sums.Covers(e.Seq) {
-		ls.log.Write(s.sums.Delete(SessionSpace(s.clientID)))
-	}
-}
-
 // releaseBody releases the body that an entry shares. The caller holds s.mu.
 func (s *Session) releaseBody(e *core.Entry) { s.b.bodies.Release(SessionSpace(s.clientID), e) }
 
@@ -58,7 +51,7 @@ func (b *Broker) countBodies(spaces []string) {
 		}
 	}
 	for _, space := range spaces {
-		if !retry(func() error { return b.bodies.Count(b.life, b.cfg.Storage, space) }) {
+		if !retry(func() error { return b.bodies.Count(b.life, b.spooled, space) }) {
 			return
 		}
 	}

@@ -46,7 +46,7 @@ type contents struct {
 	groupEntries []int64
 	// groups has, for each group with entries, the messages that have their place in a session.
 	groups map[string]idSet
-	// once and twice have the messages with a body worth sharing that one entry has, and several.
+	// once and twice have the messages that one entry has, and several.
 	once, twice idSet
 	// heldBytes is the cost of what a broker has in memory in any case, and queuedBytes that of the
 	// entries.
@@ -222,13 +222,15 @@ func (c *contents) addEntry(e storedEntry, offset int64) error {
 // countBody records the payload of an entry, and whether another entry has it too.
 func (c *contents) countBody(e *storedEntry, offset int64) {
 	c.queuedBytes += int64(e.Msg.Cost())
-	if len(e.Msg.Payload) >= spool.ShareFrom {
+	isBody := len(e.Msg.Payload) >= spool.ShareFrom
+	if isBody {
 		c.bodies.add(offset)
-	} else if e.body == 0 {
+	}
+	if c.once == nil || len(c.once) >= maxIDBlocks || c.once.add(e.Msg.ID) {
 		return
 	}
-	if c.once != nil && len(c.once) < maxIDBlocks && !c.once.add(e.Msg.ID) {
-		c.twice.add(e.Msg.ID)
+	c.twice.add(e.Msg.ID)
+	if isBody {
 		c.queuedBytes -= int64(len(e.Msg.Payload))
 	}
 }

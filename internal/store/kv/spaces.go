@@ -32,7 +32,7 @@ const SpaceCluster = "cluster"
 // GenerationKey is the key of the cluster's generation in SpaceCluster.
 var GenerationKey = []byte("generation")
 
-// SpaceBodies has the payloads that several sessions of a single broker wait for.
+// SpaceBodies has the payloads and the broadcasts that several sessions of a single broker wait for.
 const SpaceBodies = "bodies"
 
 // CanaryPrefix and the name of a node are the name of the Space of its first canary.

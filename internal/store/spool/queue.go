@@ -52,6 +52,8 @@ type QueueReader struct {
 	Entry    func(e session.Entry)
 	Received func(packetID uint16)
 	Other    func(key, value []byte, r *codec.Reader) error
+	// List gets the lists of references, unless it is nil; see Broadcasts.Restore.
+	List func(key, value []byte) error
 
 	InDoubt uint64 // the record "d"
 	Missing int    // during Entry, the size of a body that the entry shares and lacks
@@ -64,6 +66,10 @@ func (q *QueueReader) Read(key, value []byte) error {
 		return codec.ErrMalformed
 	case len(key) == 3 && key[0] == 'r':
 		q.Received(binary.BigEndian.Uint16(key[1:]))
+		return nil
+	case isListKey(key) && q.List != nil:
+		return q.List(key, value)
+	case isListKey(key):
 		return nil
 	}
 	value = bytes.Clone(value) // the entries refer to the copy

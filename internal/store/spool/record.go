@@ -29,10 +29,16 @@ func EntryOp(space string, e *session.Entry) kv.Op {
 
 // appendEntry returns a new slice with prefix and the record of an entry.
 func appendEntry(prefix []byte, e *session.Entry) []byte {
-	m := *e.Msg
-	shared := 0
 	if e.SharesBody {
-		shared = len(m.Payload)
+		return appendRecord(prefix, e, len(e.Msg.Payload))
+	}
+	return appendRecord(prefix, e, 0)
+}
+
+// appendRecord is appendEntry with the size of the shared body, which is 0 if there is none.
+func appendRecord(prefix []byte, e *session.Entry, shared int) []byte {
+	m := *e.Msg
+	if shared > 0 {
 		m.Payload = nil
 	}
 	b := make([]byte, 0, 64+len(m.TopicName)+len(m.Publisher)+len(m.Payload))

@@ -34,7 +34,13 @@ type Summary struct {
 
 	from, through uint64 // the range of the record; 0 if there is none
 	stored        session.Size
+
+	lastRef uint64 // no later entry refers to a broadcast
+	open    openList
 }
+
+// LastRef returns the number of the last entry that refers to a broadcast, or 0.
+func (s *Summary) LastRef() uint64 { return s.lastRef }
 
 // Append appends the Summary, for ReadSummary in the same process. The encoding is no format.
 func (s *Summary) Append(b []byte) []byte {
@@ -44,7 +50,9 @@ func (s *Summary) Append(b []byte) []byte {
 	}
 	b = codec.AppendBool(codec.AppendBool(b, s.SharesBodies), s.HasWill)
 	b = codec.AppendUint(codec.AppendUint(b, s.from), s.through)
-	return codec.AppendUint(codec.AppendUint(b, uint64(s.stored.Len)), uint64(s.stored.Bytes))
+	b = codec.AppendUint(codec.AppendUint(b, uint64(s.stored.Len)), uint64(s.stored.Bytes))
+	b = codec.AppendUint(codec.AppendUint(b, s.lastRef), s.open.first)
+	return codec.AppendBytes(b, s.open.value[:s.open.size])
 }
 
 // ReadSummary reads what Append wrote.
@@ -57,6 +65,9 @@ func ReadSummary(r *codec.Reader) (s Summary) {
 	s.from = r.Uint()
 	s.through = r.Uint()
 	s.stored = session.Size{Len: int(r.Uint()), Bytes: int(r.Uint())}
+	s.lastRef = r.Uint()
+	s.open.first = r.Uint()
+	s.open.size = uint8(copy(s.open.value[:], r.Bytes()))
 	return s
 }
 
