@@ -3,12 +3,14 @@ package node
 import (
 	"context"
 	"slices"
+	"strings"
 	"sync"
 	"sync/atomic"
 
 	"github.com/shoalmq/shoal/internal/base/syncx"
 	"github.com/shoalmq/shoal/internal/broker/engine"
 	"github.com/shoalmq/shoal/internal/broker/membership"
+	"github.com/shoalmq/shoal/internal/broker/tenancy"
 	"github.com/shoalmq/shoal/internal/state/fsm"
 )
 
@@ -93,15 +95,17 @@ func (n *clusterNode) takeOwnSessions(f *failover) {
 	for i := range f.sessions {
 		a.restored[f.sessions[i].ClientID] = true
 	}
-	for in := range n.State().Got(n.Name(), f.index) {
-		id := in.ClientID
-		if a.restored[id] || !engine.IsOwnSession(id) && !n.b.IsProtectedClient(id) {
-			continue
-		}
-		if own := n.State().Stored(n.Name(), id); own != nil {
-			own.Served = in.Served
-			f.sessions = append(f.sessions, *own)
-			a.restored[id] = true
+	// The ClientIDs of tenants lie amid the broker's own.
+	afterTenants := strings.TrimSuffix(tenancy.Root, "/") + "0"
+	for _, first := range append(n.b.ProtectedClients(), engine.ReservedPrefix, afterTenants) {
+		for in := range n.State().Got(n.Name(), f.index, first) {
+			if !engine.IsOwnSession(in.ClientID) && in.ClientID != first {
+				break
+			}
+			if !a.restored[in.ClientID] {
+				a.restored[in.ClientID] = true
+				f.sessions = append(f.sessions, *in)
+			}
 		}
 	}
 }
@@ -127,7 +131,7 @@ func (q *adoptions) adopt(a *adoption) (count int) {
 			<-earlier.adopted
 		}
 	}
-	for in := range q.n.State().Got(q.n.Name(), a.index) {
+	for in := range q.n.State().Got(q.n.Name(), a.index, "") {
 		if a.ctx.Err() != nil || q.n.Term() != a.Term {
 			break
 		}
@@ -147,7 +151,7 @@ const readTogether = 512
 func (q *adoptions) readAll(a *adoption) {
 	n := q.n
 	woken := 0
-	for in := range n.State().Got(n.Name(), a.index) {
+	for in := range n.State().Got(n.Name(), a.index, "") {
 		if woken%readTogether == 0 && n.reader.awaitAll(a.ctx) != nil {
 			return
 		}

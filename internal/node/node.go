@@ -92,6 +92,9 @@ func (n *clusterNode) Start(ctx context.Context) error {
 	if n.SharedWriter() == nil {
 		n.Spawn(n.watchDisks)
 	}
+	if n.b.Memory() != nil && !n.IsWitness() {
+		n.Spawn(n.expectSessions)
+	}
 	n.Spawn(n.watchFullQueues)
 	n.Spawn(func() { n.logStore.Run(n.Context()) })
 	n.Spawn(n.Routes().Run)

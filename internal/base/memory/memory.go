@@ -22,6 +22,7 @@ type Budget struct {
 	asked  time.Time // when the garbage collector was last run
 
 	live      func() uint64 // see reserve.go
+	expected  atomic.Int64  // see Expect
 	inReserve atomic.Bool
 	recount   atomic.Bool // something was refused because of inReserve
 }

@@ -36,6 +36,9 @@ func (b *Budget) WithLive(live func() uint64) *Budget {
 // Live returns the bytes that the last garbage collection has found in use.
 func (b *Budget) Live() uint64 { return b.live() }
 
+// Expect counts some bytes as live, because they can come at any time and cannot be refused.
+func (b *Budget) Expect(bytes int64) { b.expected.Store(bytes) }
+
 // InReserve reports whether only the reserve is left, so that nothing may be added that stays.
 func (b *Budget) InReserve() bool {
 	if b == nil || !b.inReserve.Load() {
@@ -59,7 +62,8 @@ func (b *Budget) lookAtReserve(now time.Time) {
 }
 
 func (b *Budget) room() int64 {
-	return int64(b.limit/100*lastingShare) - int64(b.live()) //nolint:gosec // both are far below 2^63
+	free := int64(b.limit/100*lastingShare) - int64(b.live()) //nolint:gosec // both are far below 2^63
+	return free - b.expected.Load()
 }
 
 // Room returns how many bytes may be added before the reserve begins. If that seems to be less than

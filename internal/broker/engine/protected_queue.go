@@ -27,6 +27,9 @@ func (b *Broker) IsProtectedClient(clientID string) bool {
 	return b.own.names.Load().HasClient(clientID)
 }
 
+// ProtectedClients returns the ClientIDs that SetRefusing has named.
+func (b *Broker) ProtectedClients() []string { return b.own.names.Load().Clients() }
+
 // setProtected applies the names of SetRefusing to the sessions of clients.
 func (b *Broker) setProtected(names *protected.Names) {
 	if b.own.names.Swap(names) == nil && names == nil {

@@ -61,6 +61,9 @@ func (r *Sessions) Has(id string) bool {
 	return has
 }
 
+// RecordBytes returns the memory of the records and of their subscriptions.
+func (r *Sessions) RecordBytes() int { return r.records.Bytes() + r.absent.Bytes() }
+
 // Live returns the session of a client if that is live, as it is while the client is connected.
 func (r *Sessions) Live(id string) *Session {
 	r.mu.RLock()

@@ -45,3 +45,16 @@ func (m *Member) ServersAreMajority() bool {
 	}
 	return votes >= r.Majority
 }
+
+// Successors returns the number of nodes that would share all sessions after the failure of a node.
+// A node that is away counts, since it is expected back.
+func (m *Member) Successors() int {
+	r, _ := m.report()
+	servers := 0
+	for _, n := range r.Nodes {
+		if !n.Node.IsWitness() {
+			servers++
+		}
+	}
+	return max(1, servers-1, len(m.State().Members())-1)
+}

@@ -36,12 +36,12 @@ const (
 )
 
 // Got returns the stored sessions that a node has got in the failover at a membership index and
-// still owns, in the order of their ClientIDs. They include FailoverPlan.Sessions. Any goroutine
-// may call it, and the loop holds no lock. It gets the sessions as they were when it began, and may
-// keep them.
-func (s *State) Got(node string, index uint64) iter.Seq[*FailoverSession] {
+// still owns, in the order of their ClientIDs from first on. They include FailoverPlan.Sessions.
+// Any goroutine may call it, and the loop holds no lock. It gets the sessions as they were when it
+// began, and may keep them.
+func (s *State) Got(node string, index uint64, first string) iter.Seq[*FailoverSession] {
 	return func(yield func(*FailoverSession) bool) {
-		for id, c := range s.view().all {
+		for id, c := range s.view().from(first) {
 			p := c.placement
 			if p == nil || c.session == nil || p.Owner != node || p.FailoverIndex != index {
 				continue

@@ -102,7 +102,7 @@ func TestDeferredSessionsFailOverLikeOthers(t *testing.T) {
 }
 
 func got(s *State, node string, index uint64) (ids []string) {
-	for in := range s.Got(node, index) {
+	for in := range s.Got(node, index, "") {
 		ids = append(ids, in.ClientID)
 	}
 	return ids
@@ -121,7 +121,7 @@ func TestNodeThatRestartsGetsItsSessionsBack(t *testing.T) {
 
 	s.Apply(3, "b", (&Claim{ClientID: "device-0"}).Command())
 	require.Equal(t, []string{"device-0", "device-2"}, got(s, "b", 2))
-	for in := range s.Got("b", 2) {
+	for in := range s.Got("b", 2, "") {
 		require.Zero(t, in.Served, "%s was away in the failover", in.ClientID)
 	}
 }

@@ -1,6 +1,7 @@
 package fsm
 
 import (
+	"iter"
 	"maps"
 	"slices"
 )
@@ -42,15 +43,23 @@ type viewed struct {
 
 // all is an iterator over the clients, in the order of their ClientIDs. The loop must not change a
 // client, nor keep it or its ClientID.
-func (v *view) all(yield func(id string, c viewed) bool) {
+func (v *view) all(yield func(id string, c viewed) bool) { v.each("", yield) }
+
+// from is all for the ClientIDs that are not less than first.
+func (v *view) from(first string) iter.Seq2[string, viewed] {
+	return func(yield func(string, viewed) bool) { v.each(first, yield) }
+}
+
+func (v *view) each(first string, yield func(id string, c viewed) bool) {
 	if v.ids == nil {
 		v.ids = slices.AppendSeq(slices.Collect(maps.Keys(v.placements)), maps.Keys(v.sessions))
 		slices.Sort(v.ids)
 		v.ids = slices.Compact(v.ids)
 	}
-	ids := v.ids
+	skipped, _ := slices.BinarySearch(v.ids, first)
+	ids := v.ids[skipped:]
 	read := viewed{new(Placement), new(Session)}
-	for id, record := range v.records.byID.From("") {
+	for id, record := range v.records.byID.From(first) {
 		isHidden := false
 		for ; len(ids) > 0 && ids[0] <= id; ids = ids[1:] {
 			isHidden = ids[0] == id
