@@ -105,7 +105,7 @@ func (r *run) handle(e event) {
 		c.accepted = true
 		r.check(r.model.Connected(c.connect, ack))
 	default:
-		r.check(r.model.Got(c.client, e.packet, ""))
+		r.check(r.model.Got(c.client, e.packet))
 		if isPublish && publish.QoS > 0 || e.packet.Type() == packets.TypePubRel {
 			c.unanswered = append(c.unanswered, e.packet)
 		}
