@@ -8,6 +8,7 @@ import (
 	"sync"
 	"testing"
 	"testing/synctest"
+	"time"
 
 	"github.com/stretchr/testify/require"
 
@@ -98,9 +99,10 @@ func (absentLevelCluster) FormatLevel() int { return fsm.AbsentLevel }
 
 func (absentLevelCluster) Report() (r membership.Report) { return r }
 
-// A message may be published on a successor just after the eviction, before anything can restore
-// the session of an absent client for it.
-func TestMessageForAnAbsentClientIsHeldUntilItsFailoverBegins(t *testing.T) {
+// succeedFleet returns a node that has applied the eviction of one with absent clients, who have
+// subscribed to "t". Its failover has not begun.
+func succeedFleet(t *testing.T) *testNode {
+	t.Helper()
 	n := newTestNode(t, "x")
 	n.useCluster(absentLevelCluster{stubCluster: n.stub()})
 	subscription := engine.AppendSubscription(nil,
@@ -112,7 +114,7 @@ func TestMessageForAnAbsentClientIsHeldUntilItsFailoverBegins(t *testing.T) {
 		n.State().Apply(1, "x", move.Command())
 		var e fsm.Encoder
 		e.Add(&fsm.Changes{
-			ClientID: id, Epoch: claimed.Epoch, Meta: &fsm.Meta{Expiry: 60, DisconnectedAt: 1},
+			ClientID: id, Epoch: claimed.Epoch, Meta: &fsm.Meta{Expiry: 60, DisconnectedAt: time.Now().Unix()},
 			Subscriptions: map[string][]byte{"t": subscription},
 		})
 		n.State().Apply(1, "x", e.Take())
@@ -120,7 +122,45 @@ func TestMessageForAnAbsentClientIsHeldUntilItsFailoverBegins(t *testing.T) {
 	n.State().SetRoute("x", "t", fsm.Members{All: 1})
 	n.machine().NodeDown(9, membership.Node{Name: "x"}, "self")
 	require.True(t, n.State().IsHeir("self"))
+	return n
+}
 
+func TestFailoverMakesNoAbsentSessionLive(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		n := succeedFleet(t)
+		n.Spawn(n.failovers.run)
+		require.NoError(t, n.AwaitFailovers(t.Context(), 9))
+		m := n.b.Metrics()
+		require.Equal(t, []int{300, 300}, []int{m.Sessions, m.SessionSubscriptions})
+		n.b.Sessions().From("", func(s *engine.Session) bool {
+			require.Nil(t, n.b.Sessions().Live(s.ClientID()))
+			return true
+		})
+	})
+}
+
+// A message for sessions that are still to be adopted waits for them, but its publisher's goroutine
+// does not. It reaches them as a broadcast and as a held message, and they take it once.
+func TestMessageReachesSessionsThatAreNotAdoptedYet(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		n := succeedFleet(t)
+		batch := n.b.NewBatch()
+		beginPublish(batch, &packets.Publish{TopicName: "t", QoS: 1}, "publisher")
+		n.b.RouteToSessions(batch)
+		require.True(t, batch.Routed().WasDeferred())
+		require.True(t, n.Route(batch))
+		batch.Release()
+		n.Spawn(n.failovers.run)
+		synctest.Wait()
+		m := n.b.Metrics()
+		require.Equal(t, []int{300, 1}, []int{m.QueuedMessages, m.LongestQueue})
+	})
+}
+
+// A message may be published on a successor just after the eviction, when the sessions of this node
+// have been matched already.
+func TestMessageForAnAbsentClientIsHeldUntilItsFailoverBegins(t *testing.T) {
+	n := succeedFleet(t)
 	for topic, held := range map[string]bool{"t": true, "other": false} {
 		batch := n.b.NewBatch()
 		beginPublish(batch, &packets.Publish{TopicName: topic, QoS: 1}, "publisher")

@@ -10,6 +10,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/shoalmq/shoal"
 	"github.com/shoalmq/shoal/cluster"
 	"github.com/shoalmq/shoal/cluster/clustertest"
 	"github.com/shoalmq/shoal/cluster/clustertest/internal/bubble"
@@ -18,7 +19,8 @@ import (
 	"github.com/shoalmq/shoal/packets"
 )
 
-// fleetSize is so large that a successor needs several rounds to restore its part.
+// fleetSize is so large that a successor needs several rounds to read its part from a shared
+// store.
 const fleetSize = 700
 
 func deviceName(i int) string { return fmt.Sprint("device-", i) }
@@ -85,14 +87,15 @@ func TestFailoverDoesNotWaitForAbsentClients(t *testing.T) {
 		c.Kill(r.Other)
 		awaitSessions(t, c, r.Leader, 2)
 
+		began := time.Now()
 		require.Equal(t, packets.Success, pub.Publish(1, "t", "x"))
 		require.Equal(t, "x", string(sub.Receive().Payload))
-		require.Less(t, sessionsOn(c, r.Publisher, r.Leader), fleetSize/2)
+		require.Less(t, time.Since(began), time.Second)
+		require.Equal(t, fleetSize+2, sessionsOn(c, r.Publisher, r.Leader))
 
 		// A device that returns waits for no other either.
 		expectCommands(t, c, r.Leader, fleetSize/2)
 		time.Sleep(10 * time.Second)
-		require.Equal(t, fleetSize+2, sessionsOn(c, r.Publisher, r.Leader))
 
 		// The routes of the failed node have gone.
 		mqtt.Connect(t, c, r.Leader, deviceName(1), mqtt.Clean)
@@ -147,19 +150,19 @@ func TestSuccessorFailsBeforeItHasRestoredAbsentSessions(t *testing.T) {
 	}, clustertest.WithConfig(func(_ int, cfg *cluster.Config) { cfg.SnapshotEntries = 4 }))
 }
 
-func TestRestartDoesNotWaitForAbsentClients(t *testing.T) {
+func TestRestartCountsAndFindsAbsentClients(t *testing.T) {
 	bubble.Both(t, func(t *testing.T, c *clustertest.Cluster) {
-		const last = "device-99" // in the order in which they are restored
+		const last = "device-99" // in the order in which they are adopted
 		r := bubble.RolesOf(t, c)
 		mqtt.Connect(t, c, r.Other, "gone", mqtt.Clean).Subscribe(1, "gone")
 		leaveFleet(t, c, r.Other)
 		bubble.DelayAll(c, 100*time.Millisecond)
 		restartAll(c)
-		require.Less(t, sessionsOn(c, r.Other), fleetSize)
+		require.Equal(t, fleetSize, sessionsOn(c, r.Other))
 
-		// The next start finds the routes of the sessions that this one has not restored.
+		// The next start finds the routes of the sessions that have not woken in this one.
 		restartAll(c)
-		require.Less(t, sessionsOn(c, r.Other), fleetSize)
+		require.Equal(t, fleetSize, sessionsOn(c, r.Other))
 		pub := mqtt.Connect(t, c, r.Publisher, "pub", mqtt.Clean)
 		require.Equal(t, packets.Success, pub.Publish(2, last+"/x", "one"))
 		require.Equal(t, packets.Success, pub.Publish(1, "all", "two"))
@@ -172,13 +175,40 @@ func TestRestartDoesNotWaitForAbsentClients(t *testing.T) {
 	}, clustertest.WithDisk())
 }
 
-func TestRestartCountsASmallFleetBeforeItServes(t *testing.T) {
+// An adopted session counts with its queue at once, and it and its messages expire in time,
+// although nothing else wakes it.
+func TestAdoptedSessionsCountAndExpire(t *testing.T) {
 	bubble.Both(t, func(t *testing.T, c *clustertest.Cluster) {
 		r := bubble.RolesOf(t, c)
-		leaveFleet(t, c, r.Other)
-		bubble.DelayAll(c, 5*time.Millisecond)
-		restartAll(c)
-		require.Equal(t, fleetSize, sessionsOn(c, r.Other))
+		for name, expiry := range map[string]uint32{"brief": 100, "lasting": 3600} {
+			device := mqtt.Connect(t, c, r.Other, name, mqtt.Expiry(expiry))
+			device.Subscribe(1, "all")
+			device.Disconnect()
+		}
+		b := c.Node(r.Leader).Broker()
+		m := shoal.Message{TopicName: "all", QoS: 1, Payload: []byte("x")}
+		require.NoError(t, b.Publish(t.Context(), m))
+		m.Properties.MessageExpiryInterval = packets.Some(uint32(200))
+		require.NoError(t, b.Publish(t.Context(), m))
+		published := time.Now()
+		expect := func(after time.Duration, sessions, queued int) {
+			t.Helper()
+			time.Sleep(time.Until(published.Add(after)))
+			page, err := b.ClientsPage(t.Context(), shoal.ClientQuery{}, shoal.Paging{})
+			require.NoError(t, err)
+			require.Len(t, page.Items, sessions)
+			require.Equal(t, sessions, sessionsOn(c, r.Leader, r.Publisher))
+			for _, client := range page.Items {
+				require.Equal(t, queued, client.Queued)
+				require.Equal(t, 1, client.Subscriptions)
+			}
+		}
+		expect(5*time.Second, 2, 2)
+		c.Kill(r.Other)
+		expect(30*time.Second, 2, 2)
+		expect(99*time.Second, 2, 2)
+		expect(102*time.Second, 1, 2)
+		expect(205*time.Second, 1, 1)
 	}, clustertest.WithDisk())
 }
 

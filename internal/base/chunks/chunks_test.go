@@ -3,6 +3,7 @@ package chunks
 import (
 	"fmt"
 	"maps"
+	"math"
 	"math/rand/v2"
 	"slices"
 	"strings"
@@ -153,4 +154,30 @@ func BenchmarkIndex(b *testing.B) {
 			}
 		})
 	}
+}
+
+func TestScheduleGivesWhatIsDueInOrder(t *testing.T) {
+	var s Schedule
+	require.Equal(t, int64(math.MaxInt64), s.Next())
+	s.Add(256, "late")
+	s.Add(2, "b")
+	s.Add(1, "b")
+	s.Add(3, "removed")
+	s.Remove(3, "removed")
+	require.Equal(t, int64(1), s.Next())
+	require.Equal(t, map[int64]string{1: "b", 2: "b"}, maps.Collect(s.Due(255)))
+}
+
+func TestRecentFollowsTheIndex(t *testing.T) {
+	var x Index
+	var r Recent
+	x.Add("#", "b", "")
+	x.Add("t", "a", "")
+	require.Len(t, r.Matches(&x, "t", 1), 1)
+	require.Equal(t, []Pair{{"t", "a", ""}, {"#", "b", ""}}, r.Matches(&x, "t", 9))
+	x.Add("t", "c", "")
+	require.Len(t, r.Matches(&x, "t", 9), 3)
+	require.Equal(t, []string{"#", "t"}, slices.Collect(x.Filters()))
+	filter, members := x.NextFilter("$")
+	require.Equal(t, []any{"t", 2}, []any{filter, members})
 }

@@ -25,6 +25,9 @@ func TestReserveEndsWhenObjectsHaveGone(t *testing.T) {
 	live = 400
 	require.EqualValues(t, 50, b.Room(50))
 	require.EqualValues(t, 250, b.Room(51))
+	b.Expect(251)
+	b.look(now)
+	require.True(t, b.InReserve())
 
 	var none *Budget
 	require.False(t, none.InReserve())
