@@ -37,7 +37,7 @@ func TestFullFleetFitsAfterARoll(t *testing.T) {
 		require.NotEmpty(t, admitted)
 		d.report("%d sessions are admitted", len(admitted))
 		for i, n := range d.nodes {
-			require.NoError(t, n.terminate())
+			assert.NoError(t, n.terminate(), "node %d stops", i)
 			n.start()
 			require.NoError(t, retry(patience, n.serves), "node %d has restarted", i)
 			d.report("node %d has restarted", i)
