@@ -309,7 +309,7 @@ func (s *Session) replayOne(batch *Batch, rp *replay, m *core.Message) replayRes
 		return replayContinue
 	case unsure:
 		return replayUnsure
-	case !s.b.retainedStore.Has(m): // the message that replaces it may have come since Peek
+	case !rp.found.IsCurrent(m): // the message that replaces it may have come since Peek
 		return replayContinue
 	}
 	e := core.Entry{

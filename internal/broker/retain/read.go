@@ -2,7 +2,6 @@ package retain
 
 import (
 	"iter"
-	"slices"
 
 	"github.com/shoalmq/shoal/internal/state/record"
 	core "github.com/shoalmq/shoal/internal/state/session"
@@ -90,70 +89,4 @@ func (s *Store) Snapshot(prefix ...byte) iter.Seq[[]byte] {
 			}
 		}
 	}
-}
-
-// A Cursor goes through the messages for a new subscription, as slowly as its client takes them. It
-// has only its position, so a message that is replaced meanwhile is freed, and is left out.
-type Cursor struct {
-	// Except has TopicFilters whose messages are left out.
-	Except []string
-
-	s          *Store
-	filter     string // as a key
-	from       []byte // the least key that is still to come
-	lastNumber uint64
-	ended      bool // the Store has no further message
-	then       []*core.Message
-}
-
-// Cursor returns a Cursor for the messages up to a number that match a filter. It ends with the
-// messages of then, which are not in the Store.
-func (s *Store) Cursor(filter string, lastNumber uint64, then []*core.Message) *Cursor {
-	return &Cursor{s: s, filter: keyOf(filter), lastNumber: lastNumber, then: then}
-}
-
-// Peek returns the first message that the Cursor has not passed, or nil if there is none.
-func (c *Cursor) Peek() *core.Message {
-	for {
-		m := c.first()
-		matches := func(filter string) bool { return topics.Match(filter, m.TopicName) }
-		if m == nil || !slices.ContainsFunc(c.Except, matches) {
-			return m
-		}
-		c.Pass()
-	}
-}
-
-// first is Peek without regard to Except.
-func (c *Cursor) first() (m *core.Message) {
-	if !c.ended {
-		match(&c.s.records, c.filter, aliasString(c.from), func(key, rec string) bool {
-			if numberOf(rec) > c.lastNumber {
-				return true
-			}
-			c.from = append(c.from[:0], key...)
-			m = c.s.decode(key, rec)
-			return false
-		})
-		c.ended = m == nil
-	}
-	if c.ended && len(c.then) > 0 {
-		return c.then[0]
-	}
-	return m
-}
-
-// Pass moves the Cursor behind the message that Peek has just returned.
-func (c *Cursor) Pass() {
-	if c.ended {
-		c.then = c.then[1:]
-		return
-	}
-	c.from = append(c.from, 0)
-}
-
-// Next is Pass and then Peek.
-func (c *Cursor) Next() *core.Message {
-	c.Pass()
-	return c.Peek()
 }

@@ -20,6 +20,8 @@ type Store struct {
 
 	// number is that of the last message; see Message.Retained.
 	number atomic.Uint64
+	// changes grows after each record that is replaced or removed.
+	changes atomic.Uint64
 
 	mu sync.Mutex // serialises changes
 	// expiring has a key for each message that expires, in the order of the times. timer fires no
@@ -132,6 +134,7 @@ func (s *Store) count(key string, m *core.Message, tenant string) {
 
 // release undoes count for the record of a message that is no longer retained. The caller holds mu.
 func (s *Store) release(topic, key, rec string) {
+	s.changes.Add(1)
 	var m core.Message
 	readRecord(&m, topic, rec)
 	tenant := tenantOf(rec)

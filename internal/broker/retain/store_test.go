@@ -135,8 +135,11 @@ func TestCursorLeavesOutWhatHasChanged(t *testing.T) {
 	}
 	c := f.Cursor("#", f.LastNumber(), []*core.Message{{TopicName: "last"}})
 	c.Except = []string{"e/+"}
-	require.Equal(t, "a", c.Peek().TopicName)
+	first := c.Peek()
+	require.Equal(t, "a", first.TopicName)
+	require.True(t, c.IsCurrent(first))
 	f.set("a", "new")
+	require.False(t, c.IsCurrent(first))
 	f.set("c", "")
 	f.set("cc", "new")
 	require.Equal(t, []string{"b", "d", "f", "last"}, rest(c))
@@ -261,7 +264,7 @@ func BenchmarkStore(b *testing.B) {
 			for b.Loop() {
 				c := f.Cursor(filter, f.LastNumber(), nil)
 				for m := c.Peek(); m != nil; m = c.Next() {
-					f.Has(m)
+					c.IsCurrent(m)
 				}
 			}
 		})
