@@ -436,6 +436,7 @@ func (l *Log) stop(limit <-chan time.Time) error {
 		l.transport.Isolate(true)
 		l.transport.Stop() // otherwise raft would wait for nodes that do not answer
 		l.stores.Abandon()
+		l.fsm.abandoned.Store(true)
 		err := l.raft.Shutdown().Error()
 		stopped <- errors.Join(err, l.transport.Close(), l.stores.Close())
 	}()
@@ -443,8 +444,7 @@ func (l *Log) stop(limit <-chan time.Time) error {
 	select {
 	case err = <-stopped:
 	case <-limit:
-		// The state machine does not return, or a snapshot is being written. The rest ends when
-		// that does.
+		// The state machine does not return. The rest ends when it does.
 		err = errors.New("raftlog: raft did not stop in time")
 	}
 	l.cancel()

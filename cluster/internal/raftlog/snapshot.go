@@ -39,6 +39,7 @@ type snapshot struct {
 	isSuperseded func() bool
 	spooler      Spooler        // may be nil
 	size         *atomic.Uint64 // gets the number of bytes that were written
+	abandoned    *atomic.Bool
 }
 
 // Snapshot implements raft.FSM.
@@ -56,6 +57,7 @@ func (f *fsm) Snapshot() (raft.FSMSnapshot, error) {
 	restores := f.restores.Load()
 	return &snapshot{
 		head: f.appendHead(nil), write: write, spooler: f.spooler, size: &f.snapshotSize,
+		abandoned:    &f.abandoned,
 		isSuperseded: func() bool { return f.restores.Load() != restores },
 	}, nil
 }
@@ -160,7 +162,7 @@ func decodeHead(b []byte) (h snapshotHead, err error) {
 // one for the latest. As the leader, the node would then send the same snapshot to a new node again
 // and again, since it has not got the entries that follow.
 func (s *snapshot) Persist(sink raft.SnapshotSink) error {
-	counted := countingWriter{Writer: sink}
+	counted := countingWriter{Writer: abandonableWriter{sink, s.abandoned}}
 	err := s.writeTo(&counted)
 	s.size.Store(counted.n)
 	if err == nil && s.isSuperseded() {
@@ -174,6 +176,20 @@ func (s *snapshot) Persist(sink raft.SnapshotSink) error {
 		s.spooler.SnapshotStored()
 	}
 	return err
+}
+
+// abandonableWriter fails when the node stops, because a large snapshot takes longer than a stop
+// may. The log still has the entries.
+type abandonableWriter struct {
+	io.Writer
+	abandoned *atomic.Bool
+}
+
+func (w abandonableWriter) Write(b []byte) (int, error) {
+	if w.abandoned.Load() {
+		return 0, errClosed
+	}
+	return w.Writer.Write(b)
 }
 
 type countingWriter struct {

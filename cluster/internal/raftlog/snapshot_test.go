@@ -3,8 +3,39 @@ package raftlog
 import (
 	"testing"
 
+	"github.com/hashicorp/raft"
 	"github.com/stretchr/testify/require"
 )
+
+// stoppingSink is the file of a snapshot on a node that stops after the first write.
+type stoppingSink struct {
+	raft.DiscardSnapshotSink
+	f         *fsm
+	writes    int
+	cancelled bool
+}
+
+func (s *stoppingSink) Write(b []byte) (int, error) {
+	s.writes++
+	s.f.abandoned.Store(true)
+	return len(b), nil
+}
+
+func (s *stoppingSink) Cancel() error {
+	s.cancelled = true
+	return nil
+}
+
+func TestStopEndsASnapshot(t *testing.T) {
+	f, r := newTestFSM()
+	r.applied = []string{string(make([]byte, 1<<20))}
+	s, err := f.Snapshot()
+	require.NoError(t, err)
+	sink := &stoppingSink{f: f}
+	require.ErrorIs(t, s.Persist(sink), errClosed)
+	require.Equal(t, 1, sink.writes)
+	require.True(t, sink.cancelled)
+}
 
 func TestLargeSnapshotsWaitForALargeLog(t *testing.T) {
 	const mb = 1 << 20
