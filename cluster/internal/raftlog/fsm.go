@@ -52,7 +52,7 @@ type fsm struct {
 	onStop       func()
 	snapshotSize atomic.Uint64 // of the last snapshot that this run has written or restored
 	restores     atomic.Uint64 // number of snapshots that have replaced the state
-	// abandoned is set when raft is about to stop, which waits for a snapshot that is being written.
+	// abandoned is set before raft stops, which waits for a snapshot that is being written.
 	abandoned atomic.Bool
 	// unreadable is the reason why the last snapshot could not be restored.
 	unreadable error

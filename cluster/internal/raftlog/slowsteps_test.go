@@ -41,7 +41,9 @@ func TestSlowStepIsReported(t *testing.T) {
 			f.Apply(&raft.Log{Index: f.lastApplied + 1, Data: entry})
 			return f.steps.warning()
 		}
-		up := func(name string) []byte { return encodeNodeUp(shoal.Node{Name: name, Incarnation: 5}) }
+		up := func(name string) []byte {
+			return encodeNodeUp(shoal.Node{Name: name, Incarnation: 5})
+		}
 
 		f.isUp = func() bool { return false }
 		require.Empty(t, apply(time.Minute, up("a")), "the node replays its log")
@@ -53,7 +55,8 @@ func TestSlowStepIsReported(t *testing.T) {
 			"node self needed 2s to apply changes from node a (2, with")
 		require.Contains(t, apply(3*time.Second, up("b")), "needed 3s to let node b join")
 		down := encodeNodeDown(nodeDown{name: "b", incarnation: 5, successor: "a"})
-		require.Contains(t, apply(time.Second, down), "1s ago, node self needed 3s", "the slowest stays")
+		require.Contains(t, apply(time.Second, down), "1s ago, node self needed 3s",
+			"the slowest stays")
 		require.Contains(t, said.String(), `step="reassign the sessions of node b" took=1s`)
 		time.Sleep(slowStepWarning)
 		require.Empty(t, f.steps.warning())

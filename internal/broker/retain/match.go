@@ -83,8 +83,8 @@ func compare(filter, key string, b []byte) (matches bool, next []byte) {
 	return false, appendNextSibling(b, key, wildcard)
 }
 
-// appendNextSibling appends the least key that follows key[:end] and all keys below that. It appends
-// nothing if end is negative.
+// appendNextSibling appends the least key that follows key[:end] and all keys below that. It
+// appends nothing if end is negative.
 func appendNextSibling(b []byte, key string, end int) []byte {
 	if end < 0 {
 		return b

@@ -104,8 +104,9 @@ func TestMessageComesBackWhole(t *testing.T) {
 			for _, timed := range []bool{false, true} {
 				f := newFixture()
 				m := &core.Message{
-					ID: core.ID{Origin: 7, Number: 8}, TopicName: "room/lamp/on", Publisher: publisher,
+					ID: core.ID{Origin: 7, Number: 8}, TopicName: "room/lamp/on",
 					Payload: bytes.Repeat([]byte("x"), size), QoS: 2, Retain: true,
+					Publisher:  publisher,
 					Properties: &packets.Properties{ContentType: packets.Some("text")},
 					Origin:     &core.Origin{PacketID: 3, At: 4}, Expires: now() + int64(time.Hour),
 				}
@@ -121,7 +122,8 @@ func TestMessageComesBackWhole(t *testing.T) {
 
 				f.set(m.TopicName, "later")
 				require.False(t, f.Has(got))
-				require.Equal(t, [][]byte{record.AppendMessage([]byte{9}, m)}, slices.Collect(snapshot))
+				encoded := record.AppendMessage([]byte{9}, m)
+				require.Equal(t, [][]byte{encoded}, slices.Collect(snapshot))
 				f.Stop()
 			}
 		}
@@ -166,7 +168,8 @@ func TestExpiry(t *testing.T) {
 		expired := make(chan string, 10)
 		f.OnExpired(func(topic string) { expired <- topic })
 		set := func(topic string, d time.Duration) {
-			f.Set(&core.Message{TopicName: topic, Payload: []byte("x"), Expires: now() + int64(d)}, "t")
+			expires := now() + int64(d)
+			f.Set(&core.Message{TopicName: topic, Payload: []byte("x"), Expires: expires}, "t")
 		}
 		after := func(d time.Duration) (list []string) {
 			time.Sleep(d)

@@ -17,9 +17,9 @@ const (
 	// defaultGOGC is Go's default: the heap may grow by as much as is in use.
 	defaultGOGC = 100
 	highestGOGC = 400
-	// A collection takes time for the objects that have pointers, and little for records of sessions
-	// and for payloads. So a heap grows by at most growthPerScanned times the bytes of those objects,
-	// and by at most mostGrowth bytes. But it may always grow by lowestGOGC percent.
+	// A collection takes time for the objects that have pointers, and little for records and
+	// payloads. So a heap grows by at most growthPerScanned times the bytes of those objects, and
+	// by at most mostGrowth bytes. But it may always grow by lowestGOGC percent.
 	growthPerScanned = 2
 	mostGrowth       = 640 << 20
 	lowestGOGC       = 25
@@ -91,9 +91,9 @@ const (
 	// An interval is quiet if it has allocated less than quietBytes, and a 1024th of what is in
 	// use.
 	quietBytes = 256 << 10
-	// A burst has ended after one quiet interval, and quietPerLargeHeap more for each largeHeap bytes
-	// in use. A node that waits for another node is quiet too. To collect a large heap and return its
-	// memory would make it slow just when the work goes on.
+	// A burst has ended after one quiet interval, and quietPerLargeHeap more for each largeHeap
+	// bytes in use. A node that waits for another node is quiet too. To collect a large heap and
+	// return its memory would make it slow just when the work goes on.
 	largeHeap         = 128 << 20
 	quietPerLargeHeap = 4
 )
