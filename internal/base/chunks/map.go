@@ -11,6 +11,7 @@ import (
 	"iter"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"unsafe"
 )
 
@@ -31,6 +32,8 @@ type Map struct {
 	len, bytes int
 	// tail has the bytes of the last chunk that has grown at the end of the Map, and room for more.
 	tail []byte
+	// recent is the last result of find, with the block in its upper half. It may be out of date.
+	recent atomic.Uint64
 }
 
 // block has consecutive chunks. A snapshot may share it, unless it has the generation of its Map.
@@ -224,7 +227,32 @@ func (m *Map) seek(key string, skipsKey bool) string {
 func (m *Map) chunk(at position) string { return m.blocks[at.block].chunks[at.chunk] }
 
 // find returns the last chunk whose first key is not greater than key, or else the first chunk.
-func (m *Map) find(key string) (at position) {
+// It tries its last result first, since a key is often read and then written, and loads go in order.
+func (m *Map) find(key string) position {
+	recent := m.recent.Load()
+	at := position{int(recent >> 32), int(uint32(recent))}
+	if !m.covers(at, key) {
+		at = m.search(key)
+		m.recent.Store(uint64(at.block)<<32 | uint64(at.chunk))
+	}
+	return at
+}
+
+// covers reports whether there is a chunk at a position, and a key belongs into it.
+func (m *Map) covers(at position, key string) bool {
+	if at.block >= len(m.blocks) {
+		return false
+	}
+	switch chunks := m.blocks[at.block].chunks; {
+	case at.chunk >= len(chunks) || chunks[at.chunk] == "" || key < firstKey(chunks[at.chunk]):
+		return false
+	case at.chunk+1 < len(chunks):
+		return key < firstKey(chunks[at.chunk+1])
+	}
+	return at.block+1 == len(m.blocks) || key < firstKey(m.blocks[at.block+1].chunks[0])
+}
+
+func (m *Map) search(key string) (at position) {
 	for high := len(m.blocks) - 1; at.block < high; {
 		if mid := (at.block + high + 1) / 2; firstKey(m.blocks[mid].chunks[0]) <= key {
 			at.block = mid

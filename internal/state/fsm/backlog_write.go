@@ -171,14 +171,9 @@ func (s *State) Spooled(list []Stretch, written bool) {
 func (s *State) spooledOne(st *Stretch, written bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	// A command may be in progress, so only this client is packed.
-	changed := len(s.changed)
-	defer func() {
-		if !slices.Contains(s.changed[:changed], st.ClientID) {
-			s.pack(st.ClientID)
-			s.changed = s.changed[:changed]
-		}
-	}()
+	if len(s.changed) == 0 { // otherwise a command is in progress, and packs the client at its end
+		defer s.packChanged()
+	}
 	sess := s.mutableSession(st.ClientID)
 	if sess != nil && written && s.moveOut(sess, st) {
 		return

@@ -92,9 +92,6 @@ func (p *Placement) isPlain() bool {
 		(p.Node == "" || p.Owner == "" || p.Node == p.Owner)
 }
 
-// hasOnlyOwner reports whether a record can hold the Placement, which may be nil.
-func (p *Placement) hasOnlyOwner() bool { return p != nil && p.Owner != "" && p.isPlain() }
-
 // Placement returns the Placement of a client, nil if there is none.
 func (s *State) Placement(clientID string) *Placement {
 	return s.lockedPlacement(clientID, new(Placement)) // inlined, like State.placement
@@ -153,9 +150,10 @@ func appendPlacement(b []byte, clientID string, p *Placement) []byte {
 	return p.Creator.Append(b)
 }
 
-func readPlacement(r *codec.Reader) (clientID string, p Placement) {
-	clientID = r.String()
-	p = Placement{
+// readPlacement reads what appendPlacement wrote after the ClientID.
+func readPlacement(encoded string) (*Placement, error) {
+	r := codec.NewStringReader(encoded)
+	p := &Placement{
 		Node: r.String(), Owner: r.String(), Epoch: r.Uint(), Will: readWill(r),
 		Successor: r.String(), MovedEpoch: r.Uint(), FailoverIndex: r.Uint(),
 	}
@@ -166,7 +164,7 @@ func readPlacement(r *codec.Reader) (clientID string, p Placement) {
 		p.Due = append(p.Due, DueWill{r.Uint(), r.String(), readWill(r), r.Bool(), r.Bool()})
 	}
 	p.Creator = ReadLastCreator(r)
-	return clientID, p
+	return p, r.Err()
 }
 
 // readWill returns a copy of an encoded will, nil if there is none.

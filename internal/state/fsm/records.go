@@ -1,6 +1,7 @@
 package fsm
 
 import (
+	"iter"
 	"maps"
 	"slices"
 	"strings"
@@ -33,7 +34,6 @@ type records struct {
 // A record begins with the number of its role, and then these bits tell what follows.
 const (
 	nameIsClientID   = 1 << iota // the name of the Placement's Creator is left out
-	withSession                  // it is missing only while a snapshot is restored
 	withSameCreator              // the session has the Creator of the Placement
 	withOtherCreator             // the session has a Creator of its own
 	withClaim
@@ -41,7 +41,7 @@ const (
 	withLongList
 )
 
-// appendRecord appends a record without the number of its role. sess may be nil.
+// appendRecord appends a record without the number of its role.
 func appendRecord(b []byte, id string, p *Placement, sess *Session) []byte {
 	at := len(b)
 	b = codec.AppendUint(codec.AppendUint(append(b, 0), p.Epoch), p.Epoch-p.MovedEpoch)
@@ -51,10 +51,6 @@ func appendRecord(b []byte, id string, p *Placement, sess *Session) []byte {
 		creator.Name = ""
 	}
 	b = creator.Append(b)
-	if sess == nil {
-		return b
-	}
-	b[at] |= withSession
 	b = codec.AppendUint(codec.AppendUint(b, uint64(sess.Expiry)), uint64(sess.DisconnectedAt))
 	b = codec.AppendUint(codec.AppendUint(b, sess.Top), sess.MaybeSentUpTo)
 	b = sess.broadcasts.appendTo(codec.AppendUint(b, sess.Recorded))
@@ -103,14 +99,10 @@ func (t *records) readPlacement(id string, r *codec.Reader, p *Placement) (has b
 	return has
 }
 
-// read reads a record, and reports whether it has a session. The results refer to the record and to
-// each other; see detach.
-func (t *records) read(id, record string, p *Placement, sess *Session) bool {
+// read reads a record. The results refer to the record and to each other; see detach.
+func (t *records) read(id, record string, p *Placement, sess *Session) {
 	r := codec.NewStringReader(record)
 	has := t.readPlacement(id, r, p)
-	if has&withSession == 0 {
-		return false
-	}
 	*sess = Session{
 		Expiry: r.Uint32(), DisconnectedAt: int64(r.Uint()), Top: r.Uint(),
 		MaybeSentUpTo: r.Uint(), Recorded: r.Uint(), broadcasts: readBroadcasts(r, t.links),
@@ -133,7 +125,14 @@ func (t *records) read(id, record string, p *Placement, sess *Session) bool {
 	if has&withLongList != 0 {
 		sess.Subscriptions.packed, _ = t.longLists.Get(id)
 	}
-	return true
+}
+
+// copyOf returns the contents of a record in memory of their own.
+func (t *records) copyOf(id, record string) (*Placement, *Session) {
+	p, sess := new(Placement), new(Session)
+	t.read(id, record, p, sess)
+	detach(p, sess)
+	return p, sess
 }
 
 // detach replaces the strings of a record that was read by copies. Each of them would keep a whole
@@ -168,23 +167,12 @@ func (s *State) session(id string) *Session {
 	if sess := s.sessions[id]; sess != nil || s.placements[id] != nil {
 		return sess
 	}
-	_, sess := s.readRecord(id)
-	return sess
-}
-
-// readRecord returns the contents of a record that is not hidden. Both results may be nil.
-func (s *State) readRecord(id string) (*Placement, *Session) {
 	record, ok := s.records.byID.Get(id)
 	if !ok {
-		return nil, nil
+		return nil
 	}
-	p, sess := new(Placement), new(Session)
-	hasSession := s.records.read(id, record, p, sess)
-	detach(p, sess)
-	if !hasSession {
-		return p, nil
-	}
-	return p, sess
+	_, sess := s.records.copyOf(id, record)
+	return sess
 }
 
 // unpack gives a client structs until the end of the command, and returns its Placement or nil.
@@ -200,12 +188,9 @@ func (s *State) unpack(id string) *Placement {
 		return nil
 	}
 	id = strings.Clone(id)
-	p, sess := new(Placement), new(Session)
-	if s.records.read(id, record, p, sess) {
-		sess.version = s.version
-		s.sessions[id] = sess
-	}
-	detach(p, sess)
+	p, sess := s.records.copyOf(id, record)
+	sess.version = s.version
+	s.sessions[id] = sess
 	s.placements[id] = p
 	number, _ := splitRole(record)
 	s.releaseRole(number)
@@ -244,8 +229,12 @@ func (s *State) packChanged() {
 // canPack reports whether a client can be a record. A failover changes only the role of a record,
 // so markOwnerFailed must have no effect on its session.
 func (s *State) canPack(id string, sess *Session) bool {
-	return len(sess.Entries) == 0 && len(sess.Received) == 0 && s.countsAsAbsent(sess) &&
-		(sess.claimed == 0 || sess.MaybeSentUpTo == sess.Top) && s.placements[id].hasOnlyOwner()
+	if len(sess.Entries) > 0 || len(sess.Received) > 0 || !s.countsAsAbsent(sess) ||
+		sess.claimed != 0 && sess.MaybeSentUpTo != sess.Top {
+		return false
+	}
+	p := s.placements[id]
+	return p != nil && p.Owner != "" && p.isPlain()
 }
 
 // pack replaces the structs of a client by a record, if that is possible.
@@ -254,25 +243,21 @@ func (s *State) pack(id string) {
 	if sess == nil || !s.canPack(id, sess) {
 		return
 	}
-	s.putRecord(id, s.placements[id], sess)
-	delete(s.placements, id)
-	delete(s.sessions, id)
-}
-
-// putRecord stores the record of a client that has none, or a hidden one. sess may be nil.
-func (s *State) putRecord(id string, p *Placement, sess *Session) {
+	p := s.placements[id]
 	var buf [256]byte
 	b := codec.AppendUint(buf[:0], uint64(s.acquireRole(roleOf(id, p))))
 	s.records.byID.Put(id, string(appendRecord(b, id, p, sess)))
-	if sess != nil && sess.Subscriptions.bytes() > maxPackedBytes {
+	if sess.Subscriptions.bytes() > maxPackedBytes {
 		s.records.longLists.Put(id, sess.Subscriptions.pack())
 	} else {
 		s.records.longLists.Delete(id)
 	}
+	delete(s.placements, id)
+	delete(s.sessions, id)
 }
 
-// ownedRecords is an iterator over the records that are not hidden, and whose owner is a node.
-func (s *State) ownedRecords(node string) func(yield func(id, record string) bool) {
+// ownedRecords returns the records that are not hidden, and whose owner is a node.
+func (s *State) ownedRecords(node string) iter.Seq2[string, string] {
 	return func(yield func(id, record string) bool) {
 		for id, record := range s.records.byID.From("") {
 			number, _ := splitRole(record)

@@ -9,7 +9,9 @@ import (
 	"iter"
 	"maps"
 	"slices"
+	"strings"
 
+	"github.com/shoalmq/shoal/internal/base/chunks"
 	"github.com/shoalmq/shoal/internal/base/codec"
 	"github.com/shoalmq/shoal/internal/state/record"
 	"github.com/shoalmq/shoal/internal/state/session"
@@ -209,7 +211,7 @@ func (s *State) Restore(src io.Reader, other func(r *codec.Reader) error) error 
 			"start the version that wrote it, or a later one", v, snapshotVersion)
 	}
 	epoch, index, applied := r.Uint(), r.Uint(), r.Uint()
-	var rest restoring
+	rest := restoring{placements: new(chunks.Map)}
 	for {
 		b, err := in.next()
 		if err == io.EOF { //nolint:errorlint // next returns it as it is
@@ -222,10 +224,10 @@ func (s *State) Restore(src io.Reader, other func(r *codec.Reader) error) error 
 			b = slices.Clone(b) // the payload of its message refers to it
 		}
 		*r = *codec.NewReader(b[1:])
-		if b[0] == snapOther {
-			err = other(r)
-		} else {
+		if b[0] != snapOther {
 			err = s.restore(b[0], r, &rest)
+		} else if err = s.finishClients(&rest); err == nil {
+			err = other(r)
 		}
 		if err != nil {
 			return err
@@ -234,9 +236,11 @@ func (s *State) Restore(src io.Reader, other func(r *codec.Reader) error) error 
 			s.backlog.spool.Relieve()
 		}
 	}
+	if err := s.finishClients(&rest); err != nil {
+		return err
+	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.finishRestore()
 	s.epoch, s.membershipIndex = epoch, index
 	s.applied.Store(applied)
 	return nil
@@ -248,6 +252,9 @@ type restoring struct {
 	clientID string
 	session  *Session
 	links    []*link
+	// placements has the records snapPlacement by ClientID. They wait for their sessions, which come
+	// later in a snapshot, so that a fleet never has structs all at once.
+	placements *chunks.Map
 }
 
 func (s *State) restore(kind byte, r *codec.Reader, rest *restoring) error {
@@ -279,8 +286,8 @@ func (s *State) restore(kind byte, r *codec.Reader, rest *restoring) error {
 	}
 	switch kind {
 	case snapPlacement:
-		id, p := readPlacement(r)
-		s.restorePlacement(id, &p)
+		id := r.StringRef()
+		rest.placements.Put(id, string(r.Rest()))
 	case snapInheritance, snapInheritedFilter:
 		s.restoreInheritance(kind, r)
 	case snapFailure:
@@ -296,15 +303,7 @@ func (s *State) restore(kind byte, r *codec.Reader, rest *restoring) error {
 	case snapLockCount:
 		s.locks.count = r.Uint()
 	case snapSession:
-		s.packChanged()
-		rest.clientID = r.String()
-		rest.session = &Session{version: s.version}
-		rest.session.readHead(r)
-		s.countBytes(rest.clientID, rest.session, 1)
-		if p := s.unpack(rest.clientID); p != nil {
-			rest.session.shareCreator(p)
-		}
-		s.sessions[rest.clientID] = rest.session
+		return s.restoreSession(r, rest)
 	case snapEntry:
 		rest.decoder.r = r
 		messages := len(rest.decoder.msgs)
@@ -328,24 +327,47 @@ func (s *State) restore(kind byte, r *codec.Reader, rest *restoring) error {
 	return r.Err()
 }
 
-// restorePlacement restores a Placement. The sessions come later in a snapshot, so it may be a
-// record without a session until then. The caller holds s.mu.
-func (s *State) restorePlacement(id string, p *Placement) {
-	if p.hasOnlyOwner() {
-		s.putRecord(id, p, nil)
-	} else {
-		s.placements[id] = new(*p)
+// restoreSession packs the previous client, and restores the next. The caller holds s.mu.
+func (s *State) restoreSession(r *codec.Reader, rest *restoring) error {
+	s.packChanged()
+	id := r.String()
+	sess := &Session{version: s.version}
+	sess.readHead(r)
+	s.countBytes(id, sess, 1)
+	s.sessions[id] = sess
+	s.changed = append(s.changed, id)
+	rest.clientID = id
+	rest.session = sess
+	encoded, ok := rest.placements.Get(id)
+	if !ok || r.Err() != nil {
+		return r.Err()
 	}
+	p, err := readPlacement(encoded)
+	s.placements[id] = p
+	sess.shareCreator(p)
+	return err
 }
 
-// finishRestore unpacks the records that have got no session. The caller holds s.mu.
-func (s *State) finishRestore() {
-	for id, record := range s.records.byID.From("") {
-		if _, rest := splitRole(record); rest[0]&withSession == 0 {
-			s.unpack(id)
+// finishClients packs the last client, and restores the Placements that have got no session.
+func (s *State) finishClients(rest *restoring) (err error) {
+	if rest.session == nil && rest.placements.Len() == 0 {
+		return nil
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.packChanged()
+	rest.session = nil
+	for id, encoded := range rest.placements.From("") {
+		if _, isRecord := s.records.byID.Get(id); isRecord || s.placements[id] != nil {
+			continue
+		}
+		s.placements[strings.Clone(id)], err = readPlacement(encoded)
+		if err != nil {
+			return err
 		}
 	}
-	s.packChanged()
+	rest.placements.Clear()
+	return nil
 }
 
 // restoreEntry adds an entry that was read from r. The caller holds s.mu.

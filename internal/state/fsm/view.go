@@ -70,11 +70,8 @@ func (v *view) each(first string, yield func(id string, c viewed) bool) {
 		if isHidden {
 			continue
 		}
-		c := read
-		if !v.records.read(id, record, c.placement, c.session) {
-			c.session = nil
-		}
-		if !yield(id, c) {
+		v.records.read(id, record, read.placement, read.session)
+		if !yield(id, read) {
 			return
 		}
 	}
