@@ -4,7 +4,9 @@ import (
 	"bytes"
 	"fmt"
 	"io"
+	"slices"
 	"sync"
+	"sync/atomic"
 	"testing"
 
 	"github.com/stretchr/testify/require"
@@ -50,4 +52,38 @@ func TestSnapshotIgnoresLaterChanges(t *testing.T) {
 	require.Equal(t, wantSecond, contents(second))
 	wg.Wait()
 	require.Equal(t, wantFirst, contents(first))
+}
+
+// Got and AppendRoutes take no lock, and miss nothing while commands pack and unpack the sessions,
+// and while routes move from a failed node to its heirs.
+func TestReadersMissNothingWhileTheStateChanges(t *testing.T) {
+	const n = 300
+	s, counter := fleetState(n, "a")
+	evict(s, 2, "a", true)
+	want := got(s, "b", 2)
+	var wg sync.WaitGroup
+	var done atomic.Bool
+	wg.Go(func() {
+		defer done.Store(true)
+		for i := range n {
+			id := fmt.Sprint("device-", i)
+			owner := s.Placement(id).Owner
+			var e Encoder
+			e.Add(&Changes{ClientID: id, Epoch: 1, Received: map[uint16]Identifier{1: {Taken: i%2 == 0}}})
+			s.Apply(3, owner, e.Take())
+			s.SetRoute(owner, id+"/#", Members{All: 1})
+		}
+		s.Apply(4, "b", AnnouncedCommand(2))
+		s.Apply(5, "c", AnnouncedCommand(2))
+		counter.purges[0](t.Context())
+	})
+	leadsToB := func(r *Route) bool { return r.Node == "b" || slices.Contains(r.heirs, "b") }
+	for last := false; !last; {
+		last = done.Load()
+		require.Equal(t, want, got(s, "b", 2))
+		for _, id := range want {
+			require.True(t, slices.ContainsFunc(s.AppendRoutes(nil, id), leadsToB), id)
+		}
+	}
+	wg.Wait()
 }
