@@ -227,7 +227,8 @@ func (m *Map) seek(key string, skipsKey bool) string {
 func (m *Map) chunk(at position) string { return m.blocks[at.block].chunks[at.chunk] }
 
 // find returns the last chunk whose first key is not greater than key, or else the first chunk.
-// It tries its last result first, since a key is often read and then written, and loads go in order.
+// It tries its last result first, since a key is often read and then written, or keys come in
+// order.
 func (m *Map) find(key string) position {
 	recent := m.recent.Load()
 	at := position{int(recent >> 32), int(uint32(recent))}

@@ -13,8 +13,7 @@
 //   - which member of a shared group gets a QoS 2 message of which there may be copies
 //     (DeliveryLock).
 //
-// A large fleet of absent clients takes little memory, and no command passes over it; see records.go
-// and route_index.go.
+// See records.go and route_index.go for how the clients and routes of a large fleet are kept.
 //
 // Retained messages, bans and tables are replicated too. A Node implements these, since a broker
 // without a cluster needs them as well.

@@ -195,7 +195,7 @@ func (s *State) distributeBuckets(plan *FailoverPlan) (owners [buckets]string) {
 		}
 	}
 	byOwned := func(a, b string) int { return owned[a] - owned[b] }
-	for bucket, size := range sizes {
+	for bucket, size := range &sizes {
 		owners[bucket] = slices.MinFunc(plan.candidates, byOwned) // the first among equals
 		owned[owners[bucket]] += size
 	}

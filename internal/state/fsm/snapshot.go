@@ -252,8 +252,8 @@ type restoring struct {
 	clientID string
 	session  *Session
 	links    []*link
-	// placements has the records snapPlacement by ClientID. They wait for their sessions, which come
-	// later in a snapshot, so that a fleet never has structs all at once.
+	// placements has the records snapPlacement by ClientID. They wait for their sessions, which
+	// come later in a snapshot, so that a fleet never has structs all at once.
 	placements *chunks.Map
 }
 

@@ -88,8 +88,8 @@ type State struct {
 	roleNumbers    map[string]uint32 // by role.appendKey
 	changed        []string          // clients that this command may have changed
 	changedWills   []string          // clients whose Wills this command has changed
-	// subscribing has the last clients that have changed a long list of subscriptions, and may still
-	// be connected. They are packed later, since each further SUBSCRIBE would encode the whole list.
+	// subscribing has the last clients that have changed a long list of subscriptions, and may
+	// still be connected. They are packed later, or each SUBSCRIBE would encode the whole list.
 	subscribing []string
 
 	backlog         backlog
