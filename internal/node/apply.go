@@ -302,6 +302,7 @@ func (n *clusterNode) clearReplicated() {
 	n.b.RetainedStore().Clear()
 	n.b.BanList().Clear()
 	n.remote.Reset()
+	n.State().ForgetRoutes()
 }
 
 func (n *clusterNode) restoreRecord(r *codec.Reader, restored *table.State) error {

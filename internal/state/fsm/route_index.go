@@ -55,6 +55,16 @@ func (s *State) publishRoutes() {
 	s.routes.Store(&routeTable{s.routes.Load().filters, byNumber})
 }
 
+// ForgetRoutes removes the routes that are not shared, so that no message finds them any more. The
+// caller is about to replace the State.
+func (s *State) ForgetRoutes() {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.routes.Store(&routeTable{filters: new(chunks.Index)})
+	s.unshared = make(map[string]*ownRoute)
+	s.inherited = nil
+}
+
 // setUnshared adds or removes a node's route for a filter that is not shared.
 func (s *State) setUnshared(node, filter string, exists bool) {
 	s.mu.Lock()

@@ -109,14 +109,12 @@ func New(node Node) *State {
 }
 
 func (s *State) reset() {
+	s.ForgetRoutes()
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.members = make(map[string]Member)
 	s.failures = make(map[string][]Failure)
-	s.routes.Store(&routeTable{filters: new(chunks.Index)})
 	s.groups = make(map[string]map[string]*Route)
-	s.unshared = make(map[string]*ownRoute)
-	s.inherited = nil
 	s.placements = make(map[string]*Placement)
 	s.sessions = make(map[string]*Session)
 	s.records = records{byID: new(chunks.Map), longLists: new(chunks.Map), links: &s.links.numbers}
