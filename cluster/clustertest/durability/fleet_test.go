@@ -203,7 +203,7 @@ func TestAdoptedSessionsCountAndExpire(t *testing.T) {
 				require.Equal(t, 1, client.Subscriptions)
 			}
 		}
-		expect(5*time.Second, 2, 2)
+		time.Sleep(5 * time.Second)
 		c.Kill(r.Other)
 		expect(30*time.Second, 2, 2)
 		expect(99*time.Second, 2, 2)

@@ -70,11 +70,11 @@ type Session struct {
 	replays       *replays       // retained messages that are still to be sent, or nil
 
 	queue   core.Session
-	shares  int32         // number of shared subscriptions
-	storing bool          // QoS 2 messages are sent only when they are stored
-	resumed bool          // the last CONNACK had Session Present
-	paging  *paging       // nil until the queue is paged
-	sums    spool.Summary // of a single broker
+	shares  int32          // number of shared subscriptions
+	storing bool           // QoS 2 messages are sent only when they are stored
+	resumed bool           // the last CONNACK had Session Present
+	paging  *paging        // nil until the queue is paged
+	sums    *spool.Summary // nil until a single broker needs it
 	// changes belongs to the store, which records there what it has not stored yet; nil if there is
 	// nothing.
 	changes any

@@ -8,7 +8,6 @@ import (
 	"github.com/shoalmq/shoal/internal/base/codec"
 	"github.com/shoalmq/shoal/internal/state/fsm"
 	core "github.com/shoalmq/shoal/internal/state/session"
-	"github.com/shoalmq/shoal/internal/store/spool"
 )
 
 // The record of a sleeping session never leaves the process, so its encoding is no format. A new
@@ -168,10 +167,8 @@ func (s *Session) code(c *codec.Coder, queue *core.Idle) {
 	codec.Numbers(c, &s.rightsStamp)
 	c.Flags(&s.durable, &s.resumed)
 	queue.Code(c)
-	if c.Reader == nil {
-		c.Buf = s.sums.Append(c.Buf)
-	} else {
-		s.sums = spool.ReadSummary(c.Reader)
+	if codec.Pointer(c, &s.sums) {
+		s.sums.Code(c)
 	}
 	if c.Has(!s.disconnectedAt.IsZero()) {
 		nano := s.disconnectedAt.UnixNano()

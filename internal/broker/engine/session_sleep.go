@@ -87,7 +87,7 @@ func (s *Session) sleep() (done bool) {
 	defer r.broadcasts.giving.Unlock()
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.conn != nil || !s.phase.lives() {
+	if s.conn != nil || !s.phase.lives() || s.own != nil {
 		s.sleepDue = false
 		return true
 	}

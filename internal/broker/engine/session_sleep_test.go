@@ -38,7 +38,7 @@ func TestSessionWakesAsItFellAsleep(t *testing.T) {
 			packets.V5, true,
 		}
 		s.failoverIndex, s.earlierFailovers, s.rightsStamp = 31, []uint64{32, 33}, 34
-		s.began, s.sums.HasWill = view.BeganMoved, true
+		s.began, s.ensureSums().HasWill = view.BeganMoved, true
 		s.term.Store(35)
 		s.setCreator(fsm.Creator{Known: true, Name: "n", Tenant: "t", Queue: fsm.QueueLimits{Bytes: 2500}})
 		s.queue.ResumeIdle(&core.Idle{

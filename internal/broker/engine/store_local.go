@@ -125,12 +125,12 @@ func (ls *localStore) Replace(s *Session) {
 		ls.Meta(s)
 		return
 	}
-	ls.log.Write(append(s.sums.DeleteSpace(ls.space(s)), s.wholeOps()...)...)
+	ls.log.Write(append(s.readSums().DeleteSpace(ls.space(s)), s.wholeOps()...)...)
 	ls.Meta(s)
 }
 
 func (ls *localStore) Forget(s *Session) {
-	ops := s.sums.DeleteSpace(ls.space(s))
+	ops := s.readSums().DeleteSpace(ls.space(s))
 	ls.log.Write(append(ops, kv.Op{Space: kv.SpaceSessions, Key: []byte(s.clientID)})...)
 	s.queue.EachStored(func(e *core.Entry) {
 		if e.SharesBody {
@@ -156,14 +156,14 @@ func (ls *localStore) Enqueued(s *Session, e *core.Entry) {
 	}
 	s.noteStored(e)
 	if s.conn == nil && spool.IsShareable(e) {
-		ls.log.Write(ls.b.spooled.Add(ls.space(s), &s.sums, e))
+		ls.log.Write(ls.b.spooled.Add(ls.space(s), s.ensureSums(), e))
 		return
 	}
 	ls.log.Write(spool.EntryOp(ls.space(s), e))
 }
 
 func (ls *localStore) Sent(s *Session, e *core.Entry) {
-	if s.sums.Covers(e.Seq) {
+	if s.readSums().Covers(e.Seq) {
 		ls.log.Write(s.sums.Delete(ls.space(s)))
 	}
 	ls.log.Write(spool.StateOp(ls.space(s), e))
@@ -175,7 +175,7 @@ func (ls *localStore) PubRecReceived(s *Session, e *core.Entry) {
 
 func (ls *localStore) EntryEnded(s *Session, e *core.Entry) {
 	var ops [3]kv.Op
-	ls.log.Write(s.sums.AppendEndOps(ops[:0], ls.space(s), e)...)
+	ls.log.Write(s.readSums().AppendEndOps(ops[:0], ls.space(s), e)...)
 }
 
 func (ls *localStore) Received(s *Session, packetID uint16) {

@@ -204,7 +204,7 @@ func (s *Session) finishStart() {
 	s.startExpiry(max(s.remainingExpiry(), 0))
 	s.sleepDue = false
 	s.checkRestored()
-	if s.queue.Paged() != nil && !s.sums.HasWill {
+	if s.queue.Paged() != nil && !s.readSums().HasWill {
 		s.b.journal.PagedChanged(s)
 	}
 }
@@ -245,11 +245,11 @@ func (b *Broker) restoreSession(ctx context.Context, s *Session, wasConnected bo
 				hasLists = true
 				return nil
 			}
-			return b.spooled.Restore(&s.sums, key, value)
+			return b.spooled.Restore(s.ensureSums(), key, value)
 		},
 		Other: func(key, _ []byte, r *codec.Reader) error {
 			if bytes.Equal(key, spool.SummaryKey) {
-				sums := s.sums.Read(r)
+				sums := s.ensureSums().Read(r)
 				if pages {
 					unread = &core.Paged{From: sums.From, Through: sums.Through}
 					paged = sums
@@ -300,8 +300,8 @@ func (b *Broker) restoreSession(ctx context.Context, s *Session, wasConnected bo
 		e.PossiblyDelivered = e.PossiblyDelivered || wasConnected && e.State == core.Queued
 		s.queue.Resume(e)
 	}
-	s.queue.Skip(records.InDoubt)  // later entries are not in doubt
-	s.queue.Skip(s.sums.LastRef()) // its broadcast may be missing
+	s.queue.Skip(records.InDoubt)        // later entries are not in doubt
+	s.queue.Skip(s.readSums().LastRef()) // its broadcast may be missing
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if wasConnected && s.queue.Len() > 0 {

@@ -4,21 +4,37 @@ import (
 	"github.com/shoalmq/shoal/internal/base/syncx"
 	core "github.com/shoalmq/shoal/internal/state/session"
 	"github.com/shoalmq/shoal/internal/store/kv"
+	"github.com/shoalmq/shoal/internal/store/spool"
 )
 
 // The start of a single broker reads the sums of a backlog in place of its entries; see
 // spool.Summary.
 
+func (s *Session) ensureSums() *spool.Summary {
+	if s.sums == nil {
+		s.sums = new(spool.Summary)
+	}
+	return s.sums
+}
+
+// readSums is ensureSums for a caller that adds nothing.
+func (s *Session) readSums() *spool.Summary {
+	if s.sums == nil {
+		return new(spool.Summary)
+	}
+	return s.sums
+}
+
 // noteStored records what the summary must know of an entry in the store. The caller holds s.mu.
 func (s *Session) noteStored(e *core.Entry) {
 	if will := e.Msg.ID.Origin == storedWillOrigin; will || e.SharesBody {
-		sum := &s.sums
+		sum := s.ensureSums()
 		sum.HasWill, sum.SharesBodies = sum.HasWill || will, sum.SharesBodies || e.SharesBody
 	}
 }
 
 func (ls *localStore) PagedChanged(s *Session) {
-	sum := &s.sums
+	sum := s.ensureSums()
 	paged := s.queue.Paged()
 	sum.HasWill = sum.HasWill && s.b.wills.anyUnfinished()
 	// The store may still have reserved entries that the sums lack.

@@ -42,33 +42,15 @@ type Summary struct {
 // LastRef returns the number of the last entry that refers to a broadcast, or 0.
 func (s *Summary) LastRef() uint64 { return s.lastRef }
 
-// Append appends the Summary, for ReadSummary in the same process. The encoding is no format.
-func (s *Summary) Append(b []byte) []byte {
-	b = codec.AppendBool(b, *s != Summary{})
-	if *s == (Summary{}) {
-		return b
+// Code writes or reads the Summary for a record in the same process. The encoding is no format.
+func (s *Summary) Code(c *codec.Coder) {
+	c.Flags(&s.SharesBodies, &s.HasWill)
+	codec.Numbers(c, &s.from, &s.through, &s.lastRef, &s.open.first)
+	codec.Numbers(c, &s.stored.Len, &s.stored.Bytes)
+	codec.Numbers(c, &s.open.size)
+	for i := range s.open.size {
+		codec.Numbers(c, &s.open.value[i])
 	}
-	b = codec.AppendBool(codec.AppendBool(b, s.SharesBodies), s.HasWill)
-	b = codec.AppendUint(codec.AppendUint(b, s.from), s.through)
-	b = codec.AppendUint(codec.AppendUint(b, uint64(s.stored.Len)), uint64(s.stored.Bytes))
-	b = codec.AppendUint(codec.AppendUint(b, s.lastRef), s.open.first)
-	return codec.AppendBytes(b, s.open.value[:s.open.size])
-}
-
-// ReadSummary reads what Append wrote.
-func ReadSummary(r *codec.Reader) (s Summary) {
-	if !r.Bool() {
-		return s
-	}
-	s.SharesBodies = r.Bool()
-	s.HasWill = r.Bool()
-	s.from = r.Uint()
-	s.through = r.Uint()
-	s.stored = session.Size{Len: int(r.Uint()), Bytes: int(r.Uint())}
-	s.lastRef = r.Uint()
-	s.open.first = r.Uint()
-	s.open.size = uint8(copy(s.open.value[:], r.Bytes()))
-	return s
 }
 
 // Update returns the Op, if any, that follows a change of the paged entries. The store must have

@@ -10,7 +10,7 @@ import (
 	"github.com/shoalmq/shoal/internal/testkit/formattest"
 )
 
-func TestSummaryIsReadAsItWasAppended(t *testing.T) {
+func TestSummaryIsReadAsItWasWritten(t *testing.T) {
 	full := Summary{
 		SharesBodies: true, HasWill: true, from: 1, through: 300,
 		stored: session.Size{Len: 200, Bytes: 4000}, lastRef: 301,
@@ -18,8 +18,12 @@ func TestSummaryIsReadAsItWasAppended(t *testing.T) {
 	full.open.add(ref{seq: 301, number: 7})
 	formattest.Full(t, &full)
 	for _, s := range []Summary{full, {}} {
-		r := codec.NewReader(s.Append(nil))
-		require.Equal(t, s, ReadSummary(r))
+		var written codec.Coder
+		s.Code(&written)
+		r := codec.NewReader(written.Buf)
+		var read Summary
+		read.Code(&codec.Coder{Reader: r})
+		require.Equal(t, s, read)
 		require.NoError(t, r.Err())
 		require.False(t, r.More())
 	}
