@@ -61,7 +61,7 @@ func (s *Session) noteUnchecked(e *core.Entry) {
 
 // mayCheckAbsent reports whether a check could change anything. The caller holds s.mu.
 func (s *Session) mayCheckAbsent() bool {
-	mayFind := s.b.access.FindPrincipal != nil && s.creator.get().Known
+	mayFind := s.b.access.FindPrincipal != nil && s.creator.Known
 	return mayFind || s.restrictions != nil || s.lastPrincipal() != nil
 }
 
@@ -117,7 +117,7 @@ func (s *Session) checkAbsent() {
 	s.checkDue = true // it stays live
 	old, stamp := s.restrictions, s.rightsStamp
 	last := s.lastPrincipal()
-	creator := s.creator.get()
+	creator := s.creator
 	absent := s.conn == nil
 	s.mu.Unlock()
 	var r rights

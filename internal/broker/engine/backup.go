@@ -97,7 +97,7 @@ func (s *Session) Copy() (c *SessionCopy, ok bool) {
 	}
 	c.Expiry = s.expiry
 	c.DisconnectedAt = s.disconnectedUnix()
-	c.Creator = s.creator.get()
+	c.Creator = s.creator
 	c.Received = s.queue.Unreleased()
 	for sub := range s.subs.All() {
 		c.Subscriptions = append(c.Subscriptions, SubscriptionCopy{packets.Subscription{

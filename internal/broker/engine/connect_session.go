@@ -247,12 +247,12 @@ func (a *attachment) link() {
 	s.will = a.will
 	s.epoch, s.servedEpoch = a.epoch, a.epoch
 	creator := a.creator
-	if first := s.creator.get(); first.Known || first.Tenant != "" {
+	if first := s.creator; first.Known || first.Tenant != "" {
 		creator.Known = first.Known
 		creator.Name = first.Name
 		creator.Tenant = first.Tenant
 	}
-	s.creator.set(creator)
+	s.creator = creator
 	s.limits = c.limits
 	if s.expiry == 0 && c.local == nil && c.limits.clean != nil {
 		s.limits = c.limits.clean
@@ -465,42 +465,13 @@ func queueLimitsOf(p *Principal) (q fsm.QueueLimits) {
 	return q
 }
 
-// compactCreator is an fsm.Creator in less than half of the memory. Most have only a name.
-type compactCreator struct {
-	name string
-	rest *fsm.Creator // never changed; nil if it would be empty
-}
-
-var knownCreator = fsm.Creator{Known: true}
-
-func (c *compactCreator) get() (creator fsm.Creator) {
-	if c.rest != nil {
-		creator = *c.rest
-	}
-	creator.Name = c.name
-	return creator
-}
-
-func (c *compactCreator) set(creator fsm.Creator) {
-	c.name = creator.Name
-	creator.Name = ""
-	switch creator {
-	case fsm.Creator{}:
-		c.rest = nil
-	case knownCreator:
-		c.rest = &knownCreator
-	default:
-		c.rest = new(creator)
-	}
-}
-
 // setCreator sets the creator of a session that was restored or moved here. The queue has the
 // limits of that principal until the client connects. No other goroutine knows the session yet.
 func (s *Session) setCreator(c fsm.Creator) {
 	if s.own != nil {
 		c.Tenant = "" // earlier releases have stored one
 	}
-	s.creator.set(c)
+	s.creator = c
 	if c.Queue == (fsm.QueueLimits{}) {
 		return
 	}
@@ -517,7 +488,7 @@ func (s *Session) setCreator(c fsm.Creator) {
 func (s *Session) createdBy() fsm.Creator {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return s.creator.get()
+	return s.creator
 }
 
 // ErrSuperseded refuses a CONNECT while the client has connected to another node at the same

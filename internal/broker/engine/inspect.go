@@ -138,7 +138,7 @@ func (s *Session) connFacts() connFacts {
 	case s.lastConn != nil:
 		return *s.lastConn
 	}
-	return connFacts{user: storedPrincipal(s.creator.get().Name).Name}
+	return connFacts{user: storedPrincipal(s.creator.Name).Name}
 }
 
 // state returns view.Connected or view.Disconnected.
@@ -203,7 +203,7 @@ func timeOf(nano int64) time.Time {
 func (s *Session) Detail(payloads bool) view.ClientDetail {
 	s.mu.Lock()
 	d := view.ClientDetail{
-		Tenant: s.creator.get().Tenant, QueueLimit: s.limits.QueuedMessages,
+		Tenant: s.creator.Tenant, QueueLimit: s.limits.QueuedMessages,
 		QueueBytesLimit: s.limits.QueuedBytes,
 	}
 	var remote net.Addr

@@ -104,7 +104,7 @@ func (s *Session) countInQuota() {
 	if s.cleared != nil {
 		return
 	}
-	a := s.openAccount(s.creator.get().Tenant)
+	a := s.openAccount(s.creator.Tenant)
 	if a == s.charge.account {
 		s.b.totals.Close(a) // the session already has the account open
 	} else {

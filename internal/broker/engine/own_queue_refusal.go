@@ -117,7 +117,7 @@ func (s *Session) stillRefuses() bool {
 
 // isFullFor reports whether the queue refuses a message for one of its subscriptions.
 func (s *Session) isFullFor(sub *Subscription, useReserve bool) bool {
-	s.mu.Lock() // a session that refuses is awake
+	s.mu.Lock() // a session that refuses never sleeps
 	defer s.mu.Unlock()
 	if !s.stillRefuses() || s.isSuspended(sub.filter) {
 		return false

@@ -85,7 +85,7 @@ type Session struct {
 	// cleared is created when the session ends here, and closed when its subscriptions have been
 	// removed from the index.
 	cleared chan struct{}
-	creator compactCreator
+	creator fsm.Creator
 	epoch   uint64 // of the last claim of the ClientID, in a cluster
 	// servedEpoch is the epoch of the last claim for which this node served the session. It is 0 if
 	// the node has restored the session and no client has resumed it since.
@@ -198,15 +198,8 @@ func (s *Session) Fence() kv.Fence { return s.fence }
 
 func (s *Session) version() packets.Version { return s.queue.Version() }
 
-// detachConn detaches the session's connection and returns it, or nil if there is none. After this,
-// the connection neither delivers nor acknowledges messages [MQTT-3.1.4-3].
-func (s *Session) detachConn() *Conn {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	return s.takeConn()
-}
-
-// takeConn is detachConn for a caller that holds s.mu.
+// takeConn detaches the session's connection and returns it, or nil if there is none. After this,
+// the connection neither delivers nor acknowledges messages [MQTT-3.1.4-3]. The caller holds s.mu.
 func (s *Session) takeConn() *Conn {
 	c := s.conn
 	if c != nil {

@@ -175,11 +175,11 @@ func (s *Session) code(c *codec.Coder, queue *core.Idle) {
 		codec.Numbers(c, &nano)
 		s.disconnectedAt = time.Unix(0, nano)
 	}
-	creator := s.creator.get()
+	creator := s.creator
 	c.Flags(&creator.Known)
 	c.Strings(&creator.Name, &creator.Tenant)
 	codec.Numbers(c, &creator.Queue.Messages, &creator.Queue.Bytes)
-	s.creator.set(creator)
+	s.creator = creator
 	if codec.Pointer(c, &s.unread) {
 		codec.Numbers(c, &s.unread.Served)
 		c.Flags(&s.unread.nothingRerouted)

@@ -43,7 +43,7 @@ func (ls *localStore) Meta(s *Session) {
 	}
 	write(kv.Op{
 		Space: kv.SpaceSessions, Key: []byte(s.clientID),
-		Value: s.creator.get().Append(appendMeta(record.New(), s)),
+		Value: s.creator.Append(appendMeta(record.New(), s)),
 	})
 }
 

@@ -302,7 +302,7 @@ func (s *Session) SetChanges(changes any) { s.changes = changes }
 // Meta returns what the replicated log records about the session itself. The caller holds s.mu.
 func (s *Session) Meta() *fsm.Meta {
 	return &fsm.Meta{
-		Expiry: s.expiry, DisconnectedAt: s.disconnectedUnix(), Creator: s.creator.get(),
+		Expiry: s.expiry, DisconnectedAt: s.disconnectedUnix(), Creator: s.creator,
 	}
 }
 
