@@ -96,6 +96,9 @@ func (b *Batcher[T]) Wait(ctx context.Context) bool {
 	}
 }
 
+// Added is Wait for a select statement: the channel has an element when there may be items.
+func (b *Batcher[T]) Added() <-chan struct{} { return b.wake }
+
 // Take removes and returns all items, in the order in which they were added.
 func (b *Batcher[T]) Take() []T {
 	b.mu.Lock()

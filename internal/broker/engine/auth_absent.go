@@ -103,7 +103,7 @@ func (s *Session) dropUnchecked() {
 func (s *Session) checkAbsentLater() {
 	if s.conn == nil && !s.checkDue {
 		s.checkDue = true
-		s.b.sessions.toCheck.add(s)
+		s.b.sessions.toCheck.Add(s)
 	}
 }
 

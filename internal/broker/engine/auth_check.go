@@ -109,8 +109,8 @@ func (b *Broker) runAuthorizationChecks() {
 			due = b.sessionsToCheck((*Session).needsCheck, (*references).knowsRights)
 		case <-tick.C:
 			due = b.sessionsToCheck((*Session).expireRestrictions, (*references).isCheckedAgain)
-		case <-b.sessions.toCheck.added:
-			due = slices.Values(b.sessions.toCheck.takeAdded())
+		case <-b.sessions.toCheck.Added():
+			due = slices.Values(b.sessions.toCheck.Take())
 		case <-b.life.Done():
 			return
 		}

@@ -59,7 +59,7 @@ type Broker struct {
 
 	index          *topics.Index[target]
 	groups         Groups
-	waker          groupWaker
+	waker          *syncx.SetBatcher[string] // for wakeGroups
 	withdrawals    withdrawalWatchers
 	retainedStore  retain.Store
 	wills          storedWills
@@ -246,12 +246,12 @@ func New(cfg Config) *Broker {
 	b.sys = sys.NewTree((*sysSource)(b), cfg.SysInterval)
 	b.index = topics.NewIndex[target]()
 	b.groups.init()
-	b.waker.init()
+	b.waker = syncx.NewSetBatcher[string]()
 	b.retainedStore.Init(&b.totals.Accounts, b.Nano, b.clockReliable)
 	b.sessions.init(b)
 	b.initEvents()
 	b.totals.Init(quota.Limits{}, quota.Limits{})
-	b.totals.debtors.added = make(chan struct{}, 1)
+	b.totals.debtors = syncx.NewSetBatcher[*quota.Account]()
 	b.own.init()
 	b.SetTotalLimits(cfg.Totals, cfg.TenantTotals)
 	b.tenants = tenancy.New((*tenantSource)(b), &b.totals.Accounts)

@@ -173,7 +173,11 @@ func (b *Broker) RedirectAll(reason string) { b.kickAll(b.cluster.redirectReason
 
 // WakeGroupsNamed triggers the redelivery of messages that wait for disconnected members of these
 // groups.
-func (b *Broker) WakeGroupsNamed(names ...string) { b.waker.add(names...) }
+func (b *Broker) WakeGroupsNamed(names ...string) {
+	for _, name := range names {
+		b.waker.Add(name)
+	}
+}
 
 // AwaitRoutes returns when all nodes know these subscriptions, some of which may be nil.
 func (cl *Cluster) AwaitRoutes(ctx context.Context, subs []*Subscription) error {

@@ -17,7 +17,7 @@ import (
 type Group struct {
 	name     string // "$share/name/filter"
 	filter   string
-	waker    *groupWaker
+	waker    *syncx.SetBatcher[string]
 	strategy SharedStrategy
 
 	mu      sync.Mutex
@@ -60,7 +60,7 @@ func (b *Broker) join(sub *Subscription, old *Subscription) {
 	g := b.groups.byName[sub.filter]
 	if g == nil {
 		g = &Group{
-			name: sub.filter, filter: sub.match(), waker: &b.waker,
+			name: sub.filter, filter: sub.match(), waker: b.waker,
 			strategy: b.StrategyOf(sub.filter),
 		}
 		b.groups.byName[sub.filter] = g
@@ -156,7 +156,7 @@ func (g *Group) setStalled(sub *Subscription, stalled bool) {
 		g.stalled++
 	default:
 		g.stalled--
-		g.waker.add(g.name)
+		g.waker.Add(g.name)
 	}
 	sub.place.stalled = stalled
 }
@@ -178,7 +178,7 @@ func (g *Group) setOnline(sub *Subscription, online bool) {
 			g.beginPeriod()
 		}
 		if len(g.online) == g.stalled+1 || g.keeps {
-			g.waker.add(g.name)
+			g.waker.Add(g.name)
 		}
 		return
 	}
@@ -409,47 +409,12 @@ func (b *Broker) DropForGroup(batch *Batch) {
 	})
 }
 
-// groupWaker has the shared groups that have a connected member again. Messages that wait for
-// disconnected members can then be redelivered (guarantee 7).
-type groupWaker struct {
-	mu     sync.Mutex
-	groups map[string]struct{}
-	added  chan struct{} // has one element if there may be groups
-}
-
-func (w *groupWaker) init() {
-	w.groups = make(map[string]struct{})
-	w.added = make(chan struct{}, 1)
-}
-
-// add adds groups. It ignores names that are not those of groups on this node. The caller may hold
-// any lock.
-func (w *groupWaker) add(groups ...string) {
-	w.mu.Lock()
-	for _, name := range groups {
-		w.groups[name] = struct{}{}
-	}
-	w.mu.Unlock()
-	syncx.Notify(w.added)
-}
-
-func (w *groupWaker) take() map[string]struct{} {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	groups := w.groups
-	w.groups = make(map[string]struct{})
-	return groups
-}
-
-// wakeGroups redelivers the messages that wait for disconnected members, until the broker stops.
+// wakeGroups redelivers the messages that wait for disconnected members, once their group has a
+// connected member again (guarantee 7). It ignores names that are not those of groups on this node,
+// and runs until the broker stops.
 func (b *Broker) wakeGroups() {
-	for {
-		select {
-		case <-b.waker.added:
-		case <-b.life.Done():
-			return
-		}
-		for name := range b.waker.take() {
+	for b.waker.Wait(b.life) {
+		for _, name := range b.waker.Take() {
 			for _, s := range b.groups.Get(name).offlineSessions() {
 				s.redeliverGroups()
 			}

@@ -3,9 +3,7 @@ package engine
 import (
 	"cmp"
 	"context"
-	"maps"
 	"slices"
-	"sync"
 	"time"
 
 	"github.com/shoalmq/shoal/internal/base/metrics"
@@ -17,35 +15,6 @@ import (
 // At a limit that queues share, a short queue takes its room from the longest ones; see
 // quota/queues.go. Those may be on the disk or on another node, for which a publisher cannot wait.
 // So the short queue gets its message at once, and one goroutine makes the room afterwards.
-
-// debtors has the accounts that have borrowed room.
-type debtors struct {
-	mu    sync.Mutex
-	set   map[*quota.Account]struct{}
-	added chan struct{} // has one element if there may be some
-}
-
-func (d *debtors) add(a *quota.Account) {
-	d.mu.Lock()
-	defer d.mu.Unlock()
-	if d.set == nil {
-		d.set = make(map[*quota.Account]struct{})
-	}
-	d.set[a] = struct{}{}
-	syncx.Notify(d.added)
-}
-
-// take returns the accounts. That of all clients is the last, because the room that a tenant makes
-// is room there too.
-func (d *debtors) take() []*quota.Account {
-	d.mu.Lock()
-	defer d.mu.Unlock()
-	list := slices.SortedFunc(maps.Keys(d.set), func(x, y *quota.Account) int {
-		return cmp.Compare(y.Tenant(), x.Tenant())
-	})
-	d.set = nil
-	return list
-}
 
 const (
 	// reclaimPause is the least time between two rounds. The first one waits too, because the
@@ -59,20 +28,18 @@ const (
 
 // repayDebts makes the room that accounts have borrowed, until the broker stops.
 func (b *Broker) repayDebts() {
-	for {
-		select {
-		case <-b.totals.debtors.added:
-		case <-b.life.Done():
-			return
-		}
-		if !syncx.Sleep(b.life, reclaimPause) {
-			return
-		}
+	for b.totals.debtors.Wait(b.life) && syncx.Sleep(b.life, reclaimPause) {
 		began := time.Now()
 		queues := b.clientQueues()
 		pause := 10 * time.Since(began) // it has visited all sessions
 		stuck := true
-		for _, a := range b.totals.debtors.take() {
+		// The account of all clients is the last, because the room that a tenant makes is room
+		// there too.
+		debtors := b.totals.debtors.Take()
+		slices.SortFunc(debtors, func(x, y *quota.Account) int {
+			return cmp.Compare(y.Tenant(), x.Tenant())
+		})
+		for _, a := range debtors {
 			if b.repay(a, queues[a.Tenant()]) {
 				stuck = false
 			}
@@ -111,7 +78,7 @@ func (b *Broker) repay(a *quota.Account, queues []clientQueue) bool {
 	}
 	a.Repay(dropped)
 	if dropped < debt.Bytes {
-		b.totals.debtors.add(a)
+		b.totals.debtors.Add(a)
 	}
 	return dropped > 0
 }

@@ -5,6 +5,7 @@ import (
 	"sync/atomic"
 
 	"github.com/shoalmq/shoal/internal/base/errs"
+	"github.com/shoalmq/shoal/internal/base/syncx"
 	"github.com/shoalmq/shoal/internal/broker/quota"
 	"github.com/shoalmq/shoal/internal/state/fsm"
 	core "github.com/shoalmq/shoal/internal/state/session"
@@ -34,10 +35,10 @@ func (l *TotalLimits) Quotas() (q quota.Limits) {
 // totals counts what all sessions use together, and the sessions of each tenant.
 type totals struct {
 	quota.Accounts
-	queued   atomic.Bool // QueuedBytes has a limit
-	retain   atomic.Bool // retained messages have a limit
-	expiring atomic.Bool // see Broker.expireInMemory
-	debtors  debtors
+	queued   atomic.Bool                       // QueuedBytes has a limit
+	retain   atomic.Bool                       // retained messages have a limit
+	expiring atomic.Bool                       // see Broker.expireInMemory
+	debtors  *syncx.SetBatcher[*quota.Account] // those that have borrowed room
 }
 
 // set replaces the limits of all sessions together and of each tenant.
@@ -209,7 +210,7 @@ func (s *Session) roomFor(batch *Batch, m *core.Message) bool {
 	// A redelivered message gives its room back in the queue of the other member. A message that
 	// the session's own limits drop needs none.
 	if borrows && !batch.routed.groupsOnly && !s.isFull(m) {
-		s.charge.account.Borrow(int64(m.Cost()), s.b.totals.debtors.add)
+		s.charge.account.Borrow(int64(m.Cost()), s.b.totals.debtors.Add)
 	}
 	return true
 }

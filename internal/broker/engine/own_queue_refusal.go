@@ -95,7 +95,7 @@ func (s *Session) setFull(full bool) {
 func (s *Session) wakeOwnGroups() {
 	for sub := range s.subs.All() {
 		if sub.shared && s.conn != nil {
-			s.b.waker.add(sub.filter)
+			s.b.waker.Add(sub.filter)
 		}
 	}
 }
@@ -374,7 +374,7 @@ func (b *Broker) SetFullElsewhere(byNode map[string][]FullQueue) {
 	b.own.full.Add(-1)
 	for group, nodes := range before.groups {
 		if len(now.groups[group]) < len(nodes) {
-			b.waker.add(group) // as wakeOwnGroups does
+			b.waker.Add(group) // as wakeOwnGroups does
 		}
 	}
 }

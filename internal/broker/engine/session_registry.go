@@ -11,6 +11,7 @@ import (
 
 	"github.com/shoalmq/shoal/internal/base/chunks"
 	"github.com/shoalmq/shoal/internal/base/errs"
+	"github.com/shoalmq/shoal/internal/base/syncx"
 	"github.com/shoalmq/shoal/internal/broker/view"
 )
 
@@ -26,7 +27,7 @@ type Sessions struct {
 	began      time.Time
 	timerAdded chan struct{}
 	// toSleep is for letSessionsSleep, and toCheck for runAuthorizationChecks.
-	toSleep, toCheck sessionList
+	toSleep, toCheck *syncx.Batcher[*Session]
 
 	// mu is taken after the lock of a session. records and absent may be read without it.
 	mu   sync.RWMutex
@@ -46,8 +47,8 @@ func (r *Sessions) init(b *Broker) {
 	r.b = b
 	r.began = time.Now()
 	r.timerAdded = make(chan struct{}, 1)
-	r.toSleep.added = make(chan struct{}, 1)
-	r.toCheck.added = make(chan struct{}, 1)
+	r.toSleep = syncx.NewBatcher[*Session]()
+	r.toCheck = syncx.NewBatcher[*Session]()
 	r.live = make(map[string]*Session)
 	r.references = make(map[string]*references)
 	r.broadcasts.turn = make(chan struct{}, 1)

@@ -2,7 +2,6 @@ package engine
 
 import (
 	"slices"
-	"sync"
 	"sync/atomic"
 	"time"
 
@@ -76,7 +75,7 @@ func (r *Sessions) wake(id, record string) *Session {
 func (s *Session) sleepLater() {
 	if !s.sleepDue && s.expiry > 0 && s.own == nil && !s.b.sleepsNever() {
 		s.sleepDue = true
-		s.b.sessions.toSleep.add(s)
+		s.b.sessions.toSleep.Add(s)
 	}
 }
 
@@ -236,43 +235,18 @@ func (b *Broker) letSessionsSleep() {
 			again = time.After(retry)
 		}
 		select {
-		case <-b.sessions.toSleep.added:
+		case <-b.sessions.toSleep.Added():
 			retry = delay
 		case <-again:
 		case <-b.life.Done():
 			return
 		}
-		waiting = append(waiting, b.sessions.toSleep.takeAdded()...)
+		waiting = append(waiting, b.sessions.toSleep.Take()...)
 		if !syncx.Sleep(b.life, delay) {
 			return
 		}
 		waiting = slices.Clone(slices.DeleteFunc(waiting, (*Session).sleep))
 	}
-}
-
-// sessionList passes sessions to one goroutine. Its users add a session only once at a time.
-type sessionList struct {
-	mu    sync.Mutex // taken after the lock of a session
-	list  []*Session
-	added chan struct{}
-}
-
-func (l *sessionList) add(s *Session) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	l.list = append(l.list, s)
-	if len(l.list) == 1 {
-		syncx.Notify(l.added)
-	}
-}
-
-// takeAdded returns all sessions, and empties the list.
-func (l *sessionList) takeAdded() []*Session {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	list := l.list
-	l.list = nil
-	return list
 }
 
 // SleepByWindow lets tests choose the two extremes with shoal.WithBacklogWindow. With a window of
