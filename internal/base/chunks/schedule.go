@@ -23,13 +23,24 @@ func (s *Schedule) Add(at int64, name string) { s.entries.Put(scheduleKey(at, na
 // Remove undoes Add.
 func (s *Schedule) Remove(at int64, name string) { s.entries.Delete(scheduleKey(at, name)) }
 
-// Next returns the earliest time, or math.MaxInt64 if there is none.
-func (s *Schedule) Next() int64 {
+// Clear removes all names.
+func (s *Schedule) Clear() { s.entries.Clear() }
+
+// First returns the earliest time with its name, if there is one.
+func (s *Schedule) First() (at int64, name string, ok bool) {
 	key, _, ok := s.entries.Seek("")
 	if !ok {
-		return math.MaxInt64
+		return 0, "", false
 	}
-	return timeOf(key)
+	return timeOf(key), key[8:], true
+}
+
+// Next returns the earliest time, or math.MaxInt64 if there is none.
+func (s *Schedule) Next() int64 {
+	if at, _, ok := s.First(); ok {
+		return at
+	}
+	return math.MaxInt64
 }
 
 // Due returns the times up to now with their names, in order. See Map.From for changes during the

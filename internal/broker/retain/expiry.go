@@ -3,7 +3,6 @@ package retain
 import (
 	"time"
 
-	"github.com/shoalmq/shoal/internal/base/codec"
 	"github.com/shoalmq/shoal/internal/store/kv"
 )
 
@@ -11,21 +10,11 @@ import (
 // clock was not reliable.
 const ClockRetryInterval = time.Second
 
-// expiryKey returns the key in Store.expiring of a message that expires at a time.
-func expiryKey(at int64, key string) string {
-	b := codec.AppendFixed64(make([]byte, 0, 8+len(key)), uint64(max(at, 0)))
-	return aliasString(append(b, key...))
-}
-
-func splitExpiryKey(s string) (at int64, key string) {
-	return int64(codec.NewStringReader(s).Fixed64()), s[8:]
-}
-
 // expireAt makes the message with a key expire. The caller holds mu.
 func (s *Store) expireAt(at int64, key string) {
-	added := expiryKey(at, key)
-	s.expiring.Put(added, "")
-	if first, _, _ := s.expiring.Seek(""); first == added {
+	at = max(at, 0)
+	s.expiring.Add(at, key)
+	if s.expiring.Next() == at {
 		s.setTimer(time.Duration(at - s.now()))
 	}
 }
@@ -58,7 +47,7 @@ func (s *Store) expire() {
 func (s *Store) removeFirstExpired() (topic string, removed bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	first, _, found := s.expiring.Seek("")
+	at, key, found := s.expiring.First()
 	if !found || s.closed {
 		return "", false
 	}
@@ -66,7 +55,6 @@ func (s *Store) removeFirstExpired() (topic string, removed bool) {
 		s.setTimer(ClockRetryInterval)
 		return "", false
 	}
-	at, key := splitExpiryKey(first)
 	if left := time.Duration(at - s.now()); left > 0 {
 		s.setTimer(left)
 		return "", false

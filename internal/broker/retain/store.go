@@ -24,9 +24,9 @@ type Store struct {
 	changes atomic.Uint64
 
 	mu sync.Mutex // serialises changes
-	// expiring has a key for each message that expires, in the order of the times. timer fires no
-	// later than at the first of them.
-	expiring chunks.Map
+	// expiring has the keys of the messages that expire. timer fires no later than at the first of
+	// their times.
+	expiring chunks.Schedule
 	timer    *time.Timer
 	// expected has the messages that are on their way through the replicated log, by tenant.
 	expected map[string]*expectations
@@ -150,7 +150,7 @@ func (s *Store) release(topic, key, rec string) {
 	s.totals.Close(a)
 	s.large.forget(m.Retained)
 	if m.Expires != 0 {
-		s.expiring.Delete(expiryKey(m.Expires, key))
+		s.expiring.Remove(max(m.Expires, 0), key)
 	}
 }
 
