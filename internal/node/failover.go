@@ -11,6 +11,7 @@ import (
 	"github.com/shoalmq/shoal/internal/base/errs"
 	"github.com/shoalmq/shoal/internal/base/syncx"
 	"github.com/shoalmq/shoal/internal/broker/engine"
+	"github.com/shoalmq/shoal/internal/state/dedup"
 	"github.com/shoalmq/shoal/packets"
 )
 
@@ -122,7 +123,7 @@ func (q *failovers) inProgress() bool {
 func (q *failovers) isLongDone() bool {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	return !q.pending() && time.Since(q.endedAt) > engine.RerouteTimeout
+	return !q.pending() && time.Since(q.endedAt) > dedup.RerouteTimeout
 }
 
 // notify wakes everybody who waits in until. The caller holds q.mu.

@@ -13,6 +13,7 @@ import (
 	"github.com/shoalmq/shoal/internal/broker/engine"
 	"github.com/shoalmq/shoal/internal/broker/membership"
 	"github.com/shoalmq/shoal/internal/node/forward"
+	"github.com/shoalmq/shoal/internal/state/dedup"
 	"github.com/shoalmq/shoal/internal/state/fsm"
 	core "github.com/shoalmq/shoal/internal/state/session"
 	"github.com/shoalmq/shoal/packets"
@@ -138,7 +139,7 @@ func TestSeenSetOfARestoredSessionIsFreedInTime(t *testing.T) {
 		}
 		*s.Internals().Watermarks() = map[engine.Stream]uint64{{Origin: 1, Publisher: "p"}: 3}
 		unlockSession(s)
-		time.Sleep(engine.RerouteTimeout / 2)
+		time.Sleep(dedup.RerouteTimeout / 2)
 		lockSession(later)
 		later.Internals().MarkSeen(&core.Entry{Msg: &core.Message{ID: engine.MsgID{Number: 1}}})
 		unlockSession(later)
@@ -149,10 +150,10 @@ func TestSeenSetOfARestoredSessionIsFreedInTime(t *testing.T) {
 			return len(s.Internals().Seen()) + len(*s.Internals().Watermarks())
 		}
 		require.Equal(t, 1001, seen(s))
-		time.Sleep(engine.RerouteTimeout/2 + time.Second)
+		time.Sleep(dedup.RerouteTimeout/2 + time.Second)
 		require.Zero(t, seen(s))
 		require.Equal(t, 1, seen(later))
-		time.Sleep(engine.RerouteTimeout)
+		time.Sleep(dedup.RerouteTimeout)
 		require.Zero(t, seen(later))
 	})
 }

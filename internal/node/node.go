@@ -11,6 +11,7 @@ import (
 	"github.com/shoalmq/shoal/internal/broker/membership"
 	"github.com/shoalmq/shoal/internal/node/forward"
 	"github.com/shoalmq/shoal/internal/node/replication"
+	"github.com/shoalmq/shoal/internal/state/dedup"
 	"github.com/shoalmq/shoal/internal/state/fsm"
 	"github.com/shoalmq/shoal/internal/store/kv"
 	"github.com/shoalmq/shoal/internal/store/lease"
@@ -35,7 +36,7 @@ type clusterNode struct {
 	adoptions  adoptions
 	reader     sessionReader
 	background backgroundQueue
-	attempts   engine.Recent[uint64] // that have succeeded; see relay.attempt
+	attempts   dedup.Recent[uint64] // that have succeeded; see relay.attempt
 	// turns has an *atomic.Uint64 for each shared group: the number of messages from this node.
 	turns sync.Map
 

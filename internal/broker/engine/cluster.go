@@ -9,6 +9,7 @@ import (
 	"github.com/shoalmq/shoal/internal/broker/membership"
 	"github.com/shoalmq/shoal/internal/broker/mirror"
 	"github.com/shoalmq/shoal/internal/broker/routes"
+	"github.com/shoalmq/shoal/internal/state/dedup"
 	"github.com/shoalmq/shoal/internal/state/fsm"
 	"github.com/shoalmq/shoal/internal/state/sequence"
 	core "github.com/shoalmq/shoal/internal/state/session"
@@ -38,7 +39,7 @@ type Cluster struct {
 	failedSequences sequence.Failed
 	handledBatches  HandledBatches
 	events          memberEvents
-	acked           Recent[GroupMessage] // see recordAcked
+	acked           dedup.Recent[GroupMessage] // see recordAcked
 	// pendingWills counts wills that are being published, or of which the cluster does not know yet
 	// that they were.
 	pendingWills syncx.PendingCount

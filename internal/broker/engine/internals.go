@@ -9,6 +9,7 @@ import (
 	"github.com/shoalmq/shoal/internal/base/ack"
 	"github.com/shoalmq/shoal/internal/base/outbox"
 	"github.com/shoalmq/shoal/internal/base/sorted"
+	"github.com/shoalmq/shoal/internal/state/dedup"
 	"github.com/shoalmq/shoal/internal/state/fsm"
 	"github.com/shoalmq/shoal/internal/state/sequence"
 	core "github.com/shoalmq/shoal/internal/state/session"
@@ -286,7 +287,7 @@ func (x exchange) Internals() ExchangeInternals {
 type ClusterInternals struct {
 	Node         Node
 	SharedWriter **kv.SharedWriter
-	Acked        *Recent[GroupMessage]
+	Acked        *dedup.Recent[GroupMessage]
 	PutRestored  func(old *Session, s *Session)
 	PutArriving  func(s *Session) error
 }

@@ -9,6 +9,7 @@ import (
 	"github.com/shoalmq/shoal/internal/base/syncx"
 	"github.com/shoalmq/shoal/internal/broker/membership"
 	"github.com/shoalmq/shoal/internal/broker/retain"
+	"github.com/shoalmq/shoal/internal/state/dedup"
 	core "github.com/shoalmq/shoal/internal/state/session"
 	"github.com/shoalmq/shoal/packets"
 	"github.com/shoalmq/shoal/topics"
@@ -74,7 +75,7 @@ const (
 // retainedSoFar waits for the links: no older message must follow it (guarantee 8).
 func (b *Broker) retainedSoFar(ctx context.Context, subs []*Subscription) (lastNumber uint64) {
 	lastNumber = b.retainedStore.LastNumber()
-	since := b.Nano() - int64(RerouteTimeout)
+	since := b.Nano() - int64(dedup.RerouteTimeout)
 	if b.cluster == nil || int64(lastNumber) < since {
 		return lastNumber
 	}

@@ -126,7 +126,7 @@ func (d *retainedDedup) begin(now int64) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	if d.until != allRetainedSent {
-		d.until = now + int64(RerouteTimeout)
+		d.until = now + int64(dedup.RerouteTimeout)
 	}
 }
 
@@ -140,7 +140,7 @@ func (d *retainedDedup) wasRouted(m *core.Message) bool {
 // wasRetained records that a message was sent as a retained one, unless it is so old that it was
 // routed long ago. The caller holds d.mu.
 func (d *retainedDedup) wasRetained(m *core.Message, now int64) {
-	if int64(m.Retained)+int64(RerouteTimeout) < now || len(d.retained) >= maxRetainedDedup {
+	if int64(m.Retained)+int64(dedup.RerouteTimeout) < now || len(d.retained) >= maxRetainedDedup {
 		return
 	}
 	if d.retained == nil {
@@ -172,7 +172,7 @@ func (d *retainedDedup) end(sub *Subscription) {
 		sub.retainedDedup.CompareAndSwap(d, nil)
 		return
 	}
-	time.AfterFunc(RerouteTimeout, func() {
+	time.AfterFunc(dedup.RerouteTimeout, func() {
 		d.mu.Lock()
 		defer d.mu.Unlock()
 		d.retained = nil

@@ -16,11 +16,6 @@ import (
 // A failover or a move can bring a session the same message twice, or an old one late. The seen
 // set, the watermarks and the deduplication history in this file recognise such messages.
 
-// RerouteTimeout is how long after the failure of a node a message may still arrive that was on its
-// way there. Every node reroutes such messages as soon as it learns of the failure, so a minute is
-// ample.
-const RerouteTimeout = time.Minute
-
 // markSeen records that the session had a message when it was restored. A copy of the message may
 // arrive from another node after the client has acknowledged it, when the session's queue no longer
 // has it. For messages of shared groups, see dropGroupDuplicates. The caller holds s.mu, unless no
@@ -51,8 +46,8 @@ func (s *Session) hasSeen(id MsgID) bool {
 func (s *Session) ensureSeen() {
 	if s.readExtras().seen == nil {
 		s.ensureExtras().seen = make(map[MsgID]struct{})
-		s.ensureExtras().seenUntil = s.b.Now().Add(RerouteTimeout).UnixNano()
-		s.b.sessions.addTimer(s.b.sessions.timeAfter(RerouteTimeout+1), s.clientID)
+		s.ensureExtras().seenUntil = s.b.Now().Add(dedup.RerouteTimeout).UnixNano()
+		s.b.sessions.addTimer(s.b.sessions.timeAfter(dedup.RerouteTimeout+1), s.clientID)
 	}
 }
 

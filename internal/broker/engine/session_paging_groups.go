@@ -3,6 +3,7 @@ package engine
 import (
 	"time"
 
+	"github.com/shoalmq/shoal/internal/state/dedup"
 	core "github.com/shoalmq/shoal/internal/state/session"
 )
 
@@ -25,10 +26,10 @@ func (s *Session) expectCopy(e *core.Entry) {
 	p := s.pagingState()
 	if p.copies == nil {
 		p.copies = &groupCopies{numbers: make(map[GroupMessage]uint64)}
-		time.AfterFunc(RerouteTimeout, s.expireCopies)
+		time.AfterFunc(dedup.RerouteTimeout, s.expireCopies)
 	}
 	p.copies.numbers[GroupMessage{e.Msg.ID, e.Share}] = e.Seq
-	p.copies.until = time.Now().Add(RerouteTimeout)
+	p.copies.until = time.Now().Add(dedup.RerouteTimeout)
 }
 
 // expireCopies frees the numbers when no copy can arrive any more.

@@ -7,6 +7,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/shoalmq/shoal/internal/state/dedup"
 	core "github.com/shoalmq/shoal/internal/state/session"
 )
 
@@ -36,7 +37,7 @@ func TestSecondCopyOfAPagedGroupMessageIsRecognised(t *testing.T) {
 			s.queue.ReservePaged([]core.Entry{*reserved})
 			require.False(t, s.hasQueued(entry(1, share)), "this entry is about to be deleted")
 		})
-		time.Sleep(RerouteTimeout)
+		time.Sleep(dedup.RerouteTimeout)
 		synctest.Wait()
 		s.Visit(func() { require.Nil(t, s.paging.copies, "no copy can arrive any more") })
 	})

@@ -1,9 +1,14 @@
-package engine
+package dedup
 
 import (
 	"sync"
 	"time"
 )
+
+// RerouteTimeout is how long after the failure of a node a message may still arrive that was on its
+// way there. Every node reroutes such messages as soon as it learns of the failure, so a minute is
+// ample.
+const RerouteTimeout = time.Minute
 
 // Recent remembers for RerouteTimeout which messages must not be delivered a second time after the
 // failure of a node. It may be used concurrently.
