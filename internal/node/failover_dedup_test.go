@@ -374,7 +374,7 @@ func TestSuccessorSkipsOnlyWhatTheFailedNodeHadHandled(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			n := newTestNode(t, "x")
 			n.finishChange(5)
-			sub := engine.SubscriptionFixture{Filter: "t", QoS: 1, Watermarks: &engine.Watermarks{
+			sub := engine.SubscriptionFixture{Filter: "t", QoS: 1, Watermarks: &dedup.Watermarks{
 				{Origin: 3, Number: 99}, {Origin: 4, Number: 10},
 			}}.Build()
 			stored := &fsm.Session{
@@ -393,8 +393,8 @@ func TestSuccessorSkipsOnlyWhatTheFailedNodeHadHandled(t *testing.T) {
 // its old one. One of its filters has matched the message all the time, so the client gets the
 // message.
 func TestMessageForAFailedNodeSurvivesAChangeOfTheFilter(t *testing.T) {
-	watermarks := func(origin, number uint64) *engine.Watermarks {
-		return &engine.Watermarks{{Origin: origin, Number: number}}
+	watermarks := func(origin, number uint64) *dedup.Watermarks {
+		return &dedup.Watermarks{{Origin: origin, Number: number}}
 	}
 	before, after := watermarks(4, 1), watermarks(4, 9)
 	for name, test := range map[string]struct {
@@ -427,7 +427,7 @@ func TestMessageForAFailedNodeSurvivesAChangeOfTheFilter(t *testing.T) {
 			s.FinishRestore()
 			n.connect(s)
 			*connOf(s).Internals().S = s
-			n.HandledBatches().Add("x", engine.Serial{Origin: 4, Number: 10})
+			n.HandledBatches().Add("x", dedup.Serial{Origin: 4, Number: 10})
 			_, err := s.Internals().Subscribe(engine.SubscriptionFixture{S: s, Filter: "t", QoS: 1}.Build())
 			require.NoError(t, err)
 			require.NotNil(t, s.Internals().Unsubscribe(test.old.Filter()))

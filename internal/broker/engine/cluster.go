@@ -37,7 +37,7 @@ type Cluster struct {
 	// Session.BeginNumbers.
 	lastNumber      atomic.Uint64
 	failedSequences sequence.Failed
-	handledBatches  HandledBatches
+	handledBatches  dedup.HandledBatches
 	events          memberEvents
 	acked           dedup.Recent[GroupMessage] // see recordAcked
 	// pendingWills counts wills that are being published, or of which the cluster does not know yet
@@ -64,7 +64,7 @@ func (cl *Cluster) SharedWriter() *kv.SharedWriter { return cl.sharedWriter }
 func (cl *Cluster) FailedSequences() *sequence.Failed { return &cl.failedSequences }
 
 // HandledBatches returns the last batch from each node that was completely handled.
-func (cl *Cluster) HandledBatches() *HandledBatches { return &cl.handledBatches }
+func (cl *Cluster) HandledBatches() *dedup.HandledBatches { return &cl.handledBatches }
 
 // PendingWills counts wills that are being published, or not yet recorded as published.
 func (cl *Cluster) PendingWills() *syncx.PendingCount { return &cl.pendingWills }

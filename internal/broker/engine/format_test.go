@@ -11,6 +11,7 @@ import (
 
 	"github.com/shoalmq/shoal/internal/base/ack"
 	"github.com/shoalmq/shoal/internal/base/codec"
+	"github.com/shoalmq/shoal/internal/state/dedup"
 	"github.com/shoalmq/shoal/internal/state/fsm"
 	"github.com/shoalmq/shoal/internal/state/sequence"
 	core "github.com/shoalmq/shoal/internal/state/session"
@@ -102,7 +103,7 @@ func formatOfSession(t *testing.T, f *formattest.File) {
 	sub := &Subscription{
 		filter: "filter", qos: 1, noLocal: true, retainAsPublished: true, retainHandling: 2,
 		subscriptionExtras: &subscriptionExtras{identifiers: []uint32{207, 208}},
-		watermarks:         &Watermarks{{Origin: 209, Number: 210}},
+		watermarks:         &dedup.Watermarks{{Origin: 209, Number: 210}},
 	}
 	formattest.Full(t, sub, "Subscription.s", "Subscription.local", "Subscription.shared",
 		"subscriptionExtras.place", "subscriptionExtras.groupFilter",

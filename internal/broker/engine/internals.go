@@ -584,7 +584,7 @@ type SubscriptionFixture struct {
 	S          *Session
 	Filter     string
 	QoS        packets.QoS
-	Watermarks *Watermarks
+	Watermarks *dedup.Watermarks
 }
 
 // Build is for tests only.

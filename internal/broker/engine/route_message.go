@@ -85,7 +85,7 @@ type Routed struct {
 	// it chose the failed node for the message.
 	sentAt uint64
 	// firstBatch is set with failoverIndex: the Number in the serial of the first batch in which
-	// the message was sent, or 0 if it has not been sent before; see Serial.
+	// the message was sent, or 0 if it has not been sent before; see dedup.Serial.
 	firstBatch uint64
 	// seenBy are the ClientIDs of the sessions that have already had a rerouted message, in order.
 	seenBy []string

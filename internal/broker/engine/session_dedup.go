@@ -1,13 +1,9 @@
 package engine
 
 import (
-	"maps"
 	"slices"
-	"sync"
-	"sync/atomic"
 	"time"
 
-	"github.com/shoalmq/shoal/internal/base/codec"
 	"github.com/shoalmq/shoal/internal/state/dedup"
 	core "github.com/shoalmq/shoal/internal/state/session"
 	"github.com/shoalmq/shoal/topics"
@@ -153,70 +149,6 @@ func (s *Session) wasSeen(r *Routed, e *core.Entry) bool {
 	return seen || s.isBelowWatermark(e.Msg) || s.hasQueued(e)
 }
 
-// When a node fails, its successors get all messages that it had not acknowledged to their senders.
-// The failed node may have handled some of these before a client subscribed, and may have sent that
-// client later ones. The successor must not deliver the earlier ones now (guarantee 8).
-//
-// So a node gives each batch a serial when it sends it, and a message that goes to a successor
-// keeps the serial of its first batch. A subscription of a persistent session records the serial of
-// the last batch from each node that was completely handled before the subscription existed.
-//
-// The IDs of the messages cannot replace the serials, because the messages of different publishers
-// do not arrive in the order of their IDs.
-
-// Serial identifies a batch among all that one run of a node has sent, to any node. Its Origin is
-// that of the node's messages, and its Number grows with each batch.
-type Serial = MsgID
-
-// HandledBatches has, for each other node, the last batch that this node has completely handled.
-type HandledBatches struct {
-	mu   sync.Mutex
-	from map[string]Serial
-	last atomic.Pointer[Watermarks] // see share
-}
-
-// Add records that a batch from node was completely handled.
-func (h *HandledBatches) Add(node string, batch Serial) {
-	h.mu.Lock()
-	defer h.mu.Unlock()
-	if h.from == nil {
-		h.from = make(map[string]Serial)
-	}
-	h.from[node] = batch
-}
-
-// Forget deletes the entry of a failed node, which sends no message again.
-func (h *HandledBatches) Forget(node string) {
-	h.mu.Lock()
-	defer h.mu.Unlock()
-	delete(h.from, node)
-}
-
-// all returns the present entries, or nil if there are none.
-func (h *HandledBatches) all() *Watermarks {
-	h.mu.Lock()
-	defer h.mu.Unlock()
-	if len(h.from) == 0 {
-		return nil
-	}
-	last := slices.AppendSeq(make(Watermarks, 0, len(h.from)), maps.Values(h.from))
-	return &last
-}
-
-// share returns its last result if that equals marks, so that subscriptions need no copy each.
-func (h *HandledBatches) share(marks *Watermarks) *Watermarks {
-	last := h.last.Load()
-	differs := func(s Serial) bool { return !slices.Contains(*last, s) }
-	if last != nil && len(*last) == len(*marks) && !slices.ContainsFunc(*marks, differs) {
-		return last
-	}
-	h.last.Store(marks)
-	return marks
-}
-
-// Watermarks has the last batch from each node that was handled before a subscription existed.
-type Watermarks []Serial
-
 // setWatermarks sets sub.watermarks for a subscription that a client makes. The subscription must
 // not be in the index yet, so that none of these batches can have reached it. One that replaces
 // another one continues it [MQTT-3.8.4-4]. The caller holds s.mu.
@@ -225,10 +157,10 @@ func (s *Session) setWatermarks(sub, old *Subscription) {
 	case old != nil:
 		sub.watermarks = old.watermarks
 	case s.conn != nil && s.durable && !sub.shared && s.b.cluster != nil:
-		sub.watermarks = s.withoutOverlap(sub, s.b.cluster.handledBatches.all())
+		sub.watermarks = s.withoutOverlap(sub, s.b.cluster.handledBatches.All())
 	}
 	if sub.watermarks != nil && s.b.cluster != nil {
-		sub.watermarks = s.b.cluster.handledBatches.share(sub.watermarks)
+		sub.watermarks = s.b.cluster.handledBatches.Share(sub.watermarks)
 	}
 }
 
@@ -238,7 +170,7 @@ const maxOverlapChecks = 64
 
 // withoutOverlap removes from marks the batches that the session gets through a subscription that
 // overlaps sub, since the client may replace that one by sub. The caller holds s.mu.
-func (s *Session) withoutOverlap(sub *Subscription, marks *Watermarks) *Watermarks {
+func (s *Session) withoutOverlap(sub *Subscription, marks *dedup.Watermarks) *dedup.Watermarks {
 	if marks == nil || s.subs.Len() > maxOverlapChecks {
 		return nil
 	}
@@ -247,45 +179,16 @@ func (s *Session) withoutOverlap(sub *Subscription, marks *Watermarks) *Watermar
 			continue
 		}
 		for i, last := range *marks {
-			(*marks)[i].Number = min(last.Number, other.watermarks.lastOf(last.Origin))
+			(*marks)[i].Number = min(last.Number, other.watermarks.LastOf(last.Origin))
 		}
 	}
 	return marks
 }
 
-// lastOf returns the Number of the last earlier batch with this Origin, or 0. marks may be nil.
-func (marks *Watermarks) lastOf(origin uint64) uint64 {
-	if marks != nil {
-		for _, last := range *marks {
-			if last.Origin == origin {
-				return last.Number
-			}
-		}
-	}
-	return 0
-}
-
 // isEarlierThan reports whether the message had been sent to a failed node before the subscription
 // existed.
 func (r *Routed) isEarlierThan(sub *Subscription) bool {
-	return r.firstBatch != 0 && r.firstBatch <= sub.watermarks.lastOf(r.id.Origin)
-}
-
-func (marks *Watermarks) appendTo(b []byte) []byte {
-	b = codec.AppendUint(b, uint64(len(*marks)))
-	for _, last := range *marks {
-		b = codec.AppendUint(codec.AppendUint(b, last.Origin), last.Number)
-	}
-	return b
-}
-
-// readWatermarks reads what appendTo wrote.
-func readWatermarks(r *codec.Reader) *Watermarks {
-	var marks Watermarks
-	for range r.Count() {
-		marks = append(marks, Serial{Origin: r.Uint(), Number: r.Uint()})
-	}
-	return &marks
+	return r.firstBatch != 0 && r.firstBatch <= sub.watermarks.LastOf(r.id.Origin)
 }
 
 // While a session is moving here, messages for it are collected (node/takeover.go). The session may

@@ -5,6 +5,7 @@ import (
 	"fmt"
 
 	"github.com/shoalmq/shoal/internal/base/codec"
+	"github.com/shoalmq/shoal/internal/state/dedup"
 	"github.com/shoalmq/shoal/internal/state/fsm"
 	"github.com/shoalmq/shoal/internal/state/record"
 	core "github.com/shoalmq/shoal/internal/state/session"
@@ -142,7 +143,7 @@ func appendSubscriptionFields(b []byte, sub *Subscription) []byte {
 		b = codec.AppendUint(b, uint64(id))
 	}
 	if sub.watermarks != nil {
-		b = sub.watermarks.appendTo(b)
+		b = sub.watermarks.AppendTo(b)
 	}
 	return b
 }
@@ -160,9 +161,9 @@ func (b *Broker) readSubscription(r *codec.Reader) (*Subscription, error) {
 	for range r.Count() {
 		ids = append(ids, r.Uint32())
 	}
-	var watermarks *Watermarks
+	var watermarks *dedup.Watermarks
 	if flags&subHasWatermarks != 0 {
-		watermarks = readWatermarks(r)
+		watermarks = dedup.ReadWatermarks(r)
 	}
 	if r.Err() != nil {
 		return nil, r.Err()
@@ -175,7 +176,7 @@ func (b *Broker) readSubscription(r *codec.Reader) (*Subscription, error) {
 		return nil, nil
 	}
 	if watermarks != nil && b.cluster != nil {
-		watermarks = b.cluster.handledBatches.share(watermarks)
+		watermarks = b.cluster.handledBatches.Share(watermarks)
 	}
 	sub.watermarks = watermarks
 	sub.retainedPending = flags&subRetainedPending != 0

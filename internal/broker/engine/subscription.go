@@ -5,6 +5,7 @@ import (
 	"sync/atomic"
 
 	"github.com/shoalmq/shoal/internal/base/errs"
+	"github.com/shoalmq/shoal/internal/state/dedup"
 	"github.com/shoalmq/shoal/packets"
 	"github.com/shoalmq/shoal/topics"
 )
@@ -29,7 +30,7 @@ type Subscription struct {
 	// retainedDedup is nil unless the subscription is new, and gets retained messages.
 	retainedDedup atomic.Pointer[retainedDedup]
 	// watermarks is nil unless the session is persistent, and the broker is a node of a cluster.
-	watermarks *Watermarks
+	watermarks *dedup.Watermarks
 }
 
 // subscriptionExtras has the fields that most subscriptions do not need.

@@ -6,6 +6,7 @@ import (
 	"github.com/shoalmq/shoal/internal/base/ack"
 	"github.com/shoalmq/shoal/internal/base/codec"
 	"github.com/shoalmq/shoal/internal/broker/engine"
+	"github.com/shoalmq/shoal/internal/state/dedup"
 	"github.com/shoalmq/shoal/internal/state/record"
 	"github.com/shoalmq/shoal/internal/state/sequence"
 	core "github.com/shoalmq/shoal/internal/state/session"
@@ -104,18 +105,18 @@ func OpenBatch(b []byte) (BatchID, *codec.Reader, error) {
 }
 
 // setSerial writes the serial of a batch into it.
-func setSerial(b []byte, s engine.Serial) {
+func setSerial(b []byte, s dedup.Serial) {
 	binary.BigEndian.PutUint64(b[batchSerialAt:], s.Origin)
 	binary.BigEndian.PutUint64(b[batchSerialAt+8:], s.Number)
 }
 
 // SerialOf returns the serial of a batch. It is zero if the batch was never sent, or is damaged.
-func SerialOf(b []byte) engine.Serial {
+func SerialOf(b []byte) dedup.Serial {
 	if len(b) < batchHeaderSize {
-		return engine.Serial{}
+		return dedup.Serial{}
 	}
 	r := codec.NewReader(b[batchSerialAt:])
-	return engine.Serial{Origin: r.Fixed64(), Number: r.Fixed64()}
+	return dedup.Serial{Origin: r.Fixed64(), Number: r.Fixed64()}
 }
 
 // isAwaited reports whether the sender needs to know when the receiver has accepted the message.

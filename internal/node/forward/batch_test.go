@@ -7,14 +7,15 @@ import (
 
 	"github.com/shoalmq/shoal/internal/base/ack"
 	"github.com/shoalmq/shoal/internal/broker/engine"
+	"github.com/shoalmq/shoal/internal/state/dedup"
 	"github.com/shoalmq/shoal/internal/state/sequence"
 	"github.com/shoalmq/shoal/packets"
 )
 
 func TestDamagedBatchHasNoSerial(t *testing.T) {
 	batch := NewBatchBuffer()
-	setSerial(batch, engine.Serial{Origin: 4, Number: 10})
-	require.Equal(t, engine.Serial{Origin: 4, Number: 10}, SerialOf(batch))
+	setSerial(batch, dedup.Serial{Origin: 4, Number: 10})
+	require.Equal(t, dedup.Serial{Origin: 4, Number: 10}, SerialOf(batch))
 	for size := range len(batch) {
 		require.Zero(t, SerialOf(batch[:size]))
 	}

@@ -8,6 +8,7 @@ import (
 
 	"github.com/shoalmq/shoal/internal/broker/engine"
 	"github.com/shoalmq/shoal/internal/broker/membership"
+	"github.com/shoalmq/shoal/internal/state/dedup"
 	"github.com/shoalmq/shoal/internal/testkit/formattest"
 )
 
@@ -25,7 +26,7 @@ func (c *lastCall) Call(_ context.Context, _ string, request []byte) ([]byte, er
 // Package engine has samples of the messages in a batch.
 func TestFormat(t *testing.T) {
 	id := BatchID{Index: 201, Number: 202}
-	serial := engine.Serial{Origin: 203, Number: 204}
+	serial := dedup.Serial{Origin: 203, Number: 204}
 	formattest.Full(t, &id)
 	formattest.Check(t, func(f *formattest.File) {
 		b := appendBatchHeader(nil)

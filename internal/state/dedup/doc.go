@@ -32,6 +32,8 @@
 //     already completed the message;
 //   - the seen set of a restored session (package engine): the receiving node has failed, and the
 //     message was in the session's queue;
+//   - Watermarks: the receiving node has failed, and had handled the message before the client
+//     subscribed;
 //   - the History: the session moves;
 //   - delivery locks (fsm.DeliveryLock): two members of a shared group have a copy;
 //   - retained deduplication (package engine): a message is retained and routed at the same time as
