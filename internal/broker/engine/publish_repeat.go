@@ -41,6 +41,13 @@ func (x *earlierExchanges) use(id uint16) (earlier bool) {
 	return earlier
 }
 
+// shouldAsk reports whether it is time to ask the nodes for the open exchanges.
+func (x *earlierExchanges) shouldAsk(now time.Time) bool { return !x.known && now.After(x.nextAsk) }
+
+// askAgainAt sets the time of the next attempt, in case that the nodes do not answer.
+func (x *earlierExchanges) askAgainAt(at time.Time) { x.nextAsk = at }
+
+// learn records the packet identifiers that the nodes have answered.
 func (x *earlierExchanges) learn(ids []uint16) {
 	ids = slices.DeleteFunc(ids, func(id uint16) bool { return x.used.Bit(int(id)) == 1 })
 	*x = earlierExchanges{known: true, ids: ids}
@@ -66,11 +73,11 @@ func (c *Conn) markRepetition(batch *Batch, p *packets.Publish) {
 	if x == nil {
 		return
 	}
-	if !p.Dup && !x.known && batch.now.After(x.nextAsk) {
+	if !p.Dup && x.shouldAsk(batch.now) {
 		batch.Flush()
 		ctx, cancel := context.WithTimeout(c.context(), exchangesTimeout)
 		defer cancel()
-		x.nextAsk = batch.now.Add(exchangesPause)
+		x.askAgainAt(batch.now.Add(exchangesPause))
 		if ids, err := c.b.cluster.node.OpenExchanges(ctx, c.clientID); err == nil {
 			x.learn(ids)
 		}
