@@ -18,6 +18,7 @@ import (
 	"github.com/shoalmq/shoal/internal/base/outbox"
 	"github.com/shoalmq/shoal/internal/broker/admission"
 	"github.com/shoalmq/shoal/internal/broker/tenancy"
+	"github.com/shoalmq/shoal/internal/state/dedup"
 	core "github.com/shoalmq/shoal/internal/state/session"
 	"github.com/shoalmq/shoal/internal/transport/wire"
 	"github.com/shoalmq/shoal/packets"
@@ -120,14 +121,14 @@ type connExtras struct {
 	admission    *tenancy.Admission // nil unless the client's tenant may have limits
 	aliases      map[uint16]string  // Topic Aliases that the client has set
 	authCache    authCache
-	enhanced     *enhanced            // nil if the CONNECT had no Authentication Method
-	rate         []*admission.Limiter // for the client's messages
-	ownRate      *admission.RateLimit // nil if the Authenticator has set none
-	acknowledged *core.Entry          // see observeAcknowledged
-	readBuffer   int                  // its part of Conn.buffered
-	drainedBytes int                  // bytes read since it is being closed; see drainInput
-	earlier      *earlierExchanges    // nil until the first QoS 2 message
-	caughtUp     bool                 // this node has applied everything up to since; see catchUp
+	enhanced     *enhanced               // nil if the CONNECT had no Authentication Method
+	rate         []*admission.Limiter    // for the client's messages
+	ownRate      *admission.RateLimit    // nil if the Authenticator has set none
+	acknowledged *core.Entry             // see observeAcknowledged
+	readBuffer   int                     // its part of Conn.buffered
+	drainedBytes int                     // bytes read since it is being closed; see drainInput
+	earlier      *dedup.EarlierExchanges // nil until the first QoS 2 message
+	caughtUp     bool                    // this node has applied everything up to since; see catchUp
 }
 
 // ensureExtras returns the extras for writing.

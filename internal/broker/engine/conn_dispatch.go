@@ -170,7 +170,7 @@ func (c *Conn) handlePubRel(batch *Batch, id uint16) {
 	s := c.s
 	batch.endRun()
 	if x := c.earlierExchanges(); x != nil {
-		x.use(id)
+		x.Use(id)
 	}
 	s.mu.Lock()
 	if !s.serves(c) {

@@ -2,10 +2,9 @@ package engine
 
 import (
 	"context"
-	"math/big"
-	"slices"
 	"time"
 
+	"github.com/shoalmq/shoal/internal/state/dedup"
 	"github.com/shoalmq/shoal/packets"
 )
 
@@ -14,49 +13,14 @@ import (
 // repetition is slow. So the first such PUBLISH of a resumed session asks the nodes which
 // identifiers are concerned.
 
-// earlierExchanges are the QoS 2 exchanges that a client has left open on earlier connections.
-type earlierExchanges struct {
-	known bool
-	ids   []uint16 // if they are known
-
-	// Until then, used has a bit for each identifier that the connection has used.
-	used    big.Int
-	nextAsk time.Time
-}
-
 // The nodes have exchangesTimeout to answer. After a failure, a connection asks again after
 // exchangesPause.
 const exchangesTimeout, exchangesPause = time.Second, 10 * time.Second
 
-// use records a PUBLISH or a PUBREL, and reports whether it may belong to an earlier exchange. The
-// next message with that identifier is a new one, even if a node has not heard of the end yet.
-func (x *earlierExchanges) use(id uint16) (earlier bool) {
-	if !x.known {
-		earlier = x.used.Bit(int(id)) == 0
-		x.used.SetBit(&x.used, int(id), 1)
-		return earlier
-	}
-	earlier = slices.Contains(x.ids, id)
-	x.ids = slices.DeleteFunc(x.ids, func(open uint16) bool { return open == id })
-	return earlier
-}
-
-// shouldAsk reports whether it is time to ask the nodes for the open exchanges.
-func (x *earlierExchanges) shouldAsk(now time.Time) bool { return !x.known && now.After(x.nextAsk) }
-
-// askAgainAt sets the time of the next attempt, in case that the nodes do not answer.
-func (x *earlierExchanges) askAgainAt(at time.Time) { x.nextAsk = at }
-
-// learn records the packet identifiers that the nodes have answered.
-func (x *earlierExchanges) learn(ids []uint16) {
-	ids = slices.DeleteFunc(ids, func(id uint16) bool { return x.used.Bit(int(id)) == 1 })
-	*x = earlierExchanges{known: true, ids: ids}
-}
-
 // earlierExchanges returns nil unless the client has resumed its session in a cluster.
-func (c *Conn) earlierExchanges() *earlierExchanges {
+func (c *Conn) earlierExchanges() *dedup.EarlierExchanges {
 	if c.b.cluster != nil && !c.cleanStart && c.readExtras().earlier == nil && c.s.isResumed() {
-		c.ensureExtras().earlier = new(earlierExchanges)
+		c.ensureExtras().earlier = new(dedup.EarlierExchanges)
 	}
 	return c.readExtras().earlier
 }
@@ -73,16 +37,16 @@ func (c *Conn) markRepetition(batch *Batch, p *packets.Publish) {
 	if x == nil {
 		return
 	}
-	if !p.Dup && x.shouldAsk(batch.now) {
+	if !p.Dup && x.ShouldAsk(batch.now) {
 		batch.Flush()
 		ctx, cancel := context.WithTimeout(c.context(), exchangesTimeout)
 		defer cancel()
-		x.askAgainAt(batch.now.Add(exchangesPause))
+		x.AskAgainAt(batch.now.Add(exchangesPause))
 		if ids, err := c.b.cluster.node.OpenExchanges(ctx, c.clientID); err == nil {
-			x.learn(ids)
+			x.Learn(ids)
 		}
 	}
-	if x.use(p.PacketID) {
+	if x.Use(p.PacketID) {
 		p.Dup = true
 	}
 }

@@ -27,7 +27,8 @@
 // The broker has several, and each is for a different failure:
 //
 //   - packet identifiers (session.Session.Pending): the client repeats a PUBLISH;
-//   - the Registry: the publisher's node has failed;
+//   - the Registry: the publisher's node has failed; EarlierExchanges says which messages of the
+//     publisher may be repetitions;
 //   - the unacked messages of package forward: the receiving node has failed, and the client has
 //     already completed the message;
 //   - the seen set of a restored session (package engine): the receiving node has failed, and the
