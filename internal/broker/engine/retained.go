@@ -164,7 +164,7 @@ func (s *Session) addReplay(rp *replay) {
 func (s *Session) endReplay(batch *Batch, rp *replay) *replay {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	rp.dedup.end(rp.sub)
+	rp.dedup.end(&rp.sub.retainedDedup)
 	if len(rp.held) > 0 && s.phase.lives() {
 		s.releaseHeld(1, batch.nano)
 		s.sendQueuedSoon(batch)
@@ -237,7 +237,7 @@ func (b *Broker) replay(batch *Batch, s *Session, rp *replay) (done bool) {
 			return false
 		case replayEnded:
 			return true
-		case replayContinue:
+		case replayContinue, replaySent:
 		}
 	}
 	rp.unsure = false
@@ -302,15 +302,22 @@ func (s *Session) replayOne(batch *Batch, rp *replay, m *core.Message) replayRes
 	}
 	cl := s.b.cluster
 	unsure := cl != nil && current.awaitsReplacement(m.TopicName, cl.rounds)
-	d := rp.dedup
-	d.mu.Lock()
-	defer d.mu.Unlock()
-	switch {
-	case d.wasRouted(m):
-		return replayContinue
-	case unsure:
-		return replayUnsure
-	case !rp.found.IsCurrent(m): // the message that replaces it may have come since Peek
+	result := replayContinue
+	rp.dedup.sendRetained(m, batch.nano, func() bool {
+		if unsure {
+			result = replayUnsure
+		} else {
+			result = s.sendIfRetained(batch, rp, m)
+		}
+		return result == replaySent
+	})
+	return result
+}
+
+// sendIfRetained sends m, unless it has been replaced since it was found. The caller holds s.mu.
+func (s *Session) sendIfRetained(batch *Batch, rp *replay, m *core.Message) replayResult {
+	sub := rp.sub
+	if !rp.found.IsCurrent(m) {
 		return replayContinue
 	}
 	e := core.Entry{
@@ -318,12 +325,10 @@ func (s *Session) replayOne(batch *Batch, rp *replay, m *core.Message) replayRes
 		SubIDs: sub.ids(),
 	}
 	result := s.sendReplay(batch, &e)
-	if result != replaySent {
-		return result
+	if result == replaySent {
+		s.gotRetained(&e, sub)
 	}
-	d.wasRetained(m, batch.nano)
-	s.gotRetained(&e, sub)
-	return replayContinue
+	return result
 }
 
 // sendReplay sends a retained message, or puts it into the queue of a client that is not connected.

@@ -3,6 +3,7 @@ package engine
 import (
 	"hash/maphash"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/shoalmq/shoal/internal/broker/routes"
@@ -64,24 +65,36 @@ func (sub *Subscription) acceptLive(r *Routed) bool {
 	if d == nil {
 		return true
 	}
+	var nextRound func() uint64
+	if s := sub.s; s != nil && s.b.cluster != nil {
+		nextRound = s.b.cluster.rounds.NextRound
+	}
+	return d.acceptRouted(&sub.retainedDedup, r.id, r.packet.TopicName, r.nano, nextRound)
+}
+
+// acceptRouted reports whether the subscriber gets a message that is being routed, and records
+// that. It clears holder if d is no longer needed. nextRound is nil without a cluster.
+func (d *retainedDedup) acceptRouted(holder *atomic.Pointer[retainedDedup], id MsgID, topic string,
+	now int64, nextRound func() uint64,
+) bool {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	if _, seen := d.retained[r.id]; seen {
+	if _, seen := d.retained[id]; seen {
 		return false
 	}
 	switch {
 	case d.until == allRetainedSent:
 		if len(d.retained) == 0 {
-			sub.retainedDedup.CompareAndSwap(d, nil)
+			holder.CompareAndSwap(d, nil)
 		}
-	case (d.until == 0 || r.nano < d.until) && len(d.live) < maxRetainedDedup:
+	case (d.until == 0 || now < d.until) && len(d.live) < maxRetainedDedup:
 		if d.live == nil {
 			d.live = make(map[MsgID]struct{})
 		}
-		d.live[r.id] = struct{}{}
+		d.live[id] = struct{}{}
 	}
-	if s := sub.s; d.until != allRetainedSent && s != nil && s.b.cluster != nil {
-		d.replaces(r.packet.TopicName, s.b.cluster.rounds.NextRound())
+	if d.until != allRetainedSent && nextRound != nil {
+		d.replaces(topic, nextRound())
 	}
 	return true
 }
@@ -103,22 +116,36 @@ func (d *retainedDedup) replaces(topic string, round uint64) {
 // replace the retained message of a topic.
 func (sub *Subscription) awaitsReplacement(topic string, rounds *routes.Rounds) bool {
 	d := sub.retainedDedup.Load()
-	if d == nil {
-		return false
-	}
+	return d != nil && d.roundOf(topic) > rounds.LastRound()
+}
+
+// roundOf returns the round until which a routed message may replace the retained one of a topic.
+func (d *retainedDedup) roundOf(topic string) uint64 {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	return max(d.latest[hashTopic(topic)], d.others) > rounds.LastRound()
+	return max(d.latest[hashTopic(topic)], d.others)
+}
+
+// awaitRound makes roundOf return at least round, for all topics.
+func (d *retainedDedup) awaitRound(round uint64) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	d.others = round
 }
 
 // undoAcceptLive is called if the message could not be delivered after acceptLive. The
 // subscriber may still get it as a retained message.
 func (sub *Subscription) undoAcceptLive(r *Routed) {
 	if d := sub.retainedDedup.Load(); d != nil {
-		d.mu.Lock()
-		defer d.mu.Unlock()
-		delete(d.live, r.id)
+		d.forgetRouted(r.id)
 	}
+}
+
+// forgetRouted undoes acceptRouted.
+func (d *retainedDedup) forgetRouted(id MsgID) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	delete(d.live, id)
 }
 
 // begin is called when the retained messages are looked up.
@@ -128,13 +155,6 @@ func (d *retainedDedup) begin(now int64) {
 	if d.until != allRetainedSent {
 		d.until = now + int64(dedup.RerouteTimeout)
 	}
-}
-
-// wasRouted reports whether the subscriber has a message already. The caller holds d.mu until it
-// has sent the message and called wasRetained.
-func (d *retainedDedup) wasRouted(m *core.Message) bool {
-	_, seen := d.live[m.ID]
-	return seen
 }
 
 // wasRetained records that a message was sent as a retained one, unless it is so old that it was
@@ -149,41 +169,47 @@ func (d *retainedDedup) wasRetained(m *core.Message, now int64) {
 	d.retained[m.ID] = struct{}{}
 }
 
-// takesRetained reports whether the subscriber gets a retained message, and records that.
-func (d *retainedDedup) takesRetained(m *core.Message, now int64) bool {
+// sendRetained calls send, unless m was routed to the subscriber. No message is accepted meanwhile.
+// send reports whether the subscriber has got m, and so does sendRetained.
+func (d *retainedDedup) sendRetained(m *core.Message, now int64, send func() bool) bool {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	if d.wasRouted(m) {
+	if _, routed := d.live[m.ID]; routed || !send() {
 		return false
 	}
 	d.wasRetained(m, now)
 	return true
 }
 
+// takesRetained is sendRetained for a caller that sends the message afterwards.
+func (d *retainedDedup) takesRetained(m *core.Message, now int64) bool {
+	return d.sendRetained(m, now, func() bool { return true })
+}
+
 // end is called when all retained messages are sent, or when none will be. Those that were sent may
-// still be on their way as ordinary ones. After that, sub no longer needs d.
-func (d *retainedDedup) end(sub *Subscription) {
+// still be on their way as ordinary ones. After that, it clears holder.
+func (d *retainedDedup) end(holder *atomic.Pointer[retainedDedup]) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	d.live = nil
 	d.latest = nil
 	d.until = allRetainedSent
 	if len(d.retained) == 0 {
-		sub.retainedDedup.CompareAndSwap(d, nil)
+		holder.CompareAndSwap(d, nil)
 		return
 	}
 	time.AfterFunc(dedup.RerouteTimeout, func() {
 		d.mu.Lock()
 		defer d.mu.Unlock()
 		d.retained = nil
-		sub.retainedDedup.CompareAndSwap(d, nil)
+		holder.CompareAndSwap(d, nil)
 	})
 }
 
 // skipRetained is called instead of Session.sendRetained if the SUBSCRIBE has failed.
 func (sub *Subscription) skipRetained(isNew bool) {
 	if d := sub.retainedDedup.Load(); d != nil && sub.getsRetained(isNew) {
-		d.end(sub)
+		d.end(&sub.retainedDedup)
 	}
 }
 

@@ -78,7 +78,7 @@ func (s *Session) resumeRetained() {
 		if cl := s.b.cluster; cl != nil {
 			// The replay waits for a round, because the queue may already have messages that
 			// replace retained ones, and which this node has not applied yet (guarantee 6).
-			dedup.others = cl.rounds.NextRound()
+			dedup.awaitRound(cl.rounds.NextRound())
 		}
 		sub.retainedDedup.Store(dedup)
 		last := s.b.retainedStore.LastNumber()

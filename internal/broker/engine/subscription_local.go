@@ -237,7 +237,7 @@ func (l *LocalSubscription) beginReplays() {
 		earlier = append(earlier, rp.sub.match())
 	}
 	if len(l.replays) == 0 {
-		l.retainedDedup.end(l.subs[0])
+		l.retainedDedup.end(&l.subs[0].retainedDedup)
 	}
 }
 
@@ -266,6 +266,6 @@ func (l *LocalSubscription) nextRetained() (m Message, ok bool) {
 		}
 	}
 	l.replays = nil
-	l.retainedDedup.end(l.subs[0])
+	l.retainedDedup.end(&l.subs[0].retainedDedup)
 	return m, false
 }
