@@ -37,7 +37,7 @@ import (
 // replay has the retained messages for one subscription.
 type replay struct {
 	sub   *Subscription
-	dedup *retainedDedup // of sub
+	dedup *retain.Dedup // of sub
 	// lastNumber is the number of the last retained message when the subscription became known.
 	lastNumber uint64
 	// found has the messages that are not sent yet. It is nil until the replay begins.
@@ -103,9 +103,9 @@ func newReplay(sub *Subscription, isNew bool, lastNumber uint64, now int64) *rep
 	}
 	rp := &replay{sub: sub, dedup: sub.retainedDedup.Load(), lastNumber: lastNumber}
 	if rp.dedup == nil { // the connection was replaced when it sent the SUBSCRIBE
-		rp.dedup = new(retainedDedup)
+		rp.dedup = new(retain.Dedup)
 	}
-	rp.dedup.begin(now)
+	rp.dedup.Begin(now)
 	return rp
 }
 
@@ -164,7 +164,7 @@ func (s *Session) addReplay(rp *replay) {
 func (s *Session) endReplay(batch *Batch, rp *replay) *replay {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	rp.dedup.end(&rp.sub.retainedDedup)
+	rp.dedup.End(&rp.sub.retainedDedup)
 	if len(rp.held) > 0 && s.phase.lives() {
 		s.releaseHeld(1, batch.nano)
 		s.sendQueuedSoon(batch)
@@ -303,7 +303,7 @@ func (s *Session) replayOne(batch *Batch, rp *replay, m *core.Message) replayRes
 	cl := s.b.cluster
 	unsure := cl != nil && current.awaitsReplacement(m.TopicName, cl.rounds)
 	result := replayContinue
-	rp.dedup.sendRetained(m, batch.nano, func() bool {
+	rp.dedup.SendRetained(m, batch.nano, func() bool {
 		if unsure {
 			result = replayUnsure
 		} else {
@@ -406,7 +406,7 @@ func (s *Session) replayHasRoom(cost int) bool {
 }
 
 // retain stores the message that is being routed. This happens before the message is matched, so
-// that a concurrent subscription gets it in at least one of the two ways; see retainedDedup.
+// that a concurrent subscription gets it in at least one of the two ways; see retain.Dedup.
 func (b *Broker) retain(batch *Batch) {
 	r := &batch.routed
 	if b.cluster != nil {

@@ -1,6 +1,7 @@
 package engine
 
 import (
+	"github.com/shoalmq/shoal/internal/broker/retain"
 	core "github.com/shoalmq/shoal/internal/state/session"
 )
 
@@ -73,16 +74,16 @@ func (s *Session) resumeRetained() {
 		if !sub.retainedPending {
 			continue
 		}
-		dedup := new(retainedDedup)
-		dedup.begin(s.b.Nano())
+		d := new(retain.Dedup)
+		d.Begin(s.b.Nano())
 		if cl := s.b.cluster; cl != nil {
 			// The replay waits for a round, because the queue may already have messages that
 			// replace retained ones, and which this node has not applied yet (guarantee 6).
-			dedup.awaitRound(cl.rounds.NextRound())
+			d.AwaitRound(cl.rounds.NextRound())
 		}
-		sub.retainedDedup.Store(dedup)
+		sub.retainedDedup.Store(d)
 		last := s.b.retainedStore.LastNumber()
-		list = append(list, &replay{sub: sub, dedup: dedup, lastNumber: last})
+		list = append(list, &replay{sub: sub, dedup: d, lastNumber: last})
 	}
 	if list != nil {
 		s.replays = &replays{list: list, wake: make(chan struct{}, 1)}

@@ -1,7 +1,6 @@
 package engine
 
 import (
-	"bytes"
 	"context"
 	"fmt"
 	"runtime"
@@ -216,16 +215,4 @@ func TestSlowSubscriberDoesNotKeepReplacedMessages(t *testing.T) {
 		}
 		require.Less(t, left, topics/2)
 	})
-}
-
-// What retainedDedup remembers of a message must not keep its payload in memory.
-func TestRetainedDeduplicationKeepsNoPayload(t *testing.T) {
-	var w retainedDedup
-	p := packets.Publish{TopicName: "a", Payload: bytes.Repeat([]byte("x"), 1<<20)}
-	m := core.NewMessage(&p, "", 0)
-	payload := weak.Make(&m.Payload[0])
-	w.replaces(m.TopicName, 1)
-	runtime.GC()
-	require.Nil(t, payload.Value())
-	require.Contains(t, w.latest, hashTopic("a"))
 }

@@ -122,7 +122,7 @@ func (s *Session) isIdle() bool {
 }
 
 // expectsRetained reports whether a message that the client has got as a retained one may still
-// arrive as an ordinary one; see retainedDedup. The caller holds s.mu.
+// arrive as an ordinary one; see retain.Dedup. The caller holds s.mu.
 func (s *Session) expectsRetained() bool {
 	for sub := range s.subs.All() {
 		if sub.retainedDedup.Load() != nil {

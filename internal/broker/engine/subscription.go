@@ -5,6 +5,7 @@ import (
 	"sync/atomic"
 
 	"github.com/shoalmq/shoal/internal/base/errs"
+	"github.com/shoalmq/shoal/internal/broker/retain"
 	"github.com/shoalmq/shoal/internal/state/dedup"
 	"github.com/shoalmq/shoal/packets"
 	"github.com/shoalmq/shoal/topics"
@@ -28,7 +29,7 @@ type Subscription struct {
 	// subscriptionExtras is nil unless the subscription is shared or has an identifier.
 	*subscriptionExtras
 	// retainedDedup is nil unless the subscription is new, and gets retained messages.
-	retainedDedup atomic.Pointer[retainedDedup]
+	retainedDedup atomic.Pointer[retain.Dedup]
 	// watermarks is nil unless the session is persistent, and the broker is a node of a cluster.
 	watermarks *dedup.Watermarks
 }
@@ -156,7 +157,7 @@ func (s *Session) subscribe(sub *Subscription, d decision) (isNew bool, err erro
 	s.several.Store(s.subs.Len() > 1)
 	switch {
 	case s.conn != nil && sub.getsRetained(old == nil):
-		sub.retainedDedup.Store(new(retainedDedup))
+		sub.retainedDedup.Store(new(retain.Dedup))
 	case old != nil:
 		sub.retainedDedup.Store(old.retainedDedup.Load()) // its retained messages are still sent
 	}

@@ -11,6 +11,7 @@ import (
 	"github.com/shoalmq/shoal/internal/base/metrics"
 	"github.com/shoalmq/shoal/internal/base/pace"
 	"github.com/shoalmq/shoal/internal/base/syncx"
+	"github.com/shoalmq/shoal/internal/broker/retain"
 	core "github.com/shoalmq/shoal/internal/state/session"
 	"github.com/shoalmq/shoal/packets"
 )
@@ -43,7 +44,7 @@ type LocalSubscription struct {
 	signal  chan struct{}
 	// progress measures how fast the program calls Next.
 	progress      pace.Progress
-	retainedDedup retainedDedup // of all filters
+	retainedDedup retain.Dedup // of all filters
 	// replays has the retained messages that Next has not returned yet. Only the goroutines that
 	// call Subscribe and Next use it.
 	replays []*replay
@@ -237,7 +238,7 @@ func (l *LocalSubscription) beginReplays() {
 		earlier = append(earlier, rp.sub.match())
 	}
 	if len(l.replays) == 0 {
-		l.retainedDedup.end(&l.subs[0].retainedDedup)
+		l.retainedDedup.End(&l.subs[0].retainedDedup)
 	}
 }
 
@@ -254,7 +255,7 @@ func (l *LocalSubscription) nextRetained() (m Message, ok bool) {
 		for found := rp.found.Peek(); found != nil; found = rp.found.Peek() {
 			rp.found.Pass()
 			may := l.b.mayReplay(batch, rp, found)
-			if !may || !l.retainedDedup.takesRetained(found, batch.nano) {
+			if !may || !l.retainedDedup.TakesRetained(found, batch.nano) {
 				continue
 			}
 			m = MessageOf(found, batch.nano)
@@ -266,6 +267,6 @@ func (l *LocalSubscription) nextRetained() (m Message, ok bool) {
 		}
 	}
 	l.replays = nil
-	l.retainedDedup.end(&l.subs[0].retainedDedup)
+	l.retainedDedup.End(&l.subs[0].retainedDedup)
 	return m, false
 }

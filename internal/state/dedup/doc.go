@@ -37,6 +37,5 @@
 //     subscribed;
 //   - the History: the session moves;
 //   - delivery locks (fsm.DeliveryLock): two members of a shared group have a copy;
-//   - retained deduplication (package engine): a message is retained and routed at the same time as
-//     a client subscribes.
+//   - retain.Dedup: a message is retained and routed at the same time as a client subscribes.
 package dedup
