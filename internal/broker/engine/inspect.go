@@ -208,7 +208,9 @@ func (s *Session) Detail(payloads bool) view.ClientDetail {
 	}
 	var remote net.Addr
 	d.Client, remote = s.summary()
-	d.Drops, d.Refused = s.history.Load().describe(&s.subs)
+	h := s.history.Load()
+	d.Drops = h.dropCounts()
+	d.Refused = h.refusals(func(filter string) bool { return s.subs.Get(filter) != nil })
 	if paged := s.queue.Paged(); paged != nil {
 		arrived := cmp.Or(paged.ArrivedAt, s.created+s.b.clock.Correction())
 		d.OldestAge = max(0, time.Duration(s.b.clock.Wall()-arrived))

@@ -12,7 +12,6 @@ import (
 
 	"github.com/shoalmq/shoal/internal/base/errs"
 	"github.com/shoalmq/shoal/internal/base/metrics"
-	"github.com/shoalmq/shoal/internal/base/sorted"
 	"github.com/shoalmq/shoal/internal/broker/view"
 	"github.com/shoalmq/shoal/packets"
 )
@@ -56,25 +55,28 @@ func (b *Broker) recordDrop(e *metrics.DroppedEvent) {
 	if e.ClientID == "" || e.Reason == metrics.DropSessionEnded {
 		return
 	}
-	h := b.sessions.historyOf(e.ClientID)
-	if h == nil {
-		return
+	if h := b.sessions.historyOf(e.ClientID); h != nil {
+		h.addDrop(string(e.Reason), e.TopicName)
 	}
+}
+
+// addDrop counts a dropped message.
+func (h *history) addDrop(reason, topic string) {
 	now := time.Now()
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	i := slices.IndexFunc(h.drops, func(d view.DropCount) bool {
-		return d.Reason == string(e.Reason)
+		return d.Reason == reason
 	})
 	if i < 0 {
 		i = len(h.drops)
-		h.drops = append(h.drops, view.DropCount{Reason: string(e.Reason)})
+		h.drops = append(h.drops, view.DropCount{Reason: reason})
 	}
 	d := &h.drops[i]
 	d.Count++
 	d.LastAt = now
-	if d.LastTopic != e.TopicName {
-		d.LastTopic = remembered(e.TopicName) // the topic shares its memory with the payload
+	if d.LastTopic != topic {
+		d.LastTopic = remembered(topic) // the topic shares its memory with the payload
 	}
 }
 
@@ -86,7 +88,11 @@ func (s *Session) recordRefusal(filter string, code packets.ReasonCode, err erro
 		At: time.Now(),
 	}
 	s.traceRefusal(&r)
-	h := s.ensureHistory()
+	s.ensureHistory().addRefusal(r)
+}
+
+// addRefusal remembers a refusal, in place of an earlier one of the same filter.
+func (h *history) addRefusal(r view.RefusedSubscription) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	h.refused = slices.DeleteFunc(h.refused, func(old view.RefusedSubscription) bool {
@@ -95,6 +101,13 @@ func (s *Session) recordRefusal(filter string, code packets.ReasonCode, err erro
 	h.refused = append(h.refused[max(0, len(h.refused)+1-maxRefused):], r)
 }
 
+// markDeleted records that an operator ends the session.
+func (h *history) markDeleted() { h.deleted.Store(true) }
+
+// isDeleted reports whether markDeleted was called.
+func (h *history) isDeleted() bool { return h != nil && h.deleted.Load() }
+
+// totalDropped returns the number of dropped messages.
 func (h *history) totalDropped() uint64 {
 	if h == nil {
 		return 0
@@ -104,26 +117,35 @@ func (h *history) totalDropped() uint64 {
 	return view.TotalDrops(h.drops)
 }
 
-// describe returns the drops, and the refusals of those filters that are not among subs now.
-func (h *history) describe(subs *sorted.Set[*Subscription],
-) (drops []view.DropCount, refused []view.RefusedSubscription) {
+// dropCounts returns the drops by reason.
+func (h *history) dropCounts() []view.DropCount {
 	if h == nil {
-		return nil, nil
+		return nil
 	}
 	h.mu.Lock()
 	defer h.mu.Unlock()
+	return slices.Clone(h.drops)
+}
+
+// refusals returns the refusals of those filters to which the client is not subscribed now.
+func (h *history) refusals(isSubscribed func(filter string) bool) []view.RefusedSubscription {
+	if h == nil {
+		return nil
+	}
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	var refused []view.RefusedSubscription
 	for _, r := range h.refused {
-		if subs.Get(r.TopicFilter) == nil {
+		if !isSubscribed(r.TopicFilter) {
 			refused = append(refused, r)
 		}
 	}
-	return slices.Clone(h.drops), refused
+	return refused
 }
 
 // droppedSince returns the reason for which a message of a topic was dropped since a time, or "".
 func (h *history) droppedSince(topic string, since time.Time) string {
-	drops, _ := h.describe(new(sorted.Set[*Subscription]))
-	for _, d := range drops {
+	for _, d := range h.dropCounts() {
 		if d.LastTopic == topic && !d.LastAt.Before(since) {
 			return d.Reason
 		}
@@ -172,7 +194,7 @@ func (s *Session) leaveHistory(moved bool) (remember func()) {
 	var h view.History
 	var remote net.Addr
 	own := s.history.Load()
-	h.Drops, _ = own.describe(&s.subs)
+	h.Drops = own.dropCounts()
 	switch {
 	case s.lastConn == nil && s.expiry == 0: // its CONNECT was refused
 		return func() {}
@@ -183,7 +205,7 @@ func (s *Session) leaveHistory(moved bool) (remember func()) {
 		}
 		h.End.Client, remote = s.summary()
 		switch {
-		case own != nil && own.deleted.Load():
+		case own.isDeleted():
 			h.End.Cause = view.EndedDeleted
 		case s.expiry == 0:
 			h.End.Cause = view.EndedWithConnection
