@@ -175,7 +175,7 @@ func (s *Session) summary() (view.Client, net.Addr) {
 		MessagesReceived: f.publishesIn, MessagesSent: f.publishesOut,
 		SessionExpiryInterval: s.expiry, Subscriptions: s.subs.Len(),
 		Queued: s.queue.Len() - inFlight, InFlight: inFlight, QueuedBytes: s.queue.Bytes(),
-		Dropped: s.history.Load().totalDropped(),
+		Dropped: s.history.Load().TotalDropped(),
 	}
 	if s.conn == nil {
 		c.DisconnectedAt = s.shownDisconnectedAt()
@@ -209,8 +209,8 @@ func (s *Session) Detail(payloads bool) view.ClientDetail {
 	var remote net.Addr
 	d.Client, remote = s.summary()
 	h := s.history.Load()
-	d.Drops = h.dropCounts()
-	d.Refused = h.refusals(func(filter string) bool { return s.subs.Get(filter) != nil })
+	d.Drops = h.DropCounts()
+	d.Refused = h.Refusals(func(filter string) bool { return s.subs.Get(filter) != nil })
 	if paged := s.queue.Paged(); paged != nil {
 		arrived := cmp.Or(paged.ArrivedAt, s.created+s.b.clock.Correction())
 		d.OldestAge = max(0, time.Duration(s.b.clock.Wall()-arrived))

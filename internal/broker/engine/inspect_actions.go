@@ -169,7 +169,7 @@ func (b *Broker) DeleteSession(ctx context.Context, id string) error {
 	case b.isStoreFailing(s.clientID) && s.checkPersistent():
 		return errCannotStoreChange
 	}
-	s.ensureHistory().markDeleted()
+	s.ensureHistory().MarkDeleted()
 	if c != nil {
 		c.kick(closeReason{code: packets.AdministrativeAction, reason: "the session was deleted"})
 	}

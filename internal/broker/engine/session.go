@@ -39,9 +39,10 @@ type Session struct {
 	expiry   uint32 // guarded by mu
 	// term is the term of this node in which it got the session; see IsOutdated.
 	term    atomic.Uint64
-	created int64                   // when this node got the session, in Unix nanoseconds
-	history atomic.Pointer[history] // nil until something has gone wrong
-	own     *ownQueue               // nil for the session of a client; the pointer never changes
+	created int64                            // when this node got the session, in Unix nanoseconds
+	history atomic.Pointer[view.LiveHistory] // nil until something has gone wrong
+	// own is nil for the session of a client. The pointer never changes.
+	own *ownQueue
 	// failoverIndex is the log index at which this node restored the session from a failed node, 0
 	// if it did not; see node/failover.go.
 	failoverIndex uint64

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/shoalmq/shoal/internal/base/codec"
+	"github.com/shoalmq/shoal/internal/broker/view"
 	"github.com/shoalmq/shoal/internal/state/fsm"
 	core "github.com/shoalmq/shoal/internal/state/session"
 )
@@ -38,7 +39,7 @@ func readHead(record string) (h recordHead) {
 type references struct {
 	principal    *Principal // see lastPrincipal
 	restrictions *restrictions
-	history      *history
+	history      *view.LiveHistory
 	extras       *sessionExtras
 	remote       net.Addr   // unless it is a TCP address
 	conn         *core.Conn // see core.Idle
@@ -85,12 +86,12 @@ func (refs *references) describe(s *Session) {
 }
 
 // ensureHistory returns nil if refs is nil.
-func (refs *references) ensureHistory() *history {
+func (refs *references) ensureHistory() *view.LiveHistory {
 	if refs == nil {
 		return nil
 	}
 	if refs.history == nil {
-		refs.history = new(history)
+		refs.history = new(view.LiveHistory)
 	}
 	return refs.history
 }

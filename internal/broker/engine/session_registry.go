@@ -180,7 +180,7 @@ func (r *Sessions) remove(s *Session) {
 }
 
 // historyOf returns the history of a client's session, or nil if there is no session.
-func (r *Sessions) historyOf(id string) (h *history) {
+func (r *Sessions) historyOf(id string) (h *view.LiveHistory) {
 	r.mu.RLock()
 	if s := r.live[id]; s != nil {
 		h = s.history.Load()

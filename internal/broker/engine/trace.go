@@ -142,7 +142,7 @@ func (b *Broker) addDelivery(batch *Batch, sub *Subscription, qos packets.QoS, t
 	case sub.shared:
 		e.Reason = string(batch.dropReason)
 	default:
-		e.Reason = sub.s.history.Load().droppedSince(e.Topic, batch.now)
+		e.Reason = sub.s.history.Load().DroppedSince(e.Topic, batch.now)
 	}
 	if !taken {
 		e.Kind = trace.Skipped
