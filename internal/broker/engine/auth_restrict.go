@@ -44,6 +44,12 @@ func (r *Restriction) Add(filter string, rules []TopicRule) {
 	r.lists = append(r.lists, list)
 }
 
+// HasRules reports whether r is not the zero value.
+func (r Restriction) HasRules() bool { return r.lists != nil }
+
+// IsSuspension reports whether r is that of a suspended subscription.
+func (r Restriction) IsSuspension() bool { return r.suspended }
+
 // Allows reports whether the client may read a topic.
 func (r Restriction) Allows(topic string) bool {
 	for _, list := range r.lists {
@@ -81,7 +87,7 @@ func (s *Session) mayRead(filter, topic string) bool {
 
 // restrict sets the Restriction of the subscription with a filter. The caller holds s.mu.
 func (s *Session) restrict(filter string, r Restriction) {
-	if r.lists == nil {
+	if !r.HasRules() {
 		if s.restrictions != nil {
 			delete(s.restrictions.byFilter, filter)
 		}

@@ -25,7 +25,7 @@ var suspension = Restriction{lists: [][]TopicRule{nil}, suspended: true}
 
 // isSuspended reports whether the subscription with a filter is suspended. The caller holds s.mu.
 func (s *Session) isSuspended(filter string) bool {
-	return s.restrictionOf(filter).suspended
+	return s.restrictionOf(filter).IsSuspension()
 }
 
 // storesSuspension reports whether a subscription is stored and moved as suspended. The caller
@@ -56,7 +56,7 @@ func (s *Session) setRight(sub *Subscription, r Restriction) {
 	if s.subs.Get(sub.filter) != sub || !s.phase.lives() {
 		return
 	}
-	changes := r.suspended != s.isSuspended(sub.filter)
+	changes := r.IsSuspension() != s.isSuspended(sub.filter)
 	s.restrict(sub.filter, r)
 	if !changes {
 		return
@@ -136,7 +136,7 @@ func (s *Session) expireRestrictions() bool {
 func (refs *references) isCheckedAgain() bool {
 	if refs.restrictions != nil {
 		for _, r := range refs.restrictions.byFilter {
-			if r.suspended {
+			if r.IsSuspension() {
 				return true
 			}
 		}

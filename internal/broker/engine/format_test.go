@@ -124,7 +124,7 @@ func formatOfSession(t *testing.T, f *formattest.File) {
 	r := codec.NewReader(load("subscription, suspended", SubscriptionOp("client", suspended))[1:])
 	_, err := b.readSubscription(r)
 	require.NoError(t, err)
-	require.True(t, guarded.readSuspension(r).suspended)
+	require.True(t, guarded.readSuspension(r).IsSuspension())
 }
 
 func formatOfWill(t *testing.T, f *formattest.File) {

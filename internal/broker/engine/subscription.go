@@ -166,10 +166,10 @@ func (s *Session) subscribe(sub *Subscription, d decision) (isNew bool, err erro
 	if old == nil && sub.shared {
 		s.shares++
 	}
-	if sub.shared && d.suspended {
+	if sub.shared && d.IsSuspension() {
 		s.updateMember(sub)
 	}
-	if old != nil && d.lists != nil {
+	if old != nil && d.HasRules() {
 		s.setGate() // the earlier subscription may have allowed more
 	}
 	if s.b.access.Authorize != nil && (!d.asked || d.epoch != s.b.rightsEpoch()) {
