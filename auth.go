@@ -8,6 +8,7 @@ import (
 
 	"github.com/shoalmq/shoal/internal/broker/engine"
 	"github.com/shoalmq/shoal/internal/broker/tenancy"
+	"github.com/shoalmq/shoal/internal/broker/topicrules"
 	"github.com/shoalmq/shoal/packets"
 )
 
@@ -202,7 +203,7 @@ type AccessRequest struct {
 	Group  string // ShareName of a shared subscription, for ActionSubscribe
 	Will   bool   // the request is about the client's will
 
-	restriction *engine.Restriction
+	restriction *topicrules.Restriction
 	prefix      string // that was removed from Topic
 }
 
@@ -225,9 +226,9 @@ func (r *AccessRequest) Restrict(rules []TopicRule) bool {
 	if r.restriction == nil {
 		return false
 	}
-	own := make([]engine.TopicRule, len(rules))
+	own := make([]topicrules.Rule, len(rules))
 	for i, rule := range rules {
-		own[i] = engine.TopicRule(rule)
+		own[i] = topicrules.Rule(rule)
 		if rule.Filter != "" {
 			own[i].Filter = r.prefix + rule.Filter
 		}

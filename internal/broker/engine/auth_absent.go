@@ -9,6 +9,7 @@ import (
 	"github.com/shoalmq/shoal/internal/base/errs"
 	"github.com/shoalmq/shoal/internal/base/metrics"
 	"github.com/shoalmq/shoal/internal/base/syncx"
+	"github.com/shoalmq/shoal/internal/broker/topicrules"
 	"github.com/shoalmq/shoal/internal/state/fsm"
 	core "github.com/shoalmq/shoal/internal/state/session"
 )
@@ -206,7 +207,7 @@ func (s *Session) askForAbsent(last *Principal, creator fsm.Creator) (_ rights, 
 		return s.isSuspended(sub.filter)
 	})
 	for sub := range r.allowed {
-		r.allowed[sub] = Restriction{}
+		r.allowed[sub] = topicrules.Restriction{}
 	}
 	return r, answered
 }

@@ -13,6 +13,7 @@ import (
 	"github.com/shoalmq/shoal/internal/base/metrics"
 	"github.com/shoalmq/shoal/internal/base/syncx"
 	"github.com/shoalmq/shoal/internal/broker/routes"
+	"github.com/shoalmq/shoal/internal/broker/topicrules"
 	core "github.com/shoalmq/shoal/internal/state/session"
 	"github.com/shoalmq/shoal/packets"
 	"github.com/shoalmq/shoal/topics"
@@ -347,7 +348,7 @@ func (s *Session) askRights(ctx context.Context, epoch uint32, p *Principal,
 	asks func(*Subscription) bool,
 ) (_ rights, answered bool) {
 	b := s.b
-	r := rights{epoch: epoch, allowed: make(map[*Subscription]Restriction)}
+	r := rights{epoch: epoch, allowed: make(map[*Subscription]topicrules.Restriction)}
 	if b.access.Authorize == nil || isReserved(s.clientID) {
 		return r, true
 	}
@@ -357,13 +358,13 @@ func (s *Session) askRights(ctx context.Context, epoch uint32, p *Principal,
 		if asks == nil || asks(sub) {
 			subs = append(subs, sub)
 		} else {
-			r.allowed[sub] = Restriction{}
+			r.allowed[sub] = topicrules.Restriction{}
 		}
 	}
 	s.mu.Unlock()
 	answered = true
 	for _, sub := range subs {
-		var restriction Restriction
+		var restriction topicrules.Restriction
 		request := sub.accessRequest(&restriction)
 		request.ClientID = s.clientID
 		request.Principal = p
@@ -407,7 +408,7 @@ func (s *Session) revoke(denied []*Subscription) {
 		return
 	}
 	for _, sub := range denied {
-		s.setRight(sub, suspension)
+		s.setRight(sub, topicrules.Suspension)
 	}
 	s.dropUnchecked()
 	s.dropDenied()

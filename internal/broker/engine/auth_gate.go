@@ -8,6 +8,7 @@ import (
 
 	"github.com/shoalmq/shoal/internal/base/metrics"
 	"github.com/shoalmq/shoal/internal/base/syncx"
+	"github.com/shoalmq/shoal/internal/broker/topicrules"
 	core "github.com/shoalmq/shoal/internal/state/session"
 	"github.com/shoalmq/shoal/topics"
 )
@@ -25,13 +26,13 @@ import (
 // grant is the decision about one subscription.
 type grant struct {
 	filter string
-	Restriction
+	topicrules.Restriction
 }
 
 // grants are the decisions about the subscriptions of a session at one moment.
 type grants struct {
 	plain  []grant
-	shared map[string]Restriction // by filter, with "$share/…"
+	shared map[string]topicrules.Restriction // by filter, with "$share/…"
 	// last has allowed a recent message, and is tried first. index is nil until that has failed.
 	last    *grant
 	index   *topics.Index[*grant]
@@ -49,7 +50,7 @@ func (s *Session) grants() *grants {
 			continue
 		}
 		if g.shared == nil {
-			g.shared = make(map[string]Restriction)
+			g.shared = make(map[string]topicrules.Restriction)
 		}
 		g.shared[sub.filter] = r
 	}
@@ -114,7 +115,7 @@ type gate struct {
 	c      *Conn
 	grants *grants
 	// answers are those of the Authorizer for entries that match no subscription, by subjectOf.
-	answers map[string]Restriction
+	answers map[string]topicrules.Restriction
 	// stoppedAt is the entry for which resolve runs, or 0.
 	stoppedAt uint64
 }
@@ -221,13 +222,14 @@ func (g *gate) questions() map[string]AccessRequest {
 }
 
 // ask calls the Authorizer, and reports whether it has answered all requests.
-func (g *gate) ask(requests map[string]AccessRequest) (_ map[string]Restriction, answered bool) {
+func (g *gate) ask(requests map[string]AccessRequest,
+) (_ map[string]topicrules.Restriction, answered bool) {
 	c, b := g.c, g.c.b
 	ctx, cancel := context.WithTimeout(c.context(), b.limits.Load().ConnectTimeout)
 	defer cancel()
-	answers := make(map[string]Restriction, len(requests))
+	answers := make(map[string]topicrules.Restriction, len(requests))
 	for subject, request := range requests {
-		var r Restriction
+		var r topicrules.Restriction
 		request.ClientID = c.s.clientID
 		request.Principal = c.who.Load().principal
 		request.Restriction = &r
@@ -235,15 +237,15 @@ func (g *gate) ask(requests map[string]AccessRequest) (_ map[string]Restriction,
 		case err == nil:
 			answers[subject] = r
 		case !isUndecided(ctx, err):
-			answers[subject] = suspension
+			answers[subject] = topicrules.Suspension
 		}
 	}
 	return answers, len(answers) == len(requests)
 }
 
-func (g *gate) remember(answers map[string]Restriction) {
+func (g *gate) remember(answers map[string]topicrules.Restriction) {
 	if g.answers == nil {
-		g.answers = make(map[string]Restriction)
+		g.answers = make(map[string]topicrules.Restriction)
 	}
 	maps.Copy(g.answers, answers)
 }

@@ -3,8 +3,8 @@ package engine
 import (
 	"slices"
 
+	"github.com/shoalmq/shoal/internal/broker/topicrules"
 	core "github.com/shoalmq/shoal/internal/state/session"
-	"github.com/shoalmq/shoal/topics"
 )
 
 // An Authorizer may accept a subscription for only some of its topics. It then returns rules, which
@@ -14,64 +14,15 @@ import (
 // Rules are not stored. A session that has none, because it was restored or has moved, or whose
 // rules are outdated, takes all messages; see auth_absent.go.
 
-// TopicRule is the internal form of shoal.TopicRule, which has the documentation.
-type TopicRule struct {
-	Filter string
-	Allow  bool
-}
-
-// Restriction says which topics of one subscription the client may read. Each of its lists of rules
-// must allow a topic. The zero value allows all.
-type Restriction struct {
-	lists     [][]TopicRule
-	suspended bool // see auth_suspend.go
-}
-
-// Add adds the rules of one Authorizer, as far as they concern the subscription to a filter.
-func (r *Restriction) Add(filter string, rules []TopicRule) {
-	var list []TopicRule
-	for _, rule := range rules {
-		if rule.Filter != "" && topics.ValidateFilter(rule.Filter) != nil {
-			if rule.Allow {
-				continue
-			}
-			break // nobody knows what it was meant to deny, so later rules allow nothing
-		}
-		if rule.Filter == "" || topics.Overlap(rule.Filter, filter) {
-			list = append(list, rule)
-		}
-	}
-	r.lists = append(r.lists, list)
-}
-
-// HasRules reports whether r is not the zero value.
-func (r Restriction) HasRules() bool { return r.lists != nil }
-
-// IsSuspension reports whether r is that of a suspended subscription.
-func (r Restriction) IsSuspension() bool { return r.suspended }
-
-// Allows reports whether the client may read a topic.
-func (r Restriction) Allows(topic string) bool {
-	for _, list := range r.lists {
-		i := slices.IndexFunc(list, func(rule TopicRule) bool {
-			return rule.Filter == "" || topics.Match(rule.Filter, topic)
-		})
-		if i < 0 || !list[i].Allow {
-			return false
-		}
-	}
-	return true
-}
-
 // restrictions has the Restrictions of a session. It is guarded by the session's lock.
 type restrictions struct {
-	byFilter map[string]Restriction
+	byFilter map[string]topicrules.Restriction
 }
 
 // restrictionOf returns the Restriction of the subscription with a filter. The caller holds s.mu.
-func (s *Session) restrictionOf(filter string) Restriction {
+func (s *Session) restrictionOf(filter string) topicrules.Restriction {
 	if s.restrictions == nil {
-		return Restriction{}
+		return topicrules.Restriction{}
 	}
 	return s.restrictions.byFilter[filter]
 }
@@ -86,7 +37,7 @@ func (s *Session) mayRead(filter, topic string) bool {
 }
 
 // restrict sets the Restriction of the subscription with a filter. The caller holds s.mu.
-func (s *Session) restrict(filter string, r Restriction) {
+func (s *Session) restrict(filter string, r topicrules.Restriction) {
 	if !r.HasRules() {
 		if s.restrictions != nil {
 			delete(s.restrictions.byFilter, filter)
@@ -94,7 +45,7 @@ func (s *Session) restrict(filter string, r Restriction) {
 		return
 	}
 	if s.restrictions == nil {
-		s.restrictions = &restrictions{byFilter: make(map[string]Restriction)}
+		s.restrictions = &restrictions{byFilter: make(map[string]topicrules.Restriction)}
 	}
 	s.restrictions.byFilter[filter] = r
 }
@@ -103,7 +54,7 @@ func (s *Session) restrict(filter string, r Restriction) {
 type rights struct {
 	epoch   uint32 // the value of rightsEpoch before it was asked
 	denied  []*Subscription
-	allowed map[*Subscription]Restriction
+	allowed map[*Subscription]topicrules.Restriction
 }
 
 // applyRights is setRights for a client that is connected or connecting. The caller holds s.mu, and
@@ -124,7 +75,7 @@ func (s *Session) setRights(r rights) {
 		s.restrictions = &restrictions{byFilter: old.byFilter}
 	}
 	covered := 0
-	set := func(sub *Subscription, restriction Restriction) {
+	set := func(sub *Subscription, restriction topicrules.Restriction) {
 		if s.subs.Get(sub.filter) == sub {
 			s.setRight(sub, restriction)
 			covered++
@@ -134,7 +85,7 @@ func (s *Session) setRights(r rights) {
 		set(sub, restriction)
 	}
 	for _, sub := range r.denied {
-		set(sub, suspension)
+		set(sub, topicrules.Suspension)
 	}
 	if s.restrictions != nil && len(s.restrictions.byFilter) == 0 {
 		s.restrictions = nil

@@ -4,6 +4,7 @@ import (
 	"errors"
 
 	"github.com/shoalmq/shoal/internal/base/errs"
+	"github.com/shoalmq/shoal/internal/broker/topicrules"
 	"github.com/shoalmq/shoal/packets"
 )
 
@@ -20,9 +21,6 @@ import (
 // suspensionLevel is the format level from which on a suspension is stored.
 const suspensionLevel = 8
 
-// suspension is the Restriction of a suspended subscription.
-var suspension = Restriction{lists: [][]TopicRule{nil}, suspended: true}
-
 // isSuspended reports whether the subscription with a filter is suspended. The caller holds s.mu.
 func (s *Session) isSuspended(filter string) bool {
 	return s.restrictionOf(filter).IsSuspension()
@@ -35,11 +33,11 @@ func (s *Session) storesSuspension(filter string) bool {
 }
 
 // storedRestriction returns the Restriction of a subscription that is restored or has moved.
-func (b *Broker) storedRestriction(suspended bool) Restriction {
+func (b *Broker) storedRestriction(suspended bool) topicrules.Restriction {
 	if suspended && b.access.Authorize != nil {
-		return suspension
+		return topicrules.Suspension
 	}
-	return Restriction{}
+	return topicrules.Restriction{}
 }
 
 // checkRestored is called when a session is complete after a restart or a failover. No message
@@ -52,7 +50,7 @@ func (s *Session) checkRestored() {
 
 // setRight gives a subscription a Restriction, which may be suspension, unless it has ended or was
 // replaced. The caller holds s.mu.
-func (s *Session) setRight(sub *Subscription, r Restriction) {
+func (s *Session) setRight(sub *Subscription, r topicrules.Restriction) {
 	if s.subs.Get(sub.filter) != sub || !s.phase.lives() {
 		return
 	}
@@ -108,7 +106,7 @@ func (c *Conn) revokeIfRefused(filter string, err error) {
 		return
 	}
 	if denied && !c.b.cfg.Compatibility.EndDeniedSubscriptions {
-		s.setRight(old, suspension)
+		s.setRight(old, topicrules.Suspension)
 		s.dropDenied()
 	} else {
 		s.revoke([]*Subscription{old})

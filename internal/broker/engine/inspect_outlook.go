@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	"github.com/shoalmq/shoal/internal/base/errs"
+	"github.com/shoalmq/shoal/internal/broker/topicrules"
 	"github.com/shoalmq/shoal/internal/broker/view"
 	"github.com/shoalmq/shoal/internal/state/fsm"
 	core "github.com/shoalmq/shoal/internal/state/session"
@@ -136,7 +137,7 @@ func (b *Broker) MayUnknownPublish(topic string) AccessAnswer {
 func (s *Session) MayReceive(ctx context.Context, d *view.ClientSubscription, topic string,
 ) AccessAnswer {
 	sub := newSubscription(d.TopicFilter, d.QoS, nil)
-	var r Restriction
+	var r topicrules.Restriction
 	request := sub.accessRequest(&r)
 	a := s.ask(ctx, &request)
 	a.Restricted = a.Err == nil && !r.Allows(topic)
@@ -201,7 +202,7 @@ func outsideMountError(mount string) error {
 }
 
 // accessRequest returns the question whether the subscription is allowed, without its client.
-func (sub *Subscription) accessRequest(r *Restriction) AccessRequest {
+func (sub *Subscription) accessRequest(r *topicrules.Restriction) AccessRequest {
 	share, _, _ := topics.ParseShare(sub.filter)
 	return AccessRequest{
 		Action: ActionSubscribe, Topic: sub.match(), QoS: sub.qos, Group: share.Group,

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/shoalmq/shoal/internal/base/codec"
+	"github.com/shoalmq/shoal/internal/broker/topicrules"
 	"github.com/shoalmq/shoal/internal/broker/view"
 	"github.com/shoalmq/shoal/internal/state/fsm"
 	core "github.com/shoalmq/shoal/internal/state/session"
@@ -134,7 +135,7 @@ func (b *Broker) readRecord(id, record string) *Session {
 		sub.s = s
 		s.subs.Put(sub)
 		if c.Reader.Bool() {
-			s.restrict(sub.filter, suspension)
+			s.restrict(sub.filter, topicrules.Suspension)
 		}
 	}
 	s.several.Store(s.subs.Len() > 1)

@@ -9,6 +9,7 @@ import (
 	"github.com/shoalmq/shoal/internal/base/errs"
 	"github.com/shoalmq/shoal/internal/broker/membership"
 	"github.com/shoalmq/shoal/internal/broker/routes"
+	"github.com/shoalmq/shoal/internal/broker/topicrules"
 	"github.com/shoalmq/shoal/packets"
 	"github.com/shoalmq/shoal/topics"
 )
@@ -231,7 +232,9 @@ func (c *Conn) subscribe(ctx context.Context, p *packets.Subscription, ids []uin
 }
 
 // authorizeSubscription asks the Authorizer about a subscription.
-func (c *Conn) authorizeSubscription(ctx context.Context, sub *Subscription, r *Restriction) error {
+func (c *Conn) authorizeSubscription(ctx context.Context, sub *Subscription,
+	r *topicrules.Restriction,
+) error {
 	share, _, _ := topics.ParseShare(sub.filter)
 	err := c.b.authorize(ctx, &AccessRequest{
 		ClientID: c.clientID, Principal: c.principal, Action: ActionSubscribe, Topic: sub.match(),
@@ -245,7 +248,7 @@ func (c *Conn) authorizeSubscription(ctx context.Context, sub *Subscription, r *
 
 // maySubscribe asks the Authorizer and the interceptors. Interceptors may reduce the QoS.
 func (c *Conn) maySubscribe(ctx context.Context, p *packets.Subscription, sub *Subscription,
-	user []packets.UserProperty, r *Restriction,
+	user []packets.UserProperty, r *topicrules.Restriction,
 ) error {
 	if isReserved(sub.match()) || isForeign(sub.match(), c.clientID) {
 		return errReservedTopic

@@ -1,0 +1,61 @@
+// Package topicrules says which topics of a subscription a client may read, when an Authorizer has
+// accepted the subscription for only some of them. Package engine asks it for each message.
+package topicrules
+
+import (
+	"slices"
+
+	"github.com/shoalmq/shoal/topics"
+)
+
+// Rule is the internal form of shoal.TopicRule, which has the documentation.
+type Rule struct {
+	Filter string
+	Allow  bool
+}
+
+// Restriction says which topics of one subscription the client may read. Each of its lists of rules
+// must allow a topic. The zero value allows all.
+type Restriction struct {
+	lists     [][]Rule
+	suspended bool
+}
+
+// Suspension is the Restriction of a suspended subscription. It allows no topic.
+var Suspension = Restriction{lists: [][]Rule{nil}, suspended: true}
+
+// Add adds the rules of one Authorizer, as far as they concern the subscription to a filter.
+func (r *Restriction) Add(filter string, rules []Rule) {
+	var list []Rule
+	for _, rule := range rules {
+		if rule.Filter != "" && topics.ValidateFilter(rule.Filter) != nil {
+			if rule.Allow {
+				continue
+			}
+			break // nobody knows what it was meant to deny, so later rules allow nothing
+		}
+		if rule.Filter == "" || topics.Overlap(rule.Filter, filter) {
+			list = append(list, rule)
+		}
+	}
+	r.lists = append(r.lists, list)
+}
+
+// HasRules reports whether r is not the zero value.
+func (r Restriction) HasRules() bool { return r.lists != nil }
+
+// IsSuspension reports whether r is that of a suspended subscription.
+func (r Restriction) IsSuspension() bool { return r.suspended }
+
+// Allows reports whether the client may read a topic.
+func (r Restriction) Allows(topic string) bool {
+	for _, list := range r.lists {
+		i := slices.IndexFunc(list, func(rule Rule) bool {
+			return rule.Filter == "" || topics.Match(rule.Filter, topic)
+		})
+		if i < 0 || !list[i].Allow {
+			return false
+		}
+	}
+	return true
+}
