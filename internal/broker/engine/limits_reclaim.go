@@ -74,7 +74,8 @@ func (b *Broker) repay(a *quota.Account, queues []clientQueue) bool {
 		dropped = b.tenants.ReclaimElsewhere(ctx, a.Tenant(), debt.Bytes, floor)
 	}
 	if dropped == 0 {
-		dropped = makeRoom(ctx, queues, debt.Bytes, floor, debt.Limit, causeOf(a, debt.Shared))
+		drop := b.dropperFor(causeOf(a, debt.Shared))
+		dropped = makeRoom(ctx, queues, debt.Bytes, floor, debt.Limit, drop)
 	}
 	a.Repay(dropped)
 	if dropped < debt.Bytes {
@@ -88,18 +89,19 @@ func (b *tenantSource) Reclaim(ctx context.Context, a *quota.Account, bytes, flo
 	queues := (*Broker)(b).clientQueues()[a.Tenant()]
 	a.SetLongest(longestOf(queues).bytes)
 	_, limit := a.SharedUse()
-	return makeRoom(ctx, queues, bytes, floor, limit, causeOf(a, true))
+	drop := (*Broker)(b).dropperFor(causeOf(a, true))
+	return makeRoom(ctx, queues, bytes, floor, limit, drop)
 }
 
 // clientQueue is a session, and the size that its queue had.
 type clientQueue struct {
-	b        *Broker
 	clientID string
 	bytes    int64
 	messages int
 	oldest   int64 // when its first message arrived
 }
 
+// isSmall is Size.IsSmall.
 func (q clientQueue) isSmall(limit int64) bool {
 	return quota.Size{Len: q.messages, Bytes: int(q.bytes)}.IsSmall(limit)
 }
@@ -119,12 +121,12 @@ func (b *Broker) clientQueues() map[string][]clientQueue {
 	for _, s := range b.sessions.allLive() {
 		s.Visit(func() {
 			if c := s.charge; c.bytes > 0 && s.own == nil {
-				add(c.account.Tenant(), clientQueue{b, s.clientID, c.bytes, s.queue.Len(), s.firstArrival()})
+				add(c.account.Tenant(), clientQueue{s.clientID, c.bytes, s.queue.Len(), s.firstArrival()})
 			}
 		})
 	}
 	for id, head := range b.sessions.sleeping() {
-		add(head.tenant, clientQueue{b, id, int64(head.size.Bytes), head.size.Len, head.arrivedAt})
+		add(head.tenant, clientQueue{id, int64(head.size.Bytes), head.size.Len, head.arrivedAt})
 	}
 	return queues
 }
@@ -141,6 +143,7 @@ func (s *Session) firstArrival() (at int64) {
 	return at
 }
 
+// longestOf returns the queue with the most bytes.
 func longestOf(queues []clientQueue) (longest clientQueue) {
 	for _, q := range queues {
 		if q.bytes > longest.bytes {
@@ -150,22 +153,27 @@ func longestOf(queues []clientQueue) (longest clientQueue) {
 	return longest
 }
 
+// dropFunc drops messages from the queue of a client until they have some bytes together, and
+// returns their bytes.
+type dropFunc func(ctx context.Context, clientID string, bytes int64) int64
+
 // makeRoom drops some bytes from queues that share a limit, unless no queue is longer than floor.
 // It returns the bytes that it has dropped.
-func makeRoom(ctx context.Context, queues []clientQueue, bytes, floor, limit int64, why cause,
+func makeRoom(ctx context.Context, queues []clientQueue, bytes, floor, limit int64, drop dropFunc,
 ) int64 {
 	slices.SortFunc(queues, func(x, y clientQueue) int {
 		return cmp.Or(cmp.Compare(y.bytes, x.bytes), cmp.Compare(x.oldest, y.oldest))
 	})
 	if len(queues) > 0 && queues[0].bytes > floor && queues[0].isSmall(limit) {
-		return dropOldest(ctx, queues, bytes, why)
+		return dropOldest(ctx, queues, bytes, drop)
 	}
-	return dropFromLongest(ctx, queues, bytes, floor, why)
+	return dropFromLongest(ctx, queues, bytes, floor, drop)
 }
 
 // dropOldest drops one message from each queue, the oldest first, until these have some bytes
 // together. queues begins with the longest. Those below half of the median lose nothing.
-func dropOldest(ctx context.Context, queues []clientQueue, bytes int64, why cause) (dropped int64) {
+func dropOldest(ctx context.Context, queues []clientQueue, bytes int64, drop dropFunc,
+) (dropped int64) {
 	floor := medianOf(queues) / 2
 	slices.SortStableFunc(queues, func(x, y clientQueue) int {
 		return cmp.Compare(x.oldest, y.oldest)
@@ -175,7 +183,7 @@ func dropOldest(ctx context.Context, queues []clientQueue, bytes int64, why caus
 			break
 		}
 		if q.bytes >= floor {
-			dropped += q.dropUnsent(ctx, 1, why)
+			dropped += drop(ctx, q.clientID, 1)
 		}
 	}
 	return dropped
@@ -199,7 +207,7 @@ func medianOf(queues []clientQueue) int64 {
 
 // dropFromLongest drops some bytes from the longest queues. These become equally long, but not
 // shorter than floor. queues begins with the longest.
-func dropFromLongest(ctx context.Context, queues []clientQueue, bytes, floor int64, why cause,
+func dropFromLongest(ctx context.Context, queues []clientQueue, bytes, floor int64, drop dropFunc,
 ) (dropped int64) {
 	var sum, level int64
 	for i, q := range queues {
@@ -214,14 +222,21 @@ func dropFromLongest(ctx context.Context, queues []clientQueue, bytes, floor int
 		if dropped >= bytes || q.bytes <= level || ctx.Err() != nil {
 			break
 		}
-		dropped += q.dropUnsent(ctx, min(q.bytes-level, bytes-dropped), why)
+		dropped += drop(ctx, q.clientID, min(q.bytes-level, bytes-dropped))
 	}
 	return dropped
 }
 
+// dropperFor returns dropUnsent for one cause.
+func (b *Broker) dropperFor(why cause) dropFunc {
+	return func(ctx context.Context, id string, bytes int64) int64 {
+		return b.dropUnsent(ctx, id, bytes, why)
+	}
+}
+
 // dropUnsent drops unsent messages until they have some bytes together, and returns their bytes.
 // It begins with those in memory, and then with the oldest in the store.
-func (q clientQueue) dropUnsent(ctx context.Context, bytes int64, why cause) int64 {
+func (b *Broker) dropUnsent(ctx context.Context, id string, bytes int64, why cause) int64 {
 	var dropped int64
 	w := &sweep{kind: sweepOrdered, reason: metrics.DropBrokerFull, cause: why}
 	w.wanted = func() bool { return dropped < bytes }
@@ -232,7 +247,7 @@ func (q clientQueue) dropUnsent(ctx context.Context, bytes int64, why cause) int
 		dropped += int64(e.Msg.Cost())
 		return fateDrop
 	}
-	s := q.b.sessions.Get(q.clientID).lockLive()
+	s := b.sessions.Get(id).lockLive()
 	if s == nil {
 		return 0
 	}
