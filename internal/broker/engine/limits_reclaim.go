@@ -53,9 +53,9 @@ func (b *Broker) repayDebts() {
 
 // repay takes one step to pay the debt of an account, whose queues on this node are given. It
 // reports whether the debt is gone or has become smaller.
-func (b *Broker) repay(a *quota.Account, queues []clientQueue) bool {
-	longest := longestOf(queues)
-	a.SetLongest(longest.bytes)
+func (b *Broker) repay(a *quota.Account, queues []quota.ClientQueue) bool {
+	longest := quota.LongestOf(queues)
+	a.SetLongest(longest.Bytes)
 	debt := a.Debt()
 	if debt.Bytes == 0 {
 		return true
@@ -68,14 +68,14 @@ func (b *Broker) repay(a *quota.Account, queues []clientQueue) bool {
 	var dropped int64
 	switch {
 	case !debt.Shared:
-	case longest.bytes >= debt.Longest && longest.isSmall(debt.Limit):
+	case longest.Bytes >= debt.Longest && longest.IsSmall(debt.Limit):
 		dropped = b.tenants.ReclaimOnFullest(ctx, a.Tenant(), debt.Bytes)
 	default:
 		dropped = b.tenants.ReclaimElsewhere(ctx, a.Tenant(), debt.Bytes, floor)
 	}
 	if dropped == 0 {
 		drop := b.dropperFor(causeOf(a, debt.Shared))
-		dropped = makeRoom(ctx, queues, debt.Bytes, floor, debt.Limit, drop)
+		dropped = quota.MakeRoom(ctx, queues, debt.Bytes, floor, debt.Limit, drop)
 	}
 	a.Repay(dropped)
 	if dropped < debt.Bytes {
@@ -87,46 +87,39 @@ func (b *Broker) repay(a *quota.Account, queues []clientQueue) bool {
 // Reclaim implements tenancy.Engine.
 func (b *tenantSource) Reclaim(ctx context.Context, a *quota.Account, bytes, floor int64) int64 {
 	queues := (*Broker)(b).clientQueues()[a.Tenant()]
-	a.SetLongest(longestOf(queues).bytes)
+	a.SetLongest(quota.LongestOf(queues).Bytes)
 	_, limit := a.SharedUse()
 	drop := (*Broker)(b).dropperFor(causeOf(a, true))
-	return makeRoom(ctx, queues, bytes, floor, limit, drop)
-}
-
-// clientQueue is a session, and the size that its queue had.
-type clientQueue struct {
-	clientID string
-	bytes    int64
-	messages int
-	oldest   int64 // when its first message arrived
-}
-
-// isSmall is Size.IsSmall.
-func (q clientQueue) isSmall(limit int64) bool {
-	return quota.Size{Len: q.messages, Bytes: int(q.bytes)}.IsSmall(limit)
+	return quota.MakeRoom(ctx, queues, bytes, floor, limit, drop)
 }
 
 // clientQueues returns the queues of clients that are not empty, by tenant. All of them are under
 // "" too.
-func (b *Broker) clientQueues() map[string][]clientQueue {
-	queues := make(map[string][]clientQueue)
-	add := func(tenant string, q clientQueue) {
-		if q.bytes > 0 {
+func (b *Broker) clientQueues() map[string][]quota.ClientQueue {
+	queues := make(map[string][]quota.ClientQueue)
+	add := func(tenant string, q quota.ClientQueue) {
+		if q.Bytes > 0 {
 			queues[""] = append(queues[""], q)
 		}
-		if q.bytes > 0 && tenant != "" {
+		if q.Bytes > 0 && tenant != "" {
 			queues[tenant] = append(queues[tenant], q)
 		}
 	}
 	for _, s := range b.sessions.allLive() {
 		s.Visit(func() {
 			if c := s.charge; c.bytes > 0 && s.own == nil {
-				add(c.account.Tenant(), clientQueue{s.clientID, c.bytes, s.queue.Len(), s.firstArrival()})
+				add(c.account.Tenant(), quota.ClientQueue{
+					ClientID: s.clientID, Bytes: c.bytes, Messages: s.queue.Len(),
+					Oldest: s.firstArrival(),
+				})
 			}
 		})
 	}
 	for id, head := range b.sessions.sleeping() {
-		add(head.tenant, clientQueue{id, int64(head.size.Bytes), head.size.Len, head.arrivedAt})
+		add(head.tenant, quota.ClientQueue{
+			ClientID: id, Bytes: int64(head.size.Bytes), Messages: head.size.Len,
+			Oldest: head.arrivedAt,
+		})
 	}
 	return queues
 }
@@ -143,92 +136,8 @@ func (s *Session) firstArrival() (at int64) {
 	return at
 }
 
-// longestOf returns the queue with the most bytes.
-func longestOf(queues []clientQueue) (longest clientQueue) {
-	for _, q := range queues {
-		if q.bytes > longest.bytes {
-			longest = q
-		}
-	}
-	return longest
-}
-
-// dropFunc drops messages from the queue of a client until they have some bytes together, and
-// returns their bytes.
-type dropFunc func(ctx context.Context, clientID string, bytes int64) int64
-
-// makeRoom drops some bytes from queues that share a limit, unless no queue is longer than floor.
-// It returns the bytes that it has dropped.
-func makeRoom(ctx context.Context, queues []clientQueue, bytes, floor, limit int64, drop dropFunc,
-) int64 {
-	slices.SortFunc(queues, func(x, y clientQueue) int {
-		return cmp.Or(cmp.Compare(y.bytes, x.bytes), cmp.Compare(x.oldest, y.oldest))
-	})
-	if len(queues) > 0 && queues[0].bytes > floor && queues[0].isSmall(limit) {
-		return dropOldest(ctx, queues, bytes, drop)
-	}
-	return dropFromLongest(ctx, queues, bytes, floor, drop)
-}
-
-// dropOldest drops one message from each queue, the oldest first, until these have some bytes
-// together. queues begins with the longest. Those below half of the median lose nothing.
-func dropOldest(ctx context.Context, queues []clientQueue, bytes int64, drop dropFunc,
-) (dropped int64) {
-	floor := medianOf(queues) / 2
-	slices.SortStableFunc(queues, func(x, y clientQueue) int {
-		return cmp.Compare(x.oldest, y.oldest)
-	})
-	for _, q := range queues {
-		if dropped >= bytes || ctx.Err() != nil {
-			break
-		}
-		if q.bytes >= floor {
-			dropped += drop(ctx, q.clientID, 1)
-		}
-	}
-	return dropped
-}
-
-// medianOf returns the length of the queue at which the sorted queues reach half of all their
-// bytes.
-func medianOf(queues []clientQueue) int64 {
-	var all, sum int64
-	for _, q := range queues {
-		all += q.bytes
-	}
-	for _, q := range queues {
-		sum += q.bytes
-		if sum >= all/2 {
-			return q.bytes
-		}
-	}
-	return 0
-}
-
-// dropFromLongest drops some bytes from the longest queues. These become equally long, but not
-// shorter than floor. queues begins with the longest.
-func dropFromLongest(ctx context.Context, queues []clientQueue, bytes, floor int64, drop dropFunc,
-) (dropped int64) {
-	var sum, level int64
-	for i, q := range queues {
-		sum += q.bytes
-		level = (sum - bytes) / int64(i+1)
-		if i+1 < len(queues) && level >= queues[i+1].bytes {
-			break
-		}
-	}
-	level = max(level, floor)
-	for _, q := range queues {
-		if dropped >= bytes || q.bytes <= level || ctx.Err() != nil {
-			break
-		}
-		dropped += drop(ctx, q.clientID, min(q.bytes-level, bytes-dropped))
-	}
-	return dropped
-}
-
 // dropperFor returns dropUnsent for one cause.
-func (b *Broker) dropperFor(why cause) dropFunc {
+func (b *Broker) dropperFor(why cause) quota.DropFunc {
 	return func(ctx context.Context, id string, bytes int64) int64 {
 		return b.dropUnsent(ctx, id, bytes, why)
 	}
