@@ -110,7 +110,7 @@ type Broker struct {
 	dropWarnings, refusalWarnings, lagWarnings *warnings.Counter
 	// Strangers can fill handshakeWarnings, so they are apart from those about accepted clients.
 	handshakeWarnings, endWarnings *warnings.Counter
-	connectLines                   connectLines
+	connectLines                   admission.ConnectLines
 	depths                         queueDepths
 	// qos0Burst is the sum of Conn.burst.
 	qos0Burst atomic.Int64

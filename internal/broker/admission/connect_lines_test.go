@@ -1,4 +1,4 @@
-package engine
+package admission
 
 import (
 	"testing"
@@ -12,10 +12,10 @@ import (
 // ever. Those of other lines do not wait.
 func TestConnectsTakeTurns(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		var lines connectLines
+		var lines ConnectLines
 		var releases []func()
 		take := func(owner string) error {
-			release, err := lines.take(t.Context(), lineKey{owner: owner})
+			release, err := lines.Take(t.Context(), LineKey{Owner: owner})
 			if err == nil {
 				releases = append(releases, release)
 			}
