@@ -17,6 +17,7 @@ import (
 	"github.com/shoalmq/shoal/internal/broker/deadletters"
 	"github.com/shoalmq/shoal/internal/broker/engine"
 	"github.com/shoalmq/shoal/internal/broker/membership"
+	"github.com/shoalmq/shoal/internal/broker/sharing"
 	"github.com/shoalmq/shoal/internal/broker/trace"
 	"github.com/shoalmq/shoal/internal/broker/view"
 	"github.com/shoalmq/shoal/internal/operate/inspect"
@@ -122,12 +123,12 @@ func TestConstantsEqualTheInternalOnes(t *testing.T) {
 		DurabilityMemory:    ack.DurabilityMemory,
 		DurabilityQuorum:    ack.DurabilityQuorum,
 		DurabilityFsync:     ack.DurabilityFsync,
-		SharedLocalFirst:    engine.SharedLocalFirst,
-		SharedRoundRobin:    engine.SharedRoundRobin,
-		SharedRandom:        engine.SharedRandom,
-		SharedSticky:        engine.SharedSticky,
-		SharedByClient:      engine.SharedByClient,
-		SharedLeastLoaded:   engine.SharedLeastLoaded,
+		SharedLocalFirst:    sharing.LocalFirst,
+		SharedRoundRobin:    sharing.RoundRobin,
+		SharedRandom:        sharing.Random,
+		SharedSticky:        sharing.Sticky,
+		SharedByClient:      sharing.ByClient,
+		SharedLeastLoaded:   sharing.LeastLoaded,
 		RateWait:            admission.RateWait,
 		RateRefuse:          admission.RateRefuse,
 		RateDisconnect:      admission.RateDisconnect,

@@ -16,6 +16,7 @@ import (
 	"github.com/shoalmq/shoal/internal/broker/admission"
 	"github.com/shoalmq/shoal/internal/broker/deadletters"
 	"github.com/shoalmq/shoal/internal/broker/engine"
+	"github.com/shoalmq/shoal/internal/broker/sharing"
 	"github.com/shoalmq/shoal/internal/broker/tenancy"
 	"github.com/shoalmq/shoal/internal/operate/inspect"
 	"github.com/shoalmq/shoal/internal/operate/inventory"
@@ -56,8 +57,8 @@ func engineConfig(c *config) engine.Config {
 		MemoryLimit:      c.memoryLimit,
 		FileReserve:      admission.FileReserve(c.fileReserve),
 		WriteDelay:       c.writeDelay,
-		Strategies: convertValues(c.strategies, func(s SharedStrategy) engine.SharedStrategy {
-			return engine.SharedStrategy(s)
+		Strategies: convertValues(c.strategies, func(s SharedStrategy) sharing.Strategy {
+			return sharing.Strategy(s)
 		}),
 	}
 	if c.tenants != nil {

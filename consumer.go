@@ -11,6 +11,7 @@ import (
 	"github.com/shoalmq/shoal/internal/base/metrics"
 	"github.com/shoalmq/shoal/internal/broker/engine"
 	"github.com/shoalmq/shoal/internal/broker/inproc"
+	"github.com/shoalmq/shoal/internal/broker/sharing"
 	"github.com/shoalmq/shoal/internal/operate/inspect"
 	"github.com/shoalmq/shoal/topics"
 )
@@ -88,7 +89,7 @@ func (c *consumer) whyOrdered(b *Broker) string {
 			return fmt.Sprintf("%.200q is not shared: give it a subscription of its own", f)
 		}
 		s := partsOf(b).engine.StrategyOf(f)
-		if s == engine.SharedSticky || s == engine.SharedByClient {
+		if s == sharing.Sticky || s == sharing.ByClient {
 			return fmt.Sprintf("the strategy of %.200q keeps the order: see WithSharedStrategy", f)
 		}
 	}

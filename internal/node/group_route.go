@@ -9,6 +9,7 @@ import (
 	"github.com/shoalmq/shoal/internal/base/syncx"
 	"github.com/shoalmq/shoal/internal/broker/engine"
 	"github.com/shoalmq/shoal/internal/broker/membership"
+	"github.com/shoalmq/shoal/internal/broker/sharing"
 	"github.com/shoalmq/shoal/internal/node/forward"
 	"github.com/shoalmq/shoal/internal/state/fsm"
 )
@@ -23,9 +24,9 @@ import (
 func (n *clusterNode) pickGroup(batch *engine.Batch, name string) bool {
 	local := n.b.Groups().Get(name)
 	here := local.Count()
-	if strategy := n.b.StrategyOf(name); strategy != engine.SharedLocalFirst {
+	if strategy := n.b.StrategyOf(name); strategy != sharing.LocalFirst {
 		peer, ok := n.pickShareNode(batch,
-			engine.Chooser{Strategy: strategy, Publisher: batch.Routed().Publisher()}, name, here)
+			sharing.Chooser{Strategy: strategy, Publisher: batch.Routed().Publisher()}, name, here)
 		if ok && peer != nil {
 			s := nodeBatchOf(batch).sendTo(peer)
 			s.groups = append(s.groups, name)
@@ -141,7 +142,7 @@ type shareNode struct {
 
 // pickShareNode chooses the node whose members get the next message of a shared group. peer is
 // nil if it is this node. ok is false if no node has a member that can take the message.
-func (n *clusterNode) pickShareNode(batch *engine.Batch, c engine.Chooser, name string,
+func (n *clusterNode) pickShareNode(batch *engine.Batch, c sharing.Chooser, name string,
 	here fsm.Members,
 ) (peer *forward.Queue, ok bool) {
 	switch active := n.ActiveNode(name); {

@@ -13,6 +13,7 @@ import (
 	"github.com/shoalmq/shoal/internal/base/clock"
 	"github.com/shoalmq/shoal/internal/broker/admission"
 	"github.com/shoalmq/shoal/internal/broker/membership"
+	"github.com/shoalmq/shoal/internal/broker/sharing"
 	"github.com/shoalmq/shoal/internal/store/kv"
 	"github.com/shoalmq/shoal/packets"
 )
@@ -58,9 +59,9 @@ type Config struct {
 	Capabilities    Capabilities
 	Compatibility   Compatibility
 	Durabilities    ack.Durabilities
-	Strategies      map[string]SharedStrategy // by ShareName, "" for all others
-	PerSubscription bool                      // deliver a copy for each matching subscription
-	AnyPrincipal    bool                      // a client may resume a session of another principal
+	Strategies      map[string]sharing.Strategy // by ShareName, "" for all others
+	PerSubscription bool                        // deliver a copy for each matching subscription
+	AnyPrincipal    bool                        // a client may resume a session of another principal
 	SysInterval     time.Duration
 	WriteDelay      time.Duration
 

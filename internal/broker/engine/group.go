@@ -9,6 +9,7 @@ import (
 
 	"github.com/shoalmq/shoal/internal/base/metrics"
 	"github.com/shoalmq/shoal/internal/base/syncx"
+	"github.com/shoalmq/shoal/internal/broker/sharing"
 	"github.com/shoalmq/shoal/internal/state/fsm"
 )
 
@@ -18,7 +19,7 @@ type Group struct {
 	name     string // "$share/name/filter"
 	filter   string
 	waker    *syncx.SetBatcher[string]
-	strategy SharedStrategy
+	strategy sharing.Strategy
 
 	mu      sync.Mutex
 	members []*Subscription // all, in no order
@@ -194,7 +195,7 @@ func (g *Group) setOnline(sub *Subscription, online bool) {
 // removeOnline removes an element of g.online. A sticky group keeps the order of the others, so
 // that each standby gets its turn. The caller holds g.mu.
 func (g *Group) removeOnline(at int) {
-	if g.strategy == SharedSticky {
+	if g.strategy == sharing.Sticky {
 		g.online = slices.Delete(g.online, at, at+1)
 		for _, m := range g.online[at:] {
 			m.place.online--
@@ -210,7 +211,7 @@ func (g *Group) removeOnline(at int) {
 // beginPeriod records that the first connected member has changed. The caller holds g.mu.
 func (g *Group) beginPeriod() {
 	g.period = 0
-	if g.strategy == SharedSticky && len(g.online) > 0 {
+	if g.strategy == sharing.Sticky && len(g.online) > 0 {
 		g.period = max(rand.Uint64(), 1) // a counter would repeat itself after a restart
 	}
 }
@@ -276,7 +277,7 @@ func (b *Broker) DeliverShared(batch *Batch, g *Group) bool {
 	batch.metRefusing = false
 	batch.dropReason = ""
 	batch.dropCause = cause{}
-	c := Chooser{g.strategy, batch.routed.publisher}
+	c := sharing.Chooser{g.strategy, batch.routed.publisher}
 	first := g.pick(c)
 	if first == nil {
 		return false
@@ -313,7 +314,7 @@ func (b *Broker) DeliverShared(batch *Batch, g *Group) bool {
 // strategy promises that member. It returns false if the queue takes no more even so. Another
 // member then gets the message, which is better than a drop.
 func (b *Broker) waitsFor(batch *Batch, m *Subscription, g *Group) bool {
-	isActive := g.strategy == SharedSticky && m.connected()
+	isActive := g.strategy == sharing.Sticky && m.connected()
 	if isActive && batch.metRefusing && !batch.routed.groupsOnly {
 		// The message was accepted before its publisher's node knew that the group refuses.
 		batch.useHeadroom = true

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/shoalmq/shoal/internal/base/syncx"
+	"github.com/shoalmq/shoal/internal/broker/sharing"
 	core "github.com/shoalmq/shoal/internal/state/session"
 	"github.com/shoalmq/shoal/packets"
 )
@@ -43,7 +44,7 @@ type silence struct {
 
 // watchStickyMembers replaces the members of sticky groups that hang, until the broker stops.
 func (b *Broker) watchStickyMembers() {
-	if !slices.Contains(slices.Collect(maps.Values(b.cfg.Strategies)), SharedSticky) {
+	if !slices.Contains(slices.Collect(maps.Values(b.cfg.Strategies)), sharing.Sticky) {
 		return
 	}
 	var last map[stickyMember]silence
@@ -98,7 +99,7 @@ func (g *Groups) sticky() (list []*Group) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	for _, group := range g.byName {
-		if group.strategy == SharedSticky {
+		if group.strategy == sharing.Sticky {
 			list = append(list, group)
 		}
 	}
@@ -139,7 +140,7 @@ func (b *Broker) hasStandby(group string) bool { return b.GroupMembers(group).On
 
 // activeMember returns the active member of a sticky group if that is on this node, or else nil.
 func (b *Broker) activeMember(g *Group) *Subscription {
-	if g.strategy != SharedSticky || b.isActiveElsewhere(g) {
+	if g.strategy != sharing.Sticky || b.isActiveElsewhere(g) {
 		return nil
 	}
 	g.mu.Lock()
@@ -154,7 +155,7 @@ func (b *Broker) activeMember(g *Group) *Subscription {
 // member on this node.
 func (b *Broker) IsStandby(group, clientID string) bool {
 	g := b.groups.Get(group)
-	if g == nil || g.strategy != SharedSticky {
+	if g == nil || g.strategy != sharing.Sticky {
 		return false
 	}
 	active := b.activeMember(g)

@@ -5,29 +5,16 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/shoalmq/shoal/internal/broker/sharing"
 	"github.com/shoalmq/shoal/internal/state/fsm"
 	"github.com/shoalmq/shoal/packets"
 )
 
-// SharedStrategy chooses the member of a shared group that gets a message. See
-// shoal.SharedStrategy.
-type SharedStrategy byte
-
-// The values of SharedStrategy, which are those of package shoal.
-const (
-	SharedLocalFirst SharedStrategy = iota
-	SharedRoundRobin
-	SharedRandom
-	SharedSticky
-	SharedByClient
-	SharedLeastLoaded
-)
-
 // StrategyOf returns the strategy of a group, by its name "$share/name/filter".
-func (b *Broker) StrategyOf(group string) SharedStrategy {
+func (b *Broker) StrategyOf(group string) sharing.Strategy {
 	m := b.cfg.Strategies
 	if len(m) == 0 {
-		return SharedRoundRobin
+		return sharing.RoundRobin
 	}
 	name, _, _ := strings.Cut(strings.TrimPrefix(group, "$share/"), "/")
 	if s, ok := m[name]; ok {
@@ -36,50 +23,13 @@ func (b *Broker) StrategyOf(group string) SharedStrategy {
 	if s, ok := m[""]; ok {
 		return s
 	}
-	return SharedRoundRobin
-}
-
-// Balances reports whether the strategy passes over members that have stalled. The other strategies
-// prefer certain members on purpose.
-func (s SharedStrategy) Balances() bool {
-	return s == SharedRoundRobin || s == SharedRandom || s == SharedLeastLoaded
-}
-
-// KeepsOrder reports whether the strategy gives all messages of a publisher to one member.
-func (s SharedStrategy) KeepsOrder() bool { return s == SharedSticky || s == SharedByClient }
-
-// Chooser applies a strategy for one message.
-type Chooser struct {
-	Strategy  SharedStrategy
-	Publisher string // ClientID
-}
-
-// From returns the position, from 0 to n-1, at which to begin. turn counts the messages so far.
-func (c Chooser) From(n int, turn uint64) int {
-	switch c.Strategy {
-	case SharedRandom, SharedLeastLoaded:
-		return rand.IntN(n)
-	case SharedSticky:
-		return 0
-	case SharedByClient:
-		return int(hashOf(c.Publisher) % uint64(n))
-	}
-	return int(turn % uint64(n))
-}
-
-// hashOf returns the FNV-1a hash, which is the same on every node.
-func hashOf(s string) uint64 {
-	h := uint64(14695981039346656037)
-	for i := range len(s) {
-		h = (h ^ uint64(s[i])) * 1099511628211
-	}
-	return h
+	return sharing.RoundRobin
 }
 
 // pick returns the member that gets the next message, or nil if there are no members. Connected
 // members come first.
-func (g *Group) pick(c Chooser) *Subscription {
-	if c.Strategy == SharedLeastLoaded {
+func (g *Group) pick(c sharing.Chooser) *Subscription {
+	if c.Strategy == sharing.LeastLoaded {
 		list := g.candidates()
 		if len(list) == 0 {
 			return nil
@@ -91,7 +41,7 @@ func (g *Group) pick(c Chooser) *Subscription {
 	if len(g.members) == 0 {
 		return nil
 	}
-	if c.Strategy == SharedByClient {
+	if c.Strategy == sharing.ByClient {
 		// While this member is connected, changes among the others have no influence.
 		if m := g.members[c.From(len(g.members), 0)]; m.place.online != 0 {
 			return m
@@ -105,7 +55,7 @@ func (g *Group) pick(c Chooser) *Subscription {
 	for g.stalled < len(g.online) && list[at].place.stalled {
 		at = (at + 1) % len(list)
 	}
-	if c.Strategy != SharedSticky { // whose other members are always tried in the same order
+	if c.Strategy != sharing.Sticky { // whose other members are always tried in the same order
 		g.turn = uint64(at + 1)
 	}
 	return list[at]
@@ -129,7 +79,7 @@ func (g *Group) candidates() []*Subscription {
 
 // others returns the other members, in the order in which they get a message that first did not
 // take. Connected members come first.
-func (g *Group) others(c Chooser, first *Subscription) []*Subscription {
+func (g *Group) others(c sharing.Chooser, first *Subscription) []*Subscription {
 	g.mu.Lock()
 	list := make([]*Subscription, 0, len(g.members))
 	turn := func(from []*Subscription) {
@@ -148,7 +98,7 @@ func (g *Group) others(c Chooser, first *Subscription) []*Subscription {
 	}
 	g.mu.Unlock()
 	list = slices.DeleteFunc(list, func(m *Subscription) bool { return m == first })
-	if c.Strategy == SharedLeastLoaded {
+	if c.Strategy == sharing.LeastLoaded {
 		if first.connected() && online > 0 {
 			online--
 		}
@@ -224,7 +174,7 @@ func (cl *Cluster) GroupOnline(name string) bool {
 // or returns nil. except names this node, and perhaps others, which are not chosen. A sticky group
 // has an order of its nodes. Otherwise see fsm.State.Pick.
 func (cl *Cluster) PickNode(group string, qos packets.QoS, except ...string) *fsm.Route {
-	if cl.b.StrategyOf(group) == SharedSticky {
+	if cl.b.StrategyOf(group) == sharing.Sticky {
 		if first := cl.State().FirstOnline(group, except...); first != nil {
 			return first
 		}
@@ -235,7 +185,7 @@ func (cl *Cluster) PickNode(group string, qos packets.QoS, except ...string) *fs
 // ActiveNode returns the node that has the active member of a sticky group. It returns "" if no
 // member is connected, or the group has another strategy.
 func (cl *Cluster) ActiveNode(group string) string {
-	if cl.b.StrategyOf(group) != SharedSticky {
+	if cl.b.StrategyOf(group) != sharing.Sticky {
 		return ""
 	}
 	return cl.State().ActiveNode(group, cl.Name(), cl.b.groups.Get(group).Count())

@@ -6,6 +6,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/shoalmq/shoal/internal/broker/sharing"
 	core "github.com/shoalmq/shoal/internal/state/session"
 	"github.com/shoalmq/shoal/packets"
 )
@@ -75,7 +76,7 @@ func TestMessageThatConnectedMembersRefuseStaysWithAnAbsentOne(t *testing.T) {
 // Guarantee 7: the first member refuses a message, and the second one disconnects just before it
 // gets the message. The third one gets it.
 func TestMessageGoesOnToAConnectedMemberThatWasNotTried(t *testing.T) {
-	b := New(Config{Strategies: map[string]SharedStrategy{"": SharedRoundRobin}})
+	b := New(Config{Strategies: map[string]sharing.Strategy{"": sharing.RoundRobin}})
 	connectedMember(t, b, "first", 0, 0).conn.broken = true
 	second, third := connectedMember(t, b, "second", 1, 0), connectedMember(t, b, "third", 1, 0)
 	second.conn = nil
@@ -90,7 +91,7 @@ func TestMessageGoesOnToAConnectedMemberThatWasNotTried(t *testing.T) {
 // Guarantee 7: a member for which a message is too large does not keep a full one from making room.
 func TestFullMemberMakesRoomForWhatIsTooLargeForTheNext(t *testing.T) {
 	b := New(Config{
-		Strategies: map[string]SharedStrategy{"": SharedRoundRobin},
+		Strategies: map[string]sharing.Strategy{"": sharing.RoundRobin},
 		Limits:     Limits{QueuedMessages: 2, InFlight: 1, WhenFull: QueueDropOldest},
 	})
 	full := connectedMember(t, b, "full", 1, 0)

@@ -11,6 +11,7 @@ import (
 	"github.com/shoalmq/shoal/internal/base/metrics"
 	"github.com/shoalmq/shoal/internal/base/syncx"
 	"github.com/shoalmq/shoal/internal/broker/quota"
+	"github.com/shoalmq/shoal/internal/broker/sharing"
 	"github.com/shoalmq/shoal/internal/broker/tenancy"
 	core "github.com/shoalmq/shoal/internal/state/session"
 	"github.com/shoalmq/shoal/packets"
@@ -213,7 +214,7 @@ func (g *Group) fullMember(useReserve bool) (clientID string, hasRoom bool) {
 	}
 	g.mu.Lock()
 	members := g.members
-	if g.strategy == SharedSticky && len(g.online) > 0 {
+	if g.strategy == sharing.Sticky && len(g.online) > 0 {
 		members = g.online[:1]
 	}
 	members = slices.Clone(members)

@@ -12,6 +12,7 @@ import (
 	"github.com/shoalmq/shoal/internal/base/errs"
 	"github.com/shoalmq/shoal/internal/base/metrics"
 	"github.com/shoalmq/shoal/internal/broker/engine"
+	"github.com/shoalmq/shoal/internal/broker/sharing"
 	"github.com/shoalmq/shoal/internal/broker/tenancy"
 	"github.com/shoalmq/shoal/internal/broker/view"
 	"github.com/shoalmq/shoal/packets"
@@ -378,7 +379,7 @@ func (x *explainer) checkGroup(filter string) Finding {
 	case x.in.b.IsStandby(filter, x.r.ClientID):
 		return finding(notDelivered, causeOtherMember, "%q is a standby in %q, whose active member "+
 			"would get the message.", x.r.ClientID, filter)
-	case m.Online > 1 && x.in.b.StrategyOf(filter) == engine.SharedSticky:
+	case m.Online > 1 && x.in.b.StrategyOf(filter) == sharing.Sticky:
 		return finding(delivered, "", "%q is the active member of %q.", x.r.ClientID, filter)
 	case m.Online > 1, !x.present && m.All > 1:
 		return finding(maybe, causeOtherMember, "Only one member of %q gets each message. It has %d "+
