@@ -19,6 +19,7 @@ import (
 	"github.com/shoalmq/shoal/internal/base/metrics"
 	"github.com/shoalmq/shoal/internal/base/outbox"
 	"github.com/shoalmq/shoal/internal/base/pace"
+	"github.com/shoalmq/shoal/internal/base/sorted"
 	"github.com/shoalmq/shoal/internal/base/syncx"
 	"github.com/shoalmq/shoal/internal/broker/admission"
 	"github.com/shoalmq/shoal/internal/broker/quota"
@@ -102,7 +103,7 @@ type Broker struct {
 	watchedLease atomic.Uint64             // see awaitWatchers
 	recheck      chan struct{}             // wakes runAuthorizationChecks
 	ackFlusher   ackFlusher
-	filters      filterCounts
+	filters      sorted.Counts // of the subscriptions in index
 	tracer       trace.Tracer
 	topicCounts  metrics.TopicCounts
 	events       chan func() // for reportEvents; nil without such observers

@@ -8,12 +8,10 @@ import (
 	"net"
 	"net/netip"
 	"slices"
-	"sync"
 	"sync/atomic"
 	"time"
 
 	"github.com/shoalmq/shoal/internal/base/outbox"
-	"github.com/shoalmq/shoal/internal/base/sorted"
 	"github.com/shoalmq/shoal/internal/broker/admission"
 	"github.com/shoalmq/shoal/internal/broker/view"
 	"github.com/shoalmq/shoal/internal/state/fsm"
@@ -24,57 +22,23 @@ import (
 // This file describes sessions for package inspect. Each description holds the session's lock for a
 // short time, and changes nothing.
 
-// filterCounts counts the subscriptions in Broker.index by their filters.
-type filterCounts struct {
-	mu     sync.Mutex
-	counts sorted.Set[filterCount]
-}
-
-type filterCount struct {
-	filter string
-	n      int
-}
-
-func (c filterCount) Key() string { return c.filter }
-
-func (f *filterCounts) add(filter string, n int) {
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	n += f.counts.Get(filter).n
-	if n > 0 {
-		f.counts.Put(filterCount{filter, n})
-	} else {
-		f.counts.Delete(filter)
-	}
-}
-
 // FiltersFrom calls fn for the filters that are not less than first, in that order and with the
 // number of their subscriptions on this node, until it returns false.
 func (b *Broker) FiltersFrom(first string, fn func(filter string, count int) bool) {
 	for {
 		filter, absent := b.sessions.absent.NextFilter(first)
-		live := b.filters.next(first)
-		if live.n > 0 && (absent == 0 || live.filter < filter) {
-			filter, absent = live.filter, 0
+		live := b.filters.Next(first)
+		if live.N > 0 && (absent == 0 || live.Name < filter) {
+			filter, absent = live.Name, 0
 		}
-		if live.filter != filter {
-			live.n = 0
+		if live.Name != filter {
+			live.N = 0
 		}
-		if live.n+absent == 0 || !fn(filter, live.n+absent) {
+		if live.N+absent == 0 || !fn(filter, live.N+absent) {
 			return
 		}
 		first = filter + "\x01" // no filter has a zero byte
 	}
-}
-
-// next returns the first filter that is not less than first, if there is one.
-func (f *filterCounts) next(first string) filterCount {
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	for c := range f.counts.From(first) {
-		return c
-	}
-	return filterCount{}
 }
 
 // connTraffic counts the packets of one connection.

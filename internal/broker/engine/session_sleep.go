@@ -211,7 +211,7 @@ func (s *Session) countFilters(n int) {
 		if sub.shared {
 			continue
 		}
-		s.b.filters.add(sub.filter, n)
+		s.b.filters.Add(sub.filter, n)
 		if cl := s.b.cluster; cl != nil {
 			cl.routes.Move(sub.filter, n)
 		}

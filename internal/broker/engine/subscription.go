@@ -224,7 +224,7 @@ func (b *Broker) countSubscription(sub *Subscription, n int) {
 	if sub.isInAbsent() {
 		n = 0 // Sessions.absent has it
 	}
-	b.filters.add(sub.filter, n)
+	b.filters.Add(sub.filter, n)
 	if b.cluster != nil {
 		b.cluster.routes.Count(sub.filter, n)
 	}
