@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/shoalmq/shoal/internal/base/ack"
+	"github.com/shoalmq/shoal/internal/base/errs"
 	"github.com/shoalmq/shoal/packets"
 )
 
@@ -82,7 +83,7 @@ func (c *Conn) appendAck(slot *AckSlot) {
 		c.s.queue.Finish()
 	}
 	if slot.code != packets.Success {
-		slot.code = allowedCode(slot.code, slot.Type)
+		slot.code = errs.AllowedCode(slot.code, slot.Type)
 		if slot.reason != "" && c.version >= packets.V5 && !c.quiet {
 			c.appendRefusal(slot)
 			return

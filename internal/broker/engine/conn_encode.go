@@ -19,7 +19,7 @@ func (c *Conn) encodeResponse(p packets.Packet) ([]byte, error) {
 	var others []*packets.Optional[string]
 	switch p := p.(type) {
 	case *packets.ConnAck:
-		p.ReasonCode = allowedCode(p.ReasonCode, p.Type())
+		p.ReasonCode = errs.AllowedCode(p.ReasonCode, p.Type())
 		reason = &p.Properties.ReasonString
 		others = []*packets.Optional[string]{
 			&p.Properties.ServerReference,
@@ -30,13 +30,13 @@ func (c *Conn) encodeResponse(p packets.Packet) ([]byte, error) {
 	case *packets.PubRec:
 		reason = &p.Properties.ReasonString
 	case *packets.SubAck:
-		allowedCodes(p.ReasonCodes, p.Type())
+		errs.AllowCodes(p.ReasonCodes, p.Type())
 		reason = &p.Properties.ReasonString
 	case *packets.UnsubAck:
-		allowedCodes(p.ReasonCodes, p.Type())
+		errs.AllowCodes(p.ReasonCodes, p.Type())
 		reason = &p.Properties.ReasonString
 	case *packets.Disconnect:
-		p.ReasonCode = allowedCode(p.ReasonCode, p.Type())
+		p.ReasonCode = errs.AllowedCode(p.ReasonCode, p.Type())
 		reason = &p.Properties.ReasonString
 		others = []*packets.Optional[string]{&p.Properties.ServerReference}
 	}
@@ -71,50 +71,4 @@ func (c *Conn) encode(p packets.Packet) ([]byte, error) {
 var errTooLarge = &errs.Error{
 	ReasonCode: packets.PacketTooLarge,
 	Reason:     "an answer is larger than the Maximum Packet Size of the client",
-}
-
-func allowedCodes(codes []packets.ReasonCode, t packets.Type) {
-	for i, code := range codes {
-		codes[i] = allowedCode(code, t)
-	}
-}
-
-// allowedCode returns code, or the most similar one that packets of type t may have.
-func allowedCode(code packets.ReasonCode, t packets.Type) packets.ReasonCode {
-	if code.AllowedIn(t) {
-		return code
-	}
-	near := packets.ImplementationSpecificError
-	switch code {
-	case packets.Banned:
-		near = packets.NotAuthorized
-		if t == packets.TypeDisconnect {
-			near = packets.AdministrativeAction
-		}
-	case packets.BadUserNameOrPassword, packets.BadAuthenticationMethod,
-		packets.ClientIdentifierNotValid:
-		near = packets.NotAuthorized
-	case packets.MessageRateTooHigh, packets.ReceiveMaximumExceeded, packets.PacketTooLarge,
-		packets.ConnectionRateExceeded:
-		near = packets.QuotaExceeded
-	case packets.ServerUnavailable, packets.ServerShuttingDown, packets.ServerBusy:
-		near = packets.ServerUnavailable
-		if t == packets.TypeDisconnect {
-			near = packets.ServerBusy
-		}
-	case packets.TopicFilterInvalid, packets.TopicNameInvalid:
-		near = packets.TopicNameInvalid
-		if t == packets.TypeSubAck || t == packets.TypeUnsubAck {
-			near = packets.TopicFilterInvalid
-		}
-	case packets.UnspecifiedError:
-		near = packets.UnspecifiedError
-	}
-	if near.AllowedIn(t) {
-		return near
-	}
-	if packets.ImplementationSpecificError.AllowedIn(t) {
-		return packets.ImplementationSpecificError
-	}
-	return packets.PacketIdentifierNotFound // the only error code of PUBREL and PUBCOMP
 }
