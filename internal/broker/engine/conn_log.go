@@ -66,6 +66,11 @@ func (b *Broker) HandshakeFailed(step, remote string, err error) {
 
 func (b *Broker) countFailure(in *warnings.Counter, reason, remote, clientID, detail string) {
 	b.counters.CountFailed(reason)
+	addFailure(in, reason, remote, clientID, detail)
+}
+
+// addFailure counts a connection that has failed, by its host and its ClientID.
+func addFailure(in *warnings.Counter, reason, remote, clientID, detail string) {
 	if host, _, err := net.SplitHostPort(remote); err == nil {
 		remote = host
 	}
@@ -82,7 +87,10 @@ func (b *Broker) countFailure(in *warnings.Counter, reason, remote, clientID, de
 	in.Add(reason, key, detail)
 }
 
-func (b *Broker) logFailures(w warnings.Warning) {
+func (b *Broker) logFailures(w warnings.Warning) { logFailure(b.log, w) }
+
+// logFailure logs a Warning about events of addFailure.
+func logFailure(log *slog.Logger, w warnings.Warning) {
 	host, clientID, _ := strings.Cut(w.ClientID, "\x00")
 	clientID, _, _ = strings.Cut(clientID, "\x00")
 	var attrs []any
@@ -97,9 +105,9 @@ func (b *Broker) logFailures(w warnings.Warning) {
 		hint = []any{"hint", text}
 	}
 	if w.Repeats > 0 {
-		b.log.Warn("more connections failed", append(append(attrs, "count", w.Repeats), hint...)...)
+		log.Warn("more connections failed", append(append(attrs, "count", w.Repeats), hint...)...)
 	} else {
-		b.log.Warn("a connection failed", append(append(attrs, "detail", w.Detail), hint...)...)
+		log.Warn("a connection failed", append(append(attrs, "detail", w.Detail), hint...)...)
 	}
 }
 
