@@ -6,27 +6,14 @@ import (
 	"fmt"
 	"io"
 	"log/slog"
-	"net"
 	"os"
-	"strings"
 	"syscall"
-	"unicode"
 
 	"github.com/shoalmq/shoal/internal/base/metrics"
 	"github.com/shoalmq/shoal/internal/broker/warnings"
 	"github.com/shoalmq/shoal/internal/transport/listen"
 	"github.com/shoalmq/shoal/packets"
 )
-
-// Connections that end by a fault are counted, and logged in sums for each host and ClientID. So
-// two devices with the same ClientID both appear with their addresses, on whichever nodes.
-
-// failureHints says, for an operator, what to look at.
-var failureHints = map[string]string{
-	metrics.FailedConnectTimeout: "Limits.ConnectTimeout (limits.connect-timeout)",
-	metrics.FailedWriteTimeout:   "Limits.WriteTimeout (limits.write-timeout)",
-	metrics.FailedTakenOver:      "if this repeats, two devices have the same ClientID",
-}
 
 // tlsError is the error of a TLS handshake.
 type tlsError struct{ error }
@@ -66,50 +53,10 @@ func (b *Broker) HandshakeFailed(step, remote string, err error) {
 
 func (b *Broker) countFailure(in *warnings.Counter, reason, remote, clientID, detail string) {
 	b.counters.CountFailed(reason)
-	addFailure(in, reason, remote, clientID, detail)
+	in.AddFailure(reason, remote, clientID, detail)
 }
 
-// addFailure counts a connection that has failed, by its host and its ClientID.
-func addFailure(in *warnings.Counter, reason, remote, clientID, detail string) {
-	if host, _, err := net.SplitHostPort(remote); err == nil {
-		remote = host
-	}
-	key := remote + "\x00" + clientID + "\x00"
-	if reason == listen.TLSHandshake {
-		// Devices behind one address may fail for different causes. Digits are ports and times.
-		key += strings.Map(func(r rune) rune {
-			if unicode.IsDigit(r) {
-				return -1
-			}
-			return r
-		}, detail)
-	}
-	in.Add(reason, key, detail)
-}
-
-func (b *Broker) logFailures(w warnings.Warning) { logFailure(b.log, w) }
-
-// logFailure logs a Warning about events of addFailure.
-func logFailure(log *slog.Logger, w warnings.Warning) {
-	host, clientID, _ := strings.Cut(w.ClientID, "\x00")
-	clientID, _, _ = strings.Cut(clientID, "\x00")
-	var attrs []any
-	if w.Others {
-		host = "(other clients)"
-	} else if clientID != "" {
-		attrs = append(attrs, "client_id", clientID)
-	}
-	attrs = append(attrs, "remote", host, "reason", w.Reason)
-	var hint []any
-	if text := failureHints[w.Reason]; text != "" {
-		hint = []any{"hint", text}
-	}
-	if w.Repeats > 0 {
-		log.Warn("more connections failed", append(append(attrs, "count", w.Repeats), hint...)...)
-	} else {
-		log.Warn("a connection failed", append(append(attrs, "detail", w.Detail), hint...)...)
-	}
-}
+func (b *Broker) logFailures(w warnings.Warning) { warnings.LogFailure(b.log, w) }
 
 // logLevel returns the level of the lines for each connect and disconnect, and whether they are
 // logged.
