@@ -78,13 +78,11 @@ func (c *Conn) context() context.Context {
 // contextUntil is context with a deadline. After cancel, the connection keeps no memory for it.
 func (c *Conn) contextUntil(deadline time.Time) (_ context.Context, cancel func()) {
 	c.mayBlock()
-	x := new(connContext)
-	x.ctx, x.cancel = context.WithDeadline(context.Background(), deadline)
-	c.ctx.add(x)
+	ctx, cancel := c.ctx.withDeadline(deadline)
 	if c.b.life.Err() != nil {
 		c.ctx.end()
 	}
-	return x.ctx, func() { c.ctx.remove(x) }
+	return ctx, cancel
 }
 
 // waitContext is the result of Conn.context, for calls that seldom wait. It is created only if they
@@ -137,10 +135,14 @@ func (l *connContexts) lasting() context.Context {
 	return x.ctx
 }
 
-func (l *connContexts) add(x *connContext) {
+// withDeadline returns a new context. After cancel, l keeps no memory for it.
+func (l *connContexts) withDeadline(deadline time.Time) (_ context.Context, cancel func()) {
+	x := new(connContext)
+	x.ctx, x.cancel = context.WithDeadline(context.Background(), deadline)
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.push(x)
+	return x.ctx, func() { l.remove(x) }
 }
 
 func (l *connContexts) push(x *connContext) {
@@ -163,6 +165,7 @@ func (l *connContexts) remove(x *connContext) {
 	}
 }
 
+// isOver reports whether end was called.
 func (l *connContexts) isOver() bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
