@@ -16,6 +16,7 @@ import (
 	"github.com/shoalmq/shoal/internal/base/ack"
 	"github.com/shoalmq/shoal/internal/base/errs"
 	"github.com/shoalmq/shoal/internal/base/outbox"
+	"github.com/shoalmq/shoal/internal/base/syncx"
 	"github.com/shoalmq/shoal/internal/broker/admission"
 	"github.com/shoalmq/shoal/internal/broker/tenancy"
 	"github.com/shoalmq/shoal/internal/state/dedup"
@@ -83,7 +84,7 @@ type Conn struct {
 
 	closing atomic.Pointer[closeReason] // set by kick
 	waiters atomic.Pointer[waiters]     // nil until somebody waits
-	ctx     connContexts
+	ctx     syncx.Contexts
 	// fenced is set when the connection accepts no more messages: the session was taken from it,
 	// or a message was refused that the client will send again. It is the reason code with which
 	// the connection ends when another message arrives; or see waitUntilAcked.
@@ -220,7 +221,7 @@ func (c *Conn) finish(end *connEnd) {
 		c.withholdRefusals()
 		c.finishAcks(lastAcksTimeout)
 	}
-	c.ctx.end()
+	c.ctx.End()
 	c.rd.Close()
 	c.countReceived()
 	c.dropAcks()

@@ -39,7 +39,7 @@ func (c *Conn) kick(why closeReason) {
 	}
 	c.wakeReader()
 	if !why.drainInput {
-		c.ctx.end()
+		c.ctx.End()
 	}
 	if c.rd.IsSocket() {
 		c.interruptRead()

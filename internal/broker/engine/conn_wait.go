@@ -2,7 +2,6 @@ package engine
 
 import (
 	"context"
-	"sync"
 	"time"
 
 	"github.com/shoalmq/shoal/internal/base/syncx"
@@ -68,9 +67,9 @@ func (c *Conn) markStopped() {
 // the store, other nodes. It ends when the connection is kicked, and when the broker has drained.
 func (c *Conn) context() context.Context {
 	c.mayBlock()
-	ctx := c.ctx.lasting()
+	ctx := c.ctx.Lasting()
 	if c.b.life.Err() != nil {
-		c.ctx.end()
+		c.ctx.End()
 	}
 	return ctx
 }
@@ -78,9 +77,9 @@ func (c *Conn) context() context.Context {
 // contextUntil is context with a deadline. After cancel, the connection keeps no memory for it.
 func (c *Conn) contextUntil(deadline time.Time) (_ context.Context, cancel func()) {
 	c.mayBlock()
-	ctx, cancel := c.ctx.withDeadline(deadline)
+	ctx, cancel := c.ctx.WithDeadline(deadline)
 	if c.b.life.Err() != nil {
-		c.ctx.end()
+		c.ctx.End()
 	}
 	return ctx, cancel
 }
@@ -94,7 +93,7 @@ func (w *waitContext) Done() <-chan struct{} { return (*Conn)(w).context().Done(
 
 // Err implements context.Context.
 func (w *waitContext) Err() error {
-	if w.ctx.isOver() || w.b.life.Err() != nil {
+	if w.ctx.IsOver() || w.b.life.Err() != nil {
 		return context.Canceled
 	}
 	return nil
@@ -105,79 +104,3 @@ func (*waitContext) Deadline() (_ time.Time, ok bool) { return time.Time{}, fals
 
 // Value implements context.Context.
 func (*waitContext) Value(any) any { return nil }
-
-// connContexts has the contexts of a connection that are in use.
-type connContexts struct {
-	mu    sync.Mutex
-	first *connContext
-	over  bool
-}
-
-type connContext struct {
-	ctx     context.Context
-	cancel  context.CancelFunc
-	next    *connContext
-	lasting bool // it has no deadline, and is never removed
-}
-
-// lasting returns the context without a deadline.
-func (l *connContexts) lasting() context.Context {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	for x := l.first; x != nil; x = x.next {
-		if x.lasting {
-			return x.ctx
-		}
-	}
-	x := &connContext{lasting: true}
-	x.ctx, x.cancel = context.WithCancel(context.Background())
-	l.push(x)
-	return x.ctx
-}
-
-// withDeadline returns a new context. After cancel, l keeps no memory for it.
-func (l *connContexts) withDeadline(deadline time.Time) (_ context.Context, cancel func()) {
-	x := new(connContext)
-	x.ctx, x.cancel = context.WithDeadline(context.Background(), deadline)
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	l.push(x)
-	return x.ctx, func() { l.remove(x) }
-}
-
-func (l *connContexts) push(x *connContext) {
-	l.first, x.next = x, l.first
-	if l.over {
-		x.cancel()
-	}
-}
-
-// remove ends a context and forgets it.
-func (l *connContexts) remove(x *connContext) {
-	x.cancel()
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	for at := &l.first; *at != nil; at = &(*at).next {
-		if *at == x {
-			*at = x.next
-			return
-		}
-	}
-}
-
-// isOver reports whether end was called.
-func (l *connContexts) isOver() bool {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	return l.over
-}
-
-// end ends all contexts, also those that are created later.
-func (l *connContexts) end() {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	l.over = true
-	for x := l.first; x != nil; x = x.next {
-		x.cancel()
-	}
-}

@@ -110,7 +110,7 @@ func (b *Broker) drain(ctx context.Context) error {
 	b.retainedStore.Stop()
 	b.kill()
 	for _, c := range b.allConns() {
-		c.ctx.end()
+		c.ctx.End()
 	}
 	done := make(chan struct{})
 	go func() {
