@@ -6,7 +6,6 @@ import (
 	"net"
 	"time"
 
-	"github.com/shoalmq/shoal/internal/broker/engine"
 	"github.com/shoalmq/shoal/internal/broker/tenancy"
 	"github.com/shoalmq/shoal/internal/broker/topicrules"
 	"github.com/shoalmq/shoal/packets"
@@ -102,7 +101,7 @@ type Realm struct {
 // mount point must be a valid TopicName that does not begin with "$". A slash at its end is
 // optional.
 func CheckMountPoint(mount string) error {
-	return engine.CheckMountPoint(mount)
+	return tenancy.CheckMountPoint(mount)
 }
 
 // CheckTenant returns an error unless name is that of a tenant. It has 1 to 64 bytes, begins with a

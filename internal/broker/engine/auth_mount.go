@@ -1,14 +1,12 @@
 package engine
 
 import (
-	"errors"
 	"fmt"
 	"strings"
 
 	"github.com/shoalmq/shoal/internal/base/errs"
 	"github.com/shoalmq/shoal/internal/broker/tenancy"
 	"github.com/shoalmq/shoal/packets"
-	"github.com/shoalmq/shoal/topics"
 )
 
 // A mount point exists only at the boundary to the client. The broker adds it to TopicNames,
@@ -17,26 +15,11 @@ import (
 // the Authorizer, hooks, $SYS, the storage, other nodes and the program. Therefore the mount point
 // is not stored with a session.
 
-// CheckMountPoint returns an error unless mount is empty, or a TopicName that does not begin
-// with "$".
-func CheckMountPoint(mount string) error {
-	if mount == "" {
-		return nil
-	}
-	if strings.HasPrefix(mount, "$") {
-		return errors.New(`a mount point must not begin with "$", which is for topics of the server`)
-	}
-	if err := topics.ValidateName(mount); err != nil {
-		return fmt.Errorf("a mount point is the beginning of topic names: %w", err)
-	}
-	return nil
-}
-
 // applyPrincipal applies the limits and the mount point of the Principal to the connection.
 func (c *Conn) applyPrincipal(p *packets.Connect) error {
 	c.applyLimits(c.principal.Limits)
 	mount := c.principal.MountPoint
-	if err := CheckMountPoint(mount); err != nil {
+	if err := tenancy.CheckMountPoint(mount); err != nil {
 		return &errs.Error{
 			ReasonCode: packets.NotAuthorized,
 			Err:        fmt.Errorf("the Authenticator returned MountPoint %q: %w", mount, err),
