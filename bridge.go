@@ -40,8 +40,9 @@ type Bridge interface {
 	//
 	// A bridge that takes messages calls [BridgeHost.Subscribe] first, before it connects to the
 	// other system. Clients and publishers wait until it has subscribed, so that it misses no
-	// message. They wait for two seconds if it does not call Subscribe. A bridge that only
-	// publishes avoids that by subscribing without filters.
+	// message. They wait for two seconds if it does not call Subscribe, or does not call it again
+	// after its context has ended. A bridge that only publishes avoids that by subscribing without
+	// filters.
 	//
 	// If Run returns an error or panics, the broker calls it again after half a second, and
 	// doubles the pause after each further failure, up to 30 seconds. If the other system is
@@ -385,6 +386,9 @@ func (h *BridgeHost) Subscribe(ctx context.Context, s BridgeSubscription) (*Subs
 	if err != nil {
 		if ctx.Err() == nil && !mayPass(err) {
 			o.Hold.Release() // a wrong filter must not stop the whole broker
+		}
+		if ctx.Err() != nil {
+			o.Hold.Pause()
 		}
 		return nil, err
 	}

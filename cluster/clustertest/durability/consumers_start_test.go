@@ -153,6 +153,43 @@ func TestBridgeThatCannotSubscribeHoldsNobodyForLong(t *testing.T) {
 	}
 }
 
+// distantStore needs a second for each commit.
+type distantStore struct{ shoal.Storage }
+
+func (s distantStore) Commit(ctx context.Context, ops []shoal.Op) error {
+	time.Sleep(time.Second)
+	return s.Storage.Commit(ctx, ops)
+}
+
+// impatientBridge gives its only call of Subscribe little time, and reports when that has failed.
+type impatientBridge struct {
+	shoal.Bridge
+	gaveUp chan time.Time
+}
+
+func (b impatientBridge) Run(ctx context.Context, h *shoal.BridgeHost) error {
+	soon, cancel := context.WithTimeout(ctx, 100*time.Millisecond)
+	defer cancel()
+	_, err := h.Subscribe(soon, shoal.BridgeSubscription{Filters: []string{"r/#"}, QoS: 1})
+	if err != nil {
+		b.gaveUp <- time.Now()
+	}
+	<-ctx.Done()
+	return ctx.Err()
+}
+
+func TestBridgeThatGivesUpSubscribingHoldsNobodyForLong(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		bridge := impatientBridge{sinkInto(nil, 0), make(chan time.Time, 1)}
+		b := startAlone(t, shoal.WithStorage(distantStore{memory.New()}), shoal.WithBridge(bridge))
+		soon, cancel := context.WithTimeout(t.Context(), time.Minute)
+		defer cancel()
+		require.NoError(t, b.Ready(soon))
+		require.Len(t, bridge.gaveUp, 1)
+		require.Equal(t, 2*time.Second, time.Since(<-bridge.gaveUp))
+	})
+}
+
 // A version with a mistyped filter must not destroy the backlog of the version before it.
 func TestBacklogOfARemovedFilterBecomesDeadLetters(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {

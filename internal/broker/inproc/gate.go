@@ -27,7 +27,7 @@ type Gate struct {
 	changed syncx.Broadcast
 }
 
-// Hold is a consumer for which a Gate waits. Begin, Fail and Release do nothing for nil.
+// Hold is a consumer for which a Gate waits. Begin, Fail, Pause and Release do nothing for nil.
 type Hold struct {
 	gate *Gate
 	name string // begins a sentence, as in "the bridge kafka"
@@ -79,6 +79,20 @@ func (h *Hold) Fail(err error) {
 	h.begun = true
 	if err != nil {
 		h.err = err
+	}
+}
+
+// Pause says that the consumer has broken off its attempt, and may make no other. The Gate then
+// waits for Begin as it did at first.
+func (h *Hold) Pause() {
+	if h == nil {
+		return
+	}
+	h.gate.mu.Lock()
+	defer h.gate.mu.Unlock()
+	h.begun = false
+	if h.patience != nil && slices.Contains(h.gate.holds, h) {
+		h.patience.Reset(Patience)
 	}
 }
 
