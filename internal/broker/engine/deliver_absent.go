@@ -18,9 +18,10 @@ func (batch *Batch) matchAll() (others bool) {
 	r := &b.sessions
 	adopted := b.adoptionFor(batch.routed.packet.TopicName)
 	version := r.absent.Version()
+	wasEmpty := r.absent.Len() == 0
 	batch.match()
-	if adopted == nil && r.absent.Len() == 0 && r.absent.Version() == version ||
-		batch.routed.groupsOnly {
+	staysEmpty := wasEmpty && r.absent.Len() == 0 && r.absent.Version() == version
+	if adopted == nil && staysEmpty || batch.routed.groupsOnly {
 		return false
 	}
 	if (adopted != nil || batch.isForManyAbsent()) && batch.deferForAbsent(adopted) {

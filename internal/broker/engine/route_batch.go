@@ -159,6 +159,7 @@ func (batch *Batch) Release() {
 	batch.routed.Reset()
 	batch.matches = nil
 	batch.woken = nil
+	batch.recipients = 0
 	batch.recent.Forget()
 	batch.absent.Forget()
 	if batch.ext != nil {

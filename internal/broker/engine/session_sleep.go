@@ -229,7 +229,7 @@ func (b *Broker) letSessionsSleep() {
 		delay = time.Microsecond
 	}
 	var waiting []*Session
-	for retry := delay; ; retry *= 2 {
+	for retry := delay; ; retry = min(2*retry, 24*time.Hour) {
 		var again <-chan time.Time
 		if len(waiting) > 0 {
 			again = time.After(retry)
