@@ -277,7 +277,7 @@ func (b *Broker) DeliverShared(batch *Batch, g *Group) bool {
 	batch.metRefusing = false
 	batch.dropReason = ""
 	batch.dropCause = cause{}
-	c := sharing.Chooser{g.strategy, batch.routed.publisher}
+	c := sharing.Chooser{Strategy: g.strategy, Publisher: batch.routed.publisher}
 	first := g.pick(c)
 	if first == nil {
 		return false
