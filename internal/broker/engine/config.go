@@ -61,7 +61,7 @@ type Config struct {
 	Durabilities    ack.Durabilities
 	Strategies      map[string]sharing.Strategy // by ShareName, "" for all others
 	PerSubscription bool                        // deliver a copy for each matching subscription
-	AnyPrincipal    bool                        // a client may resume a session of another principal
+	AnyPrincipal    bool                        // a client may resume another principal's session
 	SysInterval     time.Duration
 	WriteDelay      time.Duration
 

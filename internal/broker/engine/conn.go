@@ -129,7 +129,7 @@ type connExtras struct {
 	readBuffer   int                     // its part of Conn.buffered
 	drainedBytes int                     // bytes read since it is being closed; see drainInput
 	earlier      *dedup.EarlierExchanges // nil until the first QoS 2 message
-	caughtUp     bool                    // this node has applied everything up to since; see catchUp
+	caughtUp     bool                    // this node has applied all up to since; see catchUp
 }
 
 // ensureExtras returns the extras for writing.
