@@ -315,8 +315,8 @@ func (n *clusterNode) runFailover(f *failover) {
 		s.SetTerm(f.term)
 		restored = append(restored, s)
 	}
-	if f.failed == n.Name() { // no inherited route tells which messages must wait
-		_ = n.adoptions.awaitAdopted(n.Context(), func(a *adoption) bool { return a == f.adoption })
+	if f.adoption != nil && f.failed == n.Name() { // no inherited route tells which messages wait
+		_ = awaitAdopted(n.Context(), f.adoption)
 	}
 	n.failovers.markRestored()
 	if f.failed != n.Name() {

@@ -15,8 +15,8 @@ import (
 )
 
 // A failover does not restore the sessions of absent clients. The successor adopts them, which
-// makes none of them live (engine/session_adopt.go). Only their own clients, and the
-// acknowledgements of their messages, wait for that.
+// makes none of them live (engine/session_adopt.go). Only the acknowledgements of their messages
+// wait for that. A client that returns has its own session adopted at once.
 //
 // The routes of the failed node lead to its successors until these have announced their own; see
 // fsm/failover_absent.go. A node that has restarted is its own successor, and keeps its routes.
@@ -24,13 +24,27 @@ import (
 // adoption is the work for the absent sessions that this node has got in one failover.
 type adoption struct {
 	engine.Adoption
-	index  uint64 // the membership index of the failover
-	failed string
-	// restored has the ClientIDs of the sessions that the failover restores.
-	restored map[string]bool
-	adopted  chan struct{} // closed when all records exist, or never will
-	ctx      context.Context
-	cancel   context.CancelFunc
+	index   uint64 // the membership index of the failover
+	failed  string
+	adopted chan struct{} // closed when all records exist, or never will
+	ctx     context.Context
+	cancel  context.CancelFunc
+
+	// mu is held while a session is adopted, and before its lock. The sessions up to the ClientID
+	// last, and those in taken, are adopted or need not be.
+	mu    sync.Mutex
+	last  string
+	taken map[string]bool
+}
+
+// take reports whether the caller must take care of a client's session, which nobody else does
+// afterwards. The caller holds a.mu.
+func (a *adoption) take(id string) bool {
+	if id <= a.last || a.taken[id] {
+		return false
+	}
+	a.taken[id] = true
+	return true
 }
 
 // adoptions has those that are not complete, the oldest first.
@@ -58,7 +72,7 @@ func (q *adoptions) begin(index uint64, plan *fsm.FailoverPlan) *adoption {
 	}
 	a := &adoption{
 		Adoption: q.n.BeginAdoption(), index: index, failed: plan.Failed,
-		restored: make(map[string]bool), adopted: make(chan struct{}),
+		taken: make(map[string]bool), adopted: make(chan struct{}),
 	}
 	a.ctx, a.cancel = context.WithCancel(q.n.Context())
 	q.mu.Lock()
@@ -82,7 +96,9 @@ func (q *adoptions) remove(a *adoption) {
 func (q *adoptions) discard(term uint64) {
 	for _, a := range q.all() {
 		if a.Term < term {
+			a.mu.Lock() // see hurry
 			a.cancel()
+			a.mu.Unlock()
 			<-a.adopted
 		}
 	}
@@ -92,8 +108,10 @@ func (q *adoptions) discard(term uint64) {
 // because they refuse publishers when they are full.
 func (n *clusterNode) takeOwnSessions(f *failover) {
 	a := f.adoption
+	a.mu.Lock()
+	defer a.mu.Unlock()
 	for i := range f.sessions {
-		a.restored[f.sessions[i].ClientID] = true
+		a.take(f.sessions[i].ClientID)
 	}
 	// The ClientIDs of tenants lie amid the broker's own.
 	afterTenants := strings.TrimSuffix(tenancy.Root, "/") + "0"
@@ -102,8 +120,7 @@ func (n *clusterNode) takeOwnSessions(f *failover) {
 			if !engine.IsOwnSession(in.ClientID) && in.ClientID != first {
 				break
 			}
-			if !a.restored[in.ClientID] {
-				a.restored[in.ClientID] = true
+			if a.take(in.ClientID) {
 				f.sessions = append(f.sessions, *in)
 			}
 		}
@@ -135,12 +152,32 @@ func (q *adoptions) adopt(a *adoption) (count int) {
 		if a.ctx.Err() != nil || q.n.Term() != a.Term {
 			break
 		}
-		if !a.restored[in.ClientID] {
+		a.mu.Lock()
+		if !a.taken[in.ClientID] {
 			q.n.Adopt(in, a.Adoption)
 			count++
 		}
+		a.last = in.ClientID
+		a.mu.Unlock()
 	}
 	return count
+}
+
+// hurry adopts a client's session now, if this node has got it in the failover at a membership
+// index, and that failover has begun. If another node has got it, hurry makes sure that it is not
+// adopted after it has moved here.
+func (q *adoptions) hurry(index uint64, id string) {
+	for _, a := range q.all() {
+		if a.index != index {
+			continue
+		}
+		a.mu.Lock()
+		in := q.n.State().GotOne(q.n.Name(), index, id)
+		if a.take(id) && in != nil && a.ctx.Err() == nil {
+			q.n.Adopt(in, a.Adoption)
+		}
+		a.mu.Unlock()
+	}
 }
 
 // readTogether is the number of sessions that readAll wakes at a time.
@@ -165,7 +202,7 @@ func (q *adoptions) readAll(a *adoption) {
 // returns ErrStoreUnavailable.
 func (q *adoptions) await(ctx context.Context) error {
 	if q.n.SharedWriter() == nil {
-		return q.awaitAdopted(ctx, func(*adoption) bool { return true })
+		return awaitAdopted(ctx, q.all()...)
 	}
 	failing := false
 	err := q.changed.Until(ctx, &q.mu, func() bool {
@@ -178,19 +215,8 @@ func (q *adoptions) await(ctx context.Context) error {
 	return err
 }
 
-// awaitIndex returns when the sessions of the failover at a membership index are adopted.
-func (q *adoptions) awaitIndex(ctx context.Context, index uint64) error {
-	if err := q.n.failovers.AwaitIndex(ctx, index); err != nil {
-		return err
-	}
-	return q.awaitAdopted(ctx, func(a *adoption) bool { return a.index == index })
-}
-
-func (q *adoptions) awaitAdopted(ctx context.Context, counts func(*adoption) bool) error {
-	for _, a := range q.all() {
-		if !counts(a) {
-			continue
-		}
+func awaitAdopted(ctx context.Context, list ...*adoption) error {
+	for _, a := range list {
 		select {
 		case <-a.adopted:
 		case <-ctx.Done():

@@ -138,13 +138,11 @@ func (r *sessionReader) read(u *sessionRead) (done bool) {
 		return false // a shard that hangs must not occupy the workers
 	}
 	err := n.failovers.awaitDone(n.Context(), s.FailoverIndex())
-	in := n.State().Stored(n.Name(), id)
-	if err != nil || n.Context().Err() != nil || s.IsElsewhere() || in == nil ||
-		in.Placement.FailoverIndex != s.FailoverIndex() {
+	in := n.State().GotOne(n.Name(), s.FailoverIndex(), id)
+	if err != nil || n.Context().Err() != nil || s.IsElsewhere() || in == nil {
 		s.Abandon()
 		return true
 	}
-	in.Served = u.Served
 	in.NothingRerouted = u.NothingRerouted(n.failovers.isLongDone())
 	found, err := n.placement.loadAdopted(in, s.Created())
 	switch {

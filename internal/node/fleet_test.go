@@ -139,6 +139,19 @@ func TestFailoverMakesNoAbsentSessionLive(t *testing.T) {
 	})
 }
 
+func TestClientThatReturnsHasItsSessionAdoptedOnce(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		n := succeedFleet(t)
+		n.adoptions.hurry(9, "device-99")
+		require.Equal(t, 1, n.b.Metrics().Sessions)
+		s := n.b.Sessions().Get("device-99")
+		n.Spawn(n.failovers.run)
+		require.NoError(t, n.AwaitFailovers(t.Context(), 9))
+		require.Same(t, s, n.b.Sessions().Get("device-99"))
+		require.Equal(t, 300, n.b.Metrics().Sessions)
+	})
+}
+
 // A message for sessions that are still to be adopted waits for them, but its publisher's goroutine
 // does not. It reaches them as a broadcast and as a held message, and they take it once.
 func TestMessageReachesSessionsThatAreNotAdoptedYet(t *testing.T) {

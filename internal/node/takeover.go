@@ -155,11 +155,11 @@ func (n *clusterNode) move(ctx context.Context, m *fsm.Move, cleanStart bool,
 	default:
 		m.What = fsm.None
 	}
-	// Its last failover may have given this node other sessions, and must not count it among them.
-	if err := n.adoptions.awaitIndex(ctx, m.FailoverIndex); err != nil {
+	if err := n.failovers.AwaitIndex(ctx, m.FailoverIndex); err != nil {
 		n.DiscardFetched(s)
 		return nil, err
 	}
+	n.adoptions.hurry(m.FailoverIndex, m.ClientID) // another node has got it in that failover
 	return s, n.placement.commitMove(ctx, s, *m)
 }
 
@@ -229,9 +229,7 @@ func (n *clusterNode) awaitRestored(ctx context.Context, id string) error {
 	if index > n.failovers.done.Load() {
 		return engine.ErrStoreUnavailable
 	}
-	if err := n.adoptions.awaitIndex(ctx, index); err != nil {
-		return err
-	}
+	n.adoptions.hurry(index, id)
 	s := n.b.Sessions().Get(id)
 	if s == nil {
 		return nil

@@ -33,7 +33,7 @@ func (cl *Cluster) Adopt(in *FailoverSession, a Adoption) {
 	s.inAbsent.Store(true)
 	s.restoreExpiry(in)
 	s.lastBroadcast = a.lastBroadcast
-	s.unread = &UnreadSession{Served: in.Served, nothingRerouted: a.NothingRerouted}
+	s.unread = &UnreadSession{nothingRerouted: a.NothingRerouted}
 	for filter, record := range in.Stored.Subscriptions.All() {
 		if sub, d := s.readRestored(filter, record); sub != nil {
 			s.subs.Put(sub)

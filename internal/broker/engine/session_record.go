@@ -183,7 +183,6 @@ func (s *Session) code(c *codec.Coder, queue *core.Idle) {
 	codec.Numbers(c, &creator.Queue.Messages, &creator.Queue.Bytes)
 	s.creator = creator
 	if codec.Pointer(c, &s.unread) {
-		codec.Numbers(c, &s.unread.Served)
 		c.Flags(&s.unread.nothingRerouted)
 	}
 	if codec.Pointer(c, &s.paging) {

@@ -20,7 +20,6 @@ import (
 // Node.Read ends it with Fill and FinishRestore, or with Session.Abandon.
 type UnreadSession struct {
 	Session         *Session
-	Served          uint64 // see fsm.FailoverSession
 	nothingRerouted bool
 
 	mu        sync.Mutex // after Session.mu

@@ -59,6 +59,16 @@ func (s *State) Got(node string, index uint64, first string) iter.Seq[*FailoverS
 	}
 }
 
+// GotOne returns one of the sessions of Got as it is now, or nil if it is not among them.
+func (s *State) GotOne(node string, index uint64, clientID string) *FailoverSession {
+	in := s.Stored(node, clientID)
+	if in == nil || in.Placement.FailoverIndex != index {
+		return nil
+	}
+	in.Served = in.Stored.servedBefore(index)
+	return in
+}
+
 // isAbsent reports whether the client of a session is away, and no shared group depends on the
 // session.
 func (sess *Session) isAbsent() bool {
