@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"log/slog"
 	"sync"
+	"sync/atomic"
 	"time"
 )
 
@@ -24,6 +25,8 @@ type step struct {
 type stepTimer struct {
 	self string
 	log  *slog.Logger
+	// total is the time of all steps since the last snapshot; see isSlowToReplay.
+	total atomic.Int64
 
 	mu      sync.Mutex
 	current step // zero between two steps
@@ -53,6 +56,7 @@ func (t *stepTimer) end() {
 		return
 	}
 	took := time.Since(s.began)
+	t.total.Add(int64(took))
 	if took < slowStep {
 		return
 	}

@@ -331,6 +331,13 @@ func (c *Config) isSnapshotDue(entries, bytes, size uint64) bool {
 		(size <= smallSnapshot || memory >= min(size, most))
 }
 
+// isSlowToReplay reports whether a start would need longer for the log than for a snapshot of a
+// size, although that log may be short. A message for a fleet changes a session with a few bytes.
+func isSlowToReplay(applying time.Duration, size uint64) bool {
+	const least, timeForByte = 5 * time.Second, 20 * time.Nanosecond
+	return applying >= max(least, time.Duration(size)*timeForByte) //nolint:gosec // far below 2^63
+}
+
 // compact takes snapshots. raft itself considers only the number of entries and not their size,
 // both for the time of a snapshot and for the entries that it keeps after it.
 func (l *Log) compact(ctx context.Context) {
@@ -345,7 +352,9 @@ func (l *Log) compact(ctx context.Context) {
 		}
 		entries, bytes := l.logGrowth.entries.Load(), l.logGrowth.bytes.Load()
 		drained := l.fsm.spooler != nil && l.fsm.spooler.WantsSnapshot()
-		due := drained || l.cfg.isSnapshotDue(entries, bytes, l.fsm.snapshotSize.Load())
+		applying, size := l.fsm.steps.total.Load(), l.fsm.snapshotSize.Load()
+		due := drained || l.cfg.isSnapshotDue(entries, bytes, size) ||
+			isSlowToReplay(time.Duration(applying), size)
 		if !due || entries == 0 || time.Since(failed) < snapshotPause {
 			continue
 		}
@@ -377,6 +386,7 @@ func (l *Log) compact(ctx context.Context) {
 		}
 		l.logGrowth.entries.Add(-entries)
 		l.logGrowth.bytes.Add(-bytes)
+		l.fsm.steps.total.Add(-applying)
 	}
 }
 

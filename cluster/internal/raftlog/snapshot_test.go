@@ -2,6 +2,7 @@ package raftlog
 
 import (
 	"testing"
+	"time"
 
 	"github.com/hashicorp/raft"
 	"github.com/stretchr/testify/require"
@@ -59,4 +60,10 @@ func TestLargeSnapshotsWaitForALargeLog(t *testing.T) {
 	} {
 		require.Equal(t, c.due, cfg.isSnapshotDue(c.entries, c.bytes, c.size), "%+v", c)
 	}
+}
+
+func TestLogThatIsSlowToReplayIsReplacedEarly(t *testing.T) {
+	require.False(t, isSlowToReplay(time.Second, 0))
+	require.True(t, isSlowToReplay(10*time.Second, 300<<20))
+	require.False(t, isSlowToReplay(10*time.Second, 3<<30))
 }

@@ -82,6 +82,9 @@ func (r *Reader) Fixed64() uint64 {
 
 // Uint reads an unsigned varint.
 func (r *Reader) Uint() uint64 {
+	if len(r.b) > 0 && r.b[0] < 0x80 { // most have one byte
+		return uint64(r.Byte())
+	}
 	v, n := binary.Uvarint(r.b)
 	if n <= 0 {
 		r.fail()

@@ -39,7 +39,7 @@ type broadcasts struct {
 	last  uint64 // the number of the last broadcast
 	bytes int
 
-	// giving is held while a session takes broadcasts, and before its lock. It guards their batches.
+	// giving is held while a session takes broadcasts, before its lock. It guards their batches.
 	giving sync.Mutex
 	turn   chan struct{} // has an element during a portion
 }
@@ -146,16 +146,14 @@ func (batch *Batch) cloneRouted() *Batch {
 func (b *Broker) wakeRecipients(bc *broadcast) {
 	var ids []string
 	b.sessions.absent.Match(bc.batch.pub.TopicName, func(p chunks.Pair) bool {
-		if !b.sessions.sleepsAfter(p.Member, bc.number) {
-			ids = append(ids, p.Member)
-		}
+		ids = append(ids, p.Member)
 		for len(ids) >= portionSessions {
-			ids = b.wakePortion(ids)
+			ids = b.wakePortion(bc, ids)
 		}
 		return b.life.Err() == nil
 	})
 	for len(ids) > 0 {
-		ids = b.wakePortion(ids)
+		ids = b.wakePortion(bc, ids)
 	}
 }
 
@@ -167,7 +165,7 @@ func (r *Sessions) sleepsAfter(id string, broadcast uint64) bool {
 
 // wakePortion waits for its turn, and lets some sessions take their broadcasts and fall asleep
 // again. It returns the ClientIDs of the others, or none if the broker stops.
-func (b *Broker) wakePortion(ids []string) (rest []string) {
+func (b *Broker) wakePortion(bc *broadcast, ids []string) (rest []string) {
 	q := &b.sessions.broadcasts
 	select {
 	case q.turn <- struct{}{}:
@@ -175,11 +173,11 @@ func (b *Broker) wakePortion(ids []string) (rest []string) {
 	case <-b.life.Done():
 		return nil
 	}
-	list, last := b.sessions.inProgress()
+	list, _ := b.sessions.inProgress()
 	n := min(len(ids), max(1, portionEntries/len(list)))
 	var portion []*Session
 	for _, id := range ids[:n] {
-		if b.sessions.sleepsAfter(id, last) {
+		if b.sessions.sleepsAfter(id, bc.number) {
 			continue // it was in the portion of another broadcast
 		}
 		if s := b.sessions.Get(id); s != nil {

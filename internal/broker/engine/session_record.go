@@ -118,8 +118,9 @@ func (r *Sessions) putRecord(s *Session, queue *core.Idle) {
 	}
 }
 
-// readRecord returns the session of a record, in PhaseAsleep and without its references.
-func (b *Broker) readRecord(id, record string) *Session {
+// readRecord returns the session of a record, in PhaseAsleep and without its references, and
+// recordHead.tenant.
+func (b *Broker) readRecord(id, record string) (_ *Session, tenant string) {
 	c := codec.Coder{Reader: codec.NewStringReader(record)}
 	var head recordHead
 	head.code(&c)
@@ -141,7 +142,7 @@ func (b *Broker) readRecord(id, record string) *Session {
 	s.several.Store(s.subs.Len() > 1)
 	s.inAbsent.Store(true)
 	s.charge = charge{subs: int64(s.subs.Len()), bytes: int64(head.size.Bytes)}
-	return s
+	return s, head.tenant
 }
 
 // limitsWith returns the limits of the broker, with those of a queue in place of its own.

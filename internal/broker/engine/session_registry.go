@@ -26,8 +26,10 @@ type Sessions struct {
 	timers     chunks.Schedule
 	began      time.Time
 	timerAdded chan struct{}
-	// toSleep is for letSessionsSleep, and toCheck for runAuthorizationChecks.
-	toSleep, toCheck *syncx.Batcher[*Session]
+	// toSleep is for letSessionsSleep. It has ClientIDs, so that it keeps no Session in memory that
+	// has fallen asleep meanwhile.
+	toSleep *syncx.Batcher[string]
+	toCheck *syncx.Batcher[*Session] // for runAuthorizationChecks
 
 	// mu is taken after the lock of a session. records and absent may be read without it.
 	mu   sync.RWMutex
@@ -47,7 +49,7 @@ func (r *Sessions) init(b *Broker) {
 	r.b = b
 	r.began = time.Now()
 	r.timerAdded = make(chan struct{}, 1)
-	r.toSleep = syncx.NewBatcher[*Session]()
+	r.toSleep = syncx.NewBatcher[string]()
 	r.toCheck = syncx.NewBatcher[*Session]()
 	r.live = make(map[string]*Session)
 	r.references = make(map[string]*references)
@@ -94,7 +96,7 @@ func (r *Sessions) Peek(id string) *Session {
 	if record == "" {
 		return s
 	}
-	s = r.b.readRecord(id, record)
+	s, _ = r.b.readRecord(id, record)
 	r.mu.RLock()
 	defer r.mu.RUnlock()
 	r.references[id].describe(s)

@@ -44,7 +44,7 @@ func (s *Session) lockLive() *Session {
 
 // wake makes a record live. It returns nil if another goroutine has been faster.
 func (r *Sessions) wake(id, record string) *Session {
-	s := r.b.readRecord(id, record)
+	s, tenant := r.b.readRecord(id, record)
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	r.mu.Lock()
@@ -57,7 +57,7 @@ func (r *Sessions) wake(id, record string) *Session {
 	delete(r.references, id)
 	r.mu.Unlock()
 
-	s.charge.account = r.b.totals.Open(readHead(record).tenant)
+	s.charge.account = r.b.totals.Open(tenant)
 	r.b.totals.Close(s.charge.account) // it has stayed open for the record
 	s.phase = PhaseOwned
 	if s.unread != nil {
@@ -75,7 +75,7 @@ func (r *Sessions) wake(id, record string) *Session {
 func (s *Session) sleepLater() {
 	if !s.sleepDue && s.expiry > 0 && s.own == nil && !s.b.sleepsNever() {
 		s.sleepDue = true
-		s.b.sessions.toSleep.Add(s)
+		s.b.sessions.toSleep.Add(s.clientID)
 	}
 }
 
@@ -191,8 +191,8 @@ func (s *Session) moveSubscriptions() {
 	s.inAbsent.Store(toAbsent)
 }
 
-// removeFromAbsent takes the subscriptions of a session that no longer lives out of Sessions.absent,
-// before the client's next session can add the same ones. The caller holds s.mu.
+// removeFromAbsent takes the subscriptions of an ending session out of Sessions.absent, before the
+// client's next session can add the same ones. The caller holds s.mu.
 func (s *Session) removeFromAbsent() {
 	if s.inAbsent.Load() {
 		s.countFilters(1)
@@ -228,7 +228,7 @@ func (b *Broker) letSessionsSleep() {
 	if b.sleepsAtOnce() {
 		delay = time.Microsecond
 	}
-	var waiting []*Session
+	var waiting []string
 	for retry := delay; ; retry = min(2*retry, 24*time.Hour) {
 		var again <-chan time.Time
 		if len(waiting) > 0 {
@@ -245,7 +245,10 @@ func (b *Broker) letSessionsSleep() {
 		if !syncx.Sleep(b.life, delay) {
 			return
 		}
-		waiting = slices.Clone(slices.DeleteFunc(waiting, (*Session).sleep))
+		waiting = slices.Clone(slices.DeleteFunc(waiting, func(id string) bool {
+			s := b.sessions.Live(id)
+			return s == nil || s.sleep()
+		}))
 	}
 }
 

@@ -361,6 +361,7 @@ func (s *State) applyChanges(node string, r *codec.Reader, afterMove bool) error
 			}
 			s.change(p, &d)
 		}
+		s.packChanged() // now, while it is in the processor's cache
 	}
 	return r.Err()
 }

@@ -200,7 +200,7 @@ func (s *State) unpack(id string) *Placement {
 // maxSubscribing is the number of sessions in State.subscribing.
 const maxSubscribing = 1024
 
-// packChanged ends a command. Earlier results of mutableSession must not be changed afterwards.
+// packChanged ends a change. Earlier results of mutableSession must not be changed afterwards.
 func (s *State) packChanged() {
 	s.mostPlacements = max(s.mostPlacements, len(s.placements))
 	for _, id := range s.changed {
