@@ -50,13 +50,13 @@ func checkReadings(t *testing.T, dial func(number int) *mqtttest.Client, commits
 	time.Sleep(time.Second)
 	require.InDelta(t, 8, commits()-before, 2)
 
-	// 50 of them send a reading every 50 ms, so each may wait for 5 ms.
+	// 50 of them send a reading every 50 ms, so each may wait for 6 ms.
 	send := func(d *mqtttest.Client) {
 		for reading := range 20 {
 			sent := time.Now()
 			assert.Equal(t, packets.Success, d.Publish(1, "t", "x"))
 			if reading > 0 {
-				assert.LessOrEqual(t, time.Since(sent), 5*time.Millisecond)
+				assert.LessOrEqual(t, time.Since(sent), 6*time.Millisecond)
 			}
 			time.Sleep(50*time.Millisecond - time.Since(sent))
 		}
@@ -68,7 +68,7 @@ func checkReadings(t *testing.T, dial func(number int) *mqtttest.Client, commits
 	}
 	sending.Wait()
 	time.Sleep(time.Second)
-	require.Less(t, commits()-before, uint64(300), "for 1,000 readings")
+	require.Less(t, commits()-before, uint64(250), "for 1,000 readings")
 
 	began := time.Now()
 	for range 20 {

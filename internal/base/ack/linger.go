@@ -11,10 +11,11 @@ import "time"
 const MaxLinger = 15 * time.Millisecond
 
 // LingerAfter returns that time for a message whose connection has sent nothing for a while. It is
-// a tenth of that while, so a publisher that waits for each answer keeps nine tenths of its rate.
+// an eighth of that while. On average a message arrives halfway through it, so a publisher that
+// waits for each answer keeps more than nine tenths of its rate.
 // It has whole milliseconds, because a timer of the runtime may take that long however short it is.
 func LingerAfter(idle time.Duration) time.Duration {
-	return min(idle/10, MaxLinger).Truncate(time.Millisecond)
+	return min(idle/8, MaxLinger).Truncate(time.Millisecond)
 }
 
 // SetLinger lets the commits that a waits for from now on linger.
