@@ -575,7 +575,7 @@ func (f SessionFixture) Build() *Session {
 	return &Session{
 		clientID:         f.ClientID,
 		failoverIndex:    f.FailoverIndex,
-		earlierFailovers: f.EarlierFailovers,
+		earlierFailovers: &f.EarlierFailovers,
 	}
 }
 

@@ -196,7 +196,10 @@ func (r *Routed) isFor(s *Session) bool {
 	if s == nil || s.failoverIndex < r.failoverIndex || r.isSeenBy(s) {
 		return false
 	}
-	earlier := s.earlierFailovers
+	var earlier []uint64
+	if s.earlierFailovers != nil {
+		earlier = *s.earlierFailovers
+	}
 	switch {
 	case r.heldBack:
 		return s.failoverIndex == r.failoverIndex

@@ -19,6 +19,8 @@ import (
 // Session is a client's session on this node while it is live: the protocol state (core), and what
 // the broker knows about it. session_sleep.go says how it becomes a record.
 //
+// With more than 696 bytes, each session would take 64 more, in the allocator's next size class.
+//
 // It has no goroutine. The reader of its connection, the readers of publishers, timers and the
 // requests of other nodes all use it with mu held, which guards the fields below it unless their
 // comments say otherwise. mu is taken before Conn.mu and before Group.mu.
@@ -47,7 +49,8 @@ type Session struct {
 	// if it did not; see node/failover.go.
 	failoverIndex uint64
 	// earlierFailovers are the log indexes at which the session had failed over before, in order.
-	earlierFailovers []uint64
+	// It is nil if there are none.
+	earlierFailovers *[]uint64
 
 	mu      sync.Mutex // taken before Conn.mu; never held across I/O or user code
 	phase   Phase

@@ -46,7 +46,9 @@ func (cl *Cluster) beginRestore(in *FailoverSession) (old, s *Session) {
 		s.setCreator(in.Stored.Creator())
 	}
 	s.fence = FenceOf(&in.Placement)
-	s.earlierFailovers = in.Placement.EarlierFailovers
+	if earlier := in.Placement.EarlierFailovers; len(earlier) > 0 {
+		s.earlierFailovers = &earlier
+	}
 	s.disconnectedAt = b.Now()
 	return old, s
 }

@@ -163,7 +163,9 @@ func (s *Session) code(c *codec.Coder, queue *core.Idle) {
 	codec.Numbers(c, &term, &s.number, &s.failoverIndex, &s.lastTransferred)
 	s.term.Store(term)
 	codec.Numbers(c, &s.epoch, &s.servedEpoch, &s.fence.Epoch, &s.fence.Step)
-	codec.List(c, &s.earlierFailovers)
+	if codec.Pointer(c, &s.earlierFailovers) {
+		codec.List(c, s.earlierFailovers)
+	}
 	codec.Numbers(c, &s.created, &s.expiresAt)
 	codec.Numbers(c, &s.expiry)
 	codec.Numbers(c, &s.began)

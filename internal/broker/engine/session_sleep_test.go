@@ -38,7 +38,7 @@ func TestSessionWakesAsItFellAsleep(t *testing.T) {
 			"user", "listener", "mount", remote, 19, 20, 21, 22, 23, "why", &Principal{Name: "p"}, 24,
 			packets.V5, true,
 		}
-		s.failoverIndex, s.earlierFailovers, s.rightsStamp = 31, []uint64{32, 33}, 34
+		s.failoverIndex, s.earlierFailovers, s.rightsStamp = 31, &[]uint64{32, 33}, 34
 		s.began, s.ensureSums().HasWill = view.BeganMoved, true
 		s.term.Store(35)
 		s.setCreator(fsm.Creator{Known: true, Name: "n", Tenant: "t", Queue: fsm.QueueLimits{Bytes: 2500}})

@@ -192,14 +192,14 @@ func (s *Session) push(e *Entry) {
 }
 
 func (s *Session) dropOldest() bool {
-	for i := max(s.sent, s.gap); i < s.out.n; i++ {
+	for i := max(s.sent, int(s.gap)); i < s.out.n; i++ {
 		if e := s.out.at(i); e.IsDroppable() {
-			s.gap = i + 1
+			s.gap = uint32(i + 1)
 			s.end(e, QueueFull)
 			return true
 		}
 	}
-	s.gap = s.out.n
+	s.gap = uint32(s.out.n)
 	return false
 }
 
@@ -241,7 +241,7 @@ func (s *Session) compact() {
 		s.out.pop()
 		s.next = max(0, s.next-1)
 		s.sent = max(0, s.sent-1)
-		s.gap = max(0, s.gap-1)
+		s.gap = max(1, s.gap) - 1
 	}
 	if s.sent == 0 {
 		s.scattered = false

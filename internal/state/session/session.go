@@ -81,7 +81,6 @@ type Session struct {
 	out         ring
 	sent        int // number of entries at the front that have a packet identifier
 	next        int // number of entries at the front that SendQueued has handled on this connection
-	gap         int // no droppable entry comes before this one; dropOldest begins here
 	window      int // number of entries that count against the client's Receive Maximum
 	windowBytes int // cost of these entries
 	bytes       int // cost of all live entries
@@ -106,11 +105,12 @@ type Session struct {
 	*activity // &inactive while there is neither a connection nor a message
 
 	// The small fields are together, so that they need no padding.
+	gap   uint32 // no droppable entry comes before this one; dropOldest begins here
+	holes uint32 // counts the unsent entries that have left the queue
 	// scattered is set while some packet identifiers do not follow from the numbers of their
 	// entries; see assign.
 	scattered      bool
-	holes          uint32 // counts the unsent entries that have left the queue
-	blocked        bool   // SendQueued has stopped because the window or the outbox is full
+	blocked        bool // SendQueued has stopped because the window or the outbox is full
 	attached       bool
 	held           bool // QoS 2 entries must be stored before they are sent
 	hasNewQoS2     bool // see MayAwaitStore
