@@ -23,7 +23,7 @@ import (
 // The present costs. Lower a figure when the code gets better; raise it only for a reason.
 const (
 	bytesPerConnection        = 1794
-	bytesPerAbsentSession     = 1130
+	bytesPerAbsentSession     = 283
 	bytesPerReplicatedSession = 577
 	bytesPerReplicatedAbsent  = 158
 	bytesPerFilter            = 192
@@ -163,19 +163,27 @@ func TestBytesPerAbsentSession(t *testing.T) {
 	if alone.Rerun(t) {
 		return
 	}
+	const n = 1500
 	b := startBroker(t)
-	withinBudget(t, bytesForEach(t, 1500, func(i int) {
+	enrol := func(i int) {
 		c := b.connect(device(i), true)
 		c.subscribe(t, "commands/"+device(i))
 		c.close()
-	}, func() {
-		require.Eventually(
-			t,
-			func() bool { return b.Metrics().ConnectionsOpen == 0 },
-			time.Minute,
-			time.Millisecond,
-		)
-	}), bytesPerAbsentSession)
+	}
+	enrol(n) // the first one also allocates what all share
+	before := inUse(t)
+	for i := range n {
+		enrol(i)
+	}
+	// A session falls asleep a second or two after its client has left, and only then is small.
+	cost := math.Inf(1)
+	for end := time.Now().Add(time.Minute); time.Now().Before(end); time.Sleep(time.Second / 10) {
+		cost = (inUse(t) - before) / n
+		if cost <= bytesPerAbsentSession*1.1 {
+			break
+		}
+	}
+	withinBudget(t, cost, bytesPerAbsentSession)
 }
 
 // noNode ignores what the replicated state reports.
