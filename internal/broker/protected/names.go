@@ -4,10 +4,10 @@
 package protected
 
 import (
-	"maps"
-	"slices"
 	"errors"
 	"fmt"
+	"maps"
+	"slices"
 	"strings"
 
 	"github.com/shoalmq/shoal/topics"

@@ -32,7 +32,8 @@ const SpaceCluster = "cluster"
 // GenerationKey is the key of the cluster's generation in SpaceCluster.
 var GenerationKey = []byte("generation")
 
-// SpaceBodies has the payloads and the broadcasts that several sessions of a single broker wait for.
+// SpaceBodies has the payloads and the broadcasts for which several sessions of a single broker
+// wait.
 const SpaceBodies = "bodies"
 
 // CanaryPrefix and the name of a node are the name of the Space of its first canary.

@@ -28,7 +28,7 @@ func broadcastID(number uint64) session.ID { return session.ID{Number: number} }
 type Broadcasts struct {
 	kv.Storage
 	bodies *Bodies
-	// inUse is set once a session has had a list. Until then, reading a page needs no search for one.
+	// inUse is set once a session has had a list. Until then, reading a page needs no search.
 	inUse atomic.Bool
 	cache [cachedBroadcasts]atomic.Pointer[broadcast] // by number
 	// doubtful is how many of the next Ops a failed Commit may have applied. Only Commit uses it.

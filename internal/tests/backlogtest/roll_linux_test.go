@@ -10,7 +10,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
 	"github.com/shoalmq/shoal/packets"
@@ -37,13 +36,13 @@ func TestFullFleetFitsAfterARoll(t *testing.T) {
 		require.NotEmpty(t, admitted)
 		d.report("%d sessions are admitted", len(admitted))
 		for i, n := range d.nodes {
-			assert.NoError(t, n.terminate(), "node %d stops", i)
+			require.NoError(t, n.terminate(), "node %d stops", i)
 			n.start()
 			require.NoError(t, retry(patience, n.serves), "node %d has restarted", i)
 			d.report("node %d has restarted", i)
 		}
 		for i, n := range d.nodes {
-			assert.NoError(t, retry(recovery, n.serves), "node %d after the roll", i)
+			require.NoError(t, retry(recovery, n.serves), "node %d after the roll", i)
 		}
 		for i, id := range admitted {
 			finds := func() error { return d.node(i).findsSession(id) }
