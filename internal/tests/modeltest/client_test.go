@@ -5,6 +5,7 @@ import (
 	"cmp"
 	"fmt"
 	"net"
+	"slices"
 	"strings"
 	"sync"
 	"time"
@@ -66,11 +67,22 @@ func (in *inbox) add(e event) {
 	syncx.Notify(in.arrived)
 }
 
+// take returns the new events. Of those at the same time, the ones of connections that were given
+// up come first. The broker has written them first, but their readers run in any order.
 func (in *inbox) take() []event {
 	in.mu.Lock()
 	defer in.mu.Unlock()
 	events := in.events
 	in.events = nil
+	rank := func(e event) int {
+		if e.conn != nil && e.conn.givenUp {
+			return 0
+		}
+		return 1
+	}
+	slices.SortStableFunc(events, func(a, b event) int {
+		return cmp.Or(a.at.Compare(b.at), rank(a)-rank(b))
+	})
 	return events
 }
 

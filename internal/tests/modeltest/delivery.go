@@ -43,6 +43,7 @@ type delivery struct {
 	dropped  bool   // the broker has counted a drop for it
 	gap      string // names the gap if the broker should not send it at all
 	inDoubt  bool   // after a fault, the broker may not know whether it has sent it
+	unreadAs uint16 // its Packet Identifier on a connection that the client had given up, or 0
 	// late is set for a retained message whose client a crash has hit. It may follow later messages.
 	late bool
 	// resumed is set if it has come about before the present connection.
@@ -86,6 +87,16 @@ func (m *Model) add(s *session, d *delivery) {
 func (s *session) inFlight(id uint16) *delivery {
 	for _, d := range s.deliveries {
 		if d.packetID == id && (d.state == sent || d.state == released) {
+			return d
+		}
+	}
+	return nil
+}
+
+// unread returns the QoS 2 delivery that only the broker knows to have an identifier, or nil.
+func (s *session) unread(id uint16) *delivery {
+	for _, d := range s.deliveries {
+		if d.unreadAs == id && d.qos == 2 && d.state == queued {
 			return d
 		}
 	}
@@ -327,6 +338,9 @@ func (m *Model) pubRecSent(s *session, p *packets.PubRec) {
 func (m *Model) gotPubRel(s *session, p *packets.PubRel) error {
 	c := s.conn
 	d := s.inFlight(p.PacketID)
+	if d == nil {
+		d = s.unread(p.PacketID)
+	}
 	_, open := c.open[p.PacketID]
 	switch {
 	case len(c.pubRels) > 0 && c.pubRels[0] == p.PacketID: // [MQTT-4.6.0-4]
@@ -357,7 +371,10 @@ func (m *Model) pubCompSent(s *session, p *packets.PubComp) {
 func (m *Model) Unread(client string, p *packets.Publish) {
 	if s := m.sessions[client]; s != nil {
 		for _, d := range s.deliveries {
-			d.inDoubt = d.inDoubt || bytes.Equal(d.msg.Payload, p.Payload)
+			if bytes.Equal(d.msg.Payload, p.Payload) {
+				d.inDoubt = true
+				d.unreadAs = p.PacketID
+			}
 		}
 	}
 	for _, g := range m.shared {
