@@ -80,3 +80,31 @@ func TestUnreadSessionGetsTheSubscriptionsOfTheStore(t *testing.T) {
 	s := read(storedWith("both", "store"))
 	require.Equal(t, []string{"both", "store"}, slices.Sorted(maps.Keys(s.EncodedSubscriptions())))
 }
+
+// After a start, the first message for all devices must not leave a set and a timer with each.
+func TestUnreadSessionRemembersMessagesOnlyIfACopyCanCome(t *testing.T) {
+	for nothingRerouted, remembered := range map[bool]int{false: 1, true: 0} {
+		n := newTestNode(t, "x")
+		useSharedStore(n.clusterNode)
+		o := fsm.Placement{Owner: "self", Epoch: 3, MovedEpoch: 3, FailoverIndex: 9}
+		in := &engine.FailoverSession{ClientID: "m", Placement: o, Stored: storedWith("t")}
+		n.reader.workers = loaders // so that none is started
+		n.reader.isWatched = true
+		n.Adopt(in, n.BeginAdoption())
+		s := n.b.Sessions().Get("m")
+		u := s.Unread()
+
+		batch := n.b.NewBatch()
+		m := &core.Message{ID: engine.MsgID{Origin: 9, Number: 1}, TopicName: "t", QoS: 1}
+		batch.BeginWaiting(m, sequence.ID{}, false)
+		n.b.RouteToSessions(batch)
+		batch.Release()
+		in.NothingRerouted = nothingRerouted
+		u.Fill(in)
+		u.FinishRestore()
+		stopExpiry(s)
+
+		require.Equal(t, 1, s.Queue().Len())
+		require.Len(t, s.Internals().Seen(), remembered)
+	}
+}

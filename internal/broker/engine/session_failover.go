@@ -147,6 +147,7 @@ func (s *Session) FinishRestore() {
 	if !s.enter(PhaseOwned) {
 		return
 	}
+	copiesMayCome := s.unread == nil || !s.unread.nothingRerouted
 	s.unread = nil
 	s.setDurable(true)
 	s.dropGroupDuplicates()
@@ -156,8 +157,11 @@ func (s *Session) FinishRestore() {
 			seen := s.hasSeen(e.Msg.ID) // it may be paged
 			had := (seen && e.Share == "") || s.hasQueued(&e.Entry) ||
 				(i == 0 && s.isBelowWatermark(e.Msg))
-			if !had || s.isForFurtherSubscription(&e.Entry, e.filter) {
-				s.pushCollected(&e.Entry)
+			if had && !s.isForFurtherSubscription(&e.Entry, e.filter) {
+				continue
+			}
+			s.pushCollected(&e.Entry)
+			if copiesMayCome || i == 0 || e.filter != "" {
 				s.markSeenFor(&e.Entry, e.filter)
 			}
 		}

@@ -129,6 +129,7 @@ func (u *UnreadSession) Fill(in *FailoverSession) {
 	if !in.Placement.Creator.Known {
 		s.setCreator(in.Stored.Creator())
 	}
+	u.nothingRerouted = in.NothingRerouted
 	s.restoreContents(in)
 	s.countInQuota()
 	s.dropRepetitions(in.Unrecorded())
