@@ -227,7 +227,7 @@ func (f *fleet) restart(messages int) {
 		f.letReturn(f.nodes, messages)
 	})
 	f.note("all nodes restart, with %d messages for each device: %.1f s", messages, c.seconds)
-	f.step("the other sessions are restored", nil, func() {
+	f.step("all sessions are counted", nil, func() {
 		for end := time.Now().Add(patience); f.sessions() < *devices; time.Sleep(time.Second / 4) {
 			require.True(f.t, time.Now().Before(end), "sessions are missing")
 		}
