@@ -435,7 +435,7 @@ func setEpoch(s *engine.Session, epoch uint64) { *s.Internals().Epoch = epoch }
 func enterPhase(s *engine.Session, p engine.Phase) { s.Internals().Enter(p) }
 
 // beginMove makes messages for a session wait until its move is committed.
-func beginMove(s *engine.Session) { allocate(s.Internals().Move) }
+func beginMove(s *engine.Session) { allocate(s.Internals().Move()) }
 
 // redeliverGroups gives the messages of a session's groups to other members, as a disconnect does.
 func redeliverGroups(s *engine.Session) { s.Internals().RedeliverGroups() }

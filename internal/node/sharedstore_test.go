@@ -244,7 +244,7 @@ func TestSessionThatIsMovingIsWrittenAgain(t *testing.T) {
 			*s.Internals().Phase = p
 			*s.Internals().Durable = p != engine.PhaseRestoring
 			*s.Internals().Expiry = 60
-			*s.Internals().DisconnectedAt = n.b.Now()
+			*s.Internals().DisconnectedAt = n.b.Nano()
 			s.Queue().Resume(core.Entry{Seq: 1, QoS: 1, Msg: &core.Message{TopicName: "t"}})
 			n.register(s)
 			_, err := n.RewriteSessions(t.Context(), "")

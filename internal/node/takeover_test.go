@@ -108,7 +108,7 @@ func TestArrivingSessionHasOnlyWhatWasTransferred(t *testing.T) {
 // next owner has collected both, and must not queue the dropped one behind the later one.
 func TestMessageThatWasDroppedDuringAMoveStaysDropped(t *testing.T) {
 	m := newSessionMove(t)
-	allocate(m.old.Internals().Offered)
+	allocate(m.old.Internals().Offered())
 	limits := *m.old.Internals().Limits.Internals().Core
 	limits.QueuedBytes = 5000
 	m.old.Queue().SetLimits(&limits)
@@ -170,7 +170,7 @@ func fetchFromX(n *testNode, asked func(kind byte, old *engine.Session)) (s *eng
 		asked(kind, old)
 		switch kind {
 		case membership.CallOffer:
-			allocate(old.Internals().Offered)
+			allocate(old.Internals().Offered())
 			*old.Internals().Duplicates() = nil
 			return codec.AppendUint(codec.AppendUint(membership.NewAnswer(engine.AnswerSession), 60), 0), nil
 		case membership.CallFetch:
@@ -231,7 +231,7 @@ func TestPreviousOwnerStoresWhatWasCollected(t *testing.T) {
 		useSharedStore(n.clusterNode)
 		_, kinds := fetchFromX(n, func(kind byte, _ *engine.Session) {
 			if kind == membership.CallStoreRouted {
-				require.NotNil(t, *n.b.Sessions().Get("m").Internals().Move, "later messages wait for this node")
+				require.NotNil(t, *n.b.Sessions().Get("m").Internals().Move(), "later messages wait for this node")
 			}
 		})
 		require.Equal(t, membership.CallStoreRouted, kinds[len(kinds)-1])
@@ -246,7 +246,7 @@ func TestRepetitionWaitsForTheMove(t *testing.T) {
 	beginMove(m.s)
 	m.repeat(5)
 	m.repeat(6)
-	require.Len(t, (*m.s.Internals().Move).Internals().Waits, 2)
+	require.Len(t, (*m.s.Internals().Move()).Internals().Waits, 2)
 	m.s.EndMove(packets.Success)
 }
 
@@ -279,7 +279,7 @@ func TestMessagesDoNotWaitForAMoveThatIsNotProposed(t *testing.T) {
 	m.install()
 	beginMove(m.s)
 	m.repeat(5)
-	a := (*m.s.Internals().Move).Internals().Waits[0]
+	a := (*m.s.Internals().Move()).Internals().Waits[0]
 	m.s.Internals().Disown(engine.PhaseEvicted)
 	owners := sharedPlacement{n: m.here.clusterNode}
 	require.ErrorIs(t, owners.commitMove(t.Context(), m.s, fsm.Move{}), engine.ErrSuperseded)

@@ -1,9 +1,6 @@
 package chunks
 
-import (
-	"sort"
-	"strings"
-)
+import "strings"
 
 // A chunk is a sequence of entries in the order of their keys. An entry has the length of its key
 // and of its value as varints, and then the two.
@@ -33,34 +30,56 @@ func readLength(s string) (n int, rest string) {
 	}
 }
 
-// cut returns the entries of a chunk before a key and after it, and the value of the key.
-func cut(chunk, key string) (before, value, after string, found bool) {
-	// To pass over an entry costs far less than to compare its key. So each round passes over many
-	// entries, and then searches among these.
-	var starts [64]int
-	at := 0
-	for at < len(chunk) {
-		n := 0
-		for ; n < len(starts) && at < len(chunk); n++ {
-			starts[n] = at
-			if keyLen, valueLen := chunk[at], chunk[at+1]; keyLen|valueLen < 0x80 {
-				at += 2 + int(keyLen) + int(valueLen)
-			} else {
-				_, _, rest := next(chunk[at:])
-				at = len(chunk) - len(rest)
-			}
-		}
-		i := sort.Search(n, func(i int) bool { return firstKey(chunk[starts[i]:]) >= key })
-		if i == n {
-			continue
-		}
-		before, after = chunk[:starts[i]], chunk[starts[i]:]
-		if k, v, rest := next(after); k == key {
-			return before, v, rest, true
-		}
-		return before, "", after, false
+// skip returns the offset of the entry that follows the one at an offset.
+func skip(chunk string, offset int) int {
+	if keyLen, valueLen := chunk[offset], chunk[offset+1]; keyLen|valueLen < 0x80 {
+		return offset + 2 + int(keyLen) + int(valueLen)
 	}
-	return chunk, "", "", false
+	_, _, rest := next(chunk[offset:])
+	return len(chunk) - len(rest)
+}
+
+// findEntry returns the offset of the last entry whose key is not greater than key, or else 0. It
+// begins at the offset from, if the key there is not too great.
+func findEntry(chunk, key string, from int) int {
+	if from > 0 && firstKey(chunk[from:]) > key {
+		from = 0
+	}
+	// To pass over an entry costs far less than to compare its key. So the steps double until one
+	// is too long, and then halve.
+	grows := true
+	for step := 1; step > 0 && from < len(chunk); {
+		to := from
+		for i := 0; i < step && to < len(chunk); i++ {
+			to = skip(chunk, to)
+		}
+		if to < len(chunk) && firstKey(chunk[to:]) <= key {
+			from = to
+		} else {
+			grows = false
+		}
+		if grows {
+			step *= 2
+		} else {
+			step /= 2
+		}
+	}
+	return from
+}
+
+// cut returns the entries of a chunk before a key and after it, and the value of the key. offset is
+// the result of findEntry.
+func cut(chunk, key string, offset int) (before, value, after string, found bool) {
+	if chunk == "" {
+		return "", "", "", false
+	}
+	switch k, v, rest := next(chunk[offset:]); {
+	case k == key:
+		return chunk[:offset], v, rest, true
+	case k < key:
+		return chunk[:len(chunk)-len(rest)], "", rest, false
+	}
+	return "", "", chunk, false
 }
 
 // divide halves entries until each part fits into a chunk. None of them is larger than a chunk.

@@ -32,7 +32,7 @@ type Map struct {
 	len, bytes int
 	// tail has the bytes of the last chunk that has grown at the end of the Map, and room for more.
 	tail []byte
-	// recent is the last result of find, with the block in its upper half. It may be out of date.
+	// recent is the last result of find. Its chunk may be out of date, but only with the offset 0.
 	recent atomic.Uint64
 }
 
@@ -42,8 +42,16 @@ type block struct {
 	generation uint64
 }
 
-// position names a chunk.
-type position struct{ block, chunk int }
+// position names a chunk, and an entry by its offset in that chunk.
+type position struct{ block, chunk, offset int }
+
+func (at position) pack() uint64 {
+	return uint64(at.block)<<32 | uint64(at.chunk)<<16 | uint64(at.offset)
+}
+
+func unpack(n uint64) position {
+	return position{block: int(n >> 32), chunk: int(uint16(n >> 16)), offset: int(uint16(n))}
+}
 
 // Len returns the number of entries.
 func (m *Map) Len() int {
@@ -66,7 +74,8 @@ func (m *Map) Get(key string) (value string, ok bool) {
 	if m.len == 0 {
 		return "", false
 	}
-	_, value, _, ok = cut(m.chunk(m.find(key)), key)
+	at := m.find(key)
+	_, value, _, ok = cut(m.chunk(at), key, at.offset)
 	return value, ok
 }
 
@@ -78,7 +87,7 @@ func (m *Map) Put(key, value string) (old string, replaced bool) {
 		m.blocks = []block{{chunks: []string{""}, generation: m.generation}}
 	}
 	at := m.find(key)
-	before, old, after, replaced := cut(m.chunk(at), key)
+	before, old, after, replaced := cut(m.chunk(at), key, at.offset)
 	if replaced && old == value {
 		return old, true
 	}
@@ -135,7 +144,7 @@ func (m *Map) Delete(key string) (old string, found bool) {
 		return "", false
 	}
 	at := m.find(key)
-	before, old, after, found := cut(m.chunk(at), key)
+	before, old, after, found := cut(m.chunk(at), key, at.offset)
 	if !found {
 		return "", false
 	}
@@ -159,6 +168,7 @@ func (m *Map) Clear() {
 	defer m.mu.Unlock()
 	m.blocks = nil
 	m.tail = nil
+	m.recent.Store(0)
 	m.len = 0
 	m.bytes = 0
 }
@@ -209,7 +219,7 @@ func (m *Map) seek(key string, skipsKey bool) string {
 	}
 	at := m.find(key)
 	chunk := m.chunk(at)
-	before, _, rest, _ := cut(chunk, key)
+	before, _, rest, _ := cut(chunk, key, at.offset)
 	if !skipsKey {
 		rest = chunk[len(before):]
 	}
@@ -217,24 +227,27 @@ func (m *Map) seek(key string, skipsKey bool) string {
 	case rest != "":
 		return rest
 	case at.chunk+1 < len(m.blocks[at.block].chunks):
-		return m.chunk(position{at.block, at.chunk + 1})
+		return m.chunk(position{block: at.block, chunk: at.chunk + 1})
 	case at.block+1 < len(m.blocks):
-		return m.chunk(position{at.block + 1, 0})
+		return m.chunk(position{block: at.block + 1})
 	}
 	return ""
 }
 
 func (m *Map) chunk(at position) string { return m.blocks[at.block].chunks[at.chunk] }
 
-// find returns the last chunk whose first key is not greater than key, or else the first chunk.
+// find returns the last entry whose key is not greater than key, or else the first entry.
 // It tries its last result first, since a key is often read and then written, or keys come in
 // order.
 func (m *Map) find(key string) position {
-	recent := m.recent.Load()
-	at := position{int(recent >> 32), int(uint32(recent))}
+	recent := unpack(m.recent.Load())
+	at := recent
 	if !m.covers(at, key) {
 		at = m.search(key)
-		m.recent.Store(uint64(at.block)<<32 | uint64(at.chunk))
+	}
+	at.offset = findEntry(m.chunk(at), key, at.offset)
+	if at != recent {
+		m.recent.Store(at.pack())
 	}
 	return at
 }
@@ -274,6 +287,7 @@ func (m *Map) search(key string) (at position) {
 
 // replace replaces n chunks of one block by those of list that are not empty.
 func (m *Map) replace(at position, n int, list ...string) {
+	m.recent.Store(position{block: at.block, chunk: at.chunk}.pack())
 	b := &m.blocks[at.block]
 	if b.generation != m.generation {
 		*b = block{slices.Clone(b.chunks), m.generation}

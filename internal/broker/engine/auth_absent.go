@@ -62,7 +62,7 @@ func (s *Session) noteUnchecked(e *core.Entry) {
 
 // mayCheckAbsent reports whether a check could change anything. The caller holds s.mu.
 func (s *Session) mayCheckAbsent() bool {
-	mayFind := s.b.access.FindPrincipal != nil && s.creator.Known
+	mayFind := s.b.access.FindPrincipal != nil && s.creator.get().Known
 	return mayFind || s.restrictions != nil || s.lastPrincipal() != nil
 }
 
@@ -118,7 +118,7 @@ func (s *Session) checkAbsent() {
 	s.checkDue = true // it stays live
 	old, stamp := s.restrictions, s.rightsStamp
 	last := s.lastPrincipal()
-	creator := s.creator
+	creator := s.creator.get()
 	absent := s.conn == nil
 	s.mu.Unlock()
 	var r rights

@@ -127,3 +127,32 @@ func (b *Broker) endSessionOf(ctx context.Context, id string, creator fsm.Creato
 	}
 	return nil
 }
+
+// compactCreator is an fsm.Creator in less than half of the memory. Most have only a name.
+type compactCreator struct {
+	name string
+	rest *fsm.Creator // never changed; nil if it would be empty
+}
+
+var knownCreator = fsm.Creator{Known: true}
+
+func (c *compactCreator) get() (creator fsm.Creator) {
+	if c.rest != nil {
+		creator = *c.rest
+	}
+	creator.Name = c.name
+	return creator
+}
+
+func (c *compactCreator) set(creator fsm.Creator) {
+	c.name = creator.Name
+	creator.Name = ""
+	switch creator {
+	case fsm.Creator{}:
+		c.rest = nil
+	case knownCreator:
+		c.rest = &knownCreator
+	default:
+		c.rest = new(creator)
+	}
+}

@@ -97,7 +97,7 @@ func (s *Session) Copy() (c *SessionCopy, ok bool) {
 	}
 	c.Expiry = s.expiry
 	c.DisconnectedAt = s.disconnectedUnix()
-	c.Creator = s.creator
+	c.Creator = s.creator.get()
 	c.Received = s.queue.Unreleased()
 	for sub := range s.subs.All() {
 		c.Subscriptions = append(c.Subscriptions, SubscriptionCopy{packets.Subscription{
@@ -291,9 +291,9 @@ func (b *Broker) importSession(id string, stored *fsm.Session) {
 	s := b.newSession(id)
 	s.setCreator(stored.Creator())
 	s.expiry = stored.Expiry
-	s.disconnectedAt = b.Now()
+	s.disconnectedAt = b.Nano()
 	if stored.DisconnectedAt != 0 {
-		s.disconnectedAt = time.Unix(stored.DisconnectedAt, 0)
+		s.disconnectedAt = time.Unix(stored.DisconnectedAt, 0).UnixNano()
 	}
 	for _, e := range stored.Entries {
 		s.queue.Resume(e)
@@ -344,7 +344,7 @@ func (s *Session) ImportEntries(entries []core.Entry, last uint64) error {
 	switch {
 	case s.phase == PhaseEnded:
 		return nil
-	case s.phase != PhaseOwned || s.offered != nil || s.IsOutdated():
+	case s.phase != PhaseOwned || s.readExtras().offered != nil || s.IsOutdated():
 		return fmt.Errorf("the client %q has connected meanwhile", s.clientID)
 	}
 	for _, e := range entries {

@@ -247,12 +247,12 @@ func (a *attachment) link() {
 	s.will = a.will
 	s.epoch, s.servedEpoch = a.epoch, a.epoch
 	creator := a.creator
-	if first := s.creator; first.Known || first.Tenant != "" {
+	if first := s.creator.get(); first.Known || first.Tenant != "" {
 		creator.Known = first.Known
 		creator.Name = first.Name
 		creator.Tenant = first.Tenant
 	}
-	s.creator = creator
+	s.creator.set(creator)
 	s.limits = c.limits
 	if s.expiry == 0 && c.local == nil && c.limits.clean != nil {
 		s.limits = c.limits.clean
@@ -471,7 +471,7 @@ func (s *Session) setCreator(c fsm.Creator) {
 	if s.own != nil {
 		c.Tenant = "" // earlier releases have stored one
 	}
-	s.creator = c
+	s.creator.set(c)
 	if c.Queue == (fsm.QueueLimits{}) {
 		return
 	}
@@ -488,7 +488,7 @@ func (s *Session) setCreator(c fsm.Creator) {
 func (s *Session) createdBy() fsm.Creator {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return s.creator
+	return s.creator.get()
 }
 
 // ErrSuperseded refuses a CONNECT while the client has connected to another node at the same

@@ -318,8 +318,8 @@ func (s *Session) deliverQueued(batch *Batch, sub *Subscription, e *core.Entry,
 	if !admitted {
 		return refused
 	}
-	if s.move != nil && batch.routed.durability != ack.DurabilityMemory {
-		s.move.await(&batch.routed)
+	if m := s.readExtras().move; m != nil && batch.routed.durability != ack.DurabilityMemory {
+		m.await(&batch.routed)
 	}
 	if s.unread != nil {
 		s.unread.await(&batch.routed)

@@ -75,19 +75,19 @@ func formatOfSession(t *testing.T, f *formattest.File) {
 	s := b.newSession("client")
 	e := formattest.Entry()
 	s.expiry = 201
-	s.disconnectedAt = time.Unix(202, 0)
+	s.disconnectedAt = time.Unix(202, 0).UnixNano()
 	s.epoch = 203
-	s.creator = fsm.Creator{
+	s.creator.set(fsm.Creator{
 		Known: true, Name: "name", Tenant: "tenant",
 		Queue: fsm.QueueLimits{Messages: 204, Bytes: 205},
-	}
+	})
 	op := localMetaOp(t.Context(), s)
 	f.Op("session of a single broker", op.Space, op.Key, op.Value)
 	load("session in a shared store", s.MetaOp())
 	load("state of an entry", StateOp("client", e))
 	load("entry", EntryOp("client", e))
 	require.Equal(t, *e, loader.Session.Entries[0])
-	require.Equal(t, s.creator, loader.Session.Creator())
+	require.Equal(t, s.creator.get(), loader.Session.Creator())
 	require.Equal(t, []any{s.expiry, int64(202), s.epoch},
 		[]any{loader.Session.Expiry, loader.Session.DisconnectedAt, loader.Session.Epoch})
 	backlog := fsm.Backlog{LastPaged: 211, InDoubt: 212, Newer: 213, Older: 214, Since: 215}

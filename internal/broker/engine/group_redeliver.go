@@ -73,7 +73,7 @@ func (s *Session) redeliverReplicated() (waits bool) {
 // begin then: messages that no other member takes come back, so some would always be on their way.
 // The caller holds s.mu.
 func (s *Session) holdsUpMove() bool {
-	return s.offered != nil && s.readExtras().quiescent != nil && !s.isQuiescent()
+	return s.readExtras().offered != nil && s.readExtras().quiescent != nil && !s.isQuiescent()
 }
 
 // redeliverTail redelivers the entries in memory when the sweep has ended. It reserves them at

@@ -102,7 +102,7 @@ func (s *Session) connFacts() connFacts {
 	case s.lastConn != nil:
 		return *s.lastConn
 	}
-	return connFacts{user: storedPrincipal(s.creator.Name).Name}
+	return connFacts{user: storedPrincipal(s.creator.get().Name).Name}
 }
 
 // state returns view.Connected or view.Disconnected.
@@ -142,17 +142,9 @@ func (s *Session) summary() (view.Client, net.Addr) {
 		Dropped: s.history.Load().TotalDropped(),
 	}
 	if s.conn == nil {
-		c.DisconnectedAt = s.shownDisconnectedAt()
+		c.DisconnectedAt = s.b.clock.Show(s.disconnectedAt)
 	}
 	return c, f.remote
-}
-
-// shownDisconnectedAt returns disconnectedAt in wall time. The caller holds s.mu.
-func (s *Session) shownDisconnectedAt() time.Time {
-	if s.disconnectedAt.IsZero() {
-		return time.Time{}
-	}
-	return s.b.clock.Show(s.disconnectedAt.UnixNano())
 }
 
 // timeOf converts Unix nanoseconds, of which 0 means none.
@@ -167,7 +159,7 @@ func timeOf(nano int64) time.Time {
 func (s *Session) Detail(payloads bool) view.ClientDetail {
 	s.mu.Lock()
 	d := view.ClientDetail{
-		Tenant: s.creator.Tenant, QueueLimit: s.limits.QueuedMessages,
+		Tenant: s.creator.get().Tenant, QueueLimit: s.limits.QueuedMessages,
 		QueueBytesLimit: s.limits.QueuedBytes,
 	}
 	var remote net.Addr
@@ -188,7 +180,7 @@ func (s *Session) Detail(payloads bool) view.ClientDetail {
 	} else {
 		d.DisconnectReason = s.connFacts().endedBecause
 		if s.expiry != NeverExpires {
-			d.ExpiresAt = s.shownDisconnectedAt().Add(time.Duration(s.expiry) * time.Second)
+			d.ExpiresAt = d.DisconnectedAt.Add(time.Duration(s.expiry) * time.Second)
 		}
 	}
 	w := s.will

@@ -100,7 +100,7 @@ func (s *Session) mayChange() error {
 		return errs.ErrNotServing
 	case !s.isValid() || s.phase.collects() || s.isMoving():
 		return ErrSessionBusy
-	case s.offered == nil || s.conn != nil || !cl.MoveMayCommit(s.offered.at):
+	case !s.isOffered():
 		return nil
 	}
 	if p := cl.State().Placement(s.clientID); p != nil && p.Node == cl.Name() {

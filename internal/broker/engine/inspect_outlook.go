@@ -155,8 +155,8 @@ func (s *Session) ask(ctx context.Context, r *AccessRequest) AccessAnswer {
 	s.mu.Lock()
 	f := s.connFacts()
 	p := s.lastPrincipal()
-	known := p != nil || s.lastConn != nil || s.creator.Known
-	realm := storedPrincipal(s.creator.Name).Realm
+	known := p != nil || s.lastConn != nil || s.creator.get().Known
+	realm := storedPrincipal(s.creator.get().Name).Realm
 	s.mu.Unlock()
 	switch {
 	case isReserved(s.clientID):

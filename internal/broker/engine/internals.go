@@ -39,10 +39,10 @@ type SessionInternals struct {
 	Expiry                  *uint32
 	Epoch                   *uint64
 	Durable                 *bool
-	DisconnectedAt          *time.Time
+	DisconnectedAt          *int64
 	Subs                    *sorted.Set[*Subscription]
 	ExpiresAt               *int64
-	Offered                 **transferOffer
+	Offered                 func() **transferOffer
 	Duplicates              func() *[]MsgID
 	PhaseData               func() *PhaseData
 	Changes                 *any
@@ -51,7 +51,7 @@ type SessionInternals struct {
 	Watermarks              func() *map[Stream]uint64
 	LastTransferred         *uint64
 	Fence                   *kv.Fence
-	Move                    **pendingMove
+	Move                    func() **pendingMove
 	Limits                  *activeLimits
 	SendQueued              func(now int64)
 	Send                    func(c *Conn, now int64)
@@ -97,7 +97,7 @@ func (s *Session) Internals() SessionInternals {
 		DisconnectedAt:          &s.disconnectedAt,
 		Subs:                    &s.subs,
 		ExpiresAt:               &s.expiresAt,
-		Offered:                 &s.offered,
+		Offered:                 func() **transferOffer { return &s.ensureExtras().offered },
 		Duplicates:              func() *[]MsgID { return &s.ensureExtras().duplicates },
 		PhaseData:               func() *PhaseData { return &s.ensureExtras().PhaseData },
 		Changes:                 &s.changes,
@@ -106,7 +106,7 @@ func (s *Session) Internals() SessionInternals {
 		Watermarks:              func() *map[Stream]uint64 { return &s.ensureExtras().watermarks },
 		LastTransferred:         &s.lastTransferred,
 		Fence:                   &s.fence,
-		Move:                    &s.move,
+		Move:                    func() **pendingMove { return &s.ensureExtras().move },
 		Limits:                  s.limits,
 		SendQueued:              s.sendQueued,
 		Send:                    s.send,

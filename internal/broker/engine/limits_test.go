@@ -143,7 +143,7 @@ func TestSessionCountsForItsTenantOnceThatIsKnown(t *testing.T) {
 	}
 	all := [3]int64{1, 1, int64(s.queue.Bytes())}
 	require.Equal(t, all, used(&b.totals.Whole))
-	s.creator = fsm.Creator{Known: true, Name: "ann", Tenant: "acme"}
+	s.creator.set(fsm.Creator{Known: true, Name: "ann", Tenant: "acme"})
 	s.countInQuota()
 	acme := b.totals.Open("acme")
 	require.Equal(t, all, used(&b.totals.Whole))

@@ -105,7 +105,7 @@ func (s *Session) countInQuota() {
 	if s.cleared != nil {
 		return
 	}
-	a := s.openAccount(s.creator.Tenant)
+	a := s.openAccount(s.creator.get().Tenant)
 	if a == s.charge.account {
 		s.b.totals.Close(a) // the session already has the account open
 	} else {

@@ -37,7 +37,7 @@ func TestDropAtASharedLimitMovesWithTheSession(t *testing.T) {
 	defer func() { require.NoError(t, b.Shutdown(t.Context())) }()
 	s := b.newSession("client")
 	s.countInQuota()
-	s.offered = new(transferOffer)
+	s.ensureExtras().offered = new(transferOffer)
 	batch := b.NewBatch()
 	defer batch.Release()
 	m := &core.Message{

@@ -203,7 +203,7 @@ func (s *Session) reviewOwn() {
 	o.listed = s.b.own.isListed(s.clientID) || s.isNamed()
 	kind, _ := splitOwn(s.clientID)
 	forgotten := kind == ownSubscription && !o.listed && s.conn == nil &&
-		!s.disconnectedAt.IsZero() && s.b.Now().Sub(s.disconnectedAt) > unusedAfter
+		s.disconnectedAt != 0 && time.Duration(s.b.Nano()-s.disconnectedAt) > unusedAfter
 	o.unused = forgotten || s.b.own.isRemoved(s.clientID)
 	o.parts.Most = quota.Size{Len: s.limits.QueuedMessages, Bytes: s.limits.QueuedBytes}
 	if o.unused {

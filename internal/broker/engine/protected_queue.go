@@ -131,7 +131,7 @@ func (s *Session) takeQueueLimits() {
 	if s.conn != nil && s.expiry == 0 && general.clean != nil {
 		general = general.clean
 	}
-	ofClient := s.creator.Queue
+	ofClient := s.creator.get().Queue
 	l := s.limits.Limits
 	l.QueuedMessages = cmp.Or(int(ofClient.Messages), general.QueuedMessages)
 	l.QueuedBytes = cmp.Or(int(ofClient.Bytes), general.QueuedBytes)

@@ -213,17 +213,17 @@ func (s *Session) RefusesInSequence(batch *Batch, e *core.Entry, failed bool) bo
 	cl := s.b.cluster
 	id := batch.routed.sequence
 	switch {
-	case s.offered != nil && s.conn == nil && cl.MoveMayCommit(s.offered.at) &&
+	case s.isOffered() &&
 		!s.b.journalOf(s.clientID).KVWriter().Full():
 		// While the store fails, the publisher gets an error nevertheless.
-		return cl.failedSequences.HadAt(id, s.offered.failedSequences)
+		return cl.failedSequences.HadAt(id, s.extras.offered.failedSequences)
 	case s.stores(e) && (failed || s.b.isStoreFailing(s.clientID)):
 		cl.failedSequences.Add(id)
 	case !cl.failedSequences.Has(id) || (!s.stores(e) && s.expiry == 0):
 		return false
 	}
-	if s.offered != nil {
-		s.offered.failedSequences = cl.failedSequences.Now()
+	if offered := s.readExtras().offered; offered != nil {
+		offered.failedSequences = cl.failedSequences.Now()
 	}
 	return true
 }

@@ -19,7 +19,7 @@ import (
 // Session is a client's session on this node while it is live: the protocol state (core), and what
 // the broker knows about it. session_sleep.go says how it becomes a record.
 //
-// With more than 696 bytes, each session would take 64 more, in the allocator's next size class.
+// With more than 632 bytes, each session would take 64 more, in the allocator's next size class.
 //
 // It has no goroutine. The reader of its connection, the readers of publishers, timers and the
 // requests of other nodes all use it with mu held, which guards the fields below it unless their
@@ -69,9 +69,8 @@ type Session struct {
 	charge        charge
 	subs          sorted.Set[*Subscription]
 	will          *Will
-	expiresAt     int64          // its time in Sessions.timers, or 0
-	offered       *transferOffer // nil if no other node has asked for the session
-	replays       *replays       // retained messages that are still to be sent, or nil
+	expiresAt     int64    // its time in Sessions.timers, or 0
+	replays       *replays // retained messages that are still to be sent, or nil
 
 	queue   core.Session
 	shares  int32          // number of shared subscriptions
@@ -82,19 +81,18 @@ type Session struct {
 	// changes belongs to the store, which records there what it has not stored yet; nil if there is
 	// nothing.
 	changes any
-	// move is the move that brings the session here. fence guards this node's writes of the session
-	// to a store that all nodes share. See store_shared.go.
-	move  *pendingMove
+	// fence guards this node's writes of the session to a store that all nodes share. See
+	// store_shared.go.
 	fence kv.Fence
 	// cleared is created when the session ends here, and closed when its subscriptions have been
 	// removed from the index.
 	cleared chan struct{}
-	creator fsm.Creator
+	creator compactCreator
 	epoch   uint64 // of the last claim of the ClientID, in a cluster
 	// servedEpoch is the epoch of the last claim for which this node served the session. It is 0 if
 	// the node has restored the session and no client has resumed it since.
 	servedEpoch    uint64
-	disconnectedAt time.Time
+	disconnectedAt int64      // in Unix nanoseconds; 0 if no client has left it yet
 	oldConn        *Conn      // the previous connection, until it has stopped
 	lastConn       *connFacts // nil until a connection to this node has ended
 	// lastTransferred is the number of the last entry that came with the session from its previous
@@ -113,6 +111,8 @@ func (s *Session) queueSize() quota.Size {
 // member of groups or a protected client. They are guarded by Session.mu.
 type sessionExtras struct {
 	PhaseData
+	offered *transferOffer // nil if no other node has asked for the session
+	move    *pendingMove   // nil unless it brings the session here; see store_shared.go
 	// duplicates are the IDs of messages that were dropped since the offer because the session
 	// already had them, or had no room for them.
 	duplicates []MsgID
@@ -214,7 +214,7 @@ func (s *Session) takeConn() *Conn {
 		s.notifyReplays()
 		s.setOnline(false)
 		s.queue.Detach()
-		s.disconnectedAt = s.b.Now()
+		s.disconnectedAt = s.b.Nano()
 	}
 	return c
 }
@@ -316,7 +316,7 @@ func (c *Conn) detach() (cancelled <-chan struct{}) {
 		s.mu.Unlock()
 		return nil // the client connected again, and closeConn has done the rest
 	}
-	now := s.b.Now()
+	now := s.b.Nano()
 	s.endQoS0(c)
 	s.conn = nil
 	s.notifyReplays()
@@ -331,7 +331,7 @@ func (c *Conn) detach() (cancelled <-chan struct{}) {
 	over := s.expiry == 0
 	if !over {
 		s.startExpiry(time.Duration(s.expiry) * time.Second)
-		s.page(now.UnixNano())
+		s.page(now)
 	}
 	if !over || s.durable {
 		s.LogMeta() // so that a successor knows that nothing more was sent

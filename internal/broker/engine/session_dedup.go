@@ -236,7 +236,7 @@ const MaxDuplicates = 4096
 // recordDuplicate records that a message was dropped because the session has had it. The caller
 // holds s.mu.
 func (s *Session) recordDuplicate(id MsgID) {
-	if s.offered != nil && s.phase != PhaseFetching &&
+	if s.readExtras().offered != nil && s.phase != PhaseFetching &&
 		len(s.readExtras().duplicates) < MaxDuplicates {
 		extras := s.ensureExtras()
 		extras.duplicates = append(extras.duplicates, id)

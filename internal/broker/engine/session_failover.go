@@ -49,7 +49,7 @@ func (cl *Cluster) beginRestore(in *FailoverSession) (old, s *Session) {
 	if earlier := in.Placement.EarlierFailovers; len(earlier) > 0 {
 		s.earlierFailovers = &earlier
 	}
-	s.disconnectedAt = b.Now()
+	s.disconnectedAt = b.Nano()
 	return old, s
 }
 
@@ -82,7 +82,7 @@ func (s *Session) restoreContents(in *FailoverSession) {
 func (s *Session) restoreExpiry(in *FailoverSession) {
 	s.expiry = in.Stored.Expiry
 	if in.Stored.DisconnectedAt != 0 {
-		s.disconnectedAt = time.Unix(in.Stored.DisconnectedAt, 0)
+		s.disconnectedAt = time.Unix(in.Stored.DisconnectedAt, 0).UnixNano()
 	}
 }
 

@@ -93,8 +93,7 @@ func (s *Session) pagingState() *paging {
 // mayPageOut reports whether entries may leave memory. QueueDropOldest needs the oldest one at any
 // time, and a move needs those that have arrived since the offer. The caller holds s.mu.
 func (s *Session) mayPageOut() bool {
-	if s.offered != nil && s.conn == nil && s.b.cluster.MoveMayCommit(s.offered.at) ||
-		s.paging != nil && s.paging.unstored || s.b.keepsSharedBacklogs() {
+	if s.isOffered() || s.paging != nil && s.paging.unstored || s.b.keepsSharedBacklogs() {
 		return false
 	}
 	return s.isPersistent() && !s.limits.core.DropOldest && s.b.pager.store.Pages() &&

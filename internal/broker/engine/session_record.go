@@ -3,7 +3,6 @@ package engine
 import (
 	"net"
 	"strings"
-	"time"
 
 	"github.com/shoalmq/shoal/internal/base/codec"
 	"github.com/shoalmq/shoal/internal/broker/topicrules"
@@ -48,6 +47,9 @@ type references struct {
 
 // takeReferences moves the references out of a session that falls asleep.
 func (s *Session) takeReferences(queue *core.Idle) references {
+	if s.extras != nil {
+		s.extras.offered = nil // the move can no longer commit; see isIdle
+	}
 	s.releaseExtras()
 	refs := references{
 		principal: s.lastPrincipal(), restrictions: s.restrictions, history: s.history.Load(),
@@ -166,7 +168,7 @@ func (s *Session) code(c *codec.Coder, queue *core.Idle) {
 	if codec.Pointer(c, &s.earlierFailovers) {
 		codec.List(c, s.earlierFailovers)
 	}
-	codec.Numbers(c, &s.created, &s.expiresAt)
+	codec.Numbers(c, &s.created, &s.expiresAt, &s.disconnectedAt)
 	codec.Numbers(c, &s.expiry)
 	codec.Numbers(c, &s.began)
 	codec.Numbers(c, &s.rightsStamp)
@@ -175,16 +177,11 @@ func (s *Session) code(c *codec.Coder, queue *core.Idle) {
 	if codec.Pointer(c, &s.sums) {
 		s.sums.Code(c)
 	}
-	if c.Has(!s.disconnectedAt.IsZero()) {
-		nano := s.disconnectedAt.UnixNano()
-		codec.Numbers(c, &nano)
-		s.disconnectedAt = time.Unix(0, nano)
-	}
-	creator := s.creator
+	creator := s.creator.get()
 	c.Flags(&creator.Known)
 	c.Strings(&creator.Name, &creator.Tenant)
 	codec.Numbers(c, &creator.Queue.Messages, &creator.Queue.Bytes)
-	s.creator = creator
+	s.creator.set(creator)
 	if codec.Pointer(c, &s.unread) {
 		c.Flags(&s.unread.nothingRerouted)
 	}

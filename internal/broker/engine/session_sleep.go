@@ -116,7 +116,8 @@ func (s *Session) sleep() (done bool) {
 // work in progress for it then. The caller holds s.mu.
 func (s *Session) isIdle() bool {
 	return s.phase == PhaseOwned && s.expiry > 0 && s.shares == 0 && s.oldConn == nil &&
-		s.move == nil && s.replays == nil && s.changes == nil && !s.storing && !s.checkDue &&
+		s.readExtras().move == nil && s.replays == nil && s.changes == nil &&
+		!s.storing && !s.checkDue &&
 		s.paging.isIdle() && (s.will == nil || s.will.isOver.Load()) && !s.isProtected() &&
 		!s.isAboutToMove() && !s.IsOutdated() && !s.expectsRetained() && !s.b.sleepsNever()
 }

@@ -27,7 +27,7 @@ func TestSessionWakesAsItFellAsleep(t *testing.T) {
 		s := b.newSession("device")
 		s.expiry, s.expiresAt, s.resumed = 60, 1, true
 		s.fence, s.epoch, s.servedEpoch = kv.Fence{Epoch: 2, Step: 3}, 4, 5
-		s.disconnectedAt, s.lastTransferred = time.Unix(6, 7), 8
+		s.disconnectedAt, s.lastTransferred = 7, 8
 		s.paging = &paging{
 			inDoubt: 9, groupInDoubt: 10, counted: 11, restored: 12, watched: 30,
 			backlog: fsm.Backlog{
@@ -73,8 +73,8 @@ func TestSessionWakesAsItFellAsleep(t *testing.T) {
 
 		// A new field belongs in the sample and in the record, or in this list and in isIdle.
 		keepLive := []string{
-			"online", "stalled", "own", "mu", "phase", "checkDue", "conn", "unread", "will", "offered",
-			"replays", "shares", "storing", "changes", "move", "cleared", "oldConn",
+			"online", "stalled", "own", "mu", "phase", "checkDue", "conn", "unread", "will",
+			"replays", "shares", "storing", "changes", "cleared", "oldConn",
 		}
 		was, is := reflect.ValueOf(s).Elem(), reflect.ValueOf(woken).Elem()
 		for i := range was.NumField() {

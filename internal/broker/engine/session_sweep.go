@@ -243,10 +243,16 @@ func (s *Session) nextSweep() *sweep {
 	return nil
 }
 
+// isOffered reports whether the session has been offered to another node, and that move may still
+// commit. The caller holds s.mu.
+func (s *Session) isOffered() bool {
+	offered := s.readExtras().offered
+	return offered != nil && s.conn == nil && s.b.cluster.MoveMayCommit(offered.at)
+}
+
 // isAboutToMove reports whether another node is fetching the session. The caller holds s.mu.
 func (s *Session) isAboutToMove() bool {
-	return s.isMoving() || s.readExtras().quiescent != nil ||
-		s.offered != nil && s.conn == nil && s.b.cluster.MoveMayCommit(s.offered.at)
+	return s.isMoving() || s.readExtras().quiescent != nil || s.isOffered()
 }
 
 // sweepPageSize is the size of the pages of sweeps.

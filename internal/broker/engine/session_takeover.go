@@ -81,8 +81,9 @@ func (s *Session) EncodeOffer() ([]byte, error) {
 	if !s.phase.lives() {
 		return nil, ErrSessionBusy
 	}
-	s.offered = &transferOffer{time.Now(), s.b.cluster.failedSequences.Now(), s.queue.Last()}
-	s.ensureExtras().duplicates = nil
+	extras := s.ensureExtras()
+	extras.offered = &transferOffer{time.Now(), s.b.cluster.failedSequences.Now(), s.queue.Last()}
+	extras.duplicates = nil
 	b := codec.AppendUint(membership.NewAnswer(AnswerSession), uint64(s.expiry))
 	b = codec.AppendUint(b, uint64(s.subs.Len()))
 	var suspended []string
@@ -160,8 +161,9 @@ func (s *Session) encodeTransfer(index, replicated uint64) ([]byte, error) {
 	}
 	// The next owner must see the IDs of all messages that it may have collected too.
 	paged := s.queue.Paged()
+	offered := s.readExtras().offered
 	if len(s.readExtras().duplicates) >= MaxDuplicates ||
-		paged != nil && (s.offered == nil || paged.Through > s.offered.last) {
+		paged != nil && (offered == nil || paged.Through > offered.last) {
 		return membership.NewAnswer(AnswerRetry), nil
 	}
 	b := codec.AppendUint(membership.NewAnswer(AnswerSession), index)

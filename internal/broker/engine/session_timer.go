@@ -126,7 +126,7 @@ func (s *Session) remainingExpiry() time.Duration {
 		return retain.ClockRetryInterval
 	}
 	// The clock of the node that set disconnectedAt may be slightly ahead.
-	return time.Duration(s.expiry)*time.Second - max(0, s.b.Now().Sub(s.disconnectedAt))
+	return time.Duration(s.expiry)*time.Second - max(0, time.Duration(s.b.Nano()-s.disconnectedAt))
 }
 
 // awaitConnect keeps the session until a connection that is being set up is attached. That may take

@@ -3,7 +3,6 @@ package engine
 import (
 	"context"
 	"sync/atomic"
-	"time"
 
 	"github.com/shoalmq/shoal/internal/base/ack"
 	"github.com/shoalmq/shoal/internal/state/record"
@@ -43,7 +42,7 @@ func (ls *localStore) Meta(s *Session) {
 	}
 	write(kv.Op{
 		Space: kv.SpaceSessions, Key: []byte(s.clientID),
-		Value: s.creator.Append(appendMeta(record.New(), s)),
+		Value: s.creator.get().Append(appendMeta(record.New(), s)),
 	})
 }
 
@@ -64,7 +63,7 @@ func (ls *localStore) StoreConnected(ctx context.Context, s *Session, expiry uin
 	if waits && !fails && !isNew {
 		// The session itself changes only when the CONNECT is accepted.
 		since, interval := s.disconnectedAt, s.expiry
-		s.disconnectedAt, s.expiry = time.Time{}, expiry
+		s.disconnectedAt, s.expiry = 0, expiry
 		s.LogMeta()
 		s.disconnectedAt, s.expiry = since, interval
 	}

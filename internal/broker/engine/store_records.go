@@ -191,7 +191,7 @@ var metaKey = []byte{'m'}
 func (s *Session) MetaOp() kv.Op {
 	return kv.Op{
 		Space: SessionSpace(s.clientID), Key: metaKey,
-		Value: codec.AppendUint(s.creator.Append(appendMeta(record.New(), s)), s.epoch),
+		Value: codec.AppendUint(s.creator.get().Append(appendMeta(record.New(), s)), s.epoch),
 	}
 }
 

@@ -172,12 +172,10 @@ func (b *Broker) restoreSessions(ctx context.Context) (uncounted []string, _ err
 		s.setCreator(m.creator)
 		s.expiry = m.expiry
 		s.durable = true
-		s.disconnectedAt = now
+		s.disconnectedAt = now.UnixNano()
 		if m.disconnectedAt != 0 {
-			s.disconnectedAt = time.Unix(m.disconnectedAt, 0)
-		}
-		if s.disconnectedAt.After(now) {
-			s.disconnectedAt = now // a clock that was set back must not prolong the session
+			// A clock that was set back must not prolong the session.
+			s.disconnectedAt = min(s.disconnectedAt, time.Unix(m.disconnectedAt, 0).UnixNano())
 		}
 		if err := b.restoreSession(ctx, s, m.disconnectedAt == 0, &uncounted); err != nil {
 			return nil, fmt.Errorf("session %q: %w", m.id, err)

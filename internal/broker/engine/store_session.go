@@ -153,10 +153,10 @@ func (s *Session) LogMeta() {
 // connected. It is rounded up, so that the session does not expire too early. The caller holds
 // s.mu.
 func (s *Session) disconnectedUnix() int64 {
-	if s.conn != nil || s.disconnectedAt.IsZero() {
+	if s.conn != nil || s.disconnectedAt == 0 {
 		return 0
 	}
-	return s.disconnectedAt.Add(time.Second - 1).Unix()
+	return time.Unix(0, s.disconnectedAt).Add(time.Second - 1).Unix()
 }
 
 // isPersistent reports whether the session is stored and outlives its connection. The caller holds
@@ -302,7 +302,7 @@ func (s *Session) SetChanges(changes any) { s.changes = changes }
 // Meta returns what the replicated log records about the session itself. The caller holds s.mu.
 func (s *Session) Meta() *fsm.Meta {
 	return &fsm.Meta{
-		Expiry: s.expiry, DisconnectedAt: s.disconnectedUnix(), Creator: s.creator,
+		Expiry: s.expiry, DisconnectedAt: s.disconnectedUnix(), Creator: s.creator.get(),
 	}
 }
 

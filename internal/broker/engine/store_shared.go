@@ -97,16 +97,25 @@ func (s *Session) fetchedStored(rest *codec.Reader) {
 func (s *Session) BeginMove() (collected bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.move = new(pendingMove)
+	s.ensureExtras().move = new(pendingMove)
 	return s.queue.Last() > s.lastTransferred
+}
+
+// takeMove returns the move of BeginMove, or nil, and forgets it. The caller holds s.mu.
+func (s *Session) takeMove() *pendingMove {
+	m := s.readExtras().move
+	if m != nil {
+		s.extras.move = nil
+		s.releaseExtras()
+	}
+	return m
 }
 
 // MoveIn writes a session to the shared store whose owner node is now this node. placed is its
 // present Placement, and epoch that of the move.
 func (s *Session) MoveIn(placed *fsm.Placement, epoch uint64) {
 	s.mu.Lock()
-	m := s.move
-	s.move = nil
+	m := s.takeMove()
 	if m == nil || placed == nil || placed.MovedEpoch != epoch || !s.enter(PhaseOwned) {
 		s.mu.Unlock()
 		if m != nil {
@@ -196,8 +205,7 @@ func (m *pendingMove) end() []*ack.Pending {
 // acknowledgements that wait.
 func (s *Session) EndMove(code packets.ReasonCode) {
 	s.mu.Lock()
-	m := s.move
-	s.move = nil
+	m := s.takeMove()
 	s.mu.Unlock()
 	if m == nil {
 		return

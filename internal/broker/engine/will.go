@@ -430,11 +430,12 @@ func (w *Will) Backdate(began time.Time) {
 		return
 	}
 	s.mu.Lock()
-	since, connected := s.disconnectedAt, s.conn != nil
+	since := time.Unix(0, s.disconnectedAt)
+	hasLeft := s.conn == nil && s.disconnectedAt != 0
 	s.mu.Unlock()
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	if !connected && !since.IsZero() && since.Before(began) && w.timer != nil && w.timer.Stop() {
+	if hasLeft && since.Before(began) && w.timer != nil && w.timer.Stop() {
 		w.timer.Reset(since.Add(w.delay).Sub(w.b.Now()))
 	}
 }
