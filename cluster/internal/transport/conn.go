@@ -14,6 +14,7 @@ import (
 
 	"github.com/shoalmq/shoal"
 	"github.com/shoalmq/shoal/cluster/internal/nodecodec"
+	"github.com/shoalmq/shoal/internal/transport/poll"
 )
 
 // preamble is the beginning of every raft connection: a name and a version. It is followed by the
@@ -239,7 +240,7 @@ func (s *streamLayer) Accept() (net.Conn, error) {
 	if err != nil {
 		return nil, err
 	}
-	return &inboundConn{Conn: c, layer: s}, nil
+	return &inboundConn{Conn: poll.Direct(c), layer: s}, nil
 }
 
 // Dial implements raft.StreamLayer. It connects to the node with a name; see byName.
@@ -268,7 +269,7 @@ func (s *streamLayer) Dial(name raft.ServerAddress, timeout time.Duration) (net.
 	if _, err := c.Write(hello); err != nil {
 		return nil, errors.Join(err, c.Close())
 	}
-	d := &outboundConn{Conn: c, layer: s, name: string(name)}
+	d := &outboundConn{Conn: poll.Direct(c), layer: s, name: string(name)}
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.ctx.Err() != nil {
