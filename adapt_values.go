@@ -310,6 +310,8 @@ type inventorySource struct {
 
 func (s inventorySource) InvalidateHere() { s.engine.InvalidateAuthorization() }
 
+func (s inventorySource) IsLive(id string) bool { return s.engine.Sessions().Live(id) != nil }
+
 func (s inventorySource) AwaitCurrent(ctx context.Context) error {
 	return publicError(s.engine.AwaitCurrent(ctx))
 }

@@ -56,6 +56,8 @@ type Source interface {
 	InvalidateHere()
 	// Kill makes the broker call no code of the program any more; see clustertest.Cluster.Kill.
 	Kill()
+	// IsLive is for tests. It reports whether a session is live on this node, and not a record.
+	IsLive(clientID string) bool
 	// Checksums is for tests of clusters; see fsm.Checksums.
 	Checksums() map[string]uint64
 	// LimitStatus describes the limits that many clients share.

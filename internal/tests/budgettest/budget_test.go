@@ -16,6 +16,7 @@ import (
 	"github.com/shoalmq/shoal"
 	"github.com/shoalmq/shoal/internal/broker/engine"
 	"github.com/shoalmq/shoal/internal/loadtest/wire"
+	"github.com/shoalmq/shoal/internal/operate/inventory"
 	"github.com/shoalmq/shoal/internal/state/fsm"
 	"github.com/shoalmq/shoal/internal/testkit/alone"
 )
@@ -23,7 +24,7 @@ import (
 // The present costs. Lower a figure when the code gets better; raise it only for a reason.
 const (
 	bytesPerConnection        = 1794
-	bytesPerAbsentSession     = 315 // it varies by a tenth from run to run
+	bytesPerAbsentSession     = 260
 	bytesPerReplicatedSession = 577
 	bytesPerReplicatedAbsent  = 158
 	bytesPerFilter            = 192
@@ -165,25 +166,26 @@ func TestBytesPerAbsentSession(t *testing.T) {
 	}
 	const n = 1500
 	b := startBroker(t)
-	enrol := func(i int) {
-		c := b.connect(device(i), true)
-		c.subscribe(t, "commands/"+device(i))
-		c.close()
-	}
-	enrol(n) // the first one also allocates what all share
-	before := inUse(t)
-	for i := range n {
-		enrol(i)
-	}
-	// A session falls asleep a second or two after its client has left, and only then is small.
-	cost := math.Inf(1)
-	for end := time.Now().Add(time.Minute); time.Now().Before(end); time.Sleep(time.Second / 10) {
-		cost = (inUse(t) - before) / n
-		if cost <= bytesPerAbsentSession*1.1 {
-			break
+	// A map keeps the room for the most entries that it has had. So all clients of a round are
+	// connected at once, and the first round lets the maps of live sessions grow.
+	enrol := func(first int) {
+		clients := make([]client, n)
+		for i := range clients {
+			clients[i] = b.connect(device(first+i), true)
+			clients[i].subscribe(t, "commands/"+device(first+i))
+		}
+		for _, c := range clients {
+			c.close()
+		}
+		for i := range n {
+			sleeps := func() bool { return !inventory.Of(b).IsLive(device(first + i)) }
+			require.Eventually(t, sleeps, time.Minute, time.Millisecond)
 		}
 	}
-	withinBudget(t, cost, bytesPerAbsentSession)
+	enrol(0)
+	before := inUse(t)
+	enrol(n)
+	withinBudget(t, (inUse(t)-before)/n, bytesPerAbsentSession)
 }
 
 // noNode ignores what the replicated state reports.
