@@ -376,6 +376,7 @@ func (b *Broker) describeWiring() inspect.Wiring {
 		}
 	}
 	describeConsumers(b, &w)
+	describeExtensions(b, &w)
 	w.Problems = append(w.Problems, b.gateProblems()...)
 	store := adaptStorage(partsOf(b).cfg.storage, partsOf(b).engine.Logger())
 	w.Warnings = append(w.Warnings, store.Warnings()...)

@@ -59,6 +59,8 @@ type brokerParts struct {
 	backups   *backup.Service
 	clock     *clockwatch.Watcher
 
+	extensions []extension
+
 	invalidation  *membership.Signal // nil without a cluster
 	replies       inproc.Replies
 	responseTopic string // that requests share
@@ -114,6 +116,9 @@ func New(opts ...Option) (*Broker, error) {
 	p.inspector.SetTableLimit(p.tables.Limit())
 	p.clock = clockwatch.New(p.engine, p.tables)
 	p.backups = backup.New(p.engine, p.tables)
+	if err := b.bindExtensions(); err != nil {
+		return nil, err
+	}
 	return b, nil
 }
 

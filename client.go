@@ -38,6 +38,21 @@ func (b *Broker) Publish(ctx context.Context, m Message) error {
 	return publicError(partsOf(b).engine.Publish(ctx, m.toEngine()))
 }
 
+// Send gives a message to one client, on whichever node that is, and to no subscriber. The client
+// needs no subscription, but the [Authorizer] must allow it to subscribe to the topic. The topic
+// begins with the client's [TenantPrefix] and mount point, if it has any. QoS may be 0 or 1.
+//
+// Send goes at the client's pace: it waits, until ctx ends, while the client is a few hundred
+// messages behind. With QoS 1 it returns when the session has the message, as safely as a published
+// one. The client may get it twice if a node fails meanwhile.
+//
+// The error is [ErrNoSession] for an unknown client. For one that is away, it is [ErrNotConnected]
+// with QoS 0, and an [*Error] with Quota exceeded (0x97) if its queue is half full. The rights of
+// such a client are checked when it returns. A cluster needs format level 8.
+func (b *Broker) Send(ctx context.Context, clientID string, m Message) error {
+	return inspectError(partsOf(b).inspector.Send(ctx, clientID, m.toEngine()))
+}
+
 // Retained returns the retained messages whose topics match a TopicFilter. All nodes of a cluster
 // have the same ones. If this node is not serving, Retained waits for up to 5 seconds, and then
 // returns [ErrNotServing].

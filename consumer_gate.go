@@ -36,13 +36,20 @@ func (s inventorySource) ExpectConsumer(name string) inventory.Hold {
 }
 
 // awaitConsumers implements engine.Config.AwaitSubscriptions.
-func (b *Broker) awaitConsumers(ctx context.Context, publisher string) error {
-	if partsOf(b).gate.IsOpen() {
-		return nil
+func (b *Broker) awaitConsumers(ctx context.Context, publisher, topic string) error {
+	if !partsOf(b).gate.IsOpen() {
+		limited, cancel := context.WithTimeout(ctx, membership.LeaseWait)
+		defer cancel()
+		if err := b.awaitGate(limited, publisher); err != nil {
+			return err
+		}
 	}
-	ctx, cancel := context.WithTimeout(ctx, membership.LeaseWait)
-	defer cancel()
-	return b.awaitGate(ctx, publisher)
+	for _, x := range partsOf(b).extensions {
+		if err := x.AwaitSubscribed(ctx, topic); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 // awaitGate returns when the gate is open for a publisher, or with an error when ctx ends or

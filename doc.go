@@ -25,7 +25,7 @@
 //   - [Broker.Publish] and [Broker.Subscribe] exchange a [Message] with the program.
 //
 // To store each message once, see [SubscribeOptions].Name; to know who is online, package presence;
-// and to command a device, [Broker.Request].
+// to read what you have missed, package streams; and to command a device, [Broker.Request].
 //
 // The other names are for three kinds of readers:
 //

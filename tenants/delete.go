@@ -12,6 +12,7 @@ import (
 	"github.com/shoalmq/shoal"
 	"github.com/shoalmq/shoal/internal/base/guard"
 	"github.com/shoalmq/shoal/internal/base/syncx"
+	"github.com/shoalmq/shoal/internal/broker/streamname"
 )
 
 // A deletion begins with the state Deleting in the tenant's record. From then on, no node lets the
@@ -203,6 +204,17 @@ func (m *Manager) removeSome(ctx context.Context, tenant string) (found bool, er
 		return true, m.removeSessions(ctx, ids)
 	case usage.Connections+usage.Sessions > 0:
 		return false, errors.New("its last clients are still leaving")
+	}
+	streams := shoal.ClientQuery{Prefix: streamname.TenantPrefix(tenant)}
+	page, err := m.broker.ClientsPage(ctx, streams, shoal.Paging{Limit: deleteBatch})
+	if err != nil {
+		return false, err
+	}
+	for _, c := range page.Items {
+		ids = append(ids, c.ClientID)
+	}
+	if len(ids) > 0 {
+		return true, m.removeSessions(ctx, ids)
 	}
 	if err := m.removeDelayed(ctx, tenant); err != nil {
 		return false, err

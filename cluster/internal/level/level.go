@@ -46,6 +46,7 @@ const Max = 255
 //     So does the request with which a node waits for the messages of a replaced subscription.
 //     So does the answer of a handler that has set a message aside.
 //     A forwarded message says for how long its acknowledgement may linger.
+//     Streams need the level, and so does the request that gives a message to one client.
 func Own() Range { return Range{Oldest: 1, Newest: release.FormatLevel} }
 
 // Override is an optional interface of a cluster's Network, for tests of upgrades in which a

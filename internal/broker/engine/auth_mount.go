@@ -5,6 +5,7 @@ import (
 	"strings"
 
 	"github.com/shoalmq/shoal/internal/base/errs"
+	"github.com/shoalmq/shoal/internal/broker/streamname"
 	"github.com/shoalmq/shoal/internal/broker/tenancy"
 	"github.com/shoalmq/shoal/packets"
 )
@@ -82,13 +83,21 @@ var errOutsideMount = &errs.Error{
 	Reason:     `topics that begin with "$" are not for clients with a tenant or a mount point`,
 }
 
+// topicsOf returns the filter for the topics of the messages that a subscription gets.
+func (b *Broker) topicsOf(sub *Subscription) string {
+	if f, ok := streamname.Parse(sub.filter); ok && b.own.streams != nil {
+		return f.FullTopics()
+	}
+	return sub.match()
+}
+
 // outside returns the session's subscriptions that are not below the mount point, from a time
 // when the client had another one.
 func (s *Session) outside(mount string) (list []*Subscription) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for sub := range s.subs.All() {
-		if !strings.HasPrefix(sub.match(), mount) {
+		if !strings.HasPrefix(s.b.topicsOf(sub), mount) {
 			list = append(list, sub)
 		}
 	}

@@ -369,9 +369,20 @@ func (s *Session) ImportExpiry(expiry uint32) {
 
 // Append adds messages to the queue of the session, whatever its limits. A full queue may exceed
 // them, and its backup must be restored whole.
+//
+// The messages of a stream keep their numbers, which readers know as positions. So those are left
+// out whose numbers the stream has used already.
 func (s *Session) Append(entries []core.Entry) (err error) {
 	s.mu.Lock()
+	leftOut := 0
 	for _, e := range entries {
+		if s.isStream() && e.Seq <= s.queue.Last() {
+			leftOut++
+			continue
+		}
+		if s.isStream() && s.phase == PhaseOwned {
+			s.queue.Skip(e.Seq - 1)
+		}
 		e.Seq = 0
 		e.PacketID = 0
 		e.State = core.Queued
@@ -387,6 +398,10 @@ func (s *Session) Append(entries []core.Entry) (err error) {
 	s.mu.Unlock()
 	if c != nil {
 		c.Flush()
+	}
+	if leftOut > 0 {
+		s.b.log.Warn("messages of a stream are not restored, because it has used their positions",
+			"client_id", s.clientID, "count", leftOut)
 	}
 	return err
 }

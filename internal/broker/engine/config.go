@@ -41,7 +41,7 @@ type Config struct {
 	TenantOf            func(principal string) string
 	// AwaitSubscriptions holds a message of the program or of a bridge until the program's
 	// consumers have subscribed. It may be nil.
-	AwaitSubscriptions func(ctx context.Context, publisher string) error
+	AwaitSubscriptions func(ctx context.Context, publisher, topic string) error
 	// Unwrap returns the topic and the publisher of the message in a dead letter or in the envelope
 	// of a bridge. Both are "" for any other message. It may be nil.
 	Unwrap func(topic string, payload []byte) (innerTopic, publisher string)

@@ -6,6 +6,8 @@ import (
 	"strings"
 
 	"github.com/shoalmq/shoal/internal/base/errs"
+	"github.com/shoalmq/shoal/internal/broker/streamname"
+	"github.com/shoalmq/shoal/internal/broker/tenancy"
 	core "github.com/shoalmq/shoal/internal/state/session"
 	"github.com/shoalmq/shoal/packets"
 	"github.com/shoalmq/shoal/topics"
@@ -45,7 +47,14 @@ func (c *Conn) brokerTopic(name string) string {
 // brokerFilter returns the broker's filter for a TopicFilter of the client, and the Rewrite that
 // has changed it, or nil.
 func (c *Conn) brokerFilter(filter string) (string, *topics.Rewrite) {
-	return filterFor(filter, c.readExtras().topics, c.mount)
+	f, readsStream := streamname.Parse(filter)
+	if !readsStream || c.b.own.streams == nil || f.Tenant != "" ||
+		topics.ValidateFilter(f.String()) != nil {
+		return filterFor(filter, c.readExtras().topics, c.mount)
+	}
+	full, r := filterFor(f.Topics, c.readExtras().topics, c.mount)
+	f.Tenant, f.Topics = tenancy.Split(full)
+	return f.String(), r
 }
 
 // filterFor is brokerFilter. Invalid filters stay unchanged, and are refused later.

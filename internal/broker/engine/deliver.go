@@ -103,6 +103,7 @@ func (b *Broker) deliver(batch *Batch, sub *Subscription, qos packets.QoS, rap b
 		return b.dropExpired(r, sub)
 	}
 	retain := r.packet.Retain && rap
+	mayQueueQoS0 := qos == 0 && (b.cfg.Compatibility.QueueQoS0 || sub.s.isStream())
 	var taken bool
 	switch {
 	case sub.local != nil:
@@ -111,7 +112,7 @@ func (b *Broker) deliver(batch *Batch, sub *Subscription, qos packets.QoS, rap b
 		if !taken && share != "" {
 			batch.dropReason = metrics.DropQueueFull
 		}
-	case qos == 0 && !(b.cfg.Compatibility.QueueQoS0 && sub.s.queuesQoS0(r, share)):
+	case qos == 0 && !(mayQueueQoS0 && sub.s.queuesQoS0(r, share)):
 		taken = sub.s.deliverQoS0(batch, sub, retain, ids, share)
 	default:
 		taken = b.deliverAcked(batch, sub, qos, retain, ids, share)
@@ -144,13 +145,13 @@ func (b *Broker) dropExpired(r *Routed, sub *Subscription) bool {
 // shoal.WithQueuedQoS0. After the client has returned, it does so until it would overtake none.
 func (s *Session) queuesQoS0(r *Routed, share string) bool {
 	b := s.b
-	if share != "" || isSys(r.packet.TopicName) || isReserved(s.clientID) ||
+	if share != "" || isSys(r.packet.TopicName) || s.own != nil && !s.own.isStream ||
 		b.cluster != nil && !b.cluster.HasLevel(core.QueuedQoS0Level) {
 		return false
 	}
 	s.mu.Lock()
 	waits := s.expiry > 0
-	if s.conn != nil {
+	if s.conn != nil && s.own == nil {
 		// A resumed session has its queue even if it ends with this connection.
 		waits = (waits || s.resumed) && s.queue.Unsent() != 0
 	}

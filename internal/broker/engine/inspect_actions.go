@@ -117,6 +117,9 @@ var errProgramSession = fmt.Errorf("%w: the session belongs to a bridge or Subsc
 // beginChange is mayChange for a session that no subscription of the program uses. It returns the
 // connection, which may be nil.
 func (s *Session) beginChange() (*Conn, error) {
+	if err := s.checkStreamChange(); err != nil {
+		return nil, err
+	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.conn != nil && s.conn.local != nil {
@@ -368,7 +371,7 @@ func (s *Session) prepareSubscription(ctx context.Context, p *packets.Subscripti
 	case persistent && b.isStoreFailing(s.clientID):
 		err = errCannotStoreSubscription
 	case c == nil: // the session is checked again before anything is sent
-	case c.outsideMount(sub.match()):
+	case c.outsideMount(b.topicsOf(sub)):
 		err = outsideMountError(c.mount)
 	default:
 		d = decision{asked: true, epoch: b.rightsEpoch()}

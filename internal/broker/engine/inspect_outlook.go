@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	"github.com/shoalmq/shoal/internal/base/errs"
+	"github.com/shoalmq/shoal/internal/broker/streamname"
 	"github.com/shoalmq/shoal/internal/broker/topicrules"
 	"github.com/shoalmq/shoal/internal/broker/view"
 	"github.com/shoalmq/shoal/internal/state/fsm"
@@ -204,9 +205,12 @@ func outsideMountError(mount string) error {
 // accessRequest returns the question whether the subscription is allowed, without its client.
 func (sub *Subscription) accessRequest(r *topicrules.Restriction) AccessRequest {
 	share, _, _ := topics.ParseShare(sub.filter)
+	topic := sub.match()
+	if f, ok := streamname.Parse(sub.filter); ok && f.Start != "" {
+		topic = f.Right(f.Topics)
+	}
 	return AccessRequest{
-		Action: ActionSubscribe, Topic: sub.match(), QoS: sub.qos, Group: share.Group,
-		Restriction: r,
+		Action: ActionSubscribe, Topic: topic, QoS: sub.qos, Group: share.Group, Restriction: r,
 	}
 }
 

@@ -2,6 +2,7 @@ package engine
 
 import (
 	"fmt"
+	"maps"
 	"slices"
 	"strings"
 	"time"
@@ -227,6 +228,8 @@ func (st *limitStatus) addOwnQueues() {
 	slices.SortFunc(list, func(x, y *Session) int {
 		return strings.Compare(x.clientID, y.clientID)
 	})
+	removedStreams := make(map[string]int)
+	defer st.warnOfStreams(removedStreams)
 	for _, s := range list {
 		all, groups := st.holdsUp(s)
 		full := all || len(groups) > 0
@@ -235,9 +238,18 @@ func (st *limitStatus) addOwnQueues() {
 		tenant, part := s.own.parts.LargestLimited()
 		listed := s.own.listed
 		s.mu.Unlock()
-		kind, _ := splitOwn(s.clientID)
+		kind, name := splitOwn(s.clientID)
 		why := cause{causeOwnQueue, s.clientID}
 		switch {
+		case kind == ownStream && st.b.own.isRemoved(s.clientID):
+			removedStreams[name] += size.Bytes
+			continue
+		case kind == ownStream:
+			if full {
+				st.Problems = append(st.Problems, fmt.Sprintf("the stream %s%s cannot remove its oldest "+
+					"messages as fast as new ones come, so its publishers are refused", name, st.where))
+			}
+			continue
 		case st.b.own.isRemoved(s.clientID):
 			if kind == ownBridge && size.Len > 0 {
 				st.warn("the session %s%s of a removed bridge has %d messages: add the bridge again, "+
@@ -317,4 +329,13 @@ func (st *limitStatus) addLosses() {
 // noteLoss records that an acknowledged message was dropped. The caller may hold any lock.
 func (b *Broker) noteLoss(why cause) {
 	b.losses.Add(warnings.Loss{Cause: why.limit, Whose: why.whose}, time.Now())
+}
+
+// warnOfStreams names the streams that were removed from the settings. bytes has their sizes.
+func (st *limitStatus) warnOfStreams(bytes map[string]int) {
+	for _, name := range slices.Sorted(maps.Keys(bytes)) {
+		st.warn("the stream %s is not in the settings%s, but has %d bytes, and collects messages "+
+			"until it is full: add it again, or delete it with shoalctl streams delete %[1]s (in Go, "+
+			"streams.Delete)", name, st.where, bytes[name])
+	}
 }

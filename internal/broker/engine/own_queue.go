@@ -10,13 +10,15 @@ import (
 	"time"
 
 	"github.com/shoalmq/shoal/internal/base/metrics"
+	"github.com/shoalmq/shoal/internal/base/syncx"
 	"github.com/shoalmq/shoal/internal/broker/protected"
 	"github.com/shoalmq/shoal/internal/broker/quota"
+	"github.com/shoalmq/shoal/internal/broker/streamname"
 )
 
-// The broker's own sessions are those of bridges, dead letters and subscriptions with a Name. They
-// belong to no tenant, and count for no limit that clients share. Their queues have the messages
-// of many publishers, so the publishers pay for them:
+// The broker's own sessions are those of bridges, dead letters, streams, and subscriptions with a
+// Name. They belong to no tenant, and count for no limit that clients share. Their queues have the
+// messages of many publishers, so the publishers pay for them:
 //
 //   - A tenant's messages count for that tenant (own_queue_tenants.go). If it has a limit, they
 //     take no room from the others.
@@ -38,10 +40,11 @@ type ownKind string
 const (
 	ownBridge       ownKind = "bridge"
 	ownDeadLetters  ownKind = "dead letters"
+	ownStream       ownKind = "stream"
 	ownSubscription ownKind = "subscription"
 )
 
-// splitOwn returns the kind of a reserved ClientID, and the name of its bridge or subscription.
+// splitOwn returns the kind of a reserved ClientID, and the name of what it belongs to.
 func splitOwn(clientID string) (ownKind, string) {
 	if name, ok := strings.CutPrefix(clientID, BridgePrefix); ok {
 		name, _, _ = strings.Cut(name, "@") // a spread bridge has a session on each node
@@ -49,6 +52,9 @@ func splitOwn(clientID string) (ownKind, string) {
 	}
 	if name, ok := strings.CutPrefix(clientID, DeadLettersPrefix); ok {
 		return ownDeadLetters, name
+	}
+	if name, _, ok := streamname.SplitSession(clientID); ok {
+		return ownStream, name
 	}
 	return ownSubscription, strings.TrimPrefix(clientID, ReservedPrefix)
 }
@@ -66,7 +72,8 @@ type ownQueues struct {
 
 	assumedHandlers atomic.Int32 // see AssumeHandler
 
-	names atomic.Pointer[protected.Names] // the clients and groups among refusing
+	names   atomic.Pointer[protected.Names] // the clients and groups among refusing
+	streams map[string]int                  // see SetStreams
 
 	mu        sync.Mutex // taken after Session.mu
 	sessions  map[*Session]struct{}
@@ -88,9 +95,12 @@ func (o *ownQueues) all() []*Session {
 	return slices.Collect(maps.Keys(o.sessions))
 }
 
-// isRemoved reports whether a reserved ClientID is of a bridge that this node does not have.
+// isRemoved reports whether a reserved ClientID is of a bridge or a stream that this node lacks.
 func (o *ownQueues) isRemoved(clientID string) bool {
 	kind, name := splitOwn(clientID)
+	if kind == ownStream {
+		return o.streams[name] == 0
+	}
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	return kind != ownSubscription && !slices.Contains(o.bridges, name)
@@ -168,10 +178,12 @@ func (b *Broker) reviewOwnQueues() {
 // session's lock.
 type ownQueue struct {
 	refusingQueue
-	listed  bool // see SetRefusing
-	unused  bool // nobody is going to empty the queue, so it must stop no publisher
-	parts   quota.Parts
-	recount *recount // nil unless the queue is being read, or was a moment ago
+	listed   bool // see SetRefusing
+	unused   bool // nobody is going to empty the queue, so it must stop no publisher
+	parts    quota.Parts
+	isStream bool // never changes; see own_queue_streams.go
+	resized  syncx.Broadcast
+	recount  *recount // nil unless the queue is being read, or was a moment ago
 }
 
 // unusedAfter is how long a subscription with a Name may be closed before it counts as forgotten.
@@ -192,6 +204,7 @@ func (s *Session) endOwn() {
 	s.b.own.mu.Unlock()
 	s.own.parts.Replace(nil)
 	s.setFull(false)
+	s.own.resized.WakeAll()
 }
 
 // reviewOwn applies changes of the settings to the queue. The caller holds s.mu.
@@ -200,7 +213,7 @@ func (s *Session) reviewOwn() {
 		return
 	}
 	o := s.own
-	o.listed = s.b.own.isListed(s.clientID) || s.isNamed()
+	o.listed = o.isStream || s.b.own.isListed(s.clientID) || s.isNamed()
 	kind, _ := splitOwn(s.clientID)
 	forgotten := kind == ownSubscription && !o.listed && s.conn == nil &&
 		s.disconnectedAt != 0 && time.Duration(s.b.Nano()-s.disconnectedAt) > unusedAfter
@@ -211,6 +224,7 @@ func (s *Session) reviewOwn() {
 	}
 	o.parts.Review()
 	o.limits = s.limits.core
+	o.limits.DropOldest = o.limits.DropOldest && !o.isStream
 	s.queue.SetLimits(&o.limits)
 	s.ownChanged()
 }
@@ -228,6 +242,9 @@ func (s *Session) headroom() int { return max(s.limits.QueuedBytes, minHeadroom)
 // none of it, since their publishers are refused in time. The caller holds s.mu.
 func (s *Session) ownRoom() quota.Size {
 	o := s.own
+	if o.isStream && !o.unused {
+		return quota.Size{Len: math.MaxInt32, Bytes: s.b.own.streamRoom(s.clientID)}
+	}
 	exempt := o.parts.Limited()
 	if s.needsRecount() { // the messages that are not counted yet may be theirs
 		uncounted := s.queueSize().Minus(o.parts.All())
@@ -242,6 +259,7 @@ func (s *Session) ownRoom() quota.Size {
 // ownChanged draws the conclusions from the size of the queue. The caller holds s.mu.
 func (s *Session) ownChanged() {
 	o := s.own
+	o.resized.WakeAll()
 	if s.needsRecount() && o.recount == nil {
 		s.startRecount()
 	}

@@ -32,11 +32,13 @@ func (b *Broker) hasQueueLimit(tenant string) bool {
 	return b.tenants.Policy(tenant).QueuedBytes > 0
 }
 
+func (o *ownQueue) countsTenants() bool { return !o.unused && !o.isStream }
+
 // countOwn counts an entry that enters the queue, if n is 1, or leaves it, if n is -1. The caller
 // holds s.mu.
 func (s *Session) countOwn(e *core.Entry, n int) {
 	o := s.own
-	if o.unused || s.charge.account == nil || e.Seq == 0 {
+	if !o.countsTenants() || s.charge.account == nil || e.Seq == 0 {
 		return
 	}
 	tenant := s.b.tenantOfMessage(e.Msg)
@@ -71,7 +73,7 @@ func (r *recount) change(seq uint64, tenant string, change quota.Size) {
 
 // needsRecount reports whether the counts lack some changes of the queue. The caller holds s.mu.
 func (s *Session) needsRecount() bool {
-	return s.b.own.hasTenants.Load() && !s.own.unused && s.own.parts.All() != s.queueSize()
+	return s.b.own.hasTenants.Load() && s.own.countsTenants() && s.own.parts.All() != s.queueSize()
 }
 
 // recountRetry is the pause while a queue cannot be read, because it is still arriving.

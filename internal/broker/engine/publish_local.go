@@ -81,7 +81,7 @@ func (b *Broker) checkPublishable(ctx context.Context, publisher string, m *Mess
 	if err := b.awaitCluster(ctx); err != nil || b.cfg.AwaitSubscriptions == nil {
 		return err
 	}
-	return b.cfg.AwaitSubscriptions(ctx, publisher)
+	return b.cfg.AwaitSubscriptions(ctx, publisher, m.TopicName)
 }
 
 // stillPublishes reports whether the node serves, and Shutdown has not closed all connections yet.

@@ -212,12 +212,15 @@ func (s *Session) replayRest() {
 	}
 }
 
-// notifyReplays makes replayRest check again whether there is room. The caller holds s.mu.
+// notifyReplays makes replayRest and the Senders check again whether there is room. The caller
+// holds s.mu.
 func (s *Session) notifyReplays() {
-	if s.replays == nil {
-		return
+	if s.replays != nil {
+		syncx.Notify(s.replays.wake)
 	}
-	syncx.Notify(s.replays.wake)
+	if s.extras != nil {
+		s.extras.room.WakeAll()
+	}
 }
 
 // replay sends as many messages as there is room for. It returns false if some remain.

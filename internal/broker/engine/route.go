@@ -97,7 +97,7 @@ func (b *Broker) routeLocal(batch *Batch, toGroups bool) (matched bool) {
 				b.skipSentAsRetained(batch, t)
 				continue
 			}
-			if t.s != nil && t.s.several.Load() && !b.cfg.PerSubscription {
+			if t.s != nil && t.s.several.Load() && (!b.cfg.PerSubscription || t.s.isStream()) {
 				batch.overlap = append(batch.overlap, t)
 				continue
 			}

@@ -2,12 +2,15 @@ package engine
 
 import (
 	"reflect"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
 
 	"github.com/shoalmq/shoal/internal/base/sorted"
+	"github.com/shoalmq/shoal/internal/base/syncx"
 	"github.com/shoalmq/shoal/internal/broker/quota"
+	"github.com/shoalmq/shoal/internal/broker/streamname"
 	"github.com/shoalmq/shoal/internal/broker/view"
 	"github.com/shoalmq/shoal/internal/state/fsm"
 	core "github.com/shoalmq/shoal/internal/state/session"
@@ -133,6 +136,7 @@ type sessionExtras struct {
 	watermarks map[Stream]uint64
 	// firstUnchecked is the first entry that was taken while the rights were outdated, or 0.
 	firstUnchecked uint64
+	room           syncx.Broadcast // wakes the Senders that wait
 	stallWatch     *stallWatch     // nil unless a member of groups has a backlog
 	protected      *protectedQueue // nil unless the client's full queue refuses publishers
 }
@@ -261,7 +265,8 @@ func (b *Broker) newSession(id string) *Session {
 	s.created = b.Nano()
 	if isReserved(id) {
 		s.own = &ownQueue{
-			parts: quota.Parts{Accounts: &b.totals.Accounts, HasLimit: b.hasQueueLimit},
+			parts:    quota.Parts{Accounts: &b.totals.Accounts, HasLimit: b.hasQueueLimit},
+			isStream: strings.HasPrefix(id, streamname.SessionPrefix),
 		}
 	}
 	s.initQueue()

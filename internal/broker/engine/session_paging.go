@@ -3,6 +3,7 @@ package engine
 import (
 	"context"
 	"errors"
+	"math"
 	"slices"
 	"time"
 
@@ -96,7 +97,8 @@ func (s *Session) mayPageOut() bool {
 	if s.isOffered() || s.paging != nil && s.paging.unstored || s.b.keepsSharedBacklogs() {
 		return false
 	}
-	return s.isPersistent() && !s.limits.core.DropOldest && s.b.pager.store.Pages() &&
+	dropsOldest := s.limits.core.DropOldest && !s.isStream()
+	return s.isPersistent() && !dropsOldest && s.b.pager.store.Pages() &&
 		(s.phase == PhaseOwned || s.phase == PhaseTransferring)
 }
 
@@ -146,7 +148,7 @@ func (s *Session) page(now int64) {
 		return
 	}
 	p.evicting = true
-	s.b.pager.store.AfterCommit(s.clientID, ack.NewPending(func(code packets.ReasonCode) {
+	committed := ack.NewPending(func(code packets.ReasonCode) {
 		s.mu.Lock()
 		defer s.mu.Unlock()
 		p.evicting = false
@@ -171,7 +173,9 @@ func (s *Session) page(now int64) {
 		}
 		s.b.journal.PagedChanged(s)
 		s.b.pager.watch(s)
-	}))
+	})
+	committed.SetLinger(ack.MaxLinger) // otherwise each reading would get a commit of its own
+	s.b.pager.store.AfterCommit(s.clientID, committed)
 }
 
 // awaitFirstPage reads the first messages for a client that is connecting, so that they follow its
@@ -371,26 +375,33 @@ func (s *Session) reportMissing(n int) {
 // s.mu held, until it returns false. The queue stays where it is.
 func (s *Session) eachEntryAfter(ctx context.Context, seq uint64, fn func(e *core.Entry) bool,
 ) error {
+	return s.eachEntryIn(ctx, seq, math.MaxUint64, fn)
+}
+
+// eachEntryIn is eachEntryAfter for the entries up to the number last.
+func (s *Session) eachEntryIn(ctx context.Context, seq, last uint64, fn func(e *core.Entry) bool,
+) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	for more := true; ; {
+	for more := true; seq < last; {
 		paged := s.queue.Paged()
 		if paged != nil && seq >= paged.Through {
 			paged = nil
 		}
 		s.queue.EntriesAfter(seq, func(e *core.Entry) bool {
-			if paged != nil && e.Seq > paged.Through {
+			if e.Seq > last || paged != nil && e.Seq > paged.Through {
 				return false
 			}
 			more = fn(e)
 			seq = e.Seq
 			return more
 		})
-		if !more || paged == nil {
+		if !more || paged == nil || max(paged.From, seq+1) > last {
 			return nil
 		}
 		page := s.pageOf(paged)
 		page.From = max(page.From, seq+1)
+		page.Through = min(page.Through, last)
 		page.Limit = core.Size{Len: 256, Bytes: 1 << 20}
 		entries, through, err := s.readPage(ctx, page)
 		for i := range entries {
@@ -403,6 +414,7 @@ func (s *Session) eachEntryAfter(ctx context.Context, seq uint64, fn func(e *cor
 			return err
 		}
 	}
+	return nil
 }
 
 // hadWill reports whether a stored will was in the queue when the broker started. The caller holds

@@ -235,12 +235,10 @@ func (c *Conn) subscribe(ctx context.Context, p *packets.Subscription, ids []uin
 func (c *Conn) authorizeSubscription(ctx context.Context, sub *Subscription,
 	r *topicrules.Restriction,
 ) error {
-	share, _, _ := topics.ParseShare(sub.filter)
-	err := c.b.authorize(ctx, &AccessRequest{
-		ClientID: c.clientID, Principal: c.principal, Action: ActionSubscribe, Topic: sub.match(),
-		QoS: sub.qos, Group: share.Group, Restriction: r,
-	})
-	if err != nil {
+	request := sub.accessRequest(r)
+	request.ClientID = c.clientID
+	request.Principal = c.principal
+	if err := c.b.authorize(ctx, &request); err != nil {
 		return errs.WithCode(err, packets.NotAuthorized)
 	}
 	return nil
@@ -253,7 +251,7 @@ func (c *Conn) maySubscribe(ctx context.Context, p *packets.Subscription, sub *S
 	if isReserved(sub.match()) || isForeign(sub.match(), c.clientID) {
 		return errReservedTopic
 	}
-	if c.outsideMount(sub.match()) {
+	if c.outsideMount(c.b.topicsOf(sub)) {
 		return errOutsideMount
 	}
 	if err := c.authorizeSubscription(ctx, sub, r); err != nil {

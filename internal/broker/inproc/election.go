@@ -151,3 +151,15 @@ func askState(ctx context.Context, m *membership.Member, node, id string) byte {
 func ServeState(b *engine.Broker, id string) []byte {
 	return membership.NewAnswer(b.ReservedIDs().State(id))
 }
+
+// HasOnlyFilters reports whether a session has these filters and no others, and gets the messages
+// that are published on this node.
+func HasOnlyFilters(b *engine.Broker, id string, filters []string) bool {
+	if cl := b.Cluster(); cl != nil {
+		return hasRoutedFilters(cl.State(), id, filters) &&
+			len(cl.State().AppendFilters(nil, id)) == len(filters)
+	}
+	s := b.Sessions().Get(id)
+	return s != nil && hasLocalFilters(b, id, filters) &&
+		len(s.Subscriptions(func(string, string) bool { return true })) == len(filters)
+}

@@ -68,6 +68,13 @@ type Delivery struct {
 	holds    atomic.Int32 // Acknowledge releases one more than there are, which ends the delivery
 }
 
+// Finished returns the Delivery of a message for which no acknowledgement has an effect.
+func Finished(stamp Stamp) *Delivery {
+	d := &Delivery{Stamp: stamp}
+	d.done.Store(true)
+	return d
+}
+
 // Source has a message that is not in the session.
 type Source interface {
 	// Finished is called when the program has acknowledged or refused it. It must not block.

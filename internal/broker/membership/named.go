@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -122,12 +123,19 @@ func (m *Member) ServeNamed(ctx context.Context, from string, r *codec.Reader) (
 	return m.serveNamed(ctx, from, name, request)
 }
 
+// unknownRequest begins the error of a node that has no handler for a name. All versions have this
+// text, and only the text of an error reaches another node.
+const unknownRequest = "shoal: this version does not know the request"
+
+// IsUnknownRequest reports whether Ask has failed because the node has no handler for the name.
+func IsUnknownRequest(err error) bool { return strings.Contains(err.Error(), unknownRequest) }
+
 func (m *Member) serveNamed(ctx context.Context, from, name string, request []byte,
 ) ([]byte, error) {
 	registered, _ := m.named.handlers.Load(name)
 	handle, ok := registered.(Handler)
 	if !ok {
-		return nil, fmt.Errorf("shoal: this version does not know the request %q", name)
+		return nil, fmt.Errorf("%s %q", unknownRequest, name)
 	}
 	answer, err := handle(ctx, from, request)
 	if len(answer) > MaxNamed {

@@ -53,6 +53,7 @@ type Inspector struct {
 	subscribe   call[subscriptionRequest, none]
 	unsubscribe call[subscriptionRequest, bool]
 	drain       call[int, none]
+	send        call[sendRequest, none]
 	poll        call[pollRequest, pollAnswer]
 	histories   call[[]string, map[string]view.History]
 
@@ -107,6 +108,7 @@ func New(b *engine.Broker) *Inspector {
 	in.inventory = handleRecent(in, "inventory", in.serveInventory)
 	in.settings = handleRecent(in, "settings", in.serveSettings)
 	in.samples = handleRecent(in, "samples", in.serveSamples)
+	in.send = handle(in, sendName, in.serveSend)
 	in.handleDeadLetters()
 	in.timeline.wanted = make(chan struct{})
 	return in

@@ -33,6 +33,7 @@ func TestFormat(t *testing.T) {
 	}
 	formattest.Check(t, func(f *formattest.File) {
 		f.Text("requests", requestPrefix+strings.Join(names, ", "))
+		f.Text("requests of level 8", sendName)
 		f.Text("counted filters", inventory.CountedTable+" "+inventory.CountedKey+" "+string(inventory.EncodeCounted([]string{"a/#"})))
 		f.Text("errors", strings.Join(slices.Sorted(maps.Keys(sentinels)), ", "))
 		for _, sample := range []struct {
@@ -48,6 +49,7 @@ func TestFormat(t *testing.T) {
 			{"request for a client", clientRequest{}},
 			{"request to disconnect", disconnectRequest{}},
 			{"request to subscribe", subscriptionRequest{}},
+			{"request to send", sendRequest{}},
 			{"poll", pollRequest{}},
 			{"answer to a poll", pollAnswer{}},
 			{"request for ranked clients", rankRequest{}},

@@ -1,0 +1,83 @@
+// Package streamname has the names by which the broker knows a stream: the ClientID of the session
+// that has its messages, and the TopicFilter with which a client reads them.
+package streamname
+
+import (
+	"cmp"
+	"strings"
+
+	"github.com/shoalmq/shoal/internal/broker/tenancy"
+)
+
+// SessionPrefix begins the ClientIDs of the sessions of all streams.
+const SessionPrefix = "$shoal/stream/"
+
+// TenantPrefix begins the ClientIDs of the sessions that the streams have for a tenant.
+func TenantPrefix(tenant string) string { return SessionPrefix + tenant + "/" }
+
+// SessionID returns the ClientID of the session of a stream. Each tenant has its own. The ClientID
+// is also the topic of the stream's own records.
+func SessionID(stream, tenant string) string {
+	if tenant == "" {
+		return SessionPrefix + stream
+	}
+	return TenantPrefix(tenant) + stream
+}
+
+// SplitSession undoes SessionID.
+func SplitSession(clientID string) (stream, tenant string, ok bool) {
+	rest, ok := strings.CutPrefix(clientID, SessionPrefix)
+	if !ok {
+		return "", "", false
+	}
+	if tenant, stream, found := strings.Cut(rest, "/"); found {
+		return stream, tenant, true
+	}
+	return rest, "", true
+}
+
+// Level is the first level of a TopicFilter that reads a stream.
+const Level = "$stream"
+
+// Filter is a TopicFilter of the form $stream/STREAM/START/TOPICS. In the broker, it follows the
+// prefix of the client's tenant.
+type Filter struct {
+	Tenant string
+	Stream string
+	Start  string // such as "$last=100", or ""
+	Topics string // within the tenant
+}
+
+// Parse takes a TopicFilter apart. It returns false if that does not read a stream.
+func Parse(filter string) (f Filter, ok bool) {
+	f.Tenant, filter = tenancy.Split(filter)
+	filter, ok = strings.CutPrefix(filter, Level+"/")
+	if !ok {
+		return Filter{}, false
+	}
+	f.Stream, filter, _ = strings.Cut(filter, "/")
+	level, rest, _ := strings.Cut(filter, "/")
+	if strings.HasPrefix(level, "$") && strings.Contains(level, "=") {
+		f.Start = level
+		filter = rest
+	}
+	f.Topics = cmp.Or(filter, "#")
+	return f, true
+}
+
+// String undoes Parse.
+func (f Filter) String() string {
+	if f.Start == "" {
+		return f.Right(f.Topics)
+	}
+	return f.Right(f.Start + "/" + f.Topics)
+}
+
+// FullTopics returns Topics with the prefix of the tenant.
+func (f Filter) FullTopics() string { return tenancy.Prefix(f.Tenant) + f.Topics }
+
+// Right returns what a client must be allowed to subscribe to, in order to read the history of a
+// topic or a filter within the tenant. It leaves out the start, so that rules need not know it.
+func (f Filter) Right(topics string) string {
+	return tenancy.Prefix(f.Tenant) + Level + "/" + f.Stream + "/" + topics
+}
