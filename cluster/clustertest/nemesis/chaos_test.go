@@ -35,6 +35,9 @@ func chaos(t *testing.T, h topology, seed uint64, lasts time.Duration, o history
 		if os.Getenv("CHAOS_PAUSES") != "" { // the function of a timer may still be in a pause
 			t.Cleanup(func() { time.Sleep(time.Minute) })
 		}
+		if h.streams {
+			h.archive = newArchive(t, seed)
+		}
 		opts, store := h.options(seed)
 		if h.shards > 0 {
 			shards.Split(t, store, h.shards)
@@ -69,6 +72,9 @@ func chaos(t *testing.T, h topology, seed uint64, lasts time.Duration, o history
 			Presence: hasPresence(seed), Roaming: h.roaming, Latency: h.roaming || seed%8 >= 4 ||
 				os.Getenv("CHAOS_LATENCY") != "",
 		})
+		if h.streams {
+			h.archive.check()
+		}
 		nemesis.Verify(t, happened, t.Name(), o)
 		require.NoError(t, replicatest.Compare(c))
 	})
@@ -144,6 +150,7 @@ var runs = map[string]run{
 	"TestChaosOfNarrowLinks":         narrowLinks,
 	"TestChaosOfRoamingSessions":     roamingSessions,
 	"TestChaosOfPowerCuts":           powerCuts,
+	"TestChaosOfStreams":             withStreams,
 }
 
 func TestChaos(t *testing.T)                      { fixedSeeds(t, 0, 2) }
@@ -162,6 +169,7 @@ func TestChaosOfFive(t *testing.T)                { fixedSeeds(t, 0, 1) }
 func TestChaosOfNarrowLinks(t *testing.T)         { fixedSeeds(t, 0, 1) }
 func TestChaosOfRoamingSessions(t *testing.T)     { fixedSeeds(t, 0, 1) }
 func TestChaosOfPowerCuts(t *testing.T)           { fixedSeeds(t, 0, 5) }
+func TestChaosOfStreams(t *testing.T)             { fixedSeeds(t, 1, 6) }
 
 // fixedSeeds tries the run of a test with the first seeds, or with the one that CHAOS_SEED names.
 // quick and long are the numbers of seeds in the quick and in the long tests.

@@ -58,6 +58,9 @@
 // primaries, while a node starts, stops or stands still. Each run with a shared store also fails if
 // the health is ok while nothing is acknowledged.
 //
+// TestChaosOfStreams adds two streams, of which one is always full, and checks what their readers
+// get (streams_test.go).
+//
 // TestChaosOfPowerCuts has mostly power cuts. It fails with CHAOS_DURABILITY=quorum.
 //
 // CHAOS_LATENCY=1 sets Options.Latency in all tests.

@@ -28,6 +28,8 @@ type topology struct {
 	witness       bool             // one of the first nodes is a witness; see witnessOf
 	durability    shoal.Durability // of the brokers
 	roaming       bool             // see nemesis.Options
+	streams       bool             // the nodes write and read streams
+	archive       *archive         // of one run with streams
 	kinds         []nemesis.Kind   // the faults that it must survive
 }
 
@@ -96,7 +98,7 @@ func (h topology) options(seed uint64) (opts []clustertest.Option, store *cluste
 			shoal.WithBacklogWindow(nemesis.BacklogWindow(seed)),
 			shoal.WithDurability(shoal.Durabilities{Broker: h.durability}),
 		}
-	}), clustertest.WithApplication(func(int) clustertest.Application { return application(seed) }))
+	}), clustertest.WithApplication(func(int) clustertest.Application { return h.application(seed) }))
 	if h.onDisk {
 		opts = append(opts, clustertest.WithDisk())
 	}
@@ -108,13 +110,18 @@ func (h topology) options(seed uint64) (opts []clustertest.Option, store *cluste
 }
 
 // application returns what a node runs beside its broker.
-func application(seed uint64) clustertest.Application {
+func (h topology) application(seed uint64) clustertest.Application {
 	options := []shoal.Option{shoal.WithAnonymous()}
 	var runs []func(context.Context, *shoal.Broker) error
 	if hasTenants(seed) {
 		app := nemesis.Tenants()
 		options = app.Options
 		runs = append(runs, app.Run)
+	}
+	if h.archive != nil {
+		hook, run := h.archive.application()
+		options = append(options, hook)
+		runs = append(runs, run)
 	}
 	if hasPresence(seed) {
 		tracker := presence.New(presence.Config{Publish: true, Logger: slog.New(slog.DiscardHandler)})

@@ -173,3 +173,19 @@ func TestSharedSubscriptionAcrossNodes(t *testing.T) {
 		}
 	})
 }
+
+// A client gets the last messages of a stream with their own topics, and then the new ones.
+func TestReadAStream(t *testing.T) {
+	t.Parallel()
+	forEachKind(t, func(t *testing.T, k kind) {
+		topic := "readings/" + unique("device")
+		k.publish(t, nodes[0], message{topic: topic, qos: 1}, "one", "two", "three")
+		l := k.listen(t, nodes[1], listening{
+			clientID: unique("sub"), filters: []string{"$stream/readings/$last=2/" + topic}, qos: 1,
+		})
+		k.publish(t, nodes[2], message{topic: topic, qos: 1}, "four")
+		for _, payload := range []string{"two", "three", "four"} {
+			require.Equal(t, message{topic: topic, payload: payload, qos: 1}, l.receive(t))
+		}
+	})
+}

@@ -19,6 +19,7 @@ import (
 	"github.com/shoalmq/shoal/cluster"
 	"github.com/shoalmq/shoal/internal/testkit/leaktest"
 	"github.com/shoalmq/shoal/internal/testkit/longtest"
+	"github.com/shoalmq/shoal/streams"
 )
 
 // patience is how long anything may take.
@@ -79,7 +80,14 @@ func startCluster(ctx context.Context, n int) (brokers []*shoal.Broker, err erro
 			LeaseDuration: 15 * time.Second, HeartbeatTimeout: 3 * time.Second,
 			ElectionTimeout: 3 * time.Second,
 		})
+		history, err := streams.New(streams.Config{Streams: []streams.Stream{
+			{Name: "readings", Filters: []string{"readings/#"}},
+		}})
+		if err != nil {
+			return brokers, err
+		}
 		b, err := shoal.New(
+			shoal.WithHook(history),
 			shoal.WithListen("tcp://127.0.0.1:0", "ws://127.0.0.1:0"),
 			shoal.WithAnonymous(),
 			shoal.WithCluster(c),

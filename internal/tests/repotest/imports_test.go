@@ -23,7 +23,7 @@ import (
 //	internal/…                               packets, topics, internal/…, one small library; never the root
 //	root                                     packets, topics, internal/…; no library but what internal/… brings along
 //	storage, auth, bridge, cluster, admin,
-//	listen, hook, presence, tenants          root, packets, topics, internal/…, packages of their own, their vendor's libraries; auth itself no library;
+//	listen, hook, presence, tenants, streams root, packets, topics, internal/…, packages of their own, their vendor's libraries; auth itself no library;
 //	                                         auth/… also what authenticators are made of: auth/acl, auth/password, auth/source, auth/sqlsource, auth/internal/…;
 //	                                         bridge/… also what all bridges write: bridge/document, and bridge/internal/…
 //	…test                                    anything; only tests and packages of this row import them
@@ -79,7 +79,7 @@ func rowOf(name string) row {
 		return rowRoot
 	case "packets", "topics":
 		return rowVocabulary
-	case "storage", "auth", "bridge", "cluster", "admin", "listen", "hook", "presence", "tenants":
+	case "storage", "auth", "bridge", "cluster", "admin", "listen", "hook", "presence", "tenants", "streams":
 		return rowDriver
 	case "examples":
 		return rowExamples
@@ -113,7 +113,7 @@ var brokerRows = [][]string{
 	{"routes", "mirror", "trace"},
 	{"engine"},
 	{"tables", "inproc"},
-	{"deadletters", "clockwatch"},
+	{"deadletters", "clockwatch", "stream"},
 	{"forward", "replication", "inspect"},
 	{"backup"},
 	{"node", "mosquittodb"},
@@ -182,7 +182,7 @@ func mayImportDriver(name, other string) bool {
 	if name == "storage/bolt" && other == "storage/disk" { // its former name
 		return true
 	}
-	if name == "admin" && (other == "hook/delayed" || other == "tenants") {
+	if name == "admin" && (other == "hook/delayed" || other == "tenants" || other == "streams") {
 		return true
 	}
 	return driverOf(name) == driverOf(other) || slices.Contains(parts,
@@ -193,7 +193,15 @@ func mayImportDriver(name, other string) bool {
 // tenants. A public interface for that would have many names, and no other user.
 func sharesLimiter(name, other string) bool {
 	return other == "internal/broker/tenancy" &&
-		slices.Contains([]string{"tenants", "hook/delayed", "internal/operate/inventory"}, name)
+		slices.Contains([]string{
+			"tenants", "hook/delayed", "internal/operate/inventory", "internal/broker/streamname",
+		}, name)
+}
+
+// readsOwnSessions reports whether an import is one by which package streams reaches the sessions
+// that have its messages. The root cannot do that for it, or every program would link the streams.
+func readsOwnSessions(name, other string) bool {
+	return name == "streams" && slices.Contains([]string{"engine", "inproc", "stream"}, path.Base(other))
 }
 
 // violations says what is wrong with the imports of the module's packages.
@@ -219,7 +227,7 @@ func violations(packages map[string]*listed) (wrong []string) {
 					rowOf(q.name())))
 			case wingOf(p.name()) >= 0 && wingOf(q.name()) > wingOf(p.name()):
 				wrong = append(wrong, fmt.Sprintf("%s imports %s, which is in a later wing", p.ImportPath, path))
-			case sharesLimiter(p.name(), q.name()):
+			case sharesLimiter(p.name(), q.name()), readsOwnSessions(p.name(), q.name()):
 			case r == rowInternal && rowOf(q.name()) == rowInternal && !isBelow(q.name(), p.name()):
 				wrong = append(wrong, fmt.Sprintf("%s imports %s, which is not in a lower row of brokerRows", p.ImportPath, path))
 			case r == rowDriver && rowOf(q.name()) == rowInternal && brokerRow(q.name()) >= 0:

@@ -1,0 +1,59 @@
+package stream
+
+import (
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/shoalmq/shoal/internal/broker/streamname"
+	"github.com/shoalmq/shoal/internal/testkit/formattest"
+)
+
+func TestFormat(t *testing.T) {
+	formattest.Check(t, func(f *formattest.File) {
+		f.Text("session", streamname.SessionID("name", ""))
+		f.Text("session of a tenant", streamname.SessionID("name", "acme"))
+		f.Text("subscription", streamname.Filter{
+			Tenant: "acme", Stream: "name", Start: "$last=1", Topics: "a/#",
+		}.String())
+		f.Text("requests", pageRequest+" "+namesRequest)
+		f.Constants("starts", "FromPosition")
+		f.Constants("records", "kindMarker")
+		f.Bytes("marker", newRecord(kindMarker))
+
+		ps := newPostings(1000)
+		ps.add(1001, "b")
+		ps.add(1002, "a")
+		ps.add(1300, "b")
+		ps.through = 1400
+		parts, d := ps.encode()
+		found, err := findInPart(nil, f.Bytes("part", parts[0]), ps.span, "b")
+		require.NoError(t, err)
+		require.Equal(t, []uint64{1001, 1300}, found)
+		d.before = 900
+		d.parts[0].position = 1401
+		require.Equal(t, d, decodeDirectory(f.Bytes("directory", d.encode())))
+
+		r := Request{
+			SessionID: "id", Filter: "a/#", Start: Start{FromLast, 2}, Through: 3, Limit: 4, Follow: true,
+		}
+		formattest.Full(t, &r)
+		read, err := decodeRequest(f.Bytes("request", r.encode()))
+		require.NoError(t, err)
+		require.Equal(t, r, read)
+
+		p := &Page{Messages: []Message{{5, formattest.Timed()}}, Next: 6, Last: 7, Missed: true, Bytes: 8}
+		answer, err := encodeAnswer(p, nil)
+		require.NoError(t, err)
+		page, err := decodeAnswer(f.Bytes("page", answer))
+		require.NoError(t, err)
+		require.Equal(t, p.Messages[0].Payload, page.Messages[0].Payload)
+		page.Messages[0].Message = p.Messages[0].Message
+		require.Equal(t, p, page)
+		for _, known := range answerErrors[1:] {
+			answer, _ = encodeAnswer(nil, known)
+			_, err = decodeAnswer(f.Bytes(known.Error(), answer))
+			require.Equal(t, known, err)
+		}
+	})
+}

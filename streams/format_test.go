@@ -1,0 +1,24 @@
+package streams
+
+import (
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/shoalmq/shoal/internal/testkit/formattest"
+)
+
+func TestFormat(t *testing.T) {
+	formattest.Check(t, func(f *formattest.File) {
+		f.Text("table", cursorTable)
+		f.Text("key of a handler", handlerPrefix+"name")
+		f.Text("key of a client", clientKey("client", "$stream/name/#"))
+		c := cursorRecord{owner: "client", offset: "last=1", position: 300}
+		stored := f.Bytes("cursor", c.encode())
+		read, ok := decodeCursor(stored)
+		require.True(t, ok)
+		require.Equal(t, c, read)
+		_, ok = decodeCursor(stored[:len(stored)-1])
+		require.False(t, ok)
+	})
+}

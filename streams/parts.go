@@ -1,0 +1,187 @@
+package streams
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/shoalmq/shoal"
+	"github.com/shoalmq/shoal/internal/base/metrics"
+	"github.com/shoalmq/shoal/internal/broker/engine"
+	"github.com/shoalmq/shoal/internal/broker/inproc"
+	"github.com/shoalmq/shoal/internal/broker/stream"
+	"github.com/shoalmq/shoal/internal/operate/inventory"
+)
+
+// parts is what Streams consists of. It is the extension that the broker binds.
+type parts struct {
+	declared map[string]Stream
+	counters map[string]*counters // by the names of declared
+	slots    chan struct{}        // has an element for each reader that follows
+	clients  clients
+
+	// Bind sets these.
+	b       *shoal.Broker
+	engine  *engine.Broker
+	store   *stream.Store
+	cursors *cursors
+	hold    *inproc.Hold
+	stamped func(*engine.Message, inproc.Stamp) shoal.Message
+}
+
+// counters count the readers of one stream on this node.
+type counters struct {
+	readers    atomic.Int64
+	read, gaps atomic.Uint64
+}
+
+func newParts(declared map[string]Stream, maxReaders int) *parts {
+	p := &parts{
+		declared: declared, counters: make(map[string]*counters),
+		slots: make(chan struct{}, maxReaders),
+	}
+	for name := range declared {
+		p.counters[name] = new(counters)
+	}
+	p.clients.init(p)
+	return p
+}
+
+// Bind is called by shoal.New.
+func (p *parts) Bind(b *shoal.Broker, e *engine.Broker, hold func(string) *inproc.Hold,
+	stamped func(*engine.Message, inproc.Stamp) shoal.Message,
+) error {
+	if p.b != nil {
+		return errors.New("streams: another broker has these Streams; call streams.New for each")
+	}
+	cfg := stream.Config{Streams: make(map[string]stream.Stream), Restoring: p.isRestoring}
+	for name, s := range p.declared {
+		cfg.Streams[name] = stream.Stream{
+			Filters: s.Filters, Limits: stream.Limits{Age: s.MaxAge, Bytes: s.MaxBytes},
+		}
+	}
+	p.b = b
+	p.engine = e
+	p.store = stream.NewStore(e, cfg)
+	p.cursors = newCursors(b.Table(cursorTable), e)
+	p.hold = hold("a stream")
+	p.stamped = stamped
+	return nil
+}
+
+func (p *parts) isRestoring(ctx context.Context) bool {
+	n, err := p.b.Table(inventory.RestoreTable).Len(ctx)
+	return n > 0 || err != nil
+}
+
+// hasLevel reports whether all nodes can have streams.
+func (p *parts) hasLevel() bool {
+	cl := p.engine.Cluster()
+	return cl == nil || cl.HasLevel(stream.Level)
+}
+
+// AwaitSubscribed returns when the streams get the messages of a topic's tenant.
+func (p *parts) AwaitSubscribed(ctx context.Context, topic string) error {
+	tenant, _ := shoal.SplitTenant(topic)
+	if tenant == "" || !p.hasLevel() {
+		return nil
+	}
+	return p.store.Create(ctx, tenant)
+}
+
+// Wiring describes the streams for the status.
+func (p *parts) Wiring(memoryOnly string) (settings map[string]string, warnings []string) {
+	settings = make(map[string]string)
+	var sum int64
+	for name, s := range p.declared {
+		settings["the stream "+name] = fmt.Sprint(s.Filters, s.MaxAge, s.MaxBytes)
+		sum += s.MaxBytes
+	}
+	if memoryOnly != "" {
+		warnings = append(warnings, "the streams have their messages only in memory: "+memoryOnly)
+	}
+	if _, limit := p.engine.BacklogBytes(); limit > 0 && sum >= limit {
+		warnings = append(warnings, fmt.Sprintf("the streams may grow to %d bytes, but publishers "+
+			"are refused when the backlog has %d: lower their maximum sizes, or make more room", sum,
+			limit))
+	}
+	if len(p.slots) == cap(p.slots) {
+		warnings = append(warnings, fmt.Sprintf("the streams have their %d readers on a node, and "+
+			"refuse more: raise streams.Config.MaxReaders (limits.stream-readers)", cap(p.slots)))
+	}
+	return settings, warnings
+}
+
+// Metrics describes the streams on this node, for package admin.
+func (p *parts) Metrics() (list []metrics.Stream) {
+	usage := p.store.Usage()
+	for _, name := range p.names() {
+		c := p.counters[name]
+		list = append(list, metrics.Stream{
+			Name: name, Bytes: usage[name].Bytes, OldestAge: usage[name].OldestAge,
+			Readers: c.readers.Load(), Read: c.read.Load(), Gaps: c.gaps.Load(),
+		})
+	}
+	return list
+}
+
+func (p *parts) names() []string { return slices.Sorted(maps.Keys(p.declared)) }
+
+// Services implements [shoal.ServiceHook].
+//
+//go:noinline
+func (s *Streams) Services() []shoal.Service {
+	return []shoal.Service{{Name: "shoal.streams", Run: partsOf(s).run}}
+}
+
+// checkInterval is how often a node checks that the sessions of the streams exist, and are on
+// nodes that have the streams.
+const checkInterval = 2 * time.Second
+
+// run does all that the streams need on this node, until ctx ends.
+func (p *parts) run(ctx context.Context, _ *shoal.Broker, report func(error)) error {
+	p.hold.Begin()
+	var wg sync.WaitGroup
+	defer wg.Wait()
+	wg.Go(func() { p.store.Keep(ctx) })
+	wg.Go(func() { p.cursors.run(ctx) })
+	tick := time.NewTicker(checkInterval)
+	defer tick.Stop()
+	for {
+		err := p.check(ctx)
+		if ctx.Err() != nil {
+			return nil
+		}
+		report(err)
+		select {
+		case <-tick.C:
+		case <-ctx.Done():
+			return nil
+		}
+	}
+}
+
+// check creates the sessions of the streams, and then lets the clients in. It also lets them in
+// while the cluster is below its level, since a rolling upgrade would otherwise never end.
+func (p *parts) check(ctx context.Context) error {
+	if err := p.engine.AwaitServing(ctx); err != nil {
+		return err
+	}
+	if cl := p.engine.Cluster(); cl != nil {
+		if err := cl.AwaitLevel(ctx, stream.Level, "streams"); err != nil {
+			p.hold.Release()
+			return err
+		}
+	}
+	if err := p.store.Create(ctx, ""); err != nil {
+		p.hold.Fail(err)
+		return fmt.Errorf("a stream cannot be created: %w", err)
+	}
+	p.hold.Release()
+	return errors.Join(p.store.Fetch(ctx), p.store.Failure())
+}

@@ -1,0 +1,78 @@
+package streams
+
+import (
+	"fmt"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/shoalmq/shoal/internal/base/errs"
+	"github.com/shoalmq/shoal/internal/broker/stream"
+	"github.com/shoalmq/shoal/packets"
+)
+
+// offsetProperty is the User Property of a SUBSCRIBE that says where to start. EMQX has the same.
+const offsetProperty = "stream-offset"
+
+// offsetOf returns the value of that property, or "".
+func offsetOf(properties []packets.UserProperty) string {
+	for _, p := range properties {
+		if p.Key == offsetProperty {
+			return p.Value
+		}
+	}
+	return ""
+}
+
+func badFilter(format string, args ...any) error {
+	return &errs.Error{ReasonCode: packets.TopicFilterInvalid, Reason: fmt.Sprintf(format, args...)}
+}
+
+// maxStart limits the text of a start, which is stored with its cursor.
+const maxStart = 64
+
+// parseStart returns the start of a subscription. level is that of its filter, such as "$last=100",
+// and offset the value of offsetProperty. Either may be "".
+func parseStart(level, offset string, now time.Time) (stream.Start, error) {
+	text := strings.TrimPrefix(level, "$") + offset
+	switch {
+	case level != "" && offset != "":
+		return stream.Start{}, badFilter("give the start in the filter or in %s, not in both",
+			offsetProperty)
+	case text == "":
+		return stream.Start{}, nil
+	}
+	key, value, hasKey := strings.Cut(text, "=")
+	if !hasKey { // EMQX has earliest, latest, and a time in microseconds
+		key, value = "from", text
+		if micro, err := strconv.ParseInt(text, 10, 64); err == nil && micro >= 0 {
+			return startAt(time.UnixMicro(micro)), nil
+		}
+	}
+	if start, ok := startOf(key, value, now); ok && len(text) <= maxStart {
+		return start, nil
+	}
+	return stream.Start{}, badFilter("%.80q is no start; use $last=100, $since=1h, "+
+		"$since=2030-01-31T12:00:00Z, $from=POSITION, $from=earliest or $from=latest", level+offset)
+}
+
+func startOf(key, value string, now time.Time) (_ stream.Start, ok bool) {
+	number, err := strconv.ParseUint(value, 10, 63)
+	switch {
+	case key == "from" && value == "earliest":
+		return stream.Start{}, true
+	case key == "from" && value == "latest":
+		return stream.Start{Kind: stream.FromLast}, true
+	case key == "from":
+		return stream.Start{Number: number}, err == nil
+	case key == "last":
+		return stream.Start{Kind: stream.FromLast, Number: number}, err == nil
+	case key != "since":
+		return stream.Start{}, false
+	}
+	if ago, err := time.ParseDuration(value); err == nil {
+		return startAt(now.Add(-ago)), ago >= 0
+	}
+	at, err := time.Parse(time.RFC3339, value)
+	return startAt(at), err == nil
+}
