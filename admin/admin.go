@@ -25,6 +25,7 @@ import (
 	"github.com/shoalmq/shoal/internal/base/advice"
 	"github.com/shoalmq/shoal/internal/operate/adminapi"
 	"github.com/shoalmq/shoal/internal/operate/inventory"
+	"github.com/shoalmq/shoal/streams"
 	"github.com/shoalmq/shoal/tenants"
 )
 
@@ -76,6 +77,8 @@ type Config struct {
 	Rules RuleEngine
 	// Delayed has the delayed messages. Default: their paths answer 501.
 	Delayed *delayed.Publisher
+	// Streams has the streams. Without it, only what is left of removed ones is listed.
+	Streams *streams.Streams
 	// Tenants is the Manager of this node. Default: the paths for tenants answer 501.
 	Tenants *tenants.Manager
 	// NodeSettings is the response to GET /api/v1/node/config. It must not have secrets.
@@ -170,6 +173,7 @@ func New(cfg Config) (*Handler, error) {
 	h.messageRoutes()
 	h.ruleRoutes()
 	h.delayedRoutes()
+	h.streamRoutes()
 	h.tenantRoutes()
 	h.deadLetterRoutes()
 	h.auditRoutes()

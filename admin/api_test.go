@@ -44,7 +44,7 @@ func TestEveryRoute(t *testing.T) {
 		"inventory": tryInventory, "history": tryHistory, "rebalance": tryRebalance,
 		"topic metrics": tryTopicMetrics, "delayed": tryDelayed, "dead letters": tryDeadLetters,
 		"backup": tryBackup, "comqtt": tryComqtt, "comqtt cluster": tryComqttCluster, "users": tryUsers,
-		"built-in users": tryBuiltinUsers, "tenants": tryTenants,
+		"built-in users": tryBuiltinUsers, "tenants": tryTenants, "histories": tryHistories,
 	}
 	ran := 0
 	for name, try := range scenes {

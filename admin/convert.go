@@ -13,6 +13,7 @@ import (
 	"github.com/shoalmq/shoal"
 	"github.com/shoalmq/shoal/internal/operate/adminapi"
 	"github.com/shoalmq/shoal/packets"
+	"github.com/shoalmq/shoal/streams"
 	"github.com/shoalmq/shoal/tenants"
 	"github.com/shoalmq/shoal/topics"
 )
@@ -28,6 +29,7 @@ func statusOf(err error) int {
 		}},
 		{http.StatusNotFound, []error{
 			shoal.ErrNoSession, shoal.ErrUnknownNode, fs.ErrNotExist, tenants.ErrUnknownTenant,
+			streams.ErrUnknown, streams.ErrGone,
 		}},
 		{http.StatusConflict, []error{
 			shoal.ErrNotConnected, shoal.ErrNodeRunning, shoal.ErrNotEmpty, fs.ErrExist,

@@ -128,6 +128,7 @@ func (c *collector) Collect(to chan<- prometheus.Metric) {
 	})
 	c.collectBridges(emit)
 	c.collectSubscriptions(emit)
+	c.collectStreams(emit)
 	emit(gauge, "shoal_queued_messages", "Messages in the queues of this node's sessions.",
 		float64(m.QueuedMessages))
 	emit(gauge, "shoal_longest_queue_messages", "Messages in the longest of these queues.",

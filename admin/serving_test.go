@@ -44,7 +44,7 @@ var servingMethods = strings.Fields(`
 	Backup Ban BansPage ClearQueue CountDeadLetters DeadLettersPage DeleteRetained DeleteSession
 	DiscardDeadLetters Disconnect Publish Ready Rebalance RemoveNode Request RequestMatching
 	ResendDeadLetters Restore Retained RetainedLevels RetainedLevelsPage RetainedMessages
-	RetainedMessagesPage Subscribe SubscribeClient Unban UnsubscribeClient
+	RetainedMessagesPage Send Subscribe SubscribeClient Unban UnsubscribeClient
 	Table.Delete Table.Get Table.Len Table.List Table.Put`)
 
 // localMethods are called in this order, so those that end the service come last.
@@ -92,6 +92,9 @@ POST /api/v2/rules ` + someRule + `
 DELETE /api/v2/rules?name=r
 GET /api/v2/rules/explain?topic=t
 GET /api/v2/rules/watch?seconds=1&rule=` + someRule + `
+GET /api/v2/streams
+DELETE /api/v2/streams?name=readings
+GET /api/v2/streams/messages?stream=readings
 GET /api/v2/tenants
 GET /api/v2/tenant?name=acme
 POST /api/v2/tenant {"name":"acme"}
@@ -310,8 +313,10 @@ func (n *nodeUnderTest) application(node int) clustertest.Application {
 	require.NoError(n.t, err)
 	users, err := builtin.New(builtin.Config{})
 	require.NoError(n.t, err)
+	history := newStreams(n.t)
 	return clustertest.Application{
 		Options: []shoal.Option{
+			shoal.WithHook(history),
 			shoal.WithAnonymous(), shoal.WithHook(manager), shoal.WithBridge(new(sink)),
 		},
 		Run: func(ctx context.Context, b *shoal.Broker) error {
@@ -324,6 +329,7 @@ func (n *nodeUnderTest) application(node int) clustertest.Application {
 			if node == 0 {
 				n.cfg = admin.Config{
 					Broker: b, Tenants: manager, Delayed: later, Rules: engine, Users: oneUser{},
+					Streams:      history,
 					BuiltinUsers: func() *builtin.Users { return users }, Leave: func() {},
 					User:        func(_, password string) bool { return password == "password" },
 					SetPassword: func(_, _ string) error { return nil },

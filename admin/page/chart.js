@@ -120,6 +120,55 @@ export function chart(signal, title, format, series, { least = 4, increments, lo
   return h("section", "card chart", h("h2", {}, title), legend, area);
 }
 
+/**
+ * A plot of numbers over time. The result has a function that shows other points.
+ * @param {AbortSignal} signal
+ */
+export function pointsChart(signal) {
+  const legend = h("ul", "legend");
+  const area = h("div", { class: "plot", role: "img", "aria-label": "The values of the table, over time" });
+  /** @type {uPlot | undefined} */
+  let plot;
+  /** @type {{times: number[], series: {label: string, values: (number | null)[]}[]}} */
+  let shown = { times: [], series: [] };
+
+  function draw() {
+    plot?.destroy();
+    plot = undefined;
+    update(legend, shown.series.map((s, i) => h("li", nth(i), s.label)));
+    if (area.clientWidth === 0 || shown.series.length === 0) return;
+    const text = getComputedStyle(area), em = parseFloat(text.fontSize);
+    const axis = { stroke: colour("muted"), font: `${text.fontSize} ${text.fontFamily}`, ticks: { show: false } };
+    plot = new uPlot({
+      width: area.clientWidth, height: area.clientHeight, padding: [em, 2 * em, 0, 0],
+      legend: { show: false }, cursor: { show: false },
+      axes: [
+        { ...axis, grid: { show: false }, size: 2.4 * em, space: 7 * em, values: (_, ticks) => ticks.map((t) => clock(t * 1000)) },
+        { ...axis, grid: { stroke: colour("line"), width: 1 }, size: 5 * em, space: 2.5 * em },
+      ],
+      series: [{}, ...shown.series.map((_, i) => ({ stroke: colour(nth(i)), width: 2, spanGaps: true }))],
+    }, [shown.times, ...shown.series.map((s) => s.values)], area);
+  }
+
+  const sizes = new ResizeObserver(() => requestAnimationFrame(() => signal.aborted || draw()));
+  sizes.observe(area);
+  signal.addEventListener("abort", () => {
+    sizes.disconnect();
+    plot?.destroy();
+  });
+  const element = h("section", { class: "card chart", hidden: true }, legend, area);
+  return {
+    element,
+    /** @param {typeof shown} points */
+    show(points) {
+      if (JSON.stringify(points) === JSON.stringify(shown)) return;
+      shown = points;
+      element.hidden = points.series.length === 0;
+      draw();
+    },
+  };
+}
+
 /** @param {number} i */
 export const nth = (i) => "series" + (i % 6 + 1);
 

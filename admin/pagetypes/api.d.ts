@@ -48,6 +48,9 @@ declare namespace Api {
     "GET /rules/explain": { in: TopicRef; out: Takers };
     "GET /delayed": { in: DelayedQuery; out: DelayedMessagePage };
     "DELETE /delayed": { in: DelayedRef; out: Record<string, never> };
+    "GET /streams": { in: Paging; out: StreamPage };
+    "GET /streams/messages": { in: StreamQuery; out: StreamMessagePage };
+    "DELETE /streams": { in: StreamRef; out: DeletedStream };
     "GET /tenants": { in: TenantQuery; out: TenantPage };
     "GET /tenant": { in: TenantRef; out: Tenant };
     "POST /tenant": { in: TenantChange; out: Tenant };
@@ -413,6 +416,9 @@ declare namespace Api {
   interface DelayedRef {
     id: string;
   }
+  interface DeletedStream {
+    bytes: number;
+  }
   interface DisconnectRequest {
     client_id: string;
     reason?: string;
@@ -641,6 +647,10 @@ declare namespace Api {
   interface NodeRef {
     node: string;
   }
+  interface Paging {
+    cursor?: string;
+    limit?: number;
+  }
   interface PasswordRequest {
     name: string;
     password?: string;
@@ -854,6 +864,60 @@ declare namespace Api {
     problems: string[];
     self: string;
     warnings?: string[];
+  }
+  interface Stream {
+    bytes: number;
+    filters?: string[];
+    first?: number;
+    max_age?: number;
+    max_bytes?: number;
+    name: string;
+    next?: number;
+    node?: string;
+    oldest?: string;
+    removed?: boolean;
+    tenant?: string;
+  }
+  interface StreamMessage {
+    age: number;
+    age_is_minimum?: boolean;
+    content_type?: string;
+    correlation_data?: string;
+    expires_at?: string;
+    payload?: string;
+    payload_base64?: string;
+    position: number;
+    publisher: string;
+    qos: number;
+    response_topic?: string;
+    retain: boolean;
+    size: number;
+    time: string;
+    topic: string;
+    user_properties?: UserProperty[];
+  }
+  interface StreamMessagePage {
+    items: StreamMessage[];
+    next?: string;
+    unanswered?: Unanswered[];
+  }
+  interface StreamPage {
+    items: Stream[];
+    next?: string;
+    unanswered?: Unanswered[];
+  }
+  interface StreamQuery {
+    cursor?: string;
+    filter?: string;
+    from?: number;
+    last?: number;
+    limit?: number;
+    payloads?: boolean;
+    since?: string;
+    stream: string;
+  }
+  interface StreamRef {
+    name: string;
   }
   interface SubscribeRequest {
     client_id: string;

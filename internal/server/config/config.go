@@ -43,6 +43,7 @@ type Config struct {
 	Rules               []MessageRule  `key:"rules" doc:"rules that reshape messages, and publish them or give them to a bridge"`
 	RuleEngine          RuleEngine     `key:"rule-engine"`
 	Delayed             Delayed        `key:"delayed"`
+	Streams             []Named        `key:"streams" doc:"histories of messages that clients can read later, by their names; give all nodes the same"`
 	Tenants             Tenants        `key:"tenants"`
 	Presence            bool           `key:"presence" empty:"allowed" flag:"presence" doc:"publish to $presence/CLIENT whenever a client comes online or goes offline; set it on all nodes"`
 	Rewrites            []TopicRewrite `key:"rewrites" doc:"rules that translate the topics of devices"`
@@ -223,6 +224,7 @@ type Limits struct {
 	BacklogBytes       int           `key:"backlog-bytes" empty:"refused" flag:"backlog-bytes" is:"bytes" doc:"maximum size of the queued messages on disk in bytes, at which further ones are refused; 0 means no limit"`
 	BacklogWindow      int           `key:"backlog-window" empty:"allowed" flag:"backlog-window" doc:"number of messages of a backlog that are read from the disk at a time; 0 follows the number in flight"`
 	TableBytes         int           `key:"table-bytes" empty:"allowed" is:"bytes" doc:"maximum size of built-in users, message rules, delayed messages and presence together, in bytes; 0 means 1 GiB"`
+	StreamReaders      int           `key:"stream-readers" empty:"allowed" doc:"maximum number of subscriptions to streams that are read on this node at a time; 0 means 1000"`
 	DeadLetterBytes    int           `key:"dead-letter-bytes" empty:"allowed" is:"bytes" doc:"maximum size of the dead letters of each bridge, and of the message rules, in bytes, beyond which the oldest are dropped; 0 means 1 GiB"`
 	DeadLetterAge      time.Duration `key:"dead-letter-age" empty:"allowed" doc:"how long a dead letter is kept; 0 means seven days"`
 	Total              Total         `key:"total"`

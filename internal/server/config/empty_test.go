@@ -26,7 +26,10 @@ func eachKey(section reflect.Type, path, file string, fn func(f field, file stri
 		case f.named:
 			for _, kind := range types[f.path] {
 				eachKey(kind.settings, f.path+".x", "%s", func(key field, file string) {
-					fn(key, fmt.Sprintf(inner, "{x: {type: "+kind.name+", "+file[1:]+"}"))
+					if hasTypes(f.path) {
+						file = "{type: " + kind.name + ", " + file[1:]
+					}
+					fn(key, fmt.Sprintf(inner, "{x: "+file+"}"))
 				})
 			}
 		default:

@@ -15,7 +15,7 @@ import (
 	"github.com/shoalmq/shoal/internal/base/yamlfile"
 )
 
-// Named is a source of users or a bridge. Two that are deeply equal behave the same.
+// Named is a source of users, a bridge or a stream. Two that are deeply equal behave the same.
 type Named struct {
 	Name, Type string
 	// Settings points to the struct that belongs to Type; see types.
@@ -35,7 +35,7 @@ type namedType struct {
 	settings reflect.Type
 }
 
-// types has the types of the sections sources and bridges.
+// types has the types of the sections sources and bridges. Streams have no key type.
 var types = map[string][]namedType{
 	"sources": {
 		{"anonymous", reflect.TypeFor[AnonymousSource]()},
@@ -58,7 +58,10 @@ var types = map[string][]namedType{
 		{"webhook", reflect.TypeFor[BridgeWebhook]()},
 		{"postgres", reflect.TypeFor[PostgresBridge]()},
 	},
+	"streams": {{"", reflect.TypeFor[Stream]()}},
 }
+
+func hasTypes(section string) bool { return types[section][0].name != "" }
 
 func typeNames(section string) (names []string) {
 	for _, t := range types[section] {
@@ -74,11 +77,15 @@ const (
 
 var validName = regexp.MustCompile(namePattern)
 
-// named decodes the section sources or bridges, and keeps the order of the file.
+// named decodes the section sources, bridges or streams, and keeps the order of the file.
 func (d *decoder) named(n *yaml.Node, v reflect.Value, f field) {
 	if n.Kind != yaml.MappingNode || len(n.Content) > 2*mostNamed {
-		d.problem(n, "%s must have up to %d names, each with its keys, as in %[1]s: {NAME: {type: %[3]s}}",
-			f.path, mostNamed, types[f.path][0].name)
+		example := "filters: [devices/#]"
+		if hasTypes(f.path) {
+			example = "type: " + types[f.path][0].name
+		}
+		d.problem(n, "%s must have up to %d names, each with its keys, as in %[1]s: {NAME: {%[3]s}}",
+			f.path, mostNamed, example)
 		return
 	}
 	for i := 0; i+1 < len(n.Content); i += 2 {
@@ -100,6 +107,9 @@ func (d *decoder) named(n *yaml.Node, v reflect.Value, f field) {
 // typed decodes one source or bridge. Its key type says which other keys there are.
 func (d *decoder) typed(name, n *yaml.Node, section string) (Named, bool) {
 	path := join(section, name.Value)
+	if !hasTypes(section) {
+		return d.settings(name.Value, n, path, types[section][0])
+	}
 	names := typeNames(section)
 	rest := &yaml.Node{Kind: yaml.MappingNode}
 	var word *yaml.Node
@@ -121,18 +131,27 @@ func (d *decoder) typed(name, n *yaml.Node, section string) (Named, bool) {
 		return Named{}, false
 	}
 	d.note(word, field{path: path + ".type"})
-	v := reflect.New(types[section][at].settings)
+	return d.settings(name.Value, rest, path, types[section][at])
+}
+
+// settings decodes the keys of a type.
+func (d *decoder) settings(name string, n *yaml.Node, path string, t namedType) (Named, bool) {
+	v := reflect.New(t.settings)
 	setDefaults(v.Elem())
-	d.section(rest, v.Elem(), path)
+	d.section(n, v.Elem(), path)
 	settings, ok := v.Interface().(Settings)
-	return Named{Name: name.Value, Type: names[at], Settings: settings}, ok
+	return Named{Name: name, Type: t.name, Settings: settings}, ok
 }
 
 // leaves returns the keys of n, which is in the given section.
 func (n *Named) leaves(section string, lists bool) []leaf {
 	path := join(section, n.Name)
+	keys := walk(reflect.ValueOf(n.Settings).Elem(), path, "", lists)
+	if !hasTypes(section) {
+		return keys
+	}
 	kind := leaf{field{path: path + ".type", key: "type", is: "type"}, reflect.ValueOf(&n.Type).Elem()}
-	return append([]leaf{kind}, walk(reflect.ValueOf(n.Settings).Elem(), path, "", lists)...)
+	return append([]leaf{kind}, keys...)
 }
 
 // each checks the sources or the bridges in the file.

@@ -22,7 +22,7 @@ func TestReferenceOfKeys(t *testing.T) {
 	var table strings.Builder
 	table.WriteString("\n| Key, flag | Default | Meaning |\n|---|---|---|\n")
 	writeKeys(t, &table, reflect.TypeFor[Config](), "", make(map[reflect.Type]string))
-	for _, section := range []string{"sources", "bridges"} {
+	for _, section := range []string{"sources", "bridges", "streams"} {
 		writeNamed(t, &table, section)
 	}
 	page := before + begin + table.String() + "\n" + end + after
@@ -90,7 +90,7 @@ func writeNamed(t *testing.T, table *strings.Builder, section string) {
 	previous := ""
 	for _, row := range rows {
 		names := strings.Join(typesOf[row], ", ")
-		if names != previous {
+		if names != previous && hasTypes(section) {
 			fmt.Fprintf(table, "| **For %s** |\n", names)
 			previous = names
 		}

@@ -97,6 +97,13 @@ func addDead(properties object, dead, path, reason string) {
 
 // schemaOfNamed returns the schema of sources or bridges, whose keys depend on their type.
 func schemaOfNamed(f field) object {
+	if !hasTypes(f.path) {
+		return object{
+			"type": []string{"object", "null"}, "description": f.doc,
+			"propertyNames":        object{"pattern": namePattern},
+			"additionalProperties": schemaOf(types[f.path][0].settings, join(f.path, "NAME")),
+		}
+	}
 	var cases []object
 	for _, t := range types[f.path] {
 		properties := object{"type": true}

@@ -14,6 +14,15 @@ type Delayed struct {
 	Longest  time.Duration `key:"longest" empty:"allowed" doc:"maximum delay (default: about 50 days)"`
 }
 
+// Stream is a stream of package streams, which checks its filters and limits.
+type Stream struct {
+	Filters  []string      `key:"filters" empty:"literal" doc:"topic filters of the messages that the stream keeps; in a tenant, as its clients know the topics"`
+	MaxAge   time.Duration `key:"max-age" empty:"refused" doc:"how long a message is kept (default: until max-bytes is reached)"`
+	MaxBytes int           `key:"max-bytes" empty:"allowed" default:"1073741824" is:"bytes" doc:"size in bytes at which the oldest messages go, for each tenant"`
+}
+
+func (s *Stream) validate(v *validator) { v.required("filters", len(s.Filters) > 0) }
+
 // TopicRewrite is a rewrite of package hook/devicetopics, which checks its templates.
 type TopicRewrite struct {
 	Client string  `key:"client" empty:"literal" doc:"topic filter as the devices spell it; a wildcard may have a name, as in +id; %c is the client ID and %u the user"`

@@ -63,6 +63,7 @@ func (l *Loaded) validate() error {
 	v.listeners()
 	v.handshakes()
 	v.deviceTopics()
+	v.each("streams", l.Streams)
 	if l.Program.Cluster && l.IsNode() {
 		v.cluster()
 	}

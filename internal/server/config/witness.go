@@ -11,7 +11,7 @@ import (
 var forClients = []string{
 	"mqtt.tcp", "mqtt.ws", "mqtt.quic", "mqtt.tls", "mqtt.sources", "listeners", "auth", "sources",
 	"bridge-way", "bridge-path", "bridges", "rules", "delayed", "rewrites", "subscriptions",
-	"opentelemetry", "redis", "storage-url-file", "cluster.server-reference", "tenants",
+	"opentelemetry", "redis", "storage-url-file", "cluster.server-reference", "tenants", "streams",
 }
 
 // reduceToWitness takes from the settings of a witness what concerns clients. So the witness can

@@ -22,6 +22,7 @@ func refusesClients(err error) bool {
 func (a *App) Serve(ctx context.Context, b *shoal.Broker, info admin.Config, ready func()) error {
 	info.Broker = b
 	info.Delayed = a.topics.later
+	info.Streams = a.topics.streams
 	if !a.Cluster.Witness {
 		info.Rules = shownRules{a.rules.engine, &a.rules.file}
 		info.Tenants = a.tenants

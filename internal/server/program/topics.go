@@ -14,12 +14,15 @@ import (
 	"github.com/shoalmq/shoal/internal/server/config"
 	"github.com/shoalmq/shoal/packets"
 	"github.com/shoalmq/shoal/presence"
+	"github.com/shoalmq/shoal/streams"
 )
 
-// topicHooks has delayed publishing, presence, and the rewrites and subscriptions for devices.
+// topicHooks has delayed publishing, presence, the streams, and the rewrites and subscriptions for
+// devices.
 type topicHooks struct {
 	later   *delayed.Publisher // nil unless it is enabled
 	tracker *presence.Tracker  // nil unless it is enabled
+	streams *streams.Streams   // nil if there are none
 	devices *devicetopics.Hook // nil if the program has started without such rules
 	inForce devicetopics.Config
 	auth    *authenticator
@@ -30,6 +33,10 @@ func (a *App) prepareTopics() (err error) {
 	t := &a.topics
 	if a.Presence {
 		t.tracker = presence.New(presence.Config{Publish: true, Logger: a.Log})
+	}
+	t.streams, err = a.newStreams()
+	if err != nil {
+		return err
 	}
 	if d := a.Delayed; d.Enabled {
 		t.later, err = delayed.New(delayed.Config{
@@ -46,6 +53,27 @@ func (a *App) prepareTopics() (err error) {
 	t.auth = a.auth
 	t.devices, err = devicetopics.New(t.inForce)
 	return err
+}
+
+// newStreams returns nil if there are no streams, or else their mistakes with the lines.
+func (a *App) newStreams() (*streams.Streams, error) {
+	cfg := streams.Config{MaxReaders: a.Limits.StreamReaders}
+	var mistakes []error
+	for _, n := range a.Loaded.Streams {
+		keys, _ := n.Settings.(*config.Stream)
+		s := streams.Stream{
+			Name: n.Name, Filters: keys.Filters, MaxAge: keys.MaxAge, MaxBytes: int64(keys.MaxBytes),
+		}
+		if _, err := streams.New(streams.Config{Streams: []streams.Stream{s}}); err != nil {
+			_, problem, _ := strings.Cut(err.Error(), `": `)
+			mistakes = append(mistakes, fmt.Errorf("%s: %s", a.GivenBy("streams."+n.Name), problem))
+		}
+		cfg.Streams = append(cfg.Streams, s)
+	}
+	if len(mistakes) > 0 || len(cfg.Streams) == 0 {
+		return nil, errors.Join(mistakes...)
+	}
+	return streams.New(cfg)
 }
 
 // deviceTopics returns the rules of a configuration, or their mistakes with the lines.
@@ -91,6 +119,9 @@ func (t *topicHooks) options() (opts []shoal.Option) {
 	}
 	if t.tracker != nil {
 		opts = append(opts, shoal.WithHook(t.tracker))
+	}
+	if t.streams != nil {
+		opts = append(opts, shoal.WithHook(t.streams))
 	}
 	if t.devices != nil {
 		opts = append(opts, shoal.WithHook(t))

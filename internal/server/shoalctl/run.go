@@ -132,7 +132,7 @@ func (c *ctl) root() *cobra.Command {
 		}},
 		{"Messages:", []*cobra.Command{
 			c.explain(), c.trace(), c.retained(), c.publish(), c.watch(), c.topicMetrics(),
-			c.rules(), c.delayed(), c.deadLetters(),
+			c.rules(), c.delayed(), c.deadLetters(), c.streams(),
 		}},
 		{"The cluster:", []*cobra.Command{
 			c.status(), c.nodes(), c.drain(), c.undrain(), c.rebalance(), c.listeners(),

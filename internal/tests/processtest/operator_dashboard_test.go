@@ -163,7 +163,7 @@ func onAPhone(b *browser) {
 	b.await(`document.documentElement.dataset.theme === "dark"`)
 	b.do(chromedp.EmulateViewport(phoneWidth, 720))
 	for _, view := range strings.Fields("Nodes Clients Subscriptions Shared Retained Publish Message " +
-		"Topics Delayed Dead Explain Trace Users Tenants Bans Listeners Bridges Settings Backup Overview") {
+		"Topics Delayed Streams Dead Explain Trace Users Tenants Bans Listeners Bridges Settings Backup Overview") {
 		b.open(view)
 		b.fitsAPhone(view)
 	}
