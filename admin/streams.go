@@ -12,6 +12,7 @@ import (
 
 	"github.com/shoalmq/shoal"
 	"github.com/shoalmq/shoal/internal/base/metrics"
+	"github.com/shoalmq/shoal/internal/base/setting"
 	"github.com/shoalmq/shoal/internal/broker/streamname"
 	api "github.com/shoalmq/shoal/internal/operate/adminapi"
 	"github.com/shoalmq/shoal/internal/operate/inventory"
@@ -114,7 +115,7 @@ func (h *Handler) readStream(ctx context.Context, _ *call, in api.StreamQuery,
 
 func streamQuery(in *api.StreamQuery) (q streams.Query, err error) {
 	q = streams.Query{Filter: in.Filter, From: uint64(in.From), Last: in.Last}
-	ago, durationErr := time.ParseDuration(in.Since)
+	ago, durationErr := setting.ParseDuration(in.Since)
 	switch {
 	case in.Limit < 0 || in.Limit > mostStreamMessages:
 		return q, badRequestf("limit is %d; give 1 to %d", in.Limit, mostStreamMessages)
@@ -126,7 +127,7 @@ func streamQuery(in *api.StreamQuery) (q streams.Query, err error) {
 		if err != nil {
 			return q, badRequestf("the cursor is damaged; begin without one")
 		}
-	case durationErr == nil && ago >= 0:
+	case durationErr == nil:
 		q.Since = time.Now().Add(-ago)
 	case in.Since != "":
 		q.Since, err = time.Parse(time.RFC3339, in.Since)

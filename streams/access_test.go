@@ -159,3 +159,52 @@ func TestEachTenantHasItsOwnHistory(t *testing.T) {
 		require.NotEmpty(t, s.read(1, streams.Query{Filter: shoal.TenantPrefix("beta") + "#"}))
 	})
 }
+
+// onlyQoS0 allows all that rules allows, but subscriptions only with QoS 0.
+type onlyQoS0 struct{ *rules }
+
+func (r onlyQoS0) Authorize(ctx context.Context, request *shoal.AccessRequest) error {
+	if request.Action == shoal.ActionSubscribe && request.QoS > 0 {
+		return errors.New("only QoS 0")
+	}
+	return r.rules.Authorize(ctx, request)
+}
+
+func TestRightsAreCheckedForTheQoSOfTheSubscription(t *testing.T) {
+	on(t, func(t *testing.T, s *system) {
+		s.options = func(*streams.Streams) []shoal.Option {
+			return []shoal.Option{shoal.WithAuthenticator(onlyQoS0{&rules{allowed: []string{"#", "$stream/#"}}})}
+		}
+		s.start()
+		s.publish(0, "devices/a", "1")
+		c := s.connect(0, packets.V5, clean("reader"))
+		c.Subscribe(0, "$stream/readings/#")
+		c.ExpectPublish("devices/a", "1")
+	}, single)
+}
+
+func TestTheNoticeOfAGapNeedsNoRight(t *testing.T) {
+	on(t, func(t *testing.T, s *system) {
+		r := &rules{allowed: []string{"#", "$stream/readings/devices/#"}}
+		s.config = limited(0, 2000)
+		s.options = func(*streams.Streams) []shoal.Option {
+			return []shoal.Option{shoal.WithAuthenticator(r)}
+		}
+		s.start()
+		s.fill(0, 100, 1)
+		time.Sleep(time.Second)
+		connect := clean("slow")
+		connect.Properties.ReceiveMaximum = packets.Some(uint16(1))
+		c := s.connect(0, packets.V5, connect)
+		c.Manual = true
+		c.Subscribe(1, "other")
+		s.publish(0, "other", "the notice waits behind it")
+		first := c.NextPublish()
+		c.Subscribe(1, "$stream/readings/$from=1/devices/#")
+		time.Sleep(time.Second)
+		s.broker(0).InvalidateAuthorization()
+		time.Sleep(time.Second)
+		c.Send(&packets.PubAck{PacketID: first.PacketID})
+		require.Equal(t, "$stream/readings/$gap", c.Receive().TopicName)
+	}, single)
+}

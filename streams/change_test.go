@@ -87,6 +87,13 @@ func TestRestoreKeepsThePositions(t *testing.T) {
 			fresh.connect(0, packets.V5, persistent("reader")).ExpectPublish("devices/a", "new")
 		}
 
+		used := newSystem(t, single)
+		used.config = s.config
+		used.start()
+		used.publish(0, "devices/a", "too early")
+		_, err = used.broker(0).Restore(t.Context(), bytes.NewReader(file.Bytes()), shoal.BackupOptions{})
+		require.ErrorContains(t, err, `the stream "readings" has had messages`)
+
 		s.publish(0, "devices/a", "since the backup")
 		_, err = s.broker(2).Restore(t.Context(), &file, shoal.BackupOptions{Replace: true})
 		require.NoError(t, err)
@@ -130,6 +137,9 @@ func TestRollingChanges(t *testing.T) {
 func TestStreamsWaitForTheUpgrade(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newSystem(t, disks)
+		s.options = func(*streams.Streams) []shoal.Option {
+			return []shoal.Option{shoal.WithAuthenticator(&rules{allowed: []string{"#", "$stream/#"}})}
+		}
 		s.config = func(node int) streams.Config {
 			return streams.Config{Streams: []streams.Stream{readings}[:min(1, 2-node)]}
 		}
@@ -139,6 +149,7 @@ func TestStreamsWaitForTheUpgrade(t *testing.T) {
 				return clustertest.Application{Options: s.optionsOf(node)}
 			}))
 		c := s.connect(0, packets.V5, clean("reader"))
+		ofTenant := s.login(0, "device", "acme")
 		_, reason := subscribe(c, "$stream/readings/#", "")
 		require.Contains(t, reason, "upgraded")
 		await(t, "the status says why", func() bool {
@@ -148,9 +159,13 @@ func TestStreamsWaitForTheUpgrade(t *testing.T) {
 		s.cluster.Stop(2)
 		s.cluster.Upgrade(2, 1, 8)
 		s.cluster.Restart(2)
-		await(t, "the streams work", func() bool { return s.status(0) == "" })
+		time.Sleep(20 * time.Second)
+		require.NotContains(t, s.status(0), "stream")
 		c.Subscribe(1, "$stream/readings/#")
 		s.publish(1, "devices/a", "1")
 		c.ExpectPublish("devices/a", "1")
+		ofTenant.Publish(1, "devices/a", "2")
+		ofTenant.Subscribe(1, "$stream/readings/#")
+		ofTenant.ExpectPublish("devices/a", "2")
 	})
 }

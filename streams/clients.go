@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"maps"
 	"strings"
 	"sync"
 	"time"
@@ -22,52 +23,72 @@ import (
 // reads the stream and gives the messages to the session. The replay never changes to another way
 // of delivery when it has caught up, so there is no moment at which it could skip or repeat.
 
-// clients has the replays of the clients that are connected to this node.
+// clients has the replays of the clients that are connected to this node. The hooks of a client's
+// old connection may be called after those of its new one, so each replay knows its own.
 type clients struct {
 	p *parts
 
 	mu       sync.Mutex
-	byClient map[string]*client
+	byClient map[string]map[slot]*replay
 }
 
-// client has replays by their filters. It is guarded by clients.mu.
-type client struct {
-	running map[string]*replay
-	pending map[string]*replay // that begin with their SUBACK
+// slot names a replay of a client.
+type slot struct {
+	filter  string
+	pending bool // it begins with its SUBACK
 }
+
+// maxPerClient keeps one client from taking the readers of all others.
+const maxPerClient = 100
 
 func (cs *clients) init(p *parts) {
 	cs.p = p
-	cs.byClient = make(map[string]*client)
+	cs.byClient = make(map[string]map[slot]*replay)
 }
 
-// visit calls fn with the lock held.
-func (cs *clients) visit(clientID string, fn func(c *client)) {
+// all returns a copy of the replays of a client.
+func (cs *clients) all(clientID string) map[slot]*replay {
 	cs.mu.Lock()
 	defer cs.mu.Unlock()
-	c := cs.byClient[clientID]
-	if c == nil {
-		c = &client{running: make(map[string]*replay), pending: make(map[string]*replay)}
-		cs.byClient[clientID] = c
-	}
-	fn(c)
+	return maps.Clone(cs.byClient[clientID])
 }
 
-// replace ends the replay of a subscription, if there is one, and starts rp unless that is nil.
-func (cs *clients) replace(clientID, filter string, rp *replay) {
-	var old *replay
-	cs.visit(clientID, func(c *client) {
-		old = c.running[filter]
-		delete(c.running, filter)
-	})
-	if old != nil {
-		old.stop()
+// current is all without the replays that have ended, or belong to an earlier connection.
+func (cs *clients) current(clientID string) map[slot]*replay {
+	replays := cs.all(clientID)
+	maps.DeleteFunc(replays, func(_ slot, rp *replay) bool { return !rp.isCurrent() })
+	return replays
+}
+
+// put adds a replay in place of the earlier one, and starts it unless it is pending.
+func (cs *clients) put(clientID string, at slot, rp *replay) {
+	cs.remove(clientID, at, cs.all(clientID)[at])
+	cs.mu.Lock()
+	defer cs.mu.Unlock()
+	if cs.byClient[clientID] == nil {
+		cs.byClient[clientID] = make(map[slot]*replay)
 	}
-	if rp != nil {
-		cs.visit(clientID, func(c *client) {
-			c.running[filter] = rp
-			rp.start()
-		})
+	cs.byClient[clientID][at] = rp
+	if !at.pending {
+		rp.start()
+	}
+}
+
+// remove removes a replay, which may be nil, and waits for its end.
+func (cs *clients) remove(clientID string, at slot, rp *replay) {
+	if rp == nil {
+		return
+	}
+	cs.mu.Lock()
+	if replays := cs.byClient[clientID]; replays[at] == rp {
+		delete(replays, at)
+		if len(replays) == 0 {
+			delete(cs.byClient, clientID)
+		}
+	}
+	cs.mu.Unlock()
+	if !at.pending {
+		rp.stop()
 	}
 }
 
@@ -99,7 +120,8 @@ func (s *Streams) InterceptSubscribe(ctx context.Context, e *shoal.SubscribeEven
 		return nil
 	}
 	e.Subscription.QoS = min(e.Subscription.QoS, 1)
-	return errs.Public(partsOf(s).clients.prepare(ctx, &e.Client, filter, offsetOf(e.UserProperties)))
+	offset := offsetOf(e.UserProperties)
+	return errs.Public(partsOf(s).clients.prepare(ctx, &e.Client, filter, offset))
 }
 
 func readsStream(filter, _ string) bool {
@@ -115,12 +137,8 @@ func (cs *clients) prepare(ctx context.Context, info *shoal.ClientInfo, filter, 
 	if err != nil {
 		return err
 	}
-	var old *replay
-	readers := len(cs.p.slots)
-	cs.visit(info.ClientID, func(c *client) {
-		old = cmp.Or(c.pending[filter], c.running[filter])
-		readers += len(c.pending)
-	})
+	replays := cs.current(info.ClientID)
+	old := cmp.Or(replays[slot{filter, true}], replays[slot{filter, false}])
 	isSame := func(other, _ string) bool { return other == filter }
 	exists := len(rp.cursor.session.Subscriptions(isSame)) > 0
 	if exists && old != nil && offset == "" {
@@ -129,7 +147,7 @@ func (cs *clients) prepare(ctx context.Context, info *shoal.ClientInfo, filter, 
 	if exists && old != nil && offset == old.offsetInUse(ctx) {
 		return nil
 	}
-	if !exists && readers >= cap(cs.p.slots) {
+	if !exists && !cs.hasRoomFor(replays) {
 		return errTooManyReaders
 	}
 	err = rp.begin(ctx, exists && old == nil)
@@ -142,7 +160,7 @@ func (cs *clients) prepare(ctx context.Context, info *shoal.ClientInfo, filter, 
 			Reason: "the stream cannot be read now; subscribe again later",
 		}
 	}
-	cs.visit(info.ClientID, func(c *client) { c.pending[filter] = rp })
+	cs.put(info.ClientID, slot{filter, true}, rp)
 	return nil
 }
 
@@ -153,6 +171,10 @@ func (cs *clients) newReplay(info *shoal.ClientInfo, filter, offset string) (*re
 	start, err := parseStart(f.Start, offset, time.Unix(0, p.engine.Clock().Wall()))
 	if err != nil {
 		return nil, err
+	}
+	if misplacedStart.MatchString(f.Topics) {
+		return nil, badFilter("one start, with its $, follows the name of the stream, as in " +
+			"$stream/NAME/$last=100/FILTER")
 	}
 	r, err := p.readerFor(f.Stream, f.Tenant, f.FullTopics(), start)
 	if err != nil {
@@ -173,10 +195,23 @@ func (cs *clients) newReplay(info *shoal.ClientInfo, filter, offset string) (*re
 		p: p, reader: r, offset: offset, isV5: info.Version == packets.V5,
 		isPersistent: sender.IsPersistent(),
 		cursor: &cursor{
-			cursorRecord: cursorRecord{owner: strings.Clone(info.ClientID)},
-			key:          clientKey(info.ClientID, filter), session: session, sender: sender,
+			cursorRecord: cursorRecord{
+				history: r.request.SessionID, clientID: strings.Clone(info.ClientID),
+			},
+			key: clientKey(info.ClientID, filter), session: session, sender: sender,
 		},
 	}, nil
+}
+
+// hasRoomFor reports whether a client with these replays may have one more.
+func (cs *clients) hasRoomFor(replays map[slot]*replay) bool {
+	readers := len(cs.p.slots)
+	for at := range replays {
+		if at.pending {
+			readers++
+		}
+	}
+	return readers < cap(cs.p.slots) && len(replays) < maxPerClient
 }
 
 // Subscribed implements [shoal.SubscriptionObserver]. It begins the replay.
@@ -188,13 +223,9 @@ func (s *Streams) Subscribed(e shoal.SubscribedEvent) {
 		return
 	}
 	cs := &partsOf(s).clients
-	var rp *replay
-	cs.visit(e.ClientID, func(c *client) {
-		rp = c.pending[filter]
-		delete(c.pending, filter)
-	})
-	if rp != nil {
-		cs.replace(e.ClientID, filter, rp)
+	if rp := cs.current(e.ClientID)[slot{filter, true}]; rp != nil {
+		cs.remove(e.ClientID, slot{filter, true}, rp)
+		cs.put(e.ClientID, slot{filter, false}, rp)
 	}
 }
 
@@ -212,13 +243,10 @@ func (cs *clients) resume(info *shoal.ClientInfo) {
 	if session == nil {
 		return
 	}
+	given := cs.current(info.ClientID) // by a ConnectInterceptor
 	for _, sub := range session.Subscriptions(readsStream) {
 		filter := sub.TopicFilter
-		isGiven := false // by a ConnectInterceptor
-		cs.visit(info.ClientID, func(c *client) {
-			isGiven = c.pending[filter] != nil || c.running[filter] != nil
-		})
-		if isGiven {
+		if given[slot{filter, true}] != nil || given[slot{filter, false}] != nil {
 			continue
 		}
 		rp, err := cs.newReplay(info, filter, "")
@@ -227,7 +255,7 @@ func (cs *clients) resume(info *shoal.ClientInfo) {
 				"client_id", info.ClientID, "topic", filter, "error", err)
 			continue
 		}
-		cs.replace(info.ClientID, filter, rp)
+		cs.put(info.ClientID, slot{filter, false}, rp)
 	}
 }
 
@@ -235,24 +263,26 @@ func (cs *clients) resume(info *shoal.ClientInfo) {
 //
 //go:noinline
 func (s *Streams) Unsubscribed(e shoal.UnsubscribedEvent) {
-	if readsStream(e.TopicFilter, "") {
-		partsOf(s).clients.replace(e.ClientID, e.TopicFilter, nil)
+	if !readsStream(e.TopicFilter, "") {
+		return
+	}
+	p := partsOf(s)
+	at := slot{e.TopicFilter, false}
+	rp := p.clients.all(e.ClientID)[at]
+	p.clients.remove(e.ClientID, at, rp)
+	if rp != nil && rp.isPersistent {
+		p.cursors.remove(rp.cursor)
 	}
 }
 
-// Disconnected implements [shoal.DisconnectObserver]. It ends the replays of the client.
+// Disconnected implements [shoal.DisconnectObserver]. It ends the replays of the connection.
 //
 //go:noinline
 func (s *Streams) Disconnected(e shoal.DisconnectedEvent) {
 	cs := &partsOf(s).clients
-	cs.mu.Lock()
-	c := cs.byClient[e.Client.ClientID]
-	delete(cs.byClient, e.Client.ClientID)
-	cs.mu.Unlock()
-	if c == nil {
-		return
-	}
-	for _, rp := range c.running {
-		rp.stop()
+	for at, rp := range cs.all(e.Client.ClientID) {
+		if !rp.isCurrent() {
+			cs.remove(e.Client.ClientID, at, rp)
+		}
 	}
 }

@@ -1,6 +1,7 @@
 package streams_test
 
 import (
+	"context"
 	"fmt"
 	"slices"
 	"strings"
@@ -77,6 +78,9 @@ func TestStartsOfClients(t *testing.T) {
 			{"$stream/reading/#", "", `no stream "reading"`},
 			{"$stream/#", "", `no stream "#"`},
 			{"$stream/readings/$lst=1/#", "", "use $last=100"},
+			{"$stream/readings/last=1/#", "", "follows the name"},
+			{"$stream/readings/devices/a/$last=1", "", "follows the name"},
+			{"$stream/readings/$since=1d/$last=1/#", "", "follows the name"},
 			{"$stream/readings/$last=-1/#", "", "use $last=100"},
 			{"$stream/readings/$since=yesterday/#", "", "use $last=100"},
 			{"$stream/readings/$from=99/#", "", "has not reached the position 99"},
@@ -224,8 +228,8 @@ func TestASlowClientHoldsNobodyUpAndIsToldOfTheGap(t *testing.T) {
 	}, single, disks)
 }
 
-// The reader would otherwise wait until the new stream has reached its old position.
-func TestAReaderAheadOfANewStreamBeginsAgain(t *testing.T) {
+// The reader would otherwise go on at its old position, and miss what the new stream has before it.
+func TestTheReaderOfADeletedStreamBeginsAgain(t *testing.T) {
 	on(t, func(t *testing.T, s *system) {
 		s.start()
 		s.fill(0, 50, 1)
@@ -240,9 +244,54 @@ func TestAReaderAheadOfANewStreamBeginsAgain(t *testing.T) {
 		require.NoError(t, err)
 		s.config = configOf(readings)
 		s.restart()
-		s.publish(0, "devices/a", "new")
+		s.fill(100, 200, 1)
 		c = s.connect(1, packets.V5, persistent("reader"))
-		c.ExpectPublish("$stream/readings/$gap", `{"stream":"readings","position":51}`)
-		c.ExpectPublish("devices/a", "new")
+		c.ExpectPublish("$stream/readings/$gap", `{"stream":"readings"}`)
+		require.Equal(t, numbers(100, 200, nil), receive(c, 100))
 	}, single, disks)
+}
+
+type subscribeAtConnect struct{}
+
+func (subscribeAtConnect) InterceptConnect(_ context.Context, e *shoal.ConnectEvent) error {
+	e.Subscriptions = []packets.Subscription{{TopicFilter: "$stream/readings/$last=1/#", QoS: 1}}
+	return nil
+}
+
+// The old connection is reported as ended only after the new one has got its subscription.
+func TestASubscriptionOfAnInterceptorOutlivesTheOldConnection(t *testing.T) {
+	on(t, func(t *testing.T, s *system) {
+		s.options = func(*streams.Streams) []shoal.Option {
+			return []shoal.Option{shoal.WithAnonymous(), shoal.WithHook(subscribeAtConnect{})}
+		}
+		s.start()
+		s.publish(0, "devices/a", "1")
+		for range 20 {
+			s.connect(0, packets.V5, clean("reader")).ExpectPublish("devices/a", "1")
+		}
+	}, single)
+}
+
+func TestAClientSubscribesAgainAfterAnOperator(t *testing.T) {
+	on(t, func(t *testing.T, s *system) {
+		s.start()
+		const filter = "$stream/readings/#"
+		c := s.connect(0, packets.V5, persistent("reader"))
+		c.Subscribe(1, filter)
+		_, err := s.broker(0).UnsubscribeClient(t.Context(), "reader", filter)
+		require.NoError(t, err)
+		s.publish(0, "devices/a", "1")
+		c.ExpectNoMessage(10 * time.Second)
+		c.Subscribe(1, filter)
+		c.ExpectPublish("devices/a", "1")
+
+		for i := 1; i < 100; i++ {
+			c.Subscribe(1, fmt.Sprint("$stream/readings/other/", i))
+		}
+		require.False(t, c.MaySubscribe("$stream/readings/one/too/many"))
+		c.Unsubscribe(filter)
+		cursors, err := s.broker(0).Table("shoal.stream-cursors").Len(t.Context())
+		require.NoError(t, err)
+		require.Equal(t, 99, cursors)
+	}, single)
 }

@@ -6,6 +6,7 @@ import (
 	"encoding/hex"
 	"errors"
 	"maps"
+	"math"
 	"slices"
 	"sync"
 	"time"
@@ -14,6 +15,7 @@ import (
 	"github.com/shoalmq/shoal/internal/base/codec"
 	"github.com/shoalmq/shoal/internal/base/syncx"
 	"github.com/shoalmq/shoal/internal/broker/engine"
+	"github.com/shoalmq/shoal/internal/broker/streamname"
 	"github.com/shoalmq/shoal/internal/state/record"
 )
 
@@ -35,13 +37,15 @@ const saveInterval = time.Second
 
 // cursorRecord is the value of a record.
 type cursorRecord struct {
-	owner    string // the ClientID of the reader; for a handler, that of the stream
+	history  string // the ClientID of the session that has the messages
+	clientID string // of the reader; "" for a handler
 	offset   string // the value of stream-offset with which the client has begun
 	position uint64
 }
 
 func (c *cursorRecord) encode() []byte {
-	b := codec.AppendString(record.New(), c.owner)
+	b := codec.AppendString(record.New(), c.history)
+	b = codec.AppendString(b, c.clientID)
 	b = codec.AppendString(b, c.offset)
 	return codec.AppendUint(b, c.position)
 }
@@ -51,7 +55,7 @@ func decodeCursor(value []byte) (c cursorRecord, ok bool) {
 	if err != nil {
 		return c, false
 	}
-	c = cursorRecord{r.String(), r.String(), r.Uint()}
+	c = cursorRecord{r.String(), r.String(), r.String(), r.Uint()}
 	return c, r.Err() == nil
 }
 
@@ -117,6 +121,16 @@ func (cs *cursors) create(ctx context.Context, c *cursor) (err error) {
 	c.version, err = cs.table.Put(ctx,
 		shoal.Record{Key: c.key, Value: c.encode(), Version: shoal.AnyVersion})
 	return err
+}
+
+// remove deletes the cursor of a subscription that has ended.
+func (cs *cursors) remove(c *cursor) {
+	cs.mu.Lock()
+	delete(cs.unsaved, c.key)
+	cs.mu.Unlock()
+	ctx, cancel := context.WithTimeout(cs.engine.Life(), lastSaveTimeout)
+	defer cancel()
+	_ = cs.table.Delete(ctx, c.key, shoal.AnyVersion) // otherwise a sweep does it
 }
 
 // advance moves a cursor past messages that the session has.
@@ -235,7 +249,7 @@ func (cs *cursors) sweep(ctx context.Context, before map[string]uint64) map[stri
 		for _, r := range page {
 			o.After = r.Key
 			switch c, _ := decodeCursor(r.Value); {
-			case cs.isSubscribed(c.owner, r.Key):
+			case cs.isSubscribed(c.clientID, r.Key):
 			case before[r.Key] == r.Version:
 				_ = cs.table.Delete(ctx, r.Key, r.Version) // another node may have been faster
 			default:
@@ -255,3 +269,32 @@ func (cs *cursors) isSubscribed(clientID, key string) bool {
 	s := cs.engine.Sessions().Peek(clientID)
 	return s != nil && len(s.Subscriptions(hasKey)) > 0
 }
+
+// outdateCursors gives the cursors of a deleted stream a position that no stream reaches. If a new
+// stream gets the name, their readers are then told, and begin with its oldest message.
+func outdateCursors(ctx context.Context, table *shoal.Table, name string) error {
+	for o := (shoal.TableListOptions{Limit: savedAtOnce}); ; {
+		page, err := table.List(ctx, o)
+		if err != nil || len(page) == 0 {
+			return err
+		}
+		var changed []shoal.Record
+		for _, r := range page {
+			o.After = r.Key
+			c, _ := decodeCursor(r.Value)
+			if stream, _, _ := streamname.SplitSession(c.history); stream == name {
+				c.position = outdated
+				outdated := shoal.Record{Key: r.Key, Value: c.encode(), Version: shoal.AnyVersion}
+				changed = append(changed, outdated)
+			}
+		}
+		if len(changed) == 0 {
+			continue
+		}
+		if _, err := table.Put(ctx, changed...); err != nil {
+			return err
+		}
+	}
+}
+
+const outdated = math.MaxInt64

@@ -13,7 +13,7 @@ func TestFormat(t *testing.T) {
 		f.Text("table", cursorTable)
 		f.Text("key of a handler", handlerPrefix+"name")
 		f.Text("key of a client", clientKey("client", "$stream/name/#"))
-		c := cursorRecord{owner: "client", offset: "last=1", position: 300}
+		c := cursorRecord{history: "$shoal/stream/name", clientID: "client", offset: "last=1", position: 300}
 		stored := f.Bytes("cursor", c.encode())
 		read, ok := decodeCursor(stored)
 		require.True(t, ok)

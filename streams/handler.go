@@ -67,7 +67,7 @@ func (h handler) begin(ctx context.Context, r *reader) (*handlerCursor, error) {
 	}
 	c.version = stored.Version
 	c.savedAt = time.Now()
-	if old, ok := decodeCursor(stored.Value); ok && old.owner == r.request.SessionID {
+	if old, ok := decodeCursor(stored.Value); ok && old.history == r.request.SessionID {
 		c.cursorRecord = old
 		c.saved = old.position
 		r.request.Start = stream.Start{Number: old.position}
@@ -76,7 +76,7 @@ func (h handler) begin(ctx context.Context, r *reader) (*handlerCursor, error) {
 	if err := r.locate(ctx); err != nil {
 		return nil, err
 	}
-	c.cursorRecord = cursorRecord{owner: r.request.SessionID, position: r.position()}
+	c.cursorRecord = cursorRecord{history: r.request.SessionID, position: r.position()}
 	return c, c.write(ctx)
 }
 
@@ -133,7 +133,8 @@ func (c *handlerCursor) save(ctx context.Context) error {
 }
 
 func (c *handlerCursor) write(ctx context.Context) error {
-	version, err := c.table.Put(ctx, shoal.Record{Key: c.key, Value: c.encode(), Version: c.version})
+	record := shoal.Record{Key: c.key, Value: c.encode(), Version: c.version}
+	version, err := c.table.Put(ctx, record)
 	if err == nil {
 		c.version = version
 		c.saved = c.position

@@ -157,3 +157,15 @@ func TestAReaderThatHasMissedNothingIsToldOfNoGap(t *testing.T) {
 		require.ErrorIs(t, s.firstError(0, "readings", streams.Query{From: next}), streams.ErrGone)
 	}, single)
 }
+
+// The marker that must follow the last message is refused too while the store is full.
+func TestOldMessagesLeaveAFullStore(t *testing.T) {
+	on(t, func(t *testing.T, s *system) {
+		s.config = limited(time.Minute, 0)
+		s.start()
+		s.fill(0, 200, 1)
+		s.store.Fill(true)
+		time.Sleep(70 * time.Second)
+		require.Less(t, s.describe("").Bytes, int64(500))
+	}, shared)
+}

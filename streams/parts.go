@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -24,6 +25,8 @@ type parts struct {
 	counters map[string]*counters // by the names of declared
 	slots    chan struct{}        // has an element for each reader that follows
 	clients  clients
+	// waiting has the tenants that have needed their histories before the cluster had its level.
+	waiting sync.Map
 
 	// Bind sets these.
 	b       *shoal.Broker
@@ -88,7 +91,11 @@ func (p *parts) hasLevel() bool {
 // AwaitSubscribed returns when the streams get the messages of a topic's tenant.
 func (p *parts) AwaitSubscribed(ctx context.Context, topic string) error {
 	tenant, _ := shoal.SplitTenant(topic)
-	if tenant == "" || !p.hasLevel() {
+	switch {
+	case tenant == "":
+		return nil
+	case !p.hasLevel():
+		p.waiting.Store(strings.Clone(tenant), true)
 		return nil
 	}
 	return p.store.Create(ctx, tenant)
@@ -183,5 +190,12 @@ func (p *parts) check(ctx context.Context) error {
 		return fmt.Errorf("a stream cannot be created: %w", err)
 	}
 	p.hold.Release()
+	for key := range p.waiting.Range {
+		tenant, _ := key.(string)
+		if err := p.store.Create(ctx, tenant); err != nil {
+			return fmt.Errorf("a stream cannot be created for the tenant %q: %w", tenant, err)
+		}
+		p.waiting.Delete(key)
+	}
 	return errors.Join(p.store.Fetch(ctx), p.store.Failure())
 }

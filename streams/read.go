@@ -22,14 +22,15 @@ import (
 // Query says what to read. Set at most one of From, Since and Last. Without them, reading begins
 // with the oldest message.
 type Query struct {
-	// Filter selects the topics; by default all are read. For the history of a tenant, begin it with
-	// [shoal.TenantPrefix]. The topics of the messages then have that prefix too.
+	// Filter selects the topics; by default all are read. For the history of a tenant, begin it
+	// with [shoal.TenantPrefix]. The topics of the messages then have that prefix too.
 	Filter string
 	// From is the first position. To go on after a message, add 1 to its Position.
 	From uint64
 	// Since is the time from which on messages are read; see [shoal.Message.Time].
 	Since time.Time
-	// Last is the number of messages before the end. Those that have expired count, but are not read.
+	// Last is the number of messages before the end. Those that have expired count, but are not
+	// read.
 	Last int
 	// Follow goes on with each new message, until the context ends. Otherwise reading ends with the
 	// messages that were acknowledged before it began.
@@ -58,10 +59,10 @@ var errTooManyReaders = &errs.Error{
 // Read returns the messages of a stream, in order. It works on any node, and has one page of about
 // a megabyte in memory. While the stream moves to another node, Read waits.
 //
-// After [ErrGone] the loop may go on, and then gets the oldest message that is left. Any other error
-// ends it: [ErrUnknown], [shoal.ErrInvalidArgument] for a wrong Query or a position that the stream
-// has not reached, a [*shoal.Error] with Quota exceeded (0x97) above Config.MaxReaders, the error
-// of ctx, or [shoal.ErrNotServing] after 30 seconds without Follow.
+// After [ErrGone] the loop may go on, and then gets the oldest message that is left. Any other
+// error ends it: [ErrUnknown], [shoal.ErrInvalidArgument] for a wrong Query or a position that the
+// stream has not reached, a [*shoal.Error] with Quota exceeded (0x97) above Config.MaxReaders, the
+// error of ctx, or [shoal.ErrNotServing] after 30 seconds without Follow.
 //
 //go:noinline
 func (s *Streams) Read(ctx context.Context, name string, q Query) iter.Seq2[Message, error] {
@@ -236,7 +237,7 @@ func (r *reader) next(ctx context.Context) (*stream.Page, error) {
 func (r *reader) resume(ctx context.Context) (*stream.Page, error) {
 	page, err := r.next(ctx)
 	if errors.Is(err, stream.ErrBeyondEnd) {
-		r.missedAt = r.position()
+		r.missedAt = 0 // the position says nothing about this history
 		r.request.Start = stream.Start{}
 		r.counters.gaps.Add(1)
 		return &stream.Page{Missed: true}, nil
@@ -253,8 +254,8 @@ func (r *reader) gone() error {
 type Info struct {
 	Stream // with its default size, if it has been given none
 	Bytes  int64
-	// First is the position of the oldest message, and Oldest its time. Both are zero if there is no
-	// message.
+	// First is the position of the oldest message, and Oldest its time. Both are zero if there is
+	// no message.
 	First  uint64
 	Oldest time.Time
 	// Next is greater than the positions of all messages so far.

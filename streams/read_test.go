@@ -12,6 +12,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
 	"github.com/shoalmq/shoal"
@@ -206,7 +207,7 @@ func TestReadersHaveALimit(t *testing.T) {
 		ctx, cancel := context.WithCancel(t.Context())
 		go func() {
 			for _, err := range s.history(0).Read(ctx, "readings", streams.Query{Follow: true}) {
-				require.ErrorIs(t, err, context.Canceled)
+				assert.ErrorIs(t, err, context.Canceled)
 			}
 		}()
 		c := s.connect(0, packets.V5, clean("c"))

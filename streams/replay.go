@@ -6,9 +6,11 @@ import (
 	"errors"
 	"slices"
 	"strconv"
+	"sync/atomic"
 	"time"
 
 	"github.com/shoalmq/shoal/internal/base/syncx"
+	"github.com/shoalmq/shoal/internal/broker/engine"
 	"github.com/shoalmq/shoal/internal/broker/stream"
 	"github.com/shoalmq/shoal/internal/broker/streamname"
 	core "github.com/shoalmq/shoal/internal/state/session"
@@ -22,9 +24,6 @@ const (
 	timeLayout       = "2006-01-02T15:04:05.000Z"
 )
 
-// gapLevel ends the topic $stream/NAME/$gap, on which a client is told that it has missed messages.
-const gapLevel = "$gap"
-
 // replay reads a stream for one subscription of a connected client, on a goroutine of its own.
 type replay struct {
 	p            *parts
@@ -35,8 +34,9 @@ type replay struct {
 	isPersistent bool
 	hasBegun     bool
 
-	cancel context.CancelFunc
-	done   chan struct{}
+	cancel   context.CancelFunc
+	done     chan struct{}
+	hasEnded atomic.Bool
 }
 
 // begin sets the reader to its first position. With mayResume, that is the one at which the
@@ -87,6 +87,7 @@ func (rp *replay) start() {
 	rp.done = make(chan struct{})
 	go func() {
 		defer close(rp.done)
+		defer rp.hasEnded.Store(true)
 		defer rp.p.cursors.end(rp.cursor)
 		rp.run(ctx)
 	}()
@@ -96,6 +97,16 @@ func (rp *replay) start() {
 func (rp *replay) stop() {
 	rp.cancel()
 	<-rp.done
+}
+
+// isCurrent reports whether the replay belongs to the client's present connection, and has not
+// ended. rp may be nil. The caller holds no lock.
+func (rp *replay) isCurrent() bool {
+	if rp == nil || rp.hasEnded.Load() {
+		return false
+	}
+	err := rp.cursor.sender.Err()
+	return err == nil || errors.Is(err, engine.ErrNoSubscription)
 }
 
 // run returns when ctx, the subscription or the connection has ended.
@@ -118,7 +129,7 @@ func (rp *replay) run(ctx context.Context) {
 	rp.reader.follows = true
 	for {
 		page, err := rp.reader.resume(ctx)
-		if err != nil || rp.send(ctx, page) != nil {
+		if err != nil || rp.cursor.sender.Err() != nil || rp.send(ctx, page) != nil {
 			return
 		}
 	}
@@ -162,8 +173,9 @@ func (rp *replay) advance(position uint64) {
 // that the subscription alone decides.
 func (rp *replay) copyOf(m stream.Message) *core.Message {
 	c := &core.Message{
-		TopicName: m.TopicName, Payload: m.Payload, Properties: m.Properties, Publisher: m.Publisher,
-		Expires: m.Expires, QoS: 1,
+		TopicName: m.TopicName, Payload: m.Payload, Properties: m.Properties,
+		Publisher: m.Publisher,
+		Expires:   m.Expires, QoS: 1,
 	}
 	if !rp.isV5 {
 		return c
@@ -180,9 +192,10 @@ func (rp *replay) copyOf(m stream.Message) *core.Message {
 		}
 	}
 	arrived := time.Unix(0, m.ArrivedAt()).UTC()
-	c.Properties.UserProperties = append(user,
+	user = append(user,
 		packets.UserProperty{Key: positionProperty, Value: strconv.FormatUint(m.Position, 10)},
 		packets.UserProperty{Key: timeProperty, Value: arrived.Format(timeLayout)})
+	c.Properties.UserProperties = user
 	return c
 }
 
@@ -191,8 +204,8 @@ func (rp *replay) gapNotice() *core.Message {
 	r := rp.reader
 	payload, _ := json.Marshal(struct { // it has only a string and a number
 		Stream   string `json:"stream"`
-		Position uint64 `json:"position"`
+		Position uint64 `json:"position,omitempty"`
 	}{r.name, r.missedAt})
-	topic := rp.cursor.sender.Mount() + streamname.Level + "/" + r.name + "/" + gapLevel
+	topic := rp.cursor.sender.Mount() + streamname.GapTopic(r.name)
 	return &core.Message{TopicName: topic, Payload: payload, QoS: 1}
 }

@@ -43,7 +43,8 @@ var readings = streams.Stream{Name: "readings", Filters: []string{"devices/#"}}
 type system struct {
 	t       *testing.T
 	kind    string
-	cluster *clustertest.Cluster // nil for a single broker
+	cluster *clustertest.Cluster       // nil for a single broker
+	store   *clustertest.SharedStorage // nil unless it is shared
 	dir     string
 
 	mu sync.Mutex
@@ -109,9 +110,9 @@ func (s *system) start() {
 		}),
 	}
 	if s.kind == shared {
-		store := clustertest.NewSharedStorage()
-		store.Page()
-		options = append(options, clustertest.WithSharedStorage(store))
+		s.store = clustertest.NewSharedStorage()
+		s.store.Page()
+		options = append(options, clustertest.WithSharedStorage(s.store))
 	}
 	s.cluster = clustertest.New(s.t, 3, options...)
 }

@@ -2,11 +2,13 @@ package streams
 
 import (
 	"fmt"
+	"regexp"
 	"strconv"
 	"strings"
 	"time"
 
 	"github.com/shoalmq/shoal/internal/base/errs"
+	"github.com/shoalmq/shoal/internal/base/setting"
 	"github.com/shoalmq/shoal/internal/broker/stream"
 	"github.com/shoalmq/shoal/packets"
 )
@@ -27,6 +29,9 @@ func offsetOf(properties []packets.UserProperty) string {
 func badFilter(format string, args ...any) error {
 	return &errs.Error{ReasonCode: packets.TopicFilterInvalid, Reason: fmt.Sprintf(format, args...)}
 }
+
+// misplacedStart finds a start among the topics of a filter: without its $, or at a later level.
+var misplacedStart = regexp.MustCompile(`(^|/\$|^\$)(last|since|from)=`)
 
 // maxStart limits the text of a start, which is stored with its cursor.
 const maxStart = 64
@@ -70,8 +75,8 @@ func startOf(key, value string, now time.Time) (_ stream.Start, ok bool) {
 	case key != "since":
 		return stream.Start{}, false
 	}
-	if ago, err := time.ParseDuration(value); err == nil {
-		return startAt(now.Add(-ago)), ago >= 0
+	if ago, err := setting.ParseDuration(value); err == nil {
+		return startAt(now.Add(-ago)), true
 	}
 	at, err := time.Parse(time.RFC3339, value)
 	return startAt(at), err == nil

@@ -32,8 +32,8 @@ type Stream struct {
 // Config is the configuration of [New].
 type Config struct {
 	Streams []Stream
-	// MaxReaders limits the readers on this node that follow a stream: the subscriptions of connected
-	// clients, and the calls of [Streams.Read] with Follow. The default is 1,000.
+	// MaxReaders limits the readers on this node that follow a stream: the subscriptions of
+	// connected clients, and the calls of [Streams.Read] with Follow. The default is 1,000.
 	MaxReaders int
 }
 
@@ -45,8 +45,8 @@ const (
 	mostBytes  = 1 << (30 + 20*(^uint(0)>>63))
 )
 
-// Streams has the streams of a broker. Give it to one broker, with [shoal.WithHook]. All methods may
-// be called concurrently.
+// Streams has the streams of a broker. Give it to one broker, with [shoal.WithHook]. All methods
+// may be called concurrently.
 type Streams struct {
 	extension
 }
@@ -132,5 +132,8 @@ func Delete(ctx context.Context, b *shoal.Broker, name string) (bytes int64, err
 		}
 		bytes += int64(c.QueuedBytes)
 	}
-	return bytes, err
+	if err != nil {
+		return 0, err
+	}
+	return bytes, outdateCursors(ctx, b.Table(cursorTable), name)
 }

@@ -391,6 +391,10 @@ func TestExplainAgreesWithTheBroker(t *testing.T) {
 	v, err := r.Explain(ctx, "ann", shared)
 	require.NoError(t, err)
 	require.True(t, v.Allowed && c.MaySubscribe(shared.Topic))
+	v, err = r.Explain(ctx, "ann",
+		shoal.AccessRequest{Action: shoal.ActionSubscribe, Topic: "$stream/s/$last=1/x"})
+	require.NoError(t, err)
+	require.Equal(t, "m/$stream/s/x", v.Topic, "rules do not see the start")
 	_, err = r.Explain(ctx, "nobody", shared)
 	require.ErrorIs(t, err, fs.ErrNotExist)
 	_, err = r.Explain(ctx, "ann", shoal.AccessRequest{Action: shoal.ActionPublish, Topic: "a/#"})

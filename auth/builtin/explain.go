@@ -9,6 +9,7 @@ import (
 
 	"github.com/shoalmq/shoal"
 	"github.com/shoalmq/shoal/auth/acl"
+	"github.com/shoalmq/shoal/internal/broker/streamname"
 	"github.com/shoalmq/shoal/internal/operate/inventory"
 	"github.com/shoalmq/shoal/topics"
 )
@@ -34,6 +35,9 @@ func (u *Users) Explain(ctx context.Context, name string, r shoal.AccessRequest)
 	r.Topic, err = topicOf(&r)
 	if err != nil {
 		return Verdict{}, invalidf("%v", err)
+	}
+	if f, ok := streamname.Parse(r.Topic); ok && r.Action == shoal.ActionSubscribe {
+		r.Topic = f.Right(f.Topics)
 	}
 	rights, err := rightsOf(ctx, readerOf(t), name)
 	if err != nil {

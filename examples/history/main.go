@@ -17,6 +17,7 @@ import (
 	"os"
 	"os/signal"
 	"path/filepath"
+	"slices"
 	"strconv"
 	"time"
 
@@ -50,16 +51,20 @@ func run(ctx context.Context, out io.Writer, interval time.Duration) (err error)
 	}
 	defer func() { err = errors.Join(err, os.RemoveAll(dir)) }()
 	var nodes []*node
+	defer func() {
+		for _, n := range slices.Backward(nodes) {
+			err = errors.Join(err, n.stop(ctx))
+		}
+	}()
 	var join []string
 	for i := range 3 {
 		n, failed := start(ctx, fmt.Sprint("c0", i+1), dir, join)
 		if n != nil {
-			defer func() { err = errors.Join(err, n.stop(ctx)) }()
+			nodes = append(nodes, n)
 		}
 		if failed != nil {
 			return failed
 		}
-		nodes = append(nodes, n)
 		join = append(join, n.gossip)
 	}
 	_, _ = fmt.Fprintf(out, "Any MQTT client can do the same:\n  mosquitto_sub -L "+

@@ -365,7 +365,7 @@ func (s *Session) askRights(ctx context.Context, epoch uint32, p *Principal,
 	answered = true
 	for _, sub := range subs {
 		var restriction topicrules.Restriction
-		request := sub.accessRequest(&restriction)
+		request := s.b.accessRequest(sub, &restriction)
 		request.ClientID = s.clientID
 		request.Principal = p
 		switch err := b.ask(func() error { return b.authorize(ctx, &request) }); {

@@ -8,6 +8,7 @@ import (
 
 	"github.com/shoalmq/shoal/internal/base/metrics"
 	"github.com/shoalmq/shoal/internal/base/syncx"
+	"github.com/shoalmq/shoal/internal/broker/streamname"
 	"github.com/shoalmq/shoal/internal/broker/topicrules"
 	core "github.com/shoalmq/shoal/internal/state/session"
 	"github.com/shoalmq/shoal/topics"
@@ -34,15 +35,16 @@ type grants struct {
 	plain  []grant
 	shared map[string]topicrules.Restriction // by filter, with "$share/…"
 	// last has allowed a recent message, and is tried first. index is nil until that has failed.
-	last    *grant
-	index   *topics.Index[*grant]
-	matches []*grant
-	allowed map[string]bool // up to maxAnswers topics for which the index was needed
+	last       *grant
+	index      *topics.Index[*grant]
+	matches    []*grant
+	hasStreams bool            // the broker has streams, so it may send notices of gaps
+	allowed    map[string]bool // up to maxAnswers topics for which the index was needed
 }
 
 // grants returns the present decisions. The caller holds s.mu.
 func (s *Session) grants() *grants {
-	g := new(grants)
+	g := &grants{hasStreams: s.b.own.streams != nil}
 	for sub := range s.subs.All() {
 		r := s.restrictionOf(sub.filter)
 		if !sub.shared {
@@ -77,7 +79,7 @@ func (g *grants) decide(e *core.Entry) core.Verdict {
 		}
 		return verdictOf(r.Allows(topic))
 	}
-	if g.allowed[topic] {
+	if g.allowed[topic] || g.hasStreams && e.Msg.Publisher == "" && streamname.IsGapTopic(topic) {
 		return core.Allowed
 	}
 	if g.last != nil && topics.Match(g.last.filter, topic) && g.last.Allows(topic) {

@@ -41,9 +41,10 @@ var errMayNotRead = &errs.Error{
 	ReasonCode: packets.NotAuthorized, Reason: "the client may not read this topic",
 }
 
-// Sender is used by one goroutine, except for AwaitStored.
+// Sender sends over one connection. Only one goroutine may call Send and Notify.
 type Sender struct {
 	s      *Session
+	c      *Conn  // nil if the client was away
 	filter string // of the subscription for which it sends, or ""
 	last   uint64 // it adds nothing until the entry with this number has been sent
 
@@ -52,20 +53,50 @@ type Sender struct {
 	checked rightsCheck
 }
 
-// rightsCheck identifies the last check of a connection's rights.
+// rightsCheck identifies the last check of a connection's rights, and the highest QoS that it gets.
 type rightsCheck struct {
 	epoch uint32
 	who   *identity
 	until int64
+	qos   packets.QoS
 }
 
-func (c *Conn) lastCheck() rightsCheck {
-	return rightsCheck{c.check.epoch, c.check.who, c.check.until}
+// lastCheck is for a subscription, which may be nil. The caller holds the session's lock.
+func (c *Conn) lastCheck(sub *Subscription) rightsCheck {
+	check := rightsCheck{c.check.epoch, c.check.who, c.check.until, 1}
+	if sub != nil {
+		check.qos = sub.qos
+	}
+	return check
 }
 
 // NewSender returns a Sender for the subscription with a filter. Its messages have the QoS and the
 // identifier of that subscription, and wait while that is suspended.
-func (s *Session) NewSender(filter string) *Sender { return &Sender{s: s, filter: filter} }
+func (s *Session) NewSender(filter string) *Sender {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return &Sender{s: s, c: s.conn, filter: filter}
+}
+
+// Err returns why nothing can be sent at present, or nil. Only ErrNoSubscription can pass.
+func (d *Sender) Err() error {
+	d.s.mu.Lock()
+	defer d.s.mu.Unlock()
+	return d.err()
+}
+
+// err is Err for a caller that holds the session's lock.
+func (d *Sender) err() error {
+	switch s := d.s; {
+	case !s.isValid():
+		return ErrSessionBusy
+	case d.c == nil || s.conn != d.c:
+		return errs.ErrNotConnected
+	case d.filter != "" && s.subs.Get(d.filter) == nil:
+		return ErrNoSubscription
+	}
+	return nil
+}
 
 // Mount returns what the topics of the client begin with.
 func (d *Sender) Mount() (mount string) {
@@ -105,26 +136,17 @@ func (d *Sender) Notify(ctx context.Context, m *core.Message) (err error) {
 
 // step does one of three things: it queues some messages, asks the Authorizer, or waits for room.
 func (d *Sender) step(ctx context.Context, list []*core.Message, checks bool) (n int, err error) {
-	s := d.s
+	s, c := d.s, d.c
 	s.mu.Lock()
-	c := s.conn
-	sub := s.subs.Get(d.filter)
-	switch {
-	case !s.isValid():
-		err = ErrSessionBusy
-	case c == nil:
-		err = errs.ErrNotConnected
-	case sub == nil && d.filter != "":
-		err = ErrNoSubscription
-	}
-	if err != nil {
+	if err := d.err(); err != nil {
 		s.mu.Unlock()
 		return 0, err
 	}
+	sub := s.subs.Get(d.filter)
+	check := c.lastCheck(sub)
 	mayQueue := d.mayQueue(c)
 	checks = checks && s.b.access.Authorize != nil
-	if mayQueue && checks && !d.hasAnswer(c, list[0].TopicName) {
-		check := c.lastCheck()
+	if mayQueue && checks && !d.hasAnswer(check, list[0].TopicName) {
 		s.mu.Unlock()
 		return 0, d.ask(ctx, check, list)
 	}
@@ -158,9 +180,9 @@ func (d *Sender) mayQueue(c *Conn) bool {
 	return !d.s.isSuspended(d.filter) && (unsent == 0 || unsent > d.last)
 }
 
-// hasAnswer forgets the answers from before the last check. The caller holds the session's lock.
-func (d *Sender) hasAnswer(c *Conn, topic string) bool {
-	if d.checked != c.lastCheck() {
+// hasAnswer forgets the answers from before a check.
+func (d *Sender) hasAnswer(check rightsCheck, topic string) bool {
+	if d.checked != check {
 		d.answers = nil
 	}
 	_, has := d.answers[topic]
@@ -180,7 +202,8 @@ func (d *Sender) ask(ctx context.Context, check rightsCheck, list []*core.Messag
 		}
 		var restriction topicrules.Restriction
 		request := AccessRequest{
-			Action: ActionSubscribe, Topic: m.TopicName, QoS: m.QoS, Restriction: &restriction,
+			Action: ActionSubscribe, Topic: m.TopicName, QoS: min(m.QoS, check.qos),
+			Restriction: &restriction,
 		}
 		err := d.s.authorizeFor(ctx, check.who.principal, &request)
 		if err != nil && isUndecided(ctx, err) {

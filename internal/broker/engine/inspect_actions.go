@@ -375,7 +375,7 @@ func (s *Session) prepareSubscription(ctx context.Context, p *packets.Subscripti
 		err = outsideMountError(c.mount)
 	default:
 		d = decision{asked: true, epoch: b.rightsEpoch()}
-		request := sub.accessRequest(&d.Restriction)
+		request := s.b.accessRequest(sub, &d.Restriction)
 		err = s.authorizeFor(ctx, c.who.Load().principal, &request)
 		if err != nil {
 			err = errs.WithCode(err, packets.NotAuthorized)

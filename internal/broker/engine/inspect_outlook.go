@@ -139,7 +139,7 @@ func (s *Session) MayReceive(ctx context.Context, d *view.ClientSubscription, to
 ) AccessAnswer {
 	sub := newSubscription(d.TopicFilter, d.QoS, nil)
 	var r topicrules.Restriction
-	request := sub.accessRequest(&r)
+	request := s.b.accessRequest(sub, &r)
 	a := s.ask(ctx, &request)
 	a.Restricted = a.Err == nil && !r.Allows(topic)
 	if a.Restricted {
@@ -203,10 +203,10 @@ func outsideMountError(mount string) error {
 }
 
 // accessRequest returns the question whether the subscription is allowed, without its client.
-func (sub *Subscription) accessRequest(r *topicrules.Restriction) AccessRequest {
+func (b *Broker) accessRequest(sub *Subscription, r *topicrules.Restriction) AccessRequest {
 	share, _, _ := topics.ParseShare(sub.filter)
 	topic := sub.match()
-	if f, ok := streamname.Parse(sub.filter); ok && f.Start != "" {
+	if f, ok := streamname.Parse(sub.filter); ok && b.own.streams != nil {
 		topic = f.Right(f.Topics)
 	}
 	return AccessRequest{

@@ -235,7 +235,7 @@ func (c *Conn) subscribe(ctx context.Context, p *packets.Subscription, ids []uin
 func (c *Conn) authorizeSubscription(ctx context.Context, sub *Subscription,
 	r *topicrules.Restriction,
 ) error {
-	request := sub.accessRequest(r)
+	request := c.b.accessRequest(sub, r)
 	request.ClientID = c.clientID
 	request.Principal = c.principal
 	if err := c.b.authorize(ctx, &request); err != nil {

@@ -1,6 +1,7 @@
 package stream
 
 import (
+	"fmt"
 	"testing"
 
 	"github.com/stretchr/testify/require"
@@ -50,9 +51,9 @@ func TestFormat(t *testing.T) {
 		require.Equal(t, p.Messages[0].Payload, page.Messages[0].Payload)
 		page.Messages[0].Message = p.Messages[0].Message
 		require.Equal(t, p, page)
-		for _, known := range answerErrors[1:] {
+		for i, known := range answerErrors[1:] {
 			answer, _ = encodeAnswer(nil, known)
-			_, err = decodeAnswer(f.Bytes(known.Error(), answer))
+			_, err = decodeAnswer(f.Bytes(fmt.Sprint("error ", i+1), answer))
 			require.Equal(t, known, err)
 		}
 	})

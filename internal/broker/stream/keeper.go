@@ -105,6 +105,9 @@ func (k *keeper) trim(ctx context.Context, state engine.QueueState,
 		more, err = k.removeOldest(ctx, state, excess)
 		oldest = k.oldestAt.Load()
 	}
+	if oldest == 0 && k.first() <= state.Last && k.lasting != state.Last {
+		return more, time.Second, err // the last message still waits for its marker
+	}
 	if oldest == 0 {
 		return more, idlePause, err
 	}
@@ -139,10 +142,9 @@ func (k *keeper) removeOldest(ctx context.Context, state engine.QueueState, exce
 	case isMarker:
 		// It stays until a later message goes. A reader that has left before it has missed nothing.
 		through--
-	case through == state.Last && k.restoring(ctx):
+	case through == state.Last && (k.restoring(ctx) || k.mark(ctx) != nil):
+		// The store may be full, and has room for the marker when the other entries are gone.
 		through--
-	case through == state.Last:
-		err = k.mark(ctx)
 	}
 	if err == nil && through >= state.First {
 		syncx.StoreMax(&k.trimmed, through)

@@ -39,6 +39,18 @@ func SplitSession(clientID string) (stream, tenant string, ok bool) {
 // Level is the first level of a TopicFilter that reads a stream.
 const Level = "$stream"
 
+// GapTopic returns the topic on which a client is told that it has missed messages, without its
+// mount point.
+func GapTopic(stream string) string { return Level + "/" + stream + gapSuffix }
+
+const gapSuffix = "/$gap"
+
+// IsGapTopic reports whether a topic is a GapTopic, after any mount point.
+func IsGapTopic(topic string) bool {
+	rest, ok := strings.CutSuffix(topic, gapSuffix)
+	return ok && strings.HasSuffix(rest[:strings.LastIndexByte(rest, '/')+1], Level+"/")
+}
+
 // Filter is a TopicFilter of the form $stream/STREAM/START/TOPICS. In the broker, it follows the
 // prefix of the client's tenant.
 type Filter struct {

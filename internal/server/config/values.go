@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/shoalmq/shoal/internal/base/redact"
+	"github.com/shoalmq/shoal/internal/base/setting"
 	"github.com/shoalmq/shoal/internal/base/textfile"
 )
 
@@ -28,7 +29,7 @@ func (f field) set(v reflect.Value, text string) error {
 	text = strings.TrimSpace(text)
 	switch {
 	case v.Type() == reflect.TypeFor[time.Duration]():
-		d, err := parseDuration(text)
+		d, err := setting.ParseDuration(text)
 		v.SetInt(int64(d))
 		return err
 	case v.CanInt(), v.CanUint():
@@ -83,7 +84,7 @@ func (f field) setInteger(v reflect.Value, text string) error {
 			return err
 		}
 	case f.is == "seconds":
-		d, err := parseDuration(text)
+		d, err := setting.ParseDuration(text)
 		if err != nil || d%time.Second != 0 {
 			return fmt.Errorf("%q is not a whole number of seconds, such as 90 or 5m",
 				redact.Word(text))
@@ -157,36 +158,3 @@ var digitGroup = regexp.MustCompile(`_(\d{3})`)
 
 // withoutUnderscores converts 10_000 to 10000.
 func withoutUnderscores(text string) string { return digitGroup.ReplaceAllString(text, "$1") }
-
-var (
-	durationPart = regexp.MustCompile(`([\d.]+) ?([a-zA-Zµ]+) ?`)
-	// durationUnits has further names of the units of time.ParseDuration, without a plural s.
-	durationUnits = map[string]string{
-		"sec": "s", "second": "s", "min": "m", "minute": "m", "hour": "h", "hr": "h",
-		"msec": "ms", "millisecond": "ms",
-	}
-)
-
-// parseDuration parses the format of time.ParseDuration, also with spaces, days and longer names of
-// units, as in "1d 12h" and "5 minutes".
-func parseDuration(text string) (time.Duration, error) {
-	d, err := time.ParseDuration(durationPart.ReplaceAllStringFunc(text, func(part string) string {
-		m := durationPart.FindStringSubmatch(part)
-		if m[2] != "M" { // which may mean months
-			m[2] = strings.ToLower(m[2])
-		}
-		number := m[1]
-		unit := strings.TrimSuffix(m[2], "s")
-		if days, err := strconv.ParseFloat(number, 64); err == nil && (m[2] == "d" || unit == "day") {
-			return strconv.FormatFloat(24*days, 'f', -1, 64) + "h"
-		}
-		if short, ok := durationUnits[unit]; ok {
-			return number + short
-		}
-		return number + m[2]
-	}))
-	if err != nil || d < 0 {
-		return 0, fmt.Errorf("%q is not a time such as 30s, 5m or 1d", redact.Word(text))
-	}
-	return d, nil
-}

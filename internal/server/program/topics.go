@@ -62,7 +62,8 @@ func (a *App) newStreams() (*streams.Streams, error) {
 	for _, n := range a.Loaded.Streams {
 		keys, _ := n.Settings.(*config.Stream)
 		s := streams.Stream{
-			Name: n.Name, Filters: keys.Filters, MaxAge: keys.MaxAge, MaxBytes: int64(keys.MaxBytes),
+			Name: n.Name, Filters: keys.Filters, MaxAge: keys.MaxAge,
+			MaxBytes: int64(keys.MaxBytes),
 		}
 		if _, err := streams.New(streams.Config{Streams: []streams.Stream{s}}); err != nil {
 			_, problem, _ := strings.Cut(err.Error(), `": `)

@@ -59,7 +59,8 @@ func (c *ctl) readStream() *cobra.Command {
 					return []any{m.Position, moment(m.Time), c.own(m.Topic), size(m.Size)}
 				},
 			}
-			return withPayload(l, func(m api.StreamMessage) api.Payload { return m.Payload }).write(ctx, c)
+			payload := func(m api.StreamMessage) api.Payload { return m.Payload }
+			return withPayload(l, payload).write(ctx, c)
 		})
 	cmd.Flags().IntVar(&q.Last, "last", 0, "begin with this `number` of messages before the end")
 	cmd.Flags().StringVar(&q.Since, "since", "", "begin at a `time`, such as 1h or 2030-01-31T12:00:00Z")
