@@ -44,7 +44,7 @@ func (l *Loaded) Print(w io.Writer, effective map[string]string) error {
 // Changed returns the keys whose values differ between a and b, except in sources and bridges.
 func Changed(a, b *Loaded) (paths []string) {
 	unnamed := func(c Config) []leaf {
-		c.Sources, c.Bridges = nil, nil
+		c.Sources, c.Bridges, c.Streams = nil, nil, nil
 		return leaves(&c)
 	}
 	x, y := unnamed(a.Config), unnamed(b.Config)
@@ -55,6 +55,9 @@ func Changed(a, b *Loaded) (paths []string) {
 	}
 	if !reflect.DeepEqual(a.Listeners, b.Listeners) {
 		paths = append(paths, "listeners")
+	}
+	if !reflect.DeepEqual(a.Streams, b.Streams) {
+		paths = append(paths, "streams")
 	}
 	return paths
 }

@@ -131,6 +131,17 @@ func TestDeprecatedStoresKeepWorking(t *testing.T) {
 }
 
 // Secrets come from the file, from other files and from variables, and are never printed.
+func TestChangedStreams(t *testing.T) {
+	with := func(text string) *config.Loaded {
+		return load(t, single, []string{"-conf", file(t, "streams: {"+text+"}")})
+	}
+	one := with("a: {filters: [a]}")
+	require.Empty(t, config.Changed(one, with("a: {filters: [a]}")))
+	for _, other := range []string{"", "a: {filters: [b]}", "a: {filters: [a]}, b: {filters: [b]}"} {
+		require.Equal(t, []string{"streams"}, config.Changed(one, with(other)), other)
+	}
+}
+
 func TestPrintOfSourcesAndBridges(t *testing.T) {
 	conf := file(t, `mqtt: {sources: [db]}
 sources: {db: {type: postgres, url: "postgres://u:s3cret@a/db", password-hash: hmac-sha1,
