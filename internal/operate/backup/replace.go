@@ -25,8 +25,23 @@ func checkAway(ctx context.Context, in *inspect.Inspector, c *contents) error {
 	for _, t := range c.sessions {
 		restored[t.ClientID] = !engine.IsProgram(t.ClientID)
 	}
+	return eachClient(ctx, in, inspect.ClientQuery{State: view.Connected},
+		func(client *view.Client) error {
+			if !restored[client.ClientID] {
+				return nil
+			}
+			return fmt.Errorf("%w: nothing was changed, because the client %q is connected, and has "+
+				"a session in the backup; drain all nodes first, or restore only the users or the "+
+				"rules", ErrNotEmpty, client.ClientID)
+		})
+}
+
+// eachClient calls check for the clients of all nodes that q selects, until it returns an error.
+func eachClient(ctx context.Context, in *inspect.Inspector, q inspect.ClientQuery,
+	check func(*view.Client) error,
+) error {
 	for paging := (inspect.Paging{Limit: stepItems}); ; {
-		page, err := in.Clients(ctx, inspect.ClientQuery{State: view.Connected}, paging)
+		page, err := in.Clients(ctx, q, paging)
 		if err != nil {
 			return err
 		}
@@ -34,10 +49,8 @@ func checkAway(ctx context.Context, in *inspect.Inspector, c *contents) error {
 			return &inspect.UnansweredError{Nodes: page.Unanswered}
 		}
 		for i := range page.Items {
-			if id := page.Items[i].ClientID; restored[id] {
-				return fmt.Errorf("%w: nothing was changed, because the client %q is connected, and has "+
-					"a session in the backup; drain all nodes first, or restore only the users or the "+
-					"rules", ErrNotEmpty, id)
+			if err := check(&page.Items[i]); err != nil {
+				return err
 			}
 		}
 		if page.Next == "" {

@@ -35,7 +35,7 @@ type RestoreOptions struct {
 	Tables       []string
 	Replace      bool
 	KeepSessions bool
-	// Inspector reaches the sessions of all nodes. Only Replace needs it.
+	// Inspector reaches the sessions of all nodes. Replace and streams need it.
 	Inspector *inspect.Inspector
 }
 
@@ -213,7 +213,10 @@ func (s *Service) checkBroker(ctx context.Context, c *contents, o *RestoreOption
 		s.leaveOutExisting(c)
 		return nil
 	}
-	return s.checkEmpty(c)
+	if err := s.checkEmpty(c); err != nil {
+		return err
+	}
+	return checkStreams(ctx, o.Inspector, c)
 }
 
 // adaptTimes makes the messages of a backup lose their time of arrival if a node of the cluster
