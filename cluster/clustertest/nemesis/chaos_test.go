@@ -59,7 +59,7 @@ func chaos(t *testing.T, h topology, seed uint64, lasts time.Duration, o history
 				&slog.HandlerOptions{Level: slog.LevelDebug}))))
 		}
 		c := clustertest.New(t, h.nodes, opts...)
-		if h.nodes > 1 && hasFleet(seed) {
+		if h.nodes > 1 && h.hasFleet(seed) {
 			witness := -1
 			if h.witness {
 				witness = witnessOf(seed)
@@ -69,11 +69,12 @@ func chaos(t *testing.T, h topology, seed uint64, lasts time.Duration, o history
 		happened := nemesis.Run(t, c, nemesis.Options{
 			Seed: seed, Kinds: kinds, Lasts: lasts, Store: store, Overlap: seed%2 == 1,
 			Tenants:  hasTenants(seed),
-			Presence: hasPresence(seed), Roaming: h.roaming, Latency: h.roaming || seed%8 >= 4 ||
+			Presence: h.hasPresence(seed), Roaming: h.roaming, Latency: h.roaming || seed%8 >= 4 ||
 				os.Getenv("CHAOS_LATENCY") != "",
 		})
 		if h.streams {
 			h.archive.check()
+			h.archive.checkRestore()
 		}
 		nemesis.Verify(t, happened, t.Name(), o)
 		require.NoError(t, replicatest.Compare(c))

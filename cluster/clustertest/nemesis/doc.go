@@ -75,8 +75,8 @@
 // chaos-pauses, so such a seed seldom fails twice; derive the cause from the history. A seed that
 // never ends means a busy goroutine, since virtual time then stands still.
 //
-// TestRandomLifeOfASingleNode in internal/tests/brokertest does the same for a single broker that is
-// killed or stopped, and whose store fails.
+// TestRandomLifeOfASingleNode in internal/tests/brokertest does the same for a single broker that
+// is killed or stopped, and whose store fails.
 //
 // # What it cannot do
 //

@@ -19,7 +19,7 @@ import (
 const devicesPerNode = 400
 
 // hasFleet reports whether a run has absent devices. The checker of presence would not know them.
-func hasFleet(seed uint64) bool { return !hasPresence(seed) }
+func (h topology) hasFleet(seed uint64) bool { return !h.hasPresence(seed) }
 
 // servers returns the nodes that serve clients. witness is the number of that node, or -1.
 func servers(c *clustertest.Cluster, witness int) (list []int) {

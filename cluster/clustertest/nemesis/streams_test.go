@@ -3,6 +3,7 @@
 package nemesis_test
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"fmt"
@@ -18,6 +19,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/shoalmq/shoal"
+	"github.com/shoalmq/shoal/cluster/clustertest"
 	"github.com/shoalmq/shoal/cluster/clustertest/nemesis"
 	"github.com/shoalmq/shoal/cluster/history"
 	"github.com/shoalmq/shoal/internal/base/syncx"
@@ -48,6 +50,7 @@ const whole, full = "whole", "full"
 //   - A reader passes over no message, unless it is told.
 //   - At the end, each acknowledged message is in the stream whole, and the client has got it.
 //   - The index finds the same messages as a search through all.
+//   - A new cluster that restores a backup has the same messages at the same positions.
 type archive struct {
 	t    *testing.T
 	seed uint64
@@ -60,14 +63,14 @@ type archive struct {
 	at        map[string]map[uint64]string // the payloads by stream and position
 	steps     map[string][][2]uint64       // by stream, the positions that a reader has got in a row
 	ofClient  map[string]bool
-	running   map[*streams.Streams]bool
+	running   map[*streams.Streams]*shoal.Broker
 }
 
 func newArchive(t *testing.T, seed uint64) *archive {
 	return &archive{
 		t: t, seed: seed, at: map[string]map[uint64]string{whole: {}, full: {}},
 		steps: make(map[string][][2]uint64), ofClient: make(map[string]bool),
-		running: make(map[*streams.Streams]bool),
+		running: make(map[*streams.Streams]*shoal.Broker),
 	}
 }
 
@@ -77,19 +80,24 @@ func (a *archive) locked(fn func()) {
 	fn()
 }
 
-// application returns the hook and the work of a node that starts.
-func (a *archive) application() (shoal.Option, func(context.Context, *shoal.Broker) error) {
+func (a *archive) newStreams() *streams.Streams {
 	s, err := streams.New(streams.Config{Streams: []streams.Stream{
 		{Name: whole, Filters: []string{"log/#"}},
 		{Name: full, Filters: []string{"log/#"}, MaxBytes: 8 << 10},
 	}})
 	require.NoError(a.t, err)
+	return s
+}
+
+// application returns the hook and the work of a node that starts.
+func (a *archive) application() (shoal.Option, func(context.Context, *shoal.Broker) error) {
+	s := a.newStreams()
 	return shoal.WithHook(s), func(ctx context.Context, b *shoal.Broker) error {
 		var start uint64
 		a.locked(func() {
 			a.starts++
 			start = a.starts
-			a.running[s] = true
+			a.running[s] = b
 		})
 		var wg sync.WaitGroup
 		wg.Go(func() { a.publish(ctx, b, rand.New(rand.NewPCG(a.seed, start))) })
@@ -238,6 +246,40 @@ func (a *archive) check() {
 		require.True(t, a.ofClient[payload], "the client has not got the message %s", payload)
 	}
 	t.Logf("%d messages for the streams were acknowledged", len(a.acked))
+}
+
+// checkRestore restores a backup of the cluster into a new one.
+func (a *archive) checkRestore() {
+	t := a.t
+	var old *streams.Streams
+	var from *shoal.Broker
+	a.locked(func() {
+		for s, b := range a.running {
+			old, from = s, b
+		}
+	})
+	var file bytes.Buffer
+	_, err := from.Backup(t.Context(), &file, shoal.BackupOptions{})
+	require.NoError(t, err)
+	nodes := make([]*streams.Streams, 3)
+	fresh := clustertest.New(t, len(nodes), clustertest.WithBroker(func(i int) []shoal.Option {
+		nodes[i] = a.newStreams()
+		return []shoal.Option{shoal.WithAnonymous(), shoal.WithHook(nodes[i])}
+	}))
+	_, err = fresh.Node(0).Broker().Restore(t.Context(), &file, shoal.BackupOptions{})
+	require.NoError(t, err)
+	next := shoal.Message{TopicName: "log/7", Payload: []byte("next"), QoS: 1}
+	require.NoError(t, fresh.Node(1).Broker().Publish(t.Context(), next))
+	for _, q := range []streams.Query{{}, {Filter: "log/7", Last: 1000}} {
+		want := a.read(old, whole, q)
+		got := a.read(nodes[2], whole, q)
+		require.Len(t, got, len(want)+1)
+		for i, m := range want {
+			require.Equal(t, m.Position, got[i].Position)
+			require.Equal(t, m.Payload, got[i].Payload)
+		}
+		require.Equal(t, next.Payload, got[len(want)].Payload)
+	}
 }
 
 func (a *archive) read(s *streams.Streams, name string, q streams.Query) (list []streams.Message) {

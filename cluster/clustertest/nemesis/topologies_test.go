@@ -123,7 +123,7 @@ func (h topology) application(seed uint64) clustertest.Application {
 		options = append(options, hook)
 		runs = append(runs, run)
 	}
-	if hasPresence(seed) {
+	if h.hasPresence(seed) {
 		tracker := presence.New(presence.Config{Publish: true, Logger: slog.New(slog.DiscardHandler)})
 		options = append(options, shoal.WithHook(tracker))
 		runs = append(runs, tracker.Run)
@@ -141,8 +141,9 @@ func (h topology) application(seed uint64) clustertest.Application {
 func hasTenants(seed uint64) bool { return seed%7 < 4 }
 
 // hasPresence reports whether the nodes track presence. With some seeds they do not, since its
-// entries in the log could hide a standstill.
-func hasPresence(seed uint64) bool { return seed%5 != 4 }
+// entries in the log could hide a standstill. Nor do they with streams, whose client never stops
+// moving, so that the watcher would never have got everything.
+func (h topology) hasPresence(seed uint64) bool { return seed%5 != 4 && !h.streams }
 
 // witnessOf returns which node is the witness. The first one creates the cluster.
 func witnessOf(seed uint64) int { return int(seed % 3) }
