@@ -156,7 +156,7 @@ export function pointsChart(signal) {
     sizes.disconnect();
     plot?.destroy();
   });
-  const element = h("section", { class: "card chart", hidden: true }, legend, area);
+  const element = h("section", { class: "card chart alone", hidden: true }, legend, area);
   return {
     element,
     /** @param {typeof shown} points */

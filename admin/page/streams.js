@@ -82,6 +82,6 @@ export function history(parameters, signal) {
   ]);
   const fields = search(parameters, messages.restart,
     input("Topic or filter", { name: "filter", value: parameters.get("filter") ?? "", placeholder: "devices/7/temperature" }),
-    select("Messages", "last", [["100", "the last 100"], ["1000", "the last 1,000"]], parameters.get("last") ?? "100"));
+    select("The last", "last", [["100", "100"], ["1000", "1,000"]], parameters.get("last") ?? "100"));
   return [heading(title), fields, chart.element, card("", messages.element)];
 }

@@ -83,7 +83,7 @@ func TestStreamsInABrowser(t *testing.T) {
 	b.click("td a", "readings")
 	b.see("td .payload", "<img src=x onerror=alert(1)>")
 	b.see(".legend li", "devices/pump <b>flow</b>")
-	b.see(".plot canvas", "")
+	b.await(`document.querySelector(".plot canvas")?.clientHeight > 100`)
 	b.shoot("stream")
 	b.fill("filter", "devices/note\r")
 	b.miss(".plot canvas", "")
