@@ -144,15 +144,22 @@ func (m *Model) Dropped(client, topic string, qos packets.QoS) error {
 		return errors.New("needless drop: the queue of " + client + " has room")
 	}
 	// The count does not say whether it is for the last message or for a retained one. After a crash,
-	// the model has several copies of a retained message, of which the broker sends one.
-	foundLast := false
+	// the model has several copies of a retained message, of which the broker sends one. Nor
+	// does it say for which subscription it is, if each gets a copy.
+	var last *delivery
 	for _, d := range slices.Backward(s.deliveries) {
 		fits := d.state == queued && !d.dropped && d.msg.TopicName == topic && d.qos == qos
 		isRetained := d.retainedFor != ""
-		if fits && (isRetained || !foundLast) {
+		switch {
+		case !fits:
+		case isRetained || last == nil:
 			d.dropped = true
 			d.optional = true
-			foundLast = foundLast || !isRetained
+			if !isRetained {
+				last = d
+			}
+		case d.msg == last.msg:
+			d.optional = true
 		}
 	}
 	return nil
