@@ -182,7 +182,7 @@ func withRejection(t *testing.T, err error, test func(*testing.T, *testNode, rej
 
 // replicate starts to propose changes, and returns when those so far have their result.
 func (s *testNode) replicate() {
-	s.Member.Internals().Wg.Go(func() { s.logStore.Run(s.Context()) })
+	s.Member.Spawn(func() { s.logStore.Run(s.Context()) })
 	synctest.Wait()
 }
 

@@ -320,7 +320,7 @@ func (n *clusterNode) endTerm() { n.Member.Internals().Terms.Internals().End() }
 func (n *clusterNode) cancel() { (*n.Member.Internals().Cancel)() }
 
 // wait waits for the node's goroutines.
-func (n *clusterNode) wait() { n.Member.Internals().Wg.Wait() }
+func (n *clusterNode) wait() { n.Member.Internals().Spawned.Await(context.Background()) }
 
 func (n *clusterNode) cancelAndWait() {
 	n.cancel()

@@ -4,6 +4,8 @@ import (
 	"context"
 	"sync"
 	"sync/atomic"
+
+	"github.com/shoalmq/shoal/internal/base/syncx"
 )
 
 // The white-box tests of package node put a node into states that no sequence of calls reaches
@@ -39,7 +41,7 @@ type MemberInternals struct {
 	End         chan struct{}
 	SetContext  func(parent context.Context)
 	Cancel      *context.CancelFunc
-	Wg          *sync.WaitGroup
+	Spawned     *syncx.PendingCount
 	RunBarriers func()
 }
 
@@ -59,7 +61,7 @@ func (m *Member) Internals() MemberInternals {
 		End:         m.end,
 		SetContext:  m.setContext,
 		Cancel:      &m.cancel,
-		Wg:          &m.wg,
+		Spawned:     &m.spawned,
 		RunBarriers: m.runBarriers,
 	}
 }

@@ -75,7 +75,7 @@ type Member struct {
 
 	context context.Context
 	cancel  context.CancelFunc
-	wg      sync.WaitGroup
+	spawned syncx.PendingCount // unlike a WaitGroup, it may grow from zero while ShutDown waits
 }
 
 // Replicator returns the replicated log and the links to the other nodes.
@@ -200,7 +200,13 @@ func (m *Member) setLive(live []Node) {
 
 // Spawn runs fn on a goroutine that ShutDown waits for. fn must return when the node's context
 // ends.
-func (m *Member) Spawn(fn func()) { m.wg.Go(fn) }
+func (m *Member) Spawn(fn func()) {
+	m.spawned.Add()
+	go func() {
+		defer m.spawned.Done()
+		fn()
+	}()
+}
 
 // Sleep waits for d. It returns false if the node has stopped.
 func (m *Member) Sleep(d time.Duration) bool { return syncx.Sleep(m.context, d) }
@@ -239,7 +245,7 @@ func (m *Member) ShutDown() error {
 	err := m.replicator.Close()
 	m.cancel()
 	m.watchLease(true)
-	m.wg.Wait()
+	m.spawned.Await(context.Background())
 	return err
 }
 
