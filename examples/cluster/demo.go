@@ -2,7 +2,6 @@ package main
 
 import (
 	"context"
-	"crypto/rand"
 	"errors"
 	"fmt"
 	"log/slog"
@@ -15,6 +14,7 @@ import (
 	"github.com/shoalmq/shoal"
 	"github.com/shoalmq/shoal/admin"
 	"github.com/shoalmq/shoal/cluster"
+	"github.com/shoalmq/shoal/internal/base/secrets"
 )
 
 // demo is a cluster in one process, with a dashboard. Its nodes talk through sockets, like nodes on
@@ -38,7 +38,7 @@ func (d demo) run(ctx context.Context, ready func()) (err error) {
 
 	// The first node creates the cluster, and the others join it.
 	var join []string
-	secret := rand.Text() + rand.Text() // so that no other process can join
+	secret := secrets.New() // so that no other process can join
 	clusterLog := d.log
 	for i, address := range d.addresses {
 		name := nodeName(i)
