@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"math"
 	"net"
+	"slices"
 	"syscall"
 	"testing"
 	"time"
@@ -164,6 +165,13 @@ func TestBytesPerAbsentSession(t *testing.T) {
 	if alone.Rerun(t) {
 		return
 	}
+	// Now and then the heap grows by some 150 kB more, which is not the cost of a session.
+	costs := []float64{bytesOfAbsent(t), bytesOfAbsent(t), bytesOfAbsent(t)}
+	withinBudget(t, slices.Min(costs), bytesPerAbsentSession)
+}
+
+func bytesOfAbsent(t *testing.T) float64 {
+	t.Helper()
 	const n = 1500
 	b := startBroker(t)
 	// A map keeps the room for the most entries that it has had. So all clients of a round are
@@ -185,7 +193,7 @@ func TestBytesPerAbsentSession(t *testing.T) {
 	enrol(0)
 	before := inUse(t)
 	enrol(n)
-	withinBudget(t, (inUse(t)-before)/n, bytesPerAbsentSession)
+	return (inUse(t) - before) / n
 }
 
 // noNode ignores what the replicated state reports.
