@@ -74,7 +74,7 @@ func newMember(t testing.TB, cluster membership.Replicator) *membership.Member {
 		Cluster: cluster, State: fsm.New(noObserver{}), Logger: slog.New(slog.DiscardHandler),
 	})
 	m.Internals().SetContext(t.Context())
-	t.Cleanup(m.Internals().Wg.Wait)
+	t.Cleanup(func() { m.Internals().Spawned.Await(context.Background()) })
 	return m
 }
 
