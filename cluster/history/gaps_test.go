@@ -142,6 +142,8 @@ func TestEachAcceptedGapIsInTheManual(t *testing.T) {
 	names := regexp.MustCompile(`(?m)^\tgap\w+: +"(.+)",$`).FindAllStringSubmatch(string(source), -1)
 	require.NotEmpty(t, names)
 	for _, name := range names {
-		require.Contains(t, string(manual), "\n- `"+name[1]+"`: ")
+		// A gap is an item of a list, or a row of the table of what MQTT allows.
+		entry := regexp.MustCompile("(?m)^- `" + name[1] + "`: |\\| `" + name[1] + "` \\|")
+		require.True(t, entry.Match(manual), "docs/gaps.md has no gap %s", name[1])
 	}
 }

@@ -137,11 +137,16 @@ func report(t *testing.T, s script, o outcome) {
 	if o.difference != nil {
 		t.Errorf("%v\n\nThe script:\n%v\nThe packets:\n%s", o.difference, s, strings.Join(o.trace, "\n"))
 	}
-	manual, err := os.ReadFile("../../../docs/gaps.md")
-	require.NoError(t, err)
+	var manual string
+	for _, page := range []string{"gaps.md", "access.md"} {
+		text, err := os.ReadFile("../../../docs/" + page)
+		require.NoError(t, err)
+		manual += string(text)
+	}
 	for name := range o.gaps {
-		if !strings.Contains(string(manual), "\n- `"+name+"`: ") {
-			t.Errorf("the model has accepted the gap %s, which docs/gaps.md does not have", name)
+		// A gap is an item of a list, or a row of the table of what MQTT allows.
+		if !strings.Contains(manual, "\n- `"+name+"`: ") && !strings.Contains(manual, "| `"+name+"` |") {
+			t.Errorf("the model has accepted the gap %s, which the manual does not have", name)
 		}
 	}
 }
