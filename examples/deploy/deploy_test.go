@@ -2,6 +2,7 @@ package deploy_test
 
 import (
 	"bytes"
+	"encoding/base64"
 	"maps"
 	"os"
 	"path/filepath"
@@ -95,7 +96,7 @@ func requireKubernetes(t *testing.T, text string) map[string]object {
 		require.Equal(t, path, at(t, container, probe, "httpGet", "path"))
 		require.Contains(t, ports, at(t, container, probe, "httpGet", "port"))
 	}
-	l := requireGood(t, at(t, byKind["ConfigMap"], "data", "shoal.yml").(string),
+	l := requireGood(t, mountedFiles(t, text)["/etc/shoal/shoal.yml"],
 		"POD_NAME=shoal-0", "POD_IP=10.1.2.3", "INFO_TOKEN=t", "CLUSTER_SECRET="+secret)
 	require.Equal(t, secret, l.Cluster.Secret)
 	require.Equal(t, "CLUSTER_SECRET", at(t, container, "env", 3, "name"))
@@ -118,6 +119,52 @@ func requireKubernetes(t *testing.T, text string) map[string]object {
 	require.Greater(t, float64(grace), l.DrainTimeout.Seconds()+3,
 		"draining fits into the time that Kubernetes gives")
 	return byKind
+}
+
+// named returns the document of a kind with a name, or nil.
+func named(t *testing.T, text, kind string, name any) object {
+	t.Helper()
+	for _, d := range documents(t, text) {
+		if d["kind"] == kind && (name == nil || at(t, d, "metadata", "name") == name) {
+			return d
+		}
+	}
+	return nil
+}
+
+// mountedFiles returns the files that a node gets from the ConfigMaps and Secrets in manifests, by
+// their paths.
+func mountedFiles(t *testing.T, text string) map[string]string {
+	t.Helper()
+	pod := at(t, named(t, text, "StatefulSet", nil), "spec", "template", "spec")
+	directories := make(map[any]string)
+	for _, mount := range at(t, pod, "containers", 0, "volumeMounts").([]any) {
+		directories[at(t, mount, "name")] = at(t, mount, "mountPath").(string) + "/"
+	}
+	files := make(map[string]string)
+	add := func(volume, contents any, isBase64 bool) {
+		byName, _ := contents.(object)
+		for name, content := range byName {
+			data := []byte(content.(string))
+			if isBase64 {
+				var err error
+				data, err = base64.StdEncoding.DecodeString(content.(string))
+				require.NoError(t, err)
+			}
+			files[directories[at(t, volume, "name")]+name] = string(data)
+		}
+	}
+	for _, volume := range at(t, pod, "volumes").([]any) {
+		if from := volume.(object)["configMap"]; from != nil {
+			add(volume, named(t, text, "ConfigMap", at(t, from, "name"))["data"], false)
+		}
+		if from := volume.(object)["secret"]; from != nil {
+			source := named(t, text, "Secret", at(t, from, "secretName"))
+			add(volume, source["stringData"], false)
+			add(volume, source["data"], true)
+		}
+	}
+	return files
 }
 
 func TestKubernetes(t *testing.T) {

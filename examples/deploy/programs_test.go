@@ -83,6 +83,7 @@ func TestHelmUpgradeRestartsWhatIsChanged(t *testing.T) {
 	before := template("replicaCount=3")
 	require.NotEqual(t, before, template("config.limits.connections=5"))
 	require.NotEqual(t, before, template("token.value=other"))
+	require.NotEqual(t, template("files.users=ann"), template("files.users=bob"))
 	require.NotEqual(t, before, template("clusterSecret.value="+secret+" "+secrets.New()))
 	require.Equal(t, before, template("replicaCount=5"), "adding nodes restarts none")
 }

@@ -3,6 +3,7 @@
 package deploy_test
 
 import (
+	"fmt"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -19,15 +20,28 @@ import (
 // render renders the chart with helm.
 func render(t *testing.T, values object) string {
 	t.Helper()
+	return helm(t, "template", "test", "helm/shoal", "--values", valuesFile(t, values))
+}
+
+func valuesFile(t *testing.T, values object) string {
+	t.Helper()
 	text, err := yaml.Marshal(values)
 	require.NoError(t, err)
 	path := filepath.Join(t.TempDir(), "values.yaml")
 	require.NoError(t, os.WriteFile(path, text, 0o600))
-	return helm(t, "template", "test", "helm/shoal", "--values", path)
+	return path
 }
 
 // helm runs helm without any Kubernetes cluster, and returns its output.
 func helm(t *testing.T, args ...string) string {
+	t.Helper()
+	out, err := tryHelm(t, args...)
+	require.NoError(t, err)
+	return out
+}
+
+// tryHelm is like helm. The error has what helm has said about it.
+func tryHelm(t *testing.T, args ...string) (string, error) {
 	t.Helper()
 	testcache.DependOn(t, "helm")
 	cmd := exec.CommandContext(t.Context(), testservers.Tool(t, "helm"), args...)
@@ -35,6 +49,8 @@ func helm(t *testing.T, args ...string) string {
 	var stderr strings.Builder
 	cmd.Stderr = &stderr
 	out, err := cmd.Output()
-	require.NoError(t, err, "%s%s", out, &stderr)
-	return string(out)
+	if err != nil {
+		return "", fmt.Errorf("%w: %s%s", err, out, &stderr)
+	}
+	return string(out), nil
 }

@@ -1,12 +1,34 @@
+# The configuration is a Secret, because it may have passwords.
 apiVersion: v1
-kind: ConfigMap
+kind: Secret
 metadata:
-  name: {{ include "shoal.name" . }}
+  name: {{ include "shoal.name" . }}-config
   labels:
     {{- include "shoal.labels" . | nindent 4 }}
-data:
+type: Opaque
+stringData:
   shoal.yml: |
 {{ include "shoal.file" . | indent 4 }}
+{{- with .Values.files }}
+---
+apiVersion: v1
+kind: Secret
+metadata:
+  name: {{ include "shoal.name" $ }}-files
+  labels:
+    {{- include "shoal.labels" $ | nindent 4 }}
+type: Opaque
+data:
+  {{- range $name, $text := . }}
+  {{- if not (regexMatch "^[-._a-zA-Z0-9]+$" $name) }}
+  {{- fail (printf "files.%s: the name of a file may have only letters, digits, '-', '_' and '.'" $name) }}
+  {{- end }}
+  {{- if not (kindIs "string" $text) }}
+  {{- fail (printf "files.%s is not a text. With --set-file, write a dot in the name as \\. and quote the argument; in a file of values, begin the text with |" $name) }}
+  {{- end }}
+  {{ quote $name }}: {{ b64enc $text | quote }}
+  {{- end }}
+{{- end }}
 {{- if not .Values.token.existingSecret }}
 ---
 apiVersion: v1

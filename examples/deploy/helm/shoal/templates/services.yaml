@@ -25,11 +25,27 @@ metadata:
     {{- toYaml .Values.service.annotations | nindent 4 }}
 spec:
   type: {{ .Values.service.type }}
+  {{- if eq .Values.service.type "LoadBalancer" }}
+  {{- with .Values.service.loadBalancerSourceRanges }}
+  loadBalancerSourceRanges: {{ toJson . }}
+  {{- end }}
+  {{- end }}
+  {{- if ne .Values.service.type "ClusterIP" }}
+  {{- with .Values.service.externalTrafficPolicy }}
+  externalTrafficPolicy: {{ . }}
+  {{- end }}
+  {{- end }}
   selector:
     {{- include "shoal.labels" . | nindent 4 }}
   ports:
     - {name: mqtt, port: {{ .Values.service.mqtt }}, targetPort: mqtt}
     - {name: ws, port: {{ .Values.service.ws }}, targetPort: ws}
+    {{- range $i, $port := .Values.service.extraPorts }}
+    {{- if not (and $port.name $port.port) }}
+    {{- fail (printf "service.extraPorts[%d] needs a name and a port, as in {name: mqtts, port: 8883}" $i) }}
+    {{- end }}
+    - {{ toJson $port }}
+    {{- end }}
 {{- if ne .Values.service.type "ClusterIP" }}
 ---
 apiVersion: v1
