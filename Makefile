@@ -13,15 +13,20 @@ PROTOC_GRPC   := v1.6.2
 # TOOLS is outside the checkout, so that a fresh clone finds it filled. BIN has what is built from the checkout.
 TOOLS    := $(or $(SHOAL_TOOLS),$(HOME)/.cache/shoal)
 BIN      := $(CURDIR)/bin
+ALL      := ./... ./internal/dev/...
 FUZZTIME ?= 10s
 CHAOSTIME ?= 10m
 MODELTIME ?= 10m
 BENCH    ?= .
 BACKLOG  ?= .
-PKG      ?= ./...
+PKG      ?= $(ALL)
 PLATFORMS ?= linux/arm linux/arm64 darwin/arm64 windows/amd64
 
-.PHONY: all dist nfpm api api-record upgrade test integration test-long race lint fmt bench fuzz model chaos chaos-pauses chaos-processes hostile backlog fleet fleet-roll shards compare regression growth performance-docs mochi cover gen tools kafka valkey-helm platforms cross test-386 types operator
+.PHONY: all dist nfpm api api-record upgrade test integration test-long race lint fmt tidy bench fuzz model chaos chaos-pauses chaos-processes hostile backlog fleet fleet-roll shards compare regression growth performance-docs mochi cover gen tools kafka valkey-helm platforms cross test-386 types operator
+
+# internal/dev is a module of its own. These targets reach both modules through its workspace.
+test integration test-long race cross lint operator api api-record upgrade bench fuzz chaos-processes shards \
+compare regression growth performance-docs cover: export GOWORK := $(CURDIR)/internal/dev/go.work
 
 all: lint test
 
@@ -48,7 +53,7 @@ platforms:
 cross:
 	@set -e; for platform in $(PLATFORMS); do \
 		echo "$$platform"; \
-		CGO_ENABLED=0 GOOS=$${platform%/*} GOARCH=$${platform#*/} go build ./...; \
+		CGO_ENABLED=0 GOOS=$${platform%/*} GOARCH=$${platform#*/} go build $(ALL); \
 	done
 
 # Archives, deb and rpm packages for Linux in bin/dist, with checksums. ARCHS narrows it down, for example
@@ -68,7 +73,7 @@ test-386:
 
 # Each checkout has a cache of its own: a common one repeats findings with the paths of other checkouts, which no exclusion matches.
 lint: tools
-	GOLANGCI_LINT_CACHE=$(TOOLS)/lint-cache/$(subst /,-,$(CURDIR)) $(TOOLS)/golangci-lint run
+	GOLANGCI_LINT_CACHE=$(TOOLS)/lint-cache/$(subst /,-,$(CURDIR)) $(TOOLS)/golangci-lint run $(ALL)
 
 # Checks the dashboard's JavaScript against the types of the HTTP API. It needs npm.
 types: $(TOOLS)/typescript-$(TYPESCRIPT)
@@ -80,22 +85,26 @@ $(TOOLS)/typescript-$(TYPESCRIPT):
 
 # What somebody on call does, with shoalctl and with the dashboard. It needs Chromium.
 operator:
-	SHOAL_TEST_LONG=all go test -tags integration -timeout 10m -parallel 3 ./internal/tests/processtest -run "^($$(sed -n 's/^func \(Test[A-Za-z0-9]*\).*/\1/p' internal/tests/processtest/operator_*.go | paste -sd '|'))$$"
+	SHOAL_TEST_LONG=all go test -tags integration -timeout 10m -parallel 3 ./internal/dev/processtest -run "^($$(sed -n 's/^func \(Test[A-Za-z0-9]*\).*/\1/p' internal/dev/processtest/operator_*.go | paste -sd '|'))$$"
+
+tidy:
+	GOWORK=off go mod tidy
+	GOWORK=off go mod tidy -C internal/dev
 
 fmt: tools
 	$(TOOLS)/gofumpt -w $$(git ls-files '*.go' | grep -v '\.pb\.go$$')
 
 # Fails for an incompatible change of the API, the flags or the configuration keys since a release.
 api: $(TOOLS)/apidiff-$(APIDIFF)
-	go run ./internal/tests/compattest/api -apidiff $(TOOLS)/apidiff
+	go run ./internal/dev/compattest/api -apidiff $(TOOLS)/apidiff
 
 # Writes the descriptions of RELEASE, a commit, that `make api` compares with.
 api-record: $(TOOLS)/apidiff-$(APIDIFF)
-	go run ./internal/tests/compattest/api -apidiff $(TOOLS)/apidiff -record $(or $(RELEASE),$(error set RELEASE to a commit))
+	go run ./internal/dev/compattest/api -apidiff $(TOOLS)/apidiff -record $(or $(RELEASE),$(error set RELEASE to a commit))
 
 # Replaces three processes of the latest release, and of 0.2, one by one under load, and goes back again. The first run compiles each release, which takes minutes.
 upgrade:
-	go test -tags integration -count=1 -timeout 40m -run '^TestUpgrade' -v ./internal/tests/compattest -upgrade
+	go test -tags integration -count=1 -timeout 40m -run '^TestUpgrade' -v ./internal/dev/compattest -upgrade
 
 bench:
 	go test -tags integration -run '^$$' -bench '$(BENCH)' -benchmem $(PKG)
@@ -127,7 +136,7 @@ chaos-pauses:
 # Random faults against three processes of examples/cluster, in real time, for CHAOSTIME in total, with files, with Redis and with a Redis Cluster. As root on Linux each has a host of its own, a network namespace, with
 # links that lose packets; elsewhere there are proxies between them. CHAOS_KINDS, CHAOS_STORE, CHAOS_TOPOLOGY, CHAOS_SEED and CHAOS_PROXIES narrow it down.
 chaos-processes:
-	CHAOS_TIME=$(CHAOSTIME) go test -tags integration -count=1 -timeout 24h -run '^TestChaos$$' -v ./internal/tests/processtest
+	CHAOS_TIME=$(CHAOSTIME) go test -tags integration -count=1 -timeout 24h -run '^TestChaos$$' -v ./internal/dev/processtest
 
 # The memory, the disk and the times for backlogs of up to 4 GB, with disk, badger, three nodes, and three
 # nodes with Redis. It needs Linux and 20 GB of disk. BACKLOG narrows it down, for example to 400MB/cluster.
@@ -154,7 +163,7 @@ fleet-roll:
 # What a fixed load costs with 1, 3 and 6 shards of Redis, and with 3 and 6 nodes; see docs/capacity.md. Linux only.
 shards: RUNS ?= 3
 shards:
-	go test -tags integration -count=1 -v -timeout 30m -run '^TestGrowthWithShards$$' ./internal/tests/processtest -growth $(RUNS)
+	go test -tags integration -count=1 -v -timeout 30m -run '^TestGrowthWithShards$$' ./internal/dev/processtest -growth $(RUNS)
 
 # Shoal beside a relay, and beside mosquitto, mochi (`make mochi`), FlashMQ and rmqtt where they are installed. Linux only.
 # `make regression` divides Shoal's costs by those of the program EARLIER, whose commit EARLIER_COMMIT names. `make growth` has them at 1,
@@ -162,7 +171,7 @@ shards:
 RESULTS ?= $(BIN)/results
 growth: RUNS ?= 1
 compare regression growth:
-	go build -o $(RESULTS)/ ./cmd/shoal ./internal/loadtest/mqttload
+	go build -o $(RESULTS)/ ./cmd/shoal ./internal/dev/loadtest/mqttload
 	PATH="$(TOOLS):$$PATH:/usr/sbin" $(RESULTS)/mqttload $@ --shoal $(RESULTS)/shoal --out $(RESULTS) \
 		--commit "$$(git rev-parse --short HEAD)" --rows '$(ROWS)' --columns '$(ONLY)' \
 		$(EARLIER:%=--earlier %) $(EARLIER_COMMIT:%=--earlier-commit %) \
@@ -170,7 +179,7 @@ compare regression growth:
 
 # Copies the tables that compare has completed, and the chart, into the documentation.
 performance-docs:
-	go run ./internal/loadtest/mqttload docs $(RESULTS) .
+	go run ./internal/dev/loadtest/mqttload docs $(RESULTS) .
 
 # mochi's own program, outside this module.
 mochi:
@@ -191,7 +200,7 @@ valkey-helm:
 	ln -sf conda-tests/bin/valkey-server conda-tests/bin/helm $(TOOLS)/
 
 cover:
-	go test -tags integration -coverpkg=./... -coverprofile=cover.out $(PKG)
+	go test -tags integration -coverpkg=./...,./internal/dev/... -coverprofile=cover.out $(PKG)
 	go tool cover -func=cover.out | tail -n 1
 
 # The protobuf and gRPC code, which is committed. It needs protoc.

@@ -7,6 +7,11 @@ GOFLAGS="$(go env GOFLAGS) -trimpath -count=1 -vet=off"
 export GOFLAGS
 export MAKEFLAGS=--no-print-directory
 
+# internal/dev is a module of its own. With its workspace one command tests both modules, so that
+# the waits of their tests overlap.
+export GOWORK=$PWD/internal/dev/go.work
+all=(./... ./internal/dev/...)
+
 # A test that would skip for want of a server fails.
 export SHOAL_REQUIRE_SERVERS=1
 unset SHOAL_TEST_LONG

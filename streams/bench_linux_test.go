@@ -16,7 +16,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/shoalmq/shoal/internal/loadtest/wire"
+	"github.com/shoalmq/shoal/internal/testkit/wire"
 )
 
 var program = flag.String("program", "", "the server shoal, for BenchmarkStoredReading")

@@ -16,8 +16,8 @@ import (
 	"github.com/shoalmq/shoal"
 	"github.com/shoalmq/shoal/cluster"
 	"github.com/shoalmq/shoal/internal/broker/stream"
-	"github.com/shoalmq/shoal/internal/loadtest/wire"
 	"github.com/shoalmq/shoal/internal/testkit/alone"
+	"github.com/shoalmq/shoal/internal/testkit/wire"
 	"github.com/shoalmq/shoal/storage/disk"
 	"github.com/shoalmq/shoal/streams"
 )

@@ -14,7 +14,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/shoalmq/shoal"
-	"github.com/shoalmq/shoal/internal/tests/compattest"
+	"github.com/shoalmq/shoal/internal/dev/compattest"
 )
 
 // TestRecord writes the data sets. record.sh runs it in the source tree of a release.

@@ -9,7 +9,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/shoalmq/shoal/internal/tests/compattest"
+	"github.com/shoalmq/shoal/internal/dev/compattest"
 )
 
 // Nodes that share Redis need no directory: a new cluster begins with what the store has.

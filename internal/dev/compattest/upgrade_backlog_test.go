@@ -7,8 +7,8 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/shoalmq/shoal/internal/dev/compattest"
 	"github.com/shoalmq/shoal/internal/testkit/testservers"
-	"github.com/shoalmq/shoal/internal/tests/compattest"
 	"github.com/shoalmq/shoal/packets"
 )
 

@@ -7,8 +7,8 @@ import (
 	"sync"
 	"testing"
 
+	"github.com/shoalmq/shoal/internal/dev/compattest"
 	"github.com/shoalmq/shoal/internal/testkit/testservers"
-	"github.com/shoalmq/shoal/internal/tests/compattest"
 )
 
 // TestUpgradeWithAFleet replaces the nodes one by one while absent devices get messages for all.

@@ -22,9 +22,9 @@ import (
 
 	"github.com/shoalmq/shoal/cluster/clustertest/nemesis"
 	"github.com/shoalmq/shoal/cluster/history"
+	"github.com/shoalmq/shoal/internal/dev/compattest"
 	"github.com/shoalmq/shoal/internal/testkit/testports"
 	"github.com/shoalmq/shoal/internal/testkit/testservers"
-	"github.com/shoalmq/shoal/internal/tests/compattest"
 )
 
 var upgrade = flag.Bool("upgrade", false, "run the tests of upgrades, which need the git history")

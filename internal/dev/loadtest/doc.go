@@ -7,7 +7,9 @@
 //	load       the scenarios, which check every message that arrives
 //	relay      a stand-in for a broker that only copies bytes
 //	evloop     an event loop on one thread
-//	wire       a codec that does not allocate, and shares no code with the broker's
 //	hist       a histogram of latencies
 //	procstat   the processor time and the memory of other processes
+//
+// Their codec is internal/testkit/wire, which does not allocate and shares no code with the
+// broker's.
 package loadtest

@@ -147,7 +147,7 @@ func TestChaos(t *testing.T) {
 			chaosOfProcesses(t, store, seed, lasts)
 		})
 		if !ok {
-			t.Logf("again: CHAOS_STORE=%s CHAOS_SEED=%d go test -tags integration ./internal/tests/processtest -run '^TestChaos$' -count=3 -failfast", store, seed)
+			t.Logf("again: CHAOS_STORE=%s CHAOS_SEED=%d go test -C internal/dev -tags integration ./processtest -run '^TestChaos$' -count=3 -failfast", store, seed)
 		}
 	}
 	stores := slices.DeleteFunc(

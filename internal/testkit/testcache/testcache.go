@@ -34,11 +34,13 @@ func DependOn(t testing.TB, paths ...string) {
 }
 
 // Go returns a command that runs go in the top folder of the module, and makes the result of the
-// test depend on all files of the module.
+// test depend on all files of the module. The command ignores a workspace, so it sees the module as
+// its users do.
 func Go(t testing.TB, args ...string) *exec.Cmd {
 	t.Helper()
 	cmd := exec.CommandContext(t.Context(), "go", args...)
 	cmd.Dir = moduleRoot(t)
+	cmd.Env = append(cmd.Environ(), "GOWORK=off")
 	DependOn(t, cmd.Dir)
 	return cmd
 }

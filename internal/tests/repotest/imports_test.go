@@ -12,8 +12,6 @@ import (
 	"testing"
 
 	"github.com/stretchr/testify/require"
-
-	"github.com/shoalmq/shoal/internal/testkit/testcache"
 )
 
 // Imports run one way only. The rows of the table, and what the packages of each may import
@@ -44,7 +42,9 @@ type listed struct {
 	Module     *struct{ Path string }
 }
 
-func (p *listed) own() bool { return p.Module != nil && p.Module.Path == module }
+func (p *listed) own() bool {
+	return p.Module != nil && (p.Module.Path == module || p.Module.Path == devModule)
+}
 
 // name is the path within the module, "" for the root.
 func (p *listed) name() string {
@@ -67,7 +67,7 @@ const (
 func rowOf(name string) row {
 	parts := strings.Split(name, "/")
 	if slices.ContainsFunc(parts, func(p string) bool {
-		return strings.HasSuffix(p, "test") || p == "testkit" || p == "tests"
+		return strings.HasSuffix(p, "test") || p == "testkit" || p == "tests" || p == "dev"
 	}) && parts[0] != "examples" {
 		return rowTest
 	}
@@ -129,7 +129,7 @@ func brokerRow(name string) int {
 // wings are the folders of internal. Each may import only itself and those before it.
 var wings = []string{
 	"base", "state", "transport", "store", "broker", "operate", "node", "server", "testkit", "tests",
-	"loadtest",
+	"dev",
 }
 
 // wingOf returns the index of a package in wings, or -1.
@@ -269,8 +269,8 @@ func rootViolations(root *listed, packages map[string]*listed) (wrong []string) 
 
 func listPackages(t *testing.T) map[string]*listed {
 	t.Helper()
-	cmd := testcache.Go(t, "list", "-deps",
-		"-json=ImportPath,Standard,Imports,Deps,Module", "./...")
+	cmd := goInBothModules(t, "list", "-deps",
+		"-json=ImportPath,Standard,Imports,Deps,Module", module+"/...")
 	var stderr bytes.Buffer
 	cmd.Stderr = &stderr
 	out, err := cmd.Output()

@@ -8,14 +8,11 @@ import (
 	"go/parser"
 	"go/token"
 	"go/types"
-	"os"
 	"path/filepath"
 	"strings"
 	"testing"
 
 	"github.com/stretchr/testify/require"
-
-	"github.com/shoalmq/shoal/internal/testkit/testcache"
 )
 
 var platforms = flag.String("platforms", "", "GOOS/GOARCH for TestPlatforms, separated by spaces")
@@ -40,9 +37,9 @@ type importerFunc func(path string) (*types.Package, error)
 func (f importerFunc) Import(path string) (*types.Package, error) { return f(path) }
 
 func typeCheck(t *testing.T, system, arch string) {
-	cmd := testcache.Go(t, "list", "-deps",
+	cmd := goInBothModules(t, "list", "-deps",
 		"-json=ImportPath,Dir,GoFiles,ImportMap,Standard", module+"/...")
-	cmd.Env = append(os.Environ(), "GOOS="+system, "GOARCH="+arch, "CGO_ENABLED=0")
+	cmd.Env = append(cmd.Environ(), "GOOS="+system, "GOARCH="+arch, "CGO_ENABLED=0")
 	var stderr bytes.Buffer
 	cmd.Stderr = &stderr
 	out, err := cmd.Output()

@@ -70,6 +70,7 @@ func TestDocumentedListenersAreValid(t *testing.T) {
 
 // Every test that a page names as `folder.TestName` or `TestName` exists.
 func TestDocsNameTests(t *testing.T) {
+	needDevModule(t)
 	exists := make(map[string]bool)
 	function := regexp.MustCompile(`\nfunc (Test\w+)`)
 	require.NoError(t, filepath.WalkDir(".", func(path string, _ fs.DirEntry, err error) error {

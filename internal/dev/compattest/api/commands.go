@@ -10,7 +10,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/shoalmq/shoal/internal/tests/compattest"
+	"github.com/shoalmq/shoal/internal/dev/compattest"
 )
 
 // shoalctl describes the commands of shoalctl, if the source tree has it. It builds it in bin.

@@ -18,12 +18,12 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/shoalmq/shoal/internal/tests/compattest"
+	"github.com/shoalmq/shoal/internal/dev/compattest"
 )
 
 const (
 	module   = "github.com/shoalmq/shoal"
-	testdata = "internal/tests/compattest/testdata"
+	testdata = "internal/dev/compattest/testdata"
 )
 
 func main() {

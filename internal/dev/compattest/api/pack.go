@@ -8,7 +8,7 @@ import (
 	"os"
 	"strings"
 
-	"github.com/shoalmq/shoal/internal/tests/compattest"
+	"github.com/shoalmq/shoal/internal/dev/compattest"
 )
 
 // pack copies the public packages of an archive that apidiff wrote to a small file. Each entry

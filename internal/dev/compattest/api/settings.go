@@ -18,7 +18,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/shoalmq/shoal/internal/tests/compattest"
+	"github.com/shoalmq/shoal/internal/dev/compattest"
 )
 
 // description is a list of statements about flags and keys. Each stays true in a compatible

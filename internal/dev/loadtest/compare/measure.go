@@ -19,7 +19,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/shoalmq/shoal/internal/loadtest/load"
+	"github.com/shoalmq/shoal/internal/dev/loadtest/load"
 )
 
 // An outcome is the report of mqttload about one run of a cell, or why there is none.

@@ -17,7 +17,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/shoalmq/shoal/internal/loadtest/load"
+	"github.com/shoalmq/shoal/internal/dev/loadtest/load"
 )
 
 // Config says what to measure.

@@ -8,7 +8,7 @@ import (
 	"net"
 	"time"
 
-	"github.com/shoalmq/shoal/internal/loadtest/wire"
+	"github.com/shoalmq/shoal/internal/testkit/wire"
 )
 
 // A Start says which start of a broker is timed.

@@ -8,8 +8,8 @@ import (
 	"io"
 	"net/netip"
 
-	"github.com/shoalmq/shoal/internal/loadtest/evloop"
-	"github.com/shoalmq/shoal/internal/loadtest/wire"
+	"github.com/shoalmq/shoal/internal/dev/loadtest/evloop"
+	"github.com/shoalmq/shoal/internal/testkit/wire"
 )
 
 type state uint8

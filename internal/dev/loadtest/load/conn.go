@@ -14,8 +14,8 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/shoalmq/shoal/internal/loadtest/hist"
-	"github.com/shoalmq/shoal/internal/loadtest/procstat"
+	"github.com/shoalmq/shoal/internal/dev/loadtest/hist"
+	"github.com/shoalmq/shoal/internal/dev/loadtest/procstat"
 )
 
 // spareFiles is how many descriptors a process needs for other things.

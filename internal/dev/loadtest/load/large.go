@@ -2,7 +2,7 @@
 
 package load
 
-import "github.com/shoalmq/shoal/internal/loadtest/wire"
+import "github.com/shoalmq/shoal/internal/testkit/wire"
 
 // Of a large packet, a client keeps only the beginning and the last byte, which is all that intact
 // checks. Otherwise 200 subscribers of 8 MB would need 1.6 GB, and take the broker's time for that.

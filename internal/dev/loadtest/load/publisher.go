@@ -5,7 +5,7 @@ package load
 import (
 	"fmt"
 
-	"github.com/shoalmq/shoal/internal/loadtest/wire"
+	"github.com/shoalmq/shoal/internal/testkit/wire"
 )
 
 // publisher sends messages as far as its limit, window and schedule allow.

@@ -12,7 +12,7 @@ import (
 	"text/tabwriter"
 	"time"
 
-	"github.com/shoalmq/shoal/internal/loadtest/hist"
+	"github.com/shoalmq/shoal/internal/dev/loadtest/hist"
 )
 
 // A Report is an ordered list of figures.

@@ -8,8 +8,8 @@ import (
 	"strconv"
 	"time"
 
-	"github.com/shoalmq/shoal/internal/loadtest/hist"
-	"github.com/shoalmq/shoal/internal/loadtest/wire"
+	"github.com/shoalmq/shoal/internal/dev/loadtest/hist"
+	"github.com/shoalmq/shoal/internal/testkit/wire"
 )
 
 // Retained stores many retained messages and then times their delivery to new

@@ -12,10 +12,10 @@ import (
 	"runtime"
 	"time"
 
-	"github.com/shoalmq/shoal/internal/loadtest/evloop"
-	"github.com/shoalmq/shoal/internal/loadtest/hist"
-	"github.com/shoalmq/shoal/internal/loadtest/procstat"
-	"github.com/shoalmq/shoal/internal/loadtest/wire"
+	"github.com/shoalmq/shoal/internal/dev/loadtest/evloop"
+	"github.com/shoalmq/shoal/internal/dev/loadtest/hist"
+	"github.com/shoalmq/shoal/internal/dev/loadtest/procstat"
+	"github.com/shoalmq/shoal/internal/testkit/wire"
 )
 
 // stallTime is how long publishers may make no progress before a phase fails.

@@ -5,7 +5,7 @@ package load
 import (
 	"fmt"
 
-	"github.com/shoalmq/shoal/internal/loadtest/wire"
+	"github.com/shoalmq/shoal/internal/testkit/wire"
 )
 
 // subscriber subscribes, acknowledges what it receives and checks it.

@@ -8,7 +8,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/shoalmq/shoal/internal/loadtest/procstat"
+	"github.com/shoalmq/shoal/internal/dev/loadtest/procstat"
 )
 
 // usage samples what the broker's processes use.

@@ -18,8 +18,8 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/shoalmq/shoal/internal/loadtest/load"
-	"github.com/shoalmq/shoal/internal/loadtest/relay"
+	"github.com/shoalmq/shoal/internal/dev/loadtest/load"
+	"github.com/shoalmq/shoal/internal/dev/loadtest/relay"
 )
 
 const usage = `usage: mqttload SCENARIO [flags]

@@ -11,7 +11,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/shoalmq/shoal/internal/loadtest/compare"
+	"github.com/shoalmq/shoal/internal/dev/loadtest/compare"
 )
 
 func TestEachCellIsAValidCommand(t *testing.T) {
@@ -33,7 +33,7 @@ func TestDocumentationHasABlockForEachTable(t *testing.T) {
 	require.NoError(t, os.Mkdir(filepath.Join(root, "docs"), 0o755))
 	pages := []string{"README.md", "docs/performance.md"}
 	for _, page := range pages {
-		text, err := os.ReadFile("../../../" + page)
+		text, err := os.ReadFile("../../../../" + page)
 		require.NoError(t, err)
 		require.NoError(t, write(filepath.Join(root, page), string(text)))
 	}

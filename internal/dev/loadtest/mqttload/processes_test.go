@@ -15,7 +15,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/shoalmq/shoal/internal/loadtest/compare"
+	"github.com/shoalmq/shoal/internal/dev/loadtest/compare"
 	"github.com/shoalmq/shoal/internal/testkit/testports"
 )
 

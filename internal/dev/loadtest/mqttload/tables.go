@@ -14,7 +14,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/shoalmq/shoal/internal/loadtest/compare"
+	"github.com/shoalmq/shoal/internal/dev/loadtest/compare"
 )
 
 // suites are the tables of the commands that start brokers.

@@ -18,8 +18,8 @@ import (
 	"strings"
 	"time"
 
-	"github.com/shoalmq/shoal/internal/loadtest/evloop"
-	"github.com/shoalmq/shoal/internal/loadtest/wire"
+	"github.com/shoalmq/shoal/internal/dev/loadtest/evloop"
+	"github.com/shoalmq/shoal/internal/testkit/wire"
 )
 
 // routes finds the subscribers of a topic.
