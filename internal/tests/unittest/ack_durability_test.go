@@ -1,29 +1,31 @@
-package ack
+package unittest
 
 import (
 	"testing"
 
 	"github.com/stretchr/testify/require"
+
+	"github.com/shoalmq/shoal/internal/base/ack"
 )
 
 // TestDurabilityOf checks that the most specific setting applies.
 func TestDurabilityOf(t *testing.T) {
-	const m, q, f = DurabilityMemory, DurabilityQuorum, DurabilityFsync
-	all := Durabilities{
+	const m, q, f = ack.DurabilityMemory, ack.DurabilityQuorum, ack.DurabilityFsync
+	all := ack.Durabilities{
 		Broker:    m,
-		Listeners: map[string]Durability{"quorum": q, "default": DurabilityDefault},
-		Topics: map[string]Durability{
+		Listeners: map[string]ack.Durability{"quorum": q, "default": ack.DurabilityDefault},
+		Topics: map[string]ack.Durability{
 			"a": f, "a/b": m, "a/b/c": q, "x/y": f,
-			"a/d": DurabilityDefault, "/": f,
+			"a/d": ack.DurabilityDefault, "/": f,
 		},
 	}
 	for _, tc := range []struct {
-		d               Durabilities
+		d               ack.Durabilities
 		listener, topic string
-		want            Durability
+		want            ack.Durability
 	}{
-		{Durabilities{}, "any", "t", q},
-		{Durabilities{Broker: f}, "any", "t", f},
+		{ack.Durabilities{}, "any", "t", q},
+		{ack.Durabilities{Broker: f}, "any", "t", f},
 		{all, "", "t", m},
 		{all, "unnamed", "t", m},
 		{all, "default", "t", m},

@@ -1,4 +1,4 @@
-package alone_test
+package unittest
 
 import (
 	"os"

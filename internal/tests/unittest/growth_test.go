@@ -1,4 +1,4 @@
-package growth_test
+package unittest
 
 import (
 	"slices"

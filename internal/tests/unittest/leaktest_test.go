@@ -1,4 +1,4 @@
-package leaktest_test
+package unittest
 
 import (
 	"testing"
@@ -7,8 +7,6 @@ import (
 
 	"github.com/shoalmq/shoal/internal/testkit/leaktest"
 )
-
-func TestMain(m *testing.M) { leaktest.Main(m) }
 
 func leaked(started chan<- struct{}, stop <-chan struct{}) {
 	close(started)
@@ -19,8 +17,8 @@ func TestFindSeesALeak(t *testing.T) {
 	started, stop := make(chan struct{}), make(chan struct{})
 	go leaked(started, stop)
 	<-started
-	require.ErrorContains(t, leaktest.Find(), "leaktest_test.leaked")
-	require.NoError(t, leaktest.Find("github.com/shoalmq/shoal/internal/testkit/leaktest_test.leaked"))
+	require.ErrorContains(t, leaktest.Find(), "unittest.leaked")
+	require.NoError(t, leaktest.Find("github.com/shoalmq/shoal/internal/tests/unittest.leaked"))
 	close(stop)
 	require.NoError(t, leaktest.Find())
 }

@@ -1,8 +1,10 @@
-package metrics
+package unittest
 
 import (
 	"testing"
 	"time"
+
+	"github.com/shoalmq/shoal/internal/base/metrics"
 )
 
 // BenchmarkTiming measures what the histograms cost a message of QoS 1 that is acknowledged and
@@ -10,8 +12,8 @@ import (
 func BenchmarkTiming(b *testing.B) {
 	for name, gap := range map[string]time.Duration{"busy": time.Microsecond, "quiet": time.Second} {
 		b.Run(name, func(b *testing.B) {
-			var timers [2]Timer
-			var samplers [2]Sampler
+			var timers [2]metrics.Timer
+			var samplers [2]metrics.Sampler
 			began := time.Now()
 			now := int64(0)
 			for b.Loop() {

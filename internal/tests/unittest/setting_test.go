@@ -1,10 +1,12 @@
-package setting
+package unittest
 
 import (
 	"log/slog"
 	"testing"
 
 	"github.com/stretchr/testify/require"
+
+	"github.com/shoalmq/shoal/internal/base/setting"
 )
 
 type flags struct{ slog.Handler }
@@ -13,7 +15,7 @@ func (flags) SettingName(name string) string { return map[string]string{"Join": 
 
 func TestOnlyTheFormatGetsTheNamesOfTheProgram(t *testing.T) {
 	const format = "{Join} and {Dir} of %s"
-	require.Equal(t, "Join and Dir of {Join}", Sprintf(nil, format, "{Join}"))
+	require.Equal(t, "Join and Dir of {Join}", setting.Sprintf(nil, format, "{Join}"))
 	require.Equal(t, "-members and Dir of {Join}",
-		Sprintf(slog.New(flags{slog.DiscardHandler}), format, "{Join}"))
+		setting.Sprintf(slog.New(flags{slog.DiscardHandler}), format, "{Join}"))
 }

@@ -1,4 +1,4 @@
-package sorted
+package unittest
 
 import (
 	"maps"
@@ -9,6 +9,8 @@ import (
 	"testing"
 
 	"github.com/stretchr/testify/require"
+
+	"github.com/shoalmq/shoal/internal/base/sorted"
 )
 
 type pair struct {
@@ -18,8 +20,8 @@ type pair struct {
 
 func (p pair) Key() string { return p.key }
 
-func filled(n int) *Set[pair] {
-	var s Set[pair]
+func filled(n int) *sorted.Set[pair] {
+	var s sorted.Set[pair]
 	for i := range n {
 		s.Put(pair{strconv.Itoa(i), i})
 	}
@@ -28,7 +30,7 @@ func filled(n int) *Set[pair] {
 
 func TestSetIsLikeAMap(t *testing.T) {
 	random := rand.New(rand.NewPCG(1, 2))
-	var s Set[pair]
+	var s sorted.Set[pair]
 	model := make(map[string]pair)
 	for _, putPercent := range []int{90, 50, 10, 0, 70} {
 		for step := range 10_000 {
@@ -58,10 +60,10 @@ func TestSetIsLikeAMap(t *testing.T) {
 }
 
 func TestLoopMayChangeTheSet(t *testing.T) {
-	for name, change := range map[string]func(*Set[pair], pair){
-		"delete":     func(s *Set[pair], p pair) { s.Delete(p.key) },
-		"replace":    func(s *Set[pair], p pair) { s.Put(pair{key: p.key}) },
-		"add before": func(s *Set[pair], p pair) { s.Put(pair{key: "!" + p.key}) },
+	for name, change := range map[string]func(*sorted.Set[pair], pair){
+		"delete":     func(s *sorted.Set[pair], p pair) { s.Delete(p.key) },
+		"replace":    func(s *sorted.Set[pair], p pair) { s.Put(pair{key: p.key}) },
+		"add before": func(s *sorted.Set[pair], p pair) { s.Put(pair{key: "!" + p.key}) },
 	} {
 		s := filled(1000)
 		want := slices.Collect(s.All())

@@ -1,4 +1,4 @@
-package syncx
+package unittest
 
 import (
 	"context"
@@ -7,13 +7,15 @@ import (
 	"time"
 
 	"github.com/stretchr/testify/require"
+
+	"github.com/shoalmq/shoal/internal/base/syncx"
 )
 
 // A caller of Wait times out while an operation is still in progress. The next callers must wait
 // for this operation as well.
 func TestInFlightWaitsAfterACallerTimedOut(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		var g InFlight
+		var g syncx.InFlight
 		g.Init()
 		first := g.Enter()
 		for range 3 {

@@ -1,4 +1,4 @@
-package syncx
+package unittest
 
 import (
 	"sync"
@@ -8,15 +8,13 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/shoalmq/shoal/internal/testkit/leaktest"
+	"github.com/shoalmq/shoal/internal/base/syncx"
 )
-
-func TestMain(m *testing.M) { leaktest.Main(m) }
 
 // TestOneHolderAtATime checks that only one goroutine at a time has the lock.
 func TestOneHolderAtATime(t *testing.T) {
 	var (
-		m  = NewMutex()
+		m  = syncx.NewMutex()
 		n  int
 		wg sync.WaitGroup
 	)
@@ -37,7 +35,7 @@ func TestOneHolderAtATime(t *testing.T) {
 // again at once, however long others have waited, and that the others get it later.
 func TestWhoWaitsLongIsNotGivenTheLock(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		m := NewMutex()
+		m := syncx.NewMutex()
 		m.Lock()
 		done := make(chan struct{})
 		go func() {

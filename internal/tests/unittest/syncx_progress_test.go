@@ -1,17 +1,19 @@
-package syncx
+package unittest
 
 import (
 	"math/rand/v2"
 	"testing"
 
 	"github.com/stretchr/testify/require"
+
+	"github.com/shoalmq/shoal/internal/base/syncx"
 )
 
 func TestProgress(t *testing.T) {
 	rng := rand.New(rand.NewPCG(1, 2))
 	for range 100 {
 		after := rng.Uint64N(10)
-		p := ProgressAfter(after)
+		p := syncx.ProgressAfter(after)
 		open := make(map[uint64]bool)
 		for range 200 {
 			if k := rng.IntN(20); k == 0 {
@@ -39,7 +41,7 @@ func TestProgress(t *testing.T) {
 
 // Work that finishes in order needs no more memory for each piece, however much there is.
 func TestFinishedPiecesNeedNoMemory(t *testing.T) {
-	var p Progress
+	var p syncx.Progress
 	stuck := p.Begin()
 	for range 100_000 {
 		p.Finish(p.Begin())

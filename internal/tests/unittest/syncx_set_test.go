@@ -1,14 +1,16 @@
-package syncx
+package unittest
 
 import (
 	"context"
 	"testing"
 
 	"github.com/stretchr/testify/require"
+
+	"github.com/shoalmq/shoal/internal/base/syncx"
 )
 
 func TestSetBatcherHasEachItemOnce(t *testing.T) {
-	b := NewSetBatcher[string]()
+	b := syncx.NewSetBatcher[string]()
 	b.Add("a")
 	b.Add("b")
 	b.Add("a")

@@ -1,4 +1,4 @@
-package syncx
+package unittest
 
 import (
 	"context"
@@ -10,12 +10,14 @@ import (
 
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
+
+	"github.com/shoalmq/shoal/internal/base/syncx"
 )
 
 // Callers that arrive during a call share the next one, unless that fails.
 func TestShared(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		var s Shared
+		var s syncx.Shared
 		var wg sync.WaitGroup
 		calls := 0
 		failed := errors.New("failed")

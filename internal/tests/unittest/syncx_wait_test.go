@@ -1,4 +1,4 @@
-package syncx
+package unittest
 
 import (
 	"context"
@@ -8,14 +8,16 @@ import (
 	"time"
 
 	"github.com/stretchr/testify/require"
+
+	"github.com/shoalmq/shoal/internal/base/syncx"
 )
 
 func TestNotifyNeverBlocks(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		wake := make(chan struct{}, 1)
 		for range 2 {
-			Notify(wake)
-			Notify(wake)
+			syncx.Notify(wake)
+			syncx.Notify(wake)
 			require.Len(t, wake, 1)
 			<-wake
 		}
@@ -27,11 +29,11 @@ func TestSleepEndsWithItsContext(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 		defer cancel()
 		began := time.Now()
-		require.True(t, Sleep(ctx, time.Second))
+		require.True(t, syncx.Sleep(ctx, time.Second))
 		require.Equal(t, time.Second, time.Since(began))
-		require.False(t, Sleep(ctx, time.Hour))
+		require.False(t, syncx.Sleep(ctx, time.Hour))
 		require.Equal(t, time.Minute, time.Since(began))
-		require.False(t, Sleep(ctx, 0))
+		require.False(t, syncx.Sleep(ctx, 0))
 	})
 }
 
@@ -39,7 +41,7 @@ func TestSleepEndsWithItsContext(t *testing.T) {
 func TestBroadcastWakesAllWaiters(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var (
-			b     Broadcast
+			b     syncx.Broadcast
 			mu    sync.Mutex
 			value int
 		)
@@ -74,7 +76,7 @@ func TestBroadcastWakesAllWaiters(t *testing.T) {
 // Items that are added while a batch is handled form the next batch, in their order.
 func TestBatcherCollectsWhileABatchIsHandled(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		b := NewBatcher[int]()
+		b := syncx.NewBatcher[int]()
 		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 		defer cancel()
 		var batches [][]int

@@ -1,9 +1,0 @@
-package client_test
-
-import (
-	"testing"
-
-	"github.com/shoalmq/shoal/internal/testkit/leaktest"
-)
-
-func TestMain(m *testing.M) { leaktest.Main(m) }
