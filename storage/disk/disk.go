@@ -37,7 +37,7 @@ type Store struct {
 	// turn is a mutex for opening and closing. It is a channel, so that waiting for it can end with
 	// a context.
 	turn   chan struct{}
-	store  atomic.Pointer[diskstore.Store]
+	store  atomic.Pointer[diskstore.Handle]
 	closed atomic.Bool
 }
 
@@ -99,14 +99,14 @@ func (s *Store) Room(context.Context) int64 {
 }
 
 // use returns the open store.
-func (s *Store) use() (*diskstore.Store, error) {
+func (s *Store) use() (diskstore.Handle, error) {
 	switch store := s.store.Load(); {
 	case s.closed.Load():
 		return nil, shoal.ErrStorageClosed
 	case store == nil:
 		return nil, ErrNotOpen
 	default:
-		return store, nil
+		return *store, nil
 	}
 }
 

@@ -64,13 +64,16 @@ func (s *Store) Open(ctx context.Context) error {
 		return s.wrap("open", err)
 	}
 	store, err := s.lock(ctx)
-	s.store.Store(store)
-	return s.wrap("open", err)
+	if err != nil {
+		return s.wrap("open", err)
+	}
+	s.store.Store(&store)
+	return nil
 }
 
 // lock opens the store. While another process has locked it, lock retries until the lock timeout
 // ends.
-func (s *Store) lock(ctx context.Context) (*diskstore.Store, error) {
+func (s *Store) lock(ctx context.Context) (diskstore.Handle, error) {
 	giveUp := time.NewTimer(s.options.lockTimeout)
 	defer giveUp.Stop()
 	for {
@@ -98,7 +101,7 @@ func (s *Store) Close() error {
 	defer func() { <-s.turn }()
 	s.closed.Store(true)
 	if store := s.store.Load(); store != nil {
-		return s.wrap("close", store.Close())
+		return s.wrap("close", (*store).Close())
 	}
 	return nil
 }

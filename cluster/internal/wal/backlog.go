@@ -28,7 +28,7 @@ type Backlog struct {
 	path   string
 	disk   faults.Disk
 	health *Health
-	store  *diskstore.Store
+	store  diskstore.Handle
 
 	mu     sync.Mutex
 	failed error // set after Close, and when the store is damaged

@@ -22,7 +22,9 @@ import (
 // The package of this test mentions each exported type, and calls each function and method.
 func TestUsersCompileLittle(t *testing.T) {
 	const mostFunctions = 150
-	for _, dir := range []string{"", "/cluster", "/cluster/clustertest", "/admin", "/streams"} {
+	for _, dir := range []string{
+		"", "/cluster", "/cluster/clustertest", "/admin", "/streams", "/storage/disk",
+	} {
 		t.Run("shoal"+dir, func(t *testing.T) {
 			pkg, err := importer.ForCompiler(token.NewFileSet(), "gc", func(path string) (io.ReadCloser, error) {
 				return os.Open(goOutput(t, "list", "-export", "-f", "{{.Export}}", path))

@@ -40,7 +40,7 @@ func operationOf(op errorfs.Op) operation {
 // The result is nil if Open has failed.
 func faultyLife(t *testing.T, cfg Config, m model, opened func()) *Store {
 	t.Helper()
-	s, err := Open(cfg)
+	s, err := openStore(cfg)
 	if err != nil {
 		require.NotErrorIs(t, err, ErrDamaged)
 		return nil

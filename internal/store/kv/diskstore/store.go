@@ -62,8 +62,29 @@ type Store struct {
 	abandoned int // the number of databases that could not be closed; guarded by the turn
 }
 
-// Open opens and locks a store, or creates it. It does not wait for the lock.
-func Open(cfg Config) (*Store, error) {
+// Handle is a [Store] as other packages hold it. A package that can reach the type Store compiles
+// the generic types of pebble again, which takes seconds, also after each edit of an embedder.
+type Handle interface {
+	Commit(ctx context.Context, ops []Op) error
+	Scan(ctx context.Context, space string, from []byte, fn func(key, value []byte) error) error
+	Room() int64
+	Discard() error
+	Close() error
+}
+
+// Open opens and locks a store, or creates it. It does not wait for the lock. It must not be
+// inlined, or its callers would reach the type Store.
+//
+//go:noinline
+func Open(cfg Config) (Handle, error) {
+	s, err := openStore(cfg)
+	if err != nil {
+		return nil, err
+	}
+	return s, nil
+}
+
+func openStore(cfg Config) (*Store, error) {
 	s := &Store{cfg: cfg, turn: make(chan struct{}, 1)}
 	s.cfg.Path = resolve(cfg.Path)
 	if err := s.undoSwap(); err != nil {

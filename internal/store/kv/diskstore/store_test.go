@@ -31,7 +31,7 @@ func config(path string) Config {
 
 func opened(t *testing.T, cfg Config) *Store {
 	t.Helper()
-	s, err := Open(cfg)
+	s, err := openStore(cfg)
 	require.NoError(t, err)
 	t.Cleanup(func() { require.NoError(t, s.Close()) })
 	return s
@@ -245,7 +245,7 @@ func TestDamageIsFound(t *testing.T) {
 			if changed != nil {
 				require.NoError(t, os.WriteFile(name, changed, 0o600))
 			}
-			s, err := Open(cfg)
+			s, err := openStore(cfg)
 			if err != nil {
 				require.ErrorIs(t, err, ErrDamaged, f.Name())
 				found++
