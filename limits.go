@@ -264,6 +264,7 @@ func WithMemoryLimit(bytes int64) Option { return func(c *config) { c.memoryLimi
 
 // ContainerMemoryLimit returns the memory limit that the control groups (version 1 or 2) set
 // for this process, in bytes, and the file that contains it. It returns 0 if there is no limit.
+// The lowest limit counts, also that of a parent group, and memory.high (MemoryHigh of systemd).
 func ContainerMemoryLimit() (bytes int64, file string) {
 	return memory.ContainerLimit(os.DirFS("/"))
 }

@@ -12,6 +12,7 @@ import (
 	"net/http"
 	"os"
 	"os/signal"
+	"runtime/debug"
 	"strings"
 	"syscall"
 	"time"
@@ -37,6 +38,14 @@ func serve(args []string) error {
 	ctx, stop := signal.NotifyContext(context.Background(), syscall.SIGINT, syscall.SIGTERM)
 	defer stop()
 
+	// The broker refuses work before the kernel would kill the replica. Go collects garbage before
+	// that, so that garbage alone makes the broker refuse nothing.
+	container, _ := shoal.ContainerMemoryLimit() // 0 means no limit
+	memoryLimit := container / 10 * 9
+	if memoryLimit > 0 && os.Getenv("GOMEMLIMIT") == "" {
+		debug.SetMemoryLimit(memoryLimit / 10 * 8)
+	}
+
 	var b *shoal.Broker
 	confirm := func(ctx context.Context, m shoal.Message) error {
 		return b.Publish(ctx, shoal.Message{TopicName: "confirmed/" + m.TopicName, Payload: m.Payload, QoS: 1})
@@ -52,6 +61,7 @@ func serve(args []string) error {
 			Secrets:    strings.Fields(os.Getenv("CLUSTER_SECRET")),
 		})),
 		shoal.WithSubscription("readings", []string{"$share/service/sensors/#"}, confirm),
+		shoal.WithMemoryLimit(memoryLimit),
 		shoal.WithLogger(slog.Default()),
 	)
 	if err != nil {

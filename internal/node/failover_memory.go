@@ -16,6 +16,9 @@ const (
 
 // expectSessions keeps the memory free for that share, until the node stops.
 func (n *clusterNode) expectSessions() {
+	if !n.b.Memory().AwaitLimit(n.Context()) {
+		return
+	}
 	for n.Sleep(expectInterval) {
 		share := ownerCopies * n.State().RecordBytes() / n.Successors()
 		n.b.Memory().Expect(int64(max(0, share-n.b.Sessions().RecordBytes())))

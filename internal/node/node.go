@@ -93,7 +93,7 @@ func (n *clusterNode) Start(ctx context.Context) error {
 	if n.SharedWriter() == nil {
 		n.Spawn(n.watchDisks)
 	}
-	if n.b.Memory() != nil && !n.IsWitness() {
+	if !n.IsWitness() {
 		n.Spawn(n.expectSessions)
 	}
 	n.Spawn(n.watchFullQueues)

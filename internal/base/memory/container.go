@@ -40,6 +40,8 @@ func ContainerLimit(root fs.FS) (limit int64, file string) {
 		case len(parts) != 3:
 		case parts[0] == "0" && parts[1] == "": // version 2
 			look("sys/fs/cgroup", parts[2], "memory.max")
+			// Above this one, the kernel does not kill the process, but slows it down to a crawl.
+			look("sys/fs/cgroup", parts[2], "memory.high")
 		case hasController(parts[1], "memory"): // version 1
 			look("sys/fs/cgroup/memory", parts[2], "memory.limit_in_bytes")
 		}

@@ -6,17 +6,22 @@ import (
 	"context"
 	"runtime/debug"
 	"runtime/metrics"
+	"sync"
 	"sync/atomic"
 	"time"
 )
 
-// Budget is a limit for the memory of the process.
+// Budget is a limit for the memory of the process. While its limit is 0, it refuses nothing.
 type Budget struct {
-	limit uint64
-	used  func() uint64
-	free  func()
-	now   atomic.Uint64
-	over  atomic.Bool
+	limit atomic.Uint64
+	// limited is closed when the first limit is set.
+	limited     chan struct{}
+	limitedOnce sync.Once
+
+	used func() uint64
+	free func()
+	now  atomic.Uint64
+	over atomic.Bool
 	// wanted is the number of bytes for which there was no room since the last measurement.
 	wanted atomic.Uint64
 	asked  time.Time // when the garbage collector was last run
@@ -39,22 +44,53 @@ const (
 	lowShare  = 85
 )
 
-// New returns a Budget of limit bytes. For 0 it returns nil, which means no limit.
+// New returns a Budget of limit bytes. A limit of 0 is none.
 func New(limit int64) *Budget {
-	if limit <= 0 {
-		return nil
-	}
-	return NewOf(uint64(limit), Used, debug.FreeOSMemory).WithLive(liveHeap)
+	return NewOf(uint64(max(limit, 0)), Used, debug.FreeOSMemory).WithLive(liveHeap)
 }
 
 // NewOf is New with functions instead of the Go runtime: used returns the memory in use, and free
 // releases memory that is not needed.
 func NewOf(limit uint64, used func() uint64, free func()) *Budget {
-	return &Budget{limit: limit, used: used, free: free, live: func() uint64 { return 0 }}
+	b := &Budget{
+		limited: make(chan struct{}), used: used, free: free, live: func() uint64 { return 0 },
+	}
+	b.SetLimit(int64(limit)) //nolint:gosec // far below 2^63
+	return b
+}
+
+// Limit returns the limit in bytes, or 0 if there is none.
+func (b *Budget) Limit() int64 {
+	if b == nil {
+		return 0
+	}
+	return int64(b.limit.Load()) //nolint:gosec // see SetLimit
+}
+
+// SetLimit replaces the limit. The next measurement decides by it whether load is refused.
+func (b *Budget) SetLimit(limit int64) {
+	b.limit.Store(uint64(max(limit, 0)))
+	if limit > 0 {
+		b.limitedOnce.Do(func() { close(b.limited) })
+	}
+}
+
+// AwaitLimit waits until the Budget has had a limit, so that a broker without one measures nothing.
+// It returns false if ctx ends first.
+func (b *Budget) AwaitLimit(ctx context.Context) bool {
+	select {
+	case <-b.limited:
+		return true
+	case <-ctx.Done():
+		return false
+	}
 }
 
 // Run measures the memory until ctx ends.
 func (b *Budget) Run(ctx context.Context) {
+	if !b.AwaitLimit(ctx) {
+		return
+	}
 	tick := time.NewTicker(interval)
 	defer tick.Stop()
 	for {
@@ -70,12 +106,19 @@ func (b *Budget) Run(ctx context.Context) {
 // look measures the memory and decides whether load is refused. Garbage does not count, so look may
 // run the garbage collector first.
 func (b *Budget) look(now time.Time) {
+	limit := b.limit.Load()
+	if limit == 0 { // it has been removed
+		b.now.Store(0)
+		b.over.Store(false)
+		b.inReserve.Store(false)
+		return
+	}
 	used := b.used()
 	share := uint64(highShare)
 	if b.over.Load() {
 		share = lowShare // what keeps it over may be garbage
 	}
-	if used+b.wanted.Swap(0) >= b.limit/100*share && now.Sub(b.asked) >= freeInterval {
+	if used+b.wanted.Swap(0) >= limit/100*share && now.Sub(b.asked) >= freeInterval {
 		b.asked = now
 		b.free()
 		used = b.used()
@@ -83,9 +126,9 @@ func (b *Budget) look(now time.Time) {
 	b.lookAtReserve(now)
 	b.now.Store(used)
 	switch {
-	case used >= b.limit/100*highShare:
+	case used >= limit/100*highShare:
 		b.over.Store(true)
-	case used < b.limit/100*lowShare:
+	case used < limit/100*lowShare:
 		b.over.Store(false)
 	}
 }
@@ -95,10 +138,11 @@ func (b *Budget) Over() bool { return b != nil && b.over.Load() }
 
 // Fits reports whether n more bytes may be used now. It measures the memory, unless n is 0.
 func (b *Budget) Fits(n int) bool {
-	if b == nil || b.Over() || n == 0 {
+	limit := b.Limit()
+	if limit == 0 || b.Over() || n == 0 {
 		return !b.Over()
 	}
-	if b.used()+uint64(n) < b.limit/100*highShare {
+	if b.used()+uint64(n) < uint64(limit)/100*highShare {
 		return true
 	}
 	b.wanted.Store(uint64(n))
@@ -110,7 +154,7 @@ func (b *Budget) Now() (used, limit uint64) {
 	if b == nil {
 		return 0, 0
 	}
-	return b.now.Load(), b.limit
+	return b.now.Load(), b.limit.Load()
 }
 
 // Used returns the memory that the Go runtime has from the operating system.

@@ -2,6 +2,7 @@ package memory
 
 import (
 	"context"
+	"math"
 	"runtime"
 	"runtime/debug"
 	"sync/atomic"
@@ -64,7 +65,7 @@ func TestGarbageMakesRoomForWhatDoesNotFit(t *testing.T) {
 
 func TestNoBudgetIsNeverUsedUp(t *testing.T) {
 	b := New(0)
-	require.Nil(t, b)
+	require.EqualValues(t, int64(math.MaxInt64), b.Room(1))
 	require.False(t, b.Over())
 	require.True(t, b.Fits(1<<40))
 	used, limit := b.Now()
@@ -86,6 +87,28 @@ func TestBudgetWatchesUntilItsEnd(t *testing.T) {
 		synctest.Wait()
 		require.False(t, b.Over())
 		cancel()
+	})
+}
+
+func TestBudgetFollowsItsLimit(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var measured atomic.Bool
+		used := func() uint64 {
+			measured.Store(true)
+			return 950
+		}
+		b := NewOf(0, used, func() {}).WithLive(used)
+		go b.Run(t.Context())
+		time.Sleep(time.Second)
+		require.False(t, measured.Load(), "without a limit there is nothing to measure")
+		for _, limit := range []int64{1000, 2000, 1000, 0} {
+			b.SetLimit(limit)
+			time.Sleep(interval)
+			synctest.Wait()
+			require.Equal(t, limit == 1000, b.Over(), limit)
+			require.Equal(t, limit == 1000, b.InReserve(), limit)
+			require.Equal(t, limit != 1000, b.Fits(1), limit)
+		}
 	})
 }
 
@@ -126,6 +149,14 @@ func TestContainerLimit(t *testing.T) {
 				"sys/fs/cgroup/system.slice/memory.max":               file("1000000000"),
 			},
 			1_000_000_000, "/sys/fs/cgroup/system.slice/memory.max",
+		},
+		"version 2, MemoryHigh is below MemoryMax": {
+			fstest.MapFS{
+				"proc/self/cgroup":                        file("0::/shoal.service\n"),
+				"sys/fs/cgroup/shoal.service/memory.max":  file("2000000000"),
+				"sys/fs/cgroup/shoal.service/memory.high": file("1000000000"),
+			},
+			1_000_000_000, "/sys/fs/cgroup/shoal.service/memory.high",
 		},
 		"version 2, seen from inside": {
 			fstest.MapFS{

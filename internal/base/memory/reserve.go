@@ -49,7 +49,7 @@ func (b *Budget) InReserve() bool {
 }
 
 // FarInReserve reports whether live objects have taken a part of the reserve too.
-func (b *Budget) FarInReserve() bool { return b.live() > b.limit/100*farShare }
+func (b *Budget) FarInReserve() bool { return b.live() > b.limit.Load()/100*farShare }
 
 // lookAtReserve decides whether only the reserve is left. Only a collection shows that objects have
 // gone, and an idle process has none for minutes.
@@ -62,16 +62,17 @@ func (b *Budget) lookAtReserve(now time.Time) {
 }
 
 func (b *Budget) room() int64 {
-	free := int64(b.limit/100*lastingShare) - int64(b.live()) //nolint:gosec // both are far below 2^63
+	limit := b.Limit()
+	if limit == 0 {
+		return math.MaxInt64
+	}
+	free := limit/100*lastingShare - int64(b.live()) //nolint:gosec // far below 2^63
 	return free - b.expected.Load()
 }
 
 // Room returns how many bytes may be added before the reserve begins. If that seems to be less than
 // wanted, it runs the garbage collector first.
 func (b *Budget) Room(wanted int64) int64 {
-	if b == nil {
-		return math.MaxInt64
-	}
 	if b.room() < wanted {
 		b.free()
 	}

@@ -236,8 +236,8 @@ func (b *Broker) Life() context.Context { return b.life }
 // IsOutOfMemory reports whether the process is near the limit of WithMemoryLimit.
 func (b *Broker) IsOutOfMemory() bool { return b.memory.Over() }
 
-// MemoryLimit returns the argument of WithMemoryLimit.
-func (b *Broker) MemoryLimit() int64 { return b.cfg.MemoryLimit }
+// MemoryLimit returns the memory limit in force, or 0 if there is none.
+func (b *Broker) MemoryLimit() int64 { return b.memory.Limit() }
 
 // PagesQueues reports whether the queues of absent clients leave memory.
 func (b *Broker) PagesQueues() bool {

@@ -237,6 +237,7 @@ func New(cfg Config) *Broker {
 	b.drains = make(map[*context.CancelCauseFunc]struct{})
 	b.ackFlusher.conns = syncx.NewBatcher[*Conn]()
 	b.heldBack = pace.NewWheel[*ack.Pending]()
+	b.memory = memory.New(cfg.MemoryLimit)
 	b.SetLimits(cfg.Limits)
 	b.durability = cfg.Durabilities.ForListener("")
 	b.connLimits = admission.NewConnectionLimiter(&b.cfg.ConnectionLimits)
@@ -260,7 +261,6 @@ func New(cfg Config) *Broker {
 		b.tenants.Enable()
 	}
 
-	b.memory = memory.New(cfg.MemoryLimit)
 	b.dropWarnings, b.refusalWarnings = warnings.New(), warnings.New()
 	b.lagWarnings = warnings.New()
 	b.handshakeWarnings, b.endWarnings = warnings.New(), warnings.New()
@@ -373,10 +373,8 @@ func (b *Broker) start(ctx context.Context) error {
 	b.wg.Go(func() { b.handshakeWarnings.Run(b.life, b.logFailures) })
 	b.wg.Go(func() { b.endWarnings.Run(b.life, b.logFailures) })
 	b.wg.Go(func() { b.heldBack.Run(b.life, func(a *ack.Pending) { a.Finish(packets.Success) }) })
-	if b.memory != nil {
-		b.wg.Go(func() { b.memory.Run(b.life) })
-		b.wg.Go((&shedder{b: b}).run)
-	}
+	b.wg.Go(func() { b.memory.Run(b.life) })
+	b.wg.Go((&shedder{b: b}).run)
 	if b.dropEvents != nil {
 		b.wg.Go(b.reportDrops)
 	}

@@ -141,7 +141,7 @@ func (b *Broker) SetLimits(l Limits) {
 	sizeIsChosen := l.MaximumPacketSize != 0
 	l.SetDefaults()
 	if !sizeIsChosen {
-		l.MaximumPacketSize = min(l.MaximumPacketSize, memory.LargestMessage(b.cfg.MemoryLimit))
+		l.MaximumPacketSize = min(l.MaximumPacketSize, memory.LargestMessage(b.MemoryLimit()))
 	}
 	logLimit := b.fitIntoLog(&l, sizeIsChosen)
 	b.caps.limit(&l)

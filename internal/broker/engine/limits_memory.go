@@ -27,7 +27,7 @@ var errOnlyReserve = &errs.Error{
 	Reason:     "the server has no memory for further persistent sessions or subscriptions",
 }
 
-// Memory returns the Budget of WithMemoryLimit. It is nil without a limit, and can be used anyway.
+// Memory returns the Budget of WithMemoryLimit. Without a limit it refuses nothing.
 func (b *Broker) Memory() *memory.Budget { return b.memory }
 
 // refusesLasting reports whether something that would stay is refused, and counts that.
@@ -64,7 +64,7 @@ func (b *Broker) lacksMemoryForConnect(p *packets.Connect) bool {
 // Its queue cannot go to the disk, so the default size follows the memory limit. Publishers then
 // wait for a slow subscriber before limits_shed.go would drop its messages.
 func (b *Broker) cleanLimits(l Limits) *activeLimits {
-	most := 2 * int64(memory.LargestMessage(b.cfg.MemoryLimit))
+	most := 2 * int64(memory.LargestMessage(b.MemoryLimit()))
 	if l.QueuedBytes != defaultQueuedBytes || most >= defaultQueuedBytes {
 		return nil
 	}

@@ -171,10 +171,18 @@ type observation struct {
 // run measures and sheds until the broker stops.
 func (sh *shedder) run() {
 	b := sh.b
+	if !b.memory.AwaitLimit(b.life) {
+		return
+	}
 	var lowest uint64 // since the last measurement
 	exceeded := false
 	for syncx.Sleep(b.life, shedInterval) {
 		used, limit := b.memory.Now()
+		if limit == 0 { // it has been removed
+			b.shortOfMemory.Store(false)
+			b.holdsBackLarge.Store(false)
+			continue
+		}
 		// The first stops growing at the collector's limit, and the second lags by one collection.
 		now := used + b.memory.Live()
 		lowest = min(lowest, now)
@@ -185,7 +193,7 @@ func (sh *shedder) run() {
 		lowest = now
 		all := sh.measure()
 		pause := time.Duration(all.visited) * pausePerVisit
-		exceeded = sh.shed(all)
+		exceeded = sh.shed(all, int64(limit)) //nolint:gosec // far below 2^63
 		syncx.Sleep(b.life, pause)
 	}
 }
@@ -201,12 +209,12 @@ func (sh *shedder) measure() *holdings {
 }
 
 // shed takes the steps that are due, and reports whether the clients exceed the allowance.
-func (sh *shedder) shed(all *holdings) (exceeded bool) {
+func (sh *shedder) shed(all *holdings, limit int64) (exceeded bool) {
 	b := sh.b
 	inReserve := b.memory.InReserve() || b.memory.Over()
-	allowance := max(b.cfg.MemoryLimit/allowanceShare, b.totals.Whole.Limit(quota.QueuedBytes))
+	allowance := max(limit/allowanceShare, b.totals.Whole.Limit(quota.QueuedBytes))
 	if inReserve {
-		allowance = b.cfg.MemoryLimit / reserveAllowanceShare
+		allowance = limit / reserveAllowanceShare
 	}
 	b.shortOfMemory.Store(all.unpaged+all.paged > allowance)
 	b.holdsBackLarge.Store(all.lasting > allowance*3/2)

@@ -51,7 +51,7 @@ var PageSmallSharedBacklogs atomic.Bool
 func (b *Broker) keepsSharedBacklogs() bool {
 	return b.cluster != nil && b.cluster.sharedWriter != nil &&
 		b.totals.UsedByAll(quota.QueuedBytes) <
-			min(keptSharedBytes, 2*int64(memory.LargestMessage(b.cfg.MemoryLimit))) &&
+			min(keptSharedBytes, 2*int64(memory.LargestMessage(b.MemoryLimit()))) &&
 		!(b.hasTinyWindow() && PageSmallSharedBacklogs.Load())
 }
 

@@ -79,8 +79,7 @@ type Source interface {
 	SetRefusing(names []string)
 	// Tenancy returns what keeps the limits of tenants on this node.
 	Tenancy() *tenancy.Limiter
-	// Memory returns the budget of shoal.WithMemoryLimit. It is nil without a limit, and can be
-	// used anyway.
+	// Memory returns the budget of shoal.WithMemoryLimit. Without a limit it refuses nothing.
 	Memory() *memory.Budget
 }
 

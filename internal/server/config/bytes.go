@@ -10,7 +10,8 @@ import (
 	"github.com/shoalmq/shoal/internal/base/redact"
 )
 
-// MemoryAuto is the value of limits.memory with which the program uses the limit of the Go runtime.
+// MemoryAuto is the value of limits.memory with which the program uses GOMEMLIMIT, or follows
+// the limit of its container.
 const MemoryAuto = "auto"
 
 // MemoryBytes returns limits.memory in bytes, or 0 if it is MemoryAuto or empty.

@@ -15,7 +15,6 @@ import (
 	"sync/atomic"
 	"syscall"
 
-	"github.com/KimMachineGun/automemlimit/memlimit"
 	"github.com/coreos/go-systemd/v22/activation"
 
 	"github.com/shoalmq/shoal"
@@ -47,7 +46,7 @@ type App struct {
 	started   atomic.Bool         // the server has been ready
 	inForce   *config.Loaded      // the settings of the last reload; Loaded has those of the start
 	shown     []inventory.Setting // see showSettings
-	memory    int64               // the limit in bytes, or 0
+	memory    memoryLimits
 	logging   *logging
 	temporary bool // the data is deleted when the program ends
 	auth      *authenticator
@@ -200,13 +199,9 @@ func (a *App) run(ctx context.Context, serve func(ctx context.Context, a *App) e
 	}
 	defer func() { err = errors.Join(err, a.logging.close()) }()
 	a.Log = a.logging.Logger
-	// Set does nothing if GOMEMLIMIT is set.
-	if _, err := memlimit.Set(); err != nil && !errors.Is(err, memlimit.ErrNoLimit) {
-		a.Log.Debug("no memory limit found", "error", err)
-	}
-	adjustGOGC()
-	a.memory = memoryLimit(a.Loaded)
-	defer collectWithin(a.memory)()
+	a.memory = newMemoryLimits(a.Loaded, os.DirFS("/"))
+	defer a.memory.undo()
+	adjustGOGC(a.memory.process)
 	if !a.PprofEnable {
 		stopHeapProfile()
 	}

@@ -28,8 +28,8 @@ const (
 // adjustGOGC sets GOGC after each garbage collection, so that a small heap can grow to leastHeap,
 // and a large one does not double. It does nothing if the environment sets GOGC, or if the memory
 // limit of the process is low.
-func adjustGOGC() {
-	if os.Getenv("GOGC") != "" || debug.SetMemoryLimit(-1) < 8*leastHeap {
+func adjustGOGC(limit int64) {
+	if os.Getenv("GOGC") != "" || limit < 8*leastHeap {
 		return
 	}
 	current := defaultGOGC

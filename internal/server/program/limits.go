@@ -2,30 +2,32 @@ package program
 
 import (
 	"errors"
-	"math"
-	"runtime/debug"
 	"strings"
 
 	"github.com/shoalmq/shoal"
-	"github.com/shoalmq/shoal/internal/base/memory"
 	"github.com/shoalmq/shoal/internal/operate/inventory"
 	"github.com/shoalmq/shoal/internal/server/config"
 )
 
 // setLimits applies the limits in fresh that can change while the broker runs.
 func (a *App) setLimits(b *shoal.Broker, fresh *config.Loaded) error {
-	l := limits(fresh)
-	if !a.isLimit(keyAliases, fresh) {
-		l.TopicAliasMaximum = a.MQTT.Options.Capabilities.TopicAliasMaximum
-	}
 	var eachTenant shoal.TotalLimits
 	if a.Limits.TenantSeparator != "" {
 		eachTenant = total(&fresh.Limits.PerTenant)
 	}
 	inventory.Of(b).SetRefusing(fresh.Limits.RefuseWhenFull)
-	return errors.Join(b.SetLimits(l), a.limitConnections(b, fresh),
+	return errors.Join(b.SetLimits(a.changedLimits(fresh)), a.limitConnections(b, fresh),
 		b.SetRateLimits(rateLimits(&fresh.Limits)), a.tenants.SetDefaults(tenantDefaults(fresh)),
 		b.SetTotalLimits(total(&fresh.Limits.Total), eachTenant))
+}
+
+// changedLimits returns the limits in fresh, as far as a running broker can take them.
+func (a *App) changedLimits(fresh *config.Loaded) shoal.Limits {
+	l := limits(fresh)
+	if !a.isLimit(keyAliases, fresh) {
+		l.TopicAliasMaximum = a.MQTT.Options.Capabilities.TopicAliasMaximum
+	}
+	return l
 }
 
 const keyAliases = "mqtt.options.capabilities.topic-alias-maximum"
@@ -115,26 +117,4 @@ func tenantBefore(separator string) func(user string) string {
 		}
 		return tenant
 	}
-}
-
-// memoryLimit returns the memory limit in the configuration. With config.MemoryAuto it returns that
-// of the Go runtime, which is GOMEMLIMIT, or nine tenths of the container's memory.
-func memoryLimit(l *config.Loaded) int64 {
-	if l.Limits.Memory != config.MemoryAuto {
-		return l.MemoryBytes()
-	}
-	if limit := debug.SetMemoryLimit(-1); limit != math.MaxInt64 {
-		return limit
-	}
-	return 0
-}
-
-// collectWithin makes the garbage collector run well below the broker's memory limit, until undo is
-// called. Garbage alone would otherwise make the broker refuse clients.
-func collectWithin(limit int64) (undo func()) {
-	before := debug.SetMemoryLimit(-1)
-	if limit > 0 {
-		debug.SetMemoryLimit(min(before, memory.CollectorLimit(limit)))
-	}
-	return func() { debug.SetMemoryLimit(before) }
 }

@@ -30,7 +30,7 @@ func (a *App) Options() ([]shoal.Option, error) {
 		shoal.WithRefuseWhenFull(l.Limits.RefuseWhenFull...),
 		shoal.WithCapabilities(capabilities(&caps)),
 		shoal.WithTotalLimits(total(&l.Limits.Total)),
-		shoal.WithMemoryLimit(a.memory),
+		shoal.WithMemoryLimit(a.memory.broker),
 		shoal.WithAssignedClientIDPrefix(l.Customs.AutoIDPrefix),
 		shoal.WithWebSocketOrigins(l.MQTT.WSOrigins...),
 		shoal.WithTrustedProxies(l.MQTT.WSProxies...),

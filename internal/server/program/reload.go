@@ -21,8 +21,8 @@ import (
 const certificateInterval = 5 * time.Second
 
 // watch starts goroutines that run until ctx ends: they reload certificates when their files
-// change, reload the configuration at each SIGHUP, and notify the watchdog of systemd. wait waits
-// until they have ended.
+// change, reload the configuration at each SIGHUP, follow the memory limit of the container, and
+// notify the watchdog of systemd. wait waits until they have ended.
 func (a *App) watch(ctx context.Context, b *shoal.Broker) (wait func()) {
 	var wg sync.WaitGroup
 	a.listeners.watchAll(func(used context.Context, c *certs.Certificates) {
@@ -31,10 +31,12 @@ func (a *App) watch(ctx context.Context, b *shoal.Broker) (wait func()) {
 		wg.Go(func() { c.Watch(both, certificateInterval, a.Log) })
 	})
 	wg.Go(func() {
-		for {
+		for tick := time.Tick(containerInterval); ; {
 			select {
 			case <-ctx.Done():
 				return
+			case <-tick:
+				a.followContainer(b)
 			case <-a.hangups:
 				a.reloadAndNotify(ctx, b)
 			}
