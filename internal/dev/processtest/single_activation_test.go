@@ -8,6 +8,8 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"runtime"
+	"syscall"
 	"testing"
 	"time"
 
@@ -30,14 +32,52 @@ sources: {guests: {type: anonymous, rules: [{allow: both, topic: a}]}}`))
 	})
 }
 
-func activate(t *testing.T, args ...string) {
+// A listener in the file takes the socket of systemd that has its address, and keeps its own
+// sources. So the packaged file works with the packaged socket.
+func TestListenerTakesTheSocketOfSystemd(t *testing.T) {
+	t.Parallel()
+	address, start := socketOfSystemd(t)
+	path := filepath.Join(t.TempDir(), "shoal.yml")
+	configure := func(listener string) {
+		writeAt(t, path, `
+storage: memory
+listeners: [{address: "`+listener+`", sources: [guests]}]
+sources: {guests: {type: anonymous, rules: [{allow: both, topic: a}]}}`)
+	}
+	configure("tcp://" + address)
+	p := single.StartBy(t, start, "-conf", path, "-http", "")
+	p.Await(t, started)
+	echoThrough(t, "tcp://"+address)
+
+	configure("ws://" + address + "/mqtt")
+	p.Signal(t, syscall.SIGHUP)
+	p.Await(t, "reloaded")
+	echoThrough(t, "ws://"+address+"/mqtt")
+	p.Interrupt(t)
+}
+
+func TestListenerOverlapsWithTheSocketOfSystemd(t *testing.T) {
+	t.Parallel()
+	if runtime.GOOS != "linux" {
+		t.Skip("other systems allow both")
+	}
+	address, start := socketOfSystemd(t)
+	_, port, _ := net.SplitHostPort(address)
+	p := single.StartBy(t, start, "-conf", writeAt(t, filepath.Join(t.TempDir(), "shoal.yml"), `
+storage: memory
+listeners: [{address: "tcp://:`+port+`", sources: [anonymous]}]`), "-http", "")
+	p.Await(t, "write the same address in ListenStream")
+}
+
+// socketOfSystemd opens a socket. start returns a command that inherits it as from systemd.
+func socketOfSystemd(t *testing.T) (address string, start func(string, ...string) *exec.Cmd) {
 	l, err := new(net.ListenConfig).Listen(t.Context(), "tcp", "127.0.0.1:0")
 	require.NoError(t, err)
-	defer func() { _ = l.Close() }()
+	t.Cleanup(func() { _ = l.Close() })
 	socket, err := l.(*net.TCPListener).File()
 	require.NoError(t, err)
-	defer func() { _ = socket.Close() }()
-	p := single.StartBy(t, func(path string, args ...string) *exec.Cmd {
+	t.Cleanup(func() { _ = socket.Close() })
+	return l.Addr().String(), func(path string, args ...string) *exec.Cmd {
 		// LISTEN_PID must be the ID of the program. The shell replaces itself by the program, so it
 		// is the same.
 		c := exec.Command("sh", append([]string{"-c", `LISTEN_PID=$$ exec "$0" "$@"`, path},
@@ -45,14 +85,23 @@ func activate(t *testing.T, args ...string) {
 		c.Env = append(os.Environ(), "LISTEN_FDS=1")
 		c.ExtraFiles = []*os.File{socket}
 		return c
-	}, append(args, "-http", "")...)
-	p.Await(t, started)
-	port := l.Addr().(*net.TCPAddr).Port
-	client := programtest.ConnectURL(t, fmt.Sprintf("tcp://127.0.0.1:%d", port), "c", false)
+	}
+}
+
+// echoThrough lets a client receive its own message.
+func echoThrough(t *testing.T, url string) {
+	client := programtest.ConnectURL(t, url, "c", false)
 	client.Subscribe(1, "a")
 	client.Publish(1, "a", "m")
 	client.ExpectPublish("a", "m")
 	client.Disconnect()
+}
+
+func activate(t *testing.T, args ...string) {
+	address, start := socketOfSystemd(t)
+	p := single.StartBy(t, start, append(args, "-http", "")...)
+	p.Await(t, started)
+	echoThrough(t, "tcp://"+address)
 	for _, line := range p.Lines() {
 		require.NotContains(t, line, ":1883", "the default listener was opened, too")
 	}

@@ -25,23 +25,23 @@ type access struct {
 	open bool
 }
 
-// inheritedSocket stands for the URL of the sockets that systemd has opened.
+// inheritedSocket stands for the URL of the sockets of systemd that no listener has taken.
 const inheritedSocket = "systemd"
 
 // newAccess creates the sources of a configuration. It reuses those of old, which may be nil, whose
 // settings are the same.
-func newAccess(l *config.Loaded, inherited bool, old *access, limiter *password.Limiter,
+func newAccess(l *config.Loaded, sockets systemdSockets, old *access, limiter *password.Limiter,
 	log *slog.Logger,
 ) (*access, error) {
 	a := &access{entries: make(map[string]config.Listener), realms: make(map[string]*shoal.Realm)}
-	all, err := places(l, inherited)
+	all, err := places(l, sockets.exist())
 	if err != nil {
 		return nil, err
 	}
 	for _, p := range all {
 		a.entries[p.url] = p.entry
 	}
-	if inherited {
+	if len(sockets.others) > 0 {
 		if len(l.SourcesOf(nil)) == 0 {
 			return nil, Usagef("mqtt.sources is missing; it says which sources the sockets of systemd ask")
 		}

@@ -15,8 +15,6 @@ import (
 	"sync/atomic"
 	"syscall"
 
-	"github.com/coreos/go-systemd/v22/activation"
-
 	"github.com/shoalmq/shoal"
 	"github.com/shoalmq/shoal/auth/password"
 	"github.com/shoalmq/shoal/auth/scram"
@@ -60,7 +58,7 @@ type App struct {
 	bridges   bridgeSet
 	rules     ruleSet
 	traces    *oteltrace.Hook // nil if there is no collector
-	inherited []net.Listener  // sockets that systemd has opened
+	sockets   systemdSockets
 }
 
 // Create creates the same broker as the function serve of [Main], but does not start it.
@@ -165,11 +163,11 @@ func (a *App) prepare() (err error) {
 	if err != nil {
 		return &UsageError{Err: err}
 	}
-	a.auth, err = newAuthenticator(a.Loaded, len(a.inherited) > 0, a.Log)
+	a.auth, err = newAuthenticator(a.Loaded, a.sockets, a.Log)
 	if err != nil {
 		return err
 	}
-	for _, l := range a.inherited {
+	for _, l := range a.sockets.others {
 		a.auth.opened(l.Addr(), inheritedSocket)
 	}
 	bridges, err := createBridges(a.Loaded, nil)
@@ -178,7 +176,7 @@ func (a *App) prepare() (err error) {
 		a.rules.fixed, err = fixedRules(a.Loaded, bridges)
 	}
 	if err == nil {
-		a.listeners, err = newListeners(a.Loaded, len(a.inherited) > 0, a.auth.opened)
+		a.listeners, err = newListeners(a.Loaded, a.sockets, a.auth.opened)
 	}
 	if err == nil {
 		err = a.prepareTopics()
@@ -206,7 +204,7 @@ func (a *App) run(ctx context.Context, serve func(ctx context.Context, a *App) e
 		stopHeapProfile()
 	}
 	defer releaseAfterBursts()()
-	a.inherited, err = inheritedListeners()
+	a.sockets, err = inheritSockets(a.Loaded)
 	if err != nil {
 		return err
 	}
@@ -231,13 +229,13 @@ func (a *App) run(ctx context.Context, serve func(ctx context.Context, a *App) e
 
 // checkPlaces checks the ports for clients before anything is started or written.
 func (a *App) checkPlaces(ctx context.Context) error {
-	all, err := places(a.Loaded, a.listeners.inherited)
+	all, err := places(a.Loaded, a.sockets.exist())
 	if err != nil {
 		return err
 	}
 	var ports []Port
 	for _, p := range all {
-		if port := p.port(); port.isTCP() && !p.optional {
+		if port := p.port(); port.isTCP() && !p.optional && a.sockets.of(p) == nil {
 			ports = append(ports, port)
 		}
 	}
@@ -274,17 +272,6 @@ func (a *App) Start(ctx context.Context, b *shoal.Broker) (err error) {
 		return errors.Join(err, stop(ctx, a.DrainTimeout, b))
 	}
 	return nil
-}
-
-// inheritedListeners returns the sockets that systemd has opened for this process.
-func inheritedListeners() (listeners []net.Listener, err error) {
-	all, err := activation.Listeners()
-	for _, l := range all {
-		if l != nil { // nil: a socket for datagrams
-			listeners = append(listeners, l)
-		}
-	}
-	return listeners, err
 }
 
 // advise adds a remedy to an error of the storage.

@@ -61,9 +61,10 @@ type admission struct {
 // Unwrap returns the Principal that the source has returned.
 func (a *admission) Unwrap() *shoal.Principal { return a.principal }
 
-func newAuthenticator(l *config.Loaded, inherited bool, log *slog.Logger) (*authenticator, error) {
+func newAuthenticator(l *config.Loaded, sockets systemdSockets, log *slog.Logger,
+) (*authenticator, error) {
 	au := &authenticator{limiter: password.NewLimiter(0), absent: acceptsEverybody(l)}
-	a, err := newAccess(l, inherited, nil, au.limiter, log)
+	a, err := newAccess(l, sockets, nil, au.limiter, log)
 	au.now.Store(a)
 	return au, err
 }

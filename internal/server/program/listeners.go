@@ -21,7 +21,7 @@ import (
 // listeners has the listeners for clients, and their certificates. Its methods must not be called
 // concurrently, except the TLS configuration that config returns.
 type listeners struct {
-	inherited bool              // systemd has opened sockets for the program
+	sockets   systemdSockets
 	opened    map[string]opened // the open listeners, by place.id
 	websocket listen.WebSocketOptions
 	certs     map[string]loaded // by filesOf
@@ -57,10 +57,10 @@ type listening interface {
 }
 
 // newListeners reads the certificates of all listeners. It does not open any listener.
-func newListeners(l *config.Loaded, inherited bool, announce func(net.Addr, string),
+func newListeners(l *config.Loaded, sockets systemdSockets, announce func(net.Addr, string),
 ) (*listeners, error) {
 	ls := &listeners{
-		inherited: inherited, announce: announce, opened: make(map[string]opened),
+		sockets: sockets, announce: announce, opened: make(map[string]opened),
 		certs: make(map[string]loaded), byAddr: make(map[binding]*tls.Config),
 	}
 	proxies, err := listen.ParseProxies(l.MQTT.WSProxies)
@@ -68,7 +68,7 @@ func newListeners(l *config.Loaded, inherited bool, announce func(net.Addr, stri
 		return nil, Usagef("%s: %v", l.GivenBy("mqtt.ws-trusted-proxies"), err)
 	}
 	ls.websocket = listen.WebSocketOptions{Origins: l.MQTT.WSOrigins, Proxies: proxies}
-	all, err := places(l, inherited)
+	all, err := places(l, sockets.exist())
 	if err != nil {
 		return nil, err
 	}
@@ -143,7 +143,7 @@ func (ls *listeners) forget(unused func(files string) bool) {
 func (ls *listeners) openAll(ctx context.Context, b listening, l *config.Loaded,
 	log *slog.Logger,
 ) error {
-	all, err := places(l, ls.inherited)
+	all, err := places(l, ls.sockets.exist())
 	if err != nil {
 		return err
 	}
@@ -165,8 +165,8 @@ func (ls *listeners) open(ctx context.Context, b listening, p place, log *slog.L
 	switch {
 	case p.isQUIC():
 		l, err = ls.quic(p, log)
-	case p.proxies != "":
-		l, err = ls.proxied(ctx, p)
+	case p.proxies != "", ls.sockets.of(p) != nil:
+		l, err = ls.stream(ctx, p)
 	default:
 		return ls.openPlain(ctx, b, p)
 	}
@@ -256,8 +256,8 @@ func (ls *listeners) quic(p place, log *slog.Logger) (*listen.Managed, error) {
 	return &listen.Managed{Listener: l, URL: p.url, TLS: conf}, err
 }
 
-// proxied opens a listener for proxies that use the PROXY protocol.
-func (ls *listeners) proxied(ctx context.Context, p place) (*listen.Managed, error) {
+// stream opens a listener on a socket of systemd, or one for proxies that use the PROXY protocol.
+func (ls *listeners) stream(ctx context.Context, p place) (*listen.Managed, error) {
 	endpoint, err := listen.Parse(p.url)
 	if err != nil {
 		return nil, err
@@ -270,19 +270,37 @@ func (ls *listeners) proxied(ctx context.Context, p place) (*listen.Managed, err
 		}
 	}
 	endpoint.Options = ls.websocket
-	open := func(ctx context.Context) (net.Listener, error) {
-		var lc net.ListenConfig
-		l, err := lc.Listen(ctx, endpoint.Network, endpoint.Address)
+	socket := ls.sockets.of(p)
+	open := func(ctx context.Context) (l net.Listener, err error) {
+		if socket != nil {
+			l, err = duplicate(socket)
+		} else {
+			l, err = new(net.ListenConfig).Listen(ctx, endpoint.Network, endpoint.Address)
+		}
+		if err == nil && p.proxies != "" {
+			l, err = behindProxies(l, p.proxies)
+		}
 		if err != nil {
 			return nil, err
 		}
-		proxied, err := proxyproto.New(l, strings.Split(p.proxies, ","))
-		if err != nil {
-			return nil, errors.Join(err, l.Close())
-		}
 		endpoint = endpoint.BoundTo(l.Addr())
-		return endpoint.Over(proxied, conf), nil
+		return endpoint.Over(l, conf), nil
 	}
 	l, err := open(ctx)
-	return &listen.Managed{Listener: l, URL: p.url, TLS: conf, Reopen: open}, err
+	managed := &listen.Managed{Listener: l, URL: p.url, TLS: conf}
+	// A drain must not close a socket of systemd. That would stay open there, and clients would
+	// wait in its queue instead of trying another node.
+	if socket == nil {
+		managed.Reopen = open
+	}
+	return managed, err
+}
+
+// behindProxies makes l read the PROXY protocol. If it returns an error, it has closed l.
+func behindProxies(l net.Listener, proxies string) (net.Listener, error) {
+	proxied, err := proxyproto.New(l, strings.Split(proxies, ","))
+	if err != nil {
+		return nil, errors.Join(err, l.Close())
+	}
+	return proxied, nil
 }

@@ -67,7 +67,7 @@ func (a *App) Options() ([]shoal.Option, error) {
 			total(&l.Limits.PerTenant)))
 	}
 	opts = append(opts, a.bridges.options(l.File != "")...)
-	for _, l := range a.inherited {
+	for _, l := range a.sockets.others {
 		opts = append(opts, shoal.WithListener(l))
 	}
 	return opts, nil
@@ -76,7 +76,7 @@ func (a *App) Options() ([]shoal.Option, error) {
 // TCPAddress returns the address for MQTT clients over TCP. It returns "" if there is no such
 // listener, or if systemd has opened the sockets.
 func (a *App) TCPAddress() string {
-	if a.MQTT.TCP == "" || a.listeners.inherited && !a.Given("mqtt.tcp") {
+	if a.MQTT.TCP == "" || a.sockets.exist() && !a.Given("mqtt.tcp") {
 		return ""
 	}
 	return hostFor(a.Loaded, "mqtt.tcp", a.MQTT.TCP)

@@ -135,7 +135,7 @@ func hostFor(l *config.Loaded, path, address string) string {
 func (ls *listeners) change(ctx context.Context, b listening, l *config.Loaded,
 	log *slog.Logger,
 ) (applied, restart []string) {
-	wanted, err := places(l, ls.inherited)
+	wanted, err := places(l, ls.sockets.exist())
 	if err != nil {
 		log.Error("listeners are not changed", "error", err)
 		return nil, nil

@@ -38,7 +38,7 @@ type listenerReference struct {
 
 // references returns the Server References of the listeners with which the program has started.
 func (a *App) references() *references {
-	all, _ := places(a.Loaded, len(a.inherited) > 0) // prepare has checked them
+	all, _ := places(a.Loaded, a.sockets.exist()) // prepare has checked them
 	all = slices.DeleteFunc(all, func(p place) bool { return p.portNumber() == "" })
 	r := &references{node: a.serverReference()}
 	seen := make(map[string]int)

@@ -131,12 +131,12 @@ func (a *App) changeParts(ctx context.Context, b *shoal.Broker, fresh *config.Lo
 	if err != nil {
 		return nil, nil, err
 	}
-	all, err := places(fresh, a.listeners.inherited)
+	all, err := places(fresh, a.sockets.exist())
 	if err != nil {
 		return nil, nil, err
 	}
 	old := a.auth.now.Load()
-	next, err := newAccess(fresh, a.listeners.inherited, old, a.auth.limiter, a.Log)
+	next, err := newAccess(fresh, a.sockets, old, a.auth.limiter, a.Log)
 	if err != nil {
 		return nil, nil, err
 	}

@@ -13,7 +13,7 @@ import (
 // port: that one has priority.
 func (a *App) openInfoEarly() {
 	_, port, _ := net.SplitHostPort(a.InfoAddress())
-	all, err := places(a.Loaded, a.listeners.inherited)
+	all, err := places(a.Loaded, a.sockets.exist())
 	if err == nil && !slices.ContainsFunc(all, func(p place) bool {
 		_, address := p.parse()
 		_, other, _ := net.SplitHostPort(address)

@@ -79,7 +79,7 @@ func (a *App) newStreams() (*streams.Streams, error) {
 
 // deviceTopics returns the rules of a configuration, or their mistakes with the lines.
 func (a *App) deviceTopics(l *config.Loaded) (devicetopics.Config, error) {
-	all, err := places(l, len(a.inherited) > 0)
+	all, err := places(l, a.sockets.exist())
 	mistakes := []error{err}
 	c := devicetopics.Config{Logger: a.Log}
 	check := func(path string, clients config.Clients, one devicetopics.Config) {
