@@ -91,7 +91,8 @@ func TestHelmUpgradeRestartsWhatIsChanged(t *testing.T) {
 func TestSystemdUnits(t *testing.T) {
 	text, err := os.ReadFile("systemd/shoal.service")
 	require.NoError(t, err)
-	require.Contains(t, string(text), "ExecReload=/bin/kill -HUP $MAINPID")
+	require.Contains(t, string(text), "ExecReload=/bin/sh -c 'kill -HUP $MAINPID'",
+		"a minimal Debian has no /bin/kill")
 	require.Contains(t, string(text), "SHOAL_DATA_DIR=")
 	require.NotRegexp(t, `(?m)^(RestartPrevent|Success)ExitStatus=.*\b2\b`, string(text),
 		"Go exits with 2 after a panic, and after the SIGABRT of the watchdog")

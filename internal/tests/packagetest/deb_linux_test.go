@@ -81,9 +81,16 @@ func TestDebIsInstalledUpgradedAndRemoved(t *testing.T) {
 		mosquitto_sub -p 1999 -t kept -C 1 -W 20`))
 	stop()
 
+	const enabled = "/etc/systemd/system/multi-user.target.wants/shoal.service"
+	m.run("mkdir -p " + filepath.Dir(enabled) + "; ln -s /usr/lib/systemd/system/shoal.service " + enabled)
 	m.run("dpkg --remove shoal; test ! -e /usr/bin/shoal; grep 1999 /etc/shoal/shoal.yml")
-	require.Contains(t, m.run("cat /run/systemctl"), "disable --now shoal.service")
+	calls := m.run("cat /run/systemctl; rm /run/systemctl")
+	require.Contains(t, calls, "stop shoal.service")
+	require.NotContains(t, calls, "disable")
+	m.run("dpkg -i /mnt/shoal_1.0.0_*.deb; test -L " + enabled)
+	require.Contains(t, m.run("cat /run/systemctl"), "--no-block start shoal.service")
 	m.run("dpkg --purge shoal; test ! -e /etc/shoal/shoal.yml; test -e /var/lib/shoal/mqtt.db")
+	m.run("test ! -L " + enabled)
 
 	m.run("cd /run; tar xf /mnt/shoal_1.0.0_linux_*.tar.gz; cd shoal_*; ./shoalctl --version")
 }
