@@ -213,6 +213,31 @@ func TestCompose(t *testing.T) {
 	}
 }
 
+// Builds that run at the same time and have the same tag fail with "image already exists".
+func TestComposeBuildsTheImageOnce(t *testing.T) {
+	text, err := os.ReadFile("docker/compose.yml")
+	require.NoError(t, err)
+	builds := 0
+	for name, service := range at(t, documents(t, string(text))[0], "services").(object) {
+		if service.(object)["build"] != nil {
+			builds++
+		}
+		require.Equal(t, "never", at(t, service, "pull_policy"), "%s: no registry has it", name)
+	}
+	require.Equal(t, 1, builds)
+}
+
+// What git ignores is local, such as data and the secret of Compose, and must stay out of a build.
+func TestDockerIgnoresWhatGitIgnores(t *testing.T) {
+	git, err := os.ReadFile("../../.gitignore")
+	require.NoError(t, err)
+	docker, err := os.ReadFile("../../.dockerignore")
+	require.NoError(t, err)
+	for pattern := range strings.FieldsSeq(string(git)) {
+		require.Contains(t, string(docker), "\n**/"+strings.TrimSuffix(pattern, "/")+"\n")
+	}
+}
+
 // The Dockerfile provides everything that the other files use. This test does not build the image.
 func TestDockerfile(t *testing.T) {
 	text, err := os.ReadFile("docker/Dockerfile")

@@ -8,9 +8,7 @@
 # "/shoalctl dashboard" prints a link to the dashboard of shoal1, on 127.0.0.1:8080.
 x-node: &node
   image: shoal
-  build:
-    context: ../../..
-    dockerfile: examples/deploy/docker/Dockerfile
+  pull_policy: never # shoal1 builds it for all three
   restart: unless-stopped
   stop_grace_period: 30s
   read_only: true
@@ -33,6 +31,7 @@ x-environment: &environment
 services:
   shoal1:
     <<: *node
+    build: {context: ../../.., dockerfile: examples/deploy/docker/Dockerfile}
     environment: {<<: *environment, SHOAL_CLUSTER_NODE_NAME: shoal1}
     ports: ["127.0.0.1:1883:1883", "127.0.0.1:1882:1882", "127.0.0.1:8080:8080"]
     volumes: ["data1:/data"]
