@@ -10,6 +10,7 @@ import (
 	"net/netip"
 	"time"
 
+	"github.com/shoalmq/shoal/internal/base/ipnet"
 	"github.com/shoalmq/shoal"
 	"github.com/shoalmq/shoal/internal/operate/adminapi"
 	"github.com/shoalmq/shoal/packets"
@@ -80,16 +81,11 @@ func parseNetwork(text string) (netip.Prefix, error) {
 	if text == "" {
 		return netip.Prefix{}, nil
 	}
-	if ip, err := netip.ParseAddr(text); err == nil {
-		ip = ip.Unmap().WithZone("")
-		return netip.PrefixFrom(ip, ip.BitLen()), nil
-	}
-	prefix, err := netip.ParsePrefix(text)
+	prefix, err := ipnet.Parse(text)
 	if err != nil {
-		return prefix, badRequestf("address: %.100q is neither an IP address, without a port, nor "+
-			"a network such as 192.0.2.0/24", text)
+		return prefix, badRequestf("address: %v", err)
 	}
-	return prefix.Masked(), nil
+	return prefix, nil
 }
 
 var protocols = map[packets.Version]string{

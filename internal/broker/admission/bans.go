@@ -5,13 +5,13 @@ import (
 	"errors"
 	"fmt"
 	"maps"
-	"net"
 	"net/netip"
 	"slices"
 	"strings"
 	"sync"
 	"time"
 
+	"github.com/shoalmq/shoal/internal/base/ipnet"
 	"github.com/shoalmq/shoal/internal/base/errs"
 	"github.com/shoalmq/shoal/packets"
 )
@@ -40,7 +40,7 @@ func (ban Ban) Normalise(now time.Time, lift bool) (Ban, error) {
 		return ban, errors.New("shoal: Ban: set exactly one of ClientID, Principal and Address")
 	}
 	if ban.Address.IsValid() {
-		ban.Address = normalPrefix(ban.Address)
+		ban.Address = ipnet.Normal(ban.Address)
 	}
 	const longest = 65_535 // the longest MQTT string
 	if name := ban.ClientID + ban.Principal; len(name) > longest || len(ban.Reason) > longest {
@@ -59,14 +59,6 @@ func (ban Ban) Normalise(now time.Time, lift bool) (Ban, error) {
 	}
 	ban.Reason = strings.ReplaceAll(strings.ToValidUTF8(ban.Reason, "?"), "\x00", "?")
 	return ban, nil
-}
-
-// normalPrefix clears the bits after the prefix, and converts an IPv4-mapped IPv6 prefix to IPv4.
-func normalPrefix(p netip.Prefix) netip.Prefix {
-	if p.Addr().Is4In6() && p.Bits() >= 96 {
-		p = netip.PrefixFrom(p.Addr().Unmap(), p.Bits()-96)
-	}
-	return p.Masked()
 }
 
 // active reports whether the ban has not ended.
@@ -88,20 +80,6 @@ func (ban *Ban) Refusal() *errs.Error {
 		text += ": " + ban.Reason
 	}
 	return &errs.Error{ReasonCode: packets.Banned, Reason: text}
-}
-
-// RemoteIP returns the remote IP address of a connection, or an invalid Addr if there is none.
-func RemoteIP(a net.Addr) netip.Addr {
-	if a == nil {
-		return netip.Addr{}
-	}
-	if t, ok := a.(*net.TCPAddr); ok {
-		return t.AddrPort().Addr().Unmap().WithZone("")
-	}
-	if p, err := netip.ParseAddrPort(a.String()); err == nil {
-		return p.Addr().Unmap().WithZone("")
-	}
-	return netip.Addr{}
 }
 
 // banKey identifies the clients of a ban.

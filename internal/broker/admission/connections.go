@@ -6,6 +6,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/shoalmq/shoal/internal/base/ipnet"
 	"github.com/shoalmq/shoal/internal/base/errs"
 	"github.com/shoalmq/shoal/packets"
 )
@@ -222,7 +223,7 @@ func (l *ConnectionLimiter) Admit(c *Ticket, name string, remote net.Addr, now t
 	listener := l.listener(name)
 	c.listener = listener
 	var address *counter
-	if ip := RemoteIP(remote); ip.IsValid() && !l.cfg.Address.isZero() {
+	if ip := ipnet.Of(remote); ip.IsValid() && !l.cfg.Address.isZero() {
 		bits := ip.BitLen()
 		if ip.Is6() {
 			bits = 64

@@ -6,6 +6,7 @@ import (
 	"net/netip"
 	"time"
 
+	"github.com/shoalmq/shoal/internal/base/ipnet"
 	"github.com/shoalmq/shoal/internal/base/codec"
 	"github.com/shoalmq/shoal/internal/broker/admission"
 	"github.com/shoalmq/shoal/internal/store/kv"
@@ -89,7 +90,7 @@ func (c *Conn) checkBans(p *packets.Connect) error {
 	if c.b.sawTenant.Load() {
 		id = ""
 	}
-	ban := c.b.banList.Find(id, p.UserName.Value, admission.RemoteIP(c.remote), time.Now())
+	ban := c.b.banList.Find(id, p.UserName.Value, ipnet.Of(c.remote), time.Now())
 	if ban != nil {
 		return ban.Refusal()
 	}
@@ -129,7 +130,7 @@ func (c *Conn) banned() *admission.Ban {
 	if who == nil {
 		return nil
 	}
-	address := admission.RemoteIP(c.remote)
+	address := ipnet.Of(c.remote)
 	return c.b.banList.Find(who.clientID, who.principal.Name, address, time.Now())
 }
 
@@ -158,7 +159,7 @@ func (b *Broker) disconnectBanned(ban *admission.Ban) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	for c := range b.conns {
-		if ban.Address.IsValid() && ban.Address.Contains(admission.RemoteIP(c.remote)) {
+		if ban.Address.IsValid() && ban.Address.Contains(ipnet.Of(c.remote)) {
 			c.kickBanned(ban)
 			continue
 		}

@@ -11,8 +11,8 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/shoalmq/shoal/internal/base/ipnet"
 	"github.com/shoalmq/shoal/internal/base/outbox"
-	"github.com/shoalmq/shoal/internal/broker/admission"
 	"github.com/shoalmq/shoal/internal/broker/view"
 	"github.com/shoalmq/shoal/internal/state/fsm"
 	core "github.com/shoalmq/shoal/internal/state/session"
@@ -122,7 +122,7 @@ func (s *Session) Summary() (c view.Client, ip netip.Addr, ok bool) {
 	s.mu.Unlock()
 	if remote != nil { // its methods may be user code
 		c.Address = remote.String()
-		ip = admission.RemoteIP(remote)
+		ip = ipnet.Of(remote)
 	}
 	return c, ip, ok
 }

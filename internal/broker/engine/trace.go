@@ -3,9 +3,9 @@ package engine
 import (
 	"net/netip"
 
+	"github.com/shoalmq/shoal/internal/base/ipnet"
 	"github.com/shoalmq/shoal/internal/base/metrics"
 	"github.com/shoalmq/shoal/internal/base/outbox"
-	"github.com/shoalmq/shoal/internal/broker/admission"
 	"github.com/shoalmq/shoal/internal/broker/trace"
 	"github.com/shoalmq/shoal/internal/broker/view"
 	core "github.com/shoalmq/shoal/internal/state/session"
@@ -21,7 +21,7 @@ func (b *Broker) Tracer() *trace.Tracer { return &b.tracer }
 // ClientsIn returns the ClientIDs of the clients in a network that are connected to this node.
 func (b *Broker) ClientsIn(network netip.Prefix) (ids []string) {
 	for _, c := range b.allConns() {
-		if who := c.who.Load(); who != nil && network.Contains(admission.RemoteIP(c.remote)) {
+		if who := c.who.Load(); who != nil && network.Contains(ipnet.Of(c.remote)) {
 			ids = append(ids, who.clientID)
 		}
 	}

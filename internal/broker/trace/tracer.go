@@ -11,9 +11,9 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/shoalmq/shoal/internal/base/ipnet"
 	"github.com/shoalmq/shoal/internal/base/errs"
 	"github.com/shoalmq/shoal/internal/base/syncx"
-	"github.com/shoalmq/shoal/internal/broker/admission"
 	"github.com/shoalmq/shoal/packets"
 	"github.com/shoalmq/shoal/topics"
 )
@@ -191,7 +191,7 @@ func (r *Recorder) follows(clientID, publisher string) bool {
 func (r *Recorder) followsConn(c Conn) bool {
 	o := &r.options
 	return (o.ClientID == "" || o.ClientID == c.ClientID) &&
-		(!o.Address.IsValid() || o.Address.Contains(admission.RemoteIP(c.Remote)))
+		(!o.Address.IsValid() || o.Address.Contains(ipnet.Of(c.Remote)))
 }
 
 // covers reports whether an event is about the topics of the trace.

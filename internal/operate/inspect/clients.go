@@ -8,6 +8,7 @@ import (
 	"strconv"
 	"strings"
 
+	"github.com/shoalmq/shoal/internal/base/ipnet"
 	"github.com/shoalmq/shoal/internal/base/errs"
 	"github.com/shoalmq/shoal/internal/broker/engine"
 	"github.com/shoalmq/shoal/internal/broker/view"
@@ -52,14 +53,10 @@ func (in *Inspector) Clients(ctx context.Context, q ClientQuery, p Paging,
 
 // normalNetwork returns a network in the form in which the addresses of clients are compared.
 func normalNetwork(p netip.Prefix) (netip.Prefix, error) {
-	switch {
-	case p == netip.Prefix{}:
-	case !p.IsValid():
+	if p != (netip.Prefix{}) && !p.IsValid() {
 		return p, invalid("the address is no valid network; use one such as 192.0.2.0/24")
-	case p.Addr().Is4In6() && p.Bits() >= 96:
-		p = netip.PrefixFrom(p.Addr().Unmap(), p.Bits()-96)
 	}
-	return p, nil
+	return ipnet.Normal(p), nil
 }
 
 func (in *Inspector) serveClients(q *ClientQuery, after string, p *part[view.Client]) {

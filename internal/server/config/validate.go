@@ -11,6 +11,7 @@ import (
 	"strconv"
 	"strings"
 
+	"github.com/shoalmq/shoal/internal/base/textfile"
 	"github.com/shoalmq/shoal/internal/base/redact"
 	"github.com/shoalmq/shoal/internal/base/redisurl"
 	"github.com/shoalmq/shoal/topics"
@@ -109,7 +110,7 @@ func (v *validator) memory() {
 		*text = MemoryAuto
 		return
 	}
-	switch n, err := ParseBytes(*text); {
+	switch n, err := textfile.Size(*text); {
 	case err != nil:
 		v.bad("limits.memory", "%v, or %s", err, MemoryAuto)
 	case n > 0 && n < leastMemory:

@@ -4,7 +4,6 @@ import (
 	"fmt"
 	"math"
 	"reflect"
-	"regexp"
 	"strconv"
 	"strings"
 	"time"
@@ -70,7 +69,7 @@ func (f field) set(v reflect.Value, text string) error {
 
 // setInteger sets a number. Sizes and numbers of seconds may have a unit.
 func (f field) setInteger(v reflect.Value, text string) error {
-	n, err := strconv.ParseInt(withoutUnderscores(text), 10, 64)
+	n, err := strconv.ParseInt(textfile.WithoutUnderscores(text), 10, 64)
 	switch {
 	case err == nil:
 	case f.names != nil:
@@ -79,7 +78,7 @@ func (f field) setInteger(v reflect.Value, text string) error {
 			return err
 		}
 	case f.is == "bytes":
-		n, err = ParseBytes(text)
+		n, err = textfile.Size(text)
 		if err != nil {
 			return err
 		}
@@ -154,7 +153,3 @@ func (f field) number(text string) (int64, error) {
 		strings.Join(names, ", "))
 }
 
-var digitGroup = regexp.MustCompile(`_(\d{3})`)
-
-// withoutUnderscores converts 10_000 to 10000.
-func withoutUnderscores(text string) string { return digitGroup.ReplaceAllString(text, "$1") }

@@ -10,8 +10,8 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/shoalmq/shoal/internal/base/textfile"
 	api "github.com/shoalmq/shoal/internal/operate/adminapi"
-	"github.com/shoalmq/shoal/internal/server/config"
 	"github.com/shoalmq/shoal/tenants"
 )
 
@@ -164,7 +164,7 @@ func (c *ctl) writeTenant(tenant *api.Tenant) error {
 func (l *tenantLimit) Set(text string) error {
 	n, err := strconv.ParseInt(text, 10, 64)
 	if l.isSize() {
-		n, err = config.ParseBytes(text)
+		n, err = textfile.Size(text)
 	}
 	switch {
 	case text == "default":

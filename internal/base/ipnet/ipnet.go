@@ -1,0 +1,52 @@
+// Package ipnet brings the addresses of clients, and the networks that operators write, into one
+// form, in which they can be compared. In that form an IPv4 address is never mapped to IPv6, and no
+// address has a zone.
+package ipnet
+
+import (
+	"fmt"
+	"net"
+	"net/netip"
+)
+
+// Of returns the IP address of a connection's end, or an invalid Addr if it has none.
+func Of(a net.Addr) netip.Addr {
+	if a == nil {
+		return netip.Addr{}
+	}
+	if t, ok := a.(*net.TCPAddr); ok {
+		return t.AddrPort().Addr().Unmap().WithZone("")
+	}
+	return OfText(a.String())
+}
+
+// OfText is Of for an address such as "192.0.2.7:1883".
+func OfText(address string) netip.Addr {
+	p, err := netip.ParseAddrPort(address)
+	if err != nil {
+		return netip.Addr{}
+	}
+	return p.Addr().Unmap().WithZone("")
+}
+
+// Normal clears the bits after the prefix, and converts an IPv4-mapped IPv6 prefix to IPv4.
+func Normal(p netip.Prefix) netip.Prefix {
+	if p.Addr().Is4In6() && p.Bits() >= 96 {
+		p = netip.PrefixFrom(p.Addr().Unmap(), p.Bits()-96)
+	}
+	return p.Masked()
+}
+
+// Parse parses a network, or a single address.
+func Parse(text string) (netip.Prefix, error) {
+	if ip, err := netip.ParseAddr(text); err == nil {
+		ip = ip.Unmap().WithZone("")
+		return netip.PrefixFrom(ip, ip.BitLen()), nil
+	}
+	prefix, err := netip.ParsePrefix(text)
+	if err != nil {
+		return prefix, fmt.Errorf("%.100q is neither an IP address, without a port, nor a network "+
+			"such as 192.0.2.0/24", text)
+	}
+	return Normal(prefix), nil
+}

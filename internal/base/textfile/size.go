@@ -1,0 +1,39 @@
+package textfile
+
+import (
+	"fmt"
+	"math/big"
+	"regexp"
+	"slices"
+	"strings"
+
+	"github.com/shoalmq/shoal/internal/base/redact"
+)
+
+var size = regexp.MustCompile(`^(\d+(?:\.\d+)?) ?(?:([kmgt])(i?))?b?$`)
+
+// Size parses a number of bytes with an optional unit in any case. kB, MB, GB and TB are
+// powers of 1000, and KiB, MiB, GiB and TiB are powers of 1024. The B may be omitted.
+func Size(text string) (int64, error) {
+	if m := size.FindStringSubmatch(strings.ToLower(WithoutUnderscores(text))); m != nil {
+		n, _ := new(big.Rat).SetString(m[1]) // the pattern has matched
+		base := big.NewRat(1000, 1)
+		if m[3] != "" {
+			base = big.NewRat(1024, 1)
+		}
+		for range slices.Index([]string{"", "k", "m", "g", "t"}, m[2]) {
+			n.Mul(n, base)
+		}
+		whole := new(big.Int).Quo(n.Num(), n.Denom())
+		if whole.IsInt64() && (n.IsInt() || m[2] != "") {
+			return whole.Int64(), nil
+		}
+	}
+	return 0, fmt.Errorf("%q is not a size; write a number of bytes that is not negative, or one "+
+		"with a unit, such as 64MB or 512MiB", redact.Word(text))
+}
+
+var digitGroup = regexp.MustCompile(`_(\d{3})`)
+
+// WithoutUnderscores converts 10_000 to 10000.
+func WithoutUnderscores(text string) string { return digitGroup.ReplaceAllString(text, "$1") }
