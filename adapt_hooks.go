@@ -45,7 +45,7 @@ func (b *Broker) addHooks() error {
 	var all []error
 	for _, h := range partsOf(b).cfg.hooks {
 		found, err := partsOf(b).hooks.add("WithHook", h)
-		if err == nil && !found {
+		if _, isOptional := h.(OptionalHooks); err == nil && !found && !isOptional {
 			err = fmt.Errorf("shoal: WithHook: %T has no method of a hook interface, such as Connected or InterceptPublish", h)
 		}
 		all = append(all, err)
@@ -79,6 +79,13 @@ func (h *hooks) add(option string, v any) (found bool, err error) {
 	if hook, ok := v.(ServiceHook); ok {
 		r.found = true
 		h.services = append(h.services, hook.Services()...)
+	}
+	if hook, ok := v.(OptionalHooks); ok {
+		for _, further := range hook.OptionalHooks() {
+			found, err := h.add(option, further)
+			r.found = r.found || found
+			r.errs = append(r.errs, err)
+		}
 	}
 	if reserver, ok := v.(TopicReserver); ok {
 		r.found = true

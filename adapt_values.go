@@ -170,6 +170,7 @@ func (l *ClientLimits) toEngine() *engine.ClientLimits {
 		return nil
 	}
 	limits := &engine.ClientLimits{
+		Connections:          l.Connections,
 		ReceiveMaximum:       l.ReceiveMaximum,
 		InFlight:             l.InFlight,
 		QueuedMessages:       l.QueuedMessages,
@@ -314,6 +315,13 @@ func (s inventorySource) IsLive(id string) bool { return s.engine.Sessions().Liv
 
 func (s inventorySource) AwaitCurrent(ctx context.Context) error {
 	return publicError(s.engine.AwaitCurrent(ctx))
+}
+
+func (s inventorySource) AwaitLevel(ctx context.Context, level int, things string) error {
+	if cl := s.engine.Cluster(); cl != nil {
+		return publicError(cl.AwaitLevel(ctx, level, things))
+	}
+	return nil
 }
 
 func (s inventorySource) Tenancy() *tenancy.Limiter { return s.engine.Tenants() }

@@ -260,11 +260,18 @@ type SessionObserver interface {
 	SessionEnded(clientID string)
 }
 
+// OptionalHooks is a hook or a [Bridge] that needs further hooks only with some settings. The broker
+// works for a hook even if that ignores the event, so such methods belong to values of their own.
+// [New] calls OptionalHooks once, and registers each value as [WithHook] does.
+type OptionalHooks interface {
+	OptionalHooks() []any
+}
+
 // DropObserver is called for each message that the broker has dropped. If the message was
 // dropped for one session, the event names its client; if it was dropped for all, ClientID is
 // empty.
 //
-// The calls are made on a separate goroutine, behind a queue of 1,024 events. If the queue is
+// The calls are made on a separate goroutine, behind a queue of 65,536 events. If the queue is
 // full, further events are lost and counted in Metrics.DropEventsLost.
 type DropObserver interface {
 	MessageDropped(e DroppedEvent)

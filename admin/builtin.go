@@ -4,13 +4,16 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io/fs"
 	"net/http"
+	"net/netip"
 	"strconv"
 	"strings"
 
 	"github.com/shoalmq/shoal"
 	"github.com/shoalmq/shoal/auth/acl"
 	"github.com/shoalmq/shoal/auth/builtin"
+	"github.com/shoalmq/shoal/internal/base/ipnet"
 	api "github.com/shoalmq/shoal/internal/operate/adminapi"
 	"github.com/shoalmq/shoal/internal/operate/inventory"
 	"github.com/shoalmq/shoal/packets"
@@ -58,7 +61,7 @@ func (h *Handler) builtinRoutes() {
 	handleBuiltin(h, reads("/user-groups", "List the groups of users"), usersCall.groups)
 	handleBuiltin(h, reads("/user-group", "Describe a group of users"), usersCall.group)
 	handleBuiltin(h, changes("POST", "/user-group", "set user group",
-		"Create a group of users, or replace its rules"), usersCall.setGroup)
+		"Create a group of users, or change it"), usersCall.setGroup)
 	handleBuiltin(h, changes("DELETE", "/user-group", "delete user group",
 		"Delete a group that has no members"), usersCall.removeGroup)
 	handleBuiltin(h, reads("/user-policy", "Describe what applies to all users"), usersCall.policy)
@@ -100,6 +103,7 @@ func (c usersCall) userOf(u builtin.User) api.User {
 		Name: u.Name, Groups: u.Groups, Rules: each(u.Rules, builtin.FormatRule),
 		Attributes: u.Attributes, MountPoint: u.MountPoint, Superuser: u.Superuser,
 		Tenant: u.Tenant, Disabled: u.Disabled, Version: fmt.Sprint(u.Version),
+		Networks: each(u.Networks, netip.Prefix.String), Limits: api.UserLimits(u.Limits),
 		TenantNote: inventory.Of(c.h.cfg.Broker).Tenancy().Note(u.Tenant),
 	}
 }
@@ -120,7 +124,24 @@ func setUserFields(u *builtin.User, f *api.UserFields) (err error) {
 	if f.Rules != nil {
 		u.Rules, err = accessRulesOf(*f.Rules)
 	}
-	return err
+	setIfGiven(&u.Limits, (*builtin.Limits)(f.Limits))
+	return errors.Join(err, setNetworks(&u.Networks, f.Networks))
+}
+
+// setNetworks replaces networks, unless texts is nil.
+func setNetworks(networks *[]netip.Prefix, texts *[]string) error {
+	if texts == nil {
+		return nil
+	}
+	*networks = nil
+	for _, text := range *texts {
+		network, err := ipnet.Parse(strings.TrimSpace(text))
+		if err != nil {
+			return badRequestf("networks: %v", err)
+		}
+		*networks = append(*networks, network)
+	}
+	return nil
 }
 
 func (c usersCall) list(ctx context.Context, q api.UserQuery) (api.Page[api.User], error) {
@@ -196,9 +217,29 @@ func (c usersCall) access(ctx context.Context, q api.AccessQuery) (api.Access, e
 }
 
 func userGroupOf(g builtin.Group) api.UserGroup {
-	return api.UserGroup{
+	out := api.UserGroup{
 		Name: g.Name, Rules: each(g.Rules, builtin.FormatRule), Version: fmt.Sprint(g.Version),
 	}
+	if len(g.Networks) > 0 {
+		out.Networks = new(each(g.Networks, netip.Prefix.String))
+	}
+	if g.Limits != (builtin.Limits{}) {
+		out.Limits = new(api.UserLimits(g.Limits))
+	}
+	return out
+}
+
+// changedGroup returns a group as a request wants it. Networks and limits stay unless the request
+// has them, so that a program that knows only rules cannot remove them.
+func (c usersCall) changedGroup(ctx context.Context, in *api.UserGroup) (builtin.Group, error) {
+	g, err := c.users.Group(ctx, in.Name)
+	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return g, err
+	}
+	g.Name = in.Name
+	g.Rules, err = accessRulesOf(in.Rules)
+	setIfGiven(&g.Limits, (*builtin.Limits)(in.Limits))
+	return g, errors.Join(err, setNetworks(&g.Networks, in.Networks))
 }
 
 func (c usersCall) groups(ctx context.Context, q api.UserGroupQuery,
@@ -213,11 +254,10 @@ func (c usersCall) group(ctx context.Context, in api.UserRef) (api.UserGroup, er
 	return userGroupOf(g), err
 }
 
-func (c usersCall) setGroup(ctx context.Context, in api.UserGroup) (_ api.UserGroup, err error) {
-	g := builtin.Group{Name: in.Name}
-	g.Version, err = versionOf(in.Version, 0)
+func (c usersCall) setGroup(ctx context.Context, in api.UserGroup) (api.UserGroup, error) {
+	g, err := c.changedGroup(ctx, &in)
 	if err == nil {
-		g.Rules, err = accessRulesOf(in.Rules)
+		g.Version, err = versionOf(in.Version, 0)
 	}
 	if err == nil {
 		g, err = c.users.SetGroup(ctx, g)

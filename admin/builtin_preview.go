@@ -21,8 +21,8 @@ func (c usersCall) preview(ctx context.Context, in api.UserChange) (api.UserEffe
 		errs[0] = setUserFields(&u, &in.User.UserFields)
 	}
 	if in.Group != nil {
-		change.Group = &builtin.Group{Name: in.Group.Name}
-		change.Group.Rules, errs[1] = accessRulesOf(in.Group.Rules)
+		change.Group = new(builtin.Group)
+		*change.Group, errs[1] = c.changedGroup(ctx, in.Group)
 	}
 	if in.Policy != nil {
 		change.Policy = new(builtin.Policy)

@@ -10,8 +10,8 @@ import (
 	"net/netip"
 	"time"
 
-	"github.com/shoalmq/shoal/internal/base/ipnet"
 	"github.com/shoalmq/shoal"
+	"github.com/shoalmq/shoal/internal/base/ipnet"
 	"github.com/shoalmq/shoal/internal/operate/adminapi"
 	"github.com/shoalmq/shoal/packets"
 	"github.com/shoalmq/shoal/streams"

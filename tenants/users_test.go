@@ -1,14 +1,19 @@
 package tenants_test
 
 import (
+	"fmt"
 	"io/fs"
 	"testing"
 	"testing/synctest"
+	"time"
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/shoalmq/shoal"
 	"github.com/shoalmq/shoal/auth/builtin"
 	"github.com/shoalmq/shoal/cluster/clustertest"
+	"github.com/shoalmq/shoal/internal/testkit/mqtttest"
+	"github.com/shoalmq/shoal/packets"
 )
 
 func TestTenantsWaitForTheirFormatLevel(t *testing.T) {
@@ -28,5 +33,76 @@ func TestTenantsWaitForTheirFormatLevel(t *testing.T) {
 		require.NoError(t, err)
 		_, err = u.Get(t.Context(), "ann")
 		require.ErrorIs(t, err, fs.ErrNotExist)
+	})
+}
+
+// withUsers returns nodes with built-in users, and the users of the first node.
+func withUsers(t *testing.T, options ...clustertest.Option) (*clustertest.Cluster, *builtin.Users) {
+	all := make([]*builtin.Users, 3)
+	c := clustertest.New(t, 3, append(options, clustertest.WithBroker(func(i int) []shoal.Option {
+		u, err := builtin.New(builtin.Config{})
+		require.NoError(t, err)
+		t.Cleanup(func() { require.NoError(t, u.Close()) })
+		all[i] = u
+		return []shoal.Option{shoal.WithAuthenticator(u)}
+	}))...)
+	for i, u := range all {
+		u.Attach(c.Node(i).Broker())
+	}
+	return c, all[0]
+}
+
+func TestLimitsOfUsersWaitForTheirFormatLevel(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		_, u := withUsers(t, clustertest.WithLevels(func(i int) (int, int) { return 1, min(7+i, 8) }))
+		_, err := u.SetGroup(t.Context(), builtin.Group{Name: "g", Limits: builtin.Limits{Connections: 1}})
+		require.ErrorContains(t, err, "level 8")
+	})
+}
+
+func TestConnectionsOfAUserCountOnAllNodes(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c, u := withUsers(t)
+		_, password, err := u.Create(t.Context(), builtin.User{Name: "ann", Limits: builtin.Limits{Connections: 2}}, "")
+		require.NoError(t, err)
+		send := func(node int, id string) *mqtttest.Client {
+			client := mqtttest.New(t, c.Dial(t, node), packets.V5)
+			client.Send(&packets.Connect{
+				ProtocolVersion: packets.V5, ClientID: id, CleanStart: true,
+				UserName: packets.Some("ann"), Password: []byte(password),
+			})
+			return client
+		}
+		answer := func(client *mqtttest.Client) packets.ReasonCode {
+			return client.Expect(packets.TypeConnAck).(*packets.ConnAck).ReasonCode
+		}
+
+		// Of many clients that come at once, exactly as many get in as there is room for.
+		for range 10 {
+			var all, admitted []*mqtttest.Client
+			for i := range 12 {
+				all = append(all, send(i%3, fmt.Sprint("client", i)))
+			}
+			for _, client := range all {
+				if code := answer(client); code == packets.Success {
+					admitted = append(admitted, client)
+				} else {
+					require.Equal(t, packets.QuotaExceeded, code)
+				}
+			}
+			require.Len(t, admitted, 2)
+			for _, client := range admitted {
+				client.Disconnect()
+			}
+		}
+
+		require.Equal(t, packets.Success, answer(send(0, "a")))
+		require.Equal(t, packets.Success, answer(send(1, "b")))
+		require.Equal(t, packets.QuotaExceeded, answer(send(2, "c")))
+		require.Equal(t, packets.Success, answer(send(2, "b")), "it moves")
+		c.Kill(2)
+		time.Sleep(10 * time.Second)
+		require.Equal(t, packets.Success, answer(send(1, "c")), "the client of the failed node is gone")
+		require.Equal(t, packets.QuotaExceeded, answer(send(1, "d")))
 	})
 }

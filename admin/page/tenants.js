@@ -2,6 +2,7 @@
 import { api, operate } from "./api.js";
 import { badge, button, card, h, heading, href, input, name } from "./dom.js";
 import { bytes, capital, count, counted, words } from "./format.js";
+import { amount, limitText, parseLimit } from "./limits.js";
 import { list, search } from "./live.js";
 
 const limits = /** @type {const} */ ([
@@ -11,26 +12,10 @@ const limits = /** @type {const} */ ([
 const unlimited = -1;
 
 /** @param {string} key @param {number} n */
-const amount = (key, n) => (key.includes("bytes") ? bytes(n) : count(n));
+const textOf = (key, n) => (n === unlimited ? "unlimited" : limitText(key, n));
 
-/** Returns a limit as its field has it. Sizes stay exact. @param {string} key @param {number} n */
-function textOf(key, n) {
-  if (n <= 0) return n === unlimited ? "unlimited" : "";
-  const power = key.includes("bytes") ? [3, 2, 1].find((p) => n % 1024 ** p === 0) : undefined;
-  return power ? `${n / 1024 ** power} ${"KMG"[power - 1]}iB` : String(n);
-}
-
-/** Parses a field. Sizes have the units of the configuration. @param {string} key @param {string} text */
-function limitOf(key, text) {
-  if (text === "" || text === "default") return 0;
-  if (text === "unlimited") return unlimited;
-  const isSize = key.includes("bytes");
-  const [, digits, unit, binary] = text.match(isSize ? /^(\d+(?:\.\d+)?) ?(?:([kmgt])(i?))?b?$/ : /^(\d+)$/) ?? [];
-  const n = Math.floor(Number(digits) * (binary ? 1024 : 1000) ** (unit ? "kmgt".indexOf(unit) + 1 : 0));
-  if (n > 0 && Number.isSafeInteger(n)) return n;
-  throw new Error(`${capital(words(key))}: write ${isSize ? "a size above 0, such as 64 MiB" : "a whole number above 0"}, ` +
-    "or “unlimited”, or nothing for the default.");
-}
+/** @param {string} key @param {string} text */
+const limitOf = (key, text) => (text === "unlimited" ? unlimited : parseLimit(key, text, "or “unlimited”, or nothing for the default"));
 
 /** Asks for the limits of a tenant, or for a new one. @param {Api.Tenant} [t] */
 function edit(t) {

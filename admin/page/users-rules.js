@@ -1,6 +1,7 @@
 // The rules that built-in users share: those of groups, and the policy for all.
 import { api, operate } from "./api.js";
 import { button, card, checkbox, empty, facts, failure, h, heading, href, input, name, select, update } from "./dom.js";
+import { userLimitChanges, userLimitFields, userLimits } from "./limits.js";
 import { list, poll } from "./live.js";
 
 /** @param {string} text */
@@ -49,11 +50,12 @@ function setGroup(g) {
   const affected = effect(g && { group: g });
   operate({
     title: g ? "Edit the user group" : "Add a user group", verb: g ? "Save" : "Add",
-    text: g ? ["The members of ", name(g.name), " get their new rights at once."] : "Its access rules apply to the users that name it.",
-    fields: [!g && input("Name", { name: "name", required: true }), rulesField("Access rules", "rules", g?.rules), affected.element],
+    text: g ? ["The members of ", name(g.name), " get their new rights at once."] : "Its access rules and limits apply to the users that name it.",
+    fields: [!g && input("Name", { name: "name", required: true }), rulesField("Access rules", "rules", g?.rules), userLimitFields(g ?? {}), affected.element],
   }, async (values) => {
-    if (g) await affected.check({ group: { name: g.name, rules: lines(values.rules) } });
-    await api("POST /user-group", { name: g?.name ?? values.name.trim(), version: g?.version, rules: lines(values.rules) });
+    const group = { name: g?.name ?? values.name.trim(), rules: lines(values.rules), ...userLimitChanges(values, g ?? {}) };
+    if (g) await affected.check({ group });
+    await api("POST /user-group", { ...group, version: g?.version });
     return "The change holds on all nodes.";
   });
 }
@@ -93,6 +95,7 @@ function editPolicy(p) {
 export function groupsAndPolicy(signal) {
   const groups = list(signal, "There is no user group.", (cursor) => api("GET /user-groups", { cursor, limit: 50 }, signal), [
     ["User group", (g) => h("a", { href: href("users", { group: g.name }) }, name(g.name))], ["Access rules", (g) => ruleList(g.rules, 10)],
+    ["Limits of each member", userLimits],
     ["Action", (g) => [button("Edit", () => setGroup(g)), " ", button("Delete", () => removeGroup(g), "danger")], "end"],
   ]);
   const policy = h("div", {}, empty("Loading…"));

@@ -2,6 +2,7 @@
 import { api, mayRead, needs, operate } from "./api.js";
 import { badge, button, card, checkbox, empty, facts, failure, form, h, heading, href, input, name, select, selectQoS, submit, update } from "./dom.js";
 import { capital } from "./format.js";
+import { userLimitChanges, userLimitFields, userLimits } from "./limits.js";
 import { list, poll, search } from "./live.js";
 import { exportUsers, importUsers } from "./users-files.js";
 import { effect, groupsAndPolicy, lines, rulesField, ruleList, textarea } from "./users-rules.js";
@@ -38,7 +39,7 @@ function userFields(u) {
     rulesField("Access rules", "rules", u.rules), input("User groups, with commas", { name: "groups", value: was.groups }),
     textarea("Attributes, one name=value on each line", "attributes", was.attributes, 2, ""),
     input("Tenant", { name: "tenant", value: was.tenant }), input("Mount point", { name: "mount", value: was.mount }),
-    checkbox("Superuser: may do everything", "superuser", u.superuser),
+    checkbox("Superuser: may do everything", "superuser", u.superuser), userLimitFields(u),
   ];
 }
 
@@ -60,6 +61,7 @@ function changes(now, u) {
     tenant: edited("tenant") ? now.tenant.trim() : undefined,
     mount_point: edited("mount") ? now.mount.trim() : undefined,
     superuser: !!now.superuser !== !!u.superuser ? !!now.superuser : undefined,
+    ...userLimitChanges(now, u),
   };
 }
 
@@ -171,7 +173,7 @@ export function user(parameters, signal) {
         button(u.disabled ? "Enable" : "Disable", () => toggle(u)), button("Delete", () => remove(u), "danger")));
       update(about, facts([
         ["State", state(u)], ["User groups", groupLinks(u)], ["Tenant", u.tenant && [name(u.tenant), h("div", {}, tenantNote(u))]],
-        ["Mount point", u.mount_point && name(u.mount_point)],
+        ["Mount point", u.mount_point && name(u.mount_point)], ["Own limits", userLimits(u)],
         ["Attributes", u.attributes && Object.entries(u.attributes).map(([key, value]) => h("div", {}, name(key), " = ", name(value)))],
         ["Own access rules", ruleList(u.rules, 1000)], ["Clients", h("a", { href: href("clients", { search: u.name }) }, "Show them")],
       ]));

@@ -58,7 +58,7 @@ func (r *record) check(ctx context.Context, read reader) error {
 }
 
 func (r *record) checkFields() error {
-	var errs []error
+	errs := []error{r.settings.Check()}
 	if r.key != policyKey {
 		errs = append(errs, checkText("the name", r.name(), maxName))
 	}

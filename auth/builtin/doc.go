@@ -16,9 +16,13 @@
 // When a call that changes something returns, the change holds on all nodes. Connected clients have
 // their new rights, also for existing subscriptions. Those whose user was deleted, disabled, or
 // given another password, tenant or mount point get no further message, and are disconnected with
-// Not authorized (0x87). A node checks its connections again only if one of its clients has used
-// what has changed, so new users cost the connected clients nothing. [Users.Preview] says
-// beforehand how many clients a change affects.
+// Not authorized (0x87). So are those that are no longer in the networks of their user. Clients
+// whose [Limits] have changed are disconnected with Administrative action (0x98), and get the new
+// ones when they connect again.
+//
+// A node checks its connections again only if one of its clients has used what has changed, so new
+// users cost the connected clients nothing. [Users.Preview] says beforehand how many clients a
+// change affects.
 //
 // Users, groups and the policy have a version. A change names the version that it is based on, and
 // fails with [shoal.ErrConflict] if somebody else was faster. Other errors match [io/fs.ErrExist],

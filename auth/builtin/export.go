@@ -7,12 +7,14 @@ import (
 	"fmt"
 	"io"
 	"maps"
+	"net/netip"
 	"slices"
 	"strconv"
 	"strings"
 
 	"github.com/shoalmq/shoal"
 	"github.com/shoalmq/shoal/auth/acl"
+	"github.com/shoalmq/shoal/auth/internal/userlimits"
 )
 
 // ExportOptions are the options of [Users.Export].
@@ -32,7 +34,7 @@ type exporter struct {
 
 // Export writes all users to w. Changes that are made meanwhile may be included or not.
 //
-// YAML has everything, and CSV the users without the rules of groups and of the policy. The files
+// YAML has everything, and CSV the users without the groups and the policy. The files
 // of mosquitto never allow more than Shoal does; comments say what they could not express.
 func (u *Users) Export(ctx context.Context, w io.Writer, o ExportOptions) error {
 	t, err := u.open(ctx)
@@ -111,8 +113,25 @@ func (e *exporter) yamlRecord(r *record) error {
 		e.printf("    attributes: {%s}\n", join(slices.Sorted(maps.Keys(r.attributes)),
 			func(name string) string { return fmt.Sprintf("%q: %q", name, r.attributes[name]) }, ", "))
 	}
+	e.yamlSettings(&r.settings)
 	e.yamlRules("    ", "rules", r.rules)
 	return nil
+}
+
+func (e *exporter) yamlSettings(s *userlimits.Settings) {
+	if len(s.Networks) > 0 {
+		quoted := func(network netip.Prefix) string { return strconv.Quote(network.String()) }
+		e.printf("    networks: [%s]\n", join(s.Networks, quoted, ", "))
+	}
+	var limits []string
+	for _, f := range s.Limits.Fields() {
+		if *f.Value != 0 {
+			limits = append(limits, fmt.Sprintf("%s: %d", f.Key, *f.Value))
+		}
+	}
+	if len(limits) > 0 {
+		e.printf("    limits: {%s}\n", strings.Join(limits, ", "))
+	}
 }
 
 func (e *exporter) yamlRules(indent, key string, rules []acl.Rule) {
@@ -144,8 +163,10 @@ const maxColumns = 1000 // for attributes
 func (e *exporter) csv(ctx context.Context) error {
 	known := make(map[string]bool)
 	hasTenants := false // without the column, versions that know no tenants can read the file
+	hasSettings := false
 	if err := e.each(ctx, userPrefix, func(r *record) error {
 		hasTenants = hasTenants || r.tenant != ""
+		hasSettings = hasSettings || !r.settings.IsZero()
 		for name := range r.attributes {
 			known[name] = true
 			if len(known) > maxColumns {
@@ -172,6 +193,9 @@ func (e *exporter) csv(ctx context.Context) error {
 	if hasTenants {
 		headings = append(headings, tenantColumn)
 	}
+	if hasSettings {
+		headings = append(headings, settingsColumns()...)
+	}
 	for _, name := range attributes {
 		headings = append(headings, attributeColumn+name)
 	}
@@ -194,6 +218,11 @@ func (e *exporter) csv(ctx context.Context) error {
 			cells = append(cells, asText(r.tenant))
 		} else if r.tenant != "" {
 			return failf(shoal.ErrConflict, "%s got a tenant during the export; repeat it", r)
+		}
+		if hasSettings {
+			cells = append(cells, settingsCells(&r.settings)...)
+		} else if !r.settings.IsZero() {
+			return failf(shoal.ErrConflict, "%s got limits or networks during the export; repeat it", r)
 		}
 		for _, name := range attributes {
 			cells = append(cells, asText(r.attributes[name]))

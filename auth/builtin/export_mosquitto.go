@@ -12,8 +12,10 @@ import (
 )
 
 // notForMosquitto says why the files of mosquitto cannot have a user, or returns "".
-func notForMosquitto(r *record) string {
-	switch {
+func notForMosquitto(of *rights) string {
+	switch r := of.user; {
+	case len(of.settings().Networks) > 0:
+		return "it may connect only from some networks"
 	case r.attributes[clientIDAttribute] != "":
 		return "it may use only one ClientID"
 	case r.disabled:
@@ -33,9 +35,16 @@ func (e *exporter) mosquittoPasswords(ctx context.Context) error {
 		return invalidf("a password file consists of hashes; ask for them too")
 	}
 	return e.each(ctx, userPrefix, func(r *record) error {
-		if why := notForMosquitto(r); why != "" {
+		rights, err := rightsOf(ctx, readerOf(e.t), r.name())
+		if err != nil {
+			return err
+		}
+		if why := notForMosquitto(rights); why != "" {
 			e.printf("# %s is left out: %s\n", r, why)
 			return nil
+		}
+		if settings := rights.settings(); !settings.IsZero() {
+			e.printf("# the next user has limits, which mosquitto cannot set for one user\n")
 		}
 		if !strings.HasPrefix(r.hash, "$6$") && !strings.HasPrefix(r.hash, "$7$") {
 			e.printf("# mosquitto 2.0 does not know the kind of the next hash; set a new password\n")
@@ -62,9 +71,10 @@ func (e *exporter) mosquittoACL(ctx context.Context) error {
 	}
 	return e.each(ctx, userPrefix, func(r *record) error {
 		rights, err := rightsOf(ctx, read, r.name())
-		switch why := notForMosquitto(r); {
-		case err != nil:
+		if err != nil {
 			return err
+		}
+		switch why := notForMosquitto(rights); {
 		case why != "":
 			e.printf("\n# %s is left out: %s\n", r, why)
 		case r.superuser:

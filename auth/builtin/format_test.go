@@ -1,6 +1,7 @@
 package builtin
 
 import (
+	"net/netip"
 	"testing"
 
 	"github.com/stretchr/testify/require"
@@ -25,13 +26,21 @@ func TestFormat(t *testing.T) {
 	}
 	ofTenant := *full
 	ofTenant.tenant = "acme"
-	formattest.Full(t, &ofTenant, "record.key", "record.version")
+	limited := ofTenant
+	limited.settings = settingsOf(Limits{1, 2, 3, 4, 500},
+		[]netip.Prefix{netip.MustParsePrefix("192.0.2.0/24"), netip.MustParsePrefix("2001:db8::/32")})
+	formattest.Full(t, &limited, "record.key", "record.version")
 	formattest.Check(t, func(f *formattest.File) {
 		f.Text("keys", tableName+" "+userPrefix+" "+groupPrefix+" "+policyKey+" "+firstKey)
 		for _, sample := range []struct {
 			name string
 			r    *record
-		}{{"record", full}, {"deleted first user", &record{first: true}}, {"user of a tenant", &ofTenant}} {
+		}{
+			{"record", full},
+			{"deleted first user", &record{first: true}},
+			{"user of a tenant", &ofTenant},
+			{"user with limits", &limited},
+		} {
 			value := f.Bytes(sample.name, sample.r.encode())
 			got, err := decode(shoal.Record{Value: value})
 			require.NoError(t, err)

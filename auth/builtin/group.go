@@ -3,19 +3,32 @@ package builtin
 import (
 	"context"
 	"io/fs"
+	"net/netip"
 	"slices"
 
 	"github.com/shoalmq/shoal/auth/acl"
 )
 
-// Group has rules for the users that name it.
+// Group has rules, networks and limits for the users that name it.
 type Group struct {
-	Name    string // like that of a user, but without commas and semicolons
-	Rules   []acl.Rule
-	Version uint64
+	Name     string // like that of a user, but without commas and semicolons
+	Rules    []acl.Rule
+	Networks []netip.Prefix // see User
+	Limits   Limits
+	Version  uint64
 }
 
-func (r *record) group() Group { return Group{Name: r.name(), Rules: r.rules, Version: r.version} }
+func (r *record) group() Group {
+	return Group{
+		Name: r.name(), Rules: r.rules, Networks: r.settings.Networks,
+		Limits: Limits(r.settings.Limits), Version: r.version,
+	}
+}
+
+func (r *record) setGroup(g *Group) {
+	r.rules = g.Rules
+	r.settings = settingsOf(g.Limits, g.Networks)
+}
 
 func (r *record) isMemberOf(group string) bool { return slices.Contains(r.groups, group) }
 
@@ -34,11 +47,11 @@ func (u *Users) Groups(ctx context.Context, o ListOptions) (all []Group, next st
 	return all, next, err
 }
 
-// SetGroup creates a group if g.Version is 0. Otherwise it replaces the rules of the group, if that
-// still has this version.
+// SetGroup creates a group if g.Version is 0. Otherwise it replaces the group, if that still has
+// this version.
 func (u *Users) SetGroup(ctx context.Context, g Group) (Group, error) {
 	r, err := u.change(ctx, "set", groupPrefix+g.Name, g.Version, func(r *record) {
-		r.rules = g.Rules
+		r.setGroup(&g)
 	})
 	if err != nil {
 		return Group{}, err

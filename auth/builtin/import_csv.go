@@ -44,6 +44,9 @@ var columnNames = map[string]string{
 	"superuser": superuserColumn, "issuperuser": superuserColumn, "disabled": disabledColumn,
 	"passwordsalt": saltColumn, "tenant": tenantColumn,
 	"namespace": tenantColumn, // as EMQX calls it
+	"networks":  networksColumn, "network": networksColumn, "connections": "connections",
+	"messagespersecond": "messages_per_second", "bytespersecond": "bytes_per_second",
+	"queuedmessages": "queued_messages", "queuedbytes": "queued_bytes",
 }
 
 const listSeparators = ",;\n" // between the groups in a cell
@@ -212,7 +215,8 @@ func (p *plan) readHeadings(line int, cells []string) *header {
 		case column == "" && strings.TrimSpace(heading) != "":
 			p.wrong(line, "the column %.100q is unknown; have unknown columns ignored, or name "+
 				"it name, password, password_hash, salt, groups, rules, tenant, mount_point, superuser, "+
-				"disabled or attribute.NAME", redact.Word(heading))
+				"disabled, %s or attribute.NAME", redact.Word(heading),
+				strings.Join(settingsColumns(), ", "))
 		case column != "" && has[column]:
 			p.wrong(line, "the column %s is there twice", column)
 		default:
@@ -309,7 +313,14 @@ func isDigest(text string) bool {
 }
 
 func userOfRow(row map[string]string) (*User, error) {
-	u := &User{Tenant: row[tenantColumn], MountPoint: row[mountColumn]}
+	settings, err := settingsOfRow(row)
+	if err != nil {
+		return nil, err
+	}
+	u := &User{
+		Tenant: row[tenantColumn], MountPoint: row[mountColumn], Networks: settings.Networks,
+		Limits: Limits(settings.Limits),
+	}
 	var errs [3]error
 	u.Rules, errs[0] = ParseRules(row[rulesColumn])
 	u.Superuser, errs[1] = switchOf(row, superuserColumn)
@@ -355,6 +366,7 @@ func editOf(u *User, hash string, has map[string]bool) func(*record) {
 		if has[disabledColumn] {
 			r.disabled = u.Disabled
 		}
+		r.editSettings(u, has)
 		maps.DeleteFunc(r.attributes, func(name, _ string) bool {
 			return has[attributeColumn+name]
 		})

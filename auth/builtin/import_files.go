@@ -110,8 +110,10 @@ func (p *plan) readYAML() {
 		p.note("the policy of the file accepts clients without a user name")
 	}
 	for _, name := range slices.Sorted(maps.Keys(f.Groups)) {
-		rules := f.Groups[name]
-		p.add(groupPrefix+name, 0, func(r *record) { r.rules = rules })
+		g := f.Groups[name]
+		p.add(groupPrefix+name, 0, func(r *record) {
+			r.setGroup(&Group{Rules: g.Rules, Networks: g.Networks, Limits: Limits(g.Limits)})
+		})
 	}
 	for _, u := range f.Users {
 		p.add(userPrefix+u.Name, u.Line, func(r *record) {
@@ -119,6 +121,7 @@ func (p *plan) readYAML() {
 			r.setUser(&User{
 				Groups: u.Groups, Rules: u.Rules, Attributes: u.Attributes, Tenant: u.Tenant,
 				MountPoint: u.MountPoint, Superuser: u.Superuser, Disabled: u.Disabled,
+				Networks: u.Networks, Limits: Limits(u.Limits),
 			})
 		})
 	}

@@ -7,6 +7,7 @@ import (
 
 	"github.com/shoalmq/shoal"
 	"github.com/shoalmq/shoal/auth/acl"
+	"github.com/shoalmq/shoal/auth/internal/userlimits"
 	"github.com/shoalmq/shoal/auth/source"
 	"github.com/shoalmq/shoal/packets"
 )
@@ -26,6 +27,18 @@ func (u *Users) Authenticate(ctx context.Context, c *shoal.Credentials) (*shoal.
 		}
 	}
 	return p, nil
+}
+
+// Review implements shoal.Reviewer as source.Authenticator does. It also disconnects a client whose
+// limits have changed, so that it connects again with the new ones.
+func (u *Users) Review(ctx context.Context, p *shoal.Principal) error {
+	if err := u.Authenticator.Review(ctx, p); err != nil {
+		return err
+	}
+	if now := source.UserOf(p); now != nil {
+		return userlimits.ReviewLimits(p.Limits, now.Limits)
+	}
+	return nil
 }
 
 // logins is the source.Source. It decodes the records of a user at each login, so that the table is
@@ -69,10 +82,12 @@ func (l logins) lookUp(ctx context.Context, name string) (*source.User, error) {
 	case !r.user.exists:
 		return nil, source.ErrUnknownUser
 	}
+	settings := r.settings()
 	return &source.User{
 		Hash: r.user.hash, Verified: name == "", Disabled: r.user.disabled,
 		Superuser: r.user.superuser, Attributes: r.user.attributes, MountPoint: r.user.mountPoint,
 		Tenant: r.user.tenant, Groups: r.user.groups, Rules: r.compile(), HasRules: true,
+		Networks: settings.Networks, Limits: settings.Limits.ForClient(),
 	}, nil
 }
 

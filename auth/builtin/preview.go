@@ -7,6 +7,8 @@ import (
 
 	"github.com/shoalmq/shoal"
 	"github.com/shoalmq/shoal/auth/acl"
+	"github.com/shoalmq/shoal/auth/internal/userlimits"
+	"github.com/shoalmq/shoal/internal/base/ipnet"
 )
 
 // Change is a user, a group or the policy as it is to be, for [Users.Preview]. Exactly one is set.
@@ -67,7 +69,8 @@ func (c Change) record(ctx context.Context, read reader) (*record, error) {
 		all = append(all, r)
 	}
 	if c.Group != nil {
-		r := &record{key: groupPrefix + c.Group.Name, exists: true, rules: c.Group.Rules}
+		r := &record{key: groupPrefix + c.Group.Name, exists: true}
+		r.setGroup(c.Group)
 		all = append(all, r)
 	}
 	if c.Policy != nil {
@@ -118,7 +121,7 @@ func (p *preview) count(ctx context.Context, b *shoal.Broker) error {
 			continue
 		}
 		p.Clients++
-		if !r.endsLogin() {
+		if !r.endsLogin(&client) {
 			staying[client.ClientID] = r
 		} else if client.State == shoal.ClientConnected {
 			p.Disconnected++
@@ -168,10 +171,17 @@ func (p *preview) rightsOf(ctx context.Context, name string) (*changedRights, er
 	return p.users[name], err
 }
 
-func (r *changedRights) endsLogin() bool {
+func (r *changedRights) endsLogin(c *shoal.Client) bool {
 	was, now := r.before.user, r.after.user
-	return !now.exists || now.disabled || now.tenant != was.tenant ||
-		now.mountPoint != was.mountPoint
+	if !now.exists || now.disabled || now.tenant != was.tenant || now.mountPoint != was.mountPoint {
+		return true
+	}
+	if c.State != shoal.ClientConnected {
+		return false
+	}
+	settings := r.after.settings()
+	return settings.Limits != r.before.settings().Limits ||
+		!userlimits.Allows(settings.Networks, ipnet.OfText(c.Address))
 }
 
 // loses reports whether a subscription is allowed before the change, and not after it.

@@ -11,6 +11,7 @@ import (
 
 	"github.com/shoalmq/shoal"
 	"github.com/shoalmq/shoal/auth/acl"
+	"github.com/shoalmq/shoal/auth/internal/userlimits"
 	"github.com/shoalmq/shoal/auth/source"
 	"github.com/shoalmq/shoal/internal/base/codec"
 	"github.com/shoalmq/shoal/packets"
@@ -34,7 +35,8 @@ type record struct {
 	// imported from the same file.
 	first bool
 
-	rules []acl.Rule
+	rules    []acl.Rule
+	settings userlimits.Settings
 
 	hash, mountPoint    string
 	tenant              string
@@ -52,7 +54,11 @@ const (
 	// tenantFormat is that of a user with a tenant, which follows the other fields. It needs format
 	// level 5. Earlier versions take it for damaged, and so cannot accept the user without a
 	// tenant.
-	tenantFormat  = 2
+	tenantFormat = 2
+	// limitsFormat is that of a user or a group with limits or networks, which follow the tenant.
+	// Earlier versions take it for damaged too, and so accept no client without them.
+	limitsFormat  = 3
+	limitsLevel   = 8
 	maxRecordSize = 1 << 20
 )
 
@@ -79,7 +85,11 @@ func (r *record) encode() []byte {
 	}
 	b = codec.AppendBool(append(b, byte(r.order)), r.anonymous)
 	b = appendRules(b, r.anonymousRules)
-	if r.tenant != "" {
+	switch {
+	case !r.settings.IsZero():
+		b[0] = limitsFormat
+		b = appendSettings(codec.AppendString(b, r.tenant), &r.settings)
+	case r.tenant != "":
 		b[0] = tenantFormat
 		b = codec.AppendString(b, r.tenant)
 	}
@@ -109,7 +119,7 @@ func decode(stored shoal.Record) (*record, error) {
 	}
 	in := codec.NewReader(stored.Value)
 	format := in.Byte()
-	if format != recordFormat && format != tenantFormat {
+	if format < recordFormat || format > limitsFormat {
 		in.Fail()
 	}
 	r.first, r.exists = in.Bool(), in.Bool()
@@ -132,8 +142,11 @@ func decode(stored shoal.Record) (*record, error) {
 		r.anonymous = in.Bool()
 		r.anonymousRules = readRules(in)
 	}
-	if format == tenantFormat {
+	if format >= tenantFormat {
 		r.tenant = in.String()
+	}
+	if format >= limitsFormat {
+		r.settings = readSettings(in)
 	}
 	if in.Err() != nil || in.More() {
 		return nil, failf(source.ErrMalformed, "the stored record of %s is damaged", r)

@@ -45,10 +45,14 @@ func (u *Users) DeleteTenant(ctx context.Context, tenant string) error {
 
 // awaitFormatOf returns an error if the cluster may have a node that cannot read a record.
 func (u *Users) awaitFormatOf(ctx context.Context, r *record) error {
-	if r.tenant == "" {
-		return nil
+	broker := inventory.Of(u.broker.Load().(*shoal.Broker))
+	switch {
+	case !r.settings.IsZero():
+		return broker.AwaitLevel(ctx, limitsLevel, "the limits and networks of users")
+	case r.tenant != "":
+		return broker.Tenancy().AwaitLevel(ctx)
 	}
-	return inventory.Of(u.broker.Load().(*shoal.Broker)).Tenancy().AwaitLevel(ctx)
+	return nil
 }
 
 // noteTenants adds a note for each tenant of an import that is suspended, deleted or unknown.

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"io/fs"
+	"net/netip"
 	"strings"
 
 	"github.com/shoalmq/shoal"
@@ -24,8 +25,12 @@ type User struct {
 	Tenant string
 	// MountPoint is the prefix of all topics of the user. Rules contain it.
 	MountPoint string
-	Superuser  bool // may do everything
-	Disabled   bool // may not connect
+	// Networks are those from which it may connect. If it has none, those of the first of its
+	// groups that has some apply, and otherwise it may connect from anywhere.
+	Networks  []netip.Prefix
+	Limits    Limits
+	Superuser bool // may do everything
+	Disabled  bool // may not connect
 	// Version changes with each change of the user, including its password.
 	Version uint64
 }
@@ -33,7 +38,7 @@ type User struct {
 func (r *record) user() User {
 	return User{
 		Name: r.name(), Groups: r.groups, Rules: r.rules, Attributes: r.attributes,
-		Tenant:     r.tenant,
+		Tenant: r.tenant, Networks: r.settings.Networks, Limits: Limits(r.settings.Limits),
 		MountPoint: r.mountPoint, Superuser: r.superuser, Disabled: r.disabled, Version: r.version,
 	}
 }
@@ -44,6 +49,7 @@ func (r *record) setUser(u *User) {
 	r.attributes = u.Attributes
 	r.tenant = u.Tenant
 	r.mountPoint = u.MountPoint
+	r.settings = settingsOf(u.Limits, u.Networks)
 	r.superuser, r.disabled = u.Superuser, u.Disabled
 }
 

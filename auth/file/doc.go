@@ -12,6 +12,7 @@
 //	  - {allow: both, topic: home/%u/#}
 //	groups:
 //	  staff:
+//	    limits: {connections: 5}      # for each member; see below
 //	    rules:
 //	      - {allow: subscribe, topics: [news/#, "$SYS/#"]}
 //	      - {deny: publish, topic: news/#, qos: [2], retain: true}
@@ -23,6 +24,8 @@
 //	    attributes: {tenant: t1}      # for rules with %{tenant}
 //	    tenant: acme                  # keeps it apart; rules do not contain it
 //	    mount-point: t1               # prefix of all topics; rules contain it
+//	    networks: [192.0.2.0/24]      # it may connect only from these
+//	    limits: {messages-per-second: 10, queued-bytes: 1MiB}
 //	    superuser: false              # may do everything
 //	    disabled: false               # may not connect
 //	anonymous-rules: []               # for clients without a user name
@@ -30,6 +33,10 @@
 // The rules of a user are its own, followed by those of its groups in their order, and those
 // for all users. A subscription is refused unless the rules allow all of its topics. With
 // Config.FilterOnDelivery it is accepted, and the client gets the messages that they allow.
+//
+// Users and groups can have networks, and the limits connections, messages-per-second,
+// bytes-per-second, queued-messages and queued-bytes. They mean what they mean in package
+// auth/builtin.
 //
 // Unknown and duplicate keys, invalid rules, and passwords that are not hashes are errors,
 // which contain the line, the column and the field. All errors in a file are reported together.
@@ -45,7 +52,9 @@
 //
 // Pass Broker.InvalidateAuthorization to Authenticator.OnInvalidate, so that changes affect
 // connected clients. They get their new rights at once. Clients whose user was removed,
-// disabled, or given another password are disconnected with Not authorized (0x87).
+// disabled, or given another password are disconnected with Not authorized (0x87), and so are
+// those that have left the user's networks. Clients whose limits have changed are disconnected
+// with Administrative action (0x98).
 //
 // # Files of other brokers
 //

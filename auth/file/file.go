@@ -12,8 +12,10 @@ import (
 	"sync"
 	"sync/atomic"
 
+	"github.com/shoalmq/shoal"
 	"github.com/shoalmq/shoal/auth/acl"
 	"github.com/shoalmq/shoal/auth/internal/userfile"
+	"github.com/shoalmq/shoal/auth/internal/userlimits"
 	"github.com/shoalmq/shoal/auth/password"
 	"github.com/shoalmq/shoal/auth/source"
 	"github.com/shoalmq/shoal/internal/base/textfile"
@@ -101,6 +103,18 @@ func (a *Authenticator) Reload() error {
 		a.InvalidateAll()
 	}
 	return err
+}
+
+// Review implements shoal.Reviewer as source.Authenticator does. It also disconnects a client whose
+// limits have changed, so that it connects again with the new ones.
+func (a *Authenticator) Review(ctx context.Context, p *shoal.Principal) error {
+	if err := a.Authenticator.Review(ctx, p); err != nil {
+		return err
+	}
+	if now := source.UserOf(p); now != nil {
+		return userlimits.ReviewLimits(p.Limits, now.Limits)
+	}
+	return nil
 }
 
 // files implements source.Source.

@@ -70,9 +70,14 @@ func parseUsers(path string, data []byte) (*contents, error) {
 	c.nameless = compile(append(f.AnonymousRules, f.Rules...))
 	for _, u := range f.Users {
 		rules := u.Rules
-		for _, g := range u.Groups {
-			rules = append(rules, f.Groups[g]...)
+		for _, name := range u.Groups {
+			if g := f.Groups[name]; g != nil {
+				rules = append(rules, g.Rules...)
+				u.Inherit(g.Settings)
+			}
 		}
+		c.users[u.Name].user.Limits = u.Limits.ForClient()
+		c.users[u.Name].user.Networks = u.Networks
 		c.users[u.Name].rules = c.unknown
 		if len(rules) > 0 {
 			c.users[u.Name].rules = compile(append(rules, f.Rules...))

@@ -8,6 +8,7 @@ import (
 	"encoding/base64"
 	"errors"
 	"fmt"
+	"net/netip"
 
 	"github.com/shoalmq/shoal"
 	"github.com/shoalmq/shoal/packets"
@@ -18,6 +19,7 @@ import (
 type exchange struct {
 	a       *Authenticator
 	already *shoal.Principal // the previous Principal, in a re-authentication
+	from    netip.Addr
 
 	// These fields are set after the first message.
 	first       *clientFirst
@@ -99,10 +101,14 @@ func (x *exchange) final(data []byte) (step shoal.AuthenticationStep, err error)
 	if subtle.ConstantTimeCompare(stored[:], x.keys.StoredKey[:]) != 1 || !x.known {
 		return step, errUnknown
 	}
+	p, err := principalOf(x.userName, &x.keys, x.from)
+	if err != nil {
+		return step, err
+	}
 	return shoal.AuthenticationStep{
 		Data: []byte("v=" + base64.StdEncoding.EncodeToString(mac(x.keys.ServerKey[:],
 			message))),
 		Done:      true,
-		Principal: principalOf(x.userName, &x.keys),
+		Principal: p,
 	}, nil
 }

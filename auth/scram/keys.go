@@ -8,10 +8,13 @@ import (
 	"encoding/base64"
 	"errors"
 	"fmt"
+	"net/netip"
 	"strconv"
 	"strings"
 
 	"github.com/xdg-go/stringprep"
+
+	"github.com/shoalmq/shoal"
 )
 
 const (
@@ -33,7 +36,10 @@ type Keys struct {
 	StoredKey  [sha256.Size]byte
 	ServerKey  [sha256.Size]byte
 
-	tenant string // of the user, if the keys are from Stored
+	// These are of the user, if the keys are from Stored.
+	tenant   string
+	limits   *shoal.ClientLimits
+	networks []netip.Prefix
 }
 
 // NewKeys returns the keys of a password with a new random salt. If iterations is 0,

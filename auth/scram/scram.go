@@ -7,8 +7,11 @@ import (
 	"crypto/subtle"
 	"errors"
 	"fmt"
+	"net/netip"
 
 	"github.com/shoalmq/shoal"
+	"github.com/shoalmq/shoal/auth/internal/userlimits"
+	"github.com/shoalmq/shoal/internal/base/ipnet"
 	"github.com/shoalmq/shoal/packets"
 )
 
@@ -97,7 +100,7 @@ func (a *Authenticator) BeginAuthentication(_ context.Context, c *shoal.Credenti
 			Reason:     "the authentication method is " + Method,
 		}
 	}
-	return &exchange{a: a, already: c.Principal}, nil
+	return &exchange{a: a, already: c.Principal, from: ipnet.Of(c.RemoteAddr)}, nil
 }
 
 // errUnknown is the same error for an unknown user and for a wrong password.
@@ -130,21 +133,31 @@ func (a *Authenticator) Authenticate(ctx context.Context,
 		!known {
 		return nil, errUnknown
 	}
-	return principalOf(name, &keys), nil
+	return principalOf(name, &keys, ipnet.Of(c.RemoteAddr))
 }
 
-func principalOf(name string, k *Keys) *shoal.Principal {
-	return &shoal.Principal{Name: name, Tenant: k.tenant, Data: login{k.StoredKey, k.tenant}}
+// principalOf returns the Principal of a client that knows the password, unless the client is
+// outside the networks of its user.
+func principalOf(name string, k *Keys, from netip.Addr) (*shoal.Principal, error) {
+	if !userlimits.Allows(k.networks, from) {
+		refusal := *errUnknown
+		refusal.Err = ipnet.ErrOutside
+		return nil, &refusal
+	}
+	return &shoal.Principal{
+		Name: name, Tenant: k.tenant, Limits: k.limits, Data: login{k.StoredKey, k.tenant, from},
+	}, nil
 }
 
 // login is the Data of a Principal. It has the key with which the client has logged in.
 type login struct {
 	storedKey [sha256.Size]byte
 	tenant    string
+	from      netip.Addr
 }
 
 // Review implements shoal.Reviewer. It refuses a client whose user was removed or has another
-// password or tenant.
+// password, another tenant or other limits, and one that is no longer in the user's networks.
 func (a *Authenticator) Review(ctx context.Context, p *shoal.Principal) error {
 	l, ok := p.Data.(login)
 	if !ok {
@@ -164,7 +177,10 @@ func (a *Authenticator) Review(ctx context.Context, p *shoal.Principal) error {
 			ReasonCode: packets.NotAuthorized, Reason: "the tenant of the user was changed",
 		}
 	}
-	return nil
+	if err := userlimits.ReviewNetworks(keys.networks, l.from); err != nil {
+		return err
+	}
+	return userlimits.ReviewLimits(p.Limits, keys.limits)
 }
 
 // UserExists implements shoal.UserChecker. It asks Config.Users if that is a shoal.UserChecker too,

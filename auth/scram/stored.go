@@ -10,7 +10,8 @@ import (
 
 // Stored returns [Users] that reads the keys from a source of users, such as a database. The
 // source must contain the result of [Keys.String] as the password hash. The cache of a is used.
-// Disabled users are treated as unknown. A client gets the tenant of its user.
+// Disabled users are treated as unknown. A client gets the tenant and the limits of its user, and
+// must be in its networks.
 //
 // To use the rules of the source as well, combine the two:
 //
@@ -36,6 +37,8 @@ func (s stored) Keys(ctx context.Context, userName string) (k Keys, ok bool, err
 		return Keys{}, false, fmt.Errorf("scram: the stored password of user %q: %w", userName, err)
 	}
 	k.tenant = u.Tenant
+	k.limits = u.Limits
+	k.networks = u.Networks
 	return k, true, nil
 }
 

@@ -8,7 +8,9 @@ import (
 	"time"
 
 	"github.com/shoalmq/shoal"
+	"github.com/shoalmq/shoal/auth/internal/userlimits"
 	"github.com/shoalmq/shoal/auth/password"
+	"github.com/shoalmq/shoal/internal/base/ipnet"
 	"github.com/shoalmq/shoal/packets"
 )
 
@@ -73,7 +75,7 @@ func (a *Authenticator) Authenticate(ctx context.Context,
 	} else {
 		a.foundByName.Store(true)
 	}
-	l := new(login)
+	l := &login{from: ipnet.Of(c.RemoteAddr)}
 	if !found.user.Verified {
 		l.asked = q.Name
 	}
@@ -254,6 +256,10 @@ func (a *Authenticator) verify(ctx context.Context, q *Query, found answer) erro
 	case found.refusal != nil:
 		a.n.badPassword.Add(1)
 		return badPassword(found.refusal)
+	case !userlimits.Allows(u.Networks, ipnet.Of(q.Credentials.RemoteAddr)):
+		a.n.otherRefusal.Add(1)
+		a.verifyDecoy(ctx, q)
+		return badPassword(ipnet.ErrOutside)
 	case !u.Verified:
 		if err := a.verifyHash(ctx, q, u, given); err != nil {
 			return err

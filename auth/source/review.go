@@ -3,19 +3,22 @@ package source
 import (
 	"context"
 	"errors"
+	"net/netip"
 	"sync/atomic"
 	"time"
 
 	"github.com/shoalmq/shoal"
 	"github.com/shoalmq/shoal/auth/acl"
+	"github.com/shoalmq/shoal/auth/internal/userlimits"
 	"github.com/shoalmq/shoal/packets"
 )
 
 // login is the Data of a Principal.
 type login struct {
 	by      *Authenticator
-	asked   string // the name in the query; empty if the source has verified the client
-	unasked bool   // accepted without a query
+	asked   string     // the name in the query; empty if the source has verified the client
+	unasked bool       // accepted without a query
+	from    netip.Addr // of the client; invalid if it has none, or is absent
 	known   atomic.Pointer[known]
 	memo    atomic.Pointer[memo]
 }
@@ -42,8 +45,9 @@ func isRevoked(err error) bool {
 }
 
 // Review implements shoal.Reviewer. It refuses a connected client if its user was removed, was
-// disabled or has expired, if the password, the tenant or the mount point has changed, or if a
-// Source that is a [Reviewer] refuses it. If the Source verifies passwords itself and is no
+// disabled or has expired, if the password, the tenant or the mount point has changed, if the
+// client is no longer in the user's networks, or if a Source that is a [Reviewer] refuses it.
+// If the Source verifies passwords itself and is no
 // Reviewer, clients stay connected; use Broker.Ban to disconnect them. Clients also stay connected
 // while the Source is unavailable.
 func (a *Authenticator) Review(ctx context.Context, p *shoal.Principal) error {
@@ -51,12 +55,16 @@ func (a *Authenticator) Review(ctx context.Context, p *shoal.Principal) error {
 	if l == nil {
 		return nil
 	}
-	_, err := a.current(ctx, p, l)
-	if !isRevoked(err) {
-		return nil // the source is unavailable or does not report changes
+	u, err := a.current(ctx, p, l)
+	if isRevoked(err) {
+		err = &shoal.Error{ReasonCode: packets.NotAuthorized, Reason: err.Error()}
+	} else { // after another error, u is what the source has said last
+		err = userlimits.ReviewNetworks(u.Networks, l.from)
 	}
-	a.n.revoked.Add(1)
-	return &shoal.Error{ReasonCode: packets.NotAuthorized, Reason: err.Error()}
+	if err != nil {
+		a.n.revoked.Add(1)
+	}
+	return err
 }
 
 // current returns the current data of a connected client's user. After an invalidation it queries

@@ -3,6 +3,7 @@ package source
 import (
 	"context"
 	"errors"
+	"net/netip"
 	"time"
 
 	"github.com/shoalmq/shoal"
@@ -111,6 +112,9 @@ type User struct {
 	MountPoint string
 	// Limits replaces limits of the broker for this client, if it is not nil.
 	Limits *shoal.ClientLimits
+	// Networks are those from which the user may connect, if there are any. From elsewhere, and
+	// without an IP address, its clients are refused as if their password were wrong.
+	Networks []netip.Prefix
 	// Data is for the Source's own use in Review.
 	Data any
 }

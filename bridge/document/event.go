@@ -14,6 +14,8 @@ const (
 	KindUnsubscribed = "unsubscribed"
 	KindSessionEnded = "session-ended"
 	KindPublished    = "published"
+	KindAcknowledged = "acknowledged"
+	KindDropped      = "dropped"
 )
 
 // Event is an event of a client, such as a connection or a subscription. The comments name the
@@ -27,7 +29,7 @@ type Event struct {
 	Tenant string `json:"tenant,omitempty"`
 	OwnID  string `json:"ownId,omitempty"`
 	// Principal, Remote, Listener and Version describe the client's connection. They are
-	// missing in session-ended events.
+	// missing in session-ended and dropped events.
 	Principal string `json:"principal,omitempty"`
 	Remote    string `json:"remote,omitempty"`
 	Listener  string `json:"listener,omitempty"`
@@ -47,7 +49,12 @@ type Event struct {
 
 	Subscriptions []Subscription `json:"subscriptions,omitempty"` // subscribed
 	Filters       []string       `json:"filters,omitempty"`       // unsubscribed
-	Message       *Message       `json:"message,omitempty"`       // published
+	Message       *Message       `json:"message,omitempty"`       // published, acknowledged
+
+	// dropped: the topic of the message, and a shoal.DropReason. Client is empty if the message was
+	// dropped for all subscribers, and is its publisher if it was refused.
+	Topic  string `json:"topic,omitempty"`
+	Reason string `json:"reason,omitempty"`
 }
 
 // Subscription is a subscription in an [Event].
@@ -128,6 +135,21 @@ func OfSessionEnded(node, clientID string) *Event {
 func OfPublished(node string, c *shoal.ClientInfo, m *shoal.Message) *Event {
 	e := about(KindPublished, node, c)
 	e.Message = OfMessage(m)
+	return e
+}
+
+// OfAcknowledged returns the document for a message that a client has acknowledged.
+func OfAcknowledged(node string, ev *shoal.AcknowledgedEvent) *Event {
+	e := about(KindAcknowledged, node, &ev.Client)
+	e.Message = OfMessage(&ev.Message)
+	return e
+}
+
+// OfDropped returns the document for a message that the broker has dropped.
+func OfDropped(node string, ev *shoal.DroppedEvent) *Event {
+	e := about(KindDropped, node, &shoal.ClientInfo{ClientID: ev.ClientID})
+	e.Topic = ev.TopicName
+	e.Reason = string(ev.Reason)
 	return e
 }
 

@@ -181,6 +181,9 @@ type Events struct {
 	// Filters restricts the events about subscriptions to those whose filter is covered by one
 	// of Filters. Default: all.
 	Filters []string
+	// Deliveries are filters for the topics of messages. An event is sent when a client has
+	// acknowledged such a message, and when the broker has dropped it. Default: none.
+	Deliveries []string
 }
 
 func (c *Config) setDefaults() {
@@ -322,6 +325,12 @@ func (e *Events) validate() error {
 	}
 	if err := validFilters(e.Filters); err != nil {
 		return fmt.Errorf("kafka: Events.Filters: %w", err)
+	}
+	if err := validFilters(e.Deliveries); err != nil {
+		return fmt.Errorf("kafka: Events.Deliveries: %w", err)
+	}
+	if len(e.Deliveries) > 0 && (e.Topic == "" || e.Format == FormatComqtt) {
+		return errors.New("kafka: Events.Deliveries needs Events.Topic, and FormatJSON")
 	}
 	return nil
 }

@@ -76,5 +76,7 @@
 // nodes wait in the bridge's session, like messages. Those from different nodes may arrive out of
 // order, and a node that fails sends none. To know who is online, use package presence.
 //
+// Events.Deliveries adds the events of acknowledged and of dropped messages.
+//
 // A record with FormatComqtt has no headers, and its time is the time of sending.
 package kafka

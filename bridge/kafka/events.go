@@ -7,6 +7,7 @@ import (
 
 	"github.com/shoalmq/shoal"
 	"github.com/shoalmq/shoal/bridge/document"
+	"github.com/shoalmq/shoal/bridge/internal/delivery"
 	"github.com/shoalmq/shoal/packets"
 	"github.com/shoalmq/shoal/topics"
 )
@@ -130,6 +131,13 @@ func (b *Bridge) SessionEnded(clientID string) {
 	if on, comqtt := b.wanted(); on && !comqtt {
 		b.emitDocument(document.OfSessionEnded(b.node(), clientID))
 	}
+}
+
+// OptionalHooks implements shoal.OptionalHooks, for Events.Deliveries.
+func (b *Bridge) OptionalHooks() []any {
+	emit := func(_ *shoal.BridgeHost, e *document.Event) { b.emitDocument(e) }
+	events := &delivery.Events{Filters: b.cfg.Events.Deliveries, Host: b.bound, Emit: emit}
+	return events.Hooks()
 }
 
 // tells reports whether events are sent for messages to a topic.

@@ -32,6 +32,7 @@ func New(cfg Config) *Bridge {
 	cfg.Filters, cfg.Header = slices.Clone(cfg.Filters), cfg.Header.Clone()
 	cfg.Events.Kinds = slices.Clone(cfg.Events.Kinds)
 	cfg.Events.Filters = slices.Clone(cfg.Events.Filters)
+	cfg.Events.Deliveries = slices.Clone(cfg.Events.Deliveries)
 	cfg.setDefaults()
 	return &Bridge{cfg: cfg}
 }
@@ -110,10 +111,16 @@ func (b *Bridge) SessionEnded(clientID string) {
 	}
 }
 
+// OptionalHooks implements shoal.OptionalHooks, for Events.Deliveries.
+func (b *Bridge) OptionalHooks() []any {
+	events := &delivery.Events{Filters: b.cfg.Events.Deliveries, Host: b.host.Load, Emit: emit}
+	return events.Hooks()
+}
+
 // Run implements shoal.Bridge.
 func (b *Bridge) Run(ctx context.Context, h *shoal.BridgeHost) error {
 	filters := slices.Clone(b.cfg.Filters)
-	if len(b.cfg.Events.Kinds) > 0 {
+	if !b.cfg.Events.isEmpty() {
 		filters = append(filters, h.Topic(eventTopic))
 	}
 	options := shoal.BridgeSubscription{

@@ -77,13 +77,19 @@ const (
 
 // Events says which events are sent.
 type Events struct {
-	// Kinds are the kinds of events, from package document. KindPublished is not supported; use
-	// Config.Filters for messages.
+	// Kinds are the kinds of events, from package document. For messages, use Config.Filters
+	// in place of KindPublished, and Deliveries in place of KindAcknowledged and KindDropped.
 	Kinds []string
 	// Filters restricts the events about subscriptions to those whose filter is covered by one
 	// of Filters. Default: all.
 	Filters []string
+	// Deliveries are filters for the topics of messages. An event is sent when a client has
+	// acknowledged such a message, and when the broker has dropped it. Default: none.
+	Deliveries []string
 }
+
+// isEmpty reports whether no events are sent.
+func (e *Events) isEmpty() bool { return len(e.Kinds)+len(e.Deliveries) == 0 }
 
 // EventKinds returns all possible values of Events.Kinds.
 func EventKinds() []string {
@@ -168,7 +174,7 @@ func (c *Config) validate() error {
 	if !httpguts.ValidHeaderFieldValue(c.ContentType) {
 		wrong("ContentType: HTTP does not allow %q", c.ContentType)
 	}
-	if len(c.Filters) == 0 && len(c.Events.Kinds) == 0 && c.Body == "" {
+	if len(c.Filters) == 0 && c.Events.isEmpty() && c.Body == "" {
 		wrong("nothing crosses: give Filters or Events.Kinds, or Body if rules give the messages")
 	}
 	for _, kind := range c.Events.Kinds {
@@ -176,7 +182,7 @@ func (c *Config) validate() error {
 			wrong("Events.Kinds: %q is none of %s", kind, strings.Join(EventKinds(), ", "))
 		}
 	}
-	for _, f := range slices.Concat(c.Filters, c.Events.Filters) {
+	for _, f := range slices.Concat(c.Filters, c.Events.Filters, c.Events.Deliveries) {
 		if err := topics.ValidateFilter(f); err != nil {
 			wrong("Filters: %q: %w", f, err)
 		}

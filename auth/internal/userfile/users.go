@@ -10,7 +10,9 @@ import (
 
 	"github.com/shoalmq/shoal"
 	"github.com/shoalmq/shoal/auth/acl"
+	"github.com/shoalmq/shoal/auth/internal/userlimits"
 	"github.com/shoalmq/shoal/auth/password"
+	"github.com/shoalmq/shoal/internal/base/ipnet"
 	"github.com/shoalmq/shoal/internal/base/redact"
 	"github.com/shoalmq/shoal/internal/base/yamlfile"
 )
@@ -21,8 +23,14 @@ type File struct {
 	Order                 acl.Order
 	Anonymous             bool
 	Rules, AnonymousRules []acl.Rule
-	Groups                map[string][]acl.Rule
+	Groups                map[string]*Group
 	Users                 []*User // in the order of the file
+}
+
+// Group is a group of users in a file.
+type Group struct {
+	Rules []acl.Rule
+	userlimits.Settings
 }
 
 // User is a user in a file.
@@ -34,6 +42,7 @@ type User struct {
 	Groups                 []string
 	Rules                  []acl.Rule
 	Line                   int
+	userlimits.Settings
 
 	at *yaml.Node
 }
@@ -41,7 +50,7 @@ type User struct {
 // Parse parses a users file. It does not check that users have passwords and that their groups
 // exist; see CheckComplete.
 func Parse(path string, data []byte) *File {
-	d := &File{Document: Document{Path: path}, Groups: make(map[string][]acl.Rule)}
+	d := &File{Document: Document{Path: path}, Groups: make(map[string]*Group)}
 	if root := d.Parse(data); root != nil {
 		d.Mapping(root, "", Fields{
 			"order":           d.readOrder,
@@ -102,16 +111,51 @@ func (d *Document) readRules(to *[]acl.Rule) func(*yaml.Node, string) {
 
 func (d *File) readGroups(n *yaml.Node, path string) {
 	d.Each(n, path, func(key string, _, v *yaml.Node, path string) {
-		var rules []acl.Rule
-		d.Mapping(v, path, Fields{"rules": d.readRules(&rules)})
-		d.Groups[key] = rules
+		g := new(Group)
+		d.needValues(v, path, "networks")
+		d.Mapping(v, path, Fields{
+			"rules": d.readRules(&g.Rules), "limits": d.readLimits(&g.Settings),
+			"networks": d.readNetworks(&g.Settings),
+		})
+		d.Groups[key] = g
 	})
+}
+
+func (d *Document) readLimits(to *userlimits.Settings) func(*yaml.Node, string) {
+	return func(n *yaml.Node, path string) {
+		fields := make(Fields)
+		for _, f := range to.Limits.Fields() {
+			d.needValues(n, path, f.Key)
+			fields[f.Key] = func(n *yaml.Node, path string) {
+				if err := f.Set(n.Value); err != nil {
+					d.Wrong(n, path, "%v", err)
+				}
+			}
+		}
+		d.Mapping(n, path, fields)
+		if err := to.Check(); err != nil {
+			d.Wrong(n, path, "%v", err)
+		}
+	}
+}
+
+func (d *Document) readNetworks(to *userlimits.Settings) func(*yaml.Node, string) {
+	return func(n *yaml.Node, path string) {
+		d.oneOrMore(n, path, func(n *yaml.Node, path string) {
+			network, err := ipnet.Parse(n.Value)
+			if err != nil {
+				d.Wrong(n, path, "must be an IP address, or a network such as 192.0.2.0/24")
+				return
+			}
+			to.Networks = append(to.Networks, network)
+		})
+	}
 }
 
 func (d *File) readUsers(n *yaml.Node, path string) {
 	d.Each(n, path, func(key string, k, v *yaml.Node, path string) {
 		u := &User{Name: key, Line: k.Line, at: k}
-		d.needValues(v, path, "tenant", "mount-point", "disabled")
+		d.needValues(v, path, "tenant", "mount-point", "disabled", "networks")
 		d.Mapping(v, path, Fields{
 			"password": func(n *yaml.Node, path string) {
 				d.Text(&u.Hash)(n, path)
@@ -132,7 +176,8 @@ func (d *File) readUsers(n *yaml.Node, path string) {
 				}
 			},
 			"disabled": d.Boolean(&u.Disabled), "superuser": d.Boolean(&u.Superuser),
-			"rules": d.readRules(&u.Rules),
+			"rules": d.readRules(&u.Rules), "limits": d.readLimits(&u.Settings),
+			"networks": d.readNetworks(&u.Settings),
 			"groups": func(n *yaml.Node, path string) {
 				d.oneOrMore(n, path, func(n *yaml.Node, path string) {
 					var group string

@@ -4,10 +4,15 @@
 package ipnet
 
 import (
+	"errors"
 	"fmt"
 	"net"
 	"net/netip"
 )
+
+// ErrOutside is the cause of a refused login, for the log. The client gets the same answer as for a
+// wrong password, so that nobody can try passwords from another network.
+var ErrOutside = errors.New("its address is in none of the networks of its user")
 
 // Of returns the IP address of a connection's end, or an invalid Addr if it has none.
 func Of(a net.Addr) netip.Addr {

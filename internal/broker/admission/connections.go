@@ -6,8 +6,8 @@ import (
 	"sync"
 	"time"
 
-	"github.com/shoalmq/shoal/internal/base/ipnet"
 	"github.com/shoalmq/shoal/internal/base/errs"
+	"github.com/shoalmq/shoal/internal/base/ipnet"
 	"github.com/shoalmq/shoal/packets"
 )
 

@@ -29,6 +29,13 @@ func TestFormat(t *testing.T) {
 		check("ban of a user", Ban{Principal: "user"})
 		check("ban of addresses", Ban{Address: address})
 		f.Kinds("kinds of bans", "banForClient", kinds)
+		var users UserLimiter
+		users.add(UserClient{"user", "other"})
+		f.Text("name of the request for a user", UserCountRequest)
+		request := f.Bytes("request for a user", UserClient{"user", "client"}.request())
+		count, err := users.ServeCount(t.Context(), "", request)
+		require.NoError(t, err)
+		f.Bytes("count of a user", count)
 		f.Bytes("command", BanCommand(all, true, time.Unix(0, 1<<61)))
 	})
 }

@@ -68,6 +68,7 @@ type Broker struct {
 	tables         table.State
 	durability     ack.Durability // for messages that do not come from a listener
 	connLimits     *admission.ConnectionLimiter
+	userLimits     admission.UserLimiter
 	rateLimits     atomic.Pointer[admission.RateLimiters] // nil without limits
 	flaps          *admission.FlapDetector                // nil without WithFlapping
 	sessions       Sessions
@@ -265,7 +266,7 @@ func New(cfg Config) *Broker {
 	b.lagWarnings = warnings.New()
 	b.handshakeWarnings, b.endWarnings = warnings.New(), warnings.New()
 	if len(b.hooks.Dropped) > 0 {
-		b.dropEvents = make(chan metrics.DroppedEvent, 1024)
+		b.dropEvents = make(chan metrics.DroppedEvent, 1<<16)
 	}
 	if cfg.Storage != nil {
 		b.localWriter = kv.NewWriter(cfg.Storage, b.log)

@@ -6,6 +6,7 @@ import (
 
 	"github.com/shoalmq/shoal/internal/base/ack"
 	"github.com/shoalmq/shoal/internal/base/syncx"
+	"github.com/shoalmq/shoal/internal/broker/admission"
 	"github.com/shoalmq/shoal/internal/broker/membership"
 	"github.com/shoalmq/shoal/internal/broker/mirror"
 	"github.com/shoalmq/shoal/internal/broker/routes"
@@ -151,6 +152,8 @@ func (b *Broker) JoinCluster(m *membership.Member, node Node, restores routes.Fa
 	b.cluster = cl
 	b.localWriter = nil
 	b.tenants.JoinCluster(m)
+	b.userLimits.Peers = m
+	m.Handle(admission.UserCountRequest, b.userLimits.ServeCount)
 	cl.pageSharedStore()
 	return cl
 }

@@ -117,10 +117,11 @@ type Conn struct {
 
 // connExtras are the fields of a connection's reader that most connections never set.
 type connExtras struct {
-	topics       *core.Topics       // see ConnectSettings
-	tenant       string             // see creator
-	admission    *tenancy.Admission // nil unless the client's tenant may have limits
-	aliases      map[uint16]string  // Topic Aliases that the client has set
+	topics       *core.Topics          // see ConnectSettings
+	tenant       string                // see creator
+	admission    *tenancy.Admission    // nil unless the client's tenant may have limits
+	counted      *admission.UserClient // nil unless its user has a limit of connections
+	aliases      map[uint16]string     // Topic Aliases that the client has set
 	authCache    authCache
 	enhanced     *enhanced               // nil if the CONNECT had no Authentication Method
 	rate         []*admission.Limiter    // for the client's messages

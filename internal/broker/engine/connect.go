@@ -222,6 +222,9 @@ func (c *Conn) connect(ctx context.Context, p *packets.Connect) error {
 	if err := c.checkFlapping(); err != nil {
 		return err
 	}
+	if err := c.admitForUser(ctx); err != nil {
+		return err
+	}
 	if err := c.admitForTenant(ctx); err != nil {
 		return err
 	}

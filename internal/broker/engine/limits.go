@@ -164,6 +164,7 @@ func (b *Broker) SetTotalLimits(all, eachTenant TotalLimits) { b.totals.set(&all
 
 // ClientLimits replaces limits of the broker for one client. See shoal.ClientLimits.
 type ClientLimits struct {
+	Connections          int
 	Rate                 admission.RateLimit
 	ReceiveMaximum       uint16
 	InFlight             uint16

@@ -1,6 +1,7 @@
 package engine
 
 import (
+	"context"
 	"time"
 
 	"github.com/shoalmq/shoal/internal/base/metrics"
@@ -30,9 +31,13 @@ func (c *Conn) warnUnanswered() {
 	c.b.refusalWarnings.Add(err.ReasonCode.String()+", closed without CONNACK", "", c.refusalDetail(err))
 }
 
-// uncountConnection undoes what countConnection, limitPrincipal and admitForTenant have counted.
+// uncountConnection undoes what countConnection, limitPrincipal, admitForUser and admitForTenant
+// have counted.
 func (c *Conn) uncountConnection() {
 	c.readExtras().admission.Leave()
+	if client := c.readExtras().counted; client != nil {
+		c.b.userLimits.Leave(*client)
+	}
 	if c.ticket == nil {
 		return
 	}
@@ -61,6 +66,22 @@ func (c *Conn) limitPrincipal(p *Principal) error {
 		name = tenancy.Prefix(p.Tenant) + name
 	}
 	return c.b.connLimits.Identify(c.ticket, name, own, time.Now())
+}
+
+// admitForUser fails if the Principal has a limit of connections, and no room for this one.
+func (c *Conn) admitForUser(ctx context.Context) error {
+	p := c.principal
+	if p.Limits == nil || p.Limits.Connections <= 0 || p.Name == "" {
+		return nil
+	}
+	client := admission.UserClient{
+		User: tenancy.Prefix(p.Tenant) + p.storedName(), ClientID: c.clientID,
+	}
+	if err := c.b.userLimits.Enter(ctx, client, p.Limits.Connections); err != nil {
+		return err
+	}
+	c.ensureExtras().counted = &client
+	return nil
 }
 
 // takeRates sets the limiters of the connection: its own, from the Authenticator or from r, and

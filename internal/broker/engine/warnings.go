@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"github.com/shoalmq/shoal/internal/base/errs"
+	"github.com/shoalmq/shoal/internal/base/ipnet"
 	"github.com/shoalmq/shoal/internal/base/metrics"
 	"github.com/shoalmq/shoal/internal/broker/admission"
 	"github.com/shoalmq/shoal/internal/broker/warnings"
@@ -131,6 +132,8 @@ func (c *Conn) refusalDetail(err error) string {
 		detail += "; " + remains.remedy
 	case errors.Is(err, ErrOtherPrincipal):
 		detail += "; use another ClientID, or delete the session"
+	case errors.Is(err, ipnet.ErrOutside):
+		detail += "; in fact, " + ipnet.ErrOutside.Error()
 	case errors.Is(err, errNoMemory):
 		detail += "; see " + dropCauses[metrics.DropMemory]
 	case errors.Is(err, admission.ErrNoFiles):

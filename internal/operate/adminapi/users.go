@@ -8,10 +8,22 @@ type User struct {
 	Attributes map[string]string `json:"attributes,omitempty" doc:"values for rules with %{name}"`
 	Tenant     string            `json:"tenant,omitempty" doc:"keeps its clients apart; rules do not contain it"`
 	MountPoint string            `json:"mount_point,omitempty" doc:"prefix of all its topics; rules contain it"`
+	Networks   []string          `json:"networks,omitempty" doc:"from which it may connect, such as 192.0.2.0/24; default: those of its first group that has some, or all"`
+	Limits     UserLimits        `json:"limits,omitzero"`
 	Superuser  bool              `json:"superuser,omitempty" doc:"it may do everything"`
 	Disabled   bool              `json:"disabled,omitempty" doc:"it may not connect"`
 	Version    string            `json:"version" doc:"another one after each change"`
 	TenantNote string            `json:"tenant_note,omitempty" doc:"says if its tenant is suspended, deleted or unknown"`
+}
+
+// UserLimits are the limits of a user, or of each member of a group. For one that is missing or 0,
+// a user has that of its first group that has it, or that of the broker.
+type UserLimits struct {
+	Connections       int64 `json:"connections,omitempty" doc:"on all nodes together"`
+	MessagesPerSecond int64 `json:"messages_per_second,omitempty" doc:"that each client may publish"`
+	BytesPerSecond    int64 `json:"bytes_per_second,omitempty" doc:"that each client may publish"`
+	QueuedMessages    int64 `json:"queued_messages,omitempty" doc:"for each client"`
+	QueuedBytes       int64 `json:"queued_bytes,omitempty" doc:"for each client"`
 }
 
 // UserQuery selects users.
@@ -47,6 +59,8 @@ type UserFields struct {
 	Attributes *map[string]string `json:"attributes,omitempty"`
 	Tenant     *string            `json:"tenant,omitempty"`
 	MountPoint *string            `json:"mount_point,omitempty"`
+	Networks   *[]string          `json:"networks,omitempty" doc:"from which it may connect, such as 192.0.2.0/24; an empty list removes them"`
+	Limits     *UserLimits        `json:"limits,omitempty" doc:"replaces all its limits"`
 	Superuser  *bool              `json:"superuser,omitempty"`
 	Disabled   *bool              `json:"disabled,omitempty"`
 }
@@ -79,9 +93,11 @@ type UserWithPassword struct {
 
 // UserGroup is a group of users.
 type UserGroup struct {
-	Name    string   `json:"name"`
-	Rules   []string `json:"rules,omitempty"`
-	Version string   `json:"version,omitempty" doc:"in a request the one that you have read, or none to create the group"`
+	Name     string      `json:"name"`
+	Rules    []string    `json:"rules,omitempty"`
+	Networks *[]string   `json:"networks,omitempty" doc:"from which members may connect; if a request omits them, they stay"`
+	Limits   *UserLimits `json:"limits,omitempty" doc:"of each member; if a request omits them, they stay"`
+	Version  string      `json:"version,omitempty" doc:"in a request the one that you have read, or none to create the group"`
 }
 
 // UserPolicy is what applies to all users.

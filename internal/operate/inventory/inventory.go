@@ -68,6 +68,8 @@ type Source interface {
 	// AwaitCurrent returns nil when this node has the current state of its cluster, and
 	// ErrNotServing after a few seconds.
 	AwaitCurrent(ctx context.Context) error
+	// AwaitLevel returns an error, which names things, unless all nodes know a format level.
+	AwaitLevel(ctx context.Context, level int, things string) error
 	// ExpectConsumer holds clients and publishers back for something that is going to subscribe.
 	// The name is for the status.
 	ExpectConsumer(name string) Hold

@@ -44,16 +44,17 @@ type BridgeTopic struct {
 // KafkaBridge has the keys of a bridge to Kafka.
 type KafkaBridge struct {
 	KafkaClient
-	Acks         string        `key:"acks" empty:"allowed" default:"all" is:"word" doc:"which replicas must have a record: all, leader, or none (records can be lost)"`
-	Compression  string        `key:"compression" empty:"allowed" default:"none" is:"word" doc:"none, gzip, snappy, lz4 or zstd"`
-	Partitioner  string        `key:"partitioner" empty:"allowed" default:"murmur2" is:"word" doc:"how the partition is chosen: by the key with murmur2 (as Kafka's own clients), fnv-1a or crc32; round-robin; or least-bytes"`
-	Timeout      time.Duration `key:"timeout" empty:"allowed" default:"10s" doc:"maximum duration of a request"`
-	Spread       bool          `key:"spread" empty:"allowed" doc:"let all nodes send; the order is then kept per node"`
-	EventsTopic  string        `key:"events-topic" empty:"allowed" is:"name" doc:"topic in Kafka for the connections, subscriptions and sessions of clients, as JSON; to know who is online, use presence (default: none)"`
-	EventFilters []string      `key:"event-filters" empty:"refused" doc:"filters for the subscriptions whose events are sent (default: all)"`
-	Out          []KafkaOut    `key:"out" doc:"which messages go to Kafka; they are sent at least once"`
-	AllTenants   bool          `key:"all-tenants" empty:"allowed" doc:"apply the filters of out within each tenant too; the topics then begin with $shoal/tenant/NAME/"`
-	In           []KafkaIn     `key:"in" doc:"which records come from Kafka"`
+	Acks            string        `key:"acks" empty:"allowed" default:"all" is:"word" doc:"which replicas must have a record: all, leader, or none (records can be lost)"`
+	Compression     string        `key:"compression" empty:"allowed" default:"none" is:"word" doc:"none, gzip, snappy, lz4 or zstd"`
+	Partitioner     string        `key:"partitioner" empty:"allowed" default:"murmur2" is:"word" doc:"how the partition is chosen: by the key with murmur2 (as Kafka's own clients), fnv-1a or crc32; round-robin; or least-bytes"`
+	Timeout         time.Duration `key:"timeout" empty:"allowed" default:"10s" doc:"maximum duration of a request"`
+	Spread          bool          `key:"spread" empty:"allowed" doc:"let all nodes send; the order is then kept per node"`
+	EventsTopic     string        `key:"events-topic" empty:"allowed" is:"name" doc:"topic in Kafka for the connections, subscriptions and sessions of clients, as JSON; to know who is online, use presence (default: none)"`
+	EventFilters    []string      `key:"event-filters" empty:"refused" doc:"filters for the subscriptions whose events are sent (default: all)"`
+	DeliveryFilters []string      `key:"delivery-filters" empty:"refused" doc:"topic filters of the messages for which the events acknowledged and dropped are sent (default: none)"`
+	Out             []KafkaOut    `key:"out" doc:"which messages go to Kafka; they are sent at least once"`
+	AllTenants      bool          `key:"all-tenants" empty:"allowed" doc:"apply the filters of out, and delivery-filters, within each tenant too; the topics then begin with $shoal/tenant/NAME/"`
+	In              []KafkaIn     `key:"in" doc:"which records come from Kafka"`
 
 	// These come from the file of bridge-path, which also has an event for each message.
 	PublishEvents, PublishWaits, Comqtt bool     `key:"-"`
@@ -83,9 +84,10 @@ func (k *KafkaBridge) validate(v *validator) {
 		v.kafkaTopic("events-topic", k.EventsTopic)
 	}
 	v.filters("event-filters", k.EventFilters)
-	v.needs("events-topic", k.EventsTopic != "", "a topic", "event-filters")
+	v.needs("events-topic", k.EventsTopic != "", "a topic", "event-filters", "delivery-filters")
+	v.filters("delivery-filters", k.DeliveryFilters)
 	v.required("out, in or events-topic", len(k.Out)+len(k.In) > 0 || k.EventsTopic != "")
-	v.requires("all-tenants", k.AllTenants, "out", len(k.Out) > 0)
+	v.requires("all-tenants", k.AllTenants, "out", len(k.Out)+len(k.DeliveryFilters) > 0)
 	v.kafkaRules(k.Out, k.In)
 }
 

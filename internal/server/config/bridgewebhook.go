@@ -1,6 +1,9 @@
 package config
 
-import "time"
+import (
+	"strings"
+	"time"
+)
 
 // BridgeWebhook has the keys of a bridge that sends messages and events to a URL.
 type BridgeWebhook struct {
@@ -9,12 +12,13 @@ type BridgeWebhook struct {
 	SecretFile string `key:"secret-file" empty:"refused" is:"path" doc:"file with the secret"`
 	RequestHeaders
 
-	Filters      []string `key:"filters" empty:"literal" doc:"topic filters of the messages that are sent"`
-	AllTenants   bool     `key:"all-tenants" empty:"allowed" doc:"apply the filters within each tenant too; the topics then begin with $shoal/tenant/NAME/"`
-	QoS          int      `key:"qos" empty:"allowed" default:"1" doc:"maximum QoS of the messages, 1 or 2"`
-	Events       []string `key:"events" empty:"allowed" is:"word" doc:"events that are sent: connected, disconnected, subscribed, unsubscribed, session-ended; to know who is online, use presence (default: none)"`
-	EventFilters []string `key:"event-filters" empty:"refused" doc:"filters for the subscriptions whose events are sent (default: all)"`
-	Spread       bool     `key:"spread" empty:"allowed" doc:"let all nodes send; the order is then kept per node"`
+	Filters         []string `key:"filters" empty:"literal" doc:"topic filters of the messages that are sent"`
+	AllTenants      bool     `key:"all-tenants" empty:"allowed" doc:"apply filters and delivery-filters within each tenant too; the topics then begin with $shoal/tenant/NAME/"`
+	QoS             int      `key:"qos" empty:"allowed" default:"1" doc:"maximum QoS of the messages, 1 or 2"`
+	Events          []string `key:"events" empty:"allowed" is:"word" doc:"events that are sent: connected, disconnected, subscribed, unsubscribed, session-ended; to know who is online, use presence (default: none)"`
+	EventFilters    []string `key:"event-filters" empty:"refused" doc:"filters for the subscriptions whose events are sent (default: all)"`
+	DeliveryFilters []string `key:"delivery-filters" empty:"refused" doc:"topic filters of the messages for which the events acknowledged and dropped are sent (default: none)"`
+	Spread          bool     `key:"spread" empty:"allowed" doc:"let all nodes send; the order is then kept per node"`
 
 	Body        string `key:"body" empty:"allowed" is:"word" doc:"json (a batch of documents), lines (the payloads of a batch, one on each line) or payload (one in each request); with this key, a bridge that only message rules feed needs no filters (default: json)"`
 	ContentType string `key:"content-type" empty:"allowed" doc:"Content-Type of the requests (default: application/json, and text/plain for lines)"`
@@ -47,14 +51,19 @@ func (w *BridgeWebhook) validate(v *validator) {
 	v.httpURL("url", w.URL, w.tlsKey(v))
 	w.RequestHeaders.validate(v)
 	v.filters("filters", w.Filters)
-	v.requires("all-tenants", w.AllTenants, "filters", len(w.Filters) > 0)
+	v.requires("all-tenants", w.AllTenants, "filters", len(w.Filters)+len(w.DeliveryFilters) > 0)
 	v.filters("event-filters", w.EventFilters)
+	v.filters("delivery-filters", w.DeliveryFilters)
 	for i := range w.Events {
+		if e := strings.ToLower(w.Events[i]); e == "acknowledged" || e == "dropped" {
+			v.bad("events", "for the event %s, name the topics in delivery-filters instead", e)
+			continue
+		}
 		w.Events[i] = spelled(w.Events[i], webhookEvents...)
 		v.word("events", w.Events[i], webhookEvents...)
 	}
 	v.word("body", w.Body, "", "json", "lines", "payload")
-	if len(w.Filters)+len(w.Events) == 0 && w.Body == "" {
+	if len(w.Filters)+len(w.Events)+len(w.DeliveryFilters) == 0 && w.Body == "" {
 		v.bad("url", "nothing would be sent to it; set filters or events, or body if rules feed it")
 	}
 	if !v.given("retry-longest") {

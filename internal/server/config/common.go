@@ -10,7 +10,7 @@ import (
 // files and secrets are left out, because each node may have its own.
 var commonKey = regexp.MustCompile(`^(redis\.queues-in-memory|rewrites|subscriptions|` +
 	`rule-engine\.[a-z-]+|response-information|bridges\.[^.]+\.(type|spread|table|columns|` +
-	`all-tenants|events|events-topic|event-filters|body|out|in|topics))($|[.\[])`)
+	`all-tenants|events|events-topic|event-filters|delivery-filters|body|out|in|topics))($|[.\[])`)
 
 // Common returns the values that must be the same on all nodes, by key. The items of a list are one
 // value.

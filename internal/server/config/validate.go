@@ -11,9 +11,9 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/shoalmq/shoal/internal/base/textfile"
 	"github.com/shoalmq/shoal/internal/base/redact"
 	"github.com/shoalmq/shoal/internal/base/redisurl"
+	"github.com/shoalmq/shoal/internal/base/textfile"
 	"github.com/shoalmq/shoal/topics"
 )
 

@@ -152,4 +152,3 @@ func (f field) number(text string) (int64, error) {
 	return 0, fmt.Errorf("%q is neither a number nor one of %s", redact.Word(text),
 		strings.Join(names, ", "))
 }
-

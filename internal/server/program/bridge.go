@@ -84,8 +84,10 @@ func bridgeToWebhook(name string, f *config.BridgeWebhook) (_ shoal.Bridge, err 
 		Body: webhook.Body(f.Body), ContentType: f.ContentType,
 		Timeout: f.Timeout, RetryFirst: f.RetryFirst, RetryLongest: f.RetryLongest,
 	}
+	cfg.Events.Deliveries = f.DeliveryFilters
 	if f.AllTenants {
 		cfg.Filters = inventory.WithAllTenants(f.Filters)
+		cfg.Events.Deliveries = inventory.WithAllTenants(f.DeliveryFilters)
 	}
 	cfg.TLS, err = clientTLS(f.ClientTLS, false)
 	if err != nil {
@@ -136,8 +138,11 @@ func bridgeToKafka(name string, f *config.KafkaBridge) (_ shoal.Bridge, err erro
 		SASL: kafka.SASL{Mechanism: f.SASL, User: f.User, Password: f.Password},
 		Events: kafka.Events{
 			Topic: f.EventsTopic, Filters: f.EventFilters, Publish: f.PublishEvents,
-			PublishWaits: f.PublishWaits, Topics: f.PublishTopics,
+			PublishWaits: f.PublishWaits, Topics: f.PublishTopics, Deliveries: f.DeliveryFilters,
 		},
+	}
+	if f.AllTenants {
+		cfg.Events.Deliveries = inventory.WithAllTenants(f.DeliveryFilters)
 	}
 	if f.Linger == 0 {
 		cfg.Linger = -1

@@ -19,6 +19,8 @@ const bridgeSession = "$shoal/bridge/"
 type namedBridge struct {
 	settings config.Named
 	bridge   shoal.Bridge
+	// deliveries are its hooks for delivery-filters, if it has that key.
+	deliveries []any
 }
 
 // isFixed reports whether the bridge sees each published message. Such a hook slows all messages
@@ -35,6 +37,9 @@ type withoutHooks struct{ shoal.Bridge }
 // them.
 type bridgeSet struct {
 	now atomic.Pointer[[]*namedBridge]
+	// seesDeliveries says that the broker has the hook deliveryEvents. That hook slows down all
+	// acknowledgements, so the broker has it only if a bridge needs it from the start.
+	seesDeliveries bool
 }
 
 // createBridges creates the bridges of a configuration. It reuses those in old whose settings are
@@ -58,7 +63,11 @@ func createBridges(l *config.Loaded, old []*namedBridge) ([]*namedBridge, error)
 			}
 			return nil, &UsageError{Err: fmt.Errorf("%s: %w", where, err)}
 		}
-		all = append(all, &namedBridge{settings: n, bridge: br})
+		created := &namedBridge{settings: n, bridge: br}
+		if optional, ok := br.(shoal.OptionalHooks); ok {
+			created.deliveries = optional.OptionalHooks()
+		}
+		all = append(all, created)
 	}
 	return all, nil
 }
@@ -80,6 +89,7 @@ func (s *bridgeSet) set(all []*namedBridge) { s.now.Store(&all) }
 // bridge later.
 func (s *bridgeSet) options(reloads bool) (opts []shoal.Option) {
 	for _, n := range s.all() {
+		s.seesDeliveries = s.seesDeliveries || len(n.deliveries) > 0
 		if n.isFixed() {
 			opts = append(opts, shoal.WithBridge(n.bridge))
 		} else {
@@ -88,6 +98,9 @@ func (s *bridgeSet) options(reloads bool) (opts []shoal.Option) {
 	}
 	if reloads || len(opts) > 0 {
 		opts = append(opts, shoal.WithHook(s))
+	}
+	if s.seesDeliveries {
+		opts = append(opts, shoal.WithHook(deliveryEvents{s}))
 	}
 	return opts
 }
@@ -106,7 +119,8 @@ func (s *bridgeSet) change(ctx context.Context, b *shoal.Broker, next []*namedBr
 		switch {
 		case was == wanted:
 			continue
-		case was != nil && was.isFixed(), wanted != nil && wanted.isFixed():
+		case was != nil && was.isFixed(), wanted != nil && wanted.isFixed(),
+			wanted != nil && len(wanted.deliveries) > 0 && !s.seesDeliveries:
 			restart = append(restart, "bridges."+name)
 			continue
 		}
@@ -175,4 +189,28 @@ func (s *bridgeSet) Unsubscribed(e shoal.UnsubscribedEvent) {
 // SessionEnded implements shoal.SessionObserver.
 func (s *bridgeSet) SessionEnded(clientID string) {
 	tell(s, shoal.SessionObserver.SessionEnded, clientID)
+}
+
+// deliveryEvents is the hook that passes acknowledged and dropped messages to the bridges.
+type deliveryEvents struct{ bridges *bridgeSet }
+
+// tellDeliveries calls fn for each hook of a bridge that is an observer of the type T.
+func tellDeliveries[T, E any](s *bridgeSet, fn func(observer T, event E), event E) {
+	for _, n := range s.all() {
+		for _, hook := range n.deliveries {
+			if o, ok := hook.(T); ok {
+				fn(o, event)
+			}
+		}
+	}
+}
+
+// MessageAcknowledged implements shoal.AcknowledgeObserver.
+func (d deliveryEvents) MessageAcknowledged(e shoal.AcknowledgedEvent) {
+	tellDeliveries(d.bridges, shoal.AcknowledgeObserver.MessageAcknowledged, e)
+}
+
+// MessageDropped implements shoal.DropObserver.
+func (d deliveryEvents) MessageDropped(e shoal.DroppedEvent) {
+	tellDeliveries(d.bridges, shoal.DropObserver.MessageDropped, e)
 }

@@ -25,6 +25,7 @@ func (c *ctl) users() *cobra.Command {
 		c.importUsers(), c.exportUsers())
 	cmd.Example = `  shoalctl users add sensor-17 --rule 'allow publish sensors/%u/#'
   shoalctl users check sensor-17 publish sensors/sensor-17/temperature
+  shoalctl users edit sensor-17 --networks 192.0.2.0/24 --connections 2
   shoalctl users import devices.csv --generate-passwords passwords.csv`
 	return cmd
 }
@@ -90,6 +91,7 @@ func (c *ctl) showUser() *cobra.Command {
 		for _, name := range slices.Sorted(maps.Keys(u.Attributes)) {
 			t.row("Attribute", quoted(name)+" = "+quoted(u.Attributes[name]))
 		}
+		t.row("Own limits", limitsText(u.Networks, u.Limits))
 		t.rulesRows("Rules", u.Rules)
 		t.row("Version", word(u.Version))
 		return t.flush()
@@ -128,6 +130,7 @@ func (e *ruleEdits) apply(rules []string) ([]string, error) {
 type userEdits struct {
 	flags               *pflag.FlagSet
 	rules               ruleEdits
+	limits              limitEdits
 	groups, attributes  []string
 	tenant, mountPoint  string
 	superuser, noTenant bool
@@ -164,6 +167,8 @@ func (e *userEdits) fields(u *api.User) (f api.UserFields, _ error) {
 	if e.flags.Changed("superuser") {
 		f.Superuser = &e.superuser
 	}
+	f.Networks = e.limits.networks.list
+	f.Limits = e.limits.limits(&u.Limits)
 	attributes := make(map[string]string)
 	maps.Copy(attributes, u.Attributes)
 	for _, pair := range e.attributes {
@@ -234,6 +239,7 @@ func (c *ctl) addUser() *cobra.Command {
 		})
 	cmd.Aliases = []string{"create"}
 	e.addFlags(cmd.Flags())
+	e.limits.addFlags(cmd)
 	cmd.Flags().StringArrayVar(&e.rules.set, "rule", nil,
 		"a `rule` such as 'allow publish sensors/%u/#'; repeat it for more")
 	password = c.passwordFlag(cmd)
@@ -283,8 +289,9 @@ func (c *ctl) editUser() *cobra.Command {
 	cmd.MarkFlagsMutuallyExclusive("tenant", "no-tenant")
 	versionFlag(cmd, &version)
 	dryRunFlag(cmd, &dryRun)
-	cmd.MarkFlagsOneRequired("rule", "add-rule", "remove-rule", "groups", "attribute", "mount-point",
-		"superuser", "tenant", "no-tenant")
+	limits := e.limits.addFlags(cmd)
+	cmd.MarkFlagsOneRequired(append(limits, "rule", "add-rule", "remove-rule", "groups", "attribute",
+		"mount-point", "superuser", "tenant", "no-tenant")...)
 	return cmd
 }
 

@@ -22,9 +22,9 @@ func (c *ctl) listUserGroups(name string) *cobra.Command {
 		func(ctx context.Context, args []string) error {
 			q.Search = args[0]
 			return listing[api.UserGroup]{
-				"/user-groups", &q, &q.Paging, "groups", "GROUP VERSION RULES",
+				"/user-groups", &q, &q.Paging, "groups", "GROUP VERSION RULES LIMITS",
 				func(g api.UserGroup) []any {
-					return []any{word(g.Name), word(g.Version), rulesCell(g.Rules)}
+					return []any{word(g.Name), word(g.Version), rulesCell(g.Rules), limitsOfGroup(&g)}
 				},
 			}.write(ctx, c)
 		})
@@ -34,9 +34,10 @@ func (c *ctl) listUserGroups(name string) *cobra.Command {
 
 func (c *ctl) setUserGroup() *cobra.Command {
 	var e ruleEdits
+	var limits limitEdits
 	var version string
 	var dryRun bool
-	cmd := c.command("set GROUP", "Create a user group, or change its access rules",
+	cmd := c.command("set GROUP", "Create a user group, or change its access rules or limits",
 		func(ctx context.Context, args []string) error {
 			did := "Changed"
 			g, err := get[api.UserGroup](ctx, c, "/user-group", api.UserRef{Name: args[0]})
@@ -52,6 +53,8 @@ func (c *ctl) setUserGroup() *cobra.Command {
 			if err != nil {
 				return err
 			}
+			g.Networks = limits.networks.list
+			g.Limits = limits.limits(g.Limits)
 			if proceed, err := c.preview(ctx, api.UserChange{Group: &g}, dryRun); !proceed {
 				return err
 			}
@@ -62,6 +65,7 @@ func (c *ctl) setUserGroup() *cobra.Command {
 			return c.done(g, "%s the group %s.", did, word(g.Name))
 		})
 	e.addFlags(cmd.Flags(), "rule")
+	limits.addFlags(cmd)
 	versionFlag(cmd, &version)
 	dryRunFlag(cmd, &dryRun)
 	return cmd
