@@ -78,3 +78,48 @@ func TestSecondTransferGoesToAnotherNode(t *testing.T) {
 		}
 	}, clustertest.WithDisk())
 }
+
+// A leader that is stopped hands over also if the disks are slow, and has an entry that the others
+// still store. SlowDisk delays a write and its sync, so storing takes twice the delay.
+func TestLeaderWithSlowDisksHandsOver(t *testing.T) {
+	for _, tt := range []struct {
+		delay, pause time.Duration // the longest time for which the other nodes may not serve
+		keepsClients bool
+	}{{250 * time.Millisecond, 3 * time.Second, true}, {500 * time.Millisecond, 8 * time.Second, false}} {
+		t.Run(tt.delay.String(), func(t *testing.T) {
+			bubble.In(t, func(t *testing.T, c *clustertest.Cluster) {
+				time.Sleep(time.Second) // all nodes vote
+				leader := leaderSeenBy(t, c, 0)
+				a, b := (leader+1)%3, (leader+2)%3
+				sub := mqtt.Connect(t, c, a, "sub", mqtt.Expiry(600))
+				sub.Subscribe(1, "t")
+				pub := mqtt.Connect(t, c, b, "pub", mqtt.Clean)
+				slowDisks(c, tt.delay)
+				defer slowDisks(c, 0)
+				for range 5 {
+					pub.Publish(1, "t", "before")
+					sub.Receive()
+				}
+				pub.Send(&packets.Publish{TopicName: "r", Payload: []byte("ahead"), Retain: true})
+				time.Sleep(tt.delay)
+
+				var stopping sync.WaitGroup
+				stopping.Go(func() { c.Stop(leader) })
+				const step = 100 * time.Millisecond
+				var pause time.Duration
+				for range 30 * time.Second / step {
+					time.Sleep(step)
+					if !c.Node(a).Status().Serving || !c.Node(b).Status().Serving {
+						pause += step
+					}
+				}
+				stopping.Wait()
+				require.LessOrEqual(t, pause, tt.pause)
+				if tt.keepsClients {
+					pub.Publish(1, "t", "after")
+					sub.ExpectPublish("t", "after")
+				}
+			}, clustertest.WithDisk())
+		})
+	}
+}

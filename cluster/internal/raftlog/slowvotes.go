@@ -6,14 +6,15 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// raft stores three values for a vote, each with two syncs: first on the candidate, and then on the
-// voters. If that takes longer than the election timeout, every election is over before its votes
+// A vote takes two writes, each with two syncs: first on the candidate, and then on the voters.
+// If that takes longer than the election timeout, every election is over before its votes
 // arrive. So a node that sees a slow vote raises its timeout, until it knows a leader. Timeouts
 // do not matter for the safety of raft, or of the leases.
 
 const (
-	// writesPerElection has the six writes, and a margin.
+	// writesPerElection has the four writes, and a margin.
 	writesPerElection = 8
+	syncsPerElection  = 2 * writesPerElection
 	// maxElectionTimeout keeps one write that has stalled from delaying the next elections for
 	// long.
 	maxElectionTimeout = 10 * time.Second
@@ -55,10 +56,14 @@ func (l *Log) raiseElectionTimeout(needed time.Duration) {
 	if _, leader := r.LeaderWithID(); leader != "" {
 		return // the vote has come after the election
 	}
-	l.reconfigure(func(c *raft.ReloadableConfig) { c.ElectionTimeout = needed })
+	l.setElectionTimeout(needed)
 	if r.State() == raft.Candidate {
 		l.restartTimers()
 	}
+}
+
+func (l *Log) setElectionTimeout(d time.Duration) {
+	l.reconfigure(func(c *raft.ReloadableConfig) { c.ElectionTimeout = max(d, c.HeartbeatTimeout) })
 }
 
 // resetElectionTimeout undoes raiseElectionTimeout.

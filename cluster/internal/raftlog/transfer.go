@@ -69,6 +69,10 @@ func (l *Log) transfer(failed failedTransfers) (failedTransfers, error) {
 	if err != nil {
 		return failed, err
 	}
+	// raft gives the transfer one election timeout, in which the voter must store the last entries.
+	// A new leader resets it.
+	l.setElectionTimeout(max(l.cfg.ElectionTimeout,
+		min(syncsPerElection*l.stores.SyncTime(), maxElectionTimeout)))
 	began := time.Now()
 	err = l.inFlight.do(func() error {
 		return l.raft.LeadershipTransferToServer(next.ID, next.Address).Error()

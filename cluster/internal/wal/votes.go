@@ -28,6 +28,8 @@ type votes struct {
 
 	mu     sync.Mutex
 	values map[string][]byte
+	// voteTerm is the term of the vote whose candidate is stored next; see setVoteTerm.
+	voteTerm []byte
 }
 
 const (
@@ -108,11 +110,23 @@ func (v *votes) Set(key, value []byte) error {
 func (v *votes) set(key string, value []byte) error {
 	values := maps.Clone(v.values)
 	values[key] = bytes.Clone(value)
+	if key == keyVoteCandidate && v.voteTerm != nil {
+		values[keyVoteTerm] = v.voteTerm
+	}
 	if err := v.replace(encodeVotes(values)); err != nil {
 		return err
 	}
 	v.values = values
 	return nil
+}
+
+// setVoteTerm keeps the term of a vote until raft sets the candidate, which it does next. Both are
+// then stored at once, which makes an election on slow disks a third shorter. raft gives its vote
+// only after that.
+func (v *votes) setVoteTerm(term []byte) {
+	v.mu.Lock()
+	defer v.mu.Unlock()
+	v.voteTerm = bytes.Clone(term)
 }
 
 // replace replaces the file.
@@ -217,7 +231,12 @@ var _ raft.StableStore = (*retryingVotes)(nil)
 
 // Set implements raft.StableStore.
 func (v *retryingVotes) Set(key, value []byte) error {
-	if old, err := v.Get(key); err == nil && bytes.Equal(old, value) {
+	old, err := v.Get(key)
+	switch {
+	case string(key) == keyVoteTerm:
+		v.setVoteTerm(value)
+		return nil
+	case string(key) != keyVoteCandidate && err == nil && bytes.Equal(old, value):
 		return nil // raft begins with this call, and a node may start while its disk is full
 	}
 	for {
@@ -251,5 +270,9 @@ func (v *retryingVotes) SetUint64(key []byte, value uint64) error {
 	return v.Set(key, binary.BigEndian.AppendUint64(nil, value))
 }
 
-// keyCurrentTerm is raft's key for the term in a stable store.
-const keyCurrentTerm = "CurrentTerm"
+// The keys of raft in a stable store.
+const (
+	keyCurrentTerm   = "CurrentTerm"
+	keyVoteTerm      = "LastVoteTerm"
+	keyVoteCandidate = "LastVoteCand"
+)
