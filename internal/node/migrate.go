@@ -117,7 +117,7 @@ func (m *migration) obstacle() error {
 				name, legacy.Release)
 		case known && shared && has != membership.SessionsInStore:
 			return fmt.Errorf("release %s kept the sessions in a shared store: "+
-				"start node %s with WithStorage of that store", legacy.Release, name)
+				"start node %s with WithStorage (-storage) of that store", legacy.Release, name)
 		case known && !shared && has == membership.SessionsInStore:
 			return fmt.Errorf("release %s kept the sessions in the replicated log: "+
 				"start node %s without the shared store", legacy.Release, name)

@@ -147,7 +147,7 @@ func (s *Store) recover(db *badger.DB) (err error) {
 		s.last++
 	}
 	if s.last < returned && !s.options.acceptLoss {
-		return fmt.Errorf("%w: %d of %d commits are missing; %s, or accept the loss with WithAcceptLoss",
+		return fmt.Errorf("%w: %d of %d commits are missing; %s, or accept the loss with WithAcceptLoss (-accept-loss)",
 			ErrDamaged, returned-s.last, returned, advice)
 	}
 	w := s.newWriter(db, true)

@@ -7,6 +7,7 @@ import (
 	"encoding/hex"
 	"errors"
 	"fmt"
+	"math"
 	"slices"
 	"strings"
 	"unicode"
@@ -63,7 +64,7 @@ func Check(list []string) error {
 
 // weakness says why s is not a secret, or returns "". Whoever can reach a node can try guesses
 // without asking it again, so a secret must be random. No test can prove that. These recognise what
-// people type, and almost never refuse 128 random bits in hex or 192 in base64.
+// people type, and almost never refuse 128 random bits in hex or base32, or 192 in base64.
 func weakness(s string) string {
 	switch {
 	case s == "":
@@ -111,6 +112,9 @@ func hasWords(s string) bool {
 	}, func(word string) bool { return strings.Contains(lower, word) }) {
 		return true
 	}
+	if isBase32(s) {
+		return looksLikeLanguage(lower)
+	}
 	changes := 0
 	var last *unicode.RangeTable
 	for _, r := range s {
@@ -122,4 +126,33 @@ func hasWords(s string) bool {
 	}
 	isHex := strings.Trim(lower, "0123456789abcdef-") == ""
 	return changes < 2 || changes < 8 && !isHex
+}
+
+// isBase32 reports whether s has only the characters of base32, in one case. Only one in five of
+// them is a digit, so a random text of that kind seldom changes between letters and digits.
+func isBase32(s string) bool {
+	s = strings.TrimRight(s, "=")
+	isOneCase := s == strings.ToLower(s) || s == strings.ToUpper(s)
+	return isOneCase && strings.Trim(strings.ToLower(s), "abcdefghijklmnopqrstuvwxyz234567") == "" &&
+		strings.Trim(strings.ToLower(s), "abcdef234567") != ""
+}
+
+// looksLikeLanguage reports whether a text in base32 is far more likely to be words than random. It
+// adds up, for each character, by how much that is more frequent in words, as a logarithm.
+func looksLikeLanguage(lower string) bool {
+	const frequent, middling = "etaoinsrhl", "dcumpfgwyb"
+	score := 0.0
+	for _, r := range strings.TrimRight(lower, "=") {
+		switch {
+		case strings.ContainsRune(frequent, r):
+			score += math.Log(0.72 / (10.0 / 32))
+		case strings.ContainsRune(middling, r):
+			score += math.Log(0.23 / (10.0 / 32))
+		default:
+			score += math.Log(0.05 / (12.0 / 32))
+		}
+	}
+	// A random text reaches a score of x with a probability of at most e to the power of -x, and
+	// in fact far less often.
+	return score > 4
 }

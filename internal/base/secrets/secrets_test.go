@@ -1,6 +1,7 @@
 package secrets
 
 import (
+	"encoding/base32"
 	"encoding/base64"
 	"encoding/hex"
 	"math/rand/v2"
@@ -14,17 +15,20 @@ import (
 func TestWeakSecretsAreRefused(t *testing.T) {
 	good := New()
 	for secret, why := range map[string]string{
-		"":                                       "is empty",
-		"hunter2":                                "it has 7 characters, and needs 32",
-		good + "\n":                              "has a space",
-		good + "\u200b":                          "not printable ASCII",
-		strings.Repeat(good, 17):                 "more than 1024",
-		strings.Repeat("a", 64):                  "repetitions",
-		strings.Repeat("xK3mP9qL2v", 4):          "repetitions",
-		"0123456789abcdefghijklmnopqrstuv":       "sequences",
-		"correct-horse-battery-staple-2024":      "words",
-		"ThisIsTheSecretOfOurThreeNodes2024":     "words",
-		"31415926535897932384626433832795028841": "a number",
+		"":                                     "is empty",
+		"hunter2":                              "it has 7 characters, and needs 32",
+		good + "\n":                            "has a space",
+		good + "\u200b":                        "not printable ASCII",
+		strings.Repeat(good, 17):               "more than 1024",
+		strings.Repeat("a", 64):                "repetitions",
+		strings.Repeat("xK3mP9qL2v", 4):        "repetitions",
+		"0123456789abcdefghijklmnopqrstuv":     "sequences",
+		"correct-horse-battery-staple-2024":    "words",
+		"ThisIsTheSecretOfOurThreeNodes2024":   "words",
+		"correcthorsebatterystapleforthenodes": "words",
+		"THEQUICKBROWNFOXJUMPSOVERTHELAZYDOGINTHEMORNING": "words",
+		"ourthreenodesinfrankfurtneedalongkey27":          "words",
+		"31415926535897932384626433832795028841":          "a number",
 	} {
 		err := Check([]string{secret})
 		require.ErrorContains(t, err, why, secret)
@@ -46,6 +50,8 @@ func TestRandomSecretsAreAccepted(t *testing.T) {
 		require.NoError(t, Check([]string{
 			hex.EncodeToString(b), hex.EncodeToString(b[:16]),
 			base64.StdEncoding.EncodeToString(b), base64.URLEncoding.EncodeToString(b[:24]),
+			base32.StdEncoding.EncodeToString(b[:20]), base32.StdEncoding.EncodeToString(b),
+			strings.ToLower(base32.StdEncoding.EncodeToString(b[12:])),
 		}))
 	}
 }

@@ -132,7 +132,9 @@ var levelFeatures = map[int]string{
 	5: "tenants, presence, queued messages of QoS 0",
 	6: "full queues that refuse publishers on other nodes, quick failovers of large fleets",
 	7: "retained messages that go on after a failover, corrections of the clock, " +
-		"handlers of WithSubscription on several nodes",
+		"a program's subscriptions on several nodes",
+	8: "streams, limits and networks of users, subscriptions that stay suspended through a " +
+		"failover, one active member of a sticky group, taking back a shared store",
 }
 
 // pendingUpgrade returns a warning with the features that wait for nodes of an earlier release, or

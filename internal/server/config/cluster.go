@@ -33,7 +33,10 @@ func (l *Loaded) IsNode() bool {
 	return false
 }
 
-const noStoragePath = "the data of a node is in cluster.raft-dir"
+const (
+	noStoragePath = "the data of a node is in cluster.raft-dir"
+	noAcceptLoss  = "a node copies damaged data from the other nodes"
+)
 
 // chooseKind decides whether a program with Either is a node. Any key of a node makes it one, so
 // that a node whose name was forgotten is refused, and does not serve clients alone.
@@ -47,6 +50,10 @@ func (l *Loaded) chooseKind() {
 	if l.Program.Cluster && l.Given("storage-path") {
 		l.Dead = append(l.Dead, DeadKey{"storage-path", l.origins["storage-path"], noStoragePath})
 		l.StoragePath = ""
+	}
+	if l.AcceptLoss {
+		l.Dead = append(l.Dead, DeadKey{"accept-loss", l.origins["accept-loss"], noAcceptLoss})
+		l.AcceptLoss = false
 	}
 }
 

@@ -137,6 +137,7 @@ func (l *Loaded) readFile(env map[string]string) error {
 	case l.Program.Either: // see chooseKind
 	case l.Program.Cluster:
 		dead["storage-path"] = noStoragePath
+		dead["accept-loss"] = noAcceptLoss
 	default:
 		dead["cluster"] = "this program is a single broker"
 	}

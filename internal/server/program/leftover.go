@@ -11,7 +11,6 @@ import (
 
 	"github.com/shoalmq/shoal"
 	"github.com/shoalmq/shoal/storage/badger" //nolint:staticcheck // it must keep working
-	"github.com/shoalmq/shoal/storage/disk"
 )
 
 // A directory for data may hold what the program does not use with its present settings: the store
@@ -133,10 +132,7 @@ func (a *App) restoreStore(ctx context.Context, data func() ([]shoal.Option, err
 	}
 	_ = os.Remove(f.Name()) // so that a crash leaves nothing; Windows refuses it
 	defer func() { _ = errors.Join(f.Close(), os.Remove(f.Name())) }()
-	var store shoal.Storage = disk.Open(path)
-	if storeKind(path) == storeBadger {
-		store = badger.Open(path)
-	}
+	store := localStore(a.Loaded, storeKind(path), path)
 	err = a.withBroker(ctx, []shoal.Option{shoal.WithStorage(store)}, func(b *shoal.Broker) error {
 		_, err := b.Backup(ctx, f, shoal.BackupOptions{})
 		return err

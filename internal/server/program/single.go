@@ -26,6 +26,10 @@ func RunSingle(ctx context.Context, a *App) (err error) {
 	defer func() { err = errors.Join(err, remove()) }()
 	store, where := SingleStorage(a.Loaded, dir)
 	a.Greet(where)
+	if a.AcceptLoss {
+		a.Log.Warn("the store is opened even if data is missing; remove -accept-loss after this " +
+			"start, so that further damage is noticed")
+	}
 	if err := a.restore(ctx, func() ([]shoal.Option, error) {
 		store, _ := SingleStorage(a.Loaded, dir)
 		return []shoal.Option{shoal.WithStorage(store)}, nil

@@ -77,14 +77,25 @@ func singlePath(l *config.Loaded, dir string) string {
 func SingleStorage(l *config.Loaded, dir string) (store shoal.Storage, where string) {
 	path := singlePath(l, dir)
 	switch l.Storage {
-	case storeDisk:
-		return disk.Open(path), "disk, " + path
-	case storeBadger:
-		return badger.Open(path), "badger, " + path
+	case storeDisk, storeBadger:
+		return localStore(l, l.Storage, path), l.Storage + ", " + path
 	case storeRedis:
 		return redisStore(l)
 	}
 	return nil, "memory: sessions and retained messages are lost when the program ends"
+}
+
+// localStore returns a store of the kind storeDisk or storeBadger.
+func localStore(l *config.Loaded, kind, path string) shoal.Storage {
+	switch {
+	case kind == storeBadger && l.AcceptLoss:
+		return badger.Open(path, badger.WithAcceptLoss())
+	case kind == storeBadger:
+		return badger.Open(path)
+	case l.AcceptLoss:
+		return disk.Open(path, disk.WithAcceptLoss())
+	}
+	return disk.Open(path)
 }
 
 // ClusterStorage returns the store that the nodes of a cluster share, the directory of the node's

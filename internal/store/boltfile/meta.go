@@ -36,7 +36,7 @@ func checkPages(db *bbolt.DB, path string) error {
 	}
 	for i := range 2 {
 		if !wholeMeta(pages[i*size : (i+1)*size]) {
-			return fmt.Errorf("%w: page %d is damaged, and the last commit may be missing; %s, or accept the loss with WithAcceptLoss",
+			return fmt.Errorf("%w: page %d is damaged, and the last commit may be missing; %s, or accept the loss with WithAcceptLoss (-accept-loss)",
 				ErrDamaged, i, advice)
 		}
 	}

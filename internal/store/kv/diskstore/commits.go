@@ -114,8 +114,11 @@ func (d *database) verify(cfg *Config) error {
 			return left > 0
 		})
 	}
-	return fmt.Errorf("%w: %s; %s, or accept the loss with WithAcceptLoss", ErrDamaged, lost,
-		damageAdvice)
+	if cfg.Backlog { // a node of a cluster copies its data from the others
+		return fmt.Errorf("%w: %s", ErrDamaged, lost)
+	}
+	return fmt.Errorf("%w: %s; %s, or accept the loss with WithAcceptLoss (-accept-loss)",
+		ErrDamaged, lost, damageAdvice)
 }
 
 // resume makes the database that verify has checked ready for the next Commit.
