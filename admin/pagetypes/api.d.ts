@@ -191,8 +191,10 @@ declare namespace Api {
     attributes?: Record<string, string>;
     disabled?: boolean;
     groups?: string[];
+    limits?: UserLimits;
     mount_point?: string;
     name: string;
+    networks?: string[];
     rules?: string[];
     superuser?: boolean;
     tenant?: string;
@@ -321,8 +323,10 @@ declare namespace Api {
     attributes?: Record<string, string>;
     disabled?: boolean;
     groups?: string[];
+    limits?: UserLimits;
     mount_point?: string;
     name: string;
+    networks?: string[];
     password?: string;
     rules?: string[];
     superuser?: boolean;
@@ -626,8 +630,10 @@ declare namespace Api {
     attributes?: Record<string, string>;
     disabled?: boolean;
     groups?: string[];
+    limits?: UserLimits;
     mount_point?: string;
     name: string;
+    networks?: string[];
     rules?: string[];
     superuser?: boolean;
     tenant?: string;
@@ -1065,8 +1071,10 @@ declare namespace Api {
     attributes?: Record<string, string>;
     disabled?: boolean;
     groups?: string[];
+    limits?: UserLimits;
     mount_point?: string;
     name: string;
+    networks?: string[];
     rules?: string[];
     superuser?: boolean;
     tenant?: string;
@@ -1086,7 +1094,9 @@ declare namespace Api {
     summary: string;
   }
   interface UserGroup {
+    limits?: UserLimits;
     name: string;
+    networks?: string[];
     rules?: string[];
     version?: string;
   }
@@ -1099,6 +1109,13 @@ declare namespace Api {
     cursor?: string;
     limit?: number;
     search?: string;
+  }
+  interface UserLimits {
+    bytes_per_second?: number;
+    connections?: number;
+    messages_per_second?: number;
+    queued_bytes?: number;
+    queued_messages?: number;
   }
   interface UserPage {
     items: User[];
@@ -1135,8 +1152,10 @@ declare namespace Api {
     attributes?: Record<string, string>;
     disabled?: boolean;
     groups?: string[];
+    limits?: UserLimits;
     mount_point?: string;
     name: string;
+    networks?: string[];
     password?: string;
     rules?: string[];
     superuser?: boolean;

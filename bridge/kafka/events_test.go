@@ -9,6 +9,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/shoalmq/shoal"
 	"github.com/shoalmq/shoal/bridge/bridgetest"
 	"github.com/shoalmq/shoal/bridge/document"
 	"github.com/shoalmq/shoal/bridge/kafka"
@@ -107,4 +108,39 @@ func TestEvents(t *testing.T) {
 		"connected", "subscribed", "published", "unsubscribed",
 		"session-ended", "disconnected",
 	}, kinds)
+}
+
+func TestEventsOfDeliveries(t *testing.T) {
+	t.Parallel()
+	_, brokers := fake(t, "events")
+	f := open(t, brokers, "events")
+	b := bridgetest.Start(t, kafka.New(kafka.Config{
+		Brokers: brokers,
+		Events:  kafka.Events{Topic: "events", Filters: []string{"none"}, Deliveries: []string{"commands/+"}},
+	}))
+	c := connect(t, b, "dev", "ann")
+	c.Subscribe(1, "#")
+	for _, topic := range []string{"news", "commands/1"} {
+		c.Publish(1, topic, "m")
+		c.ExpectPublish(topic, "m")
+	}
+	c.Manual = true
+	for _, topic := range []string{"news", "commands/2"} {
+		require.NoError(t, b.Publish(t.Context(), shoal.Message{TopicName: topic, QoS: 1}))
+		c.NextPublish()
+	}
+	c.Disconnect()
+	var got []string
+	for _, r := range f.await(t, 5) {
+		var e document.Event
+		require.NoError(t, json.Unmarshal(r.Value, &e))
+		if e.Message != nil {
+			e.Topic = e.Message.Topic
+		}
+		got = append(got, strings.TrimSpace(e.Event+" "+e.Topic+" "+e.Reason))
+	}
+	require.ElementsMatch(t, []string{
+		"connected", "acknowledged commands/1", "dropped commands/2 session_ended", "session-ended",
+		"disconnected",
+	}, got)
 }

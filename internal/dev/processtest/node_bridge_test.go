@@ -16,8 +16,10 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/shoalmq/shoal/internal/testkit/longtest"
+	"github.com/shoalmq/shoal/internal/testkit/mqtttest"
 	"github.com/shoalmq/shoal/internal/testkit/programtest"
 	"github.com/shoalmq/shoal/internal/testkit/testservers"
+	"github.com/shoalmq/shoal/packets"
 )
 
 // comqtt's conf.yml works without changes, except for ports and addresses. It has its users and its
@@ -107,4 +109,29 @@ func startKafka(t *testing.T) string {
 	require.NoError(t, err)
 	t.Cleanup(fake.Close)
 	return fake.ListenAddrs()[0]
+}
+
+// A command is published on one node, and its devices are on the two others.
+func TestEventsOfDeliveriesOnThreeNodes(t *testing.T) {
+	t.Parallel()
+	url, await := receiver(t)
+	nodes, _ := startNodes(t, write(t, "shoal.yml", builtinConf("")+
+		`bridges: {receipts: {type: webhook, url: "`+url+`", all-tenants: true, delivery-filters: [commands/#]}}`))
+	login := func(node int, name string) *mqtttest.Client {
+		password := nodes[0].addUser(name, "--tenant", "acme", "--rule", "allow both #")
+		return nodes[node].login(name, password, func(p *packets.Connect) {
+			p.Properties.SessionExpiryInterval = packets.Some[uint32](3600)
+		})
+	}
+	backend, door, gate := login(0, "backend"), login(1, "door"), login(2, "gate")
+	door.Subscribe(1, "commands/door/#")
+	gate.Subscribe(1, "commands/gate/#")
+	gate.Disconnect()
+
+	backend.Publish(1, "commands/door/1", "open")
+	door.Receive()
+	await(`"acknowledged"`, `"ownId":"door"`, `"tenant":"acme"`, "commands/door/1", `"payload":"b3Blbg=="`)
+	backend.Publish(1, "commands/gate/2", "open")
+	nodes[0].ctl(0, "clients", "delete", "gate", "--tenant", "acme", "--yes")
+	await(`"dropped"`, `"ownId":"gate"`, "commands/gate/2", `"reason":"session_ended"`)
 }

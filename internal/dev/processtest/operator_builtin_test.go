@@ -171,6 +171,39 @@ func TestUsersWithShoalctl(t *testing.T) {
 	}
 }
 
+func TestLimitsOfUsersWithShoalctl(t *testing.T) {
+	t.Parallel()
+	nodes, restart := startNodes(t, withFirstUsers(t))
+	as := func(id string) func(*packets.Connect) { return func(p *packets.Connect) { p.ClientID = id } }
+	nodes[0].ctl(0, "users", "groups", "set", "few", "--connections", "2", "--queued-bytes", "1MiB")
+	nodes[1].ctl(0, "users", "groups", "set", "few", "--rule", "allow both #")
+	require.Contains(t, nodes[2].ctl(0, "users", "groups"), "connections=2 queued-bytes=1.0MiB")
+	password := nodes[0].addUser("ann", "--groups", "few", "--networks", "192.0.2.0/24")
+	nodes[1].refuses("ann", password)
+	nodes[1].Await(t, "none of the networks of its user")
+	for _, slip := range [][]string{{"--networks", ""}, {"--networks", "10.0.0.*"}, {"--connections", "0"}} {
+		require.Contains(t, nodes[0].ctl(2, append([]string{"users", "edit", "ann"}, slip...)...), slip[0][2:])
+	}
+	nodes[0].ctl(0, "users", "edit", "ann", "--networks", "192.0.2.0/24,127.0.0.1")
+	require.Contains(t, nodes[2].ctl(0, "users", "show", "ann"), "networks=192.0.2.0/24,127.0.0.1/32")
+
+	for _, n := range nodes {
+		n.Kill()
+	}
+	restart()
+	a := nodes[0].login("ann", password, as("a"))
+	nodes[1].login("ann", password, as("b"))
+	_, code := nodes[2].tryLogin("ann", password, as("c"))
+	require.Equal(t, packets.QuotaExceeded, code)
+	require.Contains(t, nodes[2].ctl(0, "users", "groups", "set", "few", "--connections", "default", "--dry-run"),
+		"2 would be disconnected")
+	nodes[2].ctl(0, "users", "groups", "set", "few", "--connections", "default")
+	a.ExpectDisconnect(packets.AdministrativeAction)
+	for i, n := range nodes {
+		n.login("ann", password, as(strconv.Itoa(i)))
+	}
+}
+
 func TestUsersOfASingleBroker(t *testing.T) {
 	t.Parallel()
 	conf := write(t, "shoal.yml", builtinConf(""))
@@ -222,6 +255,9 @@ func TestUsersWithTheDashboard(t *testing.T) {
 	b.click("button", "Add a user")
 	b.fill("name", "sensor")
 	b.fill("rules", "allow both plant/#")
+	b.click("dialog summary", "Networks and limits")
+	b.fill("networks", "127.0.0.0/8, 2001:db8::/32")
+	b.fill("queued_bytes", "2 MiB")
 	b.shoot("users-add")
 	b.click("dialog button[type=submit]", "Add")
 	b.see("dialog", "shown only this once")
@@ -239,6 +275,8 @@ func TestUsersWithTheDashboard(t *testing.T) {
 	b.see("dialog .notice", "Somebody else has changed")
 	b.click("dialog button", "Cancel")
 	b.see(".facts", "site = 7")
+	b.see(".facts", "Queued bytes: 2 MiB")
+	b.see(".facts", "127.0.0.0/8, 2001:db8::/32")
 	b.click(".heading button", "Edit")
 	b.fill("rules", "allow both plant/#\rdeny publish plant/3/#")
 	b.confirm("Save")
@@ -281,7 +319,10 @@ func importInThePage(b *browser, other *server) {
 	b.click("button", "Add a user group")
 	b.fill("name", "fleet")
 	b.fill("rules", "allow publish %{site}/%u")
+	b.click("dialog summary", "Networks and limits")
+	b.fill("connections", "1")
 	b.confirm("Add")
+	b.see("td", "Connections: 1")
 	b.click("button", "Edit the policy")
 	b.fill("rules", "allow subscribe news/#")
 	b.confirm("Save")

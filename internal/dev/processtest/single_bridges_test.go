@@ -199,3 +199,25 @@ func TestSpansOverGRPC(t *testing.T) {
 	require.Len(t, c.requests, 1)
 	require.Contains(t, <-c.requests, "traced/topic")
 }
+
+// The first bridge with delivery-filters needs a restart. After that, a reload can change it.
+func TestReloadOfDeliveryFilters(t *testing.T) {
+	t.Parallel()
+	url, await := receiver(t)
+	conf := func(filter string) string {
+		return anonymousListener + `bridges: {receipts: {type: webhook, url: "` + url + `", delivery-filters: [` + filter + `]}}`
+	}
+	s := newSite(t)
+	s.start(anonymousListener)
+	require.Contains(t, s.reload(conf("old")), "needs_restart=[bridges.receipts]")
+	s.Interrupt(t)
+
+	s.start(conf("old"))
+	require.Contains(t, s.reload(conf("new")), "applied=[bridges.receipts] needs_restart=[]")
+	c, _ := s.connect(0, login{id: "door"})
+	c.Subscribe(1, "new")
+	c.Publish(1, "new", "open")
+	c.Receive()
+	await(`"acknowledged"`, `"client":"door"`, `"topic":"new"`)
+	s.Interrupt(t)
+}

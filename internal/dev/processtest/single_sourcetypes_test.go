@@ -174,7 +174,8 @@ func loginBySCRAM(t *testing.T, c *mqtttest.Client, l login) *packets.ConnAck {
 func TestSCRAMSource(t *testing.T) {
 	t.Parallel()
 	s := newSite(t)
-	s.file("users.yml", "users: {ann: {password: '"+hashOf(t, "-hash-scram")+
+	hash := hashOf(t, "-hash-scram")
+	s.file("users.yml", "users: {ann: {password: '"+hash+
 		"', mount-point: m, rules: [{allow: both, topic: m/own}]}}")
 	s.start(`
 storage: memory
@@ -194,6 +195,25 @@ sources:
 	c := s.dial(0, ann)
 	require.True(t, loginBySCRAM(t, c, ann).SessionPresent)
 	mayOnly(t, c, "own", "other")
+
+	with := func(keys string) {
+		s.file("users.yml", "users: {ann: {password: '"+hash+"', mount-point: m, "+keys+"}}")
+	}
+	with("limits: {connections: 1}, superuser: true")
+	c.ExpectDisconnect(packets.AdministrativeAction)
+	c = s.dial(0, ann)
+	require.Equal(t, packets.Success, loginBySCRAM(t, c, ann).ReasonCode)
+	second := login{id: "d", user: "ann", password: "secret"}
+	require.Equal(t, packets.QuotaExceeded, loginBySCRAM(t, s.dial(0, second), second).ReasonCode)
+	with("limits: {connections: 1}, networks: 192.0.2.0/24")
+	c.ExpectDisconnect(packets.NotAuthorized)
+	require.Equal(t, packets.BadUserNameOrPassword, loginBySCRAM(t, s.dial(0, ann), ann).ReasonCode)
+
+	with("superuser: true")
+	require.Eventually(t, func() bool {
+		c = s.dial(0, ann)
+		return loginBySCRAM(t, c, ann).ReasonCode == packets.Success
+	}, wait, tick)
 	s.file("users.yml", "users: {}")
 	c.ExpectDisconnect(packets.NotAuthorized)
 	s.Interrupt(t)

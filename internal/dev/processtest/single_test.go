@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"net"
 	"os"
+	"path/filepath"
 	"strconv"
 	"strings"
 	"syscall"
@@ -44,6 +45,33 @@ func TestDataOutlivesARestart(t *testing.T) {
 	fresh := programtest.Connect(t, port, "fresh", false)
 	fresh.Subscribe(1, "kept")
 	require.True(t, fresh.ExpectPublish("kept", "retained").Retain)
+	p.Interrupt(t)
+}
+
+// The advice for a damaged store names a flag, with which the server starts.
+func TestAcceptLoss(t *testing.T) {
+	t.Parallel()
+	port, dir := programtest.FreePorts(t, 1)[0], t.TempDir()
+	args := []string{"-tcp", fmt.Sprint(":", port), "-data-dir", dir}
+	p := single.Start(t, args...)
+	p.Await(t, started)
+	programtest.Connect(t, port, "pub", false).PublishRetained(1, "kept", "retained")
+	p.Interrupt(t)
+	require.NoError(t, os.WriteFile(filepath.Join(dir, "mqtt.db", "COMMITS"), []byte("damaged"), 0o600))
+
+	p = single.Start(t, args...)
+	p.Await(t, "(-accept-loss)")
+	require.NotZero(t, p.Exit(t))
+	p = single.Start(t, append(args, "-accept-loss")...)
+	p.Await(t, "remove -accept-loss")
+	p.Await(t, started)
+	p.Interrupt(t)
+
+	p = single.Start(t, args...)
+	p.Await(t, started)
+	sub := programtest.Connect(t, port, "sub", false)
+	sub.Subscribe(1, "kept")
+	sub.ExpectPublish("kept", "retained")
 	p.Interrupt(t)
 }
 

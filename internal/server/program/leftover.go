@@ -10,7 +10,6 @@ import (
 	"path/filepath"
 
 	"github.com/shoalmq/shoal"
-	"github.com/shoalmq/shoal/storage/badger" //nolint:staticcheck // it must keep working
 )
 
 // A directory for data may hold what the program does not use with its present settings: the store

@@ -10,6 +10,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/shoalmq/shoal/internal/testkit/timelimit"
 	"github.com/shoalmq/shoal/packets"
 )
 
@@ -51,6 +52,9 @@ func (c *Client) Close() {
 	}
 }
 
+// limit returns the time limit of a call on this machine.
+func (c *Client) limit() time.Duration { return timelimit.Of(c.Timeout) }
+
 func (c *Client) fatalf(format string, args ...any) {
 	c.T.Helper()
 	c.T.Fatalf("%s (%v): %s", c.name, c.Version, fmt.Sprintf(format, args...))
@@ -77,7 +81,7 @@ func (c *Client) SendRaw(b []byte) {
 // TrySend sends bytes and returns the error, for tests in which the broker may have closed the
 // connection.
 func (c *Client) TrySend(b []byte) error {
-	if err := c.Conn.SetWriteDeadline(time.Now().Add(c.Timeout)); err != nil {
+	if err := c.Conn.SetWriteDeadline(time.Now().Add(c.limit())); err != nil {
 		return err
 	}
 	_, err := c.Conn.Write(b)
@@ -167,7 +171,7 @@ func (c *Client) Next() packets.Packet {
 	if len(c.stash) > 0 {
 		return c.nextPublish()
 	}
-	p, err := c.next(c.Timeout)
+	p, err := c.next(c.limit())
 	if err != nil {
 		c.fatalf("awaiting a packet: %v", err)
 	}
@@ -180,7 +184,7 @@ func (c *Client) TryNext() (packets.Packet, error) {
 	if len(c.stash) > 0 {
 		return c.nextPublish(), nil
 	}
-	p, err := c.next(c.Timeout)
+	p, err := c.next(c.limit())
 	if errors.Is(err, errNothing) {
 		return nil, nil
 	}
@@ -195,7 +199,7 @@ func (c *Client) Expect(t packets.Type) packets.Packet {
 		return c.nextPublish()
 	}
 	for {
-		p, err := c.next(c.Timeout)
+		p, err := c.next(c.limit())
 		if err != nil {
 			c.fatalf("awaiting %v: %v", t, err)
 		}
@@ -224,7 +228,7 @@ func (c *Client) nextPublish() *packets.Publish {
 		c.stash = c.stash[1:]
 		return p
 	}
-	p, err := c.next(c.Timeout)
+	p, err := c.next(c.limit())
 	if err != nil {
 		c.fatalf("awaiting PUBLISH: %v", err)
 	}
@@ -256,7 +260,7 @@ func shorten(s string) string {
 // ExpectClosed waits for the broker to close the connection. Nothing may come before that.
 func (c *Client) ExpectClosed() {
 	c.T.Helper()
-	p, err := c.Read(c.Timeout)
+	p, err := c.Read(c.limit())
 	switch {
 	case err == nil:
 		c.fatalf("awaiting the end, got %+v", p)

@@ -10,7 +10,14 @@ import (
 // ExpectBytes fails the test unless exactly these bytes are received next, within the time limit.
 func (c *Client) ExpectBytes(want ...byte) {
 	c.T.Helper()
-	c.readWhile(func() bool { return len(c.buf) < len(want) && bytes.HasPrefix(want, c.buf) }, want)
+	checked := 0 // each byte is compared once, since a large packet may come in many reads
+	c.readWhile(func() bool {
+		if len(c.buf) >= len(want) || !bytes.HasPrefix(want[checked:], c.buf[checked:]) {
+			return false
+		}
+		checked = len(c.buf)
+		return true
+	}, want)
 	n := min(len(c.buf), len(want))
 	if !bytes.Equal(c.buf[:n], want) {
 		c.fatalf("awaiting % x, got % x", first(want), first(c.buf))
@@ -30,7 +37,7 @@ func (c *Client) TakeBytes(n int) []byte {
 // readWhile reads more bytes as long as wanted returns true.
 func (c *Client) readWhile(wanted func() bool, awaiting []byte) {
 	c.T.Helper()
-	if err := c.Conn.SetReadDeadline(time.Now().Add(c.Timeout)); err != nil {
+	if err := c.Conn.SetReadDeadline(time.Now().Add(c.limit())); err != nil {
 		c.fatalf("awaiting bytes: %v", err)
 	}
 	b := make([]byte, 64<<10)

@@ -28,7 +28,7 @@ func (c *Client) NextPublish() *packets.Publish {
 	if len(c.stash) > 0 || !c.Manual {
 		return c.nextPublish()
 	}
-	p, err := c.readPastPubRel(c.Timeout)
+	p, err := c.readPastPubRel(c.limit())
 	pub, ok := p.(*packets.Publish)
 	if !ok {
 		c.fatalf("awaiting PUBLISH, got %+v, %v", p, err)
@@ -85,7 +85,7 @@ func (c *Client) ExpectNoMessage(d time.Duration) {
 func (c *Client) AwaitEnd() (d *packets.Disconnect) {
 	c.T.Helper()
 	for {
-		p, err := c.Read(c.Timeout)
+		p, err := c.Read(c.limit())
 		if errors.Is(err, errNothing) {
 			c.fatalf("awaiting the end: %v", err)
 		}

@@ -43,7 +43,7 @@ func (c *Client) DisconnectWith(p *packets.Disconnect) {
 	c.T.Helper()
 	c.Send(p)
 	for {
-		p, err := c.Read(c.Timeout)
+		p, err := c.Read(c.limit())
 		if err != nil && closed(err) {
 			break
 		}
@@ -186,7 +186,7 @@ func (c *Client) Connected() bool {
 	err := c.TrySend([]byte{byte(packets.TypePingReq) << 4, 0})
 	for err == nil {
 		var p packets.Packet
-		p, err = c.Read(c.Timeout)
+		p, err = c.Read(c.limit())
 		if err == nil && p.Type() == packets.TypePingResp {
 			return true
 		}
@@ -203,7 +203,7 @@ func (c *Client) TakenOver() bool {
 		c.fatalf("encode PINGREQ: %v", err)
 	}
 	_ = c.TrySend(b) // if the connection is closed, the following read returns an error
-	p, err := c.next(c.Timeout)
+	p, err := c.next(c.limit())
 	if err != nil {
 		c.fatalf("awaiting PINGRESP or DISCONNECT: %v", err)
 	}

@@ -11,6 +11,8 @@ import (
 	"time"
 
 	"github.com/stretchr/testify/require"
+
+	"github.com/shoalmq/shoal/internal/testkit/timelimit"
 )
 
 // Process is a running program.
@@ -83,7 +85,7 @@ func (p *Process) Lines() []string {
 // Await waits until the program has written a line that contains text.
 func (p *Process) Await(t testing.TB, text string) {
 	t.Helper()
-	timeout := time.After(30 * time.Second)
+	timeout := time.After(timelimit.Of(30 * time.Second))
 	for {
 		p.mu.Lock()
 		changed := p.changed
@@ -114,7 +116,7 @@ func (p *Process) Exit(t testing.TB) int {
 	t.Helper()
 	select {
 	case <-p.done:
-	case <-time.After(30 * time.Second):
+	case <-time.After(timelimit.Of(30 * time.Second)):
 		require.Fail(t, "the program did not end", strings.Join(p.Lines(), "\n"))
 	}
 	return p.cmd.ProcessState.ExitCode()

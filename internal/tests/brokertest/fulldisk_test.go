@@ -22,6 +22,8 @@ import (
 	"github.com/shoalmq/shoal/storage/disk"
 )
 
+const smallDiskMiB = 60
+
 // fullDisk is a broker on a small disk with absent clients, each of which has a topic.
 type fullDisk struct {
 	t        *testing.T
@@ -44,7 +46,7 @@ func onSmallDisks(t *testing.T, test func(f *fullDisk)) {
 			if name == "badger" {
 				longtest.Only(t, "badger takes seconds to give space back")
 			}
-			f := &fullDisk{t: t, disk: testservers.SmallDisk(t, 60), size: 20_000}
+			f := &fullDisk{t: t, disk: testservers.SmallDisk(t, smallDiskMiB), size: 20_000}
 			f.b = start(t, shoal.WithStorage(open(filepath.Join(f.disk.Dir, "db"))))
 			for i := range f.accepted {
 				subscribeAndLeave(t, f.b, fmt.Sprint("sub", i), 2, strconv.Itoa(i))
@@ -99,7 +101,7 @@ func (f *fullDisk) awaitRoom() {
 
 func (f *fullDisk) fill() {
 	for first := f.sent; f.publish(1, 2)+f.publish(20, 1) == 0; {
-		require.Less(f.t, (f.sent-first)*f.size, 60<<20)
+		require.Less(f.t, (f.sent-first)*f.size, smallDiskMiB<<20)
 	}
 }
 
@@ -156,8 +158,8 @@ func (f *fullDisk) problems() string {
 func (f *fullDisk) fillUntilReported(publish func()) {
 	problems := f.problems()
 	require.Empty(f.t, problems)
-	for end := time.Now().Add(time.Minute); problems == ""; problems = f.problems() {
-		require.True(f.t, time.Now().Before(end), "the status has no problem")
+	for first := f.sent; problems == ""; problems = f.problems() {
+		require.Less(f.t, (f.sent-first)*f.size, 10*smallDiskMiB<<20, "the status has no problem")
 		publish()
 	}
 	require.Contains(f.t, problems, "has no room")

@@ -1,0 +1,5 @@
+//go:build race
+
+package timelimit
+
+const defaultFactor = 4
