@@ -177,14 +177,16 @@ func (l *Limits) validate() error {
 	negative("UserProperties", int64(l.UserProperties))
 	// Only fields that the caller has set are compared with each other, since defaults are
 	// adapted.
-	atLeast := func(name string, v int64, other string, least int64) {
+	atLeast := func(name string, v int64, other string, least int64, keys string) {
 		if v > 0 && least > 0 && v < least {
-			errs = append(errs, fmt.Errorf("shoal: WithLimits: %s is %d, less than %s, which is %d and so can never be reached; raise the first or lower the second", name, v, other, least))
+			errs = append(errs, fmt.Errorf("shoal: WithLimits: %s is %d, less than %s, which is %d and so can never be reached; raise the first or lower the second%s", name, v, other, least, keys))
 		}
 	}
-	atLeast("QueuedBytes", int64(l.QueuedBytes), "MaximumPacketSize", int64(l.MaximumPacketSize))
-	atLeast("QueuedMessages", int64(l.QueuedMessages), "InFlight", int64(l.InFlight))
-	atLeast("QoS0Bytes", int64(l.QoS0Bytes), "OutboxBytes", int64(l.OutboxBytes))
+	atLeast("QueuedBytes", int64(l.QueuedBytes), "MaximumPacketSize", int64(l.MaximumPacketSize),
+		" (limits.queued-bytes and maximum-packet-size)")
+	atLeast("QueuedMessages", int64(l.QueuedMessages), "InFlight", int64(l.InFlight),
+		" (limits.queued-messages and in-flight)")
+	atLeast("QoS0Bytes", int64(l.QoS0Bytes), "OutboxBytes", int64(l.OutboxBytes), "")
 	return errors.Join(errs...)
 }
 
@@ -377,7 +379,7 @@ func (c *config) validateTotals() error {
 			c.backlogLimit))
 	}
 	if why := c.whyNoBacklogLimit(); c.backlogLimit > 0 && why != "" {
-		errs = append(errs, errors.New("shoal: WithBacklogLimit would have no effect: "+why))
+		errs = append(errs, errors.New("shoal: WithBacklogLimit (limits.backlog-bytes) would have no effect: "+why))
 	}
 	if c.backlogWindow < 0 {
 		errs = append(errs, fmt.Errorf("shoal: WithBacklogWindow: %d is negative; 0 is the default",
@@ -400,7 +402,8 @@ func (c *config) validateTotals() error {
 
 // whyNoBacklogLimit returns why the broker cannot limit its backlog, with the remedy, or "".
 func (c *config) whyNoBacklogLimit() string {
-	const inMemory = "; limit the queues in memory with TotalLimits.QueuedBytes instead"
+	const inMemory = "; limit the queues in memory with TotalLimits.QueuedBytes " +
+		"(limits.total.queued-bytes) instead"
 	_, shared := engineStorage(c.storage, c.logger).(kv.FencedStorage)
 	switch {
 	case len(c.cluster) == 0 && !isPaged(c.storage):

@@ -38,7 +38,7 @@ function userFields(u) {
   return [
     rulesField("Access rules", "rules", u.rules), input("User groups, with commas", { name: "groups", value: was.groups }),
     textarea("Attributes, one name=value on each line", "attributes", was.attributes, 2, ""),
-    input("Tenant", { name: "tenant", value: was.tenant }), input("Mount point", { name: "mount", value: was.mount }),
+    h("div", "pairs", input("Tenant", { name: "tenant", value: was.tenant }), input("Mount point", { name: "mount", value: was.mount })),
     checkbox("Superuser: may do everything", "superuser", u.superuser), userLimitFields(u),
   ];
 }

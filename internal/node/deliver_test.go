@@ -36,7 +36,7 @@ func TestReplayThatWasAddedMeanwhileIsSent(t *testing.T) {
 		return nil
 	}
 	replay("first")
-	n.b.Internals().Wg.Wait()
+	n.b.Internals().Wg.Await(context.Background())
 	require.True(t, asked)
 	require.True(t, s.Internals().IsQuiescent())
 }

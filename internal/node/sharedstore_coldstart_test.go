@@ -353,7 +353,7 @@ func TestNodeStartsWhileTheStoreIsUnavailable(t *testing.T) {
 		store.because(&net.OpError{Op: "dial", Err: errors.New("connection refused")})
 		defer func() {
 			n.cancel()
-			n.b.Internals().Wg.Wait()
+			n.b.Internals().Wg.Await(context.Background())
 			n.b.Internals().JournalEnd()
 			<-n.b.Internals().JournalDone
 		}()

@@ -68,7 +68,8 @@ func (f *InFlight) drain(ctx context.Context, phase uint32) error {
 	return nil
 }
 
-// PendingCount counts operations in progress.
+// PendingCount counts operations in progress. Unlike with a sync.WaitGroup, one may begin while
+// another goroutine waits.
 type PendingCount struct {
 	mu   sync.Mutex
 	n    int
@@ -80,6 +81,15 @@ func (c *PendingCount) Add() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.n++
+}
+
+// Go calls fn on a new goroutine, and counts it as an operation.
+func (c *PendingCount) Go(fn func()) {
+	c.Add()
+	go func() {
+		defer c.Done()
+		fn()
+	}()
 }
 
 // Done counts an operation that has ended.

@@ -133,7 +133,7 @@ type Broker struct {
 
 	life context.Context // ends when the broker has drained
 	kill context.CancelFunc
-	wg   sync.WaitGroup // the goroutines that Shutdown waits for
+	wg   syncx.PendingCount // the goroutines that Shutdown waits for
 	// journalEnd stops the journal, after everything that writes to it.
 	journalEnd  context.CancelFunc
 	journalDone chan struct{}

@@ -149,7 +149,7 @@ func (c *Conn) flushFor(batch *Batch) {
 		c.Flush()
 		return
 	}
-	c.b.wg.Add(1)
+	c.b.wg.Add()
 	if batch.conn != nil {
 		if p, ok := batch.conn.nc.(poll.Conn); ok {
 			p.Later((*laterFlush)(c))
@@ -184,7 +184,7 @@ func (c *Conn) isWrittenByMany(w recentWrite) bool {
 // startWriter starts a goroutine that writes the rest. The caller has set writing and holds no
 // lock.
 func (c *Conn) startWriter(batch *outbox.Batch) {
-	c.b.wg.Add(1)
+	c.b.wg.Add()
 	go func() {
 		defer c.b.wg.Done()
 		c.write(batch)

@@ -9,6 +9,7 @@ import (
 	"github.com/shoalmq/shoal/internal/base/ack"
 	"github.com/shoalmq/shoal/internal/base/outbox"
 	"github.com/shoalmq/shoal/internal/base/sorted"
+	"github.com/shoalmq/shoal/internal/base/syncx"
 	"github.com/shoalmq/shoal/internal/state/dedup"
 	"github.com/shoalmq/shoal/internal/state/fsm"
 	"github.com/shoalmq/shoal/internal/state/sequence"
@@ -149,7 +150,7 @@ type BrokerInternals struct {
 	Index             *topics.Index[target]
 	Journal           *journal
 	SetLife           func(context.Context)
-	Wg                *sync.WaitGroup
+	Wg                *syncx.PendingCount
 	JournalEnd        context.CancelFunc
 	JournalDone       chan struct{}
 	Publish           func(*Message, string, *core.Origin, func(packets.ReasonCode)) error

@@ -342,7 +342,7 @@ func (b *Broker) serveConn(c *Conn, foreign bool) {
 		return
 	}
 	b.conns[c] = struct{}{}
-	b.wg.Add(1)
+	b.wg.Add()
 	b.mu.Unlock()
 	if foreign && !c.rd.IsSocket() {
 		go func() {

@@ -115,7 +115,7 @@ func (b *Broker) drain(ctx context.Context) error {
 	done := make(chan struct{})
 	go func() {
 		b.stopBridges(context.WithoutCancel(ctx))
-		b.wg.Wait()
+		b.wg.Await(context.WithoutCancel(ctx))
 		b.closePoller()
 		b.sessions.stopWills()
 		b.wills.stop()

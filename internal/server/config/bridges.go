@@ -51,7 +51,7 @@ type KafkaBridge struct {
 	Spread          bool          `key:"spread" empty:"allowed" doc:"let all nodes send; the order is then kept per node"`
 	EventsTopic     string        `key:"events-topic" empty:"allowed" is:"name" doc:"topic in Kafka for the connections, subscriptions and sessions of clients, as JSON; to know who is online, use presence (default: none)"`
 	EventFilters    []string      `key:"event-filters" empty:"refused" doc:"filters for the subscriptions whose events are sent (default: all)"`
-	DeliveryFilters []string      `key:"delivery-filters" empty:"refused" doc:"topic filters of the messages for which the events acknowledged and dropped are sent (default: none)"`
+	DeliveryFilters []string      `key:"delivery-filters" empty:"literal" doc:"topic filters of the messages for which the events acknowledged and dropped are sent (default: none)"`
 	Out             []KafkaOut    `key:"out" doc:"which messages go to Kafka; they are sent at least once"`
 	AllTenants      bool          `key:"all-tenants" empty:"allowed" doc:"apply the filters of out, and delivery-filters, within each tenant too; the topics then begin with $shoal/tenant/NAME/"`
 	In              []KafkaIn     `key:"in" doc:"which records come from Kafka"`

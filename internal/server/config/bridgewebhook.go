@@ -17,7 +17,7 @@ type BridgeWebhook struct {
 	QoS             int      `key:"qos" empty:"allowed" default:"1" doc:"maximum QoS of the messages, 1 or 2"`
 	Events          []string `key:"events" empty:"allowed" is:"word" doc:"events that are sent: connected, disconnected, subscribed, unsubscribed, session-ended; to know who is online, use presence (default: none)"`
 	EventFilters    []string `key:"event-filters" empty:"refused" doc:"filters for the subscriptions whose events are sent (default: all)"`
-	DeliveryFilters []string `key:"delivery-filters" empty:"refused" doc:"topic filters of the messages for which the events acknowledged and dropped are sent (default: none)"`
+	DeliveryFilters []string `key:"delivery-filters" empty:"literal" doc:"topic filters of the messages for which the events acknowledged and dropped are sent (default: none)"`
 	Spread          bool     `key:"spread" empty:"allowed" doc:"let all nodes send; the order is then kept per node"`
 
 	Body        string `key:"body" empty:"allowed" is:"word" doc:"json (a batch of documents), lines (the payloads of a batch, one on each line) or payload (one in each request); with this key, a bridge that only message rules feed needs no filters (default: json)"`

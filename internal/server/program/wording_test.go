@@ -23,18 +23,18 @@ var (
 	goOption = regexp.MustCompile(`\{?\bWith[A-Z]\w+`)
 	// An error for a wrong argument begins with the name of its function. The server checks its
 	// keys itself, before it calls that.
-	wrongCall   = regexp.MustCompile(`^(shoal: |redis: |badger: |disk: )?(With|Set)[A-Z]\w+($|:| %)`)
+	wrongCall   = regexp.MustCompile(`^(shoal: |redis: |badger: |disk: )?(With|Set)[A-Z]\w+($|[:(]| %)`)
 	settingWord = regexp.MustCompile(`[(;] ?(-?[a-z][a-z0-9.-]*[a-z])|or ([a-z-]+): true`)
 )
 
 // onlyForPrograms has parts of the messages that the server cannot print, by the reason.
 var onlyForPrograms = map[string][]string{
-	"it has no subscriptions of its own":     {"see WithSharedStrategy", " (WithLimits)", "add WithStorage"},
-	"it registers all hooks that it creates": {"tenants.Manager", "to shoal.WithHook", "to WithHook in a value"},
-	"it always has one authenticator":        {"WithAnonymous"},
-	"it gives no node a store of its own":    {"remove WithStorage"},
-	"it refuses such keys itself":            {"it needs WithTLSConfig", "WithClusterName has an effect"},
-	"it does not wrap its cluster":           {"pass it to WithCluster directly"},
+	"it has no subscriptions of its own":                       {"see WithSharedStrategy", " (WithLimits)", "add WithStorage"},
+	"it registers all hooks that it creates":                   {"tenants.Manager", "to shoal.WithHook", "to WithHook in a value"},
+	"it always has one authenticator, and at most one cluster": {"WithAnonymous", "WithCluster given more"},
+	"it gives no node a store of its own":                      {"remove WithStorage"},
+	"it refuses such keys itself":                              {"it needs WithTLSConfig", "WithClusterName has an effect"},
+	"it does not wrap its cluster":                             {"pass it to WithCluster directly"},
 }
 
 // An operator of the server cannot call a function of Go. So a message that names an option must
