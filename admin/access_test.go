@@ -20,34 +20,36 @@ var wildcard = regexp.MustCompile(`{[^}]*}`)
 func elsewhere(r *http.Request) { r.RemoteAddr = "203.0.113.7:4711" }
 
 func TestEveryChangeNeedsTheRoleOperateAndIsLogged(t *testing.T) {
-	f := newFace(t, admin.Config{Broker: broker(t)})
-	changes := 0
-	for _, r := range f.h.Routes() {
-		line := wildcard.ReplaceAllString(r.Pattern, "x")
-		if strings.Contains(line, "/dashboard/") || line == "GET /api/v2/caller" {
-			continue
+	synctest.Test(t, func(t *testing.T) {
+		f := newFace(t, admin.Config{Broker: broker(t)})
+		changes := 0
+		for _, r := range f.h.Routes() {
+			line := wildcard.ReplaceAllString(r.Pattern, "x")
+			if strings.Contains(line, "/dashboard/") || line == "GET /api/v2/caller" {
+				continue
+			}
+			require.Contains(t, []int{401, 403}, f.send("", line, "{}", elsewhere).Code, line)
+			if strings.HasPrefix(line, "GET") && line != "GET /api/v2/backup" {
+				continue
+			}
+			changes++
+			require.Equal(t, http.StatusUnauthorized, f.send("", line, "{}").Code, "%s on loopback", line)
+			f.log.Reset()
+			require.Equal(t, http.StatusForbidden, f.send(reader, line, "{}").Code, line)
+			if line != "POST /api/v2/users/preview" { // it changes nothing
+				require.Contains(t, f.log.String(), "by=rita address=127.0.0.1:4711", line)
+			}
+			for _, foreign := range []func(*http.Request){
+				header("Sec-Fetch-Site", "cross-site"), header("Sec-Fetch-Site", "same-site"),
+				header("Origin", "http://localhost:3000"),
+			} {
+				w := f.send(operator, line, "{}", foreign)
+				require.Contains(t, w.Body.String(), "other sites", line)
+				require.Empty(t, w.Header().Get("Access-Control-Allow-Origin"))
+			}
 		}
-		require.Contains(t, []int{401, 403}, f.send("", line, "{}", elsewhere).Code, line)
-		if strings.HasPrefix(line, "GET") && line != "GET /api/v2/backup" {
-			continue
-		}
-		changes++
-		require.Equal(t, http.StatusUnauthorized, f.send("", line, "{}").Code, "%s on loopback", line)
-		f.log.Reset()
-		require.Equal(t, http.StatusForbidden, f.send(reader, line, "{}").Code, line)
-		if line != "POST /api/v2/users/preview" { // it changes nothing
-			require.Contains(t, f.log.String(), "by=rita address=127.0.0.1:4711", line)
-		}
-		for _, foreign := range []func(*http.Request){
-			header("Sec-Fetch-Site", "cross-site"), header("Sec-Fetch-Site", "same-site"),
-			header("Origin", "http://localhost:3000"),
-		} {
-			w := f.send(operator, line, "{}", foreign)
-			require.Contains(t, w.Body.String(), "other sites", line)
-			require.Empty(t, w.Header().Get("Access-Control-Allow-Origin"))
-		}
-	}
-	require.Greater(t, changes, 25)
+		require.Greater(t, changes, 25)
+	})
 }
 
 func TestPayloadsNeedCredentials(t *testing.T) {
@@ -152,37 +154,41 @@ func TestLogin(t *testing.T) {
 }
 
 func TestTokens(t *testing.T) {
-	f := newFace(t, admin.Config{Broker: broker(t), Token: "old", TokenFile: "/data/operator.token"})
-	require.JSONEq(t, `{"name":"token","role":"read","users":false}`,
-		f.send("old", "GET /api/v2/caller", "", elsewhere).Body.String())
-	require.Contains(t, f.send("", "GET /api/v2/caller", "").Body.String(), "/data/operator.token")
-	good := admin.Token{Name: "new", Role: admin.RoleRead, Secret: "0123456789abcdef"}
-	for want, tokens := range map[string][]admin.Token{
-		"no name":     {{Role: good.Role, Secret: good.Secret}},
-		"the role":    {{Name: "a", Role: "local", Secret: good.Secret}},
-		"at least 16": {{Name: "a", Role: good.Role}},
-		"the same":    {good, good},
-	} {
-		require.ErrorContains(t, f.h.SetTokens(tokens), want)
-	}
-	f.ok("GET /api/v2/bans", "")
-	require.NoError(t, f.h.SetTokens([]admin.Token{good}))
-	f.expect(http.StatusUnauthorized, "GET /api/v2/bans", "")
-	require.Equal(t, http.StatusOK, f.send(good.Secret, "GET /api/v2/bans", "").Code)
+	synctest.Test(t, func(t *testing.T) {
+		f := newFace(t, admin.Config{Broker: broker(t), Token: "old", TokenFile: "/data/operator.token"})
+		require.JSONEq(t, `{"name":"token","role":"read","users":false}`,
+			f.send("old", "GET /api/v2/caller", "", elsewhere).Body.String())
+		require.Contains(t, f.send("", "GET /api/v2/caller", "").Body.String(), "/data/operator.token")
+		good := admin.Token{Name: "new", Role: admin.RoleRead, Secret: "0123456789abcdef"}
+		for want, tokens := range map[string][]admin.Token{
+			"no name":     {{Role: good.Role, Secret: good.Secret}},
+			"the role":    {{Name: "a", Role: "local", Secret: good.Secret}},
+			"at least 16": {{Name: "a", Role: good.Role}},
+			"the same":    {good, good},
+		} {
+			require.ErrorContains(t, f.h.SetTokens(tokens), want)
+		}
+		f.ok("GET /api/v2/bans", "")
+		require.NoError(t, f.h.SetTokens([]admin.Token{good}))
+		f.expect(http.StatusUnauthorized, "GET /api/v2/bans", "")
+		require.Equal(t, http.StatusOK, f.send(good.Secret, "GET /api/v2/bans", "").Code)
+	})
 }
 
 func TestWrongCredentialsFromThisMachine(t *testing.T) {
-	for _, wrong := range []func(*http.Request){
-		bearer("wrong"), header("Authorization", "Token "+operator),
-		func(r *http.Request) { r.SetBasicAuth("ann", "guess") },
-	} {
-		f := newFace(t, admin.Config{Broker: broker(t)})
-		for path, want := range map[string]int{
-			"/api/v2/status": 401, "/api/v2/clients": 401, "/api/v2/caller": 401,
-			"/metrics": 200, "/api/v1/mqtt/stat/overall": 200, "/api/v1/mqtt/stat/online": 200,
+	synctest.Test(t, func(t *testing.T) {
+		for _, wrong := range []func(*http.Request){
+			bearer("wrong"), header("Authorization", "Token "+operator),
+			func(r *http.Request) { r.SetBasicAuth("ann", "guess") },
 		} {
-			require.Equal(t, want, f.send("", "GET "+path, "", wrong).Code, path)
-			require.Equal(t, http.StatusOK, f.send("", "GET "+path, "").Code, path)
+			f := newFace(t, admin.Config{Broker: broker(t)})
+			for path, want := range map[string]int{
+				"/api/v2/status": 401, "/api/v2/clients": 401, "/api/v2/caller": 401,
+				"/metrics": 200, "/api/v1/mqtt/stat/overall": 200, "/api/v1/mqtt/stat/online": 200,
+			} {
+				require.Equal(t, want, f.send("", "GET "+path, "", wrong).Code, path)
+				require.Equal(t, http.StatusOK, f.send("", "GET "+path, "").Code, path)
+			}
 		}
-	}
+	})
 }

@@ -11,6 +11,7 @@ import (
 	"net/http/httptest"
 	"strings"
 	"testing"
+	"testing/synctest"
 
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/prometheus/client_golang/prometheus/collectors"
@@ -193,16 +194,18 @@ func TestAllNodesAreAsked(t *testing.T) {
 }
 
 func TestPage(t *testing.T) {
-	b := broker(t)
-	f := newFace(t, admin.Config{Broker: b, Token: "sesame"})
-	for _, path := range []string{"/", "/page.css", "/page.js", "/uplot/LICENSE"} {
-		w := f.send("", "GET "+path, "")
-		require.Equal(t, http.StatusOK, w.Code, "the form to log in needs no credentials")
-		require.Contains(t, w.Header().Get("Content-Security-Policy"), "default-src 'none'")
-	}
-	require.Equal(t, "../#/clients", f.send("", "GET /dashboard/clients", "").Header().Get("Location"))
-	require.Equal(t, http.StatusNotFound,
-		newFace(t, admin.Config{Broker: b, NoPage: true}).send("", "GET /", "").Code)
+	synctest.Test(t, func(t *testing.T) {
+		b := broker(t)
+		f := newFace(t, admin.Config{Broker: b, Token: "sesame"})
+		for _, path := range []string{"/", "/page.css", "/page.js", "/uplot/LICENSE"} {
+			w := f.send("", "GET "+path, "")
+			require.Equal(t, http.StatusOK, w.Code, "the form to log in needs no credentials")
+			require.Contains(t, w.Header().Get("Content-Security-Policy"), "default-src 'none'")
+		}
+		require.Equal(t, "../#/clients", f.send("", "GET /dashboard/clients", "").Header().Get("Location"))
+		require.Equal(t, http.StatusNotFound,
+			newFace(t, admin.Config{Broker: b, NoPage: true}).send("", "GET /", "").Code)
+	})
 }
 
 func ExampleNew() {
@@ -223,25 +226,27 @@ func ExampleNew() {
 }
 
 func TestCollectorInTheRegistryOfAProgram(t *testing.T) {
-	b, err := shoal.New(shoal.WithAnonymous())
-	require.NoError(t, err)
-	collector, err := admin.NewCollector(b)
-	require.NoError(t, err)
-	registry := prometheus.NewRegistry()
-	registry.MustRegister(collector, collectors.NewGoCollector())
-	ready := func() float64 {
-		families, err := registry.Gather()
+	synctest.Test(t, func(t *testing.T) {
+		b, err := shoal.New(shoal.WithAnonymous())
 		require.NoError(t, err)
-		for _, f := range families {
-			if f.GetName() == "shoal_ready" {
-				return f.GetMetric()[0].GetGauge().GetValue()
+		collector, err := admin.NewCollector(b)
+		require.NoError(t, err)
+		registry := prometheus.NewRegistry()
+		registry.MustRegister(collector, collectors.NewGoCollector())
+		ready := func() float64 {
+			families, err := registry.Gather()
+			require.NoError(t, err)
+			for _, f := range families {
+				if f.GetName() == "shoal_ready" {
+					return f.GetMetric()[0].GetGauge().GetValue()
+				}
 			}
+			return -1
 		}
-		return -1
-	}
-	require.Zero(t, ready())
-	require.NoError(t, b.Start(t.Context()))
-	require.InDelta(t, 1, ready(), 0)
-	require.NoError(t, b.Shutdown(t.Context()))
-	require.Zero(t, ready())
+		require.Zero(t, ready())
+		require.NoError(t, b.Start(t.Context()))
+		require.InDelta(t, 1, ready(), 0)
+		require.NoError(t, b.Shutdown(t.Context()))
+		require.Zero(t, ready())
+	})
 }

@@ -321,42 +321,44 @@ func tryUsers(t *testing.T, s *scene) {
 }
 
 func TestMistakesAreNamed(t *testing.T) {
-	f := newFace(t, admin.Config{Broker: broker(t)})
-	for _, tc := range [][3]string{
-		{"GET /clients?serach=x", "", "serach"},
-		{"GET /clients?limit=-1", "", "limit"},
-		{"GET /clients?state=online", "", "connected"},
-		{"GET /clients?address=192.0.2.1:1883", "", "without a port"},
-		{"GET /clients?cursor=%21", "", "ursor"},
-		{"GET /clients?search=%zz", "", "percent-encode"},
-		{"GET /client", "", "client_id is missing"},
-		{"GET /explain?client_id=c&topic=a/%23", "", "wildcard"},
-		{"GET /explain?client_id=c&topic=a&qos=3", "", "qos"},
-		{"GET /trace", "", "a filter"},
-		{"GET /watch?filter=$share/g/a", "", "take messages away"},
-		{"GET /watch?filter=a&seconds=3601", "", "at most 3600"},
-		{"DELETE /retained", "", "filter is missing"},
-		{"DELETE /retained?filter=a&filter=%23", "", "give it once"},
-		{"DELETE /retained?filter=a/%23/b", "", "#"},
-		{"DELETE /bans", "", "exactly one"},
-		{"POST /bans", `{"user":"a","client_id":"b"}`, "exactly one"},
-		{"POST /bans", `{"user":"a","seconds":-1}`, "seconds"},
-		{"POST /publish", "", "empty"},
-		{"POST /publish?topic=a", "{}", "not in the query"},
-		{"POST /publish", `{"topic":"a"}{}`, "continues"},
-		{"POST /publish", `{"topic":"a","retian":true}`, "retian"},
-		{"POST /publish", `{"topic":"a/+"}`, "topic"},
-		{"POST /publish", `{"topic":"a","qos":3}`, "qos"},
-		{"POST /publish", `{"topic":"a","payload":"a","payload_base64":"YQ=="}`, "not both"},
-		{"POST /publish", `{"topic":"a","response_topic":"a/#"}`, "response_topic"},
-		{"POST /publish", `{"topic":"a","user_properties":[{"name":"\u0000"}]}`, "U+0000"},
-		{"POST /bans", `{"user":"a","reason":"\u0000"}`, "U+0000"},
-		{"POST /client/disconnect", `{"client_id":"c","reason_code":1}`, "0x"},
-	} {
-		f.expect(http.StatusBadRequest, strings.Replace(tc[0], " ", " /api/v2", 1), tc[1], tc[2])
-	}
-	f.expect(http.StatusRequestEntityTooLarge, "POST /api/v2/publish",
-		`{"topic":"a","payload":"`+strings.Repeat("x", 1<<20)+`"}`)
+	synctest.Test(t, func(t *testing.T) {
+		f := newFace(t, admin.Config{Broker: broker(t)})
+		for _, tc := range [][3]string{
+			{"GET /clients?serach=x", "", "serach"},
+			{"GET /clients?limit=-1", "", "limit"},
+			{"GET /clients?state=online", "", "connected"},
+			{"GET /clients?address=192.0.2.1:1883", "", "without a port"},
+			{"GET /clients?cursor=%21", "", "ursor"},
+			{"GET /clients?search=%zz", "", "percent-encode"},
+			{"GET /client", "", "client_id is missing"},
+			{"GET /explain?client_id=c&topic=a/%23", "", "wildcard"},
+			{"GET /explain?client_id=c&topic=a&qos=3", "", "qos"},
+			{"GET /trace", "", "a filter"},
+			{"GET /watch?filter=$share/g/a", "", "take messages away"},
+			{"GET /watch?filter=a&seconds=3601", "", "at most 3600"},
+			{"DELETE /retained", "", "filter is missing"},
+			{"DELETE /retained?filter=a&filter=%23", "", "give it once"},
+			{"DELETE /retained?filter=a/%23/b", "", "#"},
+			{"DELETE /bans", "", "exactly one"},
+			{"POST /bans", `{"user":"a","client_id":"b"}`, "exactly one"},
+			{"POST /bans", `{"user":"a","seconds":-1}`, "seconds"},
+			{"POST /publish", "", "empty"},
+			{"POST /publish?topic=a", "{}", "not in the query"},
+			{"POST /publish", `{"topic":"a"}{}`, "continues"},
+			{"POST /publish", `{"topic":"a","retian":true}`, "retian"},
+			{"POST /publish", `{"topic":"a/+"}`, "topic"},
+			{"POST /publish", `{"topic":"a","qos":3}`, "qos"},
+			{"POST /publish", `{"topic":"a","payload":"a","payload_base64":"YQ=="}`, "not both"},
+			{"POST /publish", `{"topic":"a","response_topic":"a/#"}`, "response_topic"},
+			{"POST /publish", `{"topic":"a","user_properties":[{"name":"\u0000"}]}`, "U+0000"},
+			{"POST /bans", `{"user":"a","reason":"\u0000"}`, "U+0000"},
+			{"POST /client/disconnect", `{"client_id":"c","reason_code":1}`, "0x"},
+		} {
+			f.expect(http.StatusBadRequest, strings.Replace(tc[0], " ", " /api/v2", 1), tc[1], tc[2])
+		}
+		f.expect(http.StatusRequestEntityTooLarge, "POST /api/v2/publish",
+			`{"topic":"a","payload":"`+strings.Repeat("x", 1<<20)+`"}`)
+	})
 }
 
 func TestPayloadThatIsCutWithinACharacter(t *testing.T) {

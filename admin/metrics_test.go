@@ -7,6 +7,7 @@ import (
 	"regexp"
 	"strings"
 	"testing"
+	"testing/synctest"
 
 	"github.com/stretchr/testify/require"
 
@@ -15,44 +16,48 @@ import (
 )
 
 func TestDropsThatRaiseAnAlertBeginAtZero(t *testing.T) {
-	alerts, err := os.ReadFile("../examples/deploy/monitoring/alerts.yml")
-	require.NoError(t, err)
-	rules := regexp.MustCompile(`shoal_messages_dropped_total{reason=~?"(.*?)"`).
-		FindAllStringSubmatch(string(alerts), -1)
-	require.NotEmpty(t, rules)
-	b := broker(t)
-	f := newFace(t, admin.Config{Broker: b})
-	for _, rule := range rules {
-		for reason := range strings.SplitSeq(rule[1], "|") {
-			f.ok("GET /metrics", "", `shoal_messages_dropped_total{reason="`+reason+`"} 0`)
+	synctest.Test(t, func(t *testing.T) {
+		alerts, err := os.ReadFile("../examples/deploy/monitoring/alerts.yml")
+		require.NoError(t, err)
+		rules := regexp.MustCompile(`shoal_messages_dropped_total{reason=~?"(.*?)"`).
+			FindAllStringSubmatch(string(alerts), -1)
+		require.NotEmpty(t, rules)
+		b := broker(t)
+		f := newFace(t, admin.Config{Broker: b})
+		for _, rule := range rules {
+			for reason := range strings.SplitSeq(rule[1], "|") {
+				f.ok("GET /metrics", "", `shoal_messages_dropped_total{reason="`+reason+`"} 0`)
+			}
 		}
-	}
-	require.Empty(t, b.Metrics().Dropped)
+		require.Empty(t, b.Metrics().Dropped)
+	})
 }
 
 func TestMetricsOfSubscriptions(t *testing.T) {
-	hangs := make(chan struct{})
-	failed := false
-	b, err := shoal.New(shoal.WithAnonymous(), shoal.WithSubscription("new", []string{"t"}, func(context.Context, shoal.Message) error {
-		if !failed {
-			failed = true
-			return errors.New("no database")
-		}
-		close(hangs)
-		<-t.Context().Done()
-		return nil
-	}))
-	require.NoError(t, err)
-	require.NoError(t, b.Start(t.Context()))
-	t.Cleanup(func() { require.NoError(t, b.Shutdown(context.Background())) })
-	old, err := b.Subscribe(t.Context(), []string{"t"}, shoal.SubscribeOptions{Name: "old", QoS: 1})
-	require.NoError(t, err)
-	require.NoError(t, old.Close())
-	require.NoError(t, b.Publish(t.Context(), shoal.Message{TopicName: "t", QoS: 1}))
-	<-hangs
-	f := newFace(t, admin.Config{Broker: b})
-	f.ok("GET /metrics", "", `shoal_subscription_queued{subscription="old"} 1`)
-	f.ok("GET /metrics", "", `shoal_subscription_oldest_age_seconds{subscription="old"}`)
-	f.ok("GET /metrics", "", `shoal_subscription_handler_failures_total{subscription="new"} 1`)
-	f.ok("GET /metrics", "", `shoal_subscription_handler_running_seconds{subscription="new"}`)
+	synctest.Test(t, func(t *testing.T) {
+		hangs := make(chan struct{})
+		failed := false
+		b, err := shoal.New(shoal.WithAnonymous(), shoal.WithSubscription("new", []string{"t"}, func(context.Context, shoal.Message) error {
+			if !failed {
+				failed = true
+				return errors.New("no database")
+			}
+			close(hangs)
+			<-t.Context().Done()
+			return nil
+		}))
+		require.NoError(t, err)
+		require.NoError(t, b.Start(t.Context()))
+		t.Cleanup(func() { require.NoError(t, b.Shutdown(context.Background())) })
+		old, err := b.Subscribe(t.Context(), []string{"t"}, shoal.SubscribeOptions{Name: "old", QoS: 1})
+		require.NoError(t, err)
+		require.NoError(t, old.Close())
+		require.NoError(t, b.Publish(t.Context(), shoal.Message{TopicName: "t", QoS: 1}))
+		<-hangs
+		f := newFace(t, admin.Config{Broker: b})
+		f.ok("GET /metrics", "", `shoal_subscription_queued{subscription="old"} 1`)
+		f.ok("GET /metrics", "", `shoal_subscription_oldest_age_seconds{subscription="old"}`)
+		f.ok("GET /metrics", "", `shoal_subscription_handler_failures_total{subscription="new"} 1`)
+		f.ok("GET /metrics", "", `shoal_subscription_handler_running_seconds{subscription="new"}`)
+	})
 }

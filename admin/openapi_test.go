@@ -13,6 +13,7 @@ import (
 	"strings"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/getkin/kin-openapi/openapi3"
@@ -255,19 +256,21 @@ func routes(t *testing.T) []admin.Route {
 }
 
 func TestGeneratedFilesAreCurrent(t *testing.T) {
-	all := routes(t)
-	doc, err := json.MarshalIndent(document(all), "", " ")
-	require.NoError(t, err)
-	for path, want := range map[string]string{
-		"openapi.json": string(doc) + "\n", "pagetypes/api.d.ts": declarations(all),
-	} {
-		if os.Getenv("UPDATE") != "" {
-			require.NoError(t, os.WriteFile(path, []byte(want), 0o600))
-		}
-		got, err := os.ReadFile(path) //nolint:gosec // of this package
+	synctest.Test(t, func(t *testing.T) {
+		all := routes(t)
+		doc, err := json.MarshalIndent(document(all), "", " ")
 		require.NoError(t, err)
-		require.True(t, want == string(got), "%s is outdated: UPDATE=1 go test ./admin", path) //nolint:testifylint // too long for a diff
-	}
+		for path, want := range map[string]string{
+			"openapi.json": string(doc) + "\n", "pagetypes/api.d.ts": declarations(all),
+		} {
+			if os.Getenv("UPDATE") != "" {
+				require.NoError(t, os.WriteFile(path, []byte(want), 0o600))
+			}
+			got, err := os.ReadFile(path) //nolint:gosec // of this package
+			require.NoError(t, err)
+			require.True(t, want == string(got), "%s is outdated: UPDATE=1 go test ./admin", path) //nolint:testifylint // too long for a diff
+		}
+	})
 }
 
 var spec = sync.OnceValues(func() (*openapi3.T, error) {

@@ -189,23 +189,25 @@ DELETE /api/v2/node/drain?node=SELF`
 func linesOf(text string) []string { return strings.Split(strings.TrimSpace(text), "\n") }
 
 func TestEveryMethodAndRouteIsListed(t *testing.T) {
-	var methods []string
-	for prefix, v := range map[string]any{"": new(shoal.Broker), "Table.": new(shoal.Table)} {
-		for method := range reflect.TypeOf(v).Methods() {
-			methods = append(methods, prefix+method.Name)
+	synctest.Test(t, func(t *testing.T) {
+		var methods []string
+		for prefix, v := range map[string]any{"": new(shoal.Broker), "Table.": new(shoal.Table)} {
+			for method := range reflect.TypeOf(v).Methods() {
+				methods = append(methods, prefix+method.Name)
+			}
 		}
-	}
-	require.ElementsMatch(t, methods, slices.Concat(servingMethods, localMethods))
+		require.ElementsMatch(t, methods, slices.Concat(servingMethods, localMethods))
 
-	f := newFace(t, admin.Config{Broker: broker(t)})
-	listed := make(map[string]bool)
-	for _, line := range linesOf(servingRoutes + localRoutes) {
-		_, pattern := f.patterns.Handler(requestOf(t.Context(), line))
-		listed[pattern] = true
-	}
-	for _, r := range f.h.Routes() {
-		assert.True(t, listed[r.Pattern], "%s is not listed", r.Pattern)
-	}
+		f := newFace(t, admin.Config{Broker: broker(t)})
+		listed := make(map[string]bool)
+		for _, line := range linesOf(servingRoutes + localRoutes) {
+			_, pattern := f.patterns.Handler(requestOf(t.Context(), line))
+			listed[pattern] = true
+		}
+		for _, r := range f.h.Routes() {
+			assert.True(t, listed[r.Pattern], "%s is not listed", r.Pattern)
+		}
+	})
 }
 
 func TestLocalMethodsAndRoutesAreDocumented(t *testing.T) {

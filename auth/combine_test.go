@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/stretchr/testify/require"
@@ -239,47 +240,49 @@ func TestAuthorize(t *testing.T) {
 
 // TestInterfaces checks that a combination has the interfaces of its members, and no others.
 func TestInterfaces(t *testing.T) {
-	plain := know("one")
-	guarded := guard(know("two"))
-	examined := &exam{guards: *guarded, methods: []string{"m", "n"}}
-	onlyExam := struct {
-		shoal.Authenticator
-		shoal.EnhancedAuthenticator
-	}{plain, examined}
-	for _, tc := range []struct {
-		members              []shoal.Authenticator
-		authorizer, enhanced bool
-	}{
-		{[]shoal.Authenticator{plain, plain}, false, false},
-		{[]shoal.Authenticator{plain, guarded}, true, false},
-		{[]shoal.Authenticator{onlyExam, plain}, false, true},
-		{[]shoal.Authenticator{onlyExam, guarded}, true, true},
-		{[]shoal.Authenticator{examined, plain}, true, true},
-	} {
-		for _, a := range []shoal.Authenticator{
-			auth.First(tc.members...), auth.All(tc.members...),
-			auth.All(auth.First(tc.members...), plain),
+	synctest.Test(t, func(t *testing.T) {
+		plain := know("one")
+		guarded := guard(know("two"))
+		examined := &exam{guards: *guarded, methods: []string{"m", "n"}}
+		onlyExam := struct {
+			shoal.Authenticator
+			shoal.EnhancedAuthenticator
+		}{plain, examined}
+		for _, tc := range []struct {
+			members              []shoal.Authenticator
+			authorizer, enhanced bool
+		}{
+			{[]shoal.Authenticator{plain, plain}, false, false},
+			{[]shoal.Authenticator{plain, guarded}, true, false},
+			{[]shoal.Authenticator{onlyExam, plain}, false, true},
+			{[]shoal.Authenticator{onlyExam, guarded}, true, true},
+			{[]shoal.Authenticator{examined, plain}, true, true},
 		} {
-			_, ok := a.(shoal.Authorizer)
-			require.Equal(t, tc.authorizer, ok)
-			var methods []string
-			if tc.enhanced {
-				methods = []string{"m", "n"}
+			for _, a := range []shoal.Authenticator{
+				auth.First(tc.members...), auth.All(tc.members...),
+				auth.All(auth.First(tc.members...), plain),
+			} {
+				_, ok := a.(shoal.Authorizer)
+				require.Equal(t, tc.authorizer, ok)
+				var methods []string
+				if tc.enhanced {
+					methods = []string{"m", "n"}
+				}
+				require.Equal(t, methods, a.(shoal.EnhancedAuthenticator).AuthenticationMethods())
 			}
-			require.Equal(t, methods, a.(shoal.EnhancedAuthenticator).AuthenticationMethods())
 		}
-	}
-	other := &exam{methods: []string{"n", "o"}}
-	require.Equal(t, []string{"m", "n", "o"}, auth.First(examined,
-		other).(shoal.EnhancedAuthenticator).AuthenticationMethods())
-	for _, a := range []shoal.Authenticator{
-		auth.First(), auth.All(), auth.First(plain, nil),
-		auth.All(nil, plain), auth.Authorized(nil, guarded), auth.Authorized(plain, nil),
-	} {
-		require.Nil(t, a)
-		_, err := shoal.New(shoal.WithAuthenticator(a))
-		require.ErrorContains(t, err, "WithAuthenticator: nil")
-	}
+		other := &exam{methods: []string{"n", "o"}}
+		require.Equal(t, []string{"m", "n", "o"}, auth.First(examined,
+			other).(shoal.EnhancedAuthenticator).AuthenticationMethods())
+		for _, a := range []shoal.Authenticator{
+			auth.First(), auth.All(), auth.First(plain, nil),
+			auth.All(nil, plain), auth.Authorized(nil, guarded), auth.Authorized(plain, nil),
+		} {
+			require.Nil(t, a)
+			_, err := shoal.New(shoal.WithAuthenticator(a))
+			require.ErrorContains(t, err, "WithAuthenticator: nil")
+		}
+	})
 }
 
 // reviewed is a member whose Review depends on the name.

@@ -88,36 +88,38 @@ func TestWrongQueries(t *testing.T) {
 }
 
 func TestWrongConfigs(t *testing.T) {
-	one := func(change func(*streams.Stream)) streams.Config {
-		s := readings
-		change(&s)
-		return streams.Config{Streams: []streams.Stream{s}}
-	}
-	for want, cfg := range map[string]streams.Config{
-		"declare a stream":           {},
-		"must not be negative":       {Streams: []streams.Stream{readings}, MaxReaders: -1},
-		"another stream":             {Streams: []streams.Stream{readings, readings}},
-		"1 to 64 letters":            one(func(s *streams.Stream) { s.Name = "a/b" }),
-		"needs a filter":             one(func(s *streams.Stream) { s.Filters = nil }),
-		`the filter "a/#/b"`:         one(func(s *streams.Stream) { s.Filters = []string{"a/#/b"} }),
-		"must not begin with $share": one(func(s *streams.Stream) { s.Filters = []string{"$share/g/a"} }),
-		"must not begin with $shoal": one(func(s *streams.Stream) { s.Filters = []string{"$shoal/#"} }),
-		"age is 48ns":                one(func(s *streams.Stream) { s.MaxAge = 48 }),
-		"size is -1":                 one(func(s *streams.Stream) { s.MaxBytes = -1 }),
-	} {
-		_, err := streams.New(cfg)
-		require.ErrorContains(t, err, want)
-	}
-	history, err := streams.New(one(func(*streams.Stream) {}))
-	require.NoError(t, err)
-	_, err = history.Describe(t.Context(), "readings", "")
-	require.ErrorContains(t, err, "shoal.WithHook")
-	_, err = shoal.New(shoal.WithAnonymous(), shoal.WithHook(history))
-	require.NoError(t, err)
-	_, err = history.Describe(t.Context(), "readings", "")
-	require.ErrorIs(t, err, shoal.ErrNotStarted)
-	_, err = shoal.New(shoal.WithAnonymous(), shoal.WithHook(history))
-	require.ErrorContains(t, err, "another broker")
+	synctest.Test(t, func(t *testing.T) {
+		one := func(change func(*streams.Stream)) streams.Config {
+			s := readings
+			change(&s)
+			return streams.Config{Streams: []streams.Stream{s}}
+		}
+		for want, cfg := range map[string]streams.Config{
+			"declare a stream":           {},
+			"must not be negative":       {Streams: []streams.Stream{readings}, MaxReaders: -1},
+			"another stream":             {Streams: []streams.Stream{readings, readings}},
+			"1 to 64 letters":            one(func(s *streams.Stream) { s.Name = "a/b" }),
+			"needs a filter":             one(func(s *streams.Stream) { s.Filters = nil }),
+			`the filter "a/#/b"`:         one(func(s *streams.Stream) { s.Filters = []string{"a/#/b"} }),
+			"must not begin with $share": one(func(s *streams.Stream) { s.Filters = []string{"$share/g/a"} }),
+			"must not begin with $shoal": one(func(s *streams.Stream) { s.Filters = []string{"$shoal/#"} }),
+			"age is 48ns":                one(func(s *streams.Stream) { s.MaxAge = 48 }),
+			"size is -1":                 one(func(s *streams.Stream) { s.MaxBytes = -1 }),
+		} {
+			_, err := streams.New(cfg)
+			require.ErrorContains(t, err, want)
+		}
+		history, err := streams.New(one(func(*streams.Stream) {}))
+		require.NoError(t, err)
+		_, err = history.Describe(t.Context(), "readings", "")
+		require.ErrorContains(t, err, "shoal.WithHook")
+		_, err = shoal.New(shoal.WithAnonymous(), shoal.WithHook(history))
+		require.NoError(t, err)
+		_, err = history.Describe(t.Context(), "readings", "")
+		require.ErrorIs(t, err, shoal.ErrNotStarted)
+		_, err = shoal.New(shoal.WithAnonymous(), shoal.WithHook(history))
+		require.ErrorContains(t, err, "another broker")
+	})
 }
 
 // Random queries get from the index what a search through all messages finds.

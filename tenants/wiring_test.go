@@ -104,20 +104,22 @@ func TestLifeOfAService(t *testing.T) {
 }
 
 func TestMistakesInOptions(t *testing.T) {
-	run := func(context.Context, *shoal.Broker, func(error)) error { return nil }
-	handle := func(context.Context, shoal.Message) error { return nil }
-	for says, option := range map[string]shoal.Option{
-		"option 2 of 2 is nil": nil,
-		"Run is nil":           shoal.WithService(shoal.Service{Name: "s"}),
-		`Name ""`:              shoal.WithService(shoal.Service{Run: run}),
-		"Once or HoldClients":  shoal.WithService(shoal.Service{Name: "s", Run: run, Once: true, HoldClients: true}),
-		"twice":                shoal.WithService(shoal.Service{Name: "s", Run: run}, shoal.Service{Name: "s", Run: run}),
-		"needs a filter":       shoal.WithSubscription("s", nil, handle),
-		"a/#/b":                shoal.WithSubscription("s", []string{"a/#/b"}, handle),
-	} {
-		_, err := shoal.New(shoal.WithAnonymous(), option)
-		require.ErrorContains(t, err, says)
-	}
+	synctest.Test(t, func(t *testing.T) {
+		run := func(context.Context, *shoal.Broker, func(error)) error { return nil }
+		handle := func(context.Context, shoal.Message) error { return nil }
+		for says, option := range map[string]shoal.Option{
+			"option 2 of 2 is nil": nil,
+			"Run is nil":           shoal.WithService(shoal.Service{Name: "s"}),
+			`Name ""`:              shoal.WithService(shoal.Service{Run: run}),
+			"Once or HoldClients":  shoal.WithService(shoal.Service{Name: "s", Run: run, Once: true, HoldClients: true}),
+			"twice":                shoal.WithService(shoal.Service{Name: "s", Run: run}, shoal.Service{Name: "s", Run: run}),
+			"needs a filter":       shoal.WithSubscription("s", nil, handle),
+			"a/#/b":                shoal.WithSubscription("s", []string{"a/#/b"}, handle),
+		} {
+			_, err := shoal.New(shoal.WithAnonymous(), option)
+			require.ErrorContains(t, err, says)
+		}
+	})
 }
 
 func TestServiceRunsOnceForTheCluster(t *testing.T) {

@@ -132,74 +132,78 @@ func TestLimitsOfAUser(t *testing.T) {
 }
 
 func TestLimitsInFiles(t *testing.T) {
-	r := start(t, builtin.Config{})
-	all := builtin.Limits{Connections: 1, MessagesPerSecond: 2, BytesPerSecond: 3000, QueuedMessages: 4, QueuedBytes: 1 << 20}
-	r.mustImport(builtin.ImportOptions{}, "name,password,networks,Connections,messages per second,bytes_per_second,queued-messages,queued_bytes\n"+
-		"ann,pw,\"192.0.2.9/24, 2001:db8::1\",1,2,3kB,4,1MiB\nbob,pw,,7\ncy,pw\n")
-	ann, err := r.Get(t.Context(), "ann")
-	require.NoError(t, err)
-	require.Equal(t, all, ann.Limits)
-	require.Equal(t, networks("192.0.2.0/24", "2001:db8::1/128"), ann.Networks)
-	for _, format := range []builtin.Format{builtin.YAML, builtin.CSV} {
-		other := start(t, builtin.Config{})
-		other.mustImport(builtin.ImportOptions{}, r.export(format, true))
-		copied, err := other.Get(t.Context(), "ann")
+	synctest.Test(t, func(t *testing.T) {
+		r := start(t, builtin.Config{})
+		all := builtin.Limits{Connections: 1, MessagesPerSecond: 2, BytesPerSecond: 3000, QueuedMessages: 4, QueuedBytes: 1 << 20}
+		r.mustImport(builtin.ImportOptions{}, "name,password,networks,Connections,messages per second,bytes_per_second,queued-messages,queued_bytes\n"+
+			"ann,pw,\"192.0.2.9/24, 2001:db8::1\",1,2,3kB,4,1MiB\nbob,pw,,7\ncy,pw\n")
+		ann, err := r.Get(t.Context(), "ann")
 		require.NoError(t, err)
-		copied.Version = ann.Version
-		require.Equal(t, ann, copied, format)
-	}
+		require.Equal(t, all, ann.Limits)
+		require.Equal(t, networks("192.0.2.0/24", "2001:db8::1/128"), ann.Networks)
+		for _, format := range []builtin.Format{builtin.YAML, builtin.CSV} {
+			other := start(t, builtin.Config{})
+			other.mustImport(builtin.ImportOptions{}, r.export(format, true))
+			copied, err := other.Get(t.Context(), "ann")
+			require.NoError(t, err)
+			copied.Version = ann.Version
+			require.Equal(t, ann, copied, format)
+		}
 
-	r.mustImport(builtin.ImportOptions{Existing: builtin.UpdateExisting}, "name,connections\nann,\n")
-	changed, err := r.Get(t.Context(), "ann")
-	require.NoError(t, err)
-	all.Connections = 0
-	require.Equal(t, all, changed.Limits, "the other columns are missing")
-	require.Equal(t, ann.Networks, changed.Networks)
+		r.mustImport(builtin.ImportOptions{Existing: builtin.UpdateExisting}, "name,connections\nann,\n")
+		changed, err := r.Get(t.Context(), "ann")
+		require.NoError(t, err)
+		all.Connections = 0
+		require.Equal(t, all, changed.Limits, "the other columns are missing")
+		require.Equal(t, ann.Networks, changed.Networks)
 
-	r.mustImport(builtin.ImportOptions{Existing: builtin.UpdateExisting},
-		"groups: {plant: {networks: 198.51.100.0/24, limits: {connections: 3}}}\nusers: {cy: {groups: [plant]}}")
-	passwords := r.export(builtin.MosquittoPasswords, true)
-	require.NotContains(t, passwords, "ann:")
-	require.NotContains(t, passwords, "cy:")
-	require.Contains(t, passwords, "has limits")
+		r.mustImport(builtin.ImportOptions{Existing: builtin.UpdateExisting},
+			"groups: {plant: {networks: 198.51.100.0/24, limits: {connections: 3}}}\nusers: {cy: {groups: [plant]}}")
+		passwords := r.export(builtin.MosquittoPasswords, true)
+		require.NotContains(t, passwords, "ann:")
+		require.NotContains(t, passwords, "cy:")
+		require.Contains(t, passwords, "has limits")
 
-	path := filepath.Join(t.TempDir(), "users.yml")
-	require.NoError(t, os.WriteFile(path, []byte(r.export(builtin.YAML, true)), 0o600))
-	served, err := file.New(file.Config{Path: path, NoWatch: true})
-	require.NoError(t, err)
-	t.Cleanup(func() { require.NoError(t, served.Close()) })
-	login := &shoal.Credentials{UserName: "cy", Password: []byte("pw"), RemoteAddr: connFrom{address: "198.51.100.1"}.RemoteAddr()}
-	p, err := served.Authenticate(t.Context(), login)
-	require.NoError(t, err)
-	require.Equal(t, &shoal.ClientLimits{Connections: 3}, p.Limits)
-	login.RemoteAddr = connFrom{address: "192.0.2.1"}.RemoteAddr()
-	_, err = served.Authenticate(t.Context(), login)
-	require.Error(t, err)
+		path := filepath.Join(t.TempDir(), "users.yml")
+		require.NoError(t, os.WriteFile(path, []byte(r.export(builtin.YAML, true)), 0o600))
+		served, err := file.New(file.Config{Path: path, NoWatch: true})
+		require.NoError(t, err)
+		t.Cleanup(func() { require.NoError(t, served.Close()) })
+		login := &shoal.Credentials{UserName: "cy", Password: []byte("pw"), RemoteAddr: connFrom{address: "198.51.100.1"}.RemoteAddr()}
+		p, err := served.Authenticate(t.Context(), login)
+		require.NoError(t, err)
+		require.Equal(t, &shoal.ClientLimits{Connections: 3}, p.Limits)
+		login.RemoteAddr = connFrom{address: "192.0.2.1"}.RemoteAddr()
+		_, err = served.Authenticate(t.Context(), login)
+		require.Error(t, err)
+	})
 }
 
 func TestSlipsInLimits(t *testing.T) {
-	r := start(t, builtin.Config{})
-	for text, want := range map[string]string{
-		"users: {x: {networks: }}":                     "has no value",
-		"users: {x: {networks: []}}":                   "has no value",
-		"groups: {x: {networks: [192.0.2.0/33]}}":      "a network such as",
-		"users: {x: {networks: ['192.0.2.1:1883']}}":   "a network such as",
-		"users: {x: {limits: {connections: 0}}}":       "above 0",
-		"users: {x: {limits: {connections: }}}":        "has no value",
-		"users: {x: {limits: {conections: 2}}}":        "unknown key",
-		"users: {x: {limits: {queued-bytes: 1 mile}}}": "such as 64MiB",
-		"users: {x: {limits: 2}}":                      "must be a mapping",
-		"name,password,connections\nx,pw,-1":           "connections must be",
-		"name,password,networks\nx,pw,10.0.0.*":        "networks must have",
-	} {
-		_, err := r.Import(t.Context(), builtin.ImportOptions{}, files(text)...)
-		require.ErrorContains(t, err, want, text)
-	}
-	for _, u := range []builtin.User{
-		{Name: "x", Limits: builtin.Limits{QueuedBytes: -1}},
-		{Name: "x", Networks: []netip.Prefix{{}}},
-	} {
-		_, _, err := r.Create(t.Context(), u, "")
-		require.ErrorIs(t, err, fs.ErrInvalid)
-	}
+	synctest.Test(t, func(t *testing.T) {
+		r := start(t, builtin.Config{})
+		for text, want := range map[string]string{
+			"users: {x: {networks: }}":                     "has no value",
+			"users: {x: {networks: []}}":                   "has no value",
+			"groups: {x: {networks: [192.0.2.0/33]}}":      "a network such as",
+			"users: {x: {networks: ['192.0.2.1:1883']}}":   "a network such as",
+			"users: {x: {limits: {connections: 0}}}":       "above 0",
+			"users: {x: {limits: {connections: }}}":        "has no value",
+			"users: {x: {limits: {conections: 2}}}":        "unknown key",
+			"users: {x: {limits: {queued-bytes: 1 mile}}}": "such as 64MiB",
+			"users: {x: {limits: 2}}":                      "must be a mapping",
+			"name,password,connections\nx,pw,-1":           "connections must be",
+			"name,password,networks\nx,pw,10.0.0.*":        "networks must have",
+		} {
+			_, err := r.Import(t.Context(), builtin.ImportOptions{}, files(text)...)
+			require.ErrorContains(t, err, want, text)
+		}
+		for _, u := range []builtin.User{
+			{Name: "x", Limits: builtin.Limits{QueuedBytes: -1}},
+			{Name: "x", Networks: []netip.Prefix{{}}},
+		} {
+			_, _, err := r.Create(t.Context(), u, "")
+			require.ErrorIs(t, err, fs.ErrInvalid)
+		}
+	})
 }

@@ -7,6 +7,7 @@ import (
 	"net"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/stretchr/testify/require"
@@ -325,74 +326,76 @@ func start(t *testing.T, a shoal.Authenticator) *shoal.Broker {
 // TestBroker checks a complete login and a re-authentication, with the first message in the CONNECT
 // and in a separate AUTH.
 func TestBroker(t *testing.T) {
-	b := start(t, newAuthenticator(t, Config{Users: Map{
-		"ann": keysOf(t, "pencil"),
-		"bob": keysOf(t, "pencil"),
-	}, Plain: true}))
-	for _, early := range []bool{true, false} {
-		cl := dial(t, b, packets.V5)
-		c := &client{user: "ann", password: "pencil"}
-		connect := &packets.Connect{ClientID: "c", CleanStart: true, Properties: properties(nil)}
-		if early {
-			connect.Properties = properties(c.first())
-			cl.Send(connect)
-		} else {
-			cl.Send(connect)
-			require.Nil(t, mqtttest.Expect[*packets.Auth](cl.Client).Properties.AuthenticationData)
+	synctest.Test(t, func(t *testing.T) {
+		b := start(t, newAuthenticator(t, Config{Users: Map{
+			"ann": keysOf(t, "pencil"),
+			"bob": keysOf(t, "pencil"),
+		}, Plain: true}))
+		for _, early := range []bool{true, false} {
+			cl := dial(t, b, packets.V5)
+			c := &client{user: "ann", password: "pencil"}
+			connect := &packets.Connect{ClientID: "c", CleanStart: true, Properties: properties(nil)}
+			if early {
+				connect.Properties = properties(c.first())
+				cl.Send(connect)
+			} else {
+				cl.Send(connect)
+				require.Nil(t, mqtttest.Expect[*packets.Auth](cl.Client).Properties.AuthenticationData)
+				cl.Send(&packets.Auth{
+					ReasonCode: packets.ContinueAuthentication,
+					Properties: properties(c.first()),
+				})
+			}
+			challenge := mqtttest.Expect[*packets.Auth](cl.Client)
+			require.Equal(t, packets.ContinueAuthentication, challenge.ReasonCode)
 			cl.Send(&packets.Auth{
 				ReasonCode: packets.ContinueAuthentication,
-				Properties: properties(c.first()),
+				Properties: properties(c.final(challenge.Properties.AuthenticationData)),
 			})
+			ack := mqtttest.Expect[*packets.ConnAck](cl.Client)
+			require.Equal(t, packets.Success, ack.ReasonCode)
+			require.True(t, c.satisfied(ack.Properties.AuthenticationData))
+
+			again := &client{user: "ann", password: "pencil"}
+			cl.Send(&packets.Auth{
+				ReasonCode: packets.ReAuthenticate,
+				Properties: properties(again.first()),
+			})
+			challenge = mqtttest.Expect[*packets.Auth](cl.Client)
+			cl.ExpectQuiet()
+			cl.Send(&packets.Auth{
+				ReasonCode: packets.ContinueAuthentication,
+				Properties: properties(again.final(challenge.Properties.AuthenticationData)),
+			})
+			last := mqtttest.Expect[*packets.Auth](cl.Client)
+			require.Equal(t, packets.Success, last.ReasonCode)
+			require.True(t, again.satisfied(last.Properties.AuthenticationData))
+
+			other := &client{user: "bob", password: "pencil"}
+			cl.Send(&packets.Auth{
+				ReasonCode: packets.ReAuthenticate,
+				Properties: properties(other.first()),
+			})
+			d := cl.ExpectDisconnect(packets.NotAuthorized)
+			require.Contains(t, d.Properties.ReasonString.Value, "the same user")
 		}
+		cl := dial(t, b, packets.V5)
+		c := &client{user: "ann", password: "pencils"}
+		cl.Send(&packets.Connect{ClientID: "c", CleanStart: true, Properties: properties(c.first())})
 		challenge := mqtttest.Expect[*packets.Auth](cl.Client)
-		require.Equal(t, packets.ContinueAuthentication, challenge.ReasonCode)
 		cl.Send(&packets.Auth{
 			ReasonCode: packets.ContinueAuthentication,
 			Properties: properties(c.final(challenge.Properties.AuthenticationData)),
 		})
-		ack := mqtttest.Expect[*packets.ConnAck](cl.Client)
-		require.Equal(t, packets.Success, ack.ReasonCode)
-		require.True(t, c.satisfied(ack.Properties.AuthenticationData))
+		require.Equal(t, packets.BadUserNameOrPassword,
+			mqtttest.Expect[*packets.ConnAck](cl.Client).ReasonCode)
+		cl.ExpectClosed()
 
-		again := &client{user: "ann", password: "pencil"}
-		cl.Send(&packets.Auth{
-			ReasonCode: packets.ReAuthenticate,
-			Properties: properties(again.first()),
+		old := dial(t, b, packets.V311)
+		old.Connect(&packets.Connect{
+			ClientID: "old", CleanStart: true, UserName: packets.Some("ann"),
+			Password: []byte("pencil"),
 		})
-		challenge = mqtttest.Expect[*packets.Auth](cl.Client)
-		cl.ExpectQuiet()
-		cl.Send(&packets.Auth{
-			ReasonCode: packets.ContinueAuthentication,
-			Properties: properties(again.final(challenge.Properties.AuthenticationData)),
-		})
-		last := mqtttest.Expect[*packets.Auth](cl.Client)
-		require.Equal(t, packets.Success, last.ReasonCode)
-		require.True(t, again.satisfied(last.Properties.AuthenticationData))
-
-		other := &client{user: "bob", password: "pencil"}
-		cl.Send(&packets.Auth{
-			ReasonCode: packets.ReAuthenticate,
-			Properties: properties(other.first()),
-		})
-		d := cl.ExpectDisconnect(packets.NotAuthorized)
-		require.Contains(t, d.Properties.ReasonString.Value, "the same user")
-	}
-	cl := dial(t, b, packets.V5)
-	c := &client{user: "ann", password: "pencils"}
-	cl.Send(&packets.Connect{ClientID: "c", CleanStart: true, Properties: properties(c.first())})
-	challenge := mqtttest.Expect[*packets.Auth](cl.Client)
-	cl.Send(&packets.Auth{
-		ReasonCode: packets.ContinueAuthentication,
-		Properties: properties(c.final(challenge.Properties.AuthenticationData)),
+		old.ExpectQuiet()
 	})
-	require.Equal(t, packets.BadUserNameOrPassword,
-		mqtttest.Expect[*packets.ConnAck](cl.Client).ReasonCode)
-	cl.ExpectClosed()
-
-	old := dial(t, b, packets.V311)
-	old.Connect(&packets.Connect{
-		ClientID: "old", CleanStart: true, UserName: packets.Some("ann"),
-		Password: []byte("pencil"),
-	})
-	old.ExpectQuiet()
 }

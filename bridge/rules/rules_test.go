@@ -180,47 +180,49 @@ func TestPropertiesQoSAndRetain(t *testing.T) {
 }
 
 func TestAPayloadCannotChooseTheTopic(t *testing.T) {
-	b, err := shoal.New(shoal.WithAnonymous())
-	require.NoError(t, err)
-	e, err := rules.New(b, rules.Config{})
-	require.NoError(t, err)
-	for _, tc := range []struct{ template, topic, payload, want string }{
-		{"t/{json}/x", "a", `"b"`, "t/b/x"},
-		{"t/{json}", "a", `12`, "t/12"},
-		{`{levels[0]}/{ {"a}": 1}["a}"] }/{levels[1:]}`, "t/a/b", ``, "t/1/a/b"},
-		{"copy/{topic}", "a/b", ``, "copy/a/b"},
-		{"$shoal/tenant/{levels[2]}/{json}", "$shoal/tenant/acme/t", `"x"`, "$shoal/tenant/acme/x"},
-		{"$aws/{json}", "a", `"$SYS"`, "$aws/$SYS"},
-		{"t/{json}", "a", `"b/c"`, "cannot be a level"},
-		{"t/{json}", "a", `"#"`, "cannot be a level"},
-		{"t/{json}", "a", `"a\u0000"`, "U+0000"},
-		{"t/{json}/x", "a", `""`, "missing or empty"},
-		{"t/{json.a}", "a", `{}`, "missing or empty"},
-		{`t/{split(payload, ",")}`, "a", `a,b`, "neither a text"},
-		{`t/{topic + payload}`, "a", `/b`, "cannot be a level"},
-		{"{topic}/x", "$SYS/a", ``, "must not begin a topic with $"},
-		{"{json}/x", "a", ``, "first level"},
-		{"t{client}/x", "a", ``, "first level"},
-		{"$S{levels[0]}/x", "a", ``, "first level"},
-		{"$shoal/{topic}", "a", ``, "cannot publish below"},
-		{"$shoal/tenant/{json}/x", "a", ``, "must not choose the tenant"},
-		{"$shoal/tenant/a{client}/x", "a", ``, "must not choose the tenant"},
-		{"t/${topic}", "a", ``, "without $"},
-		{"t/{topic", "a", ``, "has no }"},
-		{"t/+", "a", ``, "wildcard"},
-	} {
-		var got string
-		if try, err := e.Tester(republish("", tc.topic, tc.template)); err != nil {
-			require.ErrorIs(t, err, shoal.ErrInvalidArgument)
-			got = err.Error()
-		} else if trial := try(&shoal.Message{TopicName: tc.topic, Payload: []byte(tc.payload)}); trial.Error != "" {
-			got = trial.Error
-		} else {
-			require.Equal(t, tc.want, trial.Outputs[0].Topic)
-			continue
+	synctest.Test(t, func(t *testing.T) {
+		b, err := shoal.New(shoal.WithAnonymous())
+		require.NoError(t, err)
+		e, err := rules.New(b, rules.Config{})
+		require.NoError(t, err)
+		for _, tc := range []struct{ template, topic, payload, want string }{
+			{"t/{json}/x", "a", `"b"`, "t/b/x"},
+			{"t/{json}", "a", `12`, "t/12"},
+			{`{levels[0]}/{ {"a}": 1}["a}"] }/{levels[1:]}`, "t/a/b", ``, "t/1/a/b"},
+			{"copy/{topic}", "a/b", ``, "copy/a/b"},
+			{"$shoal/tenant/{levels[2]}/{json}", "$shoal/tenant/acme/t", `"x"`, "$shoal/tenant/acme/x"},
+			{"$aws/{json}", "a", `"$SYS"`, "$aws/$SYS"},
+			{"t/{json}", "a", `"b/c"`, "cannot be a level"},
+			{"t/{json}", "a", `"#"`, "cannot be a level"},
+			{"t/{json}", "a", `"a\u0000"`, "U+0000"},
+			{"t/{json}/x", "a", `""`, "missing or empty"},
+			{"t/{json.a}", "a", `{}`, "missing or empty"},
+			{`t/{split(payload, ",")}`, "a", `a,b`, "neither a text"},
+			{`t/{topic + payload}`, "a", `/b`, "cannot be a level"},
+			{"{topic}/x", "$SYS/a", ``, "must not begin a topic with $"},
+			{"{json}/x", "a", ``, "first level"},
+			{"t{client}/x", "a", ``, "first level"},
+			{"$S{levels[0]}/x", "a", ``, "first level"},
+			{"$shoal/{topic}", "a", ``, "cannot publish below"},
+			{"$shoal/tenant/{json}/x", "a", ``, "must not choose the tenant"},
+			{"$shoal/tenant/a{client}/x", "a", ``, "must not choose the tenant"},
+			{"t/${topic}", "a", ``, "without $"},
+			{"t/{topic", "a", ``, "has no }"},
+			{"t/+", "a", ``, "wildcard"},
+		} {
+			var got string
+			if try, err := e.Tester(republish("", tc.topic, tc.template)); err != nil {
+				require.ErrorIs(t, err, shoal.ErrInvalidArgument)
+				got = err.Error()
+			} else if trial := try(&shoal.Message{TopicName: tc.topic, Payload: []byte(tc.payload)}); trial.Error != "" {
+				got = trial.Error
+			} else {
+				require.Equal(t, tc.want, trial.Outputs[0].Topic)
+				continue
+			}
+			require.Contains(t, got, tc.want, tc.template)
 		}
-		require.Contains(t, got, tc.want, tc.template)
-	}
+	})
 }
 
 func TestLoopsEnd(t *testing.T) {

@@ -163,32 +163,34 @@ func TestRightsAreCheckedWhenASessionIsResumed(t *testing.T) {
 // TestRetainedMessagesPassTheDeliverInterceptors checks that a DeliverInterceptor is called for
 // retained messages, for clients and for the program.
 func TestRetainedMessagesPassTheDeliverInterceptors(t *testing.T) {
-	b := start(t, shoal.WithHook(onDeliver(func(e *shoal.DeliverEvent) error {
-		if e.Message.TopicName == "r/hidden" || e.Message.TopicName == "$SYS/broker/version" {
-			return errRefused
+	synctest.Test(t, func(t *testing.T) {
+		b := start(t, shoal.WithHook(onDeliver(func(e *shoal.DeliverEvent) error {
+			if e.Message.TopicName == "r/hidden" || e.Message.TopicName == "$SYS/broker/version" {
+				return errRefused
+			}
+			return nil
+		})))
+		pub := connect(t, b, "pub")
+		for _, topic := range []string{"r/hidden", "r/shown"} {
+			pub.PublishWith(&packets.Publish{
+				TopicName: topic, QoS: 1, Retain: true,
+				Payload: []byte("m"),
+			})
 		}
-		return nil
-	})))
-	pub := connect(t, b, "pub")
-	for _, topic := range []string{"r/hidden", "r/shown"} {
-		pub.PublishWith(&packets.Publish{
-			TopicName: topic, QoS: 1, Retain: true,
-			Payload: []byte("m"),
-		})
-	}
-	sub := connect(t, b, "sub")
-	sub.Subscribe(1, "r/#", "$SYS/broker/version")
-	sub.ExpectPublish("r/shown", "m")
-	sub.ExpectQuiet()
-	own, err := b.Subscribe(t.Context(), []string{"r/#", "r/+", "$SYS/broker/version"},
-		shoal.SubscribeOptions{QoS: 1})
-	require.NoError(t, err)
-	m, err := own.Next(t.Context())
-	require.NoError(t, err)
-	require.Equal(t, "r/shown", m.TopicName)
-	require.NoError(t, own.Close())
-	_, err = own.Next(t.Context())
-	require.ErrorIs(t, err, shoal.ErrClosed, "by one filter only, and nothing else")
+		sub := connect(t, b, "sub")
+		sub.Subscribe(1, "r/#", "$SYS/broker/version")
+		sub.ExpectPublish("r/shown", "m")
+		sub.ExpectQuiet()
+		own, err := b.Subscribe(t.Context(), []string{"r/#", "r/+", "$SYS/broker/version"},
+			shoal.SubscribeOptions{QoS: 1})
+		require.NoError(t, err)
+		m, err := own.Next(t.Context())
+		require.NoError(t, err)
+		require.Equal(t, "r/shown", m.TopicName)
+		require.NoError(t, own.Close())
+		_, err = own.Next(t.Context())
+		require.ErrorIs(t, err, shoal.ErrClosed, "by one filter only, and nothing else")
+	})
 }
 
 // TestDropsOfASharedGroupAreCountedOnce checks that a message for a shared group counts as dropped

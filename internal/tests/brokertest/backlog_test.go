@@ -463,14 +463,16 @@ func TestBacklogLimitRefusesUntilAQueueIsDrained(t *testing.T) {
 }
 
 func TestBacklogLimitWithoutEffectIsRefused(t *testing.T) {
-	for why, opts := range map[string][]shoal.Option{
-		"no store": {shoal.WithStorage(memory.New())},
-		"drop-oldest": {
-			shoal.WithStorage(disk.Open("unused")),
-			shoal.WithLimits(shoal.Limits{WhenFull: shoal.QueueDropOldest}),
-		},
-	} {
-		_, err := shoal.New(append(opts, shoal.WithAnonymous(), shoal.WithBacklogLimit(1))...)
-		require.ErrorContains(t, err, why)
-	}
+	synctest.Test(t, func(t *testing.T) {
+		for why, opts := range map[string][]shoal.Option{
+			"no store": {shoal.WithStorage(memory.New())},
+			"drop-oldest": {
+				shoal.WithStorage(disk.Open("unused")),
+				shoal.WithLimits(shoal.Limits{WhenFull: shoal.QueueDropOldest}),
+			},
+		} {
+			_, err := shoal.New(append(opts, shoal.WithAnonymous(), shoal.WithBacklogLimit(1))...)
+			require.ErrorContains(t, err, why)
+		}
+	})
 }

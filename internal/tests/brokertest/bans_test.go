@@ -155,41 +155,45 @@ func TestBanEnds(t *testing.T) {
 
 // TestBanWhileConnecting checks that a ban applies to a client that is being authenticated.
 func TestBanWhileConnecting(t *testing.T) {
-	for _, ban := range []shoal.Ban{{ClientID: "of ann"}, {Principal: "ann"}} {
-		asked, answer := make(chan struct{}), make(chan struct{})
-		b := startWith(t, shoal.WithAuthenticator(door{enter: func(*shoal.Credentials) (*shoal.Principal, error) {
-			close(asked)
-			<-answer
-			return nil, nil
-		}}))
-		cl := dial(t, b, packets.V5)
-		cl.Send(asUser("ann"))
-		<-asked
-		require.NoError(t, b.Ban(t.Context(), ban))
-		close(answer)
-		require.Equal(t, packets.Banned, mqtttest.Expect[*packets.ConnAck](cl).ReasonCode)
-		cl.ExpectClosed()
-	}
+	synctest.Test(t, func(t *testing.T) {
+		for _, ban := range []shoal.Ban{{ClientID: "of ann"}, {Principal: "ann"}} {
+			asked, answer := make(chan struct{}), make(chan struct{})
+			b := startWith(t, shoal.WithAuthenticator(door{enter: func(*shoal.Credentials) (*shoal.Principal, error) {
+				close(asked)
+				<-answer
+				return nil, nil
+			}}))
+			cl := dial(t, b, packets.V5)
+			cl.Send(asUser("ann"))
+			<-asked
+			require.NoError(t, b.Ban(t.Context(), ban))
+			close(answer)
+			require.Equal(t, packets.Banned, mqtttest.Expect[*packets.ConnAck](cl).ReasonCode)
+			cl.ExpectClosed()
+		}
+	})
 }
 
 // TestBanOfReauthenticated checks that a client cannot re-authenticate as a banned Principal, and
 // that a ban of its new Principal applies to it.
 func TestBanOfReauthenticated(t *testing.T) {
-	b := startWith(t, shoal.WithAuthenticator(newTurns()), shoal.WithSessionsOfAnyPrincipal())
-	cl := dial(t, b, packets.V5)
-	cl.Connect(authConnect("I am ann"))
-	cl.Send(auth(packets.ReAuthenticate, "I am eve"))
-	expectAuth(t, cl, packets.Success, "hello eve")
-	require.NoError(t, b.Ban(t.Context(), shoal.Ban{Principal: "ann"}))
-	cl.ExpectQuiet()
-	cl.Send(auth(packets.ReAuthenticate, "I am ann"))
-	cl.ExpectDisconnect(packets.AdministrativeAction)
-	cl = dial(t, b, packets.V5)
-	cl.Connect(authConnect("I am bob"))
-	cl.Send(auth(packets.ReAuthenticate, "I am eve"))
-	expectAuth(t, cl, packets.Success, "hello eve")
-	require.NoError(t, b.Ban(t.Context(), shoal.Ban{Principal: "eve"}))
-	cl.ExpectDisconnect(packets.AdministrativeAction)
+	synctest.Test(t, func(t *testing.T) {
+		b := startWith(t, shoal.WithAuthenticator(newTurns()), shoal.WithSessionsOfAnyPrincipal())
+		cl := dial(t, b, packets.V5)
+		cl.Connect(authConnect("I am ann"))
+		cl.Send(auth(packets.ReAuthenticate, "I am eve"))
+		expectAuth(t, cl, packets.Success, "hello eve")
+		require.NoError(t, b.Ban(t.Context(), shoal.Ban{Principal: "ann"}))
+		cl.ExpectQuiet()
+		cl.Send(auth(packets.ReAuthenticate, "I am ann"))
+		cl.ExpectDisconnect(packets.AdministrativeAction)
+		cl = dial(t, b, packets.V5)
+		cl.Connect(authConnect("I am bob"))
+		cl.Send(auth(packets.ReAuthenticate, "I am eve"))
+		expectAuth(t, cl, packets.Success, "hello eve")
+		require.NoError(t, b.Ban(t.Context(), shoal.Ban{Principal: "eve"}))
+		cl.ExpectDisconnect(packets.AdministrativeAction)
+	})
 }
 
 // TestBansSurvive checks that bans survive a restart, and removed ones do not.
@@ -224,39 +228,43 @@ func TestBansSurvive(t *testing.T) {
 // TestBanKeepsSession checks that the session of a banned client is kept, and that its will is
 // published.
 func TestBanKeepsSession(t *testing.T) {
-	b := start(t)
-	sub := connect(t, b, "sub")
-	sub.Subscribe(1, "will")
-	p := persistent("c", false)
-	p.Will = &packets.Will{TopicName: "will", Payload: []byte("gone")}
-	cl, _ := connectWith(t, b, p)
-	cl.Subscribe(1, "t")
-	require.NoError(t, b.Ban(t.Context(), shoal.Ban{ClientID: "c"}))
-	cl.ExpectDisconnect(packets.AdministrativeAction)
-	sub.ExpectPublish("will", "gone")
-	sub.Publish(1, "t", "m")
-	_, err := b.Unban(t.Context(), shoal.Ban{ClientID: "c"})
-	require.NoError(t, err)
-	cl, ack := connectWith(t, b, persistent("c", false))
-	require.True(t, ack.SessionPresent)
-	cl.ExpectPublish("t", "m")
+	synctest.Test(t, func(t *testing.T) {
+		b := start(t)
+		sub := connect(t, b, "sub")
+		sub.Subscribe(1, "will")
+		p := persistent("c", false)
+		p.Will = &packets.Will{TopicName: "will", Payload: []byte("gone")}
+		cl, _ := connectWith(t, b, p)
+		cl.Subscribe(1, "t")
+		require.NoError(t, b.Ban(t.Context(), shoal.Ban{ClientID: "c"}))
+		cl.ExpectDisconnect(packets.AdministrativeAction)
+		sub.ExpectPublish("will", "gone")
+		sub.Publish(1, "t", "m")
+		_, err := b.Unban(t.Context(), shoal.Ban{ClientID: "c"})
+		require.NoError(t, err)
+		cl, ack := connectWith(t, b, persistent("c", false))
+		require.True(t, ack.SessionPresent)
+		cl.ExpectPublish("t", "m")
+	})
 }
 
 func TestBanRefuses(t *testing.T) {
-	b := start(t)
-	for want, ban := range map[string]shoal.Ban{
-		"exactly one":     {},
-		"one of ClientID": {ClientID: "c", Principal: "p"},
-		"has passed":      {ClientID: "c", Until: time.Now().Add(-time.Second)},
-		"70000 bytes":     {ClientID: strings.Repeat("c", 70_000)},
-		"and a Reason of": {ClientID: "c", Reason: strings.Repeat("c", 70_000)},
-	} {
-		require.ErrorContains(t, b.Ban(t.Context(), ban), want)
-	}
-	_, err := b.Unban(t.Context(), shoal.Ban{})
-	require.ErrorContains(t, err, "exactly one")
-	require.Empty(t, b.Bans())
-	unstarted, err := shoal.New(shoal.WithAnonymous())
-	require.NoError(t, err)
-	require.ErrorIs(t, unstarted.Ban(t.Context(), shoal.Ban{ClientID: "c"}), shoal.ErrNotStarted)
+	synctest.Test(t, func(t *testing.T) {
+		b := start(t)
+		for want, ban := range map[string]shoal.Ban{
+			"exactly one":     {},
+			"one of ClientID": {ClientID: "c", Principal: "p"},
+			"has passed":      {ClientID: "c", Until: time.Now().Add(-time.Second)},
+			"70000 bytes":     {ClientID: strings.Repeat("c", 70_000)},
+			"and a Reason of": {ClientID: "c", Reason: strings.Repeat("c", 70_000)},
+		} {
+			require.ErrorContains(t, b.Ban(t.Context(), ban), want)
+		}
+		_, err := b.Unban(t.Context(), shoal.Ban{})
+		require.ErrorContains(t, err, "exactly one")
+		require.Empty(t, b.Bans())
+		unstarted, err := shoal.New(shoal.WithAnonymous())
+		require.NoError(t, err)
+		require.ErrorIs(t, unstarted.Ban(t.Context(), shoal.Ban{ClientID: "c"}), shoal.ErrNotStarted)
+	})
 }

@@ -195,13 +195,15 @@ func TestBridgeQueueIsBounded(t *testing.T) {
 }
 
 func TestBridgesAreChecked(t *testing.T) {
-	_, err := shoal.New(shoal.WithAnonymous(), shoal.WithBridge(nil),
-		shoal.WithBridge(&stub{name: "a b"}), shoal.WithBridge(&stub{name: "x"}),
-		shoal.WithBridge(&stub{name: "x", bad: errors.New("brokers: empty")}))
-	require.ErrorContains(t, err, "WithBridge: nil")
-	require.ErrorContains(t, err, `contains ' '`)
-	require.ErrorContains(t, err, `two bridges have the Name "x"`)
-	require.ErrorContains(t, err, `WithBridge "x": brokers: empty`)
+	synctest.Test(t, func(t *testing.T) {
+		_, err := shoal.New(shoal.WithAnonymous(), shoal.WithBridge(nil),
+			shoal.WithBridge(&stub{name: "a b"}), shoal.WithBridge(&stub{name: "x"}),
+			shoal.WithBridge(&stub{name: "x", bad: errors.New("brokers: empty")}))
+		require.ErrorContains(t, err, "WithBridge: nil")
+		require.ErrorContains(t, err, `contains ' '`)
+		require.ErrorContains(t, err, `two bridges have the Name "x"`)
+		require.ErrorContains(t, err, `WithBridge "x": brokers: empty`)
+	})
 }
 
 // A bridge that is added later continues with the session of one that was removed.

@@ -2,6 +2,7 @@ package brokertest
 
 import (
 	"testing"
+	"testing/synctest"
 
 	"github.com/stretchr/testify/require"
 
@@ -74,10 +75,12 @@ func TestNodeOfAClusterTakesNoStorageOfItsOwn(t *testing.T) {
 		"shared without fences": sharedUnfenced{},
 	} {
 		t.Run(name, func(t *testing.T) {
-			_, err := shoal.New(shoal.WithAnonymous(), shoal.WithCluster(withoutDisk{}), shoal.WithStorage(s))
-			require.ErrorContains(t, err, "WithStorage")
-			require.ErrorContains(t, err, "cluster.Config.Dir")
-			require.ErrorContains(t, err, "storage/redis")
+			synctest.Test(t, func(t *testing.T) {
+				_, err := shoal.New(shoal.WithAnonymous(), shoal.WithCluster(withoutDisk{}), shoal.WithStorage(s))
+				require.ErrorContains(t, err, "WithStorage")
+				require.ErrorContains(t, err, "cluster.Config.Dir")
+				require.ErrorContains(t, err, "storage/redis")
+			})
 		})
 	}
 }

@@ -85,36 +85,38 @@ func TestConnectionLimitsOpen(t *testing.T) {
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			listeners := map[string]*anywhere{"a": listenAnywhere("a"), "b": listenAnywhere("b")}
-			b := start(t, shoal.WithListener(listeners["a"]), shoal.WithListener(listeners["b"]),
-				shoal.WithConnectionLimits(tc.limits))
-			dial := func(c client, v packets.Version) (*mqtttest.Client, *packets.Connect) {
-				return dialFrom(t, listeners[c.listener], c.ip, v), &packets.Connect{
-					ClientID: c.listener + c.ip + c.user, CleanStart: true,
-					UserName: packets.Some(c.user),
+			synctest.Test(t, func(t *testing.T) {
+				listeners := map[string]*anywhere{"a": listenAnywhere("a"), "b": listenAnywhere("b")}
+				b := start(t, shoal.WithListener(listeners["a"]), shoal.WithListener(listeners["b"]),
+					shoal.WithConnectionLimits(tc.limits))
+				dial := func(c client, v packets.Version) (*mqtttest.Client, *packets.Connect) {
+					return dialFrom(t, listeners[c.listener], c.ip, v), &packets.Connect{
+						ClientID: c.listener + c.ip + c.user, CleanStart: true,
+						UserName: packets.Some(c.user),
+					}
 				}
-			}
-			var in [2]*mqtttest.Client
-			for i, c := range tc.in {
-				cl, p := dial(c, packets.V5)
+				var in [2]*mqtttest.Client
+				for i, c := range tc.in {
+					cl, p := dial(c, packets.V5)
+					cl.Connect(p)
+					in[i] = cl
+				}
+				for _, v := range []packets.Version{packets.V5, packets.V311, packets.V5} {
+					cl, p := dial(tc.out, v)
+					expectRefused(t, cl, p, tc.code, tc.reason)
+				}
+				if tc.other != nil {
+					cl, p := dial(*tc.other, packets.V5)
+					cl.Connect(p)
+				}
+				in[0].ExpectQuiet()
+				in[0].Disconnect()
+				cl, p := dial(tc.out, packets.V5)
 				cl.Connect(p)
-				in[i] = cl
-			}
-			for _, v := range []packets.Version{packets.V5, packets.V311, packets.V5} {
-				cl, p := dial(tc.out, v)
-				expectRefused(t, cl, p, tc.code, tc.reason)
-			}
-			if tc.other != nil {
-				cl, p := dial(*tc.other, packets.V5)
-				cl.Connect(p)
-			}
-			in[0].ExpectQuiet()
-			in[0].Disconnect()
-			cl, p := dial(tc.out, packets.V5)
-			cl.Connect(p)
-			again, p := dial(tc.in[0], packets.V5)
-			expectRefused(t, again, p, tc.code, tc.reason)
-			require.GreaterOrEqual(t, b.Metrics().Sessions, 2)
+				again, p := dial(tc.in[0], packets.V5)
+				expectRefused(t, again, p, tc.code, tc.reason)
+				require.GreaterOrEqual(t, b.Metrics().Sessions, 2)
+			})
 		})
 	}
 }
@@ -164,67 +166,73 @@ func TestConnectionLimitsRate(t *testing.T) {
 // TestConnectionLimitTakeOver checks that a client can take over its own session although its old
 // connection is the last one that the limit allows, and that the count is right afterwards.
 func TestConnectionLimitTakeOver(t *testing.T) {
-	b := start(t, shoal.WithConnectionLimits(shoal.ConnectionLimits{Principal: shoal.ConnectionLimit{Open: 1}}))
-	p := &packets.Connect{ClientID: "c", CleanStart: true, UserName: packets.Some("u")}
-	old := dial(t, b, packets.V5)
-	old.Connect(p)
-	for range 3 {
-		fresh := dial(t, b, packets.V5)
-		fresh.Connect(p)
-		old.ExpectDisconnect(packets.SessionTakenOver)
-		expectRefused(t, dial(t, b, packets.V5), &packets.Connect{
-			ClientID: "d", CleanStart: true,
-			UserName: packets.Some("u"),
-		}, packets.QuotaExceeded, "your user")
-		old = fresh
-	}
-	for range 3 { // nobody
-		connectWith(t, b, &packets.Connect{CleanStart: true})
-	}
+	synctest.Test(t, func(t *testing.T) {
+		b := start(t, shoal.WithConnectionLimits(shoal.ConnectionLimits{Principal: shoal.ConnectionLimit{Open: 1}}))
+		p := &packets.Connect{ClientID: "c", CleanStart: true, UserName: packets.Some("u")}
+		old := dial(t, b, packets.V5)
+		old.Connect(p)
+		for range 3 {
+			fresh := dial(t, b, packets.V5)
+			fresh.Connect(p)
+			old.ExpectDisconnect(packets.SessionTakenOver)
+			expectRefused(t, dial(t, b, packets.V5), &packets.Connect{
+				ClientID: "d", CleanStart: true,
+				UserName: packets.Some("u"),
+			}, packets.QuotaExceeded, "your user")
+			old = fresh
+		}
+		for range 3 { // nobody
+			connectWith(t, b, &packets.Connect{CleanStart: true})
+		}
+	})
 }
 
 // TestConnectionLimitReauthentication checks that a client with a new Principal after a
 // re-authentication counts for the new one.
 func TestConnectionLimitReauthentication(t *testing.T) {
-	b := startWith(t, shoal.WithAuthenticator(newTurns()), shoal.WithSessionsOfAnyPrincipal(),
-		shoal.WithConnectionLimits(shoal.ConnectionLimits{Principal: shoal.ConnectionLimit{Open: 1}}))
-	as := func(id, name string) (*mqtttest.Client, *packets.Connect) {
-		p := authConnect("I am " + name)
-		p.ClientID = id
-		return dial(t, b, packets.V5), p
-	}
-	one, p := as("one", "ann")
-	one.Connect(p)
-	one.Send(auth(packets.ReAuthenticate, "I am eve"))
-	expectAuth(t, one, packets.Success, "hello eve")
-	two, p := as("two", "ann")
-	two.Connect(p)
-	three, p := as("three", "eve")
-	expectRefused(t, three, p, packets.QuotaExceeded, "your user")
-	two.Send(auth(packets.ReAuthenticate, "I am eve"))
-	two.ExpectDisconnect(packets.QuotaExceeded)
-	four, p := as("four", "ann")
-	four.Connect(p)
+	synctest.Test(t, func(t *testing.T) {
+		b := startWith(t, shoal.WithAuthenticator(newTurns()), shoal.WithSessionsOfAnyPrincipal(),
+			shoal.WithConnectionLimits(shoal.ConnectionLimits{Principal: shoal.ConnectionLimit{Open: 1}}))
+		as := func(id, name string) (*mqtttest.Client, *packets.Connect) {
+			p := authConnect("I am " + name)
+			p.ClientID = id
+			return dial(t, b, packets.V5), p
+		}
+		one, p := as("one", "ann")
+		one.Connect(p)
+		one.Send(auth(packets.ReAuthenticate, "I am eve"))
+		expectAuth(t, one, packets.Success, "hello eve")
+		two, p := as("two", "ann")
+		two.Connect(p)
+		three, p := as("three", "eve")
+		expectRefused(t, three, p, packets.QuotaExceeded, "your user")
+		two.Send(auth(packets.ReAuthenticate, "I am eve"))
+		two.ExpectDisconnect(packets.QuotaExceeded)
+		four, p := as("four", "ann")
+		four.Connect(p)
+	})
 }
 
 // TestConnectionLimitCloses checks that at most 256 connections at a time are refused with a
 // CONNACK. Further ones are closed at once.
 func TestConnectionLimitCloses(t *testing.T) {
-	b := start(t, shoal.WithConnectionLimits(shoal.ConnectionLimits{Broker: shoal.ConnectionLimit{Open: 1}}))
-	in := connect(t, b, "in")
-	var waiting []*mqtttest.Client
-	for range 256 {
-		waiting = append(waiting, dial(t, b, packets.V5))
-	}
-	dial(t, b, packets.V5).ExpectClosed()
-	p := &packets.Connect{ClientID: "c", CleanStart: true}
-	expectRefused(t, waiting[0], p, packets.ServerBusy, "this server")
-	expectRefused(t, dial(t, b, packets.V5), p, packets.ServerBusy, "this server")
-	in.Disconnect()
-	for _, cl := range waiting[1:] {
-		expectRefused(t, cl, p, packets.ServerBusy, "this server")
-	}
-	dial(t, b, packets.V5).Connect(p)
+	synctest.Test(t, func(t *testing.T) {
+		b := start(t, shoal.WithConnectionLimits(shoal.ConnectionLimits{Broker: shoal.ConnectionLimit{Open: 1}}))
+		in := connect(t, b, "in")
+		var waiting []*mqtttest.Client
+		for range 256 {
+			waiting = append(waiting, dial(t, b, packets.V5))
+		}
+		dial(t, b, packets.V5).ExpectClosed()
+		p := &packets.Connect{ClientID: "c", CleanStart: true}
+		expectRefused(t, waiting[0], p, packets.ServerBusy, "this server")
+		expectRefused(t, dial(t, b, packets.V5), p, packets.ServerBusy, "this server")
+		in.Disconnect()
+		for _, cl := range waiting[1:] {
+			expectRefused(t, cl, p, packets.ServerBusy, "this server")
+		}
+		dial(t, b, packets.V5).Connect(p)
+	})
 }
 
 // TestLimitsAreChecked checks the errors for invalid limits.

@@ -122,78 +122,82 @@ func expectAuth(t *testing.T, cl *mqtttest.Client, code packets.ReasonCode, data
 // TestEnhancedAuthentication checks the exchange before the CONNACK [MQTT-4.12.0-2] [MQTT-4.12.0-3]
 // [MQTT-4.12.0-5].
 func TestEnhancedAuthentication(t *testing.T) {
-	a := newTurns()
-	b := startWith(t, shoal.WithAuthenticator(a))
-	cl := dial(t, b, packets.V5)
-	cl.Send(authConnect(""))
-	expectAuth(t, cl, packets.ContinueAuthentication, "who? not nothing")
-	cl.Send(auth(packets.ContinueAuthentication, "bob"))
-	expectAuth(t, cl, packets.ContinueAuthentication, "who? not bob")
-	_, ctx := a.last()
-	require.NoError(t, ctx.Err())
-	require.Zero(t, b.Metrics().Sessions)
-	cl.Send(auth(packets.ContinueAuthentication, "I am ann"))
-	ack := mqtttest.Expect[*packets.ConnAck](cl)
-	require.Equal(t, packets.Success, ack.ReasonCode)
-	require.Equal(t, "turns", ack.Properties.AuthenticationMethod.Value)
-	require.Equal(t, "hello ann", string(ack.Properties.AuthenticationData))
-	require.Error(t, ctx.Err(), "the exchange is over")
-	require.Equal(t, packets.NoMatchingSubscribers, cl.Publish(1, "ann/t", "m"))
-	require.Equal(t, packets.NotAuthorized, cl.Publish(1, "bob/t", "m"))
+	synctest.Test(t, func(t *testing.T) {
+		a := newTurns()
+		b := startWith(t, shoal.WithAuthenticator(a))
+		cl := dial(t, b, packets.V5)
+		cl.Send(authConnect(""))
+		expectAuth(t, cl, packets.ContinueAuthentication, "who? not nothing")
+		cl.Send(auth(packets.ContinueAuthentication, "bob"))
+		expectAuth(t, cl, packets.ContinueAuthentication, "who? not bob")
+		_, ctx := a.last()
+		require.NoError(t, ctx.Err())
+		require.Zero(t, b.Metrics().Sessions)
+		cl.Send(auth(packets.ContinueAuthentication, "I am ann"))
+		ack := mqtttest.Expect[*packets.ConnAck](cl)
+		require.Equal(t, packets.Success, ack.ReasonCode)
+		require.Equal(t, "turns", ack.Properties.AuthenticationMethod.Value)
+		require.Equal(t, "hello ann", string(ack.Properties.AuthenticationData))
+		require.Error(t, ctx.Err(), "the exchange is over")
+		require.Equal(t, packets.NoMatchingSubscribers, cl.Publish(1, "ann/t", "m"))
+		require.Equal(t, packets.NotAuthorized, cl.Publish(1, "bob/t", "m"))
 
-	// The exchange ends with the first step and without a Principal, so the User Name is the name.
-	one := dial(t, b, packets.V5)
-	p := authConnect("I am ")
-	p.ClientID = "one"
-	p.UserName = packets.Some("cat")
-	ack = one.Connect(p)
-	require.Equal(t, "turns", ack.Properties.AuthenticationMethod.Value)
-	require.Nil(t, ack.Properties.AuthenticationData)
-	require.Equal(t, packets.NoMatchingSubscribers, one.Publish(1, "cat/t", "m"))
+		// The exchange ends with the first step and without a Principal, so the User Name is the name.
+		one := dial(t, b, packets.V5)
+		p := authConnect("I am ")
+		p.ClientID = "one"
+		p.UserName = packets.Some("cat")
+		ack = one.Connect(p)
+		require.Equal(t, "turns", ack.Properties.AuthenticationMethod.Value)
+		require.Nil(t, ack.Properties.AuthenticationData)
+		require.Equal(t, packets.NoMatchingSubscribers, one.Publish(1, "cat/t", "m"))
 
-	// The client sends a packet directly after its last AUTH.
-	eager := dial(t, b, packets.V5)
-	p = authConnect("more")
-	p.ClientID = "eager"
-	var out []byte
-	for _, packet := range []packets.Packet{
-		p, auth(packets.ContinueAuthentication, "I am eve"),
-		auth(packets.ReAuthenticate, "more"),
-	} {
-		var err error
-		out, err = packets.Append(out, packet, packets.V5)
-		require.NoError(t, err)
-	}
-	eager.SendRaw(out)
-	expectAuth(t, eager, packets.ContinueAuthentication, "who? not more")
-	require.Equal(t, packets.Success, mqtttest.Expect[*packets.ConnAck](eager).ReasonCode)
-	expectAuth(t, eager, packets.ContinueAuthentication, "who? not more")
+		// The client sends a packet directly after its last AUTH.
+		eager := dial(t, b, packets.V5)
+		p = authConnect("more")
+		p.ClientID = "eager"
+		var out []byte
+		for _, packet := range []packets.Packet{
+			p, auth(packets.ContinueAuthentication, "I am eve"),
+			auth(packets.ReAuthenticate, "more"),
+		} {
+			var err error
+			out, err = packets.Append(out, packet, packets.V5)
+			require.NoError(t, err)
+		}
+		eager.SendRaw(out)
+		expectAuth(t, eager, packets.ContinueAuthentication, "who? not more")
+		require.Equal(t, packets.Success, mqtttest.Expect[*packets.ConnAck](eager).ReasonCode)
+		expectAuth(t, eager, packets.ContinueAuthentication, "who? not more")
+	})
 }
 
 // TestPlainBesideEnhanced checks that a client without an Authentication Method is authenticated by
 // Authenticate, gets neither an AUTH nor a method, and may not send an AUTH [MQTT-4.12.0-6]
 // [MQTT-4.12.0-7].
 func TestPlainBesideEnhanced(t *testing.T) {
-	b := startWith(t, shoal.WithAuthenticator(newTurns()))
-	for _, v := range []packets.Version{packets.V31, packets.V311, packets.V5} {
-		cl := dial(t, b, v)
-		ack := cl.Connect(&packets.Connect{
-			ClientID: "c", CleanStart: true,
-			UserName: packets.Some("u"), Password: []byte("p"),
-		})
-		require.False(t, ack.Properties.AuthenticationMethod.Set)
-		sub, err := b.Subscribe(t.Context(), []string{"#"}, shoal.SubscribeOptions{})
-		require.NoError(t, err)
-		cl.Publish(1, "plain u/t", "m")
-		m, err := sub.Next(t.Context())
-		require.NoError(t, err)
-		require.Equal(t, "plain u/t", m.TopicName)
-		require.NoError(t, sub.Close())
-		raw, err := packets.Append(nil, auth(packets.ReAuthenticate, "I am ann"), packets.V5)
-		require.NoError(t, err)
-		cl.SendRaw(raw)
-		cl.ExpectDisconnect(packets.ProtocolError)
-	}
+	synctest.Test(t, func(t *testing.T) {
+		b := startWith(t, shoal.WithAuthenticator(newTurns()))
+		for _, v := range []packets.Version{packets.V31, packets.V311, packets.V5} {
+			cl := dial(t, b, v)
+			ack := cl.Connect(&packets.Connect{
+				ClientID: "c", CleanStart: true,
+				UserName: packets.Some("u"), Password: []byte("p"),
+			})
+			require.False(t, ack.Properties.AuthenticationMethod.Set)
+			sub, err := b.Subscribe(t.Context(), []string{"#"}, shoal.SubscribeOptions{})
+			require.NoError(t, err)
+			cl.Publish(1, "plain u/t", "m")
+			m, err := sub.Next(t.Context())
+			require.NoError(t, err)
+			require.Equal(t, "plain u/t", m.TopicName)
+			require.NoError(t, sub.Close())
+			raw, err := packets.Append(nil, auth(packets.ReAuthenticate, "I am ann"), packets.V5)
+			require.NoError(t, err)
+			cl.SendRaw(raw)
+			cl.ExpectDisconnect(packets.ProtocolError)
+		}
+	})
 }
 
 // TestEnhancedAuthenticationRefused checks the reason code for each failure before the CONNACK, and
@@ -342,18 +346,20 @@ func TestEnhancedAuthenticationTime(t *testing.T) {
 
 // TestAuthenticationMethods checks that New validates the names of methods.
 func TestAuthenticationMethods(t *testing.T) {
-	for want, methods := range map[string]named{
-		`"" in`:        {"a", ""},
-		`"\xff" in`:    {"\xff"},
-		`"a" is twice`: {"a", "b", "a"},
-	} {
-		_, err := shoal.New(shoal.WithAuthenticator(methods))
-		require.ErrorContains(t, err, want)
-	}
-	for _, methods := range []named{{"a", "b"}, {}} { // none: who names one is refused
-		_, err := shoal.New(shoal.WithAuthenticator(methods))
-		require.NoError(t, err)
-	}
+	synctest.Test(t, func(t *testing.T) {
+		for want, methods := range map[string]named{
+			`"" in`:        {"a", ""},
+			`"\xff" in`:    {"\xff"},
+			`"a" is twice`: {"a", "b", "a"},
+		} {
+			_, err := shoal.New(shoal.WithAuthenticator(methods))
+			require.ErrorContains(t, err, want)
+		}
+		for _, methods := range []named{{"a", "b"}, {}} { // none: who names one is refused
+			_, err := shoal.New(shoal.WithAuthenticator(methods))
+			require.NoError(t, err)
+		}
+	})
 }
 
 // named is an EnhancedAuthenticator with the given methods.

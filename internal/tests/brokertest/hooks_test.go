@@ -52,130 +52,136 @@ func refuse(code packets.ReasonCode) error {
 // TestInterceptPublish checks that any error refuses the message, and that the client gets its
 // reason code.
 func TestInterceptPublish(t *testing.T) {
-	b := start(t, shoal.WithHook(onPublish(func(e *shoal.PublishEvent) error {
-		switch e.Message.TopicName {
-		case "plain":
-			return errRefused
-		case "code":
-			return refuse(packets.PayloadFormatInvalid)
-		case "odd code":
-			return refuse(packets.KeepAliveTimeout)
-		case "change":
-			e.Message.TopicName = "changed"
-			e.Message.Payload = []byte("by hook")
-			e.Message.Properties.ContentType = packets.Some("x")
-			e.Message.QoS = 2
-		case "invalid":
-			e.Message.TopicName = "a/#"
-		}
-		return nil
-	})))
-	sub, pub := connect(t, b, "sub"), connect(t, b, "pub")
-	sub.Subscribe(2, "#")
-	for qos := range packets.QoS(3) {
-		for topic, want := range map[string]packets.ReasonCode{
-			"plain": packets.ImplementationSpecificError, "code": packets.PayloadFormatInvalid,
-			"odd code": packets.ImplementationSpecificError,
-			"invalid":  packets.ImplementationSpecificError,
-		} {
-			code := pub.PublishWith(&packets.Publish{
-				QoS: qos, TopicName: topic, Retain: true,
-				Payload: []byte("m"),
-			})
-			if qos > 0 {
-				require.Equal(t, want, code, topic)
+	synctest.Test(t, func(t *testing.T) {
+		b := start(t, shoal.WithHook(onPublish(func(e *shoal.PublishEvent) error {
+			switch e.Message.TopicName {
+			case "plain":
+				return errRefused
+			case "code":
+				return refuse(packets.PayloadFormatInvalid)
+			case "odd code":
+				return refuse(packets.KeepAliveTimeout)
+			case "change":
+				e.Message.TopicName = "changed"
+				e.Message.Payload = []byte("by hook")
+				e.Message.Properties.ContentType = packets.Some("x")
+				e.Message.QoS = 2
+			case "invalid":
+				e.Message.TopicName = "a/#"
 			}
+			return nil
+		})))
+		sub, pub := connect(t, b, "sub"), connect(t, b, "pub")
+		sub.Subscribe(2, "#")
+		for qos := range packets.QoS(3) {
+			for topic, want := range map[string]packets.ReasonCode{
+				"plain": packets.ImplementationSpecificError, "code": packets.PayloadFormatInvalid,
+				"odd code": packets.ImplementationSpecificError,
+				"invalid":  packets.ImplementationSpecificError,
+			} {
+				code := pub.PublishWith(&packets.Publish{
+					QoS: qos, TopicName: topic, Retain: true,
+					Payload: []byte("m"),
+				})
+				if qos > 0 {
+					require.Equal(t, want, code, topic)
+				}
+			}
+			require.Equal(t, packets.Success, pub.Publish(qos, "change", "m"))
+			p := sub.ExpectPublish("changed", "by hook")
+			require.EqualValues(t, 2, p.QoS)
+			require.Equal(t, "x", p.Properties.ContentType.Value)
+			pub.Publish(qos, "as it is", "m")
+			// The change does not affect the next message.
+			require.Equal(t, qos, sub.ExpectPublish("as it is", "m").QoS)
 		}
-		require.Equal(t, packets.Success, pub.Publish(qos, "change", "m"))
-		p := sub.ExpectPublish("changed", "by hook")
-		require.EqualValues(t, 2, p.QoS)
-		require.Equal(t, "x", p.Properties.ContentType.Value)
-		pub.Publish(qos, "as it is", "m")
-		// The change does not affect the next message.
-		require.Equal(t, qos, sub.ExpectPublish("as it is", "m").QoS)
-	}
-	sub.ExpectQuiet()
-	retained, err := b.Retained("#")
-	require.NoError(t, err)
-	require.Empty(t, retained)
+		sub.ExpectQuiet()
+		retained, err := b.Retained("#")
+		require.NoError(t, err)
+		require.Empty(t, retained)
+	})
 }
 
 func TestInterceptOthers(t *testing.T) {
-	b := start(t, shoal.WithHook(
-		onConnect(func(e *shoal.ConnectEvent) error {
-			if e.Client.ClientID == "refused" {
-				return refuse(packets.ServerMoved)
-			}
-			e.KeepAlive = 7
-			e.SessionExpiryInterval = 0
-			return nil
-		}),
-		onSubscribe(func(e *shoal.SubscribeEvent) error {
-			switch e.Subscription.TopicFilter {
-			case "refused":
-				return refuse(packets.ServerUnavailable) // not allowed in SUBACK
-			case "lowered":
-				e.Subscription.QoS = 0
-			}
-			return nil
-		}),
-		onDeliver(func(e *shoal.DeliverEvent) error {
-			if e.ClientID == "deaf" {
-				return errRefused
-			}
-			return nil
-		}),
-		onWill(func(e *shoal.PublishEvent) error {
-			if e.Client.ClientID == "silent" {
-				return errRefused
-			}
-			e.Message.Payload = []byte("changed")
-			return nil
-		}),
-	))
-	cl := dial(t, b, packets.V5)
-	require.Equal(t, packets.ServerMoved, cl.TryConnect(&packets.Connect{
-		ClientID:   "refused",
-		CleanStart: true,
-	}).ReasonCode)
-	cl, ack := connectWith(t, b, persistent("c", true))
-	require.EqualValues(t, 7, ack.Properties.ServerKeepAlive.Value)
-	require.Equal(t, packets.Some(uint32(0)), ack.Properties.SessionExpiryInterval)
-	require.Equal(t, []packets.ReasonCode{packets.ImplementationSpecificError, 0, 1},
-		cl.SubscribeWith(&packets.Subscribe{Subscriptions: []packets.Subscription{
-			{TopicFilter: "refused", QoS: 1},
-			{TopicFilter: "lowered", QoS: 2},
-			{TopicFilter: "will", QoS: 1},
-		}}).ReasonCodes)
-	deaf := connect(t, b, "deaf")
-	deaf.Subscribe(0, "lowered")
-	pub := connect(t, b, "pub")
-	pub.Publish(2, "lowered", "m")
-	require.Zero(t, cl.ExpectPublish("lowered", "m").QoS)
-	deaf.ExpectQuiet()
-	for _, id := range []string{"silent", "loud"} {
-		w, _ := connectWith(t, b, &packets.Connect{
-			ClientID: id, CleanStart: true,
-			Will: &packets.Will{TopicName: "will", Payload: []byte(id)},
-		})
-		w.Close()
-	}
-	cl.ExpectPublish("will", "changed")
-	cl.ExpectQuiet()
+	synctest.Test(t, func(t *testing.T) {
+		b := start(t, shoal.WithHook(
+			onConnect(func(e *shoal.ConnectEvent) error {
+				if e.Client.ClientID == "refused" {
+					return refuse(packets.ServerMoved)
+				}
+				e.KeepAlive = 7
+				e.SessionExpiryInterval = 0
+				return nil
+			}),
+			onSubscribe(func(e *shoal.SubscribeEvent) error {
+				switch e.Subscription.TopicFilter {
+				case "refused":
+					return refuse(packets.ServerUnavailable) // not allowed in SUBACK
+				case "lowered":
+					e.Subscription.QoS = 0
+				}
+				return nil
+			}),
+			onDeliver(func(e *shoal.DeliverEvent) error {
+				if e.ClientID == "deaf" {
+					return errRefused
+				}
+				return nil
+			}),
+			onWill(func(e *shoal.PublishEvent) error {
+				if e.Client.ClientID == "silent" {
+					return errRefused
+				}
+				e.Message.Payload = []byte("changed")
+				return nil
+			}),
+		))
+		cl := dial(t, b, packets.V5)
+		require.Equal(t, packets.ServerMoved, cl.TryConnect(&packets.Connect{
+			ClientID:   "refused",
+			CleanStart: true,
+		}).ReasonCode)
+		cl, ack := connectWith(t, b, persistent("c", true))
+		require.EqualValues(t, 7, ack.Properties.ServerKeepAlive.Value)
+		require.Equal(t, packets.Some(uint32(0)), ack.Properties.SessionExpiryInterval)
+		require.Equal(t, []packets.ReasonCode{packets.ImplementationSpecificError, 0, 1},
+			cl.SubscribeWith(&packets.Subscribe{Subscriptions: []packets.Subscription{
+				{TopicFilter: "refused", QoS: 1},
+				{TopicFilter: "lowered", QoS: 2},
+				{TopicFilter: "will", QoS: 1},
+			}}).ReasonCodes)
+		deaf := connect(t, b, "deaf")
+		deaf.Subscribe(0, "lowered")
+		pub := connect(t, b, "pub")
+		pub.Publish(2, "lowered", "m")
+		require.Zero(t, cl.ExpectPublish("lowered", "m").QoS)
+		deaf.ExpectQuiet()
+		for _, id := range []string{"silent", "loud"} {
+			w, _ := connectWith(t, b, &packets.Connect{
+				ClientID: id, CleanStart: true,
+				Will: &packets.Will{TopicName: "will", Payload: []byte(id)},
+			})
+			w.Close()
+		}
+		cl.ExpectPublish("will", "changed")
+		cl.ExpectQuiet()
+	})
 }
 
 // TestInterceptorsInOrder checks that no interceptor is called after the first error.
 func TestInterceptorsInOrder(t *testing.T) {
-	var calls []int
-	hook := func(i int, err error) onPublish {
-		return func(*shoal.PublishEvent) error {
-			calls = append(calls, i)
-			return err
+	synctest.Test(t, func(t *testing.T) {
+		var calls []int
+		hook := func(i int, err error) onPublish {
+			return func(*shoal.PublishEvent) error {
+				calls = append(calls, i)
+				return err
+			}
 		}
-	}
-	b := start(t, shoal.WithHook(hook(1, nil), hook(2, errRefused)), shoal.WithHook(hook(3, nil)))
-	connect(t, b, "c").Publish(1, "t", "m")
-	require.Equal(t, []int{1, 2}, calls)
+		b := start(t, shoal.WithHook(hook(1, nil), hook(2, errRefused)), shoal.WithHook(hook(3, nil)))
+		connect(t, b, "c").Publish(1, "t", "m")
+		require.Equal(t, []int{1, 2}, calls)
+	})
 }
 
 // TestPanic checks that a panic in code of the program closes only the connection for which the
@@ -270,25 +276,27 @@ func TestPanic(t *testing.T) {
 // TestPanicLosesNothing checks that a QoS 2 message whose processing has panicked does not count as
 // a duplicate when it is sent again.
 func TestPanicLosesNothing(t *testing.T) {
-	first := true
-	b := start(t, shoal.WithHook(onPublish(func(*shoal.PublishEvent) error {
-		if first {
-			first = false
-			panic("boom")
-		}
-		return nil
-	})))
-	sub := connect(t, b, "sub")
-	sub.Subscribe(2, "t")
-	p := &packets.Publish{QoS: 2, PacketID: 1, TopicName: "t", Payload: []byte("m")}
-	pub, _ := connectWith(t, b, persistent("pub", true))
-	pub.Send(p)
-	pub.ExpectDisconnect(packets.UnspecifiedError)
-	pub, _ = connectWith(t, b, persistent("pub", false))
-	p.Dup = true
-	pub.Send(p)
-	require.Equal(t, packets.Success, mqtttest.Expect[*packets.PubRec](pub).ReasonCode)
-	sub.ExpectPublish("t", "m")
+	synctest.Test(t, func(t *testing.T) {
+		first := true
+		b := start(t, shoal.WithHook(onPublish(func(*shoal.PublishEvent) error {
+			if first {
+				first = false
+				panic("boom")
+			}
+			return nil
+		})))
+		sub := connect(t, b, "sub")
+		sub.Subscribe(2, "t")
+		p := &packets.Publish{QoS: 2, PacketID: 1, TopicName: "t", Payload: []byte("m")}
+		pub, _ := connectWith(t, b, persistent("pub", true))
+		pub.Send(p)
+		pub.ExpectDisconnect(packets.UnspecifiedError)
+		pub, _ = connectWith(t, b, persistent("pub", false))
+		p.Dup = true
+		pub.Send(p)
+		require.Equal(t, packets.Success, mqtttest.Expect[*packets.PubRec](pub).ReasonCode)
+		sub.ExpectPublish("t", "m")
+	})
 }
 
 // halfHook has one method that is right, and others that are not.
@@ -302,19 +310,21 @@ func (halfHook) Published() int                             { return 0 } // has 
 // New returns an error for a value without a method of a hook, and for methods that have the name
 // of a hook's method, but that the broker would never call.
 func TestHookThatWouldNotBeCalled(t *testing.T) {
-	refused := func(hook any, want ...string) {
-		t.Helper()
-		_, err := shoal.New(shoal.WithAnonymous(), shoal.WithHook(hook, new(onPublish)))
-		require.Equal(t, len(want), strings.Count(fmt.Sprint(err), "\n")+1, err)
-		for _, w := range want {
-			require.ErrorContains(t, err, w)
+	synctest.Test(t, func(t *testing.T) {
+		refused := func(hook any, want ...string) {
+			t.Helper()
+			_, err := shoal.New(shoal.WithAnonymous(), shoal.WithHook(hook, new(onPublish)))
+			require.Equal(t, len(want), strings.Count(fmt.Sprint(err), "\n")+1, err)
+			for _, w := range want {
+				require.ErrorContains(t, err, w)
+			}
 		}
-	}
-	refused(struct{}{}, "shoal: WithHook: struct {} has no method of a hook interface")
-	refused(nil, "no method of a hook")
-	wrong := "the method InterceptPublish of %v is a func(*shoal.PublishEvent) error; for a " +
-		"PublishInterceptor it must be a func(context.Context, *shoal.PublishEvent) error"
-	refused(halfHook{}, fmt.Sprintf(wrong, "brokertest.halfHook"),
-		"the method Disconnected of brokertest.halfHook has a pointer receiver: pass a pointer")
-	refused(&halfHook{}, fmt.Sprintf(wrong, "*brokertest.halfHook"))
+		refused(struct{}{}, "shoal: WithHook: struct {} has no method of a hook interface")
+		refused(nil, "no method of a hook")
+		wrong := "the method InterceptPublish of %v is a func(*shoal.PublishEvent) error; for a " +
+			"PublishInterceptor it must be a func(context.Context, *shoal.PublishEvent) error"
+		refused(halfHook{}, fmt.Sprintf(wrong, "brokertest.halfHook"),
+			"the method Disconnected of brokertest.halfHook has a pointer receiver: pass a pointer")
+		refused(&halfHook{}, fmt.Sprintf(wrong, "*brokertest.halfHook"))
+	})
 }

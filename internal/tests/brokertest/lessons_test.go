@@ -24,135 +24,145 @@ import (
 // TestIdentifiersOfBothDirectionsAreTwoSpaces checks that the packet identifiers of both directions
 // are independent.
 func TestIdentifiersOfBothDirectionsAreTwoSpaces(t *testing.T) {
-	b := start(t)
-	sub, pub := connect(t, b, "sub"), connect(t, b, "pub")
-	sub.Manual = true
-	sub.Subscribe(1, "t")
-	pub.Publish(1, "t", "m")
-	id := sub.ExpectPublish("t", "m").PacketID
-	sub.Send(&packets.Subscribe{
-		PacketID:      id,
-		Subscriptions: []packets.Subscription{{TopicFilter: "u"}},
+	synctest.Test(t, func(t *testing.T) {
+		b := start(t)
+		sub, pub := connect(t, b, "sub"), connect(t, b, "pub")
+		sub.Manual = true
+		sub.Subscribe(1, "t")
+		pub.Publish(1, "t", "m")
+		id := sub.ExpectPublish("t", "m").PacketID
+		sub.Send(&packets.Subscribe{
+			PacketID:      id,
+			Subscriptions: []packets.Subscription{{TopicFilter: "u"}},
+		})
+		require.Equal(t, []packets.ReasonCode{0}, mqtttest.Expect[*packets.SubAck](sub).ReasonCodes)
+		sub.Send(&packets.Publish{QoS: 1, PacketID: id, TopicName: "v"})
+		sub.Expect(packets.TypePubAck)
+		sub.Send(&packets.Unsubscribe{PacketID: id, TopicFilters: []string{"u"}})
+		sub.Expect(packets.TypeUnsubAck)
+		sub.Send(&packets.PubAck{PacketID: id}) // which is still in flight: no PUBLISH again, no error
+		sub.ExpectQuiet()
 	})
-	require.Equal(t, []packets.ReasonCode{0}, mqtttest.Expect[*packets.SubAck](sub).ReasonCodes)
-	sub.Send(&packets.Publish{QoS: 1, PacketID: id, TopicName: "v"})
-	sub.Expect(packets.TypePubAck)
-	sub.Send(&packets.Unsubscribe{PacketID: id, TopicFilters: []string{"u"}})
-	sub.Expect(packets.TypeUnsubAck)
-	sub.Send(&packets.PubAck{PacketID: id}) // which is still in flight: no PUBLISH again, no error
-	sub.ExpectQuiet()
 }
 
 // TestMessagesThatWaitedForTheWindowGiveTheirPlaceBack checks that messages that had to wait
 // because of the Receive Maximum are not counted as in flight for ever.
 func TestMessagesThatWaitedForTheWindowGiveTheirPlaceBack(t *testing.T) {
-	b := start(t)
-	for qos := packets.QoS(1); qos <= 2; qos++ {
-		sub, _ := connectWith(t, b, &packets.Connect{
-			ClientID: "sub", CleanStart: true,
-			Properties: packets.Properties{ReceiveMaximum: packets.Some(uint16(2))},
-		})
-		sub.Subscribe(qos, "t")
-		pub := connect(t, b, "pub")
-		for i := range 8 {
-			pub.Publish(qos, "t", strconv.Itoa(i))
+	synctest.Test(t, func(t *testing.T) {
+		b := start(t)
+		for qos := packets.QoS(1); qos <= 2; qos++ {
+			sub, _ := connectWith(t, b, &packets.Connect{
+				ClientID: "sub", CleanStart: true,
+				Properties: packets.Properties{ReceiveMaximum: packets.Some(uint16(2))},
+			})
+			sub.Subscribe(qos, "t")
+			pub := connect(t, b, "pub")
+			for i := range 8 {
+				pub.Publish(qos, "t", strconv.Itoa(i))
+			}
+			for i := range 8 {
+				sub.ExpectPublish("t", strconv.Itoa(i))
+			}
 		}
-		for i := range 8 {
-			sub.ExpectPublish("t", strconv.Itoa(i))
-		}
-	}
+	})
 }
 
 // TestTopicAliasIsNoPartOfAStoredMessage checks that the Topic Alias of a publisher is not stored
 // with the message.
 func TestTopicAliasIsNoPartOfAStoredMessage(t *testing.T) {
-	b := start(t)
-	sub, _ := connectWith(t, b, persistent("sub", true))
-	sub.Subscribe(1, "t")
-	sub.Disconnect()
-	pub := connect(t, b, "pub")
-	pub.PublishWith(&packets.Publish{
-		QoS: 1, TopicName: "t",
-		Properties: packets.Properties{TopicAlias: packets.Some(uint16(1))},
-	})
-	pub.PublishWith(&packets.Publish{
-		QoS: 1, Retain: true,
-		Properties: packets.Properties{TopicAlias: packets.Some(uint16(1))},
-	})
-	sub, _ = connectWith(t, b, persistent("sub", false))
-	for range 2 {
+	synctest.Test(t, func(t *testing.T) {
+		b := start(t)
+		sub, _ := connectWith(t, b, persistent("sub", true))
+		sub.Subscribe(1, "t")
+		sub.Disconnect()
+		pub := connect(t, b, "pub")
+		pub.PublishWith(&packets.Publish{
+			QoS: 1, TopicName: "t",
+			Properties: packets.Properties{TopicAlias: packets.Some(uint16(1))},
+		})
+		pub.PublishWith(&packets.Publish{
+			QoS: 1, Retain: true,
+			Properties: packets.Properties{TopicAlias: packets.Some(uint16(1))},
+		})
+		sub, _ = connectWith(t, b, persistent("sub", false))
+		for range 2 {
+			require.False(t, sub.ExpectPublish("t", "").Properties.TopicAlias.Set)
+		}
+		// The same applies to a Topic Alias that the program or an interceptor has set.
+		require.NoError(t, b.Publish(t.Context(), shoal.Message{
+			TopicName:  "t",
+			Properties: packets.Properties{TopicAlias: packets.Some(uint16(1))},
+		}))
 		require.False(t, sub.ExpectPublish("t", "").Properties.TopicAlias.Set)
-	}
-	// The same applies to a Topic Alias that the program or an interceptor has set.
-	require.NoError(t, b.Publish(t.Context(), shoal.Message{
-		TopicName:  "t",
-		Properties: packets.Properties{TopicAlias: packets.Some(uint16(1))},
-	}))
-	require.False(t, sub.ExpectPublish("t", "").Properties.TopicAlias.Set)
+	})
 }
 
 // TestPermissionIsAskedForTheTopicBehindAnAlias checks that the Authorizer gets the TopicName of a
 // PUBLISH with a Topic Alias.
 func TestPermissionIsAskedForTheTopicBehindAnAlias(t *testing.T) {
-	var asked []string
-	b := startWith(t, shoal.WithAuthenticator(door{allow: func(r *shoal.AccessRequest) error {
-		asked = append(asked, r.Topic)
-		if r.Topic == "secret" {
-			return errRefused
+	synctest.Test(t, func(t *testing.T) {
+		var asked []string
+		b := startWith(t, shoal.WithAuthenticator(door{allow: func(r *shoal.AccessRequest) error {
+			asked = append(asked, r.Topic)
+			if r.Topic == "secret" {
+				return errRefused
+			}
+			return nil
+		}}))
+		pub := connect(t, b, "pub")
+		for _, topic := range []string{"secret", ""} {
+			p := &packets.Publish{
+				QoS: 1, TopicName: topic,
+				Properties: packets.Properties{TopicAlias: packets.Some(uint16(1))},
+			}
+			require.Equal(t, packets.NotAuthorized, pub.PublishWith(p))
 		}
-		return nil
-	}}))
-	pub := connect(t, b, "pub")
-	for _, topic := range []string{"secret", ""} {
-		p := &packets.Publish{
-			QoS: 1, TopicName: topic,
-			Properties: packets.Properties{TopicAlias: packets.Some(uint16(1))},
-		}
-		require.Equal(t, packets.NotAuthorized, pub.PublishWith(p))
-	}
-	require.Equal(t, []string{"secret"}, asked)
+		require.Equal(t, []string{"secret"}, asked)
+	})
 }
 
 // TestTakeoverSendsConnackFirstAndLosesNothing checks that a client that resumes its session first
 // gets the CONNACK, then all messages that were published in the meantime, and no retained message
 // a second time.
 func TestTakeoverSendsConnackFirstAndLosesNothing(t *testing.T) {
-	b := start(t)
-	pub := connect(t, b, "pub")
-	pub.PublishWith(&packets.Publish{
-		QoS: 1, Retain: true, TopicName: "t",
-		Payload: []byte("retained"),
-	})
-	sub, _ := connectWith(t, b, persistent("sub", true))
-	sub.Subscribe(1, "t")
-	sub.ExpectPublish("t", "retained")
-	sub.Quiesce()
-	done := make(chan struct{})
-	var codes []packets.ReasonCode
-	go func() {
-		defer close(done)
-		for i := range 200 {
-			codes = append(codes, pub.Publish(1, "t", strconv.Itoa(i)))
+	synctest.Test(t, func(t *testing.T) {
+		b := start(t)
+		pub := connect(t, b, "pub")
+		pub.PublishWith(&packets.Publish{
+			QoS: 1, Retain: true, TopicName: "t",
+			Payload: []byte("retained"),
+		})
+		sub, _ := connectWith(t, b, persistent("sub", true))
+		sub.Subscribe(1, "t")
+		sub.ExpectPublish("t", "retained")
+		sub.Quiesce()
+		done := make(chan struct{})
+		var codes []packets.ReasonCode
+		go func() {
+			defer close(done)
+			for i := range 200 {
+				codes = append(codes, pub.Publish(1, "t", strconv.Itoa(i)))
+			}
+		}()
+		for range 10 {
+			c := dial(t, b, packets.V5)
+			c.Manual = true
+			c.Send(persistent("sub", false))
+			ack, ok := c.Next().(*packets.ConnAck)
+			require.True(t, ok, "something came before CONNACK")
+			require.True(t, ack.SessionPresent)
+			sub = c
 		}
-	}()
-	for range 10 {
-		c := dial(t, b, packets.V5)
-		c.Manual = true
-		c.Send(persistent("sub", false))
-		ack, ok := c.Next().(*packets.ConnAck)
-		require.True(t, ok, "something came before CONNACK")
-		require.True(t, ack.SessionPresent)
-		sub = c
-	}
-	<-done
-	for i, code := range codes {
-		require.Equal(t, packets.Success, code, "the subscription was gone for message %d", i)
-	}
-	for i := range 200 { // none was acknowledged: all are still there
-		p := sub.ExpectPublish("t", strconv.Itoa(i))
-		sub.Send(&packets.PubAck{PacketID: p.PacketID})
-	}
-	sub.ExpectQuiet()
+		<-done
+		for i, code := range codes {
+			require.Equal(t, packets.Success, code, "the subscription was gone for message %d", i)
+		}
+		for i := range 200 { // none was acknowledged: all are still there
+			p := sub.ExpectPublish("t", strconv.Itoa(i))
+			sub.Send(&packets.PubAck{PacketID: p.PacketID})
+		}
+		sub.ExpectQuiet()
+	})
 }
 
 // TestExpiredSessionLeavesNothingBehind checks that everything about an expired session is deleted.
@@ -176,68 +186,74 @@ func TestExpiredSessionLeavesNothingBehind(t *testing.T) {
 // TestQoS2DuplicateIsAnsweredAsTheFirst checks that the duplicate of a QoS 2 message gets the same
 // response as the first one, and that QoS 0 messages do not count for the Receive Maximum.
 func TestQoS2DuplicateIsAnsweredAsTheFirst(t *testing.T) {
-	b := start(t, shoal.WithLimits(shoal.Limits{ReceiveMaximum: 2}))
-	pub := connect(t, b, "pub")
-	for range 3 {
-		pub.Send(&packets.Publish{QoS: 2, PacketID: 1, TopicName: "t"})
-		require.False(t, mqtttest.Expect[*packets.PubRec](pub).ReasonCode.IsError())
-	}
-	for range 10 {
-		pub.Publish(0, "t", "m")
-	}
-	pub.Publish(1, "t", "m")
+	synctest.Test(t, func(t *testing.T) {
+		b := start(t, shoal.WithLimits(shoal.Limits{ReceiveMaximum: 2}))
+		pub := connect(t, b, "pub")
+		for range 3 {
+			pub.Send(&packets.Publish{QoS: 2, PacketID: 1, TopicName: "t"})
+			require.False(t, mqtttest.Expect[*packets.PubRec](pub).ReasonCode.IsError())
+		}
+		for range 10 {
+			pub.Publish(0, "t", "m")
+		}
+		pub.Publish(1, "t", "m")
+	})
 }
 
 // TestDisconnectWithWillSendsItWithPermission checks that a DISCONNECT with 0x04 publishes the will
 // with all its properties, and that the Authorizer decides about wills.
 func TestDisconnectWithWillSendsItWithPermission(t *testing.T) {
-	b := startWith(t, shoal.WithAuthenticator(door{allow: func(r *shoal.AccessRequest) error {
-		if r.Action == shoal.ActionPublish && r.Topic == "secret" {
-			require.True(t, r.Will)
-			return errRefused
+	synctest.Test(t, func(t *testing.T) {
+		b := startWith(t, shoal.WithAuthenticator(door{allow: func(r *shoal.AccessRequest) error {
+			if r.Action == shoal.ActionPublish && r.Topic == "secret" {
+				require.True(t, r.Will)
+				return errRefused
+			}
+			return nil
+		}}))
+		sub := connect(t, b, "sub")
+		sub.Subscribe(1, "#")
+		props := packets.Properties{
+			ContentType: packets.Some("x"), CorrelationData: []byte("y"),
+			UserProperties: []packets.UserProperty{{Key: "a", Value: "b"}},
 		}
-		return nil
-	}}))
-	sub := connect(t, b, "sub")
-	sub.Subscribe(1, "#")
-	props := packets.Properties{
-		ContentType: packets.Some("x"), CorrelationData: []byte("y"),
-		UserProperties: []packets.UserProperty{{Key: "a", Value: "b"}},
-	}
-	for _, topic := range []string{"secret", "open"} {
-		c, _ := connectWith(t, b, &packets.Connect{
-			ClientID: "c", CleanStart: true,
-			Will: &packets.Will{TopicName: topic, QoS: 1, Payload: []byte("w"), Properties: props},
-		})
-		c.DisconnectWith(&packets.Disconnect{ReasonCode: packets.DisconnectWithWillMessage})
-	}
-	require.Equal(t, props, sub.ExpectPublish("open", "w").Properties)
-	sub.ExpectQuiet()
-	require.EqualValues(t, 1, b.Metrics().Dropped[shoal.DropNotAuthorized])
+		for _, topic := range []string{"secret", "open"} {
+			c, _ := connectWith(t, b, &packets.Connect{
+				ClientID: "c", CleanStart: true,
+				Will: &packets.Will{TopicName: topic, QoS: 1, Payload: []byte("w"), Properties: props},
+			})
+			c.DisconnectWith(&packets.Disconnect{ReasonCode: packets.DisconnectWithWillMessage})
+		}
+		require.Equal(t, props, sub.ExpectPublish("open", "w").Properties)
+		sub.ExpectQuiet()
+		require.EqualValues(t, 1, b.Metrics().Dropped[shoal.DropNotAuthorized])
+	})
 }
 
 // TestLongResendKeepsItsOrder checks that many messages are sent again in their order.
 func TestLongResendKeepsItsOrder(t *testing.T) {
-	b := start(t, shoal.WithLimits(shoal.Limits{InFlightMinimum: 1000}))
-	sub, _ := connectWith(t, b, persistent("sub", true))
-	sub.Manual = true
-	sub.Subscribe(2, "t")
-	pub := connect(t, b, "pub")
-	const n = 1000
-	for i := range n {
-		pub.Publish(packets.QoS(1+i%2), "t", strconv.Itoa(i))
-	}
-	var ids []uint16
-	for i := range n {
-		ids = append(ids, sub.ExpectPublish("t", strconv.Itoa(i)).PacketID)
-	}
-	sub.Close()
-	sub, _ = connectWith(t, b, persistent("sub", false))
-	for i := range n {
-		p := sub.ExpectPublish("t", strconv.Itoa(i))
-		require.Equal(t, ids[i], p.PacketID)
-		require.True(t, p.Dup)
-	}
+	synctest.Test(t, func(t *testing.T) {
+		b := start(t, shoal.WithLimits(shoal.Limits{InFlightMinimum: 1000}))
+		sub, _ := connectWith(t, b, persistent("sub", true))
+		sub.Manual = true
+		sub.Subscribe(2, "t")
+		pub := connect(t, b, "pub")
+		const n = 1000
+		for i := range n {
+			pub.Publish(packets.QoS(1+i%2), "t", strconv.Itoa(i))
+		}
+		var ids []uint16
+		for i := range n {
+			ids = append(ids, sub.ExpectPublish("t", strconv.Itoa(i)).PacketID)
+		}
+		sub.Close()
+		sub, _ = connectWith(t, b, persistent("sub", false))
+		for i := range n {
+			p := sub.ExpectPublish("t", strconv.Itoa(i))
+			require.Equal(t, ids[i], p.PacketID)
+			require.True(t, p.Dup)
+		}
+	})
 }
 
 // TestLongKeepAliveDoesNotOverflow checks that one and a half times the longest Keep Alive does not

@@ -103,11 +103,13 @@ func TestBeforeStart(t *testing.T) {
 }
 
 func TestStartTwice(t *testing.T) {
-	b := start(t)
-	require.NoError(t, b.Ready(t.Context()))
-	require.ErrorIs(t, b.Start(t.Context()), shoal.ErrStarted)
-	require.ErrorIs(t, b.Run(t.Context()), shoal.ErrStarted)
-	connect(t, b, "c").ExpectQuiet() // and nothing was undone
+	synctest.Test(t, func(t *testing.T) {
+		b := start(t)
+		require.NoError(t, b.Ready(t.Context()))
+		require.ErrorIs(t, b.Start(t.Context()), shoal.ErrStarted)
+		require.ErrorIs(t, b.Run(t.Context()), shoal.ErrStarted)
+		connect(t, b, "c").ExpectQuiet() // and nothing was undone
+	})
 }
 
 // TestPortInUse checks the error of Start if a port is in use, and that Start undoes everything
@@ -297,59 +299,61 @@ func TestTLSSilence(t *testing.T) {
 // TestCapabilities checks that the CONNACK announces disabled features, and that the broker refuses
 // them.
 func TestCapabilities(t *testing.T) {
-	b := start(t, shoal.WithCapabilities(shoal.Capabilities{
-		MaximumQoS: packets.Some(packets.QoS(1)), NoRetain: true, NoWildcardSubscriptions: true,
-		NoSubscriptionIdentifiers: true, NoSharedSubscriptions: true,
-	}), shoal.WithLimits(shoal.Limits{
-		KeepAliveMaximum: 100, SessionExpiryMaximum: 50,
-		ReceiveMaximum: 5, MaximumPacketSize: 500, TopicAliasMaximum: 3, Subscriptions: 2,
-	}))
-	c, ack := connectWith(t, b, persistent("c", true))
-	p := ack.Properties
-	zero := packets.Some(byte(0))
-	require.Equal(t, packets.Properties{
-		MaximumQoS: packets.Some(byte(1)), RetainAvailable: zero,
-		WildcardSubscriptionAvailable: zero, SubscriptionIdentifierAvailable: zero,
-		SharedSubscriptionAvailable: zero, ServerKeepAlive: packets.Some(uint16(100)),
-		SessionExpiryInterval: packets.Some(uint32(50)),
-		ReceiveMaximum:        packets.Some(uint16(5)),
-		MaximumPacketSize:     packets.Some(uint32(500)),
-		TopicAliasMaximum:     packets.Some(uint16(3)),
-	}, p)
-	require.Equal(t, []packets.ReasonCode{
-		1, packets.WildcardSubscriptionsNotSupported, packets.SharedSubscriptionsNotSupported, 0,
-		packets.QuotaExceeded,
-	}, c.SubscribeWith(&packets.Subscribe{Subscriptions: []packets.Subscription{
-		{TopicFilter: "a", QoS: 2},
-		{TopicFilter: "a/#"},
-		{TopicFilter: "$share/g/a"},
-		{TopicFilter: "b"},
-		{TopicFilter: "c"},
-	}}).ReasonCodes)
-	for code, send := range map[packets.ReasonCode]packets.Packet{
-		// [MQTT-3.2.2-11]
-		packets.QoSNotSupported: &packets.Publish{QoS: 2, PacketID: 1, TopicName: "t"},
-		// [MQTT-3.2.2-14]
-		packets.RetainNotSupported: &packets.Publish{Retain: true, TopicName: "t"},
-		packets.PacketTooLarge:     &packets.Publish{TopicName: "t", Payload: make([]byte, 500)},
-		packets.SubscriptionIdentifiersNotSupported: &packets.Subscribe{
-			PacketID: 1, Subscriptions: []packets.Subscription{{TopicFilter: "t"}},
-			Properties: packets.Properties{SubscriptionIdentifiers: []uint32{1}},
-		},
-	} {
-		c := connect(t, b, "d")
-		c.Send(send)
-		c.ExpectDisconnect(code)
-	}
-	for code, will := range map[packets.ReasonCode]packets.Will{
-		// [MQTT-3.2.2-12, -13]
-		packets.QoSNotSupported:    {TopicName: "t", QoS: 2},
-		packets.RetainNotSupported: {TopicName: "t", Retain: true},
-	} {
-		c := dial(t, b, packets.V5)
-		require.Equal(t, code, c.TryConnect(&packets.Connect{
-			CleanStart: true,
-			Will:       &will,
-		}).ReasonCode)
-	}
+	synctest.Test(t, func(t *testing.T) {
+		b := start(t, shoal.WithCapabilities(shoal.Capabilities{
+			MaximumQoS: packets.Some(packets.QoS(1)), NoRetain: true, NoWildcardSubscriptions: true,
+			NoSubscriptionIdentifiers: true, NoSharedSubscriptions: true,
+		}), shoal.WithLimits(shoal.Limits{
+			KeepAliveMaximum: 100, SessionExpiryMaximum: 50,
+			ReceiveMaximum: 5, MaximumPacketSize: 500, TopicAliasMaximum: 3, Subscriptions: 2,
+		}))
+		c, ack := connectWith(t, b, persistent("c", true))
+		p := ack.Properties
+		zero := packets.Some(byte(0))
+		require.Equal(t, packets.Properties{
+			MaximumQoS: packets.Some(byte(1)), RetainAvailable: zero,
+			WildcardSubscriptionAvailable: zero, SubscriptionIdentifierAvailable: zero,
+			SharedSubscriptionAvailable: zero, ServerKeepAlive: packets.Some(uint16(100)),
+			SessionExpiryInterval: packets.Some(uint32(50)),
+			ReceiveMaximum:        packets.Some(uint16(5)),
+			MaximumPacketSize:     packets.Some(uint32(500)),
+			TopicAliasMaximum:     packets.Some(uint16(3)),
+		}, p)
+		require.Equal(t, []packets.ReasonCode{
+			1, packets.WildcardSubscriptionsNotSupported, packets.SharedSubscriptionsNotSupported, 0,
+			packets.QuotaExceeded,
+		}, c.SubscribeWith(&packets.Subscribe{Subscriptions: []packets.Subscription{
+			{TopicFilter: "a", QoS: 2},
+			{TopicFilter: "a/#"},
+			{TopicFilter: "$share/g/a"},
+			{TopicFilter: "b"},
+			{TopicFilter: "c"},
+		}}).ReasonCodes)
+		for code, send := range map[packets.ReasonCode]packets.Packet{
+			// [MQTT-3.2.2-11]
+			packets.QoSNotSupported: &packets.Publish{QoS: 2, PacketID: 1, TopicName: "t"},
+			// [MQTT-3.2.2-14]
+			packets.RetainNotSupported: &packets.Publish{Retain: true, TopicName: "t"},
+			packets.PacketTooLarge:     &packets.Publish{TopicName: "t", Payload: make([]byte, 500)},
+			packets.SubscriptionIdentifiersNotSupported: &packets.Subscribe{
+				PacketID: 1, Subscriptions: []packets.Subscription{{TopicFilter: "t"}},
+				Properties: packets.Properties{SubscriptionIdentifiers: []uint32{1}},
+			},
+		} {
+			c := connect(t, b, "d")
+			c.Send(send)
+			c.ExpectDisconnect(code)
+		}
+		for code, will := range map[packets.ReasonCode]packets.Will{
+			// [MQTT-3.2.2-12, -13]
+			packets.QoSNotSupported:    {TopicName: "t", QoS: 2},
+			packets.RetainNotSupported: {TopicName: "t", Retain: true},
+		} {
+			c := dial(t, b, packets.V5)
+			require.Equal(t, code, c.TryConnect(&packets.Connect{
+				CleanStart: true,
+				Will:       &will,
+			}).ReasonCode)
+		}
+	})
 }

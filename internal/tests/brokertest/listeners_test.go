@@ -7,6 +7,7 @@ import (
 	"net/http"
 	"path/filepath"
 	"testing"
+	"testing/synctest"
 
 	"github.com/coder/websocket"
 	"github.com/stretchr/testify/require"
@@ -74,22 +75,24 @@ func TestListenersComeAndGo(t *testing.T) {
 
 // The program can pass a single connection to the broker.
 func TestServeConn(t *testing.T) {
-	listeners := make(chan string, 1)
-	b := start(t, shoal.WithHook(onConnect(func(e *shoal.ConnectEvent) error {
-		listeners <- e.Client.Listener
-		return nil
-	})))
-	client, server := net.Pipe()
-	require.NoError(t, b.ServeConn(server))
-	c := mqtttest.New(t, client, packets.V5)
-	c.Connect(&packets.Connect{CleanStart: true})
-	require.Equal(t, "served-conn", <-listeners)
-	c.Disconnect()
-	stop(t, b)
-	client, server = net.Pipe()
-	require.ErrorIs(t, b.ServeConn(server), shoal.ErrClosed)
-	_, err := client.Read(make([]byte, 1))
-	require.Error(t, err)
+	synctest.Test(t, func(t *testing.T) {
+		listeners := make(chan string, 1)
+		b := start(t, shoal.WithHook(onConnect(func(e *shoal.ConnectEvent) error {
+			listeners <- e.Client.Listener
+			return nil
+		})))
+		client, server := net.Pipe()
+		require.NoError(t, b.ServeConn(server))
+		c := mqtttest.New(t, client, packets.V5)
+		c.Connect(&packets.Connect{CleanStart: true})
+		require.Equal(t, "served-conn", <-listeners)
+		c.Disconnect()
+		stop(t, b)
+		client, server = net.Pipe()
+		require.ErrorIs(t, b.ServeConn(server), shoal.ErrClosed)
+		_, err := client.Read(make([]byte, 1))
+		require.Error(t, err)
+	})
 }
 
 // Only trusted proxies determine the address of a WebSocket client.

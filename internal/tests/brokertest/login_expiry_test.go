@@ -112,62 +112,66 @@ func TestReauthenticationProlongsALogin(t *testing.T) {
 // TestAuthenticatorChoosesTheClientID checks that Principal.ClientID replaces the ClientID of the
 // client everywhere.
 func TestAuthenticatorChoosesTheClientID(t *testing.T) {
-	var asked atomic.Value
-	b := startWith(t, shoal.WithAuthenticator(door{
-		enter: func(c *shoal.Credentials) (*shoal.Principal, error) {
-			id := map[string]string{
-				"long": strings.Repeat("x", 70_000), "odd": "a\x00b",
-				"own": "",
-			}[c.UserName]
-			if c.UserName == "chosen" {
-				id = "by certificate"
-			}
-			return &shoal.Principal{Name: "x", ClientID: id}, nil
-		},
-		allow: func(r *shoal.AccessRequest) error { asked.Store(r.ClientID); return nil },
-	}))
-	enter := func(id, user string) (publish func(), ack *packets.ConnAck) {
-		c, ack := connectWith(t, b, &packets.Connect{
-			ClientID: id, CleanStart: true,
-			UserName: packets.Some(user),
-		})
-		return func() { require.False(t, c.Publish(1, "t", "m").IsError()) }, ack
-	}
-	publish, ack := enter("other", "chosen")
-	require.Equal(t, packets.Success, ack.ReasonCode)
-	publish()
-	require.Equal(t, "by certificate", asked.Load())
-	publish, ack = enter("", "chosen") // takes over
-	// [MQTT-3.2.2-16]
-	require.Equal(t, "by certificate", ack.Properties.AssignedClientIdentifier.Value)
-	publish()
-	publish, _ = enter("mine", "own")
-	publish()
-	require.Equal(t, "mine", asked.Load())
-	for _, user := range []string{"long", "odd"} {
-		c := dial(t, b, packets.V5)
-		c.Send(&packets.Connect{ClientID: "z", CleanStart: true, UserName: packets.Some(user)})
-		require.Equal(t, packets.ClientIdentifierNotValid,
-			mqtttest.Expect[*packets.ConnAck](c).ReasonCode)
-	}
+	synctest.Test(t, func(t *testing.T) {
+		var asked atomic.Value
+		b := startWith(t, shoal.WithAuthenticator(door{
+			enter: func(c *shoal.Credentials) (*shoal.Principal, error) {
+				id := map[string]string{
+					"long": strings.Repeat("x", 70_000), "odd": "a\x00b",
+					"own": "",
+				}[c.UserName]
+				if c.UserName == "chosen" {
+					id = "by certificate"
+				}
+				return &shoal.Principal{Name: "x", ClientID: id}, nil
+			},
+			allow: func(r *shoal.AccessRequest) error { asked.Store(r.ClientID); return nil },
+		}))
+		enter := func(id, user string) (publish func(), ack *packets.ConnAck) {
+			c, ack := connectWith(t, b, &packets.Connect{
+				ClientID: id, CleanStart: true,
+				UserName: packets.Some(user),
+			})
+			return func() { require.False(t, c.Publish(1, "t", "m").IsError()) }, ack
+		}
+		publish, ack := enter("other", "chosen")
+		require.Equal(t, packets.Success, ack.ReasonCode)
+		publish()
+		require.Equal(t, "by certificate", asked.Load())
+		publish, ack = enter("", "chosen") // takes over
+		// [MQTT-3.2.2-16]
+		require.Equal(t, "by certificate", ack.Properties.AssignedClientIdentifier.Value)
+		publish()
+		publish, _ = enter("mine", "own")
+		publish()
+		require.Equal(t, "mine", asked.Load())
+		for _, user := range []string{"long", "odd"} {
+			c := dial(t, b, packets.V5)
+			c.Send(&packets.Connect{ClientID: "z", CleanStart: true, UserName: packets.Some(user)})
+			require.Equal(t, packets.ClientIdentifierNotValid,
+				mqtttest.Expect[*packets.ConnAck](c).ReasonCode)
+		}
+	})
 }
 
 // TestUnavailableAuthorizerIsAskedAgain checks that Server unavailable is not cached as a decision.
 func TestUnavailableAuthorizerIsAskedAgain(t *testing.T) {
-	var down atomic.Bool
-	down.Store(true)
-	b := startWith(t, shoal.WithAuthenticator(door{allow: func(*shoal.AccessRequest) error {
-		if down.Load() {
-			return refuse(packets.ServerUnavailable)
-		}
-		return nil
-	}}))
-	c := connect(t, b, "c")
-	c.Publish(0, "t", "m") // with a higher QoS, the connection would end
-	c.Quiesce()
-	require.Equal(t, uint64(1), b.Metrics().Dropped[shoal.DropNotAuthorized])
-	down.Store(false)
-	c.Publish(0, "t", "m")
-	c.Quiesce()
-	require.Equal(t, uint64(1), b.Metrics().Dropped[shoal.DropNotAuthorized])
+	synctest.Test(t, func(t *testing.T) {
+		var down atomic.Bool
+		down.Store(true)
+		b := startWith(t, shoal.WithAuthenticator(door{allow: func(*shoal.AccessRequest) error {
+			if down.Load() {
+				return refuse(packets.ServerUnavailable)
+			}
+			return nil
+		}}))
+		c := connect(t, b, "c")
+		c.Publish(0, "t", "m") // with a higher QoS, the connection would end
+		c.Quiesce()
+		require.Equal(t, uint64(1), b.Metrics().Dropped[shoal.DropNotAuthorized])
+		down.Store(false)
+		c.Publish(0, "t", "m")
+		c.Quiesce()
+		require.Equal(t, uint64(1), b.Metrics().Dropped[shoal.DropNotAuthorized])
+	})
 }

@@ -121,106 +121,118 @@ func TestNamedSubscriptionDropsQoS0(t *testing.T) {
 
 // A refused message is not delivered again, and counts as dropped.
 func TestNamedSubscriptionRefuses(t *testing.T) {
-	b := start(t)
-	s := subscribe(t, b, byHand("n"), "t")
-	post(t, b, "t", "1", 1)
-	post(t, b, "t", "2", 2)
-	for range 2 {
-		m := next(t, s)
-		m.Refuse()
-	}
-	require.EqualValues(t, 2, b.Metrics().Dropped[shoal.DropRefused])
-	require.NoError(t, s.Close())
-	s = subscribe(t, b, byHand("n"), "t")
-	none(t, s)
+	synctest.Test(t, func(t *testing.T) {
+		b := start(t)
+		s := subscribe(t, b, byHand("n"), "t")
+		post(t, b, "t", "1", 1)
+		post(t, b, "t", "2", 2)
+		for range 2 {
+			m := next(t, s)
+			m.Refuse()
+		}
+		require.EqualValues(t, 2, b.Metrics().Dropped[shoal.DropRefused])
+		require.NoError(t, s.Close())
+		s = subscribe(t, b, byHand("n"), "t")
+		none(t, s)
+	})
 }
 
 // An acknowledgement after the end of the subscription has no effect: the message is delivered
 // again.
 func TestLateAcknowledgement(t *testing.T) {
-	b := start(t)
-	s := subscribe(t, b, byHand("n"), "t")
-	post(t, b, "t", "again", 1)
-	m := next(t, s)
-	require.NoError(t, s.Close())
-	m.Acknowledge()
-	s = subscribe(t, b, byHand("n"), "t")
-	require.Equal(t, "again", string(next(t, s).Payload))
+	synctest.Test(t, func(t *testing.T) {
+		b := start(t)
+		s := subscribe(t, b, byHand("n"), "t")
+		post(t, b, "t", "again", 1)
+		m := next(t, s)
+		require.NoError(t, s.Close())
+		m.Acknowledge()
+		s = subscribe(t, b, byHand("n"), "t")
+		require.Equal(t, "again", string(next(t, s).Payload))
+	})
 }
 
 // Without AcknowledgeByHand, Next acknowledges.
 func TestNextAcknowledges(t *testing.T) {
-	b := start(t)
-	s := subscribe(t, b, shoal.SubscribeOptions{QoS: 1, Name: "n"}, "t")
-	post(t, b, "t", "1", 1)
-	post(t, b, "t", "2", 1)
-	require.Equal(t, "1", string(next(t, s).Payload))
-	require.NoError(t, s.Close())
-	s = subscribe(t, b, shoal.SubscribeOptions{QoS: 1, Name: "n"}, "t")
-	require.Equal(t, "2", string(next(t, s).Payload))
+	synctest.Test(t, func(t *testing.T) {
+		b := start(t)
+		s := subscribe(t, b, shoal.SubscribeOptions{QoS: 1, Name: "n"}, "t")
+		post(t, b, "t", "1", 1)
+		post(t, b, "t", "2", 1)
+		require.Equal(t, "1", string(next(t, s).Payload))
+		require.NoError(t, s.Close())
+		s = subscribe(t, b, shoal.SubscribeOptions{QoS: 1, Name: "n"}, "t")
+		require.Equal(t, "2", string(next(t, s).Payload))
+	})
 }
 
 // Clients cannot use the names that are reserved for the broker. The Authorizer is not called for
 // the program.
 func TestOwnNamesAreReserved(t *testing.T) {
-	var clients []string
-	b := start(t, shoal.WithHook(
-		onConnected(func(e shoal.ConnectedEvent) { clients = append(clients, e.Client.ClientID) }),
-		onDisconnected(func(e shoal.DisconnectedEvent) {
-			clients = append(clients, e.Client.ClientID)
-		}),
-		onEnded(func(id string) { clients = append(clients, id) }),
-	))
-	s := subscribe(t, b, byHand("n"), "t", "$shoal/x")
-	require.Zero(t, b.Metrics().ConnectionsOpen)
-	ack := dial(t, b, packets.V5).TryConnect(&packets.Connect{
-		ClientID:   "$shoal/n",
-		CleanStart: true,
+	synctest.Test(t, func(t *testing.T) {
+		var clients []string
+		b := start(t, shoal.WithHook(
+			onConnected(func(e shoal.ConnectedEvent) { clients = append(clients, e.Client.ClientID) }),
+			onDisconnected(func(e shoal.DisconnectedEvent) {
+				clients = append(clients, e.Client.ClientID)
+			}),
+			onEnded(func(id string) { clients = append(clients, id) }),
+		))
+		s := subscribe(t, b, byHand("n"), "t", "$shoal/x")
+		require.Zero(t, b.Metrics().ConnectionsOpen)
+		ack := dial(t, b, packets.V5).TryConnect(&packets.Connect{
+			ClientID:   "$shoal/n",
+			CleanStart: true,
+		})
+		require.Equal(t, packets.ClientIdentifierNotValid, ack.ReasonCode)
+		c := connect(t, b, "c")
+		require.Equal(t, packets.NotAuthorized, c.Publish(1, "$shoal/x", "forged"))
+		require.Equal(t, []packets.ReasonCode{packets.NotAuthorized},
+			c.SubscribeWith(&packets.Subscribe{
+				PacketID: 9, Subscriptions: []packets.Subscription{{TopicFilter: "$shoal/#", QoS: 1}},
+			}).ReasonCodes)
+		post(t, b, "$shoal/x", "the program may", 1)
+		require.Equal(t, "the program may", string(next(t, s).Payload))
+		require.NoError(t, s.Remove())
+		require.Equal(t, []string{"c"}, clients)
+		require.EqualValues(t, 1, b.Metrics().ClientsAccepted)
 	})
-	require.Equal(t, packets.ClientIdentifierNotValid, ack.ReasonCode)
-	c := connect(t, b, "c")
-	require.Equal(t, packets.NotAuthorized, c.Publish(1, "$shoal/x", "forged"))
-	require.Equal(t, []packets.ReasonCode{packets.NotAuthorized},
-		c.SubscribeWith(&packets.Subscribe{
-			PacketID: 9, Subscriptions: []packets.Subscription{{TopicFilter: "$shoal/#", QoS: 1}},
-		}).ReasonCodes)
-	post(t, b, "$shoal/x", "the program may", 1)
-	require.Equal(t, "the program may", string(next(t, s).Payload))
-	require.NoError(t, s.Remove())
-	require.Equal(t, []string{"c"}, clients)
-	require.EqualValues(t, 1, b.Metrics().ClientsAccepted)
 }
 
 func TestSubscribeOptionsAreChecked(t *testing.T) {
-	b := start(t)
-	held := subscribe(t, b, byHand("n"), "t")
-	for want, o := range map[string]shoal.SubscribeOptions{
-		"contains '/'":   {Name: "a/b"},
-		"use 1 to 128":   {Name: string(make([]byte, 129))},
-		"in use":         {Name: "n"},
-		"need a Name":    {AcknowledgeByHand: true},
-		"not be negativ": {Name: "m", Expiry: -1},
-		"0, 1 or 2":      {Name: "m", QoS: 3},
-	} {
-		_, err := b.Subscribe(t.Context(), []string{"t"}, o)
-		require.ErrorContains(t, err, want)
-	}
-	_, err := b.Subscribe(t.Context(), []string{"a#"}, byHand("m"))
-	require.ErrorContains(t, err, `"a#"`)
-	require.NoError(t, held.Close())
+	synctest.Test(t, func(t *testing.T) {
+		b := start(t)
+		held := subscribe(t, b, byHand("n"), "t")
+		for want, o := range map[string]shoal.SubscribeOptions{
+			"contains '/'":   {Name: "a/b"},
+			"use 1 to 128":   {Name: string(make([]byte, 129))},
+			"in use":         {Name: "n"},
+			"need a Name":    {AcknowledgeByHand: true},
+			"not be negativ": {Name: "m", Expiry: -1},
+			"0, 1 or 2":      {Name: "m", QoS: 3},
+		} {
+			_, err := b.Subscribe(t.Context(), []string{"t"}, o)
+			require.ErrorContains(t, err, want)
+		}
+		_, err := b.Subscribe(t.Context(), []string{"a#"}, byHand("m"))
+		require.ErrorContains(t, err, `"a#"`)
+		require.NoError(t, held.Close())
+	})
 }
 
 // Next returns an error when the broker is shut down.
 func TestNamedSubscriptionEndsWithBroker(t *testing.T) {
-	b := start(t)
-	s, err := b.Subscribe(t.Context(), []string{"t"}, byHand("n"))
-	require.NoError(t, err)
-	ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
-	defer cancel()
-	require.NoError(t, b.Shutdown(ctx))
-	_, err = s.Next(ctx)
-	require.ErrorIs(t, err, shoal.ErrClosed)
-	require.NoError(t, s.Close())
+	synctest.Test(t, func(t *testing.T) {
+		b := start(t)
+		s, err := b.Subscribe(t.Context(), []string{"t"}, byHand("n"))
+		require.NoError(t, err)
+		ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
+		defer cancel()
+		require.NoError(t, b.Shutdown(ctx))
+		_, err = s.Next(ctx)
+		require.ErrorIs(t, err, shoal.ErrClosed)
+		require.NoError(t, s.Close())
+	})
 }
 
 // A named subscription gets all retained messages, also if there are more than

@@ -15,30 +15,32 @@ import (
 )
 
 func TestAllAndEach(t *testing.T) {
-	b := start(t)
-	s := subscribe(t, b, shoal.SubscribeOptions{QoS: 1}, "t")
-	for _, text := range []string{"1", "2", "3", "4"} {
-		m := shoal.Message{TopicName: "t", Payload: []byte(text), QoS: 1}
-		require.NoError(t, b.Publish(t.Context(), m))
-	}
-	var got string
-	for m, err := range s.All(t.Context()) {
-		require.NoError(t, err)
-		got += string(m.Payload)
-		if got == "12" {
-			break // the rest stays
+	synctest.Test(t, func(t *testing.T) {
+		b := start(t)
+		s := subscribe(t, b, shoal.SubscribeOptions{QoS: 1}, "t")
+		for _, text := range []string{"1", "2", "3", "4"} {
+			m := shoal.Message{TopicName: "t", Payload: []byte(text), QoS: 1}
+			require.NoError(t, b.Publish(t.Context(), m))
 		}
-	}
-	ctx, cancel := context.WithCancel(t.Context())
-	require.ErrorIs(t, s.Each(ctx, func(m shoal.Message) {
-		got += string(m.Payload)
-		if got == "1234" {
-			cancel()
+		var got string
+		for m, err := range s.All(t.Context()) {
+			require.NoError(t, err)
+			got += string(m.Payload)
+			if got == "12" {
+				break // the rest stays
+			}
 		}
-	}), context.Canceled)
-	require.Equal(t, "1234", got)
-	require.NoError(t, s.Close())
-	require.NoError(t, s.Each(t.Context(), func(shoal.Message) { t.Error("closed") }))
+		ctx, cancel := context.WithCancel(t.Context())
+		require.ErrorIs(t, s.Each(ctx, func(m shoal.Message) {
+			got += string(m.Payload)
+			if got == "1234" {
+				cancel()
+			}
+		}), context.Canceled)
+		require.Equal(t, "1234", got)
+		require.NoError(t, s.Close())
+		require.NoError(t, s.Each(t.Context(), func(shoal.Message) { t.Error("closed") }))
+	})
 }
 
 // Request returns the response with the same Correlation Data, and no other message.

@@ -124,9 +124,11 @@ func TestSharedStickyMovesOn(t *testing.T) {
 }
 
 func TestSharedStrategyIsChecked(t *testing.T) {
-	_, err := shoal.New(shoal.WithAnonymous(), shoal.WithSharedStrategy(42))
-	require.ErrorContains(t, err, "there is no strategy 42")
-	_, err = shoal.New(shoal.WithAnonymous(), shoal.WithSharedStrategy(shoal.SharedRandom, "a/b+"))
-	require.ErrorContains(t, err, `ShareName "a/b+"`)
-	require.Equal(t, "SharedStrategy(42)", shoal.SharedStrategy(42).String())
+	synctest.Test(t, func(t *testing.T) {
+		_, err := shoal.New(shoal.WithAnonymous(), shoal.WithSharedStrategy(42))
+		require.ErrorContains(t, err, "there is no strategy 42")
+		_, err = shoal.New(shoal.WithAnonymous(), shoal.WithSharedStrategy(shoal.SharedRandom, "a/b+"))
+		require.ErrorContains(t, err, `ShareName "a/b+"`)
+		require.Equal(t, "SharedStrategy(42)", shoal.SharedStrategy(42).String())
+	})
 }

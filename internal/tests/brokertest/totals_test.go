@@ -327,15 +327,17 @@ func TestTopicsAndUserPropertiesAreBounded(t *testing.T) {
 
 // TestTotalLimitsAreChecked checks the errors for invalid limits.
 func TestTotalLimitsAreChecked(t *testing.T) {
-	for text, o := range map[string]shoal.Option{
-		"limit of retained_bytes is -1": shoal.WithTotalLimits(shoal.TotalLimits{RetainedBytes: -1}),
-		"WithTenantLimits: tenantOf":    shoal.WithTenantLimits(nil, shoal.TotalLimits{}),
-		"limit of sessions is -3": shoal.WithTenantLimits(byPrefix,
-			shoal.TotalLimits{Sessions: -3}),
-		"WithMemoryLimit: -1": shoal.WithMemoryLimit(-1),
-		"TopicLevels is -1":   shoal.WithLimits(shoal.Limits{TopicLevels: -1}),
-	} {
-		_, err := shoal.New(shoal.WithAnonymous(), o)
-		require.ErrorContains(t, err, text)
-	}
+	synctest.Test(t, func(t *testing.T) {
+		for text, o := range map[string]shoal.Option{
+			"limit of retained_bytes is -1": shoal.WithTotalLimits(shoal.TotalLimits{RetainedBytes: -1}),
+			"WithTenantLimits: tenantOf":    shoal.WithTenantLimits(nil, shoal.TotalLimits{}),
+			"limit of sessions is -3": shoal.WithTenantLimits(byPrefix,
+				shoal.TotalLimits{Sessions: -3}),
+			"WithMemoryLimit: -1": shoal.WithMemoryLimit(-1),
+			"TopicLevels is -1":   shoal.WithLimits(shoal.Limits{TopicLevels: -1}),
+		} {
+			_, err := shoal.New(shoal.WithAnonymous(), o)
+			require.ErrorContains(t, err, text)
+		}
+	})
 }

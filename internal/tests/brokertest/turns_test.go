@@ -240,24 +240,26 @@ func TestStuckClientsOnSocketsDelayNobodyElse(t *testing.T) {
 
 // PUBACKs that are queued together keep their place among the other answers [MQTT-4.6.0-2].
 func TestAnswersToOneWriteKeepTheirOrder(t *testing.T) {
-	c := connect(t, start(t), "c")
-	publish := func(qos packets.QoS, id uint16, topic string) packets.Packet {
-		return &packets.Publish{TopicName: topic, QoS: qos, PacketID: id}
-	}
-	c.SendRaw(encoded(t, packets.V5, publish(1, 1, "t"), publish(1, 2, "t"), &packets.PingReq{},
-		publish(1, 3, "t"), publish(1, 4, "$SYS/refused"), publish(1, 5, "t"), publish(2, 6, "t"),
-		publish(1, 7, "t"), &packets.Unsubscribe{PacketID: 8, TopicFilters: []string{"t"}}))
-	pubAcks := func(ids ...uint16) {
-		for _, id := range ids {
-			require.Equal(t, id, mqtttest.Expect[*packets.PubAck](c).PacketID)
+	synctest.Test(t, func(t *testing.T) {
+		c := connect(t, start(t), "c")
+		publish := func(qos packets.QoS, id uint16, topic string) packets.Packet {
+			return &packets.Publish{TopicName: topic, QoS: qos, PacketID: id}
 		}
-	}
-	pubAcks(1, 2)
-	c.Expect(packets.TypePingResp)
-	pubAcks(3, 4, 5)
-	c.Expect(packets.TypePubRec)
-	pubAcks(7)
-	c.Expect(packets.TypeUnsubAck)
+		c.SendRaw(encoded(t, packets.V5, publish(1, 1, "t"), publish(1, 2, "t"), &packets.PingReq{},
+			publish(1, 3, "t"), publish(1, 4, "$SYS/refused"), publish(1, 5, "t"), publish(2, 6, "t"),
+			publish(1, 7, "t"), &packets.Unsubscribe{PacketID: 8, TopicFilters: []string{"t"}}))
+		pubAcks := func(ids ...uint16) {
+			for _, id := range ids {
+				require.Equal(t, id, mqtttest.Expect[*packets.PubAck](c).PacketID)
+			}
+		}
+		pubAcks(1, 2)
+		c.Expect(packets.TypePingResp)
+		pubAcks(3, 4, 5)
+		c.Expect(packets.TypePubRec)
+		pubAcks(7)
+		c.Expect(packets.TypeUnsubAck)
+	})
 }
 
 // The deadlines of sockets without a goroutine, in real time.
