@@ -260,9 +260,9 @@ type SessionObserver interface {
 	SessionEnded(clientID string)
 }
 
-// OptionalHooks is a hook or a [Bridge] that needs further hooks only with some settings. The broker
-// works for a hook even if that ignores the event, so such methods belong to values of their own.
-// [New] calls OptionalHooks once, and registers each value as [WithHook] does.
+// OptionalHooks is a hook or a [Bridge] that needs further hooks only with some settings. The
+// broker works for a hook even if that ignores the event, so such methods belong to values of their
+// own. [New] calls OptionalHooks once, and registers each value as [WithHook] does.
 type OptionalHooks interface {
 	OptionalHooks() []any
 }

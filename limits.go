@@ -222,7 +222,8 @@ type ClientLimits struct {
 	// Connections is how many clients of this Principal may be connected to all nodes together. A
 	// further one is refused with Quota exceeded (0x97); one that replaces its own connection is
 	// not. Only clients that have such a limit count, and only on nodes that answer within a
-	// second. ConnectionLimits.Principal applies as well. A Principal without a Name is not limited.
+	// second. ConnectionLimits.Principal applies as well. A Principal without a Name is not
+	// limited.
 	Connections int
 	// Rate is how fast the client may publish. It replaces RateLimits.Client. The rate limits of
 	// the listener apply as well.

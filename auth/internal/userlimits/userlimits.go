@@ -66,7 +66,8 @@ func (l *Limits) ForClient() *shoal.ClientLimits {
 	return &shoal.ClientLimits{
 		Connections: toInt(l.Connections),
 		Rate: shoal.RateLimit{
-			MessagesPerSecond: float64(l.MessagesPerSecond), BytesPerSecond: float64(l.BytesPerSecond),
+			MessagesPerSecond: float64(l.MessagesPerSecond),
+			BytesPerSecond:    float64(l.BytesPerSecond),
 		},
 		QueuedMessages: toInt(l.QueuedMessages), QueuedBytes: toInt(l.QueuedBytes),
 	}

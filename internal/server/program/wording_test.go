@@ -5,7 +5,6 @@ import (
 	"go/parser"
 	"go/token"
 	"maps"
-	"os/exec"
 	"reflect"
 	"regexp"
 	"slices"
@@ -17,6 +16,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/shoalmq/shoal/internal/server/config"
+	"github.com/shoalmq/shoal/internal/testkit/testcache"
 )
 
 var (
@@ -41,7 +41,7 @@ var onlyForPrograms = map[string][]string{
 // also name a key or a flag that exists, or have the option in braces for settingNames.
 func TestAdviceNamesSettingsOfTheServer(t *testing.T) {
 	const format = `{{if and .Module .Module.Main}}{{range .GoFiles}}{{$.Dir}}/{{.}}{{"\n"}}{{end}}{{end}}`
-	files, err := exec.CommandContext(t.Context(), "go", "list", "-deps", "-f", format, ".").Output()
+	files, err := testcache.Go(t, "list", "-deps", "-f", format, "./cmd/shoal").Output()
 	require.NoError(t, err)
 	settings := settingsIn(reflect.TypeFor[config.Config](), "")
 	for option, name := range settingNames {

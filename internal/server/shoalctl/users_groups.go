@@ -24,7 +24,9 @@ func (c *ctl) listUserGroups(name string) *cobra.Command {
 			return listing[api.UserGroup]{
 				"/user-groups", &q, &q.Paging, "groups", "GROUP VERSION RULES LIMITS",
 				func(g api.UserGroup) []any {
-					return []any{word(g.Name), word(g.Version), rulesCell(g.Rules), limitsOfGroup(&g)}
+					return []any{
+						word(g.Name), word(g.Version), rulesCell(g.Rules), limitsOfGroup(&g),
+					}
 				},
 			}.write(ctx, c)
 		})
