@@ -5,7 +5,9 @@ APIDIFF       := v0.0.0-20261211212107-2c960c75c82f
 VALKEY        := 9.1.0
 HELM          := 4.2.0
 TYPESCRIPT    := 7.1.2
-NFPM          := v2.45.2
+GORELEASER    := v2.11.2
+GOVULNCHECK   := v1.11.0
+ACTIONLINT    := v1.7.12
 MOCHI         := v2.7.9
 PROTOC_GO     := v1.36.12
 PROTOC_GRPC   := v1.6.2
@@ -22,7 +24,7 @@ BACKLOG  ?= .
 PKG      ?= $(ALL)
 PLATFORMS ?= linux/arm linux/arm64 darwin/arm64 windows/amd64
 
-.PHONY: all dist nfpm api api-record upgrade test integration test-long race lint fmt tidy bench fuzz model chaos chaos-pauses chaos-processes hostile backlog fleet fleet-roll shards compare regression growth performance-docs mochi cover gen tools kafka valkey-helm platforms cross test-386 types operator
+.PHONY: all dist goreleaser vulncheck lint-workflows api api-record upgrade test integration test-long race lint fmt tidy bench fuzz model chaos chaos-pauses chaos-processes hostile backlog fleet fleet-roll shards compare regression growth performance-docs mochi cover gen tools kafka valkey-helm platforms cross test-386 types operator
 
 # internal/dev is a module of its own. These targets reach both modules through its workspace.
 test integration test-long race cross lint operator api api-record upgrade bench fuzz chaos-processes shards \
@@ -56,15 +58,38 @@ cross:
 		CGO_ENABLED=0 GOOS=$${platform%/*} GOARCH=$${platform#*/} go build $(ALL); \
 	done
 
-# Archives, deb and rpm packages for Linux in bin/dist, with checksums. ARCHS narrows it down, for example
+# Archives, deb and rpm packages for Linux in bin/dist, with notices, SBOMs and checksums. ARCHS narrows it down, for example
 # to amd64, and VERSION replaces the one from git. The first time, each architecture takes minutes.
-dist: nfpm
+dist: goreleaser
 	VERSION='$(VERSION)' packaging/dist.sh $(ARCHS)
 
-nfpm: $(TOOLS)/nfpm-$(NFPM)
+goreleaser: $(TOOLS)/goreleaser-$(GORELEASER)
 
-$(TOOLS)/nfpm-$(NFPM):
-	GOBIN=$(TOOLS) go install github.com/goreleaser/nfpm/v2/cmd/nfpm@$(NFPM)
+# $(call install-tool,NAME,VERSION,PACKAGE) takes a program from conda-forge, or else compiles it, which may take minutes.
+install-tool = mkdir -p $(TOOLS) && rm -f $(TOOLS)/$1 && \
+	if command -v micromamba >/dev/null && micromamba create -y -q -p $(TOOLS)/conda-$1 -c conda-forge $1=$(2:v%=%); then \
+		ln -s conda-$1/bin/$1 $(TOOLS)/$1; \
+	else \
+		GOBIN=$(TOOLS) go install $3@$2; \
+	fi
+
+$(TOOLS)/goreleaser-$(GORELEASER):
+	$(call install-tool,goreleaser,$(GORELEASER),github.com/goreleaser/goreleaser/v2)
+	touch $@
+
+# Fails if the library or a program calls code with a known vulnerability. It asks Go's database, or the copy at the URL VULNDB.
+vulncheck: $(TOOLS)/govulncheck-$(GOVULNCHECK)
+	CGO_ENABLED=0 GOWORK=off $(TOOLS)/govulncheck $(VULNDB:%=-db %) ./...
+
+$(TOOLS)/govulncheck-$(GOVULNCHECK):
+	GOBIN=$(TOOLS) go install golang.org/x/vuln/cmd/govulncheck@$(GOVULNCHECK)
+	touch $@
+
+lint-workflows: $(TOOLS)/actionlint-$(ACTIONLINT)
+	$(TOOLS)/actionlint .github/workflows/*.yml
+
+$(TOOLS)/actionlint-$(ACTIONLINT):
+	$(call install-tool,actionlint,$(ACTIONLINT),github.com/rhysd/actionlint/cmd/actionlint)
 	touch $@
 
 # The tests of the codec, the topics, the expressions and the broker with an int of 32 bits. It needs Linux on x86.

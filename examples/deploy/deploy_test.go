@@ -246,6 +246,7 @@ func TestDockerfile(t *testing.T) {
 		"CGO_ENABLED=0", "FROM scratch", "USER 65532:65532",
 		`ENTRYPOINT ["/shoal"]`, "./cmd/shoal ./cmd/shoalctl",
 		"COPY --from=build /etc/ssl/certs/ca-certificates.crt /etc/ssl/certs/",
+		"go run ./packaging/notices -out /out/doc", "COPY --from=build /out/doc /usr/share/doc/shoal",
 	} {
 		require.Contains(t, string(text), line)
 	}

@@ -3,6 +3,7 @@
 #   docker build -f examples/deploy/docker/Dockerfile -t shoal .
 #
 # /shoal is a single broker or a node, and /shoalctl operates it. /shoal-single is always a single broker.
+# /usr/share/doc/shoal has the licence, the notices of all dependencies, and an SBOM.
 FROM golang:1.26 AS build
 WORKDIR /src
 COPY go.mod go.sum ./
@@ -11,10 +12,15 @@ COPY . .
 RUN CGO_ENABLED=0 go build -trimpath -ldflags='-s -w' -o /out/ ./cmd/shoal ./cmd/shoalctl && \
     CGO_ENABLED=0 go build -trimpath -ldflags='-s -w' -o /out/shoal-single ./examples/single && \
     mkdir -p /out/data
+RUN go run ./packaging/notices -out /out/doc -version "$(/out/shoal -version | sed 's/^shoal //; s/,.*//')" \
+    ./cmd/shoal ./cmd/shoalctl ./examples/single && \
+    cp LICENSE /out/doc/
 
 FROM scratch
 # For TLS to Redis, Kafka, webhooks and sources of users.
 COPY --from=build /etc/ssl/certs/ca-certificates.crt /etc/ssl/certs/
+COPY --from=build /usr/share/doc/ca-certificates/copyright /usr/share/doc/ca-certificates/
+COPY --from=build /out/doc /usr/share/doc/shoal
 COPY --from=build /out/shoal /out/shoalctl /out/shoal-single /
 COPY --from=build --chown=65532:65532 /out/data /data
 USER 65532:65532

@@ -3,10 +3,12 @@
 package packagetest
 
 import (
+	"debug/buildinfo"
 	"fmt"
 	"os/exec"
 	"path/filepath"
 	"runtime"
+	"strings"
 	"testing"
 
 	"github.com/stretchr/testify/require"
@@ -18,17 +20,15 @@ import (
 	"github.com/shoalmq/shoal/internal/testkit/testservers"
 )
 
-// pack makes the packages of these versions from the same programs, and returns their directory.
+// pack makes the packages of these versions, and returns their directory.
 func pack(t *testing.T, versions ...string) string {
 	t.Helper()
-	programs, out := t.TempDir(), t.TempDir()
-	build := testcache.Go(t, "build", "-ldflags=-s -w", "-o", programs, "./cmd/shoal", "./cmd/shoalctl")
-	build.Env = append(build.Environ(), "CGO_ENABLED=0")
-	text, err := build.CombinedOutput()
-	require.NoError(t, err, "%s", text)
+	testcache.DependOn(t, "../../..")
+	out := t.TempDir()
 	for _, version := range versions {
-		text, err := exec.Command("../../../packaging/pack.sh", version, runtime.GOARCH, programs,
-			filepath.Join(programs, "shoalctl"), out).CombinedOutput()
+		cmd := exec.CommandContext(t.Context(), "../../../packaging/dist.sh", runtime.GOARCH)
+		cmd.Env = append(cmd.Environ(), "VERSION="+version, "DIST="+out)
+		text, err := cmd.CombinedOutput()
 		require.NoError(t, err, "%s", text)
 	}
 	return out
@@ -47,9 +47,26 @@ func (m *machine) serve() (stop func()) {
 	return func() { p.Interrupt(m.t) }
 }
 
+// requireNotices checks that the notices and the SBOM in dir have each module that the programs
+// say they have.
+func (m *machine) requireNotices(dir string, programs ...string) {
+	m.t.Helper()
+	notices := m.run("cat " + dir + "/THIRD-PARTY-NOTICES")
+	bill := m.run("cat " + dir + "/sbom.cdx.json")
+	for _, program := range programs {
+		info, err := buildinfo.Read(strings.NewReader(m.run("cat " + program)))
+		require.NoError(m.t, err)
+		require.NotEmpty(m.t, info.Deps)
+		for _, d := range info.Deps {
+			require.True(m.t, strings.Contains(notices, "=\n"+d.Path+" "+d.Version+"\n"), d.Path)
+			require.True(m.t, strings.Contains(bill, `"`+d.Sum+`"`), d.Path)
+		}
+	}
+}
+
 func TestDebIsInstalledUpgradedAndRemoved(t *testing.T) {
-	longtest.Only(t, "it packs both programs twice")
-	for _, tool := range []string{"nfpm", "dpkg", "mosquitto_sub", "ss", "unshare"} {
+	longtest.Only(t, "it builds and packs both programs twice")
+	for _, tool := range []string{"goreleaser", "dpkg", "mosquitto_sub", "ss", "unshare"} {
 		testservers.Tool(t, tool)
 	}
 	m := newMachine(t, pack(t, "1.0.0-rc1", "1.0.0"))
@@ -59,9 +76,11 @@ func TestDebIsInstalledUpgradedAndRemoved(t *testing.T) {
 	require.Equal(t, "root shoal 2750\nroot shoal 640\nshoal shoal 750\n",
 		m.run("stat -c '%U %G %a' /etc/shoal /etc/shoal/shoal.yml /var/lib/shoal"))
 	for _, line := range []string{"shoal -version", "shoalctl --version"} {
+		require.Contains(t, m.run(line), "1.0.0-rc1, go")
 		require.Contains(t, m.run(line), fmt.Sprint("format level ", release.FormatLevel))
 	}
 	require.Contains(t, m.run("cat /usr/share/bash-completion/completions/shoalctl"), "complete ")
+	m.requireNotices("/usr/share/doc/shoal", "/usr/bin/shoal", "/usr/bin/shoalctl")
 
 	stop := m.serve()
 	require.Equal(t, "127.0.0.1:1883\n127.0.0.1:8080\n", m.run("ss -Hltun | awk '{print $5}' | sort"))
@@ -93,4 +112,6 @@ func TestDebIsInstalledUpgradedAndRemoved(t *testing.T) {
 	m.run("test ! -L " + enabled)
 
 	m.run("cd /run; tar xf /mnt/shoal_1.0.0_linux_*.tar.gz; cd shoal_*; ./shoalctl --version")
+	m.requireNotices("/run/shoal_1.0.0_*", "/run/shoal_1.0.0_*/shoal")
+	m.run("cd /mnt; sha256sum --check SHA256SUMS; cmp shoal_1.0.0_*.cdx.json /run/shoal_*/sbom.cdx.json")
 }

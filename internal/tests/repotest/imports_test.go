@@ -26,7 +26,7 @@ import (
 //	                                         bridge/… also what all bridges write: bridge/document, and bridge/internal/…
 //	…test                                    anything; only tests and packages of this row import them
 //	cmd, internal/server/{program,shoalctl}  anything but …test; only they, examples and tests import them
-//	examples                                 anything; nothing imports them
+//	examples, packaging                      anything; nothing imports them
 
 const module = "github.com/shoalmq/shoal"
 
@@ -81,7 +81,7 @@ func rowOf(name string) row {
 		return rowVocabulary
 	case "storage", "auth", "bridge", "cluster", "admin", "listen", "hook", "presence", "tenants", "streams":
 		return rowDriver
-	case "examples":
+	case "examples", "packaging":
 		return rowExamples
 	case "internal":
 		return rowInternal
