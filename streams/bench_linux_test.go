@@ -16,6 +16,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/shoalmq/shoal/internal/testkit/timelimit"
 	"github.com/shoalmq/shoal/internal/testkit/wire"
 )
 
@@ -83,7 +84,7 @@ func (s *servers) start(node int, settings string, args ...string) {
 	require.Eventually(s.b, func() bool {
 		conn, err := new(net.Dialer).DialContext(s.b.Context(), "tcp", address(node, 0))
 		return err == nil && conn.Close() == nil
-	}, time.Minute, 20*time.Millisecond)
+	}, timelimit.Of(time.Minute), 20*time.Millisecond)
 }
 
 func (s *servers) stop() {
@@ -144,7 +145,7 @@ func (s *servers) startNATS(syncInterval string) func(device int) func() {
 		s.nodes)
 	require.Eventually(s.b, func() bool {
 		return strings.Contains(s.dialNATS(0, "admin")("$JS.API.STREAM.CREATE.readings", create), `"created"`)
-	}, time.Minute, 100*time.Millisecond)
+	}, timelimit.Of(time.Minute), 100*time.Millisecond)
 	return func(device int) func() {
 		request := s.dialNATS(device%s.nodes, fmt.Sprint("inbox", device))
 		return func() {

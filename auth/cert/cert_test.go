@@ -21,6 +21,7 @@ import (
 	"github.com/shoalmq/shoal/auth/authtest"
 	"github.com/shoalmq/shoal/auth/cert"
 	"github.com/shoalmq/shoal/auth/source"
+	"github.com/shoalmq/shoal/internal/testkit/timelimit"
 	"github.com/shoalmq/shoal/packets"
 )
 
@@ -182,7 +183,7 @@ func TestRevocation(t *testing.T) {
 	require.Eventually(t, func() bool {
 		_, err := a.Authenticate(t.Context(), with(bad, "", "c"))
 		return err != nil
-	}, 30*time.Second, 10*time.Millisecond, "a changed list is read by itself")
+	}, timelimit.Of(30*time.Second), 10*time.Millisecond, "a changed list is read by itself")
 	refuses(t, a, with(bad, "", "c"), "is revoked by "+path)
 	authtest.Login(t, a, with(good, "", "c"))
 	authtest.Login(t, a, with(other, "", "c"))
@@ -190,7 +191,7 @@ func TestRevocation(t *testing.T) {
 	put([]byte("nonsense"))
 	require.Eventually(t, func() bool {
 		return a.Reload() == nil
-	}, 30*time.Second, 10*time.Millisecond, "an error is told once")
+	}, timelimit.Of(30*time.Second), 10*time.Millisecond, "an error is told once")
 	refuses(t, a, with(bad, "", "c"), "is revoked")
 
 	// A list that was signed by another authority with the same name is ignored.

@@ -20,6 +20,7 @@ import (
 	"github.com/shoalmq/shoal/auth/file"
 	"github.com/shoalmq/shoal/auth/password"
 	"github.com/shoalmq/shoal/auth/source"
+	"github.com/shoalmq/shoal/internal/testkit/timelimit"
 )
 
 // hash is a password hash of mosquitto_passwd before 2.0, which can be verified quickly.
@@ -195,7 +196,7 @@ func TestChangesTakeEffect(t *testing.T) {
 	}
 	eventually := func(what string, fn func() bool) {
 		t.Helper()
-		require.Eventually(t, fn, 30*time.Second, 10*time.Millisecond, what)
+		require.Eventually(t, fn, timelimit.Of(30*time.Second), 10*time.Millisecond, what)
 	}
 	require.True(t, knows("ann"))
 	write(t, path, of("bob"))
@@ -239,7 +240,7 @@ func TestChangeByLink(t *testing.T) {
 	require.Eventually(t, func() bool {
 		_, err := a.Authenticate(t.Context(), user("bob", "x"))
 		return err == nil
-	}, 30*time.Second, 10*time.Millisecond)
+	}, timelimit.Of(30*time.Second), 10*time.Millisecond)
 }
 
 // BenchmarkLogin verifies a hash of one round of SHA-512 without a cache.

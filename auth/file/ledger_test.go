@@ -15,6 +15,7 @@ import (
 	"github.com/shoalmq/shoal/auth/authtest"
 	"github.com/shoalmq/shoal/auth/file"
 	"github.com/shoalmq/shoal/auth/source"
+	"github.com/shoalmq/shoal/internal/testkit/timelimit"
 	"github.com/shoalmq/shoal/packets"
 )
 
@@ -202,13 +203,13 @@ acl:
 	require.Eventually(t, func() bool {
 		_, err := l.Authenticate(t.Context(), user(authtest.User, authtest.Password))
 		return shoal.ReasonCodeOf(err, packets.Success) == packets.Banned
-	}, 30*time.Second, 10*time.Millisecond)
+	}, timelimit.Of(30*time.Second), 10*time.Millisecond)
 	<-heard
 	require.NoError(t, l.Reload())
 	write(t, path, "auth: 1")
 	require.Eventually(t, func() bool {
 		return l.Reload() == nil
-	}, 30*time.Second, 10*time.Millisecond)
+	}, timelimit.Of(30*time.Second), 10*time.Millisecond)
 	_, err = l.Authenticate(t.Context(), user(authtest.User, authtest.Password))
 	authtest.RequireCode(t, packets.Banned, err)
 }

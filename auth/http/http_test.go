@@ -22,6 +22,7 @@ import (
 	"github.com/shoalmq/shoal/auth/source"
 	"github.com/shoalmq/shoal/internal/testkit/longtest"
 	"github.com/shoalmq/shoal/internal/testkit/mqtttest"
+	"github.com/shoalmq/shoal/internal/testkit/timelimit"
 	"github.com/shoalmq/shoal/packets"
 )
 
@@ -256,7 +257,7 @@ func TestRefusedClientsAreDisconnected(t *testing.T) {
 	}
 	ann, cat := connect(authtest.User), connect(authtest.PlainUser)
 	asked := s.count("/review")
-	require.Eventually(t, func() bool { return s.count("/review") > asked+4 }, 20*time.Second,
+	require.Eventually(t, func() bool { return s.count("/review") > asked+4 }, timelimit.Of(20*time.Second),
 		time.Millisecond)
 	require.False(t, ann.Publish(1, "t", "accepted").IsError())
 	refuse(true)

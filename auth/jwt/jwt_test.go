@@ -19,6 +19,7 @@ import (
 	"github.com/shoalmq/shoal/auth/authtest"
 	"github.com/shoalmq/shoal/auth/jwt"
 	"github.com/shoalmq/shoal/auth/source"
+	"github.com/shoalmq/shoal/internal/testkit/timelimit"
 	"github.com/shoalmq/shoal/packets"
 )
 
@@ -216,7 +217,7 @@ func TestExpiredLoginMayDoNothing(t *testing.T) {
 	require.NoError(t, a.Authorize(t.Context(), publish(p, "x")))
 	require.Eventually(t, func() bool {
 		return a.Authorize(t.Context(), publish(p, "x")) != nil
-	}, 20*time.Second, 20*time.Millisecond)
+	}, timelimit.Of(20*time.Second), 20*time.Millisecond)
 }
 
 func TestConfigIsChecked(t *testing.T) {

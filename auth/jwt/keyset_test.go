@@ -19,6 +19,7 @@ import (
 	"github.com/shoalmq/shoal/auth/jwt"
 	"github.com/shoalmq/shoal/auth/source"
 	"github.com/shoalmq/shoal/internal/testkit/longtest"
+	"github.com/shoalmq/shoal/internal/testkit/timelimit"
 	"github.com/shoalmq/shoal/packets"
 )
 
@@ -77,7 +78,7 @@ func TestKeySetIsRefreshed(t *testing.T) {
 	require.Eventually(t, func() bool {
 		_, err := a.Authenticate(t.Context(), with("", sign(t, "RS256", one, "one", hour("ann"))))
 		return err == nil
-	}, 30*time.Second, 100*time.Millisecond)
+	}, timelimit.Of(30*time.Second), 100*time.Millisecond)
 	n := s.fetched.Load()
 	for range 20 {
 		require.Error(t, login(t, a, sign(t, "ES256", two, "two", hour("ann"))))
@@ -89,7 +90,7 @@ func TestKeySetIsRefreshed(t *testing.T) {
 	require.Eventually(t, func() bool {
 		_, err := a.Authenticate(t.Context(), with("", sign(t, "ES256", two, "two", hour("ann"))))
 		return err == nil
-	}, 60*time.Second, 200*time.Millisecond)
+	}, timelimit.Of(60*time.Second), 200*time.Millisecond)
 	require.Error(t, login(t, a, sign(t, "RS256", one, "one", hour("ann"))), "a key that has gone")
 
 	short := open(t, jwt.Config{JWKS: s.URL, Refresh: time.Nanosecond, KeepKeys: time.Hour})
@@ -124,7 +125,7 @@ func TestKeyThatIsGone(t *testing.T) {
 	require.Eventually(t, func() bool {
 		_, _ = a.Authenticate(t.Context(), with("", sign(t, "RS256", two, "", hour("bob"))))
 		return len(heard) > 0
-	}, 60*time.Second, 100*time.Millisecond)
+	}, timelimit.Of(60*time.Second), 100*time.Millisecond)
 	authtest.RequireCode(t, packets.NotAuthorized, a.Review(t.Context(), ann))
 	require.NoError(t, a.Review(t.Context(), bob))
 	require.NoError(t, a.Review(t.Context(), cat))

@@ -17,6 +17,7 @@ import (
 	"github.com/shoalmq/shoal/auth/redis"
 	"github.com/shoalmq/shoal/auth/source"
 	"github.com/shoalmq/shoal/internal/testkit/testservers"
+	"github.com/shoalmq/shoal/internal/testkit/timelimit"
 )
 
 // The other users have passwords in plain text, as with the file that comqtt ships.
@@ -43,7 +44,7 @@ func TestEditor(t *testing.T) {
 	wg.Go(func() { e.Watch(ctx, a) })
 	eventually := func(what string, condition func() bool) {
 		t.Helper()
-		require.Eventually(t, condition, 30*time.Second, 5*time.Millisecond, what)
+		require.Eventually(t, condition, timelimit.Of(30*time.Second), 5*time.Millisecond, what)
 	}
 	eventually("Watch subscribes", func() bool {
 		channels, _ := raw.Do(ctx, raw.B().PubsubChannels().Build()).AsStrSlice()

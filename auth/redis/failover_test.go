@@ -13,6 +13,7 @@ import (
 	"github.com/shoalmq/shoal/auth/source"
 	"github.com/shoalmq/shoal/internal/testkit/longtest"
 	"github.com/shoalmq/shoal/internal/testkit/testservers"
+	"github.com/shoalmq/shoal/internal/testkit/timelimit"
 )
 
 // After each kind of failover, a user who is written to the new primary can log in. The limit is
@@ -43,7 +44,7 @@ func TestFailovers(t *testing.T) {
 				defer cancel()
 				_, err := a.Authenticate(ctx, user("after", "secret"))
 				return err == nil && e.SetRule(ctx, "after", "t", 1) == nil
-			}, 8*time.Second, 50*time.Millisecond)
+			}, timelimit.Of(8*time.Second), 50*time.Millisecond)
 			t.Logf("it has taken %v", time.Since(began))
 		})
 	}

@@ -18,6 +18,7 @@ import (
 	"github.com/shoalmq/shoal/bridge/mqtt"
 	"github.com/shoalmq/shoal/internal/testkit/longtest"
 	"github.com/shoalmq/shoal/internal/testkit/testservers"
+	"github.com/shoalmq/shoal/internal/testkit/timelimit"
 	"github.com/shoalmq/shoal/packets"
 )
 
@@ -134,7 +135,7 @@ func TestRetainedMessageWhileMosquittoIsDown(t *testing.T) {
 	far.Start()
 	expectNew() // the one that the bridge gets for its SUBSCRIBE
 	require.Eventually(t, func() bool { return near.Bridges()[0].Problem == "" },
-		10*time.Second, 10*time.Millisecond, "the status still has the outage")
+		timelimit.Of(10*time.Second), 10*time.Millisecond, "the status still has the outage")
 }
 
 func TestMessagesKeepWhatTheyHaveWithMosquitto(t *testing.T) {

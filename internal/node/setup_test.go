@@ -23,6 +23,7 @@ import (
 	core "github.com/shoalmq/shoal/internal/state/session"
 	"github.com/shoalmq/shoal/internal/store/kv"
 	"github.com/shoalmq/shoal/internal/store/lease"
+	"github.com/shoalmq/shoal/internal/testkit/timelimit"
 	"github.com/shoalmq/shoal/packets"
 )
 
@@ -274,7 +275,7 @@ func awaitCallOf(t *testing.T, function string) {
 	stacks := make([]byte, 4<<20)
 	require.Eventually(t, func() bool {
 		return bytes.Contains(stacks[:runtime.Stack(stacks, true)], []byte(function+"("))
-	}, time.Minute, time.Millisecond)
+	}, timelimit.Of(time.Minute), time.Millisecond)
 }
 
 // propagateRoutes acts as if all nodes had learned of the node's routes.

@@ -21,6 +21,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/shoalmq/shoal/internal/testkit/leaktest"
+	"github.com/shoalmq/shoal/internal/testkit/timelimit"
 	"github.com/shoalmq/shoal/listen/certs"
 )
 
@@ -105,7 +106,7 @@ func TestCertificatesAreRenewed(t *testing.T) {
 	require.Eventually(t, func() bool {
 		name, err := serverName(t, config, anybody())
 		return err == nil && name == "new"
-	}, 10*time.Second, 10*time.Millisecond)
+	}, timelimit.Of(10*time.Second), 10*time.Millisecond)
 	cancel()
 	<-done
 

@@ -11,6 +11,7 @@ import (
 	"golang.org/x/crypto/ocsp"
 
 	"github.com/shoalmq/shoal/auth/authtest"
+	"github.com/shoalmq/shoal/internal/testkit/timelimit"
 	"github.com/shoalmq/shoal/listen/certs"
 )
 
@@ -55,7 +56,7 @@ func TestOCSPIsStapled(t *testing.T) {
 	answer(&server, ocsp.Good, 2*time.Second)
 	c, err = certs.Load(files)
 	require.NoError(t, err)
-	require.Eventually(t, func() bool { return len(stapled(c)) == 0 }, time.Minute,
+	require.Eventually(t, func() bool { return len(stapled(c)) == 0 }, timelimit.Of(time.Minute),
 		10*time.Millisecond, "it has run out")
 	answer(&server, ocsp.Revoked, time.Hour)
 	_, err = certs.Load(files)

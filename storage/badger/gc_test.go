@@ -13,6 +13,7 @@ import (
 
 	"github.com/shoalmq/shoal"
 	"github.com/shoalmq/shoal/internal/testkit/longtest"
+	"github.com/shoalmq/shoal/internal/testkit/timelimit"
 )
 
 func allocated(dir string) (sum int64) {
@@ -49,7 +50,7 @@ func TestDeletedEntriesGiveTheirSpaceBack(t *testing.T) {
 			require.Greater(t, allocated(dir), int64(150e6))
 		}
 	}
-	require.Eventually(t, func() bool { return allocated(dir) < 90e6 }, time.Minute,
+	require.Eventually(t, func() bool { return allocated(dir) < 90e6 }, timelimit.Of(time.Minute),
 		20*time.Millisecond)
 	require.NoError(t, s.Close())
 

@@ -10,6 +10,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/shoalmq/shoal/internal/testkit/alone"
+	"github.com/shoalmq/shoal/internal/testkit/timelimit"
 	"github.com/shoalmq/shoal/storage/badger"
 )
 
@@ -46,7 +47,7 @@ func TestSmallCommitsWriteLittle(t *testing.T) {
 	require.Eventually(t, func() bool { // the first log has become a table
 		_, err := os.Stat(dir + "/00001.mem")
 		return err != nil
-	}, time.Minute, time.Millisecond)
+	}, timelimit.Of(time.Minute), time.Millisecond)
 	before := writtenBytes(t)
 	for i := range commits {
 		require.NoError(t, s.Commit(t.Context(), one("s", fmt.Sprint(i), strings.Repeat("v", 1100))))

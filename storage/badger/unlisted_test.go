@@ -13,6 +13,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/shoalmq/shoal/internal/testkit/longtest"
+	"github.com/shoalmq/shoal/internal/testkit/timelimit"
 	"github.com/shoalmq/shoal/storage/badger"
 )
 
@@ -89,7 +90,7 @@ func dirWithATable(t *testing.T) string {
 	require.Eventually(t, func() bool {
 		_, err := os.Stat(oldest)
 		return err != nil
-	}, 10*time.Second, time.Millisecond)
+	}, timelimit.Of(10*time.Second), time.Millisecond)
 	require.NoError(t, s.Commit(t.Context(), one("s", "last", "v")))
 	return dir
 }

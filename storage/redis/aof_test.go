@@ -14,6 +14,7 @@ import (
 
 	"github.com/shoalmq/shoal"
 	"github.com/shoalmq/shoal/internal/testkit/testservers"
+	"github.com/shoalmq/shoal/internal/testkit/timelimit"
 	"github.com/shoalmq/shoal/storage/redis"
 )
 
@@ -40,7 +41,7 @@ func mustPut(t *testing.T, store *redis.Store, key string) {
 	t.Helper()
 	ops := []shoal.Op{{Space: "s", Key: []byte(key), Value: []byte("v")}}
 	require.Eventually(t, func() bool { return store.Commit(t.Context(), ops) == nil },
-		20*time.Second, 10*time.Millisecond)
+		timelimit.Of(20*time.Second), 10*time.Millisecond)
 }
 
 func requireKeys(t *testing.T, store *redis.Store, want ...string) {
@@ -78,7 +79,7 @@ func awaitRewrite(t *testing.T, server *testservers.Server) {
 	t.Helper()
 	require.Eventually(t, func() bool {
 		return !strings.Contains(server.RedisInfo("persistence"), "aof_rewrite_in_progress:1")
-	}, 20*time.Second, 10*time.Millisecond)
+	}, timelimit.Of(20*time.Second), 10*time.Millisecond)
 }
 
 func TestTornWriteIsNeverApplied(t *testing.T) {
@@ -145,10 +146,10 @@ func TestStatusWarnsOfATornFile(t *testing.T) {
 		crashInAWrite(t, server, dir)
 		server.Start()
 		mustPut(t, store, "later")
-		require.Eventually(t, warns, 20*time.Second, 50*time.Millisecond)
+		require.Eventually(t, warns, timelimit.Of(20*time.Second), 50*time.Millisecond)
 
 		must(t, server, "ACL", "SETUSER", "app", "+bgrewriteaof")
-		require.Eventually(t, func() bool { return !warns() }, 20*time.Second, 50*time.Millisecond)
+		require.Eventually(t, func() bool { return !warns() }, timelimit.Of(20*time.Second), 50*time.Millisecond)
 		awaitRewrite(t, server)
 		server.Kill()
 		server.Start()
@@ -168,6 +169,6 @@ func TestFailedRewriteIsAWarning(t *testing.T) {
 	server.KillChildren()
 	require.Eventually(t, func() bool {
 		return strings.Contains(fmt.Sprint(store.Warnings()), "its last rewrite has failed")
-	}, 20*time.Second, 50*time.Millisecond)
+	}, timelimit.Of(20*time.Second), 50*time.Millisecond)
 	require.Contains(t, server.RedisInfo("persistence"), "aof_rewrites:1\r")
 }

@@ -17,6 +17,7 @@ import (
 	"github.com/shoalmq/shoal"
 	"github.com/shoalmq/shoal/internal/testkit/mqtttest"
 	"github.com/shoalmq/shoal/internal/testkit/testservers"
+	"github.com/shoalmq/shoal/internal/testkit/timelimit"
 	"github.com/shoalmq/shoal/packets"
 	"github.com/shoalmq/shoal/storage/redis"
 )
@@ -84,7 +85,7 @@ func TestBacklogsShareTheirBodies(t *testing.T) {
 			}
 			sub.ExpectQuiet()
 		}
-		require.Eventually(t, func() bool { return storedBytes(t, do) < bodySize }, 30*time.Second,
+		require.Eventually(t, func() bool { return storedBytes(t, do) < bodySize }, timelimit.Of(30*time.Second),
 			20*time.Millisecond)
 	})
 }
@@ -118,7 +119,7 @@ func TestFullRedisCanBeDrained(t *testing.T) {
 		require.Eventually(t, func() bool {
 			status, err := c.brokers[0].ClusterStatus(t.Context())
 			return err == nil && strings.Contains(strings.Join(status.Problems, ""), "has no room")
-		}, 30*time.Second, 50*time.Millisecond)
+		}, timelimit.Of(30*time.Second), 50*time.Millisecond)
 		for n := range accepted {
 			sub.ExpectPublish("t", body(n))
 		}
@@ -129,7 +130,7 @@ func TestFullRedisCanBeDrained(t *testing.T) {
 			pub.Connect(&packets.Connect{ClientID: "pub", CleanStart: true})
 			defer pub.Close()
 			return pub.Publish(1, "t", "again") == packets.Success
-		}, 30*time.Second, 50*time.Millisecond)
+		}, timelimit.Of(30*time.Second), 50*time.Millisecond)
 		require.Equal(t, "again", string(mqtttest.Expect[*packets.Publish](sub).Payload))
 	})
 }

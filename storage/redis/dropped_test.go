@@ -13,6 +13,7 @@ import (
 	"github.com/shoalmq/shoal"
 	"github.com/shoalmq/shoal/internal/broker/engine"
 	"github.com/shoalmq/shoal/internal/testkit/testservers"
+	"github.com/shoalmq/shoal/internal/testkit/timelimit"
 	"github.com/shoalmq/shoal/storage/redis"
 )
 
@@ -55,7 +56,7 @@ func TestLongSpaceIsDroppedInSteps(t *testing.T) {
 			fields, err := do("HLEN", "shoal:bodies").AsInt64()
 			left, _ := do("KEYS", "shoal:bodies:*").AsStrSlice()
 			return err == nil && fields == 4 && len(left) == 0 // two bodies and their counts
-		}, time.Minute, 10*time.Millisecond)
+		}, timelimit.Of(time.Minute), 10*time.Millisecond)
 		for space, want := range map[string]string{"long": "head body 8", "other": "head body 7"} {
 			var values []string
 			require.NoError(t, st.Scan(t.Context(), space, nil, func(_, value []byte) error {

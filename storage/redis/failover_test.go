@@ -17,6 +17,7 @@ import (
 	"github.com/shoalmq/shoal/internal/testkit/longtest"
 	"github.com/shoalmq/shoal/internal/testkit/testports"
 	"github.com/shoalmq/shoal/internal/testkit/testservers"
+	"github.com/shoalmq/shoal/internal/testkit/timelimit"
 	"github.com/shoalmq/shoal/storage/redis"
 )
 
@@ -49,7 +50,7 @@ func TestPlannedFailover(t *testing.T) {
 						require.NoError(t, put(t.Context(), store, strconv.Itoa(i)))
 					}
 					return next.IsPrimary()
-				}, time.Minute, 200*time.Millisecond)
+				}, timelimit.Of(time.Minute), 200*time.Millisecond)
 				require.NoError(t, put(t.Context(), store, next.Addr()))
 				requireValue(t, store, next.Addr())
 			}
@@ -71,7 +72,7 @@ func TestFailoverBehindOneAddress(t *testing.T) {
 	}
 	require.Eventually(t, func() bool {
 		return !strings.Contains(old.RedisNodes(), next.Addr()+"@")
-	}, time.Minute, 20*time.Millisecond)
+	}, timelimit.Of(time.Minute), 20*time.Millisecond)
 	store := openStore(t, "redis://"+addr.String(), redis.WithReplicas(0))
 	require.NoError(t, put(t.Context(), store, "before"))
 
@@ -80,7 +81,7 @@ func TestFailoverBehindOneAddress(t *testing.T) {
 	require.Eventually(t, func() bool {
 		answer, _ := old.Redis("SET", "k", "v")
 		return strings.HasSuffix(answer, " "+addr.String())
-	}, time.Minute, 20*time.Millisecond)
+	}, timelimit.Of(time.Minute), 20*time.Millisecond)
 	require.NoError(t, put(t.Context(), store, "after"))
 	requireValue(t, store, "after")
 }
@@ -121,7 +122,7 @@ func awaitCommits(t *testing.T, on *testservers.Server) {
 			first = value
 		}
 		return err == nil && first != "" && value != first
-	}, 8*time.Second, 20*time.Millisecond)
+	}, timelimit.Of(8*time.Second), 20*time.Millisecond)
 	t.Logf("commits reach %s after %v", on.Addr(), time.Since(began))
 }
 

@@ -19,6 +19,7 @@ import (
 
 	"github.com/shoalmq/shoal"
 	"github.com/shoalmq/shoal/internal/testkit/testservers"
+	"github.com/shoalmq/shoal/internal/testkit/timelimit"
 	"github.com/shoalmq/shoal/storage/redis"
 )
 
@@ -121,7 +122,7 @@ func TestLateCommitOfASingleBroker(t *testing.T) {
 		link.fails.Store(true)
 		require.Error(t, commit([]byte("late")))
 		link.fails.Store(false)
-		require.Eventually(t, func() bool { return commit([]byte("now")) == nil }, 20*time.Second,
+		require.Eventually(t, func() bool { return commit([]byte("now")) == nil }, timelimit.Of(20*time.Second),
 			time.Millisecond)
 		require.NoError(t, commit(nil))
 		link.recovers(t)

@@ -17,6 +17,7 @@ import (
 	"github.com/shoalmq/shoal/internal/testkit/longtest"
 	"github.com/shoalmq/shoal/internal/testkit/mqtttest"
 	"github.com/shoalmq/shoal/internal/testkit/testservers"
+	"github.com/shoalmq/shoal/internal/testkit/timelimit"
 	"github.com/shoalmq/shoal/packets"
 	"github.com/shoalmq/shoal/storage/redis"
 )
@@ -142,7 +143,7 @@ func TestNodesShareRedis(t *testing.T) {
 		<-undone
 		require.Eventually(t, func() bool {
 			return publish("t/2", name+" is over")
-		}, 30*time.Second, 50*time.Millisecond)
+		}, timelimit.Of(30*time.Second), 50*time.Millisecond)
 	}
 	sub = c.connect(2, "sub", false) // moves
 	retained := &packets.Publish{
@@ -203,11 +204,11 @@ func TestRedisStaysAway(t *testing.T) {
 	server.Start()
 	require.Eventually(t, func() bool {
 		return pub.Publish(1, "t", "accepted") == packets.Success
-	}, 30*time.Second, 50*time.Millisecond)
+	}, timelimit.Of(30*time.Second), 50*time.Millisecond)
 	// That was written by node 0, which has the subscriber. Each node reconnects by itself.
 	require.Eventually(t, func() bool {
 		return c.dial(1).TryConnect(lasting("late", true)).ReasonCode == packets.Success
-	}, 30*time.Second, 50*time.Millisecond)
+	}, timelimit.Of(30*time.Second), 50*time.Millisecond)
 }
 
 // TestLateCommit checks that a Commit whose context has ended, and that is still in the buffers
@@ -284,14 +285,14 @@ func TestRedisIsEmptied(t *testing.T) {
 	for _, node := range []string{"c01", "c02", "c03"} {
 		require.Eventually(t, func() bool {
 			return has("sign/" + node)
-		}, 30*time.Second, 20*time.Millisecond)
+		}, timelimit.Of(30*time.Second), 20*time.Millisecond)
 	}
 	require.NoError(t, client.Do(t.Context(), client.B().Flushall().Build()).Error())
 	require.Equal(t, packets.Success, pub.Publish(1, "t", "after"))
 	for _, space := range []string{"session/sub", "retained", "cluster"} {
 		require.Eventually(t, func() bool {
 			return has(space)
-		}, 30*time.Second, 20*time.Millisecond, space)
+		}, timelimit.Of(30*time.Second), 20*time.Millisecond, space)
 	}
 	require.Eventually(t, func() bool { // all of the session, which is written in one step
 		some := false
@@ -300,7 +301,7 @@ func TestRedisIsEmptied(t *testing.T) {
 			return nil
 		})
 		return err == nil && some
-	}, 30*time.Second, 20*time.Millisecond)
+	}, timelimit.Of(30*time.Second), 20*time.Millisecond)
 	c.stop()
 	c = startNodes(t, server, 1)
 	sub = c.connect(0, "sub", false)

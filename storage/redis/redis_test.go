@@ -18,6 +18,7 @@ import (
 	"github.com/shoalmq/shoal"
 	"github.com/shoalmq/shoal/internal/testkit/mqtttest"
 	"github.com/shoalmq/shoal/internal/testkit/testservers"
+	"github.com/shoalmq/shoal/internal/testkit/timelimit"
 	"github.com/shoalmq/shoal/packets"
 	"github.com/shoalmq/shoal/storage/redis"
 	"github.com/shoalmq/shoal/storage/storagetest"
@@ -57,7 +58,7 @@ func TestContractCluster(t *testing.T) {
 	for _, s := range []*testservers.Server{one, two} {
 		require.Eventually(t, func() bool {
 			return strings.Contains(do(s, "CLUSTER", "INFO"), "cluster_state:ok")
-		}, 20*time.Second, 20*time.Millisecond)
+		}, timelimit.Of(20*time.Second), 20*time.Millisecond)
 	}
 	contract(t, "redis://"+one.Addr()+"?addr="+two.Addr())
 }
@@ -143,7 +144,7 @@ func TestServerGoesAway(t *testing.T) {
 	}
 	require.Eventually(t, func() bool {
 		return !pub.Publish(1, "t", "after").IsError()
-	}, 20*time.Second, 50*time.Millisecond)
+	}, timelimit.Of(20*time.Second), 50*time.Millisecond)
 	acknowledged = append(acknowledged, "after")
 	stop(b)
 

@@ -9,6 +9,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/shoalmq/shoal/internal/testkit/testservers"
+	"github.com/shoalmq/shoal/internal/testkit/timelimit"
 	"github.com/shoalmq/shoal/storage/redis"
 )
 
@@ -31,5 +32,5 @@ func TestRunsAfterARestart(t *testing.T) {
 	require.Eventually(t, func() bool {
 		next, err := store.Runs(t.Context())
 		return err == nil && len(next) == 1 && next[0] != first[0]
-	}, 10*time.Second, 50*time.Millisecond)
+	}, timelimit.Of(10*time.Second), 50*time.Millisecond)
 }

@@ -17,6 +17,7 @@ import (
 	"github.com/shoalmq/shoal/internal/testkit/longtest"
 	"github.com/shoalmq/shoal/internal/testkit/testports"
 	"github.com/shoalmq/shoal/internal/testkit/testservers"
+	"github.com/shoalmq/shoal/internal/testkit/timelimit"
 	"github.com/shoalmq/shoal/storage/redis"
 )
 
@@ -95,7 +96,7 @@ func TestRedisClusterWithADeadReplica(t *testing.T) {
 		require.NoError(t, err)
 		defer c.Close()
 		return c.Nodes()[nodes[3].Addr()] != nil
-	}, time.Minute, 50*time.Millisecond)
+	}, timelimit.Of(time.Minute), 50*time.Millisecond)
 	store := openStore(t, url)
 	requireUsable(t, store)
 	nodes[3].Kill()

@@ -20,6 +20,7 @@ import (
 	"github.com/shoalmq/shoal/internal/testkit/longtest"
 	"github.com/shoalmq/shoal/internal/testkit/mqtttest"
 	"github.com/shoalmq/shoal/internal/testkit/testservers"
+	"github.com/shoalmq/shoal/internal/testkit/timelimit"
 	"github.com/shoalmq/shoal/packets"
 	"github.com/shoalmq/shoal/storage/redis"
 )
@@ -62,7 +63,7 @@ func (c *nodes) awaitProblem(text string) {
 	require.Eventually(c.t, func() bool {
 		s, err := c.brokers[0].ClusterStatus(c.t.Context())
 		return err == nil && strings.Contains(strings.Join(s.Problems, "\n"), text)
-	}, time.Minute, 50*time.Millisecond, "the status does not say %q", text)
+	}, timelimit.Of(time.Minute), 50*time.Millisecond, "the status does not say %q", text)
 }
 
 // A shard is added, gets slots, gives them back and is removed, while messages are published.
@@ -159,7 +160,7 @@ func TestTroubleStaysWithItsSessions(t *testing.T) {
 		t.Helper()
 		pub := c.publisher(1, "to-sick")
 		require.Eventually(t, func() bool { return pub.Publish(1, sick, "again") == packets.Success },
-			time.Minute, 50*time.Millisecond)
+			timelimit.Of(time.Minute), 50*time.Millisecond)
 	}
 
 	answer, err := one.Redis("CLUSTER", "KEYSLOT", "shoal:{session/"+sick+"}")
@@ -199,7 +200,7 @@ func withReplica(t *testing.T, start func(testing.TB, ...string) *testservers.Se
 	require.Eventually(t, func() bool {
 		return strings.Contains(replica.RedisInfo("replication"), "master_link_status:up") &&
 			strings.Contains(primary.RedisInfo("replication"), "state=online")
-	}, time.Minute, 20*time.Millisecond)
+	}, timelimit.Of(time.Minute), 20*time.Millisecond)
 	return primary, replica
 }
 
@@ -217,7 +218,7 @@ func awaitWaits(t *testing.T, store *redis.Store, primary, replica *testservers.
 		}
 		replica.Signal(syscall.SIGCONT)
 		return false
-	}, time.Minute, 300*time.Millisecond, "commits do not wait for the replica")
+	}, timelimit.Of(time.Minute), 300*time.Millisecond, "commits do not wait for the replica")
 }
 
 // A commit waits for a replica, goes on without one that stays away, and waits for it again when it
@@ -296,9 +297,9 @@ func TestSentinelFailover(t *testing.T) {
 			got = string(value)
 			return nil
 		}) == nil
-	}, 2*time.Minute, 100*time.Millisecond)
+	}, timelimit.Of(2*time.Minute), 100*time.Millisecond)
 	require.Equal(t, "confirmed", got)
-	require.Eventually(t, func() bool { return put(t.Context(), store, "later") == nil }, time.Minute,
+	require.Eventually(t, func() bool { return put(t.Context(), store, "later") == nil }, timelimit.Of(time.Minute),
 		100*time.Millisecond)
 }
 
@@ -308,14 +309,14 @@ func TestSync(t *testing.T) {
 	store := openStore(t, "redis://"+primary.Addr())
 	syncs := func() bool { return store.Sync(t.Context(), "") == nil }
 	require.NoError(t, put(t.Context(), store, "v"))
-	require.Eventually(t, syncs, time.Minute, time.Millisecond)
+	require.Eventually(t, syncs, timelimit.Of(time.Minute), time.Millisecond)
 	require.Contains(t, primary.RedisInfo("commandstats"), "cmdstat_waitaof:")
 
 	// Servers that write no log are not waited for.
 	for _, server := range []*testservers.Server{replica, primary} {
 		must(t, server, "CONFIG", "SET", "appendonly", "no")
 		require.NoError(t, put(t.Context(), store, "v"))
-		require.Eventually(t, syncs, time.Minute, time.Millisecond)
+		require.Eventually(t, syncs, timelimit.Of(time.Minute), time.Millisecond)
 	}
 	// Redis has WAITAOF from 7.2 on.
 	require.NoError(t, openStore(t, "redis://"+testservers.Redis(t).Addr()).Sync(t.Context(), ""))

@@ -18,6 +18,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/shoalmq/shoal/internal/testkit/testservers"
+	"github.com/shoalmq/shoal/internal/testkit/timelimit"
 	"github.com/shoalmq/shoal/storage/redis"
 )
 
@@ -43,7 +44,7 @@ func TestWarningsFollowThePolicy(t *testing.T) {
 	accepting := openStore(t, "redis://app:pw@"+server.Addr(), redis.WithEviction())
 	await := func(text string) {
 		require.Eventually(t, func() bool { return strings.Contains(fmt.Sprint(store.Warnings()), text) },
-			20*time.Second, 50*time.Millisecond, text)
+			timelimit.Of(20*time.Second), 50*time.Millisecond, text)
 		require.Empty(t, accepting.Warnings())
 	}
 	await("give the user +info")

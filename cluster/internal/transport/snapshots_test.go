@@ -15,6 +15,7 @@ import (
 
 	"github.com/shoalmq/shoal/cluster/internal/faults"
 	"github.com/shoalmq/shoal/cluster/internal/wal"
+	"github.com/shoalmq/shoal/internal/testkit/timelimit"
 )
 
 // letters is a state machine that appends each command to a text.
@@ -129,7 +130,7 @@ func (l *scriptedLeader) requireState(want string) {
 		l.state.mu.Lock()
 		defer l.state.mu.Unlock()
 		return l.state.text == want
-	}, 10*time.Second, time.Millisecond)
+	}, timelimit.Of(10*time.Second), time.Millisecond)
 }
 
 // The answer to the first entries after a snapshot is lost, so the leader sends them again.

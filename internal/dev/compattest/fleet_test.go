@@ -22,6 +22,7 @@ import (
 	"github.com/shoalmq/shoal/internal/dev/compattest"
 	"github.com/shoalmq/shoal/internal/testkit/longtest"
 	"github.com/shoalmq/shoal/internal/testkit/mqtttest"
+	"github.com/shoalmq/shoal/internal/testkit/timelimit"
 	"github.com/shoalmq/shoal/packets"
 	"github.com/shoalmq/shoal/storage/disk"
 	"github.com/shoalmq/shoal/storage/redis"
@@ -170,7 +171,7 @@ func interruptBroadcast(t *testing.T, set dataSet, r running, g *gate, dir strin
 	r.brokers.visitor(t, 1, "interrupted").Send(&packets.Publish{
 		QoS: 1, PacketID: 1, TopicName: "fleet/all", Payload: []byte(interrupted),
 	})
-	require.Eventually(t, isStored, time.Minute, time.Millisecond)
+	require.Eventually(t, isStored, timelimit.Of(time.Minute), time.Millisecond)
 }
 
 // nodesWithBroadcast returns how many nodes have the interrupted broadcast in their log.

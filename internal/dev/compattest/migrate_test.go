@@ -13,6 +13,7 @@ import (
 
 	"github.com/shoalmq/shoal"
 	"github.com/shoalmq/shoal/internal/dev/compattest"
+	"github.com/shoalmq/shoal/internal/testkit/timelimit"
 )
 
 // A migration must count once: what the cluster stores or deletes afterwards stays so, whether a
@@ -40,7 +41,7 @@ func TestRestartAfterMigration(t *testing.T) {
 					return len(slices.DeleteFunc(snapshotNames(t, dir), func(name string) bool {
 						return slices.Contains(old, name)
 					})) >= set.nodes
-				}, time.Minute, 10*time.Millisecond)
+				}, timelimit.Of(time.Minute), 10*time.Millisecond)
 			}
 			for i := range set.nodes {
 				r.cluster.Kill(i)

@@ -15,6 +15,7 @@ import (
 
 	"github.com/shoalmq/shoal"
 	"github.com/shoalmq/shoal/internal/dev/compattest"
+	"github.com/shoalmq/shoal/internal/testkit/timelimit"
 )
 
 // TestRecord writes the data sets. record.sh runs it in the source tree of a release.
@@ -84,7 +85,7 @@ func forceSnapshots(t *testing.T, b brokers, dir string) {
 			shoal.Message{TopicName: "filler", QoS: 1, Retain: true, Payload: payload}))
 	}
 	require.Eventually(t, func() bool { return snapshots(t, dir, old...) == len(b) },
-		time.Minute, 10*time.Millisecond)
+		timelimit.Of(time.Minute), 10*time.Millisecond)
 }
 
 func archive(t *testing.T, dir, file string) {
@@ -111,7 +112,7 @@ func TestRecordBacklogs(t *testing.T) {
 			fillBacklogs(t, r.brokers)
 			require.Eventually(t, func() bool {
 				return r.brokers.at(1).Metrics().BacklogBytes > 0
-			}, time.Minute, 10*time.Millisecond, "no backlog is on the disk")
+			}, timelimit.Of(time.Minute), 10*time.Millisecond, "no backlog is on the disk")
 			if set.snapshot {
 				forceSnapshots(t, r.brokers, dir)
 			}

@@ -15,6 +15,7 @@ import (
 	"github.com/shoalmq/shoal/bridge/rules"
 	"github.com/shoalmq/shoal/bridge/rules/spec"
 	"github.com/shoalmq/shoal/hook/delayed"
+	"github.com/shoalmq/shoal/internal/testkit/timelimit"
 	"github.com/shoalmq/shoal/packets"
 )
 
@@ -211,7 +212,7 @@ func fillDelayed(t *testing.T, b brokers) {
 		}}
 		require.EventuallyWithT(t, func(t *assert.CollectT) { // until Run has begun
 			require.NoError(t, p.Handle(context.Background(), argument, e))
-		}, time.Minute, 10*time.Millisecond)
+		}, timelimit.Of(time.Minute), 10*time.Millisecond)
 	}
 }
 
@@ -227,6 +228,6 @@ func findDelayed(t *testing.T, b brokers) (stop func()) {
 		require.Equal(t, "later/waiting", m.Message.TopicName)
 		require.Equal(t, "waiting", string(m.Message.Payload))
 		require.Greater(t, m.Due.Year(), 2100)
-	}, time.Minute, 10*time.Millisecond)
+	}, timelimit.Of(time.Minute), 10*time.Millisecond)
 	return stop
 }

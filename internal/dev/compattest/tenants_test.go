@@ -16,6 +16,7 @@ import (
 	"github.com/shoalmq/shoal/auth/builtin"
 	"github.com/shoalmq/shoal/internal/dev/compattest"
 	"github.com/shoalmq/shoal/internal/testkit/mqtttest"
+	"github.com/shoalmq/shoal/internal/testkit/timelimit"
 	"github.com/shoalmq/shoal/packets"
 	"github.com/shoalmq/shoal/presence"
 	"github.com/shoalmq/shoal/tenants"
@@ -291,7 +292,7 @@ func (p *platform) awaitEvent(t *testing.T, id string, why presence.Reason) (e p
 		e, err = p.at(0).tracker.Get(context.Background(), shoal.TenantPrefix("acme")+id)
 		require.NoError(t, err)
 		require.Equal(t, why, e.Reason)
-	}, time.Minute, 10*time.Millisecond)
+	}, timelimit.Of(time.Minute), 10*time.Millisecond)
 	return e
 }
 
@@ -370,7 +371,7 @@ func (p *platform) fillBridge(t *testing.T, o *observed) {
 		require.NoError(t, err)
 		require.Len(t, o.Letters, 1)
 		require.Equal(t, 2, p.brokers.at(1).Bridges()[0].Queued)
-	}, time.Minute, 10*time.Millisecond)
+	}, timelimit.Of(time.Minute), 10*time.Millisecond)
 	require.NoError(t, sub.Close())
 	// A crash may lose what the broker has not acknowledged. This is acknowledged after it.
 	c = p.login(t, 1, "ann", "last")

@@ -16,6 +16,7 @@ import (
 	"github.com/shoalmq/shoal/internal/dev/compattest"
 	"github.com/shoalmq/shoal/internal/testkit/mqtttest"
 	"github.com/shoalmq/shoal/internal/testkit/testservers"
+	"github.com/shoalmq/shoal/internal/testkit/timelimit"
 	"github.com/shoalmq/shoal/packets"
 )
 
@@ -97,7 +98,7 @@ func (c *processes) logSince(node int, text string) string {
 
 func (c *processes) awaitLog(node int, text string) {
 	require.Eventually(c.t, func() bool { return strings.Contains(c.logSince(node, text), text) },
-		time.Minute, 20*time.Millisecond, "%s has not logged %q", c.Name(node), text)
+		timelimit.Of(time.Minute), 20*time.Millisecond, "%s has not logged %q", c.Name(node), text)
 }
 
 func (c *processes) client(t *testing.T, node int, id string, present bool) *mqtttest.Client {

@@ -25,6 +25,7 @@ import (
 	"github.com/shoalmq/shoal/internal/dev/compattest"
 	"github.com/shoalmq/shoal/internal/testkit/testports"
 	"github.com/shoalmq/shoal/internal/testkit/testservers"
+	"github.com/shoalmq/shoal/internal/testkit/timelimit"
 )
 
 var upgrade = flag.Bool("upgrade", false, "run the tests of upgrades, which need the git history")
@@ -208,7 +209,7 @@ func (c *processes) StartAgain(node int) {
 
 // AwaitServing waits for /readyz, as an operator does before the next node.
 func (c *processes) AwaitServing(node int) {
-	require.Eventually(c.t, func() bool { return c.isReady(node) }, time.Minute, 20*time.Millisecond,
+	require.Eventually(c.t, func() bool { return c.isReady(node) }, timelimit.Of(time.Minute), 20*time.Millisecond,
 		"%s is not ready", c.Name(node))
 }
 

@@ -129,7 +129,7 @@ func TestEventsOfDeliveriesOnThreeNodes(t *testing.T) {
 	gate.Disconnect()
 
 	backend.Publish(1, "commands/door/1", "open")
-	door.Receive()
+	door.NextPublish()
 	await(`"acknowledged"`, `"ownId":"door"`, `"tenant":"acme"`, "commands/door/1", `"payload":"b3Blbg=="`)
 	backend.Publish(1, "commands/gate/2", "open")
 	nodes[0].ctl(0, "clients", "delete", "gate", "--tenant", "acme", "--yes")

@@ -23,6 +23,7 @@ import (
 	"github.com/shoalmq/shoal/internal/state/session"
 	"github.com/shoalmq/shoal/internal/testkit/programtest"
 	"github.com/shoalmq/shoal/internal/testkit/testservers"
+	"github.com/shoalmq/shoal/internal/testkit/timelimit"
 	"github.com/shoalmq/shoal/internal/transport/client"
 	"github.com/shoalmq/shoal/packets"
 )
@@ -187,7 +188,7 @@ func startGrowthClients(t *testing.T, ports []int) (publish func(messages int)) 
 					}
 				})
 		}
-		require.Eventually(t, func() bool { return missing.Load() == 0 }, time.Minute, 10*time.Millisecond)
+		require.Eventually(t, func() bool { return missing.Load() == 0 }, timelimit.Of(time.Minute), 10*time.Millisecond)
 		require.Zero(t, refused.Load())
 	}
 }

@@ -9,6 +9,8 @@ import (
 	"time"
 
 	"github.com/stretchr/testify/require"
+
+	"github.com/shoalmq/shoal/internal/testkit/timelimit"
 )
 
 // The leader removes a lost node after -remove-lost-after, and not only after ten minutes.
@@ -21,7 +23,7 @@ func TestLostNodeIsRemovedAfterTheConfiguredTime(t *testing.T) {
 		return slices.ContainsFunc(members[:3], func(m *member) bool {
 			return strings.Contains(strings.Join(m.Lines(), "\n"), "node removed from the cluster")
 		})
-	}, time.Minute, 50*time.Millisecond)
+	}, timelimit.Of(time.Minute), 50*time.Millisecond)
 	for _, m := range members[:3] {
 		m.Interrupt(t)
 	}

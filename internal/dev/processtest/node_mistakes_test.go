@@ -16,6 +16,7 @@ import (
 
 	"github.com/shoalmq/shoal/internal/testkit/programtest"
 	"github.com/shoalmq/shoal/internal/testkit/testservers"
+	"github.com/shoalmq/shoal/internal/testkit/timelimit"
 )
 
 // goesOn stands for the exit status of a program that continues to run after the mistake.
@@ -75,7 +76,7 @@ func TestMistakes(t *testing.T) {
 				require.True(t, said(), "the guide has %q, and the program says %s", want,
 					printable(strings.Join(p.Lines(), "\n"), first))
 			}
-			require.Eventually(t, said, 15*time.Second, 20*time.Millisecond, "%s", want)
+			require.Eventually(t, said, timelimit.Of(15*time.Second), 20*time.Millisecond, "%s", want)
 			t.Logf("%v: %s", time.Since(began).Round(time.Millisecond), want)
 		})
 	}

@@ -20,6 +20,7 @@ import (
 	"github.com/shoalmq/shoal/internal/testkit/longtest"
 	"github.com/shoalmq/shoal/internal/testkit/programtest"
 	"github.com/shoalmq/shoal/internal/testkit/testservers"
+	"github.com/shoalmq/shoal/internal/testkit/timelimit"
 	"github.com/shoalmq/shoal/packets"
 )
 
@@ -73,14 +74,14 @@ func TestOnlineDevicesInPostgres(t *testing.T) {
 	require.Eventually(t, func() bool {
 		_, err := db.Exec(t.Context(), block("sql"))
 		return err == nil
-	}, time.Minute, 50*time.Millisecond, "the bridge creates the table")
+	}, timelimit.Of(time.Minute), 50*time.Millisecond, "the bridge creates the table")
 	await := func(want int) {
 		t.Helper()
 		require.Eventually(t, func() bool {
 			var online int
 			err := db.QueryRow(t.Context(), "SELECT count(*) FROM online_devices").Scan(&online)
 			return err == nil && online == want
-		}, time.Minute, 100*time.Millisecond, "%d devices are online", want)
+		}, timelimit.Of(time.Minute), 100*time.Millisecond, "%d devices are online", want)
 	}
 
 	defer closeDevices(connectDevices(t, "stays-", 10, nodes[0].tcp, nodes[2].tcp))

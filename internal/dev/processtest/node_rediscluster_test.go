@@ -15,6 +15,7 @@ import (
 	"github.com/shoalmq/shoal/cluster/clustertest/nemesis"
 	"github.com/shoalmq/shoal/internal/testkit/programtest"
 	"github.com/shoalmq/shoal/internal/testkit/testservers"
+	"github.com/shoalmq/shoal/internal/testkit/timelimit"
 )
 
 // redisCluster is a Redis Cluster of three primaries with a replica each, which all nodes share.
@@ -110,13 +111,13 @@ func (r *redisCluster) SwitchPrimary(time.Duration) {
 	require.Eventually(r.t, func() bool {
 		_, _ = next.Redis("CLUSTER", "FAILOVER") // it is repeated until it has worked
 		return next.IsPrimary()
-	}, time.Minute, 500*time.Millisecond, "the replica does not take over")
+	}, timelimit.Of(time.Minute), 500*time.Millisecond, "the replica does not take over")
 }
 
 func (r *redisCluster) KillPrimary() (await func()) {
 	r.begin(false).Kill()
 	return func() {
-		require.Eventually(r.t, func() bool { return len(r.primaries()) == 3 }, time.Minute,
+		require.Eventually(r.t, func() bool { return len(r.primaries()) == 3 }, timelimit.Of(time.Minute),
 			50*time.Millisecond, "no replica takes over")
 		r.StoreBack()
 	}

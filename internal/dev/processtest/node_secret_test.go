@@ -18,6 +18,7 @@ import (
 	"github.com/shoalmq/shoal/internal/testkit/longtest"
 	"github.com/shoalmq/shoal/internal/testkit/programtest"
 	"github.com/shoalmq/shoal/internal/testkit/testservers"
+	"github.com/shoalmq/shoal/internal/testkit/timelimit"
 )
 
 func writeSecrets(t *testing.T, path string, list ...string) {
@@ -31,7 +32,7 @@ func (m *member) reload(t *testing.T) {
 	count := func() int { return strings.Count(strings.Join(m.Lines(), "\n"), "needs_restart") }
 	before := count()
 	m.Signal(t, syscall.SIGHUP)
-	require.Eventually(t, func() bool { return count() > before }, time.Minute, 5*time.Millisecond)
+	require.Eventually(t, func() bool { return count() > before }, timelimit.Of(time.Minute), 5*time.Millisecond)
 }
 
 // Clients stay connected and get all messages while SIGHUP replaces the secret. A node with the old

@@ -21,6 +21,7 @@ import (
 	"github.com/shoalmq/shoal/internal/testkit/mqtttest"
 	"github.com/shoalmq/shoal/internal/testkit/programtest"
 	"github.com/shoalmq/shoal/internal/testkit/testservers"
+	"github.com/shoalmq/shoal/internal/testkit/timelimit"
 	"github.com/shoalmq/shoal/packets"
 )
 
@@ -72,7 +73,7 @@ sources:
 		return slices.ContainsFunc(members, func(m *member) bool {
 			return strings.Contains(strings.Join(m.Lines(), "\n"), "the other broker is reachable")
 		})
-	}, time.Minute, 20*time.Millisecond)
+	}, timelimit.Of(time.Minute), 20*time.Millisecond)
 	for node := range members {
 		c, _ := login(node, fmt.Sprint("pub", node), "one")
 		c.Publish(1, "one", strconv.Itoa(node))

@@ -21,6 +21,7 @@ import (
 	"github.com/shoalmq/shoal/internal/testkit/mqtttest"
 	"github.com/shoalmq/shoal/internal/testkit/programtest"
 	"github.com/shoalmq/shoal/internal/testkit/testservers"
+	"github.com/shoalmq/shoal/internal/testkit/timelimit"
 	"github.com/shoalmq/shoal/packets"
 )
 
@@ -100,7 +101,7 @@ func (z *zones) awaitReady(zones ...int) {
 		require.EventuallyWithT(z.t, func(t *assert.CollectT) {
 			ready, text := z.readiness(zone)
 			require.True(t, ready, "zone %d: %s", zone, text)
-		}, time.Minute, 100*time.Millisecond)
+		}, timelimit.Of(time.Minute), 100*time.Millisecond)
 	}
 }
 
@@ -209,7 +210,7 @@ func TestZoneOfThePrimaryIsCutOff(t *testing.T) {
 	for _, s := range sentinels {
 		require.Eventually(t, func() bool {
 			return strings.Contains(s.RedisInfo("sentinel"), "slaves=2,sentinels=3")
-		}, time.Minute, 100*time.Millisecond)
+		}, timelimit.Of(time.Minute), 100*time.Millisecond)
 	}
 	z.url = fmt.Sprintf("redis://%s?master_set=main&addr=%s&addr=%s", sentinels[0].Addr(),
 		sentinels[1].Addr(), sentinels[2].Addr())

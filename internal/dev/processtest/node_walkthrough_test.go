@@ -17,12 +17,13 @@ import (
 
 	"github.com/shoalmq/shoal/internal/testkit/programtest"
 	"github.com/shoalmq/shoal/internal/testkit/testservers"
+	"github.com/shoalmq/shoal/internal/testkit/timelimit"
 )
 
 // await waits until a condition holds.
 func await(t *testing.T, what func() bool) {
 	t.Helper()
-	require.Eventually(t, what, 30*time.Second, 20*time.Millisecond)
+	require.Eventually(t, what, timelimit.Of(30*time.Second), 20*time.Millisecond)
 }
 
 // exchange sends a message from a client of one node to a client of another, and moves a persistent

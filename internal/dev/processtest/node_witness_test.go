@@ -16,6 +16,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/shoalmq/shoal/internal/testkit/programtest"
+	"github.com/shoalmq/shoal/internal/testkit/timelimit"
 )
 
 const (
@@ -47,7 +48,7 @@ func (p *processes) awaitWitness(node int) bool {
 	require.Eventually(p.t, func() bool {
 		log := strings.Join(m.Lines(), "\n")
 		return strings.LastIndex(log, witnessReady) > strings.LastIndex(log, witnessCutOff)
-	}, time.Minute, 20*time.Millisecond, "witness %s has not caught up", m.name)
+	}, timelimit.Of(time.Minute), 20*time.Millisecond, "witness %s has not caught up", m.name)
 	return true
 }
 

@@ -18,19 +18,19 @@ import (
 	"github.com/shoalmq/shoal/auth/password"
 	"github.com/shoalmq/shoal/internal/testkit/mqtttest"
 	"github.com/shoalmq/shoal/internal/testkit/programtest"
+	"github.com/shoalmq/shoal/internal/testkit/timelimit"
 	"github.com/shoalmq/shoal/packets"
 )
 
-const (
-	patience = time.Minute
-	// hostile would run a script in a page, and clear a terminal, if it did not stay text.
-	hostile = "<img src=x onerror=alert(1)>\u202e\x1b[2J"
-)
+var patience = timelimit.Of(time.Minute)
+
+// hostile would run a script in a page, and clear a terminal, if it did not stay text.
+const hostile = "<img src=x onerror=alert(1)>\u202e\x1b[2J"
 
 // newClient returns a client that waits long, because many processes share the machine.
 func newClient(t *testing.T, conn net.Conn, v packets.Version) *mqtttest.Client {
 	c := mqtttest.New(t, conn, v)
-	c.Timeout = patience
+	c.Timeout = time.Minute
 	return c
 }
 

@@ -23,6 +23,7 @@ import (
 	"github.com/shoalmq/shoal/internal/testkit/mqtttest"
 	"github.com/shoalmq/shoal/internal/testkit/programtest"
 	"github.com/shoalmq/shoal/internal/testkit/testservers"
+	"github.com/shoalmq/shoal/internal/testkit/timelimit"
 )
 
 const comqttFiles = "../../../internal/server/config/testdata/comqtt"
@@ -71,7 +72,7 @@ func TestUserWhoIsRemovedFromRedisIsDisconnected(t *testing.T) {
 	requireStaysConnected(t, client)
 	_, err = server.Redis("HDEL", "comqtt-auth", "zhangsan")
 	require.NoError(t, err)
-	require.Eventually(t, func() bool { return !client.Connected() }, time.Minute,
+	require.Eventually(t, func() bool { return !client.Connected() }, timelimit.Of(time.Minute),
 		50*time.Millisecond)
 	p.Interrupt(t)
 }
@@ -161,10 +162,9 @@ func TestComqttBlacklist(t *testing.T) {
 	p.Interrupt(t)
 }
 
-const (
-	wait = 20 * time.Second
-	tick = 50 * time.Millisecond
-)
+var wait = timelimit.Of(20 * time.Second)
+
+const tick = 50 * time.Millisecond
 
 // comqtt's auth-http.yml works with a service that uses TLS. The service accepts a client with the
 // body 1.

@@ -273,7 +273,7 @@ func (s *smallServer) connect(p *packets.Connect) (c *mqtttest.Client, accepted 
 	conn, err := net.Dial("tcp", s.address)
 	require.NoError(s.t, err)
 	c = mqtttest.New(s.t, conn, packets.V5)
-	c.Timeout = patience
+	c.Timeout = time.Minute
 	_ = c.TrySend(s.encode(p)) // the read fails too
 	answer, _ := c.Read(patience)
 	ack, ok := answer.(*packets.ConnAck)

@@ -16,6 +16,7 @@ import (
 
 	"github.com/shoalmq/shoal/internal/testkit/mqtttest"
 	"github.com/shoalmq/shoal/internal/testkit/programtest"
+	"github.com/shoalmq/shoal/internal/testkit/timelimit"
 )
 
 // hangUp sends SIGHUP and returns the log message about the reload.
@@ -31,7 +32,7 @@ func hangUp(t *testing.T, p *programtest.Process, times int) string {
 			}
 		}
 		return len(said) == times
-	}, 30*time.Second, 20*time.Millisecond)
+	}, timelimit.Of(30*time.Second), 20*time.Millisecond)
 	return said[times-1]
 }
 

@@ -19,11 +19,12 @@ import (
 	"github.com/shoalmq/shoal/cluster"
 	"github.com/shoalmq/shoal/internal/testkit/leaktest"
 	"github.com/shoalmq/shoal/internal/testkit/longtest"
+	"github.com/shoalmq/shoal/internal/testkit/timelimit"
 	"github.com/shoalmq/shoal/streams"
 )
 
 // patience is how long anything may take.
-const patience = 30 * time.Second
+var patience = timelimit.Of(30 * time.Second)
 
 // endpoint is where clients reach one node.
 type endpoint struct {

@@ -20,6 +20,7 @@ import (
 	"github.com/shoalmq/shoal/admin"
 	"github.com/shoalmq/shoal/internal/server/config"
 	"github.com/shoalmq/shoal/internal/testkit/testports"
+	"github.com/shoalmq/shoal/internal/testkit/timelimit"
 )
 
 // withFiles writes shoal.yml and further files, given by name and contents, and returns its path.
@@ -157,7 +158,7 @@ rules:
 	assert.Equal(t, secret, string(m.Payload))
 	require.Eventually(t, func() bool {
 		return strings.Contains(ask("GET", "/dead-letters?bridge=shoal.rules", ""), "actions[0]")
-	}, 10*time.Second, 5*time.Millisecond)
+	}, timelimit.Of(10*time.Second), 5*time.Millisecond)
 	assert.Contains(t, ask("GET", "/settings", ""), "${KEY}")
 	ask("GET", "/bridges", "")
 	var list struct {

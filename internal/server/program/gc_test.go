@@ -6,6 +6,8 @@ import (
 	"time"
 
 	"github.com/stretchr/testify/require"
+
+	"github.com/shoalmq/shoal/internal/testkit/timelimit"
 )
 
 func TestSmallHeapsAreCollectedLessOften(t *testing.T) {
@@ -51,7 +53,7 @@ func TestAfterEachCollectionIsCalledAgain(t *testing.T) {
 			default:
 				return false
 			}
-		}, 10*time.Second, time.Millisecond)
+		}, timelimit.Of(10*time.Second), time.Millisecond)
 	}
 	require.Positive(t, heapInUse())
 }

@@ -13,6 +13,7 @@ import (
 	"github.com/shoalmq/shoal"
 	"github.com/shoalmq/shoal/auth/password"
 	"github.com/shoalmq/shoal/internal/server/config"
+	"github.com/shoalmq/shoal/internal/testkit/timelimit"
 )
 
 // A log file is rotated when it has maxsize megabytes; as many are kept as max-backups says,
@@ -37,7 +38,7 @@ func TestLogIsRotated(t *testing.T) {
 	}
 	require.Eventually(t, func() bool {
 		return files("all-*.log.gz") == 1 && files("all-*") == 1 && files("all.log") == 1
-	}, 20*time.Second, 20*time.Millisecond)
+	}, timelimit.Of(20*time.Second), 20*time.Millisecond)
 	require.NoError(t, log.close())
 }
 

@@ -13,6 +13,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/shoalmq/shoal/internal/testkit/mqtttest"
+	"github.com/shoalmq/shoal/internal/testkit/timelimit"
 	"github.com/shoalmq/shoal/packets"
 )
 
@@ -139,7 +140,7 @@ func TestDiskOverTenRounds(t *testing.T) {
 			}
 			d.node(0).connect("other", false).Subscribe(1, "other") // writes the deletions too
 			limit := min(full.total()-30, first.total())
-			require.Eventually(t, func() bool { return d.stored().total() < limit }, time.Minute,
+			require.Eventually(t, func() bool { return d.stored().total() < limit }, timelimit.Of(time.Minute),
 				100*time.Millisecond, "the space must shrink, and stay level")
 			d.report("round %d, 100 MB: %s; drained", round+1, full)
 		}

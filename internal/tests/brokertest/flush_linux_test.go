@@ -10,6 +10,7 @@ import (
 
 	"github.com/shoalmq/shoal"
 	"github.com/shoalmq/shoal/internal/testkit/mqtttest"
+	"github.com/shoalmq/shoal/internal/testkit/timelimit"
 	"github.com/shoalmq/shoal/packets"
 	"github.com/shoalmq/shoal/storage/memory"
 )
@@ -55,7 +56,7 @@ func TestDeferredAnswersLeaveTogether(t *testing.T) {
 	pub.SendRaw(all)
 	require.Eventually(t, func() bool {
 		return b.Metrics().MessagesReceived == n
-	}, 5*time.Second, time.Millisecond)
+	}, timelimit.Of(5*time.Second), time.Millisecond)
 	before := reads.n
 	close(store.release)
 	for i := range n {

@@ -17,6 +17,7 @@ import (
 	"github.com/shoalmq/shoal/internal/testkit/longtest"
 	"github.com/shoalmq/shoal/internal/testkit/mqtttest"
 	"github.com/shoalmq/shoal/internal/testkit/testservers"
+	"github.com/shoalmq/shoal/internal/testkit/timelimit"
 	"github.com/shoalmq/shoal/packets"
 	"github.com/shoalmq/shoal/storage/badger" //nolint:staticcheck // it must keep working
 	"github.com/shoalmq/shoal/storage/disk"
@@ -166,7 +167,7 @@ func (f *fullDisk) fillUntilReported(publish func()) {
 }
 
 func (f *fullDisk) awaitNoProblem() {
-	require.Eventually(f.t, func() bool { return f.problems() == "" }, time.Minute, 20*time.Millisecond)
+	require.Eventually(f.t, func() bool { return f.problems() == "" }, timelimit.Of(time.Minute), 20*time.Millisecond)
 }
 
 func TestStatusOfADiskThatABacklogFills(t *testing.T) {

@@ -19,6 +19,7 @@ import (
 	"github.com/shoalmq/shoal/internal/testkit/alone"
 	"github.com/shoalmq/shoal/internal/testkit/longtest"
 	"github.com/shoalmq/shoal/internal/testkit/mqtttest"
+	"github.com/shoalmq/shoal/internal/testkit/timelimit"
 	"github.com/shoalmq/shoal/packets"
 )
 
@@ -73,10 +74,10 @@ func TestHostileConnections(t *testing.T) {
 		times[len(times)*99/100], times[len(times)-1])
 	require.Eventually(t, func() bool {
 		return b.Metrics().ConnectionsOpen == 0
-	}, 20*time.Second, 10*time.Millisecond)
+	}, timelimit.Of(20*time.Second), 10*time.Millisecond)
 	require.Eventually(t, func() bool {
 		return alone.Goroutines(t) <= goroutines+2+runtime.GOMAXPROCS(0) // spare workers
-	}, 20*time.Second, 10*time.Millisecond)
+	}, timelimit.Of(20*time.Second), 10*time.Millisecond)
 	require.Zero(t, b.Metrics().Sessions)
 }
 

@@ -17,6 +17,7 @@ import (
 
 	"github.com/shoalmq/shoal"
 	"github.com/shoalmq/shoal/internal/testkit/mqtttest"
+	"github.com/shoalmq/shoal/internal/testkit/timelimit"
 	"github.com/shoalmq/shoal/internal/transport/pipe"
 	"github.com/shoalmq/shoal/packets"
 )
@@ -82,7 +83,7 @@ func (v *visitor) await(holds func(m *shoal.Metrics) bool) {
 	require.Eventually(v, func() bool {
 		m := v.b.Metrics()
 		return holds(&m)
-	}, 20*time.Second, 10*time.Millisecond)
+	}, timelimit.Of(20*time.Second), 10*time.Millisecond)
 }
 
 func trySubscribe(cl *mqtttest.Client, filter string) packets.ReasonCode {

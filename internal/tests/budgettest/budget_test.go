@@ -19,6 +19,7 @@ import (
 	"github.com/shoalmq/shoal/internal/operate/inventory"
 	"github.com/shoalmq/shoal/internal/state/fsm"
 	"github.com/shoalmq/shoal/internal/testkit/alone"
+	"github.com/shoalmq/shoal/internal/testkit/timelimit"
 	"github.com/shoalmq/shoal/internal/testkit/wire"
 )
 
@@ -187,7 +188,7 @@ func bytesOfAbsent(t *testing.T) float64 {
 		}
 		for i := range n {
 			sleeps := func() bool { return !inventory.Of(b).IsLive(device(first + i)) }
-			require.Eventually(t, sleeps, time.Minute, time.Millisecond)
+			require.Eventually(t, sleeps, timelimit.Of(time.Minute), time.Millisecond)
 		}
 	}
 	enrol(0)

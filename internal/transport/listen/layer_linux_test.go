@@ -17,6 +17,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/shoalmq/shoal/internal/testkit/mqtttest"
+	"github.com/shoalmq/shoal/internal/testkit/timelimit"
 	"github.com/shoalmq/shoal/internal/transport/poll"
 )
 
@@ -207,7 +208,7 @@ func TestFramesInTurns(t *testing.T) {
 				expectBytes(t, r, step.want)
 			}
 			require.Eventually(t, func() bool { return len(e.idle) > 0 && <-e.idle },
-				10*time.Second, time.Millisecond)
+				timelimit.Of(10*time.Second), time.Millisecond)
 			_, err := io.WriteString(client, masked(0x82, "last")+masked(0x88, "\x03\xe8"))
 			require.NoError(t, err)
 			expectBytes(t, r, "\x82\x04last\x88\x02\x03\xe8")

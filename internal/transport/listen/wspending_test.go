@@ -10,6 +10,8 @@ import (
 	"time"
 
 	"github.com/stretchr/testify/require"
+
+	"github.com/shoalmq/shoal/internal/testkit/timelimit"
 )
 
 // listening is a WebSocket listener on a port of this machine.
@@ -84,7 +86,7 @@ func TestConnectionsThatAreNotUpgradedAreCounted(t *testing.T) {
 			first, second := connected(t, address), connected(t, address)
 			require.Eventually(t, func() bool {
 				return count() == 2
-			}, 10*time.Second, time.Millisecond)
+			}, timelimit.Of(10*time.Second), time.Millisecond)
 			ends(t, connected(t, address))
 			_, err := io.WriteString(first,
 				"GET /mqtt HTTP/1.1\r\nHost: x\r\nConnection: Upgrade\r\nUpgrade: websocket\r\n"+
@@ -98,7 +100,7 @@ func TestConnectionsThatAreNotUpgradedAreCounted(t *testing.T) {
 			require.NoError(t, second.Close())
 			require.Eventually(t, func() bool {
 				return count() == 0
-			}, 10*time.Second, time.Millisecond)
+			}, timelimit.Of(10*time.Second), time.Millisecond)
 			w.pending.mu.Lock()
 			require.Empty(t, w.pending.hosts)
 			w.pending.mu.Unlock()

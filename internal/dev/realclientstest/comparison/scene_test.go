@@ -13,11 +13,12 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/shoalmq/shoal/internal/testkit/mqtttest"
+	"github.com/shoalmq/shoal/internal/testkit/timelimit"
 	"github.com/shoalmq/shoal/packets"
 )
 
 // patience is how long anything may take.
-const patience = 30 * time.Second
+var patience = timelimit.Of(30 * time.Second)
 
 // scene is one run of a scenario. Where its methods take the number of a node, a single broker
 // stands for all.

@@ -20,6 +20,7 @@ import (
 	"github.com/shoalmq/shoal/internal/store/kv/diskspace"
 	"github.com/shoalmq/shoal/internal/testkit/formattest"
 	"github.com/shoalmq/shoal/internal/testkit/longtest"
+	"github.com/shoalmq/shoal/internal/testkit/timelimit"
 )
 
 func config(path string) Config {
@@ -52,7 +53,7 @@ func isDir(path string) bool {
 
 func eventually(t *testing.T, cond func() bool, what string) {
 	t.Helper()
-	require.Eventually(t, cond, time.Minute, 5*time.Millisecond, what)
+	require.Eventually(t, cond, timelimit.Of(time.Minute), 5*time.Millisecond, what)
 }
 
 // model has what a store should have, by Space and key.
