@@ -4,7 +4,6 @@ import (
 	"encoding/json"
 	"os"
 	"path/filepath"
-	"strings"
 	"testing"
 
 	"github.com/stretchr/testify/require"
@@ -47,7 +46,7 @@ func TestNoticesOfThePrograms(t *testing.T) {
 	require.Equal(t, "pkg:golang/"+module+"@1.0.0%2Bgit1", bill.Metadata.Component.Purl)
 	listed := make(map[string]bool)
 	for _, c := range bill.Components {
-		require.True(t, strings.Contains(text, "=\n"+c.Name+" "), "no notice for %s", c.Name)
+		require.Contains(t, text, "=\n"+c.Name+" ")
 		listed[c.Purl] = true
 	}
 	used := make(map[string]bool)

@@ -45,7 +45,7 @@ func (c *component) packageURL() string {
 func (c *component) describe(kind string) object {
 	o := object{
 		"type": kind, "name": c.name, "bom-ref": c.packageURL(), "purl": c.packageURL(),
-		"licenses": []object{{"expression": c.expression()}}, //nolint:misspell // the format's key
+		"licenses": []object{{"expression": c.expression()}},
 	}
 	if c.version != "" {
 		o["version"] = c.version

@@ -65,7 +65,7 @@ func TestGarbageMakesRoomForWhatDoesNotFit(t *testing.T) {
 
 func TestNoBudgetIsNeverUsedUp(t *testing.T) {
 	b := New(0)
-	require.EqualValues(t, int64(math.MaxInt64), b.Room(1))
+	require.Equal(t, int64(math.MaxInt64), b.Room(1))
 	require.False(t, b.Over())
 	require.True(t, b.Fits(1<<40))
 	used, limit := b.Now()

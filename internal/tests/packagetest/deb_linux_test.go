@@ -58,8 +58,8 @@ func (m *machine) requireNotices(dir string, programs ...string) {
 		require.NoError(m.t, err)
 		require.NotEmpty(m.t, info.Deps)
 		for _, d := range info.Deps {
-			require.True(m.t, strings.Contains(notices, "=\n"+d.Path+" "+d.Version+"\n"), d.Path)
-			require.True(m.t, strings.Contains(bill, `"`+d.Sum+`"`), d.Path)
+			require.Contains(m.t, notices, "=\n"+d.Path+" "+d.Version+"\n")
+			require.Contains(m.t, bill, `"`+d.Sum+`"`, d.Path)
 		}
 	}
 }
