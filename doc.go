@@ -5,6 +5,10 @@
 //		shoal.WithListen("tcp://:1883"),
 //		shoal.WithAuthenticator(users),
 //		shoal.WithStorage(disk.Open("data/mqtt.db")),
+//		shoal.WithSubscription("readings", []string{"sensors/#"},
+//			func(ctx context.Context, m shoal.Message) error {
+//				return save(ctx, m) // the broker keeps m until this returns nil
+//			}),
 //	)
 //	…
 //	err = b.Run(ctx)
@@ -16,16 +20,18 @@
 //
 // # Where to begin
 //
-// Most programs need only these ten names:
+// Most programs need only these names:
 //
 //   - [New] and [Broker.Run] create and run a broker.
 //   - [WithListen] says where clients connect, and [WithAuthenticator] who may.
 //   - [WithStorage] keeps sessions across restarts, and [WithCluster] joins other nodes.
+//   - [WithSubscription] gives your function each matching [Message], on one node of the cluster,
+//     and keeps the message until the function has succeeded.
+//   - [Broker.Publish] sends a message. [Broker.Subscribe] reads messages while the program runs.
 //   - [WithHook] observes or changes what clients do.
-//   - [Broker.Publish] and [Broker.Subscribe] exchange a [Message] with the program.
 //
-// To store each message once, see [SubscribeOptions].Name; to know who is online, package presence;
-// to read what you have missed, package streams; and to command a device, [Broker.Request].
+// To know who is online, see package presence. To read what you have missed, see package streams.
+// To command a device, see [Broker.Request].
 //
 // The other names are for three kinds of readers:
 //
@@ -51,7 +57,7 @@
 //     packages below [bridge] are drivers.
 //
 // The program itself can publish and subscribe without a network connection: see
-// [Broker.Publish], [Broker.Subscribe], [Broker.Request] and [Broker.Dial].
+// [Broker.Publish], [WithSubscription], [Broker.Subscribe], [Broker.Request] and [Broker.Dial].
 //
 // This package depends neither on a driver nor on the libraries for clusters. A program links
 // only what it imports.
@@ -117,8 +123,11 @@
 //     connection,
 //   - QoS 2 messages from clients with a persistent session.
 //
-// A refused message is not delivered to anybody, except for messages that were being stored
-// when the failure began. The broker logs the beginning and the end of a failure.
+// A refused message is usually delivered to nobody, but there are two exceptions. It may have been
+// in the middle of being stored when the failure began. Or, in a cluster, only the node of one
+// subscriber cannot store it. The other subscribers then get a QoS 1 message each time that its
+// publisher repeats it (gap refused-by-some). The broker logs the beginning and the end of a
+// failure.
 //
 // # Sessions of the program
 //
@@ -149,9 +158,9 @@
 //
 // # Mount points
 //
-// [Principal].MountPoint is a prefix for all topics of a client. With the mount point "acme", the client's topic "a" is the
-// topic "acme/a" for everybody else: the Authorizer, hooks, the program, and clients without a
-// mount point.
+// [Principal].MountPoint is a prefix for all topics of a client. With the mount point "acme", the
+// client's topic "a" is the topic "acme/a" for everybody else: the Authorizer, hooks, the program,
+// and clients without a mount point.
 //
 //   - The broker adds the mount point to the topics in PUBLISH, SUBSCRIBE and UNSUBSCRIBE, to
 //     those of wills, and to Response Topics. It removes the mount point when it sends a

@@ -217,8 +217,10 @@ func (b *builder) publish(i int, e *Event, c *conn) {
 	m.sends = append(m.sends, t)
 }
 
-// isRepeatedBy reports whether a PUBLISH of the same message and packet identifier continues the
-// exchange. It needs no DUP for that if the client had no answer when it connected.
+// isRepeatedBy reports whether the PUBLISH e on the connection c repeats the transmission t, which
+// has the same message and packet identifier. A repetition is in the same session, and usually has
+// DUP. A PUBLISH without DUP is a repetition too if t was sent on another connection, and the
+// client had not got the answer to t when it made the connection c.
 func (t *transmission) isRepeatedBy(e *Event, c *conn) bool {
 	unanswered := t.conn != c && (t.ack == none || t.ack > c.connect)
 	return t.conn.session == c.session && (e.Dup || unanswered)

@@ -339,7 +339,7 @@ func (l leaseSwitch) Serving() bool { return l.held.Load() }
 
 // Guarantee 3: the clients of a node without a lease may be connected to another node already.
 // Nodes that have not applied the failure still send messages here, and no session may get them
-// before the lease is back. See TestChaosWithSharedStore with the seed 1798265113407604.
+// before the lease is back.
 func TestNodeWithoutALeaseDeliversNothingFromOtherNodes(t *testing.T) {
 	id := engine.MsgID{Origin: 4, Number: 2}
 	arrivals := map[string]func(sm *stateMachine, accepted func(error)){

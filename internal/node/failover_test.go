@@ -143,13 +143,13 @@ func TestMessageIsRoutedWhileASessionIsRestored(t *testing.T) {
 	})
 }
 
+// Guarantee 5: changes that were encoded before the node was evicted are proposed before NodeDown
+// returns.
+//
 // A Replicator fails the commands that were proposed until NodeDown has returned, and applies later
 // ones when the node has joined again. The node may then have taken over its own sessions, without
 // these changes. All nodes would record that the sessions have had QoS 2 messages that they never
-// get. See TestChaosOfOne with the seed 1798266998627768.
-
-// Guarantee 5: changes that were encoded before the node was evicted are proposed before NodeDown
-// returns.
+// get.
 func TestChangesDoNotOutliveTheIncarnation(t *testing.T) {
 	n := newTestNode(t)
 	entered, resume, down := make(chan struct{}), make(chan struct{}), make(chan struct{})
@@ -299,7 +299,7 @@ func (s *testNode) becomeSuccessor() *engine.Session {
 // Guarantee 5: the owner of a moving session gets a QoS 2 message, transfers the session, and fails
 // before the replicated log has the message. The node to which the session was moving is the
 // successor. The restored session lacks the message, so it must take it when the sender gives it to
-// the successor, and only then. See TestChaos with the seed 1798329676326103.
+// the successor, and only then.
 func TestRestoredSessionHasNothingOfAFailedMove(t *testing.T) {
 	o := &core.Origin{PacketID: 7, At: 3}
 	to := dedup.Recipient{Kind: dedup.Session, Name: "m"}

@@ -362,7 +362,7 @@ func TestAnsweredByARestoredMember(t *testing.T) {
 
 // The only member on this node is offline, and gets a message that x has relayed, because x has no
 // connected member any more. This node does not know that yet. It must not send the message to x
-// and back in a loop without a pause. See TestChaosOfTwo with the seed 1798103527389515.
+// and back in a loop without a pause.
 func TestMessageDoesNotGoBackAtOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := newTestNode(t, "x")

@@ -43,7 +43,6 @@ var storeFailures = map[string]func(n *testNode) (works func()){
 // Guarantee 5: a node has refused a message of another node while the shared store failed. When the
 // store works again, newer ones wait until that node has heard of the refusal. Otherwise the
 // successor would take the refused message for one that the session has had, and it would be lost.
-// See TestChaosWithSharedStoreOnDisk with the seed 1798050976798391.
 func TestNothingIsAcceptedRightBehindARefusal(t *testing.T) {
 	for name, refuse := range storeFailures {
 		t.Run(name, func(t *testing.T) {

@@ -324,8 +324,7 @@ func (c countedWaits) Enqueue(a *ack.Pending, d ack.Durability) {
 }
 
 // Guarantee 7: the other nodes have not heard of a message, although no change is waiting. The node
-// redelivers the message when they have, and does not keep a core busy until then. See
-// TestChaosOfTwo with the seed 1798302260652691.
+// redelivers the message when they have, and does not keep a core busy until then.
 func TestMessageOfWhichOnlyThisNodeKnowsWaitsWithoutSpinning(t *testing.T) {
 	withRejection(t, errs.ErrNotReplicated, func(t *testing.T, n *testNode, c rejectingCluster) {
 		c.err.Store(nil) // a refusal would cause a pause of its own

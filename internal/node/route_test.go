@@ -197,7 +197,7 @@ func (c *quorumSwitch) Propose(context.Context, []byte) (any, error) {
 }
 
 // A node comes up just before the cluster loses its majority for a long time. It must serve clients
-// when the majority is back. See TestChaosWithSharedStoreOnDisk with the seed 1798074237225323.
+// when the majority is back.
 func TestNodeServesHoweverLongItsAnnouncementTakes(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := newBareNode(t).n

@@ -39,9 +39,10 @@ type storeLease struct {
 	replica disposable.Log // nil unless this node is a disposable replica
 	gate    lease.Gate
 	wake    chan struct{}
-	// wanted asks run to acquire a generation for a new cluster of named nodes, and acquired is
-	// that generation. A node acquires only one, because its cluster would take a second one for
-	// that of a successor.
+	// A new cluster of named nodes needs a generation before its cold start. The method generation
+	// sets wanted, and run then acquires the store's lease and puts the generation into acquired.
+	// A node acquires only one generation. If it acquired a second one, its own cluster would find
+	// a later generation in the store, and would end as if another cluster had taken over.
 	wanted   atomic.Bool
 	acquired atomic.Uint64
 	// fencedOut is the last generation in which the store has refused a write that it should have

@@ -215,9 +215,9 @@ func (c *staleCheck) space(ctx context.Context, sp kv.StaleSpace) packets.Reason
 			n.storeLease.noteFencedOut(c.generation)
 			return n.keepRefused(sp)
 		}
-		// Each command ends the pause. Otherwise this node could be evicted and join again between
-		// two looks. It would then serve, and its new messages would wait for this result, and get
-		// the error for a write from before the eviction.
+		// Check again after each applied command, and not only when the timer fires. With the timer
+		// alone, this node could be evicted and join again between two checks. New messages would
+		// then wait for this check, and be refused because of a write from before the eviction.
 		pause, cancel := context.WithTimeout(ctx, stalePollInterval)
 		_ = n.AppliedCommands().Await(pause, applied+1)
 		cancel()

@@ -46,6 +46,8 @@ const Max = 255
 //     So does the request with which a node waits for the messages of a replaced subscription.
 //     So does the answer of a handler that has set a message aside.
 //     A forwarded message says for how long its acknowledgement may linger.
+//     A report of full queues names shared groups. The route of a sticky group has a period, which
+//     decides on the active member. A failover divides the sessions of absent clients by buckets.
 //     Streams need the level, and so does the request that gives a message to one client.
 func Own() Range { return Range{Oldest: 1, Newest: release.FormatLevel} }
 

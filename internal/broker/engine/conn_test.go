@@ -107,7 +107,7 @@ func TestDurabilityOfConnection(t *testing.T) {
 // Guarantee 8: a node without a lease refuses a message, and may have a lease again a moment later.
 // It ends the connection and does not answer. If it accepted the next message, and the connection
 // ended before the client had heard of the refusal, subscribers would get the refused message after
-// that one. See TestChaosOnDisk with the seed 1798110101437779.
+// that one.
 func TestNodeWithoutALeaseEndsConnectionsThatPublish(t *testing.T) {
 	for _, version := range []packets.Version{packets.V311, packets.V5} {
 		for _, qos := range []packets.QoS{1, 2} {

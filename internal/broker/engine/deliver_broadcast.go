@@ -22,13 +22,18 @@ import (
 // acknowledgement waits until the last session is stored.
 
 const (
-	// The matching subscriptions are counted up to mostCounted.
+	// A message is a broadcast if it matches at least manyRecipients subscriptions. Counting the
+	// subscriptions of absent clients takes time, so the count stops at mostCounted.
 	manyRecipients, mostCounted = core.ManyRecipients, 1 << 14
-	// A portion ends at one of these.
+	// A portion is the sessions that are woken for one commit. Other changes wait for that commit,
+	// so the size of a portion is limited. wakeRecipients begins a portion when it has found
+	// portionSessions sessions. Each session may take an entry from every broadcast in progress,
+	// and wakePortion wakes only as many sessions as can take portionEntries entries together.
 	portionSessions = 2048
 	portionEntries  = 8 * portionSessions
-	// maxBroadcastBytes limits the broadcasts in progress, of which Store.Throttle does not know
-	// yet. Each counts with broadcastBytes more than its message.
+	// maxBroadcastBytes limits the memory of the broadcasts in progress. Store.Throttle cannot slow
+	// their publishers down, because their entries have not reached the store yet. A broadcast
+	// counts as the memory of its message plus broadcastBytes.
 	maxBroadcastBytes, broadcastBytes = 32 << 20, 8 << 10
 )
 

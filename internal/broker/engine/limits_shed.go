@@ -155,14 +155,17 @@ func (all *holdings) level(size func(holder) int64, sum, allowance int64) int64 
 	return int64(float64(largest) * float64(allowance) / float64(sum))
 }
 
-// shedder keeps the clients within the allowance. Only its own goroutine uses it.
+// shedder takes the steps at the top of this file when the clients together hold more memory than
+// the allowance. Only its own goroutine uses it.
 type shedder struct {
 	b *Broker
-	// large has the sessions that were above the level of step 3 at the last measurement.
+	// large has the sessions that held too much memory at the last measurement, while only the
+	// reserve was left. If such a session still holds too much after shedGrace, and its client has
+	// acknowledged nothing since the observation, the shedder disconnects the client (step 3).
 	large map[*Session]observation
 }
 
-// observation is the number of a client's acknowledgements at a time.
+// observation records how many acknowledgements a client had sent at one moment.
 type observation struct {
 	at   time.Time
 	acks uint32

@@ -134,7 +134,7 @@ type sessionSteps interface {
 	// a shared group. The caller holds s.mu.
 	FirstShare(s *Session)
 	// HasSequences reports whether the messages of a connection form publish sequences; see package
-	// series.
+	// sequence.
 	HasSequences() bool
 	// RefusesEntry reports whether s refuses the routed message because the store fails, or has
 	// failed for an earlier message. The caller holds s.mu.

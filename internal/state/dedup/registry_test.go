@@ -197,8 +197,7 @@ func TestMomentsGrow(t *testing.T) {
 }
 
 // An exchange ends, and a delivery of its message becomes known later. The next message with the
-// same packet identifier is not taken for a repetition, although it is sent twice itself. See
-// TestChaosWithSharedStoreOnDisk with the seed 1798105688545677.
+// same packet identifier is not taken for a repetition, although it is sent twice itself.
 func TestDeliveryIsKnownAfterTheEnd(t *testing.T) {
 	late := &session.Origin{PacketID: 7, At: 10}
 	last := newRegistry()
