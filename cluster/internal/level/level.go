@@ -48,6 +48,7 @@ const Max = 255
 //     A forwarded message says for how long its acknowledgement may linger.
 //     A report of full queues names shared groups. The route of a sticky group has a period, which
 //     decides on the active member. A failover divides the sessions of absent clients by buckets.
+//     The limits of users need the level, with the request that counts a user's clients.
 //     Streams need the level, and so does the request that gives a message to one client.
 func Own() Range { return Range{Oldest: 1, Newest: release.FormatLevel} }
 
