@@ -187,6 +187,8 @@ func tryBackup(t *testing.T, s *scene) {
 		w := s.send(operator, "GET /api/v2/backup", "", header("Shoal-Backup-Level", asked))
 		require.Equal(t, level, w.Body.Bytes()[levelAt], asked)
 	}
+	saved := s.send(operator, "GET /api/v2/backup", "", header("X-Requested-With", "dashboard"))
+	require.Equal(t, byte(7), saved.Body.Bytes()[levelAt])
 	s.ok("POST /api/v2/publish", `{"topic":"r","payload":"x","qos":1,"retain":true}`)
 	backup := s.ok("GET /api/v2/backup", "")
 	s.expect(http.StatusConflict, "POST /api/v2/restore", backup)

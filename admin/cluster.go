@@ -39,7 +39,11 @@ func (h *Handler) clusterRoutes() {
 	handle(h, backup, func(ctx context.Context, c *call, _ nothing) (nothing, error) {
 		// The shoalctl of an earlier release checks what it gets, and sends a lower level or none.
 		level, _ := strconv.Atoi(c.r.Header.Get("Shoal-Backup-Level"))
-		_, err := h.cfg.Broker.Backup(ctx, c, shoal.BackupOptions{Level: max(level, 2)})
+		options := shoal.BackupOptions{Level: max(level, 2)}
+		if c.r.Header.Get("X-Requested-With") == "dashboard" {
+			options.Level = 0 // the newest, because the page only saves the file
+		}
+		_, err := h.cfg.Broker.Backup(ctx, c, options)
 		return nothing{}, err
 	})
 	restore := changes("POST", "/restore", "restore",

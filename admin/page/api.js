@@ -34,7 +34,6 @@ function forgetToken() {
  */
 async function send(method, path, parameters, signal, token = storedToken(), file = undefined) {
   const headers = new Headers({ "X-Requested-With": "dashboard" });
-  if (path.endsWith("/backup")) headers.set("Shoal-Backup-Level", "5"); // without it, the answer is for an earlier shoalctl
   if (token) headers.set("Authorization", "Bearer " + token);
   const query = new URLSearchParams();
   const body = file ?? (method === "POST" ? JSON.stringify(parameters) : null);
