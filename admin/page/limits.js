@@ -35,7 +35,7 @@ export const userLimitFields = (of, open = !!(of.networks || of.limits)) => h("d
   h("div", "pairs",
     input("Networks, with commas", { name: "networks", value: of.networks?.join(", ") ?? "", placeholder: "default" }),
     ofUsers.map((key) => input(capital(words(key)), { name: key, value: limitText(key, of.limits?.[key] ?? 0), placeholder: "default" }))),
-  h("p", "muted", "Connections count for a user on all nodes together, the other limits for each client. A change of a limit disconnects the clients."));
+  h("p", "muted", "Connections count for a user on all nodes together, the other limits for each client. A change disconnects the clients, unless it only allows more connections."));
 
 /** Returns the fields of a request for those values of userLimitFields that were edited. @param {Record<string, string>} now @param {Limited} of */
 export function userLimitChanges(now, of) {

@@ -18,7 +18,7 @@
 // given another password, tenant or mount point get no further message, and are disconnected with
 // Not authorized (0x87). So are those that are no longer in the networks of their user. Clients
 // whose [Limits] have changed are disconnected with Administrative action (0x98), and get the new
-// ones when they connect again.
+// ones when they connect again. To allow more connections disconnects nobody.
 //
 // A node checks its connections again only if one of its clients has used what has changed, so new
 // users cost the connected clients nothing. [Users.Preview] says beforehand how many clients a

@@ -119,7 +119,7 @@ func TestLimitsOfAUser(t *testing.T) {
 		publisher, code := login("c")
 		require.Equal(t, packets.Success, code, "a has left")
 
-		r.edit("ann", func(u *builtin.User) { u.Attributes = map[string]string{"k": "v"} })
+		r.edit("ann", func(u *builtin.User) { u.Limits.Connections = 3 }) // it disconnects nobody
 		began := time.Now()
 		for range 30 {
 			publisher.Publish(1, "t", "reading")

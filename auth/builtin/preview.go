@@ -179,9 +179,9 @@ func (r *changedRights) endsLogin(c *shoal.Client) bool {
 	if c.State != shoal.ClientConnected {
 		return false
 	}
-	settings := r.after.settings()
-	return settings.Limits != r.before.settings().Limits ||
-		!userlimits.Allows(settings.Networks, ipnet.OfText(c.Address))
+	before, after := r.before.settings(), r.after.settings()
+	return userlimits.ReviewLimits(before.Limits.ForClient(), after.Limits.ForClient()) != nil ||
+		!userlimits.Allows(after.Networks, ipnet.OfText(c.Address))
 }
 
 // loses reports whether a subscription is allowed before the change, and not after it.

@@ -141,7 +141,7 @@ func (a *Authenticator) Authenticate(ctx context.Context,
 func principalOf(name string, k *Keys, from netip.Addr) (*shoal.Principal, error) {
 	if !userlimits.Allows(k.networks, from) {
 		refusal := *errUnknown
-		refusal.Err = ipnet.ErrOutside
+		refusal.Err = &ipnet.OutsideError{User: name}
 		return nil, &refusal
 	}
 	return &shoal.Principal{

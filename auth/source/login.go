@@ -259,7 +259,7 @@ func (a *Authenticator) verify(ctx context.Context, q *Query, found answer) erro
 	case !userlimits.Allows(u.Networks, ipnet.Of(q.Credentials.RemoteAddr)):
 		a.n.otherRefusal.Add(1)
 		a.verifyDecoy(ctx, q)
-		return badPassword(ipnet.ErrOutside)
+		return badPassword(&ipnet.OutsideError{User: q.Name})
 	case !u.Verified:
 		if err := a.verifyHash(ctx, q, u, given); err != nil {
 			return err

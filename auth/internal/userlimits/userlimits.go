@@ -141,7 +141,17 @@ func ReviewNetworks(networks []netip.Prefix, from netip.Addr) error {
 // since a client gets its limits only when it connects. The reason code is not that of a refusal,
 // after which some clients would not connect again.
 func ReviewLimits(was, now *shoal.ClientLimits) error {
-	if was == now || was != nil && now != nil && *was == *now {
+	var before, after shoal.ClientLimits
+	if was != nil {
+		before = *was
+	}
+	if now != nil {
+		after = *now
+	}
+	if after.Connections == 0 || before.Connections > 0 && after.Connections > before.Connections {
+		after.Connections = before.Connections // more room concerns only further clients
+	}
+	if before == after {
 		return nil
 	}
 	return &shoal.Error{

@@ -4,15 +4,18 @@
 package ipnet
 
 import (
-	"errors"
 	"fmt"
 	"net"
 	"net/netip"
 )
 
-// ErrOutside is the cause of a refused login, for the log. The client gets the same answer as for a
-// wrong password, so that nobody can try passwords from another network.
-var ErrOutside = errors.New("its address is in none of the networks of its user")
+// OutsideError is the cause of a refused login, for the log. The client gets the same answer as for
+// a wrong password, so that nobody can try passwords from another network.
+type OutsideError struct{ User string }
+
+func (e *OutsideError) Error() string {
+	return fmt.Sprintf("its address is in none of the networks of its user %.256q", e.User)
+}
 
 // Of returns the IP address of a connection's end, or an invalid Addr if it has none.
 func Of(a net.Addr) netip.Addr {

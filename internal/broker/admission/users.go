@@ -8,9 +8,7 @@ import (
 	"time"
 
 	"github.com/shoalmq/shoal/internal/base/codec"
-	"github.com/shoalmq/shoal/internal/base/errs"
 	"github.com/shoalmq/shoal/internal/base/syncx"
-	"github.com/shoalmq/shoal/packets"
 )
 
 // A user can have a limit of connections for the whole cluster. Each node counts its own clients of
@@ -34,10 +32,6 @@ const (
 	maxUserTries = 6
 )
 
-var errUserFull = &errs.Error{
-	ReasonCode: packets.QuotaExceeded, Reason: refusalText(packets.QuotaExceeded, "your user"),
-}
-
 // Peers are the other nodes of a cluster.
 type Peers interface {
 	HasLevel(level int) bool
@@ -57,13 +51,13 @@ type UserLimiter struct {
 	users map[string]int     // the clients of each user
 }
 
-// Enter counts a connection, or returns an error if the user has most other clients already. After
-// a success, the caller calls Leave when the connection has ended.
-func (l *UserLimiter) Enter(ctx context.Context, c UserClient, most int) error {
+// Enter counts a connection, or returns false if the user has most other clients already. After a
+// success, the caller calls Leave when the connection has ended.
+func (l *UserLimiter) Enter(ctx context.Context, c UserClient, most int) bool {
 	for range maxUserTries {
 		l.add(c)
 		if l.countOthers(ctx, c) < most {
-			return nil
+			return true
 		}
 		l.Leave(c)
 		// The pause also lets a connection end that its client has just closed. The next count is
@@ -72,7 +66,7 @@ func (l *UserLimiter) Enter(ctx context.Context, c UserClient, most int) error {
 			break
 		}
 	}
-	return errUserFull
+	return false
 }
 
 func (l *UserLimiter) add(c UserClient) {

@@ -17,7 +17,7 @@ import (
 // dropCauses says, for an operator, what decides about each kind of drop. The reasons that are
 // missing get no warning: a client or the program has asked for those drops.
 var dropCauses = map[metrics.DropReason]string{
-	metrics.DropQueueFull:     "Limits.QueuedMessages and QueuedBytes (limits.queued-messages and queued-bytes)",
+	metrics.DropQueueFull:     "Limits.QueuedMessages and QueuedBytes (limits.queued-messages and queued-bytes), or the limits of its user",
 	metrics.DropSlowConsumer:  "Limits.QoS0Bytes and QoS0Wait (limits.qos0-wait); the client reads too slowly",
 	metrics.DropTooLarge:      "the Maximum Packet Size in the client's CONNECT",
 	metrics.DropRefused:       "the reason code in the client's acknowledgement; a bridge keeps a dead letter",
@@ -127,13 +127,14 @@ func (c *Conn) refusalDetail(err error) string {
 	if reason := errs.ReasonStringOf(err); reason != "" {
 		detail += ": " + reason
 	}
+	if outside, ok := errors.AsType[*ipnet.OutsideError](err); ok {
+		detail += "; in fact, " + outside.Error()
+	}
 	switch remains, ok := errors.AsType[*creatorRemains](err); {
 	case ok:
 		detail += "; " + remains.remedy
 	case errors.Is(err, ErrOtherPrincipal):
 		detail += "; use another ClientID, or delete the session"
-	case errors.Is(err, ipnet.ErrOutside):
-		detail += "; in fact, " + ipnet.ErrOutside.Error()
 	case errors.Is(err, errNoMemory):
 		detail += "; see " + dropCauses[metrics.DropMemory]
 	case errors.Is(err, admission.ErrNoFiles):

@@ -185,7 +185,9 @@ func TestLimitsOfUsersWithShoalctl(t *testing.T) {
 		require.Contains(t, nodes[0].ctl(2, append([]string{"users", "edit", "ann"}, slip...)...), slip[0][2:])
 	}
 	nodes[0].ctl(0, "users", "edit", "ann", "--networks", "192.0.2.0/24,127.0.0.1")
-	require.Contains(t, nodes[2].ctl(0, "users", "show", "ann"), "networks=192.0.2.0/24,127.0.0.1/32")
+	shown := nodes[2].ctl(0, "users", "show", "ann")
+	require.Contains(t, shown, "networks=192.0.2.0/24,127.0.0.1/32")
+	require.Contains(t, shown, "few: connections=2")
 
 	for _, n := range nodes {
 		n.Kill()
@@ -195,13 +197,13 @@ func TestLimitsOfUsersWithShoalctl(t *testing.T) {
 	nodes[1].login("ann", password, as("b"))
 	_, code := nodes[2].tryLogin("ann", password, as("c"))
 	require.Equal(t, packets.QuotaExceeded, code)
-	require.Contains(t, nodes[2].ctl(0, "users", "groups", "set", "few", "--connections", "default", "--dry-run"),
-		"2 would be disconnected")
 	nodes[2].ctl(0, "users", "groups", "set", "few", "--connections", "default")
+	nodes[2].login("ann", password, as("c"))
+	a.Subscribe(1, "still/here")
+	require.Contains(t, nodes[2].ctl(0, "users", "edit", "ann", "--connections", "1", "--dry-run"), "3 would be disconnected")
+	nodes[2].ctl(0, "users", "edit", "ann", "--connections", "1")
 	a.ExpectDisconnect(packets.AdministrativeAction)
-	for i, n := range nodes {
-		n.login("ann", password, as(strconv.Itoa(i)))
-	}
+	nodes[2].Await(t, "limits={connections:1}")
 }
 
 func TestUsersOfASingleBroker(t *testing.T) {

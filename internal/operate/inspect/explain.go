@@ -521,8 +521,8 @@ func (x *explainer) addQueueFull(policy engine.QueuePolicy) {
 	c := x.Client
 	full := fmt.Sprintf("The queue of %q is full: it has %d messages with %d bytes, and the limits "+
 		"are %d and %d (Limits.QueuedMessages and QueuedBytes; limits.queued-messages and "+
-		"limits.queued-bytes).", c.ClientID, c.Queued+c.InFlight, c.QueuedBytes, x.detail.QueueLimit,
-		x.detail.QueueBytesLimit)
+		"limits.queued-bytes, unless its user or its group has limits).", c.ClientID,
+		c.Queued+c.InFlight, c.QueuedBytes, x.detail.QueueLimit, x.detail.QueueBytesLimit)
 	waits := policy == engine.QueueWait || policy == engine.QueueWaitAlways
 	switch {
 	case policy == engine.QueueDropOldest && c.Queued > 0:

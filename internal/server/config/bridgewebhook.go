@@ -64,7 +64,8 @@ func (w *BridgeWebhook) validate(v *validator) {
 	}
 	v.word("body", w.Body, "", "json", "lines", "payload")
 	if len(w.Filters)+len(w.Events)+len(w.DeliveryFilters) == 0 && w.Body == "" {
-		v.bad("url", "nothing would be sent to it; set filters or events, or body if rules feed it")
+		v.bad("url", "nothing would be sent to it; set filters or events, or body if rules feed "+
+			"it, or delivery-filters")
 	}
 	if !v.given("retry-longest") {
 		w.RetryLongest = max(w.RetryLongest, w.RetryFirst)

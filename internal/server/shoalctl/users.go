@@ -92,6 +92,13 @@ func (c *ctl) showUser() *cobra.Command {
 			t.row("Attribute", quoted(name)+" = "+quoted(u.Attributes[name]))
 		}
 		t.row("Own limits", limitsText(u.Networks, u.Limits))
+		for _, name := range u.Groups {
+			// A group that cannot be read must not hide the user.
+			g, err := get[api.UserGroup](ctx, c, "/user-group", api.UserRef{Name: name})
+			if err == nil && (g.Limits != nil || g.Networks != nil) {
+				t.row("Limits of a group", quoted(name)+": "+limitsOfGroup(&g))
+			}
+		}
 		t.rulesRows("Rules", u.Rules)
 		t.row("Version", word(u.Version))
 		return t.flush()
