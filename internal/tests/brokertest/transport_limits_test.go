@@ -205,6 +205,9 @@ func clientBounds() []bound {
 	all := []bound{{
 		name: "rate of messages of a client", bound: shoal.ClientLimits{Rate: oneMessage},
 		holds: secondMessageIsRefused,
+	}, {
+		name: "connections of a user", bound: shoal.ClientLimits{Connections: 1},
+		holds: secondIs(packets.QuotaExceeded),
 	}}
 	for _, b := range slices.Concat(connectionBounds, packetBounds, sessionBounds) {
 		if own := ownLimits(b.bound); own != (shoal.ClientLimits{}) {
