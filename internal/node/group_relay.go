@@ -47,6 +47,8 @@ type relay struct {
 	// redelivery: the sender is redelivering a message that the group had before. It waits until
 	// the result is certain, even after the deadline.
 	redelivery bool
+	// fromEnded: the sender is a session that has ended; see engine/group_full.go.
+	fromEnded bool
 	// full: while the message was waiting, all queues of the group were full.
 	full bool
 	// lastResort: all connected members were asked, and cannot get the message because of its size,
@@ -98,7 +100,7 @@ func (n *clusterNode) relayLater(r *engine.Routed, group string) {
 		msg: r.Message(), group: group, wait: a, origin: r.Origin(), unacked: unacked,
 		until: time.Now().Add(relayTimeout), index: n.AppliedIndex(),
 		possiblyDelivered: r.PossiblyDelivered(),
-		redelivery:        r.GroupsOnly(), attempt: rand.Uint64(),
+		redelivery:        r.GroupsOnly(), fromEnded: r.FromEnded(), attempt: rand.Uint64(),
 	})
 	n.mu.Unlock()
 	if !busy {
@@ -232,6 +234,10 @@ func (n *clusterNode) tryAllNodes(rl *relay) (done bool, code packets.ReasonCode
 			default:
 				return result == relayTaken, code // without relayTaken, something has just changed
 			}
+		case full && rl.fromEnded:
+			// A relay cannot use the headroom of a member. The sender's next attempt can, and its
+			// client gets no new session until then.
+			return true, packets.QuotaExceeded
 		case mayChange || n.BegunIndex() != index || (full && rl.redelivery):
 			return false, packets.Success
 		case full && !rl.lastResort && rl.msg.QoS > 0 && n.HasLevel(engine.LastResortLevel):
