@@ -4,6 +4,7 @@ package durability_test
 
 import (
 	"fmt"
+	"strings"
 	"sync"
 	"testing"
 	"time"
@@ -208,7 +209,13 @@ func TestAdoptedSessionsCountAndExpire(t *testing.T) {
 		expect(30*time.Second, 2, 2)
 		expect(99*time.Second, 2, 2)
 		expect(102*time.Second, 1, 2)
-		expect(205*time.Second, 1, 1)
+		// With a shared store, a short queue stays in memory. There an expired message counts until the
+		// queue is full, or the client returns.
+		if !strings.HasSuffix(t.Name(), "shared_store") {
+			expect(205*time.Second, 1, 1)
+		}
+		time.Sleep(time.Until(published.Add(205 * time.Second)))
+		require.Equal(t, 1, mqtt.Connect(t, c, r.Leader, "lasting", mqtt.Expiry(3600)).Count(time.Second))
 	}, clustertest.WithDisk())
 }
 

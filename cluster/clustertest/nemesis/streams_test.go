@@ -186,17 +186,25 @@ func (a *archive) readAsClient(c *mqtttest.Client) {
 	connect := &packets.Connect{ProtocolVersion: packets.V5, ClientID: "archivist"}
 	connect.Properties.SessionExpiryInterval = packets.Some(uint32(3600))
 	c.Connect(connect)
+	defer func() { // it acknowledges messages while it waits for a SUBACK, which may never come
+		for _, p := range c.Stashed() {
+			a.noteOfClient(p)
+		}
+	}()
 	c.Subscribe(1, "$stream/"+whole+"/log/#")
 	for {
-		p := c.NextPublish()
-		if len(p.Properties.UserProperties) == 0 {
-			a.t.Errorf("the client has got %s on %s", p.Payload, p.TopicName)
-			continue
-		}
-		position, _ := strconv.ParseUint(p.Properties.UserProperties[0].Value, 10, 64)
-		a.note(whole, 0, position, p.Payload)
-		a.locked(func() { a.ofClient[string(p.Payload)] = true })
+		a.noteOfClient(c.NextPublish())
 	}
+}
+
+func (a *archive) noteOfClient(p *packets.Publish) {
+	if len(p.Properties.UserProperties) == 0 {
+		a.t.Errorf("the client has got %s on %s", p.Payload, p.TopicName)
+		return
+	}
+	position, _ := strconv.ParseUint(p.Properties.UserProperties[0].Value, 10, 64)
+	a.note(whole, 0, position, p.Payload)
+	a.locked(func() { a.ofClient[string(p.Payload)] = true })
 }
 
 // patient lets a failure of a client end only its goroutine.
