@@ -94,6 +94,10 @@ func TestRestoreKeepsThePositions(t *testing.T) {
 		_, err = used.broker(0).Restore(t.Context(), bytes.NewReader(file.Bytes()), shoal.BackupOptions{})
 		require.ErrorContains(t, err, `the stream "readings" has had messages`)
 
+		mixed := clustertest.New(t, 3, clustertest.WithLevels(func(node int) (int, int) { return 1, 8 - node/2 }))
+		_, err = mixed.Node(0).Broker().Restore(t.Context(), bytes.NewReader(file.Bytes()), shoal.BackupOptions{})
+		require.ErrorContains(t, err, "streams need format level 8")
+
 		s.publish(0, "devices/a", "since the backup")
 		_, err = s.broker(2).Restore(t.Context(), &file, shoal.BackupOptions{Replace: true})
 		require.NoError(t, err)

@@ -1,6 +1,7 @@
 package tenants_test
 
 import (
+	"bytes"
 	"fmt"
 	"io/fs"
 	"testing"
@@ -60,6 +61,42 @@ func TestLimitsOfUsersWaitForTheirFormatLevel(t *testing.T) {
 	})
 }
 
+func TestRestoredUsersWaitForTheirFormatLevel(t *testing.T) {
+	for level, user := range map[int]builtin.User{
+		5: {Name: "ann", Tenant: "acme"},
+		8: {Name: "ann", Limits: builtin.Limits{Connections: 1}},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			from, users := withUsers(t)
+			_, _, err := users.Create(t.Context(), user, "")
+			require.NoError(t, err)
+			var file bytes.Buffer
+			_, err = from.Node(0).Broker().Backup(t.Context(), &file, shoal.BackupOptions{Level: 4})
+			require.NoError(t, err)
+
+			to, users := withUsers(t, clustertest.WithLevels(func(i int) (int, int) { return 1, level - i/2 }))
+			restore := func(tables ...string) error {
+				_, err := to.Node(0).Broker().Restore(t.Context(), bytes.NewReader(file.Bytes()), shoal.BackupOptions{Tables: tables})
+				return err
+			}
+			require.ErrorContains(t, restore(), fmt.Sprint("need format level ", level))
+			require.ErrorContains(t, restore("shoal.users"), "upgrade all nodes")
+			require.NoError(t, restore("shoal.rules"))
+			_, err = users.Get(t.Context(), "ann")
+			require.ErrorIs(t, err, fs.ErrNotExist)
+
+			to.Stop(2)
+			to.Upgrade(2, 1, level)
+			to.Restart(2)
+			require.NoError(t, restore())
+			restored, err := users.Get(t.Context(), "ann")
+			require.NoError(t, err)
+			require.Equal(t, user.Tenant, restored.Tenant)
+			require.Equal(t, user.Limits, restored.Limits)
+		})
+	}
+}
+
 func TestConnectionsOfAUserCountOnAllNodes(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c, u := withUsers(t)
@@ -104,5 +141,42 @@ func TestConnectionsOfAUserCountOnAllNodes(t *testing.T) {
 		time.Sleep(10 * time.Second)
 		require.Equal(t, packets.Success, answer(send(1, "c")), "the client of the failed node is gone")
 		require.Equal(t, packets.QuotaExceeded, answer(send(1, "d")))
+	})
+}
+
+// The clients of a node that is cut off move at once, and more of them come than there is room for.
+func TestConnectionsOfAUserWhileANodeIsCutOff(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const limit = 100
+		c, u := withUsers(t)
+		_, password, err := u.Create(t.Context(), builtin.User{Name: "ann", Limits: builtin.Limits{Connections: limit}}, "")
+		require.NoError(t, err)
+		connect := func(prefix string, count int, nodes ...int) (admitted int) {
+			var all []*mqtttest.Client
+			for i := range count {
+				client := mqtttest.New(t, c.Dial(t, nodes[i%len(nodes)]), packets.V5)
+				client.Send(&packets.Connect{
+					ProtocolVersion: packets.V5, ClientID: fmt.Sprint(prefix, i), CleanStart: true,
+					UserName: packets.Some("ann"), Password: []byte(password),
+				})
+				all = append(all, client)
+			}
+			for _, client := range all {
+				if client.Expect(packets.TypeConnAck).(*packets.ConnAck).ReasonCode == packets.Success {
+					admitted++
+				}
+			}
+			return admitted
+		}
+		leader := c.Leader()
+		follower := (leader + 1) % 3
+		away := (leader + 2) % 3
+		require.Equal(t, limit, connect("first", 2*limit, away))
+		c.Partition([]int{away}, []int{leader, follower})
+		require.Equal(t, limit, connect("moved", 2*limit, leader, follower))
+		time.Sleep(15 * time.Second)
+		c.Heal()
+		c.AwaitServing(away)
+		require.Zero(t, connect("late", 3, leader, follower, away))
 	})
 }

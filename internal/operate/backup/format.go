@@ -30,16 +30,6 @@ import (
 
 const magic = "shoal backup\n"
 
-// level is the format level of the backups that this version writes, and the highest that it reads.
-const level = engine.RetainedPendingLevel
-
-// A backup has an earlier level if its cluster or its reader needs that.
-const (
-	timedLevel   = core.TimedLevel // its subscriptions have no RetainedPending
-	untimedLevel = 4               // nor have its messages a time of arrival
-	plainLevel   = 2               // nor does it have kindReference and kindTable
-)
-
 // The kinds of records.
 const (
 	kindBegin        byte = iota + 1 // format level, time in Unix nanoseconds

@@ -112,6 +112,9 @@ func (s *Service) Restore(ctx context.Context, r io.Reader, o *RestoreOptions) (
 	if err != nil {
 		return Summary{}, err
 	}
+	if err := s.checkLevel(ctx, c, changes); err != nil {
+		return Summary{}, err
+	}
 	s.adaptTimes(ctx, c)
 	f.Resumed = s.resumedBy(changes)
 	// It is of no use to stop halfway, so ctx counts no more.
@@ -157,6 +160,9 @@ func (s *Service) restoreTables(ctx context.Context, r io.Reader, o *RestoreOpti
 	}
 	changes, others := s.planTables(records, o)
 	if err := errors.Join(s.checkTables(ctx, changes), ctx.Err()); err != nil {
+		return Summary{}, err
+	}
+	if err := s.checkLevel(ctx, new(contents), changes); err != nil {
 		return Summary{}, err
 	}
 	taken.Began = f.Began

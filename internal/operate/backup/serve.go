@@ -359,19 +359,6 @@ func (s *Service) serveRest(ctx context.Context, r *codec.Reader) ([]byte, error
 	return answer.encode(), nil
 }
 
-// level returns the format level of the backups that all nodes can read.
-func (s *Service) level() uint64 {
-	switch {
-	case s.cl == nil || s.cl.HasLevel(level):
-		return level
-	case s.cl.HasLevel(timedLevel):
-		return timedLevel
-	case s.cl.HasLevel(untimedLevel):
-		return untimedLevel
-	}
-	return plainLevel
-}
-
 func (s *Service) ownSession(ctx context.Context, id string) (*engine.Session, bool, error) {
 	if s.cl == nil {
 		return s.b.Sessions().Get(id), true, nil

@@ -51,17 +51,7 @@ func (s *Service) Take(ctx context.Context, w io.Writer, highest int, progress f
 	}
 	t := &taking{Service: s, number: rand.Uint64()}
 	err := t.run(ctx, func() *writer {
-		written := s.level()
-		switch {
-		case highest == 0 || highest >= level:
-		case highest >= timedLevel:
-			written = min(written, timedLevel)
-		case highest < untimedLevel && len(t.records) == 0:
-			written = plainLevel
-		default:
-			written = min(written, untimedLevel)
-		}
-		out := newWriter(w, written, s.b.Clock().Show(s.b.Nano()), progress)
+		out := newWriter(w, t.levelFor(highest), s.b.Clock().Show(s.b.Nano()), progress)
 		out.correction = s.b.Clock().Correction()
 		return out
 	})
