@@ -10,7 +10,6 @@ import (
 	"math"
 	"net/netip"
 	"slices"
-	"strconv"
 	"strings"
 
 	"github.com/shoalmq/shoal"
@@ -43,16 +42,11 @@ func (l *Limits) Fields() []Field {
 	}
 }
 
-// Set parses the value in a file. It refuses 0, which could mean "none" as well as "no limit".
+// Set parses the value in a file.
 func (f Field) Set(text string) error {
-	n, err := strconv.ParseInt(text, 10, 64)
-	wanted := "a whole number above 0"
-	if strings.Contains(f.Key, "bytes") {
-		n, err = textfile.Size(text)
-		wanted = "a size above 0, such as 64MiB"
-	}
-	if err != nil || n <= 0 {
-		return errors.New("must be " + wanted + "; leave it out for no limit of its own")
+	n, err := textfile.Limit(text, strings.Contains(f.Key, "bytes"))
+	if err != nil {
+		return fmt.Errorf("%w; leave it out for no limit of its own", err)
 	}
 	*f.Value = n
 	return nil

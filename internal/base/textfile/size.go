@@ -1,10 +1,12 @@
 package textfile
 
 import (
+	"errors"
 	"fmt"
 	"math/big"
 	"regexp"
 	"slices"
+	"strconv"
 	"strings"
 
 	"github.com/shoalmq/shoal/internal/base/redact"
@@ -31,6 +33,21 @@ func Size(text string) (int64, error) {
 	}
 	return 0, fmt.Errorf("%q is not a size; write a number of bytes that is not negative, or one "+
 		"with a unit, such as 64MB or 512MiB", redact.Word(text))
+}
+
+// Limit parses a limit, which is a size or else a whole number. It refuses 0, which could mean "none
+// allowed" as well as "no limit". The caller adds to the error how to have no limit.
+func Limit(text string, isSize bool) (int64, error) {
+	n, err := strconv.ParseInt(text, 10, 64)
+	wanted := "a whole number above 0"
+	if isSize {
+		n, err = Size(text)
+		wanted = "a size above 0, such as 64MiB"
+	}
+	if err != nil || n <= 0 {
+		return 0, errors.New("must be " + wanted)
+	}
+	return n, nil
 }
 
 var digitGroup = regexp.MustCompile(`_(\d{3})`)

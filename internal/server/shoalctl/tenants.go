@@ -2,7 +2,6 @@ package shoalctl
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"net/http"
 	"strconv"
@@ -160,21 +159,16 @@ func (c *ctl) writeTenant(tenant *api.Tenant) error {
 	return t.flush()
 }
 
-// Set implements pflag.Value. It refuses 0, which could mean "none allowed" as well as "no limit".
+// Set implements pflag.Value.
 func (l *tenantLimit) Set(text string) error {
-	n, err := strconv.ParseInt(text, 10, 64)
-	if l.isSize() {
-		n, err = textfile.Size(text)
-	}
+	n, err := textfile.Limit(text, l.isSize())
 	switch {
 	case text == "default":
 		n = 0
 	case text == "unlimited":
 		n = tenants.Unlimited
-	case err != nil && l.isSize(), n <= 0 && l.isSize():
-		return errors.New("write a size above 0, such as 64MiB, or default, or unlimited")
-	case err != nil, n <= 0:
-		return errors.New("write a whole number above 0, or default, or unlimited")
+	case err != nil:
+		return fmt.Errorf("it %w, or default, or unlimited", err)
 	}
 	*l.change = &n
 	return nil

@@ -2,7 +2,7 @@ package shoalctl
 
 import (
 	"errors"
-	"strconv"
+	"fmt"
 	"strings"
 
 	"github.com/spf13/cobra"
@@ -29,19 +29,14 @@ func userLimitsOf(l *api.UserLimits) []userLimit {
 
 func (l userLimit) isSize() bool { return strings.Contains(l.flag, "bytes") }
 
-// Set implements pflag.Value. It refuses 0, which could mean "none allowed" as well as "no limit".
+// Set implements pflag.Value.
 func (l userLimit) Set(text string) error {
-	n, err := strconv.ParseInt(text, 10, 64)
-	wanted := "a whole number above 0"
-	if l.isSize() {
-		n, err = textfile.Size(text)
-		wanted = "a size above 0, such as 64MiB"
-	}
+	n, err := textfile.Limit(text, l.isSize())
 	switch {
 	case text == "default":
 		n = 0
-	case err != nil, n <= 0:
-		return errors.New("write " + wanted + ", or default to remove the limit")
+	case err != nil:
+		return fmt.Errorf("it %w, or default to remove the limit", err)
 	}
 	*l.value = n
 	return nil
