@@ -2,7 +2,6 @@ package admin
 
 import (
 	"context"
-	"encoding/json"
 	"fmt"
 	"reflect"
 	"slices"
@@ -50,9 +49,6 @@ func details(in any) string {
 		case value.IsZero() || f.Tag.Get("audit") == "-":
 		case value.Kind() == reflect.String:
 			parts = append(parts, fmt.Sprintf("%s=%.500q", f.Key, value))
-		case f.Key == "limits":
-			limits, _ := json.Marshal(value.Interface()) // it has only numbers
-			parts = append(parts, "limits="+strings.ReplaceAll(string(limits), `"`, ""))
 		default:
 			parts = append(parts, fmt.Sprint(f.Key, "=", reflect.Indirect(value)))
 		}

@@ -1,5 +1,10 @@
 package adminapi
 
+import (
+	"encoding/json"
+	"strings"
+)
+
 // User is a built-in user, without its password.
 type User struct {
 	Name       string            `json:"name"`
@@ -24,6 +29,12 @@ type UserLimits struct {
 	BytesPerSecond    int64 `json:"bytes_per_second,omitempty" doc:"that each client may publish"`
 	QueuedMessages    int64 `json:"queued_messages,omitempty" doc:"for each client"`
 	QueuedBytes       int64 `json:"queued_bytes,omitempty" doc:"for each client"`
+}
+
+// String returns the limits that are set, as in "{connections:2}", for the audit log.
+func (l UserLimits) String() string {
+	text, _ := json.Marshal(l) // it has only numbers
+	return strings.ReplaceAll(string(text), `"`, "")
 }
 
 // UserQuery selects users.
