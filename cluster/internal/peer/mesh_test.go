@@ -6,6 +6,7 @@ import (
 	"io"
 	"log/slog"
 	"net"
+	"runtime"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -141,6 +142,40 @@ func TestDeadLinkIsDetected(t *testing.T) {
 		require.Less(t, time.Since(began), 4*time.Second)
 		require.Equal(t, []string{"x", "y"}, sb.got)
 	})
+}
+
+// gRPC pauses for up to a second between its attempts to connect. That must not delay the first
+// batch for a node that is back.
+func TestNodeThatReturnsIsReachedAtOnce(t *testing.T) {
+	pair(t, func(net *memnet.Network, a, b *Mesh, _ *sink) {
+		require.NoError(t, send(a, "b", "x"))
+		b.Close()
+		time.Sleep(time.Minute)
+		a.NodeDown("b")
+
+		b, _ = start(t, net.Host("b"), "b", 3)
+		defer b.Close()
+		began := time.Now()
+		b.NodeUp("a")
+		introduce(a, b)
+		require.NoError(t, send(a, "b", "y"))
+		require.Zero(t, time.Since(began))
+	})
+}
+
+// A node that replays its log sees others go and come while gRPC still sets up the connections to
+// them. This test is for the race detector.
+func TestNodeReturnsWhileItsConnectionIsSetUp(t *testing.T) {
+	for range 20 {
+		pair(t, func(_ *memnet.Network, a, _ *Mesh, _ *sink) {
+			for range 20 {
+				runtime.Gosched()
+				a.NodeDown("b")
+				a.NodeUp("b")
+			}
+			require.NoError(t, send(a, "b", "x"))
+		})
+	}
 }
 
 func TestTunnel(t *testing.T) {

@@ -13,6 +13,7 @@ import (
 
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/backoff"
+	"google.golang.org/grpc/connectivity"
 	"google.golang.org/grpc/keepalive"
 
 	"github.com/shoalmq/shoal"
@@ -80,9 +81,12 @@ func (r *remote) setUp() {
 
 // connectAtOnce ends the pauses of gRPC, which have grown to a second while the node was down. The
 // node serves clients from now on, and their messages would wait. The caller holds r.mu.
+//
+// Only a connection that has failed pauses, and no other may be reset. ResetConnectBackoff reads a
+// map without its lock, and gRPC writes to that map when a new or idle connection begins to connect.
 func (r *remote) connectAtOnce() {
 	for _, c := range []*grpc.ClientConn{r.data, r.control} {
-		if c != nil {
+		if c != nil && c.GetState() == connectivity.TransientFailure {
 			c.ResetConnectBackoff()
 		}
 	}
