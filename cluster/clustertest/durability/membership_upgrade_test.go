@@ -9,6 +9,7 @@ import (
 	"strings"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/stretchr/testify/require"
@@ -80,6 +81,23 @@ func TestRollingUpgrade(t *testing.T) {
 		l.end()
 	}, clustertest.WithConfig(func(_ int, c *cluster.Config) { c.SnapshotEntries = 200 }),
 		clustertest.WithLevels(func(int) (int, int) { return 1, 1 }))
+}
+
+// The first node comes up while it still adds the second one, which is far away and has an earlier
+// version. The level must not rise above that of the second node.
+func TestLevelWaitsForANodeThatIsBeingAdded(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := clustertest.New(t, 0, clustertest.WithLevels(func(i int) (int, int) { return 1, 8 - i }))
+		first := c.AddStopped()
+		second := c.AddStopped()
+		c.StartAgain(first)
+		c.StartAgain(second)
+		c.Network().SetDelay(c.Node(first).Host(), c.Node(second).Host(), 100*time.Millisecond)
+		c.AwaitServing(second)
+		eventually(t, 5*time.Second, "the level of the second node", func() bool {
+			return c.Node(first).Status().Level == 7
+		})
+	})
 }
 
 // A node whose version does not support the level of the cluster is refused, and both log this. It

@@ -5,8 +5,6 @@ import (
 	"errors"
 	"fmt"
 
-	"github.com/hashicorp/raft"
-
 	"github.com/shoalmq/shoal"
 	"github.com/shoalmq/shoal/cluster/internal/level"
 	"github.com/shoalmq/shoal/cluster/internal/nodecodec"
@@ -70,8 +68,13 @@ func (l *Log) stopped() {
 	l.batcher.down()
 }
 
-// raiseLevel increases the level if all servers support a later one.
-func (r *leaderTerm) raiseLevel(servers []raft.Server) error {
+// raiseLevel increases the level if all servers support a later one. Only reconcile may call it,
+// because no server must be added meanwhile.
+func (r *leaderTerm) raiseLevel() error {
+	servers, err := r.log.servers()
+	if err != nil {
+		return err
+	}
 	f := r.log.fsm
 	f.mu.Lock()
 	lowest := f.levels.Newest

@@ -86,7 +86,7 @@ func (r *leaderTerm) reconcile(ctx context.Context) error {
 			errs = append(errs, err)
 		}
 	}
-	errs = append(errs, r.adjustVoters(ctx, ""), r.raiseLevel(servers))
+	errs = append(errs, r.adjustVoters(ctx, ""), r.raiseLevel())
 	return errors.Join(errs...)
 }
 
