@@ -18,6 +18,7 @@ import (
 
 	"github.com/shoalmq/shoal"
 	"github.com/shoalmq/shoal/cluster/clustertest"
+	"github.com/shoalmq/shoal/internal/base/clock"
 	"github.com/shoalmq/shoal/packets"
 )
 
@@ -180,6 +181,18 @@ func TestLimitsOfTables(t *testing.T) {
 			_, err = s.broker(0).Table(name).Get(ctx, "k")
 			require.ErrorContains(t, err, "cannot have the name")
 		}
+	})
+}
+
+// The broker stores its time in a table. That record needs no room, and takes none from the users.
+func TestStoredTimeIsOutsideTheLimitOfTables(t *testing.T) {
+	forKinds(t, kinds[1:], func(t *testing.T, kind string) {
+		s := newInstallation(t, kind, shoal.WithTableLimit(int64(65+len("things")+1)))
+		time.Sleep(time.Second)
+		require.Len(t, s.records(0, clock.Table, ""), 1)
+		s.put(0, "things", "a=")
+		_, err := s.table(1).Put(t.Context(), shoal.Record{Key: "a", Value: []byte("v"), Version: shoal.AnyVersion})
+		require.ErrorContains(t, err, "raise WithTableLimit")
 	})
 }
 

@@ -4,12 +4,10 @@ import (
 	"sync"
 	"time"
 
-	"github.com/shoalmq/shoal/internal/base/clock"
 	"github.com/shoalmq/shoal/internal/base/metrics"
 	"github.com/shoalmq/shoal/internal/broker/quota"
 	"github.com/shoalmq/shoal/internal/broker/sys"
 	core "github.com/shoalmq/shoal/internal/state/session"
-	"github.com/shoalmq/shoal/internal/state/table"
 	"github.com/shoalmq/shoal/packets"
 )
 
@@ -28,11 +26,6 @@ func (b *Broker) Metrics() metrics.Snapshot {
 	m.BacklogBytes, m.BacklogLimit = b.reportedBacklog()
 	m.RetainedBytes = b.totals.Whole.Used(quota.RetainedBytes)
 	m.TableRecords, m.TableBytes = b.tables.Total()
-	// The record of the clock does not count, since no user has asked for it.
-	if r := b.tables.Get(table.Key(clock.Table, clock.Key)); r.Version != 0 {
-		m.TableRecords--
-		m.TableBytes -= r.Size()
-	}
 	m.SessionSubscriptions = int(b.totals.UsedByAll(quota.Subscriptions))
 	d := b.depths.of(&b.sessions)
 	m.QueuedMessages = d.all

@@ -58,7 +58,7 @@ func (s *Service) AwaitWritable(ctx context.Context) error {
 // Write changes records of a table, and returns their version when they are safe, and the watchers
 // have handled them.
 func (s *Service) Write(ctx context.Context, name string, changes []table.Change) (uint64, error) {
-	w := &table.Write{Table: name, Changes: changes, Limit: s.limit}
+	w := &table.Write{Table: name, Changes: changes}
 	if err := w.Check(); err != nil || len(changes) == 0 {
 		return 0, err
 	}
@@ -71,11 +71,7 @@ func (s *Service) Write(ctx context.Context, name string, changes []table.Change
 	limited, cancel := context.WithTimeout(ctx, writeTimeout)
 	defer cancel()
 	defer context.AfterFunc(s.b.Life(), cancel)()
-	commit := s.replicate
-	if s.cl == nil {
-		commit = s.store
-	}
-	r, err := commit(limited, w)
+	r, err := s.commit(limited, w)
 	switch {
 	case err != nil:
 		return 0, unavailable("the change was not confirmed, and may still take effect; read "+
@@ -113,6 +109,22 @@ func apply(state *table.State, command *codec.Reader) (r result, ops []kv.Op) {
 		ops = append(ops, kv.Op{Space: kv.SpaceTables, Key: []byte(key), Value: state.Stored(key)})
 	}
 	return r, ops
+}
+
+// commit makes a write within the limit of the tables. It repeats the write if the record of the
+// clock has come in between, and has taken the last room.
+func (s *Service) commit(ctx context.Context, w *table.Write) (result, error) {
+	write := s.replicate
+	if s.cl == nil {
+		write = s.store
+	}
+	for {
+		w.Limit = s.b.Tables().LimitFor(w.Table, s.limit)
+		r, err := write(ctx, w)
+		if !errors.Is(r.refusal, table.ErrLimit) || s.b.Tables().LimitFor(w.Table, s.limit) <= w.Limit {
+			return r, err
+		}
+	}
 }
 
 // store makes the write of a single broker.

@@ -1,9 +1,11 @@
 package table
 
 import (
+	"math"
 	"strings"
 	"sync"
 
+	"github.com/shoalmq/shoal/internal/base/clock"
 	"github.com/shoalmq/shoal/internal/base/sorted"
 	"github.com/shoalmq/shoal/internal/base/syncx"
 	"github.com/shoalmq/shoal/internal/state/record"
@@ -121,12 +123,35 @@ func (s *State) Len(table string) int {
 	return s.lens[table]
 }
 
-// Total returns the number of records in all tables, and the sum of their sizes.
+// Total returns the number of records in all tables, and the sum of their sizes. The record of the
+// clock does not count, since no user has asked for it.
 func (s *State) Total() (records int, bytes int64) {
 	s.mu.RLock()
 	defer s.mu.RUnlock()
 	for _, n := range s.lens {
 		records += n
 	}
+	if size := s.sizeOfClock(); size > 0 {
+		return records - 1, s.bytes - size
+	}
 	return records, s.bytes
+}
+
+// LimitFor returns the Limit with which a write to a table keeps Total within limit. Apply itself
+// counts the record of the clock like any other, because old logs must replay as they did.
+func (s *State) LimitFor(table string, limit int64) int64 {
+	if table == clock.Table {
+		return math.MaxInt64
+	}
+	s.mu.RLock()
+	defer s.mu.RUnlock()
+	return limit + min(s.sizeOfClock(), math.MaxInt64-limit)
+}
+
+// sizeOfClock returns the size of the clock's record, or 0 if there is none. The caller holds s.mu.
+func (s *State) sizeOfClock() int64 {
+	if r := s.records.Get(Key(clock.Table, clock.Key)); r.Version != 0 {
+		return r.Size()
+	}
+	return 0
 }
