@@ -83,7 +83,7 @@ func (r *remote) setUp() {
 // node serves clients from now on, and their messages would wait. The caller holds r.mu.
 //
 // Only a connection that has failed pauses, and no other may be reset. ResetConnectBackoff reads a
-// map without its lock, and gRPC writes to that map when a new or idle connection begins to connect.
+// map without its lock, and gRPC writes to that map when a new or idle connection is set up.
 func (r *remote) connectAtOnce() {
 	for _, c := range []*grpc.ClientConn{r.data, r.control} {
 		if c != nil && c.GetState() == connectivity.TransientFailure {

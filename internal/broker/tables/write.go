@@ -121,7 +121,8 @@ func (s *Service) commit(ctx context.Context, w *table.Write) (result, error) {
 	for {
 		w.Limit = s.b.Tables().LimitFor(w.Table, s.limit)
 		r, err := write(ctx, w)
-		if !errors.Is(r.refusal, table.ErrLimit) || s.b.Tables().LimitFor(w.Table, s.limit) <= w.Limit {
+		clockHasGrown := s.b.Tables().LimitFor(w.Table, s.limit) > w.Limit
+		if !clockHasGrown || !errors.Is(r.refusal, table.ErrLimit) {
 			return r, err
 		}
 	}
