@@ -7,6 +7,7 @@ import (
 	"strings"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/stretchr/testify/require"
@@ -92,6 +93,7 @@ func TestFailoverDoesNotWaitForAbsentClients(t *testing.T) {
 		require.Equal(t, packets.Success, pub.Publish(1, "t", "x"))
 		require.Equal(t, "x", string(sub.Receive().Payload))
 		require.Less(t, time.Since(began), time.Second)
+		synctest.Wait() // the successors adopt the sessions in the background
 		require.Equal(t, fleetSize+2, sessionsOn(c, r.Publisher, r.Leader))
 
 		// A device that returns waits for no other either.

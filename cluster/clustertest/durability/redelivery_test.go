@@ -98,6 +98,7 @@ func TestDupAfterChainOfLosses(t *testing.T) {
 		c.Kill(r.Publisher)
 		c.Heal()
 		mqtt.Connect(t, c, r.Other, "pub", mqtt.Expiry(600)).Close()
+		eventually(t, time.Second, "both sessions are adopted", func() bool { return sessionsOn(c, rest...) == 2 })
 		sessions := func(i int) int { return c.Node(i).Broker().Metrics().Sessions }
 		successor := slices.IndexFunc(rest, func(i int) bool { return i != r.Other && sessions(i) == 1 })
 		if successor < 0 {
