@@ -6,8 +6,8 @@ import (
 	"net"
 	"time"
 
+	"github.com/shoalmq/shoal/internal/broker/rights"
 	"github.com/shoalmq/shoal/internal/broker/tenancy"
-	"github.com/shoalmq/shoal/internal/broker/topicrules"
 	"github.com/shoalmq/shoal/packets"
 )
 
@@ -202,7 +202,7 @@ type AccessRequest struct {
 	Group  string // ShareName of a shared subscription, for ActionSubscribe
 	Will   bool   // the request is about the client's will
 
-	restriction *topicrules.Restriction
+	restriction *rights.Restriction
 	prefix      string // that was removed from Topic
 }
 
@@ -225,9 +225,9 @@ func (r *AccessRequest) Restrict(rules []TopicRule) bool {
 	if r.restriction == nil {
 		return false
 	}
-	own := make([]topicrules.Rule, len(rules))
+	own := make([]rights.Rule, len(rules))
 	for i, rule := range rules {
-		own[i] = topicrules.Rule(rule)
+		own[i] = rights.Rule(rule)
 		if rule.Filter != "" {
 			own[i].Filter = r.prefix + rule.Filter
 		}

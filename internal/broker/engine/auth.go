@@ -6,7 +6,7 @@ import (
 	"net"
 	"time"
 
-	"github.com/shoalmq/shoal/internal/broker/topicrules"
+	"github.com/shoalmq/shoal/internal/broker/rights"
 	"github.com/shoalmq/shoal/packets"
 )
 
@@ -75,7 +75,7 @@ type AccessRequest struct {
 	Will      bool
 	// Restriction receives the topics to which the Authorizer restricts a subscription. If it is
 	// nil, the Authorizer must allow all topics of the subscription, or refuse it.
-	Restriction *topicrules.Restriction
+	Restriction *rights.Restriction
 }
 
 func acceptAnybody(_ context.Context, c Credentials) (*Principal, error) {

@@ -9,7 +9,7 @@ import (
 	"github.com/shoalmq/shoal/internal/base/errs"
 	"github.com/shoalmq/shoal/internal/base/metrics"
 	"github.com/shoalmq/shoal/internal/base/syncx"
-	"github.com/shoalmq/shoal/internal/broker/topicrules"
+	"github.com/shoalmq/shoal/internal/broker/rights"
 	"github.com/shoalmq/shoal/internal/state/fsm"
 	core "github.com/shoalmq/shoal/internal/state/session"
 )
@@ -121,7 +121,7 @@ func (s *Session) checkAbsent() {
 	creator := s.creator.get()
 	absent := s.conn == nil
 	s.mu.Unlock()
-	var r rights
+	var r checkResult
 	var answered bool
 	if absent {
 		r, answered = s.askForAbsent(last, creator)
@@ -166,7 +166,7 @@ func (s *Session) awaitsCheck() bool {
 }
 
 // applyToAbsent applies rights, unless they are outdated already. The caller holds s.mu.
-func (s *Session) applyToAbsent(r rights) {
+func (s *Session) applyToAbsent(r checkResult) {
 	if r.epoch != s.b.rightsEpoch() {
 		return
 	}
@@ -176,13 +176,13 @@ func (s *Session) applyToAbsent(r rights) {
 
 // askForAbsent returns the rights of an absent client. last is the principal of its last
 // connection, or nil.
-func (s *Session) askForAbsent(last *Principal, creator fsm.Creator) (_ rights, answered bool) {
+func (s *Session) askForAbsent(last *Principal, creator fsm.Creator) (_ checkResult, answered bool) {
 	b := s.b
 	ctx, cancel := context.WithTimeout(b.life, b.limits.Load().ConnectTimeout)
 	defer cancel()
 	epoch, err := b.awaitState(ctx)
 	if err != nil {
-		return rights{}, false
+		return checkResult{}, false
 	}
 	if last != nil {
 		r, answered := s.askRights(ctx, epoch, last, nil)
@@ -199,7 +199,7 @@ func (s *Session) askForAbsent(last *Principal, creator fsm.Creator) (_ rights, 
 	case err == nil:
 		return s.askRights(ctx, epoch, found, nil)
 	case isUndecided(ctx, err):
-		return rights{}, false
+		return checkResult{}, false
 	}
 	// The name alone may lack rights that the client has. So it can end a suspension, but begin
 	// none.
@@ -207,7 +207,7 @@ func (s *Session) askForAbsent(last *Principal, creator fsm.Creator) (_ rights, 
 		return s.isSuspended(sub.filter)
 	})
 	for sub := range r.allowed {
-		r.allowed[sub] = topicrules.Restriction{}
+		r.allowed[sub] = rights.Restriction{}
 	}
 	return r, answered
 }

@@ -12,8 +12,8 @@ import (
 	"github.com/shoalmq/shoal/internal/base/errs"
 	"github.com/shoalmq/shoal/internal/base/metrics"
 	"github.com/shoalmq/shoal/internal/base/syncx"
+	"github.com/shoalmq/shoal/internal/broker/rights"
 	"github.com/shoalmq/shoal/internal/broker/routes"
-	"github.com/shoalmq/shoal/internal/broker/topicrules"
 	core "github.com/shoalmq/shoal/internal/state/session"
 	"github.com/shoalmq/shoal/packets"
 	"github.com/shoalmq/shoal/topics"
@@ -266,7 +266,7 @@ func (c *Conn) checkAuthorization() {
 		if changed && !c.review() {
 			return // deliveryCheck.checking remains set, so that nothing more is sent
 		}
-		rights, answered := c.rightsNow(epoch, who.principal, changed)
+		result, answered := c.rightsNow(epoch, who.principal, changed)
 		if changed && !answered { // the messages wait, since neither sending nor dropping is right
 			if !syncx.Sleep(c.context(), hookRetryInterval) {
 				return
@@ -275,7 +275,7 @@ func (c *Conn) checkAuthorization() {
 		}
 		s.mu.Lock()
 		if s.conn == c { // otherwise the next connection has a check of its own
-			s.applyRights(rights)
+			s.applyRights(result)
 			c.setAuthorized(epoch, who)
 		}
 		s.mu.Unlock()
@@ -305,7 +305,7 @@ func (c *Conn) review() bool {
 
 // rightsNow asks the Authorizer about the subscriptions. Those for which it does not decide are
 // neither allowed nor denied, so that its previous answer remains; answered is false then.
-func (c *Conn) rightsNow(epoch uint32, p *Principal, changed bool) (_ rights, answered bool) {
+func (c *Conn) rightsNow(epoch uint32, p *Principal, changed bool) (_ checkResult, answered bool) {
 	timeout := c.b.limits.Load().ConnectTimeout
 	if !changed {
 		timeout = min(timeout, recheckTimeout)
@@ -346,9 +346,9 @@ func (b *Broker) review(ctx context.Context, p *Principal) *closeReason {
 // false are allowed without a question; it is called with s.mu held. The caller holds no lock.
 func (s *Session) askRights(ctx context.Context, epoch uint32, p *Principal,
 	asks func(*Subscription) bool,
-) (_ rights, answered bool) {
+) (_ checkResult, answered bool) {
 	b := s.b
-	r := rights{epoch: epoch, allowed: make(map[*Subscription]topicrules.Restriction)}
+	r := checkResult{epoch: epoch, allowed: make(map[*Subscription]rights.Restriction)}
 	if b.access.Authorize == nil || isReserved(s.clientID) {
 		return r, true
 	}
@@ -358,13 +358,13 @@ func (s *Session) askRights(ctx context.Context, epoch uint32, p *Principal,
 		if asks == nil || asks(sub) {
 			subs = append(subs, sub)
 		} else {
-			r.allowed[sub] = topicrules.Restriction{}
+			r.allowed[sub] = rights.Restriction{}
 		}
 	}
 	s.mu.Unlock()
 	answered = true
 	for _, sub := range subs {
-		var restriction topicrules.Restriction
+		var restriction rights.Restriction
 		request := s.b.accessRequest(sub, &restriction)
 		request.ClientID = s.clientID
 		request.Principal = p
@@ -408,7 +408,7 @@ func (s *Session) revoke(denied []*Subscription) {
 		return
 	}
 	for _, sub := range denied {
-		s.setRight(sub, topicrules.Suspension)
+		s.setRight(sub, rights.Suspension)
 	}
 	s.dropUnchecked()
 	s.dropDenied()

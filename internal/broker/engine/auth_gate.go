@@ -8,8 +8,8 @@ import (
 
 	"github.com/shoalmq/shoal/internal/base/metrics"
 	"github.com/shoalmq/shoal/internal/base/syncx"
+	"github.com/shoalmq/shoal/internal/broker/rights"
 	"github.com/shoalmq/shoal/internal/broker/streamname"
-	"github.com/shoalmq/shoal/internal/broker/topicrules"
 	core "github.com/shoalmq/shoal/internal/state/session"
 	"github.com/shoalmq/shoal/topics"
 )
@@ -27,13 +27,13 @@ import (
 // grant is the decision about one subscription.
 type grant struct {
 	filter string
-	topicrules.Restriction
+	rights.Restriction
 }
 
 // grants are the decisions about the subscriptions of a session at one moment.
 type grants struct {
 	plain  []grant
-	shared map[string]topicrules.Restriction // by filter, with "$share/…"
+	shared map[string]rights.Restriction // by filter, with "$share/…"
 	// last has allowed a recent message, and is tried first. index is nil until that has failed.
 	last       *grant
 	index      *topics.Index[*grant]
@@ -52,7 +52,7 @@ func (s *Session) grants() *grants {
 			continue
 		}
 		if g.shared == nil {
-			g.shared = make(map[string]topicrules.Restriction)
+			g.shared = make(map[string]rights.Restriction)
 		}
 		g.shared[sub.filter] = r
 	}
@@ -117,7 +117,7 @@ type gate struct {
 	c      *Conn
 	grants *grants
 	// answers are those of the Authorizer for entries that match no subscription, by subjectOf.
-	answers map[string]topicrules.Restriction
+	answers map[string]rights.Restriction
 	// stoppedAt is the entry for which resolve runs, or 0.
 	stoppedAt uint64
 }
@@ -225,13 +225,13 @@ func (g *gate) questions() map[string]AccessRequest {
 
 // ask calls the Authorizer, and reports whether it has answered all requests.
 func (g *gate) ask(requests map[string]AccessRequest,
-) (_ map[string]topicrules.Restriction, answered bool) {
+) (_ map[string]rights.Restriction, answered bool) {
 	c, b := g.c, g.c.b
 	ctx, cancel := context.WithTimeout(c.context(), b.limits.Load().ConnectTimeout)
 	defer cancel()
-	answers := make(map[string]topicrules.Restriction, len(requests))
+	answers := make(map[string]rights.Restriction, len(requests))
 	for subject, request := range requests {
-		var r topicrules.Restriction
+		var r rights.Restriction
 		request.ClientID = c.s.clientID
 		request.Principal = c.who.Load().principal
 		request.Restriction = &r
@@ -239,15 +239,15 @@ func (g *gate) ask(requests map[string]AccessRequest,
 		case err == nil:
 			answers[subject] = r
 		case !isUndecided(ctx, err):
-			answers[subject] = topicrules.Suspension
+			answers[subject] = rights.Suspension
 		}
 	}
 	return answers, len(answers) == len(requests)
 }
 
-func (g *gate) remember(answers map[string]topicrules.Restriction) {
+func (g *gate) remember(answers map[string]rights.Restriction) {
 	if g.answers == nil {
-		g.answers = make(map[string]topicrules.Restriction)
+		g.answers = make(map[string]rights.Restriction)
 	}
 	maps.Copy(g.answers, answers)
 }

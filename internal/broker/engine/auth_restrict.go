@@ -3,7 +3,7 @@ package engine
 import (
 	"slices"
 
-	"github.com/shoalmq/shoal/internal/broker/topicrules"
+	"github.com/shoalmq/shoal/internal/broker/rights"
 	core "github.com/shoalmq/shoal/internal/state/session"
 )
 
@@ -16,13 +16,13 @@ import (
 
 // restrictions has the Restrictions of a session. It is guarded by the session's lock.
 type restrictions struct {
-	byFilter map[string]topicrules.Restriction
+	byFilter map[string]rights.Restriction
 }
 
 // restrictionOf returns the Restriction of the subscription with a filter. The caller holds s.mu.
-func (s *Session) restrictionOf(filter string) topicrules.Restriction {
+func (s *Session) restrictionOf(filter string) rights.Restriction {
 	if s.restrictions == nil {
-		return topicrules.Restriction{}
+		return rights.Restriction{}
 	}
 	return s.restrictions.byFilter[filter]
 }
@@ -37,7 +37,7 @@ func (s *Session) mayRead(filter, topic string) bool {
 }
 
 // restrict sets the Restriction of the subscription with a filter. The caller holds s.mu.
-func (s *Session) restrict(filter string, r topicrules.Restriction) {
+func (s *Session) restrict(filter string, r rights.Restriction) {
 	if !r.HasRules() {
 		if s.restrictions != nil {
 			delete(s.restrictions.byFilter, filter)
@@ -45,21 +45,21 @@ func (s *Session) restrict(filter string, r topicrules.Restriction) {
 		return
 	}
 	if s.restrictions == nil {
-		s.restrictions = &restrictions{byFilter: make(map[string]topicrules.Restriction)}
+		s.restrictions = &restrictions{byFilter: make(map[string]rights.Restriction)}
 	}
 	s.restrictions.byFilter[filter] = r
 }
 
-// rights is what the Authorizer has said about the subscriptions of a session.
-type rights struct {
+// checkResult is what the Authorizer has said about the subscriptions of a session.
+type checkResult struct {
 	epoch   uint32 // the value of rightsEpoch before it was asked
 	denied  []*Subscription
-	allowed map[*Subscription]topicrules.Restriction
+	allowed map[*Subscription]rights.Restriction
 }
 
 // applyRights is setRights for a client that is connected or connecting. The caller holds s.mu, and
 // calls sendQueued afterwards.
-func (s *Session) applyRights(r rights) {
+func (s *Session) applyRights(r checkResult) {
 	s.setRights(r)
 	s.dropUnchecked()
 	s.dropDenied()
@@ -70,12 +70,12 @@ func (s *Session) applyRights(r rights) {
 
 // setRights suspends the subscriptions that are denied, and restricts the others. The caller holds
 // s.mu.
-func (s *Session) setRights(r rights) {
+func (s *Session) setRights(r checkResult) {
 	if old := s.restrictions; old != nil { // a new value tells checkAbsent of the change
 		s.restrictions = &restrictions{byFilter: old.byFilter}
 	}
 	covered := 0
-	set := func(sub *Subscription, restriction topicrules.Restriction) {
+	set := func(sub *Subscription, restriction rights.Restriction) {
 		if s.subs.Get(sub.filter) == sub {
 			s.setRight(sub, restriction)
 			covered++
@@ -85,7 +85,7 @@ func (s *Session) setRights(r rights) {
 		set(sub, restriction)
 	}
 	for _, sub := range r.denied {
-		set(sub, topicrules.Suspension)
+		set(sub, rights.Suspension)
 	}
 	if s.restrictions != nil && len(s.restrictions.byFilter) == 0 {
 		s.restrictions = nil

@@ -4,7 +4,7 @@ import (
 	"errors"
 
 	"github.com/shoalmq/shoal/internal/base/errs"
-	"github.com/shoalmq/shoal/internal/broker/topicrules"
+	"github.com/shoalmq/shoal/internal/broker/rights"
 	"github.com/shoalmq/shoal/packets"
 )
 
@@ -33,11 +33,11 @@ func (s *Session) storesSuspension(filter string) bool {
 }
 
 // storedRestriction returns the Restriction of a subscription that is restored or has moved.
-func (b *Broker) storedRestriction(suspended bool) topicrules.Restriction {
+func (b *Broker) storedRestriction(suspended bool) rights.Restriction {
 	if suspended && b.access.Authorize != nil {
-		return topicrules.Suspension
+		return rights.Suspension
 	}
-	return topicrules.Restriction{}
+	return rights.Restriction{}
 }
 
 // checkRestored is called when a session is complete after a restart or a failover. No message
@@ -50,7 +50,7 @@ func (s *Session) checkRestored() {
 
 // setRight gives a subscription a Restriction, which may be suspension, unless it has ended or was
 // replaced. The caller holds s.mu.
-func (s *Session) setRight(sub *Subscription, r topicrules.Restriction) {
+func (s *Session) setRight(sub *Subscription, r rights.Restriction) {
 	if s.subs.Get(sub.filter) != sub || !s.phase.lives() {
 		return
 	}
@@ -106,7 +106,7 @@ func (c *Conn) revokeIfRefused(filter string, err error) {
 		return
 	}
 	if denied && !c.b.cfg.Compatibility.EndDeniedSubscriptions {
-		s.setRight(old, topicrules.Suspension)
+		s.setRight(old, rights.Suspension)
 		s.dropDenied()
 	} else {
 		s.revoke([]*Subscription{old})

@@ -8,9 +8,9 @@ import (
 
 	"github.com/shoalmq/shoal/internal/base/errs"
 	"github.com/shoalmq/shoal/internal/base/syncx"
+	"github.com/shoalmq/shoal/internal/broker/rights"
 	"github.com/shoalmq/shoal/internal/broker/streamname"
 	"github.com/shoalmq/shoal/internal/broker/tenancy"
-	"github.com/shoalmq/shoal/internal/broker/topicrules"
 	core "github.com/shoalmq/shoal/internal/state/session"
 	"github.com/shoalmq/shoal/packets"
 )
@@ -200,7 +200,7 @@ func (d *Sender) ask(ctx context.Context, check rightsCheck, list []*core.Messag
 		if _, has := d.answers[m.TopicName]; has {
 			continue
 		}
-		var restriction topicrules.Restriction
+		var restriction rights.Restriction
 		request := AccessRequest{
 			Action: ActionSubscribe, Topic: m.TopicName, QoS: min(m.QoS, check.qos),
 			Restriction: &restriction,

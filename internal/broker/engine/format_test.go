@@ -11,7 +11,7 @@ import (
 
 	"github.com/shoalmq/shoal/internal/base/ack"
 	"github.com/shoalmq/shoal/internal/base/codec"
-	"github.com/shoalmq/shoal/internal/broker/topicrules"
+	"github.com/shoalmq/shoal/internal/broker/rights"
 	"github.com/shoalmq/shoal/internal/state/dedup"
 	"github.com/shoalmq/shoal/internal/state/fsm"
 	"github.com/shoalmq/shoal/internal/state/sequence"
@@ -121,7 +121,7 @@ func formatOfSession(t *testing.T, f *formattest.File) {
 
 	guarded := &Broker{access: Access{Authorize: func(context.Context, AccessRequest) error { return nil }}}
 	suspended := &Subscription{filter: "f", s: &Session{b: guarded}}
-	suspended.s.restrict("f", topicrules.Suspension)
+	suspended.s.restrict("f", rights.Suspension)
 	r := codec.NewReader(load("subscription, suspended", SubscriptionOp("client", suspended))[1:])
 	_, err := b.readSubscription(r)
 	require.NoError(t, err)

@@ -8,8 +8,8 @@ import (
 	"strings"
 
 	"github.com/shoalmq/shoal/internal/base/errs"
+	"github.com/shoalmq/shoal/internal/broker/rights"
 	"github.com/shoalmq/shoal/internal/broker/streamname"
-	"github.com/shoalmq/shoal/internal/broker/topicrules"
 	"github.com/shoalmq/shoal/internal/broker/view"
 	"github.com/shoalmq/shoal/internal/state/fsm"
 	core "github.com/shoalmq/shoal/internal/state/session"
@@ -138,7 +138,7 @@ func (b *Broker) MayUnknownPublish(topic string) AccessAnswer {
 func (s *Session) MayReceive(ctx context.Context, d *view.ClientSubscription, topic string,
 ) AccessAnswer {
 	sub := newSubscription(d.TopicFilter, d.QoS, nil)
-	var r topicrules.Restriction
+	var r rights.Restriction
 	request := s.b.accessRequest(sub, &r)
 	a := s.ask(ctx, &request)
 	a.Restricted = a.Err == nil && !r.Allows(topic)
@@ -203,7 +203,7 @@ func outsideMountError(mount string) error {
 }
 
 // accessRequest returns the question whether the subscription is allowed, without its client.
-func (b *Broker) accessRequest(sub *Subscription, r *topicrules.Restriction) AccessRequest {
+func (b *Broker) accessRequest(sub *Subscription, r *rights.Restriction) AccessRequest {
 	share, _, _ := topics.ParseShare(sub.filter)
 	topic := sub.match()
 	if f, ok := streamname.Parse(sub.filter); ok && b.own.streams != nil {

@@ -5,7 +5,7 @@ import (
 	"strings"
 
 	"github.com/shoalmq/shoal/internal/base/codec"
-	"github.com/shoalmq/shoal/internal/broker/topicrules"
+	"github.com/shoalmq/shoal/internal/broker/rights"
 	"github.com/shoalmq/shoal/internal/broker/view"
 	"github.com/shoalmq/shoal/internal/state/fsm"
 	core "github.com/shoalmq/shoal/internal/state/session"
@@ -138,7 +138,7 @@ func (b *Broker) readRecord(id, record string) (_ *Session, tenant string) {
 		sub.s = s
 		s.subs.Put(sub)
 		if c.Reader.Bool() {
-			s.restrict(sub.filter, topicrules.Suspension)
+			s.restrict(sub.filter, rights.Suspension)
 		}
 	}
 	s.several.Store(s.subs.Len() > 1)

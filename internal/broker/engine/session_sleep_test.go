@@ -10,7 +10,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/shoalmq/shoal/internal/broker/topicrules"
+	"github.com/shoalmq/shoal/internal/broker/rights"
 	"github.com/shoalmq/shoal/internal/broker/view"
 	"github.com/shoalmq/shoal/internal/state/fsm"
 	core "github.com/shoalmq/shoal/internal/state/session"
@@ -55,7 +55,7 @@ func TestSessionWakesAsItFellAsleep(t *testing.T) {
 		for _, filter := range []string{"a/#", "b"} {
 			sub := newSubscription(filter, 1, []uint32{7})
 			sub.s = s
-			_, err := s.subscribe(sub, decision{Restriction: topicrules.Suspension})
+			_, err := s.subscribe(sub, decision{Restriction: rights.Suspension})
 			require.NoError(t, err)
 		}
 		s.durable = true

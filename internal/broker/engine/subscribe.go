@@ -8,8 +8,8 @@ import (
 	"github.com/shoalmq/shoal/internal/base/ack"
 	"github.com/shoalmq/shoal/internal/base/errs"
 	"github.com/shoalmq/shoal/internal/broker/membership"
+	"github.com/shoalmq/shoal/internal/broker/rights"
 	"github.com/shoalmq/shoal/internal/broker/routes"
-	"github.com/shoalmq/shoal/internal/broker/topicrules"
 	"github.com/shoalmq/shoal/packets"
 	"github.com/shoalmq/shoal/topics"
 )
@@ -233,7 +233,7 @@ func (c *Conn) subscribe(ctx context.Context, p *packets.Subscription, ids []uin
 
 // authorizeSubscription asks the Authorizer about a subscription.
 func (c *Conn) authorizeSubscription(ctx context.Context, sub *Subscription,
-	r *topicrules.Restriction,
+	r *rights.Restriction,
 ) error {
 	request := c.b.accessRequest(sub, r)
 	request.ClientID = c.clientID
@@ -246,7 +246,7 @@ func (c *Conn) authorizeSubscription(ctx context.Context, sub *Subscription,
 
 // maySubscribe asks the Authorizer and the interceptors. Interceptors may reduce the QoS.
 func (c *Conn) maySubscribe(ctx context.Context, p *packets.Subscription, sub *Subscription,
-	user []packets.UserProperty, r *topicrules.Restriction,
+	user []packets.UserProperty, r *rights.Restriction,
 ) error {
 	if isReserved(sub.match()) || isForeign(sub.match(), c.clientID) {
 		return errReservedTopic

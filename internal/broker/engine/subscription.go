@@ -6,7 +6,7 @@ import (
 
 	"github.com/shoalmq/shoal/internal/base/errs"
 	"github.com/shoalmq/shoal/internal/broker/retain"
-	"github.com/shoalmq/shoal/internal/broker/topicrules"
+	"github.com/shoalmq/shoal/internal/broker/rights"
 	"github.com/shoalmq/shoal/internal/state/dedup"
 	"github.com/shoalmq/shoal/packets"
 	"github.com/shoalmq/shoal/topics"
@@ -116,7 +116,7 @@ func (b *Broker) parseSubscription(p *packets.Subscription, ids []uint32) (*Subs
 
 // decision is what the Authorizer has said about a new subscription.
 type decision struct {
-	topicrules.Restriction
+	rights.Restriction
 	asked bool
 	epoch uint32 // the value of rightsEpoch before it was asked
 }
@@ -148,8 +148,8 @@ func (s *Session) subscribe(sub *Subscription, d decision) (isNew bool, err erro
 		return false, errTooManySubscriptions
 	}
 	if old != nil {
-		s.setRight(old, topicrules.Restriction{}) // a suspended member returns to its group
-		if s.phase != PhaseRestoring {            // otherwise sub is the stored one
+		s.setRight(old, rights.Restriction{}) // a suspended member returns to its group
+		if s.phase != PhaseRestoring {        // otherwise sub is the stored one
 			sub.retainedPending = old.retainedPending
 		}
 	}
@@ -251,7 +251,7 @@ func (s *Session) endSubscription(sub *Subscription) bool {
 	if !s.phase.lives() {
 		return false
 	}
-	s.restrict(sub.filter, topicrules.Restriction{})
+	s.restrict(sub.filter, rights.Restriction{})
 	s.subs.Delete(sub.filter)
 	sub.ended = true
 	s.releaseSubscription()

@@ -1,6 +1,6 @@
-// Package topicrules says which topics of a subscription a client may read, when an Authorizer has
+// Package rights says which topics of a subscription a client may read, when an Authorizer has
 // accepted the subscription for only some of them. Package engine asks it for each message.
-package topicrules
+package rights
 
 import (
 	"slices"
