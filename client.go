@@ -49,6 +49,9 @@ func (b *Broker) Publish(ctx context.Context, m Message) error {
 // The error is [ErrNoSession] for an unknown client. For one that is away, it is [ErrNotConnected]
 // with QoS 0, and an [*Error] with Quota exceeded (0x97) if its queue is half full. The rights of
 // such a client are checked when it returns. A cluster needs format level 8.
+//
+// The error is [ErrInvalidArgument] if the topic is not one of the client. It is the same if a hook
+// would have to wait for its own client, which acknowledges nothing until the hook has returned.
 func (b *Broker) Send(ctx context.Context, clientID string, m Message) error {
 	return inspectError(partsOf(b).inspector.Send(ctx, clientID, m.toEngine()))
 }

@@ -11,8 +11,10 @@ import (
 	"github.com/shoalmq/shoal/internal/base/codec"
 	"github.com/shoalmq/shoal/internal/broker/admission"
 	"github.com/shoalmq/shoal/internal/broker/engine"
+	"github.com/shoalmq/shoal/internal/broker/fullqueue"
 	"github.com/shoalmq/shoal/internal/broker/membership"
 	"github.com/shoalmq/shoal/internal/broker/retain"
+	"github.com/shoalmq/shoal/internal/broker/rights"
 	"github.com/shoalmq/shoal/internal/state/dedup"
 	"github.com/shoalmq/shoal/internal/state/fsm"
 	"github.com/shoalmq/shoal/internal/state/sequence"
@@ -29,15 +31,29 @@ func TestFormat(t *testing.T) {
 		formatOfAnswers(t, f)
 		formatOfTakeover(t, f)
 		formatOfStore(t, f)
-		full := []engine.FullQueue{{ClientID: "$shoal/bridge/b", Filters: []string{"a/#", "b"}}}
-		read, err := readFullQueues(f.Bytes(fullRequest, appendFullQueues(nil, full)))
-		require.NoError(t, err)
-		require.Equal(t, full, read)
-		full[0].HasReserve = true
-		read, err = readFullQueues(f.Bytes(fullRequest+", with a reserve", appendFullQueues(nil, full)))
-		require.NoError(t, err)
-		require.Equal(t, full, read)
+		formatOfFullQueues(t, f)
 	})
+}
+
+func formatOfFullQueues(t *testing.T, f *formattest.File) {
+	t.Helper()
+	full := []fullqueue.Queue{
+		{ClientID: "$shoal/bridge/b", Grant: rights.Grant{Filter: "a/#"}, Room: fullqueue.NoRoom},
+		{ClientID: "$shoal/bridge/b", Grant: rights.Grant{Filter: "b"}, Room: fullqueue.NoRoom},
+	}
+	checkEarlier := func(name string) {
+		read, err := fullqueue.ReadEarlier(f.Bytes(name, fullqueue.AppendEarlier(nil, full, 8)))
+		require.NoError(t, err)
+		require.Equal(t, full, read)
+	}
+	checkEarlier(earlierFullRequest)
+	full[0].Room, full[1].Room = fullqueue.OnlyReserve, fullqueue.OnlyReserve
+	checkEarlier(earlierFullRequest + ", with a reserve")
+	full[1].NoLocal = "client"
+	full[1].Restriction.Add("b", []rights.Rule{{Filter: "+"}, {Allow: true}})
+	read, err := fullqueue.Read(f.Bytes(fullRequest, fullqueue.Append(nil, full)))
+	require.NoError(t, err)
+	require.Equal(t, full, read)
 }
 
 func formatOfSnapshot(t *testing.T, f *formattest.File) {

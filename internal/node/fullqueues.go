@@ -8,9 +8,8 @@ import (
 
 	"github.com/shoalmq/shoal/internal/base/codec"
 	"github.com/shoalmq/shoal/internal/base/syncx"
-	"github.com/shoalmq/shoal/internal/broker/engine"
+	"github.com/shoalmq/shoal/internal/broker/fullqueue"
 	"github.com/shoalmq/shoal/internal/broker/tenancy"
-	"github.com/shoalmq/shoal/topics"
 )
 
 // A full queue can refuse messages; see engine/own_queue_refusal.go. Its node tells the others at
@@ -18,15 +17,14 @@ import (
 // successor has restored the queue, and reports it in turn.
 
 const (
-	// fullRequest has a number that grows with each report of the sender, and then its full queues.
-	// It exists since tenancy.QueuesLevel.
-	fullRequest  = "full-queues"
-	fullInterval = 500 * time.Millisecond
-	fullValid    = 5 * time.Second
+	// These requests have a number that grows with each report of the sender, and then its full
+	// queues. fullRequest exists since fullqueue.GrantsLevel, the other since tenancy.QueuesLevel.
+	fullRequest        = "full-queues/grants"
+	earlierFullRequest = "full-queues"
+	fullInterval       = 500 * time.Millisecond
+	fullValid          = 5 * time.Second
 	// fullPause is the least time between two reports.
 	fullPause = 5 * time.Millisecond
-	// From reserveLevel on, an empty string precedes the ClientID of a queue with HasReserve.
-	reserveLevel = 7
 )
 
 // fullQueues has the last report of each other node.
@@ -38,37 +36,8 @@ type fullQueues struct {
 type fullReport struct {
 	number  uint64
 	encoded []byte
-	queues  []engine.FullQueue
+	queues  []fullqueue.Queue
 	until   time.Time
-}
-
-func appendFullQueues(b []byte, list []engine.FullQueue) []byte {
-	for _, q := range list {
-		if q.HasReserve {
-			b = codec.AppendString(b, "")
-		}
-		b = codec.AppendString(b, q.ClientID)
-		b = codec.AppendUint(b, uint64(len(q.Filters)))
-		for _, filter := range q.Filters {
-			b = codec.AppendString(b, filter)
-		}
-	}
-	return b
-}
-
-func readFullQueues(encoded []byte) (list []engine.FullQueue, err error) {
-	r := codec.NewReader(encoded)
-	for r.More() {
-		q := engine.FullQueue{ClientID: r.String()}
-		if q.ClientID == "" {
-			q = engine.FullQueue{ClientID: r.String(), HasReserve: true}
-		}
-		for n := r.Uint(); n > 0 && r.Err() == nil; n-- {
-			q.Filters = append(q.Filters, r.String())
-		}
-		list = append(list, q)
-	}
-	return list, r.Err()
 }
 
 // watchFullQueues reports the full queues of this node, and ends the reports of the others that
@@ -80,9 +49,6 @@ func (n *clusterNode) watchFullQueues() {
 	var fullAt time.Time
 	for n.Sleep(fullPause) {
 		list := n.b.FullQueues()
-		for i := range list {
-			n.fitToLevel(&list[i])
-		}
 		now := time.Now()
 		if len(list) > 0 {
 			fullAt = now
@@ -90,13 +56,13 @@ func (n *clusterNode) watchFullQueues() {
 		reports := now.Sub(fullAt) < fullValid // that there is room again is repeated too
 		if reports && n.mayReportFull() {
 			number = max(number+1, uint64(now.UnixNano()))
-			request := appendFullQueues(codec.AppendUint(nil, number), list)
+			name, request := n.encodeFull(number, list)
 			for _, node := range n.OtherMembers() {
 				asking.Go(func() {
 					ctx, cancel := context.WithTimeout(n.Context(), time.Second)
 					defer cancel()
 					// After an error, the next report takes its place.
-					_, _ = n.Ask(ctx, node, fullRequest, request)
+					_, _ = n.Ask(ctx, node, name, request)
 				})
 			}
 		}
@@ -116,20 +82,18 @@ func (n *clusterNode) watchFullQueues() {
 // would never let it expire.
 func (n *clusterNode) mayReportFull() bool {
 	if n.SharedWriter() != nil {
-		return n.HasLevel(engine.FullGroupsLevel)
+		return n.HasLevel(fullqueue.GroupsLevel)
 	}
 	return n.HasLevel(tenancy.QueuesLevel)
 }
 
-// fitToLevel leaves out what some nodes would not understand.
-func (n *clusterNode) fitToLevel(q *engine.FullQueue) {
-	q.HasReserve = q.HasReserve && n.HasLevel(reserveLevel)
-	hasGroups := n.HasLevel(engine.FullGroupsLevel)
-	for i, filter := range q.Filters {
-		if share, shared, _ := topics.ParseShare(filter); shared && !hasGroups {
-			q.Filters[i] = share.Filter
-		}
+// encodeFull returns a report in the form that all nodes understand, and the name of its request.
+func (n *clusterNode) encodeFull(number uint64, list []fullqueue.Queue) (name string, _ []byte) {
+	head := codec.AppendUint(nil, number)
+	if level := n.Level(); level < fullqueue.GrantsLevel {
+		return earlierFullRequest, fullqueue.AppendEarlier(head, list, level)
 	}
+	return fullRequest, fullqueue.Append(head, list)
 }
 
 // expireFullReports forgets the reports that are no longer valid, and reports whether any remains.
@@ -148,42 +112,52 @@ func (n *clusterNode) expireFullReports(now time.Time) bool {
 
 func (n *clusterNode) hearFullQueues(_ context.Context, from string, request []byte,
 ) ([]byte, error) {
+	return nil, n.keepFullReport(from, request, fullqueue.Read)
+}
+
+func (n *clusterNode) hearEarlierFullQueues(_ context.Context, from string, request []byte,
+) ([]byte, error) {
+	return nil, n.keepFullReport(from, request, fullqueue.ReadEarlier)
+}
+
+func (n *clusterNode) keepFullReport(from string, request []byte,
+	read func([]byte) ([]fullqueue.Queue, error),
+) error {
 	r := codec.NewReader(request)
 	report := fullReport{number: r.Uint(), until: time.Now().Add(fullValid)}
 	report.encoded = bytes.Clone(r.Rest())
 	if r.Err() != nil {
-		return nil, r.Err()
+		return r.Err()
 	}
 	var err error
-	report.queues, err = readFullQueues(report.encoded)
+	report.queues, err = read(report.encoded)
 	if err != nil {
-		return nil, err
+		return err
 	}
 	f := &n.fullQueues
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	last, known := f.reports[from]
 	if report.number < last.number { // a later report has overtaken this one
-		return nil, nil
+		return nil
 	}
 	if f.reports == nil {
 		f.reports = make(map[string]fullReport)
 	}
 	f.reports[from] = report
-	if !bytes.Equal(report.encoded, last.encoded) {
+	if !known || !bytes.Equal(report.encoded, last.encoded) {
 		n.applyFullReports()
+		// watchFullQueues ends the report in time, and reports on its groups too.
+		syncx.Notify(n.b.FullQueuesChanged())
 	}
-	if !known {
-		syncx.Notify(n.b.FullQueuesChanged()) // so that watchFullQueues ends it in time
-	}
-	return nil, nil
+	return nil
 }
 
 // applyFullReports tells the engine the full queues. The caller holds fullQueues.mu.
 func (n *clusterNode) applyFullReports() {
-	all := make(map[string][]engine.FullQueue)
+	all := make(map[string][]fullqueue.Queue)
 	for node, report := range n.fullQueues.reports {
 		all[node] = report.queues
 	}
-	n.b.SetFullElsewhere(all)
+	n.b.SetFullElsewhere(fullqueue.NewReports(all))
 }

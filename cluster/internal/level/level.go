@@ -51,7 +51,8 @@ const Max = 255
 //     The limits of users need the level, with the request that counts a user's clients.
 //     Streams need the level, and so does the request that gives a message to one client.
 //     A backup has the level, because it may contain streams and the limits of users.
-//   - 9: the formats of release 0.9.
+//   - 9: a report of full queues has the rights of their subscriptions. An entry has its source,
+//     which is written at any level, since earlier versions ignore it.
 func Own() Range { return Range{Oldest: 1, Newest: release.FormatLevel} }
 
 // Override is an optional interface of a cluster's Network, for tests of upgrades in which a

@@ -78,9 +78,9 @@ func (s *Session) dropUnchecked() {
 	if s.restrictions == nil {
 		return
 	}
-	grants := s.grants()
+	grants := s.grants("")
 	isDenied := func(e *core.Entry) bool {
-		return e.Seq >= first && e.IsDroppable() && grants.decide(e) == core.Denied
+		return e.Seq >= first && e.IsDroppable() && grants.Decide(e) == core.Denied
 	}
 	s.removeDenied(isDenied)
 	s.dropHeld(isDenied)
@@ -176,7 +176,8 @@ func (s *Session) applyToAbsent(r checkResult) {
 
 // askForAbsent returns the rights of an absent client. last is the principal of its last
 // connection, or nil.
-func (s *Session) askForAbsent(last *Principal, creator fsm.Creator) (_ checkResult, answered bool) {
+func (s *Session) askForAbsent(last *Principal, creator fsm.Creator,
+) (_ checkResult, answered bool) {
 	b := s.b
 	ctx, cancel := context.WithTimeout(b.life, b.limits.Load().ConnectTimeout)
 	defer cancel()

@@ -206,7 +206,7 @@ func (s *Session) needsCheck() bool {
 	defer s.mu.Unlock()
 	c := s.conn
 	if c == nil {
-		isKnown := s.restrictions != nil || s.lastPrincipal() != nil
+		isKnown := s.restrictions != nil || s.lastPrincipal() != nil || s.isProtected()
 		return isKnown && s.subs.Len() > 0 && s.own == nil
 	}
 	return !c.check.checking && c.areRightsOutdated()

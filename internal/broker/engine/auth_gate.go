@@ -3,13 +3,11 @@ package engine
 import (
 	"cmp"
 	"context"
-	"maps"
 	"strings"
 
 	"github.com/shoalmq/shoal/internal/base/metrics"
 	"github.com/shoalmq/shoal/internal/base/syncx"
 	"github.com/shoalmq/shoal/internal/broker/rights"
-	"github.com/shoalmq/shoal/internal/broker/streamname"
 	core "github.com/shoalmq/shoal/internal/state/session"
 	"github.com/shoalmq/shoal/topics"
 )
@@ -17,119 +15,21 @@ import (
 // A message leaves only if the client may read it by the last check of its connection, and nothing
 // leaves while that check is outdated (auth_check.go).
 //
-// A message that comes after the check is decided when the session takes it (stillGets). All older
-// ones pass a gate when their turn comes, which each check and each connection sets anew. So it
-// does not matter how a message has got into the queue, or what has happened to the session since.
-//
-// The gate goes by the subscriptions that match a message. If the client has none any more, the
-// gate asks the Authorizer whether the client could subscribe to the message's topic.
-
-// grant is the decision about one subscription.
-type grant struct {
-	filter string
-	rights.Restriction
-}
-
-// grants are the decisions about the subscriptions of a session at one moment.
-type grants struct {
-	plain  []grant
-	shared map[string]rights.Restriction // by filter, with "$share/…"
-	// last has allowed a recent message, and is tried first. index is nil until that has failed.
-	last       *grant
-	index      *topics.Index[*grant]
-	matches    []*grant
-	hasStreams bool            // the broker has streams, so it may send notices of gaps
-	allowed    map[string]bool // up to maxAnswers topics for which the index was needed
-}
-
-// grants returns the present decisions. The caller holds s.mu.
-func (s *Session) grants() *grants {
-	g := &grants{hasStreams: s.b.own.streams != nil}
-	for sub := range s.subs.All() {
-		r := s.restrictionOf(sub.filter)
-		if !sub.shared {
-			g.plain = append(g.plain, grant{sub.filter, r})
-			continue
-		}
-		if g.shared == nil {
-			g.shared = make(map[string]rights.Restriction)
-		}
-		g.shared[sub.filter] = r
-	}
-	if len(g.plain) > 0 {
-		g.last = &g.plain[0]
-	}
-	return g
-}
-
-func verdictOf(allowed bool) core.Verdict {
-	if allowed {
-		return core.Allowed
-	}
-	return core.Denied
-}
-
-// decide returns Undecided if no subscription matches the entry.
-func (g *grants) decide(e *core.Entry) core.Verdict {
-	topic := e.Msg.TopicName
-	if e.Share != "" {
-		r, found := g.shared[e.Share]
-		if !found {
-			return core.Undecided
-		}
-		return verdictOf(r.Allows(topic))
-	}
-	if g.allowed[topic] || g.hasStreams && e.Msg.Publisher == "" && streamname.IsGapTopic(topic) {
-		return core.Allowed
-	}
-	if g.last != nil && topics.Match(g.last.filter, topic) && g.last.Allows(topic) {
-		return core.Allowed
-	}
-	verdict := core.Undecided
-	for _, match := range g.matching(topic) {
-		if match.Allows(topic) {
-			g.last = match
-			if len(g.allowed) < maxAnswers {
-				// The topic shares its memory with the payload.
-				g.allowed[strings.Clone(topic)] = true
-			}
-			return core.Allowed
-		}
-		verdict = core.Denied
-	}
-	return verdict
-}
-
-func (g *grants) matching(topic string) []*grant {
-	if g.index == nil {
-		g.index = topics.NewIndex[*grant]()
-		g.allowed = make(map[string]bool)
-		for i := range g.plain {
-			g.index.AddOwned(g.plain[i].filter, &g.plain[i])
-		}
-	}
-	g.matches = g.index.AppendMatches(g.matches[:0], topic)
-	return g.matches
-}
+// A message that comes after the check is decided when the session takes it (Session.takes). All
+// older ones pass a gate when their turn comes, which each check and each connection sets anew. So
+// it does not matter how a message has got into the queue, or what has happened to the session
+// since. rights.Grants decides, and the gate asks the Authorizer where that needs an answer.
 
 // gate implements core.Gate for one check of a connection. It is guarded by the session's lock.
 type gate struct {
 	c      *Conn
-	grants *grants
-	// answers are those of the Authorizer for entries that match no subscription, by subjectOf.
-	answers map[string]rights.Restriction
+	grants *rights.Grants
 	// stoppedAt is the entry for which resolve runs, or 0.
 	stoppedAt uint64
 }
 
-const (
-	// maxQuestions is how many entries resolve looks at, and maxAnswers how many answers stay.
-	maxQuestions = 64
-	maxAnswers   = 1024
-)
-
-// subjectOf returns the TopicFilter that a client would need to get an entry.
-func subjectOf(e *core.Entry) string { return cmp.Or(e.Share, e.Msg.TopicName) }
+// maxQuestions is how many entries resolve looks at.
+const maxQuestions = 64
 
 // setGate makes the messages that wait for the client obey its present rights. The caller holds
 // s.mu, and calls sendQueued afterwards.
@@ -141,18 +41,18 @@ func (s *Session) setGate() {
 	if s.queue.Len() == 0 && !s.hasWaitingQoS0(c) {
 		return
 	}
-	g := &gate{c: c, grants: s.grants()}
+	g := &gate{c: c, grants: s.grants(c.mount)}
 	if s.queue.Len() > 0 {
 		s.queue.SetGate(g)
 	}
 	// These are not worth a question, so they need a subscription.
-	s.dropWaitingQoS0(c, func(e *core.Entry) bool { return g.grants.decide(e) != core.Allowed })
+	s.dropWaitingQoS0(c, func(e *core.Entry) bool { return g.grants.Decide(e) != core.Allowed })
 }
 
 // Decide implements core.Gate.
 func (g *gate) Decide(e *core.Entry) core.Verdict {
 	s := g.c.s
-	switch verdict := g.verdict(e); {
+	switch verdict := g.grants.Decide(e); {
 	case verdict == core.Allowed:
 		return verdict
 	case verdict == core.Denied && !s.goesToGroup(e):
@@ -166,31 +66,17 @@ func (g *gate) Decide(e *core.Entry) core.Verdict {
 	return core.Undecided
 }
 
-func (g *gate) verdict(e *core.Entry) core.Verdict {
-	if verdict := g.grants.decide(e); verdict != core.Undecided {
-		return verdict
-	}
-	if g.c.outsideMount(e.Msg.TopicName) { // it is from a time when the client had another one
-		return core.Denied
-	}
-	r, answered := g.answers[subjectOf(e)]
-	if !answered {
-		return core.Undecided
-	}
-	return verdictOf(r.Allows(e.Msg.TopicName))
-}
-
 // resolve does what Decide cannot do while the queue is being sent: it asks the Authorizer, and
 // gives denied messages to other members of their groups. Then it sends the queue again.
 func (g *gate) resolve() {
 	c, s := g.c, g.c.s
-	answers, answered := g.ask(g.questions())
+	answers, answered := c.askAbout(c.context(), g.questions())
 	if !answered && !syncx.Sleep(c.context(), hookRetryInterval) {
 		return // the next connection asks again
 	}
 	s.mu.Lock()
 	if s.conn == c && s.queue.Gate() == g {
-		g.remember(answers)
+		g.grants.Remember(answers)
 		g.redeliverDenied()
 		g.stoppedAt = 0
 		s.sendQueued(s.b.Nano())
@@ -199,35 +85,41 @@ func (g *gate) resolve() {
 	c.Flush()
 }
 
-// questions returns the requests for the next entries that are undecided, by subjectOf.
-func (g *gate) questions() map[string]AccessRequest {
+// questions returns the requests for the next entries that are undecided.
+func (g *gate) questions() questions {
 	s := g.c.s
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if len(g.answers) >= maxAnswers {
-		clear(g.answers)
-	}
-	requests := make(map[string]AccessRequest)
+	asked := make(questions)
 	seen := 0
 	s.queue.EntriesAfter(g.stoppedAt-1, func(e *core.Entry) bool {
-		if g.verdict(e) == core.Undecided {
-			share, _, _ := topics.ParseShare(e.Share)
-			requests[subjectOf(e)] = AccessRequest{
-				Action: ActionSubscribe, Topic: cmp.Or(share.Filter, e.Msg.TopicName), QoS: e.QoS,
-				Group: share.Group,
-			}
+		if g.grants.Decide(e) == core.Undecided {
+			asked.add(e)
 		}
 		seen++
 		return seen < maxQuestions
 	})
-	return requests
+	return asked
 }
 
-// ask calls the Authorizer, and reports whether it has answered all requests.
-func (g *gate) ask(requests map[string]AccessRequest,
+// questions are requests for the Authorizer, by rights.SubjectOf their entries.
+type questions map[string]AccessRequest
+
+func (q questions) add(e *core.Entry) {
+	subject := strings.Clone(rights.SubjectOf(e)) // a topic shares its memory with the payload
+	share, _, _ := topics.ParseShare(e.Share)
+	q[subject] = AccessRequest{
+		Action: ActionSubscribe, Topic: cmp.Or(share.Filter, subject), QoS: e.QoS,
+		Group: share.Group,
+	}
+}
+
+// askAbout calls the Authorizer, and reports whether it has answered all requests. The caller holds
+// no lock.
+func (c *Conn) askAbout(ctx context.Context, requests questions,
 ) (_ map[string]rights.Restriction, answered bool) {
-	c, b := g.c, g.c.b
-	ctx, cancel := context.WithTimeout(c.context(), b.limits.Load().ConnectTimeout)
+	b := c.b
+	ctx, cancel := context.WithTimeout(ctx, b.limits.Load().ConnectTimeout)
 	defer cancel()
 	answers := make(map[string]rights.Restriction, len(requests))
 	for subject, request := range requests {
@@ -245,19 +137,12 @@ func (g *gate) ask(requests map[string]AccessRequest,
 	return answers, len(answers) == len(requests)
 }
 
-func (g *gate) remember(answers map[string]rights.Restriction) {
-	if g.answers == nil {
-		g.answers = make(map[string]rights.Restriction)
-	}
-	maps.Copy(g.answers, answers)
-}
-
 // redeliverDenied acts if the gate has stopped at a denied message of a shared group. It then gives
 // all such messages in memory to other members. The caller holds s.mu.
 func (g *gate) redeliverDenied() {
 	s := g.c.s
 	isForGroup := func(e *core.Entry) bool {
-		return s.goesToGroup(e) && g.verdict(e) == core.Denied
+		return s.goesToGroup(e) && g.grants.Decide(e) == core.Denied
 	}
 	var stopped bool
 	s.queue.EntriesAfter(g.stoppedAt-1, func(e *core.Entry) bool {
@@ -281,7 +166,7 @@ func (s *Session) isForOtherMembers(e *core.Entry) bool {
 	if e.Share == "" {
 		return false
 	}
-	if g, ok := s.queue.Gate().(*gate); ok && g.verdict(e) == core.Denied {
+	if g, ok := s.queue.Gate().(*gate); ok && g.grants.Decide(e) == core.Denied {
 		return true
 	}
 	return !s.restrictionOf(e.Share).Allows(e.Msg.TopicName)

@@ -3,8 +3,10 @@ package engine
 import (
 	"slices"
 
+	"github.com/shoalmq/shoal/internal/base/syncx"
 	"github.com/shoalmq/shoal/internal/broker/rights"
 	core "github.com/shoalmq/shoal/internal/state/session"
+	"github.com/shoalmq/shoal/topics"
 )
 
 // An Authorizer may accept a subscription for only some of its topics. It then returns rules, which
@@ -19,21 +21,91 @@ type restrictions struct {
 	byFilter map[string]rights.Restriction
 }
 
-// restrictionOf returns the Restriction of the subscription with a filter. The caller holds s.mu.
-func (s *Session) restrictionOf(filter string) rights.Restriction {
-	if s.restrictions == nil {
+// of returns the Restriction of the subscription with a filter. r may be nil.
+func (r *restrictions) of(filter string) rights.Restriction {
+	if r == nil {
 		return rights.Restriction{}
 	}
-	return s.restrictions.byFilter[filter]
+	return r.byFilter[filter]
 }
 
-// mayRead reports whether the session takes a message for its subscription with a filter. The
-// caller holds s.mu.
-func (s *Session) mayRead(filter, topic string) bool {
-	r := s.restrictions
-	// A subscription that was replaced is not marked as ended when its successor ends.
-	return r == nil || s.subs.Get(filter) != nil &&
-		(r.byFilter[filter].Allows(topic) || s.areRightsOutdated())
+// restrictionOf is restrictions.of for a caller that holds s.mu.
+func (s *Session) restrictionOf(filter string) rights.Restriction {
+	return s.restrictions.of(filter)
+}
+
+// grantOf returns what the last check allows a subscription. The caller holds s.mu.
+func (s *Session) grantOf(sub *Subscription) rights.Grant {
+	g := sub.grant()
+	g.Restriction = s.restrictionOf(sub.filter)
+	return g
+}
+
+// grants returns the present decisions about all subscriptions. The caller holds s.mu.
+func (s *Session) grants(mount string) *rights.Grants {
+	list := make([]rights.Grant, 0, s.subs.Len())
+	for sub := range s.subs.All() {
+		list = append(list, s.grantOf(sub))
+	}
+	return rights.NewGrants(mount, list)
+}
+
+// isGranted reports whether the last check lets a subscription get a message. A publisher is
+// refused only for such a subscription. The caller holds s.mu.
+func (s *Session) isGranted(sub *Subscription, m rights.Message) bool {
+	return s.grantOf(sub).Allows(m)
+}
+
+// takesFor reports whether the session takes a message for a subscription. Since that was found,
+// the client may have unsubscribed [MQTT-3.10.4-2]. The caller holds s.mu.
+func (s *Session) takesFor(sub *Subscription, m rights.Message) bool {
+	switch {
+	case s.hasEnded(sub):
+		return false
+	case s.isGranted(sub, m):
+		return true
+	}
+	return s.areRightsOutdated() && !sub.excludes(m.Publisher)
+}
+
+// hasEnded reports whether a subscription has ended, or the one that has replaced it. The caller
+// holds s.mu.
+func (s *Session) hasEnded(sub *Subscription) bool {
+	return sub.ended || s.restrictions != nil && s.subs.Get(sub.filter) == nil
+}
+
+// takes is takesFor for the routed message, which No Local does not exclude. The caller holds s.mu.
+func (s *Session) takes(sub *Subscription, r *Routed) bool {
+	return !sub.ended && s.restrictions == nil || s.takesRestricted(sub, r.forRights())
+}
+
+// takesRestricted is the rare part of takes, so that the rest is inlined. If sub has changed since
+// it was found, another subscription may have taken its place.
+func (s *Session) takesRestricted(sub *Subscription, m rights.Message) bool {
+	if s.takesFor(sub, m) {
+		return true
+	}
+	if sub.shared || s.b.cfg.PerSubscription && !s.hasEnded(sub) {
+		return false
+	}
+	for other := range s.subs.All() {
+		if !other.shared && topics.Match(other.filter, m.Topic) && s.takesFor(other, m) {
+			return true
+		}
+	}
+	return false
+}
+
+// denies reports whether the rights of a subscription keep a message from it. The caller holds no
+// lock.
+func (sub *Subscription) denies(m rights.Message) bool {
+	s := sub.s
+	if s == nil {
+		return false
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.restrictions != nil && !s.takesFor(sub, m)
 }
 
 // restrict sets the Restriction of the subscription with a filter. The caller holds s.mu.
@@ -93,6 +165,9 @@ func (s *Session) setRights(r checkResult) {
 	if covered == s.subs.Len() { // an operator may have added one meanwhile
 		s.rightsStamp = stampOf(r.epoch)
 	}
+	if s.b.own.full.Load() > 0 && s.refusing() != nil {
+		syncx.Notify(s.b.own.changed) // the report of a full queue has its rights
+	}
 }
 
 // dropDenied is called when the rights of a client have changed that is connected or connecting. It
@@ -103,21 +178,15 @@ func (s *Session) dropDenied() {
 	if s.restrictions == nil || s.queue.Len() == 0 {
 		return
 	}
-	grants := s.grants()
+	grants := s.grants("")
 	s.removeDenied(func(e *core.Entry) bool {
-		return e.IsDroppable() && grants.decide(e) == core.Denied
+		return e.IsDroppable() && grants.Decide(e) == core.Denied
 	})
 }
 
 // Denies reports whether the group has a member on this node that may not read a topic.
-func (g *Group) Denies(topic string) (denies bool) {
-	g.mu.Lock()
-	members := slices.Clone(g.members)
-	g.mu.Unlock()
-	for _, m := range members {
-		if m.s != nil && !denies {
-			m.s.Visit(func() { denies = m.s.restrictions != nil && !m.s.mayRead(m.filter, topic) })
-		}
-	}
-	return denies
+func (g *Group) Denies(topic string) bool {
+	return slices.ContainsFunc(g.allMembers(), func(m *Subscription) bool {
+		return m.denies(rights.Message{Topic: topic})
+	})
 }

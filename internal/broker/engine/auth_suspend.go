@@ -41,9 +41,10 @@ func (b *Broker) storedRestriction(suspended bool) rights.Restriction {
 }
 
 // checkRestored is called when a session is complete after a restart or a failover. No message
-// would begin the check of a member that has left its group. The caller holds s.mu.
+// would begin the check of a member that has left its group, or of a queue that refuses. The caller
+// holds s.mu.
 func (s *Session) checkRestored() {
-	if s.restrictions != nil {
+	if s.restrictions != nil || s.isProtected() && s.b.access.Authorize != nil {
 		s.checkAbsentLater()
 	}
 }
@@ -77,12 +78,6 @@ func (s *Session) updateMember(sub *Subscription) {
 	if cl := s.b.cluster; cl != nil {
 		cl.routes.Refresh(sub.filter)
 	}
-}
-
-// isPassedOver reports whether sub is suspended, and its right cannot have returned since the last
-// check. The caller holds s.mu.
-func (s *Session) isPassedOver(sub *Subscription) bool {
-	return s.isSuspended(sub.filter) && !s.areRightsOutdated()
 }
 
 // deniedError is a refusal of the Authorizer, as opposed to one of an interceptor.

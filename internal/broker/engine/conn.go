@@ -111,6 +111,8 @@ type Conn struct {
 	stalled bool
 	// hasStopped is set when the connection no longer uses the session.
 	hasStopped bool
+	// reading is set while the reader waits for the client, and so would see its acknowledgements.
+	reading bool
 	// buffered is the size of a large read buffer, and of a write that waits. It needs no lock.
 	buffered atomic.Int32
 }
@@ -339,6 +341,8 @@ func (c *Conn) handleBatch() *connEnd {
 	if end := c.checkLoginExpiry(); end != nil {
 		return end
 	}
+	c.setReading(false)
+	defer c.setReading(true)
 	batch := c.b.NewBatch()
 	defer batch.Release()
 	batch.conn = c
@@ -376,6 +380,12 @@ func (c *Conn) handleBatch() *connEnd {
 	}
 	c.awaitAcks()
 	return nil
+}
+
+func (c *Conn) setReading(reading bool) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.reading = reading
 }
 
 // awaitRoom stops reading while the journal, or the queue to another node, is full. It is only

@@ -35,8 +35,13 @@ func (b *Broker) deliverOverlapping(batch *Batch) {
 func (b *Broker) deliverMerged(batch *Batch, subs []*Subscription) {
 	s := subs[0].s
 	if len(subs) > 1 && b.access.Authorize != nil {
+		m := batch.routed.forRights()
 		s.mu.Lock()
-		subs = slices.DeleteFunc(subs, s.isPassedOver)
+		if s.restrictions != nil {
+			subs = slices.DeleteFunc(subs, func(sub *Subscription) bool {
+				return !s.hasEnded(sub) && !s.takesFor(sub, m)
+			})
+		}
 		s.mu.Unlock()
 	}
 	if len(subs) == 1 {
@@ -48,7 +53,7 @@ func (b *Broker) deliverMerged(batch *Batch, subs []*Subscription) {
 	var rap bool
 	var ids []uint32
 	for _, sub := range subs {
-		if sub.excludes(&batch.routed) || batch.routed.isEarlierThan(sub) {
+		if sub.excludes(batch.routed.publisher) || batch.routed.isEarlierThan(sub) {
 			b.traceDelivery(batch, sub, sub.qos, false)
 			continue
 		}
@@ -79,7 +84,7 @@ func (b *Broker) deliver(batch *Batch, sub *Subscription, qos packets.QoS, rap b
 	share string,
 ) bool {
 	r := &batch.routed
-	if sub.excludes(r) {
+	if sub.excludes(r.publisher) {
 		b.traceDelivery(batch, sub, qos, false)
 		return false
 	}
@@ -183,7 +188,7 @@ func (s *Session) deliverQoS0(batch *Batch, sub *Subscription, retain bool, ids 
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	c := s.conn
-	if !s.stillGets(sub, r.packet.TopicName) {
+	if !s.takes(sub, r) {
 		return false
 	}
 	if c == nil { // QoS 0 messages are not queued for disconnected clients
@@ -312,7 +317,7 @@ func (s *Session) deliverQueued(batch *Batch, sub *Subscription, e *core.Entry,
 	if s != found { // it has slept since sub was found
 		sub = s.subs.Get(sub.filter)
 	}
-	if sub == nil || !s.stillGets(sub, e.Msg.TopicName) {
+	if sub == nil || !s.takes(sub, &batch.routed) {
 		return false
 	}
 	admitted, refused := s.admit(batch, e)

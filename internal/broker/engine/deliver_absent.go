@@ -7,6 +7,7 @@ import (
 
 	"github.com/shoalmq/shoal/internal/base/chunks"
 	"github.com/shoalmq/shoal/internal/base/metrics"
+	"github.com/shoalmq/shoal/internal/broker/rights"
 	"github.com/shoalmq/shoal/packets"
 )
 
@@ -84,11 +85,24 @@ func (batch *Batch) mayQueueFor(p chunks.Pair) bool {
 // queuesForAbsent reports whether the routed message matches a subscription of QoS 1 or 2 in
 // Sessions.absent, for whose ClientID counts returns true.
 func (batch *Batch) queuesForAbsent(counts func(clientID string) bool) (queues bool) {
-	batch.b.sessions.absent.Match(batch.routed.packet.TopicName, func(p chunks.Pair) bool {
-		queues = p.Value[0] > 0 && counts(p.Member)
+	sessions, m := &batch.b.sessions, batch.routed.forRights()
+	sessions.absent.Match(m.Topic, func(p chunks.Pair) bool {
+		queues = p.Value[0] > 0 && counts(p.Member) && sessions.isGranted(p, m)
 		return !queues
 	})
 	return queues
+}
+
+// isGranted is Session.isGranted for a subscription in Sessions.absent. It wakes nobody.
+func (r *Sessions) isGranted(p chunks.Pair, m rights.Message) (granted bool) {
+	r.mu.RLock()
+	s, refs := r.live[p.Member], r.references[p.Member]
+	granted = refs == nil || refs.restrictions.of(p.Filter).Allows(m.Topic)
+	r.mu.RUnlock()
+	if s != nil {
+		s.Visit(func() { granted = s.restrictionOf(p.Filter).Allows(m.Topic) })
+	}
+	return granted
 }
 
 // sleepsUnrestricted reports whether a session sleeps, and may read all that it has subscribed to.

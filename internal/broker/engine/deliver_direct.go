@@ -1,10 +1,12 @@
 package engine
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"strings"
+	"time"
 
 	"github.com/shoalmq/shoal/internal/base/errs"
 	"github.com/shoalmq/shoal/internal/base/syncx"
@@ -31,9 +33,6 @@ const (
 	directAheadBytes = 512 << 10
 )
 
-// maxDirectAnswers is the number of topics for which a Sender remembers the Authorizer's answer.
-const maxDirectAnswers = 4096
-
 // ErrNoSubscription is the error of a Sender whose subscription has ended.
 var ErrNoSubscription = errors.New("shoal: the client does not have the subscription any more")
 
@@ -48,8 +47,13 @@ type Sender struct {
 	filter string // of the subscription for which it sends, or ""
 	last   uint64 // it adds nothing until the entry with this number has been sent
 
-	// answers has the Authorizer's answers by topic. They are valid for one check of the rights.
-	answers map[string]bool
+	source core.Source
+	// tick is nil unless it watches for ErrInHook. unsent is the next entry at the last tick.
+	tick   <-chan time.Time
+	unsent uint64
+
+	// grants has the Authorizer's answers, which are valid for one check of the rights.
+	grants  *rights.Grants
 	checked rightsCheck
 }
 
@@ -75,7 +79,7 @@ func (c *Conn) lastCheck(sub *Subscription) rightsCheck {
 func (s *Session) NewSender(filter string) *Sender {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return &Sender{s: s, c: s.conn, filter: filter}
+	return &Sender{s: s, c: s.conn, filter: filter, source: core.FromStream}
 }
 
 // Err returns why nothing can be sent at present, or nil. Only ErrNoSubscription can pass.
@@ -146,9 +150,13 @@ func (d *Sender) step(ctx context.Context, list []*core.Message, checks bool) (n
 	check := c.lastCheck(sub)
 	mayQueue := d.mayQueue(c)
 	checks = checks && s.b.access.Authorize != nil
-	if mayQueue && checks && !d.hasAnswer(check, list[0].TopicName) {
+	if d.checked != check {
+		d.grants = rights.NewGrants(c.mount, nil)
+		d.checked = check
+	}
+	if mayQueue && checks && d.grants.Decide(d.entryOf(list[0])) == core.Undecided {
 		s.mu.Unlock()
-		return 0, d.ask(ctx, check, list)
+		return 0, d.ask(ctx, list)
 	}
 	if mayQueue {
 		n = d.queue(sub, list, checks)
@@ -161,12 +169,33 @@ func (d *Sender) step(ctx context.Context, list []*core.Message, checks bool) (n
 	}
 	room := s.ensureExtras().room.Next()
 	s.mu.Unlock()
+	return 0, d.await(ctx, room)
+}
+
+// ErrInHook is the error of SendDirect for a client that takes no messages because its connection
+// waits for a hook. The caller may try again, unless it is that hook.
+var ErrInHook = fmt.Errorf("%w: this call is in a hook, and the client takes no more messages until "+
+	"its hook has returned: send them on another goroutine", errs.ErrInvalidArgument)
+
+// await returns when room is closed, or at the next tick.
+func (d *Sender) await(ctx context.Context, room <-chan struct{}) error {
 	select {
 	case <-room:
-		return 0, nil
+		return nil
 	case <-ctx.Done():
-		return 0, ctx.Err()
+		return ctx.Err()
+	case <-d.tick:
 	}
+	d.s.mu.Lock()
+	defer d.s.mu.Unlock()
+	d.c.mu.Lock()
+	defer d.c.mu.Unlock()
+	before := d.unsent
+	d.unsent = d.s.queue.Unsent()
+	if d.unsent == before && (d.c.check.checking || d.c.check.intercepting || !d.c.reading) {
+		return ErrInHook
+	}
+	return nil
 }
 
 // mayQueue reports whether the rights are checked, and the earlier messages have been sent. The
@@ -180,40 +209,25 @@ func (d *Sender) mayQueue(c *Conn) bool {
 	return !d.s.isSuspended(d.filter) && (unsent == 0 || unsent > d.last)
 }
 
-// hasAnswer forgets the answers from before a check.
-func (d *Sender) hasAnswer(check rightsCheck, topic string) bool {
-	if d.checked != check {
-		d.answers = nil
-	}
-	_, has := d.answers[topic]
-	return has
+func (d *Sender) entryOf(m *core.Message) *core.Entry {
+	return &core.Entry{Msg: m, QoS: min(m.QoS, d.checked.qos), Source: d.source}
 }
 
 // ask asks the Authorizer about the topics of the next messages. If it does not decide, ask returns
 // after a pause.
-func (d *Sender) ask(ctx context.Context, check rightsCheck, list []*core.Message) error {
-	if d.answers == nil || len(d.answers) >= maxDirectAnswers {
-		d.answers = make(map[string]bool)
-	}
-	d.checked = check
+func (d *Sender) ask(ctx context.Context, list []*core.Message) error {
+	asked := make(questions)
 	for _, m := range list[:min(len(list), directAhead)] {
-		if _, has := d.answers[m.TopicName]; has {
-			continue
+		if e := d.entryOf(m); d.grants.Decide(e) == core.Undecided {
+			asked.add(e)
 		}
-		var restriction rights.Restriction
-		request := AccessRequest{
-			Action: ActionSubscribe, Topic: m.TopicName, QoS: min(m.QoS, check.qos),
-			Restriction: &restriction,
-		}
-		err := d.s.authorizeFor(ctx, check.who.principal, &request)
-		if err != nil && isUndecided(ctx, err) {
-			syncx.Sleep(ctx, hookRetryInterval)
-			return ctx.Err()
-		}
-		// The topic shares its memory with the payload.
-		d.answers[strings.Clone(m.TopicName)] = err == nil && restriction.Allows(m.TopicName)
 	}
-	return nil
+	answers, answered := d.c.askAbout(ctx, asked)
+	d.grants.Remember(answers)
+	if !answered {
+		syncx.Sleep(ctx, hookRetryInterval)
+	}
+	return ctx.Err()
 }
 
 // queue adds the first messages to the queue, and returns how many it has added or passed over. sub
@@ -222,18 +236,17 @@ func (d *Sender) queue(sub *Subscription, list []*core.Message, checks bool) int
 	s := d.s
 	added := core.Size{}
 	for i, m := range list {
-		allowed, answered := d.answers[m.TopicName]
-		switch {
-		case checks && !answered:
+		switch verdict := d.grants.Decide(d.entryOf(m)); {
+		case checks && verdict == core.Undecided:
 			return i
-		case checks && !allowed, checks && !s.mayReadHistory(sub, m.TopicName):
+		case checks && verdict == core.Denied, checks && !s.mayReadHistory(sub, m.TopicName):
 			continue
-		case sub != nil && sub.noLocal && m.Publisher == s.clientID: // [MQTT-3.8.3-3]
+		case sub != nil && sub.excludes(m.Publisher):
 			continue
 		case added.Len == directAhead || added.Bytes >= directAheadBytes || !s.hasRoomForDirect(m):
 			return i
 		}
-		e := s.directEntry(m)
+		e := s.directEntry(m, d.source)
 		if sub != nil {
 			e.QoS = min(e.QoS, sub.qos)
 			e.SubIDs = sub.ids()
@@ -271,13 +284,13 @@ func (s *Session) hasRoomForDirect(m *core.Message) bool {
 
 // directEntry makes m a new message of this node. It has no publisher, because a successor would
 // conclude from it that the session has had the publisher's earlier messages.
-func (s *Session) directEntry(m *core.Message) core.Entry {
+func (s *Session) directEntry(m *core.Message, source core.Source) core.Entry {
 	m.ID = s.b.NewID()
 	m.Publisher = ""
 	m.SetArrivedAt(s.b.clock.Wall())
 	m.SetTimed(true)
 	s.b.counters.Delivered.Add(1)
-	return core.Entry{Msg: m, QoS: m.QoS, Retain: m.Retain}
+	return core.Entry{Msg: m, QoS: m.QoS, Retain: m.Retain, Source: source}
 }
 
 // NewDirectMessage checks a message for SendDirect.
@@ -306,7 +319,12 @@ func (s *Session) SendDirect(ctx context.Context, m *core.Message) error {
 	case m.QoS > 0 && s.checkPersistent() && s.b.isStoreFailing(s.clientID):
 		return errCannotStore
 	}
+	if err := s.checkDirect(m); err != nil {
+		return err
+	}
 	d := s.NewSender("")
+	d.source = core.FromSend
+	d.tick = time.Tick(time.Second / 2)
 	d.last = max(s.LastNumber(), directAhead) - directAhead
 	before := d.last
 	_, err := d.Send(ctx, []*core.Message{m})
@@ -320,6 +338,26 @@ func (s *Session) SendDirect(ctx context.Context, m *core.Message) error {
 		return err
 	}
 	return s.commitChange(ctx)
+}
+
+// checkDirect returns an error for a message that the client could never get.
+func (s *Session) checkDirect(m *core.Message) error {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	tenant, _ := tenancy.Split(s.clientID)
+	prefix := cmp.Or(s.connFacts().mount, tenancy.Prefix(tenant))
+	switch {
+	case !strings.HasPrefix(m.TopicName, prefix) || isForeign(m.TopicName, s.clientID):
+		return fmt.Errorf("%w: the topic %.200q is not one of the client %.200q: a topic must begin "+
+			"with the client's TenantPrefix and mount point, which are %q", errs.ErrInvalidArgument,
+			m.TopicName, s.clientID, prefix)
+	case s.queue.IsTooLarge(&core.Entry{Msg: m, QoS: m.QoS}, s.b.Nano()):
+		return &errs.Error{
+			ReasonCode: packets.PacketTooLarge,
+			Reason:     "the message exceeds the client's Maximum Packet Size",
+		}
+	}
+	return nil
 }
 
 // queueDirect is SendDirect for a client that is away. The gate checks its rights when it returns.
@@ -339,6 +377,6 @@ func (s *Session) queueDirect(m *core.Message) error {
 	case !s.hasRoomForDirect(m):
 		return errQueueFull
 	}
-	s.queue.PushUnlimited(s.directEntry(m))
+	s.queue.PushUnlimited(s.directEntry(m, core.FromSend))
 	return nil
 }

@@ -269,6 +269,13 @@ func (g *Group) hasOnlineBesides(list []*Subscription) bool {
 	return others > 0
 }
 
+// allMembers returns a copy of the members, because their sessions' locks come before g.mu.
+func (g *Group) allMembers() []*Subscription {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	return slices.Clone(g.members)
+}
+
 // DeliverShared delivers the message to exactly one member [MQTT-4.8.2-4], and reports whether one
 // has taken it. If not, Batch.MemberMoving reports whether there is a member whose session is
 // moving to another node.

@@ -4,6 +4,7 @@ import (
 	"slices"
 
 	"github.com/shoalmq/shoal/internal/base/metrics"
+	"github.com/shoalmq/shoal/internal/broker/fullqueue"
 	core "github.com/shoalmq/shoal/internal/state/session"
 	"github.com/shoalmq/shoal/packets"
 )
@@ -38,8 +39,8 @@ func (b *Broker) deliverToFull(batch *Batch, g *Group, members []*Subscription) 
 	case !batch.metRefusing:
 		return false
 	}
-	_, hasRoom := b.fullMemberElsewhere(g.name, false)
-	return (batch.routed.lastResort || !hasRoom) && try(&batch.useHeadroom)
+	elsewhere := b.askGroupElsewhere(g.name, fullqueue.Message{Message: batch.routed.forRights()})
+	return (batch.routed.lastResort || !elsewhere.HasRoom) && try(&batch.useHeadroom)
 }
 
 // foundNoRoom reports whether DeliverShared has failed for a reason that may pass.

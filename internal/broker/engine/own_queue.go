@@ -11,6 +11,7 @@ import (
 
 	"github.com/shoalmq/shoal/internal/base/metrics"
 	"github.com/shoalmq/shoal/internal/base/syncx"
+	"github.com/shoalmq/shoal/internal/broker/fullqueue"
 	"github.com/shoalmq/shoal/internal/broker/protected"
 	"github.com/shoalmq/shoal/internal/broker/quota"
 	"github.com/shoalmq/shoal/internal/broker/streamname"
@@ -64,8 +65,8 @@ type ownQueues struct {
 	// full counts the queues on this node that refuse messages. It has one more while there is such
 	// a queue on another node. So a message needs one load to pass.
 	full      atomic.Int32
-	elsewhere atomic.Pointer[fullElsewhere] // see SetFullElsewhere
-	changed   chan struct{}                 // see FullQueuesChanged
+	elsewhere atomic.Pointer[fullqueue.Reports] // see SetFullElsewhere
+	changed   chan struct{}                     // see FullQueuesChanged
 	// hasTenants is set from the first tenant on. Only then is it worth reading a stored queue.
 	hasTenants atomic.Bool
 	review     chan struct{} // has one element if reviewOwnQueues is due

@@ -1,8 +1,9 @@
 package engine
 
 import (
-	"cmp"
 	"fmt"
+	"iter"
+	"maps"
 	"math"
 	"slices"
 	"strings"
@@ -10,12 +11,12 @@ import (
 	"github.com/shoalmq/shoal/internal/base/errs"
 	"github.com/shoalmq/shoal/internal/base/metrics"
 	"github.com/shoalmq/shoal/internal/base/syncx"
+	"github.com/shoalmq/shoal/internal/broker/fullqueue"
 	"github.com/shoalmq/shoal/internal/broker/quota"
 	"github.com/shoalmq/shoal/internal/broker/sharing"
 	"github.com/shoalmq/shoal/internal/broker/tenancy"
 	core "github.com/shoalmq/shoal/internal/state/session"
 	"github.com/shoalmq/shoal/packets"
-	"github.com/shoalmq/shoal/topics"
 )
 
 // A message for which a queue of SetRefusing has no room is refused by the node of its publisher,
@@ -23,9 +24,8 @@ import (
 // from node/fullqueues.go, and the tenants' counts from package tenancy. Both come a little late,
 // so a queue still takes what was accepted meanwhile; see minHeadroom.
 //
-// A shared group refuses a message only if the queues of all its members do. So a node reports a
-// group when none of its own members has room, and the publisher's node needs such a report from
-// each node with members. In a sticky group, only the active member counts, if there is one.
+// Package fullqueue decides. The publisher's node needs a report about a shared group from each
+// node with members. In a sticky group, only the active member counts, if there is one.
 
 var (
 	errQueueFull = &errs.Error{
@@ -45,7 +45,7 @@ type refusingQueue struct {
 	// be dropped.
 	limits     core.Limits
 	full       bool // it refuses messages
-	hasReserve bool // see FullQueue
+	hasReserve bool // see fullqueue.OnlyReserve
 }
 
 // refusing returns nil unless the session is the broker's own, or protected. The caller holds s.mu.
@@ -116,14 +116,26 @@ func (s *Session) stillRefuses() bool {
 	return s.isRefusing()
 }
 
-// isFullFor reports whether the queue refuses a message for one of its subscriptions.
-func (s *Session) isFullFor(sub *Subscription, useReserve bool) bool {
-	s.mu.Lock() // a session that refuses never sleeps
-	defer s.mu.Unlock()
-	if !s.stillRefuses() || s.isSuspended(sub.filter) {
-		return false
+// queueOf describes a subscription of the session for package fullqueue. The caller holds s.mu.
+func (s *Session) queueOf(sub *Subscription) fullqueue.Queue {
+	q := fullqueue.Queue{ClientID: s.clientID, Grant: s.grantOf(sub)}
+	switch {
+	case sub.qos == 0 || !s.stillRefuses():
+	case s.refusing().hasReserve:
+		q.Room = fullqueue.OnlyReserve
+	default:
+		q.Room = fullqueue.NoRoom
 	}
-	return !useReserve || !s.refusing().hasReserve
+	return q
+}
+
+// queue is queueOf for any subscription, and for a caller that holds no lock.
+func (sub *Subscription) queue() (q fullqueue.Queue) {
+	if sub.s == nil {
+		return fullqueue.Queue{Grant: sub.grant()}
+	}
+	sub.s.Visit(func() { q = sub.s.queueOf(sub) }) // a session that refuses never sleeps
+	return q
 }
 
 // isFullConsumer reports whether the session is that of a protected client, and full. Like a
@@ -151,177 +163,117 @@ func (b *Broker) findFullQueue(batch *Batch, byHandler bool) string {
 	if r.QoS() == 0 || r.packet.QoS == 0 {
 		return ""
 	}
-	useReserve := byHandler || r.from.isFullConsumer()
-	// A bridge does not get its own messages. It could not empty its queue if they were refused.
-	refuses := func(clientID string) bool {
-		bridge, _, _ := strings.Cut(clientID, "@")
-		return clientID != "" && !(isReserved(clientID) && bridge == r.publisher)
+	m := fullqueue.Message{Message: r.forRights()}
+	m.UsesReserve = byHandler || r.from.isFullConsumer()
+	elsewhere := b.own.elsewhere.Load()
+	if clientID := elsewhere.Refuser(m); clientID != "" {
+		return clientID
 	}
-	var groups []string
-	if e := b.own.elsewhere.Load(); e != nil {
-		for _, q := range e.queues.AppendMatches(nil, r.packet.TopicName) {
-			if !(useReserve && q.HasReserve) && refuses(q.ClientID) {
-				return q.ClientID
-			}
-		}
-		groups = e.groupNames.AppendMatches(nil, r.packet.TopicName)
-	}
+	groups := elsewhere.GroupsFor(m.Topic)
 	batch.match()
 	for _, t := range batch.matches {
 		switch t := t.(type) {
 		case *Subscription:
-			s := t.s
-			queues := s != nil && t.qos > 0 && !t.excludes(r)
-			if queues && s.isFullFor(t, useReserve) && refuses(s.clientID) {
-				return s.clientID
+			if q := t.queue(); q.Refuses(m) {
+				return q.ClientID
 			}
 		case *Group:
 			groups = append(groups, t.name)
 		}
 	}
 	for _, name := range groups {
-		if clientID := b.fullMemberOf(name, useReserve); refuses(clientID) {
+		if clientID := b.askGroup(name, m).Full; clientID != "" {
 			return clientID
 		}
 	}
 	return ""
 }
 
-// fullMemberOf returns the ClientID of a member if a group refuses messages, and otherwise "".
-func (b *Broker) fullMemberOf(group string, useReserve bool) string {
-	here, hasRoom := b.groups.Get(group).fullMember(useReserve)
-	if b.cluster == nil || !b.cluster.HasLevel(FullGroupsLevel) {
+// askGroup asks the members of a group on all nodes whether they have room for a message.
+func (b *Broker) askGroup(group string, m fullqueue.Message) fullqueue.Answer {
+	here := fullqueue.AnswerOf(b.groups.Get(group).queues(), m)
+	if b.cluster == nil || !b.cluster.HasLevel(fullqueue.GroupsLevel) {
 		return here
 	}
 	switch active := b.cluster.ActiveNode(group); {
 	case active != "" && active != b.cluster.Name():
-		return b.fullMemberOn(active, group, useReserve)
-	case active != "" || hasRoom:
+		there, _ := b.own.elsewhere.Load().AnswerOf(group, active, m)
+		return there
+	case active != "" || here.HasRoom:
 		return here
 	}
-	elsewhere, hasRoom := b.fullMemberElsewhere(group, useReserve)
-	if hasRoom {
-		return ""
-	}
-	return cmp.Or(here, elsewhere)
+	return here.And(b.askGroupElsewhere(group, m))
 }
 
-// fullMember reports whether a member on this node has room, or would drop. If none has, it returns
-// the ClientID of one that refuses. g may be nil.
-func (g *Group) fullMember(useReserve bool) (clientID string, hasRoom bool) {
-	if g == nil {
-		return "", false
-	}
-	g.mu.Lock()
-	members := g.members
-	if g.strategy == sharing.Sticky && len(g.online) > 0 {
-		members = g.online[:1]
-	}
-	members = slices.Clone(members)
-	g.mu.Unlock()
-	for _, m := range members {
-		switch {
-		case m.qos == 0 && !m.connected(): // it gets nothing
-		case m.qos == 0 || m.s == nil || !m.s.isFullFor(m, useReserve):
-			return "", true
-		default:
-			clientID = m.s.clientID
-		}
-	}
-	return clientID, false
-}
-
-// fullMemberOn returns the ClientID that another node has reported for a full group, or "".
-func (b *Broker) fullMemberOn(node, group string, useReserve bool) string {
-	e := b.own.elsewhere.Load()
-	if e == nil {
-		return ""
-	}
-	q := e.groups[group][node]
-	if q == nil || useReserve && q.HasReserve {
-		return ""
-	}
-	return q.ClientID
-}
-
-// fullMemberElsewhere is Group.fullMember for all other nodes.
-func (b *Broker) fullMemberElsewhere(group string, useReserve bool,
-) (clientID string, hasRoom bool) {
+// askGroupElsewhere is askGroup for the other nodes. One with members and without a report has
+// room.
+func (b *Broker) askGroupElsewhere(group string, m fullqueue.Message) fullqueue.Answer {
 	if b.cluster == nil {
-		return "", false
+		return fullqueue.Answer{}
 	}
-	var reports map[string]*FullQueue
-	if e := b.own.elsewhere.Load(); e != nil {
-		reports = e.groups[group]
-	}
+	reports := b.own.elsewhere.Load()
 	for rt := range b.cluster.State().Group(group) {
-		if rt.Node != b.cluster.Name() && rt.Members.AnyFor(1) && reports[rt.Node] == nil {
-			return "", true
+		_, reported := reports.AnswerOf(group, rt.Node, m)
+		if rt.Node != b.cluster.Name() && rt.Members.AnyFor(1) && !reported {
+			return fullqueue.Answer{HasRoom: true}
 		}
 	}
-	for _, q := range reports { // also that of a failed node, whose members are being restored
-		if useReserve && q.HasReserve {
-			return "", true
+	return reports.AnswerOfAll(group, m)
+}
+
+// queues returns the members on this node that may get the next message. g may be nil.
+func (g *Group) queues() iter.Seq[fullqueue.Queue] {
+	var members []*Subscription
+	if g != nil {
+		g.mu.Lock()
+		members = g.members
+		if g.strategy == sharing.Sticky && len(g.online) > 0 {
+			members = g.online[:1]
 		}
-		clientID = q.ClientID
+		members = slices.Clone(members)
+		g.mu.Unlock()
 	}
-	return clientID, false
+	return func(yield func(fullqueue.Queue) bool) {
+		for _, m := range members {
+			if (m.qos > 0 || m.connected()) && !yield(m.queue()) {
+				return
+			}
+		}
+	}
 }
 
-// FullGroupsLevel is the format level from which the nodes report groups. Before, a report has the
-// filter without "$share/…", so a group refuses as soon as the members on one node do.
-const FullGroupsLevel = 8
-
-// FullQueue is a queue that refuses the messages which match its filters. With a filter "$share/…",
-// it stands for all members that the group has on its node.
-type FullQueue struct {
-	ClientID string
-	Filters  []string
-	// HasReserve says that it still takes the messages of handlers; see own_queue_handlers.go.
-	HasReserve bool
-}
-
-// describeFull returns the queue with the filters that are not shared, and the session's groups.
-// There are none of both unless the queue is full.
-func (s *Session) describeFull() (q FullQueue, groups []string) {
+// describeFull returns the subscriptions that are not shared, and the groups, for which the session
+// refuses messages.
+func (s *Session) describeFull() (list []fullqueue.Queue, groups []string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if !s.stillRefuses() {
-		return q, nil
-	}
-	q = FullQueue{ClientID: s.clientID, HasReserve: s.refusing().hasReserve}
 	for sub := range s.subs.All() {
-		switch {
-		case sub.qos == 0 || s.isSuspended(sub.filter):
+		switch q := s.queueOf(sub); {
+		case !q.Refuses(fullqueue.Message{}):
 		case sub.shared:
 			groups = append(groups, sub.filter)
 		default:
-			q.Filters = append(q.Filters, sub.filter)
-		}
-	}
-	return q, groups
-}
-
-// FullQueues returns those of this node, always in the same order.
-func (b *Broker) FullQueues() (list []FullQueue) {
-	var groups []string
-	for _, s := range slices.Concat(b.own.all(), b.own.allProtected()) {
-		q, shared := s.describeFull()
-		if len(q.Filters) > 0 {
 			list = append(list, q)
 		}
+	}
+	return list, groups
+}
+
+// FullQueues returns the report of this node, always in the same order. It also has the groups with
+// a full member on another node, because the members here may be unable to take its messages.
+func (b *Broker) FullQueues() (list []fullqueue.Queue) {
+	groups := slices.Collect(maps.Keys(b.own.elsewhere.Load().FullMembers()))
+	for _, s := range slices.Concat(b.own.all(), b.own.allProtected()) {
+		queues, shared := s.describeFull()
+		list = append(list, queues...)
 		groups = append(groups, shared...)
 	}
-	slices.SortFunc(list, func(x, y FullQueue) int {
+	slices.SortStableFunc(list, func(x, y fullqueue.Queue) int {
 		return strings.Compare(x.ClientID, y.ClientID)
 	})
 	slices.Sort(groups)
 	for _, name := range slices.Compact(groups) {
-		g := b.groups.Get(name)
-		if clientID, _ := g.fullMember(false); clientID != "" {
-			_, hasReserve := g.fullMember(true)
-			list = append(list, FullQueue{clientID, []string{name}, hasReserve})
-		}
+		list = append(list, fullqueue.Describe(b.groups.Get(name).queues())...)
 	}
 	return list
 }
@@ -330,51 +282,19 @@ func (b *Broker) FullQueues() (list []FullQueue) {
 // again.
 func (b *Broker) FullQueuesChanged() chan struct{} { return b.own.changed }
 
-// fullElsewhere has the full queues of the other nodes. It never changes.
-type fullElsewhere struct {
-	queues     *topics.Index[*FullQueue]        // without those of groups
-	groups     map[string]map[string]*FullQueue // by group, by node
-	groupNames *topics.Index[string]            // the keys of groups
-}
-
-func (e *fullElsewhere) add(node string, q *FullQueue) {
-	for _, filter := range q.Filters {
-		share, shared, _ := topics.ParseShare(filter)
-		if !shared {
-			e.queues.Add(filter, q)
-			continue
-		}
-		if e.groups[filter] == nil {
-			e.groups[filter] = make(map[string]*FullQueue)
-			e.groupNames.Add(share.Filter, filter)
-		}
-		e.groups[filter][node] = q
-	}
-}
-
-// SetFullElsewhere tells the broker the full queues of all other nodes.
-func (b *Broker) SetFullElsewhere(byNode map[string][]FullQueue) {
-	now := &fullElsewhere{
-		queues: topics.NewIndex[*FullQueue](), groupNames: topics.NewIndex[string](),
-		groups: make(map[string]map[string]*FullQueue),
-	}
-	var kept *fullElsewhere // nil if no queue is full
-	for node, list := range byNode {
-		for i := range list {
-			now.add(node, &list[i])
-			kept = now
-		}
-	}
-	if kept != nil {
+// SetFullElsewhere tells the broker the reports of all other nodes. now may be nil.
+func (b *Broker) SetFullElsewhere(now *fullqueue.Reports) {
+	if now != nil {
 		b.own.full.Add(1)
 	}
-	before := b.own.elsewhere.Swap(kept)
+	before := b.own.elsewhere.Swap(now)
 	if before == nil {
 		return
 	}
 	b.own.full.Add(-1)
-	for group, nodes := range before.groups {
-		if len(now.groups[group]) < len(nodes) {
+	stillFull := now.FullMembers()
+	for group, wereFull := range before.FullMembers() {
+		if stillFull[group] < wereFull {
 			b.waker.Add(group) // as wakeOwnGroups does
 		}
 	}

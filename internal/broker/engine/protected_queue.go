@@ -107,6 +107,7 @@ func (s *Session) beginProtection() {
 		s.b.own.mu.Lock()
 		s.b.own.protected[s] = struct{}{}
 		s.b.own.mu.Unlock()
+		s.checkRestored()
 	}
 	s.takeQueueLimits()
 	p := s.extras.protected

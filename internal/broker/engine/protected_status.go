@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/shoalmq/shoal/internal/broker/fullqueue"
 	"github.com/shoalmq/shoal/internal/broker/protected"
 )
 
@@ -18,16 +19,16 @@ const (
 // holdsUp returns what the full queue of a session refuses: all its messages, or only those of some
 // groups in which no other member has room either.
 func (st *limitStatus) holdsUp(s *Session) (all bool, groups []string) {
-	q, shared := s.describeFull()
+	queues, shared := s.describeFull()
 	for _, name := range shared {
 		if _, known := st.fullGroups[name]; !known {
-			st.fullGroups[name] = st.b.fullMemberOf(name, false) != ""
+			st.fullGroups[name] = st.b.askGroup(name, fullqueue.Message{}).Full != ""
 		}
 		if st.fullGroups[name] {
 			groups = append(groups, name)
 		}
 	}
-	return len(q.Filters) > 0, groups
+	return len(queues) > 0, groups
 }
 
 func (st *limitStatus) addProtected() {

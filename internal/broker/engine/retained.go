@@ -9,6 +9,7 @@ import (
 	"github.com/shoalmq/shoal/internal/base/syncx"
 	"github.com/shoalmq/shoal/internal/broker/membership"
 	"github.com/shoalmq/shoal/internal/broker/retain"
+	"github.com/shoalmq/shoal/internal/broker/rights"
 	"github.com/shoalmq/shoal/internal/state/dedup"
 	core "github.com/shoalmq/shoal/internal/state/session"
 	"github.com/shoalmq/shoal/packets"
@@ -270,9 +271,7 @@ func (b *Broker) findRetained(batch *Batch, rp *replay) {
 // the right to it. The latter may call the Authorizer, so the caller must hold no lock.
 func (b *Broker) mayReplay(batch *Batch, rp *replay, m *core.Message) bool {
 	sub := rp.sub
-	switch {
-	case m.Expired(batch.nano),
-		sub.noLocal && !sub.ownRetained && m.Publisher == sub.owner() && m.Publisher != "":
+	if m.Expired(batch.nano) || !sub.ownRetained && sub.excludes(m.Publisher) {
 		return false
 	}
 	return rp.allowed == m.Retained || b.publisherMayRetain(batch, m)
@@ -300,7 +299,7 @@ func (s *Session) replayOne(batch *Batch, rp *replay, m *core.Message) replayRes
 	if !s.phase.lives() || current == nil {
 		return replayEnded
 	}
-	if !s.mayRead(sub.filter, m.TopicName) {
+	if !s.takesFor(current, rights.Message{Topic: m.TopicName}) {
 		return replayContinue
 	}
 	cl := s.b.cluster

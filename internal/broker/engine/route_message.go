@@ -6,6 +6,7 @@ import (
 
 	"github.com/shoalmq/shoal/internal/base/ack"
 	"github.com/shoalmq/shoal/internal/base/outbox"
+	"github.com/shoalmq/shoal/internal/broker/rights"
 	"github.com/shoalmq/shoal/internal/state/fsm"
 	"github.com/shoalmq/shoal/internal/state/sequence"
 	core "github.com/shoalmq/shoal/internal/state/session"
@@ -20,7 +21,7 @@ import (
 type Routed struct {
 	packet    *packets.Publish
 	publisher string   // ClientID
-	from      *Session // for No Local; nil if the publisher has no session on this node
+	from      *Session // nil if the publisher has no session on this node
 	id        core.ID
 	sequence  sequence.ID // zero unless the nodes share a store
 	nano      int64
@@ -115,6 +116,10 @@ func (r *Routed) Packet() *packets.Publish { return r.packet }
 
 // Publisher returns the ClientID of the publisher.
 func (r *Routed) Publisher() string { return r.publisher }
+
+func (r *Routed) forRights() rights.Message {
+	return rights.Message{Topic: r.packet.TopicName, Publisher: r.publisher}
+}
 
 // ID returns the ID of the message.
 func (r *Routed) ID() core.ID { return r.id }

@@ -113,17 +113,24 @@ func (r *Routed) isTooMuchFor(w *kv.Writer) bool {
 // with its connection; see storeForGroups.
 func (r *Routed) cannotBeStoredFor(t target) bool {
 	fails := func(sub *Subscription) bool {
-		return sub.s != nil && sub.qos > 0 && r.cannotBeStoredIn(sub.s.b.journalOf(sub.s.clientID))
+		return r.isQueuedFor(sub) && r.cannotBeStoredIn(sub.s.b.journalOf(sub.s.clientID))
 	}
 	switch t := t.(type) {
 	case *Subscription:
-		return fails(t) && !t.excludes(r) && t.s.checkPersistent()
+		return fails(t) && t.s.checkPersistent()
 	case *Group:
-		t.mu.Lock()
-		defer t.mu.Unlock()
-		return slices.ContainsFunc(t.members, fails)
+		return slices.ContainsFunc(t.allMembers(), fails)
 	}
 	return false
+}
+
+// isQueuedFor reports whether the session of a subscription would have to keep the message. The
+// caller holds no lock.
+func (r *Routed) isQueuedFor(sub *Subscription) (queued bool) {
+	if sub.s != nil && sub.qos > 0 {
+		sub.s.Visit(func() { queued = sub.s.isGranted(sub, r.forRights()) })
+	}
+	return queued
 }
 
 // refuseUnstored reports and answers a PUBLISH that cannot be stored.

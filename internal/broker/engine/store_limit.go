@@ -112,12 +112,10 @@ func (b *Broker) exceedsBacklog(batch *Batch) bool {
 			members = append(members, t)
 		case *Group:
 			online = t.Count().Online > 0
-			t.mu.Lock()
-			members = slices.Clone(t.members)
-			t.mu.Unlock()
+			members = t.allMembers()
 		}
 		if slices.ContainsFunc(members, func(m *Subscription) bool {
-			return m.s != nil && m.qos > 0 && m.s.addsToBacklog(online)
+			return r.isQueuedFor(m) && m.s.addsToBacklog(online)
 		}) {
 			return true
 		}

@@ -230,9 +230,18 @@ func (b *Broker) countSubscription(sub *Subscription, n int) {
 	}
 }
 
-// excludes reports whether No Local keeps a message from the subscription [MQTT-3.8.3-3].
-func (sub *Subscription) excludes(r *Routed) bool {
-	return sub.noLocal && r.from != nil && sub.s != nil && sub.s.clientID == r.from.clientID
+// grant returns the part of Session.grantOf that needs no lock.
+func (sub *Subscription) grant() rights.Grant {
+	g := rights.Grant{Filter: sub.filter}
+	if sub.noLocal {
+		g.NoLocal = sub.owner()
+	}
+	return g
+}
+
+// excludes reports whether No Local keeps the messages of a publisher from the subscription.
+func (sub *Subscription) excludes(publisher string) bool {
+	return sub.noLocal && sub.grant().Excludes(publisher)
 }
 
 // unsubscribe ends a subscription and returns it, or nil if there was none.
@@ -262,28 +271,4 @@ func (s *Session) endSubscription(sub *Subscription) bool {
 	s.b.removeSubscription(sub)
 	s.reviewProtection()
 	return true
-}
-
-// stillGets reports whether the session gets a message for which sub was found. Since then, sub
-// may have ended: the client has unsubscribed [MQTT-3.10.4-2], or lost the right to it. And sub
-// may be restricted to other topics. The caller holds s.mu.
-func (s *Session) stillGets(sub *Subscription, topic string) bool {
-	return !sub.ended && s.restrictions == nil || s.getsNevertheless(sub, topic)
-}
-
-// getsNevertheless is the rare part of stillGets, so that the rest is inlined.
-func (s *Session) getsNevertheless(sub *Subscription, topic string) bool {
-	if !sub.ended && s.mayRead(sub.filter, topic) {
-		return true
-	}
-	if s.b.cfg.PerSubscription && s.isPassedOver(sub) {
-		return false // the others get their own copies
-	}
-	for other := range s.subs.All() {
-		if !sub.shared && !other.shared && topics.Match(other.match(), topic) &&
-			s.mayRead(other.filter, topic) {
-			return true
-		}
-	}
-	return false
 }

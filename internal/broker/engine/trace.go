@@ -133,11 +133,11 @@ func (b *Broker) addDelivery(batch *Batch, sub *Subscription, qos packets.QoS, t
 	case taken:
 	case sub.s == nil:
 		e.Reason = string(metrics.DropQueueFull)
-	case sub.excludes(r):
+	case sub.excludes(r.publisher):
 		e.Reason = "no_local"
 	case qos == 0 && !sub.connected():
 		e.Reason = string(metrics.DropOffline)
-	case !sub.s.checkMayRead(sub.filter, e.Topic):
+	case sub.denies(r.forRights()):
 		e.Reason = "subscribe_denied"
 	case sub.shared:
 		e.Reason = string(batch.dropReason)
@@ -148,13 +148,6 @@ func (b *Broker) addDelivery(batch *Batch, sub *Subscription, qos packets.QoS, t
 		e.Kind = trace.Skipped
 	}
 	b.tracer.Add(&e)
-}
-
-// checkMayRead is mayRead for a caller that does not hold s.mu.
-func (s *Session) checkMayRead(filter, topic string) bool {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	return s.mayRead(filter, topic)
 }
 
 func (s *Session) traceAcknowledged(e *core.Entry) {

@@ -1,10 +1,9 @@
-// Package rights says which topics of a subscription a client may read, when an Authorizer has
-// accepted the subscription for only some of them. Package engine asks it for each message.
 package rights
 
 import (
 	"slices"
 
+	"github.com/shoalmq/shoal/internal/base/codec"
 	"github.com/shoalmq/shoal/topics"
 )
 
@@ -58,4 +57,29 @@ func (r Restriction) Allows(topic string) bool {
 		}
 	}
 	return true
+}
+
+// Append appends the encoding of a Restriction that is no Suspension, for another node.
+func (r Restriction) Append(b []byte) []byte {
+	b = codec.AppendUint(b, uint64(len(r.lists)))
+	for _, list := range r.lists {
+		b = codec.AppendUint(b, uint64(len(list)))
+		for _, rule := range list {
+			b = codec.AppendString(b, rule.Filter)
+			b = codec.AppendBool(b, rule.Allow)
+		}
+	}
+	return b
+}
+
+// ReadRestriction reads what Append wrote.
+func ReadRestriction(in *codec.Reader) (r Restriction) {
+	for range in.Count() {
+		var list []Rule
+		for range in.Count() {
+			list = append(list, Rule{Filter: in.String(), Allow: in.Bool()})
+		}
+		r.lists = append(r.lists, list)
+	}
+	return r
 }

@@ -2,10 +2,12 @@ package inspect
 
 import (
 	"context"
+	"errors"
 	"math"
 
 	"github.com/shoalmq/shoal/internal/base/codec"
 	"github.com/shoalmq/shoal/internal/broker/engine"
+	"github.com/shoalmq/shoal/internal/broker/inproc"
 	"github.com/shoalmq/shoal/internal/state/record"
 )
 
@@ -38,5 +40,10 @@ func (in *Inspector) serveSend(ctx context.Context, r sendRequest) (none, error)
 	if err != nil {
 		return none{}, err
 	}
-	return none{}, s.SendDirect(ctx, m)
+	for {
+		err := s.SendDirect(ctx, m)
+		if !errors.Is(err, engine.ErrInHook) || inproc.IsInHook() {
+			return none{}, err
+		}
+	}
 }

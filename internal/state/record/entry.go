@@ -15,6 +15,10 @@ const (
 	flagRedelivered       = 1 << 7
 )
 
+// sourceShift is the place of an entry's Source in the number that has its packet identifier. That
+// is written at any level, since earlier versions ignore these bits.
+const sourceShift = 16
+
 // AppendEntry appends an entry of a session's queue.
 func AppendEntry(b []byte, e *session.Entry) []byte {
 	return AppendMessage(AppendEntryHead(b, e), e.Msg)
@@ -37,7 +41,7 @@ func AppendEntryHead(b []byte, e *session.Entry) []byte {
 	}
 	b = append(b, flags)
 	b = codec.AppendUint(b, e.Seq)
-	b = codec.AppendUint(b, uint64(e.PacketID))
+	b = codec.AppendUint(b, uint64(e.PacketID)|uint64(e.Source)<<sourceShift)
 	b = codec.AppendString(b, e.Share)
 	b = codec.AppendUint(b, uint64(len(e.SubIDs)))
 	for _, id := range e.SubIDs {
@@ -69,7 +73,9 @@ func ReadEntryHead(r *codec.Reader) (e session.Entry) {
 	e.PossiblyDelivered = flags&flagPossiblyDelivered != 0
 	e.Redelivered = flags&flagRedelivered != 0
 	e.Seq = r.Uint()
-	e.PacketID = uint16(r.Uint())
+	number := r.Uint()
+	e.PacketID = uint16(number)
+	e.Source = session.Source(number >> sourceShift)
 	e.Share = r.String()
 	for range r.Count() {
 		e.SubIDs = append(e.SubIDs, r.Uint32())

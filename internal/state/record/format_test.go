@@ -13,7 +13,7 @@ import (
 
 func TestFormat(t *testing.T) {
 	formattest.Full(t, formattest.Entry(), "Entry.counted", "Message.Retained",
-		"Message.arrived", "Entry.Broadcast", "Entry.SharesBody") // package spool has that one
+		"Message.arrived", "Entry.Source", "Entry.Broadcast", "Entry.SharesBody") // package spool has that one
 	formattest.Check(t, func(f *formattest.File) {
 		f.Bytes("version", New())
 		f.Constants("flags of a message", "FlagRetain")
@@ -32,6 +32,8 @@ func TestFormat(t *testing.T) {
 		entry("entry, queued", session.Entry{State: session.Queued, Retain: true})
 		entry("entry, sent", session.Entry{State: session.Sent, PossiblyDelivered: true})
 		entry("entry, done", session.Entry{State: session.Done, Redelivered: true})
+		entry("entry, from Send", session.Entry{PacketID: 65535, Source: session.FromSend})
+		entry("entry, from a stream", session.Entry{Source: session.FromStream})
 		few := &session.Message{
 			Payload: []byte("p"), QoS: 1,
 			Properties: &packets.Properties{ContentType: packets.Some("type")},

@@ -18,7 +18,8 @@ import (
 func TestEntriesAreReadAsTheyWereWritten(t *testing.T) {
 	full := session.Entry{
 		Seq: 7, PacketID: 9, QoS: 2, State: session.Released, Retain: true, PossiblyDelivered: true,
-		Redelivered: true, Fresh: true, Share: "$share/g/a", SubIDs: []uint32{1, 268_435_455},
+		Redelivered: true, Fresh: true, Source: session.FromSend,
+		Share: "$share/g/a", SubIDs: []uint32{1, 268_435_455},
 		Msg: &session.Message{
 			ID: session.ID{Origin: 3, Number: 4}, TopicName: "a/b", Payload: []byte("payload"),
 			Publisher: "client", Expires: 12345, QoS: 2, Retain: true,

@@ -15,6 +15,16 @@ const (
 	Done                  // the delivery has ended
 )
 
+// Source says why an Entry is in its queue.
+type Source byte
+
+// The sources, which are stored. Up to format level 8, all entries are FromSubscription.
+const (
+	FromSubscription Source = iota // or from a shared group, if the entry has a Share
+	FromSend                       // the program has sent it to this client alone
+	FromStream                     // the client reads a stream
+)
+
 // Entry is a message in the queue of a client.
 type Entry struct {
 	Msg *Message
@@ -29,6 +39,7 @@ type Entry struct {
 	QoS               packets.QoS
 	Retain            bool // the RETAIN flag to send
 	State             State
+	Source            Source
 	PossiblyDelivered bool // it is Queued, but a failed node may already have sent it
 	// Redelivered is set if another member of the shared group may have the message too: it comes
 	// from such a member, or the session has come from another node.
