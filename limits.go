@@ -464,8 +464,8 @@ type ConnectionLimits struct {
 	// sockets and of Broker.Dial, are not limited.
 	Address ConnectionLimit
 	// Principal limits the connections of each Principal, by its Name. Clients whose Principal
-	// has no Name are not limited. A client that reconnects while its old connection is still
-	// open does not exceed the limit because of that connection.
+	// has no Name are not limited. Open counts ClientIDs, so a client that reconnects while its
+	// old connection is still open needs no further place.
 	Principal ConnectionLimit
 }
 

@@ -80,7 +80,8 @@ type Metrics struct {
 
 	// Refused counts requests that were refused because of a limit. Its keys are sessions,
 	// subscriptions, queued_bytes, retained_messages and retained_bytes (see TotalLimits),
-	// memory (WithMemoryLimit), topic and user_properties (Limits).
+	// memory (WithMemoryLimit), topic and user_properties (Limits), and user_connections
+	// (ClientLimits).
 	Refused map[string]uint64
 
 	Latency Latencies

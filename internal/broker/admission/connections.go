@@ -39,8 +39,9 @@ type ConnectionLimiter struct {
 	broker     counter
 	listeners  map[string]*counter
 	addresses  keyedCounters[netip.Prefix]
-	principals keyedCounters[string]
-	rejecting  int // connections over a limit that wait for their CONNACK
+	principals keyedCounters[string] // they count clients, and not connections
+	clients    map[UserClient]int    // the connections of each; several during a takeover
+	rejecting  int                   // connections over a limit that wait for their CONNACK
 }
 
 // maxRejecting is how many connections over a limit get a CONNACK at the same time. Further ones
@@ -49,7 +50,7 @@ const maxRejecting = 256
 
 // NewConnectionLimiter returns a limiter without connections.
 func NewConnectionLimiter(cfg *ConnectionLimits) *ConnectionLimiter {
-	l := &ConnectionLimiter{cfg: *cfg, listeners: make(map[string]*counter)}
+	l := &ConnectionLimiter{cfg: *cfg, listeners: make(map[string]*counter), clients: make(map[UserClient]int)}
 	l.broker.limit = &l.cfg.Broker
 	l.addresses.limit = &l.cfg.Address
 	l.principals.limit = &l.cfg.Principal
@@ -78,9 +79,9 @@ type Ticket struct {
 }
 
 type ticketExtras struct {
-	refused   *errs.Error // the limit that the connection exceeds; its CONNECT gets this error
-	address   netip.Prefix
-	principal string
+	refused *errs.Error // the limit that the connection exceeds; its CONNECT gets this error
+	address netip.Prefix
+	client  UserClient // its User is the name of the Principal
 }
 
 func (x *Ticket) ensureExtras() *ticketExtras {
@@ -280,32 +281,49 @@ func (l *ConnectionLimiter) Leave(c *Ticket) {
 	if extras.address.IsValid() {
 		l.addresses.done(extras.address)
 	}
-	if extras.principal != "" {
-		l.principals.done(extras.principal)
+	l.forget(extras.client)
+}
+
+// forget counts the end of a client's connection. The caller holds l.mu.
+func (l *ConnectionLimiter) forget(c UserClient) {
+	if c.User == "" {
+		return
+	}
+	l.clients[c]--
+	if l.clients[c] == 0 {
+		delete(l.clients, c)
+		l.principals.done(c.User)
 	}
 }
 
-// Identify counts the connection for the Principal with the given name. After a
-// re-authentication it counts for that one instead of the earlier one. own is the number of
-// open connections of the same Principal that this connection is about to replace.
-func (l *ConnectionLimiter) Identify(c *Ticket, name string, own int, now time.Time) error {
+// Identify counts the connection for the Principal whose name is client.User. After a
+// re-authentication it counts for that one instead of the earlier one. A client that is connected
+// already needs no further place, because it replaces its connection.
+func (l *ConnectionLimiter) Identify(c *Ticket, client UserClient, now time.Time) error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	before := c.readExtras().principal
-	if l.cfg.Principal.isZero() || name == before {
+	before := c.readExtras().client
+	if l.cfg.Principal.isZero() || client.User == before.User {
 		return nil
 	}
-	if name != "" {
-		p := l.principals.get(name, now)
-		if code := p.exceeded(p.open-own, packets.QuotaExceeded, now); code.IsError() {
+	if client.User != "" {
+		p := l.principals.get(client.User, now)
+		returns := l.clients[client] > 0
+		open := p.open
+		if returns {
+			open = 0 // only the rate applies
+		}
+		if code := p.exceeded(open, packets.QuotaExceeded, now); code.IsError() {
 			return &errs.Error{ReasonCode: code, Reason: refusalText(code, "your user")}
 		}
 		p.add()
+		if returns {
+			p.open--
+		}
+		l.clients[client]++
 	}
-	if before != "" {
-		l.principals.done(before)
-	}
-	c.ensureExtras().principal = name
+	l.forget(before)
+	c.ensureExtras().client = client
 	return nil
 }
 

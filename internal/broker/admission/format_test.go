@@ -30,12 +30,25 @@ func TestFormat(t *testing.T) {
 		check("ban of addresses", Ban{Address: address})
 		f.Kinds("kinds of bans", "banForClient", kinds)
 		var users UserLimiter
-		users.add(UserClient{"user", "other"})
+		users.Peers = latestPeers{}
+		users.add(UserClient{"user", "other"}, userPlace{admitted: 1})
 		f.Text("name of the request for a user", UserCountRequest)
 		request := f.Bytes("request for a user", UserClient{"user", "client"}.request())
 		count, err := users.ServeCount(t.Context(), "", request)
 		require.NoError(t, err)
 		f.Bytes("count of a user", count)
+		count, err = users.ServeCount(t.Context(), "", UserClient{"user", "other"}.request())
+		require.NoError(t, err)
+		f.Bytes("count for a client that is connected", count)
+		f.Text("name of the request for the clients of a user", UserClientsRequest)
+		list, err := users.ServeClients(t.Context(), "", request)
+		require.NoError(t, err)
+		f.Bytes("clients of a user", list)
 		f.Bytes("command", BanCommand(all, true, time.Unix(0, 1<<61)))
 	})
 }
+
+// latestPeers is a cluster with the latest format level.
+type latestPeers struct{ Peers }
+
+func (latestPeers) HasLevel(int) bool { return true }

@@ -16,14 +16,22 @@ import (
 // client before it asks. Of two nodes that ask at the same moment, at least one therefore sees the
 // other's client. If both do, they step back for a random time, and try again.
 //
-// ClientIDs are counted, and not connections, because a client that returns replaces its earlier
-// connection. The clients of a node that does not answer are not counted, so that they can move.
+// ClientIDs are counted, and not connections. A client that is connected to any node keeps its
+// place. While it moves, two nodes count it. So if the sum of the counts leaves no room for another
+// client, the node asks for the ClientIDs, and counts each once.
+//
+// The clients of a node that does not answer are not counted, so that they can move.
 
 const (
 	// UsersLevel is the format level that has introduced the limits of users.
 	UsersLevel = 8
+	// ClientsLevel is the format level from which on the nodes tell each other the ClientIDs.
+	ClientsLevel = 9
+
 	// UserCountRequest is the name of the request for the count of a node.
 	UserCountRequest = "user-count"
+	// UserClientsRequest is the name of the request for its ClientIDs.
+	UserClientsRequest = "user-clients"
 
 	// userCountTimeout limits the wait for a node that has failed and is still a member.
 	userCountTimeout = time.Second
@@ -46,96 +54,169 @@ type UserClient struct{ User, ClientID string }
 type UserLimiter struct {
 	Peers Peers // set before the first client connects
 
+	refused atomic.Uint64
+
 	mu    sync.Mutex
-	open  map[UserClient]int // the connections of each client; more than one in a takeover
-	users map[string]int     // the clients of each user
+	users map[string]map[ClientHash]userPlace
 }
+
+// userPlace has the connections of one client. There are several during a takeover.
+type userPlace struct{ waiting, admitted int32 }
+
+// Refused returns how often Enter has returned false.
+func (l *UserLimiter) Refused() uint64 { return l.refused.Load() }
 
 // Enter counts a connection, or returns false if the user has most other clients already. After a
 // success, the caller calls Leave when the connection has ended.
 func (l *UserLimiter) Enter(ctx context.Context, c UserClient, most int) bool {
 	for range maxUserTries {
-		l.add(c)
-		if l.countOthers(ctx, c) < most {
+		l.add(c, userPlace{waiting: 1})
+		if l.hasRoom(ctx, c, most) {
+			l.add(c, userPlace{waiting: -1, admitted: 1})
 			return true
 		}
-		l.Leave(c)
+		l.add(c, userPlace{waiting: -1})
 		// The pause also lets a connection end that its client has just closed. The next count is
 		// made without the new client, which could otherwise hide a free place from other clients.
-		if !syncx.Sleep(ctx, userPause/2+rand.N(userPause/2)) || l.countOthers(ctx, c) >= most {
+		if !syncx.Sleep(ctx, userPause/2+rand.N(userPause/2)) || !l.hasRoom(ctx, c, most) {
 			break
 		}
 	}
+	l.refused.Add(1)
 	return false
 }
 
-func (l *UserLimiter) add(c UserClient) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	if l.open == nil {
-		l.open = make(map[UserClient]int)
-		l.users = make(map[string]int)
-	}
-	l.open[c]++
-	if l.open[c] == 1 {
-		l.users[c.User]++
-	}
-}
-
 // Leave undoes Enter.
-func (l *UserLimiter) Leave(c UserClient) {
+func (l *UserLimiter) Leave(c UserClient) { l.add(c, userPlace{admitted: -1}) }
+
+// add adds to the numbers of a client's connections.
+func (l *UserLimiter) add(c UserClient, more userPlace) {
+	id := HashOf(c.ClientID)
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.open[c]--
-	if l.open[c] > 0 {
-		return
+	if l.users == nil {
+		l.users = make(map[string]map[ClientHash]userPlace)
 	}
-	delete(l.open, c)
-	l.users[c.User]--
-	if l.users[c.User] == 0 {
+	clients := l.users[c.User]
+	if clients == nil {
+		clients = make(map[ClientHash]userPlace)
+		l.users[c.User] = clients
+	}
+	clients[id] = userPlace{clients[id].waiting + more.waiting, clients[id].admitted + more.admitted}
+	if clients[id] == (userPlace{}) {
+		delete(clients, id)
+	}
+	if len(clients) == 0 {
 		delete(l.users, c.User)
 	}
 }
 
-// countOthersHere returns the number of the user's clients on this node, without c.
-func (l *UserLimiter) countOthersHere(c UserClient) int {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	return l.users[c.User] - min(l.open[c], 1)
+// hasRoom reports whether c is connected already, or the user has fewer than most other clients.
+func (l *UserLimiter) hasRoom(ctx context.Context, c UserClient, most int) bool {
+	others, connected := l.countHere(c)
+	if connected || l.Peers == nil || !l.Peers.HasLevel(UsersLevel) {
+		return connected || others < most
+	}
+	answered, answers := l.askAll(ctx, l.Peers.OtherMembers(), UserCountRequest, c)
+	for _, answer := range answers {
+		r := codec.NewReader(answer)
+		others += int(r.Uint())
+		if r.More() && r.Bool() {
+			return true
+		}
+	}
+	if others < most || !l.Peers.HasLevel(ClientsLevel) {
+		return others < most
+	}
+	all := make(ClientSet)
+	all.Include(l.listHere(c.User))
+	_, lists := l.askAll(ctx, answered, UserClientsRequest, c)
+	for _, list := range lists {
+		all.Include(list)
+	}
+	delete(all, HashOf(c.ClientID))
+	return len(all) < most
 }
 
-// countOthers returns the number of the user's clients on all nodes, without c.
-func (l *UserLimiter) countOthers(ctx context.Context, c UserClient) int {
-	here := l.countOthersHere(c)
-	if l.Peers == nil || !l.Peers.HasLevel(UsersLevel) {
-		return here
+// countHere returns the number of the user's other clients on this node, and whether c has a
+// connection that was admitted.
+func (l *UserLimiter) countHere(c UserClient) (others int, connected bool) {
+	id := HashOf(c.ClientID)
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	others = len(l.users[c.User])
+	place, has := l.users[c.User][id]
+	if has {
+		others--
 	}
+	return others, place.admitted > 0
+}
+
+// listHere returns the user's clients on this node, for ClientSet.Include.
+func (l *UserLimiter) listHere(user string) (list []byte) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	for id := range l.users[user] {
+		list = id.AppendTo(list)
+	}
+	return list
+}
+
+// askAll sends a request about c to some nodes at once. It returns those that have answered, and
+// their answers.
+func (l *UserLimiter) askAll(ctx context.Context, nodes []string, name string, c UserClient,
+) (answered []string, answers [][]byte) {
 	ctx, cancel := context.WithTimeout(ctx, userCountTimeout)
 	defer cancel()
 	request := c.request()
-	var elsewhere atomic.Int64
+	var mu sync.Mutex
 	var asking sync.WaitGroup
-	for _, node := range l.Peers.OtherMembers() {
+	for _, node := range nodes {
 		asking.Go(func() {
-			if answer, err := l.Peers.Ask(ctx, node, UserCountRequest, request); err == nil {
-				elsewhere.Add(int64(codec.NewReader(answer).Uint()))
+			answer, err := l.Peers.Ask(ctx, node, name, request)
+			if err != nil {
+				return
 			}
+			mu.Lock()
+			defer mu.Unlock()
+			answered = append(answered, node)
+			answers = append(answers, answer)
 		})
 	}
 	asking.Wait()
-	return here + int(elsewhere.Load())
+	return answered, answers
 }
 
 func (c UserClient) request() []byte {
 	return codec.AppendString(codec.AppendString(nil, c.User), c.ClientID)
 }
 
-// ServeCount answers UserCountRequest.
-func (l *UserLimiter) ServeCount(_ context.Context, _ string, request []byte) ([]byte, error) {
+func readUserClient(request []byte) (UserClient, error) {
 	r := codec.NewReader(request)
 	c := UserClient{User: r.String(), ClientID: r.String()}
-	if r.Err() != nil {
-		return nil, r.Err()
+	return c, r.Err()
+}
+
+// ServeCount answers UserCountRequest with the results of countHere. The second one is sent from
+// ClientsLevel on, and only if it is true.
+func (l *UserLimiter) ServeCount(_ context.Context, _ string, request []byte) ([]byte, error) {
+	c, err := readUserClient(request)
+	if err != nil {
+		return nil, err
 	}
-	return codec.AppendUint(nil, uint64(l.countOthersHere(c))), nil
+	others, connected := l.countHere(c)
+	answer := codec.AppendUint(nil, uint64(others))
+	if connected && l.Peers.HasLevel(ClientsLevel) {
+		answer = codec.AppendBool(answer, true)
+	}
+	return answer, nil
+}
+
+// ServeClients answers UserClientsRequest.
+func (l *UserLimiter) ServeClients(_ context.Context, _ string, request []byte) ([]byte, error) {
+	c, err := readUserClient(request)
+	if err != nil {
+		return nil, err
+	}
+	return l.listHere(c.User), nil
 }

@@ -154,6 +154,7 @@ func (b *Broker) JoinCluster(m *membership.Member, node Node, restores routes.Fa
 	b.tenants.JoinCluster(m)
 	b.userLimits.Peers = m
 	m.Handle(admission.UserCountRequest, b.userLimits.ServeCount)
+	m.Handle(admission.UserClientsRequest, b.userLimits.ServeClients)
 	cl.pageSharedStore()
 	return cl
 }

@@ -350,7 +350,7 @@ func (c *Conn) checkSubscriptionLimits(p *packets.Subscription, user []packets.U
 func (b *Broker) refusedByLimits() map[string]uint64 {
 	m := map[string]uint64{
 		"memory": b.counters.NoMemory.Load(), "topic": b.counters.TooLong.Load(),
-		"user_properties": b.counters.TooManyProperties.Load(),
+		"user_properties": b.counters.TooManyProperties.Load(), "user_connections": b.userLimits.Refused(),
 	}
 	for k := range quota.Kind(quota.Kinds) {
 		m[k.String()] = b.totals.Whole.Refused(k)

@@ -52,22 +52,11 @@ func (c *Conn) uncountConnection() {
 // limitPrincipal counts the connection for its Principal, and fails if the Principal has too
 // many. The same name in two tenants is that of two users.
 func (c *Conn) limitPrincipal(p *Principal) error {
-	own := 0
-	if s := c.b.sessions.Live(c.clientID); s != nil {
-		s.mu.Lock()
-		old := s.conn
-		s.mu.Unlock()
-		if old != nil && old != c {
-			if who := old.who.Load(); who != nil && who.principal.Name == p.Name {
-				own = 1
-			}
-		}
+	client := admission.UserClient{ClientID: c.clientID}
+	if p.Name != "" {
+		client.User = tenancy.Prefix(p.Tenant) + p.Name
 	}
-	name := p.Name
-	if name != "" {
-		name = tenancy.Prefix(p.Tenant) + name
-	}
-	return c.b.connLimits.Identify(c.ticket, name, own, time.Now())
+	return c.b.connLimits.Identify(c.ticket, client, time.Now())
 }
 
 // admitForUser fails if the Principal has a limit of connections, and no room for this one.

@@ -9,6 +9,7 @@ import (
 	"github.com/shoalmq/shoal/internal/base/codec"
 	"github.com/shoalmq/shoal/internal/base/errs"
 	"github.com/shoalmq/shoal/internal/base/syncx"
+	"github.com/shoalmq/shoal/internal/broker/admission"
 	"github.com/shoalmq/shoal/internal/broker/quota"
 	"github.com/shoalmq/shoal/packets"
 )
@@ -35,7 +36,10 @@ type Admission struct {
 	l        *Limiter
 	t        *tenant
 	clientID string
+	hash     admission.ClientHash // of clientID
 	conn     Conn
+	// seesMoves says that a count for this client has found others that move; see moves.go.
+	seesMoves bool
 
 	// Limiter.mu guards the following fields.
 
@@ -56,7 +60,10 @@ func (l *Limiter) Admit(ctx context.Context, tenant, clientID string, conn Conn,
 		return nil, nil
 	}
 	l.countNodes()
-	p := &Admission{l: l, clientID: clientID, conn: conn, mostSubscriptions: unlimited}
+	p := &Admission{
+		l: l, clientID: clientID, hash: admission.HashOf(clientID), conn: conn,
+		mostSubscriptions: unlimited,
+	}
 	err := l.admit(ctx, tenant, p)
 	if err == nil {
 		return p, nil
@@ -90,6 +97,7 @@ func (l *Limiter) admit(ctx context.Context, name string, p *Admission) *errs.Er
 	wasFull := false
 	for n := 1; ; n++ {
 		began := time.Now()
+		sawMoves := p.seesMoves
 		reserved, err := l.tryAdmit(ctx, name, p, when)
 		when = reserveNever
 		pause := secondLook
@@ -102,7 +110,7 @@ func (l *Limiter) admit(ctx context.Context, name string, p *Admission) *errs.Er
 			return err
 		case reserved:
 			pause = l.backoff(time.Since(began))
-		case wasFull:
+		case wasFull && sawMoves == p.seesMoves:
 			return err
 		}
 		wasFull = !reserved
@@ -129,14 +137,14 @@ func (l *Limiter) tryAdmit(ctx context.Context, name string, p *Admission, when 
 	reserved = mustAsk && (when == reserveAlways ||
 		when == reserveIfLikely && l.isLikely(t, wanted, &known, now))
 	if reserved {
-		t.reservations.add(wanted, 1)
+		t.reservations.add(p, wanted, 1)
 	}
 	heldUntil := t.heldUntil
 	l.mu.Unlock()
 
 	var others peerCounts
 	if mustAsk {
-		others = l.askOthers(ctx, name, p.clientID)
+		others = l.askOthers(ctx, name, p.clientID, p.seesMoves)
 	}
 	others.hasSession = others.hasSession || hasSession
 	// A client whose node does not answer gets its place on that node back.
@@ -145,7 +153,7 @@ func (l *Limiter) tryAdmit(ctx context.Context, name string, p *Admission, when 
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if reserved {
-		t.reservations.add(wanted, -1)
+		t.reservations.add(p, wanted, -1)
 	}
 	now = time.Now()
 	t = l.open(name, now)
@@ -158,7 +166,13 @@ func (l *Limiter) tryAdmit(ctx context.Context, name string, p *Admission, when 
 	}
 	t.observe(l.limitsOf(t), now)
 	needed := t.demandOf(p.clientID, &others)
+	if others.clients != nil {
+		t.countEachOnce(&others, p)
+	}
 	if err := l.checkRoom(t, needed, &others, now); err != nil {
+		if err == errConnections && (others.hasLeaving || t.hasLeaving(now)) {
+			p.seesMoves = true
+		}
 		return reserved, err
 	}
 	if !reserved && len(nodes) > 0 && t.isLimited(needed) {
@@ -275,6 +289,7 @@ func (p *Admission) Leave() {
 		func(other *Admission) bool { return other == p })
 	if len(rest) == 0 {
 		delete(t.clients, p.clientID)
+		delete(t.leaving, p.clientID)
 	} else {
 		t.clients[p.clientID] = rest
 	}
@@ -299,7 +314,7 @@ func (p *Admission) countSubscriptions(ctx context.Context, n int) bool {
 	l.mu.Unlock()
 	var others peerCounts
 	if limited {
-		others = l.askOthers(ctx, t.name, "")
+		others = l.askOthers(ctx, t.name, "", false)
 	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -352,6 +367,10 @@ type peerCounts struct {
 	newcomers                       int64
 	connected, hasSession, hasEnded bool
 	silent                          []string // the nodes that have not answered
+
+	// These are sent from admission.ClientsLevel on; see moves.go.
+	hasLeaving bool
+	clients    admission.ClientSet // nil unless they were asked for
 }
 
 func (c *peerCounts) append(b []byte) []byte {
@@ -375,11 +394,18 @@ func (c *peerCounts) include(answer []byte) error {
 	c.connected = c.connected || connected
 	c.hasSession = c.hasSession || hasSession
 	c.hasEnded = c.hasEnded || hasEnded
+	if r.More() && r.Bool() {
+		c.hasLeaving = true
+	}
+	if c.clients != nil {
+		c.clients.Include(r.Rest())
+	}
 	return nil
 }
 
 // askOthers asks the other nodes for their counts of a tenant. clientID may be empty.
-func (l *Limiter) askOthers(ctx context.Context, tenant, clientID string) (c peerCounts) {
+func (l *Limiter) askOthers(ctx context.Context, tenant, clientID string, withClients bool,
+) (c peerCounts) {
 	if l.cluster == nil {
 		return c
 	}
@@ -390,7 +416,12 @@ func (l *Limiter) askOthers(ctx context.Context, tenant, clientID string) (c pee
 	ctx, cancel := context.WithTimeout(ctx, countTimeout)
 	defer cancel()
 	request := codec.AppendString(codec.AppendString(nil, tenant), clientID)
-	for _, a := range l.askAll(ctx, others, countRequest, request) {
+	name := countRequest
+	if withClients && l.canListClients() {
+		name = clientsRequest
+		c.clients = make(admission.ClientSet)
+	}
+	for _, a := range l.askAll(ctx, others, name, request) {
 		if a.Err != nil || c.include(a.Data) != nil {
 			c.silent = append(c.silent, a.Node)
 		}
@@ -399,6 +430,14 @@ func (l *Limiter) askOthers(ctx context.Context, tenant, clientID string) (c pee
 }
 
 func (l *Limiter) serveCount(_ context.Context, _ string, request []byte) ([]byte, error) {
+	return l.answerCount(request, false)
+}
+
+func (l *Limiter) serveClients(_ context.Context, _ string, request []byte) ([]byte, error) {
+	return l.answerCount(request, true)
+}
+
+func (l *Limiter) answerCount(request []byte, withClients bool) ([]byte, error) {
 	r := codec.NewReader(request)
 	name, clientID := r.String(), r.String()
 	if r.Err() != nil {
@@ -406,6 +445,7 @@ func (l *Limiter) serveCount(_ context.Context, _ string, request []byte) ([]byt
 	}
 	c := peerCounts{hasSession: clientID != "" && l.engine.HasSession(clientID)}
 	others := l.otherNodes()
+	tellsMoves := withClients || l.canListClients()
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	now := time.Now()
@@ -419,7 +459,17 @@ func (l *Limiter) serveCount(_ context.Context, _ string, request []byte) ([]byt
 	}
 	c.connected = t.clients[clientID] != nil
 	c.hasEnded = t.hasEnded(clientID)
-	return c.append(nil), nil
+	if c.connected {
+		t.noteLeaving(clientID, now)
+	}
+	answer := c.append(nil)
+	if tellsMoves {
+		answer = codec.AppendBool(answer, t.hasLeaving(now))
+	}
+	if withClients {
+		answer = append(answer, t.listClients()...)
+	}
+	return answer, nil
 }
 
 // Answer is that of one node.

@@ -6,6 +6,8 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/shoalmq/shoal/internal/base/codec"
+	"github.com/shoalmq/shoal/internal/broker/admission"
 	"github.com/shoalmq/shoal/internal/broker/quota"
 	"github.com/shoalmq/shoal/internal/testkit/formattest"
 )
@@ -26,5 +28,16 @@ func TestFormat(t *testing.T) {
 		var read peerCounts
 		require.NoError(t, read.include(f.Bytes("census", c.append(nil))))
 		require.Equal(t, c, read)
+
+		acme := l.open("acme", time.Now())
+		acme.enter(&Admission{clientID: "c", hash: admission.HashOf("c")}, demand{}, time.Now())
+		acme.noteLeaving("c", time.Now())
+		f.Text("name for clients", clientsRequest)
+		answer, err := l.serveClients(t.Context(), "", codec.AppendString(codec.AppendString(nil, "acme"), ""))
+		require.NoError(t, err)
+		read = peerCounts{clients: make(admission.ClientSet)}
+		require.NoError(t, read.include(f.Bytes("census with clients", answer)))
+		require.True(t, read.hasLeaving)
+		require.Equal(t, admission.ClientSet{admission.HashOf("c"): {}}, read.clients)
 	})
 }

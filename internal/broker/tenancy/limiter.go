@@ -122,6 +122,7 @@ func New(engine Engine, accounts *quota.Accounts) *Limiter {
 func (l *Limiter) JoinCluster(m *membership.Member) {
 	l.cluster = m
 	m.Handle(countRequest, l.serveCount)
+	m.Handle(clientsRequest, l.serveClients)
 	m.Handle(reportRequest, l.serveReport)
 	m.Handle(queuesRequest, l.serveQueues)
 	m.Handle(reclaimRequest, l.serveReclaim)

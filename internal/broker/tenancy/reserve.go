@@ -18,15 +18,21 @@ import (
 
 // reservations counts the places that are reserved on this node.
 type reservations struct {
-	places    counts
-	newcomers int64 // the clients that are not returning
+	places     counts
+	newcomers  int64                   // the clients that are not returning
+	connecting map[*Admission]struct{} // those that reserve a connection
 }
 
-// add adds a demand n times.
-func (r *reservations) add(d demand, n int64) {
-	if d.connection {
-		r.places[connections] += n
+// add adds the demand of a client if n is 1, and removes it if n is -1.
+func (r *reservations) add(p *Admission, d demand, n int64) {
+	if r.connecting == nil {
+		r.connecting = make(map[*Admission]struct{})
 	}
+	delete(r.connecting, p)
+	if d.connection && n > 0 {
+		r.connecting[p] = struct{}{}
+	}
+	r.places[connections] = int64(len(r.connecting))
 	if d.session {
 		r.places[sessions] += n
 	}

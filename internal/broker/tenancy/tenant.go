@@ -66,6 +66,7 @@ type tenant struct {
 	usedAt  time.Time
 
 	clients  map[string][]*Admission // by ClientID; there are several during a takeover
+	leaving  map[string]time.Time    // since when these clients connect to another node
 	reserved int64                   // sessions that are admitted, and not in the account yet
 	traffic  Traffic                 // of connections that have ended, since the last TakeTraffic
 
