@@ -383,6 +383,7 @@ func (b *Broker) describeWiring() inspect.Wiring {
 			w.Warnings = append(w.Warnings, name+" has its messages only in memory: "+remedy)
 		}
 	}
+	w.Warnings = append(w.Warnings, b.protectionWarnings(false)...)
 	describeConsumers(b, &w)
 	describeExtensions(b, &w)
 	w.Problems = append(w.Problems, b.gateProblems()...)

@@ -31,7 +31,8 @@ type BackupOptions struct {
 	// Level is the highest format level that Backup may write, for an earlier version that is to
 	// read the backup. Below 5, messages lose their time of arrival; below 4, it is the same as
 	// Plain. Streams and the limits of users stay in the backup at each level, although versions
-	// below level 8 cannot use them. Default: that of this version.
+	// below level 8 cannot use them. So do rules that name a shared group, which need level 9.
+	// Default: that of this version.
 	Level int
 
 	// Tables makes Restore take only the tables with these names, such as "shoal.users" for the

@@ -11,7 +11,8 @@ import (
 // All returns an Authenticator that accepts a client only if all members accept it. It calls
 // them in order and stops at the first refusal. The client gets the name of the first Principal
 // that a member returned. All members that are an Authorizer decide what the client may do;
-// they are called in order as well, until one refuses.
+// they are called in order as well, until one refuses. To join a shared group, a client needs a
+// rule that names the group only in the members whose rules name it.
 //
 // A client with an Authentication Method must be accepted by the Authenticate method of all
 // members but one. The first member that supports the method then performs the enhanced

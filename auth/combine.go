@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"github.com/shoalmq/shoal"
+	"github.com/shoalmq/shoal/internal/broker/sharerules"
 	"github.com/shoalmq/shoal/packets"
 )
 
@@ -121,6 +122,26 @@ func (m *members) authorize(ctx context.Context, r *shoal.AccessRequest, i int) 
 	own := *r
 	own.Principal = m.part(r.Principal, i)
 	return z.Authorize(ctx, &own)
+}
+
+// StateOf implements sharerules.Rules.
+func (m *members) StateOf(ctx context.Context, g sharerules.Group) (state sharerules.State) {
+	for _, member := range *m {
+		z, _ := member.(shoal.Authorizer)
+		if p, ok := member.(permissions); ok {
+			z = p.Authorizer
+		}
+		state = max(state, sharerules.StateIn(ctx, z, g))
+	}
+	return state
+}
+
+// groupOf returns the shared group that a request wants to join.
+func groupOf(r *shoal.AccessRequest) sharerules.Group {
+	if r.Principal == nil {
+		return sharerules.Group{ShareName: r.Group}
+	}
+	return sharerules.Group{Tenant: r.Principal.Tenant, ShareName: r.Group}
 }
 
 // Review implements shoal.Reviewer. The client may stay if all members that have accepted it agree.

@@ -5,6 +5,7 @@ import (
 	"errors"
 
 	"github.com/shoalmq/shoal"
+	"github.com/shoalmq/shoal/internal/broker/sharerules"
 	"github.com/shoalmq/shoal/packets"
 )
 
@@ -17,6 +18,9 @@ import (
 // otherwise the client may do everything. For the will of a client whose node was lost, that
 // member is unknown, and it is enough if one member allows the message. A client with an
 // Authentication Method is authenticated only by the first member that supports the method.
+//
+// A shared group that the rules of one member name is closed for the clients of all members. Only
+// a rule of its own member can let a client join; see package auth/acl.
 //
 // A user counts as deleted only if all members are a [shoal.UserChecker] and say so, since any of
 // them may have accepted that user.
@@ -62,7 +66,9 @@ func (f *first) Authorize(ctx context.Context, r *shoal.AccessRequest) error {
 		if known := found != nil; known && found[i] == nil {
 			continue
 		}
-		refused = f.authorize(ctx, r, i)
+		refused = sharerules.Guard(ctx, f, groupOf(r), func(ctx context.Context) error {
+			return f.authorize(ctx, r, i)
+		})
 		if refused == nil {
 			return nil
 		}

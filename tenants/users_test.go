@@ -11,6 +11,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/shoalmq/shoal"
+	"github.com/shoalmq/shoal/auth/acl"
 	"github.com/shoalmq/shoal/auth/builtin"
 	"github.com/shoalmq/shoal/cluster/clustertest"
 	"github.com/shoalmq/shoal/internal/testkit/mqtttest"
@@ -61,10 +62,45 @@ func TestLimitsOfUsersWaitForTheirFormatLevel(t *testing.T) {
 	})
 }
 
+var joinWorkers = []acl.Rule{{Effect: acl.Allow, Actions: acl.Subscribe, Filter: workers}}
+
+func TestRulesThatNameAGroupWaitForTheirFormatLevel(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		_, u := withUsers(t, clustertest.WithLevels(func(i int) (int, int) { return 1, min(8+i, 9) }))
+		_, err := u.SetPolicy(t.Context(), builtin.Policy{AnonymousRules: joinWorkers})
+		require.ErrorContains(t, err, "level 9")
+	})
+}
+
+func TestRuleOfANewUserClosesAGroupOnAllNodes(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c, u := withUsers(t)
+		_, password, err := u.Create(t.Context(),
+			builtin.User{Name: "ann", Rules: []acl.Rule{{Effect: acl.Allow, Filter: "#"}}}, "")
+		require.NoError(t, err)
+		w := &world{t: t, cluster: c}
+		var devices []*mqtttest.Client
+		for node := range 3 {
+			devices = append(devices, w.connect(node, password, fmt.Sprint("device", node)))
+			devices[node].Subscribe(1, workers)
+		}
+		_, _, err = u.Create(t.Context(), builtin.User{Name: "backend", Rules: joinWorkers}, "")
+		require.NoError(t, err)
+		publishSome(t, devices[0], "flood", "a", 6)
+		for _, device := range devices {
+			require.Zero(t, device.Count(time.Second))
+			require.False(t, device.MaySubscribe(workers))
+		}
+		require.NoError(t, u.Delete(t.Context(), "backend", shoal.AnyVersion))
+		require.True(t, devices[2].MaySubscribe(workers))
+	})
+}
+
 func TestRestoredUsersWaitForTheirFormatLevel(t *testing.T) {
 	for level, user := range map[int]builtin.User{
 		5: {Name: "ann", Tenant: "acme"},
 		8: {Name: "ann", Limits: builtin.Limits{Connections: 1}},
+		9: {Name: "ann", Rules: joinWorkers},
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			from, users := withUsers(t)

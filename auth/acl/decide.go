@@ -30,7 +30,10 @@ func (d Decision) String() string {
 }
 
 // Access is a [List] for one client. It may be used concurrently. A nil Access has no rules.
-type Access struct{ rules []filled }
+type Access struct {
+	rules  []filled
+	groups []string // the ShareNames that the List names
+}
 
 // filled is a rule for one client. If filter is empty, the rule applies to all topics.
 type filled struct {
@@ -46,6 +49,12 @@ func (l *List) For(c Client) *Access {
 	}
 	a := &Access{rules: make([]filled, 0, len(l.rules))}
 	for _, r := range l.rules {
+		if r.group != "" {
+			a.groups = append(a.groups, r.group)
+		}
+		if r.onlyNames {
+			continue
+		}
 		f := filled{compiled: r, unknown: true}
 		if r.template.texts != nil {
 			filter, ok := r.template.fill(c)
@@ -83,46 +92,97 @@ func byLength(a, b filled) int {
 // Decide decides whether the client may do what r describes. It uses the client that was given
 // to [List.For], and ignores the ClientID and the Principal of r.
 func (a *Access) Decide(r *shoal.AccessRequest) Decision {
-	if a == nil {
-		return NoMatch
-	}
-	topic := r.Topic
-	if r.Action == shoal.ActionSubscribe {
-		shared, ok, err := topics.ParseShare(topic)
-		if err != nil {
-			return Denied
-		}
-		if ok {
-			topic = shared.Filter
-		}
-	}
-	for i := range a.rules {
-		if d := a.rules[i].decide(r, topic); d != NoMatch {
-			return d
-		}
-	}
-	return NoMatch
+	d, _ := a.decide(r)
+	return d
 }
 
-func (f *filled) decide(r *shoal.AccessRequest, topic string) Decision {
-	if !f.about(r) {
+// Joins decides whether the client may join the shared group of the subscription r, by the rules
+// that name this group. It returns NoMatch if there are none. Decide includes this decision. A
+// client that is Denied here must be refused, and not only restricted.
+func (a *Access) Joins(r *shoal.AccessRequest) Decision {
+	q, ok := requestOf(r)
+	if !ok {
+		return Denied
+	}
+	d, _ := a.joins(&q)
+	return d
+}
+
+// request is an AccessRequest whose ShareName is not a part of its topic.
+type request struct {
+	*shoal.AccessRequest
+	topic, group string
+}
+
+// requestOf returns false for a shared subscription that is invalid.
+func requestOf(r *shoal.AccessRequest) (q request, ok bool) {
+	q = request{AccessRequest: r, topic: r.Topic}
+	if r.Action != shoal.ActionSubscribe {
+		return q, true
+	}
+	q.group = r.Group
+	shared, isShared, err := topics.ParseShare(r.Topic)
+	if isShared && (r.Group == "" || r.Group == shared.Group) {
+		q.topic = shared.Filter
+		q.group = shared.Group
+	}
+	return q, err == nil
+}
+
+// decide also returns the rule that decides, or nil.
+func (a *Access) decide(r *shoal.AccessRequest) (Decision, *filled) {
+	if a == nil {
+		return NoMatch, nil
+	}
+	q, ok := requestOf(r)
+	if !ok {
+		return Denied, nil
+	}
+	if d, by := a.joins(&q); d == Denied {
+		return d, by
+	}
+	for i := range a.rules {
+		if d := a.rules[i].decide(&q); d != NoMatch {
+			return d, &a.rules[i]
+		}
+	}
+	return NoMatch, nil
+}
+
+// joins also returns the rule that decides, or nil.
+func (a *Access) joins(q *request) (Decision, *filled) {
+	if a == nil || !slices.Contains(a.groups, q.group) {
+		return NoMatch, nil
+	}
+	for i := range a.rules {
+		f := &a.rules[i]
+		if d := f.decide(q); d != NoMatch && f.group != "" {
+			return d, f
+		}
+	}
+	return Denied, nil
+}
+
+func (f *filled) decide(q *request) Decision {
+	if !f.about(q) {
 		return NoMatch
 	}
 	if f.effect == Allow {
-		if topics.Covers(f.filter, topic) {
+		if topics.Covers(f.filter, q.topic) {
 			return Allowed
 		}
 		return NoMatch
 	}
-	if f.filter == "" || topics.Overlap(f.filter, topic) {
+	if f.filter == "" || topics.Overlap(f.filter, q.topic) {
 		return Denied
 	}
 	return NoMatch
 }
 
-// about reports whether the rule applies to the action, the QoS and the RETAIN flag of the request.
-func (f *filled) about(r *shoal.AccessRequest) bool {
-	if int(r.QoS) >= len(f.qos) || !f.qos[r.QoS] {
+// about reports whether the rule applies to the action, the group, the QoS and the RETAIN flag of
+// the request.
+func (f *filled) about(r *request) bool {
+	if int(r.QoS) >= len(f.qos) || !f.qos[r.QoS] || f.group != "" && f.group != r.group {
 		return false
 	}
 	if r.Action == shoal.ActionSubscribe {
@@ -137,8 +197,12 @@ func (a *Access) Readable(r *shoal.AccessRequest) (rules []shoal.TopicRule) {
 	if a == nil {
 		return nil
 	}
+	q, _ := requestOf(r)
+	if d, _ := a.joins(&q); d == Denied {
+		rules = append(rules, shoal.TopicRule{Allow: false})
+	}
 	for i := range a.rules {
-		if f := &a.rules[i]; f.about(r) {
+		if f := &a.rules[i]; f.about(&q) {
 			rules = append(rules, shoal.TopicRule{Filter: f.filter, Allow: f.effect == Allow})
 		}
 	}
@@ -148,14 +212,13 @@ func (a *Access) Readable(r *shoal.AccessRequest) (rules []shoal.TopicRule) {
 // Denial describes the rule with which Decide denies r, such as "deny subscribe a/#". It returns ""
 // if there is none.
 func (a *Access) Denial(r *shoal.AccessRequest) string {
-	for i := 0; a != nil && i < len(a.rules); i++ {
-		switch f := &a.rules[i]; f.decide(r, r.Topic) {
-		case Denied:
-			return Rule{Actions: f.actions, Filter: cmp.Or(f.filter, "(all topics)")}.String()
-		case Allowed:
-			return ""
-		case NoMatch:
-		}
+	d, f := a.decide(r)
+	if d != Denied || f == nil {
+		return ""
 	}
-	return ""
+	filter := cmp.Or(f.filter, "(all topics)")
+	if f.group != "" {
+		filter = topics.Shared{Group: f.group, Filter: filter}.String()
+	}
+	return Rule{Actions: f.actions, Filter: filter}.String()
 }

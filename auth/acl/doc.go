@@ -16,6 +16,19 @@
 // Alternatively, an Authorizer can accept every subscription, and let the broker deliver only what
 // the rules allow: see [Access.Readable], and Config.FilterOnDelivery of package auth/source.
 //
+// # Shared groups
+//
+// A rule with the filter "$share/workers/jobs/#" names the shared group "workers". It applies only
+// to subscriptions in that group, and to these like a rule for "jobs/#". Once a rule names a group,
+// the group is closed: a client may join it only if a rule that names it allows the subscription.
+// Other rules can still deny it. The name of the group has no wildcards and no placeholders.
+//
+// A rule that denies "$share/workers", without a filter, only closes the group. Unlike one that
+// denies "$share/workers/#", it does not win over a rule that allows joining.
+//
+// An Access knows only the rules of its own List. The packages below auth also close a group for
+// the clients whose rules do not name it.
+//
 // # Order
 //
 // The [Order] says in which order the rules are examined. The first one that applies decides.

@@ -1,6 +1,11 @@
 package acl
 
-import "fmt"
+import (
+	"fmt"
+	"strings"
+
+	"github.com/shoalmq/shoal/internal/broker/sharerules"
+)
 
 // FromNumber converts an access number of comqtt: 0 allows nothing, 1 subscribing, 2
 // publishing, and 3 both. Other numbers cause an error, and rules that deny.
@@ -21,7 +26,7 @@ func FromNumber(order Order, filter string, access int) ([]Rule, error) {
 			allowed = Publish
 		}
 		rules := []Rule{{Effect: Allow, Actions: allowed, Filter: filter}}
-		if order == LongestWins {
+		if order == LongestWins && !strings.HasPrefix(filter, sharerules.Prefix) {
 			rules = append(rules, Rule{Effect: Deny, Actions: Both &^ allowed, Filter: filter})
 		}
 		return rules, nil

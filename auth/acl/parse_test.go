@@ -13,7 +13,7 @@ import (
 func TestCompileFailsClosed(t *testing.T) {
 	for _, filter := range []string{
 		"", "a/#/b", "a+", "%", "%x", "%{", "%{}", "%{a", "+%u", "%u#",
-		"$share/g/a", "a\x00b", "\xff",
+		"$share/+/a", "a\x00b", "\xff",
 	} {
 		l, err := acl.Compile(acl.DenyWins, []acl.Rule{
 			allow(acl.Both, "ok"),

@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/shoalmq/shoal/internal/broker/sharerules"
 	"github.com/shoalmq/shoal/packets"
 	"github.com/shoalmq/shoal/topics"
 )
@@ -63,7 +64,8 @@ const (
 type Rule struct {
 	Effect  Effect
 	Actions Actions
-	// Filter is a TopicFilter without "$share/". It may contain placeholders.
+	// Filter is a TopicFilter, which may contain placeholders. With "$share/" and a ShareName in
+	// front, the rule names a shared group; see the package documentation.
 	Filter string
 	// QoS restricts the rule to messages, or requested subscriptions, with one of these QoS.
 	// Empty means all.
@@ -116,13 +118,16 @@ type List struct {
 	rules []compiled
 }
 
-// compiled is a parsed rule. Without a template, the rule was invalid, and denies everything.
+// compiled is a parsed rule. The zero value stands for an invalid rule, and denies everything.
 type compiled struct {
 	effect   Effect
 	actions  Actions
 	qos      [3]bool
 	retain   Retain
 	template template
+	group    string // the ShareName that the rule names, or ""
+	// onlyNames is set for a rule that has nothing behind the ShareName. It has no template.
+	onlyNames bool
 }
 
 // Compile checks a list of rules. If a rule is invalid, it returns an error that contains the
@@ -207,15 +212,40 @@ func (r Rule) compile() (compiled, error) {
 	if len(r.QoS) == 0 {
 		c.qos = [3]bool{true, true, true}
 	}
+	if strings.HasPrefix(r.Filter, sharerules.Prefix) {
+		return c.withGroup(r.Filter)
+	}
 	var err error
 	c.template, err = parseTemplate(r.Filter)
 	return c, err
 }
 
+// withGroup completes a rule whose filter names a shared group.
+func (c compiled) withGroup(filter string) (_ compiled, err error) {
+	written, rest, hasFilter := strings.Cut(strings.TrimPrefix(filter, sharerules.Prefix), "/")
+	hasPlaceholder := strings.Contains(strings.ReplaceAll(written, "%%", ""), "%")
+	switch {
+	case hasPlaceholder || topics.ValidateName(written) != nil:
+		return c, errors.New("$share/ must be followed by the name of one shared group, without " +
+			"wildcards and placeholders, as in $share/workers/jobs/#")
+	case c.actions == Publish:
+		return c, errors.New("nobody publishes to a shared group; write subscribe, or leave out " +
+			"$share/ and the name of the group")
+	case rest == "" && (hasFilter || c.effect == Allow):
+		return c, errors.New("a filter must follow the name of the shared group, as in " +
+			"$share/workers/jobs/#")
+	}
+	c.group, _ = sharerules.Split(filter)
+	c.onlyNames = !hasFilter
+	if hasFilter {
+		c.template, err = parseTemplate(rest)
+	}
+	return c, err
+}
+
 func checkFilter(filter string) error {
-	if strings.HasPrefix(filter, "$share/") {
-		return errors.New("the filter must not begin with $share/; " +
-			"shared subscriptions are judged by what follows that and the group")
+	if strings.HasPrefix(filter, sharerules.Prefix) {
+		return errors.New("$share/ may stand only once, at the beginning")
 	}
 	return topics.ValidateFilter(filter)
 }

@@ -13,6 +13,7 @@ import (
 	"github.com/shoalmq/shoal"
 	"github.com/shoalmq/shoal/auth/password"
 	"github.com/shoalmq/shoal/auth/source"
+	"github.com/shoalmq/shoal/internal/broker/sharerules"
 	"github.com/shoalmq/shoal/internal/operate/inventory"
 )
 
@@ -44,6 +45,9 @@ type Users struct {
 	broker atomic.Value // a *shoal.Broker; partsOf in package shoal says why it is not generic
 	table  atomic.Value // a *shoal.Table
 	inUse  keySet
+	shares shareIndex
+	// firstGroups has the shared groups that the files of the first users name.
+	firstGroups sharerules.Set
 	// ready is closed when changes are watched, and the first users have been tried.
 	ready chan struct{}
 
@@ -60,13 +64,14 @@ func New(cfg Config) (*Users, error) {
 	if cfg.Logger == nil {
 		cfg.Logger = slog.New(slog.DiscardHandler)
 	}
-	first, err := readFirst(cfg.FirstUsers, cfg.Logger)
+	first, firstGroups, err := readFirst(cfg.FirstUsers, cfg.Logger)
 	if err != nil {
 		return nil, err
 	}
 	u := &Users{
 		cfg: cfg, first: first, ready: make(chan struct{}), importing: make(chan struct{}, 1),
 		hashing: make(chan struct{}, max(1, runtime.GOMAXPROCS(0)-1)),
+		shares:  shareIndex{loaded: make(chan struct{})}, firstGroups: firstGroups,
 	}
 	u.Authenticator, err = source.New(logins{u}, source.Config{
 		Name: "builtin", Local: true, NoPassword: true, Limiter: cfg.Limiter, Logger: cfg.Logger,
@@ -93,8 +98,12 @@ func (u *Users) Attach(b *shoal.Broker) {
 	u.running.Go(func() {
 		defer begun()
 		// It ends with u or with the broker.
-		_ = t.Watch(u.life, func(_ context.Context, keys []string) {
-			if u.inUse.clearIfAny(keys) {
+		_ = t.Watch(u.life, func(ctx context.Context, keys []string) {
+			groupsChanged, err := u.shares.update(ctx, t, keys)
+			if err != nil {
+				return // a read fails only when u or the broker ends
+			}
+			if u.inUse.clearIfAny(keys) || groupsChanged {
 				u.Invalidate("") // nothing is cached by name, so the name does not matter
 			}
 			begun()

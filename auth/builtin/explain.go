@@ -9,6 +9,7 @@ import (
 
 	"github.com/shoalmq/shoal"
 	"github.com/shoalmq/shoal/auth/acl"
+	"github.com/shoalmq/shoal/internal/broker/sharerules"
 	"github.com/shoalmq/shoal/internal/broker/streamname"
 	"github.com/shoalmq/shoal/internal/operate/inventory"
 	"github.com/shoalmq/shoal/topics"
@@ -32,8 +33,7 @@ func (u *Users) Explain(ctx context.Context, name string, r shoal.AccessRequest)
 	if err != nil {
 		return Verdict{}, err
 	}
-	r.Topic, err = topicOf(&r)
-	if err != nil {
+	if err := splitTopic(&r); err != nil {
 		return Verdict{}, invalidf("%v", err)
 	}
 	if f, ok := streamname.Parse(r.Topic); ok && r.Action == shoal.ActionSubscribe {
@@ -71,28 +71,48 @@ func (u *Users) Explain(ctx context.Context, name string, r shoal.AccessRequest)
 		v.Reason = fmt.Sprintf("%s of the user does not exist", rights.missing)
 	default:
 		c := acl.Client{UserName: name, ClientID: r.ClientID, Attributes: user.attributes}
+		named, known := u.shares.groups(ctx)
+		if !known {
+			return Verdict{}, context.Cause(ctx)
+		}
 		rights.explain(&v, c, &r)
-		if !v.Allowed && u.cfg.FilterOnDelivery && r.Action == shoal.ActionSubscribe {
+		if rights.isKeptOut(named, c, &r) {
+			if v.Allowed || v.Rule == nil {
+				v = Verdict{Topic: r.Topic, Reason: fmt.Sprintf("rules name the shared group %q, and "+
+					"none of them allows this user to join it with that filter", r.Group)}
+			}
+		} else if !v.Allowed && u.cfg.FilterOnDelivery && r.Action == shoal.ActionSubscribe {
 			v.Reason += "; the subscription is accepted, but gets only the topics that rules allow"
 		}
 	}
 	return v, nil
 }
 
-// topicOf checks a request, and returns its topic without the prefix of a shared subscription.
-func topicOf(r *shoal.AccessRequest) (string, error) {
+// splitTopic checks a request, and moves the ShareName of a shared subscription to its Group.
+func splitTopic(r *shoal.AccessRequest) error {
 	switch {
 	case r.QoS > 2:
-		return "", invalidf("the QoS must be 0, 1 or 2")
+		return invalidf("the QoS must be 0, 1 or 2")
 	case r.Action == shoal.ActionPublish:
-		return r.Topic, topics.ValidateName(r.Topic)
+		r.Group = ""
+		return topics.ValidateName(r.Topic)
 	case r.Action != shoal.ActionSubscribe:
-		return "", invalidf("the action must be publish or subscribe")
+		return invalidf("the action must be publish or subscribe")
 	}
-	if share, ok, err := topics.ParseShare(r.Topic); ok || err != nil {
-		return share.Filter, err
+	if err := topics.ValidateFilter(r.Topic); err != nil {
+		return err
 	}
-	return r.Topic, topics.ValidateFilter(r.Topic)
+	if share, ok, _ := topics.ParseShare(r.Topic); ok {
+		r.Topic = share.Filter
+		r.Group = share.Group
+	}
+	return nil
+}
+
+// isKeptOut reports whether a request is for a closed shared group that the user may not join.
+func (r *rights) isKeptOut(named sharerules.Set, c acl.Client, request *shoal.AccessRequest) bool {
+	g := sharerules.Group{Tenant: r.user.tenant, ShareName: request.Group}
+	return named.StateOf(g) == sharerules.Closed && r.compile().For(c).Joins(request) != acl.Allowed
 }
 
 // explain decides as for a client, and then finds the rule that alone would decide the same.
@@ -110,10 +130,11 @@ func (r *rights) explain(v *Verdict, c acl.Client, request *shoal.AccessRequest)
 	for _, from := range r.lists {
 		for _, rule := range from.rules {
 			alone := apply(rule, c)
-			if alone.Decide(request) != decision {
+			if alone.Decide(request) != decision || !v.Allowed && alone.Denial(request) == "" {
 				continue
 			}
-			length := len(alone.Readable(request)[0].Filter)
+			readable := alone.Readable(request)
+			length := len(readable[len(readable)-1].Filter)
 			if v.Rule == nil || r.order == acl.LongestWins && length > longest {
 				v.Rule = &rule
 				longest = length

@@ -9,6 +9,8 @@ import (
 
 	"github.com/shoalmq/shoal"
 	"github.com/shoalmq/shoal/auth/acl"
+	"github.com/shoalmq/shoal/internal/broker/sharerules"
+	"github.com/shoalmq/shoal/topics"
 )
 
 // notForMosquitto says why the files of mosquitto cannot have a user, or returns "".
@@ -107,13 +109,22 @@ func (e *exporter) mosquittoLines(r *rights, c acl.Client) {
 			if i == len(r.lists)-1 && isPattern(rule) && (rule.Effect == acl.Allow || !allows) {
 				continue
 			}
-			filled := apply(acl.Rule{Effect: rule.Effect, Filter: rule.Filter}, c).
+			group, filter := sharerules.Split(rule.Filter)
+			if filter == "" {
+				e.mosquittoLine("topic", rule, sharerules.Prefix+group)
+				continue
+			}
+			filled := apply(acl.Rule{Effect: rule.Effect, Filter: filter}, c).
 				Readable(&shoal.AccessRequest{Action: shoal.ActionSubscribe})
 			if len(filled) == 0 {
 				e.printf("# left out for its placeholder: %s\n", FormatRule(rule))
 				continue
 			}
-			e.mosquittoLine("topic", rule, cmp.Or(filled[0].Filter, "#"))
+			filter = cmp.Or(filled[0].Filter, "#")
+			if group != "" {
+				filter = topics.Shared{Group: group, Filter: filter}.String()
+			}
+			e.mosquittoLine("topic", rule, filter)
 		}
 	}
 }
@@ -123,6 +134,9 @@ func (e *exporter) mosquittoLine(word string, r acl.Rule, filter string) {
 	writable := strings.TrimSpace(filter) == filter &&
 		!strings.ContainsFunc(filter, unicode.IsControl)
 	exact := writable && len(r.QoS)%3 == 0 && r.Retain == acl.AnyRetain
+	if strings.HasPrefix(filter, sharerules.Prefix) {
+		e.printf("# the next line names a shared group, so mosquitto ignores it\n")
+	}
 	if r.Effect == acl.Allow {
 		access := map[acl.Actions]string{acl.Publish: "write", acl.Subscribe: "read"}[r.Actions]
 		if exact {

@@ -5,33 +5,40 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"maps"
 	"time"
 
 	"github.com/shoalmq/shoal"
 	"github.com/shoalmq/shoal/internal/base/textfile"
+	"github.com/shoalmq/shoal/internal/broker/sharerules"
 )
 
 // readFirst reads the files of the first users, and checks them as if there were no users yet.
-func readFirst(paths []string, log *slog.Logger) (files []File, err error) {
+// named has the shared groups that their rules name.
+func readFirst(paths []string, log *slog.Logger) (files []File, named sharerules.Set, err error) {
 	for _, path := range paths {
 		data, err := textfile.ReadBytes(path)
 		if err != nil {
-			return nil, fmt.Errorf("the first users: %w", err)
+			return nil, nil, fmt.Errorf("the first users: %w", err)
 		}
 		files = append(files, File{Name: path, Data: data})
 	}
 	if files == nil {
-		return nil, nil
+		return nil, nil, nil
 	}
 	empty := func(_ context.Context, key string) (*record, error) { return &record{key: key}, nil }
 	p, err := newPlan(context.Background(), empty, true, ImportOptions{}, files)
 	if err != nil {
-		return nil, err
+		return nil, nil, err
 	}
 	for _, warning := range p.warnings {
 		log.Warn("the first users may not get the rights that their file means", "note", warning)
 	}
-	return files, nil
+	named = make(sharerules.Set)
+	for _, w := range p.writes {
+		maps.Copy(named, w.record.sharedGroups())
+	}
+	return files, named, nil
 }
 
 // retryInterval is the pause after the first users could not be stored.

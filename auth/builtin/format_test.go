@@ -29,6 +29,8 @@ func TestFormat(t *testing.T) {
 	limited := ofTenant
 	limited.settings = settingsOf(Limits{1, 2, 3, 4, 500},
 		[]netip.Prefix{netip.MustParsePrefix("192.0.2.0/24"), netip.MustParsePrefix("2001:db8::/32")})
+	naming := *full
+	naming.rules = []acl.Rule{{Effect: acl.Allow, Actions: acl.Subscribe, Filter: "$share/g/a"}}
 	formattest.Full(t, &limited, "record.key", "record.version")
 	formattest.Check(t, func(f *formattest.File) {
 		f.Text("keys", tableName+" "+userPrefix+" "+groupPrefix+" "+policyKey+" "+firstKey)
@@ -40,6 +42,7 @@ func TestFormat(t *testing.T) {
 			{"deleted first user", &record{first: true}},
 			{"user of a tenant", &ofTenant},
 			{"user with limits", &limited},
+			{"record that names a shared group", &naming},
 		} {
 			value := f.Bytes(sample.name, sample.r.encode())
 			got, err := decode(shoal.Record{Value: value})

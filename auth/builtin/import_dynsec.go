@@ -8,6 +8,7 @@ import (
 
 	"github.com/shoalmq/shoal/auth/acl"
 	"github.com/shoalmq/shoal/auth/password"
+	"github.com/shoalmq/shoal/internal/broker/sharerules"
 )
 
 // This file imports the file of mosquitto's plugin for dynamic security. There, the first ACL that
@@ -180,11 +181,11 @@ func (d *dynsecImport) readRole(role *dynsecRole) {
 }
 
 // unshare converts the rule for a shared subscription, and returns false if it is to be left out.
-// mosquitto judges the whole filter, and the rules here only what follows the group.
+// mosquitto judges the whole filter. A rule here can name one group, and then closes it for all.
 func (d *dynsecImport) unshare(role *dynsecRole, r *acl.Rule) bool {
 	if r.Effect == acl.Deny {
 		d.noteOfFile("the role %.100q no longer refuses %.100q: whoever may subscribe to a filter may "+
-			"join any group for it", role.RoleName, r.Filter)
+			"join any group for it that no rule names", role.RoleName, r.Filter)
 		return false
 	}
 	group, filter, _ := strings.Cut(strings.TrimPrefix(r.Filter, "$share/"), "/")
@@ -194,6 +195,11 @@ func (d *dynsecImport) unshare(role *dynsecRole, r *acl.Rule) bool {
 	if filter == "" {
 		d.noteOfFile("%.100q in the role %.100q has no filter, and was left out", r.Filter, role.RoleName)
 		return false
+	}
+	if !strings.ContainsAny(group, "+#%") {
+		d.noteOfFile("%.100q in the role %.100q closes that group: a client may join it only with a "+
+			"rule that names it", r.Filter, role.RoleName)
+		return true
 	}
 	d.noteOfFile("%.100q in the role %.100q has become %.100q: every client that may subscribe to "+
 		"that may also join the group, which mosquitto refuses, and this role may subscribe without it",
@@ -321,8 +327,11 @@ func (d *dynsecImport) readable(all roleRules) (rules []acl.Rule) {
 			continue
 		}
 		for _, r := range all.subscribe {
-			r.Filter = intersection(r, received.Filter)
-			if r.Filter != "" {
+			whole := r.Filter
+			_, r.Filter = sharerules.Split(whole)
+			share := strings.TrimSuffix(whole, r.Filter)
+			if both := intersection(r, received.Filter); both != "" {
+				r.Filter = share + both
 				add(r)
 			}
 		}

@@ -10,6 +10,7 @@ import (
 	"strings"
 
 	"github.com/shoalmq/shoal/auth/acl"
+	"github.com/shoalmq/shoal/internal/broker/sharerules"
 	"github.com/shoalmq/shoal/topics"
 )
 
@@ -96,7 +97,7 @@ func (p *plan) mayCompare(n, m int) bool {
 // default here. If a rule still is an exception to a later one that denies, it sets p.needsOrder.
 func (p *plan) firstMatch(rules []acl.Rule) (kept []acl.Rule) {
 	for i, r := range rules {
-		if r.Effect == acl.Allow {
+		if r.Effect == acl.Allow || strings.HasPrefix(r.Filter, sharerules.Prefix) {
 			kept = append(kept, r)
 			continue
 		}
@@ -135,8 +136,10 @@ func (p *plan) withoutFinalDenial(rules []acl.Rule) []acl.Rule {
 	return kept
 }
 
-// anyValue returns a filter with + for each level that has a placeholder.
+// anyValue returns a filter with + for each level that has a placeholder, and without a shared
+// group.
 func anyValue(filter string) string {
+	_, filter = sharerules.Split(filter)
 	if !strings.Contains(filter, "%") {
 		return filter
 	}

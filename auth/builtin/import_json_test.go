@@ -155,13 +155,18 @@ func TestImportSharedFilterOfDynamicSecurity(t *testing.T) {
 		"clients": [{"username": "worker", "roles": [{"rolename": "worker"}], `+dynsecPassword+`}],
 		"roles": [{"rolename": "worker", "acls": [
 			{"acltype": "subscribePattern", "topic": "$share/work/a/#", "allow": true},
-			{"acltype": "publishClientReceive", "topic": "a/#", "allow": true}]}]}`).Notes
+			{"acltype": "subscribePattern", "topic": "$share/+/a/any", "allow": true},
+			{"acltype": "publishClientReceive", "topic": "a/#", "allow": true},
+			{"acltype": "publishClientReceive", "topic": "#", "allow": false}]}]}`).Notes
 		assert.Contains(t, strings.Join(notes, "\n"), "may also join the group")
+		assert.Contains(t, strings.Join(notes, "\n"), "closes that group")
 		worker := r.connect("worker", "pw")
 		worker.Subscribe(1, "$share/work/a/#")
 		require.NoError(t, r.b.Publish(t.Context(), shoal.Message{TopicName: "a/b", QoS: 1}))
 		assert.Equal(t, "a/b", worker.NextPublish().TopicName)
 		assert.False(t, worker.MaySubscribe("$share/work/b/#"))
+		assert.False(t, worker.MaySubscribe("a/#"))
+		assert.True(t, worker.MaySubscribe("$share/other/a/any"))
 	})
 }
 

@@ -9,6 +9,7 @@ import (
 	"github.com/shoalmq/shoal/auth/acl"
 	"github.com/shoalmq/shoal/auth/internal/userlimits"
 	"github.com/shoalmq/shoal/internal/base/ipnet"
+	"github.com/shoalmq/shoal/internal/broker/sharerules"
 )
 
 // Change is a user, a group or the policy as it is to be, for [Users.Preview]. Exactly one is set.
@@ -22,7 +23,7 @@ type Change struct {
 // Effect says what a [Change] would do to the clients that have a session, on all nodes. A client
 // of another source of users counts too if its user has the name of a built-in one.
 type Effect struct {
-	Clients      int // to which the user, the group or the policy applies
+	Clients      int // to which the change applies, or that it shuts out of a shared group
 	Disconnected int // of these, the connected ones that would be disconnected
 	Losing       int // of the others, those with a subscription that would no longer be allowed
 	// Partial says that there may be more, because a node has not answered or time has run out.
@@ -47,6 +48,12 @@ func (u *Users) Preview(ctx context.Context, c Change) (Effect, error) {
 	if err != nil {
 		return Effect{}, err
 	}
+	var known bool
+	p.groupsBefore, known = u.shares.groups(ctx)
+	if !known {
+		return Effect{}, context.Cause(ctx)
+	}
+	p.groupsAfter = u.shares.groupsWith(p.changed)
 	limited, cancel := context.WithTimeout(ctx, previewTime)
 	defer cancel()
 	err = p.count(limited, u.broker.Load().(*shoal.Broker))
@@ -90,12 +97,26 @@ type preview struct {
 	read    reader
 	changed *record
 	users   map[string]*changedRights // by name; nil for those that the change does not concern
+	// The shared groups that the rules of all users name.
+	groupsBefore, groupsAfter sharerules.Set
+}
+
+// closesGroup reports whether the change closes a shared group, and so may concern any user.
+func (p *preview) closesGroup() bool {
+	for g := range p.changed.sharedGroups() {
+		if p.groupsBefore.StateOf(g) != sharerules.Closed {
+			return true
+		}
+	}
+	return false
 }
 
 // changedRights has the rights of a user before and after a change.
 type changedRights struct {
 	name          string
 	before, after *rights
+	// applies says that the changed record is one of the user's, and not only closes a group.
+	applies bool
 }
 
 // fewClients is up to how many clients are asked for their subscriptions one by one.
@@ -103,7 +124,7 @@ const fewClients = 20
 
 func (p *preview) count(ctx context.Context, b *shoal.Broker) error {
 	var q shoal.ClientQuery
-	if p.changed.isUser() {
+	if p.changed.isUser() && !p.closesGroup() {
 		q.User = p.changed.name()
 	}
 	staying := make(map[string]*changedRights) // by ClientID
@@ -120,7 +141,9 @@ func (p *preview) count(ctx context.Context, b *shoal.Broker) error {
 		if r == nil || client.Program {
 			continue
 		}
-		p.Clients++
+		if r.applies {
+			p.Clients++
+		}
 		if !r.endsLogin(&client) {
 			staying[client.ClientID] = r
 		} else if client.State == shoal.ClientConnected {
@@ -138,7 +161,10 @@ func (p *preview) count(ctx context.Context, b *shoal.Broker) error {
 		for sub, err := range b.Subscriptions(ctx, q) {
 			if err != nil && !errors.Is(err, shoal.ErrNoSession) {
 				failed = err
-			} else if r := staying[sub.ClientID]; r != nil && r.loses(&sub) {
+			} else if r := staying[sub.ClientID]; r != nil && p.loses(r, &sub) {
+				if !r.applies {
+					p.Clients++
+				}
 				p.Losing++
 				delete(staying, sub.ClientID)
 			}
@@ -165,8 +191,8 @@ func (p *preview) rightsOf(ctx context.Context, name string) (*changedRights, er
 		return p.changed, nil
 	}, name)
 	p.users[name] = nil
-	if err == nil && concerned && before.user.exists {
-		p.users[name] = &changedRights{name, before, after}
+	if err == nil && (concerned || p.closesGroup()) && before.user.exists {
+		p.users[name] = &changedRights{name, before, after, concerned}
 	}
 	return p.users[name], err
 }
@@ -185,16 +211,17 @@ func (r *changedRights) endsLogin(c *shoal.Client) bool {
 }
 
 // loses reports whether a subscription is allowed before the change, and not after it.
-func (r *changedRights) loses(sub *shoal.ClientSubscription) bool {
+func (p *preview) loses(r *changedRights, sub *shoal.ClientSubscription) bool {
 	_, id := shoal.SplitTenant(sub.ClientID) // rules get the names within the tenant
 	request := shoal.AccessRequest{
 		ClientID: id, Action: shoal.ActionSubscribe, Topic: sub.TopicFilter, QoS: sub.QoS,
 	}
-	request.Topic, _ = topicOf(&request) // the broker has checked the filter
+	_ = splitTopic(&request) // the broker has checked the filter
 	_, request.Topic = shoal.SplitTenant(request.Topic)
-	allows := func(by *rights) bool {
+	allows := func(by *rights, named sharerules.Set) bool {
 		c := acl.Client{UserName: r.name, ClientID: id, Attributes: by.user.attributes}
-		return by.user.superuser || by.compile().For(c).Decide(&request) == acl.Allowed
+		return by.user.superuser ||
+			!by.isKeptOut(named, c, &request) && by.compile().For(c).Decide(&request) == acl.Allowed
 	}
-	return allows(r.before) && !allows(r.after)
+	return allows(r.before, p.groupsBefore) && !allows(r.after, p.groupsAfter)
 }

@@ -57,8 +57,11 @@ const (
 	tenantFormat = 2
 	// limitsFormat is that of a user or a group with limits or networks, which follow the tenant.
 	// Earlier versions take it for damaged too, and so accept no client without them.
-	limitsFormat  = 3
-	limitsLevel   = 8
+	limitsFormat = 3
+	limitsLevel  = 8
+	// shareFormat is limitsFormat for a record with a rule that names a shared group. Earlier
+	// versions would skip the rule, and leave the group open.
+	shareFormat   = 4
 	maxRecordSize = 1 << 20
 )
 
@@ -86,6 +89,9 @@ func (r *record) encode() []byte {
 	b = codec.AppendBool(append(b, byte(r.order)), r.anonymous)
 	b = appendRules(b, r.anonymousRules)
 	switch {
+	case r.namesSharedGroup():
+		b[0] = shareFormat
+		b = appendSettings(codec.AppendString(b, r.tenant), &r.settings)
 	case !r.settings.IsZero():
 		b[0] = limitsFormat
 		b = appendSettings(codec.AppendString(b, r.tenant), &r.settings)
@@ -119,7 +125,7 @@ func decode(stored shoal.Record) (*record, error) {
 	}
 	in := codec.NewReader(stored.Value)
 	format := in.Byte()
-	if format < recordFormat || format > limitsFormat {
+	if format < recordFormat || format > shareFormat {
 		in.Fail()
 	}
 	r.first, r.exists = in.Bool(), in.Bool()

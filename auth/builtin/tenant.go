@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"github.com/shoalmq/shoal"
+	"github.com/shoalmq/shoal/internal/broker/sharerules"
 	"github.com/shoalmq/shoal/internal/operate/inventory"
 )
 
@@ -47,6 +48,8 @@ func (u *Users) DeleteTenant(ctx context.Context, tenant string) error {
 func (u *Users) awaitFormatOf(ctx context.Context, r *record) error {
 	broker := inventory.Of(u.broker.Load().(*shoal.Broker))
 	switch {
+	case r.namesSharedGroup():
+		return broker.AwaitLevel(ctx, sharerules.Level, "access rules that name a shared group")
 	case !r.settings.IsZero():
 		return broker.AwaitLevel(ctx, limitsLevel, "the limits and networks of users")
 	case r.tenant != "":

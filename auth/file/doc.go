@@ -32,7 +32,8 @@
 //
 // The rules of a user are its own, followed by those of its groups in their order, and those
 // for all users. A subscription is refused unless the rules allow all of its topics. With
-// Config.FilterOnDelivery it is accepted, and the client gets the messages that they allow.
+// Config.FilterOnDelivery it is accepted, and the client gets the messages that they allow. A
+// rule for "$share/workers/jobs/#" closes that shared group for all clients without such a rule.
 //
 // Users and groups can have networks, and the limits connections, messages-per-second,
 // bytes-per-second, queued-messages and queued-bytes. They mean what they mean in package
@@ -66,6 +67,9 @@
 //   - The lines of a user come before the patterns. In each of the two, deny wins.
 //   - Every subscription is accepted, and the client gets the messages that it may read.
 //   - Quotes are a part of a name or a topic, and only a space ends an access word.
+//
+// One thing differs. A line for "$share/workers/jobs/#", which mosquitto ignores, names a shared
+// group as in package auth/acl.
 //
 // A line that probably matches nothing gives a warning, and so do rules for a user who is not in
 // the password_file. Unlike mosquitto, the package also reads indented comments, tabs behind the

@@ -19,6 +19,7 @@ import (
 	"github.com/shoalmq/shoal/auth/password"
 	"github.com/shoalmq/shoal/auth/source"
 	"github.com/shoalmq/shoal/internal/base/textfile"
+	"github.com/shoalmq/shoal/internal/broker/sharerules"
 )
 
 // Config is the configuration of an [Authenticator]: either Path, or the files of mosquitto.
@@ -77,9 +78,13 @@ func New(cfg Config) (*Authenticator, error) {
 	if cfg.MosquittoACL != "" && !cfg.StrictACL {
 		users = judge{f}
 	}
+	rulesBy := source.ByUserName
+	if f.now.Load().unruled {
+		rulesBy = source.Anyone // its users do not count as superusers in a closed shared group
+	}
 	s, err := source.New(users, source.Config{
 		Name: "file", Local: true, NoPassword: true, Limiter: cfg.Limiter, Logger: cfg.Logger,
-		FilterOnDelivery: cfg.FilterOnDelivery,
+		FilterOnDelivery: cfg.FilterOnDelivery, ACL: rulesBy,
 	})
 	if err != nil {
 		return nil, err
@@ -148,6 +153,11 @@ func (f *files) User(ctx context.Context, q *source.Query) (*source.User, error)
 
 func (f *files) Rules(ctx context.Context, s *source.Subject) (*acl.List, error) {
 	return f.now.Load().Rules(ctx, s)
+}
+
+// StateOf implements sharerules.Rules.
+func (f *files) StateOf(_ context.Context, g sharerules.Group) sharerules.State {
+	return f.now.Load().named.StateOf(g)
 }
 
 // Review implements source.Reviewer. It is called only for clients that needed no password,
@@ -251,6 +261,12 @@ func (f *files) parse(data map[string]string) (*contents, error) {
 		sameLine := func(d userfile.Warning) bool { return d.Line == typo.Line }
 		return slices.ContainsFunc(warnings, sameLine)
 	})
+	// An acl_file has no tenants, so its rules are the same in all.
+	c.noteGroups(sharerules.AllTenants, c.mosquitto.Everybody)
+	c.noteGroups(sharerules.AllTenants, c.mosquitto.Anonymous)
+	for _, own := range c.mosquitto.Users {
+		c.noteGroups(sharerules.AllTenants, own)
+	}
 	for name, line := range c.mosquitto.Lines {
 		if users[name] == nil && !c.anyName { // mosquitto accepts this, for users of other sources
 			f.log.Warn("the rules of a user have no effect, because the password file does "+

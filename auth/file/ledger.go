@@ -11,6 +11,7 @@ import (
 
 	"github.com/shoalmq/shoal"
 	"github.com/shoalmq/shoal/auth/acl"
+	"github.com/shoalmq/shoal/internal/broker/sharerules"
 	"github.com/shoalmq/shoal/packets"
 )
 
@@ -45,8 +46,11 @@ type LedgerConfig struct {
 //     blacklist, the longest filter of a rule decides.
 //
 // Subscriptions are treated as in package acl: a subscription is refused if no filter that
-// allows covers it and a filter that denies has topics in common with it.
+// allows covers it and a filter that denies has topics in common with it. These files cannot name
+// a shared group, and cannot open one that the rules of Next have closed.
 type Ledger struct {
+	shareRules // those of Next
+
 	cfg     LedgerConfig
 	log     *slog.Logger
 	now     atomic.Pointer[ledger]
@@ -56,6 +60,9 @@ type Ledger struct {
 	read    map[string]string
 	hearers []func()
 }
+
+// shareRules gives the embedded field of Ledger a name that is not exported.
+type shareRules = sharerules.Handle
 
 var _ interface {
 	shoal.Authenticator
@@ -70,6 +77,7 @@ func NewLedger(cfg LedgerConfig) (*Ledger, error) {
 		return nil, errors.New("file: LedgerConfig.Path is empty")
 	}
 	l := &Ledger{cfg: cfg, log: orDiscard(cfg.Logger)}
+	l.shareRules = sharerules.NewHandle(l.stateOfGroup)
 	data, err := readAll([]string{cfg.Path})
 	if err != nil {
 		return nil, err
@@ -286,7 +294,7 @@ func (l *Ledger) Authorize(ctx context.Context, r *shoal.AccessRequest) error {
 			ReasonCode: packets.NotAuthorized,
 			Reason:     "the ledger does not allow it",
 		}
-	case d == acl.Allowed || l.cfg.Next == nil:
+	case d == acl.Allowed && !l.isClosed(ctx, r), l.cfg.Next == nil:
 		return nil
 	}
 	next, ok := l.cfg.Next.(shoal.Authorizer)
@@ -302,6 +310,20 @@ func (l *Ledger) Authorize(ctx context.Context, r *shoal.AccessRequest) error {
 		r = &own
 	}
 	return next.Authorize(ctx, r)
+}
+
+func (l *Ledger) stateOfGroup(ctx context.Context, g sharerules.Group) sharerules.State {
+	next, _ := l.cfg.Next.(shoal.Authorizer)
+	return sharerules.StateIn(ctx, next, g)
+}
+
+// isClosed reports whether r is a subscription in a shared group that the rules of Next name.
+func (l *Ledger) isClosed(ctx context.Context, r *shoal.AccessRequest) bool {
+	g := sharerules.Group{ShareName: r.Group}
+	if r.Principal != nil {
+		g.Tenant = r.Principal.Tenant
+	}
+	return r.Group != "" && l.stateOfGroup(ctx, g) == sharerules.Closed
 }
 
 // decide applies the ledger to a request.

@@ -16,6 +16,7 @@ import (
 	"github.com/shoalmq/shoal/auth/internal/userfile"
 	"github.com/shoalmq/shoal/internal/base/textfile"
 	"github.com/shoalmq/shoal/internal/base/typo"
+	"github.com/shoalmq/shoal/internal/broker/sharerules"
 )
 
 // ledger has the contents of a ledger or of a blacklist.yml.
@@ -319,6 +320,10 @@ func (d *document) numbers(to *map[string]int) func(*yaml.Node, string) {
 			rules, err := acl.FromNumber(acl.LongestWins, escaped(key), access)
 			if err == nil {
 				_, err = acl.Compile(acl.LongestWins, rules)
+			}
+			if strings.HasPrefix(key, sharerules.Prefix) {
+				err = errors.New("this file cannot name a shared group; leave out $share/ and the " +
+					"name of the group, or put the rule into a file of users")
 			}
 			if err != nil {
 				d.Wrong(k, path, "%v", err)

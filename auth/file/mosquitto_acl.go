@@ -4,12 +4,14 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 
 	"github.com/shoalmq/shoal"
 	"github.com/shoalmq/shoal/auth/acl"
 	"github.com/shoalmq/shoal/auth/internal/userfile"
 	"github.com/shoalmq/shoal/auth/source"
+	"github.com/shoalmq/shoal/internal/broker/sharerules"
 	"github.com/shoalmq/shoal/topics"
 )
 
@@ -25,18 +27,39 @@ func (j judge) Judge(_ context.Context, s *source.Subject,
 	if r.Action == shoal.ActionSubscribe {
 		action = acl.Subscribe
 	}
-	rules := rulesFor(j.now.Load().mosquitto, s, action, r.Topic)
+	m := j.now.Load().mosquitto
+	if share, _, _ := topics.ParseShare(r.Topic); r.Group != "" && r.Group == share.Group {
+		within := *r // the group is closed; see source.Judge
+		within.Topic = share.Filter
+		r = &within
+		joining := rulesFor(m, s, action, r.Topic, r.Group)
+		if d, err := decideWhole(joining, r.Topic); d != acl.Allowed {
+			return d, err
+		}
+		return decideRestricted(rulesFor(m, s, action, r.Topic, r.Group, ""), r)
+	}
+	return decideRestricted(rulesFor(m, s, action, r.Topic, ""), r)
+}
+
+// decideRestricted accepts a subscription for the topics that the rules allow. It decides about
+// other requests as decideWhole does.
+func decideRestricted(rules []shoal.TopicRule, r *shoal.AccessRequest) (acl.Decision, error) {
 	if len(rules) > 0 && rules[0].Allow && topics.Covers(rules[0].Filter, r.Topic) {
 		return acl.Allowed, nil
 	}
 	if r.Restrict(rules) {
 		return acl.Allowed, nil
 	}
+	return decideWhole(rules, r.Topic)
+}
+
+// decideWhole allows a TopicName or a TopicFilter if a rule covers it, before any rule denies.
+func decideWhole(rules []shoal.TopicRule, topic string) (acl.Decision, error) {
 	for _, rule := range rules {
 		if !rule.Allow {
 			return acl.Denied, fmt.Errorf("%w %q", source.ErrDenied, "deny "+rule.Filter)
 		}
-		if topics.Covers(rule.Filter, r.Topic) {
+		if topics.Covers(rule.Filter, topic) {
 			return acl.Allowed, nil
 		}
 	}
@@ -45,16 +68,16 @@ func (j judge) Judge(_ context.Context, s *source.Subject,
 
 // rulesFor returns the rules of a client that concern an action on a TopicName or TopicFilter. The
 // first one that matches a topic decides. The client's own rules come before the patterns, so they
-// can allow what a pattern denies.
+// can allow what a pattern denies. A rule must name one of groups, of which "" stands for none.
 func rulesFor(m *userfile.MosquittoACL, s *source.Subject, action acl.Actions,
-	topic string,
+	topic string, groups ...string,
 ) (list []shoal.TopicRule) {
 	var values *strings.Replacer
 	add := func(rules []acl.Rule) {
 		for i := range rules {
 			r := &rules[i]
-			filter := r.Filter
-			if r.Actions&action == 0 {
+			group, filter := sharerules.Split(r.Filter)
+			if r.Actions&action == 0 || filter == "" || !slices.Contains(groups, group) {
 				continue
 			}
 			if strings.Contains(filter, "%") {

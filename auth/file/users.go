@@ -7,6 +7,7 @@ import (
 	"github.com/shoalmq/shoal/auth/acl"
 	"github.com/shoalmq/shoal/auth/internal/userfile"
 	"github.com/shoalmq/shoal/auth/source"
+	"github.com/shoalmq/shoal/internal/broker/sharerules"
 )
 
 // contents has the users and rules of the files. It is never changed.
@@ -20,6 +21,17 @@ type contents struct {
 	mosquitto *userfile.MosquittoACL
 	anyName   bool
 	typos     []userfile.Warning // in the users file or the acl_file
+	named     sharerules.Set     // the shared groups in all rules
+}
+
+// noteGroups records the shared groups that some rules name in a tenant.
+func (c *contents) noteGroups(tenant string, rules []acl.Rule) {
+	if c.named == nil {
+		c.named = make(sharerules.Set)
+	}
+	for _, r := range rules {
+		c.named.Add(tenant, r.Filter)
+	}
 }
 
 type user struct {
@@ -68,7 +80,13 @@ func parseUsers(path string, data []byte) (*contents, error) {
 	c := &contents{users: usersByName(f.Users), anonymous: f.Anonymous, typos: f.Typos}
 	c.unknown = compile(f.Rules)
 	c.nameless = compile(append(f.AnonymousRules, f.Rules...))
+	c.noteGroups(sharerules.AllTenants, f.Rules)
+	c.noteGroups("", f.AnonymousRules)
+	for _, g := range f.Groups {
+		c.noteGroups(sharerules.AllTenants, g.Rules)
+	}
 	for _, u := range f.Users {
+		c.noteGroups(u.Tenant, u.Rules)
 		rules := u.Rules
 		for _, name := range u.Groups {
 			if g := f.Groups[name]; g != nil {

@@ -48,6 +48,9 @@
 // package auth/acl (acl.ParseJSON). With PerTopic, it is asked about each topic. The responses
 // are cached for each client, topic, action, QoS and RETAIN.
 //
+// To close a shared group, name it in Source.Everybody. With PerTopic, ${topic} is then the whole
+// filter, such as "$share/workers/jobs/#", and only the result allow lets the client join.
+//
 // # Connected clients
 //
 // The service can also be asked whether connected clients may stay:

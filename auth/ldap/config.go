@@ -14,6 +14,7 @@ import (
 
 	"github.com/shoalmq/shoal/auth/acl"
 	"github.com/shoalmq/shoal/auth/source"
+	"github.com/shoalmq/shoal/internal/broker/sharerules"
 )
 
 // Config is the configuration for [New].
@@ -88,7 +89,7 @@ func New(cfg Config) (*source.Authenticator, error) {
 		return nil, err
 	}
 	d := &directory{
-		cfg: cfg, groups: make(map[string]*acl.List),
+		cfg: cfg, groups: make(map[string]*acl.List), named: make(sharerules.Set),
 		idle: make(chan *conn, cfg.MaxIdle), nameAttributes: []string{cfg.NameAttribute},
 	}
 	for _, m := range comparedWithName.FindAllStringSubmatch(cfg.UserFilter, -1) {
@@ -100,6 +101,9 @@ func New(cfg Config) (*source.Authenticator, error) {
 			return nil, fmt.Errorf("ldap: Config.Groups[%q]: %w", name, err)
 		}
 		d.groups[name] = list
+		for _, r := range cfg.Groups[name] {
+			d.named.Add(sharerules.AllTenants, r.Filter)
+		}
 	}
 	return source.New(d, cfg.Source)
 }

@@ -16,12 +16,14 @@ import (
 	"github.com/shoalmq/shoal/auth/acl"
 	"github.com/shoalmq/shoal/auth/source"
 	"github.com/shoalmq/shoal/internal/base/redact"
+	"github.com/shoalmq/shoal/internal/broker/sharerules"
 )
 
 // directory implements source.Source.
 type directory struct {
 	cfg    Config
 	groups map[string]*acl.List
+	named  sharerules.Set // the shared groups in Config.Groups
 	idle   chan *conn
 	// nameAttributes has Config.NameAttribute, followed by the attributes that Config.UserFilter
 	// compares with the name.
@@ -32,6 +34,11 @@ var (
 	_ source.Reviewer = (*directory)(nil)
 	_ io.Closer       = (*directory)(nil)
 )
+
+// StateOf implements sharerules.Rules.
+func (d *directory) StateOf(_ context.Context, g sharerules.Group) sharerules.State {
+	return d.named.StateOf(g)
+}
 
 // longestName is the maximum length of a name in bytes.
 const longestName = 1024

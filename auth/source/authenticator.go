@@ -18,14 +18,18 @@ import (
 	"github.com/shoalmq/shoal"
 	"github.com/shoalmq/shoal/auth/acl"
 	"github.com/shoalmq/shoal/auth/password"
+	"github.com/shoalmq/shoal/internal/broker/sharerules"
 )
 
 // Authenticator implements [shoal.Authenticator] and [shoal.Authorizer] with a [Source]. Create
 // one with [New], and close it after the broker has been shut down.
 type Authenticator struct {
+	shareRules // see stateOfGroup
+
 	cfg       Config
 	source    Source
 	everybody *acl.List
+	named     sharerules.Set // the groups in Config.Everybody
 	macKey    []byte
 
 	caches any // see cachesOf
@@ -79,6 +83,11 @@ func New(s Source, cfg Config) (*Authenticator, error) {
 		},
 		slots: make(chan struct{}, cfg.Questions),
 	}
+	a.named = make(sharerules.Set)
+	for _, r := range cfg.Everybody {
+		a.named.Add(sharerules.AllTenants, r.Filter)
+	}
+	a.shareRules = sharerules.NewHandle(a.stateOfGroup)
 	a.life, a.cancel = context.WithCancel(context.Background())
 	if cfg.Recheck > 0 {
 		a.asking.Go(a.recheck)

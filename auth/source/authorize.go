@@ -8,17 +8,22 @@ import (
 
 	"github.com/shoalmq/shoal"
 	"github.com/shoalmq/shoal/auth/acl"
+	"github.com/shoalmq/shoal/internal/broker/sharerules"
 	"github.com/shoalmq/shoal/packets"
 )
 
 // Authorize implements shoal.Authorizer.
 func (a *Authenticator) Authorize(ctx context.Context, r *shoal.AccessRequest) error {
-	d, err := a.decide(ctx, r)
+	closed := a.isClosed(ctx, r)
+	d, err := a.decide(ctx, r, closed)
 	switch {
+	case errors.Is(err, sharerules.ErrClosed):
+		a.n.denied.Add(1)
+		return &shoal.Error{ReasonCode: packets.NotAuthorized, Reason: sharerules.ErrClosed.Reason}
 	case d == acl.Denied && errors.Is(err, ErrDenied):
 		a.n.denied.Add(1)
 		return &shoal.Error{ReasonCode: packets.NotAuthorized, Reason: "access is refused", Err: err}
-	case isDown(err) && a.cfg.WhenDown == Allow:
+	case isDown(err) && a.cfg.WhenDown == Allow && !closed:
 		a.n.allowedDown.Add(1)
 	case err != nil:
 		a.n.denied.Add(1)
@@ -34,7 +39,9 @@ func (a *Authenticator) Authorize(ctx context.Context, r *shoal.AccessRequest) e
 	return nil
 }
 
-func (a *Authenticator) decide(ctx context.Context, r *shoal.AccessRequest) (acl.Decision, error) {
+// decide applies the rules of a client. closed is the result of isClosed.
+func (a *Authenticator) decide(ctx context.Context, r *shoal.AccessRequest, closed bool,
+) (acl.Decision, error) {
 	l := loginOf(r.Principal)
 	s := &Subject{ClientID: r.ClientID}
 	if r.Principal != nil {
@@ -62,20 +69,35 @@ func (a *Authenticator) decide(ctx context.Context, r *shoal.AccessRequest) (acl
 	switch {
 	case s.User != nil && expired(s.User):
 		return acl.Denied, nil
-	case a.cfg.ACL == Anyone, s.User != nil && s.User.Superuser:
+	case a.cfg.ACL == Anyone:
+		return acl.Allowed, nil
+	case s.User != nil && s.User.Superuser:
+		sharerules.Admit(ctx)
 		return acl.Allowed, nil
 	}
 	if j, ok := a.source.(Judge); ok && (s.User == nil || !s.User.HasRules) {
-		return a.judge(ctx, j, l, s, r)
+		if closed {
+			return a.judgeJoining(ctx, j, l, s, r)
+		}
+		if d := a.access(l, s, nil).Decide(r); d != acl.NoMatch {
+			return d, nil
+		}
+		return a.askJudge(ctx, j, s, r)
 	}
 	list, err := a.rules(ctx, s)
 	switch {
 	case err != nil:
 		return acl.NoMatch, err
 	case s.User != nil && s.User.Superuser: // Source.Rules has found the user
+		sharerules.Admit(ctx)
 		return acl.Allowed, nil
 	}
 	access := a.access(l, s, list)
+	if r.Group != "" {
+		if err := mayJoin(ctx, access, r, closed); err != nil {
+			return acl.Denied, err
+		}
+	}
 	d := access.Decide(r)
 	if a.cfg.FilterOnDelivery && r.Action == shoal.ActionSubscribe &&
 		(d == acl.Denied || d == acl.NoMatch && !a.cfg.AllowUnmatched) &&
@@ -83,10 +105,12 @@ func (a *Authenticator) decide(ctx context.Context, r *shoal.AccessRequest) (acl
 		return acl.Allowed, nil
 	}
 	if d == acl.Denied {
-		return d, fmt.Errorf("%w %q", ErrDenied, access.Denial(r))
+		return d, deniedBy(access.Denial(r))
 	}
 	return d, nil
 }
+
+func deniedBy(rule string) error { return fmt.Errorf("%w %q", ErrDenied, rule) }
 
 // access returns the rules with the values of the client.
 func (a *Authenticator) access(l *login, s *Subject, list *acl.List) *acl.Access {
@@ -141,14 +165,10 @@ func (a *Authenticator) askRules(ctx context.Context, s *Subject) (*acl.List, er
 	return list, err
 }
 
-// judge returns the decision about one topic: by Config.Everybody, from the cache or from the
-// Judge.
-func (a *Authenticator) judge(
-	ctx context.Context, j Judge, l *login, s *Subject, r *shoal.AccessRequest,
+// askJudge returns the decision about one topic, from the cache or from the Judge.
+func (a *Authenticator) askJudge(
+	ctx context.Context, j Judge, s *Subject, r *shoal.AccessRequest,
 ) (acl.Decision, error) {
-	if d := a.access(l, s, nil).Decide(r); d != acl.NoMatch {
-		return d, nil
-	}
 	if a.cfg.Local {
 		var rule error // it is no failure of the source
 		d, err := askHere(ctx, a, func(ctx context.Context) (acl.Decision, error) {

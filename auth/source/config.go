@@ -46,7 +46,7 @@ const (
 	// refuses everything else.
 	Stale Down = "stale"
 	// Allow uses such answers as well. Where there is none, it accepts all clients without
-	// checking their password, and allows everything.
+	// checking their password, and allows everything but joining a closed shared group.
 	Allow Down = "allow"
 )
 
@@ -81,6 +81,9 @@ type Config struct {
 	Limiter *password.Limiter
 	// Everybody has rules for all clients, which come before those of the source. They are
 	// evaluated in the same Order. Use the placeholder %u for user names.
+	//
+	// A Source tells only the rules of one client. So to close a shared group for all clients, name
+	// it here: a rule that denies "$share/workers" leaves it to those whose rules allow joining it.
 	Everybody []acl.Rule
 	// Order says which rule decides if several apply. Default acl.DenyWins.
 	Order acl.Order

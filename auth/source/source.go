@@ -28,7 +28,8 @@ type Source interface {
 type Judge interface {
 	Source
 	// Judge decides about a request. The answer is cached for the same tenant, client, action,
-	// topic, QoS and RETAIN.
+	// topic, QoS and RETAIN. For a shared group that Config.Everybody names, r.Topic is the whole
+	// filter, such as "$share/workers/jobs/#", and only acl.Allowed lets the client join.
 	Judge(ctx context.Context, s *Subject, r *shoal.AccessRequest) (acl.Decision, error)
 }
 

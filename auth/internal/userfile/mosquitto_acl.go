@@ -8,6 +8,7 @@ import (
 
 	"github.com/shoalmq/shoal/auth/acl"
 	"github.com/shoalmq/shoal/internal/base/textfile"
+	"github.com/shoalmq/shoal/internal/broker/sharerules"
 	"github.com/shoalmq/shoal/topics"
 )
 
@@ -67,11 +68,15 @@ func parseAsMosquitto(data []byte) (m *MosquittoACL, warnings []Warning, ok bool
 				return nil, nil, false
 			}
 			problem = cmp.Or(problem, checkUnquoted(r.Filter), checkAccessInTopic(r.Filter))
-			if err := topics.ValidateFilter(r.Filter); err != nil { // no topic matches it
+			err := topics.ValidateFilter(r.Filter)
+			r.Filter = escape(r.Filter, word == "pattern")
+			if strings.HasPrefix(r.Filter, sharerules.Prefix) {
+				_, err = acl.Compile(acl.DenyWins, []acl.Rule{r})
+			}
+			if err != nil { // no topic matches it
 				problem = cmp.Or(problem, err)
 				break
 			}
-			r.Filter = escape(r.Filter, word == "pattern")
 			m.add(number, name, word == "pattern", r)
 		default:
 			return nil, nil, false

@@ -53,6 +53,8 @@ const Max = 255
 //     A backup has the level, because it may contain streams and the limits of users.
 //   - 9: a report of full queues has the rights of their subscriptions. An entry has its source,
 //     which is written at any level, since earlier versions ignore it.
+//     Stored access rules that name a shared group need the level, and so does a backup.
+//     The nodes ask each other for the ClientIDs of a user or a tenant.
 func Own() Range { return Range{Oldest: 1, Newest: release.FormatLevel} }
 
 // Override is an optional interface of a cluster's Network, for tests of upgrades in which a

@@ -50,7 +50,9 @@ const maxRejecting = 256
 
 // NewConnectionLimiter returns a limiter without connections.
 func NewConnectionLimiter(cfg *ConnectionLimits) *ConnectionLimiter {
-	l := &ConnectionLimiter{cfg: *cfg, listeners: make(map[string]*counter), clients: make(map[UserClient]int)}
+	l := &ConnectionLimiter{
+		cfg: *cfg, listeners: make(map[string]*counter), clients: make(map[UserClient]int),
+	}
 	l.broker.limit = &l.cfg.Broker
 	l.addresses.limit = &l.cfg.Address
 	l.principals.limit = &l.cfg.Principal

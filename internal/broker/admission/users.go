@@ -102,8 +102,11 @@ func (l *UserLimiter) add(c UserClient, more userPlace) {
 		clients = make(map[ClientHash]userPlace)
 		l.users[c.User] = clients
 	}
-	clients[id] = userPlace{clients[id].waiting + more.waiting, clients[id].admitted + more.admitted}
-	if clients[id] == (userPlace{}) {
+	place := clients[id]
+	place.waiting += more.waiting
+	place.admitted += more.admitted
+	clients[id] = place
+	if place == (userPlace{}) {
 		delete(clients, id)
 	}
 	if len(clients) == 0 {

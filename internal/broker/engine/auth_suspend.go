@@ -78,6 +78,7 @@ func (s *Session) updateMember(sub *Subscription) {
 	if cl := s.b.cluster; cl != nil {
 		cl.routes.Refresh(sub.filter)
 	}
+	s.reviewProtection()
 }
 
 // deniedError is a refusal of the Authorizer, as opposed to one of an interceptor.

@@ -59,8 +59,8 @@ func (o *ownQueues) allProtected() []*Session {
 // isProtected reports whether the session is that of a protected client. The caller holds s.mu.
 func (s *Session) isProtected() bool { return s.readExtras().protected != nil }
 
-// isNamed reports whether SetRefusing has named the client or one of its groups. The caller holds
-// s.mu.
+// isNamed reports whether SetRefusing has named the client, or a group in which it is not
+// suspended. The caller holds s.mu.
 func (s *Session) isNamed() bool {
 	names := s.b.own.names.Load()
 	if names.HasClient(s.clientID) {
@@ -70,7 +70,7 @@ func (s *Session) isNamed() bool {
 		return false
 	}
 	for sub := range s.subs.All() {
-		if sub.shared && sub.qos > 0 && names.HasGroup(sub.filter) {
+		if sub.shared && sub.qos > 0 && names.HasGroup(sub.filter) && !s.isSuspended(sub.filter) {
 			return true
 		}
 	}

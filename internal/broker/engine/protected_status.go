@@ -128,8 +128,8 @@ func (st *limitStatus) addUnusedNames() {
 	slices.Sort(unused)
 	if unused = slices.Compact(unused); len(unused) > 0 {
 		st.warn("%s has names without a session or a member, for which no message is kept: %q; "+
-			"correct them, or let these consumers subscribe", refusingSetting,
-			unused[:min(len(unused), maxProtectedLines)])
+			"correct them, or let these consumers subscribe; a ClientID belongs to whoever uses it first",
+			refusingSetting, unused[:min(len(unused), maxProtectedLines)])
 	}
 }
 

@@ -103,3 +103,11 @@ func (n *Names) HasGroups() bool { return n != nil && len(n.groups) > 0 }
 
 // HasGroup reports whether the group of a TopicFilter "$share/…" is named.
 func (n *Names) HasGroup(filter string) bool { return n.HasGroups() && n.groups[GroupOf(filter)] }
+
+// SplitGroup returns the tenant and the ShareName in the name of a group. It returns false for
+// another name.
+func SplitGroup(name string) (tenant, shareName string, ok bool) {
+	rest, ok := strings.CutPrefix(name, GroupPrefix)
+	prefix, shareName := cutTenant(rest)
+	return strings.TrimSuffix(strings.TrimPrefix(prefix, tenantRoot), "/"), shareName, ok
+}

@@ -36,5 +36,5 @@ func TestBackupHasTheLevelThatTheCallerReads(t *testing.T) {
 	const level = len("shoal backup\n") + 5 // behind the length and the kind of the first record
 	require.EqualValues(t, 2, s.request(200, "GET /api/v2/backup", "")[level])
 	_, file, _ := shoalctl.Output(t, "", "-s", s.http, "backup", "-")
-	require.EqualValues(t, 8, file[level])
+	require.EqualValues(t, 9, file[level])
 }

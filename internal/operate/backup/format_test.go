@@ -179,7 +179,7 @@ func TestErrorsSayWhatIsWrong(t *testing.T) {
 	require.NoError(t, errors.Join(w.write([]byte{kindBegin, level + 1}), w.finish()))
 	records := sampleRecords()
 	for want, data := range map[string][]byte{
-		"format level 9":      later.Bytes(),
+		"format level 10":     later.Bytes(),
 		"gunzip":              {0x1f, 0x8b, 8},
 		"does not begin with": []byte(`{"error": "not authorized"}`),
 		"is there twice":      fileOf(t, records[3], records[3]),

@@ -6,6 +6,7 @@ import (
 
 	"github.com/shoalmq/shoal/internal/broker/admission"
 	"github.com/shoalmq/shoal/internal/broker/engine"
+	"github.com/shoalmq/shoal/internal/broker/sharerules"
 	"github.com/shoalmq/shoal/internal/broker/stream"
 	"github.com/shoalmq/shoal/internal/broker/streamname"
 	"github.com/shoalmq/shoal/internal/broker/tenancy"
@@ -13,12 +14,13 @@ import (
 )
 
 // level is the format level of the backups that this version writes, and the highest that it reads.
-// Its records are encoded as at pendingLevel. But they may be those of streams, or of users with
-// limits, which earlier versions cannot use.
-const level = 8
+// Its records are encoded as at pendingLevel. But they may be those of access rules that name a
+// shared group, which earlier versions cannot use.
+const level = 9
 
 // A backup has an earlier level if its cluster or its reader needs that.
 const (
+	streamLevel  = stream.Level // it may have streams, and users with limits
 	pendingLevel = engine.RetainedPendingLevel
 	timedLevel   = core.TimedLevel // its subscriptions have no RetainedPending
 	untimedLevel = 4               // nor have its messages a time of arrival
@@ -27,7 +29,7 @@ const (
 
 // levelUpTo returns the newest level of backups that a reader of the format level highest knows.
 func levelUpTo(highest int) uint64 {
-	for _, known := range []int{level, pendingLevel, timedLevel, untimedLevel} {
+	for _, known := range []int{level, streamLevel, pendingLevel, timedLevel, untimedLevel} {
 		if known <= highest {
 			return uint64(known)
 		}
@@ -58,6 +60,7 @@ func (t *taking) levelFor(highest int) uint64 {
 const (
 	userWithTenant = 2
 	userWithLimits = 3
+	ruleWithGroup  = 4
 )
 
 // checkLevel returns an error if a node of the cluster could not use what is to be restored. It
@@ -98,6 +101,8 @@ func neededLevel(c *contents, changes []tableChange) (needed int, things string)
 			need(tenancy.Level, "tenants")
 		case userWithLimits:
 			need(admission.UsersLevel, "the limits and networks of users")
+		case ruleWithGroup:
+			need(sharerules.Level, "access rules that name a shared group")
 		}
 	}
 	return needed, things

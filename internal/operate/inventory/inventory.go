@@ -79,6 +79,8 @@ type Source interface {
 	CountExpired(n uint64)
 	// SetRefusing replaces the names of shoal.WithRefuseWhenFull on this node.
 	SetRefusing(names []string)
+	// CheckProtection returns the warnings about these names for a broker that is not started.
+	CheckProtection() []string
 	// Tenancy returns what keeps the limits of tenants on this node.
 	Tenancy() *tenancy.Limiter
 	// Memory returns the budget of shoal.WithMemoryLimit. Without a limit it refuses nothing.

@@ -1,6 +1,7 @@
 package config
 
 import (
+	"errors"
 	"net/url"
 	"reflect"
 	"slices"
@@ -178,7 +179,7 @@ type Rights struct {
 type Rule struct {
 	Allow  string   `key:"allow" empty:"literal" is:"word" doc:"what the rule allows: publish, subscribe or both"`
 	Deny   string   `key:"deny" empty:"literal" is:"word" doc:"what the rule denies: publish, subscribe or both"`
-	Topic  string   `key:"topic" empty:"literal" doc:"topic filter, in which %u is the user and %c the client ID"`
+	Topic  string   `key:"topic" empty:"literal" doc:"topic filter, in which %u is the user and %c the client ID; with $share/GROUP/ in front, the rule closes that shared group for all other clients"`
 	Topics []string `key:"topics" empty:"literal" doc:"several such filters"`
 	QoS    []string `key:"qos" empty:"refused" doc:"levels of QoS to which the rule applies (default: all)"`
 	Retain string   `key:"retain" empty:"refused" is:"word" doc:"true or false: the rule applies only to messages with or without RETAIN"`
@@ -270,7 +271,8 @@ func (v *validator) rules(path string, rules []Rule) {
 }
 
 func (v *validator) ruleFilter(path, filter string, denies bool) {
-	if err := topics.ValidateFilter(filter); err != nil {
+	// Package acl also checks a filter that names a shared group, which may end with that name.
+	if err := topics.ValidateFilter(filter); err != nil && !errors.Is(err, topics.ErrShareFilter) {
 		v.bad(path, "%q: %v", filter, err)
 	} else if err := typo.InFilter(filter, denies); err != nil {
 		v.warn(path, "%v", err)

@@ -153,6 +153,9 @@ func (a *App) tryCreate(create Create, warnings io.Writer) (b *shoal.Broker, err
 	if err != nil {
 		return nil, &UsageError{Err: err}
 	}
+	for _, warning := range inventory.Of(b).CheckProtection() {
+		_, _ = fmt.Fprintln(warnings, warning)
+	}
 	return b, a.createRules(b)
 }
 

@@ -16,6 +16,7 @@ import (
 	"github.com/shoalmq/shoal/auth/password"
 	"github.com/shoalmq/shoal/auth/scram"
 	"github.com/shoalmq/shoal/auth/source"
+	"github.com/shoalmq/shoal/internal/broker/sharerules"
 	"github.com/shoalmq/shoal/internal/operate/inventory"
 	"github.com/shoalmq/shoal/internal/server/config"
 	"github.com/shoalmq/shoal/packets"
@@ -279,14 +280,39 @@ func (au *authenticator) Authorize(ctx context.Context, r *shoal.AccessRequest) 
 	own := *r
 	var s *userSource
 	s, own.Principal = au.now.Load().sourceOf(r.Principal)
-	switch {
-	case s == nil:
+	if s == nil {
 		return errSourceChanged
-	case s.rights == nil:
-		return nil
 	}
-	return s.rights.Authorize(ctx, &own)
+	g := sharerules.Group{Tenant: r.Principal.Tenant, ShareName: r.Group}
+	return sharerules.Guard(ctx, au, g, func(ctx context.Context) error {
+		if s.rights == nil {
+			return nil
+		}
+		return s.rights.Authorize(ctx, &own)
+	})
 }
+
+// StateOf implements sharerules.Rules. A source counts in the tenants that its listeners lead to.
+func (au *authenticator) StateOf(ctx context.Context, g sharerules.Group) (state sharerules.State) {
+	a := au.now.Load()
+	tenantless := sharerules.Group{ShareName: g.ShareName}
+	for _, e := range a.entries {
+		if e.Tenant != "" && e.Tenant != g.Tenant {
+			continue
+		}
+		for _, name := range e.Sources {
+			rights := a.source(name).owner().rights
+			state = max(state, sharerules.StateIn(ctx, rights, g))
+			if e.Tenant != "" { // users without a tenant get that of the listener
+				state = max(state, sharerules.StateIn(ctx, rights, tenantless))
+			}
+		}
+	}
+	return state
+}
+
+// SessionsBelongToNobody reports whether any client may take the session of another one.
+func (au *authenticator) SessionsBelongToNobody() bool { return au.now.Load().open }
 
 // FindPrincipal implements shoal.PrincipalFinder.
 func (au *authenticator) FindPrincipal(ctx context.Context, named *shoal.Principal,

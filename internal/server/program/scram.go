@@ -7,6 +7,7 @@ import (
 	"github.com/shoalmq/shoal"
 	"github.com/shoalmq/shoal/auth/scram"
 	"github.com/shoalmq/shoal/auth/source"
+	"github.com/shoalmq/shoal/internal/broker/sharerules"
 	"github.com/shoalmq/shoal/internal/server/config"
 	"github.com/shoalmq/shoal/packets"
 )
@@ -64,6 +65,7 @@ func (s *scramUsers) Review(ctx context.Context, p *shoal.Principal) error {
 // Authorize implements shoal.Authorizer.
 func (s *scramUsers) Authorize(ctx context.Context, r *shoal.AccessRequest) error {
 	if u, err := s.users.Lookup(ctx, r.Principal.Name); err == nil && u.Superuser {
+		sharerules.Admit(ctx)
 		return nil
 	}
 	return s.users.Authorize(ctx, r)

@@ -1,0 +1,153 @@
+package builtin
+
+import (
+	"context"
+	"maps"
+	"slices"
+	"sync"
+
+	"github.com/shoalmq/shoal"
+	"github.com/shoalmq/shoal/internal/broker/sharerules"
+)
+
+// A rule of any record closes a shared group for all users. So each node keeps an index of the
+// groups that the rules name, and brings it up to date before a write of the table returns.
+
+// sharedGroups returns the shared groups that the rules of a record name. Those of a user count in
+// its own tenant. Groups of users and the policy belong to no tenant, so theirs count in all.
+func (r *record) sharedGroups() sharerules.Set {
+	if !r.exists {
+		return nil
+	}
+	tenant := sharerules.AllTenants
+	if r.isUser() {
+		tenant = r.tenant
+	}
+	named := make(sharerules.Set)
+	for _, rule := range r.rules {
+		named.Add(tenant, rule.Filter)
+	}
+	for _, rule := range r.anonymousRules {
+		named.Add("", rule.Filter)
+	}
+	return named
+}
+
+// namesSharedGroup reports whether a rule of the record names a shared group.
+func (r *record) namesSharedGroup() bool { return len(r.sharedGroups()) > 0 }
+
+// shareIndex is that index.
+type shareIndex struct {
+	loaded chan struct{} // closed after the first update
+
+	mu    sync.Mutex
+	byKey map[string]sharerules.Set // only the records that name a group; replaced, never changed
+	all   sharerules.Set            // their sum; replaced too
+}
+
+// update reads the records with some keys, or all records if keys is nil. It reports whether a
+// group may have been closed or opened. Only the watcher of the table calls it.
+func (x *shareIndex) update(ctx context.Context, t *shoal.Table, keys []string) (bool, error) {
+	found, err := readSharedGroups(ctx, t, keys)
+	if err != nil {
+		return false, err
+	}
+	x.mu.Lock()
+	defer x.mu.Unlock()
+	isFirst := x.byKey == nil
+	isIndexed := func(key string) bool { return x.byKey[key] != nil }
+	if keys != nil && len(found) == 0 && !slices.ContainsFunc(keys, isIndexed) {
+		return false, nil
+	}
+	for key, named := range x.byKey {
+		if _, wasRead := slices.BinarySearch(keys, key); keys != nil && !wasRead {
+			found[key] = named
+		}
+	}
+	before := x.all
+	x.byKey = found
+	x.all = sumOf(found)
+	if isFirst {
+		close(x.loaded)
+	}
+	return !maps.EqualFunc(before, x.all, func(_, _ int) bool { return true }), nil
+}
+
+// readSharedGroups returns the groups that the records with some keys name, or all records if keys
+// is nil. It decodes only the records that name a group, which their first byte tells.
+func readSharedGroups(ctx context.Context, t *shoal.Table, keys []string,
+) (map[string]sharerules.Set, error) {
+	found := make(map[string]sharerules.Set)
+	add := func(stored shoal.Record) {
+		if len(stored.Value) == 0 || stored.Value[0] != shareFormat {
+			return
+		}
+		if r, err := decode(stored); err == nil { // a damaged record gives nobody a right
+			found[stored.Key] = r.sharedGroups()
+		}
+	}
+	for _, key := range keys {
+		stored, err := t.Get(ctx, key)
+		if err != nil {
+			return nil, err
+		}
+		add(stored)
+	}
+	for o := (shoal.TableListOptions{Limit: 1000}); keys == nil; {
+		page, err := t.List(ctx, o)
+		if err != nil {
+			return nil, err
+		}
+		for _, stored := range page {
+			add(stored)
+			o.After = stored.Key
+		}
+		if len(page) < o.Limit {
+			break
+		}
+	}
+	return found, nil
+}
+
+func sumOf(byKey map[string]sharerules.Set) sharerules.Set {
+	all := make(sharerules.Set)
+	for _, named := range byKey {
+		for g, n := range named {
+			all[g] += n
+		}
+	}
+	return all
+}
+
+// groups returns the groups that the rules name, or false if ctx ends before they are known.
+func (x *shareIndex) groups(ctx context.Context) (sharerules.Set, bool) {
+	select {
+	case <-x.loaded:
+	case <-ctx.Done():
+	}
+	x.mu.Lock()
+	defer x.mu.Unlock()
+	return x.all, x.byKey != nil
+}
+
+// groupsWith returns the groups that the rules would name with a changed record.
+func (x *shareIndex) groupsWith(changed *record) sharerules.Set {
+	byKey := make(map[string]sharerules.Set)
+	x.mu.Lock()
+	maps.Copy(byKey, x.byKey)
+	x.mu.Unlock()
+	byKey[changed.key] = changed.sharedGroups()
+	return sumOf(byKey)
+}
+
+// StateOf implements sharerules.Rules. Without a broker, only the first users are known.
+func (l logins) StateOf(ctx context.Context, g sharerules.Group) sharerules.State {
+	if l.u.table.Load() == nil {
+		return max(l.u.firstGroups.StateOf(g), sharerules.Unknown)
+	}
+	named, known := l.u.shares.groups(ctx)
+	if !known {
+		return sharerules.Closed
+	}
+	return named.StateOf(g)
+}

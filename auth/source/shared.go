@@ -1,0 +1,78 @@
+package source
+
+import (
+	"context"
+
+	"github.com/shoalmq/shoal"
+	"github.com/shoalmq/shoal/auth/acl"
+	"github.com/shoalmq/shoal/internal/broker/sharerules"
+	"github.com/shoalmq/shoal/topics"
+)
+
+// shareRules gives the embedded field of Authenticator a name that is not exported.
+type shareRules = sharerules.Handle
+
+// stateOfGroup says whether the rules name a shared group. A database, a service or a token tells
+// only the rules of one user at a time, so there only Config.Everybody closes a group for all.
+func (a *Authenticator) stateOfGroup(ctx context.Context, g sharerules.Group) sharerules.State {
+	if a.cfg.ACL == Anyone {
+		return sharerules.Open
+	}
+	state := a.named.StateOf(g)
+	if all, ok := a.source.(sharerules.Rules); ok {
+		state = max(state, all.StateOf(ctx, g))
+	}
+	return state
+}
+
+// isClosed reports whether r is a subscription in a shared group that the rules name.
+func (a *Authenticator) isClosed(ctx context.Context, r *shoal.AccessRequest) bool {
+	if r.Group == "" {
+		return false
+	}
+	g := sharerules.Group{ShareName: r.Group}
+	if r.Principal != nil {
+		g.Tenant = r.Principal.Tenant
+	}
+	return a.stateOfGroup(ctx, g) == sharerules.Closed
+}
+
+// mayJoin returns an error if the rules of a client keep it out of the group of r. closed says that
+// any rule names the group.
+func mayJoin(ctx context.Context, access *acl.Access, r *shoal.AccessRequest, closed bool) error {
+	switch d := access.Joins(r); {
+	case d == acl.Allowed:
+		sharerules.Admit(ctx)
+		return nil
+	case d == acl.NoMatch && !closed:
+		return nil
+	}
+	if rule := access.Denial(r); rule != "" {
+		return deniedBy(rule)
+	}
+	return sharerules.ErrClosed
+}
+
+// judgeJoining decides about a closed group. The Judge gets the filter with the ShareName, so that
+// one which does not know of groups lets nobody in by the filter alone.
+func (a *Authenticator) judgeJoining(
+	ctx context.Context, j Judge, l *login, s *Subject, r *shoal.AccessRequest,
+) (acl.Decision, error) {
+	common := a.access(l, s, nil)
+	if rule := common.Denial(r); rule != "" {
+		return acl.Denied, deniedBy(rule)
+	}
+	if common.Joins(r) != acl.Allowed {
+		whole := *r
+		whole.Topic = topics.Shared{Group: r.Group, Filter: r.Topic}.String()
+		d, err := a.askJudge(ctx, j, s, &whole)
+		if err != nil {
+			return d, err
+		}
+		if d != acl.Allowed {
+			return acl.Denied, sharerules.ErrClosed
+		}
+	}
+	sharerules.Admit(ctx)
+	return acl.Allowed, nil
+}

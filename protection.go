@@ -1,0 +1,68 @@
+package shoal
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/shoalmq/shoal/internal/broker/protected"
+	"github.com/shoalmq/shoal/internal/broker/sharerules"
+)
+
+// A client whose queue refuses can hold up publishers. So the status warns of each name of
+// WithRefuseWhenFull under which any client can get such a queue.
+
+// maxProtectionWarnings limits these warnings.
+const maxProtectionWarnings = 10
+
+// CheckProtection implements inventory.Source.
+func (s inventorySource) CheckProtection() []string { return s.services.b.protectionWarnings(true) }
+
+// protectionWarnings returns these warnings. With ifUnknown, it also warns of a group that may be
+// closed by rules which cannot be read now.
+func (b *Broker) protectionWarnings(ifUnknown bool) (warnings []string) {
+	const setting = "WithRefuseWhenFull (limits.refuse-when-full)"
+	cfg := &partsOf(b).cfg
+	authorizer, _ := cfg.auth[0].(Authorizer)
+	noWait, cancel := context.WithCancel(context.Background())
+	cancel()
+	names := partsOf(b).engine.Refusing()
+	slices.Sort(names)
+	for _, name := range slices.Compact(names) {
+		if strings.HasPrefix(name, protected.ClientPrefix) && cfg.sessionsBelongToNobody() {
+			warnings = append(warnings, fmt.Sprintf("%s has %q, but anybody may take that ClientID "+
+				"and hold up publishers: let clients log in, so that each session belongs to a user",
+				setting, name))
+		}
+		tenant, shareName, isGroup := protected.SplitGroup(name)
+		if !isGroup {
+			continue
+		}
+		state := sharerules.StateIn(noWait, authorizer,
+			sharerules.Group{Tenant: tenant, ShareName: shareName})
+		condition := "but"
+		if state == sharerules.Unknown && ifUnknown {
+			condition = "and unless a stored rule names it, which only the status shows,"
+		} else if state != sharerules.Open {
+			continue
+		}
+		inRule := sharerules.Prefix + strings.ReplaceAll(shareName, "%", "%%")
+		warnings = append(warnings, fmt.Sprintf("%s has %q, %s anybody may join that group and hold "+
+			"up publishers: give its members the access rule %q; if their rules are in a database, a "+
+			"service or tokens, also give all clients the rule %q", setting, name, condition,
+			"allow subscribe "+inRule+"/#", "deny subscribe "+inRule))
+	}
+	return warnings[:min(len(warnings), maxProtectionWarnings)]
+}
+
+// sessionsBelongToNobody reports whether any client may take the session of another one.
+func (c *config) sessionsBelongToNobody() bool {
+	switch a := c.auth[0].(type) {
+	case anonymous:
+		return true
+	case interface{ SessionsBelongToNobody() bool }: // that of the server
+		return c.anyPrincipal || a.SessionsBelongToNobody()
+	}
+	return c.anyPrincipal
+}
