@@ -7,7 +7,6 @@ import (
 	"bytes"
 	"os"
 	"path/filepath"
-	"slices"
 	"testing"
 	"time"
 
@@ -38,42 +37,6 @@ func TestRecord(t *testing.T) {
 			archive(t, dir, filepath.Join(*record, set.name+".tar.zst"))
 		})
 	}
-}
-
-// end leaves the files of the data set in dir. A single broker that is to have crashed keeps
-// running: it is idle, so a copy of its file is what a crash would leave.
-func (s dataSet) end(t *testing.T, r running, dir string) {
-	t.Helper()
-	for i := range s.nodes {
-		if s.crashed {
-			r.cluster.Kill(i)
-		} else {
-			r.cluster.Stop(i)
-		}
-	}
-	if s.nodes == 0 && !s.crashed {
-		require.NoError(t, r.brokers[0].Shutdown(t.Context()))
-	}
-	if r.redis != nil {
-		answer, err := r.redis.Redis("SAVE")
-		require.NoError(t, err)
-		require.Equal(t, "+OK", answer)
-	}
-	if s.nodes > 0 && s.crashed {
-		require.Equal(t, s.snapshot, snapshots(t, dir) > 0)
-	}
-}
-
-// snapshots returns how many nodes have a complete snapshot that is not among the old ones.
-func snapshots(t *testing.T, dir string, old ...string) int {
-	t.Helper()
-	files := slices.DeleteFunc(snapshotNames(t, dir), func(name string) bool {
-		return slices.Contains(old, name)
-	})
-	for i := range files {
-		files[i] = filepath.Dir(filepath.Dir(files[i]))
-	}
-	return len(slices.Compact(files))
 }
 
 // forceSnapshots lets the log grow until each node has taken another snapshot.

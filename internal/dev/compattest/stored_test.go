@@ -11,6 +11,7 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"slices"
 	"testing"
 
 	"github.com/stretchr/testify/require"
@@ -177,6 +178,42 @@ func (s dataSet) start(t *testing.T, dir string) (r running) {
 		r.brokers = append(r.brokers, r.cluster.Node(i).Broker())
 	}
 	return r
+}
+
+// end leaves the files of the data set in dir. A single broker that is to have crashed keeps
+// running: it is idle, so a copy of its file is what a crash would leave.
+func (s dataSet) end(t *testing.T, r running, dir string) {
+	t.Helper()
+	for i := range s.nodes {
+		if s.crashed {
+			r.cluster.Kill(i)
+		} else {
+			r.cluster.Stop(i)
+		}
+	}
+	if s.nodes == 0 && !s.crashed {
+		require.NoError(t, r.brokers[0].Shutdown(t.Context()))
+	}
+	if r.redis != nil {
+		answer, err := r.redis.Redis("SAVE")
+		require.NoError(t, err)
+		require.Equal(t, "+OK", answer)
+	}
+	if s.nodes > 0 && s.crashed {
+		require.Equal(t, s.snapshot, snapshots(t, dir) > 0)
+	}
+}
+
+// snapshots returns how many nodes have a complete snapshot that is not among the old ones.
+func snapshots(t *testing.T, dir string, old ...string) int {
+	t.Helper()
+	files := slices.DeleteFunc(snapshotNames(t, dir), func(name string) bool {
+		return slices.Contains(old, name)
+	})
+	for i := range files {
+		files[i] = filepath.Dir(filepath.Dir(files[i]))
+	}
+	return len(slices.Compact(files))
 }
 
 // snapshotBytes is more than fill adds to the log, but not more than the backlogs do.
