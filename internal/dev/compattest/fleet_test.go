@@ -110,7 +110,7 @@ func TestRecordFleet(t *testing.T) {
 			if set.snapshot {
 				forceSnapshots(t, r.brokers, dir)
 			}
-			time.Sleep(3 * time.Second) // sessions fall asleep after a second, and nothing shows it
+			awaitSleep()
 			if set.nodes > 0 && r.redis != nil {
 				records, err := r.redis.Redis("ZLEXCOUNT", "shoal:{cluster}:order", "[node/", "(node0")
 				require.NoError(t, err)
@@ -147,6 +147,7 @@ func fillFleet(t *testing.T, b brokers) {
 		})
 	}
 	wg.Wait()
+	awaitSleep() // with Redis, a session with a short queue would stay in memory
 	backend := b.visitor(t, 0, "backend")
 	send(t, backend, 1, "fleet/all", "first")
 	for i := 0; i < fleetSize; i += fleetStep {

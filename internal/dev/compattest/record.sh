@@ -13,5 +13,5 @@ rm -f "$tree"/internal/dev/compattest/*_test.go
 cp "$here"/*_test.go "$tree/internal/dev/compattest/"
 mkdir -p "$here/testdata/$commit"
 cd "$tree/internal/dev"
-GOWORK=$PWD/go.work SHOAL_REQUIRE_SERVERS=1 go test -tags integration -trimpath -vet=off ./compattest -count=1 -run "^TestRecord/${2:-}" -v \
+GOWORK=$PWD/go.work SHOAL_REQUIRE_SERVERS=1 go test -tags integration -trimpath -vet=off ./compattest -count=1 -timeout 40m -run "^TestRecord/${2:-}" -v \
 	-record "$here/testdata/$commit"

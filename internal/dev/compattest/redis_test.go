@@ -45,3 +45,11 @@ func TestStoredTenantsInRedis(t *testing.T) { openTenants(t, withRedis) }
 func TestStoredBackupIntoRedis(t *testing.T) { restoreBacklogs(t, withRedis) }
 
 func TestStoredBackupWithTenantsIntoRedis(t *testing.T) { restoreTenants(t, withRedis) }
+
+func TestStoredStreamsInRedis(t *testing.T) { openStreams(t, withRedis) }
+
+func TestStoredBackupWithStreamsIntoRedis(t *testing.T) { restoreStreams(t, withRedis) }
+
+func TestStoredBroadcastsInRedis(t *testing.T) { openBroadcasts(t, withRedis) }
+
+func TestStoredBackupWithBroadcastsIntoRedis(t *testing.T) { restoreBroadcasts(t, withRedis) }

@@ -204,6 +204,13 @@ func (s dataSet) end(t *testing.T, r running, dir string) {
 	}
 }
 
+// stop shuts the brokers down, so that start can use dir again.
+func (s dataSet) stop(t *testing.T, r running, dir string) {
+	t.Helper()
+	s.crashed = false
+	s.end(t, r, dir)
+}
+
 // snapshots returns how many nodes have a complete snapshot that is not among the old ones.
 func snapshots(t *testing.T, dir string, old ...string) int {
 	t.Helper()

@@ -11,8 +11,9 @@ import (
 	"github.com/shoalmq/shoal/internal/testkit/testservers"
 )
 
-// TestUpgradeWithAFleet replaces the nodes one by one while absent devices get messages for all.
-// Then the new version stops a node and restarts all, so that it reads what both have stored.
+// TestUpgradeWithAFleet replaces the nodes one by one while absent devices get messages for all,
+// and takes the first node back once. Then the new version stops a node and restarts all, so that it
+// reads what both have stored.
 func TestUpgradeWithAFleet(t *testing.T) {
 	releases := compattest.Releases()
 	released, current := buildRelease(t, releases[len(releases)-1]), build(t, "../../..")
@@ -46,12 +47,12 @@ func TestUpgradeWithAFleet(t *testing.T) {
 			pub.Disconnect()
 		}
 		broadcast(0)
-		for _, node := range []int{0, 1, 2, 0} {
-			c.Stop(node)
-			broadcast((node + 1) % 3)
-			c.nodes[node].start(t, current)
-			c.AwaitServing(node)
-			broadcast(node)
+		for _, step := range rollSteps(released, current) {
+			c.Stop(step.node)
+			broadcast((step.node + 1) % 3)
+			c.nodes[step.node].start(t, step.program)
+			c.AwaitServing(step.node)
+			broadcast(step.node)
 		}
 		c.replaceAll(current)
 		broadcast(0)
@@ -63,6 +64,7 @@ func TestUpgradeWithAFleet(t *testing.T) {
 			device.Disconnect()
 		})
 	}
+	t.Run("log", func(t *testing.T) { run(t) })
 	t.Run("snapshots", func(t *testing.T) { run(t, "-raft-snapshot-bytes", "262144") })
 	t.Run("Redis", func(t *testing.T) {
 		run(t, "-storage", "redis://"+testservers.Redis(t).Addr())

@@ -72,22 +72,43 @@ func roll(t *testing.T, released, current string, flags ...string) {
 	nemesis.Verify(t, h, t.Name(), history.Options{})
 }
 
-// buildRelease returns the program of a release. It skips the test without the flag -upgrade.
-func buildRelease(t *testing.T, commit string) (program string) {
+// rollStep restarts a node with a program.
+type rollStep struct {
+	node    int
+	program string
+}
+
+// rollSteps returns a rolling upgrade in which the first node goes back to the release once.
+func rollSteps(released, current string) []rollStep {
+	return []rollStep{{0, current}, {1, current}, {0, released}, {0, current}, {2, current}, {1, current}}
+}
+
+// checkoutRelease returns the source tree of a release. It skips the test without the flag -upgrade.
+func checkoutRelease(t *testing.T, commit string) (tree string) {
 	t.Helper()
 	if !*upgrade {
 		t.Skip("make upgrade runs it")
 	}
-	tree := t.TempDir()
+	tree = t.TempDir()
 	require.NoError(t, compattest.Checkout(t.Context(), "../../..", commit, tree))
-	return build(t, tree)
+	return tree
+}
+
+func buildRelease(t *testing.T, commit string) (program string) {
+	t.Helper()
+	return build(t, checkoutRelease(t, commit))
 }
 
 func build(t *testing.T, tree string) (program string) {
 	t.Helper()
+	return buildFrom(t, tree, "./examples/cluster")
+}
+
+// buildFrom builds a package or a file with the version of Shoal that is in tree.
+func buildFrom(t *testing.T, tree, source string) (program string) {
+	t.Helper()
 	program = filepath.Join(t.TempDir(), "cluster")
-	_, err := compattest.Run(t.Context(), tree, "go", "build", "-trimpath", "-o", program,
-		"./examples/cluster")
+	_, err := compattest.Run(t.Context(), tree, "go", "build", "-trimpath", "-o", program, source)
 	require.NoError(t, err)
 	return program
 }
