@@ -62,7 +62,8 @@
 //
 // The bridge skips a record only if it would loop, and counts it as dropped (refused): if the
 // bridge has written it, and a rule in Config.Out leads from its new TopicName to the same topic in
-// Kafka; or if it has been through the bridge 16 times, which the User Property shoal-hop counts.
+// Kafka; or if it has been through bridges 16 times, which the User Property shoal-hop counts. With
+// Out.NoHeaders a record has no mark, and nothing ends a loop.
 //
 // A new group commits its start when it joins, so it also gets the records that are written while
 // the bridge is stopped, and all records of partitions that are added later. A topic that is

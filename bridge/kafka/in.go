@@ -268,7 +268,7 @@ func (r *reader) message(rec *kgo.Record) shoal.Message {
 		return headerOf(rec.Headers, header)
 	})
 	readHeaders(rec.Headers, &m.Properties)
-	if headerOf(rec.Headers, headerBridge) == r.b.cfg.Name {
+	if headerOf(rec.Headers, headerBridge) != "" {
 		m.Properties.UserProperties = append(m.Properties.UserProperties,
 			packets.UserProperty{Key: hopProperty, Value: r.h.ClientID()})
 	}

@@ -114,6 +114,24 @@ func realLoop(t *testing.T, brokers []string) {
 	require.EqualValues(t, 16, b.Bridges()[0].Published)
 }
 
+// Each bridge takes what the other one has published, and reads what the other one has written.
+func loopOfTwoBridges(t *testing.T, brokers []string) {
+	createTopic(t, open(t, brokers), "two")
+	writer := kafka.New(kafka.Config{
+		Name: "writer", Brokers: brokers, Out: []kafka.Out{{Filters: []string{"t"}, Topic: "two"}},
+	})
+	reader := kafka.New(kafka.Config{
+		Name: "reader", Brokers: brokers,
+		In: []kafka.In{{Topics: []string{"two"}, Group: "two", Topic: "t", FromStart: true}},
+	})
+	b := bridgetest.Start(t, reader, shoal.WithBridge(writer))
+	publish(t, b, "t", 1)
+	bridgetest.Eventually(t, "the loop is cut", func() bool {
+		require.LessOrEqual(t, b.Bridges()[0].Published, uint64(16))
+		return b.Metrics().Dropped[shoal.DropRefused] == 1
+	})
+}
+
 // The group begins at the end of a topic, but not at the end of the topic that replaces it.
 func createdAgain(t *testing.T, brokers []string) {
 	const topic = "again"

@@ -6,12 +6,12 @@ import (
 	"github.com/shoalmq/shoal"
 )
 
-// The name of the bridge in a record does not prove a loop, because stream processors copy the
+// The name of a bridge in a record does not prove a loop, because stream processors copy the
 // headers of their input to their output.
 
-// A message that is made from a record with the name of the bridge gets one more hopProperty. So a
-// loop through a message rule or a client ends after maxHops turns. The bridge to MQTT counts
-// alike.
+// A message that is made from a record with the name of any bridge gets one more hopProperty. So a
+// loop through a message rule, a client or a second bridge ends after maxHops turns. The bridge to
+// MQTT counts alike.
 const (
 	hopProperty = "shoal-hop"
 	maxHops     = 16
@@ -19,7 +19,8 @@ const (
 
 // loops reports whether a record, of which m is the message, goes round in a circle.
 func (r *reader) loops(rec *kgo.Record, m *shoal.Message) bool {
-	if headerOf(rec.Headers, headerBridge) != r.b.cfg.Name {
+	writer := headerOf(rec.Headers, headerBridge)
+	if writer == "" {
 		return false
 	}
 	hops := 0
@@ -30,7 +31,8 @@ func (r *reader) loops(rec *kgo.Record, m *shoal.Message) bool {
 	}
 	// The bridge has written the record to this topic, and its message belongs there too.
 	client := headerOf(rec.Headers, headerClient)
-	echo := r.b.leadsTo(headerOf(rec.Headers, headerTopic), client, rec.Topic) &&
+	echo := writer == r.b.cfg.Name &&
+		r.b.leadsTo(headerOf(rec.Headers, headerTopic), client, rec.Topic) &&
 		r.b.leadsTo(m.TopicName, client, rec.Topic)
 	return echo || hops > maxHops
 }

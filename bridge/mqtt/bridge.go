@@ -22,7 +22,10 @@ import (
 )
 
 // Bridge implements [shoal.Bridge]. Create one with [New].
-type Bridge struct{ cfg Config }
+type Bridge struct {
+	cfg   Config
+	marks marks
+}
 
 var _ shoal.Bridge = (*Bridge)(nil)
 
@@ -30,7 +33,7 @@ var _ shoal.Bridge = (*Bridge)(nil)
 func New(cfg Config) *Bridge {
 	cfg.Out, cfg.In = slices.Clone(cfg.Out), slices.Clone(cfg.In)
 	cfg.setDefaults()
-	return &Bridge{cfg}
+	return &Bridge{cfg: cfg, marks: newMarks(&cfg)}
 }
 
 // Name implements shoal.Bridge.
@@ -97,6 +100,8 @@ type crossing struct {
 	begun    bool            // there has been a connection
 	progress atomic.Bool     // a message has crossed since the last connection ended
 	limits   map[string]bool // the limits of the other broker that were logged
+
+	warnedOfLoop atomic.Bool
 
 	refused   *syncx.Batcher[refusal] // limited by what the bridge may leave unacknowledged
 	overtaken overtaken

@@ -69,7 +69,8 @@ type Config struct {
 	// Defaults 1,024 and 16 MiB. The broker's Limits.InFlight may lower Buffer.
 	Buffer, BufferBytes int
 	// Via is the name of this broker in the User Property shoal-hop, without spaces. All nodes
-	// of a cluster must have the same. Default: ClientID.
+	// of a cluster must have the same, and no other broker may have it. Default: ClientID, followed
+	// by a space and a random word.
 	Via string
 }
 
@@ -106,9 +107,6 @@ func (c *Config) setDefaults() {
 	}
 	if c.ConnectTimeout == 0 {
 		c.ConnectTimeout = 10 * time.Second
-	}
-	if c.Via == "" {
-		c.Via = c.ClientID
 	}
 	for _, rules := range [][]Rule{c.Out, c.In} {
 		for i := range rules {

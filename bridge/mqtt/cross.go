@@ -15,21 +15,6 @@ import (
 	"github.com/shoalmq/shoal/topics"
 )
 
-// hopProperty is the User Property with the names of the brokers from which bridges have forwarded
-// the message.
-const hopProperty = "shoal-hop"
-
-// hops returns how many bridges a message has crossed, and whether via is one of the names.
-func hops(p *packets.Properties, via string) (n int, before bool) {
-	for _, u := range p.UserProperties {
-		if u.Key == hopProperty {
-			n++
-			before = before || u.Value == via
-		}
-	}
-	return n, before
-}
-
 // route returns the topic of a message on the other side, and the rule that applies. rule is nil if
 // none matches.
 func route(rules []Rule, topic string, from, to func(r *Rule) (prefix,
@@ -69,7 +54,6 @@ func (c *crossing) sendOne(m *shoal.Message) {
 		topic = m.TopicName
 		rule = &Rule{QoS: 1}
 	}
-	n, _ := hops(&m.Properties, "")
 	_, resent := m.Refusal()
 	switch {
 	case rule == nil && resent:
@@ -84,7 +68,8 @@ func (c *crossing) sendOne(m *shoal.Message) {
 			Reason: fmt.Sprintf("the topic for the other broker is invalid: %.200q", topic),
 		})
 		return
-	case n >= MaxHops: // it has arrived at each broker of a loop
+	case c.b.marks.wentOut(&m.Properties) || hops(&m.Properties) >= MaxHops:
+		c.warnOfLoop(m.TopicName)
 		m.Refuse()
 		return
 	}
@@ -115,8 +100,7 @@ func (c *crossing) outgoing(m *shoal.Message, topic string, qos packets.QoS) *se
 	if out.Properties == nil {
 		out.Properties = new(packets.Properties)
 	}
-	out.Properties.UserProperties = append(out.Properties.UserProperties,
-		packets.UserProperty{Key: hopProperty, Value: c.b.cfg.Via})
+	addMark(out.Properties, c.b.marks.out)
 	if v, ok := m.Properties.MessageExpiryInterval.Get(); ok {
 		out.Expires = time.Now().Add(time.Duration(v) * time.Second).UnixNano()
 	}
@@ -126,13 +110,18 @@ func (c *crossing) outgoing(m *shoal.Message, topic string, qos packets.QoS) *se
 // receive forwards a message from the other broker to this one.
 func (c *crossing) receive(p *packets.Publish, accepted func(error)) {
 	topic, rule := route(c.b.cfg.In, p.TopicName, atRemote, atLocal)
-	n, before := hops(&p.Properties, c.b.cfg.Via)
+	before := c.b.marks.wasHere(&p.Properties)
 	switch {
 	case before && p.Retain:
 		// mosquitto answers a SUBSCRIBE with the bridge's own retained messages
 		accepted(nil)
 		return
-	case rule == nil || before || n >= MaxHops: // the rule was removed, or the message loops
+	case rule == nil: // the subscription belongs to a rule that was removed
+		c.h.Drop(p.TopicName, p.QoS, shoal.DropRefused)
+		accepted(nil)
+		return
+	case before || hops(&p.Properties) >= MaxHops:
+		c.warnOfLoop(topic)
 		c.h.Drop(cmp.Or(topic, p.TopicName), p.QoS, shoal.DropRefused)
 		accepted(nil)
 		return
@@ -142,6 +131,9 @@ func (c *crossing) receive(p *packets.Publish, accepted func(error)) {
 		Properties: p.Properties,
 	}
 	m.Properties.SubscriptionIdentifiers = nil
+	if c.b.cfg.Version >= packets.V5 {
+		addMark(&m.Properties, c.b.marks.in)
+	}
 	tenant, _ := shoal.SplitTenant(rule.local()) // a wildcard there equals no tenant of a topic
 	from := inbound.Origin{Tenant: tenant, Place: func() string { return "topic " + p.TopicName }}
 	c.inbound.Publish(c.ctx, m, from, func(err error) {

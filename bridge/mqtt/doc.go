@@ -53,14 +53,16 @@
 // # Loops
 //
 // The bridge does not receive its own messages: neither here, nor from the other broker, where
-// it uses the option No Local of MQTT 5.0. For loops of more than two brokers, each bridge adds
-// the name of its broker (Config.Via) to the User Property shoal-hop. It drops messages that
-// have been here before, and those that have crossed [MaxHops] bridges.
+// it uses the option No Local of MQTT 5.0. But several bridges can form a circle, as two brokers do
+// that each have a bridge to the other. So the bridge adds the User Property shoal-hop to each
+// message: Config.Via on the way out, and "in " and Config.Via on the way in. It drops a message
+// that it has sent out before, one that comes in for the second time, and one that has crossed
+// [MaxHops] bridges. Subscribers still get a copy for each way on which the message reaches them.
 //
-// MQTT 3.1.1 has neither. Unless Config.TryPrivate is set, the other broker sends a message back if
-// its topic is in a rule of each direction. Subscribers here then get it twice, and the bridge does
-// not send it again. Never give two such bridges the same local topics, because they would pass a
-// message to each other for ever.
+// MQTT 3.1.1 has neither No Local nor properties. A circle that contains such a connection passes
+// a message around for ever. Unless Config.TryPrivate is set, the other broker also sends a message
+// back if its topic is in a rule of each direction. Subscribers here then get it twice, and the
+// bridge does not send it again. Two such bridges with the same local topics form a circle.
 //
 // # Retained messages
 //

@@ -275,7 +275,7 @@ func messagesKeepWhatTheyHave(t *testing.T, addr string) {
 	require.NoError(t, err)
 	require.Equal(t, "t/2 in", m.TopicName+" "+string(m.Payload))
 	require.True(t, m.Retain)
-	check(&m.Properties)
+	check(&m.Properties, packets.UserProperty{Key: "shoal-hop", Value: "in here"})
 
 	looped := props
 	looped.UserProperties = []packets.UserProperty{{Key: "shoal-hop", Value: "here"}}

@@ -55,6 +55,45 @@ func TestConvertedBridgeGetsItsMessagesBackOnce(t *testing.T) {
 	}
 }
 
+// Each broker of a circle is converted from the same file, so all bridges have the same ClientID.
+func TestMessageStopsInACircleOfConvertedBridges(t *testing.T) {
+	t.Parallel()
+	for name, copies := range map[string][]int{"two": {3, 2}, "three": {3, 2, 2}} {
+		t.Run(name, func(t *testing.T) {
+			n := len(copies)
+			ports := programtest.FreePorts(t, 2*n)
+			servers := make([]*programtest.Process, n)
+			for i := range n {
+				dir := t.TempDir()
+				conf := filepath.Join(dir, "mosquitto.conf")
+				text := fmt.Sprintf("listener %d 127.0.0.1\nallow_anonymous true\nconnection other\n"+
+					"address 127.0.0.1:%d\nbridge_protocol_version mqttv50\nnotifications false\n"+
+					"topic t both 1\n", ports[i], ports[(i+1)%n])
+				require.NoError(t, os.WriteFile(conf, []byte(text), 0o600))
+				status, _, stderr := shoalctl.Output(t, "", "from-mosquitto", conf, dir+"/new")
+				require.Zero(t, status, stderr)
+				servers[i] = shoal.Start(t, "-conf", dir+"/new/shoal.yml",
+					"-http", fmt.Sprint("127.0.0.1:", ports[n+i]))
+			}
+			clients := make([]*mqtttest.Client, n)
+			for i, server := range servers {
+				server.Await(t, "the other broker is reachable")
+				clients[i] = programtest.Connect(t, ports[i], "observer", false)
+				clients[i].Subscribe(1, "t")
+			}
+
+			clients[0].Publish(1, "t", "once")
+			servers[0].Await(t, "bridges form a circle")
+			for i, c := range clients {
+				for range copies[i] {
+					c.ExpectPublish("t", "once")
+				}
+				c.ExpectNoMessage(200 * time.Millisecond)
+			}
+		})
+	}
+}
+
 // startConverted converts a mosquitto with a bridge for each node, and starts the nodes. It returns
 // their addresses. One node is a single broker.
 func startConverted(t *testing.T, nodes int, bridge string) (addrs []string) {
