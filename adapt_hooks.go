@@ -251,6 +251,10 @@ func (h *hooks) toEngine() engine.Hooks {
 			})
 		})
 	}
+	e.WantsDrop = func(d metrics.DroppedEvent) bool {
+		wants := func(o DropObserver) bool { return metrics.WantsDrop(o, d) }
+		return slices.ContainsFunc(h.dropped, wants)
+	}
 	h.addStateObservers(&e)
 	return e
 }

@@ -50,6 +50,9 @@ type Event struct {
 	Subscriptions []Subscription `json:"subscriptions,omitempty"` // subscribed
 	Filters       []string       `json:"filters,omitempty"`       // unsubscribed
 	Message       *Message       `json:"message,omitempty"`       // published, acknowledged
+	// Truncated says that the whole event was too large for its receiver. Message then lacks the
+	// payload, and also the properties if those are large.
+	Truncated bool `json:"truncated,omitempty"`
 
 	// dropped: the topic of the message, and a shoal.DropReason. Client is empty if the message was
 	// dropped for all subscribers, and is its publisher if it was refused.

@@ -132,7 +132,7 @@ type kafkaCase func(t *testing.T, brokers []string)
 var kafkaCases = map[string]kafkaCase{
 	"typo in a topic": typoInATopic, "only topic is missing": onlyTopicIsMissing,
 	"time and ID": timeAndID, "stream processor": streamProcessor, "real loop": realLoop,
-	"loop of two bridges": loopOfTwoBridges,
+	"loop of two bridges": loopOfTwoBridges, "event of a large message": eventOfALargeMessage,
 	"created again": createdAgain, "aborted transaction": abortedTransaction,
 	"topic to read is missing": topicToReadIsMissing, "invalid topic": invalidTopic,
 	"hand over": handOver, "deleted unread": deletedUnread, "compressed backlog": compressedBacklog,

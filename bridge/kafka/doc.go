@@ -79,5 +79,9 @@
 //
 // Events.Deliveries adds the events of acknowledged and of dropped messages.
 //
+// If Kafka refuses an event as too large, the bridge sends it without the payload of its message;
+// see [document.Event.Truncated]. A published event is then also kept whole, as a dead letter. With
+// Events.PublishWaits, the broker refuses a message whose event exceeds Limits.MaximumPacketSize.
+//
 // A record with FormatComqtt has no headers, and its time is the time of sending.
 package kafka

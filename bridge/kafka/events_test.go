@@ -1,6 +1,7 @@
 package kafka_test
 
 import (
+	"crypto/rand"
 	"encoding/json"
 	"fmt"
 	"strings"
@@ -143,4 +144,38 @@ func TestEventsOfDeliveries(t *testing.T) {
 		"connected", "acknowledged commands/1", "dropped commands/2 session_ended", "session-ended",
 		"disconnected",
 	}, got)
+}
+
+// The topic would take the message, but not its payload in base64.
+func eventOfALargeMessage(t *testing.T, brokers []string) {
+	createTopic(t, open(t, brokers), "receipts", "max.message.bytes=1000000")
+	f := open(t, brokers, "receipts")
+	b := bridgetest.Start(t, kafka.New(kafka.Config{
+		Brokers: brokers,
+		Events: kafka.Events{
+			Topic: "receipts", Filters: []string{"none"}, Deliveries: []string{"commands/+"}, Publish: true,
+		},
+	}))
+	c := connect(t, b, "dev", "ann")
+	c.Subscribe(1, "commands/+")
+	for _, size := range []int{900_000, 100_000} {
+		payload := make([]byte, size)
+		_, _ = rand.Read(payload)
+		topic := fmt.Sprint("commands/", size)
+		c.Publish(1, topic, string(payload))
+		c.ExpectPublish(topic, string(payload))
+	}
+
+	var got []string
+	for _, r := range f.await(t, 5)[1:] { // the first one is that of the connection
+		var e document.Event
+		require.NoError(t, json.Unmarshal(r.Value, &e))
+		got = append(got, fmt.Sprint(e.Event, " ", e.Message.Topic, " ", len(e.Message.Payload), " ", e.Truncated))
+	}
+	require.ElementsMatch(t, []string{
+		"published commands/900000 0 true", "acknowledged commands/900000 0 true",
+		"published commands/100000 100000 false", "acknowledged commands/100000 100000 false",
+	}, got)
+	bridgetest.Eventually(t, "all are sent", func() bool { return b.Bridges()[0].Queued == 0 })
+	require.Equal(t, 1, b.Bridges()[0].DeadLetters, "nothing else has the payload that was published")
 }

@@ -267,7 +267,8 @@ func TestRulesAndHeaders(t *testing.T) {
 	require.Equal(t, "21", string(back.Payload))
 	require.Equal(t, packets.QoS(2), back.QoS)
 	require.True(t, back.Retain)
-	require.Equal(t, p.Properties.UserProperties, back.Properties.UserProperties)
+	hop := packets.UserProperty{Key: "shoal-hop", Value: "$shoal/bridge/k"}
+	require.Equal(t, append(p.Properties.UserProperties, hop), back.Properties.UserProperties)
 	require.Equal(t, p.Properties.CorrelationData, back.Properties.CorrelationData)
 	require.Equal(t, p.Properties.ContentType, back.Properties.ContentType)
 	require.Equal(t, p.Properties.ResponseTopic, back.Properties.ResponseTopic)

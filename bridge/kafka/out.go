@@ -15,6 +15,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/shoalmq/shoal"
+	"github.com/shoalmq/shoal/bridge/document"
 	"github.com/shoalmq/shoal/bridge/internal/deadletter"
 	"github.com/shoalmq/shoal/bridge/internal/delivery"
 	"github.com/shoalmq/shoal/topics"
@@ -162,12 +163,7 @@ func (o *outgoing) run(ctx context.Context, sub *shoal.Subscription) error {
 // empty. A dead letter gets only the record that was refused, because Kafka has the others.
 func (o *outgoing) records(m *shoal.Message) (recs []*record) {
 	if m.TopicName == o.h.Topic(eventTopic) {
-		rec := &kgo.Record{Topic: o.b.cfg.Events.Topic, Key: []byte(eventKey(m)), Value: m.Payload}
-		if o.b.cfg.Events.Format != FormatComqtt {
-			rec.Timestamp = m.Time()
-			rec.Headers = []kgo.RecordHeader{idHeader(m)}
-		}
-		return []*record{{Record: rec}}
+		return []*record{o.eventRecord(m)}
 	}
 	// A message from another bridge whose topic matches no rule follows the first one.
 	unmatched := m.Forwarded() &&
@@ -191,6 +187,34 @@ func (o *outgoing) records(m *shoal.Message) (recs []*record) {
 		}
 	}
 	return recs
+}
+
+// eventRecord returns the record for an event.
+func (o *outgoing) eventRecord(m *shoal.Message) *record {
+	events := &o.b.cfg.Events
+	r := &record{Record: &kgo.Record{Topic: events.Topic, Key: []byte(eventKey(m)), Value: m.Payload}}
+	if events.Format == FormatComqtt {
+		return r
+	}
+	r.Timestamp = m.Time()
+	r.Headers = []kgo.RecordHeader{idHeader(m)}
+	r.truncate = func(cause error) bool {
+		truncated, kind := delivery.Truncate(r.Value)
+		if truncated == nil {
+			return false
+		}
+		// A published event may be the only way on which its payload reaches Kafka. So the whole
+		// event becomes a dead letter too, and that letter is never truncated.
+		if kind == document.KindPublished {
+			if _, resent := m.Refusal(); resent {
+				return false
+			}
+			r.remainder = cause
+		}
+		r.Value = truncated
+		return true
+	}
+	return r
 }
 
 // key tells the dead letters of one message apart.
@@ -246,6 +270,7 @@ func (o *outgoing) send(ctx context.Context, m *shoal.Message, recs []*record) {
 			continue
 		}
 		rec.done = func(err error) {
+			err = cmp.Or(err, rec.remainder)
 			if err == nil {
 				done(nil)
 			} else {

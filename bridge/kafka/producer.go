@@ -49,6 +49,10 @@ type record struct {
 	restamped bool
 	// rule is the index of the Out that has made the record.
 	rule int
+	// truncate is set for an event. It makes the record smaller, and returns false if it cannot.
+	truncate func(cause error) bool
+	// remainder is why Kafka has refused the whole record, if its message must still be kept.
+	remainder error
 	// done is called with nil when Kafka has the record, or with the reason why it is refused.
 	done func(refusal error)
 }
@@ -327,6 +331,8 @@ func (p *producer) send(q *queue, batch []*record) error {
 		return nil
 	case len(batch) > 1:
 		q.maxRecords = len(batch) / 2
+		return nil
+	case tooLarge && batch[0].truncate != nil && batch[0].truncate(err):
 		return nil
 	}
 	p.finish(q, 1, err)

@@ -2,6 +2,7 @@ package webhook_test
 
 import (
 	"context"
+	"net/http"
 	"path/filepath"
 	"strings"
 	"sync"
@@ -12,8 +13,10 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/shoalmq/shoal"
+	"github.com/shoalmq/shoal/bridge/bridgetest"
 	"github.com/shoalmq/shoal/bridge/document"
 	"github.com/shoalmq/shoal/bridge/internal/delivery"
+	"github.com/shoalmq/shoal/bridge/webhook"
 	"github.com/shoalmq/shoal/internal/testkit/mqtttest"
 	"github.com/shoalmq/shoal/packets"
 	"github.com/shoalmq/shoal/storage/disk"
@@ -24,6 +27,7 @@ type receipts struct {
 	host *shoal.BridgeHost
 	mu   sync.Mutex
 	seen map[string]int
+	last *document.Event
 }
 
 func (*receipts) Name() string               { return "receipts" }
@@ -38,6 +42,7 @@ func (r *receipts) OptionalHooks() []any {
 	count := func(_ *shoal.BridgeHost, e *document.Event) {
 		r.mu.Lock()
 		defer r.mu.Unlock()
+		r.last = e
 		r.seen[strings.TrimSpace(e.Event+" "+e.Client+" "+e.Reason)]++
 	}
 	events := &delivery.Events{Filters: []string{"commands/#"}, Host: func() *shoal.BridgeHost { return r.host }, Emit: count}
@@ -90,4 +95,91 @@ func TestEachEndOfACommandHasAnEvent(t *testing.T) {
 			"dropped late expired": 50, "dropped gone session_ended": 50,
 		}, r.seen)
 	})
+}
+
+// subscriber returns a client that has subscribed to a filter with QoS 1.
+func subscriber(t *testing.T, b *shoal.Broker, id, filter string) *mqtttest.Client {
+	t.Helper()
+	conn, err := b.Dial(t.Context())
+	require.NoError(t, err)
+	c := mqtttest.New(t, conn, packets.V311)
+	c.Connect(&packets.Connect{ClientID: id})
+	c.Subscribe(1, filter)
+	return c
+}
+
+func TestEventThatIsTooLargeIsSentWithoutThePayload(t *testing.T) {
+	t.Parallel()
+	s := newServer(t, func(r *request) int {
+		if len(r.body) > 100_000 {
+			return http.StatusRequestEntityTooLarge
+		}
+		return http.StatusNoContent
+	})
+	b := start(t, s, func(c *webhook.Config) { c.Events.Deliveries = []string{"commands/#"} })
+	c := subscriber(t, b, "door", "commands/#")
+	large := shoal.Message{TopicName: "commands/1", QoS: 1, Payload: make([]byte, 90_000)}
+	large.Properties.CorrelationData = []byte("17")
+	small := shoal.Message{TopicName: "commands/1", QoS: 1, Payload: make([]byte, 9000)}
+	escaped := shoal.Message{TopicName: "commands/1", QoS: 1} // JSON writes each < as six bytes
+	escaped.Properties.UserProperties = []packets.UserProperty{{Key: "a", Value: strings.Repeat("<", 20_000)}}
+	for _, m := range []shoal.Message{large, small, escaped} {
+		require.NoError(t, b.Publish(t.Context(), m))
+		c.ExpectPublish(m.TopicName, string(m.Payload))
+	}
+
+	bridgetest.Eventually(t, "all events arrive", func() bool {
+		require.Zero(t, b.Bridges()[0].SetAside)
+		return len(s.events()) == 3
+	})
+	events := s.events()
+	require.True(t, events[0].Truncated)
+	require.Empty(t, events[0].Message.Payload)
+	require.Equal(t, "17", string(events[0].Message.CorrelationData))
+	require.False(t, events[1].Truncated)
+	require.Len(t, events[1].Message.Payload, 9000)
+	require.True(t, events[2].Truncated)
+	require.Equal(t, "commands/1", events[2].Message.Topic)
+}
+
+// A cluster would not queue the whole event of a message that is near its limit of 20 MiB.
+func TestEventFitsIntoTheReplicatedLog(t *testing.T) {
+	r := &receipts{seen: make(map[string]int)}
+	bridgetest.Stop(t, startReceipts(t, r))
+	m := shoal.Message{TopicName: "commands/1", Payload: make([]byte, 16<<20)}
+	r.OptionalHooks()[0].(shoal.AcknowledgeObserver).MessageAcknowledged(shoal.AcknowledgedEvent{Message: m})
+	require.True(t, r.last.Truncated)
+	require.Empty(t, r.last.Message.Payload)
+}
+
+func startReceipts(t *testing.T, r *receipts, opts ...shoal.Option) *shoal.Broker {
+	t.Helper()
+	b, err := shoal.New(append(opts, shoal.WithAnonymous(), shoal.WithBridge(r))...)
+	require.NoError(t, err)
+	require.NoError(t, b.Start(t.Context()))
+	return b
+}
+
+// While the bridge is busy with one event, more messages are dropped on other topics than the queue
+// of events can hold.
+func TestDropsOnOtherTopicsCostNoEvent(t *testing.T) {
+	t.Parallel()
+	r := &receipts{seen: make(map[string]int)}
+	b := startReceipts(t, r)
+	subscriber(t, b, "absent", "#").Disconnect()
+	bridgetest.Eventually(t, "the client is away", func() bool { return b.Metrics().SessionsOffline == 1 })
+
+	r.mu.Lock()
+	send := func(topic string, n int) {
+		for range n {
+			require.NoError(t, b.Publish(t.Context(), shoal.Message{TopicName: topic}))
+		}
+	}
+	send("commands/1", 1)
+	send("readings", 70_000)
+	send("commands/2", 1)
+	r.mu.Unlock()
+	bridgetest.Stop(t, b)
+	require.Equal(t, map[string]int{"dropped absent offline": 2}, r.seen)
+	require.Zero(t, b.Metrics().DropEventsLost)
 }

@@ -45,7 +45,8 @@
 //   - 400, 409, 413 and 422: the server refuses something in the batch. The bridge sends parts of
 //     it separately, until the refused message is alone. That one becomes a dead letter, which the
 //     broker keeps. It is sent again until it is refused although a later message was accepted, so
-//     nothing is lost if the server refuses everything for a while.
+//     nothing is lost if the server refuses everything for a while. After 413, an event is first
+//     sent again without the payload of its message; see [document.Event.Truncated].
 //   - Redirects, 401, 405, 407, 429, 502, 503 and no connection: the bridge sends the request
 //     again, without a limit. The pause between two attempts starts with Config.RetryFirst and
 //     doubles up to RetryLongest. If the server sends Retry-After, that is used, up to

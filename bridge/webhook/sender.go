@@ -78,6 +78,9 @@ func (s *sender) Send(ctx context.Context, batch []shoal.Message) (invalid []err
 	}
 	s.failed = request{}
 	failure := s.post(ctx, r.body, r.id)
+	if failure != nil && failure.TooLarge && s.truncate(&r, batch) {
+		failure = s.post(ctx, r.body, r.id)
+	}
 	if failure == nil {
 		return nil, nil
 	}
@@ -85,6 +88,22 @@ func (s *sender) Send(ctx context.Context, batch []shoal.Message) (invalid []err
 		s.failed = r
 	}
 	return nil, failure
+}
+
+// truncate replaces the request for a single event by one without the payload of its message. It
+// returns false for any other batch.
+func (s *sender) truncate(r *request, batch []shoal.Message) bool {
+	m := batch[0]
+	if len(batch) > 1 || m.TopicName != s.h.Topic(eventTopic) {
+		return false
+	}
+	m.Payload, _ = delivery.Truncate(m.Payload)
+	if m.Payload == nil {
+		return false
+	}
+	r.id = rand.Text()
+	r.body = s.body([]shoal.Message{m})
+	return true
 }
 
 // finishTime is how long a bridge that is stopped waits for the response to the last request.
@@ -149,6 +168,7 @@ func judge(resp *http.Response, said []byte) *delivery.Error {
 	return &delivery.Error{
 		Kind:       kindOf(resp.StatusCode),
 		Err:        fmt.Errorf("webhook: the server answers %s: %.200q", resp.Status, said),
+		TooLarge:   resp.StatusCode == http.StatusRequestEntityTooLarge,
 		RetryAfter: retryAfter(resp.Header.Get("Retry-After"), time.Now()),
 	}
 }

@@ -28,6 +28,8 @@ const (
 type Error struct {
 	Kind Kind
 	Err  error
+	// TooLarge says that the system has refused the batch for its size.
+	TooLarge bool
 	// RetryAfter is the pause that the system has asked for, or 0.
 	RetryAfter time.Duration
 }

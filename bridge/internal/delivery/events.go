@@ -6,6 +6,7 @@ import (
 
 	"github.com/shoalmq/shoal"
 	"github.com/shoalmq/shoal/bridge/document"
+	"github.com/shoalmq/shoal/internal/base/metrics"
 	"github.com/shoalmq/shoal/topics"
 )
 
@@ -26,9 +27,15 @@ func (e *Events) Hooks() []any {
 
 // MessageAcknowledged implements shoal.AcknowledgeObserver.
 func (e *Events) MessageAcknowledged(ev shoal.AcknowledgedEvent) {
-	if h := e.hostFor(ev.Message.TopicName); h != nil {
-		e.Emit(h, document.OfAcknowledged(h.Node(), &ev))
+	h := e.hostFor(ev.Message.TopicName)
+	if h == nil {
+		return
 	}
+	event := document.OfAcknowledged(h.Node(), &ev)
+	if len(ev.Message.Payload) > largestPayload {
+		removePayload(event)
+	}
+	e.Emit(h, event)
 }
 
 // MessageDropped implements shoal.DropObserver. It leaves out what concerns no client. Otherwise a
@@ -42,6 +49,9 @@ func (e *Events) MessageDropped(ev shoal.DroppedEvent) {
 	}
 }
 
+// WantsDrop implements metrics.DropFilter.
+func (e *Events) WantsDrop(ev metrics.DroppedEvent) bool { return e.matches(ev.TopicName) }
+
 // isOfProgram reports whether a ClientID or a topic is one that no client can use.
 func isOfProgram(name string) bool {
 	_, own := shoal.SplitTenant(name)
@@ -50,9 +60,12 @@ func isOfProgram(name string) bool {
 
 // hostFor returns the host of the bridge, or nil if no event is wanted for a topic.
 func (e *Events) hostFor(topic string) *shoal.BridgeHost {
-	matches := func(filter string) bool { return topics.Match(filter, topic) }
-	if !slices.ContainsFunc(e.Filters, matches) {
+	if !e.matches(topic) {
 		return nil
 	}
 	return e.Host()
+}
+
+func (e *Events) matches(topic string) bool {
+	return slices.ContainsFunc(e.Filters, func(f string) bool { return topics.Match(f, topic) })
 }

@@ -36,3 +36,16 @@ type DroppedEvent struct {
 	QoS       packets.QoS
 	Reason    DropReason
 }
+
+// DropFilter is an observer of drops that needs only some of them. A drop that no observer wants
+// takes no room in the queue of events. WantsDrop is called under the lock of a session, so only
+// the packages of this module can implement it.
+type DropFilter interface {
+	WantsDrop(e DroppedEvent) bool
+}
+
+// WantsDrop reports whether an observer of drops needs an event.
+func WantsDrop(observer any, e DroppedEvent) bool {
+	filter, ok := observer.(DropFilter)
+	return !ok || filter.WantsDrop(e)
+}

@@ -41,6 +41,7 @@ type Hooks struct {
 	Published    []func(_ ClientInfo, _ Message, packetID uint16, will bool)
 	SessionEnded []func(clientID string)
 	Dropped      []func(metrics.DroppedEvent)
+	WantsDrop    func(metrics.DroppedEvent) bool // set with Dropped; see metrics.DropFilter
 
 	// See events.go for these. Acknowledged runs on the goroutine of a connection.
 	Acknowledged    []func(_ ClientInfo, _ Message, packetID uint16, group string)

@@ -140,7 +140,7 @@ func (b *Broker) dropFor(why cause, acknowledged bool, e metrics.DroppedEvent) {
 	if writer := b.journal.KVWriter(); writer != nil && e.Reason == metrics.DropStoreAway {
 		writer.CountRefused()
 	}
-	if b.dropEvents == nil {
+	if b.dropEvents == nil || !b.hooks.WantsDrop(e) {
 		return
 	}
 	select {

@@ -9,6 +9,7 @@ import (
 	"sync/atomic"
 
 	"github.com/shoalmq/shoal"
+	"github.com/shoalmq/shoal/internal/base/metrics"
 	"github.com/shoalmq/shoal/internal/server/config"
 )
 
@@ -213,4 +214,16 @@ func (d deliveryEvents) MessageAcknowledged(e shoal.AcknowledgedEvent) {
 // MessageDropped implements shoal.DropObserver.
 func (d deliveryEvents) MessageDropped(e shoal.DroppedEvent) {
 	tellDeliveries(d.bridges, shoal.DropObserver.MessageDropped, e)
+}
+
+// WantsDrop implements metrics.DropFilter.
+func (d deliveryEvents) WantsDrop(e metrics.DroppedEvent) bool {
+	for _, n := range d.bridges.all() {
+		for _, hook := range n.deliveries {
+			if metrics.WantsDrop(hook, e) {
+				return true
+			}
+		}
+	}
+	return false
 }
