@@ -10,6 +10,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/shoalmq/shoal/internal/base/ipnet"
 	"github.com/shoalmq/shoal/internal/broker/engine"
 	"github.com/shoalmq/shoal/internal/transport/listen"
 )
@@ -137,6 +138,9 @@ func WithWebSocketOrigins(patterns ...string) Option {
 // the header X-Forwarded-For. That address is then used as RemoteAddr, and for bans and limits.
 // The broker ignores the header in all other connections.
 //
+// Each proxy must set that header, or append to it. A proxy that sets only X-Real-IP passes the
+// client's own X-Forwarded-For on, and the client can then choose its address.
+//
 // For proxies that use the PROXY protocol, see package listen/proxyproto.
 func WithTrustedProxies(addresses ...string) Option {
 	return func(c *config) { c.proxies = append(c.proxies, addresses...) }
@@ -174,7 +178,7 @@ func (b *Broker) WebSocketHandler() http.Handler {
 func (c *config) webSocketOptions() listen.WebSocketOptions {
 	limits := c.limits.toEngine()
 	limits.SetDefaults()
-	proxies, _ := listen.ParseProxies(c.proxies) // validate has checked it
+	proxies, _ := ipnet.ParseSet(c.proxies) // validate has checked it
 	return listen.WebSocketOptions{
 		Origins: c.origins, Proxies: proxies,
 		Timeout: limits.ConnectTimeout, MaxPending: c.connLimits.Broker.Open,

@@ -12,6 +12,7 @@ import (
 
 	"github.com/shoalmq/shoal/internal/base/clustername"
 	"github.com/shoalmq/shoal/internal/base/disposable"
+	"github.com/shoalmq/shoal/internal/base/ipnet"
 	"github.com/shoalmq/shoal/internal/broker/deadletters"
 	"github.com/shoalmq/shoal/internal/broker/engine"
 	"github.com/shoalmq/shoal/internal/transport/listen"
@@ -343,7 +344,7 @@ func (c *config) validate() (endpoints []engine.Endpoint, err error) {
 	if err := listen.CheckOrigins(c.origins); err != nil {
 		errs = append(errs, fmt.Errorf("shoal: WithWebSocketOrigins: %w", err))
 	}
-	if _, err := listen.ParseProxies(c.proxies); err != nil {
+	if _, err := ipnet.ParseSet(c.proxies); err != nil {
 		errs = append(errs, fmt.Errorf("shoal: WithTrustedProxies: %w", err))
 	}
 	for _, l := range c.listeners {

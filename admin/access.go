@@ -11,6 +11,8 @@ import (
 	"strings"
 	"sync"
 	"time"
+
+	"github.com/shoalmq/shoal/internal/base/ipnet"
 )
 
 // Role says what a token or a user may do.
@@ -285,7 +287,6 @@ func (a *attempts) count(address string, failed bool) time.Duration {
 
 // network returns the addresses that one host can have: one for IPv4, a /64 for IPv6.
 func network(address string) netip.Prefix {
-	at, _ := netip.ParseAddrPort(address) // all that have no IP address share the zero value
-	ip := at.Addr().Unmap().WithZone("")
+	ip := ipnet.OfText(address) // all that have no IP address share the zero value
 	return netip.PrefixFrom(ip, min(ip.BitLen(), 64)).Masked()
 }

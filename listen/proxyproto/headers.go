@@ -3,11 +3,17 @@ package proxyproto
 import (
 	"context"
 	"errors"
+	"fmt"
 	"net"
+	"os"
 	"sync"
+	"sync/atomic"
+	"time"
 
 	"github.com/pires/go-proxyproto"
 
+	"github.com/shoalmq/shoal/internal/base/metrics"
+	"github.com/shoalmq/shoal/internal/transport/listen"
 	"github.com/shoalmq/shoal/internal/transport/pending"
 )
 
@@ -22,6 +28,7 @@ type headers struct {
 	running sync.WaitGroup
 	once    sync.Once
 	errs    chan error // of inner.Accept
+	report  atomic.Pointer[listen.FailureFunc]
 }
 
 func readHeaders(inner net.Listener) net.Listener {
@@ -57,7 +64,7 @@ func (h *headers) accept(ctx context.Context) {
 func (h *headers) pass(c net.Conn) {
 	defer h.waiting.Remove(c)
 	if p, ok := c.(*proxyproto.Conn); ok && p.ProxyHeader() == nil {
-		// The header is missing or invalid.
+		h.reportHeader(p)
 		_ = c.Close()
 		return
 	}
@@ -67,6 +74,32 @@ func (h *headers) pass(c net.Conn) {
 	case <-h.closed:
 		_ = c.Close()
 	}
+}
+
+// ReportFailures sets the function with which the broker logs headers that are missing or invalid.
+func (h *headers) ReportFailures(f listen.FailureFunc) { h.report.Store(&f) }
+
+// reportHeader reports a connection without a valid header, unless it is a health check.
+func (h *headers) reportHeader(c *proxyproto.Conn) {
+	report := h.report.Load()
+	if report == nil {
+		return
+	}
+	_, err := c.Read(nil) // returns the error of the header
+	_, isOfSocket := errors.AsType[*net.OpError](err)
+	if isOfSocket || errors.Is(err, proxyproto.ErrNoProxyProtocol) && hasLeft(c.Raw()) {
+		return
+	}
+	(*report)(metrics.FailedProtocolError, c.Raw().RemoteAddr().String(),
+		fmt.Errorf("this address is a trusted proxy, but it has sent no valid PROXY header: %w", err))
+}
+
+// hasLeft reports whether the other end has closed a connection. The health checks of load
+// balancers do that without sending anything, for which the library has no error of its own.
+func hasLeft(c net.Conn) bool {
+	_ = c.SetReadDeadline(time.Now().Add(50 * time.Millisecond)) // if it is closed, Read says so
+	_, err := c.Read(make([]byte, 1))
+	return err != nil && !errors.Is(err, os.ErrDeadlineExceeded)
 }
 
 // Accept implements net.Listener.

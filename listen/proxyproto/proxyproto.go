@@ -11,10 +11,11 @@ package proxyproto
 import (
 	"fmt"
 	"net"
-	"net/netip"
 	"time"
 
 	"github.com/pires/go-proxyproto"
+
+	"github.com/shoalmq/shoal/internal/base/ipnet"
 )
 
 // headerTimeout is the time in which a trusted proxy must send its header.
@@ -25,19 +26,13 @@ const headerTimeout = 5 * time.Second
 // there must begin with a PROXY header, and are closed without one. Other connections are
 // accepted as they are; a header in them is not interpreted.
 //
+// The broker logs a missing or invalid header, unless the program wraps this listener in another.
+//
 // Closing the listener closes inner.
 func New(inner net.Listener, trusted []string) (net.Listener, error) {
-	var networks []netip.Prefix
-	for _, t := range trusted {
-		p, err := netip.ParsePrefix(t)
-		if err != nil {
-			a, aerr := netip.ParseAddr(t)
-			if aerr != nil {
-				return nil, fmt.Errorf("proxyproto: %q is neither an address nor a network such as 10.0.0.0/8", t)
-			}
-			p = netip.PrefixFrom(a, a.BitLen())
-		}
-		networks = append(networks, p.Masked())
+	networks, err := ipnet.ParseSet(trusted)
+	if err != nil {
+		return nil, fmt.Errorf("proxyproto: %w", err)
 	}
 	if len(networks) == 0 {
 		return nil, fmt.Errorf("proxyproto: the list of trusted addresses is empty; add the addresses of the proxies")
@@ -46,23 +41,10 @@ func New(inner net.Listener, trusted []string) (net.Listener, error) {
 		Listener:          inner,
 		ReadHeaderTimeout: headerTimeout,
 		ConnPolicy: func(o proxyproto.ConnPolicyOptions) (proxyproto.Policy, error) {
-			if trusts(networks, o.Upstream) {
+			if networks.Contains(ipnet.Of(o.Upstream)) {
 				return proxyproto.REQUIRE, nil
 			}
 			return proxyproto.SKIP, nil
 		},
 	}), nil
-}
-
-func trusts(networks []netip.Prefix, from net.Addr) bool {
-	port, err := netip.ParseAddrPort(from.String())
-	if err != nil {
-		return false
-	}
-	for _, n := range networks {
-		if n.Contains(port.Addr().Unmap()) {
-			return true
-		}
-	}
-	return false
 }

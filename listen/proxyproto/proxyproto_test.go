@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"io"
 	"net"
+	"net/netip"
 	"testing"
 
 	"github.com/stretchr/testify/require"
@@ -107,4 +108,49 @@ func ExampleNew() {
 	_, err = shoal.New(shoal.WithListener(l), shoal.WithAnonymous())
 	fmt.Println(err, l.Close())
 	// Output: <nil> <nil>
+}
+
+// seemingFrom is a listener whose connections have another remote address.
+type seemingFrom struct {
+	net.Listener
+	remote net.Addr
+}
+
+type connFrom struct {
+	net.Conn
+	remote net.Addr
+}
+
+func (c connFrom) RemoteAddr() net.Addr { return c.remote }
+
+func (l seemingFrom) Accept() (net.Conn, error) {
+	c, err := l.Listener.Accept()
+	if err != nil {
+		return nil, err
+	}
+	return connFrom{c, l.remote}, nil
+}
+
+func TestEachFormOfANetworkIsTrusted(t *testing.T) {
+	for trusted, from := range map[string]string{
+		"fe80::/10":           "[fe80::1%eth0]:5",
+		"fe80::1%eth0":        "[fe80::1%eth0]:5",
+		"::ffff:10.0.0.0/104": "10.1.1.1:5",
+		"::ffff:10.1.1.1":     "10.1.1.1:5",
+		"10.9.9.9/8":          "[::ffff:10.1.1.1]:5",
+	} {
+		t.Run(trusted, func(t *testing.T) {
+			inner, err := net.Listen("tcp", "127.0.0.1:0")
+			require.NoError(t, err)
+			remote := net.TCPAddrFromAddrPort(netip.MustParseAddrPort(from))
+			l, err := proxyproto.New(seemingFrom{inner, remote}, []string{trusted})
+			require.NoError(t, err)
+			defer func() { require.NoError(t, l.Close()) }()
+			send(t, l, "PROXY TCP4 203.0.113.7 192.0.2.1 4711 1883\r\n")
+			c, err := l.Accept()
+			require.NoError(t, err)
+			require.Equal(t, "203.0.113.7:4711", c.RemoteAddr().String())
+			require.NoError(t, c.Close())
+		})
+	}
 }

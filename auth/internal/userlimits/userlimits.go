@@ -9,7 +9,6 @@ import (
 	"fmt"
 	"math"
 	"net/netip"
-	"slices"
 	"strings"
 
 	"github.com/shoalmq/shoal"
@@ -117,8 +116,7 @@ func (s *Settings) Check() error {
 // Allows reports whether a user with these networks may connect from an address. A user without
 // networks may connect from anywhere, and is the only one that needs no IP address.
 func Allows(networks []netip.Prefix, from netip.Addr) bool {
-	contains := func(network netip.Prefix) bool { return ipnet.Normal(network).Contains(from) }
-	return len(networks) == 0 || slices.ContainsFunc(networks, contains)
+	return len(networks) == 0 || ipnet.Set(networks).Contains(from)
 }
 
 // ReviewNetworks returns an error if a connected client must leave because of its address.

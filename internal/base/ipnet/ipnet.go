@@ -1,12 +1,13 @@
 // Package ipnet brings the addresses of clients, and the networks that operators write, into one
 // form, in which they can be compared. In that form an IPv4 address is never mapped to IPv6, and no
-// address has a zone.
+// address has a zone. All networks are parsed and matched here.
 package ipnet
 
 import (
 	"fmt"
 	"net"
 	"net/netip"
+	"slices"
 )
 
 // OutsideError is the cause of a refused login, for the log. The client gets the same answer as for
@@ -57,4 +58,30 @@ func Parse(text string) (netip.Prefix, error) {
 			"such as 192.0.2.0/24", text)
 	}
 	return Normal(prefix), nil
+}
+
+// Set is a list of networks.
+type Set []netip.Prefix
+
+// ParseSet parses networks and single addresses.
+func ParseSet(texts []string) (Set, error) {
+	var set Set
+	for _, text := range texts {
+		network, err := Parse(text)
+		if err != nil {
+			return nil, err
+		}
+		set = append(set, network)
+	}
+	return set, nil
+}
+
+// Contains reports whether one of the networks contains an address.
+func (s Set) Contains(ip netip.Addr) bool {
+	return slices.ContainsFunc(s, func(network netip.Prefix) bool { return Contains(network, ip) })
+}
+
+// Contains reports whether a network contains an address. Both may have any form.
+func Contains(network netip.Prefix, ip netip.Addr) bool {
+	return Normal(network).Contains(ip.Unmap().WithZone(""))
 }

@@ -159,7 +159,7 @@ func (b *Broker) disconnectBanned(ban *admission.Ban) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	for c := range b.conns {
-		if ban.Address.IsValid() && ban.Address.Contains(ipnet.Of(c.remote)) {
+		if ipnet.Contains(ban.Address, ipnet.Of(c.remote)) {
 			c.kickBanned(ban)
 			continue
 		}

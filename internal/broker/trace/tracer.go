@@ -191,7 +191,7 @@ func (r *Recorder) follows(clientID, publisher string) bool {
 func (r *Recorder) followsConn(c Conn) bool {
 	o := &r.options
 	return (o.ClientID == "" || o.ClientID == c.ClientID) &&
-		(!o.Address.IsValid() || o.Address.Contains(ipnet.Of(c.Remote)))
+		(!o.Address.IsValid() || ipnet.Contains(o.Address, ipnet.Of(c.Remote)))
 }
 
 // covers reports whether an event is about the topics of the trace.

@@ -77,7 +77,8 @@ func (in *Inspector) serveClients(q *ClientQuery, after string, p *part[view.Cli
 // selects reports whether a client matches all of q but its Prefix. wanted is its Search.
 func (q *ClientQuery) selects(c *view.Client, ip netip.Addr, wanted search) bool {
 	return (q.User == "" || c.User == q.User) && (q.State == "" || c.State == q.State) &&
-		c.Queued+c.InFlight >= q.MinQueued && (!q.Address.IsValid() || q.Address.Contains(ip)) &&
+		c.Queued+c.InFlight >= q.MinQueued &&
+		(!q.Address.IsValid() || ipnet.Contains(q.Address, ip)) &&
 		wanted.in(c.ClientID, c.User, c.Address)
 }
 

@@ -4,13 +4,13 @@ import (
 	"errors"
 	"fmt"
 	"net"
-	"net/netip"
 	"os"
 	"path/filepath"
 	"slices"
 	"strconv"
 	"strings"
 
+	"github.com/shoalmq/shoal/internal/base/ipnet"
 	"github.com/shoalmq/shoal/internal/base/redact"
 	"github.com/shoalmq/shoal/internal/base/redisurl"
 	"github.com/shoalmq/shoal/internal/base/textfile"
@@ -230,11 +230,8 @@ func (v *validator) listeners() {
 		v.tls(path+".tls", listener.TLS, slices.Contains([]string{"tls", "wss"}, scheme) &&
 			l.MQTT.TLS.ServerCert == "")
 		for _, trusted := range listener.TrustedProxies {
-			if _, err := netip.ParsePrefix(trusted); err != nil {
-				if _, err := netip.ParseAddr(trusted); err != nil {
-					v.bad(path+".trusted-proxies",
-						"%q is neither an address nor a network such as 10.0.0.0/8", trusted)
-				}
+			if _, err := ipnet.Parse(trusted); err != nil {
+				v.bad(path+".trusted-proxies", "%v", err)
 			}
 		}
 	}

@@ -11,6 +11,7 @@ import (
 	"sync"
 	"syscall"
 
+	"github.com/shoalmq/shoal/internal/base/ipnet"
 	"github.com/shoalmq/shoal/internal/server/config"
 	"github.com/shoalmq/shoal/internal/transport/listen"
 	"github.com/shoalmq/shoal/listen/certs"
@@ -63,7 +64,7 @@ func newListeners(l *config.Loaded, sockets systemdSockets, announce func(net.Ad
 		sockets: sockets, announce: announce, opened: make(map[string]opened),
 		certs: make(map[string]loaded), byAddr: make(map[binding]*tls.Config),
 	}
-	proxies, err := listen.ParseProxies(l.MQTT.WSProxies)
+	proxies, err := ipnet.ParseSet(l.MQTT.WSProxies)
 	if err != nil {
 		return nil, Usagef("%s: %v", l.GivenBy("mqtt.ws-trusted-proxies"), err)
 	}

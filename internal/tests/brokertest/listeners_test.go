@@ -129,7 +129,7 @@ func TestTrustedProxies(t *testing.T) {
 		})
 	}
 	_, err := shoal.New(shoal.WithAnonymous(), shoal.WithTrustedProxies("proxy"))
-	require.ErrorContains(t, err, `WithTrustedProxies: "proxy" is neither an address nor a network`)
+	require.ErrorContains(t, err, `WithTrustedProxies: "proxy" is neither an IP address`)
 }
 
 // tlsWrapper accepts TLS connections of a type of its own, which embeds *tls.Conn.

@@ -23,6 +23,13 @@ type Reporter interface {
 	ReportFailures(f FailureFunc)
 }
 
+// reportFailures passes f on to l, if that is a Reporter.
+func reportFailures(l net.Listener, f FailureFunc) {
+	if r, ok := l.(Reporter); ok {
+		r.ReportFailures(f)
+	}
+}
+
 // HandshakeFailed reports whether the error of a TLS handshake is worth a report. It is not if the
 // peer has left without a ClientHello, as the health checks of load balancers do.
 func HandshakeFailed(nc net.Conn, err error) bool {

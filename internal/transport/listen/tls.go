@@ -21,6 +21,9 @@ type tlsListener struct {
 	forHTTP bool
 }
 
+// ReportFailures implements Reporter for the listener below. The broker reports TLS itself.
+func (l *tlsListener) ReportFailures(f FailureFunc) { reportFailures(l.Listener, f) }
+
 // Accept implements net.Listener.
 func (l *tlsListener) Accept() (net.Conn, error) {
 	nc, err := l.Listener.Accept()

@@ -14,6 +14,8 @@ import (
 	"sync"
 	"sync/atomic"
 	"time"
+
+	"github.com/shoalmq/shoal/internal/base/ipnet"
 )
 
 // webSocket is a listener for the WebSocket connections that an HTTP server upgrades.
@@ -37,7 +39,7 @@ type WebSocketOptions struct {
 	Origins []string
 	// Proxies are trusted to report the client's address in X-Forwarded-For. MaxPendingPerHost does
 	// not apply to them, because all their clients have the same address before the upgrade.
-	Proxies Proxies
+	Proxies ipnet.Set
 	// Timeout is the time limit for the upgrade of a connection. Default 10 s.
 	Timeout time.Duration
 	// MaxPending is the maximum number of connections that are not upgraded yet, and
@@ -146,7 +148,10 @@ func (w *webSocket) accepted(c net.Conn) bool {
 }
 
 // ReportFailures implements Reporter.
-func (w *webSocket) ReportFailures(f FailureFunc) { w.report.Store(&f) }
+func (w *webSocket) ReportFailures(f FailureFunc) {
+	w.report.Store(&f)
+	reportFailures(w.inner, f)
+}
 
 func (w *webSocket) failed(step, remote string, err error) {
 	if f := w.report.Load(); f != nil {

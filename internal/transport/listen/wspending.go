@@ -85,7 +85,7 @@ func (p *pendingUpgrades) stop() {
 // is that of a trusted proxy.
 func (p *pendingUpgrades) hostOf(c net.Conn) string {
 	a, ok := c.RemoteAddr().(*net.TCPAddr)
-	if !ok || p.options.Proxies.Trust(a.AddrPort().Addr()) {
+	if !ok || p.options.Proxies.Contains(a.AddrPort().Addr()) {
 		return ""
 	}
 	return a.IP.String()

@@ -54,7 +54,7 @@ func (o *WebSocketOptions) upgrade(rw http.ResponseWriter, r *http.Request,
 		}
 		return nil
 	}
-	u := upgraded{tls: r.TLS, client: o.Proxies.client(r.Header, nc.RemoteAddr())}
+	u := upgraded{tls: r.TLS, client: forwardedFor(o.Proxies, r.Header, nc.RemoteAddr())}
 	if early, _ := buffered.Peek(buffered.Reader.Buffered()); len(early) > 0 { // cannot fail
 		u.early = slices.Clone(early)
 	}
