@@ -89,6 +89,33 @@ func TestOpenErrorsNameTheFile(t *testing.T) {
 	require.ErrorIs(t, disk.Open(filepath.Join(dir, "mqtt.db")).Open(ctx), context.Canceled)
 }
 
+// A new volume is an empty directory, which cannot be replaced, and may have lost+found.
+func TestEmptyDirectory(t *testing.T) {
+	for _, had := range [][]string{nil, {"lost+found", ".snapshot"}, {"store.new123"}} {
+		dir := t.TempDir()
+		for _, name := range had {
+			require.NoError(t, os.Mkdir(filepath.Join(dir, name), 0o700))
+		}
+		before, err := os.Stat(dir)
+		require.NoError(t, err)
+		s := opened(t, dir)
+		require.NoError(t, s.Commit(t.Context(), one("s", "k", "v")))
+		require.ErrorIs(t, disk.Open(dir, disk.WithLockTimeout(0)).Open(t.Context()), disk.ErrLocked)
+		require.NoError(t, s.Close())
+		after, err := os.Stat(dir)
+		require.NoError(t, err)
+		require.True(t, os.SameFile(before, after))
+
+		require.NoError(t, os.WriteFile(filepath.Join(dir, "notes.txt"), nil, 0o600))
+		var values []string
+		require.NoError(t, opened(t, dir).Scan(t.Context(), "s", nil, func(_, value []byte) error {
+			values = append(values, string(value))
+			return nil
+		}))
+		require.Equal(t, []string{"v"}, values)
+	}
+}
+
 func TestLock(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "mqtt.db")
 	first := opened(t, path)

@@ -8,6 +8,9 @@
 // one process can use it. The space of deleted entries returns to the file system in the
 // background: at rest, a store takes at most about twice what its entries need, and 50 MB.
 //
+// If the path is an empty directory, such as a new volume, the store is created inside it, with the
+// name "store". Hidden files and lost+found do not count.
+//
 // Spaces and keys can have any length.
 //
 // # Files of bbolt

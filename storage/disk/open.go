@@ -77,8 +77,9 @@ func (s *Store) lock(ctx context.Context) (diskstore.Handle, error) {
 	giveUp := time.NewTimer(s.options.lockTimeout)
 	defer giveUp.Stop()
 	for {
+		path := diskstore.Locate(s.path)
 		store, err := diskstore.Open(diskstore.Config{
-			Path: s.path, Reserve: diskspace.New(s.path, reserve),
+			Path: path, Reserve: diskspace.New(path, reserve),
 			Options: boltfile.Options{NoSync: s.options.noSync, AcceptLoss: s.options.acceptLoss},
 		})
 		if !errors.Is(err, ErrLocked) {

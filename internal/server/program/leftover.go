@@ -10,6 +10,7 @@ import (
 	"path/filepath"
 
 	"github.com/shoalmq/shoal"
+	"github.com/shoalmq/shoal/internal/store/kv/diskstore"
 )
 
 // A directory for data may hold what the program does not use with its present settings: the store
@@ -77,7 +78,7 @@ func storeKind(path string) string {
 	case exists(filepath.Join(path, "KEYREGISTRY")):
 		return storeBadger
 	}
-	entries, _ := os.ReadDir(path) // a file has none
+	entries, _ := os.ReadDir(diskstore.Locate(path)) // a file has none
 	for _, e := range entries {
 		if ok, _ := filepath.Match("MANIFEST-*", e.Name()); ok {
 			return storeDisk

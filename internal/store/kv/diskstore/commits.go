@@ -57,7 +57,7 @@ func checkFormat(dir string) error {
 	text, err := os.ReadFile(filepath.Join(dir, formatFile))
 	if errors.Is(err, fs.ErrNotExist) {
 		return fmt.Errorf("it is a directory without the file %s: no store, or %w; "+
-			"for a new store, give a path that does not exist yet", formatFile, ErrDamaged)
+			"for a new store, give an empty directory or a path that does not exist yet", formatFile, ErrDamaged)
 	} else if err != nil {
 		return err
 	}
