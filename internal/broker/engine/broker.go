@@ -23,6 +23,7 @@ import (
 	"github.com/shoalmq/shoal/internal/base/syncx"
 	"github.com/shoalmq/shoal/internal/broker/admission"
 	"github.com/shoalmq/shoal/internal/broker/quota"
+	"github.com/shoalmq/shoal/internal/broker/reserved"
 	"github.com/shoalmq/shoal/internal/broker/retain"
 	"github.com/shoalmq/shoal/internal/broker/sys"
 	"github.com/shoalmq/shoal/internal/broker/tenancy"
@@ -82,7 +83,7 @@ type Broker struct {
 	shortOfMemory  atomic.Bool    // see core.Limits.ShortOfMemory
 	holdsBackLarge atomic.Bool    // step 4 of limits_shed.go
 	loaded         spool.Loaded
-	reservedIDs    ReservedIDs
+	reservedIDs    reserved.IDs
 	endings        endings
 	lastSince      atomic.Uint64 // see nextSince
 
@@ -181,7 +182,7 @@ func (b *Broker) StoreWriter(space string) *kv.Writer {
 func (b *Broker) Sessions() *Sessions { return &b.sessions }
 
 // ReservedIDs returns the ClientIDs that named subscriptions use on this node.
-func (b *Broker) ReservedIDs() *ReservedIDs { return &b.reservedIDs }
+func (b *Broker) ReservedIDs() *reserved.IDs { return &b.reservedIDs }
 
 // Cluster returns the cluster of the broker, or nil if it runs alone.
 func (b *Broker) Cluster() *Cluster { return b.cluster }

@@ -4,7 +4,6 @@ import (
 	"context"
 	"net"
 	"strings"
-	"sync"
 
 	"github.com/shoalmq/shoal/internal/base/errs"
 	"github.com/shoalmq/shoal/internal/base/outbox"
@@ -43,50 +42,6 @@ var errReservedClientID = &errs.Error{
 var errReservedTopic = &errs.Error{
 	ReasonCode: packets.NotAuthorized,
 	Reason:     "topics that begin with " + ReservedPrefix + " belong to the server",
-}
-
-// ReservedIDs has the ClientIDs of the open subscriptions of this node that have a Name. Each has a
-// state, which package inproc defines.
-type ReservedIDs struct {
-	mu   sync.Mutex
-	byID map[string]byte
-}
-
-// Take reserves a ClientID. It returns false if it is in use on this node.
-func (r *ReservedIDs) Take(id string, state byte) bool {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	if _, used := r.byID[id]; used {
-		return false
-	}
-	if r.byID == nil {
-		r.byID = make(map[string]byte)
-	}
-	r.byID[id] = state
-	return true
-}
-
-// Release frees a ClientID that Take has reserved.
-func (r *ReservedIDs) Release(id string) {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	delete(r.byID, id)
-}
-
-// SetState changes the state of a ClientID that is in use.
-func (r *ReservedIDs) SetState(id string, state byte) {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	if _, used := r.byID[id]; used {
-		r.byID[id] = state
-	}
-}
-
-// State returns 0 for a ClientID that is not in use on this node.
-func (r *ReservedIDs) State(id string) byte {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	return r.byID[id]
 }
 
 // ServeLocal starts a connection of the program and returns both of its ends. The client is not
