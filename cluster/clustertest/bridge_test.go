@@ -1,12 +1,14 @@
 package clustertest_test
 
 import (
+	"bytes"
 	"context"
 	"fmt"
 	"slices"
 	"strconv"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/stretchr/testify/require"
@@ -270,6 +272,53 @@ func TestBridgeSpreads(t *testing.T) {
 		list = f.await(t, 72)
 		require.ElementsMatch(t, numbers(72), list, fmt.Sprint(list))
 	}, ferried(f, true))
+}
+
+// The active bridge has had no other session for a long time. Then another node tries Spread, and
+// goes back.
+func TestLeftoverOfAnotherNodeIsDeletedSoon(t *testing.T) {
+	f := new(far)
+	bubble.In(t, func(t *testing.T, c *clustertest.Cluster) {
+		other := c.Node((at(t, c) + 1) % 3).Broker()
+		time.Sleep(10 * time.Second)
+		sessions := other.Metrics().Sessions
+		for _, spread := range []bool{true, false} {
+			require.NoError(t, other.RemoveBridge(t.Context(), "ferry"))
+			require.NoError(t, other.AddBridge(&ferry{far: f, spread: spread}))
+		}
+		require.Equal(t, sessions+1, other.Metrics().Sessions)
+		time.Sleep(3 * time.Second)
+		send(t, c, 0, 0, 1)
+		time.Sleep(3 * time.Second)
+		_, repeated := f.crossed()
+		require.Zero(t, repeated)
+		require.Equal(t, sessions, other.Metrics().Sessions)
+	}, ferried(f, false))
+}
+
+// A backup brings a running bridge the session that it had with Spread.
+func TestRestoredLeftoverIsEmptiedSoon(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		start := func(br *ferry) *shoal.Broker {
+			b, err := shoal.New(shoal.WithAnonymous(), shoal.WithBridge(br))
+			require.NoError(t, err)
+			require.NoError(t, b.Start(t.Context()))
+			t.Cleanup(func() { require.NoError(t, b.Shutdown(context.Background())) })
+			return b
+		}
+		f := new(far)
+		old, next := start(&ferry{far: &far{slow: time.Hour}, spread: true}), start(&ferry{far: f})
+		require.NoError(t, old.Publish(t.Context(), shoal.Message{TopicName: "t/1", QoS: 1}))
+		time.Sleep(10 * time.Second)
+		var backup bytes.Buffer
+		_, err := old.Backup(t.Context(), &backup, shoal.BackupOptions{})
+		require.NoError(t, err)
+		_, err = next.Restore(t.Context(), &backup, shoal.BackupOptions{})
+		require.NoError(t, err)
+		time.Sleep(3 * time.Second)
+		crossed, _ := f.crossed()
+		require.Len(t, crossed, 1)
+	})
 }
 
 // counted is a ferry that records on which nodes it was started.

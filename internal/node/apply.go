@@ -13,6 +13,7 @@ import (
 	"github.com/shoalmq/shoal/internal/base/setting"
 	"github.com/shoalmq/shoal/internal/base/syncx"
 	"github.com/shoalmq/shoal/internal/broker/admission"
+	"github.com/shoalmq/shoal/internal/broker/engine"
 	"github.com/shoalmq/shoal/internal/broker/membership"
 	"github.com/shoalmq/shoal/internal/broker/retain"
 	"github.com/shoalmq/shoal/internal/broker/tables"
@@ -337,8 +338,12 @@ var _ fsm.Node = (*stateObserver)(nil)
 
 // ClientClaimed implements fsm.Node.
 func (ob *stateObserver) ClientClaimed(node, clientID string, cleanStart bool) {
-	if n := (*clusterNode)(ob); node != n.Name() {
+	n := (*clusterNode)(ob)
+	if node != n.Name() {
 		n.FenceClient(clientID, cleanStart)
+	}
+	if engine.IsOwnSession(clientID) {
+		n.b.ReservedIDs().SessionBegan()
 	}
 }
 

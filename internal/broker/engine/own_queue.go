@@ -195,6 +195,7 @@ func (s *Session) beginOwn() {
 	s.b.own.mu.Lock()
 	s.b.own.sessions[s] = struct{}{}
 	s.b.own.mu.Unlock()
+	s.b.reservedIDs.SessionBegan()
 	s.reviewOwn()
 }
 

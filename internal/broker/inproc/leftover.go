@@ -7,6 +7,7 @@ import (
 
 	"github.com/shoalmq/shoal/internal/base/syncx"
 	"github.com/shoalmq/shoal/internal/broker/engine"
+	"github.com/shoalmq/shoal/internal/broker/reserved"
 	"github.com/shoalmq/shoal/packets"
 )
 
@@ -19,6 +20,9 @@ const (
 	// leftoverInterval is how long a session must have had no connection to count as left over. A
 	// bridge that stands by takes its session sooner. Until then, both sessions get each message.
 	leftoverInterval = time.Second
+	// leftoverPause is the time between two searches while the bridge has no other session, and none
+	// begins. A node that catches up by a snapshot is not told of the claims in it.
+	leftoverPause = 5 * time.Minute
 	// leftoverBuffer limits the messages of such a session that the bridge has not acknowledged.
 	leftoverBuffer = 1024
 )
@@ -44,35 +48,60 @@ func (s *Subscription) startDraining() {
 }
 
 func (s *Subscription) drainLeftovers(ctx context.Context) {
-	var before map[string]uint64
-	for syncx.Sleep(ctx, leftoverInterval) {
-		now := s.idleSiblings(ctx)
-		for id, epoch := range now {
+	var before map[string]uint64 // the idle sessions, with the epochs of their last claims
+	watchSessions(ctx, s.b.ReservedIDs(), func() bool {
+		siblings := s.siblings()
+		now := make(map[string]uint64)
+		for _, id := range siblings {
+			epoch, idle := isIdle(ctx, s.b, id)
+			if !idle {
+				continue
+			}
+			now[id] = epoch
 			if was, wasIdle := before[id]; wasIdle && was == epoch {
 				s.drain(ctx, id, epoch)
 			}
 		}
 		before = now
+		return len(siblings) > 0
+	})
+}
+
+// watchSessions calls search each leftoverInterval, as long as that finds something. Otherwise it
+// waits until a session begins.
+func watchSessions(ctx context.Context, ids *reserved.IDs, search func() (found bool)) {
+	for {
+		began := ids.NextSession()
+		if !syncx.Sleep(ctx, leftoverInterval) {
+			return
+		}
+		if search() {
+			continue
+		}
+		select {
+		case <-began:
+		case <-time.After(leftoverPause):
+		case <-ctx.Done():
+		}
 	}
 }
 
-// idleSiblings returns the other sessions of the bridge that have no connection, with the epochs of
-// their last claims. A spread bridge runs on all nodes, so each node takes only its own sessions.
-func (s *Subscription) idleSiblings(ctx context.Context) map[string]uint64 {
+// siblings returns the other sessions of the bridge. A spread bridge runs on all nodes, so each node
+// takes only its own sessions.
+func (s *Subscription) siblings() []string {
 	ids := s.b.BridgeSessions(s.opts.Bridge)
+	ids = slices.DeleteFunc(ids, func(id string) bool { return id == s.id })
 	cl := s.b.Cluster()
-	if cl != nil && s.id == BridgeID(s.opts.Bridge) {
-		for _, node := range slices.Concat(cl.State().Members(), cl.State().FailedNodes()) {
-			ids = append(ids, SpreadID(s.opts.Bridge, node))
+	if cl == nil || s.id != BridgeID(s.opts.Bridge) {
+		return ids
+	}
+	for _, node := range slices.Concat(cl.State().Members(), cl.State().FailedNodes()) {
+		id := SpreadID(s.opts.Bridge, node)
+		if cl.State().Placement(id) != nil && !slices.Contains(ids, id) {
+			ids = append(ids, id)
 		}
 	}
-	idle := make(map[string]uint64)
-	for _, id := range ids {
-		if epoch, ok := isIdle(ctx, s.b, id); ok {
-			idle[id] = epoch
-		}
-	}
-	return idle
+	return ids
 }
 
 // isIdle reports whether a session exists, and neither its node nor this one wants it.

@@ -1,13 +1,18 @@
 // Package reserved says which of the broker's own sessions the program uses on this node.
 package reserved
 
-import "sync"
+import (
+	"sync"
+
+	"github.com/shoalmq/shoal/internal/base/syncx"
+)
 
 // IDs has the ClientIDs of the open subscriptions of this node that have a Name. Each has a
 // state, which package inproc defines.
 type IDs struct {
-	mu   sync.Mutex
-	byID map[string]byte
+	mu    sync.Mutex
+	byID  map[string]byte
+	begun syncx.Broadcast
 }
 
 // Take reserves a ClientID. It returns false if it is in use on this node.
@@ -45,4 +50,19 @@ func (r *IDs) State(id string) byte {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	return r.byID[id]
+}
+
+// SessionBegan is called when one of the broker's own sessions comes to this node, or any node
+// claims one.
+func (r *IDs) SessionBegan() {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.begun.WakeAll()
+}
+
+// NextSession returns a channel that the next call of SessionBegan closes.
+func (r *IDs) NextSession() <-chan struct{} {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return r.begun.Next()
 }
