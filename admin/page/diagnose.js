@@ -6,6 +6,7 @@ import {
   stateBadge, submit,
 } from "./dom.js";
 import { clock, payload, words } from "./format.js";
+import { parseLimit } from "./limits.js";
 import { cluster, remember } from "./live.js";
 import { stream } from "./stream.js";
 
@@ -49,7 +50,8 @@ export function explain(parameters, signal) {
     result.replaceChildren();
     const full = (/** @type {string} */ own) => inTenant(v.tenant.trim(), own);
     result.append(...explanation(await api("GET /explain", {
-      client_id: full(v.client_id), topic: full(v.topic), publisher: full(v.publisher), size: Number(v.size), retain: !!v.retain,
+      client_id: full(v.client_id), topic: full(v.topic), publisher: full(v.publisher), retain: !!v.retain,
+      size: v.size.trim() === "0" ? 0 : parseLimit("bytes", v.size.trim().toLowerCase(), "or nothing"),
       qos: /** @type {Api.ExplainRequest["qos"]} */ (v.qos),
     }, signal), v.topic));
   },
@@ -57,7 +59,7 @@ export function explain(parameters, signal) {
   input("Topic", { name: "topic", required: true, value: get("topic"), "data-first": !!get("client_id") }),
   input("ClientID of the publisher (optional)", { name: "publisher", value: get("publisher") }),
   input("Tenant of all three (optional)", { name: "tenant", value: get("tenant") }),
-  selectQoS(parameters.get("qos")), input("Bytes", { name: "size", type: "number", min: 0, value: get("size") }),
+  selectQoS(parameters.get("qos")), input("Bytes", { name: "size", value: get("size") }),
   checkbox("Retain", "retain", !!get("retain")), submit("Explain"));
   if (get("client_id") && get("topic")) queueMicrotask(() => question.requestSubmit());
   return [heading("Explain"), card("", question), result];

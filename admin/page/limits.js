@@ -19,8 +19,10 @@ export function limitText(key, n) {
 export function parseLimit(key, text, others) {
   if (text === "" || text === "default") return 0;
   const isSize = key.includes("bytes");
+  const [, whole, group] = text.match(/^([1-9]\d{0,2})\.(\d{3})(?!\d)/) ?? [];
+  if (group) throw new Error(`${capital(words(key))}: ${whole}.${group} can be read in two ways. Write it without a point, or with another number of digits behind it.`);
   const [, digits, unit, binary] = text.match(isSize ? /^(\d+(?:\.\d+)?) ?(?:([kmgt])(i?))?b?$/ : /^(\d+)$/) ?? [];
-  const n = Math.floor(Number(digits) * (binary ? 1024 : 1000) ** (unit ? "kmgt".indexOf(unit) + 1 : 0));
+  const n = unit ? Math.floor(Number(digits) * (binary ? 1024 : 1000) ** ("kmgt".indexOf(unit) + 1)) : Number(digits);
   if (n > 0 && Number.isSafeInteger(n)) return n;
   throw new Error(`${capital(words(key))}: write ${isSize ? "a size above 0, such as 64 MiB" : "a whole number above 0"}, ${others}.`);
 }

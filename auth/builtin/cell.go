@@ -6,8 +6,10 @@ import (
 )
 
 // notText matches the cells that a spreadsheet may take for a formula, a number, a date or a truth
-// value. It also matches those with an apostrophe before that, so that fromText can tell.
+// value, and those that the import may take for the label of a sum. It also matches those with an
+// apostrophe before that, so that fromText can tell.
 var notText = regexp.MustCompile(`^'*(?i:[-+=@＝＋－＠\s]|[.,($€£]?\d|#|(true|false)$|` +
+	sumLabel + `|` +
 	`(jan|feb|mar|apr|may|jun|jul|aug|sep|oct|nov|dec)[a-z]*[-/. ]*\d[-/., \d]*$)`)
 
 // asText puts an apostrophe before a cell that would not stay text in a spreadsheet.

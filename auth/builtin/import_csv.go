@@ -111,7 +111,7 @@ func (p *plan) readCSV(text string) {
 			"CSV with a row of headings such as name,password,groups")
 		return
 	}
-	text = p.skipAboveHeadings(text, skip)
+	text = withoutLastFence(p.skipAboveHeadings(text, skip))
 	limited := &io.LimitedReader{R: strings.NewReader(text)}
 	r := newCSVReader(limited, comma)
 	// Whoever types a space behind each separator of the headings does so in the rows too.
@@ -143,7 +143,7 @@ func (p *plan) readCSV(text string) {
 		case textfile.CheckLine(all) != nil:
 			p.wrong(skip+line, `the line is not in UTF-8; save the file as "CSV UTF-8"`)
 			return
-		case strings.TrimSpace(all) == "", slices.Equal(cells, headings):
+		case strings.TrimSpace(all) == "", decoration.MatchString(all), slices.Equal(cells, headings):
 		case h == nil:
 			headings = cells
 			h = p.readHeadings(skip+line, cells)
@@ -240,6 +240,9 @@ var errorCell = regexp.MustCompile(
 
 // readRow adds the user in a row. Cells that are missing at its end are empty.
 func (p *plan) readRow(line int, h *header, cells []string) error {
+	if err := h.checkIsUser(cells); err != nil {
+		return err
+	}
 	row := make(map[string]string)
 	for i, cell := range cells {
 		switch trimmed := strings.TrimSpace(cell); {

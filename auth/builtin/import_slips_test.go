@@ -2,6 +2,7 @@ package builtin_test
 
 import (
 	"fmt"
+	"io"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -80,6 +81,37 @@ func TestImportsAreNotMisread(t *testing.T) {
 			"# all\ngroups:\n  user:\nusers:\n  nora:\n    password: HASH\n    groups:\n      - user\n",
 			"user name\ntopic read a\n", "name:HASH")
 		r.connect("nora", "pw")
+	})
+}
+
+func TestSumsAndFencesAreNoUsers(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := start(t, builtin.Config{})
+		o := builtin.ImportOptions{DryRun: true, Passwords: io.Discard, IgnoreUnknownColumns: true}
+		for text, says := range map[string]string{
+			"name;bytes_per_second\nsensor;25.000":                 `f:2: bytes_per_second must be a size above 0, such as 64MiB ("25.000" can be read in two ways`,
+			"users:\n  a: {limits: {queued-bytes: 500.000}}":       `"500.000" can be read in two ways`,
+			"name,connections\na,1\nb,2\nTotal,3":                  "f:4: the row looks like a sum",
+			"name;connections\na;1\nGesamtergebnis;1":              "f:3: the row looks like a sum",
+			"name,connections\na,1\nacme Total,1\nb,1":             "f:3: the row looks like a sum",
+			"name,password\na,pw\nTOTAL:,1":                        "f:3: the row looks like a sum",
+			"site,name\nhall,a\nSumme,1":                           "f:3: the row looks like a sum",
+			"```csv\nname,connections\na,1\n```\nHope that helps.": "f:4: the line is a fence",
+		} {
+			_, err := r.Import(t.Context(), o, files(text)...)
+			assert.ErrorContains(t, err, says, text)
+		}
+		for _, text := range []string{
+			"```csv\nname,connections\na,1\n```\n", "~~~\nname\na\n~~~", "name,password\ntotal,pw",
+			"| name | connections |\n|:---|---:|\n| a | 1 |", "name|password\n---|---\na|pw",
+			" name | connections\n------+------------\n a    |           1\n(1 row)\n",
+			"name\n'Total", "name\ntotal-1", "tenant,name\ntotal,pump", "tenant,name\ntotal,490154203237518",
+		} {
+			assert.Equal(t, 1, r.mustImport(o, text).Created, text)
+		}
+		r.create(builtin.User{Name: "total"})
+		again := r.mustImport(builtin.ImportOptions{}, r.export(builtin.CSV, false))
+		require.Equal(t, 1, again.Unchanged)
 	})
 }
 

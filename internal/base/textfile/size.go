@@ -17,6 +17,9 @@ var size = regexp.MustCompile(`^(\d+(?:\.\d+)?) ?(?:([kmgt])(i?))?b?$`)
 // Size parses a number of bytes with an optional unit in any case. kB, MB, GB and TB are
 // powers of 1000, and KiB, MiB, GiB and TiB are powers of 1024. The B may be omitted.
 func Size(text string) (int64, error) {
+	if err := CheckPoint(text); err != nil {
+		return 0, err
+	}
 	if m := size.FindStringSubmatch(strings.ToLower(WithoutUnderscores(text))); m != nil {
 		n, _ := new(big.Rat).SetString(m[1]) // the pattern has matched
 		base := big.NewRat(1000, 1)
@@ -44,10 +47,31 @@ func Limit(text string, isSize bool) (int64, error) {
 		n, err = Size(text)
 		wanted = "a size above 0, such as 64MiB"
 	}
+	if ambiguous := CheckPoint(text); ambiguous != nil {
+		return 0, fmt.Errorf("must be %s (%w)", wanted, ambiguous)
+	}
 	if err != nil || n <= 0 {
 		return 0, errors.New("must be " + wanted)
 	}
 	return n, nil
+}
+
+var thousands = regexp.MustCompile(`^([1-9]\d{0,2})\.(\d{3})( ?[a-zA-Z]{1,3})?$`)
+
+// CheckPoint returns an error for a number such as 25.000, which may have a unit. Its point begins a
+// fraction in some countries, and separates thousands in others.
+func CheckPoint(text string) error {
+	m := thousands.FindStringSubmatch(text)
+	if m == nil {
+		return nil
+	}
+	whole, digits, unit := m[1], m[2], m[3]
+	fraction := strings.TrimSuffix(strings.TrimRight(whole+"."+digits, "0"), ".")
+	if !strings.HasSuffix(digits, "0") {
+		fraction += "0"
+	}
+	return fmt.Errorf("%q can be read in two ways; write %s or %s", text, whole+digits+unit,
+		fraction+unit)
 }
 
 var digitGroup = regexp.MustCompile(`_(\d{3})`)

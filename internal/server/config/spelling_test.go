@@ -202,3 +202,16 @@ func TestErrorsHaveNoSecrets(t *testing.T) {
 	require.NoError(t, l.Print(&out, nil))
 	assert.NotContains(t, out.String(), "Sesame")
 }
+
+// In many countries, 25.000 is twenty-five thousand.
+func TestNumberThatCanBeReadInTwoWays(t *testing.T) {
+	for key, text := range map[string]string{
+		"limits.queued-bytes":         "limits: {queued-bytes: 25.000}",
+		"limits.memory":               "limits: {memory: 1.500 GB}",
+		"limits.publishes-per-client": "limits: {publishes-per-client: 1.000}",
+	} {
+		_, _, err := loadText(t, text, "")
+		require.ErrorContains(t, err, key)
+		require.ErrorContains(t, err, "can be read in two ways")
+	}
+}

@@ -44,6 +44,9 @@ func (f field) set(v reflect.Value, text string) error {
 		}
 		v.SetBool(on)
 	case v.CanFloat():
+		if err := textfile.CheckPoint(text); err != nil {
+			return err
+		}
 		n, err := strconv.ParseFloat(text, 64)
 		if err != nil || n < 0 || math.IsNaN(n) || math.IsInf(n, 0) {
 			return fmt.Errorf("%q is not a number of 0 or more, such as 2.5", redact.Word(text))
