@@ -32,6 +32,11 @@ func (c *converter) convertBridge(s *section) {
 	if seconds, l := c.number(s, "keepalive_interval", 0, math.MaxUint16); l != nil {
 		b.KeepAlive = strconv.FormatInt(max(seconds, 5), 10) + "s"
 	}
+	if seconds, l := c.number(s, "bridge_session_expiry_interval", 0, math.MaxUint32); seconds > 0 {
+		b.SessionExpiry = strconv.FormatInt(seconds, 10) + "s"
+	} else if l != nil {
+		c.note(l, "the other broker keeps the session for seven days; set clean-start for none")
+	}
 	if start, l := c.choice(s, "start_type", "automatic", "lazy", "once"); start != "automatic" {
 		c.note(l, alwaysOn)
 	}
@@ -115,7 +120,8 @@ func (c *converter) bridgeTLS(s *section, b *bridge) bool {
 	}
 	insecure := c.flag(s, "bridge_insecure", false)
 	version, versionLine := c.choice(s, "bridge_tls_version", "tlsv1.2", "tlsv1.3", "tlsv1.1")
-	if s.peek("bridge_cafile") == nil && s.peek("bridge_capath") == nil {
+	ofSystem := c.flag(s, "bridge_tls_use_os_certs", false)
+	if s.peek("bridge_cafile") == nil && s.peek("bridge_capath") == nil && !ofSystem {
 		for _, name := range []string{"bridge_certfile", "bridge_keyfile", "bridge_alpn"} {
 			if l := s.take(name); l != nil {
 				c.refuse(l, "the bridge has no TLS without bridge_cafile or bridge_capath; add one")
@@ -124,10 +130,14 @@ func (c *converter) bridgeTLS(s *section, b *bridge) bool {
 		return false
 	}
 	if s.peek("bridge_cafile") == nil &&
-		slices.Contains(systemAuthorities, path.Clean(s.peek("bridge_capath").value)) {
+		slices.Contains(systemAuthorities, path.Clean(s.peek("bridge_capath").text())) {
 		s.take("bridge_capath") // the default
 	} else {
 		b.CA = c.authorities(s, "bridge_cafile", "bridge_capath")
+	}
+	if ofSystem && b.CA != "" {
+		c.note(s.peek("bridge_tls_use_os_certs"), "the bridge trusts only tls-ca; remove that key "+
+			"to trust the authorities of the system instead")
 	}
 	b.Cert, b.Key = c.file(s, "bridge_certfile"), c.file(s, "bridge_keyfile")
 	b.CommonName = true // mosquitto accepts such a certificate

@@ -19,16 +19,21 @@ func (c *converter) convertStorage() {
 		c.settings.Storage = "disk"
 		c.DB = c.locate(filepath.Join(dir, cmp.Or(name, "mosquitto.db")))
 	}
+	if l := c.plugins.sqlite; l != nil {
+		c.settings.Storage = "disk"
+		c.note(l, "Shoal stores its data by itself, and does not read its database")
+	}
 	if l := c.broker.peek("pid_file"); l != nil {
 		c.PIDFile = c.locate(l.value)
 	}
 	if l := c.broker.take("persistent_client_expiration"); l != nil {
 		word := l.word()
-		hours := map[byte]uint64{'h': 1, 'd': 24, 'w': 7 * 24, 'm': 30 * 24, 'y': 365 * 24}
+		const day = 24 * 3600
+		units := map[byte]uint64{'s': 1, 'h': 3600, 'd': day, 'w': 7 * day, 'm': 30 * day, 'y': 365 * day}
 		n, err := strconv.ParseUint(word[:len(word)-1], 10, 32)
-		seconds := n * hours[word[len(word)-1]] * 3600
+		seconds := n * units[word[len(word)-1]]
 		if err != nil || seconds == 0 {
-			c.refuse(l, "write a number with h, d, w, m or y, such as 14d")
+			c.refuse(l, "write a number with s, h, d, w, m or y, such as 14d")
 		}
 		c.SessionExpiry = uint32(min(seconds, math.MaxUint32))
 		c.settings.set(capabilities+"maximum-session-expiry-interval", c.SessionExpiry)
@@ -43,6 +48,12 @@ func (c *converter) convertLimits() {
 	}
 	if n, l := c.number(b, "sys_interval", 0, math.MaxUint16); l != nil {
 		set("mqtt.options.sys-topic-resend-interval", cmp.Or(n, -1))
+	}
+	if n, _ := c.number(b, "global_max_clients", math.MinInt32, math.MaxInt32); n > 0 {
+		set("limits.total.sessions", n)
+	}
+	if n, _ := c.number(b, "global_max_connections", math.MinInt32, math.MaxInt32); n > 0 {
+		set("limits.connections", n)
 	}
 	const leastMemory = 128 << 20
 	if n, l := c.number(b, "memory_limit", 0, math.MaxInt64); n >= leastMemory {
@@ -164,7 +175,7 @@ func (c *converter) convertLogDestinations() bool {
 			} else {
 				file = c.locate(path)
 			}
-		case "syslog", "topic", "dlt":
+		case "syslog", "topic", "dlt", "android":
 			console = true
 			c.note(l, "Shoal logs to standard error instead, which systemd passes to the journal")
 		default:

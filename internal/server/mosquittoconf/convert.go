@@ -77,6 +77,7 @@ func Convert(path string, o Options) (*Result, error) {
 	c := &converter{Options: o, path: path}
 	c.Files = make(map[string][]byte)
 	c.Bridges = make(map[string]string)
+	c.plugins.named = make(map[string]*section)
 	if err := c.read(path, true); err != nil {
 		return nil, err
 	}
@@ -87,6 +88,7 @@ func Convert(path string, o Options) (*Result, error) {
 	}
 	c.convertLimits()
 	c.convertLog()
+	c.checkPlugins()
 	c.reportRest()
 	c.noteUnit()
 	if len(c.refusals) > 0 {

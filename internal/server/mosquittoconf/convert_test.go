@@ -71,7 +71,7 @@ func TestWhatLimitsAccessIsNeverDropped(t *testing.T) {
 		open + "clientid_prefixes a":                      "ClientID",
 		open + "allow_zero_length_clientid false":         "gives a ClientID",
 		open + "bind_interface eth0":                      "binds to addresses",
-		open + "listener_allow_anonymous false":           "no such directive",
+		open + "listener_deny_anonymous true":             "no such directive",
 		open + "acl_file\u00a0acl":                        `"acl_file\u00a0acl"`,
 		open + "acl_file":                                 "no value",
 		open + "acl_file missing":                         "--root",

@@ -33,7 +33,7 @@ func (c *converter) startsDefaultListener() *line {
 
 func (c *converter) convertListeners() {
 	all, implicit := c.listeners, &c.implicit
-	isNamed := implicit.peek("port") != nil || implicit.peek("bind_address") != nil
+	isNamed := implicit.isOpened()
 	cause := c.startsDefaultListener()
 	isLocal := cause == nil && len(all) == 0
 	if cause != nil || isLocal {
@@ -47,6 +47,11 @@ func (c *converter) convertListeners() {
 			"for it; move it behind the line listener if you do not want that"
 		c.notes = append(c.notes, remark{cause, text}) // the line is still to be taken
 	}
+	all = slices.DeleteFunc(all, c.leavesOutHTTP)
+	if len(all) == 0 {
+		c.refuse(nil, "%s has no listener for MQTT; add one", c.path)
+		return
+	}
 	ports := make(map[int]bool)
 	for _, s := range all {
 		l := &listener{UserAsClientID: c.flag(s, "use_username_as_clientid", false)}
@@ -57,6 +62,7 @@ func (c *converter) convertListeners() {
 		l.Sources = []string{c.sourceOf(s, &l.TLS, isLocal)}
 		var port int
 		l.Address, port = c.address(s, l.TLS.ServerCert != "", isLocal)
+		l.TrustedProxies = c.proxies(s, port)
 		if s != implicit && all[0] == implicit && !isNamed && port == 1883 {
 			c.refuse(cause, "it opens the default listener, whose port %s has too; move it behind "+
 				"that line", s.head.place)
@@ -71,6 +77,40 @@ func (c *converter) convertListeners() {
 	c.settings.set("mqtt.http", "127.0.0.1:"+strconv.Itoa(info))
 	c.finishSources()
 	c.convertCommon(all)
+	c.convertVersions(all)
+	c.convertOrigins(all)
+}
+
+// leavesOutHTTP reports whether a listener is that of mosquitto's HTTP API, and takes its lines.
+func (c *converter) leavesOutHTTP(s *section) bool {
+	protocol := s.peek("protocol")
+	if protocol.word() != "http_api" {
+		return false
+	}
+	c.note(protocol, "this listener is left out; Shoal's own HTTP API and dashboard are at mqtt.http")
+	for _, l := range s.lines {
+		l.taken = true
+	}
+	return true
+}
+
+// proxies returns the networks from which a listener expects the PROXY protocol.
+func (c *converter) proxies(s *section, port int) []string {
+	if c.flag(s, "proxy_protocol_v2_require_tls", false) {
+		c.refuse(s.peek("proxy_protocol_v2_require_tls"), "Shoal does not read what a proxy says "+
+			"of TLS; let the proxy accept only TLS, and remove the line")
+	}
+	_, l := c.number(s, "enable_proxy_protocol", 1, 2)
+	switch {
+	case l == nil:
+		return nil
+	case port == 0:
+		c.refuse(l, "Shoal has no PROXY protocol on a Unix socket; use a port of 127.0.0.1")
+	default:
+		c.note(l, "every address may send a PROXY header, as in mosquitto; narrow trusted-proxies "+
+			"down to your proxies")
+	}
+	return []string{"0.0.0.0/0", "::/0"}
 }
 
 // address returns the URL of a listener, and its port.
@@ -146,22 +186,21 @@ func (c *converter) convertCommon(listeners []*section) {
 			lastPrefix = l
 		}
 	}
-	const shared = "Shoal has one value for all listeners"
 	if len(slices.Compact(qos)) > 1 {
-		c.refuse(lastQoS, shared+"; give all the same")
+		c.refuse(lastQoS, oneValue+"; give all the same")
 	} else if qos[0] < 2 {
 		c.settings.set(capabilities+"maximum-qos", qos[0])
 	}
 	if lastAliases != nil {
 		c.settings.set(capabilities+"topic-alias-maximum", slices.Max(aliases))
 		if len(aliases) < len(listeners) || slices.Min(aliases) < slices.Max(aliases) {
-			c.note(lastAliases, shared+", and takes %d", slices.Max(aliases))
+			c.note(lastAliases, oneValue+", and takes %d", slices.Max(aliases))
 		}
 	}
 	if lastPrefix != nil {
 		c.settings.set("customs.auto-id-prefix", lastPrefix.value)
 		if len(prefixes) < len(listeners) || len(slices.Compact(prefixes)) > 1 {
-			c.note(lastPrefix, shared+", and takes this one")
+			c.note(lastPrefix, oneValue+", and takes this one")
 		}
 	}
 }

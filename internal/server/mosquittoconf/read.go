@@ -17,7 +17,7 @@ const maxLines = 100_000
 type line struct {
 	place   string // file:number
 	written string // the name in the file
-	name    string // the name in the manual of mosquitto 2.0
+	name    string // the name under which the translation takes it
 	value   string
 	taken   bool // the translation has dealt with it
 }
@@ -51,6 +51,11 @@ func (l *line) text() string {
 type section struct {
 	head  *line // listener or connection; nil for the broker and the default listener
 	lines []*line
+}
+
+// isOpened reports whether a listener has a line with its port or its address.
+func (s *section) isOpened() bool {
+	return s.head != nil || s.peek("port") != nil || s.peek("bind_address") != nil
 }
 
 // all takes the lines with a name.
@@ -89,6 +94,7 @@ type sections struct {
 	implicit  section // the default listener
 	listeners []*section
 	bridges   []*section
+	plugins   plugins
 	// perListener is per_listener_settings. hasSecurity is set after a line that depends on it.
 	perListener, hasSecurity bool
 }
@@ -120,6 +126,7 @@ func (c *converter) read(path string, main bool) error {
 		switch scope := scopes[l.name]; {
 		case c.ignores(l):
 			c.note(l, "it is left out, as --ignore says")
+			c.skipPlugin(l)
 		case scope == 0: // it is left over, and so refused
 		case l.value == "":
 			c.refuse(l, "it has no value; add one, or remove the line")
@@ -157,6 +164,21 @@ func (c *converter) ignores(l *line) bool {
 func (c *converter) place(l *line, scope scope, listener, bridge *section) {
 	to := &c.broker
 	switch {
+	case loadsPlugin(l):
+		if c.perListener {
+			to = listener
+		}
+		c.loadPlugin(l, to)
+		return
+	case l.name == "auth_opt_*":
+		c.addOption(l)
+		return
+	case scope == ofNamedListener && !listener.isOpened():
+		c.refuse(l, "it belongs to a listener; put it behind the line listener, in the same file")
+		return
+	case scope == ofNamedListener:
+		to = listener
+		l.name = strings.TrimPrefix(l.name, "listener_") // see securityOf
 	case l.name == "port" || l.name == "bind_address":
 		to = &c.implicit
 	case scope == ofListener, scope == ofSecurity && c.perListener:

@@ -37,6 +37,7 @@ type listener struct {
 	MountPoint     string      `yaml:"mount-point,omitempty"`
 	Connections    int64       `yaml:"connections,omitempty"`
 	UserAsClientID bool        `yaml:"user-as-client-id,omitempty"`
+	TrustedProxies []string    `yaml:"trusted-proxies,flow,omitempty"`
 	TLS            listenerTLS `yaml:"tls,omitempty"`
 }
 
@@ -71,6 +72,7 @@ type bridge struct {
 	TryPrivate      bool          `yaml:"try-private,omitempty"`
 	CleanStart      bool          `yaml:"clean-start,omitempty"`
 	KeepAlive       string        `yaml:"keep-alive"`
+	SessionExpiry   string        `yaml:"session-expiry,omitempty"`
 	StateTopic      string        `yaml:"state-topic,omitempty"`
 	LocalStateTopic string        `yaml:"local-state-topic,omitempty"`
 	CA              string        `yaml:"tls-ca,omitempty"`

@@ -3,18 +3,18 @@ package mosquittoconf
 import (
 	"cmp"
 	"reflect"
+	"slices"
 	"strconv"
 )
 
 // anonymous is the source that the server has built in.
 const anonymous = "anonymous"
 
-// securityOf returns the section with the users and rules of a listener.
+// securityOf returns a section with the users and rules of a listener. The listener's own lines
+// follow those of the broker, so listener_allow_anonymous overrides allow_anonymous.
 func (c *converter) securityOf(listener *section) *section {
-	if c.perListener {
-		return listener
-	}
-	return &c.broker
+	return &section{lines: slices.Concat(c.plugins.global.lines, c.broker.lines, listener.lines,
+		c.usedPlugins(listener))}
 }
 
 // sourceOf returns the name of the source for a listener. isLocal is set for the one that mosquitto

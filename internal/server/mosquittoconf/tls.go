@@ -17,6 +17,10 @@ func (c *converter) listenerTLS(s *section) (t listenerTLS) {
 	if form, l := c.choice(s, "tls_keyform", "pem", "engine"); form != "pem" {
 		c.refuse(l, noEngine)
 	}
+	if c.flag(s, "disable_client_cert_date_checks", false) {
+		c.note(s.peek("disable_client_cert_date_checks"), "Shoal always checks the dates of a "+
+			"client's certificate; renew those that have expired before the move")
+	}
 	if s.peek("certfile") == nil || s.peek("keyfile") == nil {
 		for _, name := range []string{
 			"certfile", "keyfile", "cafile", "capath", "crlfile", "ciphers", "ciphers_tls1.3",

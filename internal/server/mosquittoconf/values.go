@@ -31,6 +31,9 @@ func (c *converter) number(s *section, name string, lowest, highest int64) (int6
 		return 0, nil
 	}
 	n, err := strconv.ParseInt(l.word(), 10, 64)
+	if digits, isHex := strings.CutPrefix(l.word(), "0x"); isHex {
+		n, err = strconv.ParseInt(digits, 16, 64)
+	}
 	if err != nil || n < lowest || n > highest {
 		c.refuse(l, "write a whole number from %d to %d", lowest, highest)
 		return 0, nil

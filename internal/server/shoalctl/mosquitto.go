@@ -47,7 +47,7 @@ type move struct {
 
 func (c *ctl) fromMosquitto() *cobra.Command {
 	m := new(move)
-	cmd := c.command("from-mosquitto CONF DIR", "Convert the settings and the data of mosquitto 2.0",
+	cmd := c.command("from-mosquitto CONF DIR", "Convert the settings and the data of mosquitto 2",
 		func(ctx context.Context, args []string) error {
 			if err := m.convert(args[0], args[1]); err != nil {
 				if _, ofFile := errors.AsType[*fs.PathError](err); ofFile {
@@ -232,7 +232,7 @@ func (m *move) readDB() (*mosquittodb.DB, error) {
 	case m.db != "":
 		return mosquittodb.ReadFile(m.db)
 	case m.result.DB == "":
-		m.note("mosquitto has no persistence, so " + without)
+		m.note("mosquitto writes no mosquitto.db, so " + without)
 		return nil, nil
 	}
 	db, err := mosquittodb.ReadFile(m.result.DB)
