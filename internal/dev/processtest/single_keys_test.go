@@ -181,3 +181,20 @@ func TestTrustedProxies(t *testing.T) {
 		p.Interrupt(t)
 	}
 }
+
+func TestFlappingClientIsBanned(t *testing.T) {
+	t.Parallel()
+	port := programtest.FreePorts(t, 1)[0]
+	single.Start(t, "-conf", writeAt(t, filepath.Join(t.TempDir(), "x.yml"), fmt.Sprintf(
+		"storage: memory\nmqtt: {tcp: '127.0.0.1:%d', ws: '', http: ''}\n"+
+			"limits: {flapping: {connections: 2}}\n", port))).Await(t, started)
+	connect := func(id string) packets.ReasonCode {
+		nc, err := net.Dial("tcp", fmt.Sprint("127.0.0.1:", port))
+		require.NoError(t, err)
+		return newClient(t, nc, packets.V5).TryConnect(&packets.Connect{ClientID: id}).ReasonCode
+	}
+	for _, want := range []packets.ReasonCode{packets.Success, packets.Success, packets.Banned, packets.Banned} {
+		require.Equal(t, want, connect("restless"))
+	}
+	require.Equal(t, packets.Success, connect("calm"))
+}

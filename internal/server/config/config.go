@@ -228,9 +228,17 @@ type Limits struct {
 	StreamReaders      int           `key:"stream-readers" empty:"allowed" doc:"maximum number of subscriptions to streams that are read on this node at a time; 0 means 1000"`
 	DeadLetterBytes    int           `key:"dead-letter-bytes" empty:"allowed" is:"bytes" doc:"maximum size of the dead letters of each bridge, and of the message rules, in bytes, beyond which the oldest are dropped; 0 means 1 GiB"`
 	DeadLetterAge      time.Duration `key:"dead-letter-age" empty:"allowed" doc:"how long a dead letter is kept; 0 means seven days"`
+	Flapping           Flapping      `key:"flapping"`
 	Total              Total         `key:"total"`
 	PerTenant          Total         `key:"per-tenant"`
 	TenantSeparator    string        `key:"tenant-separator" empty:"allowed" doc:"deprecated with per-tenant, which needs it: character that separates the tenant from the rest of a user name; use tenants.defaults"`
+}
+
+// Flapping says when a client that connects too often is banned.
+type Flapping struct {
+	Connections int           `key:"connections" empty:"refused" doc:"number of times that a client ID may connect to this node within the window; one more bans it on all nodes; 0 means no limit"`
+	Window      time.Duration `key:"window" empty:"allowed" default:"1m" doc:"time within which the connections are counted"`
+	Ban         time.Duration `key:"ban" empty:"allowed" default:"5m" doc:"how long the client ID is banned"`
 }
 
 // Total has the limits for all clients together, or for all clients of a tenant.

@@ -215,3 +215,17 @@ func TestNumberThatCanBeReadInTwoWays(t *testing.T) {
 		require.ErrorContains(t, err, "can be read in two ways")
 	}
 }
+
+func TestFlappingNeedsAllItsValues(t *testing.T) {
+	for text, says := range map[string]string{
+		"{ban: 1h}":                    "limits.flapping.connections",
+		"{connections: 5, window: 0s}": "limits.flapping.window",
+		"{connections: 5, ban: 0s}":    "limits.flapping.ban",
+		"{connections: -1}":            "limits.flapping.connections",
+	} {
+		_, _, err := loadText(t, "limits: {flapping: "+text+"}", "")
+		require.ErrorContains(t, err, says, text)
+	}
+	_, _, err := loadText(t, "limits: {flapping: {connections: 0, ban: 1h}}", "")
+	require.NoError(t, err)
+}

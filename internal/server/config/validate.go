@@ -42,6 +42,7 @@ func (l *Loaded) validate() error {
 	v.responseInformation()
 	v.memory()
 	v.notNegative()
+	v.flapping()
 	if l.Limits.PerTenant != (Total{}) && l.Limits.TenantSeparator == "" {
 		v.bad("limits.tenant-separator",
 			"is missing; limits.per-tenant needs it to know the tenant of a user")
@@ -274,4 +275,19 @@ func (v *validator) address(path string, value *string) {
 		v.bad(path, "%q has no port; use 1 to 65535", *value)
 	}
 	*value = full
+}
+
+func (v *validator) flapping() {
+	const section = "limits.flapping."
+	f := &v.l.Limits.Flapping
+	if !v.l.Given(section+"connections") && (v.l.Given(section+"window") || v.l.Given(section+"ban")) {
+		v.bad(section+"connections", "is missing, so nobody would be banned; write how often a "+
+			"client may connect within the window")
+	}
+	if f.Window == 0 {
+		v.bad(section+"window", "must be a time above 0, such as 1m")
+	}
+	if f.Ban == 0 {
+		v.bad(section+"ban", "must be a time above 0, such as 5m")
+	}
 }

@@ -37,7 +37,8 @@ func (a *App) isLimit(key string, fresh *config.Loaded) bool {
 	switch key {
 	case "limits.memory", "limits.tenant-separator", "limits.backlog-bytes",
 		"limits.backlog-window", "limits.table-bytes", "limits.dead-letter-bytes",
-		"limits.dead-letter-age":
+		"limits.dead-letter-age", "limits.file-reserve", "limits.stream-readers",
+		"limits.flapping.connections", "limits.flapping.window", "limits.flapping.ban":
 		return false
 	case keyAliases: // 0 disables topic aliases, which only a restart can change
 		return (a.MQTT.Options.Capabilities.TopicAliasMaximum == 0) ==

@@ -51,6 +51,9 @@ func (a *App) Options() ([]shoal.Option, error) {
 	if template := l.ResponseInformation; template != "" {
 		opts = append(opts, shoal.WithResponseInformation(responseInformation(template)))
 	}
+	if l.Limits.Flapping.Connections > 0 {
+		opts = append(opts, shoal.WithFlapping(shoal.Flapping(l.Limits.Flapping)))
+	}
 	if l.Log.Connections {
 		opts = append(opts, shoal.WithConnectionLog())
 	}
