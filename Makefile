@@ -24,7 +24,7 @@ BACKLOG  ?= .
 PKG      ?= $(ALL)
 PLATFORMS ?= linux/arm linux/arm64 darwin/arm64 windows/amd64
 
-.PHONY: all dist goreleaser vulncheck lint-workflows api api-record upgrade test integration test-long race lint fmt tidy bench fuzz model chaos chaos-pauses chaos-processes hostile backlog fleet fleet-roll shards compare regression growth performance-docs mochi cover gen tools kafka valkey-helm platforms cross test-386 types operator
+.PHONY: all dist goreleaser vulncheck lint-workflows newest-go api api-record upgrade test integration test-long race lint fmt tidy bench fuzz model chaos chaos-pauses chaos-processes hostile backlog fleet fleet-roll shards compare regression growth performance-docs mochi cover gen tools kafka valkey-helm platforms cross test-386 types operator
 
 # internal/dev is a module of its own. These targets reach both modules through its workspace.
 test integration test-long race cross lint operator api api-record upgrade bench fuzz chaos-processes shards \
@@ -84,6 +84,16 @@ vulncheck: $(TOOLS)/govulncheck-$(GOVULNCHECK)
 $(TOOLS)/govulncheck-$(GOVULNCHECK):
 	GOBIN=$(TOOLS) go install golang.org/x/vuln/cmd/govulncheck@$(GOVULNCHECK)
 	touch $@
+
+# Builds with the newest Go, which may be a release candidate, and tests what uses pebble. A library of pebble refuses
+# each new Go without the tag. Once that Go is released, the last step fails until the library is raised.
+newest-go:
+	@set -e; versions=$$(GOWORK=off go list -m -versions go); \
+	export CGO_ENABLED=0 GOWORK=off GOTOOLCHAIN=go$${versions##* }; \
+	go version; \
+	go build -tags untested_go_version ./...; \
+	go test -tags untested_go_version ./internal/store/kv/diskstore ./storage/disk ./cluster/internal/wal; \
+	case $$GOTOOLCHAIN in *rc*|*beta*) ;; *) go build ./cmd/...;; esac
 
 lint-workflows: $(TOOLS)/actionlint-$(ACTIONLINT)
 	$(TOOLS)/actionlint .github/workflows/*.yml

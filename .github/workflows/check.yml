@@ -19,7 +19,7 @@ jobs:
     runs-on: ubuntu-latest
     timeout-minutes: 90
     # .ci/install needs Debian. Some tests mount file systems, and make network namespaces.
-    container: {image: "golang:1.26-bookworm", options: --privileged --init}
+    container: {image: "golang:1.27-bookworm", options: --privileged --init}
     steps:
       - uses: actions/checkout@v6
         with: {persist-credentials: false}
@@ -29,7 +29,7 @@ jobs:
   workflows:
     runs-on: ubuntu-latest
     timeout-minutes: 15
-    container: golang:1.26-bookworm
+    container: golang:1.27-bookworm
     steps:
       - uses: actions/checkout@v6
         with: {persist-credentials: false}

@@ -14,7 +14,7 @@ jobs:
     runs-on: ubuntu-latest
     timeout-minutes: 300
     # .ci/install needs Debian. Some tests mount file systems, and make network namespaces.
-    container: {image: "golang:1.26-bookworm", options: --privileged --init}
+    container: {image: "golang:1.27-bookworm", options: --privileged --init}
     steps:
       - uses: actions/checkout@v6
         with: {persist-credentials: false, fetch-depth: 0} # the tests of upgrades build earlier releases
@@ -24,10 +24,20 @@ jobs:
         uses: actions/upload-artifact@v6
         with: {name: failed-seeds, path: .ci/failed-seeds, include-hidden-files: true}
 
+  newest-go:
+    runs-on: ubuntu-latest
+    timeout-minutes: 45
+    container: golang:1.27-bookworm
+    steps:
+      - uses: actions/checkout@v6
+        with: {persist-credentials: false}
+      - uses: ./.github/actions/set-up
+      - run: make newest-go
+
   packages:
     runs-on: ubuntu-latest
     timeout-minutes: 90
-    container: golang:1.26-bookworm
+    container: golang:1.27-bookworm
     steps:
       - uses: actions/checkout@v6
         with: {persist-credentials: false, fetch-depth: 0} # the version follows the last tag

@@ -15,7 +15,7 @@ jobs:
   vulncheck:
     runs-on: ubuntu-latest
     timeout-minutes: 30
-    container: golang:1.26-bookworm
+    container: golang:1.27-bookworm
     steps:
       - uses: actions/checkout@v6
         with: {persist-credentials: false}
@@ -26,7 +26,7 @@ jobs:
     if: github.event_name != 'pull_request'
     runs-on: ubuntu-latest
     timeout-minutes: 150
-    container: golang:1.26-bookworm
+    container: golang:1.27-bookworm
     steps:
       - uses: actions/checkout@v6
         with: {persist-credentials: false}

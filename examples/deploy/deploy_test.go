@@ -6,6 +6,7 @@ import (
 	"maps"
 	"os"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"strings"
 	"testing"
@@ -250,9 +251,23 @@ func TestDockerfile(t *testing.T) {
 	} {
 		require.Contains(t, string(text), line)
 	}
-	module, err := os.ReadFile("../../go.mod")
+}
+
+// A tag such as latest lets a node keep an earlier image, which exits at a key that it does not know.
+func TestImageHasTheTagOfThisRelease(t *testing.T) {
+	changelog, err := os.ReadFile("../../CHANGELOG.md")
 	require.NoError(t, err)
-	require.Contains(t, string(module), "\ngo 1.26", "the version in the Dockerfile")
+	release := regexp.MustCompile(`(?m)^## (\S+)$`).FindStringSubmatch(string(changelog))[1]
+	for path, want := range map[string]string{
+		"helm/shoal/Chart.yaml": `appVersion: "` + release + `"`,
+		"kubernetes/shoal.yaml": "image: shoal:" + release + "\n",
+		"docker/Dockerfile":     "-t shoal:" + release + " ",
+		"../../docs/cluster.md": "-t shoal:" + release + " ",
+	} {
+		text, err := os.ReadFile(path)
+		require.NoError(t, err)
+		require.True(t, strings.Contains(string(text), want), "%s lacks %s", path, want)
+	}
 }
 
 type object = map[string]any

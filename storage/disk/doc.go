@@ -44,5 +44,5 @@
 // # Building
 //
 // The package links pebble, one of whose libraries refuses Go 1.28 and later with an error such as
-// "undefined: hashFn". Raise github.com/cockroachdb/swiss, or build with -tags untested_go_version.
+// "undefined: hashFn". Build with GOTOOLCHAIN=go1.27.5, or with -tags untested_go_version.
 package disk

@@ -1,10 +1,10 @@
 # An image with only static binaries and CA certificates, which runs as an unprivileged user. In the root of the repository:
 #
-#   docker build -f examples/deploy/docker/Dockerfile -t shoal .
+#   docker build -f examples/deploy/docker/Dockerfile -t shoal:0.9 .
 #
 # /shoal is a single broker or a node, and /shoalctl operates it. /shoal-single is always a single broker.
 # /usr/share/doc/shoal has the licence, the notices of all dependencies, and an SBOM.
-FROM golang:1.26 AS build
+FROM golang:1.27 AS build
 WORKDIR /src
 COPY go.mod go.sum ./
 RUN go mod download

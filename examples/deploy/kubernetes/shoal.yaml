@@ -82,7 +82,7 @@ spec:
             - {weight: 100, podAffinityTerm: {topologyKey: kubernetes.io/hostname, labelSelector: {matchLabels: {app: shoal}}}}
       containers:
         - name: shoal
-          image: shoal:latest
+          image: shoal:0.9
           imagePullPolicy: IfNotPresent
           args: [-conf, /etc/shoal/shoal.yml]
           env:

@@ -6,6 +6,7 @@ import (
 	"path/filepath"
 	"regexp"
 	"slices"
+	"strconv"
 	"strings"
 	"testing"
 
@@ -53,17 +54,33 @@ func TestLinkedModules(t *testing.T) {
 }
 
 // A library of pebble refuses each new release of Go until it is raised. The pages that say so must
-// name the release that it refuses today, and the build tag that lifts the limit.
+// name the release that it refuses today, and both remedies. The image and the workflows use the
+// newest release that it accepts.
 func TestPagesNameTheNewestGo(t *testing.T) {
 	dir := goList(t, "-f", "{{.Dir}}", "github.com/cockroachdb/swiss")
 	source, err := os.ReadFile(filepath.Join(strings.Join(dir, " "), "runtime_go1.20.go"))
 	require.NoError(t, err)
-	limit := regexp.MustCompile(`//go:build .*!go(1\.\d+)\) \|\| (\w+)`).FindStringSubmatch(string(source))
+	limit := regexp.MustCompile(`//go:build .*!go1\.(\d+)\) \|\| (\w+)`).FindStringSubmatch(string(source))
 	require.NotNil(t, limit, "the limit is gone; remove it from the pages, and this test")
+	refused, err := strconv.Atoi(limit[1])
+	require.NoError(t, err)
+	accepted := fmt.Sprint("1.", refused-1)
 	for _, page := range []string{"README.md", "docs/install.md", "cluster/doc.go", "storage/disk/doc.go"} {
 		text, err := os.ReadFile(page)
 		require.NoError(t, err)
-		require.Contains(t, string(text), "Go "+limit[1], page)
-		require.Contains(t, string(text), "-tags "+limit[2], page)
+		for _, want := range []string{"Go 1." + limit[1], "-tags " + limit[2], "GOTOOLCHAIN=go" + accepted + "."} {
+			require.True(t, strings.Contains(string(text), want), "%s lacks %s", page, want)
+		}
+	}
+	files, err := filepath.Glob(".github/workflows/*.yml")
+	require.NoError(t, err)
+	for _, path := range append(files, "examples/deploy/docker/Dockerfile") {
+		text, err := os.ReadFile(path)
+		require.NoError(t, err)
+		images := regexp.MustCompile(`golang:([\d.]*)`).FindAllStringSubmatch(string(text), -1)
+		require.NotEmpty(t, images, path)
+		for _, image := range images {
+			require.Equal(t, accepted, image[1], path)
+		}
 	}
 }

@@ -2,5 +2,5 @@ apiVersion: v2
 name: shoal
 description: Shoal, a clustered MQTT broker
 type: application
-version: 0.2.0
-appVersion: latest
+version: 0.3.0
+appVersion: "0.9"

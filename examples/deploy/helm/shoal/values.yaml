@@ -2,6 +2,8 @@
 # To remove nodes, see docs/operations.md.
 replicaCount: 3
 
+# Without a tag, the image has that of the release to which this chart belongs. The chart may write keys
+# that an earlier release does not know.
 image: {repository: shoal, tag: "", pullPolicy: IfNotPresent}
 
 # The secrets for a private registry, as in [{name: registry}].
