@@ -66,7 +66,7 @@ func (f *face) send(token, line, body string, change ...func(*http.Request),
 	w := httptest.NewRecorder()
 	f.h.ServeHTTP(w, r)
 	if _, pattern := f.patterns.Handler(r); pattern != "" {
-		require.NoError(f.t, conforms(pattern, r, w.Code, w.Header(), w.Body.Bytes()), line)
+		require.NoError(f.t, conforms(pattern, w.Code, w.Header(), w.Body.Bytes()), line)
 		if w.Code == http.StatusOK {
 			f.done.Store(pattern, true)
 		}

@@ -1,24 +1,18 @@
 package admin_test
 
 import (
-	"bytes"
 	"encoding/json"
 	"fmt"
 	"maps"
-	"net/http"
 	"os"
 	"reflect"
 	"regexp"
 	"slices"
 	"strings"
-	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
 
-	"github.com/getkin/kin-openapi/openapi3"
-	"github.com/getkin/kin-openapi/openapi3filter"
-	"github.com/getkin/kin-openapi/routers"
 	"github.com/stretchr/testify/require"
 
 	"github.com/shoalmq/shoal/admin"
@@ -271,59 +265,4 @@ func TestGeneratedFilesAreCurrent(t *testing.T) {
 			require.True(t, want == string(got), "%s is outdated: UPDATE=1 go test ./admin", path) //nolint:testifylint // too long for a diff
 		}
 	})
-}
-
-var spec = sync.OnceValues(func() (*openapi3.T, error) {
-	loader := openapi3.NewLoader()
-	doc, err := loader.LoadFromFile("openapi.json")
-	if err != nil {
-		return nil, err
-	}
-	return doc, doc.Validate(loader.Context)
-})
-
-// conforms returns an error if a response is not what the OpenAPI document says for its route.
-func conforms(pattern string, r *http.Request, status int, header http.Header, body []byte) error {
-	doc, err := spec()
-	if err != nil {
-		return err
-	}
-	method, path := split(pattern)
-	item := doc.Paths.Value(path)
-	if item == nil || item.GetOperation(method) == nil {
-		return fmt.Errorf("the document has no %s", pattern)
-	}
-	op := item.GetOperation(method)
-	if mediaType := header.Get("Content-Type"); mediaType == "application/x-ndjson" {
-		schema := op.Responses.Status(status).Value.Content[mediaType].Schema.Value
-		for line := range bytes.Lines(body) {
-			var v any
-			if err := json.Unmarshal(line, &v); err != nil {
-				return err
-			}
-			if err := schema.VisitJSON(v); err != nil {
-				return err
-			}
-		}
-		return nil
-	}
-	input := &openapi3filter.ResponseValidationInput{
-		Status: status, Header: header, RequestValidationInput: &openapi3filter.RequestValidationInput{
-			Request: r,
-			Route:   &routers.Route{Spec: doc, Path: path, PathItem: item, Method: method, Operation: op},
-		},
-	}
-	return openapi3filter.ValidateResponse(r.Context(), input.SetBodyBytes(body))
-}
-
-func TestTheDocumentRefusesWrongAnswers(t *testing.T) {
-	r, err := http.NewRequestWithContext(t.Context(), http.MethodGet, "/", http.NoBody)
-	require.NoError(t, err)
-	header := http.Header{"Content-Type": {"application/json"}}
-	const pattern = "GET /api/v2/bans"
-	require.NoError(t, conforms(pattern, r, 200, header, []byte(`{"items":[{"user":"a"}]}`)))
-	for _, wrong := range []string{`{}`, `{"items":null}`, `{"items":[{"usr":"a"}]}`} {
-		require.Error(t, conforms(pattern, r, 200, header, []byte(wrong)), wrong)
-	}
-	require.Error(t, conforms(pattern, r, 400, header, []byte(`"a string"`)))
 }
