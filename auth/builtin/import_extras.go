@@ -28,8 +28,8 @@ var (
 	decoration = regexp.MustCompile(`^([ :+]*-{3,}[- :+]*|\(\d+ rows?\))$`)
 )
 
-// withoutLastFence removes the line that ends a block of Markdown. The line that begins the block is
-// above the headings.
+// withoutLastFence removes the line that ends a block of Markdown. The line that begins the block
+// is above the headings.
 func withoutLastFence(text string) string {
 	trimmed := strings.TrimRight(text, " \t\n")
 	start := strings.LastIndexByte(trimmed, '\n') + 1

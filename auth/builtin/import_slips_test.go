@@ -99,7 +99,7 @@ func TestSumsAndFencesAreNoUsers(t *testing.T) {
 			"```csv\nname,connections\na,1\n```\nHope that helps.": "f:4: the line is a fence",
 		} {
 			_, err := r.Import(t.Context(), o, files(text)...)
-			assert.ErrorContains(t, err, says, text)
+			require.ErrorContains(t, err, says, text)
 		}
 		for _, text := range []string{
 			"```csv\nname,connections\na,1\n```\n", "~~~\nname\na\n~~~", "name,password\ntotal,pw",

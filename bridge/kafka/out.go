@@ -192,7 +192,8 @@ func (o *outgoing) records(m *shoal.Message) (recs []*record) {
 // eventRecord returns the record for an event.
 func (o *outgoing) eventRecord(m *shoal.Message) *record {
 	events := &o.b.cfg.Events
-	r := &record{Record: &kgo.Record{Topic: events.Topic, Key: []byte(eventKey(m)), Value: m.Payload}}
+	key := []byte(eventKey(m))
+	r := &record{Record: &kgo.Record{Topic: events.Topic, Key: key, Value: m.Payload}}
 	if events.Format == FormatComqtt {
 		return r
 	}

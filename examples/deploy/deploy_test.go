@@ -266,7 +266,7 @@ func TestImageHasTheTagOfThisRelease(t *testing.T) {
 	} {
 		text, err := os.ReadFile(path)
 		require.NoError(t, err)
-		require.True(t, strings.Contains(string(text), want), "%s lacks %s", path, want)
+		require.Contains(t, string(text), want, path)
 	}
 }
 

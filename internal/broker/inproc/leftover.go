@@ -20,8 +20,8 @@ const (
 	// leftoverInterval is how long a session must have had no connection to count as left over. A
 	// bridge that stands by takes its session sooner. Until then, both sessions get each message.
 	leftoverInterval = time.Second
-	// leftoverPause is the time between two searches while the bridge has no other session, and none
-	// begins. A node that catches up by a snapshot is not told of the claims in it.
+	// leftoverPause is the time between two searches while the bridge has no other session, and
+	// none begins. A node that catches up by a snapshot is not told of the claims in it.
 	leftoverPause = 5 * time.Minute
 	// leftoverBuffer limits the messages of such a session that the bridge has not acknowledged.
 	leftoverBuffer = 1024
@@ -86,8 +86,8 @@ func watchSessions(ctx context.Context, ids *reserved.IDs, search func() (found 
 	}
 }
 
-// siblings returns the other sessions of the bridge. A spread bridge runs on all nodes, so each node
-// takes only its own sessions.
+// siblings returns the other sessions of the bridge. A spread bridge runs on all nodes, so each
+// node takes only its own sessions.
 func (s *Subscription) siblings() []string {
 	ids := s.b.BridgeSessions(s.opts.Bridge)
 	ids = slices.DeleteFunc(ids, func(id string) bool { return id == s.id })

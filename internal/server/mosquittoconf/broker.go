@@ -29,7 +29,9 @@ func (c *converter) convertStorage() {
 	if l := c.broker.take("persistent_client_expiration"); l != nil {
 		word := l.word()
 		const day = 24 * 3600
-		units := map[byte]uint64{'s': 1, 'h': 3600, 'd': day, 'w': 7 * day, 'm': 30 * day, 'y': 365 * day}
+		units := map[byte]uint64{
+			's': 1, 'h': 3600, 'd': day, 'w': 7 * day, 'm': 30 * day, 'y': 365 * day,
+		}
 		n, err := strconv.ParseUint(word[:len(word)-1], 10, 32)
 		seconds := n * units[word[len(word)-1]]
 		if err != nil || seconds == 0 {

@@ -17,8 +17,9 @@ var (
 type plugin struct {
 	head *line
 	to   *section // gets its options
-	// missing is password_file or acl_file until a plugin for such a file has got that option.
-	missing string
+	// directive is password_file or acl_file if the plugin replaces that, and otherwise "".
+	directive string
+	hasFile   bool // it has got the option with that name
 }
 
 // plugins are the plugins of a configuration.
@@ -46,7 +47,7 @@ func (c *converter) loadPlugin(l *line, security *section) {
 	switch kind := filePlugin.FindStringSubmatch(l.value); {
 	case kind != nil:
 		l.taken = true
-		p.missing = kind[1] + "_file"
+		p.directive = kind[1] + "_file"
 	case sqlitePlugin.MatchString(l.value):
 		c.plugins.sqlite = l
 		p.to = new(section) // its options concern no listener
@@ -75,7 +76,6 @@ func (c *converter) namePlugin(l *line) *section {
 // skipPlugin keeps the options of a plugin that is left out from going to the plugin before it.
 func (c *converter) skipPlugin(l *line) {
 	if loadsPlugin(l) {
-		l.value = "" // so that its options stay options
 		c.plugins.loaded = append(c.plugins.loaded, &plugin{head: l, to: new(section)})
 	}
 }
@@ -90,10 +90,9 @@ func (c *converter) addOption(l *line) {
 		return
 	}
 	p := c.plugins.loaded[len(c.plugins.loaded)-1]
-	if kind := filePlugin.FindStringSubmatch(p.head.value); kind != nil &&
-		strings.HasSuffix(l.written, "_opt_"+kind[1]+"_file") {
-		l.name = kind[1] + "_file"
-		p.missing = ""
+	if p.directive != "" && strings.HasSuffix(l.written, "_opt_"+p.directive) {
+		l.name = p.directive
+		p.hasFile = true
 	}
 	p.to.lines = append(p.to.lines, l)
 }
@@ -114,8 +113,8 @@ func (c *converter) usedPlugins(listener *section) (lines []*line) {
 // checkPlugins refuses a plugin that lacks its file, or that no listener has taken.
 func (c *converter) checkPlugins() {
 	for _, p := range c.plugins.loaded {
-		if p.missing != "" {
-			c.refuse(p.head, "it needs plugin_opt_%s behind it; add that", p.missing)
+		if p.directive != "" && !p.hasFile {
+			c.refuse(p.head, "it needs plugin_opt_%s behind it; add that", p.directive)
 		}
 	}
 	used := make(map[string]bool)

@@ -69,7 +69,7 @@ func TestPagesNameTheNewestGo(t *testing.T) {
 		text, err := os.ReadFile(page)
 		require.NoError(t, err)
 		for _, want := range []string{"Go 1." + limit[1], "-tags " + limit[2], "GOTOOLCHAIN=go" + accepted + "."} {
-			require.True(t, strings.Contains(string(text), want), "%s lacks %s", page, want)
+			require.Contains(t, string(text), want, page)
 		}
 	}
 	files, err := filepath.Glob(".github/workflows/*.yml")

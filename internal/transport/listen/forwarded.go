@@ -10,8 +10,9 @@ import (
 )
 
 // forwardedFor returns the address of the client that has sent a request over a connection from
-// remote. Each proxy appends the address of the previous connection to X-Forwarded-For, and a client
-// can write anything before that. So the client is the last address there that is not in proxies.
+// remote. Each proxy appends the address of the previous connection to X-Forwarded-For, and a
+// client can write anything before that. So the client is the last address there that is not in
+// proxies.
 func forwardedFor(proxies ipnet.Set, h http.Header, remote net.Addr) net.Addr {
 	from, err := netip.ParseAddrPort(remote.String())
 	if err != nil || !proxies.Contains(from.Addr()) {
