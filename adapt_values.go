@@ -361,6 +361,7 @@ func (bs *bridges) describe() (list []inventory.Bridge) {
 func (b *Broker) describeWiring() inspect.Wiring {
 	w := inspect.Wiring{
 		Problems: partsOf(b).services.problems(), Filters: make(map[string][]string),
+		Passing: make(map[string][]string),
 		Settings: map[string]string{
 			"WithRefuseWhenFull (limits.refuse-when-full)": fmt.Sprint(b.refusingBeyondConsumers()),
 			"WithBacklogLimit (limits.backlog-bytes)":      fmt.Sprint(partsOf(b).cfg.backlogLimit),
@@ -385,6 +386,8 @@ func (b *Broker) describeWiring() inspect.Wiring {
 	}
 	w.Warnings = append(w.Warnings, b.protectionWarnings(false)...)
 	describeConsumers(b, &w)
+	describeBacklogs(b, &w)
+	partsOf(b).subscriptions.describe(&w, partsOf(b).services.where())
 	describeExtensions(b, &w)
 	w.Problems = append(w.Problems, b.gateProblems()...)
 	store := adaptStorage(partsOf(b).cfg.storage, partsOf(b).engine.Logger())

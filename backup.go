@@ -37,7 +37,7 @@ type BackupOptions struct {
 
 	// Tables makes Restore take only the tables with these names, such as "shoal.users" for the
 	// built-in users and "shoal.rules" for the stored rules. The broker may then have any data and
-	// clients.
+	// clients. A list that is empty and not nil is an error.
 	Tables []string
 	// Replace makes Restore delete what the backup does not have: the other records of the tables,
 	// and, unless Tables is set, first all persistent sessions, retained messages and bans. The

@@ -382,6 +382,10 @@ func (h *BridgeHost) Subscribe(ctx context.Context, s BridgeSubscription) (*Subs
 	statusOf(h).asked.Store(&s)
 	statusOf(h).filters.Store(new(slices.Clone(s.Filters)))
 	h.enter(BridgeStandby, nil)
+	if err := h.b.checkFilters(s.Filters); err != nil {
+		o.Hold.Release() // a wrong filter must not stop the whole broker
+		return nil, err
+	}
 	sub, err := h.b.subscribeByName(ctx, id, s.filters(h.name, s.Filters), o)
 	if err != nil {
 		if ctx.Err() == nil && !mayPass(err) {
@@ -419,7 +423,10 @@ func (h *BridgeHost) SetFilters(ctx context.Context, filters []string) error {
 		return ErrClosed
 	}
 	statusOf(h).filters.Store(new(slices.Clone(filters)))
-	err := namedOf(sub).SetFilters(ctx, statusOf(h).asked.Load().filters(h.name, filters))
+	err := h.b.checkFilters(filters)
+	if err == nil {
+		err = namedOf(sub).SetFilters(ctx, statusOf(h).asked.Load().filters(h.name, filters))
+	}
 	if err != nil {
 		_ = sub.Close() // cannot fail
 	}
@@ -507,7 +514,7 @@ func (m *Message) Refusal() (why Refusal, ok bool) {
 // The bridge need not exist any more.
 type DeadLetterQuery struct {
 	Bridge string   // required; "subscription/NAME" for the dead letters of [SetAside]
-	IDs    []uint64 // up to 1,000
+	IDs    []uint64 // up to 1,000; nil is not set, but an empty list selects no letter
 	Reason string   // that of a DeadLetter, or of a DeadLetterReason
 	Rule   string
 	// Payloads asks DeadLettersPage for the payloads and the properties.

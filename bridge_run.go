@@ -511,7 +511,7 @@ func (h *BridgeHost) report() BridgeStatus {
 }
 
 // stallTime is how long a bridge may leave messages waiting without finishing one.
-const stallTime = 30 * time.Second
+const stallTime = metrics.StallTime
 
 // observedProblem returns the problem that the broker sees in an active bridge that reports none,
 // for example because it hangs. deliveredAt is when it has last delivered a message.

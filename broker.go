@@ -59,7 +59,8 @@ type brokerParts struct {
 	backups   *backup.Service
 	clock     *clockwatch.Watcher
 
-	extensions []extension
+	extensions    []extension
+	subscriptions openSubscriptions
 
 	invalidation  *membership.Signal // nil without a cluster
 	replies       inproc.Replies
@@ -80,6 +81,7 @@ func New(opts ...Option) (*Broker, error) {
 	endpoints, err := p.cfg.validate()
 	handlers, wrong := engineHandlers(p.cfg.handlers)
 	err = errors.Join(err, wrong, b.addHooks(), b.addBridges(), p.services.declare(b))
+	err = errors.Join(err, b.checkDeclaredFilters())
 	if err != nil {
 		return nil, err
 	}

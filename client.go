@@ -35,6 +35,9 @@ import (
 // [WithSubscription], the bridges and the message rules have subscribed. During [Broker.Shutdown]
 // it works until the last client has left.
 func (b *Broker) Publish(ctx context.Context, m Message) error {
+	if err := b.checkPrefixOrder(m.TopicName); err != nil {
+		return err
+	}
 	return publicError(partsOf(b).engine.Publish(ctx, m.toEngine()))
 }
 
@@ -114,7 +117,8 @@ type SubscribeOptions struct {
 
 // Subscription receives messages for the program. [Broker.Subscribe] makes one.
 type Subscription struct {
-	inner any // see partsOf
+	inner  any    // see partsOf
+	forget func() // removes it from the status; may be nil
 }
 
 // namedOf returns nil for a subscription without a Name.
@@ -132,8 +136,23 @@ func unnamedOf(l *Subscription) *engine.LocalSubscription {
 // "$share/group/filter". When it returns, the subscription is active on all nodes of the
 // cluster, and receives every message that is published from then on. Close it when it is no
 // longer needed.
+//
+// A filter for which no message could ever come is [ErrInvalidArgument]. One that begins with
+// "$stream/" is such a filter if the broker has streams; package streams reads these.
 func (b *Broker) Subscribe(ctx context.Context, filters []string,
 	opts SubscribeOptions,
+) (*Subscription, error) {
+	if err := b.checkFilters(filters); err != nil {
+		return nil, err
+	}
+	sub, err := b.subscribe(ctx, filters, opts)
+	if err == nil && !opts.SkipWhenFull {
+		partsOf(b).subscriptions.add(sub, opts.Name, filters)
+	}
+	return sub, err
+}
+
+func (b *Broker) subscribe(ctx context.Context, filters []string, opts SubscribeOptions,
 ) (*Subscription, error) {
 	if err := partsOf(b).engine.AwaitRunning(ctx); err != nil {
 		return nil, err
@@ -260,6 +279,9 @@ func (l *Subscription) Skipped() uint64 {
 
 // Remove closes a subscription with a Name and deletes its session, with all messages in it.
 func (l *Subscription) Remove() error {
+	if l.forget != nil {
+		l.forget()
+	}
 	if namedOf(l) == nil {
 		return unnamedOf(l).Close()
 	}
@@ -270,6 +292,9 @@ func (l *Subscription) Remove() error {
 // Close ends the subscription. If it has a Name, its session is kept. Close may be called more
 // than once.
 func (l *Subscription) Close() error {
+	if l.forget != nil {
+		l.forget()
+	}
 	if namedOf(l) == nil {
 		return unnamedOf(l).Close()
 	}
@@ -374,6 +399,9 @@ func (b *Broker) request(ctx context.Context, m Message, filters []string, again
 		return Message{}, err
 	}
 	if err := b.refuseOnWitness(); err != nil {
+		return Message{}, err
+	}
+	if err := b.checkFilters(filters); err != nil {
 		return Message{}, err
 	}
 	sent := false

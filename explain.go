@@ -3,9 +3,11 @@ package shoal
 import (
 	"context"
 	"errors"
+	"fmt"
 	"io"
 	"iter"
 	"net/netip"
+	"slices"
 	"time"
 
 	"github.com/shoalmq/shoal/internal/operate/inspect"
@@ -97,7 +99,25 @@ type Finding struct {
 // A client without a session is a result, and no error. The error is an [*UnansweredError] if the
 // client's node does not answer. While this node does not serve, see [Broker.Clients].
 func (b *Broker) Explain(ctx context.Context, r ExplainRequest) (Explanation, error) {
-	return publicResult[Explanation](partsOf(b).inspector.Explain(ctx, inspect.ExplainRequest(r)))
+	topic, handled := b.handledTopic(r.Topic)
+	if handled {
+		r.Topic = topic
+	}
+	inspector := partsOf(b).inspector
+	x, err := publicResult[Explanation](inspector.Explain(ctx, inspect.ExplainRequest(r)))
+	if err != nil || !handled {
+		return x, err
+	}
+	taken := Finding{VerdictMaybe, CauseIntercepted, fmt.Sprintf("A publish handler takes the "+
+		"message, such as that for delayed messages. The other findings are for a message that is "+
+		"published to %q now.", topic)}
+	x.Findings = slices.Insert(x.Findings, 0, taken)
+	if x.Verdict != VerdictNotDelivered {
+		x.Verdict = taken.Verdict
+		x.Cause = taken.Cause
+		x.Summary = taken.Text
+	}
+	return x, nil
 }
 
 // TraceOptions say what a [Trace] follows. At least one of ClientID, Address and Filter is

@@ -32,7 +32,7 @@ func deadLetterQuery(s api.DeadLetterSelection) (shoal.DeadLetterQuery, error) {
 	if s.IDs == "" {
 		return q, nil
 	}
-	for text := range strings.SplitSeq(s.IDs, ",") {
+	for text := range strings.SplitSeq(string(s.IDs), ",") {
 		id, err := strconv.ParseUint(strings.TrimSpace(text), 10, 64)
 		if err != nil {
 			return q, badRequestf("ids: %.40q is no ID of a dead letter; give whole numbers, "+

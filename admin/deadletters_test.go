@@ -92,7 +92,8 @@ func tryDeadLetters(t *testing.T, s *scene) {
 		require.Equal(t, http.StatusOK, s.send(reader, line, "").Code)
 	}
 	require.Equal(t, http.StatusForbidden, s.send(reader, "DELETE"+path+db+"&all=true", "").Code)
-	s.expect(http.StatusBadRequest, "DELETE"+path+db+"&ids=", "", "either all")
+	s.expect(http.StatusBadRequest, "DELETE"+path+db+"&ids=", "", "list of IDs is empty")
+	s.expect(http.StatusBadRequest, "DELETE"+path+db, "", "either all")
 	s.expect(http.StatusBadRequest, "DELETE"+path+db+ids+"&all=true", "", "either all")
 	s.expect(http.StatusBadRequest, "DELETE"+path+db+"&ids=1,,x", "", "separated by commas")
 	s.expect(http.StatusNotFound, "GET"+path+"?bridge=bd", "", `the bridges are [\"db\"]`)

@@ -13,6 +13,7 @@ import (
 
 	"github.com/shoalmq/shoal"
 	"github.com/shoalmq/shoal/bridge/rules/spec"
+	"github.com/shoalmq/shoal/internal/operate/inventory"
 )
 
 // A record of the table has the name of a rule as its key, and the rule's JSON as its value.
@@ -32,13 +33,27 @@ func (e *Engine) decode(record shoal.Record) *rule {
 	s.Name, s.Version = record.Key, record.Version
 	var r *rule
 	if err == nil {
-		r, err = e.compile(s)
+		r, err = e.compile(e.withUsableFilters(s))
 	}
 	if err != nil {
 		e.cfg.Logger.Error("a stored rule does not run", "rule", s.Name, "error", err)
 		return &rule{Rule: clone(s), problem: err.Error()}
 	}
 	return r
+}
+
+// withUsableFilters leaves out the filters of a stored rule that can never match, unless it has no
+// others. It may have been stored before there were streams, and its other filters still work.
+func (e *Engine) withUsableFilters(s spec.Rule) spec.Rule {
+	usable := slices.DeleteFunc(slices.Clone(s.Filters), func(f string) bool {
+		return inventory.Of(e.b).CheckFilters(f) != nil
+	})
+	if len(usable) > 0 && len(usable) < len(s.Filters) {
+		e.cfg.Logger.Warn("filters of a stored rule can never match, and are left out", "rule", s.Name,
+			"error", inventory.Of(e.b).CheckFilters(s.Filters...))
+		s.Filters = usable
+	}
+	return s
 }
 
 // compile also checks the filters against the limits of the broker. The rules share one SUBSCRIBE,
@@ -51,7 +66,14 @@ func (e *Engine) compile(s spec.Rule) (*rule, error) {
 			return nil, invalid{fmt.Errorf("filters: %.100q has more levels or bytes than the broker allows", f)}
 		}
 	}
-	return compile(s)
+	r, err := compile(s)
+	if err != nil {
+		return nil, err
+	}
+	if err := inventory.Of(e.b).CheckFilters(s.Filters...); err != nil {
+		return nil, err
+	}
+	return r, nil
 }
 
 // load reads the table after a change.

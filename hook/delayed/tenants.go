@@ -3,6 +3,7 @@ package delayed
 import (
 	"context"
 	"slices"
+	"time"
 
 	"github.com/shoalmq/shoal"
 	"github.com/shoalmq/shoal/internal/operate/inventory"
@@ -72,6 +73,14 @@ type forTenants struct{ p *Publisher }
 func (f forTenants) Count(tenant string) (messages, bytes int64) {
 	all, _ := scheduleOf(f.p).amountWithout(tenant, "")
 	return all.messages, all.bytes
+}
+
+func (f forTenants) Overdue() time.Duration {
+	first := scheduleOf(f.p).after("", 1)
+	if len(first) == 0 {
+		return 0
+	}
+	return time.Since(first[0].due)
 }
 
 func (f forTenants) CancelAll(ctx context.Context, tenant string) error {

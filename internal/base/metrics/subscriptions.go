@@ -24,3 +24,6 @@ type Letters struct {
 	SetAside    uint64 // on this node
 	Kept, Bytes int    // if they are on this node
 }
+
+// StallTime is how long the messages of a consumer may wait before the status names it.
+const StallTime = 30 * time.Second

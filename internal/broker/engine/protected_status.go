@@ -5,7 +5,9 @@ import (
 	"maps"
 	"slices"
 	"strings"
+	"time"
 
+	"github.com/shoalmq/shoal/internal/base/metrics"
 	"github.com/shoalmq/shoal/internal/broker/fullqueue"
 	"github.com/shoalmq/shoal/internal/broker/protected"
 )
@@ -68,13 +70,12 @@ func (st *limitStatus) addProtectedQueue(s *Session) {
 	if connected {
 		remedy = "let the client acknowledge its messages"
 	}
-	remedy += ", or raise " + setting
 	refuse := func(effect string) {
-		st.Problems = append(st.Problems, fmt.Sprintf("%s is full, %s: %s; to drop messages instead, "+
-			"take the name out of %s", queue, effect, remedy, refusingSetting))
+		st.Problems = append(st.Problems, fmt.Sprintf("%s is full, %s: %s, or raise %s; to drop "+
+			"messages instead, take the name out of %s", queue, effect, remedy, setting, refusingSetting))
 	}
 	near := st.isQueueNearEnd(size, room)
-	switch {
+	switch age := s.Detail(false).OldestAge; {
 	case all:
 		refuse("so its publishers are refused")
 	case len(groups) > 0:
@@ -82,7 +83,9 @@ func (st *limitStatus) addProtectedQueue(s *Session) {
 			groups[0]))
 	case near:
 		st.warn("%s has %d messages with %d bytes, and at its limit publishers are refused, unless "+
-			"another member of its group has room: %s", queue, size.Len, size.Bytes, remedy)
+			"another member of its group has room: %s, or raise %s", queue, size.Len, size.Bytes, remedy, setting)
+	case age >= metrics.StallTime:
+		st.warn("%s has messages that have waited for %v: %s", queue, age.Round(time.Second), remedy)
 	}
 	if connected && !lasts {
 		st.warn("%s protects the client %q, but its messages end with its connection, unless another "+
@@ -127,9 +130,8 @@ func (st *limitStatus) addUnusedNames() {
 	}
 	slices.Sort(unused)
 	if unused = slices.Compact(unused); len(unused) > 0 {
-		st.warn("%s has names without a session or a member, for which no message is kept: %q; "+
-			"correct them, or let these consumers subscribe; a ClientID belongs to whoever uses it first",
-			refusingSetting, unused[:min(len(unused), maxProtectedLines)])
+		st.warn("%s has names without a session or a member, for which no message is kept: %q; %s",
+			refusingSetting, unused[:min(len(unused), maxProtectedLines)], protected.Unused)
 	}
 }
 

@@ -41,6 +41,7 @@ type LocalSubscription struct {
 	bytes   int
 	closed  bool
 	skipped uint64 // see SkipWhenFull
+	emptyAt int64  // when the queue was last empty
 	signal  chan struct{}
 	// progress measures how fast the program calls Next.
 	progress      pace.Progress
@@ -109,7 +110,8 @@ func (l *LocalSubscription) push(r *Routed, sub *Subscription, m *core.Message, 
 	}
 	cost := m.Cost()
 	if len(l.queue) == 0 {
-		l.progress.Empty(l.b.Nano())
+		l.emptyAt = l.b.Nano()
+		l.progress.Empty(l.emptyAt)
 	} else if 2*len(l.queue) < l.opts.Buffer && 2*l.bytes < l.opts.BufferBytes {
 		l.progress.CaughtUp()
 	}
@@ -203,6 +205,13 @@ func (o *SubscribeOptions) Complete() error {
 	setDefault(&o.Buffer, 1024)
 	setDefault(&o.BufferBytes, 16<<20)
 	return nil
+}
+
+// Backlog returns the number of messages that wait, and for how long there have been some.
+func (l *LocalSubscription) Backlog() (messages int, age time.Duration) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return len(l.queue), time.Duration(l.b.Nano() - l.emptyAt)
 }
 
 // Skipped returns the number of messages that SkipWhenFull has left out.

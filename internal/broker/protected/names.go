@@ -22,6 +22,10 @@ const (
 // Usage says how to name a client or a group.
 const Usage = "write client:CLIENTID for a client, and group:SHARENAME for a shared group"
 
+// Unused is the remedy for a name that no consumer has.
+const Unused = "let these consumers subscribe, since a ClientID belongs to whoever uses it first, " +
+	"or correct the names; for a tenant, " + tenantRoot + "NAME/ follows the colon"
+
 // Is reports whether a name is meant as that of a client or a group.
 func Is(name string) bool {
 	return strings.HasPrefix(name, ClientPrefix) || strings.HasPrefix(name, GroupPrefix)
@@ -30,7 +34,7 @@ func Is(name string) bool {
 // Check returns an error unless a name for which Is is true can match a client or a group.
 func Check(name string) error {
 	kind, rest, _ := strings.Cut(name, ":")
-	_, own := cutTenant(rest)
+	prefix, own := cutTenant(rest)
 	switch {
 	case own == "":
 		return errors.New("the name after the colon is empty; " + Usage)
@@ -39,6 +43,8 @@ func Check(name string) error {
 	case strings.HasPrefix(own, "$shoal/"):
 		return fmt.Errorf("for a tenant, write %s:%sTENANT/NAME; name a bridge without %q", kind,
 			tenantRoot, kind+":")
+	case strings.ContainsAny(prefix, "+#*"):
+		return errors.New("the name of the tenant has a wildcard; give a name for each tenant")
 	case kind+":" == GroupPrefix && strings.ContainsAny(own, "/+#"):
 		return errors.New("write only the ShareName, as in group:workers for $share/workers/jobs/#")
 	}

@@ -71,6 +71,8 @@ type Delayed interface {
 	Count(tenant string) (messages, bytes int64)
 	// CancelAll removes them.
 	CancelAll(ctx context.Context, tenant string) error
+	// Overdue returns for how long the first message of all has been due. It may be negative.
+	Overdue() time.Duration
 }
 
 // Manager is the part of package tenants that the broker calls.

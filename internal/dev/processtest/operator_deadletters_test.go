@@ -53,6 +53,7 @@ func TestDeadLettersWithShoalctl(t *testing.T) {
 	require.Regexp(t, `Payload +<img src=x`, s.ctl(0, "dead-letters", "show", "shoal.rules", id))
 
 	s.ctl(2, "dead-letters", "discard", "shoal.rules", "--yes")
+	require.Contains(t, s.ctl(2, "dead-letters", "discard", "shoal.rules", "", "--rule", "r", "--yes"), "IDS is empty")
 	require.Contains(t, s.ctl(2, "dead-letters", "discard", "shoal.rules", id), "add --yes")
 	s.ctl(0, "dead-letters", "discard", "shoal.rules", id, "--yes")
 	s.ctl(3, "dead-letters", "show", "shoal.rules", id)

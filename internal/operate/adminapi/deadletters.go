@@ -1,13 +1,29 @@
 package adminapi
 
-import "time"
+import (
+	"errors"
+	"time"
+)
 
 // DeadLetterSelection selects the dead letters of a bridge that match all fields that are given.
 type DeadLetterSelection struct {
 	Bridge string `json:"bridge" doc:"its name; the rules are the bridge shoal.rules, and a subscription of the program is subscription/NAME"`
-	IDs    string `json:"ids,omitempty" doc:"up to 1000, separated by commas"`
+	IDs    IDList `json:"ids,omitempty" doc:"1 to 1000, separated by commas"`
 	Reason string `json:"reason,omitempty" doc:"that of a dead letter, or one by which they are counted"`
 	Rule   string `json:"rule,omitempty"`
+}
+
+// IDList has IDs that are separated by commas. A request may leave it out, but must not give an
+// empty one: that comes from a script that has found no IDs, and must not select all.
+type IDList string
+
+// UnmarshalText implements encoding.TextUnmarshaler.
+func (l *IDList) UnmarshalText(text []byte) error {
+	if len(text) == 0 {
+		return errors.New("the list of IDs is empty; give some, or leave out ids")
+	}
+	*l = IDList(text)
+	return nil
 }
 
 // DeadLetterQuery lists dead letters.

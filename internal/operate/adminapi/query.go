@@ -63,8 +63,8 @@ func ParseQuery(raw string, request any, strict bool) error {
 	var known []string
 	for _, f := range Fields(v.Type()) {
 		known = append(known, f.Key)
-		if text := query.Get(f.Key); text != "" && !f.InPath {
-			if err := set(v.FieldByIndex(f.Index), text); err != nil {
+		if query.Has(f.Key) && !f.InPath {
+			if err := set(v.FieldByIndex(f.Index), query.Get(f.Key)); err != nil {
 				return fmt.Errorf("%s: %w", f.Key, err)
 			}
 		}
@@ -82,7 +82,11 @@ func ParseQuery(raw string, request any, strict bool) error {
 }
 
 func set(v reflect.Value, text string) error {
+	if list, ok := v.Addr().Interface().(*IDList); ok {
+		return list.UnmarshalText([]byte(text))
+	}
 	switch {
+	case text == "": // as if the parameter were left out
 	case v.Kind() == reflect.String:
 		v.SetString(text)
 	case v.Kind() == reflect.Bool:

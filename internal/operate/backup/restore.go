@@ -57,6 +57,10 @@ func (o *RestoreOptions) check() error {
 	if o.Replace && o.KeepSessions {
 		return fmt.Errorf("%w: Replace and KeepSessions exclude each other", errs.ErrInvalidArgument)
 	}
+	if o.Tables != nil && len(o.Tables) == 0 {
+		return fmt.Errorf("%w: Tables is empty; name a table, or leave it nil to restore everything",
+			errs.ErrInvalidArgument)
+	}
 	for _, name := range o.Tables {
 		if err := table.CheckName(name); err != nil {
 			return err

@@ -11,6 +11,7 @@ import (
 	"github.com/shoalmq/shoal/internal/base/errs"
 	"github.com/shoalmq/shoal/internal/base/syncx"
 	"github.com/shoalmq/shoal/internal/broker/membership"
+	"github.com/shoalmq/shoal/internal/broker/tenancy"
 	"github.com/shoalmq/shoal/packets"
 	"github.com/shoalmq/shoal/topics"
 )
@@ -97,6 +98,12 @@ func (in *Inspector) Subscribe(ctx context.Context, clientID string, s packets.S
 			s.RetainHandling)
 	case s.NoLocal && strings.HasPrefix(s.TopicFilter, sharePrefix):
 		return invalid("a shared subscription must not have No Local [MQTT-3.8.3-4]")
+	}
+	// The session knows the prefix only while its client is connected.
+	prefix := tenancy.Prefix(tenantOf(clientID))
+	if !strings.HasPrefix(matchOf(s.TopicFilter), prefix) {
+		return invalid("the filter is %.200q; for this client it must begin with %q, or have that "+
+			"behind the name of a shared group", s.TopicFilter, prefix)
 	}
 	_, err := actOnOwner(ctx, in, clientID, actionTimeout, in.subscribe,
 		subscriptionRequest{clientID, s})

@@ -89,6 +89,8 @@ func askForLetters[Request, Answer any](ctx context.Context, in *Inspector, q *D
 		return a, invalid("the name of the bridge is empty")
 	case len(q.IDs) > MaxLimit:
 		return a, invalid("there are %d IDs; give up to %d at a time", len(q.IDs), MaxLimit)
+	case q.IDs != nil && len(q.IDs) == 0: // the owner node would take it for a list that is not set
+		return a, nil
 	}
 	a, err = actOnOwner(ctx, in, deadletters.SessionID(q.Bridge), limit, ask, r)
 	if errors.Is(err, errs.ErrNoSession) {

@@ -24,6 +24,8 @@ type Wiring struct {
 	Others []string
 	// Filters has the TopicFilters of the bridges and the declared subscriptions, by such names.
 	Filters map[string][]string
+	// Passing is Filters for the results of Broker.Subscribe, which the nodes need not share.
+	Passing map[string][]string
 	// Settings has the values that must be the same on all nodes.
 	Settings map[string]string
 }
@@ -104,8 +106,11 @@ func (in *Inspector) checkTenants(a *statusAnswer, w *Wiring) {
 		a.Warnings = append(a.Warnings, "clients have tenants, but these have no limits and cannot be "+
 			"suspended: pass a tenants.Manager to WithHook on each node")
 	}
-	for _, whose := range slices.Sorted(maps.Keys(w.Filters)) {
-		if filter := inventory.MissesTenants(w.Filters[whose]); filter != "" {
+	filters := make(map[string][]string)
+	maps.Copy(filters, w.Passing)
+	maps.Copy(filters, w.Filters)
+	for _, whose := range slices.Sorted(maps.Keys(filters)) {
+		if filter := inventory.MissesTenants(filters[whose]); filter != "" {
 			a.Warnings = append(a.Warnings, fmt.Sprintf("%s gets no message of a tenant, because %.200q "+
 				"matches none of their topics: add the filter %.200q, or give a bridge all-tenants: true",
 				whose, filter, inventory.InAllTenants(filter)))

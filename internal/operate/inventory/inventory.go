@@ -79,6 +79,8 @@ type Source interface {
 	CountExpired(n uint64)
 	// SetRefusing replaces the names of shoal.WithRefuseWhenFull on this node.
 	SetRefusing(names []string)
+	// CheckFilters returns an error for each filter that CheckOwnFilter refuses.
+	CheckFilters(filters ...string) error
 	// CheckProtection returns the warnings about these names for a broker that is not started.
 	CheckProtection() []string
 	// Tenancy returns what keeps the limits of tenants on this node.

@@ -51,6 +51,9 @@ func (v *validator) filtersOfTenants() {
 	}
 	for _, n := range l.Bridges {
 		filters, remedy := outgoingFilters(n.Settings)
+		if remedy == "" {
+			continue
+		}
 		check("bridges."+n.Name, filters, remedy)
 	}
 	for _, name := range l.UnfedBridges() {
@@ -62,6 +65,7 @@ func (v *validator) filtersOfTenants() {
 }
 
 // outgoingFilters returns the filters of a bridge, and how they can be made to match in tenants.
+// The remedy is "" if they do already.
 func outgoingFilters(s Settings) (filters []string, remedy string) {
 	var allTenants bool
 	remedy = "set all-tenants: true"
@@ -84,9 +88,21 @@ func outgoingFilters(s Settings) (filters []string, remedy string) {
 		}
 	}
 	if allTenants {
-		return nil, ""
+		return filters, ""
 	}
 	return filters, remedy
+}
+
+// filtersOfBridges refuses the filters for which a bridge could never get a message.
+func (v *validator) filtersOfBridges() {
+	for _, n := range v.l.Bridges {
+		filters, _ := outgoingFilters(n.Settings)
+		for _, f := range filters {
+			if err := inventory.CheckOwnFilter(f, len(v.l.Streams) > 0); err != nil {
+				v.bad("bridges."+n.Name, "the filter %q: %v", f, err)
+			}
+		}
+	}
 }
 
 // Unfed is the warning about each of UnfedBridges.

@@ -61,6 +61,7 @@ func (l *Loaded) validate() error {
 	v.circulatingBridges()
 	v.messageRules(l.Rules)
 	v.within("opentelemetry", &l.OpenTelemetry)
+	v.filtersOfBridges()
 	v.filtersOfTenants()
 	v.listeners()
 	v.handshakes()

@@ -193,3 +193,20 @@ func TestCheckOfResponseInformation(t *testing.T) {
 		require.Equal(t, valid, status == 0, output)
 	}
 }
+
+func TestCheckRefusesFiltersThatNeverMatch(t *testing.T) {
+	const streams = "streams: {history: {filters: [h/#]}}\n"
+	bridge := func(filter string) string {
+		return "bridges: {b: {type: webhook, url: 'http://127.0.0.1:1', filters: [a, '" + filter + "']}}"
+	}
+	for conf, valid := range map[string]bool{
+		bridge("$stream/history/#"):           true,
+		streams + bridge("$stream/history/#"): false,
+		bridge("$shoal/tenant/acme"):          false,
+		streams + "rules: [{name: r, filters: '$stream/history/#', actions: [{topic: b}]}]": false,
+	} {
+		status, output := check(t, conf)
+		require.Equal(t, valid, status == 0, output)
+		require.Equal(t, valid, !strings.Contains(output, "the filter"), output)
+	}
+}

@@ -3,6 +3,7 @@ package shoalctl
 import (
 	"cmp"
 	"context"
+	"errors"
 	"math"
 	"net/http"
 	"slices"
@@ -135,8 +136,9 @@ func (c *ctl) showDeadLetter() *cobra.Command {
 				return exitf(statusUsage, "ID is %s; it must be one of the numbers that \"list\" shows",
 					word(args[1]))
 			}
+			ids := api.IDList(args[1])
 			page, err := get[api.Page[api.DeadLetter]](ctx, c, "/dead-letters", api.DeadLetterQuery{
-				DeadLetterSelection: api.DeadLetterSelection{Bridge: args[0], IDs: args[1]},
+				DeadLetterSelection: api.DeadLetterSelection{Bridge: args[0], IDs: ids},
 				Payloads:            true,
 			})
 			switch {
@@ -184,12 +186,18 @@ func (c *ctl) changeDeadLetters(name, short string,
 ) *cobra.Command {
 	var r api.DeadLetterRequest
 	cmd := c.command(name+" BRIDGE [IDS]", short, func(ctx context.Context, args []string) error {
-		r.Bridge, r.IDs = args[0], args[1]
+		r.Bridge, r.IDs = args[0], api.IDList(args[1])
 		if some := r.IDs != "" || r.Reason != "" || r.Rule != ""; some == r.All {
 			return exitf(statusUsage, "give either --all, or some of --reason, --rule and IDs "+
 				"such as 17,18")
 		}
 		return change(ctx, r)
+	})
+	cmd.Args = cobra.MatchAll(cmd.Args, func(_ *cobra.Command, args []string) error {
+		if len(args) == 2 && args[1] == "" {
+			return errors.New("IDS is empty; give some, or leave it out")
+		}
+		return nil
 	})
 	cmd.Flags().BoolVar(&r.All, "all", false, "all dead letters of the bridge")
 	selectionFlags(cmd, &r.DeadLetterSelection)

@@ -1,0 +1,107 @@
+package shoal
+
+import (
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/shoalmq/shoal/internal/operate/inspect"
+	"github.com/shoalmq/shoal/internal/operate/inventory"
+)
+
+// A consumer in the program that is slow, or that has stopped without an error, reports nothing
+// itself. So the status names each whose messages have waited for stallTime, long before its queue
+// is full.
+
+// describeBacklogs adds a warning for each such consumer on this node.
+func describeBacklogs(b *Broker, w *inspect.Wiring) {
+	p := partsOf(b)
+	where := p.services.where()
+	for _, q := range p.engine.NamedQueues() {
+		if q.Open && q.OldestAge >= stallTime {
+			w.Warnings = append(w.Warnings, behind("the subscription "+q.Name+where, q.Messages, q.OldestAge))
+		}
+	}
+	for _, st := range b.Bridges() {
+		// The status has a lasting problem already. One that comes and goes may never be shown.
+		hasProblem := st.Problem != "" && time.Since(st.ProblemSince) >= stallTime
+		if !hasProblem && st.OldestAge >= stallTime {
+			w.Warnings = append(w.Warnings, behind("the bridge "+st.Name+where, st.Queued, st.OldestAge))
+		}
+	}
+	if delayed := p.engine.Tenants().Delayed(); delayed != nil && delayed.Overdue() >= stallTime {
+		// All nodes know this. The text has no number, so that the status shows it once.
+		w.Warnings = append(w.Warnings, "delayed messages are overdue, because they are refused or "+
+			"too many are due: the log has the reason, and shoalctl delayed lists them")
+	}
+}
+
+func behind(who string, messages int, age time.Duration) string {
+	return fmt.Sprintf("%s has been behind for %v, and %d messages wait for it: check whether it "+
+		"hangs, or make it faster", who, age.Round(time.Second), messages)
+}
+
+// openSubscriptions has the results of Broker.Subscribe that are not closed, for the status.
+type openSubscriptions struct {
+	mu  sync.Mutex
+	all map[*Subscription]openSubscription
+}
+
+type openSubscription struct {
+	name    string // "" without a Name
+	filters []string
+}
+
+func (o *openSubscriptions) add(sub *Subscription, name string, filters []string) {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	if o.all == nil {
+		o.all = make(map[*Subscription]openSubscription)
+	}
+	if name != "" { // one that has ended by itself may never be closed
+		maps.DeleteFunc(o.all, func(_ *Subscription, old openSubscription) bool {
+			return old.name == name
+		})
+	}
+	o.all[sub] = openSubscription{name, slices.Clone(filters)}
+	sub.forget = func() { o.remove(sub) }
+}
+
+func (o *openSubscriptions) remove(sub *Subscription) {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	delete(o.all, sub)
+}
+
+// maxOpenDescribed limits the subscriptions that the status names for one reason.
+const maxOpenDescribed = 10
+
+// describe adds the subscriptions that may have forgotten the tenants, and those without a Name
+// that are behind. where names this node.
+func (o *openSubscriptions) describe(w *inspect.Wiring, where string) {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	var slow []string
+	missing := make(map[string][]string)
+	for sub, open := range o.all {
+		who := "the subscription " + open.name
+		if open.name == "" {
+			who = fmt.Sprintf("the subscription to %.200q", strings.Join(open.filters, ", "))
+			if messages, age := unnamedOf(sub).Backlog(); messages > 0 && age >= stallTime {
+				slow = append(slow, behind(who+where, messages, age))
+			}
+		}
+		if inventory.MissesTenants(open.filters) != "" {
+			missing[who] = open.filters
+		}
+	}
+	slices.Sort(slow)
+	w.Warnings = append(w.Warnings, slow[:min(len(slow), maxOpenDescribed)]...)
+	names := slices.Sorted(maps.Keys(missing))
+	for _, who := range names[:min(len(names), maxOpenDescribed)] {
+		w.Passing[who] = missing[who]
+	}
+}

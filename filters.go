@@ -1,0 +1,72 @@
+package shoal
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/shoalmq/shoal/internal/broker/streamname"
+	"github.com/shoalmq/shoal/internal/operate/inventory"
+	"github.com/shoalmq/shoal/packets"
+)
+
+// checkFilters returns an error for each valid TopicFilter for which the program, a bridge or a
+// message rule could never get a message.
+func (b *Broker) checkFilters(filters []string) error {
+	hasStreams := slices.Contains(partsOf(b).hooks.reserved, streamname.Level)
+	var all []error
+	for _, f := range filters {
+		if err := inventory.CheckOwnFilter(f, hasStreams); err != nil {
+			all = append(all, fmt.Errorf("%w: the filter %.200q: %w", ErrInvalidArgument, f, err))
+		}
+	}
+	return errors.Join(all...)
+}
+
+// checkDeclaredFilters is checkFilters for WithSubscription. It needs the hooks.
+func (b *Broker) checkDeclaredFilters() error {
+	var all []error
+	for _, c := range partsOf(b).cfg.consumers {
+		if err := b.checkFilters(c.filters); err != nil {
+			all = append(all, fmt.Errorf("shoal: WithSubscription %q: %w", c.name, err))
+		}
+	}
+	return errors.Join(all...)
+}
+
+// CheckFilters implements inventory.Source.
+func (s inventorySource) CheckFilters(filters ...string) error {
+	return s.services.b.checkFilters(filters)
+}
+
+// handledTopic returns the topic in "$name/argument/topic", if a publish handler has the name.
+func (b *Broker) handledTopic(name string) (topic string, ok bool) {
+	if !strings.HasPrefix(name, "$") {
+		return "", false
+	}
+	levels := strings.SplitN(name, "/", 3)
+	isNamed := func(h handler) bool { return h.name == levels[0] }
+	if len(levels) < 3 || !slices.ContainsFunc(partsOf(b).cfg.handlers, isNamed) {
+		return "", false
+	}
+	return levels[2], true
+}
+
+// checkPrefixOrder returns an error for a topic that has the prefix of a tenant in front of the
+// name of a publish handler. The handler would not get the message, and nor would anybody else.
+func (b *Broker) checkPrefixOrder(name string) error {
+	tenant, own := SplitTenant(name)
+	if tenant == "" {
+		return nil
+	}
+	topic, handled := b.handledTopic(own)
+	if !handled {
+		return nil
+	}
+	return &Error{
+		ReasonCode: packets.TopicNameInvalid,
+		Reason: fmt.Sprintf("the prefix of the tenant belongs to the message's own topic: write %.200q",
+			strings.TrimSuffix(own, topic)+TenantPrefix(tenant)+topic),
+	}
+}

@@ -1,0 +1,40 @@
+package inventory
+
+import (
+	"errors"
+	"fmt"
+	"strings"
+
+	"github.com/shoalmq/shoal/internal/broker/streamname"
+	"github.com/shoalmq/shoal/internal/broker/tenancy"
+	"github.com/shoalmq/shoal/topics"
+)
+
+// CheckOwnFilter returns an error if the program, a bridge or a message rule could never get a
+// message for a TopicFilter. It does not check that the filter is valid. Without streams, the
+// topics below "$stream" are ordinary ones.
+func CheckOwnFilter(filter string, hasStreams bool) error {
+	share, isShared, err := topics.ParseShare(filter)
+	if isShared && err == nil {
+		filter = share.Filter
+	}
+	rest, inTenants := strings.CutPrefix(filter, tenancy.Root)
+	if inTenants && rest != "#" {
+		tenant, own, hasTopic := strings.Cut(rest, "/")
+		if err := tenancy.Check(tenant); err != nil && tenant != "+" {
+			return fmt.Errorf("%w; + stands for all tenants", err)
+		}
+		if !hasTopic {
+			return errors.New("a filter must follow the name of the tenant; /# matches all its topics")
+		}
+		filter = own
+	}
+	switch first, _, _ := strings.Cut(filter, "/"); {
+	case first == "$share" && (inTenants || isShared && err == nil):
+		return errors.New("$share and the name of the group stand once, at the very beginning")
+	case first == streamname.Level && hasStreams:
+		return errors.New("only MQTT clients read a stream by a filter; subscribe to the topics of " +
+			"its messages, or read it with package streams")
+	}
+	return nil
+}
