@@ -2,13 +2,16 @@ package admission
 
 import (
 	"context"
+	"fmt"
 	"math/rand/v2"
 	"sync"
 	"sync/atomic"
 	"time"
 
 	"github.com/shoalmq/shoal/internal/base/codec"
+	"github.com/shoalmq/shoal/internal/base/errs"
 	"github.com/shoalmq/shoal/internal/base/syncx"
+	"github.com/shoalmq/shoal/packets"
 )
 
 // A user can have a limit of connections for the whole cluster. Each node counts its own clients of
@@ -84,6 +87,15 @@ func (l *UserLimiter) Enter(ctx context.Context, c UserClient, most int) bool {
 	}
 	l.refused.Add(1)
 	return false
+}
+
+// UserIsFull returns the refusal for a client for which Enter has returned false.
+func UserIsFull(name string, most int) error {
+	return &errs.Error{
+		ReasonCode: packets.QuotaExceeded,
+		Reason: fmt.Sprintf("the user %.256q has reached its limit of %d connections; close one, or "+
+			"connect again later", name, most),
+	}
 }
 
 // Leave undoes Enter.

@@ -2,10 +2,8 @@ package engine
 
 import (
 	"context"
-	"fmt"
 	"time"
 
-	"github.com/shoalmq/shoal/internal/base/errs"
 	"github.com/shoalmq/shoal/internal/base/metrics"
 	"github.com/shoalmq/shoal/internal/broker/admission"
 	"github.com/shoalmq/shoal/internal/broker/tenancy"
@@ -69,11 +67,7 @@ func (c *Conn) admitForUser(ctx context.Context) error {
 		User: tenancy.Prefix(p.Tenant) + p.storedName(), ClientID: c.clientID,
 	}
 	if !c.b.userLimits.Enter(ctx, client, p.Limits.Connections) {
-		return &errs.Error{
-			ReasonCode: packets.QuotaExceeded,
-			Reason: fmt.Sprintf("the user %.256q has reached its limit of %d connections; close one, or "+
-				"connect again later", p.Name, p.Limits.Connections),
-		}
+		return admission.UserIsFull(p.Name, p.Limits.Connections)
 	}
 	c.ensureExtras().counted = &client
 	return nil
