@@ -67,10 +67,14 @@ func (o *openSubscriptions) add(sub *Subscription, name string, filters []string
 		})
 	}
 	o.all[sub] = openSubscription{name, slices.Clone(filters)}
-	sub.forget = func() { o.remove(sub) }
+	sub.listed = o
 }
 
+// remove does nothing if o is nil.
 func (o *openSubscriptions) remove(sub *Subscription) {
+	if o == nil {
+		return
+	}
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	delete(o.all, sub)

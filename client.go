@@ -117,8 +117,8 @@ type SubscribeOptions struct {
 
 // Subscription receives messages for the program. [Broker.Subscribe] makes one.
 type Subscription struct {
-	inner  any    // see partsOf
-	forget func() // removes it from the status; may be nil
+	inner  any                // see partsOf
+	listed *openSubscriptions // nil unless it is among them
 }
 
 // namedOf returns nil for a subscription without a Name.
@@ -279,9 +279,7 @@ func (l *Subscription) Skipped() uint64 {
 
 // Remove closes a subscription with a Name and deletes its session, with all messages in it.
 func (l *Subscription) Remove() error {
-	if l.forget != nil {
-		l.forget()
-	}
+	l.listed.remove(l)
 	if namedOf(l) == nil {
 		return unnamedOf(l).Close()
 	}
@@ -292,9 +290,7 @@ func (l *Subscription) Remove() error {
 // Close ends the subscription. If it has a Name, its session is kept. Close may be called more
 // than once.
 func (l *Subscription) Close() error {
-	if l.forget != nil {
-		l.forget()
-	}
+	l.listed.remove(l)
 	if namedOf(l) == nil {
 		return unnamedOf(l).Close()
 	}
