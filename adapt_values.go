@@ -18,6 +18,7 @@ import (
 	"github.com/shoalmq/shoal/internal/broker/engine"
 	"github.com/shoalmq/shoal/internal/broker/sharing"
 	"github.com/shoalmq/shoal/internal/broker/tenancy"
+	"github.com/shoalmq/shoal/internal/operate/consumers"
 	"github.com/shoalmq/shoal/internal/operate/inspect"
 	"github.com/shoalmq/shoal/internal/operate/inventory"
 	"github.com/shoalmq/shoal/internal/store/kv"
@@ -385,9 +386,9 @@ func (b *Broker) describeWiring() inspect.Wiring {
 		}
 	}
 	w.Warnings = append(w.Warnings, b.protectionWarnings(false)...)
-	describeConsumers(b, &w)
+	partsOf(b).consumers.Describe(&w)
 	describeBacklogs(b, &w)
-	partsOf(b).subscriptions.describe(&w, partsOf(b).services.where())
+	partsOf(b).subscriptions.describe(&w, consumers.Where(partsOf(b).engine))
 	describeExtensions(b, &w)
 	w.Problems = append(w.Problems, b.gateProblems()...)
 	store := adaptStorage(partsOf(b).cfg.storage, partsOf(b).engine.Logger())

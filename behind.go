@@ -8,6 +8,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/shoalmq/shoal/internal/operate/consumers"
 	"github.com/shoalmq/shoal/internal/operate/inspect"
 	"github.com/shoalmq/shoal/internal/operate/inventory"
 )
@@ -19,7 +20,7 @@ import (
 // describeBacklogs adds a warning for each such consumer on this node.
 func describeBacklogs(b *Broker, w *inspect.Wiring) {
 	p := partsOf(b)
-	where := p.services.where()
+	where := consumers.Where(p.engine)
 	for _, q := range p.engine.NamedQueues() {
 		if q.Open && q.OldestAge >= stallTime {
 			w.Warnings = append(w.Warnings, behind("the subscription "+q.Name+where, q.Messages, q.OldestAge))

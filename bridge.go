@@ -409,7 +409,7 @@ func (h *BridgeHost) Subscribe(ctx context.Context, s BridgeSubscription) (*Subs
 // mayPass reports whether an error of a subscription comes from the store or the cluster.
 func mayPass(err error) bool {
 	code := ReasonCodeOf(err, packets.Success)
-	return isPassing(err) || code == packets.ImplementationSpecificError
+	return inproc.IsPassing(err) || code == packets.ImplementationSpecificError
 }
 
 // SetFilters replaces the Filters of the bridge's open subscription, without interrupting it. When
@@ -573,7 +573,8 @@ func (b *Broker) CountDeadLetters(ctx context.Context, q DeadLetterQuery,
 // waiting for that. Each is kept until it has been delivered. If the bridge is restarted or moves
 // to another node before that, the call must be repeated for the rest.
 func (b *Broker) ResendDeadLetters(ctx context.Context, q DeadLetterQuery) (int, error) {
-	known := partsOf(b).bridges.find(q.Bridge) != nil || partsOf(b).letters[q.Bridge] != nil
+	_, isConsumer := partsOf(b).consumers.DeadLettersOf(q.Bridge)
+	known := isConsumer || partsOf(b).bridges.find(q.Bridge) != nil
 	if !known && !b.IsWitness() {
 		return 0, fmt.Errorf("%w: there is no bridge %q that could send dead letters again; for a "+
 			"subscription, write %sNAME", ErrInvalidArgument, q.Bridge, engine.SubscriptionLetters)

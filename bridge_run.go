@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"maps"
 	"math"
 	"math/rand/v2"
 	"runtime/debug"
@@ -105,13 +104,22 @@ func (bs *bridges) init(b *Broker) {
 	partsOf(b).engine.SetRefusing(partsOf(b).cfg.refusing)
 }
 
+// announceAgain is announce after the consumers have changed.
+func (bs *bridges) announceAgain() {
+	bs.mu.Lock()
+	defer bs.mu.Unlock()
+	if bs.b != nil { // otherwise init announces them
+		bs.announce()
+	}
+}
+
 // announce tells the engine which bridges there are. The caller holds bs.mu, except in New.
 func (bs *bridges) announce() {
 	names := make([]string, len(bs.hosts))
 	for i, h := range bs.hosts {
 		names[i] = h.name
 	}
-	names = slices.AppendSeq(names, maps.Keys(partsOf(bs.b).letters))
+	names = append(names, partsOf(bs.b).consumers.LetterNames()...)
 	partsOf(bs.b).engine.SetBridges(names)
 }
 

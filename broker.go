@@ -14,6 +14,7 @@ import (
 	"github.com/shoalmq/shoal/internal/broker/membership"
 	"github.com/shoalmq/shoal/internal/broker/tables"
 	"github.com/shoalmq/shoal/internal/operate/backup"
+	"github.com/shoalmq/shoal/internal/operate/consumers"
 	"github.com/shoalmq/shoal/internal/operate/inspect"
 	"github.com/shoalmq/shoal/internal/operate/inventory"
 )
@@ -51,10 +52,8 @@ type brokerParts struct {
 	hooks     hooks
 	bridges   bridges
 	services  services
-	workers   map[string]*inproc.Worker // of cfg.consumers, by name
+	consumers *consumers.Set
 	gate      inproc.Gate
-	holds     map[string]*inproc.Hold     // of cfg.consumers, by name
-	letters   map[string]*consumerLetters // of cfg.consumers, by lettersName
 	tables    *tables.Service
 	backups   *backup.Service
 	clock     *clockwatch.Watcher
@@ -104,9 +103,7 @@ func New(opts ...Option) (*Broker, error) {
 		p.invalidation = p.engine.Cluster().NewSignal(invalidationRequest,
 			p.engine.InvalidateAuthorization)
 	}
-	p.workers = newWorkers(p.engine, p.cfg.consumers)
-	p.holds = b.holdForConsumers()
-	p.letters = newConsumerLetters(p)
+	b.addConsumers()
 	p.inspector = inspect.New(p.engine)
 	b.inventoryHandle = inventory.NewHandle(inventorySource{p.inspector, p.engine, &p.services})
 	p.bridges.init(b)

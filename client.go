@@ -10,10 +10,8 @@ import (
 	"math"
 	"net"
 	"strings"
-	"sync"
 	"time"
 
-	"github.com/shoalmq/shoal/internal/base/syncx"
 	"github.com/shoalmq/shoal/internal/broker/engine"
 	"github.com/shoalmq/shoal/internal/broker/inproc"
 	"github.com/shoalmq/shoal/internal/state/session"
@@ -379,7 +377,7 @@ func newResponseTopic() string { return session.ResponsePrefix + rand.Text() }
 func (b *Broker) RequestMatching(ctx context.Context, m Message, filter string,
 	isReply func(Message) bool,
 ) (reply Message, err error) {
-	if isReply == nil || isSharedFilter(filter) {
+	if isReply == nil || strings.HasPrefix(filter, "$share/") {
 		return Message{}, fmt.Errorf("%w: RequestMatching needs a function, and a filter that is "+
 			"not shared", ErrInvalidArgument)
 	}
@@ -435,54 +433,4 @@ func (b *Broker) Dial(ctx context.Context) (net.Conn, error) {
 		return nil, err
 	}
 	return partsOf(b).engine.Dial(ctx)
-}
-
-// resubscribePause follows the end of a subscription, so that another node can take it.
-const resubscribePause = time.Second
-
-// whileSubscribed calls fn whenever this node has a subscription with a Name. The context of fn
-// ends with the subscription. It returns nil when ctx has ended, or an error that does not come
-// from the state of the cluster.
-func (b *Broker) whileSubscribed(ctx context.Context, filters []string, o inproc.Options,
-	fn func(context.Context, *Subscription) error,
-) error {
-	for ctx.Err() == nil {
-		sub, err := b.subscribeByName(ctx, engine.ReservedPrefix+o.Name, filters, o)
-		if err == nil {
-			err = during(ctx, sub, fn)
-		} else if isPassing(err) {
-			err = nil
-		}
-		if err != nil {
-			return err
-		}
-		syncx.Sleep(ctx, resubscribePause)
-	}
-	return nil
-}
-
-// isPassing reports whether an error of a subscription comes from a change in the cluster.
-func isPassing(err error) bool {
-	return errors.Is(err, ErrClosed) || errors.Is(err, ErrNotServing) ||
-		errors.Is(err, ErrTakenOver)
-}
-
-// during calls fn with a context that ends with a subscription, which it then closes. It returns
-// the error of fn, unless the subscription has ended.
-func during(ctx context.Context, sub *Subscription, fn func(context.Context, *Subscription) error,
-) error {
-	var wg sync.WaitGroup
-	defer wg.Wait()
-	defer sub.Close()
-	ctx, cancel := context.WithCancel(ctx)
-	defer cancel()
-	wg.Go(func() {
-		<-namedOf(sub).Ended()
-		cancel()
-	})
-	err := fn(ctx, sub)
-	if namedOf(sub).HasEnded() {
-		return nil
-	}
-	return err
 }

@@ -1,18 +1,17 @@
 package shoal
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"slices"
-	"strings"
-	"sync"
-	"time"
 
 	"github.com/shoalmq/shoal/internal/base/metrics"
+	"github.com/shoalmq/shoal/internal/broker/deadletters"
 	"github.com/shoalmq/shoal/internal/broker/engine"
 	"github.com/shoalmq/shoal/internal/broker/inproc"
-	"github.com/shoalmq/shoal/internal/broker/sharing"
-	"github.com/shoalmq/shoal/internal/operate/inspect"
+	"github.com/shoalmq/shoal/internal/operate/consumers"
+	"github.com/shoalmq/shoal/internal/operate/inventory"
 	"github.com/shoalmq/shoal/topics"
 )
 
@@ -66,126 +65,74 @@ func (c *consumer) validate() error {
 	return nil
 }
 
-// newWorkers returns a Worker for each consumer, by its name.
-func newWorkers(e *engine.Broker, consumers []*consumer) map[string]*inproc.Worker {
-	workers := make(map[string]*inproc.Worker)
-	for _, c := range consumers {
-		handle := func(ctx context.Context, m engine.Message, d *inproc.Delivery) error {
-			public := publicMessage(&m)
-			public.delivery = d
-			return c.handle(ctx, public)
-		}
-		workers[c.name] = inproc.NewWorker(e, c.name, c.filters, handle)
-	}
-	return workers
+// SetAside returns the error with which the function of [WithSubscription] makes its message a dead
+// letter, for example because the payload is invalid. The messages behind it go on. The error may
+// be wrapped, and has no special meaning anywhere else.
+//
+// The reason is for the operator. Dead letters are counted by its text before the first colon that
+// is followed by a space and a quotation mark, so put what differs for each message there.
+//
+// The dead letters of the subscription NAME are kept like those of a bridge with the name
+// "subscription/NAME"; see [DeadLetterQuery] and [WithDeadLetterLimits]. Only
+// [Broker.ResendDeadLetters] gives one to the function again, with the same [Message.ID] and
+// [Message.Time], and to nobody else. It is removed when the function has handled it.
+func SetAside(reason string) error {
+	return &inproc.SetAsideError{Reason: cmp.Or(reason, "the handler gives no reason")}
 }
 
-func isSharedFilter(filter string) bool { return strings.HasPrefix(filter, "$share/") }
-
-// whyOrdered returns why the messages must keep their order, or "" if all nodes may work at once.
-func (c *consumer) whyOrdered(b *Broker) string {
-	for _, f := range c.filters {
-		if !isSharedFilter(f) {
-			return fmt.Sprintf("%.200q is not shared: give it a subscription of its own", f)
-		}
-		s := partsOf(b).engine.StrategyOf(f)
-		if s == sharing.Sticky || s == sharing.ByClient {
-			return fmt.Sprintf("the strategy of %.200q keeps the order: see WithSharedStrategy", f)
-		}
-	}
-	return ""
-}
-
-// marker returns a filter to which nobody publishes. A node of release 0.7 serves no client until
-// it knows a route for it.
-func (c *consumer) marker() string { return engine.ReservedPrefix + "subscribed/" + c.name }
-
-// run is the Run of the consumer's Service. When Shutdown begins, it returns by itself after the
-// running handlers. The end of ctx interrupts these.
-func (c *consumer) run(ctx context.Context, b *Broker, report func(error)) error {
-	var wg sync.WaitGroup
-	defer wg.Wait()
-	ctx, cancel := context.WithCancel(ctx)
-	defer cancel()
-	clustered := partsOf(b).engine.Cluster() != nil
-	worker := partsOf(b).workers[c.name]
-	working, stop := context.WithCancel(ctx)
-	wg.Go(func() {
-		worker.Run(ctx)
-		stop()
-	})
-	// With QoS 2 the session recognises a message that its publisher repeats after a failover.
-	o := inproc.Options{Hold: partsOf(b).holds[c.name]}
-	o.SubscribeOptions = engine.SubscribeOptions{
-		Name: c.name, QoS: 2, RetainHandling: 1, AcknowledgeByHand: true,
-	}
-	filters := append(slices.Clip(c.filters), c.marker())
-	dispatch := func(turn context.Context, s *Subscription) error {
-		defer report(nil) // the node that has the session next reports for itself
-		stopLetters := partsOf(b).letters[lettersName(c.name)].start(namedOf(s))
-		defer stopLetters()
-		d := inproc.Dispatcher{
-			Worker: worker, Subscription: namedOf(s), Report: report,
-			Spread: clustered && c.whyOrdered(b) == "",
-		}
-		return d.Run(turn, ctx)
-	}
-	err := b.whileSubscribed(working, filters, o, dispatch)
-	if partsOf(b).engine.Running() != nil {
-		<-working.Done() // the handler may have a message from another node
-		return ErrClosed
-	}
-	return err
-}
-
-// describeConsumers adds the trouble of this node's handlers, and the queues that nobody reads.
-func describeConsumers(b *Broker, w *inspect.Wiring) {
+// addConsumers gives the engine the consumers of WithSubscription.
+func (b *Broker) addConsumers() {
 	p := partsOf(b)
-	where := p.services.where()
+	p.consumers = consumers.NewSet(p.engine, p.cfg.letterLimits(), p.bridges.announceAgain)
 	for _, c := range p.cfg.consumers {
-		st := p.workers[c.name].Status()
-		handler := "the handler of the subscription " + c.name + where
-		if running := st.Running(); running >= stallTime {
-			w.Problems = append(w.Problems, fmt.Sprintf("%s has not returned for %v from a message on "+
-				"%.200q: restart the program there, and give the handler a time limit", handler,
-				running.Round(time.Second), st.Topic))
-		}
-		if p.engine.Cluster() == nil {
-			continue
-		}
-		if st.Err != nil && time.Since(st.FailedAt) < time.Minute {
-			w.Warnings = append(w.Warnings, fmt.Sprintf("%s has failed in its last call: %s", handler,
-				p.services.forStatus(st.Err.Error())))
-		}
-		if why := c.whyOrdered(b); why != "" && slices.ContainsFunc(c.filters, isSharedFilter) {
-			w.Warnings = append(w.Warnings, fmt.Sprintf("the subscription %s runs on one node at a "+
-				"time, because %s", c.name, why))
-		}
-	}
-	for _, q := range p.engine.NamedQueues() {
-		if !q.Open && q.Messages > 0 && p.workers[q.Name] == nil {
-			w.Warnings = append(w.Warnings, fmt.Sprintf("the subscription %s%s has %d messages, and "+
-				"nothing reads them: subscribe with that name again, or delete the session %s", q.Name,
-				where, q.Messages, engine.ReservedPrefix+q.Name))
-		}
-	}
-}
-
-// Handlers implements inventory.Source.
-func (s inventorySource) Handlers() (list []metrics.Handler) {
-	for name, worker := range partsOf(s.services.b).workers {
-		st := worker.Status()
-		letters := partsOf(s.services.b).letters[lettersName(name)].describe()
-		list = append(list, metrics.Handler{
-			Name: name, Running: st.Running(), Failures: st.Failures,
-			Letters: metrics.Letters{
-				Name: letters.Name, SetAside: letters.SetAside, Kept: letters.DeadLetters,
-				Bytes: letters.DeadLetterBytes,
+		p.consumers.Add(consumers.Config{
+			Name: c.name, Filters: c.filters, Hold: b.addHold("the subscription "+c.name, ""),
+			Handle: func(ctx context.Context, m engine.Message, d *inproc.Delivery) error {
+				return c.handle(ctx, deliveredMessage(&m, d))
 			},
 		})
 	}
-	return list
+}
+
+// letterLimits returns the limits of WithDeadLetterLimits, with the defaults.
+func (c *config) letterLimits() deadletters.Limits {
+	return deadletters.Limits{
+		Bytes: cmp.Or(c.deadLetters.Bytes, deadletters.DefaultBytes),
+		Age:   cmp.Or(c.deadLetters.Age, deadletters.DefaultAge),
+	}
+}
+
+// deliveredMessage returns a message that the program acknowledges through d.
+func deliveredMessage(m *engine.Message, d *inproc.Delivery) Message {
+	public := publicMessage(m)
+	public.delivery = d
+	return public
+}
+
+// run is the Run of the consumer's Service.
+func (c *consumer) run(ctx context.Context, b *Broker, report func(error)) error {
+	return publicError(partsOf(b).consumers.Get(c.name).Run(ctx, report))
+}
+
+// Handlers implements inventory.Source.
+func (s inventorySource) Handlers() []metrics.Handler {
+	return partsOf(s.services.b).consumers.Handlers()
 }
 
 // NamedQueues implements inventory.Source.
-func (s inventorySource) NamedQueues() []metrics.NamedQueue { return s.engine.NamedQueues() }
+func (s inventorySource) NamedQueues() []metrics.NamedQueue {
+	return partsOf(s.services.b).consumers.Queues()
+}
+
+// describeBridges describes the bridges, and the subscriptions with dead letters on this node.
+func (p *brokerParts) describeBridges() []inventory.Bridge {
+	return append(p.bridges.describe(), p.consumers.AsBridges()...)
+}
+
+// deadLettersOf returns nil unless a bridge or a subscription is active on this node.
+func (p *brokerParts) deadLettersOf(name string) *deadletters.Store {
+	if store, isConsumer := p.consumers.DeadLettersOf(name); isConsumer {
+		return store
+	}
+	return p.bridges.deadLettersOf(name)
+}

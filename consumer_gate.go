@@ -13,15 +13,6 @@ import (
 // A node admits no client, and accepts no message of the program or of a bridge, until all that
 // consumes on its behalf has subscribed. Each consumer has a hold on the node's inproc.Gate.
 
-// holdForConsumers returns a hold for each WithSubscription, by its name.
-func (b *Broker) holdForConsumers() map[string]*inproc.Hold {
-	holds := make(map[string]*inproc.Hold)
-	for _, c := range partsOf(b).cfg.consumers {
-		holds[c.name] = b.addHold("the subscription "+c.name, "")
-	}
-	return holds
-}
-
 // addHold is inproc.Gate.Add. It returns nil on a witness, where no consumer runs.
 func (b *Broker) addHold(name, clientID string) *inproc.Hold {
 	if partsOf(b).cfg.isWitness() {

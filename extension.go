@@ -8,6 +8,7 @@ import (
 
 	"github.com/shoalmq/shoal/internal/broker/engine"
 	"github.com/shoalmq/shoal/internal/broker/inproc"
+	"github.com/shoalmq/shoal/internal/operate/consumers"
 	"github.com/shoalmq/shoal/internal/operate/inspect"
 	"github.com/shoalmq/shoal/internal/operate/inventory"
 )
@@ -15,10 +16,10 @@ import (
 // extension is a hook of this module that keeps messages in the broker's own sessions, and so needs
 // the engine. The hook embeds an inventory.Extension, which has this value.
 type extension interface {
-	// Bind is called by New. hold holds the clients back until something has subscribed. stamped
-	// converts a message that has an ID and a time, and needs no acknowledgement.
-	Bind(b *Broker, e *engine.Broker, hold func(name string) *inproc.Hold,
-		stamped func(*engine.Message, inproc.Stamp) Message) error
+	// Bind is called by New. hold holds the clients back until something has subscribed. delivered
+	// converts a message.
+	Bind(b *Broker, e *engine.Broker, set *consumers.Set, hold func(name string) *inproc.Hold,
+		delivered func(*engine.Message, *inproc.Delivery) Message) error
 	// AwaitSubscribed precedes each message of the program or of a bridge.
 	AwaitSubscribed(ctx context.Context, topic string) error
 	// Wiring returns the settings that all nodes must share, by their names. memoryOnly says how
@@ -32,17 +33,11 @@ func (b *Broker) bindExtensions() error {
 	for _, h := range p.cfg.hooks {
 		if x, ok := inventory.ExtensionOf(h).(extension); ok {
 			hold := func(name string) *inproc.Hold { return b.addHold(name, "") }
-			all = append(all, x.Bind(b, p.engine, hold, stampedMessage))
+			all = append(all, x.Bind(b, p.engine, p.consumers, hold, deliveredMessage))
 			p.extensions = append(p.extensions, x)
 		}
 	}
 	return errors.Join(all...)
-}
-
-func stampedMessage(m *engine.Message, stamp inproc.Stamp) Message {
-	public := publicMessage(m)
-	public.delivery = inproc.Finished(stamp)
-	return public
 }
 
 func describeExtensions(b *Broker, w *inspect.Wiring) {

@@ -12,10 +12,10 @@ import (
 	"time"
 
 	"github.com/shoalmq/shoal/internal/base/guard"
-	"github.com/shoalmq/shoal/internal/base/redact"
 	"github.com/shoalmq/shoal/internal/base/syncx"
 	"github.com/shoalmq/shoal/internal/broker/engine"
 	"github.com/shoalmq/shoal/internal/broker/inproc"
+	"github.com/shoalmq/shoal/internal/operate/consumers"
 	"github.com/shoalmq/shoal/packets"
 )
 
@@ -110,10 +110,9 @@ type services struct {
 // service is a Service with its state.
 type service struct {
 	Service
-	log        *slog.Logger
-	declared   bool // New has got it
-	isConsumer bool // see WithSubscription
-	owned      bool // a call of RunService ends it; guarded by services.mu
+	log      *slog.Logger
+	declared bool // New has got it
+	owned    bool // a call of RunService ends it; guarded by services.mu
 
 	ctx      context.Context //nolint:containedctx // it may be cancelled before Start
 	cancel   context.CancelFunc
@@ -153,8 +152,7 @@ func (ss *services) declare(b *Broker) error {
 	}
 	for _, c := range partsOf(b).cfg.consumers {
 		errs = append(errs, c.validate())
-		r := add("WithSubscription", Service{Name: c.name, Run: c.run})
-		r.isConsumer = true
+		add("WithSubscription", Service{Name: c.name, Run: c.run})
 	}
 	if partsOf(b).cfg.isWitness() {
 		ss.list.Store(new([]*service))
@@ -266,7 +264,7 @@ func (ss *services) stopFirst(ctx context.Context) {
 		case r.Once:
 			r.cancel()
 			first = append(first, r)
-		case r.isConsumer: // it returns by itself after its handler
+		case partsOf(ss.b).consumers.Get(r.Name) != nil: // it returns by itself after its handler
 			context.AfterFunc(grace, r.cancel)
 			first = append(first, r)
 		}
@@ -343,17 +341,10 @@ func (ss *services) problems() (list []string) {
 }
 
 // where names this node in a sentence. It is "" without a cluster.
-func (ss *services) where() string {
-	if node := partsOf(ss.b).engine.NodeName(); node != "" {
-		return " on node " + node
-	}
-	return ""
-}
+func (ss *services) where() string { return consumers.Where(partsOf(ss.b).engine) }
 
-// forStatus returns a text of the program as one short line without secrets.
 func (ss *services) forStatus(text string) string {
-	text = redact.Text(redact.For(partsOf(ss.b).engine.Logger().Handler(), text))
-	return fmt.Sprintf("%.500s", strings.Join(strings.Fields(text), " "))
+	return consumers.ForStatus(partsOf(ss.b).engine, text)
 }
 
 // supervise runs the service until it is done or has to end.
@@ -391,7 +382,7 @@ func (r *service) run(b *Broker) error {
 		return call(r.ctx)
 	}
 	o := inproc.Options{SubscribeOptions: engine.SubscribeOptions{Name: r.Name, Expiry: turnExpiry}}
-	return b.whileSubscribed(r.ctx, nil, o, func(turn context.Context, _ *Subscription) error {
+	whileItsTurn := func(turn context.Context, _ *inproc.Subscription) error {
 		err := callWhileServing(turn, b, func(ctx context.Context) error {
 			defer r.report(nil)
 			return call(ctx)
@@ -400,7 +391,8 @@ func (r *service) run(b *Broker) error {
 			<-turn.Done() // otherwise the next node would do the same work
 		}
 		return err
-	})
+	}
+	return inproc.WhileSubscribed(r.ctx, partsOf(b).engine, nil, o, whileItsTurn)
 }
 
 // callWhileServing calls fn with a context that ends when this node stops serving, and then again

@@ -37,15 +37,17 @@ func tryHistories(t *testing.T, s *scene) {
 	for i := range 5 {
 		f.ok("POST /api/v2/publish", fmt.Sprintf(`{"topic":"devices/%d","payload":"value %d","qos":1}`, i%2, i))
 	}
-	f.ok("GET /api/v2/streams", "", `"name":"readings"`, `"filters":["devices/#"]`, `"first":1`, `"next":6`)
+	listed := parse[adminapi.Page[adminapi.Stream]](t,
+		f.ok("GET /api/v2/streams", "", `"name":"readings"`, `"filters":["devices/#"]`)).Items[0]
+	require.Equal(t, listed.First+5, listed.Next)
 
 	const read = "GET /api/v2/streams/messages?stream=readings"
-	require.NotContains(t, f.ok(read+"&since=1h", "", `"position":5`), "value")
+	require.NotContains(t, f.ok(read+"&since=1h", "", fmt.Sprint(`"position":`, listed.First+4)), "value")
 	page := parse[adminapi.Page[adminapi.StreamMessage]](t,
 		f.ok(read+"&filter=devices/0&last=2&limit=1&payloads=true", "", "value 2"))
 	require.NotContains(t, f.ok(read+"&filter=devices/0&last=2&payloads=true&cursor="+page.Next, "", "value 4"),
 		"value 2")
-	for _, wrong := range []string{"from=9", "from=-1", "since=yesterday", "last=1&from=1", "cursor=x", "limit=1001"} {
+	for _, wrong := range []string{fmt.Sprint("from=", listed.Next+1), "from=-1", "since=yesterday", "last=1&from=1", "cursor=x", "limit=1001"} {
 		f.expect(http.StatusBadRequest, read+"&"+wrong, "")
 	}
 	f.expect(http.StatusNotFound, read+"s", "", "the streams are readings")

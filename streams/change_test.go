@@ -2,6 +2,7 @@ package streams_test
 
 import (
 	"bytes"
+	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -172,4 +173,37 @@ func TestStreamsWaitForTheUpgrade(t *testing.T) {
 		ofTenant.Subscribe(1, "$stream/readings/#")
 		ofTenant.ExpectPublish("devices/a", "2")
 	})
+}
+
+func TestAStreamKeepsWhatAnyNodeAsksFor(t *testing.T) {
+	on(t, func(t *testing.T, s *system) {
+		s.with(shoal.WithAuthenticator(&rules{}))
+		s.config = configOf(streams.Stream{Name: "readings", Filters: []string{"old/#"}, MaxAge: time.Hour})
+		s.start()
+		s.login(0, "device", "early")
+		want := make(map[string][]string)
+		publish := func(node int, tenant, topic string, isKept bool) {
+			s.publish(node, shoal.TenantPrefix(tenant)+topic, topic)
+			if isKept {
+				want[tenant] = append(want[tenant], topic)
+			}
+		}
+		s.config = configOf(streams.Stream{Name: "readings", Filters: []string{"new/#"}, MaxAge: time.Minute})
+		for node := range 3 {
+			s.cluster.Stop(node)
+			s.cluster.Restart(node)
+			require.NoError(t, s.broker(node).Ready(t.Context()))
+			isMixed := node < 2
+			for _, tenant := range []string{"", "early", "late"} {
+				publish(2, tenant, "new/a", true) // node 2 is the last with the old filter
+				publish(0, tenant, "old/a", isMixed)
+			}
+			require.Equal(t, isMixed, strings.Contains(s.status(0), "the stream readings"))
+			require.Equal(t, isMixed, s.describe("").MaxAge == time.Hour)
+		}
+		for tenant, topics := range want {
+			got := s.read(1, streams.Query{Filter: shoal.TenantPrefix(tenant) + "#"})
+			require.Equal(t, topics, payloads(got), tenant)
+		}
+	}, disks, shared)
 }

@@ -1,26 +1,25 @@
 package streams
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"maps"
-	"strings"
+	"slices"
 	"sync"
-	"time"
 
 	"github.com/shoalmq/shoal"
 	"github.com/shoalmq/shoal/internal/base/errs"
-	"github.com/shoalmq/shoal/internal/broker/engine"
 	"github.com/shoalmq/shoal/internal/broker/stream"
 	"github.com/shoalmq/shoal/internal/broker/streamname"
+	"github.com/shoalmq/shoal/internal/broker/view"
+	"github.com/shoalmq/shoal/internal/state/cursor"
 	"github.com/shoalmq/shoal/packets"
 	"github.com/shoalmq/shoal/topics"
 )
 
-// For the broker, a subscription to $stream/… is an ordinary one, to whose topics nobody publishes.
-// So it is authorized, stored and moved like any other. While its client is connected, a replay
-// reads the stream and gives the messages to the session. The replay never changes to another way
+// For the broker, a subscription to $stream/… is an ordinary one with a cursor, to whose topics
+// nobody publishes. So it is authorized, stored and moved like any other. While its client is
+// connected, a replay reads the stream from the cursor on. The replay never changes to another way
 // of delivery when it has caught up, so there is no moment at which it could skip or repeat.
 
 // clients has the replays of the clients that are connected to this node. The hooks of a client's
@@ -29,67 +28,66 @@ type clients struct {
 	p *parts
 
 	mu       sync.Mutex
-	byClient map[string]map[slot]*replay
+	byClient map[string]map[string]*replay // by filter
 }
 
-// slot names a replay of a client.
-type slot struct {
-	filter  string
-	pending bool // it begins with its SUBACK
-}
-
-// maxPerClient keeps one client from taking the readers of all others.
+// maxPerClient limits the subscriptions of one client that read a stream.
 const maxPerClient = 100
 
-func (cs *clients) init(p *parts) {
-	cs.p = p
-	cs.byClient = make(map[string]map[slot]*replay)
-}
-
 // all returns a copy of the replays of a client.
-func (cs *clients) all(clientID string) map[slot]*replay {
+func (cs *clients) all(clientID string) map[string]*replay {
 	cs.mu.Lock()
 	defer cs.mu.Unlock()
 	return maps.Clone(cs.byClient[clientID])
 }
 
-// current is all without the replays that have ended, or belong to an earlier connection.
-func (cs *clients) current(clientID string) map[slot]*replay {
-	replays := cs.all(clientID)
-	maps.DeleteFunc(replays, func(_ slot, rp *replay) bool { return !rp.isCurrent() })
-	return replays
-}
-
-// put adds a replay in place of the earlier one, and starts it unless it is pending.
-func (cs *clients) put(clientID string, at slot, rp *replay) {
-	cs.remove(clientID, at, cs.all(clientID)[at])
+// start starts the replay for a subscription, in place of the earlier one.
+func (cs *clients) start(info *shoal.ClientInfo, filter string) {
+	rp, err := cs.p.newReplay(info, filter)
+	if err != nil {
+		cs.p.engine.Logger().Warn("a session cannot go on reading a stream",
+			"client_id", info.ClientID, "topic", filter, "error", err)
+		return
+	}
+	cs.stop(info.ClientID, cs.all(info.ClientID)[filter])
 	cs.mu.Lock()
 	defer cs.mu.Unlock()
-	if cs.byClient[clientID] == nil {
-		cs.byClient[clientID] = make(map[slot]*replay)
+	if cs.byClient[info.ClientID] == nil {
+		cs.byClient[info.ClientID] = make(map[string]*replay)
 	}
-	cs.byClient[clientID][at] = rp
-	if !at.pending {
-		rp.start()
-	}
+	cs.byClient[info.ClientID][filter] = rp
+	rp.start()
 }
 
-// remove removes a replay, which may be nil, and waits for its end.
-func (cs *clients) remove(clientID string, at slot, rp *replay) {
+// stop removes a replay, which may be nil, and waits for its end.
+func (cs *clients) stop(clientID string, rp *replay) {
 	if rp == nil {
 		return
 	}
 	cs.mu.Lock()
-	if replays := cs.byClient[clientID]; replays[at] == rp {
-		delete(replays, at)
+	if replays := cs.byClient[clientID]; replays[rp.filter] == rp {
+		delete(replays, rp.filter)
 		if len(replays) == 0 {
 			delete(cs.byClient, clientID)
 		}
 	}
 	cs.mu.Unlock()
-	if !at.pending {
-		rp.stop()
+	rp.cancel()
+	<-rp.done
+}
+
+// storeCursors has the cursors stored that have moved.
+func (cs *clients) storeCursors(ctx context.Context) {
+	var all []*replay
+	cs.mu.Lock()
+	for _, replays := range cs.byClient {
+		all = slices.AppendSeq(all, maps.Values(replays))
 	}
+	cs.mu.Unlock()
+	for _, rp := range all {
+		rp.sender.Store()
+	}
+	cs.p.level8.saveReplays(ctx, all)
 }
 
 // ReservedTopics implements [shoal.TopicReserver].
@@ -133,99 +131,61 @@ func readsStream(filter, _ string) bool {
 // to the same filter again goes on where it is, unless it gives another offset.
 func (cs *clients) prepare(ctx context.Context, info *shoal.ClientInfo, filter, offset string,
 ) error {
-	rp, err := cs.newReplay(info, filter, offset)
+	rp, err := cs.p.newReplay(info, filter)
 	if err != nil {
 		return err
 	}
-	replays := cs.current(info.ClientID)
-	old := cmp.Or(replays[slot{filter, true}], replays[slot{filter, false}])
-	isSame := func(other, _ string) bool { return other == filter }
-	exists := len(rp.cursor.session.Subscriptions(isSame)) > 0
-	if exists && old != nil && offset == "" {
-		return nil
+	start, err := rp.startWith(offset)
+	if err != nil {
+		return err
 	}
-	if exists && old != nil && offset == old.offsetInUse(ctx) {
-		return nil
-	}
-	if !exists && !cs.hasRoomFor(replays) {
+	existing := rp.session.Subscriptions(readsStream)
+	exists := slices.ContainsFunc(existing, func(sub view.ClientSubscription) bool {
+		return sub.TopicFilter == filter
+	})
+	var c *cursor.Cursor
+	if exists {
+		c, err = rp.storedCursor(ctx)
+	} else if !cs.hasRoomFor(info.ClientID, rp.holder, len(existing)) {
 		return errTooManyReaders
 	}
-	err = rp.begin(ctx, exists && old == nil)
+	if c != nil && (offset == "" || offset == beginningOf(c).offset) {
+		return nil
+	}
+	if err == nil {
+		c, err = rp.newCursor(ctx, start, offset)
+	}
 	switch {
 	case errors.Is(err, stream.ErrBeyondEnd):
-		return badFilter("the stream has not reached the position %d", rp.reader.position())
+		return badFilter("the stream has not reached the position %d", start.Number)
 	case err != nil:
 		return &errs.Error{
 			ReasonCode: packets.ImplementationSpecificError, Err: err,
 			Reason: "the stream cannot be read now; subscribe again later",
 		}
 	}
-	cs.put(info.ClientID, slot{filter, true}, rp)
+	rp.session.PrepareCursor(c)
 	return nil
 }
 
-// newReplay checks the filter and the offset of a connected client.
-func (cs *clients) newReplay(info *shoal.ClientInfo, filter, offset string) (*replay, error) {
-	p := cs.p
-	f, _ := streamname.Parse(filter)
-	start, err := parseStart(f.Start, offset, time.Unix(0, p.engine.Clock().Wall()))
-	if err != nil {
-		return nil, err
-	}
-	if misplacedStart.MatchString(f.Topics) {
-		return nil, badFilter("one start, with its $, follows the name of the stream, as in " +
-			"$stream/NAME/$last=100/FILTER")
-	}
-	r, err := p.readerFor(f.Stream, f.Tenant, f.FullTopics(), start)
-	if err != nil {
-		return nil, badFilter("there is no stream %.80q", f.Stream)
-	}
-	if !p.hasLevel() {
-		return nil, &errs.Error{
-			ReasonCode: packets.ImplementationSpecificError,
-			Reason:     "streams begin to work when all nodes of the server are upgraded",
+// hasRoomFor reports whether a client may have one more subscription than it has. Those of the same
+// SUBSCRIBE have not taken their places yet.
+func (cs *clients) hasRoomFor(clientID string, h holder, subscriptions int) bool {
+	pending := subscriptions
+	for _, rp := range cs.all(clientID) {
+		if rp.hasPlace.Load() {
+			pending--
 		}
 	}
-	session := p.engine.Sessions().Live(info.ClientID)
-	if session == nil {
-		return nil, engine.ErrSessionBusy
-	}
-	sender := session.NewSender(filter)
-	return &replay{
-		p: p, reader: r, offset: offset, isV5: info.Version == packets.V5,
-		isPersistent: sender.IsPersistent(),
-		cursor: &cursor{
-			cursorRecord: cursorRecord{
-				history: r.request.SessionID, clientID: strings.Clone(info.ClientID),
-			},
-			key: clientKey(info.ClientID, filter), session: session, sender: sender,
-		},
-	}, nil
-}
-
-// hasRoomFor reports whether a client with these replays may have one more.
-func (cs *clients) hasRoomFor(replays map[slot]*replay) bool {
-	readers := len(cs.p.slots)
-	for at := range replays {
-		if at.pending {
-			readers++
-		}
-	}
-	return readers < cap(cs.p.slots) && len(replays) < maxPerClient
+	return subscriptions < maxPerClient && cs.p.places.mayTake(h, max(pending, 0))
 }
 
 // Subscribed implements [shoal.SubscriptionObserver]. It begins the replay.
 //
 //go:noinline
 func (s *Streams) Subscribed(e shoal.SubscribedEvent) {
-	filter := e.Subscription.TopicFilter
-	if !readsStream(filter, "") {
-		return
-	}
-	cs := &partsOf(s).clients
-	if rp := cs.current(e.ClientID)[slot{filter, true}]; rp != nil {
-		cs.remove(e.ClientID, slot{filter, true}, rp)
-		cs.put(e.ClientID, slot{filter, false}, rp)
+	if filter := e.Subscription.TopicFilter; readsStream(filter, "") {
+		partsOf(s).clients.start(&e.Client, filter)
 	}
 }
 
@@ -233,29 +193,16 @@ func (s *Streams) Subscribed(e shoal.SubscribedEvent) {
 //
 //go:noinline
 func (s *Streams) Connected(e shoal.ConnectedEvent) {
-	if e.SessionPresent {
-		partsOf(s).clients.resume(&e.Client)
-	}
-}
-
-func (cs *clients) resume(info *shoal.ClientInfo) {
-	session := cs.p.engine.Sessions().Live(info.ClientID)
-	if session == nil {
+	p := partsOf(s)
+	session := p.engine.Sessions().Live(e.Client.ClientID)
+	if session == nil || !e.SessionPresent {
 		return
 	}
-	given := cs.current(info.ClientID) // by a ConnectInterceptor
+	given := p.clients.all(e.Client.ClientID) // by a ConnectInterceptor
 	for _, sub := range session.Subscriptions(readsStream) {
-		filter := sub.TopicFilter
-		if given[slot{filter, true}] != nil || given[slot{filter, false}] != nil {
-			continue
+		if rp := given[sub.TopicFilter]; rp == nil || !rp.sender.IsConnected() {
+			p.clients.start(&e.Client, sub.TopicFilter)
 		}
-		rp, err := cs.newReplay(info, filter, "")
-		if err != nil {
-			cs.p.engine.Logger().Warn("a session cannot go on reading a stream",
-				"client_id", info.ClientID, "topic", filter, "error", err)
-			continue
-		}
-		cs.put(info.ClientID, slot{filter, false}, rp)
 	}
 }
 
@@ -263,15 +210,9 @@ func (cs *clients) resume(info *shoal.ClientInfo) {
 //
 //go:noinline
 func (s *Streams) Unsubscribed(e shoal.UnsubscribedEvent) {
-	if !readsStream(e.TopicFilter, "") {
-		return
-	}
-	p := partsOf(s)
-	at := slot{e.TopicFilter, false}
-	rp := p.clients.all(e.ClientID)[at]
-	p.clients.remove(e.ClientID, at, rp)
-	if rp != nil && rp.isPersistent {
-		p.cursors.remove(rp.cursor)
+	if readsStream(e.TopicFilter, "") {
+		cs := &partsOf(s).clients
+		cs.stop(e.ClientID, cs.all(e.ClientID)[e.TopicFilter])
 	}
 }
 
@@ -279,10 +220,13 @@ func (s *Streams) Unsubscribed(e shoal.UnsubscribedEvent) {
 //
 //go:noinline
 func (s *Streams) Disconnected(e shoal.DisconnectedEvent) {
-	cs := &partsOf(s).clients
-	for at, rp := range cs.all(e.Client.ClientID) {
-		if !rp.isCurrent() {
-			cs.remove(e.Client.ClientID, at, rp)
+	p := partsOf(s)
+	var ended []*replay
+	for _, rp := range p.clients.all(e.Client.ClientID) {
+		if !rp.sender.IsConnected() {
+			p.clients.stop(e.Client.ClientID, rp)
+			ended = append(ended, rp)
 		}
 	}
+	p.level8.saveReplays(p.engine.Life(), ended)
 }

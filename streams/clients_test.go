@@ -51,11 +51,13 @@ func TestStartsOfClients(t *testing.T) {
 		middle := time.Now()
 		s.fill(2, 4, 1)
 		time.Sleep(time.Second)
+		second := s.read(0, streams.Query{})[1].Position
 		for i, tc := range []struct{ level, offset, want string }{
 			{"", "", "0 1 2 3"},
 			{"$from=earliest/", "", "0 1 2 3"},
 			{"$from=latest/", "", ""},
-			{"$from=2/", "", "1 2 3"},
+			{fmt.Sprintf("$from=%d/", second), "", "1 2 3"},
+			{"$from=1/", "", "0 1 2 3"},
 			{"$last=3/", "", "1 2 3"},
 			{"$last=0/", "", ""},
 			{"$since=1m/", "", "2 3"},
@@ -83,7 +85,9 @@ func TestStartsOfClients(t *testing.T) {
 			{"$stream/readings/$since=1d/$last=1/#", "", "follows the name"},
 			{"$stream/readings/$last=-1/#", "", "use $last=100"},
 			{"$stream/readings/$since=yesterday/#", "", "use $last=100"},
-			{"$stream/readings/$from=99/#", "", "has not reached the position 99"},
+			{fmt.Sprintf("$stream/readings/$from=%d/#", second+99), "", "has not reached the position"},
+			{"$stream/readings/$last=1/$topic=full/#", "", "follows the name"},
+			{"$stream/readings/$topic=own/#", "", "use $last=100"},
 			{"$stream/readings/#", "first", "use $last=100"},
 			{"$stream/readings/$last=1/#", "latest", "not in both"},
 			{"$share/g/$stream/readings/#", "", "shared subscription"},
@@ -124,6 +128,7 @@ func TestWhatMQTT5Gets(t *testing.T) {
 			{Key: "unit", Value: "C"},
 			{Key: "stream-position", Value: fmt.Sprint(stored.Position)},
 			{Key: "stream-time", Value: stored.Time().UTC().Format("2006-01-02T15:04:05.000Z")},
+			{Key: "ts", Value: fmt.Sprint(stored.Time().UnixMicro())},
 		}, got.Properties.UserProperties)
 		c.ExpectNoMessage(time.Second)
 	}, disks)
@@ -246,7 +251,7 @@ func TestTheReaderOfADeletedStreamBeginsAgain(t *testing.T) {
 		s.restart()
 		s.fill(100, 200, 1)
 		c = s.connect(1, packets.V5, persistent("reader"))
-		c.ExpectPublish("$stream/readings/$gap", `{"stream":"readings"}`)
+		require.Equal(t, gapTopic, c.NextPublish().TopicName)
 		require.Equal(t, numbers(100, 200, nil), receive(c, 100))
 	}, single, disks)
 }
@@ -290,8 +295,7 @@ func TestAClientSubscribesAgainAfterAnOperator(t *testing.T) {
 		}
 		require.False(t, c.MaySubscribe("$stream/readings/one/too/many"))
 		c.Unsubscribe(filter)
-		cursors, err := s.broker(0).Table("shoal.stream-cursors").Len(t.Context())
-		require.NoError(t, err)
-		require.Equal(t, 99, cursors)
+		require.True(t, c.MaySubscribe("$stream/readings/one/too/many"))
+		require.Zero(t, s.recordsOfLevel8())
 	}, single)
 }

@@ -1,12 +1,18 @@
 package streams
 
 import (
+	"cmp"
 	"context"
-	"time"
+	"slices"
+	"strconv"
 
 	"github.com/shoalmq/shoal"
 	"github.com/shoalmq/shoal/internal/base/errs"
+	"github.com/shoalmq/shoal/internal/broker/engine"
+	"github.com/shoalmq/shoal/internal/broker/inproc"
 	"github.com/shoalmq/shoal/internal/broker/stream"
+	"github.com/shoalmq/shoal/internal/operate/consumers"
+	"github.com/shoalmq/shoal/packets"
 )
 
 // Handler returns a service for [shoal.WithService] that gives handle the messages of a stream, one
@@ -14,131 +20,55 @@ import (
 // the broker remembers its position under the name, and it goes on there after a restart or a
 // failover. To begin again, give it another name.
 //
-// After an error or a panic, handle gets the same message again, and the status has a problem.
-// After a crash it also gets again what it has handled in the last second. If messages are gone
-// before it gets to them, that is logged and counted, and it goes on with the oldest one.
+// For the histories of all tenants, begin q.Filter with shoal.TenantPrefix("+"), and leave out
+// q.From. A tenant that comes later is read from its oldest message on.
+//
+// handle is called like the function of [shoal.WithSubscription]. After an error or a panic it gets
+// the same message again, and it may return [shoal.SetAside]. After a crash it also gets again what
+// it has handled in the last second or two. If messages are gone before it gets to them, it goes on
+// with the oldest one that is left. The status shows that, and a handler that hangs or is behind.
 //
 //go:noinline
 func (s *Streams) Handler(name, stream string, q Query,
 	handle func(ctx context.Context, m Message) error,
 ) shoal.Service {
-	h := handler{p: partsOf(s), name: name, stream: stream, query: q, handle: handle}
-	return shoal.Service{Name: name, Once: true, Run: h.run}
-}
-
-type handler struct {
-	p            *parts
-	name, stream string
-	query        Query
-	handle       func(context.Context, Message) error
-}
-
-// lastSaveTimeout limits the saving of a position after the context of its reader has ended.
-const lastSaveTimeout = 2 * time.Second
-
-func (h handler) run(ctx context.Context, _ *shoal.Broker, report func(error)) error {
-	r, err := h.p.newReader(h.stream, &h.query)
-	if err != nil {
-		return err
-	}
-	r.follows = true
-	c, err := h.begin(ctx, r)
-	if err != nil {
-		return errs.Public(err)
-	}
-	defer func() {
-		saving, cancel := context.WithTimeout(context.WithoutCancel(ctx), lastSaveTimeout)
-		defer cancel()
-		_ = c.save(saving) // otherwise the next run handles some messages again
-	}()
-	report(nil)
-	for err == nil {
-		err = h.handlePage(ctx, r, c)
-	}
-	return errs.Public(err)
-}
-
-// begin sets the reader to the stored position, or stores the one for the query.
-func (h handler) begin(ctx context.Context, r *reader) (*handlerCursor, error) {
-	c := &handlerCursor{table: h.p.cursors.table, key: handlerPrefix + h.name}
-	stored, err := c.table.Get(ctx, c.key)
-	if err != nil {
-		return nil, err
-	}
-	c.version = stored.Version
-	c.savedAt = time.Now()
-	if old, ok := decodeCursor(stored.Value); ok && old.history == r.request.SessionID {
-		c.cursorRecord = old
-		c.saved = old.position
-		r.request.Start = stream.Start{Number: old.position}
-		return c, nil
-	}
-	if err := r.locate(ctx); err != nil {
-		return nil, err
-	}
-	c.cursorRecord = cursorRecord{history: r.request.SessionID, position: r.position()}
-	return c, c.write(ctx)
-}
-
-func (h handler) handlePage(ctx context.Context, r *reader, c *handlerCursor) error {
-	page, err := r.resume(ctx)
-	if err != nil {
-		return err
-	}
-	if page.Missed {
-		h.p.engine.Logger().Warn("the handler of a stream has missed messages, which are gone",
-			"handler", h.name, "stream", h.stream, "position", r.missedAt)
-	}
-	for _, m := range page.Messages {
-		if ctx.Err() != nil {
-			return ctx.Err()
-		}
-		if public, ok := h.p.messageOf(m); ok {
-			if err := h.handle(ctx, public); err != nil {
-				return err
-			}
-		}
-		if err := c.advance(ctx, m.Position+1); err != nil {
+	p := partsOf(s)
+	run := func(ctx context.Context, _ *shoal.Broker, report func(error)) error {
+		f, err := p.newFeed(name, stream, q)
+		if err != nil {
 			return err
 		}
+		if handle == nil {
+			return invalid("the handler %s has no function", name)
+		}
+		c := p.consumers.Add(consumers.Config{
+			Name: name, Filters: []string{cmp.Or(q.Filter, "#")}, Feed: f,
+			Handle: func(ctx context.Context, m engine.Message, d *inproc.Delivery) error {
+				position := takePosition(&m)
+				return handle(ctx, Message{p.delivered(&m, d), position})
+			},
+		})
+		return errs.Public(c.Run(ctx, report))
 	}
-	return c.advance(ctx, r.position())
+	return shoal.Service{Name: name, Run: run}
 }
 
-// handlerCursor is the position of a handler. Its version keeps a node that has lost its turn from
-// replacing the position of the next one.
-type handlerCursor struct {
-	cursorRecord
-	table   *shoal.Table
-	key     string
-	version uint64
-	saved   uint64 // the position that the table has
-	savedAt time.Time
+// withPosition returns a message for a handler. Its position is its last User Property, and so
+// reaches the workers of other nodes, and stays with a dead letter.
+func withPosition(m stream.Message, now int64) engine.Message {
+	plain := engine.MessageOf(m.Message, now)
+	plain.Retain = false
+	plain.Properties.UserProperties = append(slices.Clip(plain.Properties.UserProperties),
+		packets.UserProperty{Key: positionProperty, Value: strconv.FormatUint(m.Position, 10)})
+	return plain
 }
 
-// advance sets the position, and saves it if that is due.
-func (c *handlerCursor) advance(ctx context.Context, position uint64) error {
-	c.position = position
-	if time.Since(c.savedAt) < saveInterval {
-		return nil
+// takePosition undoes withPosition.
+func takePosition(m *engine.Message) (position uint64) {
+	user := m.Properties.UserProperties
+	if n := len(user); n > 0 && user[n-1].Key == positionProperty {
+		position, _ = strconv.ParseUint(user[n-1].Value, 10, 64)
+		m.Properties.UserProperties = append([]packets.UserProperty(nil), user[:n-1]...)
 	}
-	return c.save(ctx)
-}
-
-func (c *handlerCursor) save(ctx context.Context) error {
-	if c.position == c.saved {
-		return nil
-	}
-	return c.write(ctx)
-}
-
-func (c *handlerCursor) write(ctx context.Context) error {
-	record := shoal.Record{Key: c.key, Value: c.encode(), Version: c.version}
-	version, err := c.table.Put(ctx, record)
-	if err == nil {
-		c.version = version
-		c.saved = c.position
-		c.savedAt = time.Now()
-	}
-	return err
+	return position
 }

@@ -169,3 +169,20 @@ func TestOldMessagesLeaveAFullStore(t *testing.T) {
 		require.Less(t, s.describe("").Bytes, int64(500))
 	}, shared)
 }
+
+func TestAStreamIsNoClient(t *testing.T) {
+	on(t, func(t *testing.T, s *system) {
+		s.config = configOf(streams.Stream{Name: "readings", Filters: []string{"devices/#", "a/+", "b"}})
+		s.with(shoal.WithAnonymous(), shoal.WithLimits(shoal.Limits{Subscriptions: 1}),
+			shoal.WithCapabilities(shoal.Capabilities{NoWildcardSubscriptions: true}))
+		s.start()
+		s.fill(0, 5, 1)
+		s.restart()
+		s.fill(5, 10, 1)
+		require.Equal(t, numbers(0, 10, nil), payloads(s.read(0, streams.Query{})))
+		for node := range s.nodes() {
+			require.Zero(t, s.broker(node).Metrics().QueuedMessages)
+			require.Zero(t, s.broker(node).Metrics().QueuedBytes)
+		}
+	}, single, disks)
+}

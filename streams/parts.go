@@ -13,9 +13,11 @@ import (
 
 	"github.com/shoalmq/shoal"
 	"github.com/shoalmq/shoal/internal/base/metrics"
+	"github.com/shoalmq/shoal/internal/base/syncx"
 	"github.com/shoalmq/shoal/internal/broker/engine"
 	"github.com/shoalmq/shoal/internal/broker/inproc"
 	"github.com/shoalmq/shoal/internal/broker/stream"
+	"github.com/shoalmq/shoal/internal/operate/consumers"
 	"github.com/shoalmq/shoal/internal/operate/inventory"
 )
 
@@ -23,18 +25,19 @@ import (
 type parts struct {
 	declared map[string]Stream
 	counters map[string]*counters // by the names of declared
-	slots    chan struct{}        // has an element for each reader that follows
+	places   places
 	clients  clients
 	// waiting has the tenants that have needed their histories before the cluster had its level.
 	waiting sync.Map
 
 	// Bind sets these.
-	b       *shoal.Broker
-	engine  *engine.Broker
-	store   *stream.Store
-	cursors *cursors
-	hold    *inproc.Hold
-	stamped func(*engine.Message, inproc.Stamp) shoal.Message
+	b         *shoal.Broker
+	engine    *engine.Broker
+	store     *stream.Store
+	level8    level8
+	consumers *consumers.Set
+	hold      *inproc.Hold
+	delivered func(*engine.Message, *inproc.Delivery) shoal.Message
 }
 
 // counters count the readers of one stream on this node.
@@ -46,18 +49,18 @@ type counters struct {
 func newParts(declared map[string]Stream, maxReaders int) *parts {
 	p := &parts{
 		declared: declared, counters: make(map[string]*counters),
-		slots: make(chan struct{}, maxReaders),
+		places: places{most: maxReaders, byTenant: make(map[string]map[string][]*place)},
 	}
 	for name := range declared {
 		p.counters[name] = new(counters)
 	}
-	p.clients.init(p)
+	p.clients = clients{p: p, byClient: make(map[string]map[string]*replay)}
 	return p
 }
 
 // Bind is called by shoal.New.
-func (p *parts) Bind(b *shoal.Broker, e *engine.Broker, hold func(string) *inproc.Hold,
-	stamped func(*engine.Message, inproc.Stamp) shoal.Message,
+func (p *parts) Bind(b *shoal.Broker, e *engine.Broker, set *consumers.Set,
+	hold func(string) *inproc.Hold, delivered func(*engine.Message, *inproc.Delivery) shoal.Message,
 ) error {
 	if p.b != nil {
 		return errors.New("streams: another broker has these Streams; call streams.New for each")
@@ -71,9 +74,10 @@ func (p *parts) Bind(b *shoal.Broker, e *engine.Broker, hold func(string) *inpro
 	p.b = b
 	p.engine = e
 	p.store = stream.NewStore(e, cfg)
-	p.cursors = newCursors(b.Table(cursorTable), e)
+	p.level8 = level8{b.Table(cursorTable), e}
+	p.consumers = set
 	p.hold = hold("a stream")
-	p.stamped = stamped
+	p.delivered = delivered
 	return nil
 }
 
@@ -91,10 +95,7 @@ func (p *parts) hasLevel() bool {
 // AwaitSubscribed returns when the streams get the messages of a topic's tenant.
 func (p *parts) AwaitSubscribed(ctx context.Context, topic string) error {
 	tenant, _ := shoal.SplitTenant(topic)
-	switch {
-	case tenant == "":
-		return nil
-	case !p.hasLevel():
+	if !p.hasLevel() {
 		p.waiting.Store(strings.Clone(tenant), true)
 		return nil
 	}
@@ -104,10 +105,11 @@ func (p *parts) AwaitSubscribed(ctx context.Context, topic string) error {
 // Wiring describes the streams for the status.
 func (p *parts) Wiring(memoryOnly string) (settings map[string]string, warnings []string) {
 	settings = make(map[string]string)
-	var sum int64
+	var sum, largest int64
 	for name, s := range p.declared {
 		settings["the stream "+name] = fmt.Sprint(s.Filters, s.MaxAge, s.MaxBytes)
 		sum += s.MaxBytes
+		largest = max(largest, s.MaxBytes)
 	}
 	if memoryOnly != "" {
 		warnings = append(warnings, "the streams have their messages only in memory: "+memoryOnly)
@@ -117,9 +119,14 @@ func (p *parts) Wiring(memoryOnly string) (settings map[string]string, warnings 
 			"are refused when the backlog has %d: lower their maximum sizes, or make more room", sum,
 			limit))
 	}
-	if len(p.slots) == cap(p.slots) {
+	if most := p.store.MemoryCap(); most > 0 && most < largest {
+		warnings = append(warnings, fmt.Sprintf("the memory limit holds each history of a stream to %d "+
+			"bytes, because it cannot go to a store: lower the maximum sizes of the streams, or give the "+
+			"broker a store", most))
+	}
+	if p.places.isFull() {
 		warnings = append(warnings, fmt.Sprintf("the streams have their %d readers on a node, and "+
-			"refuse more: raise streams.Config.MaxReaders (limits.stream-readers)", cap(p.slots)))
+			"refuse more: raise streams.Config.MaxReaders (limits.stream-readers)", p.places.most))
 	}
 	return settings, warnings
 }
@@ -156,7 +163,7 @@ func (p *parts) run(ctx context.Context, _ *shoal.Broker, report func(error)) er
 	var wg sync.WaitGroup
 	defer wg.Wait()
 	wg.Go(func() { p.store.Keep(ctx) })
-	wg.Go(func() { p.cursors.run(ctx) })
+	wg.Go(func() { p.keepCursors(ctx) })
 	tick := time.NewTicker(checkInterval)
 	defer tick.Stop()
 	for {
@@ -173,6 +180,19 @@ func (p *parts) run(ctx context.Context, _ *shoal.Broker, report func(error)) er
 	}
 }
 
+// saveInterval is how often a cursor that moves is stored.
+const saveInterval = time.Second
+
+// keepCursors stores the cursors of the clients, and empties the table of level 8, until ctx ends.
+func (p *parts) keepCursors(ctx context.Context) {
+	for syncx.Sleep(ctx, saveInterval) {
+		p.clients.storeCursors(ctx)
+		if p.engine.Serving() && p.engine.StoresCursors() && !p.isRestoring(ctx) {
+			p.level8.migrate(ctx)
+		}
+	}
+}
+
 // check creates the sessions of the streams, and then lets the clients in. It also lets them in
 // while the cluster is below its level, since a rolling upgrade would otherwise never end.
 func (p *parts) check(ctx context.Context) error {
@@ -185,6 +205,7 @@ func (p *parts) check(ctx context.Context) error {
 			return err
 		}
 	}
+	disagreement := p.store.Agree(ctx)
 	if err := p.store.Create(ctx, ""); err != nil {
 		p.hold.Fail(err)
 		return fmt.Errorf("a stream cannot be created: %w", err)
@@ -197,5 +218,5 @@ func (p *parts) check(ctx context.Context) error {
 		}
 		p.waiting.Delete(key)
 	}
-	return errors.Join(p.store.Fetch(ctx), p.store.Failure())
+	return errors.Join(disagreement, p.store.Fetch(ctx), p.store.Failure())
 }

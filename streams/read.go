@@ -9,12 +9,15 @@ import (
 	"strings"
 	"time"
 
+	core "github.com/shoalmq/shoal/internal/state/session"
+
 	"github.com/shoalmq/shoal"
 	"github.com/shoalmq/shoal/internal/base/errs"
 	"github.com/shoalmq/shoal/internal/broker/engine"
 	"github.com/shoalmq/shoal/internal/broker/inproc"
 	"github.com/shoalmq/shoal/internal/broker/stream"
 	"github.com/shoalmq/shoal/internal/broker/streamname"
+	"github.com/shoalmq/shoal/internal/state/cursor"
 	"github.com/shoalmq/shoal/packets"
 	"github.com/shoalmq/shoal/topics"
 )
@@ -27,7 +30,8 @@ type Query struct {
 	Filter string
 	// From is the first position. To go on after a message, add 1 to its Position.
 	From uint64
-	// Since is the time from which on messages are read; see [shoal.Message.Time].
+	// Since is the time from which on messages are read; see [shoal.Message.Time]. It may lie in
+	// the future.
 	Since time.Time
 	// Last is the number of messages before the end. Those that have expired count, but are not
 	// read.
@@ -46,8 +50,8 @@ type Message struct {
 var (
 	// ErrUnknown means that there is no stream with a name. It is wrapped.
 	ErrUnknown = errors.New("streams: no such stream")
-	// ErrGone means that messages were removed at a limit before the reader got to them. It is
-	// wrapped.
+	// ErrGone means that messages were removed at a limit, or lost by the store, before the reader
+	// got to them. It is wrapped.
 	ErrGone = errors.New("streams: messages are gone")
 )
 
@@ -81,12 +85,11 @@ func (p *parts) read(ctx context.Context, name string, q *Query, yield func(Mess
 		return err
 	}
 	if q.Follow {
-		select {
-		case p.slots <- struct{}{}:
-			defer r.follow()()
-		default:
+		end := r.follow(program, nil)
+		if end == nil {
 			return errTooManyReaders
 		}
+		defer end()
 	}
 	for {
 		page, err := r.next(ctx)
@@ -96,10 +99,8 @@ func (p *parts) read(ctx context.Context, name string, q *Query, yield func(Mess
 		if page.Missed && !yield(Message{}, r.gone()) {
 			return nil
 		}
-		for _, m := range page.Messages {
-			if public, ok := p.messageOf(m); ok && !yield(public, nil) {
-				return nil
-			}
+		if !r.yieldAll(page.Messages, yield) {
+			return nil
 		}
 		if !q.Follow && page.Next > page.Last {
 			return nil
@@ -107,13 +108,32 @@ func (p *parts) read(ctx context.Context, name string, q *Query, yield func(Mess
 	}
 }
 
-// messageOf returns false for a message that has expired while its page was waiting.
-func (p *parts) messageOf(m stream.Message) (_ Message, ok bool) {
-	now := p.engine.Nano()
-	plain := engine.MessageOf(m.Message, now)
-	plain.Retain = false
-	stamp := inproc.Stamp{ID: m.ID, Arrived: m.ArrivedAt()}
-	return Message{p.stamped(&plain, stamp), m.Position}, !m.Expired(now)
+// yieldAll gives a loop the messages of a page, and reports whether it goes on. Some may have
+// expired or become too old while the page has waited.
+func (r *reader) yieldAll(list []stream.Message, yield func(Message, error) bool) bool {
+	e := r.p.engine
+	isTold := false
+	for _, m := range list {
+		goesOn := true
+		switch until := r.until(m); {
+		case m.Expired(e.Nano()):
+		case until == 0 || e.Clock().Wall() < until:
+			plain := engine.MessageOf(m.Message, e.Nano())
+			plain.Retain = false
+			finished := inproc.Finished(inproc.Stamp{ID: m.ID, Arrived: m.ArrivedAt()})
+			goesOn = yield(Message{r.p.delivered(&plain, finished), m.Position}, nil)
+			isTold = false
+		case !isTold:
+			r.missedAt = m.Position
+			r.counters.gaps.Add(1)
+			goesOn = yield(Message{}, r.gone())
+			isTold = true
+		}
+		if !goesOn {
+			return false
+		}
+	}
+	return true
 }
 
 // reader reads one page after another. One goroutine uses it.
@@ -124,6 +144,10 @@ type reader struct {
 	request  stream.Request
 	follows  bool
 	missedAt uint64 // the position from which the last page was to begin
+	began    beginning
+	maxAge   time.Duration // as of the last page
+	// wasUnused is set if the history had never had a message when newCursor was called.
+	wasUnused bool
 }
 
 func invalid(format string, args ...any) error {
@@ -146,6 +170,7 @@ func (p *parts) newReader(name string, q *Query) (*reader, error) {
 	r, err := p.readerFor(name, tenant, q.Filter, start)
 	if err == nil {
 		r.follows = q.Follow
+		r.began.since = r.futureOf(start)
 	}
 	return r, err
 }
@@ -190,28 +215,51 @@ func (p *parts) readerFor(name, tenant, filter string, start stream.Start) (*rea
 	}}, nil
 }
 
-// follow counts a reader that has taken a slot, until end is called.
-func (r *reader) follow() (end func()) {
+// follow takes a place for a reader, until end is called. It returns nil if there is none.
+func (r *reader) follow(h holder, giveUp func()) (end func()) {
+	taken := r.p.places.take(h, giveUp)
+	if taken == nil {
+		return nil
+	}
 	r.counters.readers.Add(1)
 	return func() {
 		r.counters.readers.Add(-1)
-		<-r.p.slots
+		r.p.places.release(taken)
 	}
 }
 
-// locate replaces the start by its position, and reads nothing.
-func (r *reader) locate(ctx context.Context) error {
+// futureOf returns beginning.since for a start.
+func (r *reader) futureOf(start stream.Start) int64 {
+	at := int64(start.Number) //nolint:gosec // it was an int64
+	if start.Kind != stream.FromTime || at <= r.p.engine.Clock().Wall() {
+		return 0
+	}
+	return at >> core.ArrivalShift << core.ArrivalShift // as a message has it
+}
+
+// newCursor returns a cursor with the position of a start. It reads no message.
+func (r *reader) newCursor(ctx context.Context, start stream.Start, offset string,
+) (*cursor.Cursor, error) {
 	request := r.request
+	request.Start = start
 	request.Limit = 0
+	b := beginning{offset: offset, since: r.futureOf(start)}
 	page, err := r.p.store.Read(ctx, &request)
-	if err == nil {
-		r.request.Start = stream.Start{Number: page.Next}
+	if err != nil {
+		return nil, err
 	}
-	return err
+	r.wasUnused = page.Bytes == 0
+	if start == (stream.Start{}) && page.Next <= page.Last {
+		b.oldestAt = r.p.engine.Clock().Wall()
+	}
+	return &cursor.Cursor{Position: page.Next, Data: b.encode()}, nil
 }
 
-// position returns the position of the next page, after locate or next.
-func (r *reader) position() uint64 { return r.request.Start.Number }
+// resumeWith makes the reader follow the stream for a cursor.
+func (r *reader) resumeWith(c *cursor.Cursor) {
+	r.follows = true
+	r.began = beginningOf(c)
+}
 
 // next returns the next page, which may have no messages.
 func (r *reader) next(ctx context.Context) (*stream.Page, error) {
@@ -220,11 +268,22 @@ func (r *reader) next(ctx context.Context) (*stream.Page, error) {
 	if err != nil {
 		return nil, err
 	}
-	r.missedAt = r.position()
+	r.missedAt = r.request.Start.Number
 	r.request.Start = stream.Start{Number: page.Next}
 	if !r.follows && r.request.Through == 0 {
 		r.request.Through = page.Last
 	}
+	wanted, _ := r.p.store.Wanted(r.name)
+	r.maxAge = wanted.Age
+	now := r.p.engine.Clock().Wall()
+	if since := r.began.since; since != 0 {
+		isEarlier := func(m stream.Message) bool { return m.ArrivedAt() < since }
+		page.Messages = slices.DeleteFunc(page.Messages, isEarlier)
+	}
+	if now < r.began.since || time.Duration(now-r.began.oldestAt) < time.Second {
+		page.Missed = false
+	}
+	r.began.oldestAt = 0
 	r.counters.read.Add(uint64(len(page.Messages)))
 	if page.Missed {
 		r.counters.gaps.Add(1)
@@ -232,17 +291,24 @@ func (r *reader) next(ctx context.Context) (*stream.Page, error) {
 	return page, nil
 }
 
-// resume is next for a position that was stored. If the stream has not reached that, it was deleted
-// or restored since, and the reader begins again with the oldest message.
-func (r *reader) resume(ctx context.Context) (*stream.Page, error) {
+// resume is next for the position of a cursor. If the stream has not reached that, it is one of
+// another history, and the reader begins again with the oldest message.
+func (r *reader) resume(ctx context.Context, position uint64) (*stream.Page, error) {
+	r.request.Start = stream.Start{Number: position}
 	page, err := r.next(ctx)
 	if errors.Is(err, stream.ErrBeyondEnd) {
-		r.missedAt = 0 // the position says nothing about this history
-		r.request.Start = stream.Start{}
 		r.counters.gaps.Add(1)
 		return &stream.Page{Missed: true}, nil
 	}
 	return page, err
+}
+
+// until returns the wall time from which a message is too old, or 0.
+func (r *reader) until(m stream.Message) int64 {
+	if r.maxAge == 0 {
+		return 0
+	}
+	return m.ArrivedAt() + int64(r.maxAge)
 }
 
 // gone returns the error for the last page, which has missed messages.
@@ -252,7 +318,7 @@ func (r *reader) gone() error {
 
 // Info describes the history of a stream at one moment.
 type Info struct {
-	Stream // with its default size, if it has been given none
+	Stream // what the nodes together ask for, with the default size if they give none
 	Bytes  int64
 	// First is the position of the oldest message, and Oldest its time. Both are zero if there is
 	// no message.
@@ -276,8 +342,11 @@ func (p *parts) describe(ctx context.Context, name, tenant string) (Info, error)
 	if err != nil {
 		return Info{}, err
 	}
-	info := Info{Stream: p.declared[name]}
-	info.Filters = slices.Clone(info.Filters)
+	wanted, _ := p.store.Wanted(name)
+	info := Info{Stream: Stream{
+		Name: name, Filters: slices.Clone(wanted.Filters), MaxAge: wanted.Age,
+		MaxBytes: wanted.Bytes,
+	}}
 	for r.request.Limit = 1; ; {
 		page, err := p.store.Read(ctx, &r.request)
 		if err != nil {

@@ -26,7 +26,7 @@ func TestReadOnEachNode(t *testing.T) {
 		s.start()
 		require.Empty(t, s.read(1, streams.Query{}))
 		require.Empty(t, s.read(1, streams.Query{Last: 5}))
-		require.Equal(t, uint64(1), s.describe("").Next)
+		require.Empty(t, s.read(1, streams.Query{From: s.describe("").Next}))
 		s.publish(0, "devices/a", "1")
 		s.publish(1, "other", "no")
 		s.publish(2, "devices/b", "2")
@@ -68,11 +68,12 @@ func TestWrongQueries(t *testing.T) {
 	on(t, func(t *testing.T, s *system) {
 		s.start()
 		s.publish(0, "devices/a", "1")
+		next := s.describe("").Next
 		for node := range s.nodes() {
 			require.ErrorIs(t, s.firstError(node, "reading", streams.Query{}), streams.ErrUnknown)
 			for _, q := range []streams.Query{
-				{From: 3},
-				{From: 3, Follow: true},
+				{From: next + 1},
+				{From: next + 1, Follow: true},
 				{Last: -1},
 				{Last: 1, From: 1},
 				{Filter: "a/#/b"},
@@ -82,7 +83,7 @@ func TestWrongQueries(t *testing.T) {
 			} {
 				require.ErrorIs(t, s.firstError(node, "readings", q), shoal.ErrInvalidArgument, "%+v", q)
 			}
-			require.Empty(t, s.read(node, streams.Query{From: 2}))
+			require.Empty(t, s.read(node, streams.Query{From: next}))
 		}
 	}, single, disks)
 }

@@ -4,17 +4,22 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
-	"slices"
 	"strconv"
+	"strings"
 	"sync/atomic"
 	"time"
 
+	core "github.com/shoalmq/shoal/internal/state/session"
+
+	"github.com/shoalmq/shoal"
+	"github.com/shoalmq/shoal/internal/base/errs"
 	"github.com/shoalmq/shoal/internal/base/syncx"
 	"github.com/shoalmq/shoal/internal/broker/engine"
 	"github.com/shoalmq/shoal/internal/broker/stream"
 	"github.com/shoalmq/shoal/internal/broker/streamname"
-	core "github.com/shoalmq/shoal/internal/state/session"
+	"github.com/shoalmq/shoal/internal/state/cursor"
 	"github.com/shoalmq/shoal/packets"
+	"github.com/shoalmq/shoal/topics"
 )
 
 // The User Properties that a client of MQTT 5 gets with each message.
@@ -22,63 +27,79 @@ const (
 	positionProperty = "stream-position"
 	timeProperty     = "stream-time"
 	timeLayout       = "2006-01-02T15:04:05.000Z"
+	// microsProperty is the time as stream-offset takes it. The clients of EMQX resume by it.
+	microsProperty = "ts"
 )
 
 // replay reads a stream for one subscription of a connected client, on a goroutine of its own.
 type replay struct {
-	p            *parts
-	reader       *reader
-	cursor       *cursor
-	offset       string // of the SUBSCRIBE; "" if the session was resumed
-	isV5         bool
-	isPersistent bool
-	hasBegun     bool
+	p       *parts
+	session *engine.Session
+	sender  *engine.StreamReader
+	reader  *reader
+	holder  holder
+	filter  string
+	parsed  streamname.Filter
+	isV5    bool
 
 	cancel   context.CancelFunc
 	done     chan struct{}
-	hasEnded atomic.Bool
+	hasPlace atomic.Bool
+	saved    atomic.Uint64 // see level8.saveReplays
 }
 
-// begin sets the reader to its first position. With mayResume, that is the one at which the
-// subscription was left, unless the client gives another offset than it has begun with.
-func (rp *replay) begin(ctx context.Context, mayResume bool) error {
-	c := rp.cursor
-	found := false
-	if mayResume {
-		var err error
-		found, err = rp.p.cursors.load(ctx, c)
-		if err != nil {
-			return err
+// newReplay checks the filter of a connected client.
+func (p *parts) newReplay(info *shoal.ClientInfo, filter string) (*replay, error) {
+	f, _ := streamname.Parse(filter)
+	if misplacedStart.MatchString(f.Topics) || f.Start == streamname.FullLevel {
+		return nil, badFilter("one start, with its $, follows the name of the stream and any %s, as "+
+			"in $stream/NAME/$last=100/FILTER", streamname.FullLevel)
+	}
+	r, err := p.readerFor(f.Stream, f.Tenant, f.FullTopics(), stream.Start{})
+	if err != nil {
+		return nil, badFilter("there is no stream %.80q", f.Stream)
+	}
+	if !p.hasLevel() {
+		return nil, &errs.Error{
+			ReasonCode: packets.ImplementationSpecificError,
+			Reason:     "streams begin to work when all nodes of the server are upgraded",
 		}
 	}
-	if found && (rp.offset == "" || rp.offset == c.offset) {
-		rp.reader.request.Start = stream.Start{Number: c.position}
-		rp.hasBegun = true
-		return nil
+	session := p.engine.Sessions().Live(info.ClientID)
+	if session == nil {
+		return nil, engine.ErrSessionBusy
 	}
-	if err := rp.reader.locate(ctx); err != nil {
-		return err
+	rp := &replay{
+		p: p, session: session, sender: session.NewStreamReader(filter), reader: r, filter: filter,
+		parsed: f, isV5: info.Version == packets.V5, holder: holder{tenant: info.Tenant},
 	}
-	c.offset = rp.offset
-	c.position = rp.reader.position()
-	if rp.isPersistent {
-		if err := rp.p.cursors.create(ctx, c); err != nil {
-			return err
-		}
+	if info.Principal != nil {
+		rp.holder.user = info.Principal.Name
 	}
-	rp.hasBegun = true
-	return nil
+	return rp, nil
 }
 
-// offsetInUse returns the offset with which the subscription has begun. A replay that resumes knows
-// that only when it has run for a moment, so the table is asked.
-func (rp *replay) offsetInUse(ctx context.Context) string {
-	if rp.offset != "" {
-		return rp.offset
+func (rp *replay) startWith(offset string) (stream.Start, error) {
+	return parseStart(rp.parsed.Start, offset, time.Unix(0, rp.p.engine.Clock().Wall()))
+}
+
+// storedCursor returns the cursor of the subscription, or nil if it has none yet.
+func (rp *replay) storedCursor(ctx context.Context) (*cursor.Cursor, error) {
+	if c := rp.session.Cursor(rp.filter); c != nil {
+		return c, nil
 	}
-	stored, _ := rp.p.cursors.table.Get(ctx, rp.cursor.key) // after an error it begins again
-	c, _ := decodeCursor(stored.Value)
-	return c.offset
+	err := rp.p.level8.giveTo(ctx, rp.session, rp.filter)
+	return rp.session.Cursor(rp.filter), err
+}
+
+// newCursor returns the cursor for a start.
+func (rp *replay) newCursor(ctx context.Context, start stream.Start, offset string,
+) (*cursor.Cursor, error) {
+	c, err := rp.reader.newCursor(ctx, start, offset)
+	if err == nil && rp.sender.IsPersistent() {
+		err = rp.p.level8.save(ctx, rp.recordOf(c))
+	}
+	return c, err
 }
 
 func (rp *replay) start() {
@@ -87,95 +108,106 @@ func (rp *replay) start() {
 	rp.done = make(chan struct{})
 	go func() {
 		defer close(rp.done)
-		defer rp.hasEnded.Store(true)
-		defer rp.p.cursors.end(rp.cursor)
 		rp.run(ctx)
 	}()
 }
 
-// stop is called when the subscription or the connection ends.
-func (rp *replay) stop() {
-	rp.cancel()
-	<-rp.done
-}
-
-// isCurrent reports whether the replay belongs to the client's present connection, and has not
-// ended. rp may be nil. The caller holds no lock.
-func (rp *replay) isCurrent() bool {
-	if rp == nil || rp.hasEnded.Load() {
-		return false
-	}
-	err := rp.cursor.sender.Err()
-	return err == nil || errors.Is(err, engine.ErrNoSubscription)
-}
+// retryPause is the time after which a replay asks again for a place, or for its first position.
+const retryPause = time.Second
 
 // run returns when ctx, the subscription or the connection has ended.
 func (rp *replay) run(ctx context.Context) {
-	select {
-	case rp.p.slots <- struct{}{}: // a session that resumes cannot be refused, so it waits
-		defer rp.reader.follow()()
-	case <-ctx.Done():
-		return
+	giveUp := func() {
+		rp.sender.Disconnect("other readers need a place of the streams, and your user has the most")
 	}
-	for !rp.hasBegun {
-		err := rp.begin(ctx, true)
-		if errors.Is(err, stream.ErrBeyondEnd) {
-			break // resume tells the client
-		}
-		if err != nil && !syncx.Sleep(ctx, time.Second) {
+	// A session that resumes cannot be refused, so it waits.
+	end := rp.reader.follow(rp.holder, giveUp)
+	for ; end == nil; end = rp.reader.follow(rp.holder, giveUp) {
+		if !syncx.Sleep(ctx, retryPause) {
 			return
 		}
 	}
-	rp.reader.follows = true
+	defer end()
+	rp.hasPlace.Store(true)
+	defer rp.hasPlace.Store(false)
+	for err := rp.begin(ctx); err != nil; err = rp.begin(ctx) {
+		if errors.Is(err, engine.ErrNoSubscription) || !syncx.Sleep(ctx, retryPause) {
+			return
+		}
+	}
 	for {
-		page, err := rp.reader.resume(ctx)
-		if err != nil || rp.cursor.sender.Err() != nil || rp.send(ctx, page) != nil {
+		if err := rp.sendPage(ctx); err != nil && !errors.Is(err, engine.ErrRewound) {
 			return
 		}
 	}
 }
 
-// sentAtOnce is how many messages are given to the session before the cursor moves.
-const sentAtOnce = 256
+// begin makes sure that the subscription has a cursor. It has none if an operator has made it.
+func (rp *replay) begin(ctx context.Context) error {
+	c, err := rp.storedCursor(ctx)
+	if c == nil && err == nil {
+		start, _ := rp.startWith("") // the oldest message is the start for one that is wrong
+		c, err = rp.newCursor(ctx, start, "")
+		if errors.Is(err, stream.ErrBeyondEnd) {
+			c, err = &cursor.Cursor{Position: start.Number}, nil // the client is told
+		}
+		if err == nil {
+			err = rp.session.PutCursor(rp.filter, c.Clone(), isMissing)
+		}
+	}
+	if err == nil {
+		rp.reader.resumeWith(c)
+	}
+	return err
+}
 
-// send gives a page to the session, at the pace of the client.
-func (rp *replay) send(ctx context.Context, page *stream.Page) error {
-	sender := rp.cursor.sender
+func isMissing(c *cursor.Cursor) bool { return c == nil }
+
+// sendPage reads the next page when the client can take a message, and sends it at the client's
+// pace.
+func (rp *replay) sendPage(ctx context.Context) error {
+	from, err := rp.sender.Next(ctx)
+	if err != nil {
+		return err
+	}
+	page, err := rp.reader.resume(ctx, from)
+	if err != nil {
+		return err
+	}
+	list := make([]engine.StreamMessage, 0, len(page.Messages)+2)
 	if page.Missed {
-		if err := sender.Notify(ctx, rp.gapNotice()); err != nil {
-			return err
-		}
+		list = append(list, rp.gapNotice(from, page.From()))
 	}
-	for some := range slices.Chunk(page.Messages, sentAtOnce) {
-		copies := make([]*core.Message, len(some))
-		for i, m := range some {
-			copies[i] = rp.copyOf(m)
-		}
-		done, err := sender.Send(ctx, copies)
-		if done > 0 {
-			rp.advance(some[done-1].Position + 1)
-		}
-		if err != nil {
-			return err
-		}
+	for _, m := range page.Messages {
+		sent := cursor.Sent{Next: m.Position + 1, Until: rp.reader.until(m)}
+		list = append(list, engine.StreamMessage{Msg: rp.copyOf(m), Sent: sent})
 	}
-	rp.advance(rp.reader.position())
-	return nil
+	list = append(list, engine.StreamMessage{Sent: cursor.Sent{Next: page.Next}})
+	done, err := rp.sender.Send(ctx, from, list)
+	if err != nil || done == len(list) {
+		return err
+	}
+	// The next messages have become too old while they waited for the client.
+	if done > 0 {
+		from = list[done-1].Next
+	}
+	now := rp.p.engine.Clock().Wall()
+	for list[done+1].Until != 0 && list[done+1].Until <= now {
+		done++
+	}
+	rp.reader.counters.gaps.Add(1)
+	_, err = rp.sender.Send(ctx, from, []engine.StreamMessage{rp.gapNotice(from, list[done].Next)})
+	return err
 }
 
-func (rp *replay) advance(position uint64) {
-	if rp.isPersistent {
-		rp.p.cursors.advance(rp.cursor, position)
-	}
-}
-
-// copyOf returns a message as the client gets it. It has QoS 1 whatever its publisher has used, so
-// that the subscription alone decides.
+// copyOf returns a message as the client gets it.
 func (rp *replay) copyOf(m stream.Message) *core.Message {
 	c := &core.Message{
 		TopicName: m.TopicName, Payload: m.Payload, Properties: m.Properties,
-		Publisher: m.Publisher,
-		Expires:   m.Expires, QoS: 1,
+		Publisher: m.Publisher, Expires: m.Expires, QoS: 1,
+	}
+	if rp.parsed.IsFull {
+		c.TopicName = rp.fullTopic(m.TopicName)
 	}
 	if !rp.isV5 {
 		return c
@@ -185,27 +217,42 @@ func (rp *replay) copyOf(m stream.Message) *core.Message {
 		*c.Properties = *m.Properties
 	}
 	given := c.Properties.UserProperties
-	user := make([]packets.UserProperty, 0, len(given)+2)
+	user := make([]packets.UserProperty, 0, len(given)+3)
 	for _, u := range given {
 		if u.Key != positionProperty && u.Key != timeProperty { // a publisher must not forge them
 			user = append(user, u)
 		}
 	}
 	arrived := time.Unix(0, m.ArrivedAt()).UTC()
+	micros := strconv.FormatInt(arrived.UnixMicro(), 10)
 	user = append(user,
 		packets.UserProperty{Key: positionProperty, Value: strconv.FormatUint(m.Position, 10)},
-		packets.UserProperty{Key: timeProperty, Value: arrived.Format(timeLayout)})
+		packets.UserProperty{Key: timeProperty, Value: arrived.Format(timeLayout)},
+		packets.UserProperty{Key: microsProperty, Value: micros})
 	c.Properties.UserProperties = user
 	return c
 }
 
+// fullTopic returns the name under which a topic matches the filter as the client has written it.
+func (rp *replay) fullTopic(topic string) string {
+	mount := rp.sender.Mount()
+	return mount + rp.parsed.Head() + strings.TrimPrefix(topic, mount)
+}
+
+var wildcardsAsGap = strings.NewReplacer("+", streamname.GapLevel, "#", streamname.GapLevel)
+
 // gapNotice returns the message that says from which position on messages are gone.
-func (rp *replay) gapNotice() *core.Message {
-	r := rp.reader
+func (rp *replay) gapNotice(position, next uint64) engine.StreamMessage {
 	payload, _ := json.Marshal(struct { // it has only a string and a number
 		Stream   string `json:"stream"`
 		Position uint64 `json:"position,omitempty"`
-	}{r.name, r.missedAt})
-	topic := rp.cursor.sender.Mount() + streamname.GapTopic(r.name)
-	return &core.Message{TopicName: topic, Payload: payload, QoS: 1}
+	}{rp.parsed.Stream, position})
+	topic := rp.sender.Mount() + streamname.GapTopic(rp.parsed.Stream)
+	if filter := rp.parsed.FullTopics(); rp.parsed.IsFull && topics.HasWildcard(filter) {
+		topic = rp.fullTopic(wildcardsAsGap.Replace(filter))
+	}
+	return engine.StreamMessage{
+		Msg:  &core.Message{TopicName: topic, Payload: payload, QoS: 1},
+		Sent: cursor.Sent{Next: next, IsNotice: true},
+	}
 }

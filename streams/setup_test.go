@@ -7,6 +7,7 @@ import (
 	"log/slog"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"sync"
 	"testing"
@@ -46,6 +47,7 @@ type system struct {
 	cluster *clustertest.Cluster       // nil for a single broker
 	store   *clustertest.SharedStorage // nil unless it is shared
 	dir     string
+	more    []clustertest.Option
 
 	mu sync.Mutex
 	// config and options apply from the next start of a node on. Without streams it has no hook.
@@ -114,7 +116,7 @@ func (s *system) start() {
 		s.store.Page()
 		options = append(options, clustertest.WithSharedStorage(s.store))
 	}
-	s.cluster = clustertest.New(s.t, 3, options...)
+	s.cluster = clustertest.New(s.t, 3, append(options, s.more...)...)
 }
 
 func (s *system) startSingle() {
@@ -309,4 +311,45 @@ func reasonCode(err error) packets.ReasonCode {
 		return e.ReasonCode
 	}
 	return packets.Success
+}
+
+const gapTopic = "$stream/readings/$gap"
+
+// recordsOfLevel8 returns the number of cursors that are in their table.
+func (s *system) recordsOfLevel8() int {
+	n, err := s.broker(0).Table("shoal.stream-cursors").Len(s.t.Context())
+	require.NoError(s.t, err)
+	return n
+}
+
+// with sets the options of all nodes.
+func (s *system) with(options ...shoal.Option) {
+	s.options = func(*streams.Streams) []shoal.Option { return slices.Clone(options) }
+}
+
+// window returns a CONNECT with a Receive Maximum.
+func window(p *packets.Connect, n uint16) *packets.Connect {
+	p.Properties.ReceiveMaximum = packets.Some(n)
+	return p
+}
+
+// drain returns the payloads of all messages until none comes for some seconds, and "gap" for the
+// notice of one.
+func drain(c *mqtttest.Client) (texts []string) {
+	c.Manual = false
+	for {
+		p, err := c.Read(8 * time.Second)
+		if err != nil {
+			return texts
+		}
+		m := p.(*packets.Publish)
+		if m.QoS > 0 {
+			c.Send(&packets.PubAck{PacketID: m.PacketID})
+		}
+		text := string(m.Payload)
+		if strings.Contains(m.TopicName, "$gap") {
+			text = "gap"
+		}
+		texts = append(texts, text)
+	}
 }

@@ -7,9 +7,11 @@ import (
 	"strings"
 	"time"
 
+	"github.com/shoalmq/shoal/internal/base/codec"
 	"github.com/shoalmq/shoal/internal/base/errs"
 	"github.com/shoalmq/shoal/internal/base/setting"
 	"github.com/shoalmq/shoal/internal/broker/stream"
+	"github.com/shoalmq/shoal/internal/state/cursor"
 	"github.com/shoalmq/shoal/packets"
 )
 
@@ -31,7 +33,7 @@ func badFilter(format string, args ...any) error {
 }
 
 // misplacedStart finds a start among the topics of a filter: without its $, or at a later level.
-var misplacedStart = regexp.MustCompile(`(^|/\$|^\$)(last|since|from)=`)
+var misplacedStart = regexp.MustCompile(`(^|/\$|^\$)(last|since|from)=|(^|/)\$topic=`)
 
 // maxStart limits the text of a start, which is stored with its cursor.
 const maxStart = 64
@@ -80,4 +82,27 @@ func startOf(key, value string, now time.Time) (_ stream.Start, ok bool) {
 	}
 	at, err := time.Parse(time.RFC3339, value)
 	return startAt(at), err == nil
+}
+
+// beginning is how a reader has begun. It is the Data of its cursor.
+type beginning struct {
+	offset string // the value of offsetProperty
+	// since is the time of the start, in Unix nanoseconds, if that lay in the future. Otherwise it
+	// is 0.
+	since int64
+	// oldestAt is when a reader has found the oldest message as its start, or 0. If that is removed
+	// a moment later, the reader has missed nothing that it has asked for.
+	oldestAt int64
+}
+
+func (b beginning) encode() []byte {
+	data := codec.AppendString(nil, b.offset)
+	data = codec.AppendUint(data, uint64(b.since))
+	return codec.AppendUint(data, uint64(b.oldestAt))
+}
+
+// beginningOf returns the zero value for a cursor without Data.
+func beginningOf(c *cursor.Cursor) beginning {
+	r := codec.NewReader(c.Data)
+	return beginning{offset: r.String(), since: int64(r.Uint()), oldestAt: int64(r.Uint())}
 }

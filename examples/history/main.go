@@ -141,7 +141,7 @@ func dashboard(ctx context.Context, n *node, out io.Writer) error {
 		if err != nil {
 			return err
 		}
-		_, _ = fmt.Fprintf(out, "%4d  %s  %s  %s bar\n", m.Position, m.Time().Format("15:04:05.0"),
+		_, _ = fmt.Fprintf(out, "%d  %s  %s  %s bar\n", m.Position, m.Time().Format("15:04:05.0"),
 			m.TopicName, m.Payload)
 	}
 	return nil

@@ -2,9 +2,10 @@ package main
 
 import (
 	"bufio"
+	"cmp"
 	"context"
-	"fmt"
 	"io"
+	"strconv"
 	"strings"
 	"testing"
 	"time"
@@ -21,13 +22,16 @@ func TestTheDashboardGetsEachReadingOnce(t *testing.T) {
 		done <- run(ctx, out, time.Millisecond)
 		_ = out.Close()
 	}()
-	readings := 0
+	readings, first := 0, 0
 	for lines := bufio.NewScanner(printed); lines.Scan(); {
 		if !strings.HasSuffix(lines.Text(), " bar") {
 			continue
 		}
+		position, err := strconv.Atoi(strings.Fields(lines.Text())[0])
+		require.NoError(t, err)
+		first = cmp.Or(first, position)
+		require.Equal(t, first+readings, position)
 		readings++
-		require.Equal(t, fmt.Sprint(readings), strings.Fields(lines.Text())[0])
 		if readings == 30 {
 			cancel()
 		}

@@ -199,6 +199,16 @@ func (n *clusterNode) loadStored(ctx context.Context, in *engine.FailoverSession
 	if err != nil {
 		return false, fmt.Errorf("shoal: load session: %w", err)
 	}
+	if engine.IsOwnSession(in.ClientID) && in.Stored != nil && in.Stored.Subscriptions.Len() > 0 {
+		// If the store has lost such a session, it goes on with what the replicated log has.
+		// Otherwise its messages would be acknowledged and lost until the program subscribes again.
+		l.Session.Subscriptions = in.Stored.Subscriptions
+		if !l.Found {
+			l.Session.Expiry = in.Stored.Expiry
+		}
+		l.Found = true
+		in.IsIncomplete = true
+	}
 	if l.Found {
 		applyLoaded(in, &l.Session)
 		l.GiveBacklog(in)

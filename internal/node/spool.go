@@ -98,5 +98,5 @@ func (p logPages) ReadPage(_ context.Context, page spool.Page,
 
 // readBacklog completes a session of this node with what is on the disk.
 func (n *clusterNode) readBacklog(in *engine.FailoverSession) error {
-	return n.State().ReadBacklog(n.Name(), in, n.b.RestoresWhole())
+	return n.State().ReadBacklog(n.Name(), in, n.b.RestoresWhole(in.ClientID))
 }

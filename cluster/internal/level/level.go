@@ -55,6 +55,8 @@ const Max = 255
 //     which is written at any level, since earlier versions ignore it.
 //     Stored access rules that name a shared group need the level, and so does a backup.
 //     The nodes ask each other for the ClientIDs of a user or a tenant.
+//     A subscription has its cursor, which for a stream's own session has the numbering of its
+//     positions. The nodes exchange the settings of their streams, and a restore brings cursors.
 func Own() Range { return Range{Oldest: 1, Newest: release.FormatLevel} }
 
 // Override is an optional interface of a cluster's Network, for tests of upgrades in which a

@@ -14,6 +14,7 @@ import (
 	"github.com/shoalmq/shoal/internal/base/syncx"
 	"github.com/shoalmq/shoal/internal/broker/rights"
 	"github.com/shoalmq/shoal/internal/broker/routes"
+	"github.com/shoalmq/shoal/internal/broker/streamname"
 	core "github.com/shoalmq/shoal/internal/state/session"
 	"github.com/shoalmq/shoal/packets"
 	"github.com/shoalmq/shoal/topics"
@@ -81,7 +82,15 @@ func (b *Broker) authorize(ctx context.Context, r *AccessRequest) error {
 		return nil
 	}
 	b.awaitWatchers(ctx)
-	return errs.FromHook(b.access.Authorize(ctx, *r))
+	if err := errs.FromHook(b.access.Authorize(ctx, *r)); err != nil || r.Restriction == nil {
+		return err
+	}
+	// Such a reader would take a place, and pass over each message for good.
+	_, readsStream := streamname.Parse(r.Topic)
+	if readsStream && b.own.hasStreams() && r.Restriction.AllowsNone(r.Topic) {
+		return errMayNotRead
+	}
+	return nil
 }
 
 // The authorization of a connected client is checked again in these cases: when its session is

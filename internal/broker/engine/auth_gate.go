@@ -35,7 +35,7 @@ const maxQuestions = 64
 // s.mu, and calls sendQueued afterwards.
 func (s *Session) setGate() {
 	c := s.conn
-	if c == nil || c.local != nil || s.b.access.Authorize == nil {
+	if c == nil || c.local != nil || s.b.access.Authorize == nil && s.readExtras().readers == nil {
 		return
 	}
 	if s.queue.Len() == 0 && !s.hasWaitingQoS0(c) {
@@ -52,7 +52,7 @@ func (s *Session) setGate() {
 // Decide implements core.Gate.
 func (g *gate) Decide(e *core.Entry) core.Verdict {
 	s := g.c.s
-	switch verdict := g.grants.Decide(e); {
+	switch verdict := g.verdict(e); {
 	case verdict == core.Allowed:
 		return verdict
 	case verdict == core.Denied && !s.goesToGroup(e):
@@ -64,6 +64,13 @@ func (g *gate) Decide(e *core.Entry) core.Verdict {
 		s.b.wg.Go(g.resolve)
 	}
 	return core.Undecided
+}
+
+func (g *gate) verdict(e *core.Entry) core.Verdict {
+	if e.Source == core.FromStream {
+		return g.c.s.decideResend(g.grants, e)
+	}
+	return g.grants.Decide(e)
 }
 
 // resolve does what Decide cannot do while the queue is being sent: it asks the Authorizer, and
@@ -93,20 +100,22 @@ func (g *gate) questions() questions {
 	asked := make(questions)
 	seen := 0
 	s.queue.EntriesAfter(g.stoppedAt-1, func(e *core.Entry) bool {
-		if g.grants.Decide(e) == core.Undecided {
-			asked.add(e)
-		}
+		asked.add(g.grants, e)
 		seen++
 		return seen < maxQuestions
 	})
 	return asked
 }
 
-// questions are requests for the Authorizer, by rights.SubjectOf their entries.
+// questions are requests for the Authorizer, by the subjects of their entries.
 type questions map[string]AccessRequest
 
-func (q questions) add(e *core.Entry) {
-	subject := strings.Clone(rights.SubjectOf(e)) // a topic shares its memory with the payload
+// add adds the request for an entry, unless that is decided.
+func (q questions) add(grants *rights.Grants, e *core.Entry) {
+	if grants.Decide(e) != core.Undecided {
+		return
+	}
+	subject := strings.Clone(grants.SubjectOf(e)) // a topic shares its memory with the payload
 	share, _, _ := topics.ParseShare(e.Share)
 	q[subject] = AccessRequest{
 		Action: ActionSubscribe, Topic: cmp.Or(share.Filter, subject), QoS: e.QoS,

@@ -85,7 +85,7 @@ var errOutsideMount = &errs.Error{
 
 // topicsOf returns the filter for the topics of the messages that a subscription gets.
 func (b *Broker) topicsOf(sub *Subscription) string {
-	if f, ok := streamname.Parse(sub.filter); ok && b.own.streams != nil {
+	if f, ok := streamname.Parse(sub.filter); ok && b.own.hasStreams() {
 		return f.FullTopics()
 	}
 	return sub.match()

@@ -47,6 +47,13 @@ func (s *Session) grants(mount string) *rights.Grants {
 	for sub := range s.subs.All() {
 		list = append(list, s.grantOf(sub))
 	}
+	return s.newGrants(mount, list)
+}
+
+func (s *Session) newGrants(mount string, list []rights.Grant) *rights.Grants {
+	if s.b.access.Authorize == nil {
+		return nil
+	}
 	return rights.NewGrants(mount, list)
 }
 

@@ -12,6 +12,7 @@ import (
 	"github.com/shoalmq/shoal/internal/base/codec"
 	"github.com/shoalmq/shoal/internal/base/errs"
 	"github.com/shoalmq/shoal/internal/broker/admission"
+	"github.com/shoalmq/shoal/internal/state/cursor"
 	"github.com/shoalmq/shoal/internal/state/fsm"
 	"github.com/shoalmq/shoal/internal/state/record"
 	core "github.com/shoalmq/shoal/internal/state/session"
@@ -49,7 +50,8 @@ type SessionCopy struct {
 type SubscriptionCopy struct {
 	packets.Subscription
 	IDs             []uint32
-	RetainedPending bool // see retained_resume.go
+	RetainedPending bool           // see retained_resume.go
+	Cursor          *cursor.Cursor // may be nil
 }
 
 // WillCopy is a will that has not been published or cancelled.
@@ -103,7 +105,7 @@ func (s *Session) Copy() (c *SessionCopy, ok bool) {
 		c.Subscriptions = append(c.Subscriptions, SubscriptionCopy{packets.Subscription{
 			TopicFilter: sub.filter, QoS: sub.qos, NoLocal: sub.noLocal,
 			RetainAsPublished: sub.retainAsPublished, RetainHandling: sub.retainHandling,
-		}, sub.ids(), sub.retainedPending})
+		}, sub.ids(), sub.retainedPending, sub.cursor().Clone()})
 	}
 	return c, true
 }
@@ -239,9 +241,12 @@ func (b *Broker) IsOutOfMemory() bool { return b.memory.Over() }
 // MemoryLimit returns the memory limit in force, or 0 if there is none.
 func (b *Broker) MemoryLimit() int64 { return b.memory.Limit() }
 
+// HasPagedStore reports whether any queue can leave memory.
+func (b *Broker) HasPagedStore() bool { return b.pager != nil }
+
 // PagesQueues reports whether the queues of absent clients leave memory.
 func (b *Broker) PagesQueues() bool {
-	return b.pager != nil && b.pager.store.Pages() && !b.RestoresWhole()
+	return b.pager != nil && b.pager.store.Pages() && !b.RestoresWhole("")
 }
 
 // MayShareBody reports whether an imported entry may refer to a stored body; see sharesBody.
@@ -263,12 +268,15 @@ func (b *Broker) ToStored(c *SessionCopy) (*fsm.Session, error) {
 	stored.SetCreator(c.Creator)
 	for i := range c.Subscriptions {
 		copied := &c.Subscriptions[i]
-		sub, err := b.parseSubscription(&copied.Subscription, copied.IDs)
+		sub, err := b.parseSubscription(c.ClientID, &copied.Subscription, copied.IDs)
 		if err != nil {
 			return nil, fmt.Errorf("this broker does not allow the subscription %q of %q: %w",
 				copied.TopicFilter, c.ClientID, err)
 		}
 		sub.retainedPending = copied.RetainedPending && b.storesRetainedPending()
+		if b.StoresCursors() {
+			sub.setCursor(copied.Cursor)
+		}
 		stored.SetSubscription(sub.filter, AppendSubscription(nil, sub))
 	}
 	for _, id := range c.Received {
@@ -313,7 +321,7 @@ func (b *Broker) importSession(id string, stored *fsm.Session) {
 // ImportSubscriptions gives an imported session the subscriptions of stored.
 func (s *Session) ImportSubscriptions(stored *fsm.Session) error {
 	for _, encoded := range stored.Subscriptions.All() {
-		sub, err := s.b.readSubscription(codec.NewReader(encoded))
+		sub, err := s.b.readSubscription(s.clientID, codec.NewReader(encoded))
 		if err == nil && sub != nil {
 			sub.s = s
 			_, err = s.subscribe(sub, decision{})
@@ -352,6 +360,9 @@ func (s *Session) ImportEntries(entries []core.Entry, last uint64) error {
 		s.queue.PushUnlimited(e)
 	}
 	s.queue.Skip(last)
+	if s.isStream() {
+		s.openHistory()
+	}
 	return nil
 }
 
@@ -370,11 +381,14 @@ func (s *Session) ImportExpiry(expiry uint32) {
 // Append adds messages to the queue of the session, whatever its limits. A full queue may exceed
 // them, and its backup must be restored whole.
 //
-// The messages of a stream keep their numbers, which readers know as positions. So those are left
+// The messages of a stream keep their numbers, from which their positions follow. So those are left
 // out whose numbers the stream has used already.
 func (s *Session) Append(entries []core.Entry) (err error) {
 	s.mu.Lock()
 	leftOut := 0
+	if s.isStream() && s.queue.Len() == 0 {
+		s.own.isImporting = true
+	}
 	for _, e := range entries {
 		if s.isStream() && e.Seq <= s.queue.Last() {
 			leftOut++
@@ -404,6 +418,36 @@ func (s *Session) Append(entries []core.Entry) (err error) {
 			"client_id", s.clientID, "count", leftOut)
 	}
 	return err
+}
+
+// ImportCursors follows the last Append. It gives the session the cursors of a copy, which has no
+// entries. A history keeps its own if it has had messages before.
+func (s *Session) ImportCursors(c *SessionCopy) error {
+	s.mu.Lock()
+	isUsed := s.isStream() && s.queue.Len() > 0 && !s.own.isImporting
+	s.mu.Unlock()
+	for _, copied := range c.Subscriptions {
+		isNumbering := s.isStream() && copied.TopicFilter == s.clientID
+		if isUsed || copied.Cursor == nil && !isNumbering {
+			continue
+		}
+		sub := newSubscription(copied.TopicFilter, copied.QoS, nil)
+		sub.s = s
+		if _, err := s.subscribe(sub, decision{}); err != nil {
+			return err
+		}
+		if err := s.PutCursor(sub.filter, copied.Cursor, nil); err != nil {
+			return err
+		}
+	}
+	if s.isStream() && !isUsed {
+		s.Visit(func() {
+			s.queue.Skip(c.Last)
+			s.own.isImporting = false
+			s.openHistory()
+		})
+	}
+	return nil
 }
 
 // FlushImported returns when the sessions, and the retained messages and bans of a broker without a

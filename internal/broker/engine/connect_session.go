@@ -290,6 +290,7 @@ func (a *attachment) beginSending() {
 		MaximumPacketSize: int(p.Properties.MaximumPacketSize.Or(0)),
 		TopicAliasMaximum: min(p.Properties.TopicAliasMaximum.Or(0), c.limits.OutboundTopicAliases),
 	})
+	a.s.resumeReaders()
 	a.s.setGate()
 	a.s.setOnline(true)
 }

@@ -12,6 +12,7 @@ import (
 	"github.com/shoalmq/shoal/internal/base/ack"
 	"github.com/shoalmq/shoal/internal/base/codec"
 	"github.com/shoalmq/shoal/internal/broker/rights"
+	"github.com/shoalmq/shoal/internal/state/cursor"
 	"github.com/shoalmq/shoal/internal/state/dedup"
 	"github.com/shoalmq/shoal/internal/state/fsm"
 	"github.com/shoalmq/shoal/internal/state/sequence"
@@ -107,14 +108,20 @@ func formatOfSession(t *testing.T, f *formattest.File) {
 		watermarks:         &dedup.Watermarks{{Origin: 209, Number: 210}},
 	}
 	formattest.Full(t, sub, "Subscription.s", "Subscription.local", "Subscription.shared",
-		"subscriptionExtras.place", "subscriptionExtras.groupFilter",
+		"subscriptionExtras.place", "subscriptionExtras.position", "subscriptionExtras.groupFilter",
 		"Subscription.ended", "Subscription.retainedDedup",
 		"Subscription.ownRetained", "Subscription.retainedPending")
+	position := &cursor.Cursor{Position: 220, Data: []byte("data")}
+	position.Add(cursor.Sent{Seq: 221, Next: 222, Until: 223, IsNotice: true})
+	reader := newSubscription("$stream/name/#", 1, nil)
+	reader.retainHandling = 1
+	reader.setCursor(position)
 	for name, sub := range map[string]*Subscription{
-		"subscription": sub, "subscription, no local": {filter: "f", noLocal: true},
+		"subscription, with a cursor": reader,
+		"subscription":                sub, "subscription, no local": {filter: "f", noLocal: true},
 		"subscription, retained pending": {filter: "f", retainedPending: true},
 	} {
-		read, err := b.readSubscription(codec.NewReader(load(name, SubscriptionOp("client", sub))[1:]))
+		read, err := b.readSubscription("", codec.NewReader(load(name, SubscriptionOp("client", sub))[1:]))
 		require.NoError(t, err)
 		require.Equal(t, sub, read)
 	}
@@ -123,7 +130,7 @@ func formatOfSession(t *testing.T, f *formattest.File) {
 	suspended := &Subscription{filter: "f", s: &Session{b: guarded}}
 	suspended.s.restrict("f", rights.Suspension)
 	r := codec.NewReader(load("subscription, suspended", SubscriptionOp("client", suspended))[1:])
-	_, err := b.readSubscription(r)
+	_, err := b.readSubscription("", r)
 	require.NoError(t, err)
 	require.True(t, guarded.readSuspension(r).IsSuspension())
 }

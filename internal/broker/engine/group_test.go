@@ -17,7 +17,7 @@ const testGroup = "$share/g/t"
 func absentMember(t *testing.T, b *Broker, id string, qos packets.QoS) *Session {
 	t.Helper()
 	s := b.newSession(id)
-	sub, err := b.parseSubscription(&packets.Subscription{TopicFilter: testGroup, QoS: qos}, nil)
+	sub, err := b.parseSubscription("", &packets.Subscription{TopicFilter: testGroup, QoS: qos}, nil)
 	require.NoError(t, err)
 	sub.s = s
 	_, err = s.subscribe(sub, decision{})

@@ -351,7 +351,7 @@ func (s *Session) prepareSubscription(ctx context.Context, p *packets.Subscripti
 	if err != nil {
 		return nil, d, err
 	}
-	sub, err = b.parseSubscription(p, nil)
+	sub, err = b.parseSubscription(s.clientID, p, nil)
 	if err != nil {
 		return nil, d, errs.WithCode(err, errs.ReasonCodeOf(err, packets.TopicFilterInvalid))
 	}

@@ -193,16 +193,18 @@ func (b *Broker) Internals() BrokerInternals {
 			sub.s.sendRetained(batch, []*Subscription{sub}, []bool{isNew},
 				b.retainedStore.LastNumber(), func() {})
 		},
-		Route:             b.route,
-		RouteLocal:        b.routeLocal,
-		NewSession:        b.newSession,
-		TakeSession:       b.takeSession,
-		Deliver:           b.deliver,
-		DeliverAcked:      b.deliverAcked,
-		RefreshMember:     b.refreshMember,
-		DeliverMember:     b.deliverMember,
-		OpenStorage:       b.openStorage,
-		ParseSubscription: b.parseSubscription,
+		Route:         b.route,
+		RouteLocal:    b.routeLocal,
+		NewSession:    b.newSession,
+		TakeSession:   b.takeSession,
+		Deliver:       b.deliver,
+		DeliverAcked:  b.deliverAcked,
+		RefreshMember: b.refreshMember,
+		DeliverMember: b.deliverMember,
+		OpenStorage:   b.openStorage,
+		ParseSubscription: func(p *packets.Subscription, ids []uint32) (*Subscription, error) {
+			return b.parseSubscription("", p, ids)
+		},
 	}
 }
 

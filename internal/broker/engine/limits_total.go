@@ -93,6 +93,9 @@ func (s *Session) isFull(m *core.Message) bool {
 
 // openAccount returns the account in which the session counts.
 func (s *Session) openAccount(tenant string) *quota.Account {
+	if s.isStream() {
+		return &s.b.totals.Streams
+	}
 	if s.own != nil {
 		return &s.b.totals.Own
 	}

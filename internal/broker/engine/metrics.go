@@ -26,7 +26,8 @@ func (b *Broker) Metrics() metrics.Snapshot {
 	m.BacklogBytes, m.BacklogLimit = b.reportedBacklog()
 	m.RetainedBytes = b.totals.Whole.Used(quota.RetainedBytes)
 	m.TableRecords, m.TableBytes = b.tables.Total()
-	m.SessionSubscriptions = int(b.totals.UsedByAll(quota.Subscriptions))
+	m.SessionSubscriptions = int(b.totals.UsedByAll(quota.Subscriptions) +
+		b.totals.Streams.Used(quota.Subscriptions))
 	d := b.depths.of(&b.sessions)
 	m.QueuedMessages = d.all
 	m.LongestQueue = d.longest
@@ -74,6 +75,9 @@ func (d *queueDepths) of(sessions *Sessions) (now depths) {
 	}
 	d.mu.Unlock()
 	for _, s := range sessions.allLive() {
+		if s.isStream() { // its messages wait for nobody
+			continue
+		}
 		s.Visit(func() {
 			now.inFlight += s.queue.InFlight()
 			now.add(core.Size(s.queueSize()), s.queueLimit())

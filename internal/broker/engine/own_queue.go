@@ -74,7 +74,7 @@ type ownQueues struct {
 	assumedHandlers atomic.Int32 // see AssumeHandler
 
 	names   atomic.Pointer[protected.Names] // the clients and groups among refusing
-	streams map[string]int                  // see SetStreams
+	streams atomic.Pointer[map[string]int]  // see SetStreams
 
 	mu        sync.Mutex // taken after Session.mu
 	sessions  map[*Session]struct{}
@@ -100,7 +100,7 @@ func (o *ownQueues) all() []*Session {
 func (o *ownQueues) isRemoved(clientID string) bool {
 	kind, name := splitOwn(clientID)
 	if kind == ownStream {
-		return o.streams[name] == 0
+		return o.streamRoom(clientID) == 0
 	}
 	o.mu.Lock()
 	defer o.mu.Unlock()
@@ -179,12 +179,14 @@ func (b *Broker) reviewOwnQueues() {
 // session's lock.
 type ownQueue struct {
 	refusingQueue
-	listed   bool // see SetRefusing
-	unused   bool // nobody is going to empty the queue, so it must stop no publisher
-	parts    quota.Parts
-	isStream bool // never changes; see own_queue_streams.go
-	resized  syncx.Broadcast
-	recount  *recount // nil unless the queue is being read, or was a moment ago
+	listed      bool // see SetRefusing
+	unused      bool // nobody is going to empty the queue, so it must stop no publisher
+	parts       quota.Parts
+	isStream    bool // never changes; see own_queue_streams.go
+	opening     Opening
+	isImporting bool // see QueueState
+	resized     syncx.Broadcast
+	recount     *recount // nil unless the queue is being read, or was a moment ago
 }
 
 // unusedAfter is how long a subscription with a Name may be closed before it counts as forgotten.
@@ -227,6 +229,7 @@ func (s *Session) reviewOwn() {
 	o.parts.Review()
 	o.limits = s.limits.core
 	o.limits.DropOldest = o.limits.DropOldest && !o.isStream
+	o.limits.KeepsExpired = o.isStream
 	s.queue.SetLimits(&o.limits)
 	s.ownChanged()
 }

@@ -1,6 +1,7 @@
 package engine
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 
@@ -12,11 +13,17 @@ import (
 
 // A stream is the queue of one of the broker's own sessions, from which nothing is ever sent.
 // Package stream reads it where it is, and removes its oldest messages. Unlike the other queues,
-// it takes messages of QoS 0, and does not count for the tenants of its messages.
+// it takes messages of QoS 0, keeps those that have expired, and counts for no limit of clients or
+// tenants. So an entry that is missing between two others is one that the store has lost.
 
-// SetStreams tells a broker that has not been started the names of its streams, and for each the
-// size at which its queue refuses messages.
-func (b *Broker) SetStreams(room map[string]int) { b.own.streams = room }
+// SetStreams tells the broker the names of its streams, and for each the size at which its queue
+// refuses messages. The first call comes before the start.
+func (b *Broker) SetStreams(room map[string]int) {
+	b.own.streams.Store(&room)
+	b.reviewOwnQueues()
+}
+
+func (o *ownQueues) hasStreams() bool { return o.streams.Load() != nil }
 
 // StreamSessions returns the ClientIDs of the sessions that streams have on this node.
 func (b *Broker) StreamSessions() (ids []string) {
@@ -34,14 +41,17 @@ func (s *Session) isStream() bool { return s != nil && s.own != nil && s.own.isS
 // streamRoom returns the size of SetStreams, or 0 unless a ClientID is that of such a stream.
 func (o *ownQueues) streamRoom(clientID string) int {
 	stream, _, _ := streamname.SplitSession(clientID)
-	return o.streams[stream]
+	if room := o.streams.Load(); room != nil {
+		return (*room)[stream]
+	}
+	return 0
 }
 
 // checkStreamChange refuses an operator's change of the session of a stream that is in use. It
 // would miss messages, or number them from the beginning again.
 func (s *Session) checkStreamChange() error {
 	stream, tenant, _ := streamname.SplitSession(s.clientID)
-	if s.b.own.streams[stream] == 0 || tenant != "" && s.b.tenants.Policy(tenant).Deleted {
+	if s.b.own.streamRoom(s.clientID) == 0 || tenant != "" && s.b.tenants.Policy(tenant).Deleted {
 		return nil
 	}
 	return fmt.Errorf("%w: the session belongs to the stream %s; remove that from the settings "+
@@ -50,10 +60,69 @@ func (s *Session) checkStreamChange() error {
 
 // QueueState describes a queue at one moment.
 type QueueState struct {
-	First uint64 // no entry has a lower number; it is Last+1 in an empty queue
-	Last  uint64 // of the entry that was queued last, which may have left the queue
-	Bytes int
-	Lives bool // the session is on this node, and has not ended
+	First   uint64 // no entry has a lower number; it is Last+1 in an empty queue
+	Last    uint64 // of the entry that was queued last, which may have left the queue
+	Bytes   int
+	Lives   bool // the session is on this node, and has not ended
+	Opening Opening
+	// IsImporting is set while a restore fills a history that was empty.
+	IsImporting bool
+}
+
+// Opening describes a history at the moment when it came to this node. It is the zero value for one
+// that was created here.
+type Opening struct {
+	Count int    // it grows if a restore replaces the history
+	Kept  uint64 // the last entry that the queue had, or 0
+	Last  uint64 // later entries have greater numbers
+}
+
+// openHistory notes the Opening. The subscription to the session's own topic has the numbering of
+// the history, and the position of its cursor is a number that has been used. The caller holds
+// s.mu.
+func (s *Session) openHistory() {
+	o := Opening{Count: s.own.opening.Count + 1}
+	if paged := s.queue.Paged(); paged != nil {
+		o.Kept = paged.Through
+	}
+	s.queue.EntriesAfter(o.Kept, func(e *core.Entry) bool {
+		o.Kept = e.Seq
+		return true
+	})
+	if c := s.subs.Get(s.clientID).cursor(); c != nil {
+		s.queue.Skip(c.Position)
+	}
+	o.Last = s.queue.Last()
+	s.own.opening = o
+	s.own.resized.WakeAll()
+}
+
+// Recount reads the entries that are not in memory, and stops counting those that the store has
+// lost.
+func (s *Session) Recount(ctx context.Context) error {
+	var before, found core.Paged
+	s.Visit(func() { before = *cmp.Or(s.queue.Paged(), &found) })
+	if before.From == 0 {
+		return nil
+	}
+	err := s.eachEntryIn(ctx, before.From-1, before.Through, func(e *core.Entry) bool {
+		found.Add(e, e.Msg.Cost())
+		return true
+	})
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	now := s.queue.Paged()
+	if err == nil && now == nil {
+		return nil
+	}
+	if err != nil || now.From != before.From || s.mayChange() != nil {
+		return cmp.Or(err, ErrSessionBusy)
+	}
+	s.queue.ForgetPaged(core.Size{Len: before.Len - found.Len, Bytes: before.Bytes - found.Bytes})
+	s.reportMissing(before.Len - found.Len)
+	s.countPaged()
+	s.b.journal.PagedChanged(s)
+	return nil
 }
 
 // State describes the queue of one of the broker's own sessions. The channel is closed when that
@@ -63,6 +132,7 @@ func (s *Session) State() (QueueState, <-chan struct{}) {
 	defer s.mu.Unlock()
 	q := QueueState{
 		First: s.queue.Last() + 1, Last: s.queue.Last(), Bytes: s.queue.Bytes(), Lives: s.isValid(),
+		Opening: s.own.opening, IsImporting: s.own.isImporting,
 	}
 	s.queue.EntriesAfter(0, func(e *core.Entry) bool {
 		q.First = e.Seq

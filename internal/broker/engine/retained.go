@@ -213,8 +213,8 @@ func (s *Session) replayRest() {
 	}
 }
 
-// notifyReplays makes replayRest and the Senders check again whether there is room. The caller
-// holds s.mu.
+// notifyReplays makes replayRest and those who wait for sessionExtras.room check again whether
+// there is room. The caller holds s.mu.
 func (s *Session) notifyReplays() {
 	if s.replays != nil {
 		syncx.Notify(s.replays.wake)

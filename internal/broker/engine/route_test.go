@@ -23,7 +23,7 @@ func TestUnsubscribeWhileAMessageIsRouted(t *testing.T) {
 	t.Cleanup(func() { _ = b.Shutdown(context.WithoutCancel(t.Context())) })
 	s := b.newSession("s")
 	for _, f := range []string{"a/+", "a/b"} {
-		sub, err := b.parseSubscription(&packets.Subscription{TopicFilter: f, QoS: 2}, nil)
+		sub, err := b.parseSubscription("", &packets.Subscription{TopicFilter: f, QoS: 2}, nil)
 		require.NoError(t, err)
 		sub.s = s
 		_, err = s.subscribe(sub, decision{})
@@ -54,7 +54,7 @@ func testMemberLeavesWhileItIsChosen(t *testing.T) {
 	}
 	const name = "$share/g/t"
 	for range 2 {
-		sub, err := b.parseSubscription(&packets.Subscription{TopicFilter: name, QoS: 1}, nil)
+		sub, err := b.parseSubscription("", &packets.Subscription{TopicFilter: name, QoS: 1}, nil)
 		require.NoError(t, err)
 		sub.s = b.newSession("s")
 		sub.s.expiry = NeverExpires

@@ -12,6 +12,7 @@ import (
 	"github.com/shoalmq/shoal/internal/broker/quota"
 	"github.com/shoalmq/shoal/internal/broker/streamname"
 	"github.com/shoalmq/shoal/internal/broker/view"
+	"github.com/shoalmq/shoal/internal/state/cursor"
 	"github.com/shoalmq/shoal/internal/state/fsm"
 	core "github.com/shoalmq/shoal/internal/state/session"
 	"github.com/shoalmq/shoal/internal/store/kv"
@@ -136,7 +137,9 @@ type sessionExtras struct {
 	watermarks map[Stream]uint64
 	// firstUnchecked is the first entry that was taken while the rights were outdated, or 0.
 	firstUnchecked uint64
-	room           syncx.Broadcast // wakes the Senders that wait
+	room           syncx.Broadcast // wakes SendDirect and the StreamReaders
+	readers        []*Subscription // those with a cursor, while the client is connected
+	prepared       *cursor.Cursor  // see PrepareCursor
 	stallWatch     *stallWatch     // nil unless a member of groups has a backlog
 	protected      *protectedQueue // nil unless the client's full queue refuses publishers
 }
@@ -215,6 +218,7 @@ func (s *Session) takeConn() *Conn {
 		s.endQoS0(c)
 		s.conn = nil
 		s.oldConn = c
+		s.pauseReaders()
 		s.notifyReplays()
 		s.setOnline(false)
 		s.queue.Detach()
@@ -324,6 +328,7 @@ func (c *Conn) detach() (cancelled <-chan struct{}) {
 	now := s.b.Nano()
 	s.endQoS0(c)
 	s.conn = nil
+	s.pauseReaders()
 	s.notifyReplays()
 	s.setOnline(false)
 	s.queue.Detach()

@@ -36,7 +36,7 @@ func (s *Session) offerBeyond(e *core.Entry, now int64) pace.Pressure {
 // sweepExpired removes the expired messages of a queue, and then calls done. The caller holds s.mu.
 func (s *Session) sweepExpired(done func()) {
 	if s.phase != PhaseOwned && s.phase != PhaseTransferring || s.isAboutToMove() ||
-		s.runningSweep(sweepExpired) != nil {
+		s.runningSweep(sweepExpired) != nil || s.isStream() {
 		done()
 		return
 	}
@@ -131,7 +131,7 @@ func dropIf(chosen func(*core.Entry) bool) func(*core.Entry) fate {
 func (p *pager) watch(s *Session) {
 	s.countPaged()
 	var first int64
-	if paged := s.queue.Paged(); paged != nil && s.phase.lives() {
+	if paged := s.queue.Paged(); paged != nil && s.phase.lives() && !s.isStream() {
 		first = paged.FirstExpiry
 	}
 	if first == s.paging.watched {

@@ -71,7 +71,7 @@ func (s *Session) restoreContents(in *FailoverSession) {
 	s.restoreBacklog(in)
 	s.queue.Skip(max(in.Stored.Top, in.Stored.Recorded))
 	s.b.cluster.State().TakeUnrecorded(in)
-	if len(in.Unrecorded()) > 0 || in.Backlog.LastPaged > 0 {
+	if len(in.Unrecorded()) > 0 || in.Backlog.LastPaged > 0 || in.IsIncomplete {
 		s.ensureExtras().Rewrite = true
 	}
 	for id := range in.Stored.Received {
@@ -100,7 +100,7 @@ func (s *Session) restoreSubscription(filter string, record []byte) {
 // readRestored decodes a stored subscription. It returns nil if that is damaged or not allowed.
 func (s *Session) readRestored(filter string, record []byte) (*Subscription, decision) {
 	r := codec.NewReader(record)
-	sub, err := s.b.readSubscription(r)
+	sub, err := s.b.readSubscription(s.clientID, r)
 	if err != nil {
 		s.b.log.Error("cannot restore a subscription after the loss of its node",
 			"client_id", s.clientID, "topic", filter, "error", err)

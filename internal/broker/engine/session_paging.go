@@ -5,12 +5,14 @@ import (
 	"errors"
 	"math"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/shoalmq/shoal/internal/base/ack"
 	"github.com/shoalmq/shoal/internal/base/chunks"
 	"github.com/shoalmq/shoal/internal/base/metrics"
 	"github.com/shoalmq/shoal/internal/base/syncx"
+	"github.com/shoalmq/shoal/internal/broker/streamname"
 	"github.com/shoalmq/shoal/internal/state/fsm"
 	core "github.com/shoalmq/shoal/internal/state/session"
 	"github.com/shoalmq/shoal/internal/store/kv"
@@ -94,7 +96,7 @@ func (s *Session) pagingState() *paging {
 // mayPageOut reports whether entries may leave memory. QueueDropOldest needs the oldest one at any
 // time, and a move needs those that have arrived since the offer. The caller holds s.mu.
 func (s *Session) mayPageOut() bool {
-	if s.isOffered() || s.paging != nil && s.paging.unstored || s.b.keepsSharedBacklogs() {
+	if s.isOffered() || s.paging != nil && s.paging.unstored || s.keepsSharedBacklog() {
 		return false
 	}
 	dropsOldest := s.limits.core.DropOldest && !s.isStream()
@@ -125,8 +127,10 @@ func (b *Broker) SpoolRoundBytes() int64 {
 	return spool.DefaultRoundBytes
 }
 
-// RestoresWhole reports whether a failover must read whole queues; see mayPageOut.
-func (b *Broker) RestoresWhole() bool { return b.limits.Load().core.DropOldest }
+// RestoresWhole reports whether the queue of a session must be read whole; see mayPageOut.
+func (b *Broker) RestoresWhole(clientID string) bool {
+	return b.limits.Load().core.DropOldest && !strings.HasPrefix(clientID, streamname.SessionPrefix)
+}
 
 // page starts to move entries out of memory or back, if that is due. The caller holds s.mu.
 func (s *Session) page(now int64) {

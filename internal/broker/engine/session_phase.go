@@ -115,7 +115,11 @@ func (s *Session) enter(next Phase) bool {
 		}
 		return false
 	}
+	hasArrived := next == PhaseOwned && s.phase != PhaseTransferring
 	s.phase = next
+	if hasArrived && s.isStream() {
+		s.openHistory()
+	}
 	if s.extras != nil {
 		s.extras.PhaseData = PhaseData{}
 		s.releaseExtras()

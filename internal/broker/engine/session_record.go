@@ -134,7 +134,7 @@ func (b *Broker) readRecord(id, record string) (_ *Session, tenant string) {
 	s.code(&c, &queue)
 	s.queue.ResumeIdle(&queue)
 	for c.Reader.More() {
-		sub, _ := b.readSubscription(c.Reader) // the session has had it, so it is valid
+		sub, _ := b.readSubscription(id, c.Reader) // the session has had it, so it is valid
 		sub.s = s
 		s.subs.Put(sub)
 		if c.Reader.Bool() {

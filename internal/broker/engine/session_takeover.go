@@ -256,7 +256,7 @@ func (cl *Cluster) BeginFetch(id string, offer *codec.Reader) (*Session, []*Subs
 	s.enter(PhaseFetching)
 	var subs []*Subscription
 	for range offer.Count() {
-		sub, err := b.readSubscription(offer)
+		sub, err := b.readSubscription(id, offer)
 		if err != nil {
 			return s, nil, err
 		}

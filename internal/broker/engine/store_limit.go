@@ -155,7 +155,7 @@ func (b *Broker) backlogFilters() *topics.Index[struct{}] {
 	})
 	index := topics.NewIndex[struct{}]()
 	for _, w := range list {
-		sub, _ := b.readSubscription(codec.NewReader(w.subscription)) // nil if it is not allowed
+		sub, _ := b.readSubscription(ReservedPrefix, codec.NewReader(w.subscription))
 		if sub != nil && sub.qos > 0 && !(sub.shared && w.away && b.othersOnline(sub.filter)) {
 			index.Add(sub.match(), struct{}{})
 		}

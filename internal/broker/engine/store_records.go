@@ -5,6 +5,7 @@ import (
 	"fmt"
 
 	"github.com/shoalmq/shoal/internal/base/codec"
+	"github.com/shoalmq/shoal/internal/state/cursor"
 	"github.com/shoalmq/shoal/internal/state/dedup"
 	"github.com/shoalmq/shoal/internal/state/fsm"
 	"github.com/shoalmq/shoal/internal/state/record"
@@ -102,7 +103,10 @@ func SubscriptionOp(client string, sub *Subscription) kv.Op {
 const (
 	subNoLocal = 1 << (2 + iota) // the lower two bits are the QoS
 	subRetainAsPublished
-	subHandlingShift   = 4
+	subHandlingShift = 4
+	// subHasCursor takes the place of the Retain Handling, which never has both bits. That then
+	// precedes the cursor, at the end of the fields.
+	subHasCursor       = 3 << subHandlingShift
 	subHasWatermarks   = 1 << 6
 	subRetainedPending = 1 << 7 // from RetainedPendingLevel on
 )
@@ -136,6 +140,10 @@ func appendSubscriptionFields(b []byte, sub *Subscription) []byte {
 	if sub.retainedPending {
 		flags |= subRetainedPending
 	}
+	hasCursor := sub.cursor() != nil && (sub.s == nil || sub.s.b.StoresCursors())
+	if hasCursor {
+		flags |= subHasCursor
+	}
 	b = append(b, flags)
 	b = codec.AppendString(b, sub.filter)
 	b = codec.AppendUint(b, uint64(len(sub.ids())))
@@ -145,12 +153,15 @@ func appendSubscriptionFields(b []byte, sub *Subscription) []byte {
 	if sub.watermarks != nil {
 		b = sub.watermarks.AppendTo(b)
 	}
+	if hasCursor {
+		b = sub.cursor().Append(append(b, sub.retainHandling))
+	}
 	return b
 }
 
 // readSubscription reads what appendSubscriptionFields wrote. It returns nil without an error for
 // a subscription that this broker does not allow.
-func (b *Broker) readSubscription(r *codec.Reader) (*Subscription, error) {
+func (b *Broker) readSubscription(clientID string, r *codec.Reader) (*Subscription, error) {
 	flags := r.Byte()
 	p := packets.Subscription{
 		QoS: packets.QoS(flags & 3), NoLocal: flags&subNoLocal != 0,
@@ -165,10 +176,15 @@ func (b *Broker) readSubscription(r *codec.Reader) (*Subscription, error) {
 	if flags&subHasWatermarks != 0 {
 		watermarks = dedup.ReadWatermarks(r)
 	}
+	var position *cursor.Cursor
+	if flags&subHasCursor == subHasCursor {
+		p.RetainHandling = r.Byte()
+		position = cursor.Read(r)
+	}
 	if r.Err() != nil {
 		return nil, r.Err()
 	}
-	sub, err := b.parseSubscription(&p, ids)
+	sub, err := b.parseSubscription(clientID, &p, ids)
 	if err != nil {
 		// The broker's Capabilities have been reduced since the client subscribed.
 		b.log.Warn("a stored subscription is no longer valid and is removed",
@@ -179,6 +195,7 @@ func (b *Broker) readSubscription(r *codec.Reader) (*Subscription, error) {
 		watermarks = b.cluster.handledBatches.Share(watermarks)
 	}
 	sub.watermarks = watermarks
+	sub.setCursor(position)
 	sub.retainedPending = flags&subRetainedPending != 0
 	return sub, nil
 }

@@ -218,7 +218,7 @@ func (b *Broker) restoreSession(ctx context.Context, s *Session, wasConnected bo
 	var lastSent uint64
 	var hasLists bool
 	var unread, paged *core.Paged // the entries of the summary, and all that stay in the store
-	pages := b.pager != nil && !s.limits.core.DropOldest
+	pages := b.pager != nil && !b.RestoresWhole(s.clientID)
 	records = spool.QueueReader{
 		Entry: func(e core.Entry) {
 			if lastSent == 0 && len(records.Sent) > 0 {
@@ -257,7 +257,7 @@ func (b *Broker) restoreSession(ctx context.Context, s *Session, wasConnected bo
 			if key[0] != 's' {
 				return errUnknownKey(key)
 			}
-			sub, err := b.readSubscription(r)
+			sub, err := b.readSubscription(s.clientID, r)
 			if err != nil || sub == nil {
 				return err
 			}

@@ -93,6 +93,9 @@ func (l *SessionLog) Ended(e *core.Entry, why core.Why) {
 	if (why == core.Withdrawn || why == core.Requeued) && e.Share != "" && IsRedeliverable(e) {
 		l.b.withdrawals.notify(e)
 	}
+	if e.Source == core.FromStream && !(*Session)(l).streamEntryEnded(e, why) {
+		return
+	}
 	var reason metrics.DropReason
 	//exhaustive:enforce
 	switch why {
@@ -132,6 +135,9 @@ func (s *Session) dropReserved(e *core.Entry, reason metrics.DropReason, why cau
 }
 
 func (s *Session) reportDrop(e *core.Entry, reason metrics.DropReason, why cause) {
+	if e.Source == core.FromStream {
+		return // its reader gets it from the stream again
+	}
 	s.b.dropFor(why, e.QoS > 0, metrics.DroppedEvent{
 		ClientID: s.clientID, TopicName: e.Msg.TopicName, QoS: e.QoS, Reason: reason,
 	})

@@ -48,11 +48,19 @@ const keptSharedBytes = 32 << 20
 // set it, so that their short queues take the path of long ones.
 var PageSmallSharedBacklogs atomic.Bool
 
-func (b *Broker) keepsSharedBacklogs() bool {
-	return b.cluster != nil && b.cluster.sharedWriter != nil &&
-		b.totals.UsedByAll(quota.QueuedBytes) <
-			min(keptSharedBytes, 2*int64(memory.LargestMessage(b.MemoryLimit()))) &&
-		!(b.hasTinyWindow() && PageSmallSharedBacklogs.Load())
+// keepsSharedBacklog reports whether the queue stays in memory for that. The histories of streams
+// have as much again, so that a large one does not push the small queues out.
+func (s *Session) keepsSharedBacklog() bool {
+	b := s.b
+	if b.cluster == nil || b.cluster.sharedWriter == nil ||
+		b.hasTinyWindow() && PageSmallSharedBacklogs.Load() {
+		return false
+	}
+	used := b.totals.UsedByAll(quota.QueuedBytes)
+	if s.isStream() {
+		used = b.totals.Streams.Used(quota.QueuedBytes)
+	}
+	return used < min(keptSharedBytes, 2*int64(memory.LargestMessage(b.MemoryLimit())))
 }
 
 func (p sharedPages) AfterCommit(clientID string, a *ack.Pending) {
@@ -178,7 +186,7 @@ func (cl *Cluster) LoadShared(ctx context.Context, in *FailoverSession, reroutab
 	each func(key []byte, damage error),
 ) (*SessionLoader, error) {
 	l := NewSessionLoader()
-	whole := cl.b.pager == nil || cl.b.RestoresWhole()
+	whole := cl.b.pager == nil || cl.b.RestoresWhole(in.ClientID)
 	var from []byte
 	read := func(key, value []byte) error {
 		if p := l.paged; p != nil && !whole {

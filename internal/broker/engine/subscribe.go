@@ -200,7 +200,7 @@ func (c *Conn) observeUnsubscribed(packetID uint16, gone []*Subscription) {
 func (c *Conn) subscribe(ctx context.Context, p *packets.Subscription, ids []uint32,
 	user []packets.UserProperty,
 ) (sub *Subscription, isNew bool, err error) {
-	sub, err = c.b.parseSubscription(p, ids)
+	sub, err = c.b.parseSubscription(c.clientID, p, ids)
 	if err != nil {
 		return nil, false, err
 	}
@@ -209,7 +209,11 @@ func (c *Conn) subscribe(ctx context.Context, p *packets.Subscription, ids []uin
 	}
 	d := decision{asked: true, epoch: c.b.rightsEpoch()}
 	if c.local == nil {
-		if err := c.maySubscribe(ctx, p, sub, user, &d.Restriction); err != nil {
+		err := c.maySubscribe(ctx, p, sub, user, &d.Restriction)
+		if c.b.own.hasStreams() {
+			sub.setCursor(c.s.takePrepared())
+		}
+		if err != nil {
 			return nil, false, err
 		}
 	}

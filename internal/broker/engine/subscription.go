@@ -1,12 +1,14 @@
 package engine
 
 import (
+	"cmp"
 	"errors"
 	"sync/atomic"
 
 	"github.com/shoalmq/shoal/internal/base/errs"
 	"github.com/shoalmq/shoal/internal/broker/retain"
 	"github.com/shoalmq/shoal/internal/broker/rights"
+	"github.com/shoalmq/shoal/internal/state/cursor"
 	"github.com/shoalmq/shoal/internal/state/dedup"
 	"github.com/shoalmq/shoal/packets"
 	"github.com/shoalmq/shoal/topics"
@@ -27,7 +29,8 @@ type Subscription struct {
 	shared            bool
 	ended             bool // it has ended, and was not replaced; guarded by s.mu
 	retainedPending   bool // see retained_resume.go; guarded by s.mu
-	// subscriptionExtras is nil unless the subscription is shared or has an identifier.
+	// subscriptionExtras is nil unless the subscription is shared, or has an identifier or a
+	// cursor.
 	*subscriptionExtras
 	// retainedDedup is nil unless the subscription is new, and gets retained messages.
 	retainedDedup atomic.Pointer[retain.Dedup]
@@ -38,15 +41,17 @@ type Subscription struct {
 // subscriptionExtras has the fields that most subscriptions do not need.
 type subscriptionExtras struct {
 	identifiers []uint32
-	groupFilter string        // the filter of a shared subscription without "$share/…"
-	place       groupPosition // in its group, if it is shared
+	groupFilter string         // the filter of a shared subscription without "$share/…"
+	place       groupPosition  // in its group, if it is shared
+	position    *cursor.Cursor // see deliver_stream.go; guarded by s.mu
 }
 
 // newSubscription returns a subscription with a valid filter, and Subscription Identifiers.
 func newSubscription(filter string, qos packets.QoS, ids []uint32) *Subscription {
 	share, shared, _ := topics.ParseShare(filter)
 	sub := &Subscription{filter: filter, qos: qos, shared: shared}
-	if shared || len(ids) > 0 {
+	// A reader may get its cursor later, when other goroutines know the subscription.
+	if shared || len(ids) > 0 || mayHaveCursor(filter) {
 		sub.subscriptionExtras = &subscriptionExtras{identifiers: ids, groupFilter: share.Filter}
 	}
 	return sub
@@ -87,8 +92,9 @@ func (sub *Subscription) owner() string {
 }
 
 // parseSubscription checks a subscription against the specification and the broker's
-// Capabilities.
-func (b *Broker) parseSubscription(p *packets.Subscription, ids []uint32) (*Subscription, error) {
+// Capabilities. Those are for clients, so the broker's own sessions may have any filter.
+func (b *Broker) parseSubscription(clientID string, p *packets.Subscription, ids []uint32,
+) (*Subscription, error) {
 	refuse := func(code packets.ReasonCode, problem, clause string) error {
 		return &packets.Error{
 			Code: code, Packet: packets.TypeSubscribe, Field: "Topic Filter",
@@ -103,6 +109,9 @@ func (b *Broker) parseSubscription(p *packets.Subscription, ids []uint32) (*Subs
 	sub := newSubscription(p.TopicFilter, min(p.QoS, b.caps.maximumQoS()), ids)
 	sub.noLocal, sub.retainAsPublished = p.NoLocal, p.RetainAsPublished
 	sub.retainHandling = p.RetainHandling
+	if isReserved(clientID) {
+		return sub, nil
+	}
 	if sub.shared && b.caps.NoSharedSubscriptions {
 		return nil, refuse(packets.SharedSubscriptionsNotSupported,
 			"this server has no shared subscriptions", "")
@@ -131,7 +140,7 @@ func (s *Session) subscribe(sub *Subscription, d decision) (isNew bool, err erro
 	}
 	old := s.subs.Get(sub.filter)
 	// What the client has subscribed to before stays, even if the limit is lower now.
-	if old == nil && s.conn != nil && s.subs.Len() >= s.limits.Subscriptions {
+	if old == nil && s.conn != nil && s.own == nil && s.subs.Len() >= s.limits.Subscriptions {
 		return false, &errs.Error{
 			ReasonCode: packets.QuotaExceeded,
 			Reason:     "the session has as many subscriptions as the server allows",
@@ -153,7 +162,11 @@ func (s *Session) subscribe(sub *Subscription, d decision) (isNew bool, err erro
 			sub.retainedPending = old.retainedPending
 		}
 	}
+	sub.setCursor(cmp.Or(sub.cursor(), old.cursor()))
 	s.subs.Put(sub)
+	if sub.cursor() != nil {
+		s.listReaders()
+	}
 	s.restrict(sub.filter, d.Restriction)
 	s.several.Store(s.subs.Len() > 1)
 	switch {
@@ -263,6 +276,9 @@ func (s *Session) endSubscription(sub *Subscription) bool {
 	s.restrict(sub.filter, rights.Restriction{})
 	s.subs.Delete(sub.filter)
 	sub.ended = true
+	if sub.cursor() != nil {
+		s.listReaders()
+	}
 	s.releaseSubscription()
 	if sub.shared {
 		s.shares--

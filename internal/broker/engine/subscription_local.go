@@ -63,7 +63,7 @@ func (b *Broker) Subscribe(ctx context.Context, filters []string,
 		b: b, opts: opts, signal: make(chan struct{}, 1),
 	}
 	for _, f := range filters {
-		sub, err := b.parseSubscription(&packets.Subscription{
+		sub, err := b.parseSubscription("", &packets.Subscription{
 			TopicFilter: f, QoS: opts.QoS, RetainHandling: opts.RetainHandling,
 			RetainAsPublished: opts.RetainAsPublished,
 		}, nil)

@@ -32,6 +32,8 @@ type Options struct {
 	QueuedBytes int
 	// Idle makes a subscription that takes no messages. It only creates or fetches the session.
 	Idle bool
+	// KeepsFilters keeps the filters that the session has, until SetFilters is called.
+	KeepsFilters bool
 	// Hold is released as soon as the session gets the messages of the filters. It may be nil.
 	Hold *Hold
 	// Bridge is the name of the bridge whose leftover sessions are emptied, or ""; see leftover.go.
@@ -142,7 +144,21 @@ func (s *Subscription) open(ctx context.Context, filters []string) error {
 	if ack.ReasonCode.IsError() {
 		return &errs.Error{ReasonCode: ack.ReasonCode, Reason: ack.Properties.ReasonString.Or("")}
 	}
+	if s.opts.KeepsFilters {
+		return s.addFilters(ctx, filters)
+	}
 	return s.SetFilters(ctx, filters)
+}
+
+func (s *Subscription) addFilters(ctx context.Context, filters []string) error {
+	if err := s.subscribe(ctx, filters); err != nil {
+		return err
+	}
+	if !s.isLeftover {
+		s.b.ReservedIDs().SetState(s.id, stateConnected)
+	}
+	s.opts.Hold.Release()
+	return nil
 }
 
 // SetFilters subscribes to filters, and unsubscribes from all others. After an error the
@@ -152,13 +168,9 @@ func (s *Subscription) SetFilters(ctx context.Context, filters []string) error {
 		return err
 	}
 	// The new filters come first, so that a topic is not missed that an old and a new one match.
-	if err := s.subscribe(ctx, filters); err != nil {
+	if err := s.addFilters(ctx, filters); err != nil {
 		return err
 	}
-	if !s.isLeftover {
-		s.b.ReservedIDs().SetState(s.id, stateConnected)
-	}
-	s.opts.Hold.Release()
 	if stale := s.staleFilters(filters); len(stale) > 0 {
 		if _, err := s.ask(ctx, &packets.Unsubscribe{
 			PacketID:     1,

@@ -2,11 +2,14 @@ package inproc
 
 import (
 	"context"
+	"errors"
 	"slices"
+	"sync"
 	"time"
 
 	"github.com/shoalmq/shoal/internal/base/codec"
 	"github.com/shoalmq/shoal/internal/base/errs"
+	"github.com/shoalmq/shoal/internal/base/syncx"
 	"github.com/shoalmq/shoal/internal/broker/engine"
 	"github.com/shoalmq/shoal/internal/broker/membership"
 	"github.com/shoalmq/shoal/internal/state/fsm"
@@ -152,14 +155,72 @@ func ServeState(b *engine.Broker, id string) []byte {
 	return membership.NewAnswer(b.ReservedIDs().State(id))
 }
 
-// HasOnlyFilters reports whether a session has these filters and no others, and gets the messages
-// that are published on this node.
-func HasOnlyFilters(b *engine.Broker, id string, filters []string) bool {
+// HasFilters reports whether a session has these filters, and gets their messages that are
+// published on this node.
+func HasFilters(b *engine.Broker, id string, filters []string) bool {
 	if cl := b.Cluster(); cl != nil {
-		return hasRoutedFilters(cl.State(), id, filters) &&
-			len(cl.State().AppendFilters(nil, id)) == len(filters)
+		return hasRoutedFilters(cl.State(), id, filters)
 	}
-	s := b.Sessions().Get(id)
-	return s != nil && hasLocalFilters(b, id, filters) &&
-		len(s.Subscriptions(func(string, string) bool { return true })) == len(filters)
+	return hasLocalFilters(b, id, filters)
+}
+
+// CountFilters returns the number of the subscriptions of a session.
+func CountFilters(b *engine.Broker, id string) int {
+	if cl := b.Cluster(); cl != nil {
+		return len(cl.State().AppendFilters(nil, id))
+	}
+	if s := b.Sessions().Get(id); s != nil {
+		return len(s.Subscriptions(func(string, string) bool { return true }))
+	}
+	return 0
+}
+
+// resubscribePause is the time between two attempts of WhileSubscribed.
+const resubscribePause = time.Second
+
+// WhileSubscribed calls fn whenever this node has a subscription with a Name. The context of fn
+// ends with the subscription. It returns nil when ctx has ended, or an error that does not come
+// from the state of the cluster.
+func WhileSubscribed(ctx context.Context, b *engine.Broker, filters []string, o Options,
+	fn func(context.Context, *Subscription) error,
+) error {
+	for ctx.Err() == nil {
+		sub, err := Subscribe(ctx, b, engine.ReservedPrefix+o.Name, filters, o)
+		if err == nil {
+			err = sub.during(ctx, fn)
+		} else if IsPassing(err) {
+			err = nil
+		}
+		if err != nil {
+			return err
+		}
+		syncx.Sleep(ctx, resubscribePause)
+	}
+	return nil
+}
+
+// IsPassing reports whether an error of a subscription comes from a change in the cluster.
+func IsPassing(err error) bool {
+	return errors.Is(err, errs.ErrClosed) || errors.Is(err, errs.ErrNotServing) ||
+		errors.Is(err, errs.ErrTakenOver)
+}
+
+// during calls fn with a context that ends with the subscription, which it then closes. It returns
+// the error of fn, unless the subscription has ended.
+func (s *Subscription) during(ctx context.Context, fn func(context.Context, *Subscription) error,
+) error {
+	var wg sync.WaitGroup
+	defer wg.Wait()
+	defer s.Close()
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	wg.Go(func() {
+		<-s.Ended()
+		cancel()
+	})
+	err := fn(ctx, s)
+	if s.HasEnded() {
+		return nil
+	}
+	return err
 }

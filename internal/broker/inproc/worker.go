@@ -64,7 +64,7 @@ type job struct {
 	result chan error      // has room for the one result
 }
 
-// NewWorker must be called before the broker starts.
+// NewWorker returns a Worker. Without filters, it takes all messages.
 func NewWorker(b *engine.Broker, name string, filters []string, handle Handler) *Worker {
 	w := &Worker{b: b, name: name, handle: handle, jobs: make(chan job)}
 	for _, f := range filters {
@@ -83,7 +83,7 @@ func NewWorker(b *engine.Broker, name string, filters []string, handle Handler) 
 // those of another version of the program.
 func (w *Worker) wants(m *engine.Message) bool {
 	matches := func(filter string) bool { return topics.Match(filter, m.TopicName) }
-	return slices.ContainsFunc(w.filters, matches)
+	return w.filters == nil || slices.ContainsFunc(w.filters, matches)
 }
 
 // Run takes messages until ctx ends or Shutdown begins. It returns after the running Handler, whose

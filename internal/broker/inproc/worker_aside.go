@@ -26,7 +26,7 @@ func isSetAside(err error) bool {
 	return ok
 }
 
-// OnSetAside must be called before the broker starts. A Dispatcher on this node calls keep for each
+// OnSetAside must be called before Run. A Dispatcher on this node calls keep for each
 // message that a Handler has set aside, and then acknowledges the message.
 func (w *Worker) OnSetAside(keep func(m *engine.Message, d *Delivery, reason string)) {
 	w.keep = keep

@@ -84,7 +84,7 @@ type namedRequests struct {
 	level    atomic.Int32
 }
 
-// Handle registers the handler for a name. It must be called before Open.
+// Handle registers the handler for a name. Until then, the request counts as unknown.
 func (m *Member) Handle(name string, h Handler) { m.named.handlers.Store(name, h) }
 
 // MayAsk reports whether Ask sends requests to other nodes. If the Replicator knows no levels, it

@@ -155,6 +155,8 @@ type Accounts struct {
 	Whole Account
 	// Own counts the broker's own sessions. It has no limits, and is no part of Whole.
 	Own Account
+	// Streams is like Own for the histories of streams, which UsedByAll leaves out.
+	Streams Account
 
 	whole, part, none atomic.Pointer[Limits]
 
@@ -197,6 +199,7 @@ func (b *Accounts) Init(whole, part Limits) {
 	b.Whole.limits = &b.whole
 	b.none.Store(new(Limits))
 	b.Own.limits = &b.none
+	b.Streams.limits = &b.none
 	b.parts = make(map[string]*Account)
 	b.touched = make(map[*Account]struct{})
 	b.changed = make(chan struct{}, 1)

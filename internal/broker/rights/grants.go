@@ -6,6 +6,7 @@ import (
 	"strings"
 
 	"github.com/shoalmq/shoal/internal/broker/streamname"
+	"github.com/shoalmq/shoal/internal/broker/tenancy"
 	"github.com/shoalmq/shoal/internal/state/session"
 	"github.com/shoalmq/shoal/topics"
 )
@@ -17,6 +18,9 @@ import (
 //   - For a shared group, the subscription to that group must allow it.
 //   - For any other source, and if there is no such subscription any more, the client must have
 //     the right to subscribe to the SubjectOf the entry. The caller asks the Authorizer about that.
+//   - For a stream, the client needs the right to the history as well; see DecideHistory.
+//
+// Nil is the Grants of a broker without an Authorizer.
 type Grants struct {
 	mount  string
 	plain  []Grant
@@ -55,23 +59,52 @@ func NewGrants(mount string, list []Grant) *Grants {
 }
 
 // SubjectOf returns the TopicFilter that a client would need to get an entry.
-func SubjectOf(e *session.Entry) string { return cmp.Or(e.Share, e.Msg.TopicName) }
+func (g *Grants) SubjectOf(e *session.Entry) string { return cmp.Or(e.Share, g.topicOf(e)) }
+
+// topicOf returns the topic to which the message of an entry was published.
+func (g *Grants) topicOf(e *session.Entry) string {
+	if e.Source == session.FromStream {
+		return streamname.PublishedTopic(g.mount, e.Msg.TopicName)
+	}
+	return e.Msg.TopicName
+}
+
+// DecideHistory is Decide for an entry from a stream, and the subscription that reads it. The
+// notice of a gap needs no right of its own.
+func (g *Grants) DecideHistory(reader Grant, e *session.Entry, isNotice bool) session.Verdict {
+	switch {
+	case isNotice:
+		return session.Allowed
+	case reader.Excludes(e.Msg.Publisher):
+		return session.Denied
+	case g != nil && reader.Restriction.HasRules():
+		f, _ := streamname.Parse(reader.Filter)
+		_, own := tenancy.Split(g.topicOf(e))
+		if !reader.Restriction.Allows(f.Right(own)) {
+			return session.Denied
+		}
+	}
+	return g.Decide(e)
+}
 
 // Decide returns Undecided if it needs the Authorizer's answer for the SubjectOf the entry.
 func (g *Grants) Decide(e *session.Entry) session.Verdict {
-	topic := e.Msg.TopicName
+	if g == nil {
+		return session.Allowed
+	}
+	topic := g.topicOf(e)
 	if e.Source == session.FromSubscription {
 		if verdict := g.bySubscription(e); verdict != session.Undecided {
 			return verdict
 		}
 	}
-	switch answer, answered := g.answers[SubjectOf(e)]; {
+	switch answer, answered := g.answers[cmp.Or(e.Share, topic)]; {
 	case !strings.HasPrefix(topic, g.mount): // it is from a time when the client had another one
 		return session.Denied
 	case answered:
 		return verdictOf(answer.Allows(topic))
-	case e.Source != session.FromSend && e.Msg.Publisher == "" && streamname.IsGapTopic(topic):
-		return session.Allowed // it is about the client's own subscription
+	case e.Source == session.FromSubscription && e.Msg.Publisher == "" && streamname.IsGapTopic(topic):
+		return session.Allowed // format level 8 has queued this notice of a gap
 	}
 	return session.Undecided
 }

@@ -59,6 +59,17 @@ func (r Restriction) Allows(topic string) bool {
 	return true
 }
 
+// AllowsNone reports whether the client may read no topic that matches a filter. If several rules
+// deny its topics only together, it returns false.
+func (r Restriction) AllowsNone(filter string) bool {
+	return slices.ContainsFunc(r.lists, func(list []Rule) bool {
+		i := slices.IndexFunc(list, func(rule Rule) bool {
+			return rule.Allow || rule.Filter == "" || topics.Covers(rule.Filter, filter)
+		})
+		return i < 0 || !list[i].Allow
+	})
+}
+
 // Append appends the encoding of a Restriction that is no Suspension, for another node.
 func (r Restriction) Append(b []byte) []byte {
 	b = codec.AppendUint(b, uint64(len(r.lists)))

@@ -3,16 +3,20 @@
 //
 // The history of a stream is the queue of a persistent session whose client never takes a message.
 // So it is stored, replicated, kept on disk, failed over and backed up like any other queue. Each
-// tenant has a history of its own. The number of a message in that queue is its position.
+// tenant has a history of its own. The position of a message follows from its number
+// in that queue.
 //
 // Only the owner node of the session reads the queue; other nodes ask it for pages. It serves a
 // message only when that is stored, so no failure gives the position to another message.
 //
 // The queue also has records of the stream itself, whose topic is the ClientID of the session.
-// Readers never see them. Some are the index of the topics. Others only keep the last number in
-// use, because a queue that is empty at a restart would number its messages from 1 again.
+// Readers never see them. Some are the index of the topics. A marker shows that an empty
+// history has had messages.
 //
 //	session  creating the sessions, and bringing them to a node that has the stream
+//	settings what the nodes together ask of a stream
+//	numbering the positions of the entries, and which of them are gone
+//	fill     filling a page, and finding its gaps
 //	store    finding the history for a request
 //	page     what readers ask for and get, and its encoding
 //	history  reading a page, on the owner node

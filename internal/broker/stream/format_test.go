@@ -22,6 +22,15 @@ func TestFormat(t *testing.T) {
 		f.Constants("records", "kindMarker")
 		f.Bytes("marker", newRecord(kindMarker))
 
+		numbers := numberingOfLevel8(11).withRun(20, 23, 1<<50).withTrimmed(12, 12)
+		decoded, err := decodeNumbering(f.Bytes("numbering", numbers.encode()))
+		require.NoError(t, err)
+		require.Equal(t, numbers, decoded)
+		asked := map[string]Stream{"name": {Filters: []string{"a/#", "b"}, Limits: Limits{Age: 30, Bytes: 31}}}
+		heard, err := decodeSettings(f.Bytes(settingsRequest, encodeSettings(asked)))
+		require.NoError(t, err)
+		require.Equal(t, asked, heard)
+
 		ps := newPostings(1000)
 		ps.add(1001, "b")
 		ps.add(1002, "a")

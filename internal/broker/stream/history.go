@@ -2,13 +2,14 @@ package stream
 
 import (
 	"context"
-	"slices"
 	"sort"
 	"sync"
 	"sync/atomic"
 	"time"
 
+	"github.com/shoalmq/shoal/internal/base/syncx"
 	"github.com/shoalmq/shoal/internal/broker/engine"
+	"github.com/shoalmq/shoal/internal/broker/streamname"
 	core "github.com/shoalmq/shoal/internal/state/session"
 	"github.com/shoalmq/shoal/topics"
 )
@@ -16,18 +17,24 @@ import (
 // history is the queue of one session of a stream, for as long as that is on this node. Any
 // goroutine may read it.
 type history struct {
+	st     *Store
 	b      *engine.Broker
 	s      *engine.Session
 	id     string // the ClientID, and the topic of the stream's own records
-	limits Limits
+	stream string
+	opened int           // see engine.Opening.Count
+	wake   chan struct{} // of its keeper
 
-	stored atomic.Uint64 // the entries up to this position are stored, and may be read
-	// trimmed is raised before entries are removed, since they do not leave the queue in order.
-	trimmed  atomic.Uint64
-	oldestAt atomic.Int64 // when the oldest message has arrived, or 0; for the metrics
-	readAt   atomic.Int64 // when the last page was read, in steady time
-	syncing  turn         // of the reader that raises stored for all
-	index    index
+	numbers atomic.Pointer[numbering] // nil until the first call of numbering
+	opening turn                      // of whoever replaces numbers
+	stored  atomic.Uint64             // the entries up to this number are stored, and may be read
+	// lost is the greatest number at which entries were found missing. Up to counted, the size of
+	// the queue has no missing entries.
+	lost, counted atomic.Uint64
+	oldestAt      atomic.Int64 // when the oldest message has arrived, or 0; for the metrics
+	readAt        atomic.Int64 // when the last page was read, in steady time
+	syncing       turn         // of the reader that raises stored for all
+	index         index
 
 	mu sync.Mutex
 	// recent has all entries of the range recentSpan, so that readers who follow the stream share
@@ -37,7 +44,7 @@ type history struct {
 	recentCost int
 }
 
-// span is the positions from one through another.
+// span is the numbers from one through another.
 type span struct{ from, through uint64 }
 
 func (s span) len() uint64 { return s.through + 1 - min(s.from, s.through+1) }
@@ -56,27 +63,38 @@ func (t turn) take(ctx context.Context) error {
 
 func (t turn) end() { <-t }
 
-func newHistory(b *engine.Broker, s *engine.Session, limits Limits) *history {
-	h := &history{b: b, s: s, id: s.ClientID(), limits: limits, syncing: make(turn, 1)}
+func newHistory(st *Store, s *engine.Session, opened int) *history {
+	h := &history{
+		st: st, b: st.b, s: s, id: s.ClientID(), opened: opened, wake: make(chan struct{}, 1),
+		opening: make(turn, 1), syncing: make(turn, 1),
+	}
+	h.stream, _, _ = streamname.SplitSession(h.id)
 	h.index = index{h: h, turn: make(turn, 1)}
 	return h
 }
 
-// first returns the position before which all entries are gone.
-func (h *history) first() uint64 {
-	state, _ := h.s.State()
-	return max(state.First, h.trimmed.Load()+1)
+// isOf reports whether the queue is still the one of this history.
+func (h *history) isOf(state *engine.QueueState) bool {
+	return state.Lives && state.Opening.Count == h.opened
 }
+
+// isBeingRestored reports whether the queue has messages of a backup, but not its numbering yet.
+func (h *history) isBeingRestored(ctx context.Context, state *engine.QueueState) bool {
+	return state.IsImporting && h.st.cfg.Restoring(ctx)
+}
+
+// first returns the number before which the keeper has removed all entries.
+func (h *history) first() uint64 { return h.numbers.Load().trimmed + 1 }
 
 // isOwn reports whether an entry is a record of the stream itself.
 func (h *history) isOwn(m *core.Message) bool { return m.TopicName == h.id }
 
 // oldestAllowed returns the wall time before which a message is too old.
-func (h *history) oldestAllowed() int64 {
-	if h.limits.Age == 0 {
+func (h *history) oldestAllowed(limits Limits) int64 {
+	if limits.Age == 0 {
 		return 0
 	}
-	return h.b.Clock().Wall() - int64(h.limits.Age)
+	return h.b.Clock().Wall() - int64(limits.Age)
 }
 
 // longestWait is how long a request waits for the next message. The reader then asks again, so
@@ -86,18 +104,65 @@ const longestWait = 5 * time.Second
 // read answers a request.
 func (h *history) read(ctx context.Context, r *Request) (*Page, error) {
 	h.readAt.Store(h.b.Nano())
+	n, err := h.numbering(ctx)
+	if err != nil {
+		return nil, err
+	}
+	continues := r.Start.Kind == FromPosition && r.Start.Number != 0
+	byNumber := *r
+	if continues {
+		var hasMissed bool
+		byNumber.Start.Number, hasMissed = n.numberOf(r.Start.Number)
+		byNumber.Follow = r.Follow && !hasMissed
+	}
+	if r.Through != 0 {
+		after, _ := n.numberOf(r.Through + 1)
+		byNumber.Through = after - 1
+	}
+	page, err := h.readByNumber(ctx, &byNumber)
+	if err == nil { // again, since the cluster may have reached its level, or the keeper has worked
+		n, err = h.numbering(ctx)
+	}
+	if state, _ := h.s.State(); err == nil && (!h.isOf(&state) || h.isBeingRestored(ctx, &state)) {
+		err = engine.ErrSessionBusy
+	}
+	if err != nil {
+		return nil, err
+	}
+	for i := range page.Messages {
+		m := &page.Messages[i]
+		m.Position = n.positionAfter(m.Position) - 1
+	}
+	page.Last = n.positionAfter(page.Last) - 1
+	page.Next = n.positionAfter(page.Next - 1)
+	syncx.StoreMax(&lastServed, page.Last)
+	if _, hasMissed := n.numberOf(r.Start.Number); continues && r.Limit == 0 {
+		page.Next = r.Start.Number // the first page tells of a gap
+	} else if continues && hasMissed {
+		page.Missed = true
+	}
+	return page, nil
+}
+
+// readByNumber is read with the numbers of entries in place of positions.
+func (h *history) readByNumber(ctx context.Context, r *Request) (*Page, error) {
 	last, err := h.lastFor(ctx, r)
 	if err != nil {
 		return nil, err
 	}
-	from, known, err := h.locate(ctx, r, last)
-	if err != nil {
-		return nil, err
-	}
+	limits, _ := h.st.limitsOf(h.stream)
 	f := filler{
-		h: h, r: r, page: Page{Next: from, Last: last}, now: h.b.Nano(), oldest: h.oldestAllowed(),
+		h: h, r: r, page: Page{Last: last}, now: h.b.Nano(), oldest: h.oldestAllowed(limits),
+		continues: r.Start.Kind == FromPosition && r.Start.Number != 0,
 	}
-	if r.Limit > 0 {
+	from, known, err := h.locate(ctx, r, last)
+	if err == nil && !f.continues && f.oldest != 0 && known == nil {
+		var young uint64
+		young, err = h.locateTime(ctx, f.oldest, last)
+		from = max(from, young)
+	}
+	f.page.Next = max(from, h.first())
+	if err == nil && r.Limit > 0 {
 		err = f.fill(ctx, known)
 	}
 	state, _ := h.s.State()
@@ -105,7 +170,7 @@ func (h *history) read(ctx context.Context, r *Request) (*Page, error) {
 	return &f.page, err
 }
 
-// lastFor returns the last position that the page for a request may have.
+// lastFor returns the last number that the page for a request may have.
 func (h *history) lastFor(ctx context.Context, r *Request) (uint64, error) {
 	continues := r.Start.Kind == FromPosition && (r.Follow || r.Through != 0)
 	if !continues {
@@ -230,116 +295,30 @@ func (h *history) each(ctx context.Context, within span, fn func(uint64, *core.M
 	return nil
 }
 
+// eachOrLost is each, and calls fn without a message for the first of some entries that the store
+// has lost.
+func (h *history) eachOrLost(ctx context.Context, within span, fn func(uint64, *core.Message) bool,
+) error {
+	next := within.from
+	goesOn := true
+	passTo := func(number uint64) bool {
+		if number == next || !h.numbers.Load().isLost(span{next, number - 1}) {
+			return true
+		}
+		syncx.StoreMax(&h.lost, next)
+		syncx.Notify(h.wake)
+		return fn(next, nil)
+	}
+	err := h.each(ctx, within, func(number uint64, m *core.Message) bool {
+		goesOn = passTo(number) && fn(number, m)
+		next = number + 1
+		return goesOn
+	})
+	if err == nil && goesOn && next <= within.through {
+		passTo(within.through + 1)
+	}
+	return err
+}
+
 // matches is topics.Match, where the empty filter matches all topics.
 func matches(filter, topic string) bool { return filter == "" || topics.Match(filter, topic) }
-
-// filler fills one page.
-type filler struct {
-	h           *history
-	r           *Request
-	page        Page
-	now, oldest int64
-	lastTooOld  uint64 // the position of the last message that was too old, or 0
-}
-
-const (
-	// sampleLen is how many entries show whether a filter is worth the index. It is if it matches
-	// at most one in sparseOneIn.
-	sampleLen   = 256
-	sparseOneIn = 8
-	// mostScanned limits the work for a page that is filled without the index.
-	mostScanned = 16 * PageLen
-	// mostLookups limits the same for the parts of a history that are looked up.
-	mostLookups = 32
-)
-
-// fill adds the messages from page.Next on. known has their positions up to page.Last, or is nil.
-func (f *filler) fill(ctx context.Context, known []uint64) (err error) {
-	p := &f.page
-	wanted := p.Next
-	p.Next = max(p.Next, f.h.first())
-	if known != nil {
-		err = f.readAt(ctx, known, p.Last)
-	} else {
-		err = f.search(ctx)
-	}
-	// The oldest messages may have been removed during the read, and need not have gone in order.
-	first := max(f.h.first(), f.lastTooOld+1)
-	p.Messages = slices.DeleteFunc(p.Messages, func(m Message) bool { return m.Position < first })
-	p.Next = max(p.Next, first)
-	p.Missed = wanted != 0 && wanted < first && f.r.Start.Kind == FromPosition
-	return err
-}
-
-// search reads the entries one after another if many of them match, and otherwise uses the index.
-func (f *filler) search(ctx context.Context) error {
-	p := &f.page
-	if err := f.scan(ctx, sampleLen); err != nil {
-		return err
-	}
-	isSparse := f.r.Filter != "" && len(p.Messages) <= sampleLen/sparseOneIn
-	if !isSparse || (span{p.Next, p.Last}).len() <= recentLen {
-		return f.scan(ctx, mostScanned)
-	}
-	for i := 0; i < mostLookups && !f.isDone(); i++ {
-		positions, within, err := f.h.index.find(ctx, f.r.Filter, p.Next, p.Last)
-		if err != nil {
-			return err
-		}
-		at, _ := slices.BinarySearch(positions, p.Next)
-		if err := f.readAt(ctx, positions[at:], within.through); err != nil {
-			return err
-		}
-	}
-	return nil
-}
-
-func (f *filler) isFull() bool {
-	return len(f.page.Messages) >= f.r.Limit || f.page.cost >= pageBytes
-}
-
-func (f *filler) isDone() bool { return f.isFull() || f.page.Next > f.page.Last }
-
-// scan reads up to n positions.
-func (f *filler) scan(ctx context.Context, n uint64) error {
-	if f.isDone() {
-		return nil
-	}
-	within := span{f.page.Next, min(f.page.Last, f.page.Next+n-1)}
-	err := f.h.each(ctx, within, f.add)
-	if !f.isFull() {
-		f.page.Next = within.through + 1
-	}
-	return err
-}
-
-// readAt reads the entries at some positions. No other one matches up to the position through.
-func (f *filler) readAt(ctx context.Context, positions []uint64, through uint64) error {
-	for _, at := range positions {
-		if f.isFull() {
-			return nil
-		}
-		if err := f.h.each(ctx, span{at, at}, f.add); err != nil {
-			return err
-		}
-	}
-	f.page.Next = through + 1
-	return nil
-}
-
-// add adds an entry if the reader may get it, and reports whether the page has room for more.
-func (f *filler) add(position uint64, m *core.Message) bool {
-	f.page.Next = position + 1
-	switch {
-	case f.h.isOwn(m), m.Expired(f.now): // [MQTT-3.3.2-5]
-	case m.ArrivedAt() < f.oldest:
-		// One that follows a newer message has only come late, and says nothing about the others.
-		if len(f.page.Messages) == 0 {
-			f.lastTooOld = position
-		}
-	case matches(f.r.Filter, m.TopicName):
-		f.page.Messages = append(f.page.Messages, Message{position, m})
-		f.page.cost += m.Cost()
-	}
-	return !f.isFull()
-}

@@ -1,6 +1,7 @@
 package stream
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"slices"
@@ -90,7 +91,8 @@ func (x *index) findInMemory(ctx context.Context, filter string, at, last uint64
 			return seg, nil, err
 		}
 		if x.open.from <= at && at <= x.open.through {
-			return segment{span: x.open.span}, append([]uint64{}, x.open.find(filter)...), nil
+			positions = append([]uint64{}, x.open.lost...)
+			return segment{span: x.open.span}, append(positions, x.open.find(filter)...), nil
 		}
 	}
 	// The keeper is behind, or a segment is lost.
@@ -215,8 +217,10 @@ func (x *index) extend(ctx context.Context, last uint64) error {
 	if ps.isFull() || within.len() == 0 {
 		return nil
 	}
-	err := x.h.each(ctx, within, func(position uint64, m *core.Message) bool {
-		if !x.h.isOwn(m) {
+	err := x.h.eachOrLost(ctx, within, func(position uint64, m *core.Message) bool {
+		if m == nil {
+			ps.lost = append(ps.lost, position)
+		} else if !x.h.isOwn(m) {
 			ps.add(position, m.TopicName)
 		}
 		ps.through = position
@@ -245,9 +249,14 @@ func (x *index) next(ctx context.Context, last uint64,
 	if err := x.extend(ctx, last); err != nil {
 		return nil, nil, 0, err
 	}
+	if len(x.open.lost) > 0 { // a segment could not say so, and readers must be told
+		x.segments = append(x.segments, segment{span: x.open.span})
+		x.open = nil
+		return nil, nil, x.unsealed(), nil
+	}
 	parts, d = x.open.encode()
-	if n := len(x.segments); n > 0 {
-		d.before = x.segments[n-1].directory
+	for _, seg := range x.segments {
+		d.before = cmp.Or(seg.directory, d.before)
 	}
 	return parts, d, unsealed, nil
 }

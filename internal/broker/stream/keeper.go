@@ -14,24 +14,24 @@ import (
 // keeper removes the oldest messages of a history, and writes its index. It is one goroutine.
 type keeper struct {
 	*history
-	restoring func(context.Context) bool // see Config
-
-	last uint64 // the last position of the queue at the last round
-	// lasting is the position of an entry that is known to stay: it does not expire.
-	lasting  uint64
-	unsealed uint64 // no later position is in a segment
-	// oldestAt is valid while the queue begins at this position, unless that is 0.
-	checkedFirst uint64
+	unsealed uint64 // no later number is in a segment
+	// head is the first entry that stays, as of the last search.
+	head struct {
+		number  uint64 // 0 if it is not known
+		expires int64
+	}
+	notedAt time.Time // see noteEnd
+	noted   uint64
 }
 
 const (
 	// roundPause is the least time between two rounds, and idlePause the most.
 	roundPause = 100 * time.Millisecond
 	idlePause  = time.Minute
+	// memoryPause replaces roundPause for a history that must not outgrow the memory limit.
+	memoryPause = 2 * time.Millisecond
 	// trimLen is the most entries that one step removes.
 	trimLen = 1 << 15
-	// expiresSoon is how long before its expiry the last message is followed by a marker.
-	expiresSoon = 5 * time.Second
 )
 
 // run returns when ctx ends, or the session is no longer on this node. It reports the error of each
@@ -41,7 +41,7 @@ func (k *keeper) run(ctx context.Context, report func(error)) {
 	defer timer.Stop()
 	for {
 		state, changed := k.s.State()
-		if !state.Lives {
+		if !k.isOf(&state) {
 			return
 		}
 		wait, err := k.round(ctx, state)
@@ -53,11 +53,16 @@ func (k *keeper) run(ctx context.Context, report func(error)) {
 			changed = nil
 		}
 		timer.Reset(wait)
-		if wait > 0 && !syncx.Sleep(ctx, roundPause) {
+		pause := roundPause
+		if k.st.MemoryCap() > 0 {
+			pause = memoryPause
+		}
+		if wait > 0 && !syncx.Sleep(ctx, pause) {
 			return
 		}
 		select {
 		case <-changed:
+		case <-k.wake:
 		case <-timer.C:
 		case <-ctx.Done():
 			return
@@ -71,117 +76,170 @@ func (k *keeper) round(ctx context.Context, state engine.QueueState) (time.Durat
 		k.forgetRecent()
 		k.index.forget(ctx, false)
 	}
-	trimmed, untilOld, err := k.trim(ctx, state)
+	if _, err := k.numbering(ctx); err != nil {
+		return 0, err
+	}
+	limits, known := k.st.limitsOf(k.stream)
+	if !known || k.isBeingRestored(ctx, &state) {
+		return time.Second, nil
+	}
+	if err := k.recount(ctx, state.Last); err != nil {
+		return 0, err
+	}
+	state, _ = k.s.State()
+	trimmed, untilDue, err := k.trim(ctx, state, limits)
 	if err != nil {
 		return 0, err
 	}
 	sealed, err := k.seal(ctx, state)
-	state, _ = k.s.State()
-	isBusy := state.Last != k.last
-	k.last = state.Last
-	switch {
-	case err != nil || trimmed || sealed:
+	if err != nil || trimmed || sealed {
 		return 0, err
-	case isBusy: // the last message is about to be followed by another
-		return roundPause, nil
 	}
-	untilMark, err := k.markIfDue(ctx, state.Last)
-	return max(roundPause, min(untilOld, untilMark, idlePause)), err
+	untilNote, err := k.noteEnd(ctx, state.Last)
+	return max(roundPause, min(untilDue, untilNote, idlePause)), err
+}
+
+// recount stops counting the entries that the store has lost, once somebody has found some missing.
+func (k *keeper) recount(ctx context.Context, last uint64) error {
+	if k.lost.Load() <= k.counted.Load() {
+		return nil
+	}
+	err := k.s.Recount(ctx)
+	if err == nil {
+		k.counted.Store(last)
+	}
+	return err
+}
+
+// noteEnd stores the last number once a second, and returns the time until that is due again. With
+// a shared store, the replicated log then shows a successor what the store has lost.
+func (k *keeper) noteEnd(ctx context.Context, last uint64) (time.Duration, error) {
+	cl := k.b.Cluster()
+	if cl == nil || cl.SharedWriter() == nil || last == k.noted {
+		return idlePause, nil
+	}
+	if left := time.Second - time.Since(k.notedAt); left > 0 {
+		return left, nil
+	}
+	stored, err := k.awaitStored(ctx, last)
+	if err != nil {
+		return 0, err
+	}
+	k.noted, k.notedAt = stored, time.Now()
+	return idlePause, k.change(ctx, func(n *numbering) *numbering { return n })
+}
+
+// change replaces the numbering, and has that stored.
+func (k *keeper) change(ctx context.Context, next func(*numbering) *numbering) error {
+	if err := k.opening.take(ctx); err != nil {
+		return err
+	}
+	defer k.opening.end()
+	n := next(k.numbers.Load())
+	if !n.isOfLevel8() {
+		if err := k.store(n, 0); err != nil {
+			return err
+		}
+	}
+	k.numbers.Store(n)
+	return nil
 }
 
 // trim removes some of the oldest entries if the history exceeds a limit. It reports whether more
 // must go at once, and the time until the next one is too old.
-func (k *keeper) trim(ctx context.Context, state engine.QueueState,
-) (more bool, untilOld time.Duration, err error) {
-	excess := int64(state.Bytes) - k.limits.Bytes
+func (k *keeper) trim(ctx context.Context, state engine.QueueState, limits Limits,
+) (more bool, untilDue time.Duration, err error) {
+	excess := int64(state.Bytes) - limits.Bytes
 	if excess > 0 {
-		excess += k.limits.Bytes / 128 // so that one commit removes many
+		excess += limits.Bytes / 128 // so that one commit removes many
 	}
-	// Readers pass over what is too old, so it can wait until there is more of it.
-	patience := int64(min(max(k.limits.Age/128, time.Second), time.Minute))
-	allowed := k.oldestAllowed()
-	oldest := k.oldestAt.Load()
-	if excess > 0 || k.checkedFirst != state.First || oldest <= allowed-patience {
-		more, err = k.removeOldest(ctx, state, excess)
-		oldest = k.oldestAt.Load()
+	if excess > 0 || k.head.number != state.First || k.untilHeadIsDue(limits) <= 0 {
+		more, err = k.removeOldest(ctx, state, limits, excess)
 	}
-	if oldest == 0 && k.first() <= state.Last && k.lasting != state.Last {
-		return more, time.Second, err // the last message still waits for its marker
+	if err == nil {
+		err = k.markIfEmpty(ctx)
 	}
-	if oldest == 0 {
-		return more, idlePause, err
-	}
-	return more, time.Duration(oldest - allowed + patience), err
+	return more, k.untilHeadIsDue(limits), err
 }
 
-// removeOldest removes the entries that are too old, and at least excess bytes, but no more than
-// trimLen. It reports whether it has stopped at that number.
-func (k *keeper) removeOldest(ctx context.Context, state engine.QueueState, excess int64,
+// untilHeadIsDue returns the time until the oldest message must go. Readers pass over what is too
+// old or has expired, so that can wait until there is more of it.
+func (k *keeper) untilHeadIsDue(limits Limits) time.Duration {
+	left := idlePause
+	if oldest := k.oldestAt.Load(); oldest != 0 && limits.Age != 0 {
+		patience := min(max(limits.Age/128, time.Second), time.Minute)
+		left = time.Duration(oldest-k.oldestAllowed(limits)) + patience
+	}
+	if k.head.expires != 0 {
+		left = min(left, time.Duration(k.head.expires-k.b.Nano())+time.Second)
+	}
+	return left
+}
+
+// removeOldest removes the entries that are too old or have expired, and at least excess bytes, but
+// no more than trimLen. It reports whether it has stopped at that number.
+func (k *keeper) removeOldest(ctx context.Context, state engine.QueueState, limits Limits,
+	excess int64,
 ) (more bool, err error) {
-	k.checkedFirst = 0
-	allowed := k.oldestAllowed()
-	through := state.First - 1
-	isMarker := false
+	n := k.numbers.Load()
+	allowed, now := k.oldestAllowed(limits), k.b.Nano()
+	k.head.number, k.head.expires = 0, 0
+	var through, lastMissed, lastLost, next uint64
 	var oldest int64
 	removed := 0
-	err = k.s.EachMessageIn(ctx, state.First, state.Last, func(at uint64, m *core.Message) bool {
-		// The stream's own records are useless once the messages before them are gone.
-		if excess <= 0 && m.ArrivedAt() >= allowed && !k.isOwn(m) {
-			oldest = m.ArrivedAt()
-			return false
-		}
-		through = at
-		isMarker = k.isOwn(m) && openRecord(m.Payload, kindMarker) != nil
-		excess -= int64(m.Cost())
-		removed++
-		return removed < trimLen
-	})
+	err = k.eachOrLost(ctx, span{min(state.First, n.trimmed+1), state.Last},
+		func(at uint64, m *core.Message) bool {
+			if m == nil {
+				lastLost = at
+				return true
+			}
+			isWanted := !k.isOwn(m) && !m.Expired(now) && at > n.trimmed
+			switch {
+			case isWanted && excess <= 0 && m.ArrivedAt() >= allowed && at > n.excess():
+				oldest, k.head.expires, next = m.ArrivedAt(), m.Expires, at
+				return false
+			case at == state.Last && k.isMarker(m):
+				next = at
+				return false
+			case isWanted:
+				lastMissed = at
+			case lastLost > through:
+				lastMissed = at - 1
+			}
+			through = at
+			excess -= int64(m.Cost())
+			removed++
+			return removed < trimLen
+		})
 	k.oldestAt.Store(oldest)
-	switch {
-	case err != nil || removed == 0:
-	case isMarker:
-		// It stays until a later message goes. A reader that has left before it has missed nothing.
-		through--
-	case through == state.Last && (k.restoring(ctx) || k.mark(ctx) != nil):
-		// The store may be full, and has room for the marker when the other entries are gone.
-		through--
+	if err == nil && through > n.trimmed {
+		// This comes first, since the entries do not leave the queue in order.
+		err = k.change(ctx, func(n *numbering) *numbering {
+			return n.withTrimmed(through, lastMissed)
+		})
 	}
-	if err == nil && through >= state.First {
-		syncx.StoreMax(&k.trimmed, through)
-		_, err = k.s.RemoveMessages(ctx, 0, through, "",
-			func(uint64, *core.Message) bool { return true })
+	if err == nil && removed > 0 {
+		_, err = k.s.RemoveMessages(ctx, 0, through, "", func(uint64, *core.Message) bool { return true })
 	}
-	if err == nil && oldest != 0 {
-		k.checkedFirst = through + 1
+	if err == nil && next != 0 {
+		after, _ := k.s.State()
+		k.head.number = after.First
 	}
 	return removed == trimLen, err
 }
 
-// markIfDue adds a marker if the last entry has left the queue, or is about to expire. Otherwise it
-// returns the time until that is so.
-func (k *keeper) markIfDue(ctx context.Context, last uint64) (until time.Duration, err error) {
-	if last == 0 || last == k.lasting && last >= k.first() {
-		return idlePause, nil
-	}
-	err = k.s.EachMessageIn(ctx, last, last, func(_ uint64, m *core.Message) bool {
-		until = time.Duration(m.Expires-k.b.Nano()) - expiresSoon
-		if m.Expires == 0 {
-			k.lasting = last
-			until = idlePause
-		}
-		return false
-	})
-	if err != nil || until > 0 {
-		return until, err
-	}
-	if k.restoring(ctx) {
-		return time.Second, nil
-	}
-	return roundPause, k.mark(ctx)
+func (k *keeper) isMarker(m *core.Message) bool {
+	return k.isOwn(m) && openRecord(m.Payload, kindMarker) != nil
 }
 
-// mark adds an entry that keeps the last position in use after all messages are gone.
-func (k *keeper) mark(ctx context.Context) error {
+// markIfEmpty adds an entry to a history whose messages are all gone. By that, a restore knows that
+// it has had some, and at format level 8 it keeps the last number in use.
+func (k *keeper) markIfEmpty(ctx context.Context) error {
+	state, _ := k.s.State()
+	isUsed := state.Last >= k.numbers.Load().runs[0].first
+	if state.First <= state.Last || !isUsed || k.st.cfg.Restoring(ctx) {
+		return nil
+	}
 	_, err := k.write(ctx, [][]byte{newRecord(kindMarker)})
 	return err
 }
@@ -191,7 +249,7 @@ func (k *keeper) seal(ctx context.Context, state engine.QueueState) (sealed bool
 	if (span{max(k.unsealed, state.First), state.Last}).len() < segmentLen() {
 		return false, nil
 	}
-	if k.restoring(ctx) { // it brings segments along, and needs the next positions
+	if k.st.cfg.Restoring(ctx) { // it brings segments along, and needs the next positions
 		k.index.forget(ctx, true)
 		return false, nil
 	}

@@ -50,7 +50,8 @@ const (
 // Page is the answer to a Request.
 type Page struct {
 	Messages []Message
-	// Next is the position from which to go on. It is 0 if that is the oldest message.
+	// Next is the position from which to go on. A node of format level 8 may answer 0, for the
+	// oldest message.
 	Next uint64
 	Last uint64 // the last position of the history, as far as the Request needs to know
 	// Missed says that messages are gone which came after the Start, and before those of the page.
@@ -59,6 +60,14 @@ type Page struct {
 	Bytes  int // of the whole history
 
 	cost int // of Messages
+}
+
+// From returns the position from which a reader goes on that has been told of the page's gap.
+func (p *Page) From() uint64 {
+	if len(p.Messages) > 0 {
+		return p.Messages[0].Position
+	}
+	return p.Next
 }
 
 // Message is a message with its position. Other readers may share it, so it must not be changed.

@@ -50,7 +50,8 @@ func openRecord(payload []byte, kind byte) *codec.Reader {
 type postings struct {
 	span
 	byTopic map[string]*posting
-	bytes   int // of the topics
+	bytes   int      // of the topics
+	lost    []uint64 // see history.scanFor
 }
 
 type posting struct {

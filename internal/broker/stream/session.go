@@ -3,13 +3,14 @@ package stream
 import (
 	"context"
 	"errors"
+	"fmt"
 	"maps"
 	"slices"
+	"sync"
 	"sync/atomic"
 	"time"
 
 	"github.com/shoalmq/shoal/internal/base/codec"
-	"github.com/shoalmq/shoal/internal/base/syncx"
 	"github.com/shoalmq/shoal/internal/broker/engine"
 	"github.com/shoalmq/shoal/internal/broker/inproc"
 	"github.com/shoalmq/shoal/internal/broker/membership"
@@ -18,10 +19,10 @@ import (
 	"github.com/shoalmq/shoal/internal/state/record"
 )
 
-// A node gives a session its own filters once, when it first needs the session. So while nodes with
-// other filters replace the earlier ones, the filters of the node that has started last apply.
+// A node makes sure that a history has its filters before it accepts a message for it. The owner
+// node adds those of the other nodes, and removes the rest; see settings.go.
 //
-// A session stays where a failover has brought it, unless that node does not have the stream.
+// A session stays where a failover has brought it, unless that node has no streams.
 
 // Level is the format level from which a cluster has streams.
 const Level = engine.DirectLevel
@@ -30,8 +31,9 @@ var errNotCreated = errors.New("the stream has not been created yet")
 
 // session is a session that this node has needed.
 type session struct {
-	turn    turn
-	checked atomic.Bool // it has had the filters of this node
+	turn turn
+	// checked is 1 more than the term in which this node has found its filters there, or 0.
+	checked atomic.Uint64
 }
 
 // Create returns when the streams collect the messages of a tenant, or those of no tenant for "".
@@ -53,7 +55,7 @@ func (st *Store) create(ctx context.Context, name, tenant string) error {
 	s := st.sessionOf(id)
 	isDone := func() bool {
 		_, exists := st.ownerOf(id)
-		return exists && s.checked.Load()
+		return exists && s.checked.Load() == st.term()+1
 	}
 	if isDone() {
 		return nil
@@ -65,16 +67,62 @@ func (st *Store) create(ctx context.Context, name, tenant string) error {
 	if isDone() {
 		return nil
 	}
-	s.checked.Store(false)
+	s.checked.Store(0)
 	if err := st.b.AwaitServing(ctx); err != nil {
 		return err
 	}
-	if !inproc.HasOnlyFilters(st.b, id, st.filtersOf(id)) {
-		if err := st.subscribe(ctx, id); err != nil {
+	term := st.term()
+	if !inproc.HasFilters(st.b, id, filtersOf(id, st.cfg.Streams[name])) {
+		if err := st.subscribe(ctx, id, false); err != nil {
 			return err
 		}
 	}
-	s.checked.Store(true)
+	s.checked.Store(term + 1)
+	return nil
+}
+
+// term changes when this node is evicted. The others then remove its filters.
+func (st *Store) term() uint64 {
+	if cl := st.b.Cluster(); cl != nil {
+		return cl.Term()
+	}
+	return 0
+}
+
+// atOnce is the number of histories whose filters are changed at the same time.
+const atOnce = 32
+
+// applyFilters gives the histories on this node the filters that the nodes ask for.
+func (st *Store) applyFilters(ctx context.Context) error {
+	if st.cfg.Restoring(ctx) { // it brings sessions whose subscriptions come last
+		return nil
+	}
+	st.mu.Lock()
+	mayRemove := st.settings.isComplete
+	st.mu.Unlock()
+	var running sync.WaitGroup
+	var failure atomic.Pointer[error]
+	slots := make(chan struct{}, atOnce)
+	for _, id := range st.b.StreamSessions() {
+		name, _, _ := streamname.SplitSession(id)
+		wanted, ok := st.Wanted(name)
+		filters := filtersOf(id, wanted)
+		hasAll := inproc.HasFilters(st.b, id, filters)
+		if !ok || hasAll && (!mayRemove || inproc.CountFilters(st.b, id) == len(filters)) {
+			continue
+		}
+		slots <- struct{}{}
+		running.Go(func() {
+			defer func() { <-slots }()
+			if err := st.fetch(ctx, id, mayRemove); err != nil {
+				failure.Store(new(fmt.Errorf("the filters of the stream %s cannot be changed: %w", name, err)))
+			}
+		})
+	}
+	running.Wait()
+	if err := failure.Load(); err != nil {
+		return *err
+	}
 	return nil
 }
 
@@ -89,10 +137,10 @@ func (st *Store) sessionOf(id string) *session {
 	return s
 }
 
-func (st *Store) filtersOf(id string) []string {
-	name, tenant, _ := streamname.SplitSession(id)
+func filtersOf(id string, s Stream) []string {
+	_, tenant, _ := streamname.SplitSession(id)
 	filters := []string{id}
-	for _, f := range st.cfg.Streams[name].Filters {
+	for _, f := range s.Filters {
 		if tenant == "" || f[0] != '$' { // a tenant has no such topics
 			filters = append(filters, tenancy.Prefix(tenant)+f)
 		}
@@ -100,20 +148,27 @@ func (st *Store) filtersOf(id string) []string {
 	return filters
 }
 
-// subscribe creates a session or brings it here, and gives it the filters of this node. With QoS 2,
-// it recognises a message that its publisher repeats after a failover.
-func (st *Store) subscribe(ctx context.Context, id string) error {
+// subscribe creates a session or brings it here, and gives it the filters that the nodes ask for.
+// With QoS 2, it recognises a message that its publisher repeats after a failover.
+func (st *Store) subscribe(ctx context.Context, id string, removesOthers bool) error {
 	name, _, _ := streamname.SplitSession(id)
-	sub, err := inproc.Subscribe(ctx, st.b, id, st.filtersOf(id), inproc.Options{
+	wanted, _ := st.Wanted(name)
+	sub, err := inproc.Subscribe(ctx, st.b, id, filtersOf(id, wanted), inproc.Options{
 		SubscribeOptions: engine.SubscribeOptions{Name: name, QoS: 2, RetainHandling: 2},
-		QueuedBytes:      st.cfg.Streams[name].room(), Idle: true,
+		QueuedBytes:      wanted.room(), Idle: true, KeepsFilters: !removesOthers,
 	})
 	if err != nil {
 		return err
 	}
 	_ = sub.Close() // cannot fail
-	syncx.Notify(st.wake)
-	return nil
+	h, err := st.historyOf(ctx, id)
+	if err == nil { // before its first message, which a failure would otherwise give position 1
+		_, err = h.numbering(ctx)
+	}
+	if errors.Is(err, engine.ErrSessionBusy) {
+		return nil // another node has fetched it
+	}
+	return err
 }
 
 // fetchTimeout limits the time for which Fetch tries to get one session.
@@ -127,7 +182,7 @@ func (st *Store) Fetch(ctx context.Context) error {
 	st.mu.Unlock()
 	lacks := make(map[string]func(string) bool) // by node
 	var all []error
-	for id, s := range sessions {
+	for id := range sessions {
 		name, tenant, _ := streamname.SplitSession(id)
 		owner, exists := st.ownerOf(id)
 		if !exists && tenant != "" && st.b.Tenants().Policy(tenant).Deleted {
@@ -142,24 +197,35 @@ func (st *Store) Fetch(ctx context.Context) error {
 			lacks[owner] = st.askWhatLacks(ctx, owner)
 		}
 		if lacks[owner](name) {
-			all = append(all, st.fetch(ctx, id, s))
+			all = append(all, st.fetch(ctx, id, false))
 		}
 	}
 	return errors.Join(all...)
 }
 
-func (st *Store) fetch(ctx context.Context, id string, s *session) error {
+// fetch is subscribe for a session that exists.
+func (st *Store) fetch(ctx context.Context, id string, removesOthers bool) error {
 	ctx, cancel := context.WithTimeout(ctx, fetchTimeout)
 	defer cancel()
+	s := st.sessionOf(id)
 	if err := s.turn.take(ctx); err != nil {
 		return err
 	}
 	defer s.turn.end()
-	return st.subscribe(ctx, id)
+	if _, exists := st.ownerOf(id); !exists {
+		return nil
+	}
+	return st.subscribe(ctx, id, removesOthers)
 }
 
 // askWhatLacks returns a function that reports whether a node is known to lack a stream.
 func (st *Store) askWhatLacks(ctx context.Context, node string) func(name string) bool {
+	st.mu.Lock()
+	keepsAll := st.settings.peers[node].streams != nil
+	st.mu.Unlock()
+	if keepsAll {
+		return func(string) bool { return false }
+	}
 	ctx, cancel := context.WithTimeout(ctx, membership.LeaseWait)
 	defer cancel()
 	answer, err := st.b.Cluster().Ask(ctx, node, namesRequest, record.New())

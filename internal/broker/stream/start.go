@@ -33,8 +33,7 @@ const disorder = 10 * time.Second
 // locateTime returns the position of the first message that has arrived at a time or later.
 func (h *history) locateTime(ctx context.Context, at int64, last uint64) (uint64, error) {
 	at = at >> core.ArrivalShift << core.ArrivalShift // as a message has it
-	first := h.first()
-	low := first
+	low := h.first()
 	for high := last + 1; high-min(low, high) > sampleLen; {
 		middle := low + (high-low)/2
 		isEarlier := false
@@ -52,18 +51,13 @@ func (h *history) locateTime(ctx context.Context, at int64, last uint64) (uint64
 		}
 	}
 	found := last + 1
-	passed := low > first
 	err := h.each(ctx, span{low, last}, func(position uint64, m *core.Message) bool {
 		if m.ArrivedAt() >= at {
 			found = position
 			return false
 		}
-		passed = true
 		return true
 	})
-	if !passed && found <= last {
-		return 0, err // the oldest message may be gone in a moment, which would be no gap
-	}
 	return found, err
 }
 
@@ -95,11 +89,12 @@ func (h *history) locateLast(ctx context.Context, filter string, n, last uint64,
 	return from, known, err
 }
 
-// scanFor returns the positions of the messages within a span that match a filter.
+// scanFor returns the positions of the messages within a span that match a filter. Those
+// that the store has lost may have matched too, so the first of them is among the result.
 func (h *history) scanFor(ctx context.Context, filter string, within span,
 ) (positions []uint64, err error) {
-	err = h.each(ctx, within, func(position uint64, m *core.Message) bool {
-		if !h.isOwn(m) && matches(filter, m.TopicName) {
+	err = h.eachOrLost(ctx, within, func(position uint64, m *core.Message) bool {
+		if m == nil || !h.isOwn(m) && matches(filter, m.TopicName) {
 			positions = append(positions, position)
 		}
 		return true

@@ -7,6 +7,7 @@ import (
 	"maps"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/shoalmq/shoal/internal/base/errs"
@@ -45,7 +46,11 @@ type Store struct {
 	cfg  Config
 	wake chan struct{} // there is a new history
 
+	filled atomic.Int64 // the number of histories on this node that have messages
+
+	adding    sync.Mutex // keeps the calls of addUp in order; it is taken before mu
 	mu        sync.Mutex
+	settings  settings
 	histories map[string]*history // of the sessions on this node, by ClientID
 	sessions  map[string]*session // that this node has needed, by ClientID
 	failures  map[string]error    // of the keepers, by ClientID
@@ -57,13 +62,12 @@ func NewStore(b *engine.Broker, cfg Config) *Store {
 		b: b, cfg: cfg, wake: make(chan struct{}, 1), histories: make(map[string]*history),
 		sessions: make(map[string]*session), failures: make(map[string]error),
 	}
-	room := make(map[string]int)
-	for name, s := range cfg.Streams {
-		room[name] = s.room()
-	}
-	b.SetStreams(room)
+	st.settings = settings{peers: make(map[string]peer), sum: cfg.Streams}
+	st.settings.isHeard = b.Cluster() == nil
+	b.SetStreams(roomOf(cfg.Streams))
 	if cl := b.Cluster(); cl != nil {
 		cl.Handle(pageRequest, st.servePage)
+		cl.Handle(settingsRequest, st.serveSettings)
 		cl.Handle(namesRequest, st.serveNames)
 	}
 	return st
@@ -118,6 +122,7 @@ func (st *Store) readOnce(ctx context.Context, r *Request) (*Page, error) {
 	case owner == st.b.NodeName():
 		return st.readHere(ctx, r)
 	}
+	st.sessionOf(r.SessionID) // so that Fetch knows it
 	answer, err := st.b.Cluster().Ask(ctx, owner, pageRequest, r.encode())
 	if err != nil {
 		return nil, err
@@ -166,19 +171,19 @@ func (st *Store) readHere(ctx context.Context, r *Request) (*Page, error) {
 // session is elsewhere, or about to go to a node that has the stream.
 func (st *Store) historyOf(ctx context.Context, id string) (*history, error) {
 	name, _, _ := streamname.SplitSession(id)
-	declared, ok := st.cfg.Streams[name]
-	if !ok || !st.b.Serving() {
+	if _, ok := st.Wanted(name); !ok || !st.b.Serving() {
 		return nil, engine.ErrSessionBusy
 	}
 	s, err := st.b.OwnedSession(ctx, id)
 	if err != nil {
 		return nil, err
 	}
+	state, _ := s.State()
 	st.mu.Lock()
 	defer st.mu.Unlock()
 	h := st.histories[id]
-	if h == nil || h.s != s {
-		h = newHistory(st.b, s, declared.Limits)
+	if h == nil || h.s != s || h.opened < state.Opening.Count {
+		h = newHistory(st, s, state.Opening.Count)
 		st.histories[id] = h
 		syncx.Notify(st.wake)
 	}
@@ -206,12 +211,17 @@ func (st *Store) Keep(ctx context.Context) {
 		}
 		before := kept
 		kept = make(map[*history]bool)
+		var filled int64
 		for _, h := range st.allHistories() {
 			kept[h] = true
+			if h.oldestAt.Load() != 0 {
+				filled++
+			}
 			if !before[h] {
 				keepers.Go(func() { st.keep(ctx, h) })
 			}
 		}
+		st.filled.Store(filled)
 		select {
 		case <-tick.C:
 		case <-st.wake:
@@ -235,7 +245,7 @@ func (st *Store) allHistories() []*history {
 
 // keep runs the keeper of a history, and then forgets the history.
 func (st *Store) keep(ctx context.Context, h *history) {
-	k := keeper{history: h, restoring: st.cfg.Restoring}
+	k := keeper{history: h}
 	k.run(ctx, func(err error) {
 		st.mu.Lock()
 		defer st.mu.Unlock()

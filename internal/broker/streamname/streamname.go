@@ -43,7 +43,10 @@ const Level = "$stream"
 // mount point.
 func GapTopic(stream string) string { return Level + "/" + stream + gapSuffix }
 
-const gapSuffix = "/$gap"
+// GapLevel is the last level of a GapTopic.
+const GapLevel = "$gap"
+
+const gapSuffix = "/" + GapLevel
 
 // IsGapTopic reports whether a topic is a GapTopic, after any mount point.
 func IsGapTopic(topic string) bool {
@@ -51,11 +54,16 @@ func IsGapTopic(topic string) bool {
 	return ok && strings.HasSuffix(rest[:strings.LastIndexByte(rest, '/')+1], Level+"/")
 }
 
+// FullLevel follows the name of the stream in a filter whose messages arrive under topics that
+// match the filter, and not under their own.
+const FullLevel = "$topic=full"
+
 // Filter is a TopicFilter of the form $stream/STREAM/START/TOPICS. In the broker, it follows the
 // prefix of the client's tenant.
 type Filter struct {
 	Tenant string
 	Stream string
+	IsFull bool   // it has FullLevel
 	Start  string // such as "$last=100", or ""
 	Topics string // within the tenant
 }
@@ -68,6 +76,7 @@ func Parse(filter string) (f Filter, ok bool) {
 		return Filter{}, false
 	}
 	f.Stream, filter, _ = strings.Cut(filter, "/")
+	filter, f.IsFull = strings.CutPrefix(filter, FullLevel+"/")
 	level, rest, _ := strings.Cut(filter, "/")
 	if strings.HasPrefix(level, "$") && strings.Contains(level, "=") {
 		f.Start = level
@@ -78,11 +87,28 @@ func Parse(filter string) (f Filter, ok bool) {
 }
 
 // String undoes Parse.
-func (f Filter) String() string {
-	if f.Start == "" {
-		return f.Right(f.Topics)
+func (f Filter) String() string { return tenancy.Prefix(f.Tenant) + f.Head() + f.Topics }
+
+// Head returns the levels before Topics, with a slash at their end and without the tenant.
+func (f Filter) Head() string {
+	head := Level + "/" + f.Stream + "/"
+	if f.IsFull {
+		head += FullLevel + "/"
 	}
-	return f.Right(f.Start + "/" + f.Topics)
+	if f.Start != "" {
+		head += f.Start + "/"
+	}
+	return head
+}
+
+// PublishedTopic returns the topic of a message, from the one under which it is sent to a client
+// with a mount point.
+func PublishedTopic(mount, sent string) string {
+	own, _ := strings.CutPrefix(sent, mount)
+	if f, ok := Parse(own); ok && f.IsFull {
+		return mount + strings.TrimPrefix(own, f.Head())
+	}
+	return sent
 }
 
 // FullTopics returns Topics with the prefix of the tenant.

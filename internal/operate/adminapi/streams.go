@@ -31,7 +31,7 @@ type DeletedStream struct {
 type StreamQuery struct {
 	Stream   string `json:"stream"`
 	Filter   string `json:"filter,omitempty" doc:"for a tenant, with its prefix; by default all topics without a tenant"`
-	From     int    `json:"from,omitempty" doc:"first position"`
+	From     int64  `json:"from,omitempty" doc:"first position"`
 	Since    string `json:"since,omitempty" doc:"a duration such as 1h, or a time in RFC 3339"`
 	Last     int    `json:"last,omitempty" doc:"number of messages before the end"`
 	Payloads bool   `json:"payloads,omitempty" doc:"include payloads and properties"`

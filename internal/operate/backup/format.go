@@ -12,6 +12,7 @@ import (
 
 	"github.com/shoalmq/shoal/internal/base/codec"
 	"github.com/shoalmq/shoal/internal/broker/engine"
+	"github.com/shoalmq/shoal/internal/state/cursor"
 	"github.com/shoalmq/shoal/internal/state/fsm"
 	"github.com/shoalmq/shoal/internal/state/record"
 	core "github.com/shoalmq/shoal/internal/state/session"
@@ -103,8 +104,11 @@ func subscriptionRecord(s *engine.SubscriptionCopy) []byte {
 	for _, id := range s.IDs {
 		b = codec.AppendUint(b, uint64(id))
 	}
-	if s.RetainedPending {
-		b = codec.AppendBool(b, true)
+	if s.RetainedPending || s.Cursor != nil {
+		b = codec.AppendBool(b, s.RetainedPending)
+	}
+	if s.Cursor != nil {
+		b = s.Cursor.Append(b)
 	}
 	return b
 }
@@ -118,6 +122,9 @@ func readSubscription(r *codec.Reader) engine.SubscriptionCopy {
 		s.IDs = append(s.IDs, r.Uint32())
 	}
 	s.RetainedPending = r.More() && r.Bool()
+	if r.More() {
+		s.Cursor = cursor.Read(r)
+	}
 	return s
 }
 
@@ -246,9 +253,10 @@ func (f *writer) write(rec []byte) error {
 	if f.correction != 0 {
 		rec = shiftRecord(rec, f.correction)
 	}
-	if f.level <= timedLevel && rec[0] == kindSubscription {
+	if f.level < cursor.Level && rec[0] == kindSubscription {
 		s := readSubscription(codec.NewReader(rec[1:]))
-		s.RetainedPending = false
+		s.RetainedPending = s.RetainedPending && f.level > timedLevel
+		s.Cursor = nil
 		rec = subscriptionRecord(&s)
 	}
 	if f.level <= untimedLevel {

@@ -16,6 +16,7 @@ import (
 	"github.com/shoalmq/shoal/internal/broker/admission"
 	"github.com/shoalmq/shoal/internal/broker/engine"
 	"github.com/shoalmq/shoal/internal/broker/tables"
+	"github.com/shoalmq/shoal/internal/state/cursor"
 	"github.com/shoalmq/shoal/internal/state/fsm"
 	"github.com/shoalmq/shoal/internal/state/record"
 	core "github.com/shoalmq/shoal/internal/state/session"
@@ -89,7 +90,8 @@ func fileAt(t testing.TB, level uint64, records ...[]byte) []byte {
 }
 
 func TestFormat(t *testing.T) {
-	formattest.Full(t, &sampleSession().Subscriptions[0], "SubscriptionCopy.RetainedPending")
+	formattest.Full(t, &sampleSession().Subscriptions[0], "SubscriptionCopy.RetainedPending",
+		"SubscriptionCopy.Cursor")
 	formattest.Check(t, func(f *formattest.File) {
 		pending := sampleSession().Subscriptions[0]
 		plain := subscriptionRecord(&pending)
@@ -97,6 +99,13 @@ func TestFormat(t *testing.T) {
 		rec := f.Bytes("subscription with retained messages pending", subscriptionRecord(&pending))
 		require.Equal(t, pending, readSubscription(codec.NewReader(rec[1:])))
 		require.Equal(t, fileAt(t, timedLevel, plain), fileAt(t, timedLevel, rec))
+		pending.Cursor = &cursor.Cursor{Position: 620, Data: []byte("data")}
+		withCursor := f.Bytes("subscription with a cursor", subscriptionRecord(&pending))
+		require.Equal(t, pending, readSubscription(codec.NewReader(withCursor[1:])))
+		require.Equal(t, fileAt(t, streamLevel, rec), fileAt(t, streamLevel, withCursor))
+		f.Bytes("request with cursors", cursorsRequest(&engine.SessionCopy{
+			ClientID: "client", Last: 621, Subscriptions: []engine.SubscriptionCopy{pending},
+		}))
 
 		kinds := []byte{kindBegin, kindEnd}
 		for _, rec := range sampleRecords() {

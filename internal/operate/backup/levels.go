@@ -14,8 +14,7 @@ import (
 )
 
 // level is the format level of the backups that this version writes, and the highest that it reads.
-// Its records are encoded as at pendingLevel. But they may be those of access rules that name a
-// shared group, which earlier versions cannot use.
+// Its subscriptions may have cursors, and its access rules may name a shared group.
 const level = 9
 
 // A backup has an earlier level if its cluster or its reader needs that.

@@ -13,6 +13,7 @@ import (
 	"github.com/shoalmq/shoal/internal/base/errs"
 	"github.com/shoalmq/shoal/internal/broker/admission"
 	"github.com/shoalmq/shoal/internal/broker/engine"
+	"github.com/shoalmq/shoal/internal/broker/streamname"
 	"github.com/shoalmq/shoal/internal/operate/inspect"
 	"github.com/shoalmq/shoal/internal/operate/inventory"
 	"github.com/shoalmq/shoal/internal/state/fsm"
@@ -381,6 +382,15 @@ func (q *queues) restoreSessions() error {
 	if err := inSteps(q.b.Life(), q.sessions, size, q.report, q.subscribe); err != nil {
 		return err
 	}
+	// The histories come first, since the cursors of handlers have their positions.
+	for _, ofHistories := range []bool{true, false} {
+		give := func(ctx context.Context, list []*target) error {
+			return q.giveCursors(ctx, list, ofHistories)
+		}
+		if err := inSteps(q.b.Life(), q.sessions, size, q.report, give); err != nil {
+			return err
+		}
+	}
 	return inSteps(q.b.Life(), q.sessions, size, q.report, q.startExpiry)
 }
 
@@ -476,6 +486,30 @@ func (s *Service) appendTo(ctx context.Context, t *target, entries []core.Entry)
 	fsm.MarkPossiblyDelivered(entries)
 	_, err := s.ask(ctx, t.owner, appendRequest(t.ClientID, entries))
 	return err
+}
+
+// giveCursors completes the sessions that the program has created since its start: those of
+// streams, or the others.
+func (s *Service) giveCursors(ctx context.Context, list []*target, ofHistories bool) error {
+	for _, t := range list {
+		_, _, isHistory := streamname.SplitSession(t.ClientID)
+		if !t.exists || isHistory != ofHistories || !s.b.StoresCursors() {
+			continue
+		}
+		if _, err := s.ask(ctx, t.owner, cursorsRequest(t.SessionCopy)); err != nil {
+			return fmt.Errorf("session %q: %w", t.ClientID, err)
+		}
+	}
+	return nil
+}
+
+func cursorsRequest(c *engine.SessionCopy) []byte {
+	request := codec.AppendString(newRequest(askCursors, 0), c.ClientID)
+	request = codec.AppendUint(request, c.Last)
+	for i := range c.Subscriptions {
+		request = codec.AppendBytes(request, subscriptionRecord(&c.Subscriptions[i]))
+	}
+	return request
 }
 
 func appendRequest(clientID string, entries []core.Entry) []byte {

@@ -68,6 +68,10 @@ const (
 // last entry so far and SessionCopy.Last follow, and the answer is a page. It needs level 4.
 const askRest byte = 8
 
+// askCursors follows the last askAppend for a session. Its ClientID, SessionCopy.Last and the
+// records of its subscriptions follow. It needs cursor.Level.
+const askCursors byte = 9
+
 func newRequest(kind byte, number uint64) []byte {
 	return codec.AppendFixed64(append(record.New(), kind), number)
 }
@@ -228,6 +232,8 @@ func (s *Service) serve(ctx context.Context, _ string, request []byte) ([]byte, 
 		return record.New(), nil
 	case askAppend:
 		return record.New(), s.serveAppend(ctx, r)
+	case askCursors:
+		return record.New(), s.serveCursors(ctx, r)
 	case askRest:
 		return s.serveRest(ctx, r)
 	case askSessions, askGroups, askMore:
@@ -382,6 +388,23 @@ func (s *Service) serveAppend(ctx context.Context, r *codec.Reader) error {
 		return fmt.Errorf("the session %q has moved or ended", id)
 	}
 	return errors.Join(session.Append(entries), s.b.FlushImported(ctx))
+}
+
+func (s *Service) serveCursors(ctx context.Context, r *codec.Reader) error {
+	c := &engine.SessionCopy{ClientID: r.String(), Last: r.Uint()}
+	for r.More() {
+		rec := codec.NewReader(r.Bytes())
+		rec.Byte() // kindSubscription
+		c.Subscriptions = append(c.Subscriptions, readSubscription(rec))
+	}
+	session, _, err := s.ownSession(ctx, c.ClientID)
+	if err := errors.Join(r.Err(), err); err != nil {
+		return err
+	}
+	if session == nil {
+		return fmt.Errorf("the session %q has moved or ended", c.ClientID)
+	}
+	return errors.Join(session.ImportCursors(c), s.b.FlushImported(ctx))
 }
 
 // requestTimeout is how long a node may take to answer, and a cluster to have a leader.

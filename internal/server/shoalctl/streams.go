@@ -64,7 +64,7 @@ func (c *ctl) readStream() *cobra.Command {
 		})
 	cmd.Flags().IntVar(&q.Last, "last", 0, "begin with this `number` of messages before the end")
 	cmd.Flags().StringVar(&q.Since, "since", "", "begin at a `time`, such as 1h or 2030-01-31T12:00:00Z")
-	cmd.Flags().IntVar(&q.From, "from", 0, "begin at a `position`")
+	cmd.Flags().Int64Var(&q.From, "from", 0, "begin at a `position`")
 	limitFlag(cmd, &q.Paging)
 	return c.inTenant(cmd)
 }

@@ -59,6 +59,8 @@ type FailoverSession struct {
 	PagesLockable bool
 	// NothingRerouted is set if no node has a message that was on its way to the failed one.
 	NothingRerouted bool
+	// IsIncomplete is set if the shared store may lack a part of Stored.
+	IsIncomplete bool
 
 	Backlog Backlog // only from a shared store
 }

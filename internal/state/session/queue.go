@@ -142,11 +142,11 @@ func (s *Session) Expire(m *Message, now int64) {
 }
 
 // CanExpire reports whether a queued message in memory may have a Message Expiry Interval.
-func (s *Session) CanExpire() bool { return s.firstExpiry != 0 }
+func (s *Session) CanExpire() bool { return s.firstExpiry != 0 && !s.limits.KeepsExpired }
 
 // ExpireDue is Expire for a queue that need not be full.
 func (s *Session) ExpireDue(now int64) {
-	if s.firstExpiry == 0 || now < max(s.firstExpiry, s.nextSearch) {
+	if s.firstExpiry == 0 || s.limits.KeepsExpired || now < max(s.firstExpiry, s.nextSearch) {
 		return
 	}
 	s.firstExpiry = 0

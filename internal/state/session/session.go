@@ -17,6 +17,8 @@ type Limits struct {
 	QueuedBytes    int
 	// DropOldest drops the oldest queued message instead of the new one.
 	DropOldest bool
+	// KeepsExpired lets expired messages stay in the queue until their turn.
+	KeepsExpired bool
 	// Wait makes Offer accept more messages than the limits allow, at most twice as many, as long
 	// as the client acknowledges some.
 	Wait bool
@@ -394,6 +396,29 @@ func (s *Session) startBatches(now int64) {
 
 // Blocked reports whether messages waited for the client at the last SendQueued.
 func (s *Session) Blocked() bool { return s.blocked }
+
+// SendRoom returns how much could be sent at once, if it were added now. The caller has more, so
+// the client counts as Blocked if its window is full.
+func (s *Session) SendRoom(out *outbox.Buffer, now int64) Size {
+	room := Size{Len: s.windowSize(now) - s.window, Bytes: s.limits.OutboxBytes - out.Len()}
+	if s.limits.InFlightBytes > 0 {
+		room.Bytes = min(room.Bytes, s.limits.InFlightBytes-s.windowBytes)
+	}
+	if room.Len <= 0 {
+		s.blocked = true
+		s.startBatches(now)
+	}
+	if s.next < s.out.n || s.paged != nil {
+		room.Len = 0
+	}
+	return room
+}
+
+// IsInMemory reports whether the queue has an entry in memory.
+func (s *Session) IsInMemory(seq uint64) bool {
+	i := s.after(seq - 1)
+	return i < s.out.n && s.out.at(i).Seq == seq && s.out.at(i).State != Done
+}
 
 // HasRoom reports whether the window has room for another message.
 func (s *Session) HasRoom(now int64) bool { return !s.blocked && s.window < s.windowSize(now) }

@@ -263,9 +263,18 @@ func (s *Session) ReservePaged(entries []Entry) {
 	s.addReserved(entries)
 }
 
+// ForgetPaged stops counting paged entries that the log has lost.
+func (s *Session) ForgetPaged(lost Size) {
+	s.paged.Len -= lost.Len
+	s.paged.Bytes -= lost.Bytes
+	s.live -= lost.Len
+	s.bytes -= lost.Bytes
+}
+
 // MayHaveExpired reports whether paged entries may have expired.
 func (s *Session) MayHaveExpired(now int64) bool {
-	return s.paged != nil && s.paged.FirstExpiry != 0 && s.paged.FirstExpiry <= now
+	return s.paged != nil && s.paged.FirstExpiry != 0 && s.paged.FirstExpiry <= now &&
+		!s.limits.KeepsExpired
 }
 
 // SetFirstExpiry sets Paged.FirstExpiry, when the caller has looked at all paged entries.

@@ -109,13 +109,13 @@ var brokerRows = [][]string{
 	{"kv"},
 	{"spool", "lease", "admission", "sys", "membership"},
 	{"tenancy"},
-	{"retain"},
-	{"routes", "mirror", "trace"},
+	{"retain", "rights"},
+	{"routes", "mirror", "trace", "fullqueue"},
 	{"engine"},
 	{"tables", "inproc"},
 	{"deadletters", "clockwatch", "stream"},
 	{"forward", "replication", "inspect"},
-	{"backup"},
+	{"backup", "consumers"},
 	{"node", "mosquittodb"},
 }
 
@@ -201,7 +201,8 @@ func sharesLimiter(name, other string) bool {
 // readsOwnSessions reports whether an import is one by which package streams reaches the sessions
 // that have its messages. The root cannot do that for it, or every program would link the streams.
 func readsOwnSessions(name, other string) bool {
-	return name == "streams" && slices.Contains([]string{"engine", "inproc", "stream"}, path.Base(other))
+	return name == "streams" &&
+		slices.Contains([]string{"engine", "inproc", "stream", "consumers"}, path.Base(other))
 }
 
 // violations says what is wrong with the imports of the module's packages.

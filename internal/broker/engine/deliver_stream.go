@@ -1,0 +1,352 @@
+package engine
+
+import (
+	"context"
+	"errors"
+
+	"github.com/shoalmq/shoal/internal/base/errs"
+	"github.com/shoalmq/shoal/internal/broker/rights"
+	"github.com/shoalmq/shoal/internal/broker/streamname"
+	"github.com/shoalmq/shoal/internal/state/cursor"
+	core "github.com/shoalmq/shoal/internal/state/session"
+	"github.com/shoalmq/shoal/packets"
+)
+
+// A reader of a stream is a subscription with a cursor, to whose filter nobody publishes. While its
+// client is connected, package streams reads from the position of the cursor, and gives the
+// messages to a StreamReader. That adds a message to the queue only when it can be sent at once. So
+// rights and age are decided when a message leaves, and the queue has only what is in flight.
+
+// The errors of a StreamReader.
+var (
+	ErrNoSubscription = errors.New("shoal: the client does not have the subscription any more")
+	// ErrRewound says that the cursor is not where the caller has read.
+	ErrRewound = errors.New("shoal: the subscription goes on at another position")
+)
+
+// cursor returns nil unless the subscription has a position.
+func (sub *Subscription) cursor() *cursor.Cursor {
+	if sub == nil || sub.subscriptionExtras == nil {
+		return nil
+	}
+	return sub.position
+}
+
+// mayHaveCursor reports whether a filter reads a stream, or is one of the broker's own.
+func mayHaveCursor(filter string) bool {
+	_, readsStream := streamname.Parse(filter)
+	return readsStream || isReserved(filter)
+}
+
+// setCursor needs the lock of the session, if the subscription has one. c may be nil.
+func (sub *Subscription) setCursor(c *cursor.Cursor) {
+	if sub.subscriptionExtras != nil {
+		sub.position = c
+	}
+}
+
+// StoresCursors reports whether cursors are stored, and move with their sessions.
+func (b *Broker) StoresCursors() bool {
+	return b.cluster == nil || b.cluster.HasLevel(cursor.Level)
+}
+
+// Cursor returns a copy of the cursor of a subscription, or nil.
+func (s *Session) Cursor(filter string) *cursor.Cursor {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.subs.Get(filter).cursor().Clone()
+}
+
+// PutCursor replaces the cursor of a subscription. If it is not nil, wanted decides that by the
+// present one, which may be nil. The next commit stores it; see AwaitStored.
+func (s *Session) PutCursor(filter string, c *cursor.Cursor, wanted func(*cursor.Cursor) bool,
+) error {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	sub := s.subs.Get(filter)
+	if err := s.mayChange(); err != nil {
+		return err
+	}
+	if sub == nil {
+		return ErrNoSubscription
+	}
+	if wanted == nil || wanted(sub.cursor()) {
+		sub.setCursor(c)
+		s.listReaders()
+	}
+	s.storeCursor(sub)
+	return nil
+}
+
+// AwaitStored returns when the changes of the session so far are stored.
+func (s *Session) AwaitStored(ctx context.Context) error { return s.commitChange(ctx) }
+
+// PrepareCursor gives a cursor to the subscription about which the interceptors are being asked.
+func (s *Session) PrepareCursor(c *cursor.Cursor) {
+	s.Visit(func() { s.ensureExtras().prepared = c })
+}
+
+// takePrepared returns the argument of PrepareCursor once, and otherwise nil.
+func (s *Session) takePrepared() (c *cursor.Cursor) {
+	s.Visit(func() {
+		if s.extras != nil {
+			c, s.extras.prepared = s.extras.prepared, nil
+		}
+	})
+	return c
+}
+
+func (s *Session) storeCursor(sub *Subscription) {
+	if s.b.StoresCursors() && s.phase.lives() {
+		s.logSubscription(sub)
+	}
+}
+
+// listReaders updates sessionExtras.readers. The caller holds s.mu.
+func (s *Session) listReaders() {
+	if s.own != nil || !s.b.own.hasStreams() {
+		return
+	}
+	var readers []*Subscription
+	for sub := range s.subs.All() {
+		if s.conn != nil && sub.cursor() != nil {
+			readers = append(readers, sub)
+		}
+	}
+	if readers != nil || s.extras != nil {
+		s.ensureExtras().readers = readers
+	}
+}
+
+// resumeReaders is called when the client has connected. The caller holds s.mu.
+func (s *Session) resumeReaders() {
+	s.listReaders()
+	for _, sub := range s.readExtras().readers {
+		sub.cursor().Resume(s.queue.IsInMemory)
+	}
+}
+
+// pauseReaders is called when the connection has ended. The caller holds s.mu.
+func (s *Session) pauseReaders() {
+	for _, sub := range s.readExtras().readers {
+		s.storeCursor(sub)
+	}
+	s.listReaders()
+}
+
+// streamEntryEnded moves the cursor of an entry, or rewinds it. It reports whether the client has
+// lost the message. The caller holds s.mu.
+func (s *Session) streamEntryEnded(e *core.Entry, why core.Why) (isLost bool) {
+	isLost = why == core.Refused || why == core.Expired || why == core.TooLarge
+	// The gate rewinds by itself, so Withheld is the decision of an interceptor.
+	isPassed := isLost || why == core.Acknowledged || why == core.SentOnce || why == core.Withheld
+	for _, sub := range s.readExtras().readers {
+		if isPassed {
+			sub.cursor().Acknowledge(e.Seq)
+		} else {
+			sub.cursor().Rewind(e.Seq)
+		}
+	}
+	s.notifyReplays()
+	return isLost
+}
+
+// decideResend is the gate's decision about an entry from a stream. An entry that is denied is not
+// lost: its reader gets to that position again, and decides anew. The caller holds s.mu.
+func (s *Session) decideResend(grants *rights.Grants, e *core.Entry) core.Verdict {
+	for _, sub := range s.readExtras().readers {
+		sent, found := sub.cursor().Find(e.Seq)
+		if !found {
+			continue
+		}
+		verdict := core.Denied
+		if !s.isSuspended(sub.filter) && !s.b.isTooOld(&sent) {
+			verdict = grants.DecideHistory(s.grantOf(sub), e, sent.IsNotice)
+		}
+		if verdict == core.Denied {
+			sub.cursor().Rewind(e.Seq)
+		}
+		return verdict
+	}
+	return core.Denied
+}
+
+func (b *Broker) isTooOld(sent *cursor.Sent) bool {
+	return sent.Until != 0 && b.clock.Wall() >= sent.Until
+}
+
+// StreamReader gives the messages of a stream to one subscription, for one connection. Only one
+// goroutine may call Next and Send.
+type StreamReader struct {
+	s      *Session
+	c      *Conn // nil if the client was away
+	filter string
+	rights directRights
+	stored uint64 // the position at the last Store
+}
+
+// StreamMessage is a message for a StreamReader. Without a Msg, it only passes over some positions.
+type StreamMessage struct {
+	Msg *core.Message // it belongs to the session afterwards
+	cursor.Sent
+}
+
+// NewStreamReader returns the reader for the subscription with a filter.
+func (s *Session) NewStreamReader(filter string) *StreamReader {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return &StreamReader{s: s, c: s.conn, filter: filter}
+}
+
+// Mount returns what the topics of the client begin with.
+func (d *StreamReader) Mount() string { return d.c.mount }
+
+// IsConnected reports whether the reader belongs to the client's present connection.
+func (d *StreamReader) IsConnected() (connected bool) {
+	d.s.Visit(func() { connected = d.c != nil && d.s.serves(d.c) })
+	return connected
+}
+
+// Disconnect ends the connection with Quota exceeded, and does not wait for that.
+func (d *StreamReader) Disconnect(reason string) {
+	d.c.kick(closeReason{code: packets.QuotaExceeded, reason: reason})
+}
+
+// subscription returns an error if the reader has ended. The caller holds the session's lock.
+func (d *StreamReader) subscription() (*Subscription, error) {
+	sub := d.s.subs.Get(d.filter)
+	switch {
+	case d.c == nil || !d.s.serves(d.c):
+		return nil, errs.ErrNotConnected
+	case sub.cursor() == nil:
+		return nil, ErrNoSubscription
+	}
+	return sub, nil
+}
+
+// Store has the cursor stored with the next commit, if it has moved.
+func (d *StreamReader) Store() {
+	d.s.mu.Lock()
+	defer d.s.mu.Unlock()
+	if sub, err := d.subscription(); err == nil && sub.cursor().Position != d.stored {
+		d.stored = sub.cursor().Position
+		d.s.storeCursor(sub)
+		d.s.storeSoon()
+	}
+}
+
+// IsPersistent reports whether the session outlives its connection.
+func (d *StreamReader) IsPersistent() bool { return d.s.checkPersistent() }
+
+// Next waits until a message could be sent, and returns the position from which to read.
+func (d *StreamReader) Next(ctx context.Context) (position uint64, err error) {
+	err = d.whenReady(ctx, func(sub *Subscription, _ core.Size) (questions, bool, error) {
+		position = sub.cursor().Next()
+		return nil, true, nil
+	})
+	return position, err
+}
+
+// whenReady calls step with the session's lock held, whenever the rights are checked and the client
+// can take a message, until it is done. It asks the Authorizer the questions of step.
+func (d *StreamReader) whenReady(ctx context.Context,
+	step func(sub *Subscription, room core.Size) (_ questions, done bool, _ error),
+) error {
+	s := d.s
+	for {
+		var asked questions
+		var done bool
+		s.mu.Lock()
+		sub, err := d.subscription()
+		if err == nil && d.rights.refresh(d.c) && !s.isSuspended(d.filter) {
+			d.c.mu.Lock()
+			room := s.queue.SendRoom(&d.c.out, s.b.Nano())
+			d.c.stalled = d.c.stalled || d.c.isOutboxFull() // the writer then wakes it
+			d.c.mu.Unlock()
+			if room.Len > 0 && room.Bytes > 0 {
+				asked, done, err = step(sub, room)
+			}
+		}
+		changed := s.ensureExtras().room.Next()
+		s.mu.Unlock()
+		if err != nil {
+			return err
+		}
+		d.c.Flush()
+		if done {
+			return nil
+		}
+		if asked != nil {
+			err = d.rights.ask(ctx, asked)
+		} else {
+			select {
+			case <-changed:
+			case <-ctx.Done():
+				err = ctx.Err()
+			}
+		}
+		if err != nil {
+			return err
+		}
+	}
+}
+
+// Send gives the client the messages from a position on that it may read, at its pace, and passes
+// over the others. It stops before one that has become too old, and returns how many it has done.
+func (d *StreamReader) Send(ctx context.Context, from uint64, list []StreamMessage,
+) (done int, err error) {
+	isTooOld := false
+	for err == nil && done < len(list) && !isTooOld {
+		err = d.whenReady(ctx, func(sub *Subscription, room core.Size) (questions, bool, error) {
+			if sub.cursor().Next() != from {
+				return nil, false, ErrRewound
+			}
+			n, asked := d.queue(sub, room, list[done:])
+			if n > 0 {
+				done += n
+				from = list[done-1].Next
+				d.s.sendQueued(d.s.b.Nano())
+			}
+			isTooOld = done < len(list) && d.s.b.isTooOld(&list[done].Sent)
+			return asked, n > 0 || isTooOld, nil
+		})
+	}
+	return done, err
+}
+
+// queue adds the first messages to the queue, and returns how many it has added or passed over. It
+// returns questions if it needs the Authorizer for the first. The caller holds the session's lock.
+func (d *StreamReader) queue(sub *Subscription, room core.Size, list []StreamMessage,
+) (n int, asked questions) {
+	s, grant := d.s, d.s.grantOf(sub)
+	entryOf := func(m *StreamMessage) *core.Entry {
+		return &core.Entry{Msg: m.Msg, QoS: sub.qos, SubIDs: sub.ids(), Source: core.FromStream}
+	}
+	for i := range list {
+		m := &list[i]
+		verdict := core.Denied
+		if m.Msg != nil {
+			verdict = d.rights.grants.DecideHistory(grant, entryOf(m), m.IsNotice)
+		}
+		switch {
+		case verdict == core.Denied:
+			sub.cursor().Pass(m.Next)
+			continue
+		case verdict == core.Undecided && i == 0:
+			asked = make(questions)
+			for j := range list[:min(len(list), directAhead)] {
+				if m := &list[j]; m.Msg != nil && !m.IsNotice {
+					asked.add(d.rights.grants, entryOf(m))
+				}
+			}
+			return 0, asked
+		case verdict == core.Undecided, room.Len <= 0, room.Bytes <= 0, s.b.isTooOld(&m.Sent),
+			!s.hasRoomForDirect(m.Msg):
+			return i, nil
+		}
+		m.Seq = s.pushDirect(entryOf(m))
+		sub.cursor().Add(m.Sent)
+		room = core.Size{Len: room.Len - 1, Bytes: room.Bytes - m.Msg.Cost()}
+	}
+	return len(list), nil
+}

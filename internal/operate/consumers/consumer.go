@@ -1,0 +1,123 @@
+// Package consumers runs the functions to which the program has messages given: those of
+// shoal.WithSubscription, and the handlers of streams.
+//
+// A consumer has one persistent session in the cluster, and a worker on each node. The node that is
+// connected to the session gives each message to a worker, and keeps the dead letters; see package
+// inproc. The messages come from the session's subscriptions, or from a Feed.
+package consumers
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/shoalmq/shoal/internal/base/errs"
+	"github.com/shoalmq/shoal/internal/broker/engine"
+	"github.com/shoalmq/shoal/internal/broker/inproc"
+	"github.com/shoalmq/shoal/internal/broker/sharing"
+)
+
+// Config describes a Consumer.
+type Config struct {
+	Name string
+	// Filters are those of the session. With a Feed, they only describe it for the status.
+	Filters []string
+	Handle  inproc.Handler
+	Hold    *inproc.Hold // may be nil
+	Feed    Feed         // may be nil
+}
+
+// Feed has messages that are not in the consumer's session.
+type Feed interface {
+	// Run offers the messages to a subscription, until ctx ends. The session keeps its filters.
+	Run(ctx context.Context, sub *inproc.Subscription)
+	// Lag returns the age of the oldest message that is offered, and has not been handled.
+	Lag() time.Duration
+	// Problem returns the rest of a sentence about the consumer, or "".
+	Problem() string
+}
+
+// Consumer is a function with its session.
+type Consumer struct {
+	Config
+	b       *engine.Broker
+	worker  *inproc.Worker
+	letters *letters
+}
+
+func isShared(filter string) bool { return strings.HasPrefix(filter, "$share/") }
+
+// whyOrdered returns why the messages must keep their order, or "" if all nodes may work at once.
+func (c *Consumer) whyOrdered() string {
+	for _, f := range c.Filters {
+		if !isShared(f) {
+			return fmt.Sprintf("%.200q is not shared: give it a subscription of its own", f)
+		}
+		if s := c.b.StrategyOf(f); s == sharing.Sticky || s == sharing.ByClient {
+			return fmt.Sprintf("the strategy of %.200q keeps the order: see WithSharedStrategy", f)
+		}
+	}
+	return ""
+}
+
+// marker returns a filter to which nobody publishes. A node of release 0.7 serves no client until
+// it knows a route for it.
+func (c *Consumer) marker() string { return engine.ReservedPrefix + "subscribed/" + c.Name }
+
+// Run is the Run of the consumer's shoal.Service. When Shutdown begins, it returns by itself after
+// the running handlers. The end of ctx interrupts these.
+func (c *Consumer) Run(ctx context.Context, report func(error)) error {
+	var wg sync.WaitGroup
+	defer wg.Wait()
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	working, stop := context.WithCancel(ctx)
+	wg.Go(func() {
+		c.worker.Run(ctx)
+		stop()
+	})
+	// With QoS 2 the session recognises a message that its publisher repeats after a failover.
+	o := inproc.Options{Hold: c.Hold, KeepsFilters: c.Feed != nil}
+	o.SubscribeOptions = engine.SubscribeOptions{
+		Name: c.Name, QoS: 2, RetainHandling: 1, AcknowledgeByHand: true,
+	}
+	var filters []string
+	if c.Feed == nil {
+		filters = append(slices.Clip(c.Filters), c.marker())
+	}
+	dispatch := func(turn context.Context, sub *inproc.Subscription) error {
+		defer report(nil) // the node that has the session next reports for itself
+		stopFeed := c.startFeed(ctx, sub)
+		defer stopFeed()
+		stopLetters := c.letters.start(sub)
+		defer stopLetters()
+		d := inproc.Dispatcher{
+			Worker: c.worker, Subscription: sub, Report: report,
+			Spread: c.b.Cluster() != nil && c.whyOrdered() == "",
+		}
+		return d.Run(turn, ctx)
+	}
+	err := inproc.WhileSubscribed(working, c.b, filters, o, dispatch)
+	if c.b.Running() != nil {
+		<-working.Done() // the handler may have a message from another node
+		return errs.ErrClosed
+	}
+	return err
+}
+
+// startFeed runs the Feed, if there is one, until stop is called.
+func (c *Consumer) startFeed(ctx context.Context, sub *inproc.Subscription) (stop func()) {
+	if c.Feed == nil {
+		return func() {}
+	}
+	ctx, cancel := context.WithCancel(ctx)
+	var wg sync.WaitGroup
+	wg.Go(func() { c.Feed.Run(ctx, sub) })
+	return func() {
+		cancel()
+		wg.Wait()
+	}
+}

@@ -1,0 +1,119 @@
+package consumers
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/shoalmq/shoal/internal/base/metrics"
+	"github.com/shoalmq/shoal/internal/base/redact"
+	"github.com/shoalmq/shoal/internal/broker/engine"
+	"github.com/shoalmq/shoal/internal/operate/inspect"
+	"github.com/shoalmq/shoal/internal/operate/inventory"
+)
+
+// lagTime is how far a Feed may be behind before the status has a warning.
+const lagTime = time.Minute
+
+// Where names this node in a sentence. It is "" without a cluster.
+func Where(b *engine.Broker) string {
+	if node := b.NodeName(); node != "" {
+		return " on node " + node
+	}
+	return ""
+}
+
+// ForStatus returns a text of the program as one short line without secrets.
+func ForStatus(b *engine.Broker, text string) string {
+	text = redact.Text(redact.For(b.Logger().Handler(), text))
+	return fmt.Sprintf("%.500s", strings.Join(strings.Fields(text), " "))
+}
+
+// Describe adds the trouble of this node's consumers, and the queues that nobody reads.
+func (s *Set) Describe(w *inspect.Wiring) {
+	for _, c := range s.all() {
+		c.describe(w)
+	}
+	for _, q := range s.b.NamedQueues() {
+		if !q.Open && q.Messages > 0 && s.Get(q.Name) == nil {
+			w.Warnings = append(w.Warnings, fmt.Sprintf("the subscription %s%s has %d messages, and "+
+				"nothing reads them: subscribe with that name again, or delete the session %s", q.Name,
+				Where(s.b), q.Messages, engine.ReservedPrefix+q.Name))
+		}
+	}
+}
+
+func (c *Consumer) describe(w *inspect.Wiring) {
+	st := c.worker.Status()
+	handler := "the handler of the subscription " + c.Name + Where(c.b)
+	if c.Feed != nil {
+		handler = "the stream's handler " + c.Name + Where(c.b)
+		w.Filters["the stream's handler "+c.Name] = c.Filters
+		if problem := c.Feed.Problem(); problem != "" {
+			w.Problems = append(w.Problems, handler+" "+ForStatus(c.b, problem))
+		}
+		if lag := c.Feed.Lag(); lag >= lagTime {
+			w.Warnings = append(w.Warnings, fmt.Sprintf("%s is %v behind, and misses the messages that "+
+				"the stream removes first", handler, lag.Round(time.Second)))
+		}
+	}
+	if running := st.Running(); running >= metrics.StallTime {
+		w.Problems = append(w.Problems, fmt.Sprintf("%s has not returned for %v from a message on "+
+			"%.200q: restart the program there, and give the handler a time limit", handler,
+			running.Round(time.Second), st.Topic))
+	}
+	if c.b.Cluster() == nil {
+		return
+	}
+	if st.Err != nil && time.Since(st.FailedAt) < time.Minute {
+		w.Warnings = append(w.Warnings, fmt.Sprintf("%s has failed in its last call: %s", handler,
+			ForStatus(c.b, st.Err.Error())))
+	}
+	if why := c.whyOrdered(); why != "" && slices.ContainsFunc(c.Filters, isShared) {
+		w.Warnings = append(w.Warnings, fmt.Sprintf("the subscription %s runs on one node at a "+
+			"time, because %s", c.Name, why))
+	}
+}
+
+// Handlers describes the consumers for the metrics.
+func (s *Set) Handlers() (list []metrics.Handler) {
+	for _, c := range s.all() {
+		st := c.worker.Status()
+		letters := c.letters.describe()
+		list = append(list, metrics.Handler{
+			Name: c.Name, Running: st.Running(), Failures: st.Failures,
+			Letters: metrics.Letters{
+				Name: letters.Name, SetAside: letters.SetAside, Kept: letters.DeadLetters,
+				Bytes: letters.DeadLetterBytes,
+			},
+		})
+	}
+	return list
+}
+
+// Queues is engine.Broker.NamedQueues, with the Lag of each Feed.
+func (s *Set) Queues() []metrics.NamedQueue {
+	list := s.b.NamedQueues()
+	for i := range list {
+		if c := s.Get(list[i].Name); c != nil && c.Feed != nil {
+			list[i].OldestAge = max(list[i].OldestAge, c.Feed.Lag())
+		}
+	}
+	return list
+}
+
+// AsBridges describes the consumers that have dead letters on this node, or a Feed that is behind.
+func (s *Set) AsBridges() (list []inventory.Bridge) {
+	for _, c := range s.all() {
+		d := c.letters.describe()
+		isBehind := c.Feed != nil && c.Feed.Lag() >= time.Second
+		if isBehind {
+			d.OldestAge = c.Feed.Lag()
+		}
+		if d.DeadLetters > 0 || d.Problem != "" || isBehind {
+			list = append(list, d)
+		}
+	}
+	return list
+}

@@ -1,0 +1,133 @@
+// Package cursor has the position of a subscription in a stream. It does no I/O.
+//
+// The position moves only when the client acknowledges. The messages in flight follow it without a
+// gap. If one of them leaves the queue in any other way, the cursor forgets it and all later ones,
+// and the reader gets them from the stream again. So a reader may get copies, but skips nothing.
+package cursor
+
+import (
+	"cmp"
+	"slices"
+
+	"github.com/shoalmq/shoal/internal/base/codec"
+)
+
+// Level is the format level from which a cursor is stored with its subscription.
+const Level = 9
+
+// Cursor is the position of one subscription. The lock of its session guards it.
+type Cursor struct {
+	// Position is the first one that the client has neither acknowledged nor been spared.
+	Position uint64
+	// Data belongs to whoever has made the cursor, and is stored with it. It never changes.
+	Data []byte
+
+	inFlight []Sent // in the order of the queue
+}
+
+// Sent is a message of the stream that is in the queue of the session.
+type Sent struct {
+	Seq  uint64 // the number of its entry
+	Next uint64 // the position from which the reader goes on after it
+	// Until is the wall time from which it is too old to be sent again, or 0.
+	Until    int64
+	IsNotice bool // it tells the client of a gap
+}
+
+// Next returns the position of the next message to send.
+func (c *Cursor) Next() uint64 {
+	if n := len(c.inFlight); n > 0 {
+		return c.inFlight[n-1].Next
+	}
+	return c.Position
+}
+
+// Add records a message that follows those in flight.
+func (c *Cursor) Add(sent Sent) { c.inFlight = append(c.inFlight, sent) }
+
+// Pass passes over the messages before a position, which the client is not to get.
+func (c *Cursor) Pass(next uint64) { c.passAt(len(c.inFlight), next) }
+
+// passAt lets the messages before index i in flight end at a position.
+func (c *Cursor) passAt(i int, next uint64) {
+	if i == 0 {
+		c.Position = next
+	} else {
+		c.inFlight[i-1].Next = next
+	}
+}
+
+func (c *Cursor) index(seq uint64) (int, bool) {
+	return slices.BinarySearchFunc(c.inFlight, seq, func(s Sent, seq uint64) int {
+		return cmp.Compare(s.Seq, seq)
+	})
+}
+
+// Find returns the message in flight with the number of an entry.
+func (c *Cursor) Find(seq uint64) (_ Sent, found bool) {
+	i, found := c.index(seq)
+	if !found {
+		return Sent{}, false
+	}
+	return c.inFlight[i], true
+}
+
+// Acknowledge records that the client has got an entry. If an earlier one is still in flight, the
+// position passes both when that one is acknowledged.
+func (c *Cursor) Acknowledge(seq uint64) {
+	i, found := c.index(seq)
+	if !found {
+		return
+	}
+	c.passAt(i, c.inFlight[i].Next)
+	if i == 0 {
+		c.inFlight = c.inFlight[1:]
+	} else {
+		c.inFlight = slices.Delete(c.inFlight, i, i+1)
+	}
+}
+
+// Rewind records that an entry has left the queue without an acknowledgement.
+func (c *Cursor) Rewind(seq uint64) {
+	if i, found := c.index(seq); found {
+		c.inFlight = c.inFlight[:i]
+	}
+}
+
+// Resume rewinds to the first entry that the queue no longer has, as after a crash.
+func (c *Cursor) Resume(has func(seq uint64) bool) {
+	if i := slices.IndexFunc(c.inFlight, func(s Sent) bool { return !has(s.Seq) }); i >= 0 {
+		c.inFlight = c.inFlight[:i]
+	}
+}
+
+// Append appends the encoding of c.
+func (c *Cursor) Append(b []byte) []byte {
+	b = codec.AppendUint(b, c.Position)
+	b = codec.AppendBytes(b, c.Data)
+	b = codec.AppendUint(b, uint64(len(c.inFlight)))
+	for _, s := range c.inFlight {
+		b = codec.AppendUint(b, s.Seq)
+		b = codec.AppendUint(b, s.Next)
+		b = codec.AppendUint(b, uint64(s.Until))
+		b = codec.AppendBool(b, s.IsNotice)
+	}
+	return b
+}
+
+// Read reads what Append wrote, into memory of its own.
+func Read(r *codec.Reader) *Cursor {
+	c := &Cursor{Position: r.Uint(), Data: slices.Clone(r.Bytes())}
+	for range r.Count() {
+		c.Add(Sent{Seq: r.Uint(), Next: r.Uint(), Until: int64(r.Uint()), IsNotice: r.Bool()})
+	}
+	return c
+}
+
+// Clone returns a copy of c, which may be nil.
+func (c *Cursor) Clone() *Cursor {
+	if c == nil {
+		return nil
+	}
+	return &Cursor{Position: c.Position, Data: c.Data, inFlight: slices.Clone(c.inFlight)}
+}

@@ -1,0 +1,394 @@
+package streams
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/shoalmq/shoal"
+	"github.com/shoalmq/shoal/internal/base/syncx"
+	"github.com/shoalmq/shoal/internal/broker/engine"
+	"github.com/shoalmq/shoal/internal/broker/inproc"
+	"github.com/shoalmq/shoal/internal/broker/stream"
+	"github.com/shoalmq/shoal/internal/broker/streamname"
+	"github.com/shoalmq/shoal/internal/state/cursor"
+)
+
+// feed is the consumers.Feed of a Handler. The handler's session has a subscription with a cursor
+// for each history that it reads. A follower reads that history, and offers one message at a time.
+type feed struct {
+	p            *parts
+	name, stream string
+	query        Query
+	tenant       string // "+" for all
+	topics       string // the filter within a tenant
+
+	mu        sync.Mutex
+	followers map[string]*follower // by tenant; nil while another node has the session
+	failure   error
+	missedAt  time.Time
+}
+
+const allTenants = "+"
+
+// newFeed checks a query.
+func (p *parts) newFeed(name, stream string, q Query) (*feed, error) {
+	f := &feed{p: p, name: name, stream: stream, query: q}
+	f.tenant, f.topics = shoal.SplitTenant(q.Filter)
+	if f.tenant == allTenants {
+		if q.From != 0 {
+			return nil, invalid("each tenant has its own positions, so From needs one tenant")
+		}
+		q.Filter = shoal.TenantPrefix("any") + f.topics
+	}
+	_, err := p.newReader(stream, &q)
+	return f, err
+}
+
+// cursorFilter returns the filter of the subscription with the cursor for a tenant's history.
+// Nobody publishes to it. The cursor for allTenants only says that the handler has begun.
+func (f *feed) cursorFilter(tenant string) string {
+	if tenant == allTenants {
+		return engine.ReservedPrefix + "position/" + f.stream + "/all/tenants"
+	}
+	return engine.ReservedPrefix + "position/" + f.stream + "/" + tenant
+}
+
+// lastSaveTimeout limits the saving of a position after the context of its reader has ended.
+const lastSaveTimeout = 2 * time.Second
+
+// Run implements consumers.Feed.
+func (f *feed) Run(ctx context.Context, sub *inproc.Subscription) {
+	s := f.p.engine.Sessions().Live(sub.ClientID())
+	if s == nil {
+		return // the subscription has ended
+	}
+	t := &feedTurn{feed: f, sub: sub, session: s}
+	defer t.end(ctx)
+	for {
+		err := t.step(ctx)
+		if ctx.Err() != nil {
+			return
+		}
+		f.mu.Lock()
+		f.failure = err
+		f.mu.Unlock()
+		if !syncx.Sleep(ctx, saveInterval) {
+			return
+		}
+	}
+}
+
+// Lag implements consumers.Feed.
+func (f *feed) Lag() (lag time.Duration) {
+	now := f.p.engine.Clock().Wall()
+	for _, fl := range f.allFollowers() {
+		if at := fl.offeredAt.Load(); at != 0 {
+			lag = max(lag, time.Duration(now-at))
+		}
+	}
+	return lag
+}
+
+// Problem implements consumers.Feed.
+func (f *feed) Problem() string {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	switch {
+	case f.failure != nil && !errors.Is(f.failure, engine.ErrSessionBusy):
+		return fmt.Sprintf("cannot read the stream %s: %v", f.stream, f.failure)
+	case !f.missedAt.IsZero() && time.Since(f.missedAt) < time.Minute:
+		return fmt.Sprintf("has missed messages in the last minute, which the stream %s no longer "+
+			"had: let it keep up, or raise the limits of the stream", f.stream)
+	}
+	return ""
+}
+
+func (f *feed) allFollowers() map[string]*follower {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	return maps.Clone(f.followers)
+}
+
+// feedTurn is the time for which this node is connected to the handler's session.
+type feedTurn struct {
+	*feed
+	sub     *inproc.Subscription
+	session *engine.Session
+	filters []string // that the session has, sorted
+}
+
+// step starts a follower for each history that lacks one, and saves the positions of the others.
+func (t *feedTurn) step(ctx context.Context) error {
+	running := t.allFollowers()
+	var all []error
+	for tenant, fl := range running {
+		isCurrent, err := t.save(ctx, fl)
+		all = append(all, err)
+		if !isCurrent || tenant != "" && t.p.engine.Tenants().Policy(tenant).Deleted {
+			t.setFollower(tenant, nil)
+			delete(running, tenant)
+		}
+	}
+	tenants, err := t.subscribe(ctx)
+	if err != nil {
+		return err
+	}
+	hasBegun := t.tenant == allTenants && t.session.Cursor(t.cursorFilter(allTenants)) != nil
+	for _, tenant := range tenants {
+		if running[tenant] == nil {
+			all = append(all, t.startFollower(ctx, tenant, hasBegun))
+		}
+	}
+	if err := errors.Join(all...); err != nil || t.tenant != allTenants || hasBegun {
+		return err
+	}
+	return t.session.PutCursor(t.cursorFilter(allTenants), new(cursor.Cursor), nil)
+}
+
+// subscribe gives the session a subscription for each history to read, and returns their tenants.
+func (t *feedTurn) subscribe(ctx context.Context) (tenants []string, err error) {
+	filters := []string{t.cursorFilter(t.tenant)}
+	tenants = []string{t.tenant}
+	if t.tenant == allTenants {
+		tenants, err = t.listTenants(ctx)
+		for _, tenant := range tenants {
+			filters = append(filters, t.cursorFilter(tenant))
+		}
+	}
+	if err != nil || slices.Equal(filters, t.filters) {
+		return tenants, err
+	}
+	if err := t.sub.SetFilters(ctx, filters); err != nil {
+		t.sub.Fail(err) // see SetFilters
+		return nil, err
+	}
+	t.filters = filters
+	return tenants, nil
+}
+
+// listTenants returns the sorted tenants that have a history or a cursor, and are not deleted. A
+// list of sessions may lack one that is moving.
+func (t *feedTurn) listTenants(ctx context.Context) (tenants []string, _ error) {
+	if cl := t.p.engine.Cluster(); cl != nil {
+		if err := cl.AwaitLevel(ctx, cursor.Level, "handlers for all tenants"); err != nil {
+			return nil, err
+		}
+	}
+	for c, err := range t.p.b.Clients(ctx, shoal.ClientQuery{Prefix: streamname.SessionPrefix}) {
+		if err != nil {
+			return nil, err
+		}
+		if name, tenant, _ := streamname.SplitSession(c.ClientID); name == t.stream {
+			tenants = append(tenants, tenant)
+		}
+	}
+	for _, sub := range t.session.Subscriptions(func(string, string) bool { return true }) {
+		if tenant, ok := strings.CutPrefix(sub.TopicFilter, t.cursorFilter("")); ok {
+			tenants = append(tenants, tenant)
+		}
+	}
+	slices.Sort(tenants)
+	return slices.DeleteFunc(slices.Compact(tenants), func(tenant string) bool {
+		return shoal.CheckTenant(tenant) != nil || t.p.engine.Tenants().Policy(tenant).Deleted
+	}), nil
+}
+
+// setFollower stops the follower for a tenant, if there is one, and notes the next, which may be
+// nil.
+func (f *feed) setFollower(tenant string, next *follower) {
+	f.mu.Lock()
+	old := f.followers[tenant]
+	delete(f.followers, tenant)
+	if next != nil {
+		if f.followers == nil {
+			f.followers = make(map[string]*follower)
+		}
+		f.followers[tenant] = next
+	}
+	f.mu.Unlock()
+	if old != nil {
+		old.cancel()
+		<-old.done
+	}
+}
+
+// startFollower begins at the cursor of a history. Without one, it begins where the query says, or
+// with the oldest message if the history is new to a handler that has begun before.
+func (t *feedTurn) startFollower(ctx context.Context, tenant string, hasBegun bool) error {
+	filter := t.topics
+	if tenant != "" {
+		filter = shoal.TenantPrefix(tenant) + t.topics
+	}
+	r, err := t.p.readerFor(t.stream, tenant, filter, stream.Start{})
+	if err != nil {
+		return err
+	}
+	fl := &follower{
+		feed: t.feed, reader: r, filter: t.cursorFilter(tenant), done: make(chan struct{}),
+		finished: make(chan struct{}, 1),
+	}
+	if t.tenant == allTenants {
+		r.request.Limit = stream.PageLen / 16 // there is a page for each tenant
+	}
+	if _, err := t.adoptLevel8(ctx, fl); err != nil {
+		return err
+	}
+	c := t.session.Cursor(fl.filter)
+	if c == nil {
+		c, err = t.firstCursor(ctx, r, hasBegun)
+		if err == nil {
+			err = t.store(ctx, fl, c)
+		}
+	}
+	if err != nil {
+		return err
+	}
+	r.resumeWith(c)
+	fl.cursor = c
+	fl.position.Store(c.Position)
+	following, cancel := context.WithCancel(ctx)
+	fl.cancel = cancel
+	t.setFollower(tenant, fl)
+	go fl.run(following, t.sub)
+	return nil
+}
+
+func (t *feedTurn) firstCursor(ctx context.Context, r *reader, hasBegun bool,
+) (*cursor.Cursor, error) {
+	start, _ := t.query.start()
+	c, err := r.newCursor(ctx, start, "")
+	wantsAll := hasBegun && start.Kind != stream.FromTime
+	// In an unused history, position 1 also precedes the messages that a restore may bring.
+	if err == nil && (wantsAll || r.wasUnused && start.Number <= 1) {
+		c.Position = 1
+	}
+	return c, err
+}
+
+// save stores the position of a follower. It returns false if a restore has brought another one.
+func (t *feedTurn) save(ctx context.Context, fl *follower) (isCurrent bool, _ error) {
+	adopted, err := t.adoptLevel8(ctx, fl)
+	stored := t.session.Cursor(fl.filter)
+	if adopted || stored == nil || stored.Position != fl.cursor.Position {
+		return false, err
+	}
+	if position := fl.position.Load(); err == nil && position != stored.Position {
+		err = t.store(ctx, fl, &cursor.Cursor{Position: position, Data: stored.Data})
+	}
+	return true, err
+}
+
+func (t *feedTurn) store(ctx context.Context, fl *follower, c *cursor.Cursor) error {
+	if err := t.session.PutCursor(fl.filter, c.Clone(), nil); err != nil {
+		return err
+	}
+	fl.cursor = c
+	if t.p.engine.StoresCursors() {
+		return t.session.AwaitStored(ctx)
+	}
+	fl.inTable = c.Position
+	return t.p.level8.save(ctx, t.recordOf(fl))
+}
+
+// end stops the followers, and saves their positions.
+func (t *feedTurn) end(ctx context.Context) {
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), lastSaveTimeout)
+	defer cancel()
+	for tenant, fl := range t.allFollowers() {
+		t.setFollower(tenant, nil)
+		_, _ = t.save(ctx, fl) // otherwise the next turn handles some messages again
+	}
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.failure = nil
+}
+
+// follower offers the messages of one history to a handler.
+type follower struct {
+	feed   *feed
+	reader *reader
+	filter string // see feed.cursorFilter
+
+	// These belong to the goroutine of the feed.
+	cursor  *cursor.Cursor // as it was stored last
+	inTable uint64         // the position that it has last saved at format level 8
+	cancel  context.CancelFunc
+	done    chan struct{}
+
+	position  atomic.Uint64 // the first one that is not handled
+	offeredAt atomic.Int64  // when the message has arrived that is on offer, or 0
+	next      uint64        // the position after that message
+	finished  chan struct{}
+}
+
+// run returns when ctx ends, or the broker stops.
+func (fl *follower) run(ctx context.Context, sub *inproc.Subscription) {
+	defer close(fl.done)
+	e := fl.feed.p.engine
+	for {
+		from := fl.position.Load()
+		page, err := fl.reader.resume(ctx, from)
+		if err != nil {
+			return
+		}
+		if page.Missed {
+			fl.noteMissed(from)
+		}
+		for _, m := range page.Messages {
+			switch until := fl.reader.until(m); {
+			case m.Expired(e.Nano()):
+			case until != 0 && e.Clock().Wall() >= until:
+				if fl.noteMissed(m.Position) {
+					fl.reader.counters.gaps.Add(1)
+				}
+			case !fl.offer(ctx, sub, m):
+				return
+			}
+		}
+		fl.position.Store(page.Next)
+	}
+}
+
+// offer returns when the handler has finished a message, or false when ctx has ended.
+func (fl *follower) offer(ctx context.Context, sub *inproc.Subscription, m stream.Message) bool {
+	fl.next = m.Position + 1
+	fl.offeredAt.Store(m.ArrivedAt())
+	defer fl.offeredAt.Store(0)
+	stamp := inproc.Stamp{ID: m.ID, Arrived: m.ArrivedAt()}
+	sub.Offer(withPosition(m, fl.feed.p.engine.Nano()), stamp, false, fl)
+	select {
+	case <-fl.finished:
+		return true
+	case <-ctx.Done():
+		return false
+	}
+}
+
+// Finished implements inproc.Source.
+func (fl *follower) Finished(bool) {
+	fl.position.Store(fl.next)
+	syncx.Notify(fl.finished)
+}
+
+// noteMissed tells the status of a gap. It logs one in a second, and reports whether it has.
+func (fl *follower) noteMissed(position uint64) (isNew bool) {
+	f := fl.feed
+	f.mu.Lock()
+	isNew = f.missedAt.IsZero() || time.Since(f.missedAt) >= time.Second
+	if isNew {
+		f.missedAt = time.Now()
+	}
+	f.mu.Unlock()
+	if isNew {
+		f.p.engine.Logger().Warn("the handler of a stream has missed messages, which are gone",
+			"handler", f.name, "stream", f.stream, "position", position)
+	}
+	return isNew
+}
