@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/shoalmq/shoal"
+	"github.com/shoalmq/shoal/internal/broker/streamname"
 	"github.com/shoalmq/shoal/internal/broker/tenancy"
 )
 
@@ -70,6 +71,8 @@ type share struct {
 	Problem   string   `json:",omitempty"`
 	Effects   []string `json:",omitempty"` // of its limits
 	ClientIDs []string `json:",omitempty"` // of some of its sessions on the node
+	// HasHistory says that a stream keeps messages for the tenant on the node. They are no Usage.
+	HasHistory bool `json:",omitempty"`
 }
 
 // answerTimeout limits the wait for another node.
@@ -127,6 +130,9 @@ func (m *Manager) Get(ctx context.Context, tenant string) (Tenant, error) {
 	shares, unanswered := m.ask(ctx, &query{Name: tenant})
 	t, err := m.describe(ctx, tenant, shares[tenant])
 	_, stored := m.recordOf(tenant)
+	for _, s := range shares[tenant] {
+		stored = stored || s.HasHistory
+	}
 	switch {
 	case err != nil:
 		return Tenant{}, err
@@ -201,9 +207,10 @@ func (m *Manager) answer(ctx context.Context, request []byte) ([]byte, error) {
 	if err := json.Unmarshal(request, &q); err != nil {
 		return nil, err
 	}
+	withHistory := m.namesWithHistory()
 	names := []string{q.Name}
 	if q.Name == "" {
-		names = m.firstOf(m.presentNames(), &q)
+		names = m.firstOf(append(m.presentNames(), withHistory...), &q)
 	}
 	list := make([]share, len(names))
 	for i, name := range names {
@@ -213,14 +220,24 @@ func (m *Manager) answer(ctx context.Context, request []byte) ([]byte, error) {
 		}
 		list[i] = share{
 			Name: name, Usage: limiterOf(m).Usage(name), Traffic: traffic,
-			Problem: m.obstacleOf(name),
-			Effects: limiterOf(m).Effects(name),
+			Problem:    m.obstacleOf(name),
+			Effects:    limiterOf(m).Effects(name),
+			HasHistory: slices.Contains(withHistory, name),
 		}
 		if q.Sessions {
 			list[i].ClientIDs = limiterOf(m).Engine().SessionsOf(name, deleteBatch)
 		}
 	}
 	return json.Marshal(list)
+}
+
+func (m *Manager) namesWithHistory() (names []string) {
+	for _, id := range limiterOf(m).Engine().StreamSessions() {
+		if _, tenant, _ := streamname.SplitSession(id); tenant != "" {
+			names = append(names, tenant)
+		}
+	}
+	return names
 }
 
 // presentNames returns the tenants that have something on this node, or traffic that is not stored.

@@ -46,7 +46,7 @@ export function bridges(_, signal) {
     !!cluster.status?.clustered && ["Node", (b) => b.node, "tight"],
     ["State", bridgeState, "tight"],
     ["Backlog", (b) => [count(b.queued), b.queued > 0 && h("small", {}, bytes(b.queued_bytes))], "number"],
-    ["Oldest", (b) => (b.queued > 0 ? span(b.oldest_age) : "–"), "number"],
+    ["Oldest", (b) => (b.queued > 0 || b.oldest_age > 0 ? span(b.oldest_age) : "–"), "number"],
     ["Out", (b) => count(b.delivered), "number"],
     ["Dead letters", (b) => (b.dead_letters ? h("a", { href: href("bridge-letters", { bridge: b.name }) }, count(b.dead_letters)) : 0), "number"],
     ["In", (b) => [count(b.published), b.failed > 0 && h("small", "alarming", `${count(b.failed)} refused`)], "number"],

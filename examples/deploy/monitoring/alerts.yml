@@ -104,6 +104,12 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "Messages wait more than five minutes for the bridge {{ $labels.bridge }}."
+      - alert: ShoalHandlerBehind
+        expr: max by (job, subscription) (shoal_subscription_oldest_age_seconds) > 300
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "Messages wait more than five minutes for the program's handler {{ $labels.subscription }}. shoalctl status says why."
       - alert: ShoalDeadLetters
         expr: sum by (job, bridge) (shoal_bridge_dead_letters) > 0
         for: 15m

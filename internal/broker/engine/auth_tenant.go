@@ -182,6 +182,8 @@ func (b *tenantSource) HasSession(clientID string) bool {
 	return (*Broker)(b).hasSession(clientID)
 }
 
+func (b *tenantSource) StreamSessions() []string { return (*Broker)(b).StreamSessions() }
+
 func (b *tenantSource) SessionsOf(tenant string, limit int) (ids []string) {
 	for _, s := range b.sessions.allLive() {
 		if len(ids) < limit && s.createdBy().Tenant == tenant {

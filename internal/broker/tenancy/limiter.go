@@ -55,6 +55,8 @@ type Engine interface {
 	HasSession(clientID string) bool
 	// SessionsOf returns up to limit ClientIDs of a tenant's sessions on this node.
 	SessionsOf(tenant string, limit int) []string
+	// StreamSessions returns the ClientIDs of the sessions that streams have on this node.
+	StreamSessions() []string
 	// RetainedOf returns up to limit topics of a tenant's retained messages.
 	RetainedOf(tenant string, limit int) []string
 	// Reclaim drops some bytes from the longest queues of a tenant on this node, as far as they

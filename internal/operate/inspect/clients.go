@@ -11,6 +11,7 @@ import (
 	"github.com/shoalmq/shoal/internal/base/errs"
 	"github.com/shoalmq/shoal/internal/base/ipnet"
 	"github.com/shoalmq/shoal/internal/broker/engine"
+	"github.com/shoalmq/shoal/internal/broker/streamname"
 	"github.com/shoalmq/shoal/internal/broker/view"
 )
 
@@ -77,9 +78,17 @@ func (in *Inspector) serveClients(q *ClientQuery, after string, p *part[view.Cli
 // selects reports whether a client matches all of q but its Prefix. wanted is its Search.
 func (q *ClientQuery) selects(c *view.Client, ip netip.Addr, wanted search) bool {
 	return (q.User == "" || c.User == q.User) && (q.State == "" || c.State == q.State) &&
-		c.Queued+c.InFlight >= q.MinQueued &&
+		backlogOf(c) >= q.MinQueued &&
 		(!q.Address.IsValid() || ipnet.Contains(q.Address, ip)) &&
 		wanted.in(c.ClientID, c.User, c.Address)
+}
+
+// backlogOf counts the messages that wait for a client. Those of a stream wait for nobody.
+func backlogOf(c *view.Client) int {
+	if strings.HasPrefix(c.ClientID, streamname.SessionPrefix) {
+		return 0
+	}
+	return c.Queued + c.InFlight
 }
 
 // mergeClients chooses between the two copies of a session that is moving.

@@ -233,7 +233,7 @@ func (in *Inspector) serveExplain(ctx context.Context, r ExplainRequest) (Explan
 	x.checkSession(in.beginningText(s.Beginning(), &h))
 	subs := s.Subscriptions(anySubscription)
 	for i := range subs {
-		if len(x.Matching) < maxMatching && topics.Match(matchOf(subs[i].TopicFilter), r.Topic) {
+		if len(x.Matching) < maxMatching && x.matches(subs[i].TopicFilter) {
 			x.Matching = append(x.Matching, subs[i])
 		}
 	}
@@ -333,7 +333,7 @@ func (x *explainer) checkSubscriptions(ctx context.Context) (usable []view.Clien
 func (x *explainer) checkSubscription(ctx context.Context, sub *view.ClientSubscription) Finding {
 	id := x.r.ClientID
 	filter := sub.TopicFilter
-	a := x.s.MayReceive(ctx, sub, x.r.Topic)
+	a := x.mayReceive(ctx, sub)
 	switch {
 	case sub.Suspended && a.Err != nil:
 		return finding(notDelivered, causeSubscribeDenied, "The subscription %q matches, but is "+
@@ -361,6 +361,8 @@ func (x *explainer) checkSubscription(ctx context.Context, sub *view.ClientSubsc
 	f := finding(delivered, "", "The subscription %q matches, with QoS %d.", filter, sub.QoS)
 	if strings.HasPrefix(filter, sharePrefix) {
 		f = x.checkGroup(filter)
+	} else if reader, ok := x.readerOf(filter); ok {
+		f = x.checkStream(ctx, reader)
 	}
 	if f.Verdict == delivered && !a.Asked {
 		return finding(maybe, causeSubscribeDenied, "The subscription %q matches, but the rights of "+
@@ -390,11 +392,12 @@ func (x *explainer) checkGroup(filter string) Finding {
 }
 
 // checkCopies reports on the copy of the message that fares best. A client gets one copy for each
-// shared subscription, and one for all others, each with a QoS of its own.
+// subscription that is shared or reads a stream, and one for all others, each with its own QoS.
 func (x *explainer) checkCopies(subs []view.ClientSubscription) {
-	copies := [][]view.ClientSubscription{nil} // the first is for those that are not shared
+	copies := [][]view.ClientSubscription{nil} // the first is for the others
 	for _, sub := range subs {
-		if strings.HasPrefix(sub.TopicFilter, sharePrefix) {
+		_, isReader := x.readerOf(sub.TopicFilter)
+		if isReader || strings.HasPrefix(sub.TopicFilter, sharePrefix) {
 			copies = append(copies, []view.ClientSubscription{sub})
 		} else {
 			copies[0] = append(copies[0], sub)
@@ -437,7 +440,10 @@ func (x *explainer) checkDelivery(subs []view.ClientSubscription) {
 		x.add(notDelivered, causeTooLarge, "The PUBLISH has %d bytes, and the Maximum Packet Size in "+
 			"the CONNECT of %q is %d.", o.Size, x.r.ClientID, o.MaxSize)
 	}
-	if o.QoS > 0 {
+	if _, isReader := x.readerOf(subs[0].TopicFilter); isReader {
+		x.QoS = subscribed
+		x.checkReading()
+	} else if o.QoS > 0 {
 		x.checkQueue(&o)
 	} else if !x.present {
 		x.in.addBan(&x.Explanation, notDelivered, x.Client)

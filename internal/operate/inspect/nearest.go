@@ -5,14 +5,18 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/shoalmq/shoal/internal/broker/streamname"
 	"github.com/shoalmq/shoal/internal/broker/view"
 	"github.com/shoalmq/shoal/topics"
 )
 
-// matchOf returns a filter without "$share/name/".
+// matchOf returns a filter without "$share/name/", or without the levels that name a stream.
 func matchOf(filter string) string {
 	if share, shared, _ := topics.ParseShare(filter); shared {
 		return share.Filter
+	}
+	if f, ok := streamname.Parse(filter); ok {
+		return f.FullTopics()
 	}
 	return filter
 }

@@ -1,0 +1,68 @@
+package inspect
+
+import (
+	"context"
+
+	"github.com/shoalmq/shoal/internal/broker/engine"
+	"github.com/shoalmq/shoal/internal/broker/streamname"
+	"github.com/shoalmq/shoal/internal/broker/tenancy"
+	"github.com/shoalmq/shoal/internal/broker/view"
+	"github.com/shoalmq/shoal/topics"
+)
+
+// readerOf takes the filter of a subscription apart. It returns false unless that reads a stream.
+func (x *explainer) readerOf(filter string) (streamname.Filter, bool) {
+	f, ok := streamname.Parse(filter)
+	return f, ok && x.s.Cursor(filter) != nil
+}
+
+// matches reports whether a subscription is for the topic. To a broker without streams, the filter
+// of a reader is one like any other.
+func (x *explainer) matches(filter string) bool {
+	if f, isReader := x.readerOf(filter); f.Stream != "" && !isReader {
+		return topics.Match(filter, x.r.Topic)
+	}
+	return topics.Match(matchOf(filter), x.r.Topic)
+}
+
+// mayReceive asks for the rights that a subscription needs for the message. The reader of a stream
+// needs those to the topic and to its history.
+func (x *explainer) mayReceive(ctx context.Context, sub *view.ClientSubscription,
+) engine.AccessAnswer {
+	f, isReader := x.readerOf(sub.TopicFilter)
+	if !isReader {
+		return x.s.MayReceive(ctx, sub, x.r.Topic)
+	}
+	_, own := tenancy.Split(x.r.Topic)
+	if a := x.s.MayReceive(ctx, sub, f.Right(own)); a.Err != nil || !a.Asked {
+		return a
+	}
+	exact := view.ClientSubscription{TopicFilter: x.r.Topic, QoS: sub.QoS}
+	a := x.s.MayReceive(ctx, &exact, x.r.Topic)
+	a.Restricted = a.Err != nil && verdictOf(ctx, a.Err) == notDelivered
+	return a
+}
+
+// checkStream checks whether the stream that a subscription reads would keep the message.
+func (x *explainer) checkStream(ctx context.Context, f streamname.Filter) Finding {
+	q := SubscriptionQuery{ClientID: streamname.SessionID(f.Stream, f.Tenant), Topic: x.r.Topic}
+	page, err := x.in.Subscriptions(ctx, q, Paging{Limit: 1})
+	switch {
+	case len(page.Items) > 0:
+		return finding(delivered, "", "The subscription %q matches, and the stream keeps the topic.", f)
+	case err != nil || len(page.Unanswered) > 0:
+		return finding(maybe, causeNotServing, "The subscription %q matches, but the node of the "+
+			"stream %s has not said whether it keeps the topic.", f, f.Stream)
+	}
+	return finding(notDelivered, causeNoMatchingFilter, "The subscription %q matches, but the stream "+
+		"%s does not keep this topic. Add it to the filters of the stream.", f, f.Stream)
+}
+
+// checkReading is checkQueue for the reader of a stream, to which no limit of its queue applies.
+func (x *explainer) checkReading() {
+	if !x.present {
+		x.in.addBan(&x.Explanation, queued, x.Client)
+		x.add(queued, causeOffline, "%q is not connected. The message would wait in the stream, as "+
+			"long as its limits allow.", x.r.ClientID)
+	}
+}
