@@ -69,7 +69,8 @@ type storeLease struct {
 
 func newStoreLease(n *clusterNode, cfg lease.Config, replica disposable.Log) *storeLease {
 	s := &storeLease{n: n, replica: replica, wake: make(chan struct{}, 1)}
-	s.uptime = uptime.New(n.b.Clock().Source.Simulation)
+	cfg.Simulation = n.b.Clock().Source.Simulation
+	s.uptime = uptime.New(cfg.Simulation)
 	s.gate.Raised = func() uint64 { return n.State().Store().Raised }
 	s.gate.Losses = func() (lostAt, wholeAt time.Time) { return n.Mirror().Losses() }
 	s.gate.MayOpen = s.isStoreChecked

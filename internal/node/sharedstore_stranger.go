@@ -22,6 +22,7 @@ import (
 
 const (
 	// objectionRequest has a lease.Holder. The answer says whether that lacks a write of the node.
+	// From level 9 on, the age of the cluster follows, which a node that has just started may not know.
 	objectionRequest = "object to holder"
 	// askTimeout limits that request, and the proposal of a generation.
 	askTimeout = 2 * time.Second
@@ -62,7 +63,13 @@ func (s *storeLease) othersObject(ctx context.Context, holder *lease.Holder) boo
 	if s.withoutMajority > askTimeout*2 {
 		return false
 	}
-	objects := func(_ string, in *codec.Reader) bool { return in.Bool() }
+	objects := func(_ string, in *codec.Reader) bool {
+		objection := in.Bool()
+		if in.More() {
+			s.lease.RaiseAge(time.Duration(in.Uint()))
+		}
+		return objection
+	}
 	return s.askOthers(ctx, objectionRequest, holder.Encode(), objects)
 }
 
@@ -100,7 +107,8 @@ func (s *storeLease) serveObjection(_ context.Context, _ string, request []byte)
 	if err != nil {
 		return nil, err
 	}
-	return codec.AppendBool(nil, s.gate.Objects(&holder)), nil
+	answer := codec.AppendBool(nil, s.gate.Objects(&holder))
+	return codec.AppendUint(answer, uint64(s.lease.Age())), nil
 }
 
 // takeBack makes this cluster the holder of the store, in at least a given generation.

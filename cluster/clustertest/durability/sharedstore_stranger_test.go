@@ -68,9 +68,11 @@ func replaceByNewCluster(c *clustertest.Cluster) {
 	c.Restart(0)
 }
 
-// storeHistories are the ways in which a store loses the message "lost". Each function is called
-// before that message, and its result after it.
-var storeHistories = map[string]func(*testing.T, *clustertest.Cluster, *clustertest.SharedStorage) func(){
+// storeHistory is a way in which a store loses the message "lost". It is called before that message,
+// and its result after it.
+type storeHistory func(*testing.T, *clustertest.Cluster, *clustertest.SharedStorage) func()
+
+var storeHistories = map[string]storeHistory{
 	"empty": func(_ *testing.T, _ *clustertest.Cluster, s *clustertest.SharedStorage) func() {
 		return s.Empty
 	},
@@ -90,44 +92,115 @@ var storeHistories = map[string]func(*testing.T, *clustertest.Cluster, *clustert
 	},
 }
 
+// newcomers are the ways in which a node begins that has the store to itself. Each function gets a
+// node that has not run yet, and returns when that serves.
+var newcomers = map[string]func(c *clustertest.Cluster, node int){
+	"plain": (*clustertest.Cluster).Restart,
+	"clock behind": func(c *clustertest.Cluster, node int) {
+		c.SetClock(node, -time.Hour)
+		c.Restart(node)
+	},
+	"clock ahead": func(c *clustertest.Cluster, node int) {
+		c.SetClock(node, time.Hour)
+		c.Restart(node)
+	},
+	"many crashes": crashOften,
+}
+
+// crashOften lets a node found more clusters than the store lists.
+func crashOften(c *clustertest.Cluster, node int) {
+	c.Restart(node)
+	for range 18 {
+		c.Kill(node)
+		c.Restart(node)
+	}
+}
+
 // The store loses data, and a new replica reaches it so long before the others that it founds a
 // cluster. The working cluster keeps its clients and its data, and the new replica joins it.
 func TestWorkingClusterOutlastsAStranger(t *testing.T) {
 	for name, history := range storeHistories {
-		t.Run(name, func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) {
-				s := clustertest.NewSharedStorage()
-				c := clustertest.New(t, 3, disposables(s)...)
-				leaveSession(t, c)
-				time.Sleep(2 * time.Second)
-				lose := history(t, c, s)
-				acknowledge(t, c, 1, "lost")
-				stays := mqtt.Connect(t, c, 2, "stays", mqtt.Clean)
-				for node := range 3 {
-					s.Hold(c.Node(node).Name)
+		for how, begin := range newcomers {
+			t.Run(name+"/"+how, func(t *testing.T) {
+				if how != "plain" && name != "empty" {
+					longtest.Only(t, "each newcomer with each history")
 				}
-				lose()
-				stranger := c.Add()
-				intruder := mqtt.Connect(t, c, stranger, "sub", mqtt.Clean, mqtt.Expiry(3600))
-				require.False(t, intruder.PublishRetained(1, "r", "of the stranger").IsError())
-				s.Resume()
-
-				time.Sleep(6 * time.Second)
-				requireOneCluster(t, c)
-				require.True(t, stays.Connected())
-				require.False(t, intruder.Connected())
-				acknowledge(t, c, stranger, "later")
-				replaceByNewCluster(c)
-				requireAcknowledged(t, c, 0, "lost", "later")
+				synctest.Test(t, func(t *testing.T) { outlastStranger(t, history, begin, how != "plain") })
 			})
-		})
+		}
 	}
+}
+
+// outlastStranger is one case of that test. If blind is set, the cluster does not even read the store
+// between the loss and its return.
+func outlastStranger(t *testing.T, history storeHistory, begin func(*clustertest.Cluster, int), blind bool) {
+	t.Helper()
+	s := clustertest.NewSharedStorage()
+	c := clustertest.New(t, 3, disposables(s)...)
+	leaveSession(t, c)
+	time.Sleep(2 * time.Second)
+	lose := history(t, c, s)
+	acknowledge(t, c, 1, "lost")
+	stays := mqtt.Connect(t, c, 2, "stays", mqtt.Clean)
+	for node := range 3 {
+		s.Hold(c.Node(node).Name)
+	}
+	join := func() {}
+	if blind {
+		join = s.Split("c01", "c02", "c03")
+	}
+	lose()
+	stranger := c.AddStopped()
+	begin(c, stranger)
+	intruder := mqtt.Connect(t, c, stranger, "sub", mqtt.Clean, mqtt.Expiry(3600))
+	require.False(t, intruder.PublishRetained(1, "r", "of the stranger").IsError())
+	join()
+	s.Resume()
+
+	time.Sleep(6 * time.Second)
+	requireOneCluster(t, c)
+	require.True(t, stays.Connected())
+	require.False(t, intruder.Connected())
+	acknowledge(t, c, stranger, "later")
+	replaceByNewCluster(c)
+	requireAcknowledged(t, c, 0, "lost", "later")
+}
+
+// A cluster keeps its age, although each of its nodes has been replaced since the stranger began.
+func TestClusterKeepsItsAgeThroughARoll(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := clustertest.NewSharedStorage()
+		c := clustertest.New(t, 3, disposables(s)...)
+		leaveSession(t, c)
+		time.Sleep(time.Minute)
+		join := s.Split("c01", "c02", "c03")
+		s.Empty()
+		stranger := c.AddStopped()
+		c.Network().Host(c.Node(stranger).Host())
+		c.Partition([]int{0, 1, 2}, []int{stranger})
+		newcomers["clock behind"](c, stranger)
+		time.Sleep(20 * time.Second)
+		for node := range 3 {
+			c.Stop(node)
+			c.Restart(node)
+		}
+		acknowledge(t, c, 1, "m")
+		join()
+		c.Heal()
+
+		time.Sleep(10 * time.Second)
+		requireOneCluster(t, c)
+		requireAcknowledged(t, c, 0, "m")
+	})
 }
 
 // The same holds for named nodes. These found a cluster on an empty store at once, and the
 // stranger stops, because it cannot join.
 func TestNamedNodesOutlastAStranger(t *testing.T) {
-	for _, held := range []time.Duration{0, 15 * time.Second} {
+	for _, test := range []struct {
+		held     time.Duration
+		newcomer string
+	}{{0, "plain"}, {15 * time.Second, "plain"}, {0, "clock behind"}} {
 		synctest.Test(t, func(t *testing.T) {
 			s := clustertest.NewSharedStorage()
 			blue := clustertest.New(t, 3, clustertest.WithSharedStorage(s), clustertest.WithDisk())
@@ -139,9 +212,10 @@ func TestNamedNodesOutlastAStranger(t *testing.T) {
 				s.Hold(blue.Node(node).Name)
 				green.AddStopped() // it would have the name of a node that is held
 			}
-			time.Sleep(held)
+			time.Sleep(test.held)
 			s.Empty()
-			stranger := green.Add()
+			stranger := green.AddStopped()
+			newcomers[test.newcomer](green, stranger)
 			mqtt.Connect(t, green, stranger, "sub", mqtt.Clean, mqtt.Expiry(3600))
 			s.Resume()
 
@@ -162,30 +236,31 @@ func TestNamedNodesOutlastAStranger(t *testing.T) {
 
 // A cluster that has its majority does end for a cluster that has all its writes.
 func TestWorkingClusterEndsForItsSuccessor(t *testing.T) {
-	for name, before := range map[string]func(*clustertest.SharedStorage){
-		"plain":             func(*clustertest.SharedStorage) {},
-		"after a restart":   func(s *clustertest.SharedStorage) { s.Backup()() },
-		"after lost data":   func(s *clustertest.SharedStorage) { s.Empty(); time.Sleep(3 * time.Second) },
-		"after a successor": nil,
+	intact := func(*clustertest.SharedStorage) {}
+	plain := newcomers["plain"]
+	for name, test := range map[string]struct {
+		before func(*clustertest.SharedStorage)
+		begin  func(c *clustertest.Cluster, node int)
+	}{
+		"plain":              {intact, plain},
+		"after a restart":    {func(s *clustertest.SharedStorage) { s.Backup()() }, plain},
+		"after lost data":    {func(s *clustertest.SharedStorage) { s.Empty(); time.Sleep(3 * time.Second) }, plain},
+		"clock behind":       {intact, newcomers["clock behind"]},
+		"after many crashes": {intact, crashOften},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				s := clustertest.NewSharedStorage()
 				c := clustertest.New(t, 3, disposables(s)...)
 				leaveSession(t, c)
-				time.Sleep(2 * time.Second)
+				time.Sleep(10 * time.Second)
 				acknowledge(t, c, 1, "first")
-				if before != nil {
-					before(s)
-				}
+				test.before(s)
 				for node := range 3 {
 					s.Hold(c.Node(node).Name)
 				}
-				successor := c.Add()
-				if before == nil {
-					c.Kill(successor)
-					c.Restart(successor)
-				}
+				successor := c.AddStopped()
+				test.begin(c, successor)
 				acknowledge(t, c, successor, "second")
 				s.Resume()
 

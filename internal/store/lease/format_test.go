@@ -1,6 +1,7 @@
 package lease
 
 import (
+	"encoding/hex"
 	"strings"
 	"testing"
 
@@ -13,10 +14,10 @@ func TestFormat(t *testing.T) {
 	r := Record{
 		Name: "c01", Cluster: Cluster{Generation: 2, ID: 3, Founded: 6}, Address: "192.0.2.1:17946",
 		Spaces: []string{"sign/c01"}, writes: 5, renewals: 4, commits: 7, claims: true,
-		clusterName: "production",
+		clusterName: "production", age: 1014, hasAge: true,
 	}
 	h := Holder{
-		Cluster: r.Cluster, First: 8, Secrets: []string{"fingerprint"}, origin: 13, forgotten: 9, isEarly: true,
+		Cluster: r.Cluster, First: 8, Secrets: []string{"fingerprint"}, origin: 13, isEarly: true,
 		inherited: map[string]inheritance{"run": {numbers{10, 11}, 12}},
 	}
 	formattest.Check(t, func(f *formattest.File) {
@@ -30,21 +31,29 @@ func TestFormat(t *testing.T) {
 		require.NoError(t, err)
 		require.Equal(t, h, holder)
 	})
+	level8, err := hex.DecodeString("01020306080d0901010b66696e6765727072696e74010372756e0a0b0c")
+	require.NoError(t, err)
+	holder, err := DecodeHolder(level8)
+	require.NoError(t, err)
+	require.Equal(t, h, holder)
 	for cut := range len(h.Encode()) {
 		_, err := DecodeHolder(h.Encode()[:cut])
 		require.Error(t, err)
 	}
 
-	// A record of level 7 is the beginning of one of level 8.
+	// The records of levels 7 and 8 are the beginning of the present one.
 	early := Record{
 		Name: r.Name, Cluster: Cluster{Generation: 2, ID: 3}, Address: r.Address, Spaces: r.Spaces,
 		writes: 5, renewals: 4, isEarly: true,
 	}
+	withoutAge := r
+	withoutAge.age = 0
+	withoutAge.hasAge = false
 	var whole []Record
 	for cut := range len(r.encode()) {
 		if read, err := decodeRecord(r.encode()[:cut]); err == nil {
 			whole = append(whole, read)
 		}
 	}
-	require.Equal(t, []Record{early}, whole)
+	require.Equal(t, []Record{early, withoutAge}, whole)
 }

@@ -24,9 +24,8 @@ type Holder struct {
 	// store, and whose data it has inherited.
 	origin uint64
 	// inherited has the last writes of earlier clusters with which this one began, by the run of
-	// their node. Those of the clusters that were founded up to forgotten are no longer listed.
+	// their node. It lists up to keptClusters clusters.
 	inherited map[string]inheritance
-	forgotten uint64
 	// isEarly is set if the store has no record of the Holder, since that is from before level 8.
 	isEarly bool
 }
@@ -46,23 +45,23 @@ type inheritance struct {
 }
 
 // keptClusters is the number of earlier clusters whose nodes a Holder lists.
-const keptClusters = 8
+const keptClusters = 16
 
-// beganWith reports whether h began with the writes of a node of another cluster.
+// hasTakenBack reports whether the cluster has raised its generation since it began.
+func (h *Holder) hasTakenBack() bool { return h.Cluster.Generation > h.First }
+
+// beganWith reports whether h surely began with the writes of a node of another cluster.
 func (h *Holder) beganWith(c Cluster, run string, confirmed numbers) bool {
 	if h.isEarly {
 		return h.Cluster.Generation > c.Generation
 	}
-	if in, listed := h.inherited[run]; listed {
-		return in.includes(confirmed)
-	}
-	return h.forgotten != 0 && c.Founded <= h.forgotten
+	in, listed := h.inherited[run]
+	return listed && in.includes(confirmed)
 }
 
 // nextFounded returns Cluster.Founded for a cluster that follows h. The random part tells clusters
 // apart that are founded at the same time.
-func (h *Holder) nextFounded() uint64 {
-	now := uint64(max(time.Now().UnixNano(), 0))
+func (h *Holder) nextFounded(now uint64) uint64 {
 	return max(now, h.Cluster.Founded) + 1 + rand.Uint64N(uint64(time.Millisecond))
 }
 
@@ -70,7 +69,7 @@ func (h *Holder) nextFounded() uint64 {
 // in that store.
 func (h *Holder) succeededBy(c Cluster, nodes map[string]watched) Holder {
 	next := Holder{
-		Cluster: c, First: c.Generation, forgotten: h.forgotten,
+		Cluster: c, First: c.Generation,
 		origin: cmp.Or(h.origin, c.Founded), inherited: make(map[string]inheritance),
 	}
 	maps.Copy(next.inherited, h.inherited)
@@ -79,34 +78,42 @@ func (h *Holder) succeededBy(c Cluster, nodes map[string]watched) Holder {
 			next.inherited[run] = inheritance{n.numbers(), h.Cluster.Founded}
 		}
 	}
-	next.forgetOldest()
+	next.shortenList()
 	return next
 }
 
-// forgetOldest keeps the list short.
-func (h *Holder) forgetOldest() {
-	var times []uint64
+// shortenList removes a cluster from the list if that is too long. It takes the earliest one that has
+// not run longer than a later one. So a node that crashes again and again pushes out only its own
+// clusters, and not the one that has worked before it.
+func (h *Holder) shortenList() {
+	renewals := make(map[uint64]uint64) // the most of any node, by Cluster.Founded
 	for _, in := range h.inherited {
-		times = append(times, in.founded)
+		renewals[in.founded] = max(renewals[in.founded], in.renewals)
 	}
-	slices.Sort(times)
-	times = slices.Compact(times)
-	if len(times) <= keptClusters {
+	if len(renewals) <= keptClusters {
 		return
 	}
-	h.forgotten = max(times[len(times)-keptClusters-1], 1)
-	maps.DeleteFunc(h.inherited, func(_ string, in inheritance) bool {
-		return in.founded <= h.forgotten
-	})
+	clusters := slices.Sorted(maps.Keys(renewals))
+	removed := clusters[0]
+	mostLater := uint64(0)
+	for _, founded := range slices.Backward(clusters) {
+		if renewals[founded] <= mostLater {
+			removed = founded
+		}
+		mostLater = max(mostLater, renewals[founded])
+	}
+	maps.DeleteFunc(h.inherited, func(_ string, in inheritance) bool { return in.founded == removed })
 }
 
 // Encode returns the bytes that DecodeHolder reads.
 func (h *Holder) Encode() []byte {
 	b := record.New()
 	c := h.Cluster
-	for _, n := range []uint64{c.Generation, c.ID, c.Founded, h.First, h.origin, h.forgotten} {
+	for _, n := range []uint64{c.Generation, c.ID, c.Founded, h.First, h.origin} {
 		b = codec.AppendUint(b, n)
 	}
+	// Level 8 takes a Holder for the successor of all clusters that were founded up to this time.
+	b = codec.AppendUint(b, 0)
 	b = codec.AppendBool(b, h.isEarly)
 	b = appendStrings(b, h.Secrets)
 	b = codec.AppendUint(b, uint64(len(h.inherited)))
@@ -130,11 +137,11 @@ func DecodeHolder(value []byte) (Holder, error) {
 		Cluster:   Cluster{Generation: in.Uint(), ID: in.Uint(), Founded: in.Uint()},
 		First:     in.Uint(),
 		origin:    in.Uint(),
-		forgotten: in.Uint(),
-		isEarly:   in.Bool(),
-		Secrets:   readStrings(in),
 		inherited: make(map[string]inheritance),
 	}
+	in.Uint() // see Encode
+	h.isEarly = in.Bool()
+	h.Secrets = readStrings(in)
 	for range in.Count() {
 		run := in.String()
 		h.inherited[run] = inheritance{numbers{in.Uint(), in.Uint()}, in.Uint()}

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/shoalmq/shoal/internal/base/isolation"
+	"github.com/shoalmq/shoal/internal/base/uptime"
 	"github.com/shoalmq/shoal/internal/state/fsm"
 	"github.com/shoalmq/shoal/internal/store/kv"
 )
@@ -41,14 +42,18 @@ type Config struct {
 	// Disposable is set for a disposable replica. Unlike a named node, it founds a cluster all by
 	// itself, so it first makes sure that the store shows what other replicas do.
 	Disposable bool
+	// Simulation has the clocks of a simulated node. It is nil outside of tests.
+	Simulation uptime.Simulation
 }
 
-// Lease is one node's part in the lease of a store. One goroutine at a time may use it.
+// Lease is one node's part in the lease of a store. One goroutine at a time may use it, unless
+// a method says otherwise.
 type Lease struct {
 	cfg  Config
 	run  string
 	gate *Gate
 	own  Record
+	age  age
 	// renewals never goes back, so that others notice each claim and each renewal.
 	renewals uint64
 
@@ -56,9 +61,9 @@ type Lease struct {
 	readAt time.Time // zero before the first read, and after an error
 	// ownHolder is the last Holder that was this node's cluster.
 	ownHolder   Holder
-	greatest    uint64    // of all generations that this node has seen
-	storedName  string    // see checkName
-	confirmedAt time.Time // of the last renewal that was confirmed
+	greatest    uint64 // of all generations that this node has seen
+	storedName  string // see checkName
+	confirmedAt uint64 // the wallTime of the last renewal that was confirmed
 	// afterLoss is how much longer the nodes may take to write records that the store has lost.
 	afterLoss time.Duration
 }
@@ -66,9 +71,20 @@ type Lease struct {
 // New returns the Lease of a node, which opens and closes gate.
 func New(cfg Config, gate *Gate) *Lease {
 	l := &Lease{cfg: cfg, gate: gate, run: strconv.FormatUint(rand.Uint64(), 36)}
+	l.age.uptime = uptime.New(cfg.Simulation)
 	gate.store = cfg.Store
 	gate.run = l.run
 	return l
+}
+
+// wallTime returns the time of this node's clock, in Unix nanoseconds. That clock may be wrong.
+func (l *Lease) wallTime() uint64 {
+	now := time.Now()
+	if l.cfg.Simulation != nil {
+		ahead, _ := l.cfg.Simulation()
+		now = now.Add(ahead)
+	}
+	return uint64(max(now.UnixNano(), 0))
 }
 
 // Read reads all records. It returns a NameError if this node may not use the store.
@@ -90,7 +106,7 @@ func (l *Lease) Update(ctx context.Context, own Record, renew bool) error {
 	}
 	// The write below hides that the store has lost earlier ones.
 	stored := l.view.nodes[l.run]
-	if l.view.standing(own.Cluster) != Displaced {
+	if !l.view.belongsToAnother(own.Cluster) {
 		l.gate.noteLosses(!stored.numbers().includes(confirmed))
 	}
 	own.commits = confirmed.commits
@@ -108,6 +124,12 @@ func (l *Lease) write(ctx context.Context, own Record, renew bool) error {
 	case own.Cluster.Is(l.own.Cluster):
 		own.renewals = l.own.renewals
 	}
+	if !own.Cluster.Is(l.own.Cluster) {
+		l.age.reset()
+	}
+	known, _ := l.view.ageOf(own.Cluster)
+	l.age.raise(known)
+	own.age = l.Age()
 	l.own = own
 	err := l.cfg.Store.Commit(ctx, []kv.Op{put(nodePrefix+l.run, own.encode())})
 	if err != nil {
@@ -181,11 +203,13 @@ func (l *Lease) RenewalsOf(run string) (number uint64, hasRecord bool) {
 }
 
 // Standing returns the Standing of this node's cluster after the last Update.
-func (l *Lease) Standing() Standing { return l.view.standing(l.own.Cluster) }
+func (l *Lease) Standing() Standing { return l.view.standing(l.own.Cluster, l.Age()) }
 
 // Verdict returns what this node's cluster does while it is Displaced. objects is set if
 // Gate.Objects is true on any member.
-func (l *Lease) Verdict(objects bool) Verdict { return l.view.verdict(l.own.Cluster, objects) }
+func (l *Lease) Verdict(objects bool) Verdict {
+	return l.view.verdict(l.own.Cluster, l.Age(), objects)
+}
 
 // GenerationNeeded returns the least generation of this node's cluster that is above those of all
 // other clusters.
@@ -206,7 +230,7 @@ func (l *Lease) GenerationNeeded() uint64 {
 // Confirm follows an Update with a renewal, after which the Standing is Holds. It records that the
 // renewal is confirmed.
 func (l *Lease) Confirm() {
-	l.confirmedAt = time.Now()
+	l.confirmedAt = l.wallTime()
 	l.gate.confirmRenewal(l.own.Cluster, l.own.renewals)
 }
 
@@ -228,7 +252,7 @@ func (l *Lease) Acquire(ctx context.Context, id uint64) (next Cluster, before Ho
 		return Cluster{}, Holder{}, fmt.Errorf("shoal: the store has had %d clusters: it is damaged",
 			last)
 	}
-	next = Cluster{Generation: last + 1, ID: id, Founded: l.view.holder.nextFounded()}
+	next = Cluster{Generation: last + 1, ID: id, Founded: l.view.holder.nextFounded(l.wallTime())}
 	if err := l.claim(ctx, next); err != nil {
 		return Cluster{}, Holder{}, err
 	}
@@ -294,7 +318,7 @@ func (l *Lease) storeHolder(ctx context.Context, c Cluster, named bool) error {
 	}
 	h.Cluster = c
 	h.Secrets = l.secrets()
-	h.origin = cmp.Or(h.origin, uint64(time.Now().UnixNano())) // if it began before level 8
+	h.origin = cmp.Or(h.origin, l.wallTime()) // if it began before level 8
 	h.isEarly = false
 	generation := encodeNumber(c.Generation)
 	ops := []kv.Op{
@@ -304,7 +328,7 @@ func (l *Lease) storeHolder(ctx context.Context, c Cluster, named bool) error {
 	if named || l.storedName != "" || l.view.name != "" {
 		ops = append(ops, put(nameKey, encodeName(l.cfg.ClusterName)))
 	}
-	fence := kv.Fence{Epoch: c.Generation, Step: uint64(time.Now().UnixNano())}
+	fence := kv.Fence{Epoch: c.Generation, Step: l.wallTime()}
 	stale, err := l.cfg.Store.CommitFenced(ctx, ops, map[string]kv.Fence{kv.SpaceCluster: fence})
 	if err == nil && len(stale) > 0 {
 		return ErrHeld
@@ -399,7 +423,7 @@ func (l *Lease) delete(ctx context.Context, run string, spaces []string) error {
 	fences := make(map[string]kv.Fence)
 	for _, space := range spaces {
 		ops = append(ops, kv.Op{Space: space})
-		fences[space] = kv.Fence{Epoch: uint64(time.Now().UnixNano())}
+		fences[space] = kv.Fence{Epoch: l.wallTime()}
 	}
 	_, err := l.cfg.Store.CommitFenced(ctx, ops, fences)
 	return err

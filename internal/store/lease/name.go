@@ -52,7 +52,7 @@ func (l *Lease) isOwnStore() bool {
 		return false
 	}
 	isOlderCopy := h.origin == l.ownHolder.origin && h.Cluster.isOlderThan(l.own.Cluster)
-	wasEmptied := h.origin > uint64(l.confirmedAt.UnixNano())
+	wasEmptied := h.origin > l.confirmedAt
 	return isOlderCopy || wasEmptied
 }
 

@@ -1,6 +1,8 @@
 package lease
 
 import (
+	"time"
+
 	"github.com/shoalmq/shoal/internal/base/codec"
 	"github.com/shoalmq/shoal/internal/state/record"
 )
@@ -11,8 +13,8 @@ type Cluster struct {
 	Generation uint64
 	// ID is a random number for a cluster of disposable replicas, and 0 for other clusters.
 	ID uint64
-	// Founded is about the time of founding, in Unix nanoseconds. It is 0 if that is not known,
-	// which it may not be for a cluster that began before format level 8.
+	// Founded is about the time of founding by the founder's clock, in Unix nanoseconds. It is 0 if
+	// that is not known, which it may not be for a cluster that began before format level 8.
 	Founded uint64
 }
 
@@ -27,7 +29,8 @@ func (c Cluster) Is(other Cluster) bool {
 	return c.Generation == other.Generation
 }
 
-// isOlderThan reports whether c was founded before other.
+// isOlderThan reports whether c was founded before other. Unless one has begun with the data of the
+// other, that is only as right as the clocks of their founders.
 func (c Cluster) isOlderThan(other Cluster) bool { return c.Founded < other.Founded }
 
 // Record is what a node tells the others through the store.
@@ -44,12 +47,16 @@ type Record struct {
 	writes   uint64
 	renewals uint64 // 0 if the node has never held or claimed the lease for Cluster
 
-	// The rest exists from format level 8 on.
+	// These exist from format level 8 on.
 	commits     uint64 // the number of the node's last confirmed commit
 	claims      bool   // Cluster has not begun yet
 	clusterName string
 	// isEarly is set for a record from before level 8.
 	isEarly bool
+
+	// age is that of Cluster when the record was written. It exists from format level 9 on.
+	age    time.Duration
+	hasAge bool
 }
 
 func (r *Record) encode() []byte {
@@ -62,7 +69,8 @@ func (r *Record) encode() []byte {
 	b = codec.AppendUint(b, r.Cluster.Founded)
 	b = codec.AppendUint(b, r.commits)
 	b = codec.AppendBool(b, r.claims)
-	return codec.AppendString(b, r.clusterName)
+	b = codec.AppendString(b, r.clusterName)
+	return codec.AppendUint(b, uint64(r.age))
 }
 
 func decodeRecord(value []byte) (Record, error) {
@@ -84,6 +92,10 @@ func decodeRecord(value []byte) (Record, error) {
 		r.commits = in.Uint()
 		r.claims = in.Bool()
 		r.clusterName = in.String()
+	}
+	r.hasAge = in.More()
+	if r.hasAge {
+		r.age = time.Duration(in.Uint())
 	}
 	return r, in.Err()
 }

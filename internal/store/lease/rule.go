@@ -1,5 +1,7 @@
 package lease
 
+import "time"
+
 // Standing is the relation between a node's cluster and the store.
 type Standing int
 
@@ -16,9 +18,9 @@ const (
 	Displaced
 )
 
-// standing returns the Standing of a cluster.
-func (v *view) standing(own Cluster) Standing {
-	if v.generation != 0 && !v.holder.Cluster.Is(own) {
+// standing returns the Standing of a cluster that has an age.
+func (v *view) standing(own Cluster, age time.Duration) Standing {
+	if v.belongsToAnother(own) {
 		return Displaced
 	}
 	if v.generation > own.Generation {
@@ -30,7 +32,7 @@ func (v *view) standing(own Cluster) Standing {
 			continue
 		}
 		mayBegin := n.claims || n.isEarly
-		if n.holdsLease() && (mayBegin || n.Cluster.isOlderThan(own)) {
+		if n.holdsLease() && (mayBegin || !v.hasRunLonger(own, age, n.Cluster)) {
 			return Waits // that cluster either becomes the holder, or its node withdraws
 		}
 		if !mayBegin {
@@ -38,6 +40,11 @@ func (v *view) standing(own Cluster) Standing {
 		}
 	}
 	return standing
+}
+
+// belongsToAnother reports whether the holder is another cluster than own.
+func (v *view) belongsToAnother(own Cluster) bool {
+	return v.generation != 0 && !v.holder.Cluster.Is(own)
 }
 
 // Verdict is what a displaced cluster does.
@@ -56,11 +63,16 @@ const (
 //
 // A cluster whose nodes have just started has confirmed nothing, so it has nothing to write again.
 // It therefore never takes the store from a living cluster.
-func (v *view) verdict(own Cluster, objects bool) Verdict {
+func (v *view) verdict(own Cluster, age time.Duration, objects bool) Verdict {
 	if !objects && v.generation >= own.Generation {
 		return Succeed
 	}
-	comesFirst := objects && (v.holder.isEarly || own.isOlderThan(v.holder.Cluster))
+	// The age of the holder is from its last renewal. So two clusters of nearly the same age would
+	// each find themselves the older one, and take the store from each other for ever.
+	if v.holder.hasTakenBack() {
+		age -= Duration
+	}
+	comesFirst := objects && (v.holder.isEarly || v.hasRunLonger(own, age, v.holder.Cluster))
 	mayLive, lives := v.leaseOfHolder()
 	switch {
 	case comesFirst || !mayLive:
