@@ -298,7 +298,7 @@ func (n *clusterNode) StoreWarnings() (warnings []string) {
 		warnings = append(warnings, setting.Sprintf(n.Log(), "the store does not record the name "+
 			"of the cluster, and so accepts any node: give all nodes the same {WithClusterName}"))
 	}
-	if lostAt, _ := n.Mirror().Losses(); time.Since(lostAt) < lossWarningTime {
+	if time.Since(n.Mirror().LastSettledLoss()) < lossWarningTime {
 		warnings = append(warnings, "within the last hour, the store has lost data, or another "+
 			"cluster has used it; the nodes write their data again, and their logs say more")
 	}

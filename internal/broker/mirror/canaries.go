@@ -31,6 +31,8 @@ type canaries struct {
 	// canary, when its last check began after which the shard had all data of this node.
 	lostAt  time.Time
 	wholeAt map[string]time.Time
+	// settledLostAt is lostAt for the losses that reach back to changes which have settled.
+	settledLostAt time.Time
 }
 
 // maxCanarySpaces is how many names a node tries. Of Redis's 16,384 slots, they reach nearly all.
@@ -172,11 +174,14 @@ func (c *canaries) wrote(shard string) {
 	c.writtenAt[shard] = time.Now()
 }
 
-func (c *canaries) foundLoss(at time.Time) {
+func (c *canaries) foundLoss(at time.Time, settled bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if at.After(c.lostAt) {
 		c.lostAt = at
+	}
+	if settled && at.After(c.settledLostAt) {
+		c.settledLostAt = at
 	}
 }
 
@@ -206,6 +211,14 @@ func (w *Writer) Losses() (lostAt, wholeAt time.Time) {
 		wholeAt = slices.MinFunc(slices.Collect(maps.Values(c.wholeAt)), time.Time.Compare)
 	}
 	return c.lostAt, wholeAt
+}
+
+// LastSettledLoss returns when this node has last found a loss after which data may stay missing.
+// The last writes before a failover of the store do not count, since the node still has them all.
+func (w *Writer) LastSettledLoss() time.Time {
+	w.canaries.mu.Lock()
+	defer w.canaries.mu.Unlock()
+	return w.canaries.settledLostAt
 }
 
 func isRecent(at time.Time) bool { return time.Since(at) < 3*canaryInterval }

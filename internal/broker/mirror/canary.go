@@ -108,7 +108,8 @@ func (c *Canary) check() {
 		c.confirmed = 0
 		c.fence.Epoch = max(c.fence.Epoch, uint64(began.UnixNano()))
 	}
-	behind := false
+	behind := false      // the store lacks a confirmed write
+	lostSettled := false // even one that may have left the memory of this node
 	if c.confirmed > 0 {
 		stored, err := c.stored(ctx)
 		if err != nil {
@@ -116,7 +117,8 @@ func (c *Canary) check() {
 			return
 		}
 		behind = stored < c.confirmed
-		if stored == 0 || stored+unsettled < c.confirmed {
+		lostSettled = stored == 0 || stored+unsettled < c.confirmed
+		if lostSettled {
 			c.confirmed = 0
 			c.lost = true
 			c.log(shard).Error("THE STORE HAS LOST DATA: it was emptied, it restarted without " +
@@ -135,10 +137,10 @@ func (c *Canary) check() {
 		// The cluster has taken the store back from another one, which may have changed anything.
 		c.raised = raised
 		c.lost = true
-		behind = behind || c.confirmed > 0 // otherwise this node has joined since
+		lostSettled = lostSettled || c.confirmed > 0 // otherwise this node has joined since
 	}
-	if behind {
-		c.writer.canaries.foundLoss(began)
+	if behind || lostSettled {
+		c.writer.canaries.foundLoss(began, lostSettled)
 	}
 	c.number++
 	store := c.writer.shared.Store()
