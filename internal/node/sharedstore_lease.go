@@ -27,7 +27,8 @@ import (
 // answer counts for serving too, because an outage of the store must not stop clients that do not
 // need it. It does not count for writing to the store.
 //
-// sharedstore_stranger.go has what a node does when it finds another cluster in the store.
+// sharedstore_stranger.go has what a node does when it finds another cluster in the store, and
+// sharedstore_mark.go what it does when it starts on an older copy.
 
 // storeLevel is the format level from which a cluster can take its store back.
 const storeLevel = 8
@@ -47,9 +48,10 @@ type storeLease struct {
 	acquired atomic.Uint64
 	// fencedOut is the last generation in which the store has refused a write that it should have
 	// accepted; see checkStale.
-	fencedOut   atomic.Uint64
-	checkedJoin atomic.Uint64 // see isStoreChecked
-	unnamed     atomic.Bool   // see noteName
+	fencedOut       atomic.Uint64
+	checkedJoin     atomic.Uint64             // see isStoreChecked
+	unnamed         atomic.Bool               // see noteName
+	startedBehindAt atomic.Pointer[time.Time] // see checkMark
 
 	// Only the goroutine of run uses the rest.
 	lease   *lease.Lease
@@ -65,6 +67,9 @@ type storeLease struct {
 	toldOfWatch     bool
 	otherRenewal    renewal // that this node looks for in the store
 	unnamedSince    time.Time
+	hasUsedStore    bool   // the gate has been open after a renewal
+	mark            uint64 // the last one that keepMark has written
+	markedAt        time.Time
 }
 
 func newStoreLease(n *clusterNode, cfg lease.Config, replica disposable.Log) *storeLease {
@@ -189,17 +194,23 @@ func (s *storeLease) keep(ctx context.Context, own lease.Record, renew bool) err
 		s.serveDespiteFailure(end)
 		return err
 	}
-	switch s.lease.Standing() {
-	case lease.Displaced:
+	standing := s.lease.Standing()
+	if standing == lease.Displaced {
 		s.suspend()
 		return s.meetHolder(ctx)
-	case lease.Waits:
-		return nil
-	case lease.Outgrown:
-		if renew && s.n.HasLevel(storeLevel) {
-			return s.takeBack(ctx, s.lease.GenerationNeeded())
+	}
+	if err := s.checkMark(); err != nil {
+		s.suspend()
+		if !s.storeHas(s.otherRenewal) {
+			return errOtherPrimary // the cluster is working, so no operator is needed
 		}
-	case lease.Holds:
+		return err
+	}
+	if standing == lease.Waits {
+		return nil
+	}
+	if standing == lease.Outgrown && renew && s.n.HasLevel(storeLevel) {
+		return s.takeBack(ctx, s.lease.GenerationNeeded())
 	}
 	if checksStore {
 		if !s.storeHas(s.otherRenewal) {
@@ -216,6 +227,7 @@ func (s *storeLease) keep(ctx context.Context, own lease.Record, renew bool) err
 	if s.n.IsUp() && s.isStoreChecked() {
 		s.lease.Confirm()
 	}
+	s.hasUsedStore = true
 	s.gate.Open(end)
 	s.n.SetStoreLease(end)
 	s.maintain(ctx)
@@ -255,6 +267,7 @@ func (s *storeLease) suspend() {
 // maintain follows a renewal. If something fails, it is repeated after the next one.
 func (s *storeLease) maintain(ctx context.Context) {
 	n := s.n
+	s.keepMark(ctx) // first, because an empty store that has got its holder needs a mark
 	_ = s.lease.Maintain(ctx, n.State().Members())
 	s.noteName()
 	if !n.IsUp() || !n.HasLevel(storeLevel) {
@@ -298,7 +311,7 @@ func (n *clusterNode) StoreWarnings() (warnings []string) {
 		warnings = append(warnings, setting.Sprintf(n.Log(), "the store does not record the name "+
 			"of the cluster, and so accepts any node: give all nodes the same {WithClusterName}"))
 	}
-	if time.Since(n.Mirror().LastSettledLoss()) < lossWarningTime {
+	if time.Since(n.Mirror().LastSettledLoss()) < lossWarningTime || s.hasStartedBehind() {
 		warnings = append(warnings, "within the last hour, the store has lost data, or another "+
 			"cluster has used it; the nodes write their data again, and their logs say more")
 	}
@@ -356,6 +369,11 @@ func (s *storeLease) explain(err error) string {
 	case isNameError(err):
 		return setting.Sprintf(log, "%v. If this node belongs to another cluster, give that its own "+
 			"{WithPrefix} or its own store; otherwise correct {WithClusterName}", err)
+	case errors.Is(err, errBehindLog):
+		return setting.Sprintf(log, "%v, so this node leaves its data alone. To go on with the data in "+
+			"the store, stop all nodes, empty their {Dir}, and start them again. To go on with the "+
+			"log, and delete from the store what the log does not have, add the entry keep-log to "+
+			"the store, as docs/redis.md shows", errBehindLog)
 	case errors.Is(err, errDisplaced), errors.Is(err, errOtherPrimary):
 		return err.Error()
 	case errors.Is(err, lease.ErrHeld):

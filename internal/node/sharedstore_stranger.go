@@ -51,6 +51,8 @@ func (s *storeLease) meetHolder(ctx context.Context) error {
 		return errDisplaced
 	case needed > s.cluster.Generation && !s.n.HasLevel(storeLevel):
 		s.endCluster(ctx, "a later cluster has used the store")
+	case !objects && s.checkMark() != nil:
+		return errBehindLog
 	default:
 		return errors.Join(errDisplaced, s.takeBack(ctx, needed))
 	}

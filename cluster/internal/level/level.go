@@ -57,6 +57,8 @@ const Max = 255
 //     The nodes ask each other for the ClientIDs of a user or a tenant.
 //     A subscription has its cursor, which for a stream's own session has the numbering of its
 //     positions. The nodes exchange the settings of their streams, and a restore brings cursors.
+//     The replicated log has the mark of a shared store. The records of its lease have the age of
+//     their cluster, which is written at any level, since earlier versions ignore it.
 func Own() Range { return Range{Oldest: 1, Newest: release.FormatLevel} }
 
 // Override is an optional interface of a cluster's Network, for tests of upgrades in which a

@@ -140,7 +140,8 @@ var levelFeatures = map[int]string{
 		"a program's subscriptions on several nodes",
 	8: "streams, limits and networks of users, subscriptions that stay suspended through a " +
 		"failover, one active member of a sticky group, taking back a shared store",
-	9: "rules of built-in users that name a shared group, counting a client that moves only once",
+	9: "noticing an older copy of a shared store, " +
+		"rules of built-in users that name a shared group, counting a client that moves only once",
 }
 
 // pendingUpgrade returns a warning with the features that wait for nodes of an earlier release, or

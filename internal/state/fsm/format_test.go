@@ -25,6 +25,7 @@ func TestFormat(t *testing.T) {
 		f.Constants("generation in an epoch", "generationShift")
 		formatOfCommands(t, f)
 		formatOfSnapshot(t, f)
+		formatOfMark(t, f)
 	})
 }
 
@@ -157,7 +158,7 @@ func sampleState(t *testing.T) *State {
 	s.failures["failed"] = []Failure{failure}
 	s.members["member"] = member
 	s.locks = lockTable{map[Digest]heldLock{lock.Message: held}, 519}
-	s.store = Store{SharedStore, "restorer", true, "writer", 520, 534, 535}
+	s.store = Store{SharedStore, "restorer", true, "writer", 520, 534, 535, 0}
 	s.sessions["client"] = &Session{
 		Expiry: 521, creator: new(sampleCreator()), DisconnectedAt: 522, Entries: sampleEntries(),
 		Subscriptions: SubscriptionsOf(map[string][]byte{"filter": []byte("subscription")}), Top: 2523,
@@ -167,7 +168,7 @@ func sampleState(t *testing.T) *State {
 		dedup.Recipient{Kind: dedup.Session, Name: "client", Seq: 530})
 	s.Delivered.End("ended", dedup.Key{PacketID: 531, Will: 532}, 533)
 	for _, sample := range []any{s.placement("client"), &failure, &member, &s.store, &held} {
-		formattest.Full(t, sample)
+		formattest.Full(t, sample, "Store.Mark") // see formatOfMark
 	}
 	formattest.Full(t, s.session("client"), "Session.version", "Session.ended", "Session.Epoch",
 		"Subscriptions.set",                  // in place of Subscriptions.packed
@@ -196,6 +197,13 @@ func formatOfSnapshot(t *testing.T, f *formattest.File) {
 	}))
 	require.NoError(t, restored.Snapshot(slices.Values(others))(&again))
 	require.Equal(t, committed, again.Bytes())
+}
+
+// formatOfMark has the record of a snapshot for a Store with a mark.
+func formatOfMark(t *testing.T, f *formattest.File) {
+	t.Helper()
+	store := Store{Sessions: SharedStore, Mark: 536}
+	require.Equal(t, store, readStore(codec.NewReader(f.Bytes("store with a mark", store.append(nil)))))
 }
 
 // formatOfRanks has a snapshot with the routes of a sticky group.

@@ -19,9 +19,12 @@ type Store struct {
 	MirrorWriter string // the node that writes retained messages and bans to the store
 	Since        uint64 // the log index at which the mirror writer got this role
 
-	// The rest exists from format level 8 on; see package lease.
+	// These exist from format level 8 on; see package lease.
 	Founded uint64 // when a cluster of named nodes was founded; 0 if that is not recorded yet
 	Raised  uint64 // the generation in which the cluster has last taken the store back, or 0
+
+	// Mark is the greatest mark that the store is known to have had. It exists from format level 9 on.
+	Mark uint64
 }
 
 // StoreChange is the change that a StoreCommand makes.
@@ -37,6 +40,7 @@ const (
 	StoreTakeMirror
 	StoreIdentify // sets Store.Founded, unless that is set; from format level 8 on
 	StoreRaise    // begins a later generation, and keeps all data; from format level 8 on
+	StoreMark     // raises Store.Mark; from format level 9 on
 )
 
 // generationShift is the number of lower bits of an epoch, which count claims. The upper bits are
@@ -62,8 +66,8 @@ func RaiseEpoch(epoch, generation uint64) uint64 {
 }
 
 // StoreCommand returns a command whose result is the Store after it. number is the new generation
-// for StoreBegin and StoreRaise, Store.Since of the current mirror writer for StoreTakeMirror, and
-// the time for StoreIdentify.
+// for StoreBegin and StoreRaise, Store.Since of the current mirror writer for StoreTakeMirror, the
+// time for StoreIdentify, and the mark for StoreMark.
 func StoreCommand(change StoreChange, number uint64) []byte {
 	return codec.AppendUint(append(command(kindStore), byte(change)), number)
 }
@@ -89,10 +93,14 @@ func (s *State) applyStore(index uint64, node string, r *codec.Reader) any {
 	case change == StoreRaise && number > GenerationOf(s.epoch) && number <= MaxGeneration:
 		s.store.Raised = number
 		s.epoch = RaiseEpoch(s.epoch, number)
+	case change == StoreMark:
+		s.store.Mark = max(s.store.Mark, number)
 	}
 	now := s.store
 	s.mu.Unlock()
-	s.node.StoreChanged()
+	if change != StoreMark { // the mirror writer would search the whole store every few seconds
+		s.node.StoreChanged()
+	}
 	return now
 }
 
@@ -137,10 +145,14 @@ func (c *Store) append(b []byte) []byte {
 	b = codec.AppendString(b, c.Sessions)
 	b = codec.AppendBool(codec.AppendString(b, c.Restorer), c.Restored)
 	b = codec.AppendUint(codec.AppendString(b, c.MirrorWriter), c.Since)
-	if c.Founded == 0 && c.Raised == 0 {
+	if c.Founded == 0 && c.Raised == 0 && c.Mark == 0 {
 		return b
 	}
-	return codec.AppendUint(codec.AppendUint(b, c.Founded), c.Raised)
+	b = codec.AppendUint(codec.AppendUint(b, c.Founded), c.Raised)
+	if c.Mark == 0 {
+		return b
+	}
+	return codec.AppendUint(b, c.Mark)
 }
 
 func readStore(r *codec.Reader) Store {
@@ -151,6 +163,9 @@ func readStore(r *codec.Reader) Store {
 	if r.More() {
 		c.Founded = r.Uint()
 		c.Raised = r.Uint()
+	}
+	if r.More() {
+		c.Mark = r.Uint()
 	}
 	return c
 }

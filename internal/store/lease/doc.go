@@ -100,8 +100,10 @@
 //	                 key "commits/RUN" → the number of that node's last commit
 //	                 key "holder"      → the Holder
 //	                 key "name"        → the name of the cluster, if it has one
+//	                 key "mark/NUMBER" → nothing; see mark.go
+//	                 key "keep-log"    → anything that an operator writes
 //
-// The keys "leased" and "node/RUN" exist from format level 7 on. The keys after them, and the end
-// of a Record, exist from level 8 on. The age in a Record exists from level 9 on. Earlier versions
-// ignore what they do not know.
+// The keys "leased" and "node/RUN" exist from format level 7 on. The next three keys, and the end of
+// a Record, exist from level 8 on. The last two keys, and the age in a Record, exist from level 9
+// on. Earlier versions ignore what they do not know.
 package lease

@@ -22,6 +22,7 @@ func TestFormat(t *testing.T) {
 	}
 	formattest.Check(t, func(f *formattest.File) {
 		f.Text("keys", strings.Join([]string{leasedKey, nodePrefix, commitsPrefix, holderKey, nameKey}, " "))
+		f.Text("keys of marks", markKey(204)+" "+keepLogKey)
 		f.Bytes("generation", encodeNumber(203))
 		f.Bytes("name", encodeName("production"))
 		record, err := decodeRecord(f.Bytes("record of a node", r.encode()))

@@ -159,6 +159,13 @@ func raise(fences map[string]kv.Fence, generation uint64) map[string]kv.Fence {
 // isOpen reports whether commits may pass. The caller holds g.mu.
 func (g *Gate) isOpen() bool { return !g.end.HasPassed() && g.MayOpen() }
 
+// holdsLease is isOpen for a caller that does not hold g.mu.
+func (g *Gate) holdsLease() bool {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	return g.isOpen()
+}
+
 // await returns nil when the Gate is open, or discards commits.
 func (g *Gate) await(ctx context.Context) (discard bool, err error) {
 	g.mu.Lock()

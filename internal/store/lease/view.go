@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"context"
 	"slices"
+	"strconv"
 	"strings"
 	"time"
 
@@ -26,6 +27,8 @@ type view struct {
 	name       string
 	nodes      map[string]watched // by run
 	commits    map[string]uint64  // by run
+	marks      []uint64
+	keepsLog   bool // the store has keepLogKey
 }
 
 // watched is a Record, and what this node has seen of it so far.
@@ -70,7 +73,15 @@ func (v *view) add(key string, value []byte) {
 		v.commits[run], _ = decodeNumber(value)
 		return
 	}
+	if number, ok := strings.CutPrefix(key, markPrefix); ok {
+		if mark, err := strconv.ParseUint(number, 10, 64); err == nil {
+			v.marks = append(v.marks, mark)
+		}
+		return
+	}
 	switch key {
+	case keepLogKey:
+		v.keepsLog = true
 	case leasedKey:
 		v.leased, _ = decodeNumber(value)
 	case nameKey:
