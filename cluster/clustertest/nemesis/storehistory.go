@@ -9,7 +9,6 @@ import (
 	"github.com/shoalmq/shoal"
 	"github.com/shoalmq/shoal/cluster/clustertest"
 	"github.com/shoalmq/shoal/cluster/history"
-	"github.com/shoalmq/shoal/internal/store/lease"
 )
 
 // With these kinds, the history of a simulated store is not one line. A node starts, stops or
@@ -66,18 +65,7 @@ func (f *faults) loseStore(ctx context.Context, s Step, detail string, lose func
 	f.rec.Fault(string(s.Kind), "", detail)
 	switch with {
 	case startsFirst, startsAlone:
-		for i := range c.Nodes() {
-			c.store.Hold(c.Name(i))
-		}
-		lose()
-		added := c.c.AddStopped()
-		c.c.StartAgain(added)
-		sleep(ctx, 2*time.Second)
-		if with == startsAlone {
-			sleep(ctx, lease.Duration+time.Second)
-		}
-		c.store.Resume()
-		f.joinAndLeave(ctx, added)
+		f.loseToNewcomer(ctx, newcomerOf(s, with), lose)
 	case stops:
 		lose()
 		f.record(Stop, detail, node)
@@ -88,6 +76,26 @@ func (f *faults) loseStore(ctx context.Context, s Step, detail string, lose func
 		lose()
 	}
 	sleep(ctx, rewritten)
+}
+
+// loseToNewcomer calls lose, and lets a new node write to the store before the others do.
+func (f *faults) loseToNewcomer(ctx context.Context, n newcomer, lose func()) {
+	c := f.c.(*simulated)
+	var names []string
+	for i := range c.Nodes() {
+		names = append(names, c.Name(i))
+		c.store.Hold(c.Name(i))
+	}
+	join := func() {}
+	if n.unseen {
+		join = c.store.Split(names...)
+	}
+	lose()
+	added := c.c.AddStopped()
+	n.run(ctx, f, added)
+	join()
+	c.store.Resume()
+	f.joinAndLeave(ctx, added)
 }
 
 func (f *faults) resume(node int) {
@@ -137,8 +145,8 @@ func (f *faults) splitStore(ctx context.Context, s Step, detail string) {
 	join := c.store.Split(names...)
 	sleep(ctx, 2*time.Second)
 	c.store.Resume()
-	for _, added := range minority[1:] {
-		c.c.StartAgain(added)
+	if len(minority) > 1 {
+		newcomerOf(s, with).run(ctx, f, minority[1])
 	}
 	sleep(ctx, s.For)
 	switch with {
