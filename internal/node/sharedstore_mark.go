@@ -10,18 +10,21 @@ import (
 )
 
 // While nodes run, a store that goes back has had an accident, and they write their data again. But
-// if it has gone back while all nodes were stopped, an operator may have restored it on purpose. The
-// mirror writer would then delete what the log no longer has, which is what the operator wants back.
+// if it has gone back while all nodes were stopped, an operator may have restored it on purpose.
+// The mirror writer would then delete what the log no longer has, which is what the operator wants
+// back.
 //
-// So named nodes keep a mark in the store and in the replicated log (see package lease). A node that
-// starts does not use a store whose mark is behind. It waits until a running node has written its
-// data again, or until the operator has decided. Disposable replicas have no log that outlasts them.
+// So named nodes keep a mark in the store and in the replicated log (see package lease). A node
+// that starts does not use a store whose mark is behind. It waits until a running node has written
+// its data again, or until the operator has decided. Disposable replicas have no log that outlasts
+// them.
 
 const (
 	// markLevel is the format level from which the replicated log has marks.
 	markLevel = 9
-	// markInterval is the time between two marks. The log gets a mark only when the next one is due.
-	// So a store that loses its last seconds in a power cut of all machines does not count as behind.
+	// markInterval is the time between two marks. The log gets a mark only when the next one is
+	// due. So a store that loses its last seconds in a power cut of all machines does not count as
+	// behind.
 	markInterval = 5 * time.Second
 )
 
@@ -78,8 +81,8 @@ func (s *storeLease) writeMark(ctx context.Context) (uint64, error) {
 	return s.lease.WriteMark(ctx, max(s.n.State().Store().Mark, fsm.FirstEpochOf(s.n.Generation())))
 }
 
-// markStop gives the store and the log a last mark, so that each earlier copy of the store is behind.
-// If that fails, the mark from a few seconds before remains.
+// markStop gives the store and the log a last mark, so that each earlier copy of the store is
+// behind. If that fails, the mark from a few seconds before remains.
 func (s *storeLease) markStop(ctx context.Context) {
 	if !s.hasMarks() || !s.n.Replicator().Serving() || !s.n.Mirror().CanWrite(kv.SpaceCluster) {
 		return

@@ -22,7 +22,8 @@ import (
 
 const (
 	// objectionRequest has a lease.Holder. The answer says whether that lacks a write of the node.
-	// From level 9 on, the age of the cluster follows, which a node that has just started may not know.
+	// From level 9 on, the age of the cluster follows, which a node that has just started may not
+	// know.
 	objectionRequest = "object to holder"
 	// askTimeout limits that request, and the proposal of a generation.
 	askTimeout = 2 * time.Second

@@ -9,10 +9,12 @@ import (
 	"github.com/shoalmq/shoal/internal/store/lease"
 )
 
-// newcomer is a node that starts while the others cannot write to the store, or use another primary.
+// newcomer is a node that starts while the others cannot write to the store, or use another
+// primary.
 type newcomer struct {
 	runs []life // it crashes after each but the last
-	// unseen is set if the others do not even read the store meanwhile, and so miss that it has lost data.
+	// unseen is set if the others do not even read the store meanwhile, and so miss that it has
+	// lost data.
 	unseen bool
 }
 

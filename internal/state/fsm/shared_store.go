@@ -23,7 +23,8 @@ type Store struct {
 	Founded uint64 // when a cluster of named nodes was founded; 0 if that is not recorded yet
 	Raised  uint64 // the generation in which the cluster has last taken the store back, or 0
 
-	// Mark is the greatest mark that the store is known to have had. It exists from format level 9 on.
+	// Mark is the greatest mark that the store is known to have had. It exists from format level 9
+	// on.
 	Mark uint64
 }
 

@@ -82,9 +82,9 @@ func (h *Holder) succeededBy(c Cluster, nodes map[string]watched) Holder {
 	return next
 }
 
-// shortenList removes a cluster from the list if that is too long. It takes the earliest one that has
-// not run longer than a later one. So a node that crashes again and again pushes out only its own
-// clusters, and not the one that has worked before it.
+// shortenList removes a cluster from the list if that is too long. It takes the earliest one that
+// has not run longer than a later one. So a node that crashes again and again pushes out only its
+// own clusters, and not the one that has worked before it.
 func (h *Holder) shortenList() {
 	renewals := make(map[uint64]uint64) // the most of any node, by Cluster.Founded
 	for _, in := range h.inherited {
@@ -102,7 +102,9 @@ func (h *Holder) shortenList() {
 		}
 		mostLater = max(mostLater, renewals[founded])
 	}
-	maps.DeleteFunc(h.inherited, func(_ string, in inheritance) bool { return in.founded == removed })
+	maps.DeleteFunc(h.inherited, func(_ string, in inheritance) bool {
+		return in.founded == removed
+	})
 }
 
 // Encode returns the bytes that DecodeHolder reads.

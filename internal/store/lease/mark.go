@@ -13,8 +13,8 @@ import (
 // nodes: it is a growing number that a cluster writes to the store, and then to its replicated log.
 // So a store whose mark is smaller than that of the log has gone back.
 //
-// Several nodes write marks, and their commits may overtake each other. So the number is in the key,
-// and the greatest one counts. A commit deletes only smaller ones.
+// Several nodes write marks, and their commits may overtake each other. So the number is in the
+// key, and the greatest one counts. A commit deletes only smaller ones.
 
 const (
 	markPrefix = "mark/"
