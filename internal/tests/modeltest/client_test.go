@@ -243,7 +243,9 @@ func (r *run) connect(s step) {
 			m := r.newMessage(publisher, step{QoS: 1 + i%2})
 			m.TopicName = "t/0"
 			m.PacketID = r.freeID(publisher)
-			r.ask(publisher, m)
+			if !r.offer(publisher, m) {
+				break
+			}
 			if m.QoS == 2 {
 				r.ask(publisher, &packets.PubRel{PacketID: m.PacketID})
 			}
@@ -334,9 +336,11 @@ func (r *run) publish(c *conn, s step) {
 		if isLast && p.QoS == 2 && s.Fault != "" {
 			c = r.interrupt(c, p, s)
 		}
-		r.ask(c, p)
+		accepted := r.offer(c, p)
 		switch {
-		case p.QoS < 2:
+		case c.givenUp: // MQTT 3 has no other way to refuse
+			return
+		case !accepted || p.QoS < 2:
 		case isLast && s.Open:
 			r.unreleased[exchange{c.client, p.PacketID}] = p
 		default:

@@ -77,6 +77,8 @@ func (m *Model) add(s *session, d *delivery) {
 		d.optional = true
 	case s.conn == nil && !m.options.QueueQoS0:
 		return
+	case m.options.QueueQoS0 && m.mayBeFull(s): // it could not have been refused
+		d.optional = true
 	}
 	if s.conn != nil && !s.conn.takes(d.msg) {
 		d.optional = true // it is discarded if its turn comes on this connection [MQTT-3.1.2-25]
@@ -262,8 +264,7 @@ func (m *Model) checkFirst(s *session, d *delivery, p *packets.Publish) error {
 	if p.Dup && !d.inDoubt {
 		return errors.New("needless DUP: [MQTT-4.3.2-2]")
 	}
-	interval, ok := d.msg.Properties.MessageExpiryInterval.Get()
-	if ok && !p.Dup && m.now.After(d.msg.at.after(interval).latest) {
+	if !p.Dup && m.hasExpired(d.msg) {
 		return errors.New("expired message: [MQTT-3.3.2-5]")
 	}
 	return cmp.Or(m.checkOrder(s, d), m.checkInterval(s, d.msg, p))
@@ -307,6 +308,9 @@ func (m *Model) checkOrder(s *session, d *delivery) error {
 
 // precedes reports whether a must be sent before b, which came about later.
 func precedes(a, b *delivery) bool {
+	if a.msg.isDirect != b.msg.isDirect {
+		return false
+	}
 	if a.retainedFor != "" { // guarantee 6
 		return b.retainedFor == "" && (a.state == queued || b.state == queued && b.qos > 0)
 	}

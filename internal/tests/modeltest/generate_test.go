@@ -42,13 +42,29 @@ func generate(setUp string, seed uint64) script {
 	})
 	g.drawAccess()
 	g.script[0].Protect = g.script[0].Queue == 0 && seed%3 == 0
+	switch themeOf(seed) {
+	case "queues":
+		g.drawQueues()
+	default:
+		g.addClients()
+		for len(g.script) < scriptLen {
+			g.addSteps(oneOf(g, g.clients...))
+		}
+	}
+	return g.script
+}
+
+const scriptLen = 80
+
+// themeOf returns what the script of a seed is mostly about.
+func themeOf(seed uint64) string {
+	return []string{"queues", "sessions", "sessions", "sessions", "sessions"}[seed%5]
+}
+
+func (g *generator) addClients() {
 	for _, client := range g.clients {
 		g.add(g.connect(client), g.subscribe(client))
 	}
-	for len(g.script) < 80 {
-		g.addSteps(oneOf(g, g.clients...))
-	}
-	return g.script
 }
 
 // drawAccess adds users, tenants and small queues to the set-up.

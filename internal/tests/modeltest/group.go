@@ -41,7 +41,8 @@ func (m *Model) routeToGroups(msg *message) {
 
 func (m *Model) addGroupMessage(msg *message, filter string) *groupMessage {
 	g := &groupMessage{msg: msg, filter: filter, offers: make(map[*session][]*subscription)}
-	g.optional = !m.hasMember(g)
+	mayDrop := m.options.QueuedMessages > 0 && !m.isProtectedGroup(msg.tenant, filter)
+	g.optional = mayDrop || !m.hasMember(g) // a drop does not say for which group it is
 	g.active = m.active[filter]
 	for _, s := range m.sessions {
 		m.offer(g, s)

@@ -19,6 +19,8 @@ type Options struct {
 	FilterOnDelivery bool
 	Sticky           bool // all groups have shoal.SharedSticky
 	QueuedMessages   int  // the limit of each queue, if it is small
+	// Protected has the names of shoal.WithRefuseWhenFull. "group:x:y" is the group y of the tenant x.
+	Protected []string
 }
 
 // Model is what a broker must know of its clients. It does no I/O, and reads no clock.
@@ -37,6 +39,9 @@ type Model struct {
 	stableAt time.Time // when the broker has recovered from the last fault
 	routedAt time.Time // when it has routed the messages that nobody acknowledges to a client
 	storedAt time.Time // when it has stored the retained messages of QoS 0
+	// endedUntil is when it has forgotten the full queues of ended sessions, and reportedUntil those
+	// of a failed node.
+	endedUntil, reportedUntil time.Time
 }
 
 const (
@@ -111,6 +116,7 @@ func (m *Model) Advance(now time.Time) {
 	}
 	m.excuseDenied()
 	m.noteActiveMembers()
+	m.noteEmptyQueues()
 }
 
 // NextStepAt returns when a client may do something again. Before that, the model could not tell
@@ -162,6 +168,7 @@ func (m *Model) Fail(f Fault) {
 			s.staleExpiry = s.conn.formerExpiry
 		}
 	}
+	m.queuesFail()
 	ended := make(map[*session]*connection)
 	for _, id := range f.Clients {
 		ended[m.sessions[id]] = m.sessions[id].conn

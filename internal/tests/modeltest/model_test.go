@@ -65,6 +65,7 @@ func TestSeeds(t *testing.T) {
 func TestFixedSeeds(t *testing.T) {
 	trySeed(t, "cluster", 1798849963355561) // two runs of a node have the same incarnation
 	trySeed(t, "single", 1798849963356108)  // of two equal messages, the first one expires
+	trySeed(t, "single", 1799042986025335)  // a message expires while Send waits for room
 }
 
 // TestNewSeeds runs new seeds for MODEL_TIME, of which each set-up gets the same share.
@@ -83,6 +84,9 @@ func TestNewSeeds(t *testing.T) {
 	gaps := make(map[string]int)
 	began := time.Now()
 	for seed := uint64(began.UnixMicro()); time.Since(began) < limit; seed++ {
+		if !strings.Contains(cmp.Or(os.Getenv("MODEL_THEME"), themeOf(seed)), themeOf(seed)) {
+			continue
+		}
 		setUp := slices.MinFunc(chosen, func(a, b string) int { return cmp.Compare(spent[a], spent[b]) })
 		start := time.Now()
 		for name, n := range trySeed(t, setUp, seed).gaps {

@@ -20,8 +20,12 @@ import (
 func (r *run) userOf(client string, rights modeltest.Rights) builtin.User {
 	tenant, _ := r.options.TenantOf(client)
 	rules := []acl.Rule{{Effect: acl.Allow, Filter: "#"}, {Effect: acl.Allow, Filter: "$t/#"}}
-	if rights.Denied != "" {
-		rules = append(rules, acl.Rule{Effect: acl.Deny, Actions: acl.Subscribe, Filter: rights.Denied})
+	denied := strings.Fields(rights.Denied)
+	if rights.Partly && rights.Denied == "t/#" {
+		denied = []string{"t", "t/+", "t/+/+"}
+	}
+	for _, filter := range denied {
+		rules = append(rules, acl.Rule{Effect: acl.Deny, Actions: acl.Subscribe, Filter: filter})
 	}
 	if rights.NoWill {
 		rules = append(rules, acl.Rule{Effect: acl.Deny, Actions: acl.Publish, Filter: "t/will/#"})
@@ -90,6 +94,7 @@ func (r *run) changeRules(s step) {
 	if s.Do == "deny" {
 		rights.Denied = s.Topic
 		rights.NoWill = s.Refuse
+		rights.Partly = s.Partly
 	}
 	if first, _, _ := strings.Cut(rights.Denied, "/"); first != "" && !r.options.FilterOnDelivery {
 		rights.Denied = first + "/#"
@@ -175,6 +180,15 @@ func (r *run) program(s step) {
 	r.log(time.Now(), "the program > %s: %v", modeltest.Describe(p), err)
 	if mayFail && errors.Is(err, shoal.ErrNotServing) {
 		return
+	}
+	if r.options.MayRefuse() {
+		refused := hasCode(err, packets.QuotaExceeded)
+		if refused || !mayFail { // a node that starts has not heard of the full queues yet
+			r.check(r.model.CheckAnswer("", tenant, p, refused))
+		}
+		if refused {
+			return
+		}
 	}
 	r.check(err)
 	r.model.Published(tenant, p, time.Now())

@@ -14,9 +14,14 @@ type Rights struct {
 	// it is one level and "#", and no subscription begins with a wildcard. So it denies all or none
 	// of the topics of a subscription.
 	Denied string
+	// Partly leaves SparedTopic out of Denied. The subscriptions that match it are still suspended.
+	Partly bool
 	NoWill bool // it may not publish to the topic of its will
 	Banned bool
 }
+
+// SparedTopic is used only for messages to one client.
+const SparedTopic = "t/for/one/client"
 
 // TenantOf returns the tenant of a client, and its ClientID there. "x:a" is the client a of x.
 func (o Options) TenantOf(client string) (tenant, id string) {
@@ -49,6 +54,7 @@ func (m *Model) SetRights(client string, r Rights) {
 func (m *Model) BeginChange(client string, next Rights) {
 	was := m.rights[client]
 	m.SetRights(client, next)
+	was.Partly = was.Partly || next.Partly
 	if next.Denied != was.Denied {
 		was.Denied = ""
 	}
@@ -56,8 +62,8 @@ func (m *Model) BeginChange(client string, next Rights) {
 }
 
 func (m *Model) mayRead(client, topic string) bool {
-	denied := m.rights[client].Denied
-	return denied == "" || !matches(denied, topic)
+	r := m.rights[client]
+	return r.Denied == "" || !matches(r.Denied, topic) || r.Partly && topic == SparedTopic
 }
 
 // CheckRight returns an error if a client must not get a PUBLISH now, on whichever connection.
@@ -133,7 +139,15 @@ func (m *Model) Dropped(client, topic string, qos packets.QoS) error {
 	if s == nil {
 		return nil
 	}
+	if _, isProtected := m.protection(s); isProtected {
+		return errors.New("drop at a protected queue: " + client)
+	}
 	waiting := len(s.withheld)
+	for _, g := range m.shared {
+		if g.offers[s] != nil && g.holder == nil {
+			waiting++
+		}
+	}
 	for _, d := range s.deliveries {
 		if d.state != done || m.now.Sub(d.changed) < instant {
 			waiting++

@@ -16,6 +16,7 @@ type message struct {
 	tenant    string
 	at        span // when the broker has got it
 	isWill    bool
+	isDirect  bool // it is from Send
 	isOpen    bool // its publisher has neither PUBACK nor PUBREC yet
 }
 
@@ -27,6 +28,11 @@ func (msg *message) key() retainedKey { return retainedKey{msg.tenant, msg.Topic
 func (m *Model) mayBeExpired(msg *message) bool {
 	interval, ok := msg.Properties.MessageExpiryInterval.Get()
 	return ok && !m.now.Before(msg.at.after(interval).earliest)
+}
+
+func (m *Model) hasExpired(msg *message) bool {
+	interval, ok := msg.Properties.MessageExpiryInterval.Get()
+	return ok && m.now.After(msg.at.after(interval).latest)
 }
 
 // subscription is a Subscription with its identifier.

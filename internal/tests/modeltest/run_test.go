@@ -58,7 +58,7 @@ func play(t *testing.T, s script) (o outcome) {
 		options := modeltest.Options{
 			Cluster: setUp.Do != "single", PerSubscription: setUp.PerSubscription, QueueQoS0: setUp.QueueQoS0,
 			Users: setUp.Users, FilterOnDelivery: setUp.Filter, QueuedMessages: setUp.Queue,
-			Sticky: setUp.Strategy == int(shoal.SharedSticky),
+			Sticky: setUp.Strategy == int(shoal.SharedSticky), Protected: protectedIn(setUp),
 		}
 		r := &run{
 			t: t, latency: millis(setUp.Latency), options: options, model: modeltest.New(options),
@@ -89,6 +89,9 @@ func play(t *testing.T, s script) (o outcome) {
 			r.check(r.receiveUntil(patience, r.model.Due))
 			if !next.Hurry {
 				r.settle()
+			}
+			if !next.Hurry && options.MayRefuse() {
+				r.sleep(reportTime)
 			}
 		}
 		r.check(r.system.compareNodes())
@@ -147,6 +150,8 @@ func (r *run) do(s step) {
 		r.operate(s)
 	case "program":
 		r.program(s)
+	case "send":
+		r.sendTo(s)
 	case "sleep":
 		r.sleep(millis(s.Millis))
 	case "clock":
@@ -221,8 +226,12 @@ var faults = map[string]struct{ crash, hitsAll bool }{
 func (r *run) heal() {
 	r.waitUntil(r.model.NextFaultAt)
 	r.cutOff = nil
+	wasAway := r.system.awayNode() >= 0
 	r.check(r.system.heal())
 	r.check(r.receiveUntil(patience, r.model.Due))
+	if wasAway && r.options.MayRefuse() {
+		r.sleep(time.Second) // until it has heard of the full queues
+	}
 }
 
 // fail causes a fault. The model learns of it before the packets that have arrived meanwhile.

@@ -35,7 +35,7 @@ type step struct {
 	Users           bool // each client has a built-in user; the client "x:a" is a in the tenant x
 	Filter          bool // with Users, see builtin.Config.FilterOnDelivery
 	Queue           int  // a limit for the messages of each queue
-	Protect         bool // some queues would refuse if they were full, which changes nothing else
+	Protect         bool // some queues refuse publishers while they are full; see protectedIn
 
 	// CONNECT. With a Topic it has a will, to which the fields of PUBLISH apply.
 	Version int // the protocol level; 5 by default
@@ -67,10 +67,12 @@ type step struct {
 	Fault      string // hits the client's node after Millis, whether the PUBREC has come or not
 	Dup        bool   // a PUBLISH that is repeated has DUP
 
-	More   int  // how many more messages are published or acknowledged
-	Refuse bool // "ack" sends an error; "disconnect" asks for the will; "deny" denies the will too
-	Away   bool // "program" publishes on the node that is away
-	Millis int  // of a sleep, or for which a broker stays down
+	More    int  // how many more messages are published or acknowledged
+	Refuse  bool // "ack" sends an error; "disconnect" asks for the will; "deny" denies the will too
+	Away    bool // "program" publishes on the node that is away
+	Partly  bool // "deny" leaves out modeltest.SparedTopic
+	Foreign bool // "send" gives the topic the prefix of another tenant, or none
+	Millis  int  // of a sleep, or for which a broker stays down
 }
 
 func (s step) connects() bool { return s.Do == "connect" || s.Do == "heal" || s.Do == "knock" }

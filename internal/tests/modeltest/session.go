@@ -27,6 +27,9 @@ type session struct {
 	withheld      []*message      // those that it has not got for lack of the right
 	// crashed is set once the broker has crashed. It may then repeat a PUBREL.
 	crashed bool
+	emptyAt time.Time // when its queue was last known to be empty
+	// completedAgain counts the exchanges of QoS 2 whose ends a crash may have lost.
+	completedAgain int
 }
 
 // connection is what lasts only from a CONNECT to the end of its connection.
@@ -188,6 +191,7 @@ func (m *Model) Closed(client string) {
 func (m *Model) endSession(s *session) {
 	delete(m.sessions, s.id)
 	m.memberEnds(s)
+	m.queueEnds(s)
 	if s.will != nil {
 		m.publishWill(s, m.soon())
 	}

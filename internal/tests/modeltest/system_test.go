@@ -9,6 +9,7 @@ import (
 	"net"
 	"os"
 	"path/filepath"
+	"strings"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -85,10 +86,8 @@ func brokerOptions(t *testing.T, setUp step, drops shoal.DropObserver) (opts []s
 		opts = append(opts, shoal.WithHook(drops))
 	}
 	opts = append(opts, shoal.WithLimits(limits))
-	if setUp.Protect {
-		tenant := shoal.TenantPrefix("x")
-		opts = append(opts, shoal.WithRefuseWhenFull("client:a", "client:e", "group:x",
-			"client:"+tenant+"a", "group:"+tenant+"x"))
+	for _, name := range protectedIn(setUp) {
+		opts = append(opts, shoal.WithRefuseWhenFull(strings.Replace(name, ":x:", ":"+shoal.TenantPrefix("x"), 1)))
 	}
 	if setUp.PerSubscription {
 		opts = append(opts, shoal.WithDeliveryPerSubscription())
