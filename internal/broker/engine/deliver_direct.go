@@ -81,6 +81,7 @@ func (d *directRights) ask(ctx context.Context, asked questions) error {
 // hasRoomForDirect reports whether a message that is not routed fits into half of the queue. The
 // empty queue of a connected client always has room. The caller holds s.mu.
 func (s *Session) hasRoomForDirect(m *core.Message) bool {
+	s.expireDue()
 	size, limit := s.queueSize(), s.queueLimit()
 	if size.Len > 0 && (size.Len >= limit.Len/2 || size.Bytes+m.Cost() > limit.Bytes/2) {
 		return false

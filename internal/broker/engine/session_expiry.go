@@ -200,6 +200,14 @@ func (b *Broker) sweepAllExpired(ids []string) {
 	}
 }
 
+// expireDue removes the expired messages in the memory of the queue, unless another node is to get
+// it. The caller holds s.mu.
+func (s *Session) expireDue() {
+	if s.phase == PhaseOwned && !s.isAboutToMove() {
+		s.queue.ExpireDue(s.b.Nano())
+	}
+}
+
 // expireInMemory removes the expired messages in the memory of all queues, for as long as any
 // message there can expire. It runs only if TotalLimits.QueuedBytes is set, under which they would
 // take the room of other sessions.
@@ -215,9 +223,7 @@ func (b *Broker) expireInMemory() {
 			more := false
 			for _, s := range b.sessions.allLive() {
 				s.Visit(func() {
-					if s.phase == PhaseOwned && !s.isAboutToMove() {
-						s.queue.ExpireDue(b.Nano())
-					}
+					s.expireDue()
 					more = more || s.queue.CanExpire()
 				})
 			}
