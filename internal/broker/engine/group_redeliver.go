@@ -314,12 +314,17 @@ func (s *Session) mayRedeliver() bool {
 	return cl == nil || (cl.IsUp() && cl.State().IsOwner(cl.Name(), s.clientID))
 }
 
-// othersOnline reports whether any node has a member of the group that is online.
+// othersOnline reports whether any node has a member of the group that is online. Another node does
+// not count while it reports that its members are full, because it would send each message back.
 func (b *Broker) othersOnline(name string) bool {
 	if b.groups.Get(name).Count().Online > 0 {
 		return true
 	}
-	return b.cluster != nil && b.cluster.GroupOnline(name)
+	if b.cluster == nil {
+		return false
+	}
+	except := append(b.own.elsewhere.Load().FullNodes(name), b.cluster.Name())
+	return b.cluster.State().FirstOnline(name, except...) != nil
 }
 
 // A session that ends redelivers its messages of shared groups; see the top of this file. It stays

@@ -3,7 +3,6 @@ package engine
 import (
 	"fmt"
 	"iter"
-	"maps"
 	"math"
 	"slices"
 	"strings"
@@ -110,8 +109,8 @@ func (s *Session) isRefusing() bool {
 // stillRefuses is isRefusing after expired messages have made room. No new message would remove
 // them, since none arrives. The caller holds s.mu.
 func (s *Session) stillRefuses() bool {
-	if s.isRefusing() && s.phase == PhaseOwned && !s.isAboutToMove() {
-		s.queue.ExpireDue(s.b.Nano())
+	if s.isRefusing() {
+		s.expireDue()
 	}
 	return s.isRefusing()
 }
@@ -262,7 +261,7 @@ func (s *Session) describeFull() (list []fullqueue.Queue, groups []string) {
 // FullQueues returns the report of this node, always in the same order. It also has the groups with
 // a full member on another node, because the members here may be unable to take its messages.
 func (b *Broker) FullQueues() (list []fullqueue.Queue) {
-	groups := slices.Collect(maps.Keys(b.own.elsewhere.Load().FullMembers()))
+	groups := b.own.elsewhere.Load().FullGroups()
 	for _, s := range slices.Concat(b.own.all(), b.own.allProtected()) {
 		queues, shared := s.describeFull()
 		list = append(list, queues...)
@@ -292,9 +291,8 @@ func (b *Broker) SetFullElsewhere(now *fullqueue.Reports) {
 		return
 	}
 	b.own.full.Add(-1)
-	stillFull := now.FullMembers()
-	for group, wereFull := range before.FullMembers() {
-		if stillFull[group] < wereFull {
+	for _, group := range before.FullGroups() {
+		if now.HasMoreRoom(before, group) {
 			b.waker.Add(group) // as wakeOwnGroups does
 		}
 	}

@@ -88,20 +88,57 @@ func (r *Reports) AnswerOfAll(group string, m Message) (a Answer) {
 	return a
 }
 
-// FullMembers returns the number of full members, for each group that has one.
-func (r *Reports) FullMembers() map[string]int {
+// FullGroups returns the groups that have a full member.
+func (r *Reports) FullGroups() (groups []string) {
 	if r == nil {
 		return nil
 	}
-	counts := make(map[string]int)
 	for group, nodes := range r.groups {
 		for _, members := range nodes {
-			for _, q := range members {
-				if q.Room != HasRoom {
-					counts[group]++
-				}
+			if full, _ := count(members); full > 0 {
+				groups = append(groups, group)
+				break
 			}
 		}
 	}
-	return counts
+	return groups
+}
+
+// FullNodes returns the nodes on which all members of a group are full.
+func (r *Reports) FullNodes(group string) (nodes []string) {
+	for node, members := range r.membersOf(group) {
+		if _, withRoom := count(members); withRoom == 0 {
+			nodes = append(nodes, node)
+		}
+	}
+	return nodes
+}
+
+// HasMoreRoom reports whether a node may take a message of a group that it did not take before.
+func (r *Reports) HasMoreRoom(before *Reports, group string) bool {
+	for node, members := range before.membersOf(group) {
+		wereFull, hadRoom := count(members)
+		full, withRoom := count(r.membersOf(group)[node])
+		if full < wereFull || withRoom > hadRoom {
+			return true
+		}
+	}
+	return false
+}
+
+// membersOf returns the reported members of a group, by node.
+func (r *Reports) membersOf(group string) map[string][]Queue {
+	if r == nil {
+		return nil
+	}
+	return r.groups[group]
+}
+
+func count(members []Queue) (full, withRoom int) {
+	for _, q := range members {
+		if q.Room == HasRoom {
+			withRoom++
+		}
+	}
+	return len(members) - withRoom, withRoom
 }
