@@ -228,11 +228,8 @@ func (r *AccessRequest) Restrict(rules []TopicRule) bool {
 	own := make([]rights.Rule, len(rules))
 	for i, rule := range rules {
 		own[i] = rights.Rule(rule)
-		if rule.Filter != "" {
-			own[i].Filter = r.prefix + rule.Filter
-		}
 	}
-	r.restriction.Add(r.prefix+r.Topic, own)
+	r.restriction.Add(r.prefix, r.Topic, own)
 	return true
 }
 

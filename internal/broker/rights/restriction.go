@@ -23,8 +23,10 @@ type Restriction struct {
 // Suspension is the Restriction of a suspended subscription. It allows no topic.
 var Suspension = Restriction{lists: [][]Rule{nil}, suspended: true}
 
-// Add adds the rules of one Authorizer, as far as they concern the subscription to a filter.
-func (r *Restriction) Add(filter string, rules []Rule) {
+// Add adds the rules of one Authorizer, as far as they concern the subscription to a filter. The
+// filter and the rules lack the prefix of their tenant. They are compared without it, because a
+// wildcard behind the prefix would also match a level that begins with "$" [MQTT-4.7.2-1].
+func (r *Restriction) Add(prefix, filter string, rules []Rule) {
 	var list []Rule
 	for _, rule := range rules {
 		if rule.Filter != "" && topics.ValidateFilter(rule.Filter) != nil {
@@ -33,8 +35,10 @@ func (r *Restriction) Add(filter string, rules []Rule) {
 			}
 			break // nobody knows what it was meant to deny, so later rules allow nothing
 		}
-		if rule.Filter == "" || topics.Overlap(rule.Filter, filter) {
+		if rule.Filter == "" {
 			list = append(list, rule)
+		} else if topics.Overlap(rule.Filter, filter) {
+			list = append(list, Rule{prefix + rule.Filter, rule.Allow})
 		}
 	}
 	r.lists = append(r.lists, list)
