@@ -12,6 +12,7 @@ import (
 	"github.com/shoalmq/shoal/internal/base/errs"
 	"github.com/shoalmq/shoal/internal/base/metrics"
 	"github.com/shoalmq/shoal/internal/broker/engine"
+	"github.com/shoalmq/shoal/internal/broker/streamname"
 	"github.com/shoalmq/shoal/internal/state/session"
 	"github.com/shoalmq/shoal/packets"
 	"github.com/shoalmq/shoal/topics"
@@ -318,7 +319,7 @@ func (h *hooks) interceptConnect(ctx context.Context, c engine.ClientInfo, p *pa
 		rewrites := slices.DeleteFunc(slices.Clone(e.Rewrites),
 			func(r *topics.Rewrite) bool { return r == nil })
 		settings.Topics = &session.Topics{
-			Rewrites: rewrites, Subscriptions: slices.Clone(e.Subscriptions),
+			Rewrites: rewrites, Subscriptions: slices.Clone(e.Subscriptions), HeadOf: streamname.HeadOf,
 		}
 	}
 	return settings, nil

@@ -17,6 +17,7 @@ import (
 	"github.com/shoalmq/shoal/internal/broker/deadletters"
 	"github.com/shoalmq/shoal/internal/broker/engine"
 	"github.com/shoalmq/shoal/internal/broker/sharing"
+	"github.com/shoalmq/shoal/internal/broker/streamname"
 	"github.com/shoalmq/shoal/internal/broker/tenancy"
 	"github.com/shoalmq/shoal/internal/operate/consumers"
 	"github.com/shoalmq/shoal/internal/operate/inspect"
@@ -362,7 +363,7 @@ func (bs *bridges) describe() (list []inventory.Bridge) {
 func (b *Broker) describeWiring() inspect.Wiring {
 	w := inspect.Wiring{
 		Problems: partsOf(b).services.problems(), Filters: make(map[string][]string),
-		Passing: make(map[string][]string),
+		Passing: make(map[string][]string), Readers: make(map[string]streamname.Filter),
 		Settings: map[string]string{
 			"WithRefuseWhenFull (limits.refuse-when-full)": fmt.Sprint(b.refusingBeyondConsumers()),
 			"WithBacklogLimit (limits.backlog-bytes)":      fmt.Sprint(partsOf(b).cfg.backlogLimit),

@@ -22,7 +22,7 @@ func describeBacklogs(b *Broker, w *inspect.Wiring) {
 	p := partsOf(b)
 	where := consumers.Where(p.engine)
 	for _, q := range p.engine.NamedQueues() {
-		if q.Open && q.OldestAge >= stallTime {
+		if q.Open && q.OldestAge >= stallTime && !p.consumers.Get(q.Name).Hangs() {
 			w.Warnings = append(w.Warnings, behind("the subscription "+q.Name+where, q.Messages, q.OldestAge))
 		}
 	}

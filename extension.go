@@ -22,6 +22,8 @@ type extension interface {
 		delivered func(*engine.Message, *inproc.Delivery) Message) error
 	// AwaitSubscribed precedes each message of the program or of a bridge.
 	AwaitSubscribed(ctx context.Context, topic string) error
+	// CheckSubscription precedes each subscription that an operator makes, of which no hook hears.
+	CheckSubscription(filter string) error
 	// Wiring returns the settings that all nodes must share, by their names. memoryOnly says how
 	// the broker would get a store, or is "" if it has one.
 	Wiring(memoryOnly string) (settings map[string]string, warnings []string)

@@ -6,6 +6,7 @@ import (
 	"maps"
 	"slices"
 	"sync"
+	"time"
 
 	"github.com/shoalmq/shoal"
 	"github.com/shoalmq/shoal/internal/base/errs"
@@ -108,18 +109,40 @@ func (s *Streams) InterceptConnect(ctx context.Context, e *shoal.ConnectEvent) e
 //go:noinline
 func (s *Streams) InterceptSubscribe(ctx context.Context, e *shoal.SubscribeEvent) error {
 	filter := e.Subscription.TopicFilter
-	if shared, ok, _ := topics.ParseShare(filter); ok && readsStream(shared.Filter, "") {
-		return &shoal.Error{
-			ReasonCode: packets.SharedSubscriptionsNotSupported,
-			Reason:     "a stream cannot be read by a shared subscription",
-		}
-	}
-	if !readsStream(filter, "") {
-		return nil
+	if err := partsOf(s).CheckSubscription(filter); err != nil || !readsStream(filter, "") {
+		return errs.Public(err)
 	}
 	e.Subscription.QoS = min(e.Subscription.QoS, 1)
 	offset := offsetOf(e.UserProperties)
 	return errs.Public(partsOf(s).clients.prepare(ctx, &e.Client, filter, offset))
+}
+
+// CheckSubscription returns an error for a filter that is meant to read a stream, and cannot.
+func (p *parts) CheckSubscription(filter string) error {
+	if shared, ok, _ := topics.ParseShare(filter); ok && readsStream(shared.Filter, "") {
+		return &errs.Error{
+			ReasonCode: packets.SharedSubscriptionsNotSupported,
+			Reason:     "a stream cannot be read by a shared subscription",
+		}
+	}
+	f, ok := streamname.Parse(filter)
+	switch {
+	case !ok:
+		return nil
+	case misplacedStart.MatchString(f.Topics):
+		return badFilter("one start, with its $, follows the name of the stream and any %s, as in "+
+			"$stream/NAME/$last=100/FILTER", streamname.FullLevel)
+	case p.counters[f.Stream] == nil:
+		return badFilter("there is no stream %.80q", f.Stream)
+	case f.Topics == "":
+		return badFilter("with %s, the filter must end with the topics to read, such as /#",
+			streamname.FullLevel)
+	}
+	if err := checkKept(f.Topics); err != nil {
+		return badFilter("%v", err)
+	}
+	_, err := parseStart(f.Start, "", time.Time{})
+	return err
 }
 
 func readsStream(filter, _ string) bool {

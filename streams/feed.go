@@ -1,6 +1,7 @@
 package streams
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -83,6 +84,11 @@ func (f *feed) Run(ctx context.Context, sub *inproc.Subscription) {
 			return
 		}
 	}
+}
+
+// Reads implements consumers.Feed.
+func (f *feed) Reads() streamname.Filter {
+	return streamname.Filter{Tenant: f.tenant, Stream: f.stream, Topics: cmp.Or(f.topics, "#")}
 }
 
 // Lag implements consumers.Feed.

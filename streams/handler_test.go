@@ -103,7 +103,7 @@ func TestTheStatusNamesAHandlerInTrouble(t *testing.T) {
 		s.fill(0, 3, 1)
 		time.Sleep(80 * time.Second)
 		require.Regexp(t, "handler work.* has not returned for 1m", s.status(0))
-		require.Regexp(t, "handler work.* is 1m.* behind", s.status(0))
+		require.NotContains(t, s.status(0), "behind", "one line says that it hangs")
 		require.Contains(t, s.status(0), "handler work gets no message of a tenant")
 		s.fill(3, 4, 1)
 		close(goOn)

@@ -1,6 +1,7 @@
 package streams
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -17,6 +18,7 @@ import (
 	"github.com/shoalmq/shoal/internal/broker/inproc"
 	"github.com/shoalmq/shoal/internal/broker/stream"
 	"github.com/shoalmq/shoal/internal/broker/streamname"
+	"github.com/shoalmq/shoal/internal/operate/inventory"
 	"github.com/shoalmq/shoal/internal/state/cursor"
 	"github.com/shoalmq/shoal/packets"
 	"github.com/shoalmq/shoal/topics"
@@ -160,19 +162,33 @@ func (p *parts) newReader(name string, q *Query) (*reader, error) {
 	if err != nil {
 		return nil, err
 	}
-	tenant, own := shoal.SplitTenant(q.Filter)
-	switch first, _, _ := strings.Cut(own, "/"); {
-	case q.Filter != "" && topics.ValidateFilter(q.Filter) != nil:
-		return nil, invalid("the filter %.200q: %v", q.Filter, topics.ValidateFilter(q.Filter))
-	case first == "$shoal" || first == "$share" || tenant != "" && shoal.CheckTenant(tenant) != nil:
-		return nil, invalid("the filter %.200q must not be shared, and can name one tenant", q.Filter)
+	if err := checkQueryFilter(q.Filter); err != nil {
+		return nil, err
 	}
+	tenant, _ := shoal.SplitTenant(q.Filter)
 	r, err := p.readerFor(name, tenant, q.Filter, start)
 	if err == nil {
 		r.follows = q.Follow
 		r.began.since = r.futureOf(start)
 	}
 	return r, err
+}
+
+func checkQueryFilter(filter string) error {
+	if filter == "" {
+		return nil
+	}
+	if err := cmp.Or(topics.ValidateFilter(filter), inventory.CheckOwnFilter(filter, false)); err != nil {
+		return invalid("the filter %.200q: %v", filter, err)
+	}
+	tenant, own := shoal.SplitTenant(filter)
+	if err := checkKept(own); err != nil {
+		return invalid("%v", err)
+	}
+	if tenant != "" && shoal.CheckTenant(tenant) != nil {
+		return invalid("the filter %.200q must name one tenant; only a Handler reads all", filter)
+	}
+	return nil
 }
 
 func (q *Query) start() (stream.Start, error) {

@@ -48,16 +48,12 @@ type replay struct {
 	saved    atomic.Uint64 // see level8.saveReplays
 }
 
-// newReplay checks the filter of a connected client.
+// newReplay returns the replay for a subscription of a connected client.
 func (p *parts) newReplay(info *shoal.ClientInfo, filter string) (*replay, error) {
 	f, _ := streamname.Parse(filter)
-	if misplacedStart.MatchString(f.Topics) || f.Start == streamname.FullLevel {
-		return nil, badFilter("one start, with its $, follows the name of the stream and any %s, as "+
-			"in $stream/NAME/$last=100/FILTER", streamname.FullLevel)
-	}
 	r, err := p.readerFor(f.Stream, f.Tenant, f.FullTopics(), stream.Start{})
 	if err != nil {
-		return nil, badFilter("there is no stream %.80q", f.Stream)
+		return nil, err
 	}
 	if !p.hasLevel() {
 		return nil, &errs.Error{
@@ -70,9 +66,10 @@ func (p *parts) newReplay(info *shoal.ClientInfo, filter string) (*replay, error
 		return nil, engine.ErrSessionBusy
 	}
 	rp := &replay{
-		p: p, session: session, sender: session.NewStreamReader(filter), reader: r, filter: filter,
-		parsed: f, isV5: info.Version == packets.V5, holder: holder{tenant: info.Tenant},
+		p: p, session: session, reader: r, filter: filter, parsed: f,
+		isV5: info.Version == packets.V5, holder: holder{tenant: info.Tenant},
 	}
+	rp.sender = session.NewStreamReader(filter, rp.gapNotice)
 	if info.Principal != nil {
 		rp.holder.user = info.Principal.Name
 	}

@@ -105,11 +105,19 @@ func (s *Stream) check() error {
 		if err := topics.ValidateFilter(f); err != nil {
 			return fmt.Errorf("the filter %.200q: %w", f, err)
 		}
-		first, _, _ := strings.Cut(f, "/")
-		if slices.Contains([]string{"$share", "$SYS", "$shoal", streamname.Level}, first) {
-			return fmt.Errorf("the filter %.200q must not begin with %s; give the topics as their "+
-				"publishers know them", f, first)
+		if err := checkKept(f); err != nil {
+			return err
 		}
+	}
+	return nil
+}
+
+// checkKept returns an error for a filter, within a tenant, whose topics no stream can have.
+func checkKept(filter string) error {
+	first, _, _ := strings.Cut(filter, "/")
+	if slices.Contains([]string{"$share", "$SYS", "$shoal", streamname.Level}, first) {
+		return fmt.Errorf("the filter %.200q must not begin with %s; streams have the topics as their "+
+			"publishers know them", filter, first)
 	}
 	return nil
 }

@@ -85,10 +85,18 @@ var errOutsideMount = &errs.Error{
 
 // topicsOf returns the filter for the topics of the messages that a subscription gets.
 func (b *Broker) topicsOf(sub *Subscription) string {
-	if f, ok := streamname.Parse(sub.filter); ok && b.own.hasStreams() {
+	if sub.shared {
+		return sub.match()
+	}
+	return b.topicsRead(sub.filter)
+}
+
+// topicsRead is topicsOf for a filter that is not shared.
+func (b *Broker) topicsRead(filter string) string {
+	if f, ok := streamname.Parse(filter); ok && b.own.hasStreams() {
 		return f.FullTopics()
 	}
-	return sub.match()
+	return filter
 }
 
 // outside returns the session's subscriptions that are not below the mount point, from a time

@@ -3,8 +3,10 @@ package engine
 import (
 	"context"
 	"errors"
+	"math"
 
 	"github.com/shoalmq/shoal/internal/base/errs"
+	"github.com/shoalmq/shoal/internal/base/metrics"
 	"github.com/shoalmq/shoal/internal/broker/rights"
 	"github.com/shoalmq/shoal/internal/broker/streamname"
 	"github.com/shoalmq/shoal/internal/state/cursor"
@@ -160,7 +162,8 @@ func (s *Session) decideResend(grants *rights.Grants, e *core.Entry) core.Verdic
 			continue
 		}
 		verdict := core.Denied
-		if !s.isSuspended(sub.filter) && !s.b.isTooOld(&sent) {
+		isGap := s.b.isTooOld(&sent) || !sent.IsNotice && s.cannotSend(e)
+		if !s.isSuspended(sub.filter) && !isGap {
 			verdict = grants.DecideHistory(s.grantOf(sub), e, sent.IsNotice)
 		}
 		if verdict == core.Denied {
@@ -175,12 +178,19 @@ func (b *Broker) isTooOld(sent *cursor.Sent) bool {
 	return sent.Until != 0 && b.clock.Wall() >= sent.Until
 }
 
+// cannotSend reports whether an entry from a stream exceeds the client's Maximum Packet Size, or
+// the longest TopicName. The caller holds s.mu.
+func (s *Session) cannotSend(e *core.Entry) bool {
+	return len(e.Msg.TopicName) > math.MaxUint16 || s.queue.IsTooLarge(e, s.b.Nano())
+}
+
 // StreamReader gives the messages of a stream to one subscription, for one connection. Only one
 // goroutine may call Next and Send.
 type StreamReader struct {
 	s      *Session
 	c      *Conn // nil if the client was away
 	filter string
+	notice func(position, next uint64) StreamMessage
 	rights directRights
 	stored uint64 // the position at the last Store
 }
@@ -191,11 +201,13 @@ type StreamMessage struct {
 	cursor.Sent
 }
 
-// NewStreamReader returns the reader for the subscription with a filter.
-func (s *Session) NewStreamReader(filter string) *StreamReader {
+// NewStreamReader returns the reader for the subscription with a filter. notice returns the notice
+// of a gap, in place of a message that cannot be sent. It is called with the session's lock held.
+func (s *Session) NewStreamReader(filter string, notice func(position, next uint64) StreamMessage,
+) *StreamReader {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return &StreamReader{s: s, c: s.conn, filter: filter}
+	return &StreamReader{s: s, c: s.conn, filter: filter, notice: notice}
 }
 
 // Mount returns what the topics of the client begin with.
@@ -343,6 +355,12 @@ func (d *StreamReader) queue(sub *Subscription, room core.Size, list []StreamMes
 		case verdict == core.Undecided, room.Len <= 0, room.Bytes <= 0, s.b.isTooOld(&m.Sent),
 			!s.hasRoomForDirect(m.Msg):
 			return i, nil
+		case !m.IsNotice && s.cannotSend(entryOf(m)): // [MQTT-3.1.2-25]
+			s.b.Drop(metrics.DroppedEvent{
+				ClientID: s.clientID, TopicName: m.Msg.TopicName, QoS: sub.qos,
+				Reason: metrics.DropTooLarge,
+			})
+			*m = d.notice(m.Next-1, m.Next)
 		}
 		m.Seq = s.pushDirect(entryOf(m))
 		sub.cursor().Add(m.Sent)

@@ -162,7 +162,7 @@ func (s *Session) ask(ctx context.Context, r *AccessRequest) AccessAnswer {
 	switch {
 	case isReserved(s.clientID):
 		return AccessAnswer{Asked: true}
-	case !strings.HasPrefix(r.Topic, f.mount):
+	case !strings.HasPrefix(s.b.topicsRead(r.Topic), f.mount):
 		return AccessAnswer{Asked: true, Err: outsideMountError(f.mount)}
 	case isReserved(r.Topic), isForeign(r.Topic, s.clientID),
 		r.Action == ActionPublish && isSys(r.Topic):

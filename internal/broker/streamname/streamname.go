@@ -3,7 +3,6 @@
 package streamname
 
 import (
-	"cmp"
 	"strings"
 
 	"github.com/shoalmq/shoal/internal/broker/tenancy"
@@ -76,13 +75,20 @@ func Parse(filter string) (f Filter, ok bool) {
 		return Filter{}, false
 	}
 	f.Stream, filter, _ = strings.Cut(filter, "/")
-	filter, f.IsFull = strings.CutPrefix(filter, FullLevel+"/")
 	level, rest, _ := strings.Cut(filter, "/")
+	if level == FullLevel {
+		f.IsFull = true
+		filter = rest
+		level, rest, _ = strings.Cut(filter, "/")
+	}
 	if strings.HasPrefix(level, "$") && strings.Contains(level, "=") {
 		f.Start = level
 		filter = rest
 	}
-	f.Topics = cmp.Or(filter, "#")
+	f.Topics = filter
+	if filter == "" && !f.IsFull { // with FullLevel, no message would match what the client has written
+		f.Topics = "#"
+	}
 	return f, true
 }
 
@@ -105,10 +111,18 @@ func (f Filter) Head() string {
 // with a mount point.
 func PublishedTopic(mount, sent string) string {
 	own, _ := strings.CutPrefix(sent, mount)
-	if f, ok := Parse(own); ok && f.IsFull {
-		return mount + strings.TrimPrefix(own, f.Head())
+	if head := HeadOf(own); head != "" {
+		return mount + strings.TrimPrefix(own, head)
 	}
 	return sent
+}
+
+// HeadOf returns the levels that FullLevel has put before the topic of a message, or "".
+func HeadOf(sent string) string {
+	if f, ok := Parse(sent); ok && f.IsFull {
+		return f.Head()
+	}
+	return ""
 }
 
 // FullTopics returns Topics with the prefix of the tenant.

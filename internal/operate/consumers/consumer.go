@@ -18,6 +18,7 @@ import (
 	"github.com/shoalmq/shoal/internal/broker/engine"
 	"github.com/shoalmq/shoal/internal/broker/inproc"
 	"github.com/shoalmq/shoal/internal/broker/sharing"
+	"github.com/shoalmq/shoal/internal/broker/streamname"
 )
 
 // Config describes a Consumer.
@@ -34,6 +35,8 @@ type Config struct {
 type Feed interface {
 	// Run offers the messages to a subscription, until ctx ends. The session keeps its filters.
 	Run(ctx context.Context, sub *inproc.Subscription)
+	// Reads returns the stream and the topics. The tenant is "+" for all.
+	Reads() streamname.Filter
 	// Lag returns the age of the oldest message that is offered, and has not been handled.
 	Lag() time.Duration
 	// Problem returns the rest of a sentence about the consumer, or "".

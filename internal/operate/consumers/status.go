@@ -44,16 +44,27 @@ func (s *Set) Describe(w *inspect.Wiring) {
 	}
 }
 
+// Hangs reports whether the status says that the function has not returned on this node. It then
+// need not say that the consumer is behind. c may be nil.
+func (c *Consumer) Hangs() bool {
+	if c == nil {
+		return false
+	}
+	st := c.worker.Status()
+	return st.Running() >= metrics.StallTime
+}
+
 func (c *Consumer) describe(w *inspect.Wiring) {
 	st := c.worker.Status()
 	handler := "the handler of the subscription " + c.Name + Where(c.b)
 	if c.Feed != nil {
 		handler = "the stream's handler " + c.Name + Where(c.b)
 		w.Filters["the stream's handler "+c.Name] = c.Filters
+		w.Readers[engine.ReservedPrefix+c.Name] = c.Feed.Reads()
 		if problem := c.Feed.Problem(); problem != "" {
 			w.Problems = append(w.Problems, handler+" "+ForStatus(c.b, problem))
 		}
-		if lag := c.Feed.Lag(); lag >= lagTime {
+		if lag := c.Feed.Lag(); lag >= lagTime && !c.Hangs() {
 			w.Warnings = append(w.Warnings, fmt.Sprintf("%s is %v behind, and misses the messages that "+
 				"the stream removes first", handler, lag.Round(time.Second)))
 		}

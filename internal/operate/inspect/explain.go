@@ -231,6 +231,10 @@ func (in *Inspector) serveExplain(ctx context.Context, r ExplainRequest) (Explan
 	x.Drops = x.detail.Drops
 	x.present = x.detail.Connection != nil
 	x.checkSession(in.beginningText(s.Beginning(), &h))
+	if f, isHandler := in.readByHandler(r.ClientID); isHandler {
+		x.checkHandler(ctx, f)
+		return x.Explanation, nil
+	}
 	subs := s.Subscriptions(anySubscription)
 	for i := range subs {
 		if len(x.Matching) < maxMatching && x.matches(subs[i].TopicFilter) {

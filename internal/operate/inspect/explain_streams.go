@@ -2,6 +2,7 @@ package inspect
 
 import (
 	"context"
+	"strings"
 
 	"github.com/shoalmq/shoal/internal/broker/engine"
 	"github.com/shoalmq/shoal/internal/broker/streamname"
@@ -43,9 +44,11 @@ func (x *explainer) mayReceive(ctx context.Context, sub *view.ClientSubscription
 	return a
 }
 
-// checkStream checks whether the stream that a subscription reads would keep the message.
+// checkStream checks whether the stream that a subscription reads would keep the message. It asks
+// the history of no tenant, which has the same filters, because a tenant may have none yet.
 func (x *explainer) checkStream(ctx context.Context, f streamname.Filter) Finding {
-	q := SubscriptionQuery{ClientID: streamname.SessionID(f.Stream, f.Tenant), Topic: x.r.Topic}
+	_, own := tenancy.Split(x.r.Topic)
+	q := SubscriptionQuery{ClientID: streamname.SessionID(f.Stream, ""), Topic: own}
 	page, err := x.in.Subscriptions(ctx, q, Paging{Limit: 1})
 	switch {
 	case len(page.Items) > 0:
@@ -65,4 +68,25 @@ func (x *explainer) checkReading() {
 		x.add(queued, causeOffline, "%q is not connected. The message would wait in the stream, as "+
 			"long as its limits allow.", x.r.ClientID)
 	}
+}
+
+// readByHandler returns false unless a session is that of the handler of a stream.
+func (in *Inspector) readByHandler(clientID string) (f streamname.Filter, ok bool) {
+	if strings.HasPrefix(clientID, engine.ReservedPrefix) && in.describers.wiring != nil {
+		f, ok = in.describers.wiring().Readers[clientID]
+	}
+	return f, ok
+}
+
+// checkHandler explains the handler of a stream, whose subscriptions only hold its positions.
+func (x *explainer) checkHandler(ctx context.Context, f streamname.Filter) {
+	tenant, own := tenancy.Split(x.r.Topic)
+	isOfTenant := f.Tenant == tenant || f.Tenant == "+" && tenant != ""
+	if !isOfTenant || !topics.Match(f.Topics, own) {
+		x.add(notDelivered, causeNoMatchingFilter, "The handler reads %q from the stream %s, which "+
+			"does not match %q.", f.FullTopics(), f.Stream, x.r.Topic)
+		return
+	}
+	x.Findings = append(x.Findings, x.checkStream(ctx, f))
+	x.checkReading()
 }

@@ -9,6 +9,7 @@ import (
 	"strings"
 
 	"github.com/shoalmq/shoal/internal/base/release"
+	"github.com/shoalmq/shoal/internal/broker/streamname"
 	"github.com/shoalmq/shoal/internal/operate/inventory"
 )
 
@@ -26,6 +27,8 @@ type Wiring struct {
 	Filters map[string][]string
 	// Passing is Filters for the results of Broker.Subscribe, which the nodes need not share.
 	Passing map[string][]string
+	// Readers has what the handlers of streams read, by the ClientIDs of their sessions.
+	Readers map[string]streamname.Filter
 	// Settings has the values that must be the same on all nodes.
 	Settings map[string]string
 }

@@ -3,6 +3,7 @@ package session
 import (
 	"hash/crc32"
 	"slices"
+	"strings"
 
 	"github.com/shoalmq/shoal/packets"
 	"github.com/shoalmq/shoal/topics"
@@ -38,6 +39,8 @@ func Identifiers(ids []uint32) []uint32 {
 type Topics struct {
 	Rewrites      []*topics.Rewrite
 	Subscriptions []packets.Subscription // that the broker makes for the client
+	// HeadOf returns the levels that a stream has put before a topic, or "". It may be nil.
+	HeadOf func(name string) string
 }
 
 // ToBroker applies the first Rewrite that matches the TopicName of a message that the client
@@ -74,12 +77,17 @@ func (t *Topics) ToBrokerAndBack(topic string) (string, *topics.Rewrite) {
 // ToClient returns the name under which a client gets a message for subscriptions with these
 // identifiers.
 func (t *Topics) ToClient(name string, ids []uint32) string {
-	if t != nil && len(ids) > 0 {
-		for _, r := range t.Rewrites {
-			if slices.Contains(ids, MarkOf(r)) {
-				if asked, ok := r.ToClient(name); ok {
-					return asked
-				}
+	if t == nil || len(ids) == 0 {
+		return name
+	}
+	head := ""
+	if t.HeadOf != nil {
+		head = t.HeadOf(name)
+	}
+	for _, r := range t.Rewrites {
+		if slices.Contains(ids, MarkOf(r)) {
+			if asked, ok := r.ToClient(strings.TrimPrefix(name, head)); ok {
+				return head + asked
 			}
 		}
 	}

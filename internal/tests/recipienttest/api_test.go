@@ -21,7 +21,6 @@ var messageTypes = []string{"Message", "Subscription", "BridgeHost", "PublishEve
 
 // withoutRow has the public names that are no recipient of their own, by the reason.
 var withoutRow = map[string]string{
-	"the rows of streams are missing": `streams.Streams.Read streams.Streams.Handler`,
 	"they are bridges": `kafka.Bridge.Bind kafka.Bridge.Run mqtt.Bridge.Bind mqtt.Bridge.Run
 		postgres.Bridge.Bind postgres.Bridge.Run webhook.Bridge.Bind webhook.Bridge.Run`,
 	"they give a message to the broker": `shoal.Broker.Publish shoal.BridgeHost.Publish

@@ -345,7 +345,7 @@ func rolled(alwaysClustered bool, forward, back []int) testCase {
 		s.attach()
 		require.Equal(t, given, s.received())
 
-		if r.options != nil && r.subscribe == nil || r.run != nil { // the program has the filters
+		if r.options != nil && r.subscribe == nil || r.run != nil || r.readsStream { // the program has the filters
 			byTopic := map[string][]string{"old/#": s.give("old/1", 1), "new/#": s.give("new/1", 1)}
 			require.Equal(t, byTopic[s.filters[1]], s.received())
 		}
@@ -382,12 +382,14 @@ func fallsBehind(hangs bool, cfg settings, report func(*scene) string, text stri
 	}
 }
 
-func statusNamesHung(text string) testCase {
-	return fallsBehind(true, settings{}, (*scene).status, text)
-}
+func statusNamesHung(text string) testCase { return fallsBehind(true, settings{}, oneLine, text) }
+func statusNamesSlow(text string) testCase { return fallsBehind(false, settings{}, oneLine, text) }
 
-func statusNamesSlow(text string) testCase {
-	return fallsBehind(false, settings{}, (*scene).status, text)
+// oneLine returns the status, which must not tell of the same trouble twice.
+func oneLine(s *scene) string {
+	status := s.status()
+	assert.NotContains(s.t, status, "\n")
+	return status
 }
 
 // listNames is for an ordinary client. The status does not name one that is behind, because any

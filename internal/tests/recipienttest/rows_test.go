@@ -17,7 +17,7 @@ import (
 )
 
 const (
-	noDeadLetters cannotApply = "Only a bridge, a rule and WithSubscription can set a message aside."
+	noDeadLetters cannotApply = "Only a bridge, a rule and a handler can set a message aside."
 
 	workers    = "$share/workers/t/#"
 	allTenants = "$shoal/tenant/+/t/#"
@@ -27,8 +27,8 @@ func subscribing(filter string) func(*mqtttest.Client) {
 	return func(c *mqtttest.Client) { c.Subscribe(1, filter) }
 }
 
-func protectingConsumer(_ *scene, cfg settings) []shoal.Option {
-	return cfg.protecting("client", "consumer")
+func protectingConsumer(_ *scene, n *node) []shoal.Option {
+	return n.protecting("client", "consumer")
 }
 
 var subscription = &recipient{
@@ -118,7 +118,7 @@ var protectedClient = &recipient{
 
 var protectedGroup = &recipient{
 	name: "a protected group", session: "consumer", subscribe: subscribing(workers),
-	options: func(_ *scene, cfg settings) []shoal.Option { return cfg.protecting("group", "workers") },
+	options: func(_ *scene, n *node) []shoal.Option { return n.protecting("group", "workers") },
 	cells: map[column]cell{
 		rightTaken:        losesRight("consumer", false),
 		rightFiltered:     losesRight("consumer", true),
@@ -337,15 +337,8 @@ func declare(s *scene, filters []string) error {
 var declared = &recipient{
 	name: "WithSubscription", session: "$shoal/handler",
 	api: []string{"shoal.WithSubscription"},
-	options: func(s *scene, cfg settings) []shoal.Option {
-		handle := func(ctx context.Context, m shoal.Message) error {
-			keep, err := s.take(ctx, &m)
-			if err == nil && !keep {
-				return shoal.SetAside("bad")
-			}
-			return err
-		}
-		return []shoal.Option{shoal.WithSubscription("handler", cfg.ownFilters(), handle)}
+	options: func(s *scene, n *node) []shoal.Option {
+		return []shoal.Option{shoal.WithSubscription("handler", n.ownFilters(), s.handle)}
 	},
 	cells: map[column]cell{
 		rightTaken:      losesRight("publisher", false),
@@ -415,8 +408,8 @@ func addBridge(s *scene, filters []string) error {
 var bridged = &recipient{
 	name: "a bridge", session: "$shoal/bridge/sink",
 	api: []string{"shoal.Bridge.Bind", "shoal.Bridge.Run", "shoal.BridgeHost.Subscribe", "shoal.BridgeHost.Forward"},
-	options: func(s *scene, cfg settings) []shoal.Option {
-		return []shoal.Option{shoal.WithBridge(&sink{s, "sink", cfg.ownFilters()})}
+	options: func(s *scene, n *node) []shoal.Option {
+		return []shoal.Option{shoal.WithBridge(&sink{s, "sink", n.ownFilters()})}
 	},
 	cells: map[column]cell{
 		rightTaken:      losesRight("publisher", false),

@@ -47,6 +47,8 @@ type settings struct {
 	options          []shoal.Option
 	// consumerRoom limits the queue of the consumer's client alone, if it is not 0.
 	consumerRoom int64
+	// streamBytes is the MaxBytes of the stream of a recipient.
+	streamBytes int64
 }
 
 func (cfg settings) ownFilters() []string {
@@ -54,6 +56,20 @@ func (cfg settings) ownFilters() []string {
 		return []string{shoal.TenantPrefix(cfg.tenant) + "t/#"}
 	}
 	return cfg.filters
+}
+
+// declaredStreams returns a stream that nobody reads, and the one of a recipient if it needs one.
+func (cfg settings) declaredStreams(r *recipient) []streams.Stream {
+	list := []streams.Stream{{Name: "history", Filters: []string{"h/#"}}}
+	if !r.readsStream {
+		return list
+	}
+	kept := streams.Stream{Name: "kept", MaxBytes: cfg.streamBytes}
+	for _, filter := range cfg.ownFilters() {
+		_, inTenant := shoal.SplitTenant(filter)
+		kept.Filters = append(kept.Filters, inTenant)
+	}
+	return append(list, kept)
 }
 
 // protecting returns the option that protects a client or a group. kind is "client" or "group".
@@ -72,6 +88,7 @@ type node struct {
 	users   *builtin.Users
 	tenants *tenants.Manager
 	later   *delayed.Publisher
+	streams *streams.Streams
 	rules   *rules.Engine // nil unless the recipient has created it
 }
 
@@ -169,14 +186,14 @@ func (s *scene) application(i int) clustertest.Application {
 	require.NoError(s.t, err)
 	n.later, err = delayed.New(delayed.Config{MaxMessages: n.limits.QueuedMessages, MaxBytes: int64(n.limits.QueuedBytes)})
 	require.NoError(s.t, err)
-	history, err := streams.New(streams.Config{Streams: []streams.Stream{{Name: "history", Filters: []string{"h/#"}}}})
+	n.streams, err = streams.New(streams.Config{Streams: n.declaredStreams(s.row)})
 	require.NoError(s.t, err)
 	options := append([]shoal.Option{
-		shoal.WithAuthenticator(n.users), shoal.WithHook(n.tenants), n.later.Option(), shoal.WithHook(history),
+		shoal.WithAuthenticator(n.users), shoal.WithHook(n.tenants), n.later.Option(), shoal.WithHook(n.streams),
 		shoal.WithLimits(n.limits),
 	}, n.options...)
 	if s.row.options != nil {
-		options = append(options, s.row.options(s, n.settings)...)
+		options = append(options, s.row.options(s, n)...)
 	}
 	s.nodes[i] = n
 	return clustertest.Application{Options: options, Run: func(ctx context.Context, b *shoal.Broker) error {
@@ -215,10 +232,10 @@ func (s *scene) setRules(user, text string) {
 	time.Sleep(time.Second) // a member returns to its group only after its check
 }
 
-// allRights are the rules of a new user. Only consumers may join the group.
+// allRights are the rules of a new user. Only consumers may join the group, and read streams.
 func allRights(user string) string {
 	if user == "consumer" {
-		return "allow both #; allow subscribe $share/workers/#"
+		return "allow both #; allow subscribe $share/workers/#; allow subscribe $stream/#"
 	}
 	return "allow both #"
 }
@@ -340,6 +357,15 @@ func (s *scene) take(ctx context.Context, m *shoal.Message) (keep bool, err erro
 	return !s.setsAside, nil
 }
 
+// handle is take for a function that sets a message aside by its error.
+func (s *scene) handle(ctx context.Context, m shoal.Message) error {
+	keep, err := s.take(ctx, &m)
+	if err == nil && !keep {
+		return shoal.SetAside("bad")
+	}
+	return err
+}
+
 // hang makes the consumer take no more messages until received is called. A client reads only then
 // anyway.
 func (s *scene) hang() {
@@ -456,7 +482,7 @@ func (s *scene) request(line string) *httptest.ResponseRecorder {
 	const token = "0123456789abcdefghij"
 	n := s.node()
 	cfg := admin.Config{
-		Broker: n.b, Delayed: n.later, Logger: quiet,
+		Broker: n.b, Delayed: n.later, Streams: n.streams, Logger: quiet,
 		Tokens: []admin.Token{{Name: "olga", Role: admin.RoleOperate, Secret: token}},
 	}
 	if n.rules != nil {

@@ -54,7 +54,7 @@ var columns = []column{
 
 var rows = []*recipient{
 	subscription, member, protectedClient, protectedGroup, sent, unnamed, named, declared, bridged,
-	ruled, postponed,
+	ruled, postponed, streamReader, streamHandler,
 }
 
 // recipient is a row. Its messages are those for the topics below "t/". It passes each to
@@ -65,9 +65,11 @@ type recipient struct {
 	api []string
 	// session is the ClientID of its session, without a tenant, or "" if it has none.
 	session string
+	// readsStream is set if its messages come from the stream "kept", which has settings.filters.
+	readsStream bool
 
 	// options returns what the recipient adds to the options of a node.
-	options func(s *scene, cfg settings) []shoal.Option
+	options func(s *scene, n *node) []shoal.Option
 	// run runs on each node until ctx ends.
 	run func(ctx context.Context, s *scene, n *node) error
 	// subscribe is called when an MQTT client has connected as the consumer. It is nil if the
