@@ -53,9 +53,16 @@ func TestAHistoryIsNoLongQueue(t *testing.T) {
 		c.Subscribe(1, "devices/0")
 		s.fill(0, 30, 10)
 		for _, q := range []shoal.ClientQuery{{Sort: "queued"}, {MinQueued: 1}} {
-			page, err := s.broker(0).ClientsPage(t.Context(), q, shoal.Paging{Limit: 1})
+			page, err := s.broker(0).ClientsPage(t.Context(), q, shoal.Paging{})
 			require.NoError(t, err)
 			require.Equal(t, "behind", page.Items[0].ClientID)
+			for _, c := range page.Items {
+				require.NotContains(t, c.ClientID, "stream")
+			}
+			q.Prefix = "$shoal/stream/"
+			page, err = s.broker(0).ClientsPage(t.Context(), q, shoal.Paging{})
+			require.NoError(t, err)
+			require.Len(t, page.Items, 1)
 		}
 	}, single, disks)
 }

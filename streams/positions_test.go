@@ -109,3 +109,39 @@ func TestTheStoreLosesTheMiddleOfAStream(t *testing.T) {
 		require.Less(t, s.describe("").Bytes, whole/10)
 	}, shared)
 }
+
+func TestAReaderIsToldThatAnOperatorHasClearedTheStream(t *testing.T) {
+	for _, pause := range []time.Duration{0, 5 * time.Second} {
+		on(t, func(t *testing.T, s *system) {
+			s.start()
+			s.fill(0, 30, 1)
+			first := s.read(0, streams.Query{})[0].Position
+			s.restart()
+			_, err := s.broker(0).ClearQueue(t.Context(), "$shoal/stream/readings")
+			require.NoError(t, err)
+			time.Sleep(pause)
+			s.fill(30, 33, 1)
+			time.Sleep(pause)
+			require.Equal(t, []string{"gap", "30", "31", "32"}, s.after(1, first))
+		}, single, disks)
+	}
+}
+
+// A reader that asks for the oldest message is told of no gap before its first one. After that it is,
+// however soon it returns.
+func TestAReaderThatHasJustBegunIsToldOfAGap(t *testing.T) {
+	on(t, func(t *testing.T, s *system) {
+		s.start()
+		s.fill(0, 30, 1)
+		c := s.connect(0, packets.V5, window(persistent("reader"), 1))
+		c.Subscribe(1, "$stream/readings/#")
+		require.Equal(t, numbers(0, 10, nil), receive(c, 10))
+		c.Disconnect()
+		time.Sleep(100 * time.Millisecond)
+		_, err := s.broker(0).ClearQueue(t.Context(), "$shoal/stream/readings")
+		require.NoError(t, err)
+		s.fill(30, 31, 1)
+		got := drain(s.connect(0, packets.V5, persistent("reader")))
+		require.Equal(t, []string{"gap", "30"}, slices.DeleteFunc(got, func(m string) bool { return m == "10" }))
+	}, single)
+}

@@ -267,6 +267,7 @@ func (r *reader) newCursor(ctx context.Context, start stream.Start, offset strin
 	r.wasUnused = page.Bytes == 0
 	if start == (stream.Start{}) && page.Next <= page.Last {
 		b.oldestAt = r.p.engine.Clock().Wall()
+		b.oldest = page.Next
 	}
 	return &cursor.Cursor{Position: page.Next, Data: b.encode()}, nil
 }
@@ -291,15 +292,13 @@ func (r *reader) next(ctx context.Context) (*stream.Page, error) {
 	}
 	wanted, _ := r.p.store.Wanted(r.name)
 	r.maxAge = wanted.Age
-	now := r.p.engine.Clock().Wall()
 	if since := r.began.since; since != 0 {
 		isEarlier := func(m stream.Message) bool { return m.ArrivedAt() < since }
 		page.Messages = slices.DeleteFunc(page.Messages, isEarlier)
 	}
-	if now < r.began.since || time.Duration(now-r.began.oldestAt) < time.Second {
+	if r.began.asksForNone(r.missedAt, r.p.engine.Clock().Wall()) {
 		page.Missed = false
 	}
-	r.began.oldestAt = 0
 	r.counters.read.Add(uint64(len(page.Messages)))
 	if page.Missed {
 		r.counters.gaps.Add(1)

@@ -78,17 +78,16 @@ func (in *Inspector) serveClients(q *ClientQuery, after string, p *part[view.Cli
 // selects reports whether a client matches all of q but its Prefix. wanted is its Search.
 func (q *ClientQuery) selects(c *view.Client, ip netip.Addr, wanted search) bool {
 	return (q.User == "" || c.User == q.User) && (q.State == "" || c.State == q.State) &&
-		backlogOf(c) >= q.MinQueued &&
+		c.Queued+c.InFlight >= q.MinQueued && !q.leavesOut(c.ClientID) &&
 		(!q.Address.IsValid() || ipnet.Contains(q.Address, ip)) &&
 		wanted.in(c.ClientID, c.User, c.Address)
 }
 
-// backlogOf counts the messages that wait for a client. Those of a stream wait for nobody.
-func backlogOf(c *view.Client) int {
-	if strings.HasPrefix(c.ClientID, streamname.SessionPrefix) {
-		return 0
-	}
-	return c.Queued + c.InFlight
+// leavesOut reports whether a session is the history of a stream, and q looks for clients that are
+// behind or busy. The messages of a history wait for nobody, so only a Prefix brings it in.
+func (q *ClientQuery) leavesOut(clientID string) bool {
+	return (q.Sort != "" || q.MinQueued > 0) && strings.HasPrefix(clientID, streamname.SessionPrefix) &&
+		!strings.HasPrefix(q.Prefix, streamname.SessionPrefix)
 }
 
 // mergeClients chooses between the two copies of a session that is moving.

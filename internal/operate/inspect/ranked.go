@@ -22,7 +22,7 @@ import (
 
 // sortValues has the values by which clients can be sorted.
 var sortValues = map[string]func(*view.Client) uint64{
-	"queued":  func(c *view.Client) uint64 { return uint64(backlogOf(c)) },
+	"queued":  func(c *view.Client) uint64 { return uint64(c.Queued + c.InFlight) },
 	"dropped": func(c *view.Client) uint64 { return c.Dropped },
 	"rate":    func(c *view.Client) uint64 { return uint64(c.MessageRate * 1000) },
 }
