@@ -262,7 +262,7 @@ func (t *feedTurn) startFollower(ctx context.Context, tenant string, hasBegun bo
 	following, cancel := context.WithCancel(ctx)
 	fl.cancel = cancel
 	t.setFollower(tenant, fl)
-	go fl.run(following, t.sub)
+	go fl.run(following, t)
 	return nil
 }
 
@@ -271,11 +271,30 @@ func (t *feedTurn) firstCursor(ctx context.Context, r *reader, hasBegun bool,
 	start, _ := t.query.start()
 	c, err := r.newCursor(ctx, start, "")
 	wantsAll := hasBegun && start.Kind != stream.FromTime
-	// In an unused history, position 1 also precedes the messages that a restore may bring.
-	if err == nil && (wantsAll || r.wasUnused && start.Number <= 1) {
-		c.Position = 1
+	if err == nil && (wantsAll || r.wasUnused && t.query.From <= beforeAll) {
+		c.Position = beforeAll
 	}
 	return c, err
+}
+
+// beforeAll is the position of a handler for as long as its history is unused. It also precedes the
+// messages that a restore may bring.
+const beforeAll = 1
+
+// isRestored reports whether a restore has given the handler a position in place of beforeAll,
+// which step has yet to notice. The position comes after the messages, so it waits for the restore.
+func (t *feedTurn) isRestored(ctx context.Context, fl *follower) bool {
+	for t.p.isRestoring(ctx) {
+		if !syncx.Sleep(ctx, saveInterval) {
+			return true
+		}
+	}
+	// adoptLevel8 deletes the record after it has changed the cursor, so the record is read first.
+	if r, _, _ := t.recordFor(ctx, fl); r != nil && r.position != beforeAll {
+		return true
+	}
+	c := t.session.Cursor(fl.filter)
+	return c == nil || c.Position != beforeAll
 }
 
 // save stores the position of a follower. It returns false if a restore has brought another one.
@@ -334,14 +353,20 @@ type follower struct {
 	finished  chan struct{}
 }
 
-// run returns when ctx ends, or the broker stops.
-func (fl *follower) run(ctx context.Context, sub *inproc.Subscription) {
+// run returns when ctx ends, the broker stops, or another follower must take its place.
+func (fl *follower) run(ctx context.Context, t *feedTurn) {
 	defer close(fl.done)
 	e := fl.feed.p.engine
 	for {
 		from := fl.position.Load()
 		page, err := fl.reader.resume(ctx, from)
 		if err != nil {
+			return
+		}
+		if from == beforeAll && page.Bytes == 0 && !page.Missed && len(page.Messages) == 0 {
+			continue
+		}
+		if from == beforeAll && t.isRestored(ctx, fl) {
 			return
 		}
 		if page.Missed {
@@ -354,7 +379,7 @@ func (fl *follower) run(ctx context.Context, sub *inproc.Subscription) {
 				if fl.noteMissed(m.Position) {
 					fl.reader.counters.gaps.Add(1)
 				}
-			case !fl.offer(ctx, sub, m):
+			case !fl.offer(ctx, t.sub, m):
 				return
 			}
 		}

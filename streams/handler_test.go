@@ -1,6 +1,7 @@
 package streams_test
 
 import (
+	"bytes"
 	"context"
 	"slices"
 	"sync"
@@ -111,4 +112,36 @@ func TestTheStatusNamesAHandlerInTrouble(t *testing.T) {
 		require.Regexp(t, "handler work.* has missed messages", s.status(0))
 		require.NotContains(t, s.status(0), "behind")
 	}, single, disks)
+}
+
+// The handler of the new broker runs during the restore, and has found its stream empty.
+func TestAHandlerGoesOnWhereItWasInTheBackup(t *testing.T) {
+	for _, q := range []streams.Query{{}, {Last: 100}} {
+		on(t, func(t *testing.T, s *system) {
+			handled := s.withHandler(q, func(ctx context.Context, m streams.Message) error {
+				if string(m.Payload) == "20" {
+					<-ctx.Done()
+				}
+				return ctx.Err()
+			})
+			s.start()
+			s.fill(0, 30, 1)
+			require.Equal(t, numbers(0, 20, nil), handled())
+			var file bytes.Buffer
+			_, err := s.broker(0).Backup(t.Context(), &file, shoal.BackupOptions{})
+			require.NoError(t, err)
+
+			for _, idle := range []time.Duration{1500 * time.Millisecond, 20500 * time.Millisecond} {
+				fresh := newSystem(t, s.kind)
+				handled = fresh.withHandler(q, nil)
+				fresh.start()
+				time.Sleep(idle)
+				_, err = fresh.broker(1).Restore(t.Context(), bytes.NewReader(file.Bytes()), shoal.BackupOptions{})
+				require.NoError(t, err)
+				fresh.fill(30, 31, 1)
+				require.Equal(t, numbers(20, 31, nil), handled(), "after %v with %+v", idle, q)
+				require.Empty(t, fresh.status(0))
+			}
+		}, single, disks)
+	}
 }

@@ -162,13 +162,21 @@ func (l level8) moveToSession(ctx context.Context, clientID, key string) bool {
 	return !s.HasEnded() && s.AwaitStored(ctx) == nil // otherwise the list may have been empty
 }
 
+// recordFor returns the record that a handler has for the history of a follower, or nil.
+func (f *feed) recordFor(ctx context.Context, fl *follower) (*cursorRecord, shoal.Record, error) {
+	stored, err := f.p.level8.table.Get(ctx, handlerPrefix+f.name)
+	r, ok := decodeCursor(stored.Value)
+	if err != nil || !ok || r.history != fl.reader.request.SessionID {
+		return nil, stored, err
+	}
+	return &r, stored, nil
+}
+
 // adoptLevel8 gives the session of a handler the position of its record, unless the follower has
 // saved that itself. It reports whether it has done so.
 func (t *feedTurn) adoptLevel8(ctx context.Context, fl *follower) (adopted bool, _ error) {
-	table := t.p.level8.table
-	stored, err := table.Get(ctx, handlerPrefix+t.name)
-	r, ok := decodeCursor(stored.Value)
-	if err != nil || !ok || r.history != fl.reader.request.SessionID {
+	r, stored, err := t.recordFor(ctx, fl)
+	if r == nil {
 		return false, err
 	}
 	adopted = r.position != fl.inTable
@@ -180,7 +188,7 @@ func (t *feedTurn) adoptLevel8(ctx context.Context, fl *follower) (adopted bool,
 	if err := t.session.AwaitStored(ctx); err != nil {
 		return adopted, err
 	}
-	return adopted, table.Delete(ctx, stored.Key, stored.Version)
+	return adopted, t.p.level8.table.Delete(ctx, stored.Key, stored.Version)
 }
 
 // outdateCursors gives the cursors of a deleted stream a position that no stream reaches. If a new

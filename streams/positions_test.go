@@ -145,3 +145,22 @@ func TestAReaderThatHasJustBegunIsToldOfAGap(t *testing.T) {
 		require.Equal(t, []string{"gap", "30"}, slices.DeleteFunc(got, func(m string) bool { return m == "10" }))
 	}, single)
 }
+
+// What the store has lost must not push out the messages that come afterwards.
+func TestLostMessagesTakeNoRoom(t *testing.T) {
+	engine.PageSmallSharedBacklogs.Store(true)
+	defer engine.PageSmallSharedBacklogs.Store(false)
+	on(t, func(t *testing.T, s *system) {
+		s.config = limited(0, 100_000)
+		s.with(shoal.WithAnonymous(), shoal.WithBacklogWindow(4))
+		s.start()
+		s.fill(0, 600, 1)
+		time.Sleep(30 * time.Second) // the messages leave memory
+		s.store.Empty()
+		time.Sleep(10 * time.Second)
+		s.fill(1000, 1400, 1)
+		time.Sleep(5 * time.Second)
+		got := payloads(s.read(0, streams.Query{Since: time.Now().Add(-10 * time.Second)}))
+		require.Equal(t, numbers(1000, 1400, nil), got)
+	}, shared)
+}

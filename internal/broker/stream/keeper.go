@@ -191,6 +191,9 @@ func (k *keeper) removeOldest(ctx context.Context, state engine.QueueState, limi
 		func(at uint64, m *core.Message) bool {
 			if m == nil {
 				lastLost = at
+				if at > k.counted.Load() { // the size is too great until the next round has recounted
+					excess = 0
+				}
 				return true
 			}
 			isWanted := !k.isOwn(m) && !m.Expired(now) && at > n.trimmed
