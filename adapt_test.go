@@ -20,6 +20,7 @@ import (
 	"github.com/shoalmq/shoal/internal/broker/sharing"
 	"github.com/shoalmq/shoal/internal/broker/trace"
 	"github.com/shoalmq/shoal/internal/broker/view"
+	"github.com/shoalmq/shoal/internal/operate/bridges"
 	"github.com/shoalmq/shoal/internal/operate/inspect"
 	"github.com/shoalmq/shoal/internal/operate/rebalance"
 	"github.com/shoalmq/shoal/internal/operate/reshape"
@@ -89,6 +90,8 @@ func TestConversionsCopyEveryField(t *testing.T) {
 	requireCopiesAll(t, (*ClientLimits).toEngine)
 	requireCopiesAll(t, (*ConnectionLimits).toEngine)
 	requireCopiesAll(t, (*RateLimits).toEngine)
+	requireCopiesAll(t, (*Refusal).toEngine)
+	requireCopiesAll(t, func(s *bridges.Status) BridgeStatus { return publicBridgeStatus(*s) })
 	requireCopiesAll(t, func(m *metrics.Snapshot) Metrics { return publicMetrics(*m) })
 }
 
@@ -112,6 +115,11 @@ func TestConstantsEqualTheInternalOnes(t *testing.T) {
 		DropBacklogFull:     metrics.DropBacklogFull,
 		DropOverLimit:       metrics.DropOverLimit,
 		DropDeadLettersFull: metrics.DropDeadLettersFull,
+		BridgeWaiting:       bridges.Waiting,
+		BridgeStandby:       bridges.Standby,
+		BridgeRunning:       bridges.Running,
+		BridgeFailed:        bridges.Failed,
+		BridgeStopped:       bridges.Stopped,
 		RetryNever:          deadletters.RetryNever,
 		RetryInDoubt:        deadletters.RetryInDoubt,
 		RetryAlways:         deadletters.RetryAlways,

@@ -2,26 +2,21 @@ package shoal
 
 import (
 	"cmp"
-	"context"
 	"fmt"
 	"log/slog"
 	"maps"
 	"reflect"
 	"slices"
-	"strings"
 
 	"github.com/shoalmq/shoal/internal/base/ack"
 	"github.com/shoalmq/shoal/internal/base/metrics"
-	"github.com/shoalmq/shoal/internal/base/redact"
 	"github.com/shoalmq/shoal/internal/broker/admission"
 	"github.com/shoalmq/shoal/internal/broker/deadletters"
 	"github.com/shoalmq/shoal/internal/broker/engine"
 	"github.com/shoalmq/shoal/internal/broker/sharing"
-	"github.com/shoalmq/shoal/internal/broker/streamname"
-	"github.com/shoalmq/shoal/internal/broker/tenancy"
-	"github.com/shoalmq/shoal/internal/operate/consumers"
-	"github.com/shoalmq/shoal/internal/operate/inspect"
+	"github.com/shoalmq/shoal/internal/operate/bridges"
 	"github.com/shoalmq/shoal/internal/operate/inventory"
+	"github.com/shoalmq/shoal/internal/operate/wiring"
 	"github.com/shoalmq/shoal/internal/store/kv"
 )
 
@@ -54,7 +49,7 @@ func engineConfig(c *config) engine.Config {
 		Flapping:         (*admission.Flapping)(c.flapping),
 		Totals:           engine.TotalLimits(c.totals),
 		TenantOf:         c.tenantOf,
-		Unwrap:           unwrap,
+		Unwrap:           bridges.Unwrap,
 		DeadLetterBytes:  cmp.Or(c.deadLetters.Bytes, deadletters.DefaultBytes),
 		MemoryLimit:      c.memoryLimit,
 		FileReserve:      admission.FileReserve(c.fileReserve),
@@ -304,107 +299,67 @@ func convertValues[From, To any](m map[string]From, convert func(From) To) map[s
 // inventoryHandle gives the embedded field of Broker a name that is not exported.
 type inventoryHandle = inventory.Handle
 
-// inventorySource has the public errors.
-type inventorySource struct {
-	*inspect.Inspector
-	engine   *engine.Broker
-	services *services
-}
-
-func (s inventorySource) InvalidateHere() { s.engine.InvalidateAuthorization() }
-
-func (s inventorySource) IsLive(id string) bool { return s.engine.Sessions().Live(id) != nil }
-
-func (s inventorySource) AwaitCurrent(ctx context.Context) error {
-	return publicError(s.engine.AwaitCurrent(ctx))
-}
-
-func (s inventorySource) AwaitLevel(ctx context.Context, level int, things string) error {
-	if cl := s.engine.Cluster(); cl != nil {
-		return publicError(cl.AwaitLevel(ctx, level, things))
+func publicBridgeStatus(s bridges.Status) BridgeStatus {
+	return BridgeStatus{
+		Name: s.Name, State: BridgeState(s.State), Since: s.Since, Err: s.Err, Restarts: s.Restarts,
+		Queued: s.Queued, QueuedBytes: s.QueuedBytes, OldestAge: s.OldestAge,
+		Delivered: s.Delivered, Published: s.Published, Failed: s.Failed, Lag: s.Lag,
+		Problem: s.Problem, ProblemSince: s.ProblemSince,
+		SetAside: s.SetAside, DeadLetters: s.DeadLetters, DeadLetterBytes: s.DeadLetterBytes,
 	}
-	return nil
 }
 
-func (s inventorySource) Tenancy() *tenancy.Limiter { return s.engine.Tenants() }
-
-func (s inventorySource) LimitStatus() metrics.LimitStatus { return s.engine.LimitStatus() }
-
-func (s inventorySource) SetRefusing(names []string) { s.engine.SetRefusing(names) }
-
-func (s inventorySource) Kill() {
-	s.engine.Kill()
-	s.services.kill()
-}
-
-func (s inventorySource) Settings(ctx context.Context, node string) ([]inventory.Setting, error) {
-	list, err := s.Inspector.Settings(ctx, node)
-	return list, inspectError(err)
-}
-
-func (bs *bridges) describe() (list []inventory.Bridge) {
-	for _, h := range bs.all() {
-		s := h.report()
-		warning, at := inventory.LastWarning(h.log)
-		problem := redact.Text(redact.For(h.log.Handler(), s.Problem))
-		line := strings.Join(strings.Fields(problem), " ")
-		list = append(list, inventory.Bridge{
-			Name: s.Name, State: string(s.State), Since: s.Since, Restarts: s.Restarts,
-			Queued: s.Queued, QueuedBytes: s.QueuedBytes, Delivered: s.Delivered,
-			Published: s.Published, Failed: s.Failed, LastError: warning, LastErrorAt: at,
-			Problem: line, ProblemSince: s.ProblemSince, OldestAge: s.OldestAge,
-			SetAside: s.SetAside, DeadLetters: s.DeadLetters, DeadLetterBytes: s.DeadLetterBytes,
-		})
+func (r Refusal) toEngine() deadletters.Refusal {
+	return deadletters.Refusal{
+		Reason: r.Reason, Rule: r.Rule, Key: r.Key, Retry: deadletters.Retry(r.Retry),
 	}
-	return list
 }
 
-// describeWiring describes what the program has given to the broker.
-func (b *Broker) describeWiring() inspect.Wiring {
-	w := inspect.Wiring{
-		Problems: partsOf(b).services.problems(), Filters: make(map[string][]string),
-		Passing: make(map[string][]string), Readers: make(map[string]streamname.Filter),
-		Settings: map[string]string{
-			"WithRefuseWhenFull (limits.refuse-when-full)": fmt.Sprint(b.refusingBeyondConsumers()),
-			"WithBacklogLimit (limits.backlog-bytes)":      fmt.Sprint(partsOf(b).cfg.backlogLimit),
-			"WithSharedStrategy (shared-strategy)":         partsOf(b).cfg.describeStrategies(),
-			"WithQueuedQoS0 (customs.queue-qos0-messages)": fmt.Sprint(partsOf(b).cfg.compat.QueueQoS0),
+// programConfig converts the options that give the broker code of the program to run.
+func (b *Broker) programConfig() wiring.Config {
+	p := partsOf(b)
+	c := &p.cfg
+	authorizer, _ := c.auth[0].(Authorizer)
+	return wiring.Config{
+		Services:  convertAll(slices.Concat(p.hooks.services, c.services), b.adaptService),
+		Consumers: convertAll(c.consumers, (*consumer).toEngine),
+		Bridges:   convertAll(c.bridges, b.adaptBridge),
+		Handlers:  convertAll(c.handlers, func(h handler) string { return h.name }),
+		BridgeChanged: func(name string, state bridges.State, err error) {
+			e := BridgeEvent{Bridge: name, State: BridgeState(state), Err: err}
+			for _, o := range p.hooks.bridge {
+				p.engine.Guard(func() { o.BridgeChanged(e) })
+			}
 		},
+		DeadLetters: deadletters.Limits{
+			Bytes: cmp.Or(c.deadLetters.Bytes, deadletters.DefaultBytes),
+			Age:   cmp.Or(c.deadLetters.Age, deadletters.DefaultAge),
+		},
+		Refusing:   c.refusing,
+		IsWitness:  c.isWitness(),
+		HasStreams: p.hooks.hasStreams(),
+		Settings: map[string]string{
+			"WithBacklogLimit (limits.backlog-bytes)":      fmt.Sprint(c.backlogLimit),
+			"WithSharedStrategy (shared-strategy)":         c.describeStrategies(),
+			"WithQueuedQoS0 (customs.queue-qos0-messages)": fmt.Sprint(c.compat.QueueQoS0),
+		},
+		Authorizer:             authorizer,
+		SessionsBelongToNobody: c.sessionsBelongToNobody,
+		RemedyForNoStore:       c.remedyForNoStore,
+		StoreWarnings:          adaptStorage(c.storage, p.engine.Logger()).Warnings,
+		PublicError:            inspectError,
 	}
-	for _, s := range partsOf(b).services.all() {
-		if s.declared {
-			w.Services = append(w.Services, s.Name)
-		}
+}
+
+// sessionsBelongToNobody reports whether any client may take the session of another one.
+func (c *config) sessionsBelongToNobody() bool {
+	switch a := c.auth[0].(type) {
+	case anonymous:
+		return true
+	case interface{ SessionsBelongToNobody() bool }: // that of the server
+		return c.anyPrincipal || a.SessionsBelongToNobody()
 	}
-	for _, c := range partsOf(b).cfg.consumers {
-		name := "the subscription " + c.name
-		w.Filters[name] = c.filters
-		limits := partsOf(b).engine.Limits()
-		w.Settings["the queue of "+name+" (WithLimits)"] = fmt.Sprint(limits.QueuedMessages,
-			limits.QueuedBytes)
-		if remedy := partsOf(b).cfg.remedyForNoStore(); remedy != "" {
-			w.Warnings = append(w.Warnings, name+" has its messages only in memory: "+remedy)
-		}
-	}
-	w.Warnings = append(w.Warnings, b.protectionWarnings(false)...)
-	partsOf(b).consumers.Describe(&w)
-	describeBacklogs(b, &w)
-	partsOf(b).subscriptions.describe(&w, consumers.Where(partsOf(b).engine))
-	describeExtensions(b, &w)
-	w.Problems = append(w.Problems, b.gateProblems()...)
-	store := adaptStorage(partsOf(b).cfg.storage, partsOf(b).engine.Logger())
-	w.Warnings = append(w.Warnings, store.Warnings()...)
-	for _, h := range partsOf(b).cfg.handlers {
-		w.Others = append(w.Others, "the publish handler "+h.name)
-	}
-	for _, h := range partsOf(b).bridges.all() {
-		name := "the bridge " + h.name
-		w.Others = append(w.Others, name)
-		if filters := statusOf(h).filters.Load(); filters != nil {
-			w.Filters[name] = *filters
-		}
-	}
-	return w
+	return c.anyPrincipal
 }
 
 // remedyForNoStore says how to keep sessions over a restart, or returns "" if the broker does.
@@ -417,17 +372,6 @@ func (c *config) remedyForNoStore() string {
 		return "set cluster.Config.Dir on each node"
 	}
 	return ""
-}
-
-// refusingBeyondConsumers returns the sorted names of WithRefuseWhenFull. It leaves out those of
-// WithSubscription, since the status names a missing subscription already.
-func (b *Broker) refusingBeyondConsumers() []string {
-	names := slices.DeleteFunc(partsOf(b).engine.Refusing(), func(name string) bool {
-		isNamed := func(c *consumer) bool { return c.name == name }
-		return slices.ContainsFunc(partsOf(b).cfg.consumers, isNamed)
-	})
-	slices.Sort(names)
-	return slices.Compact(names)
 }
 
 // describeStrategies returns the same text for options that have the same effect.

@@ -5,20 +5,14 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
-	"slices"
-	"strings"
-	"sync/atomic"
 	"time"
 
-	"github.com/shoalmq/shoal/internal/base/guard"
 	"github.com/shoalmq/shoal/internal/base/metrics"
-	"github.com/shoalmq/shoal/internal/base/redact"
 	"github.com/shoalmq/shoal/internal/broker/deadletters"
 	"github.com/shoalmq/shoal/internal/broker/engine"
-	"github.com/shoalmq/shoal/internal/broker/inproc"
+	"github.com/shoalmq/shoal/internal/operate/bridges"
 	"github.com/shoalmq/shoal/internal/operate/inspect"
 	"github.com/shoalmq/shoal/packets"
-	"github.com/shoalmq/shoal/topics"
 )
 
 // Bridge exchanges messages with another system. It has a persistent session, in which messages
@@ -65,7 +59,13 @@ func (b *Broker) AddBridge(br Bridge) error {
 	if err := b.refuseOnWitness(); err != nil {
 		return err
 	}
-	return partsOf(b).bridges.add(br)
+	if err := checkBridge("AddBridge", br); err != nil {
+		return err
+	}
+	if err := checkNoHook("AddBridge", br); err != nil {
+		return err
+	}
+	return partsOf(b).program.Bridges.Add(b.adaptBridge(br))
 }
 
 // RemoveBridge stops a bridge that has no methods of a hook, and waits for it until ctx ends. Its
@@ -74,7 +74,70 @@ func (b *Broker) AddBridge(br Bridge) error {
 //
 //go:noinline
 func (b *Broker) RemoveBridge(ctx context.Context, name string) error {
-	return partsOf(b).bridges.remove(ctx, name)
+	return partsOf(b).program.Bridges.Remove(ctx, name)
+}
+
+// addBridges checks the bridges, and registers them as hooks.
+func (b *Broker) addBridges() error {
+	var errs []error
+	names := make(map[string]bool)
+	for _, br := range partsOf(b).cfg.bridges {
+		errs = append(errs, checkBridge("WithBridge", br))
+		if br == nil {
+			continue
+		}
+		name := br.Name()
+		if names[name] {
+			errs = append(errs, fmt.Errorf("shoal: WithBridge: two bridges have the Name %q; give each its own", name))
+		}
+		names[name] = true
+		_, err := partsOf(b).hooks.add(fmt.Sprintf("WithBridge %q", name), br)
+		errs = append(errs, err)
+	}
+	return errors.Join(errs...)
+}
+
+// checkBridge checks the name and the configuration of a bridge that the function caller has got.
+func checkBridge(caller string, br Bridge) error {
+	if br == nil {
+		return fmt.Errorf("shoal: %s: nil", caller)
+	}
+	var errs []error
+	name := br.Name()
+	if err := validateName(name); err != nil {
+		errs = append(errs, fmt.Errorf("shoal: %s: %T: Name %q: %w", caller, br, name, err))
+	}
+	if v, ok := br.(interface{ Validate() error }); ok {
+		if err := v.Validate(); err != nil {
+			errs = append(errs, fmt.Errorf("shoal: %s %q: %w", caller, name, err))
+		}
+	}
+	return errors.Join(errs...)
+}
+
+// checkNoHook returns an error if a bridge is a hook, because hooks are fixed by New.
+func checkNoHook(caller string, br Bridge) error {
+	found, err := new(hooks).add(caller, br)
+	if found {
+		return fmt.Errorf("shoal: %s %q: it has the methods of a hook, and hooks cannot change; "+
+			"give those to WithHook in a value of their own", caller, br.Name())
+	}
+	return err
+}
+
+func (b *Broker) adaptBridge(br Bridge) bridges.Bridge {
+	h := new(BridgeHost)
+	return bridges.Bridge{
+		Name: br.Name(),
+		Bind: func(host *bridges.Host) {
+			h.inventoryHandle = b.inventoryHandle
+			h.b = b
+			h.host = host
+			br.Bind(h)
+		},
+		Run:          func(ctx context.Context) error { return br.Run(ctx, h) },
+		CheckRemoval: func() error { return checkNoHook("RemoveBridge", br) },
+	}
 }
 
 // BridgeState is the state of a bridge on this node.
@@ -135,46 +198,30 @@ type BridgeStatus struct {
 
 // Bridges returns the status of the bridges on this node, in the order of their registration.
 func (b *Broker) Bridges() []BridgeStatus {
-	hosts := partsOf(b).bridges.all()
-	list := make([]BridgeStatus, 0, len(hosts))
-	for _, h := range hosts {
-		list = append(list, h.report())
-	}
-	return list
+	return convertAll(partsOf(b).program.Bridges.Statuses(), publicBridgeStatus)
 }
 
 // BridgeHost is the broker as a [Bridge] sees it. Its methods may be called on any goroutine.
 type BridgeHost struct {
 	inventoryHandle // for inventory.Of
 
-	b      *Broker
-	bridge Bridge
-	name   string
-	id     string // ClientID of the session, and publisher of the bridge's messages
-	log    *slog.Logger
-
-	task    *bridgeTask // nil until the bridge starts
-	bindErr error       // a panic in Bind, after which the bridge does not run
-
-	status any // see statusOf
-	spread atomic.Bool
-	lag    atomic.Int64
-	// created is when the bridge was added, and asked has the options of its last Subscribe.
-	created time.Time
-
-	published, failed, delivered, setAside atomic.Uint64
-	letters                                deadletters.Recent
+	b    *Broker
+	host any // see hostOf
 }
 
-// bridgePrefix is the prefix of the ClientIDs of bridges, and of their topics.
-const bridgePrefix = engine.BridgePrefix
+// hostOf returns the internal part of a BridgeHost. See partsOf.
+func hostOf(h *BridgeHost) *bridges.Host { return h.host.(*bridges.Host) }
 
 // Name returns the name of the bridge.
-func (h *BridgeHost) Name() string { return h.name }
+//
+//go:noinline
+func (h *BridgeHost) Name() string { return hostOf(h).Name() }
 
 // ClientID returns the ClientID of the bridge's session, which is also the Publisher of its
 // messages.
-func (h *BridgeHost) ClientID() string { return h.id }
+//
+//go:noinline
+func (h *BridgeHost) ClientID() string { return hostOf(h).ClientID() }
 
 // Node returns the name of this node, or "" without a cluster.
 //
@@ -184,13 +231,15 @@ func (h *BridgeHost) Node() string {
 }
 
 // Logger returns a logger that adds the name of the bridge.
-func (h *BridgeHost) Logger() *slog.Logger { return h.log }
+//
+//go:noinline
+func (h *BridgeHost) Logger() *slog.Logger { return hostOf(h).Logger() }
 
 // Topic returns the full name of a topic that is reserved for the bridge; clients can neither
 // publish nor subscribe to it. Use it to collect messages from all nodes: the bridge publishes
 // there on each node, for example what its hooks observe, and subscribes to the topic where it
 // runs.
-func (h *BridgeHost) Topic(name string) string { return h.id + "/" + name }
+func (h *BridgeHost) Topic(name string) string { return h.ClientID() + "/" + name }
 
 // Publish is [Broker.Publish] with the bridge as the publisher. The bridge does not receive its
 // own messages (see [BridgeHost.Subscribe]).
@@ -216,7 +265,7 @@ func (h *BridgeHost) Publish(ctx context.Context, m Message) error {
 // Messages are routed in the order of the calls. The caller must limit how many are
 // outstanding.
 func (h *BridgeHost) PublishAsync(ctx context.Context, m Message, then func(error)) error {
-	return h.publish(ctx, m.toEngine(), then)
+	return publicError(hostOf(h).Publish(ctx, m.toEngine(), then))
 }
 
 // Forward is PublishAsync for a message that only the bridge with the name to gets, whatever its
@@ -228,56 +277,7 @@ func (h *BridgeHost) PublishAsync(ctx context.Context, m Message, then func(erro
 // recognised there too. Give different keys to the messages that are made from the same one.
 func (h *BridgeHost) Forward(ctx context.Context, to, key string, m Message, then func(error),
 ) error {
-	if deliveryOf(&m) == nil {
-		return errors.New("shoal: Forward: the message must come from the bridge's subscription")
-	}
-	if err := topics.ValidateName(m.TopicName); err != nil {
-		return &Error{ReasonCode: packets.TopicNameInvalid, Err: err}
-	}
-	if err := partsOf(h.b).bridges.awaitInbox(ctx, to); err != nil {
-		return err
-	}
-	return h.publish(ctx, inproc.Wrap(m.toEngine(), deliveryOf(&m).Derive(key), inboxOf(to)), then)
-}
-
-// inboxOf returns the topic on which a bridge gets the messages of Forward.
-func inboxOf(bridge string) string { return bridgePrefix + bridge + inboxSuffix }
-
-const inboxSuffix = "/$inbox"
-
-// unwrap implements engine.Config.Unwrap.
-func unwrap(topic string, payload []byte) (innerTopic, publisher string) {
-	switch {
-	case strings.HasPrefix(topic, engine.DeadLettersPrefix):
-		return deadletters.Peek(payload)
-	case strings.HasSuffix(topic, inboxSuffix):
-		return inproc.Peek(payload)
-	}
-	return "", ""
-}
-
-func (h *BridgeHost) publish(ctx context.Context, m engine.Message, then func(error)) error {
-	err := partsOf(h.b).engine.PublishAsync(ctx, h.id, m, func(code packets.ReasonCode) {
-		err := engine.PublishResult(code)
-		if err != nil {
-			h.failed.Add(1)
-		} else {
-			h.published.Add(1)
-		}
-		h.callBack(then, err)
-	})
-	if err != nil {
-		h.failed.Add(1)
-	}
-	return publicError(err)
-}
-
-// callBack gives a bridge a result, on a goroutine of the broker that must survive a panic.
-func (h *BridgeHost) callBack(then func(error), result error) {
-	_ = guard.Call(h.log, func() error { // it logs the panic
-		then(publicError(result))
-		return nil
-	})
+	return publicError(hostOf(h).Forward(ctx, to, key, m.toEngine(), deliveryOf(&m), then))
 }
 
 // PublishEvent publishes a message with QoS 1 to a topic of the bridge (see
@@ -285,7 +285,7 @@ func (h *BridgeHost) callBack(then func(error), result error) {
 // stored, it is dropped and counted.
 func (h *BridgeHost) PublishEvent(m Message) {
 	m.QoS = 1
-	partsOf(h.b).engine.PublishOrDrop(h.id, m.toEngine())
+	partsOf(h.b).engine.PublishOrDrop(h.ClientID(), m.toEngine())
 }
 
 // KeepEvent is PublishEvent, but waits until the message is stored, as [Broker.Publish] does.
@@ -301,17 +301,15 @@ func (h *BridgeHost) KeepEvent(ctx context.Context, m Message) error {
 //go:noinline
 func (h *BridgeHost) Drop(topicName string, qos packets.QoS, reason DropReason) {
 	partsOf(h.b).engine.Drop(metrics.DroppedEvent{
-		ClientID: h.id, TopicName: topicName, QoS: qos, Reason: metrics.DropReason(reason),
+		ClientID: h.ClientID(), TopicName: topicName, QoS: qos, Reason: metrics.DropReason(reason),
 	})
 }
 
 // SetProblem reports why the bridge cannot deliver at present, for [BridgeStatus]. nil says that it
 // can again. A problem ends with the bridge's subscription. err must contain no secrets.
-func (h *BridgeHost) SetProblem(err error) {
-	statusOf(h).mu.Lock()
-	defer statusOf(h).mu.Unlock()
-	statusOf(h).reported.set(err)
-}
+//
+//go:noinline
+func (h *BridgeHost) SetProblem(err error) { hostOf(h).SetProblem(err) }
 
 // BridgeSubscription has the options of [BridgeHost.Subscribe].
 type BridgeSubscription struct {
@@ -337,100 +335,23 @@ type BridgeSubscription struct {
 	QueuedBytes int
 }
 
-// filters returns the TopicFilters with which the session of a bridge gets the messages of own.
-func (s *BridgeSubscription) filters(bridge string, own []string) []string {
-	all := slices.Clone(own)
-	if s.Inbox {
-		all = append(all, inboxOf(bridge))
-	}
-	for i, f := range all {
-		if _, shared, _ := topics.ParseShare(f); s.Spread && !shared {
-			all[i] = "$share/bridge-" + bridge + "/" + f
-		}
-	}
-	return all
-}
-
-// spreadExpiry is the Session Expiry Interval of a spread bridge's session on one node. If that
-// node fails, another node empties the session long before; see inproc/leftover.go.
-const spreadExpiry = 7 * 24 * time.Hour
-
 // Subscribe waits until the session of the bridge is free and moves it to this node. The bridge
 // must acknowledge each message with Message.Acknowledge. It does not receive messages that it
 // has published itself. The subscription should be closed before Run returns; otherwise the
 // broker closes it.
 func (h *BridgeHost) Subscribe(ctx context.Context, s BridgeSubscription) (*Subscription, error) {
-	o := inproc.Options{
-		Skip: h.id, QueuedBytes: s.QueuedBytes, Bridge: h.name, Hold: statusOf(h).hold,
-	}
-	o.SubscribeOptions = engine.SubscribeOptions{
-		Name: h.name, QoS: s.QoS, Buffer: s.Buffer, BufferBytes: s.BufferBytes,
-		RetainHandling: 1, RetainAsPublished: s.RetainAsPublished, AcknowledgeByHand: true,
-	}
-	if s.SkipRetained {
-		o.RetainHandling = 2
-	}
-	if s.Inbox {
-		o.Inbox = inboxOf(h.name)
-	}
-	id := h.id
-	if s.Spread {
-		h.spread.Store(true)
-		id = inproc.SpreadID(h.name, h.Node())
-		o.Expiry = spreadExpiry
-	}
-	statusOf(h).asked.Store(&s)
-	statusOf(h).filters.Store(new(slices.Clone(s.Filters)))
-	h.enter(BridgeStandby, nil)
-	if err := h.b.checkFilters(s.Filters); err != nil {
-		o.Hold.Release() // a wrong filter must not stop the whole broker
-		return nil, err
-	}
-	sub, err := h.b.subscribeByName(ctx, id, s.filters(h.name, s.Filters), o)
+	sub, err := hostOf(h).Subscribe(ctx, bridges.Subscription(s))
 	if err != nil {
-		if ctx.Err() == nil && !mayPass(err) {
-			o.Hold.Release() // a wrong filter must not stop the whole broker
-		}
-		if ctx.Err() != nil {
-			o.Hold.Pause()
-		}
-		return nil, err
+		return nil, publicError(err)
 	}
-	b := partsOf(h.b).engine
-	holdSubscription(h, sub, deadletters.Start(b, namedOf(sub), deadletters.Config{
-		Bridge: h.name, ClientID: h.id, Spread: s.Spread, Log: h.log,
-		Limits: partsOf(h.b).cfg.letterLimits(),
-	}))
-	h.log.Info("the bridge has taken over its session")
-	h.enter(BridgeRunning, nil)
-	return sub, nil
-}
-
-// mayPass reports whether an error of a subscription comes from the store or the cluster.
-func mayPass(err error) bool {
-	code := ReasonCodeOf(err, packets.Success)
-	return inproc.IsPassing(err) || code == packets.ImplementationSpecificError
+	return &Subscription{inner: sub}, nil
 }
 
 // SetFilters replaces the Filters of the bridge's open subscription, without interrupting it. When
 // it returns, the new ones are active on all nodes. Only one goroutine at a time may call it. An
 // error closes the subscription.
 func (h *BridgeHost) SetFilters(ctx context.Context, filters []string) error {
-	statusOf(h).mu.Lock()
-	sub := statusOf(h).sub
-	statusOf(h).mu.Unlock()
-	if sub == nil {
-		return ErrClosed
-	}
-	statusOf(h).filters.Store(new(slices.Clone(filters)))
-	err := h.b.checkFilters(filters)
-	if err == nil {
-		err = namedOf(sub).SetFilters(ctx, statusOf(h).asked.Load().filters(h.name, filters))
-	}
-	if err != nil {
-		_ = sub.Close() // cannot fail
-	}
-	return publicError(err)
+	return publicError(hostOf(h).SetFilters(ctx, filters))
 }
 
 // A dead letter is a message that a bridge has set aside, because it cannot deliver it. The broker
@@ -480,21 +401,8 @@ const (
 // Time, and is removed when the bridge acknowledges it. If the bridge sets it aside again, it
 // stays.
 func (h *BridgeHost) SetAside(m *Message, why Refusal) {
-	if deliveryOf(m) == nil {
-		return
-	}
-	store := deadLetterStore(h)
-	if store == nil || !deliveryOf(m).IsFrom(store.Subscription()) {
-		deliveryOf(m).Hold() // its subscription has ended, and the next one gets the message again
-		return
-	}
-	refusal := deadletters.Refusal{
-		Reason: redact.For(h.log.Handler(), why.Reason),
-		Rule:   why.Rule, Key: why.Key, Retry: deadletters.Retry(why.Retry),
-	}
-	if store.Add(new(m.toEngine()), deliveryOf(m), refusal) {
-		h.setAside.Add(1)
-		h.letters.Add(time.Now(), why.Reason, h.delivered.Load()+store.Subscription().Delivered())
+	if deliveryOf(m) != nil {
+		hostOf(h).SetAside(m.toEngine(), deliveryOf(m), why.toEngine())
 	}
 }
 
@@ -573,9 +481,7 @@ func (b *Broker) CountDeadLetters(ctx context.Context, q DeadLetterQuery,
 // waiting for that. Each is kept until it has been delivered. If the bridge is restarted or moves
 // to another node before that, the call must be repeated for the rest.
 func (b *Broker) ResendDeadLetters(ctx context.Context, q DeadLetterQuery) (int, error) {
-	_, isConsumer := partsOf(b).consumers.DeadLettersOf(q.Bridge)
-	known := isConsumer || partsOf(b).bridges.find(q.Bridge) != nil
-	if !known && !b.IsWitness() {
+	if !partsOf(b).program.KeepsDeadLetters(q.Bridge) && !b.IsWitness() {
 		return 0, fmt.Errorf("%w: there is no bridge %q that could send dead letters again; for a "+
 			"subscription, write %sNAME", ErrInvalidArgument, q.Bridge, engine.SubscriptionLetters)
 	}
@@ -601,30 +507,10 @@ func (b *Broker) DiscardDeadLetters(ctx context.Context, q DeadLetterQuery) (int
 func (h *BridgeHost) SetAsideIncoming(ctx context.Context, m Message, why Refusal,
 	then func(error),
 ) {
-	cfg := deadletters.Config{Bridge: h.name, ClientID: h.id, Log: h.log}
-	cfg.Age = partsOf(h.b).cfg.letterLimits().Age
-	refusal := deadletters.Refusal{
-		Reason: redact.For(h.log.Handler(), why.Reason),
-		Rule:   why.Rule, Key: why.Key, Retry: deadletters.Retry(why.Retry),
-	}
-	b := partsOf(h.b).engine
-	deadletters.StoreIncoming(ctx, b, cfg, new(m.toEngine()), refusal, func(err error) {
-		if err == nil {
-			h.setAside.Add(1)
-			h.letters.Add(time.Now(), refusal.Reason, h.deliveredSoFar())
-		}
-		h.callBack(then, err)
-	})
-}
-
-// deliveredSoFar returns the value of BridgeStatus.Delivered.
-func (h *BridgeHost) deliveredSoFar() uint64 {
-	n := h.delivered.Load()
-	if store := deadLetterStore(h); store != nil {
-		n += store.Subscription().Delivered()
-	}
-	return n
+	hostOf(h).SetAsideIncoming(ctx, m.toEngine(), why.toEngine(), then)
 }
 
 // SetLag reports how many messages wait for the bridge in the other system, for [BridgeStatus].
-func (h *BridgeHost) SetLag(messages int64) { h.lag.Store(messages) }
+//
+//go:noinline
+func (h *BridgeHost) SetLag(messages int64) { hostOf(h).SetLag(messages) }

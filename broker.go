@@ -14,9 +14,9 @@ import (
 	"github.com/shoalmq/shoal/internal/broker/membership"
 	"github.com/shoalmq/shoal/internal/broker/tables"
 	"github.com/shoalmq/shoal/internal/operate/backup"
-	"github.com/shoalmq/shoal/internal/operate/consumers"
 	"github.com/shoalmq/shoal/internal/operate/inspect"
 	"github.com/shoalmq/shoal/internal/operate/inventory"
+	"github.com/shoalmq/shoal/internal/operate/wiring"
 )
 
 // Broker is an MQTT broker, or a node of a cluster. Create one with [New]. All methods may be
@@ -50,16 +50,10 @@ type brokerParts struct {
 	inspector *inspect.Inspector
 	cfg       config
 	hooks     hooks
-	bridges   bridges
-	services  services
-	consumers *consumers.Set
-	gate      inproc.Gate
+	program   wiring.Program
 	tables    *tables.Service
 	backups   *backup.Service
 	clock     *clockwatch.Watcher
-
-	extensions    []extension
-	subscriptions openSubscriptions
 
 	invalidation  *membership.Signal // nil without a cluster
 	replies       inproc.Replies
@@ -79,22 +73,19 @@ func New(opts ...Option) (*Broker, error) {
 	}
 	endpoints, err := p.cfg.validate()
 	handlers, wrong := engineHandlers(p.cfg.handlers)
-	err = errors.Join(err, wrong, b.addHooks(), b.addBridges(), p.services.declare(b))
-	err = errors.Join(err, b.checkDeclaredFilters())
+	err = errors.Join(err, wrong, b.addHooks(), b.addBridges(), p.validateServices())
 	if err != nil {
 		return nil, err
 	}
 	cfg := engineConfig(&p.cfg)
 	cfg.Endpoints = endpoints
 	cfg.Hooks = p.hooks.toEngine()
-	cfg.Bridges = companions{b}
-	cfg.AwaitSubscriptions = b.awaitConsumers
 	cfg.Hooks.Handlers = handlers
 	cfg.Access, err = accessOf(p.cfg.auth[0])
 	if err != nil {
 		return nil, err
 	}
-	p.services.holdClients(&cfg.Access)
+	p.program.Prepare(&cfg)
 	if len(p.cfg.cluster) == 0 {
 		p.engine = engine.New(cfg)
 	} else {
@@ -103,13 +94,9 @@ func New(opts ...Option) (*Broker, error) {
 		p.invalidation = p.engine.Cluster().NewSignal(invalidationRequest,
 			p.engine.InvalidateAuthorization)
 	}
-	b.addConsumers()
 	p.inspector = inspect.New(p.engine)
-	b.inventoryHandle = inventory.NewHandle(inventorySource{p.inspector, p.engine, &p.services})
-	p.bridges.init(b)
-	p.inspector.SetBridges(p.describeBridges)
-	p.inspector.SetWiring(b.describeWiring)
-	p.inspector.SetStores(p.deadLettersOf)
+	source := p.program.Bind(p.engine, p.inspector, b.programConfig())
+	b.inventoryHandle = inventory.NewHandle(source)
 	p.inspector.SetSettings(b.describeLimits)
 	p.tables = tables.New(p.engine, cmp.Or(p.cfg.tableLimit, tables.DefaultLimit))
 	p.inspector.SetTableLimit(p.tables.Limit())
@@ -136,6 +123,16 @@ func (b *Broker) Start(ctx context.Context) error {
 	_ = partsOf(b).engine.Spawn(b.countChosenTopics) // or else it is shutting down already
 	_ = partsOf(b).engine.Spawn(partsOf(b).clock.Run)
 	return nil
+}
+
+// countChosenTopics keeps the filters that this node counts equal to those in the table.
+func (b *Broker) countChosenTopics(ctx context.Context) {
+	table := b.Table(inventory.CountedTable)
+	_ = table.Watch(ctx, func(ctx context.Context, _ []string) { // until the broker stops
+		if r, err := table.Get(ctx, inventory.CountedKey); err == nil {
+			partsOf(b).engine.TopicCounts().Choose(inventory.DecodeCounted(r.Value))
+		}
+	})
 }
 
 // Run starts the broker, waits until ctx ends, and shuts the broker down with a time limit of 30
@@ -169,7 +166,7 @@ func (b *Broker) Ready(ctx context.Context) error {
 	if err := partsOf(b).engine.Ready(ctx); err != nil {
 		return publicError(err)
 	}
-	return partsOf(b).services.awaitReady(ctx)
+	return publicError(partsOf(b).program.AwaitReady(ctx))
 }
 
 // IsWitness reports whether this node only votes in its cluster; see cluster.Config.Witness. Calls

@@ -115,8 +115,8 @@ type SubscribeOptions struct {
 
 // Subscription receives messages for the program. [Broker.Subscribe] makes one.
 type Subscription struct {
-	inner  any                // see partsOf
-	listed *openSubscriptions // nil unless it is among them
+	inner  any                            // see partsOf
+	listed interface{ Remove(inner any) } // the list in the status; nil unless it is there
 }
 
 // namedOf returns nil for a subscription without a Name.
@@ -145,7 +145,9 @@ func (b *Broker) Subscribe(ctx context.Context, filters []string,
 	}
 	sub, err := b.subscribe(ctx, filters, opts)
 	if err == nil && !opts.SkipWhenFull {
-		partsOf(b).subscriptions.add(sub, opts.Name, filters)
+		list := &partsOf(b).program.Subscriptions
+		list.Add(sub.inner, opts.Name, filters)
+		sub.listed = list
 	}
 	return sub, err
 }
@@ -171,24 +173,18 @@ func (b *Broker) subscribe(ctx context.Context, filters []string, opts Subscribe
 		if opts.AcknowledgeByHand {
 			opts.QoS = max(opts.QoS, 1) // a session keeps no message of QoS 0
 		}
-		return b.subscribeByName(ctx, engine.ReservedPrefix+opts.Name, filters,
-			inproc.Options{SubscribeOptions: engine.SubscribeOptions(opts)})
+		o := inproc.Options{SubscribeOptions: engine.SubscribeOptions(opts)}
+		clientID := engine.ReservedPrefix + opts.Name
+		sub, err := inproc.Subscribe(ctx, partsOf(b).engine, clientID, filters, o)
+		if err != nil {
+			return nil, publicError(err)
+		}
+		return &Subscription{inner: sub}, nil
 	}
 	if opts.AcknowledgeByHand || opts.Expiry != 0 {
 		return nil, errors.New("shoal: Subscribe: AcknowledgeByHand and Expiry need a Name: only a session keeps messages")
 	}
 	sub, err := partsOf(b).engine.Subscribe(ctx, filters, engine.SubscribeOptions(opts))
-	if err != nil {
-		return nil, publicError(err)
-	}
-	return &Subscription{inner: sub}, nil
-}
-
-// subscribeByName makes a subscription with the persistent session of clientID.
-func (b *Broker) subscribeByName(ctx context.Context, clientID string, filters []string,
-	opts inproc.Options,
-) (*Subscription, error) {
-	sub, err := inproc.Subscribe(ctx, partsOf(b).engine, clientID, filters, opts)
 	if err != nil {
 		return nil, publicError(err)
 	}
@@ -277,7 +273,7 @@ func (l *Subscription) Skipped() uint64 {
 
 // Remove closes a subscription with a Name and deletes its session, with all messages in it.
 func (l *Subscription) Remove() error {
-	l.listed.remove(l)
+	l.unlist()
 	if namedOf(l) == nil {
 		return unnamedOf(l).Close()
 	}
@@ -288,11 +284,17 @@ func (l *Subscription) Remove() error {
 // Close ends the subscription. If it has a Name, its session is kept. Close may be called more
 // than once.
 func (l *Subscription) Close() error {
-	l.listed.remove(l)
+	l.unlist()
 	if namedOf(l) == nil {
 		return unnamedOf(l).Close()
 	}
 	return namedOf(l).Close()
+}
+
+func (l *Subscription) unlist() {
+	if l.listed != nil {
+		l.listed.Remove(l.inner)
+	}
 }
 
 // Request publishes a message and waits for the first response, using the Request / Response

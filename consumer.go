@@ -6,8 +6,6 @@ import (
 	"fmt"
 	"slices"
 
-	"github.com/shoalmq/shoal/internal/base/metrics"
-	"github.com/shoalmq/shoal/internal/broker/deadletters"
 	"github.com/shoalmq/shoal/internal/broker/engine"
 	"github.com/shoalmq/shoal/internal/broker/inproc"
 	"github.com/shoalmq/shoal/internal/operate/consumers"
@@ -53,7 +51,7 @@ type consumer struct {
 	handle  func(context.Context, Message) error
 }
 
-func (c *consumer) validate() error {
+func (c *consumer) validate(hasStreams bool) error {
 	if c.handle == nil || len(c.filters) == 0 {
 		return fmt.Errorf("shoal: WithSubscription %q: it needs a filter and a function", c.name)
 	}
@@ -61,6 +59,9 @@ func (c *consumer) validate() error {
 		if err := topics.ValidateFilter(f); err != nil {
 			return fmt.Errorf("shoal: WithSubscription %q: %q: %w", c.name, f, err)
 		}
+	}
+	if err := inventory.CheckOwnFilters(c.filters, hasStreams); err != nil {
+		return fmt.Errorf("shoal: WithSubscription %q: %w", c.name, err)
 	}
 	return nil
 }
@@ -80,25 +81,12 @@ func SetAside(reason string) error {
 	return &inproc.SetAsideError{Reason: cmp.Or(reason, "the handler gives no reason")}
 }
 
-// addConsumers gives the engine the consumers of WithSubscription.
-func (b *Broker) addConsumers() {
-	p := partsOf(b)
-	p.consumers = consumers.NewSet(p.engine, p.cfg.letterLimits(), p.bridges.announceAgain)
-	for _, c := range p.cfg.consumers {
-		p.consumers.Add(consumers.Config{
-			Name: c.name, Filters: c.filters, Hold: b.addHold("the subscription "+c.name, ""),
-			Handle: func(ctx context.Context, m engine.Message, d *inproc.Delivery) error {
-				return c.handle(ctx, deliveredMessage(&m, d))
-			},
-		})
-	}
-}
-
-// letterLimits returns the limits of WithDeadLetterLimits, with the defaults.
-func (c *config) letterLimits() deadletters.Limits {
-	return deadletters.Limits{
-		Bytes: cmp.Or(c.deadLetters.Bytes, deadletters.DefaultBytes),
-		Age:   cmp.Or(c.deadLetters.Age, deadletters.DefaultAge),
+func (c *consumer) toEngine() consumers.Config {
+	return consumers.Config{
+		Name: c.name, Filters: c.filters,
+		Handle: func(ctx context.Context, m engine.Message, d *inproc.Delivery) error {
+			return c.handle(ctx, deliveredMessage(&m, d))
+		},
 	}
 }
 
@@ -107,32 +95,4 @@ func deliveredMessage(m *engine.Message, d *inproc.Delivery) Message {
 	public := publicMessage(m)
 	public.delivery = d
 	return public
-}
-
-// run is the Run of the consumer's Service.
-func (c *consumer) run(ctx context.Context, b *Broker, report func(error)) error {
-	return publicError(partsOf(b).consumers.Get(c.name).Run(ctx, report))
-}
-
-// Handlers implements inventory.Source.
-func (s inventorySource) Handlers() []metrics.Handler {
-	return partsOf(s.services.b).consumers.Handlers()
-}
-
-// NamedQueues implements inventory.Source.
-func (s inventorySource) NamedQueues() []metrics.NamedQueue {
-	return partsOf(s.services.b).consumers.Queues()
-}
-
-// describeBridges describes the bridges, and the subscriptions with dead letters on this node.
-func (p *brokerParts) describeBridges() []inventory.Bridge {
-	return append(p.bridges.describe(), p.consumers.AsBridges()...)
-}
-
-// deadLettersOf returns nil unless a bridge or a subscription is active on this node.
-func (p *brokerParts) deadLettersOf(name string) *deadletters.Store {
-	if store, isConsumer := p.consumers.DeadLettersOf(name); isConsumer {
-		return store
-	}
-	return p.bridges.deadLettersOf(name)
 }

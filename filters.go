@@ -1,7 +1,6 @@
 package shoal
 
 import (
-	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -11,34 +10,13 @@ import (
 	"github.com/shoalmq/shoal/packets"
 )
 
-// checkFilters returns an error for each valid TopicFilter for which the program, a bridge or a
-// message rule could never get a message.
+// checkFilters returns an error for each valid TopicFilter for which the program could never get a
+// message.
 func (b *Broker) checkFilters(filters []string) error {
-	hasStreams := slices.Contains(partsOf(b).hooks.reserved, streamname.Level)
-	var all []error
-	for _, f := range filters {
-		if err := inventory.CheckOwnFilter(f, hasStreams); err != nil {
-			all = append(all, fmt.Errorf("%w: the filter %.200q: %w", ErrInvalidArgument, f, err))
-		}
-	}
-	return errors.Join(all...)
+	return inventory.CheckOwnFilters(filters, partsOf(b).hooks.hasStreams())
 }
 
-// checkDeclaredFilters is checkFilters for WithSubscription. It needs the hooks.
-func (b *Broker) checkDeclaredFilters() error {
-	var all []error
-	for _, c := range partsOf(b).cfg.consumers {
-		if err := b.checkFilters(c.filters); err != nil {
-			all = append(all, fmt.Errorf("shoal: WithSubscription %q: %w", c.name, err))
-		}
-	}
-	return errors.Join(all...)
-}
-
-// CheckFilters implements inventory.Source.
-func (s inventorySource) CheckFilters(filters ...string) error {
-	return s.services.b.checkFilters(filters)
-}
+func (h *hooks) hasStreams() bool { return slices.Contains(h.reserved, streamname.Level) }
 
 // handledTopic returns the topic in "$name/argument/topic", if a publish handler has the name.
 func (b *Broker) handledTopic(name string) (topic string, ok bool) {

@@ -1,12 +1,10 @@
 package shoal
 
 import (
-	"context"
 	"slices"
 	"time"
 
 	"github.com/shoalmq/shoal/internal/base/metrics"
-	"github.com/shoalmq/shoal/internal/operate/inventory"
 )
 
 // Metrics are counters since the start of the broker, and current values. In a cluster they
@@ -167,14 +165,4 @@ func (h Histogram) Quantile(q float64) time.Duration {
 // Metrics returns the current metrics of this node. It may be called at any time.
 func (b *Broker) Metrics() Metrics {
 	return publicMetrics(partsOf(b).engine.Metrics())
-}
-
-// countChosenTopics keeps the filters that this node counts equal to those in the table.
-func (b *Broker) countChosenTopics(ctx context.Context) {
-	table := b.Table(inventory.CountedTable)
-	_ = table.Watch(ctx, func(ctx context.Context, _ []string) { // until the broker stops
-		if r, err := table.Get(ctx, inventory.CountedKey); err == nil {
-			partsOf(b).engine.TopicCounts().Choose(inventory.DecodeCounted(r.Value))
-		}
-	})
 }

@@ -5,10 +5,22 @@ import (
 	"fmt"
 	"strings"
 
+	"github.com/shoalmq/shoal/internal/base/errs"
 	"github.com/shoalmq/shoal/internal/broker/streamname"
 	"github.com/shoalmq/shoal/internal/broker/tenancy"
 	"github.com/shoalmq/shoal/topics"
 )
+
+// CheckOwnFilters returns an errs.ErrInvalidArgument for each filter that CheckOwnFilter refuses.
+func CheckOwnFilters(filters []string, hasStreams bool) error {
+	var all []error
+	for _, f := range filters {
+		if err := CheckOwnFilter(f, hasStreams); err != nil {
+			all = append(all, fmt.Errorf("%w: the filter %.200q: %w", errs.ErrInvalidArgument, f, err))
+		}
+	}
+	return errors.Join(all...)
+}
 
 // CheckOwnFilter returns an error if the program, a bridge or a message rule could never get a
 // message for a TopicFilter. It does not check that the filter is valid. Without streams, the

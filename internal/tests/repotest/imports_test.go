@@ -116,6 +116,8 @@ var brokerRows = [][]string{
 	{"deadletters", "clockwatch", "stream"},
 	{"forward", "replication", "inspect"},
 	{"backup", "consumers"},
+	{"services", "bridges"},
+	{"wiring"},
 	{"node", "mosquittodb"},
 }
 

@@ -1,4 +1,4 @@
-package shoal
+package wiring
 
 import (
 	"context"
@@ -16,30 +16,24 @@ import (
 // maxProtectionWarnings limits these warnings.
 const maxProtectionWarnings = 10
 
-// CheckProtection implements inventory.Source.
-func (s inventorySource) CheckProtection() []string { return s.services.b.protectionWarnings(true) }
-
 // protectionWarnings returns these warnings. With ifUnknown, it also warns of a group that may be
 // closed by rules which cannot be read now.
-func (b *Broker) protectionWarnings(ifUnknown bool) (warnings []string) {
-	const setting = "WithRefuseWhenFull (limits.refuse-when-full)"
-	cfg := &partsOf(b).cfg
-	authorizer, _ := cfg.auth[0].(Authorizer)
+func (p *Program) protectionWarnings(ifUnknown bool) (warnings []string) {
 	noWait, cancel := context.WithCancel(context.Background())
 	cancel()
-	names := partsOf(b).engine.Refusing()
+	names := p.b.Refusing()
 	slices.Sort(names)
 	for _, name := range slices.Compact(names) {
-		if strings.HasPrefix(name, protected.ClientPrefix) && cfg.sessionsBelongToNobody() {
+		if strings.HasPrefix(name, protected.ClientPrefix) && p.cfg.SessionsBelongToNobody() {
 			warnings = append(warnings, fmt.Sprintf("%s has %q, but anybody may take that ClientID "+
 				"and hold up publishers: let clients log in, so that each session belongs to a user",
-				setting, name))
+				refusingSetting, name))
 		}
 		tenant, shareName, isGroup := protected.SplitGroup(name)
 		if !isGroup {
 			continue
 		}
-		state := sharerules.StateIn(noWait, authorizer,
+		state := sharerules.StateIn(noWait, p.cfg.Authorizer,
 			sharerules.Group{Tenant: tenant, ShareName: shareName})
 		condition := "but"
 		if state == sharerules.Unknown && ifUnknown {
@@ -50,19 +44,8 @@ func (b *Broker) protectionWarnings(ifUnknown bool) (warnings []string) {
 		inRule := sharerules.Prefix + strings.ReplaceAll(shareName, "%", "%%")
 		warnings = append(warnings, fmt.Sprintf("%s has %q, %s anybody may join that group and hold "+
 			"up publishers: give its members the access rule %q; if their rules are in a database, a "+
-			"service or tokens, also give all clients the rule %q", setting, name, condition,
+			"service or tokens, also give all clients the rule %q", refusingSetting, name, condition,
 			"allow subscribe "+inRule+"/#", "deny subscribe "+inRule))
 	}
 	return warnings[:min(len(warnings), maxProtectionWarnings)]
-}
-
-// sessionsBelongToNobody reports whether any client may take the session of another one.
-func (c *config) sessionsBelongToNobody() bool {
-	switch a := c.auth[0].(type) {
-	case anonymous:
-		return true
-	case interface{ SessionsBelongToNobody() bool }: // that of the server
-		return c.anyPrincipal || a.SessionsBelongToNobody()
-	}
-	return c.anyPrincipal
 }

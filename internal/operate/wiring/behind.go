@@ -1,4 +1,4 @@
-package shoal
+package wiring
 
 import (
 	"fmt"
@@ -8,32 +8,34 @@ import (
 	"sync"
 	"time"
 
+	"github.com/shoalmq/shoal/internal/base/metrics"
+	"github.com/shoalmq/shoal/internal/broker/engine"
 	"github.com/shoalmq/shoal/internal/operate/consumers"
 	"github.com/shoalmq/shoal/internal/operate/inspect"
 	"github.com/shoalmq/shoal/internal/operate/inventory"
 )
 
 // A consumer in the program that is slow, or that has stopped without an error, reports nothing
-// itself. So the status names each whose messages have waited for stallTime, long before its queue
-// is full.
+// itself. So the status names each whose messages have waited for metrics.StallTime, long before
+// its queue is full.
 
 // describeBacklogs adds a warning for each such consumer on this node.
-func describeBacklogs(b *Broker, w *inspect.Wiring) {
-	p := partsOf(b)
-	where := consumers.Where(p.engine)
-	for _, q := range p.engine.NamedQueues() {
-		if q.Open && q.OldestAge >= stallTime && !p.consumers.Get(q.Name).Hangs() {
+func (p *Program) describeBacklogs(w *inspect.Wiring) {
+	where := consumers.Where(p.b)
+	for _, q := range p.b.NamedQueues() {
+		if q.Open && q.OldestAge >= metrics.StallTime && !p.Consumers.Get(q.Name).Hangs() {
 			w.Warnings = append(w.Warnings, behind("the subscription "+q.Name+where, q.Messages, q.OldestAge))
 		}
 	}
-	for _, st := range b.Bridges() {
+	for _, st := range p.Bridges.Statuses() {
 		// The status has a lasting problem already. One that comes and goes may never be shown.
-		hasProblem := st.Problem != "" && time.Since(st.ProblemSince) >= stallTime
-		if !hasProblem && st.OldestAge >= stallTime {
+		hasProblem := st.Problem != "" && time.Since(st.ProblemSince) >= metrics.StallTime
+		if !hasProblem && st.OldestAge >= metrics.StallTime {
 			w.Warnings = append(w.Warnings, behind("the bridge "+st.Name+where, st.Queued, st.OldestAge))
 		}
 	}
-	if delayed := p.engine.Tenants().Delayed(); delayed != nil && delayed.Overdue() >= stallTime {
+	delayed := p.b.Tenants().Delayed()
+	if delayed != nil && delayed.Overdue() >= metrics.StallTime {
 		// All nodes know this. The text has no number, so that the status shows it once.
 		w.Warnings = append(w.Warnings, "delayed messages are overdue, because they are refused or "+
 			"too many are due: the log has the reason, and shoalctl delayed lists them")
@@ -45,10 +47,10 @@ func behind(who string, messages int, age time.Duration) string {
 		"hangs, or make it faster", who, age.Round(time.Second), messages)
 }
 
-// openSubscriptions has the results of Broker.Subscribe that are not closed, for the status.
-type openSubscriptions struct {
+// Subscriptions has the results of shoal.Broker.Subscribe that are not closed, for the status.
+type Subscriptions struct {
 	mu  sync.Mutex
-	all map[*Subscription]openSubscription
+	all map[any]openSubscription
 }
 
 type openSubscription struct {
@@ -56,26 +58,23 @@ type openSubscription struct {
 	filters []string
 }
 
-func (o *openSubscriptions) add(sub *Subscription, name string, filters []string) {
+// Add adds an *inproc.Subscription, or an *engine.LocalSubscription without a name.
+func (o *Subscriptions) Add(sub any, name string, filters []string) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	if o.all == nil {
-		o.all = make(map[*Subscription]openSubscription)
+		o.all = make(map[any]openSubscription)
 	}
 	if name != "" { // one that has ended by itself may never be closed
-		maps.DeleteFunc(o.all, func(_ *Subscription, old openSubscription) bool {
+		maps.DeleteFunc(o.all, func(_ any, old openSubscription) bool {
 			return old.name == name
 		})
 	}
 	o.all[sub] = openSubscription{name, slices.Clone(filters)}
-	sub.listed = o
 }
 
-// remove does nothing if o is nil.
-func (o *openSubscriptions) remove(sub *Subscription) {
-	if o == nil {
-		return
-	}
+// Remove undoes Add.
+func (o *Subscriptions) Remove(sub any) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	delete(o.all, sub)
@@ -86,16 +85,16 @@ const maxOpenDescribed = 10
 
 // describe adds the subscriptions that may have forgotten the tenants, and those without a Name
 // that are behind. where names this node.
-func (o *openSubscriptions) describe(w *inspect.Wiring, where string) {
+func (o *Subscriptions) describe(w *inspect.Wiring, where string) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	var slow []string
 	missing := make(map[string][]string)
 	for sub, open := range o.all {
 		who := "the subscription " + open.name
-		if open.name == "" {
+		if unnamed, ok := sub.(*engine.LocalSubscription); ok {
 			who = fmt.Sprintf("the subscription to %.200q", strings.Join(open.filters, ", "))
-			if messages, age := unnamedOf(sub).Backlog(); messages > 0 && age >= stallTime {
+			if messages, age := unnamed.Backlog(); messages > 0 && age >= metrics.StallTime {
 				slow = append(slow, behind(who+where, messages, age))
 			}
 		}

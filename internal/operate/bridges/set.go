@@ -1,0 +1,247 @@
+// Package bridges runs the bridges of a broker, and is the broker as each of them sees it.
+//
+// Each bridge runs on its own goroutine. It starts before the broker accepts clients, is restarted
+// after an error, and stops when the broker begins to shut down. It reads a persistent session
+// through package inproc, and keeps its dead letters through package deadletters.
+package bridges
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/shoalmq/shoal/internal/base/errs"
+	"github.com/shoalmq/shoal/internal/broker/deadletters"
+	"github.com/shoalmq/shoal/internal/broker/engine"
+	"github.com/shoalmq/shoal/internal/broker/inproc"
+	"github.com/shoalmq/shoal/internal/broker/membership"
+	"github.com/shoalmq/shoal/internal/operate/inventory"
+)
+
+// Bridge is the internal form of shoal.Bridge.
+type Bridge struct {
+	Name string
+	Bind func(h *Host)
+	Run  func(ctx context.Context) error
+	// CheckRemoval returns an error if the bridge must stay.
+	CheckRemoval func() error
+}
+
+// Config has what all bridges of a broker share.
+type Config struct {
+	DeadLetters deadletters.Limits
+	HasStreams  bool
+	// Hold holds the clients back until a bridge has subscribed; see inproc.Gate.Add.
+	Hold func(name, clientID string) *inproc.Hold
+	// Changed is called when the state of a bridge has changed.
+	Changed func(bridge string, state State, err error)
+	// OtherLetters returns the other names under which the broker keeps dead letters.
+	OtherLetters func() []string
+}
+
+// Set has the bridges of a broker. All methods may be called concurrently.
+type Set struct {
+	b   *engine.Broker
+	cfg Config
+
+	mu    sync.Mutex
+	hosts []*Host // replaced, and never changed
+	// ctx ends when the bridges are to stop. It is nil until Start.
+	ctx    context.Context //nolint:containedctx // for bridges that are added later
+	cancel context.CancelFunc
+}
+
+// NewSet returns a Set with the bridges that shoal.New has got.
+func NewSet(b *engine.Broker, cfg Config, list []Bridge) *Set {
+	bs := &Set{b: b, cfg: cfg}
+	for _, br := range list {
+		h := bs.newHost(br)
+		h.holdClients()
+		bs.hosts = append(bs.hosts, h)
+	}
+	bs.announce()
+	return bs
+}
+
+// Announce must be called after the result of Config.OtherLetters has changed.
+func (bs *Set) Announce() {
+	bs.mu.Lock()
+	defer bs.mu.Unlock()
+	bs.announce()
+}
+
+// announce tells the engine which bridges there are. The caller holds bs.mu, except in NewSet.
+func (bs *Set) announce() {
+	names := make([]string, len(bs.hosts))
+	for i, h := range bs.hosts {
+		names[i] = h.name
+	}
+	names = append(names, bs.cfg.OtherLetters()...)
+	bs.b.SetBridges(names)
+}
+
+func (bs *Set) newHost(br Bridge) *Host {
+	h := &Host{set: bs, b: bs.b, bridge: br, name: br.Name, created: time.Now(), state: Waiting}
+	h.id = engine.BridgePrefix + h.name
+	h.log = inventory.RememberWarnings(bs.b.Logger().With("bridge", h.name))
+	return h
+}
+
+// holdClients closes the gate until the bridge has subscribed.
+func (h *Host) holdClients() { h.hold = h.set.cfg.Hold("the bridge "+h.name, h.id) }
+
+func (bs *Set) all() []*Host {
+	bs.mu.Lock()
+	defer bs.mu.Unlock()
+	return bs.hosts
+}
+
+// Start binds all bridges and runs each on a goroutine, until Stop or the end of life.
+func (bs *Set) Start(life context.Context) {
+	for _, h := range bs.all() {
+		h.bindErr = h.bind()
+	}
+	bs.mu.Lock()
+	defer bs.mu.Unlock()
+	bs.ctx, bs.cancel = context.WithCancel(life)
+	for _, h := range bs.hosts {
+		bs.start(h)
+	}
+}
+
+// task is the goroutine of a bridge.
+type task struct {
+	cancel context.CancelFunc
+	done   chan struct{} // closed when it has returned
+}
+
+// start runs a bridge that has been bound. The caller holds bs.mu.
+func (bs *Set) start(h *Host) {
+	ctx, cancel := context.WithCancel(bs.ctx)
+	h.task = &task{cancel, make(chan struct{})}
+	go func() {
+		defer close(h.task.done)
+		h.run(ctx)
+	}()
+}
+
+// running returns an error unless the bridges run. The caller holds bs.mu.
+func (bs *Set) running() error {
+	switch {
+	case bs.ctx == nil:
+		return errs.ErrNotStarted
+	case bs.ctx.Err() != nil:
+		return errs.ErrClosed
+	}
+	return nil
+}
+
+// named returns the bridge with a name, or nil. The caller holds bs.mu.
+func (bs *Set) named(name string) *Host {
+	for _, h := range bs.hosts {
+		if h.name == name {
+			return h
+		}
+	}
+	return nil
+}
+
+// find is named for a caller that does not hold bs.mu.
+func (bs *Set) find(name string) *Host {
+	bs.mu.Lock()
+	defer bs.mu.Unlock()
+	return bs.named(name)
+}
+
+// Has reports whether there is a bridge with a name.
+func (bs *Set) Has(name string) bool { return bs.find(name) != nil }
+
+// DeadLettersOf returns nil unless a bridge is active on this node.
+func (bs *Set) DeadLettersOf(name string) *deadletters.Store {
+	if h := bs.find(name); h != nil {
+		return h.deadLetterStore()
+	}
+	return nil
+}
+
+// Add implements shoal.Broker.AddBridge.
+func (bs *Set) Add(br Bridge) error {
+	h := bs.newHost(br)
+	if err := h.bind(); err != nil {
+		return err
+	}
+	if err := bs.insert(h); err != nil {
+		return err
+	}
+	ctx, cancel := context.WithTimeout(bs.b.Life(), membership.LeaseWait)
+	defer cancel()
+	h.hold.Await(ctx) // afterwards the status says that it has not subscribed
+	return nil
+}
+
+// insert starts a bridge that is added while the broker runs.
+func (bs *Set) insert(h *Host) error {
+	bs.mu.Lock()
+	defer bs.mu.Unlock()
+	if err := bs.running(); err != nil {
+		return err
+	}
+	if bs.named(h.name) != nil {
+		return fmt.Errorf("shoal: AddBridge: there is a bridge %q already; remove it first", h.name)
+	}
+	h.holdClients()
+	bs.hosts = append(slices.Clip(bs.hosts), h)
+	bs.announce()
+	bs.start(h)
+	return nil
+}
+
+// Remove implements shoal.Broker.RemoveBridge.
+func (bs *Set) Remove(ctx context.Context, name string) error {
+	bs.mu.Lock()
+	h := bs.named(name)
+	err := bs.running()
+	bs.mu.Unlock()
+	switch {
+	case err != nil:
+		return err
+	case h == nil:
+		return fmt.Errorf("shoal: RemoveBridge: there is no bridge %q", name)
+	}
+	if err := h.bridge.CheckRemoval(); err != nil {
+		return err
+	}
+	h.task.cancel()
+	h.hold.Release()
+	select {
+	case <-h.task.done:
+	case <-ctx.Done():
+		return ctx.Err()
+	}
+	bs.mu.Lock()
+	defer bs.mu.Unlock()
+	bs.hosts = slices.DeleteFunc(slices.Clone(bs.hosts), func(o *Host) bool { return o == h })
+	bs.announce()
+	return nil
+}
+
+// Stop stops all bridges, and waits for them until ctx ends.
+func (bs *Set) Stop(ctx context.Context) {
+	var running []chan struct{}
+	bs.mu.Lock()
+	if bs.cancel != nil {
+		bs.cancel()
+		for _, h := range bs.hosts {
+			running = append(running, h.task.done)
+		}
+	}
+	bs.mu.Unlock()
+	for _, done := range running {
+		select {
+		case <-done:
+		case <-ctx.Done():
+		}
+	}
+}

@@ -1,0 +1,185 @@
+package services
+
+import (
+	"context"
+	"errors"
+	"log/slog"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/shoalmq/shoal/internal/base/errs"
+	"github.com/shoalmq/shoal/internal/base/guard"
+	"github.com/shoalmq/shoal/internal/base/syncx"
+	"github.com/shoalmq/shoal/internal/broker/engine"
+	"github.com/shoalmq/shoal/internal/broker/inproc"
+)
+
+// service is a Config with its state.
+type service struct {
+	Config
+	log      *slog.Logger
+	declared bool // NewSet has got it
+	owned    bool // a call of Set.Run ends it; guarded by Set.mu
+
+	ctx      context.Context //nolint:containedctx // it may be cancelled before Start
+	cancel   context.CancelFunc
+	ready    chan struct{} // closed when it holds no clients any more
+	setReady func()
+	done     chan struct{} // closed when its goroutine has returned
+
+	mu       sync.Mutex
+	reported error     // by Run
+	failure  error     // of the last Run; see recoveryTime
+	began    time.Time // of the present Run; zero during a pause
+	logged   time.Time // of the last warning
+}
+
+// recoveryTime is how long Run must last until its last failure is no problem any more.
+const recoveryTime = 5 * time.Second
+
+// supervise runs the service until it is done or has to end.
+func (r *service) supervise(b *engine.Broker) {
+	var pause time.Duration
+	for r.ctx.Err() == nil {
+		r.begin()
+		err := r.run(b)
+		switch {
+		case r.ctx.Err() != nil:
+			return
+		case err == nil:
+			r.finish()
+			return
+		case errors.Is(b.Running(), errs.ErrClosed):
+			return
+		}
+		if r.fail(err) >= recoveryTime {
+			pause = 0
+		}
+		pause = guard.NextPause(pause)
+		syncx.Sleep(r.ctx, pause)
+	}
+}
+
+// turnExpiry is how long the session of a service with Once outlives its last node.
+const turnExpiry = time.Hour
+
+// run calls Run, or with Once does so whenever it is this node's turn.
+func (r *service) run(b *engine.Broker) error {
+	call := func(ctx context.Context) error {
+		return guard.Call(r.log, func() error { return r.Run(ctx, r.report) })
+	}
+	if !r.Once {
+		return call(r.ctx)
+	}
+	o := inproc.Options{SubscribeOptions: engine.SubscribeOptions{Name: r.Name, Expiry: turnExpiry}}
+	whileItsTurn := func(turn context.Context, _ *inproc.Subscription) error {
+		err := callWhileServing(turn, b, func(ctx context.Context) error {
+			defer r.report(nil)
+			return call(ctx)
+		})
+		if err == nil {
+			<-turn.Done() // otherwise the next node would do the same work
+		}
+		return err
+	}
+	return inproc.WhileSubscribed(r.ctx, b, nil, o, whileItsTurn)
+}
+
+// callWhileServing calls fn with a context that ends when this node stops serving, and then again
+// when the node serves again. It returns the result of the first call that was not interrupted, or
+// nil when ctx or the broker has ended.
+func callWhileServing(ctx context.Context, b *engine.Broker, fn func(context.Context) error,
+) (err error) {
+	for ctx.Err() == nil && b.AwaitServing(ctx) == nil {
+		serving, cancel := b.WhileServing(ctx)
+		if serving.Err() == nil {
+			err = fn(serving)
+		}
+		interrupted := serving.Err() != nil
+		cancel()
+		if !interrupted {
+			return err
+		}
+	}
+	return nil
+}
+
+func (r *service) isReady() bool {
+	select {
+	case <-r.ready:
+		return true
+	default:
+		return false
+	}
+}
+
+func (r *service) begin() {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.began = time.Now()
+	r.reported = nil
+}
+
+func (r *service) finish() {
+	r.mu.Lock()
+	r.failure = nil
+	r.mu.Unlock()
+	r.report(nil)
+}
+
+// fail records the error of a Run, and returns how long that Run has lasted.
+func (r *service) fail(err error) time.Duration {
+	r.warn("a service has failed and is started again", err)
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	lasted := time.Since(r.began)
+	r.failure = err
+	r.began = time.Time{}
+	return lasted
+}
+
+// report is the argument of Config.Run.
+func (r *service) report(err error) {
+	r.mu.Lock()
+	r.reported = err
+	r.mu.Unlock()
+	if err == nil {
+		r.setReady()
+	} else if !errors.Is(err, errs.ErrClosed) {
+		r.warn("a service has a problem", err)
+	}
+}
+
+// warn logs one error in a minute.
+func (r *service) warn(message string, err error) {
+	r.mu.Lock()
+	due := r.logged.IsZero() || time.Since(r.logged) >= time.Minute
+	if due {
+		r.logged = time.Now()
+	}
+	r.mu.Unlock()
+	if due {
+		r.log.Warn(message, "error", err) //nolint:sloglint // both callers pass a constant
+	}
+}
+
+// problem returns the rest of a sentence about the service, or "" if it is well.
+func (r *service) problem() string {
+	r.mu.Lock()
+	reported, failure := r.reported, r.failure
+	if !r.began.IsZero() && time.Since(r.began) >= recoveryTime {
+		failure = nil
+	}
+	r.mu.Unlock()
+	var parts []string
+	if !r.isReady() {
+		parts = append(parts, "holds the clients back until it is ready")
+	}
+	if failure != nil {
+		parts = append(parts, "has failed and is started again: "+failure.Error())
+	} else if reported != nil {
+		parts = append(parts, "has a problem: "+reported.Error())
+	}
+	return strings.Join(parts, ", and ")
+}

@@ -1,0 +1,232 @@
+// Package services runs each shoal.Service on a goroutine of its own. It starts one again after an
+// error or a panic, and lets the nodes of a cluster take turns at one that must run only once.
+package services
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/shoalmq/shoal/internal/base/errs"
+	"github.com/shoalmq/shoal/internal/base/metrics"
+	"github.com/shoalmq/shoal/internal/broker/engine"
+	"github.com/shoalmq/shoal/internal/operate/consumers"
+	"github.com/shoalmq/shoal/packets"
+)
+
+// Config is the internal form of shoal.Service.
+type Config struct {
+	Name        string
+	Once        bool
+	HoldClients bool
+	Run         func(ctx context.Context, report func(error)) error
+}
+
+// Set has the services of a broker. All methods may be called concurrently.
+type Set struct {
+	b         *engine.Broker
+	consumers *consumers.Set
+	list      atomic.Pointer[[]*service] // replaced under mu, and never changed
+
+	mu      sync.Mutex
+	started bool
+}
+
+// NewSet returns a Set with the services that shoal.New has got. Some of them run the consumers
+// with the same names.
+func NewSet(b *engine.Broker, c *consumers.Set, declared []Config) *Set {
+	ss := &Set{b: b, consumers: c}
+	ss.list.Store(new([]*service))
+	for _, s := range declared {
+		ss.insert(context.Background(), s).declared = true
+	}
+	return ss
+}
+
+// Declared returns the names of the services that NewSet has got.
+func (ss *Set) Declared() (names []string) {
+	for _, r := range ss.all() {
+		if r.declared {
+			names = append(names, r.Name)
+		}
+	}
+	return names
+}
+
+func (ss *Set) all() []*service { return *ss.list.Load() }
+
+// named returns the service with a name, or nil.
+func (ss *Set) named(name string) *service {
+	for _, r := range ss.all() {
+		if r.Name == name {
+			return r
+		}
+	}
+	return nil
+}
+
+// insert adds a service that is not started. The caller holds ss.mu, except in NewSet.
+func (ss *Set) insert(ctx context.Context, s Config) *service {
+	r := &service{
+		Config: s, ready: make(chan struct{}), done: make(chan struct{}),
+	}
+	r.ctx, r.cancel = context.WithCancel(ctx)
+	r.setReady = sync.OnceFunc(func() { close(r.ready) })
+	if !s.HoldClients {
+		r.setReady()
+	}
+	ss.list.Store(new(append(slices.Clip(ss.all()), r)))
+	return r
+}
+
+// Run implements shoal.Broker.RunService.
+func (ss *Set) Run(ctx context.Context, s Config) error {
+	r, err := ss.add(ctx, s)
+	if err != nil {
+		return err
+	}
+	select {
+	case <-r.done:
+	case <-ctx.Done():
+	case <-ss.b.Stopped():
+	}
+	ss.remove(r)
+	return nil
+}
+
+// add returns the service for a call of Run.
+func (ss *Set) add(ctx context.Context, s Config) (*service, error) {
+	ss.mu.Lock()
+	defer ss.mu.Unlock()
+	r := ss.named(s.Name)
+	switch {
+	case r == nil:
+		r = ss.insert(ctx, s)
+		if ss.started {
+			ss.spawn(r)
+		}
+	case r.owned:
+		return nil, fmt.Errorf("shoal: RunService: the service %q runs already: %w", s.Name, errs.ErrStarted)
+	}
+	r.owned = true
+	return r, nil
+}
+
+// remove ends a service and waits for it.
+func (ss *Set) remove(r *service) {
+	r.cancel()
+	ss.mu.Lock()
+	started := ss.started // otherwise Start finds the service cancelled
+	ss.mu.Unlock()
+	if started {
+		<-r.done
+	}
+	r.setReady()
+	ss.mu.Lock()
+	defer ss.mu.Unlock()
+	ss.list.Store(new(slices.DeleteFunc(slices.Clone(ss.all()),
+		func(other *service) bool { return other == r })))
+}
+
+// Start runs the services.
+func (ss *Set) Start() {
+	ss.mu.Lock()
+	defer ss.mu.Unlock()
+	ss.started = true
+	for _, r := range ss.all() {
+		ss.spawn(r)
+	}
+}
+
+func (ss *Set) spawn(r *service) {
+	r.log = ss.b.Logger().With("service", r.Name)
+	err := ss.b.Spawn(func(life context.Context) {
+		defer close(r.done)
+		defer r.cancel()
+		defer context.AfterFunc(life, r.cancel)()
+		r.supervise(ss.b)
+	})
+	if err != nil { // Shutdown has begun
+		close(r.done)
+	}
+}
+
+// handlerGrace returns how long Shutdown lets the handler of a subscription go on. The node needs
+// the rest of the time to store its sessions and to leave. There is always a limit, because a
+// handler may wait for the end of its context.
+func handlerGrace(ctx context.Context) time.Duration {
+	if deadline, ok := ctx.Deadline(); ok {
+		return time.Until(deadline) / 10 * 9
+	}
+	return metrics.StallTime
+}
+
+// StopFirst ends the services that stop when Shutdown begins, and waits for them until ctx ends.
+func (ss *Set) StopFirst(ctx context.Context) {
+	grace, cancel := context.WithTimeout(ctx, handlerGrace(ctx))
+	defer cancel()
+	ss.mu.Lock()
+	var first []*service
+	for _, r := range ss.all() {
+		switch {
+		case !ss.started:
+		case r.Once:
+			r.cancel()
+			first = append(first, r)
+		case ss.consumers.Get(r.Name) != nil: // it returns by itself after its handler
+			context.AfterFunc(grace, r.cancel)
+			first = append(first, r)
+		}
+	}
+	ss.mu.Unlock()
+	for _, r := range first {
+		select {
+		case <-r.done:
+		case <-ctx.Done():
+		}
+	}
+}
+
+// Kill ends all services without waiting for them.
+func (ss *Set) Kill() {
+	for _, r := range ss.all() {
+		r.cancel()
+	}
+}
+
+// AwaitReady returns when no service holds the clients back.
+func (ss *Set) AwaitReady(ctx context.Context) error {
+	for _, r := range ss.all() {
+		if r.isReady() {
+			continue
+		}
+		refusal := &errs.Error{
+			ReasonCode: packets.ServerUnavailable,
+			Reason:     fmt.Sprintf("the service %s is not ready", r.Name),
+		}
+		select {
+		case <-r.ready:
+			continue
+		case <-ctx.Done():
+			refusal.Err = ctx.Err()
+		case <-ss.b.Stopping():
+			refusal.Err = errs.ErrClosed
+		}
+		return refusal
+	}
+	return nil
+}
+
+// Problems describes the trouble of the services on this node.
+func (ss *Set) Problems() (list []string) {
+	for _, r := range ss.all() {
+		if problem := r.problem(); problem != "" {
+			who := "the service " + r.Name + consumers.Where(ss.b)
+			list = append(list, who+" "+consumers.ForStatus(ss.b, problem))
+		}
+	}
+	return list
+}

@@ -1,0 +1,83 @@
+package wiring
+
+import (
+	"context"
+	"errors"
+	"slices"
+
+	"github.com/shoalmq/shoal/internal/broker/engine"
+	"github.com/shoalmq/shoal/internal/broker/inproc"
+	"github.com/shoalmq/shoal/internal/broker/membership"
+	"github.com/shoalmq/shoal/internal/operate/consumers"
+)
+
+// A node admits no client, and accepts no message of the program or of a bridge, until all that
+// consumes on its behalf has subscribed. Each consumer has a hold on the node's inproc.Gate.
+
+// Hold is inproc.Gate.Add. It returns nil on a witness, where no consumer runs.
+func (p *Program) Hold(name, clientID string) *inproc.Hold {
+	if p.cfg.IsWitness {
+		return nil
+	}
+	return p.gate.Add(name, clientID)
+}
+
+// AwaitReady returns when neither a service nor a consumer holds the clients back.
+func (p *Program) AwaitReady(ctx context.Context) error {
+	if err := p.Services.AwaitReady(ctx); err != nil {
+		return err
+	}
+	return p.gate.Await(ctx, p.b.Stopping(), "")
+}
+
+// holdClients lets each authentication wait for the services, whose data it may need.
+func (p *Program) holdClients(a *engine.Access) {
+	authenticate := a.Authenticate
+	a.Authenticate = func(ctx context.Context, c engine.Credentials) (*engine.Principal, error) {
+		if err := p.AwaitReady(ctx); err != nil {
+			return nil, err
+		}
+		return authenticate(ctx, c)
+	}
+	begin := a.Begin
+	if begin == nil {
+		return
+	}
+	a.Begin = func(ctx context.Context, c engine.Credentials, method string,
+	) (engine.AuthExchange, error) {
+		if err := p.AwaitReady(ctx); err != nil {
+			return nil, err
+		}
+		return begin(ctx, c, method)
+	}
+}
+
+// awaitConsumers implements engine.Config.AwaitSubscriptions.
+func (p *Program) awaitConsumers(ctx context.Context, publisher, topic string) error {
+	if !p.gate.IsOpen() {
+		limited, cancel := context.WithTimeout(ctx, membership.LeaseWait)
+		defer cancel()
+		if err := p.gate.Await(limited, p.b.Stopping(), publisher); err != nil {
+			return err
+		}
+	}
+	for _, x := range p.extensions {
+		if err := x.AwaitSubscribed(ctx, topic); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// gateProblems describes the consumers that hold the clients back.
+func (p *Program) gateProblems() (list []string) {
+	for name, err := range p.gate.Failures() {
+		problem := name + consumers.Where(p.b) + " has not subscribed yet, and holds the clients back"
+		if err != nil && !errors.Is(err, context.Canceled) {
+			problem += ": " + consumers.ForStatus(p.b, err.Error())
+		}
+		list = append(list, problem)
+	}
+	slices.Sort(list)
+	return list
+}

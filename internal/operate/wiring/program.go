@@ -1,0 +1,131 @@
+// Package wiring connects the engine with the code that the program has given to the broker: its
+// services, consumers and bridges. It starts and stops them in their order, holds the clients back
+// until they are ready, and describes them for the status. It knows no public type; package shoal
+// converts these.
+package wiring
+
+import (
+	"context"
+	"slices"
+
+	"github.com/shoalmq/shoal/internal/broker/deadletters"
+	"github.com/shoalmq/shoal/internal/broker/engine"
+	"github.com/shoalmq/shoal/internal/broker/inproc"
+	"github.com/shoalmq/shoal/internal/operate/bridges"
+	"github.com/shoalmq/shoal/internal/operate/consumers"
+	"github.com/shoalmq/shoal/internal/operate/inspect"
+	"github.com/shoalmq/shoal/internal/operate/inventory"
+	"github.com/shoalmq/shoal/internal/operate/services"
+)
+
+// Config has what shoal.New has got and checked.
+type Config struct {
+	Services  []services.Config
+	Consumers []consumers.Config // without their Hold
+	Bridges   []bridges.Bridge
+	Handlers  []string // the names of the publish handlers
+	// BridgeChanged is called when the state of a bridge has changed.
+	BridgeChanged func(name string, state bridges.State, err error)
+
+	DeadLetters deadletters.Limits
+	Refusing    []string // see shoal.WithRefuseWhenFull
+	IsWitness   bool
+	HasStreams  bool
+
+	// Settings has values that must be the same on all nodes, by their names.
+	Settings map[string]string
+	// Authorizer is the shoal.Authorizer, or nil.
+	Authorizer any
+	// SessionsBelongToNobody reports whether any client may take the session of another one.
+	SessionsBelongToNobody func() bool
+	// RemedyForNoStore says how to keep sessions over a restart, or returns "" if the broker does.
+	RemedyForNoStore func() string
+	StoreWarnings    func() []string
+	// PublicError converts an error for those who call the inventory.Source.
+	PublicError func(error) error
+}
+
+// Extension is a hook of this module that keeps messages in the broker's own sessions.
+type Extension interface {
+	// AwaitSubscribed precedes each message of the program or of a bridge.
+	AwaitSubscribed(ctx context.Context, topic string) error
+	// Wiring returns the settings that all nodes must share, by their names. memoryOnly is the
+	// result of Config.RemedyForNoStore.
+	Wiring(memoryOnly string) (settings map[string]string, warnings []string)
+}
+
+// Program is the code that runs with one broker. Call Prepare before the engine is created, and
+// Bind afterwards.
+type Program struct {
+	Services      *services.Set
+	Consumers     *consumers.Set
+	Bridges       *bridges.Set
+	Subscriptions Subscriptions
+
+	b          *engine.Broker
+	cfg        Config
+	gate       inproc.Gate
+	extensions []Extension
+}
+
+// Prepare lets an engine start and stop the Program, and wait for it.
+func (p *Program) Prepare(cfg *engine.Config) {
+	cfg.Bridges = p
+	cfg.AwaitSubscriptions = p.awaitConsumers
+	p.holdClients(&cfg.Access)
+}
+
+// Bind creates the services, consumers and bridges, and has the Inspector describe them.
+func (p *Program) Bind(b *engine.Broker, in *inspect.Inspector, cfg Config) inventory.Source {
+	p.b = b
+	p.cfg = cfg
+	p.Consumers = consumers.NewSet(b, cfg.DeadLetters, func() { p.Bridges.Announce() })
+	p.Bridges = bridges.NewSet(b, bridges.Config{
+		DeadLetters: cfg.DeadLetters, HasStreams: cfg.HasStreams, Hold: p.Hold,
+		Changed: cfg.BridgeChanged, OtherLetters: p.Consumers.LetterNames,
+	}, cfg.Bridges)
+	declared := slices.Clip(cfg.Services)
+	for _, c := range cfg.Consumers {
+		c.Hold = p.Hold("the subscription "+c.Name, "")
+		declared = append(declared, services.Config{Name: c.Name, Run: p.Consumers.Add(c).Run})
+	}
+	if cfg.IsWitness {
+		declared = nil
+	}
+	p.Services = services.NewSet(b, p.Consumers, declared)
+	b.SetRefusing(cfg.Refusing)
+	in.SetBridges(p.describeBridges)
+	in.SetWiring(p.describe)
+	in.SetStores(p.deadLettersOf)
+	return source{in, p}
+}
+
+// AddExtension must be called before the broker starts.
+func (p *Program) AddExtension(x Extension) { p.extensions = append(p.extensions, x) }
+
+// Start implements engine.Bridges.
+func (p *Program) Start(life context.Context) {
+	p.gate.Start()
+	p.Bridges.Start(life)
+	p.Services.Start()
+}
+
+// Stop implements engine.Bridges. The services come first, because they may publish for bridges.
+func (p *Program) Stop(ctx context.Context) {
+	p.Services.StopFirst(ctx)
+	p.Bridges.Stop(ctx)
+}
+
+// KeepsDeadLetters reports whether a bridge or a consumer has its dead letters under a name.
+func (p *Program) KeepsDeadLetters(name string) bool {
+	_, isConsumer := p.Consumers.DeadLettersOf(name)
+	return isConsumer || p.Bridges.Has(name)
+}
+
+// deadLettersOf returns nil unless a bridge or a consumer is active on this node.
+func (p *Program) deadLettersOf(name string) *deadletters.Store {
+	if store, isConsumer := p.Consumers.DeadLettersOf(name); isConsumer {
+		return store
+	}
+	return p.Bridges.DeadLettersOf(name)
+}

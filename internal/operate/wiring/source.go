@@ -1,0 +1,63 @@
+package wiring
+
+import (
+	"context"
+
+	"github.com/shoalmq/shoal/internal/base/metrics"
+	"github.com/shoalmq/shoal/internal/broker/tenancy"
+	"github.com/shoalmq/shoal/internal/operate/inspect"
+	"github.com/shoalmq/shoal/internal/operate/inventory"
+)
+
+// source implements inventory.Source, which has the documentation. Its errors are public ones.
+type source struct {
+	*inspect.Inspector
+	p *Program
+}
+
+func (s source) Settings(ctx context.Context, node string) ([]inventory.Setting, error) {
+	list, err := s.Inspector.Settings(ctx, node)
+	return list, s.p.cfg.PublicError(err)
+}
+
+func (s source) InvalidateHere() { s.p.b.InvalidateAuthorization() }
+
+func (s source) Kill() {
+	s.p.b.Kill()
+	s.p.Services.Kill()
+}
+
+func (s source) IsLive(id string) bool { return s.p.b.Sessions().Live(id) != nil }
+
+func (s source) LimitStatus() metrics.LimitStatus { return s.p.b.LimitStatus() }
+
+func (s source) NamedQueues() []metrics.NamedQueue { return s.p.Consumers.Queues() }
+
+func (s source) Handlers() []metrics.Handler { return s.p.Consumers.Handlers() }
+
+func (s source) AwaitCurrent(ctx context.Context) error {
+	return s.p.cfg.PublicError(s.p.b.AwaitCurrent(ctx))
+}
+
+func (s source) AwaitLevel(ctx context.Context, level int, things string) error {
+	if cl := s.p.b.Cluster(); cl != nil {
+		return s.p.cfg.PublicError(cl.AwaitLevel(ctx, level, things))
+	}
+	return nil
+}
+
+func (s source) ExpectConsumer(name string) inventory.Hold { return s.p.Hold(name, "") }
+
+func (s source) AcceptsMessages() bool { return s.p.b.Serving() && !s.p.b.Memory().Over() }
+
+func (s source) CountExpired(n uint64) { s.p.b.Counters().AddDropped(metrics.DropExpired, n) }
+
+func (s source) SetRefusing(names []string) { s.p.b.SetRefusing(names) }
+
+func (s source) CheckFilters(filters ...string) error {
+	return inventory.CheckOwnFilters(filters, s.p.cfg.HasStreams)
+}
+
+func (s source) CheckProtection() []string { return s.p.protectionWarnings(true) }
+
+func (s source) Tenancy() *tenancy.Limiter { return s.p.b.Tenants() }

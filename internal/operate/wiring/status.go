@@ -1,0 +1,76 @@
+package wiring
+
+import (
+	"fmt"
+	"maps"
+	"slices"
+
+	"github.com/shoalmq/shoal/internal/broker/streamname"
+	"github.com/shoalmq/shoal/internal/operate/consumers"
+	"github.com/shoalmq/shoal/internal/operate/inspect"
+	"github.com/shoalmq/shoal/internal/operate/inventory"
+)
+
+const refusingSetting = "WithRefuseWhenFull (limits.refuse-when-full)"
+
+// describe describes the Program for the status.
+func (p *Program) describe() inspect.Wiring {
+	w := inspect.Wiring{
+		Problems: p.Services.Problems(), Services: p.Services.Declared(),
+		Filters: make(map[string][]string), Passing: make(map[string][]string),
+		Readers: make(map[string]streamname.Filter), Settings: maps.Clone(p.cfg.Settings),
+	}
+	w.Settings[refusingSetting] = fmt.Sprint(p.refusingBeyondConsumers())
+	p.describeDeclared(&w)
+	w.Warnings = append(w.Warnings, p.protectionWarnings(false)...)
+	p.Consumers.Describe(&w)
+	p.describeBacklogs(&w)
+	p.Subscriptions.describe(&w, consumers.Where(p.b))
+	p.describeExtensions(&w)
+	w.Problems = append(w.Problems, p.gateProblems()...)
+	w.Warnings = append(w.Warnings, p.cfg.StoreWarnings()...)
+	for _, name := range p.cfg.Handlers {
+		w.Others = append(w.Others, "the publish handler "+name)
+	}
+	p.Bridges.AddTo(&w)
+	return w
+}
+
+// describeDeclared adds the consumers of shoal.WithSubscription.
+func (p *Program) describeDeclared(w *inspect.Wiring) {
+	limits := p.b.Limits()
+	for _, c := range p.cfg.Consumers {
+		name := "the subscription " + c.Name
+		w.Filters[name] = c.Filters
+		w.Settings["the queue of "+name+" (WithLimits)"] = fmt.Sprint(limits.QueuedMessages,
+			limits.QueuedBytes)
+		if remedy := p.cfg.RemedyForNoStore(); remedy != "" {
+			w.Warnings = append(w.Warnings, name+" has its messages only in memory: "+remedy)
+		}
+	}
+}
+
+func (p *Program) describeExtensions(w *inspect.Wiring) {
+	for _, x := range p.extensions {
+		settings, warnings := x.Wiring(p.cfg.RemedyForNoStore())
+		maps.Copy(w.Settings, settings)
+		w.Others = append(w.Others, slices.Sorted(maps.Keys(settings))...)
+		w.Warnings = append(w.Warnings, warnings...)
+	}
+}
+
+// refusingBeyondConsumers returns the sorted names of WithRefuseWhenFull. It leaves out those of
+// WithSubscription, since the status names a missing subscription already.
+func (p *Program) refusingBeyondConsumers() []string {
+	names := slices.DeleteFunc(p.b.Refusing(), func(name string) bool {
+		isNamed := func(c consumers.Config) bool { return c.Name == name }
+		return slices.ContainsFunc(p.cfg.Consumers, isNamed)
+	})
+	slices.Sort(names)
+	return slices.Compact(names)
+}
+
+// describeBridges describes the bridges, and the consumers with dead letters on this node.
+func (p *Program) describeBridges() []inventory.Bridge {
+	return append(p.Bridges.Describe(), p.Consumers.AsBridges()...)
+}
