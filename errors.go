@@ -107,3 +107,17 @@ func asInternal(err error, target any) (found bool) {
 	}
 	return false
 }
+
+// The errors of the methods that inspect and change clients and nodes. They are wrapped.
+var (
+	// ErrInvalidArgument means that a query, a cursor or an option is wrong. The text says which.
+	ErrInvalidArgument = errs.ErrInvalidArgument
+	// ErrNoSession means that no node has a session with the ClientID.
+	ErrNoSession = errs.ErrNoSession
+	// ErrNotConnected means that the client has a session, but no connection.
+	ErrNotConnected = errs.ErrNotConnected
+	// ErrUnknownNode means that the cluster has no node with the name.
+	ErrUnknownNode = errs.ErrUnknownNode
+	// ErrNodeRunning means that a node cannot be removed, because it is running.
+	ErrNodeRunning = errs.ErrNodeRunning
+)

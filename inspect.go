@@ -2,29 +2,17 @@ package shoal
 
 import (
 	"context"
+	"errors"
+	"fmt"
+	"io"
 	"iter"
 	"net/netip"
 	"slices"
 	"time"
 
-	"github.com/shoalmq/shoal/internal/base/errs"
 	"github.com/shoalmq/shoal/internal/operate/inspect"
 	"github.com/shoalmq/shoal/internal/operate/reshape"
 	"github.com/shoalmq/shoal/packets"
-)
-
-// The errors of the methods that inspect and change clients and nodes. They are wrapped.
-var (
-	// ErrInvalidArgument means that a query, a cursor or an option is wrong. The text says which.
-	ErrInvalidArgument = errs.ErrInvalidArgument
-	// ErrNoSession means that no node has a session with the ClientID.
-	ErrNoSession = errs.ErrNoSession
-	// ErrNotConnected means that the client has a session, but no connection.
-	ErrNotConnected = errs.ErrNotConnected
-	// ErrUnknownNode means that the cluster has no node with the name.
-	ErrUnknownNode = errs.ErrUnknownNode
-	// ErrNodeRunning means that a node cannot be removed, because it is running.
-	ErrNodeRunning = errs.ErrNodeRunning
 )
 
 // Paging selects one page of a list. The zero value selects the first 100 items.
@@ -450,320 +438,223 @@ func (b *Broker) BansPage(ctx context.Context, search string, p Paging) (Page[Ba
 	return onePage[Ban](ctx, partsOf(b).inspector.Bans, search, p)
 }
 
-// Health sums up a [ClusterStatus].
-type Health string
+// ExplainRequest describes a message and its intended recipient for [Broker.Explain].
+type ExplainRequest struct {
+	ClientID string // of the recipient; required
+	Topic    string // the TopicName, with the mount point if there is one; required
+	// QoS is that of the PUBLISH. Default 1.
+	QoS    packets.Optional[packets.QoS]
+	Retain bool
+	// PayloadSize is in bytes. With 0, a queue counts as full if a message of the average size in
+	// it would not fit.
+	PayloadSize int
+	// Publisher is the ClientID of the publisher. If it is set, Explain also checks No Local, and
+	// whether that client may publish the message.
+	Publisher string
+}
 
-// The values of Health.
+// Verdict says whether a message would arrive.
+type Verdict string
+
+// The verdicts, from the best to the worst.
 const (
-	// HealthOK: all nodes serve clients.
-	HealthOK Health = "ok"
-	// HealthDegraded: clients are served, but something needs attention.
-	HealthDegraded Health = "degraded"
-	// HealthDown: none of the nodes that answer serves clients.
-	HealthDown Health = "down"
+	VerdictDelivered    Verdict = "delivered"     // the client would get it now
+	VerdictQueued       Verdict = "queued"        // it would wait in the session
+	VerdictMaybe        Verdict = "maybe"         // it depends on what is not known yet
+	VerdictNotDelivered Verdict = "not_delivered" // the client would not get it
 )
 
-// NodeState says what a node is doing.
-type NodeState string
+// Cause says what delays or prevents the delivery of a message.
+type Cause string
 
-// The states of a node.
+// The causes. Later versions may add others.
 const (
-	// NodeServing: the node serves clients.
-	NodeServing NodeState = "serving"
-	// NodeDraining: the node accepts no connections; see Broker.Drain and Broker.UndrainNode.
-	NodeDraining NodeState = "draining"
-	// NodeNotServing: the node answers but has no lease: it is joining, or sees no majority.
-	NodeNotServing NodeState = "not_serving"
-	// NodeUnreachable: the node is a member of the cluster, but did not answer.
-	NodeUnreachable NodeState = "unreachable"
-	// NodeMissing: the node has failed or stopped, and others have its sessions. It is listed until
-	// it returns or is removed, by Broker.RemoveNode or by cluster.Config.RemoveLostAfter.
-	NodeMissing NodeState = "missing"
-	// NodeWitnessing: the node is a witness, has caught up, and is in contact with the leader.
-	NodeWitnessing NodeState = "witnessing"
+	CauseNoSession        Cause = "no_session"         // the ClientID has no session
+	CauseBanned           Cause = "banned"             // the client is banned
+	CauseTenantInactive   Cause = "tenant_inactive"    // its tenant is suspended or deleted
+	CauseNotServing       Cause = "not_serving"        // the client's node has no lease
+	CausePublishDenied    Cause = "publish_denied"     // the publisher may not publish it
+	CauseSubscribeDenied  Cause = "subscribe_denied"   // the subscription is refused
+	CauseNoMatchingFilter Cause = "no_matching_filter" // see Explanation.Nearest
+	CauseNoLocal          Cause = "no_local"           // the client is the publisher
+	CauseOtherMember      Cause = "other_member"       // of the shared group may get it
+	CauseOffline          Cause = "offline"            // the client is not connected
+	CauseQueueFull        Cause = "queue_full"         // see Limits.WhenFull
+	CauseBacklog          Cause = "backlog"            // earlier messages come first
+	CauseSlowConsumer     Cause = "slow_consumer"      // see Limits.QoS0Bytes
+	CauseTooLarge         Cause = "too_large"          // for the client or for the broker
+	CauseOverLimit        Cause = "over_limit"         // another limit of the broker
+	CauseStoreAway        Cause = "store_away"         // the Storage fails
+	CauseIntercepted      Cause = "intercepted"        // a DeliverInterceptor may refuse it
 )
 
-// ClusterStatus is the state of all nodes. A broker without a cluster reports one node, whose name
-// is "".
-type ClusterStatus struct {
-	Health Health
-	// Problems says in plain English why Health is not HealthOK, and what to do.
-	Problems []string
-	// Warnings says in plain English what is unsafe or needs attention, although it does not affect
-	// Health.
-	Warnings  []string
-	Clustered bool
-	Self      string       // the node that was asked
-	Leader    string       // "" if that node knows none
-	Majority  int          // how many voters the cluster needs; 0 if that is unknown
-	Level     int          // the format level of the cluster; 0 if that is unknown
-	Nodes     []NodeStatus // sorted by name
-}
-
-// NodeStatus is the state of one node.
-type NodeStatus struct {
-	Name            string
-	State           NodeState
-	Reason          string // in plain English, why State is not NodeServing or NodeWitnessing
-	Leader          bool
-	Voter           bool
-	Witness         bool // see cluster.Config.Witness
-	ServerReference string
-	Attributes      map[string]string // see Node; nil for a missing node
-	// MissingSince is when the node was evicted. It is zero for other states, and if the node that
-	// was asked has started since.
-	MissingSince time.Time
-
-	// Answered reports whether the node has answered. If not, the following fields are zero.
-	Answered  bool
-	Version   string // see Version
-	StartedAt time.Time
-	// Time is the node's clock when it read Metrics. Use it to calculate rates. The counters begin
-	// again at 0 when StartedAt changes.
-	Time      time.Time
-	RoundTrip time.Duration // of the request; 0 for the node that was asked
-	Listeners []string
-	// AppliedIndex is the last entry of the replicated log that the node has applied. Lag is how
-	// many entries it is behind the node that is furthest ahead.
-	AppliedIndex uint64
-	Lag          uint64
-	Disk         Disk
-	StoreFailing bool // the Storage fails, so that messages for persistent sessions are refused
-	// Shards has the problem of each shard of a [ShardedStorage] as this node sees it, by the name
-	// of the shard: "failing", "full", "slow", or "" for none.
-	Shards     map[string]string
-	Open       bool // see ClusterReport
-	Goroutines int
-	HeapBytes  uint64
-	Metrics    Metrics
-	CPUTime    time.Duration // that the process has used; 0 if that is unknown
-}
-
-// ClusterStatus asks all nodes for their state and their [Metrics]. Nodes that do not answer are
-// part of the result, and no error. It also works while this node does not serve.
-func (b *Broker) ClusterStatus(ctx context.Context) (ClusterStatus, error) {
-	return publicResult[ClusterStatus](partsOf(b).inspector.Status(ctx))
-}
-
-// DisconnectOptions are the options of [Broker.Disconnect].
-type DisconnectOptions struct {
-	// ReasonCode is that of the DISCONNECT for an MQTT 5 client. It must be one that a server may
-	// send there, and at least 0x80. Default Administrative action (0x98).
-	ReasonCode packets.ReasonCode
-	Reason     string // the Reason String
-	// ServerReference is for Use another server (0x9C) and Server moved (0x9D).
-	ServerReference string
-}
-
-// Disconnect closes the connection of a client, on whichever node it is, and returns when the
-// connection has ended. As after a network failure, the will is published, a persistent session
-// stays, and the client may connect again; [Broker.Ban] prevents that.
-//
-// The errors of this and the other actions on a client are [ErrNoSession], [ErrNotServing],
-// [ErrInvalidArgument] and [*UnansweredError]; that of Disconnect also [ErrNotConnected]. If the
-// session is moving or failing over, they wait for up to 15 seconds. The session of a bridge or
-// Subscription cannot be changed while it is open, except by [Broker.ClearQueue].
-func (b *Broker) Disconnect(ctx context.Context, clientID string, o DisconnectOptions) error {
-	inspector := partsOf(b).inspector
-	return inspectError(inspector.Disconnect(ctx, clientID, inspect.DisconnectOptions(o)))
-}
-
-// DeleteSession disconnects a client with Administrative action (0x98) and ends its session, as if
-// it had expired: the subscriptions and messages are deleted, a will is published, and messages of
-// shared groups go to other members. It returns when the deletion is stored. It waits for the hooks
-// of the client's connection, so these must call it on another goroutine. The session may be on any
-// node.
-func (b *Broker) DeleteSession(ctx context.Context, clientID string) error {
-	return inspectError(partsOf(b).inspector.DeleteSession(ctx, clientID))
-}
-
-// ClearQueue drops the messages that wait in a session, with the reason [DropCleared], and returns
-// their number when that is stored. Messages in flight stay if the client is connected or their QoS
-// is 2, because the protocol requires that their exchange is completed. The session may be on any
-// node.
-func (b *Broker) ClearQueue(ctx context.Context, clientID string) (dropped int, err error) {
-	return publicResult[int](partsOf(b).inspector.ClearQueue(ctx, clientID))
-}
-
-// SubscribeClient adds a subscription to the session of a client, connected or not, or replaces the
-// one with the same TopicFilter. It returns when the subscription is stored and active on all
-// nodes. The client gets retained messages as after a SUBSCRIBE. The TopicFilter must include the
-// client's mount point.
-//
-// No hook is called. The limits apply, and so does the [Authorizer], which would otherwise suspend
-// the subscription at its next check: a refusal is an [*Error]. For a disconnected client, it is
-// asked when the client returns.
-func (b *Broker) SubscribeClient(ctx context.Context, clientID string, s packets.Subscription,
-) error {
-	for _, x := range partsOf(b).extensions {
-		if err := x.CheckSubscription(s.TopicFilter); err != nil {
-			return inspectError(err)
-		}
-	}
-	return inspectError(partsOf(b).inspector.Subscribe(ctx, clientID, s))
-}
-
-// UnsubscribeClient ends a subscription of a client, and reports whether there was one. It returns
-// when that is stored. Messages that are already queued stay. The client is not told, and no hook
-// is called. The session may be on any node.
-func (b *Broker) UnsubscribeClient(ctx context.Context, clientID, filter string,
-) (found bool, err error) {
-	return publicResult[bool](partsOf(b).inspector.Unsubscribe(ctx, clientID, filter))
-}
-
-// DeleteRetained deletes the retained messages that match a TopicFilter, on all nodes, and returns
-// their number when that is stored. Subscribers get no message. After an error, some messages may
-// remain, and deleted counts those that are known to be gone.
-func (b *Broker) DeleteRetained(ctx context.Context, filter string) (deleted int, err error) {
-	deleted, err = partsOf(b).inspector.DeleteRetained(ctx, filter)
-	return deleted, inspectError(err)
-}
-
-// DrainNode is [Broker.Drain] on a node of the cluster, which may be this one, and waits for it.
-// The node accepts no connections until [Broker.UndrainNode] or a restart. "" names a broker
-// without a cluster. Unlike Drain, it leaves the listeners that the program has made open, since it
-// could not open them again, and closes each connection that they accept. It also works while this
-// node does not serve.
-func (b *Broker) DrainNode(ctx context.Context, node string, o DrainOptions) error {
-	return inspectError(partsOf(b).inspector.Drain(ctx, node, o.Rate))
-}
-
-// UndrainNode makes a drained node accept connections again, and ends a drain that is under way.
-// The clients that have left stay where they are; [Broker.Rebalance] brings some back. It does
-// nothing if the node is not drained. It also works while this node does not serve.
-//
-// If a listener cannot be opened again, the node stays drained, and the [*Error] says why. For a
-// node of an earlier version, the error is errors.ErrUnsupported.
-func (b *Broker) UndrainNode(ctx context.Context, node string) error {
-	return inspectError(partsOf(b).inspector.Undrain(ctx, node))
-}
-
-// RemoveNode removes a node that has failed or stopped from the cluster, so that it no longer
-// counts for the majority and is no longer listed as missing. It waits for up to 15 seconds for a
-// leader, and until the node is evicted. If the node starts again, it joins like a new one.
-//
-// The errors are [ErrUnknownNode], [ErrNodeRunning], and errors.ErrUnsupported if the [Cluster] is
-// no [NodeRemover].
-func (b *Broker) RemoveNode(ctx context.Context, node string) error {
-	return inspectError(partsOf(b).inspector.RemoveNode(ctx, node))
-}
-
-// RebalanceOptions are the options of [Broker.Rebalance]. The zero value has the defaults.
-type RebalanceOptions struct {
-	// Rate is the most connections that are closed per second, in the whole cluster. Default 100.
-	Rate int
-	// DryRun only returns the plan.
-	DryRun bool
-}
-
-// RebalanceStatus describes a rebalance, or the plan for one.
-type RebalanceStatus struct {
-	Running bool
-	// Even reports whether the fullest and the emptiest node differ by at most a tenth of the
-	// average, or by one client.
-	Even bool
-	// Summary says in plain English what is planned, how far it is, or why it has ended.
+// Explanation says whether a message would reach a client, and why not.
+type Explanation struct {
+	Verdict Verdict
+	// Cause and Summary are those of the first Finding with this Verdict. Cause is "" for
+	// VerdictDelivered.
+	Cause   Cause
 	Summary string
-	// Node leads the rebalance. If it stops, the rebalance ends and is forgotten.
-	Node      string
-	StartedAt time.Time // zero for a plan, and if there has been no rebalance
-	EndedAt   time.Time
-	Rate      int
-	// Disconnected counts the connections that were closed. Remaining is how many more must be if
-	// each client goes where it is sent.
-	Disconnected int
-	Remaining    int
-	Nodes        []RebalanceNode // those that take part, sorted by name
+	// Findings has the results of the checks, in the order in which a message meets them. If it
+	// would not arrive, those about how it would wait are left out.
+	Findings []Finding
+	// Client is nil if there is no session.
+	Client *Client
+	// Matching are the client's subscriptions that match the topic, at most 100. If there is none,
+	// Nearest is the TopicFilter of the client that is most like the topic, or "".
+	Matching []ClientSubscription
+	Nearest  string
+	QoS      packets.QoS // with which the client would get the message
+	Drops    []DropCount // see ClientDetail
 }
 
-// RebalanceNode has the numbers of connected clients of one node.
-type RebalanceNode struct {
-	Name         string
-	Before       int
-	Connected    int
-	Target       int
-	Disconnected int // by the rebalance
+// Finding is the result of one check of [Broker.Explain].
+type Finding struct {
+	Verdict Verdict // VerdictDelivered if the check found no obstacle
+	Cause   Cause   // "" if it found none
+	Text    string  // in plain English, with the remedy if there is one
 }
 
-// Rebalance begins to even out the numbers of clients on the nodes that serve, and returns at once.
-// Nodes with too many close connections, first those of persistent sessions. MQTT 5 clients get Use
-// another server (0x9C), with the Server Reference of a node that has too few. As after
-// [Broker.Disconnect], wills are published, and sessions follow their clients.
+// Explain says whether a message that is published now would reach a client, on whichever node it
+// is, and if not, why. It publishes nothing. It calls the [Authorizer], and quotes its errors, but
+// it calls no interceptor: use [Broker.Trace] to see what those do.
 //
-// No client is disconnected twice. Bridges, also those of other brokers that say that they are one,
-// and clients in the process or on a Unix socket are never disconnected. The rebalance ends when
-// the nodes are even, when the clients come back to the nodes that they have left, when none is
-// left to try, or when a node stops serving.
-//
-// The error is an [*Error] if a rebalance is running, an [*UnansweredError] if a node does not
-// answer, and errors.ErrUnsupported without a cluster or while a node runs an earlier version.
-func (b *Broker) Rebalance(ctx context.Context, o RebalanceOptions) (RebalanceStatus, error) {
-	if err := b.refuseOnWitness(); err != nil {
-		return RebalanceStatus{}, err
+// A client without a session is a result, and no error. The error is an [*UnansweredError] if the
+// client's node does not answer. While this node does not serve, see [Broker.Clients].
+func (b *Broker) Explain(ctx context.Context, r ExplainRequest) (Explanation, error) {
+	topic, handled := b.handledTopic(r.Topic)
+	if handled {
+		r.Topic = topic
 	}
-	return publicResult[RebalanceStatus](partsOf(b).inspector.Rebalance(ctx, o.Rate, o.DryRun))
+	inspector := partsOf(b).inspector
+	x, err := publicResult[Explanation](inspector.Explain(ctx, inspect.ExplainRequest(r)))
+	if err != nil || !handled {
+		return x, err
+	}
+	taken := Finding{VerdictMaybe, CauseIntercepted, fmt.Sprintf("A publish handler takes the "+
+		"message, such as that for delayed messages. The other findings are for a message that is "+
+		"published to %q now.", topic)}
+	x.Findings = slices.Insert(x.Findings, 0, taken)
+	if x.Verdict != VerdictNotDelivered {
+		x.Verdict = taken.Verdict
+		x.Cause = taken.Cause
+		x.Summary = taken.Text
+	}
+	return x, nil
 }
 
-// RebalanceStatus describes the rebalance that is running, or else the last one, whichever node
-// leads it. It also works while this node does not serve.
-func (b *Broker) RebalanceStatus(ctx context.Context) (RebalanceStatus, error) {
-	return publicResult[RebalanceStatus](partsOf(b).inspector.RebalanceStatus(ctx, false))
+// TraceOptions say what a [Trace] follows. At least one of ClientID, Address and Filter is
+// required. An event must match all that are set.
+type TraceOptions struct {
+	// ClientID follows the connections of a client, the messages for it, and the messages from it
+	// to their recipients.
+	ClientID string
+	// Address follows the clients in a network, also those that are refused.
+	Address netip.Prefix
+	// Filter follows the messages whose topics match a TopicFilter, and the subscriptions that
+	// overlap with it.
+	Filter string
+	// Duration is when the trace ends. Default one minute, at most one hour.
+	Duration time.Duration
+	// MaxEvents is after how many events it ends. Default 10,000, at most 1,000,000.
+	MaxEvents int
+	// PayloadBytes is how much of each payload the events have. Default 0, at most 4,096.
+	// Passwords and Authentication Data are never part of a trace.
+	PayloadBytes int
 }
 
-// StopRebalance ends the rebalance that is running, if there is one, and describes it. Clients stay
-// where they are. After an [*UnansweredError], that node may still lead one. It also works while
-// this node does not serve.
-func (b *Broker) StopRebalance(ctx context.Context) (RebalanceStatus, error) {
-	return publicResult[RebalanceStatus](partsOf(b).inspector.RebalanceStatus(ctx, true))
+// TraceKind says what a [TraceEvent] is about.
+type TraceKind string
+
+// The kinds of events. Later versions may add others.
+const (
+	TracePacketIn     TraceKind = "packet_in"    // a packet has come from the client
+	TracePacketOut    TraceKind = "packet_out"   // a packet is being written to the client
+	TraceRouted       TraceKind = "routed"       // a message was accepted; see Reason
+	TraceForwarded    TraceKind = "forwarded"    // it is sent to the node Peer
+	TraceReceived     TraceKind = "received"     // it has come from the node Peer
+	TraceDelivered    TraceKind = "delivered"    // the client's session has taken it
+	TraceSkipped      TraceKind = "skipped"      // it matches, but the session has not taken it
+	TraceAcknowledged TraceKind = "acknowledged" // the client has acknowledged it
+	TraceDropped      TraceKind = "dropped"      // Reason is a DropReason
+	TraceRefused      TraceKind = "refused"      // a subscription was refused or revoked
+	TraceClosed       TraceKind = "closed"       // the connection has ended, or was refused
+	TraceGap          TraceKind = "gap"          // events of Node are missing; Text says why
+)
+
+// TraceEvent is one step that a [Trace] has seen. Fields that do not apply are zero.
+type TraceEvent struct {
+	Time time.Time // by the clock of Node
+	Node string
+	Kind TraceKind
+	Text string // the event in plain English, without the payload
+
+	ClientID  string
+	Address   string // of the client, in events of its connection
+	Publisher string // the ClientID from which the message has come
+	Peer      string // the other node of a hop
+
+	Packet     string // the type, such as "PUBLISH"
+	PacketID   uint16
+	ReasonCode packets.ReasonCode
+	// Reason is a DropReason for TraceDropped, a DropReason, a Cause or "" for TraceSkipped, and
+	// "no_subscribers" or "" for TraceRouted.
+	Reason string
+
+	Topic       string
+	TopicFilter string // of the subscription
+	QoS         packets.QoS
+	Retain      bool
+	Size        int    // of the payload
+	Payload     []byte // see TraceOptions.PayloadBytes
 }
 
-// onePage converts the query and the result of a list in package inspect.
-func onePage[Item, InternalQuery, InternalItem any](ctx context.Context,
-	list func(context.Context, InternalQuery, inspect.Paging) (inspect.Page[InternalItem], error),
-	q any, p Paging,
-) (Page[Item], error) {
-	return publicResult[Page[Item]](list(ctx, reshape.To[InternalQuery](q), inspect.Paging(p)))
+// Trace is a running trace. [Broker.Trace] starts one.
+type Trace struct {
+	trace any // an *inspect.Trace; see partsOf
 }
 
-// allPages returns an iterator over the items of all pages.
-func allPages[Query, Item any](ctx context.Context,
-	list func(context.Context, Query, Paging) (Page[Item], error), q Query,
-) iter.Seq2[Item, error] {
-	return func(yield func(Item, error) bool) {
-		var none Item
-		for p := (Paging{Limit: inspect.MaxLimit}); ; {
-			page, err := list(ctx, q, p)
-			if err != nil {
-				yield(none, err)
+// Trace starts to follow a client, an address or a TopicFilter on all nodes. When it returns, the
+// nodes record events; one that does not answer is reported by a [TraceGap]. The trace ends at the
+// limits of o, when ctx ends, or with [Trace.Close]. It also works while this node does not serve.
+//
+// Each node takes part in at most 8 traces at a time; a further one fails with Quota exceeded
+// (0x97). A trace never makes clients wait: if the caller reads too slowly, events are lost, and a
+// TraceGap says how many.
+func (b *Broker) Trace(ctx context.Context, o TraceOptions) (*Trace, error) {
+	t, err := partsOf(b).inspector.Trace(ctx, inspect.TraceOptions(o))
+	if err != nil {
+		return nil, inspectError(err)
+	}
+	return &Trace{t}, nil
+}
+
+// Next waits for the next event, until ctx ends. It returns io.EOF when the trace has ended and
+// all its events were read. The events of each node are in order; those of different nodes may
+// not be.
+func (t *Trace) Next(ctx context.Context) (TraceEvent, error) {
+	e, err := t.trace.(*inspect.Trace).Next(ctx)
+	return reshape.To[TraceEvent](e), err
+}
+
+// All returns an iterator over the events. It ends without an error when the trace has ended, and
+// with the error of ctx when that ends.
+func (t *Trace) All(ctx context.Context) iter.Seq2[TraceEvent, error] {
+	return func(yield func(TraceEvent, error) bool) {
+		for {
+			e, err := t.Next(ctx)
+			if errors.Is(err, io.EOF) || !yield(e, err) || err != nil {
 				return
 			}
-			if slices.ContainsFunc(page.Items, func(item Item) bool { return !yield(item, nil) }) {
-				return
-			}
-			p.Cursor = page.Next
-			if p.Cursor != "" {
-				continue
-			}
-			if len(page.Unanswered) > 0 { // the last page names those of all pages
-				yield(none, &UnansweredError{Nodes: page.Unanswered})
-			}
-			return
 		}
 	}
 }
 
-// publicResult converts a result of package inspect.
-func publicResult[Public any](result any, err error) (public Public, _ error) {
-	if err != nil {
-		return public, inspectError(err)
-	}
-	return reshape.To[Public](result), nil
-}
-
-// inspectError is publicError for the errors of package inspect.
-func inspectError(err error) error {
-	if e, ok := err.(*inspect.UnansweredError); ok { //nolint:errorlint // it is never wrapped
-		return new(reshape.To[UnansweredError](*e))
-	}
-	return publicError(err)
+// Close ends the trace on all nodes. Next still returns the events that were recorded until then.
+// Close may be called more than once.
+//
+//go:noinline
+func (t *Trace) Close() error {
+	t.trace.(*inspect.Trace).Close()
+	return nil
 }

@@ -600,3 +600,31 @@ func (l *RateLimit) validate(name string) error {
 
 // validRate reports whether v can be a rate.
 func validRate(v float64) bool { return v >= 0 && !math.IsInf(v, 0) && !math.IsNaN(v) }
+
+// Flapping says when clients that reconnect too often are banned; see [WithFlapping].
+type Flapping struct {
+	// Connections is how many times a ClientID may connect within Window. If it connects once
+	// more, the broker refuses it with Banned (0x8A), and bans the ClientID for the duration
+	// Ban.
+	Connections int
+	Window      time.Duration
+	Ban         time.Duration
+}
+
+// WithFlapping bans clients that connect too often. By default there is no such limit.
+//
+// Connections are counted after the authentication, so that nobody can cause a ban for somebody
+// else's ClientID by guessing passwords. In a cluster each node counts for itself, but a ban is
+// in effect on all nodes. The broker counts for up to 100,000 ClientIDs within one Window. If
+// there are more, all counts start again at zero.
+func WithFlapping(f Flapping) Option { return func(c *config) { c.flapping = &f } }
+
+func (f *Flapping) validate() error {
+	if f == nil {
+		return nil
+	}
+	if f.Connections < 1 || f.Window <= 0 || f.Ban <= 0 {
+		return fmt.Errorf("shoal: WithFlapping: Connections is %d, Window %v, Ban %v; all must be greater than 0", f.Connections, f.Window, f.Ban)
+	}
+	return nil
+}

@@ -239,3 +239,16 @@ func WithTransportKeepAlive() Option {
 // The default, or 0, is 64 plus an eighth of the limit, and at most 4,096: 192 of 1,024. No reserve
 // is more than half of the limit. A negative number turns it off. Windows has no such limit.
 func WithFileReserve(n int) Option { return func(c *config) { c.fileReserve = n } }
+
+// Dial connects to the broker without using the network. The program speaks MQTT over the
+// connection, like any client. The name of the connection's listener is "inprocess". The client is
+// connected to this node.
+//
+// The connection is also a [sync.Locker]. paho.golang holds that lock while it writes the parts of
+// a packet, so that those of another packet do not come between them.
+func (b *Broker) Dial(ctx context.Context) (net.Conn, error) {
+	if err := b.refuseOnWitness(); err != nil {
+		return nil, err
+	}
+	return partsOf(b).engine.Dial(ctx)
+}

@@ -1,10 +1,20 @@
 package shoal
 
 import (
+	"bytes"
+	"context"
+	"crypto/rand"
 	"encoding/binary"
+	"errors"
+	"fmt"
+	"math"
+	"slices"
+	"strings"
 	"time"
 
+	"github.com/shoalmq/shoal/internal/broker/engine"
 	"github.com/shoalmq/shoal/internal/broker/inproc"
+	"github.com/shoalmq/shoal/internal/state/session"
 	"github.com/shoalmq/shoal/packets"
 )
 
@@ -147,3 +157,212 @@ const (
 	// WithDeadLetterLimits is reached.
 	DropDeadLettersFull DropReason = "dead_letters_full"
 )
+
+// Publish publishes a message from the program. With QoS 1 and 2 it returns when all matching
+// sessions have the message, which is when a client would get its acknowledgement. With QoS 0
+// it returns when the message has been sent on its way. The broker does not keep the slices of
+// m.
+//
+// The Authenticator, the Authorizer and publish interceptors are not called. If too many
+// messages wait for the storage or for another node, Publish blocks until there is room or ctx
+// ends. Errors have a reason code; see [ReasonCodeOf].
+//
+// If this node is not serving, Publish waits for up to 5 seconds, because the cluster may be
+// electing a leader. Then it returns [ErrNotServing], with the reason code Server unavailable
+// (0x88), and the message is not delivered to anybody. After Start it waits in the same way until
+// [WithSubscription], the bridges and the message rules have subscribed. During [Broker.Shutdown]
+// it works until the last client has left.
+func (b *Broker) Publish(ctx context.Context, m Message) error {
+	if err := b.checkPrefixOrder(m.TopicName); err != nil {
+		return err
+	}
+	return publicError(partsOf(b).engine.Publish(ctx, m.toEngine()))
+}
+
+// Send gives a message to one client, on whichever node that is, and to no subscriber. The client
+// needs no subscription, but the [Authorizer] must allow it to subscribe to the topic. The topic
+// begins with the client's [TenantPrefix] and mount point, if it has any. QoS may be 0 or 1.
+//
+// Send goes at the client's pace: it waits, until ctx ends, while the client is a few hundred
+// messages behind. With QoS 1 it returns when the session has the message, as safely as a published
+// one. The client may get it twice if a node fails meanwhile.
+//
+// The error is [ErrNoSession] for an unknown client. For one that is away, it is [ErrNotConnected]
+// with QoS 0, and an [*Error] with Quota exceeded (0x97) if its queue is half full. The rights of
+// such a client are checked when it returns. A cluster needs format level 8.
+//
+// The error is [ErrInvalidArgument] if the topic is not one of the client. It is the same if a hook
+// would have to wait for its own client, which acknowledges nothing until the hook has returned.
+func (b *Broker) Send(ctx context.Context, clientID string, m Message) error {
+	return inspectError(partsOf(b).inspector.Send(ctx, clientID, m.toEngine()))
+}
+
+// Retained returns the retained messages whose topics match a TopicFilter. All nodes of a cluster
+// have the same ones. If this node is not serving, Retained waits for up to 5 seconds, and then
+// returns [ErrNotServing].
+func (b *Broker) Retained(filter string) ([]Message, error) {
+	found, err := partsOf(b).engine.Retained(filter)
+	var list []Message
+	for i := range found {
+		list = append(list, publicMessage(&found[i]))
+	}
+	return list, publicError(err)
+}
+
+// Request publishes a message and waits for the first response, using the Request / Response
+// pattern of MQTT 5.0 (section 4.10). The responder may be on any node. It publishes its response
+// to the Response Topic of the request, with the same Correlation Data. For devices with MQTT 3,
+// see [Broker.RequestMatching].
+//
+// Request generates both of them if m does not have them, which lets all requests share one
+// subscription. The generated topic is one level below "response/", where responders must be
+// allowed to publish. A device with a mount point responds below that, as in "acme/response/…".
+// A bridge to the responder's broker needs a rule without a prefix that brings "response/+" in.
+//
+// Use a ctx with a deadline: there is no other error if nobody responds. The deadline, rounded up
+// to a second, is also the Message Expiry Interval, unless m has one. So a device that is away does
+// not get the request after that. But MQTT repeats a message of QoS 1 or 2 that was sent already,
+// also to a connection that was dead [MQTT-4.4.0-1]; QoS 0 excludes that.
+//
+// The broker reads nothing from a client while a hook runs for it. So a hook must make a request to
+// its own client on another goroutine.
+func (b *Broker) Request(ctx context.Context, m Message) (response Message, err error) {
+	p := &m.Properties
+	topic := p.ResponseTopic.Value
+	generated := !p.ResponseTopic.Set
+	shared := p.CorrelationData == nil
+	switch {
+	case generated && shared:
+		topic = partsOf(b).responseTopic
+	case generated: // the Correlation Data may be the same in several requests
+		topic = newResponseTopic()
+	}
+	p.ResponseTopic = packets.Some(topic)
+	if p.CorrelationData == nil {
+		p.CorrelationData = []byte(rand.Text())
+	}
+	filters := []string{topic}
+	if generated {
+		filters = responseFilters(m.TopicName, topic)
+	}
+	request := m.TopicName
+	correlation := bytes.Clone(p.CorrelationData)
+	matches := func(r *engine.Message) bool {
+		return bytes.Equal(r.Properties.CorrelationData, correlation) &&
+			strings.HasPrefix(request, strings.TrimSuffix(r.TopicName, topic))
+	}
+	response, err = b.request(ctx, m, filters, shared || !generated, matches)
+	if !generated && errors.Is(err, context.DeadlineExceeded) {
+		err = fmt.Errorf("%w; a device with a mount point gets only a Response Topic below it", err)
+	}
+	return response, err
+}
+
+// responseFilters returns the filters for a generated Response Topic. The response is in the tenant
+// of the request, and any further levels of the request's topic may be a mount point.
+func responseFilters(request, topic string) []string {
+	filters := []string{topic}
+	var base string
+	tenant, own := SplitTenant(request)
+	if tenant != "" {
+		base = TenantPrefix("+")
+		filters = append(filters, base+topic)
+	}
+	for depth := range min(strings.Count(own, "/"), maxMountLevels) {
+		filters = append(filters, base+strings.Repeat("+/", depth+1)+topic)
+	}
+	return filters
+}
+
+// maxMountLevels is the most levels of a mount point below which Request finds a response.
+const maxMountLevels = 8
+
+func newResponseTopic() string { return session.ResponsePrefix + rand.Text() }
+
+// RequestMatching is [Broker.Request] for a device that puts an ID into the topic or the payload of
+// its reply, as those with MQTT 3 do. It publishes m, and returns the first message that matches
+// the filter and for which isReply returns true. Each goes to the oldest request that takes it.
+//
+// Use the same filter for all requests, such as "devices/+/reply". They then share a subscription,
+// which stays for a minute after the last one. A new filter costs a round through the cluster.
+//
+// isReply is called on another goroutine, for each such message while the request waits. It must
+// not block, and should compare the topic before it parses the payload.
+func (b *Broker) RequestMatching(ctx context.Context, m Message, filter string,
+	isReply func(Message) bool,
+) (reply Message, err error) {
+	if isReply == nil || strings.HasPrefix(filter, "$share/") {
+		return Message{}, fmt.Errorf("%w: RequestMatching needs a function, and a filter that is "+
+			"not shared", ErrInvalidArgument)
+	}
+	matches := func(r *engine.Message) bool { return isReply(publicMessage(r)) }
+	return b.request(ctx, m, []string{filter}, true, matches)
+}
+
+// request publishes m and waits for its reply; see inproc.Replies.Await.
+func (b *Broker) request(ctx context.Context, m Message, filters []string, again bool,
+	matches func(*engine.Message) bool,
+) (Message, error) {
+	if err := partsOf(b).engine.AwaitRunning(ctx); err != nil {
+		return Message{}, err
+	}
+	if err := b.refuseOnWitness(); err != nil {
+		return Message{}, err
+	}
+	if err := b.checkFilters(filters); err != nil {
+		return Message{}, err
+	}
+	sent := false
+	p := partsOf(b)
+	reply, err := p.replies.Await(ctx, p.engine, filters, again, matches, func() error {
+		if deadline, ok := ctx.Deadline(); ok && !m.Properties.MessageExpiryInterval.Set {
+			seconds := min(max(1, math.Ceil(time.Until(deadline).Seconds())), math.MaxUint32)
+			m.Properties.MessageExpiryInterval = packets.Some(uint32(seconds))
+		}
+		if err := ctx.Err(); err != nil {
+			return err
+		}
+		err := b.Publish(ctx, m)
+		sent = err == nil
+		return err
+	})
+	if err != nil && sent && inproc.IsInHook() {
+		err = fmt.Errorf("%w; this call is in a hook, whose own client cannot answer until the hook "+
+			"has returned: make the request on another goroutine", err)
+	}
+	if err != nil && sent {
+		return Message{}, fmt.Errorf("shoal: no response to the request on %q: %w", m.TopicName, err)
+	}
+	return publicMessage(&reply), publicError(err)
+}
+
+// handledTopic returns the topic in "$name/argument/topic", if a publish handler has the name.
+func (b *Broker) handledTopic(name string) (topic string, ok bool) {
+	if !strings.HasPrefix(name, "$") {
+		return "", false
+	}
+	levels := strings.SplitN(name, "/", 3)
+	isNamed := func(h handler) bool { return h.name == levels[0] }
+	if len(levels) < 3 || !slices.ContainsFunc(partsOf(b).cfg.handlers, isNamed) {
+		return "", false
+	}
+	return levels[2], true
+}
+
+// checkPrefixOrder returns an error for a topic that has the prefix of a tenant in front of the
+// name of a publish handler. The handler would not get the message, and nor would anybody else.
+func (b *Broker) checkPrefixOrder(name string) error {
+	tenant, own := SplitTenant(name)
+	if tenant == "" {
+		return nil
+	}
+	topic, handled := b.handledTopic(own)
+	if !handled {
+		return nil
+	}
+	return &Error{
+		ReasonCode: packets.TopicNameInvalid,
+		Reason: fmt.Sprintf("the prefix of the tenant belongs to the message's own topic: write %.200q",
+			strings.TrimSuffix(own, topic)+TenantPrefix(tenant)+topic),
+	}
+}
