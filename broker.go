@@ -80,6 +80,7 @@ func New(opts ...Option) (*Broker, error) {
 	}
 	cfg := engineConfig(&p.cfg)
 	cfg.Endpoints = endpoints
+	cfg.Public = b
 	cfg.Hooks = p.hooks.toEngine()
 	cfg.Hooks.Handlers = handlers
 	cfg.Access, err = accessOf(p.cfg.auth[0])
@@ -107,6 +108,14 @@ func New(opts ...Option) (*Broker, error) {
 		return nil, err
 	}
 	return b, nil
+}
+
+// BrokerOf returns the broker that has passed ctx to the function of [WithSubscription], to the
+// handler of a stream, or to a hook, an [Authenticator], a [Bridge] or a [Service]. These are made
+// before the broker is, and so cannot be given it otherwise. It returns nil for other contexts.
+func BrokerOf(ctx context.Context) *Broker {
+	b, _ := ctx.Value(engine.ContextKey{}).(*Broker)
+	return b
 }
 
 // Start restores the stored sessions, binds all listeners, begins to serve clients and returns.

@@ -1,6 +1,20 @@
 // Package shoal is an MQTT 3.1, 3.1.1 and 5.0 broker that you embed in a Go program. It runs
 // alone, or as a node of a cluster that acts as one broker.
 //
+//	I want to …                                         use …
+//	handle each message, and miss none                  WithSubscription
+//	watch messages for a while, as for a live view      Broker.Subscribe
+//	read what was published earlier                     a stream: package streams
+//	refuse or change what clients do, or log it         a hook: WithHook
+//	let operators filter and republish, without code    a rule: package bridge/rules
+//	exchange messages with Kafka, SQL, HTTP or MQTT     a bridge: WithBridge
+//	send a message to all subscribers of a topic        Broker.Publish
+//	send a message to one client                        Broker.Send
+//	send a command and wait for the reply               Broker.Request
+//	know which devices are online                       package presence
+//
+// A whole program can be this small:
+//
 //	b, err := shoal.New(
 //		shoal.WithListen("tcp://:1883"),
 //		shoal.WithAuthenticator(users),
@@ -13,54 +27,29 @@
 //	…
 //	err = b.Run(ctx)
 //
-// [New] checks all options, and neither listens nor opens files. [Broker.Run] serves clients
-// until ctx ends. To do this in two steps, call [Broker.Start], which returns once the
-// listeners are bound, and [Broker.Shutdown], which disconnects all clients and stores their
-// sessions. New needs either [WithAuthenticator], or [WithAnonymous] to allow everyone.
-//
 // # Where to begin
 //
-// Most programs need only these names:
+// Most programs get along with these names:
 //
-//   - [New] and [Broker.Run] create and run a broker.
-//   - [WithListen] says where clients connect, and [WithAuthenticator] who may.
-//   - [WithStorage] keeps sessions across restarts, and [WithCluster] joins other nodes.
-//   - [WithSubscription] gives your function each matching [Message], on one node of the cluster,
-//     and keeps the message until the function has succeeded.
-//   - [Broker.Publish] sends a message. [Broker.Subscribe] reads messages while the program runs.
-//   - [WithHook] observes or changes what clients do.
+//   - [New] checks all options, and [Broker.Run] serves clients until its context ends.
+//   - [WithListen] says where clients connect.
+//   - [WithAuthenticator] decides who may connect, and as which [Principal]. It also decides what
+//     they may do, if it is an [Authorizer]. [WithAnonymous] allows everything to everybody.
+//   - [WithStorage] keeps sessions across restarts. [WithCluster] joins other nodes instead.
+//   - [WithSubscription] gives your function each matching [Message]. The function gets the broker
+//     from [BrokerOf], and can answer with [Broker.Publish] or [Broker.Send].
 //
-// To know who is online, see package presence. To read what you have missed, see package streams.
-// To command a device, see [Broker.Request].
+// You can skip two groups of types until you need them:
 //
-// The other names are for three kinds of readers:
-//
-//   - Embedders: the other options, which all begin with With; [Limits]; the interfaces of hooks and
-//     their events; [Principal]; [Error]. The sections below describe them.
-//   - Operators: [Broker.Ready], [Broker.Metrics], [Broker.ClusterStatus], [Broker.Clients],
-//     [Broker.Explain], [Broker.Trace], [Broker.Ban], [Broker.Drain] and [Broker.Backup], with the
-//     types of their queries and results.
-//   - Authors of drivers: [Storage], [Authenticator], [Authorizer], [Bridge], [Discovery] and
-//     [Replicator], with the optional interfaces that their documentation names.
-//
-// # Extending the broker
-//
-//   - [WithAuthenticator] decides who may connect ([Authenticator]), and what clients may
-//     publish and subscribe to ([Authorizer]). The packages below [auth] have implementations.
-//   - [WithStorage] stores sessions, wills and retained messages ([Storage]), which are
-//     otherwise lost when the process ends. The packages below [storage] are drivers.
-//   - [WithCluster] connects the broker to other nodes ([Cluster]). Package [cluster] has the
-//     implementation.
-//   - [WithHook] calls methods of the program when clients connect, publish, subscribe and so
-//     on; see below.
-//   - [WithBridge] exchanges messages with another system, such as Kafka ([Bridge]). The
-//     packages below [bridge] are drivers.
-//
-// The program itself can publish and subscribe without a network connection: see
-// [Broker.Publish], [WithSubscription], [Broker.Subscribe], [Broker.Request] and [Broker.Dial].
+//   - For operators are [ClusterStatus], [Client], [Explanation], [Trace], [Metrics], [Ban],
+//     [DeadLetter] and [BackupOptions], and all whose names end in Query, Status or Page. They
+//     answer questions about a running broker, as the dashboard and shoalctl do.
+//   - For authors of drivers are [Storage], [Bridge], [Discovery] and [Replicator], with the
+//     types and the optional interfaces that their documentation names. The packages below
+//     [storage], [auth] and [bridge], and package [cluster], have drivers that are ready for use.
 //
 // This package depends neither on a driver nor on the libraries for clusters. A program links
-// only what it imports.
+// only what it imports. The directory [docs] has the manual.
 //
 // # Hooks
 //
@@ -92,13 +81,6 @@
 //     [Broker].
 //   - If a hook panics, the broker logs it and closes the client's connection. If an interceptor
 //     panics, its event is refused.
-//
-// # Inspecting clients
-//
-// [Broker.Clients], [Broker.Client] and [Broker.ClusterStatus] show the clients and the nodes of
-// the whole cluster. [Broker.Explain] and [Broker.Trace] say why a message does not arrive.
-// [Broker.Disconnect], [Broker.DeleteSession] and the methods near them change a client on
-// whichever node it is.
 //
 // # Messages and errors
 //
@@ -136,12 +118,6 @@
 // ClientIDs and topics that begin with "$shoal/" are reserved for this, and clients cannot use
 // them.
 //
-// # Services
-//
-// A [Service] is code that runs with the broker, on each node or once for the cluster; see
-// [WithService]. [WithSubscription] declares one that handles messages, and misses none from the
-// first start on.
-//
 // # Tenants
 //
 // An [Authenticator] keeps customers apart with one field, [Principal].Tenant. The broker puts the
@@ -154,7 +130,7 @@
 //   - The [Authorizer] gets the names within the tenant.
 //   - The prefix works like a mount point, and a client may have both.
 //
-// Package [tenants] limits, meters, suspends and deletes tenants. A cluster needs format level 5.
+// Package [tenants] limits, meters, suspends and deletes tenants.
 //
 // # Mount points
 //
@@ -174,29 +150,10 @@
 //   - If a client resumes its session with another mount point, the session loses the
 //     subscriptions outside the new one, and the messages that are queued for them.
 //
-// # What the specification leaves open
-//
-// Where the specification allows several answers to a packet, the broker chooses the one with
-// which clients stay connected. Otherwise it does what the specification says, even where other
-// brokers do not:
-//
-//   - An acknowledgement of the wrong QoS does not end the delivery of a message [MQTT-4.3.2-3]
-//     [MQTT-4.3.3-3]. A PUBREC for a QoS 1 message is answered with a PUBREL, and a PUBACK for a
-//     QoS 2 message is ignored. The message is sent again when the client reconnects.
-//   - Package packets describes which properties, characters and flags are errors.
-//
-// The page [docs/protocol.md] lists all such cases.
-//
-// # Guides
-//
-// The directory [docs] of the repository has guides, common mistakes with their error messages, and
-// pages about the architecture and the guarantees.
-//
 // [auth]: https://pkg.go.dev/github.com/shoalmq/shoal/auth
 // [bridge]: https://pkg.go.dev/github.com/shoalmq/shoal/bridge
 // [cluster]: https://pkg.go.dev/github.com/shoalmq/shoal/cluster
 // [storage]: https://pkg.go.dev/github.com/shoalmq/shoal/storage
 // [tenants]: https://pkg.go.dev/github.com/shoalmq/shoal/tenants
 // [docs]: https://github.com/shoalmq/shoal/tree/main/docs
-// [docs/protocol.md]: https://github.com/shoalmq/shoal/blob/main/docs/protocol.md
 package shoal

@@ -105,6 +105,8 @@ func (p *brokerParts) validateServices() error {
 func (b *Broker) adaptService(s Service) services.Config {
 	return services.Config{
 		Name: s.Name, Once: s.Once, HoldClients: s.HoldClients,
-		Run: func(ctx context.Context, report func(error)) error { return s.Run(ctx, b, report) },
+		Run: func(ctx context.Context, report func(error)) error {
+			return s.Run(partsOf(b).engine.WithPublic(ctx), b, report)
+		},
 	}
 }

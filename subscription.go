@@ -261,9 +261,10 @@ func (l *Subscription) unlist() {
 // which keeps it as a dead letter. To drop it instead, call [Message.Refuse] and return nil. After
 // a failure, a message may come a second time, with the same [Message.ID].
 //
-// A full queue refuses further messages, as with [WithRefuseWhenFull]. If handle publishes, let it
-// pass ctx, or a context derived from it. Its messages are then accepted although a queue or a
-// tenant is at its limit, so that the queue can drain. ctx may end as soon as handle has returned.
+// A full queue refuses further messages, as with [WithRefuseWhenFull]. handle gets the broker from
+// [BrokerOf]. If it publishes, let it pass ctx, or a context derived from it. Its messages are then
+// accepted although a queue or a tenant is at its limit, so that the queue can drain. ctx may end
+// as soon as handle has returned.
 //
 // A node that does not serve begins no call, and ends the ctx of a running call before another node
 // takes over. handle must stop then, or its result may overwrite that of a later message.

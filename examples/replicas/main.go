@@ -46,9 +46,9 @@ func serve(args []string) error {
 		debug.SetMemoryLimit(memoryLimit / 10 * 8)
 	}
 
-	var b *shoal.Broker
 	confirm := func(ctx context.Context, m shoal.Message) error {
-		return b.Publish(ctx, shoal.Message{TopicName: "confirmed/" + m.TopicName, Payload: m.Payload, QoS: 1})
+		reply := shoal.Message{TopicName: "confirmed/" + m.TopicName, Payload: m.Payload, QoS: 1}
+		return shoal.BrokerOf(ctx).Publish(ctx, reply)
 	}
 	b, err := shoal.New(
 		shoal.WithListen("tcp://"+*mqttAddress),

@@ -80,13 +80,13 @@ func TestChosenPacketSizeAppliesToTheLog(t *testing.T) {
 func TestClusterSaysThatItLowersThePacketSize(t *testing.T) {
 	t.Parallel()
 	for size, want := range map[uint32]string{
-		0:         `INFO msg="the cluster lowers the maximum packet size.*in_force=60817408`,
+		0:         `DEBUG msg="the cluster lowers the maximum packet size.*in_force=60817408`,
 		100 << 20: `WARN msg="the cluster lowers the maximum packet size.*in_force=60817408`,
 		30 << 20:  `WARN msg="messages of the maximum packet size may cost nodes their leases`,
 	} {
 		var log bytes.Buffer
 		bubble.Of(t, 1, func(*testing.T, *clustertest.Cluster) {},
-			clustertest.WithLogger(slog.New(slog.NewTextHandler(&log, nil))),
+			clustertest.WithLogger(slog.New(slog.NewTextHandler(&log, &slog.HandlerOptions{Level: slog.LevelDebug}))),
 			clustertest.WithBroker(func(int) []shoal.Option {
 				return []shoal.Option{
 					shoal.WithAnonymous(), shoal.WithLimits(shoal.Limits{MaximumPacketSize: size}),

@@ -7,7 +7,8 @@ import (
 )
 
 // Contexts has contexts that end together. Unlike a parent context, it allocates nothing until
-// one is needed. The zero value is ready for use.
+// one is needed. The zero value is ready for use. The argument values is a context that
+// never ends.
 type Contexts struct {
 	mu    sync.Mutex
 	first *listedContext
@@ -22,7 +23,7 @@ type listedContext struct {
 }
 
 // Lasting returns the context without a deadline.
-func (l *Contexts) Lasting() context.Context {
+func (l *Contexts) Lasting(values context.Context) context.Context {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	for x := l.first; x != nil; x = x.next {
@@ -31,15 +32,16 @@ func (l *Contexts) Lasting() context.Context {
 		}
 	}
 	x := &listedContext{lasting: true}
-	x.ctx, x.cancel = context.WithCancel(context.Background())
+	x.ctx, x.cancel = context.WithCancel(values)
 	l.push(x)
 	return x.ctx
 }
 
 // WithDeadline returns a new context. After cancel, l keeps no memory for it.
-func (l *Contexts) WithDeadline(deadline time.Time) (_ context.Context, cancel func()) {
+func (l *Contexts) WithDeadline(values context.Context, deadline time.Time,
+) (_ context.Context, cancel func()) {
 	x := new(listedContext)
-	x.ctx, x.cancel = context.WithDeadline(context.Background(), deadline)
+	x.ctx, x.cancel = context.WithDeadline(values, deadline)
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.push(x)

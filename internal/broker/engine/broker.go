@@ -132,9 +132,10 @@ type Broker struct {
 	began time.Time // when New was called
 	clock clock.Clock
 
-	life context.Context // ends when the broker has drained
-	kill context.CancelFunc
-	wg   syncx.PendingCount // the goroutines that Shutdown waits for
+	values context.Context // the parent of the contexts that the program gets; it never ends
+	life   context.Context // ends when the broker has drained
+	kill   context.CancelFunc
+	wg     syncx.PendingCount // the goroutines that Shutdown waits for
 	// journalEnd stops the journal, after everything that writes to it.
 	journalEnd  context.CancelFunc
 	journalDone chan struct{}
@@ -281,6 +282,7 @@ func New(cfg Config) *Broker {
 			b.UsePaging(localPages{b.spooled, b.localWriter})
 		}
 	}
+	b.values = b.WithPublic(context.Background())
 	return b
 }
 
@@ -304,6 +306,11 @@ func (b *Broker) Begun() <-chan struct{} { return b.begun }
 // Stopped returns a channel that is closed when Shutdown has finished.
 func (b *Broker) Stopped() <-chan struct{} { return b.stopped }
 
+// WithPublic returns a context for code of the program, which finds its broker there.
+func (b *Broker) WithPublic(ctx context.Context) context.Context {
+	return context.WithValue(ctx, ContextKey{}, b.cfg.Public)
+}
+
 // Start restores the stored state, binds the listeners and begins to serve clients. If it fails, it
 // undoes what it has done.
 func (b *Broker) Start(ctx context.Context) error {
@@ -313,7 +320,7 @@ func (b *Broker) Start(ctx context.Context) error {
 		return errs.ErrStarted
 	}
 	b.state = stateStarting
-	b.life, b.kill = context.WithCancel(context.Background())
+	b.life, b.kill = context.WithCancel(b.values)
 	b.mu.Unlock()
 	started := make(chan error, 1)
 	go func() {

@@ -42,6 +42,7 @@ type Config struct {
 	// AwaitSubscriptions holds a message of the program or of a bridge until the program's
 	// consumers have subscribed. It may be nil.
 	AwaitSubscriptions func(ctx context.Context, publisher, topic string) error
+	Public             any // the *shoal.Broker; see ContextKey
 	// Unwrap returns the topic and the publisher of the message in a dead letter or in the envelope
 	// of a bridge. Both are "" for any other message. It may be nil.
 	Unwrap func(topic string, payload []byte) (innerTopic, publisher string)
@@ -74,6 +75,9 @@ type Config struct {
 	DeadLetterBytes      int64 // the limit for each bridge, for the status
 	FileReserve          admission.FileReserve
 }
+
+// ContextKey is the key of Config.Public in the contexts that the program gets.
+type ContextKey struct{}
 
 // Bridges are the bridges of a broker. They start before it accepts clients, and are the first to
 // stop.

@@ -35,7 +35,7 @@ func (b *Broker) fitIntoLog(l *Limits, isChosen bool) (logLimit int) {
 	l.MaximumPacketSize = min(asked, most)
 	switch {
 	case asked > most:
-		say := b.log.Info
+		say := b.log.Debug
 		if isChosen {
 			say = b.log.Warn
 		}

@@ -13,8 +13,8 @@ import (
 type handlerKey struct{}
 
 // ForHandler returns the context for a handler, by which Publish recognises it.
-func ForHandler(ctx context.Context) context.Context {
-	return context.WithValue(ctx, handlerKey{}, true)
+func (b *Broker) ForHandler(ctx context.Context) context.Context {
+	return context.WithValue(b.WithPublic(ctx), handlerKey{}, true)
 }
 
 // AssumeHandler lets all messages of the program count as those of a handler, until end is called.

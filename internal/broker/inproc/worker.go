@@ -144,7 +144,7 @@ func (w *Worker) call(j job) error {
 	w.status.Topic = j.message.TopicName
 	w.mu.Unlock()
 	err := guard.Call(w.b.Logger(), func() error {
-		return w.handle(engine.ForHandler(j.ctx), j.message, j.delivery)
+		return w.handle(w.b.ForHandler(j.ctx), j.message, j.delivery)
 	})
 	if err != nil && (j.ctx.Err() != nil || w.isStopping()) {
 		w.record(nil) // the Handler was interrupted, which is not its fault
