@@ -16,6 +16,7 @@ import (
 
 	"github.com/shoalmq/shoal"
 	"github.com/shoalmq/shoal/presence"
+	"github.com/shoalmq/shoal/streams"
 	"github.com/shoalmq/shoal/tenants"
 )
 
@@ -34,10 +35,17 @@ type fleet struct {
 	db      *pgxpool.Pool
 	tracker *presence.Tracker
 	manager *tenants.Manager
+	history *streams.Streams
 }
 
 func newFleet(ctx context.Context, url string) (*fleet, error) {
 	manager, err := tenants.New(tenants.Config{Defaults: tenants.Limits{Connections: 1000}})
+	if err != nil {
+		return nil, err
+	}
+	history, err := streams.New(streams.Config{Streams: []streams.Stream{
+		{Name: "history", Filters: []string{"devices/+/reading"}, MaxAge: 48 * time.Hour},
+	}})
 	if err != nil {
 		return nil, err
 	}
@@ -49,7 +57,8 @@ func newFleet(ctx context.Context, url string) (*fleet, error) {
 		db.Close()
 		return nil, err
 	}
-	return &fleet{db: db, tracker: presence.New(presence.Config{}), manager: manager}, nil
+	tracker := presence.New(presence.Config{})
+	return &fleet{db: db, tracker: tracker, manager: manager, history: history}, nil
 }
 
 func (f *fleet) options() []shoal.Option {
@@ -57,6 +66,7 @@ func (f *fleet) options() []shoal.Option {
 		shoal.WithAuthenticator(f),
 		shoal.WithHook(f.manager),
 		shoal.WithHook(f.tracker),
+		shoal.WithHook(f.history),
 		shoal.WithService(shoal.Service{Name: "online", Run: f.watchPresence}),
 		shoal.WithSubscription("readings",
 			[]string{shoal.TenantPrefix("+") + "devices/+/reading"}, f.saveReading),
@@ -94,6 +104,7 @@ func (f *fleet) Authorize(_ context.Context, r *shoal.AccessRequest) error {
 // saveReading makes no second row for a message that comes again, because that has the same ID.
 func (f *fleet) saveReading(ctx context.Context, m shoal.Message) error {
 	if _, err := strconv.ParseFloat(string(m.Payload), 64); err != nil {
+		complain(ctx, m)
 		return shoal.SetAside(fmt.Sprintf("the reading is no number: %.40q", m.Payload))
 	}
 	tenant, topic := shoal.SplitTenant(m.TopicName)
@@ -101,6 +112,33 @@ func (f *fleet) saveReading(ctx context.Context, m shoal.Message) error {
 	_, err := f.db.Exec(ctx, `INSERT INTO readings VALUES ($1, $2, $3, $4, $5)
 		ON CONFLICT (id) DO NOTHING`, m.ID(), tenant, device, m.Time(), m.Payload)
 	return err
+}
+
+// complain tells the device that has published m, and no other client, that it was refused.
+func complain(ctx context.Context, m shoal.Message) {
+	ctx, cancel := context.WithTimeout(ctx, time.Second)
+	defer cancel()
+	notice := shoal.Message{TopicName: m.TopicName + "/refused", Payload: m.Payload}
+	_ = shoal.BrokerOf(ctx).Send(ctx, m.Publisher, notice) // the device may have left
+}
+
+// lastDay answers with the readings that the devices of a tenant have sent within 24 hours.
+func (f *fleet) lastDay(w http.ResponseWriter, r *http.Request) {
+	tenant := r.PathValue("tenant")
+	if err := shoal.CheckTenant(tenant); err != nil {
+		http.Error(w, err.Error(), http.StatusBadRequest)
+		return
+	}
+	w.Header().Set("Content-Type", "text/plain; charset=utf-8")
+	q := streams.Query{Filter: shoal.TenantPrefix(tenant) + "#", Since: time.Now().Add(-24 * time.Hour)}
+	for m, err := range f.history.Read(r.Context(), "history", q) {
+		if err != nil {
+			http.Error(w, err.Error(), http.StatusServiceUnavailable)
+			return
+		}
+		_, topic := shoal.SplitTenant(m.TopicName)
+		_, _ = fmt.Fprintf(w, "%s %s %q\n", m.Time().Format(time.RFC3339), topic, m.Payload)
+	}
 }
 
 func (f *fleet) watchPresence(ctx context.Context, _ *shoal.Broker, _ func(error)) error {
@@ -135,6 +173,7 @@ func (f *fleet) api(b *shoal.Broker) http.Handler {
 			http.Error(w, err.Error(), http.StatusInternalServerError)
 		}
 	})
+	mux.HandleFunc("GET /tenants/{tenant}/readings", f.lastDay)
 	mux.HandleFunc("POST /tenants/{tenant}/devices/{id}/command",
 		func(w http.ResponseWriter, r *http.Request) { ask(b, w, r, command) })
 	mux.HandleFunc("POST /tenants/{tenant}/devices/{id}/request",

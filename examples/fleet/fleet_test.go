@@ -58,9 +58,11 @@ func application(f *fleet, options []shoal.Option) clustertest.Application {
 
 func TestInClustertest(t *testing.T) {
 	server := testservers.Postgres(t)
-	c := clustertest.New(t, 3, clustertest.WithApplication(func(int) clustertest.Application {
+	var fleets [3]*fleet
+	c := clustertest.New(t, 3, clustertest.WithApplication(func(node int) clustertest.Application {
 		f, err := newFleet(t.Context(), urlOf(server))
 		require.NoError(t, err)
+		fleets[node] = f
 		return application(f, f.options())
 	}))
 	scenario(t, server, site{
@@ -73,6 +75,12 @@ func TestInClustertest(t *testing.T) {
 		},
 		kill: c.Kill, restart: c.Restart,
 	})
+	for tenant, want := range map[string]string{"acme": `devices/door/reading "150"`, "beta": "^$", "+": "tenant"} {
+		w := httptest.NewRecorder()
+		r := httptest.NewRequestWithContext(t.Context(), http.MethodGet, "/tenants/"+tenant+"/readings", nil)
+		fleets[1].api(c.Node(1).Broker()).ServeHTTP(w, r)
+		require.Regexp(t, want, w.Body.String())
+	}
 	letters, err := c.Node(1).Broker().CountDeadLetters(t.Context(),
 		shoal.DeadLetterQuery{Bridge: "subscription/readings"})
 	require.NoError(t, err)
@@ -182,6 +190,7 @@ func scenario(t *testing.T, server *testservers.Server, s site) {
 			}
 		}
 		door.Publish(1, "devices/door/reading", "warm") // it is set aside, and the others pass
+		require.Equal(t, "devices/door/reading/refused", door.NextPublish().TopicName)
 		publish()
 		if victim == 1 {
 			server.Kill()
@@ -199,6 +208,9 @@ func scenario(t *testing.T, server *testservers.Server, s site) {
 		reply := make(chan string, 1)
 		go func() { reply <- s.command((victim+2)%3, "/tenants/acme/devices/door/command") }()
 		command := door.NextPublish()
+		for strings.HasSuffix(command.TopicName, "/refused") { // a failover may repeat the reading
+			command = door.NextPublish()
+		}
 		door.Publish(1, strings.Replace(command.TopicName, "command", "reply", 1), "unlocked")
 		require.Equal(t, "unlocked", <-reply)
 		if longtest.Enabled(t) {
@@ -238,7 +250,7 @@ func await(t *testing.T, db *pgxpool.Pool, query, want string) {
 }
 
 // wiring has what names each of fleet.options if it is missing.
-var wiring = []string{"WithAuthenticator", "tenants.Manager", "presence.Tracker", "service online", "service readings", "WithLimits"}
+var wiring = []string{"WithAuthenticator", "tenants.Manager", "presence.Tracker", "stream", "service online", "service readings", "WithLimits"}
 
 func awaitProblem(t *testing.T, b *shoal.Broker, text string) {
 	t.Helper()

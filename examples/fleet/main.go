@@ -1,6 +1,7 @@
 // Command fleet is a service for the devices of several tenants, with a node of a cluster inside.
-// It checks their logins, knows who is online, stores each reading once in PostgreSQL, and passes
-// commands on. Run it once for each node; docs/application.md explains it.
+// It checks their logins, knows who is online, stores each reading once in PostgreSQL, replays the
+// last day from a stream, and passes commands on. Run it once for each node; docs/application.md
+// explains it.
 package main
 
 import (
