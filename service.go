@@ -102,6 +102,9 @@ func (p *brokerParts) validateServices() error {
 	return errors.Join(errs...)
 }
 
+// adaptService must not be inlined; see partsOf.
+//
+//go:noinline
 func (b *Broker) adaptService(s Service) services.Config {
 	return services.Config{
 		Name: s.Name, Once: s.Once, HoldClients: s.HoldClients,

@@ -30,7 +30,7 @@ var withoutRow = map[string]string{
 		shoal.PublishInterceptor.InterceptPublish shoal.WillInterceptor.InterceptWill
 		oteltrace.Hook.InterceptPublish rules.Engine.Tester admin.RuleEngine.Tester
 		document.Concerned document.OfMessage document.OfPublished document.OfSubscribed`,
-	"they have a broker, and take no messages": `shoal.New shoal.Service.Run admin.NewCollector
+	"they have a broker, and take no messages": `shoal.New shoal.BrokerOf shoal.Service.Run admin.NewCollector
 		builtin.Users.Attach delayed.Publisher.Run presence.Tracker.Run streams.Delete tenants.Manager.Run`,
 }
 
