@@ -277,8 +277,6 @@ type extension interface {
 	// converts a message.
 	Bind(b *Broker, e *engine.Broker, set *consumers.Set, hold func(name string) *inproc.Hold,
 		delivered func(*engine.Message, *inproc.Delivery) Message) error
-	// CheckSubscription precedes each subscription that an operator makes, of which no hook hears.
-	CheckSubscription(filter string) error
 	wiring.Extension
 }
 

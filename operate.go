@@ -159,10 +159,8 @@ func (b *Broker) ClearQueue(ctx context.Context, clientID string) (dropped int, 
 // asked when the client returns.
 func (b *Broker) SubscribeClient(ctx context.Context, clientID string, s packets.Subscription,
 ) error {
-	for _, x := range partsOf(b).extensions {
-		if err := x.CheckSubscription(s.TopicFilter); err != nil {
-			return inspectError(err)
-		}
+	if err := partsOf(b).program.CheckSubscription(s.TopicFilter); err != nil {
+		return inspectError(err)
 	}
 	return inspectError(partsOf(b).inspector.Subscribe(ctx, clientID, s))
 }

@@ -49,6 +49,8 @@ type Config struct {
 type Extension interface {
 	// AwaitSubscribed precedes each message of the program or of a bridge.
 	AwaitSubscribed(ctx context.Context, topic string) error
+	// CheckSubscription precedes each subscription that an operator makes, of which no hook hears.
+	CheckSubscription(filter string) error
 	// Wiring returns the settings that all nodes must share, by their names. memoryOnly is the
 	// result of Config.RemedyForNoStore.
 	Wiring(memoryOnly string) (settings map[string]string, warnings []string)
@@ -102,6 +104,16 @@ func (p *Program) Bind(b *engine.Broker, in *inspect.Inspector, cfg Config) inve
 
 // AddExtension must be called before the broker starts.
 func (p *Program) AddExtension(x Extension) { p.extensions = append(p.extensions, x) }
+
+// CheckSubscription returns the error of the first extension that refuses a filter.
+func (p *Program) CheckSubscription(filter string) error {
+	for _, x := range p.extensions {
+		if err := x.CheckSubscription(filter); err != nil {
+			return err
+		}
+	}
+	return nil
+}
 
 // Start implements engine.Bridges.
 func (p *Program) Start(life context.Context) {
