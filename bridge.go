@@ -324,6 +324,10 @@ type BridgeSubscription struct {
 	// Spread makes the bridge active on all nodes at the same time, as members of one shared
 	// group, so that each message still crosses once. The order of messages is then kept only
 	// per node. Without Spread, the bridge is active on one node, and the others stand by.
+	//
+	// Each node has a session then. If one is unused for two seconds, an active node delivers its
+	// messages and deletes it. While some nodes have Spread and others do not, and for two seconds
+	// more, messages cross twice.
 	Spread bool
 	// Inbox lets other bridges send messages to this one with [BridgeHost.Forward].
 	Inbox bool
@@ -378,6 +382,11 @@ type Refusal struct {
 
 // Retry says whether a dead letter is sent again without an operator. No letter is after the
 // Message Expiry Interval of its message.
+//
+// While the other system accepts nothing, up to three letters are sent at a time, at intervals that
+// grow from a second to a minute. When it accepts one, the others follow. A letter that is no
+// longer sent counts as dropped with the reason refused, but is kept, and is tried once more after
+// a restart or a failover.
 type Retry uint8
 
 // The values of Retry.

@@ -259,6 +259,9 @@ func (b *Broker) Drain(ctx context.Context, o DrainOptions) error {
 //
 // Further calls wait until the first one has finished, or their ctx ends. A hook or a
 // [Service] may call Shutdown only with a ctx that ends, because Shutdown waits for it.
+//
+// A [DisconnectObserver] that is still running may publish for up to 5 seconds after the last
+// client has left.
 func (b *Broker) Shutdown(ctx context.Context) error {
 	partsOf(b).clock.Finish(ctx)
 	return publicError(partsOf(b).engine.Shutdown(ctx))

@@ -185,6 +185,9 @@ type Timekeeper interface {
 // more about the cluster than its members. Without it, [Broker.ClusterStatus] shows no leader and
 // no missing nodes, and the broker proposes only commands of format level 1, so a [Table] does not
 // work. A wrapper of package cluster has the level of that package in any case.
+//
+// For a new cluster, FormatLevel may return the level of this version as a constant. To raise it
+// after an upgrade, use an entry of the log, so that all nodes change at the same position.
 type Reporter interface {
 	// FormatLevel returns the newest format level that all nodes support, those that are away
 	// included. It is at least 1, and never decreases. It must be fast, and may be called before

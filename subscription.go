@@ -268,6 +268,39 @@ func (l *Subscription) unlist() {
 //
 // A node that does not serve begins no call, and ends the ctx of a running call before another node
 // takes over. handle must stop then, or its result may overwrite that of a later message.
+//
+// # When handle fails or hangs
+//
+// After three failures, another node takes over. After 30 seconds without a result, the status
+// names the node and the topic; the message waits until handle returns or that node stops. Two
+// calls can overlap for a moment if the link breaks between the node with the session and the node
+// that works for it.
+//
+// With shared filters, the node with the session sends each message to an idle node. A node on
+// which handle fails pauses for up to 5 seconds. Other messages pass one that fails on all nodes,
+// until 128 messages or 16 MiB are stuck. If the node with the session fails, all wait for its
+// failover. If it stops, calls on other nodes get 10 seconds to finish. With [SharedSticky] or
+// [SharedByClient], one node works at a time, and the status warns.
+//
+// # Publishing at a limit
+//
+// A full queue and [WithBacklogLimit] reserve at least 32 MiB for the messages of handle. With an
+// unrelated context, Publish fails there with Quota exceeded. If handle returns that error, every
+// Publish on this node may use the reserve for five minutes while handle runs. Publish still fails
+// when the reserve is used up, or the disk, the store or the memory is full. A device's answer to
+// [Broker.Request] has no reserve, so let it answer with QoS 0. During Shutdown, handle can use
+// Publish and tables, but Request returns [ErrClosed].
+//
+// # Changing or removing it
+//
+// New filters apply when the node with the session has them. A waiting message that no running
+// version matches becomes a dead letter. After a subscription is renamed or removed, its session
+// "$shoal/NAME" goes on collecting messages, and the status warns until [Broker.DeleteSession] ends
+// it.
+//
+// To work in batches, call [Broker.Subscribe] with a Name and AcknowledgeByHand in a Service
+// instead, and give that name to WithRefuseWhenFull. That session misses what is published before
+// its first Subscribe.
 func WithSubscription(name string, filters []string,
 	handle func(ctx context.Context, m Message) error,
 ) Option {
@@ -311,6 +344,9 @@ func (c *consumer) validate(hasStreams bool) error {
 // "subscription/NAME"; see [DeadLetterQuery] and [WithDeadLetterLimits]. Only
 // [Broker.ResendDeadLetters] gives one to the function again, with the same [Message.ID] and
 // [Message.Time], and to nobody else. It is removed when the function has handled it.
+// It comes after newer messages, and stays a dead letter if the function sets it aside again or
+// refuses it, or if the filters no longer match it. A new letter also counts as dropped with the
+// reason refused, and no notice of it is published.
 func SetAside(reason string) error {
 	return &inproc.SetAsideError{Reason: cmp.Or(reason, "the handler gives no reason")}
 }

@@ -24,6 +24,8 @@ import (
 //
 // If there are no members, or one of them is nil, All returns nil, and shoal.New returns an
 // error.
+//
+// An absent client's user is found if all members are a [shoal.PrincipalFinder] that finds it.
 func All(a ...shoal.Authenticator) shoal.Authenticator {
 	return combine(&all{members: a, renames: make([]atomic.Bool, len(a))}, a)
 }

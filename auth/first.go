@@ -27,6 +27,9 @@ import (
 //
 // If there are no members, or one of them is nil, First returns nil, and shoal.New returns an
 // error.
+//
+// An absent client's user is found if one member is a [shoal.PrincipalFinder] that finds it, and
+// all others say that they do not have it.
 func First(a ...shoal.Authenticator) shoal.Authenticator { return combine(&first{a}, a) }
 
 type first struct{ members }

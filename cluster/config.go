@@ -176,8 +176,12 @@ type Config struct {
 
 	// LeaseDuration is how long a node continues to serve clients without contact to the leader. It
 	// also determines how soon other nodes take over from a failed node. It must be the same on all
-	// nodes. Raise it if the program keeps all processors busy for seconds; see docs/embedding.md.
-	// Default DefaultLeaseDuration.
+	// nodes. Default DefaultLeaseDuration.
+	//
+	// Go has no priorities, so with 100 busy goroutines for each processor, every step of a renewal
+	// waits a second or two. The node then logs "this node has lost its lease, because its process
+	// was too busy or suspended". Set about 15 times the longest wait, here 30 s. A failover then
+	// takes that long too, and an election up to half as long. Stop all nodes for this change.
 	LeaseDuration time.Duration
 	// HeartbeatTimeout and ElectionTimeout are the timeouts of raft. Defaults
 	// DefaultHeartbeatTimeout and DefaultElectionTimeout. If neither is set, both are at least a

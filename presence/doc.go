@@ -20,4 +20,7 @@
 // more than 4 MiB in all, the long records stay only for a minute or two. A node writes at most
 // 2 MiB of it in a minute. Beyond that, and while the broker is short of memory, a client that goes
 // offline has the reason [Unknown].
+//
+// Each node needs about 150 bytes for a client with a short ClientID and user name. While the store
+// fails or the tables are full, the status says that no changes are reported.
 package presence

@@ -12,7 +12,7 @@
 // of a [shoal.Table], so they survive what sessions survive, and are in backups. A cluster needs
 // format level 5.
 //
-// The page [docs/tenants.md] is a guide, and [Limits] says how exact each limit is.
+// The page [docs/access.md] has a guide, and [Limits] says how exact each limit is.
 //
-// [docs/tenants.md]: https://github.com/shoalmq/shoal/blob/main/docs/tenants.md
+// [docs/access.md]: https://github.com/shoalmq/shoal/blob/main/docs/access.md#tenants
 package tenants

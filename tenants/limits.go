@@ -13,8 +13,18 @@ import (
 // if there is no default either. A limit that is lowered ends no connection. Only QueuedBytes
 // then deletes something: the longest queues lose as much as the shorter ones need.
 //
-// The limits of connections and sessions are exact, and internal/broker/tenancy/admit.go enforces
-// them. A tenant can exceed the other limits a little. In a cluster of n nodes:
+// The limits of connections and sessions are exact, because a node asks all others before it admits
+// a client (internal/broker/tenancy/admit.go). If a node does not answer within a second, its last
+// report counts. So a failed node delays such logins by a second until it is evicted. After a
+// failover or a restart, the sessions of a large fleet count only once they are restored.
+//
+// A client that is still connected may always connect again, to any node. When a node is drained or
+// stopped, whoever connects first gets the connections that have become free. When a node fails,
+// they are reserved for a minute, for any client that has a session or had one in the last minute.
+// Clients above a lowered limit may reconnect within a minute, but not after a restart of all
+// nodes. Their sessions stay even then.
+//
+// A tenant can exceed the other limits a little. In a cluster of n nodes:
 //
 //   - Subscriptions: nodes that count at the same moment can each give out all the subscriptions
 //     that are still free, so the tenant may get n times as many as were free.
@@ -45,7 +55,8 @@ type Limits struct {
 	DelayedMessages int64 `json:"delayed_messages,omitempty"`
 	DelayedBytes    int64 `json:"delayed_bytes,omitempty"`
 	// MessagesPerSecond and BytesPerSecond limit the PUBLISH packets of all clients. Above them,
-	// the broker reads their connections more slowly.
+	// the broker reads their connections more slowly. If a connection is closed meanwhile, its
+	// waiting messages are not accepted.
 	MessagesPerSecond int64 `json:"messages_per_second,omitempty"`
 	BytesPerSecond    int64 `json:"bytes_per_second,omitempty"`
 }

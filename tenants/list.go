@@ -43,7 +43,8 @@ type Usage struct {
 
 // Traffic counts what has crossed the connections of a tenant on all nodes, since it was created.
 // Messages are PUBLISH packets, and bytes are those of all MQTT packets. Each node stores its part
-// every 30 seconds and when it stops, so one that fails loses the rest.
+// every 30 seconds and when it stops, so one that fails loses the rest. So does one that stops
+// without a majority, and it loses more if it could not store its part for longer.
 type Traffic struct {
 	MessagesReceived uint64
 	MessagesSent     uint64

@@ -29,6 +29,19 @@
 // An Access knows only the rules of its own List. The packages below auth also close a group for
 // the clients whose rules do not name it.
 //
+// A rule of a user closes the group in the user's own tenant. Common rules, those of a user group
+// and an acl_file close it in all tenants. With several sources of users, it is closed for the
+// clients of all of them, and a client needs its rule in its own source. That holds also with
+// filtering on delivery, and an Authorizer of your own cannot open the group.
+//
+// # Mistyped filters
+//
+// Rules are checked for "*", for "${username}" and for lists such as "a/#, b/#". Rules that deny
+// are also checked for spaces, braces, backslashes and empty levels. shoalctl, the dashboard, the
+// HTTP API and an import from CSV refuse such a rule unless its filter is in double quotes. Files
+// of users and other imports give a warning. Rules from a database, an HTTP service or a token are
+// not checked.
+//
 // # Order
 //
 // The [Order] says in which order the rules are examined. The first one that applies decides.

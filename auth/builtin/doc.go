@@ -39,5 +39,11 @@
 // login with a slow hash after a start, and if users have slow hashes of different kinds, as they
 // may after an import.
 //
-// docs/users.md describes the files of [Users.Import].
+// # Sizes
+//
+// A user may have 1,000 networks and 10,000 rules of its own, and 1 MiB in all. All users are in
+// the memory of each node, and count for [shoal.WithTableLimit].
+//
+// "shoalctl users import --help" describes the files of [Users.Import], and the memory that it
+// needs.
 package builtin

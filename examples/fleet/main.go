@@ -1,6 +1,6 @@
 // Command fleet is a service for the devices of several tenants, with a node of a cluster inside.
 // It checks their logins, knows who is online, stores each reading once in PostgreSQL, replays the
-// last day from a stream, and passes commands on. Run it once for each node; docs/application.md
+// last day from a stream, and passes commands on. Run it once for each node; docs/embedding.md
 // explains it.
 package main
 

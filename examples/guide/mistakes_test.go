@@ -168,15 +168,13 @@ func mistakesInClusters(t *testing.T) map[string]string {
 	}
 }
 
-// The tables of mistakes have the actual messages, and all mistakes in this file.
+// The usual mistakes have messages that say what to do, so the manual need not list them.
 func TestMistakesOfTheGuide(t *testing.T) {
-	embedding, err := os.ReadFile("../../docs/embedding.md")
-	require.NoError(t, err)
-	clusters, err := os.ReadFile("../../docs/cluster.md")
+	table, err := os.ReadFile("testdata/mistakes.md")
 	require.NoError(t, err)
 	guide := make(map[string]string)
 	row := regexp.MustCompile("(?m)^\\| (.+?) \\| `` ?(.+?) ?``.* \\|$")
-	for _, m := range row.FindAllStringSubmatch(string(embedding)+string(clusters), -1) {
+	for _, m := range row.FindAllStringSubmatch(string(table), -1) {
 		guide[m[1]] = m[2]
 	}
 	made := 0
@@ -186,9 +184,9 @@ func TestMistakesOfTheGuide(t *testing.T) {
 		for mistake, said := range kind {
 			made++
 			if want := guide[mistake]; want == "" || !strings.Contains(said, want) {
-				t.Errorf("%s: the guide has %q, and what is said is\n%s", mistake, want, said)
+				t.Errorf("%s: testdata has %q, and what is said is\n%s", mistake, want, said)
 			}
 		}
 	}
-	require.Len(t, guide, made, "the guide has others")
+	require.Len(t, guide, made, "testdata has others")
 }

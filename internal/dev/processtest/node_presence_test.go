@@ -58,10 +58,12 @@ func closeDevices(conns []net.Conn) {
 func TestOnlineDevicesInPostgres(t *testing.T) {
 	longtest.Only(t, "it connects 6,000 clients to three processes")
 	const devices = 6000
-	page, err := os.ReadFile("../../../docs/application.md")
+	page, err := os.ReadFile("../../../docs/server.md")
 	require.NoError(t, err)
+	_, section, found := strings.Cut(string(page), "\n## Who is online\n")
+	require.True(t, found)
 	block := func(language string) string {
-		return string(regexp.MustCompile("(?s)```" + language + "\n(.*?)```").FindSubmatch(page)[1])
+		return regexp.MustCompile("(?s)```" + language + "\n(.*?)```").FindStringSubmatch(section)[1]
 	}
 	url := "postgres://postgres@" + testservers.Postgres(t).Addr() + "/postgres"
 	conf := strings.NewReplacer("postgres://shoal@127.0.0.1:5432/plant", url, "data-dir: data\n", "",

@@ -119,7 +119,7 @@ func readPasswords(t *testing.T, path string) [][]string {
 	return rows[1:]
 }
 
-// TestUsersWithShoalctl follows docs/users.md.
+// TestUsersWithShoalctl follows docs/access.md#built-in-users.
 func TestUsersWithShoalctl(t *testing.T) {
 	longtest.Only(t, "three processes, and a restart of all")
 	t.Parallel()

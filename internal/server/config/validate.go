@@ -49,7 +49,7 @@ func (l *Loaded) validate() error {
 	}
 	if l.Limits.TenantSeparator != "" {
 		v.warn("limits.tenant-separator", "this key and limits.per-tenant are deprecated, and keep "+
-			"working; give the users a tenant, and set tenants.defaults (docs/tenants.md)")
+			"working; give the users a tenant, and set tenants.defaults (docs/access.md#tenants)")
 	}
 	v.secrets()
 	v.redis()

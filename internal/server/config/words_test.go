@@ -189,8 +189,8 @@ func TestExamplesOfTheManual(t *testing.T) {
 		read("examples/deploy/readings/shoal.yml"),
 	}
 	for _, page := range []string{
-		"docs/server.md", "docs/install.md", "docs/bridges.md", "docs/application.md",
-		"docs/delays-and-rewrites.md", "docs/capacity.md",
+		"docs/server.md", "docs/install.md", "docs/bridges.md",
+		"docs/access.md", "docs/delays-and-rewrites.md", "docs/capacity.md",
 	} {
 		blocks := regexp.MustCompile("(?s)```yaml\n(.*?)```").FindAllStringSubmatch(read(page), -1)
 		require.NotEmpty(t, blocks)

@@ -275,5 +275,6 @@ func (c *ctl) deleteTenant() *cobra.Command {
 			return exitf(statusAttention, "%s", t.Problem)
 		})
 	cmd.Aliases = []string{"remove", "rm"}
+	cmd.Long = cmd.Short + ".\n\n" + aboutDeletingTenants
 	return cmd
 }

@@ -380,7 +380,8 @@ func (c *ctl) checkAccess() *cobra.Command {
 		})
 	cmd.Long = cmd.Short + ".\n\nACTION is publish or subscribe. TOPIC is what the client sends, " +
 		"without its mount point. The USER '' stands for anonymous clients. The exit status is 6 if " +
-		"it is not allowed."
+		"it is not allowed.\n\nThe command does not know the client's listener. If that has a mount " +
+		"point, add it to TOPIC."
 	cmd.Flags().IntVar(&q.QoS, "qos", 0, "`QoS` of the message or the subscription")
 	cmd.Flags().BoolVar(&q.Retain, "retain", false, "the message is retained")
 	cmd.Flags().StringVar(&q.ClientID, "client", "", "a `ClientID`, for rules with %c")

@@ -58,10 +58,7 @@ func (c *ctl) importUsers() *cobra.Command {
 				return size > 0
 			})
 		})
-	cmd.Long = cmd.Short + ".\n\nThe server checks the whole file before it changes anything. " +
-		"- is standard input. Of the files of mosquitto, import the passwords first.\n\n" +
-		"Passwords in plain text get a slow hash, so thousands of them take minutes. " +
-		"--generate-passwords and --random-passwords avoid that."
+	cmd.Long = cmd.Short + ".\n\n" + aboutImport
 	f := cmd.Flags()
 	f.StringVar(&r.Format, "format", "", "`format`: json, "+userFormats+" (default: by the contents)")
 	f.StringVar(&r.Existing, "existing", "refuse",
@@ -170,8 +167,7 @@ func (c *ctl) exportUsers() *cobra.Command {
 			return c.done(struct{}{}, "Exported the users to %s, %s the hashes of their passwords.",
 				word(path), map[bool]string{true: "with", false: "without"}[r.Hashes])
 		})
-	cmd.Long = cmd.Short + ".\n\nFILE must not exist, and only you can read it. The default is " +
-		"standard output."
+	cmd.Long = cmd.Short + ".\n\n" + aboutExport
 	cmd.Flags().StringVar(&r.Format, "format", "",
 		"`format`: "+userFormats+" (default: csv for a FILE with that ending, else yaml)")
 	cmd.Flags().BoolVar(&r.Hashes, "hashes", false, "include the hashes of the passwords")

@@ -1,6 +1,7 @@
 package repotest
 
 import (
+	"bytes"
 	"crypto/tls"
 	"io/fs"
 	"os"
@@ -10,6 +11,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
 	"github.com/shoalmq/shoal"
@@ -101,18 +103,28 @@ func TestDocsNameTests(t *testing.T) {
 	require.Greater(t, found, 50)
 }
 
+// anchor returns the part of a link that leads to a heading.
+func anchor(heading string) string {
+	words := regexp.MustCompile(`[^\w -]`).ReplaceAllString(strings.ToLower(heading), "")
+	return "#" + strings.ReplaceAll(words, " ", "-")
+}
+
+// headings returns the links to all headings of the pages, such as "docs/server.md#listeners".
+func headings(pages map[string]string) map[string]bool {
+	heading := regexp.MustCompile(`(?m)^#+ (.*)$`)
+	links := make(map[string]bool)
+	for page, text := range pages {
+		for _, m := range heading.FindAllStringSubmatch(text, -1) {
+			links[page+anchor(m[1])] = true
+		}
+	}
+	return links
+}
+
 // Every link to a heading of a page finds that heading.
 func TestDocsLinkToHeadings(t *testing.T) {
 	pages := manual(t)
-	heading := regexp.MustCompile(`(?m)^#+ (.*)$`)
-	punctuation := regexp.MustCompile(`[^\w -]`)
-	anchors := make(map[string]bool)
-	for page, text := range pages {
-		for _, m := range heading.FindAllStringSubmatch(text, -1) {
-			words := punctuation.ReplaceAllString(strings.ToLower(m[1]), "")
-			anchors[page+"#"+strings.ReplaceAll(words, " ", "-")] = true
-		}
-	}
+	exists := headings(pages)
 	link := regexp.MustCompile(`\]\(([^):#]*)(#[^)]+)\)`)
 	found := 0
 	for page, text := range pages {
@@ -121,17 +133,20 @@ func TestDocsLinkToHeadings(t *testing.T) {
 			if m[1] != "" {
 				target = filepath.Join(filepath.Dir(page), m[1])
 			}
-			require.True(t, anchors[target+m[2]], "%s: there is no %s%s", page, target, m[2])
+			assert.True(t, exists[target+m[2]], "%s: there is no %s%s", page, target, m[2])
 			found++
 		}
 	}
 	require.Positive(t, found)
 }
 
-// Every page that a comment, a message, a script or a chart names exists.
+// Every page that a comment, an error, an alert, a script, a chart or the dashboard names exists.
+// So does its heading, which follows a # or stands before the page in quotation marks.
 func TestSourcesNamePagesThatExist(t *testing.T) {
-	page := regexp.MustCompile(`\bdocs/[\w-]+\.md\b`)
-	found := 0
+	exists := headings(manual(t))
+	reference := regexp.MustCompile(
+		`(?:"([A-Z][^"\\\n]*)\\?"[\s/#]+(?:in|of)[\s/#]+)?\b(docs/[\w-]+\.md)\b(#[\w-]+)?`)
+	pages, sections := 0, 0
 	require.NoError(t, filepath.WalkDir(".", func(path string, d fs.DirEntry, err error) error {
 		switch {
 		case err != nil:
@@ -142,13 +157,25 @@ func TestSourcesNamePagesThatExist(t *testing.T) {
 			return nil
 		}
 		source, err := os.ReadFile(path)
-		for _, name := range page.FindAllString(string(source), -1) {
-			require.FileExists(t, name, "named in %s", path)
-			found++
+		if !bytes.Contains(source, []byte("docs/")) {
+			return err
+		}
+		for _, m := range reference.FindAllStringSubmatch(string(source), -1) {
+			quoted, page, section := m[1], m[2], m[3]
+			assert.FileExists(t, page, "named in %s", path)
+			pages++
+			if quoted != "" {
+				section = anchor(quoted)
+			}
+			if section != "" {
+				assert.True(t, exists[page+section], "%s: there is no %s%s", path, page, section)
+				sections++
+			}
 		}
 		return err
 	}))
-	require.Greater(t, found, 30)
+	require.Greater(t, pages, 30)
+	require.Greater(t, sections, 10)
 }
 
 // The table of contents links to every page.
