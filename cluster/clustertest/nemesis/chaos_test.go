@@ -66,12 +66,16 @@ func chaos(t *testing.T, h topology, seed uint64, lasts time.Duration, o history
 			}
 			defer leaveFleet(t, c, witness)()
 		}
-		happened := nemesis.Run(t, c, nemesis.Options{
+		plan := nemesis.Options{
 			Seed: seed, Kinds: kinds, Lasts: lasts, Store: store, Overlap: seed%2 == 1,
 			Tenants:  hasTenants(seed),
 			Presence: h.hasPresence(seed), Roaming: h.roaming, Latency: h.roaming || seed%8 >= 4 ||
 				os.Getenv("CHAOS_LATENCY") != "",
-		})
+		}
+		if h.streams {
+			nemesis.TellWhoTakesClients(&plan, h.archive.useOnly)
+		}
+		happened := nemesis.Run(t, c, plan)
 		if h.streams {
 			h.archive.check()
 			h.archive.checkRestore()
@@ -152,6 +156,7 @@ var runs = map[string]run{
 	"TestChaosOfRoamingSessions":     roamingSessions,
 	"TestChaosOfPowerCuts":           powerCuts,
 	"TestChaosOfStreams":             withStreams,
+	"TestChaosOfStreamsInHistories":  streamsInHistories,
 }
 
 func TestChaos(t *testing.T)                      { fixedSeeds(t, 0, 2) }
@@ -171,6 +176,7 @@ func TestChaosOfNarrowLinks(t *testing.T)         { fixedSeeds(t, 0, 1) }
 func TestChaosOfRoamingSessions(t *testing.T)     { fixedSeeds(t, 0, 1) }
 func TestChaosOfPowerCuts(t *testing.T)           { fixedSeeds(t, 0, 5) }
 func TestChaosOfStreams(t *testing.T)             { fixedSeeds(t, 1, 6) }
+func TestChaosOfStreamsInHistories(t *testing.T)  { fixedSeeds(t, 0, 6) }
 
 // fixedSeeds tries the run of a test with the first seeds, or with the one that CHAOS_SEED names.
 // quick and long are the numbers of seeds in the quick and in the long tests.
@@ -257,16 +263,29 @@ func replicas(t *testing.T, seed uint64) {
 	chaos(t, h, seed, 18*time.Second, history.Options{}, h.chosen()...)
 }
 
-// storeHistories has mostly faults after which the store lacks confirmed writes. Two of three seeds
-// have disposable replicas, and the others named nodes.
+// storeHistories has mostly faults after which the store lacks confirmed writes.
 func storeHistories(t *testing.T, seed uint64) {
 	t.Helper()
+	h := topologyForHistories(seed)
+	chaos(t, h, seed, 18*time.Second, history.Options{}, h.chosen()...)
+}
+
+// streamsInHistories has streams beside the same faults.
+func streamsInHistories(t *testing.T, seed uint64) {
+	t.Helper()
+	h := topologyForHistories(seed)
+	h.streams = true
+	chaos(t, h, seed, 18*time.Second, history.Options{}, h.chosen()...)
+}
+
+// topologyForHistories has disposable replicas for two of three seeds, and otherwise named nodes.
+func topologyForHistories(seed uint64) topology {
 	h := topologies[[]string{"replicas", "replicas", "shared", "replicas", "replicas", "shared-disk"}[seed/2%6]]
 	if h.disposable {
 		h.nodes = []int{3, 3, 5}[seed/12%3]
 	}
 	h.kinds = append(slices.Repeat(historyKinds, len(h.kinds)), h.kinds...)
-	chaos(t, h, seed, 18*time.Second, history.Options{}, h.chosen()...)
+	return h
 }
 
 // slowDisks has slow disks on all nodes as every second fault.

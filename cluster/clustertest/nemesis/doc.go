@@ -59,7 +59,7 @@
 // the health is ok while nothing is acknowledged.
 //
 // TestChaosOfStreams adds two streams, of which one is always full, and checks what their readers
-// get (streams_test.go).
+// get (streams_test.go). TestChaosOfStreamsInHistories does so while the store loses data.
 //
 // TestChaosOfPowerCuts has mostly power cuts. It fails with CHAOS_DURABILITY=quorum.
 //

@@ -51,6 +51,8 @@ type Options struct {
 	Store *clustertest.SharedStorage
 
 	tamper tamper
+	// onTarget is called before the work begins. It may be nil.
+	onTarget func(*simulated)
 	// beforeSettling ends other work, whose entries in the log could hide a standstill.
 	beforeSettling func()
 	// watch records further faults until its context ends. It may be nil.
@@ -65,6 +67,9 @@ type Options struct {
 func Run(t testing.TB, c *clustertest.Cluster, o Options) history.History {
 	t.Helper()
 	target := newSimulated(c, o)
+	if o.onTarget != nil {
+		o.onTarget(target)
+	}
 	editors := startEditors(t, target, o.Seed)
 	defer editors.end()
 	o.beforeSettling = editors.end

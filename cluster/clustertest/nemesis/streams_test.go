@@ -64,6 +64,7 @@ type archive struct {
 	steps     map[string][][2]uint64       // by stream, the positions that a reader has got in a row
 	ofClient  map[string]bool
 	running   map[*streams.Streams]*shoal.Broker
+	isUsable  func(*shoal.Broker) bool // nil before the run begins
 }
 
 func newArchive(t *testing.T, seed uint64) *archive {
@@ -93,22 +94,49 @@ func (a *archive) newStreams() *streams.Streams {
 func (a *archive) application() (shoal.Option, func(context.Context, *shoal.Broker) error) {
 	s := a.newStreams()
 	return shoal.WithHook(s), func(ctx context.Context, b *shoal.Broker) error {
-		var start uint64
-		a.locked(func() {
-			a.starts++
-			start = a.starts
-			a.running[s] = b
-		})
-		var wg sync.WaitGroup
-		wg.Go(func() { a.publish(ctx, b, rand.New(rand.NewPCG(a.seed, start))) })
-		wg.Go(func() { a.visit(ctx, b, rand.New(rand.NewPCG(start, a.seed))) })
-		wg.Go(func() { a.follow(ctx, s, whole) })
-		wg.Go(func() { a.follow(ctx, s, full) })
-		<-ctx.Done()
-		a.locked(func() { delete(a.running, s) })
-		wg.Wait()
+		for a.await(ctx, b, true) {
+			a.work(ctx, s, b)
+		}
 		return nil
 	}
+}
+
+// useOnly names the brokers on which the archive works. What a second cluster on the store
+// acknowledges is lost (gap two-clusters-on-a-store), so it leaves those out, as the clients do.
+func (a *archive) useOnly(isUsable func(*shoal.Broker) bool) {
+	a.locked(func() { a.isUsable = isUsable })
+}
+
+// await waits until a broker is usable, or is not. It returns false if ctx has ended.
+func (a *archive) await(ctx context.Context, b *shoal.Broker, usable bool) bool {
+	for syncx.Sleep(ctx, 100*time.Millisecond) {
+		var isUsable func(*shoal.Broker) bool
+		a.locked(func() { isUsable = a.isUsable })
+		if isUsable != nil && isUsable(b) == usable {
+			return true
+		}
+	}
+	return false
+}
+
+// work publishes and reads for as long as a broker is usable.
+func (a *archive) work(ctx context.Context, s *streams.Streams, b *shoal.Broker) {
+	ctx, cancel := context.WithCancel(ctx)
+	var start uint64
+	a.locked(func() {
+		a.starts++
+		start = a.starts
+		a.running[s] = b
+	})
+	var wg sync.WaitGroup
+	wg.Go(func() { a.publish(ctx, b, rand.New(rand.NewPCG(a.seed, start))) })
+	wg.Go(func() { a.visit(ctx, b, rand.New(rand.NewPCG(start, a.seed))) })
+	wg.Go(func() { a.follow(ctx, s, whole) })
+	wg.Go(func() { a.follow(ctx, s, full) })
+	a.await(ctx, b, false)
+	cancel()
+	a.locked(func() { delete(a.running, s) })
+	wg.Wait()
 }
 
 func (a *archive) publish(ctx context.Context, b *shoal.Broker, random *rand.Rand) {

@@ -26,7 +26,9 @@ func writeToATable(t *testing.T, p nemesis.Target, lasts time.Duration) (check f
 	var wg sync.WaitGroup
 	wg.Go(func() {
 		for n := 0; syncx.Sleep(ctx, 250*time.Millisecond); n++ {
-			if topic := fmt.Sprint("table/", n); publishDelayed(ctx, p, n, topic) {
+			topic := fmt.Sprint("table/", n)
+			m := &packets.Publish{TopicName: "$delayed/5/" + topic, Payload: []byte{1}, Retain: true}
+			if publishOnce(ctx, p, n, m) {
 				missing[topic] = true
 			}
 		}
@@ -49,7 +51,11 @@ func writeToATable(t *testing.T, p nemesis.Target, lasts time.Duration) (check f
 	}
 }
 
-func publishDelayed(ctx context.Context, p nemesis.Target, n int, topic string) (acknowledged bool) {
+// publishOnce publishes with QoS 1 through the nth node, on a connection of its own.
+func publishOnce(ctx context.Context, p nemesis.Target, n int, m *packets.Publish,
+) (acknowledged bool) {
+	m.QoS = 1
+	m.PacketID = 1
 	ctx, cancel := context.WithTimeout(ctx, 3*time.Second)
 	defer cancel()
 	conn, err := p.DialContext(ctx, n%p.Nodes())
@@ -60,12 +66,9 @@ func publishDelayed(ctx context.Context, p nemesis.Target, n int, topic string) 
 	var answer packets.Packet
 	for _, request := range []packets.Packet{
 		&packets.Connect{ProtocolVersion: packets.V5, CleanStart: true},
-		&packets.Publish{TopicName: "$delayed/5/" + topic, Payload: []byte{1}, QoS: 1, PacketID: 1, Retain: true},
+		m,
 	} {
-		b, err := packets.Append(nil, request, packets.V5)
-		if err == nil {
-			_, err = conn.Write(b)
-		}
+		err := writePacket(conn, request)
 		if err == nil {
 			answer, err = packets.Read(conn, packets.V5, 1<<16)
 		}

@@ -55,6 +55,7 @@ func startSingle(t *testing.T) *proxied {
 	p.members = []*member{m}
 	m.args = []string{
 		"-tcp", fmt.Sprint("127.0.0.1:", m.tcp), "-ws", "", "-http", "", "-data-dir", p.Dir(0), "-delayed", "-presence",
+		"-conf", write(t, "shoal.yml", logStream),
 	}
 	p.StartAgain(0)
 	p.AwaitServing(0)
@@ -78,6 +79,7 @@ func chaosOfProcesses(t *testing.T, topology string, seed uint64, lasts time.Dur
 	more := []string{
 		"-raft-snapshot-bytes", fmt.Sprint(nemesis.SnapshotBytes(seed)),
 		"-backlog-window", fmt.Sprint(nemesis.BacklogWindow(seed)), "-delayed", "-presence",
+		"-conf", write(t, "shoal.yml", logStream),
 	}
 	var store *redisServer
 	var shards *redisCluster
@@ -115,6 +117,7 @@ func chaosOfProcesses(t *testing.T, topology string, seed uint64, lasts time.Dur
 		}
 	}
 	checkTable := writeToATable(t, p, lasts*3/2)
+	checkStream := writeToAStream(t, p, lasts*3/2)
 	o := nemesis.Options{
 		Presence: true,
 		Seed:     seed, Kinds: kinds(p, store != nil || shards != nil), Lasts: lasts, Hurry: true, Overlap: seed%2 == 1,
@@ -123,6 +126,7 @@ func chaosOfProcesses(t *testing.T, topology string, seed uint64, lasts time.Dur
 	h := nemesis.RunOn(t, p, o)
 	nemesis.Verify(t, h, strings.ReplaceAll(t.Name(), "Chaos", "ChaosOfProcesses"), check)
 	checkTable()
+	checkStream(h)
 }
 
 // TestChaos checks the guarantees for clients of processes while there are faults: SIGKILL,

@@ -49,7 +49,11 @@ func monitored(t *testing.T, store *clustertest.SharedStorage,
 ) {
 	synctest.Test(t, func(t *testing.T) {
 		c := clustertest.New(t, 3, clustertest.WithBroker(func(int) []shoal.Option {
-			options := []shoal.Option{shoal.WithAnonymous(), shoal.WithBridge(idleBridge{})}
+			ignore := func(context.Context, shoal.Message) error { return nil }
+			options := []shoal.Option{
+				shoal.WithAnonymous(), shoal.WithBridge(idleBridge{}),
+				shoal.WithSubscription("idle", []string{"idle"}, ignore),
+			}
 			if store != nil {
 				options = append(options, shoal.WithStorage(oneShard{store.Storage("")}))
 			}
