@@ -50,7 +50,7 @@ func formatOfFullQueues(t *testing.T, f *formattest.File) {
 	full[0].Room, full[1].Room = fullqueue.OnlyReserve, fullqueue.OnlyReserve
 	checkEarlier(earlierFullRequest + ", with a reserve")
 	full[1].NoLocal = "client"
-	full[1].Restriction.Add("b", []rights.Rule{{Filter: "+"}, {Allow: true}})
+	full[1].Restriction.Add("", "b", []rights.Rule{{Filter: "+"}, {Allow: true}})
 	read, err := fullqueue.Read(f.Bytes(fullRequest, fullqueue.Append(nil, full)))
 	require.NoError(t, err)
 	require.Equal(t, full, read)
