@@ -26,13 +26,13 @@
 // Each topic has one batch in flight at a time. If Kafka refuses a batch as too large or invalid,
 // the bridge sends it again in smaller ones. Only a record that Kafka refuses alone becomes a dead
 // letter, which the broker keeps and sends again; see docs/bridges.md. So do the records for a
-// topic that is missing, or that Kafka's ACL denies. If the bridge has only that one topic, they
-// wait in their order instead. After all other errors the bridge retries without a limit, and its
-// status has Kafka's error. A batch has no more records than Kafka has last taken in half of
-// Config.Timeout, and batches shrink to the topic's max.message.bytes.
+// topic that Kafka's ACL denies, or that is still missing after five seconds. If the bridge has
+// only that one topic, they wait in their order instead. After all other errors the bridge retries
+// without a limit, and its status has Kafka's error. A batch has no more records than Kafka has
+// last taken in half of Config.Timeout, and batches shrink to the topic's max.message.bytes.
 //
-// A record has the time at which its message arrived at the broker. If the topic refuses that as
-// too old, it gets the time of sending.
+// A record has the time at which its message arrived at the broker, so Kafka's retention counts
+// from then. If the topic refuses that as too old, it gets the time of sending.
 //
 // # Headers
 //
@@ -56,9 +56,12 @@
 //
 // A record that the broker will never accept becomes a dead letter. While the broker cannot accept
 // one for now, the records wait in Kafka, and the status says why. After about ten seconds, the
-// node leaves its partitions to the other members of the group, if there are any.
+// node leaves its partitions to the other members of the group, if there are any. It joins again
+// after ten more seconds, but not while it is cut off from its cluster or out of memory. The
+// partitions of a node that is killed move after about ten seconds too.
 //
-// Records that Kafka has deleted before they were read count as dropped (expired).
+// Records that Kafka has deleted before they were read count as dropped (expired) when the next
+// record of their partition arrives, and the status has a problem for a minute.
 //
 // The bridge skips a record only if it would loop, and counts it as dropped (refused): if the
 // bridge has written it, and a rule in Config.Out leads from its new TopicName to the same topic in
@@ -69,6 +72,12 @@
 // the bridge is stopped, and all records of partitions that are added later. A topic that is
 // created, or created again, while the bridge runs is read from its start. One that is created
 // while the bridge is stopped is read from its end, unless In.FromStart is set.
+//
+// The metric shoal_bridge_lag counts the records that wait in Kafka. Each node reports the lag of
+// the whole group, so take the maximum and not the sum. While Kafka is unreachable, it keeps its
+// last value. Each rule in Config.In keeps about 20 MiB of decompressed records in memory, and up
+// to 2 MiB from each Kafka server. A batch is always decompressed whole, so limit the batches of
+// your producers. A well compressed backlog may be read one partition after another.
 //
 // # Events
 //

@@ -63,7 +63,8 @@ type Config struct {
 	// InFlight is the maximum number of messages of QoS 1 and 2 that the other broker has not
 	// acknowledged completely. If that broker states a lower Receive Maximum, that applies.
 	// Default: its Receive Maximum, or 16 if it states none, as with MQTT 3.1.1. More than the
-	// other broker takes can lose messages without any error; see docs/bridges.md.
+	// other broker takes can lose messages without any error. The documentation of the package
+	// has the numbers of common brokers.
 	InFlight int
 	// Buffer and BufferBytes limit the messages that are being sent to the other broker.
 	// Defaults 1,024 and 16 MiB. The broker's Limits.InFlight may lower Buffer.

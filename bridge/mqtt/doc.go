@@ -25,12 +25,13 @@
 // releases all packet identifiers once, which takes about 260 kB in each direction; rules in
 // Config.Out with a QoS of 1 avoid that.
 //
-// If the other broker answers a message with Implementation specific error (0x83) or Quota
-// exceeded (0x97), for example because its disk is full, the bridge sends the message again. It
-// may then arrive after later ones. If the other broker accepts others but still refuses this
+// If the other broker answers a message with Implementation specific error (0x83) or Quota exceeded
+// (0x97), for example because its disk is full, the bridge sends the message again. It may then
+// arrive after later ones. The bridge retries up to 512 messages, or 8 MiB, and each further one
+// that fails becomes a dead letter. If the other broker accepts others but still refuses this
 // message after two seconds, or answers with another error, the message becomes a dead letter,
-// which the broker keeps and sends again; see docs/bridges.md. MQTT 3.1.1 has no such answers. So
-// a message also becomes one if three connections in a row end before it is acknowledged, and may
+// which the broker keeps and sends again; see docs/bridges.md. MQTT 3.1.1 has no such answers. So a
+// message also becomes one if three connections in a row end before it is acknowledged, and may
 // then cross twice.
 //
 // A message from the other broker that this one will never accept becomes a dead letter too. So
@@ -49,6 +50,22 @@
 // Reference is only logged. MQTT 3.1.1 cannot announce limits, so set Rule.QoS to what the other
 // broker supports. Without a Receive Maximum, the bridge has only 16 messages in flight, because
 // some brokers acknowledge more than they keep; see Config.InFlight.
+//
+// These brokers take so many messages in flight by default. Only mosquitto 2.0.11 and Shoal were
+// tried; the rest is from the documentation or the source of the broker.
+//
+//   - mosquitto: 20 (max_inflight_messages), which it states since 2.0. It answers QoS 1 at once,
+//     so only QoS 2 fills them. Beyond that, with MQTT 3.1.1, it acknowledges messages and does not
+//     publish them.
+//   - EMQX: 100 of QoS 2 (max_awaiting_rel). Older versions, such as 4.3, state no limit, and
+//     answer and drop further messages. Newer ones disconnect.
+//   - VerneMQ: 65,535 with MQTT 5 (receive_max_broker), and any number with 3.1.1.
+//   - HiveMQ: 10 with MQTT 5, which it states, and it disconnects beyond that. The Community
+//     Edition has no such limit for 3.1.1.
+//   - AWS IoT Core: 100, and no QoS 2. It accepts no further message until it has acknowledged one.
+//   - Azure Event Grid: 1,000 with 64 KB together, and no QoS 2. The bridge does not count bytes,
+//     so set InFlight to the number of your messages that fit.
+//   - Shoal: 1,024, which it states. With MQTT 3.1.1, it reads more slowly beyond that.
 //
 // # Loops
 //

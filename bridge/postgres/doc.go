@@ -9,7 +9,33 @@
 //		},
 //	}))
 //
-// docs/bridges.md describes the table and the expressions.
+// docs/bridges.md#expressions describes the expressions. The DSN may have several hosts, as in
+// postgres://shoal@a:5432,b:5432/plant?target_session_attrs=read-write. Replicate synchronously, or
+// a failover of the database loses the last rows.
+//
+// # The table
+//
+// The bridge creates the table, with an index on time and these standard columns:
+//
+//	time        timestamptz  when the message arrived, in steps of about 4 ms; see shoal.Message.Time
+//	topic       text         with its mount point
+//	client_id   text         the publisher
+//	qos         smallint     as published
+//	retain      boolean      as published
+//	payload     bytea        convert_from(payload, 'UTF8') gives the text
+//	properties  jsonb        the properties of MQTT 5, or NULL
+//	id          uuid         the ID of the message, which is the same in each delivery
+//
+// You can also create the table yourself; see [Config].Columns. The bridge only appends rows, so
+// the table can be partitioned. TimescaleDB's create_hypertable should work for the same reason,
+// but is not tested.
+//
+// The user needs INSERT on the table, and all privileges on the table shoal_keys. Row-level
+// security does not work, because the bridge uses COPY.
+//
+// A value that does not fit its column makes a dead letter. Examples are a Unix time such as
+// 1700000101 for a column of times, and 16777217 for a real, which would round it. Digits after the
+// point are rounded as the type says.
 //
 // # Delivery
 //
@@ -19,8 +45,9 @@
 //
 // A batch is repeated if a node or the database fails at the wrong moment. So the same transaction
 // records the IDs of its messages in the table shoal_keys, and leaves out those that are there
-// already. The table of the messages needs no unique index for that. A partitioned table or a
-// hypertable could only have one that includes the time, which may differ in a repetition.
+// already. It keeps them for a day. The table of the messages needs no unique index for that. A
+// partitioned table or a hypertable could only have one that includes the time, which may differ in
+// a repetition.
 //
 // # Errors
 //
@@ -31,5 +58,13 @@
 // too. A batch that exceeds Config.Timeout is written in smaller ones.
 //
 // After errors that come before the first row, such as a wrong password or missing privileges, the
-// bridge keeps trying and the messages wait. docs/bridges.md has the details.
+// bridge keeps trying and the messages wait.
+//
+// Locks, deadlocks, a lack of resources and a connection that breaks do not show whether a message
+// is at fault. The bridge tries such a batch at least three times and for at least 2 s, and then
+// each message alone. If all fail, they go on waiting in their order. If one is accepted, those
+// that still fail become dead letters. A batch that is too slow is cut to a quarter, and a single
+// message that is too slow counts as a failure.
+//
+// Like package bridge/webhook, the bridge makes dead letters sooner if many messages are bad.
 package postgres

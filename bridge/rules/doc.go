@@ -19,7 +19,8 @@
 // not match costs nothing but its place in the index of subscriptions. The bridge is active on one
 // node. It handles one message after another, and acknowledges each when the messages that it has
 // made of it are accepted. So a rule runs at least once for each message of QoS 1 and 2, and twice
-// only after a failure. It has no session, and no bridge, while there are no rules.
+// only after a failure. It has no session, and no bridge, while there are no rules. A new rule does
+// not get the retained messages that exist already.
 //
 // The counters of a rule, such as the metric shoal_rule_matched_total, belong to the node that runs
 // the rules. They begin again when the rule changes.
@@ -32,15 +33,36 @@
 // An action may give a result to a bridge that has no entry for the result's topic. A bridge to
 // MQTT then sends the result with at most QoS 1. A bridge to Kafka follows its first entry in Out.
 //
+// The payload of an action is an expression. A number or a text becomes the payload as it is, so ""
+// gives an empty one.
+//
+// An expression in a topic that reads payload, json, properties or client fills at most one level,
+// and never the first one or the tenant. If its value is empty or has "/", "+" or "#", the message
+// becomes a dead letter. An expression that reads only the topic may fill several levels, as in
+// "archive/{topic}" or "{levels[0]}/copy/{levels[1:]}". No expression can begin a topic with "$".
+// With "$shoal/tenant/{levels[2]}/alarms", the result stays in the tenant of its message.
+//
+// If the broker cannot accept a result, all rules wait until it can. If the rules change meanwhile,
+// the waiting messages meet the new ones. If a bridge refuses a result, all rules wait too, and try
+// again at intervals of up to 30 s. Each attempt repeats the earlier actions for that message.
+//
 // # Loops
 //
 // The session does not get what the bridge publishes. Instead the bridge applies the other rules to
 // such a message at once. It knows then which rules have led to the message, and leaves those out.
 // At most 1,000 results of one message go on to other rules.
 //
+// # Numbers
+//
+// A value stays exact, or the message becomes a dead letter. A copied number keeps all its digits.
+// Whole numbers are calculated exactly up to 308 digits; write a long one as
+// int("89490200001234567891"). Fractions have the precision of a float64. It is an error if a digit
+// before the point would be rounded, and so is a division by zero, or invalid UTF-8 in JSON.
+//
 // # Limits of expressions
 //
-// These limits also apply to the columns of package bridge/postgres.
+// There can be 5,000 rules, each with 16 filters and 16 actions. The following limits also apply to
+// the columns of package bridge/postgres.
 //
 //   - An expression has at most 16 KiB and 2,000 nodes in its syntax tree. It cannot use uniq, and
 //     the pattern of matches must be a constant.

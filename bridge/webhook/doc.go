@@ -51,14 +51,29 @@
 //     again, without a limit. The pause between two attempts starts with Config.RetryFirst and
 //     doubles up to RetryLongest. If the server sends Retry-After, that is used, up to
 //     RetryLongest.
-//   - 408, 504 and timeouts: the bridge sends smaller batches.
-//   - All other responses: the bridge sends the request again. If that goes on, it tries each
-//     message alone. One that fails although another is accepted becomes a dead letter.
+//   - 408, 504 and timeouts: the bridge sends a quarter of the batch, and returns to larger ones
+//     when the server is fast again. A single message that is too slow counts as a failure.
+//   - All other responses, and a connection that breaks: the bridge sends the request at least
+//     three times and for at least 2 s. If the failure goes on, it tries each message alone. One
+//     that fails although another is accepted becomes a dead letter.
 //
-// The server gets no request without items. docs/bridges.md has the details.
+// The server gets no request without items.
 //
 // While the server is unreachable, the queue of the session grows up to the broker's
 // Limits.QueuedMessages and QueuedBytes. Messages that do not fit are handled by
 // Limits.WhenFull, and are dropped with the reason queue_full. The bridge logs the beginning
 // and the end of a failure once.
+//
+// # Many bad messages
+//
+// These must not hold up the good ones, so in two cases the bridge makes dead letters sooner, at
+// the cost of the order.
+//
+// While it retries failed messages, it keeps up to 1,024 of them, or 8 MiB. At that limit they
+// become dead letters: at once if they are all from one publisher, and otherwise when it has kept
+// the first one for a minute.
+//
+// If the bridge is more than 2 s behind, and the last 16 messages of one publisher on one topic
+// were refused, it tries only one in 64 of these. The others become dead letters without an
+// attempt, and are retried later.
 package webhook

@@ -14,4 +14,27 @@
 // Rights are checked when the message arrives. Later it is published as one of the program, with
 // its QoS, RETAIN flag and properties. Its time follows the clocks of the nodes. If its tenant has
 // no room for another retained message by then, it is published without RETAIN.
+//
+// # Details
+//
+// A key means the same message whatever the topic is, and cancelling succeeds also if nothing
+// waits. A client with a mount point reaches its own topics. For a tenant, the program publishes to
+// "$delayed/SECONDS/$shoal/tenant/NAME/topic". Wills and the messages of bridges are not delayed.
+//
+// The PUBACK waits for a write to the disks, whatever the durability is. Messages share that write,
+// so keep several in flight. BenchmarkDelayed in cluster/clustertest/behaviour measures the cost.
+//
+// The Message Expiry Interval begins when the message is due, and its receivers do not learn the
+// ClientID of its publisher. The messages of one publisher are published one after another, in the
+// order of their times. So thousands that are due together take longer than a second. A message
+// that the broker refuses is tried again each second, and after 30 seconds the status warns.
+//
+// If the node that publishes fails, the messages are late until it is evicted, and up to 256 come
+// twice. A message also comes twice if its publisher misses the PUBACK and sends it again.
+//
+// A message is refused with Topic Name invalid (0x90) if the delay is no whole number or is too
+// long, or if the topic is missing. It is refused with Not authorized (0x87) if the client may not
+// publish to the topic. With MQTT 3, these messages are acknowledged, dropped and counted. At a
+// limit of [Config], and above 1 MiB, the code is Quota exceeded (0x97), and MQTT 3 is
+// disconnected.
 package delayed

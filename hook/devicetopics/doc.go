@@ -15,4 +15,22 @@
 // %c stands for the ClientID, %u for the name of the user, and %% for a percent sign. A rule is
 // skipped, with a warning in the log, for a client whose name is empty, begins with "$", or has a
 // slash or a wildcard, because that would reach other topics than the rule means.
+//
+// # Rewrites
+//
+// The first rewrite that matches applies, once, to the topics of PUBLISH, SUBSCRIBE and
+// UNSUBSCRIBE, to wills and to Response Topics. "$delayed/SECONDS/" and "$share/GROUP/" are taken
+// off before that, so a rewrite cannot make a message a delayed one. No wildcard stands for a first
+// level that begins with "$".
+//
+// A subscription is rewritten only if Client covers all of it: with "old/+/temp", "old/a/temp" is
+// rewritten, and "old/#" is not. Its messages are translated back, also retained and queued ones.
+// If another subscription of the client matches too, it gets the message once, rewritten.
+//
+// # Subscriptions
+//
+// In a new session, they are active on all nodes before the CONNACK, and get their retained
+// messages. One that the client's rights do not allow is left out, and "shoalctl clients show"
+// names it. A persistent session keeps a subscription after its rule is removed, until "shoalctl
+// clients unsubscribe" ends it.
 package devicetopics

@@ -38,12 +38,12 @@ func mosquittoHub(t *testing.T) hub {
 	return hub{&site{t: t, ports: []int{m.Port()}}, m.Stop, m.Start}
 }
 
-// edgeFile returns the ten lines of docs/server.md, with the addresses of the test.
+// edgeFile returns the ten lines of docs/bridges.md, with the addresses of the test.
 func edgeFile(t *testing.T, h hub) string {
 	t.Helper()
-	page, err := os.ReadFile("../../../docs/server.md")
+	page, err := os.ReadFile("../../../docs/bridges.md")
 	require.NoError(t, err)
-	found := regexp.MustCompile("(?s)### An edge broker.*?```yaml\n(.*?)```").FindSubmatch(page)
+	found := regexp.MustCompile("(?s)## Another MQTT broker.*?```yaml\n(.*?)```").FindSubmatch(page)
 	require.NotNil(t, found)
 	require.Equal(t, 10, strings.Count(string(found[1]), "\n"))
 	return strings.NewReplacer("/var/lib/shoal", "data", "127.0.0.1:1883", "PORT0",

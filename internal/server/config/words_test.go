@@ -190,7 +190,7 @@ func TestExamplesOfTheManual(t *testing.T) {
 	}
 	for _, page := range []string{
 		"docs/server.md", "docs/install.md", "docs/bridges.md",
-		"docs/access.md", "docs/delays-and-rewrites.md", "docs/capacity.md",
+		"docs/access.md", "docs/streams.md", "docs/capacity.md",
 	} {
 		blocks := regexp.MustCompile("(?s)```yaml\n(.*?)```").FindAllStringSubmatch(read(page), -1)
 		require.NotEmpty(t, blocks)

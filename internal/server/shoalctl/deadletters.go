@@ -17,6 +17,7 @@ import (
 func (c *ctl) deadLetters() *cobra.Command {
 	cmd := c.countDeadLetters("dead-letters [BRIDGE]")
 	cmd.Short = "Count, show, resend and discard what bridges and message rules could not deliver"
+	cmd.Long = cmd.Short + ".\n\n" + aboutDeadLetters
 	cmd.AddCommand(c.countDeadLetters("count [BRIDGE]"), c.listDeadLetters(), c.showDeadLetter(),
 		c.resendDeadLetters(), c.discardDeadLetters())
 	cmd.Example = `  shoalctl dead-letters

@@ -60,3 +60,15 @@ restart, and "shoalctl status" says what it waits for.
 
 A tenant that has nothing but users cannot be deleted, because the broker knows a tenant only by its
 limits, sessions, messages or traffic.`
+
+const aboutDeadLetters = `BRIDGE is a bridge, shoal.rules for the message rules, or subscription/NAME.
+
+If a bridge moves to another node while it resends, repeat the command. The dead letters of a
+removed bridge are listed only if you name it, and cannot be resent until it is back.
+
+Dead letters are the queue of the session $shoal/dead-letters/NAME, even with QoS 0. While the store
+is full or fails, the messages stay in the bridge's own session, and are tried again every 30 s.
+A change of limits.dead-letter-age applies only to new dead letters.
+
+A notice on $dead-letter/… has QoS 1. It does not mean that the message is lost, since a retry may
+still deliver it. A notice that becomes a dead letter itself gets no further notice.`
