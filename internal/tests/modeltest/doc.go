@@ -8,4 +8,9 @@
 // The tests draw scripts from seeds, and run them in virtual time. The steps of a script follow one
 // another, so that the model knows their order. Package nemesis has clients that work at the same
 // time. A script that shows a difference is shrunk and printed. Saved in testdata, it is a test.
+//
+// One script in five is about a stream instead, and has a model of its own; see Stream and Reader.
+// Its readers come and go while rights and settings change, limits remove messages, nodes fail and
+// stores are lost. Between two messages that a reader gets, each stored message that it has asked for
+// must be denied, expired, or covered by the notice of a gap. No position may be used twice.
 package modeltest

@@ -33,6 +33,9 @@ func (g *generator) now(feature string, n int) bool { return g.has(feature) && g
 func (g *generator) add(steps ...step) { g.script = append(g.script, steps...) }
 
 func generate(setUp string, seed uint64) script {
+	if themeOf(seed) == "streams" {
+		return generateForStream(setUp, seed)
+	}
 	g := &generator{Rand: rand.New(rand.NewPCG(seed, 0)), uses: make(map[string]bool)}
 	g.clients = []string{"a", "b", "c", "d", "e"}[:2+g.IntN(4)]
 	g.add(step{
@@ -58,7 +61,7 @@ const scriptLen = 80
 
 // themeOf returns what the script of a seed is mostly about.
 func themeOf(seed uint64) string {
-	return []string{"queues", "sessions", "sessions", "sessions", "sessions"}[seed%5]
+	return []string{"queues", "sessions", "sessions", "sessions", "streams"}[seed%5]
 }
 
 func (g *generator) addClients() {

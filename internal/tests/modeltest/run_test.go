@@ -53,6 +53,9 @@ const patience = 20 * time.Second
 
 func play(t *testing.T, s script) (o outcome) {
 	t.Helper()
+	if s[0].Stream {
+		return playStream(t, s)
+	}
 	synctest.Test(t, func(t *testing.T) {
 		setUp := s[0]
 		options := modeltest.Options{
@@ -65,7 +68,7 @@ func play(t *testing.T, s script) (o outcome) {
 			unreleased: make(map[exchange]*packets.Publish), passwords: make(map[string]string),
 			conns: make(map[string]*conn), inbox: inbox{arrived: make(chan struct{}, 1)}, began: time.Now(),
 		}
-		r.system = startSystem(t, setUp, dropCounter{&r.inbox})
+		r.system = startSystem(t, setUp, dropCounter{&r.inbox}, func(int) []shoal.Option { return nil })
 		defer func() {
 			o.trace = r.trace
 			o.gaps = r.model.Gaps
@@ -286,15 +289,19 @@ func (r *run) read() {
 // receiveUntil handles packets until pending returns nil, for a limited time. It returns the last
 // result of pending.
 func (r *run) receiveUntil(limit time.Duration, pending func() error) error {
+	return r.inbox.receiveUntil(limit, r.receive, pending)
+}
+
+func (in *inbox) receiveUntil(limit time.Duration, receive func(), pending func() error) error {
 	timer := time.NewTimer(limit)
 	defer timer.Stop()
 	for timedOut := false; ; {
-		r.receive()
+		receive()
 		if err := pending(); err == nil || timedOut {
 			return err
 		}
 		select {
-		case <-r.inbox.arrived:
+		case <-in.arrived:
 		case <-timer.C:
 			timedOut = true
 		}

@@ -37,6 +37,16 @@ type step struct {
 	Queue           int  // a limit for the messages of each queue
 	Protect         bool // some queues refuse publishers while they are full; see protectedIn
 
+	// A set-up with Stream has the steps of streamRun.do. It and the step "settings" have the filters of
+	// the stream in Topic.
+	Stream   bool
+	MaxAge   int // in seconds
+	MaxBytes int
+	Oldest   bool   // a full queue drops its oldest messages
+	Total    int    // a limit for the bytes of all queues
+	Start    string // of "read"; see modeltest.Reader.Subscribe
+	Overlap  bool   // "read" also makes an ordinary subscription to the same topics
+
 	// CONNECT. With a Topic it has a will, to which the fields of PUBLISH apply.
 	Version int // the protocol level; 5 by default
 	Clean   bool
@@ -136,7 +146,7 @@ func shrink(s script, fails func(script) bool) script {
 	}
 	for i := range s {
 		for field, value := range reflect.ValueOf(s[i]).Fields() {
-			needed := field.Name == "Do" || field.Name == "Client" || field.Name == "Topic" && !s[i].connects()
+			needed := slices.Contains([]string{"Do", "Client", "Stream"}, field.Name) || field.Name == "Topic" && !s[i].connects()
 			if needed || value.IsZero() {
 				continue
 			}

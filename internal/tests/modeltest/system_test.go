@@ -47,11 +47,12 @@ type system interface {
 
 var setUps = []string{"single", "cluster", "shared"}
 
-func startSystem(t *testing.T, setUp step, drops shoal.DropObserver) system {
+// startSystem calls more at each start of a node, for further options.
+func startSystem(t *testing.T, setUp step, drops shoal.DropObserver, more func(node int) []shoal.Option) system {
 	t.Helper()
 	require.Contains(t, setUps, setUp.Do)
 	if setUp.Do == "single" {
-		s := &single{t: t, setUp: setUp, drops: drops, dir: t.TempDir()}
+		s := &single{t: t, setUp: setUp, drops: drops, more: more, dir: t.TempDir()}
 		t.Cleanup(s.correctClocks)
 		if setUp.Behind {
 			clock.TestOffset.Store(int64(behind))
@@ -59,7 +60,7 @@ func startSystem(t *testing.T, setUp step, drops shoal.DropObserver) system {
 		require.NoError(t, s.start())
 		return s
 	}
-	s := &threeNodes{t: t, setUp: setUp, drops: drops}
+	s := &threeNodes{t: t, setUp: setUp, drops: drops, more: more}
 	s.start()
 	return s
 }
@@ -132,6 +133,7 @@ type single struct {
 	t     *testing.T
 	setUp step
 	drops shoal.DropObserver
+	more  func(node int) []shoal.Option
 	dir   string
 	own   *builtin.Users
 	b     *shoal.Broker
@@ -161,6 +163,7 @@ func (s *single) start() error {
 		Store: disk.Open(filepath.Join(s.dir, "mqtt.db"), disk.WithNoSync()), latency: millis(s.setUp.Latency),
 	}
 	opts, users := brokerOptions(s.t, s.setUp, s.drops)
+	opts = append(opts, s.more(0)...)
 	b, err := shoal.New(append(opts, shoal.WithStorage(s.store), shoal.WithLogger(logger()))...)
 	if err != nil {
 		return err
@@ -224,6 +227,8 @@ type threeNodes struct {
 	away  int    // the node that takes no clients, or -1
 	fault string // why; "" once it is coming back
 	drops shoal.DropObserver
+	more  func(node int) []shoal.Option
+	store *clustertest.SharedStorage // nil unless it is shared
 	own   [nodes]*builtin.Users
 }
 
@@ -242,9 +247,9 @@ func (s *threeNodes) start() {
 		}),
 	}
 	if s.setUp.Do == "shared" {
-		store := clustertest.NewSharedStorage()
-		store.Page()
-		opts = append(opts, clustertest.WithSharedStorage(store))
+		s.store = clustertest.NewSharedStorage()
+		s.store.Page()
+		opts = append(opts, clustertest.WithSharedStorage(s.store))
 	}
 	s.c = clustertest.New(s.t, 0, opts...)
 	s.away = -1
@@ -265,6 +270,7 @@ func (s *threeNodes) start() {
 
 func (s *threeNodes) application(node int) clustertest.Application {
 	opts, users := brokerOptions(s.t, s.setUp, s.drops)
+	opts = append(opts, s.more(node)...)
 	s.own[node] = users
 	app := clustertest.Application{
 		Options: append(opts, shoal.WithDurability(shoal.Durabilities{Broker: shoal.DurabilityFsync})),
