@@ -14,7 +14,7 @@ func TestFormat(t *testing.T) {
 		f.Text("table", cursorTable)
 		f.Text("key of a handler", handlerPrefix+"name")
 		f.Text("key of a client", clientKey("client", "$stream/name/#"))
-		began := beginning{offset: "latest", since: 301, oldestAt: 302, oldest: 303}
+		began := beginning{offset: "latest", since: 301}
 		require.Equal(t, began, beginningOf(&cursor.Cursor{Data: f.Bytes("beginning", began.encode())}))
 		handler := feed{stream: "name"}
 		f.Text("cursors of a handler", handler.cursorFilter("")+" "+handler.cursorFilter("acme")+" "+

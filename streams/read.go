@@ -148,6 +148,9 @@ type reader struct {
 	missedAt uint64 // the position from which the last page was to begin
 	began    beginning
 	maxAge   time.Duration // as of the last page
+	// oldest is the position of its cursor when it began, and oldestAt the FoundAt of that.
+	oldest   uint64
+	oldestAt int64
 	// wasUnused is set if the history had never had a message when newCursor was called.
 	wasUnused bool
 }
@@ -265,17 +268,27 @@ func (r *reader) newCursor(ctx context.Context, start stream.Start, offset strin
 		return nil, err
 	}
 	r.wasUnused = page.Bytes == 0
+	c := &cursor.Cursor{Position: page.Next, Data: b.encode()}
 	if start == (stream.Start{}) && page.Next <= page.Last {
-		b.oldestAt = r.p.engine.Clock().Wall()
-		b.oldest = page.Next
+		c.FoundAt = r.p.engine.Clock().Wall()
 	}
-	return &cursor.Cursor{Position: page.Next, Data: b.encode()}, nil
+	return c, nil
 }
 
 // resumeWith makes the reader follow the stream for a cursor.
 func (r *reader) resumeWith(c *cursor.Cursor) {
 	r.follows = true
 	r.began = beginningOf(c)
+	r.oldest = c.Position
+	r.oldestAt = c.FoundAt
+}
+
+// asksForNone reports whether the reader has asked for none of the messages that are gone at a
+// position. That holds if its start lies in the future, or if it has asked for the oldest message,
+// and that was removed a moment later.
+func (r *reader) asksForNone(position uint64) bool {
+	now := r.p.engine.Clock().Wall()
+	return now < r.began.since || position == r.oldest && time.Duration(now-r.oldestAt) < time.Second
 }
 
 // next returns the next page, which may have no messages.
@@ -296,7 +309,7 @@ func (r *reader) next(ctx context.Context) (*stream.Page, error) {
 		isEarlier := func(m stream.Message) bool { return m.ArrivedAt() < since }
 		page.Messages = slices.DeleteFunc(page.Messages, isEarlier)
 	}
-	if r.began.asksForNone(r.missedAt, r.p.engine.Clock().Wall()) {
+	if r.asksForNone(r.missedAt) {
 		page.Missed = false
 	}
 	r.counters.read.Add(uint64(len(page.Messages)))

@@ -90,30 +90,15 @@ type beginning struct {
 	// since is the time of the start, in Unix nanoseconds, if that lay in the future. Otherwise it
 	// is 0.
 	since int64
-	// oldestAt is when a reader has found the oldest message as its start, or 0, and oldest is the
-	// position. If that is removed a moment later, the reader has missed nothing that it has asked
-	// for.
-	oldestAt int64
-	oldest   uint64
 }
 
 func (b beginning) encode() []byte {
 	data := codec.AppendString(nil, b.offset)
-	data = codec.AppendUint(data, uint64(b.since))
-	data = codec.AppendUint(data, uint64(b.oldestAt))
-	return codec.AppendUint(data, b.oldest)
+	return codec.AppendUint(data, uint64(b.since))
 }
 
 // beginningOf returns the zero value for a cursor without Data.
 func beginningOf(c *cursor.Cursor) beginning {
 	r := codec.NewReader(c.Data)
-	return beginning{
-		offset: r.String(), since: int64(r.Uint()), oldestAt: int64(r.Uint()), oldest: r.Uint(),
-	}
-}
-
-// asksForNone reports whether the reader has asked for none of the messages that are gone at a
-// position. now is the wall time.
-func (b beginning) asksForNone(position uint64, now int64) bool {
-	return now < b.since || position == b.oldest && time.Duration(now-b.oldestAt) < time.Second
+	return beginning{offset: r.String(), since: int64(r.Uint())}
 }

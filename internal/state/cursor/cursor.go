@@ -21,6 +21,9 @@ type Cursor struct {
 	Position uint64
 	// Data belongs to whoever has made the cursor, and is stored with it. It never changes.
 	Data []byte
+	// FoundAt is the wall time at which Position was found as the oldest message, or 0. It says that
+	// the client has got nothing yet, which a stored cursor cannot know. So it is not stored.
+	FoundAt int64
 
 	inFlight []Sent // in the order of the queue
 }
@@ -43,7 +46,10 @@ func (c *Cursor) Next() uint64 {
 }
 
 // Add records a message that follows those in flight.
-func (c *Cursor) Add(sent Sent) { c.inFlight = append(c.inFlight, sent) }
+func (c *Cursor) Add(sent Sent) {
+	c.FoundAt = 0
+	c.inFlight = append(c.inFlight, sent)
+}
 
 // Pass passes over the messages before a position, which the client is not to get.
 func (c *Cursor) Pass(next uint64) { c.passAt(len(c.inFlight), next) }
@@ -52,6 +58,7 @@ func (c *Cursor) Pass(next uint64) { c.passAt(len(c.inFlight), next) }
 func (c *Cursor) passAt(i int, next uint64) {
 	if i == 0 {
 		c.Position = next
+		c.FoundAt = 0
 	} else {
 		c.inFlight[i-1].Next = next
 	}
@@ -129,5 +136,7 @@ func (c *Cursor) Clone() *Cursor {
 	if c == nil {
 		return nil
 	}
-	return &Cursor{Position: c.Position, Data: c.Data, inFlight: slices.Clone(c.inFlight)}
+	clone := *c
+	clone.inFlight = slices.Clone(c.inFlight)
+	return &clone
 }

@@ -68,6 +68,18 @@ func TestFixedSeeds(t *testing.T) {
 	trySeed(t, "single", 1799042986025335)  // a message expires while Send waits for room
 }
 
+// TestStreamSeeds runs the first seeds whose scripts are about a stream.
+func TestStreamSeeds(t *testing.T) {
+	for setUp, count := range map[string]int{"single": 12, "cluster": 1, "shared": 1} {
+		for seed := uint64(1); count > 0; seed++ {
+			if themeOf(seed) == "streams" {
+				trySeed(t, setUp, seed)
+				count--
+			}
+		}
+	}
+}
+
 // TestNewSeeds runs new seeds for MODEL_TIME, of which each set-up gets the same share.
 func TestNewSeeds(t *testing.T) {
 	if os.Getenv("MODEL_TIME") == "" {

@@ -268,4 +268,6 @@ func (r *streamRun) receiveUntil(limit time.Duration, pending func() error) erro
 	return r.inbox.receiveUntil(limit, r.receive, pending)
 }
 
-func (r *streamRun) sleep(d time.Duration) { _ = r.receiveUntil(d, func() error { return errSleeping }) }
+func (r *streamRun) sleep(d time.Duration) {
+	_ = r.receiveUntil(d, func() error { return errSleeping })
+}

@@ -29,7 +29,7 @@ type Reader struct {
 
 	isConnected bool
 	wasSmall    bool     // a connection has had a Maximum Packet Size
-	waits       bool // it lacks the right to read history
+	waits       bool     // it lacks the right to read history
 	denied      []string // filters; there are two while the rights change
 }
 
@@ -144,7 +144,9 @@ func (r *Reader) noteDenied() {
 	}
 }
 
-func (m *StreamMessage) matches(filter string) bool { return filter != "" && topics.Match(filter, m.Topic) }
+func (m *StreamMessage) matches(filter string) bool {
+	return filter != "" && topics.Match(filter, m.Topic)
+}
 
 // Delivery is a message of the stream as a reader gets it.
 type Delivery struct {
@@ -210,7 +212,9 @@ func (r *Reader) GotGap(at time.Time) (Place, error) {
 	return r.got, nil
 }
 
-func (r *Reader) mayMiss(m *StreamMessage) bool { return !m.removable.IsZero() || m.IsLarge && r.wasSmall }
+func (r *Reader) mayMiss(m *StreamMessage) bool {
+	return !m.removable.IsZero() || m.IsLarge && r.wasSmall
+}
 
 // Acknowledge says that the client has acknowledged the packet that had brought it to a place.
 func (r *Reader) Acknowledge(p Place) {
