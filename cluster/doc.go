@@ -91,6 +91,20 @@
 // A node that restarts with another value of Config.Witness changes its role and keeps its data.
 // The last server becomes a witness only when another server has taken its sessions.
 //
+//   - If a server fails, the other one takes over its sessions. With the durability fsync, each
+//     write then waits for the disk of the witness too.
+//   - If the witness fails, or its disk is full, the servers go on, and the status names the
+//     problem. If a server now fails too, the cluster stops.
+//   - If a backlog does not fit on its disk, the witness drops out until the queues have shrunk.
+//     While a server is down, the other one refuses such messages instead.
+//   - If both servers stop, either can start again together with the witness, and gets all
+//     sessions.
+//   - If the link between the servers fails, one goes on with the witness. The other one
+//     disconnects its clients.
+//   - A witness that has lost its data copies it from the servers. If it has a new name, remove the
+//     old one.
+//   - A witness joins only when all nodes run a release that knows witnesses.
+//
 // # Disks
 //
 // If the disk of a node is full or does not respond, the node logs an error and stops
@@ -135,6 +149,10 @@
 //
 // The package links pebble, one of whose libraries refuses Go 1.28 and later with an error such as
 // "undefined: hashFn". Build with GOTOOLCHAIN=go1.27.5, or with -tags untested_go_version.
+// That library, github.com/cockroachdb/swiss, depends on internals of Go, and compiles only with
+// versions that its authors have tried. With the tag and Go 1.28rc1, the tests of the stores on
+// disk pass. A line "toolchain" in go.mod does not help, because Go never goes back for it. pebble
+// uses cgo if there is a C compiler; Shoal's packages are built and tested without it.
 //
 // [discovery]: https://pkg.go.dev/github.com/shoalmq/shoal/cluster/discovery
 package cluster

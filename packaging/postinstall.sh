@@ -21,5 +21,5 @@ fi
 if [ "$1" = 1 ] || { [ "$1" = configure ] && [ -z "$2" ]; }; then
 	echo 'Shoal is installed, and not started. Edit /etc/shoal/shoal.yml, and then run:'
 	echo '    sudo systemctl enable --now shoal'
-	echo 'The next steps are in /usr/share/doc/shoal/docs/install.md.'
+	echo 'The next steps are in /usr/share/doc/shoal/docs/server.md.'
 fi

@@ -189,10 +189,12 @@ func TestExamplesOfTheManual(t *testing.T) {
 		read("examples/deploy/readings/shoal.yml"),
 	}
 	for _, page := range []string{
-		"docs/server.md", "docs/install.md", "docs/bridges.md",
+		"docs/server.md", "docs/cluster.md", "docs/bridges.md",
 		"docs/access.md", "docs/streams.md", "docs/capacity.md",
 	} {
-		blocks := regexp.MustCompile("(?s)```yaml\n(.*?)```").FindAllStringSubmatch(read(page), -1)
+		// The rest of the page on clusters has parts of files, and values of the chart.
+		text, _, _ := strings.Cut(read(page), "\n## Secure a cluster\n")
+		blocks := regexp.MustCompile("(?s)```yaml\n(.*?)```").FindAllStringSubmatch(text, -1)
 		require.NotEmpty(t, blocks)
 		for _, block := range blocks {
 			if !strings.HasPrefix(block[1], "users:") {

@@ -65,7 +65,7 @@ func TestPagesNameTheNewestGo(t *testing.T) {
 	refused, err := strconv.Atoi(limit[1])
 	require.NoError(t, err)
 	accepted := fmt.Sprint("1.", refused-1)
-	for _, page := range []string{"README.md", "docs/install.md", "cluster/doc.go", "storage/disk/doc.go"} {
+	for _, page := range []string{"README.md", "docs/server.md", "cluster/doc.go", "storage/disk/doc.go"} {
 		text, err := os.ReadFile(page)
 		require.NoError(t, err)
 		for _, want := range []string{"Go 1." + limit[1], "-tags " + limit[2], "GOTOOLCHAIN=go" + accepted + "."} {

@@ -1,5 +1,5 @@
-# Number of nodes with which the cluster is created; an odd number. To add nodes later, increase it.
-# To remove nodes, see docs/operations.md.
+# Number of nodes with which the cluster is created; an odd number. To add nodes later, increase it,
+# which restarts no pod. To remove nodes, see docs/operations.md.
 replicaCount: 3
 
 # Without a tag, the image has that of the release to which this chart belongs. The chart may write keys
@@ -33,6 +33,7 @@ extraContainers: []
 
 # The token that may read the dashboard, the HTTP API and the metrics: either a value, or an existing
 # secret with the token under the given key. Required. For changes: kubectl exec POD -- /shoalctl
+# A new value, here or in clusterSecret, restarts the nodes one after another.
 token: {value: "", existingSecret: "", key: token}
 
 # The secret that encrypts and authenticates the traffic between the nodes, from "openssl rand -hex 32":
