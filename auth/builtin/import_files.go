@@ -59,7 +59,7 @@ func (p *plan) readFile() {
 	case strings.HasPrefix(text, "PK\x03\x04"), strings.HasPrefix(text, "\xd0\xcf\x11\xe0"):
 		p.wrong(0, `it is a workbook or an archive; save the sheet as "CSV UTF-8"`)
 	case strings.HasPrefix(text, "\x1f\x8b"):
-		p.wrong(0, "it is an archive; unpack it, or for a backup of EMQX 5, see docs/from-emqx.md")
+		p.wrong(0, "it is an archive; unpack it, or for a backup of EMQX 5, see docs/migrating.md#users-of-emqx")
 	case strings.TrimSpace(text) == "":
 		p.wrong(0, "it is empty")
 	case f.Format == CSV:

@@ -80,4 +80,9 @@
 // no "deny" rule overlaps it, and a name with '/' matches no pattern.
 //
 // [NewLedger] reads the ledger of mochi and comqtt, and the blacklist.yml of comqtt.
+//
+// As in mosquitto 2.0.11, a line of a password_file that cannot be used is skipped: one without a
+// colon, with an empty or plain-text password, or in another encoding than UTF-8. The log has its
+// number. If a user is there twice, the last valid line counts. A file in which no line has a colon
+// is refused.
 package file

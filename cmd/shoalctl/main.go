@@ -3,7 +3,7 @@
 //
 //	go install github.com/shoalmq/shoal/cmd/shoalctl@latest
 //
-// "shoalctl help" lists the commands, and docs/commands.md describes them.
+// "shoalctl help" lists the commands, and "shoalctl COMMAND --help" describes each.
 package main
 
 import (

@@ -14,13 +14,16 @@ import (
 	"github.com/shoalmq/shoal/internal/testkit/programtest"
 )
 
-const guide = "../../../docs/from-comqtt.md"
+const (
+	guide = "../../../docs/migrating.md"
+	// expectedMessages has what the server logs in the walk-through, and says after each mistake.
+	expectedMessages = "testdata/messages.md"
+)
 
-// blockOfGuide returns the first code block of a kind that follows the given text in
-// docs/from-comqtt.md.
-func blockOfGuide(t *testing.T, after, kind string) []string {
+// blockOf returns the first code block of a kind that follows the given text in a file.
+func blockOf(t *testing.T, path, after, kind string) []string {
 	t.Helper()
-	content, err := os.ReadFile(guide)
+	content, err := os.ReadFile(path)
 	require.NoError(t, err)
 	_, rest, found := strings.Cut(string(content), after)
 	require.True(t, found, after)
@@ -34,7 +37,7 @@ func blockOfGuide(t *testing.T, after, kind string) []string {
 // commandsOfGuide returns the commands that start the nodes.
 func commandsOfGuide(t *testing.T) []string {
 	t.Helper()
-	commands := blockOfGuide(t, "## A cluster on one machine", "sh")
+	commands := blockOf(t, guide, "## From comqtt", "sh")
 	require.Len(t, commands, 4)
 	return commands
 }
@@ -42,7 +45,7 @@ func commandsOfGuide(t *testing.T) []string {
 // outputOfGuide returns the log messages of the first node.
 func outputOfGuide(t *testing.T) (lines []string) {
 	t.Helper()
-	for _, line := range blockOfGuide(t, "The first node logs", "text") {
+	for _, line := range blockOf(t, expectedMessages, "The first node logs", "text") {
 		before, _, _ := strings.Cut(line, "…")
 		lines = append(lines, before)
 	}

@@ -22,17 +22,17 @@ import (
 // goesOn stands for the exit status of a program that continues to run after the mistake.
 const goesOn = -1
 
-// mistake is a wrong use of the program. The guide has the message.
+// mistake is a wrong use of the program. testdata has the message.
 type mistake struct {
 	name   string
 	status int
 	args   []string
 }
 
-// mistakesOfGuide returns the messages in the guide by mistake.
-func mistakesOfGuide(t *testing.T) map[string]string {
+// messagesOfMistakes returns the expected messages by mistake.
+func messagesOfMistakes(t *testing.T) map[string]string {
 	t.Helper()
-	content, err := os.ReadFile(guide)
+	content, err := os.ReadFile(expectedMessages)
 	require.NoError(t, err)
 	_, rest, found := strings.Cut(string(content), "| Mistake |")
 	require.True(t, found)
@@ -46,7 +46,7 @@ func mistakesOfGuide(t *testing.T) map[string]string {
 	return said
 }
 
-// Each mistake leads to the message in the guide, word for word.
+// Each mistake leads to the message in testdata, word for word.
 func TestMistakes(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
@@ -54,7 +54,7 @@ func TestMistakes(t *testing.T) {
 	first.start(t)
 	first.Await(t, started)
 	t.Cleanup(func() { first.Interrupt(t) }) // after the parallel subtests
-	guide := mistakesOfGuide(t)
+	expected := messagesOfMistakes(t)
 	seen := 0
 	for _, m := range append(mistakesInFiles(t), mistakesInClusters(t, first, dir)...) {
 		seen++
@@ -62,7 +62,7 @@ func TestMistakes(t *testing.T) {
 			t.Parallel()
 			began := time.Now()
 			p := binary.Start(t, m.args...)
-			want := guide[m.name]
+			want := expected[m.name]
 			said := func() bool {
 				for _, line := range p.Lines() {
 					if want != "" && strings.Contains(printable(line, first), want) {
@@ -73,14 +73,14 @@ func TestMistakes(t *testing.T) {
 			}
 			if m.status != goesOn {
 				require.Equal(t, m.status, p.Exit(t))
-				require.True(t, said(), "the guide has %q, and the program says %s", want,
+				require.True(t, said(), "testdata has %q, and the program says %s", want,
 					printable(strings.Join(p.Lines(), "\n"), first))
 			}
 			require.Eventually(t, said, timelimit.Of(15*time.Second), 20*time.Millisecond, "%s", want)
 			t.Logf("%v: %s", time.Since(began).Round(time.Millisecond), want)
 		})
 	}
-	require.Len(t, guide, seen, "the guide has others")
+	require.Len(t, expected, seen, "testdata has others")
 }
 
 // printable replaces the parts of a message that differ from run to run.

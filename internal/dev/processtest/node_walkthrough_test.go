@@ -51,7 +51,7 @@ func exchange(t *testing.T, from, to int) {
 	pub.Disconnect()
 }
 
-// The commands of comqtt's README work as docs/from-comqtt.md shows them, with other ports: three
+// The commands of comqtt's README work as docs/migrating.md shows them, with other ports: three
 // nodes on one machine, and a fourth one that is added later. The first node logs the lines on that
 // page.
 func TestWalkThroughByFlags(t *testing.T) {

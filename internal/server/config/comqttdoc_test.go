@@ -15,7 +15,7 @@ import (
 	"go.yaml.in/yaml/v3"
 )
 
-const fromComqtt = "../../../docs/from-comqtt.md"
+const fromComqtt = "../../../docs/configuration.md"
 
 // comqttKeys has the keys of comqtt's files that have an effect, each with a test of its effect.
 var comqttKeys = map[string]string{
@@ -81,7 +81,7 @@ func testOf(path string) string {
 	return ""
 }
 
-// flagsTable returns the flags of comqtt that docs/configuration.md does not have.
+// flagsTable returns the flags of comqtt that the table of keys does not have.
 func flagsTable(t *testing.T) string {
 	var b strings.Builder
 	b.WriteString("| Flag | Key |\n|---|---|\n")
@@ -137,7 +137,7 @@ func requireFlag(t *testing.T, f field) {
 	}
 }
 
-// keysTable returns the keys of comqtt that docs/configuration.md does not have, or describes without
+// keysTable returns the keys of comqtt that the table of keys does not have, or describes without
 // comqtt's numbers, and then those without an effect.
 func keysTable(t *testing.T) string {
 	rows := make(map[string]string) // empty for a key that needs no row
@@ -253,13 +253,13 @@ func keysOf(t *testing.T, name string) (paths []string) {
 	return paths
 }
 
-// docs/from-comqtt.md has the keys and flags that only comqtt has, with the descriptions in the code.
+// docs/configuration.md has the keys and flags that only comqtt has, with the descriptions in the code.
 func TestFromComqtt(t *testing.T) {
 	content, err := os.ReadFile(fromComqtt)
 	require.NoError(t, err)
 	page := string(content)
 	for name, table := range map[string]string{
-		"flags": flagsTable(t), "keys": keysTable(t), "others": othersTable(t),
+		"comqtt's flags": flagsTable(t), "comqtt's keys": keysTable(t), "comqtt's others": othersTable(t),
 	} {
 		before, rest, found := strings.Cut(page, "<!-- "+name+": ")
 		require.True(t, found)

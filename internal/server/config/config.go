@@ -15,7 +15,7 @@ import "time"
 //	         expression
 //	only     the program that has this setting: cluster or single (default: both)
 //	doc      the description in -h, in the schema and in docs/configuration.md
-//	comqtt   the description in docs/from-comqtt.md; a key without doc is only there
+//	comqtt   the description among comqtt's keys there; a key without doc is only among these
 type Config struct {
 	DataDir             string         `key:"data-dir" empty:"allowed" flag:"data-dir" is:"dir" doc:"directory for data (default: data if there is a configuration file or the storage is chosen; otherwise the data is temporary and is deleted when the program ends)"`
 	Storage             string         `key:"storage" empty:"allowed" default:"disk" is:"word" doc:"where sessions and retained messages are stored: memory, disk or redis; in a cluster, disk means the replicated log on disk; deprecated: bolt, which is disk, and badger"`

@@ -20,7 +20,7 @@ type field struct {
 	only    string
 	doc     string
 	comqtt  string
-	older   bool // the key is described only in docs/from-comqtt.md
+	older   bool // the key is described only among comqtt's keys
 	index   []int
 	kind    reflect.Type
 	section bool // the field is a struct

@@ -4,23 +4,24 @@ import (
 	"os"
 	"regexp"
 	"slices"
+	"strings"
 	"testing"
 
 	"github.com/stretchr/testify/require"
 )
 
-// Each key in the second column of the table in docs/from-mosquitto.md exists.
+// Each key that the help of "shoalctl from-mosquitto" names exists.
 func TestKeysForUsersOfMosquitto(t *testing.T) {
-	page, err := os.ReadFile("../../../docs/from-mosquitto.md")
+	help, err := os.ReadFile("../shoalctl/help_mosquitto.txt")
 	require.NoError(t, err)
-	rows := regexp.MustCompile("(?m)^\\| `[^|]+\\| (`[^|]+)\\|").FindAllSubmatch(page, -1)
-	require.NotEmpty(t, rows)
+	rows := regexp.MustCompile(`(?m)^ +key ([^;\n]+)`).FindAllSubmatch(help, -1)
+	require.Greater(t, len(rows), 15)
 	known := leaves(new(Config))
 	for _, row := range rows {
-		for _, key := range regexp.MustCompile("`([^`]+)`").FindAllSubmatch(row[1], -1) {
+		for key := range strings.SplitSeq(string(row[1]), ", ") {
 			require.True(t, slices.ContainsFunc(known, func(l leaf) bool {
-				return l.path == string(key[1])
-			}), "there is no key %s", key[1])
+				return l.path == key
+			}), "there is no key %s", key)
 		}
 	}
 }

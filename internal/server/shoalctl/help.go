@@ -1,6 +1,11 @@
 package shoalctl
 
+import _ "embed"
+
 // These texts are the longer parts of the help. The manual refers to them for formats and limits.
+
+//go:embed help_mosquitto.txt
+var aboutMosquitto string
 
 const aboutImport = `The server checks the whole file before it changes anything, and lists up to 100 mistakes with
 their lines. It deletes no user. - is standard input.
@@ -38,7 +43,11 @@ access rules; patterns and the lines for anonymous clients go into the policy. T
 in mosquitto, set filter-on-delivery in the source, and run "users policy set --order as-written".
 
 Of EMQX's hashes, the import recognises bcrypt, MD5 and the SHA hashes, with the salt before or
-after the password. PBKDF2 looks like a SHA hash, so name it with --pbkdf2.
+after the password. PBKDF2 looks like a SHA hash, so name it with --pbkdf2. A user whom the
+blacklist of EMQX 4 bans is imported as disabled. Notes name the other bans, which you add with
+"bans add", and all else that is left out. A user's final rule that denies # is left out too, if the
+broker has users and its policy has the default order and allows nothing. What you later allow in
+the policy is then allowed to that user.
 
 A file may have 64 MiB and 1,000,000 users. Checking it takes about 1 kB of memory for each user in
 a CSV or password file, and 30 times the size of YAML or JSON. If limits.memory has no room for

@@ -64,9 +64,7 @@ func (c *ctl) fromMosquitto() *cobra.Command {
 			}
 			return m.report(c)
 		})
-	cmd.Long = cmd.Short + ".\n\nIt reads CONF with its include_dir, and the mosquitto.db that it " +
-		"names. It writes " + settingsName + "\nand " + backupName + " to DIR, and changes nothing " +
-		"of mosquitto. Stop mosquitto first, so that\nits database is complete. It needs no server."
+	cmd.Long = cmd.Short + ".\n\n" + aboutMosquitto
 	f := cmd.Flags()
 	f.StringVar(&m.db, "db", "", "mosquitto's database `file`, or none (default: the one in CONF)")
 	f.StringVar(&m.Root, "root", "", "`directory` below which the absolute paths in CONF are, "+
