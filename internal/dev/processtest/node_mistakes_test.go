@@ -36,7 +36,7 @@ func messagesOfMistakes(t *testing.T) map[string]string {
 	require.NoError(t, err)
 	_, rest, found := strings.Cut(string(content), "| Mistake |")
 	require.True(t, found)
-	table, _, _ := strings.Cut(rest, "\n\n")
+	table := strings.TrimSuffix(rest, "\n")
 	said := make(map[string]string)
 	for _, row := range strings.Split(table, "\n")[2:] {
 		cells := strings.SplitN(strings.Trim(row, "| "), " | ", 2)
