@@ -210,6 +210,11 @@ func (l *Limits) validate() error {
 //
 // A subscription also refuses while it is closed, and a client while it is away. The session of a
 // removed bridge never refuses.
+//
+// A queue refuses only what its client may read, and no longer slows publishers down first. A
+// sticky group refuses when its active member is full. A member with QoS 0 always has room. A
+// consumer whose queue is full can still publish its replies, for which at least 32 MiB are
+// reserved. At the memory limit, these queues refuse where others drop.
 func WithRefuseWhenFull(names ...string) Option {
 	return func(c *config) { c.refusing = append(c.refusing, names...) }
 }

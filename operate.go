@@ -408,6 +408,11 @@ func (o BackupOptions) progress() func(backup.Summary) {
 // it by the time that its session is copied. Later changes may be included or not; docs/backup.md
 // has the details. If Backup cannot ensure this, for example because a node fails meanwhile, it
 // returns an error, and what it has written is no valid backup.
+//
+// It also fails if a node is silent for 30 s, if shared groups redeliver more than 256 MiB on one
+// node meanwhile, or if a session moves while messages wait behind its retained messages. At most
+// four backups run at a time. A payload of 256 bytes or more is written once, unless more than
+// 262,144 others lie between its uses.
 func (b *Broker) Backup(ctx context.Context, w io.Writer, o BackupOptions) (BackupSummary, error) {
 	if err := b.refuseOnWitness(); err != nil {
 		return BackupSummary{}, err

@@ -215,17 +215,18 @@ func TestLocalMethodsAndRoutesAreDocumented(t *testing.T) {
 	for _, name := range localMethods {
 		assert.Regexp(t, `(?i)this node`, comments[name], "%s must say that it is local", name)
 	}
-	page, err := os.ReadFile("../docs/http-api.md")
+	page, err := os.ReadFile("doc.go")
 	require.NoError(t, err)
-	_, section, _ := strings.Cut(string(page), "## On a node that does not serve\n")
-	section, _, _ = strings.Cut(section, "\n## ")
+	_, section, _ := strings.Cut(string(page), "// # On a node that does not serve\n")
+	section, _, _ = strings.Cut(section, "\n// # ")
+	named := strings.Fields(strings.ReplaceAll(section, ",", " "))
 	for _, line := range linesOf(localRoutes) {
 		path := strings.TrimPrefix(requestOf(t.Context(), line).URL.Path, "/api/v2")
-		isNamed := strings.Contains(section, "`"+path+"`")
+		isNamed := slices.Contains(named, path)
 		for dir := path; dir != "/"; dir = filepath.ToSlash(filepath.Dir(dir)) {
-			isNamed = isNamed || strings.Contains(section, "`"+dir+"/…`")
+			isNamed = isNamed || slices.Contains(named, dir+"/…")
 		}
-		assert.True(t, isNamed, "docs/http-api.md must say that %s is local", path)
+		assert.True(t, isNamed, "doc.go must say that %s is local", path)
 	}
 }
 

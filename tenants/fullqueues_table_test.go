@@ -23,7 +23,7 @@ const (
 	floodLen   = 3 * smallQueue
 )
 
-// limitRow is a row of the table "Full queues" in docs/capacity.md.
+// limitRow is a row of the table in testdata, which "Full queues" in docs/capacity.md explains.
 type limitRow struct {
 	key    string // as the status names it
 	tenant string // of all clients
@@ -86,14 +86,11 @@ var queueLives = map[string]queueLife{
 	"three nodes, restored": {clustered: true, restore: true},
 }
 
-// readLimitTable returns the cells of the manual's table, with its head.
+// readLimitTable returns the cells of the table, with its head.
 func readLimitTable(t *testing.T) (rows [][]string) {
-	page, err := os.ReadFile("../docs/capacity.md")
+	table, err := os.ReadFile("testdata/full-queues.txt")
 	require.NoError(t, err)
-	_, section, _ := strings.Cut(string(page), "## Full queues\n")
-	_, table, _ := strings.Cut(section, "\n\n|")
-	table, _, _ = strings.Cut(table, "\n\n")
-	for line := range strings.Lines(table) {
+	for line := range strings.Lines(string(table)) {
 		if !strings.HasPrefix(line, "|-") {
 			rows = append(rows, strings.Split(strings.Trim(line, "| \n"), " | "))
 		}

@@ -34,7 +34,17 @@ import (
 //   - Delayed messages: nodes that write at the same moment can each fill the free room.
 //   - Rates: over t seconds, the tenant gets at most 1 + 1.25*n/t times its rate, however its
 //     clients are spread over the nodes.
-//   - Queued bytes: see "Full queues" in docs/capacity.md.
+//   - Queued bytes: each other node adds 1/16 of the limit, and what it accepts during one request
+//     between the nodes. A queue does not count while its session moves. Beside long queues of its
+//     clients, the tenant's messages in bridges can bring it to twice the limit, and so can a
+//     start, a failover or a restore. Wills, and dead letters of QoS 0, are dropped from twice the
+//     limit on.
+//
+// A message in a bridge counts for a tenant only if its topic or its publisher's ClientID has the
+// tenant's prefix. Events of clients and of presence have none, nor has the result of a rule that
+// is published outside the tenant. So leave room for these in the bridge's queue. The tenant's
+// publishers are also refused when its messages alone fill that queue. Nothing counts in a removed
+// bridge, nor in a subscription that has been closed for an hour and does not refuse.
 type Limits struct {
 	// Connections and Sessions limit clients; Sessions includes those that are disconnected. A
 	// further client is refused with Quota exceeded (0x97), or Server unavailable in MQTT 3.

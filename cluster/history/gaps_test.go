@@ -1,6 +1,7 @@
 package history_test
 
 import (
+	"bytes"
 	"os"
 	"regexp"
 	"testing"
@@ -142,8 +143,7 @@ func TestEachAcceptedGapIsInTheManual(t *testing.T) {
 	names := regexp.MustCompile(`(?m)^\tgap\w+: +"(.+)",$`).FindAllStringSubmatch(string(source), -1)
 	require.NotEmpty(t, names)
 	for _, name := range names {
-		// A gap is an item of a list, or a row of the table of what MQTT allows.
-		entry := regexp.MustCompile("(?m)^- `" + name[1] + "`: |\\| `" + name[1] + "` \\|")
-		require.True(t, entry.Match(manual), "docs/gaps.md has no gap %s", name[1])
+		isListed := bytes.Contains(manual, []byte("| `"+name[1]+"` |"))
+		require.True(t, isListed, "docs/guarantees.md has no gap %s", name[1])
 	}
 }

@@ -113,4 +113,53 @@
 // When a cluster starts, it scans all keys of the database. Each Store also does so twice a day, to
 // delete what ended sessions have left. If your database has many millions of other keys, use a
 // separate one for Shoal.
+//
+// # A node that fails
+//
+// The other nodes read its sessions in the background. A session comes first if its client returns
+// or a message is for it, and only that client or publisher waits. Sessions with a will or a shared
+// subscription are read at once, and other clients wait for that.
+//
+// # A shard that is slow, full or down
+//
+// A message that has waited before it was refused may still arrive. The trouble reaches beyond the
+// sessions of the shard in these cases:
+//
+//   - Retained messages lie on one shard. So do wills, bans, tables and the locks for the QoS 2
+//     messages of shared groups. Each kind fails with its shard, and all kinds wait if the node
+//     that writes them changes meanwhile.
+//   - The messages of a shared group may be refused while a member is on that shard.
+//   - A backup fails if it must read a backlog from there, and a new cluster waits for all shards.
+//   - If a node fails too, lists of clients fail until all its sessions are read. If one of them
+//     has a will or a shared subscription on that shard, its other sessions wait too.
+//   - If more than 4,096 messages from one node to another wait for the shard, later
+//     acknowledgements wait with them. If 64 MiB wait, the node stops reading from its publishers.
+//
+// While a slot moves, the messages for its sessions wait, and are refused only after five seconds.
+//
+// # A new primary
+//
+// A Store keeps one more connection to each server, and asks for its role twice a second. A replica
+// counts again about a second after it has caught up and answers within 250 ms. If an address moves
+// and the old server stays a primary, some nodes may go on using it. A session that passes to one
+// of them in a failover is then outdated.
+//
+// An identical replica (cluster.Config.Disposable) that has lost its majority founds no cluster for
+// five minutes if its primary has lost all replicas, because a majority may be working with another
+// primary. A user without INFO cannot tell that from a new primary, and waits too. If the other
+// machines are gone for good, start a replica with WithReplicas(0).
+//
+// If Redis returns to a copy from the time of an earlier cluster, the nodes wait up to ten seconds
+// to see that this has ended.
+//
+// # Half of a write
+//
+// After a crash, half of an old write can delete stored messages or damage a session. From Redis 7
+// on, the rewrite that a Store asks for prevents that. The risk remains in these cases, which
+// aof-load-truncated no rules out if it is set before the crash:
+//
+//   - The Store may not ask for the rewrite.
+//   - Redis restarts before the rewrite has ended, and it is Redis 6.2, another program has written
+//     first, or a snapshot has delayed the rewrite. So give Shoal a Redis of its own.
+//   - Redis has aof-use-rdb-preamble no, and its file has never been rewritten.
 package redis

@@ -37,7 +37,12 @@ Elsewhere, use --token-file or SHOALCTL_TOKEN.
 
 Exit status: 0 done; 1 failed; 2 mistake in the command; 3 no such client, node or ban; 4 the token
 is missing, wrong or has too small a role; 5 no server answers; 6 the cluster is not healthy or not
-even, the message would not arrive, or nodes are missing in a list; 130 interrupted.`
+even, the message would not arrive, the user is not allowed that, a rule fails or runs nowhere, a
+deletion goes on, or nodes are missing in a list; 130 interrupted, and a change may still happen.
+
+Tables shorten long names, escape invisible characters, and show a payload that is not UTF-8 in
+hexadecimal. With --json, a list is one array of the API's objects, and trace and watch write one
+object per line. Notes go to standard error. The shell completes only names that need no quotes.`
 
 // ctl has the settings and the streams of one run.
 type ctl struct {

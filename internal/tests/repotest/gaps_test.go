@@ -12,8 +12,7 @@ import (
 )
 
 // gapNames returns the names of the known gaps, and checks that each gap has a name of its own. A
-// gap is an item in docs/gaps.md or in the section "Known gaps" of another page, or it is a row of
-// the table of what MQTT allows.
+// gap is an item or a row in the section "Known gaps" of a page.
 func gapNames(t *testing.T) map[string]bool {
 	t.Helper()
 	names := make(map[string]bool)
@@ -24,10 +23,7 @@ func gapNames(t *testing.T) map[string]bool {
 		if start == nil {
 			continue
 		}
-		section := text[start[1]:]
-		if page != "docs/gaps.md" {
-			section, _, _ = strings.Cut(section, "\n## ")
-		}
+		section, _, _ := strings.Cut(text[start[1]:], "\n## ")
 		for _, m := range entry.FindAllStringSubmatch(section, -1) {
 			name := m[1] + m[2]
 			require.NotEmpty(t, name, "%s: this gap has no name: %s", page, m[0])

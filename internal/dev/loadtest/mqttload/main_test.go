@@ -30,8 +30,8 @@ func TestEachCellIsAValidCommand(t *testing.T) {
 
 func TestDocumentationHasABlockForEachTable(t *testing.T) {
 	root := t.TempDir()
-	require.NoError(t, os.Mkdir(filepath.Join(root, "docs"), 0o755))
-	pages := []string{"README.md", "docs/performance.md"}
+	require.NoError(t, os.MkdirAll(filepath.Join(root, filepath.Dir(figuresPage)), 0o755))
+	pages := []string{"README.md", figuresPage}
 	for _, page := range pages {
 		text, err := os.ReadFile("../../../../" + page)
 		require.NoError(t, err)
@@ -51,7 +51,7 @@ func TestDocumentationHasABlockForEachTable(t *testing.T) {
 		require.NoError(t, write(filepath.Join(root, name+".json"), string(raw)))
 	}
 	require.NoError(t, run([]string{"docs", root, root}))
-	for _, page := range append(pages, "docs/performance.svg") {
+	for _, page := range append(pages, figuresChart) {
 		text, err := os.ReadFile(filepath.Join(root, page))
 		require.NoError(t, err)
 		require.Contains(t, string(text), "7,654,321", page)

@@ -135,7 +135,7 @@ func runDocs(args []string) error {
 		return err
 	}
 	if ceiling := results.Ceiling(); ceiling != "" {
-		problems = append(problems, replace("docs/performance.md", "ceiling", ceiling))
+		problems = append(problems, replace(figuresPage, "ceiling", ceiling))
 	}
 	for _, t := range suites["compare"] {
 		var missing []string
@@ -150,12 +150,12 @@ func runDocs(args []string) error {
 			continue
 		}
 		measured = true
-		problems = append(problems, replace("docs/performance.md", t.Name, results.Manual(t)))
+		problems = append(problems, replace(figuresPage, t.Name, results.Manual(t)))
 		fmt.Print("Its section Method must agree with this:\n", results.Conditions(t))
 		if t.Rivals {
 			chart := results.Chart(results.WithoutUnsteady(t))
 			problems = append(problems, replace("README.md", "headline", results.Headline(t)),
-				write(filepath.Join(root, "docs", "performance.svg"), chart))
+				write(filepath.Join(root, figuresChart), chart))
 		}
 	}
 	if !measured {
@@ -163,3 +163,9 @@ func runDocs(args []string) error {
 	}
 	return errors.Join(problems...)
 }
+
+// The page with all figures, and its chart, below the top folder of the checkout.
+const (
+	figuresPage  = "internal/dev/loadtest/README.md"
+	figuresChart = "internal/dev/loadtest/performance.svg"
+)

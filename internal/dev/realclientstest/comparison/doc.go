@@ -2,6 +2,6 @@
 // compares what their clients saw.
 //
 // A scenario asserts nothing itself: it notes what it sees. The three accounts must be equal, unless
-// the table "Differences from mosquitto" in docs/protocol.md has a row with the scenario's name. Then
-// they must be those of that row. Run with -v to see them.
+// testdata/differences.txt has a line with the scenario's name. Then they must be those of that line.
+// Run with -v to see them.
 package comparison

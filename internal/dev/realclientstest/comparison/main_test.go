@@ -107,20 +107,17 @@ func play(t *testing.T, sc scenario, prefix string, brokers []broker) []string {
 // difference is what clients see of the two brokers.
 type difference struct{ mosquitto, shoal string }
 
-// differences reads the table in the manual.
+// differences reads the expected differences, by the names of their scenarios.
 func differences(t *testing.T) map[string]difference {
 	t.Helper()
-	page, err := os.ReadFile("../../../../docs/protocol.md")
+	table, err := os.ReadFile("testdata/differences.txt")
 	require.NoError(t, err)
-	_, section, found := strings.Cut(string(page), "## Differences from mosquitto\n")
-	require.True(t, found)
-	section, _, _ = strings.Cut(section, "\n## ")
 	rows := make(map[string]difference)
-	for line := range strings.Lines(section) {
-		cells := strings.Split(strings.Trim(line, "| \n"), " | ")
-		if strings.Contains(line, " | `") {
-			require.Len(t, cells, 4, "situation, mosquitto, Shoal and the reason: %s", line)
-			rows[cells[0]] = difference{strings.Trim(cells[1], "`"), strings.Trim(cells[2], "`")}
+	for line := range strings.Lines(string(table)) {
+		if !strings.HasPrefix(line, "#") {
+			cells := strings.Split(strings.TrimSpace(line), " | ")
+			require.Len(t, cells, 3, line)
+			rows[cells[0]] = difference{cells[1], cells[2]}
 		}
 	}
 	return rows
