@@ -202,7 +202,7 @@ shards:
 
 # Shoal beside a relay, and beside mosquitto, mochi (`make mochi`), FlashMQ and rmqtt where they are installed. Linux only.
 # `make regression` divides Shoal's costs by those of the program EARLIER, whose commit EARLIER_COMMIT names. `make growth` has them at 1,
-# 10 and 100 times the size, and with 1 to 7 nodes. ROWS, ONLY, RUNS and DURATION narrow each down; see docs/contributing.md.
+# 10 and 100 times the size, and with 1 to 7 nodes. ROWS, ONLY, RUNS and DURATION narrow each down; see internal/dev/loadtest/README.md.
 RESULTS ?= $(BIN)/results
 growth: RUNS ?= 1
 compare regression growth:

@@ -20,6 +20,7 @@ import (
 	"github.com/shoalmq/shoal/internal/operate/inspect"
 	"github.com/shoalmq/shoal/internal/operate/inventory"
 	"github.com/shoalmq/shoal/internal/operate/reshape"
+	"github.com/shoalmq/shoal/internal/operate/services"
 	"github.com/shoalmq/shoal/internal/operate/wiring"
 	"github.com/shoalmq/shoal/internal/store/kv"
 )
@@ -320,14 +321,16 @@ func (r Refusal) toEngine() deadletters.Refusal {
 }
 
 // programConfig converts the options that give the broker code of the program to run.
-func (b *Broker) programConfig() wiring.Config {
+func programConfig(b *Broker) wiring.Config {
 	p := partsOf(b)
 	c := &p.cfg
 	authorizer, _ := c.auth[0].(Authorizer)
+	toService := func(s Service) services.Config { return adaptService(b, s) }
+	toBridge := func(br Bridge) bridges.Bridge { return adaptBridge(b, br) }
 	return wiring.Config{
-		Services:  convertAll(slices.Concat(p.hooks.services, c.services), b.adaptService),
+		Services:  convertAll(slices.Concat(p.hooks.services, c.services), toService),
 		Consumers: convertAll(c.consumers, (*consumer).toEngine),
-		Bridges:   convertAll(c.bridges, b.adaptBridge),
+		Bridges:   convertAll(c.bridges, toBridge),
 		Handlers:  convertAll(c.handlers, func(h handler) string { return h.name }),
 		BridgeChanged: func(name string, state bridges.State, err error) {
 			e := BridgeEvent{Bridge: name, State: BridgeState(state), Err: err}

@@ -65,7 +65,7 @@ func (b *Broker) AddBridge(br Bridge) error {
 	if err := checkNoHook("AddBridge", br); err != nil {
 		return err
 	}
-	return partsOf(b).program.Bridges.Add(b.adaptBridge(br))
+	return partsOf(b).program.Bridges.Add(adaptBridge(b, br))
 }
 
 // RemoveBridge stops a bridge that has no methods of a hook, and waits for it until ctx ends. Its
@@ -125,7 +125,7 @@ func checkNoHook(caller string, br Bridge) error {
 	return err
 }
 
-func (b *Broker) adaptBridge(br Bridge) bridges.Bridge {
+func adaptBridge(b *Broker, br Bridge) bridges.Bridge {
 	h := new(BridgeHost)
 	return bridges.Bridge{
 		Name: br.Name(),

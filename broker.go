@@ -97,7 +97,7 @@ func New(opts ...Option) (*Broker, error) {
 			p.engine.InvalidateAuthorization)
 	}
 	p.inspector = inspect.New(p.engine)
-	source := p.program.Bind(p.engine, p.inspector, b.programConfig())
+	source := p.program.Bind(p.engine, p.inspector, programConfig(b))
 	b.inventoryHandle = inventory.NewHandle(source)
 	p.inspector.SetSettings(b.describeLimits)
 	p.tables = tables.New(p.engine, cmp.Or(p.cfg.tableLimit, tables.DefaultLimit))

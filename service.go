@@ -60,7 +60,7 @@ func (b *Broker) RunService(ctx context.Context, s Service) error {
 	if b.IsWitness() {
 		return nil
 	}
-	return partsOf(b).program.Services.Run(ctx, b.adaptService(s))
+	return partsOf(b).program.Services.Run(ctx, adaptService(b, s))
 }
 
 func (s *Service) validate(caller string) error {
@@ -102,10 +102,8 @@ func (p *brokerParts) validateServices() error {
 	return errors.Join(errs...)
 }
 
-// adaptService must not be inlined; see partsOf.
-//
-//go:noinline
-func (b *Broker) adaptService(s Service) services.Config {
+// adaptService is no method, because its result reaches the engine; see partsOf.
+func adaptService(b *Broker, s Service) services.Config {
 	return services.Config{
 		Name: s.Name, Once: s.Once, HoldClients: s.HoldClients,
 		Run: func(ctx context.Context, report func(error)) error {

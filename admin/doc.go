@@ -15,7 +15,7 @@
 //	/api/v2/…       clients, messages, nodes, explain, trace and backup, for the whole cluster
 //	/api/v1/…       the paths of comqtt
 //
-// GET /api/v2/openapi.json describes the API, and so does docs/http-api.md. The program shoalctl
+// GET /api/v2/openapi.json describes the API, and so does docs/monitoring.md. The program shoalctl
 // uses it. The handler may be mounted below a prefix with [http.StripPrefix].
 //
 // # Access

@@ -25,7 +25,7 @@
 //     then delivered again with DUP.
 //
 // No test switches a rule off. The rules allow what the specification and the known gaps in
-// docs/gaps.md allow. The [Summary] counts the gaps that were met, by their names. Clients
+// docs/guarantees.md allow. The [Summary] counts the gaps that were met, by their names. Clients
 // cannot see whether the cluster has evicted a node, so what the gaps allow after the failure of a
 // node is allowed during any fault.
 //

@@ -138,7 +138,7 @@ func TestRepetitionWithoutDup(t *testing.T) {
 func TestEachAcceptedGapIsInTheManual(t *testing.T) {
 	source, err := os.ReadFile("gaps.go")
 	require.NoError(t, err)
-	manual, err := os.ReadFile("../../docs/gaps.md")
+	manual, err := os.ReadFile("../../docs/guarantees.md")
 	require.NoError(t, err)
 	names := regexp.MustCompile(`(?m)^\tgap\w+: +"(.+)",$`).FindAllStringSubmatch(string(source), -1)
 	require.NotEmpty(t, names)

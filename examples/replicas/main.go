@@ -1,5 +1,5 @@
 // Command replicas is a service with a broker inside, which runs as any number of identical
-// replicas without disks. It confirms each reading of a sensor. docs/replicas.md explains it.
+// replicas without disks. It confirms each reading of a sensor. docs/redis.md explains it.
 package main
 
 import (

@@ -14,7 +14,7 @@ import (
 	"github.com/shoalmq/shoal/packets"
 )
 
-// TestOnCallWithTheDashboard follows docs/on-call.md.
+// TestOnCallWithTheDashboard follows docs/operations.md.
 func TestOnCallWithTheDashboard(t *testing.T) {
 	longtest.Only(t, "a browser, three processes, and the failure of one")
 	t.Parallel()

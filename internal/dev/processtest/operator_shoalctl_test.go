@@ -24,7 +24,7 @@ import (
 	"github.com/shoalmq/shoal/packets"
 )
 
-// TestOnCallWithShoalctl follows docs/on-call.md.
+// TestOnCallWithShoalctl follows docs/operations.md.
 func TestOnCallWithShoalctl(t *testing.T) {
 	longtest.Only(t, "three processes, and the failure of one")
 	t.Parallel()

@@ -3,7 +3,7 @@
 // The model follows the specification, and docs/protocol.md where that leaves a choice. It shares
 // only the types of packets with the broker. It is told each packet that a client sends, and each
 // fault. It judges each packet that a client gets, and says which packets are still due. It
-// accepts a known gap (docs/gaps.md) only by its name.
+// accepts a known gap (docs/guarantees.md) only by its name.
 //
 // The tests draw scripts from seeds, and run them in virtual time. The steps of a script follow one
 // another, so that the model knows their order. Package nemesis has clients that work at the same
@@ -13,4 +13,24 @@
 // Its readers come and go while rights and settings change, limits remove messages, nodes fail and
 // stores are lost. Between two messages that a reader gets, each stored message that it has asked for
 // must be denied, expired, or covered by the notice of a gap. No position may be used twice.
+//
+// # Scripts
+//
+// The type step lists the words of a script. At its end, all clients return and take their
+// messages. With a backlog window of 1, sessions sleep at once and every message is a broadcast.
+// With a window of 2, they never sleep. Besides packets and faults, there are these words:
+//
+//   - users and filter, in the first line: each client has a built-in user, with or without
+//     filtering on delivery. The client x:a is a in the tenant x.
+//   - queue=5, in the first line: the queues are small, and each missing message needs a counted
+//     drop. With protect, some clients and groups refuse publishers instead.
+//   - deny, allow, password, ban, unban and remove: an operator changes the rights of a client, or
+//     removes its subscription. After deny partly, the client may still read one topic.
+//   - knock and heal: a client tries a node that is cut off, or keeps trying one that comes back.
+//   - program, program away, send and send foreign: the host program publishes or calls Send.
+//   - power behind: all nodes start with a clock that is two hours behind, which clock corrects.
+//
+// MODEL_SETUP (single, cluster or shared) and MODEL_THEME narrow make model down. MODEL_SHRINK=10s
+// limits the shrinking, and MODEL_LOG=1 prints the logs of the brokers. The model has no bridges,
+// and its clients mostly act one after another.
 package modeltest

@@ -25,7 +25,7 @@ type Options struct {
 
 // Model is what a broker must know of its clients. It does no I/O, and reads no clock.
 type Model struct {
-	// Gaps counts the differences that were accepted, by their names in docs/gaps.md.
+	// Gaps counts the differences that were accepted, by their names in docs/guarantees.md.
 	Gaps map[string]int
 
 	options  Options

@@ -154,7 +154,7 @@ func report(t *testing.T, s script, o outcome) {
 		t.Errorf("%v\n\nThe script:\n%v\nThe packets:\n%s", o.difference, s, strings.Join(o.trace, "\n"))
 	}
 	var manual string
-	for _, page := range []string{"gaps.md", "access.md"} {
+	for _, page := range []string{"guarantees.md", "access.md"} {
 		text, err := os.ReadFile("../../../docs/" + page)
 		require.NoError(t, err)
 		manual += string(text)

@@ -37,7 +37,7 @@ func TestDocsLinkToFiles(t *testing.T) {
 	pages, err := filepath.Glob("docs/*.md")
 	require.NoError(t, err)
 	link := regexp.MustCompile(`\]\(([^)#]+)\)`)
-	for _, page := range append(pages, "README.md", "CHANGELOG.md") {
+	for _, page := range append(pages, "README.md", "CHANGELOG.md", figuresPage) {
 		text, err := os.ReadFile(page)
 		require.NoError(t, err)
 		for _, m := range link.FindAllStringSubmatch(string(text), -1) {
@@ -195,7 +195,7 @@ func manual(t *testing.T) map[string]string {
 	paths, err := filepath.Glob("docs/*.md")
 	require.NoError(t, err)
 	pages := make(map[string]string)
-	for _, path := range append(paths, "README.md", "CHANGELOG.md") {
+	for _, path := range append(paths, "README.md", "CHANGELOG.md", figuresPage) {
 		text, err := os.ReadFile(path)
 		require.NoError(t, err)
 		pages[path] = string(text)
@@ -218,3 +218,5 @@ func TestArchitectureNamesFiles(t *testing.T) {
 		require.FileExists(t, file)
 	}
 }
+
+const figuresPage = "internal/dev/loadtest/README.md"

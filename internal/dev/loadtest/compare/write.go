@@ -250,7 +250,7 @@ func (r Results) Headline(t Table) string {
 	if rows == "" {
 		return ""
 	}
-	const title = "One node, QoS 1 ([method, and more figures](docs/performance.md))"
+	const title = "One node, QoS 1 ([method, and more figures](internal/dev/loadtest/README.md))"
 	return heading(append([]string{title}, columns...)...) + rows
 }
 
