@@ -329,7 +329,7 @@ func programConfig(b *Broker) wiring.Config {
 	toBridge := func(br Bridge) bridges.Bridge { return adaptBridge(b, br) }
 	return wiring.Config{
 		Services:  convertAll(slices.Concat(p.hooks.services, c.services), toService),
-		Consumers: convertAll(c.consumers, (*consumer).toEngine),
+		Consumers: convertAll(c.consumers, adaptConsumer),
 		Bridges:   convertAll(c.bridges, toBridge),
 		Handlers:  convertAll(c.handlers, func(h handler) string { return h.name }),
 		BridgeChanged: func(name string, state bridges.State, err error) {

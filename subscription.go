@@ -351,7 +351,7 @@ func SetAside(reason string) error {
 	return &inproc.SetAsideError{Reason: cmp.Or(reason, "the handler gives no reason")}
 }
 
-func (c *consumer) toEngine() consumers.Config {
+func adaptConsumer(c *consumer) consumers.Config {
 	return consumers.Config{
 		Name: c.name, Filters: c.filters,
 		Handle: func(ctx context.Context, m engine.Message, d *inproc.Delivery) error {

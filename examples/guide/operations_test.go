@@ -43,7 +43,7 @@ func TestLogLinesOfTheGuide(t *testing.T) {
 		sources.Write(text)
 		return err
 	}))
-	for _, line := range quoted(t, "operations.md", "") {
+	for _, line := range quoted(t, "operations.md", "## Log messages that need an action") {
 		if !strings.Contains(sources.String(), `"`+line) {
 			t.Errorf("nothing logs %q", line)
 		}
