@@ -14,6 +14,7 @@ import (
 	"github.com/shoalmq/shoal/internal/base/syncx"
 	"github.com/shoalmq/shoal/internal/tests/modeltest"
 	"github.com/shoalmq/shoal/packets"
+	"github.com/shoalmq/shoal/streams"
 )
 
 // conn is a connection of a client.
@@ -39,6 +40,8 @@ type event struct {
 	packet packets.Packet
 	err    error
 	drop   *shoal.DroppedEvent
+	// handled is a message that the Handler of a stream has got.
+	handled *streams.Message
 }
 
 // inbox has the events of all connections in their order.

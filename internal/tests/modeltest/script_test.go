@@ -38,7 +38,8 @@ type step struct {
 	Protect         bool // some queues refuse publishers while they are full; see protectedIn
 
 	// A set-up with Stream has the steps of streamRun.do. It and the step "settings" have the filters of
-	// the stream in Topic.
+	// the stream in Topic. With a Client, a Handler reads the history of that client's tenant. In a fault,
+	// During is how many messages the program publishes meanwhile.
 	Stream   bool
 	MaxAge   int // in seconds
 	MaxBytes int

@@ -5,8 +5,6 @@ import (
 	"math"
 	"slices"
 	"time"
-
-	"github.com/shoalmq/shoal/topics"
 )
 
 // Stream is the model of one stream, as docs/streams.md describes it. It keeps each message for
@@ -44,11 +42,11 @@ type StreamMessage struct {
 	IsLarge  bool          // it exceeds the Maximum Packet Size of a client that has one
 	// The broker has taken it between Sent and Acknowledged.
 	Sent, Acknowledged time.Time
+	IsOptional         bool // the stream need not have stored it
 
-	isOptional bool          // the stream need not have stored it
-	maxAge     time.Duration // the greatest that has been in force since it was sent
-	removable  time.Time     // from when on it may be gone, or zero
-	position   uint64        // 0 until a reader has got it
+	maxAge    time.Duration // the greatest that has been in force since it was sent
+	removable time.Time     // from when on it may be gone, or zero
+	position  uint64        // 0 until a reader has got it
 }
 
 const (
@@ -83,8 +81,9 @@ func (s *Stream) SetNodes(certain, possible []Settings, now time.Time) {
 		s.kept.MaxBytes = max(s.kept.MaxBytes, node.MaxBytes)
 	}
 	if len(certain) == 0 {
-		s.kept = Settings{MaxAge: Unlimited, MaxBytes: Unlimited}
+		s.kept = Settings{Filters: slices.Clone(possible[0].Filters), MaxAge: Unlimited, MaxBytes: Unlimited}
 		for _, node := range possible {
+			s.kept.Filters = slices.DeleteFunc(s.kept.Filters, func(f string) bool { return !slices.Contains(node.Filters, f) })
 			s.kept.MaxAge = min(s.kept.MaxAge, node.MaxAge)
 			s.kept.MaxBytes = min(s.kept.MaxBytes, node.MaxBytes)
 		}
@@ -142,10 +141,10 @@ func (m *StreamMessage) isRemovableAt(at time.Time) bool {
 // Len returns the number of messages of a tenant, which is also the number of the next one.
 func (s *Stream) Len(tenant string) int { return len(s.historyOf(tenant).messages) }
 
-// Published adds a message that the broker has acknowledged.
+// Published adds a message that the broker has acknowledged, or an optional one.
 func (s *Stream) Published(tenant string, m StreamMessage) {
 	m.maxAge = s.longestAge(m.Sent)
-	m.isOptional = !slices.ContainsFunc(s.kept.Filters, func(f string) bool { return topics.Match(f, m.Topic) })
+	m.IsOptional = m.IsOptional || !slices.ContainsFunc(s.kept.Filters, m.matches)
 	h := s.historyOf(tenant)
 	h.messages = append(h.messages, &m)
 	s.markRemovable(m.Sent)
@@ -160,7 +159,7 @@ func (s *Stream) Lose(now, unnoticedSince time.Time) {
 		h.wasLost = true
 		for _, m := range h.messages {
 			m.setRemovable(now)
-			m.isOptional = m.isOptional || m.Acknowledged.After(unnoticedSince)
+			m.IsOptional = m.IsOptional || m.Acknowledged.After(unnoticedSince)
 		}
 	}
 }

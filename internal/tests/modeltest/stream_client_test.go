@@ -188,6 +188,9 @@ func (r *streamRun) acknowledge(rd *reader) {
 func (r *streamRun) handleEvents() {
 	synctest.Wait()
 	for _, e := range r.inbox.take() {
+		if e.handled != nil {
+			r.judge(r.handler, r.tenantOf(r.setUp.Client), *e.handled, e.at)
+		}
 		if e.conn == nil || e.conn.givenUp {
 			continue
 		}
@@ -260,6 +263,9 @@ func (r *streamRun) due() error {
 		if err := rd.model.Due(time.Now()); err != nil {
 			return err
 		}
+	}
+	if r.handler != nil {
+		return r.handler.Due(time.Now())
 	}
 	return nil
 }

@@ -19,12 +19,15 @@ func generateForStream(setUp string, seed uint64) script {
 		first.Oldest = g.has("drop the oldest")
 		first.Total = oneOf(g, 0, 0, 4000)
 	}
-	g.add(first)
 	g.clients = []string{"a", "b", "c"}
 	if g.has("tenants") {
 		g.clients = []string{"x:a", "y:a", oneOf(g, "x:b", "b")}
 	}
 	g.clients = g.clients[:1+g.IntN(3)]
+	if g.has("handler") {
+		first.Client = g.clients[0]
+	}
+	g.add(first)
 	for len(g.script) < scriptLen {
 		g.addForStream(oneOf(g, g.clients...))
 	}
@@ -51,8 +54,8 @@ func (g *generator) addForStream(client string) {
 	case n >= 82 && n < 85:
 		scan := g.read(client)
 		g.add(step{Do: "scan", Client: client, Node: scan.Node, Topic: scan.Topic, Start: scan.Start})
-	case n >= 85 && n < 93 && (g.has("restarts") || g.has("crashes")):
-		g.add(g.faultForStream())
+	case n >= 85 && n < 93:
+		g.add(g.faultForStream(client))
 	case n >= 93 && n < 95:
 		g.add(step{Do: "heal"})
 	case n >= 95 && n < 98 && g.has("changed settings"):
@@ -111,11 +114,15 @@ func (g *generator) read(client string) step {
 	return s
 }
 
-func (g *generator) faultForStream() step {
+func (g *generator) faultForStream(client string) step {
 	s := step{Node: g.IntN(3), Millis: oneOf(g, 0, 0, 500, 6000), Hurry: g.now("hurry", 2)}
 	s.Do = oneOf(g, "restart", "restart", "stop", "drain", "restart-all")
 	if g.has("crashes") && g.IntN(3) > 0 {
 		s.Do = oneOf(g, "kill", "failover", "isolate", "pause", "wipe", "power", "restore")
+	}
+	if g.now("publishing during faults", 2) {
+		s.Client = client
+		s.During = oneOf(g, 3, 12, 40)
 	}
 	return s
 }

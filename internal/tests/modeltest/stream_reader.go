@@ -15,6 +15,8 @@ type Reader struct {
 	stream  *Stream
 	history *history
 	name    string
+	// A handler is told of no gap, and the model does not know when it begins anew on some node.
+	isHandler bool
 
 	filter string // "" without a subscription
 	first  int    // it has asked for no earlier message
@@ -46,6 +48,14 @@ type Place struct {
 func (s *Stream) NewReader(name, tenant string) *Reader {
 	r := &Reader{stream: s, history: s.historyOf(tenant), name: name}
 	r.history.readers = append(r.history.readers, r)
+	return r
+}
+
+// NewHandler returns a reader for a Handler that reads all messages of a tenant.
+func (s *Stream) NewHandler(tenant string) *Reader {
+	r := s.NewReader("the handler", tenant)
+	r.isHandler = true
+	r.Subscribe("#", "", time.Time{})
 	return r
 }
 
@@ -170,8 +180,8 @@ func (r *Reader) Got(d Delivery) (Place, error) {
 	}
 	if missed, found := r.firstDue(d.Number, d.At); found {
 		fault := "silent gap"
-		if r.got.isTold {
-			fault = "gap without a cause"
+		if r.got.isTold || r.isHandler {
+			fault = "lost message"
 		}
 		return r.got, fmt.Errorf("%s: %s gets m%d, and lacks m%d", fault, r.name, d.Number, missed)
 	}
@@ -194,6 +204,7 @@ func (r *Reader) faultOf(d Delivery) string {
 		return "too old"
 	case m.Lifetime != 0 && age > m.Lifetime && !d.IsDup: // a delivery that has begun is completed
 		return "expired"
+	case r.isHandler:
 	case d.Number <= r.lastGot:
 		return "out of order"
 	case d.Number < r.got.next && d.Number >= r.repeatsBelow:
@@ -238,9 +249,9 @@ func (r *Reader) firstDue(before int, now time.Time) (number int, found bool) {
 	r.stream.markRemovable(now)
 	for number := r.got.next; number < before; number++ {
 		switch m := r.history.messages[number]; {
-		case m.isOptional, !m.matches(r.filter), r.spared[number]:
+		case m.IsOptional, !m.matches(r.filter), r.spared[number]:
 		case m.Lifetime != 0 && now.Sub(m.Sent) >= m.Lifetime-slack:
-		case r.got.isTold && r.mayMiss(m):
+		case (r.got.isTold || r.isHandler) && r.mayMiss(m):
 		case r.lastGot < 0 && m.isRemovableAt(r.graceUntil):
 		default:
 			return number, true

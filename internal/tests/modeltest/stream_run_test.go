@@ -30,6 +30,7 @@ type streamRun struct {
 	model   *modeltest.Stream
 	system  system
 	readers map[string]*reader
+	handler *modeltest.Reader // nil if there is none
 	inbox   inbox
 
 	began time.Time
@@ -74,6 +75,9 @@ func playStream(t *testing.T, s script) (o outcome) {
 			if next.Client != "" && r.readers[next.Client] == nil {
 				r.readers[next.Client] = r.newReader(next.Client)
 			}
+		}
+		if r.setUp.Client != "" {
+			r.handler = r.model.NewHandler(r.tenantOf(r.setUp.Client))
 		}
 		r.createUsers()
 		r.noteNodes()
@@ -149,6 +153,11 @@ func (r *streamRun) do(s step) {
 	}
 }
 
+func (r *streamRun) tenantOf(client string) string {
+	tenant, _ := modeltest.Options{Users: r.setUp.Users}.TenantOf(client)
+	return tenant
+}
+
 func settingsOf(s step) modeltest.Settings {
 	return modeltest.Settings{
 		Filters: strings.Split(cmp.Or(s.Topic, "t/#"), ","), MaxBytes: cmp.Or(s.MaxBytes, modeltest.Unlimited),
@@ -180,6 +189,10 @@ func (r *streamRun) options(node int) []shoal.Option {
 	}}})
 	require.NoError(r.t, err)
 	r.started[node] = startedNode{settings, history}
+	if r.setUp.Client != "" {
+		q := streams.Query{Filter: shoal.TenantPrefix(r.tenantOf(r.setUp.Client)) + "#"}
+		opts = append(opts, shoal.WithService(history.Handler("h", "s", q, r.handle)))
+	}
 	return append(opts, shoal.WithHook(history))
 }
 
@@ -205,32 +218,80 @@ func (r *streamRun) noteNodes(failing ...int) {
 
 // publish lets the program publish. A * in the topic stands for 0, 1 and 2 in turn.
 func (r *streamRun) publish(tenant string, s step) {
+	first := r.model.Len(tenant)
+	r.log(time.Now(), "the program > m%d to m%d", first, first+s.More)
 	for i := range s.More + 1 {
-		m := modeltest.StreamMessage{
-			Topic: strings.ReplaceAll(s.Topic, "*", strconv.Itoa(i%3)), Sent: time.Now(),
-			Lifetime: time.Duration(s.Lifetime) * time.Second, IsLarge: s.Size > 0,
-		}
-		payload := fmt.Sprintf("%sm%d", tenant, r.model.Len(tenant))
-		published := shoal.Message{
-			TopicName: shoal.TenantPrefix(tenant) + m.Topic, QoS: 1, Payload: []byte(payload + strings.Repeat(".", s.Size)),
-		}
-		published.Properties.MessageExpiryInterval = optional[uint32](s.Lifetime)
-		ctx, cancel := context.WithTimeout(r.t.Context(), patience)
-		err := r.system.broker(s.Node).Publish(ctx, published)
-		cancel()
-		if i == 0 || i == s.More {
-			r.log(time.Now(), "the program > %s on %s", payload, m.Topic)
-		}
+		m, err := r.publishOne(r.system.broker(s.Node), tenant, first+i, s)
 		if err != nil {
-			r.check(fmt.Errorf("refused: %s: %w", payload, err))
+			r.check(fmt.Errorf("refused: m%d: %w", first+i, err))
 		}
-		m.Size = len(published.Payload)
-		m.Acknowledged = time.Now()
 		r.model.Published(tenant, m)
 		if !s.Hurry {
 			r.receive()
 		}
 	}
+}
+
+// publishOne does not touch the model, so any goroutine may call it.
+func (r *streamRun) publishOne(b *shoal.Broker, tenant string, number int, s step) (modeltest.StreamMessage, error) {
+	payload := fmt.Appendf(nil, "%sm%d%s", tenant, number, strings.Repeat(".", s.Size))
+	m := modeltest.StreamMessage{
+		Topic: strings.ReplaceAll(s.Topic, "*", strconv.Itoa(number%3)), Size: len(payload), IsLarge: s.Size > 0,
+		Lifetime: time.Duration(s.Lifetime) * time.Second, Sent: time.Now(),
+	}
+	published := shoal.Message{TopicName: shoal.TenantPrefix(tenant) + m.Topic, QoS: 1, Payload: payload}
+	published.Properties.MessageExpiryInterval = optional[uint32](s.Lifetime)
+	ctx, cancel := context.WithTimeout(r.t.Context(), patience)
+	defer cancel()
+	err := b.Publish(ctx, published)
+	m.Acknowledged = time.Now()
+	m.IsOptional = err != nil
+	return m, err
+}
+
+// publishDuring publishes the messages of a fault's step in the background, up to the first one that
+// is refused. In a cluster it uses the next node. finish waits for that, and tells the model.
+func (r *streamRun) publishDuring(s step) (finish func()) {
+	if s.During == 0 || s.Do == "restore" { // the backup would lack them
+		return func() {}
+	}
+	tenant := r.readers[s.Client].tenant
+	first := r.model.Len(tenant)
+	b := r.system.broker((s.Node + 1) % nodes)
+	var published []modeltest.StreamMessage
+	var err error
+	var publisher sync.WaitGroup
+	publisher.Go(func() {
+		for err == nil && len(published) < s.During {
+			var m modeltest.StreamMessage
+			m, err = r.publishOne(b, tenant, first+len(published), step{Topic: "t/*"})
+			published = append(published, m)
+			time.Sleep(time.Millisecond)
+		}
+	})
+	time.Sleep(millis(s.During / 2))
+	return func() {
+		publisher.Wait()
+		r.log(time.Now(), "the program > m%d to m%d: %v", first, first+len(published)-1, err)
+		for _, m := range published {
+			r.model.Published(tenant, m)
+		}
+	}
+}
+
+// handle is the function of the Handler. Any goroutine may call it.
+func (r *streamRun) handle(_ context.Context, m streams.Message) error {
+	r.inbox.add(event{at: time.Now(), handled: &m})
+	return nil
+}
+
+// judge tells the model of a message that the program has got.
+func (r *streamRun) judge(model *modeltest.Reader, tenant string, m streams.Message, at time.Time) {
+	_, topic := shoal.SplitTenant(m.TopicName)
+	d := modeltest.Delivery{Number: r.numberOf(tenant, m.Payload), Topic: topic, Position: m.Position, At: at}
+	r.log(at, "the program < m%d position=%d", d.Number, d.Position)
+	_, err := model.Got(d)
+	r.check(err)
 }
 
 // numberOf returns the number in the payload of a tenant's message.
@@ -257,14 +318,12 @@ func (r *streamRun) scan(of *reader, s step) {
 	history := r.started[s.Node].streams
 	r.mu.Unlock()
 	for m, err := range history.Read(r.t.Context(), "s", q) {
-		if errors.Is(err, streams.ErrGone) {
+		switch {
+		case err == nil:
+			r.judge(model, of.tenant, m, time.Now())
+		case errors.Is(err, streams.ErrGone):
 			r.log(time.Now(), "the program < a gap")
 			_, err = model.GotGap(time.Now())
-		} else if err == nil {
-			_, topic := shoal.SplitTenant(m.TopicName)
-			d := modeltest.Delivery{Number: r.numberOf(of.tenant, m.Payload), Topic: topic, Position: m.Position, At: time.Now()}
-			r.log(d.At, "the program < m%d at %d", d.Number, d.Position)
-			_, err = model.Got(d)
 		}
 		r.check(err)
 	}
@@ -325,8 +384,18 @@ func (r *streamRun) fail(s step) {
 	if faults[s.Do].hitsAll {
 		failing = []int{0, 1, 2}
 	}
-	r.interrupt(s.Do, failing...)
+	hit := r.interrupt(failing...)
+	if faults[s.Do].crash {
+		r.model.Crash()
+	}
+	finish := r.publishDuring(s)
 	recovery, err := r.system.fail(s)
+	finish()
+	if s.Do != "isolate" && s.Do != "pause" { // otherwise the node may go on with the connections
+		for _, rd := range hit {
+			rd.model.Disconnect()
+		}
+	}
 	r.check(err)
 	r.noteNodes()
 	if !s.Hurry {
@@ -334,22 +403,17 @@ func (r *streamRun) fail(s step) {
 	}
 }
 
-// interrupt prepares the readers and the model for a fault of some nodes.
-func (r *streamRun) interrupt(fault string, failing ...int) {
+// interrupt prepares for a fault of some nodes, and returns their readers, which give up.
+func (r *streamRun) interrupt(failing ...int) (hit []*reader) {
 	r.handleEvents()
 	r.noteNodes(failing...)
-	if faults[fault].crash {
-		r.model.Crash()
-	}
 	for _, rd := range r.readers {
-		if rd.conn == nil || !slices.Contains(failing, rd.conn.node) {
-			continue
-		}
-		rd.giveUp()
-		if fault != "isolate" && fault != "pause" { // otherwise the node may go on with the connection
-			rd.model.Disconnect()
+		if rd.conn != nil && slices.Contains(failing, rd.conn.node) {
+			rd.giveUp()
+			hit = append(hit, rd)
 		}
 	}
+	return hit
 }
 
 // redeclare removes the stream from the settings, deletes it, and declares it anew.
@@ -370,7 +434,8 @@ func (r *streamRun) redeclare() {
 // only their last positions.
 func (r *streamRun) replace() {
 	r.heal()
-	r.interrupt("power", 0, 1, 2)
+	r.interrupt(0, 1, 2)
+	r.model.Crash()
 	switch s := r.system.(type) {
 	case *single:
 		s.kill()
