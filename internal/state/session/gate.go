@@ -55,7 +55,7 @@ func (g *gating) decide(e *Entry) Verdict {
 		return Allowed
 	}
 	v := g.gate.Decide(e)
-	if v == Allowed {
+	if v == Allowed && e.Source != FromStream { // that may become too old while the window is full
 		g.passed = e.Seq
 	}
 	return v
