@@ -135,9 +135,10 @@ func (t *feedTurn) step(ctx context.Context) error {
 	running := t.allFollowers()
 	var all []error
 	for tenant, fl := range running {
+		hasEnded := fl.hasEnded() // it then begins again at the position that is saved
 		isCurrent, err := t.save(ctx, fl)
 		all = append(all, err)
-		if !isCurrent || tenant != "" && t.p.engine.Tenants().Policy(tenant).Deleted {
+		if hasEnded || !isCurrent || tenant != "" && t.p.engine.Tenants().Policy(tenant).Deleted {
 			t.setFollower(tenant, nil)
 			delete(running, tenant)
 		}
@@ -384,6 +385,15 @@ func (fl *follower) run(ctx context.Context, t *feedTurn) {
 			}
 		}
 		fl.position.Store(page.Next)
+	}
+}
+
+func (fl *follower) hasEnded() bool {
+	select {
+	case <-fl.done:
+		return true
+	default:
+		return false
 	}
 }
 
