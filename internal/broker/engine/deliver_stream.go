@@ -124,7 +124,9 @@ func (s *Session) listReaders() {
 func (s *Session) resumeReaders() {
 	s.listReaders()
 	for _, sub := range s.readExtras().readers {
-		sub.cursor().Resume(s.queue.IsInMemory)
+		if sub.cursor().Resume(s.queue.HasFromStream) {
+			s.storeCursor(sub) // before new entries, which may get the numbers that it has forgotten
+		}
 	}
 }
 

@@ -101,11 +101,14 @@ func (c *Cursor) Rewind(seq uint64) {
 	}
 }
 
-// Resume rewinds to the first entry that the queue no longer has, as after a crash.
-func (c *Cursor) Resume(has func(seq uint64) bool) {
-	if i := slices.IndexFunc(c.inFlight, func(s Sent) bool { return !has(s.Seq) }); i >= 0 {
+// Resume rewinds to the first entry that the queue no longer has, as after a crash. It reports
+// whether there is one.
+func (c *Cursor) Resume(has func(seq uint64) bool) (isRewound bool) {
+	i := slices.IndexFunc(c.inFlight, func(s Sent) bool { return !has(s.Seq) })
+	if i >= 0 {
 		c.inFlight = c.inFlight[:i]
 	}
+	return i >= 0
 }
 
 // Append appends the encoding of c.

@@ -414,10 +414,15 @@ func (s *Session) SendRoom(out *outbox.Buffer, now int64) Size {
 	return room
 }
 
-// IsInMemory reports whether the queue has an entry in memory.
-func (s *Session) IsInMemory(seq uint64) bool {
+// HasFromStream reports whether the queue has an entry from a stream in memory. The source counts,
+// because after a crash another entry may have got the number.
+func (s *Session) HasFromStream(seq uint64) bool {
 	i := s.after(seq - 1)
-	return i < s.out.n && s.out.at(i).Seq == seq && s.out.at(i).State != Done
+	if i == s.out.n {
+		return false
+	}
+	e := s.out.at(i)
+	return e.Seq == seq && e.State != Done && e.Source == FromStream
 }
 
 // HasRoom reports whether the window has room for another message.
