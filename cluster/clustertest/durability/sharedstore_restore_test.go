@@ -15,6 +15,7 @@ import (
 	"github.com/shoalmq/shoal/cluster/clustertest"
 	"github.com/shoalmq/shoal/cluster/clustertest/internal/mqtt"
 	"github.com/shoalmq/shoal/cluster/clustertest/internal/shards"
+	"github.com/shoalmq/shoal/internal/store/kv"
 	"github.com/shoalmq/shoal/internal/testkit/longtest"
 )
 
@@ -130,6 +131,8 @@ func TestNodesGoOnWithTheirLog(t *testing.T) {
 					restoreNewest()
 				}
 				eachNode(c, c.AwaitServing)
+				// As after any outage of the store, a session is refused until the next try to read it.
+				time.Sleep(2 * kv.RetryInterval)
 				require.Equal(t, keepsCopy, strings.Contains(warningsOf(t, c), lossWarning))
 				require.False(t, mqtt.Connect(t, c, 0, "sub", mqtt.Expiry(3600)).Ack.SessionPresent)
 				require.Equal(t, !keepsCopy, mqtt.Connect(t, c, 0, "later", mqtt.Expiry(3600)).Ack.SessionPresent)
