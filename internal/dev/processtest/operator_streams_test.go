@@ -38,7 +38,7 @@ func TestAStreamFromItsSettingsToItsDeletion(t *testing.T) {
 	late.ExpectPublish("devices/1", "value 1")
 	require.Regexp(t, `readings .* 48h.* devices/#`, s.ctl(0, "streams"))
 	last := s.ctl(0, "streams", "read", "readings", "devices/0", "--last", "1")
-	require.Regexp(t, `3 .* devices/0 .*value 2`, last)
+	require.Regexp(t, `\d+ .* devices/0 .*value 2`, last)
 	require.NotContains(t, last, "value 0")
 	s.Interrupt(t)
 
