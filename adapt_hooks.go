@@ -321,7 +321,8 @@ func (h *hooks) interceptConnect(ctx context.Context, c engine.ClientInfo, p *pa
 		rewrites := slices.DeleteFunc(slices.Clone(e.Rewrites),
 			func(r *topics.Rewrite) bool { return r == nil })
 		settings.Topics = &session.Topics{
-			Rewrites: rewrites, Subscriptions: slices.Clone(e.Subscriptions), HeadOf: streamname.HeadOf,
+			Rewrites: rewrites, Subscriptions: slices.Clone(e.Subscriptions),
+			HeadOf: streamname.HeadOf,
 		}
 	}
 	return settings, nil

@@ -181,7 +181,8 @@ func checkQueryFilter(filter string) error {
 	if filter == "" {
 		return nil
 	}
-	if err := cmp.Or(topics.ValidateFilter(filter), inventory.CheckOwnFilter(filter, false)); err != nil {
+	err := cmp.Or(topics.ValidateFilter(filter), inventory.CheckOwnFilter(filter, false))
+	if err != nil {
 		return invalid("the filter %.200q: %v", filter, err)
 	}
 	tenant, own := shoal.SplitTenant(filter)
@@ -288,7 +289,8 @@ func (r *reader) resumeWith(c *cursor.Cursor) {
 // and that was removed a moment later.
 func (r *reader) asksForNone(position uint64) bool {
 	now := r.p.engine.Clock().Wall()
-	return now < r.began.since || position == r.oldest && time.Duration(now-r.oldestAt) < time.Second
+	hasJustBegun := position == r.oldest && time.Duration(now-r.oldestAt) < time.Second
+	return now < r.began.since || hasJustBegun
 }
 
 // next returns the next page, which may have no messages.
