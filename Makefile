@@ -39,7 +39,7 @@ test:
 integration:
 	go test -tags integration -exec $(CURDIR)/.ci/only-integration $$(.ci/only-integration --packages $(PKG))
 
-# All tests at their full length; see docs/contributing.md.
+# All tests at their full length; see docs/contributing.md. PKG=./cluster/... narrows this down, and also test, integration and race.
 test-long:
 	SHOAL_TEST_LONG=all go test -tags integration -timeout 30m $(PKG)
 
@@ -110,7 +110,7 @@ test-386:
 lint: tools
 	GOLANGCI_LINT_CACHE=$(TOOLS)/lint-cache/$(subst /,-,$(CURDIR)) $(TOOLS)/golangci-lint run $(ALL)
 
-# Checks the dashboard's JavaScript against the types of the HTTP API. It needs npm.
+# Checks the dashboard's JavaScript against the types of the HTTP API. It needs npm. After a change of the API, run UPDATE=1 go test ./admin first.
 types: $(TOOLS)/typescript-$(TYPESCRIPT)
 	$(TOOLS)/typescript/node_modules/.bin/tsc -p admin/pagetypes
 
@@ -160,6 +160,7 @@ model:
 
 # Random faults against all kinds of clusters in virtual time, with new seeds, for CHAOSTIME in total.
 # A seed that fails is printed with the command that runs it again.
+# CHAOSTIME does not include compiling. At least one run is made, and the last one may end later.
 chaos:
 	CHAOS_TIME=$(CHAOSTIME) go test -tags integration -count=1 -timeout 24h -run '^TestNewSeeds$$' -v ./cluster/clustertest/nemesis
 
@@ -175,6 +176,7 @@ chaos-processes:
 
 # The memory, the disk and the times for backlogs of up to 4 GB, with disk, badger, three nodes, and three
 # nodes with Redis. It needs Linux and 20 GB of disk. BACKLOG narrows it down, for example to 400MB/cluster.
+# With BACKLOG_RELEASE=PATH of an earlier shoal, it also compares the CPU for a client that keeps up.
 backlog:
 	go build -o $(BIN)/shoal ./cmd/shoal
 	go test -tags integration -count=1 -v -timeout 2h -run '$(BACKLOG)' ./internal/tests/backlogtest -program $(abspath $(BIN))/shoal
@@ -195,7 +197,7 @@ fleet-roll:
 	go test -tags integration -count=1 -v -timeout 1h -run '^TestFullFleetFitsAfterARoll$$' ./internal/tests/backlogtest \
 		-program $(abspath $(BIN))/shoal
 
-# What a fixed load costs with 1, 3 and 6 shards of Redis, and with 3 and 6 nodes; see docs/capacity.md. Linux only.
+# What a fixed load costs with 1, 3 and 6 shards of Redis, and with 3 and 6 nodes. A shard works on one core, so more shards divide its work. Linux only.
 shards: RUNS ?= 3
 shards:
 	go test -tags integration -count=1 -v -timeout 30m -run '^TestGrowthWithShards$$' ./internal/dev/processtest -growth $(RUNS)

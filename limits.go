@@ -201,7 +201,8 @@ func (l *Limits) validate() error {
 // of its members has room. The queues of these clients count for no limit of bytes that clients
 // share. Whoever may use such a ClientID or ShareName can hold up publishers. So name the group in
 // an access rule (see package auth/acl), and let the client create a persistent session, which then
-// belongs to its user. The status warns of a name that anybody may use.
+// belongs to its user. The status warns of a name that anybody may use, but cannot tell that if an
+// [Authorizer] of your own decides.
 //
 // A message of QoS 1 or 2 for a full queue is refused with Quota exceeded (0x97), and no subscriber
 // gets it. An MQTT 3 publisher is disconnected without an acknowledgement. That ends when a tenth

@@ -68,6 +68,9 @@ func (m *Message) ID() (id [16]byte) {
 // Time returns when the message has arrived at the broker, in steps of about 4 ms; in a cluster by
 // the common time of the nodes. It stays the same through restarts, moves, failovers and backups,
 // unless it arrived before its broker had format level 5. It is zero where [Message.ID] is.
+//
+// If the clock is set, the times of new messages follow it within a second. An earlier message
+// keeps its time, so its age is then wrong by the change.
 func (m *Message) Time() time.Time {
 	if deliveryOf(m) == nil {
 		return time.Time{}

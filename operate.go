@@ -255,7 +255,9 @@ type RebalanceNode struct {
 // No client is disconnected twice. Bridges, also those of other brokers that say that they are one,
 // and clients in the process or on a Unix socket are never disconnected. The rebalance ends when
 // the nodes are even, when the clients come back to the nodes that they have left, when none is
-// left to try, or when a node stops serving.
+// left to try, or when a node begins or ceases to serve. Drained nodes take no part, and a node at
+// a limit gets no clients. If clients reconnect to the nodes in turn or by chance, it takes several
+// rounds, which may disconnect most clients.
 //
 // The error is an [*Error] if a rebalance is running, an [*UnansweredError] if a node does not
 // answer, and errors.ErrUnsupported without a cluster or while a node runs an earlier version.

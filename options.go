@@ -105,6 +105,11 @@ func WithCluster(cl Cluster) Option { return func(c *config) { c.cluster = appen
 func WithClusterName(name string) Option { return func(c *config) { c.clusterName = name } }
 
 // WithLogger sets the logger of the broker. By default nothing is logged.
+//
+// The first drop or refusal for a client and a reason is a warning, and repetitions are summed up
+// once a minute. Beyond 200 clients at a time, the others share one line for each reason. There is
+// no warning for messages that expire, end with their session, are refused by a hook, or have QoS 0
+// and no connected recipient.
 func WithLogger(l *slog.Logger) Option { return func(c *config) { c.logger = l } }
 
 // WithConnectionLog logs each client that connects or disconnects at the level Info instead of
@@ -190,6 +195,9 @@ const (
 	// SharedSticky chooses the same member in the whole cluster, as long as that is connected. The
 	// others stand by, and so does a member that returns. One of them replaces the active member if
 	// that hangs for Limits.StickyTimeout. [GroupMember] says which member is active.
+	//
+	// If the queue of the active member is full, its publishers are slowed down or refused. A
+	// standby gets only the messages that would otherwise be dropped.
 	SharedSticky
 	// SharedByClient chooses the same member for all messages of a publisher, so that one
 	// member processes them in order. The choice depends on the publisher's ClientID and

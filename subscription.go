@@ -288,7 +288,12 @@ func (l *Subscription) unlist() {
 // unrelated context, Publish fails there with Quota exceeded. If handle returns that error, every
 // Publish on this node may use the reserve for five minutes while handle runs. Publish still fails
 // when the reserve is used up, or the disk, the store or the memory is full. A device's answer to
-// [Broker.Request] has no reserve, so let it answer with QoS 0. During Shutdown, handle can use
+// [Broker.Request] has no reserve, so let it answer with QoS 0.
+//
+// # During Shutdown
+//
+// [Broker.Shutdown] lets a running call finish. The ctx of the call ends after nine tenths of the
+// time that Shutdown has, or after 30 seconds if it has no deadline. Meanwhile handle can use
 // Publish and tables, but Request returns [ErrClosed].
 //
 // # Changing or removing it

@@ -41,6 +41,9 @@
 // [ErrDamaged]. [WithAcceptLoss] opens a store that lacks Commits, if its files can be read. After
 // a crash of the whole machine, Open may not notice damage to the Commits of the last half minute.
 //
+// Once a Scan has found damage, the store frees only files whose entries are all deleted, until it
+// is opened again.
+//
 // # Building
 //
 // The package links pebble, one of whose libraries refuses Go 1.28 and later with an error such as

@@ -54,7 +54,7 @@
 // A Commit also waits for all replicas that are up ([WithReplicas]), so that a failover of Sentinel
 // or Redis Cluster loses nothing. If a replica has not answered for two seconds, commits go on
 // without it until it is back. For [shoal.DurabilityFsync], the nodes of a cluster call
-// [Store.Sync].
+// [Store.Sync]. A single broker waits for replicas too, but never calls Sync.
 //
 // [Store.Open] checks the configuration. It returns [ErrEvicts] unless maxmemory-policy is
 // noeviction or begins with volatile-, or [WithEviction] is set. The broker logs a warning if the
