@@ -5,6 +5,11 @@ import "math/rand/v2"
 // generateForStream draws a script for playStream.
 func generateForStream(setUp string, seed uint64) script {
 	g := &generator{Rand: rand.New(rand.NewPCG(seed, 0)), uses: make(map[string]bool)}
+	if setUp != "single" { // its scripts take ten times as long, so each one has all kinds of faults
+		for _, feature := range []string{"crashes", "publishing during faults", "changed settings", "losses"} {
+			g.uses[feature] = true
+		}
+	}
 	first := g.streamSettings()
 	first.Do = setUp
 	first.Stream = true
