@@ -41,6 +41,8 @@ func generateForStream(setUp string, seed uint64) script {
 
 func (g *generator) addForStream(client string) {
 	switch n := g.IntN(100); {
+	case n < 2 && g.has("expiry"):
+		g.addExpiryDuringStop(client)
 	case n < 30:
 		g.add(g.publishForStream(client))
 	case n < 52:
@@ -87,6 +89,16 @@ func (g *generator) addRoll(client string) {
 	for _, node := range g.Perm(nodes)[:oneOf(g, 1, 3, 3)] {
 		g.add(step{Do: "restart", Node: node}, g.publishForStream(client))
 	}
+}
+
+// addExpiryDuringStop lets the newest messages expire during a stop. The start removes them, so the
+// next start finds no trace of them in the store.
+func (g *generator) addExpiryDuringStop(client string) {
+	newest := g.publishForStream(client)
+	newest.Lifetime = 2
+	scan := step{Do: "scan", Client: client, Topic: "#"}
+	g.add(newest, scan, step{Do: oneOf(g, "restart", "restart-all"), Millis: 3000, Hurry: true}, step{Do: "restart"})
+	g.add(g.publishForStream(client), scan)
 }
 
 func (g *generator) publishForStream(client string) step {
