@@ -21,8 +21,8 @@ type Cursor struct {
 	Position uint64
 	// Data belongs to whoever has made the cursor, and is stored with it. It never changes.
 	Data []byte
-	// FoundAt is the wall time at which Position was found as the oldest message, or 0. It says that
-	// the client has got nothing yet, which a stored cursor cannot know. So it is not stored.
+	// FoundAt is the wall time at which Position was found as the oldest message, or 0. It says
+	// that the client has got nothing yet, which a stored cursor cannot know. So it is not stored.
 	FoundAt int64
 
 	inFlight []Sent // in the order of the queue
