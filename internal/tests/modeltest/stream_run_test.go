@@ -33,6 +33,8 @@ type streamRun struct {
 	handler *modeltest.Reader // nil if there is none
 	inbox   inbox
 
+	settledAt time.Time // when the nodes have taken over all sessions after the last fault
+
 	began time.Time
 	trace []string
 
@@ -398,6 +400,7 @@ func (r *streamRun) fail(s step) {
 	}
 	r.check(err)
 	r.noteNodes()
+	r.settledAt = time.Now().Add(recovery + 3*time.Second)
 	if !s.Hurry {
 		r.sleep(recovery)
 	}
@@ -459,6 +462,7 @@ func (r *streamRun) flush(s step) {
 	if !ok || cluster.store == nil {
 		return
 	}
+	r.sleep(time.Until(r.settledAt)) // what no node has read since a fault is only in the store
 	unnoticedSince := time.Now()
 	if s.Fault != "" {
 		unnoticedSince = unnoticedSince.Add(-1500 * time.Millisecond) // "the loss of the last second"
