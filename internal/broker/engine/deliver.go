@@ -108,7 +108,10 @@ func (b *Broker) deliver(batch *Batch, sub *Subscription, qos packets.QoS, rap b
 		return b.dropExpired(r, sub)
 	}
 	retain := r.packet.Retain && rap
-	mayQueueQoS0 := qos == 0 && (b.cfg.Compatibility.QueueQoS0 || sub.s.isStream())
+	var queues, isBehind bool
+	if qos == 0 && sub.local == nil && (b.cfg.Compatibility.QueueQoS0 || sub.s.isStream()) {
+		queues, isBehind = sub.s.queuesQoS0(r, share)
+	}
 	var taken bool
 	switch {
 	case sub.local != nil:
@@ -117,8 +120,8 @@ func (b *Broker) deliver(batch *Batch, sub *Subscription, qos packets.QoS, rap b
 		if !taken && share != "" {
 			batch.dropReason = metrics.DropQueueFull
 		}
-	case qos == 0 && !(mayQueueQoS0 && sub.s.queuesQoS0(r, share)):
-		taken = sub.s.deliverQoS0(batch, sub, retain, ids, share)
+	case qos == 0 && !queues:
+		taken = sub.s.deliverQoS0(batch, sub, retain, ids, share, isBehind)
 	default:
 		taken = b.deliverAcked(batch, sub, qos, retain, ids, share)
 	}
@@ -148,21 +151,23 @@ func (b *Broker) dropExpired(r *Routed, sub *Subscription) bool {
 
 // queuesQoS0 reports whether a message of QoS 0 goes into the session's queue; see
 // shoal.WithQueuedQoS0. After the client has returned, it does so until it would overtake none.
-func (s *Session) queuesQoS0(r *Routed, share string) bool {
+// isBehind says that the client is connected, and that the message would overtake some.
+func (s *Session) queuesQoS0(r *Routed, share string) (queues, isBehind bool) {
 	b := s.b
 	if share != "" || isSys(r.packet.TopicName) || s.own != nil && !s.own.isStream ||
 		b.cluster != nil && !b.cluster.HasLevel(core.QueuedQoS0Level) {
-		return false
+		return false, false
 	}
 	s.mu.Lock()
 	waits := s.expiry > 0
 	if s.conn != nil && s.own == nil {
 		// A resumed session has its queue even if it ends with this connection.
 		waits = (waits || s.resumed) && s.queue.Unsent() != 0
+		isBehind = waits
 	}
 	waits = waits && !s.isRefusing() // it cannot be refused, and would use up the headroom
 	s.mu.Unlock()
-	return waits && !b.isBacklogFull() && !b.isStoreFailing(s.clientID)
+	return waits && !b.isBacklogFull() && !b.isStoreFailing(s.clientID), isBehind
 }
 
 // deliverAcked delivers a message through the session's queue, as all of QoS 1 and 2 are.
@@ -182,7 +187,7 @@ func (b *Broker) deliverAcked(batch *Batch, sub *Subscription, qos packets.QoS, 
 
 // deliverQoS0 puts the message into the outbox of a connected session.
 func (s *Session) deliverQoS0(batch *Batch, sub *Subscription, retain bool, ids []uint32,
-	share string,
+	share string, isBehind bool,
 ) bool {
 	r := &batch.routed
 	s.mu.Lock()
@@ -196,6 +201,9 @@ func (s *Session) deliverQoS0(batch *Batch, sub *Subscription, retain bool, ids 
 			s.dropOffline(r.Message().TopicName)
 		}
 		return false
+	}
+	if isBehind { // the queue cannot take it, and it must not overtake the messages there
+		return s.tooSlow(batch, share)
 	}
 	if s.replays != nil && share == "" {
 		return s.holdQoS0(c, core.Entry{Msg: r.Message(), Retain: retain, SubIDs: ids}) ||
