@@ -53,8 +53,8 @@ func deliveryOf(m *Message) *inproc.Delivery {
 // its publisher sends again gets a new ID. The IDs of messages that follow each other usually
 // differ only in their last bytes.
 //
-// ID is zero unless the message comes from the subscription of a bridge, or from one with
-// AcknowledgeByHand.
+// ID is zero unless the message comes from [WithSubscription], a stream, the subscription of a
+// bridge, or one with AcknowledgeByHand.
 //
 //go:noinline
 func (m *Message) ID() (id [16]byte) {
