@@ -125,7 +125,8 @@ func (s *Session) resumeReaders() {
 	s.listReaders()
 	for _, sub := range s.readExtras().readers {
 		if sub.cursor().Resume(s.queue.HasFromStream) {
-			s.storeCursor(sub) // before new entries, which may get the numbers that it has forgotten
+			// This precedes new entries, which may get the numbers that the cursor has forgotten.
+			s.storeCursor(sub)
 		}
 	}
 }

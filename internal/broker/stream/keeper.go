@@ -191,7 +191,8 @@ func (k *keeper) removeOldest(ctx context.Context, state engine.QueueState, limi
 		func(at uint64, m *core.Message) bool {
 			if m == nil {
 				lastLost = at
-				if at > k.counted.Load() { // the size is too great until the next round has recounted
+				// The size is too great until the next round has recounted.
+				if at > k.counted.Load() {
 					excess = 0
 				}
 				return true

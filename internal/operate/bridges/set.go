@@ -74,9 +74,9 @@ func (bs *Set) Announce() {
 
 // announce tells the engine which bridges there are. The caller holds bs.mu, except in NewSet.
 func (bs *Set) announce() {
-	names := make([]string, len(bs.hosts))
-	for i, h := range bs.hosts {
-		names[i] = h.name
+	var names []string
+	for _, h := range bs.hosts {
+		names = append(names, h.name)
 	}
 	names = append(names, bs.cfg.OtherLetters()...)
 	bs.b.SetBridges(names)

@@ -246,7 +246,7 @@ func readerIsRefused(filters ...string) testCase {
 			ack := s.consumer.SubscribeWith(&packets.Subscribe{Subscriptions: []packets.Subscription{sub}})
 			assert.True(t, ack.ReasonCodes[0].IsError(), filter)
 			assert.NotEmpty(t, ack.Properties.ReasonString.Value, filter)
-			assert.Error(t, s.broker().SubscribeClient(t.Context(), "consumer", sub), filter)
+			require.Error(t, s.broker().SubscribeClient(t.Context(), "consumer", sub), filter)
 		}
 		s.works()
 	}
@@ -294,9 +294,9 @@ func refusesQueries(use useQuery) testCase {
 			}
 		}
 		for _, q := range []streams.Query{{Last: -1}, {Last: 1, From: 1}} {
-			assert.ErrorIs(t, use(s, "kept", q), shoal.ErrInvalidArgument, q)
+			require.ErrorIs(t, use(s, "kept", q), shoal.ErrInvalidArgument, q)
 		}
-		assert.ErrorIs(t, use(s, "missing", streams.Query{}), streams.ErrUnknown)
+		require.ErrorIs(t, use(s, "missing", streams.Query{}), streams.ErrUnknown)
 		s.works()
 	}
 }
