@@ -53,14 +53,21 @@ func (r Restriction) IsSuspension() bool { return r.suspended }
 // Allows reports whether the client may read a topic.
 func (r Restriction) Allows(topic string) bool {
 	for _, list := range r.lists {
-		i := slices.IndexFunc(list, func(rule Rule) bool {
-			return rule.Filter == "" || topics.Match(rule.Filter, topic)
-		})
-		if i < 0 || !list[i].Allow {
+		if !allows(list, topic) {
 			return false
 		}
 	}
 	return true
+}
+
+// allows reports whether the first rule that matches a topic allows it.
+func allows(list []Rule, topic string) bool {
+	for i := range list {
+		if list[i].Filter == "" || topics.Match(list[i].Filter, topic) {
+			return list[i].Allow
+		}
+	}
+	return false
 }
 
 // AllowsNone reports whether the client may read no topic that matches a filter. If several rules
