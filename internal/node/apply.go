@@ -177,6 +177,7 @@ func (n *clusterNode) onEvicted() {
 	// This comes before the connections end, because this node may no longer redeliver the messages
 	// that their clients have not acknowledged.
 	n.MarkAllEvicted()
+	n.ForgetBroadcasts()
 	n.b.RedirectAll("this node was separated from its cluster")
 	n.failovers.add(&failover{discard: true, term: n.Term()})
 }
@@ -455,6 +456,7 @@ func (n *clusterNode) applyFailure(index uint64, failed, successor string) {
 	// Messages that are routed before this are marked with an earlier log index.
 	n.BeginChange(index)
 	n.State().ReassignSessions(index, plan, n.Name())
+	n.InheritBroadcasts(index)
 	if mine, isSuccessor := plan.Routes[n.Name()]; isSuccessor && n.IsUp() {
 		begun := make(chan struct{})
 		defer close(begun)
@@ -480,6 +482,7 @@ func (n *clusterNode) applyFailure(index uint64, failed, successor string) {
 func (n *clusterNode) applyRejoin(index uint64, node string) {
 	plan := n.State().PlanRejoin(node)
 	n.State().ReassignSessions(index, plan, n.Name())
+	n.InheritBroadcasts(index)
 	if (len(plan.Sessions) > 0 || plan.HasAbsent) && n.IsUp() {
 		begun := make(chan struct{})
 		defer close(begun)

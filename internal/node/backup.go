@@ -17,7 +17,7 @@ func (n *clusterNode) OwnSession(ctx context.Context, id string) (*engine.Sessio
 	if err := n.awaitRestored(ctx, id); err != nil {
 		return nil, false, err
 	}
-	s := n.b.Sessions().Get(id)
+	s := n.b.Sessions().Wake(id)
 	if s == nil && n.State().Stored(n.Name(), id) != nil {
 		// It has just ended, or the CONNECT that was to move it here was cancelled.
 		release, err := n.b.Sessions().Claim(id, ctx.Done())

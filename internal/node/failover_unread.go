@@ -2,6 +2,8 @@ package node
 
 import (
 	"context"
+	"maps"
+	"slices"
 	"sync"
 	"time"
 
@@ -81,6 +83,19 @@ func (n *clusterNode) Hurry(session *engine.UnreadSession) {
 		u.isUrgent = true
 		r.urgent = append(r.urgent, u)
 	}
+}
+
+// AwaitReads implements engine.Node.
+func (n *clusterNode) AwaitReads(ctx context.Context) error {
+	n.reader.mu.Lock()
+	unread := slices.Collect(maps.Keys(n.reader.unread))
+	n.reader.mu.Unlock()
+	for _, u := range unread {
+		if err := u.Session.AwaitRead(ctx); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 // awaitAll returns when no session is unread.

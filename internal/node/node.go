@@ -59,6 +59,7 @@ func (n *clusterNode) chooseStore(writer *kv.SharedWriter) {
 		func() bool { return n.failovers.unreadable.Load() != nil })
 	if writer == nil {
 		n.logStore.CommitTime = &n.b.Counters().CommitTime
+		n.logStore.IsListed = n.b.IsListed
 		n.placement = logPlacement{n}
 		n.b.UseStore(n.logStore)
 		n.b.UsePaging(logPages{n})

@@ -23,11 +23,11 @@ func adoptSessions(ctx context.Context, store kv.Storage) error {
 	if err != nil || len(metas) == 0 {
 		return err
 	}
-	body, err := firstKey(ctx, store, kv.SpaceBodies, spool.FirstBodyKey)
-	if err != nil || body != nil {
+	if err := spool.ConvertLevel8(ctx, store); err != nil {
 		return err
 	}
-	if err := copyBroadcasts(ctx, store, metas); err != nil {
+	body, err := firstKey(ctx, store, kv.SpaceBodies, nil)
+	if err != nil || body != nil {
 		return err
 	}
 	for some := range slices.Chunk(metas, restoredAtOnce) {
@@ -53,25 +53,6 @@ func adoptSessions(ctx context.Context, store kv.Storage) error {
 		}
 	}
 	return nil
-}
-
-// copyBroadcasts gives each session its own entries for the broadcasts of a single broker, and then
-// deletes these. The store has no shared bodies.
-func copyBroadcasts(ctx context.Context, store kv.Storage, metas []kv.Op) error {
-	if first, err := firstKey(ctx, store, kv.SpaceBodies, nil); err != nil || first == nil {
-		return err
-	}
-	broadcasts := spool.NewBroadcasts(store, nil)
-	for _, meta := range metas {
-		copies, err := broadcasts.Copies(ctx, meta.Space)
-		if err == nil && len(copies) > 0 {
-			err = store.Commit(ctx, copies)
-		}
-		if err != nil {
-			return err
-		}
-	}
-	return store.Commit(ctx, []kv.Op{{Space: kv.SpaceBodies}})
 }
 
 var errFoundKey = errors.New("a key was found")

@@ -230,7 +230,7 @@ func (n *clusterNode) awaitRestored(ctx context.Context, id string) error {
 		return engine.ErrStoreUnavailable
 	}
 	n.adoptions.hurry(index, id)
-	s := n.b.Sessions().Get(id)
+	s := n.b.Sessions().Wake(id)
 	if s == nil {
 		return nil
 	}

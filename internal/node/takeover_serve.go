@@ -85,6 +85,9 @@ func (n *clusterNode) currentSession(ctx context.Context, id string, cleanStart 
 	if err := n.awaitRestored(ctx, id); err != nil {
 		return nil, err
 	}
+	if err := n.b.Sessions().Wake(id).TakeInTurn(ctx); err != nil {
+		return nil, err
+	}
 	if s := n.b.Sessions().Get(id); s == nil || s.HasEnded() {
 		if s != nil {
 			if err := s.AwaitCleared(ctx); err != nil {

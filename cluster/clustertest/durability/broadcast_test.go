@@ -24,7 +24,6 @@ import (
 	"github.com/shoalmq/shoal/internal/testkit/longtest"
 	"github.com/shoalmq/shoal/internal/testkit/mqtttest"
 	"github.com/shoalmq/shoal/packets"
-	"github.com/shoalmq/shoal/storage/memory"
 )
 
 // Messages for all come in turn with messages for single devices, while the owner of the sessions
@@ -36,6 +35,7 @@ func TestBroadcastsSurviveAFailoverAndARestart(t *testing.T) {
 				const step = 100
 				r := bubble.RolesOf(t, c)
 				leaveFleet(t, c, r.Other)
+				time.Sleep(3 * time.Second) // all sessions fall asleep
 				pub := mqtt.Connect(t, c, r.Publisher, "pub", mqtt.Expiry(600))
 				var killing sync.WaitGroup
 				all := mqtt.Numbered(16)
@@ -72,17 +72,18 @@ func TestBroadcastsStayOffTheDiskAndWithinTheLimitOfAQueue(t *testing.T) {
 	const limit = 20
 	bubble.In(t, func(t *testing.T, c *clustertest.Cluster) {
 		leaveFleet(t, c, 0)
+		time.Sleep(3 * time.Second) // all sessions fall asleep
 		b := c.Node(0).Broker()
 		payload := strings.Repeat("x", 20_000)
 		var publishing sync.WaitGroup
-		for range limit + 2 { // all at once, so that most are still deferred when the last one comes
+		for range limit + 2 {
 			publishing.Go(func() {
 				require.NoError(t, b.Publish(t.Context(), shoal.Message{TopicName: "all", QoS: 1, Payload: []byte(payload)}))
 			})
 		}
 		publishing.Wait()
 		time.Sleep(5 * time.Second)
-		require.Equal(t, limit*fleetSize, b.Metrics().QueuedMessages)
+		require.Equal(t, limit+2, b.Metrics().QueuedMessages, "each counts once")
 		require.Zero(t, b.Metrics().BacklogBytes)
 		expectCommands(t, c, 1, 200, slices.Repeat([]string{payload}, limit)...)
 	}, clustertest.WithDisk(), clustertest.WithBroker(func(int) []shoal.Option {
@@ -90,9 +91,10 @@ func TestBroadcastsStayOffTheDiskAndWithinTheLimitOfAQueue(t *testing.T) {
 	}))
 }
 
-// slowCommits is a Storage whose commits take a second once slow is set.
+// slowCommits is a Storage whose commits take a second once slow is set. Like Redis, it could be
+// shared, so the broker gives each broadcast to its sessions in portions.
 type slowCommits struct {
-	shoal.Storage
+	shoal.FencedStorage
 	slow atomic.Bool
 }
 
@@ -100,13 +102,13 @@ func (s *slowCommits) Commit(ctx context.Context, ops []shoal.Op) error {
 	if s.slow.Load() {
 		time.Sleep(time.Second)
 	}
-	return s.Storage.Commit(ctx, ops)
+	return s.FencedStorage.Commit(ctx, ops)
 }
 
 func TestSmallBroadcastPassesALargeOne(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const few, many = 64, 9000
-		store := &slowCommits{Storage: memory.New()}
+		store := &slowCommits{FencedStorage: clustertest.NewSharedStorage().Storage("single")}
 		b := startAlone(t, shoal.WithStorage(store))
 		for i := range few + many {
 			conn, err := b.Dial(t.Context())

@@ -34,7 +34,7 @@ const Max = 255
 //   - 5: the time of arrival of each message, queued messages of QoS 0, the withdrawal of a claim,
 //     the last resort of a relay, and further named requests.
 //   - 6: named requests about full queues, and about the longest queues of tenants.
-//   - 7: broadcasts that sessions share, in commands and snapshots (fsm/broadcast.go),
+//   - 7: broadcasts that sessions share, in commands and snapshots (fsm/broadcasts_level7.go),
 //     the flag of a subscription whose retained messages are not all queued yet, the
 //     correction of the clock, and named requests about clocks and open exchanges. The lease of a
 //     shared store comes with it, but is written at any level, since earlier versions ignore it.
@@ -59,6 +59,7 @@ const Max = 255
 //     positions. The nodes exchange the settings of their streams, and a restore brings cursors.
 //     The replicated log has the mark of a shared store. The records of its lease have the age of
 //     their cluster, which is written at any level, since earlier versions ignore it.
+//     Each node has a list of broadcasts, and a session its position there; see package broadcast.
 func Own() Range { return Range{Oldest: 1, Newest: release.FormatLevel} }
 
 // Override is an optional interface of a cluster's Network, for tests of upgrades in which a

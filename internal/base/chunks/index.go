@@ -138,6 +138,28 @@ func pairsOf(m *Map, first string) iter.Seq[Pair] {
 // Match calls yield for the pairs whose filters match a TopicName, until it returns false. It
 // keeps nothing of topic. See Map.From for changes during the loop.
 func (x *Index) Match(topic string, yield func(Pair) bool) {
+	x.candidates(topic, func(filter []byte) bool { return x.members(filter, yield) })
+}
+
+// MatchingFilters returns the filters that have members and match a TopicName.
+func (x *Index) MatchingFilters(topic string) (filters []string) {
+	x.candidates(topic, func(filter []byte) bool {
+		if x.HasFilter(asString(filter)) {
+			filters = append(filters, string(filter))
+		}
+		return true
+	})
+	return filters
+}
+
+// Members returns the pairs of one filter. See Map.From for changes during the loop.
+func (x *Index) Members(filter string) iter.Seq[Pair] {
+	return func(yield func(Pair) bool) { x.members([]byte(filter), yield) }
+}
+
+// candidates calls yield for the filters that match a TopicName and may have members, until it
+// returns false. yield may append to the filter, but not keep it.
+func (x *Index) candidates(topic string, yield func(filter []byte) bool) {
 	buf := buffers.Get().(*[256]byte)
 	defer buffers.Put(buf)
 	x.match(buf[:0], topic, 0, yield)
@@ -146,9 +168,9 @@ func (x *Index) Match(topic string, yield func(Pair) bool) {
 // buffers has the memory in which Match builds the keys that it looks for.
 var buffers = sync.Pool{New: func() any { return new([256]byte) }}
 
-// match is Match for the filters that begin with prefix, which has depth levels and a slash after
-// each. rest has the remaining levels of the topic. match returns false if yield has.
-func (x *Index) match(prefix []byte, rest string, depth int, yield func(Pair) bool) bool {
+// match is candidates for the filters that begin with prefix, which has depth levels and a slash
+// after each. rest has the remaining levels of the topic. match returns false if yield has.
+func (x *Index) match(prefix []byte, rest string, depth int, yield func([]byte) bool) bool {
 	for ; ; depth++ {
 		counted := min(depth, countedLevels-1)
 		if counted == countedLevels-1 && !x.hasPrefix(asString(prefix)) {
@@ -157,7 +179,7 @@ func (x *Index) match(prefix []byte, rest string, depth int, yield func(Pair) bo
 		level, after, hasMore := strings.Cut(rest, "/")
 		// A filter that begins with a wildcard matches no topic with "$" [MQTT-4.7.2-1].
 		allowsWildcard := depth > 0 || !strings.HasPrefix(level, "$")
-		if allowsWildcard && x.hash[counted].Load() > 0 && !x.members(append(prefix, '#'), yield) {
+		if allowsWildcard && x.hash[counted].Load() > 0 && !yield(append(prefix, '#')) {
 			return false
 		}
 		if allowsWildcard && x.plus[counted].Load() > 0 {
@@ -180,13 +202,12 @@ func (x *Index) match(prefix []byte, rest string, depth int, yield func(Pair) bo
 }
 
 // matchEnd is match for a filter that has matched the whole topic with its level at depth.
-func (x *Index) matchEnd(filter []byte, depth int, yield func(Pair) bool) bool {
-	if x.ends[min(depth, countedLevels-1)].Load() > 0 && !x.members(filter, yield) {
+func (x *Index) matchEnd(filter []byte, depth int, yield func([]byte) bool) bool {
+	if x.ends[min(depth, countedLevels-1)].Load() > 0 && !yield(filter) {
 		return false
 	}
 	// "a/#" also matches "a" [MQTT-4.7.1-2].
-	return x.hash[min(depth+1, countedLevels-1)].Load() == 0 ||
-		x.members(append(filter, "/#"...), yield)
+	return x.hash[min(depth+1, countedLevels-1)].Load() == 0 || yield(append(filter, "/#"...))
 }
 
 // members calls yield for the pairs of one filter, and returns false if yield has.

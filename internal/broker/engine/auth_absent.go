@@ -3,15 +3,19 @@ package engine
 import (
 	"context"
 	"errors"
+	"iter"
 	"math"
 	"time"
 
+	"github.com/shoalmq/shoal/internal/base/chunks"
 	"github.com/shoalmq/shoal/internal/base/errs"
 	"github.com/shoalmq/shoal/internal/base/metrics"
 	"github.com/shoalmq/shoal/internal/base/syncx"
 	"github.com/shoalmq/shoal/internal/broker/rights"
+	"github.com/shoalmq/shoal/internal/state/broadcast"
 	"github.com/shoalmq/shoal/internal/state/fsm"
 	core "github.com/shoalmq/shoal/internal/state/session"
+	"github.com/shoalmq/shoal/topics"
 )
 
 // A client does not get what was published while its subscription was denied, even if the right is
@@ -21,6 +25,12 @@ import (
 // messages, and notes the first one. That message begins a check, which then removes the denied
 // ones among them. Older messages stay, because the right may be back when the client returns. A
 // session that was restored has outdated rights.
+//
+// A broadcast waits in its list, and is decided by the first check after it. Each broadcast has the
+// outdated rights of its sessions checked, for which they need not take it. A session takes its
+// broadcasts only if that check would otherwise change an earlier decision, or if one is denied.
+// Nothing else stores these decisions. So a broadcast that is left after a restart or a failover
+// counts as an older message, for which only a stored suspension matters.
 //
 // None of this is needed to keep a message from a client that may not read it; see auth_gate.go.
 
@@ -34,6 +44,73 @@ func (s *Session) areRightsOutdated() bool {
 		return c.areRightsOutdated()
 	}
 	return s.rightsStamp != stampOf(s.b.rightsEpoch())
+}
+
+// withRightsOf calls fn with the rights counting as valid, if they were checked after a broadcast
+// or in its epoch, or if another process has routed it. The caller holds s.mu.
+func (s *Session) withRightsOf(bc *broadcast.Broadcast, fn func()) {
+	stamp := s.rightsStamp
+	now := s.b.rightsEpoch()
+	age := (uint32(stampOf(now)) + math.MaxUint16 - uint32(stamp)) % math.MaxUint16
+	epoch, isRoutedHere := bc.RightsEpoch.Get()
+	if !isRoutedHere || stamp != 0 && now-epoch >= age {
+		s.rightsStamp = stampOf(now)
+	}
+	fn()
+	s.rightsStamp = stamp
+}
+
+// changesMissed reports whether new rights decide otherwise about a broadcast that the session has
+// missed. The caller holds s.mu.
+func (s *Session) changesMissed(r checkResult) bool {
+	q := &s.b.broadcasts
+	q.mu.RLock()
+	defer q.mu.RUnlock()
+	for sub := range s.subs.All() {
+		old := s.restrictionOf(sub.filter)
+		now, isAllowed := r.allowed[sub]
+		if !isAllowed {
+			now = rights.Suspension
+		}
+		if !old.HasRules() && !now.HasRules() {
+			continue
+		}
+		for topic := range q.list.Matching(sub.filter, s.lastBroadcast) {
+			if old.Allows(topic) != now.Allows(topic) {
+				return true
+			}
+		}
+	}
+	return false
+}
+
+// deniedClients returns the ClientIDs of the sessions that lie before one of some broadcasts, and
+// whose subscription matches it but is denied its topic.
+func (b *Broker) deniedClients(list []*broadcast.Broadcast) iter.Seq[string] {
+	lastByTopic := make(map[string]uint64)
+	for _, bc := range list {
+		lastByTopic[bc.Msg.TopicName] = max(lastByTopic[bc.Msg.TopicName], bc.Number)
+	}
+	r := &b.sessions
+	isDenied := func(p chunks.Pair) bool {
+		position := r.positionOf(p.Member).lastBroadcast
+		for topic, last := range lastByTopic {
+			if position < last && topics.Match(p.Filter, topic) &&
+				!r.isGranted(p, rights.Message{Topic: topic}) {
+				return true
+			}
+		}
+		return false
+	}
+	return func(yield func(string) bool) {
+		for filter := range b.lastByFilter(list) {
+			for p := range r.absent.Members(filter) {
+				if !r.sleepsUnrestricted(p.Member) && isDenied(p) && !yield(p.Member) {
+					return
+				}
+			}
+		}
+	}
 }
 
 // outdateRights is called for a subscription that the last check does not cover. The caller holds
@@ -141,6 +218,15 @@ func (s *Session) checkAbsent() {
 	}
 }
 
+// checkWoken is checkAbsent for a session that may have been woken only for the check.
+func (s *Session) checkWoken() {
+	_ = s.AwaitRead(s.b.life) // otherwise the check has no effect
+	s.checkAbsent()
+	if s.inAbsent.Load() {
+		s.sleep()
+	}
+}
+
 // finishAbsentChecks waits up to CloseTimeout for the checks of the sessions with unchecked
 // messages. Shutdown calls it, because afterwards nothing tells these messages from older ones.
 func (b *Broker) finishAbsentChecks(ctx context.Context) {
@@ -169,6 +255,9 @@ func (s *Session) awaitsCheck() bool {
 func (s *Session) applyToAbsent(r checkResult) {
 	if r.epoch != s.b.rightsEpoch() {
 		return
+	}
+	if s.lags() && s.changesMissed(r) {
+		s.takeMissed()
 	}
 	s.setRights(r)
 	s.dropUnchecked()

@@ -121,6 +121,8 @@ func (b *Broker) runAuthorizationChecks() {
 			due = b.sessionsToCheck((*Session).expireRestrictions, (*references).isCheckedAgain)
 		case <-b.sessions.toCheck.Added():
 			due = slices.Values(b.sessions.toCheck.Take())
+		case ids := <-b.broadcasts.toCheck:
+			due = b.stillOutdated(ids)
 		case <-b.life.Done():
 			return
 		}
@@ -131,7 +133,7 @@ func (b *Broker) runAuthorizationChecks() {
 				return
 			}
 			free := sync.OnceFunc(func() { <-slots })
-			check := s.checkAbsent
+			check := s.checkWoken
 			if c := s.beginCheck(); c != nil {
 				check = c.checkAuthorization
 			}
@@ -176,7 +178,22 @@ func (b *Broker) sessionsToCheck(isDue func(*Session) bool, wakes func(*referenc
 			}
 		}
 		for _, id := range absent {
-			if s := b.sessions.Get(id); s != nil && !yield(s) {
+			if s := b.sessions.Wake(id); s != nil && !yield(s) {
+				return
+			}
+		}
+	}
+}
+
+// stillOutdated is sessionsToCheck for those of some absent clients whose rights are outdated.
+func (b *Broker) stillOutdated(ids []string) iter.Seq[*Session] {
+	return func(yield func(*Session) bool) {
+		for _, id := range ids {
+			p := b.sessions.positionOf(id)
+			if !p.mayCheck || p.rightsStamp == stampOf(b.rightsEpoch()) {
+				continue
+			}
+			if s := b.sessions.Wake(id); s != nil && !yield(s) {
 				return
 			}
 		}

@@ -44,6 +44,8 @@ type SessionCopy struct {
 	// held are the entries after that number which waited behind retained messages. No page has
 	// them, and they get new numbers when they return to the queue.
 	held []core.Entry
+	// missed are the entries for the broadcasts that the session has not taken. They come last.
+	missed []core.Entry
 }
 
 // SubscriptionCopy is a subscription of a SessionCopy.
@@ -72,10 +74,22 @@ func (w *WillCopy) Check() error {
 // IsProgram reports whether a ClientID is that of a bridge or of a named subscription.
 func IsProgram(clientID string) bool { return isReserved(clientID) }
 
-// Copy returns a copy of the session. ok is false if this node does not have all of it.
-func (s *Session) Copy() (c *SessionCopy, ok bool) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
+// Copy returns a copy of the session, and the Session for CopyMore. ok is false if this node does
+// not have all of it.
+func (s *Session) Copy() (c *SessionCopy, from *Session, ok bool) {
+	// The broadcasts that an earlier Session has missed may have left the list.
+	from = s.lockLive()
+	if from == nil {
+		from = s
+		from.mu.Lock()
+	}
+	defer from.mu.Unlock()
+	c, ok = from.copy()
+	return c, from, ok
+}
+
+// copy is Copy for a caller that holds s.mu.
+func (s *Session) copy() (c *SessionCopy, ok bool) {
 	if s.phase.collects() || s.isAtAnotherNode() {
 		return nil, false
 	}
@@ -101,6 +115,7 @@ func (s *Session) Copy() (c *SessionCopy, ok bool) {
 	c.DisconnectedAt = s.disconnectedUnix()
 	c.Creator = s.creator.get()
 	c.Received = s.queue.Unreleased()
+	s.copyMissed(c)
 	for sub := range s.subs.All() {
 		c.Subscriptions = append(c.Subscriptions, SubscriptionCopy{packets.Subscription{
 			TopicFilter: sub.filter, QoS: sub.qos, NoLocal: sub.noLocal,
@@ -108,6 +123,22 @@ func (s *Session) Copy() (c *SessionCopy, ok bool) {
 		}, sub.ids(), sub.retainedPending, sub.cursor().Clone()})
 	}
 	return c, true
+}
+
+// copyMissed adds the broadcasts that the session has missed to a copy. The caller holds s.mu.
+func (s *Session) copyMissed(c *SessionCopy) {
+	if !s.lags() {
+		return
+	}
+	s.b.broadcasts.mu.RLock()
+	defer s.b.broadcasts.mu.RUnlock()
+	missed := s.missedEntries(&s.b.broadcasts.list)
+	c.Last += uint64(len(missed))
+	if c.More {
+		c.missed = missed
+	} else {
+		c.Entries = append(c.Entries, missed...)
+	}
 }
 
 // CopyMore replaces the Entries of a copy by the next page. They are as they were at the moment of
@@ -120,7 +151,7 @@ func (s *Session) CopyMore(ctx context.Context, c *SessionCopy,
 	size := 0
 	more := false
 	err = s.eachEntryAfter(ctx, after, func(e *core.Entry) bool {
-		if e.Seq > c.Last {
+		if e.Seq > c.Last-uint64(len(c.missed)) {
 			return false
 		}
 		after = e.Seq
@@ -152,6 +183,7 @@ func (s *Session) CopyMore(ctx context.Context, c *SessionCopy,
 	c.After = after
 	c.More = more
 	if !more {
+		c.Entries = append(c.Entries, c.missed...)
 		s.queue.EachStored(func(e *core.Entry) {
 			if e.Share != "" && IsRedeliverable(e) && s.queue.IsReserved(e.Seq) {
 				reserved = append(reserved, *e)

@@ -73,6 +73,7 @@ type Broker struct {
 	rateLimits     atomic.Pointer[admission.RateLimiters] // nil without limits
 	flaps          *admission.FlapDetector                // nil without WithFlapping
 	sessions       Sessions
+	broadcasts     broadcasts
 	totals         totals
 	own            ownQueues
 	stillEnding    sync.Map // has each *Session whose end takes longer than RedeliverTimeout
@@ -91,8 +92,7 @@ type Broker struct {
 	// localWriter writes retained messages, bans and wills to the Storage of a broker without a
 	// cluster. It is nil if there is none. Sessions are written through the journal.
 	localWriter  *kv.Writer
-	bodies       *spool.Bodies     // those that sessions share in that Storage
-	spooled      *spool.Broadcasts // that Storage, as the queues must be read from it
+	bodies       *spool.Bodies // those that sessions share in that Storage
 	pager        *pager
 	backlog      backlogLimit
 	cluster      *Cluster                  // nil without a cluster
@@ -254,6 +254,7 @@ func New(cfg Config) *Broker {
 	b.waker = syncx.NewSetBatcher[string]()
 	b.retainedStore.Init(&b.totals.Accounts, b.Nano, b.clockReliable)
 	b.sessions.init(b)
+	b.broadcasts.init(b.listLimit())
 	b.initEvents()
 	b.totals.Init(quota.Limits{}, quota.Limits{})
 	b.totals.debtors = syncx.NewSetBatcher[*quota.Account]()
@@ -276,10 +277,8 @@ func New(cfg Config) *Broker {
 		b.localWriter.CommitTime = &b.counters.CommitTime
 		b.journal = b.newLocalJournal(b.localWriter)
 		b.bodies = spool.NewBodies(b.localWriter.Write)
-		b.spooled = spool.NewBroadcasts(cfg.Storage, b.bodies)
-		b.localWriter.CommitTo(b.spooled)
 		if cfg.Paged {
-			b.UsePaging(localPages{b.spooled, b.localWriter})
+			b.UsePaging(localPages{cfg.Storage, b.localWriter})
 		}
 	}
 	b.values = b.WithPublic(context.Background())
@@ -371,6 +370,11 @@ func (b *Broker) start(ctx context.Context) error {
 	b.wg.Go(b.repayDebts)
 	b.wg.Go(b.letSessionsSleep)
 	b.wg.Go(b.runTimers)
+	b.wg.Go(b.countLosses)
+	b.wg.Go(b.reviewBroadcasts)
+	if b.cluster != nil {
+		b.wg.Go(b.replicateBroadcasts)
+	}
 	b.wg.Go(b.reviewWaiting)
 	b.wg.Go(func() { b.tenants.Run(b.life) })
 	b.wg.Go(func() { b.dropWarnings.Run(b.life, b.logDrops) })

@@ -48,7 +48,7 @@ func (b *Broker) attach(ctx context.Context, c *Conn, p *packets.Connect, settin
 		return err // a CONNACK that the client cannot receive must not change its session
 	}
 	a.will = newWill(b, c, p, settings.Will)
-	a.old = b.sessions.Get(p.ClientID)
+	a.old = b.sessions.Wake(p.ClientID)
 	if err := a.checkCreator(); err != nil {
 		return err
 	}
@@ -187,7 +187,10 @@ func (a *attachment) storeSession(ctx context.Context) error {
 		}
 	}
 	store.StoreConnected(ctx, a.s, expiry)
-	if a.b.cluster != nil && a.s.prolong(expiry) {
+	// Without the entries, a successor would send the broadcasts again as new ones [MQTT-3.3.1-1].
+	var hasTaken bool
+	a.s.Visit(func() { hasTaken, a.s.hasTaken = a.s.hasTaken, false })
+	if a.b.cluster != nil && (a.s.prolong(expiry) || hasTaken) {
 		_ = a.s.flushJournal(ctx, a.c.durability) // a store that fails gets the change later
 	}
 	a.s.awaitFirstPage(ctx)
@@ -341,6 +344,9 @@ func (b *Broker) takeSession(ctx context.Context, id string, creator fsm.Creator
 		case err != nil:
 			return nil, false, err
 		case !over:
+			if err := old.TakeInTurn(ctx); err != nil {
+				return nil, false, err
+			}
 			old.Activate()
 			return old, true, nil
 		case old.IsElsewhere():

@@ -6,6 +6,7 @@ import (
 
 	"github.com/shoalmq/shoal/internal/base/ack"
 	"github.com/shoalmq/shoal/internal/base/metrics"
+	"github.com/shoalmq/shoal/internal/state/broadcast"
 	core "github.com/shoalmq/shoal/internal/state/session"
 	"github.com/shoalmq/shoal/packets"
 )
@@ -153,9 +154,7 @@ func (b *Broker) dropExpired(r *Routed, sub *Subscription) bool {
 // shoal.WithQueuedQoS0. After the client has returned, it does so until it would overtake none.
 // isBehind says that the client is connected, and that the message would overtake some.
 func (s *Session) queuesQoS0(r *Routed, share string) (queues, isBehind bool) {
-	b := s.b
-	if share != "" || isSys(r.packet.TopicName) || s.own != nil && !s.own.isStream ||
-		b.cluster != nil && !b.cluster.HasLevel(core.QueuedQoS0Level) {
+	if share != "" || s.own != nil && !s.own.isStream || !s.b.canQueueQoS0(r.packet.TopicName) {
 		return false, false
 	}
 	s.mu.Lock()
@@ -167,7 +166,28 @@ func (s *Session) queuesQoS0(r *Routed, share string) (queues, isBehind bool) {
 	}
 	waits = waits && !s.isRefusing() // it cannot be refused, and would use up the headroom
 	s.mu.Unlock()
-	return waits && !b.isBacklogFull() && !b.isStoreFailing(s.clientID), isBehind
+	return waits && !s.b.lacksRoomForQoS0(s.clientID), isBehind
+}
+
+func (b *Broker) canQueueQoS0(topic string) bool {
+	return !isSys(topic) && (b.cluster == nil || b.cluster.HasLevel(core.QueuedQoS0Level))
+}
+
+// queuesQoS0 reports whether messages of QoS 0 wait for absent clients.
+func (b *Broker) queuesQoS0(topic string) bool {
+	return b.cfg.Compatibility.QueueQoS0 && b.canQueueQoS0(topic)
+}
+
+func (b *Broker) lacksRoomForQoS0(clientID string) bool {
+	return b.isBacklogFull() || b.isStoreFailing(clientID)
+}
+
+// filterOf returns the filter of Collected.
+func (b *Broker) filterOf(sub *Subscription) string {
+	if b.cfg.PerSubscription {
+		return sub.filter
+	}
+	return ""
 }
 
 // deliverAcked delivers a message through the session's queue, as all of QoS 1 and 2 are.
@@ -175,14 +195,10 @@ func (b *Broker) deliverAcked(batch *Batch, sub *Subscription, qos packets.QoS, 
 	ids []uint32, share string,
 ) bool {
 	r := &batch.routed
-	filter := ""
-	if b.cfg.PerSubscription {
-		filter = sub.filter
-	}
 	return sub.s.deliverQueued(batch, sub, &core.Entry{
 		Msg: r.Message(), QoS: qos, Retain: retain,
 		SubIDs: ids, Share: share,
-	}, filter)
+	}, b.filterOf(sub))
 }
 
 // deliverQoS0 puts the message into the outbox of a connected session.
@@ -311,8 +327,7 @@ func (s *Session) dropOffline(topic string) {
 }
 
 // deliverQueued puts the message into the session's queue, and sends it if there is room. It
-// returns true if the session has the message, or if the publisher gets an error. The order of the
-// three steps matters: admit must come first, because isDuplicate records the message as received.
+// returns true if the session has the message, or if the publisher gets an error.
 func (s *Session) deliverQueued(batch *Batch, sub *Subscription, e *core.Entry,
 	filter string,
 ) (taken bool) {
@@ -325,9 +340,15 @@ func (s *Session) deliverQueued(batch *Batch, sub *Subscription, e *core.Entry,
 	if s != found { // it has slept since sub was found
 		sub = s.subs.Get(sub.filter)
 	}
-	if sub == nil || !s.takes(sub, &batch.routed) {
-		return false
-	}
+	return sub != nil && s.takes(sub, &batch.routed) && s.enqueue(batch, sub, e, filter)
+}
+
+// enqueue is deliverQueued for a message that is for the session. The order of the three steps
+// matters: admit must come first, because isDuplicate records the message as received. The caller
+// holds s.mu.
+func (s *Session) enqueue(batch *Batch, sub *Subscription, e *core.Entry, filter string,
+) (taken bool) {
+	e.Broadcast = batch.recipients >= broadcast.ManyRecipients
 	admitted, refused := s.admit(batch, e)
 	if !admitted {
 		return refused
@@ -337,7 +358,6 @@ func (s *Session) deliverQueued(batch *Batch, sub *Subscription, e *core.Entry,
 	}
 	if s.unread != nil {
 		s.unread.await(&batch.routed)
-		e.Broadcast = s.sharesEntry(batch, e.Msg)
 	}
 	taken = true
 	if !s.isDuplicate(batch, e, filter) {
@@ -423,7 +443,7 @@ func (s *Session) isDuplicate(batch *Batch, e *core.Entry, filter string) bool {
 func (s *Session) take(batch *Batch, sub *Subscription, e *core.Entry, filter string) (taken bool) {
 	r := &batch.routed
 	if s.phase.collects() {
-		if r.failoverIndex != 0 {
+		if r.isFromFailedNode() {
 			extras := s.ensureExtras()
 			extras.Early = append(extras.Early, Collected{Entry: *e, filter: filter})
 		} else {
@@ -433,7 +453,6 @@ func (s *Session) take(batch *Batch, sub *Subscription, e *core.Entry, filter st
 		return true
 	}
 	e.SharesBody = s.sharesBody(batch, e)
-	e.Broadcast = s.sharesEntry(batch, e.Msg)
 	s.queue.Expire(e.Msg, batch.nano)
 	switch {
 	case batch.takesFromEnded() && !s.passesOver(batch, e.Msg):
@@ -464,7 +483,7 @@ func (s *Session) take(batch *Batch, sub *Subscription, e *core.Entry, filter st
 			return false
 		}
 	}
-	if r.failoverIndex != 0 {
+	if r.isFromFailedNode() {
 		s.markSeenFor(e, filter)
 	}
 	if s.stores(e) {

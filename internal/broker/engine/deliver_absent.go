@@ -1,15 +1,26 @@
 package engine
 
 import (
+	"cmp"
+	"maps"
 	"math"
 	"slices"
+	"sort"
 	"strings"
+	"time"
 
 	"github.com/shoalmq/shoal/internal/base/chunks"
 	"github.com/shoalmq/shoal/internal/base/metrics"
+	"github.com/shoalmq/shoal/internal/base/syncx"
 	"github.com/shoalmq/shoal/internal/broker/rights"
+	"github.com/shoalmq/shoal/internal/state/broadcast"
+	core "github.com/shoalmq/shoal/internal/state/session"
 	"github.com/shoalmq/shoal/packets"
 )
+
+// mostVisited is the number of matching subscriptions in Sessions.absent from which on routing
+// looks at no further one, whatever their QoS.
+const mostVisited = 1024
 
 // matchAll is match for a message that is about to be delivered. It also wakes the sessions that
 // must queue the message, and adds their subscriptions, unless the message becomes a broadcast for
@@ -17,7 +28,8 @@ import (
 func (batch *Batch) matchAll() (others bool) {
 	b := batch.b
 	r := &b.sessions
-	adopted := b.adoptionFor(batch.routed.packet.TopicName)
+	topic := batch.routed.packet.TopicName
+	adopted := b.adoptionFor(topic)
 	version := r.absent.Version()
 	wasEmpty := r.absent.Len() == 0
 	batch.match()
@@ -25,12 +37,12 @@ func (batch *Batch) matchAll() (others bool) {
 	if adopted == nil && staysEmpty || batch.routed.groupsOnly {
 		return false
 	}
-	if (adopted != nil || batch.isForManyAbsent()) && batch.deferForAbsent(adopted) {
+	if batch.passesAbsentOver(adopted) {
 		return true
 	}
 	r.mu.RLock() // no subscription moves between the indexes meanwhile
 	batch.match()
-	pairs := batch.absent.Matches(&r.absent, batch.routed.packet.TopicName, math.MaxInt)
+	pairs := batch.absent.Matches(&r.absent, topic, math.MaxInt)
 	r.mu.RUnlock()
 	if len(pairs) == 0 {
 		return false
@@ -49,13 +61,63 @@ func (batch *Batch) matchAll() (others bool) {
 	return true
 }
 
+// passesAbsentOver takes care of a message for many absent clients without visiting them, and
+// reports whether it has. adopted is the result of adoptionFor.
+func (batch *Batch) passesAbsentOver(adopted <-chan struct{}) bool {
+	b, r := batch.b, &batch.routed
+	isQueued := b.mayQueue(r.packet.TopicName, r.QoS(), 2)
+	if isQueued && adopted != nil && !b.broadcasts.hasRoomToOpen() {
+		b.awaitAdoption(adopted)
+		adopted = nil
+	}
+	pairs := batch.absent.Matches(&b.sessions.absent, r.packet.TopicName, mostVisited)
+	switch {
+	case !isQueued && len(pairs) >= mostVisited:
+		if r.isDroppedOffline() {
+			b.loseRouted(r, metrics.DropOffline, cause{})
+		}
+	case isQueued && (adopted != nil || b.areMany(pairs, r.packet.TopicName, r.QoS())) &&
+		batch.mayDefer():
+		batch.deferForAbsent(adopted)
+	default:
+		return false
+	}
+	return true
+}
+
+// areMany reports whether a message is a broadcast because of some of its matches.
+func (b *Broker) areMany(pairs []chunks.Pair, topic string, qos packets.QoS) bool {
+	queues := 0
+	for _, p := range pairs[:min(len(pairs), mostVisited)] {
+		if b.mayQueue(topic, qos, packets.QoS(p.Value[0])) {
+			queues++
+		}
+	}
+	return len(pairs) >= mostVisited || queues >= broadcast.ManyRecipients ||
+		queues > 0 && b.sleepsAtOnce()
+}
+
+func (b *Broker) isForManyAbsent(m *core.Message) bool {
+	pairs := new(chunks.Recent).Matches(&b.sessions.absent, m.TopicName, mostVisited)
+	return b.areMany(pairs, m.TopicName, m.QoS)
+}
+
+// isDroppedOffline reports whether it counts as a drop that an absent client does not get the
+// message.
+func (r *Routed) isDroppedOffline() bool {
+	return !isSys(r.packet.TopicName) && r.failoverIndex == 0 && !r.seen
+}
+
 // wakeFor adds the subscriptions of one session to batch.woken. A message that the session would
 // only drop does not wake it.
 func (batch *Batch) wakeFor(pairs []chunks.Pair) {
 	b, r := batch.b, &batch.routed
 	id := pairs[0].Member
-	if !slices.ContainsFunc(pairs, batch.mayQueueFor) && b.sessions.sleepsUnrestricted(id) {
-		if !isSys(r.packet.TopicName) && r.failoverIndex == 0 && !r.seen {
+	isQueued := slices.ContainsFunc(pairs, func(p chunks.Pair) bool {
+		return b.mayQueue(r.packet.TopicName, r.QoS(), packets.QoS(p.Value[0]))
+	})
+	if !isQueued && b.sessions.sleepsUnrestricted(id) {
+		if r.isDroppedOffline() {
 			b.Drop(metrics.DroppedEvent{
 				ClientID: strings.Clone(id), TopicName: r.Message().TopicName,
 				Reason: metrics.DropOffline,
@@ -63,7 +125,10 @@ func (batch *Batch) wakeFor(pairs []chunks.Pair) {
 		}
 		return
 	}
-	b.sessions.Get(id).VisitLive(func(s *Session) {
+	b.sessions.Wake(id).VisitLive(func(s *Session) {
+		if isQueued {
+			s.takeMissed()
+		}
 		for _, p := range pairs {
 			if sub := s.subs.Get(p.Filter); sub != nil {
 				batch.woken = append(batch.woken, sub)
@@ -75,11 +140,9 @@ func (batch *Batch) wakeFor(pairs []chunks.Pair) {
 	})
 }
 
-// mayQueueFor reports whether the routed message may wait for a subscription in Sessions.absent.
-func (batch *Batch) mayQueueFor(p chunks.Pair) bool {
-	compatibility := &batch.b.cfg.Compatibility
-	return compatibility.QueueQoS0 ||
-		compatibility.outgoing(packets.QoS(p.Value[0]), batch.routed.QoS()) > 0
+// mayQueue reports whether a message may wait for the subscription of an absent client.
+func (b *Broker) mayQueue(topic string, published, subscribed packets.QoS) bool {
+	return b.cfg.Compatibility.outgoing(subscribed, published) > 0 || b.queuesQoS0(topic)
 }
 
 // queuesForAbsent reports whether the routed message matches a subscription of QoS 1 or 2 in
@@ -111,4 +174,85 @@ func (r *Sessions) sleepsUnrestricted(id string) bool {
 	defer r.mu.RUnlock()
 	refs := r.references[id]
 	return r.live[id] == nil && (refs == nil || refs.restrictions == nil)
+}
+
+// loss is a message that the matching sessions in Sessions.absent do not get, as far as they lie
+// before its number in the list of broadcasts.
+type loss struct {
+	number uint64
+	why    cause
+	event  metrics.DroppedEvent
+}
+
+// lose has countLosses report a broadcast that has left the list.
+func (b *Broker) lose(bc *broadcast.Broadcast, reason metrics.DropReason, why cause) {
+	b.broadcasts.lost.Add(loss{bc.Number, why, metrics.DroppedEvent{
+		TopicName: strings.Clone(bc.Msg.TopicName), QoS: bc.Msg.QoS, Reason: reason,
+	}})
+}
+
+// loseRouted is lose for a message that does not enter the list.
+func (b *Broker) loseRouted(r *Routed, reason metrics.DropReason, why cause) {
+	key := broadcast.Key{Number: b.broadcasts.last.Load() + 1}
+	b.lose(&broadcast.Broadcast{Key: key, Msg: r.Message()}, reason, why)
+}
+
+// namedLosses is how many drops of one round are reported with their ClientIDs. The others are only
+// counted, because each session would otherwise get a history.
+const namedLosses = 1 << 14
+
+// maxLossPause limits the memory of the losses during a flood of QoS 0. Otherwise each longer pause
+// would collect more of them, which take longer to count.
+const maxLossPause = time.Second
+
+// countLosses counts a drop for each subscription and loss, until the broker stops. It visits the
+// members of a filter once for all the losses that have collected during its pause.
+func (b *Broker) countLosses() {
+	for b.broadcasts.lost.Wait(b.life) {
+		began := time.Now()
+		losses := b.broadcasts.lost.Take()
+		slices.SortStableFunc(losses, func(x, y loss) int {
+			return cmp.Compare(x.number, y.number)
+		})
+		byFilter := make(map[string][]*loss)
+		for i := range losses {
+			for _, filter := range b.sessions.absent.MatchingFilters(losses[i].event.TopicName) {
+				byFilter[filter] = append(byFilter[filter], &losses[i])
+			}
+		}
+		named := 0
+		for _, filter := range slices.Sorted(maps.Keys(byFilter)) {
+			named += b.countLossesOf(filter, byFilter[filter], namedLosses-named)
+		}
+		syncx.Sleep(b.life, min(10*time.Since(began), maxLossPause))
+	}
+}
+
+// countLossesOf is countLosses for one filter. It names clients in about mostNamed drops, and
+// returns in how many.
+func (b *Broker) countLossesOf(filter string, losses []*loss, mostNamed int) (named int) {
+	unnamed := make([]uint64, len(losses)+1) // the sessions, by the first message that they lose
+	for p := range b.sessions.absent.Members(filter) {
+		position := b.sessions.positionOf(p.Member).lastBroadcast
+		first := sort.Search(len(losses), func(i int) bool { return losses[i].number > position })
+		if named >= mostNamed {
+			unnamed[first]++
+			continue
+		}
+		for _, l := range losses[first:] {
+			e := l.event
+			e.ClientID = strings.Clone(p.Member)
+			b.dropFor(l.why, e.QoS > 0, e)
+			named++
+		}
+	}
+	sessions := uint64(0)
+	for i, l := range losses {
+		sessions += unnamed[i]
+		b.counters.AddDropped(l.event.Reason, sessions)
+		if b.dropEvents != nil {
+			b.counters.EventsLost.Add(sessions)
+		}
+	}
+	return named
 }

@@ -1,269 +1,306 @@
 package engine
 
 import (
+	"iter"
 	"slices"
 	"sync"
+	"sync/atomic"
+	"time"
 
 	"github.com/shoalmq/shoal/internal/base/ack"
-	"github.com/shoalmq/shoal/internal/base/chunks"
 	"github.com/shoalmq/shoal/internal/base/memory"
+	"github.com/shoalmq/shoal/internal/base/syncx"
+	"github.com/shoalmq/shoal/internal/state/broadcast"
+	"github.com/shoalmq/shoal/internal/state/dedup"
+	"github.com/shoalmq/shoal/internal/state/fsm"
+	"github.com/shoalmq/shoal/internal/state/sequence"
 	core "github.com/shoalmq/shoal/internal/state/session"
 	"github.com/shoalmq/shoal/packets"
-	"github.com/shoalmq/shoal/topics"
 )
 
-// A broadcast is a message for many sessions. If it woke all of them at once, every other message
-// would wait behind their changes. So the routing only notes it for the subscriptions in
-// Sessions.absent. Such a session takes the broadcasts that it has missed whenever Sessions.Get
-// returns it, which is before it can get a later message.
+// Routing does not give a message to many subscriptions in Sessions.absent. It adds the message to
+// a list, which package broadcast describes, and the sessions take it when they wake
+// (session_broadcast.go). The broadcast is open until its publisher can be answered:
 //
-// Each broadcast has a goroutine that wakes its sessions, a portion for each commit. These
-// goroutines take turns, so a small broadcast does not wait for a large one. The publisher's
-// acknowledgement waits until the last session is stored.
+//   - Where the list is stored, that takes one commit (store_broadcast.go).
+//   - With Redis, and below broadcast.Level, a goroutine wakes all its sessions, a portion for each
+//     commit. These goroutines take turns, so a small broadcast does not wait for a large one.
 
 const (
-	// A message is a broadcast if it matches at least manyRecipients subscriptions. Counting the
-	// subscriptions of absent clients takes time, so the count stops at mostCounted.
-	manyRecipients, mostCounted = core.ManyRecipients, 1 << 14
 	// A portion is the sessions that are woken for one commit. Other changes wait for that commit,
-	// so the size of a portion is limited. wakeRecipients begins a portion when it has found
-	// portionSessions sessions. Each session may take an entry from every broadcast in progress,
-	// and wakePortion wakes only as many sessions as can take portionEntries entries together.
-	portionSessions = 2048
-	portionEntries  = 8 * portionSessions
-	// maxBroadcastBytes limits the memory of the broadcasts in progress. Store.Throttle cannot slow
-	// their publishers down, because their entries have not reached the store yet. A broadcast
-	// counts as the memory of its message plus broadcastBytes.
-	maxBroadcastBytes, broadcastBytes = 32 << 20, 8 << 10
+	// so a portion ends after so many sessions, or when these have taken so many broadcasts.
+	portionSessions, portionEntries = 2048, 16384
+	// maxOpenBytes limits the memory of the open broadcasts. Store.Throttle cannot slow their
+	// publishers down, because their entries have not reached the store.
+	maxOpenBytes = 32 << 20
 )
 
-// broadcasts has the broadcasts in progress.
+// broadcasts has the list of this node.
 type broadcasts struct {
-	// These are guarded by Sessions.mu. The elements of list never change.
-	list  []*broadcast
-	last  uint64 // the number of the last broadcast
-	bytes int
+	// mu is held for reading while a session takes broadcasts or moves its subscriptions. It is
+	// taken after the lock of that session, and before Sessions.mu.
+	mu           sync.RWMutex
+	list         broadcast.List
+	last         atomic.Uint64 // the position after all broadcasts so far
+	index        uint64        // the membership index of the last InheritBroadcasts
+	indexedAt    time.Time     // when that was
+	open         map[*broadcast.Broadcast]*openBroadcast
+	openBytes    int
+	stored       map[core.ID]struct{}   // the messages that the store has
+	tenants      map[string]*storedSize // of those messages
+	limit, spare int                    // of their memory; spare is negative beyond the limit
+	room         syncx.Broadcast        // openBytes or a storedSize has fallen
 
-	// giving is held while a session takes broadcasts, before its lock. It guards their batches.
-	giving sync.Mutex
-	turn   chan struct{} // has an element during a portion
+	reviewed uint64 // the last number that passDenied has seen; only its goroutine uses it
+
+	sizes   missedSizes
+	toStore *syncx.Batcher[*openBroadcast]
+	lost    *syncx.Batcher[loss]
+	toCheck chan []string // ClientIDs for runAuthorizationChecks
+	changed chan struct{} // wakes reviewBroadcasts
+	turn    chan struct{} // has an element during a portion
+	takers  chan struct{} // has one for each session in TakeInTurn
+	// unpositioned grows when a session in Sessions.absent has no stored position. positioned is
+	// its value before the last storePositions.
+	unpositioned, positioned atomic.Uint64
 }
 
-type broadcast struct {
-	number uint64
-	batch  *Batch // nil when all sessions have the message
+func (q *broadcasts) init(limit int) {
+	q.limit = limit
+	q.spare = limit
+	q.last.Store(broadcast.First)
+	q.open = make(map[*broadcast.Broadcast]*openBroadcast)
+	q.stored = make(map[core.ID]struct{})
+	q.tenants = make(map[string]*storedSize)
+	q.toStore = syncx.NewBatcher[*openBroadcast]()
+	q.lost = syncx.NewBatcher[loss]()
+	q.toCheck = make(chan []string, 1)
+	q.changed = make(chan struct{}, 1)
+	q.turn = make(chan struct{}, 1)
+	q.takers = make(chan struct{}, mostTakers)
 }
 
-// hasManyRecipients reports whether the routed message is a broadcast.
-func (batch *Batch) hasManyRecipients() bool {
-	return batch.recipients >= manyRecipients || batch.b.sleepsAtOnce()
+// openBroadcast is a broadcast whose publisher has no answer yet.
+type openBroadcast struct {
+	*broadcast.Broadcast
+	sequence sequence.ID
+	wait     *ack.Pending
+	adopted  <-chan struct{} // see adoptionFor
+	evicted  func() bool
 }
 
-// sharesEntry returns core.Entry.Broadcast for the routed message. The caller holds s.mu.
-func (s *Session) sharesEntry(batch *Batch, m *core.Message) bool {
-	cl := s.b.cluster
-	return batch.hasManyRecipients() && m.IsWorthSharing(batch.recipients, s.queue.Bytes()) &&
-		(cl == nil || cl.HasLevel(core.BroadcastLevel))
-}
+// memoryOf returns what a message counts in the list. Each one also takes the time of every session
+// that wakes, so none counts as small.
+func memoryOf(m *core.Message) int { return 4<<10 + m.Memory() }
 
-// WasDeferred reports whether the message is a broadcast for absent clients on this node.
+// WasDeferred reports whether the message is a broadcast whose sessions are woken in portions.
 func (r *Routed) WasDeferred() bool { return r.wasDeferred }
 
-// isAwaited reports whether the publisher waits until the message is stored.
-func (r *Routed) isAwaited() bool {
-	return r.packet.QoS > 0 && r.durability != ack.DurabilityMemory
-}
-
-// isForManyAbsent reports whether the routed message should be deferred for absent clients.
-func (batch *Batch) isForManyAbsent() bool {
+// mayDefer reports whether the routed message can be a broadcast.
+func (batch *Batch) mayDefer() bool {
 	b, r := batch.b, &batch.routed
-	switch {
-	case !r.isAwaited() || b.journal == nil:
-		return false // no acknowledgement would keep the publisher from running ahead
-	case b.cluster == nil && (r.packet.QoS == 2 || r.id.Origin <= storedWillOrigin):
+	if b.cluster == nil && (r.id.Origin <= storedWillOrigin ||
+		r.packet.QoS == 2 && !b.storesBroadcasts()) {
 		return false // all its entries belong to one commit; see BeginExchange
 	}
-	absent := 0
-	for _, p := range batch.absent.Matches(&b.sessions.absent, r.packet.TopicName, mostCounted) {
-		if batch.mayQueueFor(p) {
-			absent++
-		}
-	}
-	batch.recipients += absent
-	return absent >= manyRecipients || absent > 0 && b.sleepsAtOnce()
+	return b.storesBroadcasts() || b.broadcasts.hasRoomToOpen()
 }
 
-// deferForAbsent begins a broadcast, unless there is no room for it. adopted is the result of
-// adoptionFor. Without room, deferForAbsent waits for that.
-func (batch *Batch) deferForAbsent(adopted <-chan struct{}) bool {
-	b, r := batch.b, &batch.routed
-	bc := &broadcast{batch: batch.cloneRouted()}
-	if adopted != nil {
-		bc.batch.recipients = mostCounted // nobody knows yet
-	}
-	bytes := broadcastBytes + r.Message().Memory()
-	q := &b.sessions.broadcasts
-	b.sessions.mu.Lock()
-	if q.bytes >= memory.Buffer(maxBroadcastBytes) {
-		b.sessions.mu.Unlock()
-		b.awaitAdoption(adopted)
-		return false
-	}
-	batch.match() // a subscription may have moved since the last time
-	batch.recipients = bc.batch.recipients
-	q.last++
-	bc.number = q.last
-	q.list = append(slices.Clip(q.list), bc)
-	q.bytes += bytes
-	b.sessions.mu.Unlock()
+func (q *broadcasts) hasRoomToOpen() bool {
+	q.mu.RLock()
+	defer q.mu.RUnlock()
+	return q.openBytes < memory.Buffer(maxOpenBytes)
+}
 
-	r.wasDeferred = true
+// deferForAbsent adds the routed message to the list. adopted is the result of adoptionFor.
+func (batch *Batch) deferForAbsent(adopted <-chan struct{}) {
+	b, r := batch.b, &batch.routed
+	q := &b.broadcasts
+	o := &openBroadcast{sequence: r.sequence, adopted: adopted, evicted: b.watchEviction()}
+	stores := b.storesBroadcasts()
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	batch.match() // a subscription may have moved since the last time
+	batch.recipients = max(batch.recipients, broadcast.ManyRecipients)
+	if stores && adopted == nil && !b.admitBroadcast(r) {
+		return
+	}
+	o.Broadcast = b.newBroadcast(r)
+	q.list.Add(o.Broadcast)
+	q.sizes.reset()
 	r.takers++
+	r.lacksRoom = stores && q.lacksRoom(o.Msg)
 	finish := func(packets.ReasonCode) {}
-	if r.isAwaited() {
+	if r.packet.QoS > 0 && (r.durability != ack.DurabilityMemory || r.lacksRoom || !stores) {
 		r.Pending().Add()
 		finish = r.Pending().Finish
 	}
-	evicted := b.watchEviction()
-	b.wg.Go(func() {
-		b.awaitAdoption(adopted)
-		b.wakeRecipients(bc)
-		b.endBroadcast(bc, bytes, evicted).Then(finish)
-	})
-	return true
+	o.wait = ack.NewPending(finish)
+	if stores && b.cluster == nil {
+		b.storeLocally(o)
+		return
+	}
+	q.open[o.Broadcast] = o
+	q.openBytes += memoryOf(o.Msg)
+	if stores {
+		r.toStore = o // see routeLocal
+		return
+	}
+	r.wasDeferred = true
+	b.wg.Go(func() { b.giveToAll(o) })
 }
 
-// cloneRouted returns a Batch with the routed message, in memory that outlives its packet.
-func (batch *Batch) cloneRouted() *Batch {
-	r := &batch.routed
-	clone := &Batch{b: batch.b, recipients: batch.recipients}
-	clone.pub = publishOfShared(r.Message())
-	clone.pub.QoS, clone.pub.Retain = r.packet.QoS, r.packet.Retain
-	clone.routed = *r
-	c := &clone.routed
-	c.packet, c.seenBy = &clone.pub, slices.Clone(r.seenBy)
-	c.wait, c.batch, c.frame3, c.frame5, c.spaces = nil, nil, nil, nil, nil
-	c.store = true // on all shards
-	return clone
+// newBroadcast returns the next broadcast. The caller holds broadcasts.mu, so no session is taking
+// an earlier copy.
+func (b *Broker) newBroadcast(r *Routed) *broadcast.Broadcast {
+	q := &b.broadcasts
+	bc := &broadcast.Broadcast{
+		Key: broadcast.Key{Number: q.last.Add(1)}, Msg: r.Message(), Index: q.index,
+		ReroutedAt: r.failoverIndex, SentAt: r.sentAt, FirstBatch: r.firstBatch,
+		Except: slices.Clone(r.seenBy), RightsEpoch: packets.Some(b.rightsEpoch()),
+	}
+	switch {
+	case r.heldBack:
+		bc.SentAt = r.failoverIndex
+	case r.failoverIndex == 0 && r.senderIndex != 0: // see Routed.precedes
+		bc.Index = min(q.index, r.senderIndex)
+	case r.failoverIndex != 0 &&
+		b.cluster.State().FailuresAfter(r.failoverIndex) >= fsm.MaxFailures:
+		bc.ReroutedAt = 0 // the sessions may have forgotten that failover; see Routed.isFor
+	}
+	if o := r.origin; o != nil {
+		had := b.cluster.State().Delivered.SessionsWith(bc.Msg.Publisher, o)
+		bc.Except = slices.Compact(slices.Sorted(slices.Values(append(had, bc.Except...))))
+		bc.Repeats = b.originalOf(bc.Msg)
+	}
+	return bc
 }
 
-// wakeRecipients returns when all sessions have taken a broadcast, or the broker stops.
-func (b *Broker) wakeRecipients(bc *broadcast) {
-	var ids []string
-	b.sessions.absent.Match(bc.batch.pub.TopicName, func(p chunks.Pair) bool {
-		ids = append(ids, p.Member)
-		for len(ids) >= portionSessions {
-			ids = b.wakePortion(bc, ids)
+// originalOf returns Broadcast.Repeats for a message with an Origin. The caller holds
+// broadcasts.mu.
+func (b *Broker) originalOf(m *core.Message) core.ID {
+	for _, earlier := range b.broadcasts.list.Matching(m.TopicName, 0) {
+		for _, bc := range earlier {
+			if o := bc.Msg.Origin; o != nil && bc.Msg.Publisher == m.Publisher &&
+				dedup.KeyOf(o) == dedup.KeyOf(m.Origin) && dedup.Repeats(m.Origin, o.At) &&
+				b.mayBeRepeated(bc) {
+				return bc.Original()
+			}
 		}
-		return b.life.Err() == nil
-	})
-	for len(ids) > 0 {
-		ids = b.wakePortion(bc, ids)
+	}
+	return core.ID{}
+}
+
+// mayBeRepeated reports whether the exchange of a broadcast with its publisher is not over. The
+// caller holds broadcasts.mu.
+func (b *Broker) mayBeRepeated(bc *broadcast.Broadcast) bool {
+	m := bc.Msg
+	return m.Origin != nil && (b.broadcasts.open[bc] != nil ||
+		b.cluster.State().Delivered.Has(m.Publisher, m.Origin, dedup.ListWith(m.ID)))
+}
+
+// giveToAll closes broadcasts that are not stored, when all their sessions have taken them.
+func (b *Broker) giveToAll(open ...*openBroadcast) {
+	var list []*broadcast.Broadcast
+	for _, o := range open {
+		b.awaitAdoption(o.adopted)
+		list = append(list, o.Broadcast)
+	}
+	b.wakeInPortions(b.laggingClients(list))
+	for _, o := range open {
+		b.journal.Await(o.wait, ack.Durability(o.Msg.Durability()))
+		b.closeBroadcast(o, false)
 	}
 }
 
-// sleepsAfter reports whether a session has fallen asleep after it has taken a broadcast.
-func (r *Sessions) sleepsAfter(id string, broadcast uint64) bool {
-	_, record := r.find(id)
-	return record != "" && readHead(record).lastBroadcast >= broadcast
+// closeBroadcast lets the publisher of a broadcast be answered.
+func (b *Broker) closeBroadcast(o *openBroadcast, isStored bool) {
+	q := &b.broadcasts
+	q.mu.Lock()
+	delete(q.open, o.Broadcast)
+	q.openBytes -= memoryOf(o.Msg)
+	q.room.WakeAll()
+	copies := q.list.Copies(o.Msg.ID) // none after an eviction
+	if isStored && slices.Contains(copies, o.Broadcast) {
+		b.markStored(o.Msg)
+	} else if !q.isStored(o.Msg) && !slices.ContainsFunc(copies, q.isOpen) {
+		b.forgetMessage(o.Msg)
+	}
+	waits := isStored && q.lacksRoom(o.Msg)
+	q.mu.Unlock()
+	if o.evicted() || b.life.Err() != nil {
+		o.wait.Fail(packets.ServerUnavailable) // the next owner of some sessions lacks the message
+	}
+	b.answerBroadcast(o, waits)
 }
 
-// wakePortion waits for its turn, and lets some sessions take their broadcasts and fall asleep
-// again. It returns the ClientIDs of the others, or none if the broker stops.
-func (b *Broker) wakePortion(bc *broadcast, ids []string) (rest []string) {
-	q := &b.sessions.broadcasts
-	select {
-	case q.turn <- struct{}{}:
-		defer func() { <-q.turn }()
-	case <-b.life.Done():
-		return nil
+func (q *broadcasts) isOpen(bc *broadcast.Broadcast) bool { return q.open[bc] != nil }
+
+// laggingClients returns the ClientIDs of the sessions that lie before one of some broadcasts, and
+// have a subscription that matches it.
+func (b *Broker) laggingClients(list []*broadcast.Broadcast) iter.Seq[string] {
+	return func(yield func(string) bool) {
+		for filter, last := range b.lastByFilter(list) {
+			for p := range b.sessions.absent.Members(filter) {
+				if b.sessions.positionOf(p.Member).lastBroadcast < last && !yield(p.Member) {
+					return
+				}
+			}
+		}
 	}
-	list, _ := b.sessions.inProgress()
-	n := min(len(ids), max(1, portionEntries/len(list)))
+}
+
+// lastByFilter returns the filters in Sessions.absent that match some broadcasts, each with the
+// greatest number among those.
+func (b *Broker) lastByFilter(list []*broadcast.Broadcast) map[string]uint64 {
+	last := make(map[string]uint64)
+	for _, bc := range list {
+		for _, filter := range b.sessions.absent.MatchingFilters(bc.Msg.TopicName) {
+			last[filter] = max(last[filter], bc.Number)
+		}
+	}
+	return last
+}
+
+// wakeInPortions lets sessions take their broadcasts, and fall asleep again.
+func (b *Broker) wakeInPortions(ids iter.Seq[string]) {
+	next, stop := iter.Pull(ids)
+	defer stop()
+	for more := true; more; {
+		select {
+		case b.broadcasts.turn <- struct{}{}:
+			more = b.wakePortion(next)
+			<-b.broadcasts.turn
+		case <-b.life.Done():
+			return
+		}
+	}
+}
+
+// wakePortion wakes the next sessions, and reports whether there may be more.
+func (b *Broker) wakePortion(next func() (string, bool)) (more bool) {
 	var portion []*Session
-	for _, id := range ids[:n] {
-		if b.sessions.sleepsAfter(id, bc.number) {
-			continue // it was in the portion of another broadcast
+	for entries := 0; len(portion) < portionSessions && entries < portionEntries; {
+		var id string
+		id, more = next()
+		if !more {
+			break
 		}
-		if s := b.sessions.Get(id); s != nil {
+		b.sessions.Wake(id).VisitLive(func(s *Session) {
+			entries += s.takeMissed()
+			s.reviewPosition()
 			portion = append(portion, s)
-		}
+		})
 	}
 	// The waits only set the pace. The acknowledgements have their own.
 	for _, s := range portion {
 		_ = s.AwaitRead(b.life)
 	}
-	if len(portion) > 0 {
+	if len(portion) > 0 && b.journal != nil {
 		_ = b.FlushStore(b.life)
 	}
 	for _, s := range portion {
 		s.sleep()
 	}
-	return ids[n:]
-}
-
-func (r *Sessions) inProgress() (list []*broadcast, last uint64) {
-	r.mu.RLock()
-	defer r.mu.RUnlock()
-	return r.broadcasts.list, r.broadcasts.last
-}
-
-// endBroadcast forgets a broadcast, and returns what its acknowledgement must still wait for.
-func (b *Broker) endBroadcast(bc *broadcast, bytes int, evicted func() bool) *ack.Pending {
-	q := &b.sessions.broadcasts
-	q.giving.Lock()
-	batch := bc.batch
-	bc.batch = nil
-	q.giving.Unlock()
-	b.sessions.mu.Lock()
-	q.list = slices.DeleteFunc(slices.Clone(q.list), func(o *broadcast) bool { return o == bc })
-	q.bytes -= bytes
-	b.sessions.mu.Unlock()
-	batch.Flush()
-	r := &batch.routed
-	b.AwaitStored(r)
-	if evicted() || b.life.Err() != nil {
-		r.Refuse(packets.ServerUnavailable) // the next owner of some sessions lacks the message
-	}
-	return r.Pending()
-}
-
-// takeBroadcasts delivers the broadcasts that the session has missed. It returns false if the
-// session has fallen asleep. The caller holds no lock.
-func (s *Session) takeBroadcasts() (isLive bool) {
-	if !s.inAbsent.Load() {
-		return true
-	}
-	r := &s.b.sessions
-	r.broadcasts.giving.Lock()
-	defer r.broadcasts.giving.Unlock()
-	list, last := r.inProgress()
-	for _, bc := range list {
-		if bc.batch != nil && s.matchBroadcast(bc) {
-			bc.batch.updateClock()
-			s.b.routeLocal(bc.batch, false)
-		}
-	}
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	s.lastBroadcast = last
-	return s.phase != PhaseAsleep
-}
-
-// matchBroadcast sets the matches in the batch of a broadcast to the subscriptions for which the
-// session has missed it, and reports whether there are any.
-func (s *Session) matchBroadcast(bc *broadcast) bool {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if bc.number <= s.lastBroadcast || !s.inAbsent.Load() || !s.phase.lives() {
-		return false
-	}
-	batch := bc.batch
-	batch.matches = batch.matches[:0]
-	for sub := range s.subs.All() {
-		if !sub.shared && topics.Match(sub.filter, batch.pub.TopicName) {
-			batch.matches = append(batch.matches, sub)
-		}
-	}
-	return len(batch.matches) > 0
+	return more && b.life.Err() == nil
 }

@@ -12,6 +12,7 @@ import (
 	"github.com/shoalmq/shoal/internal/base/ack"
 	"github.com/shoalmq/shoal/internal/base/codec"
 	"github.com/shoalmq/shoal/internal/broker/rights"
+	"github.com/shoalmq/shoal/internal/state/broadcast"
 	"github.com/shoalmq/shoal/internal/state/cursor"
 	"github.com/shoalmq/shoal/internal/state/dedup"
 	"github.com/shoalmq/shoal/internal/state/fsm"
@@ -85,6 +86,13 @@ func formatOfSession(t *testing.T, f *formattest.File) {
 	op := localMetaOp(t.Context(), s)
 	f.Op("session of a single broker", op.Space, op.Key, op.Value)
 	load("session in a shared store", s.MetaOp())
+	s.hasPosition = true
+	s.lastBroadcast = 224
+	load("position among the broadcasts", s.positionOp(SessionSpace("client")))
+	require.EqualValues(t, 224, loader.lastBroadcast)
+	// Package fsm has a sample of the value.
+	op = broadcastOp(&broadcast.Broadcast{Key: broadcast.Key{Number: 225}})
+	f.Text("key of a broadcast", op.Space+" "+string(op.Key))
 	load("state of an entry", StateOp("client", e))
 	load("entry", EntryOp("client", e))
 	require.Equal(t, *e, loader.Session.Entries[0])

@@ -131,6 +131,7 @@ func (s *Session) Summary() (c view.Client, ip netip.Addr, ok bool) {
 func (s *Session) summary() (view.Client, net.Addr) {
 	f := s.connFacts()
 	inFlight := s.queue.InFlight()
+	missed := s.missedSize()
 	c := view.Client{
 		ClientID: s.clientID, Node: s.b.NodeName(), State: s.state(), User: f.user,
 		Program: isReserved(s.clientID), Listener: f.listener, Version: f.version,
@@ -138,8 +139,8 @@ func (s *Session) summary() (view.Client, net.Addr) {
 		BytesReceived: f.bytesIn, BytesSent: f.bytesOut,
 		MessagesReceived: f.publishesIn, MessagesSent: f.publishesOut,
 		SessionExpiryInterval: s.expiry, Subscriptions: s.subs.Len(),
-		Queued: s.queue.Len() - inFlight, InFlight: inFlight, QueuedBytes: s.queue.Bytes(),
-		Dropped: s.history.Load().TotalDropped(),
+		Queued: s.queue.Len() - inFlight + missed.Len, InFlight: inFlight,
+		QueuedBytes: s.queue.Bytes() + missed.Bytes, Dropped: s.history.Load().TotalDropped(),
 	}
 	if s.conn == nil {
 		c.DisconnectedAt = s.b.clock.Show(s.disconnectedAt)

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/shoalmq/shoal/internal/base/metrics"
@@ -121,6 +122,9 @@ func (b *Broker) clientQueues() map[string][]quota.ClientQueue {
 			Oldest: head.arrivedAt,
 		})
 	}
+	for tenant, list := range b.listQueues() {
+		add(tenant, list)
+	}
 	return queues
 }
 
@@ -146,6 +150,9 @@ func (b *Broker) dropperFor(why cause) quota.DropFunc {
 // dropUnsent drops unsent messages until they have some bytes together, and returns their bytes.
 // It begins with those in memory, and then with the oldest in the store.
 func (b *Broker) dropUnsent(ctx context.Context, id string, bytes int64, why cause) int64 {
+	if tenant, isList := strings.CutPrefix(id, listPrefix); isList {
+		return b.dropBroadcasts(tenant, bytes, why)
+	}
 	var dropped int64
 	w := &sweep{kind: sweepOrdered, reason: metrics.DropBrokerFull, cause: why}
 	w.wanted = func() bool { return dropped < bytes }
@@ -156,7 +163,7 @@ func (b *Broker) dropUnsent(ctx context.Context, id string, bytes int64, why cau
 		dropped += int64(e.Msg.Cost())
 		return fateDrop
 	}
-	s := b.sessions.Get(id).lockLive()
+	s := b.sessions.Wake(id).lockLive()
 	if s == nil {
 		return 0
 	}

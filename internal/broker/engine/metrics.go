@@ -86,6 +86,10 @@ func (d *queueDepths) of(sessions *Sessions) (now depths) {
 	for _, head := range sessions.sleeping() {
 		now.add(head.size, head.limit)
 	}
+	for _, list := range sessions.b.listQueues() {
+		now.all += list.Messages
+		now.bytes += int(list.Bytes)
+	}
 	if sessions.records.Len() > 1000 {
 		d.mu.Lock()
 		defer d.mu.Unlock()
@@ -119,7 +123,8 @@ func (b *Broker) QueueSize(clientID string) (messages, bytes int) {
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return s.queue.Len(), s.queue.Bytes()
+	missed := s.missedSize()
+	return s.queue.Len() + missed.Len, s.queue.Bytes() + missed.Bytes
 }
 
 // Drop counts a dropped message and reports it to the observers. It never blocks, and the caller

@@ -367,6 +367,10 @@ func (c *Conn) routeAndAcknowledge(batch *Batch, p *packets.Publish, x exchange,
 	if r.delay > 0 {
 		c.throttle(batch, r.delay, r.overfull)
 	}
+	if r.lacksRoom {
+		batch.Flush()
+		c.b.awaitListRoom(c.context(), r.Message())
+	}
 	return nil
 }
 

@@ -60,10 +60,6 @@ func (b *Broker) skipSentAsRetained(batch *Batch, sub *Subscription) {
 	if qos == 0 || sub.s == nil {
 		return
 	}
-	filter := ""
-	if b.cfg.PerSubscription {
-		filter = sub.filter
-	}
 	s := sub.s
 	e := core.Entry{Msg: r.Message(), QoS: qos}
 	s.mu.Lock()
@@ -72,7 +68,7 @@ func (b *Broker) skipSentAsRetained(batch *Batch, sub *Subscription) {
 		r.storeFor(s)
 	}
 	if r.origin != nil {
-		s.recordFirstDelivery(batch, &e, filter)
+		s.recordFirstDelivery(batch, &e, b.filterOf(sub))
 	}
 }
 

@@ -57,8 +57,12 @@ type Routed struct {
 	// get an error, and refusals the latter.
 	takers, refusals int32
 	// taker is the member of the shared group that has taken a message which is redelivered.
-	taker       *Session
-	wasDeferred bool // see deferForAbsent
+	taker *Session
+	// These are set by deferForAbsent. With lacksRoom, the publisher must wait for the list.
+	wasDeferred, lacksRoom bool
+	toStore                *openBroadcast
+	// isInherited: the message is a broadcast of a failed node, and a copy may be on its way.
+	isInherited bool
 
 	// origin identifies the exchange with the publisher; it is nil unless the message may be
 	// published again through another node. seen is set if the sessions on this node that are not
@@ -218,10 +222,14 @@ func (r *Routed) isFor(s *Session) bool {
 		// If so many nodes failed since that the first failures are forgotten, for example one node
 		// that crashes again and again, the session may have been there. It must not miss the
 		// message, and knows whether it has had it.
-		return len(earlier) == fsm.MaxFailures && r.failoverIndex < earlier[0]
+		return len(earlier) >= fsm.MaxFailures &&
+			r.failoverIndex < earlier[len(earlier)-fsm.MaxFailures]
 	}
 	return r.wasOnFailedNode(earlier[:i])
 }
+
+// isFromFailedNode reports whether the message comes before those that were routed to this node.
+func (r *Routed) isFromFailedNode() bool { return r.failoverIndex != 0 || r.isInherited }
 
 // isSeenBy reports whether the sender of a rerouted message knows that the session has had it.
 func (r *Routed) isSeenBy(s *Session) bool {

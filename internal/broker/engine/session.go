@@ -13,7 +13,6 @@ import (
 	"github.com/shoalmq/shoal/internal/broker/streamname"
 	"github.com/shoalmq/shoal/internal/broker/view"
 	"github.com/shoalmq/shoal/internal/state/cursor"
-	"github.com/shoalmq/shoal/internal/state/fsm"
 	core "github.com/shoalmq/shoal/internal/state/session"
 	"github.com/shoalmq/shoal/internal/store/kv"
 	"github.com/shoalmq/shoal/internal/store/spool"
@@ -65,7 +64,7 @@ type Session struct {
 	// rightsStamp says when the subscriptions were checked, and is 0 if they were not; see stampOf.
 	rightsStamp   uint16
 	conn          *Conn          // nil while the client is disconnected
-	lastBroadcast uint64         // the last one that it has taken, while inAbsent is set
+	lastBroadcast uint64         // its position, while inAbsent is set
 	unread        *UnreadSession // nil unless the queue is only in the store of the cluster
 	extras        *sessionExtras // nil while none of them is set
 	restrictions  *restrictions  // nil if the client may read all topics of subs
@@ -77,11 +76,14 @@ type Session struct {
 	replays       *replays // retained messages that are still to be sent, or nil
 
 	queue   core.Session
-	shares  int32          // number of shared subscriptions
-	storing bool           // QoS 2 messages are sent only when they are stored
-	resumed bool           // the last CONNACK had Session Present
-	paging  *paging        // nil until the queue is paged
-	sums    *spool.Summary // nil until a single broker needs it
+	shares  int32 // number of shared subscriptions
+	storing bool  // QoS 2 messages are sent only when they are stored
+	resumed bool  // the last CONNACK had Session Present
+	// hasPosition is set while the store has a lastBroadcast. hasTaken is set if the store may lack
+	// entries for broadcasts that it has.
+	hasPosition, hasTaken bool
+	paging                *paging        // nil until the queue is paged
+	sums                  *spool.Summary // nil until a single broker needs it
 	// changes belongs to the store, which records there what it has not stored yet; nil if there is
 	// nothing.
 	changes any
@@ -127,8 +129,6 @@ type sessionExtras struct {
 	// until seenUntil, since copies that were on their way to the failed node may still arrive.
 	seen      map[MsgID]struct{}
 	seenUntil int64 // Unix nanoseconds
-	// seenBroadcasts count as a part of seen and of watermarks.
-	seenBroadcasts *fsm.Broadcasts
 	// seenFor has the TopicFilters for which the session has got a message of seen since it was
 	// restored, with WithDeliveryPerSubscription.
 	seenFor map[MsgID][]string

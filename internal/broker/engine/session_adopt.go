@@ -1,6 +1,7 @@
 package engine
 
 import (
+	"cmp"
 	"iter"
 	"math"
 	"time"
@@ -19,10 +20,9 @@ type Adoption struct {
 }
 
 // BeginAdoption is called before Node.AdoptionFor returns a channel for the failover. The adopted
-// sessions take all broadcasts from then on.
+// sessions without a stored position take all broadcasts from then on.
 func (cl *Cluster) BeginAdoption() Adoption {
-	_, last := cl.b.sessions.inProgress()
-	return Adoption{Term: cl.Term(), lastBroadcast: last}
+	return Adoption{Term: cl.Term(), lastBroadcast: cl.b.broadcasts.last.Load()}
 }
 
 // Adopt makes the record of a session.
@@ -32,7 +32,8 @@ func (cl *Cluster) Adopt(in *FailoverSession, a Adoption) {
 	s.SetTerm(a.Term)
 	s.inAbsent.Store(true)
 	s.restoreExpiry(in)
-	s.lastBroadcast = a.lastBroadcast
+	s.lastBroadcast = cmp.Or(in.Stored.LastBroadcast, a.lastBroadcast)
+	s.hasPosition = in.Stored.LastBroadcast != 0
 	s.unread = &UnreadSession{nothingRerouted: a.NothingRerouted}
 	for filter, record := range in.Stored.Subscriptions.All() {
 		if sub, d := s.readRestored(filter, record); sub != nil {
@@ -60,11 +61,14 @@ func (cl *Cluster) Adopt(in *FailoverSession, a Adoption) {
 		}
 		old.Abandon()
 	}
+	if !s.hasPosition {
+		cl.b.broadcasts.unpositioned.Add(1)
+	}
 	if s.expiresAt != 0 {
 		r.addTimer(s.expiresAt, s.clientID)
 	}
 	if isSuspended {
-		r.Get(s.clientID) // see checkRestored
+		r.Wake(s.clientID) // see checkRestored
 	}
 }
 

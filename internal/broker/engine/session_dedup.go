@@ -26,15 +26,7 @@ func (s *Session) markSeen(e *core.Entry) {
 
 // hasSeen reports whether a message is in the seen set. The caller holds s.mu.
 func (s *Session) hasSeen(id MsgID) bool {
-	if s.extras == nil {
-		return false
-	}
-	for _, e := range s.extras.seenBroadcasts.Backward {
-		if e.Msg.ID == id {
-			return true
-		}
-	}
-	_, seen := s.extras.seen[id]
+	_, seen := s.readExtras().seen[id]
 	return seen
 }
 
@@ -78,7 +70,6 @@ func (s *Session) forgetSeen(now int64) time.Duration {
 	}
 	s.extras.seen = nil
 	s.extras.seenFor = nil
-	s.extras.seenBroadcasts = nil
 	s.extras.seenUntil = 0
 	s.extras.watermarks = nil
 	s.releaseExtras()
@@ -118,12 +109,6 @@ func isInStream(e *core.Entry) bool {
 // isBelowWatermark reports whether the failed node had already handled a message that was on its
 // way to it. The caller holds s.mu.
 func (s *Session) isBelowWatermark(m *core.Message) bool {
-	for _, e := range s.readExtras().seenBroadcasts.Backward {
-		if isInStream(e) && e.Msg.Publisher == m.Publisher && e.Msg.ID.Origin == m.ID.Origin &&
-			e.Msg.ID.Number >= m.ID.Number {
-			return true
-		}
-	}
 	return m.Publisher != "" &&
 		m.ID.Number <= s.readExtras().watermarks[Stream{m.ID.Origin, m.Publisher}]
 }
@@ -188,7 +173,11 @@ func (s *Session) withoutOverlap(sub *Subscription, marks *dedup.Watermarks) *de
 // isEarlierThan reports whether the message had been sent to a failed node before the subscription
 // existed.
 func (r *Routed) isEarlierThan(sub *Subscription) bool {
-	return r.firstBatch != 0 && r.firstBatch <= sub.watermarks.LastOf(r.id.Origin)
+	return sub.isLaterThan(r.id, r.firstBatch)
+}
+
+func (sub *Subscription) isLaterThan(id core.ID, firstBatch uint64) bool {
+	return firstBatch != 0 && firstBatch <= sub.watermarks.LastOf(id.Origin)
 }
 
 // While a session is moving here, messages for it are collected (node/takeover.go). The session may

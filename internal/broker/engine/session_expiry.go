@@ -183,7 +183,7 @@ func (b *Broker) sweepAllExpired(ids []string) {
 		done := make(chan struct{}, len(some))
 		waiting := 0
 		for _, id := range some {
-			b.sessions.Get(id).VisitLive(func(s *Session) {
+			b.sessions.Wake(id).VisitLive(func(s *Session) {
 				waiting++
 				s.sweepExpired(func() { done <- struct{}{} })
 			})

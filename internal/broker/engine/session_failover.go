@@ -23,6 +23,15 @@ func (cl *Cluster) RestoreSession(in *FailoverSession) *Session {
 		s.restoreSubscription(filter, record)
 	}
 	s.Visit(s.countInQuota) // messages reach it through its subscriptions already
+	if in.Stored.LastBroadcast != 0 {
+		s.Visit(func() {
+			s.lastBroadcast = in.Stored.LastBroadcast
+			s.hasPosition = true
+			cl.b.broadcasts.mu.RLock()
+			defer cl.b.broadcasts.mu.RUnlock()
+			s.takeFromList()
+		})
+	}
 	cl.putRestored(old, s)
 	return s
 }
@@ -31,7 +40,7 @@ func (cl *Cluster) RestoreSession(in *FailoverSession) *Session {
 // that it is to replace, or nil.
 func (cl *Cluster) beginRestore(in *FailoverSession) (old, s *Session) {
 	b := cl.b
-	old = b.sessions.Get(in.ClientID)
+	old = b.sessions.Wake(in.ClientID)
 	old.Abandon() // the replicated state is newer
 	s = b.newSession(in.ClientID)
 	s.enter(PhaseRestoring)
@@ -125,10 +134,6 @@ func (s *Session) restoreBacklog(in *FailoverSession) {
 		s.resumePaged(in.Paged)
 	}
 	s.queue.Entries(s.expectCopy)
-	if in.Broadcasts != nil {
-		s.ensureSeen()
-		s.extras.seenBroadcasts = in.Broadcasts
-	}
 	if in.Reroutable != nil {
 		for e := range in.Reroutable {
 			s.expectCopy(e)
@@ -148,6 +153,7 @@ func (s *Session) FinishRestore() {
 		return
 	}
 	copiesMayCome := s.unread == nil || !s.unread.nothingRerouted
+	hasAdvanced := s.unread != nil && s.unread.lastBroadcast != s.lastBroadcast
 	s.unread = nil
 	s.setDurable(true)
 	s.dropGroupDuplicates()
@@ -166,6 +172,10 @@ func (s *Session) FinishRestore() {
 			}
 		}
 	}
+	if hasAdvanced {
+		s.storePosition()
+	}
+	s.reviewPosition()
 	s.beginPaging()
 	s.checkRestored()
 	s.startExpiry(max(0, s.remainingExpiry()))

@@ -16,16 +16,18 @@ import (
 
 // recordHead is the beginning of a record. It has what a pass over all sessions needs.
 type recordHead struct {
-	size, limit   core.Size // of the queue
-	tenant        string    // of the session's quota.Account
-	lastBroadcast uint64
-	arrivedAt     int64 // see firstArrival
+	size, limit core.Size // of the queue
+	tenant      string    // of the session's quota.Account
+	position
+	arrivedAt int64 // see firstArrival
 }
 
 func (h *recordHead) code(c *codec.Coder) {
 	codec.Numbers(c, &h.size.Len, &h.size.Bytes, &h.limit.Len, &h.limit.Bytes)
 	c.Strings(&h.tenant)
 	codec.Numbers(c, &h.lastBroadcast)
+	codec.Numbers(c, &h.rightsStamp)
+	c.Flags(&h.hasPosition, &h.mayCheck)
 	codec.Numbers(c, &h.arrivedAt)
 }
 
@@ -103,7 +105,7 @@ func (refs *references) ensureHistory() *view.LiveHistory {
 func (r *Sessions) putRecord(s *Session, queue *core.Idle) {
 	c := codec.Coder{Buf: make([]byte, 0, 256)}
 	head := recordHead{
-		size: queue.Paged.Size, tenant: s.charge.account.Tenant(), lastBroadcast: s.lastBroadcast,
+		size: queue.Paged.Size, tenant: s.charge.account.Tenant(), position: s.position(),
 		limit: s.queueLimit(), arrivedAt: queue.Paged.ArrivedAt,
 	}
 	head.code(&c)
@@ -128,6 +130,8 @@ func (b *Broker) readRecord(id, record string) (_ *Session, tenant string) {
 	head.code(&c)
 	s := &Session{b: b, clientID: strings.Clone(id), phase: PhaseAsleep}
 	s.lastBroadcast = head.lastBroadcast
+	s.rightsStamp = head.rightsStamp
+	s.hasPosition = head.hasPosition
 	s.limits = b.limitsWith(head.limit, QueuePolicy(c.Reader.Uint()))
 	s.initQueue()
 	queue := core.Idle{Paged: core.Paged{Size: head.size, ArrivedAt: head.arrivedAt}}
@@ -171,7 +175,6 @@ func (s *Session) code(c *codec.Coder, queue *core.Idle) {
 	codec.Numbers(c, &s.created, &s.expiresAt, &s.disconnectedAt)
 	codec.Numbers(c, &s.expiry)
 	codec.Numbers(c, &s.began)
-	codec.Numbers(c, &s.rightsStamp)
 	c.Flags(&s.durable, &s.resumed)
 	queue.Code(c)
 	if codec.Pointer(c, &s.sums) {

@@ -38,9 +38,8 @@ type Sessions struct {
 	records    chunks.Map
 	references map[string]*references // of the records that have any
 	// absent has the subscriptions that are not in Broker.index, with their ClientIDs and QoS.
-	absent     chunks.Index
-	broadcasts broadcasts
-	local      map[Closer]struct{} // subscriptions of the program
+	absent chunks.Index
+	local  map[Closer]struct{} // subscriptions of the program
 	// claims holds a channel for each ClientID that a goroutine holds; see Claim.
 	claims map[string]chan struct{}
 }
@@ -53,7 +52,6 @@ func (r *Sessions) init(b *Broker) {
 	r.toCheck = syncx.NewBatcher[*Session]()
 	r.live = make(map[string]*Session)
 	r.references = make(map[string]*references)
-	r.broadcasts.turn = make(chan struct{}, 1)
 	r.local = make(map[Closer]struct{})
 	r.claims = make(map[string]chan struct{})
 }
@@ -74,17 +72,27 @@ func (r *Sessions) Live(id string) *Session {
 	return r.live[id]
 }
 
-// Get returns the session of a client, or nil, and wakes it if it sleeps. It can fall asleep again
-// at any time, unless the ClientID is claimed. The caller holds no lock of a session.
+// Get returns the session of a client, or nil. It wakes the session if that sleeps, and lets it
+// take the broadcasts that it has missed. The session can fall asleep again at any time, unless the
+// ClientID is claimed. The caller holds no lock of a session.
 func (r *Sessions) Get(id string) *Session {
 	for {
-		s, record := r.find(id)
-		if record != "" {
-			s = r.wake(id, record)
-		} else if s == nil {
-			return nil
+		if s := r.Wake(id); s == nil || s.takeBroadcasts() {
+			return s
 		}
-		if s != nil && s.takeBroadcasts() {
+	}
+}
+
+// Wake is Get for a caller that adds no message to the session, and changes neither its
+// subscriptions nor its rights. The broadcasts stay in the list, so a pass over all sessions does
+// not multiply them.
+func (r *Sessions) Wake(id string) *Session {
+	for {
+		s, record := r.find(id)
+		if record == "" {
+			return s
+		}
+		if s := r.wakeRecord(id, record); s != nil {
 			return s
 		}
 	}
@@ -99,7 +107,11 @@ func (r *Sessions) Peek(id string) *Session {
 	s, _ = r.b.readRecord(id, record)
 	r.mu.RLock()
 	defer r.mu.RUnlock()
-	r.references[id].describe(s)
+	refs := r.references[id]
+	refs.describe(s)
+	if refs != nil && refs.restrictions != nil {
+		s.restrictions = &restrictions{maps.Clone(refs.restrictions.byFilter)}
+	}
 	return s
 }
 
@@ -144,7 +156,7 @@ func (r *Sessions) allLive() []*Session {
 
 // DeferExpiry keeps the session of a client that is connecting.
 func (r *Sessions) DeferExpiry(id string) {
-	r.Get(id).VisitLive((*Session).deferExpiry)
+	r.Wake(id).VisitLive((*Session).deferExpiry)
 }
 
 // put makes s the session of its client, who has none or one that has ended.

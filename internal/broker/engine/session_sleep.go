@@ -42,8 +42,8 @@ func (s *Session) lockLive() *Session {
 	return s
 }
 
-// wake makes a record live. It returns nil if another goroutine has been faster.
-func (r *Sessions) wake(id, record string) *Session {
+// wakeRecord makes a record live. It returns nil if another goroutine has been faster.
+func (r *Sessions) wakeRecord(id, record string) *Session {
 	s, tenant := r.b.readRecord(id, record)
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -82,8 +82,6 @@ func (s *Session) sleepLater() {
 // sleep lets the session fall asleep. It returns false if that should be tried again later.
 func (s *Session) sleep() (done bool) {
 	r := &s.b.sessions
-	r.broadcasts.giving.Lock()
-	defer r.broadcasts.giving.Unlock()
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.conn != nil || !s.phase.lives() || s.own != nil {
@@ -94,6 +92,9 @@ func (s *Session) sleep() (done bool) {
 	if !ok || !s.isIdle() {
 		return false
 	}
+	q := &s.b.broadcasts
+	q.mu.RLock()
+	defer q.mu.RUnlock()
 	r.mu.Lock()
 	if r.claims[s.clientID] != nil || r.live[s.clientID] != s {
 		r.mu.Unlock()
@@ -101,8 +102,12 @@ func (s *Session) sleep() (done bool) {
 	}
 	moves := !s.inAbsent.Load()
 	if moves {
-		s.lastBroadcast = r.broadcasts.last
+		s.lastBroadcast = q.last.Load()
 		s.moveSubscriptions()
+		s.storePosition()
+	}
+	if moves && !s.hasPosition && s.b.cluster != nil {
+		q.unpositioned.Add(1)
 	}
 	r.putRecord(s, &queue)
 	r.mu.Unlock()
@@ -150,27 +155,24 @@ func (p *paging) isIdle() bool {
 // Activate moves the subscriptions of a session back to Broker.index, so that it gets each message
 // when that is routed. The caller has claimed the ClientID, and holds no lock. s may be nil.
 func (s *Session) Activate() {
-	for s != nil && s.inAbsent.Load() && s.takeBroadcasts() {
-		s.Visit(s.activate)
+	if s == nil || !s.inAbsent.Load() {
+		return
 	}
-}
-
-// activate is Activate, unless the session has missed a broadcast. The caller holds s.mu.
-func (s *Session) activate() {
+	s.mu.Lock()
+	defer s.mu.Unlock()
 	if !s.inAbsent.Load() || s.phase == PhaseAsleep {
 		return
 	}
-	r := &s.b.sessions
 	s.countFilters(1) // first, so that the routes stay
-	r.mu.Lock()
-	moves := s.lastBroadcast == r.broadcasts.last
-	if moves {
-		s.moveSubscriptions()
+	s.b.broadcasts.mu.RLock()
+	defer s.b.broadcasts.mu.RUnlock()
+	if s.lags() && s.phase.lives() {
+		s.takeFromList()
 	}
-	r.mu.Unlock()
-	if !moves {
-		s.countFilters(-1)
-	}
+	s.b.sessions.mu.Lock()
+	s.moveSubscriptions()
+	s.b.sessions.mu.Unlock()
+	s.storePosition()
 }
 
 // moveSubscriptions moves the subscriptions to the other index. The caller holds s.mu, and

@@ -51,7 +51,7 @@ func TestSessionWakesAsItFellAsleep(t *testing.T) {
 		s.ensureExtras().firstUnchecked = 36
 		s.countInQuota()
 		b.sessions.put(s)
-		b.sessions.broadcasts.last = 37
+		b.broadcasts.last.Store(37)
 		for _, filter := range []string{"a/#", "b"} {
 			sub := newSubscription(filter, 1, []uint32{7})
 			sub.s = s
@@ -59,6 +59,7 @@ func TestSessionWakesAsItFellAsleep(t *testing.T) {
 			require.NoError(t, err)
 		}
 		s.durable = true
+		b.journal = b.newLocalJournal(kv.NewWriter(nil, b.log))
 		subs, restrictions, extras := s.EncodedSubscriptions(), s.restrictions, s.extras
 
 		require.True(t, s.sleep())
@@ -74,7 +75,7 @@ func TestSessionWakesAsItFellAsleep(t *testing.T) {
 		// A new field belongs in the sample and in the record, or in this list and in isIdle.
 		keepLive := []string{
 			"online", "stalled", "own", "mu", "phase", "checkDue", "conn", "unread", "will",
-			"replays", "shares", "storing", "changes", "cleared", "oldConn",
+			"replays", "shares", "storing", "changes", "cleared", "oldConn", "hasTaken",
 		}
 		was, is := reflect.ValueOf(s).Elem(), reflect.ValueOf(woken).Elem()
 		for i := range was.NumField() {
@@ -116,7 +117,7 @@ func TestListsAndMetricsWakeNobody(t *testing.T) {
 		summary, _, _ := s.Summary()
 		require.Equal(t, awake.Client, summary)
 		require.Len(t, s.Subscriptions(func(_, _ string) bool { return true }), 1)
-		copied, _ := s.Copy()
+		copied, _ := s.copy()
 		require.Len(t, copied.Subscriptions, 1)
 		require.Equal(t, []string{"device"}, b.ClientIDs(true))
 		require.Equal(t, 1, b.Metrics().SessionsOffline)

@@ -41,7 +41,7 @@ func (cl *Cluster) FenceClient(id string, cleanStart bool) {
 	if !cl.IsUp() {
 		return
 	}
-	s := cl.b.sessions.Get(id).lockLive()
+	s := cl.b.sessions.Wake(id).lockLive()
 	if s == nil {
 		return
 	}

@@ -52,7 +52,7 @@ func (b *Broker) runTimers() {
 			}
 			r.timers.Remove(at, id)
 			b.wg.Go(func() {
-				r.Get(id).onTimer(at)
+				r.Wake(id).onTimer(at)
 				<-slots
 			})
 		}

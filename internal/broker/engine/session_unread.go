@@ -21,6 +21,7 @@ import (
 type UnreadSession struct {
 	Session         *Session
 	nothingRerouted bool
+	lastBroadcast   uint64 // the position of the session when it woke
 
 	mu        sync.Mutex // after Session.mu
 	waits     []*ack.Pending
@@ -35,6 +36,7 @@ func (s *Session) beginReading() {
 	s.initQueue() // the record had only its size
 	s.enter(PhaseRestoring)
 	s.unread.Session = s
+	s.unread.lastBroadcast = s.lastBroadcast
 	s.unread.decided = make(chan struct{})
 	s.b.cluster.node.Read(s.unread)
 }
@@ -63,10 +65,18 @@ func (s *Session) AwaitRead(ctx context.Context) (err error) {
 // message can arrive that was on its way to the failed node.
 func (u *UnreadSession) NothingRerouted(isLate bool) bool {
 	s := u.Session
-	s.takeBroadcasts()
 	s.mu.Lock()
 	defer s.mu.Unlock()
+	s.takeBeforeCollected()
 	return u.nothingRerouted || isLate && len(s.readExtras().Early) == 0
+}
+
+// takeBeforeCollected takes the broadcasts if a message has been collected, since one of them may
+// have been on its way to the failed node. The caller holds s.mu.
+func (s *Session) takeBeforeCollected() {
+	if len(s.readExtras().Collected) > 0 {
+		s.takeMissed()
+	}
 }
 
 // Unread returns nil unless the session is an UnreadSession. The caller holds s.mu.
@@ -182,7 +192,7 @@ func (s *Session) dropRepetitions(unrecorded []*core.Entry) {
 // stored.
 func (u *UnreadSession) FinishRestore() {
 	s := u.Session
-	s.takeBroadcasts() // one may have been on its way to the failed node
+	s.Visit(s.takeBeforeCollected)
 	s.FinishRestore()
 	u.decide.Do(func() { close(u.decided) })
 	u.mu.Lock()

@@ -158,6 +158,9 @@ type sessionSteps interface {
 	// Restored stores that the failover of a session is complete. For rewrite, see PhaseData. The
 	// caller holds s.mu.
 	Restored(s *Session, rewrite bool)
+	// Positioned stores Session.LastBroadcast, in one commit with the entries that the session has
+	// just taken. The caller holds s.mu.
+	Positioned(s *Session)
 	// PagedChanged follows each move of entries out of memory or back. The caller holds s.mu.
 	PagedChanged(s *Session)
 }
@@ -217,6 +220,9 @@ func (NoStoreSteps) Drop(*Session) {}
 
 // Restored does nothing.
 func (NoStoreSteps) Restored(*Session, bool) {}
+
+// Positioned does nothing.
+func (NoStoreSteps) Positioned(*Session) {}
 
 // PagedChanged does nothing.
 func (NoStoreSteps) PagedChanged(*Session) {}

@@ -6,6 +6,7 @@ import (
 	"fmt"
 
 	"github.com/shoalmq/shoal/internal/base/ack"
+	"github.com/shoalmq/shoal/internal/state/broadcast"
 	"github.com/shoalmq/shoal/internal/state/fsm"
 	"github.com/shoalmq/shoal/internal/state/record"
 	"github.com/shoalmq/shoal/internal/store/kv"
@@ -56,9 +57,15 @@ func (b *Broker) SessionsToImport(ctx context.Context) (map[string]*fsm.Session,
 		return nil, err
 	}
 	sessions := make(map[string]*fsm.Session, len(loaders))
-	queues := spool.NewBroadcasts(store, nil)
+	if err := spool.ConvertLevel8(ctx, store); err != nil {
+		return nil, err
+	}
+	list, err := readBroadcasts(ctx, store)
+	if err != nil {
+		return nil, err
+	}
 	for id, l := range loaders {
-		if err := queues.Scan(ctx, SessionSpace(id), nil, l.Read); err != nil {
+		if err := store.Scan(ctx, SessionSpace(id), nil, l.Read); err != nil {
 			return nil, fmt.Errorf("session %q: %w", id, err)
 		}
 		entries, err := spool.ReadBodies(ctx, store, l.Session.Entries)
@@ -69,9 +76,28 @@ func (b *Broker) SessionsToImport(ctx context.Context) (map[string]*fsm.Session,
 			entries[i].SharesBody = false
 		}
 		l.Session.Entries = entries
+		b.addMissed(id, l, list)
 		sessions[id] = &l.Session
 	}
 	return sessions, nil
+}
+
+// addMissed gives a session of a single broker the entries for the broadcasts that it has missed.
+func (b *Broker) addMissed(id string, l *SessionLoader, list *broadcast.List) {
+	if l.lastBroadcast == 0 || list.Len() == 0 {
+		return
+	}
+	s := b.newSession(id)
+	s.lastBroadcast = l.lastBroadcast
+	s.queue.Skip(l.Session.Top)
+	for filter, encoded := range l.Session.Subscriptions.All() {
+		if sub, _ := s.readRestored(filter, encoded); sub != nil {
+			s.subs.Put(sub)
+		}
+	}
+	for _, e := range s.missedEntries(list) {
+		l.Session.Add(e)
+	}
 }
 
 // MarkImported records that the cluster has the sessions of SessionsToImport. Otherwise those that

@@ -124,13 +124,17 @@ func (ls *localStore) Replace(s *Session) {
 		ls.Meta(s)
 		return
 	}
-	ls.log.Write(append(s.readSums().DeleteSpace(ls.space(s)), s.wholeOps()...)...)
+	ops := append([]kv.Op{s.readSums().DeleteSpace(ls.space(s))}, s.wholeOps()...)
+	if ls.b.storesBroadcasts() {
+		ops = append(ops, s.positionOp(ls.space(s)))
+	}
+	ls.log.Write(ops...)
 	ls.Meta(s)
 }
 
 func (ls *localStore) Forget(s *Session) {
-	ops := s.readSums().DeleteSpace(ls.space(s))
-	ls.log.Write(append(ops, kv.Op{Space: kv.SpaceSessions, Key: []byte(s.clientID)})...)
+	ls.log.Write(s.readSums().DeleteSpace(ls.space(s)),
+		kv.Op{Space: kv.SpaceSessions, Key: []byte(s.clientID)})
 	s.queue.EachStored(func(e *core.Entry) {
 		if e.SharesBody {
 			e.SharesBody = false
@@ -149,17 +153,21 @@ func (ls *localStore) Unsubscribed(s *Session, filter string) {
 }
 
 func (ls *localStore) Enqueued(s *Session, e *core.Entry) {
+	var op kv.Op
 	if s.b.pager == nil {
-		ls.log.Write(EntryOp(s.clientID, e))
+		op = EntryOp(s.clientID, e)
+	} else {
+		s.noteStored(e)
+		op = spool.EntryOp(ls.space(s), e)
+	}
+	if e.Broadcast && s.hasPosition { // a commit may begin between two calls of Write
+		ls.log.Write(op, s.positionOp(op.Space))
 		return
 	}
-	s.noteStored(e)
-	if s.conn == nil && spool.IsShareable(e) {
-		ls.log.Write(ls.b.spooled.Add(ls.space(s), s.ensureSums(), e))
-		return
-	}
-	ls.log.Write(spool.EntryOp(ls.space(s), e))
+	ls.log.Write(op)
 }
+
+func (ls *localStore) Positioned(s *Session) { ls.log.Write(s.positionOp(ls.space(s))) }
 
 func (ls *localStore) Sent(s *Session, e *core.Entry) {
 	if s.readSums().Covers(e.Seq) {
@@ -173,8 +181,11 @@ func (ls *localStore) PubRecReceived(s *Session, e *core.Entry) {
 }
 
 func (ls *localStore) EntryEnded(s *Session, e *core.Entry) {
-	var ops [3]kv.Op
-	ls.log.Write(s.readSums().AppendEndOps(ops[:0], ls.space(s), e)...)
+	ops := make([]kv.Op, 0, 3)
+	if s.readSums().Covers(e.Seq) {
+		ops = append(ops, s.sums.Delete(ls.space(s)))
+	}
+	ls.log.Write(spool.AppendEndOps(ops, ls.space(s), e)...)
 }
 
 func (ls *localStore) Received(s *Session, packetID uint16) {

@@ -5,6 +5,7 @@ import (
 	"fmt"
 
 	"github.com/shoalmq/shoal/internal/base/codec"
+	"github.com/shoalmq/shoal/internal/state/broadcast"
 	"github.com/shoalmq/shoal/internal/state/cursor"
 	"github.com/shoalmq/shoal/internal/state/dedup"
 	"github.com/shoalmq/shoal/internal/state/fsm"
@@ -24,7 +25,8 @@ import (
 //	                          key "s" + filter       → a subscription
 //	                          key "d"                → see spool.InDoubtKey
 //	                          key "n"                → see spool.SummaryKey
-//	                          key "b" + number       → references to broadcasts; see package spool
+//	                          key "l"                → see positionKey
+//	Space "broadcasts"        key number             → a broadcast; see package broadcast
 //	Space "bodies"            see package spool
 //	Space "retained"          key TopicName          → the message
 //	Space "wills"             see will_store.go
@@ -204,6 +206,16 @@ func errUnknownKey(key []byte) error { return fmt.Errorf("%w: key %q", codec.Err
 
 var metaKey = []byte{'m'}
 
+// positionKey is the key of Session.LastBroadcast. A session without that record is from before
+// broadcast.Level, and has the position broadcast.First.
+var positionKey = []byte{'l'}
+
+// positionOp returns the Op that stores that record. The caller holds s.mu.
+func (s *Session) positionOp(space string) kv.Op {
+	value := codec.AppendUint(record.Append(make([]byte, 0, 8)), s.LastBroadcast())
+	return kv.Op{Space: space, Key: positionKey, Value: value}
+}
+
 // MetaOp returns the Op that stores the record "m". The caller holds s.mu.
 func (s *Session) MetaOp() kv.Op {
 	return kv.Op{
@@ -219,9 +231,10 @@ func MetaOpOf(client string, value []byte) kv.Op {
 
 // SessionLoader reads the records of a session.
 type SessionLoader struct {
-	Session fsm.Session
-	Found   bool // the Space has the record "m"
-	records spool.QueueReader
+	Session       fsm.Session
+	Found         bool // the Space has the record "m"
+	records       spool.QueueReader
+	lastBroadcast uint64 // of a single broker
 
 	// These are from a shared store that is paged; see LoadShared.
 	backlog    fsm.Backlog
@@ -231,7 +244,7 @@ type SessionLoader struct {
 
 // NewSessionLoader returns a loader for one session.
 func NewSessionLoader() *SessionLoader {
-	l := new(SessionLoader)
+	l := &SessionLoader{lastBroadcast: broadcast.First}
 	l.records = spool.QueueReader{
 		Entry:    l.addEntry,
 		Received: func(packetID uint16) { l.Session.SetReceived(packetID, true) },
@@ -265,6 +278,8 @@ func (l *SessionLoader) readOther(key, value []byte, r *codec.Reader) error {
 	case bytes.Equal(key, backlogKey):
 		l.readBacklog(r)
 	case bytes.Equal(key, spool.SummaryKey): // of a single broker, whose sessions are read whole
+	case bytes.Equal(key, positionKey):
+		l.lastBroadcast = r.Uint()
 	case key[0] == 's':
 		l.Session.SetSubscription(string(key[1:]), value[1:]) // without the version
 	default:

@@ -15,6 +15,7 @@ import (
 	"github.com/shoalmq/shoal/internal/base/codec"
 	"github.com/shoalmq/shoal/internal/base/syncx"
 	"github.com/shoalmq/shoal/internal/broker/admission"
+	"github.com/shoalmq/shoal/internal/state/broadcast"
 	"github.com/shoalmq/shoal/internal/state/fsm"
 	"github.com/shoalmq/shoal/internal/state/record"
 	core "github.com/shoalmq/shoal/internal/state/session"
@@ -58,6 +59,14 @@ func (b *Broker) openStorage(ctx context.Context) error {
 	if err := b.restoreBans(ctx); err != nil {
 		return fmt.Errorf("shoal: restore bans: %w", err)
 	}
+	if err := spool.ConvertLevel8(ctx, b.cfg.Storage); err != nil {
+		return fmt.Errorf("shoal: %w", err)
+	}
+	list, err := readBroadcasts(ctx, b.cfg.Storage)
+	if err != nil {
+		return fmt.Errorf("shoal: restore broadcasts: %w", err)
+	}
+	b.inherit(list.All())
 	uncounted, err := b.restoreSessions(ctx)
 	if err != nil {
 		return fmt.Errorf("shoal: restore sessions: %w", err)
@@ -182,6 +191,7 @@ func (b *Broker) restoreSessions(ctx context.Context) (uncounted []string, _ err
 		}
 		b.sessions.put(s)
 		s.Visit(s.finishStart)
+		s.resumePosition()
 		if !s.sleep() {
 			s.Visit(s.sleepLater)
 		}
@@ -207,16 +217,33 @@ func (s *Session) finishStart() {
 	}
 }
 
+// resumePosition lets a session that the start has read go on where it was in the list of
+// broadcasts. No other goroutine uses the session yet.
+func (s *Session) resumePosition() {
+	if s.lastBroadcast == 0 {
+		return
+	}
+	syncx.StoreMax(&s.b.broadcasts.last, s.lastBroadcast)
+	s.hasPosition = true
+	s.moveSubscriptions()
+	s.countFilters(-1)
+	if s.own != nil || s.isProtected() || s.shares > 0 { // these never sleep
+		s.Activate()
+	}
+}
+
 // restoreSession reads one session. From then on, its subscriptions match messages. If the client
 // was connected when the broker ended, queued messages may have been sent.
 func (b *Broker) restoreSession(ctx context.Context, s *Session, wasConnected bool,
 	uncounted *[]string,
 ) error {
 	s.enter(PhaseRestoring)
+	if b.storesBroadcasts() {
+		s.lastBroadcast = broadcast.First
+	}
 	var entries []core.Entry // those that stay in memory
 	var records spool.QueueReader
 	var lastSent uint64
-	var hasLists bool
 	var unread, paged *core.Paged // the entries of the summary, and all that stay in the store
 	pages := b.pager != nil && !b.RestoresWhole(s.clientID)
 	records = spool.QueueReader{
@@ -238,13 +265,6 @@ func (b *Broker) restoreSession(ctx context.Context, s *Session, wasConnected bo
 			paged.Add(&e, e.Msg.Cost()+records.Missing)
 		},
 		Received: s.queue.ResumeReceived,
-		List: func(key, value []byte) error {
-			if b.pager == nil { // the lists cannot be read later, when their entries end
-				hasLists = true
-				return nil
-			}
-			return b.spooled.Restore(s.ensureSums(), key, value)
-		},
 		Other: func(key, _ []byte, r *codec.Reader) error {
 			if bytes.Equal(key, spool.SummaryKey) {
 				sums := s.ensureSums().Read(r)
@@ -252,6 +272,10 @@ func (b *Broker) restoreSession(ctx context.Context, s *Session, wasConnected bo
 					unread = &core.Paged{From: sums.From, Through: sums.Through}
 					paged = sums
 				}
+				return nil
+			}
+			if bytes.Equal(key, positionKey) {
+				s.lastBroadcast = r.Uint()
 				return nil
 			}
 			if key[0] != 's' {
@@ -266,16 +290,9 @@ func (b *Broker) restoreSession(ctx context.Context, s *Session, wasConnected bo
 			return err
 		},
 	}
-	err := spool.ScanAround(ctx, b.spooled, SessionSpace(s.clientID), &unread, records.Read)
+	err := spool.ScanAround(ctx, b.cfg.Storage, SessionSpace(s.clientID), &unread, records.Read)
 	if err != nil {
 		return err
-	}
-	if hasLists {
-		copies, err := b.spooled.Copies(ctx, SessionSpace(s.clientID))
-		if err != nil {
-			return err
-		}
-		b.localWriter.Write(copies...)
 	}
 	if paged != nil {
 		s.queue.ResumeRange(paged)
@@ -298,8 +315,7 @@ func (b *Broker) restoreSession(ctx context.Context, s *Session, wasConnected bo
 		e.PossiblyDelivered = e.PossiblyDelivered || wasConnected && e.State == core.Queued
 		s.queue.Resume(e)
 	}
-	s.queue.Skip(records.InDoubt)        // later entries are not in doubt
-	s.queue.Skip(s.readSums().LastRef()) // its broadcast may be missing
+	s.queue.Skip(records.InDoubt) // later entries are not in doubt
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if wasConnected && s.queue.Len() > 0 {

@@ -276,6 +276,7 @@ const StoreRetryInterval = time.Second
 
 func (s *Session) logSubscription(sub *Subscription) {
 	if s.durable {
+		s.storePosition() // or sub would get the earlier broadcasts after a crash
 		s.b.journal.Subscribed(s, sub)
 	}
 }
@@ -319,6 +320,9 @@ func (s *Session) NeedsStoring() bool { return s.durable && s.phase.lives() || s
 // AsChanges returns the changes that replace the stored session by this one.
 func (s *Session) AsChanges() fsm.Changes {
 	c := fsm.Changes{Forget: true, Subscriptions: s.EncodedSubscriptions()}
+	if s.hasPosition {
+		c.LastBroadcast = packets.Some(s.lastBroadcast)
+	}
 	if paged := s.queue.Paged(); paged != nil {
 		c.Keep = fsm.Range{From: paged.From, Through: paged.Through}
 		c.Ended = s.endedInRange()

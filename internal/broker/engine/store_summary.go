@@ -67,7 +67,7 @@ func (b *Broker) countBodies(spaces []string) {
 		}
 	}
 	for _, space := range spaces {
-		if !retry(func() error { return b.bodies.Count(b.life, b.spooled, space) }) {
+		if !retry(func() error { return b.bodies.Count(b.life, b.cfg.Storage, space) }) {
 			return
 		}
 	}

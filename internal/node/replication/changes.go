@@ -7,6 +7,7 @@ import (
 	"github.com/shoalmq/shoal/internal/broker/engine"
 	"github.com/shoalmq/shoal/internal/state/fsm"
 	core "github.com/shoalmq/shoal/internal/state/session"
+	"github.com/shoalmq/shoal/packets"
 )
 
 // SessionChanges are the changes of one session that have not been proposed yet. They are guarded
@@ -16,6 +17,7 @@ type SessionChanges struct {
 	whole bool // propose the whole session, which replaces its replicated state
 	meta  bool // expiry, creator or the time of disconnection has changed
 	cost  int  // memory used by the entries
+	taken int  // so many Entries must be in one command with LastBroadcast
 	// strongest is the greatest durability of the messages that the changes concern.
 	strongest ack.Durability
 }
@@ -52,6 +54,13 @@ func (st *Store) subscription(s *engine.Session, filter string, encoded []byte) 
 		c.Subscriptions = make(map[string][]byte)
 	}
 	c.Subscriptions[filter] = encoded
+}
+
+// Positioned implements engine.Store.
+func (st *Store) Positioned(s *engine.Session) {
+	c := st.changesDue(s, dueLater)
+	c.LastBroadcast = packets.Some(s.LastBroadcast())
+	c.taken = len(c.Entries)
 }
 
 // changesOfEntry is changes for a change of one entry. due applies to QoS 1.
@@ -146,7 +155,7 @@ func (st *Store) add(enc *fsm.Encoder, g *changeGroup, s *engine.Session, c *Ses
 	fit := 0
 	for ; fit < len(now.Entries); fit++ {
 		if m := now.Entries[fit].Msg; m != nil && !enc.Has(m) {
-			if g.size > 0 && g.size+m.Cost() > MaxUnreplicatedBytes {
+			if fit >= c.taken && g.size > 0 && g.size+m.Cost() > MaxUnreplicatedBytes {
 				break
 			}
 			g.size += m.Cost()
@@ -174,6 +183,7 @@ func (st *Store) add(enc *fsm.Encoder, g *changeGroup, s *engine.Session, c *Ses
 	first := fsm.Changes{
 		ClientID: now.ClientID, Epoch: now.Epoch, Forget: now.Forget, Keep: now.Keep,
 		Subscriptions: now.Subscriptions, Entries: now.Entries[:fit],
+		LastBroadcast: now.LastBroadcast,
 	}
 	if now.Meta != nil {
 		meta := *now.Meta

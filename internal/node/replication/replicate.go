@@ -17,6 +17,7 @@ import (
 	"github.com/shoalmq/shoal/internal/broker/engine"
 	"github.com/shoalmq/shoal/internal/broker/membership"
 	"github.com/shoalmq/shoal/internal/state/fsm"
+	core "github.com/shoalmq/shoal/internal/state/session"
 	"github.com/shoalmq/shoal/internal/store/kv"
 	"github.com/shoalmq/shoal/packets"
 )
@@ -29,6 +30,8 @@ type Store struct {
 	engine.NoStoreSteps
 	// CommitTime, unless it is nil, gets the duration of each proposal that succeeds.
 	CommitTime *metrics.Timer
+	// IsListed is that of fsm.Encoder.
+	IsListed func(*core.Message) bool
 
 	maxBytes int64 // MaxUnreplicatedBytes, or less with little memory
 
@@ -335,7 +338,7 @@ const sessionsAtOnce = 8192
 // mustSync is set, it proposes a command even if nothing has changed. It returns ErrEvicted if it
 // has left out sessions.
 func (st *Store) sendChanges(g *changeGroup, some []*engine.Session, mustSync bool) (err error) {
-	enc := new(fsm.Encoder)
+	enc := &fsm.Encoder{IsListed: st.IsListed}
 	for _, s := range some {
 		s.Visit(func() {
 			c := PendingChanges(s)

@@ -41,8 +41,6 @@ type target struct {
 	exists  bool
 	owner   string
 	pending []core.Entry // those of the present step
-	// restoredBytes is the cost of the entries that markBroadcasts has seen.
-	restoredBytes int
 }
 
 // queues reads the entries of a backup that has been checked.
@@ -273,33 +271,10 @@ func (q *queues) add(t *target, e *storedEntry) error {
 	return nil
 }
 
-// markBroadcasts marks the pending entries of messages for many sessions, as their routing did. A
-// single broker then stores them once.
-func (q *queues) markBroadcasts() {
-	if q.b.Cluster() != nil {
-		return
-	}
-	recipients := make(map[*core.Message]int)
-	for _, t := range q.targets {
-		for i := range t.pending {
-			recipients[t.pending[i].Msg]++
-		}
-	}
-	for _, t := range q.targets {
-		for i := range t.pending {
-			e := &t.pending[i]
-			n := recipients[e.Msg]
-			e.Broadcast = n >= core.ManyRecipients && e.Msg.IsWorthSharing(n, t.restoredBytes)
-			t.restoredBytes += e.Msg.Cost()
-		}
-	}
-}
-
 // endStep gives the sessions their pending entries, and returns when these are stored.
 func (q *queues) endStep() error {
 	ctx, cancel := context.WithTimeout(q.b.Life(), stepTimeout)
 	defer cancel()
-	q.markBroadcasts()
 	for _, t := range q.targets {
 		var err error
 		if t.exists {

@@ -330,7 +330,7 @@ func (s *Service) copySession(ctx context.Context, id string) (c *copying, own b
 	if session == nil {
 		return nil, own, err
 	}
-	copied, own := session.Copy()
+	copied, session, own := session.Copy()
 	if !own {
 		return nil, false, nil
 	}
@@ -367,7 +367,7 @@ func (s *Service) serveRest(ctx context.Context, r *codec.Reader) ([]byte, error
 
 func (s *Service) ownSession(ctx context.Context, id string) (*engine.Session, bool, error) {
 	if s.cl == nil {
-		return s.b.Sessions().Get(id), true, nil
+		return s.b.Sessions().Wake(id), true, nil
 	}
 	return s.node.OwnSession(ctx, id)
 }

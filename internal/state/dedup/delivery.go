@@ -1,8 +1,11 @@
 package dedup
 
 import (
+	"fmt"
 	"iter"
 	"slices"
+
+	"github.com/shoalmq/shoal/internal/state/session"
 )
 
 // Recipient is who gets a message: a persistent session, a shared group, or a topic whose retained
@@ -19,6 +22,12 @@ type Recipient struct {
 // GroupOf returns a shared group, "$share/{ShareName}/{filter}", as a Recipient.
 func GroupOf(name string) Recipient { return Recipient{Kind: Group, Name: name} }
 
+// ListWith returns the lists of broadcasts as the Recipient of a message. Its delivery lasts as
+// long as the exchange of exactly that message.
+func ListWith(id session.ID) Recipient {
+	return Recipient{Kind: List, Name: fmt.Sprintf("%x-%x", id.Origin, id.Number)}
+}
+
 // RecipientKind is the kind of a Recipient.
 type RecipientKind byte
 
@@ -27,6 +36,7 @@ const (
 	Session RecipientKind = iota + 1
 	Group
 	Retained
+	List // from level 9 on
 )
 
 // delivery records that a recipient has received the message of an exchange. One message may reach

@@ -195,6 +195,20 @@ func (x *Registry) find(publisher string, o *session.Origin, who Recipient) *del
 	return nil
 }
 
+// SessionsWith returns the ClientIDs of the sessions that have received a message.
+func (x *Registry) SessionsWith(publisher string, o *session.Origin) (ids []string) {
+	x.mu.Lock()
+	defer x.mu.Unlock()
+	if ex := x.byPublisher[publisher][KeyOf(o)]; ex != nil {
+		for d := range ex.deliveries.all() {
+			if d.Kind == Session && Repeats(o, d.at) {
+				ids = append(ids, d.Name)
+			}
+		}
+	}
+	return ids
+}
+
 // PacketIDs returns the packet identifiers of a publisher's exchanges.
 func (x *Registry) PacketIDs(publisher string) (ids []uint16) {
 	x.mu.Lock()

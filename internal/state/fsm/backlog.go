@@ -217,7 +217,6 @@ func (s *State) deleteSession(id string) {
 	s.unpack(id)
 	if sess := s.session(id); sess != nil {
 		s.countBytes(id, sess, -1)
-		s.links.replace(sess.broadcasts, nil)
 		if sess.spooled != nil {
 			s.release(sess.spooled.sums.Bytes)
 		}
@@ -293,13 +292,6 @@ func (s *State) nextPart(node, clientID string, within Range) (queuePart, error)
 	} else if ok {
 		next.within.Through = part.From - 1
 	}
-	if b, part := sess.broadcasts.find(next.within); b != nil && part.From == within.From {
-		next.within.Through = min(part.Through, part.From+partLen-1)
-		next.entries = b.entries(next.within)
-		return next, nil
-	} else if b != nil {
-		next.within.Through = part.From - 1
-	}
 	at, _ := FindEntry(sess.Entries, within.From)
 	for _, e := range sess.Entries[at:] {
 		if len(next.entries) == partLen {
@@ -327,24 +319,15 @@ func (s *State) Refers(run Run) bool {
 }
 
 // ReadBacklog completes a FailoverSession of a node that has more entries than Entries. It sets
-// Paged, Reroutable and Broadcasts, or reads all entries if whole is set or they cannot stay apart.
+// Paged and Reroutable, or reads all entries if whole is set or they cannot stay apart.
 func (s *State) ReadBacklog(node string, in *FailoverSession, whole bool) error {
 	sess := *in.Stored
-	if sess.spooled == nil && sess.broadcasts == nil {
+	if sess.spooled == nil {
 		return nil
 	}
 	sp := sess.spooled.clone()
-	if sp == nil {
-		sp = &spooled{newest: [2]uint64{none, none}}
-	} else {
-		sp.sums.From = sp.runs[0].From
-		sp.sums.Through = sp.runs[len(sp.runs)-1].Through
-	}
-	for seq, shared := range sess.broadcasts.Backward {
-		e := *shared
-		e.Seq = seq
-		sp.sums.Add(&e, e.Msg.Cost())
-	}
+	sp.sums.From = sp.runs[0].From
+	sp.sums.Through = sp.runs[len(sp.runs)-1].Through
 	span := Range{sp.sums.From, sp.sums.Through}
 	first, _ := FindEntry(sess.Entries, span.From)
 	end, _ := FindEntry(sess.Entries, span.Through+1)
@@ -373,7 +356,6 @@ func (s *State) ReadBacklog(node string, in *FailoverSession, whole bool) error 
 		in.Paged = &sp.sums
 	}
 	if !whole && in.MayGetCopies(in.Paged) {
-		in.Broadcasts = sess.broadcasts
 		in.Reroutable = func(yield func(*session.Entry) bool) {
 			// After an error this node will not serve the session: it is evicted or faulty.
 			_ = s.EachEntry(node, in.ClientID, Range{max(reroutable, span.From), span.Through},
@@ -382,7 +364,6 @@ func (s *State) ReadBacklog(node string, in *FailoverSession, whole bool) error 
 	}
 	sess.Entries = slices.Concat(entries, sess.Entries[end:])
 	sess.spooled = nil
-	sess.broadcasts = nil
 	in.Stored = &sess
 	return err
 }

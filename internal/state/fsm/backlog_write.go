@@ -110,9 +110,6 @@ func (s *State) NextStretch(clientID string, seen uint64, maxBytes int) (st Stre
 			if _, next, ok := sess.spooled.find(after(e.Seq)); ok {
 				end = next.From
 			}
-			if shared, next := sess.broadcasts.find(after(e.Seq)); shared != nil {
-				end = min(end, next.From)
-			}
 		}
 		if maxBytes > 0 && e.Seq < end {
 			st.Entries = append(st.Entries, *e)
@@ -129,8 +126,7 @@ func (s *State) NextStretch(clientID string, seen uint64, maxBytes int) (st Stre
 	}
 	st.ClientID = clientID
 	if last := sess.spooled.openRun(); last != nil && sent < last.Through &&
-		last.Through < st.Entries[0].Seq &&
-		!sess.broadcasts.overlaps(Range{last.Through, st.Entries[0].Seq}) {
+		last.Through < st.Entries[0].Seq {
 		st.Run, st.Before = last.ID, last.Through
 	} else {
 		b.lastRun++
@@ -215,7 +211,7 @@ func (s *State) moveOut(sess *Session, st *Stretch) bool {
 		n++
 	}
 	at, _, overlaps := sess.spooled.find(span)
-	if n < len(st.Entries) || overlaps || sess.broadcasts.overlaps(span) {
+	if n < len(st.Entries) || overlaps {
 		return false
 	}
 	if sess.spooled == nil {

@@ -2,9 +2,11 @@ package fsm
 
 import (
 	"github.com/shoalmq/shoal/internal/base/codec"
+	"github.com/shoalmq/shoal/internal/state/broadcast"
 	"github.com/shoalmq/shoal/internal/state/dedup"
 	"github.com/shoalmq/shoal/internal/state/record"
 	"github.com/shoalmq/shoal/internal/state/session"
+	"github.com/shoalmq/shoal/packets"
 )
 
 // Changes are the changes of one session since the last command with Changes of it.
@@ -30,6 +32,8 @@ type Changes struct {
 	Odd             []session.Entry
 	Released, Ended []uint64              // numbers of entries that are released, or have ended
 	Received        map[uint16]Identifier // changes of the packet identifiers that the client uses
+	// LastBroadcast is the new Session.LastBroadcast, if that has changed. It needs level 9.
+	LastBroadcast packets.Optional[uint64]
 }
 
 // Meta is the part of a stored session without its queue and subscriptions.
@@ -58,6 +62,10 @@ const (
 	hasCreator
 )
 
+// markLastBroadcast and Changes.LastBroadcast come before the byte with those bits. That byte is
+// never markLastBroadcast, because a Creator is a part of the Meta.
+const markLastBroadcast = hasCreator
+
 func (c *Changes) parts() (has byte) {
 	part := func(bit byte, is bool) {
 		if is {
@@ -78,6 +86,10 @@ func (c *Changes) parts() (has byte) {
 // Encoder encodes the Changes of many sessions as one command. The command contains each message
 // once, even if several sessions have it. The zero Encoder is ready for use.
 type Encoder struct {
+	// IsListed reports whether the State has a message among the broadcasts of the proposing node.
+	// The command then has only its ID. IsListed may be nil.
+	IsListed func(*session.Message) bool
+
 	buf          []byte
 	msgs         map[*session.Message]uint64
 	messageBytes int
@@ -95,16 +107,18 @@ func (e *Encoder) Len() int { return len(e.buf) }
 // LenWithoutMessages is Len without the bytes of the messages.
 func (e *Encoder) LenWithoutMessages() int { return len(e.buf) - e.messageBytes }
 
-// Has reports whether the command already has a message.
+// Has reports whether the command already has a message, or needs only its ID.
 func (e *Encoder) Has(m *session.Message) bool {
 	_, has := e.msgs[m]
-	return has
+	return has || e.isListed(m)
 }
+
+func (e *Encoder) isListed(m *session.Message) bool { return e.IsListed != nil && e.IsListed(m) }
 
 // Take returns the command, nil if there are no Changes, and begins a new one.
 func (e *Encoder) Take() []byte {
 	cmd := e.buf
-	*e = Encoder{}
+	*e = Encoder{IsListed: e.IsListed}
 	return cmd
 }
 
@@ -119,6 +133,9 @@ func (e *Encoder) Add(c *Changes) {
 	}
 	has := c.parts()
 	b := codec.AppendUint(codec.AppendString(e.buf, c.ClientID), c.Epoch)
+	if last, changed := c.LastBroadcast.Get(); changed {
+		b = codec.AppendUint(append(b, markLastBroadcast), last)
+	}
 	b = append(b, has)
 	if has&hasOver != 0 {
 		b = codec.AppendUint(b, c.Over)
@@ -179,24 +196,25 @@ func (e *Encoder) entries(entries []session.Entry) {
 	}
 }
 
-// entry appends an entry with its message. If the command already has the message, entry appends
-// the position of the message in the command. The head has no bit left for Broadcast, so an unsent
-// broadcast has the state Done, which no other entry has here.
+// entry appends an entry, and the position of its message in the command. A message that the
+// command does not have yet follows the position 0. The ID of a listed one follows the next
+// position.
 func (e *Encoder) entry(entry *session.Entry) {
-	head := *entry
-	if head.Broadcast && head.State == session.Queued {
-		head.State = session.Done
-	}
-	e.buf = record.AppendEntryHead(e.buf, &head)
-	at, known := e.msgs[entry.Msg]
-	e.buf = codec.AppendUint(e.buf, at)
-	if known {
+	e.buf = record.AppendEntryHead(e.buf, entry)
+	if at, known := e.msgs[entry.Msg]; known {
+		e.buf = codec.AppendUint(e.buf, at)
 		return
 	}
 	if e.msgs == nil {
 		e.msgs = make(map[*session.Message]uint64)
 	}
-	e.msgs[entry.Msg] = uint64(len(e.msgs)) + 1
+	next := uint64(len(e.msgs)) + 1
+	e.msgs[entry.Msg] = next
+	if e.isListed(entry.Msg) {
+		e.buf = appendID(codec.AppendUint(e.buf, next), entry.Msg.ID)
+		return
+	}
+	e.buf = append(e.buf, 0)
 	before := len(e.buf)
 	e.buf = record.AppendMessage(e.buf, entry.Msg)
 	e.messageBytes += len(e.buf) - before
@@ -215,12 +233,12 @@ func appendNumbers(b []byte, ns []uint64) []byte {
 
 // decoder reads what an Encoder wrote. The zero decoder with a Reader is ready for use.
 type decoder struct {
-	r       *codec.Reader
-	msgs    []*session.Message
-	changes Changes // result of next, which reuses its slices and maps
-	meta    Meta
-	now     int64      // the time of arrival of messages that are not timed
-	links   *linkTable // nil unless the State is locked
+	r          *codec.Reader
+	msgs       []*session.Message
+	changes    Changes // result of next, which reuses its slices and maps
+	meta       Meta
+	now        int64           // the time of arrival of messages that are not timed
+	broadcasts *broadcast.List // of the proposing node; it may be nil
 }
 
 func (s *State) newDecoder(r *codec.Reader) decoder {
@@ -231,11 +249,11 @@ func (s *State) newDecoder(r *codec.Reader) decoder {
 }
 
 // entry reads an entry. It copies the message, since the State must not keep memory of the command.
+// The entry has no message if it names a broadcast that the list lacks.
 func (d *decoder) entry() session.Entry {
 	e := record.ReadEntryHead(d.r)
-	if e.State == session.Done {
+	if e.State == session.Done { // so the levels 7 and 8 have marked an unsent broadcast
 		e.State = session.Queued
-		e.Broadcast = true
 	}
 	at := d.r.Uint()
 	switch {
@@ -245,12 +263,14 @@ func (d *decoder) entry() session.Entry {
 		if !e.Msg.IsTimed() {
 			e.Msg.SetArrivedAt(d.now)
 		}
-		if d.links != nil && d.links.bytes > 0 {
-			e.Msg = d.links.known(e.Msg)
-		}
 		d.msgs = append(d.msgs, e.Msg)
 	case at <= uint64(len(d.msgs)):
 		e.Msg = d.msgs[at-1]
+	case at == uint64(len(d.msgs))+1 && d.broadcasts != nil:
+		if copies := d.broadcasts.Copies(readID(d.r)); len(copies) > 0 {
+			e.Msg = copies[0].Msg
+		}
+		d.msgs = append(d.msgs, e.Msg)
 	default:
 		d.r.Fail()
 		e.Msg = new(session.Message)
@@ -271,6 +291,10 @@ func (d *decoder) next() bool {
 		Entries: c.Entries[:0], Odd: c.Odd[:0], Released: c.Released[:0], Ended: c.Ended[:0],
 	}
 	has := r.Byte()
+	if has == markLastBroadcast {
+		c.LastBroadcast = packets.Some(r.Uint())
+		has = r.Byte()
+	}
 	c.Forget = has&hasForget != 0
 	if has&hasOver != 0 {
 		c.Over = r.Uint()
@@ -290,7 +314,9 @@ func (d *decoder) next() bool {
 	}
 	if has&hasEntries != 0 {
 		for range r.Count() {
-			c.Entries = append(c.Entries, d.entry())
+			if e := d.entry(); e.Msg != nil {
+				c.Entries = append(c.Entries, e)
+			}
 		}
 	}
 	if has&hasProgress != 0 {
@@ -350,7 +376,7 @@ func (s *State) applyChanges(node string, r *codec.Reader, afterMove bool) error
 	d := s.newDecoder(r)
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	d.links = &s.links
+	d.broadcasts = s.ensureList(node)
 	for d.next() {
 		c := &d.changes
 		p := s.unpack(c.ClientID)
@@ -398,13 +424,10 @@ func (s *State) change(p *Placement, d *decoder) {
 	for i := range c.Entries {
 		e := &c.Entries[i]
 		s.recordEntry(id, e)
-		if s.addBroadcast(sess, e) {
-			e.Msg = nil // it does not wait for the Spool
-		} else {
-			sess.Add(*e)
-		}
+		sess.Add(*e)
 	}
-	s.copyTouched(sess, c)
+	sess.LastBroadcast = c.LastBroadcast.Or(sess.LastBroadcast)
+	s.lastBroadcast = max(s.lastBroadcast, sess.LastBroadcast)
 	sess.progress(c)
 	s.markWaiting(id, c.Entries, c.Sent)
 	for packetID, i := range c.Received {
@@ -434,9 +457,6 @@ func (s *State) forget(id string, keep Range) {
 	} else {
 		old = s.mutableSession(id)
 		s.countBytes(id, old, -1)
-		s.copyBroadcasts(old, Range{1, keep.From - 1})
-		s.copyBroadcasts(old, after(keep.Through))
-		sess.broadcasts = old.broadcasts
 		sess.spooled = old.spooled.clone()
 		sess.Top = keep.Through
 		sess.MaybeSentUpTo = min(old.MaybeSentUpTo, keep.Through)

@@ -279,7 +279,7 @@ func (s *State) moveStored(m *Move) {
 	if s.sharesStore() {
 		return // the entries and their numbers are in the store
 	}
-	s.copyBroadcasts(sess, after(m.From))
+	sess.LastBroadcast = 0 // the previous owner has given it what it had missed
 	sess.truncate(m.From)
 	for _, e := range m.Tail {
 		s.recordEntry(m.ClientID, &e)

@@ -36,8 +36,9 @@ type FailoverPlan struct {
 	Level int
 	// HasAbsent is set if the applying node may have got sessions in that way; see State.Got.
 	HasAbsent bool
-	deferred  bool   // some node gets sessions in that way
-	self      string // the applying node
+	deferred  bool            // some node gets sessions in that way
+	self      string          // the applying node
+	inUse     map[uint64]bool // see recordFailover
 }
 
 // FailoverSession is a session that a node must restore.
@@ -53,8 +54,6 @@ type FailoverSession struct {
 	// Both may be nil.
 	Paged      *session.Paged
 	Reroutable iter.Seq[*session.Entry]
-	// Broadcasts are reroutable too. They are too many to note for each session.
-	Broadcasts *Broadcasts
 	// PagesLockable lets ReadBacklog leave lockable entries in the Spool.
 	PagesLockable bool
 	// NothingRerouted is set if no node has a message that was on its way to the failed one.
@@ -140,6 +139,7 @@ func (s *State) ReassignSessions(index uint64, plan *FailoverPlan, self string) 
 		s.store.Restorer = plan.Successor
 	}
 	plan.self = self
+	plan.inUse = s.failoversInUse(plan.Failed)
 	choose := s.reassignRecords(index, plan)
 	for id, p := range s.placements {
 		if choose == nil || p.Owner != plan.Failed || !s.isDeferrable(id, p) {
@@ -149,12 +149,13 @@ func (s *State) ReassignSessions(index uint64, plan *FailoverPlan, self string) 
 		now := *p
 		now.Node = ""
 		now.Owner = choose(id, p)
-		now.recordFailover(index)
+		now.recordFailover(index, plan.inUse)
 		s.setPlacement(id, &now)
 		plan.deferTo(now.Owner)
 	}
 	s.packChanged()
 	successors := plan.Successors()
+	s.passBroadcastsOn(plan.Failed, index, successors)
 	for _, name := range successors {
 		if m, is := s.members[name]; is {
 			m.FailedOver = index
@@ -214,7 +215,7 @@ func (s *State) reassignClient(index uint64, plan *FailoverPlan, id string, p *P
 				sess.claim(now.Epoch, index)
 			}
 			now.Owner = successor
-			now.recordFailover(index)
+			now.recordFailover(index, plan.inUse)
 			switch {
 			case successor != plan.self:
 				plan.addRoutes(successor, sess)
@@ -413,6 +414,20 @@ func (s *State) findSuccessors(f Failure, nodes *[]string) bool {
 		}
 	}
 	return true
+}
+
+// FailuresAfter returns how many of the failures after a membership index are remembered.
+func (s *State) FailuresAfter(index uint64) (count int) {
+	s.mu.RLock()
+	defer s.mu.RUnlock()
+	for _, failures := range s.failures {
+		for _, f := range failures {
+			if f.Index > index {
+				count++
+			}
+		}
+	}
+	return count
 }
 
 // HasFailures reports whether any node has ever failed or left.

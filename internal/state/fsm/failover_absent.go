@@ -170,7 +170,7 @@ func (s *State) reassignRecords(index uint64, plan *FailoverPlan) ownerChoice {
 func (s *State) reassignRoles(index uint64, plan *FailoverPlan, ownerOf func(bucket uint8) string) {
 	for number, r := range s.records.roles.items {
 		if r.records > 0 && r.owner == plan.Failed {
-			s.changeRole(uint32(number), r.failedOver(index, ownerOf(r.bucket)))
+			s.changeRole(uint32(number), r.failedOver(index, ownerOf(r.bucket), plan.inUse))
 			plan.deferTo(ownerOf(r.bucket))
 		}
 	}

@@ -288,7 +288,7 @@ func BenchmarkFleet(b *testing.B) {
 	})
 }
 
-// BenchmarkChanges measures a message for a connected client, and a broadcast for an absent one.
+// BenchmarkChanges measures a message for a connected client, and one for an absent client.
 func BenchmarkChanges(b *testing.B) {
 	const n, together = 100_000, 100
 	for _, connected := range []bool{true, false} {
@@ -306,7 +306,7 @@ func BenchmarkChanges(b *testing.B) {
 				var e Encoder
 				seq := uint64(1 + i/len(ids))
 				for _, id := range ids[i%len(ids):][:together] {
-					entry := session.Entry{Seq: seq, Msg: m, QoS: 1, Broadcast: !connected}
+					entry := session.Entry{Seq: seq, Msg: m, QoS: 1}
 					c := Changes{ClientID: id, Epoch: 1, Entries: []session.Entry{entry}}
 					if connected {
 						c.Sent = seq

@@ -44,7 +44,7 @@ func (s *State) reassignByEpoch(index uint64, plan *FailoverPlan) ownerChoice {
 		s.records.readPlacement(id, codec.NewStringReader(record), &p)
 		owner := choose(id, &p)
 		old, rest := splitRole(record)
-		now := s.acquireRole(s.records.roles.items[old].failedOver(index, owner))
+		now := s.acquireRole(s.records.roles.items[old].failedOver(index, owner, plan.inUse))
 		s.releaseRole(old)
 		buf = append(codec.AppendUint(buf[:0], uint64(now)), rest...)
 		s.records.byID.Put(id, string(buf))

@@ -10,9 +10,11 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/shoalmq/shoal/internal/base/codec"
+	"github.com/shoalmq/shoal/internal/state/broadcast"
 	"github.com/shoalmq/shoal/internal/state/dedup"
 	"github.com/shoalmq/shoal/internal/state/session"
 	"github.com/shoalmq/shoal/internal/testkit/formattest"
+	"github.com/shoalmq/shoal/packets"
 )
 
 func TestFormat(t *testing.T) {
@@ -73,7 +75,8 @@ func formatOfCommands(t *testing.T, f *formattest.File) {
 	for _, sample := range []any{&members, &claim, &move, &received} {
 		formattest.Full(t, sample)
 	}
-	formattest.Full(t, changes, "Changes.Keep") // it excludes Over
+	formattest.Full(t, changes, "Changes.Keep", // it excludes Over
+		"Changes.LastBroadcast") // see formatOfBroadcasts
 	var keeping Encoder
 	keeping.Add(&Changes{ClientID: "client", Forget: true, Keep: Range{312, 313}})
 	kept := decoder{r: codec.NewReader(check("changes that keep entries", keeping.Take())[2:])}
@@ -96,6 +99,8 @@ func formatOfCommands(t *testing.T, f *formattest.File) {
 	check("store", StoreCommand(StoreTakeMirror, 414))
 	check("wills", WillsCommand(sampleState(t).Wills("client")))
 	check("no changes", NoChangesCommand())
+	check("add broadcast", AddBroadcastCommand(fullBroadcast(t)))
+	check("remove broadcasts", RemoveBroadcastsCommand(428, []*broadcast.Broadcast{fullBroadcast(t)}))
 
 	// The packages node, admission and table have samples of what follows the kind of these.
 	f.Bytes("command, retain", RetainCommand())
@@ -173,8 +178,8 @@ func sampleState(t *testing.T) *State {
 	formattest.Full(t, s.session("client"), "Session.version", "Session.ended", "Session.Epoch",
 		"Subscriptions.set",                  // in place of Subscriptions.packed
 		"Session.served", "Session.servedAt", // they only matter until the node restarts
-		"Session.broadcasts", // see formatOfBroadcasts
-		"Session.spooled")    // see formatOfSpooled
+		"Session.LastBroadcast", // see formatOfBroadcasts
+		"Session.spooled")       // see formatOfSpooled
 	return s
 }
 
@@ -249,24 +254,38 @@ func formatOfInheritance(t *testing.T, f *formattest.File) []byte {
 	return kindsOfRecords(t, committed)
 }
 
-// formatOfBroadcasts checks a command and a snapshot with broadcasts, and returns the kinds of
-// records in that.
+func fullBroadcast(t *testing.T) *broadcast.Broadcast {
+	t.Helper()
+	b := &broadcast.Broadcast{
+		Key: broadcast.Key{FailedAt: 701, Number: 702}, Msg: formattest.Entry().Msg, Index: 703,
+		ReroutedAt: 704, SentAt: 705, FirstBatch: 706, Except: []string{"a", "b"},
+		Repeats: session.ID{Origin: 707, Number: 708},
+	}
+	formattest.Full(t, b, "Broadcast.RightsEpoch", "Message.Retained", "Message.arrived")
+	return b
+}
+
+// formatOfBroadcasts checks changes and a snapshot with a broadcast, and returns the kinds of records
+// in that snapshot, and in one of level 8.
 func formatOfBroadcasts(t *testing.T, f *formattest.File) []byte {
 	t.Helper()
 	s := newScenario().state
+	b := fullBroadcast(t)
 	s.Apply(1, "node", codec.AppendString(SessionsCommand(), "client"))
-	changes := Changes{ClientID: "client", Epoch: 1, Meta: &Meta{Expiry: 701, DisconnectedAt: 702}}
-	m := formattest.Entry().Msg
-	for _, seq := range []uint64{703, 704, 706} {
-		changes.Entries = append(changes.Entries, session.Entry{Msg: m, Seq: seq, QoS: 1, Broadcast: true})
-	}
-	var e Encoder
-	e.Add(&changes)
-	require.Nil(t, s.Apply(2, "node", f.Bytes("command, broadcasts", e.Take())))
-	committed := f.Bytes("snapshot with broadcasts", snapshotBytes(t, s).Bytes())
+	require.Nil(t, s.Apply(2, "node", AddBroadcastCommand(b)))
+	e := Encoder{IsListed: func(*session.Message) bool { return true }}
+	e.Add(&Changes{
+		ClientID: "client", Epoch: 1, Meta: &Meta{Expiry: 709, DisconnectedAt: 710},
+		Entries: []session.Entry{{Msg: b.Msg, Seq: 711, QoS: 1}}, LastBroadcast: packets.Some[uint64](712),
+	})
+	require.Nil(t, s.Apply(3, "node", f.Bytes("command, changes with a position", e.Take())))
+	committed := f.Bytes("snapshot with a list of broadcasts", snapshotBytes(t, s).Bytes())
 	require.NoError(t, s.Restore(bytes.NewReader(committed), nil))
 	require.Equal(t, committed, snapshotBytes(t, s).Bytes())
-	return kindsOfRecords(t, committed)
+	list, _ := s.Broadcasts("node")
+	require.Equal(t, []*broadcast.Broadcast{b}, list)
+	return append(kindsOfRecords(t, committed),
+		kindsOfRecords(t, level8Sample(t, "snapshot with broadcasts"))...)
 }
 
 // idleSpool is a Spool that nothing is read from.

@@ -28,7 +28,7 @@ type Placement struct {
 	// 0 if it did not.
 	FailoverIndex uint64
 	// EarlierFailovers are the membership indexes of earlier failovers since the session's last
-	// move, the oldest first. There are at most MaxFailures.
+	// move, the oldest first: the last MaxFailures, and those that broadcasts depend on.
 	EarlierFailovers []uint64
 }
 
@@ -47,11 +47,17 @@ type DueWill struct {
 // more than there can be while one message is on its way to a failed node.
 const MaxFailures = 8
 
-// recordFailover records the membership index at which the session's owner failed.
-func (p *Placement) recordFailover(index uint64) {
+// recordFailover records the membership index at which the session's owner failed. Of the old
+// failovers, it keeps those inUse and the ones just before; see broadcast.Broadcast.Addresses.
+func (p *Placement) recordFailover(index uint64, inUse map[uint64]bool) {
 	if p.FailoverIndex != 0 {
-		recent := p.EarlierFailovers[max(0, len(p.EarlierFailovers)+1-MaxFailures):]
-		p.EarlierFailovers = append(slices.Clone(recent), p.FailoverIndex)
+		all := append(slices.Clone(p.EarlierFailovers), p.FailoverIndex)
+		p.EarlierFailovers = nil
+		for i, failover := range all {
+			if i >= len(all)-MaxFailures || inUse[failover] || inUse[all[i+1]] {
+				p.EarlierFailovers = append(p.EarlierFailovers, failover)
+			}
+		}
 	}
 	p.FailoverIndex = index
 }

@@ -28,7 +28,6 @@ type records struct {
 	// message for their session does not copy them.
 	longLists *chunks.Map
 	roles     numbered[role]
-	links     *numbered[*link]
 }
 
 // A record begins with the number of its role, and then these bits tell what follows.
@@ -53,7 +52,7 @@ func appendRecord(b []byte, id string, p *Placement, sess *Session) []byte {
 	b = creator.Append(b)
 	b = codec.AppendUint(codec.AppendUint(b, uint64(sess.Expiry)), uint64(sess.DisconnectedAt))
 	b = codec.AppendUint(codec.AppendUint(b, sess.Top), sess.MaybeSentUpTo)
-	b = sess.broadcasts.appendTo(codec.AppendUint(b, sess.Recorded))
+	b = codec.AppendUint(codec.AppendUint(b, sess.Recorded), sess.LastBroadcast)
 	switch {
 	case sess.creator == nil:
 	case *sess.creator == p.Creator:
@@ -105,7 +104,7 @@ func (t *records) read(id, record string, p *Placement, sess *Session) {
 	has := t.readPlacement(id, r, p)
 	*sess = Session{
 		Expiry: r.Uint32(), DisconnectedAt: int64(r.Uint()), Top: r.Uint(),
-		MaybeSentUpTo: r.Uint(), Recorded: r.Uint(), broadcasts: readBroadcasts(r, t.links),
+		MaybeSentUpTo: r.Uint(), Recorded: r.Uint(), LastBroadcast: r.Uint(),
 	}
 	if has&withSameCreator != 0 {
 		sess.creator = &p.Creator

@@ -18,12 +18,6 @@ func TestPackingLosesNoFieldOfASession(t *testing.T) {
 	const id = "device-0"
 	user := Creator{Known: true, Name: "user"}
 	var s *State
-	broadcast := func(sess *Session) {
-		m := new(session.Message)
-		for _, seq := range []uint64{3, 4, 7} {
-			require.True(t, s.addBroadcast(sess, &session.Entry{Seq: seq, Msg: m, Broadcast: true}))
-		}
-	}
 	spool := func(sess *Session) {
 		sess.spooled = &spooled{
 			runs: []Run{{1, Range{2, 3}}, {4, Range{5, 6}}}, open: true, lockable: 7, streamed: 8,
@@ -43,7 +37,7 @@ func TestPackingLosesNoFieldOfASession(t *testing.T) {
 		"creator":        {func(s *Session) { s.SetCreator(user) }, true},
 		"DisconnectedAt": {func(s *Session) { s.DisconnectedAt = 7 }, true},
 		"Subscriptions":  {func(s *Session) { s.SetSubscription("t", []byte{1}) }, true},
-		"broadcasts":     {broadcast, true},
+		"LastBroadcast":  {func(s *Session) { s.LastBroadcast = 7 }, true},
 		"Top":            {func(s *Session) { s.Top = 7 }, true},
 		"MaybeSentUpTo":  {func(s *Session) { s.MaybeSentUpTo = 7 }, true},
 		"Recorded":       {func(s *Session) { s.Recorded = 7 }, true},
@@ -165,7 +159,7 @@ func TestSessionWithABacklogIsARecord(t *testing.T) {
 	s.UseSpool(spool, 0)
 	m := &session.Message{TopicName: "t", Expires: 9}
 	for seq := range uint64(3) {
-		entry := session.Entry{Seq: seq + 1, Msg: m, QoS: 1, Broadcast: seq == 2}
+		entry := session.Entry{Seq: seq + 1, Msg: m, QoS: 1}
 		applyChange(t, s, Changes{ClientID: id, Entries: []session.Entry{entry}})
 		spool.round(s)
 		require.Empty(t, s.sessions)
@@ -178,7 +172,7 @@ func TestSessionWithABacklogIsARecord(t *testing.T) {
 
 	require.NoError(t, s.Restore(snapshotBytes(t, s), nil))
 	require.Empty(t, s.sessions)
-	require.Equal(t, []Run{{1, Range{1, 2}}, {2, Range{4, none}}}, s.TakeNeeded().Runs)
+	require.Equal(t, []Run{{1, Range{1, none}}}, s.TakeNeeded().Runs)
 	require.True(t, s.Refers(Run{1, Range{1, 2}}))
 	require.Len(t, describeQueue(t, s, id), 4)
 }

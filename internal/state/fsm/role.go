@@ -25,10 +25,10 @@ func (r *role) expand(p *Placement) {
 }
 
 // failedOver returns the role after a failover at a membership index has given it to an owner.
-func (r *role) failedOver(index uint64, owner string) role {
+func (r *role) failedOver(index uint64, owner string, inUse map[uint64]bool) role {
 	var p Placement
 	r.expand(&p)
-	p.recordFailover(index)
+	p.recordFailover(index, inUse)
 	return role{"", owner, p.FailoverIndex, p.EarlierFailovers, r.bucket, r.records}
 }
 

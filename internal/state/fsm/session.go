@@ -26,10 +26,10 @@ type Session struct {
 	Subscriptions  Subscriptions
 	// Entries are in the order of their numbers. Entries that have ended have no message.
 	Entries []session.Entry
-	// spooled and broadcasts have the entries that are not among Entries. Both may be nil.
-	spooled    *spooled
-	broadcasts *Broadcasts
-	Top        uint64 // the greatest number of all entries so far
+	spooled *spooled // the entries that are not among Entries, or nil
+	Top     uint64   // the greatest number of all entries so far
+	// LastBroadcast is the position in the list of the owner, or 0; see package broadcast.
+	LastBroadcast uint64
 	// MaybeSentUpTo is the number up to which a failed node may have sent entries without telling
 	// the others.
 	MaybeSentUpTo uint64
@@ -137,20 +137,16 @@ func (sess *Session) Queued() (size session.Size, firstExpiry int64) {
 		size = sess.spooled.sums.Size
 		firstExpiry = sess.spooled.sums.FirstExpiry
 	}
-	count := func(e *session.Entry) {
+	for i := range sess.Entries {
+		e := &sess.Entries[i]
+		if e.State == session.Done {
+			continue
+		}
 		size.Len++
 		size.Bytes += e.Msg.Cost()
 		if e.State == session.Queued {
 			firstExpiry = session.Earlier(firstExpiry, e.ExpiresUnsent())
 		}
-	}
-	for i := range sess.Entries {
-		if e := &sess.Entries[i]; e.State != session.Done {
-			count(e)
-		}
-	}
-	for _, e := range sess.broadcasts.Backward {
-		count(e)
 	}
 	return size, firstExpiry
 }
@@ -324,11 +320,6 @@ func (s *State) Numbers(clientID string, upTo uint64, except Range) (list []uint
 	for i := range sess.Entries {
 		if e := &sess.Entries[i]; e.State != session.Done && e.Seq <= upTo && !except.Has(e.Seq) {
 			list = append(list, e.Seq)
-		}
-	}
-	for seq := range sess.broadcasts.Backward {
-		if seq <= upTo && !except.Has(seq) {
-			list = append(list, seq)
 		}
 	}
 	for _, run := range cmp.Or(sess.spooled, new(spooled)).runs {

@@ -98,7 +98,7 @@ func TestLossesThatASessionHasBeenThroughAreBounded(t *testing.T) {
 	for step := range uint64(2*MaxFailures + 1) {
 		before := o
 		earlier := slices.Clone(o.EarlierFailovers)
-		o.recordFailover(step + 1)
+		o.recordFailover(step+1, nil)
 		require.Equal(t, earlier, before.EarlierFailovers)
 	}
 	require.Equal(t, uint64(2*MaxFailures+1), o.FailoverIndex)

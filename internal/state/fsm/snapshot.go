@@ -13,6 +13,7 @@ import (
 
 	"github.com/shoalmq/shoal/internal/base/chunks"
 	"github.com/shoalmq/shoal/internal/base/codec"
+	"github.com/shoalmq/shoal/internal/state/broadcast"
 	"github.com/shoalmq/shoal/internal/state/record"
 	"github.com/shoalmq/shoal/internal/state/session"
 )
@@ -41,9 +42,10 @@ const (
 	// These need level 6; see failover_absent.go.
 	snapInheritance
 	snapInheritedFilter // of the last snapInheritance
-	// These need level 7; see broadcast.go.
+	// Only the levels 7 and 8 write these; see broadcasts_level7.go.
 	snapLink
-	snapBroadcasts // of the last snapSession
+	snapLinked    // of the last snapSession
+	snapBroadcast // from level 9 on
 )
 
 // Snapshot returns a function that writes the State as it is now. The function may be called later,
@@ -63,6 +65,7 @@ func (s *State) Snapshot(others iter.Seq[[]byte]) (write func(io.Writer) error) 
 	applied := s.Applied()
 	delivered := s.Delivered.Records(snapDelivered)
 	ended := s.Delivered.EndRecords(snapEnded)
+	writeBroadcasts := s.broadcastRecords()
 	return func(w io.Writer) error {
 		s.backlog.needed.Store(&Needed{Runs: clients.neededRuns(), LastRun: completeRun})
 		out := newStreamWriter(w)
@@ -77,6 +80,7 @@ func (s *State) Snapshot(others iter.Seq[[]byte]) (write func(io.Writer) error) 
 		for b := range ended {
 			out.put(b)
 		}
+		writeBroadcasts(out)
 		c.writeSessions(out, clients)
 		if others != nil {
 			var buf []byte
@@ -136,11 +140,9 @@ func (s *State) writeFacts(out *streamWriter, v *view) {
 
 func (s *State) writeSessions(out *streamWriter, v *view) {
 	var e Encoder // writes each message once, even if several sessions have it
-	links := make(map[*link]uint64)
 	for id, sess := range v.allSessions {
 		e.buf = sess.appendHead(codec.AppendString(append(e.buf[:0], snapSession), id))
 		out.put(e.buf)
-		sess.broadcasts.write(out, &e, links)
 		var runs []Run
 		if sp := sess.spooled; sp != nil {
 			out.put(sp.appendSums([]byte{snapSums}, s.backlog.period))
@@ -180,6 +182,9 @@ func (sess *Session) appendHead(b []byte) []byte {
 	for packetID := range sess.Received {
 		b = codec.AppendUint(b, uint64(packetID))
 	}
+	if sess.LastBroadcast != 0 { // from level 9 on
+		b = codec.AppendUint(b, sess.LastBroadcast)
+	}
 	return b
 }
 
@@ -192,6 +197,9 @@ func (sess *Session) readHead(r *codec.Reader) {
 	sess.Subscriptions = readSubscriptions(r)
 	for range r.Count() {
 		sess.SetReceived(uint16(r.Uint()), true)
+	}
+	if r.More() {
+		sess.LastBroadcast = r.Uint()
 	}
 }
 
@@ -232,7 +240,9 @@ func (s *State) Restore(src io.Reader, other func(r *codec.Reader) error) error 
 		if err != nil {
 			return err
 		}
-		if b[0] == snapWholeEntry && s.backlog.spool != nil {
+		// The entries of links wait until their session is complete, since its runs follow them.
+		isDue := b[0] == snapWholeEntry || b[0] == snapSession && rest.links != nil
+		if isDue && s.backlog.spool != nil {
 			s.backlog.spool.Relieve()
 		}
 	}
@@ -315,8 +325,10 @@ func (s *State) restore(kind byte, r *codec.Reader, rest *restoring) error {
 		} else {
 			s.restoreEntry(rest, e, r)
 		}
-	case snapLink, snapBroadcasts:
-		s.restoreBroadcasts(kind, r, rest)
+	case snapLink, snapLinked:
+		s.restoreLinks(kind, r, rest)
+	case snapBroadcast:
+		s.addBroadcast(r.String(), broadcast.Read(r))
 	case snapWholeEntry:
 		s.restoreEntry(rest, record.ReadEntry(r), r)
 	case snapSpool, snapSums, snapRun:
@@ -333,6 +345,7 @@ func (s *State) restoreSession(r *codec.Reader, rest *restoring) error {
 	id := r.String()
 	sess := &Session{version: s.version}
 	sess.readHead(r)
+	s.lastBroadcast = max(s.lastBroadcast, sess.LastBroadcast)
 	s.countBytes(id, sess, 1)
 	s.sessions[id] = sess
 	s.changed = append(s.changed, id)

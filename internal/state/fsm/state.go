@@ -9,6 +9,7 @@ import (
 
 	"github.com/shoalmq/shoal/internal/base/chunks"
 	"github.com/shoalmq/shoal/internal/base/codec"
+	"github.com/shoalmq/shoal/internal/state/broadcast"
 	"github.com/shoalmq/shoal/internal/state/dedup"
 	"github.com/shoalmq/shoal/internal/state/record"
 	"github.com/shoalmq/shoal/internal/state/session"
@@ -93,7 +94,8 @@ type State struct {
 	subscribing []string
 
 	backlog         backlog
-	links           linkTable
+	broadcasts      map[string]*broadcast.List // by node
+	lastBroadcast   uint64                     // no position or broadcast has a greater number
 	locks           lockTable
 	store           Store
 	epoch           uint64 // the last that was given to a claim
@@ -117,13 +119,13 @@ func (s *State) reset() {
 	s.groups = make(map[string]map[string]*Route)
 	s.placements = make(map[string]*Placement)
 	s.sessions = make(map[string]*Session)
-	s.records = records{byID: new(chunks.Map), longLists: new(chunks.Map), links: &s.links.numbers}
+	s.records = records{byID: new(chunks.Map), longLists: new(chunks.Map)}
 	s.roleNumbers = make(map[string]uint32)
 	s.changed = nil
 	s.subscribing = nil
 	s.locks = lockTable{byMessage: make(map[Digest]heldLock)}
 	s.store = Store{}
-	s.links.reset()
+	s.broadcasts = make(map[string]*broadcast.List)
 	s.release(int(s.backlog.bytes.Load()))
 	s.epoch = 0 // so that EndedBy excludes no session that is still to be restored
 	s.applied.Store(0)
@@ -167,6 +169,8 @@ const (
 	kindWithdraw          // from level 5 on
 	kindAnnounced         // from level 6 on
 	kindRoutesWithPeriods // from level 8 on
+	kindAddBroadcast      // from level 9 on, like the next
+	kindRemoveBroadcasts
 )
 
 func command(k kind) []byte { return append(record.New(), byte(k)) }
@@ -216,6 +220,10 @@ func (s *State) Apply(index uint64, node string, cmd []byte) any {
 		return s.applyChanges(node, r, false)
 	case kindChangesAfterMove:
 		return s.applyChanges(node, r, true)
+	case kindAddBroadcast:
+		return s.applyAddBroadcast(node, r)
+	case kindRemoveBroadcasts:
+		return s.applyRemoveBroadcasts(node, r)
 	case kindBan:
 		return s.node.Ban(index, r)
 	case kindTable:
@@ -307,5 +315,5 @@ func MustNotBeRefused(cmd []byte) bool {
 	}
 	k := kind(r.Byte())
 	return k == kindChanges || k == kindChangesAfterMove || k == kindRelease ||
-		k == kindDedupRecords
+		k == kindDedupRecords || k == kindAddBroadcast || k == kindRemoveBroadcasts
 }

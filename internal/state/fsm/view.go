@@ -30,7 +30,6 @@ func (s *State) viewLocked() *view {
 		records: records{
 			byID: s.records.byID.Snapshot(), longLists: s.records.longLists.Snapshot(),
 			roles: numbered[role]{items: slices.Clone(s.records.roles.items)},
-			links: &numbered[*link]{items: slices.Clone(s.records.links.items)},
 		},
 	}
 }

@@ -49,8 +49,7 @@ type Entry struct {
 	Fresh bool
 	// SharesBody is set if the store has the payload apart from the entry; see package spool.
 	SharesBody bool
-	// Broadcast is set if the entry has come with a broadcast; see broadcast.go. Only the
-	// replicated log stores this flag.
+	// Broadcast is set if many sessions get the message, and so share its memory. It is not stored.
 	Broadcast bool
 	// counted is the cost of the message while it counts against the client's Receive Maximum on
 	// this connection, and otherwise 0. So an acknowledgement need not read the message, which has

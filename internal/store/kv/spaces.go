@@ -32,8 +32,10 @@ const SpaceCluster = "cluster"
 // GenerationKey is the key of the cluster's generation in SpaceCluster.
 var GenerationKey = []byte("generation")
 
-// SpaceBodies has the payloads and the broadcasts for which several sessions of a single broker
-// wait.
+// SpaceBroadcasts has the list of a single broker, from level 9 on; see package broadcast.
+const SpaceBroadcasts = "broadcasts"
+
+// SpaceBodies has the payloads for which several sessions of a single broker wait.
 const SpaceBodies = "bodies"
 
 // CanaryPrefix and the name of a node are the name of the Space of its first canary.

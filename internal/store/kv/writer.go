@@ -122,13 +122,6 @@ func NewWriter(s Storage, log *slog.Logger) *Writer {
 	w := new(Writer)
 	w.init(log, localCommitTimeout, 0, maxCommitBytes)
 	w.teller, _ = s.(FullTeller)
-	w.CommitTo(s)
-	return w
-}
-
-// CommitTo makes the Writer of NewWriter commit to s, which passes the changes on to its store. It
-// must be called before Run.
-func (w *Writer) CommitTo(s Storage) {
 	w.put = func(ctx context.Context, units []unit) (func(*ack.Pending), error) {
 		ops := units[0].ops
 		for i := range units[1:] {
@@ -140,6 +133,7 @@ func (w *Writer) CommitTo(s Storage) {
 		}
 		return nil, err
 	}
+	return w
 }
 
 // spares has the memory of units that are committed. Under load a unit has thousands of Ops, and

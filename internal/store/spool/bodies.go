@@ -10,9 +10,6 @@ import (
 	"github.com/shoalmq/shoal/internal/store/kv"
 )
 
-// FirstBodyKey is the least key of a body in kv.SpaceBodies. The broadcasts come before it.
-var FirstBodyKey = bodyKey(session.ID{Origin: 1})
-
 // ShareFrom is the size from which a body is worth a record of its own.
 const ShareFrom = 256
 
@@ -57,13 +54,11 @@ func (b *Bodies) add(id session.ID, n int32) uint32 {
 }
 
 // Acquire counts an entry that is about to be written, and writes the body for the first one.
-func (b *Bodies) Acquire(m *session.Message) { b.acquire(m.ID, m.Payload) }
-
-func (b *Bodies) acquire(id session.ID, value []byte) {
+func (b *Bodies) Acquire(m *session.Message) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	if b.add(id, 1) == 1 {
-		b.write(kv.Op{Space: kv.SpaceBodies, Key: bodyKey(id), Value: value})
+	if b.add(m.ID, 1) == 1 {
+		b.write(kv.Op{Space: kv.SpaceBodies, Key: bodyKey(m.ID), Value: m.Payload})
 	}
 }
 
@@ -75,23 +70,9 @@ func (b *Bodies) Release(space string, e *session.Entry) {
 	if b.uncounted[space].end(e.Seq) { // it must not take the count of another entry with it
 		b.add(id, 1)
 	}
-	b.subtract(id)
-}
-
-// release is Release for a reference that is counted. It reports whether that was the last one.
-func (b *Bodies) release(id session.ID) bool {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	return b.subtract(id)
-}
-
-// subtract is release for a caller that holds b.mu.
-func (b *Bodies) subtract(id session.ID) (wasLast bool) {
-	wasLast = b.add(id, -1) == 0
-	if wasLast && b.uncounted == nil {
+	if b.add(id, -1) == 0 && b.uncounted == nil {
 		b.write(kv.Op{Space: kv.SpaceBodies, Key: bodyKey(id)})
 	}
-	return wasLast
 }
 
 // Restore counts an entry that the store has at the start.

@@ -44,17 +44,6 @@ func TestFormat(t *testing.T) {
 		})[0])
 		sample("in doubt", InDoubtOp("s", 300))
 
-		var written []kv.Op
-		broadcasts := NewBroadcasts(nil, NewBodies(func(ops ...kv.Op) { written = ops }))
-		var sum Summary
-		sample("list of one reference", broadcasts.Add("s", &sum, &timed))
-		sample("broadcast", written[0])
-		for _, r := range []ref{{4, 2, 0}, {5, 3, 0}, {9, 700, 300}} {
-			sum.open.add(r)
-		}
-		key, value := sum.open.add(ref{10, 4, 300})
-		sample("list of references", kv.Op{Space: "s", Key: key, Value: value})
-
 		store := &mapStore{spaces: map[string]map[string][]byte{}}
 		long := *m
 		long.ID.Number = 10

@@ -52,8 +52,6 @@ type QueueReader struct {
 	Entry    func(e session.Entry)
 	Received func(packetID uint16)
 	Other    func(key, value []byte, r *codec.Reader) error
-	// List gets the lists of references, unless it is nil; see Broadcasts.Restore.
-	List func(key, value []byte) error
 
 	InDoubt uint64 // the record "d"
 	Missing int    // during Entry, the size of a body that the entry shares and lacks
@@ -67,9 +65,7 @@ func (q *QueueReader) Read(key, value []byte) error {
 	case len(key) == 3 && key[0] == 'r':
 		q.Received(binary.BigEndian.Uint16(key[1:]))
 		return nil
-	case isListKey(key) && q.List != nil:
-		return q.List(key, value)
-	case isListKey(key):
+	case isListKey(key): // all its broadcasts were missing; see ConvertLevel8
 		return nil
 	}
 	value = bytes.Clone(value) // the entries refer to the copy

@@ -34,23 +34,13 @@ type Summary struct {
 
 	from, through uint64 // the range of the record; 0 if there is none
 	stored        session.Size
-
-	lastRef uint64 // no later entry refers to a broadcast
-	open    openList
 }
-
-// LastRef returns the number of the last entry that refers to a broadcast, or 0.
-func (s *Summary) LastRef() uint64 { return s.lastRef }
 
 // Code writes or reads the Summary for a record in the same process. The encoding is no format.
 func (s *Summary) Code(c *codec.Coder) {
 	c.Flags(&s.SharesBodies, &s.HasWill)
-	codec.Numbers(c, &s.from, &s.through, &s.lastRef, &s.open.first)
+	codec.Numbers(c, &s.from, &s.through)
 	codec.Numbers(c, &s.stored.Len, &s.stored.Bytes)
-	codec.Numbers(c, &s.open.size)
-	for i := range s.open.size {
-		codec.Numbers(c, &s.open.value[i])
-	}
 }
 
 // Update returns the Op, if any, that follows a change of the paged entries. The store must have
@@ -77,6 +67,12 @@ func (s *Summary) Delete(space string) kv.Op {
 	s.from, s.through = 0, 0
 	s.stored = session.Size{}
 	return kv.Op{Space: space, Key: SummaryKey}
+}
+
+// DeleteSpace returns the Op that deletes all records of a session.
+func (s *Summary) DeleteSpace(space string) kv.Op {
+	*s = Summary{SharesBodies: s.SharesBodies, HasWill: s.HasWill}
+	return kv.Op{Space: space}
 }
 
 // Read reads the record, and returns the entries that it describes.

@@ -13,9 +13,8 @@ import (
 func TestSummaryIsReadAsItWasWritten(t *testing.T) {
 	full := Summary{
 		SharesBodies: true, HasWill: true, from: 1, through: 300,
-		stored: session.Size{Len: 200, Bytes: 4000}, lastRef: 301,
+		stored: session.Size{Len: 200, Bytes: 4000},
 	}
-	full.open.add(ref{seq: 301, number: 7})
 	formattest.Full(t, &full)
 	for _, s := range []Summary{full, {}} {
 		var written codec.Coder

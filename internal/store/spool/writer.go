@@ -10,7 +10,6 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/shoalmq/shoal/internal/base/memory"
 	"github.com/shoalmq/shoal/internal/base/syncx"
 	"github.com/shoalmq/shoal/internal/state/fsm"
 	"github.com/shoalmq/shoal/internal/state/session"
@@ -26,8 +25,6 @@ const (
 	commitBytes = 4 << 20
 	// relieveBytes is how much may wait before the replicated log waits for the disk.
 	relieveBytes = 16 << 20
-	// broadcastBytes is the memory for the broadcasts that are not written.
-	broadcastBytes = 64 << 20
 	// Period is how long, at least, a written entry counts as reroutable; see fsm.State.NextPeriod.
 	Period = 30 * time.Second
 	tick   = time.Second
@@ -85,7 +82,6 @@ func NewWriter(ctx context.Context, cfg Config) (*Writer, error) {
 	}
 	w.roundBytes.Store(cfg.RoundBytes)
 	cfg.State.UseSpool(w, lastRun)
-	cfg.State.LimitBroadcasts(memory.Buffer(broadcastBytes))
 	return w, nil
 }
 

@@ -15,8 +15,8 @@ import (
 	"github.com/shoalmq/shoal/storage/memory"
 )
 
-// A fleet has enough absent devices for a message to be a broadcast. Each second message has a body
-// of its own, and the first device gets a message in between.
+// A fleet has enough absent devices for a message to be a broadcast. Each second message is large
+// enough to share its body, and the first device gets a message in between.
 const fleetDevices, fleetMessages = 64, 40
 
 func deviceID(i int) string { return "device" + strconv.Itoa(i) }
@@ -34,7 +34,7 @@ func startFleet(t *testing.T, store shoal.Storage) *shoal.Broker {
 		c.Subscribe(1, "all", deviceID(i))
 		c.Disconnect()
 	}
-	synctest.Wait()
+	time.Sleep(5 * time.Second) // the sessions fall asleep
 	for i := range fleetMessages {
 		for _, topic := range []string{"all", deviceID(0)} {
 			m := shoal.Message{TopicName: topic, QoS: 1, Payload: []byte(fleetPayload(i))}
@@ -60,12 +60,12 @@ func drainDevice(t *testing.T, b *shoal.Broker, connect *packets.Connect) {
 
 func requireStoredOnce(t *testing.T, store shoal.Storage) {
 	t.Helper()
-	require.LessOrEqual(t, countEntries(t, store, "session/device1"), 4,
-		"two subscriptions, a summary and a list")
-	require.Equal(t, fleetMessages+fleetMessages/2, countEntries(t, store, "bodies"))
+	require.Equal(t, 3, countEntries(t, store, "session/device1"), "two subscriptions and a position")
+	require.Equal(t, fleetMessages, countEntries(t, store, "broadcasts"))
 }
 
 func TestBroadcastIsStoredOnceUntilTheLastSessionIsDone(t *testing.T) {
+	last := deviceID(fleetDevices - 1)
 	for name, end := range map[string]func(t *testing.T, b *shoal.Broker, id string){
 		"delivered": func(t *testing.T, b *shoal.Broker, id string) {
 			drainDevice(t, b, persistent(id, false))
@@ -81,7 +81,7 @@ func TestBroadcastIsStoredOnceUntilTheLastSessionIsDone(t *testing.T) {
 			require.NoError(t, err)
 		},
 		"expired": func(_ *testing.T, _ *shoal.Broker, id string) {
-			if id == deviceID(0) {
+			if id == last {
 				time.Sleep(61 * time.Minute)
 			}
 		},
@@ -91,24 +91,26 @@ func TestBroadcastIsStoredOnceUntilTheLastSessionIsDone(t *testing.T) {
 				store := memory.New()
 				b := startFleet(t, store)
 				requireStoredOnce(t, store)
-				for i := 1; i < fleetDevices; i++ {
+				for i := range fleetDevices - 1 {
 					end(t, b, deviceID(i))
 				}
-				time.Sleep(10 * time.Second)
-				require.Equal(t, fleetMessages+fleetMessages/2, countEntries(t, store, "bodies"))
+				time.Sleep(20 * time.Second)
+				require.Equal(t, fleetMessages, countEntries(t, store, "broadcasts"))
 				stop(t, b)
 				b = start(t, shoal.WithStorage(&run{Storage: store}))
-				end(t, b, deviceID(0))
+				end(t, b, last)
 				time.Sleep(20 * time.Second)
+				require.Zero(t, countEntries(t, store, "broadcasts"))
 				require.Zero(t, countEntries(t, store, "bodies"))
-				require.LessOrEqual(t, countEntries(t, store, "session/device0"), 3)
+				require.LessOrEqual(t, countEntries(t, store, "session/"+last), 4)
 				require.Zero(t, b.Metrics().QueuedBytes)
 			})
 		})
 	}
 }
 
-func TestRestoredBroadcastsAreStoredOnce(t *testing.T) {
+// A backup has an entry for each session and broadcast.
+func TestRestoredBroadcastsShareTheirBodies(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var backup bytes.Buffer
 		_, err := startFleet(t, memory.New()).Backup(t.Context(), &backup, shoal.BackupOptions{})
@@ -117,7 +119,7 @@ func TestRestoredBroadcastsAreStoredOnce(t *testing.T) {
 		b := start(t, shoal.WithStorage(&run{Storage: store}))
 		_, err = b.Restore(t.Context(), bytes.NewReader(backup.Bytes()), shoal.BackupOptions{})
 		require.NoError(t, err)
-		require.LessOrEqual(t, countEntries(t, store, "session/device1"), 4)
+		require.Equal(t, fleetMessages/2, countEntries(t, store, "bodies"))
 		drainDevice(t, b, persistent(deviceID(0), false))
 		drainDevice(t, b, persistent(deviceID(1), false))
 	})
@@ -138,7 +140,6 @@ func TestBroadcastsOpenInAStoreThatIsNoLongerPaged(t *testing.T) {
 			time.Sleep(10 * time.Second)
 			stop(t, b)
 		}
-		require.Equal(t, fleetMessages/2, countEntries(t, store, "bodies"))
-		require.Equal(t, 2, countEntries(t, store, "session/device1"))
+		requireStoredOnce(t, store)
 	})
 }

@@ -64,7 +64,7 @@ func TestStartDoesNotReadTheBacklog(t *testing.T) {
 		c.ExpectQuiet()
 		c.Disconnect()
 		time.Sleep(time.Minute)
-		require.Equal(t, 1, countEntries(t, store, "session/sub"), "only the subscription is left")
+		require.Equal(t, 2, countEntries(t, store, "session/sub"), "the subscription and the position")
 	})
 }
 

@@ -1,0 +1,341 @@
+package engine
+
+import (
+	"cmp"
+	"context"
+	"maps"
+	"math"
+	"slices"
+	"time"
+
+	"github.com/shoalmq/shoal/internal/base/memory"
+	"github.com/shoalmq/shoal/internal/base/metrics"
+	"github.com/shoalmq/shoal/internal/base/syncx"
+	"github.com/shoalmq/shoal/internal/broker/quota"
+	"github.com/shoalmq/shoal/internal/broker/tenancy"
+	"github.com/shoalmq/shoal/internal/state/broadcast"
+	"github.com/shoalmq/shoal/internal/state/dedup"
+	core "github.com/shoalmq/shoal/internal/state/session"
+	"github.com/shoalmq/shoal/packets"
+)
+
+// The stored broadcasts of a tenant count as one of its queues, and so do those of no tenant. All
+// lists together have a limit of memory. Beyond it, the sessions take the oldest broadcasts of the
+// longest list. At twice the limit, the publishers of the long lists wait for that.
+
+const (
+	maxListBytes = 64 << 20
+	// maxListFailovers limits the failovers that sessions must remember because of the list.
+	maxListFailovers = 32
+	// reviewInterval is the least time after which a list that has not grown is reviewed again.
+	reviewInterval = 10 * time.Second
+	// listPrefix and a tenant stand for a list among the ClientIDs of queues.
+	listPrefix = "\x00"
+)
+
+func (b *Broker) listLimit() int {
+	if b.sleepsAtOnce() {
+		return 64 << 10
+	}
+	return memory.Buffer(maxListBytes)
+}
+
+// storedSize is the size of the stored broadcasts of one tenant.
+type storedSize struct {
+	account *quota.Account
+	queue   quota.Size
+	memory  int
+}
+
+func tenantOf(m *core.Message) string {
+	tenant, _ := tenancy.Split(m.TopicName)
+	return tenant
+}
+
+// The caller holds broadcasts.mu for the functions down to admitBroadcast.
+
+func (q *broadcasts) isStored(m *core.Message) bool {
+	_, stored := q.stored[m.ID]
+	return stored
+}
+
+// markStored records that the store has a message of the list.
+func (b *Broker) markStored(m *core.Message) {
+	if q := &b.broadcasts; !q.isStored(m) {
+		q.stored[m.ID] = struct{}{}
+		b.countStored(m, 1)
+		syncx.Notify(q.changed)
+	}
+}
+
+// forgetMessage removes all copies of a message from the list in memory.
+func (b *Broker) forgetMessage(m *core.Message) {
+	q := &b.broadcasts
+	for _, bc := range q.list.Copies(m.ID) {
+		q.list.Remove(m.ID, bc.Key)
+	}
+	q.sizes.reset()
+	if q.isStored(m) {
+		delete(q.stored, m.ID)
+		b.countStored(m, -1)
+		q.room.WakeAll()
+	}
+}
+
+// countStored counts one more message, or one less.
+func (b *Broker) countStored(m *core.Message, n int) {
+	q := &b.broadcasts
+	size := q.tenants[tenantOf(m)]
+	if size == nil {
+		size = &storedSize{account: b.totals.Open(tenantOf(m))}
+		q.tenants[size.account.Tenant()] = size
+	}
+	before := size.queue
+	size.queue = before.Plus(quota.Size{Len: n, Bytes: n * m.Cost()})
+	size.account.Resize(int64(before.Bytes), int64(size.queue.Bytes))
+	size.memory += n * memoryOf(m)
+	q.spare -= n * memoryOf(m)
+	if size.queue.Len == 0 {
+		b.totals.Close(size.account)
+		delete(q.tenants, tenantOf(m))
+	}
+}
+
+// lacksRoom reports whether the publisher of a message must wait.
+func (q *broadcasts) lacksRoom(m *core.Message) bool {
+	size := q.tenants[tenantOf(m)]
+	return q.openBytes >= memory.Buffer(maxOpenBytes) ||
+		size != nil && q.spare < -q.limit && size.memory > q.limit/len(q.tenants)
+}
+
+// admitBroadcast reports whether the limits allow the routed message in the list. If not, the
+// sessions in Sessions.absent lose it.
+func (b *Broker) admitBroadcast(r *Routed) bool {
+	q, m := &b.broadcasts, r.Message()
+	account := b.totals.Open(tenantOf(m))
+	defer b.totals.Close(account)
+	cost := int64(m.Cost())
+	denier, borrows := account.Denier(cmp.Or(q.tenants[tenantOf(m)], new(storedSize)).queue, cost)
+	switch {
+	case denier != nil:
+		denier.Refuse(quota.QueuedBytes)
+		b.loseRouted(r, metrics.DropBrokerFull, causeOf(denier, denier.Excess(cost).Shared))
+		return false
+	case r.packet.QoS == 0 && q.lacksRoom(m): // its publisher waits for nothing
+		b.loseRouted(r, metrics.DropOffline, cause{})
+		return false
+	case borrows:
+		account.Borrow(cost, b.totals.debtors.Add)
+	}
+	return true
+}
+
+// answerBroadcast ends the wait of a publisher, with waits only when its list has room.
+func (b *Broker) answerBroadcast(o *openBroadcast, waits bool) {
+	if !waits {
+		o.wait.Finish(packets.Success)
+		return
+	}
+	b.wg.Go(func() {
+		b.awaitListRoom(b.life, o.Msg)
+		o.wait.Finish(packets.Success)
+	})
+}
+
+func (b *Broker) awaitListRoom(ctx context.Context, m *core.Message) {
+	q := &b.broadcasts
+	hasRoom := func() bool { return !q.lacksRoom(m) }
+	_ = q.room.Until(ctx, &q.mu, hasRoom) // the list has m in any case
+}
+
+// listQueues returns the lists as queues, by tenant.
+func (b *Broker) listQueues() map[string]quota.ClientQueue {
+	q := &b.broadcasts
+	q.mu.RLock()
+	defer q.mu.RUnlock()
+	queues := make(map[string]quota.ClientQueue)
+	for _, bc := range q.list.All() {
+		tenant := tenantOf(bc.Msg)
+		if size := q.tenants[tenant]; size != nil {
+			queues[tenant] = quota.ClientQueue{
+				ClientID: listPrefix + tenant,
+				Bytes:    int64(size.queue.Bytes), Messages: size.queue.Len,
+				Oldest: core.Earlier(queues[tenant].Oldest, bc.Msg.ArrivedAt()),
+			}
+		}
+	}
+	return queues
+}
+
+// storedBroadcasts returns those of all tenants, the oldest first, and broadcasts.index.
+func (b *Broker) storedBroadcasts() (list []*broadcast.Broadcast, index uint64) {
+	q := &b.broadcasts
+	q.mu.RLock()
+	defer q.mu.RUnlock()
+	list = slices.DeleteFunc(q.list.All(), func(bc *broadcast.Broadcast) bool {
+		return !q.isStored(bc.Msg)
+	})
+	slices.SortFunc(list, func(x, y *broadcast.Broadcast) int {
+		return cmp.Or(cmp.Compare(x.Msg.ArrivedAt(), y.Msg.ArrivedAt()),
+			cmp.Compare(x.Number, y.Number))
+	})
+	return list, q.index
+}
+
+// oldestOf returns the oldest messages of a tenant, until they have some bytes together.
+func oldestOf(list []*broadcast.Broadcast, tenant string, bytes int, size func(*core.Message) int,
+) map[core.ID]bool {
+	oldest := make(map[core.ID]bool)
+	for _, bc := range list {
+		if bytes > 0 && tenantOf(bc.Msg) == tenant && !oldest[bc.Msg.ID] {
+			oldest[bc.Msg.ID] = true
+			bytes -= size(bc.Msg)
+		}
+	}
+	return oldest
+}
+
+// dropBroadcasts is dropUnsent for the list of a tenant.
+func (b *Broker) dropBroadcasts(tenant string, bytes int64, why cause) (dropped int64) {
+	list, index := b.storedBroadcasts()
+	oldest := oldestOf(list, tenant, int(bytes), (*core.Message).Cost)
+	isOldest := func(bc *broadcast.Broadcast) bool { return oldest[bc.Msg.ID] }
+	for _, bc := range b.removeBroadcasts(index, isOldest) {
+		b.lose(bc, metrics.DropBrokerFull, why)
+		dropped += int64(bc.Msg.Cost())
+	}
+	return dropped
+}
+
+// reviewBroadcasts keeps the list short, until the broker stops. A review visits all subscribers of
+// the broadcasts, so the pauses grow with the time that it takes.
+func (b *Broker) reviewBroadcasts() {
+	var again <-chan time.Time
+	for {
+		select {
+		case <-b.broadcasts.changed:
+		case <-again:
+		case <-b.life.Done():
+			return
+		}
+		took, isEmpty := b.reviewList()
+		again = nil
+		if !isEmpty || b.cluster != nil { // no event tells that a cluster has reached the level
+			again = time.After(max(reviewInterval, 200*took))
+		}
+		syncx.Sleep(b.life, 10*took)
+	}
+}
+
+// reviewList removes the broadcasts that nobody needs, and returns how long it has searched.
+func (b *Broker) reviewList() (took time.Duration, isEmpty bool) {
+	list, index := b.storedBroadcasts()
+	if len(list) == 0 && !b.storesBroadcasts() || b.AwaitSessions(b.life, index) != nil {
+		return 0, len(list) == 0
+	}
+	b.storePositions()
+	b.passDenied(list)
+	overflow := b.overflowOf(list)
+	b.wakeInPortions(func(yield func(string) bool) {
+		for id := range b.laggingClients(overflow) {
+			if b.isBacklogFull() || b.journal.refuses() || !yield(id) {
+				return
+			}
+		}
+	})
+	began := time.Now()
+	passed := b.passedBroadcasts(list, len(overflow) > 0)
+	took = time.Since(began)
+	b.removeBroadcasts(index, func(bc *broadcast.Broadcast) bool { return passed[bc] })
+	if now := b.Nano(); b.clockReliable() {
+		hasExpired := func(bc *broadcast.Broadcast) bool { return bc.Msg.Expired(now) }
+		for _, bc := range b.removeBroadcasts(index, hasExpired) {
+			b.lose(bc, metrics.DropExpired, cause{})
+		}
+	}
+	if len(overflow) > 0 && passed[overflow[0]] {
+		syncx.Notify(b.broadcasts.changed) // another list may be too long as well
+	}
+	return took, len(list) == 0
+}
+
+// passDenied lets sessions pass the new broadcasts that their rights deny; see auth_absent.go.
+func (b *Broker) passDenied(list []*broadcast.Broadcast) {
+	if b.access.Authorize == nil {
+		return
+	}
+	q := &b.broadcasts
+	isOld := func(bc *broadcast.Broadcast) bool { return bc.Number <= q.reviewed }
+	fresh := slices.DeleteFunc(routedHere(list), isOld)
+	for _, bc := range fresh {
+		q.reviewed = max(q.reviewed, bc.Number)
+	}
+	b.wakeInPortions(b.deniedClients(fresh))
+}
+
+// routedHere returns those of a list that were not read from a store.
+func routedHere(list []*broadcast.Broadcast) []*broadcast.Broadcast {
+	isRead := func(bc *broadcast.Broadcast) bool { return !bc.RightsEpoch.Set }
+	return slices.DeleteFunc(slices.Clone(list), isRead)
+}
+
+// overflowOf returns the broadcasts that must leave a list that is too long.
+func (b *Broker) overflowOf(list []*broadcast.Broadcast) []*broadcast.Broadcast {
+	q := &b.broadcasts
+	var oldest map[core.ID]bool
+	q.mu.RLock()
+	if q.spare < 0 {
+		sizes := slices.Collect(maps.Values(q.tenants))
+		longest := slices.MaxFunc(sizes, func(x, y *storedSize) int {
+			return cmp.Compare(x.memory, y.memory)
+		})
+		oldest = oldestOf(list, longest.account.Tenant(), q.limit/4-q.spare, memoryOf)
+	}
+	q.mu.RUnlock()
+	failovers := make(map[uint64]bool)
+	for _, bc := range list {
+		failovers[bc.FailedAt] = true
+	}
+	return slices.DeleteFunc(slices.Clone(list), func(bc *broadcast.Broadcast) bool {
+		isOld := len(failovers) > maxListFailovers && bc.FailedAt == list[0].FailedAt
+		return !isOld && !oldest[bc.Msg.ID]
+	})
+}
+
+// passedBroadcasts returns those of a list before which no matching session lies. It also has the
+// outdated rights of the other sessions checked; see auth_absent.go.
+func (b *Broker) passedBroadcasts(list []*broadcast.Broadcast, overflows bool,
+) map[*broadcast.Broadcast]bool {
+	q := &b.broadcasts
+	first := make(map[string]uint64) // the least position, by filter
+	var outdated []string
+	stamp := stampOf(b.rightsEpoch())
+	lastRouted := b.lastByFilter(routedHere(list))
+	for filter := range b.lastByFilter(list) {
+		last := lastRouted[filter]
+		least := uint64(math.MaxUint64)
+		for p := range b.sessions.absent.Members(filter) {
+			session := b.sessions.positionOf(p.Member)
+			least = min(least, session.lastBroadcast)
+			if session.lastBroadcast < last && session.mayCheck && session.rightsStamp != stamp &&
+				len(q.toCheck) == 0 {
+				outdated = append(outdated, p.Member)
+			}
+		}
+		first[filter] = least
+	}
+	if len(outdated) > 0 {
+		q.toCheck <- outdated // only this goroutine sends, and has found the channel empty
+	}
+	q.mu.RLock()
+	// The next copy is recognised by those in the list.
+	expectsCopies := time.Since(q.indexedAt) < dedup.RerouteTimeout && !overflows
+	q.mu.RUnlock()
+	passed := make(map[*broadcast.Broadcast]bool)
+	for _, bc := range list {
+		lags := func(filter string) bool { return first[filter] < bc.Number }
+		passed[bc] = !(expectsCopies && (bc.FailedAt != 0 || bc.ReroutedAt != 0)) &&
+			!slices.ContainsFunc(b.sessions.absent.MatchingFilters(bc.Msg.TopicName), lags)
+	}
+	return passed
+}

@@ -1,0 +1,348 @@
+package engine
+
+import (
+	"context"
+	"math"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/shoalmq/shoal/internal/base/ack"
+	"github.com/shoalmq/shoal/internal/base/codec"
+	"github.com/shoalmq/shoal/internal/base/errs"
+	"github.com/shoalmq/shoal/internal/broker/rights"
+	"github.com/shoalmq/shoal/internal/state/broadcast"
+	"github.com/shoalmq/shoal/internal/state/dedup"
+	core "github.com/shoalmq/shoal/internal/state/session"
+	"github.com/shoalmq/shoal/packets"
+	"github.com/shoalmq/shoal/topics"
+)
+
+// A session whose subscriptions are in Sessions.absent has a position in the list of broadcasts,
+// whether it sleeps or not. Sessions.Get lets it take what it has missed. The limits of its queue
+// apply then, as to any message. The caller holds s.mu for the methods here, except for the first
+// two.
+
+// At most mostTakers sessions of returning clients at a time store manyMissed broadcasts or more.
+const mostTakers, manyMissed = 4, 64
+
+var errManyReturn = &errs.Error{
+	ReasonCode: packets.ServerBusy, Reason: "many clients are returning to long queues; try again",
+}
+
+// TakeInTurn takes the broadcasts of a returning client if they are many, and waits until they are
+// stored. The changes of all other clients would otherwise stand behind those of a whole fleet that
+// returns. s may be nil.
+func (s *Session) TakeInTurn(ctx context.Context) error {
+	if s == nil || !s.inAbsent.Load() || s.b.journal == nil || !s.b.storesBroadcasts() {
+		return nil
+	}
+	missed := 0
+	s.Visit(func() { missed = s.missedSize().Len })
+	if missed == 0 || missed < manyMissed && !s.b.sleepsAtOnce() {
+		return nil
+	}
+	select {
+	case s.b.broadcasts.takers <- struct{}{}:
+	case <-ctx.Done():
+		return errManyReturn
+	}
+	defer func() { <-s.b.broadcasts.takers }()
+	s.takeBroadcasts()
+	if w := s.b.localWriter; w == nil || !w.Fails() {
+		_ = s.flushJournal(ctx, ack.DurabilityQuorum) // this wait only sets the pace
+	}
+	return nil
+}
+
+// takeBroadcasts is takeMissed for a caller that holds no lock. It returns false if the session has
+// fallen asleep.
+func (s *Session) takeBroadcasts() (isLive bool) {
+	if !s.inAbsent.Load() {
+		return true
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.takeMissed()
+	return s.phase != PhaseAsleep
+}
+
+func (s *Session) lags() bool {
+	return s.inAbsent.Load() && s.lastBroadcast < s.b.broadcasts.last.Load()
+}
+
+// takeMissed delivers the broadcasts that the session has missed, and returns their number.
+func (s *Session) takeMissed() int {
+	if !s.lags() || !s.phase.lives() {
+		return 0
+	}
+	s.b.broadcasts.mu.RLock()
+	defer s.b.broadcasts.mu.RUnlock()
+	return s.takeFromList()
+}
+
+// takeFromList is takeMissed for a caller that holds broadcasts.mu.
+func (s *Session) takeFromList() int {
+	q := &s.b.broadcasts
+	defer func() { s.lastBroadcast = q.last.Load() }()
+	subs := s.subscriptionsIn(&q.list)
+	missed := s.missedIn(&q.list, subs)
+	if len(missed) == 0 {
+		return 0
+	}
+	batch := s.b.NewBatch()
+	defer batch.Release()
+	// Copies of inherited messages may still arrive, or are among these.
+	isRerouted := func(bc *broadcast.Broadcast) bool { return bc.ReroutedAt != 0 }
+	expectsCopies := time.Since(q.indexedAt) < dedup.RerouteTimeout ||
+		slices.ContainsFunc(missed, isRerouted)
+	for _, bc := range missed {
+		batch.beginBroadcast(bc)
+		batch.routed.isInherited = bc.FailedAt != 0 && expectsCopies
+		s.lastBroadcast = bc.Number // see localStore.Enqueued
+		s.withRightsOf(bc, func() { s.deliverMissed(batch, s.entriesFor(bc, subs)) })
+	}
+	s.lastBroadcast = q.last.Load()
+	s.hasTaken = s.hasPosition
+	s.storePosition()
+	return len(missed)
+}
+
+// beginBroadcast makes a broadcast the routed message. The caller holds broadcasts.mu.
+func (batch *Batch) beginBroadcast(bc *broadcast.Broadcast) {
+	r := &batch.routed
+	batch.recipients = broadcast.ManyRecipients
+	p := publishOfShared(bc.Msg) // not batch.pub, into whose slices the next packet is decoded
+	r.beginAgain(&p, bc.Msg, batch.nano)
+	r.failoverIndex = bc.ReroutedAt
+	if batch.b.mayBeRepeated(bc) {
+		r.origin = bc.Msg.Origin
+	}
+	if o := batch.b.broadcasts.open[bc]; o != nil {
+		r.sequence = o.sequence
+		r.wait = o.wait
+	} else {
+		r.durability = ack.DurabilityMemory // nobody waits
+	}
+}
+
+// deliverMissed is Broker.deliver for the entries of one broadcast.
+func (s *Session) deliverMissed(batch *Batch, entries []missedEntry) {
+	if w := s.b.localWriter; w != nil && len(entries) > 1 {
+		w.JoinAtomic()
+		defer w.EndAtomic()
+	}
+	for i := range entries {
+		e := &entries[i]
+		taken := false
+		if s.queuesMissed(e) {
+			taken = s.enqueue(batch, e.sub, &e.Entry, s.b.filterOf(e.sub))
+		} else {
+			s.dropOffline(e.Msg.TopicName)
+		}
+		if taken {
+			batch.delivered++
+		}
+		if taken || e.QoS == 0 { // any other drop is traced as such
+			s.b.traceDelivery(batch, e.sub, e.QoS, taken)
+		}
+	}
+}
+
+func (s *Session) queuesMissed(e *missedEntry) bool {
+	return e.QoS > 0 || s.b.queuesQoS0(e.Msg.TopicName) && !s.b.lacksRoomForQoS0(s.clientID)
+}
+
+// subscriptionsIn returns the subscriptions that match a broadcast after the position.
+func (s *Session) subscriptionsIn(list *broadcast.List) (subs []*Subscription) {
+	for sub := range s.subs.All() {
+		for range list.Matching(sub.filter, s.lastBroadcast) {
+			if !sub.shared {
+				subs = append(subs, sub)
+			}
+			break
+		}
+	}
+	return subs
+}
+
+// missedIn is List.Missed for the result of subscriptionsIn.
+func (s *Session) missedIn(list *broadcast.List, subs []*Subscription) []*broadcast.Broadcast {
+	if len(subs) == 0 {
+		return nil
+	}
+	r := broadcast.Reader{
+		ClientID: s.clientID, Failovers: s.failovers(), Position: s.lastBroadcast,
+		Queued: s.lastBroadcast,
+	}
+	if s.unread != nil && s.phase.collects() {
+		r.Queued = s.unread.lastBroadcast
+	}
+	for _, sub := range subs {
+		r.Filters = append(r.Filters, sub.filter)
+	}
+	return list.Missed(&r)
+}
+
+// failovers returns the membership indexes at which the session has failed over, in order.
+func (s *Session) failovers() []uint64 {
+	if s.earlierFailovers == nil {
+		return []uint64{s.failoverIndex}
+	}
+	return append(slices.Clip(*s.earlierFailovers), s.failoverIndex)
+}
+
+// missedEntry is an entry for a broadcast, with the first subscription that it is for.
+type missedEntry struct {
+	core.Entry
+	sub *Subscription
+}
+
+// entriesFor returns the entries that some subscriptions get of a broadcast. That is at most one
+// [MQTT-3.3.4-2, -4], except with WithDeliveryPerSubscription.
+func (s *Session) entriesFor(bc *broadcast.Broadcast, subs []*Subscription) (list []missedEntry) {
+	m := bc.Msg
+	for _, sub := range subs {
+		if !topics.Match(sub.filter, m.TopicName) || sub.isLaterThan(m.ID, bc.FirstBatch) ||
+			!s.takesFor(sub, rights.Message{Topic: m.TopicName, Publisher: m.Publisher}) {
+			continue
+		}
+		if len(list) == 0 || s.b.cfg.PerSubscription {
+			list = append(list, missedEntry{core.Entry{Msg: m}, sub})
+		}
+		e := &list[len(list)-1]
+		e.QoS = max(e.QoS, s.b.cfg.Compatibility.outgoing(sub.qos, m.QoS))
+		e.Retain = e.Retain || m.Retain && sub.retainAsPublished
+		e.SubIDs = append(e.SubIDs, sub.ids()...)
+	}
+	return list
+}
+
+// missedEntries returns the entries that the session would take from a list, whatever its limits.
+func (s *Session) missedEntries(list *broadcast.List) (entries []core.Entry) {
+	subs := s.subscriptionsIn(list)
+	for _, bc := range s.missedIn(list, subs) {
+		s.withRightsOf(bc, func() {
+			for _, e := range s.entriesFor(bc, subs) {
+				if s.queuesMissed(&e) {
+					e.Seq = s.queue.Last() + uint64(len(entries)) + 1
+					entries = append(entries, e.Entry)
+				}
+			}
+		})
+	}
+	return entries
+}
+
+// missedSizes remembers results of missedSize, since most sessions of a fleet have the same.
+type missedSizes struct {
+	mu    sync.Mutex // after broadcasts.mu
+	byKey map[string]core.Size
+}
+
+func (m *missedSizes) reset() {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.byKey = nil
+}
+
+// missedSize returns about how much the queue would grow if the session took its broadcasts.
+func (s *Session) missedSize() core.Size {
+	if !s.lags() {
+		return core.Size{}
+	}
+	q := &s.b.broadcasts
+	q.mu.RLock()
+	defer q.mu.RUnlock()
+	subs := s.subscriptionsIn(&q.list)
+	if len(subs) == 0 {
+		return core.Size{}
+	}
+	key := s.appendMissedKey(make([]byte, 0, 128), subs)
+	q.sizes.mu.Lock()
+	defer q.sizes.mu.Unlock()
+	size, known := q.sizes.byKey[string(key)]
+	if !known {
+		for _, e := range s.missedEntries(&q.list) {
+			size.Len++
+			size.Bytes += e.Msg.Cost()
+		}
+		const mostKeys = 4096
+		if len(q.sizes.byKey)%mostKeys == 0 {
+			q.sizes.byKey = make(map[string]core.Size)
+		}
+		q.sizes.byKey[string(key)] = size
+	}
+	average := max(1, size.Bytes/max(1, size.Len))
+	room := min(s.limits.QueuedMessages-s.queue.Len(),
+		(s.limits.QueuedBytes-s.queue.Bytes())/average)
+	if size.Len > room {
+		return core.Size{Len: max(0, room), Bytes: max(0, room) * average}
+	}
+	return size
+}
+
+// appendMissedKey appends what missedEntries depends on, apart from the rare exceptions of a
+// rerouted or repeated message.
+func (s *Session) appendMissedKey(key []byte, subs []*Subscription) []byte {
+	for _, n := range append(s.failovers(), 0, s.lastBroadcast, uint64(s.rightsStamp)) {
+		key = codec.AppendUint(key, n)
+	}
+	for _, sub := range subs {
+		g := s.grantOf(sub)
+		key = append(key, byte(sub.qos))
+		key = codec.AppendString(codec.AppendString(key, g.Filter), g.NoLocal)
+		key = g.Restriction.Append(key)
+	}
+	return key
+}
+
+// LastBroadcast returns the position to store, which is 0 for none.
+func (s *Session) LastBroadcast() uint64 {
+	if !s.hasPosition {
+		return 0
+	}
+	return s.lastBroadcast
+}
+
+func (s *Session) needsPosition() bool { return s.inAbsent.Load() && s.b.storesBroadcasts() }
+
+// storePosition stores the position, or that the session has none any more. That waits for
+// FinishRestore while the entries are only collected.
+func (s *Session) storePosition() {
+	if s.durable && !s.phase.collects() && (s.hasPosition || s.needsPosition()) {
+		s.hasPosition = s.needsPosition()
+		s.b.journal.Positioned(s)
+	}
+}
+
+// reviewPosition is storePosition for a session that has taken nothing.
+func (s *Session) reviewPosition() {
+	if s.hasPosition != s.needsPosition() {
+		s.storePosition()
+	}
+}
+
+// position is what a pass over Sessions.absent needs to know of a session.
+type position struct {
+	lastBroadcast         uint64
+	rightsStamp           uint16
+	hasPosition, mayCheck bool
+}
+
+func (s *Session) position() position {
+	mayCheck := s.b.access.Authorize != nil && s.mayCheckAbsent()
+	return position{s.lastBroadcast, s.rightsStamp, s.hasPosition, mayCheck}
+}
+
+// positionOf wakes nobody. A session that is not in Sessions.absent lacks nothing. The caller holds
+// no lock.
+func (r *Sessions) positionOf(id string) position {
+	p := position{lastBroadcast: math.MaxUint64, hasPosition: true}
+	if s, record := r.find(id); record != "" {
+		p = readHead(record).position
+	} else if s != nil && s.inAbsent.Load() {
+		s.Visit(func() { p = s.position() })
+	}
+	return p
+}
