@@ -48,6 +48,8 @@ func generate(setUp string, seed uint64) script {
 	switch themeOf(seed) {
 	case "queues":
 		g.drawQueues()
+	case "broadcasts":
+		g.drawBroadcasts()
 	default:
 		g.addClients()
 		for len(g.script) < scriptLen {
@@ -61,7 +63,7 @@ const scriptLen = 80
 
 // themeOf returns what the script of a seed is mostly about.
 func themeOf(seed uint64) string {
-	return []string{"queues", "sessions", "sessions", "sessions", "streams"}[seed%5]
+	return []string{"queues", "sessions", "broadcasts", "sessions", "streams"}[seed%5]
 }
 
 func (g *generator) addClients() {

@@ -166,6 +166,9 @@ func (m *Model) Dropped(client, topic string, qos packets.QoS) error {
 		isRetained := d.retainedFor != ""
 		switch {
 		case !fits:
+		case last == nil && !isRetained && (d.gap != "" || m.mayBeExpired(d.msg)):
+			// A broadcast is dropped only when its session wakes. By then, a later one may have expired,
+			// or a crash may have allowed a copy of an earlier message.
 		case isRetained || last == nil:
 			d.dropped = true
 			d.optional = true
