@@ -185,7 +185,7 @@ backlog:
 # It needs Linux. SETUP is cluster, disk or redis. FLEETDIR keeps filled fleets, so that later runs need not fill them.
 fleet: DEVICES ?= 200000
 fleet: SETUP ?= cluster
-fleet: BROADCASTS ?= 12
+fleet: BROADCASTS ?= $(if $(filter redis,$(SETUP)),10,1000)
 fleet:
 	go build -o $(BIN)/shoal ./cmd/shoal
 	go test -tags integration -count=1 -v -timeout 4h -run '^TestFleet$$/^$(SETUP)$$' ./internal/tests/backlogtest \

@@ -119,7 +119,7 @@ func (d *deployment) startWithTenTimes(sessions, each int) {
 
 func TestStartWithTenTimesTheBacklog(t *testing.T) {
 	eachSetup(t, func(_ *testing.T, d *deployment) { d.startWithTenTimes(200, 200) })
-	single := setup{"single with redis", 1, "3"}
+	single := setup{"single with redis", 1, "3", nil}
 	t.Run(single.name, func(t *testing.T) { deploy(t, single).startWithTenTimes(200, 200) })
 }
 

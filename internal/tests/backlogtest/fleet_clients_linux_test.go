@@ -10,6 +10,7 @@ import (
 	"math/rand/v2"
 	"net"
 	"slices"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -28,9 +29,10 @@ type client struct {
 	c        mqtttest.Client
 	err      error
 	present  bool
-	received int
+	received []string // the beginnings of the payloads
 }
 
+// dial connects a client, whose user has the name of its ClientID.
 func dial(t *testing.T, addr string, connect *packets.Connect) *client {
 	t.Helper()
 	// One address of the client has too few ports for a fleet.
@@ -39,6 +41,7 @@ func dial(t *testing.T, addr string, connect *packets.Connect) *client {
 	c := &client{err: err}
 	c.c = mqtttest.Client{T: t, Conn: conn, Version: packets.V311, Timeout: time.Minute}
 	connect.ProtocolVersion = packets.V311
+	connect.UserName = packets.Some(connect.ClientID)
 	c.send(connect)
 	if ack, ok := c.await(packets.TypeConnAck).(*packets.ConnAck); ok {
 		c.present = ack.SessionPresent
@@ -60,13 +63,13 @@ func (c *client) send(p packets.Packet) {
 	}
 }
 
-// await returns the next packet of a type, or nil after an error. It counts and acknowledges the
+// await returns the next packet of a type, or nil after an error. It notes and acknowledges the
 // messages.
 func (c *client) await(want packets.Type) (p packets.Packet) {
 	for c.err == nil {
 		p, c.err = c.c.Read(c.c.Timeout)
 		if m, ok := p.(*packets.Publish); ok {
-			c.received++
+			c.received = append(c.received, string(m.Payload[:min(len(m.Payload), numberLen)]))
 			if m.QoS > 0 {
 				c.send(&packets.PubAck{PacketID: m.PacketID})
 			}
@@ -95,6 +98,23 @@ func (c *client) publish(topic, payload string, retain bool) {
 		TopicName: topic, Payload: []byte(payload), QoS: 1, Retain: retain, PacketID: 2,
 	})
 	c.await(packets.TypePubAck)
+}
+
+// command publishes a message for all devices, and waits until the broker has handled it.
+func (c *client) command(qos packets.QoS, payload string) {
+	id := uint16(qos)
+	c.send(&packets.Publish{TopicName: "all/cmd", Payload: []byte(payload), QoS: qos, PacketID: id})
+	switch qos {
+	case 0:
+		c.send(&packets.PingReq{})
+		c.await(packets.TypePingResp)
+	case 1:
+		c.await(packets.TypePubAck)
+	default:
+		c.await(packets.TypePubRec)
+		c.send(&packets.PubRel{PacketID: id})
+		c.await(packets.TypePubComp)
+	}
 }
 
 // leave ends the connection, and returns the first error.
@@ -127,17 +147,30 @@ func enroll(t *testing.T, addr, id string) error {
 	return c.leave()
 }
 
-// resume connects a device that must find its session, with so many messages.
+// resume connects a device that must find its session, with so many messages in order.
 func resume(t *testing.T, addr, id string, messages int) error {
 	t.Helper()
 	c := dial(t, addr, &packets.Connect{ClientID: id})
 	if c.err == nil && !c.present {
 		t.Errorf("the session of %s is lost", id)
 	}
-	for c.err == nil && c.present && c.received < messages {
+	for c.err == nil && c.present && len(c.received) < messages {
 		c.await(packets.TypePublish)
 	}
+	for i, got := range c.received {
+		if got != numbered(i, numberLen) {
+			t.Errorf("message %d of %s has the number %s", i, id, got)
+			break
+		}
+	}
 	return c.leave()
+}
+
+const numberLen = 6
+
+// numbered returns a payload that begins with a number.
+func numbered(n, size int) string {
+	return fmt.Sprintf("%0*d", numberLen, n) + strings.Repeat("x", size-numberLen)
 }
 
 // eachDevice calls fn for the numbers below n, 300 at a time, and again until it succeeds.

@@ -21,13 +21,12 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/shoalmq/shoal/internal/operate/adminapi"
-	"github.com/shoalmq/shoal/internal/testkit/mqtttest"
 	"github.com/shoalmq/shoal/packets"
 )
 
 var (
 	devices    = flag.Int("devices", 0, "size of the fleet; without it, TestFleet measures nothing")
-	broadcasts = flag.Int("broadcasts", 12, "number of messages for all devices, at least 2")
+	broadcasts = flag.Int("broadcasts", 1000, "number of messages of 1 kB for all devices")
 	fleetDir   = flag.String("fleet-dir", "", "keeps the data of filled fleets for later runs")
 )
 
@@ -35,7 +34,8 @@ var (
 const returning = 1000
 
 // TestFleet measures what clients notice of the usual events in a cluster with a fleet of absent
-// devices. Each has a persistent session, two subscriptions and a retained status.
+// devices. Each is a user with access rules, and has a persistent session, two subscriptions
+// and a retained status.
 func TestFleet(t *testing.T) {
 	if *devices == 0 {
 		t.Skip("run by make fleet")
@@ -47,10 +47,20 @@ func TestFleet(t *testing.T) {
 	}
 }
 
+// accessRules are an acl_file.
+const accessRules = `
+pattern readwrite dev/%u/#
+pattern read all/cmd
+pattern readwrite bystander/#
+user backend
+topic write all/#
+`
+
 // fleet is a deployment with devices.
 type fleet struct {
 	*deployment
 	bystanders *bystanders
+	sent       int   // the messages that wait for each device
 	samples    int   // how often devices have returned
 	peak       int64 // the most memory of a node in any step, in MB
 	summary    []string
@@ -71,6 +81,9 @@ func measureFleet(t *testing.T, s setup) {
 		kept = filepath.Join(*fleetDir, fmt.Sprint(s.name, "-", *devices))
 	}
 	dirs := copyKept(t, kept)
+	rules := filepath.Join(t.TempDir(), "acl")
+	require.NoError(t, os.WriteFile(rules, []byte(accessRules), 0o600))
+	s.args = []string{"-acl-file", rules}
 	f := &fleet{deployment: deploy(t, s, dirs...)}
 	f.bystanders = startBystanders(t, f.nodes)
 	defer func() {
@@ -80,18 +93,21 @@ func measureFleet(t *testing.T, s setup) {
 	if dirs == nil {
 		f.fill()
 		f.rest("after the devices have enrolled")
+		f.broadcast(0, 100, 64)
 		f.keep(kept)
 	}
-	f.restart(0)
+	f.restart()
 	f.rest("after a restart")
 	if len(f.nodes) > 1 {
 		f.loseNodes()
 	}
-	f.broadcast(1, command)
-	f.broadcast(*broadcasts-2, command)
-	f.broadcast(1, strings.Repeat("x", 20_000))
-	f.step("devices return", nil, func() { f.letReturn(f.nodes, *broadcasts) })
-	f.restart(*broadcasts)
+	f.broadcast(1, 1, 64)
+	f.broadcast(2, 1, 64)
+	f.broadcast(1, 1, 20_000)
+	f.broadcast(1, *broadcasts, 1000)
+	c := f.step("devices return", nil, func() { f.letReturn(f.nodes) })
+	f.note("devices return and get %d messages each: %.1f s, pause %.1f s", f.sent, c.seconds, c.pause)
+	f.restart()
 	f.add(*devices, *devices/10)
 }
 
@@ -100,20 +116,22 @@ func (f *fleet) rest(when string) {
 	f.note("memory at rest, %s: %d MB", when, f.memory())
 }
 
-const command = `{"install":"2.0.1","from":"https://example.com/images/2.0.1"}`
-
-// broadcast publishes n messages for all devices, and only then waits for their PUBACKs.
-func (f *fleet) broadcast(n int, payload string) {
-	f.step(fmt.Sprintf("%d × %d bytes for all devices", n, len(payload)), nil, func() {
-		backend := f.node(0).connect("backend", true)
-		for i := range uint16(n) {
-			backend.Send(&packets.Publish{TopicName: "all/cmd", QoS: 1, PacketID: i + 1, Payload: []byte(payload)})
-		}
+// broadcast publishes n messages of a size for all devices, one after another. Those of QoS 0 do not
+// wait for the devices.
+func (f *fleet) broadcast(qos packets.QoS, n, size int) {
+	name := fmt.Sprintf("%d × %d bytes with QoS %d for all devices", n, size, qos)
+	var slowest float64
+	backend := dial(f.t, f.node(0).addr, &packets.Connect{ClientID: "backend", CleanStart: true})
+	backend.c.Timeout = patience
+	c := f.step(name, nil, func() {
 		for range n {
-			mqtttest.Expect[*packets.PubAck](backend)
+			slowest = max(slowest, seconds(func() { backend.command(qos, numbered(f.sent, size)) }))
+			f.sent += min(int(qos), 1)
 		}
-		backend.Disconnect()
+		time.Sleep(time.Second) // the bystanders notice what the nodes do afterwards
 	})
+	require.NoError(f.t, backend.leave())
+	f.note("%s: the slowest %.3f s, pause %.1f s", name, slowest, c.pause)
 }
 
 // fill creates the devices in four parts.
@@ -154,7 +172,7 @@ func (f *fleet) loseNodes() {
 		others := slices.DeleteFunc(slices.Clone(f.nodes), func(n *node) bool { return n == lost })
 		c := f.step(name+", and devices return", []*node{lost}, func() {
 			stop()
-			f.letReturn(others, 0)
+			f.letReturn(others)
 		})
 		f.note("%s: pause %.1f s", name, c.pause)
 		c = f.step("the node returns "+how, []*node{lost}, func() {
@@ -194,15 +212,15 @@ func (f *fleet) listClients() {
 	require.GreaterOrEqual(f.t, listed, *devices)
 }
 
-// letReturn lets devices return that have not returned before. Each must find its session, with so
-// many messages.
-func (f *fleet) letReturn(to []*node, messages int) {
+// letReturn lets devices return that have not returned before. Each must find its session, with all
+// messages so far.
+func (f *fleet) letReturn(to []*node) {
 	const calls = 8 // more than there are
 	n := min(returning, *devices/calls)
 	f.samples++
 	eachDevice(f.t, n, func(i, try int) error {
 		id := deviceID(i*(*devices/n) + f.samples)
-		return resume(f.t, to[(i/2+try)%len(to)].addr, id, messages)
+		return resume(f.t, to[(i/2+try)%len(to)].addr, id, f.sent)
 	})
 }
 
@@ -219,14 +237,14 @@ func (f *fleet) step(name string, down []*node, fn func()) cost {
 	return cost{took, pause.Seconds()}
 }
 
-// restart kills and starts all nodes. So many messages wait for each device.
-func (f *fleet) restart(messages int) {
+// restart kills and starts all nodes.
+func (f *fleet) restart() {
 	c := f.step("all nodes restart, and devices return", f.nodes, func() {
 		f.kill()
 		f.start()
-		f.letReturn(f.nodes, messages)
+		f.letReturn(f.nodes)
 	})
-	f.note("all nodes restart, with %d messages for each device: %.1f s", messages, c.seconds)
+	f.note("all nodes restart, with %d messages for each device: %.1f s", f.sent, c.seconds)
 	f.step("all sessions are counted", nil, func() {
 		for end := time.Now().Add(patience); f.sessions() < *devices; time.Sleep(time.Second / 4) {
 			require.True(f.t, time.Now().Before(end), "sessions are missing")

@@ -35,10 +35,11 @@ type setup struct {
 	name       string
 	nodes      int
 	storageWay string
+	args       []string // further flags of each node
 }
 
 var setups = []setup{
-	{"disk", 1, "1"}, {"badger", 1, "2"}, {"cluster", 3, "1"}, {"redis", 3, "3"},
+	{"disk", 1, "1", nil}, {"badger", 1, "2", nil}, {"cluster", 3, "1", nil}, {"redis", 3, "3", nil},
 }
 
 // eachSetup runs a measurement for each setup.
@@ -107,6 +108,7 @@ func deploy(t *testing.T, s setup, dirs ...string) *deployment {
 		n.http = "127.0.0.1:" + port(4)
 		n.args = []string{"-tcp", n.addr, "-ws", "", "-http", n.http, "-data-dir", n.dir}
 		n.args = append(n.args, store...)
+		n.args = append(n.args, s.args...)
 		if s.nodes > 1 {
 			n.args = append(n.args, "-node-name", fmt.Sprint("c0", i+1), "-gossip-port", port(1),
 				"-raft-port", port(2), "-grpc-port", port(3), "-raft-expect", strconv.Itoa(s.nodes),

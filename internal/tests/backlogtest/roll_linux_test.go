@@ -30,7 +30,7 @@ func TestFullFleetFitsAfterARoll(t *testing.T) {
 		t.Skip("run by make fleet-roll")
 	}
 	t.Setenv("SHOAL_LIMITS_MEMORY", fmt.Sprint(nodeMemory>>20, "MiB"))
-	d := deploy(t, setup{"cluster", 3, "1"})
+	d := deploy(t, setup{"cluster", 3, "1", nil})
 	peak := d.peakMemory(func() {
 		admitted := d.fillUntilRefused()
 		require.NotEmpty(t, admitted)
@@ -110,7 +110,7 @@ func (n *node) findsSession(id string) error {
 // leaveAfterEcho is leave after the client has published on a topic, and has got the message.
 func (c *client) leaveAfterEcho(topic string) error {
 	c.publish(topic, "x", false)
-	if c.received == 0 {
+	if len(c.received) == 0 {
 		c.await(packets.TypePublish)
 	}
 	return c.leave()
