@@ -187,7 +187,7 @@ fleet: DEVICES ?= 200000
 fleet: SETUP ?= cluster
 fleet: BROADCASTS ?= $(if $(filter redis,$(SETUP)),10,1000)
 fleet:
-	go build -o $(BIN)/shoal ./cmd/shoal
+	go build -o $(BIN)/ ./cmd/shoal ./cmd/shoalctl
 	go test -tags integration -count=1 -v -timeout 4h -run '^TestFleet$$/^$(SETUP)$$' ./internal/tests/backlogtest \
 		-program $(abspath $(BIN))/shoal -devices $(DEVICES) -broadcasts $(BROADCASTS) -fleet-dir '$(abspath $(FLEETDIR))'
 

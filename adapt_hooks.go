@@ -13,6 +13,7 @@ import (
 	"github.com/shoalmq/shoal/internal/base/errs"
 	"github.com/shoalmq/shoal/internal/base/metrics"
 	"github.com/shoalmq/shoal/internal/broker/engine"
+	"github.com/shoalmq/shoal/internal/broker/rights"
 	"github.com/shoalmq/shoal/internal/broker/streamname"
 	"github.com/shoalmq/shoal/internal/broker/tenancy"
 	"github.com/shoalmq/shoal/internal/state/session"
@@ -561,6 +562,7 @@ func enginePrincipal(p *Principal, c *Credentials) *engine.Principal {
 	return &engine.Principal{
 		Name: p.Name, Expires: p.Expires, ClientID: p.ClientID, MountPoint: p.MountPoint,
 		Tenant: p.Tenant, Limits: p.Limits.toEngine(), Realm: (*engine.Realm)(p.Realm), Public: p,
+		IsFindable: rights.IsFindable(p, p.Data),
 	}
 }
 

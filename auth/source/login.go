@@ -76,6 +76,10 @@ func (a *Authenticator) Authenticate(ctx context.Context,
 		a.foundByName.Store(true)
 	}
 	l := &login{from: ipnet.Of(c.RemoteAddr)}
+	_, hasUsers := a.source.(shoal.UserChecker) // unlike a source of tokens or certificates
+	if a.cfg.Local && hasUsers && name == q.Name {
+		l.findAs = packets.Some(name)
+	}
 	if !found.user.Verified {
 		l.asked = q.Name
 	}

@@ -3,7 +3,9 @@ package source
 import (
 	"context"
 	"errors"
+	"maps"
 	"net/netip"
+	"slices"
 	"sync/atomic"
 	"time"
 
@@ -16,11 +18,21 @@ import (
 // login is the Data of a Principal.
 type login struct {
 	by      *Authenticator
-	asked   string     // the name in the query; empty if the source has verified the client
-	unasked bool       // accepted without a query
-	from    netip.Addr // of the client; invalid if it has none, or is absent
+	asked   string                   // the name in the query; empty if the source has verified the client
+	unasked bool                     // accepted without a query
+	findAs  packets.Optional[string] // the name, if FindPrincipal needs no query for it
+	from    netip.Addr               // of the client; invalid if it has none, or is absent
 	known   atomic.Pointer[known]
 	memo    atomic.Pointer[memo]
+}
+
+// IsFindable implements rights.Login. Another Authenticator may have changed p.
+func (l *login) IsFindable(p *shoal.Principal) bool {
+	u := l.known.Load().user
+	tenant, _ := l.by.tenantOf(u) // the login has succeeded
+	return l.findAs.Set && p.Name == l.findAs.Value && p.Tenant == tenant &&
+		p.MountPoint == l.by.mountOf(u) && maps.Equal(p.Attributes, u.Attributes) &&
+		slices.Equal(p.Groups, u.Groups)
 }
 
 // known is the last data of a user, and the number of invalidations at that time.

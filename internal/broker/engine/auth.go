@@ -29,6 +29,7 @@ type Principal struct {
 	MountPoint string
 	Limits     *ClientLimits
 	Realm      *Realm // may be nil
+	IsFindable bool   // see rights.Login
 	// Public is the shoal.Principal, for hooks. It is nil if only the name is known.
 	Public any
 }

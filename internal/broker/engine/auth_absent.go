@@ -13,7 +13,6 @@ import (
 	"github.com/shoalmq/shoal/internal/base/syncx"
 	"github.com/shoalmq/shoal/internal/broker/rights"
 	"github.com/shoalmq/shoal/internal/state/broadcast"
-	"github.com/shoalmq/shoal/internal/state/fsm"
 	core "github.com/shoalmq/shoal/internal/state/session"
 	"github.com/shoalmq/shoal/topics"
 )
@@ -140,7 +139,16 @@ func (s *Session) noteUnchecked(e *core.Entry) {
 // mayCheckAbsent reports whether a check could change anything. The caller holds s.mu.
 func (s *Session) mayCheckAbsent() bool {
 	mayFind := s.b.access.FindPrincipal != nil && s.creator.get().Known
-	return mayFind || s.restrictions != nil || s.lastPrincipal() != nil
+	return mayFind || s.restrictions != nil || s.hasLogin()
+}
+
+// nameToFind returns the storedName of the absent client's principal. The caller holds s.mu.
+func (s *Session) nameToFind() (name string, isKnown bool) {
+	if f := s.lastConn; f != nil && f.findAs != nil {
+		return *f.findAs, true
+	}
+	creator := s.creator.get()
+	return creator.Name, creator.Known
 }
 
 // dropUnchecked removes the denied messages that the session has taken while its rights were
@@ -195,13 +203,13 @@ func (s *Session) checkAbsent() {
 	s.checkDue = true // it stays live
 	old, stamp := s.restrictions, s.rightsStamp
 	last := s.lastPrincipal()
-	creator := s.creator.get()
+	name, hasName := s.nameToFind()
 	absent := s.conn == nil
 	s.mu.Unlock()
 	var r checkResult
 	var answered bool
 	if absent {
-		r, answered = s.askForAbsent(last, creator)
+		r, answered = s.askForAbsent(last, name, hasName)
 	}
 	s.mu.Lock()
 	if answered && s.conn == nil && s.phase == PhaseOwned && s.restrictions == old &&
@@ -264,8 +272,8 @@ func (s *Session) applyToAbsent(r checkResult) {
 }
 
 // askForAbsent returns the rights of an absent client. last is the principal of its last
-// connection, or nil.
-func (s *Session) askForAbsent(last *Principal, creator fsm.Creator,
+// connection, or nil. name and hasName are the results of nameToFind.
+func (s *Session) askForAbsent(last *Principal, name string, hasName bool,
 ) (_ checkResult, answered bool) {
 	b := s.b
 	ctx, cancel := context.WithTimeout(b.life, b.limits.Load().ConnectTimeout)
@@ -281,10 +289,10 @@ func (s *Session) askForAbsent(last *Principal, creator fsm.Creator,
 			return r, answered
 		}
 	}
-	if !creator.Known {
+	if !hasName {
 		return s.askRights(ctx, epoch, nil, func(*Subscription) bool { return false })
 	}
-	named := storedPrincipal(creator.Name)
+	named := storedPrincipal(name)
 	switch found, err := b.findPrincipal(ctx, s.clientID, named); {
 	case err == nil:
 		return s.askRights(ctx, epoch, found, nil)

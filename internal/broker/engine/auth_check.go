@@ -116,13 +116,13 @@ func (b *Broker) runAuthorizationChecks() {
 		var due iter.Seq[*Session]
 		select {
 		case <-b.recheck:
-			due = b.sessionsToCheck((*Session).needsCheck, (*references).knowsRights)
+			due = b.allOutdated()
 		case <-tick.C:
 			due = b.sessionsToCheck((*Session).expireRestrictions, (*references).isCheckedAgain)
 		case <-b.sessions.toCheck.Added():
 			due = slices.Values(b.sessions.toCheck.Take())
 		case ids := <-b.broadcasts.toCheck:
-			due = b.stillOutdated(ids)
+			due = b.stillOutdated(slices.Values(ids))
 		case <-b.life.Done():
 			return
 		}
@@ -185,10 +185,30 @@ func (b *Broker) sessionsToCheck(isDue func(*Session) bool, wakes func(*referenc
 	}
 }
 
-// stillOutdated is sessionsToCheck for those of some absent clients whose rights are outdated.
-func (b *Broker) stillOutdated(ids []string) iter.Seq[*Session] {
+// allOutdated returns the sessions that are checked after InvalidateAuthorization.
+func (b *Broker) allOutdated() iter.Seq[*Session] {
+	first := b.sessionsToCheck((*Session).needsCheck, (*references).isRestricted)
+	withLogins := func(yield func(string) bool) {
+		for id, head := range b.sessions.sleeping() {
+			if head.hasLogin && !yield(id) {
+				return
+			}
+		}
+	}
 	return func(yield func(*Session) bool) {
-		for _, id := range ids {
+		for s := range first {
+			if !yield(s) {
+				return
+			}
+		}
+		b.stillOutdated(withLogins)(yield)
+	}
+}
+
+// stillOutdated is sessionsToCheck for those of some absent clients whose rights are outdated.
+func (b *Broker) stillOutdated(ids iter.Seq[string]) iter.Seq[*Session] {
+	return func(yield func(*Session) bool) {
+		for id := range ids {
 			p := b.sessions.positionOf(id)
 			if !p.mayCheck || p.rightsStamp == stampOf(b.rightsEpoch()) {
 				continue
@@ -232,16 +252,14 @@ func (s *Session) needsCheck() bool {
 	defer s.mu.Unlock()
 	c := s.conn
 	if c == nil {
-		isKnown := s.restrictions != nil || s.lastPrincipal() != nil || s.isProtected()
+		isKnown := s.restrictions != nil || s.hasLogin() || s.isProtected()
 		return isKnown && s.subs.Len() > 0 && s.own == nil
 	}
 	return !c.check.checking && c.areRightsOutdated()
 }
 
-// knowsRights is needsCheck for a session that sleeps.
-func (refs *references) knowsRights() bool {
-	return refs.restrictions != nil || refs.principal != nil
-}
+// isRestricted is a part of needsCheck for a session that sleeps. allOutdated has the rest.
+func (refs *references) isRestricted() bool { return refs.restrictions != nil }
 
 // beginCheck returns the connection that the caller must check, or nil if there is nothing to
 // check.

@@ -74,7 +74,10 @@ type connFacts struct {
 	bytesIn, bytesOut, publishesIn, publishesOut uint64
 	endedBecause                                 string
 
-	principal  *Principal // nil unless there is an Authorizer; set when the connection has ended
+	principal *Principal // nil unless there is an Authorizer; set when the connection has ended
+	// findAs is the storedName of a findable principal. It replaces the principal when the session
+	// falls asleep.
+	findAs     *string
 	keepAlive  uint16
 	version    packets.Version
 	cleanStart bool

@@ -147,7 +147,7 @@ func (s *Session) MayReceive(ctx context.Context, d *view.ClientSubscription, to
 		request.Topic = topic
 		request.Restriction = nil
 		a.Err = cmp.Or(s.ask(ctx, &request).Err, errRestricted)
-		s.Visit(func() { a.Asked = s.lastPrincipal() != nil })
+		s.Visit(func() { a.Asked = s.hasLogin() })
 	}
 	return a
 }
@@ -170,6 +170,9 @@ func (s *Session) ask(ctx context.Context, r *AccessRequest) AccessAnswer {
 	case !known:
 		return AccessAnswer{Asked: s.b.access.Authorize == nil}
 	}
+	if f.findAs != nil {
+		p, _ = s.b.findPrincipal(ctx, s.clientID, storedPrincipal(*f.findAs)) // the user may be gone
+	}
 	if p == nil {
 		err := s.authorizeFor(ctx, &Principal{Name: f.user, Realm: realm}, r)
 		return AccessAnswer{Asked: err == nil, Err: err}
@@ -187,6 +190,12 @@ func (s *Session) lastPrincipal() *Principal {
 		return s.lastConn.principal
 	}
 	return nil
+}
+
+// hasLogin reports whether the client has connected to this process, and its principal is known or
+// can be found. The caller holds s.mu.
+func (s *Session) hasLogin() bool {
+	return s.lastPrincipal() != nil || s.lastConn != nil && s.lastConn.findAs != nil
 }
 
 var errRestricted = errors.New("the rules of the client leave out this topic")

@@ -20,6 +20,7 @@ type recordHead struct {
 	tenant      string    // of the session's quota.Account
 	position
 	arrivedAt int64 // see firstArrival
+	hasLogin  bool  // see Session.hasLogin
 }
 
 func (h *recordHead) code(c *codec.Coder) {
@@ -27,7 +28,7 @@ func (h *recordHead) code(c *codec.Coder) {
 	c.Strings(&h.tenant)
 	codec.Numbers(c, &h.lastBroadcast)
 	codec.Numbers(c, &h.rightsStamp)
-	c.Flags(&h.hasPosition, &h.mayCheck)
+	c.Flags(&h.hasPosition, &h.mayCheck, &h.hasLogin)
 	codec.Numbers(c, &h.arrivedAt)
 }
 
@@ -45,6 +46,14 @@ type references struct {
 	extras       *sessionExtras
 	remote       net.Addr   // unless it is a TCP address
 	conn         *core.Conn // see core.Idle
+}
+
+// forgetPrincipal keeps only the name of a principal that the Authenticator finds again.
+func (s *Session) forgetPrincipal() {
+	if p := s.lastPrincipal(); p != nil && p.IsFindable && s.b.access.FindPrincipal != nil {
+		s.lastConn.findAs = new(p.storedName())
+		s.lastConn.principal = nil
+	}
 }
 
 // takeReferences moves the references out of a session that falls asleep.
@@ -103,10 +112,11 @@ func (refs *references) ensureHistory() *view.LiveHistory {
 
 // putRecord replaces a session by its record. The caller holds s.mu and r.mu.
 func (r *Sessions) putRecord(s *Session, queue *core.Idle) {
+	s.forgetPrincipal()
 	c := codec.Coder{Buf: make([]byte, 0, 256)}
 	head := recordHead{
 		size: queue.Paged.Size, tenant: s.charge.account.Tenant(), position: s.position(),
-		limit: s.queueLimit(), arrivedAt: queue.Paged.ArrivedAt,
+		limit: s.queueLimit(), arrivedAt: queue.Paged.ArrivedAt, hasLogin: s.hasLogin(),
 	}
 	head.code(&c)
 	c.Buf = codec.AppendUint(c.Buf, uint64(s.limits.WhenFull))
@@ -213,6 +223,9 @@ func (f *connFacts) code(c *codec.Coder) {
 	codec.Numbers(c, &f.keepAlive)
 	codec.Numbers(c, &f.version)
 	c.Flags(&f.cleanStart)
+	if codec.Pointer(c, &f.findAs) {
+		c.Strings(f.findAs)
+	}
 	tcp, _ := f.remote.(*net.TCPAddr)
 	if !codec.Pointer(c, &tcp) {
 		return

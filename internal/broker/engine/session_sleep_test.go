@@ -35,8 +35,8 @@ func TestSessionWakesAsItFellAsleep(t *testing.T) {
 			},
 		}
 		s.lastConn = &connFacts{
-			"user", "listener", "mount", remote, 19, 20, 21, 22, 23, "why", &Principal{Name: "p"}, 24,
-			packets.V5, true,
+			"user", "listener", "mount", remote, 19, 20, 21, 22, 23, "why", &Principal{Name: "p"}, new("q"),
+			24, packets.V5, true,
 		}
 		s.failoverIndex, s.earlierFailovers, s.rightsStamp = 31, &[]uint64{32, 33}, 34
 		s.began, s.ensureSums().HasWill = view.BeganMoved, true

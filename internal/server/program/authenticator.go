@@ -16,6 +16,7 @@ import (
 	"github.com/shoalmq/shoal/auth/password"
 	"github.com/shoalmq/shoal/auth/scram"
 	"github.com/shoalmq/shoal/auth/source"
+	"github.com/shoalmq/shoal/internal/broker/rights"
 	"github.com/shoalmq/shoal/internal/broker/sharerules"
 	"github.com/shoalmq/shoal/internal/operate/inventory"
 	"github.com/shoalmq/shoal/internal/server/config"
@@ -61,6 +62,11 @@ type admission struct {
 
 // Unwrap returns the Principal that the source has returned.
 func (a *admission) Unwrap() *shoal.Principal { return a.principal }
+
+// IsFindable implements rights.Login. FindPrincipal does not know what a listener has added.
+func (a *admission) IsFindable(*shoal.Principal) bool {
+	return a.tenant == "" && a.mount == "" && rights.IsFindable(a.principal, a.principal.Data)
+}
 
 func newAuthenticator(l *config.Loaded, sockets systemdSockets, log *slog.Logger,
 ) (*authenticator, error) {
@@ -301,10 +307,10 @@ func (au *authenticator) StateOf(ctx context.Context, g sharerules.Group) (state
 			continue
 		}
 		for _, name := range e.Sources {
-			rights := a.source(name).owner().rights
-			state = max(state, sharerules.StateIn(ctx, rights, g))
+			rules := a.source(name).owner().rights
+			state = max(state, sharerules.StateIn(ctx, rules, g))
 			if e.Tenant != "" { // users without a tenant get that of the listener
-				state = max(state, sharerules.StateIn(ctx, rights, tenantless))
+				state = max(state, sharerules.StateIn(ctx, rules, tenantless))
 			}
 		}
 	}

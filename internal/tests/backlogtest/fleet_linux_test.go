@@ -3,13 +3,13 @@
 package backlogtest
 
 import (
-	"encoding/json"
+	"bytes"
 	"flag"
 	"fmt"
 	"io"
 	"net/http"
-	"net/url"
 	"os"
+	"os/exec"
 	"path/filepath"
 	"regexp"
 	"slices"
@@ -20,7 +20,6 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/shoalmq/shoal/internal/operate/adminapi"
 	"github.com/shoalmq/shoal/packets"
 )
 
@@ -195,21 +194,14 @@ func (f *fleet) loseNodes() {
 	f.rest("after the nodes have returned")
 }
 
-// listClients reads all pages of the list of clients, as "shoalctl clients" does.
+// listClients runs the shoalctl that lies beside the program.
 func (f *fleet) listClients() {
-	listed := 0
-	for cursor := ""; ; {
-		var page adminapi.Page[struct{}]
-		body := f.get(f.node(0), "/api/v2/clients?limit=1000&cursor="+url.QueryEscape(cursor))
-		require.NoError(f.t, json.Unmarshal(body, &page))
-		require.Empty(f.t, page.Unanswered)
-		listed += len(page.Items)
-		cursor = page.Next
-		if cursor == "" {
-			break
-		}
-	}
-	require.GreaterOrEqual(f.t, listed, *devices)
+	shoalctl := filepath.Join(filepath.Dir(*program), "shoalctl")
+	cmd := exec.CommandContext(f.t.Context(), shoalctl, "--server", "http://"+f.node(0).http, "clients")
+	cmd.Stderr = os.Stderr
+	table, err := cmd.Output()
+	require.NoError(f.t, err)
+	require.GreaterOrEqual(f.t, bytes.Count(table, []byte("\n")), *devices)
 }
 
 // letReturn lets devices return that have not returned before. Each must find its session, with all
