@@ -20,6 +20,7 @@ import (
 	"unicode/utf8"
 
 	"github.com/spf13/cobra"
+	"golang.org/x/sync/errgroup"
 
 	api "github.com/shoalmq/shoal/internal/operate/adminapi"
 )
@@ -219,34 +220,70 @@ func limitFlag(cmd *cobra.Command, p *api.Paging) {
 
 const pageSize = 1000
 
-// write fetches one page after another, and writes them as a table or as one JSON array.
-func (l listing[T]) write(ctx context.Context, c *ctl) error {
+// fetch sends one page after another, until the list or ctx ends. The items stay JSON, so that the
+// server works on the next page while the caller decodes one.
+func (l listing[T]) fetch(ctx context.Context, c *ctl, pages chan<- api.Page[json.RawMessage],
+) error {
+	defer close(pages)
 	limit := l.paging.Limit
-	written := 0
-	if limit < 0 {
-		return exitf(statusUsage, "--limit must not be negative")
-	}
-	var missing []string
-	for more := true; more; {
+	for fetched := 0; ; {
 		l.paging.Limit = pageSize
 		if limit > 0 {
-			l.paging.Limit = min(limit-written, pageSize)
+			l.paging.Limit = min(limit-fetched, pageSize)
 		}
-		page, err := get[api.Page[T]](ctx, c, l.path, l.query)
+		page, err := get[api.Page[json.RawMessage]](ctx, c, l.path, l.query)
 		if err != nil {
 			return err
 		}
-		if err := l.writePage(c, page.Items, written == 0); err != nil {
-			return err
+		select {
+		case pages <- page:
+		case <-ctx.Done():
+			return ctx.Err()
 		}
-		for _, u := range page.Unanswered {
-			missing = append(missing, fmt.Sprintf("%s (%s)", u.Node, u.Reason))
-		}
-		written += len(page.Items)
+		fetched += len(page.Items)
 		l.paging.Cursor = page.Next
-		more = page.Next != "" && (limit == 0 || written < limit)
+		if page.Next == "" || limit > 0 && fetched >= limit {
+			return nil
+		}
 	}
-	var err error
+}
+
+// writePages writes all pages, and returns the number of items and the nodes that did not answer.
+func (l listing[T]) writePages(ctx context.Context, c *ctl) (written int, missing []string, _ error) {
+	pages := make(chan api.Page[json.RawMessage])
+	group, ctx := errgroup.WithContext(ctx)
+	group.Go(func() error { return l.fetch(ctx, c, pages) })
+	group.Go(func() error {
+		for page := range pages {
+			items := make([]T, len(page.Items))
+			for i := range items {
+				if err := json.Unmarshal(page.Items[i], &items[i]); err != nil {
+					return fmt.Errorf("the answer of the server is not understood: %w", err)
+				}
+			}
+			if err := l.writePage(c, items, written == 0); err != nil {
+				return err
+			}
+			written += len(items)
+			for _, u := range page.Unanswered {
+				missing = append(missing, fmt.Sprintf("%s (%s)", u.Node, u.Reason))
+			}
+		}
+		return nil
+	})
+	err := group.Wait()
+	return written, missing, err
+}
+
+// write writes the list as a table or as one JSON array.
+func (l listing[T]) write(ctx context.Context, c *ctl) error {
+	if l.paging.Limit < 0 {
+		return exitf(statusUsage, "--limit must not be negative")
+	}
+	written, missing, err := l.writePages(ctx, c)
+	if err != nil {
+		return err
+	}
 	switch {
 	case written == 0 && len(missing) == 0 && c.ifEmpty != nil:
 		return c.ifEmpty
