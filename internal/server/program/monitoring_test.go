@@ -42,22 +42,14 @@ func (oneShard) ShardOf(string) string                            { return "shar
 func (oneShard) ShardFull(context.Context, string) bool           { return false }
 func (oneShard) ShardRun(context.Context, string) (string, error) { return "", nil }
 
-// monitored runs a test against three nodes, which share a store if there is one. scrape returns
+// monitored runs a test against three nodes, which also get the options from more. scrape returns
 // the metrics of the first.
-func monitored(t *testing.T, store *clustertest.SharedStorage,
+func monitored(t *testing.T, more func() []shoal.Option,
 	test func(t *testing.T, c *clustertest.Cluster, scrape func() string),
 ) {
 	synctest.Test(t, func(t *testing.T) {
 		c := clustertest.New(t, 3, clustertest.WithBroker(func(int) []shoal.Option {
-			ignore := func(context.Context, shoal.Message) error { return nil }
-			options := []shoal.Option{
-				shoal.WithAnonymous(), shoal.WithBridge(idleBridge{}),
-				shoal.WithSubscription("idle", []string{"idle"}, ignore),
-			}
-			if store != nil {
-				options = append(options, shoal.WithStorage(oneShard{store.Storage("")}))
-			}
-			return options
+			return append(more(), shoal.WithAnonymous(), shoal.WithBridge(idleBridge{}))
 		}))
 		h, err := admin.New(admin.Config{
 			Broker:     c.Node(0).Broker(),
@@ -97,7 +89,14 @@ func TestDashboardAndAlertsUseMetricsThatExist(t *testing.T) {
 	notNames := regexp.MustCompile(`\{[^}]*\}|\[[^]]*\]|by \([^)]*\)|\w+\(|\b(and|or|sum|max|up)\b`)
 	names := regexp.MustCompile(`\b[a-z]\w+`)
 	store := clustertest.NewSharedStorage()
-	monitored(t, store, func(t *testing.T, c *clustertest.Cluster, scrape func() string) {
+	withAllMetrics := func() []shoal.Option {
+		ignore := func(context.Context, shoal.Message) error { return nil }
+		return []shoal.Option{
+			shoal.WithSubscription("idle", []string{"idle"}, ignore),
+			shoal.WithStorage(oneShard{store.Storage("")}),
+		}
+	}
+	monitored(t, withAllMetrics, func(t *testing.T, c *clustertest.Cluster, scrape func() string) {
 		client := mqtttest.New(t, c.Dial(t, 0), packets.V5)
 		client.Connect(&packets.Connect{ClientID: "c"})
 		client.Publish(1, "$SYS/dropped", "")
@@ -122,7 +121,8 @@ func TestDashboardAndAlertsUseMetricsThatExist(t *testing.T) {
 }
 
 func TestMetricsShowAMissingNodeAndLatencies(t *testing.T) {
-	monitored(t, nil, func(t *testing.T, c *clustertest.Cluster, scrape func() string) {
+	nothingMore := func() []shoal.Option { return nil }
+	monitored(t, nothingMore, func(t *testing.T, c *clustertest.Cluster, scrape func() string) {
 		requireLines := func(lines ...string) {
 			t.Helper()
 			metrics := strings.Split(scrape(), "\n")
