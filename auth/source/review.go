@@ -18,12 +18,13 @@ import (
 // login is the Data of a Principal.
 type login struct {
 	by      *Authenticator
-	asked   string                   // the name in the query; empty if the source has verified the client
-	unasked bool                     // accepted without a query
-	findAs  packets.Optional[string] // the name, if FindPrincipal needs no query for it
-	from    netip.Addr               // of the client; invalid if it has none, or is absent
+	asked   string     // the name in the query; empty if the source has verified the client
+	unasked bool       // accepted without a query
+	from    netip.Addr // of the client; invalid if it has none, or is absent
 	known   atomic.Pointer[known]
 	memo    atomic.Pointer[memo]
+
+	findAs packets.Optional[string] // the name, if FindPrincipal needs no query for it
 }
 
 // IsFindable implements rights.Login. Another Authenticator may have changed p.

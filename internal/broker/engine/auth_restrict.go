@@ -58,8 +58,8 @@ func (s *Session) newGrants(mount string, list []rights.Grant) *rights.Grants {
 }
 
 // isGranted reports whether the last check lets a subscription get a message. A publisher is
-// refused only for such a subscription. It asks the two parts of the Grant, because building that for
-// each delivery costs a tenth more. The caller holds s.mu.
+// refused only for such a subscription. It asks the two parts of the Grant, because building that
+// for each delivery costs a tenth more. The caller holds s.mu.
 func (s *Session) isGranted(sub *Subscription, m rights.Message) bool {
 	return !sub.excludes(m.Publisher) && s.restrictions.of(sub.filter).Allows(m.Topic)
 }

@@ -171,7 +171,7 @@ func (s *Session) ask(ctx context.Context, r *AccessRequest) AccessAnswer {
 		return AccessAnswer{Asked: s.b.access.Authorize == nil}
 	}
 	if f.findAs != nil {
-		p, _ = s.b.findPrincipal(ctx, s.clientID, storedPrincipal(*f.findAs)) // the user may be gone
+		p, _ = s.b.findPrincipal(ctx, s.clientID, storedPrincipal(*f.findAs)) // nil if it is gone
 	}
 	if p == nil {
 		err := s.authorizeFor(ctx, &Principal{Name: f.user, Realm: realm}, r)

@@ -3,8 +3,8 @@ package rights
 // Login is implemented by the Data of the Principals that this module's sources of users return. P
 // is shoal.Principal.
 type Login[P any] interface {
-	// IsFindable reports whether FindPrincipal returns the same as p, without a query. A session that
-	// falls asleep then keeps only the name, so that a fleet needs no Principal for each device.
+	// IsFindable reports whether FindPrincipal returns the same as p, without a query. A session
+	// that falls asleep then keeps only the name, so a fleet needs no Principal for each device.
 	IsFindable(p *P) bool
 }
 

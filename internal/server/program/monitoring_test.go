@@ -44,12 +44,12 @@ func (oneShard) ShardRun(context.Context, string) (string, error) { return "", n
 
 // monitored runs a test against three nodes, which also get the options from more. scrape returns
 // the metrics of the first.
-func monitored(t *testing.T, more func() []shoal.Option,
+func monitored(t *testing.T, more func(node int) []shoal.Option,
 	test func(t *testing.T, c *clustertest.Cluster, scrape func() string),
 ) {
 	synctest.Test(t, func(t *testing.T) {
-		c := clustertest.New(t, 3, clustertest.WithBroker(func(int) []shoal.Option {
-			return append(more(), shoal.WithAnonymous(), shoal.WithBridge(idleBridge{}))
+		c := clustertest.New(t, 3, clustertest.WithBroker(func(node int) []shoal.Option {
+			return append(more(node), shoal.WithAnonymous(), shoal.WithBridge(idleBridge{}))
 		}))
 		h, err := admin.New(admin.Config{
 			Broker:     c.Node(0).Broker(),
@@ -89,12 +89,13 @@ func TestDashboardAndAlertsUseMetricsThatExist(t *testing.T) {
 	notNames := regexp.MustCompile(`\{[^}]*\}|\[[^]]*\]|by \([^)]*\)|\w+\(|\b(and|or|sum|max|up)\b`)
 	names := regexp.MustCompile(`\b[a-z]\w+`)
 	store := clustertest.NewSharedStorage()
-	withAllMetrics := func() []shoal.Option {
-		ignore := func(context.Context, shoal.Message) error { return nil }
-		return []shoal.Option{
-			shoal.WithSubscription("idle", []string{"idle"}, ignore),
-			shoal.WithStorage(oneShard{store.Storage("")}),
+	withAllMetrics := func(node int) []shoal.Option {
+		options := []shoal.Option{shoal.WithStorage(oneShard{store.Storage("")})}
+		if node > 0 { // only the node that has a consumer's session has all its metrics
+			return options
 		}
+		ignore := func(context.Context, shoal.Message) error { return nil }
+		return append(options, shoal.WithSubscription("idle", []string{"idle"}, ignore))
 	}
 	monitored(t, withAllMetrics, func(t *testing.T, c *clustertest.Cluster, scrape func() string) {
 		client := mqtttest.New(t, c.Dial(t, 0), packets.V5)
@@ -121,7 +122,7 @@ func TestDashboardAndAlertsUseMetricsThatExist(t *testing.T) {
 }
 
 func TestMetricsShowAMissingNodeAndLatencies(t *testing.T) {
-	nothingMore := func() []shoal.Option { return nil }
+	nothingMore := func(int) []shoal.Option { return nil }
 	monitored(t, nothingMore, func(t *testing.T, c *clustertest.Cluster, scrape func() string) {
 		requireLines := func(lines ...string) {
 			t.Helper()

@@ -249,7 +249,8 @@ func (l listing[T]) fetch(ctx context.Context, c *ctl, pages chan<- api.Page[jso
 }
 
 // writePages writes all pages, and returns the number of items and the nodes that did not answer.
-func (l listing[T]) writePages(ctx context.Context, c *ctl) (written int, missing []string, _ error) {
+func (l listing[T]) writePages(ctx context.Context, c *ctl,
+) (written int, missing []string, _ error) {
 	pages := make(chan api.Page[json.RawMessage])
 	group, ctx := errgroup.WithContext(ctx)
 	group.Go(func() error { return l.fetch(ctx, c, pages) })
