@@ -559,7 +559,7 @@ func (b *Broker) importWill(ctx context.Context, copied WillCopy) error {
 	if err != nil {
 		return err
 	}
-	if s == nil || s.HasEnded() || w.delay == 0 {
+	if s == nil || s.HasEnded() || w.remaining() == 0 {
 		b.wills.addPending(w)
 		return nil
 	}

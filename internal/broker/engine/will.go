@@ -24,6 +24,7 @@ type Will struct {
 	client  ClientInfo
 	message Message
 	delay   time.Duration
+	elapsed time.Duration // the part of the delay that had passed when the will was restored
 	epoch   uint64 // of the claim of the ClientID, in a cluster
 
 	// isOver is set when the will is published or cancelled, and will not be tried again.
@@ -40,6 +41,8 @@ type Will struct {
 
 // Delay returns the Will Delay Interval.
 func (w *Will) Delay() time.Duration { return w.delay }
+
+func (w *Will) remaining() time.Duration { return max(0, w.delay-w.elapsed) }
 
 // Epoch returns the epoch of the claim with which the cluster has the will, or 0.
 func (w *Will) Epoch() uint64 { return w.epoch }
@@ -81,7 +84,7 @@ func newWill(b *Broker, c *Conn, p *packets.Connect, m *Message) *Will {
 // set, when the session has ended. It publishes the will, after its delay if the session
 // continues [MQTT-3.1.2-8]. It may be called again, and does not prolong the delay.
 func (w *Will) ConnectionEnded(over bool) {
-	if over || w.delay == 0 {
+	if over || w.remaining() == 0 {
 		w.Publish()
 		return
 	}
@@ -98,10 +101,10 @@ func (w *Will) startDelay() bool {
 	case w.timer != nil || w.done:
 		return false
 	case w.stored != 0:
-		w.storeAgain(w.b.Now().Add(w.delay).UnixNano())
-		w.publishAfter(w.delay, w.Publish)
+		w.storeAgain(w.b.Now().Add(w.remaining()).UnixNano())
+		w.publishAfter(w.remaining(), w.Publish)
 	default:
-		w.timer = time.AfterFunc(w.delay, w.Publish)
+		w.timer = time.AfterFunc(w.remaining(), w.Publish)
 	}
 	return true
 }
@@ -404,12 +407,13 @@ func (b *Broker) RestoreWill(clientID string, epoch uint64, encoded []byte, disc
 		return nil, err
 	}
 	m.Publisher = clientID
+	var elapsed time.Duration
 	if disconnectedAt != 0 { // the delay began when the client disconnected [MQTT-3.1.3-9]
-		delay = max(0, delay-max(0, b.Now().Sub(time.Unix(disconnectedAt, 0))))
+		elapsed = max(0, b.Now().Sub(time.Unix(disconnectedAt, 0)))
 	}
 	return &Will{
 		b: b, client: ClientInfo{ClientID: clientID, Principal: storedPrincipal(principal)},
-		message: m, delay: delay, epoch: epoch,
+		message: m, delay: delay, elapsed: elapsed, epoch: epoch,
 	}, nil
 }
 
