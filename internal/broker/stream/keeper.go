@@ -222,6 +222,11 @@ func (k *keeper) removeOldest(ctx context.Context, state engine.QueueState, limi
 			return n.withTrimmed(through, lastMissed)
 		})
 	}
+	if err == nil && through > max(n.trimmed, lastMissed) {
+		// With a shared store, a crash could keep only the removal. Expired messages would then
+		// count as lost.
+		err = k.s.AwaitStored(ctx)
+	}
 	if err == nil && removed > 0 {
 		_, err = k.s.RemoveMessages(ctx, 0, through, "", func(uint64, *core.Message) bool { return true })
 	}
