@@ -47,6 +47,12 @@ func (r *run) offer(c *conn, p *packets.Publish) (accepted bool) {
 	case !c.isV5():
 		r.giveUp(c)
 		r.model.Closed(c.client)
+	case refusal.packet.Type() == packets.TypeDisconnect:
+		if p.QoS < 2 || !r.options.Cluster {
+			r.check(errors.New("needless disconnect: no other node can have delivered the message"))
+		}
+		r.giveUp(c)
+		r.model.Closed(c.client)
 	}
 	return !refused
 }
@@ -84,6 +90,8 @@ func (e event) answers(c *conn) (isAnswer, isRefusal bool) {
 	case *packets.PubAck:
 		return true, p.ReasonCode == packets.QuotaExceeded
 	case *packets.PubRec:
+		return true, p.ReasonCode == packets.QuotaExceeded
+	case *packets.Disconnect:
 		return true, p.ReasonCode == packets.QuotaExceeded
 	}
 	return e.err != nil, !c.isV5()
