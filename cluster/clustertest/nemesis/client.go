@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/shoalmq/shoal/cluster/history"
@@ -19,7 +20,8 @@ type client struct {
 	w    *workload
 	id   string
 	like profile
-	rng  *rand.Rand // of the client's own goroutine
+	rng  *rand.Rand   // of the client's own goroutine
+	node atomic.Int64 // that it has dialled last
 
 	mu       sync.Mutex // never held while anything is written or awaited
 	link     *link
@@ -101,6 +103,7 @@ func (c *client) open(ctx context.Context) (*link, error) {
 }
 
 func (c *client) openAt(ctx context.Context, node int) (*link, error) {
+	c.node.Store(int64(node))
 	dialCtx, cancel := context.WithTimeout(ctx, dialTimeout)
 	defer cancel()
 	conn, err := c.w.target.DialContext(dialCtx, node)

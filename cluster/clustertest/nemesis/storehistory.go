@@ -208,7 +208,7 @@ func (s *simulated) watchHealth(ctx context.Context, t testing.TB, w *workload) 
 	for ctx.Err() == nil && !w.settling.Load() {
 		sleep(ctx, time.Second)
 		now := w.acknowledged.Load()
-		if now != acknowledged || !s.isHealthy(ctx) {
+		if now != acknowledged || !s.isHealthy(ctx, w) {
 			acknowledged = now
 			since = time.Now()
 		}
@@ -220,11 +220,15 @@ func (s *simulated) watchHealth(ctx context.Context, t testing.TB, w *workload) 
 	}
 }
 
-// isHealthy reports whether the status of any node is ok.
-func (s *simulated) isHealthy(ctx context.Context) bool {
+// isHealthy reports whether the status is ok on any node that has a publisher. Otherwise all
+// publishers may wait for a CONNACK from a node that is cut off, and says so.
+func (s *simulated) isHealthy(ctx context.Context, w *workload) bool {
 	for node := range s.Nodes() {
 		b := s.broker(node)
-		if b == nil {
+		publishesThere := func(c *client) bool {
+			return len(c.like.topics) > 0 && c.node.Load() == int64(node)
+		}
+		if b == nil || !slices.ContainsFunc(w.clients, publishesThere) {
 			continue
 		}
 		asking, cancel := context.WithTimeout(ctx, 250*time.Millisecond)
