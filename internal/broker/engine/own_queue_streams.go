@@ -8,6 +8,7 @@ import (
 	"github.com/shoalmq/shoal/internal/base/ack"
 	"github.com/shoalmq/shoal/internal/base/errs"
 	"github.com/shoalmq/shoal/internal/broker/streamname"
+	"github.com/shoalmq/shoal/internal/state/cursor"
 	core "github.com/shoalmq/shoal/internal/state/session"
 )
 
@@ -95,6 +96,23 @@ func (s *Session) openHistory() {
 	o.Last = s.queue.Last()
 	s.own.opening = o
 	s.own.resized.WakeAll()
+}
+
+// PutNumbering is PutCursor for the numbering of a history, whose position never falls. It fails if
+// Opening.Count is no longer opened, because readers may have positions of a later numbering.
+func (s *Session) PutNumbering(opened int, c *cursor.Cursor) error {
+	isCurrent := false
+	err := s.PutCursor(s.clientID, c, func(old *cursor.Cursor) bool {
+		if old != nil {
+			c.Position = max(c.Position, old.Position)
+		}
+		isCurrent = s.own.opening.Count == opened
+		return isCurrent
+	})
+	if err == nil && !isCurrent {
+		return ErrSessionBusy
+	}
+	return err
 }
 
 // Recount reads the entries that are not in memory, and stops counting those that the store has

@@ -232,10 +232,5 @@ func (h *history) beginRun(ofLevel8 *numbering) (_ *numbering, known uint64, _ e
 // store has a numbering stored with the next commit, together with a number that has been used.
 func (h *history) store(n *numbering, known uint64) error {
 	c := &cursor.Cursor{Position: max(known, n.trimmed, h.stored.Load()), Data: n.encode()}
-	return h.s.PutCursor(h.id, c, func(old *cursor.Cursor) bool {
-		if old != nil {
-			c.Position = max(c.Position, old.Position)
-		}
-		return true
-	})
+	return h.s.PutNumbering(h.opened, c)
 }
