@@ -199,7 +199,7 @@ func (c *connection) admit(p *packets.Publish) error {
 func (m *Model) identify(s *session, p *packets.Publish) (*delivery, error) {
 	if d := s.inFlight(p.PacketID); d != nil {
 		switch {
-		case d.state == sent && d.equals(s.conn, p):
+		case d.state == sent && d.equals(s.conn, p) && (p.Dup || !d.optional || !s.hasQueued(p)):
 			return d, m.checkResent(s, d, p)
 		case d.qos == 2 || m.mustPublish(s, d):
 			return nil, errors.New("identifier in use: from an earlier connection [MQTT-2.2.1-4]")
@@ -225,6 +225,14 @@ func (m *Model) identify(s *session, p *packets.Publish) (*delivery, error) {
 		return nil, wrong
 	}
 	return m.identifyShared(s, p)
+}
+
+// hasQueued reports whether a PUBLISH may be one that the client has not had. It may equal one that
+// was dropped in flight, as a retained message does that comes for a new subscription.
+func (s *session) hasQueued(p *packets.Publish) bool {
+	return slices.ContainsFunc(s.deliveries, func(d *delivery) bool {
+		return d.state == queued && d.equals(s.conn, p)
+	})
 }
 
 // excuseEqual makes the next equal delivery optional if the one that a packet was taken for may
