@@ -207,9 +207,9 @@ func (m *Model) identify(s *session, p *packets.Publish) (*delivery, error) {
 		d.state = done
 	}
 	var wrong error
-	for _, optional := range []bool{false, true} { // equal deliveries may differ in that
+	for rank := range 3 {
 		for _, d := range s.deliveries {
-			if d.state != queued || d.optional != optional || !d.equals(s.conn, p) {
+			if d.state != queued || d.rank() != rank || !d.equals(s.conn, p) {
 				continue
 			}
 			err := m.checkFirst(s, d, p)
@@ -225,6 +225,18 @@ func (m *Model) identify(s *session, p *packets.Publish) (*delivery, error) {
 		return nil, wrong
 	}
 	return m.identifyShared(s, p)
+}
+
+// rank orders deliveries that a packet cannot tell apart, the most probable first. A drop is certain
+// for a live message, while it may be for any of the retained ones.
+func (d *delivery) rank() int {
+	switch {
+	case !d.optional:
+		return 0
+	case !d.dropped || d.retainedFor != "":
+		return 1
+	}
+	return 2
 }
 
 // hasQueued reports whether a PUBLISH may be one that the client has not had. It may equal one that
