@@ -261,3 +261,21 @@ func TestTenantPaysOnceForItsBroadcastsAndOnlyForThose(t *testing.T) {
 		w.gets("d0", payloads[:4], user("calm"))
 	})
 }
+
+// The failed node may have sent the first copy, so the repetition has DUP [MQTT-3.3.1-1], even if its
+// exchange is over when the session takes it.
+func TestRepeatedBroadcastHasDUPAfterAFailover(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		options := withRules(allAreBroadcasts)()
+		w := &operated{t: t, cluster: clustertest.New(t, 3,
+			clustertest.WithBroker(func(int) []shoal.Option { return options }))}
+		w.absent(1, "device", "all")
+		w.connect(0, "publisher").Disconnect()
+		w.crash(1)
+		time.Sleep(10 * time.Second)
+		repetition := &packets.Publish{TopicName: "all", QoS: 2, Dup: true, Payload: []byte("again")}
+		require.False(t, w.connect(0, "publisher").PublishWith(repetition).IsError())
+		time.Sleep(10 * time.Second)
+		require.True(t, w.connect(0, "device").Receive().Dup)
+	})
+}

@@ -207,10 +207,16 @@ func (s *Session) recordFirstDelivery(batch *Batch, e *core.Entry, filter string
 		return false // the will ended after RecordArrival
 	}
 	e.Fresh = persistent
-	if batch.routed.origin.Again != 0 && s.failedNodeMayHaveSent(e) {
+	s.markIfRepeated(e, batch.routed.origin)
+	return true
+}
+
+// markIfRepeated gives DUP to a message that its publisher has repeated, if the client may have had
+// it from a failed node. o may be nil. The caller holds s.mu.
+func (s *Session) markIfRepeated(e *core.Entry, o *core.Origin) {
+	if o != nil && o.Again != 0 && s.b.cluster != nil && s.failedNodeMayHaveSent(e) {
 		e.PossiblyDelivered = e.QoS == 1
 	}
-	return true
 }
 
 // queryGroups is Node.QueryGroups with a timeout.

@@ -134,6 +134,7 @@ func (s *Session) deliverMissed(batch *Batch, entries []missedEntry) {
 	}
 	for i := range entries {
 		e := &entries[i]
+		s.markIfRepeated(&e.Entry, e.Msg.Origin) // also if its exchange is over
 		taken := false
 		if s.queuesMissed(e) {
 			taken = s.enqueue(batch, e.sub, &e.Entry, s.b.filterOf(e.sub))
