@@ -48,7 +48,8 @@ func (m *Model) protection(s *session) (may, certain bool) {
 func (m *Model) noteEmptyQueues() {
 	settled := m.now.Add(-instant)
 	for _, s := range m.sessions {
-		if s.conn != nil && len(s.conn.open) == 0 && s.conn.since.Before(settled) && !m.IsRecovering() {
+		isIdle := s.conn != nil && len(s.conn.open) == 0 && m.dueFor(s) == nil
+		if isIdle && s.conn.since.Before(settled) && !m.IsRecovering() {
 			s.emptyAt = settled
 			s.completedAgain = 0
 		}

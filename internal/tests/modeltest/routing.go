@@ -166,8 +166,19 @@ func (m *Model) Unsubscribed(client, filter string) {
 	}
 	delete(s.subscriptions, filter)
 	for _, d := range s.deliveries {
-		d.optional = d.optional || d.retainedFor == filter && d.state == queued // section 3.10.4
+		// The next check of rights drops a waiting QoS 0 message that no subscription covers.
+		mayGo := d.retainedFor == filter || d.qos == 0 && !d.msg.isDirect && !s.isSubscribedTo(d.msg)
+		d.optional = d.optional || mayGo && d.state == queued // section 3.10.4
 	}
+}
+
+func (s *session) isSubscribedTo(msg *message) bool {
+	for _, sub := range s.subscriptions {
+		if sub.matches(msg.TopicName) {
+			return true
+		}
+	}
+	return false
 }
 
 // Published records a message that the program has published for a tenant, by a call that has begun
