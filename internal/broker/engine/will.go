@@ -25,7 +25,7 @@ type Will struct {
 	message Message
 	delay   time.Duration
 	elapsed time.Duration // the part of the delay that had passed when the will was restored
-	epoch   uint64 // of the claim of the ClientID, in a cluster
+	epoch   uint64        // of the claim of the ClientID, in a cluster
 
 	// isOver is set when the will is published or cancelled, and will not be tried again.
 	isOver atomic.Bool
