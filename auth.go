@@ -141,9 +141,9 @@ type UserChecker interface {
 //
 // The broker checks the subscriptions of absent clients too, so that they do not collect messages
 // that they may not read. It calls FindPrincipal if such a client has not connected since a restart
-// or a failover, if the [Reviewer] refuses its last login, or if its user is from a file or is built
-// in. named has only a Name, a Tenant, and the name of its Realm. The result must have all that
-// Authorize needs.
+// or a failover, if the [Reviewer] refuses its last login, or if its user is from a file or is
+// built in. named has only a Name, a Tenant, and the name of its Realm. The result must have all
+// that Authorize needs.
 //
 // After [ErrTryAgain] the broker asks again later. Any other error means that the user's rights are
 // unknown. The broker then does what it does without a PrincipalFinder: it suspends no further

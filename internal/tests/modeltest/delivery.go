@@ -227,8 +227,8 @@ func (m *Model) identify(s *session, p *packets.Publish) (*delivery, error) {
 	return m.identifyShared(s, p)
 }
 
-// rank orders deliveries that a packet cannot tell apart, the most probable first. A drop is certain
-// for a live message, while it may be for any of the retained ones.
+// rank orders deliveries that a packet cannot tell apart, the most probable first. A drop is
+// certain for a live message, while it may be for any of the retained ones.
 func (d *delivery) rank() int {
 	switch {
 	case !d.optional:
