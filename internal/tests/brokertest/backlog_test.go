@@ -248,7 +248,7 @@ func TestBacklogDrainsOnAFullDiskAndAfterReadErrors(t *testing.T) {
 		subscribeAndLeave(t, b, "sub", 1, "t")
 		publishRange(t, b, "t", 0, 300)
 		synctest.Wait()
-		store.set(nil, errDiskFull)
+		store.fail(errDiskFull)
 		defer store.set(nil, nil)
 		require.Error(t, b.Publish(t.Context(), shoal.Message{TopicName: "t", QoS: 1}))
 		store.fails.Store(true)

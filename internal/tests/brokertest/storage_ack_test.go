@@ -32,6 +32,13 @@ func (g *gated) set(gate chan struct{}, err error) {
 	g.gate, g.err = gate, err
 }
 
+// fail lets the next commit be the first that fails. The start writes the clock in the background,
+// so the broker could otherwise learn of the failure before the test's next step.
+func (g *gated) fail(err error) {
+	synctest.Wait()
+	g.set(nil, err)
+}
+
 func (g *gated) Commit(ctx context.Context, ops []shoal.Op) error {
 	g.mu.Lock()
 	gate, err := g.gate, g.err
@@ -128,7 +135,7 @@ func TestPubRelNotStored(t *testing.T) {
 		sub.Subscribe(2, "t")
 		require.Equal(t, packets.Success, connect(t, b, "pub").Publish(2, "t", "m"))
 		id := sub.ExpectPublish("t", "m").PacketID
-		store.set(nil, errors.New("disk full"))
+		store.fail(errors.New("disk full"))
 		sub.Send(&packets.PubRec{PacketID: id})
 		require.Equal(t, packets.ImplementationSpecificError,
 			mqtttest.Expect[*packets.Disconnect](sub).ReasonCode)
@@ -210,7 +217,7 @@ func TestNothingUnstoredLeaves(t *testing.T) {
 		b := start(t, shoal.WithStorage(store))
 		sub, _ := connectWith(t, b, persistent("sub", true))
 		sub.Subscribe(2, "t")
-		store.set(nil, errors.New("disk full"))
+		store.fail(errors.New("disk full"))
 		pub := connect(t, b, "pub")
 		pub.PublishAsync(&packets.Publish{QoS: 2, TopicName: "t", Payload: []byte("m")})
 		pub.ExpectDisconnect(packets.ImplementationSpecificError) // rather than that it is told that nobody has it
@@ -266,7 +273,7 @@ func TestReleasedIdentifierIsStored(t *testing.T) {
 		sub.ExpectPublish("t", "first")
 		sub.Disconnect()
 		synctest.Wait()
-		store.set(nil, errDiskFull)
+		store.fail(errDiskFull)
 		pub.Send(&packets.PubRel{PacketID: 1})
 		pub.ExpectNothing(time.Minute)
 		stop(t, b)

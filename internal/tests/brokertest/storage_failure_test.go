@@ -76,7 +76,7 @@ func TestFirstUnstoredMessageGoesOutOnce(t *testing.T) {
 				again(false).Disconnect() // its session is persistent
 				pub := again(false)
 				synctest.Wait()
-				store.set(nil, errDiskFull)
+				store.fail(errDiskFull)
 				m := &packets.Publish{QoS: 2, PacketID: 9, TopicName: "t", Payload: []byte("first")}
 				pub.Send(m)
 				live.ExpectPublish("t", "first")
@@ -110,7 +110,7 @@ func TestFirstUnstoredMessageGoesOutOnce(t *testing.T) {
 // fails makes the store fail, and waits until the broker has noticed it.
 func fails(t *testing.T, b *shoal.Broker, store *gated) {
 	t.Helper()
-	store.set(nil, errDiskFull)
+	store.fail(errDiskFull)
 	c, _ := connectWith(t, b, persistent("finds out", true))
 	c.SubscribeWith(&packets.Subscribe{Subscriptions: []packets.Subscription{{TopicFilter: "$share/x/nowhere/of/interest", QoS: 1}}})
 	c.Close()
@@ -236,7 +236,7 @@ func TestFailingStoreIsToldOnce(t *testing.T) {
 		kept.Subscribe(1, "t")
 		kept.Disconnect()
 		synctest.Wait()
-		store.set(nil, errDiskFull)
+		store.fail(errDiskFull)
 		const refused = 500
 		for i := range refused {
 			err := b.Publish(t.Context(), shoal.Message{
@@ -513,7 +513,7 @@ func TestNoMessageOvertakesARefusedOne(t *testing.T) {
 		pub.Send(&packets.Publish{QoS: 2, PacketID: 1, TopicName: "t"})
 		pub.Expect(packets.TypePubRec)
 		synctest.Wait()
-		store.set(nil, errDiskFull)
+		store.fail(errDiskFull)
 		pub.Send(&packets.PubRel{PacketID: 1})
 		time.Sleep(time.Second) // of the bubble
 		pub.Send(&packets.Publish{QoS: 2, PacketID: 2, TopicName: "t"})

@@ -55,7 +55,7 @@ func TestGroupGetsAMessageOnceWhileTheStoreFails(t *testing.T) {
 		two, _ := connectWith(t, b, persistent("two", true))
 		two.Subscribe(2, "$share/g/t")
 		synctest.Wait()
-		store.set(nil, errDiskFull)
+		store.fail(errDiskFull)
 		one.Close()
 		time.Sleep(10 * time.Second)
 		store.set(nil, nil)

@@ -382,7 +382,7 @@ func TestStorageFails(t *testing.T) {
 		sub, _ := connectWith(t, b, persistent("sub", true))
 		sub.Subscribe(2, "t")
 		sub.Disconnect()
-		store.set(nil, errors.New("disk full"))
+		store.fail(errors.New("disk full"))
 		pub := connect(t, b, "pub")
 		require.Equal(t, packets.ImplementationSpecificError, pub.Publish(1, "t", "1"))
 		require.Equal(t, packets.ImplementationSpecificError, pub.Publish(2, "t", "2"))
