@@ -147,7 +147,6 @@ type reader struct {
 	follows  bool
 	missedAt uint64 // the position from which the last page was to begin
 	began    beginning
-	maxAge   time.Duration // as of the last page
 	// oldest is the position of its cursor when it began, and oldestAt the FoundAt of that.
 	oldest   uint64
 	oldestAt int64
@@ -305,8 +304,6 @@ func (r *reader) next(ctx context.Context) (*stream.Page, error) {
 	if !r.follows && r.request.Through == 0 {
 		r.request.Through = page.Last
 	}
-	wanted, _ := r.p.store.Wanted(r.name)
-	r.maxAge = wanted.Age
 	if since := r.began.since; since != 0 {
 		isEarlier := func(m stream.Message) bool { return m.ArrivedAt() < since }
 		page.Messages = slices.DeleteFunc(page.Messages, isEarlier)
@@ -335,10 +332,11 @@ func (r *reader) resume(ctx context.Context, position uint64) (*stream.Page, err
 
 // until returns the wall time from which a message is too old, or 0.
 func (r *reader) until(m stream.Message) int64 {
-	if r.maxAge == 0 {
+	wanted, _ := r.p.store.Wanted(r.name)
+	if wanted.Age == 0 {
 		return 0
 	}
-	return m.ArrivedAt() + int64(r.maxAge)
+	return m.ArrivedAt() + int64(wanted.Age)
 }
 
 // gone returns the error for the last page, which has missed messages.

@@ -181,13 +181,12 @@ func (rp *replay) sendPage(ctx context.Context) error {
 	}
 	list = append(list, engine.StreamMessage{Sent: cursor.Sent{Next: page.Next}})
 	done, err := rp.sender.Send(ctx, from, list)
-	if err != nil || done == len(list) {
+	if err != nil || done > 0 {
+		// Messages that have become too old while they waited are read again, since max-age may
+		// have grown.
 		return err
 	}
-	// The next messages have become too old while they waited for the client.
-	if done > 0 {
-		from = list[done-1].Next
-	}
+	// The first messages are too old by this node's clock, so the next page would have them again.
 	now := rp.p.engine.Clock().Wall()
 	for list[done+1].Until != 0 && list[done+1].Until <= now {
 		done++
