@@ -83,7 +83,21 @@ func (m *Model) add(s *session, d *delivery) {
 	if s.conn != nil && !s.conn.takes(d.msg) {
 		d.optional = true // it is discarded if its turn comes on this connection [MQTT-3.1.2-25]
 	}
+	if d.msg.isWill && m.options.QueueQoS0 && m.mayBeFull(s) {
+		s.excuseWillsBeside(d.msg)
+	}
 	s.deliveries = append(s.deliveries, d)
+}
+
+// excuseWillsBeside makes the wills of QoS 0 optional that the broker may have published after
+// another one, which may have filled the queue.
+func (s *session) excuseWillsBeside(will *message) {
+	for _, d := range s.deliveries {
+		mayBeLater := d.msg.isWill && !d.msg.at.latest.Before(will.at.earliest)
+		if d.state == queued && d.qos == 0 && mayBeLater {
+			d.optional = true
+		}
+	}
 }
 
 func (s *session) inFlight(id uint16) *delivery {
