@@ -221,8 +221,10 @@ func (s *Session) checkAbsent() {
 		s.checkAbsentLater() // rights have changed again
 	}
 	s.mu.Unlock()
-	if old != nil {
-		s.redeliverGroups() // a group does not wake a member that has left it
+	// A group does not wake a member that has left it. Without an answer, a message that comes back
+	// would begin the next check at once.
+	if answered && old != nil {
+		s.redeliverGroups()
 	}
 }
 
