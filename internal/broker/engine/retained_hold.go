@@ -10,8 +10,8 @@ import (
 // All retained messages of a SUBSCRIBE come before the messages that are published after its
 // SUBACK, since programs take the first ordinary message for the end of the retained ones. Those
 // are sent a few at a time, so the later messages are held meanwhile. One of QoS 1 or 2 is a
-// reserved entry of the queue: it is stored and counts against the limits, and goes to the end of
-// the queue afterwards. Messages of shared groups are not held.
+// reserved entry of the queue: it is stored and counts against the limits, even if it expires
+// meanwhile. It goes to the end of the queue afterwards. Messages of shared groups are not held.
 
 // maxHeldBytes limits the held entries of a stored session, because they cannot be paged out.
 // Beyond it they pass the retained messages.

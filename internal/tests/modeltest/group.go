@@ -19,6 +19,7 @@ type groupMessage struct {
 	active member                       // of a sticky group, when the message was published
 
 	optional bool   // no member need get it
+	tooLarge bool   // for a member that was connected
 	gap      string // names the gap by which it may come although it has a holder
 	// inDoubt has the members that were connected at a crash, and may have got it for all that the
 	// broker knows.
@@ -70,6 +71,7 @@ func (m *Model) offer(g *groupMessage, s *session) {
 	}
 	if g.offers[s] != nil && s.conn != nil && !s.conn.takes(g.msg) {
 		g.optional = true // [MQTT-3.1.2-25]
+		g.tooLarge = true
 	}
 }
 
@@ -152,6 +154,9 @@ func (m *Model) identifyShared(s *session, p *packets.Publish) (*delivery, error
 			if !d.equals(s.conn, p) {
 				continue
 			}
+			if g.holder != nil && p.Dup && p.QoS == 1 && m.mayBeRefusedWithAnother(g) {
+				g.gap = "group-refused-copy"
+			}
 			if g.holder != nil && g.gap == "" {
 				return nil, errors.New("second copy for a group: guarantee 7")
 			}
@@ -170,6 +175,14 @@ func (m *Model) identifyShared(s *session, p *packets.Publish) (*delivery, error
 		}
 	}
 	return nil, errors.New("unexpected message: the session has no such message, or has had it")
+}
+
+// mayBeRefusedWithAnother reports whether a message may have passed to another node together with
+// one that was too large for the members there. Both then stay with their first member.
+func (m *Model) mayBeRefusedWithAnother(g *groupMessage) bool {
+	return m.options.Cluster && slices.ContainsFunc(m.shared, func(other *groupMessage) bool {
+		return other != g && other.filter == g.filter && other.tooLarge
+	})
 }
 
 // dueForGroups returns the first message that no member has got, although all could.

@@ -60,13 +60,15 @@ func (m *Model) noteEmptyQueues() {
 func (m *Model) mostQueued(s *session) (n int) {
 	n = s.completedAgain
 	isRecent := func(at time.Time) bool { return m.now.Sub(at) < instant }
+	isHeld := false // behind a retained message, where it counts even after it has expired
 	for _, d := range s.deliveries {
 		switch {
 		case d.state == done && !isRecent(d.changed):
 		case d.state == queued && d.optional && d.changed.Before(s.emptyAt):
-		case d.state == queued && !d.inDoubt && m.hasExpired(d.msg):
+		case d.state == queued && !d.inDoubt && !isHeld && m.hasExpired(d.msg):
 		default:
 			n++
+			isHeld = isHeld || d.state == queued && d.retainedFor != ""
 		}
 	}
 	for _, g := range m.shared {
