@@ -68,7 +68,7 @@ type Auth struct {
 	Way           int    `key:"way" empty:"refused" flag:"auth-way" comqtt:"0 all clients are accepted; 1 or 2: the datasource decides"`
 	Datasource    int    `key:"datasource" empty:"allowed" flag:"auth-ds" comqtt:"where users and rules come from: 0 none, 1 Redis, 2 MySQL, 3 PostgreSQL, 4 an HTTP service, 5 a file in the format of package auth/file"`
 	ConfPath      string `key:"conf-path" empty:"allowed" flag:"auth-path" is:"path" comqtt:"configuration file of the datasource"`
-	BlacklistPath string `key:"blacklist-path" empty:"refused" is:"path" comqtt:"file with rules that are applied before those of the datasource; ignored if auth.way is 0"`
+	BlacklistPath string `key:"blacklist-path" empty:"refused" is:"path" comqtt:"file with rules that are applied before the datasource's rules; ignored if auth.way is 0"`
 
 	Recheck time.Duration `key:"recheck" empty:"refused" comqtt:"how often connected clients are checked again, which disconnects users who were removed from Redis or a database, or whom the HTTP service refuses at review-url (default: never)"`
 

@@ -166,8 +166,11 @@ func (c *ctl) describeSession(t table, d *api.ClientDetail) {
 	default:
 		t.row("Session ends", span(float64(d.SessionExpiry))+" after the connection")
 	}
-	queue := fmt.Sprintf("%d waiting and %d in flight, %s; limits %d and %s", d.Queued, d.InFlight,
-		size(d.QueuedBytes), d.QueueLimit, size(d.QueueBytesLimit))
+	queue := fmt.Sprintf("%d waiting and %d in flight, %s", d.Queued, d.InFlight,
+		size(d.QueuedBytes))
+	if d.QueueLimit > 0 { // a session that has ended has none
+		queue += fmt.Sprintf("; limits %d and %s", d.QueueLimit, size(d.QueueBytesLimit))
+	}
 	if d.Queued+d.InFlight > 0 {
 		queue += "; the oldest for at least " + span(d.OldestAge)
 	}
