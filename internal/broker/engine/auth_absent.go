@@ -52,8 +52,15 @@ func (s *Session) withRightsOf(bc *broadcast.Broadcast, fn func()) {
 	now := s.b.rightsEpoch()
 	age := (uint32(stampOf(now)) + math.MaxUint16 - uint32(stamp)) % math.MaxUint16
 	epoch, isRoutedHere := bc.RightsEpoch.Get()
-	if !isRoutedHere || stamp != 0 && now-epoch >= age {
-		s.rightsStamp = stampOf(now)
+	s.withRights(!isRoutedHere || stamp != 0 && now-epoch >= age, fn)
+}
+
+// withRights calls fn. If areValid is set, the rights count as valid meanwhile. The caller holds
+// s.mu.
+func (s *Session) withRights(areValid bool, fn func()) {
+	stamp := s.rightsStamp
+	if areValid {
+		s.rightsStamp = stampOf(s.b.rightsEpoch())
 	}
 	fn()
 	s.rightsStamp = stamp

@@ -444,8 +444,9 @@ func (s *Session) take(batch *Batch, sub *Subscription, e *core.Entry, filter st
 	r := &batch.routed
 	if s.phase.collects() {
 		if r.isFromFailedNode() {
+			early := Collected{Entry: *e, filter: filter, isChecked: !s.areRightsOutdated()}
 			extras := s.ensureExtras()
-			extras.Early = append(extras.Early, Collected{Entry: *e, filter: filter})
+			extras.Early = append(extras.Early, early)
 		} else {
 			s.collect(*e, filter, r.origin)
 		}

@@ -195,11 +195,13 @@ type Collected struct {
 	filter string
 	origin *core.Origin // nil unless the message may be published again
 	free   uint64       // see dedup.History.Has
+	// isChecked is set if the rights counted as valid when it came; see withRightsOf.
+	isChecked bool
 }
 
 // collect keeps a message until the session is complete. The caller holds s.mu.
 func (s *Session) collect(e core.Entry, filter string, o *core.Origin) {
-	c := Collected{Entry: e, filter: filter, origin: o}
+	c := Collected{Entry: e, filter: filter, origin: o, isChecked: !s.areRightsOutdated()}
 	if o != nil {
 		c.free = s.b.cluster.State().Delivered.FreeSince(e.Msg.Publisher, o)
 	}

@@ -166,7 +166,7 @@ func (s *Session) FinishRestore() {
 			if had && !s.isForFurtherSubscription(&e.Entry, e.filter) {
 				continue
 			}
-			s.pushCollected(&e.Entry)
+			s.withRights(e.isChecked, func() { s.pushCollected(&e.Entry) })
 			if copiesMayCome || i == 0 || e.filter != "" {
 				s.markSeenFor(&e.Entry, e.filter)
 			}
