@@ -33,8 +33,9 @@ type run struct {
 	unreleased map[exchange]*packets.Publish
 	messages   int // how many there have been, which makes their payloads differ
 
-	began time.Time
-	trace []string
+	began   time.Time
+	started time.Time // when the system first served
+	trace   []string
 }
 
 // outcome is the result of a run.
@@ -69,6 +70,7 @@ func play(t *testing.T, s script) (o outcome) {
 			conns: make(map[string]*conn), inbox: inbox{arrived: make(chan struct{}, 1)}, began: time.Now(),
 		}
 		r.system = startSystem(t, setUp, dropCounter{&r.inbox}, func(int) []shoal.Option { return nil })
+		r.started = time.Now()
 		defer func() {
 			o.trace = r.trace
 			o.gaps = r.model.Gaps
@@ -174,6 +176,9 @@ func (r *run) do(s step) {
 	default:
 		require.Contains(r.t, faults, s.Do, "there is no such step")
 		r.heal()
+		if s.Behind { // without a stored time, a broker cannot notice that its clock is behind
+			r.waitUntil(func() time.Time { return r.started.Add(time.Second) })
+		}
 		r.waitUntil(r.model.NextFaultAt)
 		r.fail(s)
 	}
