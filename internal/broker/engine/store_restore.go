@@ -176,7 +176,8 @@ func (b *Broker) restoreSessions(ctx context.Context) (uncounted []string, _ err
 		return nil, err
 	}
 	now := b.Now()
-	for _, m := range metas {
+	for i, m := range metas {
+		metas[i] = meta{} // otherwise the start needs more memory than the sessions had before it
 		s := b.newSession(m.id)
 		s.setCreator(m.creator)
 		s.expiry = m.expiry
