@@ -11,6 +11,7 @@ import (
 	"strings"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/stretchr/testify/assert"
@@ -131,9 +132,16 @@ func start(t *testing.T, r *recipient, cfg settings) *scene {
 		t.Cleanup(func() { s.stopSingle() })
 	}
 	t.Cleanup(s.resume)
-	time.Sleep(time.Second)
+	awaitPrograms()
 	s.attach()
 	return s
+}
+
+// awaitPrograms lets the programs of the nodes start. The race detector needs synctest.Wait to know
+// that what they have written may be read.
+func awaitPrograms() {
+	time.Sleep(time.Second)
+	synctest.Wait()
 }
 
 func (s *scene) startSingle() {
@@ -173,7 +181,7 @@ func (s *scene) restart(i int, cfg settings, meanwhile func()) {
 		s.stopSingle()
 		s.startSingle()
 	}
-	time.Sleep(time.Second)
+	awaitPrograms()
 }
 
 // application returns the program of a node, with the present settings.
