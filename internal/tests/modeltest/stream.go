@@ -21,7 +21,7 @@ type Stream struct {
 type Settings struct {
 	Filters  []string
 	MaxAge   time.Duration
-	MaxBytes int
+	MaxBytes int64
 }
 
 // Unlimited is an age or a size that no script reaches.
@@ -118,7 +118,7 @@ func (s *Stream) markRemovable(now time.Time) {
 	for _, h := range s.histories {
 		room := s.kept.MaxBytes - s.kept.MaxBytes/64 // the broker removes a little more than it must
 		for _, m := range slices.Backward(h.messages) {
-			room -= m.Size + overhead
+			room -= int64(m.Size) + overhead
 			if tooOld := m.Sent.Add(s.kept.MaxAge - slack); !tooOld.After(now) {
 				m.setRemovable(tooOld)
 			} else if room < 0 {

@@ -162,8 +162,9 @@ func (r *streamRun) tenantOf(client string) string {
 
 func settingsOf(s step) modeltest.Settings {
 	return modeltest.Settings{
-		Filters: strings.Split(cmp.Or(s.Topic, "t/#"), ","), MaxBytes: cmp.Or(s.MaxBytes, modeltest.Unlimited),
-		MaxAge: cmp.Or(time.Duration(s.MaxAge)*time.Second, modeltest.Unlimited),
+		Filters:  strings.Split(cmp.Or(s.Topic, "t/#"), ","),
+		MaxBytes: cmp.Or(int64(s.MaxBytes), modeltest.Unlimited),
+		MaxAge:   cmp.Or(time.Duration(s.MaxAge)*time.Second, modeltest.Unlimited),
 	}
 }
 
