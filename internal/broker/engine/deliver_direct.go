@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"fmt"
-	"math"
 	"strings"
 	"time"
 
@@ -152,7 +151,8 @@ func (s *Session) SendDirect(ctx context.Context, m *core.Message) error {
 // run returns when the message is in the queue.
 func (d *directSend) run(ctx context.Context) error {
 	tick := time.Tick(time.Second / 2)
-	lastUnsent := uint64(math.MaxUint64)
+	var lastUnsent uint64
+	wasInHook := false
 	for {
 		room, asked, err := d.try()
 		if asked != nil {
@@ -169,11 +169,13 @@ func (d *directSend) run(ctx context.Context) error {
 		case <-ctx.Done():
 			return ctx.Err()
 		case <-tick:
+			// One look is not enough: the connection may just be handling the next packets.
 			unsent, isInHook := d.s.progress()
-			if isInHook && unsent == lastUnsent {
+			if wasInHook && isInHook && unsent == lastUnsent {
 				return ErrInHook
 			}
 			lastUnsent = unsent
+			wasInHook = isInHook
 		}
 	}
 }
