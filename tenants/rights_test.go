@@ -204,6 +204,36 @@ func TestSendFromAHookDoesNotWaitForItsOwnClient(t *testing.T) {
 	})
 }
 
+// slowHook takes 400 ms for each message to the topic "status".
+type slowHook struct{}
+
+func (slowHook) InterceptPublish(_ context.Context, e *shoal.PublishEvent) error {
+	if e.Message.TopicName == "status" {
+		time.Sleep(400 * time.Millisecond)
+	}
+	return nil
+}
+
+// Send, in the hook of one client, looks at the connection of another one every 500 ms. One look
+// finds that connection in a hook that has nothing to do with Send.
+func TestSendWaitsForASlowClientThatIsBrieflyInAHook(t *testing.T) {
+	g := new(greeter)
+	everywhere(t, setup{options: []shoal.Option{shoal.WithHook(g, slowHook{})}}, func(t *testing.T, w *world) {
+		*g = greeter{b: w.broker(0), to: "device", result: make(chan error, 1)}
+		window := func(p *packets.Connect) { p.Properties.ReceiveMaximum = packets.Some(uint16(20)) }
+		c := w.connect(0, "", "device", window)
+		greetings := []packets.Subscription{{TopicFilter: "greetings"}}
+		w.connect(0, "", "other").Send(&packets.Subscribe{PacketID: 1, Subscriptions: greetings})
+		for range 2 { // whenever the looks begin, one falls into these two calls of the hook
+			time.Sleep(2250 * time.Millisecond)
+			c.Send(&packets.Publish{TopicName: "status"})
+		}
+		time.Sleep(time.Second)
+		require.Equal(t, 400, c.Count(time.Second))
+		require.NoError(t, <-g.result)
+	})
+}
+
 // The will is forwarded to the next node for another subscriber, and arrives after the session
 // [MQTT-3.8.3-3].
 func TestNoLocalKeepsTheOwnWillFromAClientThatMoves(t *testing.T) {
