@@ -345,6 +345,7 @@ func programConfig(b *Broker) wiring.Config {
 		Refusing:   c.refusing,
 		IsWitness:  c.isWitness(),
 		HasStreams: p.hooks.hasStreams(),
+		Hooks:      c.hooks,
 		Settings: map[string]string{
 			"WithBacklogLimit (limits.backlog-bytes)":      fmt.Sprint(c.backlogLimit),
 			"WithSharedStrategy (shared-strategy)":         c.describeStrategies(),

@@ -77,7 +77,7 @@ type Config struct {
 	Rules RuleEngine
 	// Delayed has the delayed messages. Default: their paths answer 501.
 	Delayed *delayed.Publisher
-	// Streams has the streams. Without it, only what is left of removed ones is listed.
+	// Streams has the streams. Default: those that the broker was given with [shoal.WithHook].
 	Streams *streams.Streams
 	// Tenants is the Manager of this node. Default: the paths for tenants answer 501.
 	Tenants *tenants.Manager
@@ -132,6 +132,9 @@ func New(cfg Config) (*Handler, error) {
 			defer cancel()
 			return cfg.Broker.Ready(ctx)
 		}
+	}
+	if cfg.Streams == nil {
+		cfg.Streams = streamsOf(cfg.Broker)
 	}
 	if cfg.Client == nil {
 		cfg.Client = &http.Client{Timeout: 3 * time.Second}

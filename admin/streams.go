@@ -29,6 +29,16 @@ func (h *Handler) streamRoutes() {
 		"Delete what is left of a stream that was removed from the settings"), h.deleteStream)
 }
 
+// streamsOf returns the streams among the hooks of a broker, or nil.
+func streamsOf(b *shoal.Broker) *streams.Streams {
+	for _, hook := range inventory.Of(b).Hooks() {
+		if s, ok := hook.(*streams.Streams); ok {
+			return s
+		}
+	}
+	return nil
+}
+
 func (h *Handler) listStreams(ctx context.Context, _ *call, in api.Paging,
 ) (none api.Page[api.Stream], _ error) {
 	if err := inventory.Of(h.cfg.Broker).AwaitCurrent(ctx); err != nil {
@@ -79,7 +89,7 @@ func (h *Handler) deleteStream(ctx context.Context, _ *call, in api.StreamRef,
 }
 
 var errNoStreams = failf(http.StatusNotFound, "there is no stream; the server's key is streams, "+
-	"and a program sets admin.Config.Streams")
+	"and a program uses package streams")
 
 // A page of messages has at most so many, and ends after the one that reaches the bytes.
 const (

@@ -32,7 +32,7 @@ func tryHistories(t *testing.T, s *scene) {
 		}
 		return []shoal.Option{shoal.WithAnonymous(), shoal.WithHook(history)}
 	}))
-	f := newFace(t, admin.Config{Broker: c.Node(0).Broker(), Streams: history})
+	f := newFace(t, admin.Config{Broker: c.Node(0).Broker()}) // it finds the broker's streams
 	f.done = s.done
 	for i := range 5 {
 		f.ok("POST /api/v2/publish", fmt.Sprintf(`{"topic":"devices/%d","payload":"value %d","qos":1}`, i%2, i))

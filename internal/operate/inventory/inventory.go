@@ -65,6 +65,8 @@ type Source interface {
 	// NamedQueues and Handlers describe the program's subscriptions on this node.
 	NamedQueues() []metrics.NamedQueue
 	Handlers() []metrics.Handler
+	// Hooks returns the arguments of shoal.WithHook. The caller must not change the list.
+	Hooks() []any
 	// AwaitCurrent returns nil when this node has the current state of its cluster, and
 	// ErrNotServing after a few seconds.
 	AwaitCurrent(ctx context.Context) error
