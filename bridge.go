@@ -428,7 +428,7 @@ func (m *Message) Refusal() (why Refusal, ok bool) {
 }
 
 // DeadLetterQuery selects the dead letters of a bridge that match all of its fields that are set.
-// The bridge need not exist any more.
+// The bridge need not exist any more, so a mistyped name selects no letter and is no error.
 type DeadLetterQuery struct {
 	Bridge string   // required; "subscription/NAME" for the dead letters of [SetAside]
 	IDs    []uint64 // up to 1,000; nil is not set, but an empty list selects no letter

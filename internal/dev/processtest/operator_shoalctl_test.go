@@ -41,6 +41,8 @@ func TestOnCallWithShoalctl(t *testing.T) {
 		first.ctl(6, "explain", "display", "plant/1/temperature"))
 	require.Regexp(t, `(?s)subscribe_denied.*deny`, first.ctl(6, "explain", "display", "secret/x"))
 	require.Regexp(t, `(?s)queue_full.*3 for queue_full`, first.ctl(6, "explain", "archive", "log/a"))
+	require.Contains(t, first.ctl(0, "explain", "display", "plant/1/temprature", "--publisher", "nobody"),
+		"The message may arrive (not ruled out: publish_denied).")
 	require.Contains(t, first.ctl(0, "groups"), "display: 0")
 
 	first.ctl(0, "clients", "disconnect", "display", "--code", "0x89")
@@ -65,6 +67,11 @@ func TestOnCallWithShoalctl(t *testing.T) {
 	require.NotContains(t, first.ctl(0, "nodes"), "c03")
 	first.eventually(0, "clients", "show", "archive")
 	require.Contains(t, first.ctl(0, "clients", "clear", "archive", "-y"), "Dropped 20 messages")
+	require.Contains(t, first.ctl(0, "clients", "show", "archive"), "; limits 20 and")
+	first.ctl(0, "clients", "delete", "archive", "-y")
+	ended := first.ctl(0, "clients", "show", "archive")
+	require.Contains(t, ended, "Session ended")
+	require.NotContains(t, ended, "limits")
 
 	sensor := first.connect("sensor")
 	nodes[1].ctl(0, "drain", "c01", "-y")

@@ -268,7 +268,7 @@ func (s *Service) setRestoring(to bool) bool {
 func (s *Service) checkEmpty(c *contents) error {
 	sessions := len(s.persistentClients())
 	if retained, bans := s.b.RetainedStore().Len(), len(s.b.Bans()); sessions+retained+bans > 0 {
-		return fmt.Errorf("%w: this one has %d persistent sessions, %d retained messages and %d bans; "+
+		return fmt.Errorf("%w (persistent sessions: %d, retained messages: %d, bans: %d); "+
 			"--replace deletes them first, and --only users or --only rules leaves them alone",
 			ErrNotEmpty, sessions, retained, bans)
 	}

@@ -240,7 +240,10 @@ func (c *ctl) writeExplanation(e *api.Explanation) error {
 		return c.writeJSON(e)
 	}
 	heading := cmp.Or(verdicts[e.Verdict].heading, e.Verdict)
-	if e.Cause != "" {
+	switch {
+	case e.Verdict == "maybe":
+		heading += " (not ruled out: " + e.Cause + ")"
+	case e.Cause != "":
 		heading += " (" + e.Cause + ")"
 	}
 	t := c.table("")
