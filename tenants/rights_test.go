@@ -22,9 +22,13 @@ type denials struct {
 	byPassword
 	filterOnDelivery bool
 	byUser           sync.Map
+	slowUser         string // its answers come after those of the others
 }
 
 func (d *denials) Authorize(_ context.Context, r *shoal.AccessRequest) error {
+	if d.slowUser != "" && r.Principal.Name == d.slowUser {
+		time.Sleep(200 * time.Millisecond)
+	}
 	value, _ := d.byUser.Load(r.Principal.Name)
 	denied, _ := value.(string)
 	switch {
@@ -108,6 +112,39 @@ func TestFullGroupCountsOnlyMembersThatMayRead(t *testing.T) {
 		require.NotContains(t, w.accepted("", "jobs/a"), true)
 		require.NotContains(t, w.accepted("", "jobs/b"), false)
 	})
+}
+
+// No queue changes its state here, so the other nodes must hear of the member itself.
+func TestGroupRefusesWhenItsLastMemberWithRoomGoes(t *testing.T) {
+	const group = "$share/workers/jobs/#"
+	type goes func(*world, *denials, *mqtttest.Client)
+	for name, leave := range map[string]goes{
+		"unsubscribes":  func(_ *world, _ *denials, c *mqtttest.Client) { c.Unsubscribe(group) },
+		"disconnects":   func(_ *world, _ *denials, c *mqtttest.Client) { c.Disconnect() },
+		"is restricted": func(w *world, d *denials, _ *mqtttest.Client) { d.deny(w, "b", "jobs/a") },
+	} {
+		t.Run(name, func(t *testing.T) {
+			d := &denials{filterOnDelivery: true, slowUser: "b"}
+			everywhere(t, protectingWith(d, "group:workers"), func(t *testing.T, w *world) {
+				d.deny(w, "b", "")
+				full := w.connect(0, "", "a", persistent, asUser("a"))
+				full.Subscribe(1, group)
+				full.Manual = true
+				publishSome(t, w.connect(0, "", "publisher"), "jobs/a", "a", 10)
+				time.Sleep(time.Second)
+
+				withRoom := w.connect(0, "", "b", persistent, asUser("b"))
+				withRoom.Subscribe(0, group)
+				time.Sleep(100 * time.Millisecond)
+				require.NotContains(t, w.accepted("", "jobs/a"), false)
+
+				time.Sleep(10 * time.Second) // the node stops repeating its report
+				leave(w, d, withRoom)
+				time.Sleep(100 * time.Millisecond)
+				require.NotContains(t, w.accepted("", "jobs/a"), true)
+			})
+		})
+	}
 }
 
 func TestSendDependsOnNoSubscription(t *testing.T) {

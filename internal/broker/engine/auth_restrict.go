@@ -3,7 +3,6 @@ package engine
 import (
 	"slices"
 
-	"github.com/shoalmq/shoal/internal/base/syncx"
 	"github.com/shoalmq/shoal/internal/broker/rights"
 	core "github.com/shoalmq/shoal/internal/state/session"
 	"github.com/shoalmq/shoal/topics"
@@ -173,8 +172,8 @@ func (s *Session) setRights(r checkResult) {
 	if covered == s.subs.Len() { // an operator may have added one meanwhile
 		s.rightsStamp = stampOf(r.epoch)
 	}
-	if s.b.own.full.Load() > 0 && s.refusing() != nil {
-		syncx.Notify(s.b.own.changed) // the report of a full queue has its rights
+	if s.refusing() != nil || s.shares > 0 {
+		s.b.renewReport()
 	}
 }
 

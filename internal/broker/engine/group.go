@@ -69,6 +69,7 @@ func (b *Broker) join(sub *Subscription, old *Subscription) {
 	}
 	g.mu.Lock()
 	defer g.mu.Unlock()
+	b.renewReport()
 	if old != nil && old.place.member != 0 {
 		g.replace(old, sub)
 		return
@@ -87,6 +88,7 @@ func (b *Broker) leave(sub *Subscription) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	g.remove(sub)
+	b.renewReport()
 	if len(g.members) == 0 {
 		delete(b.groups.byName, g.name)
 		b.index.Remove(g.filter, g)
@@ -228,7 +230,11 @@ func (b *Broker) refreshMember(sub *Subscription) {
 	if g := b.groups.Get(sub.filter); g != nil {
 		g.mu.Lock()
 		defer g.mu.Unlock()
+		before := len(g.online)
 		g.refresh(sub)
+		if len(g.online) != before {
+			b.renewReport()
+		}
 	}
 }
 

@@ -281,6 +281,15 @@ func (b *Broker) FullQueues() (list []fullqueue.Queue) {
 // again.
 func (b *Broker) FullQueuesChanged() chan struct{} { return b.own.changed }
 
+// renewReport has the node report again, if a queue of the cluster is full. The caller changes
+// something that FullQueues reads, and holds the lock that guards it: a subscription or the rights
+// of a queue that may refuse, or any member of a group.
+func (b *Broker) renewReport() {
+	if b.own.full.Load() > 0 {
+		syncx.Notify(b.own.changed)
+	}
+}
+
 // SetFullElsewhere tells the broker the reports of all other nodes. now may be nil.
 func (b *Broker) SetFullElsewhere(now *fullqueue.Reports) {
 	if now != nil {

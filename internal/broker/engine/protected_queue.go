@@ -5,7 +5,6 @@ import (
 	"maps"
 	"slices"
 
-	"github.com/shoalmq/shoal/internal/base/syncx"
 	"github.com/shoalmq/shoal/internal/broker/protected"
 	"github.com/shoalmq/shoal/internal/broker/quota"
 )
@@ -80,12 +79,11 @@ func (s *Session) isNamed() bool {
 // reviewProtection is called when the names, the limits or the subscriptions of the session have
 // changed, and when it begins or ceases to count. The caller holds s.mu.
 func (s *Session) reviewProtection() {
-	o := &s.b.own
-	if o.full.Load() > 0 && s.refusing() != nil {
-		syncx.Notify(o.changed) // a report has the filters too
+	if s.refusing() != nil {
+		s.b.renewReport()
 	}
 	if s.own != nil {
-		if o.names.Load().HasGroups() {
+		if s.b.own.names.Load().HasGroups() {
 			s.reviewOwn()
 		}
 		return
