@@ -25,16 +25,14 @@ type history struct {
 	opened int           // see engine.Opening.Count
 	wake   chan struct{} // of its keeper
 
-	numbers atomic.Pointer[numbering] // nil until the first call of numbering
-	opening turn                      // of whoever replaces numbers
-	stored  atomic.Uint64             // the entries up to this number are stored, and may be read
-	// lost is the greatest number at which entries were found missing. Up to counted, the size of
-	// the queue has no missing entries.
-	lost, counted atomic.Uint64
-	oldestAt      atomic.Int64 // when the oldest message has arrived, or 0; for the metrics
-	readAt        atomic.Int64 // when the last page was read, in steady time
-	syncing       turn         // of the reader that raises stored for all
-	index         index
+	numbers  atomic.Pointer[numbering] // nil until the first call of numbering
+	opening  turn                      // of whoever replaces numbers
+	stored   atomic.Uint64             // the entries up to this number are stored, and may be read
+	lost     atomic.Uint64             // the greatest number at which entries were found missing
+	oldestAt atomic.Int64              // when the oldest message has arrived, or 0; for the metrics
+	readAt   atomic.Int64              // when the last page was read, in steady time
+	syncing  turn                      // of the reader that raises stored for all
+	index    index
 
 	mu sync.Mutex
 	// recent has all entries of the range recentSpan, so that readers who follow the stream share

@@ -22,6 +22,9 @@ type keeper struct {
 	}
 	notedAt time.Time // see noteEnd
 	noted   uint64
+
+	counted      uint64 // the last number of the queue at the last recount
+	hasRecounted bool   // in this round
 }
 
 const (
@@ -101,12 +104,13 @@ func (k *keeper) round(ctx context.Context, state engine.QueueState) (time.Durat
 
 // recount stops counting the entries that the store has lost, once somebody has found some missing.
 func (k *keeper) recount(ctx context.Context, last uint64) error {
-	if k.lost.Load() <= k.counted.Load() {
+	k.hasRecounted = k.lost.Load() > k.counted
+	if !k.hasRecounted {
 		return nil
 	}
 	err := k.s.Recount(ctx)
 	if err == nil {
-		k.counted.Store(last)
+		k.counted = last
 	}
 	return err
 }
@@ -191,9 +195,11 @@ func (k *keeper) removeOldest(ctx context.Context, state engine.QueueState, limi
 		func(at uint64, m *core.Message) bool {
 			if m == nil {
 				lastLost = at
-				// The size is too great until the next round has recounted.
-				if at > k.counted.Load() {
+				// The store may have lost these entries since the last recount. The size is then too
+				// great, and nothing goes because of it until the next round has recounted.
+				if excess > 0 && !k.hasRecounted {
 					excess = 0
+					k.counted = 0
 				}
 				return true
 			}
