@@ -49,6 +49,9 @@ func (m *Model) noteEmptyQueues() {
 	settled := m.now.Add(-instant)
 	for _, s := range m.sessions {
 		isIdle := s.conn != nil && len(s.conn.open) == 0 && m.dueFor(s) == nil
+		for _, g := range m.shared { // the optional ones may wait behind a message of a group
+			isIdle = isIdle && (g.offers[s] == nil || g.holder != nil || g.optional)
+		}
 		if isIdle && s.conn.since.Before(settled) && !m.IsRecovering() {
 			s.emptyAt = settled
 			s.completedAgain = 0
