@@ -10,6 +10,8 @@ import (
 	"sync"
 	"time"
 
+	"github.com/shoalmq/shoal/internal/base/ack"
+	"github.com/shoalmq/shoal/internal/base/errs"
 	"github.com/shoalmq/shoal/internal/base/metrics"
 	"github.com/shoalmq/shoal/internal/base/syncx"
 	"github.com/shoalmq/shoal/internal/broker/engine"
@@ -152,10 +154,32 @@ func (p sharedPlacement) load(ctx context.Context, in *engine.FailoverSession) (
 		return false, p.wrapStoreError(err)
 	}
 	found, err := p.n.loadStored(ctx, in, p.n.b.Nano(), func() {})
-	if err != nil && !errors.Is(err, errTakenOver) {
+	switch {
+	case found || errors.Is(err, errTakenOver):
+		return found, nil
+	case err != nil:
 		return false, p.wrapStoreError(err)
 	}
-	return found, nil
+	return false, p.deleteFromLog(ctx, in)
+}
+
+// deleteFromLog deletes a session that the store no longer has from the replicated state, which
+// would otherwise refuse each move of its ClientID. A release cannot do that while the client is
+// connecting. The caller has the local claim on the ClientID, so the command comes before those of
+// the next session.
+func (p sharedPlacement) deleteFromLog(ctx context.Context, in *engine.FailoverSession) error {
+	var enc fsm.Encoder
+	enc.Add(&fsm.Changes{
+		ClientID: in.ClientID, Epoch: in.Placement.MovedEpoch, Over: p.n.Clock().Next(),
+	})
+	done := make(chan error, 1)
+	p.n.ProposeAsMember(enc.Take(), ack.DurabilityQuorum, func(_ any, err error) {
+		if errors.Is(err, errs.ErrResultUnknown) {
+			err = nil // it was applied
+		}
+		done <- err
+	})
+	return awaitMove(ctx, done)
 }
 
 // Records of a session in a store that all nodes share. They are those of a local store (package

@@ -136,6 +136,24 @@ func TestNodeLostWhileStoreIsUnavailable(t *testing.T) {
 	})
 }
 
+// A session expires on a node that is cut off, and leaves the store but not the replicated log. Its
+// client returns before the failover, so the successor cannot release the ClientID. One of the two
+// nodes that it tries is not the successor.
+func TestSessionThatOnlyTheLogStillHas(t *testing.T) {
+	for _, node := range []int{1, 2} {
+		withStore(t, func(t *testing.T, c *clustertest.Cluster, _ *clustertest.SharedStorage) {
+			x := mqtt.Connect(t, c, 0, "x", mqtt.Expiry(1))
+			x.Subscribe(1, "t")
+			x.Disconnect()
+			time.Sleep(900 * time.Millisecond)
+			c.Cut(0, 1)
+			c.Cut(0, 2)
+			time.Sleep(200 * time.Millisecond)
+			require.False(t, mqtt.Connect(t, c, node, "x", mqtt.Expiry(60)).Ack.SessionPresent)
+		})
+	}
+}
+
 // Guarantee 4: a node is cut off from the other nodes, but not from the shared store, and completes
 // exchanges there. The other nodes get no answer from it, and send their messages to its successor.
 // No subscriber gets a message twice without DUP.
