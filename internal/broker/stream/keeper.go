@@ -195,8 +195,8 @@ func (k *keeper) removeOldest(ctx context.Context, state engine.QueueState, limi
 		func(at uint64, m *core.Message) bool {
 			if m == nil {
 				lastLost = at
-				// The store may have lost these entries since the last recount. The size is then too
-				// great, and nothing goes because of it until the next round has recounted.
+				// The store may have lost these entries since the last recount. The size is then
+				// too great, and nothing goes because of it until the next round has recounted.
 				if excess > 0 && !k.hasRecounted {
 					excess = 0
 					k.counted = 0
