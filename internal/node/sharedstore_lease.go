@@ -141,6 +141,9 @@ func (s *storeLease) stepNode(ctx context.Context) (err error) {
 			next, err = s.acquire(ctx, 0)
 			s.acquired.Store(next.Generation)
 		}
+		if errors.Is(err, lease.ErrHeld) && s.n.Generation() != 0 {
+			return errNoNews // another node of this cluster was first
+		}
 	default:
 		err = s.lease.Read(ctx)
 		if !isNameError(err) {

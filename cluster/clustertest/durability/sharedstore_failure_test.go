@@ -5,6 +5,7 @@ package durability_test
 import (
 	"errors"
 	"fmt"
+	"log/slog"
 	"testing"
 	"time"
 
@@ -134,6 +135,21 @@ func TestNodeLostWhileStoreIsUnavailable(t *testing.T) {
 			require.Equal(t, "second", string(x.Receive().Payload))
 		}
 	})
+}
+
+// All nodes of a new cluster try to get the lease of the store. Those that lose must not take their
+// own cluster for another one, and fail their first writes. Who loses when is left to chance.
+func TestNewClusterDoesNotMistakeItselfForAnother(t *testing.T) {
+	for range 20 {
+		log := new(lines)
+		withStore(t, func(t *testing.T, c *clustertest.Cluster, _ *clustertest.SharedStorage) {
+			for node := range 3 {
+				mqtt.Connect(t, c, node, fmt.Sprint("x", node), mqtt.Expiry(60)).Subscribe(1, "t")
+			}
+			time.Sleep(time.Second)
+			require.NotContains(t, log.String(), "another cluster")
+		}, clustertest.WithLogger(slog.New(slog.NewTextHandler(log, nil))))
+	}
 }
 
 // A session expires on a node that is cut off, and leaves the store but not the replicated log. Its
@@ -280,6 +296,9 @@ func TestSuccessorServesWithoutStore(t *testing.T) {
 				for _, pub := range pubs {
 					require.Equal(t, packets.Success, post(pub, "free", limit))
 				}
+				// Each node gives up on the store at its own time. Until then a message for its
+				// sessions waits, and may be delivered although it is refused.
+				time.Sleep(5 * time.Second)
 				for range 3 { // and from now on at once
 					for _, pub := range pubs {
 						require.Equal(t, packets.Success, post(pub, "free", quick))
