@@ -24,9 +24,10 @@ import (
 // q.From. A tenant that comes later is read from its oldest message on.
 //
 // handle is called like the function of [shoal.WithSubscription]. After an error or a panic it gets
-// the same message again, and it may return [shoal.SetAside]. After a crash it also gets again what
-// it has handled in the last second or two. If messages are gone before it gets to them, it goes on
-// with the oldest one that is left. The status shows that, and a handler that hangs or is behind.
+// the same message again, and it may return [shoal.SetAside]. After a crash, or a stop of its whole
+// cluster, it also gets again what it has handled in the last second or two. If messages are gone
+// before it gets to them, it goes on with the oldest one that is left. The status shows that, and a
+// handler that hangs or is behind.
 //
 //go:noinline
 func (s *Streams) Handler(name, stream string, q Query,

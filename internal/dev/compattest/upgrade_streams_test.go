@@ -48,6 +48,9 @@ func TestUpgradeWithAStream(t *testing.T) {
 			r.read((step.node+1)%3, fmt.Sprint("joined-", i))
 		}
 		r.goOn(1)
+		// The last node stops without a majority, and cannot store the Handler's position any more. Many
+		// turns fit into the "second or two" that the Handler may then repeat.
+		time.Sleep(3 * time.Second)
 		r.replaceAll(current)
 		r.goOn(2)
 		for id := range r.readers {
