@@ -91,7 +91,6 @@ func (r *revocable) option() clustertest.Option {
 func TestInvalidationReachesAllNodes(t *testing.T) {
 	var rights revocable
 	bubble.In(t, func(t *testing.T, c *clustertest.Cluster) {
-		time.Sleep(time.Second) // a new cluster serves before it has reached its format level
 		r := bubble.RolesOf(t, c)
 		near, far := mqtt.Connect(t, c, r.Leader, "near"), mqtt.Connect(t, c, r.Other, "far")
 		require.False(t, near.Publish(1, "t", "").IsError())

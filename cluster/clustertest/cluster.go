@@ -39,7 +39,8 @@ type Cluster struct {
 }
 
 // New starts a cluster with the given number of nodes, named c01, c02 and so on, and waits
-// until all of them serve clients. The cluster is stopped at the end of the test.
+// until all of them serve clients and use the newest format level that they share. The cluster is
+// stopped at the end of the test.
 func New(t testing.TB, nodes int, opts ...Option) *Cluster {
 	t.Helper()
 	c := &Cluster{t: t, opts: options{
@@ -64,7 +65,28 @@ func New(t testing.TB, nodes int, opts ...Option) *Cluster {
 	for i := range nodes {
 		c.AwaitServing(i)
 	}
+	c.awaitLevel()
 	return c
+}
+
+// awaitLevel waits until all nodes use the newest format level that they share. A new cluster
+// serves a moment before that, and meanwhile behaves as in a rolling upgrade.
+func (c *Cluster) awaitLevel() {
+	c.t.Helper()
+	shared := level.Max
+	for _, n := range c.nodes {
+		shared = min(shared, n.levels.Newest)
+	}
+	deadline := time.Now().Add(time.Minute)
+	for _, n := range c.nodes {
+		for n.Cluster().FormatLevel() < shared {
+			if time.Now().After(deadline) {
+				c.t.Fatalf("clustertest: node %s does not use format level %d after a minute",
+					n.Name, shared)
+			}
+			time.Sleep(time.Millisecond)
+		}
+	}
 }
 
 func (c *Cluster) newNode(i int) *Node {
