@@ -19,7 +19,7 @@
 // file itself switches off, as comqtt's files do with "way: 0", give a warning.
 //
 // Sources of users and bridges have a name and a type, which says what their other keys are. The
-// older keys for one source and one bridge are translated into these in older.go.
+// keys of comqtt for one source and one bridge are translated into these in comqtt.go.
 //
 // This package does not create a broker. Package internal/server/program does that.
 package config
