@@ -35,7 +35,4 @@
 // reserve; others return an error that matches [ErrDiskFull]. While less than 8 GiB are free, the
 // file RESERVE holds up to 128 MiB for the case that another program fills the disk. The process
 // may still end then, but no Commit that has returned is lost.
-//
-// Deprecated: Use github.com/shoalmq/shoal/storage/disk. This package keeps working, and gets only
-// repairs. To move the data, restore a backup into the new store.
 package badger

@@ -15,7 +15,7 @@
 //
 // # Files of bbolt
 //
-// Earlier releases, in which this package was storage/bolt, kept a single file of go.etcd.io/bbolt
+// Earlier releases kept a single file of go.etcd.io/bbolt
 // at the path. [Store.Open] verifies such a file. The store works with it while it copies it in
 // the background, and finally puts the directory in its place. A crash at any time loses nothing.
 // While the disk has no room for the copy, or if the file cannot be renamed, the store goes on with

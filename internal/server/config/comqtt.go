@@ -14,14 +14,11 @@ import (
 	"github.com/shoalmq/shoal/internal/broker/protected"
 )
 
-// This file translates the older keys, and the files that they name, into named sources and
+// This file translates comqtt's keys, and the files that they name, into named sources and
 // bridges and the name of a store. The program knows only those.
 
 // storageWords are the values of storage, in the order of the numbers of storage-way.
 var storageWords = []string{"memory", "disk", "badger", "redis"}
-
-// formerDiskWord is the deprecated name of the storage disk.
-const formerDiskWord = "bolt"
 
 // storage sets Storage from whichever of storage, storage-way and storage-url decides.
 func (v *validator) storage() {
@@ -29,15 +26,15 @@ func (v *validator) storage() {
 	v.oneOf("storage-way", l.StorageWay, 0, len(storageWords)-1)
 	v.secret("storage-url", &l.StorageURL, "storage-url-file", l.StorageURLFile)
 	word := strings.ToLower(l.StorageURL)
-	if slices.Contains(storageWords, word) || word == formerDiskWord { // -storage disk
+	if slices.Contains(storageWords, word) || word == "bolt" { // -storage disk
 		l.Storage = word
 		l.StorageURL = ""
 		l.origins["storage"] = l.origins["storage-url"]
 		delete(l.origins, "storage-url")
 	}
-	if l.Storage == formerDiskWord {
-		l.Storage = "disk"
-		v.warn("storage", "bolt is deprecated; write disk, which is the same store with the same data")
+	if l.Storage == "bolt" {
+		v.bad("storage", "the name bolt was removed; write disk, which opens the same data")
+		return
 	}
 	v.word("storage", l.Storage, storageWords...)
 	key := "storage"
@@ -49,9 +46,6 @@ func (v *validator) storage() {
 	case l.StorageWay >= 0 && l.StorageWay < len(storageWords):
 		key = "storage-way"
 		l.Storage = storageWords[l.StorageWay]
-	}
-	if l.Storage == "badger" {
-		v.warn(key, "badger is deprecated, and keeps working; to change to disk, restore a backup there")
 	}
 	if l.StorageURL == "" {
 		return
@@ -109,21 +103,22 @@ func (l *Loaded) AllBridges() ([]Named, error) {
 // refusingBridges checks limits.refuse-when-full. A mistyped name would leave its bridge dropping.
 func (v *validator) refusingBridges() {
 	l := v.l
-	older := map[int]string{BridgeToKafka: "kafka", BridgeToWebhook: "webhook"}[l.BridgeWay]
+	comqtt := map[int]string{BridgeToKafka: "kafka", BridgeToWebhook: "webhook"}[l.BridgeWay]
 	for _, name := range l.Limits.RefuseWhenFull {
 		if protected.Is(name) {
 			if err := protected.Check(name); err != nil {
 				v.bad("limits.refuse-when-full", "%q: %v", name, err)
 			}
-		} else if name == "" || name != "shoal.rules" && name != older && find(l.Bridges, name) == nil {
+		} else if name == "" || name != "shoal.rules" && name != comqtt &&
+			find(l.Bridges, name) == nil {
 			v.bad("limits.refuse-when-full", "there is no bridge %q; write a name that is below "+
 				"bridges, or shoal.rules; %s", name, protected.Usage)
 		}
 	}
 }
 
-// olderBridge checks bridge-way, whose bridge has the name of its type.
-func (v *validator) olderBridge() {
+// comqttBridge checks bridge-way, whose bridge has the name of its type.
+func (v *validator) comqttBridge() {
 	l := v.l
 	v.oneOf("bridge-way", l.BridgeWay, BridgeNone, BridgeToWebhook)
 	v.needs("bridge-way", l.BridgeWay != BridgeNone, "1 or 2", "bridge-path")

@@ -18,8 +18,8 @@ import "time"
 //	comqtt   the description among comqtt's keys there; a key without doc is only among these
 type Config struct {
 	DataDir             string         `key:"data-dir" empty:"allowed" flag:"data-dir" is:"dir" doc:"directory for data (default: data if there is a configuration file or the storage is chosen; otherwise the data is temporary and is deleted when the program ends)"`
-	Storage             string         `key:"storage" empty:"allowed" default:"disk" is:"word" doc:"where sessions and retained messages are stored: memory, disk or redis; in a cluster, disk means the replicated log on disk; deprecated: bolt, which is disk, and badger"`
-	StorageWay          int            `key:"storage-way" empty:"allowed" flag:"storage-way" default:"1" comqtt:"where sessions and retained messages are stored: 0 in memory, 1 on disk (in a cluster the replicated log), 2 on disk (badger, deprecated; in a cluster the same as 1), 3 in Redis"`
+	Storage             string         `key:"storage" empty:"allowed" default:"disk" is:"word" doc:"where sessions and retained messages are stored: memory, disk, badger or redis; in a cluster, disk and badger mean the replicated log on disk"`
+	StorageWay          int            `key:"storage-way" empty:"allowed" flag:"storage-way" default:"1" comqtt:"where sessions and retained messages are stored: 0 in memory, 1 on disk (in a cluster the replicated log), 2 on disk (badger; in a cluster the same as 1), 3 in Redis"`
 	StoragePath         string         `key:"storage-path" empty:"allowed" flag:"storage-path" is:"dir" only:"single" doc:"directory of the store, for disk or badger (default DATA-DIR/mqtt.db or DATA-DIR/badger)"`
 	AcceptLoss          bool           `key:"accept-loss" empty:"allowed" flag:"accept-loss" only:"single" doc:"open a damaged store on the disk, although its last changes may be missing; copy its directory first, and set this for one start only"`
 	StorageURL          string         `key:"storage-url" empty:"allowed" flag:"storage" is:"url" doc:"URL of the Redis server, in the format of package storage/redis; it replaces redis.options and implies the storage redis; the flag also takes the name of a storage"`
@@ -230,8 +230,6 @@ type Limits struct {
 	DeadLetterAge      time.Duration `key:"dead-letter-age" empty:"allowed" doc:"how long a dead letter is kept; 0 means seven days"`
 	Flapping           Flapping      `key:"flapping"`
 	Total              Total         `key:"total"`
-	PerTenant          Total         `key:"per-tenant"`
-	TenantSeparator    string        `key:"tenant-separator" empty:"allowed" doc:"deprecated with per-tenant, which needs it: character that separates the tenant from the rest of a user name; use tenants.defaults"`
 }
 
 // Flapping says when a client that connects too often is banned.
@@ -241,7 +239,7 @@ type Flapping struct {
 	Ban         time.Duration `key:"ban" empty:"allowed" default:"5m" doc:"how long the client ID is banned"`
 }
 
-// Total has the limits for all clients together, or for all clients of a tenant.
+// Total has the limits for all clients together.
 type Total struct {
 	Sessions         int `key:"sessions" empty:"refused" doc:"maximum number of sessions, including those of disconnected clients; 0 means no limit"`
 	Subscriptions    int `key:"subscriptions" empty:"refused" doc:"maximum number of subscriptions in all sessions; 0 means no limit"`

@@ -37,7 +37,13 @@ var deadKeys = map[string]string{
 // deadFlags are flags that are accepted but have no effect, with the reason.
 var deadFlags = map[string]string{"nodes-file-dir": deadKeys["cluster.nodes-file-dir"]}
 
-// movedKeys maps keys of older files to the current ones.
+// removedKeys are refused, as keys and as environment variables, with what replaces them.
+var removedKeys = map[string]string{
+	"limits.per-tenant":       "give the users a tenant, and set tenants.defaults (docs/access.md#tenants)",
+	"limits.tenant-separator": "give the users a tenant (docs/access.md#tenants)",
+}
+
+// movedKeys maps keys of comqtt's older files to the current ones.
 var movedKeys = map[string]string{
 	"auth-way": "auth.way", "auth-datasource": "auth.datasource",
 	"auth-path": "auth.conf-path",

@@ -117,6 +117,10 @@ func (d *decoder) entry(key, value *yaml.Node, v reflect.Value, path string) {
 		d.notes = append(d.notes, DeadKey{whole, fmt.Sprintf("%s:%d", d.file, key.Line), reason})
 		return
 	}
+	if remedy, ok := removedKeys[whole]; ok && d.main {
+		d.problem(key, "the key %q was removed; %s", whole, remedy)
+		return
+	}
 	if to, ok := movedKeys[whole]; ok && path == "" && v.Type() == reflect.TypeFor[Config]() {
 		if d.first(key, to) {
 			d.moved(value, v, to)

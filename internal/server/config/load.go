@@ -180,6 +180,11 @@ func (l *Loaded) readEnvironment(env map[string]string) error {
 		l.variables.remember(leaf.field, true, name, value)
 	}
 	for _, name := range slices.Sorted(maps.Keys(env)) {
+		for key, remedy := range removedKeys {
+			if strings.HasPrefix(name, variable(key)) {
+				errs = append(errs, fmt.Errorf("environment variable %s was removed; %s", name, remedy))
+			}
+		}
 		if strings.HasPrefix(name, "SHOAL_") && !strings.HasPrefix(name,
 			"SHOAL_TEST_") && name != "SHOAL_REQUIRE_SERVERS" && !known[name] {
 			message := fmt.Sprintf("environment variable %s belongs to no key", name)

@@ -126,8 +126,7 @@ limits:
   memory: 1.5GB
   keep-alive-maximum: 5m
   total: &total {sessions: 10_000}
-  per-tenant: *total
-  tenant-separator: /
+tenants: {defaults: *total}
 ---
 # the end
 `
@@ -149,7 +148,7 @@ limits:
 		require.Equal(t, 64<<20, l.Limits.InFlightBytes)
 		require.EqualValues(t, 1_500_000_000, l.MemoryBytes())
 		require.EqualValues(t, 300, l.Limits.KeepAliveMaximum)
-		require.Equal(t, 10_000, l.Limits.PerTenant.Sessions)
+		require.Equal(t, 10_000, l.Tenants.Defaults.Sessions)
 	}
 }
 

@@ -43,19 +43,11 @@ func (l *Loaded) validate() error {
 	v.memory()
 	v.notNegative()
 	v.flapping()
-	if l.Limits.PerTenant != (Total{}) && l.Limits.TenantSeparator == "" {
-		v.bad("limits.tenant-separator",
-			"is missing; limits.per-tenant needs it to know the tenant of a user")
-	}
-	if l.Limits.TenantSeparator != "" {
-		v.warn("limits.tenant-separator", "this key and limits.per-tenant are deprecated, and keep "+
-			"working; give the users a tenant, and set tenants.defaults (docs/access.md#tenants)")
-	}
 	v.secrets()
 	v.redis()
 	v.auth()
 	v.access()
-	v.olderBridge()
+	v.comqttBridge()
 	v.each("bridges", l.Bridges)
 	v.refusingBridges()
 	v.circulatingBridges()

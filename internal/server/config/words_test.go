@@ -120,13 +120,29 @@ func TestStorageByName(t *testing.T) {
 	}
 }
 
-func TestDeprecatedStoresKeepWorking(t *testing.T) {
-	for word, want := range map[string]string{"bolt": "disk", "badger": "badger"} {
-		for _, args := range [][]string{{"-storage", word}, {"-conf", file(t, "storage: "+word)}} {
-			l := load(t, single, args)
-			require.Equal(t, want, l.Storage)
-			require.Contains(t, strings.Join(l.Notes, "\n"), word+" is deprecated")
-		}
+func TestRemovedSettingsNameTheirReplacement(t *testing.T) {
+	for _, c := range []struct {
+		args, env []string
+		want      string
+	}{
+		{args: []string{"-storage", "bolt"}, want: "write disk"},
+		{args: []string{"-conf", file(t, "storage: Bolt")}, want: "write disk"},
+		{args: []string{"-conf", file(t, "limits: {per-tenant: {sessions: 1}}")}, want: "tenants.defaults"},
+		{args: []string{"-conf", file(t, "limits: {tenant-separator: /}")}, want: "a tenant"},
+		{env: []string{"SHOAL_LIMITS_PER_TENANT_SESSIONS=1"}, want: "tenants.defaults"},
+		{env: []string{"SHOAL_LIMITS_TENANT_SEPARATOR=/"}, want: "a tenant"},
+	} {
+		_, err := config.Load(single, c.args, c.env, new(bytes.Buffer))
+		require.ErrorContains(t, err, "was removed")
+		require.ErrorContains(t, err, c.want)
+	}
+}
+
+func TestBadgerGetsNoWarning(t *testing.T) {
+	for _, args := range [][]string{{"-storage", "badger"}, {"-storage-way", "2"}} {
+		l := load(t, single, args)
+		require.Equal(t, "badger", l.Storage)
+		require.Empty(t, l.Notes)
 	}
 }
 

@@ -13,7 +13,6 @@ import (
 // noDrivers has the public packages that the program has no reason to import.
 var noDrivers = map[string]string{
 	"bridge/document": "it is the format of what other bridges send",
-	"storage/bolt":    "it is the former name of storage/disk",
 	"storage/memory":  "it is for tests; the storage memory is a broker without a store",
 }
 

@@ -11,14 +11,10 @@ import (
 
 // setLimits applies the limits in fresh that can change while the broker runs.
 func (a *App) setLimits(b *shoal.Broker, fresh *config.Loaded) error {
-	var eachTenant shoal.TotalLimits
-	if a.Limits.TenantSeparator != "" {
-		eachTenant = total(&fresh.Limits.PerTenant)
-	}
 	inventory.Of(b).SetRefusing(fresh.Limits.RefuseWhenFull)
 	return errors.Join(b.SetLimits(a.changedLimits(fresh)), a.limitConnections(b, fresh),
 		b.SetRateLimits(rateLimits(&fresh.Limits)), a.tenants.SetDefaults(tenantDefaults(fresh)),
-		b.SetTotalLimits(total(&fresh.Limits.Total), eachTenant))
+		b.SetTotalLimits(total(&fresh.Limits.Total), shoal.TotalLimits{}))
 }
 
 // changedLimits returns the limits in fresh, as far as a running broker can take them.
@@ -35,7 +31,7 @@ const keyAliases = "mqtt.options.capabilities.topic-alias-maximum"
 // isLimit reports whether key is a limit whose value in fresh setLimits can apply.
 func (a *App) isLimit(key string, fresh *config.Loaded) bool {
 	switch key {
-	case "limits.memory", "limits.tenant-separator", "limits.backlog-bytes",
+	case "limits.memory", "limits.backlog-bytes",
 		"limits.backlog-window", "limits.table-bytes", "limits.dead-letter-bytes",
 		"limits.dead-letter-age", "limits.file-reserve", "limits.stream-readers",
 		"limits.flapping.connections", "limits.flapping.window", "limits.flapping.ban":
@@ -47,9 +43,6 @@ func (a *App) isLimit(key string, fresh *config.Loaded) bool {
 		"mqtt.options.capabilities.maximum-packet-size",
 		"mqtt.options.capabilities.receive-maximum":
 		return true
-	}
-	if strings.HasPrefix(key, "limits.per-tenant.") {
-		return a.Limits.TenantSeparator != ""
 	}
 	return strings.HasPrefix(key, "limits.") || strings.HasPrefix(key, "tenants.defaults.")
 }
@@ -105,17 +98,5 @@ func total(t *config.Total) shoal.TotalLimits {
 	return shoal.TotalLimits{
 		Sessions: t.Sessions, Subscriptions: t.Subscriptions, QueuedBytes: int64(t.QueuedBytes),
 		RetainedMessages: t.RetainedMessages, RetainedBytes: int64(t.RetainedBytes),
-	}
-}
-
-// tenantBefore returns a function that returns the tenant of a user: the part of the user name
-// before the separator, or "" if there is none.
-func tenantBefore(separator string) func(user string) string {
-	return func(user string) string {
-		tenant, _, found := strings.Cut(user, separator)
-		if !found {
-			return ""
-		}
-		return tenant
 	}
 }

@@ -58,17 +58,12 @@ func (a *App) Options() ([]shoal.Option, error) {
 		opts = append(opts, shoal.WithConnectionLog())
 	}
 	opts = append(opts, customs(&l.Customs)...)
-	if a.mayHaveTenants() {
+	if !a.auth.absent {
 		opts = append(opts, shoal.WithHook(a.tenants))
 	} else { // its clients need no hook
 		opts = append(opts, shoal.WithService(a.tenants.Services()...))
 	}
 	opts = append(opts, a.topics.options()...)
-	if separator := l.Limits.TenantSeparator; separator != "" {
-		//nolint:staticcheck // the deprecated keys keep working
-		opts = append(opts, shoal.WithTenantLimits(tenantBefore(separator),
-			total(&l.Limits.PerTenant)))
-	}
 	opts = append(opts, a.bridges.options(l.File != "")...)
 	for _, l := range a.sockets.others {
 		opts = append(opts, shoal.WithListener(l))

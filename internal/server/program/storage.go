@@ -10,7 +10,7 @@ import (
 	"github.com/shoalmq/shoal"
 	"github.com/shoalmq/shoal/internal/base/redact"
 	"github.com/shoalmq/shoal/internal/server/config"
-	"github.com/shoalmq/shoal/storage/badger" //nolint:staticcheck // it must keep working
+	"github.com/shoalmq/shoal/storage/badger"
 	"github.com/shoalmq/shoal/storage/disk"
 	"github.com/shoalmq/shoal/storage/redis"
 )

@@ -31,9 +31,6 @@ func tenantDefaults(l *config.Loaded) tenants.Limits {
 	}
 }
 
-// mayHaveTenants reports whether a client of this node can have a tenant before its next start.
-func (a *App) mayHaveTenants() bool { return !a.auth.absent || a.Limits.TenantSeparator != "" }
-
 // deleteUsersOf deletes the built-in users of a tenant.
 func (a *App) deleteUsersOf(ctx context.Context, tenant string) error {
 	users := a.auth.now.Load().builtinUsers()

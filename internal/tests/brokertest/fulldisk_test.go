@@ -19,7 +19,7 @@ import (
 	"github.com/shoalmq/shoal/internal/testkit/testservers"
 	"github.com/shoalmq/shoal/internal/testkit/timelimit"
 	"github.com/shoalmq/shoal/packets"
-	"github.com/shoalmq/shoal/storage/badger" //nolint:staticcheck // it must keep working
+	"github.com/shoalmq/shoal/storage/badger"
 	"github.com/shoalmq/shoal/storage/disk"
 )
 

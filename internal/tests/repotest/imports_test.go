@@ -181,9 +181,6 @@ func mayImportDriver(name, other string) bool {
 	if name == "admin" && other == "bridge/rules/spec" { // and the rules, without linking them
 		return true
 	}
-	if name == "storage/bolt" && other == "storage/disk" { // its former name
-		return true
-	}
 	if name == "admin" && (other == "hook/delayed" || other == "tenants" || other == "streams") {
 		return true
 	}
