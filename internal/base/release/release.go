@@ -8,7 +8,7 @@ import (
 )
 
 // FormatLevel is the newest level of the stored and transmitted formats; see package level.
-const FormatLevel = 9
+const FormatLevel = 10
 
 // version is set by the linker in packaging/dist.sh, so that a program and its package agree.
 var version string
