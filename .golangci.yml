@@ -129,9 +129,6 @@ linters:
       - path: _test\.go
         linters: [revive]
         text: unused-parameter
-      - path: _test\.go # the deprecated option must keep working
-        linters: [staticcheck]
-        text: "SA1019: shoal.WithTenantLimits"
       - linters: [lll] # long strings, commands and tables in comments, and reasons, stay whole
         source: '["`].{40}|["`][^"`]*$|^\s*//(\t|  )|//nolint:'
       - linters: [noctx] # binding a port does not wait

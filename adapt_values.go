@@ -53,7 +53,6 @@ func engineConfig(c *config) engine.Config {
 		RateLimits:       c.rateLimits.toEngine(),
 		Flapping:         (*admission.Flapping)(c.flapping),
 		Totals:           engine.TotalLimits(c.totals),
-		TenantOf:         c.tenantOf,
 		Unwrap:           bridges.Unwrap,
 		DeadLetterBytes:  cmp.Or(c.deadLetters.Bytes, deadletters.DefaultBytes),
 		MemoryLimit:      c.memoryLimit,
@@ -62,9 +61,6 @@ func engineConfig(c *config) engine.Config {
 		Strategies: convertValues(c.strategies, func(s SharedStrategy) sharing.Strategy {
 			return sharing.Strategy(s)
 		}),
-	}
-	if c.tenants != nil {
-		cfg.TenantTotals = engine.TotalLimits(*c.tenants)
 	}
 	if fn := c.responseInformation; fn != nil {
 		cfg.ResponseInformation = func(c engine.ClientInfo) string { return fn(publicClient(&c)) }
@@ -107,10 +103,6 @@ func (d *Durabilities) toEngine() ack.Durabilities {
 }
 
 func (l *Limits) toEngine() engine.Limits {
-	whenFull := l.WhenFull
-	if l.DropOldest && whenFull == QueueWait {
-		whenFull = QueueDropOldest
-	}
 	return engine.Limits{
 		ReceiveMaximum:       l.ReceiveMaximum,
 		MaximumPacketSize:    l.MaximumPacketSize,
@@ -122,7 +114,7 @@ func (l *Limits) toEngine() engine.Limits {
 		SessionExpiryMaximum: l.SessionExpiryMaximum,
 		QueuedMessages:       l.QueuedMessages,
 		QueuedBytes:          l.QueuedBytes,
-		WhenFull:             engine.QueuePolicy(whenFull),
+		WhenFull:             engine.QueuePolicy(l.WhenFull),
 		OutboxBytes:          l.OutboxBytes,
 		QoS0Bytes:            l.QoS0Bytes,
 		QoS0Wait:             l.QoS0Wait,

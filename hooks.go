@@ -47,7 +47,7 @@ type ClientInfo struct {
 	Version    packets.Version
 	RemoteAddr net.Addr
 	Listener   string // the URL or the name of the listener, as in Credentials
-	Tenant     string // that of the Principal, or else of WithTenantLimits; "" for none
+	Tenant     string // that of the Principal; "" for none
 }
 
 // OwnID returns the ClientID as the client knows it, without a [TenantPrefix].

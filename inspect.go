@@ -139,7 +139,7 @@ type ClientDetail struct {
 	DisconnectReason string
 	// ExpiresAt is when the session of a disconnected client ends; otherwise zero.
 	ExpiresAt time.Time
-	Tenant    string // see Principal.Tenant and WithTenantLimits
+	Tenant    string // see Principal.Tenant
 
 	// Subscribed has the first 1,000 subscriptions; Broker.Subscriptions lists all.
 	Subscribed []ClientSubscription

@@ -59,10 +59,6 @@ type Limits struct {
 	QueuedMessages int
 	QueuedBytes    int
 	WhenFull       QueuePolicy
-	// DropOldest means QueueDropOldest, unless WhenFull is set.
-	//
-	// Deprecated: Set WhenFull to QueueDropOldest.
-	DropOldest bool
 	// OutboxBytes and QoS0Bytes limit the data that waits to be written to a connection. Above
 	// OutboxBytes, QoS 1 and 2 messages stay in the client's queue. Above QoS0Bytes, QoS 0
 	// messages are dropped. Defaults 256 KiB and 4 MiB.
@@ -285,8 +281,8 @@ func ContainerMemoryLimit() (bytes int64, file string) {
 	return memory.ContainerLimit(os.DirFS("/"))
 }
 
-// TotalLimits limit what all clients of a broker use together, or all clients of a tenant. A
-// zero field means no limit. In a cluster each node counts its own sessions; retained messages
+// TotalLimits limit what all clients of a broker use together; package tenants limits each tenant.
+// A zero field means no limit. In a cluster each node counts its own sessions; retained messages
 // are on all nodes. The sessions of bridges, of dead letters and of subscriptions with a Name do
 // not count.
 //
@@ -310,9 +306,6 @@ type TotalLimits struct {
 	// Further ones are refused with Quota exceeded (0x97). The broker drops them, with the
 	// reason broker_full, if they have QoS 0 or come from an MQTT 3 client. It publishes a will
 	// without RETAIN if the will cannot be retained.
-	//
-	// A retained message counts for the tenant of its publisher. If the publisher's session has
-	// ended, the message counts for no tenant after a restart.
 	RetainedMessages int
 	RetainedBytes    int64
 }
@@ -320,33 +313,13 @@ type TotalLimits struct {
 // WithTotalLimits limits what all clients use together.
 func WithTotalLimits(l TotalLimits) Option { return func(c *config) { c.totals = l } }
 
-// WithTenantLimits limits what the clients of each tenant use together. tenantOf returns the
-// tenant of the Principal with the given Name, or "" if the principal belongs to none. The
-// broker calls it once for each connection, after the authentication, and concurrently. A
-// session stays with the tenant for which it was made. With [WithAnonymous], the Name is the
-// User Name that the client has sent. If a Principal has a Tenant, that applies instead.
-//
-// Each node has these limits for itself. A client that returns is admitted beyond them, as long as
-// the cluster stays within the sum for all its nodes.
-//
-// Deprecated: Let the Authenticator set [Principal].Tenant, and use package tenants, whose limits
-// hold for the whole cluster. This option keeps working.
-func WithTenantLimits(tenantOf func(principal string) string, each TotalLimits) Option {
-	return func(c *config) { c.tenantOf, c.tenants = tenantOf, &each }
-}
-
-// SetTotalLimits replaces the limits of [WithTotalLimits] with all, and those of [WithTenantLimits]
-// with eachTenant, which must be zero if WithTenantLimits was not used. Existing sessions and
-// messages that exceed the new limits are kept. It concerns only this node; call it on each.
-func (b *Broker) SetTotalLimits(all, eachTenant TotalLimits) error {
-	err := errors.Join(all.validate("SetTotalLimits"), eachTenant.validate("SetTotalLimits"))
-	if partsOf(b).cfg.tenantOf == nil && eachTenant != (TotalLimits{}) {
-		err = errors.Join(err, errors.New("shoal: SetTotalLimits: there are no tenants, because WithTenantLimits was not used"))
-	}
-	if err != nil {
+// SetTotalLimits replaces the limits of [WithTotalLimits]. Existing sessions and messages that
+// exceed the new limits are kept. It concerns only this node; call it on each.
+func (b *Broker) SetTotalLimits(l TotalLimits) error {
+	if err := l.validate("SetTotalLimits"); err != nil {
 		return err
 	}
-	partsOf(b).engine.SetTotalLimits(engine.TotalLimits(all), engine.TotalLimits(eachTenant))
+	partsOf(b).engine.SetTotalLimits(engine.TotalLimits(l))
 	return nil
 }
 
@@ -372,12 +345,6 @@ func validateRefusing(name string) error {
 
 func (c *config) validateTotals() error {
 	errs := []error{c.totals.validate("WithTotalLimits")}
-	if c.tenants != nil {
-		errs = append(errs, c.tenants.validate("WithTenantLimits"))
-		if c.tenantOf == nil {
-			errs = append(errs, errors.New("shoal: WithTenantLimits: tenantOf is nil; it must name the tenant of a principal"))
-		}
-	}
 	for _, name := range c.refusing {
 		if err := validateRefusing(name); err != nil {
 			errs = append(errs, fmt.Errorf("shoal: WithRefuseWhenFull: the name %q: %w", name, err))

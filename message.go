@@ -139,7 +139,7 @@ const (
 	DropRateLimited DropReason = "rate_limited"
 	// DropIntercepted: an interceptor refused the message.
 	DropIntercepted DropReason = "intercepted"
-	// DropBrokerFull: a limit of WithTotalLimits, of WithTenantLimits or of a tenant is reached,
+	// DropBrokerFull: a limit of WithTotalLimits or of a tenant is reached,
 	// or the queues in memory exceed their part of WithMemoryLimit.
 	DropBrokerFull DropReason = "broker_full"
 	// DropBacklogFull: the limit of WithBacklogLimit is reached, or the disk of a node is nearly

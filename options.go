@@ -52,8 +52,6 @@ type config struct {
 	anyPrincipal        bool
 	connectionLog       bool
 	totals              TotalLimits
-	tenants             *TotalLimits // nil without limits for tenants
-	tenantOf            func(principal string) string
 	memoryLimit         int64
 	fileReserve         int
 	writeDelay          time.Duration

@@ -1,7 +1,6 @@
 package admin
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"io/fs"
@@ -123,7 +122,6 @@ func detailOf(c shoal.ClientDetail) adminapi.ClientDetail {
 			}
 		}),
 	}
-	d.Tenant = cmp.Or(d.Tenant, c.Tenant) // that of WithTenantLimits is not in the ClientID
 	if n := d.Connection; n != nil {
 		_, n.MountPoint = shoal.SplitTenant(n.MountPoint)
 	}

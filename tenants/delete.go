@@ -222,12 +222,6 @@ func (m *Manager) removeSome(ctx context.Context, tenant string) (found bool, er
 	if _, err := m.broker.DeleteRetained(ctx, shoal.TenantPrefix(tenant)+"#"); err != nil {
 		return false, err
 	}
-	// These are of a tenant of WithTenantLimits, whose topics have no common prefix.
-	for _, topic := range limiterOf(m).Engine().RetainedOf(tenant, deleteBatch) {
-		if _, err := m.broker.DeleteRetained(ctx, topic); err != nil {
-			return false, err
-		}
-	}
 	return usage != Usage{}, nil
 }
 
@@ -243,9 +237,8 @@ func (m *Manager) findSessions(ctx context.Context, tenant string,
 	for _, c := range page.Items {
 		ids = append(ids, c.ClientID)
 	}
-	shares, unanswered := m.ask(ctx, &query{Name: tenant, Sessions: len(ids) == 0})
+	shares, unanswered := m.ask(ctx, &query{Name: tenant})
 	for _, s := range shares[tenant] {
-		ids = append(ids, s.ClientIDs...)
 		usage.include(&s.Usage)
 	}
 	unanswered = append(unanswered, page.Unanswered...)

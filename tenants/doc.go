@@ -6,7 +6,7 @@
 //
 // The authenticator names the tenant of a client with [shoal.Principal].Tenant. That alone keeps
 // tenants apart; this package adds the rest. A tenant need not be created: one without limits of
-// its own has the defaults. The tenants of the deprecated [shoal.WithTenantLimits] are managed too.
+// its own has the defaults.
 //
 // Every node that serves clients needs a [Manager]. Limits, states and traffic are records
 // of a [shoal.Table], so they survive what sessions survive, and are in backups. A cluster needs

@@ -25,8 +25,8 @@ func TestFormat(t *testing.T) {
 		for name, value := range map[string]any{
 			"states":          []State{Active, Suspended, Deleting, Deleted},
 			"tables and keys": []string{tableName, trafficTableName, trafficKey("acme", "node")},
-			"query":           query{"a", "b", "c", 1, true},
-			"share":           share{Name: "a", Traffic: traffic, Problem: "b", ClientIDs: []string{"c"}},
+			"query":           query{"a", "b", "c", 1},
+			"share":           share{Name: "a", Traffic: traffic, Problem: "b"},
 		} {
 			text, err := json.Marshal(value)
 			require.NoError(t, err)

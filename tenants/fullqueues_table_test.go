@@ -38,10 +38,6 @@ var limitRows = map[string]limitRow{
 	"limits.total.queued-bytes": {setup: setup{options: []shoal.Option{
 		shoal.WithTotalLimits(shoal.TotalLimits{QueuedBytes: smallBytes, Sessions: 4, Subscriptions: 2}),
 	}}},
-	"limits.per-tenant.queued-bytes": {setup: setup{options: []shoal.Option{
-		shoal.WithTenantLimits(func(string) string { return "all" },
-			shoal.TotalLimits{QueuedBytes: smallBytes, Subscriptions: 2}),
-	}}},
 	"tenants.defaults.queued-bytes": {tenant: "acme", setup: setup{
 		config: tenants.Config{Defaults: tenants.Limits{QueuedBytes: smallBytes}},
 	}},

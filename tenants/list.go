@@ -57,7 +57,6 @@ type Traffic struct {
 type query struct {
 	Name, Prefix, After string
 	Limit               int
-	Sessions            bool // asks for share.ClientIDs
 }
 
 func (q *query) selects(name string) bool {
@@ -66,12 +65,11 @@ func (q *query) selects(name string) bool {
 
 // share is the answer of a node for one tenant.
 type share struct {
-	Name      string
-	Usage     tenancy.Usage
-	Traffic   tenancy.Traffic
-	Problem   string   `json:",omitempty"`
-	Effects   []string `json:",omitempty"` // of its limits
-	ClientIDs []string `json:",omitempty"` // of some of its sessions on the node
+	Name    string
+	Usage   tenancy.Usage
+	Traffic tenancy.Traffic
+	Problem string   `json:",omitempty"`
+	Effects []string `json:",omitempty"` // of its limits
 	// HasHistory says that a stream keeps messages for the tenant on the node. They are no Usage.
 	HasHistory bool `json:",omitempty"`
 }
@@ -224,9 +222,6 @@ func (m *Manager) answer(ctx context.Context, request []byte) ([]byte, error) {
 			Problem:    m.obstacleOf(name),
 			Effects:    limiterOf(m).Effects(name),
 			HasHistory: slices.Contains(withHistory, name),
-		}
-		if q.Sessions {
-			list[i].ClientIDs = limiterOf(m).Engine().SessionsOf(name, deleteBatch)
 		}
 	}
 	return json.Marshal(list)

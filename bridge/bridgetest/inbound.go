@@ -195,7 +195,7 @@ func reservedTopics(t *testing.T, s Source) {
 	awaitLetters(t, b, 2)
 	s.Send(t, "last", "refused")
 	awaitLetters(t, b, 3)
-	require.NoError(t, b.SetTotalLimits(shoal.TotalLimits{}, shoal.TotalLimits{}))
+	require.NoError(t, b.SetTotalLimits(shoal.TotalLimits{}))
 	resendLetters(t, b)
 	awaitRetained(t, b, "last", "refused")
 	awaitLetters(t, b, 2)

@@ -67,17 +67,6 @@ var bounds = []struct {
 		synctest.Wait()
 		mqtt.Connect(t, c, 0, "other", mqtt.Clean).Subscribe(1, "c", "d") // it has left room there
 	}},
-	{"sessions of a tenant, with one that came from elsewhere", []shoal.Option{
-		shoal.WithTenantLimits(func(string) string { return "acme" }, shoal.TotalLimits{Sessions: 1}),
-	}, func(t *testing.T, c *clustertest.Cluster) {
-		mqtt.Connect(t, c, 0, "roams", mqtt.Expiry(600)).Close()
-		mqtt.Connect(t, c, 1, "roams", mqtt.Expiry(600))
-		require.Equal(t, packets.QuotaExceeded, refused(t, c, 1, "other", mqtt.Clean))
-		synctest.Wait()
-		mqtt.Connect(t, c, 0, "other", mqtt.Clean)
-		c.Kill(1)
-		require.Equal(t, packets.QuotaExceeded, refused(t, c, 0, "another", mqtt.Clean))
-	}},
 	{"retained messages in total", []shoal.Option{
 		shoal.WithTotalLimits(shoal.TotalLimits{RetainedMessages: 1}),
 	}, func(t *testing.T, c *clustertest.Cluster) {

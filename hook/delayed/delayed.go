@@ -95,9 +95,6 @@ func (p *Publisher) Handle(ctx context.Context, argument string, e *shoal.Publis
 	if keyed {
 		m.ID = idOf(&e.Client, key)
 	}
-	if m.tenant() == "" {
-		m.limitedAs = e.Client.Tenant
-	}
 	value, err := m.encode()
 	switch {
 	case err != nil:

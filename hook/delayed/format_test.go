@@ -31,9 +31,7 @@ func TestFormat(t *testing.T) {
 			_, err := decode(shoal.Record{Key: m.ID, Value: value[:n]})
 			require.ErrorContains(t, err, "damaged")
 		}
-		m.limitedAs = "acme"
-		value, err = m.encode()
-		require.NoError(t, err)
+		value = append(value, "\x04acme"...) // which earlier releases could add
 		read, err = decode(shoal.Record{Key: m.ID, Value: f.Bytes("message of a tenant", value)})
 		require.NoError(t, err)
 		require.Equal(t, m, read)

@@ -2,7 +2,6 @@ package delayed
 
 import (
 	"bytes"
-	"cmp"
 	"crypto/rand"
 	"crypto/sha256"
 	"fmt"
@@ -22,15 +21,12 @@ type Message struct {
 	Due     time.Time
 	Key     string        // that its publisher has given it, or ""
 	Message shoal.Message // with its Publisher
-
-	// limitedAs is the publisher's tenant of shoal.WithTenantLimits, which the topic does not name.
-	limitedAs string
 }
 
 // tenant returns the tenant for which the message counts, or "".
 func (m *Message) tenant() string {
 	tenant, _ := shoal.SplitTenant(m.Message.TopicName)
-	return cmp.Or(tenant, m.limitedAs)
+	return tenant
 }
 
 // newID returns the ID of a message without a key. Later IDs are greater, so that the messages of a
@@ -52,13 +48,13 @@ func idOf(client *shoal.ClientInfo, key string) string {
 const recordVersion = 1
 
 // encode returns the value of a record: the version, the time in Unix nanoseconds, the ClientID,
-// the key, and the message as a PUBLISH of MQTT 5. From format level 5 on, limitedAs follows if it
-// is not empty; earlier versions ignore it.
+// the key, and the message as a PUBLISH of MQTT 5. decode ignores what follows: up to format level
+// 9, that could be the name of a tenant.
 func (m *Message) encode() ([]byte, error) {
 	b := codec.AppendUint([]byte{recordVersion}, uint64(m.Due.UnixNano()))
 	b = codec.AppendString(codec.AppendString(b, m.Message.Publisher), m.Key)
 	from := &m.Message.Properties
-	b, err := packets.Append(b, &packets.Publish{
+	return packets.Append(b, &packets.Publish{
 		TopicName: m.Message.TopicName, Payload: m.Message.Payload, QoS: m.Message.QoS,
 		Retain: m.Message.Retain, PacketID: min(1, uint16(m.Message.QoS)),
 		Properties: packets.Properties{
@@ -67,10 +63,6 @@ func (m *Message) encode() ([]byte, error) {
 			CorrelationData: from.CorrelationData, UserProperties: from.UserProperties,
 		},
 	}, packets.V5)
-	if m.limitedAs != "" {
-		b = codec.AppendString(b, m.limitedAs)
-	}
-	return b, err
 }
 
 func decode(record shoal.Record) (Message, error) {
@@ -79,9 +71,7 @@ func decode(record shoal.Record) (Message, error) {
 	m := Message{ID: record.Key, Due: time.Unix(0, int64(r.Uint()))}
 	m.Message.Publisher = r.String()
 	m.Key = r.String()
-	rest := bytes.NewBuffer(r.Rest())
-	packet, err := packets.Read(rest, packets.V5, len(record.Value))
-	m.limitedAs = codec.NewReader(rest.Bytes()).String()
+	packet, err := packets.Read(bytes.NewBuffer(r.Rest()), packets.V5, len(record.Value))
 	p, ok := packet.(*packets.Publish)
 	if version != recordVersion || err != nil || !ok {
 		return Message{}, fmt.Errorf("delayed: the message %.80q is damaged, or of a later version",

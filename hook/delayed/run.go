@@ -184,8 +184,8 @@ func (p *Publisher) publishBatch(ctx context.Context, b *shoal.Broker, slots []*
 
 // publish returns nil also for a message that the broker will never accept.
 func (p *Publisher) publish(ctx context.Context, b *shoal.Broker, m *Message) error {
-	if tenant := m.tenant(); tenant != "" {
-		ctx = tenancy.OnBehalfOf(ctx, tenant)
+	if m.tenant() != "" {
+		ctx = tenancy.ForClient(ctx)
 	}
 	err := b.Publish(ctx, m.Message)
 	if slices.Contains([]packets.ReasonCode{

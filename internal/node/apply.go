@@ -313,7 +313,7 @@ func (n *clusterNode) restoreRecord(r *codec.Reader, restored *table.State) erro
 		var m core.Message
 		record.ViewMessage(r, &m)
 		if r.Err() == nil {
-			n.b.RetainedStore().Restore(&m, n.State().CreatorOf(m.Publisher).Tenant)
+			n.b.RetainedStore().Restore(&m)
 		}
 	case snapBan:
 		ban := admission.ReadBan(r)
@@ -422,9 +422,8 @@ func (ob *stateObserver) Retain(index uint64, r *codec.Reader) any {
 	}
 	if first {
 		ob.lateWills.observe(m)
-		tenant := ob.b.TenantOfPublisher(m.Publisher)
 		ob.Mirror().Apply(func() []kv.Op {
-			ob.b.RetainedStore().Set(m, tenant)
+			ob.b.RetainedStore().Set(m)
 			return []kv.Op{retain.OpFor(m)}
 		})
 	}

@@ -21,7 +21,7 @@ func TestReplayThatWasAddedMeanwhileIsSent(t *testing.T) {
 	defer n.cancel()
 	s := n.subscriber("m", "first")
 	n.subscribe(s, "second")
-	n.b.RetainedStore().Set(&core.Message{TopicName: "first", Payload: []byte("x"), Publisher: "p"}, "")
+	n.b.RetainedStore().Set(&core.Message{TopicName: "first", Payload: []byte("x"), Publisher: "p"})
 	n.State().Facts().Placements["p"] = &fsm.Placement{Creator: fsm.Creator{Known: true}}
 	replay := func(filter string) {
 		batch := n.b.NewBatch()

@@ -70,13 +70,13 @@ func TestSnapshotEncodesRetainedMessagesLater(t *testing.T) {
 	const messages = 10_000
 	n := newTestNode(t)
 	for i := range messages {
-		n.b.RetainedStore().Set(&core.Message{TopicName: fmt.Sprint(i), Payload: []byte("x")}, "")
+		n.b.RetainedStore().Set(&core.Message{TopicName: fmt.Sprint(i), Payload: []byte("x")})
 	}
 	var write func(io.Writer) error
 	var err error
 	allocations := alone.AllocsPerRun(t, 1, func() { write, err = n.machine().Snapshot() })
-	n.b.RetainedStore().Set(&core.Message{TopicName: "later", Payload: []byte("x")}, "")
-	n.b.RetainedStore().Set(&core.Message{TopicName: "7"}, "")
+	n.b.RetainedStore().Set(&core.Message{TopicName: "later", Payload: []byte("x")})
+	n.b.RetainedStore().Set(&core.Message{TopicName: "7"})
 	require.NoError(t, err)
 	require.Less(t, allocations, float64(messages/20))
 	var snapshot bytes.Buffer

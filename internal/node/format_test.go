@@ -66,7 +66,7 @@ func formatOfSnapshot(t *testing.T, f *formattest.File) {
 		return b.Bytes()
 	}
 	n, restored := newBareNode(t).n, newBareNode(t).n
-	n.b.RetainedStore().Restore(formattest.Message(), "")
+	n.b.RetainedStore().Restore(formattest.Message())
 	n.b.BanList().Put(admission.Ban{ClientID: "client", Until: time.Unix(0, 1<<62), Reason: "why"})
 	n.Mirror().Advance(201)
 	committed := f.Bytes("snapshot", snapshot(n))

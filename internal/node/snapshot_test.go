@@ -134,13 +134,13 @@ func TestNothingIsAcceptedWhileASnapshotIsRestored(t *testing.T) {
 func TestSnapshotHasRetainedMessagesOfHiddenTopics(t *testing.T) {
 	source, n := newBareNode(t).n, newBareNode(t).n
 	for _, topic := range []string{"a", "$app/x", "$SYS/x"} {
-		source.b.RetainedStore().Set(&core.Message{TopicName: topic, Payload: []byte("x")}, "")
+		source.b.RetainedStore().Set(&core.Message{TopicName: topic, Payload: []byte("x")})
 	}
 	write, err := source.machine().Snapshot()
 	require.NoError(t, err)
 	var buf bytes.Buffer
 	require.NoError(t, write(&buf))
-	n.b.RetainedStore().Set(&core.Message{TopicName: "$app/old", Payload: []byte("x")}, "")
+	n.b.RetainedStore().Set(&core.Message{TopicName: "$app/old", Payload: []byte("x")})
 	require.NoError(t, n.machine().Restore(&buf))
 	for _, topic := range []string{"a", "$app/x", "$SYS/x"} {
 		_, has := n.b.RetainedStore().Get(topic)

@@ -19,6 +19,7 @@ import (
 	"github.com/shoalmq/shoal/internal/testkit/longtest"
 	"github.com/shoalmq/shoal/packets"
 	"github.com/shoalmq/shoal/storage/memory"
+	"github.com/shoalmq/shoal/tenants"
 )
 
 // allAreBroadcasts makes each message for an absent client a broadcast, and lets 16 fill the list.
@@ -33,9 +34,8 @@ func withLists(t *testing.T, options func() []shoal.Option, fn func(t *testing.T
 	})
 	t.Run("replicated log", func(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
-			own := options()
 			c := clustertest.New(t, 3, clustertest.WithDisk(),
-				clustertest.WithBroker(func(int) []shoal.Option { return own }))
+				clustertest.WithBroker(func(int) []shoal.Option { return options() }))
 			fn(t, &operated{t: t, cluster: c})
 		})
 	})
@@ -241,11 +241,9 @@ func TestLimitOfAQueueAppliesToBroadcastsWhenItsSessionWakes(t *testing.T) {
 func TestTenantPaysOnceForItsBroadcastsAndOnlyForThose(t *testing.T) {
 	const size, room = 10_000, 10
 	options := func() []shoal.Option {
-		return []shoal.Option{
-			shoal.WithAuthenticator(tenantByName{}),
-			shoal.WithTenantLimits(func(user string) string { return user },
-				shoal.TotalLimits{QueuedBytes: room * size}),
-		}
+		manager, err := tenants.New(tenants.Config{Defaults: tenants.Limits{QueuedBytes: room * size}})
+		require.NoError(t, err)
+		return []shoal.Option{shoal.WithAuthenticator(tenantByName{}), shoal.WithHook(manager)}
 	}
 	withLists(t, options, func(t *testing.T, w *operated) {
 		payloads := project(mqtt.Numbered(3*room), func(n string) string { return n + strings.Repeat(" ", size) })

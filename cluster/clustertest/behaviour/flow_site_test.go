@@ -16,16 +16,16 @@ import (
 	"github.com/shoalmq/shoal/storage/memory"
 )
 
-// tenants accepts everyone. A User Name is "name", "name@mount" or "name@mount@group". It denies the
+// siteUsers accepts everyone. A User Name is "name", "name@mount" or "name@mount@group". It denies the
 // topics with "secret" in them.
-type tenants struct{}
+type siteUsers struct{}
 
-func (tenants) Authenticate(_ context.Context, c *shoal.Credentials) (*shoal.Principal, error) {
+func (siteUsers) Authenticate(_ context.Context, c *shoal.Credentials) (*shoal.Principal, error) {
 	parts := append(strings.Split(c.UserName, "@"), "")
 	return &shoal.Principal{Name: parts[0], MountPoint: parts[1], Groups: parts[2:]}, nil
 }
 
-func (tenants) Authorize(_ context.Context, r *shoal.AccessRequest) error {
+func (siteUsers) Authorize(_ context.Context, r *shoal.AccessRequest) error {
 	if strings.Contains(r.Topic, "secret") {
 		return &shoal.Error{ReasonCode: packets.NotAuthorized}
 	}
@@ -63,7 +63,7 @@ func forSites(t *testing.T, kinds []string,
 func newSite(t *testing.T, kind string, options func(int) []shoal.Option) *site {
 	t.Helper()
 	s := &site{world: world{t: t}, store: memory.New(), options: func(i int) []shoal.Option {
-		return append(options(i), shoal.WithAuthenticator(tenants{}))
+		return append(options(i), shoal.WithAuthenticator(siteUsers{}))
 	}}
 	switch kind {
 	case alone:

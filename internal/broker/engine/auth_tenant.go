@@ -47,10 +47,16 @@ func (c *Conn) qualifyClientID(ctx context.Context, own string) (string, error) 
 	return id, checkClientID(id)
 }
 
+// tenant returns the tenant against whose limits the session counts, or "".
+func (s *Session) tenant() string {
+	tenant, _ := tenancy.Split(s.clientID)
+	return tenant
+}
+
 // admitForTenant asks whether the tenant of the client, if it has one, has room for it.
 func (c *Conn) admitForTenant(ctx context.Context) (err error) {
-	if tenant := c.readExtras().tenant; tenant != "" {
-		c.extras.admission, err = c.b.tenants.Admit(ctx, tenant, c.clientID, (*tenantConn)(c))
+	if tenant := c.principal.Tenant; tenant != "" {
+		c.ensureExtras().admission, err = c.b.tenants.Admit(ctx, tenant, c.clientID, (*tenantConn)(c))
 	}
 	return err
 }
@@ -77,47 +83,6 @@ func isForeign(topic, clientID string) bool {
 	return tenancy.IsForeign(topic, clientID) && !isReserved(clientID)
 }
 
-// behalfPrefix and the name of a tenant are the publisher of a retained message that the program
-// publishes for that tenant, if the topic does not name it.
-const behalfPrefix = ReservedPrefix + "for-tenant/"
-
-// publisherFor returns the publisher of a retained message of the program. If it is published for a
-// tenant that has no room for it, it loses its RETAIN flag as a will does.
-func (b *Broker) publisherFor(ctx context.Context, m *Message) (publisher string) {
-	tenant := tenancy.BehalfOf(ctx)
-	if tenant == "" {
-		return ""
-	}
-	if !strings.HasPrefix(m.TopicName, tenancy.Root) {
-		publisher = behalfPrefix + tenant
-	}
-	m.Retain = b.mayRetain(new(publishOf(m)), publisher)
-	return publisher
-}
-
-// TenantOfPublisher returns the tenant of WithTenantLimits for a publisher that has a session on
-// any node, and otherwise "".
-func (b *Broker) TenantOfPublisher(publisher string) string {
-	if b.cfg.TenantOf == nil || publisher == "" {
-		return ""
-	}
-	if tenant, ok := strings.CutPrefix(publisher, behalfPrefix); ok {
-		return tenant
-	}
-	if isReserved(publisher) {
-		return ""
-	}
-	return b.creatorOf(publisher).Tenant
-}
-
-// tenantOfRetained returns the tenant for which a retained message counts, or "".
-func (b *Broker) tenantOfRetained(topic, publisher string) string {
-	if tenant, _ := tenancy.Split(topic); tenant != "" {
-		return tenant
-	}
-	return b.TenantOfPublisher(publisher)
-}
-
 // mayRetain reports whether the limits allow another retained message.
 func (b *Broker) mayRetain(p *packets.Publish, publisher string) bool {
 	if !p.Retain || len(p.Payload) == 0 {
@@ -127,7 +92,7 @@ func (b *Broker) mayRetain(p *packets.Publish, publisher string) bool {
 		return false
 	}
 	var most quota.Limits
-	tenant := b.tenantOfRetained(p.TopicName, publisher)
+	tenant, _ := tenancy.Split(p.TopicName)
 	if tenant != "" {
 		policy := b.tenants.Policy(tenant)
 		if policy.Deleted {
@@ -153,8 +118,8 @@ func (b *Broker) whyNotRetained(topic string) *errs.Error {
 }
 
 // expectRetained counts a message for its tenant while it is on its way through the replicated log.
-func (b *Broker) expectRetained(p *packets.Publish, publisher string) {
-	if tenant := b.tenantOfRetained(p.TopicName, publisher); tenant != "" && len(p.Payload) > 0 {
+func (b *Broker) expectRetained(p *packets.Publish) {
+	if tenant, _ := tenancy.Split(p.TopicName); tenant != "" && len(p.Payload) > 0 {
 		size := int64(sizeOfPublish(p))
 		b.retainedStore.Expect(tenant, strings.Clone(p.TopicName), size)
 	}
@@ -183,24 +148,6 @@ func (b *tenantSource) HasSession(clientID string) bool {
 }
 
 func (b *tenantSource) StreamSessions() []string { return (*Broker)(b).StreamSessions() }
-
-func (b *tenantSource) SessionsOf(tenant string, limit int) (ids []string) {
-	for _, s := range b.sessions.allLive() {
-		if len(ids) < limit && s.createdBy().Tenant == tenant {
-			ids = append(ids, s.clientID)
-		}
-	}
-	for id, head := range b.sessions.sleeping() {
-		if len(ids) < limit && head.tenant == tenant {
-			ids = append(ids, id)
-		}
-	}
-	return ids
-}
-
-func (b *tenantSource) RetainedOf(tenant string, limit int) []string {
-	return b.retainedStore.TopicsOf(tenant, limit)
-}
 
 // hasSession reports whether a client has a session on any node.
 func (b *Broker) hasSession(clientID string) bool {

@@ -500,7 +500,7 @@ func (b *Broker) ImportRetained(ctx context.Context, list []*core.Message) error
 		case b.cluster != nil:
 			commands = append(commands, record.AppendMessage(fsm.RetainCommand(), m))
 		default:
-			b.retainedStore.Set(m, b.TenantOfPublisher(m.Publisher))
+			b.retainedStore.Set(m)
 		}
 	}
 	return b.commitImported(ctx, commands)

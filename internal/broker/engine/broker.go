@@ -256,14 +256,11 @@ func New(cfg Config) *Broker {
 	b.sessions.init(b)
 	b.broadcasts.init(b.listLimit())
 	b.initEvents()
-	b.totals.Init(quota.Limits{}, quota.Limits{})
+	b.totals.Init()
 	b.totals.debtors = syncx.NewSetBatcher[*quota.Account]()
 	b.own.init()
-	b.SetTotalLimits(cfg.Totals, cfg.TenantTotals)
+	b.SetTotalLimits(cfg.Totals)
 	b.tenants = tenancy.New((*tenantSource)(b), &b.totals.Accounts)
-	if cfg.TenantOf != nil {
-		b.tenants.Enable()
-	}
 
 	b.dropWarnings, b.refusalWarnings = warnings.New(), warnings.New()
 	b.lagWarnings = warnings.New()

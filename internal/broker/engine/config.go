@@ -38,7 +38,6 @@ type Config struct {
 	Hooks               Hooks
 	Bridges             Bridges // may be nil
 	ResponseInformation func(ClientInfo) string
-	TenantOf            func(principal string) string
 	// AwaitSubscriptions holds a message of the program or of a bridge until the program's
 	// consumers have subscribed. It may be nil.
 	AwaitSubscriptions func(ctx context.Context, publisher, topic string) error
@@ -66,14 +65,14 @@ type Config struct {
 	SysInterval     time.Duration
 	WriteDelay      time.Duration
 
-	Limits               Limits
-	ConnectionLimits     admission.ConnectionLimits
-	RateLimits           admission.RateLimits
-	Flapping             *admission.Flapping
-	Totals, TenantTotals TotalLimits
-	MemoryLimit          int64
-	DeadLetterBytes      int64 // the limit for each bridge, for the status
-	FileReserve          admission.FileReserve
+	Limits           Limits
+	ConnectionLimits admission.ConnectionLimits
+	RateLimits       admission.RateLimits
+	Flapping         *admission.Flapping
+	Totals           TotalLimits
+	MemoryLimit      int64
+	DeadLetterBytes  int64 // the limit for each bridge, for the status
+	FileReserve      admission.FileReserve
 }
 
 // ContextKey is the key of Config.Public in the contexts that the program gets.

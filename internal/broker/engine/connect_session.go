@@ -250,10 +250,9 @@ func (a *attachment) link() {
 	s.will = a.will
 	s.epoch, s.servedEpoch = a.epoch, a.epoch
 	creator := a.creator
-	if first := s.creator.get(); first.Known || first.Tenant != "" {
-		creator.Known = first.Known
+	if first := s.creator.get(); first.Known {
+		creator.Known = true
 		creator.Name = first.Name
-		creator.Tenant = first.Tenant
 	}
 	s.creator.set(creator)
 	s.limits = c.limits
@@ -261,7 +260,7 @@ func (a *attachment) link() {
 		s.limits = c.limits.clean
 	}
 	s.queue.SetLimits(&s.limits.core)
-	s.countInQuota() // a session from another node may belong to a tenant that was not known here
+	s.countInQuota()
 	c.since = a.b.nextSince()
 	c.s = s
 	c.will = a.will != nil
@@ -365,7 +364,7 @@ func (b *Broker) takeSession(ctx context.Context, id string, creator fsm.Creator
 		s.began = view.BeganCleanStart
 	}
 	b.journal.steps().Created(s)
-	if !s.countNewInQuota(creator, replaces) {
+	if !s.countNewInQuota(replaces) {
 		return nil, false, errTooManySessions
 	}
 	b.sessions.put(s)
@@ -437,21 +436,17 @@ func (b *Broker) closeConn(ctx context.Context, s *Session, c *Conn, discard boo
 // stored with the session. In a cluster, it is replicated when a node claims a client.
 
 // setPrincipal sets the authenticated principal of the connection, which is also the creator of a
-// new session. The caller holds no lock, because Config.TenantOf is user code.
+// new session.
 func (c *Conn) setPrincipal(p *Principal) {
 	c.principal = p
-	switch {
-	case c.local != nil: // the broker's own sessions belong to no tenant
-	case p.Tenant != "":
+	if p.Tenant != "" {
 		c.ensureExtras().tenant = p.Tenant
-	case c.b.cfg.TenantOf != nil:
-		c.ensureExtras().tenant = c.b.cfg.TenantOf(p.Name)
 	}
 }
 
 // creator returns what a session records if the connection creates it.
 func (c *Conn) creator() fsm.Creator {
-	creator := fsm.Creator{Queue: queueLimitsOf(c.principal), Tenant: c.readExtras().tenant}
+	creator := fsm.Creator{Queue: queueLimitsOf(c.principal), Tenant: c.principal.Tenant}
 	if !c.b.cfg.AnyPrincipal && !c.principal.realm().AnySession {
 		creator.Known = true
 		creator.Name = c.principal.storedName()
@@ -475,9 +470,6 @@ func queueLimitsOf(p *Principal) (q fsm.QueueLimits) {
 // setCreator sets the creator of a session that was restored or moved here. The queue has the
 // limits of that principal until the client connects. No other goroutine knows the session yet.
 func (s *Session) setCreator(c fsm.Creator) {
-	if s.own != nil {
-		c.Tenant = "" // earlier releases have stored one
-	}
 	s.creator.set(c)
 	if c.Queue == (fsm.QueueLimits{}) {
 		return

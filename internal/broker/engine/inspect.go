@@ -163,7 +163,7 @@ func timeOf(nano int64) time.Time {
 func (s *Session) Detail(payloads bool) view.ClientDetail {
 	s.mu.Lock()
 	d := view.ClientDetail{
-		Tenant: s.creator.get().Tenant, QueueLimit: s.limits.QueuedMessages,
+		Tenant: s.tenant(), QueueLimit: s.limits.QueuedMessages,
 		QueueBytesLimit: s.limits.QueuedBytes,
 	}
 	var remote net.Addr

@@ -159,8 +159,8 @@ func (b *Broker) SetRateLimits(l admission.RateLimits) {
 	b.rateLimits.Store(admission.NewRateLimiters(&l))
 }
 
-// SetTotalLimits replaces the limits of all sessions together, and those of each tenant.
-func (b *Broker) SetTotalLimits(all, eachTenant TotalLimits) { b.totals.set(&all, &eachTenant) }
+// SetTotalLimits replaces the limits of all sessions together.
+func (b *Broker) SetTotalLimits(l TotalLimits) { b.totals.set(&l) }
 
 // ClientLimits replaces limits of the broker for one client. See shoal.ClientLimits.
 type ClientLimits struct {

@@ -119,7 +119,7 @@ func (b *Broker) admitBroadcast(r *Routed) bool {
 	switch {
 	case denier != nil:
 		denier.Refuse(quota.QueuedBytes)
-		b.loseRouted(r, metrics.DropBrokerFull, causeOf(denier, denier.Excess(cost).Shared))
+		b.loseRouted(r, metrics.DropBrokerFull, causeOf(denier))
 		return false
 	case r.packet.QoS == 0 && q.lacksRoom(m): // its publisher waits for nothing
 		b.loseRouted(r, metrics.DropOffline, cause{})

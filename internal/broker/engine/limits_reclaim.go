@@ -68,14 +68,14 @@ func (b *Broker) repay(a *quota.Account, queues []quota.ClientQueue) bool {
 	floor := debt.Longest / 2
 	var dropped int64
 	switch {
-	case !debt.Shared:
+	case a.Tenant() == "":
 	case longest.Bytes >= debt.Longest && longest.IsSmall(debt.Limit):
 		dropped = b.tenants.ReclaimOnFullest(ctx, a.Tenant(), debt.Bytes)
 	default:
 		dropped = b.tenants.ReclaimElsewhere(ctx, a.Tenant(), debt.Bytes, floor)
 	}
 	if dropped == 0 {
-		drop := b.dropperFor(causeOf(a, debt.Shared))
+		drop := b.dropperFor(causeOf(a))
 		dropped = quota.MakeRoom(ctx, queues, debt.Bytes, floor, debt.Limit, drop)
 	}
 	a.Repay(dropped)
@@ -90,7 +90,7 @@ func (b *tenantSource) Reclaim(ctx context.Context, a *quota.Account, bytes, flo
 	queues := (*Broker)(b).clientQueues()[a.Tenant()]
 	a.SetLongest(quota.LongestOf(queues).Bytes)
 	_, limit := a.SharedUse()
-	drop := (*Broker)(b).dropperFor(causeOf(a, true))
+	drop := (*Broker)(b).dropperFor(causeOf(a))
 	return quota.MakeRoom(ctx, queues, bytes, floor, limit, drop)
 }
 

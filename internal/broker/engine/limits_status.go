@@ -19,7 +19,6 @@ import (
 // The limits that many share, and the access rules. These are the values of a metric's label.
 const (
 	causeTotal       = "total"
-	causePerTenant   = "per_tenant"
 	causeTenant      = "tenant"
 	causeOwnQueue    = "bridge_or_subscription"
 	causeDeadLetters = "dead_letters"
@@ -31,11 +30,10 @@ const (
 // causeSettings has the setting that applies to each cause; see also Broker.settingOf.
 var causeSettings = map[string]string{
 	causeTotal:       "TotalLimits.QueuedBytes (limits.total.queued-bytes)",
-	causePerTenant:   "QueuedBytes of WithTenantLimits (limits.per-tenant.queued-bytes)",
 	causeTenant:      "tenants.Limits.QueuedBytes (shoalctl tenants set --queued-bytes, tenants.defaults.queued-bytes)",
 	causeOwnQueue:    dropCauses[metrics.DropQueueFull],
 	causeDeadLetters: dropCauses[metrics.DropDeadLettersFull],
-	causeRetained:    "RetainedMessages and RetainedBytes (retained-messages and retained-bytes) of the tenant, or of limits.total or per-tenant",
+	causeRetained:    "RetainedMessages and RetainedBytes (retained-messages and retained-bytes) of the tenant, or of limits.total",
 	causeMemory:      dropCauses[metrics.DropMemory],
 	causeAccessRules: dropCauses[metrics.DropNotAuthorized],
 }
@@ -46,15 +44,12 @@ type cause struct {
 	whose string // the tenant, or the ClientID of a queue that may refuse, or ""
 }
 
-// causeOf returns the cause for the limit of an account. shared is quota.Excess.Shared.
-func causeOf(a *quota.Account, shared bool) cause {
-	switch {
-	case a.Tenant() == "":
+// causeOf returns the cause for the limit of an account.
+func causeOf(a *quota.Account) cause {
+	if a.Tenant() == "" {
 		return cause{limit: causeTotal}
-	case shared:
-		return cause{causeTenant, a.Tenant()}
 	}
-	return cause{causePerTenant, a.Tenant()}
+	return cause{causeTenant, a.Tenant()}
 }
 
 // ownCauseOf returns the cause of a drop from one of the broker's own queues, if e is one. What a
@@ -90,7 +85,7 @@ func (b *Broker) settingOf(why cause) string {
 func (why cause) describe() string {
 	kind, name := splitOwn(why.whose)
 	switch why.limit {
-	case causeTenant, causePerTenant:
+	case causeTenant:
 		return fmt.Sprintf("the queues of the tenant %q", why.whose)
 	case causeOwnQueue:
 		if !isReserved(why.whose) {
@@ -121,7 +116,7 @@ const (
 func (b *Broker) LimitStatus() metrics.LimitStatus {
 	st := limitStatus{b: b, LimitStatus: metrics.LimitStatus{
 		Used: map[string]float64{
-			causeTotal: 0, causePerTenant: 0, causeTenant: 0, causeOwnQueue: 0, causeDeadLetters: 0,
+			causeTotal: 0, causeTenant: 0, causeOwnQueue: 0, causeDeadLetters: 0,
 		},
 		Lost: make(map[string]uint64),
 	}}
@@ -212,12 +207,6 @@ func (st *limitStatus) addTenants() {
 			st.warn("the tenant %q is near or at its limit of %d queued bytes, at which its longest "+
 				"queues lose messages or its publishers are refused: empty its queues, or raise %s",
 				name, limit, causeSettings[causeTenant])
-		}
-		used, limit = a.Used(quota.QueuedBytes), a.Limit(quota.QueuedBytes)
-		if st.isNearEnd(causePerTenant, used, limit) {
-			st.warn("the queues of the tenant %q%s have %d of %d bytes, and at that limit the longest "+
-				"lose messages: delete forgotten sessions, or raise %s", name, st.where, used, limit,
-				causeSettings[causePerTenant])
 		}
 	}
 	st.Warnings = st.Warnings[:min(len(st.Warnings), before+maxTenantWarnings)]

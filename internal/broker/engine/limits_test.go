@@ -124,11 +124,12 @@ func TestIncompletePacketsAreBoundedByTheMemoryLimit(t *testing.T) {
 	})
 }
 
-// A session whose tenant is unknown at first counts only for the total limits. When its tenant is
-// known, it counts for the tenant with all its data, and after its end for nobody.
-func TestSessionCountsForItsTenantOnceThatIsKnown(t *testing.T) {
+// A session counts for the tenant that its ClientID names, also if 0.9 has stored another one with
+// it, and after its end for nobody.
+func TestSessionCountsForTheTenantOfItsClientID(t *testing.T) {
 	b := New(Config{})
-	s := b.newSession("s")
+	s := b.newSession("$shoal/tenant/acme/s")
+	s.setCreator(fsm.Creator{Known: true, Name: "ann", Tenant: "by-name"})
 	s.enter(PhaseOwned)
 	_, err := s.subscribe(&Subscription{s: s, filter: "t", qos: 1}, decision{})
 	require.NoError(t, err)
@@ -143,7 +144,6 @@ func TestSessionCountsForItsTenantOnceThatIsKnown(t *testing.T) {
 	}
 	all := [3]int64{1, 1, int64(s.queue.Bytes())}
 	require.Equal(t, all, used(&b.totals.Whole))
-	s.creator.set(fsm.Creator{Known: true, Name: "ann", Tenant: "acme"})
 	s.countInQuota()
 	acme := b.totals.Open("acme")
 	require.Equal(t, all, used(&b.totals.Whole))

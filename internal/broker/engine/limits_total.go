@@ -1,7 +1,6 @@
 package engine
 
 import (
-	"math"
 	"sync/atomic"
 
 	"github.com/shoalmq/shoal/internal/base/errs"
@@ -12,8 +11,7 @@ import (
 	"github.com/shoalmq/shoal/packets"
 )
 
-// TotalLimits bounds what all sessions, or those of one tenant, use together. See
-// shoal.TotalLimits.
+// TotalLimits bounds what all sessions use together. See shoal.TotalLimits.
 type TotalLimits struct {
 	Sessions         int
 	Subscriptions    int
@@ -41,12 +39,11 @@ type totals struct {
 	debtors  *syncx.SetBatcher[*quota.Account] // those that have borrowed room
 }
 
-// set replaces the limits of all sessions together and of each tenant.
-func (t *totals) set(all, each *TotalLimits) {
-	t.Set(all.Quotas(), each.Quotas())
-	t.queued.Store(all.QueuedBytes+each.QueuedBytes > 0)
-	t.retain.Store(all.RetainedMessages+each.RetainedMessages > 0 ||
-		all.RetainedBytes+each.RetainedBytes > 0)
+// set replaces the limits of all sessions together.
+func (t *totals) set(l *TotalLimits) {
+	t.Set(l.Quotas())
+	t.queued.Store(l.QueuedBytes > 0)
+	t.retain.Store(l.RetainedMessages > 0 || l.RetainedBytes > 0)
 }
 
 // charge is what a session adds to the totals. It is guarded by the session's lock.
@@ -73,12 +70,12 @@ func (b *Broker) mayCreateSession(clientID string) bool {
 
 // countNewInQuota counts a new session, and returns false if there are too many. One that replaces
 // an earlier session is always allowed. No other goroutine knows the session yet.
-func (s *Session) countNewInQuota(creator fsm.Creator, replaces bool) bool {
-	a := s.openAccount(creator.Tenant)
+func (s *Session) countNewInQuota(replaces bool) bool {
+	a := s.openAccount()
 	switch {
 	case replaces:
 		a.Add(quota.Sessions, 1)
-	case !a.TakeUpTo(quota.Sessions, math.MaxInt64):
+	case !a.Take(quota.Sessions, 1):
 		s.b.totals.Close(a)
 		return false
 	}
@@ -92,31 +89,26 @@ func (s *Session) isFull(m *core.Message) bool {
 }
 
 // openAccount returns the account in which the session counts.
-func (s *Session) openAccount(tenant string) *quota.Account {
+func (s *Session) openAccount() *quota.Account {
 	if s.isStream() {
 		return &s.b.totals.Streams
 	}
 	if s.own != nil {
 		return &s.b.totals.Own
 	}
-	return s.b.totals.Open(tenant)
+	return s.b.totals.Open(s.tenant())
 }
 
-// countInQuota counts a session, with its subscriptions and messages, for the tenant of its
-// creator. If it was counted for another tenant, that ends. The caller holds s.mu.
+// countInQuota counts a session, with its subscriptions and messages, unless it is counted.
+// The caller holds s.mu.
 func (s *Session) countInQuota() {
 	if s.cleared != nil {
 		return
 	}
-	a := s.openAccount(s.creator.get().Tenant)
-	if a == s.charge.account {
-		s.b.totals.Close(a) // the session already has the account open
-	} else {
-		subs := s.charge.subs
-		s.removeFromQuota()
-		s.charge = charge{account: a, subs: subs}
-		a.Add(quota.Sessions, 1)
-		a.Add(quota.Subscriptions, subs)
+	if c := &s.charge; c.account == nil {
+		*c = charge{account: s.openAccount(), subs: c.subs}
+		c.account.Add(quota.Sessions, 1)
+		c.account.Add(quota.Subscriptions, c.subs)
 	}
 	if s.own != nil {
 		s.beginOwn()
@@ -207,7 +199,7 @@ func (s *Session) roomFor(batch *Batch, m *core.Message) bool {
 	}
 	if denier != nil {
 		denier.Refuse(quota.QueuedBytes)
-		batch.dropCause = causeOf(denier, denier.Excess(int64(m.Cost())).Shared)
+		batch.dropCause = causeOf(denier)
 		return false
 	}
 	// A redelivered message gives its room back in the queue of the other member. A message that

@@ -325,7 +325,7 @@ func (c *Conn) refuseForQueue(batch *Batch, p *packets.Publish, clientID string)
 // refuseForTenant answers a PUBLISH of a tenant that has too much waiting.
 func (c *Conn) refuseForTenant(batch *Batch, p *packets.Publish, a *quota.Account) *connEnd {
 	a.TurnAway()
-	c.b.dropRefused(c.clientID, p.TopicName, p.QoS, causeOf(a, true))
+	c.b.dropRefused(c.clientID, p.TopicName, p.QoS, causeOf(a))
 	return c.answerUnstored(batch, p, errTenantFull)
 }
 
@@ -346,7 +346,7 @@ func (b *Broker) checkOwnQueues(batch *Batch, byHandler bool) error {
 		return nil
 	}
 	a.TurnAway()
-	b.dropRefused(r.publisher, topic, r.QoS(), causeOf(a, true))
+	b.dropRefused(r.publisher, topic, r.QoS(), causeOf(a))
 	return &errs.Error{
 		ReasonCode: errTenantFull.ReasonCode,
 		Reason: fmt.Sprintf("the tenant %q is at its limit of queued bytes; publish again later",

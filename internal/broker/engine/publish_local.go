@@ -8,6 +8,7 @@ import (
 	"github.com/shoalmq/shoal/internal/base/errs"
 	"github.com/shoalmq/shoal/internal/base/metrics"
 	"github.com/shoalmq/shoal/internal/broker/membership"
+	"github.com/shoalmq/shoal/internal/broker/tenancy"
 	core "github.com/shoalmq/shoal/internal/state/session"
 	"github.com/shoalmq/shoal/packets"
 	"github.com/shoalmq/shoal/topics"
@@ -19,11 +20,10 @@ func (b *Broker) Publish(ctx context.Context, m Message) error {
 	if handled, err := b.handleLocal(ctx, m); handled {
 		return err
 	}
-	var publisher string
-	if m.Retain {
-		publisher = b.publisherFor(ctx, &m)
+	if m.Retain && tenancy.IsForClient(ctx) { // without room it loses RETAIN, as a will does
+		m.Retain = b.mayRetain(new(publishOf(&m)), "")
 	}
-	wait, err := b.publishAs(ctx, publisher, &m)
+	wait, err := b.publishAs(ctx, "", &m)
 	if err != nil {
 		return err
 	}

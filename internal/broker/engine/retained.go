@@ -412,12 +412,12 @@ func (s *Session) replayHasRoom(cost int) bool {
 func (b *Broker) retain(batch *Batch) {
 	r := &batch.routed
 	if b.cluster != nil {
-		b.expectRetained(r.packet, r.publisher)
+		b.expectRetained(r.packet)
 		b.cluster.node.Retain(r)
 		return
 	}
 	m := r.Message()
-	b.retainedStore.Set(m, b.TenantOfPublisher(m.Publisher))
+	b.retainedStore.Set(m)
 	r.store = b.journal != nil
 }
 

@@ -89,7 +89,7 @@ func (s *Session) clear(held uint64, stored, moved bool) {
 		s.b.journal.AwaitForgotten(s.b.life)
 	}
 	if s.b.cluster == nil && s.b.tenants.IsEnabled() { // the replicated state tells all nodes
-		s.b.tenants.SessionEnded(s.clientID, s.createdBy().Tenant)
+		s.b.tenants.SessionEnded(s.clientID)
 	}
 	s.b.sessions.remove(s)
 	close(s.cleared)

@@ -370,7 +370,7 @@ func (b *Broker) restoreRetained(ctx context.Context) error {
 		case r.Err() != nil:
 			return r.Err()
 		case !m.Expired(now):
-			b.retainedStore.Restore(m, "")
+			b.retainedStore.Restore(m)
 		case b.clockReliable():
 			b.localWriter.Write(kv.Op{Space: kv.SpaceRetained, Key: bytes.Clone(key)})
 		}

@@ -26,7 +26,7 @@ var dropCauses = map[metrics.DropReason]string{
 	metrics.DropStoreAway:     "the Storage, which fails",
 	metrics.DropNotAuthorized: "the access rules",
 	metrics.DropRateLimited:   "WithRateLimits (limits.publishes-per-client)",
-	metrics.DropBrokerFull:    "WithTotalLimits and WithTenantLimits (limits.total and per-tenant)",
+	metrics.DropBrokerFull:    "WithTotalLimits (limits.total), or the limits of a tenant",
 	metrics.DropBacklogFull:   "WithBacklogLimit (limits.backlog-bytes), or a disk that is nearly full",
 	metrics.DropMemory:        "WithMemoryLimit (limits.memory)",
 	metrics.DropOverLimit: "Limits.TopicLevels, TopicLength and UserProperties (limits.topic-levels, …)" +

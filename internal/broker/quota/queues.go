@@ -126,8 +126,6 @@ type Excess struct {
 	Limit int64
 	// Longest is the size of the longest queue under that limit.
 	Longest int64
-	// Shared says that the limit is that of the Share, and not that of this node.
-	Shared bool
 }
 
 // Excess returns what the queues would have too much with n more bytes.
@@ -143,7 +141,7 @@ func (a *Account) Excess(n int64) Excess {
 	}
 	a.reportGrowth(s)
 	q := a.Queues().Plus(s.Elsewhere)
-	return Excess{q.Bytes + n - s.Limit, s.Limit, max(q.Longest, q.Waiting), true}
+	return Excess{q.Bytes + n - s.Limit, s.Limit, max(q.Longest, q.Waiting)}
 }
 
 // A small queue has at most smallLen messages, and the limit divided by smallShare.

@@ -37,6 +37,8 @@ func (k Kind) String() string { return names[k] }
 // Limits has the maximum for each kind. 0 means no limit.
 type Limits [Kinds]int64
 
+var noLimits = new(Limits)
+
 // Any reports whether there is any limit.
 func (l Limits) Any() bool { return l != Limits{} }
 
@@ -45,7 +47,7 @@ func (l Limits) Any() bool { return l != Limits{} }
 type Account struct {
 	whole    *Account // the account of all together; nil in that account itself
 	name     string
-	limits   *atomic.Pointer[Limits] // shared by all tenants
+	limits   atomic.Pointer[Limits] // none in the account of a tenant, which has a Share
 	used     [Kinds]atomic.Int64
 	refused  [Kinds]atomic.Uint64
 	accounts *Accounts   // nil in the accounts that are not those of tenants
@@ -69,7 +71,7 @@ func (a *Account) Touch() {
 	}
 }
 
-// TakeUpTo is Take for one thing, with most in place of the limit of the tenant, if there is one.
+// TakeUpTo is Take for one thing, with most as the limit of the tenant, if there is one.
 func (a *Account) TakeUpTo(k Kind, most int64) bool {
 	if a.whole == nil {
 		return a.Take(k, 1)
@@ -158,8 +160,6 @@ type Accounts struct {
 	// Streams is like Own for the histories of streams, which UsedByAll leaves out.
 	Streams Account
 
-	whole, part, none atomic.Pointer[Limits]
-
 	mu      sync.Mutex
 	parts   map[string]*Account
 	touched map[*Account]struct{}
@@ -183,9 +183,6 @@ func (b *Accounts) TakeTouched() (names []string) {
 	return names
 }
 
-// PartLimits returns the limits for each tenant.
-func (b *Accounts) PartLimits() Limits { return *b.part.Load() }
-
 // Names returns the tenants with accounts, in no order.
 func (b *Accounts) Names() []string {
 	b.mu.Lock()
@@ -193,23 +190,18 @@ func (b *Accounts) Names() []string {
 	return slices.Collect(maps.Keys(b.parts))
 }
 
-// Init sets the limits for all tenants together, and for each tenant.
-func (b *Accounts) Init(whole, part Limits) {
-	b.Set(whole, part)
-	b.Whole.limits = &b.whole
-	b.none.Store(new(Limits))
-	b.Own.limits = &b.none
-	b.Streams.limits = &b.none
+// Init prepares the accounts, without limits.
+func (b *Accounts) Init() {
+	b.Whole.limits.Store(noLimits)
+	b.Own.limits.Store(noLimits)
+	b.Streams.limits.Store(noLimits)
 	b.parts = make(map[string]*Account)
 	b.touched = make(map[*Account]struct{})
 	b.changed = make(chan struct{}, 1)
 }
 
-// Set changes the limits. Things that exceed the new limits remain.
-func (b *Accounts) Set(whole, part Limits) {
-	b.whole.Store(&whole)
-	b.part.Store(&part)
-}
+// Set changes the limits for all tenants together. Things that exceed the new limits remain.
+func (b *Accounts) Set(whole Limits) { b.Whole.limits.Store(&whole) }
 
 // Open returns the account of a tenant. It exists until Close has been called as often as Open. For
 // "" it returns an account without a tenant.
@@ -221,7 +213,8 @@ func (b *Accounts) Open(name string) *Account {
 	defer b.mu.Unlock()
 	a := b.parts[name]
 	if a == nil {
-		a = &Account{whole: &b.Whole, name: strings.Clone(name), limits: &b.part, accounts: b}
+		a = &Account{whole: &b.Whole, name: strings.Clone(name), accounts: b}
+		a.limits.Store(noLimits)
 		b.parts[a.name] = a
 	}
 	a.users++

@@ -14,15 +14,13 @@ import (
 // Records exist only in memory, so their format may change at any time. A record has:
 //
 //   - the number of the message, in eight bytes,
-//   - the tenant for which it counts, unless that is the tenant of the topic,
 //   - the time of arrival, unless the message is timed and so has that itself,
 //   - the position and the length of the publisher's name in the topic, which often names it,
 //   - the message as package record encodes it, without the topic and without such a publisher.
 
 // appendRecord appends the record of m.
-func appendRecord(b []byte, m *core.Message, number uint64, tenant string) []byte {
+func appendRecord(b []byte, m *core.Message, number uint64) []byte {
 	b = codec.AppendFixed64(b, number)
-	b = codec.AppendString(b, tenant)
 	var arrived uint64
 	if !m.IsTimed() {
 		arrived = uint64(m.ArrivedAt() >> core.ArrivalShift)
@@ -44,7 +42,6 @@ func appendRecord(b []byte, m *core.Message, number uint64, tenant string) []byt
 func readRecord(m *core.Message, topic, rec string) {
 	r := codec.NewStringReader(rec)
 	number := r.Fixed64()
-	r.Bytes() // the tenant
 	arrived := r.Uint()
 	at := r.Uint()
 	length := r.Uint()
@@ -60,8 +57,6 @@ func readRecord(m *core.Message, topic, rec string) {
 }
 
 func numberOf(rec string) uint64 { return codec.NewStringReader(rec).Fixed64() }
-
-func tenantOf(rec string) string { return codec.NewStringReader(rec[8:]).StringRef() }
 
 // decode returns the message of a record, which the caller may keep.
 func (s *Store) decode(key, rec string) *core.Message {

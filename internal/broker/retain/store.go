@@ -68,19 +68,15 @@ func (s *Store) WriteTo(write func(...kv.Op)) {
 func (s *Store) OnExpired(fn func(topic string)) { s.expired = fn }
 
 // Set stores m as the retained message of its topic. If m's payload is empty, Set removes the
-// topic's message [MQTT-3.3.1-6, -7]. It counts for the tenant of its topic, or else for the given
-// one, which is that of its publisher. Set copies what it keeps of m.
-func (s *Store) Set(m *core.Message, tenant string) { s.put(m, tenant, s.now()) }
+// topic's message [MQTT-3.3.1-6, -7]. It counts for the tenant of its topic. Set copies what it
+// keeps of m.
+func (s *Store) Set(m *core.Message) { s.put(m, s.now()) }
 
 // Restore is Set for a message that was retained some time ago.
-func (s *Store) Restore(m *core.Message, tenant string) { s.put(m, tenant, 0) }
+func (s *Store) Restore(m *core.Message) { s.put(m, 0) }
 
-func (s *Store) put(m *core.Message, tenant string, now int64) {
-	recorded := tenant
-	if ofTopic, _ := tenancy.Split(m.TopicName); ofTopic != "" {
-		tenant = ofTopic
-		recorded = ""
-	}
+func (s *Store) put(m *core.Message, now int64) {
+	tenant, _ := tenancy.Split(m.TopicName)
 	var room [usualKey]byte
 	key := aliasString(appendKey(room[:0], m.TopicName))
 	s.mu.Lock()
@@ -94,7 +90,7 @@ func (s *Store) put(m *core.Message, tenant string, now int64) {
 	if len(m.Payload) == 0 {
 		old, had = s.records.Delete(key)
 	} else {
-		old, had = s.add(key, m, recorded, now)
+		old, had = s.add(key, m, now)
 	}
 	if had {
 		s.release(m.TopicName, key, old)
@@ -115,11 +111,11 @@ func (s *Store) put(m *core.Message, tenant string, now int64) {
 }
 
 // add numbers a message and stores its record. The caller holds mu.
-func (s *Store) add(key string, m *core.Message, tenant string, now int64) (old string, had bool) {
+func (s *Store) add(key string, m *core.Message, now int64) (old string, had bool) {
 	number := max(s.number.Load()+1, uint64(now))
 	s.number.Store(number)
 	var room [512]byte
-	return s.records.Put(key, aliasString(appendRecord(room[:0], m, number, tenant)))
+	return s.records.Put(key, aliasString(appendRecord(room[:0], m, number)))
 }
 
 // count adds a new message to the quotas and to those that expire. The caller holds mu.
@@ -137,10 +133,7 @@ func (s *Store) release(topic, key, rec string) {
 	s.changes.Add(1)
 	var m core.Message
 	readRecord(&m, topic, rec)
-	tenant := tenantOf(rec)
-	if tenant == "" {
-		tenant, _ = tenancy.Split(topic)
-	}
+	tenant, _ := tenancy.Split(topic)
 	a := &s.totals.Whole
 	if tenant != "" {
 		a = s.totals.Find(tenant) // the message has kept it open

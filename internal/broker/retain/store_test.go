@@ -33,7 +33,7 @@ type fixture struct {
 
 func newFixture() *fixture {
 	f := new(fixture)
-	f.totals.Init(quota.Limits{}, quota.Limits{})
+	f.totals.Init()
 	f.Init(&f.totals, now, func() bool { return !f.unreliable.Load() })
 	return f
 }
@@ -41,7 +41,7 @@ func newFixture() *fixture {
 func now() int64 { return time.Now().UnixNano() }
 
 func (f *fixture) set(topic, payload string) {
-	f.Set(&core.Message{TopicName: topic, Payload: []byte(payload)}, "")
+	f.Set(&core.Message{TopicName: topic, Payload: []byte(payload)})
 }
 
 func rest(c *retain.Cursor) (names []string) {
@@ -113,7 +113,7 @@ func TestMessageComesBackWhole(t *testing.T) {
 				m.SetArrivedAt(now())
 				m.SetTimed(timed)
 				m.SetDurability(2)
-				f.Set(m, "acme")
+				f.Set(m)
 				snapshot := f.Snapshot(9)
 				got, _ := f.Get(m.TopicName)
 				m.Retained = f.LastNumber()
@@ -169,7 +169,7 @@ func TestExpiry(t *testing.T) {
 		f.OnExpired(func(topic string) { expired <- topic })
 		set := func(topic string, d time.Duration) {
 			expires := now() + int64(d)
-			f.Set(&core.Message{TopicName: topic, Payload: []byte("x"), Expires: expires}, "t")
+			f.Set(&core.Message{TopicName: topic, Payload: []byte("x"), Expires: expires})
 		}
 		after := func(d time.Duration) (list []string) {
 			time.Sleep(d)
@@ -206,19 +206,13 @@ func TestExpiry(t *testing.T) {
 func TestMessagesCountForTheirTenants(t *testing.T) {
 	f := newFixture()
 	own := tenancy.Root + "acme/state"
-	for topic, publisher := range map[string]string{
-		own: "other", tenancy.Root + "acme2/state": "", "shared/a": "acme", "shared/b": "other",
-	} {
-		f.Set(&core.Message{TopicName: topic, Payload: []byte("x")}, publisher)
+	for _, topic := range []string{own, tenancy.Root + "acme2/state", "shared/a"} {
+		f.set(topic, "x")
 	}
-	require.Equal(t, []string{own, "shared/a"}, f.TopicsOf("acme", 10))
-	require.Equal(t, []string{own}, f.TopicsOf("acme", 1))
-	f.set("shared/a", "of no tenant")
 	require.EqualValues(t, len(own)+1, f.totals.Find("acme").Used(quota.RetainedBytes))
 	f.Clear()
 	require.Zero(t, f.totals.Parts())
 	require.Zero(t, f.totals.Whole.Used(quota.RetainedBytes))
-	require.Empty(t, f.TopicsOf("acme", 10))
 }
 
 // status returns the retained message of a device of a fleet.
@@ -236,7 +230,7 @@ func status(i int) *core.Message {
 func fleet(devices int) *fixture {
 	f := newFixture()
 	for i := range devices {
-		f.Set(status(i), "")
+		f.Set(status(i))
 	}
 	return f
 }
@@ -259,7 +253,7 @@ func BenchmarkStore(b *testing.B) {
 	f := fleet(devices)
 	b.Run("Set", func(b *testing.B) {
 		for i := 0; b.Loop(); i++ {
-			f.Set(status(i%devices), "")
+			f.Set(status(i % devices))
 		}
 	})
 	for _, filter := range []string{"dev/+/status", "dev/+/other", "+/device-9e3779b1/#"} {
@@ -286,7 +280,7 @@ func BenchmarkStore(b *testing.B) {
 		for b.Loop() {
 			restored := newFixture()
 			for _, m := range list {
-				restored.Restore(m, "")
+				restored.Restore(m)
 			}
 		}
 	})

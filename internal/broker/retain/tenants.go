@@ -1,11 +1,9 @@
 package retain
 
 import (
-	"strings"
 	"time"
 
 	"github.com/shoalmq/shoal/internal/broker/quota"
-	"github.com/shoalmq/shoal/internal/broker/tenancy"
 )
 
 // In a cluster, a message is retained only when the replicated log has it. A publisher can send
@@ -107,30 +105,4 @@ func (s *Store) endExpectation(tenant, topic string) {
 	if len(e.byTopic) == 0 {
 		delete(s.expected, tenant)
 	}
-}
-
-// TopicsOf returns up to limit topics of the messages of a tenant.
-func (s *Store) TopicsOf(tenant string, limit int) (list []string) {
-	a := s.totals.Find(tenant)
-	if a == nil {
-		return nil
-	}
-	limit = min(limit, int(a.Used(quota.RetainedMessages)))
-	prefix := keyOf(tenancy.Root + tenant + "/")
-	for key := range s.records.From(prefix) {
-		if len(list) >= limit || !strings.HasPrefix(key, prefix) {
-			break
-		}
-		list = append(list, topicOf(key))
-	}
-	// The rest is what the tenant's clients have published on topics of no tenant.
-	for key, rec := range s.records.From("") {
-		if len(list) >= limit {
-			break
-		}
-		if tenantOf(rec) == tenant {
-			list = append(list, topicOf(key))
-		}
-	}
-	return list
 }

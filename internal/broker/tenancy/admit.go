@@ -59,7 +59,6 @@ func (l *Limiter) Admit(ctx context.Context, tenant, clientID string, conn Conn,
 	if !l.enabled.Load() {
 		return nil, nil
 	}
-	l.countNodes()
 	p := &Admission{
 		l: l, clientID: clientID, hash: admission.HashOf(clientID), conn: conn,
 		mostSubscriptions: unlimited,
@@ -130,12 +129,12 @@ func (l *Limiter) tryAdmit(ctx context.Context, name string, p *Admission, when 
 	l.mu.Lock()
 	now := time.Now()
 	t := l.open(name, now)
-	t.observe(l.limitsOf(t), now)
+	t.observe(t.allowed(), now)
 	known := peerCounts{hasSession: hasSession, silent: without(nodes, owner)}
 	wanted := t.demandOf(p.clientID, &known)
 	mustAsk := len(nodes) > 0 && t.isLimited(wanted)
 	reserved = mustAsk && (when == reserveAlways ||
-		when == reserveIfLikely && l.isLikely(t, wanted, &known, now))
+		when == reserveIfLikely && t.isLikely(wanted, &known, now))
 	if reserved {
 		t.reservations.add(p, wanted, 1)
 	}
@@ -164,12 +163,12 @@ func (l *Limiter) tryAdmit(ctx context.Context, name string, p *Admission, when 
 	if mustAsk && !t.heldUntil.Equal(heldUntil) {
 		return false, errNotReserved // a node has failed, and the answers may lack the newcomers
 	}
-	t.observe(l.limitsOf(t), now)
+	t.observe(t.allowed(), now)
 	needed := t.demandOf(p.clientID, &others)
 	if others.clients != nil {
 		t.countEachOnce(&others, p)
 	}
-	if err := l.checkRoom(t, needed, &others, now); err != nil {
+	if err := t.checkRoom(needed, &others, now); err != nil {
 		if err == errConnections && (others.hasLeaving || t.hasLeaving(now)) {
 			p.seesMoves = true
 		}
@@ -202,13 +201,13 @@ func (t *tenant) isLimited(d demand) bool {
 	return d.connection && t.limits[connections] > 0 || d.session && t.limits[sessions] > 0
 }
 
-// checkRoom returns the error for a demand that does not fit. The caller holds l.mu.
-func (l *Limiter) checkRoom(t *tenant, d demand, others *peerCounts, now time.Time) *errs.Error {
+// checkRoom returns the error for a demand that does not fit. The caller holds Limiter.mu.
+func (t *tenant) checkRoom(d demand, others *peerCounts, now time.Time) *errs.Error {
 	local := t.local()
 	if d.connection && local[connections] >= t.most(connections, others, d.returning, now) {
 		return errConnections
 	}
-	if d.session && local[sessions] >= l.mostHere(t, sessions, others, d.returning, now) {
+	if d.session && local[sessions] >= t.most(sessions, others, d.returning, now) {
 		return errSessions
 	}
 	return nil
@@ -231,21 +230,6 @@ func (t *tenant) enter(p *Admission, d demand, now time.Time) {
 		p.heldUntil = t.heldUntil
 		t.newcomers++
 	}
-}
-
-// mostHere is tenant.most with the limit that each node has for itself. That does not apply to a
-// client that returns, because its place may be on a node that has failed. The caller holds l.mu.
-func (l *Limiter) mostHere(t *tenant, k kind, others *peerCounts, returning bool, now time.Time,
-) int64 {
-	most := t.most(k, others, returning, now)
-	each := l.accounts.PartLimits()[quota.Sessions]
-	if k == subscriptions {
-		each = l.accounts.PartLimits()[quota.Subscriptions]
-	}
-	if returning || each == 0 {
-		return most
-	}
-	return min(most, each)
 }
 
 // SessionCounted is called when the account has the session of the client. present says that the
@@ -310,7 +294,7 @@ func (p *Admission) PrepareSubscribe(ctx context.Context, n int) {
 func (p *Admission) countSubscriptions(ctx context.Context, n int) bool {
 	l, t := p.l, p.t
 	l.mu.Lock()
-	limited := l.limitsOf(t)[subscriptions] > 0
+	limited := t.allowed()[subscriptions] > 0
 	l.mu.Unlock()
 	var others peerCounts
 	if limited {
@@ -319,12 +303,12 @@ func (p *Admission) countSubscriptions(ctx context.Context, n int) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	now := time.Now()
-	t.observe(l.limitsOf(t), now)
+	t.observe(t.allowed(), now)
 	returning := now.Before(p.returnsUntil)
 	if returning {
 		others.silent = nil // its former subscriptions may be on such a node
 	}
-	most := l.mostHere(t, subscriptions, &others, returning, now)
+	most := t.most(subscriptions, &others, returning, now)
 	for _, place := range t.clients[p.clientID] { // a takeover may have begun
 		place.mostSubscriptions = most
 	}

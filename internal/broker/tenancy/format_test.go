@@ -14,7 +14,7 @@ import (
 
 func TestFormat(t *testing.T) {
 	var accounts quota.Accounts
-	accounts.Init(quota.Limits{}, quota.Limits{})
+	accounts.Init()
 	l := New(nil, &accounts)
 	l.boot = 7
 	l.open("acme", time.Now()).reported = report{counts{1, 2, 3}, quota.Queues{Bytes: 400, Waiting: 30, Longest: 200, Full: true}}

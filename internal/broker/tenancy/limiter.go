@@ -53,12 +53,8 @@ type Usage struct {
 type Engine interface {
 	// HasSession reports whether a client has a session on any node.
 	HasSession(clientID string) bool
-	// SessionsOf returns up to limit ClientIDs of a tenant's sessions on this node.
-	SessionsOf(tenant string, limit int) []string
 	// StreamSessions returns the ClientIDs of the sessions that streams have on this node.
 	StreamSessions() []string
-	// RetainedOf returns up to limit topics of a tenant's retained messages.
-	RetainedOf(tenant string, limit int) []string
 	// Reclaim drops some bytes from the longest queues of a tenant on this node, as far as they
 	// have more than floor. It returns the bytes that it has dropped.
 	Reclaim(ctx context.Context, a *quota.Account, bytes, floor int64) int64
@@ -94,9 +90,8 @@ type Limiter struct {
 	cluster  *membership.Member // nil without a cluster
 	boot     uint64             // tells this process from earlier ones of the node
 
-	enabled atomic.Bool  // there may be limits, so that tenants are followed
-	nodes   atomic.Int64 // the size of the cluster, with the nodes that have failed
-	growing chan string  // the queues of these tenants have grown much since the last report
+	enabled atomic.Bool // there may be limits, so that tenants are followed
+	growing chan string // the queues of these tenants have grown much since the last report
 
 	mu       sync.Mutex
 	defaults Policy
@@ -105,12 +100,11 @@ type Limiter struct {
 	peers    map[string]*peer  // the nodes to which this one reports
 	boots    map[string]uint64 // the nodes that have reported to this one
 	sweptAt  time.Time
-	sweptFor quota.Limits // the limits of the Accounts for each tenant at the last sweep
-	manager  Manager      // nil if there is none
-	delayed  Delayed      // nil if there is none
+	manager  Manager // nil if there is none
+	delayed  Delayed // nil if there is none
 }
 
-// New returns the Limiter of a broker. It follows tenants from Enable or SetDefaults on.
+// New returns the Limiter of a broker. It follows tenants from SetDefaults on.
 func New(engine Engine, accounts *quota.Accounts) *Limiter {
 	l := &Limiter{
 		engine: engine, accounts: accounts, boot: rand.Uint64(),
@@ -118,7 +112,6 @@ func New(engine Engine, accounts *quota.Accounts) *Limiter {
 		policies: make(map[string]Policy), tenants: make(map[string]*tenant),
 		peers: make(map[string]*peer), boots: make(map[string]uint64),
 	}
-	l.nodes.Store(1)
 	return l
 }
 
@@ -134,12 +127,6 @@ func (l *Limiter) JoinCluster(m *membership.Member) {
 	m.State().OnSessionEnded(l.SessionEnded)
 }
 
-// Enable makes the Limiter follow the tenants, although they have no Policy.
-func (l *Limiter) Enable() {
-	l.enabled.Store(true)
-	syncx.Notify(l.accounts.Changed())
-}
-
 // IsEnabled reports whether the Limiter follows tenants.
 func (l *Limiter) IsEnabled() bool { return l.enabled.Load() }
 
@@ -153,7 +140,8 @@ func (l *Limiter) AwaitLevel(ctx context.Context) error {
 
 // SetDefaults sets the limits of the tenants that have no Policy of their own.
 func (l *Limiter) SetDefaults(limits Limits) {
-	l.Enable()
+	l.enabled.Store(true)
+	syncx.Notify(l.accounts.Changed())
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.defaults = Policy{Limits: limits}
@@ -208,29 +196,17 @@ func (l *Limiter) policyOf(name string) Policy {
 func (l *Limiter) applyPolicy(t *tenant, now time.Time) {
 	t.policy = l.policyOf(t.name)
 	t.rate.Set(float64(t.policy.MessagesPerSecond), float64(t.policy.BytesPerSecond), now)
-	t.observe(l.limitsOf(t), now)
+	t.observe(t.allowed(), now)
 	l.shareQueues(t)
 	t.account.Touch()
 }
 
-// limitsOf returns the limits of t in the whole cluster. They include the sum of the limits that
-// each node has for itself, which clients would otherwise pass by moving. The caller holds l.mu.
-func (l *Limiter) limitsOf(t *tenant) counts {
-	each, nodes := l.accounts.PartLimits(), l.nodes.Load()
+// allowed returns the limits of t in the whole cluster. The caller holds Limiter.mu.
+func (t *tenant) allowed() counts {
 	return counts{
-		connections:   t.policy.Connections,
-		sessions:      lower(t.policy.Sessions, times(each[quota.Sessions], nodes)),
-		subscriptions: lower(t.policy.Subscriptions, times(each[quota.Subscriptions], nodes)),
+		connections: t.policy.Connections, sessions: t.policy.Sessions,
+		subscriptions: t.policy.Subscriptions,
 	}
-}
-
-// countNodes brings l.nodes up to date.
-func (l *Limiter) countNodes() {
-	if l.cluster == nil || !l.accounts.PartLimits().Any() {
-		return
-	}
-	state := l.cluster.State()
-	l.nodes.Store(int64(max(1, len(state.Members())+len(state.FailedNodes()))))
 }
 
 // open returns the tenant with a name, and begins to follow it if it is new. The caller holds l.mu.
@@ -238,7 +214,7 @@ func (l *Limiter) open(name string, now time.Time) *tenant {
 	t := l.tenants[name]
 	if t == nil {
 		t = &tenant{name: name, account: l.accounts.Open(name), policy: l.policyOf(name)}
-		t.limits = l.limitsOf(t)
+		t.limits = t.allowed()
 		l.tenants[name] = t
 		l.applyPolicy(t, now)
 	}
@@ -247,11 +223,9 @@ func (l *Limiter) open(name string, now time.Time) *tenant {
 }
 
 // SessionEnded notes that the session of a client has ended, so that the client still counts as one
-// that returns. tenant is that of its creator, if that is known.
-func (l *Limiter) SessionEnded(clientID, tenant string) {
-	if tenant == "" {
-		tenant, _ = Split(clientID)
-	}
+// that returns.
+func (l *Limiter) SessionEnded(clientID string) {
+	tenant, _ := Split(clientID)
 	if tenant == "" || !l.enabled.Load() {
 		return
 	}
@@ -340,11 +314,9 @@ func (l *Limiter) follow(ctx context.Context, sending *sync.WaitGroup) {
 // sweepInterval is how often the tenants are looked at that have not changed.
 const sweepInterval = 10 * time.Second
 
-// tick looks at the tenants that have changed, and at all of them now and then or when their limits
-// have changed. It begins to follow those that have got something without a login, as in a
-// failover. It reports whether a tenant remains.
+// tick looks at the tenants that have changed, and at all of them now and then. It begins to
+// follow those that have got something without a login, as in a failover. It reports whether a tenant remains.
 func (l *Limiter) tick(now time.Time) bool {
-	l.countNodes()
 	others := l.otherNodes()
 	l.mu.Lock()
 	l.setPeers(others, now)
@@ -356,7 +328,7 @@ func (l *Limiter) tick(now time.Time) bool {
 	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if now.Sub(l.sweptAt) >= sweepInterval || l.sweptFor != l.accounts.PartLimits() {
+	if now.Sub(l.sweptAt) >= sweepInterval {
 		l.sweep(now)
 	}
 	return len(l.tenants) > 0
@@ -364,7 +336,7 @@ func (l *Limiter) tick(now time.Time) bool {
 
 // update draws the conclusions from the counts of t. The caller holds l.mu.
 func (l *Limiter) update(t *tenant, now time.Time) {
-	t.observe(l.limitsOf(t), now)
+	t.observe(t.allowed(), now)
 	t.noteEffects(now)
 	l.noteChanges(t)
 }
@@ -375,7 +347,6 @@ func (l *Limiter) sweep(now time.Time) {
 		l.engine.ReviewWaiting()
 	}
 	l.sweptAt = now
-	l.sweptFor = l.accounts.PartLimits()
 	for name, t := range l.tenants {
 		l.update(t, now)
 		if t.isIdle(now) {

@@ -73,16 +73,13 @@ func IsForeign(topic, clientID string) bool {
 	return ofClient == "" || ofClient != ofTopic
 }
 
-type behalfKey struct{}
+type forClientKey struct{}
 
-// OnBehalfOf returns a context with which the program publishes the message of a tenant's client.
-// If it is retained, it counts for that tenant.
-func OnBehalfOf(ctx context.Context, tenant string) context.Context {
-	return context.WithValue(ctx, behalfKey{}, tenant)
+// ForClient returns a context with which the program publishes the message of a tenant's client.
+// The message loses its RETAIN flag if the tenant has no room to retain it.
+func ForClient(ctx context.Context) context.Context {
+	return context.WithValue(ctx, forClientKey{}, true)
 }
 
-// BehalfOf returns the tenant of OnBehalfOf, or "".
-func BehalfOf(ctx context.Context) string {
-	tenant, _ := ctx.Value(behalfKey{}).(string)
-	return tenant
-}
+// IsForClient reports whether ctx comes from ForClient.
+func IsForClient(ctx context.Context) bool { return ctx.Value(forClientKey{}) != nil }

@@ -285,7 +285,7 @@ func (l *Limiter) hear(t *tenant, from string, has report, used consumed, now ti
 	default:
 		t.others[from] = has
 	}
-	t.observe(l.limitsOf(t), now)
+	t.observe(t.allowed(), now)
 	t.rate.Charge(used.messages, used.bytes, now)
 	l.shareQueues(t)
 }

@@ -55,12 +55,13 @@ const (
 var errNotReserved = &errs.Error{ReasonCode: packets.ServerBusy}
 
 // isLikely reports whether the last reports of the other nodes leave room for a demand. They do not
-// say how many places are free while those of a failed node are held. The caller holds l.mu.
-func (l *Limiter) isLikely(t *tenant, d demand, known *peerCounts, now time.Time) bool {
+// say how many places are free while those of a failed node are held. The caller holds
+// Limiter.mu.
+func (t *tenant) isLikely(d demand, known *peerCounts, now time.Time) bool {
 	if !d.returning && now.Before(t.heldUntil) {
 		return false
 	}
-	return l.checkRoom(t, d, known, now) == nil
+	return t.checkRoom(d, known, now) == nil
 }
 
 // leastBackoff is the shortest time between the turns of two nodes.

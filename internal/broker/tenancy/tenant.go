@@ -45,9 +45,6 @@ func lower(a, b int64) int64 {
 	return min(a, b)
 }
 
-// times multiplies a limit without an overflow.
-func times(limit, n int64) int64 { return min(limit, unlimited/n) * n }
-
 const (
 	// grace is how long a place is kept for a client that is away.
 	grace = time.Minute

@@ -485,7 +485,7 @@ func (x *explainer) checkQueue(o *engine.Outlook) {
 			"another member has room.", c.ClientID)
 	case o.BrokerFull:
 		x.add(notDelivered, causeOverLimit, "The queues of all sessions together, or of the tenant, "+
-			"are full (TotalLimits.QueuedBytes; limits.total and limits.per-tenant; or the limit "+
+			"are full (TotalLimits.QueuedBytes; limits.total; or the limit "+
 			"queued-bytes of the tenant).")
 	case o.QueueFull && o.MayHaveExpired:
 		x.add(maybe, causeQueueFull, "The queue of %q is full. The message stays only if enough of "+

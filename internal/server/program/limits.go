@@ -14,7 +14,7 @@ func (a *App) setLimits(b *shoal.Broker, fresh *config.Loaded) error {
 	inventory.Of(b).SetRefusing(fresh.Limits.RefuseWhenFull)
 	return errors.Join(b.SetLimits(a.changedLimits(fresh)), a.limitConnections(b, fresh),
 		b.SetRateLimits(rateLimits(&fresh.Limits)), a.tenants.SetDefaults(tenantDefaults(fresh)),
-		b.SetTotalLimits(total(&fresh.Limits.Total), shoal.TotalLimits{}))
+		b.SetTotalLimits(total(&fresh.Limits.Total)))
 }
 
 // changedLimits returns the limits in fresh, as far as a running broker can take them.

@@ -199,10 +199,9 @@ func (s *State) EndedBy(clientID string) (epoch uint64, ended bool) {
 	return s.epoch, true
 }
 
-// OnSessionEnded has fn called when a session has ended on any node, with the tenant of its
-// Creator. The State is locked then, so fn must not ask it for anything. OnSessionEnded must be
-// called before the first command.
-func (s *State) OnSessionEnded(fn func(clientID, tenant string)) { s.ended = fn }
+// OnSessionEnded has fn called when a session has ended on any node. The State is locked then, so
+// fn must not ask it for anything. OnSessionEnded must be called before the first command.
+func (s *State) OnSessionEnded(fn func(clientID string)) { s.ended = fn }
 
 // setPlacement replaces the Placement of a client, or removes it if the new one is empty. The
 // caller holds s.mu.
@@ -212,7 +211,7 @@ func (s *State) setPlacement(clientID string, now *Placement) {
 		s.changedWills = append(s.changedWills, clientID)
 	}
 	if s.ended != nil && old != nil && old.Owner != "" && now.Owner == "" {
-		s.ended(clientID, old.Creator.Tenant)
+		s.ended(clientID)
 	}
 	if !now.isEmpty() {
 		s.placements[clientID] = now
@@ -228,7 +227,7 @@ func (s *State) setPlacement(clientID string, now *Placement) {
 type Creator struct {
 	Known  bool
 	Name   string
-	Tenant string // the tenant against whose limits the session counts; "" for none
+	Tenant string // only nodes of format level 9 read it; the ClientID names the tenant
 	Queue  QueueLimits
 }
 

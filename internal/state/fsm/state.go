@@ -63,7 +63,7 @@ type Node interface {
 // State is the replicated state.
 type State struct {
 	node  Node
-	ended func(clientID, tenant string) // see OnSessionEnded; it may be nil
+	ended func(clientID string) // see OnSessionEnded; it may be nil
 	// Delivered records who has received which message that may be sent again. Part of it is local
 	// to this node.
 	Delivered dedup.Registry

@@ -207,15 +207,11 @@ func TestSetTotalLimits(t *testing.T) {
 		}
 		require.False(t, retain("a").IsError())
 		require.False(t, retain("b").IsError())
-		require.NoError(t, b.SetTotalLimits(shoal.TotalLimits{RetainedMessages: 1},
-			shoal.TotalLimits{}))
+		require.NoError(t, b.SetTotalLimits(shoal.TotalLimits{RetainedMessages: 1}))
 		require.Equal(t, packets.QuotaExceeded, retain("c"))
 		kept, err := b.Retained("#")
 		require.NoError(t, err)
 		require.Len(t, kept, 2)
-		require.ErrorContains(t, b.SetTotalLimits(shoal.TotalLimits{}, shoal.TotalLimits{Sessions: 1}),
-			"there are no tenants")
-		require.ErrorContains(t, b.SetTotalLimits(shoal.TotalLimits{Sessions: -1},
-			shoal.TotalLimits{}), "sessions is -1")
+		require.ErrorContains(t, b.SetTotalLimits(shoal.TotalLimits{Sessions: -1}), "sessions is -1")
 	})
 }

@@ -105,7 +105,6 @@ func TestPoliciesOfAFullQueueThatIsEmptied(t *testing.T) {
 	for limits, last := range map[*shoal.Limits]string{
 		{WhenFull: shoal.QueueDropNewest}: "0/9",
 		{WhenFull: shoal.QueueDropOldest}: "0/49",
-		{DropOldest: true}:                "0/49",
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			limits.QueuedMessages, limits.InFlight = 10, 1

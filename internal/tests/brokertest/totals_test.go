@@ -13,15 +13,26 @@ import (
 	"github.com/shoalmq/shoal"
 	"github.com/shoalmq/shoal/packets"
 	"github.com/shoalmq/shoal/storage/memory"
+	"github.com/shoalmq/shoal/tenants"
 )
 
-// byPrefix returns the part of a user name before a slash as the tenant.
-func byPrefix(principal string) string {
-	tenant, _, ok := strings.Cut(principal, "/")
-	if !ok {
-		return ""
+// tenantsByPrefix accepts everyone. The part of a User Name before a slash is the tenant.
+type tenantsByPrefix struct{}
+
+func (tenantsByPrefix) Authenticate(_ context.Context, c *shoal.Credentials,
+) (*shoal.Principal, error) {
+	p := &shoal.Principal{Name: c.UserName}
+	if tenant, _, ok := strings.Cut(c.UserName, "/"); ok {
+		p.Tenant = tenant
 	}
-	return tenant
+	return p, nil
+}
+
+// eachTenant returns the option that gives each tenant the same limits.
+func eachTenant(t *testing.T, limits tenants.Limits) shoal.Option {
+	manager, err := tenants.New(tenants.Config{Defaults: limits})
+	require.NoError(t, err)
+	return shoal.WithHook(manager)
 }
 
 // whoeverTheySay is an Authenticator that accepts everyone, with the User Name as the name of the
@@ -45,9 +56,9 @@ func as(user, id string) *packets.Connect {
 // discarded makes room for another. A client with a session can always reconnect.
 func TestSessionsAreBoundedInTotalAndByTenant(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		b := startWith(t, shoal.WithAuthenticator(whoeverTheySay{}),
+		b := startWith(t, shoal.WithAuthenticator(tenantsByPrefix{}),
 			shoal.WithTotalLimits(shoal.TotalLimits{Sessions: 4}),
-			shoal.WithTenantLimits(byPrefix, shoal.TotalLimits{Sessions: 2}))
+			eachTenant(t, tenants.Limits{Sessions: 2}))
 		try := func(user, id string) packets.ReasonCode {
 			cl := dial(t, b, packets.V5)
 			code := cl.TryConnect(as(user, id)).ReasonCode
@@ -80,32 +91,6 @@ func TestSessionsAreBoundedInTotalAndByTenant(t *testing.T) {
 		require.Equal(t, packets.Success, try("a/3", "a3"), "one has ended")
 		require.Equal(t, 4, b.Metrics().Sessions)
 		require.EqualValues(t, 3, b.Metrics().Refused["sessions"])
-	})
-}
-
-// TestTenantsOfSessionsThatBelongToNobody checks that the limits of tenants also apply with
-// WithSessionsOfAnyPrincipal. A session stays with the tenant for which it was created.
-func TestTenantsOfSessionsThatBelongToNobody(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		b := startWith(t, shoal.WithAuthenticator(whoeverTheySay{}),
-			shoal.WithSessionsOfAnyPrincipal(),
-			shoal.WithTenantLimits(byPrefix, shoal.TotalLimits{Sessions: 1}))
-		for _, try := range []struct {
-			user, id string
-			code     packets.ReasonCode
-		}{
-			{"a/1", "one", packets.Success},
-			{"a/2", "two", packets.QuotaExceeded},
-			{"b/1", "one", packets.Success}, // which still counts for a
-			{"a/2", "two", packets.QuotaExceeded},
-			{"b/1", "two", packets.Success},
-			{"b/1", "three", packets.QuotaExceeded},
-		} {
-			cl := dial(t, b, packets.V5)
-			require.Equal(t, try.code, cl.TryConnect(as(try.user, try.id)).ReasonCode, try)
-			cl.Close()
-			synctest.Wait()
-		}
 	})
 }
 
@@ -181,11 +166,11 @@ func TestRetainedMessagesAreBoundedInTotalAndByTenant(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		store := memory.New()
 		options := []shoal.Option{
-			shoal.WithAuthenticator(whoeverTheySay{}), shoal.WithStorage(store),
+			shoal.WithAuthenticator(tenantsByPrefix{}), shoal.WithStorage(store),
 			shoal.WithTotalLimits(shoal.TotalLimits{RetainedMessages: 3, RetainedBytes: 1000}),
-			shoal.WithTenantLimits(byPrefix, shoal.TotalLimits{RetainedMessages: 2}),
 		}
-		b := startWith(t, options...)
+		b := startWith(t, append(options, eachTenant(t, tenants.Limits{RetainedMessages: 2}))...)
+		prefix := len(shoal.TenantPrefix("a"))
 		a, _ := connectWith(t, b, as("a/1", "a1"))
 		retain := func(topic string, size int) packets.ReasonCode {
 			return a.PublishWith(&packets.Publish{
@@ -218,7 +203,7 @@ func TestRetainedMessagesAreBoundedInTotalAndByTenant(t *testing.T) {
 		a.Quiesce()
 		m := b.Metrics()
 		require.Equal(t, 3, m.RetainedMessages)
-		require.EqualValues(t, len("2")+20+len("3")+10+len("own")+1, m.RetainedBytes)
+		require.EqualValues(t, 2*prefix+len("2")+20+len("3")+10+len("own")+1, m.RetainedBytes)
 		require.EqualValues(t, 2, m.Dropped[shoal.DropBrokerFull]-2, "and two of QoS 1")
 		require.EqualValues(t, 4, m.Refused["retained_messages"]+m.Refused["retained_bytes"])
 
@@ -232,7 +217,7 @@ func TestRetainedMessagesAreBoundedInTotalAndByTenant(t *testing.T) {
 		a.Disconnect()
 		stop(t, b)
 		b = startWith(t, options...)
-		require.EqualValues(t, len("2")+20+len("5")+1+len("own")+1, b.Metrics().RetainedBytes,
+		require.EqualValues(t, 2*prefix+len("2")+20+len("5")+1+len("own")+1, b.Metrics().RetainedBytes,
 			"what is restored counts")
 	})
 }
@@ -330,11 +315,8 @@ func TestTotalLimitsAreChecked(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		for text, o := range map[string]shoal.Option{
 			"limit of retained_bytes is -1": shoal.WithTotalLimits(shoal.TotalLimits{RetainedBytes: -1}),
-			"WithTenantLimits: tenantOf":    shoal.WithTenantLimits(nil, shoal.TotalLimits{}),
-			"limit of sessions is -3": shoal.WithTenantLimits(byPrefix,
-				shoal.TotalLimits{Sessions: -3}),
-			"WithMemoryLimit: -1": shoal.WithMemoryLimit(-1),
-			"TopicLevels is -1":   shoal.WithLimits(shoal.Limits{TopicLevels: -1}),
+			"WithMemoryLimit: -1":           shoal.WithMemoryLimit(-1),
+			"TopicLevels is -1":             shoal.WithLimits(shoal.Limits{TopicLevels: -1}),
 		} {
 			_, err := shoal.New(shoal.WithAnonymous(), o)
 			require.ErrorContains(t, err, text)

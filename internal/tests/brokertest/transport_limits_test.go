@@ -153,7 +153,7 @@ func TestBoundsHoldWhicheverWayClientsCome(t *testing.T) {
 // TestEveryBoundIsTriedInEveryWay checks that there is a test for each limit, so that a new one
 // cannot be forgotten.
 func TestEveryBoundIsTriedInEveryWay(t *testing.T) {
-	tried := map[string]bool{"Limits.DropOldest": true} // another name for a value of WhenFull
+	tried := make(map[string]bool)
 	for _, bound := range bounds {
 		v := reflect.ValueOf(bound.settings([]string{"a listener"}))
 		if v.Kind() != reflect.Struct {
@@ -568,14 +568,8 @@ func secondRetainedIsRefused(v *visitor) {
 }
 
 var totalBounds = func() (all []bound) {
-	everybody := func(string) string { return "acme" }
 	for _, t := range totals {
-		all = append(all,
-			bound{name: t.name + " in total", bound: t.limit, holds: t.holds},
-			bound{
-				name:  t.name + " of a tenant",
-				bound: shoal.WithTenantLimits(everybody, t.limit), holds: t.holds,
-			})
+		all = append(all, bound{name: t.name + " in total", bound: t.limit, holds: t.holds})
 	}
 	return all
 }()

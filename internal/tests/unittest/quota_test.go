@@ -16,10 +16,11 @@ func limits(k quota.Kind, n int64) (l quota.Limits) {
 
 func TestPartsCountForTheWhole(t *testing.T) {
 	var b quota.Accounts
-	b.Init(limits(quota.Sessions, 5), limits(quota.Sessions, 3))
+	b.Init()
+	b.Set(limits(quota.Sessions, 5))
 	x, y := b.Open("x"), b.Open("y")
 	require.True(t, x.Take(quota.Sessions, 3))
-	require.False(t, x.Take(quota.Sessions, 1), "the part has no more")
+	require.False(t, x.TakeUpTo(quota.Sessions, 3), "the part has no more")
 	require.True(t, y.Take(quota.Sessions, 2))
 	require.False(t, y.Room(quota.Sessions, 1))
 	require.False(t, y.Take(quota.Sessions, 1), "the whole has no more")
@@ -37,7 +38,7 @@ func TestPartsCountForTheWhole(t *testing.T) {
 
 func TestAccountsLastAsLongAsTheyAreUsed(t *testing.T) {
 	var b quota.Accounts
-	b.Init(quota.Limits{}, limits(quota.QueuedBytes, 10))
+	b.Init()
 	require.Same(t, &b.Whole, b.Open(""))
 	b.Close(&b.Whole)
 	x := b.Open("x")
@@ -52,7 +53,8 @@ func TestAccountsLastAsLongAsTheyAreUsed(t *testing.T) {
 
 func TestNoLimitIsPassedByManyAtOnce(t *testing.T) {
 	var b quota.Accounts
-	b.Init(limits(quota.RetainedBytes, 1000), quota.Limits{})
+	b.Init()
+	b.Set(limits(quota.RetainedBytes, 1000))
 	var wg sync.WaitGroup
 	var mu sync.Mutex
 	taken := 0
@@ -81,13 +83,13 @@ func TestKindsHaveNames(t *testing.T) {
 // New limits apply at once, also to existing accounts. What was used before remains.
 func TestSet(t *testing.T) {
 	var b quota.Accounts
-	b.Init(quota.Limits{}, quota.Limits{})
+	b.Init()
 	part := b.Open("a")
 	require.True(t, part.Take(quota.Sessions, 4))
-	b.Set(limits(quota.Sessions, 10), limits(quota.Sessions, 3))
+	b.Set(limits(quota.Sessions, 3))
 	require.False(t, part.Take(quota.Sessions, 1))
 	require.EqualValues(t, 4, part.Used(quota.Sessions))
-	b.Set(limits(quota.Sessions, 10), quota.Limits{})
+	b.Set(limits(quota.Sessions, 10))
 	require.True(t, part.Take(quota.Sessions, 6))
 	require.False(t, part.Take(quota.Sessions, 1))
 }
