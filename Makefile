@@ -129,7 +129,7 @@ tidy:
 fmt: tools
 	$(TOOLS)/gofumpt -w $$(git ls-files '*.go' | grep -v '\.pb\.go$$')
 
-# Fails for an incompatible change of the API, the flags or the configuration keys since a release.
+# Fails for an incompatible change of the API, the flags or the configuration keys since the last release.
 api: $(TOOLS)/apidiff-$(APIDIFF)
 	go run ./internal/dev/compattest/api -apidiff $(TOOLS)/apidiff
 

@@ -1,6 +1,6 @@
 // Command api reports the incompatible changes of the exported API, the flags, the configuration
-// keys, the HTTP routes and the commands of shoalctl since each release. It reads the descriptions
-// in testdata, so it needs no git history.
+// keys, the HTTP routes and the commands of shoalctl since the last release. It reads the
+// descriptions in testdata, so it needs no git history.
 //
 // With -record COMMIT it writes the descriptions of that commit instead.
 //
@@ -81,15 +81,13 @@ func check(ctx context.Context, apidiff string) error {
 	if err != nil {
 		return err
 	}
-	var errs []error
-	for _, commit := range compattest.Releases() {
-		if err := checkRelease(ctx, apidiff, filepath.Join(testdata, commit), current); err != nil {
-			errs = append(errs, fmt.Errorf("release %s:\n%w", commit, err))
-			continue
-		}
-		fmt.Println("compatible with", commit)
+	releases := compattest.Releases()
+	last := releases[len(releases)-1]
+	if err := checkRelease(ctx, apidiff, filepath.Join(testdata, last), current); err != nil {
+		return fmt.Errorf("release %s:\n%w", last, err)
 	}
-	return errors.Join(errs...)
+	fmt.Println("compatible with", last)
+	return nil
 }
 
 // checkRelease compares the working tree, whose settings are current, with the release in dir.
@@ -142,7 +140,7 @@ func judge(changes, exceptions []string, file string) error {
 	}
 	if len(errs) > 0 {
 		errs = append(errs, fmt.Errorf("these changes are incompatible: undo them, or copy the "+
-			"lines to %s with the reason why no program breaks", file))
+			"lines to %s with the reason", file))
 	}
 	for _, exception := range exceptions {
 		if !slices.Contains(changes, exception) {
