@@ -13,6 +13,7 @@ import (
 	"github.com/shoalmq/shoal/internal/base/errs"
 	"github.com/shoalmq/shoal/internal/base/metrics"
 	"github.com/shoalmq/shoal/internal/broker/engine"
+	"github.com/shoalmq/shoal/internal/broker/recheck"
 	"github.com/shoalmq/shoal/internal/broker/rights"
 	"github.com/shoalmq/shoal/internal/broker/streamname"
 	"github.com/shoalmq/shoal/internal/broker/tenancy"
@@ -470,7 +471,7 @@ func accessOf(a Authenticator) (engine.Access, error) {
 	}
 	if a, ok := a.(Reviewer); ok {
 		access.Review = func(ctx context.Context, p *engine.Principal) error {
-			return a.Review(ctx, publicPrincipal(p))
+			return a.Review(ctx, publicPrincipalIn(p.Tenant, p))
 		}
 	}
 	if a, ok := a.(PrincipalFinder); ok {
@@ -487,6 +488,12 @@ func accessOf(a Authenticator) (engine.Access, error) {
 	if a, ok := a.(UserChecker); ok {
 		access.UserExists = a.UserExists
 	}
+	if a, ok := a.(interface{ RealmOf(*Principal) *Realm }); ok { // that of the server
+		access.RealmOf = func(named *engine.Principal) *engine.Realm {
+			return (*engine.Realm)(a.RealmOf(publicPrincipal(named)))
+		}
+	}
+	access.Links = recheck.LinksOf(a)
 	if a, ok := a.(EnhancedAuthenticator); ok {
 		access.Methods = slices.Clone(a.AuthenticationMethods())
 		access.Begin = func(ctx context.Context, c engine.Credentials,
@@ -580,7 +587,10 @@ func publicPrincipalIn(tenant string, p *engine.Principal) *Principal {
 	if public, ok := p.Public.(*Principal); ok {
 		return public
 	}
-	return &Principal{Name: p.Name, Tenant: tenant, Realm: (*Realm)(p.Realm)}
+	return &Principal{
+		Name: p.Name, Tenant: tenant, Realm: (*Realm)(p.Realm), ClientID: p.ClientID,
+		MountPoint: p.MountPoint,
+	}
 }
 
 func publicClient(c *engine.ClientInfo) ClientInfo {

@@ -128,7 +128,8 @@ func WithSessionsOfAnyPrincipal() Option { return func(c *config) { c.anyPrincip
 // The broker calls UserExists when an authenticated client has the ClientID of a session that
 // another principal has created, with the Name of that principal. If the result is false without an
 // error, the broker ends the session, and the client gets a new one. So a device that is
-// provisioned again can keep its ClientID. In all other cases the client is refused.
+// provisioned again can keep its ClientID. In all other cases the client is refused. The broker
+// also drops the stored wills and the delayed messages of a user who does not exist.
 //
 // A disabled user exists. An implementation that cannot know returns [errors.ErrUnsupported].
 // UserExists is called on the goroutine of the connection and may block until ctx ends.
@@ -142,8 +143,9 @@ type UserChecker interface {
 // The broker checks the subscriptions of absent clients too, so that they do not collect messages
 // that they may not read. It calls FindPrincipal if such a client has not connected since a restart
 // or a failover, if the [Reviewer] refuses its last login, or if its user is from a file or is
-// built in. named has only a Name, a Tenant, and the name of its Realm. The result must have all
-// that Authorize needs.
+// built in. It also calls it for a will after a restart or a failover, and for a delayed message
+// that is due. named has a Name, a Tenant, and the name of its Realm. The result must have all that
+// Authorize needs.
 //
 // After [ErrTryAgain] the broker asks again later. Any other error means that the user's rights are
 // unknown. The broker then does what it does without a PrincipalFinder: it suspends no further
@@ -191,7 +193,7 @@ func (a Action) String() string {
 type AccessRequest struct {
 	ClientID string
 	// Principal is that of the client. If the request is about the will of a client whose node has
-	// failed, Principal has only a Name, a Tenant, and the name of its Realm. The same can hold for
+	// failed, Principal may have only a Name, a Tenant, and the name of its Realm. The same holds for
 	// a suspended subscription of an absent client; see [PrincipalFinder].
 	Principal *Principal
 	Action    Action
@@ -261,19 +263,23 @@ type Authorizer interface {
 }
 
 // Reviewer decides whether connected clients may stay connected. It is an optional interface of
-// an [Authenticator].
+// an [Authenticator]. Without one, a login is valid until it expires, or until [Broker.Revoke].
 //
-// [Broker.InvalidateAuthorization] calls Review for each connected client, with the [Principal]
-// that Authenticate returned, for up to 64 clients concurrently. If Review returns an error,
-// the broker closes the connection; the session remains. An [*Error] chooses the reason code
-// and the Reason String of the DISCONNECT; any other error becomes Not authorized (0x87).
-// After [ErrTryAgain] the client stays connected.
+// Each node calls Review about once a minute for each connected client, with the [Principal] that
+// Authenticate returned: for at most 1,000 clients a second, and 64 concurrently. It also calls
+// Review after [Broker.InvalidateAuthorization], and before it publishes a will with a delay.
+//
+// If Review returns an error, the broker closes the connection and does not publish the will; the
+// session remains. An [*Error] chooses the reason code and the Reason String of the DISCONNECT; any
+// other error becomes Not authorized (0x87). After [ErrTryAgain] the client stays connected, and
+// the broker asks again, after a pause that grows from a second to a minute.
 type Reviewer interface {
 	Review(ctx context.Context, p *Principal) error
 }
 
 // InvalidateAuthorization makes changes of permissions effective at once, in the whole cluster.
-// Each node discards the cached decisions of its [Authorizer] and checks all its clients again:
+// Each node discards the cached decisions of its [Authorizer] and the cached answers of the
+// packages below auth, and checks all its clients again:
 //
 //   - If there is a [Reviewer], the broker closes the connections of clients that it refuses.
 //   - If the Authorizer refuses an existing subscription, the broker suspends it until it is
@@ -286,20 +292,30 @@ type Reviewer interface {
 //
 // The method returns before these checks are complete, and an Authorizer may call it. But no
 // client publishes or receives a message on the old decisions. It waits up to a second for a node
-// that does not answer, and then goes on telling it. Below format level 5, only this node is told.
+// that does not answer, and then goes on telling it. It also works while this node does not serve.
 func (b *Broker) InvalidateAuthorization() {
 	partsOf(b).engine.InvalidateAuthorization()
-	if cl := partsOf(b).engine.Cluster(); cl != nil && cl.HasLevel(invalidationLevel) {
-		partsOf(b).invalidation.Send(time.Second, partsOf(b).engine.Spawn)
-	}
+	partsOf(b).engine.Sources().TellOthers()
 }
 
-// invalidationRequest is the name of the request with which a node passes that call on. It exists
-// from invalidationLevel on.
-const (
-	invalidationRequest = "invalidate-authorization"
-	invalidationLevel   = 5
-)
+// invalidationRequest is the name of the request with which a node passes that call on.
+const invalidationRequest = "invalidate-authorization"
+
+// Revoke ends the logins of a user on all nodes. Call it after you have deleted the user, or
+// changed its password or token. user is the Name of a [Principal], in all tenants unless it begins
+// with a [TenantPrefix].
+//
+// When Revoke returns nil, the user's clients are disconnected with Not authorized (0x87), its
+// wills and delayed messages are cancelled, and no node has a cached answer about it. Its sessions
+// stay, and the [Authenticator] decides whether its clients may connect again. To keep them out
+// whatever that says, use [Broker.Ban].
+//
+// Revoke waits up to 15 seconds for a node that does not answer, and then returns an
+// [*UnansweredError]. While a node runs an earlier release, the error is errors.ErrUnsupported. The
+// other nodes have acted in both cases, and the call can be repeated.
+func (b *Broker) Revoke(ctx context.Context, user string) error {
+	return inspectError(partsOf(b).inspector.Revoke(ctx, user))
+}
 
 // EnhancedAuthenticator authenticates MQTT 5 clients with AUTH packets (section 4.12), for
 // example by a challenge and a response. It is an optional interface of an [Authenticator].

@@ -56,7 +56,6 @@ type brokerParts struct {
 	backups   *backup.Service
 	clock     *clockwatch.Watcher
 
-	invalidation  *membership.Signal // nil without a cluster
 	replies       inproc.Replies
 	responseTopic string // that requests share
 }
@@ -93,8 +92,8 @@ func New(opts ...Option) (*Broker, error) {
 	} else {
 		cfg.ServerReferenceOf = adaptReferences(p.cfg.serverReferenceOf)
 		p.engine = newNode(cfg, p.cfg.cluster[0])
-		p.invalidation = p.engine.Cluster().NewSignal(invalidationRequest,
-			p.engine.InvalidateAuthorization)
+		others := p.engine.Cluster().NewSignal(invalidationRequest, p.engine.InvalidateAuthorization)
+		p.engine.Sources().TellOthers = func() { others.Send(time.Second, p.engine.Spawn) }
 	}
 	p.inspector = inspect.New(p.engine)
 	source := p.program.Bind(p.engine, p.inspector, programConfig(b))

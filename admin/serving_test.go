@@ -44,7 +44,7 @@ var servingMethods = strings.Fields(`
 	Backup Ban BansPage ClearQueue CountDeadLetters DeadLettersPage DeleteRetained DeleteSession
 	DiscardDeadLetters Disconnect Publish Ready Rebalance RemoveNode Request RequestMatching
 	ResendDeadLetters Restore Retained RetainedLevels RetainedLevelsPage RetainedMessages
-	RetainedMessagesPage Send Subscribe SubscribeClient Unban UnsubscribeClient
+	RetainedMessagesPage Revoke Send Subscribe SubscribeClient Unban UnsubscribeClient
 	Table.Delete Table.Get Table.Len Table.List Table.Put`)
 
 // localMethods are called in this order, so those that end the service come last.

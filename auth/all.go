@@ -20,14 +20,14 @@ import (
 //
 // A user counts as deleted if one member that is a [shoal.UserChecker] says so. A member is not
 // asked if it has ever given a client another name than the combination did, because its users
-// have other names.
+// have other names. Before the first login, only the first member is asked.
 //
 // If there are no members, or one of them is nil, All returns nil, and shoal.New returns an
 // error.
 //
 // An absent client's user is found if all members are a [shoal.PrincipalFinder] that finds it.
 func All(a ...shoal.Authenticator) shoal.Authenticator {
-	return combine(&all{members: a, renames: make([]atomic.Bool, len(a))}, a)
+	return combine(&all{members: a, links: linksOf(a), renames: make([]atomic.Bool, len(a))}, a)
 }
 
 // Authorized returns an Authenticator with which a authenticates clients, and z decides what they
@@ -50,6 +50,9 @@ func (permissions) Authenticate(context.Context, *shoal.Credentials) (*shoal.Pri
 
 type all struct {
 	members
+	links
+	// hasLogin is set after the first login. Until then, renames says nothing.
+	hasLogin atomic.Bool
 	// renames says for each member whether it has given a client another name than the combination.
 	renames []atomic.Bool
 }
@@ -97,6 +100,7 @@ func (a *all) together(found []*shoal.Principal, c *shoal.Credentials) *shoal.Pr
 			a.renames[i].Store(true)
 		}
 	}
+	a.hasLogin.Store(true)
 	return a.principal(who.Name, found)
 }
 
@@ -115,7 +119,7 @@ func (a *all) UserExists(ctx context.Context, name string) (bool, error) {
 	var exists bool
 	unknown := errors.ErrUnsupported
 	for i := range a.members {
-		if a.renames[i].Load() {
+		if a.renames[i].Load() || i > 0 && !a.hasLogin.Load() {
 			continue
 		}
 		switch is, err := a.userExists(ctx, name, i); {

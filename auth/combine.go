@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"github.com/shoalmq/shoal"
+	"github.com/shoalmq/shoal/internal/broker/recheck"
 	"github.com/shoalmq/shoal/internal/broker/sharerules"
 	"github.com/shoalmq/shoal/packets"
 )
@@ -44,6 +45,20 @@ func of(p *shoal.Principal) (f *findings, ok bool) {
 		f, ok = p.Data.(*findings)
 	}
 	return f, ok
+}
+
+// links is embedded in a combination, so that the broker finds the sources among its members.
+type links = recheck.Handle
+
+func linksOf(all []shoal.Authenticator) links {
+	var found []*recheck.Link
+	for _, a := range all {
+		if p, ok := a.(permissions); ok {
+			found = append(found, recheck.LinksOf(p.Authorizer)...)
+		}
+		found = append(found, recheck.LinksOf(a)...)
+	}
+	return recheck.NewHandle(found...)
 }
 
 // members are the authenticators that were combined.
@@ -263,5 +278,6 @@ func combine(f full, a []shoal.Authenticator) shoal.Authenticator {
 		shoal.Reviewer
 		shoal.UserChecker
 		shoal.EnhancedAuthenticator
-	}{f, f, f, f}
+		*links
+	}{f, f, f, f, new(linksOf(a))}
 }

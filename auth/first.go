@@ -30,9 +30,14 @@ import (
 //
 // An absent client's user is found if one member is a [shoal.PrincipalFinder] that finds it, and
 // all others say that they do not have it.
-func First(a ...shoal.Authenticator) shoal.Authenticator { return combine(&first{a}, a) }
+func First(a ...shoal.Authenticator) shoal.Authenticator {
+	return combine(&first{a, linksOf(a)}, a)
+}
 
-type first struct{ members }
+type first struct {
+	members
+	links
+}
 
 // Authenticate implements shoal.Authenticator.
 func (f *first) Authenticate(ctx context.Context, c *shoal.Credentials) (*shoal.Principal, error) {

@@ -33,10 +33,18 @@ func (byPassword) Authenticate(_ context.Context, c *shoal.Credentials) (*shoal.
 type setup struct {
 	config  tenants.Config
 	auth    shoal.Authenticator
+	authOf  func(t testing.TB, node int) shoal.Authenticator // replaces auth
 	options []shoal.Option
 	cluster []clustertest.Option
 	// sharedStore gives the nodes a common store, as with Redis.
 	sharedStore bool
+}
+
+func (s setup) onNode(t testing.TB, node int) setup {
+	if s.authOf != nil {
+		s.auth = s.authOf(t, node)
+	}
+	return s
 }
 
 // application returns a node's program, with a Manager and delayed messages.
@@ -83,7 +91,7 @@ func inCluster(t *testing.T, s setup, fn func(t *testing.T, w *world)) {
 		}
 		w.cluster = clustertest.New(t, 3, append(s.cluster,
 			clustertest.WithApplication(func(i int) (app clustertest.Application) {
-				app, w.managers[i] = s.application(t)
+				app, w.managers[i] = s.onNode(t, i).application(t)
 				return app
 			}))...)
 		fn(t, w)
@@ -92,7 +100,7 @@ func inCluster(t *testing.T, s setup, fn func(t *testing.T, w *world)) {
 
 // startSingle starts a single broker, which stops with the test unless stop is called before.
 func startSingle(t testing.TB, s setup) (w *world, stop func()) {
-	app, manager := s.application(t)
+	app, manager := s.onNode(t, 0).application(t)
 	b, err := shoal.New(app.Options...)
 	require.NoError(t, err)
 	require.NoError(t, b.Start(t.Context()))

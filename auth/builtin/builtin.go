@@ -14,7 +14,6 @@ import (
 	"github.com/shoalmq/shoal/auth/password"
 	"github.com/shoalmq/shoal/auth/source"
 	"github.com/shoalmq/shoal/internal/broker/sharerules"
-	"github.com/shoalmq/shoal/internal/operate/inventory"
 )
 
 const tableName = "shoal.users"
@@ -75,7 +74,7 @@ func New(cfg Config) (*Users, error) {
 	}
 	u.Authenticator, err = source.New(logins{u}, source.Config{
 		Name: "builtin", Local: true, NoPassword: true, Limiter: cfg.Limiter, Logger: cfg.Logger,
-		FilterOnDelivery: cfg.FilterOnDelivery,
+		FilterOnDelivery: cfg.FilterOnDelivery, Recheck: -1,
 	})
 	if err != nil {
 		return nil, err
@@ -92,7 +91,6 @@ func (u *Users) Attach(b *shoal.Broker) {
 		return
 	}
 	u.broker.Store(b)
-	u.OnInvalidate(inventory.Of(b).InvalidateHere)
 	watched := make(chan struct{})
 	begun := sync.OnceFunc(func() { close(watched) })
 	u.running.Go(func() {

@@ -1,6 +1,7 @@
 package cert
 
 import (
+	"cmp"
 	"context"
 	"crypto/x509"
 	"errors"
@@ -87,6 +88,8 @@ func New(cfg Config) (*Authenticator, error) {
 		return nil, errors.New("cert: Config.Source.Login has no meaning here; leave it empty")
 	}
 	cfg.Source.Local, cfg.Source.NoPassword = true, true
+	// Changed lists are reported. A list that merely expires must not disconnect the whole fleet.
+	cfg.Source.Recheck = cmp.Or(cfg.Source.Recheck, -1)
 	l := &lists{cfg: cfg}
 	if err := l.load(); err != nil {
 		return nil, err
@@ -105,9 +108,8 @@ func New(cfg Config) (*Authenticator, error) {
 }
 
 // Reload reads the revocation lists again if they have changed. If one of them is invalid,
-// Reload logs and returns the error, and the previous lists remain in use. After a change it
-// calls the function that was passed to OnInvalidate, so that clients with revoked certificates
-// are disconnected.
+// Reload logs and returns the error, and the previous lists remain in use. After a change, clients
+// with revoked certificates are disconnected.
 func (a *Authenticator) Reload() error { return a.lists.reload() }
 
 // certificates implements source.Source.

@@ -25,8 +25,7 @@
 // Config.OldCRLs is set. With Config.RequireCRL, clients of authorities without a list are
 // refused as well.
 //
-// Pass Broker.InvalidateAuthorization to OnInvalidate, so that connected clients are
-// disconnected with Not authorized (0x87) when their certificate is revoked.
+// Connected clients are disconnected with Not authorized (0x87) when their certificate is revoked.
 //
 // If a client staples an OCSP response to its certificate, which TLS 1.3 allows, the response
 // must say that the certificate is good. With Config.RequireOCSP, clients without a response

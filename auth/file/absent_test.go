@@ -58,7 +58,6 @@ func TestAbsentClientsKeepNoPrincipal(t *testing.T) {
 			require.NoError(t, err)
 			require.NoError(t, b.Start(t.Context()))
 			defer func() { require.NoError(t, b.Shutdown(t.Context())) }()
-			logins.OnInvalidate(b.InvalidateAuthorization)
 			resume := func() *mqtttest.Client {
 				conn, err := b.Dial(t.Context())
 				require.NoError(t, err)

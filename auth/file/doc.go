@@ -51,8 +51,7 @@
 // editors and Kubernetes do. If a new file is invalid or missing, this is logged, and the
 // previous contents remain in use.
 //
-// Pass Broker.InvalidateAuthorization to Authenticator.OnInvalidate, so that changes affect
-// connected clients. They get their new rights at once. Clients whose user was removed,
+// Connected clients get their new rights at once. Clients whose user was removed,
 // disabled, or given another password are disconnected with Not authorized (0x87), and so are
 // those that have left the user's networks. Clients whose limits have changed are disconnected
 // with Administrative action (0x98).

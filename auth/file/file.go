@@ -84,7 +84,7 @@ func New(cfg Config) (*Authenticator, error) {
 	}
 	s, err := source.New(users, source.Config{
 		Name: "file", Local: true, NoPassword: true, Limiter: cfg.Limiter, Logger: cfg.Logger,
-		FilterOnDelivery: cfg.FilterOnDelivery, ACL: rulesBy,
+		FilterOnDelivery: cfg.FilterOnDelivery, ACL: rulesBy, Recheck: -1,
 	})
 	if err != nil {
 		return nil, err

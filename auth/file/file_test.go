@@ -299,12 +299,11 @@ func Example() {
 		return
 	}
 	defer func() { _ = a.Close() }()
-	b, err := shoal.New(shoal.WithAuthenticator(a), shoal.WithListen("tcp://127.0.0.1:0"))
+	_, err = shoal.New(shoal.WithAuthenticator(a), shoal.WithListen("tcp://127.0.0.1:0"))
 	if err != nil {
 		fmt.Println(err)
 		return
 	}
-	a.OnInvalidate(b.InvalidateAuthorization) // changed rules take effect at once
 	fmt.Println("ready")
 	// Output: ready
 }

@@ -5,12 +5,12 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
-	"slices"
 	"sync"
 	"sync/atomic"
 
 	"github.com/shoalmq/shoal"
 	"github.com/shoalmq/shoal/auth/acl"
+	"github.com/shoalmq/shoal/internal/broker/recheck"
 	"github.com/shoalmq/shoal/internal/broker/sharerules"
 	"github.com/shoalmq/shoal/packets"
 )
@@ -50,11 +50,13 @@ type LedgerConfig struct {
 // a shared group, and cannot open one that the rules of Next have closed.
 type Ledger struct {
 	shareRules // those of Next
+	links      // link, and those of Next
 
 	cfg     LedgerConfig
 	log     *slog.Logger
 	now     atomic.Pointer[ledger]
 	watcher *watcher
+	link    *recheck.Link
 
 	mu      sync.Mutex
 	read    map[string]string
@@ -63,6 +65,9 @@ type Ledger struct {
 
 // shareRules gives the embedded field of Ledger a name that is not exported.
 type shareRules = sharerules.Handle
+
+// links does the same for another embedded field.
+type links = recheck.Handle
 
 var _ interface {
 	shoal.Authenticator
@@ -78,6 +83,8 @@ func NewLedger(cfg LedgerConfig) (*Ledger, error) {
 	}
 	l := &Ledger{cfg: cfg, log: orDiscard(cfg.Logger)}
 	l.shareRules = sharerules.NewHandle(l.stateOfGroup)
+	l.link = &recheck.Link{ExpireAll: func() {}, Forget: func(string) {}} // a ledger has no cache
+	l.links = recheck.NewHandle(append(recheck.LinksOf(cfg.Next), l.link)...)
 	data, err := readAll([]string{cfg.Path})
 	if err != nil {
 		return nil, err
@@ -133,11 +140,11 @@ func (l *Ledger) reload() ([]func(), error) {
 		return nil, err
 	}
 	l.log.Info("a changed ledger was loaded", "path", l.cfg.Path)
-	return slices.Clone(l.hearers), nil
+	return append([]func(){l.link.CheckHere}, l.hearers...), nil
 }
 
-// OnChange sets a function that is called after each change of the file. Pass
-// Broker.InvalidateAuthorization to it.
+// OnChange adds a function that is called after each change of the file. The broker needs none: it
+// checks its clients again by itself.
 func (l *Ledger) OnChange(fn func()) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -145,7 +152,10 @@ func (l *Ledger) OnChange(fn func()) {
 }
 
 // Close stops watching the file. It may be called more than once.
-func (l *Ledger) Close() error { return l.watcher.close() }
+func (l *Ledger) Close() error {
+	l.link.Close()
+	return l.watcher.close()
+}
 
 // entered is the Data of a Principal. It has the values of the client that rules refer to, the
 // password in the file with which the client logged in, and the Principal from Next.
@@ -171,6 +181,7 @@ func entering(c *shoal.Credentials) *entered {
 
 // Authenticate implements shoal.Authenticator.
 func (l *Ledger) Authenticate(ctx context.Context, c *shoal.Credentials) (*shoal.Principal, error) {
+	l.link.Join(ctx)
 	e := entering(c)
 	allowed, decided := l.now.Load().login(e, l.cfg.Next != nil, func(m match) bool {
 		e.by = m
@@ -287,6 +298,7 @@ func (l *ledger) login(e *entered, blacklist bool, knows func(match) bool) (allo
 
 // Authorize implements shoal.Authorizer.
 func (l *Ledger) Authorize(ctx context.Context, r *shoal.AccessRequest) error {
+	l.link.Join(ctx)
 	e := enteredOf(r.Principal)
 	switch d := l.now.Load().decide(r, e, l.cfg.Next != nil); {
 	case d == acl.Denied:

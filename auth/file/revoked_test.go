@@ -42,8 +42,6 @@ func TestRevokedUsersAreDisconnected(t *testing.T) {
 	require.NoError(t, err)
 	require.NoError(t, b.Start(t.Context()))
 	defer func() { require.NoError(t, b.Shutdown(t.Context())) }()
-	users.OnInvalidate(b.InvalidateAuthorization)
-	ledger.OnChange(b.InvalidateAuthorization)
 	ann, bob, cat := connect(t, b, "ann", "x"), connect(t, b, "bob", "x"), connect(t, b, "cat", "x")
 	nobody := connect(t, b, "", "")
 

@@ -58,12 +58,9 @@
 //	a, err := http.New(http.Config{
 //		AuthURL:   "https://users.example.com/mqtt/auth",
 //		ReviewURL: "https://users.example.com/mqtt/review",
-//		Source:    source.Config{Recheck: 10 * time.Minute},
 //	})
-//	b, err := shoal.New(shoal.WithAuthenticator(a), …)
-//	a.OnInvalidate(b.InvalidateAuthorization)
 //
-// Every ten minutes, and after each call of Invalidate, the service then gets a request for each
+// About once a minute, and after each call of Invalidate, the service then gets a request for each
 // connected client, and at most Source.Questions requests at the same time. A request has the
 // fields of a login request without those that contain ${password}, because passwords are not
 // stored.
@@ -74,9 +71,9 @@
 // answer to a wrong URL: the request counts as rejected. While the service fails, all clients stay
 // connected.
 //
-// Without ReviewURL, a client stays connected when its user is removed or gets another password.
-// To disconnect it, use Broker.Ban, or let the service set expires. Changed rules from ACLURL take
-// effect in both cases.
+// Without ReviewURL, ExistsURL is asked instead. Without both, a client stays connected when its
+// user is removed. To disconnect it, use Broker.Revoke, or let the service set expires. Changed rules
+// from ACLURL take effect in all cases.
 //
 // # Deleted users
 //

@@ -100,6 +100,8 @@ func (s *service) User(ctx context.Context, q *source.Query) (*source.User, erro
 	if err == nil && s.cfg.ReviewURL != "" {
 		delete(values, "password")
 		u.Data = values
+	} else if err == nil && s.cfg.ExistsURL != "" {
+		u.Data = cmp.Or(u.Name, q.Name)
 	}
 	return u, err
 }
@@ -140,8 +142,16 @@ func isFailure(err error) bool {
 		!errors.Is(err, source.ErrMalformed) && !errors.Is(err, source.ErrRejected)
 }
 
-// Review implements source.Reviewer. Without Config.ReviewURL, all clients may stay.
+// Review implements source.Reviewer. Without Config.ReviewURL, a client may stay unless ExistsURL
+// says that its user is deleted.
 func (s *service) Review(ctx context.Context, was *source.User) (*source.User, error) {
+	if name, ok := was.Data.(string); ok {
+		exists, err := s.UserExists(ctx, name)
+		if err == nil && !exists {
+			return nil, source.ErrUnknownUser
+		}
+		return was, err
+	}
 	values, ok := was.Data.(map[string]string)
 	if !ok {
 		return was, nil

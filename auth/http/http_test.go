@@ -244,7 +244,6 @@ func TestRefusedClientsAreDisconnected(t *testing.T) {
 	require.NoError(t, err)
 	require.NoError(t, b.Start(t.Context()))
 	defer func() { require.NoError(t, b.Shutdown(t.Context())) }()
-	a.OnInvalidate(b.InvalidateAuthorization)
 	connect := func(name string) *mqtttest.Client {
 		conn, err := b.Dial(t.Context())
 		require.NoError(t, err)
@@ -263,6 +262,21 @@ func TestRefusedClientsAreDisconnected(t *testing.T) {
 	refuse(true)
 	ann.ExpectDisconnect(packets.NotAuthorized)
 	require.False(t, cat.Publish(1, "t", "stays").IsError())
+}
+
+func TestExistsURLTakesThePlaceOfReviewURL(t *testing.T) {
+	s := serve(t, func(w http.ResponseWriter, r *http.Request, fields map[string]string) {
+		if r.URL.Path == "/exists" && fields["name"] == "ann" {
+			w.WriteHeader(http.StatusGone)
+		}
+		fmt.Fprint(w, `{"result":"allow"}`)
+	})
+	a := open(t, authhttp.Config{AuthURL: s.URL + "/auth", ExistsURL: s.URL + "/exists"})
+	defer func() { require.NoError(t, a.Close()) }()
+	ann, bob := authtest.Login(t, a, user("ann", "x")), authtest.Login(t, a, user("bob", "x"))
+	a.InvalidateAll()
+	require.ErrorContains(t, a.Review(t.Context(), ann), "deleted")
+	require.NoError(t, a.Review(t.Context(), bob))
 }
 
 // TestReviewReplacesRules checks that the response to a review replaces that to the login, and that

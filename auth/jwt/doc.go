@@ -31,7 +31,6 @@
 // the server for a second at most. Symmetric keys in the set are ignored, and so are the
 // certificates of keys (x5c, x5t, x5u).
 //
-// If a key is removed from the set, clients whose tokens it has signed are disconnected,
-// provided that Broker.InvalidateAuthorization was passed to OnInvalidate. Set Source.Recheck
-// to fetch the set regularly for this purpose.
+// If a key is removed from the set, clients whose tokens it has signed are disconnected within a
+// minute of the next fetch.
 package jwt

@@ -37,6 +37,7 @@ func New(cfg Config) (*source.Authenticator, error) {
 		t.set = newKeySet(&cfg)
 	} else {
 		cfg.Source.Local = true
+		cfg.Source.Recheck = -1 // the keys never change
 	}
 	options := []jwt.ParserOption{
 		jwt.WithValidMethods(cfg.Algorithms), jwt.WithLeeway(cfg.Leeway), jwt.WithJSONNumber(),

@@ -14,6 +14,7 @@ import (
 
 	"github.com/shoalmq/shoal/auth/password"
 	"github.com/shoalmq/shoal/auth/source"
+	"github.com/shoalmq/shoal/internal/broker/recheck"
 )
 
 // Editor changes the users and rules in Redis. It implements UserStore of package admin. Its errors
@@ -94,13 +95,17 @@ func (e *Editor) announce(ctx context.Context, name string) {
 const watchRetry = 2 * time.Second
 
 // Watch removes users from the cache of a when an Editor of any node changes them, until ctx ends.
-// Without it, or while Redis is away, a change takes effect after Source.TTL.
+// Their clients are checked again. Without Watch, or while Redis is away, that takes a minute.
 func (e *Editor) Watch(ctx context.Context, a *source.Authenticator) {
+	link := recheck.LinksOf(a)[0]
 	for ctx.Err() == nil {
 		if c, err := e.store.connected(ctx); err == nil {
 			// The Authenticator reports it if Redis fails.
 			_ = c.Receive(ctx, c.B().Subscribe().Channel(e.channel()).Build(),
-				func(m rueidis.PubSubMessage) { a.Invalidate(m.Message) })
+				func(m rueidis.PubSubMessage) {
+					link.Forget(m.Message)
+					link.CheckHere() // Redis tells the other nodes
+				})
 		}
 		select {
 		case <-ctx.Done():

@@ -19,6 +19,7 @@ import (
 	"github.com/shoalmq/shoal/auth/source"
 	"github.com/shoalmq/shoal/internal/base/redisconn"
 	"github.com/shoalmq/shoal/internal/base/redisurl"
+	"github.com/shoalmq/shoal/internal/broker/recheck"
 )
 
 // Config is the configuration for [New].
@@ -84,6 +85,8 @@ func newStore(cfg Config) (*store, error) {
 
 // store implements source.Source.
 type store struct {
+	recheck.ByName
+
 	option       rueidis.ClientOption
 	users, rules string
 	order        acl.Order

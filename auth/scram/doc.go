@@ -17,7 +17,7 @@
 //
 // The keys can also come from a database or another source of users; see [Stored].
 //
-// After Broker.InvalidateAuthorization, clients are disconnected if their user was removed or
+// Within a minute, clients are disconnected if their user was removed or
 // has another password.
 //
 // # Details

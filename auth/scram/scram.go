@@ -12,6 +12,7 @@ import (
 	"github.com/shoalmq/shoal"
 	"github.com/shoalmq/shoal/auth/internal/userlimits"
 	"github.com/shoalmq/shoal/internal/base/ipnet"
+	"github.com/shoalmq/shoal/internal/broker/recheck"
 	"github.com/shoalmq/shoal/packets"
 )
 
@@ -168,10 +169,14 @@ func (a *Authenticator) Review(ctx context.Context, p *shoal.Principal) error {
 	case err != nil:
 		return err
 	case !known || keys.StoredKey != l.storedKey:
-		return &shoal.Error{
+		refusal := &shoal.Error{
 			ReasonCode: packets.NotAuthorized,
 			Reason:     "the user was deleted, or has another password",
 		}
+		if known {
+			refusal.Err = recheck.ErrLogInAgain
+		}
+		return refusal
 	case keys.tenant != l.tenant:
 		return &shoal.Error{
 			ReasonCode: packets.NotAuthorized, Reason: "the tenant of the user was changed",

@@ -94,7 +94,7 @@ func put[V any](a *Authenticator, c *cache[V], q question[V], epoch uint64) (v V
 		}
 		c.put(key, q.name, v, time.Now(), ttl, stale)
 		if a.epoch.Load() != epoch { // there was an invalidation in the meantime
-			c.drop(q.name, false)
+			c.drop(func(name string, _ V) bool { return name == q.name })
 		}
 	}
 	return v, nil

@@ -8,7 +8,6 @@ import (
 	"encoding/binary"
 	"errors"
 	"io"
-	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -18,6 +17,7 @@ import (
 	"github.com/shoalmq/shoal"
 	"github.com/shoalmq/shoal/auth/acl"
 	"github.com/shoalmq/shoal/auth/password"
+	"github.com/shoalmq/shoal/internal/broker/recheck"
 	"github.com/shoalmq/shoal/internal/broker/sharerules"
 )
 
@@ -25,12 +25,14 @@ import (
 // one with [New], and close it after the broker has been shut down.
 type Authenticator struct {
 	shareRules // see stateOfGroup
+	links      // has link
 
 	cfg       Config
 	source    Source
 	everybody *acl.List
 	named     sharerules.Set // the groups in Config.Everybody
 	macKey    []byte
+	link      *recheck.Link
 
 	caches any // see cachesOf
 
@@ -44,6 +46,9 @@ type Authenticator struct {
 	// foundOtherwise after any other; see UserExists.
 	foundByName, foundOtherwise atomic.Bool
 
+	// isReviewed is set when a broker has begun its regular reviews of this source's clients.
+	isReviewed atomic.Bool
+
 	life   context.Context
 	cancel context.CancelFunc
 	asking sync.WaitGroup
@@ -52,6 +57,9 @@ type Authenticator struct {
 	closed  bool
 	hearers []func()
 }
+
+// links gives the embedded field of Authenticator a name that is not exported.
+type links = recheck.Handle
 
 var _ interface {
 	shoal.Authenticator
@@ -89,8 +97,10 @@ func New(s Source, cfg Config) (*Authenticator, error) {
 	}
 	a.shareRules = sharerules.NewHandle(a.stateOfGroup)
 	a.life, a.cancel = context.WithCancel(context.Background())
+	a.link = &recheck.Link{ExpireAll: a.expireAll, Forget: a.forget}
+	a.links = recheck.NewHandle(a.link)
 	if cfg.Recheck > 0 {
-		a.asking.Go(a.recheck)
+		a.asking.Go(a.recheckAll)
 	}
 	return a, nil
 }
@@ -102,6 +112,7 @@ func (a *Authenticator) Close() error {
 	already := a.closed
 	a.closed = true
 	a.mu.Unlock()
+	a.link.Close()
 	a.cancel()
 	a.asking.Wait()
 	if c, ok := a.source.(io.Closer); ok && !already {
@@ -133,53 +144,6 @@ func (a *Authenticator) begin() bool {
 	}
 	a.asking.Add(1)
 	return true
-}
-
-// recheck empties the cache at the interval Config.Recheck, so that all connected clients are
-// checked again.
-func (a *Authenticator) recheck() {
-	tick := time.NewTicker(a.cfg.Recheck)
-	defer tick.Stop()
-	for {
-		select {
-		case <-tick.C:
-			a.invalidate("", true)
-		case <-a.life.Done():
-			return
-		}
-	}
-}
-
-// Invalidate removes the cached answers for a name, which is a user name or a ClientID. Then it
-// calls the functions of OnInvalidate.
-func (a *Authenticator) Invalidate(name string) { a.invalidate(name, false) }
-
-// InvalidateAll removes all cached answers. Then it calls the functions of OnInvalidate.
-func (a *Authenticator) InvalidateAll() {
-	cachesOf(a).proofs.drop("", true)
-	a.invalidate("", true)
-}
-
-func (a *Authenticator) invalidate(name string, all bool) {
-	a.epoch.Add(1) // so that answers to current queries are not cached
-	cachesOf(a).users.drop(a.label(name), all)
-	cachesOf(a).lists.drop(name, all)
-	cachesOf(a).decisions.drop(name, all)
-	a.mu.Lock()
-	hearers := slices.Clone(a.hearers)
-	a.mu.Unlock()
-	for _, fn := range hearers {
-		fn()
-	}
-}
-
-// OnInvalidate adds a function that is called after each call of Invalidate and InvalidateAll,
-// on the same goroutine. Pass Broker.InvalidateAuthorization, so that changes affect connected
-// clients at once.
-func (a *Authenticator) OnInvalidate(fn func()) {
-	a.mu.Lock()
-	defer a.mu.Unlock()
-	a.hearers = append(a.hearers, fn)
 }
 
 // mac returns an HMAC of texts that should not be stored in memory as plain text.

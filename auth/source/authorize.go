@@ -14,6 +14,7 @@ import (
 
 // Authorize implements shoal.Authorizer.
 func (a *Authenticator) Authorize(ctx context.Context, r *shoal.AccessRequest) error {
+	a.link.Join(ctx)
 	closed := a.isClosed(ctx, r)
 	d, err := a.decide(ctx, r, closed)
 	switch {
@@ -67,7 +68,7 @@ func (a *Authenticator) decide(ctx context.Context, r *shoal.AccessRequest, clos
 		}
 	}
 	switch {
-	case s.User != nil && expired(s.User):
+	case s.User != nil && (expired(s.User) || s.User.Disabled && r.Action == shoal.ActionPublish):
 		return acl.Denied, nil
 	case a.cfg.ACL == Anyone:
 		return acl.Allowed, nil

@@ -65,16 +65,29 @@ func (c *cache[V]) remove(el *list.Element) {
 	delete(c.entries, c.used.Remove(el).(*entry[V]).key)
 }
 
-// drop removes all answers about a name, or all answers.
-func (c *cache[V]) drop(name string, all bool) {
+// drop removes the answers that choose selects by their name and value.
+func (c *cache[V]) drop(choose func(name string, v V) bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	for el := c.used.Front(); el != nil; {
-		next := el.Next()
-		if all || el.Value.(*entry[V]).name == name {
+	for _, el := range c.entries {
+		if e := el.Value.(*entry[V]); choose(e.name, e.value) {
 			c.remove(el)
 		}
-		el = next
+	}
+}
+
+func (c *cache[V]) clear() { c.drop(func(string, V) bool { return true }) }
+
+// expire makes all answers expire now.
+func (c *cache[V]) expire() {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	now := time.Now()
+	for _, el := range c.entries {
+		if e := el.Value.(*entry[V]); e.until.After(now.Add(-1)) {
+			e.gone = e.gone.Add(now.Sub(e.until) - 1)
+			e.until = now.Add(-1)
+		}
 	}
 }
 

@@ -108,9 +108,10 @@ type Config struct {
 	// NegativeTTL is how long the cache contains that a user is unknown, that a password is
 	// wrong, or that there are no rules. Default 5 s. A negative value disables this.
 	NegativeTTL time.Duration
-	// Recheck is the interval at which the cache is emptied, so that connected clients are
-	// checked again. Use it for databases that do not report changes; see OnInvalidate. It
-	// causes a query for each connected client. Default: never.
+	// Recheck is how often the source is asked again about the user of each connected client, in
+	// whole minutes. A node checks at most 1,000 clients a second. A shorter interval has all clients
+	// checked at once each time. Default one minute. A negative value means never, for a source
+	// whose changes are all reported with Invalidate.
 	Recheck time.Duration
 	// Entries is the maximum number of cached answers of each kind. Default 10,000.
 	Entries int
@@ -142,6 +143,9 @@ func (c Config) withDefaults() (Config, error) {
 	orElse(&c.Timeout, defaultTimeout)
 	orElse(&c.Questions, defaultQuestions)
 	orElse(&c.TTL, defaultTTL)
+	if c.Recheck > 0 {
+		c.TTL = min(c.TTL, c.Recheck)
+	}
 	orElse(&c.NegativeTTL, min(defaultNegativeTTL, max(c.TTL, 1)))
 	orElse(&c.Entries, defaultEntries)
 	orElse(&c.StaleFor, defaultStaleFor)
@@ -165,8 +169,8 @@ func (c Config) withDefaults() (Config, error) {
 	if c.WhenDown != Refuse && c.WhenDown != Stale && c.WhenDown != Allow {
 		wrong("WhenDown is %q; it must be %q, %q or %q", c.WhenDown, Refuse, Stale, Allow)
 	}
-	if c.Timeout < 0 || c.StaleFor < 0 || c.Questions < 0 || c.Entries < 0 || c.Recheck < 0 {
-		wrong("Timeout, StaleFor, Questions, Entries and Recheck must not be negative")
+	if c.Timeout < 0 || c.StaleFor < 0 || c.Questions < 0 || c.Entries < 0 {
+		wrong("Timeout, StaleFor, Questions and Entries must not be negative")
 	}
 	if err := c.Passwords.Validate(); err != nil {
 		wrong("Passwords: %w", err)

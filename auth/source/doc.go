@@ -39,18 +39,14 @@
 //
 // # Changes
 //
-// To make changes effective at once, connect the Authenticator with the broker, and call
-// Invalidate after a change:
+// The broker has the user of each connected client looked up again about once a minute; see
+// Config.Recheck. Clients whose user was removed, disabled, or given another password, tenant or
+// mount point are then disconnected with Not authorized (0x87); see [Authenticator.Review].
 //
-//	a.OnInvalidate(b.InvalidateAuthorization)
-//
-// Connected clients then get their new rights, also for existing subscriptions. Clients whose
-// user was removed, disabled, or given another password, tenant or mount point are disconnected
-// with Not authorized (0x87); see [Authenticator.Review].
-//
-// The packages for files and certificates call Invalidate by themselves. A database or a
-// directory does not report changes: call Invalidate, or set Config.Recheck. In a cluster, each
-// node has its own Authenticator.
+// To make a change effective at once, call [Authenticator.Invalidate] on any node. Connected clients
+// then get their new rights, also for existing subscriptions. The packages for files and
+// certificates call it by themselves. To end the logins of one user, and to learn whether all nodes
+// have done so, call [shoal.Broker.Revoke].
 //
 // # Failures
 //

@@ -5,6 +5,7 @@ import (
 	"errors"
 
 	"github.com/shoalmq/shoal"
+	"github.com/shoalmq/shoal/internal/broker/recheck"
 )
 
 // UserExists implements shoal.UserChecker. It always queries the source, because a cached answer
@@ -45,13 +46,15 @@ func (a *Authenticator) UserExists(ctx context.Context, name string) (bool, erro
 	return exists, errors.Join(err, unsupported)
 }
 
-// FindPrincipal implements shoal.PrincipalFinder. It finds the users of a source with Config.Local
-// by their names. Other sources are asked only if all logins so far have shown that this needs no
-// password.
+// FindPrincipal implements shoal.PrincipalFinder. It finds the users of SQL, of Redis and of a
+// source with Config.Local by their names. Other sources are asked only if all logins so far have
+// shown that this needs no password.
 func (a *Authenticator) FindPrincipal(ctx context.Context, named *shoal.Principal,
 ) (*shoal.Principal, error) {
+	a.link.Join(ctx)
 	_, keyed := a.source.(Keyed)
-	findsByName := a.cfg.Local || !keyed && a.foundByName.Load() && !a.foundOtherwise.Load()
+	findsByName := a.cfg.Local || recheck.FindsByName(a.source) ||
+		!keyed && a.foundByName.Load() && !a.foundOtherwise.Load()
 	if !findsByName || a.cfg.Login == Anyone {
 		return nil, errors.ErrUnsupported
 	}
@@ -69,7 +72,7 @@ func (a *Authenticator) FindPrincipal(ctx context.Context, named *shoal.Principa
 	if !found.user.Verified {
 		l.asked = name
 	}
-	return a.principalOf(name, l, found.user, epoch)
+	return a.principalOf(name, l, found, epoch)
 }
 
 // Has reports whether s.User finds a user by name. A Source whose users have a Hash and no Name of

@@ -18,6 +18,7 @@ import (
 type answer struct {
 	user    *User
 	refusal error
+	at      time.Time // when the source has answered
 }
 
 // badPassword returns the same reason for an unknown user and for a wrong password.
@@ -43,9 +44,10 @@ func unavailable(err error) error {
 func (a *Authenticator) Authenticate(ctx context.Context,
 	c *shoal.Credentials,
 ) (*shoal.Principal, error) {
+	a.link.Join(ctx)
 	epoch := a.epoch.Load()
 	if a.cfg.Login == Anyone || a.cfg.Anonymous && a.cfg.Login == ByUserName && c.UserName == "" {
-		return a.principal(c.UserName, &login{unasked: true}, &User{Verified: true}, epoch)
+		return a.principal(c.UserName, &login{unasked: true}, answer{user: &User{Verified: true}}, epoch)
 	}
 	q := &Query{Name: c.UserName, Credentials: c}
 	if a.cfg.Login == ByClientID {
@@ -59,7 +61,8 @@ func (a *Authenticator) Authenticate(ctx context.Context,
 	switch {
 	case isDown(err) && a.cfg.WhenDown == Allow:
 		a.n.allowedDown.Add(1)
-		return a.principal(q.Name, &login{unasked: true}, &User{Verified: true}, epoch)
+		l := &login{unasked: true, whileDown: true}
+		return a.principal(q.Name, l, answer{user: &User{Verified: true}}, epoch)
 	case err != nil:
 		return nil, unavailable(err)
 	}
@@ -83,7 +86,7 @@ func (a *Authenticator) Authenticate(ctx context.Context,
 	if !found.user.Verified {
 		l.asked = q.Name
 	}
-	return a.principal(name, l, found.user, epoch)
+	return a.principal(name, l, found, epoch)
 }
 
 // mountOf returns the mount point of a user.
@@ -116,10 +119,10 @@ func (a *Authenticator) tenantOf(u *User) (string, error) {
 }
 
 // principal is principalOf for a login, which it counts.
-func (a *Authenticator) principal(name string, l *login, u *User,
+func (a *Authenticator) principal(name string, l *login, found answer,
 	epoch uint64,
 ) (*shoal.Principal, error) {
-	p, err := a.principalOf(name, l, u, epoch)
+	p, err := a.principalOf(name, l, found, epoch)
 	if err != nil {
 		a.n.otherRefusal.Add(1)
 		return nil, err
@@ -131,9 +134,10 @@ func (a *Authenticator) principal(name string, l *login, u *User,
 // principalOf returns the Principal of a client. If Config.MountAttribute is set and the user has
 // no mount point, it refuses the client, who would otherwise have access to the topics of all
 // tenants.
-func (a *Authenticator) principalOf(name string, l *login, u *User,
+func (a *Authenticator) principalOf(name string, l *login, found answer,
 	epoch uint64,
 ) (*shoal.Principal, error) {
+	u := found.user
 	mount := a.mountOf(u)
 	if a.cfg.MountAttribute != "" && mount == "" {
 		return nil, notAuthorized("your user has no " + a.cfg.MountAttribute)
@@ -149,7 +153,7 @@ func (a *Authenticator) principalOf(name string, l *login, u *User,
 		return nil, err
 	}
 	l.by = a
-	l.known.Store(&known{u, epoch, a})
+	l.known.Store(&known{user: u, at: found.at, epoch: epoch, of: a})
 	return &shoal.Principal{
 		Name: name, Data: l, Expires: u.Expires, ClientID: u.ClientID, Tenant: tenant,
 		MountPoint: mount, Limits: u.Limits, Attributes: u.Attributes, Groups: u.Groups,
@@ -160,6 +164,7 @@ func (a *Authenticator) principalOf(name string, l *login, u *User,
 // are [ErrUnknownUser], [ErrRefused] and [ErrMalformed]; others mean that the query has failed.
 // The Tenant of the result follows Config.TenantAttribute.
 func (a *Authenticator) Lookup(ctx context.Context, name string) (*User, error) {
+	a.link.Join(ctx)
 	found, err := a.user(ctx, &Query{Name: name, Credentials: &shoal.Credentials{UserName: name}})
 	if err == nil {
 		err = found.refusal
@@ -193,7 +198,7 @@ func (a *Authenticator) user(ctx context.Context, q *Query) (answer, error) {
 	var stale bool
 	for _, key := range []string{byName, byPassword} {
 		found, ok, fresh := cachesOf(a).users.get(key, now)
-		if fresh {
+		if fresh && !a.isDue(ctx, found.at) {
 			a.n.hits.Add(1)
 			return found, nil
 		}
@@ -235,14 +240,14 @@ func (a *Authenticator) askUser(ctx context.Context, q *Query) (answer, error) {
 func (a *Authenticator) answerOf(name string, u *User, err error) (answer, error) {
 	switch {
 	case errors.Is(err, ErrUnknownUser), errors.Is(err, ErrRefused):
-		return answer{refusal: err}, nil
+		return answer{refusal: err, at: time.Now()}, nil
 	case errors.Is(err, ErrMalformed):
 		a.malformed(name, err)
-		return answer{refusal: err}, nil
+		return answer{refusal: err, at: time.Now()}, nil
 	case err == nil && u == nil:
 		return answer{}, errors.New("the source returned neither a user nor an error")
 	}
-	return answer{user: u}, err
+	return answer{user: u, at: time.Now()}, err
 }
 
 // verify returns an error if the client may not connect according to the answer of the source.

@@ -18,6 +18,7 @@ func (a *Authenticator) stateOfGroup(ctx context.Context, g sharerules.Group) sh
 	if a.cfg.ACL == Anyone {
 		return sharerules.Open
 	}
+	a.link.Join(ctx)
 	state := a.named.StateOf(g)
 	if all, ok := a.source.(sharerules.Rules); ok {
 		state = max(state, all.StateOf(ctx, g))

@@ -13,6 +13,7 @@ import (
 
 	"github.com/shoalmq/shoal/auth/acl"
 	"github.com/shoalmq/shoal/auth/source"
+	"github.com/shoalmq/shoal/internal/broker/recheck"
 )
 
 // Config is the configuration of a [Source].
@@ -30,8 +31,13 @@ type Config struct {
 	Order                 acl.Order
 }
 
+// byName gives the embedded field of Source a name that is not exported.
+type byName = recheck.ByName
+
 // Source implements [source.Source]. Create one with [New].
 type Source struct {
+	byName
+
 	cfg          Config
 	users, rules query
 }

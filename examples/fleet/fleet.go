@@ -3,6 +3,7 @@ package main
 import (
 	"context"
 	"crypto/rand"
+	"crypto/sha256"
 	"errors"
 	"fmt"
 	"io"
@@ -78,16 +79,32 @@ func (f *fleet) options() []shoal.Option {
 // Authenticate implements shoal.Authenticator. A device logs in as TENANT/ID, with a random token.
 func (f *fleet) Authenticate(ctx context.Context, c *shoal.Credentials) (*shoal.Principal, error) {
 	tenant, id, _ := strings.Cut(c.UserName, "/")
+	hash := sha256.Sum256(c.Password)
+	p := &shoal.Principal{Name: c.UserName, Tenant: tenant, ClientID: id, Data: hash[:]}
+	return p, f.Review(ctx, p)
+}
+
+// Review implements shoal.Reviewer. The broker calls it each minute for each connected device.
+func (f *fleet) Review(ctx context.Context, p *shoal.Principal) error {
 	var valid bool
 	err := f.db.QueryRow(ctx, `SELECT EXISTS (SELECT FROM devices WHERE tenant = $1 AND id = $2
-		AND token_hash = sha256($3))`, tenant, id, c.Password).Scan(&valid)
+		AND token_hash = $3)`, p.Tenant, p.ClientID, p.Data).Scan(&valid)
 	if err != nil {
-		return nil, fmt.Errorf("%w: %w", shoal.ErrTryAgain, err)
+		return fmt.Errorf("%w: %w", shoal.ErrTryAgain, err)
 	}
 	if !valid {
-		return nil, errors.New("wrong ID or token")
+		return errors.New("wrong ID or token")
 	}
-	return &shoal.Principal{Name: c.UserName, Tenant: tenant, ClientID: id}, nil
+	return nil
+}
+
+// remove deletes a device, and returns when it has left all nodes.
+func (f *fleet) remove(ctx context.Context, b *shoal.Broker, tenant, id string) error {
+	_, err := f.db.Exec(ctx, "DELETE FROM devices WHERE tenant = $1 AND id = $2", tenant, id)
+	if err != nil {
+		return err
+	}
+	return b.Revoke(ctx, tenant+"/"+id)
 }
 
 // Authorize implements shoal.Authorizer. A device has only its own topics, and may answer requests.
@@ -171,6 +188,11 @@ func (f *fleet) api(b *shoal.Broker) http.Handler {
 	mux.HandleFunc("POST /tenants/{tenant}/suspend", func(w http.ResponseWriter, r *http.Request) {
 		if err := f.manager.Suspend(r.Context(), r.PathValue("tenant")); err != nil {
 			http.Error(w, err.Error(), http.StatusInternalServerError)
+		}
+	})
+	mux.HandleFunc("DELETE /tenants/{tenant}/devices/{id}", func(w http.ResponseWriter, r *http.Request) {
+		if err := f.remove(r.Context(), b, r.PathValue("tenant"), r.PathValue("id")); err != nil {
+			http.Error(w, err.Error(), http.StatusServiceUnavailable)
 		}
 	})
 	mux.HandleFunc("GET /tenants/{tenant}/readings", f.lastDay)

@@ -88,6 +88,34 @@ func TestInClustertest(t *testing.T) {
 	require.Equal(t, "the reading is no number", letters.Reasons[0].Reason)
 }
 
+func TestRemovedDeviceLeaves(t *testing.T) {
+	server := testservers.Postgres(t)
+	var fleets [3]*fleet
+	c := clustertest.New(t, 3, clustertest.WithApplication(func(node int) clustertest.Application {
+		f, err := newFleet(t.Context(), urlOf(server))
+		require.NoError(t, err)
+		fleets[node] = f
+		return application(f, f.options())
+	}))
+	f, b := fleets[0], c.Node(0).Broker()
+	_, err := f.db.Exec(t.Context(), `INSERT INTO devices (tenant, id, token_hash)
+		VALUES ('acme', 'door', sha256('secret')), ('acme', 'lamp', sha256('secret'))`)
+	require.NoError(t, err)
+	s := site{dial: func(node int) (net.Conn, error) { return c.DialContext(t.Context(), node) }}
+	door := s.loginWith(t, packets.V5, 1, "door", "secret")
+	lamp := s.loginWith(t, packets.V5, 2, "lamp", "secret")
+
+	require.NoError(t, f.remove(t.Context(), b, "acme", "door"))
+	door.ExpectDisconnect(packets.NotAuthorized)
+	require.True(t, s.login(t, 1, "door", "secret").Ack.ReasonCode.IsError())
+	require.True(t, lamp.Connected())
+
+	_, err = f.db.Exec(t.Context(), "UPDATE devices SET token_hash = sha256('new')")
+	require.NoError(t, err)
+	b.InvalidateAuthorization()
+	lamp.ExpectDisconnect(packets.NotAuthorized)
+}
+
 func TestWithProcesses(t *testing.T) {
 	longtest.Only(t, "it is the same scenario")
 	if runtime.GOOS != "linux" {

@@ -21,12 +21,7 @@ func fromFile(path string) (*shoal.Broker, error) {
 	if err != nil {
 		return nil, err // names the line, the column and the field
 	}
-	b, err := shoal.New(shoal.WithListen("tcp://127.0.0.1:1883"), shoal.WithAuthenticator(users))
-	if err != nil {
-		return nil, err
-	}
-	users.OnInvalidate(b.InvalidateAuthorization) // changes apply to connected clients, too
-	return b, nil
+	return shoal.New(shoal.WithListen("tcp://127.0.0.1:1883"), shoal.WithAuthenticator(users))
 }
 
 // own allows each user to subscribe only below one filter, which granted returns.

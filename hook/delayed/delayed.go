@@ -92,6 +92,7 @@ func (p *Publisher) Handle(ctx context.Context, argument string, e *shoal.Publis
 	}
 	due := time.Now().Add(time.Duration(seconds) * time.Second)
 	m := Message{ID: newID(p.numbers.Add(1)), Due: due, Key: key, Message: e.Message}
+	m.login = loginOf(e.Client.Principal)
 	if keyed {
 		m.ID = idOf(&e.Client, key)
 	}

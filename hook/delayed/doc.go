@@ -11,9 +11,15 @@
 // One node of a cluster publishes the messages that are due, and then deletes them. If that node
 // fails in between, the next one publishes them again.
 //
-// Rights are checked when the message arrives. Later it is published as one of the program, with
-// its QoS, RETAIN flag and properties. Its time follows the clocks of the nodes. If its tenant has
-// no room for another retained message by then, it is published without RETAIN.
+// A message is published as one of the program, with its QoS, RETAIN flag and properties. Its time
+// follows the clocks of the nodes. If its tenant has no room for another retained message by then,
+// it is published without RETAIN.
+//
+// Rights are checked when the message arrives, and again when it is due. It is dropped if its user
+// is banned, deleted or disabled by then, or may no longer publish it, and it waits while the source
+// of users is down. The user of a token or a certificate cannot be looked up, so cancel its messages
+// with [shoal.Broker.Revoke]. The same holds for your own Authenticator if its principals have Data,
+// unless it is a [shoal.PrincipalFinder] or a [shoal.UserChecker].
 //
 // # Details
 //

@@ -2,6 +2,7 @@ package delayed
 
 import (
 	"bytes"
+	"cmp"
 	"crypto/rand"
 	"crypto/sha256"
 	"fmt"
@@ -9,6 +10,7 @@ import (
 
 	"github.com/shoalmq/shoal"
 	"github.com/shoalmq/shoal/internal/base/codec"
+	"github.com/shoalmq/shoal/internal/broker/recheck"
 	"github.com/shoalmq/shoal/packets"
 )
 
@@ -21,6 +23,9 @@ type Message struct {
 	Due     time.Time
 	Key     string        // that its publisher has given it, or ""
 	Message shoal.Message // with its Publisher
+
+	// login is nil for a message of the program, and for one that was stored below format level 10.
+	login *recheck.Login
 }
 
 // tenant returns the tenant for which the message counts, or "".
@@ -48,13 +53,13 @@ func idOf(client *shoal.ClientInfo, key string) string {
 const recordVersion = 1
 
 // encode returns the value of a record: the version, the time in Unix nanoseconds, the ClientID,
-// the key, and the message as a PUBLISH of MQTT 5. decode ignores what follows: up to format level
-// 9, that could be the name of a tenant.
+// the key, and the message as a PUBLISH of MQTT 5. Up to format level 9, the name of a tenant could
+// follow. Now an empty name and the login follow, which earlier releases ignore.
 func (m *Message) encode() ([]byte, error) {
 	b := codec.AppendUint([]byte{recordVersion}, uint64(m.Due.UnixNano()))
 	b = codec.AppendString(codec.AppendString(b, m.Message.Publisher), m.Key)
 	from := &m.Message.Properties
-	return packets.Append(b, &packets.Publish{
+	b, err := packets.Append(b, &packets.Publish{
 		TopicName: m.Message.TopicName, Payload: m.Message.Payload, QoS: m.Message.QoS,
 		Retain: m.Message.Retain, PacketID: min(1, uint16(m.Message.QoS)),
 		Properties: packets.Properties{
@@ -63,6 +68,13 @@ func (m *Message) encode() ([]byte, error) {
 			CorrelationData: from.CorrelationData, UserProperties: from.UserProperties,
 		},
 	}, packets.V5)
+	if l := m.login; l != nil {
+		for _, text := range []string{"", l.Name, l.Realm, l.ClientID, l.MountPoint} {
+			b = codec.AppendString(b, text)
+		}
+		b = codec.AppendBool(b, l.IsWhole)
+	}
+	return b, err
 }
 
 func decode(record shoal.Record) (Message, error) {
@@ -71,7 +83,16 @@ func decode(record shoal.Record) (Message, error) {
 	m := Message{ID: record.Key, Due: time.Unix(0, int64(r.Uint()))}
 	m.Message.Publisher = r.String()
 	m.Key = r.String()
-	packet, err := packets.Read(bytes.NewBuffer(r.Rest()), packets.V5, len(record.Value))
+	rest := bytes.NewBuffer(r.Rest())
+	packet, err := packets.Read(rest, packets.V5, len(record.Value))
+	r = codec.NewReader(rest.Bytes())
+	if _ = r.String(); r.More() {
+		m.login = &recheck.Login{
+			Name: r.String(), Realm: r.String(), ClientID: r.String(), MountPoint: r.String(),
+			IsWhole: r.Bool(),
+		}
+		err = cmp.Or(err, r.Err())
+	}
 	p, ok := packet.(*packets.Publish)
 	if version != recordVersion || err != nil || !ok {
 		return Message{}, fmt.Errorf("delayed: the message %.80q is damaged, or of a later version",

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/shoalmq/shoal"
+	"github.com/shoalmq/shoal/internal/base/errs"
 	"github.com/shoalmq/shoal/internal/base/syncx"
 	"github.com/shoalmq/shoal/internal/broker/tenancy"
 	"github.com/shoalmq/shoal/internal/operate/inventory"
@@ -61,6 +62,7 @@ func (p *Publisher) run(ctx context.Context, b *shoal.Broker, _ func(error)) err
 		p.table = b.Table(tableName)
 		p.broker = b
 		p.memory = inventory.Of(b).Memory()
+		inventory.Of(b).OnRevoke(p.revoke)
 		inventory.Of(b).SetCommon("the limits in delayed.Config (delayed)",
 			fmt.Sprint(p.cfg.MaxMessages, p.cfg.MaxBytes, p.cfg.MaxDelay))
 	})
@@ -184,6 +186,13 @@ func (p *Publisher) publishBatch(ctx context.Context, b *shoal.Broker, slots []*
 
 // publish returns nil also for a message that the broker will never accept.
 func (p *Publisher) publish(ctx context.Context, b *shoal.Broker, m *Message) error {
+	if err := authorize(ctx, b, m); errs.IsTemporary(err) {
+		return err
+	} else if err != nil {
+		p.cfg.Logger.Warn("a delayed message is dropped, because its user has lost the right to it",
+			"topic", m.Message.TopicName, "client_id", m.Message.Publisher, "user", m.login.Name)
+		return nil
+	}
 	if m.tenant() != "" {
 		ctx = tenancy.ForClient(ctx)
 	}

@@ -18,6 +18,7 @@ type slot struct {
 	due      time.Time
 	size     int64
 	tenant   string
+	user     string
 }
 
 // Key implements sorted.Keyed.
@@ -132,9 +133,11 @@ func (p *Publisher) slotOf(r shoal.Record) *slot {
 		p.cfg.Logger.Error("a delayed message is not published", "error", err)
 		return nil
 	}
-	return &slot{
-		position: positionOf(&m), due: m.Due, size: int64(len(r.Value)), tenant: m.tenant(),
+	s := &slot{position: positionOf(&m), due: m.Due, size: int64(len(r.Value)), tenant: m.tenant()}
+	if m.login != nil {
+		s.user = m.login.Name
 	}
+	return s
 }
 
 // scheduleOf returns the schedule of a Publisher; see partsOf in package shoal.

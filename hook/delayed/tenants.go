@@ -2,7 +2,6 @@ package delayed
 
 import (
 	"context"
-	"slices"
 	"time"
 
 	"github.com/shoalmq/shoal"
@@ -84,20 +83,15 @@ func (f forTenants) Overdue() time.Duration {
 }
 
 func (f forTenants) CancelAll(ctx context.Context, tenant string) error {
-	for page := range slices.Chunk(scheduleOf(f.p).deletionsOf(tenant), putLen) {
-		if _, err := f.p.table.Put(ctx, page...); err != nil {
-			return err
-		}
-	}
-	return nil
+	return f.p.cancelWhere(ctx, func(s *slot) bool { return s.tenant == tenant })
 }
 
-// deletionsOf returns the writes that delete the messages of a tenant.
-func (c *schedule) deletionsOf(tenant string) (list []shoal.Record) {
+// deletionsOf returns the writes that delete the messages that choose selects.
+func (c *schedule) deletionsOf(choose func(*slot) bool) (list []shoal.Record) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	for id, s := range c.byID {
-		if s.tenant == tenant {
+		if choose(s) {
 			list = append(list, shoal.Record{Key: id, Version: shoal.AnyVersion})
 		}
 	}

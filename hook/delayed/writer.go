@@ -39,6 +39,7 @@ type writer struct {
 	mu      sync.Mutex
 	queue   []write // the first ones are being written
 	bytes   int64   // the size of queue
+	removed int     // how many writes have left queue
 	tenants usage   // of the messages in queue
 	// progress is closed when a Put has returned. It is nil while the goroutine does not run.
 	progress chan struct{}
@@ -99,6 +100,24 @@ func (p *Publisher) tryEnqueue(next write, accepted func() func(error)) (<-chan 
 	return nil, nil
 }
 
+// flush waits until the writes that are queued now have their results.
+func (w *writer) flush(ctx context.Context) error {
+	w.mu.Lock()
+	last := w.removed + len(w.queue)
+	for w.removed < last {
+		progress := w.progress
+		w.mu.Unlock()
+		select {
+		case <-progress:
+		case <-ctx.Done():
+			return ctx.Err()
+		}
+		w.mu.Lock()
+	}
+	w.mu.Unlock()
+	return nil
+}
+
 // buffer returns the usual size of a buffer, or less if the broker has little memory. Messages are
 // copied several times on their way into the table and out of it.
 func (p *Publisher) buffer(usual int64) int64 {
@@ -155,6 +174,7 @@ func (w *writer) remove(n int) (gathered <-chan struct{}) {
 		w.tenants.add(w.queue[i].tenant, -1, -int64(len(w.queue[i].record.Value)))
 	}
 	w.queue = slices.Delete(w.queue, 0, n)
+	w.removed += n
 	close(w.progress)
 	w.progress = make(chan struct{})
 	return w.gathered

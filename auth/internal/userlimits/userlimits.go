@@ -14,6 +14,7 @@ import (
 	"github.com/shoalmq/shoal"
 	"github.com/shoalmq/shoal/internal/base/ipnet"
 	"github.com/shoalmq/shoal/internal/base/textfile"
+	"github.com/shoalmq/shoal/internal/broker/recheck"
 	"github.com/shoalmq/shoal/packets"
 )
 
@@ -149,5 +150,6 @@ func ReviewLimits(was, now *shoal.ClientLimits) error {
 	return &shoal.Error{
 		ReasonCode: packets.AdministrativeAction,
 		Reason:     "the limits of the user were changed; connect again",
+		Err:        recheck.ErrLogInAgain,
 	}
 }

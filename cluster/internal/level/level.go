@@ -60,7 +60,7 @@ const Max = 255
 //     The replicated log has the mark of a shared store. The records of its lease have the age of
 //     their cluster, which is written at any level, since earlier versions ignore it.
 //     Each node has a list of broadcasts, and a session its position there; see package broadcast.
-//   - 10: a store says its level.
+//   - 10: a store says its level; a delayed message has the login of its publisher.
 func Own() Range { return Range{Oldest: 1, Newest: release.FormatLevel} }
 
 // Override is an optional interface of a cluster's Network, for tests of upgrades in which a

@@ -37,6 +37,9 @@ func (b *SetBatcher[T]) Wait(ctx context.Context) bool {
 	}
 }
 
+// Added is Wait for a select statement: the channel has an element when there may be items.
+func (b *SetBatcher[T]) Added() <-chan struct{} { return b.wake }
+
 // Take removes and returns all items.
 func (b *SetBatcher[T]) Take() []T {
 	b.mu.Lock()

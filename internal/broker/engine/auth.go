@@ -6,6 +6,7 @@ import (
 	"net"
 	"time"
 
+	"github.com/shoalmq/shoal/internal/broker/recheck"
 	"github.com/shoalmq/shoal/internal/broker/rights"
 	"github.com/shoalmq/shoal/packets"
 )
@@ -46,6 +47,10 @@ type Access struct {
 	FindPrincipal func(_ context.Context, clientID string, named *Principal) (*Principal, error)
 	// UserExists is nil if the Authenticator is no shoal.UserChecker.
 	UserExists func(_ context.Context, name string) (bool, error)
+	// RealmOf returns the Realm of a Principal that has only the name of that. It may be nil.
+	RealmOf func(named *Principal) *Realm
+	// Links are those of the sources of users that can be found without a login.
+	Links []*recheck.Link
 	// Begin starts an enhanced authentication (section 4.12) with one of Methods.
 	Begin   func(_ context.Context, _ Credentials, method string) (AuthExchange, error)
 	Methods []string

@@ -294,7 +294,7 @@ func (s *Session) askForAbsent(last *Principal, name string, hasName bool,
 	if last != nil {
 		r, answered := s.askRights(ctx, epoch, last, nil)
 		// A login that has ended is denied everything, but the client may return with a new one.
-		if !answered || len(r.denied) == 0 || b.review(ctx, last) == nil {
+		if !answered || len(r.denied) == 0 || !isRefused(ctx, b.review(ctx, last)) {
 			return r, answered
 		}
 	}

@@ -6,12 +6,12 @@ import (
 	"maps"
 	"slices"
 	"strings"
-	"sync"
 	"time"
 
 	"github.com/shoalmq/shoal/internal/base/errs"
 	"github.com/shoalmq/shoal/internal/base/metrics"
 	"github.com/shoalmq/shoal/internal/base/syncx"
+	"github.com/shoalmq/shoal/internal/broker/recheck"
 	"github.com/shoalmq/shoal/internal/broker/rights"
 	"github.com/shoalmq/shoal/internal/broker/routes"
 	"github.com/shoalmq/shoal/internal/broker/streamname"
@@ -99,23 +99,32 @@ func (b *Broker) authorize(ctx context.Context, r *AccessRequest) error {
 // client until the check is complete. It ends connections and suspends subscriptions that are
 // refused. auth_gate.go applies the result to the messages that wait.
 
-// InvalidateAuthorization discards all cached decisions, and has all connected clients checked
-// again. It does not wait for that.
+// InvalidateAuthorization is CheckClients after a change that the sources of users may not know of.
 func (b *Broker) InvalidateAuthorization() {
+	b.sources.ExpireAll()
+	b.CheckClients()
+}
+
+// Sources returns the broker's connection with its sources of users.
+func (b *Broker) Sources() *recheck.Hub { return &b.sources }
+
+// CheckClients discards the broker's cached decisions, and has all connected clients checked again.
+// It does not wait for that.
+func (b *Broker) CheckClients() {
 	b.authzEpoch.Add(1)
-	syncx.Notify(b.recheck)
+	syncx.Notify(b.rightsChanged)
 }
 
 // runAuthorizationChecks checks the existing subscriptions after each InvalidateAuthorization, the
 // restricted ones once a minute, and those of checkAbsentLater, until the broker has drained.
 func (b *Broker) runAuthorizationChecks() {
-	slots := make(chan struct{}, maxRecheckers)
+	pool := b.newCheckPool()
 	tick := time.NewTicker(authCacheTime)
 	defer tick.Stop()
 	for {
 		var due iter.Seq[*Session]
 		select {
-		case <-b.recheck:
+		case <-b.rightsChanged:
 			due = b.allOutdated()
 		case <-tick.C:
 			due = b.sessionsToCheck((*Session).expireRestrictions, (*references).isCheckedAgain)
@@ -127,22 +136,15 @@ func (b *Broker) runAuthorizationChecks() {
 			return
 		}
 		for s := range due {
-			select {
-			case slots <- struct{}{}:
-			case <-b.life.Done():
+			if b.life.Err() != nil {
 				return
 			}
-			free := sync.OnceFunc(func() { <-slots })
-			check := s.checkWoken
-			if c := s.beginCheck(); c != nil {
-				check = c.checkAuthorization
-			}
-			// an Authorizer that ignores its context must not block the others
-			late := time.AfterFunc(b.limits.Load().ConnectTimeout, free)
-			b.wg.Go(func() {
-				check()
-				late.Stop()
-				free()
+			pool.run(func() {
+				if c := s.beginCheck(); c != nil {
+					c.checkAuthorization()
+				} else {
+					s.checkWoken()
+				}
 			})
 		}
 	}
@@ -219,10 +221,6 @@ func (b *Broker) stillOutdated(ids iter.Seq[string]) iter.Seq[*Session] {
 		}
 	}
 }
-
-// maxRecheckers is how many sessions are checked at the same time after InvalidateAuthorization.
-// Sessions with waiting messages are checked at once.
-const maxRecheckers = 64
 
 // isAuthorized reports whether the session's subscriptions were authorized recently, and since the
 // last change or re-authentication. The caller holds the session's lock.
@@ -307,7 +305,7 @@ func (c *Conn) checkAuthorization() {
 		}
 		who := c.who.Load()
 		changed := last.epoch != epoch || last.who != who
-		if changed && !c.review() {
+		if changed && !c.review(c.context()) {
 			return // deliveryCheck.checking remains set, so that nothing more is sent
 		}
 		result, answered := c.rightsNow(epoch, who.principal, changed)
@@ -323,27 +321,6 @@ func (c *Conn) checkAuthorization() {
 			c.setAuthorized(epoch, who)
 		}
 		s.mu.Unlock()
-	}
-}
-
-// review ends the connection if the client is banned, or if the Reviewer refuses it.
-func (c *Conn) review() bool {
-	if ban := c.banned(); ban != nil {
-		c.kickBanned(ban)
-		return false
-	}
-	ctx, cancel := context.WithTimeout(c.context(), c.b.limits.Load().ConnectTimeout)
-	defer cancel()
-	for {
-		who := c.who.Load()
-		why := c.b.review(ctx, who.principal)
-		if why == nil {
-			return true
-		}
-		if c.who.Load() == who { // otherwise the client has re-authenticated meanwhile
-			c.kick(*why)
-			return false
-		}
 	}
 }
 
@@ -369,21 +346,6 @@ func isUndecided(ctx context.Context, err error) bool {
 
 // recheckTimeout is how long messages wait for the Authorizer if permissions have not changed.
 const recheckTimeout = time.Second
-
-// review asks the Reviewer. It returns the reason for closing the connection, or nil if the
-// client may stay. The client may also stay if the Reviewer panics or cannot tell.
-func (b *Broker) review(ctx context.Context, p *Principal) *closeReason {
-	if b.access.Review == nil {
-		return nil
-	}
-	var err error
-	b.Guard(func() { err = b.access.Review(ctx, p) })
-	if err == nil || isUndecided(ctx, err) {
-		return nil
-	}
-	code := errs.ReasonCodeOf(err, packets.NotAuthorized)
-	return &closeReason{code: code, reason: errs.ReasonStringOf(err)}
-}
 
 // askRights asks the Authorizer what p may do with the subscriptions of the session, and reports
 // whether it has decided about all. If asks is not nil, the subscriptions for which it returns

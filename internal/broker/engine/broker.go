@@ -23,6 +23,7 @@ import (
 	"github.com/shoalmq/shoal/internal/base/syncx"
 	"github.com/shoalmq/shoal/internal/broker/admission"
 	"github.com/shoalmq/shoal/internal/broker/quota"
+	"github.com/shoalmq/shoal/internal/broker/recheck"
 	"github.com/shoalmq/shoal/internal/broker/reserved"
 	"github.com/shoalmq/shoal/internal/broker/retain"
 	"github.com/shoalmq/shoal/internal/broker/sys"
@@ -91,24 +92,27 @@ type Broker struct {
 	journal *journal // nil if nothing is stored
 	// localWriter writes retained messages, bans and wills to the Storage of a broker without a
 	// cluster. It is nil if there is none. Sessions are written through the journal.
-	localWriter  *kv.Writer
-	bodies       *spool.Bodies // those that sessions share in that Storage
-	pager        *pager
-	backlog      backlogLimit
-	cluster      *Cluster                  // nil without a cluster
-	sys          *sys.Tree                 // nil if the $SYS tree is turned off
-	dropEvents   chan metrics.DroppedEvent // nil without a DropObserver
-	killed       atomic.Bool               // see Kill
-	warnedOfAck  atomic.Bool               // see warnOfAcknowledgedDrop
-	hintedShare  atomic.Bool               // see hintAtShare
-	authzEpoch   atomic.Uint32             // incremented by InvalidateAuthorization
-	watchedLease atomic.Uint64             // see awaitWatchers
-	recheck      chan struct{}             // wakes runAuthorizationChecks
-	ackFlusher   ackFlusher
-	filters      sorted.Counts // of the subscriptions in index
-	tracer       trace.Tracer
-	topicCounts  metrics.TopicCounts
-	events       chan func() // for reportEvents; nil without such observers
+	localWriter   *kv.Writer
+	bodies        *spool.Bodies // those that sessions share in that Storage
+	pager         *pager
+	backlog       backlogLimit
+	cluster       *Cluster                  // nil without a cluster
+	sys           *sys.Tree                 // nil if the $SYS tree is turned off
+	dropEvents    chan metrics.DroppedEvent // nil without a DropObserver
+	killed        atomic.Bool               // see Kill
+	warnedOfAck   atomic.Bool               // see warnOfAcknowledgedDrop
+	hintedShare   atomic.Bool               // see hintAtShare
+	authzEpoch    atomic.Uint32             // incremented by InvalidateAuthorization
+	watchedLease  atomic.Uint64             // see awaitWatchers
+	rightsChanged chan struct{}             // wakes runAuthorizationChecks
+	undecided     *syncx.SetBatcher[*Conn]  // for runReviews
+	sources       recheck.Hub
+	revocations   revocations
+	ackFlusher    ackFlusher
+	filters       sorted.Counts // of the subscriptions in index
+	tracer        trace.Tracer
+	topicCounts   metrics.TopicCounts
+	events        chan func() // for reportEvents; nil without such observers
 
 	dropWarnings, refusalWarnings, lagWarnings *warnings.Counter
 	// Strangers can fill handshakeWarnings, so they are apart from those about accepted clients.
@@ -230,12 +234,15 @@ func New(cfg Config) *Broker {
 		cfg: cfg, caps: cfg.Capabilities, log: cfg.Logger, access: cfg.Access, hooks: cfg.Hooks,
 		conns: make(map[*Conn]struct{}), stopped: make(chan struct{}),
 		begun: make(chan struct{}), shuttingDown: make(chan struct{}),
-		recheck: make(chan struct{}, 1), origin: rand.Uint64(), began: time.Now(),
+		rightsChanged: make(chan struct{}, 1), origin: rand.Uint64(), began: time.Now(),
 	}
 	b.clock.Source = cfg.Clock
 	if cfg.Clock.Now == nil {
 		b.clock.Source = clock.Local(b.began)
 	}
+	b.undecided = syncx.NewSetBatcher[*Conn]()
+	b.sources.CheckHere = b.CheckClients
+	b.sources.TellOthers = func() {}
 	b.switching = make(chan struct{}, 1)
 	b.drains = make(map[*context.CancelCauseFunc]struct{})
 	b.ackFlusher.conns = syncx.NewBatcher[*Conn]()
@@ -304,7 +311,7 @@ func (b *Broker) Stopped() <-chan struct{} { return b.stopped }
 
 // WithPublic returns a context for code of the program, which finds its broker there.
 func (b *Broker) WithPublic(ctx context.Context) context.Context {
-	return context.WithValue(ctx, ContextKey{}, b.cfg.Public)
+	return recheck.WithHub(context.WithValue(ctx, ContextKey{}, b.cfg.Public), &b.sources)
 }
 
 // Start restores the stored state, binds the listeners and begins to serve clients. If it fails, it
@@ -391,6 +398,13 @@ func (b *Broker) start(ctx context.Context) error {
 	if b.access.Authorize != nil || b.access.Review != nil {
 		b.wg.Go(b.runAuthorizationChecks)
 	}
+	if b.access.Review != nil {
+		b.wg.Go(b.runReviews)
+	}
+	for _, l := range b.access.Links {
+		l.Join(b.life)
+	}
+	context.AfterFunc(b.life, b.sources.Close)
 	if b.sys != nil {
 		b.sys.Start()
 		b.wg.Go(func() { b.sys.Run(b.life) })

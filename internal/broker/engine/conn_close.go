@@ -21,6 +21,7 @@ type closeReason struct {
 	reference string // Server Reference; that of a node, unless verbatim is set
 	verbatim  bool
 	silent    bool // without a DISCONNECT
+	isRevoked bool // the user has lost its rights, so the will is not published
 	// drainInput lets the reader handle the packets that have already arrived; see Conn.drainInput.
 	drainInput bool
 }

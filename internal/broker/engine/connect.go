@@ -159,6 +159,7 @@ func (c *Conn) connect(ctx context.Context, p *packets.Connect) error {
 		c.b.counters.NoMemory.Add(1)
 		return errNoMemory
 	}
+	revoked := c.b.revocations.count.Load()
 	principal, err := c.authenticate(ctx, p)
 	if err != nil {
 		return err
@@ -186,6 +187,9 @@ func (c *Conn) connect(ctx context.Context, p *packets.Connect) error {
 	c.who.Store(&identity{c.clientID, c.principal})
 	if ban := c.banned(); ban != nil {
 		return ban.Refusal()
+	}
+	if err := c.b.revocations.check(principal, revoked); err != nil {
+		return err
 	}
 	if err := c.limitPrincipal(principal); err != nil {
 		return err

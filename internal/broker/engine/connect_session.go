@@ -415,7 +415,8 @@ func (b *Broker) closeConn(ctx context.Context, s *Session, c *Conn, discard boo
 			s.mu.Lock()
 			s.oldConn = nil
 			s.mu.Unlock()
-			if w != nil && (!old.will || b.cfg.Compatibility.NoWillOnTakeover) {
+			if w != nil && (!old.will || old.suppressesWill() ||
+				b.cfg.Compatibility.NoWillOnTakeover) {
 				w.cancelByClient() // the client has sent DISCONNECT, or has reconnected
 				w = nil
 			}

@@ -106,6 +106,7 @@ func (w *Will) startDelay() bool {
 	default:
 		w.timer = time.AfterFunc(w.remaining(), w.Publish)
 	}
+	w.b.wills.delayed.Store(w, nil)
 	return true
 }
 
@@ -124,8 +125,8 @@ func (w *Will) replaced() {
 	}
 }
 
-// cancelByClient cancels the will because the client has sent DISCONNECT. The channel is closed
-// when the cluster knows that. It is nil if the cluster need not be told.
+// cancelByClient cancels the will because the client has sent DISCONNECT, or was revoked. The
+// channel is closed when the cluster knows that. It is nil if the cluster need not be told.
 func (w *Will) cancelByClient() <-chan struct{} {
 	if !w.Cancel() {
 		return nil
@@ -157,8 +158,9 @@ func (w *Will) Cancel() bool {
 	defer w.mu.Unlock()
 	pending := !w.done
 	w.done = true
-	if w.timer != nil && w.timer.Stop() {
-		pending = true
+	if w.timer != nil {
+		pending = w.timer.Stop() || pending
+		w.b.wills.delayed.Delete(w)
 	}
 	return pending
 }
@@ -210,18 +212,7 @@ func (w *Will) PublishNow() {
 	w.mu.Lock()
 	client := w.client
 	w.mu.Unlock()
-	ctx := b.life
-	var err error
-	if b.isReadOnly(m.TopicName) || isForeign(m.TopicName, client.ClientID) {
-		err = &errs.Error{ReasonCode: packets.NotAuthorized}
-	} else {
-		err = b.ask(func() error {
-			return b.authorize(ctx, &AccessRequest{
-				ClientID: client.ClientID, Principal: client.Principal, Action: ActionPublish,
-				Topic: m.TopicName, QoS: m.QoS, Retain: m.Retain, Will: true,
-			})
-		})
-	}
+	err := w.authorize(client)
 	reason := metrics.DropNotAuthorized
 	if err == nil {
 		reason = metrics.DropIntercepted
@@ -247,6 +238,24 @@ func (w *Will) PublishNow() {
 	if b.cluster != nil {
 		b.cluster.node.WillDone(w.client.ClientID, w.epoch)
 	}
+}
+
+// authorize returns an error unless the client may publish its will now.
+func (w *Will) authorize(client ClientInfo) error {
+	b, m := w.b, &w.message
+	if b.isReadOnly(m.TopicName) || isForeign(m.TopicName, client.ClientID) {
+		return &errs.Error{ReasonCode: packets.NotAuthorized}
+	}
+	p, err := b.principalForWill(client, w.delay > 0)
+	if err != nil {
+		return err
+	}
+	return b.ask(func() error {
+		return b.authorize(b.life, &AccessRequest{
+			ClientID: client.ClientID, Principal: p, Action: ActionPublish,
+			Topic: m.TopicName, QoS: m.QoS, Retain: m.Retain, Will: true,
+		})
+	})
 }
 
 // tryAgain publishes the will later, because a hook or the Authorizer cannot decide now. If the
@@ -329,12 +338,12 @@ func (w *Will) intercept(m *Message, client ClientInfo) error {
 	return topics.ValidateName(m.TopicName)
 }
 
-// suppressesWill reports whether the connection's will must not be published because the client has
-// reconnected; see WithoutWillOnTakeover.
+// suppressesWill reports whether the connection's will must not be published, because its login was
+// revoked, or because the client has reconnected; see WithoutWillOnTakeover.
 func (c *Conn) suppressesWill() bool {
 	why := c.closing.Load()
-	return c.b.cfg.Compatibility.NoWillOnTakeover && why != nil &&
-		why.code == packets.SessionTakenOver
+	return why != nil && (why.isRevoked ||
+		c.b.cfg.Compatibility.NoWillOnTakeover && why.code == packets.SessionTakenOver)
 }
 
 // EncodeWill returns the encoding of a will for a claim, nil for none.

@@ -58,6 +58,8 @@ type storedWills struct {
 	imported []*Will
 	// unfinished has the numbers of the stored wills that sessions may have got already.
 	unfinished sync.Map
+	// delayed has each *Will whose delay has begun, stored or not, so that Revoke finds it.
+	delayed sync.Map
 }
 
 func (wills *storedWills) anyUnfinished() bool {
@@ -276,6 +278,7 @@ func (s *Session) restoreWill(w *Will, due time.Time) bool {
 	defer w.mu.Unlock()
 	w.storeAgain(due.UnixNano())
 	w.publishAfter(left, w.Publish)
+	w.b.wills.delayed.Store(w, nil)
 	return true
 }
 

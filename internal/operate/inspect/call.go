@@ -15,6 +15,7 @@ import (
 	"github.com/shoalmq/shoal/internal/base/syncx"
 	"github.com/shoalmq/shoal/internal/broker/engine"
 	"github.com/shoalmq/shoal/internal/broker/membership"
+	"github.com/shoalmq/shoal/internal/broker/recheck"
 	"github.com/shoalmq/shoal/internal/broker/view"
 	"github.com/shoalmq/shoal/internal/operate/inventory"
 	"github.com/shoalmq/shoal/internal/operate/rebalance"
@@ -54,6 +55,7 @@ type Inspector struct {
 	unsubscribe call[subscriptionRequest, bool]
 	drain       call[int, none]
 	send        call[sendRequest, none]
+	revoke      call[recheck.User, none]
 	poll        call[pollRequest, pollAnswer]
 	histories   call[[]string, map[string]view.History]
 
@@ -108,6 +110,7 @@ func New(b *engine.Broker) *Inspector {
 	in.inventory = handleRecent(in, "inventory", in.serveInventory)
 	in.settings = handleRecent(in, "settings", in.serveSettings)
 	in.samples = handleRecent(in, "samples", in.serveSamples)
+	in.revoke = handle(in, revokeName, in.serveRevoke)
 	in.send = handle(in, sendName, in.serveSend)
 	in.handleDeadLetters()
 	in.timeline.wanted = make(chan struct{})

@@ -13,6 +13,7 @@ import (
 
 	"github.com/shoalmq/shoal/internal/base/errs"
 	"github.com/shoalmq/shoal/internal/base/metrics"
+	"github.com/shoalmq/shoal/internal/broker/recheck"
 	"github.com/shoalmq/shoal/internal/broker/view"
 	"github.com/shoalmq/shoal/internal/operate/inventory"
 	"github.com/shoalmq/shoal/internal/operate/rebalance"
@@ -34,6 +35,7 @@ func TestFormat(t *testing.T) {
 	formattest.Check(t, func(f *formattest.File) {
 		f.Text("requests", requestPrefix+strings.Join(names, ", "))
 		f.Text("requests of level 8", sendName)
+		f.Text("requests of level 10", revokeName)
 		f.Text("counted filters", inventory.CountedTable+" "+inventory.CountedKey+" "+string(inventory.EncodeCounted([]string{"a/#"})))
 		f.Text("errors", strings.Join(slices.Sorted(maps.Keys(sentinels)), ", "))
 		for _, sample := range []struct {
@@ -50,6 +52,7 @@ func TestFormat(t *testing.T) {
 			{"request to disconnect", disconnectRequest{}},
 			{"request to subscribe", subscriptionRequest{}},
 			{"request to send", sendRequest{}},
+			{"request to revoke", recheck.User{}},
 			{"poll", pollRequest{}},
 			{"answer to a poll", pollAnswer{}},
 			{"request for ranked clients", rankRequest{}},

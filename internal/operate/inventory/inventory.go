@@ -13,7 +13,9 @@ import (
 
 	"github.com/shoalmq/shoal/internal/base/memory"
 	"github.com/shoalmq/shoal/internal/base/metrics"
+	"github.com/shoalmq/shoal/internal/broker/recheck"
 	"github.com/shoalmq/shoal/internal/broker/tenancy"
+	"github.com/shoalmq/shoal/packets"
 )
 
 // Broker is a *shoal.Broker or a *shoal.BridgeHost, which embed a Handle. This package cannot name
@@ -54,6 +56,11 @@ type Source interface {
 	// InvalidateHere is Broker.InvalidateAuthorization for this node alone. It is for changes that
 	// each node notices by itself.
 	InvalidateHere()
+	// AuthorizeDelayed returns an error unless the client with a login may still publish to a topic.
+	AuthorizeDelayed(ctx context.Context, l recheck.Login, clientID, topic string, qos packets.QoS,
+		retain bool) error
+	// OnRevoke adds a function that Broker.Revoke calls on each node.
+	OnRevoke(fn func(context.Context, recheck.User) error)
 	// Kill makes the broker call no code of the program any more; see clustertest.Cluster.Kill.
 	Kill()
 	// IsLive is for tests. It reports whether a session is live on this node, and not a record.

@@ -4,9 +4,12 @@ import (
 	"context"
 
 	"github.com/shoalmq/shoal/internal/base/metrics"
+	"github.com/shoalmq/shoal/internal/broker/engine"
+	"github.com/shoalmq/shoal/internal/broker/recheck"
 	"github.com/shoalmq/shoal/internal/broker/tenancy"
 	"github.com/shoalmq/shoal/internal/operate/inspect"
 	"github.com/shoalmq/shoal/internal/operate/inventory"
+	"github.com/shoalmq/shoal/packets"
 )
 
 // source implements inventory.Source, which has the documentation. Its errors are public ones.
@@ -20,7 +23,16 @@ func (s source) Settings(ctx context.Context, node string) ([]inventory.Setting,
 	return list, s.p.cfg.PublicError(err)
 }
 
-func (s source) InvalidateHere() { s.p.b.InvalidateAuthorization() }
+func (s source) InvalidateHere() { s.p.b.CheckClients() }
+
+func (s source) AuthorizeDelayed(ctx context.Context, l recheck.Login, clientID, topic string,
+	qos packets.QoS, retain bool,
+) error {
+	m := engine.Message{Publisher: clientID, TopicName: topic, QoS: qos, Retain: retain}
+	return s.p.cfg.PublicError(s.p.b.AuthorizeDelayed(ctx, l, &m))
+}
+
+func (s source) OnRevoke(fn func(context.Context, recheck.User) error) { s.p.b.OnRevoke(fn) }
 
 func (s source) Kill() {
 	s.p.b.Kill()

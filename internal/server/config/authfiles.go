@@ -230,9 +230,6 @@ func (f *AuthHTTP) validate(v *validator) {
 	v.httpURL("acl-url", f.ACLURL, use(f.ACLMode != 0))
 	v.httpURL("review-url", f.ReviewURL, tlsKey)
 	v.httpURL("exists-url", f.ExistsURL, tlsKey)
-	if f.ReviewURL != "" && v.l.Auth.Recheck == 0 {
-		v.warn("review-url", "it is not asked regularly, because auth.recheck is not set")
-	}
 	v.word("method", f.Method, "get", "post")
 	f.ContentType, _, _ = strings.Cut(f.ContentType, ";") // the charset is always UTF-8
 	f.ContentType = strings.TrimSpace(f.ContentType)

@@ -70,7 +70,7 @@ type Auth struct {
 	ConfPath      string `key:"conf-path" empty:"allowed" flag:"auth-path" is:"path" comqtt:"configuration file of the datasource"`
 	BlacklistPath string `key:"blacklist-path" empty:"refused" is:"path" comqtt:"file with rules that are applied before the datasource's rules; ignored if auth.way is 0"`
 
-	Recheck time.Duration `key:"recheck" empty:"refused" comqtt:"how often connected clients are checked again, which disconnects users who were removed from Redis or a database, or whom the HTTP service refuses at review-url (default: never)"`
+	Recheck time.Duration `key:"recheck" empty:"refused" comqtt:"how often connected clients are checked again, which disconnects users who were removed from Redis or a database, or whom the HTTP service refuses at review-url (default: each minute)"`
 
 	PasswordFile   string `key:"password-file" empty:"refused" flag:"password-file" is:"path" doc:"password_file of mosquitto with the users of the source default"`
 	ACLFile        string `key:"acl-file" empty:"refused" flag:"acl-file" is:"path" doc:"acl_file of mosquitto with the access rules (default: clients may do everything); without password-file, clients may give any user name"`

@@ -160,7 +160,6 @@ func TestSpellingsInFilesOfDrivers(t *testing.T) {
 
 func TestDoubtsInFilesOfDrivers(t *testing.T) {
 	for _, tc := range []struct{ with, text, says string }{
-		{withHTTP, byName + "review-url: https://a/\nauth-url: https://a/", "auth.recheck"},
 		{withWebhook, aHook + "filters: [sensors/*]", "+ and #"},
 		{withKafka, aRule + "kafka-options: {sasl-mechanism: plain, sasl-user: u, sasl-password: p}", "tls-enable"},
 	} {

@@ -195,7 +195,7 @@ type Names struct {
 type Lookups struct {
 	Timeout  time.Duration `key:"timeout" empty:"allowed" default:"3s" doc:"maximum duration of a query"`
 	Cache    time.Duration `key:"cache" empty:"allowed" default:"1m" doc:"how long answers are used; 0 asks each time"`
-	Recheck  time.Duration `key:"recheck" empty:"refused" doc:"how often connected clients are checked again (default: never)"`
+	Recheck  time.Duration `key:"recheck" empty:"refused" doc:"how often the users of connected clients are looked up again (default: each minute)"`
 	WhenDown string        `key:"when-down" empty:"allowed" default:"refuse" is:"word" doc:"what happens while the server is down: refuse, or stale (use answers for another hour)"`
 
 	TenantAttribute string `key:"tenant-attribute" empty:"refused" doc:"attribute of a user with its tenant, such as a column of user-query; users without exactly one are refused (default: none)"`
@@ -406,9 +406,6 @@ func (s *HTTPSource) validate(v *validator) {
 	v.httpURL("review-url", s.ReviewURL, s.tlsKey(v))
 	v.httpURL("exists-url", s.ExistsURL, s.tlsKey(v))
 	v.requires("per-topic", s.PerTopic, "acl-url", s.ACLURL != "")
-	if s.ReviewURL != "" && s.Recheck == 0 {
-		v.warn("review-url", "it is not asked regularly, because recheck is not set")
-	}
 	v.word("method", s.Method, "get", "post")
 	s.RequestHeaders.validate(v)
 	s.Rights.validate(v)

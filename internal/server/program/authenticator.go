@@ -18,7 +18,6 @@ import (
 	"github.com/shoalmq/shoal/auth/source"
 	"github.com/shoalmq/shoal/internal/broker/rights"
 	"github.com/shoalmq/shoal/internal/broker/sharerules"
-	"github.com/shoalmq/shoal/internal/operate/inventory"
 	"github.com/shoalmq/shoal/internal/server/config"
 	"github.com/shoalmq/shoal/packets"
 )
@@ -87,10 +86,10 @@ func (au *authenticator) option() shoal.Option {
 	return shoal.WithAuthenticator(au)
 }
 
-// start makes changes in the sources apply to the clients of b.
-func (au *authenticator) start(ctx context.Context, b *shoal.Broker) {
+// start lets the sources follow the changes that other nodes make.
+func (au *authenticator) start(ctx context.Context) {
 	for _, s := range au.now.Load().sources {
-		s.start(ctx, inventory.Of(b).InvalidateHere)
+		s.start(ctx)
 	}
 }
 
@@ -102,7 +101,7 @@ func (au *authenticator) replace(ctx context.Context, b *shoal.Broker, next *acc
 	old := au.now.Load()
 	next.attach(b)
 	for _, s := range next.except(old) {
-		s.start(ctx, inventory.Of(b).InvalidateHere)
+		s.start(ctx)
 	}
 	au.mu.Lock()
 	au.now.Store(next)
@@ -319,6 +318,16 @@ func (au *authenticator) StateOf(ctx context.Context, g sharerules.Group) (state
 
 // SessionsBelongToNobody reports whether any client may take the session of another one.
 func (au *authenticator) SessionsBelongToNobody() bool { return au.now.Load().open }
+
+// RealmOf returns the realm of a principal that has not connected to this process. The users of a
+// source that was removed do not exist.
+func (au *authenticator) RealmOf(named *shoal.Principal) *shoal.Realm {
+	a := au.now.Load()
+	if s, _ := a.sourceOf(named); s != nil {
+		return a.realms[s.Name]
+	}
+	return &shoal.Realm{UserExists: func(context.Context, string) (bool, error) { return false, nil }}
+}
 
 // FindPrincipal implements shoal.PrincipalFinder.
 func (au *authenticator) FindPrincipal(ctx context.Context, named *shoal.Principal,

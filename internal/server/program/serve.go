@@ -32,7 +32,7 @@ func (a *App) Serve(ctx context.Context, b *shoal.Broker, info admin.Config, rea
 		a.Log.Error("no info listener", "error", err)
 	}
 	defer a.info.stop(ctx)
-	a.auth.start(ctx, b)
+	a.auth.start(ctx)
 	wait := a.watch(ctx, b)
 	defer wait()
 	// A broker that is drained or full has started nevertheless.

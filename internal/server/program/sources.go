@@ -49,7 +49,6 @@ type userSource struct {
 
 	what    string                  // the description for the log
 	reload  map[string]func() error // functions that read a file again, by its path
-	changes []func(fn func())       // functions that register fn, which is called after changes
 	closers []io.Closer
 
 	stopWatching context.CancelFunc // nil until start
@@ -132,17 +131,13 @@ func (s *userSource) use(a *source.Authenticator, err error) error {
 		s.login = a
 		s.rights = a
 		s.users = a
-		s.changes = append(s.changes, a.OnInvalidate)
 		s.closers = append(s.closers, a)
 	}
 	return err
 }
 
-// start makes changes of users and rules call changed.
-func (s *userSource) start(ctx context.Context, changed func()) {
-	for _, onChange := range s.changes {
-		onChange(changed)
-	}
+// start follows the changes that other nodes make.
+func (s *userSource) start(ctx context.Context) {
 	ctx, s.stopWatching = context.WithCancel(context.WithoutCancel(ctx))
 	if s.editor != nil { // users may be changed through the HTTP API of any node
 		s.watching.Go(func() { s.editor.Watch(ctx, s.users) })
@@ -178,7 +173,6 @@ func (s *userSource) ledger(cfg file.LedgerConfig) error {
 	s.login = l
 	s.rights = l
 	s.reload[cfg.Path] = l.Reload
-	s.changes = append(s.changes, l.OnChange)
 	s.closers = append([]io.Closer{l}, s.closers...)
 	return nil
 }

@@ -1,0 +1,65 @@
+package inspect
+
+import (
+	"context"
+	"errors"
+	"fmt"
+
+	"github.com/shoalmq/shoal/internal/base/syncx"
+	"github.com/shoalmq/shoal/internal/broker/membership"
+	"github.com/shoalmq/shoal/internal/broker/recheck"
+	"github.com/shoalmq/shoal/internal/broker/tenancy"
+)
+
+const revokeName = "revoke"
+
+// Revoke ends the logins of a user on all nodes.
+func (in *Inspector) Revoke(ctx context.Context, user string) error {
+	var u recheck.User
+	u.Tenant, u.Name = tenancy.Split(user)
+	if u.Name == "" {
+		return invalid("the name of the user is empty")
+	}
+	if err := checkText("the name of the user", user); err != nil {
+		return err
+	}
+	if err := in.begin(ctx); err != nil {
+		return err
+	}
+	limited, cancel := context.WithTimeout(ctx, actionTimeout)
+	defer cancel()
+	// A node that is evicted closes its connections, and its successors get its wills. So all
+	// members are asked again after a node has not answered.
+	for {
+		err := in.revokeOnMembers(limited, u)
+		_, isSilent := errors.AsType[*UnansweredError](err)
+		if !isSilent || !syncx.Sleep(limited, answerTimeout) {
+			return err
+		}
+	}
+}
+
+func (in *Inspector) revokeOnMembers(ctx context.Context, u recheck.User) error {
+	var silent []Unanswered
+	var failures []error
+	for _, r := range askEach(ctx, in.members(), in.revoke, u) {
+		switch {
+		case r.err == nil:
+		case membership.IsUnknownRequest(r.err):
+			failures = append(failures, fmt.Errorf("%w: node %s runs an earlier release, so the user's "+
+				"clients stay connected there; upgrade it, or ban the user", errors.ErrUnsupported, r.node))
+		case isInDoubt(r.err):
+			silent = append(silent, in.unanswered(r.node, r.err))
+		default:
+			failures = append(failures, r.err)
+		}
+	}
+	if len(silent) > 0 {
+		return &UnansweredError{silent}
+	}
+	return errors.Join(failures...)
+}
+
+func (in *Inspector) serveRevoke(ctx context.Context, u recheck.User) (none, error) {
+	return none{}, in.b.Revoke(ctx, u)
+}
