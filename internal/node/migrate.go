@@ -10,8 +10,8 @@ import (
 	"time"
 
 	"github.com/shoalmq/shoal/internal/broker/membership"
+	"github.com/shoalmq/shoal/internal/migrate/legacy"
 	"github.com/shoalmq/shoal/internal/state/fsm"
-	"github.com/shoalmq/shoal/internal/state/legacy"
 )
 
 // A log that the first release has written is migrated in place, without changing its files:

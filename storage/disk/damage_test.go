@@ -11,7 +11,7 @@ import (
 	"go.etcd.io/bbolt"
 
 	"github.com/shoalmq/shoal"
-	"github.com/shoalmq/shoal/internal/store/boltfile"
+	"github.com/shoalmq/shoal/internal/migrate/boltfile"
 	"github.com/shoalmq/shoal/internal/testkit/longtest"
 	"github.com/shoalmq/shoal/storage/disk"
 	"github.com/shoalmq/shoal/storage/storagetest"

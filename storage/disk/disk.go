@@ -8,7 +8,7 @@ import (
 	"sync/atomic"
 
 	"github.com/shoalmq/shoal"
-	"github.com/shoalmq/shoal/internal/store/boltfile"
+	"github.com/shoalmq/shoal/internal/migrate/boltfile"
 	"github.com/shoalmq/shoal/internal/store/kv/diskstore"
 )
 

@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/shoalmq/shoal"
-	"github.com/shoalmq/shoal/internal/store/boltfile"
+	"github.com/shoalmq/shoal/internal/migrate/boltfile"
 	"github.com/shoalmq/shoal/internal/store/kv/diskspace"
 	"github.com/shoalmq/shoal/internal/store/kv/diskstore"
 )

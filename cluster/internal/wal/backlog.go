@@ -11,7 +11,7 @@ import (
 
 	"github.com/shoalmq/shoal"
 	"github.com/shoalmq/shoal/cluster/internal/faults"
-	"github.com/shoalmq/shoal/internal/store/boltfile"
+	"github.com/shoalmq/shoal/internal/migrate/boltfile"
 	"github.com/shoalmq/shoal/internal/store/kv/diskspace"
 	"github.com/shoalmq/shoal/internal/store/kv/diskstore"
 )

@@ -130,8 +130,8 @@ func brokerRow(name string) int {
 
 // wings are the folders of internal. Each may import only itself and those before it.
 var wings = []string{
-	"base", "state", "transport", "store", "broker", "operate", "node", "server", "testkit", "tests",
-	"dev",
+	"base", "state", "transport", "store", "broker", "migrate", "operate", "node", "server",
+	"testkit", "tests", "dev",
 }
 
 // wingOf returns the index of a package in wings, or -1.

@@ -7,7 +7,7 @@ import (
 
 	"github.com/cockroachdb/pebble/v2"
 
-	"github.com/shoalmq/shoal/internal/store/boltfile"
+	"github.com/shoalmq/shoal/internal/migrate/boltfile"
 )
 
 // writer turns the operations of one Commit into a batch, and adds up what they delete.

@@ -11,7 +11,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/shoalmq/shoal/internal/store/boltfile"
+	"github.com/shoalmq/shoal/internal/migrate/boltfile"
 )
 
 // A file of bbolt is copied in steps to a directory beside it, and each Commit in between goes to

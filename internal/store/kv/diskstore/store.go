@@ -13,7 +13,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 
 	"github.com/shoalmq/shoal/internal/base/syncx"
-	"github.com/shoalmq/shoal/internal/store/boltfile"
+	"github.com/shoalmq/shoal/internal/migrate/boltfile"
 	"github.com/shoalmq/shoal/internal/store/kv/diskspace"
 )
 

@@ -16,7 +16,7 @@ import (
 	"github.com/cockroachdb/pebble/v2"
 	"github.com/stretchr/testify/require"
 
-	"github.com/shoalmq/shoal/internal/store/boltfile"
+	"github.com/shoalmq/shoal/internal/migrate/boltfile"
 	"github.com/shoalmq/shoal/internal/store/kv/diskspace"
 	"github.com/shoalmq/shoal/internal/testkit/formattest"
 	"github.com/shoalmq/shoal/internal/testkit/longtest"
