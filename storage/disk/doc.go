@@ -15,11 +15,10 @@
 //
 // # Files of bbolt
 //
-// Earlier releases kept a single file of go.etcd.io/bbolt
-// at the path. [Store.Open] verifies such a file. The store works with it while it copies it in
-// the background, and finally puts the directory in its place. A crash at any time loses nothing.
-// While the disk has no room for the copy, or if the file cannot be renamed, the store goes on with
-// the file. Earlier releases cannot open the directory.
+// Releases up to 0.3 kept a single file of go.etcd.io/bbolt at the path. [Store.Open] verifies and
+// copies such a file, and puts the directory in its place. A crash at any time loses nothing. If
+// the disk has no room for the copy, or the file cannot be renamed, Open returns an error and
+// leaves the file as it was.
 //
 // # Full disks
 //

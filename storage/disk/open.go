@@ -78,9 +78,9 @@ func (s *Store) lock(ctx context.Context) (diskstore.Handle, error) {
 	defer giveUp.Stop()
 	for {
 		path := diskstore.Locate(s.path)
-		store, err := diskstore.Open(diskstore.Config{
+		store, err := boltfile.OpenStore(ctx, diskstore.Config{
 			Path: path, Reserve: diskspace.New(path, reserve),
-			Options: boltfile.Options{NoSync: s.options.noSync, AcceptLoss: s.options.acceptLoss},
+			NoSync: s.options.noSync, AcceptLoss: s.options.acceptLoss,
 		})
 		if !errors.Is(err, ErrLocked) {
 			return store, err

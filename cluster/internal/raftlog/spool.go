@@ -39,14 +39,9 @@ const (
 	verifyDelay     = time.Minute
 )
 
-// diskstoreLevel is the format level from which the backlog is not a file of bbolt. Before it, a
-// node may return to a release that reads nothing else.
-const diskstoreLevel = 4
-
 // openStores opens the stores, and gives the state machine its spool. If that lacks what the
 // snapshot refers to, it opens them again, which moves the damaged data aside.
 func (l *Log) openStores(cfg wal.Config) (err error) {
-	cfg.MayConvertBacklog = func() bool { return l.Level() >= diskstoreLevel }
 	l.stores, err = wal.Open(cfg)
 	if err != nil {
 		return err

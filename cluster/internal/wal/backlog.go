@@ -41,10 +41,8 @@ func openBacklog(cfg Config, reserve *diskspace.Reserve) (b *Backlog, err error)
 	if what, err := os.ReadFile(filepath.Join(cfg.Dir, badBacklogFile)); err == nil {
 		return nil, &damageError{b.path, string(what)}
 	}
-	b.store, err = diskstore.Open(diskstore.Config{
-		Path: b.path, Options: boltfile.Options{Backlog: true}, Reserve: reserve,
-		MayConvert: cfg.MayConvertBacklog,
-	})
+	b.store, err = boltfile.OpenStore(context.Background(),
+		diskstore.Config{Path: b.path, Backlog: true, Reserve: reserve})
 	if errors.Is(err, diskstore.ErrDamaged) {
 		return nil, &damageError{b.path, err.Error()}
 	}

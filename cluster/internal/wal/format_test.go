@@ -13,7 +13,6 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/shoalmq/shoal/cluster/internal/faults"
-	"github.com/shoalmq/shoal/internal/migrate/boltfile"
 	"github.com/shoalmq/shoal/internal/testkit/formattest"
 )
 
@@ -40,7 +39,6 @@ func TestFormat(t *testing.T) {
 	cfg.Dir = t.TempDir()
 	formattest.Check(t, func(f *formattest.File) {
 		f.Text("name of the backlog", backlogFile)
-		f.Bytes("record of the backlog", boltfile.WithChecksum([]byte("key"), []byte("value")))
 		f.Constants("files after damage", "RebuildFile")
 		f.Constants("files of a snapshot", "sumFile")
 		f.Text("checksum of a snapshot's metadata", checksum([]byte("metadata")))

@@ -20,13 +20,13 @@ func TestMigrateFromBolt(t *testing.T) {
 			db, err := bbolt.Open(filepath.Join(dir, boltFile), 0o600, nil)
 			require.NoError(t, err)
 			require.NoError(t, db.Update(func(tx *bbolt.Tx) error {
-				b, err := tx.CreateBucket(boltBucketLog)
+				b, err := tx.CreateBucket([]byte("log"))
 				require.NoError(t, err)
 				for _, e := range entriesAt(1, 3) {
 					require.NoError(t, b.Put(codec.AppendFixed64(nil, e.Index),
 						appendLogRecord(nil, e)))
 				}
-				b, err = tx.CreateBucket(boltBucketStable)
+				b, err = tx.CreateBucket([]byte("stable"))
 				require.NoError(t, err)
 				return b.Put([]byte(keyCurrentTerm), codec.AppendFixed64(nil, 17))
 			}))

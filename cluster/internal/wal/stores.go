@@ -37,9 +37,7 @@ type Config struct {
 	// IsLazy reports whether nobody waits for an entry, so that it may reach the disk later than
 	// others. It may be nil.
 	IsLazy func(*raft.Log) bool
-	// MayConvertBacklog is diskstore.Config.MayConvert.
-	MayConvertBacklog func() bool
-	Logger            *slog.Logger
+	Logger *slog.Logger
 }
 
 // Stores are the stores for raft's log, votes and snapshots.

@@ -6,8 +6,6 @@ import (
 	"slices"
 
 	"github.com/cockroachdb/pebble/v2"
-
-	"github.com/shoalmq/shoal/internal/migrate/boltfile"
 )
 
 // writer turns the operations of one Commit into a batch, and adds up what they delete.
@@ -80,7 +78,7 @@ func (w *writer) applyAll(ops []Op) error {
 }
 
 func (w *writer) apply(s *spaceChanges) (err error) {
-	prefix := spacePrefix(boltfile.SpaceName(s.name))
+	prefix := spacePrefix(spaceName(s.name))
 	if s.deleted {
 		err = w.deleteSpace(prefix)
 	}

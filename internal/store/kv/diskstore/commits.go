@@ -22,7 +22,7 @@ import (
 const (
 	formatFile  = "FORMAT"
 	commitsFile = "COMMITS"
-	// format continues the numbers of package boltfile.
+	// The formats 1 and 2 were files of bbolt; see package boltfile.
 	format     = 3
 	formatText = "shoal store, format %d\n"
 	// verifiedBytes is how much Open reads. Damage in the rest is found when that is read.

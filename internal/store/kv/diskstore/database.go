@@ -3,6 +3,7 @@ package diskstore
 import (
 	"cmp"
 	"context"
+	"crypto/sha256"
 	"encoding/binary"
 	"errors"
 	"fmt"
@@ -30,6 +31,19 @@ const (
 	kindEntry  = 'e' // followed by the size of the Space's name, the name, 0 and the key
 	kindFirst  = 'f' // written when the store is created
 )
+
+// maxSpaceName is the length up to which the name of a Space is stored unchanged.
+const maxSpaceName = 1024
+
+// spaceName returns the name under which a Space is stored. Of a long name, that is the beginning
+// and a hash, which is longer than maxSpaceName and so differs from all short names.
+func spaceName(space string) []byte {
+	if len(space) <= maxSpaceName {
+		return []byte(space)
+	}
+	hash := sha256.Sum256([]byte(space))
+	return append([]byte(space[:maxSpaceName]), hash[:]...)
+}
 
 func spacePrefix(name []byte) []byte {
 	return append(append(binary.AppendUvarint([]byte{kindEntry}, uint64(len(name))), name...), 0)
@@ -301,12 +315,6 @@ func each(db *pebble.DB, from, end []byte, fn func(it *pebble.Iterator) bool) (e
 		ok = it.Next()
 	}
 	return nil
-}
-
-// closeDurably is close for a database with Commits that have not waited for the disk.
-func (d *database) closeDurably() error {
-	err := d.run(context.Background(), func() error { return d.pebble.Flush() })
-	return errors.Join(err, d.close())
 }
 
 // close closes the database, and unlocks its directory.

@@ -10,9 +10,6 @@
 //	LOCK      held by the process that uses the store
 //	others    pebble's logs, tables and files of values
 //
-// Earlier releases had a file of bbolt at the same path. The store works with such a file while it
-// copies it, and then puts the directory in its place (convert.go).
-//
 // reclaim.go gives the space of deleted entries back, filesystem.go and reopen.go handle a disk
 // that is full or fails, and values.go damaged files of values.
 package diskstore

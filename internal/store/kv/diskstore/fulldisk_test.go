@@ -14,24 +14,6 @@ import (
 	"github.com/shoalmq/shoal/internal/testkit/testservers"
 )
 
-func TestFileWithoutRoomForACopyIsConvertedWhenItIsDrained(t *testing.T) {
-	t.Parallel()
-	path := filepath.Join(testservers.SmallDisk(t, 32).Dir, "db")
-	m := make(model)
-	s, _ := asFile(t, config(path))
-	m.fill(t, s, 12)
-	require.NoError(t, s.Close())
-	s = opened(t, config(path))
-	require.False(t, s.mayConvert(s.file))
-	m.check(t, s)
-	require.FileExists(t, path)
-	for q := 1; q < queues; q++ {
-		m.commit(t, s, Op{Space: fmt.Sprint("q", q)})
-	}
-	eventually(t, func() bool { return isDir(path) }, "converted")
-	m.check(t, s)
-}
-
 // Another program takes all space, also each part of the reserve that the store releases.
 func TestDiskThatStaysFull(t *testing.T) {
 	t.Parallel()

@@ -13,18 +13,20 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 
 	"github.com/shoalmq/shoal/internal/base/syncx"
-	"github.com/shoalmq/shoal/internal/migrate/boltfile"
 	"github.com/shoalmq/shoal/internal/store/kv/diskspace"
 )
 
 // Op is shoal.Op.
-type Op = boltfile.Op
+type Op struct {
+	Space      string
+	Key, Value []byte
+}
 
 // The errors of a Store, besides those of the system and diskspace.ErrFull.
 var (
-	ErrDamaged     = boltfile.ErrDamaged
-	ErrLocked      = boltfile.ErrLocked
-	ErrNewerFormat = boltfile.ErrNewerFormat
+	ErrDamaged     = errors.New("the file is damaged")
+	ErrLocked      = errors.New("locked by another process")
+	ErrNewerFormat = errors.New("written by a newer version")
 	ErrStopped     = errors.New("the store has stopped")
 	ErrClosed      = errors.New("the store is closed")
 )
@@ -32,12 +34,11 @@ var (
 // Config is the configuration of a Store.
 type Config struct {
 	Path string
-	// Options.Backlog also puts off the creation of a missing store until the first value.
-	boltfile.Options
-	Reserve *diskspace.Reserve
-	// MayConvert reports whether no earlier release will open the store any more. Until then a new
-	// store is a file of bbolt too. nil means always.
-	MayConvert func() bool
+	// Backlog is set for the backlog of a node. Open reads none of its entries, and a missing
+	// backlog is created only with its first value.
+	Backlog            bool
+	NoSync, AcceptLoss bool
+	Reserve            *diskspace.Reserve
 	// FS is the file system of pebble, for tests. nil means that of the operating system.
 	FS vfs.FS
 }
@@ -49,15 +50,13 @@ type Store struct {
 	wg   sync.WaitGroup
 
 	// turn has an element while somebody writes. It is a channel, so that waiting for it can end
-	// with a context. It guards copy.
+	// with a context.
 	turn chan struct{}
-	copy *database // what file is being converted to, or nil
 
 	// mu is held for reading while the disk is read. Changing the fields below also needs the turn.
 	mu     sync.RWMutex
-	db     *database
-	file   *boltfile.File // at most one of the two is set
-	failed error          // ErrClosed, or why there is neither
+	db     *database // nil while a backlog is missing
+	failed error     // ErrClosed, or why there is no database
 
 	abandoned int // the number of databases that could not be closed; guarded by the turn
 }
@@ -86,10 +85,7 @@ func Open(cfg Config) (Handle, error) {
 
 func openStore(cfg Config) (*Store, error) {
 	s := &Store{cfg: cfg, turn: make(chan struct{}, 1)}
-	s.cfg.Path = resolve(cfg.Path)
-	if err := s.undoSwap(); err != nil {
-		return nil, err
-	}
+	s.cfg.Path = Resolve(cfg.Path)
 	err := s.open()
 	if errors.Is(err, errMissing) {
 		err = nil
@@ -114,37 +110,29 @@ var errMissing = errors.New("there is no store")
 
 // open opens what is at the path.
 func (s *Store) open() (err error) {
-	switch info, statErr := os.Stat(s.cfg.Path); {
-	case errors.Is(statErr, fs.ErrNotExist):
+	if _, err := os.Stat(s.cfg.Path); errors.Is(err, fs.ErrNotExist) {
 		return errMissing
-	case statErr != nil:
-		return statErr
-	case info.IsDir():
-		s.db, err = openDatabase(s.cfg.Path, &s.cfg)
-	default:
-		s.file, err = boltfile.Open(s.cfg.Path, s.cfg.Options)
 	}
+	s.db, err = openDatabase(s.cfg.Path, &s.cfg)
 	return err
 }
 
-// maintain converts a file, gives space back, restores the reserve and replaces a database that
-// cannot write, until ctx ends.
+// maintain gives space back, restores the reserve and replaces a database that cannot write, until
+// ctx ends.
 func (s *Store) maintain(ctx context.Context) {
-	for pause := time.Duration(0); s.sleep(ctx, pause); {
-		pause = time.Second
+	for pause := time.Duration(0); s.sleep(ctx, pause); pause = time.Second {
 		s.mu.RLock()
-		db, file := s.db, s.file
+		db := s.db
 		s.mu.RUnlock()
-		if db != nil || file != nil {
-			s.cfg.Reserve.Restore()
+		if db == nil {
+			continue
 		}
+		s.cfg.Reserve.Restore()
 		switch {
-		case db != nil && db.needsReopen():
+		case db.needsReopen():
 			s.reopen()
-		case db != nil && db.unusable() == nil && db.readOnly == nil:
+		case db.unusable() == nil && db.readOnly == nil:
 			db.reclaim(ctx)
-		case file != nil && s.mayConvert(file) && s.convert(ctx) != nil:
-			pause = convertRetry
 		}
 	}
 }
@@ -190,7 +178,7 @@ func (s *Store) Commit(ctx context.Context, ops []Op) error {
 	if s.failed != nil {
 		return s.failed
 	}
-	if s.db == nil && s.file == nil {
+	if s.db == nil {
 		if valueBytes(ops) == 0 {
 			return nil
 		}
@@ -198,14 +186,7 @@ func (s *Store) Commit(ctx context.Context, ops []Op) error {
 			return err
 		}
 	}
-	if s.db != nil {
-		return withAdvice(s.db.commit(ctx, ops, true))
-	}
-	err := s.file.Commit(ops)
-	if s.copy != nil && (err != nil || s.copy.commit(ctx, ops, false) != nil) {
-		s.dropCopy() // it may differ from the file now
-	}
-	return err
+	return withAdvice(s.db.commit(ctx, ops))
 }
 
 func valueBytes(ops []Op) (sum int64) {
@@ -278,11 +259,8 @@ func (s *Store) Scan(ctx context.Context, space string, from []byte,
 func (s *Store) read(space string, from []byte, fn func(key, value []byte) bool) error {
 	s.mu.RLock()
 	defer s.mu.RUnlock()
-	switch {
-	case s.db != nil:
-		return s.db.read(boltfile.SpaceName(space), from, fn)
-	case s.file != nil:
-		return s.file.Read(boltfile.SpaceName(space), from, fn)
+	if s.db != nil {
+		return s.db.read(spaceName(space), from, fn)
 	}
 	return s.failed
 }
@@ -292,12 +270,8 @@ func (s *Store) Room() int64 {
 	room := s.cfg.Reserve.Room()
 	s.mu.RLock()
 	defer s.mu.RUnlock()
-	switch {
-	case s.db != nil:
+	if s.db != nil {
 		return room - s.db.mergeBytes()
-	case s.file != nil: // its free pages are used again, and half of them stay for the reserve
-		_, free, _ := s.file.Size() // the next Commit reports damage
-		return max(room, free/2-1<<20)
 	}
 	return room
 }
@@ -340,16 +314,12 @@ func (s *Store) Close() error {
 // release closes the files. The caller has the turn, and maintain has ended.
 func (s *Store) release(failed error) error {
 	s.mu.Lock()
-	db, file := s.db, s.file
+	db := s.db
 	s.db = nil
-	s.file = nil
 	s.failed = failed
 	s.mu.Unlock()
-	switch {
-	case db != nil:
-		return db.close()
-	case file != nil:
-		return file.Close()
+	if db == nil {
+		return nil
 	}
-	return nil
+	return db.close()
 }

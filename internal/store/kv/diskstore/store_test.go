@@ -5,18 +5,15 @@ import (
 	"fmt"
 	"io/fs"
 	"maps"
-	"math/rand/v2"
 	"os"
 	"path/filepath"
 	"strings"
-	"sync/atomic"
 	"testing"
 	"time"
 
 	"github.com/cockroachdb/pebble/v2"
 	"github.com/stretchr/testify/require"
 
-	"github.com/shoalmq/shoal/internal/migrate/boltfile"
 	"github.com/shoalmq/shoal/internal/store/kv/diskspace"
 	"github.com/shoalmq/shoal/internal/testkit/formattest"
 	"github.com/shoalmq/shoal/internal/testkit/longtest"
@@ -25,7 +22,7 @@ import (
 
 func config(path string) Config {
 	return Config{
-		Path: path, Options: boltfile.Options{NoSync: true},
+		Path: path, NoSync: true,
 		Reserve: diskspace.New(path, diskspace.Sizes{Headroom: 64 << 20, OneIn: 8, Ballast: 16 << 20}),
 	}
 }
@@ -36,19 +33,6 @@ func opened(t *testing.T, cfg Config) *Store {
 	require.NoError(t, err)
 	t.Cleanup(func() { require.NoError(t, s.Close()) })
 	return s
-}
-
-// asFile returns a store that stays a file of bbolt until allowed is set.
-func asFile(t *testing.T, cfg Config) (s *Store, allowed *atomic.Bool) {
-	t.Helper()
-	allowed = new(atomic.Bool)
-	cfg.MayConvert = allowed.Load
-	return opened(t, cfg), allowed
-}
-
-func isDir(path string) bool {
-	info, err := os.Stat(path)
-	return err == nil && info.IsDir()
 }
 
 func eventually(t *testing.T, cond func() bool, what string) {
@@ -99,80 +83,6 @@ func (m model) fill(t *testing.T, s *Store, megabytes int) {
 			})
 		}
 		m.commit(t, s, ops...)
-	}
-}
-
-func TestFileIsConvertedWhileItChanges(t *testing.T) {
-	for _, backlog := range []bool{false, true} {
-		t.Run(fmt.Sprint("backlog=", backlog), func(t *testing.T) {
-			t.Parallel()
-			dir := t.TempDir()
-			path, link := filepath.Join(dir, "db"), filepath.Join(dir, "link")
-			require.NoError(t, os.Symlink("db", link))
-			cfg := config(link)
-			m := make(model)
-			cfg.Backlog = backlog
-			s, allowed := asFile(t, cfg)
-			m.fill(t, s, 5)
-			if !backlog {
-				m.commit(t, s, Op{Space: "q0", Key: []byte("empty"), Value: []byte{}}, Op{
-					Space: strings.Repeat("s", 2000), Key: []byte(strings.Repeat("k", 70000)), Value: []byte("v"),
-				})
-			}
-			require.FileExists(t, path)
-			allowed.Store(true)
-			for r := rand.New(rand.NewPCG(1, 2)); !isDir(path); {
-				n := r.IntN(6000)
-				op := Op{Space: fmt.Sprint("q", n%queues), Key: fmt.Appendf(nil, "%06d", n)}
-				if r.IntN(2) == 0 {
-					op.Value = fmt.Append(nil, r.Int())
-				}
-				m.commit(t, s, op)
-			}
-			m.check(t, s)
-			_, err := Open(cfg)
-			require.ErrorIs(t, err, ErrLocked)
-			require.NoError(t, s.Close())
-			m.check(t, opened(t, cfg))
-			files, err := filepath.Glob(filepath.Join(dir, "*"))
-			require.NoError(t, err)
-			require.Equal(t, []string{path, link}, files)
-		})
-	}
-}
-
-// The directory is as a crash leaves it at each step of a conversion.
-func TestCrashDuringAConversion(t *testing.T) {
-	before := filepath.Join(t.TempDir(), "db")
-	after := filepath.Join(t.TempDir(), "db")
-	m := make(model)
-	s, _ := asFile(t, config(before))
-	m.fill(t, s, 1)
-	require.NoError(t, s.Close())
-	file, err := os.ReadFile(before)
-	require.NoError(t, err)
-	require.NoError(t, os.WriteFile(after, file, 0o600))
-	s = opened(t, config(after))
-	eventually(t, func() bool { return isDir(after) }, "converted")
-	require.NoError(t, s.Close())
-
-	for step, names := range map[string]struct{ file, directory string }{
-		"during the copy":       {"db", "db.new123"},
-		"between the two names": {"db.converted", "db.new123"},
-		"before the deletion":   {"db.converted", "db"},
-	} {
-		t.Run(step, func(t *testing.T) {
-			dir := t.TempDir()
-			require.NoError(t, os.WriteFile(filepath.Join(dir, names.file), file, 0o600))
-			require.NoError(t, os.CopyFS(filepath.Join(dir, names.directory), os.DirFS(after)))
-			s := opened(t, config(filepath.Join(dir, "db")))
-			m.check(t, s)
-			eventually(t, func() bool {
-				files, _ := os.ReadDir(dir)
-				return len(files) == 1 && files[0].IsDir() && files[0].Name() == "db"
-			}, "only the directory is left")
-			m.check(t, s)
-		})
 	}
 }
 

@@ -12,8 +12,8 @@ import (
 // Clients empty their queues with such Commits, and the log often has room for them.
 const smallCommit = 32 << 10
 
-// commit applies operations. Only a copy does not wait for the disk.
-func (d *database) commit(ctx context.Context, ops []Op, durable bool) error {
+// commit applies operations.
+func (d *database) commit(ctx context.Context, ops []Op) error {
 	if err := cmp.Or(d.unusable(), d.readOnly); err != nil {
 		return err
 	}
@@ -38,9 +38,6 @@ func (d *database) commit(ctx context.Context, ops []Op, durable bool) error {
 	}
 	d.garbage.Add(w.garbage)
 	return d.run(ctx, func() error {
-		if !durable {
-			return errors.Join(w.batch.Commit(pebble.NoSync), w.batch.Close())
-		}
 		if err := d.number(w.batch); err != nil {
 			return err
 		}
@@ -49,21 +46,5 @@ func (d *database) commit(ctx context.Context, ops []Op, durable bool) error {
 		}
 		d.last++
 		return d.noteCommit()
-	})
-}
-
-// entry is a key of pebble and its value.
-type entry struct{ key, value []byte }
-
-// load stores entries without waiting for the disk.
-func (d *database) load(ctx context.Context, entries []entry) error {
-	return d.run(ctx, func() error {
-		b := d.pebble.NewBatch()
-		for _, e := range entries {
-			if err := b.Set(e.key, e.value, nil); err != nil {
-				return err
-			}
-		}
-		return errors.Join(b.Commit(pebble.NoSync), b.Close())
 	})
 }
