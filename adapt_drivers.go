@@ -243,9 +243,6 @@ func newNode(cfg engine.Config, c Cluster) *engine.Broker {
 		cfg.MaxCommand = func() int { return most }
 	}
 	cfg.SecretFingerprints = secrets.Of(c)
-	if _, shared := cfg.Storage.(kv.FencedStorage); !shared {
-		cfg.Storage, cfg.FormerStorage = nil, cfg.Storage
-	}
 	replicator := adaptCluster(&cfg, guarded)
 	if log := disposable.Of(c); log != nil {
 		return node.NewReplica(cfg, replicator, log)

@@ -85,9 +85,6 @@ func WithHook(h ...any) Option { return func(c *config) { c.hooks = append(c.hoo
 //
 // The nodes of a cluster store this data in the replicated log and need no Storage. They accept
 // a Storage that all nodes share, such as that of storage/redis; see [FencedStorage].
-//
-// A node with a cluster.Config.Dir also accepts a store of its own, with a warning. It imports the
-// sessions from there once, and does not use the store otherwise; see docs/upgrading.md.
 func WithStorage(s Storage) Option { return func(c *config) { c.storage = s } }
 
 // WithCluster makes the broker a node of a cluster.
@@ -333,7 +330,7 @@ func (c *config) validate() (endpoints []engine.Endpoint, err error) {
 		}
 	}
 	if len(c.cluster) > 0 && c.storage != nil {
-		errs = append(errs, checkSharedStorage(c.storage, c.cluster[0]))
+		errs = append(errs, checkSharedStorage(c.storage))
 	}
 	if len(c.cluster) > 0 && c.storage == nil && disposable.Of(c.cluster[0]) != nil {
 		errs = append(errs, errors.New("shoal: cluster.Config.Disposable needs a store that all replicas share: add WithStorage, for example with storage/redis"))

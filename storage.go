@@ -281,13 +281,11 @@ func isShared(s Storage) bool {
 }
 
 // checkSharedStorage returns an error if a node of a cluster cannot use the Storage.
-func checkSharedStorage(s Storage, c Cluster) error {
+func checkSharedStorage(s Storage) error {
 	if !isShared(s) {
-		if c != nil && c.Stable() {
-			return nil // the node only imports from it
-		}
 		return fmt.Errorf("shoal: WithStorage: a %T cannot be shared by nodes, and a cluster stores sessions in its replicated log: "+
-			"remove WithStorage, and set cluster.Config.Dir to keep the log on disk; or use a store that all nodes share, such as storage/redis", s)
+			"remove WithStorage, and set cluster.Config.Dir to keep the log on disk; or use a store that all nodes share, such as storage/redis; "+
+			"to bring the sessions of this store along, restore a backup of it (docs/backup.md#from-a-single-broker-to-a-cluster)", s)
 	}
 	if _, ok := s.(FencedStorage); !ok {
 		return fmt.Errorf("shoal: WithStorage: the nodes of a cluster can share a %T only if it is a FencedStorage, such as storage/redis; "+

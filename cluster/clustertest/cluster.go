@@ -211,8 +211,6 @@ func (c *Cluster) serverOptions(i int, host *memnet.Host) (opts []shoal.Option, 
 		h := c.opts.shared.handle(n.Name)
 		d = h
 		opts = append(opts, shoal.WithStorage(h))
-	} else if c.opts.local != nil {
-		opts = append(opts, shoal.WithStorage(c.opts.local(i, c.folder(n))))
 	}
 	return opts, d
 }

@@ -16,7 +16,6 @@ type options struct {
 	app    func(i int) Application
 	config func(i int, c *cluster.Config)
 	shared *SharedStorage
-	local  func(i int, dir string) shoal.Storage
 	logger *slog.Logger
 	ws     bool
 	limit  time.Duration
@@ -32,18 +31,6 @@ func WithSeed(seed uint64) Option { return func(o *options) { o.seed = seed } }
 // WithDisk stores the raft log and the snapshots of each node in a directory, so that they
 // survive a restart. By default they are in memory.
 func WithDisk() Option { return func(o *options) { o.onDisk = true } }
-
-// WithStorage gives each node a store of its own. dir is a directory of the node that outlives
-// restarts. It implies [WithDisk], since that is where the nodes keep their sessions; from the
-// store they only import those that it has at their first start.
-//
-// Deprecated: Use [WithDisk].
-func WithStorage(f func(i int, dir string) shoal.Storage) Option {
-	return func(o *options) {
-		o.local = f
-		o.onDisk = true
-	}
-}
 
 // WithBroker adds options to the broker of each node. f gets the number of the node, from 0.
 // Without it, everyone may connect.

@@ -86,7 +86,7 @@ func (logPlacement) canWrite(string) bool { return false }
 
 func (logPlacement) willRestored(*engine.Will) {}
 
-func (logPlacement) begin(ctx context.Context, j joinAttempt) error { return j.importSessions(ctx) }
+func (logPlacement) begin(context.Context, joinAttempt) error { return nil }
 
 func (logPlacement) isColdStart() bool { return false }
 

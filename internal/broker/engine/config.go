@@ -26,11 +26,8 @@ type Config struct {
 	Storage   kv.Storage     // nil if there is none
 	Paged     bool           // backlogs are kept only in Storage; see session_paging.go
 	// PageLen is the argument of shoal.WithBacklogWindow.
-	PageLen      int
-	BacklogLimit int64 // see shoal.WithBacklogLimit
-	// FormerStorage is a store of this node alone, from which a node of a cluster imports sessions.
-	// It is nil unless Storage is.
-	FormerStorage kv.Storage
+	PageLen       int
+	BacklogLimit  int64 // see shoal.WithBacklogLimit
 	Logger        *slog.Logger
 	ConnectionLog bool // see shoal.WithConnectionLog
 

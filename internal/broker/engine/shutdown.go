@@ -72,13 +72,10 @@ func (b *Broker) closeUnstarted() error {
 }
 
 func (b *Broker) closeStorage() error {
-	switch {
-	case b.cfg.Storage != nil:
-		return b.cfg.Storage.Close()
-	case b.cfg.FormerStorage != nil:
-		return b.cfg.FormerStorage.Close()
+	if b.cfg.Storage == nil {
+		return nil
 	}
-	return nil
+	return b.cfg.Storage.Close()
 }
 
 // FlushJournal waits until the other nodes have the changes of this node's sessions. Without a

@@ -30,7 +30,7 @@ import (
 // openStorage opens the store and restores its contents, before the broker does anything else.
 func (b *Broker) openStorage(ctx context.Context) error {
 	if b.cfg.Storage == nil {
-		return b.openFormerStorage(ctx)
+		return nil
 	}
 	if o, ok := b.cfg.Storage.(kv.Opener); ok {
 		err := o.Open(ctx)

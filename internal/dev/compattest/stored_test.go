@@ -102,6 +102,11 @@ func openDataSets(t *testing.T, wanted selection) {
 				dir := t.TempDir()
 				extract(t, file, dir)
 				b := set.start(t, dir).brokers
+				if set.store == "bolt" && set.memory {
+					for i, node := range b {
+						restoreStore(t, node, filepath.Join(dir, fmt.Sprintf("mqtt-%d.db", i)))
+					}
+				}
 				findSessions(t, b)
 				if !set.memory {
 					findRetainedAndBans(t, b)
@@ -114,6 +119,20 @@ func openDataSets(t *testing.T, wanted selection) {
 			})
 		}
 	}
+}
+
+// restoreStore does what shoal -restore does with a store. In the first release, each node could
+// have one of its own.
+func restoreStore(t *testing.T, node *shoal.Broker, path string) {
+	t.Helper()
+	single, err := shoal.New(shoal.WithAnonymous(), shoal.WithStorage(disk.Open(path)))
+	require.NoError(t, err)
+	require.NoError(t, single.Start(t.Context()))
+	var backup bytes.Buffer
+	_, err = single.Backup(t.Context(), &backup, shoal.BackupOptions{})
+	require.NoError(t, errors.Join(err, single.Shutdown(t.Context())))
+	_, err = node.Restore(t.Context(), &backup, shoal.BackupOptions{KeepSessions: true})
+	require.NoError(t, err)
 }
 
 // running is what start has started.
@@ -139,11 +158,10 @@ func (s dataSet) start(t *testing.T, dir string) (r running) {
 		var store shoal.Storage
 		switch s.store {
 		case "bolt":
-			file := "mqtt.db"
 			if s.nodes > 0 {
-				file = fmt.Sprintf("mqtt-%d.db", node)
+				return opts // see restoreStore
 			}
-			store = disk.Open(filepath.Join(dir, file))
+			store = disk.Open(filepath.Join(dir, "mqtt.db"))
 		case "badger":
 			store = openBadger(filepath.Join(dir, "badger"))
 		case "redis":
