@@ -13,6 +13,7 @@ import (
 	"github.com/shoalmq/shoal/internal/broker/inproc"
 	"github.com/shoalmq/shoal/internal/broker/membership"
 	"github.com/shoalmq/shoal/internal/broker/tables"
+	"github.com/shoalmq/shoal/internal/migrate/broadcasts"
 	"github.com/shoalmq/shoal/internal/operate/backup"
 	"github.com/shoalmq/shoal/internal/operate/consumers"
 	"github.com/shoalmq/shoal/internal/operate/inspect"
@@ -88,6 +89,7 @@ func New(opts ...Option) (*Broker, error) {
 	}
 	p.program.Prepare(&cfg)
 	if len(p.cfg.cluster) == 0 {
+		cfg.Migrate = broadcasts.Convert
 		p.engine = engine.New(cfg)
 	} else {
 		cfg.ServerReferenceOf = adaptReferences(p.cfg.serverReferenceOf)

@@ -7,8 +7,8 @@ import (
 	"slices"
 
 	"github.com/shoalmq/shoal/internal/broker/engine"
+	"github.com/shoalmq/shoal/internal/migrate/broadcasts"
 	"github.com/shoalmq/shoal/internal/store/kv"
-	"github.com/shoalmq/shoal/internal/store/spool"
 )
 
 // adoptSessions makes the sessions that a single broker has left in a store those of a new cluster.
@@ -23,7 +23,7 @@ func adoptSessions(ctx context.Context, store kv.Storage) error {
 	if err != nil || len(metas) == 0 {
 		return err
 	}
-	if err := spool.ConvertLevel8(ctx, store); err != nil {
+	if err := broadcasts.Convert(ctx, store); err != nil {
 		return err
 	}
 	body, err := firstKey(ctx, store, kv.SpaceBodies, nil)

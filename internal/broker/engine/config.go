@@ -26,8 +26,11 @@ type Config struct {
 	Storage   kv.Storage     // nil if there is none
 	Paged     bool           // backlogs are kept only in Storage; see session_paging.go
 	// PageLen is the argument of shoal.WithBacklogWindow.
-	PageLen       int
-	BacklogLimit  int64 // see shoal.WithBacklogLimit
+	PageLen      int
+	BacklogLimit int64 // see shoal.WithBacklogLimit
+	// Migrate converts the sessions that an earlier release has left in the Storage of a single
+	// broker, before they are read. It may be nil.
+	Migrate       func(context.Context, kv.Storage) error
 	Logger        *slog.Logger
 	ConnectionLog bool // see shoal.WithConnectionLog
 

@@ -59,8 +59,10 @@ func (b *Broker) openStorage(ctx context.Context) error {
 	if err := b.restoreBans(ctx); err != nil {
 		return fmt.Errorf("shoal: restore bans: %w", err)
 	}
-	if err := spool.ConvertLevel8(ctx, b.cfg.Storage); err != nil {
-		return fmt.Errorf("shoal: %w", err)
+	if migrate := b.cfg.Migrate; migrate != nil {
+		if err := migrate(ctx, b.cfg.Storage); err != nil {
+			return fmt.Errorf("shoal: %w", err)
+		}
 	}
 	list, err := readBroadcasts(ctx, b.cfg.Storage)
 	if err != nil {

@@ -65,7 +65,7 @@ func (q *QueueReader) Read(key, value []byte) error {
 	case len(key) == 3 && key[0] == 'r':
 		q.Received(binary.BigEndian.Uint16(key[1:]))
 		return nil
-	case isListKey(key): // all its broadcasts were missing; see ConvertLevel8
+	case len(key) == 9 && key[0] == 'b': // a list of release 0.8 whose broadcasts were all missing
 		return nil
 	}
 	value = bytes.Clone(value) // the entries refer to the copy

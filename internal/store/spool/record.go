@@ -27,6 +27,12 @@ func EntryOp(space string, e *session.Entry) kv.Op {
 	return kv.Op{Space: space, Key: EntryKey(e.Seq), Value: appendEntry(nil, e)}
 }
 
+// SharingEntryOp is EntryOp for an entry as ReadEntry has returned it, with the size of the body
+// that the entry lacks.
+func SharingEntryOp(space string, e *session.Entry, missing int) kv.Op {
+	return kv.Op{Space: space, Key: EntryKey(e.Seq), Value: appendRecord(nil, e, missing)}
+}
+
 // appendEntry returns a new slice with prefix and the record of an entry.
 func appendEntry(prefix []byte, e *session.Entry) []byte {
 	if e.SharesBody {

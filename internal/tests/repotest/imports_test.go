@@ -112,7 +112,7 @@ var brokerRows = [][]string{
 	{"retain", "rights"},
 	{"routes", "mirror", "trace", "fullqueue"},
 	{"engine"},
-	{"tables", "inproc"},
+	{"tables", "inproc", "broadcasts"},
 	{"deadletters", "clockwatch", "stream"},
 	{"forward", "replication", "inspect"},
 	{"backup", "consumers"},

@@ -1,4 +1,9 @@
-package spool
+// Package broadcasts converts the messages for many sessions that release 0.8 has stored.
+//
+// Its single broker stored the entry for a broadcast once, among the bodies, under an ID with the
+// Origin 0. A session had lists of references to such entries, each under the key "b" + the number
+// of its first entry. Convert replaces the lists by ordinary entries.
+package broadcasts
 
 import (
 	"bytes"
@@ -10,11 +15,8 @@ import (
 	"github.com/shoalmq/shoal/internal/base/codec"
 	"github.com/shoalmq/shoal/internal/state/session"
 	"github.com/shoalmq/shoal/internal/store/kv"
+	"github.com/shoalmq/shoal/internal/store/spool"
 )
-
-// At format level 8, a single broker has stored the entry for a broadcast once, among the bodies,
-// under an ID with the Origin 0. A session has lists of references to such entries, each under the
-// key "b" + the number of its first entry. ConvertLevel8 replaces them by ordinary entries.
 
 const (
 	listKind    = 'b'
@@ -30,7 +32,7 @@ const (
 	runBits  = iota
 )
 
-func isListKey(key []byte) bool { return len(key) == 9 && key[0] == listKind }
+var errEnough = errors.New("the scan has passed the keys that it looks for")
 
 // sharedEntry is the entry for a broadcast, with the size of the body that it shares.
 type sharedEntry struct {
@@ -38,9 +40,9 @@ type sharedEntry struct {
 	body int
 }
 
-// ConvertLevel8 converts the store of a single broker, before anything else uses it. Each session
+// Convert converts the store of a single broker, before anything else uses it. Each session
 // is converted within one commit, so that the next call continues after a crash.
-func ConvertLevel8(ctx context.Context, store kv.Storage) error {
+func Convert(ctx context.Context, store kv.Storage) error {
 	shared, deletions, err := readSharedEntries(ctx, store)
 	if err != nil || len(shared) == 0 {
 		return err
@@ -77,7 +79,7 @@ func readSharedEntries(ctx context.Context, store kv.Storage,
 		if len(key) != 16 || binary.BigEndian.Uint64(key) != 0 {
 			return errEnough
 		}
-		e, body, err := ReadEntry(bytes.Clone(value))
+		e, body, err := spool.ReadEntry(bytes.Clone(value))
 		shared[binary.BigEndian.Uint64(key[8:])] = sharedEntry{e, body}
 		deletions = append(deletions, kv.Op{Space: kv.SpaceBodies, Key: bytes.Clone(key)})
 		return err
@@ -94,7 +96,7 @@ func appendConversion(ctx context.Context, ops []kv.Op, store kv.Storage, space 
 	shared map[uint64]sharedEntry,
 ) ([]kv.Op, error) {
 	err := store.Scan(ctx, space, []byte{listKind}, func(key, value []byte) error {
-		if !isListKey(key) {
+		if len(key) != 9 || key[0] != listKind {
 			return errEnough
 		}
 		ops = append(ops, kv.Op{Space: space, Key: bytes.Clone(key)})
@@ -107,8 +109,7 @@ func appendConversion(ctx context.Context, ops []kv.Op, store kv.Storage, space 
 			if subID != 0 {
 				e.SubIDs = []uint32{subID}
 			}
-			value := appendRecord(nil, &e.Entry, e.body)
-			ops = append(ops, kv.Op{Space: space, Key: EntryKey(seq), Value: value})
+			ops = append(ops, spool.SharingEntryOp(space, &e.Entry, e.body))
 		})
 	})
 	if errors.Is(err, errEnough) {
