@@ -256,6 +256,9 @@ func start(c *Cluster, self shoal.Node, sm shoal.StateMachine) (_ *running, err 
 	if err != nil {
 		return nil, portError(c.cfg.Logger, "PeerPort", err)
 	}
+	if err := c.cfg.checkProtection(); err != nil && !isInMemory(peerListener) {
+		return nil, errors.Join(fmt.Errorf("cluster.Config.Secrets: %w", err), peerListener.Close())
+	}
 	h := &handler{sm: sm}
 	mesh := peer.New(peer.Config{
 		Self: self.Name, Boot: rand.Uint64(), Listener: c.withTLS(peerListener),

@@ -148,7 +148,8 @@ type Config struct {
 	// runs. The word "none" stands for plain text, so that an open cluster gets a secret S by three
 	// rolling restarts: with {"none", S}, with {S, "none"}, and with {S}.
 	//
-	// The default is plain text. The node then logs a warning, unless BindIP is a loopback address.
+	// Unless BindIP is a loopback address, a node starts only with Secrets or TLS. With {"none"}, it
+	// starts in plain text and logs a warning: whoever reaches its ports then controls the cluster.
 	Secrets []string
 	// TLS and GossipKeys are the alternative to Secrets for those who have a certificate authority.
 	// TLS encrypts the traffic of raft and gRPC, and requires a certificate on both sides. The

@@ -7,6 +7,7 @@
 //	c := cluster.New(cluster.Config{
 //		Name:      "c01",
 //		BindIP:    "10.0.0.1",
+//		Secrets:   []string{os.Getenv("CLUSTER_SECRET")},
 //		Dir:       "data/c01",
 //		Bootstrap: true,
 //	})
@@ -20,10 +21,11 @@
 // already instead of Bootstrap:
 //
 //	c := cluster.New(cluster.Config{
-//		Name:   "c02",
-//		BindIP: "10.0.0.2",
-//		Dir:    "data/c02",
-//		Join:   []string{"10.0.0.1:7946"},
+//		Name:    "c02",
+//		BindIP:  "10.0.0.2",
+//		Secrets: []string{os.Getenv("CLUSTER_SECRET")},
+//		Dir:     "data/c02",
+//		Join:    []string{"10.0.0.1:7946"},
 //	})
 //
 // The nodes must be able to reach each other on three ports: 7946 (TCP and UDP), 8946 and 17946
@@ -77,6 +79,7 @@
 //	c := cluster.New(cluster.Config{
 //		Name:    "w",
 //		BindIP:  "10.0.0.3",
+//		Secrets: []string{os.Getenv("CLUSTER_SECRET")},
 //		Dir:     "data/w",
 //		Join:    []string{"10.0.0.1:7946", "10.0.0.2:7946"},
 //		Witness: true,
@@ -140,8 +143,8 @@
 //
 // # Security
 //
-// By default the nodes communicate in plain text and accept everybody who can reach their
-// ports. Give all nodes the same secret in Config.Secrets: gossip, raft and gRPC are then
+// A node that listens beyond a loopback address starts only if it can tell the other nodes from
+// strangers. Give all nodes the same secret in Config.Secrets: gossip, raft and gRPC are then
 // encrypted, and both sides prove that they know it. With a certificate authority, Config.TLS and
 // Config.GossipKeys together do the same.
 //

@@ -17,29 +17,34 @@ import (
 	"github.com/shoalmq/shoal"
 	"github.com/shoalmq/shoal/cluster"
 	"github.com/shoalmq/shoal/cluster/clustertest/memnet"
+	"github.com/shoalmq/shoal/internal/base/secrets"
 )
 
 // documented has the nodes in the package documentation.
 func documented() (doc []cluster.Config) {
-	c01 := cluster.Config{Name: "c01", BindIP: "10.0.0.1", Dir: "data/c01", Bootstrap: true}
+	c01 := cluster.Config{
+		Name: "c01", BindIP: "10.0.0.1", Secrets: []string{os.Getenv("CLUSTER_SECRET")},
+		Dir: "data/c01", Bootstrap: true,
+	}
 	c02 := cluster.Config{
-		Name: "c02", BindIP: "10.0.0.2", Dir: "data/c02",
-		Join: []string{"10.0.0.1:7946"},
+		Name: "c02", BindIP: "10.0.0.2", Secrets: []string{os.Getenv("CLUSTER_SECRET")},
+		Dir: "data/c02", Join: []string{"10.0.0.1:7946"},
 	}
 	w := cluster.Config{
-		Name: "w", BindIP: "10.0.0.3", Dir: "data/w",
-		Join: []string{"10.0.0.1:7946", "10.0.0.2:7946"}, Witness: true,
+		Name: "w", BindIP: "10.0.0.3", Secrets: []string{os.Getenv("CLUSTER_SECRET")},
+		Dir: "data/w", Join: []string{"10.0.0.1:7946", "10.0.0.2:7946"}, Witness: true,
 	}
 	return []cluster.Config{c01, c02, w}
 }
 
 // The printed code is the code in this file, and the configurations are valid.
 func TestDocumentedNodesAreThese(t *testing.T) {
+	t.Setenv("CLUSTER_SECRET", secrets.New())
 	own, err := os.ReadFile("documented_test.go")
 	require.NoError(t, err)
 	compiled := strings.Join(strings.Fields(string(own)), "")
 	compiled = strings.ReplaceAll(compiled, ",}", "}") // however it is wrapped
-	literal := regexp.MustCompile(`(?s)cluster\.Config\{.*?\}\)`)
+	literal := regexp.MustCompile(`(?s)cluster\.Config\{.*?\n\s*\}\)`)
 	found := 0
 	text, err := os.ReadFile("doc.go")
 	require.NoError(t, err)
@@ -58,6 +63,7 @@ func TestDocumentedNodesAreThese(t *testing.T) {
 
 // The nodes in the documentation form a cluster.
 func TestDocumentedNodesFormACluster(t *testing.T) {
+	t.Setenv("CLUSTER_SECRET", secrets.New())
 	dir := t.TempDir()
 	synctest.Test(t, func(t *testing.T) {
 		net := memnet.New(1)

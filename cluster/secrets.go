@@ -15,7 +15,12 @@ import (
 
 // validateSecrets checks Config.Secrets.
 func (c *Config) validateSecrets(bad func(field, format string, args ...any)) {
-	if len(c.Secrets) == 0 {
+	if _, isReal := c.Network.(network.Real); isReal { // Start checks any other Network
+		if err := c.checkProtection(); err != nil {
+			bad("Secrets", "%v", err)
+		}
+	}
+	if secrets.AreNone(c.Secrets) {
 		return
 	}
 	if err := secrets.Check(c.Secrets); err != nil {
@@ -26,9 +31,22 @@ func (c *Config) validateSecrets(bad func(field, format string, args ...any)) {
 	}
 }
 
+// checkProtection returns an error if strangers could join the cluster, and nobody has said that
+// they may.
+func (c *Config) checkProtection() error {
+	ip, err := netip.ParseAddr(c.BindIP)
+	if err != nil || ip.IsLoopback() || len(c.Secrets) > 0 || c.TLS != nil {
+		return nil
+	}
+	return fmt.Errorf("there is no secret, so whoever reaches %s could join the cluster, and read "+
+		`and change everything; give all nodes the same secret from "openssl rand -hex 32". For a `+
+		"cluster that runs without one, set the secret %q, and then see docs/cluster.md",
+		c.BindIP, secrets.None)
+}
+
 // deriveKeys creates the keyring of a valid Config with Secrets.
 func (c *Cluster) deriveKeys() error {
-	if len(c.cfg.Secrets) == 0 {
+	if secrets.AreNone(c.cfg.Secrets) {
 		return nil
 	}
 	keys, err := secure.Derive(c.cfg.Secrets)
@@ -68,8 +86,13 @@ func (c *Cluster) setSecrets(list []string) error {
 	if err := secrets.Check(list); err != nil {
 		return err
 	}
-	if c.keyring == nil {
+	switch {
+	case c.keyring == nil && secrets.AreNone(list):
+		return nil
+	case c.keyring == nil:
 		return errors.New("the node has no secret, and gets its first one only by a restart")
+	case secrets.AreNone(list):
+		return errors.New("the node gives up its last secret only by a restart")
 	}
 	keys, err := secure.Derive(list)
 	if err != nil {
@@ -113,13 +136,18 @@ func (c *Cluster) wrongSecret() string {
 // listener of one of them.
 func (c *Cluster) isOpen(l net.Listener) bool {
 	ip, err := netip.ParseAddr(c.cfg.BindIP)
-	if _, inMemory := l.(network.InMemory); inMemory || err != nil || ip.IsLoopback() {
+	if isInMemory(l) || err != nil || ip.IsLoopback() {
 		return false
 	}
 	if c.keyring != nil {
 		return c.keyring.Keys().AcceptsPlain
 	}
 	return c.cfg.TLS == nil || c.cfg.Discovery == nil && len(c.cfg.GossipKeys) == 0
+}
+
+func isInMemory(l net.Listener) bool {
+	_, inMemory := l.(network.InMemory)
+	return inMemory
 }
 
 // logSecurity says at the start how the node is secured.

@@ -266,6 +266,7 @@ func TestSecretsAreChecked(t *testing.T) {
 	}
 	require.ErrorContains(t, New(Config{Name: "c01"}).SetSecrets([]string{oldSecret}), "restart")
 	c := New(Config{Name: "c01", Secrets: []string{oldSecret}})
+	require.ErrorContains(t, c.SetSecrets([]string{secrets.None}), "restart")
 	require.ErrorContains(t, c.SetSecrets(nil), "there is no secret")
 	require.ErrorContains(t, c.SetSecrets([]string{oldSecret, secrets.None}), "restart")
 	require.ErrorContains(t, c.SetGossipKeys([][]byte{gossipKey(1)}), "call SetSecrets")
@@ -284,19 +285,37 @@ type bindsLoopback struct{ network.Real }
 
 func (n bindsLoopback) Listen(string) (net.Listener, error) { return n.Real.Listen("127.0.0.1:0") }
 
+func TestNodeBeyondLoopbackNeedsASecret(t *testing.T) {
+	for _, cfg := range []Config{
+		{BindIP: "192.0.2.1"},
+		{BindIP: "0.0.0.0", AdvertiseIP: "127.0.0.1"},
+		{BindIP: "192.0.2.1", GossipKeys: [][]byte{gossipKey(1)}},
+		{BindIP: "192.0.2.1", Disposable: true},
+	} {
+		cfg.Name = "c01"
+		_, err := New(cfg).Self()
+		require.ErrorContains(t, err, `set the secret "none"`, "%+v", cfg)
+	}
+	c := New(Config{Name: "c01", BindIP: "192.0.2.1", Network: bindsLoopback{}, GossipPort: AnyPort})
+	err := c.Start(t.Context(), shoal.Node{Name: "c01"}, newMachine())
+	require.ErrorContains(t, err, `set the secret "none"`, "with a Network of the program")
+	require.NoError(t, c.Close())
+}
+
 func TestOpenClusterWarns(t *testing.T) {
 	certificate := newAuthority(t).node("node.test")
 	keys := [][]byte{gossipKey(1)}
+	none := []string{secrets.None}
 	for name, tc := range map[string]struct {
 		cfg  Config
 		open bool
 	}{
-		"nothing":      {Config{}, true},
+		"none":         {Config{Secrets: none}, true},
 		"loopback":     {Config{BindIP: "127.0.0.1"}, false},
 		"a secret":     {Config{Secrets: []string{oldSecret}}, false},
 		"also none":    {Config{Secrets: []string{oldSecret, secrets.None}}, true},
 		"only TLS":     {Config{TLS: certificate}, true},
-		"only keys":    {Config{GossipKeys: keys}, true},
+		"only keys":    {Config{GossipKeys: keys, Secrets: none}, true},
 		"TLS and keys": {Config{TLS: certificate, GossipKeys: keys}, false},
 	} {
 		t.Run(name, func(t *testing.T) {

@@ -13,8 +13,14 @@ import (
 	"unicode"
 )
 
-// None stands for plain text in a list of secrets, while an open cluster gets its first secret.
+// None stands for plain text in a list of secrets. Alone, it says that a cluster is meant to be
+// open. Beside a secret, it lets an open cluster get its first one.
 const None = "none"
+
+// AreNone reports whether a list has no secret but None.
+func AreNone(list []string) bool {
+	return !slices.ContainsFunc(list, func(s string) bool { return s != None })
+}
 
 // The limits of a list of secrets.
 const (
@@ -40,13 +46,13 @@ func Split(text string) []string {
 	return strings.FieldsFunc(text, func(r rune) bool { return r == ',' || unicode.IsSpace(r) })
 }
 
-// Check returns an error if a list has no secret, or a weak one. The error contains no secret.
+// Check returns an error if a list is empty, or has a weak secret. The error contains no secret.
 func Check(list []string) error {
 	const remedy = `"shoalctl secret" or "openssl rand -hex 32" makes one`
 	if len(list) > maxCount {
 		return fmt.Errorf("there are %d secrets; keep at most %d", len(list), maxCount)
 	}
-	if !slices.ContainsFunc(list, func(s string) bool { return s != None }) {
+	if len(list) == 0 {
 		return errors.New("there is no secret; " + remedy)
 	}
 	for i, s := range list {

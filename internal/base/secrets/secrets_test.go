@@ -36,7 +36,7 @@ func TestWeakSecretsAreRefused(t *testing.T) {
 		require.True(t, secret == "" || !strings.Contains(err.Error(), secret))
 	}
 	require.ErrorContains(t, Check([]string{good, "x"}), "secret 2 of 2 is too weak")
-	require.ErrorContains(t, Check([]string{None}), "there is no secret")
+	require.NoError(t, Check([]string{None}))
 	require.ErrorContains(t, Check(nil), "there is no secret")
 	require.ErrorContains(t, Check(slices.Repeat([]string{good}, 9)), "at most 8")
 	require.NoError(t, Check(Split(None+", "+good+"\r\n"+New()+"\n")))

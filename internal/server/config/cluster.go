@@ -155,12 +155,20 @@ func (v *validator) clusterSecret() {
 		key = "cluster.secret-file"
 	}
 	if c.Secret == "" {
+		ip, err := netip.ParseAddr(c.BindAddr)
+		if err == nil && !ip.IsLoopback() && c.TLS == (NodeTLS{}) && c.SecretFile == "" {
+			v.bad("cluster.bind-addr", "whoever reaches %s could join the cluster, and read and change "+
+				`everything; give all nodes the same secret from "shoalctl secret", in -secret-file or `+
+				"SHOAL_CLUSTER_SECRET. For a cluster that runs without one, set "+
+				"SHOAL_CLUSTER_SECRET=none, and then see docs/cluster.md", c.BindAddr)
+		}
 		return
 	}
-	if err := secrets.Check(secrets.Split(c.Secret)); err != nil {
+	list := secrets.Split(c.Secret)
+	if err := secrets.Check(list); err != nil {
 		v.bad(key, "%v", err)
 	}
-	if c.TLS != (NodeTLS{}) || c.GossipKeyFile != "" {
+	if !secrets.AreNone(list) && (c.TLS != (NodeTLS{}) || c.GossipKeyFile != "") {
 		v.bad(key, "a secret replaces cluster.tls and cluster.gossip-key-file; set either it or those")
 	}
 }

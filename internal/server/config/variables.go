@@ -8,6 +8,8 @@ import (
 	"strings"
 
 	"go.yaml.in/yaml/v3"
+
+	"github.com/shoalmq/shoal/internal/base/secrets"
 )
 
 // A value that comes from a variable may be a secret under any key, so it is shown as its name.
@@ -30,7 +32,7 @@ func (v *fromVariables) remember(f field, main bool, name, value string) {
 		return
 	}
 	value = strings.TrimSpace(value)
-	if len(value) < shortestMasked {
+	if len(value) < shortestMasked || value == secrets.None {
 		return
 	}
 	if v.names == nil {
