@@ -8,6 +8,7 @@ import (
 	"reflect"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"time"
 
 	"github.com/shoalmq/shoal/internal/base/errs"
@@ -18,6 +19,7 @@ import (
 	"github.com/shoalmq/shoal/internal/broker/streamname"
 	"github.com/shoalmq/shoal/internal/broker/tenancy"
 	"github.com/shoalmq/shoal/internal/state/session"
+	"github.com/shoalmq/shoal/internal/transport/listen"
 	"github.com/shoalmq/shoal/packets"
 	"github.com/shoalmq/shoal/topics"
 )
@@ -454,15 +456,9 @@ func engineHandlers(list []handler) (all map[string]engine.Handler, err error) {
 // accessOf returns the functions with which the engine calls an Authenticator, and those of its
 // optional interfaces that it implements.
 func accessOf(a Authenticator) (engine.Access, error) {
-	access := engine.Access{
-		Authenticate: func(ctx context.Context, c engine.Credentials) (*engine.Principal, error) {
-			credentials := publicCredentials(&c)
-			p, err := a.Authenticate(ctx, credentials)
-			if err != nil {
-				return nil, err
-			}
-			return enginePrincipal(p, credentials), nil
-		},
+	access := engine.Access{Authenticate: authenticateWith(a)}
+	if a, ok := a.(interface{ AllowsAllTopics() bool }); ok { // that of the server
+		access.AllowsAll = a.AllowsAllTopics
 	}
 	if a, ok := a.(Authorizer); ok {
 		access.Authorize = func(ctx context.Context, r engine.AccessRequest) error {
@@ -505,6 +501,50 @@ func accessOf(a Authenticator) (engine.Access, error) {
 		}
 	}
 	return access, checkMethods(access.Methods)
+}
+
+// authenticateWith returns Access.Authenticate for an Authenticator.
+func authenticateWith(a Authenticator,
+) func(context.Context, engine.Credentials) (*engine.Principal, error) {
+	// Clients without a name often share one Principal. They then share its conversion too, which
+	// saves memory for each of them.
+	var lastNameless atomic.Pointer[engine.Principal]
+	return func(ctx context.Context, c engine.Credentials) (*engine.Principal, error) {
+		credentials := publicCredentials(&c)
+		p, err := a.Authenticate(ctx, credentials)
+		if err != nil {
+			return nil, err
+		}
+		converted := lastNameless.Load()
+		if converted == nil || converted.Public != p {
+			converted = enginePrincipal(p, credentials)
+			if converted.Name == "" {
+				lastNameless.Store(converted)
+			}
+		}
+		if c.Location == listen.ForeignPage && isAnonymous(a, publicPrincipal(converted), credentials) {
+			return nil, errForeignPage
+		}
+		return converted, nil
+	}
+}
+
+// isAnonymous reports whether a has accepted a client as p without a login.
+func isAnonymous(a Authenticator, p *Principal, c *Credentials) bool {
+	if _, acceptsAll := a.(anonymous); acceptsAll {
+		return true
+	}
+	if login, ok := p.Data.(interface{ IsAnonymous() bool }); ok && login.IsAnonymous() {
+		return true // the server has no source that verifies this client
+	}
+	return p.Name == "" && !c.HasUserName
+}
+
+// errForeignPage keeps web pages from using a listener that is meant for the programs of one machine.
+var errForeignPage = &Error{
+	ReasonCode: packets.NotAuthorized,
+	Reason: "a web page from another site needs a login on a listener with a loopback address; " +
+		listen.OriginRemedy,
 }
 
 // publicRequest converts a request to the names within the client's tenant.
@@ -553,6 +593,7 @@ func publicCredentials(c *engine.Credentials) *Credentials {
 		Password: p.Password, HasPassword: p.Password != nil,
 		Version: p.ProtocolVersion, CleanStart: p.CleanStart,
 		RemoteAddr: c.RemoteAddr, Listener: c.Listener, TLS: c.TLS,
+		Local:          c.Location == listen.Local,
 		UserProperties: p.Properties.UserProperties, Principal: publicPrincipal(c.Principal),
 	}
 }
@@ -560,11 +601,8 @@ func publicCredentials(c *engine.Credentials) *Credentials {
 // enginePrincipal converts the result of an authentication. If p is nil, the client gets a
 // Principal with its User Name.
 func enginePrincipal(p *Principal, c *Credentials) *engine.Principal {
-	switch p {
-	case nil:
+	if p == nil {
 		p = &Principal{Name: c.UserName}
-	case nameless:
-		return engineNameless
 	}
 	return &engine.Principal{
 		Name: p.Name, Expires: p.Expires, ClientID: p.ClientID, MountPoint: p.MountPoint,
@@ -572,8 +610,6 @@ func enginePrincipal(p *Principal, c *Credentials) *engine.Principal {
 		IsFindable: rights.IsFindable(p, p.Data),
 	}
 }
-
-var engineNameless = &engine.Principal{Public: nameless}
 
 // publicPrincipal returns the Principal that the Authenticator had returned. Of a client that is
 // no longer connected, the engine may know only the name.

@@ -39,6 +39,10 @@ type Credentials struct {
 	Listener       string               // the URL or the name of the listener
 	TLS            *tls.ConnectionState // nil without TLS; its PeerCertificates are the client's
 	UserProperties []packets.UserProperty
+	// Local says that the client has connected from a loopback address, by a Unix socket or by
+	// [Broker.Dial]. A web page from another site is not local, unless [WithWebSocketOrigins] lists
+	// it. Nor is a client for which an HTTP proxy has added a header such as X-Forwarded-For.
+	Local bool
 	// Principal is the result of the previous authentication in a re-authentication, and nil in
 	// a CONNECT.
 	Principal *Principal

@@ -120,14 +120,15 @@ func (b *Broker) Addrs() []net.Addr {
 // webSocketHandler is the listener's name for connections of Broker.WebSocketHandler.
 const webSocketHandler = "websocket-handler"
 
-// WithWebSocketOrigins restricts which web pages may connect by WebSocket, by the Origin header
-// that browsers send. Pages from the same host are always allowed, as are clients without that
-// header, which are not browsers. Each pattern is one of path.Match, for the host of the page
+// WithWebSocketOrigins lists the web pages that may connect by WebSocket, by the Origin header that
+// browsers send. Pages from the same host are always allowed, as are clients that are no web
+// pages. Each pattern is one of path.Match, for the host of the page
 // ("*.example.org") or for its scheme and host ("https://app.example.org"). If the page has
 // another port than 80 or 443, the pattern needs it as well ("*.example.org:8443").
 //
-// By default all pages may connect. That is safe as long as MQTT clients authenticate, because
-// browsers add no credentials of their own to MQTT.
+// By default, [Broker.WebSocketHandler] allows no further page, and the broker's own listeners
+// allow all pages. But on a listener with a loopback address, a page from another site needs a
+// login unless it is listed. Otherwise each site that you visit could use your broker.
 func WithWebSocketOrigins(patterns ...string) Option {
 	return func(c *config) { c.origins = append(c.origins, patterns...) }
 }
@@ -150,6 +151,9 @@ func WithTrustedProxies(addresses ...string) Option {
 // of the program, under any path. The program may call it before Start. While the broker does not
 // run, the handler responds with status 503. It concerns only this node.
 //
+//   - A web page of another origin gets status 403 unless [WithWebSocketOrigins] lists it, because
+//     the browser would add the cookies of your service. A proxy must pass on the header Host, or
+//     set X-Forwarded-Host.
 //   - The connection must use HTTP/1.1, because HTTP/2 connections cannot be upgraded.
 //   - The handler returns when the connection ends. http.Server.Shutdown does not wait for
 //     upgraded connections; [Broker.Shutdown] closes them.

@@ -11,7 +11,7 @@ data-dir: /var/lib/shoal
 # Where clients connect. Each listener asks its sources of users, in order.
 listeners:
   - address: tcp://127.0.0.1:1883
-    sources: [anonymous]
+    sources: [anonymous] # admits everybody, so keep it on 127.0.0.1
 
 #  - address: tls://:8883
 #    sources: [passwords]

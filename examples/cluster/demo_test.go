@@ -44,6 +44,6 @@ func TestDemonstrationProgram(t *testing.T) {
 	second := binary.Start(t)
 	require.Equal(t, 1, second.Exit(t))
 	require.Len(t, second.Lines(), 1)
-	require.Contains(t, second.Lines()[0], "127.0.0.1:1883 is already in use")
+	require.Contains(t, second.Lines()[0], ":1883 is already in use")
 	p.Interrupt(t)
 }

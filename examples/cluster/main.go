@@ -4,7 +4,7 @@
 //
 // runs three nodes in one process that act as one broker (demo.go). With flags or a file, the
 // program is one node of a cluster, like cmd/shoal. It also reads the files of comqtt. By default
-// it accepts all clients. -h lists the flags.
+// it admits only clients on this machine. -h lists the flags.
 package main
 
 import (
@@ -23,7 +23,7 @@ import (
 )
 
 const usage = `Shoal: many nodes, one broker.
-All clients are accepted, unless -password-file or a file says otherwise.
+It admits only clients on this machine, unless -password-file, -allow-anonymous or a file says otherwise.
 
   cluster
         Three nodes in one process, for MQTT clients on 127.0.0.1:1883, :1885 and :1887.
@@ -39,8 +39,7 @@ All clients are accepted, unless -password-file or a file says otherwise.
   cluster -conf node1.yml
         One node with the settings in a file, which may be one of comqtt.
 
-Anybody who can reach the ports of the nodes can join the cluster, unless all nodes have the same
-secret: "shoalctl secret FILE" makes one for -secret-file.
+Nodes on several machines need the same secret: "shoalctl secret FILE" makes one for -secret-file.
 `
 
 func main() {
@@ -89,7 +88,7 @@ func runDemo(ctx context.Context, addresses []string, dashboard, dataDir string,
 	}
 	defer func() { err = errors.Join(err, remove()) }()
 	log.Info("shoal initializing: three nodes in one process")
-	log.Warn("all clients are accepted: there is no authentication in this example")
+	log.Info("all clients on this machine are accepted: there is no authentication in this example")
 	program.SayStorage(log, dataDir, dir)
 
 	d := demo{addresses: addresses, dir: dir, log: log}

@@ -27,7 +27,7 @@ func TestHelmGivesAPodFiles(t *testing.T) {
 	key := filepath.Join(t.TempDir(), "gossip.key")
 	require.NoError(t, os.WriteFile(key, []byte("first\n  second\n"), 0o600))
 	text := helm(t, "template", "test", "helm/shoal", "--set", "token.value=t",
-		"--set-file", `files.gossip\.key=`+key,
+		"--set", "clusterSecret.value=none", "--set-file", `files.gossip\.key=`+key,
 		"--set", "config.cluster.gossip-key-file=/etc/shoal-files/gossip.key")
 	require.Equal(t, "first\n  second\n", mountedFiles(t, text)["/etc/shoal-files/gossip.key"])
 }
@@ -111,16 +111,20 @@ func TestHelmWorksWithTheDefaultsOfAnEarlierChart(t *testing.T) {
 func TestHelmWarnsOfAServiceThatAcceptsEveryClient(t *testing.T) {
 	t.Parallel()
 	const users = "mqtt: {sources: [users]}, sources: {users: {type: builtin}}"
+	const everybody = "config: {mqtt: {sources: [anonymous]}}\n"
 	warning := regexp.MustCompile(`WARNING: .* accepts every client.* on these ports: (.*)\.`)
 	for text, open := range map[string]string{
-		"":                           "mqtt ws",
-		"service: {type: NodePort}":  "mqtt ws",
-		"service: {type: ClusterIP}": "",
-		"config: {mqtt: {ws: ''}}":   "mqtt",
-		"config: {" + users + "}":    "",
+		"":                              "",
+		"config: {" + users + "}":       "",
+		"tls: {existingSecret: certs}":  "",
+		"config: {auth: {acl-file: a}}": "",
 
-		"tls: {existingSecret: certs}":                 "mqtt ws",
-		"tls: {existingSecret: certs, clientCA: true}": "",
+		"config: {auth: {way: 0}}":                                 "mqtt ws",
+		everybody:                                                  "mqtt ws",
+		everybody + "service: {type: NodePort}":                    "mqtt ws",
+		everybody + "service: {type: ClusterIP}":                   "",
+		"config: {mqtt: {ws: '', sources: [anonymous]}}":           "mqtt",
+		everybody + "tls: {existingSecret: certs, clientCA: true}": "",
 
 		"config: {auth: {password-file: p}}":                        "",
 		"config: {auth: {password-file: p, allow-anonymous: true}}": "mqtt ws",

@@ -193,6 +193,9 @@ func environment(t *testing.T, service string, files ...string) (env []string) {
 		if strings.HasPrefix(all[name], "${SHOAL_CLUSTER_SECRET:?") {
 			all[name] = secret
 		}
+		if name == "SHOAL_CONF" { // a volume puts the file there
+			all[name] = "docker/" + filepath.Base(all[name])
+		}
 		env = append(env, name+"="+strings.ReplaceAll(all[name], "${SHOAL_TOKEN:-}", "t"))
 	}
 	return env

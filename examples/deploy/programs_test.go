@@ -35,7 +35,7 @@ func TestHelm(t *testing.T) {
 	tls := render(t, object{
 		"token":  object{"value": "t"},
 		"tls":    object{"existingSecret": "certs"},
-		"config": object{"cluster": object{"gossip-key-file": "keys"}},
+		"config": object{"cluster": object{"tls": object{"cert": "node.pem"}}},
 	})
 	require.NotContains(t, tls, "CLUSTER_SECRET")
 	require.Contains(t, tls, "server-cert: /etc/shoal-tls/tls.crt")

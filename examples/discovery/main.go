@@ -19,6 +19,7 @@ import (
 	"syscall"
 
 	"github.com/shoalmq/shoal"
+	"github.com/shoalmq/shoal/auth"
 	"github.com/shoalmq/shoal/cluster"
 )
 
@@ -31,7 +32,7 @@ func main() {
 
 	b, err := shoal.New(
 		shoal.WithListen("tcp://"+*mqtt),
-		shoal.WithAnonymous(),
+		shoal.WithAuthenticator(auth.Local()), // only clients on this machine may connect
 		shoal.WithLogger(slog.Default()),
 		shoal.WithCluster(cluster.New(cluster.Config{
 			Name:         *name,

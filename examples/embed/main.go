@@ -12,6 +12,7 @@ import (
 	"syscall"
 
 	"github.com/shoalmq/shoal"
+	"github.com/shoalmq/shoal/auth"
 )
 
 func main() {
@@ -19,7 +20,7 @@ func main() {
 	flag.Parse()
 	b, err := shoal.New(
 		shoal.WithListen(*listen),
-		shoal.WithAnonymous(), // everyone may connect; WithAuthenticator changes that
+		shoal.WithAuthenticator(auth.Local()), // only clients on this machine may connect
 		shoal.WithLogger(slog.Default()),
 	)
 	if err != nil {

@@ -24,6 +24,7 @@ import (
 
 	"github.com/shoalmq/shoal"
 	"github.com/shoalmq/shoal/cluster/clustertest"
+	"github.com/shoalmq/shoal/internal/base/secrets"
 	"github.com/shoalmq/shoal/internal/testkit/longtest"
 	"github.com/shoalmq/shoal/internal/testkit/mqtttest"
 	"github.com/shoalmq/shoal/internal/testkit/programtest"
@@ -128,9 +129,10 @@ func TestWithProcesses(t *testing.T) {
 	for node := range 3 {
 		addresses = append(addresses, network+strconv.Itoa(node+1))
 	}
+	token := secrets.New()
 	var processes [3]*programtest.Process
 	start := func(node int) {
-		processes[node] = program.StartIn(t, dir, nil, "-address", addresses[node],
+		processes[node] = program.StartIn(t, dir, []string{"FLEET_TOKEN=" + token}, "-address", addresses[node],
 			"-nodes", strings.Join(addresses, ","), "-database", urlOf(server))
 	}
 	for node := range 3 {
@@ -144,6 +146,7 @@ func TestWithProcesses(t *testing.T) {
 			r, err := http.NewRequestWithContext(t.Context(), http.MethodPost,
 				"http://"+addresses[node]+":8080"+path, strings.NewReader("unlock"))
 			require.NoError(t, err)
+			r.Header.Set("Authorization", "Bearer "+token)
 			response, err := new(http.Transport{DisableKeepAlives: true}).RoundTrip(r)
 			if err != nil {
 				return err.Error()

@@ -6,6 +6,7 @@ package main
 
 import (
 	"context"
+	"crypto/subtle"
 	"errors"
 	"flag"
 	"log"
@@ -36,6 +37,10 @@ func serve(args []string) error {
 	nodes := flags.String("nodes", "127.0.0.1", "the addresses of all nodes, with commas")
 	database := flags.String("database", "postgres:///fleet", "the URL of PostgreSQL")
 	_ = flags.Parse(args) // it exits after a mistake
+	token := os.Getenv("FLEET_TOKEN")
+	if len(token) < 32 {
+		return errors.New(`the HTTP API needs a token; set FLEET_TOKEN to "$(openssl rand -hex 16)"`)
+	}
 	ctx, stop := signal.NotifyContext(context.Background(), syscall.SIGINT, syscall.SIGTERM)
 	defer stop()
 
@@ -60,9 +65,9 @@ func serve(args []string) error {
 	if err != nil {
 		return err
 	}
-	// Whoever reaches this port can command the devices.
 	web := &http.Server{
-		Addr: net.JoinHostPort(*address, "8080"), Handler: f.api(b), ReadTimeout: 10 * time.Second,
+		Addr: net.JoinHostPort(*address, "8080"), Handler: withLogin(token, f.api(b)),
+		ReadTimeout: 10 * time.Second,
 	}
 	group, running := errgroup.WithContext(ctx)
 	group.Go(func() error {
@@ -76,4 +81,17 @@ func serve(args []string) error {
 		return b.Run(running) // until a signal comes, or the web server fails
 	})
 	return group.Wait()
+}
+
+// withLogin passes on the requests that have the operator's token.
+func withLogin(token string, next http.Handler) http.Handler {
+	want := []byte("Bearer " + token)
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if subtle.ConstantTimeCompare([]byte(r.Header.Get("Authorization")), want) != 1 {
+			w.Header().Set("WWW-Authenticate", "Bearer")
+			http.Error(w, "send the header Authorization: Bearer FLEET_TOKEN", http.StatusUnauthorized)
+			return
+		}
+		next.ServeHTTP(w, r)
+	})
 }

@@ -11,17 +11,28 @@ import (
 	"syscall"
 
 	"github.com/shoalmq/shoal"
+	"github.com/shoalmq/shoal/auth"
+	"github.com/shoalmq/shoal/auth/file"
 	"github.com/shoalmq/shoal/cluster"
 )
 
 func main() {
 	address := flag.String("address", "127.0.0.1", "this machine's address")
 	first := flag.String("first", "", "the first machine's address; empty on that one")
+	usersFile := flag.String("users", "", "a file of users (default: only clients on 127.0.0.1)")
 	flag.Parse()
 	stop := make(chan os.Signal, 1)
 	signal.Notify(stop, syscall.SIGINT, syscall.SIGTERM)
 	ctx := context.Background()
 
+	users := auth.Local()
+	if *usersFile != "" {
+		var err error
+		users, err = file.New(file.Config{Path: *usersFile})
+		if err != nil {
+			log.Fatal(err)
+		}
+	}
 	config := cluster.Config{
 		Name: *address, BindIP: *address, Dir: "data/" + *address,
 		ServerReference: *address + ":1883", // where the other nodes send their clients
@@ -34,7 +45,7 @@ func main() {
 	}
 	b, err := shoal.New(
 		shoal.WithListen("tcp://"+*address+":1883"),
-		shoal.WithAnonymous(), // everyone may connect; WithAuthenticator changes that
+		shoal.WithAuthenticator(users),
 		shoal.WithCluster(cluster.New(config)),
 		shoal.WithLogger(slog.Default()),
 	)

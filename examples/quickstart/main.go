@@ -27,6 +27,14 @@ func (t tokens) Authenticate(_ context.Context, c *shoal.Credentials) (*shoal.Pr
 	return &shoal.Principal{Name: c.UserName}, nil
 }
 
+// Authorize makes tokens a shoal.Authorizer too. It keeps each device to its own topic.
+func (tokens) Authorize(_ context.Context, r *shoal.AccessRequest) error {
+	if r.Topic != "readings/"+r.Principal.Name {
+		return errors.New("not the topic of this device")
+	}
+	return nil
+}
+
 // service returns the options of each node. The cluster keeps a reading until save returns nil.
 func service(save func(context.Context, shoal.Message) error) []shoal.Option {
 	return []shoal.Option{

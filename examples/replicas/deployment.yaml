@@ -1,7 +1,8 @@
-# The service of main.go in Kubernetes 1.30 or later. Build an image with it, and create the secret first:
+# The service of main.go in Kubernetes 1.30 or later. Build an image with it, and create the secret first.
+# docs/access.md has the format of users.yml.
 #
 #   kubectl create secret generic readings --from-literal=redis-url=redis://redis:6379 \
-#     --from-literal=cluster-secret="$(openssl rand -hex 32)"
+#     --from-literal=cluster-secret="$(openssl rand -hex 32)" --from-file=users.yml
 apiVersion: apps/v1
 kind: Deployment
 metadata: {name: readings, labels: {app: readings}}
@@ -20,7 +21,7 @@ spec:
         - name: readings
           image: readings:latest
           imagePullPolicy: IfNotPresent
-          args: [-mqtt, ":1883", -http, ":8080"]
+          args: [-mqtt, ":1883", -http, ":8080", -users, /etc/readings/users.yml]
           env:
             - {name: POD_IP, valueFrom: {fieldRef: {fieldPath: status.podIP}}}
             - {name: CLUSTER_NAME, valueFrom: {fieldRef: {fieldPath: metadata.namespace}}} # keeps other namespaces out of its Redis
@@ -35,6 +36,9 @@ spec:
           lifecycle: {preStop: {sleep: {seconds: 3}}} # until the Service sends no new clients
           resources: {requests: {cpu: 250m, memory: 1Gi}, limits: {memory: 1Gi}}
           securityContext: {allowPrivilegeEscalation: false, readOnlyRootFilesystem: true, capabilities: {drop: [ALL]}}
+          volumeMounts: [{name: users, mountPath: /etc/readings, readOnly: true}]
+      volumes:
+        - {name: users, secret: {secretName: readings, items: [{key: users.yml, path: users.yml}]}}
 ---
 apiVersion: v1
 kind: Service

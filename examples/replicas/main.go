@@ -20,6 +20,8 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/shoalmq/shoal"
+	"github.com/shoalmq/shoal/auth"
+	"github.com/shoalmq/shoal/auth/file"
 	"github.com/shoalmq/shoal/cluster"
 	"github.com/shoalmq/shoal/storage/redis"
 )
@@ -34,6 +36,7 @@ func serve(args []string) error {
 	flags := flag.NewFlagSet("replicas", flag.ExitOnError)
 	mqttAddress := flags.String("mqtt", "127.0.0.1:1883", "the address for MQTT clients")
 	httpAddress := flags.String("http", "127.0.0.1:8080", "the address of /readyz")
+	usersFile := flags.String("users", "", "a file of users (default: only clients on 127.0.0.1)")
 	_ = flags.Parse(args) // it exits after a mistake
 	ctx, stop := signal.NotifyContext(context.Background(), syscall.SIGINT, syscall.SIGTERM)
 	defer stop()
@@ -46,13 +49,21 @@ func serve(args []string) error {
 		debug.SetMemoryLimit(memoryLimit / 10 * 8)
 	}
 
+	users := auth.Local()
+	if *usersFile != "" {
+		var err error
+		users, err = file.New(file.Config{Path: *usersFile})
+		if err != nil {
+			return err
+		}
+	}
 	confirm := func(ctx context.Context, m shoal.Message) error {
 		reply := shoal.Message{TopicName: "confirmed/" + m.TopicName, Payload: m.Payload, QoS: 1}
 		return shoal.BrokerOf(ctx).Publish(ctx, reply)
 	}
 	b, err := shoal.New(
 		shoal.WithListen("tcp://"+*mqttAddress),
-		shoal.WithAnonymous(), // everyone may connect; WithAuthenticator changes that
+		shoal.WithAuthenticator(users),
 		shoal.WithStorage(redis.Open(cmp.Or(os.Getenv("REDIS_URL"), "redis://127.0.0.1:6379"))),
 		shoal.WithClusterName(cmp.Or(os.Getenv("CLUSTER_NAME"), "development")),
 		shoal.WithCluster(cluster.New(cluster.Config{

@@ -3,6 +3,7 @@
 #   kubectl create secret generic shoal --from-literal=token=$(openssl rand -hex 20) \
 #       --from-literal=cluster-secret=$(openssl rand -hex 32)
 #   kubectl apply -f shoal.yaml
+#   kubectl exec shoal-0 -- /shoalctl users add NAME --rule 'allow both devices/%u/#'   # nobody can connect before
 apiVersion: v1
 kind: ConfigMap
 metadata: {name: shoal, labels: {app: shoal}}
@@ -11,7 +12,8 @@ data:
     storage: disk
     data-dir: /data
     drain-timeout: 40s
-    mqtt: {tcp: ':1883', ws: ':1882', http: ':8080', info: {token: '${INFO_TOKEN}'}}
+    sources: {users: {type: builtin}}
+    mqtt: {tcp: ':1883', ws: ':1882', sources: [users], http: ':8080', info: {token: '${INFO_TOKEN}'}}
     cluster:
       node-name: ${POD_NAME}
       bind-addr: 0.0.0.0
@@ -82,7 +84,7 @@ spec:
             - {weight: 100, podAffinityTerm: {topologyKey: kubernetes.io/hostname, labelSelector: {matchLabels: {app: shoal}}}}
       containers:
         - name: shoal
-          image: shoal:0.9
+          image: shoal:0.10
           imagePullPolicy: IfNotPresent
           args: [-conf, /etc/shoal/shoal.yml]
           env:

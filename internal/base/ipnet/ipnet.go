@@ -6,6 +6,7 @@ package ipnet
 import (
 	"fmt"
 	"net"
+	"net/http"
 	"net/netip"
 	"slices"
 )
@@ -84,4 +85,9 @@ func (s Set) Contains(ip netip.Addr) bool {
 // Contains reports whether a network contains an address. Both may have any form.
 func Contains(network netip.Prefix, ip netip.Addr) bool {
 	return Normal(network).Contains(ip.Unmap().WithZone(""))
+}
+
+// IsProxied reports whether a request has a header that HTTP proxies add.
+func IsProxied(h http.Header) bool {
+	return h.Get("Forwarded")+h.Get("X-Forwarded-For")+h.Get("X-Real-Ip") != ""
 }

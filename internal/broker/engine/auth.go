@@ -8,6 +8,7 @@ import (
 
 	"github.com/shoalmq/shoal/internal/broker/recheck"
 	"github.com/shoalmq/shoal/internal/broker/rights"
+	"github.com/shoalmq/shoal/internal/transport/listen"
 	"github.com/shoalmq/shoal/packets"
 )
 
@@ -19,6 +20,7 @@ type Credentials struct {
 	Listener   string
 	TLS        *tls.ConnectionState // nil without TLS
 	Principal  *Principal           // nil unless this is a re-authentication
+	Location   listen.Location
 }
 
 // Principal has the parts of a shoal.Principal that the engine acts on.
@@ -43,6 +45,9 @@ type Access struct {
 	// Authorize is nil if everything is allowed, and Review if clients are not checked again.
 	Authorize func(context.Context, AccessRequest) error
 	Review    func(context.Context, *Principal) error
+	// AllowsAll, which may be nil, reports whether Authorize allows everything, so that the engine
+	// need not ask. Once AllowsAll has returned false, it must never return true again.
+	AllowsAll func() bool
 	// FindPrincipal is nil if the Authenticator is no shoal.PrincipalFinder.
 	FindPrincipal func(_ context.Context, clientID string, named *Principal) (*Principal, error)
 	// UserExists is nil if the Authenticator is no shoal.UserChecker.
@@ -54,6 +59,11 @@ type Access struct {
 	// Begin starts an enhanced authentication (section 4.12) with one of Methods.
 	Begin   func(_ context.Context, _ Credentials, method string) (AuthExchange, error)
 	Methods []string
+}
+
+// hasAuthorizer reports whether Access.Authorize must be asked.
+func (b *Broker) hasAuthorizer() bool {
+	return b.access.Authorize != nil && (b.access.AllowsAll == nil || !b.access.AllowsAll())
 }
 
 // AuthExchange is one enhanced authentication. Each call takes the client's Authentication Data

@@ -247,7 +247,7 @@ func (s *Session) checkWoken() {
 // finishAbsentChecks waits up to CloseTimeout for the checks of the sessions with unchecked
 // messages. Shutdown calls it, because afterwards nothing tells these messages from older ones.
 func (b *Broker) finishAbsentChecks(ctx context.Context) {
-	if b.access.Authorize == nil {
+	if !b.hasAuthorizer() {
 		return
 	}
 	ctx, cancel := context.WithTimeout(ctx, CloseTimeout)

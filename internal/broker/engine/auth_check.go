@@ -78,7 +78,7 @@ func (c *Conn) mayPublish(batch *Batch, p *packets.Publish) *refusal {
 }
 
 func (b *Broker) authorize(ctx context.Context, r *AccessRequest) error {
-	if b.access.Authorize == nil {
+	if !b.hasAuthorizer() {
 		return nil
 	}
 	b.awaitWatchers(ctx)
@@ -226,7 +226,7 @@ func (b *Broker) stillOutdated(ids iter.Seq[string]) iter.Seq[*Session] {
 // last change or re-authentication. The caller holds the session's lock.
 func (c *Conn) isAuthorized(now int64) bool {
 	return !c.areRightsOutdated() &&
-		(now < c.check.until || c.local != nil || c.b.access.Authorize == nil)
+		(now < c.check.until || c.local != nil || !c.b.hasAuthorizer())
 }
 
 // areRightsOutdated reports whether the client's rights may have changed since the last check. The
@@ -355,7 +355,7 @@ func (s *Session) askRights(ctx context.Context, epoch uint32, p *Principal,
 ) (_ checkResult, answered bool) {
 	b := s.b
 	r := checkResult{epoch: epoch, allowed: make(map[*Subscription]rights.Restriction)}
-	if b.access.Authorize == nil || isReserved(s.clientID) {
+	if !b.hasAuthorizer() || isReserved(s.clientID) {
 		return r, true
 	}
 	var subs []*Subscription
@@ -428,7 +428,7 @@ func (s *Session) revoke(denied []*Subscription) {
 // publisherMayRetain reports whether the publisher of a retained message still has the right to
 // publish it. Without WithRetainedRights this is always so.
 func (b *Broker) publisherMayRetain(batch *Batch, m *core.Message) bool {
-	if !b.cfg.Compatibility.RetainedRights || b.access.Authorize == nil || m.Publisher == "" {
+	if !b.cfg.Compatibility.RetainedRights || !b.hasAuthorizer() || m.Publisher == "" {
 		return true
 	}
 	who := b.creatorOf(m.Publisher)

@@ -34,7 +34,7 @@ func (s *Session) storesSuspension(filter string) bool {
 
 // storedRestriction returns the Restriction of a subscription that is restored or has moved.
 func (b *Broker) storedRestriction(suspended bool) rights.Restriction {
-	if suspended && b.access.Authorize != nil {
+	if suspended && b.hasAuthorizer() {
 		return rights.Suspension
 	}
 	return rights.Restriction{}
@@ -44,7 +44,7 @@ func (b *Broker) storedRestriction(suspended bool) rights.Restriction {
 // would begin the check of a member that has left its group, or of a queue that refuses. The caller
 // holds s.mu.
 func (s *Session) checkRestored() {
-	if s.restrictions != nil || s.isProtected() && s.b.access.Authorize != nil {
+	if s.restrictions != nil || s.isProtected() && s.b.hasAuthorizer() {
 		s.checkAbsentLater()
 	}
 }

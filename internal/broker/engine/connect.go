@@ -13,6 +13,7 @@ import (
 
 	"github.com/shoalmq/shoal/internal/base/errs"
 	"github.com/shoalmq/shoal/internal/broker/tenancy"
+	"github.com/shoalmq/shoal/internal/transport/listen"
 	"github.com/shoalmq/shoal/packets"
 	"github.com/shoalmq/shoal/topics"
 )
@@ -305,6 +306,7 @@ func (c *Conn) checkConnect(p *packets.Connect) error {
 func (c *Conn) authenticate(ctx context.Context, p *packets.Connect) (*Principal, error) {
 	cr := Credentials{
 		Connect: p, ClientID: p.ClientID, RemoteAddr: c.remote, Listener: *c.listener,
+		Location: listen.Locate(c.nc),
 	}
 	switch t := c.nc.(type) {
 	case interface{ ConnectionState() tls.ConnectionState }: // a *tls.Conn, or what embeds it

@@ -264,7 +264,7 @@ func (a *attachment) link() {
 	c.since = a.b.nextSince()
 	c.s = s
 	c.will = a.will != nil
-	unchecked := s.rightsStamp == 0 && s.subs.Len() > 0 && a.b.access.Authorize != nil
+	unchecked := s.rightsStamp == 0 && s.subs.Len() > 0 && a.b.hasAuthorizer()
 	c.setAuthorized(c.check.epoch, c.who.Load())
 	if unchecked { // an operator has added a subscription since authorizeResumed
 		c.outdateRights()

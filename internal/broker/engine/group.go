@@ -300,7 +300,7 @@ func (b *Broker) DeliverShared(batch *Batch, g *Group) bool {
 	}
 	others := g.others(c, first)
 	unsuitable := first.connected() && (batch.dropReason == metrics.DropTooLarge ||
-		b.access.Authorize != nil && g.Denies(batch.routed.packet.TopicName))
+		b.hasAuthorizer() && g.Denies(batch.routed.packet.TopicName))
 	for i, m := range others {
 		if unsuitable && !m.connected() && b.asksOtherNodesFirst(batch, g) {
 			return false

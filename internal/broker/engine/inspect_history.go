@@ -59,7 +59,7 @@ func (c *Conn) recordEnd(end *connEnd) {
 	s := c.s
 	f := c.facts()
 	f.endedBecause = end.String()
-	if c.b.access.Authorize != nil {
+	if c.b.hasAuthorizer() {
 		f.principal = c.who.Load().principal
 	}
 	s.mu.Lock()

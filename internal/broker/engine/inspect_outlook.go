@@ -131,7 +131,7 @@ func (b *Broker) MayUnknownPublish(topic string) AccessAnswer {
 	if isReserved(topic) || isSys(topic) {
 		return AccessAnswer{Asked: true, Err: errTopicOfServer}
 	}
-	return AccessAnswer{Asked: b.access.Authorize == nil}
+	return AccessAnswer{Asked: !b.hasAuthorizer()}
 }
 
 // MayReceive asks whether the client may have a subscription, and get a topic through it.
@@ -168,7 +168,7 @@ func (s *Session) ask(ctx context.Context, r *AccessRequest) AccessAnswer {
 		r.Action == ActionPublish && isSys(r.Topic):
 		return AccessAnswer{Asked: true, Err: errTopicOfServer}
 	case !known:
-		return AccessAnswer{Asked: s.b.access.Authorize == nil}
+		return AccessAnswer{Asked: !s.b.hasAuthorizer()}
 	}
 	if f.findAs != nil {
 		p, _ = s.b.findPrincipal(ctx, s.clientID, storedPrincipal(*f.findAs)) // nil if it is gone

@@ -261,7 +261,7 @@ func (b *Broker) reviewList() (took time.Duration, isEmpty bool) {
 
 // passDenied lets sessions pass the new broadcasts that their rights deny; see auth_absent.go.
 func (b *Broker) passDenied(list []*broadcast.Broadcast) {
-	if b.access.Authorize == nil {
+	if !b.hasAuthorizer() {
 		return
 	}
 	q := &b.broadcasts

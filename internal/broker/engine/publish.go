@@ -229,7 +229,7 @@ func (c *Conn) permit(batch *Batch, p *packets.Publish, size int) *refusal {
 		(b.isReadOnly(p.TopicName) || isForeign(p.TopicName, c.clientID)) {
 		return &refusal{code: packets.NotAuthorized, drop: metrics.DropNotAuthorized}
 	}
-	if b.access.Authorize != nil {
+	if b.hasAuthorizer() {
 		return c.mayPublish(batch, p)
 	}
 	return nil

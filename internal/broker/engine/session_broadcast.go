@@ -332,7 +332,7 @@ type position struct {
 }
 
 func (s *Session) position() position {
-	mayCheck := s.b.access.Authorize != nil && s.mayCheckAbsent()
+	mayCheck := s.b.hasAuthorizer() && s.mayCheckAbsent()
 	return position{s.lastBroadcast, s.rightsStamp, s.hasPosition, mayCheck}
 }
 

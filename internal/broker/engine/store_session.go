@@ -28,7 +28,7 @@ func (l *SessionLog) Enqueued(e *core.Entry) {
 		(*Session)(l).countOwn(e, 1)
 	}
 	(*Session)(l).queueChanged()
-	if l.b.access.Authorize != nil {
+	if l.b.hasAuthorizer() {
 		(*Session)(l).noteUnchecked(e)
 	}
 	if e.Redelivered {

@@ -186,7 +186,7 @@ func (s *Session) subscribe(sub *Subscription, d decision) (isNew bool, err erro
 	if old != nil && d.HasRules() {
 		s.setGate() // the earlier subscription may have allowed more
 	}
-	if s.b.access.Authorize != nil && (!d.asked || d.epoch != s.b.rightsEpoch()) {
+	if s.b.hasAuthorizer() && (!d.asked || d.epoch != s.b.rightsEpoch()) {
 		s.outdateRights()
 	}
 	if sub.shared && sub.qos > 0 {

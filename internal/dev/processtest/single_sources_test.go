@@ -7,7 +7,6 @@ import (
 	"crypto/tls"
 	"crypto/x509"
 	"fmt"
-	"net"
 	"path/filepath"
 	"strings"
 	"syscall"
@@ -328,16 +327,26 @@ func TestReloadOfSources(t *testing.T) {
 	s.Interrupt(t)
 }
 
-// A broker that has started without sources must not open a listener that is meant to ask one.
-func TestFirstSourceOfAnOlderFile(t *testing.T) {
+// A broker that has started without sources applies its first users, and their access rules.
+func TestFirstSourceIsApplied(t *testing.T) {
 	t.Parallel()
 	s := newSite(t)
 	const open = "mqtt: {tcp: 'PORT0', ws: ''}\n"
 	s.start(open)
-	said := s.reload(open + "auth: {password-file: passwd}\nlisteners: [{address: 'tcp://PORT1'}]")
-	require.Contains(t, said, `applied=[] needs_restart="[auth.password-file listeners sources]"`)
-	_, err := net.Dial("tcp", fmt.Sprint("127.0.0.1:", s.ports[1]))
-	require.Error(t, err)
+	anonymous := programtest.Connect(t, s.ports[0], "ann", true)
+	anonymous.Subscribe(1, "#")
+	s.file("acl", "user ann\ntopic office/#\nuser bob\ntopic #\n")
+	said := s.reload(open + "auth: {password-file: passwd, acl-file: acl}\n")
+	require.Contains(t, said, "needs_restart=[]")
+	anonymous.AwaitEnd()
+	s.refuses(packets.BadUserNameOrPassword, 0, login{id: "stranger"})
+
+	bob := programtest.ConnectURL(t, fmt.Sprint("tcp://bob:secret@127.0.0.1:", s.ports[0]), "bob", false)
+	bob.Publish(1, "secret", "no")
+	bob.Publish(1, "office/a", "yes")
+	ann := programtest.ConnectURL(t, fmt.Sprint("tcp://ann:secret@127.0.0.1:", s.ports[0]), "ann", true)
+	ann.ExpectPublish("office/a", "yes")
+	ann.ExpectQuiet()
 	s.Interrupt(t)
 }
 

@@ -132,10 +132,11 @@ func TestWillsOutliveSIGKILL(t *testing.T) {
 	p.Interrupt(t)
 }
 
-func TestListensOnLoopbackAndSaysSo(t *testing.T) {
+func TestAdmitsLocalClientsAndSaysSo(t *testing.T) {
 	t.Parallel()
 	ports := programtest.FreePorts(t, 2)
-	p := single.Start(t, "-tcp", fmt.Sprint(":", ports[0]), "-ws", strconv.Itoa(ports[1]))
+	p := single.Start(t, "-tcp", fmt.Sprint("127.0.0.1:", ports[0]),
+		"-ws", "127.0.0.1:"+strconv.Itoa(ports[1]))
 	p.Await(t, started)
 	p.Await(t, "Ctrl-C")
 	said := strings.Join(p.Lines(), "\n")
@@ -143,7 +144,7 @@ func TestListensOnLoopbackAndSaysSo(t *testing.T) {
 		ports[0]))
 	require.Contains(t, said, fmt.Sprintf("attached listener address=127.0.0.1:%d protocol=ws",
 		ports[1]))
-	require.Contains(t, said, "all clients are accepted")
+	require.Contains(t, said, "admits only clients on 127.0.0.1")
 	require.Contains(t, said, fmt.Sprintf("mosquitto_sub -h 127.0.0.1 -p %d", ports[0]))
 
 	ws := programtest.ConnectURL(t, fmt.Sprintf("ws://127.0.0.1:%d/mqtt", ports[1]), "ws", false)

@@ -33,13 +33,14 @@ func (l *Loaded) SourcesOf(own []string) []string {
 	return []string{Anonymous}
 }
 
-// InWords reports whether the settings have a key that came with the named sources and bridges.
-func (l *Loaded) InWords() bool {
-	return l.Given("sources") || l.Given("bridges") || l.Given("storage") || l.Given("rules") ||
-		l.Given("mqtt.sources") || l.Given("opentelemetry.address") ||
-		slices.ContainsFunc(l.Listeners, func(e Listener) bool {
-			return len(e.Sources) > 0 || e.Tenant != "" || e.MountPoint != "" || e.UserAsClientID
-		})
+// IsLocalOnly reports whether nobody has said who may use a listener. Such a listener admits only
+// the clients on this machine, and those with a certificate. own are the sources that it names.
+func (l *Loaded) IsLocalOnly(own []string) bool {
+	isOpened := l.Given("auth.way")
+	if l.Given("auth.allow-anonymous") {
+		isOpened = l.Auth.AllowAnonymous
+	}
+	return len(own) == 0 && len(l.MQTT.Sources) == 0 && l.Auth.AcceptsAll() && !isOpened
 }
 
 // AcceptsAll reports whether the listeners of the section mqtt verify no client.
@@ -54,10 +55,9 @@ func (l *Loaded) verifies(source string) bool {
 	return source == Default && !l.Auth.AcceptsAll()
 }
 
-// onlyListed closes the default listeners of a file that lists its own. Files without any of the
-// newer keys have always had both.
+// onlyListed closes the default listeners of a file that lists its own.
 func (l *Loaded) onlyListed() {
-	if len(l.Listeners) == 0 || !l.InWords() {
+	if len(l.Listeners) == 0 {
 		return
 	}
 	if !l.Given("mqtt.tcp") {
@@ -99,6 +99,10 @@ func (v *validator) access() {
 		if !slices.Contains(used, n.Name) {
 			v.warn("sources."+n.Name, "no listener asks it")
 		}
+	}
+	if l.Auth.AllowAnonymous && !l.Auth.isSource() && !slices.Contains(used, Anonymous) {
+		v.warn("auth.allow-anonymous", "it has no effect on a listener with sources; add %s to those",
+			Anonymous)
 	}
 	if l.Auth.isSource() && !slices.Contains(used, Default) {
 		v.bad(v.firstSet("auth.password-file", "auth.acl-file", "auth.way"),

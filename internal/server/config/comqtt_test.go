@@ -9,6 +9,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/shoalmq/shoal/internal/base/secrets"
 	"github.com/shoalmq/shoal/internal/server/config"
 )
 
@@ -81,7 +82,13 @@ func TestComqttFiles(t *testing.T) {
 				require.NoError(t, os.MkdirAll("cmd/config", 0o700))
 				require.NoError(t, os.CopyFS("cmd/config", os.DirFS(dir)))
 			}
-			tc.check(t, load(t, tc.program, append(tc.args, "-conf", filepath.Join(dir, tc.file))))
+			var environ []string
+			if strings.HasPrefix(tc.file, "docker-") { // docs/migrating.md names these
+				environ = []string{"SHOAL_CLUSTER_SECRET=" + secrets.New(), "SHOAL_AUTH_ALLOW_ANONYMOUS=true"}
+			}
+			l := load(t, tc.program, append(tc.args, "-conf", filepath.Join(dir, tc.file)), environ...)
+			require.False(t, l.IsLocalOnly(nil), "comqtt admits clients from other machines")
+			tc.check(t, l)
 		})
 	}
 }

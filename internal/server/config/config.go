@@ -38,7 +38,7 @@ type Config struct {
 	Auth                Auth           `key:"auth" empty:"refused"`
 	Cluster             Cluster        `key:"cluster" only:"cluster"`
 	MQTT                MQTT           `key:"mqtt"`
-	Listeners           []Listener     `key:"listeners" doc:"listeners for clients"`
+	Listeners           []Listener     `key:"listeners" doc:"listeners for clients; they replace the defaults of mqtt.tcp and mqtt.ws"`
 	Sources             []Named        `key:"sources" empty:"refused" doc:"sources of users, by their names"`
 	Bridges             []Named        `key:"bridges" doc:"bridges to other systems, by their names"`
 	Rules               []MessageRule  `key:"rules" doc:"rules that reshape messages, and publish them or give them to a bridge"`
@@ -65,7 +65,7 @@ type DashboardUsers struct {
 
 // Auth says where users and their rules come from.
 type Auth struct {
-	Way           int    `key:"way" empty:"refused" flag:"auth-way" comqtt:"0 all clients are accepted; 1 or 2: the datasource decides"`
+	Way           int    `key:"way" empty:"refused" flag:"auth-way" comqtt:"0, if it is written: clients from all machines are accepted; 1 or 2: the datasource decides"`
 	Datasource    int    `key:"datasource" empty:"allowed" flag:"auth-ds" comqtt:"where users and rules come from: 0 none, 1 Redis, 2 MySQL, 3 PostgreSQL, 4 an HTTP service, 5 a file in the format of package auth/file"`
 	ConfPath      string `key:"conf-path" empty:"allowed" flag:"auth-path" is:"path" comqtt:"configuration file of the datasource"`
 	BlacklistPath string `key:"blacklist-path" empty:"refused" is:"path" comqtt:"file with rules that are applied before the datasource's rules; ignored if auth.way is 0"`
@@ -74,7 +74,7 @@ type Auth struct {
 
 	PasswordFile   string `key:"password-file" empty:"refused" flag:"password-file" is:"path" doc:"password_file of mosquitto with the users of the source default"`
 	ACLFile        string `key:"acl-file" empty:"refused" flag:"acl-file" is:"path" doc:"acl_file of mosquitto with the access rules (default: clients may do everything); without password-file, clients may give any user name"`
-	AllowAnonymous bool   `key:"allow-anonymous" empty:"allowed" flag:"allow-anonymous" doc:"accept clients without a user name beside those of password-file"`
+	AllowAnonymous bool   `key:"allow-anonymous" empty:"allowed" flag:"allow-anonymous" doc:"accept clients without a login: from all machines if there is no source of users, and beside the users of password-file"`
 
 	StrictACLFile    bool `key:"strict-acl-file" empty:"refused" doc:"apply acl-file more strictly than mosquitto: refuse subscriptions that it does not allow completely, and lines that match nothing; let deny win over all lines"`
 	FilterOnDelivery bool `key:"filter-on-delivery" empty:"allowed" comqtt:"accept subscriptions that the rules of the datasource do not allow completely, and deliver only what they allow, as with acl-file"`
@@ -104,7 +104,7 @@ type Cluster struct {
 	Witness       bool     `key:"witness" empty:"allowed" flag:"witness" doc:"only vote and keep the replicated log, as the third node beside two servers; the settings for clients, bridges, message rules and Redis then have no effect"`
 	Disposable    bool     `key:"disposable" empty:"allowed" flag:"disposable" doc:"be one of many identical replicas without a disk or a fixed name, which find their cluster through Redis, and form it again after a lost majority"`
 	Voters        int      `key:"voters" empty:"allowed" default:"5" doc:"maximum number of nodes that vote in raft, an odd number"`
-	Secret        string   `key:"secret" empty:"refused" is:"secret" doc:"secret of all nodes, which encrypts and authenticates their traffic; shoalctl secret makes one. Of several, separated by white space, the first is used and all are accepted"`
+	Secret        string   `key:"secret" empty:"refused" is:"secret" doc:"secret of all nodes, which encrypts and authenticates their traffic; shoalctl secret makes one. Of several, separated by white space, the first is used and all are accepted. It is required beyond loopback, unless there is cluster.tls; none leaves the cluster open"`
 	SecretFile    string   `key:"secret-file" empty:"refused" flag:"secret-file" is:"path" doc:"file with the secret of all nodes; SIGHUP reads it again"`
 	TLS           NodeTLS  `key:"tls" empty:"refused"`
 	GossipKeyFile string   `key:"gossip-key-file" empty:"refused" is:"path" doc:"file with the keys for gossip in base64, one on each line; the first one is used to encrypt, all to decrypt"`
@@ -126,10 +126,10 @@ type MQTT struct {
 	TCP       string   `key:"tcp" empty:"allowed" flag:"tcp" default:":1883" is:"address" doc:"address for MQTT clients over TCP, or over TLS if mqtt.tls has a certificate; empty: no listener"`
 	WS        string   `key:"ws" empty:"allowed" flag:"ws" default:":1882" is:"address" doc:"address for MQTT clients over WebSocket, on any path; empty: no listener"`
 	HTTP      string   `key:"http" empty:"allowed" flag:"http" default:":8080" is:"address" doc:"address of the info listener, an HTTP server with /livez, /readyz, /metrics, the HTTP API and the dashboard; empty: no listener"`
-	WSOrigins []string `key:"ws-origins" empty:"refused" doc:"web pages that may connect by WebSocket, such as *.example.org (default: all)"`
+	WSOrigins []string `key:"ws-origins" empty:"refused" doc:"web pages that may connect by WebSocket, such as *.example.org; they count as clients on the machine of their browser (default: all may connect, and pages of other sites count as other machines)"`
 	WSProxies []string `key:"ws-trusted-proxies" empty:"allowed" doc:"addresses or networks of HTTP proxies whose header X-Forwarded-For is used as the address of a WebSocket client"`
 	QUIC      string   `key:"quic" empty:"allowed" flag:"quic" is:"address" doc:"address for MQTT clients over QUIC; if mqtt.tls has no certificate, one for localhost is generated (default: no listener)"`
-	Sources   []string `key:"sources" empty:"refused" doc:"sources of users for mqtt.tcp, mqtt.ws, mqtt.quic, the sockets of systemd, and listeners that name none"`
+	Sources   []string `key:"sources" empty:"refused" doc:"sources of users for mqtt.tcp, mqtt.ws, mqtt.quic, the sockets of systemd, and listeners that name none (default: only clients on this machine, and those with a certificate)"`
 	Info      Info     `key:"info"`
 	TLS       TLS      `key:"tls"`
 	Options   Options  `key:"options"`

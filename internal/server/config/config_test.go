@@ -180,7 +180,7 @@ func TestHelpFitsAndIsComplete(t *testing.T) {
 		}
 		for _, name := range []string{
 			"-conf", "-check", "-storage-way", "-log-level",
-			"(default 127.0.0.1:6379)", "127.0.0.1:1883;", "Exit status",
+			"(default 127.0.0.1:6379)", "(default :1883)", "Exit status",
 		} {
 			require.Contains(t, out.String(), name)
 		}

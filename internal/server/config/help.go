@@ -32,11 +32,7 @@ func (l *Loaded) help() string {
 				continue
 			}
 			doc := leaf.doc
-			switch {
-			case strings.HasPrefix(leaf.def, ":"): // a listener, to which the program adds a host
-				doc += " (default 127.0.0.1" + leaf.def + "; with authentication or a " +
-					"configuration file, " + leaf.def + " on all interfaces)"
-			case leaf.def != "" && leaf.def != "false":
+			if leaf.def != "" && leaf.def != "false" {
 				doc += " (default " + leaf.def + ")"
 			}
 			name := leaf.flag

@@ -8,6 +8,7 @@ import (
 	"reflect"
 	"slices"
 	"strings"
+	"sync"
 
 	"github.com/shoalmq/shoal"
 	"github.com/shoalmq/shoal/auth/password"
@@ -16,13 +17,15 @@ import (
 
 // access says which sources each listener asks. A reload replaces it as a whole.
 type access struct {
-	sources []*userSource              // in the order of the file, those of the type scram last
-	entries map[string]config.Listener // by the URL of the listener, or inheritedSocket
-	realms  map[string]*shoal.Realm    // by the name of the source; only of those that are asked
+	sources []*userSource           // in the order of the file, those of the type scram last
+	entries map[string]entry        // by the URL of the listener, or inheritedSocket
+	realms  map[string]*shoal.Realm // by the name of the source; only of those that are asked
 	// heir is the source of the sessions and wills that were stored without a realm.
 	heir *userSource
 	// open says that no listener verifies its clients.
 	open bool
+	// nameless has the Principal that the anonymous clients without a name share, by admission.
+	nameless sync.Map
 }
 
 // inheritedSocket stands for the URL of the sockets of systemd that no listener has taken.
@@ -33,7 +36,7 @@ const inheritedSocket = "systemd"
 func newAccess(l *config.Loaded, sockets systemdSockets, old *access, limiter *password.Limiter,
 	log *slog.Logger,
 ) (*access, error) {
-	a := &access{entries: make(map[string]config.Listener), realms: make(map[string]*shoal.Realm)}
+	a := &access{entries: make(map[string]entry), realms: make(map[string]*shoal.Realm)}
 	all, err := places(l, sockets.exist())
 	if err != nil {
 		return nil, err
@@ -45,7 +48,7 @@ func newAccess(l *config.Loaded, sockets systemdSockets, old *access, limiter *p
 		if len(l.SourcesOf(nil)) == 0 {
 			return nil, Usagef("mqtt.sources is missing; it says which sources the sockets of systemd ask")
 		}
-		a.entries[inheritedSocket] = config.Listener{Sources: l.SourcesOf(nil)}
+		a.entries[inheritedSocket] = entryOf(l, &config.Listener{})
 	}
 	named, err := l.AllSources()
 	if err != nil {
@@ -174,6 +177,8 @@ func (a *access) describe(log *slog.Logger) {
 	for _, s := range a.sources {
 		switch {
 		case a.realms[s.Name] == nil:
+		case !s.Verifies() && a.isLocalOnly(s):
+			log.Info(onlyLocal)
 		case a.open && s.rights == nil:
 			log.Warn(everyone)
 		case s.Name == config.Default:
@@ -186,13 +191,17 @@ func (a *access) describe(log *slog.Logger) {
 	}
 }
 
-// allowsAll reports whether all clients get what shoal.WithAnonymous gives them.
-func (a *access) allowsAll() bool {
+// isLocalOnly reports whether only listeners for this machine ask a source.
+func (a *access) isLocalOnly(s *userSource) bool {
 	for _, e := range a.entries {
-		if s := a.source(e.Sources[0]); s.Verifies() || s.rights != nil || e.MountPoint != "" ||
-			e.Tenant != "" || e.UserAsClientID {
+		if !e.IsLocalOnly && slices.Contains(e.Sources, s.Name) {
 			return false
 		}
 	}
 	return true
+}
+
+// allowsAllTopics reports whether there are neither users nor access rules.
+func (a *access) allowsAllTopics() bool {
+	return a.open && !slices.ContainsFunc(a.sources, func(s *userSource) bool { return s.rights != nil })
 }

@@ -9,7 +9,7 @@ import (
 	"syscall"
 )
 
-// Loopback is the address on which the examples listen by default, because they accept all clients.
+// Loopback is the address at which programs on this machine reach each other.
 const Loopback = "127.0.0.1"
 
 // Port is an address on which the program will listen.

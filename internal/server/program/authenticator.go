@@ -27,10 +27,9 @@ import (
 type authenticator struct {
 	now     atomic.Pointer[access]
 	limiter *password.Limiter
-	// absent says that the broker was created with shoal.WithAnonymous instead, which costs less
-	// for each connection, so that only a restart can add a source.
-	absent bool
-	urls   sync.Map // the URLs of the listeners that the broker knows by their socket
+	// restricts is set for good once there have been users or access rules; see AllowsAllTopics.
+	restricts atomic.Bool
+	urls      sync.Map // the URLs of the listeners that the broker knows by their socket
 
 	mu      sync.Mutex
 	retired source.Stats // of the sources that a reload has replaced
@@ -56,8 +55,12 @@ type admission struct {
 	url       string        // of the listener
 	tenant    string        // of the listener
 	mount     string        // of the listener
+	isLocal   bool          // see isLocal
 	principal *shoal.Principal
 }
+
+// IsAnonymous tells the broker that no source has verified the client.
+func (a *admission) IsAnonymous() bool { return !a.origin.Verifies() }
 
 // Unwrap returns the Principal that the source has returned.
 func (a *admission) Unwrap() *shoal.Principal { return a.principal }
@@ -69,22 +72,25 @@ func (a *admission) IsFindable(*shoal.Principal) bool {
 
 func newAuthenticator(l *config.Loaded, sockets systemdSockets, log *slog.Logger,
 ) (*authenticator, error) {
-	au := &authenticator{limiter: password.NewLimiter(0), absent: acceptsEverybody(l)}
+	au := &authenticator{limiter: password.NewLimiter(0)}
 	a, err := newAccess(l, sockets, nil, au.limiter, log)
-	au.now.Store(a)
+	if err == nil {
+		au.enforce(a)
+	}
 	return au, err
 }
 
-func acceptsEverybody(l *config.Loaded) bool {
-	return !l.InWords() && l.Auth.AcceptsAll() && l.Auth.ACLFile == ""
+// enforce puts a in force. The broker must ask for rights before a client with rules can connect.
+func (au *authenticator) enforce(a *access) {
+	if !a.allowsAllTopics() {
+		au.restricts.Store(true)
+	}
+	au.now.Store(a)
 }
 
-func (au *authenticator) option() shoal.Option {
-	if au.absent {
-		return shoal.WithAnonymous()
-	}
-	return shoal.WithAuthenticator(au)
-}
+// AllowsAllTopics tells the broker that it need not call Authorize yet, which saves time for each
+// message and memory for each client.
+func (au *authenticator) AllowsAllTopics() bool { return !au.restricts.Load() }
 
 // start lets the sources follow the changes that other nodes make.
 func (au *authenticator) start(ctx context.Context) {
@@ -104,7 +110,7 @@ func (au *authenticator) replace(ctx context.Context, b *shoal.Broker, next *acc
 		s.start(ctx)
 	}
 	au.mu.Lock()
-	au.now.Store(next)
+	au.enforce(next)
 	for _, s := range old.except(next) {
 		s.addStats(&au.retired)
 	}
@@ -156,6 +162,9 @@ func (au *authenticator) Authenticate(ctx context.Context, c *shoal.Credentials,
 ) (*shoal.Principal, error) {
 	a := au.now.Load()
 	url := au.urlOf(c)
+	if a.entries[url].IsLocalOnly && !isLocal(c) {
+		return nil, errNotLocal
+	}
 	refused := refusal("the listener was removed")
 	for i, name := range a.entries[url].Sources {
 		s := a.source(name)
@@ -186,6 +195,19 @@ func (au *authenticator) Authenticate(ctx context.Context, c *shoal.Credentials,
 	return nil, refused
 }
 
+// isLocal reports whether a listener without sources admits a client. A certificate that the
+// listener has verified counts as a login.
+func isLocal(c *shoal.Credentials) bool {
+	return c.Local || c.TLS != nil && len(c.TLS.VerifiedChains) > 0
+}
+
+// onlyLocal describes a listener without sources, with the remedy.
+const onlyLocal = "a listener without sources of users admits only clients on 127.0.0.1 or ::1, " +
+	"and those with a certificate; give it sources or -password-file, or admit everybody with " +
+	"sources: [anonymous], -allow-anonymous or SHOAL_AUTH_ALLOW_ANONYMOUS=true"
+
+var errNotLocal = refusal(onlyLocal + "; a web page from another site must be in mqtt.ws-origins")
+
 func isUnavailable(err error) bool {
 	code := shoal.ReasonCodeOf(err, packets.NotAuthorized)
 	return code == packets.ServerUnavailable || code == packets.ServerBusy
@@ -195,8 +217,15 @@ func isUnavailable(err error) bool {
 func (a *access) admit(s *userSource, url string, p *shoal.Principal, c *shoal.Credentials,
 ) (*shoal.Principal, error) {
 	e := a.entries[url]
+	admitted := admission{s.origin, url, e.Tenant, e.MountPoint, isLocal(c), p}
+	isShared := p == nameless && !e.UserAsClientID
+	if isShared {
+		if shared, ok := a.nameless.Load(admitted); ok {
+			return shared.(*shoal.Principal), nil
+		}
+	}
 	own := *p
-	own.Data = &admission{s.origin, url, e.Tenant, e.MountPoint, p}
+	own.Data = new(admitted)
 	own.Realm = a.realms[s.Name]
 	own.Tenant = cmp.Or(p.Tenant, e.Tenant)
 	if e.Tenant != "" && e.Tenant != own.Tenant {
@@ -204,6 +233,9 @@ func (a *access) admit(s *userSource, url string, p *shoal.Principal, c *shoal.C
 	}
 	if e.MountPoint != "" {
 		own.MountPoint = strings.TrimSuffix(e.MountPoint, "/") + "/" + p.MountPoint
+	}
+	if isShared {
+		a.nameless.Store(admitted, &own)
 	}
 	if !e.UserAsClientID {
 		return &own, nil
@@ -362,6 +394,8 @@ func (au *authenticator) Review(ctx context.Context, p *shoal.Principal) error {
 	switch {
 	case s == nil, listens && !slices.Contains(e.Sources, s.Name):
 		return errSourceChanged
+	case !was.isLocal && (e.IsLocalOnly || !s.Verifies() && a.isLocalOnly(s)):
+		return errNotLocal
 	case listens && e.Tenant != was.tenant:
 		return refusal("the tenant of the listener was changed")
 	case listens && e.MountPoint != was.mount:

@@ -29,15 +29,10 @@ func (a *App) print(create Create) error {
 func effective(l *config.Loaded, b *shoal.Broker) map[string]string {
 	values := make(map[string]string)
 	set := func(key string, value any) { values[key] = fmt.Sprint(value) }
-	for key, address := range map[string]string{
-		"mqtt.tcp": l.MQTT.TCP, "mqtt.ws": l.MQTT.WS, "mqtt.http": l.MQTT.HTTP,
-	} {
-		if address != "" {
-			set(key, hostFor(l, key, address))
-		}
-	}
 	for i, e := range l.Listeners {
-		set(fmt.Sprintf("listeners[%d].sources", i), strings.Join(l.SourcesOf(e.Sources), ","))
+		if !l.IsLocalOnly(e.Sources) {
+			set(fmt.Sprintf("listeners[%d].sources", i), strings.Join(l.SourcesOf(e.Sources), ","))
+		}
 	}
 	set("storage-way",
 		slices.Index([]string{storeMemory, storeDisk, storeBadger, storeRedis}, l.Storage))

@@ -54,14 +54,6 @@ func newInfo(l *config.Loaded) (i *info, err error) {
 	return i, err
 }
 
-// InfoAddress returns the address of the info listener, or "" if there is none.
-func (a *App) InfoAddress() string {
-	if a.MQTT.HTTP == "" {
-		return ""
-	}
-	return hostFor(a.Loaded, "mqtt.http", a.MQTT.HTTP)
-}
-
 // infoURL returns the URL of the info listener on a host.
 func (a *App) infoURL(host, port string) string {
 	if a.MQTT.Info.Cert != "" {
@@ -112,11 +104,11 @@ func (a *App) startInfo(ctx context.Context, cfg admin.Config) error {
 // openInfo opens the info listener. Further calls do nothing.
 func (a *App) openInfo() {
 	i := a.info
-	if i.opened || a.InfoAddress() == "" {
+	if i.opened || a.MQTT.HTTP == "" {
 		return
 	}
 	i.opened = true
-	l := a.listenHTTP(a.InfoAddress(), "http", "mqtt.http")
+	l := a.listenHTTP(a.MQTT.HTTP, "http", "mqtt.http")
 	if l == nil {
 		return
 	}
@@ -148,9 +140,7 @@ func (a *App) adminConfig(cfg admin.Config) admin.Config {
 		cfg.User, cfg.SetPassword = i.users.check, i.users.setPassword
 		cfg.UserRole = admin.RoleOperate
 	}
-	if !a.auth.absent {
-		cfg.Collectors = append(cfg.Collectors, userMetrics{a.auth.stats})
-	}
+	cfg.Collectors = append(cfg.Collectors, userMetrics{a.auth.stats})
 	return cfg
 }
 
@@ -251,7 +241,7 @@ func (i *info) stop(ctx context.Context) {
 // address at which other nodes reach it.
 func (a *App) Attributes(advertised string) map[string]string {
 	attributes := map[string]string{admin.AttributeGossipPort: fmt.Sprint(a.Cluster.BindPort)}
-	if address := a.InfoAddress(); address != "" {
+	if address := a.MQTT.HTTP; address != "" {
 		host, port, err := net.SplitHostPort(address)
 		if ip := net.ParseIP(host); err == nil && (host == "" || ip != nil && ip.IsUnspecified()) {
 			host = advertised

@@ -90,6 +90,7 @@ func filesOfTheManual(t *testing.T) map[string]string {
 		"cluster.secret": "5f0c9a7be31d48a2c6b09e74d1f8a3b5c47e02d9a1b86f3e",
 		"users.yml":      "users: {}\n",
 		"FILE":           "",
+		"passwords":      "",
 		"mqtt.db":        "",
 	}
 }

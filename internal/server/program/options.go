@@ -22,7 +22,7 @@ func (a *App) Options() ([]shoal.Option, error) {
 	}
 	caps := l.MQTT.Options.Capabilities
 	opts := []shoal.Option{
-		a.auth.option(),
+		shoal.WithAuthenticator(a.auth),
 		shoal.WithLogger(a.Log),
 		shoal.WithDurability(shoal.Durabilities{Broker: durability}),
 		shoal.WithSharedStrategy(sharedStrategy(l.SharedStrategy)),
@@ -58,11 +58,7 @@ func (a *App) Options() ([]shoal.Option, error) {
 		opts = append(opts, shoal.WithConnectionLog())
 	}
 	opts = append(opts, customs(&l.Customs)...)
-	if !a.auth.absent {
-		opts = append(opts, shoal.WithHook(a.tenants))
-	} else { // its clients need no hook
-		opts = append(opts, shoal.WithService(a.tenants.Services()...))
-	}
+	opts = append(opts, shoal.WithHook(a.tenants))
 	opts = append(opts, a.topics.options()...)
 	opts = append(opts, a.bridges.options(l.File != "")...)
 	for _, l := range a.sockets.others {
@@ -77,7 +73,7 @@ func (a *App) TCPAddress() string {
 	if a.MQTT.TCP == "" || a.sockets.exist() && !a.Given("mqtt.tcp") {
 		return ""
 	}
-	return hostFor(a.Loaded, "mqtt.tcp", a.MQTT.TCP)
+	return a.MQTT.TCP
 }
 
 // responseInformation returns the function for a template. A client gets nothing if a placeholder

@@ -4,7 +4,6 @@ import (
 	"context"
 	"fmt"
 	"log/slog"
-	"net"
 	"net/url"
 	"slices"
 	"strings"
@@ -21,13 +20,28 @@ type place struct {
 	url     string
 	tls     config.TLS
 	proxies string // the proxies that use the PROXY protocol, separated by commas
-	// entry has the keys that say who may connect, with the sources in force. They can change while
-	// the listener is open.
-	entry config.Listener
+	entry   entry
 	// optional says that the address is a default, without which the program can start if another
 	// program uses it.
 	optional  bool
 	reference string // the key server-reference
+}
+
+// entry says who may connect to a listener. It can change while the listener is open.
+type entry struct {
+	Sources        []string // those in force
+	IsLocalOnly    bool     // see config.Loaded.IsLocalOnly
+	Tenant         string
+	MountPoint     string
+	UserAsClientID bool
+	Connections    int
+}
+
+func entryOf(l *config.Loaded, e *config.Listener) entry {
+	return entry{
+		Sources: l.SourcesOf(e.Sources), IsLocalOnly: l.IsLocalOnly(e.Sources), Tenant: e.Tenant,
+		MountPoint: e.MountPoint, UserAsClientID: e.UserAsClientID, Connections: e.Connections,
+	}
 }
 
 // id identifies the settings. If it changes, the listener must be opened again.
@@ -61,19 +75,16 @@ func places(l *config.Loaded, inherited bool) ([]place, error) {
 		}
 		all = append(all, place{
 			key: m.key, givenBy: l.GivenBy(m.key), tls: l.MQTT.TLS,
-			url:      scheme + "://" + hostFor(l, m.key, m.value) + m.path,
-			entry:    config.Listener{Sources: l.SourcesOf(nil)},
+			url:      scheme + "://" + m.value + m.path,
+			entry:    entryOf(l, &config.Listener{}),
 			optional: m.key == "mqtt.ws" && !l.Given(m.key),
 		})
 	}
 	for i, e := range l.Listeners {
 		p := place{
 			key: fmt.Sprintf("listeners[%d]", i), url: e.Address, tls: e.TLS.OrElse(l.MQTT.TLS),
-			proxies: strings.Join(e.TrustedProxies, ","),
-			entry: config.Listener{
-				Sources: l.SourcesOf(e.Sources), Tenant: e.Tenant, MountPoint: e.MountPoint,
-				UserAsClientID: e.UserAsClientID, Connections: e.Connections,
-			},
+			proxies:   strings.Join(e.TrustedProxies, ","),
+			entry:     entryOf(l, &e),
 			reference: e.ServerReference,
 		}
 		p.givenBy = p.key
@@ -115,18 +126,6 @@ func (p place) port() Port {
 	}
 	e, _ := listen.Parse(p.url) // places has parsed it
 	return Port{Flag: p.givenBy, Address: e.Address, Network: e.Network}
-}
-
-// hostFor returns the address for a listener. If all clients are accepted, and the address has no
-// host, it adds Loopback, unless there is a configuration file or the address comes from the
-// environment.
-func hostFor(l *config.Loaded, path, address string) string {
-	host, port, err := net.SplitHostPort(address)
-	if err != nil || host != "" || !l.Auth.AcceptsAll() || l.File != "" ||
-		strings.HasPrefix(l.GivenBy(path), "SHOAL_") {
-		return address
-	}
-	return net.JoinHostPort(Loopback, port)
 }
 
 // change opens the listeners that are new in a configuration, and closes those that are no longer

@@ -11,10 +11,10 @@ import (
 // The main functions are here, and not in their commands, so that tests can link them.
 
 const shoalUsage = `Shoal, an MQTT broker: alone, or as a node of a cluster.
-All clients are accepted, unless -password-file or a file says otherwise.
+It admits only clients on this machine, unless -password-file, -allow-anonymous or a file says otherwise.
 
   shoal -data-dir data
-        A single broker on 127.0.0.1:1883, with its dashboard on http://127.0.0.1:8080.
+        A single broker on port 1883, with its dashboard on http://127.0.0.1:8080.
 
   shoal -data-dir data -node-name c01 -raft-bootstrap
   shoal -data-dir data -node-name c02 -gossip-port 7947 -members localhost:7946 \
@@ -28,14 +28,14 @@ All clients are accepted, unless -password-file or a file says otherwise.
 
 shoalctl and the dashboard use the token that the first start writes to DATA-DIR/operator.token.
 
-Anybody who can reach the ports of the nodes can join the cluster, unless all nodes have the same
-secret: "shoalctl secret FILE" makes one for -secret-file.
+Nodes on several machines need the same secret: "shoalctl secret FILE" makes one for -secret-file.
 `
 
-const singleUsage = `Shoal as one broker. All clients are accepted, unless -password-file or a file says otherwise.
+const singleUsage = `Shoal as one broker.
+It admits only clients on this machine, unless -password-file, -allow-anonymous or a file says otherwise.
 
   single -data-dir data
-        MQTT on 127.0.0.1:1883, with sessions and retained messages in data/mqtt.db.
+        MQTT on port 1883, with sessions and retained messages in data/mqtt.db.
 
   single -conf single.yml
         The settings are in a file, which may be one of comqtt.

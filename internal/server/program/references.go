@@ -53,10 +53,14 @@ func (a *App) references() *references {
 	if given := a.Cluster.ServerReference; given != "" {
 		r.deriveFrom(given)
 	}
+	isOnOneMachine := isLoopback(net.JoinHostPort(a.Cluster.BindAddr, "0"))
 	for i := range r.listeners {
 		l := &r.listeners[i]
 		_, host := l.parse()
 		own := serverReference(host)
+		if own == "" && l.entry.IsLocalOnly && isOnOneMachine {
+			own = net.JoinHostPort(Loopback, l.portNumber())
+		}
 		if isLoopback(own) && r.node != "" && !isLoopback(r.node) || l.portNumber() == "0" {
 			own = "" // clients of other nodes cannot use it
 		}

@@ -142,26 +142,12 @@ func (a *App) changeParts(ctx context.Context, b *shoal.Broker, fresh *config.Lo
 	}
 	applied, restart = a.bridges.change(ctx, b, bridges, a.Log)
 	applied = append(applied, a.changeRules(ctx, fresh, rules)...)
-	if a.auth.absent && !next.allowsAll() {
-		// A new listener would accept all clients, whatever it is meant to ask.
-		a.Log.Warn("the program has started without any source of users, and accepts all clients " +
-			"until it is restarted; listeners were not changed")
-		restart = append(restart, "sources", "listeners")
-		return applied, append(restart, authKeys(a.Loaded, fresh)...), next.closeExcept(old)
-	}
 	changed, err := a.auth.replace(ctx, b, next, all)
 	if err != nil {
 		a.Log.Warn("a source of users that was replaced did not close", "error", err)
 	}
 	opened, later := a.listeners.change(ctx, b, fresh, a.Log)
 	return slices.Concat(applied, changed, opened), append(restart, later...), nil
-}
-
-// authKeys returns the keys of the section auth that have changed.
-func authKeys(was, fresh *config.Loaded) []string {
-	return slices.DeleteFunc(config.Changed(was, fresh), func(key string) bool {
-		return !strings.HasPrefix(key, "auth.")
-	})
 }
 
 // each returns the keys sorted and without duplicates.

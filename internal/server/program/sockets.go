@@ -21,8 +21,7 @@ func checkSockets(l *config.Loaded, all []place) error {
 		ports = append(ports, port)
 	}
 	if l.Given("mqtt.http") && l.MQTT.HTTP != "" {
-		address := hostFor(l, "mqtt.http", l.MQTT.HTTP)
-		ports = append(ports, Port{Flag: l.GivenBy("mqtt.http"), Address: address})
+		ports = append(ports, Port{Flag: l.GivenBy("mqtt.http"), Address: l.MQTT.HTTP})
 	}
 	if l.Program.Cluster && l.IsNode() {
 		ports = append(ports, nodePorts(&l.Cluster)...)

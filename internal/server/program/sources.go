@@ -472,8 +472,14 @@ func clientTLS(t config.ClientTLS, always bool) (*tls.Config, error) {
 // asked for users, it has no rules of its own.
 type everybody struct{}
 
+// nameless is the Principal of all anonymous clients without a name, which saves memory.
+var nameless = new(shoal.Principal)
+
 // Authenticate implements shoal.Authenticator.
 func (everybody) Authenticate(_ context.Context, c *shoal.Credentials) (*shoal.Principal, error) {
+	if c.UserName == "" {
+		return nameless, nil
+	}
 	return &shoal.Principal{Name: c.UserName}, nil
 }
 

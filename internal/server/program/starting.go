@@ -12,7 +12,7 @@ import (
 // openInfoEarly opens the info listener, unless a listener for clients is configured on the same
 // port: that one has priority.
 func (a *App) openInfoEarly() {
-	_, port, _ := net.SplitHostPort(a.InfoAddress())
+	_, port, _ := net.SplitHostPort(a.MQTT.HTTP)
 	all, err := places(a.Loaded, a.sockets.exist())
 	if err == nil && !slices.ContainsFunc(all, func(p place) bool {
 		_, address := p.parse()

@@ -48,6 +48,9 @@ func TestDocumentationNamesWhatExists(t *testing.T) {
 		if strings.Contains(file, "/internal/") {
 			continue // which name options of libraries, too
 		}
+		if file == "CHANGELOG.md" {
+			continue // which says what replaces the names that were removed
+		}
 		for _, name := range append(option.FindAllString(text, -1),
 			qualified.FindAllString(text, -1)...) {
 			for part := range strings.SplitSeq(name, ".") {

@@ -9,7 +9,6 @@ import (
 	"log"
 	"net"
 	"net/http"
-	"path"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -35,7 +34,8 @@ type webSocket struct {
 type WebSocketOptions struct {
 	// Origins restricts which web pages may connect. Each is a pattern of path.Match for the host
 	// of a page, or for its scheme and host. Pages from the host to which they connect are always
-	// allowed, and so are programs, which send no Origin. Without Origins, all pages are allowed.
+	// allowed, and so are clients that are no web pages. Without Origins, a listener allows all
+	// pages, and Upgrade allows no further page.
 	Origins []string
 	// Proxies are trusted to report the client's address in X-Forwarded-For. MaxPendingPerHost does
 	// not apply to them, because all their clients have the same address before the upgrade.
@@ -46,28 +46,6 @@ type WebSocketOptions struct {
 	// MaxPendingPerHost that for one address. The default of both is 1,024.
 	MaxPending        int
 	MaxPendingPerHost int
-}
-
-// CheckOrigins returns an error if a pattern is invalid, or cannot match the Origin of any page.
-func CheckOrigins(patterns []string) error {
-	for _, p := range patterns {
-		if _, err := path.Match(strings.ToLower(p), "host"); err != nil || p == "" {
-			return fmt.Errorf("%q is no pattern of path.Match, such as \"*.example.org\"", p)
-		}
-		scheme, host, ok := strings.Cut(p, "://")
-		if !ok {
-			scheme = ""
-			host = p
-		}
-		if host == "" || strings.Contains(host, "/") {
-			return fmt.Errorf("%q has a path or no host, and so matches no page: a page is known by its scheme, host and port, such as \"https://app.example.org\"", p)
-		}
-		if scheme == "https" && strings.HasSuffix(host, ":443") ||
-			scheme == "http" && strings.HasSuffix(host, ":80") {
-			return fmt.Errorf("%q matches no page, because browsers leave out the default port: remove it", p)
-		}
-	}
-	return nil
 }
 
 // WebSocket returns a listener for the WebSocket connections to path that arrive on inner. Closing
@@ -81,10 +59,12 @@ func WebSocket(inner net.Listener, path string, o WebSocketOptions) net.Listener
 		o.Timeout = 10 * time.Second
 	}
 	w.pending.init(o)
+	u := upgrader{
+		WebSocketOptions: o, allowsAllPages: len(o.Origins) == 0,
+		isOnLoopback: ipnet.Of(inner.Addr()).IsLoopback(), serve: w.accepted, failed: w.failed,
+	}
 	mux := http.NewServeMux()
-	mux.HandleFunc(path, func(rw http.ResponseWriter, r *http.Request) {
-		o.upgrade(rw, r, w.accepted, w.failed)
-	})
+	mux.HandleFunc(path, func(rw http.ResponseWriter, r *http.Request) { u.upgrade(rw, r) })
 	w.server = &http.Server{
 		Handler: w.orTellPath(mux, path), ReadHeaderTimeout: o.Timeout, MaxHeaderBytes: 16 << 10,
 		ConnState: w.changed,

@@ -13,7 +13,11 @@ type upgraded struct {
 	tls    *tls.ConnectionState
 	client net.Addr // the client's address, which may come from a proxy
 	early  []byte   // bytes that came with the request, and were not read yet
+	// location is that of the client if the connection comes from this machine.
+	location Location
 }
+
+func (u *upgraded) locationOfRequest() Location { return u.location }
 
 // ConnectionState returns the TLS state, nil without TLS.
 func (u *upgraded) ConnectionState() *tls.ConnectionState { return u.tls }

@@ -4,32 +4,42 @@ import (
 	"fmt"
 	"net"
 	"net/http"
-	"net/url"
-	"path"
 	"slices"
 	"strings"
 	"time"
 
 	"github.com/gobwas/ws"
 
+	"github.com/shoalmq/shoal/internal/base/ipnet"
 	"github.com/shoalmq/shoal/internal/transport/poll"
 )
 
 // Upgrade returns a handler that upgrades requests if o allows it, and passes the connections to
 // serve. serve must return at once, with false if it refuses the connection. The handler returns
 // when the connection is closed. failed is told of upgrades that were refused.
+//
+// The handler refuses the pages of other origins unless o lists them, because the server around it
+// may trust the cookies that a browser adds.
 func Upgrade(o WebSocketOptions, serve func(net.Conn) bool, failed FailureFunc) http.Handler {
+	u := upgrader{WebSocketOptions: o, serve: serve, failed: failed}
 	return http.HandlerFunc(func(rw http.ResponseWriter, r *http.Request) {
-		if c, ok := o.upgrade(rw, r, serve, failed).(*blockingWS); ok {
+		if c, ok := u.upgrade(rw, r).(*blockingWS); ok {
 			<-c.closed
 		}
 	})
 }
 
+// upgrader turns HTTP requests into WebSocket connections.
+type upgrader struct {
+	WebSocketOptions
+	allowsAllPages bool
+	isOnLoopback   bool // the listener has a loopback address
+	serve          func(net.Conn) bool
+	failed         FailureFunc
+}
+
 // upgrade returns the connection that it has passed to serve, or nil.
-func (o *WebSocketOptions) upgrade(rw http.ResponseWriter, r *http.Request,
-	serve func(net.Conn) bool, failed FailureFunc,
-) net.Conn {
+func (o *upgrader) upgrade(rw http.ResponseWriter, r *http.Request) net.Conn {
 	if !asksForUpgrade(r) {
 		rw.Header().Set("Connection", "Upgrade")
 		rw.Header().Set("Upgrade", "websocket")
@@ -37,24 +47,34 @@ func (o *WebSocketOptions) upgrade(rw http.ResponseWriter, r *http.Request,
 			"a proxy must pass it on", http.StatusUpgradeRequired)
 		return nil
 	}
-	if err := o.checkOrigin(r); err != nil {
+	page := pageOf(r, o.Origins)
+	if page != nil && !page.isOwn && !page.isListed && !o.allowsAllPages {
+		err := fmt.Errorf("the page %.100q is not among the allowed origins; %s",
+			r.Header.Get("Origin"), OriginRemedy)
 		http.Error(rw, err.Error(), http.StatusForbidden)
-		failed(WebSocketUpgrade, r.RemoteAddr, err)
+		o.failed(WebSocketUpgrade, r.RemoteAddr, err)
 		return nil
 	}
 	if protocol := subprotocol(r); protocol != "" {
 		rw.Header().Set("Sec-WebSocket-Protocol", protocol)
 	}
-	upgrader := ws.HTTPUpgrader{Header: rw.Header(), Timeout: time.Minute}
-	nc, buffered, _, err := upgrader.Upgrade(r, rw)
+	nc, buffered, _, err := ws.HTTPUpgrader{Header: rw.Header(), Timeout: time.Minute}.Upgrade(r, rw)
 	if err != nil { // the library has sent the answer
-		failed(WebSocketUpgrade, r.RemoteAddr, err)
+		o.failed(WebSocketUpgrade, r.RemoteAddr, err)
 		if nc != nil {
 			_ = nc.Close()
 		}
 		return nil
 	}
 	u := upgraded{tls: r.TLS, client: forwardedFor(o.Proxies, r.Header, nc.RemoteAddr())}
+	switch {
+	case ipnet.IsProxied(r.Header):
+		u.location = Remote
+	case page == nil || !page.isForeign():
+		u.location = Local
+	case o.isOnLoopback:
+		u.location = ForeignPage
+	}
 	if early, _ := buffered.Peek(buffered.Reader.Buffered()); len(early) > 0 { // cannot fail
 		u.early = slices.Clone(early)
 	}
@@ -66,7 +86,7 @@ func (o *WebSocketOptions) upgrade(rw http.ResponseWriter, r *http.Request,
 	default:
 		c = newBlockingWS(below, u)
 	}
-	if !serve(c) {
+	if !o.serve(c) {
 		_ = nc.Close()
 		return nil
 	}
@@ -87,28 +107,4 @@ func subprotocol(r *http.Request) string {
 		}
 	}
 	return ""
-}
-
-// checkOrigin applies Origins. Without them any page may connect, because MQTT has its own
-// authentication and uses no cookies.
-func (o *WebSocketOptions) checkOrigin(r *http.Request) error {
-	origin := r.Header.Get("Origin")
-	if len(o.Origins) == 0 || origin == "" {
-		return nil
-	}
-	u, err := url.Parse(origin)
-	if err == nil && (strings.EqualFold(u.Host, r.Host) || slices.ContainsFunc(o.Origins,
-		func(pattern string) bool { return matchesOrigin(pattern, u) })) {
-		return nil
-	}
-	return fmt.Errorf("the page %q is not among the allowed origins", origin)
-}
-
-func matchesOrigin(pattern string, page *url.URL) bool {
-	name := page.Host
-	if strings.Contains(pattern, "://") {
-		name = page.Scheme + "://" + name
-	}
-	ok, _ := path.Match(strings.ToLower(pattern), strings.ToLower(name)) // see CheckOrigins
-	return ok
 }

@@ -13,6 +13,9 @@ imagePullSecrets: []
 # nodes one after another. With Redis, the chart sets cluster.name to NAMESPACE/RELEASE, so that no
 # other release can use the same data. To move a release, set its earlier name here.
 #
+# Unless these keys or tls.clientCA say who may connect, the nodes admit only built-in users. To admit
+# everybody, write {mqtt: {sources: [anonymous]}}.
+#
 # The file is stored in the Secret RELEASE-config. To keep a password out of these values too, write
 # ${NAME} here, and set that variable with extraEnv.
 config: {}
@@ -38,7 +41,7 @@ token: {value: "", existingSecret: "", key: token}
 
 # The secret that encrypts and authenticates the traffic between the nodes, from "openssl rand -hex 32":
 # either a value, or an existing secret with it under the given key. Required, unless config has
-# cluster.tls or cluster.gossip-key-file. To replace it, or to give a running cluster its first one,
+# cluster.tls. To replace it, or to give a running cluster its first one,
 # see "Secure a cluster" in docs/cluster.md.
 clusterSecret: {value: "", existingSecret: "", key: cluster-secret}
 

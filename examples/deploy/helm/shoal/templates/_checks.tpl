@@ -21,7 +21,7 @@ as "config", and the listener's keys as "listener". The rules are those of docs/
 {{- $hasTLS := regexMatch "^(tls|wss|quic)://" (.listener.address | default "tls://") }}
 {{- $needsCertificate := and $hasTLS (get $tls "ca-cert") (not (get $tls "cert-optional")) }}
 {{- $auth := $config.auth | default dict }}
-{{- $defaultIsOpen := or (get $auth "allow-anonymous") (not (or (get $auth "password-file") (get $auth "way"))) }}
+{{- $defaultIsOpen := or (get $auth "allow-anonymous") (and (hasKey $auth "way") (not (get $auth "way")) (not (get $auth "password-file"))) }}
 {{- $names := .listener.sources | default $config.mqtt.sources | default "default" }}
 {{- if kindIs "string" $names }}{{ $names = splitList "," (nospace $names) }}{{ end }}
 {{- if not $needsCertificate }}

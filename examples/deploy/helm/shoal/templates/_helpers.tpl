@@ -4,9 +4,9 @@ app.kubernetes.io/name: shoal
 app.kubernetes.io/instance: {{ .Release.Name }}
 {{- end }}
 {{- define "shoal.secret" -}}{{ .Values.token.existingSecret | default (include "shoal.name" .) }}{{- end }}
-{{- /* The name of the Secret with the secret of the cluster; empty with certificates or gossip keys. */}}
+{{- /* The name of the Secret with the secret of the cluster; empty with certificates. */}}
 {{- define "shoal.clusterSecret" -}}
-{{- if not (or (dig "cluster" "tls" "" .Values.config) (dig "cluster" "gossip-key-file" "" .Values.config)) -}}
+{{- if not (dig "cluster" "tls" "" .Values.config) -}}
 {{ .Values.clusterSecret.existingSecret | default (print (include "shoal.name" .) "-cluster") }}
 {{- end }}
 {{- end }}
@@ -15,10 +15,22 @@ app.kubernetes.io/instance: {{ .Release.Name }}
 {{- $c := .Values.config | default dict -}}
 {{- if or (get $c "storage-url") (get $c "storage-url-file") (eq (get $c "storage" | toString | lower) "redis") (eq (get $c "storage-way" | toString) "3") }}yes{{ end }}
 {{- end }}
+{{- /* Empty if the values say who may connect. Otherwise the nodes admit only built-in users. */}}
+{{- define "shoal.addsUsers" -}}
+{{- $c := .Values.config | default dict -}}
+{{- $certificates := or (and .Values.tls.existingSecret .Values.tls.clientCA) (dig "mqtt" "tls" "ca-cert" "" $c) -}}
+{{- if not (or (get $c "sources") (get $c "auth") (get $c "listeners") (dig "mqtt" "sources" "" $c) $certificates) }}yes{{ end }}
+{{- end }}
 {{- define "shoal.config" -}}
 data-dir: /data
 drain-timeout: 40s
+{{- if include "shoal.addsUsers" . }}
+sources: {users: {type: builtin}}
+{{- end }}
 mqtt:
+{{- if include "shoal.addsUsers" . }}
+  sources: [users]
+{{- end }}
   tcp: ':1883'
   ws: ':1882'
   http: ':8080'
