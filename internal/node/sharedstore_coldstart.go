@@ -294,6 +294,9 @@ func (j joinAttempt) restoreSpace(ctx context.Context, space string,
 		}
 	}
 	scanned := n.SharedWriter().Store().Scan(ctx, space, nil, func(key, value []byte) error {
+		if space == kv.SpaceBans && string(key) == kv.StopKey { // a single broker has left it
+			return nil
+		}
 		r, e := record.Open(append([]byte(nil), value...))
 		var cmd []byte
 		if e == nil {

@@ -11,6 +11,7 @@ import (
 
 	"github.com/shoalmq/shoal/internal/base/disposable"
 	"github.com/shoalmq/shoal/internal/base/isolation"
+	"github.com/shoalmq/shoal/internal/base/release"
 	"github.com/shoalmq/shoal/internal/base/setting"
 	"github.com/shoalmq/shoal/internal/base/syncx"
 	"github.com/shoalmq/shoal/internal/base/uptime"
@@ -273,6 +274,9 @@ func (s *storeLease) maintain(ctx context.Context) {
 	s.keepMark(ctx) // first, because an empty store that has got its holder needs a mark
 	_ = s.lease.Maintain(ctx, n.State().Members())
 	s.noteName()
+	if n.IsUp() && n.HasLevel(release.FormatLevel) {
+		_ = s.lease.RecordLevel(ctx)
+	}
 	if !n.IsUp() || !n.HasLevel(storeLevel) {
 		return
 	}
@@ -377,7 +381,8 @@ func (s *storeLease) explain(err error) string {
 			"the store, stop all nodes, empty their {Dir}, and start them again. To go on with the "+
 			"log, and delete from the store what the log does not have, add the entry keep-log to "+
 			"the store, as docs/redis.md shows", errBehindLog)
-	case errors.Is(err, errDisplaced), errors.Is(err, errOtherPrimary):
+	case errors.Is(err, errDisplaced), errors.Is(err, errOtherPrimary),
+		errors.As(err, new(*release.LevelError)):
 		return err.Error()
 	case errors.Is(err, lease.ErrHeld):
 		return setting.Sprintf(log, "%v; this node waits until all nodes of that cluster have "+

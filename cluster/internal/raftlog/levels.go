@@ -1,6 +1,7 @@
 package raftlog
 
 import (
+	"context"
 	"encoding/binary"
 	"errors"
 	"fmt"
@@ -8,6 +9,7 @@ import (
 	"github.com/shoalmq/shoal"
 	"github.com/shoalmq/shoal/cluster/internal/level"
 	"github.com/shoalmq/shoal/cluster/internal/nodecodec"
+	"github.com/shoalmq/shoal/internal/base/release"
 )
 
 // The level of the cluster changes by a log entry. The leader proposes it when all servers in
@@ -23,6 +25,25 @@ var errLevel = errors.New("raftlog: the node does not speak the level of the clu
 
 // Level returns the level of the cluster that this node knows.
 func (l *Log) Level() int { return l.fsm.currentLevel() }
+
+// recordLevel waits until the cluster has the level of this program, and then writes the level to
+// the node's files. Before that, the node may go back to the earlier release.
+func (l *Log) recordLevel(ctx context.Context) {
+	for {
+		l.fsm.mu.Lock()
+		now, changed := l.fsm.level, l.fsm.changed
+		l.fsm.mu.Unlock()
+		if now >= release.FormatLevel {
+			_ = l.stores.RecordLevel() // it fails only when the node stops; the next start tries again
+			return
+		}
+		select {
+		case <-changed:
+		case <-ctx.Done():
+			return
+		}
+	}
+}
 
 func (f *fsm) currentLevel() int {
 	f.mu.Lock()

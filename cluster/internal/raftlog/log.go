@@ -284,7 +284,7 @@ func (l *Log) run(elected chan bool, fresh bool) {
 		func(ctx context.Context) { l.watchLeader(ctx, observations) },
 		func(ctx context.Context) { l.runLeaderTerms(ctx, elected) },
 		func(ctx context.Context) { l.lease.run(ctx, l.cfg.SM.ServingChanged) },
-		l.batcher.run, l.renew, l.runBarriers, l.compact, l.watchNotServing,
+		l.batcher.run, l.renew, l.runBarriers, l.compact, l.watchNotServing, l.recordLevel,
 	} {
 		l.wg.Go(func() { f(l.ctx) })
 	}

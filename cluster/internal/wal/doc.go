@@ -11,7 +11,7 @@
 //
 //	lock         held by the process that uses the directory
 //	node         the name of the node to which the directory belongs
-//	votes        term, vote, cluster identity, and how far the log is known to be on disk
+//	votes        term, vote, cluster identity, format level, and how far the log is on disk
 //	log/         segments of about 16 MiB, named after their first index, and how far they are
 //	             synced
 //	snapshots/   the last two snapshots, in raft's format with a checksum for the metadata

@@ -8,6 +8,7 @@ import (
 	"log/slog"
 	"os"
 	"path/filepath"
+	"strconv"
 	"strings"
 	"time"
 
@@ -16,6 +17,7 @@ import (
 
 	"github.com/shoalmq/shoal/cluster/internal/faults"
 	"github.com/shoalmq/shoal/cluster/internal/logbridge"
+	"github.com/shoalmq/shoal/internal/base/release"
 	"github.com/shoalmq/shoal/internal/base/setting"
 	"github.com/shoalmq/shoal/internal/store/kv/diskspace"
 )
@@ -68,6 +70,12 @@ func (s *Stores) Close() error {
 		return nil
 	}
 	return s.closer()
+}
+
+// RecordLevel gives the files the format level of this program, which the cluster must have. While
+// the disk is faulty, it waits until Abandon.
+func (s *Stores) RecordLevel() error {
+	return s.Stable.SetUint64([]byte(keyLevel), release.FormatLevel)
 }
 
 // HasData reports whether a node has data of a cluster. raft stores the first term before the first
@@ -153,6 +161,9 @@ func openDir(cfg Config) (s *Stores, v *votes, err error) {
 	v, found, err := openVotes(dir)
 	if err != nil {
 		return nil, nil, err
+	}
+	if level := v.number(keyLevel); level > release.FormatLevel { // its files might look damaged
+		return nil, v, &release.LevelError{Level: strconv.FormatUint(level, 10)}
 	}
 	reserve := diskspace.New(dir, reserveSizes)
 	fs := newFileOps(disk)

@@ -6,6 +6,8 @@ import (
 	"testing"
 
 	"github.com/stretchr/testify/require"
+
+	"github.com/shoalmq/shoal/internal/base/release"
 )
 
 // A directory belongs to the node that has used it first. If the file with the owner's name is
@@ -27,4 +29,19 @@ func TestClaimDir(t *testing.T) {
 	require.NoError(t, os.WriteFile(path, nil, 0o600))
 	require.NoError(t, claimDir(dir, "c01", nil))
 	require.Error(t, claimDir(dir, "c02", nil))
+}
+
+// Files of a later level might look damaged, so they are refused before they are read.
+func TestFilesOfALaterLevelAreLeftAlone(t *testing.T) {
+	dir := t.TempDir()
+	for _, level := range []uint64{release.FormatLevel, release.FormatLevel + 1} {
+		s, err := openTestStores(t, dir, nil)
+		require.NoError(t, err)
+		require.NoError(t, s.Stable.SetUint64([]byte("shoal-level"), level))
+		require.NoError(t, s.Close())
+	}
+	require.NoError(t, os.WriteFile(filepath.Join(dir, backlogFile), []byte("a later format"), 0o600))
+	_, err := openTestStores(t, dir, nil)
+	require.ErrorContains(t, err, "start the release that has written it")
+	require.NoDirExists(t, filepath.Join(dir, damagedDir))
 }

@@ -40,6 +40,8 @@ const (
 	KeyCluster = "shoal-cluster"
 	// keyLogEnd is the key for an index up to which the log is on the disk.
 	keyLogEnd = "shoal-log-end"
+	// keyLevel is the key for the format level of the node's files, from level 10 on.
+	keyLevel = "shoal-level"
 )
 
 var (

@@ -10,6 +10,15 @@ import (
 // FormatLevel is the newest level of the stored and transmitted formats; see package level.
 const FormatLevel = 10
 
+// LevelError refuses stored data whose format level is later than FormatLevel.
+type LevelError struct{ Level string }
+
+func (e *LevelError) Error() string {
+	return fmt.Sprintf("the stored data has format level %.20s, and this program supports levels up "+
+		"to %d: start the release that has written it, or restore a backup from before the upgrade "+
+		"into an empty store", e.Level, FormatLevel)
+}
+
 // version is set by the linker in packaging/dist.sh, so that a program and its package agree.
 var version string
 

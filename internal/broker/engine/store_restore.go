@@ -49,6 +49,11 @@ func (b *Broker) openStorage(ctx context.Context) error {
 		b.runJournal(b.cluster.sharedWriter.Run)
 		return nil
 	}
+	level, err := kv.ClaimLevel(ctx, b.cfg.Storage)
+	if err != nil {
+		return fmt.Errorf("shoal: open storage: %w", err)
+	}
+	b.localWriter.Write(level...) // without waiting, because a broker starts on a full disk too
 	if err := b.restoreTables(ctx); err != nil {
 		return fmt.Errorf("shoal: restore tables: %w", err)
 	}
@@ -382,7 +387,10 @@ func (b *Broker) restoreRetained(ctx context.Context) error {
 
 func (b *Broker) restoreBans(ctx context.Context) error {
 	now := time.Now()
-	return b.cfg.Storage.Scan(ctx, kv.SpaceBans, nil, func(_, value []byte) error {
+	return b.cfg.Storage.Scan(ctx, kv.SpaceBans, nil, func(key, value []byte) error {
+		if string(key) == kv.StopKey {
+			return nil
+		}
 		r, err := record.Open(value)
 		if err != nil {
 			return err

@@ -16,5 +16,8 @@ func TestFormat(t *testing.T) {
 		f.Text("space of tables", SpaceTables)
 		f.Text("space of delivery locks", SpaceDeliveryLocks)
 		f.Text("generation, space and key", SpaceCluster+" "+string(GenerationKey))
+		level := LevelOp()
+		f.Op("level", level.Space, level.Key, level.Value)
+		f.Text("key that stops releases up to 0.9", StopKey)
 	})
 }

@@ -99,6 +99,7 @@
 //	                 key "node/RUN"    → a Record
 //	                 key "commits/RUN" → the number of that node's last commit
 //	                 key "holder"      → the Holder
+//	                 key "level"       → the format level; see kv.LevelKey
 //	                 key "name"        → the name of the cluster, if it has one
 //	                 key "mark/NUMBER" → nothing; see mark.go
 //	                 key "keep-log"    → anything that an operator writes

@@ -187,6 +187,17 @@ func (l *Lease) noteHolderIf(own Cluster) {
 	}
 }
 
+// RecordLevel gives the store the format level of this program, unless the last read has found it
+// there. The cluster must have that level, and hold the lease.
+func (l *Lease) RecordLevel(ctx context.Context) error {
+	if l.view.hasLevel {
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, timeout)
+	defer cancel()
+	return l.cfg.Store.Commit(ctx, []kv.Op{kv.LevelOp()})
+}
+
 // Holder returns the cluster that the store belongs to, and whether that may still have the lease.
 func (l *Lease) Holder() (h Holder, held bool) {
 	held, _ = l.view.leaseOfHolder()

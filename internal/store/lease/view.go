@@ -29,6 +29,7 @@ type view struct {
 	commits    map[string]uint64  // by run
 	marks      []uint64
 	keepsLog   bool // the store has keepLogKey
+	hasLevel   bool // the store says the format level of this program
 }
 
 // watched is a Record, and what this node has seen of it so far.
@@ -45,14 +46,16 @@ type watched struct {
 func readView(ctx context.Context, store kv.Storage, last *view, elapsed time.Duration,
 ) (view, error) {
 	v := view{nodes: make(map[string]watched), commits: make(map[string]uint64)}
-	err := store.Scan(ctx, kv.SpaceCluster, nil, func(key, value []byte) error {
-		if bytes.Equal(key, kv.GenerationKey) {
-			var err error
+	err := store.Scan(ctx, kv.SpaceCluster, nil, func(key, value []byte) (err error) {
+		switch string(key) {
+		case string(kv.GenerationKey):
 			v.generation, err = decodeNumber(value)
-			return err
+		case kv.LevelKey:
+			v.hasLevel, err = kv.CheckLevel(value)
+		default:
+			v.add(string(key), bytes.Clone(value))
 		}
-		v.add(string(key), bytes.Clone(value))
-		return nil
+		return err
 	})
 	for run, n := range v.nodes {
 		n.commits = max(n.commits, v.commits[run])
