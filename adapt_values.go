@@ -344,22 +344,23 @@ func programConfig(b *Broker) wiring.Config {
 			"WithQueuedQoS0 (customs.queue-qos0-messages)": fmt.Sprint(c.compat.QueueQoS0),
 		},
 		Authorizer:             authorizer,
-		SessionsBelongToNobody: c.sessionsBelongToNobody,
+		SessionsBelongToNobody: func() bool { return c.anyPrincipal || !c.hasUsers() },
+		HasUsers:               c.hasUsers,
 		RemedyForNoStore:       c.remedyForNoStore,
 		StoreWarnings:          adaptStorage(c.storage, p.engine.Logger()).Warnings,
 		PublicError:            inspectError,
 	}
 }
 
-// sessionsBelongToNobody reports whether any client may take the session of another one.
-func (c *config) sessionsBelongToNobody() bool {
+// hasUsers reports whether the Authenticator verifies who its clients are.
+func (c *config) hasUsers() bool {
 	switch a := c.auth[0].(type) {
 	case anonymous:
-		return true
+		return false
 	case interface{ SessionsBelongToNobody() bool }: // that of the server
-		return c.anyPrincipal || a.SessionsBelongToNobody()
+		return !a.SessionsBelongToNobody()
 	}
-	return c.anyPrincipal
+	return true
 }
 
 // remedyForNoStore says how to keep sessions over a restart, or returns "" if the broker does.

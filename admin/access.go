@@ -1,6 +1,7 @@
 package admin
 
 import (
+	"context"
 	"crypto/sha256"
 	"crypto/subtle"
 	"errors"
@@ -13,6 +14,7 @@ import (
 	"time"
 
 	"github.com/shoalmq/shoal/internal/base/ipnet"
+	"github.com/shoalmq/shoal/internal/operate/inventory"
 )
 
 // Role says what a token or a user may do.
@@ -29,7 +31,7 @@ const (
 // The roles of requests without credentials.
 const (
 	roleNone  Role = "none"
-	roleLocal Role = "local" // from this machine, if neither Config.Token nor Config.User is set
+	roleLocal Role = "local" // see withoutCredentials
 )
 
 // includes reports whether r may do all that other may do.
@@ -71,7 +73,8 @@ func (t Token) Validate() error {
 	return nil
 }
 
-// SetTokens replaces Config.Tokens. If there is an error, the previous ones remain in force.
+// SetTokens replaces Config.Tokens. Watches, traces, downloads and uploads with a token that is gone
+// end at once. If there is an error, the previous tokens remain in force.
 func (h *Handler) SetTokens(tokens []Token) error {
 	var all []Token
 	if h.cfg.Token != "" {
@@ -90,6 +93,7 @@ func (h *Handler) SetTokens(tokens []Token) error {
 		all = append(all, t)
 	}
 	h.tokens.Store(all)
+	h.credentials.announce()
 	return nil
 }
 
@@ -97,15 +101,26 @@ func (h *Handler) SetTokens(tokens []Token) error {
 type caller struct {
 	name string
 	role Role
+	// seesFigures lets a request without credentials use the routes with statistics.
+	seesFigures bool
+}
+
+// withoutCredentials returns the caller of a request that has none. A request from this machine gets
+// health and figures, unless Config.Token or Config.User is set. It gets the names of clients and
+// topics only if the broker has no users. Nor does it get them through a proxy, which makes all
+// requests look local.
+func (h *Handler) withoutCredentials(r *http.Request) caller {
+	who := caller{role: roleNone}
+	who.seesFigures = h.cfg.Token == "" && h.cfg.User == nil && fromThisMachine(r)
+	if who.seesFigures && !proxied(r) && !inventory.Of(h.cfg.Broker).HasUsers() {
+		who.role = roleLocal
+	}
+	return who
 }
 
 // identify returns who has sent a request. If the credentials are wrong, it returns an error, and
 // the caller of a request without credentials.
 func (h *Handler) identify(r *http.Request) (caller, error) {
-	anonymous := caller{role: roleNone}
-	if h.cfg.Token == "" && h.cfg.User == nil && fromThisMachine(r) {
-		anonymous.role = roleLocal
-	}
 	var who caller
 	var err error
 	scheme, secret, _ := strings.Cut(r.Header.Get("Authorization"), " ")
@@ -114,41 +129,57 @@ func (h *Handler) identify(r *http.Request) (caller, error) {
 	} else if strings.EqualFold(scheme, "Bearer") {
 		who, err = h.checkToken(r, strings.TrimSpace(secret))
 	} else if cookie, noCookie := r.Cookie(cookieName); noCookie == nil {
-		who = h.logins.find(cookie.Value)
+		who, err = h.userOfCookie(r.Context(), cookie.Value)
 	} else if scheme != "" && ours(r.URL.Path) {
 		err = failf(http.StatusUnauthorized, "the header Authorization must be Bearer or Basic")
 	}
 	if who.name == "" {
-		return anonymous, err
+		return h.withoutCredentials(r), err
 	}
 	return who, nil
 }
 
-func (h *Handler) checkToken(r *http.Request, secret string) (caller, error) {
-	var who caller
+// holderOf returns the zero value unless a secret is that of a token.
+func (h *Handler) holderOf(secret string) (who caller) {
 	for _, t := range h.tokens.Load().([]Token) {
 		if same(secret, t.Secret) {
-			who = caller{t.Name, t.Role}
+			who = caller{name: t.Name, role: t.Role}
 		}
 	}
+	return who
+}
+
+func (h *Handler) checkToken(r *http.Request, secret string) (caller, error) {
+	who := h.holderOf(secret)
 	if who.name != "" && len(secret) >= unguessable {
 		return who, nil
 	}
 	return h.attempted(r, who, "the token is wrong")
 }
 
-func (h *Handler) checkUser(r *http.Request, name, password string) (caller, error) {
-	select {
-	case h.users <- struct{}{}:
-		defer func() { <-h.users }()
-	case <-r.Context().Done():
-		return caller{}, failf(http.StatusServiceUnavailable, "too many are logging in; try again")
+func (h *Handler) checkUser(r *http.Request, name, password string) (who caller, err error) {
+	release, err := h.awaitUserCheck(r.Context())
+	if err != nil {
+		return caller{}, err
 	}
-	var who caller
+	defer release()
 	if h.attempts.wait(r.RemoteAddr) == 0 && h.cfg.User != nil && h.cfg.User(name, password) {
-		who = caller{"user " + name, h.cfg.UserRole}
+		who = caller{name: userPrefix + name, role: h.cfg.UserRole}
 	}
 	return h.attempted(r, who, "the user name or the password is wrong")
+}
+
+// userPrefix begins the name of a caller who has shown a password.
+const userPrefix = "user "
+
+// awaitUserCheck takes one of the places for calls of Config.User.
+func (h *Handler) awaitUserCheck(ctx context.Context) (release func(), err error) {
+	select {
+	case h.users <- struct{}{}:
+		return func() { <-h.users }, nil
+	case <-ctx.Done():
+		return nil, failf(http.StatusServiceUnavailable, "too many are logging in; try again")
+	}
 }
 
 // attempted applies the limit of failed attempts to the result of a check. An address beyond the
@@ -183,15 +214,10 @@ func (h *Handler) authorize(r *http.Request, rt *route) (caller, error) {
 		return caller{role: roleNone}, nil
 	}
 	who, err := h.identify(r)
-	// A proxy on this machine makes all requests look local. They get the statistics, but not
-	// the names of clients and topics.
-	if who.role == roleLocal && !rt.statistics && proxied(r) {
-		who.role = roleNone
-	}
 	switch {
 	case err != nil && ours(rt.pattern): // the other paths ignore credentials that they do not need
 		return who, err
-	case who.role.includes(rt.role):
+	case who.role.includes(rt.role), who.seesFigures && rt.statistics:
 		return who, nil
 	case err != nil:
 		return who, err
@@ -201,6 +227,9 @@ func (h *Handler) authorize(r *http.Request, rt *route) (caller, error) {
 	case rt.statistics && h.cfg.Token == "" && h.cfg.User == nil:
 		return who, failf(http.StatusForbidden,
 			"only this machine is answered: set a token to ask from elsewhere")
+	case who.seesFigures && inventory.Of(h.cfg.Broker).HasUsers():
+		return who, failf(http.StatusUnauthorized, "this broker has users, so all but health and "+
+			"figures needs a token, also on this machine: Authorization: Bearer …")
 	}
 	return who, failf(http.StatusUnauthorized, "show the token: Authorization: Bearer …")
 }

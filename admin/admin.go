@@ -61,7 +61,8 @@ type Config struct {
 	// read it.
 	TokenFile string
 	// User reports whether a user with this name and password has access. It is called on the
-	// goroutine of the request, concurrently. Default: there are no users.
+	// goroutine of the request, concurrently, and again each minute while a login is in use.
+	// Default: there are no users.
 	User func(name, password string) bool
 	// UserRole is the role of these users. Default RoleRead.
 	UserRole Role
@@ -103,17 +104,18 @@ type Config struct {
 
 // Handler is an [http.Handler]. Create one with [New].
 type Handler struct {
-	cfg      Config
-	mux      *http.ServeMux
-	started  time.Time
-	users    chan struct{} // limits concurrent checks of passwords
-	long     longRequests
-	routes   []*route
-	tokens   atomic.Value // a []Token; partsOf in package shoal says why it is not generic
-	name     atomic.Value // the string that names this node; see self
-	attempts attempts
-	logins   logins
-	actions  actions
+	cfg         Config
+	mux         *http.ServeMux
+	started     time.Time
+	users       chan struct{} // limits concurrent checks of passwords
+	long        longRequests
+	routes      []*route
+	tokens      atomic.Value // a []Token; partsOf in package shoal says why it is not generic
+	name        atomic.Value // the string that names this node; see self
+	attempts    attempts
+	logins      logins
+	actions     actions
+	credentials announcer
 }
 
 // maxUserChecks is the maximum number of passwords that are checked concurrently, because their

@@ -61,14 +61,19 @@ func (h *Handler) clusterRoutes() {
 	})
 }
 
-// status leaves out why a bridge fails for a caller who may only get statistics, because the reason
-// may name a topic.
+// status leaves out what may name a client or a topic for a caller who may only get statistics. If
+// the broker has users, that is the text of each problem and warning.
 func (h *Handler) status(ctx context.Context, c *call, _ nothing) (api.Status, error) {
 	s, err := h.cfg.Broker.ClusterStatus(ctx)
+	if c.who.role == roleNone && inventory.Of(h.cfg.Broker).HasUsers() {
+		hidden := []string{"the details need a token"}
+		s.Problems = hidden[:min(len(s.Problems), 1)]
+		s.Warnings = hidden[:min(len(s.Warnings), 1)]
+	}
 	for i, problem := range s.Problems {
 		switch short, ofBridge := inventory.WithoutReason(problem); {
 		case !ofBridge:
-		case c.who.role == roleLocal && proxied(c.r):
+		case c.who.role == roleNone:
 			s.Problems[i] = short
 		default:
 			s.Problems[i] = short + ": " + c.withoutPayload(strings.TrimPrefix(problem, short+": "))

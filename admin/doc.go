@@ -25,8 +25,12 @@
 // password. Changes are logged to Config.Logger with who has requested them.
 //
 // The other paths need RoleRead too. But if neither Config.Token nor Config.User is set, clients on
-// the same machine may use them without credentials. They must use a loopback address as the host
-// name, so that web pages from elsewhere cannot send requests through a local browser.
+// the same machine get health and figures without credentials. If the broker has no users, they also
+// get the lists of clients and topics. They must use a loopback address as the host name, so that
+// web pages from elsewhere cannot send requests through a local browser.
+//
+// A watch, a trace, a download and an upload end when their token or their login does. A login ends
+// within a minute when Config.User no longer accepts its password.
 //
 // Changes from web pages of other origins are refused, and there is no CORS. Below /api/v2, a wrong
 // token gets 401 even where none is needed. After 10 failed attempts within a minute, an address

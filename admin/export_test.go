@@ -6,7 +6,7 @@ import "reflect"
 type Route struct {
 	Pattern, Summary, Action, Consumes, Produces string
 	Role                                         Role
-	HasBody, Ours                                bool
+	HasBody, Ours, Statistics                    bool
 	In, Out                                      reflect.Type
 }
 
@@ -14,7 +14,7 @@ func (h *Handler) Routes() (all []Route) {
 	for _, r := range h.routes {
 		all = append(all, Route{
 			r.pattern, r.summary, r.action, r.consumes, r.produces, r.role, r.hasBody(),
-			ours(r.pattern), r.in, r.out,
+			ours(r.pattern), r.statistics, r.in, r.out,
 		})
 	}
 	return all

@@ -4,6 +4,8 @@ import (
 	"context"
 	"crypto/rand"
 	"crypto/sha256"
+	"crypto/sha3"
+	"crypto/subtle"
 	"net/http"
 	"strings"
 	"sync"
@@ -27,11 +29,19 @@ type logins struct {
 
 type login struct {
 	caller
-	until time.Time
+	until, checked time.Time
+	maskedPassword []byte
+}
+
+// mask encrypts or decrypts a password with the cookie of its login, which only the browser keeps.
+func mask(password []byte, cookie string) []byte {
+	masked := sha3.SumSHAKE256([]byte(cookie), len(password))
+	subtle.XORBytes(masked, masked, password)
+	return masked
 }
 
 // add returns the cookie for a new login.
-func (l *logins) add(who caller) string {
+func (l *logins) add(who caller, password string) string {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if len(l.open) >= maxLogins {
@@ -46,18 +56,32 @@ func (l *logins) add(who caller) string {
 		delete(l.open, oldest)
 	}
 	cookie := rand.Text()
-	l.open[sha256.Sum256([]byte(cookie))] = login{who, time.Now().Add(loginLifetime)}
+	l.open[sha256.Sum256([]byte(cookie))] = login{
+		caller: who, until: time.Now().Add(loginLifetime), checked: time.Now(),
+		maskedPassword: mask([]byte(password), cookie),
+	}
 	return cookie
 }
 
 // find returns the zero value if the cookie is unknown or has expired.
-func (l *logins) find(cookie string) caller {
+func (l *logins) find(cookie string) login {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if found := l.open[sha256.Sum256([]byte(cookie))]; time.Now().Before(found.until) {
-		return found.caller
+		return found
 	}
-	return caller{}
+	return login{}
+}
+
+// confirm notes that the password of a login is still right.
+func (l *logins) confirm(cookie string) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	key := sha256.Sum256([]byte(cookie))
+	if found, ok := l.open[key]; ok {
+		found.checked = time.Now()
+		l.open[key] = found
+	}
 }
 
 func (l *logins) remove(cookie string) {
@@ -105,6 +129,7 @@ func (h *Handler) loginRoutes() {
 		func(_ context.Context, c *call, _ nothing) (nothing, error) {
 			if cookie, err := c.r.Cookie(cookieName); err == nil {
 				h.logins.remove(cookie.Value)
+				h.credentials.announce()
 			}
 			c.setCookie("", -1)
 			return nothing{}, nil
@@ -117,9 +142,6 @@ func (h *Handler) loginRoutes() {
 
 func (h *Handler) whoAmI(_ context.Context, c *call, _ nothing) (adminapi.Caller, error) {
 	who, err := h.identify(c.r)
-	if who.role == roleLocal && proxied(c.r) {
-		who.role = roleNone
-	}
 	answer := adminapi.Caller{Name: who.name, Role: string(who.role), Users: h.cfg.User != nil}
 	if fromThisMachine(c.r) && !proxied(c.r) {
 		answer.TokenFile = h.cfg.TokenFile
@@ -132,7 +154,7 @@ func (h *Handler) logIn(_ context.Context, c *call, in loginRequest) (loginRespo
 	if err != nil {
 		return loginResponse{}, err
 	}
-	c.setCookie(h.logins.add(who), int(loginLifetime/time.Second))
+	c.setCookie(h.logins.add(who, in.Password), int(loginLifetime/time.Second))
 	if who.role == RoleOperate {
 		return loginResponse{in.Username, "admin"}, nil
 	}
@@ -148,7 +170,7 @@ func (c *call) setCookie(value string, seconds int) {
 }
 
 func (h *Handler) changePassword(_ context.Context, c *call, in passwordRequest) (nothing, error) {
-	name, isUser := strings.CutPrefix(c.who.name, "user ")
+	name, isUser := strings.CutPrefix(c.who.name, userPrefix)
 	switch {
 	case h.cfg.SetPassword == nil:
 		return nothing{}, failf(http.StatusNotImplemented, "this program cannot change passwords")
@@ -164,6 +186,7 @@ func (h *Handler) changePassword(_ context.Context, c *call, in passwordRequest)
 		return nothing{}, err
 	}
 	h.logins.removeAll(c.who)
-	c.setCookie(h.logins.add(c.who), int(loginLifetime/time.Second))
+	h.credentials.announce()
+	c.setCookie(h.logins.add(c.who, in.New), int(loginLifetime/time.Second))
 	return nothing{}, nil
 }

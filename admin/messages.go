@@ -203,14 +203,16 @@ func stream[From, To any](ctx context.Context, c *call, next func(context.Contex
 	line := api.Line[To]{Kind: api.LineStarted}
 	for c.send(line) == nil && line.Kind != api.LineEnded { // an error: the client is gone
 		wait, cancel := context.WithTimeout(ctx, aliveInterval)
+		stop := context.AfterFunc(c.unchanged, cancel) // the next line checks the credentials
 		item, err := next(wait)
+		stop()
 		cancel()
 		switch {
 		case ctx.Err() != nil || errors.Is(err, io.EOF):
 			line = api.Line[To]{Kind: api.LineEnded}
 		case err == nil:
 			line = api.Line[To]{Kind: api.LineItem, Item: new(convert(item))}
-		case errors.Is(err, context.DeadlineExceeded):
+		case errors.Is(err, context.DeadlineExceeded), errors.Is(err, context.Canceled):
 			line = api.Line[To]{Kind: api.LineAlive}
 		default:
 			return err

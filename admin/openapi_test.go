@@ -128,7 +128,10 @@ func (s schemas) operation(r admin.Route) object {
 		description = "Needs no credentials."
 	case "local":
 		security = append(security, object{})
-		description = "Needs the role read, or no credentials on the same machine."
+		description = "Needs the role read, or no credentials on the same machine if the broker has no users."
+		if r.Statistics {
+			description = "Needs the role read, or no credentials on the same machine."
+		}
 	}
 	op := object{
 		"summary": r.Summary, "description": description, "tags": []string{tag}, "security": security,

@@ -25,7 +25,7 @@ func (h *Handler) page() {
 		}
 		path := strings.Replace(strings.TrimPrefix(file, "page"), "index.html", "{$}", 1)
 		h.mux.HandleFunc("GET "+path, func(w http.ResponseWriter, r *http.Request) {
-			if who, err := h.identify(r); err != nil && who.role == roleNone {
+			if who, err := h.identify(r); err != nil && who.role == roleNone && !who.seesFigures {
 				h.fail(w, r, err) // wrong credentials are an error here too
 				return
 			}

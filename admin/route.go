@@ -2,6 +2,7 @@ package admin
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -64,6 +65,12 @@ type call struct {
 	route   *route
 	who     caller
 	written bool // the handler has begun the response itself
+
+	// These belong to checkAgain.
+	h         *Handler
+	checked   time.Time
+	unchanged context.Context
+	refusal   error
 }
 
 // handle adds a route. It checks the credentials, parses the request into In, calls fn, writes the
@@ -72,7 +79,9 @@ func handle[In, Out any](h *Handler, rt route, fn func(context.Context, *call, I
 	rt.in, rt.out = reflect.TypeFor[In](), reflect.TypeFor[Out]()
 	h.routes = append(h.routes, &rt)
 	h.mux.HandleFunc(rt.pattern, func(w http.ResponseWriter, r *http.Request) {
-		c := &call{w: w, r: r, route: &rt}
+		c := &call{
+			w: w, r: r, route: &rt, h: h, checked: time.Now(), unchanged: h.credentials.untilNext(),
+		}
 		w.Header().Set("Cache-Control", "no-store")
 		var in In
 		var out Out
@@ -84,7 +93,7 @@ func handle[In, Out any](h *Handler, rt route, fn func(context.Context, *call, I
 		if err == nil {
 			err = h.limited(c, in, func(ctx context.Context) (err error) {
 				out, err = fn(ctx, c, in)
-				return err
+				return cmp.Or(c.refusal, err)
 			})
 		}
 		if rt.action != "" && c.who.name != "" && (err != nil || !rt.long) {
@@ -183,6 +192,9 @@ func respond(w http.ResponseWriter, status int, body any) {
 // Write implements io.Writer for handlers that write their response themselves. The deadline
 // applies to each part, so that a response may take as long as it makes progress.
 func (c *call) Write(p []byte) (int, error) {
+	if err := c.checkAgain(); err != nil {
+		return 0, err
+	}
 	if !c.written {
 		c.written = true
 		c.w.Header().Set("Content-Type", c.route.produces)
@@ -194,6 +206,9 @@ func (c *call) Write(p []byte) (int, error) {
 
 // Read implements io.Reader for the body, with a deadline like Write.
 func (c *call) Read(p []byte) (int, error) {
+	if err := c.checkAgain(); err != nil {
+		return 0, err
+	}
 	control := http.NewResponseController(c.w)
 	_ = control.SetReadDeadline(time.Now().Add(stallTimeout))
 	defer func() { _ = control.SetReadDeadline(time.Time{}) }() // it would cancel the request

@@ -11,6 +11,7 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
+	"syscall"
 	"testing"
 	"time"
 
@@ -103,4 +104,16 @@ func TestPasswordOfADashboardUserChanges(t *testing.T) {
 	again := start(t, "-conf", conf)
 	again.Await(t, started)
 	again.request(200, "POST /api/v2/bans", `{"user":"u"}`, "ann", "the second")
+}
+
+func TestReloadRemovesADashboardUser(t *testing.T) {
+	t.Parallel()
+	conf, users := usersFile(t, "first")
+	s := start(t, "-conf", conf)
+	s.Await(t, started)
+	s.request(200, "GET /api/v2/bans", "", "ann", "first")
+	require.NoError(t, os.WriteFile(users, []byte("[]"), 0o600))
+	s.Signal(t, syscall.SIGHUP)
+	s.Await(t, "reloaded")
+	s.request(401, "GET /api/v2/bans", "", "ann", "first")
 }

@@ -72,6 +72,8 @@ type Source interface {
 	// NamedQueues and Handlers describe the program's subscriptions on this node.
 	NamedQueues() []metrics.NamedQueue
 	Handlers() []metrics.Handler
+	// HasUsers reports whether the broker verifies who its clients are.
+	HasUsers() bool
 	// Hooks returns the arguments of shoal.WithHook. The caller must not change the list.
 	Hooks() []any
 	// AwaitCurrent returns nil when this node has the current state of its cluster, and

@@ -37,7 +37,8 @@ type Config struct {
 	// Authorizer is the shoal.Authorizer, or nil.
 	Authorizer any
 	// Hooks has the arguments of shoal.WithHook.
-	Hooks []any
+	Hooks    []any
+	HasUsers func() bool
 	// SessionsBelongToNobody reports whether any client may take the session of another one.
 	SessionsBelongToNobody func() bool
 	// RemedyForNoStore says how to keep sessions over a restart, or returns "" if the broker does.

@@ -83,6 +83,26 @@ func newInfoUsers(l *config.Loaded) (*infoUsers, error) {
 	return u, nil
 }
 
+// reload reads the file again. u may be nil: the first user needs a restart.
+func (u *infoUsers) reload(l *config.Loaded) error {
+	if u == nil {
+		return nil
+	}
+	hashes, err := dashboardUsers(l)
+	if err != nil {
+		return err
+	}
+	for name := range u.hashes.Range {
+		if hashes[name.(string)] == nil {
+			u.hashes.Delete(name)
+		}
+	}
+	for name, hash := range hashes {
+		u.hashes.Store(name, hash)
+	}
+	return nil
+}
+
 // check verifies some hash for an unknown user too, so that the time does not reveal who exists.
 func (u *infoUsers) check(name, pw string) bool {
 	found, known := u.hashes.Load(name)

@@ -158,7 +158,8 @@ func (a *App) createToken() error {
 	return err
 }
 
-// reloadTokens applies the tokens of a configuration, except for mqtt.info.token.
+// reloadTokens applies the tokens of a configuration, except for mqtt.info.token, and the changes of
+// the dashboard's users.
 func (i *info) reloadTokens(l *config.Loaded) error {
 	tokens, err := configuredTokens(l)
 	handler := i.handler.Load()
@@ -168,7 +169,7 @@ func (i *info) reloadTokens(l *config.Loaded) error {
 	if l.MQTT.Info.OperatorToken == "" {
 		tokens = append(tokens, i.own...)
 	}
-	return handler.SetTokens(tokens)
+	return errors.Join(handler.SetTokens(tokens), i.users.reload(l))
 }
 
 // listenHTTP returns nil if the address cannot be used, and logs why.
