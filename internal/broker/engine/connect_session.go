@@ -186,7 +186,7 @@ func (a *attachment) storeSession(ctx context.Context) error {
 			return a.refuse(errs.WithCode(err, packets.ServerUnavailable))
 		}
 	}
-	store.StoreConnected(ctx, a.s, expiry)
+	store.StoreConnected(ctx, a.s, expiry, a.creator)
 	// Without the entries, a successor would send the broadcasts again as new ones [MQTT-3.3.1-1].
 	var hasTaken bool
 	a.s.Visit(func() { hasTaken, a.s.hasTaken = a.s.hasTaken, false })
@@ -249,12 +249,7 @@ func (a *attachment) link() {
 	s.expiry = a.settings.SessionExpiryInterval
 	s.will = a.will
 	s.epoch, s.servedEpoch = a.epoch, a.epoch
-	creator := a.creator
-	if first := s.creator.get(); first.Known {
-		creator.Known = true
-		creator.Name = first.Name
-	}
-	s.creator.set(creator)
+	s.creator.set(s.creatorAfter(a.creator))
 	s.limits = c.limits
 	if s.expiry == 0 && c.local == nil && c.limits.clean != nil {
 		s.limits = c.limits.clean
@@ -271,6 +266,16 @@ func (a *attachment) link() {
 	}
 	s.storeOnConnect()
 	a.b.journal.steps().Attached(s)
+}
+
+// creatorAfter returns the creator of the session once a CONNECT is accepted. A session that belongs
+// to nobody gets the principal of that CONNECT. The caller holds s.mu.
+func (s *Session) creatorAfter(connecting fsm.Creator) fsm.Creator {
+	if first := s.creator.get(); first.Known {
+		connecting.Known = true
+		connecting.Name = first.Name
+	}
+	return connecting
 }
 
 // beginSending adds the CONNACK to the outbox, and lets the queue send behind it [MQTT-3.2.0-1].
@@ -367,6 +372,7 @@ func (b *Broker) takeSession(ctx context.Context, id string, creator fsm.Creator
 	if !s.countNewInQuota(replaces) {
 		return nil, false, errTooManySessions
 	}
+	s.creator.set(creator) // the first record in a store must have it
 	b.sessions.put(s)
 	return s, false, nil
 }

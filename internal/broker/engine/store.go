@@ -4,6 +4,7 @@ import (
 	"context"
 
 	"github.com/shoalmq/shoal/internal/base/ack"
+	"github.com/shoalmq/shoal/internal/state/fsm"
 	core "github.com/shoalmq/shoal/internal/state/session"
 	"github.com/shoalmq/shoal/internal/store/kv"
 	"github.com/shoalmq/shoal/packets"
@@ -123,8 +124,9 @@ type sessionSteps interface {
 
 	// StoreNew stores a new persistent session. An error refuses the CONNECT.
 	StoreNew(ctx context.Context, s *Session, epoch uint64, expiry uint32, present bool) error
-	// StoreConnected stores that the client is connected, with this Session Expiry Interval.
-	StoreConnected(ctx context.Context, s *Session, expiry uint32)
+	// StoreConnected stores that the client is connected, with this Session Expiry Interval, and
+	// to whom the session belongs.
+	StoreConnected(ctx context.Context, s *Session, expiry uint32, by fsm.Creator)
 	// StoreWill stores the will of the client.
 	StoreWill(ctx context.Context, s *Session, w *Will, d ack.Durability)
 	// Attached precedes the first message to the client. The caller holds s.mu.
@@ -183,7 +185,7 @@ func (NoStoreSteps) Created(*Session) {}
 func (NoStoreSteps) StoreNew(context.Context, *Session, uint64, uint32, bool) error { return nil }
 
 // StoreConnected does nothing.
-func (NoStoreSteps) StoreConnected(context.Context, *Session, uint32) {}
+func (NoStoreSteps) StoreConnected(context.Context, *Session, uint32, fsm.Creator) {}
 
 // StoreWill does nothing.
 func (NoStoreSteps) StoreWill(context.Context, *Session, *Will, ack.Durability) {}

@@ -5,6 +5,7 @@ import (
 	"sync/atomic"
 
 	"github.com/shoalmq/shoal/internal/base/ack"
+	"github.com/shoalmq/shoal/internal/state/fsm"
 	"github.com/shoalmq/shoal/internal/state/record"
 	core "github.com/shoalmq/shoal/internal/state/session"
 	"github.com/shoalmq/shoal/internal/store/kv"
@@ -48,24 +49,30 @@ func (ls *localStore) Meta(s *Session) {
 
 // StoreConnected returns when the store has a persistent session, and knows that its client is
 // connected. After a crash, the session then expires no earlier than the CONNECT has asked, and its
-// unsent messages are marked as duplicates [MQTT-3.3.1-1]. A session that never expires and has no
-// such messages need not wait.
+// unsent messages are marked as duplicates [MQTT-3.3.1-1]. It also still belongs to its user. A
+// session that never expires, has no such messages and keeps its creator need not wait.
 //
 // If the store fails, a member of a shared group does not get the QoS 2 messages until it works
 // again: after a crash, the broker could otherwise redeliver them to another member.
-func (ls *localStore) StoreConnected(ctx context.Context, s *Session, expiry uint32) {
+func (ls *localStore) StoreConnected(ctx context.Context, s *Session, expiry uint32,
+	by fsm.Creator,
+) {
 	fails := ls.log.Fails()
 	isNew := expiry > 0 && ls.writeIfNew(s, expiry)
 	s.mu.Lock()
 	unsent := s.queue.Paged() != nil
 	s.queue.Entries(func(e *core.Entry) { unsent = unsent || e.State == core.Queued })
-	waits := s.durable && (isNew || unsent || min(s.expiry, expiry) != NeverExpires)
-	if waits && !fails && !isNew {
+	creator, next := s.creator, s.creatorAfter(by)
+	isAdopted := creator.get() != next
+	waits := s.durable && (isNew || isAdopted || unsent || min(s.expiry, expiry) != NeverExpires)
+	if waits && !fails && (!isNew || isAdopted) {
 		// The session itself changes only when the CONNECT is accepted.
 		since, interval := s.disconnectedAt, s.expiry
 		s.disconnectedAt, s.expiry = 0, expiry
+		s.creator.set(next)
 		s.LogMeta()
 		s.disconnectedAt, s.expiry = since, interval
+		s.creator = creator
 	}
 	s.mu.Unlock()
 	if !waits || (!fails && s.b.journal.flush(ctx, ack.DurabilityQuorum) == nil) {

@@ -2,6 +2,7 @@ package brokertest
 
 import (
 	"context"
+	"math"
 	"strconv"
 	"testing"
 	"testing/synctest"
@@ -458,4 +459,33 @@ func slowMember(t *testing.T, b *shoal.Broker, id string) *mqtttest.Client {
 	c, _ := connectWith(t, b, p)
 	c.Manual = true
 	return c
+}
+
+func TestSessionHasItsUserWhenTheBrokerCrashesAfterConnAck(t *testing.T) {
+	for _, expiry := range []uint32{3600, math.MaxUint32} {
+		for _, wasAnonymous := range []bool{false, true} {
+			synctest.Test(t, func(t *testing.T) {
+				as := func(user string) *packets.Connect {
+					p := &packets.Connect{ClientID: "door", UserName: packets.Some(user)}
+					p.Properties.SessionExpiryInterval = packets.Some(expiry)
+					return p
+				}
+				store := memory.New()
+				if wasAnonymous { // the first user gets such a session
+					b := start(t, shoal.WithStorage(&run{Storage: store}))
+					connectWith(t, b, as(""))
+					stop(t, b)
+				}
+				process := &run{Storage: store}
+				b := startWith(t, shoal.WithAuthenticator(door{}), shoal.WithStorage(slowly{process}))
+				connectWith(t, b, as("ann"))
+				process.killed.Store(true)
+
+				b = startWith(t, shoal.WithAuthenticator(door{}), shoal.WithStorage(&run{Storage: store}))
+				assert.Equal(t, packets.NotAuthorized, dial(t, b, packets.V5).TryConnect(as("bob")).ReasonCode,
+					"expiry %d, anonymous before: %t", expiry, wasAnonymous)
+				assert.True(t, dial(t, b, packets.V5).TryConnect(as("ann")).SessionPresent)
+			})
+		}
+	}
 }
