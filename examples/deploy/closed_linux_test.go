@@ -26,7 +26,7 @@ type way struct {
 	line    string               // the command line; see site.start
 	file    string               // the text of shoal.yml
 	prepare func(s *site) string // provides what else it needs, and returns further arguments
-	port    string               // of the clients, if it is not 1883
+	ready   string               // what it logs once it serves, if that is not the line of the server
 
 	openings string // how a stranger is meant to get in
 	isLocal  bool   // a client on its machine needs no login
@@ -34,6 +34,10 @@ type way struct {
 }
 
 const (
+	// The values of way.ready for the examples that are not the server.
+	silent  = "(nothing)"
+	serving = "serving clients"
+
 	withFile = "shoal -conf shoal.yml"
 	// alone lets a node that expects two others create its cluster.
 	alone = " -data-dir data -raft-expect 1 -members HOME_IP:7946"
@@ -61,10 +65,9 @@ var flagsAndFiles = map[string]way{
 		line: withFile, file: "listeners: [{address: 'tcp://:1883', sources: [anonymous]}]",
 		openings: "mqtt", isLocal: true,
 	},
-	"certificates": {line: withFile, file: demandsCertificates, port: "8883", openings: "certificate"},
+	"certificates": {line: withFile, file: demandsCertificates, openings: "certificate"},
 	"TLS without a login": {
 		line: withFile, file: strings.Replace(demandsCertificates, ", ca-cert: server.crt", "", 1),
-		port: "8883",
 	},
 
 	"a node on loopback":      {line: "shoal -node-name c01 -raft-bootstrap", isLocal: true},
@@ -75,28 +78,28 @@ var flagsAndFiles = map[string]way{
 
 // examples has a way for each program below examples, by the name of its folder.
 var examples = map[string]way{
-	"auth":    {line: "auth"},
+	"auth":    {line: "auth", ready: silent},
 	"cluster": {line: "cluster", isLocal: true},
-	"embed":   {line: "embed -listen tcp://:1883", isLocal: true},
-	"hooks":   {line: "hooks", isLocal: true},
-	"minimal": {line: "minimal", isLocal: true},
+	"embed":   {line: "embed -listen tcp://:1883", ready: silent, isLocal: true},
+	"hooks":   {line: "hooks", ready: silent, isLocal: true},
+	"minimal": {line: "minimal", ready: silent, isLocal: true},
 	"single":  {line: "single", isLocal: true},
-	"storage": {line: "storage", isLocal: true},
-	"node":    {line: "SHOAL_CLUSTER_SECRET=" + secret + " node -address HOME_IP"},
+	"storage": {line: "storage", ready: silent, isLocal: true},
+	"node":    {line: "SHOAL_CLUSTER_SECRET=" + secret + " node -address HOME_IP", ready: serving},
 
 	"quickstart": {line: "quickstart -ip HOME_IP", refusal: "there is no secret"},
-	"discovery": {line: "discovery -name c1 -mqtt :1883", isLocal: true, prepare: func(s *site) string {
-		s.write("nodes.txt", "127.0.0.1:17001\n127.0.0.1:17002\n127.0.0.1:17003\n")
-		s.start(home, "discovery -name c2 -port 17002 -mqtt 127.0.0.1:1885")
-		s.start(home, "discovery -name c3 -port 17003 -mqtt 127.0.0.1:1887")
-		return ""
-	}},
+	"discovery": {
+		line: "discovery -name c1 -mqtt :1883", ready: serving, isLocal: true, prepare: startTwoNodes,
+	},
 	"fleet": {
 		line: "FLEET_TOKEN=" + secret + " SHOAL_CLUSTER_SECRET=" + secret +
 			" fleet -address HOME_IP -nodes HOME_IP",
 		prepare: func(s *site) string { return " -database " + postgresSocket(s.t) },
+		ready:   serving,
 	},
-	"replicas": {line: "replicas -mqtt :1883 -http :8080", isLocal: true, prepare: startRedis},
+	"replicas": {
+		line: "replicas -mqtt :1883 -http :8080", ready: serving, isLocal: true, prepare: startRedis,
+	},
 }
 
 // postgresSocket starts PostgreSQL, and returns the URL of its Unix socket, which each host reaches.
@@ -110,6 +113,13 @@ func postgresSocket(t *testing.T) string {
 	require.NoError(t, db.QueryRow(t.Context(), "SHOW unix_socket_directories").Scan(&dir))
 	_, port, _ := net.SplitHostPort(server.Addr())
 	return "postgres://postgres@/postgres?host=" + dir + "&port=" + port
+}
+
+func startTwoNodes(s *site) string {
+	s.write("nodes.txt", "127.0.0.1:17001\n127.0.0.1:17002\n127.0.0.1:17003\n")
+	s.start(home, "discovery -name c2 -port 17002 -mqtt 127.0.0.1:1885")
+	s.start(home, "discovery -name c3 -port 17003 -mqtt 127.0.0.1:1887")
+	return ""
 }
 
 func startRedis(s *site) string {
@@ -207,9 +217,10 @@ func (w way) try(s *site) {
 		require.NotZero(s.t, p.Exit(s.t))
 		return
 	}
-	s.awaitPort(cmp.Or(w.port, "1883"))
-	if strings.Contains(" "+w.line+" ", " shoal ") { // the server opens its ports one after another
-		p.Await(s.t, "shoal server started")
+	if w.ready == silent {
+		s.awaitPort("1883")
+	} else {
+		p.Await(s.t, cmp.Or(w.ready, "shoal server started"))
 	}
 	require.Equal(s.t, w.isLocal, s.admitsMQTT(home), "a client on the same machine")
 	require.Equal(s.t, w.openings, s.openings())
