@@ -56,8 +56,8 @@ type Config struct {
 	Algorithms []string
 	// From says where clients send the token. Default FromPassword.
 	From From
-	// Issuer and Audience are the required values of the claims iss and aud. If they are empty,
-	// the claims are not checked.
+	// Issuer and Audience are the required values of the claims iss and aud. Without an Issuer, iss
+	// is not checked. Without an Audience, a token that has aud is refused.
 	Issuer, Audience string
 	// Leeway is the tolerated difference between clocks. Default 0.
 	Leeway time.Duration

@@ -18,7 +18,7 @@
 //
 // A token must have the claim exp, unless Config.NoExpiry is set. When it expires, the broker
 // closes the connection with Maximum connect time (0xA0). The claim nbf is checked as well, and
-// iss and aud if they are configured.
+// iss if it is configured. A token with aud needs a Config.Audience that it names.
 //
 // # Keys
 //

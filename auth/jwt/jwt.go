@@ -11,11 +11,14 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"time"
 
 	"github.com/golang-jwt/jwt/v5"
+	"golang.org/x/time/rate"
 
 	"github.com/shoalmq/shoal/auth/acl"
 	"github.com/shoalmq/shoal/auth/source"
+	"github.com/shoalmq/shoal/internal/base/setting"
 )
 
 // verifier is a key with its type.
@@ -32,7 +35,7 @@ func New(cfg Config) (*source.Authenticator, error) {
 	if err != nil {
 		return nil, err
 	}
-	t := &tokens{cfg: cfg, keys: keys}
+	t := &tokens{cfg: cfg, keys: keys, audienceWarning: rate.Sometimes{Interval: time.Minute}}
 	if cfg.JWKS != "" {
 		t.set = newKeySet(&cfg)
 	} else {
@@ -76,6 +79,8 @@ type tokens struct {
 	keys   []verifier
 	set    *keySet // nil if there is no JWK set
 	parser *jwt.Parser
+
+	audienceWarning rate.Sometimes
 }
 
 var (
@@ -136,11 +141,27 @@ func (t *tokens) User(ctx context.Context, q *source.Query) (*source.User, error
 	case err != nil:
 		return nil, refused("jwt: %w", err)
 	}
+	if audience := claims["aud"]; audience != nil && t.cfg.Audience == "" {
+		return nil, t.refuseAudience(audience)
+	}
 	u, err := t.user(q, claims)
 	if err == nil && t.set != nil {
 		u.Data = signedBy(text, token, keys.Keys)
 	}
 	return u, err
+}
+
+// refuseAudience refuses a valid token that names its audience, while the broker has no name. The
+// token may be meant for another service (RFC 7519, 4.1.3).
+func (t *tokens) refuseAudience(audience any) error {
+	if log := t.cfg.Source.Logger; log != nil {
+		t.audienceWarning.Do(func() {
+			log.Warn("a token was refused, because it has an audience and the broker has none",
+				"aud", fmt.Sprintf("%.200v", audience),
+				"remedy", setting.Sprintf(log, "if the token is meant for the broker, set {Audience}"))
+		})
+	}
+	return refused("jwt: the token has an audience, and Config.Audience is empty")
 }
 
 // signedBy returns the key that has signed the token.

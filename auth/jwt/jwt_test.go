@@ -8,6 +8,8 @@ import (
 	"crypto/x509"
 	"encoding/pem"
 	"fmt"
+	"log/slog"
+	"strings"
 	"testing"
 	"time"
 
@@ -308,4 +310,20 @@ func BenchmarkLogin(b *testing.B) {
 			b.ReportMetric(float64(b.N)/b.Elapsed().Seconds(), "ops/s")
 		})
 	}
+}
+
+// A token that was issued for another service must not open the broker (RFC 7519, 4.1.3).
+func TestTokenWithAnAudienceNeedsOne(t *testing.T) {
+	var log strings.Builder
+	a := open(t, jwt.Config{
+		Keys:   []jwt.Key{{Secret: secret}},
+		Source: source.Config{Logger: slog.New(slog.NewTextHandler(&log, nil))},
+	})
+	c := hour("ann")
+	require.NoError(t, login(t, a, sign(t, "HS256", secret, "", c)))
+	for _, c["aud"] = range []any{"web-shop", []string{"web-shop", "mqtt"}, "", 7} {
+		require.Error(t, login(t, a, sign(t, "HS256", secret, "", c)), c["aud"])
+	}
+	require.Contains(t, log.String(), "web-shop")
+	require.Contains(t, log.String(), "set Audience")
 }

@@ -64,7 +64,7 @@ type JWTSource struct {
 	JWKSURL         string        `key:"jwks-url" empty:"literal" is:"url" doc:"URL of a JWK set with the public keys"`
 	JWKSRefresh     time.Duration `key:"jwks-refresh" empty:"allowed" default:"1h" doc:"time after which the JWK set is fetched again"`
 	Issuer          string        `key:"issuer" empty:"refused" doc:"value that the claim iss must have (default: any)"`
-	Audience        string        `key:"audience" empty:"refused" doc:"value that the claim aud must have (default: any)"`
+	Audience        string        `key:"audience" empty:"refused" doc:"value that the claim aud must have (default: tokens with that claim are refused)"`
 	Leeway          time.Duration `key:"leeway" empty:"allowed" doc:"tolerated difference between clocks"`
 	TokenIn         string        `key:"token-in" empty:"allowed" default:"password" is:"word" doc:"where clients send the token: password or user-name"`
 	AnyUserName     bool          `key:"any-user-name" empty:"allowed" doc:"ignore the user name that a client sends; otherwise it must be empty or that of the token"`

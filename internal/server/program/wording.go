@@ -59,6 +59,7 @@ var settingNames = map[string]string{
 	"WithTableLimit":  "limits.table-bytes", "TLSCommonName": "tls-common-name",
 	"WithStorage": "-storage", "Secrets": "cluster.secret", "TLS": "cluster.tls",
 	"BindIP": "-bind-ip", "WithClusterName": "cluster.name", "WithPrefix": "redis.prefix",
+	"Audience": "audience",
 }
 
 // SettingName implements setting.Namer.

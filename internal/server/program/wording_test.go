@@ -45,7 +45,7 @@ func TestAdviceNamesSettingsOfTheServer(t *testing.T) {
 	require.NoError(t, err)
 	settings := settingsIn(reflect.TypeFor[config.Config](), "")
 	for option, name := range settingNames {
-		assert.True(t, settings[name] || option == "TLSCommonName", "%s is no setting", name)
+		assert.True(t, settings[name] || option == "TLSCommonName" || option == "Audience", "%s is no setting", name)
 	}
 	namesSetting := func(text string) bool {
 		return slices.ContainsFunc(settingWord.FindAllStringSubmatch(text, -1), func(m []string) bool {
