@@ -9,6 +9,7 @@ import (
 
 	"github.com/shoalmq/shoal"
 	"github.com/shoalmq/shoal/auth/acl"
+	"github.com/shoalmq/shoal/auth/internal/userlimits"
 	"github.com/shoalmq/shoal/internal/broker/sharerules"
 	"github.com/shoalmq/shoal/internal/broker/streamname"
 	"github.com/shoalmq/shoal/internal/operate/inventory"
@@ -67,6 +68,8 @@ func (u *Users) Explain(ctx context.Context, name string, r shoal.AccessRequest)
 	case user.superuser:
 		v.Allowed = true
 		v.Reason = "the user is a superuser"
+	case userlimits.RefusesWildcards(user.attributes, &r):
+		v.Reason = "the user's attribute " + userlimits.WildcardsAttribute + " is false"
 	case rights.missing != nil:
 		v.Reason = fmt.Sprintf("%s of the user does not exist", rights.missing)
 	default:

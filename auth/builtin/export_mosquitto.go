@@ -9,6 +9,7 @@ import (
 
 	"github.com/shoalmq/shoal"
 	"github.com/shoalmq/shoal/auth/acl"
+	"github.com/shoalmq/shoal/auth/internal/userlimits"
 	"github.com/shoalmq/shoal/internal/broker/sharerules"
 	"github.com/shoalmq/shoal/topics"
 )
@@ -20,6 +21,8 @@ func notForMosquitto(of *rights) string {
 		return "it may connect only from some networks"
 	case r.attributes[clientIDAttribute] != "":
 		return "it may use only one ClientID"
+	case r.attributes[userlimits.WildcardsAttribute] != "":
+		return "it may not subscribe with wildcards"
 	case r.disabled:
 		return "it is disabled"
 	case r.tenant != "":

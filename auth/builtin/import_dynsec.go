@@ -3,10 +3,12 @@ package builtin
 import (
 	"cmp"
 	"fmt"
+	"iter"
 	"slices"
 	"strings"
 
 	"github.com/shoalmq/shoal/auth/acl"
+	"github.com/shoalmq/shoal/auth/internal/userlimits"
 	"github.com/shoalmq/shoal/auth/password"
 	"github.com/shoalmq/shoal/internal/broker/sharerules"
 )
@@ -41,8 +43,9 @@ type dynsecGroup struct {
 }
 
 type dynsecRole struct {
-	RoleName string
-	ACLs     []dynsecACL
+	RoleName          string
+	AllowWildcardSubs *bool // from mosquitto 2.1 on; true by default
+	ACLs              []dynsecACL
 }
 
 type dynsecACL struct {
@@ -80,7 +83,11 @@ func sortLinks(links []dynsecLink) {
 }
 
 // roleRules has the ACLs of one or more roles by their kind, in the order in which they apply.
-type roleRules struct{ send, subscribe, receive []acl.Rule }
+type roleRules struct {
+	send, subscribe, receive []acl.Rule
+	allowsWildcards          bool // an ACL allows a filter with wildcards
+	refusesWildcards         bool // the role has allowwildcardsubs false
+}
 
 // dynsecImport has the state of the import of one file.
 type dynsecImport struct {
@@ -127,6 +134,10 @@ func (p *plan) readDynamicSecurity(data []byte) {
 	if anonymous != nil || p.isFirst {
 		anonymousRules = d.rulesOf(anonymous)
 	}
+	if d.refusesWildcards(d.AnonymousGroup, anonymous) {
+		d.wrong(0, "a role of the anonymous group has allowwildcardsubs false, which anonymous clients "+
+			"cannot have here; give these clients a user, or list their topics in the role")
+	}
 	if anonymous != nil {
 		p.note("the anonymous group has become the rules of anonymous clients, which can connect " +
 			"only if the policy accepts them")
@@ -138,7 +149,7 @@ func (d *dynsecImport) readRole(role *dynsecRole) {
 	slices.SortStableFunc(role.ACLs, func(a, b dynsecACL) int {
 		return cmp.Compare(b.Priority, a.Priority)
 	})
-	var rules roleRules
+	rules := roleRules{refusesWildcards: role.AllowWildcardSubs != nil && !*role.AllowWildcardSubs}
 	var literal []acl.Rule
 	for _, a := range role.ACLs {
 		r := acl.Rule{Actions: acl.Subscribe, Filter: d.filterOf(role, a.Topic)}
@@ -177,22 +188,20 @@ func (d *dynsecImport) readRole(role *dynsecRole) {
 		d.warnOfTypos(0, []acl.Rule{r})
 	}
 	rules.subscribe = append(literal, rules.subscribe...)
+	rules.allowsWildcards = slices.ContainsFunc(rules.subscribe, func(r acl.Rule) bool {
+		return r.Effect == acl.Allow && strings.ContainsAny(r.Filter, "+#")
+	})
 	d.roles[role.RoleName] = rules
 }
 
 // unshare converts the rule for a shared subscription, and returns false if it is to be left out.
 // mosquitto judges the whole filter. A rule here can name one group, and then closes it for all.
 func (d *dynsecImport) unshare(role *dynsecRole, r *acl.Rule) bool {
-	if r.Effect == acl.Deny {
-		d.noteOfFile("the role %.100q no longer refuses %.100q: whoever may subscribe to a filter may "+
-			"join any group for it that no rule names", role.RoleName, r.Filter)
-		return false
-	}
 	group, filter, _ := strings.Cut(strings.TrimPrefix(r.Filter, "$share/"), "/")
 	if group == "#" {
 		filter = "#"
 	}
-	if filter == "" {
+	if filter == "" { // it matches no valid subscription
 		d.noteOfFile("%.100q in the role %.100q has no filter, and was left out", r.Filter, role.RoleName)
 		return false
 	}
@@ -200,6 +209,11 @@ func (d *dynsecImport) unshare(role *dynsecRole, r *acl.Rule) bool {
 		d.noteOfFile("%.100q in the role %.100q closes that group: a client may join it only with a "+
 			"rule that names it", r.Filter, role.RoleName)
 		return true
+	}
+	if r.Effect == acl.Deny {
+		d.wrong(0, "the role %.100q refuses %.100q, and no rule here can refuse all shared groups; "+
+			"write the name of each group instead", role.RoleName, r.Filter)
+		return false
 	}
 	d.noteOfFile("%.100q in the role %.100q has become %.100q: every client that may subscribe to "+
 		"that may also join the group, which mosquitto refuses, and this role may subscribe without it",
@@ -240,12 +254,54 @@ func (d *dynsecImport) addClient(c *dynsecClient, links []dynsecLink) {
 	if name := d.groupOf(links); name != "" {
 		groups = []string{name}
 	}
+	var allowsWildcards string // by default
+	if d.refusesWildcards(c.UserName, links) {
+		allowsWildcards = "false"
+	}
 	d.add(userPrefix+c.UserName, 0, func(r *record) {
+		r.setAttribute(userlimits.WildcardsAttribute, allowsWildcards)
 		r.hash = hash
 		r.disabled = c.Disabled
 		r.groups = groups
 		r.setAttribute(clientIDAttribute, c.ClientID)
 	})
+}
+
+// rolesOf yields the ACLs of a client's roles and groups, in the order in which they apply.
+func (d *dynsecImport) rolesOf(links []dynsecLink) iter.Seq[roleRules] {
+	return func(yield func(roleRules) bool) {
+		for _, l := range links {
+			roles := []dynsecLink{l}
+			if l.group != nil {
+				roles = l.group.Roles
+			}
+			for _, role := range roles {
+				if !yield(d.roles[role.RoleName]) { // mosquitto ignores a role that does not exist
+					return
+				}
+			}
+		}
+	}
+}
+
+// refusesWildcards reports whether a client needs the attribute that forbids wildcards. In
+// mosquitto, a role with allowwildcardsubs false refuses those that no earlier role has allowed.
+func (d *dynsecImport) refusesWildcards(name string, links []dynsecLink) bool {
+	var isRefusing, allowsBefore, allowsAfter bool
+	for role := range d.rolesOf(links) {
+		if !d.mayCompare(1, 1) {
+			return false
+		}
+		isRefusing = isRefusing || role.refusesWildcards
+		allowsBefore = allowsBefore || role.allowsWildcards && !isRefusing
+		allowsAfter = allowsAfter || role.allowsWildcards && isRefusing
+	}
+	isNeeded := isRefusing && (allowsAfter || d.DefaultACLAccess.Subscribe)
+	if isNeeded && allowsBefore {
+		d.wrong(0, "the roles of %.100q allow only some wildcards, and here a user may use all or "+
+			"none; give all its roles the same allowwildcardsubs", name)
+	}
+	return isNeeded
 }
 
 // groupOf returns the name of the group for a combination of roles and groups, and adds the group
@@ -277,20 +333,13 @@ func (d *dynsecImport) groupOf(links []dynsecLink) string {
 // rulesOf returns the rules of a client with the given roles and groups.
 func (d *dynsecImport) rulesOf(links []dynsecLink) []acl.Rule {
 	var all roleRules
-	for _, l := range links {
-		roles := []dynsecLink{l}
-		if l.group != nil {
-			roles = l.group.Roles
+	for r := range d.rolesOf(links) {
+		if !d.mayKeep(1 + len(r.send) + len(r.subscribe) + len(r.receive)) {
+			return nil
 		}
-		for _, role := range roles {
-			r := d.roles[role.RoleName] // mosquitto ignores a role that does not exist
-			if !d.mayKeep(1 + len(r.send) + len(r.subscribe) + len(r.receive)) {
-				return nil
-			}
-			all.send = append(all.send, r.send...)
-			all.subscribe = append(all.subscribe, r.subscribe...)
-			all.receive = append(all.receive, r.receive...)
-		}
+		all.send = append(all.send, r.send...)
+		all.subscribe = append(all.subscribe, r.subscribe...)
+		all.receive = append(all.receive, r.receive...)
 	}
 	if d.DefaultACLAccess.PublishClientSend {
 		all.send = append(all.send, acl.Rule{Effect: acl.Allow, Actions: acl.Publish, Filter: "#"})

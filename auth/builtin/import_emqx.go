@@ -168,7 +168,8 @@ type emqxExportedBan struct {
 	Until any            // in Unix seconds, if the ban ends
 }
 
-// bannedUsers returns the users of the export that are banned now, and notes all other bans.
+// bannedUsers returns the users of the export that are banned now. It refuses the bans of ClientIDs
+// and addresses, which would be lost.
 func (p *plan) bannedUsers(export *emqxExport) map[string]bool {
 	isUser := make(map[string]bool)
 	for _, u := range slices.Concat(export.Users, export.OlderUsers) {
@@ -189,8 +190,12 @@ func (p *plan) bannedUsers(export *emqxExport) map[string]bool {
 					"the ban should end", name)
 				continue
 			}
-			p.noteOfFile("the ban of the %.20s %.100q was left out; add it with shoalctl bans add",
-				kind, name)
+			if kind == "username" {
+				p.noteOfFile("the ban of the username %.100q was left out, like that user", name)
+				continue
+			}
+			p.wrong(0, "the ban of the %.20s %.100q cannot be imported; add it with shoalctl bans add, "+
+				"and remove it from the blacklist", kind, name)
 		}
 	}
 	return banned

@@ -181,10 +181,9 @@ func TestImportBansOfEMQX(t *testing.T) {
 		{"who": {"username": "stolen"}, "until": 4000000000},
 		{"who": {"username": "forgiven"}, "until": 2},
 		{"who": {"username": "stranger"}, "until": "undefined"},
-		{"who": {"clientid": "forgiven"}, "until": 4000000000}]}`).Notes, "\n")
+		{"who": {"clientid": "forgiven"}, "until": 2}]}`).Notes, "\n")
 		assert.Contains(t, notes, `"stolen" is disabled`)
 		assert.Contains(t, notes, `the ban of the username "stranger" was left out`)
-		assert.Contains(t, notes, `the ban of the clientid "forgiven" was left out`)
 		assert.Contains(t, notes, `the part "rules" was left out`)
 		assert.NotContains(t, notes, "apps")
 		stolen, err := r.Get(t.Context(), "stolen")

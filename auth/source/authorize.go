@@ -8,6 +8,7 @@ import (
 
 	"github.com/shoalmq/shoal"
 	"github.com/shoalmq/shoal/auth/acl"
+	"github.com/shoalmq/shoal/auth/internal/userlimits"
 	"github.com/shoalmq/shoal/internal/broker/sharerules"
 	"github.com/shoalmq/shoal/packets"
 )
@@ -75,6 +76,8 @@ func (a *Authenticator) decide(ctx context.Context, r *shoal.AccessRequest, clos
 	case s.User != nil && s.User.Superuser:
 		sharerules.Admit(ctx)
 		return acl.Allowed, nil
+	case s.User != nil && userlimits.RefusesWildcards(s.User.Attributes, r):
+		return acl.Denied, nil
 	}
 	if j, ok := a.source.(Judge); ok && (s.User == nil || !s.User.HasRules) {
 		if closed {
