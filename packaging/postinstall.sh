@@ -1,7 +1,7 @@
 #!/bin/sh
 # dpkg passes "configure" and the previous version, rpm the number of installed versions.
 set -e
-[ -e /var/lib/shoal ] || install -d -m 750 -o shoal -g shoal /var/lib/shoal
+[ -e /var/lib/shoal ] || install -d -m 700 -o shoal -g shoal /var/lib/shoal
 if [ -d /run/systemd/system ]; then
 	systemctl daemon-reload || true
 	# A node is ready only when its cluster has a majority, so the upgrade does not wait for that.

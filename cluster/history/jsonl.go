@@ -28,7 +28,7 @@ func (h History) Write(w io.Writer) error {
 
 // WriteFile writes the history to a file, which it replaces.
 func (h History) WriteFile(path string) (err error) {
-	f, err := os.Create(path)
+	f, err := os.OpenFile(path, os.O_WRONLY|os.O_CREATE|os.O_TRUNC, 0o600)
 	if err != nil {
 		return err
 	}

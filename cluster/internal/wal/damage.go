@@ -103,7 +103,7 @@ func quarantine(dir, node string, v *votes, d *damageError) error {
 func moveToDamaged(dir string, name ...string) error {
 	from, to := dir, filepath.Join(dir, damagedDir)
 	for i, n := range name {
-		if err := os.MkdirAll(to, 0o755); err != nil {
+		if err := os.MkdirAll(to, 0o700); err != nil {
 			return err
 		}
 		from, to = filepath.Join(from, n), filepath.Join(to, n)

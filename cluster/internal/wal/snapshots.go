@@ -50,7 +50,21 @@ func openSnapshots(dir string, disk faults.Disk, log hclog.Logger) (*snapshotFil
 		SnapshotStore: s, dir: filepath.Join(dir, snapshotsDir), disk: disk,
 		open: make(map[string]bool),
 	}
+	makePrivate(f.dir)
+	makePrivate(filepath.Join(dir, damagedDir)) // earlier releases left it open
 	return f, f.sweep()
+}
+
+// makePrivate closes a directory and its files to other users. raft creates its snapshots, which
+// have the payloads, with the modes that the umask allows.
+func makePrivate(dir string) {
+	_ = os.Chmod(dir, 0o700) // some file systems have no modes
+	files, _ := os.ReadDir(dir)
+	for _, f := range files {
+		if f.Type().IsRegular() {
+			_ = os.Chmod(filepath.Join(dir, f.Name()), 0o600)
+		}
+	}
 }
 
 // sweep deletes all incomplete snapshots that are not being written.
@@ -91,6 +105,7 @@ func (f *snapshotFiles) Create(version raft.SnapshotVersion, index, term uint64,
 	if err != nil {
 		return nil, errors.Join(err, f.sweep())
 	}
+	makePrivate(filepath.Join(f.dir, sink.ID()+tempSuffix))
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	f.open[sink.ID()] = true

@@ -127,12 +127,12 @@ func Open(cfg Config) (*Stores, error) {
 func makeDir(dir string) error {
 	parent := filepath.Dir(dir)
 	if _, err := os.Stat(dir); !errors.Is(err, os.ErrNotExist) || parent == dir {
-		return os.MkdirAll(dir, 0o755) // reports a file with this name
+		return os.MkdirAll(dir, 0o700) // reports a file with this name
 	}
 	if err := makeDir(parent); err != nil {
 		return err
 	}
-	if err := os.MkdirAll(dir, 0o755); err != nil {
+	if err := os.MkdirAll(dir, 0o700); err != nil {
 		return err
 	}
 	_ = syncDir(parent) // the node may lack the right to read it
@@ -269,7 +269,7 @@ func claimDir(dir, name string, log *slog.Logger) error {
 	_, owner, _ := strings.Cut(strings.TrimSuffix(string(content), "\n"), " ")
 	switch {
 	case owner == "" || string(content) != ownerLine(owner):
-		err = os.WriteFile(path, []byte(ownerLine(name)), 0o644)
+		err = os.WriteFile(path, []byte(ownerLine(name)), 0o600)
 	case owner != name:
 		return fmt.Errorf("raft's directory %s has the data of node %s, and this is node %s; %s", dir, owner, name,
 			ownDir(log))

@@ -6,6 +6,7 @@ import (
 	"io"
 	"log/slog"
 	"os"
+	"path/filepath"
 
 	"github.com/DeRuina/timberjack"
 
@@ -82,10 +83,11 @@ func newHandler(w io.Writer, format string, level slog.Leveler) slog.Handler {
 
 // open opens a log file that is rotated.
 func (lg *logging) open(l *config.Loaded, path string) io.Writer {
+	_ = os.MkdirAll(filepath.Dir(path), 0o700) // the library would open it to all, and reports errors
 	f := &timberjack.Logger{
 		Filename: path, MaxSize: l.Log.MaxSize, MaxAge: l.Log.MaxAge, MaxBackups: l.Log.MaxBackups,
 		Compression: map[bool]string{true: "gzip", false: "none"}[l.Log.Compress], LocalTime: true,
-		FileMode: 0o640,
+		FileMode: 0o600,
 	}
 	lg.files = append(lg.files, f)
 	return f

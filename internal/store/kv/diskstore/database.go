@@ -131,6 +131,7 @@ func newDatabase(dir string, cfg *Config) (*database, error) {
 	} else if err != nil {
 		return nil, ErrLocked
 	}
+	makePrivate(filepath.Join(dir, "LOCK"))
 	return lockedDatabase(dir, cfg, lock), nil
 }
 

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"os"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -189,7 +190,15 @@ func (f *fileSystem) Create(name string, c vfs.DiskWriteCategory) (vfs.File, err
 			return nil, err
 		}
 	}
-	return f.open(useOf(name, c), func() (vfs.File, error) { return f.FS.Create(name, c) })
+	return f.open(useOf(name, c), func() (vfs.File, error) {
+		defer makePrivate(name)
+		return f.FS.Create(name, c)
+	})
+}
+
+// makePrivate closes a file to other users. pebble creates files with the mode that the umask allows.
+func makePrivate(name string) {
+	_ = os.Chmod(name, 0o600) // some file systems have no modes, and the directory is private too
 }
 
 // ReuseForWrite makes a new file in place of an old log. The system may have cached the old one in
