@@ -24,7 +24,7 @@ func TestNodeProgram(t *testing.T) {
 	t.Parallel()
 	ports := programtest.FreePorts(t, 4)
 	p := binary.Start(t, "-node-name", "alone", "-raft-bootstrap", "-ws", "", "-http", "",
-		"-tcp", fmt.Sprint(":", ports[0]), "-gossip-port", fmt.Sprint(ports[1]),
+		"-tcp", fmt.Sprint("127.0.0.1:", ports[0]), "-gossip-port", fmt.Sprint(ports[1]),
 		"-raft-port", fmt.Sprint(ports[2]), "-grpc-port", fmt.Sprint(ports[3]))
 	p.Await(t, "shoal server started")
 	p.Await(t, "leader=alone")
@@ -86,7 +86,7 @@ func TestDemonstration(t *testing.T) {
 	dir := t.TempDir()
 	said, stop := startTestDemo(t, ports, dir)
 	for _, line := range []string{
-		"shoal initializing", "all clients are accepted", "storage dir=" + dir, "found leader leader=c01",
+		"shoal initializing", "all clients on this machine are accepted", "storage dir=" + dir, "found leader leader=c01",
 		"node joined node=c01", "node joined node=c02", "node joined node=c03",
 		fmt.Sprintf("attached listener address=127.0.0.1:%d protocol=tcp", ports[0]),
 		fmt.Sprintf("attached listener address=127.0.0.1:%d protocol=tcp", ports[1]),

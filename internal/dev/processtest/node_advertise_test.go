@@ -9,6 +9,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/shoalmq/shoal/internal/base/secrets"
 	"github.com/shoalmq/shoal/internal/testkit/programtest"
 )
 
@@ -22,7 +23,7 @@ func TestAdvertise(t *testing.T) {
 	m.args = append(slices.Clone(m.args), "-bind-ip", "0.0.0.0", "-advertise", "localhost", "-http",
 		":"+port, "-log-level", "debug", "-raft-log-level", "debug")
 	m.Process = binary.StartIn(t, t.TempDir(),
-		[]string{"SHOAL_CLUSTER_ADVERTISE_PORT=" + advertised}, m.args...)
+		[]string{"SHOAL_CLUSTER_ADVERTISE_PORT=" + advertised, "SHOAL_CLUSTER_SECRET=" + secrets.New()}, m.args...)
 	m.Await(t, started)
 	m.Await(t, "gossip=127.0.0.1:"+advertised+" ")
 	m.Await(t, "DBG entering follower state")

@@ -82,8 +82,8 @@ func (p ports) replace(text string) string {
 	})
 }
 
-// command returns the arguments of a command in the guide with free ports. It adds flags for ports
-// that the command leaves at their default.
+// command returns the arguments of a command in the guide with free ports of 127.0.0.1. It adds
+// flags for ports that the command leaves at their default.
 func (p ports) command(line string) []string {
 	args := strings.Fields(line)[1:]
 	_, gossip, _ := strings.Cut(line, "--gossip-port=")
@@ -95,5 +95,6 @@ func (p ports) command(line string) []string {
 			args = append(args, flag+"="+value)
 		}
 	}
-	return strings.Fields(p.replace(strings.Join(args, " ")))
+	onLoopback := strings.ReplaceAll(strings.Join(args, " "), "=:", "=127.0.0.1:")
+	return strings.Fields(p.replace(onLoopback))
 }

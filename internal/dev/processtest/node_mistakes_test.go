@@ -161,7 +161,7 @@ func mistakesInClusters(t *testing.T, first *member, dir string) []mistake {
 	join := []string{"-members", first.gossip}
 	return []mistake{
 		{"a port that is in use", 1, append(node("c02", join...), "-tcp",
-			fmt.Sprint(":", first.tcp))},
+			fmt.Sprint("127.0.0.1:", first.tcp))},
 		{"the data directory of a running node", 1, node(first.name, "-data-dir", dir)},
 		{"the data directory of another node", 1, node("c02", "-raft-dir", other)},
 		{"two nodes with the same name", goesOn, node(first.name, join...)},

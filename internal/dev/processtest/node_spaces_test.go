@@ -6,6 +6,7 @@ import (
 	"context"
 	"net"
 	"os/exec"
+	"path/filepath"
 	"slices"
 	"strconv"
 	"strings"
@@ -42,7 +43,8 @@ const (
 func startSpaced(t *testing.T, s *programtest.Switch, n int, more ...string) *spaced {
 	t.Helper()
 	p := &spaced{processes: newProcesses(t), s: s, more: more}
-	p.more = append(p.more, "-data-dir", p.data, "-raft-expect", strconv.Itoa(n))
+	p.more = append(p.more, "-data-dir", p.data, "-raft-expect", strconv.Itoa(n),
+		"-allow-anonymous", "-secret-file", noSecret(t))
 	for range n {
 		p.add(p.Nodes())
 	}
@@ -161,4 +163,10 @@ func (p *spaced) Shrink(nemesis.Farewell) {
 	p.members, p.hosts = slices.Clone(p.members[:last]), slices.Clone(p.hosts[:last])
 	p.mu.Unlock()
 	p.end(old)
+}
+
+// noSecret returns a file that lets nodes beyond loopback talk in plain text.
+func noSecret(t *testing.T) string {
+	t.Helper()
+	return writeAt(t, filepath.Join(t.TempDir(), "cluster.secret"), "none\n")
 }

@@ -65,7 +65,7 @@ func (z *zones) start(zones ...int) {
 	for _, zone := range zones {
 		z.replicas[zone] = shoal.StartBy(z.t, z.host(zone).Command, "-disposable", "-storage", z.url,
 			"-cluster-name", z.name, "-bind-ip", z.net.IP(zone), "-tcp", "127.0.0.1:1883",
-			"-ws", "", "-http", "127.0.0.1:8080")
+			"-ws", "", "-http", "127.0.0.1:8080", "-secret-file", noSecret(z.t))
 	}
 }
 

@@ -36,7 +36,7 @@ func newMembers(t *testing.T, n int, more ...string) []*member {
 		p := ports[5*i:]
 		members[i] = &member{name: nodeName(i), tcp: p[0], gossip: fmt.Sprint("localhost:", p[2])}
 		members[i].args = append([]string{
-			"-node-name", nodeName(i), "-tcp", fmt.Sprint(":", p[0]), "-ws", fmt.Sprint(":", p[1]),
+			"-node-name", nodeName(i), "-tcp", fmt.Sprint("127.0.0.1:", p[0]), "-ws", fmt.Sprint("127.0.0.1:", p[1]),
 			"-gossip-port", strconv.Itoa(p[2]), "-raft-port", strconv.Itoa(p[3]), "-grpc-port",
 			strconv.Itoa(p[4]),
 		}, more...)
@@ -186,6 +186,9 @@ func TestPortOfANodeInUse(t *testing.T) {
 			_, port, err := net.SplitHostPort(l.Addr().String())
 			require.NoError(t, err)
 			m := newMembers(t, 1)[0]
+			if flag == "-tcp" || flag == "-ws" {
+				port = l.Addr().String()
+			}
 			p := binary.Start(t, append(m.args, flag, port)...) // the last one wins
 			require.Equal(t, 1, p.Exit(t))
 			require.Len(t, p.Lines(), 1)

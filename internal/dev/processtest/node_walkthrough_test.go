@@ -15,6 +15,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/shoalmq/shoal/internal/base/secrets"
 	"github.com/shoalmq/shoal/internal/testkit/programtest"
 	"github.com/shoalmq/shoal/internal/testkit/testservers"
 	"github.com/shoalmq/shoal/internal/testkit/timelimit"
@@ -142,7 +143,8 @@ func copyComqttFiles(t *testing.T) string {
 }
 
 // comqtt's configuration files work without changes: node1.yml to node3.yml, and those for
-// containers, which bind to 0.0.0.0. The environment sets ports and addresses.
+// containers, which bind to 0.0.0.0 and need the variables of the manual. The environment sets
+// ports and addresses.
 func TestWalkThroughByFiles(t *testing.T) {
 	t.Parallel()
 	for name, files := range map[string][3]string{
@@ -155,6 +157,7 @@ func TestWalkThroughByFiles(t *testing.T) {
 			redis := testservers.Redis(t)
 			p := programtest.FreePorts(t, 18)
 			members := fmt.Sprintf("127.0.0.1:%d,127.0.0.1:%d,127.0.0.1:%d", p[0], p[6], p[12])
+			secret := secrets.New()
 			var running []*programtest.Process
 			for i, file := range files {
 				n := p[6*i:]
@@ -164,8 +167,11 @@ func TestWalkThroughByFiles(t *testing.T) {
 					fmt.Sprint("SHOAL_CLUSTER_BIND_PORT=", n[0]),
 					fmt.Sprint("SHOAL_CLUSTER_RAFT_PORT=", n[1]),
 					fmt.Sprint("SHOAL_CLUSTER_GRPC_PORT=", n[2]),
-					fmt.Sprint("SHOAL_MQTT_TCP=:", n[3]), fmt.Sprint("SHOAL_MQTT_WS=:", n[4]),
-					fmt.Sprint("SHOAL_MQTT_HTTP=:", n[5]),
+					fmt.Sprint("SHOAL_MQTT_TCP=127.0.0.1:", n[3]), fmt.Sprint("SHOAL_MQTT_WS=127.0.0.1:", n[4]),
+					fmt.Sprint("SHOAL_MQTT_HTTP=127.0.0.1:", n[5]),
+				}
+				if name == "containers" {
+					env = append(env, "SHOAL_CLUSTER_SECRET="+secret, "SHOAL_AUTH_ALLOW_ANONYMOUS=true")
 				}
 				running = append(running, binary.StartIn(t, dir, env, "--conf=./config/"+file))
 				running[i].Await(t, started)

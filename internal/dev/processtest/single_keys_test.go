@@ -166,8 +166,8 @@ func TestTrustedProxies(t *testing.T) {
 	for trusted, want := range map[string]bool{"127.0.0.1": true, "192.0.2.1": false} {
 		port := programtest.FreePorts(t, 1)[0]
 		p := single.Start(t, "-conf", writeAt(t, filepath.Join(t.TempDir(), "x.yml"), fmt.Sprintf(
-			"storage-way: 0\nmqtt: {tcp: '', ws: ':%d', http: '', ws-trusted-proxies: [%s]}\n"+
-				"limits: {connections-per-ip: 1}\n", port, trusted)))
+			"storage-way: 0\nmqtt: {tcp: '', ws: '127.0.0.1:%d', http: '', ws-trusted-proxies: [%s]}\n"+
+				"auth: {allow-anonymous: true}\nlimits: {connections-per-ip: 1}\n", port, trusted)))
 		p.Await(t, started)
 		connectFrom := func(client string) error {
 			o := mqtt.NewClientOptions().AddBroker(fmt.Sprintf("ws://127.0.0.1:%d/mqtt", port)).

@@ -90,7 +90,7 @@ mqtt: {tcp: ':%d', ws: '', http: '', quic: '127.0.0.1:%d'}
 listeners:
   - {address: 'tls://127.0.0.1:%d', tls: {server-cert: one.pem, server-key: one.key}}
   - {address: 'tls://:%d', tls: {server-cert: %s, server-key: %s}}
-  - {address: 'tcp://127.0.0.1:%d', trusted-proxies: [127.0.0.1]}
+  - {address: 'tcp://127.0.0.1:%d', trusted-proxies: [127.0.0.1], sources: [anonymous]}
   - {address: 'unix://%s'}
   - {address: 'quic://127.0.0.1:%d', tls: {server-cert: one.pem, server-key: one.key}}
 `, dir, p[0], p[5], p[1], p[2], two, twoKey, p[3], unix, p[4]))

@@ -117,8 +117,8 @@ func TestReload(t *testing.T) {
 func TestInfoListener(t *testing.T) {
 	t.Parallel()
 	ports := programtest.FreePorts(t, 2)
-	p := single.Start(t, "-tcp", fmt.Sprint(":", ports[0]), "-ws", "", "-http",
-		fmt.Sprint(":", ports[1]))
+	p := single.Start(t, "-tcp", fmt.Sprint("127.0.0.1:", ports[0]), "-ws", "", "-http",
+		fmt.Sprint("127.0.0.1:", ports[1]))
 	p.Await(t, started)
 	get := func(path string) (int, map[string]any) {
 		a, err := http.Get(fmt.Sprintf("http://127.0.0.1:%d%s", ports[1], path))
@@ -175,7 +175,7 @@ func TestLogFiles(t *testing.T) {
 	taken, err := net.Listen("tcp", "127.0.0.1:0")
 	require.NoError(t, err)
 	defer func() { _ = taken.Close() }()
-	p := single.Start(t, "-tcp", fmt.Sprint(":", port), "-ws", "", "-http", taken.Addr().String(),
+	p := single.Start(t, "-tcp", fmt.Sprint("127.0.0.1:", port), "-ws", "", "-http", taken.Addr().String(),
 		"-log-format", "json", "-log-file", log, "-info-file", info,
 		"-error-file", errs)
 	p.Await(t, started)
@@ -238,7 +238,7 @@ func TestNotifiesSystemd(t *testing.T) {
 	}
 	port := programtest.FreePorts(t, 1)[0]
 	p := single.StartIn(t, "", []string{"NOTIFY_SOCKET=" + socket, "WATCHDOG_USEC=200000"}, "-tcp",
-		fmt.Sprint(":", port), "-ws", "", "-http", "")
+		fmt.Sprint("127.0.0.1:", port), "-ws", "", "-http", "")
 	await("READY=1")
 	await("WATCHDOG=1")
 	p.Signal(t, syscall.SIGHUP)

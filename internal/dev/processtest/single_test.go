@@ -20,7 +20,7 @@ import (
 func TestDataOutlivesARestart(t *testing.T) {
 	t.Parallel()
 	port := programtest.FreePorts(t, 1)[0]
-	args := []string{"-tcp", fmt.Sprint(":", port), "-data-dir", t.TempDir()}
+	args := []string{"-tcp", fmt.Sprint("127.0.0.1:", port), "-data-dir", t.TempDir()}
 	p := single.Start(t, args...)
 	p.Await(t, started)
 	sub := programtest.Connect(t, port, "sub", true)
@@ -52,7 +52,7 @@ func TestDataOutlivesARestart(t *testing.T) {
 func TestAcceptLoss(t *testing.T) {
 	t.Parallel()
 	port, dir := programtest.FreePorts(t, 1)[0], t.TempDir()
-	args := []string{"-tcp", fmt.Sprint(":", port), "-data-dir", dir}
+	args := []string{"-tcp", fmt.Sprint("127.0.0.1:", port), "-data-dir", dir}
 	p := single.Start(t, args...)
 	p.Await(t, started)
 	programtest.Connect(t, port, "pub", false).PublishRetained(1, "kept", "retained")
@@ -78,7 +78,7 @@ func TestAcceptLoss(t *testing.T) {
 func TestDataOutlivesSIGKILL(t *testing.T) {
 	t.Parallel()
 	port := programtest.FreePorts(t, 1)[0]
-	args := []string{"-tcp", fmt.Sprint(":", port), "-data-dir", t.TempDir()}
+	args := []string{"-tcp", fmt.Sprint("127.0.0.1:", port), "-data-dir", t.TempDir()}
 	p := single.Start(t, args...)
 	p.Await(t, started)
 	pub := programtest.Connect(t, port, "pub", false)
@@ -96,7 +96,7 @@ func TestDataOutlivesSIGKILL(t *testing.T) {
 func TestWillsOutliveSIGKILL(t *testing.T) {
 	t.Parallel()
 	port := programtest.FreePorts(t, 1)[0]
-	args := []string{"-tcp", fmt.Sprint(":", port), "-data-dir", t.TempDir()}
+	args := []string{"-tcp", fmt.Sprint("127.0.0.1:", port), "-data-dir", t.TempDir()}
 	p := single.Start(t, args...)
 	p.Await(t, started)
 	watch := programtest.Connect(t, port, "watch", true)
@@ -170,8 +170,8 @@ func TestDataDirInUse(t *testing.T) {
 	t.Parallel()
 	ports := programtest.FreePorts(t, 2)
 	dir := t.TempDir()
-	single.Start(t, "-tcp", fmt.Sprint(":", ports[0]), "-data-dir", dir).Await(t, started)
-	p := single.Start(t, "-tcp", fmt.Sprint(":", ports[1]), "-data-dir", dir)
+	single.Start(t, "-tcp", fmt.Sprint("127.0.0.1:", ports[0]), "-data-dir", dir).Await(t, started)
+	p := single.Start(t, "-tcp", fmt.Sprint("127.0.0.1:", ports[1]), "-data-dir", dir)
 	require.Equal(t, 1, p.Exit(t))
 	lines := p.Lines()
 	require.Contains(t, lines[len(lines)-1], "mqtt.db: locked by another process")
@@ -181,7 +181,7 @@ func TestTemporaryDataIsRemoved(t *testing.T) {
 	tmp := t.TempDir()
 	port := programtest.FreePorts(t, 1)[0]
 	t.Setenv("TMPDIR", tmp)
-	p := single.Start(t, "-tcp", fmt.Sprint(":", port))
+	p := single.Start(t, "-tcp", fmt.Sprint("127.0.0.1:", port))
 	p.Await(t, started)
 	entries, err := os.ReadDir(tmp)
 	require.NoError(t, err)
