@@ -65,7 +65,16 @@ func engineConfig(c *config) engine.Config {
 	if fn := c.responseInformation; fn != nil {
 		cfg.ResponseInformation = func(c engine.ClientInfo) string { return fn(publicClient(&c)) }
 	}
+	if c.forTests != nil {
+		c.forTests(&cfg)
+	}
 	return cfg
+}
+
+func init() {
+	engine.NewOption = func(change func(*engine.Config)) any {
+		return Option(func(c *config) { c.forTests = change })
+	}
 }
 
 func (m *Message) toEngine() engine.Message {

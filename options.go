@@ -57,6 +57,7 @@ type config struct {
 	writeDelay          time.Duration
 	backlogLimit        int64
 	refusing            []string
+	forTests            func(*engine.Config) // see engine.NewOption
 	backlogWindow       int
 	tableLimit          int64
 	deadLetters         deadletters.Limits

@@ -19,6 +19,7 @@ import (
 	"github.com/shoalmq/shoal"
 	"github.com/shoalmq/shoal/cluster/clustertest"
 	"github.com/shoalmq/shoal/internal/base/clock"
+	"github.com/shoalmq/shoal/internal/testkit/sleeptest"
 	"github.com/shoalmq/shoal/packets"
 )
 
@@ -342,7 +343,7 @@ func TestClusterAdoptsTheBroadcastsOfASingleBroker(t *testing.T) {
 		store := clustertest.NewSharedStorage()
 		store.Page()
 		s := newInstallation(t, "memory", shoal.WithStorage(store.Storage("single")),
-			shoal.WithBacklogWindow(1)) // every message is a broadcast
+			sleeptest.Extremes(1)) // every message is a broadcast
 		s.absent(0, "one", "t")
 		s.absent(0, "two", "t")
 		synctest.Wait()

@@ -7,6 +7,7 @@ import (
 	"github.com/shoalmq/shoal/cluster/clustertest"
 	"github.com/shoalmq/shoal/internal/testkit/behaviourtest"
 	"github.com/shoalmq/shoal/internal/testkit/longtest"
+	"github.com/shoalmq/shoal/internal/testkit/sleeptest"
 )
 
 // These are the same cases as for a single broker, with each client connected to another one of
@@ -15,7 +16,7 @@ func TestBehaviour(t *testing.T) {
 	behaviourtest.RunSome(t, onThreeNodes((*clustertest.Cluster).Dial))
 }
 
-// The windows select the extremes of engine.SleepByWindow.
+// The windows select the extremes of sleeptest.Extremes.
 func TestBehaviourWithAndWithoutSleep(t *testing.T) {
 	longtest.Only(t, "all cases with three nodes twice more")
 	for name, window := range map[string]int{"at once": 1, "never": 2} {
@@ -24,7 +25,7 @@ func TestBehaviourWithAndWithoutSleep(t *testing.T) {
 				body func(*testing.T, behaviourtest.Env),
 			) {
 				onThreeNodes((*clustertest.Cluster).Dial, clustertest.WithBroker(func(int) []shoal.Option {
-					return append(c.BrokerOptions(), shoal.WithBacklogWindow(window))
+					return append(c.BrokerOptions(), sleeptest.Extremes(window))
 				}))(t, c, body)
 			})
 		})

@@ -17,13 +17,14 @@ import (
 	"github.com/shoalmq/shoal/cluster/clustertest/internal/mqtt"
 	"github.com/shoalmq/shoal/internal/state/broadcast"
 	"github.com/shoalmq/shoal/internal/testkit/longtest"
+	"github.com/shoalmq/shoal/internal/testkit/sleeptest"
 	"github.com/shoalmq/shoal/packets"
 	"github.com/shoalmq/shoal/storage/memory"
 	"github.com/shoalmq/shoal/tenants"
 )
 
 // allAreBroadcasts makes each message for an absent client a broadcast, and lets 16 fill the list.
-var allAreBroadcasts = shoal.WithBacklogWindow(1)
+var allAreBroadcasts = sleeptest.Extremes(1)
 
 // withLists runs a test where broadcasts are stored: in a single broker, and in the replicated log.
 func withLists(t *testing.T, options func() []shoal.Option, fn func(t *testing.T, w *operated)) {

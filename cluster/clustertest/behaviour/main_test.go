@@ -3,7 +3,6 @@ package behaviour_test
 import (
 	"testing"
 
-	"github.com/shoalmq/shoal/internal/broker/engine"
 	"github.com/shoalmq/shoal/internal/testkit/leaktest"
 	"github.com/shoalmq/shoal/internal/testkit/longtest"
 )
@@ -12,6 +11,5 @@ func TestMain(m *testing.M) {
 	longtest.NotShort()
 	longtest.CollectLess()
 	longtest.OneCore()
-	engine.SleepByWindow.Store(true)
 	leaktest.Main(m)
 }

@@ -13,7 +13,6 @@ import (
 func TestMain(m *testing.M) {
 	longtest.NotShort()
 	longtest.CollectLess()
-	engine.SleepByWindow.Store(true)
 	engine.PageSmallSharedBacklogs.Store(true) // see BacklogWindow
 	leaktest.Main(m)
 }

@@ -15,6 +15,7 @@ import (
 	"github.com/shoalmq/shoal/cluster"
 	"github.com/shoalmq/shoal/cluster/clustertest"
 	"github.com/shoalmq/shoal/cluster/clustertest/nemesis"
+	"github.com/shoalmq/shoal/internal/testkit/sleeptest"
 	"github.com/shoalmq/shoal/presence"
 )
 
@@ -95,7 +96,7 @@ func (h topology) options(seed uint64) (opts []clustertest.Option, store *cluste
 			}
 		}), clustertest.WithBroker(func(int) []shoal.Option {
 		return []shoal.Option{
-			shoal.WithBacklogWindow(nemesis.BacklogWindow(seed)),
+			sleeptest.Extremes(nemesis.BacklogWindow(seed)),
 			shoal.WithDurability(shoal.Durabilities{Broker: h.durability}),
 		}
 	}), clustertest.WithApplication(func(int) clustertest.Application { return h.application(seed) }))

@@ -25,6 +25,7 @@ type Config struct {
 	Listeners []net.Listener // those that the program has made
 	Storage   kv.Storage     // nil if there is none
 	Paged     bool           // backlogs are kept only in Storage; see session_paging.go
+	Sleep     Sleep
 	// PageLen is the argument of shoal.WithBacklogWindow.
 	PageLen      int
 	BacklogLimit int64 // see shoal.WithBacklogLimit
@@ -141,3 +142,7 @@ func (c *Compatibility) newClientID() string {
 	}
 	return prefix + strings.ToLower(base32.StdEncoding.EncodeToString(b[:]))
 }
+
+// NewOption returns a shoal.Option that changes the Config, for the fields that only tests set.
+// Package shoal sets it.
+var NewOption func(change func(*Config)) any

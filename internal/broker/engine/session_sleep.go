@@ -2,7 +2,6 @@ package engine
 
 import (
 	"slices"
-	"sync/atomic"
 	"time"
 
 	"github.com/shoalmq/shoal/internal/base/syncx"
@@ -255,9 +254,15 @@ func (b *Broker) letSessionsSleep() {
 	}
 }
 
-// SleepByWindow lets tests choose the two extremes with shoal.WithBacklogWindow. With a window of
-// 1, sessions sleep at once, and every message is a broadcast. With 2, they never sleep.
-var SleepByWindow atomic.Bool
+// Sleep says when the sessions of absent clients fall asleep. Only tests choose the extremes.
+type Sleep byte
 
-func (b *Broker) sleepsAtOnce() bool { return b.cfg.PageLen == 1 && SleepByWindow.Load() }
-func (b *Broker) sleepsNever() bool  { return b.cfg.PageLen == 2 && SleepByWindow.Load() }
+// The values of Sleep.
+const (
+	SleepWhenIdle Sleep = iota
+	SleepAtOnce         // every message for an absent client is a broadcast then
+	SleepNever
+)
+
+func (b *Broker) sleepsAtOnce() bool { return b.cfg.Sleep == SleepAtOnce }
+func (b *Broker) sleepsNever() bool  { return b.cfg.Sleep == SleepNever }

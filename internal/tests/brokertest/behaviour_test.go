@@ -13,6 +13,7 @@ import (
 	"github.com/shoalmq/shoal/cluster/clustertest/memnet"
 	"github.com/shoalmq/shoal/internal/testkit/behaviourtest"
 	"github.com/shoalmq/shoal/internal/testkit/mqtttest"
+	"github.com/shoalmq/shoal/internal/testkit/sleeptest"
 	"github.com/shoalmq/shoal/internal/transport/listen"
 )
 
@@ -60,14 +61,14 @@ func TestBehaviour(t *testing.T) {
 	})
 }
 
-// TestBehaviourWithAndWithoutSleep runs all cases with the extremes of engine.SleepByWindow.
+// TestBehaviourWithAndWithoutSleep runs all cases with the extremes of sleeptest.Extremes.
 func TestBehaviourWithAndWithoutSleep(t *testing.T) {
 	for name, window := range map[string]int{"at once": 1, "never": 2} {
 		t.Run(name, func(t *testing.T) {
 			behaviourtest.Run(t, func(t *testing.T, c *behaviourtest.Case,
 				body func(*testing.T, behaviourtest.Env),
 			) {
-				options := append(c.BrokerOptions(), shoal.WithBacklogWindow(window))
+				options := append(c.BrokerOptions(), sleeptest.Extremes(window))
 				synctest.Test(t, func(t *testing.T) { body(t, one{startWith(t, options...)}) })
 			})
 		})

@@ -3,13 +3,11 @@ package brokertest
 import (
 	"testing"
 
-	"github.com/shoalmq/shoal/internal/broker/engine"
 	"github.com/shoalmq/shoal/internal/testkit/leaktest"
 	"github.com/shoalmq/shoal/internal/testkit/longtest"
 )
 
 func TestMain(m *testing.M) {
 	longtest.OverlapWaits()
-	engine.SleepByWindow.Store(true)
 	leaktest.Main(m)
 }

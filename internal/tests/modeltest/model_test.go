@@ -19,7 +19,6 @@ import (
 )
 
 func TestMain(m *testing.M) {
-	engine.SleepByWindow.Store(true)
 	engine.PageSmallSharedBacklogs.Store(true)
 	longtest.NotShort()
 	longtest.CollectLess()

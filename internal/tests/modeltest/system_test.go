@@ -22,6 +22,7 @@ import (
 	"github.com/shoalmq/shoal/cluster/clustertest"
 	"github.com/shoalmq/shoal/internal/base/clock"
 	"github.com/shoalmq/shoal/internal/testkit/replicatest"
+	"github.com/shoalmq/shoal/internal/testkit/sleeptest"
 	"github.com/shoalmq/shoal/storage/disk"
 )
 
@@ -78,7 +79,7 @@ func brokerOptions(t *testing.T, setUp step, drops shoal.DropObserver) (opts []s
 		require.NoError(t, err)
 		opts = []shoal.Option{shoal.WithAuthenticator(users)}
 	}
-	opts = append(opts, shoal.WithBacklogWindow(setUp.Window))
+	opts = append(opts, sleeptest.Extremes(setUp.Window))
 	// A script may leave messages unacknowledged for hours.
 	limits := shoal.Limits{StickyTimeout: math.MaxInt64}
 	if setUp.Queue > 0 {
