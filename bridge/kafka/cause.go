@@ -6,9 +6,7 @@ import (
 	"fmt"
 	"log/slog"
 	"net"
-	"regexp"
 	"sync"
-	"sync/atomic"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kgo"
@@ -18,14 +16,10 @@ import (
 // hook and the logger of a client, and serves only the status.
 type causes struct {
 	log *slog.Logger
-	// waiting counts the batches that are overdue. The library tells why it repeats a batch only in
-	// its most detailed log, which costs too much at other times.
-	waiting atomic.Int32
 
 	mu        sync.Mutex
 	connect   error // of the last connection that has failed
 	connectAt time.Time
-	retries   map[string]string // Kafka's last answer, by topic
 }
 
 // OnBrokerConnect implements kgo.HookBrokerConnect.
@@ -50,64 +44,36 @@ func (c *causes) explain(err error) error {
 	if !errors.Is(err, context.DeadlineExceeded) {
 		return err
 	}
+	return c.lastConnect(errNoAnswer)
+}
+
+// errOverdue says what is known of a batch that the library keeps repeating.
+var errOverdue = errors.New("a batch is overdue: Kafka does not answer, or asks to repeat it, " +
+	"as it does with too few replicas in sync")
+
+// ofBatch returns why a batch is overdue.
+func (c *causes) ofBatch() error { return c.lastConnect(errOverdue) }
+
+// lastConnect returns the error of a connection that has failed recently, or else otherwise.
+func (c *causes) lastConnect(otherwise error) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.connect != nil && time.Since(c.connectAt) < recently {
 		return c.connect
 	}
-	return errNoAnswer
-}
-
-// ofBatch returns why a batch for a topic is overdue.
-func (c *causes) ofBatch(topic string) error {
-	c.mu.Lock()
-	answer := c.retries[topic]
-	c.mu.Unlock()
-	if answer != "" {
-		return errors.New(answer)
-	}
-	return c.explain(context.DeadlineExceeded)
-}
-
-// forget is called when a batch that was overdue has its result.
-func (c *causes) forget(topic string) {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	delete(c.retries, topic)
+	return otherwise
 }
 
 // Level implements kgo.Logger.
 func (c *causes) Level() kgo.LogLevel {
-	switch {
-	case c.waiting.Load() > 0:
-		return kgo.LogLevelDebug
-	case c.log.Enabled(context.Background(), slog.LevelDebug):
+	if c.log.Enabled(context.Background(), slog.LevelDebug) {
 		return kgo.LogLevelInfo
 	}
 	return kgo.LogLevelNone
 }
 
-// retried matches a topic in the library's summary of a response, such as
-// "readings[0{12=>14}, 1{retrying@-1,5(NOT_ENOUGH_REPLICAS: Messages are rejected…)}]".
-var retried = regexp.MustCompile(`([\w.-]+)\[[^\]]*?retrying@[-\d,]+\(([^}]*)\)\}`)
-
 // Log implements kgo.Logger. The bridge logs its problems itself, so the messages of the library
 // are only for a closer analysis.
 func (c *causes) Log(level kgo.LogLevel, msg string, keyvals ...any) {
-	if level <= kgo.LogLevelInfo {
-		c.log.Debug("kafka client", "says", msg, "level", level.String(),
-			"details", fmt.Sprint(keyvals...))
-	}
-	if msg != "produced" {
-		return
-	}
-	matches := retried.FindAllStringSubmatch(fmt.Sprintln(keyvals...), -1)
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	for _, match := range matches {
-		if c.retries == nil {
-			c.retries = make(map[string]string)
-		}
-		c.retries[match[1]] = match[2]
-	}
+	c.log.Debug("kafka client", "says", msg, "level", level.String(), "details", fmt.Sprint(keyvals...))
 }

@@ -87,7 +87,7 @@ func tooFewReplicas(t *testing.T, brokers []string, mend func()) {
 		Out: []kafka.Out{{Filters: []string{"a"}, Topic: "replicas"}},
 	}))
 	publish(t, b, "a", 10)
-	awaitProblem(t, b, "NOT_ENOUGH_REPLICAS", `"replicas"`)
+	awaitProblem(t, b, "overdue", "too few replicas", `"replicas"`)
 	mend()
 	require.Len(t, open(t, brokers, "replicas").await(t, 10), 10)
 	awaitProblem(t, b)

@@ -267,23 +267,14 @@ func (p *producer) produce(batch []*record) []error {
 
 // await waits until a batch is answered. If that takes long, it tells the status why.
 func (p *producer) await(topic string, answered <-chan struct{}) {
-	// The causes are collected during the second half of the time.
-	tick := time.NewTicker(min(overdue, p.cfg.Timeout) / 2)
+	tick := time.NewTicker(min(overdue, p.cfg.Timeout))
 	defer tick.Stop()
-	select {
-	case <-answered:
-		return
-	case <-tick.C:
-	}
-	p.causes.waiting.Add(1)
-	defer p.causes.waiting.Add(-1)
-	defer p.causes.forget(topic)
 	for {
 		select {
 		case <-answered:
 			return
 		case <-tick.C:
-			p.reportTopic(topic, p.causes.ofBatch(topic))
+			p.reportTopic(topic, p.causes.ofBatch())
 		}
 	}
 }
