@@ -43,7 +43,8 @@ func WithListen(urls ...string) Option {
 //     calls it before Close, and reads for up to a second. Without it, a client that is still
 //     sending may lose the last packet, which says why the connection ends.
 //   - For a client with a Keep Alive, the broker calls SetKeepAlive(false) on the connection, or on
-//     one that it embeds or returns from NetConn; see [WithTransportKeepAlive].
+//     the one that its method NetConn returns; see [WithTransportKeepAlive]. If a wrapper has
+//     neither method, listen with a [net.ListenConfig] whose KeepAlive is negative.
 func WithListener(l net.Listener) Option {
 	return func(c *config) { c.listeners = append(c.listeners, l) }
 }

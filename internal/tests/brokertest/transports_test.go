@@ -168,8 +168,12 @@ func (w wrapping) Accept() (net.Conn, error) {
 	if err != nil {
 		return nil, err
 	}
-	return &struct{ net.Conn }{c}, nil
+	return wrapped{c}, nil
 }
+
+type wrapped struct{ net.Conn }
+
+func (w wrapped) NetConn() net.Conn { return w.Conn }
 
 // Dial implements behaviourtest.Env.
 func (r *reached) Dial(t testing.TB, _ int) net.Conn { return r.open(t).Conn }

@@ -2,7 +2,6 @@ package wire
 
 import (
 	"net"
-	"reflect"
 	"time"
 )
 
@@ -45,18 +44,14 @@ func (r *Reader) RecordArriving() time.Time {
 	return time.Time{}
 }
 
-const (
-	// retransmissionTime is about how long Linux sends data again that is not acknowledged.
-	retransmissionTime = 15 * time.Minute
-	// maxLayers ends the search for the socket if connections refer to each other.
-	maxLayers = 16
-)
+// retransmissionTime is about how long Linux sends data again that is not acknowledged.
+const retransmissionTime = 15 * time.Minute
 
 // AllowSilence says that the caller finds out by itself if the peer is silent for longer than d.
 // The transport then no longer closes the connection before that. TCP also stops its probes, which
 // would wake the radio of a device that sleeps.
 func AllowSilence(nc net.Conn, d time.Duration) {
-	for range maxLayers {
+	for ; nc != nil; nc = below(nc) {
 		if c, ok := nc.(interface{ SetKeepAlive(bool) error }); ok {
 			_ = c.SetKeepAlive(false) // fails if the connection is closed, or has no probes
 			if d > retransmissionTime {
@@ -66,30 +61,5 @@ func AllowSilence(nc net.Conn, d time.Duration) {
 			}
 			return
 		}
-		next := below(nc)
-		if next == nil {
-			next = embedded(nc)
-		}
-		nc = next
-		if nc == nil {
-			return
-		}
 	}
-}
-
-// embedded returns the connection that a struct embeds, or nil. Listeners that count or limit
-// connections hide the socket in this way.
-func embedded(nc net.Conn) net.Conn {
-	v := reflect.Indirect(reflect.ValueOf(nc))
-	if v.Kind() != reflect.Struct {
-		return nil
-	}
-	for i := range v.NumField() {
-		if f := v.Type().Field(i); f.Anonymous && f.IsExported() {
-			if inner, ok := reflect.TypeAssert[net.Conn](v.Field(i)); ok {
-				return inner
-			}
-		}
-	}
-	return nil
 }
