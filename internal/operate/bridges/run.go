@@ -1,20 +1,17 @@
 package bridges
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
-	"math/rand/v2"
-	"runtime/debug"
 	"time"
 
 	"github.com/shoalmq/shoal/internal/base/errs"
 	"github.com/shoalmq/shoal/internal/base/guard"
 )
 
-// A bridge that has failed is restarted after firstRestart. The pause doubles after each
-// further failure, up to longestRestart. It is reset when the bridge has run for
-// longestRestart.
+// The shortest and the longest pause before a bridge that has failed is restarted.
 const (
 	firstRestart   = 500 * time.Millisecond
 	longestRestart = 30 * time.Second
@@ -30,50 +27,35 @@ func (h *Host) bind() error {
 
 // run runs the bridge, and restarts it after errors, until the broker stops.
 func (h *Host) run(ctx context.Context) {
-	pause := firstRestart
-	for ctx.Err() == nil {
-		began := time.Now()
+	guard.Supervisor{
+		FirstPause: firstRestart, LongestPause: longestRestart, Failed: h.fail,
+	}.Run(ctx, func() error {
 		err := h.once(ctx)
-		switch {
-		case ctx.Err() != nil:
-		case errors.Is(err, errs.ErrTakenOver):
+		for errors.Is(err, errs.ErrTakenOver) && ctx.Err() == nil {
 			h.log.Info("the bridge now runs on another node")
 			h.setFailure(nil)
-			continue
-		default:
-			if err == nil {
-				err = errors.New("shoal: Run has returned before its context has ended")
-			}
-			if time.Since(began) >= longestRestart {
-				pause = firstRestart
-			}
-			wait := pause/2 + rand.N(pause/2)
-			h.log.Warn("a bridge has failed and will be restarted", "error", err, "pause", wait)
-			h.setFailure(err)
-			h.enter(Failed, err)
-			select {
-			case <-time.After(wait):
-			case <-ctx.Done():
-			}
-			pause = min(2*pause, longestRestart)
+			err = h.once(ctx)
 		}
-	}
+		return cmp.Or(err, errReturned)
+	})
 	h.enter(Stopped, nil)
 }
 
+var errReturned = errors.New("shoal: Run has returned before its context has ended")
+
+func (h *Host) fail(err error, pause time.Duration) {
+	h.log.Warn("a bridge has failed and will be restarted", "error", err, "pause", pause)
+	h.setFailure(err)
+	h.enter(Failed, err)
+}
+
 // once runs the bridge until it returns, and closes its subscription.
-func (h *Host) once(ctx context.Context) (err error) {
-	defer func() {
-		if p := recover(); p != nil {
-			h.log.Error("panic in a bridge", "panic", p, "stack", string(debug.Stack()))
-			err = fmt.Errorf("shoal: panic in the bridge: %v", p)
-		}
-		h.holdSubscription(nil, nil)
-	}()
+func (h *Host) once(ctx context.Context) error {
+	defer h.holdSubscription(nil, nil)
 	if h.bindErr != nil {
 		return fmt.Errorf("shoal: Bind: %w", h.bindErr)
 	}
 	h.log.Info("bridge started")
 	h.enter(Running, nil)
-	return h.bridge.Run(ctx)
+	return guard.Call(h.log, func() error { return h.bridge.Run(ctx) })
 }

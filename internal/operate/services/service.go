@@ -10,7 +10,6 @@ import (
 
 	"github.com/shoalmq/shoal/internal/base/errs"
 	"github.com/shoalmq/shoal/internal/base/guard"
-	"github.com/shoalmq/shoal/internal/base/syncx"
 	"github.com/shoalmq/shoal/internal/broker/engine"
 	"github.com/shoalmq/shoal/internal/broker/inproc"
 )
@@ -40,25 +39,19 @@ const recoveryTime = 5 * time.Second
 
 // supervise runs the service until it is done or has to end.
 func (r *service) supervise(b *engine.Broker) {
-	var pause time.Duration
-	for r.ctx.Err() == nil {
+	guard.Supervisor{
+		FirstPause: 100 * time.Millisecond, LongestPause: recoveryTime, Failed: r.fail,
+	}.Run(r.ctx, func() error {
 		r.begin()
 		err := r.run(b)
-		switch {
-		case r.ctx.Err() != nil:
-			return
-		case err == nil:
+		if err == nil && r.ctx.Err() == nil {
 			r.finish()
-			return
-		case errors.Is(b.Running(), errs.ErrClosed):
-			return
 		}
-		if r.fail(err) >= recoveryTime {
-			pause = 0
+		if errors.Is(b.Running(), errs.ErrClosed) {
+			return nil
 		}
-		pause = guard.NextPause(pause)
-		syncx.Sleep(r.ctx, pause)
-	}
+		return err
+	})
 }
 
 // turnExpiry is how long the session of a service with Once outlives its last node.
@@ -128,15 +121,13 @@ func (r *service) finish() {
 	r.report(nil)
 }
 
-// fail records the error of a Run, and returns how long that Run has lasted.
-func (r *service) fail(err error) time.Duration {
+// fail records the error of a Run.
+func (r *service) fail(err error, _ time.Duration) {
 	r.warn("a service has failed and is started again", err)
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	lasted := time.Since(r.began)
 	r.failure = err
 	r.began = time.Time{}
-	return lasted
 }
 
 // report is the argument of Config.Run.
