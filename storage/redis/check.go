@@ -108,11 +108,11 @@ func (set *settings) judge(addr string, eviction bool) (advice []string, err err
 		say("appendfsync of %s is %s: a crash of its machine may lose the last writes; set it to always if nothing may be lost", addr, set.fsync)
 	case set.aof == "yes":
 	case set.save == "never":
-		say("%s stores nothing on disk, so a restart loses everything; set appendonly to yes", addr)
+		say("%s stores nothing on disk, so a restart loses everything; %s", addr, enableAOF)
 	case set.save == "":
-		say("appendonly of %s is no, and it is unknown whether the server takes snapshots: a restart may lose confirmed data; set appendonly to yes", addr)
+		say("appendonly of %s is no, and it is unknown whether the server takes snapshots: a restart may lose confirmed data; %s", addr, enableAOF)
 	default:
-		say("%s has only snapshots (save %q): a restart loses everything since the last one; set appendonly to yes", addr, set.save)
+		say("%s has only snapshots (save %q): a restart loses everything since the last one; %s", addr, set.save, enableAOF)
 	}
 	return advice, nil
 }
@@ -199,3 +199,7 @@ func (n server) run(ctx context.Context) (string, error) {
 	}
 	return fields["run_id"], nil
 }
+
+// enableAOF is the remedy for a server without an append-only file. A server that is restarted with
+// only the new setting ignores its snapshot, and starts empty.
+const enableAOF = "run CONFIG SET appendonly yes, and only then put appendonly yes into its configuration"

@@ -124,7 +124,7 @@ func (c *Canary) check() {
 			c.log(shard).Error("THE STORE HAS LOST DATA: it was emptied, it restarted without " +
 				"data that it had confirmed, or a replica that was behind has taken over. This " +
 				"node writes its data again. Unless there was a failover, check that the store " +
-				"keeps all data: appendonly yes, maxmemory-policy noeviction")
+				"keeps all data: CONFIG SET appendonly yes, maxmemory-policy noeviction")
 		}
 	}
 	shard = c.writer.shared.ShardOf(c.space) // the reading may have followed the Space
