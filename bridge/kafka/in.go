@@ -270,7 +270,7 @@ func (r *reader) message(rec *kgo.Record) shoal.Message {
 	readHeaders(rec.Headers, &m.Properties)
 	if headerOf(rec.Headers, headerBridge) != "" {
 		m.Properties.UserProperties = append(m.Properties.UserProperties,
-			packets.UserProperty{Key: hopProperty, Value: r.h.ClientID()})
+			packets.UserProperty{Key: inbound.HopProperty, Value: r.h.ClientID()})
 	}
 	return m
 }

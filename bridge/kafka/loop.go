@@ -4,18 +4,16 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/shoalmq/shoal"
+	"github.com/shoalmq/shoal/bridge/internal/inbound"
 )
 
 // The name of a bridge in a record does not prove a loop, because stream processors copy the
 // headers of their input to their output.
 
-// A message that is made from a record with the name of any bridge gets one more hopProperty. So a
-// loop through a message rule, a client or a second bridge ends after maxHops turns. The bridge to
-// MQTT counts alike.
-const (
-	hopProperty = "shoal-hop"
-	maxHops     = 16
-)
+// A message that is made from a record with the name of any bridge gets one more hop. So a loop
+// through a message rule, a client or a second bridge ends after maxHops turns. The bridge to MQTT
+// counts alike.
+const maxHops = 16
 
 // loops reports whether a record, of which m is the message, goes round in a circle.
 func (r *reader) loops(rec *kgo.Record, m *shoal.Message) bool {
@@ -25,7 +23,7 @@ func (r *reader) loops(rec *kgo.Record, m *shoal.Message) bool {
 	}
 	hops := 0
 	for _, u := range m.Properties.UserProperties {
-		if u.Key == hopProperty {
+		if u.Key == inbound.HopProperty {
 			hops++
 		}
 	}

@@ -5,13 +5,11 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/shoalmq/shoal/bridge/internal/inbound"
 	"github.com/shoalmq/shoal/packets"
 )
 
-// hopProperty is the User Property that each bridge adds to each message that crosses it.
-const hopProperty = "shoal-hop"
-
-// marks are the values of hopProperty that one bridge writes and recognises.
+// marks are the values of the hop property that one bridge writes and recognises.
 type marks struct {
 	out, in string
 	// clientID begins the outgoing marks of earlier runs. It is empty if Config.Via is set, because
@@ -49,20 +47,20 @@ func (k *marks) wasHere(p *packets.Properties) bool {
 
 func hasMark(p *packets.Properties, matches func(mark string) bool) bool {
 	return slices.ContainsFunc(p.UserProperties, func(u packets.UserProperty) bool {
-		return u.Key == hopProperty && matches(u.Value)
+		return u.Key == inbound.HopProperty && matches(u.Value)
 	})
 }
 
 // addMark appends a mark. It copies the list, which other recipients of the message may share.
 func addMark(p *packets.Properties, mark string) {
 	p.UserProperties = append(slices.Clip(p.UserProperties),
-		packets.UserProperty{Key: hopProperty, Value: mark})
+		packets.UserProperty{Key: inbound.HopProperty, Value: mark})
 }
 
 // hops returns how many bridges a message has crossed.
 func hops(p *packets.Properties) (n int) {
 	for _, u := range p.UserProperties {
-		if u.Key == hopProperty {
+		if u.Key == inbound.HopProperty {
 			n++
 		}
 	}

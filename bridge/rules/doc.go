@@ -28,7 +28,8 @@
 // # Results
 //
 // A result keeps the MQTT 5 properties of its message. If the action gives it a new payload, it
-// loses the Content Type and the Payload Format Indicator.
+// loses the Content Type and the Payload Format Indicator. A result is a new message, so it may
+// cross a bridge that its message has crossed. Only the number of these crossings is kept.
 //
 // An action may give a result to a bridge that has no entry for the result's topic. A bridge to
 // MQTT then sends the result with at most QoS 1. A bridge to Kafka follows its first entry in Out.

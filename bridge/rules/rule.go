@@ -12,6 +12,7 @@ import (
 	"github.com/shoalmq/shoal"
 	"github.com/shoalmq/shoal/bridge/internal/deadletter"
 	"github.com/shoalmq/shoal/bridge/internal/expression"
+	"github.com/shoalmq/shoal/bridge/internal/inbound"
 	"github.com/shoalmq/shoal/bridge/rules/spec"
 	"github.com/shoalmq/shoal/packets"
 	"github.com/shoalmq/shoal/topics"
@@ -164,8 +165,10 @@ func (r *rule) apply(in *expression.Input, m *shoal.Message) ([]shoal.Message, e
 		}
 	}
 	made := make([]shoal.Message, len(r.actions))
+	properties := inbound.WithoutBridgeNames(m.Properties.UserProperties)
 	for i := range r.actions {
 		made[i] = *m
+		made[i].Properties.UserProperties = properties
 		if err := r.actions[i].shape(in, &made[i]); err != nil {
 			return nil, fmt.Errorf("actions[%d]: %w", i, err)
 		}

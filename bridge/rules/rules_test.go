@@ -10,6 +10,7 @@ import (
 	"net"
 	"net/http"
 	"net/http/httptest"
+	"slices"
 	"strings"
 	"sync"
 	"testing"
@@ -505,4 +506,52 @@ func TestGivingToAnotherBroker(t *testing.T) {
 		require.NoError(t, err)
 		require.Equal(t, want+" text", m.TopicName+" "+string(m.Payload))
 	}
+}
+
+// edgeAndHub returns two brokers with rules. The edge sends up/# to the hub, and gets down/#.
+func edgeAndHub(t *testing.T, ofEdge, ofHub spec.Rule) (edge *node) {
+	t.Helper()
+	l, err := net.Listen("tcp", "127.0.0.1:0")
+	require.NoError(t, err)
+	hub := start(t, []spec.Rule{ofHub}, shoal.WithListener(l))
+	edge = start(t, []spec.Rule{ofEdge}, shoal.WithBridge(mqtt.New(mqtt.Config{
+		Name: "hub", Addresses: []string{"mqtt://" + l.Addr().String()}, ClientID: "edge",
+		Out: []mqtt.Rule{{Filter: "up/#", QoS: 1}}, In: []mqtt.Rule{{Filter: "down/#", QoS: 1}},
+	})))
+	require.Eventually(t, func() bool {
+		c, err := hub.b.Client(t.Context(), "edge", shoal.ClientOptions{})
+		return err == nil && c.Subscriptions > 0
+	}, time.Minute, 10*time.Millisecond)
+	return edge
+}
+
+func TestResultCrossesTheBridgeOfItsMessage(t *testing.T) {
+	edge := edgeAndHub(t, republish("other", "a", "b"), republish("answer", "up/reading", "down/command"))
+	commands, err := edge.b.Subscribe(t.Context(), []string{"down/#"}, shoal.SubscribeOptions{QoS: 1})
+	require.NoError(t, err)
+	edge.publish("up/reading", "21")
+	ctx, cancel := context.WithTimeout(t.Context(), 20*time.Second)
+	defer cancel()
+	m, err := commands.Next(ctx)
+	require.NoError(t, err)
+	require.Equal(t, "down/command 21", m.TopicName+" "+string(m.Payload))
+}
+
+func TestCircleOfRulesAndBridgesEnds(t *testing.T) {
+	edge := edgeAndHub(t, republish("back", "down/a", "up/a"), republish("answer", "up/a", "down/a"))
+	edge.publish("up/a", "round")
+	require.Eventually(t, func() bool { return edge.b.Metrics().Dropped[shoal.DropRefused] > 0 },
+		time.Minute, 10*time.Millisecond)
+	require.EqualValues(t, mqtt.MaxHops/2, edge.list().Items[0].Matched)
+}
+
+func TestInfluxKeepsReadingsOfOneMoment(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		n := start(t, []spec.Rule{{Name: "r", Filters: []string{"in"}, Actions: []spec.Action{
+			{Topic: "out", Payload: `influxLine("m", {}, {v: 1}, time)`},
+		}}})
+		lines := n.watch("out")
+		n.publish("in", "a", "b", "c")
+		require.Len(t, slices.Compact(lines()), 3)
+	})
 }

@@ -1,6 +1,7 @@
 package expression
 
 import (
+	"encoding/binary"
 	"errors"
 	"fmt"
 	"maps"
@@ -12,6 +13,8 @@ import (
 	"unicode/utf8"
 
 	"github.com/expr-lang/expr"
+
+	"github.com/shoalmq/shoal/internal/state/session"
 )
 
 // functions are those that an expression has in addition to the library's. The patcher replaces the
@@ -94,6 +97,12 @@ func influxLine(e *env, args []any) (any, error) {
 	}
 	if !at.Equal(time.Unix(0, at.UnixNano())) {
 		return nil, fmt.Errorf("influxLine: InfluxDB has no time in the year %d", at.Year())
+	}
+	if at.Equal(e.Time) {
+		// The time of arrival has steps of 4 ms, and InfluxDB keeps one point for each time. The ID
+		// fills the lower digits, and is the same when the message is sent again.
+		id := e.message.ID()
+		at = at.Add(time.Duration(binary.BigEndian.Uint64(id[8:]) % (1 << session.ArrivalShift)))
 	}
 	l := line{cost: &e.cost}
 	l.name("", args[0], escapeMeasurement)
