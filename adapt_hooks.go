@@ -522,7 +522,7 @@ func authenticateWith(a Authenticator,
 				lastNameless.Store(converted)
 			}
 		}
-		if c.Location == listen.ForeignPage && isAnonymous(a, publicPrincipal(converted), credentials) {
+		if c.Location == listen.ForeignPage && isAnonymous(a, converted, credentials) {
 			return nil, errForeignPage
 		}
 		return converted, nil
@@ -530,11 +530,12 @@ func authenticateWith(a Authenticator,
 }
 
 // isAnonymous reports whether a has accepted a client as p without a login.
-func isAnonymous(a Authenticator, p *Principal, c *Credentials) bool {
+func isAnonymous(a Authenticator, p *engine.Principal, c *Credentials) bool {
 	if _, acceptsAll := a.(anonymous); acceptsAll {
 		return true
 	}
-	if login, ok := p.Data.(interface{ IsAnonymous() bool }); ok && login.IsAnonymous() {
+	login, ok := publicPrincipal(p).Data.(interface{ IsAnonymous() bool })
+	if ok && login.IsAnonymous() {
 		return true // the server has no source that verifies this client
 	}
 	return p.Name == "" && !c.HasUserName

@@ -56,7 +56,8 @@ func (c *call) checkAgain() error {
 	var who caller
 	scheme, secret, _ := strings.Cut(c.r.Header.Get("Authorization"), " ")
 	if isBasic {
-		who, _ = c.h.confirmUser(c.r.Context(), name, password) // it fails only if the client is gone
+		// It fails only if the client is gone.
+		who, _ = c.h.confirmUser(c.r.Context(), name, password)
 	} else if strings.EqualFold(scheme, "Bearer") {
 		who = c.h.holderOf(strings.TrimSpace(secret))
 	} else if cookie, err := c.r.Cookie(cookieName); err == nil {

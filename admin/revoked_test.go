@@ -69,7 +69,7 @@ func (f *face) start(path string, with func(*http.Request), w http.ResponseWrite
 	go func() {
 		defer done.Store(true)
 		defer func() {
-			if p := recover(); p != nil && p != http.ErrAbortHandler { //nolint:errorlint // a panic
+			if p := recover(); p != nil && p != http.ErrAbortHandler {
 				panic(p)
 			}
 		}()

@@ -34,8 +34,8 @@ func (c *Config) validateSecrets(bad func(field, format string, args ...any)) {
 // checkProtection returns an error if strangers could join the cluster, and nobody has said that
 // they may.
 func (c *Config) checkProtection() error {
-	ip, err := netip.ParseAddr(c.BindIP)
-	if err != nil || ip.IsLoopback() || len(c.Secrets) > 0 || c.TLS != nil {
+	ip, _ := netip.ParseAddr(c.BindIP) // validate reports a mistake
+	if !ip.IsValid() || ip.IsLoopback() || len(c.Secrets) > 0 || c.TLS != nil {
 		return nil
 	}
 	return fmt.Errorf("there is no secret, so whoever reaches %s could join the cluster, and read "+

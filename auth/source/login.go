@@ -47,7 +47,8 @@ func (a *Authenticator) Authenticate(ctx context.Context,
 	a.link.Join(ctx)
 	epoch := a.epoch.Load()
 	if a.cfg.Login == Anyone || a.cfg.Anonymous && a.cfg.Login == ByUserName && c.UserName == "" {
-		return a.principal(c.UserName, &login{unasked: true}, answer{user: &User{Verified: true}}, epoch)
+		anyone := answer{user: &User{Verified: true}}
+		return a.principal(c.UserName, &login{unasked: true}, anyone, epoch)
 	}
 	q := &Query{Name: c.UserName, Credentials: c}
 	if a.cfg.Login == ByClientID {

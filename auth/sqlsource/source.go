@@ -32,11 +32,11 @@ type Config struct {
 }
 
 // byName gives the embedded field of Source a name that is not exported.
-type byName = recheck.ByName
+type byName = recheck.ByName //nolint:unused // recheck.FindsByName looks for its method
 
 // Source implements [source.Source]. Create one with [New].
 type Source struct {
-	byName
+	byName //nolint:unused // the same
 
 	cfg          Config
 	users, rules query

@@ -23,7 +23,7 @@ import (
 )
 
 const usage = `Shoal: many nodes, one broker.
-It admits only clients on this machine, unless -password-file, -allow-anonymous or a file says otherwise.
+Only clients on this machine get in, unless -password-file, -allow-anonymous or a file says more.
 
   cluster
         Three nodes in one process, for MQTT clients on 127.0.0.1:1883, :1885 and :1887.

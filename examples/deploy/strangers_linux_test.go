@@ -58,7 +58,7 @@ func (s *site) start(host int, line string) *programtest.Process {
 	words := strings.Fields(strings.ReplaceAll(line, "HOME_IP", s.net.IP(home)))
 	name := slices.IndexFunc(words, func(w string) bool { return !strings.Contains(w, "=") })
 	cmd := s.net.Command(host, filepath.Join(s.bin, words[name]), words[name+1:]...)
-	cmd.Env = append(words[:name], "PATH="+os.Getenv("PATH"), "TMPDIR="+s.dir)
+	cmd.Env = slices.Concat(words[:name], []string{"PATH=" + os.Getenv("PATH"), "TMPDIR=" + s.dir})
 	cmd.Dir = s.dir
 	return programtest.StartCommand(s.t, cmd)
 }

@@ -191,7 +191,7 @@ func (p *Publisher) publish(ctx context.Context, b *shoal.Broker, m *Message) er
 	} else if err != nil {
 		p.cfg.Logger.Warn("a delayed message is dropped, because its user has lost the right to it",
 			"topic", m.Message.TopicName, "client_id", m.Message.Publisher, "user", m.login.Name)
-		return nil
+		return nil //nolint:nilerr // the message is done with
 	}
 	if m.tenant() != "" {
 		ctx = tenancy.ForClient(ctx)

@@ -83,7 +83,8 @@ func (c *Conn) review(ctx context.Context) (stays bool) {
 		case c.who.Load().principal == p: // otherwise the client has re-authenticated meanwhile
 			c.outdateRights()
 			c.kick(closeReason{
-				code: errs.ReasonCodeOf(err, packets.NotAuthorized), reason: errs.ReasonStringOf(err),
+				code:      errs.ReasonCodeOf(err, packets.NotAuthorized),
+				reason:    errs.ReasonStringOf(err),
 				isRevoked: !errors.Is(err, recheck.ErrLogInAgain),
 			})
 			return false
@@ -110,7 +111,9 @@ type checkPool struct {
 
 const maxRecheckers = 64
 
-func (b *Broker) newCheckPool() checkPool { return checkPool{b, make(chan struct{}, maxRecheckers)} }
+func (b *Broker) newCheckPool() checkPool {
+	return checkPool{b, make(chan struct{}, maxRecheckers)}
+}
 
 // run starts a check when a slot is free. A check loses its slot after Limits.ConnectTimeout, so
 // that code which ignores its context does not block the others.

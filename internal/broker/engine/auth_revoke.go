@@ -194,7 +194,8 @@ func (b *Broker) reviewLater(ctx context.Context, p *Principal) error {
 
 // lookUp returns the whole Principal for one that has only a name, or nil if the Authenticator
 // cannot tell. The error is errUserGone, or a temporary one.
-func (b *Broker) lookUp(ctx context.Context, clientID string, named *Principal) (*Principal, error) {
+func (b *Broker) lookUp(ctx context.Context, clientID string, named *Principal,
+) (*Principal, error) {
 	found, err := b.findPrincipal(ctx, clientID, named)
 	if !isRefused(ctx, err) {
 		return found, err

@@ -56,7 +56,8 @@ func (s *Session) tenant() string {
 // admitForTenant asks whether the tenant of the client, if it has one, has room for it.
 func (c *Conn) admitForTenant(ctx context.Context) (err error) {
 	if tenant := c.principal.Tenant; tenant != "" {
-		c.ensureExtras().admission, err = c.b.tenants.Admit(ctx, tenant, c.clientID, (*tenantConn)(c))
+		c.ensureExtras().admission, err = c.b.tenants.Admit(ctx, tenant, c.clientID,
+			(*tenantConn)(c))
 	}
 	return err
 }

@@ -42,7 +42,7 @@ func TestFilesArePrivate(t *testing.T) {
 			c := programtest.Connect(t, ports[0], "c", true)
 			require.Eventually(t, func() bool {
 				c.PublishRetained(1, "t", strings.Repeat("x", 8192))
-				snapshots, _ := filepath.Glob(filepath.Join(dir, "store/raft/snapshots/*[0-9]/state.bin"))
+				snapshots, _ := filepath.Glob(dir + "/store/raft/snapshots/*[0-9]/state.bin")
 				return !isNode || len(snapshots) > 0
 			}, timelimit.Of(30*time.Second), 50*time.Millisecond)
 			p.Interrupt(t)

@@ -203,5 +203,6 @@ func (a *access) isLocalOnly(s *userSource) bool {
 
 // allowsAllTopics reports whether there are neither users nor access rules.
 func (a *access) allowsAllTopics() bool {
-	return a.open && !slices.ContainsFunc(a.sources, func(s *userSource) bool { return s.rights != nil })
+	hasRules := func(s *userSource) bool { return s.rights != nil }
+	return a.open && !slices.ContainsFunc(a.sources, hasRules)
 }

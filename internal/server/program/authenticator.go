@@ -358,7 +358,8 @@ func (au *authenticator) RealmOf(named *shoal.Principal) *shoal.Realm {
 	if s, _ := a.sourceOf(named); s != nil {
 		return a.realms[s.Name]
 	}
-	return &shoal.Realm{UserExists: func(context.Context, string) (bool, error) { return false, nil }}
+	nobodyExists := func(context.Context, string) (bool, error) { return false, nil }
+	return &shoal.Realm{UserExists: nobodyExists}
 }
 
 // FindPrincipal implements shoal.PrincipalFinder.

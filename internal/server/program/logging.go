@@ -83,7 +83,8 @@ func newHandler(w io.Writer, format string, level slog.Leveler) slog.Handler {
 
 // open opens a log file that is rotated.
 func (lg *logging) open(l *config.Loaded, path string) io.Writer {
-	_ = os.MkdirAll(filepath.Dir(path), 0o700) // the library would open it to all, and reports errors
+	// The library would create the directory for all users. It reports any error of the directory.
+	_ = os.MkdirAll(filepath.Dir(path), 0o700)
 	f := &timberjack.Logger{
 		Filename: path, MaxSize: l.Log.MaxSize, MaxAge: l.Log.MaxAge, MaxBackups: l.Log.MaxBackups,
 		Compression: map[bool]string{true: "gzip", false: "none"}[l.Log.Compress], LocalTime: true,

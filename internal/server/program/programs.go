@@ -11,7 +11,7 @@ import (
 // The main functions are here, and not in their commands, so that tests can link them.
 
 const shoalUsage = `Shoal, an MQTT broker: alone, or as a node of a cluster.
-It admits only clients on this machine, unless -password-file, -allow-anonymous or a file says otherwise.
+Only clients on this machine get in, unless -password-file, -allow-anonymous or a file says more.
 
   shoal -data-dir data
         A single broker on port 1883, with its dashboard on http://127.0.0.1:8080.
@@ -32,7 +32,7 @@ Nodes on several machines need the same secret: "shoalctl secret FILE" makes one
 `
 
 const singleUsage = `Shoal as one broker.
-It admits only clients on this machine, unless -password-file, -allow-anonymous or a file says otherwise.
+Only clients on this machine get in, unless -password-file, -allow-anonymous or a file says more.
 
   single -data-dir data
         MQTT on port 1883, with sessions and retained messages in data/mqtt.db.

@@ -23,7 +23,8 @@ const (
 // LevelOp returns the Op that gives a store the level of this program.
 func LevelOp() Op {
 	return Op{
-		Space: SpaceCluster, Key: []byte(LevelKey), Value: []byte(strconv.Itoa(release.FormatLevel)),
+		Space: SpaceCluster, Key: []byte(LevelKey),
+		Value: []byte(strconv.Itoa(release.FormatLevel)),
 	}
 }
 

@@ -58,7 +58,8 @@ func (o *upgrader) upgrade(rw http.ResponseWriter, r *http.Request) net.Conn {
 	if protocol := subprotocol(r); protocol != "" {
 		rw.Header().Set("Sec-WebSocket-Protocol", protocol)
 	}
-	nc, buffered, _, err := ws.HTTPUpgrader{Header: rw.Header(), Timeout: time.Minute}.Upgrade(r, rw)
+	library := ws.HTTPUpgrader{Header: rw.Header(), Timeout: time.Minute}
+	nc, buffered, _, err := library.Upgrade(r, rw)
 	if err != nil { // the library has sent the answer
 		o.failed(WebSocketUpgrade, r.RemoteAddr, err)
 		if nc != nil {

@@ -132,7 +132,9 @@ func (d *database) fill(ctx context.Context, fn func(Put) error) error {
 	write := func() error {
 		full := batch
 		batch = d.pebble.NewBatch()
-		return d.run(ctx, func() error { return errors.Join(full.Commit(pebble.NoSync), full.Close()) })
+		return d.run(ctx, func() error {
+			return errors.Join(full.Commit(pebble.NoSync), full.Close())
+		})
 	}
 	err := fn(func(space, key, value []byte) error {
 		err := batch.Set(entryKey(spacePrefix(space), key), value, nil)
