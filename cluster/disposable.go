@@ -20,8 +20,8 @@ import (
 )
 
 const (
-	// disposableLevel is the format level that has introduced disposable replicas. Their clusters
-	// begin with it, because the level of a running node must not decrease.
+	// disposableLevel is the format level with which the log of disposable replicas begins. The log
+	// does not say so, and all releases must apply its first entries alike.
 	disposableLevel = 7
 	// removeReplicaAfter is their default of Config.RemoveLostAfter.
 	removeReplicaAfter = 10 * time.Second

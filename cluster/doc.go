@@ -135,11 +135,10 @@
 // before you stop the next one. No data is lost, and [shoal.Broker.Shutdown] sends the clients
 // to the other nodes at a limited rate.
 //
-// Upgrade the nodes in the same way. The nodes communicate in the newest format that all of
-// them support, including those that are away (Status.Level). New features become available
-// when the last node is upgraded; until then, each node can return to the old version. A node
-// that does not support the format of its cluster does not serve clients, and logs an error
-// with both levels.
+// Upgrade the nodes in the same way. They communicate in the newest format that all of them
+// support, including those that are away (Status.Level). Until the last node is upgraded, each node
+// can return to the old release. A release forms a cluster only with the release before it. An
+// older node is refused, and the log and the status name the remedy; see docs/upgrading.md.
 //
 // # Security
 //

@@ -39,8 +39,7 @@ type Cluster struct {
 }
 
 // New starts a cluster with the given number of nodes, named c01, c02 and so on, and waits
-// until all of them serve clients and use the newest format level that they share. The cluster is
-// stopped at the end of the test.
+// until all of them serve clients. The cluster is stopped at the end of the test.
 func New(t testing.TB, nodes int, opts ...Option) *Cluster {
 	t.Helper()
 	c := &Cluster{t: t, opts: options{
@@ -65,28 +64,7 @@ func New(t testing.TB, nodes int, opts ...Option) *Cluster {
 	for i := range nodes {
 		c.AwaitServing(i)
 	}
-	c.awaitLevel()
 	return c
-}
-
-// awaitLevel waits until all nodes use the newest format level that they share. A new cluster
-// serves a moment before that, and meanwhile behaves as in a rolling upgrade.
-func (c *Cluster) awaitLevel() {
-	c.t.Helper()
-	shared := level.Max
-	for _, n := range c.nodes {
-		shared = min(shared, n.levels.Newest)
-	}
-	deadline := time.Now().Add(time.Minute)
-	for _, n := range c.nodes {
-		for n.Cluster().FormatLevel() < shared {
-			if time.Now().After(deadline) {
-				c.t.Fatalf("clustertest: node %s does not use format level %d after a minute",
-					n.Name, shared)
-			}
-			time.Sleep(time.Millisecond)
-		}
-	}
 }
 
 func (c *Cluster) newNode(i int) *Node {
@@ -283,8 +261,8 @@ func (v versioned) Levels() level.Range { return v.levels }
 
 // Upgrade simulates another version of the program from the next start of a node on: one that
 // supports the levels oldest to newest of the cluster's formats. (The formats themselves are
-// the same.) This version supports the levels from 1 to its own, which docs/upgrading.md names. See
-// Level in [cluster.Status] and [WithLevels].
+// the same.) A release supports its own level and that of the release before it; docs/upgrading.md
+// names them. See Level in [cluster.Status] and [WithLevels].
 func (c *Cluster) Upgrade(i, oldest, newest int) {
 	c.nodes[i].levels = level.Range{Oldest: oldest, Newest: newest}
 }

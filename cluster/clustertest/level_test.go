@@ -1,17 +1,23 @@
 package clustertest_test
 
 import (
+	"strings"
 	"testing"
+	"testing/synctest"
+	"time"
 
 	"github.com/stretchr/testify/require"
 
 	"github.com/shoalmq/shoal/cluster/clustertest"
 	"github.com/shoalmq/shoal/cluster/clustertest/internal/bubble"
+	"github.com/shoalmq/shoal/cluster/clustertest/internal/mqtt"
 	"github.com/shoalmq/shoal/cluster/internal/level"
+	"github.com/shoalmq/shoal/internal/base/release"
+	"github.com/shoalmq/shoal/packets"
 )
 
-// The leader raises the level while the last node begins to serve, so one start proves little.
-func TestNewWaitsForTheFormatLevel(t *testing.T) {
+// Whether a node serves before the level rises depends on timing, so one start proves little.
+func TestNewClusterServesAtTheNewestLevel(t *testing.T) {
 	for range 30 {
 		bubble.In(t, func(t *testing.T, c *clustertest.Cluster) {
 			for i := range c.Nodes() {
@@ -19,4 +25,80 @@ func TestNewWaitsForTheFormatLevel(t *testing.T) {
 			}
 		})
 	}
+}
+
+// startOldCluster starts three nodes that support no level which this release supports.
+func startOldCluster(t *testing.T) *clustertest.Cluster {
+	c := clustertest.New(t, 3, clustertest.WithDisk(),
+		clustertest.WithLevels(func(int) (int, int) { return 1, release.OldestLevel - 1 }))
+	away := mqtt.Connect(t, c, 1, "away", mqtt.Expiry(600))
+	away.Subscribe(1, "t")
+	away.Disconnect()
+	require.Equal(t, packets.Success, mqtt.Connect(t, c, 1, "pub", mqtt.Clean).Publish(1, "t", "old"))
+	return c
+}
+
+func upgrade(c *clustertest.Cluster, node int) {
+	c.Upgrade(node, level.Own().Oldest, level.Own().Newest)
+	c.StartAgain(node)
+}
+
+const remedy = "stop all nodes and start them with this release, or first upgrade all of them to " +
+	release.Previous
+
+// The upgraded node must not lead the others, because it would raise the level beyond theirs.
+func TestOldClusterIsLeftAloneByAnUpgradedNode(t *testing.T) {
+	for name, choose := range map[string]func(*clustertest.Cluster) int{
+		"a new node": (*clustertest.Cluster).AddStopped,
+		"a member": func(c *clustertest.Cluster) int {
+			c.Stop(0)
+			return 0
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				c := startOldCluster(t)
+				node := choose(c)
+				upgrade(c, node)
+				for range 5 { // each time, the others need a new leader
+					time.Sleep(5 * time.Second)
+					c.Stop(2)
+					time.Sleep(5 * time.Second)
+					c.Restart(2)
+				}
+				require.False(t, c.Node(node).Status().Serving)
+				require.Contains(t, c.Node(node).Status().Reason, remedy)
+				require.Equal(t, release.OldestLevel-1, c.Node(1).Status().Level)
+				require.Equal(t, "old", string(mqtt.Connect(t, c, 2, "away", mqtt.Expiry(600)).Receive().Payload))
+			})
+		})
+	}
+}
+
+func TestOldClusterIsUpgradedAfterACompleteStop(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := startOldCluster(t)
+		for node := range 3 {
+			c.Kill(node)
+		}
+		upgrade(c, 0)
+		upgrade(c, 2)
+		c.AwaitServing(0)
+		require.Equal(t, release.OldestLevel, c.Node(0).Status().Level, "a node is away")
+		require.Equal(t, "old", string(mqtt.Connect(t, c, 0, "away", mqtt.Expiry(600)).Receive().Payload))
+
+		c.StartAgain(1) // with the old release
+		time.Sleep(10 * time.Second)
+		require.False(t, c.Node(1).Status().Serving)
+		status, err := c.Node(0).Broker().ClusterStatus(t.Context())
+		require.NoError(t, err)
+		require.Contains(t, strings.Join(status.Problems, "\n"), "c02")
+		require.Contains(t, strings.Join(status.Problems, "\n"), remedy)
+
+		c.Stop(1)
+		upgrade(c, 1)
+		c.AwaitServing(1)
+		time.Sleep(time.Second)
+		require.Equal(t, release.FormatLevel, c.Node(1).Status().Level)
+	})
 }

@@ -58,7 +58,8 @@ func WithConfig(f func(i int, c *cluster.Config)) Option {
 }
 
 // WithLevels is [Cluster.Upgrade] for the first start of each node. If the first node, which
-// creates the cluster, supports only level 1, the cluster stays there as during a rolling upgrade.
+// creates the cluster, supports only an earlier level, the cluster stays there as during a rolling
+// upgrade.
 func WithLevels(f func(i int) (oldest, newest int)) Option {
 	return func(o *options) { o.levels = f }
 }

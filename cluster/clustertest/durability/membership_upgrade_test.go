@@ -60,18 +60,18 @@ func TestRollingUpgrade(t *testing.T) {
 		for i := range c.Nodes() {
 			time.Sleep(2 * time.Second)
 			for k := range c.Nodes() {
-				require.Equal(t, 1, c.Node(k).Status().Level)
+				require.Equal(t, release.OldestLevel, c.Node(k).Status().Level)
 			}
 			c.Stop(i)
 			// All running nodes may be new. The level still waits for the one that is down.
 			time.Sleep(2 * time.Second)
-			require.Equal(t, 1, c.Node((i+1)%3).Status().Level)
-			c.Upgrade(i, 1, 2)
+			require.Equal(t, release.OldestLevel, c.Node((i+1)%3).Status().Level)
+			c.Upgrade(i, release.OldestLevel, release.FormatLevel)
 			c.Restart(i)
 		}
 		for i := range c.Nodes() {
 			eventually(t, 5*time.Second, "the next level", func() bool {
-				return c.Node(i).Status().Level == 2
+				return c.Node(i).Status().Level == release.FormatLevel
 			})
 		}
 		time.Sleep(3 * time.Second) // a snapshot is among what is of the next level now
@@ -80,14 +80,16 @@ func TestRollingUpgrade(t *testing.T) {
 		time.Sleep(2 * time.Second)
 		l.end()
 	}, clustertest.WithConfig(func(_ int, c *cluster.Config) { c.SnapshotEntries = 200 }),
-		clustertest.WithLevels(func(int) (int, int) { return 1, 1 }))
+		clustertest.WithLevels(func(int) (int, int) { return 1, release.OldestLevel }))
 }
 
 // The first node comes up while it still adds the second one, which is far away and has an earlier
 // version. The level must not rise above that of the second node.
 func TestLevelWaitsForANodeThatIsBeingAdded(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := clustertest.New(t, 0, clustertest.WithLevels(func(i int) (int, int) { return 1, 8 - i }))
+		c := clustertest.New(t, 0, clustertest.WithLevels(func(i int) (int, int) {
+			return release.OldestLevel, release.FormatLevel - i
+		}))
 		first := c.AddStopped()
 		second := c.AddStopped()
 		c.StartAgain(first)
@@ -95,7 +97,7 @@ func TestLevelWaitsForANodeThatIsBeingAdded(t *testing.T) {
 		c.Network().SetDelay(c.Node(first).Host(), c.Node(second).Host(), 100*time.Millisecond)
 		c.AwaitServing(second)
 		eventually(t, 5*time.Second, "the level of the second node", func() bool {
-			return c.Node(first).Status().Level == 7
+			return c.Node(first).Status().Level == release.FormatLevel-1
 		})
 	})
 }

@@ -3,7 +3,6 @@
 package durability_test
 
 import (
-	"context"
 	"io"
 	"net"
 	"slices"
@@ -403,27 +402,6 @@ func TestLastServerCannotLeaveItsSessionsToAWitness(t *testing.T) {
 		c.Node(0).Cluster().LeaveOnClose()
 		require.ErrorContains(t, c.Node(0).Broker().Shutdown(t.Context()), "start another node")
 	}, witnessesAre(&[]int{1}))
-}
-
-func TestWitnessWaitsUntilAllNodesAreUpgraded(t *testing.T) {
-	bubble.Of(t, 2, func(t *testing.T, c *clustertest.Cluster) {
-		queueOn(t, c, 0, "s")
-		c.StartAgain(c.AddStopped())
-		ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
-		defer cancel()
-		require.ErrorContains(t, c.Node(witness).Broker().Ready(ctx), "upgrade all other nodes")
-		require.Equal(t, []string{"c01", "c02"}, c.Node(0).Status().Voters)
-		for server := range 2 {
-			c.Stop(server)
-			c.Upgrade(server, 1, 4)
-			c.Restart(server)
-		}
-		c.AwaitServing(witness)
-		c.Kill(0)
-		expectQueue(t, c, 1, "s")
-	}, withWitness(), clustertest.WithDisk(), clustertest.WithLevels(func(i int) (int, int) {
-		return 1, 3 + i/witness
-	}))
 }
 
 // The witness creates the cluster with the servers, or for them.

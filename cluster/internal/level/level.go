@@ -6,7 +6,8 @@
 // would misread needs a new level. Each node announces the levels that it supports. The cluster
 // uses a level that all its nodes support. It moves to the next one when the last node has been
 // upgraded, and never goes back. Nothing of a later level is sent before that. A node that does not
-// support the level of the cluster is refused.
+// support the level of the cluster is refused. A cluster whose level is below the range of its
+// leader is raised to that range before it admits a node.
 //
 // Additions that older programs ignore need no new level. Examples are attributes of a node, fields
 // of a protobuf message, and the end of the preamble of a raft connection.
@@ -24,44 +25,14 @@ type Range struct{ Oldest, Newest int }
 // Max is the greatest possible level, because it is one byte in the raft log.
 const Max = 255
 
-// Own returns the range that this program supports. The code that needs a level has a constant for
-// it, such as kv.ShardLevel, and asks membership.Member.HasLevel. The levels add:
+// Own returns the range that this program supports: the level of the release before it, and its
+// own. It reads the log and the snapshots of all earlier levels too, but writes none of them.
 //
-//   - 2: named requests between the nodes (membership.CallNamed).
-//   - 3: queues that are not in memory, in moves, commands and snapshots.
-//   - 4: tables, witnesses, shards, the marks of rewritten subscriptions, QoS 2 messages of shared
-//     groups outside memory, a backlog in pebble, and further named requests.
-//   - 5: the time of arrival of each message, queued messages of QoS 0, the withdrawal of a claim,
-//     the last resort of a relay, and further named requests.
-//   - 6: named requests about full queues, and about the longest queues of tenants.
-//   - 7: broadcasts that sessions share, in commands and snapshots (fsm/broadcasts_level7.go),
-//     the flag of a subscription whose retained messages are not all queued yet, the
-//     correction of the clock, and named requests about clocks and open exchanges. The lease of a
-//     shared store comes with it, but is written at any level, since earlier versions ignore it.
-//     A forwarded message says whether its acknowledgement may linger.
-//   - 8: the records by which a cluster tells a successor on its shared store from a stranger; see
-//     package lease. They are written at any level, since earlier versions ignore them. The
-//     commands and the request with which it takes the store back need the level.
-//     So does the suspension of a subscription, in its record and in the offer of a session.
-//     So does the request with which a node waits for the messages of a replaced subscription.
-//     So does the answer of a handler that has set a message aside.
-//     A forwarded message says for how long its acknowledgement may linger.
-//     A report of full queues names shared groups. The route of a sticky group has a period, which
-//     decides on the active member. A failover divides the sessions of absent clients by buckets.
-//     The limits of users need the level, with the request that counts a user's clients.
-//     Streams need the level, and so does the request that gives a message to one client.
-//     A backup has the level, because it may contain streams and the limits of users.
-//   - 9: a report of full queues has the rights of their subscriptions. An entry has its source,
-//     which is written at any level, since earlier versions ignore it.
-//     Stored access rules that name a shared group need the level, and so does a backup.
-//     The nodes ask each other for the ClientIDs of a user or a tenant.
-//     A subscription has its cursor, which for a stream's own session has the numbering of its
-//     positions. The nodes exchange the settings of their streams, and a restore brings cursors.
-//     The replicated log has the mark of a shared store. The records of its lease have the age of
-//     their cluster, which is written at any level, since earlier versions ignore it.
-//     Each node has a list of broadcasts, and a session its position there; see package broadcast.
-//   - 10: a store says its level; a delayed message has the login of its publisher.
-func Own() Range { return Range{Oldest: 1, Newest: release.FormatLevel} }
+// Code that needs the newest level asks membership.Member.HasLevel. Level 10 adds:
+//
+//   - A store says its level.
+//   - A delayed message has the login of its publisher.
+func Own() Range { return Range{Oldest: release.OldestLevel, Newest: release.FormatLevel} }
 
 // Override is an optional interface of a cluster's Network, for tests of upgrades in which a
 // program claims to support other levels. Only this module can refer to it.

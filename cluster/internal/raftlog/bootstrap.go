@@ -122,7 +122,7 @@ func (l *Log) isUnknown() bool {
 }
 
 // seesNoOther reports whether no other node is live. Only then does a first node hurry: the others
-// should be in raft's configuration before it is up, or it raises the level without them.
+// should be in raft's configuration before it raises the level.
 func (l *Log) seesNoOther() bool { return len(l.addresses.Others(l.cfg.Self.Name)) == 0 }
 
 // campaignIfAlone starts an election at once if this node is the only one in raft's configuration.

@@ -39,7 +39,7 @@ func TestClusterIsCreatedWithANodeThatHasJustDisappeared(t *testing.T) {
 	node := func(name string) shoal.Node {
 		return shoal.Node{Name: name, Attributes: map[string]string{AttributeRaft: "at " + name}}
 	}
-	l := &Log{cfg: Config{Self: node("c01"), Voters: 3}, addresses: transport.NewAddressBook()}
+	l := &Log{cfg: Config{Self: node("c01"), Voters: 3}, addresses: transport.NewAddressBook(1)}
 	l.addresses.SetLive([]shoal.Node{node("c01"), node("c02")})
 	l.addresses.SetLive([]shoal.Node{node("c01")})
 	servers, err := l.founders([]string{"c01", "c02"}, "own")

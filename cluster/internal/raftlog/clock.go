@@ -4,7 +4,6 @@ import (
 	"context"
 	"encoding/binary"
 	"slices"
-	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -194,9 +193,6 @@ func (l *Log) knowsTime(ctx context.Context) bool {
 		return false
 	}
 	_, err := l.askTime(ctx, string(id))
-	if err != nil && strings.Contains(err.Error(), errRequest.Error()) {
-		return true // an earlier version, which has no common time
-	}
 	return err == nil
 }
 

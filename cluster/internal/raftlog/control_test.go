@@ -18,7 +18,7 @@ func FuzzControl(f *testing.F) {
 			return // these touch raft, or wait
 		}
 		m, _ := newTestFSM()
-		l := &Log{fsm: m, addresses: transport.NewAddressBook()}
+		l := &Log{fsm: m, addresses: transport.NewAddressBook(1)}
 		l.cfg.Logger = slog.New(slog.DiscardHandler)
 		_, err := l.Control(t.Context(), "x", req)
 		if len(req) < 2 || req[1] != opUnsupportedLevel {

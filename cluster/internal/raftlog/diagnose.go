@@ -84,9 +84,12 @@ func (l *Log) watchNotServing(ctx context.Context) {
 // It returns "" if another message has said it already.
 func (l *Log) whyNotServing(ctx context.Context) string {
 	_, leader := l.raft.LeaderWithID()
-	if l.transport.HasNameConflict() || l.fsm.stopped.Load() || l.unsupportedLevel.Load() != 0 ||
+	if l.transport.HasNameConflict() || l.fsm.stopped.Load() || l.isOutdated() ||
 		l.stores.Health.Fault() != nil {
 		return ""
+	}
+	if why := cmp.Or(l.whyTooOld(), l.whyLevelIsLow(string(leader))); why != "" {
+		return why
 	}
 	if why := l.transport.InstallError(); why != nil && leader != "" {
 		return fmt.Sprintf("this node cannot take over the data that the leader, node %s, sends: %v", leader, why)

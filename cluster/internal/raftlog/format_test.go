@@ -144,7 +144,7 @@ func formatOfRequests(t *testing.T, f *formattest.File, node shoal.Node) {
 	up := uptime.New(nil)
 	l := &Log{
 		raft: idleFollower(t), uptime: up, clock: newClock(time.Unix(0, 1<<62), up), stores: new(wal.Stores),
-		addresses: transport.NewAddressBook(),
+		addresses: transport.NewAddressBook(1),
 		identity:  transport.NewIdentity(raft.NewInmemStore(), func() bool { return true }),
 	}
 	l.fsm, _ = newTestFSM()

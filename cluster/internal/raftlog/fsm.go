@@ -150,7 +150,7 @@ func (f *fsm) apply(index uint64, data []byte) {
 		return
 	case len(data) < 2:
 		err = errMalformed
-	case data[0] != entryVersion && !f.levels.Supports(int(data[0])):
+	case data[0] == 0 || int(data[0]) > f.levels.Newest:
 		f.stop(index, int(data[0]))
 		return
 	case data[1] == kindBatch, data[1] == kindStableBatch:

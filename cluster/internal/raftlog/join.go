@@ -113,6 +113,9 @@ func (l *Log) serveNodeUp(ctx context.Context, body []byte) error {
 	if err := r.checkLevel(n); err != nil {
 		return err
 	}
+	if !l.hasOwnLevel() {
+		return errNotReady
+	}
 	if err := l.fsm.admits(n); err != nil {
 		if _, logged := r.refused.LoadOrStore(n.Name, true); !logged {
 			l.cfg.Logger.Error("a node is refused", "node", n.Name, "error", err)

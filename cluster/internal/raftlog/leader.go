@@ -130,9 +130,7 @@ func (r *leaderTerm) run(ctx context.Context) {
 		r.extendGrace(replay)
 	}
 	r.mu.Unlock()
-	if r.log.seesNoOther() {
-		r.log.fsm.change(func() {}) // wakes stayUp, which may have waited for the time
-	}
+	r.log.fsm.change(func() {}) // wakes stayUp and reconcileVoters, which have waited for this
 	r.log.renewSoon()
 	t := time.NewTicker(r.period())
 	defer t.Stop()

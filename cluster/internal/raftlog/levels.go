@@ -5,6 +5,8 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
+	"slices"
+	"strings"
 
 	"github.com/shoalmq/shoal"
 	"github.com/shoalmq/shoal/cluster/internal/level"
@@ -16,6 +18,11 @@ import (
 // raft's configuration support a later level. For servers that are away, this is the level that
 // they had when they were last up. So a node that was stopped, and comes back with or without its
 // upgrade, can still be a member.
+//
+// A new cluster, or one that an old release has left behind, has a level below the range of this
+// program. The leader then admits no node until it has raised the level into that range, and does
+// not wait for servers that are away. Raft has no connections to the nodes of such an old release,
+// so this node cannot become their leader and raise the level beyond theirs.
 //
 // A node that does not support the level is not admitted. If it was a server before, it reaches an
 // entry that it does not support. From there on it applies nothing more, takes no snapshots and
@@ -72,7 +79,7 @@ func (f *fsm) applyLevel(index uint64, data []byte) error {
 	if at <= f.level {
 		return nil // the level never decreases
 	}
-	if !f.levels.Supports(at) {
+	if at > f.levels.Newest {
 		f.stop(index, at)
 		return nil
 	}
@@ -96,18 +103,11 @@ func (r *leaderTerm) raiseLevel() error {
 	if err != nil {
 		return err
 	}
-	f := r.log.fsm
-	f.mu.Lock()
-	lowest := f.levels.Newest
-	now := f.level
+	now, lowest := r.log.Level(), r.log.fsm.levels.Newest
 	for _, s := range servers {
-		newest := f.newest[string(s.ID)] // 0 if the server has never been up
-		if r.log.addresses.WasWitness(string(s.ID)) {
-			newest = max(newest, witnessLevel) // it cannot come up before that
-		}
-		lowest = min(lowest, newest)
+		lowest = min(lowest, r.log.newestLevelOf(string(s.ID)))
 	}
-	f.mu.Unlock()
+	lowest = max(lowest, r.log.fsm.levels.Oldest)
 	r.mu.Lock()
 	ready := r.ready
 	r.mu.Unlock()
@@ -117,12 +117,60 @@ func (r *leaderTerm) raiseLevel() error {
 	return r.log.applyHere(encodeLevel(lowest))
 }
 
+// newestLevelOf returns the newest level that a server supports, or 0 if that is not known. The log
+// tells it, unless the level is so low that no node of this release can have come up.
+func (l *Log) newestLevelOf(name string) int {
+	f := l.fsm
+	switch {
+	case l.hasOwnLevel():
+		f.mu.Lock()
+		defer f.mu.Unlock()
+		return f.newest[name]
+	case name == f.self:
+		return f.levels.Newest
+	}
+	announced, _ := level.Parse(l.addresses.Attributes(name)[AttributeLevels])
+	return announced.Newest
+}
+
+// hasOwnLevel reports whether the cluster has reached the range of this program.
+func (l *Log) hasOwnLevel() bool { return l.Level() >= l.fsm.levels.Oldest }
+
+// upgradeRemedy says how a cluster of an old release comes to this one.
+const upgradeRemedy = "stop all nodes and start them with this release, or first upgrade all of " +
+	"them to " + release.Previous
+
+// whyTooOld describes the live nodes whose release is too old, or returns "" if there are none.
+func (l *Log) whyTooOld() string {
+	names := slices.DeleteFunc(l.addresses.Others(l.cfg.Self.Name),
+		func(name string) bool { return !l.addresses.IsTooOld(name) })
+	if len(names) == 0 {
+		return ""
+	}
+	return fmt.Sprintf("a release before %s runs on %s, and cannot form a cluster with this one: %s",
+		release.Previous, strings.Join(names, ", "), upgradeRemedy)
+}
+
+// whyLevelIsLow returns a reason if a leader of the previous release keeps the cluster at a level
+// that this node does not support, and otherwise "".
+func (l *Log) whyLevelIsLow(leader string) string {
+	isRefused := leader == "" && l.unsupportedLevel.Load() != 0 // it was not even added to raft
+	if answer := l.joinError.Load(); answer != nil {
+		isRefused = isRefused || strings.Contains(*answer, errLevel.Error())
+	}
+	if l.hasOwnLevel() || !isRefused {
+		return ""
+	}
+	return "the cluster has not reached the format of release " + release.Previous + ": " +
+		upgradeRemedy + ", also those that are away"
+}
+
 // checkLevel checks whether a node can be a member of the cluster. If it cannot, fits reports this
 // once.
 func (r *leaderTerm) checkLevel(n shoal.Node) error {
 	announced := n.Attributes[AttributeLevels]
 	supported, err := level.Parse(announced)
-	now := r.log.fsm.currentLevel()
+	now := max(r.log.Level(), r.log.fsm.levels.Oldest)
 	if err == nil && supported.Supports(now) {
 		return nil
 	}
@@ -140,9 +188,15 @@ func (l *Log) serveUnsupportedLevel(body []byte) error {
 	if err != nil {
 		return errRequest
 	}
-	if l.unsupportedLevel.CompareAndSwap(0, at) {
+	// A level that is too low may be about to rise. If it stays, whyLevelIsLow reports it.
+	if l.unsupportedLevel.Swap(at) != at && l.isOutdated() {
 		l.cfg.Logger.Error("the cluster refuses this node, because its version of the program does not support the format of the cluster; start a version that supports the level",
 			"node", l.cfg.Self.Name, "level", at, "supports", l.fsm.levels.String())
 	}
 	return nil
+}
+
+// isOutdated reports whether a leader has refused this node because the cluster has a later level.
+func (l *Log) isOutdated() bool {
+	return l.unsupportedLevel.Load() > uint64(l.fsm.levels.Newest)
 }

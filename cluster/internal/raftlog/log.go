@@ -1,6 +1,7 @@
 package raftlog
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -160,7 +161,7 @@ func Start(cfg Config) (*Log, error) {
 		inFlight:     newInFlight(),
 		clock:        newClock(cfg.Wall, up),
 		lease:        newLease(up),
-		addresses:    transport.NewAddressBook(),
+		addresses:    transport.NewAddressBook(cfg.Levels.Oldest),
 		completer:    &completer{wake: make(chan struct{}, 1)},
 		barriers:     barriers{wake: make(chan struct{}, 1)},
 		renewNow:     make(chan struct{}, 1),
@@ -502,6 +503,7 @@ func (l *Log) Report() shoal.ClusterReport {
 		r.Problem = fmt.Sprintf("the disk is slow: a sync takes %v, which delays acknowledgements "+
 			"and failovers", took.Round(50*time.Millisecond))
 	}
+	r.Problem = cmp.Or(l.whyTooOld(), r.Problem)
 	servers, _ := l.servers() // there are none after Close
 	l.fsm.mu.Lock()
 	defer l.fsm.mu.Unlock()

@@ -254,7 +254,7 @@ func (f *fsm) Restore(rc io.ReadCloser) error {
 	defer func() { f.snapshotSize.Store(counted.n) }()
 	r := bufio.NewReaderSize(io.TeeReader(rc, &counted), 64<<10)
 	h, err := readHead(r)
-	if err == nil && !f.levels.Supports(h.level) {
+	if err == nil && h.level > f.levels.Newest {
 		err = fmt.Errorf("%w, %d: it speaks %s; start a version of the program that does", errLevel,
 			h.level, f.levels)
 	}

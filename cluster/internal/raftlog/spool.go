@@ -127,7 +127,7 @@ func (f *fsm) expand(data io.Reader) (same io.Reader, growth int64, write func(i
 	r := bufio.NewReaderSize(data, 64<<10)
 	var head bytes.Buffer
 	var rest func(io.Writer) error
-	if h, err := readHead(&teeReader{r, &head}); err == nil && f.levels.Supports(h.level) {
+	if h, err := readHead(&teeReader{r, &head}); err == nil && h.level <= f.levels.Newest {
 		growth, rest = f.spooler.ExpandSnapshot(r)
 	}
 	if rest == nil {

@@ -27,6 +27,11 @@ func (l *Log) SetPeers(live []shoal.Node) {
 	for _, name := range l.addresses.SetLive(live) {
 		l.transport.Disconnect(name)
 	}
+	for _, n := range live {
+		if l.addresses.IsTooOld(n.Name) {
+			l.transport.Disconnect(n.Name)
+		}
+	}
 	select {
 	case l.peersChanged <- struct{}{}:
 	default:
@@ -216,7 +221,7 @@ func (r *leaderTerm) addServer(ctx context.Context, name, addr string) error {
 	node := shoal.Node{Name: name, Attributes: r.log.addresses.Attributes(name)}
 	if err := r.checkLevel(node); err != nil {
 		level := binary.AppendUvarint([]byte{controlVersion, opUnsupportedLevel},
-			uint64(r.log.fsm.currentLevel()))
+			uint64(max(r.log.Level(), r.log.fsm.levels.Oldest)))
 		_, logged := r.log.cfg.Peers.Control(ctx, name, level)
 		return errors.Join(err, logged)
 	}

@@ -3,7 +3,6 @@ package raftlog
 import (
 	"context"
 	"errors"
-	"fmt"
 	"slices"
 	"time"
 
@@ -25,10 +24,6 @@ import (
 //
 // With a witness, a majority can exist while no server is up. The last server then stays up in the
 // log, although it has no lease, until there is a successor for its sessions.
-
-// witnessLevel is the format level from which a witness may come up. Earlier programs would take it
-// for a server.
-const witnessLevel = 4
 
 var (
 	errHandingOver = errors.New("the leader is a witness, and hands the leadership to a server")
@@ -62,10 +57,6 @@ func (r *leaderTerm) awaitsSuccessor(m member, servers []string) bool {
 func (f *fsm) admits(n shoal.Node) error {
 	if !transport.IsWitness(n) {
 		return f.sm.Admits(n)
-	}
-	if at := f.currentLevel(); at < witnessLevel {
-		return fmt.Errorf("a witness needs format level %d, and the cluster has level %d: upgrade "+
-			"all other nodes, and start or remove those that are away", witnessLevel, at)
 	}
 	if m, isUp, _, _ := f.member(n.Name); isUp && !transport.IsWitness(m.node) {
 		return errWasServer

@@ -8,7 +8,9 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/shoalmq/shoal"
+	"github.com/shoalmq/shoal/cluster/internal/level"
 	"github.com/shoalmq/shoal/cluster/internal/roster"
+	"github.com/shoalmq/shoal/internal/base/wrapped"
 )
 
 // These are the attributes of a node through which the others find it. AttributeRaft is the address
@@ -21,7 +23,8 @@ const (
 // AddressBook has the addresses at which raft reaches the nodes. It remembers the address of a node
 // that is away.
 type AddressBook struct {
-	changes atomic.Uint64 // number of changes
+	changes     atomic.Uint64 // number of changes
+	oldestLevel int           // see IsTooOld
 
 	mu    sync.Mutex
 	alive map[string]shoal.Node
@@ -30,10 +33,11 @@ type AddressBook struct {
 	witnesses map[string]struct{}
 }
 
-// NewAddressBook returns an empty AddressBook.
-func NewAddressBook() *AddressBook {
+// NewAddressBook returns an empty AddressBook for a node that supports no level below oldestLevel.
+func NewAddressBook(oldestLevel int) *AddressBook {
 	return &AddressBook{
-		alive: make(map[string]shoal.Node), known: make(map[string]string),
+		oldestLevel: oldestLevel,
+		alive:       make(map[string]shoal.Node), known: make(map[string]string),
 		witnesses: make(map[string]struct{}),
 	}
 }
@@ -73,6 +77,13 @@ func (b *AddressBook) Attributes(name string) map[string]string {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	return b.alive[name].Attributes
+}
+
+// IsTooOld reports whether a live node supports only levels below those of this node.
+func (b *AddressBook) IsTooOld(name string) bool {
+	attributes := b.Attributes(name)
+	supported, err := level.Parse(attributes[wrapped.AttributeLevels])
+	return attributes[AttributeRaft] != "" && err == nil && supported.Newest < b.oldestLevel
 }
 
 // WasWitness reports whether a node was a witness when it was last alive.

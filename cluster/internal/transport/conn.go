@@ -29,6 +29,7 @@ var ErrNameConflict = errors.New("raftlog: another node has the name")
 var (
 	errPreamble     = errors.New("raftlog: this is not another node's raft")
 	errWrongNode    = errors.New("raftlog: the call is for another node, which had this address before")
+	errTooOld       = errors.New("raftlog: the node runs a release that is too old for this one")
 	errIsolated     = errors.New("raftlog: this node's disk does not take raft's log")
 	errOtherCluster = errors.New("raftlog: the node belongs to another cluster; a node that is to change clusters needs an empty Dir")
 )
@@ -95,14 +96,25 @@ func (a *inboundConn) enter() error {
 	}
 	if now := a.layer.addresses.changes.Load(); now != a.changes {
 		a.changes = now
-		if a.layer.addresses.IsDuplicate(a.name, a.peerAddr) {
-			return ErrNameConflict
+		if err := a.checkCaller(); err != nil {
+			return err
 		}
 	}
 	if err := a.layer.id.Enter(a.cluster); err != nil {
 		return err
 	}
 	a.entered.Store(true)
+	return nil
+}
+
+// checkCaller returns an error if the live nodes say that the caller must be refused.
+func (a *inboundConn) checkCaller() error {
+	switch {
+	case a.layer.addresses.IsDuplicate(a.name, a.peerAddr):
+		return ErrNameConflict
+	case a.layer.addresses.IsTooOld(a.name):
+		return errTooOld
+	}
 	return nil
 }
 
@@ -159,8 +171,11 @@ func (a *inboundConn) readPreamble() error {
 		}
 	}
 	a.changes = a.layer.addresses.changes.Load()
-	if a.layer.nameConflict.Load() || a.layer.addresses.IsDuplicate(a.name, a.peerAddr) {
+	if a.layer.nameConflict.Load() {
 		return ErrNameConflict
+	}
+	if err := a.checkCaller(); err != nil {
+		return err
 	}
 	a.cluster = binary.BigEndian.Uint64(head[len(preamble):])
 	return a.SetReadDeadline(time.Time{})
@@ -250,6 +265,9 @@ func (s *streamLayer) Dial(name raft.ServerAddress, timeout time.Duration) (net.
 	}
 	if s.isolated.Load() {
 		return nil, errIsolated
+	}
+	if s.addresses.IsTooOld(string(name)) {
+		return nil, errTooOld
 	}
 	addr, err := s.find(string(name))
 	if err != nil {

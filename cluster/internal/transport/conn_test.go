@@ -34,7 +34,7 @@ func connection(t *testing.T, from, to *streamLayer) net.Conn {
 func testLayer(name, peerAddr string) *streamLayer {
 	s := &streamLayer{
 		self:      shoal.Node{Name: name, Attributes: map[string]string{AttributePeer: peerAddr}},
-		addresses: NewAddressBook(),
+		addresses: NewAddressBook(1),
 		id:        &Identity{stable: raft.NewInmemStore(), id: 7, loaded: true, entering: make(chan struct{}, 1)},
 		find:      func(name string) (string, error) { return name, nil },
 		conns:     make(map[*outboundConn]struct{}),

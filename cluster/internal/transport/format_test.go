@@ -32,8 +32,9 @@ func TestFormat(t *testing.T) {
 		id.id = 201
 		id.loaded = true
 		s := &streamLayer{
-			self: shoal.Node{Name: "caller", Attributes: map[string]string{AttributePeer: "peer"}},
-			id:   id, ctx: t.Context(), conns: make(map[*outboundConn]struct{}),
+			self:      shoal.Node{Name: "caller", Attributes: map[string]string{AttributePeer: "peer"}},
+			addresses: NewAddressBook(1),
+			id:        id, ctx: t.Context(), conns: make(map[*outboundConn]struct{}),
 			find: func(string) (string, error) { return "address", nil },
 			dial: func(context.Context, string) (net.Conn, error) { return c, nil },
 		}

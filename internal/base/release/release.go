@@ -19,6 +19,13 @@ func (e *LevelError) Error() string {
 		"into an empty store", e.Level, FormatLevel)
 }
 
+// Previous is the release before this one, and OldestLevel is its FormatLevel. A node forms a
+// cluster with that release, and with no older one.
+const (
+	Previous    = "0.9"
+	OldestLevel = 9
+)
+
 // version is set by the linker in packaging/dist.sh, so that a program and its package agree.
 var version string
 
