@@ -346,15 +346,6 @@ type BackupOptions struct {
 	// TempDir is the directory in which Restore keeps a copy of the backup while it runs, unless
 	// the reader is an [io.ReaderAt] and an [io.Seeker], such as a file. Default: [os.TempDir].
 	TempDir string
-	// Plain makes Backup write a payload once for each session that waits for it, in the format of
-	// level 2, which earlier versions can read too. While a table has records, the level is 4.
-	Plain bool
-	// Level is the highest format level that Backup may write, for an earlier version that is to
-	// read the backup. Below 5, messages lose their time of arrival; below 4, it is the same as
-	// Plain. Streams and the limits of users stay in the backup at each level, although versions
-	// below level 8 cannot use them. So do rules that name a shared group, which need level 9.
-	// Default: that of this version.
-	Level int
 
 	// Tables makes Restore take only the tables with these names, such as "shoal.users" for the
 	// built-in users and "shoal.rules" for the stored rules. The broker may then have any data and
@@ -382,7 +373,7 @@ type BackupSummary struct {
 	Bans          int
 	Records       int   // of tables
 	Bytes         int64 // the size of the backup
-	// Origin says where the backup was made, in plain English. It is "" below format level 5.
+	// Origin says where the backup was made, in plain English. An old backup may not say.
 	Origin string
 	Users  int // built-in ones, among Records
 	Rules  int // stored ones, among Records
@@ -419,10 +410,7 @@ func (b *Broker) Backup(ctx context.Context, w io.Writer, o BackupOptions) (Back
 	if err := b.refuseOnWitness(); err != nil {
 		return BackupSummary{}, err
 	}
-	if o.Plain {
-		o.Level = 2
-	}
-	s, err := partsOf(b).backups.Take(ctx, w, o.Level, o.progress())
+	s, err := partsOf(b).backups.Take(ctx, w, o.progress())
 	return BackupSummary(s), publicError(err)
 }
 

@@ -17,6 +17,7 @@ import (
 	"github.com/shoalmq/shoal"
 	"github.com/shoalmq/shoal/admin"
 	"github.com/shoalmq/shoal/cluster/clustertest"
+	"github.com/shoalmq/shoal/internal/base/release"
 	"github.com/shoalmq/shoal/internal/operate/adminapi"
 	"github.com/shoalmq/shoal/internal/testkit/mqtttest"
 	"github.com/shoalmq/shoal/packets"
@@ -183,12 +184,7 @@ func tryNodes(_ *testing.T, s *scene) {
 
 func tryBackup(t *testing.T, s *scene) {
 	const levelAt = len("shoal backup\n") + 5 // behind the length and the kind of the first record
-	for asked, level := range map[string]byte{"": 2, "4": 4, "5": 5, "6": 5, "7": 7, "8": 8, "9": 9, "99": 9} {
-		w := s.send(operator, "GET /api/v2/backup", "", header("Shoal-Backup-Level", asked))
-		require.Equal(t, level, w.Body.Bytes()[levelAt], asked)
-	}
-	saved := s.send(operator, "GET /api/v2/backup", "", header("X-Requested-With", "dashboard"))
-	require.Equal(t, byte(9), saved.Body.Bytes()[levelAt])
+	require.Equal(t, byte(release.FormatLevel), s.ok("GET /api/v2/backup", "")[levelAt])
 	s.ok("POST /api/v2/publish", `{"topic":"r","payload":"x","qos":1,"retain":true}`)
 	backup := s.ok("GET /api/v2/backup", "")
 	s.expect(http.StatusConflict, "POST /api/v2/restore", backup)

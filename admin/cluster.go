@@ -2,7 +2,6 @@ package admin
 
 import (
 	"context"
-	"strconv"
 	"strings"
 	"time"
 
@@ -37,13 +36,7 @@ func (h *Handler) clusterRoutes() {
 	backup.long = true
 	backup.produces = binary
 	handle(h, backup, func(ctx context.Context, c *call, _ nothing) (nothing, error) {
-		// The shoalctl of an earlier release checks what it gets, and sends a lower level or none.
-		level, _ := strconv.Atoi(c.r.Header.Get("Shoal-Backup-Level"))
-		options := shoal.BackupOptions{Level: max(level, 2)}
-		if c.r.Header.Get("X-Requested-With") == "dashboard" {
-			options.Level = 0 // the newest, because the page only saves the file
-		}
-		_, err := h.cfg.Broker.Backup(ctx, c, options)
+		_, err := h.cfg.Broker.Backup(ctx, c, shoal.BackupOptions{})
 		return nothing{}, err
 	})
 	restore := changes("POST", "/restore", "restore",

@@ -64,13 +64,6 @@
 // allows 16 watches and 16 traces for each role, and 16 other long requests. The role read gets 2
 // traces.
 //
-// # Backups
-//
-// GET /api/v2/backup writes at most the format level in the header Shoal-Backup-Level; see
-// [shoal.BackupOptions].Level. Without the header it writes the oldest format that can hold the
-// data, so that the shoalctl of an earlier release keeps working. Messages then lose their time of
-// arrival.
-//
 // # On a node that does not serve
 //
 // A node that is starting or cut off waits 5 s, and then answers 503 with the reason. Requests for

@@ -149,15 +149,6 @@ func (s schemas) operation(r admin.Route) object {
 			op["parameters"] = parameters
 		}
 	}
-	if r.Pattern == "GET "+adminapi.Prefix+"/backup" { // the only route that reads a header
-		op["parameters"] = append(parameters, object{
-			"name": "Shoal-Backup-Level", "in": "header", "required": false,
-			"schema": object{
-				"type":        "integer",
-				"description": "the highest format level that the backup may have; without it, messages lose their time of arrival",
-			},
-		})
-	}
 	if r.HasBody || r.Consumes != "" {
 		op["requestBody"] = object{"required": true, "content": content(r.Consumes, s.of(r.In))}
 	}

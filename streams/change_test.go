@@ -2,6 +2,8 @@ package streams_test
 
 import (
 	"bytes"
+	"net/http"
+	"net/http/httptest"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -10,6 +12,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/shoalmq/shoal"
+	"github.com/shoalmq/shoal/admin"
 	"github.com/shoalmq/shoal/cluster/clustertest"
 	"github.com/shoalmq/shoal/packets"
 	"github.com/shoalmq/shoal/streams"
@@ -95,15 +98,43 @@ func TestRestoreKeepsThePositions(t *testing.T) {
 		_, err = used.broker(0).Restore(t.Context(), bytes.NewReader(file.Bytes()), shoal.BackupOptions{})
 		require.ErrorContains(t, err, `the stream "readings" has had messages`)
 
-		mixed := clustertest.New(t, 3, clustertest.WithLevels(func(node int) (int, int) { return 1, 8 - node/2 }))
-		_, err = mixed.Node(0).Broker().Restore(t.Context(), bytes.NewReader(file.Bytes()), shoal.BackupOptions{})
-		require.ErrorContains(t, err, "streams need format level 8")
-
 		s.publish(0, "devices/a", "since the backup")
 		_, err = s.broker(2).Restore(t.Context(), &file, shoal.BackupOptions{Replace: true})
 		require.NoError(t, err)
 		got := s.read(1, streams.Query{From: want[50].Position})
 		require.Equal(t, append(payloads(want[50:]), "since the backup"), payloads(got))
+	})
+}
+
+// Scripts for release 0.9 send the header Shoal-Backup-Level, which has no effect.
+func TestBackupByHTTPKeepsThePositions(t *testing.T) {
+	onAll(t, func(t *testing.T, s *system) {
+		s.start()
+		s.fill(0, 5, 1)
+		reader := s.connect(1, packets.V5, persistent("reader"))
+		reader.Subscribe(1, "$stream/readings/$from=latest/#")
+		reader.Disconnect()
+		s.fill(5, 15, 1)
+		const token = "the-token-of-the-operator"
+		api, err := admin.New(admin.Config{
+			Broker: s.broker(0), Tokens: []admin.Token{{Name: "operator", Secret: token, Role: admin.RoleOperate}},
+		})
+		require.NoError(t, err)
+
+		for _, header := range []http.Header{{}, {"Shoal-Backup-Level": {"5"}}} {
+			request := httptest.NewRequestWithContext(t.Context(), "GET", "/api/v2/backup", nil)
+			request.Header = header
+			request.Header.Set("Authorization", "Bearer "+token)
+			answer := httptest.NewRecorder()
+			api.ServeHTTP(answer, request)
+			require.Equal(t, http.StatusOK, answer.Code)
+
+			fresh := newSystem(t, single)
+			fresh.start()
+			_, err = fresh.broker(0).Restore(t.Context(), answer.Body, shoal.BackupOptions{})
+			require.NoError(t, err)
+			require.Equal(t, numbers(5, 15, nil), drain(fresh.connect(0, packets.V5, persistent("reader"))))
+		}
 	})
 }
 

@@ -1,7 +1,6 @@
 package tenants_test
 
 import (
-	"bytes"
 	"fmt"
 	"io/fs"
 	"testing"
@@ -94,43 +93,6 @@ func TestRuleOfANewUserClosesAGroupOnAllNodes(t *testing.T) {
 		require.NoError(t, u.Delete(t.Context(), "backend", shoal.AnyVersion))
 		require.True(t, devices[2].MaySubscribe(workers))
 	})
-}
-
-func TestRestoredUsersWaitForTheirFormatLevel(t *testing.T) {
-	for level, user := range map[int]builtin.User{
-		5: {Name: "ann", Tenant: "acme"},
-		8: {Name: "ann", Limits: builtin.Limits{Connections: 1}},
-		9: {Name: "ann", Rules: joinWorkers},
-	} {
-		synctest.Test(t, func(t *testing.T) {
-			from, users := withUsers(t)
-			_, _, err := users.Create(t.Context(), user, "")
-			require.NoError(t, err)
-			var file bytes.Buffer
-			_, err = from.Node(0).Broker().Backup(t.Context(), &file, shoal.BackupOptions{Level: 4})
-			require.NoError(t, err)
-
-			to, users := withUsers(t, clustertest.WithLevels(func(i int) (int, int) { return 1, level - i/2 }))
-			restore := func(tables ...string) error {
-				_, err := to.Node(0).Broker().Restore(t.Context(), bytes.NewReader(file.Bytes()), shoal.BackupOptions{Tables: tables})
-				return err
-			}
-			require.ErrorContains(t, restore(), fmt.Sprint("need format level ", level))
-			require.ErrorContains(t, restore("shoal.users"), "upgrade all nodes")
-			require.NoError(t, restore("shoal.rules"))
-			_, err = users.Get(t.Context(), "ann")
-			require.ErrorIs(t, err, fs.ErrNotExist)
-
-			to.Stop(2)
-			to.Upgrade(2, 1, level)
-			to.Restart(2)
-			require.NoError(t, restore())
-			restored, err := users.Get(t.Context(), "ann")
-			require.NoError(t, err)
-			require.Equal(t, user.Tenant, restored.Tenant)
-			require.Equal(t, user.Limits, restored.Limits)
-		})
-	}
 }
 
 func TestConnectionsOfAUserCountOnAllNodes(t *testing.T) {

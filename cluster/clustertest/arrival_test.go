@@ -193,38 +193,16 @@ func TestTimeOfArrivalAfterTheRestartOfASingleBroker(t *testing.T) {
 }
 
 func TestTimeOfArrivalInABackup(t *testing.T) {
-	for _, level := range []int{4, 5} {
-		k := newTimekeeper()
-		bubble.In(t, func(t *testing.T, c *clustertest.Cluster) {
-			b := startSingle(t, k.options(0)...)
-			k.publish(t, b, 10, false)
-			var file bytes.Buffer
-			_, err := b.Backup(t.Context(), &file, shoal.BackupOptions{})
-			require.NoError(t, err)
-			require.NoError(t, b.Shutdown(t.Context()))
-			restored := time.Now()
-			_, err = c.Node((at(t, c)+1)%3).Broker().Restore(t.Context(), &file, shoal.BackupOptions{})
-			require.NoError(t, err)
-			if level == 5 {
-				k.expect(t)
-				return
-			}
-			for _, got := range k.await(t) {
-				require.True(t, got.After(restored), "a node of level 4 could not read the time")
-			}
-		}, clustertest.WithBroker(k.options),
-			clustertest.WithLevels(func(int) (int, int) { return 1, level }))
-	}
-}
-
-// A node of level 4 could not read the time, so it is sent only when all nodes are upgraded.
-func TestTimeOfArrivalNeedsLevel5(t *testing.T) {
 	k := newTimekeeper()
 	bubble.In(t, func(t *testing.T, c *clustertest.Cluster) {
-		owner := at(t, c)
-		killed := time.Now()
-		c.Kill(owner)
-		k.publish(t, c.Node((owner+1)%3).Broker(), 1, false)
-		require.Greater(t, k.await(t)["0"].Sub(killed), time.Second)
-	}, clustertest.WithBroker(k.options), clustertest.WithLevels(func(int) (int, int) { return 1, 4 }))
+		b := startSingle(t, k.options(0)...)
+		k.publish(t, b, 10, false)
+		var file bytes.Buffer
+		_, err := b.Backup(t.Context(), &file, shoal.BackupOptions{})
+		require.NoError(t, err)
+		require.NoError(t, b.Shutdown(t.Context()))
+		_, err = c.Node((at(t, c)+1)%3).Broker().Restore(t.Context(), &file, shoal.BackupOptions{})
+		require.NoError(t, err)
+		k.expect(t)
+	}, clustertest.WithBroker(k.options))
 }

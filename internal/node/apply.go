@@ -447,7 +447,7 @@ func (ob *stateObserver) Table(index uint64, r *codec.Reader) any {
 func (n *clusterNode) applyFailure(index uint64, failed, successor string) {
 	n.b.Tenants().ForgetQueuesOf(failed)
 	plan := n.State().PlanFailover(failed, successor)
-	plan.Level = n.Level()
+	plan.Level = n.LevelOfLog()
 	if failed != n.Name() {
 		sent := n.Forwarder.Rerouting().Begin(failed, plan.Candidates())
 		defer n.Spawn(func() { n.Forwarder.Rerouting().Collect(failed, sent, failed == successor) })

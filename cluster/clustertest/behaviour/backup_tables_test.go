@@ -237,7 +237,7 @@ func TestTablesInBackups(t *testing.T) {
 			from.put(1, "large", fmt.Sprint(i, "=", large))
 		}
 		var file bytes.Buffer
-		summary, err := from.broker(2).Backup(ctx, &file, shoal.BackupOptions{Plain: true})
+		summary, err := from.broker(2).Backup(ctx, &file, shoal.BackupOptions{})
 		require.NoError(t, err)
 		require.Equal(t, 8, summary.Records)
 

@@ -11,13 +11,18 @@ import (
 
 	"github.com/shoalmq/shoal/internal/base/codec"
 	"github.com/shoalmq/shoal/internal/base/errs"
+	"github.com/shoalmq/shoal/internal/base/release"
 	"github.com/shoalmq/shoal/internal/base/syncx"
 	"github.com/shoalmq/shoal/packets"
 )
 
-// Level returns the format level of the cluster, which never decreases. It is 1 before this node
-// has caught up with the log, and always if the Replicator does not tell.
-func (m *Member) Level() int {
+// Level returns the newest format level whose bytes all nodes understand. Every release that may
+// be in the cluster has release.OldestLevel, whatever its Replicator tells.
+func (m *Member) Level() int { return max(release.OldestLevel, m.LevelOfLog()) }
+
+// LevelOfLog returns the level by which the current entry of the log is applied. It is lower than
+// Level while an old log is replayed, and always 1 if the Replicator does not tell it.
+func (m *Member) LevelOfLog() int {
 	if l, ok := m.replicator.(Reporter); ok {
 		return max(1, l.FormatLevel())
 	}

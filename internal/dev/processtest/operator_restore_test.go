@@ -27,14 +27,3 @@ func TestRestorePrintsTheReasonOfTheServer(t *testing.T) {
 	require.NoError(t, err)
 	require.Empty(t, left)
 }
-
-// The shoalctl of a57279f8 refuses a backup of a later level.
-func TestBackupHasTheLevelThatTheCallerReads(t *testing.T) {
-	t.Parallel()
-	s := start(t)
-	s.Await(t, started)
-	const level = len("shoal backup\n") + 5 // behind the length and the kind of the first record
-	require.EqualValues(t, 2, s.request(200, "GET /api/v2/backup", "")[level])
-	_, file, _ := shoalctl.Output(t, "", "-s", s.http, "backup", "-")
-	require.EqualValues(t, 9, file[level])
-}

@@ -46,7 +46,7 @@ type Report struct {
 	Shards       map[string]string `json:"shards,omitempty" doc:"of a Redis Cluster, each with its problem: failing, full, slow, or empty for none"`
 	Goroutines   int               `json:"goroutines"`
 	HeapBytes    uint64            `json:"heap_bytes"`
-	CPUSeconds   float64           `json:"cpu_seconds,omitempty" doc:"that the process has used; absent on a node of an earlier version"`
+	CPUSeconds   float64           `json:"cpu_seconds,omitempty" doc:"that the process has used"`
 
 	Connected        int               `json:"connected" doc:"sessions with a connection"`
 	Sessions         int               `json:"sessions"`
@@ -94,7 +94,7 @@ type Backup struct {
 	Bans          int       `json:"bans"`
 	Records       int       `json:"records" doc:"of tables, such as users"`
 	Bytes         int64     `json:"bytes" doc:"of the file"`
-	Origin        string    `json:"origin,omitempty" doc:"where it was made; earlier versions do not record that"`
+	Origin        string    `json:"origin,omitempty" doc:"where it was made; an old backup may not say"`
 	Users         int       `json:"users" doc:"built-in ones"`
 	Rules         int       `json:"rules" doc:"stored ones"`
 	Names         string    `json:"names,omitempty" doc:"its users, groups, rules and sessions, with the first names, in plain English"`

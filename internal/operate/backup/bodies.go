@@ -10,8 +10,8 @@ import (
 	"github.com/shoalmq/shoal/internal/store/spool"
 )
 
-// From level 4, an entry whose payload an earlier entry has too is written as kindReference. It
-// names the frame of that entry, which must be among the last bodyWindow entries with a payload of
+// An entry whose payload an earlier entry has too is written as kindReference. It names the frame
+// of that entry, which must be among the last bodyWindow entries with a payload of
 // spool.ShareFrom bytes or more. The window limits the memory of writers and readers.
 
 const bodyWindow = 1 << 18

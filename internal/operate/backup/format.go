@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/shoalmq/shoal/internal/base/codec"
+	"github.com/shoalmq/shoal/internal/base/release"
 	"github.com/shoalmq/shoal/internal/broker/engine"
 	"github.com/shoalmq/shoal/internal/state/cursor"
 	"github.com/shoalmq/shoal/internal/state/fsm"
@@ -48,10 +49,10 @@ const (
 // without that; see bodies.go.
 const kindReference byte = 10
 
-// kindTable is a record of a table, as table.Record.Append encodes it. It needs level 4.
+// kindTable is a record of a table, as table.Record.Append encodes it.
 const kindTable byte = 11
 
-// kindOrigin is a text that says where the backup was made. It needs level 5.
+// kindOrigin is a text that says where the backup was made.
 const kindOrigin byte = 12
 
 // maxRecord is the size of the largest record: the largest packet of MQTT, and room for the rest.
@@ -62,8 +63,9 @@ var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 // ErrInvalid is shoal.ErrInvalidBackup.
 var ErrInvalid = errors.New("shoal: invalid backup")
 
-func beginRecord(level uint64, began time.Time) []byte {
-	return codec.AppendUint(codec.AppendUint([]byte{kindBegin}, level), uint64(began.UnixNano()))
+func beginRecord(level int, began time.Time) []byte {
+	rec := codec.AppendUint([]byte{kindBegin}, uint64(level))
+	return codec.AppendUint(rec, uint64(began.UnixNano()))
 }
 
 func originRecord(origin string) []byte { return codec.AppendString([]byte{kindOrigin}, origin) }
@@ -134,22 +136,6 @@ func entryRecord(kind byte, e core.Entry) []byte {
 	e.Fresh = false
 	e.Msg = e.Msg.WithoutOrigin()
 	return record.AppendEntry([]byte{kind}, &e)
-}
-
-// withoutTime returns a record whose message, if it has one, is not timed.
-func withoutTime(rec []byte) []byte {
-	r := codec.NewReader(rec[1:])
-	switch {
-	case rec[0] == kindRetained:
-		m := record.ReadMessage(r)
-		m.SetTimed(false)
-		return retainedRecord(m)
-	case isEntry(rec[0]):
-		e := record.ReadEntry(r)
-		e.Msg.SetTimed(false)
-		return entryRecord(rec[0], e)
-	}
-	return rec
 }
 
 // Summary is the internal form of shoal.BackupSummary, which has the documentation.
@@ -231,21 +217,17 @@ type writer struct {
 	counter
 	out        *bufio.Writer
 	sum        uint32
-	level      uint64
-	bodies     *writtenBodies // nil at plainLevel
-	correction int64          // see shiftRecord
+	bodies     writtenBodies
+	correction int64 // see shiftRecord
 }
 
 // newWriter begins a backup. It writes nothing to w before its buffer is full.
-func newWriter(w io.Writer, level uint64, began time.Time, progress func(Summary)) *writer {
-	f := &writer{out: bufio.NewWriterSize(w, 64<<10), level: level}
+func newWriter(w io.Writer, level int, began time.Time, progress func(Summary)) *writer {
+	f := &writer{out: bufio.NewWriterSize(w, 64<<10)}
 	f.Began = time.Unix(0, began.UnixNano())
 	f.progress = progress
 	_, _ = f.out.WriteString(magic) // the buffer has room for both
 	_ = f.write(beginRecord(level, began))
-	if level > plainLevel {
-		f.bodies = new(writtenBodies)
-	}
 	return f
 }
 
@@ -253,18 +235,7 @@ func (f *writer) write(rec []byte) error {
 	if f.correction != 0 {
 		rec = shiftRecord(rec, f.correction)
 	}
-	if f.level < cursor.Level && rec[0] == kindSubscription {
-		s := readSubscription(codec.NewReader(rec[1:]))
-		s.RetainedPending = s.RetainedPending && f.level > timedLevel
-		s.Cursor = nil
-		rec = subscriptionRecord(&s)
-	}
-	if f.level <= untimedLevel {
-		rec = withoutTime(rec)
-	}
-	if f.bodies != nil {
-		rec = f.bodies.shorten(rec, f.Bytes)
-	}
+	rec = f.bodies.shorten(rec, f.Bytes)
 	length := binary.BigEndian.AppendUint32(nil, uint32(len(rec)))
 	f.sum = crc32.Update(crc32.Update(f.sum, castagnoli, length), castagnoli, rec)
 	_, _ = f.out.Write(length) // an error is returned again by the last Write
@@ -312,9 +283,9 @@ func newReader(r io.Reader, progress func(Summary)) (*reader, error) {
 	switch written := fields.Uint(); {
 	case rec[0] != kindBegin || fields.Err() != nil:
 		return nil, f.invalid("its first record is missing")
-	case written > level:
+	case written > release.FormatLevel:
 		return nil, fmt.Errorf("%w: it has format level %d, and this version reads up to %d; use "+
-			"the version that wrote it", ErrInvalid, written, level)
+			"the version that wrote it", ErrInvalid, written, release.FormatLevel)
 	}
 	f.Began = time.Unix(0, int64(fields.Uint()))
 	f.count(rec)

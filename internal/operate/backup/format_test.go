@@ -13,6 +13,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/shoalmq/shoal/internal/base/codec"
+	"github.com/shoalmq/shoal/internal/base/release"
 	"github.com/shoalmq/shoal/internal/broker/admission"
 	"github.com/shoalmq/shoal/internal/broker/engine"
 	"github.com/shoalmq/shoal/internal/broker/tables"
@@ -75,13 +76,8 @@ func sharingRecords() [][]byte {
 
 func fileOf(t testing.TB, records ...[]byte) []byte {
 	t.Helper()
-	return fileAt(t, level, records...)
-}
-
-func fileAt(t testing.TB, level uint64, records ...[]byte) []byte {
-	t.Helper()
 	var file bytes.Buffer
-	w := newWriter(&file, level, sampleTime, nil)
+	w := newWriter(&file, release.FormatLevel, sampleTime, nil)
 	for _, rec := range records {
 		require.NoError(t, w.write(rec))
 	}
@@ -94,15 +90,12 @@ func TestFormat(t *testing.T) {
 		"SubscriptionCopy.Cursor")
 	formattest.Check(t, func(f *formattest.File) {
 		pending := sampleSession().Subscriptions[0]
-		plain := subscriptionRecord(&pending)
 		pending.RetainedPending = true
 		rec := f.Bytes("subscription with retained messages pending", subscriptionRecord(&pending))
 		require.Equal(t, pending, readSubscription(codec.NewReader(rec[1:])))
-		require.Equal(t, fileAt(t, timedLevel, plain), fileAt(t, timedLevel, rec))
 		pending.Cursor = &cursor.Cursor{Position: 620, Data: []byte("data")}
 		withCursor := f.Bytes("subscription with a cursor", subscriptionRecord(&pending))
 		require.Equal(t, pending, readSubscription(codec.NewReader(withCursor[1:])))
-		require.Equal(t, fileAt(t, streamLevel, rec), fileAt(t, streamLevel, withCursor))
 		f.Bytes("request with cursors", cursorsRequest(&engine.SessionCopy{
 			ClientID: "client", Last: 621, Subscriptions: []engine.SubscriptionCopy{pending},
 		}))
@@ -112,7 +105,7 @@ func TestFormat(t *testing.T) {
 			kinds = append(kinds, rec[0])
 		}
 		f.Kinds("kinds of records", "kindBegin", kinds)
-		file := f.Bytes("backup", fileAt(t, plainLevel, sampleRecords()...))
+		file := f.Bytes("backup", fileOf(t, sampleRecords()...))
 		c := new(contents)
 		read, err := c.read(bytes.NewReader(file), nil, func() error { return nil })
 		require.NoError(t, err)
@@ -143,9 +136,6 @@ func TestFormat(t *testing.T) {
 			entryRecord(kindGroupEntry, core.Entry{Msg: formattest.Timed(), Share: "$share/g/a"}),
 		}
 		f.Bytes("backup with times", fileOf(t, timed...))
-		require.Equal(t, fileAt(t, untimedLevel, retainedRecord(formattest.Message()),
-			entryRecord(kindGroupEntry, core.Entry{Msg: formattest.Message(), Share: "$share/g/a"})),
-			fileAt(t, untimedLevel, timed...))
 		f.Bytes("backup with its origin", fileOf(t, originRecord("a single broker")))
 		f.Bytes("request for the rest", restRequest("client", 611, 612))
 
@@ -174,21 +164,21 @@ func TestEveryCutAndEveryChangedBitIsNoticed(t *testing.T) {
 		changed[i] ^= 1 << (i % 8)
 		require.ErrorIs(t, check(changed), ErrInvalid, "byte %d", i)
 	}
-	first := len(magic) + frameCost + len(beginRecord(level, sampleTime))
+	first := len(magic) + frameCost + len(beginRecord(release.FormatLevel, sampleTime))
 	ban := frameCost + len(sampleRecords()[0])
 	require.ErrorIs(t, check(slices.Delete(slices.Clone(file), first, first+ban)), ErrInvalid)
 }
 
 func TestErrorsSayWhatIsWrong(t *testing.T) {
 	var later bytes.Buffer
-	w := newWriter(io.Discard, level, sampleTime, nil)
+	w := newWriter(io.Discard, release.FormatLevel, sampleTime, nil)
 	w.out.Reset(&later)
 	w.sum = 0
 	later.WriteString(magic)
-	require.NoError(t, errors.Join(w.write([]byte{kindBegin, level + 1}), w.finish()))
+	require.NoError(t, errors.Join(w.write([]byte{kindBegin, release.FormatLevel + 1}), w.finish()))
 	records := sampleRecords()
 	for want, data := range map[string][]byte{
-		"format level 10":     later.Bytes(),
+		"has format level":    later.Bytes(),
 		"gunzip":              {0x1f, 0x8b, 8},
 		"does not begin with": []byte(`{"error": "not authorized"}`),
 		"is there twice":      fileOf(t, records[3], records[3]),
@@ -238,7 +228,7 @@ func FuzzRestore(f *testing.F) {
 
 // FuzzCheck gives the reader any bytes.
 func FuzzCheck(f *testing.F) {
-	f.Add(fileAt(f, plainLevel, sampleRecords()...))
+	f.Add(fileOf(f, sampleRecords()...))
 	f.Add(fileOf(f, sharingRecords()...))
 	f.Fuzz(func(t *testing.T, file []byte) {
 		if summary, err := Check(t.Context(), bytes.NewReader(file), nil); err != nil {

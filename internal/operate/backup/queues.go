@@ -93,7 +93,6 @@ func (q *queues) entryAt(offset int64) (e storedEntry, next int64, err error) {
 			if r.Err() != nil {
 				return e, 0, errChanged
 			}
-			e.Msg.SetTimed(q.timed && e.Msg.IsTimed())
 			return e, f.Bytes, nil
 		}
 	}

@@ -36,7 +36,6 @@ func Check(ctx context.Context, r io.Reader, progress func(Summary)) (Summary, e
 type contents struct {
 	correction int64 // of the clock of the broker that restores; see shiftRecord
 
-	timed    bool // it has timed messages, and these are to stay so
 	bans     []admission.Ban
 	retained []*core.Message
 	wills    []engine.WillCopy
@@ -153,7 +152,6 @@ func (c *contents) add(kind byte, r *codec.Reader, offset int64) error {
 		m := record.ReadMessage(r)
 		c.retained = append(c.retained, m)
 		c.heldBytes += int64(m.Cost())
-		c.timed = c.timed || m.IsTimed()
 		return checkMessage(m)
 	case kindWill:
 		w := engine.WillCopy{ClientID: r.String(), Encoded: r.Bytes()}
@@ -214,7 +212,6 @@ func (c *contents) addEntry(e storedEntry, offset int64) error {
 			placed.add(e.Msg.ID)
 		}
 	}
-	c.timed = c.timed || e.Msg.IsTimed()
 	c.countBody(&e, offset)
 	return nil
 }

@@ -117,10 +117,6 @@ func (s *Service) Restore(ctx context.Context, r io.Reader, o *RestoreOptions) (
 	if err != nil {
 		return Summary{}, err
 	}
-	if err := s.checkLevel(ctx, c, changes); err != nil {
-		return Summary{}, err
-	}
-	s.adaptTimes(ctx, c)
 	f.Resumed = s.resumedBy(changes)
 	// It is of no use to stop halfway, so ctx counts no more.
 	s.markUnfinished(&f.Summary, o)
@@ -165,9 +161,6 @@ func (s *Service) restoreTables(ctx context.Context, r io.Reader, o *RestoreOpti
 	}
 	changes, others := s.planTables(records, o)
 	if err := errors.Join(s.checkTables(ctx, changes), ctx.Err()); err != nil {
-		return Summary{}, err
-	}
-	if err := s.checkLevel(ctx, new(contents), changes); err != nil {
 		return Summary{}, err
 	}
 	taken.Began = f.Began
@@ -228,21 +221,6 @@ func (s *Service) checkBroker(ctx context.Context, c *contents, o *RestoreOption
 		return err
 	}
 	return checkStreams(ctx, o.Inspector, c)
-}
-
-// adaptTimes makes the messages of a backup lose their time of arrival if a node of the cluster
-// could not read it. It waits a little first, because a new cluster is about to reach the level.
-func (s *Service) adaptTimes(ctx context.Context, c *contents) {
-	if !c.timed || s.cl == nil {
-		return
-	}
-	if err := s.cl.AwaitLevel(ctx, core.TimedLevel, "these"); err != nil {
-		s.b.Logger().Warn("the messages of the backup lose their times of arrival", "reason", err)
-		c.timed = false
-		for _, m := range c.retained {
-			m.SetTimed(false)
-		}
-	}
 }
 
 // fits reports whether the broker's memory limit allows what has been read so far.

@@ -65,11 +65,11 @@ const (
 )
 
 // askRest continues a session that has moved while it was copied. Its ClientID, the number of the
-// last entry so far and SessionCopy.Last follow, and the answer is a page. It needs level 4.
+// last entry so far and SessionCopy.Last follow, and the answer is a page.
 const askRest byte = 8
 
 // askCursors follows the last askAppend for a session. Its ClientID, SessionCopy.Last and the
-// records of its subscriptions follow. It needs cursor.Level.
+// records of its subscriptions follow.
 const askCursors byte = 9
 
 func newRequest(kind byte, number uint64) []byte {
@@ -268,7 +268,7 @@ func (s *Service) servePage(ctx context.Context, kind byte, number uint64,
 	var answer page
 	for size := 0; size < pageBytes && (p.rest != nil || len(p.ids) > 0); {
 		rec, err := s.nextRecord(ctx, p, &answer)
-		if errors.Is(err, errMoved) && s.level() >= untimedLevel {
+		if errors.Is(err, errMoved) {
 			break // the rest of the session must follow its records
 		} else if err != nil {
 			return nil, err

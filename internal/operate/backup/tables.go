@@ -136,9 +136,6 @@ func (s *Service) restoreRecords(changes []tableChange, report func()) error {
 // markUnfinished records that a restore has begun, so that the status shows it if it does not end.
 // A restore does not depend on that.
 func (s *Service) markUnfinished(backup *Summary, o *RestoreOptions) {
-	if s.level() < timedLevel {
-		return
-	}
 	text := "the backup of " + backup.Began.UTC().Format(time.RFC3339)
 	if len(o.Tables) > 0 {
 		text = strings.Join(o.Tables, " and ") + " from " + text

@@ -14,6 +14,7 @@ import (
 	"unicode/utf8"
 
 	"github.com/shoalmq/shoal/internal/base/codec"
+	"github.com/shoalmq/shoal/internal/base/release"
 	"github.com/shoalmq/shoal/internal/base/syncx"
 	"github.com/shoalmq/shoal/internal/broker/admission"
 	"github.com/shoalmq/shoal/internal/broker/engine"
@@ -42,16 +43,14 @@ const (
 
 var errMembersChanged = errors.New("a node has failed, left or joined meanwhile")
 
-// Take writes a backup to w. After an error, w lacks the last record. highest is the highest format
-// level that the reader of the backup knows, or 0 if that is this version.
-func (s *Service) Take(ctx context.Context, w io.Writer, highest int, progress func(Summary),
-) (Summary, error) {
+// Take writes a backup to w. After an error, w lacks the last record.
+func (s *Service) Take(ctx context.Context, w io.Writer, progress func(Summary)) (Summary, error) {
 	if err := s.b.AwaitRunning(ctx); err != nil {
 		return Summary{}, err
 	}
 	t := &taking{Service: s, number: rand.Uint64()}
 	err := t.run(ctx, func() *writer {
-		out := newWriter(w, t.levelFor(highest), s.b.Clock().Show(s.b.Nano()), progress)
+		out := newWriter(w, s.level(), s.b.Clock().Show(s.b.Nano()), progress)
 		out.correction = s.b.Clock().Correction()
 		return out
 	})
@@ -59,6 +58,15 @@ func (s *Service) Take(ctx context.Context, w io.Writer, highest int, progress f
 		return Summary{}, fmt.Errorf("shoal: the backup is not complete; take it again: %w", err)
 	}
 	return t.out.Summary, nil
+}
+
+// level returns the format level of a backup. During a rolling upgrade it is that of the cluster, so
+// that the earlier release can restore the backup too.
+func (s *Service) level() int {
+	if s.cl == nil {
+		return release.FormatLevel
+	}
+	return min(s.cl.Level(), release.FormatLevel)
 }
 
 func (t *taking) run(ctx context.Context, begin func() *writer) error {
@@ -170,10 +178,8 @@ func (t *taking) origin() string {
 
 // writeShared writes what all nodes have: tables, bans, wills and retained messages.
 func (t *taking) writeShared(ctx context.Context) error {
-	if t.out.level > untimedLevel {
-		if err := t.out.write(originRecord(t.origin())); err != nil {
-			return err
-		}
+	if err := t.out.write(originRecord(t.origin())); err != nil {
+		return err
 	}
 	for _, r := range t.records {
 		if err := errors.Join(ctx.Err(), t.out.write(r.Append([]byte{kindTable}))); err != nil {

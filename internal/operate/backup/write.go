@@ -5,6 +5,7 @@ import (
 	"iter"
 	"time"
 
+	"github.com/shoalmq/shoal/internal/base/release"
 	"github.com/shoalmq/shoal/internal/broker/engine"
 	core "github.com/shoalmq/shoal/internal/state/session"
 )
@@ -14,7 +15,7 @@ import (
 func Write(w io.Writer, began time.Time, retained []*core.Message,
 	sessions iter.Seq[*engine.SessionCopy],
 ) error {
-	f := newWriter(w, untimedLevel, began, nil) // such data has no times of arrival
+	f := newWriter(w, release.FormatLevel, began, nil)
 	// After an error of w, nothing more is written, and finish returns it.
 	for _, m := range retained {
 		_ = f.write(retainedRecord(m))

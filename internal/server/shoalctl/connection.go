@@ -14,11 +14,9 @@ import (
 	"net/url"
 	"path/filepath"
 	"regexp"
-	"strconv"
 	"strings"
 	"time"
 
-	"github.com/shoalmq/shoal/internal/base/release"
 	"github.com/shoalmq/shoal/internal/base/textfile"
 	api "github.com/shoalmq/shoal/internal/operate/adminapi"
 )
@@ -186,9 +184,6 @@ func (c *ctl) send(ctx context.Context, method, path string, in any) (io.ReadClo
 	}
 	if conn.token != "" {
 		r.Header.Set("Authorization", "Bearer "+conn.token)
-	}
-	if path == "/backup" {
-		r.Header.Set("Shoal-Backup-Level", strconv.Itoa(release.FormatLevel)) // for CheckBackup
 	}
 	if isStream {
 		r.Header.Set("Expect", "100-continue") // a refusal then comes before the upload

@@ -240,7 +240,6 @@ func (d *deployment) withAPI() func(method, path string, body io.Reader, answer 
 		r, err := http.NewRequestWithContext(d.t.Context(), method, "http://"+address+"/api/v2"+path, body)
 		require.NoError(d.t, err)
 		r.Header.Set("Authorization", "Bearer "+strings.TrimSpace(string(token)))
-		r.Header.Set("Shoal-Backup-Level", "5")
 		response, err := http.DefaultClient.Do(r)
 		require.NoError(d.t, err)
 		defer func() { require.NoError(d.t, response.Body.Close()) }()
