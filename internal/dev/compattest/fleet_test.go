@@ -29,7 +29,8 @@ import (
 )
 
 // fleetSets have the sleeping sessions of absent devices. The brokers were killed after they had
-// stored the first portion of a broadcast, so only some devices have it. Those with nodes and Redis
+// made the first commit of a broadcast. With Redis, and before 1d6232fe, only some devices have it
+// then. Otherwise it is in the list of broadcasts, and in no queue. The sets with nodes and Redis
 // also have the lease of the killed cluster.
 var fleetSets = map[string]dataSet{
 	"fleet-bolt":             {store: "bolt", crashed: true},
@@ -125,7 +126,8 @@ func TestRecordFleet(t *testing.T) {
 			extract(t, file, kept)
 			reached := findFleet(t, set.start(t, opened).brokers)
 			require.NotEmpty(t, reached, "the broadcast had not begun")
-			require.Less(t, len(reached), fleetSize/fleetStep, "the broadcast was complete")
+			require.Equal(t, set.store != "redis", len(reached) == fleetSize/fleetStep,
+				"one commit stores a broadcast for all devices, except in Redis")
 			list := []byte(strings.Join(reached, "\n"))
 			require.NoError(t, os.WriteFile(filepath.Join(kept, reachedFile), list, 0o600))
 			archive(t, kept, file)
