@@ -232,7 +232,6 @@ func newNode(cfg engine.Config, c Cluster) *engine.Broker {
 	if t, ok := c.(LogTaker); ok {
 		t.TakeLogger(cfg.Logger)
 	}
-	warnWithoutLevels(c, cfg.Logger)
 	guarded := guardCluster(c, cfg.Logger)
 	if _, ok := c.(Timekeeper); ok {
 		cfg.Clock = clock.Of(c)
@@ -676,13 +675,4 @@ func (g *guardedCluster) levelBehindWrapper() int {
 		return level
 	}
 	return 0
-}
-
-// warnWithoutLevels logs what a Cluster lacks that will never tell its format level.
-func warnWithoutLevels(c Cluster, log *slog.Logger) {
-	self, _ := c.Self() // New has checked it
-	if _, ok := c.(Reporter); !ok && self.Attributes[wrapped.AttributeLevels] == "" {
-		log.Warn("the Cluster lacks the methods of shoal.Reporter, so it stays at format level 1: " +
-			"tables do not work, nor do built-in users, tenants, presence and delayed messages")
-	}
 }

@@ -183,8 +183,9 @@ type Timekeeper interface {
 
 // Reporter is for authors of Replicator drivers: an optional interface of a [Replicator] that knows
 // more about the cluster than its members. Without it, [Broker.ClusterStatus] shows no leader and
-// no missing nodes, and the broker proposes only commands of format level 1, so a [Table] does not
-// work. A wrapper of package cluster has the level of that package in any case.
+// no missing nodes, a failover takes longer the more clients are absent, and the broker proposes
+// only commands that the release before it understands. A wrapper of package cluster has the level
+// of that package in any case.
 //
 // For a new cluster, FormatLevel may return the level of this version as a constant. To raise it
 // after an upgrade, use an entry of the log, so that all nodes change at the same position.

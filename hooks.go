@@ -31,8 +31,7 @@ type ConnectEvent struct {
 	ResponseInformation string
 	// Rewrites translate the topics of this connection, before it gets its mount point and before
 	// its rights are checked. The first that matches applies. Messages for a subscription that was
-	// rewritten are translated back, also on later connections that have the same Rewrite. In a
-	// cluster, such a subscription needs format level 4.
+	// rewritten are translated back, also on later connections that have the same Rewrite.
 	Rewrites []*topics.Rewrite
 	// Subscriptions are made as if the client had sent them, but without a SUBACK. In a new session
 	// they are active on all nodes before the CONNACK. Those that are not allowed are left out.

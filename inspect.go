@@ -199,7 +199,7 @@ type MessageInfo struct {
 	Publisher string    // ClientID; "" for the program
 	Size      int       // of the payload, in bytes
 	ExpiresAt time.Time // zero if the message does not expire
-	// Age is the time since the message was published. If that was before format level 5, Age may
+	// Age is the time since the message was published. If a release before 0.5 got it, Age may
 	// count from a restart, a move or a failover, and then AgeIsMinimum is set.
 	Age          time.Duration
 	AgeIsMinimum bool

@@ -67,7 +67,7 @@ func (m *Message) ID() (id [16]byte) {
 
 // Time returns when the message has arrived at the broker, in steps of about 4 ms; in a cluster by
 // the common time of the nodes. It stays the same through restarts, moves, failovers and backups,
-// unless it arrived before its broker had format level 5. It is zero where [Message.ID] is.
+// unless a release before 0.5 has stored the message. It is zero where [Message.ID] is.
 //
 // If the clock is set, the times of new messages follow it within a second. An earlier message
 // keeps its time, so its age is then wrong by the change.
@@ -192,7 +192,7 @@ func (b *Broker) Publish(ctx context.Context, m Message) error {
 //
 // The error is [ErrNoSession] for an unknown client. For one that is away, it is [ErrNotConnected]
 // with QoS 0, and an [*Error] with Quota exceeded (0x97) if its queue is half full. The rights of
-// such a client are checked when it returns. A cluster needs format level 8.
+// such a client are checked when it returns.
 //
 // The error is [ErrInvalidArgument] if the topic is not one of the client. It is the same if a hook
 // would have to wait for its own client, which acknowledges nothing until the hook has returned.

@@ -194,8 +194,7 @@ func (b *Broker) DrainNode(ctx context.Context, node string, o DrainOptions) err
 // The clients that have left stay where they are; [Broker.Rebalance] brings some back. It does
 // nothing if the node is not drained. It also works while this node does not serve.
 //
-// If a listener cannot be opened again, the node stays drained, and the [*Error] says why. For a
-// node of an earlier version, the error is errors.ErrUnsupported.
+// If a listener cannot be opened again, the node stays drained, and the [*Error] says why.
 func (b *Broker) UndrainNode(ctx context.Context, node string) error {
 	return inspectError(partsOf(b).inspector.Undrain(ctx, node))
 }
@@ -260,7 +259,7 @@ type RebalanceNode struct {
 // rounds, which may disconnect most clients.
 //
 // The error is an [*Error] if a rebalance is running, an [*UnansweredError] if a node does not
-// answer, and errors.ErrUnsupported without a cluster or while a node runs an earlier version.
+// answer, and errors.ErrUnsupported without a cluster.
 func (b *Broker) Rebalance(ctx context.Context, o RebalanceOptions) (RebalanceStatus, error) {
 	if err := b.refuseOnWitness(); err != nil {
 		return RebalanceStatus{}, err

@@ -256,7 +256,7 @@ func WithQoSOfSubscription() Option { return func(c *config) { c.compat.UpgradeQ
 // WithQueuedQoS0 keeps messages of QoS 0 for a persistent session while its client is away. This is
 // what the option queue_qos0_messages of mosquitto does. They count against the limits of the
 // queue, and still come at most once: they are dropped if the store is full or fails, or if a node
-// fails while it may have sent them. Shared subscriptions get none. A cluster needs format level 5.
+// fails while it may have sent them. Shared subscriptions get none.
 func WithQueuedQoS0() Option { return func(c *config) { c.compat.QueueQoS0 = true } }
 
 // WithoutWillOnTakeover does not publish the will of a connection that the broker closes because

@@ -109,7 +109,7 @@ func (t *Table) Len(ctx context.Context) (int, error) {
 //
 // The error is [ErrConflict] if a record does not have its Version. It is an [*Error] with Quota
 // exceeded (0x97) above [WithTableLimit], and for new records while memory or the store is full.
-// After Server unavailable (0x88), the write may still take effect. A cluster needs format level 4.
+// After Server unavailable (0x88), the write may still take effect.
 func (t *Table) Put(ctx context.Context, records ...Record) (version uint64, err error) {
 	changes := make([]table.Change, len(records))
 	for i, r := range records {

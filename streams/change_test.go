@@ -6,14 +6,12 @@ import (
 	"net/http/httptest"
 	"strings"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/stretchr/testify/require"
 
 	"github.com/shoalmq/shoal"
 	"github.com/shoalmq/shoal/admin"
-	"github.com/shoalmq/shoal/cluster/clustertest"
 	"github.com/shoalmq/shoal/packets"
 	"github.com/shoalmq/shoal/streams"
 )
@@ -168,42 +166,6 @@ func TestRollingChanges(t *testing.T) {
 		require.Equal(t, []string{"1", "2", "both", "both", "both", "new"},
 			payloads(s.read(1, streams.Query{})))
 	}, disks, shared)
-}
-
-func TestStreamsWaitForTheUpgrade(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		s := newSystem(t, disks)
-		s.options = func(*streams.Streams) []shoal.Option {
-			return []shoal.Option{shoal.WithAuthenticator(&rules{allowed: []string{"#", "$stream/#"}})}
-		}
-		s.config = func(node int) streams.Config {
-			return streams.Config{Streams: []streams.Stream{readings}[:min(1, 2-node)]}
-		}
-		s.cluster = clustertest.New(t, 3, clustertest.WithDisk(),
-			clustertest.WithLevels(func(node int) (int, int) { return 1, 8 - node/2 }),
-			clustertest.WithApplication(func(node int) clustertest.Application {
-				return clustertest.Application{Options: s.optionsOf(node)}
-			}))
-		c := s.connect(0, packets.V5, clean("reader"))
-		ofTenant := s.login(0, "device", "acme")
-		_, reason := subscribe(c, "$stream/readings/#", "")
-		require.Contains(t, reason, "upgraded")
-		await(t, "the status says why", func() bool {
-			return bytes.Contains([]byte(s.status(0)), []byte("streams need format level 8"))
-		})
-		s.config = configOf(readings)
-		s.cluster.Stop(2)
-		s.cluster.Upgrade(2, 1, 8)
-		s.cluster.Restart(2)
-		time.Sleep(20 * time.Second)
-		require.NotContains(t, s.status(0), "stream")
-		c.Subscribe(1, "$stream/readings/#")
-		s.publish(1, "devices/a", "1")
-		c.ExpectPublish("devices/a", "1")
-		ofTenant.Publish(1, "devices/a", "2")
-		ofTenant.Subscribe(1, "$stream/readings/#")
-		ofTenant.ExpectPublish("devices/a", "2")
-	})
 }
 
 func TestAStreamKeepsWhatAnyNodeAsksFor(t *testing.T) {

@@ -78,7 +78,7 @@ func (cs *clients) stop(clientID string, rp *replay) {
 }
 
 // storeCursors has the cursors stored that have moved.
-func (cs *clients) storeCursors(ctx context.Context) {
+func (cs *clients) storeCursors() {
 	var all []*replay
 	cs.mu.Lock()
 	for _, replays := range cs.byClient {
@@ -88,7 +88,6 @@ func (cs *clients) storeCursors(ctx context.Context) {
 	for _, rp := range all {
 		rp.sender.Store()
 	}
-	cs.p.level8.saveReplays(ctx, all)
 }
 
 // ReservedTopics implements [shoal.TopicReserver].
@@ -168,7 +167,7 @@ func (cs *clients) prepare(ctx context.Context, info *shoal.ClientInfo, filter, 
 	})
 	var c *cursor.Cursor
 	if exists {
-		c, err = rp.storedCursor(ctx)
+		c, err = rp.storedCursor()
 	} else if !cs.hasRoomFor(info.ClientID, rp.holder, len(existing)) {
 		return errTooManyReaders
 	}
@@ -176,7 +175,7 @@ func (cs *clients) prepare(ctx context.Context, info *shoal.ClientInfo, filter, 
 		return nil
 	}
 	if err == nil {
-		c, err = rp.newCursor(ctx, start, offset)
+		c, err = rp.reader.newCursor(ctx, start, offset)
 	}
 	switch {
 	case errors.Is(err, stream.ErrBeyondEnd):
@@ -244,12 +243,9 @@ func (s *Streams) Unsubscribed(e shoal.UnsubscribedEvent) {
 //go:noinline
 func (s *Streams) Disconnected(e shoal.DisconnectedEvent) {
 	p := partsOf(s)
-	var ended []*replay
 	for _, rp := range p.clients.all(e.Client.ClientID) {
 		if !rp.sender.IsConnected() {
 			p.clients.stop(e.Client.ClientID, rp)
-			ended = append(ended, rp)
 		}
 	}
-	p.level8.saveReplays(p.engine.Life(), ended)
 }

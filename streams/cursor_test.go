@@ -10,7 +10,6 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/shoalmq/shoal"
-	"github.com/shoalmq/shoal/cluster/clustertest"
 	"github.com/shoalmq/shoal/internal/testkit/mqtttest"
 	"github.com/shoalmq/shoal/packets"
 	"github.com/shoalmq/shoal/streams"
@@ -248,35 +247,4 @@ func TestNobodyTakesThePlacesOfOthers(t *testing.T) {
 			}, single)
 		})
 	}
-}
-
-// The nodes of this test have format level 8 at first, and keep the cursors in their table.
-func TestCursorsMoveFromTheirTableToTheSessions(t *testing.T) {
-	on(t, func(t *testing.T, s *system) {
-		s.more = []clustertest.Option{clustertest.WithLevels(func(int) (int, int) { return 1, 8 })}
-		handled := s.withHandler(streams.Query{}, nil)
-		s.start()
-		s.fill(0, 10, 1)
-		for _, id := range []string{"away", "ended", "connected"} {
-			c := s.connect(0, packets.V5, persistent(id))
-			c.Subscribe(1, "$stream/readings/#")
-			require.Equal(t, numbers(0, 10, nil), drain(c))
-			c.Disconnect()
-		}
-		s.connect(0, packets.V5, clean("ended")).Disconnect()
-		require.Equal(t, 4, s.recordsOfLevel8())
-		for node := range 3 {
-			s.cluster.Stop(node)
-			s.cluster.Upgrade(node, 1, 9)
-			s.cluster.Restart(node)
-			s.fill(10+node, 11+node, 1)
-			c := s.connect(node, packets.V5, persistent("connected"))
-			require.Equal(t, numbers(10+node, 11+node, nil), drain(c))
-		}
-		await(t, "an empty table", func() bool { return s.recordsOfLevel8() == 0 })
-		s.restart()
-		s.fill(13, 14, 1)
-		require.Equal(t, numbers(10, 14, nil), drain(s.connect(1, packets.V5, persistent("away"))))
-		require.Equal(t, numbers(0, 14, nil), handled())
-	}, disks, shared)
 }

@@ -22,7 +22,7 @@
 // A single broker without a store keeps its streams only in memory, where together they take no
 // more than an eighth of shoal.WithMemoryLimit.
 //
-// Give all nodes the same streams. A cluster needs format level 8. The page docs/streams.md says
+// Give all nodes the same streams. The page docs/streams.md says
 // how a client chooses its start, and which rights it needs.
 //
 // # MQTT clients

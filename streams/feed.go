@@ -183,11 +183,6 @@ func (t *feedTurn) subscribe(ctx context.Context) (tenants []string, err error) 
 // listTenants returns the sorted tenants that have a history or a cursor, and are not deleted. A
 // list of sessions may lack one that is moving.
 func (t *feedTurn) listTenants(ctx context.Context) (tenants []string, _ error) {
-	if cl := t.p.engine.Cluster(); cl != nil {
-		if err := cl.AwaitLevel(ctx, cursor.Level, "handlers for all tenants"); err != nil {
-			return nil, err
-		}
-	}
 	for c, err := range t.p.b.Clients(ctx, shoal.ClientQuery{Prefix: streamname.SessionPrefix}) {
 		if err != nil {
 			return nil, err
@@ -244,7 +239,8 @@ func (t *feedTurn) startFollower(ctx context.Context, tenant string, hasBegun bo
 	if t.tenant == allTenants {
 		r.request.Limit = stream.PageLen / 16 // there is a page for each tenant
 	}
-	if _, err := t.adoptLevel8(ctx, fl); err != nil {
+	err = t.p.level8.GiveToHandler(ctx, t.name, r.request.SessionID, t.session, fl.filter)
+	if err != nil {
 		return err
 	}
 	c := t.session.Cursor(fl.filter)
@@ -290,8 +286,7 @@ func (t *feedTurn) isRestored(ctx context.Context, fl *follower) bool {
 			return true
 		}
 	}
-	// adoptLevel8 deletes the record after it has changed the cursor, so the record is read first.
-	if r, _, _ := t.recordFor(ctx, fl); r != nil && r.position != beforeAll {
+	if t.p.level8.HasPositionOf(t.name, fl.reader.request.SessionID) {
 		return true
 	}
 	c := t.session.Cursor(fl.filter)
@@ -299,13 +294,12 @@ func (t *feedTurn) isRestored(ctx context.Context, fl *follower) bool {
 }
 
 // save stores the position of a follower. It returns false if a restore has brought another one.
-func (t *feedTurn) save(ctx context.Context, fl *follower) (isCurrent bool, _ error) {
-	adopted, err := t.adoptLevel8(ctx, fl)
+func (t *feedTurn) save(ctx context.Context, fl *follower) (isCurrent bool, err error) {
 	stored := t.session.Cursor(fl.filter)
-	if adopted || stored == nil || stored.Position != fl.cursor.Position {
-		return false, err
+	if stored == nil || stored.Position != fl.cursor.Position {
+		return false, nil
 	}
-	if position := fl.position.Load(); err == nil && position != stored.Position {
+	if position := fl.position.Load(); position != stored.Position {
 		err = t.store(ctx, fl, &cursor.Cursor{Position: position, Data: stored.Data})
 	}
 	return true, err
@@ -316,11 +310,7 @@ func (t *feedTurn) store(ctx context.Context, fl *follower, c *cursor.Cursor) er
 		return err
 	}
 	fl.cursor = c
-	if t.p.engine.StoresCursors() {
-		return t.session.AwaitStored(ctx)
-	}
-	fl.inTable = c.Position
-	return t.p.level8.save(ctx, t.recordOf(fl))
+	return t.session.AwaitStored(ctx)
 }
 
 // end stops the followers, and saves their positions.
@@ -343,10 +333,9 @@ type follower struct {
 	filter string // see feed.cursorFilter
 
 	// These belong to the goroutine of the feed.
-	cursor  *cursor.Cursor // as it was stored last
-	inTable uint64         // the position that it has last saved at format level 8
-	cancel  context.CancelFunc
-	done    chan struct{}
+	cursor *cursor.Cursor // as it was stored last
+	cancel context.CancelFunc
+	done   chan struct{}
 
 	position  atomic.Uint64 // the first one that is not handled
 	offeredAt atomic.Int64  // when the message has arrived that is on offer, or 0

@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"maps"
 	"slices"
-	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -27,14 +26,12 @@ type parts struct {
 	counters map[string]*counters // by the names of declared
 	places   places
 	clients  clients
-	// waiting has the tenants that have needed their histories before the cluster had its level.
-	waiting sync.Map
 
 	// Bind sets these.
 	b         *shoal.Broker
 	engine    *engine.Broker
 	store     *stream.Store
-	level8    level8
+	level8    *Table
 	consumers *consumers.Set
 	hold      *inproc.Hold
 	delivered func(*engine.Message, *inproc.Delivery) shoal.Message
@@ -74,7 +71,7 @@ func (p *parts) Bind(b *shoal.Broker, e *engine.Broker, set *consumers.Set,
 	p.b = b
 	p.engine = e
 	p.store = stream.NewStore(e, cfg)
-	p.level8 = level8{b.Table(cursorTable), e}
+	p.level8 = NewTable(e, b.Table(TableName).Delete)
 	p.consumers = set
 	p.hold = hold("a stream")
 	p.delivered = delivered
@@ -86,19 +83,9 @@ func (p *parts) isRestoring(ctx context.Context) bool {
 	return n > 0 || err != nil
 }
 
-// hasLevel reports whether all nodes can have streams.
-func (p *parts) hasLevel() bool {
-	cl := p.engine.Cluster()
-	return cl == nil || cl.HasLevel(stream.Level)
-}
-
 // AwaitSubscribed returns when the streams get the messages of a topic's tenant.
 func (p *parts) AwaitSubscribed(ctx context.Context, topic string) error {
 	tenant, _ := shoal.SplitTenant(topic)
-	if !p.hasLevel() {
-		p.waiting.Store(strings.Clone(tenant), true)
-		return nil
-	}
 	return p.store.Create(ctx, tenant)
 }
 
@@ -164,6 +151,7 @@ func (p *parts) run(ctx context.Context, _ *shoal.Broker, report func(error)) er
 	defer wg.Wait()
 	wg.Go(func() { p.store.Keep(ctx) })
 	wg.Go(func() { p.keepCursors(ctx) })
+	wg.Go(func() { p.emptyTable(ctx) })
 	tick := time.NewTicker(checkInterval)
 	defer tick.Stop()
 	for {
@@ -183,27 +171,27 @@ func (p *parts) run(ctx context.Context, _ *shoal.Broker, report func(error)) er
 // saveInterval is how often a cursor that moves is stored.
 const saveInterval = time.Second
 
-// keepCursors stores the cursors of the clients, and empties the table of level 8, until ctx ends.
+// keepCursors stores the cursors of the clients, until ctx ends.
 func (p *parts) keepCursors(ctx context.Context) {
 	for syncx.Sleep(ctx, saveInterval) {
-		p.clients.storeCursors(ctx)
-		if p.engine.Serving() && p.engine.StoresCursors() && !p.isRestoring(ctx) {
-			p.level8.migrate(ctx)
+		p.clients.storeCursors()
+	}
+}
+
+// emptyTable returns when the table of level 8 has no cursors of clients, or ctx ends. A restore
+// by the earlier release may bring a record before its session.
+func (p *parts) emptyTable(ctx context.Context) {
+	for syncx.Sleep(ctx, saveInterval) {
+		if p.engine.Serving() && !p.isRestoring(ctx) && p.level8.MoveToSessions(ctx) {
+			return
 		}
 	}
 }
 
-// check creates the sessions of the streams, and then lets the clients in. It also lets them in
-// while the cluster is below its level, since a rolling upgrade would otherwise never end.
+// check creates the sessions of the streams, and then lets the clients in.
 func (p *parts) check(ctx context.Context) error {
 	if err := p.engine.AwaitServing(ctx); err != nil {
 		return err
-	}
-	if cl := p.engine.Cluster(); cl != nil {
-		if err := cl.AwaitLevel(ctx, stream.Level, "streams"); err != nil {
-			p.hold.Release()
-			return err
-		}
 	}
 	disagreement := p.store.Agree(ctx)
 	if err := p.store.Create(ctx, ""); err != nil {
@@ -211,12 +199,5 @@ func (p *parts) check(ctx context.Context) error {
 		return fmt.Errorf("a stream cannot be created: %w", err)
 	}
 	p.hold.Release()
-	for key := range p.waiting.Range {
-		tenant, _ := key.(string)
-		if err := p.store.Create(ctx, tenant); err != nil {
-			return fmt.Errorf("a stream cannot be created for the tenant %q: %w", tenant, err)
-		}
-		p.waiting.Delete(key)
-	}
 	return errors.Join(disagreement, p.store.Fetch(ctx), p.store.Failure())
 }

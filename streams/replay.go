@@ -12,7 +12,6 @@ import (
 	core "github.com/shoalmq/shoal/internal/state/session"
 
 	"github.com/shoalmq/shoal"
-	"github.com/shoalmq/shoal/internal/base/errs"
 	"github.com/shoalmq/shoal/internal/base/syncx"
 	"github.com/shoalmq/shoal/internal/broker/engine"
 	"github.com/shoalmq/shoal/internal/broker/stream"
@@ -45,7 +44,6 @@ type replay struct {
 	cancel   context.CancelFunc
 	done     chan struct{}
 	hasPlace atomic.Bool
-	saved    atomic.Uint64 // see level8.saveReplays
 }
 
 // newReplay returns the replay for a subscription of a connected client.
@@ -54,12 +52,6 @@ func (p *parts) newReplay(info *shoal.ClientInfo, filter string) (*replay, error
 	r, err := p.readerFor(f.Stream, f.Tenant, f.FullTopics(), stream.Start{})
 	if err != nil {
 		return nil, err
-	}
-	if !p.hasLevel() {
-		return nil, &errs.Error{
-			ReasonCode: packets.ImplementationSpecificError,
-			Reason:     "streams begin to work when all nodes of the server are upgraded",
-		}
 	}
 	session := p.engine.Sessions().Live(info.ClientID)
 	if session == nil {
@@ -81,22 +73,9 @@ func (rp *replay) startWith(offset string) (stream.Start, error) {
 }
 
 // storedCursor returns the cursor of the subscription, or nil if it has none yet.
-func (rp *replay) storedCursor(ctx context.Context) (*cursor.Cursor, error) {
-	if c := rp.session.Cursor(rp.filter); c != nil {
-		return c, nil
-	}
-	err := rp.p.level8.giveTo(ctx, rp.session, rp.filter)
+func (rp *replay) storedCursor() (*cursor.Cursor, error) {
+	err := rp.p.level8.GiveTo(rp.session, rp.filter)
 	return rp.session.Cursor(rp.filter), err
-}
-
-// newCursor returns the cursor for a start.
-func (rp *replay) newCursor(ctx context.Context, start stream.Start, offset string,
-) (*cursor.Cursor, error) {
-	c, err := rp.reader.newCursor(ctx, start, offset)
-	if err == nil && rp.sender.IsPersistent() {
-		err = rp.p.level8.save(ctx, rp.recordOf(c))
-	}
-	return c, err
 }
 
 func (rp *replay) start() {
@@ -141,10 +120,10 @@ func (rp *replay) run(ctx context.Context) {
 
 // begin makes sure that the subscription has a cursor. It has none if an operator has made it.
 func (rp *replay) begin(ctx context.Context) error {
-	c, err := rp.storedCursor(ctx)
+	c, err := rp.storedCursor()
 	if c == nil && err == nil {
 		start, _ := rp.startWith("") // the oldest message is the start for one that is wrong
-		c, err = rp.newCursor(ctx, start, "")
+		c, err = rp.reader.newCursor(ctx, start, "")
 		if errors.Is(err, stream.ErrBeyondEnd) {
 			c, err = &cursor.Cursor{Position: start.Number}, nil // the client is told
 		}

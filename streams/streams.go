@@ -143,5 +143,5 @@ func Delete(ctx context.Context, b *shoal.Broker, name string) (bytes int64, err
 	if err != nil {
 		return 0, err
 	}
-	return bytes, outdateCursors(ctx, b.Table(cursorTable), name)
+	return bytes, nil
 }

@@ -15,7 +15,6 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/shoalmq/shoal"
-	"github.com/shoalmq/shoal/cluster/clustertest"
 	"github.com/shoalmq/shoal/internal/testkit/mqtttest"
 	"github.com/shoalmq/shoal/packets"
 	"github.com/shoalmq/shoal/presence"
@@ -281,16 +280,5 @@ func TestPresenceNamesTheTenantAndTheOwnID(t *testing.T) {
 		e, err := tracker.Get(t.Context(), shoal.TenantPrefix("acme")+"d1")
 		require.NoError(t, err)
 		require.Equal(t, []any{"acme", "d1", true}, []any{e.Tenant, e.OwnID, e.Online})
-	})
-}
-
-func TestTenantsNeedFormatLevel5(t *testing.T) {
-	old := clustertest.WithLevels(func(int) (int, int) { return 1, 4 })
-	inCluster(t, setup{cluster: []clustertest.Option{old}}, func(t *testing.T, w *world) {
-		w.connect(0, "", "device")
-		ack := w.try(0, "acme", "device").Ack
-		require.Equal(t, packets.ServerUnavailable, ack.ReasonCode)
-		require.Contains(t, ack.Properties.ReasonString.Value, "upgrade all nodes")
-		require.ErrorContains(t, w.managers[0].SetLimits(t.Context(), "acme", tenants.Limits{}), "level 5")
 	})
 }

@@ -99,9 +99,6 @@ func (m *Manager) change(ctx context.Context, tenant string, edit func(*record) 
 	if err := m.state.Await(ctx); err != nil {
 		return err
 	}
-	if err := limiterOf(m).AwaitLevel(ctx); err != nil {
-		return err
-	}
 	for {
 		stored, err := m.table.Get(ctx, tenant)
 		if err != nil {

@@ -9,8 +9,7 @@
 // its own has the defaults.
 //
 // Every node that serves clients needs a [Manager]. Limits, states and traffic are records
-// of a [shoal.Table], so they survive what sessions survive, and are in backups. A cluster needs
-// format level 5.
+// of a [shoal.Table], so they survive what sessions survive, and are in backups.
 //
 // The page [docs/access.md] has a guide, and [Limits] says how exact each limit is.
 //

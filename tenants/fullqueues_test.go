@@ -14,7 +14,6 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/shoalmq/shoal"
-	"github.com/shoalmq/shoal/cluster/clustertest"
 	"github.com/shoalmq/shoal/internal/operate/inventory"
 	"github.com/shoalmq/shoal/internal/testkit/mqtttest"
 	"github.com/shoalmq/shoal/packets"
@@ -386,22 +385,6 @@ func TestRetriedDeadLetterCountsAsOneDrop(t *testing.T) {
 			require.NoError(t, err)
 		}
 		require.Equal(t, map[shoal.DropReason]uint64{shoal.DropRefused: 1}, w.single.Metrics().Dropped)
-	})
-}
-
-// Nodes of the level before know only the sum of each other's queues.
-func TestFullQueuesDuringAnUpgrade(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		s := newSink(ofAllTenants)
-		set := withSink(s)
-		set.cluster = append(set.cluster, clustertest.WithLevels(func(int) (int, int) { return 1, 5 }))
-		w := startOnDisk(t, set, true)
-		w.limit("acme", tenants.Limits{QueuedBytes: smallBytes})
-		time.Sleep(2 * time.Second)
-		c := w.connect(w.nodeOf(sinkSession), "acme", "device")
-		accepted := publishSome(t, c, "flood", "a", floodLen)
-		require.LessOrEqual(t, accepted, smallQueue+2)
-		require.Equal(t, accepted, s.open())
 	})
 }
 

@@ -3,13 +3,11 @@ package tenants_test
 import (
 	"fmt"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/stretchr/testify/require"
 
 	"github.com/shoalmq/shoal"
-	"github.com/shoalmq/shoal/cluster/clustertest"
 	"github.com/shoalmq/shoal/internal/operate/inventory"
 	"github.com/shoalmq/shoal/internal/testkit/longtest"
 	"github.com/shoalmq/shoal/internal/testkit/mqtttest"
@@ -130,7 +128,8 @@ func TestProtectedClientMovesAndFailsOver(t *testing.T) {
 }
 
 func TestProtectedGroupRefusesOnlyWithoutRoom(t *testing.T) {
-	test := func(t *testing.T, w *world, leastAccepted int) {
+	onOneAndThree(t, func(t *testing.T, start func(setup) *world) {
+		w := start(protecting("group:workers"))
 		for node := range 3 {
 			w.leave(node%2, "", fmt.Sprint("worker", node), workers)
 		}
@@ -139,21 +138,11 @@ func TestProtectedGroupRefusesOnlyWithoutRoom(t *testing.T) {
 			accepted += burst(w.connect(node, "", "publisher"), fmt.Sprint(node, "-"), 30)
 			time.Sleep(100 * time.Millisecond)
 		}
-		require.GreaterOrEqual(t, accepted, leastAccepted)
+		require.GreaterOrEqual(t, accepted, 15)
 		require.Less(t, accepted, 60)
 		require.NotEmpty(t, mentions(w.status().Problems, workers))
 		require.Equal(t, accepted, w.connect(2, "", "worker0", persistent).Count(2*time.Second))
 		require.Empty(t, w.status().Problems)
-	}
-	onOneAndThree(t, func(t *testing.T, start func(setup) *world) {
-		test(t, start(protecting("group:workers")), 15)
-	})
-	t.Run("during an upgrade", func(t *testing.T) {
-		synctest.Test(t, func(t *testing.T) {
-			s := protecting("group:workers")
-			s.cluster = append(s.cluster, clustertest.WithLevels(func(int) (int, int) { return 1, 7 }))
-			test(t, startOnDisk(t, s, true), 5)
-		})
 	})
 }
 

@@ -13,7 +13,6 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/shoalmq/shoal"
-	"github.com/shoalmq/shoal/cluster/clustertest"
 	"github.com/shoalmq/shoal/internal/testkit/longtest"
 	"github.com/shoalmq/shoal/internal/testkit/mqtttest"
 	"github.com/shoalmq/shoal/packets"
@@ -111,30 +110,23 @@ func TestDevicesThatReturnAreNeverRefused(t *testing.T) {
 	}
 }
 
-// Devices that move all the time must not make room for others, whether or not all nodes can tell
-// their ClientIDs.
+// Devices that move all the time must not make room for others.
 func TestDevicesThatReturnMakeNoRoom(t *testing.T) {
-	for _, level := range []int{8, 9} {
-		synctest.Test(t, func(t *testing.T) {
-			s := setup{auth: limitedUsers(6)}
-			s.cluster = append(s.cluster, clustertest.WithLevels(func(int) (int, int) { return 1, level }))
-			w := startOnDisk(t, s, true)
-			w.slowLinks()
-			require.Equal(t, 6, w.burst(allNodes, "acme", "device", 6, persistent))
-			var wg sync.WaitGroup
-			if level == 9 {
-				wg.Go(func() { assert.Equal(t, 6, w.burst([]int{1, 2, 0}, "acme", "device", 6, persistent)) })
-			}
-			// The same new ClientID comes to all nodes at once.
-			for node := range 3 {
-				wg.Go(func() { assert.Zero(t, w.burst([]int{node}, "acme", "new", 3)) })
-			}
-			wg.Wait()
-			var refused uint64
-			for _, node := range w.status().Nodes {
-				refused += node.Metrics.Refused["user_connections"]
-			}
-			require.EqualValues(t, 9, refused)
-		})
-	}
+	synctest.Test(t, func(t *testing.T) {
+		w := startOnDisk(t, setup{auth: limitedUsers(6)}, true)
+		w.slowLinks()
+		require.Equal(t, 6, w.burst(allNodes, "acme", "device", 6, persistent))
+		var wg sync.WaitGroup
+		wg.Go(func() { assert.Equal(t, 6, w.burst([]int{1, 2, 0}, "acme", "device", 6, persistent)) })
+		// The same new ClientID comes to all nodes at once.
+		for node := range 3 {
+			wg.Go(func() { assert.Zero(t, w.burst([]int{node}, "acme", "new", 3)) })
+		}
+		wg.Wait()
+		var refused uint64
+		for _, node := range w.status().Nodes {
+			refused += node.Metrics.Refused["user_connections"]
+		}
+		require.EqualValues(t, 9, refused)
+	})
 }

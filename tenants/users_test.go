@@ -2,7 +2,6 @@ package tenants_test
 
 import (
 	"fmt"
-	"io/fs"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -16,26 +15,6 @@ import (
 	"github.com/shoalmq/shoal/internal/testkit/mqtttest"
 	"github.com/shoalmq/shoal/packets"
 )
-
-func TestTenantsWaitForTheirFormatLevel(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		c := clustertest.New(t, 3, clustertest.WithLevels(func(i int) (int, int) { return 1, min(4+i, 5) }))
-		u, err := builtin.New(builtin.Config{})
-		require.NoError(t, err)
-		defer func() { require.NoError(t, u.Close()) }()
-		u.Attach(c.Node(1).Broker())
-		_, _, err = u.Create(t.Context(), builtin.User{Name: "cy"}, "")
-		require.NoError(t, err)
-		_, _, err = u.Create(t.Context(), builtin.User{Name: "ann", Tenant: "acme"}, "")
-		require.ErrorContains(t, err, "level 5")
-		_, err = u.Import(t.Context(), builtin.ImportOptions{RandomPasswords: true}, builtin.File{Data: []byte("name,password,tenant\nann,0123456789abcdefgh,acme")})
-		require.ErrorContains(t, err, "level 5")
-		_, err = u.Get(t.Context(), "cy")
-		require.NoError(t, err)
-		_, err = u.Get(t.Context(), "ann")
-		require.ErrorIs(t, err, fs.ErrNotExist)
-	})
-}
 
 // withUsers returns nodes with built-in users, and the users of the first node.
 func withUsers(t *testing.T, options ...clustertest.Option) (*clustertest.Cluster, *builtin.Users) {
@@ -53,23 +32,7 @@ func withUsers(t *testing.T, options ...clustertest.Option) (*clustertest.Cluste
 	return c, all[0]
 }
 
-func TestLimitsOfUsersWaitForTheirFormatLevel(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		_, u := withUsers(t, clustertest.WithLevels(func(i int) (int, int) { return 1, min(7+i, 8) }))
-		_, err := u.SetGroup(t.Context(), builtin.Group{Name: "g", Limits: builtin.Limits{Connections: 1}})
-		require.ErrorContains(t, err, "level 8")
-	})
-}
-
 var joinWorkers = []acl.Rule{{Effect: acl.Allow, Actions: acl.Subscribe, Filter: workers}}
-
-func TestRulesThatNameAGroupWaitForTheirFormatLevel(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		_, u := withUsers(t, clustertest.WithLevels(func(i int) (int, int) { return 1, min(8+i, 9) }))
-		_, err := u.SetPolicy(t.Context(), builtin.Policy{AnonymousRules: joinWorkers})
-		require.ErrorContains(t, err, "level 9")
-	})
-}
 
 func TestRuleOfANewUserClosesAGroupOnAllNodes(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {

@@ -21,6 +21,7 @@ import (
 	"github.com/shoalmq/shoal/bridge/document"
 	"github.com/shoalmq/shoal/cluster/clustertest"
 	"github.com/shoalmq/shoal/hook/delayed"
+	"github.com/shoalmq/shoal/internal/base/release"
 	"github.com/shoalmq/shoal/packets"
 	"github.com/shoalmq/shoal/presence"
 	"github.com/shoalmq/shoal/storage/memory"
@@ -394,15 +395,14 @@ func TestStatusNamesWhatTheNodesDoNotShare(t *testing.T) {
 	})
 }
 
-func TestStatusNamesWhatWaitsForAnUpgrade(t *testing.T) {
+func TestStatusNamesTheNodesThatAreNotUpgraded(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := threeWith(t, func(int) []shoal.Option {
-			return []shoal.Option{shoal.WithHook(presence.New(presence.Config{}))}
-		}, clustertest.WithLevels(func(node int) (int, int) { return 1, min(4+2*node, 6) }))
-		time.Sleep(time.Second)
-		problems, warnings := statusOf(t, w.broker(1))
-		require.Regexp(t, "presence .* does not work with the earlier release on c01", problems)
-		require.Regexp(t, "an earlier release runs on c01.*: tenants, .*full queues", warnings)
+		w := threeWith(t, func(int) []shoal.Option { return nil },
+			clustertest.WithLevels(func(node int) (int, int) {
+				return release.OldestLevel, min(release.OldestLevel+node, release.FormatLevel)
+			}))
+		_, warnings := statusOf(t, w.broker(1))
+		require.Contains(t, warnings, "an earlier release runs on c01: finish the upgrade")
 	})
 }
 

@@ -190,9 +190,6 @@ func (u *Users) carryOut(ctx context.Context, t *shoal.Table, p *plan) error {
 		if w.generated {
 			passwords.Write(csvLine(asText(w.record.name()), w.password))
 		}
-		if err := u.awaitFormatOf(ctx, w.record); err != nil {
-			return err
-		}
 		value := w.record.encode()
 		if !bytes.Equal(value, w.was) {
 			batch = append(batch, shoal.Record{Key: w.key, Value: value, Version: w.record.version})

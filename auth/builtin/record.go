@@ -51,16 +51,11 @@ type record struct {
 
 const (
 	recordFormat = 1
-	// tenantFormat is that of a user with a tenant, which follows the other fields. It needs format
-	// level 5. Earlier versions take it for damaged, and so cannot accept the user without a
-	// tenant.
+	// tenantFormat is that of a user with a tenant, which follows the other fields.
 	tenantFormat = 2
 	// limitsFormat is that of a user or a group with limits or networks, which follow the tenant.
-	// Earlier versions take it for damaged too, and so accept no client without them.
 	limitsFormat = 3
-	limitsLevel  = 8
-	// shareFormat is limitsFormat for a record with a rule that names a shared group. Earlier
-	// versions would skip the rule, and leave the group open.
+	// shareFormat is limitsFormat for a record with a rule that names a shared group.
 	shareFormat   = 4
 	maxRecordSize = 1 << 20
 )

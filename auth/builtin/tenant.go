@@ -6,7 +6,6 @@ import (
 	"slices"
 
 	"github.com/shoalmq/shoal"
-	"github.com/shoalmq/shoal/internal/broker/sharerules"
 	"github.com/shoalmq/shoal/internal/operate/inventory"
 )
 
@@ -40,20 +39,6 @@ func (u *Users) DeleteTenant(ctx context.Context, tenant string) error {
 			return err
 		}
 		u.logChange(ctx, "delete", "tenant", tenant, "deleted", len(batch))
-	}
-	return nil
-}
-
-// awaitFormatOf returns an error if the cluster may have a node that cannot read a record.
-func (u *Users) awaitFormatOf(ctx context.Context, r *record) error {
-	broker := inventory.Of(u.broker.Load().(*shoal.Broker))
-	switch {
-	case r.namesSharedGroup():
-		return broker.AwaitLevel(ctx, sharerules.Level, "access rules that name a shared group")
-	case !r.settings.IsZero():
-		return broker.AwaitLevel(ctx, limitsLevel, "the limits and networks of users")
-	case r.tenant != "":
-		return broker.Tenancy().AwaitLevel(ctx)
 	}
 	return nil
 }

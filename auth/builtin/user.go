@@ -21,7 +21,7 @@ type User struct {
 	// Attributes has up to 100 values for rules with %{name}, and for hooks.
 	Attributes map[string]string
 	// Tenant is that of its clients, or "". Rules do not contain it, and the names of users are
-	// unique among all tenants. A cluster needs format level 5 for it.
+	// unique among all tenants.
 	Tenant string
 	// MountPoint is the prefix of all topics of the user. Rules contain it.
 	MountPoint string
@@ -203,9 +203,6 @@ func (u *Users) change(ctx context.Context, what, key string, version uint64, ed
 		edit(r)
 		if r.exists {
 			if err := r.check(ctx, read); err != nil {
-				return nil, err
-			}
-			if err := u.awaitFormatOf(ctx, r); err != nil {
 				return nil, err
 			}
 		}

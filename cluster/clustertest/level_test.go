@@ -1,6 +1,7 @@
 package clustertest_test
 
 import (
+	"bytes"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -8,6 +9,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/shoalmq/shoal"
 	"github.com/shoalmq/shoal/cluster/clustertest"
 	"github.com/shoalmq/shoal/cluster/clustertest/internal/bubble"
 	"github.com/shoalmq/shoal/cluster/clustertest/internal/mqtt"
@@ -101,4 +103,19 @@ func TestOldClusterIsUpgradedAfterACompleteStop(t *testing.T) {
 		time.Sleep(time.Second)
 		require.Equal(t, release.FormatLevel, c.Node(1).Status().Level)
 	})
+}
+
+// The nodes of the previous release can restore a backup that was taken during a rolling upgrade.
+func TestBackupHasTheLevelOfItsCluster(t *testing.T) {
+	for _, newest := range []int{release.OldestLevel, release.FormatLevel} {
+		bubble.In(t, func(t *testing.T, c *clustertest.Cluster) {
+			var file bytes.Buffer
+			_, err := c.Node(1).Broker().Backup(t.Context(), &file, shoal.BackupOptions{})
+			require.NoError(t, err)
+			const levelAt = len("shoal backup\n") + 5 // behind the length and the kind of the first record
+			require.EqualValues(t, newest, file.Bytes()[levelAt])
+		}, clustertest.WithLevels(func(node int) (int, int) {
+			return release.OldestLevel, min(newest+node, release.FormatLevel)
+		}))
+	}
 }

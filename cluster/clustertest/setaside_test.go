@@ -119,27 +119,6 @@ func TestHandlerSetsMessagesAside(t *testing.T) {
 	}
 }
 
-// Below level 8, a message that another node sets aside stays in the session, until the handler of
-// the session's own node gets it.
-func TestHandlerSetsMessagesAsideDuringAnUpgrade(t *testing.T) {
-	p := &picky{refuses: isEven}
-	bubble.In(t, func(t *testing.T, c *clustertest.Cluster) {
-		send(t, c, 0, 0, 20)
-		p.await(t, 10)
-		time.Sleep(time.Minute)
-		b := c.Node(0).Broker()
-		require.Len(t, keptBy(t, b), 10)
-		attempts := 0
-		for n := range 20 {
-			attempts += len(p.attemptsOf(n))
-		}
-		require.Greater(t, attempts, 20, "no other node has had such a message")
-		p.refuse(nil)
-		resendAll(t, b, 10)
-		require.ElementsMatch(t, numbers(20), p.await(t, 20))
-	}, p.asHandler("$share/g/t/#"), clustertest.WithLevels(func(int) (int, int) { return 1, 7 }))
-}
-
 func TestSubscriptionAndBridgeWithTheSameNameKeepTheirOwnLetters(t *testing.T) {
 	handler := &picky{refuses: isEven}
 	bridge := &picky{refuses: isAny}

@@ -65,23 +65,6 @@ func TestTableOfANodeThatWasAway(t *testing.T) {
 	}))
 }
 
-func TestTablesWaitUntilAllNodesAreUpgraded(t *testing.T) {
-	bubble.In(t, func(t *testing.T, c *clustertest.Cluster) {
-		err := putRecord(t, c, 0, "k")
-		require.ErrorContains(t, err, "upgrade all nodes")
-		require.Equal(t, packets.ServerUnavailable, shoal.ReasonCodeOf(err, 0))
-		requireRecords(t, c, 0)
-		c.Stop(2)
-		c.Upgrade(2, 1, 4)
-		c.StartAgain(2)
-		c.AwaitServing(2)
-		require.NoError(t, putRecord(t, c, 0, "k"))
-		requireRecords(t, c, 1)
-	}, clustertest.WithDisk(), clustertest.WithLevels(func(i int) (oldest, newest int) {
-		return 1, []int{4, 4, 3}[i]
-	}))
-}
-
 // While the shared store fails, no write is confirmed. After it was emptied, it gets the records
 // again, so that they survive the loss of all nodes.
 func TestTablesWithAStoreThatFails(t *testing.T) {

@@ -28,7 +28,7 @@ func isListed(r shoal.Reporter, name string) bool {
 }
 
 func testReporter(t *testing.T, all []*node) {
-	const without = "the status shows no leader, and tables need a format level"
+	const without = "the status shows no leader, and failovers of large fleets are slow"
 	first := optional[shoal.Reporter](t, all[0], without)
 	for _, n := range all {
 		r := optional[shoal.Reporter](t, n, without)

@@ -6,10 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"log/slog"
 	"net"
-	"strings"
-	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -129,18 +126,14 @@ func (f writerFunc) Write(b []byte) (int, error) {
 	return len(b), nil
 }
 
-func TestBrokerSaysWhatAReplicatorLacks(t *testing.T) {
+func TestTablesWithAReplicatorThatIsNoReporter(t *testing.T) {
 	inBubble(t, func(t *testing.T, ctx context.Context, _ *memnet.Network) {
-		var warned atomic.Bool
-		log := slog.New(slog.NewTextHandler(writerFunc(func(line string) {
-			if strings.Contains(line, "shoal.Reporter") {
-				warned.Store(true)
-			}
-		}), nil))
-		b := serve(ctx, t, ownClusters(newBus(), 1)[0], shoal.WithAnonymous(), shoal.WithLogger(log))
-		require.True(t, warned.Load())
+		b := serve(ctx, t, ownClusters(newBus(), 1)[0], shoal.WithAnonymous())
 		_, err := b.Table("t").Put(ctx, shoal.Record{Key: "k", Value: []byte("v")})
-		require.ErrorContains(t, err, "shoal.Reporter")
+		require.NoError(t, err)
+		r, err := b.Table("t").Get(ctx, "k")
+		require.NoError(t, err)
+		require.Equal(t, "v", string(r.Value))
 	})
 }
 

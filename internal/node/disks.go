@@ -21,10 +21,8 @@ import (
 // fill up, which stops nobody but the witness.
 
 const (
-	// roomRequest has the room of the sender's disk in bytes, 0 if there is none. It exists since
-	// roomLevel.
+	// roomRequest has the room of the sender's disk in bytes, 0 if there is none.
 	roomRequest = "room"
-	roomLevel   = 4
 	// littleRoom is more than a cluster fills between two checks of a large disk.
 	littleRoom   = 2 << 30
 	roomInterval = 250 * time.Millisecond
@@ -72,7 +70,7 @@ func (n *clusterNode) watchDisks() {
 		if room < littleRoom || n.IsWitness() {
 			pause = roomInterval
 		}
-		if min(room, had) < littleRoom && n.HasLevel(roomLevel) {
+		if min(room, had) < littleRoom {
 			for _, node := range n.OtherMembers() {
 				asking.Go(func() {
 					ctx, cancel := context.WithTimeout(n.Context(), time.Second)

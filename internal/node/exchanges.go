@@ -11,17 +11,11 @@ import (
 // index and the ClientID. The answer has the packet identifiers.
 const exchangesRequest = "exchanges"
 
-// exchangesLevel is the format level that has introduced exchangesRequest.
-const exchangesLevel = 7
-
 var errExchangesUnknown = errors.New("shoal: not all nodes can say which exchanges are open")
 
 // OpenExchanges implements engine.Node. If a node fails meanwhile, its successors may have answered
 // before they had its sessions, so the result is unknown.
 func (n *clusterNode) OpenExchanges(ctx context.Context, clientID string) ([]uint16, error) {
-	if !n.HasLevel(exchangesLevel) {
-		return nil, errExchangesUnknown
-	}
 	index := n.State().MembershipIndex()
 	request := codec.AppendString(codec.AppendUint(nil, index), clientID)
 	var ids []uint16

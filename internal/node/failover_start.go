@@ -16,10 +16,8 @@ import (
 
 const (
 	// inFlightRequest has the membership index at which the sender has joined. The answer has the
-	// index that the receiver has applied, and whether it has messages in flight. It exists since
-	// inFlightLevel.
+	// index that the receiver has applied, and whether it has messages in flight.
 	inFlightRequest = "in flight"
-	inFlightLevel   = 4
 	// inFlightTimeout is how long a node waits for the answers. It loses little by waiting: it
 	// serves no clients before all members have heard of its routes.
 	inFlightTimeout = 3 * time.Second
@@ -28,7 +26,7 @@ const (
 // checkRerouting sets NothingRerouted for the sessions that this node restores when it joins.
 func (n *clusterNode) checkRerouting(f *failover) {
 	if f.failed != n.Name() || f.coldStart || len(f.sessions) == 0 && f.adoption == nil ||
-		!n.HasLevel(inFlightLevel) || !n.peersAreIdle(f.index) {
+		!n.peersAreIdle(f.index) {
 		return
 	}
 	if f.adoption != nil {

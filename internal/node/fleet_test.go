@@ -13,6 +13,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/shoalmq/shoal/internal/base/ack"
+	"github.com/shoalmq/shoal/internal/base/release"
 	"github.com/shoalmq/shoal/internal/broker/engine"
 	"github.com/shoalmq/shoal/internal/broker/membership"
 	"github.com/shoalmq/shoal/internal/node/forward"
@@ -105,6 +106,13 @@ func succeedFleet(t *testing.T) *testNode {
 	t.Helper()
 	n := newTestNode(t, "x")
 	n.useCluster(absentLevelCluster{stubCluster: n.stub()})
+	evictFleet(n)
+	require.True(t, n.State().IsHeir("self"))
+	return n
+}
+
+// evictFleet applies the eviction of the node "x", which has 300 absent clients.
+func evictFleet(n *testNode) {
 	subscription := engine.AppendSubscription(nil,
 		engine.SubscriptionFixture{Filter: "t", QoS: 1}.Build())
 	for i := range 300 {
@@ -121,8 +129,16 @@ func succeedFleet(t *testing.T) *testNode {
 	}
 	n.State().SetRoute("x", "t", fsm.Members{All: 1})
 	n.machine().NodeDown(9, membership.Node{Name: "x"}, "self")
-	require.True(t, n.State().IsHeir("self"))
-	return n
+}
+
+// The node writes the newest format, but an eviction in its log must have the effect that it had
+// with earlier releases. Otherwise the entries that follow it would name other owners.
+func TestLogOfAReplicatorWithoutReporterIsAppliedByTheFirstLevel(t *testing.T) {
+	n := newTestNode(t, "x")
+	require.True(t, n.HasLevel(release.OldestLevel))
+	evictFleet(n)
+	require.False(t, n.State().IsHeir("self"), "routes are inherited from level 6 on")
+	require.True(t, n.State().IsOwner("self", "device-7"))
 }
 
 func TestFailoverMakesNoAbsentSessionLive(t *testing.T) {
@@ -157,10 +173,11 @@ func TestClientThatReturnsHasItsSessionAdoptedOnce(t *testing.T) {
 func TestMessageReachesSessionsThatAreNotAdoptedYet(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := succeedFleet(t)
+		n.b.Internals().SetLife(t.Context())
+		go n.b.Internals().StoreBroadcasts()
 		batch := n.b.NewBatch()
 		beginPublish(batch, &packets.Publish{TopicName: "t", QoS: 1}, "publisher")
 		n.b.RouteToSessions(batch)
-		require.True(t, batch.Routed().WasDeferred())
 		require.True(t, n.Route(batch))
 		batch.Release()
 		n.Spawn(n.failovers.run)

@@ -41,14 +41,7 @@ func formatOfFullQueues(t *testing.T, f *formattest.File) {
 		{ClientID: "$shoal/bridge/b", Grant: rights.Grant{Filter: "a/#"}, Room: fullqueue.NoRoom},
 		{ClientID: "$shoal/bridge/b", Grant: rights.Grant{Filter: "b"}, Room: fullqueue.NoRoom},
 	}
-	checkEarlier := func(name string) {
-		read, err := fullqueue.ReadEarlier(f.Bytes(name, fullqueue.AppendEarlier(nil, full, 8)))
-		require.NoError(t, err)
-		require.Equal(t, full, read)
-	}
-	checkEarlier(earlierFullRequest)
 	full[0].Room, full[1].Room = fullqueue.OnlyReserve, fullqueue.OnlyReserve
-	checkEarlier(earlierFullRequest + ", with a reserve")
 	full[1].NoLocal = "client"
 	full[1].Restriction.Add("", "b", []rights.Rule{{Filter: "+"}, {Allow: true}})
 	read, err := fullqueue.Read(f.Bytes(fullRequest, fullqueue.Append(nil, full)))

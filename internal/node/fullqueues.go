@@ -9,7 +9,6 @@ import (
 	"github.com/shoalmq/shoal/internal/base/codec"
 	"github.com/shoalmq/shoal/internal/base/syncx"
 	"github.com/shoalmq/shoal/internal/broker/fullqueue"
-	"github.com/shoalmq/shoal/internal/broker/tenancy"
 )
 
 // A full queue can refuse messages; see engine/own_queue_refusal.go. Its node tells the others at
@@ -17,12 +16,10 @@ import (
 // successor has restored the queue, and reports it in turn.
 
 const (
-	// These requests have a number that grows with each report of the sender, and then its full
-	// queues. fullRequest exists since fullqueue.GrantsLevel, the other since tenancy.QueuesLevel.
-	fullRequest        = "full-queues/grants"
-	earlierFullRequest = "full-queues"
-	fullInterval       = 500 * time.Millisecond
-	fullValid          = 5 * time.Second
+	// fullRequest has a number that grows with each report of the sender, and then its full queues.
+	fullRequest  = "full-queues/grants"
+	fullInterval = 500 * time.Millisecond
+	fullValid    = 5 * time.Second
 	// fullPause is the least time between two reports.
 	fullPause = 5 * time.Millisecond
 )
@@ -54,15 +51,15 @@ func (n *clusterNode) watchFullQueues() {
 			fullAt = now
 		}
 		reports := now.Sub(fullAt) < fullValid // that there is room again is repeated too
-		if reports && n.mayReportFull() {
+		if reports {
 			number = max(number+1, uint64(now.UnixNano()))
-			name, request := n.encodeFull(number, list)
+			request := fullqueue.Append(codec.AppendUint(nil, number), list)
 			for _, node := range n.OtherMembers() {
 				asking.Go(func() {
 					ctx, cancel := context.WithTimeout(n.Context(), time.Second)
 					defer cancel()
 					// After an error, the next report takes its place.
-					_, _ = n.Ask(ctx, node, name, request)
+					_, _ = n.Ask(ctx, node, fullRequest, request)
 				})
 			}
 		}
@@ -76,24 +73,6 @@ func (n *clusterNode) watchFullQueues() {
 		case <-n.Context().Done():
 		}
 	}
-}
-
-// mayReportFull reports whether all nodes can handle a report. With a shared store, an older node
-// would never let it expire.
-func (n *clusterNode) mayReportFull() bool {
-	if n.SharedWriter() != nil {
-		return n.HasLevel(fullqueue.GroupsLevel)
-	}
-	return n.HasLevel(tenancy.QueuesLevel)
-}
-
-// encodeFull returns a report in the form that all nodes understand, and the name of its request.
-func (n *clusterNode) encodeFull(number uint64, list []fullqueue.Queue) (name string, _ []byte) {
-	head := codec.AppendUint(nil, number)
-	if level := n.Level(); level < fullqueue.GrantsLevel {
-		return earlierFullRequest, fullqueue.AppendEarlier(head, list, level)
-	}
-	return fullRequest, fullqueue.Append(head, list)
 }
 
 // expireFullReports forgets the reports that are no longer valid, and reports whether any remains.
@@ -112,34 +91,23 @@ func (n *clusterNode) expireFullReports(now time.Time) bool {
 
 func (n *clusterNode) hearFullQueues(_ context.Context, from string, request []byte,
 ) ([]byte, error) {
-	return nil, n.keepFullReport(from, request, fullqueue.Read)
-}
-
-func (n *clusterNode) hearEarlierFullQueues(_ context.Context, from string, request []byte,
-) ([]byte, error) {
-	return nil, n.keepFullReport(from, request, fullqueue.ReadEarlier)
-}
-
-func (n *clusterNode) keepFullReport(from string, request []byte,
-	read func([]byte) ([]fullqueue.Queue, error),
-) error {
 	r := codec.NewReader(request)
 	report := fullReport{number: r.Uint(), until: time.Now().Add(fullValid)}
 	report.encoded = bytes.Clone(r.Rest())
 	if r.Err() != nil {
-		return r.Err()
+		return nil, r.Err()
 	}
 	var err error
-	report.queues, err = read(report.encoded)
+	report.queues, err = fullqueue.Read(report.encoded)
 	if err != nil {
-		return err
+		return nil, err
 	}
 	f := &n.fullQueues
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	last, known := f.reports[from]
 	if report.number < last.number { // a later report has overtaken this one
-		return nil
+		return nil, nil
 	}
 	if f.reports == nil {
 		f.reports = make(map[string]fullReport)
@@ -150,7 +118,7 @@ func (n *clusterNode) keepFullReport(from string, request []byte,
 		// watchFullQueues ends the report in time, and reports on its groups too.
 		syncx.Notify(n.b.FullQueuesChanged())
 	}
-	return nil
+	return nil, nil
 }
 
 // applyFullReports tells the engine the full queues. The caller holds fullQueues.mu.

@@ -82,8 +82,8 @@ const (
 	relayTaken                // a member of the group has the message
 	relayMoving               // this node has a member that is moving to another node
 	relayFull                 // the members on this node have no room for the message
-	relayDenied               // no member here takes it, and one may not read it; level 2
-	relayTooLarge             // no member here takes it, and it is too large for one; level 5
+	relayDenied               // no member here takes it, and one may not read it
+	relayTooLarge             // no member here takes it, and it is too large for one
 )
 
 // relayLater queues the message in r to be relayed, behind others for the same group. The queue
@@ -240,7 +240,7 @@ func (n *clusterNode) tryAllNodes(rl *relay) (done bool, code packets.ReasonCode
 			return true, packets.QuotaExceeded
 		case mayChange || n.BegunIndex() != index || (full && rl.redelivery):
 			return false, packets.Success
-		case full && !rl.lastResort && rl.msg.QoS > 0 && n.HasLevel(engine.LastResortLevel):
+		case full && !rl.lastResort && rl.msg.QoS > 0:
 			rl.lastResort = true
 			return n.tryAllNodes(rl) // a member that refuses publishers has headroom
 		case full:
@@ -269,8 +269,7 @@ func unsuitableReason(answer byte) metrics.DropReason {
 // needsLastResort reports whether a member was unsuitable, and a disconnected one may take the
 // message. unwanted is the reason with which it would be dropped.
 func (n *clusterNode) needsLastResort(rl *relay, unwanted metrics.DropReason) bool {
-	return unwanted != metrics.DropSessionEnded && rl.msg.QoS > 0 &&
-		n.HasLevel(engine.LastResortLevel)
+	return unwanted != metrics.DropSessionEnded && rl.msg.QoS > 0
 }
 
 func (n *clusterNode) dropRelay(rl *relay, reason metrics.DropReason) {
@@ -358,7 +357,7 @@ func relayRequest(applied uint64, rl *relay) []byte {
 		applied), rl.index)
 	req = codec.AppendBool(codec.AppendString(req, rl.group), rl.possiblyDelivered)
 	req = record.AppendMessage(codec.AppendFixed64(req, rl.attempt), rl.msg)
-	if rl.lastResort { // from level 5 on
+	if rl.lastResort {
 		req = codec.AppendBool(req, true)
 	}
 	return req
@@ -474,11 +473,11 @@ func (n *clusterNode) deliverRelayed(rl *relay) (given *relayDelivery, why byte)
 		switch {
 		case batch.MemberMoving():
 			return nil, relayMoving
-		case batch.DropReason() == metrics.DropTooLarge && n.HasLevel(engine.LastResortLevel):
+		case batch.DropReason() == metrics.DropTooLarge:
 			return nil, relayTooLarge
 		case batch.DropReason() != "":
 			return nil, relayFull
-		case g.Denies(m.TopicName) && n.HasLevel(2):
+		case g.Denies(m.TopicName):
 			return nil, relayDenied
 		}
 		return nil, relayNoMember

@@ -522,7 +522,7 @@ func TestMessageThatIsRelayedWhileQueuesAreFull(t *testing.T) {
 				require.InDelta(t, c.takes, time.Since(began), float64(2*engine.RelayInterval))
 				if c.takes == 0 && c.y == relayFull {
 					slices.Sort(asked)
-					require.Equal(t, []string{"x", "y"}, asked)
+					require.Equal(t, []string{"x", "x", "y", "y"}, asked, "once more as the last resort")
 				}
 				n.cancel()
 			})

@@ -73,7 +73,6 @@ func (n *clusterNode) chooseStore(writer *kv.SharedWriter) {
 func (n *clusterNode) Start(ctx context.Context) error {
 	n.Handle(roomRequest, n.hearRoom)
 	n.Handle(fullRequest, n.hearFullQueues)
-	n.Handle(earlierFullRequest, n.hearEarlierFullQueues)
 	n.Handle(exchangesRequest, n.serveExchanges)
 	n.Handle(restoreRequest, n.serveRestore)
 	n.Handle(inFlightRequest, n.serveInFlight)

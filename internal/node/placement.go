@@ -60,7 +60,6 @@ type logPlacement struct{ n *clusterNode }
 func (logPlacement) arrive(context.Context, *engine.Session, string) error { return nil }
 
 func (p logPlacement) load(_ context.Context, in *engine.FailoverSession) (bool, error) {
-	in.PagesLockable = p.n.b.PagesLockable()
 	err := p.n.readBacklog(in)
 	return err == nil, err
 }
@@ -74,7 +73,6 @@ func (p logPlacement) loadAdopted(in *engine.FailoverSession, _ int64) (bool, er
 func (p logPlacement) loadFailover(f *failover) {
 	read := f.sessions[:0]
 	for _, in := range f.sessions {
-		in.PagesLockable = p.n.b.PagesLockable()
 		if p.n.readBacklog(&in) == nil {
 			read = append(read, in)
 		}

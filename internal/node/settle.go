@@ -19,16 +19,11 @@ const (
 	// settleRequest is answered when the messages that a node has routed so far are accepted or
 	// refused. It has no body.
 	settleRequest = "settle"
-	// settleLevel is the format level that has introduced settleRequest.
-	settleLevel = 8
 )
 
 // Settle implements engine.Node: it returns when the messages that any node has routed so far are
-// accepted or refused. Below settleLevel, it waits only for those that were sent to this node.
+// accepted or refused.
 func (n *clusterNode) Settle(ctx context.Context) error {
-	if !n.HasLevel(settleLevel) {
-		return n.Forwarder.FlushPeers(ctx)
-	}
 	nodes := append(n.OtherMembers(), n.Name())
 	results := make(chan error, len(nodes))
 	for _, node := range nodes {

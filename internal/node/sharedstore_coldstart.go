@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"slices"
 	"strconv"
-	"sync"
 	"time"
 
 	"github.com/shoalmq/shoal/internal/base/codec"
@@ -16,7 +15,6 @@ import (
 	"github.com/shoalmq/shoal/internal/broker/engine"
 	"github.com/shoalmq/shoal/internal/broker/membership"
 	"github.com/shoalmq/shoal/internal/broker/mirror"
-	"github.com/shoalmq/shoal/internal/broker/tables"
 	"github.com/shoalmq/shoal/internal/state/fsm"
 	"github.com/shoalmq/shoal/internal/state/record"
 	"github.com/shoalmq/shoal/internal/state/table"
@@ -166,19 +164,12 @@ func (j joinAttempt) restoreAll(ctx context.Context) error {
 	return nil
 }
 
-// restoreTables proposes the records of the tables. If there are any, it waits until all nodes
-// understand them.
+// restoreTables proposes the records of the tables.
 func (j joinAttempt) restoreTables(ctx context.Context) error {
-	awaitLevel := sync.OnceValue(func() error { return tables.AwaitLevel(ctx, j.n.Member) })
-	var tooEarly error
 	_, err := j.restoreSpace(ctx, kv.SpaceTables, func(r *codec.Reader) []byte {
-		tooEarly = awaitLevel()
-		if tooEarly != nil {
-			return nil
-		}
 		return table.AppendRestore(fsm.TableCommand(), table.ReadRecord(r))
 	})
-	return errors.Join(tooEarly, err)
+	return err
 }
 
 // restoreClaimed creates and replicates the sessions that claimSessions has returned.

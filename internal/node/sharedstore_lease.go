@@ -31,9 +31,6 @@ import (
 // sharedstore_stranger.go has what a node does when it finds another cluster in the store, and
 // sharedstore_mark.go what it does when it starts on an older copy.
 
-// storeLevel is the format level from which a cluster can take its store back.
-const storeLevel = 8
-
 // storeLease keeps the lease of the shared store for this node.
 type storeLease struct {
 	uptime  *uptime.Clock // counts the lease, also through a suspend
@@ -213,7 +210,7 @@ func (s *storeLease) keep(ctx context.Context, own lease.Record, renew bool) err
 	if standing == lease.Waits {
 		return nil
 	}
-	if standing == lease.Outgrown && renew && s.n.HasLevel(storeLevel) {
+	if standing == lease.Outgrown && renew {
 		return s.takeBack(ctx, s.lease.GenerationNeeded())
 	}
 	if checksStore {
@@ -277,7 +274,7 @@ func (s *storeLease) maintain(ctx context.Context) {
 	if n.IsUp() && n.HasLevel(release.FormatLevel) {
 		_ = s.lease.RecordLevel(ctx)
 	}
-	if !n.IsUp() || !n.HasLevel(storeLevel) {
+	if !n.IsUp() {
 		return
 	}
 	if s.fencedOut.Swap(0) == s.cluster.Generation {

@@ -20,8 +20,6 @@ import (
 // them.
 
 const (
-	// markLevel is the format level from which the replicated log has marks.
-	markLevel = 9
 	// markInterval is the time between two marks. The log gets a mark only when the next one is
 	// due. So a store that loses its last seconds in a power cut of all machines does not count as
 	// behind.
@@ -31,7 +29,7 @@ const (
 var errBehindLog = errors.New("the store is older than the replicated log of this node")
 
 func (s *storeLease) hasMarks() bool {
-	return s.replica == nil && s.n.IsUp() && s.n.HasLevel(markLevel)
+	return s.replica == nil && s.n.IsUp()
 }
 
 // checkMark returns errBehindLog if this node has not used the store yet, and must not do so now.

@@ -70,14 +70,14 @@ func (p sharedPlacement) arrive(ctx context.Context, s *engine.Session, owner st
 		return nil
 	}
 	req := membership.NewRequest(membership.CallStoreRouted)
-	if p.log.IsSharded() && p.n.HasLevel(kv.ShardLevel) {
+	if p.log.IsSharded() {
 		req = codec.AppendString(req, s.ClientID())
 	}
 	_, err := p.n.callOwner(ctx, s.ClientID(), owner, req)
 	return err // if the owner failed, the replicated log refuses the move
 }
 
-// serveStoreRouted answers CallStoreRouted. From level 4 on, the request may name the session.
+// serveStoreRouted answers CallStoreRouted. The request may name the session.
 func (n *clusterNode) serveStoreRouted(ctx context.Context, r *codec.Reader) ([]byte, error) {
 	if !n.IsUp() {
 		return nil, membership.ErrNotJoined

@@ -24,7 +24,6 @@ const (
 	// restoreRequest has the ClientIDs of sessions that the receiver is to restore. The answer has
 	// the number of those that exist. Without ClientIDs, it lets the receiver announce its routes.
 	restoreRequest = "restore sessions"
-	restoreLevel   = 7
 )
 
 var (
@@ -75,9 +74,6 @@ func (s *spread) findWills(ctx context.Context) error {
 // restorer, which publishes the will, and needs the time of disconnection for that.
 func (s *spread) divide(ids, others []string) (parts map[string][]string) {
 	n := s.j.n
-	if !n.HasLevel(restoreLevel) {
-		return map[string][]string{n.Name(): ids}
-	}
 	parts = make(map[string][]string)
 	nodes := slices.DeleteFunc(others, func(node string) bool { return s.unable[node] })
 	nodes = slices.Insert(nodes, 0, n.Name())
@@ -145,12 +141,11 @@ func (j joinAttempt) restoreOn(ctx context.Context, node string, ids []string) (
 
 // restorePart restores sessions on this node, and returns how many exist.
 func (j joinAttempt) restorePart(ctx context.Context, ids []string) (count int, err error) {
-	n := j.n
 	own, err := j.claimSessions(ctx, ids)
 	if err != nil {
 		return 0, err
 	}
-	if len(own) < len(ids) && n.HasLevel(restoreLevel) {
+	if len(own) < len(ids) {
 		return 0, errRestoredBeside // the next attempt asks that node
 	}
 	return j.restoreClaimed(ctx, own)

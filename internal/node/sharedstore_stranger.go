@@ -22,7 +22,7 @@ import (
 
 const (
 	// objectionRequest has a lease.Holder. The answer says whether that lacks a write of the node.
-	// From level 9 on, the age of the cluster follows, which a node that has just started may not
+	// The age of the cluster follows, which a node that has just started may not
 	// know.
 	objectionRequest = "object to holder"
 	// askTimeout limits that request, and the proposal of a generation.
@@ -50,8 +50,6 @@ func (s *storeLease) meetHolder(ctx context.Context) error {
 		s.leaveCluster()
 	case verdict == lease.Watch || !hasMajority:
 		return errDisplaced
-	case needed > s.cluster.Generation && !s.n.HasLevel(storeLevel):
-		s.endCluster(ctx, "a later cluster has used the store")
 	case !objects && s.checkMark() != nil:
 		return errBehindLog
 	default:
@@ -82,9 +80,6 @@ func (s *storeLease) othersObject(ctx context.Context, holder *lease.Holder) boo
 func (s *storeLease) askOthers(ctx context.Context, name string, request []byte,
 	accept func(node string, answer *codec.Reader) bool,
 ) (accepted bool) {
-	if !s.n.HasLevel(storeLevel) {
-		return false
-	}
 	ctx, cancel := context.WithTimeout(ctx, askTimeout)
 	defer cancel()
 	var mu sync.Mutex

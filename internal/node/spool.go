@@ -17,9 +17,6 @@ import (
 // disk (package spool). A session of the engine then keeps only a window of its queue, and reads
 // the rest from the replicated state, as any other node could.
 
-// spoolLevel is the format level that has queues which are not in memory.
-const spoolLevel = 3
-
 // Spooler is the part of the state machine for a Replicator that offers room on its disk.
 // raftlog.Spooler has the documentation.
 type Spooler interface {
@@ -40,7 +37,7 @@ func (sm *stateMachine) UseSpool(store kv.Storage, damaged func(error)) (err err
 	sm.disks.own, _ = store.(kv.RoomTeller)
 	sm.spool, err = spool.NewWriter(sm.Context(), spool.Config{
 		State: sm.State(), Store: store, RoundBytes: sm.b.SpoolRoundBytes(), Now: sm.b.Nano,
-		Allowed: func() bool { return sm.HasLevel(spoolLevel) }, Serving: sm.Replicator().Serving,
+		Serving: sm.Replicator().Serving,
 		Damaged: damaged, Logger: sm.Log(),
 	})
 	return err
@@ -74,7 +71,7 @@ func (sm *stateMachine) SpooledBytes() int64 {
 // nothing out, but may get a session from a node that has.
 type logPages struct{ n *clusterNode }
 
-func (p logPages) Pages() bool { return p.n.spool != nil && p.n.HasLevel(spoolLevel) }
+func (p logPages) Pages() bool { return p.n.spool != nil }
 
 func (p logPages) AfterCommit(_ string, a *ack.Pending) {
 	p.n.logStore.Enqueue(a, ack.DurabilityQuorum)

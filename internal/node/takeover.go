@@ -48,7 +48,7 @@ func (n *clusterNode) Claim(ctx context.Context, claim fsm.Claim, expiry uint32,
 	n.b.Sessions().DeferExpiry(id) // there may be no leader for some time
 	claim.Will = engine.EncodeWill(w, expiry)
 	withdrawal := fsm.Withdrawal{ClientID: id, After: n.State().Epoch()}
-	result, err := n.proposeClaim(ctx, &claim, expiry == 0 && n.HasLevel(3))
+	result, err := n.proposeClaim(ctx, &claim, expiry == 0)
 	if err != nil {
 		n.Withdraw(withdrawal) // the claim may still be applied
 		return 0, nil, fmt.Errorf("claim client: %w", err)
@@ -87,9 +87,7 @@ func (n *clusterNode) Claim(ctx context.Context, claim fsm.Claim, expiry uint32,
 // Withdraw tells the cluster that a CONNECT was refused after its claim. The caller still has the
 // local claim on the ClientID, so the command comes before that of the client's next CONNECT here.
 func (n *clusterNode) Withdraw(w fsm.Withdrawal) {
-	if n.HasLevel(fsm.WithdrawalLevel) {
-		n.ProposeAsMember(w.Command(), ack.DurabilityDefault, func(any, error) {})
-	}
+	n.ProposeAsMember(w.Command(), ack.DurabilityDefault, func(any, error) {})
 }
 
 // repeatRelease releases a ClientID whose session has ended while a claim was open. The first

@@ -292,28 +292,6 @@ func TestActiveMemberAfterAllNodesHaveRestarted(t *testing.T) {
 	}, stickyNodes(), clustertest.WithDisk())
 }
 
-// Below level 8, all nodes choose by the names of the nodes, as 0.7 does. The member that is active
-// when the cluster reaches the level stays active.
-func TestActiveMemberDuringAnUpgrade(t *testing.T) {
-	inClusters(t, func(t *testing.T, w *operated) {
-		g := &groupScene{operated: w, qos: 1}
-		g.join(2, "a")
-		active := g.join(1, "b")
-		g.expectActive(active)
-		w.cluster.Stop(0)
-		w.cluster.Upgrade(0, 1, 8)
-		w.cluster.Restart(0)
-		time.Sleep(5 * time.Second)
-		require.Equal(t, 8, w.cluster.Node(1).Status().Level)
-		for node := range 3 {
-			g.join(node, fmt.Sprint("later", node))
-			g.expectActive(active)
-		}
-	}, stickyNodes(), clustertest.WithLevels(func(i int) (oldest, newest int) {
-		return 1, min(7+i, 8)
-	}))
-}
-
 // A full queue slows the publishers down, as long as its member works.
 func TestSlowMemberKeepsItsMessages(t *testing.T) {
 	for _, s := range []shoal.SharedStrategy{shoal.SharedSticky, shoal.SharedByClient} {

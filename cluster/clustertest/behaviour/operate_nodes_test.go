@@ -166,33 +166,6 @@ func TestFailingStoreAndFullDisk(t *testing.T) {
 	}, clustertest.WithSharedStorage(store), clustertest.WithDisk())
 }
 
-// During a rolling upgrade, a node answers for itself and names the others.
-func TestClusterWithAnOldNode(t *testing.T) {
-	inClusters(t, func(t *testing.T, w *operated) {
-		ctx := t.Context()
-		b := w.node(2)
-		w.absent(2, "here")
-		w.absent(0, "there")
-		began := time.Now()
-		page, err := b.ClientsPage(ctx, shoal.ClientQuery{}, shoal.Paging{})
-		require.NoError(t, err)
-		require.Len(t, page.Items, 1)
-		require.Equal(t, []string{"c01", "c02"}, silent(page.Unanswered))
-		require.Contains(t, page.Unanswered[0].Reason, "newer version: c01")
-		require.ErrorAs(t, b.DeleteSession(ctx, "there"), new(*shoal.UnansweredError))
-		require.Less(t, time.Since(began), 100*time.Millisecond, "nobody is waited for")
-		require.NoError(t, b.DeleteSession(ctx, "here"))
-
-		w.cluster.Stop(0)
-		w.cluster.Upgrade(0, 1, 2)
-		w.cluster.Restart(0)
-		for w.cluster.Node(2).Status().Level < 2 {
-			time.Sleep(time.Millisecond)
-		}
-		require.Equal(t, []string{"there"}, w.ids(2, shoal.ClientQuery{}))
-	}, clustertest.WithLevels(func(i int) (int, int) { return 1, min(i+1, 2) }))
-}
-
 // The node that is asked learns of an eviction before a successor does.
 func TestListWaitsForTheSuccessors(t *testing.T) {
 	t.Parallel()

@@ -244,21 +244,6 @@ func TestRebalanceIsRefused(t *testing.T) {
 	})
 }
 
-func TestNodeOfAnEarlierVersionIsNamed(t *testing.T) {
-	inOneCluster(t, func(t *testing.T, w *operated) {
-		_, err := w.node(1).Rebalance(t.Context(), shoal.RebalanceOptions{})
-		for _, err := range []error{err, w.node(1).UndrainNode(t.Context(), "c01")} {
-			require.ErrorIs(t, err, errors.ErrUnsupported)
-			require.ErrorContains(t, err, "c01 runs an earlier version")
-		}
-		w.connect(2, "c")
-		page, err := w.node(1).ClientsPage(t.Context(), shoal.ClientQuery{Sort: "rate"}, shoal.Paging{})
-		require.NoError(t, err)
-		require.Len(t, page.Items, 1)
-		require.Equal(t, []string{"c01"}, silent(page.Unanswered))
-	}, clustertest.WithLevels(func(i int) (int, int) { return 1, min(3+i, 4) }))
-}
-
 func TestUndrain(t *testing.T) {
 	everywhere(t, nil, func(t *testing.T, w *operated) {
 		ctx := t.Context()

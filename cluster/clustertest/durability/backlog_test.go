@@ -306,22 +306,3 @@ func TestBacklogLimitRefusesOnEveryNode(t *testing.T) {
 		receiveBacklog(sub, 1, 2)
 	}, shoal.WithBacklogLimit(limit))
 }
-
-// A node writes nothing that an earlier version cannot read, until all nodes are upgraded.
-func TestBacklogMovesToDiskWithTheLevel(t *testing.T) {
-	bubble.In(t, func(t *testing.T, c *clustertest.Cluster) {
-		leaveSubscribed(t, c, 0, "sub", 1, "t")
-		fillBacklog(t, c, 1, 1, 0, 50, 1000)
-		require.Zero(t, backlogBytes(c, 0))
-		c.Stop(2)
-		c.Upgrade(2, 1, 3)
-		c.Restart(2)
-		time.Sleep(5 * time.Second)
-		require.Greater(t, backlogBytes(c, 0), int64(50*1000))
-		receiveBacklog(mqtt.Connect(t, c, 2, "sub", mqtt.Expiry(3600)), 0, 50)
-	}, clustertest.WithDisk(),
-		clustertest.WithLevels(func(i int) (int, int) { return 1, min(3, 4-i) }),
-		clustertest.WithBroker(func(int) []shoal.Option {
-			return []shoal.Option{shoal.WithAnonymous(), tinyWindow}
-		}))
-}

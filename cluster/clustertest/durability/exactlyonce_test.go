@@ -14,7 +14,6 @@ import (
 	"github.com/shoalmq/shoal/cluster/clustertest"
 	"github.com/shoalmq/shoal/cluster/clustertest/internal/bubble"
 	"github.com/shoalmq/shoal/cluster/clustertest/internal/mqtt"
-	"github.com/shoalmq/shoal/internal/base/release"
 	"github.com/shoalmq/shoal/internal/testkit/longtest"
 	"github.com/shoalmq/shoal/internal/testkit/mqtttest"
 	"github.com/shoalmq/shoal/packets"
@@ -498,33 +497,30 @@ func TestIdentifierUsedAgainAfterColdStart(t *testing.T) {
 	}
 }
 
-// A publisher repeats its message without DUP, and then uses the identifier for new messages. Below
-// level 7, the nodes cannot be asked which exchanges are open.
+// A publisher repeats its message without DUP, and then uses the identifier for new messages.
 func TestRepetitionWithoutDup(t *testing.T) {
-	for _, level := range []int{6, release.FormatLevel} {
-		for _, expiry := range []uint32{0, 600} {
-			t.Run(fmt.Sprint("level ", level, ", expiry ", expiry), func(t *testing.T) {
-				bubble.Both(t, func(t *testing.T, c *clustertest.Cluster) {
-					r := bubble.RolesOf(t, c)
-					sub := mqtt.Connect(t, c, r.Other, "sub", mqtt.Expiry(600))
-					sub.Subscribe(2, "t")
-					pub := mqtt.Connect(t, c, r.Publisher, "pub", mqtt.Expiry(600))
-					bubble.Delay(c, r.Publisher, r.Other, r.Leader)
-					x := begin(pub, "pub", "t")
-					sub.ExpectPublish("t", "once")
-					c.Kill(r.Publisher)
+	for _, expiry := range []uint32{0, 600} {
+		t.Run(fmt.Sprint("expiry ", expiry), func(t *testing.T) {
+			bubble.Both(t, func(t *testing.T, c *clustertest.Cluster) {
+				r := bubble.RolesOf(t, c)
+				sub := mqtt.Connect(t, c, r.Other, "sub", mqtt.Expiry(600))
+				sub.Subscribe(2, "t")
+				pub := mqtt.Connect(t, c, r.Publisher, "pub", mqtt.Expiry(600))
+				bubble.Delay(c, r.Publisher, r.Other, r.Leader)
+				x := begin(pub, "pub", "t")
+				sub.ExpectPublish("t", "once")
+				c.Kill(r.Publisher)
 
-					pub = mqtt.Connect(t, c, r.Leader, "pub", mqtt.Expiry(expiry))
-					for _, payload := range []string{"once", "second", "third"} {
-						x.p.Payload = []byte(payload)
-						pub.Send(x.p)
-						x.finish(pub)
-					}
-					sub.ExpectPublish("t", "second")
-					sub.ExpectPublish("t", "third")
-					sub.ExpectNoMessage(time.Second)
-				}, clustertest.WithLevels(func(int) (int, int) { return 1, level }))
+				pub = mqtt.Connect(t, c, r.Leader, "pub", mqtt.Expiry(expiry))
+				for _, payload := range []string{"once", "second", "third"} {
+					x.p.Payload = []byte(payload)
+					pub.Send(x.p)
+					x.finish(pub)
+				}
+				sub.ExpectPublish("t", "second")
+				sub.ExpectPublish("t", "third")
+				sub.ExpectNoMessage(time.Second)
 			})
-		}
+		})
 	}
 }

@@ -221,17 +221,19 @@ func TestAdoptedSessionsCountAndExpire(t *testing.T) {
 	}, clustertest.WithDisk())
 }
 
-// A cluster with an earlier release has no inherited routes.
-func TestFleetFailsOverAtAnEarlierLevel(t *testing.T) {
-	longtest.Only(t, "the sessions of connected clients take this way")
+// The log of a Replicator without Reporter stays at level 1, which has no inherited routes. Its
+// nodes store broadcasts in their lists all the same.
+func TestFleetFailsOverAtTheFirstLevel(t *testing.T) {
 	bubble.In(t, func(t *testing.T, c *clustertest.Cluster) {
 		r := bubble.RolesOf(t, c)
 		pub := mqtt.Connect(t, c, r.Publisher, "pub", mqtt.Clean)
 		leaveFleet(t, c, r.Other)
+		time.Sleep(5 * time.Second) // the sessions fall asleep
+		require.Equal(t, packets.Success, pub.Publish(1, "all", "before"))
 		c.Kill(r.Other)
-		require.Equal(t, packets.Success, pub.Publish(1, "all", "x"))
-		expectCommands(t, c, r.Leader, 7, "x")
-	}, clustertest.WithLevels(func(int) (oldest, newest int) { return 1, 5 }))
+		require.Equal(t, packets.Success, pub.Publish(1, "all", "after"))
+		expectCommands(t, c, r.Leader, 7, "before", "after")
+	}, clustertest.WithLevels(func(int) (oldest, newest int) { return 1, 1 }))
 }
 
 // The sessions of a fleet that are due at the same moment end in parts. So a client that connects

@@ -245,31 +245,6 @@ func TestFullSharedStoreCanBeDrained(t *testing.T) {
 	})
 }
 
-// Until the last node is upgraded, the store has only records that the older ones can read.
-func TestSharedStoreIsPagedAfterTheUpgrade(t *testing.T) {
-	withBacklog(t, 2, func(t *testing.T, b *pagedCluster) {
-		hasNewRecords := func() (has bool) {
-			require.NoError(t, b.store.Storage("test").Scan(t.Context(), "session/sub", nil,
-				func(key, value []byte) error {
-					has = has || key[0] == 'k' || key[0] == 'q' && value[0] != 1
-					return nil
-				}))
-			return has
-		}
-		for i := range 3 {
-			b.publish(i, 20)
-			require.False(t, hasNewRecords())
-			b.Stop(i)
-			b.Upgrade(i, 1, 3)
-			b.Restart(i)
-		}
-		time.Sleep(5 * time.Second)
-		b.publish(0, 20)
-		require.True(t, hasNewRecords())
-		b.drain(b.connect(1))
-	}, clustertest.WithLevels(func(int) (int, int) { return 1, 2 }))
-}
-
 // Backlogs that need little memory stay there too, so that they survive the loss of the store's data.
 func TestSmallBacklogIsWrittenAgainToAnEmptiedStore(t *testing.T) {
 	store := clustertest.NewSharedStorage()

@@ -18,7 +18,6 @@ import (
 	"github.com/shoalmq/shoal/cluster"
 	"github.com/shoalmq/shoal/cluster/clustertest"
 	"github.com/shoalmq/shoal/cluster/clustertest/internal/mqtt"
-	"github.com/shoalmq/shoal/internal/state/record"
 	"github.com/shoalmq/shoal/internal/store/kv"
 	"github.com/shoalmq/shoal/internal/store/lease"
 )
@@ -165,24 +164,4 @@ func (s jitteryStore) Commit(ctx context.Context, ops []kv.Op) error {
 func (s jitteryStore) CommitFenced(ctx context.Context, ops []kv.Op, _ map[string]kv.Fence,
 ) ([]string, error) {
 	return nil, s.Commit(ctx, ops)
-}
-
-// A cluster from before format level 7 has no lease, and shows by its canaries that it lives.
-func TestClusterOfAnEarlierVersionIsWaitedFor(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		s := clustertest.NewSharedStorage()
-		write := func(space, key string, number byte) {
-			op := shoal.Op{Space: space, Key: []byte(key), Value: append(record.New(), number)}
-			require.NoError(t, s.Storage("old").Commit(t.Context(), []shoal.Op{op}))
-		}
-		write("cluster", "generation", 1)
-		write("sign/old", "s", 0)
-		green := startStray(t, s, true)
-		for i := range byte(20) {
-			write("sign/old", "s", i)
-			require.Error(t, readyWithin(green, 0, time.Second))
-		}
-		require.ErrorContains(t, readyWithin(green, 0, time.Millisecond), "earlier version")
-		require.NoError(t, readyWithin(green, 0, 7*time.Second))
-	})
 }

@@ -78,11 +78,10 @@ func Of(v any) Source {
 	return Source{}
 }
 
-// The correction is stored in this record of a table, from format level Level on.
+// The correction is stored in this record of a table.
 const (
 	Table = "shoal.clock"
 	Key   = "correction"
-	Level = 7
 )
 
 // Tolerance is the difference up to which two clocks count as the same.

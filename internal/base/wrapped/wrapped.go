@@ -28,6 +28,6 @@ func Connect[M any](ctx context.Context, sm M, level func() int) M {
 // cluster sets it, so it shows before Start that this package is behind a wrapper.
 const AttributeLevels = "levels"
 
-// Level is the first format level that a broker uses if a wrapper hides shoal.Reporter. Earlier
-// releases applied all entries with level 1 then, and all nodes must apply an entry alike.
+// Level is the first format level by which entries are applied if a wrapper hides shoal.Reporter.
+// The entries of lower levels were applied by level 1 then, and an old log must replay as it did.
 const Level = 7

@@ -50,5 +50,3 @@ func TestFormat(t *testing.T) {
 
 // latestPeers is a cluster with the latest format level.
 type latestPeers struct{ Peers }
-
-func (latestPeers) HasLevel(int) bool { return true }

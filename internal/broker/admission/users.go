@@ -26,11 +26,6 @@ import (
 // The clients of a node that does not answer are not counted, so that they can move.
 
 const (
-	// UsersLevel is the format level that has introduced the limits of users.
-	UsersLevel = 8
-	// ClientsLevel is the format level from which on the nodes tell each other the ClientIDs.
-	ClientsLevel = 9
-
 	// UserCountRequest is the name of the request for the count of a node.
 	UserCountRequest = "user-count"
 	// UserClientsRequest is the name of the request for its ClientIDs.
@@ -45,7 +40,6 @@ const (
 
 // Peers are the other nodes of a cluster.
 type Peers interface {
-	HasLevel(level int) bool
 	OtherMembers() []string
 	Ask(ctx context.Context, node, name string, request []byte) ([]byte, error)
 }
@@ -129,7 +123,7 @@ func (l *UserLimiter) add(c UserClient, more userPlace) {
 // hasRoom reports whether c is connected already, or the user has fewer than most other clients.
 func (l *UserLimiter) hasRoom(ctx context.Context, c UserClient, most int) bool {
 	others, connected := l.countHere(c)
-	if connected || l.Peers == nil || !l.Peers.HasLevel(UsersLevel) {
+	if connected || l.Peers == nil {
 		return connected || others < most
 	}
 	answered, answers := l.askAll(ctx, l.Peers.OtherMembers(), UserCountRequest, c)
@@ -140,8 +134,8 @@ func (l *UserLimiter) hasRoom(ctx context.Context, c UserClient, most int) bool 
 			return true
 		}
 	}
-	if others < most || !l.Peers.HasLevel(ClientsLevel) {
-		return others < most
+	if others < most {
+		return true
 	}
 	all := make(ClientSet)
 	all.Include(l.listHere(c.User))
@@ -212,8 +206,8 @@ func readUserClient(request []byte) (UserClient, error) {
 	return c, r.Err()
 }
 
-// ServeCount answers UserCountRequest with the results of countHere. The second one is sent from
-// ClientsLevel on, and only if it is true.
+// ServeCount answers UserCountRequest with the results of countHere. The second one is sent only
+// if it is true.
 func (l *UserLimiter) ServeCount(_ context.Context, _ string, request []byte) ([]byte, error) {
 	c, err := readUserClient(request)
 	if err != nil {
@@ -221,7 +215,7 @@ func (l *UserLimiter) ServeCount(_ context.Context, _ string, request []byte) ([
 	}
 	others, connected := l.countHere(c)
 	answer := codec.AppendUint(nil, uint64(others))
-	if connected && l.Peers.HasLevel(ClientsLevel) {
+	if connected {
 		answer = codec.AppendBool(answer, true)
 	}
 	return answer, nil

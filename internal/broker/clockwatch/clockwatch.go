@@ -110,7 +110,7 @@ func (w *Watcher) correct(ctx context.Context) {
 // a time of its own instead of the common one.
 func (w *Watcher) mayStore() bool {
 	cl := w.b.Cluster()
-	return w.b.Running() == nil && (cl == nil || cl.Serving() && cl.HasLevel(clock.Level))
+	return w.b.Running() == nil && (cl == nil || cl.Serving())
 }
 
 func (w *Watcher) store(ctx context.Context, correction int64) error {

@@ -18,18 +18,9 @@ import (
 // With Compatibility.EndDeniedSubscriptions, it ends instead (applyRights, revokeIfRefused). That
 // cannot be undone, so it is only suspended while the client is absent.
 
-// suspensionLevel is the format level from which on a suspension is stored.
-const suspensionLevel = 8
-
 // isSuspended reports whether the subscription with a filter is suspended. The caller holds s.mu.
 func (s *Session) isSuspended(filter string) bool {
 	return s.restrictionOf(filter).IsSuspension()
-}
-
-// storesSuspension reports whether a subscription is stored and moved as suspended. The caller
-// holds s.mu.
-func (s *Session) storesSuspension(filter string) bool {
-	return s.isSuspended(filter) && (s.b.cluster == nil || s.b.cluster.HasLevel(suspensionLevel))
 }
 
 // storedRestriction returns the Restriction of a subscription that is restored or has moved.

@@ -38,9 +38,6 @@ func (c *Conn) qualifyClientID(ctx context.Context, own string) (string, error) 
 		}
 	}
 	if !c.b.sawTenant.Load() {
-		if err := c.b.tenants.AwaitLevel(ctx); err != nil {
-			return "", err
-		}
 		c.b.sawTenant.Store(true)
 	}
 	id := tenancy.Prefix(tenant) + own

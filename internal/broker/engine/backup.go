@@ -305,10 +305,8 @@ func (b *Broker) ToStored(c *SessionCopy) (*fsm.Session, error) {
 			return nil, fmt.Errorf("this broker does not allow the subscription %q of %q: %w",
 				copied.TopicFilter, c.ClientID, err)
 		}
-		sub.retainedPending = copied.RetainedPending && b.storesRetainedPending()
-		if b.StoresCursors() {
-			sub.setCursor(copied.Cursor)
-		}
+		sub.retainedPending = copied.RetainedPending
+		sub.setCursor(copied.Cursor)
 		stored.SetSubscription(sub.filter, AppendSubscription(nil, sub))
 	}
 	for _, id := range c.Received {

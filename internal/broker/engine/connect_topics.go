@@ -70,9 +70,6 @@ func filterFor(filter string, t *core.Topics, mount string) (string, *topics.Rew
 	return strings.TrimSuffix(filter, share.Filter) + mounted(mount, inner), r
 }
 
-// markLevel is the format level that has introduced core.MarkOf.
-const markLevel = 4
-
 // subscribeAsAsked is subscribe for a filter in the client's names, which it replaces.
 func (c *Conn) subscribeAsAsked(ctx context.Context, p *packets.Subscription, ids []uint32,
 	user []packets.UserProperty,
@@ -80,11 +77,6 @@ func (c *Conn) subscribeAsAsked(ctx context.Context, p *packets.Subscription, id
 	var r *topics.Rewrite
 	p.TopicFilter, r = c.brokerFilter(p.TopicFilter)
 	if r != nil {
-		if cl := c.b.cluster; cl != nil {
-			if err := cl.AwaitLevel(ctx, markLevel, "rewritten subscriptions"); err != nil {
-				return nil, false, err
-			}
-		}
 		ids = append(slices.Clip(ids), core.MarkOf(r))
 	}
 	return c.subscribe(ctx, p, ids, user)

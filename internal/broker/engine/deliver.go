@@ -154,7 +154,7 @@ func (b *Broker) dropExpired(r *Routed, sub *Subscription) bool {
 // shoal.WithQueuedQoS0. After the client has returned, it does so until it would overtake none.
 // isBehind says that the client is connected, and that the message would overtake some.
 func (s *Session) queuesQoS0(r *Routed, share string) (queues, isBehind bool) {
-	if share != "" || s.own != nil && !s.own.isStream || !s.b.canQueueQoS0(r.packet.TopicName) {
+	if share != "" || s.own != nil && !s.own.isStream || isSys(r.packet.TopicName) {
 		return false, false
 	}
 	s.mu.Lock()
@@ -169,13 +169,9 @@ func (s *Session) queuesQoS0(r *Routed, share string) (queues, isBehind bool) {
 	return waits && !s.b.lacksRoomForQoS0(s.clientID), isBehind
 }
 
-func (b *Broker) canQueueQoS0(topic string) bool {
-	return !isSys(topic) && (b.cluster == nil || b.cluster.HasLevel(core.QueuedQoS0Level))
-}
-
 // queuesQoS0 reports whether messages of QoS 0 wait for absent clients.
 func (b *Broker) queuesQoS0(topic string) bool {
-	return b.cfg.Compatibility.QueueQoS0 && b.canQueueQoS0(topic)
+	return b.cfg.Compatibility.QueueQoS0 && !isSys(topic)
 }
 
 func (b *Broker) lacksRoomForQoS0(clientID string) bool {

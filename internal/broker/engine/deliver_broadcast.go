@@ -23,8 +23,8 @@ import (
 // (session_broadcast.go). The broadcast is open until its publisher can be answered:
 //
 //   - Where the list is stored, that takes one commit (store_broadcast.go).
-//   - With Redis, and below broadcast.Level, a goroutine wakes all its sessions, a portion for each
-//     commit. These goroutines take turns, so a small broadcast does not wait for a large one.
+//   - With Redis, a goroutine wakes all its sessions, a portion for each commit.
+//     These goroutines take turns, so a small broadcast does not wait for a large one.
 
 const (
 	// A portion is the sessions that are woken for one commit. Other changes wait for that commit,

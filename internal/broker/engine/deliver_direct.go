@@ -23,9 +23,6 @@ import (
 // The client gets such a message only if the Authorizer would let it subscribe to the topic. Once a
 // message is in the queue, the gate decides about it; see auth_gate.go.
 
-// DirectLevel is the format level from which messages may be given to one client.
-const DirectLevel = 8
-
 // directAhead is how many unsent entries a message of SendDirect may follow.
 const directAhead = 256
 
@@ -112,11 +109,6 @@ func (b *Broker) NewDirectMessage(ctx context.Context, m *Message) (*core.Messag
 	}
 	if err := b.checkPublishable(ctx, "", m); err != nil {
 		return nil, err
-	}
-	if b.cluster != nil {
-		if err := b.cluster.AwaitLevel(ctx, DirectLevel, "messages for one client"); err != nil {
-			return nil, err
-		}
 	}
 	p := publishOf(m)
 	return core.NewMessage(&p, "", b.Nano()), nil

@@ -47,11 +47,6 @@ func (sub *Subscription) setCursor(c *cursor.Cursor) {
 	}
 }
 
-// StoresCursors reports whether cursors are stored, and move with their sessions.
-func (b *Broker) StoresCursors() bool {
-	return b.cluster == nil || b.cluster.HasLevel(cursor.Level)
-}
-
 // Cursor returns a copy of the cursor of a subscription, or nil.
 func (s *Session) Cursor(filter string) *cursor.Cursor {
 	s.mu.Lock()
@@ -99,7 +94,7 @@ func (s *Session) takePrepared() (c *cursor.Cursor) {
 }
 
 func (s *Session) storeCursor(sub *Subscription) {
-	if s.b.StoresCursors() && s.phase.lives() {
+	if s.phase.lives() {
 		s.logSubscription(sub)
 	}
 }

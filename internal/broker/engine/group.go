@@ -343,15 +343,11 @@ func (b *Broker) waitsFor(batch *Batch, m *Subscription, g *Group) bool {
 	return b.deliverMember(batch, m, g)
 }
 
-// LastResortLevel is the format level from which on a relay says whether it is the last resort.
-const LastResortLevel = 5
-
 // asksOtherNodesFirst reports whether connected members on other nodes are asked before a
 // disconnected one here takes a message.
 func (b *Broker) asksOtherNodesFirst(batch *Batch, g *Group) bool {
 	cl := b.cluster
-	return cl != nil && !batch.routed.lastResort && cl.HasLevel(LastResortLevel) &&
-		cl.GroupOnline(g.name)
+	return cl != nil && !batch.routed.lastResort && cl.GroupOnline(g.name)
 }
 
 // keepFor lets a disconnected member keep the message that it has taken, until a member connects.

@@ -149,18 +149,8 @@ func (s *Session) redeliverUnlocked(reserved []core.Entry, evicted func() bool) 
 		s.finishRedelivery(e, chosen, code, evicted)
 	}
 	if len(reserved) > 0 {
-		s.b.redeliver(reserved, s.redeliversAsEnded(), finish)
+		s.b.redeliver(reserved, s.HasEnded(), finish)
 	}
-}
-
-// headroomLevel is the format level from which no node drops a message with Routed.fromEnded.
-const headroomLevel = 8
-
-// redeliversAsEnded returns Routed.fromEnded. An older node drops such a message if its members are
-// full. So before headroomLevel, the message waits for room until its client has returned.
-func (s *Session) redeliversAsEnded() bool {
-	cl := s.b.cluster
-	return s.HasEnded() && (cl == nil || cl.HasLevel(headroomLevel) || s.clientHasReturned())
 }
 
 // finishRedelivery completes the redelivery of one entry: the session drops the entry if another

@@ -14,7 +14,6 @@ import (
 	"github.com/shoalmq/shoal/internal/base/ipnet"
 	"github.com/shoalmq/shoal/internal/base/outbox"
 	"github.com/shoalmq/shoal/internal/broker/view"
-	"github.com/shoalmq/shoal/internal/state/fsm"
 	core "github.com/shoalmq/shoal/internal/state/session"
 	"github.com/shoalmq/shoal/packets"
 )
@@ -355,10 +354,7 @@ func (b *Broker) EachMember(group string, fn func(m view.GroupMember, backlogByt
 	if g == nil {
 		return
 	}
-	var active *Subscription
-	if b.cluster == nil || b.cluster.HasLevel(fsm.PeriodLevel) {
-		active = b.activeMember(g)
-	}
+	active := b.activeMember(g)
 	g.mu.Lock()
 	members := slices.Clone(g.members)
 	g.mu.Unlock()

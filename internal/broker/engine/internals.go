@@ -158,6 +158,7 @@ type BrokerInternals struct {
 	SendRetained      func(batch *Batch, sub *Subscription, isNew bool)
 	Route             func(batch *Batch) (matched, leaseInDoubt bool)
 	RouteLocal        func(batch *Batch, toGroups bool) (matched bool)
+	StoreBroadcasts   func() // returns when the life of the broker ends
 	NewSession        func(id string) *Session
 	TakeSession       func(
 		context.Context, string, fsm.Creator, *Session, bool, bool,
@@ -193,15 +194,16 @@ func (b *Broker) Internals() BrokerInternals {
 			sub.s.sendRetained(batch, []*Subscription{sub}, []bool{isNew},
 				b.retainedStore.LastNumber(), func() {})
 		},
-		Route:         b.route,
-		RouteLocal:    b.routeLocal,
-		NewSession:    b.newSession,
-		TakeSession:   b.takeSession,
-		Deliver:       b.deliver,
-		DeliverAcked:  b.deliverAcked,
-		RefreshMember: b.refreshMember,
-		DeliverMember: b.deliverMember,
-		OpenStorage:   b.openStorage,
+		Route:           b.route,
+		RouteLocal:      b.routeLocal,
+		StoreBroadcasts: b.replicateBroadcasts,
+		NewSession:      b.newSession,
+		TakeSession:     b.takeSession,
+		Deliver:         b.deliver,
+		DeliverAcked:    b.deliverAcked,
+		RefreshMember:   b.refreshMember,
+		DeliverMember:   b.deliverMember,
+		OpenStorage:     b.openStorage,
 		ParseSubscription: func(p *packets.Subscription, ids []uint32) (*Subscription, error) {
 			return b.parseSubscription("", p, ids)
 		},

@@ -191,7 +191,7 @@ func (b *Broker) findFullQueue(batch *Batch, byHandler bool) string {
 // askGroup asks the members of a group on all nodes whether they have room for a message.
 func (b *Broker) askGroup(group string, m fullqueue.Message) fullqueue.Answer {
 	here := fullqueue.AnswerOf(b.groups.Get(group).queues(), m)
-	if b.cluster == nil || !b.cluster.HasLevel(fullqueue.GroupsLevel) {
+	if b.cluster == nil {
 		return here
 	}
 	switch active := b.cluster.ActiveNode(group); {

@@ -312,7 +312,7 @@ func (c *Conn) routeAndAcknowledge(batch *Batch, p *packets.Publish, x exchange,
 	r.durability = c.b.cfg.Durabilities.ForTopic(p.TopicName, c.durability)
 	r.joins = p.QoS == 1
 	if p.QoS == 1 {
-		r.linger = c.b.lingerAfter(batch.idle)
+		r.linger = ack.LingerAfter(batch.idle)
 	}
 	if handlerResult != nil {
 		r.Pending().Include(handlerResult)

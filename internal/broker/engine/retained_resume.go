@@ -10,17 +10,10 @@ import (
 // SUBACK, and stored again when its last retained message is in the queue. A client that resumes a
 // session with that flag gets all retained messages of the subscription again (gap retained-again).
 
-// RetainedPendingLevel is the format level that has introduced Subscription.retainedPending.
-const RetainedPendingLevel = 7
-
-func (b *Broker) storesRetainedPending() bool {
-	return b.cluster == nil || b.cluster.HasLevel(RetainedPendingLevel)
-}
-
 // markRetainedPending sets the flag of the new subscriptions that have retained messages to get. It
 // reports whether it has changed any.
 func (s *Session) markRetainedPending(pending []pendingSubscribe) (changed bool) {
-	if !s.checkPersistent() || !s.b.storesRetainedPending() {
+	if !s.checkPersistent() {
 		return false
 	}
 	for _, ps := range pending {

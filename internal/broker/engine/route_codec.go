@@ -41,34 +41,14 @@ const (
 	forwardOrigin            = 1 << 8
 	ForwardPossiblyDelivered = 1 << 9
 	forwardSeenBy            = 1 << 10 // has the ClientIDs of sessions that have already had it
-	forwardTimed             = 1 << 11 // has the time of arrival; from level 5 on
+	forwardTimed             = 1 << 11 // has the time of arrival
 	forwardSequence          = 1 << 12
 	forwardSequenceFailed    = 1 << 13 // see Routed.sequenceFailed
 	forwardFromEnded         = 1 << 14
-	forwardMayLinger         = 1 << 15 // from lingerLevel on
+	forwardMayLinger         = 1 << 15
 	// The four bits from here say by how many milliseconds the linger is less than ack.MaxLinger.
-	// They are 0 below shortLingerLevel.
 	forwardLingerShift = 16
 )
-
-// The format levels from which on a forwarded message may linger for ack.MaxLinger, and for less.
-const (
-	lingerLevel      = 7
-	shortLingerLevel = 8
-)
-
-// lingerAfter is ack.LingerAfter, or 0 if the other nodes could not be told that time.
-func (b *Broker) lingerAfter(idle time.Duration) time.Duration {
-	linger := ack.LingerAfter(idle)
-	level := shortLingerLevel
-	if linger == ack.MaxLinger {
-		level = lingerLevel
-	}
-	if linger == 0 || b.cluster != nil && !b.cluster.HasLevel(level) {
-		return 0
-	}
-	return linger
-}
 
 // lingerOf returns the linger in the flags of a forwarded message.
 func lingerOf(flags uint64) time.Duration {

@@ -176,9 +176,7 @@ func (r *Routed) begin(p *packets.Publish, publisher string, from *Session, batc
 	r.nano = batch.nano
 	r.id = batch.b.NewID()
 	r.keepsPayload = batch.mayKeep(p.Payload)
-	if cl := batch.b.cluster; cl == nil || cl.HasLevel(core.TimedLevel) {
-		r.arrived = r.nano + batch.b.clock.Correction()
-	}
+	r.arrived = r.nano + batch.b.clock.Correction()
 	r.durability = batch.b.cfg.Durabilities.ForTopic(p.TopicName, batch.b.durability)
 	if v, ok := p.Properties.MessageExpiryInterval.Get(); ok {
 		r.expires = r.nano + int64(v)*1_000_000_000

@@ -108,14 +108,6 @@ func (s *Session) mayPageOut() bool {
 // shoal.WithBacklogWindow.
 func (b *Broker) hasTinyWindow() bool { return b.cfg.PageLen > 0 && b.cfg.PageLen < 16 }
 
-// lockablePagingLevel is the level of the cluster from which lockable entries leave memory too.
-const lockablePagingLevel = 4
-
-// PagesLockable reports whether the QoS 2 messages of shared groups may leave memory.
-func (b *Broker) PagesLockable() bool {
-	return b.cluster == nil || b.cluster.HasLevel(lockablePagingLevel)
-}
-
 // SpoolRoundBytes returns the size of new backlog at which a node writes it to its disk.
 func (b *Broker) SpoolRoundBytes() int64 {
 	if b.hasTinyWindow() {
@@ -168,7 +160,7 @@ func (s *Session) page(now int64) {
 				p.sweeps.pagedExpiry = core.Earlier(p.sweeps.pagedExpiry, e.ExpiresUnsent())
 			})
 		}
-		left := s.queue.PageOut(mark, now, !s.b.PagesLockable())
+		left := s.queue.PageOut(mark, now)
 		if left && p.sweeps != nil {
 			p.sweeps.evicted = true
 		}

@@ -25,7 +25,7 @@ func TestSecondCopyOfAPagedGroupMessageIsRecognised(t *testing.T) {
 		const share = "$share/g/t"
 		s.Visit(func() {
 			require.True(t, s.queue.Push(*entry(1, share)))
-			require.True(t, s.queue.PageOut(s.queue.Mark(), 0, true))
+			require.True(t, s.queue.PageOut(s.queue.Mark(), 0))
 			require.False(t, s.queue.Has(entry(1, share).Msg.ID, share), "it has left memory")
 			require.True(t, s.hasQueued(entry(1, share)))
 			require.False(t, s.hasQueued(entry(2, share)))

@@ -93,7 +93,7 @@ func (s *Session) EncodeOffer() ([]byte, error) {
 		if s.replays != nil { // they fill the queue before the session moves
 			b[flags] &^= subRetainedPending
 		}
-		if s.storesSuspension(sub.filter) {
+		if s.isSuspended(sub.filter) {
 			suspended = append(suspended, sub.filter)
 		}
 	}
@@ -194,14 +194,11 @@ func (s *Session) encodeTransfer(index, replicated uint64) ([]byte, error) {
 }
 
 // appendPaged appends, in place of an entry, the description of those that the next owner reads
-// from the store. Its head has the state Done, which no other entry of a transfer has, and from
-// level 4 the number paging.groupInDoubt.
+// from the store. Its head has the state Done, which no other entry of a transfer has, and the
+// number paging.groupInDoubt.
 func (s *Session) appendPaged(b []byte, paged *core.Paged) []byte {
 	p := s.pagingState()
-	head := core.Entry{State: core.Done}
-	if s.b.PagesLockable() {
-		head.Seq = p.groupInDoubt
-	}
+	head := core.Entry{State: core.Done, Seq: p.groupInDoubt}
 	b = record.AppendPaged(record.AppendEntryHead(b, &head), paged)
 	return codec.AppendUint(codec.AppendUint(b, p.inDoubt), p.restored)
 }

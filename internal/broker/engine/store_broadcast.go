@@ -23,7 +23,7 @@ import (
 // that starts on Redis knows nothing of the earlier nodes, and a commit to shards is not atomic.
 func (b *Broker) storesBroadcasts() bool {
 	_, mayBeShared := b.cfg.Storage.(kv.FencedStorage)
-	return !mayBeShared && (b.cluster == nil || b.cluster.HasLevel(broadcast.Level))
+	return !mayBeShared
 }
 
 // broadcastOp returns the Op that deletes a broadcast of a single broker.
@@ -170,7 +170,7 @@ func (b *Broker) flushSessions() error {
 }
 
 // storePositions gives a stored position to the sessions in Sessions.absent that lack one. They
-// have fallen asleep below broadcast.Level, or their node has failed before they did.
+// were stored before format level 9, or their node has failed before they did.
 func (b *Broker) storePositions() {
 	q := &b.broadcasts
 	count := q.unpositioned.Load()

@@ -110,14 +110,14 @@ const (
 	// precedes the cursor, at the end of the fields.
 	subHasCursor       = 3 << subHandlingShift
 	subHasWatermarks   = 1 << 6
-	subRetainedPending = 1 << 7 // from RetainedPendingLevel on
+	subRetainedPending = 1 << 7
 )
 
 // AppendSubscription appends the record of a subscription. That of a suspended one has one more
 // byte. The caller holds the lock of its session, if it has one.
 func AppendSubscription(b []byte, sub *Subscription) []byte {
 	b = appendSubscriptionFields(b, sub)
-	if sub.s != nil && sub.s.storesSuspension(sub.filter) {
+	if sub.s != nil && sub.s.isSuspended(sub.filter) {
 		b = codec.AppendBool(b, true)
 	}
 	return b
@@ -142,7 +142,7 @@ func appendSubscriptionFields(b []byte, sub *Subscription) []byte {
 	if sub.retainedPending {
 		flags |= subRetainedPending
 	}
-	hasCursor := sub.cursor() != nil && (sub.s == nil || sub.s.b.StoresCursors())
+	hasCursor := sub.cursor() != nil
 	if hasCursor {
 		flags |= subHasCursor
 	}
@@ -207,7 +207,7 @@ func errUnknownKey(key []byte) error { return fmt.Errorf("%w: key %q", codec.Err
 var metaKey = []byte{'m'}
 
 // positionKey is the key of Session.LastBroadcast. A session without that record is from before
-// broadcast.Level, and has the position broadcast.First.
+// format level 9, and has the position broadcast.First.
 var positionKey = []byte{'l'}
 
 // positionOp returns the Op that stores that record. The caller holds s.mu.

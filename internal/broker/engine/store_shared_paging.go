@@ -22,9 +22,6 @@ import (
 // of those that have come back. So the entries that it describes are always in the store and
 // unsent.
 
-// pagingLevel is the level of the cluster from which a shared store is paged.
-const pagingLevel = 3
-
 // sharedPages is the PagedStore of a node whose cluster shares a store.
 type sharedPages struct{ cl *Cluster }
 
@@ -38,7 +35,7 @@ func (cl *Cluster) pageSharedStore() {
 	}
 }
 
-func (p sharedPages) Pages() bool { return p.cl.HasLevel(pagingLevel) }
+func (sharedPages) Pages() bool { return true }
 
 // keptSharedBytes is the size of a node's queues up to which it keeps all of them in memory, so
 // that it can write them again if the shared store loses its data.
@@ -87,7 +84,7 @@ const largeBody = 16 << 10
 
 // SharedEntryOp returns the Op that stores an entry in a shared store. The caller holds s.mu.
 func (s *Session) SharedEntryOp(e *core.Entry) kv.Op {
-	if s.b.pager == nil || !s.b.pager.store.Pages() {
+	if s.b.pager == nil {
 		return EntryOp(s.clientID, e)
 	}
 	size := len(e.Msg.Payload)
@@ -110,9 +107,7 @@ func (s *Session) backlogOps() []kv.Op {
 	if paged != nil {
 		backlog.Settle(paged.Through, s.b.Nano())
 	}
-	if s.b.PagesLockable() {
-		backlog.GroupInDoubt = s.paging.groupInDoubt
-	}
+	backlog.GroupInDoubt = s.paging.groupInDoubt
 	backlog.InDoubt = s.paging.inDoubt
 	if backlog.LastPaged == 0 {
 		return nil

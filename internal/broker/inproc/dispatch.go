@@ -69,7 +69,7 @@ func (d *Dispatcher) Run(ctx, abort context.Context) error {
 func (d *Dispatcher) nodes() []string {
 	b := d.Worker.b
 	names := []string{b.NodeName()}
-	if cl := b.Cluster(); cl != nil && cl.HasLevel(handleLevel) {
+	if cl := b.Cluster(); cl != nil {
 		names = append(names, cl.OtherMembers()...)
 		slices.Sort(names)
 	}

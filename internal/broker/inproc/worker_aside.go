@@ -12,9 +12,6 @@ import (
 // the session makes the dead letter, because only it can delay the acknowledgement until the letter
 // is stored, and knows whether the message is a letter that was sent again.
 
-// setAsideLevel is the format level that has introduced answerSetAside.
-const setAsideLevel = 8
-
 // SetAsideError is the result of shoal.SetAside.
 type SetAsideError struct{ Reason string }
 
@@ -42,13 +39,8 @@ func (w *Worker) keepIfSetAside(q queued, result error) error {
 	return nil
 }
 
-// answerForSetAside returns the answer to handleRequest for a message that was set aside. Below
-// setAsideLevel that is a failure, so the message stays in its session and is tried on other nodes.
+// answerForSetAside returns the answer to handleRequest for a message that was set aside.
 func (w *Worker) answerForSetAside(aside *SetAsideError) []byte {
-	if !w.b.Cluster().HasLevel(setAsideLevel) {
-		return fmt.Appendf([]byte{answerFailed}, "until all nodes are upgraded, only the node with "+
-			"the session can set the message aside")
-	}
 	// The other node shortens the reason further, after it has removed the secrets that it knows.
 	return fmt.Appendf([]byte{answerSetAside}, "%.4096s",
 		redact.For(w.b.Logger().Handler(), aside.Reason))

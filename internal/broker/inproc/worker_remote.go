@@ -17,8 +17,6 @@ const (
 	// handleRequest, followed by the name of a subscription, gives a message to the Worker of
 	// another node. The answer comes when its Handler has returned.
 	handleRequest = "handle/"
-	// handleLevel is the format level that has introduced handleRequest.
-	handleLevel = 7
 )
 
 // The first byte of the answer to handleRequest.

@@ -36,8 +36,8 @@ type Member struct {
 	appliedCommands syncx.WatchedCount
 	barriers        *syncx.Batcher[func(error)]
 
-	terms terms
-	named namedRequests
+	terms    terms
+	handlers sync.Map // Handler by the name of its request
 	// up is set while this node is a member of the cluster. It is changed on Apply's goroutine.
 	// Commands that are applied before are history, and have no effect on clients.
 	up atomic.Bool

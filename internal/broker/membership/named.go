@@ -2,18 +2,11 @@ package membership
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"strings"
-	"sync"
-	"sync/atomic"
-	"time"
 
 	"github.com/shoalmq/shoal/internal/base/codec"
-	"github.com/shoalmq/shoal/internal/base/errs"
 	"github.com/shoalmq/shoal/internal/base/release"
-	"github.com/shoalmq/shoal/internal/base/syncx"
-	"github.com/shoalmq/shoal/packets"
 )
 
 // Level returns the newest format level whose bytes all nodes understand. Every release that may
@@ -29,41 +22,9 @@ func (m *Member) LevelOfLog() int {
 	return 1
 }
 
-// HasLevel reports whether all nodes understand the bytes of a format level, so that this node may
-// send them. Once it has returned true, it costs one atomic load.
-func (m *Member) HasLevel(level int) bool {
-	if int(m.named.level.Load()) >= level {
-		return true
-	}
-	now := m.Level()
-	m.named.level.Store(int32(now))
-	return now >= level
-}
-
-// levelTimeout is how long AwaitLevel waits. A new cluster reaches its level just after its start.
-const levelTimeout = 5 * time.Second
-
-// AwaitLevel returns when HasLevel is true. Otherwise its error says that things need the level.
-func (m *Member) AwaitLevel(ctx context.Context, level int, things string) error {
-	for began := time.Now(); !m.HasLevel(level); {
-		if time.Since(began) > levelTimeout || !syncx.Sleep(ctx, 20*time.Millisecond) {
-			return &errs.Error{
-				ReasonCode: packets.ServerUnavailable, Err: ctx.Err(),
-				Reason: fmt.Sprintf("%s need format level %d, and the cluster has level %d: %s",
-					things, level, m.Level(), m.levelRemedy()),
-			}
-		}
-	}
-	return nil
-}
-
-// levelRemedy says how the cluster gets a higher level.
-func (m *Member) levelRemedy() string {
-	if r, ok := m.replicator.(Reporter); ok && r.FormatLevel() == 0 {
-		return "give the Cluster of all nodes the methods of shoal.Reporter"
-	}
-	return "upgrade all nodes"
-}
+// HasLevel reports whether this node may send the bytes of a format level. Only what the newest
+// level adds needs to ask.
+func (m *Member) HasLevel(level int) bool { return m.Level() >= level }
 
 // A named request lets a package above the node call its counterpart on another node, without a
 // kind of request of its own. The package defines the bytes of the request and of the answer.
@@ -77,27 +38,8 @@ type Handler func(ctx context.Context, from string, request []byte) (answer []by
 // the two nodes wait behind them.
 const MaxNamed = 64 << 20
 
-// NamedLevel is the format level that has introduced named requests.
-const NamedLevel = 2
-
-// ErrLevel means that a named request was not sent.
-var ErrLevel = errors.New("the cluster has not reached format level 2: upgrade all nodes")
-
-// namedRequests is the state of Handle and HasLevel.
-type namedRequests struct {
-	handlers sync.Map // Handler by name
-	level    atomic.Int32
-}
-
 // Handle registers the handler for a name. Until then, the request counts as unknown.
-func (m *Member) Handle(name string, h Handler) { m.named.handlers.Store(name, h) }
-
-// MayAsk reports whether Ask sends requests to other nodes. If the Replicator knows no levels, it
-// does: a node of an earlier version refuses a request that it does not know.
-func (m *Member) MayAsk() bool {
-	r, ok := m.replicator.(Reporter)
-	return m.HasLevel(NamedLevel) || !ok || r.FormatLevel() == 0
-}
+func (m *Member) Handle(name string, h Handler) { m.handlers.Store(name, h) }
 
 // Ask sends a named request to a node, which may be this one, and returns the answer. It waits
 // until ctx ends or the node is evicted. Of the error of another node's handler, only the text
@@ -108,8 +50,6 @@ func (m *Member) Ask(ctx context.Context, node, name string, request []byte) ([]
 		return nil, fmt.Errorf("shoal: the request %q has more than %d bytes", name, MaxNamed)
 	case node == m.self.Name:
 		return m.serveNamed(ctx, node, name, request)
-	case !m.MayAsk():
-		return nil, ErrLevel
 	}
 	return m.replicator.Call(ctx, node, namedRequest(name, request))
 }
@@ -137,7 +77,7 @@ func IsUnknownRequest(err error) bool { return strings.Contains(err.Error(), unk
 
 func (m *Member) serveNamed(ctx context.Context, from, name string, request []byte,
 ) ([]byte, error) {
-	registered, _ := m.named.handlers.Load(name)
+	registered, _ := m.handlers.Load(name)
 	handle, ok := registered.(Handler)
 	if !ok {
 		return nil, fmt.Errorf("%s %q", unknownRequest, name)

@@ -23,7 +23,7 @@ const (
 	CallSync                            // see routes.Rounds
 	CallStoreRouted                     // store all messages that were routed to the receiver
 	CallFailedSequences                 // learn of failed publish sequences
-	CallNamed                           // see Member.Ask; since level 2
+	CallNamed                           // see Member.Ask
 )
 
 // NewRequest begins a request of a kind.

@@ -8,7 +8,7 @@ import (
 // The Replicator reports no NodeUp for a witness. So a witness applies the log like a node that has
 // not joined yet, for as long as it runs, and the replicated state never gives it anything to do.
 
-// SessionsNone is the AttributeSessions of a witness, from format level 4 on.
+// SessionsNone is the AttributeSessions of a witness.
 const SessionsNone = "none"
 
 // ErrWitness refuses what only a node that serves clients can do.

@@ -25,7 +25,7 @@ import (
 //
 //	Space "sign/NAME"  key "s" → the run of the node, number
 //
-// From level 4 on, the Spaces "sign-1/NAME", "sign-2/NAME" and so on are for further shards.
+// The Spaces "sign-1/NAME", "sign-2/NAME" and so on are for further shards.
 
 const (
 	// canaryInterval is the time between two checks.

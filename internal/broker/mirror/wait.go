@@ -56,7 +56,7 @@ func (w *Writer) AwaitWritten(ctx context.Context, space string, index uint64) e
 // askWriter is AwaitWritten for the mirror writer on another node.
 func (w *Writer) askWriter(ctx context.Context, node, space string, index uint64) error {
 	req := codec.AppendUint(membership.NewRequest(membership.CallAwaitMirror), index)
-	if w.shared.IsSharded() && w.member.HasLevel(kv.ShardLevel) {
+	if w.shared.IsSharded() {
 		req = codec.AppendString(req, space)
 	}
 	b, err := w.member.Replicator().Call(ctx, node, req)
@@ -70,7 +70,7 @@ func (w *Writer) askWriter(ctx context.Context, node, space string, index uint64
 	return err
 }
 
-// ServeAwait answers CallAwaitMirror. From level 4 on, the request may name a Space.
+// ServeAwait answers CallAwaitMirror. The request may name a Space.
 func (w *Writer) ServeAwait(ctx context.Context, r *codec.Reader) ([]byte, error) {
 	index := r.Uint()
 	space := ""

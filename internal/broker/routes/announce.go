@@ -260,16 +260,12 @@ const announceRetryInterval = 100 * time.Millisecond
 
 // announceOnce announces the first part of the queue, and reports whether there is more.
 func (a *Announcer) announceOnce() (more bool, err error) {
-	begin := fsm.RoutesCommand
-	if a.member.HasLevel(fsm.PeriodLevel) {
-		begin = fsm.RoutesCommandWithPeriods
-	}
 	a.mu.Lock()
 	if len(a.queue) == 0 {
 		a.mu.Unlock()
 		return false, nil
 	}
-	cmd := begin(a.failovers.RestoredIndex())
+	cmd := fsm.RoutesCommandWithPeriods(a.failovers.RestoredIndex())
 	n := 0
 	for n < min(len(a.queue), maxAnnouncementFilters) && len(cmd) < maxAnnouncementBytes {
 		cmd = a.appendRoute(cmd, a.queue[n])

@@ -19,9 +19,6 @@ import (
 	"github.com/shoalmq/shoal/packets"
 )
 
-// Level is the format level from which on a stored rule may name a group.
-const Level = 9
-
 // Prefix begins the filter of a rule that names a group.
 const Prefix = "$share/"
 

@@ -17,7 +17,7 @@ func TestFormat(t *testing.T) {
 		f.Text("subscription", streamname.Filter{
 			Tenant: "acme", Stream: "name", Start: "$last=1", Topics: "a/#",
 		}.String())
-		f.Text("requests", pageRequest+" "+namesRequest)
+		f.Text("requests", pageRequest)
 		f.Constants("starts", "FromPosition")
 		f.Constants("records", "kindMarker")
 		f.Bytes("marker", newRecord(kindMarker))

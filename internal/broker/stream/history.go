@@ -118,7 +118,7 @@ func (h *history) read(ctx context.Context, r *Request) (*Page, error) {
 		byNumber.Through = after - 1
 	}
 	page, err := h.readByNumber(ctx, &byNumber)
-	if err == nil { // again, since the cluster may have reached its level, or the keeper has worked
+	if err == nil { // again, since the keeper may have worked
 		n, err = h.numbering(ctx)
 	}
 	if state, _ := h.s.State(); err == nil && (!h.isOf(&state) || h.isBeingRestored(ctx, &state)) {

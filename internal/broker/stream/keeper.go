@@ -140,10 +140,8 @@ func (k *keeper) change(ctx context.Context, next func(*numbering) *numbering) e
 	}
 	defer k.opening.end()
 	n := next(k.numbers.Load())
-	if !n.isOfLevel8() {
-		if err := k.store(n, 0); err != nil {
-			return err
-		}
+	if err := k.store(n, 0); err != nil {
+		return err
 	}
 	k.numbers.Store(n)
 	return nil
@@ -248,7 +246,7 @@ func (k *keeper) isMarker(m *core.Message) bool {
 }
 
 // markIfEmpty adds an entry to a history whose messages are all gone. By that, a restore knows that
-// it has had some, and at format level 8 it keeps the last number in use.
+// it has had some.
 func (k *keeper) markIfEmpty(ctx context.Context) error {
 	state, _ := k.s.State()
 	isUsed := state.Last >= k.numbers.Load().runs[0].first

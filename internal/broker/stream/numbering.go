@@ -62,8 +62,6 @@ func numberingOfLevel8(first uint64) *numbering {
 	}
 }
 
-func (n *numbering) isOfLevel8() bool { return n.sparse == noEnd }
-
 // withRun returns a numbering whose last run ends with the number last, and is followed by one that
 // begins with the number next.
 func (n *numbering) withRun(last, next, now uint64) *numbering {
@@ -71,7 +69,7 @@ func (n *numbering) withRun(last, next, now uint64) *numbering {
 	after.runs = slices.Clone(n.runs)
 	ending := &after.runs[len(after.runs)-1]
 	ending.last = max(last, ending.first-1)
-	if n.isOfLevel8() {
+	if n.sparse == noEnd { // see numberingOfLevel8
 		after.sparse = ending.last
 	}
 	if end := ending.positionOf(ending.last); now <= end+1 {
@@ -178,22 +176,18 @@ func decodeNumbering(data []byte) (*numbering, error) {
 
 // numbering returns the numbering of the history. The first call begins a run, and stores that.
 func (h *history) numbering(ctx context.Context) (*numbering, error) {
-	isCurrent := func(n *numbering) bool {
-		return n != nil && !(n.isOfLevel8() && h.b.StoresCursors())
-	}
-	if n := h.numbers.Load(); isCurrent(n) {
+	if n := h.numbers.Load(); n != nil {
 		return n, nil
 	}
 	if err := h.opening.take(ctx); err != nil {
 		return nil, err
 	}
 	defer h.opening.end()
-	n := h.numbers.Load()
-	if isCurrent(n) {
+	if n := h.numbers.Load(); n != nil {
 		return n, nil
 	}
-	n, known, err := h.beginRun(n)
-	if err == nil && !n.isOfLevel8() {
+	n, known, err := h.beginRun()
+	if err == nil {
 		err = errors.Join(h.store(n, known), h.s.AwaitStored(ctx))
 	}
 	if err != nil {
@@ -203,21 +197,16 @@ func (h *history) numbering(ctx context.Context) (*numbering, error) {
 	return n, nil
 }
 
-// beginRun returns the first numbering on this node, or the one that follows a numbering of level
-// 8. known is a number that has been used.
-func (h *history) beginRun(ofLevel8 *numbering) (_ *numbering, known uint64, _ error) {
+// beginRun returns the first numbering on this node. known is a number that has been used.
+func (h *history) beginRun() (_ *numbering, known uint64, _ error) {
 	state, _ := h.s.State()
 	now := uint64(h.b.Clock().Wall() / 1000) //nolint:gosec // after 1970
 	now = max(now, lastServed.Load()+2)
 	stored := h.s.Cursor(h.id)
 	switch {
-	case !h.b.StoresCursors():
-		return numberingOfLevel8(state.First), 0, nil
-	case ofLevel8 != nil:
-		return ofLevel8.withRun(state.Last, state.Last+1, now), 0, nil
 	case stored == nil && state.Opening.Last == 0:
 		return newNumbering(state.First, now), 0, nil
-	case stored == nil:
+	case stored == nil: // format level 8 has stored the history
 		return numberingOfLevel8(state.First).withRun(state.Last, state.Last+1, now), 0, nil
 	}
 	n, err := decodeNumbering(stored.Data)

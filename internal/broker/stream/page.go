@@ -50,10 +50,8 @@ const (
 // Page is the answer to a Request.
 type Page struct {
 	Messages []Message
-	// Next is the position from which to go on. A node of format level 8 may answer 0, for the
-	// oldest message.
-	Next uint64
-	Last uint64 // the last position of the history, as far as the Request needs to know
+	Next     uint64 // the position from which to go on
+	Last     uint64 // the last position of the history, as far as the Request needs to know
 	// Missed says that messages are gone which came after the Start, and before those of the page.
 	// Some of them may have matched the filter.
 	Missed bool
@@ -79,12 +77,8 @@ type Message struct {
 // ErrBeyondEnd is the error for a position that the stream has not reached.
 var ErrBeyondEnd = fmt.Errorf("%w: the stream has not reached this position", errs.ErrInvalidArgument)
 
-// The names of the requests between nodes. pageRequest has a Request and is answered with a Page.
-// namesRequest is answered with the names of the streams that the node has.
-const (
-	pageRequest  = "stream/page"
-	namesRequest = "stream/names"
-)
+// pageRequest is the name of a request between nodes. It has a Request, and is answered with a Page.
+const pageRequest = "stream/page"
 
 func (r *Request) encode() []byte {
 	b := codec.AppendString(record.New(), r.SessionID)

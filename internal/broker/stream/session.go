@@ -5,27 +5,20 @@ import (
 	"errors"
 	"fmt"
 	"maps"
-	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
 
-	"github.com/shoalmq/shoal/internal/base/codec"
 	"github.com/shoalmq/shoal/internal/broker/engine"
 	"github.com/shoalmq/shoal/internal/broker/inproc"
-	"github.com/shoalmq/shoal/internal/broker/membership"
 	"github.com/shoalmq/shoal/internal/broker/streamname"
 	"github.com/shoalmq/shoal/internal/broker/tenancy"
-	"github.com/shoalmq/shoal/internal/state/record"
 )
 
 // A node makes sure that a history has its filters before it accepts a message for it. The owner
 // node adds those of the other nodes, and removes the rest; see settings.go.
 //
 // A session stays where a failover has brought it, unless that node has no streams.
-
-// Level is the format level from which a cluster has streams.
-const Level = engine.DirectLevel
 
 var errNotCreated = errors.New("the stream has not been created yet")
 
@@ -37,7 +30,7 @@ type session struct {
 }
 
 // Create returns when the streams collect the messages of a tenant, or those of no tenant for "".
-// It costs little if they do already. A cluster needs Level.
+// It costs little if they do already.
 func (st *Store) Create(ctx context.Context, tenant string) error {
 	if tenant != "" && st.b.Tenants().Policy(tenant).Deleted {
 		return nil
@@ -98,7 +91,7 @@ func (st *Store) applyFilters(ctx context.Context) error {
 		return nil
 	}
 	st.mu.Lock()
-	mayRemove := st.settings.isComplete
+	mayRemove := st.settings.isHeard
 	st.mu.Unlock()
 	var running sync.WaitGroup
 	var failure atomic.Pointer[error]
@@ -174,29 +167,22 @@ func (st *Store) subscribe(ctx context.Context, id string, removesOthers bool) e
 // fetchTimeout limits the time for which Fetch tries to get one session.
 const fetchTimeout = 15 * time.Second
 
-// Fetch brings the sessions here whose owner nodes do not have their streams, and so would neither
+// Fetch brings the sessions here whose owner nodes have no streams, and so would neither
 // serve them nor remove old messages. It also forgets the sessions of deleted tenants.
 func (st *Store) Fetch(ctx context.Context) error {
 	st.mu.Lock()
 	sessions := maps.Clone(st.sessions)
 	st.mu.Unlock()
-	lacks := make(map[string]func(string) bool) // by node
 	var all []error
 	for id := range sessions {
-		name, tenant, _ := streamname.SplitSession(id)
+		_, tenant, _ := streamname.SplitSession(id)
 		owner, exists := st.ownerOf(id)
 		if !exists && tenant != "" && st.b.Tenants().Policy(tenant).Deleted {
 			st.mu.Lock()
 			delete(st.sessions, id)
 			st.mu.Unlock()
 		}
-		if !exists || owner == st.b.NodeName() {
-			continue
-		}
-		if lacks[owner] == nil {
-			lacks[owner] = st.askWhatLacks(ctx, owner)
-		}
-		if lacks[owner](name) {
+		if exists && st.hasNoStreams(owner) {
 			all = append(all, st.fetch(ctx, id, false))
 		}
 	}
@@ -218,32 +204,11 @@ func (st *Store) fetch(ctx context.Context, id string, removesOthers bool) error
 	return st.subscribe(ctx, id, removesOthers)
 }
 
-// askWhatLacks returns a function that reports whether a node is known to lack a stream.
-func (st *Store) askWhatLacks(ctx context.Context, node string) func(name string) bool {
+// hasNoStreams reports whether another node has answered that it does not know settingsRequest. A
+// node with any stream keeps the streams of the others too.
+func (st *Store) hasNoStreams(node string) bool {
 	st.mu.Lock()
-	keepsAll := st.settings.peers[node].streams != nil
-	st.mu.Unlock()
-	if keepsAll {
-		return func(string) bool { return false }
-	}
-	ctx, cancel := context.WithTimeout(ctx, membership.LeaseWait)
-	defer cancel()
-	answer, err := st.b.Cluster().Ask(ctx, node, namesRequest, record.New())
-	if err != nil { // a node without any stream does not know the request
-		unknown := membership.IsUnknownRequest(err)
-		return func(string) bool { return unknown }
-	}
-	var names []string
-	for r, _ := record.Open(answer); r != nil && r.More(); {
-		names = append(names, r.String())
-	}
-	return func(name string) bool { return !slices.Contains(names, name) }
-}
-
-func (st *Store) serveNames(context.Context, string, []byte) ([]byte, error) {
-	answer := record.New()
-	for _, name := range slices.Sorted(maps.Keys(st.cfg.Streams)) {
-		answer = codec.AppendString(answer, name)
-	}
-	return answer, nil
+	defer st.mu.Unlock()
+	p, isHeard := st.settings.peers[node]
+	return isHeard && p.streams == nil
 }

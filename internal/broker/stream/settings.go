@@ -24,10 +24,9 @@ const settingsRequest = "stream/settings"
 
 // settings has what the nodes ask for. Store.mu guards it.
 type settings struct {
-	peers map[string]peer   // by the name of the node
-	sum   map[string]Stream // by the name of the stream; it never changes
-	// isHeard is set while all nodes have answered, and isComplete if none is of an earlier level.
-	isHeard, isComplete bool
+	peers   map[string]peer   // by the name of the node
+	sum     map[string]Stream // by the name of the stream; it never changes
+	isHeard bool              // all nodes have answered
 }
 
 // peer is the last answer of another node.
@@ -119,7 +118,6 @@ const joinTime = 10 * time.Second
 // addUp brings settings.sum up to date.
 func (st *Store) addUp() {
 	members := st.otherNodes()
-	isOfThisLevel := st.b.StoresCursors() // a node that does not know the request has no streams
 	sum := maps.Clone(st.cfg.Streams)
 	st.adding.Lock()
 	defer st.adding.Unlock()
@@ -138,7 +136,6 @@ func (st *Store) addUp() {
 	}
 	isSilent := func(node string) bool { return s.peers[node].at.IsZero() }
 	s.isHeard = !slices.ContainsFunc(members, isSilent)
-	s.isComplete = s.isHeard && isOfThisLevel
 	hasChanged := !bytes.Equal(encodeSettings(s.sum), encodeSettings(sum))
 	s.sum = sum
 	st.mu.Unlock()

@@ -68,7 +68,6 @@ func NewStore(b *engine.Broker, cfg Config) *Store {
 	if cl := b.Cluster(); cl != nil {
 		cl.Handle(pageRequest, st.servePage)
 		cl.Handle(settingsRequest, st.serveSettings)
-		cl.Handle(namesRequest, st.serveNames)
 	}
 	return st
 }

@@ -10,24 +10,14 @@ import (
 	"github.com/shoalmq/shoal/internal/base/errs"
 	"github.com/shoalmq/shoal/internal/base/setting"
 	"github.com/shoalmq/shoal/internal/broker/engine"
-	"github.com/shoalmq/shoal/internal/broker/membership"
 	"github.com/shoalmq/shoal/internal/state/fsm"
 	"github.com/shoalmq/shoal/internal/state/table"
 	"github.com/shoalmq/shoal/internal/store/kv"
 	"github.com/shoalmq/shoal/packets"
 )
 
-const (
-	// level is the format level that has introduced tables.
-	level = 4
-	// writeTimeout is how long a write waits for the other nodes and for the store.
-	writeTimeout = 30 * time.Second
-)
-
-// AwaitLevel returns when all nodes understand tables, or an error if they do not soon.
-func AwaitLevel(ctx context.Context, m *membership.Member) error {
-	return m.AwaitLevel(ctx, level, "tables")
-}
+// writeTimeout is how long a write waits for the other nodes and for the store.
+const writeTimeout = 30 * time.Second
 
 func unavailable(reason string, cause error) error {
 	return &errs.Error{ReasonCode: packets.ServerUnavailable, Reason: reason, Err: cause}
@@ -40,9 +30,6 @@ func (s *Service) AwaitWritable(ctx context.Context) error {
 	}
 	if s.cl != nil {
 		if err := s.cl.AwaitServingToPublish(ctx); err != nil {
-			return err
-		}
-		if err := AwaitLevel(ctx, s.cl.Member); err != nil {
 			return err
 		}
 	}

@@ -352,7 +352,7 @@ type peerCounts struct {
 	connected, hasSession, hasEnded bool
 	silent                          []string // the nodes that have not answered
 
-	// These are sent from admission.ClientsLevel on; see moves.go.
+	// For these, see moves.go.
 	hasLeaving bool
 	clients    admission.ClientSet // nil unless they were asked for
 }
@@ -401,7 +401,7 @@ func (l *Limiter) askOthers(ctx context.Context, tenant, clientID string, withCl
 	defer cancel()
 	request := codec.AppendString(codec.AppendString(nil, tenant), clientID)
 	name := countRequest
-	if withClients && l.canListClients() {
+	if withClients {
 		name = clientsRequest
 		c.clients = make(admission.ClientSet)
 	}
@@ -429,7 +429,6 @@ func (l *Limiter) answerCount(request []byte, withClients bool) ([]byte, error) 
 	}
 	c := peerCounts{hasSession: clientID != "" && l.engine.HasSession(clientID)}
 	others := l.otherNodes()
-	tellsMoves := withClients || l.canListClients()
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	now := time.Now()
@@ -446,10 +445,7 @@ func (l *Limiter) answerCount(request []byte, withClients bool) ([]byte, error) 
 	if c.connected {
 		t.noteLeaving(clientID, now)
 	}
-	answer := c.append(nil)
-	if tellsMoves {
-		answer = codec.AppendBool(answer, t.hasLeaving(now))
-	}
+	answer := codec.AppendBool(c.append(nil), t.hasLeaving(now))
 	if withClients {
 		answer = append(answer, t.listClients()...)
 	}

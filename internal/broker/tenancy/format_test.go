@@ -20,10 +20,10 @@ func TestFormat(t *testing.T) {
 	l.open("acme", time.Now()).reported = report{counts{1, 2, 3}, quota.Queues{Bytes: 400, Waiting: 30, Longest: 200, Full: true}}
 	c := peerCounts{counts: counts{1, 2, 3}, kept: counts{4, 5, 6}, newcomers: 7, connected: true, hasEnded: true}
 	formattest.Check(t, func(f *formattest.File) {
-		f.Text("names", Prefix("acme")+" "+countRequest+" "+reportRequest+" "+managerRequest)
-		f.Bytes("report", l.takeMessage(&peer{all: true, changed: map[string]consumed{"acme": {5, 600}}}, reportRequest))
-		f.Text("names for queues", queuesRequest+" "+reclaimRequest)
-		f.Bytes("report with queues", l.takeMessage(&peer{all: true}, queuesRequest))
+		f.Text("names", Prefix("acme")+" "+countRequest+" "+managerRequest)
+		f.Bytes("report", l.takeMessage(&peer{all: true, changed: map[string]consumed{"acme": {5, 600}}}))
+		f.Text("names for queues", reportRequest+" "+reclaimRequest)
+		f.Bytes("report with queues", l.takeMessage(&peer{all: true}))
 		f.Bytes("request for room", appendReclaim("acme", 100, 200))
 		var read peerCounts
 		require.NoError(t, read.include(f.Bytes("census", c.append(nil))))

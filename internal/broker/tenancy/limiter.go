@@ -121,7 +121,6 @@ func (l *Limiter) JoinCluster(m *membership.Member) {
 	m.Handle(countRequest, l.serveCount)
 	m.Handle(clientsRequest, l.serveClients)
 	m.Handle(reportRequest, l.serveReport)
-	m.Handle(queuesRequest, l.serveQueues)
 	m.Handle(reclaimRequest, l.serveReclaim)
 	m.Handle(managerRequest, l.serveManager)
 	m.State().OnSessionEnded(l.SessionEnded)
@@ -129,14 +128,6 @@ func (l *Limiter) JoinCluster(m *membership.Member) {
 
 // IsEnabled reports whether the Limiter follows tenants.
 func (l *Limiter) IsEnabled() bool { return l.enabled.Load() }
-
-// AwaitLevel returns an error unless all nodes know of tenants.
-func (l *Limiter) AwaitLevel(ctx context.Context) error {
-	if l.cluster == nil {
-		return nil
-	}
-	return l.cluster.AwaitLevel(ctx, Level, "tenants")
-}
 
 // SetDefaults sets the limits of the tenants that have no Policy of their own.
 func (l *Limiter) SetDefaults(limits Limits) {
@@ -358,7 +349,7 @@ func (l *Limiter) sweep(now time.Time) {
 
 // otherNodes returns the members that can be asked.
 func (l *Limiter) otherNodes() []string {
-	if l.cluster == nil || l.cluster.IsWitness() || !l.cluster.HasLevel(Level) {
+	if l.cluster == nil || l.cluster.IsWitness() {
 		return nil
 	}
 	return l.cluster.OtherMembers()

@@ -2,8 +2,6 @@ package tenancy
 
 import (
 	"time"
-
-	"github.com/shoalmq/shoal/internal/broker/admission"
 )
 
 // A client that connects to another node counts on both until its old connection has ended. When
@@ -15,7 +13,7 @@ import (
 // with many clients, which is why it is not done always.
 
 const (
-	// clientsRequest is countRequest with the ClientIDs, from admission.ClientsLevel on.
+	// clientsRequest is countRequest with the ClientIDs.
 	clientsRequest = "tenant-clients"
 	// longestMove is how long a client counts as leaving, in case the other node has refused it.
 	longestMove = 15 * time.Second
@@ -60,9 +58,4 @@ func (t *tenant) countEachOnce(others *peerCounts, p *Admission) {
 		delete(others.clients, places[0].hash)
 	}
 	others.counts[connections] = int64(len(others.clients))
-}
-
-// canListClients reports whether all nodes answer clientsRequest.
-func (l *Limiter) canListClients() bool {
-	return l.cluster != nil && l.cluster.HasLevel(admission.ClientsLevel)
 }

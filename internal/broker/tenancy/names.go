@@ -12,12 +12,6 @@ import (
 // been reserved for the broker, so no other client has such a name.
 const Root = "$shoal/tenant/"
 
-// Level is the format level that has introduced tenants.
-const Level = 5
-
-// QueuesLevel is the format level from which the nodes tell each other who fills the queues.
-const QueuesLevel = 6
-
 const maxName = 64
 
 // Check returns an error unless name can be that of a tenant. Such a name is one level of a topic,

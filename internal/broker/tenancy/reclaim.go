@@ -11,7 +11,7 @@ import (
 // At a tenant's limit of queued bytes, a short queue takes its room from the longest ones; see
 // quota/queues.go. The reports say which node has the longest, and that node is asked for the room.
 
-// reclaimRequest has the tenant and the arguments of Engine.Reclaim. It exists since QueuesLevel.
+// reclaimRequest has the tenant and the arguments of Engine.Reclaim.
 const reclaimRequest = "tenant-reclaim"
 
 // Account returns the account of the client's tenant.
@@ -31,7 +31,7 @@ func (l *Limiter) ReclaimOnFullest(ctx context.Context, tenant string, bytes int
 }
 
 func (l *Limiter) reclaimOn(ctx context.Context, node, tenant string, bytes, floor int64) int64 {
-	if node == "" || !l.cluster.HasLevel(QueuesLevel) {
+	if node == "" {
 		return 0
 	}
 	answer, err := l.cluster.Ask(ctx, node, reclaimRequest, appendReclaim(tenant, bytes, floor))

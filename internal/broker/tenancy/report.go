@@ -12,9 +12,7 @@ import (
 )
 
 const (
-	reportRequest = "tenant-report"
-	// queuesRequest replaces reportRequest from QueuesLevel on. It has all fields of quota.Queues.
-	queuesRequest  = "tenant-queues"
+	reportRequest  = "tenant-queues"
 	reportInterval = 250 * time.Millisecond
 	// reportTimeout limits the wait for a node. After that it gets all reports again.
 	reportTimeout = 2 * time.Second
@@ -157,16 +155,12 @@ func (l *Limiter) sendReports(ctx context.Context, sending *sync.WaitGroup) {
 
 // send sends the next message to a peer. It returns true if another one is due at once.
 func (l *Limiter) send(ctx context.Context, node string, p *peer) bool {
-	request := reportRequest
-	if l.cluster.HasLevel(QueuesLevel) {
-		request = queuesRequest
-	}
 	l.mu.Lock()
-	message := l.takeMessage(p, request)
+	message := l.takeMessage(p)
 	l.mu.Unlock()
 	ctx, cancel := context.WithTimeout(ctx, reportTimeout)
 	defer cancel()
-	_, err := l.cluster.Ask(ctx, node, request, message)
+	_, err := l.cluster.Ask(ctx, node, reportRequest, message)
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	p.all = p.all || err != nil
@@ -176,11 +170,11 @@ func (l *Limiter) send(ctx context.Context, node string, p *peer) bool {
 
 // takeMessage returns the next message to a peer: the boot of this node, whether it has all
 // tenants, and for each its name, its report and what it has consumed. The caller holds l.mu.
-func (l *Limiter) takeMessage(p *peer, request string) []byte {
+func (l *Limiter) takeMessage(p *peer) []byte {
 	b := codec.AppendBool(codec.AppendFixed64(nil, l.boot), p.all)
 	if p.all {
 		for name, t := range l.tenants {
-			b = appendReport(b, request, name, t.reported, p.changed[name])
+			b = appendReport(b, name, t.reported, p.changed[name])
 		}
 	} else {
 		for name, used := range p.changed {
@@ -188,7 +182,7 @@ func (l *Limiter) takeMessage(p *peer, request string) []byte {
 			if t := l.tenants[name]; t != nil {
 				r = t.reported
 			}
-			b = appendReport(b, request, name, r, used)
+			b = appendReport(b, name, r, used)
 		}
 	}
 	p.changed = nil
@@ -196,23 +190,17 @@ func (l *Limiter) takeMessage(p *peer, request string) []byte {
 	return b
 }
 
-func appendReport(b []byte, request, name string, r report, used consumed) []byte {
+func appendReport(b []byte, name string, r report, used consumed) []byte {
 	b = appendCounts(codec.AppendString(b, name), r.counts)
 	b = codec.AppendUint(b, uint64(max(0, r.queues.Bytes)))
-	if request == queuesRequest {
-		b = codec.AppendUint(b, uint64(max(0, r.queues.Waiting)))
-		b = codec.AppendUint(b, uint64(max(0, r.queues.Longest)))
-		b = codec.AppendBool(b, r.queues.Full)
-	}
+	b = codec.AppendUint(b, uint64(max(0, r.queues.Waiting)))
+	b = codec.AppendUint(b, uint64(max(0, r.queues.Longest)))
+	b = codec.AppendBool(b, r.queues.Full)
 	return codec.AppendUint(codec.AppendUint(b, used.messages), used.bytes)
 }
 
-func readQueues(r *codec.Reader, request string) (q quota.Queues) {
+func readQueues(r *codec.Reader) (q quota.Queues) {
 	q.Bytes = int64(r.Uint())
-	if request != queuesRequest {
-		q.Longest = q.Bytes
-		return q
-	}
 	q.Waiting = int64(r.Uint())
 	q.Longest = int64(r.Uint())
 	q.Full = r.Bool()
@@ -235,20 +223,12 @@ func readCounts(r *codec.Reader) (c counts) {
 
 var errNeedsAll = errors.New("shoal: this node lacks the earlier reports of tenants")
 
+// serveReport takes the message of another node.
 func (l *Limiter) serveReport(_ context.Context, from string, message []byte) ([]byte, error) {
-	return nil, l.readMessage(from, reportRequest, message)
-}
-
-func (l *Limiter) serveQueues(_ context.Context, from string, message []byte) ([]byte, error) {
-	return nil, l.readMessage(from, queuesRequest, message)
-}
-
-// readMessage takes the message of another node.
-func (l *Limiter) readMessage(from, request string, message []byte) error {
 	r := codec.NewReader(message)
 	boot, all := r.Fixed64(), r.Bool()
 	if r.Err() != nil || !l.cluster.IsMember(from) {
-		return errNeedsAll
+		return nil, errNeedsAll
 	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -262,17 +242,17 @@ func (l *Limiter) readMessage(from, request string, message []byte) error {
 			p.all = true // it has restarted, and knows nothing
 		}
 	case !known || before != boot:
-		return errNeedsAll
+		return nil, errNeedsAll
 	}
 	for r.More() {
 		name := r.String()
-		has := report{counts: readCounts(r), queues: readQueues(r, request)}
+		has := report{counts: readCounts(r), queues: readQueues(r)}
 		used := consumed{r.Uint(), r.Uint()}
 		if r.Err() == nil {
 			l.hear(l.open(name, now), from, has, used, now)
 		}
 	}
-	return r.Err()
+	return nil, r.Err()
 }
 
 // hear takes the report of a node about t. The caller holds l.mu.

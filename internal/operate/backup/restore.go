@@ -471,7 +471,7 @@ func (s *Service) appendTo(ctx context.Context, t *target, entries []core.Entry)
 func (s *Service) giveCursors(ctx context.Context, list []*target, ofHistories bool) error {
 	for _, t := range list {
 		_, _, isHistory := streamname.SplitSession(t.ClientID)
-		if !t.exists || isHistory != ofHistories || !s.b.StoresCursors() {
+		if !t.exists || isHistory != ofHistories {
 			continue
 		}
 		if _, err := s.ask(ctx, t.owner, cursorsRequest(t.SessionCopy)); err != nil {

@@ -9,7 +9,6 @@ package consumers
 import (
 	"context"
 	"fmt"
-	"slices"
 	"strings"
 	"sync"
 	"time"
@@ -66,10 +65,6 @@ func (c *Consumer) whyOrdered() string {
 	return ""
 }
 
-// marker returns a filter to which nobody publishes. A node of release 0.7 serves no client until
-// it knows a route for it.
-func (c *Consumer) marker() string { return engine.ReservedPrefix + "subscribed/" + c.Name }
-
 // Run is the Run of the consumer's shoal.Service. When Shutdown begins, it returns by itself after
 // the running handlers. The end of ctx interrupts these.
 func (c *Consumer) Run(ctx context.Context, report func(error)) error {
@@ -89,7 +84,7 @@ func (c *Consumer) Run(ctx context.Context, report func(error)) error {
 	}
 	var filters []string
 	if c.Feed == nil {
-		filters = append(slices.Clip(c.Filters), c.marker())
+		filters = c.Filters
 	}
 	dispatch := func(turn context.Context, sub *inproc.Subscription) error {
 		defer report(nil) // the node that has the session next reports for itself

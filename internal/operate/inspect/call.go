@@ -19,7 +19,6 @@ import (
 	"github.com/shoalmq/shoal/internal/broker/view"
 	"github.com/shoalmq/shoal/internal/operate/inventory"
 	"github.com/shoalmq/shoal/internal/operate/rebalance"
-	"github.com/shoalmq/shoal/internal/state/fsm"
 	"github.com/shoalmq/shoal/packets"
 )
 
@@ -100,16 +99,16 @@ func New(b *engine.Broker) *Inspector {
 	in.drain = handle(in, "drain", in.serveDrain)
 	in.poll = handle(in, "trace", in.servePoll)
 	in.histories = handle(in, "histories", in.serveHistories)
-	in.undrain = handleRecent(in, "undrain", in.serveUndrain)
-	in.formerDrops = handleRecent(in, "former drops", in.serveFormerDrops)
-	in.ranked = handleRecent(in, "ranked clients", in.serveRanked)
-	in.load = handleRecent(in, "load", in.serveLoad)
-	in.candidates = handleRecent(in, "candidates", in.serveCandidates)
-	in.redirect = handleRecent(in, "redirect", in.serveRedirect)
-	in.progress = handleRecent(in, "rebalance", in.serveProgress)
-	in.inventory = handleRecent(in, "inventory", in.serveInventory)
-	in.settings = handleRecent(in, "settings", in.serveSettings)
-	in.samples = handleRecent(in, "samples", in.serveSamples)
+	in.undrain = handle(in, "undrain", in.serveUndrain)
+	in.formerDrops = handle(in, "former drops", in.serveFormerDrops)
+	in.ranked = handle(in, "ranked clients", in.serveRanked)
+	in.load = handle(in, "load", in.serveLoad)
+	in.candidates = handle(in, "candidates", in.serveCandidates)
+	in.redirect = handle(in, "redirect", in.serveRedirect)
+	in.progress = handle(in, "rebalance", in.serveProgress)
+	in.inventory = handle(in, "inventory", in.serveInventory)
+	in.settings = handle(in, "settings", in.serveSettings)
+	in.samples = handle(in, "samples", in.serveSamples)
 	in.revoke = handle(in, revokeName, in.serveRevoke)
 	in.send = handle(in, sendName, in.serveSend)
 	in.handleDeadLetters()
@@ -140,7 +139,7 @@ func (s *silence) Unwrap() error { return s.err }
 // probably failed.
 func isInDoubt(err error) bool {
 	_, silent := errors.AsType[*silence](err)
-	return silent && !errors.Is(err, membership.ErrLevel)
+	return silent
 }
 
 // UnansweredError is the internal form of shoal.UnansweredError.
@@ -204,46 +203,16 @@ func handle[Request, Answer any](in *Inspector, name string,
 	}
 }
 
-// recentLevel is the format level that has the requests of handleRecent.
-const recentLevel = 4
-
-// earlierVersion is the error of a request that was not sent, because its node would not know it.
-type earlierVersion struct{ node string }
-
-func (e *earlierVersion) Error() string {
-	return "node " + e.node + " runs an earlier version, which cannot do this; upgrade it"
-}
-
-func (e *earlierVersion) Unwrap() error { return errors.ErrUnsupported }
-
-// handleRecent is handle for a request that the nodes of earlier releases do not know.
-func handleRecent[Request, Answer any](in *Inspector, name string,
-	serve func(context.Context, Request) (Answer, error),
-) call[Request, Answer] {
-	ask := handle(in, name, serve)
-	return func(ctx context.Context, node string, r Request) (a Answer, _ error) {
-		if node != in.b.NodeName() && !in.cluster.HasLevel(recentLevel) {
-			for _, n := range in.report().Nodes {
-				if n.Node.Name == node && n.Level < recentLevel {
-					return a, &earlierVersion{node}
-				}
-			}
-		}
-		return ask(ctx, node, r)
-	}
-}
-
 // askNode sends a request to one node that belongs to the cluster.
 func askNode[Request, Answer any](ctx context.Context, in *Inspector, node string,
 	ask call[Request, Answer], r Request,
 ) (a Answer, err error) {
-	in.awaitLevel(ctx)
 	err = &silence{errs.ErrNodeLost}
 	if slices.Contains(in.members(), node) {
 		a, err = ask(ctx, node, r)
 	}
 	if _, silent := errors.AsType[*silence](err); silent {
-		err = cmp.Or[error](ctx.Err(), &UnansweredError{[]Unanswered{in.unanswered(node, err)}})
+		err = cmp.Or[error](ctx.Err(), &UnansweredError{[]Unanswered{unanswered(node, err)}})
 	}
 	return a, err
 }
@@ -376,43 +345,9 @@ func (in *Inspector) checkNode(name string) error {
 		strings.Join(slices.Compact(known), ", "))
 }
 
-// awaitLevel gives a new cluster the moment that it needs to reach the level of named requests. It
-// does not wait if a node is too old, or has not joined yet.
-func (in *Inspector) awaitLevel(ctx context.Context) {
-	if in.cluster == nil || in.cluster.MayAsk() {
-		return
-	}
-	ctx, cancel := withAnswerTimeout(ctx)
-	defer cancel()
-	for !in.cluster.MayAsk() && in.cluster.Serving() && len(in.tooOld()) == 0 &&
-		syncx.Sleep(ctx, membership.CallRetryInterval) {
-	}
-}
-
-// tooOld returns the nodes that keep the cluster from the level of named requests.
-func (in *Inspector) tooOld() (names []string) {
-	for _, n := range in.report().Nodes {
-		if n.Level < membership.NamedLevel {
-			names = append(names, n.Node.Name)
-		}
-	}
-	slices.Sort(names)
-	return names
-}
-
 // unanswered describes the error of a call.
-func (in *Inspector) unanswered(node string, err error) Unanswered {
-	u := Unanswered{Node: node, Reason: (&silence{err}).Error()}
-	if _, earlier := errors.AsType[*earlierVersion](err); earlier {
-		u.Reason = "it runs an earlier version; upgrade it"
-	}
-	if errors.Is(err, membership.ErrLevel) {
-		if old := in.tooOld(); len(old) > 0 {
-			u.Reason = fmt.Sprintf("it was not asked, because the cluster stays at format level 1 "+
-				"until these nodes have joined with a newer version: %s", strings.Join(old, ", "))
-		}
-	}
-	return u
+func unanswered(node string, err error) Unanswered {
+	return Unanswered{Node: node, Reason: (&silence{err}).Error()}
 }
 
 // withAnswerTimeout limits a wait to answerTimeout. If ctx ends sooner, it leaves the caller a part
@@ -488,18 +423,10 @@ func (in *Inspector) findOwner(ctx context.Context, clientID string) (string, er
 	if latest.Owner != "" {
 		return latest.Owner, nil
 	}
-	if !in.cluster.MayAsk() && in.cluster.Serving() {
-		// The others cannot be asked. But when this node has applied a command of its own, here one
-		// without an effect, it knows as much as they do. If that fails, it answers as it can.
-		catchingUp, cancel := withAnswerTimeout(ctx)
-		noRoutes := fsm.RoutesCommand(in.cluster.AppliedIndex())
-		_, _ = in.cluster.Replicator().Propose(catchingUp, noRoutes)
-		cancel()
-	}
 	var silent []Unanswered
 	for _, r := range askAll(ctx, in.members(), in.owner, clientID) {
 		if r.err != nil {
-			silent = append(silent, in.unanswered(r.node, r.err))
+			silent = append(silent, unanswered(r.node, r.err))
 		} else if r.answer.Owner != "" && r.answer.Epoch >= latest.Epoch {
 			latest = r.answer
 		}
@@ -537,7 +464,6 @@ func askOwner[Request, Answer any](ctx context.Context, in *Inspector, clientID 
 	if clientID == "" {
 		return a, invalid("the ClientID is empty")
 	}
-	in.awaitLevel(ctx)
 	limited, cancel := context.WithTimeout(ctx, limit)
 	defer cancel()
 	var owner string
@@ -559,7 +485,7 @@ func askOwner[Request, Answer any](ctx context.Context, in *Inspector, clientID 
 	case errors.Is(err, engine.ErrSessionBusy):
 		err = &UnansweredError{[]Unanswered{{owner, "the session is moving or failing over"}}}
 	case silent, errors.Is(err, context.DeadlineExceeded):
-		err = &UnansweredError{[]Unanswered{in.unanswered(owner, err)}}
+		err = &UnansweredError{[]Unanswered{unanswered(owner, err)}}
 	}
 	return a, err
 }

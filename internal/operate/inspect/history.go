@@ -15,11 +15,8 @@ import (
 // Each node remembers the sessions that have ended on it or moved away. Whoever describes a client
 // asks all nodes for that, so a move carries none of it.
 
-const (
-	historyLevel = 4 // the format level that has the request
-	// historyTimeout is short, since a description is of use without the history.
-	historyTimeout = 400 * time.Millisecond
-)
+// historyTimeout is short, since a description is of use without the history.
+const historyTimeout = 400 * time.Millisecond
 
 func (in *Inspector) serveHistories(_ context.Context, ids []string,
 ) (map[string]view.History, error) {
@@ -37,8 +34,7 @@ func (in *Inspector) serveHistories(_ context.Context, ids []string,
 func (in *Inspector) historiesOf(ctx context.Context, silent []Unanswered, ids ...string,
 ) map[string]view.History {
 	nodes := slices.DeleteFunc(in.members(), func(node string) bool {
-		return node != in.b.NodeName() && !in.cluster.HasLevel(historyLevel) ||
-			slices.ContainsFunc(silent, func(u Unanswered) bool { return u.Node == node })
+		return slices.ContainsFunc(silent, func(u Unanswered) bool { return u.Node == node })
 	})
 	ctx, cancel := context.WithTimeout(ctx, historyTimeout)
 	defer cancel()

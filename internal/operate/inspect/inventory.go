@@ -65,10 +65,9 @@ func (in *Inspector) Inventories(ctx context.Context,
 	if err := in.beginLocal(ctx); err != nil {
 		return nil, nil, err
 	}
-	in.awaitLevel(ctx)
 	for _, r := range askAll(ctx, in.members(), in.inventory, none{}) {
 		if r.err != nil {
-			silent = append(silent, inventory.Unanswered(in.unanswered(r.node, r.err)))
+			silent = append(silent, inventory.Unanswered(unanswered(r.node, r.err)))
 		} else {
 			nodes = append(nodes, r.answer)
 		}

@@ -164,7 +164,6 @@ func (l *list[Query, T]) page(ctx context.Context, q Query, node string, p Pagin
 	if err != nil {
 		return page, err
 	}
-	l.in.awaitLevel(ctx)
 	more := true
 	size := 0
 	for began := time.Now(); more && len(page.Items) < limit && size < maxPageBytes &&
@@ -204,7 +203,7 @@ func (l *list[Query, T]) askNodes(ctx context.Context, q Query, only string, c *
 	for _, r := range askAll(ctx, nodes, l.ask, request) {
 		p := &r.answer
 		if r.err != nil || len(p.Keys) != len(p.Items) {
-			c.Silent = append(c.Silent, l.in.unanswered(r.node, cmp.Or(r.err, errMalformed)))
+			c.Silent = append(c.Silent, unanswered(r.node, cmp.Or(r.err, errMalformed)))
 			continue
 		}
 		parts = append(parts, *p)

@@ -43,7 +43,6 @@ func (in *Inspector) rankedClients(ctx context.Context, q ClientQuery, p Paging,
 	if err != nil {
 		return page, err
 	}
-	in.awaitLevel(ctx)
 	r := rankRequest{FormerDrops: make(map[string]uint64)}
 	r.Query = q
 	r.After = c.After
@@ -56,7 +55,7 @@ func (in *Inspector) rankedClients(ctx context.Context, q ClientQuery, p Paging,
 		switch {
 		case q.Node != "" && former.node != q.Node:
 		case former.err != nil: // so that a silent node does not cost the time of a scan
-			page.Unanswered = append(page.Unanswered, in.unanswered(former.node, former.err))
+			page.Unanswered = append(page.Unanswered, unanswered(former.node, former.err))
 		default:
 			nodes = append(nodes, former.node)
 		}
@@ -70,7 +69,7 @@ func (in *Inspector) rankedClients(ctx context.Context, q ClientQuery, p Paging,
 	for _, a := range askEach(limited, nodes, in.ranked, r) {
 		if a.err != nil || len(a.answer.Keys) != len(a.answer.Items) {
 			page.Unanswered = append(page.Unanswered,
-				in.unanswered(a.node, cmp.Or(a.err, errMalformed)))
+				unanswered(a.node, cmp.Or(a.err, errMalformed)))
 			continue
 		}
 		parts = append(parts, a.answer)

@@ -24,7 +24,6 @@ func (in *Inspector) Rebalance(ctx context.Context, rate int, dryRun bool,
 		return s, fmt.Errorf("%w: a single broker has no other node for its clients",
 			errors.ErrUnsupported)
 	}
-	in.awaitLevel(ctx)
 	run, err := rebalance.Plan(ctx, rebalancing{in}, rate)
 	switch {
 	case err != nil:
@@ -61,9 +60,8 @@ func (in *Inspector) RebalanceStatus(ctx context.Context, stop bool,
 	var silent []Unanswered
 	for _, r := range askEach(limited, in.members(), in.progress, stop) {
 		switch s := r.answer; {
-		case errors.Is(r.err, errors.ErrUnsupported):
 		case r.err != nil:
-			silent = append(silent, in.unanswered(r.node, r.err))
+			silent = append(silent, unanswered(r.node, r.err))
 		case s.Running || !latest.Running && s.StartedAt.After(latest.StartedAt):
 			latest = s
 		}
@@ -89,11 +87,8 @@ func askEvery[Request, Answer any](ctx context.Context, in *Inspector, ask call[
 	limited, cancel := context.WithTimeout(ctx, scanTimeout)
 	defer cancel()
 	for _, r := range askEach(limited, in.members(), ask, r) {
-		if errors.Is(r.err, errors.ErrUnsupported) {
-			return nil, r.err
-		}
 		if r.err != nil {
-			return nil, &UnansweredError{[]Unanswered{in.unanswered(r.node, r.err)}}
+			return nil, &UnansweredError{[]Unanswered{unanswered(r.node, r.err)}}
 		}
 		answers = append(answers, r.answer)
 	}

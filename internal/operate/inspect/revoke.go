@@ -49,7 +49,7 @@ func (in *Inspector) revokeOnMembers(ctx context.Context, u recheck.User) error 
 			failures = append(failures, fmt.Errorf("%w: node %s runs an earlier release, so the user's "+
 				"clients stay connected there; upgrade it, or ban the user", errors.ErrUnsupported, r.node))
 		case isInDoubt(r.err):
-			silent = append(silent, in.unanswered(r.node, r.err))
+			silent = append(silent, unanswered(r.node, r.err))
 		default:
 			failures = append(failures, r.err)
 		}

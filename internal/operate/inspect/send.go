@@ -11,7 +11,7 @@ import (
 	"github.com/shoalmq/shoal/internal/state/record"
 )
 
-// sendName is the name of the request, which exists from engine.DirectLevel on.
+// sendName is the name of the request.
 const sendName = "send"
 
 type sendRequest struct {

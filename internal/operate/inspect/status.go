@@ -44,7 +44,6 @@ func (in *Inspector) Status(ctx context.Context) (ClusterStatus, error) {
 	if err := in.beginLocal(ctx); err != nil {
 		return ClusterStatus{}, err
 	}
-	in.awaitLevel(ctx)
 	nodes := make(map[string]*NodeStatus)
 	s := ClusterStatus{Clustered: in.cluster != nil, Self: in.b.NodeName()}
 	var applied uint64
@@ -70,7 +69,7 @@ func (in *Inspector) Status(ctx context.Context) (ClusterStatus, error) {
 			apart[p] = append(apart[p], r.node)
 		}
 		if r.err != nil {
-			n = NodeStatus{State: nodeUnreachable, Reason: in.unanswered(r.node, r.err).Reason}
+			n = NodeStatus{State: nodeUnreachable, Reason: unanswered(r.node, r.err).Reason}
 		} else if r.node != in.b.NodeName() {
 			n.RoundTrip = r.took
 		}
@@ -185,9 +184,6 @@ func (in *Inspector) serveStatus(context.Context, none) (statusAnswer, error) {
 		Disk: report.Disk, StoreFailing: facts.StoreFailing, Goroutines: runtime.NumGoroutine(),
 		HeapBytes: heap[0].Value.Uint64(), Metrics: in.b.Metrics(), Open: report.Open,
 		CPUTime: cpuTime(), Shards: facts.Shards, Witness: in.isWitness(),
-	}
-	if in.cluster != nil && !in.cluster.HasLevel(refusalsLevel) {
-		n.Metrics.PublishesRefused = nil
 	}
 	switch {
 	case n.Witness && in.cluster.IsReady():
@@ -335,6 +331,3 @@ func (n *NodeStatus) problems() (list []string) {
 	}
 	return list
 }
-
-// refusalsLevel is the format level from which the status of a node tells refusals from drops.
-const refusalsLevel = 7

@@ -13,15 +13,14 @@ import (
 // health. A bridge usually gets over a broken connection sooner.
 const bridgePatience = 5 * time.Second
 
-// statusAnswer is the answer of a node to a request for its status. A node below level 5 sends no
-// other fields than those of NodeStatus, and ignores them.
+// statusAnswer is the answer of a node to a request for its status.
 type statusAnswer struct {
 	NodeStatus
 	Bridges  []inventory.Bridge `json:",omitempty"`
 	Problem  string             `json:",omitempty"` // see shoal.ClusterReport
 	Warnings []string           `json:",omitempty"` // those of the program, and of the limits
-	Problems []string           `json:",omitempty"` // those of the limits; from level 6 on
-	Common   *common            `json:",omitempty"` // from level 6 on; nil for a witness
+	Problems []string           `json:",omitempty"` // those of the limits
+	Common   *common            `json:",omitempty"` // nil for a witness
 }
 
 // addBridges adds the problems of a node's bridges, and a warning for those with dead letters.

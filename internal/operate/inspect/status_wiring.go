@@ -52,17 +52,11 @@ func digest(value string) string {
 	return fmt.Sprintf("%x", sum[:8])
 }
 
-// feature is a service of this module's packages.
-type feature struct {
-	words string // for the status
-	// level is the format level of the first release with it, or 0 if it does not matter.
-	level int
-}
-
-var features = map[string]feature{
-	inventory.PresenceService: {"presence (a presence.Tracker for WithHook, or presence: true)", 5},
-	inventory.TenantsService:  {"the management of tenants (a tenants.Manager for WithHook)", 0},
-	inventory.DelayedService:  {"the Option of a delayed.Publisher (delayed.enabled)", 4},
+// features has the words of the status for the services of this module's packages.
+var features = map[string]string{
+	inventory.PresenceService: "presence (a presence.Tracker for WithHook, or presence: true)",
+	inventory.TenantsService:  "the management of tenants (a tenants.Manager for WithHook)",
+	inventory.DelayedService:  "the Option of a delayed.Publisher (delayed.enabled)",
 }
 
 // addWiring adds to the answer of this node what follows from its Wiring.
@@ -76,12 +70,7 @@ func (in *Inspector) addWiring(a *statusAnswer) {
 	in.checkTenants(a, &w)
 	a.Common = &common{Extensions: w.Others, Settings: make(map[string]string)}
 	for _, name := range w.Services {
-		f := features[name]
-		a.Common.Extensions = append(a.Common.Extensions, cmp.Or(f.words, "the service "+name))
-		if old := in.nodesBelow(f.level); len(old) > 0 {
-			a.Problems = append(a.Problems, fmt.Sprintf("%s does not work with the earlier release "+
-				"on %s: upgrade all nodes", f.words, strings.Join(old, ", ")))
-		}
+		a.Common.Extensions = append(a.Common.Extensions, cmp.Or(features[name], "the service "+name))
 	}
 	for whose, filters := range w.Filters {
 		sorted := slices.Sorted(slices.Values(filters))
@@ -121,52 +110,20 @@ func (in *Inspector) checkTenants(a *statusAnswer, w *Wiring) {
 	}
 }
 
-// nodesBelow returns the nodes for clients whose release does not support a format level.
-func (in *Inspector) nodesBelow(level int) (names []string) {
-	for _, n := range in.report().Nodes {
-		if n.Level > 0 && n.Level < level && n.Node.Incarnation != 0 && !n.Node.IsWitness() {
-			names = append(names, n.Node.Name)
-		}
-	}
-	slices.Sort(names)
-	return names
-}
-
-// levelFeatures says what each format level is needed for; see docs/upgrading.md.
-var levelFeatures = map[int]string{
-	2: "backups",
-	3: "backlogs outside memory",
-	4: "tables, built-in users, delayed messages, stored rules",
-	5: "tenants, presence, queued messages of QoS 0",
-	6: "full queues that refuse publishers on other nodes, quick failovers of large fleets",
-	7: "retained messages that go on after a failover, corrections of the clock, " +
-		"a program's subscriptions on several nodes",
-	8: "streams, limits and networks of users, subscriptions that stay suspended through a " +
-		"failover, one active member of a sticky group, taking back a shared store",
-	9: "noticing an older copy of a shared store, " +
-		"rules of built-in users that name a shared group, counting a client that moves only once",
-}
-
-// pendingUpgrade returns a warning with the features that wait for nodes of an earlier release, or
-// "" if there are none.
+// pendingUpgrade returns a warning that names the nodes of the earlier release, or "" if there are
+// none.
 func (in *Inspector) pendingUpgrade() string {
-	var old, waiting []string
-	lowest := release.FormatLevel
+	var old []string
 	for _, n := range in.report().Nodes {
 		if n.Level > 0 && n.Level < release.FormatLevel && n.Node.Incarnation != 0 {
 			old = append(old, n.Node.Name)
-			lowest = min(lowest, n.Level)
 		}
 	}
 	if len(old) == 0 {
 		return ""
 	}
-	for level := lowest + 1; level <= release.FormatLevel; level++ {
-		waiting = append(waiting, levelFeatures[level])
-	}
 	slices.Sort(old)
-	return fmt.Sprintf("an earlier release runs on %s, whose settings are not compared, and these "+
-		"features wait for the upgrade: %s", strings.Join(old, ", "), strings.Join(waiting, ", "))
+	return fmt.Sprintf("an earlier release runs on %s: finish the upgrade", strings.Join(old, ", "))
 }
 
 // maxDifferences limits the differences that the status names.

@@ -125,7 +125,6 @@ func (in *Inspector) Trace(ctx context.Context, o TraceOptions) (*Trace, error) 
 	if err := cmp.Or(in.beginLocal(ctx), completeOptions(&t.options)); err != nil {
 		return nil, err
 	}
-	in.awaitLevel(ctx)
 	t.end = time.Now().Add(t.options.Duration)
 	var running context.Context
 	running, t.stop = context.WithDeadline(ctx, t.end)
@@ -267,7 +266,7 @@ func (s *source) handle(a *pollAnswer, err error) {
 	case errs.ReasonCodeOf(err, 0) == packets.QuotaExceeded:
 		gap.Text = "node " + s.node + " does not take part: " + err.Error()
 	case err != nil:
-		gap.Text = "node " + s.node + " does not answer: " + s.t.in.unanswered(s.node, err).Reason
+		gap.Text = "node " + s.node + " does not answer: " + unanswered(s.node, err).Reason
 	case a.Started && s.answered:
 		gap.Text = "node " + s.node + " has restarted its part of the trace"
 	}

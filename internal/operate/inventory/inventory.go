@@ -79,8 +79,6 @@ type Source interface {
 	// AwaitCurrent returns nil when this node has the current state of its cluster, and
 	// ErrNotServing after a few seconds.
 	AwaitCurrent(ctx context.Context) error
-	// AwaitLevel returns an error, which names things, unless all nodes know a format level.
-	AwaitLevel(ctx context.Context, level int, things string) error
 	// ExpectConsumer holds clients and publishers back for something that is going to subscribe.
 	// The name is for the status.
 	ExpectConsumer(name string) Hold
@@ -106,7 +104,7 @@ type Hold interface {
 	Release()
 }
 
-// RestoreTable has a record for each restore that has begun and not ended, from format level 5 on.
+// RestoreTable has a record for each restore that has begun and not ended.
 // Its key says what is restored, and its value describes the backup. No backup has this table.
 const RestoreTable = "shoal.restore"
 
@@ -144,7 +142,6 @@ type Bridge struct {
 	Queued, QueuedBytes                    int
 	Restarts, Delivered, Published, Failed uint64
 
-	// A node below level 5 has none of these.
 	Problem                      string
 	ProblemSince                 time.Time
 	OldestAge                    time.Duration

@@ -55,13 +55,6 @@ func (s source) AwaitCurrent(ctx context.Context) error {
 	return s.p.cfg.PublicError(s.p.b.AwaitCurrent(ctx))
 }
 
-func (s source) AwaitLevel(ctx context.Context, level int, things string) error {
-	if cl := s.p.b.Cluster(); cl != nil {
-		return s.p.cfg.PublicError(cl.AwaitLevel(ctx, level, things))
-	}
-	return nil
-}
-
 func (s source) ExpectConsumer(name string) inventory.Hold { return s.p.Hold(name, "") }
 
 func (s source) AcceptsMessages() bool { return s.p.b.Serving() && !s.p.b.Memory().Over() }

@@ -9,9 +9,6 @@ import (
 	"github.com/shoalmq/shoal/packets"
 )
 
-// Level is the format level from which on broadcasts and positions are stored.
-const Level = 9
-
 // ManyRecipients is the number of subscriptions from which on a message for them is a broadcast.
 const ManyRecipients = 64
 

@@ -12,9 +12,6 @@ import (
 	"github.com/shoalmq/shoal/internal/base/codec"
 )
 
-// Level is the format level from which a cursor is stored with its subscription.
-const Level = 9
-
 // Cursor is the position of one subscription. The lock of its session guards it.
 type Cursor struct {
 	// Position is the first one that the client has neither acknowledged nor been spared.

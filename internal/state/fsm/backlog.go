@@ -335,11 +335,9 @@ func (s *State) ReadBacklog(node string, in *FailoverSession, whole bool) error 
 	sp.advance(s.backlog.period)
 	s.mu.RUnlock()
 	reroutable := min(sp.newest[0], sp.newest[1])
-	whole = whole || sp.lockable > 0 && !in.PagesLockable
 	for i := first; i < len(sess.Entries); i++ {
 		e := &sess.Entries[i]
-		whole = whole || e.State == session.Sent || e.State == session.Released ||
-			i < end && e.IsLockable() && !in.PagesLockable
+		whole = whole || e.State == session.Sent || e.State == session.Released
 		if i < end && e.State != session.Done {
 			sp.sums.Add(e, e.Msg.Cost())
 			reroutable = min(reroutable, e.Seq)

@@ -112,7 +112,7 @@ func TestSessionsFindTheirBroadcastsAfterManyFailovers(t *testing.T) {
 		at := random.IntN(3)
 		s.Leave(index, names[at])
 		plan := s.PlanFailover(names[at], names[(at+1)%3])
-		plan.Level = broadcast.Level
+		plan.Level = BucketLevel
 		s.ReassignSessions(index, plan, "b")
 		s.Enter(names[at], Member{Since: index + 1})
 		require.NoError(t, s.Restore(snapshotBytes(t, s), nil))

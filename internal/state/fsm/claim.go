@@ -129,9 +129,6 @@ type Withdrawal struct {
 	Begun uint64
 }
 
-// WithdrawalLevel is the format level that has introduced Withdrawal.
-const WithdrawalLevel = 5
-
 // Command returns the command. It has no result.
 func (w Withdrawal) Command() []byte {
 	cmd := codec.AppendString(command(kindWithdraw), w.ClientID)

@@ -54,8 +54,6 @@ type FailoverSession struct {
 	// Both may be nil.
 	Paged      *session.Paged
 	Reroutable iter.Seq[*session.Entry]
-	// PagesLockable lets ReadBacklog leave lockable entries in the Spool.
-	PagesLockable bool
 	// NothingRerouted is set if no node has a message that was on its way to the failed one.
 	NothingRerouted bool
 	// IsIncomplete is set if the shared store may lack a part of Stored.

@@ -51,7 +51,8 @@ func readMembers(r *codec.Reader) Members {
 // last failover whose sessions these routes include.
 func RoutesCommand(index uint64) []byte { return codec.AppendUint(command(kindRoutes), index) }
 
-// RoutesCommandWithPeriods is a RoutesCommand that includes Members.Period. It needs PeriodLevel.
+// RoutesCommandWithPeriods is a RoutesCommand that includes Members.Period. Nodes propose this one,
+// and only old logs have the other.
 func RoutesCommandWithPeriods(index uint64) []byte {
 	return codec.AppendUint(command(kindRoutesWithPeriods), index)
 }

@@ -14,13 +14,10 @@ import (
 // routes of the group, and keeps that rank for the period. So a member that returns is a standby,
 // even if it was away so briefly that its node never announced it as disconnected.
 //
-// Below PeriodLevel, all periods and ranks are 0, and the names of the nodes decide.
-
-// PeriodLevel is the format level from which on a node announces Members.Period.
-const PeriodLevel = 8
+// In a log from before level 8, all periods and ranks are 0, and the names of the nodes decide.
 
 // hasSameFirst reports whether the node has the same first member in m as in the route, which may
-// be nil. A route without a period is from before the cluster had PeriodLevel.
+// be nil. A route without a period is from before format level 8.
 func (r *Route) hasSameFirst(m Members) bool {
 	return r != nil && r.Members.Online > 0 && m.Online > 0 &&
 		(r.Members.Period == m.Period || r.Members.Period == 0)

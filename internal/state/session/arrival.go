@@ -4,13 +4,9 @@ import (
 	"encoding/binary"
 )
 
-// Each message has its time of arrival. From format level 5 on, that time is encoded with the
-// message wherever it is stored or sent, and the message is called timed. The node that accepts a
-// message decides this once. So the encoding of a message never changes, and no encoder needs to
-// know the level of the cluster.
-
-// TimedLevel is the format level from which messages may be timed.
-const TimedLevel = 5
+// Each message has its time of arrival. That time is encoded with the message wherever it is stored
+// or sent, and the message is called timed. A message from before format level 5, or from an
+// import, is not timed, and stays so. So the encoding of a message never changes.
 
 // ArrivalShift is the number of low bits that a time of arrival in nanoseconds does not have.
 const ArrivalShift = 22

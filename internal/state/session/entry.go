@@ -81,9 +81,6 @@ const (
 	Removed                 // the caller of RemoveReserved knows why, and reports that
 )
 
-// QueuedQoS0Level is the format level from which on an Entry may have QoS 0.
-const QueuedQoS0Level = 5
-
 // String returns the name of the reason in metrics and events.
 func (w Why) String() string {
 	return [...]string{

@@ -87,7 +87,7 @@ func TestPagedMessagesAreLockedInTheirTurn(t *testing.T) {
 	d.pushCopy("second")
 	var stored []Entry
 	d.s.Entries(func(e *Entry) { stored = append(stored, *e) })
-	require.True(t, d.s.PageOut(d.s.Mark(), 0, false))
+	require.True(t, d.s.PageOut(d.s.Mark(), 0))
 	d.pushCopy("last")
 	d.attach(Conn{UseLocks: true})
 	d.s.PageIn(stored[:1], stored[0].Seq)

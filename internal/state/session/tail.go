@@ -108,9 +108,8 @@ func (s *Session) after(seq uint64) int {
 
 // PageOut removes the unsent entries from memory that the client does not need soon. The log has
 // stored everything that happened before m. PageOut does nothing and returns false if an unsent
-// entry has ended since or is reserved, because the log may still have it. With keepLockable,
-// the entries that may need a delivery lock stay, and so do those beyond them.
-func (s *Session) PageOut(m Mark, now int64, keepLockable bool) bool {
+// entry has ended since or is reserved, because the log may still have it.
+func (s *Session) PageOut(m Mark, now int64) bool {
 	if s.holes != m.holes || s.Reserved() > 0 {
 		return false
 	}
@@ -129,9 +128,6 @@ func (s *Session) PageOut(m Mark, now int64, keepLockable bool) bool {
 			}
 		}
 	}
-	if keepLockable {
-		first, end = s.withoutLockable(first, end)
-	}
 	for i := first; i < end; i++ {
 		if e := s.out.at(i); e.State != Done {
 			s.leaves(e)
@@ -143,23 +139,6 @@ func (s *Session) PageOut(m Mark, now int64, keepLockable bool) bool {
 		s.gap = 0
 	}
 	return true
-}
-
-// withoutLockable narrows a range of positions to a part without lockable entries: the one around
-// the entries that are paged already, or else the last one.
-func (s *Session) withoutLockable(first, end int) (int, int) {
-	from := end
-	if s.paged != nil {
-		from = s.after(s.paged.Through)
-	}
-	to := from
-	for from > first && !s.out.at(from-1).IsLockable() {
-		from--
-	}
-	for to < end && !s.out.at(to).IsLockable() {
-		to++
-	}
-	return from, to
 }
 
 // IsLockable reports whether the entry is a QoS 2 message of a shared group, which may come to need

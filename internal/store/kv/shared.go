@@ -41,10 +41,6 @@ type SharedWriter struct {
 	syncLoggedAt time.Time
 }
 
-// ShardLevel is the format level from which a request to another node may name the Space that it
-// waits for.
-const ShardLevel = 4
-
 // Wait says what a caller waits for.
 type Wait struct {
 	// Spaces are those whose changes so far must be stored; nil stands for all.

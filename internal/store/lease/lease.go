@@ -252,11 +252,6 @@ func (l *Lease) Acquire(ctx context.Context, id uint64) (next Cluster, before Ho
 	if err := l.checkFree(); err != nil {
 		return Cluster{}, Holder{}, err
 	}
-	if l.view.leased != l.view.generation {
-		if err := checkEarlierVersion(ctx, l.cfg.Store); err != nil {
-			return Cluster{}, Holder{}, err
-		}
-	}
 	// A node that has stood still since its claim may yet begin that generation.
 	last := max(l.greatest, l.view.lastGeneration())
 	if last >= fsm.MaxGeneration {

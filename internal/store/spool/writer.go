@@ -36,10 +36,9 @@ type Config struct {
 	Store kv.Storage
 	// RoundBytes is the cost of new unsent entries at which they are written.
 	RoundBytes int64
-	// Allowed reports whether the cluster has the format level for a spool, and Serving whether
-	// this node follows the replicated log in real time.
-	Allowed, Serving func() bool
-	Now              func() int64
+	// Serving reports whether this node follows the replicated log in real time.
+	Serving func() bool
+	Now     func() int64
 	// Damaged is called when entries that the State needs cannot be read.
 	Damaged func(error)
 	Logger  *slog.Logger
@@ -58,7 +57,7 @@ type Writer struct {
 	failing    bool
 	roundBytes atomic.Int64 // see SetRoom
 	short      atomic.Bool
-	expanded   atomic.Bool // a snapshot has shown that the cluster has the level
+	expanded   atomic.Bool // Relieve was called, as for a snapshot of another node
 
 	mu sync.Mutex
 	// taken is for the snapshot that is being written, and sweep for the last one that is stored.
@@ -120,15 +119,13 @@ func (w *Writer) Relieve() {
 // memory of the entries that wait.
 func (w *Writer) Applied() {
 	switch waiting := w.cfg.State.WaitingBytes(); {
-	case waiting < w.roundBytes.Load() || !w.isAllowed():
+	case waiting < w.roundBytes.Load():
 	case waiting < relieveBytes:
 		syncx.Notify(w.wake)
 	default:
 		w.inTurn(w.round)
 	}
 }
-
-func (w *Writer) isAllowed() bool { return w.expanded.Load() || w.cfg.Allowed() }
 
 func (w *Writer) inTurn(fn func()) {
 	select {
@@ -184,8 +181,7 @@ func (w *Writer) countWritten(bytes int64) {
 // round writes the entries that wait, if there are enough. The caller has the turn.
 func (w *Writer) round() {
 	state := w.cfg.State
-	if state.WaitingBytes() < w.roundBytes.Load() || !w.isAllowed() ||
-		time.Now().Before(w.retryAt) {
+	if state.WaitingBytes() < w.roundBytes.Load() || time.Now().Before(w.retryAt) {
 		return
 	}
 	var list []fsm.Stretch

@@ -110,7 +110,7 @@ func (x *twins) restart() {
 	var err error
 	x.w, err = NewWriter(x.t.Context(), Config{
 		State: x.state, Store: x.store, RoundBytes: 1, Logger: slog.New(slog.DiscardHandler),
-		Allowed: func() bool { return true }, Serving: func() bool { return false },
+		Serving: func() bool { return false },
 		Damaged: func(err error) { x.damage = err },
 	})
 	require.NoError(x.t, err)
