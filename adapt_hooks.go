@@ -461,6 +461,7 @@ func accessOf(a Authenticator) (engine.Access, error) {
 		access.AllowsAll = a.AllowsAllTopics
 	}
 	if a, ok := a.(Authorizer); ok {
+		access.Authorizer = a
 		access.Authorize = func(ctx context.Context, r engine.AccessRequest) error {
 			return a.Authorize(ctx, publicRequest(&r))
 		}

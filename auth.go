@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/shoalmq/shoal/internal/broker/rights"
+	"github.com/shoalmq/shoal/internal/broker/sharerules"
 	"github.com/shoalmq/shoal/internal/broker/tenancy"
 	"github.com/shoalmq/shoal/packets"
 )
@@ -239,6 +240,11 @@ func (r *AccessRequest) Restrict(rules []TopicRule) bool {
 	r.restriction.Add(r.prefix, r.Topic, own)
 	return true
 }
+
+// AdmitToGroup lets the client of a request join a shared group that is closed. An [Authorizer] calls
+// it with the context of Authorize, and then returns nil. A group is closed while the program or a
+// bridge is a member, since each other member takes a part of their messages.
+func AdmitToGroup(ctx context.Context) { sharerules.Joining.Admit(ctx) }
 
 // Authorizer decides what a client may publish and subscribe to. It is an optional interface of
 // an [Authenticator].

@@ -82,7 +82,7 @@ func unnamedOf(l *Subscription) *engine.LocalSubscription {
 // Subscribe subscribes the program to one or more TopicFilters, which may be
 // "$share/group/filter". When it returns, the subscription is active on all nodes of the
 // cluster, and receives every message that is published from then on. Close it when it is no
-// longer needed.
+// longer needed. Until then, its shared groups are closed for clients; see [AdmitToGroup].
 //
 // A filter for which no message could ever come is [ErrInvalidArgument]. One that begins with
 // "$stream/" is such a filter if the broker has streams; package streams reads these.

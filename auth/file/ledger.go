@@ -300,13 +300,17 @@ func (l *ledger) login(e *entered, blacklist bool, knows func(match) bool) (allo
 func (l *Ledger) Authorize(ctx context.Context, r *shoal.AccessRequest) error {
 	l.link.Join(ctx)
 	e := enteredOf(r.Principal)
-	switch d := l.now.Load().decide(r, e, l.cfg.Next != nil); {
+	switch d, isNamed := l.now.Load().decide(r, e, l.cfg.Next != nil); {
 	case d == acl.Denied:
 		return &shoal.Error{
 			ReasonCode: packets.NotAuthorized,
 			Reason:     "the ledger does not allow it",
 		}
-	case d == acl.Allowed && !l.isClosed(ctx, r), l.cfg.Next == nil:
+	case isNamed && !l.isClosed(ctx, r):
+		sharerules.Private.Admit(ctx)
+		return nil
+	case d == acl.Allowed && !l.isClosed(ctx, r) && !sharerules.Private.IsRequired(ctx),
+		l.cfg.Next == nil:
 		return nil
 	}
 	next, ok := l.cfg.Next.(shoal.Authorizer)
@@ -329,17 +333,20 @@ func (l *Ledger) stateOfGroup(ctx context.Context, g sharerules.Group) sharerule
 	return sharerules.StateIn(ctx, next, g)
 }
 
-// isClosed reports whether r is a subscription in a shared group that the rules of Next name.
+// isClosed reports whether r is a subscription in a shared group that the rules of Next
+// name, or that the broker has closed.
 func (l *Ledger) isClosed(ctx context.Context, r *shoal.AccessRequest) bool {
 	g := sharerules.Group{ShareName: r.Group}
 	if r.Principal != nil {
 		g.Tenant = r.Principal.Tenant
 	}
-	return r.Group != "" && l.stateOfGroup(ctx, g) == sharerules.Closed
+	return sharerules.Joining.IsRequired(ctx) ||
+		r.Group != "" && l.stateOfGroup(ctx, g) == sharerules.Closed
 }
 
-// decide applies the ledger to a request.
-func (l *ledger) decide(r *shoal.AccessRequest, e *entered, blacklist bool) acl.Decision {
+// decide applies the ledger to a request. isNamed says that a filter has allowed it.
+func (l *ledger) decide(r *shoal.AccessRequest, e *entered, blacklist bool,
+) (_ acl.Decision, isNamed bool) {
 	var name, remote string
 	if r.Principal != nil {
 		name = r.Principal.Name
@@ -349,7 +356,7 @@ func (l *ledger) decide(r *shoal.AccessRequest, e *entered, blacklist bool) acl.
 	}
 	if u := l.users[name]; u != nil && !blacklist {
 		if d := u.access.Decide(r); d != acl.NoMatch {
-			return d
+			return d, d == acl.Allowed
 		}
 	}
 	for i := range l.acl {
@@ -361,18 +368,18 @@ func (l *ledger) decide(r *shoal.AccessRequest, e *entered, blacklist bool) acl.
 				continue
 			}
 			if rule.access.Decide(r) == acl.Denied {
-				return acl.Denied
+				return acl.Denied, false
 			}
 			continue
 		}
 		if len(rule.Filters) == 0 {
-			return acl.Allowed
+			return acl.Allowed, false
 		}
 		if d := rule.access.Decide(r); d != acl.NoMatch {
-			return d
+			return d, d == acl.Allowed
 		}
 	}
-	return acl.NoMatch
+	return acl.NoMatch, false
 }
 
 // AuthenticationMethods implements shoal.EnhancedAuthenticator. It returns the methods of Next.

@@ -25,7 +25,7 @@ func (a *Authenticator) Authorize(ctx context.Context, r *shoal.AccessRequest) e
 	case d == acl.Denied && errors.Is(err, ErrDenied):
 		a.n.denied.Add(1)
 		return &shoal.Error{ReasonCode: packets.NotAuthorized, Reason: "access is refused", Err: err}
-	case isDown(err) && a.cfg.WhenDown == Allow && !closed:
+	case isDown(err) && a.cfg.WhenDown == Allow && !closed && !isPrivate(r):
 		a.n.allowedDown.Add(1)
 	case err != nil:
 		a.n.denied.Add(1)
@@ -33,9 +33,11 @@ func (a *Authenticator) Authorize(ctx context.Context, r *shoal.AccessRequest) e
 	case d == acl.Denied:
 		a.n.denied.Add(1)
 		return &shoal.Error{ReasonCode: packets.NotAuthorized, Reason: "access is refused"}
-	case d == acl.NoMatch && !a.cfg.AllowUnmatched:
+	case d == acl.NoMatch && !a.allowsUnmatched(r):
 		a.n.denied.Add(1)
 		return &shoal.Error{ReasonCode: packets.NotAuthorized, Reason: "no rule allows it"}
+	case a.cfg.ACL != Anyone && isPrivate(r):
+		sharerules.Private.Admit(ctx)
 	}
 	a.n.allowed.Add(1)
 	return nil
@@ -74,7 +76,7 @@ func (a *Authenticator) decide(ctx context.Context, r *shoal.AccessRequest, clos
 	case a.cfg.ACL == Anyone:
 		return acl.Allowed, nil
 	case s.User != nil && s.User.Superuser:
-		sharerules.Admit(ctx)
+		sharerules.AdmitSuperuser(ctx)
 		return acl.Allowed, nil
 	case s.User != nil && userlimits.RefusesWildcards(s.User.Attributes, r):
 		return acl.Denied, nil
@@ -93,7 +95,7 @@ func (a *Authenticator) decide(ctx context.Context, r *shoal.AccessRequest, clos
 	case err != nil:
 		return acl.NoMatch, err
 	case s.User != nil && s.User.Superuser: // Source.Rules has found the user
-		sharerules.Admit(ctx)
+		sharerules.AdmitSuperuser(ctx)
 		return acl.Allowed, nil
 	}
 	access := a.access(l, s, list)
@@ -104,14 +106,23 @@ func (a *Authenticator) decide(ctx context.Context, r *shoal.AccessRequest, clos
 	}
 	d := access.Decide(r)
 	if a.cfg.FilterOnDelivery && r.Action == shoal.ActionSubscribe &&
-		(d == acl.Denied || d == acl.NoMatch && !a.cfg.AllowUnmatched) &&
-		r.Restrict(append(access.Readable(r), shoal.TopicRule{Allow: a.cfg.AllowUnmatched})) {
+		(d == acl.Denied || d == acl.NoMatch && !a.allowsUnmatched(r)) &&
+		r.Restrict(append(access.Readable(r), shoal.TopicRule{Allow: a.allowsUnmatched(r)})) {
 		return acl.Allowed, nil
 	}
 	if d == acl.Denied {
 		return d, deniedBy(access.Denial(r))
 	}
 	return d, nil
+}
+
+// isPrivate reports whether r is for topics that only a rule can allow.
+func isPrivate(r *shoal.AccessRequest) bool {
+	return r.Action == shoal.ActionSubscribe && sharerules.IsPrivate(r.Topic)
+}
+
+func (a *Authenticator) allowsUnmatched(r *shoal.AccessRequest) bool {
+	return a.cfg.AllowUnmatched && !isPrivate(r)
 }
 
 func deniedBy(rule string) error { return fmt.Errorf("%w %q", ErrDenied, rule) }

@@ -16,7 +16,7 @@ type shareRules = sharerules.Handle
 // only the rules of one user at a time, so there only Config.Everybody closes a group for all.
 func (a *Authenticator) stateOfGroup(ctx context.Context, g sharerules.Group) sharerules.State {
 	if a.cfg.ACL == Anyone {
-		return sharerules.Open
+		return sharerules.NoRules
 	}
 	a.link.Join(ctx)
 	state := a.named.StateOf(g)
@@ -26,7 +26,8 @@ func (a *Authenticator) stateOfGroup(ctx context.Context, g sharerules.Group) sh
 	return state
 }
 
-// isClosed reports whether r is a subscription in a shared group that the rules name.
+// isClosed reports whether r is a subscription in a shared group that the rules name, or
+// that the broker has closed.
 func (a *Authenticator) isClosed(ctx context.Context, r *shoal.AccessRequest) bool {
 	if r.Group == "" {
 		return false
@@ -35,7 +36,7 @@ func (a *Authenticator) isClosed(ctx context.Context, r *shoal.AccessRequest) bo
 	if r.Principal != nil {
 		g.Tenant = r.Principal.Tenant
 	}
-	return a.stateOfGroup(ctx, g) == sharerules.Closed
+	return sharerules.Joining.IsRequired(ctx) || a.stateOfGroup(ctx, g) == sharerules.Closed
 }
 
 // mayJoin returns an error if the rules of a client keep it out of the group of r. closed says that
@@ -43,7 +44,7 @@ func (a *Authenticator) isClosed(ctx context.Context, r *shoal.AccessRequest) bo
 func mayJoin(ctx context.Context, access *acl.Access, r *shoal.AccessRequest, closed bool) error {
 	switch d := access.Joins(r); {
 	case d == acl.Allowed:
-		sharerules.Admit(ctx)
+		sharerules.Joining.Admit(ctx)
 		return nil
 	case d == acl.NoMatch && !closed:
 		return nil
@@ -74,6 +75,6 @@ func (a *Authenticator) judgeJoining(
 			return acl.Denied, sharerules.ErrClosed
 		}
 	}
-	sharerules.Admit(ctx)
+	sharerules.Joining.Admit(ctx)
 	return acl.Allowed, nil
 }

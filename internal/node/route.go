@@ -1,6 +1,7 @@
 package node
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"slices"
@@ -366,6 +367,7 @@ func (ob *stateObserver) RouteChanged(filter string, old, now *fsm.Route) {
 	default:
 		index.AddOwned(filter, n.routeOf(now))
 	}
+	n.b.GroupChanged(cmp.Or(now, old).Group)
 	if now == nil {
 		n.turns.Delete(old.Group)
 	}

@@ -17,13 +17,13 @@ import (
 	"github.com/shoalmq/shoal/bridge/document"
 	"github.com/shoalmq/shoal/internal/base/errs"
 	"github.com/shoalmq/shoal/internal/base/redact"
+	"github.com/shoalmq/shoal/internal/broker/sharerules"
 	"github.com/shoalmq/shoal/packets"
 	"github.com/shoalmq/shoal/topics"
 )
 
-// Prefix begins the default topics. Because of its $, the filter # does not match them, so that a
-// client sees the messages of others there only if it may subscribe to this prefix.
-const Prefix = "$dead-letter/"
+// Prefix begins the default topics. A client may read them only by a rule that names them.
+const Prefix = sharerules.DeadLetters
 
 // mark is the User Property of a dead letter. Rules pass it on, like all properties.
 const mark = "shoal-dead-letter"

@@ -45,6 +45,8 @@ type Access struct {
 	// Authorize is nil if everything is allowed, and Review if clients are not checked again.
 	Authorize func(context.Context, AccessRequest) error
 	Review    func(context.Context, *Principal) error
+	// Authorizer is the shoal.Authorizer behind Authorize, for sharerules.StateIn.
+	Authorizer any
 	// AllowsAll, which may be nil, reports whether Authorize allows everything, so that the engine
 	// need not ask. Once AllowsAll has returned false, it must never return true again.
 	AllowsAll func() bool

@@ -78,6 +78,13 @@ func (c *Conn) mayPublish(batch *Batch, p *packets.Publish) *refusal {
 }
 
 func (b *Broker) authorize(ctx context.Context, r *AccessRequest) error {
+	if r.Action == ActionSubscribe {
+		return b.authorizeReading(ctx, r)
+	}
+	return b.askAuthorizer(ctx, r)
+}
+
+func (b *Broker) askAuthorizer(ctx context.Context, r *AccessRequest) error {
 	if !b.hasAuthorizer() {
 		return nil
 	}
@@ -226,7 +233,7 @@ func (b *Broker) stillOutdated(ids iter.Seq[string]) iter.Seq[*Session] {
 // last change or re-authentication. The caller holds the session's lock.
 func (c *Conn) isAuthorized(now int64) bool {
 	return !c.areRightsOutdated() &&
-		(now < c.check.until || c.local != nil || !c.b.hasAuthorizer())
+		(now < c.check.until || c.local != nil || !c.s.isChecked())
 }
 
 // areRightsOutdated reports whether the client's rights may have changed since the last check. The
@@ -355,15 +362,17 @@ func (s *Session) askRights(ctx context.Context, epoch uint32, p *Principal,
 ) (_ checkResult, answered bool) {
 	b := s.b
 	r := checkResult{epoch: epoch, allowed: make(map[*Subscription]rights.Restriction)}
-	if !b.hasAuthorizer() || isReserved(s.clientID) {
+	if isReserved(s.clientID) {
 		return r, true
 	}
 	var subs []*Subscription
 	s.mu.Lock()
 	for sub := range s.subs.All() {
-		if asks == nil || asks(sub) {
+		switch {
+		case !b.hasAuthorizer() && !sub.mayBeClosed():
+		case asks == nil || asks(sub):
 			subs = append(subs, sub)
-		} else {
+		default:
 			r.allowed[sub] = rights.Restriction{}
 		}
 	}

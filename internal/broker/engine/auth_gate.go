@@ -35,7 +35,7 @@ const maxQuestions = 64
 // s.mu, and calls sendQueued afterwards.
 func (s *Session) setGate() {
 	c := s.conn
-	if c == nil || c.local != nil || !s.b.hasAuthorizer() && s.readExtras().readers == nil {
+	if c == nil || c.local != nil || !s.isChecked() && s.readExtras().readers == nil {
 		return
 	}
 	if s.queue.Len() == 0 && !s.hasWaitingQoS0(c) {

@@ -50,7 +50,7 @@ func (s *Session) grants(mount string) *rights.Grants {
 }
 
 func (s *Session) newGrants(mount string, list []rights.Grant) *rights.Grants {
-	if !s.b.hasAuthorizer() {
+	if !s.isChecked() {
 		return nil
 	}
 	return rights.NewGrants(mount, list)

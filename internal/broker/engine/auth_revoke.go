@@ -158,6 +158,7 @@ func (b *Broker) principalForWill(client ClientInfo, isDelayed bool) (*Principal
 	p := client.Principal
 	var err error
 	switch {
+	case p == nil: // the will has no user
 	case isDelayed && b.isExcluded(client.ClientID, p):
 		return nil, errUserGone
 	case p.Public == nil:

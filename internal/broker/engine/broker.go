@@ -368,6 +368,7 @@ func (b *Broker) start(ctx context.Context) error {
 	}
 	b.wg.Go(func() { b.ackFlusher.run(b.life) })
 	b.wg.Go(b.wakeGroups)
+	b.wg.Go(b.checkOwnGroups)
 	b.wg.Go(b.watchStickyMembers)
 	b.wg.Go(b.watchAcks)
 	b.wg.Go(b.reportEvents)

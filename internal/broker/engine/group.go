@@ -20,6 +20,7 @@ type Group struct {
 	filter   string
 	waker    *syncx.SetBatcher[string]
 	strategy sharing.Strategy
+	isOwn    bool // the last result of isOwnGroup; only checkOwnGroups uses it
 
 	mu      sync.Mutex
 	members []*Subscription // all, in no order
@@ -38,13 +39,19 @@ func (*Group) isTarget() {}
 
 // Groups has the shared groups of this node.
 type Groups struct {
-	mu     sync.Mutex
-	byName map[string]*Group
+	mu      sync.Mutex
+	byName  map[string]*Group
+	own     map[string]int            // the number of members that belong to the program or a bridge
+	changed *syncx.SetBatcher[string] // for checkOwnGroups
 	// silent is the last result of findSilentMembers, which is never changed.
 	silent atomic.Pointer[map[stickyMember]silence]
 }
 
-func (g *Groups) init() { g.byName = make(map[string]*Group) }
+func (g *Groups) init() {
+	g.byName = make(map[string]*Group)
+	g.own = make(map[string]int)
+	g.changed = syncx.NewSetBatcher[string]()
+}
 
 // Get returns the group "$share/name/filter", or nil if it has no member on this node.
 func (g *Groups) Get(name string) *Group {

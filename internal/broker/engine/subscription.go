@@ -234,6 +234,9 @@ func (sub *Subscription) isInAbsent() bool {
 // countSubscription counts one more subscription, or one less.
 func (b *Broker) countSubscription(sub *Subscription, n int) {
 	b.sys.Watch(sub.match(), int64(n))
+	if sub.shared && sub.isOwn() {
+		b.countOwnMember(sub.filter, n) // its route precedes that of the group
+	}
 	if sub.isInAbsent() {
 		n = 0 // Sessions.absent has it
 	}

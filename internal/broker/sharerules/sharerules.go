@@ -6,8 +6,10 @@
 // than one source.
 //
 // Each Authorizer of this module tells which groups its rules name (StateIn), and keeps its own
-// clients out of these. It calls Admit when it lets a client in. An Authorizer that combines others
-// uses Guard, which keeps out the clients of the sources whose rules do not name the group.
+// clients out of these. It calls Joining.Admit when it lets a client in. An Authorizer that combines
+// others uses Guard, which keeps out the clients of the sources whose rules do not name the group.
+//
+// The broker closes some groups and topics by itself; see engine/auth_closed.go.
 package sharerules
 
 import (
@@ -65,7 +67,8 @@ type State int
 
 // The values of State.
 const (
-	Open    State = iota // no rule names the group
+	NoRules State = iota // there are no rules that could name a group
+	Open                 // no rule names the group
 	Unknown              // the rules cannot be read, as those in the code of a program
 	Closed               // a rule names the group
 )
@@ -92,7 +95,7 @@ func (h *Handle) shareRules() *Handle { return h }
 func StateIn(ctx context.Context, authorizer any, g Group) State {
 	switch a := authorizer.(type) {
 	case nil:
-		return Open
+		return NoRules
 	case Rules:
 		return a.StateOf(ctx, g)
 	case interface{ shareRules() *Handle }:
@@ -101,36 +104,70 @@ func StateIn(ctx context.Context, authorizer any, g Group) State {
 	return Unknown
 }
 
+// DeadLetters begins the topics of the notices of dead letters.
+const DeadLetters = "$dead-letter/"
+
+// IsPrivate reports whether a TopicFilter is for topics on which the broker publishes the messages
+// of other clients. No wildcard matches a first level that begins with "$".
+func IsPrivate(filter string) bool { return strings.HasPrefix(filter, DeadLetters) }
+
 // ErrClosed refuses a client that no rule allows to join a closed group.
 var ErrClosed = &errs.Error{
 	ReasonCode: packets.NotAuthorized,
-	Reason:     "access rules name this shared group, and none of them allows you to join it",
+	Reason: "this shared group is closed: joining it needs an access rule for $share/GROUP/FILTER, " +
+		"or an Authorizer that calls AdmitToGroup",
 }
 
-// admittedKey is the key of an *atomic.Bool in the context of Guard.
-type admittedKey struct{}
+// Right is something that a client gets only by a rule that names it, or as a superuser. A *Right
+// is also the key of an *atomic.Bool in the context of Require.
+type Right struct{ refusal error }
 
-// Admit tells Guard that a rule for the group allows the request, or that the client is a
-// superuser.
-func Admit(ctx context.Context) {
-	if admitted, ok := ctx.Value(admittedKey{}).(*atomic.Bool); ok {
+// Joining is the right to join a closed group, and Private the right to read private topics.
+var (
+	Joining = &Right{ErrClosed}
+	Private = &Right{&errs.Error{
+		ReasonCode: packets.NotAuthorized,
+		Reason:     "these topics carry the messages of others, and need an access rule that names them",
+	}}
+)
+
+// Admit tells Require that the client has the right.
+func (r *Right) Admit(ctx context.Context) {
+	if admitted, ok := ctx.Value(r).(*atomic.Bool); ok {
 		admitted.Store(true)
 	}
 }
 
-// Guard returns the result of authorize. If all has closed the group, it also refuses the request
-// unless authorize has called Admit. g is the zero Group for a request that joins none.
+// AdmitSuperuser is Admit for all rights.
+func AdmitSuperuser(ctx context.Context) {
+	Joining.Admit(ctx)
+	Private.Admit(ctx)
+}
+
+// IsRequired reports whether ctx comes from Require.
+func (r *Right) IsRequired(ctx context.Context) bool { return ctx.Value(r) != nil }
+
+// Require returns a function that calls authorize, and also refuses the request unless authorize
+// has called Admit.
+func (r *Right) Require(authorize func(context.Context) error) func(context.Context) error {
+	return func(ctx context.Context) error {
+		admitted := new(atomic.Bool)
+		if err := authorize(context.WithValue(ctx, r, admitted)); err != nil {
+			return err
+		}
+		if !admitted.Load() {
+			return r.refusal
+		}
+		r.Admit(ctx) // for a Require around this one
+		return nil
+	}
+}
+
+// Guard returns the result of authorize. If all has closed the group, it also requires Joining. g
+// is the zero Group for a request that joins none.
 func Guard(ctx context.Context, all Rules, g Group, authorize func(context.Context) error) error {
-	if g.ShareName == "" || all.StateOf(ctx, g) != Closed {
-		return authorize(ctx)
+	if g.ShareName != "" && all.StateOf(ctx, g) == Closed {
+		authorize = Joining.Require(authorize)
 	}
-	admitted := new(atomic.Bool)
-	if err := authorize(context.WithValue(ctx, admittedKey{}, admitted)); err != nil {
-		return err
-	}
-	if !admitted.Load() {
-		return ErrClosed
-	}
-	Admit(ctx) // for a Guard around this one
-	return nil
+	return authorize(ctx)
 }

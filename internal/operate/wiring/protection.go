@@ -16,9 +16,8 @@ import (
 // maxProtectionWarnings limits these warnings.
 const maxProtectionWarnings = 10
 
-// protectionWarnings returns these warnings. With ifUnknown, it also warns of a group that may be
-// closed by rules which cannot be read now.
-func (p *Program) protectionWarnings(ifUnknown bool) (warnings []string) {
+// protectionWarnings returns these warnings.
+func (p *Program) protectionWarnings() (warnings []string) {
 	noWait, cancel := context.WithCancel(context.Background())
 	cancel()
 	names := p.b.Refusing()
@@ -30,22 +29,12 @@ func (p *Program) protectionWarnings(ifUnknown bool) (warnings []string) {
 				refusingSetting, name))
 		}
 		tenant, shareName, isGroup := protected.SplitGroup(name)
-		if !isGroup {
-			continue
+		g := sharerules.Group{Tenant: tenant, ShareName: shareName}
+		if isGroup && sharerules.StateIn(noWait, p.cfg.Authorizer, g) == sharerules.NoRules {
+			warnings = append(warnings, fmt.Sprintf("%s has %q, but anybody may join that group and "+
+				"hold up publishers: give its members the access rule %q", refusingSetting, name,
+				"allow subscribe "+sharerules.Prefix+strings.ReplaceAll(shareName, "%", "%%")+"/#"))
 		}
-		state := sharerules.StateIn(noWait, p.cfg.Authorizer,
-			sharerules.Group{Tenant: tenant, ShareName: shareName})
-		condition := "but"
-		if state == sharerules.Unknown && ifUnknown {
-			condition = "and unless a stored rule names it, which only the status shows,"
-		} else if state != sharerules.Open {
-			continue
-		}
-		inRule := sharerules.Prefix + strings.ReplaceAll(shareName, "%", "%%")
-		warnings = append(warnings, fmt.Sprintf("%s has %q, %s anybody may join that group and hold "+
-			"up publishers: give its members the access rule %q; if their rules are in a database, a "+
-			"service or tokens, also give all clients the rule %q", refusingSetting, name, condition,
-			"allow subscribe "+inRule+"/#", "deny subscribe "+inRule))
 	}
 	return warnings[:min(len(warnings), maxProtectionWarnings)]
 }

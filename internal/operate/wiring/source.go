@@ -67,6 +67,6 @@ func (s source) CheckFilters(filters ...string) error {
 	return inventory.CheckOwnFilters(filters, s.p.cfg.HasStreams)
 }
 
-func (s source) CheckProtection() []string { return s.p.protectionWarnings(true) }
+func (s source) CheckProtection() []string { return s.p.protectionWarnings() }
 
 func (s source) Tenancy() *tenancy.Limiter { return s.p.b.Tenants() }

@@ -22,7 +22,7 @@ func (p *Program) describe() inspect.Wiring {
 	}
 	w.Settings[refusingSetting] = fmt.Sprint(p.refusingBeyondConsumers())
 	p.describeDeclared(&w)
-	w.Warnings = append(w.Warnings, p.protectionWarnings(false)...)
+	w.Warnings = append(w.Warnings, p.protectionWarnings()...)
 	p.Consumers.Describe(&w)
 	p.describeBacklogs(&w)
 	p.Subscriptions.describe(&w, consumers.Where(p.b))

@@ -65,7 +65,7 @@ func (s *scramUsers) Review(ctx context.Context, p *shoal.Principal) error {
 // Authorize implements shoal.Authorizer.
 func (s *scramUsers) Authorize(ctx context.Context, r *shoal.AccessRequest) error {
 	if u, err := s.users.Lookup(ctx, r.Principal.Name); err == nil && u.Superuser {
-		sharerules.Admit(ctx)
+		sharerules.AdmitSuperuser(ctx)
 		return nil
 	}
 	return s.users.Authorize(ctx, r)

@@ -29,17 +29,16 @@ const (
 
 func TestCheckWarnsOfProtectedNamesThatAnybodyMayUse(t *testing.T) {
 	const (
-		open    = `"group:workers", but anybody may join`
-		unknown = `"group:workers", and unless a stored rule names it`
-		taken   = `"client:backend", but anybody may take`
+		open  = `"group:workers", but anybody may join`
+		taken = `"client:backend", but anybody may take`
 	)
 	for source, want := range map[string][]string{
 		"type: anonymous": {open, taken},
 		"type: anonymous, rules: [{allow: both, topic: " + workers + "}]": {taken},
 		"type: file, path: f":                     nil,
 		"type: builtin, first-users: f":           nil,
-		"type: builtin":                           {unknown},
-		"type: redis, url: 'redis://127.0.0.1:1'": {open},
+		"type: builtin":                           nil,
+		"type: redis, url: 'redis://127.0.0.1:1'": nil,
 		"type: redis, url: 'redis://127.0.0.1:1', rules: [{deny: subscribe, topic: $share/workers}]": nil,
 	} {
 		status, said := check(t, "limits: {refuse-when-full: ['group:workers', 'client:backend']}\n"+

@@ -1,0 +1,113 @@
+package engine
+
+import (
+	"context"
+	"slices"
+
+	"github.com/shoalmq/shoal/internal/broker/sharerules"
+	"github.com/shoalmq/shoal/topics"
+)
+
+// The broker itself closes three kinds of subscriptions to all clients without a rule that names
+// them: a shared group that has the program or a bridge as a member, the notices of dead letters,
+// and, where there are rules, a group that refuses publishers when it is full.
+//
+// Other nodes learn of a group of the program from a route to which nobody publishes. The clients
+// that were members before are checked again, and so are suspended (auth_suspend.go).
+
+// ownGroupPrefix, followed by "$share/…", is the filter of that route.
+const ownGroupPrefix = ReservedPrefix + "own-group/"
+
+// authorizeReading asks the Authorizer, if there is one, about a subscription.
+func (b *Broker) authorizeReading(ctx context.Context, r *AccessRequest) error {
+	isPrivate := sharerules.IsPrivate(r.Topic)
+	if r.Group == "" && !isPrivate {
+		return b.askAuthorizer(ctx, r)
+	}
+	ask := func(ctx context.Context) error { return b.askAuthorizer(ctx, r) }
+	// An Authorizer of the program has its rules in code. It sees the topic and the group, so its
+	// answer is the rule. It cannot see who else is in a group, though.
+	if isPrivate && b.rulesFor(ctx, r) != sharerules.Unknown {
+		ask = sharerules.Private.Require(ask)
+	}
+	if r.Group == "" {
+		return ask(ctx)
+	}
+	group := topics.Shared{Group: r.Group, Filter: r.Topic}.String()
+	if b.isOwnGroup(group) ||
+		b.own.names.Load().HasGroup(group) && b.rulesFor(ctx, r) == sharerules.Open {
+		ask = sharerules.Joining.Require(ask)
+	}
+	return ask(ctx)
+}
+
+// rulesFor returns what the Authorizer knows about the group of a request.
+func (b *Broker) rulesFor(ctx context.Context, r *AccessRequest) sharerules.State {
+	g := sharerules.Group{ShareName: r.Group}
+	if r.Principal != nil {
+		g.Tenant = r.Principal.Tenant
+	}
+	return sharerules.StateIn(ctx, b.access.Authorizer, g)
+}
+
+// mayBeClosed reports whether a subscription needs a check on a broker without an Authorizer.
+func (sub *Subscription) mayBeClosed() bool {
+	return sub.shared || sharerules.IsPrivate(sub.filter)
+}
+
+// isChecked reports whether rights limit what the session gets. The caller holds s.mu.
+func (s *Session) isChecked() bool { return s.b.hasAuthorizer() || s.restrictions != nil }
+
+// isOwnGroup reports whether the program or a bridge, on any node, is a member of "$share/…".
+func (b *Broker) isOwnGroup(name string) bool {
+	b.groups.mu.Lock()
+	isHere := b.groups.own[name] > 0
+	b.groups.mu.Unlock()
+	cl := b.cluster
+	return isHere || cl != nil && slices.ContainsFunc(cl.OtherMembers(), func(node string) bool {
+		return cl.State().HasRoute(node, ownGroupPrefix+name)
+	})
+}
+
+// countOwnMember counts one more subscription of the program or a bridge in a group, or one less.
+func (b *Broker) countOwnMember(name string, n int) {
+	b.groups.mu.Lock()
+	b.groups.own[name] += n
+	if b.groups.own[name] == 0 {
+		delete(b.groups.own, name)
+	}
+	b.groups.mu.Unlock()
+	if b.cluster != nil {
+		b.cluster.routes.Count(ownGroupPrefix+name, n)
+	}
+	b.GroupChanged(name)
+}
+
+// GroupChanged is called when the members of "$share/…" have changed on any node. It does not wait.
+func (b *Broker) GroupChanged(name string) { b.groups.changed.Add(name) }
+
+// checkOwnGroups has the connected clients checked in each group that the program has just joined.
+// An absent client is checked when it returns.
+func (b *Broker) checkOwnGroups() {
+	for b.groups.changed.Wait(b.life) {
+		for _, name := range b.groups.changed.Take() {
+			g := b.groups.Get(name)
+			if g == nil {
+				continue
+			}
+			wasOwn := g.isOwn
+			g.isOwn = b.isOwnGroup(name)
+			if wasOwn || !g.isOwn {
+				continue
+			}
+			for _, m := range g.allMembers() {
+				if !m.isOwn() {
+					m.s.Visit(m.s.outdateRights)
+				}
+			}
+		}
+	}
+}
+
+// isOwn reports whether the subscription is one of the program or of a bridge.
+func (sub *Subscription) isOwn() bool { return sub.s == nil || isReserved(sub.s.clientID) }
