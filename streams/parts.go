@@ -16,6 +16,7 @@ import (
 	"github.com/shoalmq/shoal/internal/broker/engine"
 	"github.com/shoalmq/shoal/internal/broker/inproc"
 	"github.com/shoalmq/shoal/internal/broker/stream"
+	"github.com/shoalmq/shoal/internal/migrate/positions"
 	"github.com/shoalmq/shoal/internal/operate/consumers"
 	"github.com/shoalmq/shoal/internal/operate/inventory"
 )
@@ -31,7 +32,7 @@ type parts struct {
 	b         *shoal.Broker
 	engine    *engine.Broker
 	store     *stream.Store
-	level8    *Table
+	level8    *positions.Table
 	consumers *consumers.Set
 	hold      *inproc.Hold
 	delivered func(*engine.Message, *inproc.Delivery) shoal.Message
@@ -71,7 +72,7 @@ func (p *parts) Bind(b *shoal.Broker, e *engine.Broker, set *consumers.Set,
 	p.b = b
 	p.engine = e
 	p.store = stream.NewStore(e, cfg)
-	p.level8 = NewTable(e, b.Table(TableName).Delete)
+	p.level8 = positions.NewTable(e, b.Table(positions.TableName).Delete)
 	p.consumers = set
 	p.hold = hold("a stream")
 	p.delivered = delivered

@@ -1,4 +1,6 @@
-package streams
+// Package positions reads the table in which release 0.8 kept the positions of the readers of
+// streams, and moves each position to the reader's session. Nothing writes the table any more.
+package positions
 
 import (
 	"context"
