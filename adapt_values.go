@@ -65,8 +65,8 @@ func engineConfig(c *config) engine.Config {
 	if fn := c.responseInformation; fn != nil {
 		cfg.ResponseInformation = func(c engine.ClientInfo) string { return fn(publicClient(&c)) }
 	}
-	if c.forTests != nil {
-		c.forTests(&cfg)
+	if change, ok := c.forTests.(func(*engine.Config)); ok {
+		change(&cfg)
 	}
 	return cfg
 }

@@ -57,7 +57,7 @@ type config struct {
 	writeDelay          time.Duration
 	backlogLimit        int64
 	refusing            []string
-	forTests            func(*engine.Config) // see engine.NewOption
+	forTests            any // a func(*engine.Config), see engine.NewOption; hidden as in partsOf
 	backlogWindow       int
 	tableLimit          int64
 	deadLetters         deadletters.Limits
