@@ -194,8 +194,10 @@ func (b *Broker) Publish(ctx context.Context, m Message) error {
 // with QoS 0, and an [*Error] with Quota exceeded (0x97) if its queue is half full. The rights of
 // such a client are checked when it returns.
 //
-// The error is [ErrInvalidArgument] if the topic is not one of the client. It is the same if a hook
-// would have to wait for its own client, which acknowledges nothing until the hook has returned.
+// The error is [ErrInvalidArgument] if the topic is not one of the client.
+//
+// The broker reads no acknowledgement from a client while a hook runs for it. So a hook that sends
+// many messages to its own client must do so on another goroutine, or Send waits until ctx ends.
 func (b *Broker) Send(ctx context.Context, clientID string, m Message) error {
 	return inspectError(partsOf(b).inspector.Send(ctx, clientID, m.toEngine()))
 }
@@ -329,10 +331,6 @@ func (b *Broker) request(ctx context.Context, m Message, filters []string, again
 		sent = err == nil
 		return err
 	})
-	if err != nil && sent && inproc.IsInHook() {
-		err = fmt.Errorf("%w; this call is in a hook, whose own client cannot answer until the hook "+
-			"has returned: make the request on another goroutine", err)
-	}
 	if err != nil && sent {
 		return Message{}, fmt.Errorf("shoal: no response to the request on %q: %w", m.TopicName, err)
 	}

@@ -180,7 +180,7 @@ func tell(n Node, path string, data any) told {
 }
 
 // statistics returns a handler that gets a part of the figures of each node. A node that does not
-// answer in the cluster, as one of an earlier version, is asked by HTTP.
+// answer in the cluster, such as one that only Config.Nodes names, is asked by HTTP.
 func (h *Handler) statistics(path string, part func(figures) any,
 ) func(context.Context, *view, nothing) ([]told, error) {
 	return func(ctx context.Context, v *view, _ nothing) ([]told, error) {

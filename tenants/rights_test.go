@@ -214,58 +214,30 @@ func (g *greeter) Subscribed(e shoal.SubscribedEvent) {
 	if e.Subscription.TopicFilter != "greetings" {
 		return
 	}
+	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
+	defer cancel()
 	var err error
 	for i := 0; i < 400 && err == nil; i++ {
 		m := shoal.Message{TopicName: "hello", Payload: []byte(strconv.Itoa(i)), QoS: 1}
-		err = g.b.Send(context.Background(), g.to, m)
+		err = g.b.Send(ctx, g.to, m)
 	}
 	g.result <- err
 }
 
-func TestSendFromAHookDoesNotWaitForItsOwnClient(t *testing.T) {
+func TestSendFromAHookWaitsForItsOwnClientUntilTheContextEnds(t *testing.T) {
 	g := new(greeter)
 	everywhere(t, setup{options: []shoal.Option{shoal.WithHook(g)}}, func(t *testing.T, w *world) {
 		*g = greeter{b: w.broker(0), to: "device", result: make(chan error, 1)}
 		window := func(p *packets.Connect) { p.Properties.ReceiveMaximum = packets.Some(uint16(20)) }
 		c := w.connect(0, "", "device", window)
 		c.Subscribe(1, "greetings")
-		require.ErrorContains(t, <-g.result, "in a hook")
+		require.ErrorIs(t, <-g.result, context.DeadlineExceeded)
 		require.Greater(t, c.Count(time.Second), 256)
 
 		// For another client it waits, however slow that is.
 		greetings := []packets.Subscription{{TopicFilter: "greetings"}}
 		w.connect(0, "", "other").Send(&packets.Subscribe{PacketID: 1, Subscriptions: greetings})
 		time.Sleep(10 * time.Second)
-		require.Equal(t, 400, c.Count(time.Second))
-		require.NoError(t, <-g.result)
-	})
-}
-
-// slowHook takes 400 ms for each message to the topic "status".
-type slowHook struct{}
-
-func (slowHook) InterceptPublish(_ context.Context, e *shoal.PublishEvent) error {
-	if e.Message.TopicName == "status" {
-		time.Sleep(400 * time.Millisecond)
-	}
-	return nil
-}
-
-// Send, in the hook of one client, looks at the connection of another one every 500 ms. One look
-// finds that connection in a hook that has nothing to do with Send.
-func TestSendWaitsForASlowClientThatIsBrieflyInAHook(t *testing.T) {
-	g := new(greeter)
-	everywhere(t, setup{options: []shoal.Option{shoal.WithHook(g, slowHook{})}}, func(t *testing.T, w *world) {
-		*g = greeter{b: w.broker(0), to: "device", result: make(chan error, 1)}
-		window := func(p *packets.Connect) { p.Properties.ReceiveMaximum = packets.Some(uint16(20)) }
-		c := w.connect(0, "", "device", window)
-		greetings := []packets.Subscription{{TopicFilter: "greetings"}}
-		w.connect(0, "", "other").Send(&packets.Subscribe{PacketID: 1, Subscriptions: greetings})
-		for range 2 { // whenever the looks begin, one falls into these two calls of the hook
-			time.Sleep(2250 * time.Millisecond)
-			c.Send(&packets.Publish{TopicName: "status"})
-		}
-		time.Sleep(time.Second)
 		require.Equal(t, 400, c.Count(time.Second))
 		require.NoError(t, <-g.result)
 	})

@@ -238,7 +238,7 @@ type onSubscribed func()
 
 func (fn onSubscribed) Subscribed(shoal.SubscribedEvent) { fn() }
 
-func TestRequestInAHookSaysWhyItFails(t *testing.T) {
+func TestRequestInAHookEndsWithItsContext(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var w *world
 		request := func() error {
@@ -250,8 +250,7 @@ func TestRequestInAHookSaysWhyItFails(t *testing.T) {
 		result := make(chan error, 1)
 		w = alone(t, shoal.WithHook(onSubscribed(func() { result <- request() })))
 		w.connect(0, "", "c").Subscribe(1, "ask")
-		require.ErrorContains(t, <-result, "another goroutine")
-		require.NotContains(t, request().Error(), "hook")
+		require.ErrorIs(t, <-result, context.DeadlineExceeded)
 	})
 }
 

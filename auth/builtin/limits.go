@@ -9,8 +9,7 @@ import (
 )
 
 // Limits are those of a user, or of each member of a group. For a field that is zero, a user gets
-// the value of the first of its groups that has one, and otherwise the limit of the broker. A
-// cluster needs format level 8 for them.
+// the value of the first of its groups that has one, and otherwise the limit of the broker.
 //
 // A client that picks a new ClientID needs a further connection until the broker has noticed the
 // end of its earlier one. The metric shoal_refused_total{limit="user_connections"} counts the

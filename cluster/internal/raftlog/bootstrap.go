@@ -36,7 +36,7 @@ type nodeState struct {
 	cluster uint64      // identity of its cluster, or 0
 	expects uint64      // with stateExpects: how many nodes must create the cluster together
 	leaving bool        // the node is about to stop
-	size    clusterSize // size of its cluster; zero if an earlier version answers
+	size    clusterSize // size of its cluster
 }
 
 // serveState answers opState.
@@ -73,13 +73,10 @@ func (l *Log) stateOf(ctx context.Context, name string) (nodeState, error) {
 		return nodeState{}, errRequest
 	}
 	expects, rest, err := nodecodec.Uvarint(answer[9:])
-	if err != nil {
+	if err != nil || len(rest) == 0 {
 		return nodeState{}, errRequest
 	}
 	s := nodeState{kind: answer[0], cluster: binary.BigEndian.Uint64(answer[1:]), expects: expects}
-	if len(rest) == 0 {
-		return s, nil
-	}
 	s.leaving = rest[0] == 1
 	s.size.voters, rest, err = nodecodec.Uvarint(rest[1:])
 	if err != nil {

@@ -170,7 +170,7 @@ func Describe(ctx context.Context, ask func(ctx context.Context, request []byte)
 		return shoal.Node{}, "", err
 	}
 	n, rest, err := nodecodec.Decode(answer)
-	if err == nil && len(rest) > 0 { // earlier versions do not send the address
+	if err == nil {
 		join, _, err = nodecodec.String(rest)
 	}
 	if err != nil {

@@ -41,7 +41,8 @@ func (l *Log) recordLevel(ctx context.Context) {
 		now, changed := l.fsm.level, l.fsm.changed
 		l.fsm.mu.Unlock()
 		if now >= release.FormatLevel {
-			_ = l.stores.RecordLevel() // it fails only when the node stops; the next start tries again
+			// This fails only when the node stops, and the next start tries again.
+			_ = l.stores.RecordLevel()
 			return
 		}
 		select {

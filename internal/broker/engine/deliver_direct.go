@@ -5,7 +5,6 @@ import (
 	"context"
 	"fmt"
 	"strings"
-	"time"
 
 	core "github.com/shoalmq/shoal/internal/state/session"
 
@@ -29,11 +28,6 @@ const directAhead = 256
 var errMayNotRead = &errs.Error{
 	ReasonCode: packets.NotAuthorized, Reason: "the client may not read this topic",
 }
-
-// ErrInHook is the error of SendDirect for a client that takes no messages because its connection
-// waits for a hook. The caller may try again, unless it is that hook.
-var ErrInHook = fmt.Errorf("%w: this call is in a hook, and the client takes no more messages until "+
-	"its hook has returned: send them on another goroutine", errs.ErrInvalidArgument)
 
 // directRights decides about messages that are not routed. It has the Authorizer's answers, which
 // are valid for one check of a connection's rights.
@@ -142,9 +136,6 @@ func (s *Session) SendDirect(ctx context.Context, m *core.Message) error {
 
 // run returns when the message is in the queue.
 func (d *directSend) run(ctx context.Context) error {
-	tick := time.Tick(time.Second / 2)
-	var lastUnsent uint64
-	wasInHook := false
 	for {
 		room, asked, err := d.try()
 		if asked != nil {
@@ -160,14 +151,8 @@ func (d *directSend) run(ctx context.Context) error {
 		case <-room:
 		case <-ctx.Done():
 			return ctx.Err()
-		case <-tick:
-			// One look is not enough: the connection may just be handling the next packets.
-			unsent, isInHook := d.s.progress()
-			if wasInHook && isInHook && unsent == lastUnsent {
-				return ErrInHook
-			}
-			lastUnsent = unsent
-			wasInHook = isInHook
+		case <-d.s.b.life.Done():
+			return errs.ErrClosed
 		}
 	}
 }
@@ -206,19 +191,6 @@ func (d *directSend) try() (room <-chan struct{}, asked questions, err error) {
 	s.pushDirect(&d.e)
 	s.sendQueued(s.b.Nano())
 	return nil, nil, nil
-}
-
-// progress returns the first unsent entry, and whether the connection may be waiting for a hook.
-func (s *Session) progress() (unsent uint64, isInHook bool) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	c := s.conn
-	if c == nil {
-		return 0, false
-	}
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	return s.queue.Unsent(), c.check.checking || c.check.intercepting || !c.reading
 }
 
 // checkDirect returns an error for a message that the client could never get. The caller holds

@@ -3,8 +3,6 @@ package inproc
 import (
 	"context"
 	"errors"
-	"reflect"
-	"runtime"
 	"slices"
 	"strings"
 	"sync"
@@ -193,22 +191,4 @@ func (q *request) takes(b *engine.Broker, m *engine.Message) (taken bool) {
 		q.reply <- *m
 	}
 	return taken
-}
-
-// IsInHook reports whether a connection has called the caller's code. Observers get no context that
-// could say so, and therefore it looks at the stack. That is cheap enough for an error.
-func IsInHook() bool {
-	conn := reflect.TypeFor[engine.Conn]()
-	prefix := conn.PkgPath() + ".(*" + conn.Name() + ")."
-	callers := make([]uintptr, 128)
-	frames := runtime.CallersFrames(callers[:runtime.Callers(2, callers)])
-	for {
-		frame, more := frames.Next()
-		if strings.HasPrefix(frame.Function, prefix) {
-			return true
-		}
-		if !more {
-			return false
-		}
-	}
 }

@@ -2,12 +2,10 @@ package inspect
 
 import (
 	"context"
-	"errors"
 	"math"
 
 	"github.com/shoalmq/shoal/internal/base/codec"
 	"github.com/shoalmq/shoal/internal/broker/engine"
-	"github.com/shoalmq/shoal/internal/broker/inproc"
 	"github.com/shoalmq/shoal/internal/state/record"
 )
 
@@ -40,10 +38,5 @@ func (in *Inspector) serveSend(ctx context.Context, r sendRequest) (none, error)
 	if err != nil {
 		return none{}, err
 	}
-	for {
-		err := s.SendDirect(ctx, m)
-		if !errors.Is(err, engine.ErrInHook) || inproc.IsInHook() {
-			return none{}, err
-		}
-	}
+	return none{}, s.SendDirect(ctx, m)
 }

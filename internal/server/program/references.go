@@ -136,7 +136,7 @@ func (r *references) of(listener string, other shoal.Node) string {
 			return value
 		}
 	}
-	// An earlier version announces only its main listener.
+	// A node that announces no listener, such as a Go program, has only its main one.
 	isMain := l.address == r.node && (r.node != "" || l == &r.listeners[0])
 	if isMain {
 		return other.ServerReference
@@ -167,7 +167,7 @@ func (p place) kind() string {
 	kind := fmt.Sprintf("%s %q %t %t %q %q %t ", u.Scheme, u.Path,
 		p.tls.CACert != "" && u.Scheme != "tcp" && u.Scheme != "ws", p.proxies != "",
 		p.entry.Sources, p.entry.MountPoint, p.entry.UserAsClientID)
-	if p.entry.Tenant != "" { // other listeners keep the kind that nodes of earlier versions know
+	if p.entry.Tenant != "" {
 		kind += fmt.Sprintf("%q ", p.entry.Tenant)
 	}
 	return kind

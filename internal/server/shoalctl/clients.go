@@ -87,15 +87,8 @@ func (c *ctl) showClient() *cobra.Command {
 	cmd := c.command("show CLIENT", "Describe a client: connection, subscriptions, queue and drops",
 		func(ctx context.Context, args []string) error {
 			q.ClientID = args[0]
+			q.Ended = true
 			d, err := get[api.ClientDetail](ctx, c, "/client", q)
-			// Earlier versions refuse the parameter, so their error is the one that counts.
-			if err != nil {
-				q.Ended = true
-				if last, lastErr := get[api.ClientDetail](ctx, c, "/client", q); lastErr == nil {
-					d = last
-					err = nil
-				}
-			}
 			switch {
 			case err != nil:
 				return err

@@ -232,12 +232,8 @@ func (c *ctl) confirmDrain(ctx context.Context, s *api.Status, node string) erro
 	}) {
 		last = ", although NO OTHER NODE serves clients"
 	}
-	until := "undrained"
-	if s.Nodes[at].Report.CPUSeconds == 0 { // it runs an earlier version
-		until = "restarted"
-	}
-	return c.confirm(ctx, "disconnect %s from %s, which then accepts none until it is %s%s",
-		counted(s.Nodes[at].Report.Connected, "client"), word(node), until, last)
+	return c.confirm(ctx, "disconnect %s from %s, which then accepts none until it is undrained%s",
+		counted(s.Nodes[at].Report.Connected, "client"), word(node), last)
 }
 
 // drained describes the progress of a drain.
