@@ -137,7 +137,8 @@ api: $(TOOLS)/apidiff-$(APIDIFF)
 api-record: $(TOOLS)/apidiff-$(APIDIFF)
 	go run ./internal/dev/compattest/api -apidiff $(TOOLS)/apidiff -record $(or $(RELEASE),$(error set RELEASE to a commit))
 
-# Replaces three processes of the latest release, and of 0.2, one by one under load, and goes back again. The first run compiles each release, which takes minutes.
+# Replaces three processes of the latest release one by one under load, and goes back again. Older clusters go through a complete stop.
+# The first run compiles each release, which takes minutes.
 upgrade:
 	go test -tags integration -count=1 -timeout 40m -run '^TestUpgrade' -v ./internal/dev/compattest -upgrade
 

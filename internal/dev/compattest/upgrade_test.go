@@ -42,6 +42,10 @@ func TestUpgrade(t *testing.T) {
 	t.Run("snapshots", func(t *testing.T) {
 		roll(t, released, current, "-raft-snapshot-bytes", "32768")
 	})
+	// Beyond loopback, a cluster without a secret needs this setting for each upgraded node.
+	t.Run("secret none", func(t *testing.T) {
+		roll(t, released, withVariable(t, current, "SHOAL_CLUSTER_SECRET=none"))
+	})
 	t.Run("Redis", func(t *testing.T) {
 		roll(t, released, current, "-storage", "redis://"+testservers.Redis(t).Addr())
 	})
@@ -50,17 +54,38 @@ func TestUpgrade(t *testing.T) {
 	})
 }
 
-// TestUpgradeFromTheSecondRelease is TestUpgrade for users who skip releases. Release 0.2 is the
-// oldest that can run beside this version.
-func TestUpgradeFromTheSecondRelease(t *testing.T) {
-	released, current := buildRelease(t, compattest.Releases()[1]), build(t, "../../..")
-	t.Run("log", func(t *testing.T) { roll(t, released, current) })
-	t.Run("snapshots", func(t *testing.T) {
-		roll(t, released, current, "-raft-snapshot-bytes", "32768")
-	})
+// TestUpgradeFromAnOlderRelease is for users who skip a release. Their nodes cannot run beside
+// this version, and need a complete stop.
+func TestUpgradeFromAnOlderRelease(t *testing.T) {
+	releases := compattest.Releases()
+	older, current := buildRelease(t, releases[len(releases)-2]), build(t, "../../..")
+	run := func(t *testing.T, flags ...string) {
+		t.Helper()
+		c := startProcesses(t, older, flags)
+		c.queue(t, "a")
+		c.Stop(0)
+		c.nodes[0].start(t, current)
+		c.awaitLog(0, "stop all nodes and start them with this release")
+		require.False(t, c.isReady(0))
+		c.queue(t, "b") // the old nodes go on without it
+		c.replaceAll(current)
+		c.requireQueued(t, "a")
+		c.requireQueued(t, "b")
+	}
+	t.Run("log", func(t *testing.T) { run(t) })
+	t.Run("snapshots", func(t *testing.T) { run(t, "-raft-snapshot-bytes", "32768") })
 	t.Run("Redis", func(t *testing.T) {
-		roll(t, released, current, "-storage", "redis://"+testservers.Redis(t).Addr())
+		run(t, "-storage", "redis://"+testservers.Redis(t).Addr())
 	})
+}
+
+// withVariable returns a script that runs a program with a further environment variable.
+func withVariable(t *testing.T, program, variable string) (script string) {
+	t.Helper()
+	script = filepath.Join(t.TempDir(), "cluster")
+	text := fmt.Sprintf("#!/bin/sh\nexec env %s %q \"$@\"\n", variable, program)
+	require.NoError(t, os.WriteFile(script, []byte(text), 0o700))
+	return script
 }
 
 func roll(t *testing.T, released, current string, flags ...string) {
