@@ -542,7 +542,8 @@ func isAnonymous(a Authenticator, p *engine.Principal, c *Credentials) bool {
 	return p.Name == "" && !c.HasUserName
 }
 
-// errForeignPage keeps web pages from using a listener that is meant for the programs of one machine.
+// errForeignPage keeps web pages from using a listener that is meant for the programs of one
+// machine.
 var errForeignPage = &Error{
 	ReasonCode: packets.NotAuthorized,
 	Reason: "a web page from another site needs a login on a listener with a loopback address; " +

@@ -198,8 +198,8 @@ func (a Action) String() string {
 type AccessRequest struct {
 	ClientID string
 	// Principal is that of the client. If the request is about the will of a client whose node has
-	// failed, Principal may have only a Name, a Tenant, and the name of its Realm. The same holds for
-	// a suspended subscription of an absent client; see [PrincipalFinder].
+	// failed, Principal may have only a Name, a Tenant, and the name of its Realm. The same holds
+	// for a suspended subscription of an absent client; see [PrincipalFinder].
 	Principal *Principal
 	Action    Action
 	// Topic is the TopicName of a PUBLISH, also if the client used a topic alias, or the
@@ -241,9 +241,9 @@ func (r *AccessRequest) Restrict(rules []TopicRule) bool {
 	return true
 }
 
-// AdmitToGroup lets the client of a request join a shared group that is closed. An [Authorizer] calls
-// it with the context of Authorize, and then returns nil. A group is closed while the program or a
-// bridge is a member, since each other member takes a part of their messages.
+// AdmitToGroup lets the client of a request join a shared group that is closed. An [Authorizer]
+// calls it with the context of Authorize, and then returns nil. A group is closed while the program
+// or a bridge is a member, since each other member takes a part of their messages.
 func AdmitToGroup(ctx context.Context) { sharerules.Joining.Admit(ctx) }
 
 // Authorizer decides what a client may publish and subscribe to. It is an optional interface of

@@ -73,8 +73,8 @@ func (t Token) Validate() error {
 	return nil
 }
 
-// SetTokens replaces Config.Tokens. Watches, traces, downloads and uploads with a token that is gone
-// end at once. If there is an error, the previous tokens remain in force.
+// SetTokens replaces Config.Tokens. Watches, traces, downloads and uploads with a token that is
+// gone end at once. If there is an error, the previous tokens remain in force.
 func (h *Handler) SetTokens(tokens []Token) error {
 	var all []Token
 	if h.cfg.Token != "" {
@@ -105,9 +105,9 @@ type caller struct {
 	seesFigures bool
 }
 
-// withoutCredentials returns the caller of a request that has none. A request from this machine gets
-// health and figures, unless Config.Token or Config.User is set. It gets the names of clients and
-// topics only if the broker has no users. Nor does it get them through a proxy, which makes all
+// withoutCredentials returns the caller of a request that has none. A request from this machine
+// gets health and figures, unless Config.Token or Config.User is set. It gets the names of clients
+// and topics only if the broker has no users. Nor does it get them through a proxy, which makes all
 // requests look local.
 func (h *Handler) withoutCredentials(r *http.Request) caller {
 	who := caller{role: roleNone}

@@ -25,9 +25,9 @@
 // password. Changes are logged to Config.Logger with who has requested them.
 //
 // The other paths need RoleRead too. But if neither Config.Token nor Config.User is set, clients on
-// the same machine get health and figures without credentials. If the broker has no users, they also
-// get the lists of clients and topics. They must use a loopback address as the host name, so that
-// web pages from elsewhere cannot send requests through a local browser.
+// the same machine get health and figures without credentials. If the broker has no users, they
+// also get the lists of clients and topics. They must use a loopback address as the host name, so
+// that web pages from elsewhere cannot send requests through a local browser.
 //
 // A watch, a trace, a download and an upload end when their token or their login does. A login ends
 // within a minute when Config.User no longer accepts its password.

@@ -8,8 +8,8 @@ import (
 )
 
 // Local returns an Authenticator that admits the clients on the broker's own machine without a
-// login, and refuses all others. See [shoal.Credentials].Local. Its principals have no name, because
-// nobody has verified the user name.
+// login, and refuses all others. See [shoal.Credentials].Local. Its principals have no name,
+// because nobody has verified the user name.
 //
 // A proxy on that machine makes all its clients local, unless it uses the PROXY protocol or sets
 // X-Forwarded-For.

@@ -72,8 +72,8 @@
 // connected.
 //
 // Without ReviewURL, ExistsURL is asked instead. Without both, a client stays connected when its
-// user is removed. To disconnect it, use Broker.Revoke, or let the service set expires. Changed rules
-// from ACLURL take effect in all cases.
+// user is removed. To disconnect it, use Broker.Revoke, or let the service set expires. Changed
+// rules from ACLURL take effect in all cases.
 //
 // # Deleted users
 //

@@ -109,9 +109,9 @@ type Config struct {
 	// wrong, or that there are no rules. Default 5 s. A negative value disables this.
 	NegativeTTL time.Duration
 	// Recheck is how often the source is asked again about the user of each connected client, in
-	// whole minutes. A node checks at most 1,000 clients a second. A shorter interval has all clients
-	// checked at once each time. Default one minute. A negative value means never, for a source
-	// whose changes are all reported with Invalidate.
+	// whole minutes. A node checks at most 1,000 clients a second. A shorter interval has all
+	// clients checked at once each time. Default one minute. A negative value means never, for a
+	// source whose changes are all reported with Invalidate.
 	Recheck time.Duration
 	// Entries is the maximum number of cached answers of each kind. Default 10,000.
 	Entries int

@@ -43,8 +43,8 @@
 // Config.Recheck. Clients whose user was removed, disabled, or given another password, tenant or
 // mount point are then disconnected with Not authorized (0x87); see [Authenticator.Review].
 //
-// To make a change effective at once, call [Authenticator.Invalidate] on any node. Connected clients
-// then get their new rights, also for existing subscriptions. The packages for files and
+// To make a change effective at once, call [Authenticator.Invalidate] on any node. Connected
+// clients then get their new rights, also for existing subscriptions. The packages for files and
 // certificates call it by themselves. To end the logins of one user, and to learn whether all nodes
 // have done so, call [shoal.Broker.Revoke].
 //

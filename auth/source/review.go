@@ -74,8 +74,8 @@ func isRevoked(err error) bool {
 // disabled or has expired, if the password, the tenant or the mount point has changed, if the
 // client is no longer in the user's networks, or if a Source that is a [Reviewer] refuses it.
 // If the Source verifies passwords itself and is no Reviewer, clients stay connected; use
-// Broker.Revoke to disconnect them. Clients also stay connected while the Source is unavailable. One
-// that [Allow] has let in has to log in again when the Source is back.
+// Broker.Revoke to disconnect them. Clients also stay connected while the Source is unavailable.
+// One that [Allow] has let in has to log in again when the Source is back.
 func (a *Authenticator) Review(ctx context.Context, p *shoal.Principal) error {
 	l := loginOf(p)
 	if l == nil {

@@ -16,10 +16,10 @@
 // it is published without RETAIN.
 //
 // Rights are checked when the message arrives, and again when it is due. It is dropped if its user
-// is banned, deleted or disabled by then, or may no longer publish it, and it waits while the source
-// of users is down. The user of a token or a certificate cannot be looked up, so cancel its messages
-// with [shoal.Broker.Revoke]. The same holds for your own Authenticator if its principals have Data,
-// unless it is a [shoal.PrincipalFinder] or a [shoal.UserChecker].
+// is banned, deleted or disabled by then, or may no longer publish it, and it waits while the
+// source of users is down. The user of a token or a certificate cannot be looked up, so cancel its
+// messages with [shoal.Broker.Revoke]. The same holds for your own Authenticator if its principals
+// have Data, unless it is a [shoal.PrincipalFinder] or a [shoal.UserChecker].
 //
 // # Details
 //

@@ -39,7 +39,8 @@ func (s *Store) open(ctx context.Context) error {
 	if err := os.MkdirAll(s.dir, 0o700); err != nil {
 		return err
 	}
-	// badger creates files with the mode that the umask allows, so only the directory protects them.
+	// badger creates files with the mode that the umask allows, so only the directory protects
+	// them.
 	_ = os.Chmod(s.dir, 0o700) // it may be a volume of another owner
 	if err := s.lockDir(ctx); err != nil {
 		return err

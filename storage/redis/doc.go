@@ -48,8 +48,8 @@
 //
 // # Durability
 //
-// A Commit is as durable as the configuration of the server makes it. Run CONFIG SET appendonly yes,
-// and only then put that into its configuration; a restart with it would ignore the snapshot.
+// A Commit is as durable as the configuration of the server makes it. Run CONFIG SET appendonly
+// yes, and only then put that into its configuration; a restart with it would ignore the snapshot.
 // Set appendfsync to always if a crash of the server's machine must not lose anything.
 //
 // A Commit also waits for all replicas that are up ([WithReplicas]), so that a failover of Sentinel

@@ -64,7 +64,8 @@ func (b *Broker) runReviews() {
 	}
 }
 
-// review ends the connection, and returns false, if the client is banned or the Reviewer refuses it.
+// review ends the connection, and returns false, if the client is banned or the Reviewer refuses
+// it.
 func (c *Conn) review(ctx context.Context) (stays bool) {
 	if ban := c.banned(); ban != nil {
 		c.kickBanned(ban)

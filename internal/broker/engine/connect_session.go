@@ -268,8 +268,8 @@ func (a *attachment) link() {
 	a.b.journal.steps().Attached(s)
 }
 
-// creatorAfter returns the creator of the session once a CONNECT is accepted. A session that belongs
-// to nobody gets the principal of that CONNECT. The caller holds s.mu.
+// creatorAfter returns the creator of the session once a CONNECT is accepted. A session that
+// belongs to nobody gets the principal of that CONNECT. The caller holds s.mu.
 func (s *Session) creatorAfter(connecting fsm.Creator) fsm.Creator {
 	if first := s.creator.get(); first.Known {
 		connecting.Known = true

@@ -6,8 +6,9 @@
 // than one source.
 //
 // Each Authorizer of this module tells which groups its rules name (StateIn), and keeps its own
-// clients out of these. It calls Joining.Admit when it lets a client in. An Authorizer that combines
-// others uses Guard, which keeps out the clients of the sources whose rules do not name the group.
+// clients out of these. It calls Joining.Admit when it lets a client in. An Authorizer that
+// combines others uses Guard, which keeps out the clients of the sources whose rules do not name
+// the group.
 //
 // The broker closes some groups and topics by itself; see engine/auth_closed.go.
 package sharerules

@@ -77,7 +77,8 @@ type Message struct {
 // ErrBeyondEnd is the error for a position that the stream has not reached.
 var ErrBeyondEnd = fmt.Errorf("%w: the stream has not reached this position", errs.ErrInvalidArgument)
 
-// pageRequest is the name of a request between nodes. It has a Request, and is answered with a Page.
+// pageRequest is the name of a request between nodes. It has a Request, and is answered with a
+// Page.
 const pageRequest = "stream/page"
 
 func (r *Request) encode() []byte {

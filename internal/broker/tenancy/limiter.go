@@ -306,7 +306,8 @@ func (l *Limiter) follow(ctx context.Context, sending *sync.WaitGroup) {
 const sweepInterval = 10 * time.Second
 
 // tick looks at the tenants that have changed, and at all of them now and then. It begins to
-// follow those that have got something without a login, as in a failover. It reports whether a tenant remains.
+// follow those that have got something without a login, as in a failover. It reports whether a
+// tenant remains.
 func (l *Limiter) tick(now time.Time) bool {
 	others := l.otherNodes()
 	l.mu.Lock()

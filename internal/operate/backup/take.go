@@ -60,8 +60,8 @@ func (s *Service) Take(ctx context.Context, w io.Writer, progress func(Summary))
 	return t.out.Summary, nil
 }
 
-// level returns the format level of a backup. During a rolling upgrade it is that of the cluster, so
-// that the earlier release can restore the backup too.
+// level returns the format level of a backup. During a rolling upgrade it is that of the cluster,
+// so that the earlier release can restore the backup too.
 func (s *Service) level() int {
 	if s.cl == nil {
 		return release.FormatLevel

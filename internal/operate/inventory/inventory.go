@@ -56,7 +56,8 @@ type Source interface {
 	// InvalidateHere is Broker.InvalidateAuthorization for this node alone. It is for changes that
 	// each node notices by itself.
 	InvalidateHere()
-	// AuthorizeDelayed returns an error unless the client with a login may still publish to a topic.
+	// AuthorizeDelayed returns an error unless the client with a login may still publish to a
+	// topic.
 	AuthorizeDelayed(ctx context.Context, l recheck.Login, clientID, topic string, qos packets.QoS,
 		retain bool) error
 	// OnRevoke adds a function that Broker.Revoke calls on each node.

@@ -158,8 +158,8 @@ func (a *App) createToken() error {
 	return err
 }
 
-// reloadTokens applies the tokens of a configuration, except for mqtt.info.token, and the changes of
-// the dashboard's users.
+// reloadTokens applies the tokens of a configuration, except for mqtt.info.token, and the changes
+// of the dashboard's users.
 func (i *info) reloadTokens(l *config.Loaded) error {
 	tokens, err := configuredTokens(l)
 	handler := i.handler.Load()

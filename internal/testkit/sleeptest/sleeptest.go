@@ -6,8 +6,8 @@ import (
 	"github.com/shoalmq/shoal/internal/broker/engine"
 )
 
-// Extremes is shoal.WithBacklogWindow, and combines the smallest windows with the extremes of sleep,
-// so that few runs cover both. With a window of 1, sessions sleep at once, and with 2 never.
+// Extremes is shoal.WithBacklogWindow, and combines the smallest windows with the extremes of
+// sleep, so that few runs cover both. With a window of 1, sessions sleep at once, and with 2 never.
 func Extremes(window int) shoal.Option {
 	return engine.NewOption(func(c *engine.Config) {
 		c.PageLen = window

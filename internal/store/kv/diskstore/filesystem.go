@@ -196,7 +196,8 @@ func (f *fileSystem) Create(name string, c vfs.DiskWriteCategory) (vfs.File, err
 	})
 }
 
-// makePrivate closes a file to other users. pebble creates files with the mode that the umask allows.
+// makePrivate closes a file to other users. pebble creates files with the mode that the umask
+// allows.
 func makePrivate(name string) {
 	_ = os.Chmod(name, 0o600) // some file systems have no modes, and the directory is private too
 }
