@@ -43,7 +43,7 @@ func (p firstRelease) oneByOne(t *testing.T, flags ...string) {
 	c.Stop(0)
 	c.queue(t, "b") // the old nodes go on without it
 	c.nodes[0].start(t, p.current)
-	c.awaitLog(0, "runs release 0.1")
+	c.awaitLog(0, "stop all nodes and start them with this release")
 	require.False(t, c.isReady(0))
 	for i := 1; i < 3; i++ {
 		c.Stop(i)
