@@ -111,7 +111,7 @@ func (p *plan) readCSV(text string) {
 			"CSV with a row of headings such as name,password,groups")
 		return
 	}
-	text = withoutLastFence(p.skipAboveHeadings(text, skip))
+	text = p.skipAboveHeadings(text, skip)
 	limited := &io.LimitedReader{R: strings.NewReader(text)}
 	r := newCSVReader(limited, comma)
 	// Whoever types a space behind each separator of the headings does so in the rows too.

@@ -28,17 +28,6 @@ var (
 	decoration = regexp.MustCompile(`^([ :+]*-{3,}[- :+]*|\(\d+ rows?\))$`)
 )
 
-// withoutLastFence removes the line that ends a block of Markdown. The line that begins the block
-// is above the headings.
-func withoutLastFence(text string) string {
-	trimmed := strings.TrimRight(text, " \t\n")
-	start := strings.LastIndexByte(trimmed, '\n') + 1
-	if fence.MatchString(strings.TrimSpace(trimmed[start:])) {
-		return trimmed[:start]
-	}
-	return text
-}
-
 // checkIsUser returns an error if a row is something else than a user.
 func (h *header) checkIsUser(cells []string) error {
 	cell := func(column string) string {

@@ -97,12 +97,13 @@ func TestSumsAndFencesAreNoUsers(t *testing.T) {
 			"name,password\na,pw\nTOTAL:,1":                        "f:3: the row looks like a sum",
 			"site,name\nhall,a\nSumme,1":                           "f:3: the row looks like a sum",
 			"```csv\nname,connections\na,1\n```\nHope that helps.": "f:4: the line is a fence",
+			"~~~\nname\na\n~~~":                                    "f:4: the line is a fence",
 		} {
 			_, err := r.Import(t.Context(), o, files(text)...)
 			require.ErrorContains(t, err, says, text)
 		}
 		for _, text := range []string{
-			"```csv\nname,connections\na,1\n```\n", "~~~\nname\na\n~~~", "name,password\ntotal,pw",
+			"name,password\ntotal,pw",
 			"| name | connections |\n|:---|---:|\n| a | 1 |", "name|password\n---|---\na|pw",
 			" name | connections\n------+------------\n a    |           1\n(1 row)\n",
 			"name\n'Total", "name\ntotal-1", "tenant,name\ntotal,pump", "tenant,name\ntotal,490154203237518",
