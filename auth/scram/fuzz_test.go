@@ -30,25 +30,18 @@ func FuzzExchange(f *testing.F) {
 			}
 			require.False(t, step.Done)
 			if i == 0 && len(data) > 0 {
-				m, err := parseClientFirst(data)
-				require.NoError(t, err)
-				require.True(t, strings.HasPrefix(string(step.Data), "r="+m.nonce))
-				require.Equal(t, string(data), m.header+m.bare)
+				nonce := strings.Split(string(data), ",")[3]
+				require.NotEqual(t, "r=", nonce)
+				require.True(t, strings.HasPrefix(string(step.Data), nonce))
 			}
 		}
 	})
 }
 
-// FuzzParse parses client-final-messages and keys. Valid keys must not change when they are encoded
-// again.
+// FuzzParse parses keys. Valid keys must not change when they are encoded again.
 func FuzzParse(f *testing.F) {
-	f.Add("c=biws,r=rOprNGfwEbeRWgbNEkqO%hvYDpWUa2RaTCAfuxFIlj)hNlF$k0,p=dHzbZapWIk4jUhN+Ute9ytag9zjfMHgsqmmiz7AndVQ=")
 	f.Add(rfcKeys(f).String())
 	f.Fuzz(func(t *testing.T, s string) {
-		if m, err := parseClientFinal([]byte(s)); err == nil {
-			require.True(t, strings.HasPrefix(s, m.withoutProof+",p="))
-			require.Contains(t, m.withoutProof, "r="+m.nonce)
-		}
 		if k, err := ParseKeys(s); err == nil {
 			again, err := ParseKeys(k.String())
 			require.NoError(t, err)

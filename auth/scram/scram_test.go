@@ -154,32 +154,34 @@ func TestFirstMessage(t *testing.T) {
 		require.Contains(t, string(step.Data), "r=")
 		require.Greater(t, len(step.Data), 60)
 	}
+	const form = "must be n,,n=USER,r=NONCE"
 	for _, tc := range [][2]string{
-		{"n", "GS2 header"},
-		{"n,", "within the GS2 header"},
+		{"n,,pencil,r=x", form},
+		{"n", form},
+		{"n,", form},
 		{"p=tls-unique,,n=ann,r=x", "channel binding"},
-		{"x,,n=ann,r=x", "begin with n or y"},
-		{"n,ann,n=ann,r=x", "without a="},
-		{"n,a=,n=ann,r=x", "empty name"},
+		{"x,,n=ann,r=x", form},
+		{"n,ann,n=ann,r=x", form},
 		{"n,a=bob,n=ann,r=x", "authorization identity"},
-		{"n,,m=1,n=ann,r=x", "extension (m=)"},
-		{"n,,r=x,n=ann", "in this order"},
-		{"n,,n=ann", "the nonce (r=)"},
-		{"n,,n=,r=x", "empty name"},
-		{"n,,n=a=b,r=x", "=2C or =3D"},
-		{"n,,n=a=,r=x", "=2C or =3D"},
-		{"n,,n=a=2c,r=x", "=2C or =3D"},
-		{"n,,n=ann,r=", "no valid nonce"},
-		{"n,,n=ann,r=a b", "no valid nonce"},
-		{"n,,n=ann,r=x,1=2", "has an extension"},
-		{"n,,n=ann,r=x,", "has an extension"},
+		{"n,,m=1,n=ann,r=x", "extensions (m=)"},
+		{"n,,r=x,n=ann", form},
+		{"n,,n=ann", form},
+		{"n,,n=,r=x", "must not be empty"},
+		{"n,,n=a=b,r=x", form},
+		{"n,,n=a=,r=x", form},
+		{"n,,n=a=2c,r=x", form},
+		{"n,,n=ann,r=", form},
+		{"n,,n=ann,r=a b", form},
+		{"n,,n=ann,r=x,1=2", form},
+		{"n,,n=ann,r=x,", form},
 		{"n,,n=a\x01,r=x", "prohibits"},
-		{"n,,n=a\x00,r=x", "NUL"},
-		{"n,,n=\xff,r=x", "UTF-8"},
+		{"n,,n=a\x00,r=x", "prohibits"},
+		{"n,,n=\xff,r=x", "prohibits"},
 	} {
 		_, err := begin(t, a, new(shoal.Credentials)).Step(t.Context(), []byte(tc[0]))
 		requireCode(t, packets.NotAuthorized, err)
 		require.ErrorContains(t, err, tc[1], tc[0])
+		require.NotContains(t, err.Error(), "pencil")
 	}
 }
 
@@ -193,19 +195,16 @@ func TestFinalMessage(t *testing.T) {
 	}{
 		{"as it is", "", 0, func(good string) string { return good }},
 		{
-			"empty", "does not end with the proof", packets.NotAuthorized,
+			"empty", "proof", packets.NotAuthorized,
 			func(string) string { return "" },
 		},
-		{"no proof", "does not end with the proof", packets.NotAuthorized, func(g string) string {
+		{"no proof", "proof", packets.NotAuthorized, func(g string) string {
 			g, _, _ = strings.Cut(g, ",p=")
 			return g
 		}},
 		{"short proof", "32 bytes", packets.NotAuthorized, func(g string) string {
 			g, _, _ = strings.Cut(g, ",p=")
 			return g + ",p=YQ=="
-		}},
-		{"proof with a line break", "32 bytes", packets.NotAuthorized, func(g string) string {
-			return g + "\n"
 		}},
 		{"another proof", "wrong password", packets.BadUserNameOrPassword, func(g string) string {
 			g, _, _ = strings.Cut(g, ",p=")
@@ -220,7 +219,7 @@ func TestFinalMessage(t *testing.T) {
 			func(g string) string { return strings.Replace(g, "biws", "biw", 1) },
 		},
 		{
-			"no channel binding", "must begin with the channel binding", packets.NotAuthorized,
+			"no channel binding", "channel binding", packets.NotAuthorized,
 			func(g string) string { return strings.TrimPrefix(g, "c=biws,") },
 		},
 		{"another nonce", "nonce", packets.NotAuthorized, func(g string) string {
@@ -233,10 +232,10 @@ func TestFinalMessage(t *testing.T) {
 			"an extension that is not signed", "wrong password", packets.BadUserNameOrPassword,
 			func(g string) string { return strings.Replace(g, ",p=", ",x=y,p=", 1) },
 		},
-		{"not an extension", "extension", packets.NotAuthorized, func(g string) string {
+		{"not an extension", "wrong password", packets.BadUserNameOrPassword, func(g string) string {
 			return strings.Replace(g, ",p=", ",,p=", 1)
 		}},
-		{"NUL", "NUL", packets.NotAuthorized, func(g string) string { return "\x00" + g }},
+		{"NUL", "must have", packets.NotAuthorized, func(g string) string { return "\x00" + g }},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
 			x := begin(t, a, new(shoal.Credentials))
