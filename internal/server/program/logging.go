@@ -9,6 +9,7 @@ import (
 	"path/filepath"
 
 	"github.com/DeRuina/timberjack"
+	"golang.org/x/term"
 
 	"github.com/shoalmq/shoal/internal/server/config"
 )
@@ -78,7 +79,7 @@ func newHandler(w io.Writer, format string, level slog.Leveler) slog.Handler {
 	case "0", "text":
 		return slog.NewTextHandler(w, &slog.HandlerOptions{Level: level})
 	}
-	return newConsoleHandler(w, level)
+	return newConsoleHandler(w, level, showsColours(w))
 }
 
 // open opens a log file that is rotated.
@@ -104,14 +105,11 @@ func (lg *logging) close() (err error) {
 // noColour is the environment variable that turns off colours; see no-color.org.
 const noColour = "NO_" + "COLOR" //nolint:misspell // the name is fixed
 
-// isTerminal reports whether w is a terminal that can show colours.
-func isTerminal(w io.Writer) bool {
+// showsColours reports whether w is a terminal that can show colours.
+func showsColours(w io.Writer) bool {
 	f, ok := w.(*os.File)
-	if !ok || os.Getenv(noColour) != "" || os.Getenv("TERM") == "dumb" {
-		return false
-	}
-	info, err := f.Stat()
-	return err == nil && info.Mode()&os.ModeCharDevice != 0
+	return ok && term.IsTerminal(int(f.Fd())) && os.Getenv(noColour) == "" &&
+		os.Getenv("TERM") != "dumb"
 }
 
 // warningLines is the handler for -check. It writes each warning as a line with its values.

@@ -21,6 +21,7 @@ import (
 
 	"github.com/spf13/cobra"
 	"golang.org/x/sync/errgroup"
+	"golang.org/x/term"
 
 	api "github.com/shoalmq/shoal/internal/operate/adminapi"
 )
@@ -333,12 +334,7 @@ func (l listing[T]) writePage(c *ctl, items []T, first bool) error {
 
 func isTerminal(stream any) bool {
 	f, ok := stream.(*os.File)
-	if !ok {
-		return false
-	}
-	info, err := f.Stat()
-	null, _ := os.Stat(os.DevNull)
-	return err == nil && info.Mode()&os.ModeCharDevice != 0 && !os.SameFile(info, null)
+	return ok && term.IsTerminal(int(f.Fd()))
 }
 
 var errNotConfirmed = errors.New("nothing was changed")
