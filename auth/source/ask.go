@@ -6,6 +6,8 @@ import (
 	"fmt"
 	"strconv"
 	"time"
+
+	"github.com/sony/gobreaker/v2"
 )
 
 // question is a query to the source.
@@ -100,15 +102,31 @@ func put[V any](a *Authenticator, c *cache[V], q question[V], epoch uint64) (v V
 	return v, nil
 }
 
+// newBreaker returns a circuit breaker, which prevents queries for a second after five failures in
+// a row. A local source is always asked.
+func newBreaker(local bool) *gobreaker.TwoStepCircuitBreaker[struct{}] {
+	return gobreaker.NewTwoStepCircuitBreaker[struct{}](gobreaker.Settings{
+		Timeout:     time.Second,
+		ReadyToTrip: func(c gobreaker.Counts) bool { return !local && c.ConsecutiveFailures >= 5 },
+		IsExcluded:  func(err error) bool { return errors.Is(err, errNoVerdict) },
+	})
+}
+
+// errNoVerdict tells the breaker that the source was not given the time to answer.
+var errNoVerdict = errors.New("no verdict")
+
 // query queries the source. It returns an error at once if the source is unavailable, and waits
 // while there are Config.Questions other queries.
 func query[V any](ctx context.Context, a *Authenticator,
 	ask func(context.Context) (V, error),
 ) (v V, err error) {
-	if !a.cfg.Local && !a.breaker.allow(time.Now()) {
+	done, err := a.breaker.Allow()
+	if err != nil {
 		a.n.broken.Add(1)
 		return v, errBroken
 	}
+	verdict := errNoVerdict
+	defer func() { done(verdict) }()
 	limited, cancel := context.WithTimeout(ctx, a.cfg.Timeout)
 	defer cancel()
 	select {
@@ -122,11 +140,14 @@ func query[V any](ctx context.Context, a *Authenticator,
 	v, err = guarded(limited, ask)
 	switch {
 	case errors.Is(err, ErrRejected):
-		a.answered(nil)
+		verdict = nil
 		a.rejected(err)
-	case err == nil || ctx.Err() == nil: // otherwise the source was not given the time to answer
-		a.answered(err)
+	case err != nil && ctx.Err() != nil:
+		return v, err
+	default:
+		verdict = err
 	}
+	a.answered(verdict)
 	return v, err
 }
 
@@ -159,7 +180,7 @@ func (a *Authenticator) answered(err error) {
 	if err != nil {
 		a.n.failures.Add(1)
 	}
-	if !a.breaker.answered(err == nil, time.Now()) {
+	if failed := err != nil; a.failing.Swap(failed) == failed {
 		return
 	}
 	if err != nil {

@@ -12,6 +12,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/sony/gobreaker/v2"
 	"golang.org/x/sync/singleflight"
 
 	"github.com/shoalmq/shoal"
@@ -38,7 +39,8 @@ type Authenticator struct {
 
 	flight  singleflight.Group
 	slots   chan struct{}
-	breaker breaker
+	breaker *gobreaker.TwoStepCircuitBreaker[struct{}]
+	failing atomic.Bool   // the last query has failed
 	epoch   atomic.Uint64 // the number of invalidations
 	n       counters
 
@@ -89,7 +91,7 @@ func New(s Source, cfg Config) (*Authenticator, error) {
 			users: newCache[answer](cfg.Entries), proofs: newCache[struct{}](cfg.Entries),
 			lists: newCache[*acl.List](cfg.Entries), decisions: newCache[acl.Decision](cfg.Entries),
 		},
-		slots: make(chan struct{}, cfg.Questions),
+		slots: make(chan struct{}, cfg.Questions), breaker: newBreaker(cfg.Local),
 	}
 	a.named = make(sharerules.Set)
 	for _, r := range cfg.Everybody {
