@@ -155,10 +155,7 @@ func query[V any](ctx context.Context, a *Authenticator,
 // them.
 func (a *Authenticator) rejected(err error) {
 	total := a.n.rejected.Add(1)
-	now := time.Now()
-	last := cachesOf(a).lastRejection.Load()
-	if (last == nil || now.Sub(*last) >= time.Minute) &&
-		cachesOf(a).lastRejection.CompareAndSwap(last, &now) {
+	if cachesOf(a).rejection.Due(time.Minute) {
 		a.cfg.Logger.Warn("a source of users has rejected a query, and the client is refused",
 			"source", a.cfg.Name, "total", total, "error", fmt.Sprintf("%.500s", err))
 	}

@@ -18,6 +18,7 @@ import (
 	"github.com/shoalmq/shoal"
 	"github.com/shoalmq/shoal/auth/acl"
 	"github.com/shoalmq/shoal/auth/password"
+	"github.com/shoalmq/shoal/internal/base/syncx"
 	"github.com/shoalmq/shoal/internal/broker/recheck"
 	"github.com/shoalmq/shoal/internal/broker/sharerules"
 )
@@ -190,8 +191,8 @@ type caches struct {
 	lists     *cache[*acl.List]
 	decisions *cache[acl.Decision]
 
-	decoy         atomic.Pointer[password.Hash] // for the passwords of unknown users
-	lastRejection atomic.Pointer[time.Time]     // when a rejected query was logged
+	decoy     atomic.Pointer[password.Hash] // for the passwords of unknown users
+	rejection syncx.Seldom                  // the warning about a rejected query
 }
 
 // cachesOf returns the caches of an Authenticator; see partsOf in package shoal.

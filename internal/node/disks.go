@@ -9,6 +9,7 @@ import (
 
 	"github.com/shoalmq/shoal/internal/base/codec"
 	"github.com/shoalmq/shoal/internal/base/metrics"
+	"github.com/shoalmq/shoal/internal/base/syncx"
 	"github.com/shoalmq/shoal/internal/store/kv"
 )
 
@@ -50,7 +51,7 @@ type diskLimit struct {
 func (n *clusterNode) watchDisks() {
 	var asking sync.WaitGroup
 	defer asking.Wait()
-	var loggedAt time.Time
+	var warning syncx.Seldom
 	for pause, had := roomInterval, int64(math.MaxInt64); n.Sleep(pause); {
 		room := int64(math.MaxInt64)
 		if n.disks.own != nil {
@@ -61,8 +62,7 @@ func (n *clusterNode) watchDisks() {
 			room = math.MaxInt64
 		}
 		bytes, _ := n.b.BacklogBytes()
-		if room == 0 && bytes > 0 && time.Since(loggedAt) > time.Minute {
-			loggedAt = time.Now()
+		if room == 0 && bytes > 0 && warning.Due(time.Minute) {
 			n.Log().Error("the disk is nearly full; all nodes refuse messages that would add to the "+
 				"backlog", "backlog_bytes", bytes)
 		}

@@ -9,6 +9,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/shoalmq/shoal/internal/base/syncx"
 	"github.com/shoalmq/shoal/internal/broker/membership"
 	"github.com/shoalmq/shoal/internal/migrate/legacy"
 	"github.com/shoalmq/shoal/internal/state/fsm"
@@ -187,7 +188,7 @@ func (n *clusterNode) migrate(index uint64, from string) {
 
 // proposeMigration is step 2. It returns when the migration is over, or this node stops.
 func (n *clusterNode) proposeMigration() {
-	var logged time.Time
+	var reminder syncx.Seldom
 	for began := time.Now(); !n.halted.Load() && n.Sleep(migrationInterval); {
 		obstacle := n.migration.waiting.Load()
 		switch {
@@ -195,11 +196,10 @@ func (n *clusterNode) proposeMigration() {
 			return
 		case *obstacle == nil:
 			_, _ = n.Replicator().Propose(n.Context(), fsm.MigrateCommand()) // or once more
-		case time.Since(began) > membership.LeaseWait && time.Since(logged) > migrationReminder:
+		case time.Since(began) > membership.LeaseWait && reminder.Due(migrationReminder):
 			// Until then, nodes that have stopped may simply not be evicted yet.
 			n.Log().Error("this node does not serve clients, because the data of the cluster "+
 				"cannot be migrated yet", "node", n.Name(), "error", *obstacle)
-			logged = time.Now()
 		}
 	}
 }

@@ -61,7 +61,7 @@ type storeLease struct {
 	withoutMajority time.Duration
 	updatedAt       time.Time
 	waitingSince    time.Time // zero unless this node waits for the lease
-	warnedAt        time.Time
+	warning         syncx.Seldom
 	toldOfWatch     bool
 	otherRenewal    renewal // that this node looks for in the store
 	unnamedSince    time.Time
@@ -356,8 +356,7 @@ func (s *storeLease) report(err error) {
 	if s.waitingSince.IsZero() {
 		s.waitingSince = time.Now()
 	}
-	if time.Since(s.waitingSince) > 2*time.Second && time.Since(s.warnedAt) > time.Minute {
-		s.warnedAt = time.Now()
+	if time.Since(s.waitingSince) > 2*time.Second && s.warning.Due(time.Minute) {
 		s.n.Log().Warn("this node does not serve clients", "node", s.n.Name(), "reason", why)
 	}
 }

@@ -11,12 +11,12 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"sync/atomic"
 	"time"
 
 	"github.com/shoalmq/shoal"
 	"github.com/shoalmq/shoal/bridge/internal/deadletter"
 	"github.com/shoalmq/shoal/internal/base/redact"
+	"github.com/shoalmq/shoal/internal/base/syncx"
 	"github.com/shoalmq/shoal/topics"
 )
 
@@ -28,8 +28,8 @@ const (
 
 // Publisher publishes the messages of one bridge. All methods may be called concurrently.
 type Publisher struct {
-	Host     *shoal.BridgeHost
-	warnedAt atomic.Int64 // Unix seconds
+	Host    *shoal.BridgeHost
+	warning syncx.Seldom
 }
 
 // Origin says where a message comes from.
@@ -107,8 +107,7 @@ func (p *Publisher) setAside(ctx context.Context, m shoal.Message, why shoal.Ref
 		m.TopicName = deadletter.Shorten(m.TopicName) // it may be any bytes, and of any length
 	}
 	m.Publisher = h.ClientID()
-	if now, last := time.Now().Unix(), p.warnedAt.Load(); now-last >= 60 &&
-		p.warnedAt.CompareAndSwap(last, now) {
+	if p.warning.Due(time.Minute) {
 		h.Logger().Warn("a message cannot be published, and is kept as a dead letter; this is logged once a minute at most",
 			"topic", m.TopicName, "error", why.Reason)
 	}

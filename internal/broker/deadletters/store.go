@@ -65,7 +65,7 @@ type Store struct {
 	streak    streak
 	failure   string // why letters cannot be stored, or ""
 	failedAt  time.Time
-	warnedAt  time.Time
+	warning   syncx.Seldom
 }
 
 // unstored is a letter whose message is still in the session of the bridge.
@@ -182,12 +182,8 @@ func (k *Store) note(l *Letter) {
 	}
 	k.streak.count++
 	k.streak.last, k.streak.reason = l.At, l.Reason
-	warn := time.Since(k.warnedAt) > time.Minute
-	if warn {
-		k.warnedAt = time.Now()
-	}
 	k.mu.Unlock()
-	if !warn {
+	if !k.warning.Due(time.Minute) {
 		return
 	}
 	attrs := []any{"topic", l.Message.TopicName, "error", l.Reason}

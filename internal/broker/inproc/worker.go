@@ -11,6 +11,7 @@ import (
 
 	"github.com/shoalmq/shoal/internal/base/errs"
 	"github.com/shoalmq/shoal/internal/base/guard"
+	"github.com/shoalmq/shoal/internal/base/syncx"
 	"github.com/shoalmq/shoal/internal/broker/engine"
 	"github.com/shoalmq/shoal/packets"
 	"github.com/shoalmq/shoal/topics"
@@ -33,9 +34,9 @@ type Worker struct {
 	// refusedAt is when the Handler has last failed with Quota exceeded. Only Run uses it.
 	refusedAt time.Time
 
-	mu       sync.Mutex
-	status   WorkerStatus
-	loggedAt time.Time
+	mu      sync.Mutex
+	status  WorkerStatus
+	warning syncx.Seldom
 }
 
 // WorkerStatus describes the calls of a Handler on one node.
@@ -174,11 +175,7 @@ func (w *Worker) record(err error) (log bool) {
 	w.status.Err = err
 	w.status.FailedAt = time.Now()
 	w.status.Failures++
-	if time.Since(w.loggedAt) < time.Minute {
-		return false
-	}
-	w.loggedAt = time.Now()
-	return true
+	return w.warning.Due(time.Minute)
 }
 
 // Status may be called at any time.

@@ -10,6 +10,7 @@ import (
 
 	"github.com/shoalmq/shoal/internal/base/errs"
 	"github.com/shoalmq/shoal/internal/base/guard"
+	"github.com/shoalmq/shoal/internal/base/syncx"
 	"github.com/shoalmq/shoal/internal/broker/engine"
 	"github.com/shoalmq/shoal/internal/broker/inproc"
 )
@@ -31,7 +32,7 @@ type service struct {
 	reported error     // by Run
 	failure  error     // of the last Run; see recoveryTime
 	began    time.Time // of the present Run; zero during a pause
-	logged   time.Time // of the last warning
+	warning  syncx.Seldom
 }
 
 // recoveryTime is how long Run must last until its last failure is no problem any more.
@@ -144,13 +145,7 @@ func (r *service) report(err error) {
 
 // warn logs one error in a minute.
 func (r *service) warn(message string, err error) {
-	r.mu.Lock()
-	due := r.logged.IsZero() || time.Since(r.logged) >= time.Minute
-	if due {
-		r.logged = time.Now()
-	}
-	r.mu.Unlock()
-	if due {
+	if r.warning.Due(time.Minute) {
 		r.log.Warn(message, "error", err) //nolint:sloglint // both callers pass a constant
 	}
 }

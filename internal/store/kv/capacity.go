@@ -102,8 +102,7 @@ func (w *Writer) checkLimit(ctx context.Context) {
 
 // logFull does not repeat itself soon, since under load the answer may change with every commit.
 func (w *Writer) logFull(text string) {
-	if time.Since(w.fullLoggedAt) > stablePeriod {
-		w.fullLoggedAt = time.Now()
+	if w.fullWarning.Due(stablePeriod) {
 		w.log.Error(text) //nolint:sloglint // each caller has a constant
 	}
 }

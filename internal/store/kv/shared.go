@@ -5,9 +5,9 @@ import (
 	"slices"
 	"sync"
 	"sync/atomic"
-	"time"
 
 	"github.com/shoalmq/shoal/internal/base/ack"
+	"github.com/shoalmq/shoal/internal/base/syncx"
 	"github.com/shoalmq/shoal/packets"
 )
 
@@ -38,7 +38,7 @@ type SharedWriter struct {
 	syncing map[string][]syncWait // by shard, while a goroutine syncs it; see sync.go
 	stopped bool
 
-	syncLoggedAt time.Time
+	syncWarning syncx.Seldom
 }
 
 // Wait says what a caller waits for.

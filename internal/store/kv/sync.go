@@ -96,10 +96,7 @@ func (w *SharedWriter) runSyncs(shard string) {
 // logSyncFailure does not repeat itself soon, since a sync is tried several times a second.
 func (w *SharedWriter) logSyncFailure(shard string, err error) {
 	w.mu.Lock()
-	due := !w.stopped && time.Since(w.syncLoggedAt) > stablePeriod
-	if due {
-		w.syncLoggedAt = time.Now()
-	}
+	due := !w.stopped && w.syncWarning.Due(stablePeriod)
 	w.mu.Unlock()
 	if due {
 		w.first.log.Error("the store does not confirm that its data is on disk; messages with the "+

@@ -45,11 +45,12 @@ type Writer struct {
 	log        *slog.Logger
 	health     health
 
-	teller                       FullTeller // nil if the store is none
-	atLimit, noSpace             atomic.Bool
-	storeRoom                    atomic.Int64 // the last answer of a RoomTeller
-	overLimit                    atomic.Int64 // bytes that were committed since the store is full
-	limitCheckedAt, fullLoggedAt time.Time    // only Run uses these
+	teller           FullTeller // nil if the store is none
+	atLimit, noSpace atomic.Bool
+	storeRoom        atomic.Int64 // the last answer of a RoomTeller
+	overLimit        atomic.Int64 // bytes that were committed since the store is full
+	limitCheckedAt   time.Time    // only Run uses it
+	fullWarning      syncx.Seldom
 
 	mu         sync.Mutex
 	units      []unit

@@ -1,0 +1,16 @@
+package syncx
+
+import (
+	"sync/atomic"
+	"time"
+)
+
+// Seldom keeps a warning from filling the log. Its zero value is ready, also for concurrent use.
+type Seldom struct{ last atomic.Pointer[time.Time] }
+
+// Due returns true at the first call, and then once in each interval at most.
+func (s *Seldom) Due(interval time.Duration) bool {
+	last := s.last.Load()
+	return (last == nil || time.Since(*last) >= interval) &&
+		s.last.CompareAndSwap(last, new(time.Now()))
+}
