@@ -5,6 +5,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/shoalmq/shoal/internal/base/spelling"
 	"github.com/shoalmq/shoal/internal/broker/streamname"
 	"github.com/shoalmq/shoal/internal/broker/view"
 	"github.com/shoalmq/shoal/topics"
@@ -28,7 +29,8 @@ func nearest(subs []view.ClientSubscription, topic string) (best string) {
 	for i := range subs {
 		filter := matchOf(subs[i].TopicFilter)
 		// If a level is missing or too many, the wildcards stand for the wrong levels.
-		d := min(editDistance(instantiate(filter, topic), topic), editDistance(filter, topic))
+		d := min(spelling.Distance(instantiate(filter, topic), topic),
+			spelling.Distance(filter, topic))
 		if least < 0 || d < least {
 			best = subs[i].TopicFilter
 			least = d
@@ -49,37 +51,6 @@ func instantiate(filter, topic string) string {
 		}
 	}
 	return strings.Join(levels, "/")
-}
-
-// maxCompared is how many bytes of the part in which two texts differ are compared one by one.
-const maxCompared = 64
-
-// editDistance returns how many bytes must be inserted, deleted or replaced to make b of a. For
-// long differences it returns more.
-func editDistance(a, b string) int {
-	for a != "" && b != "" && a[0] == b[0] {
-		a, b = a[1:], b[1:]
-	}
-	for a != "" && b != "" && a[len(a)-1] == b[len(b)-1] {
-		a, b = a[:len(a)-1], b[:len(b)-1]
-	}
-	beyond := max(0, len(a)-maxCompared, len(b)-maxCompared)
-	a, b = a[:min(len(a), maxCompared)], b[:min(len(b), maxCompared)]
-	var row [maxCompared + 1]int
-	for j := range row {
-		row[j] = j
-	}
-	for i := range len(a) {
-		diagonal := row[0]
-		row[0]++
-		for j := range len(b) {
-			if a[i] != b[j] {
-				diagonal++
-			}
-			diagonal, row[j+1] = row[j+1], min(diagonal, row[j]+1, row[j+1]+1)
-		}
-	}
-	return row[len(b)] + beyond
 }
 
 // difference says why a filter does not match a topic.

@@ -42,12 +42,3 @@ func TestSearchInALongList(t *testing.T) {
 	}
 	require.Equal(t, []string{"t/04321", "t/14321", "t/24321"}, found)
 }
-
-func TestEditDistance(t *testing.T) {
-	for pair, want := range map[[2]string]int{
-		{"", ""}: 0, {"a", ""}: 1, {"kitten", "sitting"}: 3, {"a/temp", "a/tmep"}: 2, {"ab", "xaby"}: 2,
-	} {
-		require.Equal(t, want, editDistance(pair[0], pair[1]), pair)
-		require.Equal(t, want, editDistance(pair[1], pair[0]), pair)
-	}
-}
