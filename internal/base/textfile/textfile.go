@@ -4,15 +4,16 @@ package textfile
 
 import (
 	"bytes"
-	"encoding/binary"
 	"errors"
 	"fmt"
 	"io"
 	"os"
 	"strings"
 	"unicode"
-	"unicode/utf16"
 	"unicode/utf8"
+
+	encoding "golang.org/x/text/encoding/unicode"
+	"golang.org/x/text/transform"
 )
 
 // maxSize is the maximum size of a file in bytes.
@@ -48,24 +49,14 @@ func Decode(data []byte) string {
 }
 
 // toUTF8 removes a byte order mark, and converts UTF-16, which Windows PowerShell writes by
-// default.
+// default. A binary secret may begin like UTF-16, so data counts as that only if its length is
+// even, and it has the zero byte of an ASCII character.
 func toUTF8(data []byte) string {
-	var order binary.ByteOrder
-	switch {
-	case len(data)%2 != 0 || bytes.IndexByte(data, 0) < 0: // each ASCII character has a zero byte
-	case bytes.HasPrefix(data, []byte{0xff, 0xfe}):
-		order = binary.LittleEndian
-	case bytes.HasPrefix(data, []byte{0xfe, 0xff}):
-		order = binary.BigEndian
-	}
-	if order == nil {
+	if len(data)%2 != 0 || bytes.IndexByte(data, 0) < 0 {
 		return strings.TrimPrefix(string(data), "\ufeff")
 	}
-	units := make([]uint16, 0, len(data)/2)
-	for i := 2; i < len(data); i += 2 {
-		units = append(units, order.Uint16(data[i:]))
-	}
-	return string(utf16.Decode(units))
+	text, _, _ := transform.Bytes(encoding.BOMOverride(transform.Nop), data) // it never fails
+	return string(text)
 }
 
 // CheckLine returns an error if a line of a decoded file is in another encoding.
