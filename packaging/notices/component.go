@@ -8,6 +8,7 @@ import (
 	"os"
 	"path/filepath"
 	"regexp"
+	"runtime"
 	"slices"
 	"strings"
 )
@@ -33,10 +34,9 @@ func newComponent(kind, name, version, root string) *component {
 }
 
 // findComponents groups packages by their modules, and reads the licences. others is sorted.
-func findComponents(linked []goPackage, t toolchain) (shoal *component, others []*component,
-	err error,
-) {
-	std := newComponent("golang", "stdlib", strings.TrimPrefix(t.Version, "go"), t.Root)
+func findComponents(linked []goPackage) (shoal *component, others []*component, err error) {
+	version, _, _ := strings.Cut(runtime.Version(), " ") // experiments may follow
+	std := &component{kind: "golang", name: "stdlib", version: strings.TrimPrefix(version, "go")}
 	byName := map[string]*component{std.name: std}
 	byImport := make(map[string]*component)
 	for _, p := range linked { // go list names a package after those that it imports
@@ -61,8 +61,7 @@ func findComponents(linked []goPackage, t toolchain) (shoal *component, others [
 		return nil, nil, errors.New("no program of this module is named")
 	}
 	// Linux distributions move Go's licence elsewhere. Go's own modules have the same text.
-	_, err = os.Stat(filepath.Join(std.root, "LICENSE"))
-	if sys := byName["golang.org/x/sys"]; err != nil && sys != nil {
+	if sys := byName["golang.org/x/sys"]; sys != nil {
 		std.root = sys.root
 		std.dirs = map[string]bool{sys.root: true}
 	}

@@ -8,6 +8,8 @@ import (
 	"regexp"
 	"slices"
 	"strings"
+
+	"github.com/google/licensecheck"
 )
 
 // legalFile is a licence, or a notice that a licence asks us to pass on.
@@ -20,44 +22,8 @@ type legalFile struct {
 var legalName = regexp.MustCompile(
 	`(?i)^(?:(licen[cs]e|copying)|notice|patents|copyright)(?:-[a-z0-9.]+)?(?:\.txt|\.md)?$`)
 
-// phrases has words that only the text of one licence has, by its identifier of SPDX. These are
-// the licences under which we ship code of others.
-var phrases = map[string]string{
-	"Apache-2.0": "apache license version 2 0",
-	"ISC":        "distribute this software for any purpose with or without fee",
-	"MIT":        "permission is hereby granted free of charge",
-	"MPL-2.0":    "mozilla public license version 2 0",
-}
-
-// The two licences of BSD differ only in their third clause.
-const (
-	bsdPhrase   = "redistribution and use in source and binary forms"
-	thirdClause = "to endorse or promote products"
-)
-
-var punctuation = regexp.MustCompile(`[^a-z0-9]+`)
-
-// identify returns the licences whose texts a file has.
-func identify(text string) (licences []string) {
-	// The MPL mentions the licences of GNU too, but does not have their heading.
-	if strings.Contains(text, "GENERAL PUBLIC LICENSE") {
-		return nil
-	}
-	words := punctuation.ReplaceAllString(strings.ToLower(text), " ")
-	for id, phrase := range phrases {
-		if strings.Contains(words, phrase) {
-			licences = append(licences, id)
-		}
-	}
-	switch {
-	case !strings.Contains(words, bsdPhrase):
-	case strings.Contains(words, thirdClause):
-		licences = append(licences, "BSD-3-Clause")
-	default:
-		licences = append(licences, "BSD-2-Clause")
-	}
-	return licences
-}
+// allowed has the licences under which we ship code of others, by their identifiers of SPDX.
+var allowed = []string{"Apache-2.0", "BSD-2-Clause", "BSD-3-Clause", "ISC", "MIT", "MPL-2.0"}
 
 // readLicences reads the legal files in the directories of c, and identifies its licences.
 func (c *component) readLicences() error {
@@ -97,12 +63,15 @@ func (c *component) readLegalFile(path string) error {
 	if isLicence := legalName.FindStringSubmatch(filepath.Base(path))[1] != ""; !isLicence {
 		return nil
 	}
-	found := identify(string(text))
-	if len(found) == 0 {
+	found := licensecheck.Scan(text).Match
+	isUnknown := func(m licensecheck.Match) bool { return !slices.Contains(allowed, m.ID) }
+	if len(found) == 0 || slices.ContainsFunc(found, isUnknown) {
 		return fmt.Errorf("%s has an unknown licence; read %s, and if Shoal may ship such code, "+
-			"add it to phrases in packaging/notices", c.name, path)
+			"add it to allowed in packaging/notices", c.name, path)
 	}
-	c.licences = append(c.licences, found...)
+	for _, m := range found {
+		c.licences = append(c.licences, m.ID)
+	}
 	return nil
 }
 

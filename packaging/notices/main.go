@@ -38,11 +38,7 @@ func write(out, arch, version string, programs []string) error {
 	if err != nil {
 		return err
 	}
-	toolchain, err := findToolchain()
-	if err != nil {
-		return err
-	}
-	shoal, others, err := findComponents(linked, toolchain)
+	shoal, others, err := findComponents(linked)
 	if err != nil {
 		return err
 	}

@@ -59,11 +59,14 @@ func TestNoticesOfThePrograms(t *testing.T) {
 }
 
 func TestModuleWithoutAKnownLicence(t *testing.T) {
-	const mit = "Permission is hereby granted, free of charge"
+	text, err := os.ReadFile("../../admin/page/uplot/LICENSE")
+	require.NoError(t, err)
+	mit := string(text)
+	const gpl = "\nParts are under https://www.gnu.org/licenses/agpl.txt\n"
 	for said, files := range map[string]map[string]string{
 		"has no licence":         {"NOTICE": mit, "license.go": mit},
 		"has an unknown licence": {"LICENSE.md": "All rights reserved."},
-		"COPYING, and if":        {"LICENSE": mit, "COPYING": "GNU GENERAL PUBLIC LICENSE\n" + mit},
+		"COPYING, and if":        {"LICENSE": mit, "COPYING": mit + gpl},
 	} {
 		dir := t.TempDir()
 		for name, text := range files {

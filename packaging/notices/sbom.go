@@ -1,12 +1,13 @@
 package main
 
 import (
-	"crypto/rand"
 	"encoding/json"
 	"fmt"
 	"net/url"
 	"slices"
 	"time"
+
+	"github.com/google/uuid"
 )
 
 type object = map[string]any
@@ -22,7 +23,7 @@ func billOfMaterials(shoal *component, others []*component, now time.Time) ([]by
 	return json.MarshalIndent(object{
 		"bomFormat":    "CycloneDX",
 		"specVersion":  "1.6",
-		"serialNumber": "urn:uuid:" + randomUUID(),
+		"serialNumber": uuid.New().URN(),
 		"version":      1,
 		"metadata": object{
 			"timestamp": now.UTC().Format(time.RFC3339),
@@ -63,13 +64,4 @@ func (c *component) dependencies() object {
 	}
 	slices.Sort(uses)
 	return object{"ref": c.packageURL(), "dependsOn": uses}
-}
-
-// randomUUID returns a UUID of version 4.
-func randomUUID() string {
-	var b [16]byte
-	_, _ = rand.Read(b[:]) // it never fails
-	b[6] = b[6]&0x0f | 0x40
-	b[8] = b[8]&0x3f | 0x80
-	return fmt.Sprintf("%x-%x-%x-%x-%x", b[:4], b[4:6], b[6:8], b[8:10], b[10:])
 }
