@@ -120,7 +120,7 @@ var errNoVerdict = errors.New("no verdict")
 func query[V any](ctx context.Context, a *Authenticator,
 	ask func(context.Context) (V, error),
 ) (v V, err error) {
-	done, err := a.breaker.Allow()
+	done, err := cachesOf(a).breaker.Allow()
 	if err != nil {
 		a.n.broken.Add(1)
 		return v, errBroken

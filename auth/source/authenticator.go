@@ -40,7 +40,6 @@ type Authenticator struct {
 
 	flight  singleflight.Group
 	slots   chan struct{}
-	breaker *gobreaker.TwoStepCircuitBreaker[struct{}]
 	failing atomic.Bool   // the last query has failed
 	epoch   atomic.Uint64 // the number of invalidations
 	n       counters
@@ -91,8 +90,9 @@ func New(s Source, cfg Config) (*Authenticator, error) {
 		caches: &caches{
 			users: newCache[answer](cfg.Entries), proofs: newCache[struct{}](cfg.Entries),
 			lists: newCache[*acl.List](cfg.Entries), decisions: newCache[acl.Decision](cfg.Entries),
+			breaker: newBreaker(cfg.Local),
 		},
-		slots: make(chan struct{}, cfg.Questions), breaker: newBreaker(cfg.Local),
+		slots: make(chan struct{}, cfg.Questions),
 	}
 	a.named = make(sharerules.Set)
 	for _, r := range cfg.Everybody {
@@ -190,6 +190,7 @@ type caches struct {
 	proofs    *cache[struct{}] // HMACs of correct passwords
 	lists     *cache[*acl.List]
 	decisions *cache[acl.Decision]
+	breaker   *gobreaker.TwoStepCircuitBreaker[struct{}]
 
 	decoy     atomic.Pointer[password.Hash] // for the passwords of unknown users
 	rejection syncx.Seldom                  // the warning about a rejected query
