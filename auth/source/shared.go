@@ -29,14 +29,16 @@ func (a *Authenticator) stateOfGroup(ctx context.Context, g sharerules.Group) sh
 // isClosed reports whether r is a subscription in a shared group that the rules name, or
 // that the broker has closed.
 func (a *Authenticator) isClosed(ctx context.Context, r *shoal.AccessRequest) bool {
-	if r.Group == "" {
-		return false
-	}
+	return r.Group != "" && (sharerules.Joining.IsRequired(ctx) || a.namesGroup(ctx, r))
+}
+
+// namesGroup reports whether the rules of this source name the group of r.
+func (a *Authenticator) namesGroup(ctx context.Context, r *shoal.AccessRequest) bool {
 	g := sharerules.Group{ShareName: r.Group}
 	if r.Principal != nil {
 		g.Tenant = r.Principal.Tenant
 	}
-	return sharerules.Joining.IsRequired(ctx) || a.stateOfGroup(ctx, g) == sharerules.Closed
+	return a.stateOfGroup(ctx, g) == sharerules.Closed
 }
 
 // mayJoin returns an error if the rules of a client keep it out of the group of r. closed says that
@@ -65,6 +67,9 @@ func (a *Authenticator) judgeJoining(
 		return acl.Denied, deniedBy(rule)
 	}
 	if common.Joins(r) != acl.Allowed {
+		if !a.namesGroup(ctx, r) { // the Judge may allow every topic, without meaning any group
+			return acl.Denied, sharerules.ErrClosed
+		}
 		whole := *r
 		whole.Topic = topics.Shared{Group: r.Group, Filter: r.Topic}.String()
 		d, err := a.askJudge(ctx, j, s, &whole)

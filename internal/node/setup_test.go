@@ -173,6 +173,7 @@ func (s *testNode) connect(m *engine.Session) {
 	one, other := net.Pipe()
 	s.t.Cleanup(func() { _, _ = one.Close(), other.Close() })
 	*m.Internals().Conn = engine.NewConn(s.b, one, engine.InProcess)
+	*connOf(m).Internals().S = m
 	*connOf(m).Internals().Writing = true
 	m.Queue().Attach(core.Conn{Version: packets.V5, ReceiveMaximum: 10})
 }

@@ -202,7 +202,9 @@ func TestGroupsOfTheProgramAreClosed(t *testing.T) {
 					}
 					time.Sleep(time.Second)
 					assert.EqualValues(t, 12, got.Load(), "members from before keep their place")
-					assert.Equal(t, a.hasRules, loginTo(t, c.Node(1).Broker(), "backend").MaySubscribe(m.group))
+					// The service lets the backend read every topic, but its rules name no group.
+					isNamed := a.hasRules && name != "a service"
+					assert.Equal(t, isNamed, loginTo(t, c.Node(1).Broker(), "backend").MaySubscribe(m.group))
 				})
 			})
 		}
@@ -254,7 +256,7 @@ func TestGroupThatRefusesIsClosedWhereThereAreRules(t *testing.T) {
 				// An Authorizer of the program gets the Group, and decides by itself.
 				isOpen := !a.hasRules || name == "own rules" || name == "a wrapper"
 				assert.Equal(t, isOpen, loginTo(t, b, "device").MaySubscribe(workers))
-				assert.True(t, loginTo(t, b, "backend").MaySubscribe(workers))
+				assert.Equal(t, name != "a service", loginTo(t, b, "backend").MaySubscribe(workers))
 			})
 		})
 	}

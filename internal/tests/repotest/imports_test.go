@@ -112,7 +112,7 @@ var brokerRows = [][]string{
 	{"retain", "rights"},
 	{"routes", "mirror", "trace", "fullqueue"},
 	{"engine"},
-	{"tables", "inproc", "broadcasts"},
+	{"tables", "inproc", "broadcasts", "positions"},
 	{"deadletters", "clockwatch", "stream"},
 	{"forward", "replication", "inspect"},
 	{"backup", "consumers"},
