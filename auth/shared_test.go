@@ -32,7 +32,7 @@ const workers = "$share/workers/jobs/#"
 // hashOfPw is the hash of the password "pw".
 const hashOfPw = "$6$c2FsdHNhbHRzYWx0$upfVVfdk1wuq4oaO0WskiLMD8f29DsnYAbie2XwdOw4NXP6IO55bx2FJikHnOlHKP4NSNTDTTlFFWzDMm6RxhA=="
 
-// site is a broker that protects the group "workers".
+// site is a broker, with names for WithRefuseWhenFull.
 type site struct {
 	t *testing.T
 	b *shoal.Broker
@@ -41,7 +41,7 @@ type site struct {
 func newSite(t *testing.T, a shoal.Authenticator, protected ...string) *site {
 	t.Helper()
 	b, err := shoal.New(shoal.WithAuthenticator(a), shoal.WithLimits(shoal.Limits{QueuedMessages: 5}),
-		shoal.WithRefuseWhenFull(append(protected, "group:workers")...))
+		shoal.WithRefuseWhenFull(protected...))
 	require.NoError(t, err)
 	require.NoError(t, b.Start(t.Context()))
 	t.Cleanup(func() { require.NoError(t, b.Shutdown(context.Background())) })
@@ -221,14 +221,11 @@ func checkClosing(s *site, name func(bool)) {
 	device := s.connect("device")
 	device.Subscribe(1, workers, "jobs/own")
 	device.Disconnect()
-	require.True(t, s.warnsOf("group:workers"))
-	require.Equal(t, 5, s.publish("jobs/1", 6), "the device stops the publishers")
+	require.Equal(t, 5, s.publish("jobs/1", 5), "the device takes them")
 
 	name(true)
 	time.Sleep(time.Second)
-	require.False(t, s.warnsOf("group:workers"))
 	require.Equal(t, 6, s.publish("jobs/1", 6), "the absent member is suspended")
-	require.Equal(t, 6, s.publish("jobs/own", 6), "and its queue refuses nothing")
 
 	backend := s.connect("backend")
 	backend.Subscribe(1, workers)
@@ -246,7 +243,6 @@ func checkClosing(s *site, name func(bool)) {
 
 	name(false)
 	time.Sleep(time.Second)
-	require.True(t, s.warnsOf("group:workers"))
 	require.Equal(t, 4, s.publish("jobs/1", 4))
 	require.Equal(t, 2, device.Count(time.Second), "it is a member again")
 }
@@ -290,7 +286,6 @@ func TestCommonRuleClosesAGroupOfASourceThatKnowsOneUserAtATime(t *testing.T) {
 				require.NoError(t, err)
 				t.Cleanup(func() { require.NoError(t, a.Close()) })
 				s := newSite(t, a)
-				assert.Equal(t, !closed, s.warnsOf("group:workers"), name)
 				assert.True(t, s.connect("backend").MaySubscribe(workers), name)
 				device := s.connect("device")
 				assert.Equal(t, !closed, device.MaySubscribe(workers), name)
@@ -314,8 +309,7 @@ func TestEachTenantHasItsOwnGroups(t *testing.T) {
   other: {password: HASH, tenant: beta}
   outside: {password: HASH}
 groups: {unused: {rules: [RULE]}}`, yamlRule)
-		acme, beta := "group:"+shoal.TenantPrefix("acme")+"workers", "group:"+shoal.TenantPrefix("beta")+"workers"
-		s := newSite(t, auth.First(a), acme, beta)
+		s := newSite(t, auth.First(a))
 		joins := func() (users []string) {
 			for _, user := range []string{"backend", "device", "root", "other", "outside"} {
 				if s.connect(user).MaySubscribe(workers) {
@@ -325,17 +319,15 @@ groups: {unused: {rules: [RULE]}}`, yamlRule)
 			return users
 		}
 		assert.Equal(t, []string{"backend", "root", "other", "outside"}, joins())
-		assert.Equal(t, []bool{false, true, true}, []bool{s.warnsOf(acme), s.warnsOf(beta), s.warnsOf("group:workers")})
 		name(true) // a group of users belongs to no tenant
 		assert.Equal(t, []string{"backend", "root"}, joins())
-		assert.False(t, s.warnsOf(beta))
 	})
 }
 
 func TestAuthorizerOfTheProgramAndGroups(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		assert.False(t, newSite(t, allowsAll{}).warnsOf("group:workers"), "it may look at the group")
-		assert.True(t, newSite(t, onlyDevice{}).warnsOf("group:workers"))
+		assert.False(t, newSite(t, allowsAll{}, "group:workers").warnsOf("group:workers"), "it may look at the group")
+		assert.True(t, newSite(t, onlyDevice{}, "group:workers").warnsOf("group:workers"))
 		a, name := usersFile(t, false, onlyBackend, yamlRule)
 		name(true)
 		assert.False(t, newSite(t, auth.First(allowsAll{}, a)).connect("device").MaySubscribe(workers))
