@@ -178,7 +178,13 @@ func TestStandbyReplacesAMemberThatDoesNotRead(t *testing.T) {
 }
 
 func TestStandbyReplacesASubscriptionOfTheProgram(t *testing.T) {
-	everywhere(t, impatient(), func(t *testing.T, w *operated) {
+	options := func() []shoal.Option {
+		return []shoal.Option{
+			shoal.WithAuthenticator(joinsAnyGroup{}), shoal.WithSharedStrategy(shoal.SharedSticky),
+			shoal.WithLimits(shoal.Limits{StickyTimeout: stickyTimeout}),
+		}
+	}
+	everywhere(t, options, func(t *testing.T, w *operated) {
 		g := &groupScene{operated: w, qos: 1}
 		sub, err := w.node(1).Subscribe(t.Context(), []string{jobsGroup},
 			shoal.SubscribeOptions{Name: "active", AcknowledgeByHand: true})

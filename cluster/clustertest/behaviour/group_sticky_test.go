@@ -241,7 +241,21 @@ func TestProgramOnAnEvictedNodeReturnsAsAStandby(t *testing.T) {
 		w.cluster.Heal()
 		time.Sleep(5 * time.Second)
 		g.expectActive(standby)
-	}, stickyNodes())
+	}, clustertest.WithBroker(func(int) []shoal.Option {
+		return []shoal.Option{shoal.WithAuthenticator(joinsAnyGroup{}), shoal.WithSharedStrategy(shoal.SharedSticky)}
+	}))
+}
+
+// joinsAnyGroup admits everybody, also to the groups of the program.
+type joinsAnyGroup struct{}
+
+func (joinsAnyGroup) Authenticate(context.Context, *shoal.Credentials) (*shoal.Principal, error) {
+	return new(shoal.Principal), nil
+}
+
+func (joinsAnyGroup) Authorize(ctx context.Context, _ *shoal.AccessRequest) error {
+	shoal.AdmitToGroup(ctx)
+	return nil
 }
 
 func TestNodesAgreeOnTheActiveMemberAfterASnapshot(t *testing.T) {
