@@ -148,19 +148,16 @@ func TestSubscribe(t *testing.T) {
 
 		a := subscribe(t, b, shoal.SubscribeOptions{QoS: 1}, "$share/g/t")
 		z := subscribe(t, b, shoal.SubscribeOptions{QoS: 1}, "$share/g/t")
-		c := connect(t, b, "c")
-		c.Subscribe(1, "$share/g/t")
-		for range 9 {
+		require.False(t, connect(t, b, "c").MaySubscribe("$share/g/t"), "the program's group is closed")
+		for range 6 {
 			pub.Publish(1, "t", "m")
 		}
 		for range 3 {
 			next(t, a)
 			next(t, z)
-			c.ExpectPublish("t", "m")
 		}
 		none(t, a)
 		none(t, z)
-		c.ExpectQuiet()
 
 		for _, f := range [][]string{nil, {"a/#/b"}, {"ok", ""}} {
 			_, err := b.Subscribe(t.Context(), f, shoal.SubscribeOptions{})

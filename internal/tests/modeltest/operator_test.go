@@ -20,6 +20,10 @@ import (
 func (r *run) userOf(client string, rights modeltest.Rights) builtin.User {
 	tenant, _ := r.options.TenantOf(client)
 	rules := []acl.Rule{{Effect: acl.Allow, Filter: "#"}, {Effect: acl.Allow, Filter: "$t/#"}}
+	if r.options.Protected != nil { // a group that refuses is closed without a rule that names it
+		rules = append(rules, acl.Rule{Effect: acl.Allow, Filter: "$share/x/#"},
+			acl.Rule{Effect: acl.Allow, Filter: "$share/x/$t/#"})
+	}
 	denied := strings.Fields(rights.Denied)
 	if rights.Partly && rights.Denied == "t/#" {
 		denied = []string{"t", "t/+", "t/+/+"}

@@ -201,7 +201,7 @@ func sharesLimiter(name, other string) bool {
 // that have its messages. The root cannot do that for it, or every program would link the streams.
 func readsOwnSessions(name, other string) bool {
 	return name == "streams" &&
-		slices.Contains([]string{"engine", "inproc", "stream", "consumers"}, path.Base(other))
+		slices.Contains([]string{"engine", "inproc", "stream", "consumers", "positions"}, path.Base(other))
 }
 
 // violations says what is wrong with the imports of the module's packages.
