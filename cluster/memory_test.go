@@ -11,8 +11,8 @@ import (
 	"github.com/hashicorp/raft"
 	"github.com/stretchr/testify/require"
 
-	"github.com/shoalmq/shoal/cluster/internal/nodecodec"
 	"github.com/shoalmq/shoal/cluster/internal/raftlog"
+	"github.com/shoalmq/shoal/internal/base/codec"
 	"github.com/shoalmq/shoal/internal/testkit/longtest"
 )
 
@@ -136,7 +136,7 @@ func (c caller) Dial(addr raft.ServerAddress, timeout time.Duration) (net.Conn, 
 	if err != nil {
 		return nil, err
 	}
-	who := nodecodec.AppendString(nodecodec.AppendString(nil, "c09"), "gone")
+	who := codec.AppendString(codec.AppendString(nil, "c09"), "gone")
 	hello := binary.BigEndian.AppendUint64([]byte("SHOALRAFT2"), 9)
 	_, err = conn.Write(append(binary.BigEndian.AppendUint16(hello, uint16(len(who))), who...))
 	return conn, err

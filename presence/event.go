@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/shoalmq/shoal"
+	"github.com/shoalmq/shoal/internal/base/codec"
 	"github.com/shoalmq/shoal/packets"
 )
 
@@ -111,7 +112,7 @@ func (e *Event) encode() []byte {
 		texts[2] = e.ClientID
 	}
 	for _, text := range texts {
-		b = append(binary.AppendUvarint(b, uint64(len(text))), text...)
+		b = codec.AppendString(b, text)
 	}
 	return b
 }
@@ -124,23 +125,17 @@ func decode(r shoal.Record) Event {
 	if !isClient || len(r.Value) < head || int(r.Value[0]) >= len(reasons) {
 		return Event{}
 	}
-	var texts [3]string
-	rest := r.Value[head:]
-	for i := range texts {
-		n, size := binary.Uvarint(rest)
-		if size <= 0 || n > uint64(len(rest[size:])) {
-			return Event{}
-		}
-		rest = rest[size:]
-		texts[i] = string(rest[:n])
-		rest = rest[n:]
+	texts := codec.NewReader(r.Value[head:])
+	node, user, longID := texts.String(), texts.String(), texts.String()
+	if texts.Err() != nil {
+		return Event{}
 	}
-	if texts[2] != "" {
-		id = texts[2]
+	if longID != "" {
+		id = longID
 	}
 	e := eventOf(id, reasons[r.Value[0]])
-	e.Node = texts[0]
-	e.User = texts[1]
+	e.Node = node
+	e.User = user
 	e.Number = binary.BigEndian.Uint64(r.Value[1:])
 	e.Time = time.UnixMicro(int64(binary.BigEndian.Uint64(r.Value[9:]))).UTC() //nolint:gosec // see encode
 	return e

@@ -18,6 +18,7 @@ import (
 	"github.com/shoalmq/shoal"
 	"github.com/shoalmq/shoal/cluster/internal/network"
 	"github.com/shoalmq/shoal/cluster/internal/nodecodec"
+	"github.com/shoalmq/shoal/internal/base/codec"
 	"github.com/shoalmq/shoal/internal/base/guard"
 	"github.com/shoalmq/shoal/internal/base/syncx"
 )
@@ -269,8 +270,9 @@ func (g *Gossip) live() []shoal.Node {
 	type place struct{ name, addr string }
 	latest := map[place]shoal.Node{{self.Name, own}: self}
 	for member, info := range g.memberInfos() {
-		n, _, err := nodecodec.Decode(info.meta)
-		if err != nil {
+		r := codec.NewReader(info.meta)
+		n := nodecodec.Read(r)
+		if err := r.Err(); err != nil {
 			g.logUnreadable(member, err)
 			continue
 		}

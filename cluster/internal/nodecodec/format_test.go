@@ -6,6 +6,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/shoalmq/shoal"
+	"github.com/shoalmq/shoal/internal/base/codec"
 	"github.com/shoalmq/shoal/internal/testkit/formattest"
 )
 
@@ -17,9 +18,9 @@ func TestFormat(t *testing.T) {
 	}
 	formattest.Full(t, &n)
 	formattest.Check(t, func(f *formattest.File) {
-		read, rest, err := Decode(f.Bytes("node", Append(nil, n)))
-		require.NoError(t, err)
-		require.Empty(t, rest)
-		require.Equal(t, n, read)
+		r := codec.NewReader(f.Bytes("node", Append(nil, n)))
+		require.Equal(t, n, Read(r))
+		require.NoError(t, r.Err())
+		require.Empty(t, r.Rest())
 	})
 }

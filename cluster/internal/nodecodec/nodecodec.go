@@ -7,103 +7,49 @@ package nodecodec
 
 import (
 	"encoding/binary"
-	"errors"
 	"maps"
 	"slices"
 
 	"github.com/shoalmq/shoal"
+	"github.com/shoalmq/shoal/internal/base/codec"
 )
 
 // version is the first byte of every encoded node.
 const version = 1
 
-// ErrMalformed is returned if the bytes are not an encoded node, or have an unknown version.
-var ErrMalformed = errors.New("malformed node description")
-
-// maxAttributes is the number of attributes that Decode accepts, so that a wrong length does not
+// maxAttributes is the number of attributes that Read accepts, so that a wrong length does not
 // lead to a large allocation.
 const maxAttributes = 256
 
 // Append appends n to b.
 func Append(b []byte, n shoal.Node) []byte {
 	b = append(b, version)
-	b = AppendString(b, n.Name)
+	b = codec.AppendString(b, n.Name)
 	b = binary.AppendUvarint(b, n.Incarnation)
-	b = AppendString(b, n.ServerReference)
+	b = codec.AppendString(b, n.ServerReference)
 	b = binary.AppendUvarint(b, uint64(len(n.Attributes)))
 	for _, k := range slices.Sorted(maps.Keys(n.Attributes)) {
-		b = AppendString(b, k)
-		b = AppendString(b, n.Attributes[k])
+		b = codec.AppendString(b, k)
+		b = codec.AppendString(b, n.Attributes[k])
 	}
 	return b
 }
 
-// Decode reads a node at the beginning of b, and returns the rest of b.
-func Decode(b []byte) (n shoal.Node, rest []byte, err error) {
-	if len(b) == 0 || b[0] != version {
-		return n, nil, ErrMalformed
+// Read reads a node. r fails if its bytes are no encoded node, or have an unknown version.
+func Read(r *codec.Reader) shoal.Node {
+	if r.Byte() != version {
+		r.Fail()
 	}
-	b = b[1:]
-	n.Name, b, err = String(b)
-	if err != nil {
-		return n, nil, err
-	}
-	n.Incarnation, b, err = Uvarint(b)
-	if err != nil {
-		return n, nil, err
-	}
-	n.ServerReference, b, err = String(b)
-	if err != nil {
-		return n, nil, err
-	}
-	count, b, err := Uvarint(b)
-	if err != nil || count > maxAttributes {
-		return n, nil, ErrMalformed
-	}
-	if count > 0 {
+	n := shoal.Node{Name: r.String(), Incarnation: r.Uint(), ServerReference: r.String()}
+	count := r.Count()
+	if count > maxAttributes {
+		r.Fail()
+	} else if count > 0 {
 		n.Attributes = make(map[string]string, count)
-	}
-	for range count {
-		var k, v string
-		k, b, err = String(b)
-		if err != nil {
-			return n, nil, err
+		for range count {
+			name := r.String()
+			n.Attributes[name] = r.String()
 		}
-		v, b, err = String(b)
-		if err != nil {
-			return n, nil, err
-		}
-		n.Attributes[k] = v
 	}
-	return n, b, nil
-}
-
-// AppendString appends a string after its length.
-func AppendString(b []byte, s string) []byte {
-	b = binary.AppendUvarint(b, uint64(len(s)))
-	return append(b, s...)
-}
-
-// String reads a string at the beginning of b.
-func String(b []byte) (string, []byte, error) {
-	s, rest, err := Bytes(b)
-	return string(s), rest, err
-}
-
-// Bytes reads bytes at the beginning of b. The result refers to the memory of b.
-func Bytes(b []byte) (val, rest []byte, err error) {
-	n, b, err := Uvarint(b)
-	if err != nil || n > uint64(len(b)) {
-		return nil, nil, ErrMalformed
-	}
-	return b[:n:n], b[n:], nil
-}
-
-// Uvarint reads a uvarint at the beginning of b.
-func Uvarint(b []byte) (uint64, []byte, error) {
-	v, n := binary.Uvarint(b)
-	if n <= 0 {
-		return 0, nil, ErrMalformed
-	}
-	return v, b[n:], nil
+	return n
 }

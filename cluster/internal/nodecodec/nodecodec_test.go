@@ -6,6 +6,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/shoalmq/shoal"
+	"github.com/shoalmq/shoal/internal/base/codec"
 )
 
 func TestRoundTrip(t *testing.T) {
@@ -18,10 +19,10 @@ func TestRoundTrip(t *testing.T) {
 		}},
 	} {
 		b := Append([]byte("before"), n)
-		got, rest, err := Decode(append(b[6:], "after"...))
-		require.NoError(t, err)
-		require.Equal(t, n, got)
-		require.Equal(t, "after", string(rest))
+		r := codec.NewReader(append(b[6:], "after"...))
+		require.Equal(t, n, Read(r))
+		require.NoError(t, r.Err())
+		require.Equal(t, "after", string(r.Rest()))
 	}
 }
 
@@ -44,13 +45,15 @@ func FuzzDecode(f *testing.F) {
 	f.Add([]byte{version, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 1})
 	f.Add([]byte{})
 	f.Fuzz(func(t *testing.T, b []byte) {
-		n, _, err := Decode(b)
-		if err != nil {
+		r := codec.NewReader(b)
+		n := Read(r)
+		if r.Err() != nil {
 			return
 		}
-		again, rest, err := Decode(Append(nil, n))
-		require.NoError(t, err)
-		require.Empty(t, rest)
+		r = codec.NewReader(Append(nil, n))
+		again := Read(r)
+		require.NoError(t, r.Err())
+		require.Empty(t, r.Rest())
 		require.Len(t, again.Attributes, len(n.Attributes))
 		require.Equal(t, n.Name, again.Name)
 	})

@@ -6,8 +6,8 @@ import (
 	"sync"
 	"time"
 
-	"github.com/shoalmq/shoal/cluster/internal/nodecodec"
 	"github.com/shoalmq/shoal/cluster/internal/transport"
+	"github.com/shoalmq/shoal/internal/base/codec"
 )
 
 const (
@@ -124,8 +124,9 @@ func (l *Log) leaderKnows(ctx context.Context, m member, index uint64) bool {
 	if err != nil {
 		return false
 	}
-	applied, _, err := nodecodec.Uvarint(answer)
-	return err == nil && applied >= index
+	r := codec.NewReader(answer)
+	applied := r.Uint()
+	return r.Err() == nil && applied >= index
 }
 
 func (l *Log) awaitDown(ctx context.Context, m member) {

@@ -10,6 +10,7 @@ import (
 	"github.com/shoalmq/shoal"
 	"github.com/shoalmq/shoal/cluster/internal/transport"
 	"github.com/shoalmq/shoal/cluster/internal/wal"
+	"github.com/shoalmq/shoal/internal/base/codec"
 	state "github.com/shoalmq/shoal/internal/state/fsm"
 )
 
@@ -178,7 +179,7 @@ func (b *batcher) next() *batch {
 	bt.head.level = byte(b.level())
 	bt.entry = appendBatchHead(make([]byte, 0, size+len(b.self)+64), bt.head)
 	for _, p := range bt.proposals {
-		bt.entry = appendCommand(bt.entry, p.cmd)
+		bt.entry = codec.AppendBytes(bt.entry, p.cmd)
 	}
 	b.current = bt
 	return bt

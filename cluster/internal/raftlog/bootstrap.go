@@ -12,8 +12,8 @@ import (
 
 	"github.com/hashicorp/raft"
 
-	"github.com/shoalmq/shoal/cluster/internal/nodecodec"
 	"github.com/shoalmq/shoal/cluster/internal/stopwatch"
+	"github.com/shoalmq/shoal/internal/base/codec"
 	"github.com/shoalmq/shoal/internal/base/setting"
 )
 
@@ -54,13 +54,9 @@ func (l *Log) serveState() []byte {
 	}
 	answer := binary.BigEndian.AppendUint64([]byte{kind}, id)
 	answer = binary.AppendUvarint(answer, uint64(l.cfg.ExpectNodes))
-	leaving := byte(0)
-	if l.leaving.Load() {
-		leaving = 1
-	}
+	answer = codec.AppendBool(answer, l.leaving.Load())
 	own := l.clusterSize()
-	return binary.AppendUvarint(binary.AppendUvarint(append(answer, leaving), own.voters),
-		own.entries)
+	return binary.AppendUvarint(binary.AppendUvarint(answer, own.voters), own.entries)
 }
 
 // stateOf asks another node for its state.
@@ -69,21 +65,11 @@ func (l *Log) stateOf(ctx context.Context, name string) (nodeState, error) {
 	if err != nil {
 		return nodeState{}, err
 	}
-	if len(answer) < 9 {
-		return nodeState{}, errRequest
-	}
-	expects, rest, err := nodecodec.Uvarint(answer[9:])
-	if err != nil || len(rest) == 0 {
-		return nodeState{}, errRequest
-	}
-	s := nodeState{kind: answer[0], cluster: binary.BigEndian.Uint64(answer[1:]), expects: expects}
-	s.leaving = rest[0] == 1
-	s.size.voters, rest, err = nodecodec.Uvarint(rest[1:])
-	if err != nil {
-		return nodeState{}, errRequest
-	}
-	s.size.entries, _, err = nodecodec.Uvarint(rest)
-	if err != nil {
+	r := codec.NewReader(answer)
+	s := nodeState{kind: r.Byte(), cluster: r.Fixed64(), expects: r.Uint(), leaving: r.Byte() == 1}
+	s.size.voters = r.Uint()
+	s.size.entries = r.Uint()
+	if r.Err() != nil {
 		return nodeState{}, errRequest
 	}
 	return s, nil
@@ -310,7 +296,7 @@ func (l *Log) createClusterWith(ctx context.Context, names []string) error {
 	body := binary.BigEndian.AppendUint64(nil, id)
 	body = binary.AppendUvarint(body, uint64(len(names)))
 	for _, name := range names {
-		body = nodecodec.AppendString(body, name)
+		body = codec.AppendString(body, name)
 	}
 	for _, name := range names[1:] {
 		ctx, cancel := context.WithTimeout(ctx, stateTimeout)
@@ -329,20 +315,16 @@ func (l *Log) createClusterWith(ctx context.Context, names []string) error {
 
 // servePromise answers a node that wants to create a cluster.
 func (l *Log) servePromise(from string, body []byte) error {
-	if len(body) < 8 {
-		return errRequest
-	}
-	id := binary.BigEndian.Uint64(body)
-	count, body, err := nodecodec.Uvarint(body[8:])
-	if err != nil {
+	r := codec.NewReader(body)
+	id, count := r.Fixed64(), r.Uint()
+	if r.Err() != nil {
 		return errRequest
 	}
 	live := l.addresses.Live()
 	own := false
 	for i := range count {
-		var name string
-		name, body, err = nodecodec.String(body)
-		if err != nil {
+		name := r.String()
+		if r.Err() != nil {
 			return errRequest
 		}
 		own = own || name == l.cfg.Self.Name

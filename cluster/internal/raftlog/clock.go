@@ -8,7 +8,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/shoalmq/shoal/cluster/internal/nodecodec"
+	"github.com/shoalmq/shoal/internal/base/codec"
 	"github.com/shoalmq/shoal/internal/base/uptime"
 )
 
@@ -102,22 +102,16 @@ func (c *clock) useMedian(ahead []int64, age time.Duration) {
 
 func appendReading(b []byte, r reading) []byte {
 	b = binary.AppendUvarint(binary.AppendUvarint(b, uint64(r.at)), uint64(r.age))
-	if r.synced {
-		return append(b, 1)
-	}
-	return append(b, 0)
+	return codec.AppendBool(b, r.synced)
 }
 
-func readReading(b []byte) (r reading, err error) {
-	at, b, err := nodecodec.Uvarint(b)
-	if err != nil {
-		return r, errRequest
+func readReading(b []byte) (reading, error) {
+	r := codec.NewReader(b)
+	read := reading{int64(r.Uint()), time.Duration(r.Uint()), r.Byte() != 0}
+	if r.Err() != nil {
+		return reading{}, errRequest
 	}
-	age, b, err := nodecodec.Uvarint(b)
-	if err != nil || len(b) == 0 {
-		return r, errRequest
-	}
-	return reading{int64(at), time.Duration(age), b[0] != 0}, nil
+	return read, nil
 }
 
 // Now returns the common time of the cluster.

@@ -11,6 +11,7 @@ import (
 
 	"github.com/shoalmq/shoal"
 	"github.com/shoalmq/shoal/cluster/internal/nodecodec"
+	"github.com/shoalmq/shoal/internal/base/codec"
 )
 
 // controlVersion is the first byte of every request between the nodes' raftlogs.
@@ -77,8 +78,9 @@ func (l *Log) Control(ctx context.Context, from string, req []byte) ([]byte, err
 	case opRenew:
 		return l.serveRenew(ctx, body)
 	case opReached:
-		index, _, err := nodecodec.Uvarint(body)
-		if err != nil {
+		read := codec.NewReader(body)
+		index := read.Uint()
+		if read.Err() != nil {
 			return nil, errRequest
 		}
 		return nil, l.fsm.watch.wait(ctx, index)
@@ -95,7 +97,7 @@ func (l *Log) Control(ctx context.Context, from string, req []byte) ([]byte, err
 	case opTime:
 		return l.serveTime()
 	case opDescribe:
-		return nodecodec.AppendString(nodecodec.Append(nil, l.Self()), l.cfg.Join), nil
+		return codec.AppendString(nodecodec.Append(nil, l.Self()), l.cfg.Join), nil
 	}
 	return nil, fmt.Errorf("%w: kind %d from node %s", errRequest, req[1], from)
 }
@@ -139,19 +141,16 @@ func (l *Log) applyHere(entry []byte) error {
 }
 
 func appendIncarnation(b []byte, name string, incarnation uint64) []byte {
-	return binary.AppendUvarint(nodecodec.AppendString(b, name), incarnation)
+	return binary.AppendUvarint(codec.AppendString(b, name), incarnation)
 }
 
 func readIncarnation(b []byte) (name string, incarnation uint64, rest []byte, err error) {
-	name, b, err = nodecodec.String(b)
-	if err != nil {
+	r := codec.NewReader(b)
+	name, incarnation = r.String(), r.Uint()
+	if r.Err() != nil {
 		return "", 0, nil, errRequest
 	}
-	incarnation, b, err = nodecodec.Uvarint(b)
-	if err != nil {
-		return "", 0, nil, errRequest
-	}
-	return name, incarnation, b, nil
+	return name, incarnation, r.Rest(), nil
 }
 
 // Self returns the current description of this node.
@@ -169,11 +168,9 @@ func Describe(ctx context.Context, ask func(ctx context.Context, request []byte)
 	if err != nil {
 		return shoal.Node{}, "", err
 	}
-	n, rest, err := nodecodec.Decode(answer)
-	if err == nil {
-		join, _, err = nodecodec.String(rest)
-	}
-	if err != nil {
+	r := codec.NewReader(answer)
+	n, join = nodecodec.Read(r), r.String()
+	if err := r.Err(); err != nil {
 		return shoal.Node{}, "", fmt.Errorf("the node's description: %w", err)
 	}
 	return n, join, nil

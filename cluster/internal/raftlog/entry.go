@@ -8,6 +8,7 @@ import (
 
 	"github.com/shoalmq/shoal"
 	"github.com/shoalmq/shoal/cluster/internal/nodecodec"
+	"github.com/shoalmq/shoal/internal/base/codec"
 	state "github.com/shoalmq/shoal/internal/state/fsm"
 )
 
@@ -44,33 +45,21 @@ func appendBatchHead(b []byte, h batchHead) []byte {
 		kind = kindStableBatch
 	}
 	b = append(b, max(entryVersion, h.level), kind)
-	b = nodecodec.AppendString(b, h.node)
+	b = codec.AppendString(b, h.node)
 	b = binary.AppendUvarint(b, h.incarnation)
 	b = binary.AppendUvarint(b, h.first)
 	return binary.AppendUvarint(b, h.count)
 }
 
-func appendCommand(b, cmd []byte) []byte {
-	b = binary.AppendUvarint(b, uint64(len(cmd)))
-	return append(b, cmd...)
-}
-
 // readBatchHead reads the head of a batch, after version and kind. rest has the commands.
 func readBatchHead(b []byte) (h batchHead, rest []byte, err error) {
-	h.node, b, err = nodecodec.String(b)
-	if err != nil {
+	r := codec.NewReader(b)
+	h = batchHead{node: r.String(), incarnation: r.Uint(), first: r.Uint()}
+	h.count = uint64(r.Count())
+	if r.Err() != nil || h.first == 0 {
 		return h, nil, errMalformed
 	}
-	for _, v := range []*uint64{&h.incarnation, &h.first, &h.count} {
-		*v, b, err = nodecodec.Uvarint(b)
-		if err != nil {
-			return h, nil, errMalformed
-		}
-	}
-	if h.count > uint64(len(b)) || h.first == 0 {
-		return h, nil, errMalformed
-	}
-	return h, b, nil
+	return h, r.Rest(), nil
 }
 
 // needsDisk reports whether an entry must be on disk before it counts as stored. This is so for
@@ -85,14 +74,11 @@ func needsDisk(l *raft.Log) bool {
 // checkCommands returns an error unless b has exactly count commands, so that a batch is applied
 // either completely or not at all.
 func checkCommands(b []byte, count uint64) error {
+	r := codec.NewReader(b)
 	for range count {
-		_, rest, err := nodecodec.Bytes(b)
-		if err != nil {
-			return errMalformed
-		}
-		b = rest
+		r.Bytes()
 	}
-	if len(b) > 0 {
+	if r.Err() != nil || r.More() {
 		return errMalformed
 	}
 	return nil
@@ -103,8 +89,9 @@ func encodeNodeUp(n shoal.Node) []byte {
 }
 
 func decodeNodeUp(b []byte) (shoal.Node, error) {
-	n, rest, err := nodecodec.Decode(b)
-	if err != nil || len(rest) > 0 || n.Name == "" {
+	r := codec.NewReader(b)
+	n := nodecodec.Read(r)
+	if r.Err() != nil || r.More() || n.Name == "" {
 		return n, errMalformed
 	}
 	return n, nil
@@ -119,29 +106,19 @@ type nodeDown struct {
 }
 
 func encodeNodeDown(d nodeDown) []byte {
-	b := nodecodec.AppendString([]byte{entryVersion, kindNodeDown}, d.name)
+	b := codec.AppendString([]byte{entryVersion, kindNodeDown}, d.name)
 	b = binary.AppendUvarint(b, d.incarnation)
-	b = nodecodec.AppendString(b, d.successor)
-	if d.left {
-		return append(b, 1)
-	}
-	return append(b, 0)
+	b = codec.AppendString(b, d.successor)
+	return codec.AppendBool(b, d.left)
 }
 
 func decodeNodeDown(b []byte) (d nodeDown, err error) {
-	d.name, b, err = nodecodec.String(b)
-	if err != nil {
+	r := codec.NewReader(b)
+	d = nodeDown{name: r.String(), incarnation: r.Uint(), successor: r.String()}
+	d.left = r.More() && r.Byte() == 1 // earlier versions do not write it
+	if r.Err() != nil || r.More() {
 		return d, errMalformed
 	}
-	d.incarnation, b, err = nodecodec.Uvarint(b)
-	if err != nil {
-		return d, errMalformed
-	}
-	d.successor, b, err = nodecodec.String(b)
-	if err != nil || len(b) > 1 {
-		return d, errMalformed
-	}
-	d.left = len(b) == 1 && b[0] == 1 // earlier versions do not write it
 	return d, nil
 }
 
@@ -151,12 +128,11 @@ func isUnawaited(l *raft.Log) bool {
 		return false
 	}
 	_, rest, err := readBatchHead(l.Data[2:])
-	for err == nil && len(rest) > 0 {
-		var cmd []byte
-		cmd, rest, err = nodecodec.Bytes(rest)
-		if !state.IsUnawaited(cmd) {
+	r := codec.NewReader(rest)
+	for r.More() {
+		if !state.IsUnawaited(r.Bytes()) {
 			return false
 		}
 	}
-	return err == nil
+	return err == nil && r.Err() == nil
 }

@@ -15,6 +15,7 @@ import (
 	"github.com/shoalmq/shoal"
 	"github.com/shoalmq/shoal/cluster/internal/transport"
 	"github.com/shoalmq/shoal/cluster/internal/wal"
+	"github.com/shoalmq/shoal/internal/base/codec"
 	"github.com/shoalmq/shoal/internal/base/uptime"
 	"github.com/shoalmq/shoal/internal/testkit/formattest"
 )
@@ -43,11 +44,11 @@ func formatOfEntries(t *testing.T, f *formattest.File, node shoal.Node) {
 	down := nodeDown{name: "name", incarnation: 204, successor: "successor", left: true}
 	formattest.Full(t, &head)
 	formattest.Full(t, &down)
-	check("stable batch", appendCommand(appendBatchHead(nil, head), []byte("command")))
+	check("stable batch", codec.AppendBytes(appendBatchHead(nil, head), []byte("command")))
 	head.stable = false
 	head.level = 0
 	readHead, _, err := readBatchHead(
-		check("batch", appendCommand(appendBatchHead(nil, head), []byte("command"))))
+		check("batch", codec.AppendBytes(appendBatchHead(nil, head), []byte("command"))))
 	require.NoError(t, err)
 	require.Equal(t, head, readHead)
 	readNode, err := decodeNodeUp(check("node up", encodeNodeUp(node)))

@@ -12,8 +12,8 @@ import (
 
 	"github.com/shoalmq/shoal"
 	"github.com/shoalmq/shoal/cluster/internal/level"
-	"github.com/shoalmq/shoal/cluster/internal/nodecodec"
 	"github.com/shoalmq/shoal/cluster/internal/transport"
+	"github.com/shoalmq/shoal/internal/base/codec"
 )
 
 // member is a node that is up, according to the replicated log.
@@ -197,10 +197,9 @@ func (f *fsm) applyBatch(index uint64, at byte, stable bool, data []byte) error 
 	if own {
 		results = make([]any, 0, h.count)
 	}
+	commands := codec.NewReader(rest)
 	for range h.count {
-		var cmd []byte
-		cmd, rest, _ = nodecodec.Bytes(rest)
-		result := f.sm.Apply(index, h.node, cmd)
+		result := f.sm.Apply(index, h.node, commands.Bytes())
 		if own {
 			results = append(results, result)
 		}

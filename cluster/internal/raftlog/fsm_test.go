@@ -4,6 +4,7 @@ import (
 	"bufio"
 	"bytes"
 	"context"
+	"errors"
 	"io"
 	"log/slog"
 	"testing"
@@ -13,7 +14,7 @@ import (
 
 	"github.com/shoalmq/shoal"
 	"github.com/shoalmq/shoal/cluster/internal/level"
-	"github.com/shoalmq/shoal/cluster/internal/nodecodec"
+	"github.com/shoalmq/shoal/internal/base/codec"
 )
 
 // recorder is a StateMachine and Peers that record all calls.
@@ -36,7 +37,7 @@ func (r *recorder) Snapshot() (func(io.Writer) error, error) {
 	return func(w io.Writer) error {
 		var b []byte
 		for _, s := range applied {
-			b = nodecodec.AppendString(b, s)
+			b = codec.AppendString(b, s)
 		}
 		_, err := w.Write(b)
 		return err
@@ -46,12 +47,11 @@ func (r *recorder) Snapshot() (func(io.Writer) error, error) {
 func (r *recorder) Restore(rd io.Reader) error {
 	b, err := io.ReadAll(rd)
 	r.applied = nil
-	for err == nil && len(b) > 0 {
-		var s string
-		s, b, err = nodecodec.String(b)
-		r.applied = append(r.applied, s)
+	read := codec.NewReader(b)
+	for read.More() {
+		r.applied = append(r.applied, read.String())
 	}
-	return err
+	return errors.Join(err, read.Err())
 }
 func (r *recorder) Receive(string, []byte, func(error))                   {}
 func (r *recorder) Serve(context.Context, string, []byte) ([]byte, error) { return nil, nil }
@@ -83,7 +83,7 @@ func batchOf(node string, incarnation, first uint64, cmds ...string) []byte {
 		count: uint64(len(cmds)),
 	})
 	for _, c := range cmds {
-		b = appendCommand(b, []byte(c))
+		b = codec.AppendBytes(b, []byte(c))
 	}
 	return b
 }
@@ -178,7 +178,7 @@ func TestLaterLevelStops(t *testing.T) {
 	f.levels.Newest = 2
 	f.apply(1, encodeNodeUp(up))
 	f.apply(2, encodeLevel(2))
-	f.apply(3, appendCommand(appendBatchHead(nil,
+	f.apply(3, codec.AppendBytes(appendBatchHead(nil,
 		batchHead{level: 2, node: "a", incarnation: 1, first: 1, count: 1}), []byte("x")))
 	f.apply(4, encodeLevel(1))
 	require.Equal(t, 2, f.currentLevel())

@@ -10,6 +10,7 @@ import (
 	"github.com/shoalmq/shoal"
 	"github.com/shoalmq/shoal/cluster/internal/nodecodec"
 	"github.com/shoalmq/shoal/cluster/internal/transport"
+	"github.com/shoalmq/shoal/internal/base/codec"
 )
 
 const (
@@ -95,11 +96,9 @@ func nextIncarnation(last uint64, now time.Time) uint64 {
 }
 
 func (l *Log) serveNodeUp(ctx context.Context, body []byte) error {
-	applied, body, err := nodecodec.Uvarint(body)
-	if err != nil {
-		return errRequest
-	}
-	n, err := decodeNodeUp(body)
+	read := codec.NewReader(body)
+	applied := read.Uint()
+	n, err := decodeNodeUp(read.Rest()) // nothing is left if the index was malformed
 	if err != nil {
 		return errRequest
 	}

@@ -6,6 +6,7 @@ import (
 	"github.com/hashicorp/raft"
 	"github.com/stretchr/testify/require"
 
+	"github.com/shoalmq/shoal/internal/base/codec"
 	state "github.com/shoalmq/shoal/internal/state/fsm"
 	"github.com/shoalmq/shoal/internal/state/record"
 	"github.com/shoalmq/shoal/internal/state/session"
@@ -15,7 +16,7 @@ func TestOnlyRetainedMessagesOfQoS0AreUnawaited(t *testing.T) {
 	batch := func(stable bool, commands ...[]byte) *raft.Log {
 		b := appendBatchHead(nil, batchHead{first: 1, count: uint64(len(commands)), stable: stable})
 		for _, cmd := range commands {
-			b = appendCommand(b, cmd)
+			b = codec.AppendBytes(b, cmd)
 		}
 		return &raft.Log{Type: raft.LogCommand, Data: b}
 	}

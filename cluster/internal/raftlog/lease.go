@@ -8,7 +8,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/shoalmq/shoal/cluster/internal/nodecodec"
+	"github.com/shoalmq/shoal/internal/base/codec"
 	"github.com/shoalmq/shoal/internal/base/uptime"
 )
 
@@ -173,11 +173,12 @@ func (l *Log) renewOnce(ctx context.Context, incarnation uint64) error {
 	if err != nil {
 		return err
 	}
-	ttl, rest, err := nodecodec.Uvarint(answer)
-	if err != nil {
+	read := codec.NewReader(answer)
+	ttl := read.Uint()
+	if read.Err() != nil {
 		return errRequest
 	}
-	if r, err := readReading(rest); err == nil {
+	if r, err := readReading(read.Rest()); err == nil {
 		l.clock.adjust(r, sent)
 	}
 	if l.leaving.Load() || l.incarnation.Load() != incarnation {
@@ -195,11 +196,12 @@ func (l *Log) serveRenew(ctx context.Context, body []byte) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
-	applied, rest, err := nodecodec.Uvarint(rest)
-	if err != nil {
+	read := codec.NewReader(rest)
+	applied := read.Uint()
+	if read.Err() != nil {
 		return nil, errRequest
 	}
-	if r, err := readReading(rest); err == nil {
+	if r, err := readReading(read.Rest()); err == nil {
 		l.adoptOlderTime(ctx, name, r)
 	}
 	r := l.term.Load()

@@ -12,7 +12,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/shoalmq/shoal"
-	"github.com/shoalmq/shoal/cluster/internal/nodecodec"
+	"github.com/shoalmq/shoal/internal/base/codec"
 )
 
 const (
@@ -304,7 +304,7 @@ func (l *Log) askLeaderToRemove(ctx context.Context, changed <-chan struct{},
 		case <-ctx.Done():
 		}
 	}()
-	return l.toLeader(ctx, removeTimeout, opRemove, nodecodec.AppendString(nil, name))
+	return l.toLeader(ctx, removeTimeout, opRemove, codec.AppendString(nil, name))
 }
 
 // isRunning reports whether a node is running and not about to stop.
@@ -317,8 +317,9 @@ func (l *Log) isRunning(ctx context.Context, name string) bool {
 
 // serveRemove returns an empty answer, or a byte if the node is or may be running.
 func (l *Log) serveRemove(body []byte) ([]byte, error) {
-	name, _, err := nodecodec.String(body)
-	if err != nil {
+	read := codec.NewReader(body)
+	name := read.String()
+	if read.Err() != nil {
 		return nil, errRequest
 	}
 	if l.term.Load() == nil {

@@ -10,7 +10,7 @@ import (
 
 	"github.com/shoalmq/shoal"
 	"github.com/shoalmq/shoal/cluster/internal/level"
-	"github.com/shoalmq/shoal/cluster/internal/nodecodec"
+	"github.com/shoalmq/shoal/internal/base/codec"
 	"github.com/shoalmq/shoal/internal/base/release"
 )
 
@@ -72,8 +72,9 @@ func encodeLevel(l int) []byte {
 }
 
 func (f *fsm) applyLevel(index uint64, data []byte) error {
-	l, rest, err := nodecodec.Uvarint(data)
-	if err != nil || len(rest) > 0 || l == 0 || l > level.Max {
+	r := codec.NewReader(data)
+	l := r.Uint()
+	if r.Err() != nil || r.More() || l == 0 || l > level.Max {
 		return errMalformed
 	}
 	at := int(l)
@@ -185,8 +186,9 @@ func (r *leaderTerm) checkLevel(n shoal.Node) error {
 // serveUnsupportedLevel is called when a leader reports that this node cannot be a member of the
 // cluster.
 func (l *Log) serveUnsupportedLevel(body []byte) error {
-	at, _, err := nodecodec.Uvarint(body)
-	if err != nil {
+	read := codec.NewReader(body)
+	at := read.Uint()
+	if read.Err() != nil {
 		return errRequest
 	}
 	// A level that is too low may be about to rise. If it stays, whyLevelIsLow reports it.

@@ -17,6 +17,7 @@ import (
 
 	"github.com/shoalmq/shoal/cluster/internal/level"
 	"github.com/shoalmq/shoal/cluster/internal/nodecodec"
+	"github.com/shoalmq/shoal/internal/base/codec"
 )
 
 // snapshotVersion is the first byte of every snapshot. After it come a head, whose parts have their
@@ -80,7 +81,7 @@ func (f *fsm) appendHead(b []byte) []byte {
 	}
 	b = binary.AppendUvarint(b, uint64(len(f.last)))
 	for _, name := range slices.Sorted(maps.Keys(f.last)) {
-		b = nodecodec.AppendString(b, name)
+		b = codec.AppendString(b, name)
 		b = binary.AppendUvarint(b, f.last[name])
 		b = binary.AppendUvarint(b, uint64(f.newest[name]))
 	}
@@ -101,57 +102,27 @@ func decodeHead(b []byte) (h snapshotHead, err error) {
 		up: make(map[string]*member), last: make(map[string]uint64),
 		newest: make(map[string]int),
 	}
-	at, b, err := nodecodec.Uvarint(b)
-	if err != nil || at == 0 || at > level.Max {
+	r := codec.NewReader(b)
+	at := r.Uint()
+	if at == 0 || at > level.Max {
 		return h, errSnapshot
 	}
 	h.level = int(at)
-	h.applied, b, err = nodecodec.Uvarint(b)
-	if err != nil {
-		return h, errSnapshot
-	}
-	count, b, err := nodecodec.Uvarint(b)
-	if err != nil {
-		return h, errSnapshot
-	}
-	for range count {
-		m := &member{}
-		m.node, b, err = nodecodec.Decode(b)
-		if err != nil {
-			return h, errSnapshot
-		}
-		m.index, b, err = nodecodec.Uvarint(b)
-		if err != nil {
-			return h, errSnapshot
-		}
-		m.seq, b, err = nodecodec.Uvarint(b)
-		if err != nil {
-			return h, errSnapshot
-		}
+	h.applied = r.Uint()
+	for range r.Count() {
+		m := &member{node: nodecodec.Read(r), index: r.Uint(), seq: r.Uint()}
 		h.up[m.node.Name] = m
 	}
-	count, b, err = nodecodec.Uvarint(b)
-	if err != nil {
-		return h, errSnapshot
-	}
-	for range count {
-		var name string
-		name, b, err = nodecodec.String(b)
-		if err != nil {
-			return h, errSnapshot
-		}
-		h.last[name], b, err = nodecodec.Uvarint(b)
-		if err != nil {
-			return h, errSnapshot
-		}
-		var newest uint64
-		newest, b, err = nodecodec.Uvarint(b)
-		if err != nil || newest > level.Max {
+	for range r.Count() {
+		name := r.String()
+		h.last[name] = r.Uint()
+		newest := r.Uint()
+		if newest > level.Max {
 			return h, errSnapshot
 		}
 		h.newest[name] = int(newest)
 	}
-	if len(b) > 0 {
+	if r.Err() != nil || r.More() {
 		return h, errSnapshot
 	}
 	return h, nil

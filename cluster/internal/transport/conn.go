@@ -13,7 +13,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/shoalmq/shoal"
-	"github.com/shoalmq/shoal/cluster/internal/nodecodec"
+	"github.com/shoalmq/shoal/internal/base/codec"
 	"github.com/shoalmq/shoal/internal/transport/poll"
 )
 
@@ -153,22 +153,14 @@ func (a *inboundConn) readPreamble() error {
 	if _, err := io.ReadFull(a.Conn, who); err != nil {
 		return err
 	}
-	var err error
-	a.name, who, err = nodecodec.String(who)
-	if err != nil {
+	r := codec.NewReader(who)
+	a.name, a.peerAddr = r.String(), r.String()
+	isForOther := r.More() && r.String() != a.layer.self.Name
+	switch {
+	case r.Err() != nil:
 		return errPreamble
-	}
-	a.peerAddr, who, err = nodecodec.String(who)
-	if err != nil {
-		return errPreamble
-	}
-	if len(who) > 0 {
-		switch callee, _, err := nodecodec.String(who); {
-		case err != nil:
-			return errPreamble
-		case callee != a.layer.self.Name:
-			return errWrongNode
-		}
+	case isForOther:
+		return errWrongNode
 	}
 	a.changes = a.layer.addresses.changes.Load()
 	if a.layer.nameConflict.Load() {
@@ -280,9 +272,9 @@ func (s *streamLayer) Dial(name raft.ServerAddress, timeout time.Duration) (net.
 		return nil, err
 	}
 	hello := binary.BigEndian.AppendUint64([]byte(preamble), s.id.Get())
-	who := nodecodec.AppendString(nodecodec.AppendString(nil, s.self.Name),
+	who := codec.AppendString(codec.AppendString(nil, s.self.Name),
 		s.self.Attributes[AttributePeer])
-	who = nodecodec.AppendString(who, string(name))
+	who = codec.AppendString(who, string(name))
 	hello = append(binary.BigEndian.AppendUint16(hello, uint16(len(who))), who...)
 	if _, err := c.Write(hello); err != nil {
 		return nil, errors.Join(err, c.Close())

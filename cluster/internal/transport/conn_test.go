@@ -10,7 +10,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/shoalmq/shoal"
-	"github.com/shoalmq/shoal/cluster/internal/nodecodec"
+	"github.com/shoalmq/shoal/internal/base/codec"
 )
 
 // connection returns a connection between the raft layers of two nodes, from the side of the called
@@ -92,9 +92,9 @@ func TestConnectionForAnotherNode(t *testing.T) {
 		at.accept = func() (net.Conn, error) { return b, nil }
 		c, err := at.Accept()
 		require.NoError(t, err)
-		who := nodecodec.AppendString(nodecodec.AppendString(nil, "c02"), "two")
+		who := codec.AppendString(codec.AppendString(nil, "c02"), "two")
 		if callee != "" {
-			who = nodecodec.AppendString(who, callee)
+			who = codec.AppendString(who, callee)
 		}
 		hello := binary.BigEndian.AppendUint64([]byte(preamble), 7)
 		hello = append(binary.BigEndian.AppendUint16(hello, uint16(len(who))), who...)
