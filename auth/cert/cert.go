@@ -13,6 +13,7 @@ import (
 
 	"github.com/shoalmq/shoal"
 	"github.com/shoalmq/shoal/auth/acl"
+	"github.com/shoalmq/shoal/auth/internal/watch"
 	"github.com/shoalmq/shoal/auth/source"
 )
 
@@ -100,8 +101,9 @@ func New(cfg Config) (*Authenticator, error) {
 	}
 	l.changed = a.InvalidateAll
 	if !cfg.NoWatch && len(cfg.CRLs) > 0 {
-		if err := l.watch(); err != nil {
-			return nil, errors.Join(err, a.Close())
+		l.watcher, err = watch.Start(cfg.CRLs, cfg.Logger, func() { _ = l.reload() }) // it logs
+		if err != nil {
+			return nil, errors.Join(fmt.Errorf("cert: %w", err), a.Close())
 		}
 	}
 	return &Authenticator{Authenticator: a, lists: l}, nil
@@ -124,7 +126,7 @@ var (
 )
 
 // Close implements io.Closer.
-func (c *certificates) Close() error { return c.lists.close() }
+func (c *certificates) Close() error { return c.lists.watcher.Close() }
 
 // Rules implements source.Source. Certificates have no rules.
 func (*certificates) Rules(context.Context, *source.Subject) (*acl.List, error) { return nil, nil }

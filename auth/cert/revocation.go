@@ -3,15 +3,11 @@ package cert
 import (
 	"bytes"
 	"crypto/x509"
-	"errors"
 	"fmt"
-	"path/filepath"
 	"sync"
 	"sync/atomic"
-	"time"
 
-	"github.com/fsnotify/fsnotify"
-
+	"github.com/shoalmq/shoal/auth/internal/watch"
 	"github.com/shoalmq/shoal/internal/base/textfile"
 	"github.com/shoalmq/shoal/internal/transport/revocation"
 )
@@ -22,11 +18,10 @@ type lists struct {
 	now     atomic.Pointer[revocation.Lists]
 	changed func() // called after the lists have changed
 
-	mu     sync.Mutex // serialises calls of reload
-	read   []byte     // the contents of all files
-	notify *fsnotify.Watcher
-	done   chan struct{}
-	once   sync.Once
+	mu   sync.Mutex // serialises calls of reload
+	read []byte     // the contents of all files
+
+	watcher *watch.Watcher // nil if the files are not watched
 }
 
 // check returns an error if each chain has a certificate that is revoked or whose status is
@@ -96,56 +91,4 @@ func (l *lists) readAgain() (changed bool, err error) {
 	}
 	l.cfg.Logger.Info("changed revocation lists were loaded")
 	return true, nil
-}
-
-// settle is how long there must be no changes in a directory before its files are read.
-const settle = 100 * time.Millisecond
-
-// watch reads the lists again after changes in their directories.
-func (l *lists) watch() error {
-	n, err := fsnotify.NewWatcher()
-	if err != nil {
-		return fmt.Errorf("cert: watch for changes (Config.NoWatch does without): %w", err)
-	}
-	for _, path := range l.cfg.CRLs {
-		if err := n.Add(filepath.Dir(path)); err != nil {
-			return errors.Join(fmt.Errorf("cert: watch for changes (Config.NoWatch does without): %w", err), n.Close())
-		}
-	}
-	l.notify = n
-	l.done = make(chan struct{})
-	go l.run()
-	return nil
-}
-
-func (l *lists) run() {
-	defer close(l.done)
-	quiet := time.NewTimer(settle)
-	defer quiet.Stop()
-	for {
-		select {
-		case _, ok := <-l.notify.Events:
-			if !ok {
-				return
-			}
-		case err, ok := <-l.notify.Errors:
-			if !ok {
-				return
-			}
-			l.cfg.Logger.Warn("changes of revocation lists may have been missed", "error", err)
-		case <-quiet.C:
-			_ = l.reload() // it logs the error
-			continue
-		}
-		quiet.Reset(settle)
-	}
-}
-
-func (l *lists) close() (err error) {
-	if l.notify == nil {
-		return nil
-	}
-	l.once.Do(func() { err = l.notify.Close() })
-	<-l.done
-	return err
 }

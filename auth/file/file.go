@@ -16,6 +16,7 @@ import (
 	"github.com/shoalmq/shoal/auth/acl"
 	"github.com/shoalmq/shoal/auth/internal/userfile"
 	"github.com/shoalmq/shoal/auth/internal/userlimits"
+	"github.com/shoalmq/shoal/auth/internal/watch"
 	"github.com/shoalmq/shoal/auth/password"
 	"github.com/shoalmq/shoal/auth/source"
 	"github.com/shoalmq/shoal/internal/base/textfile"
@@ -91,10 +92,9 @@ func New(cfg Config) (*Authenticator, error) {
 	}
 	a := &Authenticator{Authenticator: s, files: f}
 	if !cfg.NoWatch {
-		f.watcher, err = watch(f.paths(), f.log, func() { _ = a.Reload() })
+		f.watcher, err = watch.Start(f.paths(), f.log, func() { _ = a.Reload() }) // it logs
 		if err != nil {
-			// it logs
-			return nil, errors.Join(err, s.Close())
+			return nil, errors.Join(fmt.Errorf("file: %w", err), s.Close())
 		}
 	}
 	return a, nil
@@ -126,7 +126,7 @@ func (a *Authenticator) Review(ctx context.Context, p *shoal.Principal) error {
 type files struct {
 	cfg     Config
 	log     *slog.Logger
-	watcher *watcher
+	watcher *watch.Watcher
 	now     atomic.Pointer[contents]
 
 	mu   sync.Mutex // serialises calls of reload
@@ -171,7 +171,7 @@ func (f *files) UserExists(ctx context.Context, name string) (bool, error) {
 	return source.Has(ctx, f, name)
 }
 
-func (f *files) Close() error { return f.watcher.close() }
+func (f *files) Close() error { return f.watcher.Close() }
 
 func (f *files) reload() (changed bool, err error) {
 	f.mu.Lock()

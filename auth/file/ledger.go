@@ -10,6 +10,7 @@ import (
 
 	"github.com/shoalmq/shoal"
 	"github.com/shoalmq/shoal/auth/acl"
+	"github.com/shoalmq/shoal/auth/internal/watch"
 	"github.com/shoalmq/shoal/internal/broker/recheck"
 	"github.com/shoalmq/shoal/internal/broker/sharerules"
 	"github.com/shoalmq/shoal/packets"
@@ -55,7 +56,7 @@ type Ledger struct {
 	cfg     LedgerConfig
 	log     *slog.Logger
 	now     atomic.Pointer[ledger]
-	watcher *watcher
+	watcher *watch.Watcher
 	link    *recheck.Link
 
 	mu      sync.Mutex
@@ -93,11 +94,11 @@ func NewLedger(cfg LedgerConfig) (*Ledger, error) {
 		return nil, err
 	}
 	if !cfg.NoWatch {
-		l.watcher, err = watch([]string{cfg.Path}, l.log, func() {
+		l.watcher, err = watch.Start([]string{cfg.Path}, l.log, func() {
 			_ = l.Reload()
 		})
 		if err != nil {
-			return nil, err
+			return nil, fmt.Errorf("file: %w", err)
 		}
 	}
 	return l, nil
@@ -154,7 +155,7 @@ func (l *Ledger) OnChange(fn func()) {
 // Close stops watching the file. It may be called more than once.
 func (l *Ledger) Close() error {
 	l.link.Close()
-	return l.watcher.close()
+	return l.watcher.Close()
 }
 
 // entered is the Data of a Principal. It has the values of the client that rules refer to, the

@@ -162,7 +162,7 @@ func driverOf(name string) string {
 // parts of authenticators and of bridges, which all of them share.
 var parts = []string{
 	"auth/acl", "auth/password", "auth/source", "auth/sqlsource", "auth/internal/userfile",
-	"auth/internal/sqlpool", "auth/internal/userlimits",
+	"auth/internal/sqlpool", "auth/internal/userlimits", "auth/internal/watch",
 	"bridge/document", "bridge/internal/deadletter", "bridge/internal/delivery",
 	"bridge/internal/expression", "bridge/internal/inbound",
 }

@@ -1,4 +1,5 @@
-package file
+// Package watch tells an authenticator when its files may have changed.
+package watch
 
 import (
 	"context"
@@ -15,34 +16,34 @@ import (
 // settle is how long there must be no changes in a directory before its files are read.
 const settle = 100 * time.Millisecond
 
-// watcher calls fn after changes in the directories of files. It watches the directories and not
-// the files, because files are usually replaced and not written.
-type watcher struct {
+// Watcher calls a function after changes in the directories of files. It watches the directories
+// and not the files, because files are usually replaced and not written.
+type Watcher struct {
 	notify *fsnotify.Watcher
 	done   chan struct{}
 	once   sync.Once
 }
 
-func watch(paths []string, log *slog.Logger, fn func()) (*watcher, error) {
+// Start begins to watch. It also calls fn once soon, for a change since the files were read.
+func Start(paths []string, log *slog.Logger, fn func()) (*Watcher, error) {
 	n, err := fsnotify.NewWatcher()
 	if err != nil {
-		return nil, fmt.Errorf("file: watch for changes (Config.NoWatch does without): %w", err)
+		return nil, fmt.Errorf("watch for changes (Config.NoWatch does without): %w", err)
 	}
 	for _, p := range paths {
 		if err := n.Add(filepath.Dir(p)); err != nil {
-			return nil, errors.Join(fmt.Errorf("file: watch %s for changes (Config.NoWatch does without): %w",
-				filepath.Dir(p), err), n.Close())
+			const format = "watch %s for changes (Config.NoWatch does without): %w"
+			return nil, errors.Join(fmt.Errorf(format, filepath.Dir(p), err), n.Close())
 		}
 	}
-	w := &watcher{notify: n, done: make(chan struct{})}
+	w := &Watcher{notify: n, done: make(chan struct{})}
 	go w.run(log, fn)
 	return w, nil
 }
 
-func (w *watcher) run(log *slog.Logger, fn func()) {
+func (w *Watcher) run(log *slog.Logger, fn func()) {
 	defer close(w.done)
-	quiet := time.NewTimer(0)
-	quiet.Stop()
+	quiet := time.NewTimer(settle)
 	defer quiet.Stop()
 	for {
 		select {
@@ -65,9 +66,9 @@ func (w *watcher) run(log *slog.Logger, fn func()) {
 	}
 }
 
-// close stops the watcher and waits until it has stopped. w may be nil, and close may be called
+// Close stops the watcher and waits until it has stopped. w may be nil, and Close may be called
 // more than once.
-func (w *watcher) close() (err error) {
+func (w *Watcher) Close() (err error) {
 	if w == nil {
 		return nil
 	}
