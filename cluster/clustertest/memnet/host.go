@@ -9,6 +9,8 @@ import (
 	"sync"
 	"sync/atomic"
 	"syscall"
+
+	"github.com/shoalmq/shoal/internal/base/syncx"
 )
 
 // Host is a host of a [Network]. It implements [cluster.Network]. All methods may be called
@@ -160,7 +162,10 @@ func (h *Host) reach(ctx context.Context, ip netip.Addr) (*Host, error) {
 		if name == "" || h.name == name || !there && !back {
 			lost := h.net.resent(h.name, name, openRetransmission) +
 				h.net.resent(name, h.name, openRetransmission)
-			return peer, sleep(ctx, d1+d2+lost)
+			if delay := d1 + d2 + lost; delay > 0 && !syncx.Sleep(ctx, delay) {
+				return peer, ctx.Err()
+			}
+			return peer, nil
 		}
 		select {
 		case <-changed:

@@ -6,6 +6,8 @@ import (
 	"os"
 	"sync"
 	"time"
+
+	"github.com/shoalmq/shoal/internal/base/syncx"
 )
 
 const packetQueue = 1024
@@ -17,7 +19,7 @@ type packetConn struct {
 	queue chan packet
 	done  chan struct{}
 	once  sync.Once
-	read  *deadline
+	read  *syncx.Deadline
 }
 
 type packet struct {
@@ -29,12 +31,12 @@ type packet struct {
 func newPacketConn(h *Host, addr netip.AddrPort) *packetConn {
 	return &packetConn{
 		host: h, addr: addr, queue: make(chan packet, packetQueue),
-		done: make(chan struct{}), read: newDeadline(),
+		done: make(chan struct{}), read: syncx.NewDeadline(),
 	}
 }
 
 func (p *packetConn) ReadFrom(b []byte) (int, net.Addr, error) {
-	past := p.read.passed()
+	past := p.read.Passed()
 	p.host.running()
 	select {
 	case <-p.done:
@@ -98,8 +100,8 @@ func (p *packetConn) WriteTo(b []byte, addr net.Addr) (int, error) {
 
 func (p *packetConn) LocalAddr() net.Addr { return net.UDPAddrFromAddrPort(p.addr) }
 
-func (p *packetConn) SetDeadline(t time.Time) error      { p.read.set(t); return nil }
-func (p *packetConn) SetReadDeadline(t time.Time) error  { p.read.set(t); return nil }
+func (p *packetConn) SetDeadline(t time.Time) error      { p.read.Set(t); return nil }
+func (p *packetConn) SetReadDeadline(t time.Time) error  { p.read.Set(t); return nil }
 func (p *packetConn) SetWriteDeadline(_ time.Time) error { return nil }
 
 func (p *packetConn) Close() error {
@@ -114,5 +116,5 @@ func (p *packetConn) Close() error {
 
 func (p *packetConn) shut() {
 	p.once.Do(func() { close(p.done) })
-	p.read.stop()
+	p.read.Stop()
 }

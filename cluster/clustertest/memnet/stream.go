@@ -26,11 +26,13 @@ func newStream(a, b *Host, from, to netip.AddrPort) *stream {
 	there, back := newHalf(a, b), newHalf(b, a)
 	s.connA = &conn{
 		stream: s, in: back, out: there, local: from, remote: to,
-		readLimit: newDeadline(), writeLimit: newDeadline(), Locker: syncx.NewMutex(),
+		readLimit: syncx.NewDeadline(), writeLimit: syncx.NewDeadline(),
+		Locker: syncx.NewMutex(),
 	}
 	s.connB = &conn{
 		stream: s, in: there, out: back, local: to, remote: from,
-		readLimit: newDeadline(), writeLimit: newDeadline(), Locker: syncx.NewMutex(),
+		readLimit: syncx.NewDeadline(), writeLimit: syncx.NewDeadline(),
+		Locker: syncx.NewMutex(),
 	}
 	return s
 }
@@ -183,13 +185,13 @@ type conn struct {
 	stream                *stream
 	in, out               *half
 	local, remote         netip.AddrPort
-	readLimit, writeLimit *deadline
+	readLimit, writeLimit *syncx.Deadline
 	once                  sync.Once
 }
 
 func (c *conn) Read(b []byte) (int, error) {
 	for {
-		past := c.readLimit.passed()
+		past := c.readLimit.Passed()
 		c.in.to.running()
 		select {
 		case <-past:
@@ -215,7 +217,7 @@ func (c *conn) Read(b []byte) (int, error) {
 func (c *conn) Write(b []byte) (int, error) {
 	written := 0
 	for {
-		past := c.writeLimit.passed()
+		past := c.writeLimit.Passed()
 		c.out.from.running()
 		select {
 		case <-past:
@@ -268,8 +270,8 @@ func (c *conn) Close() error {
 		bothClosed := c.in.noWrite
 		c.in.wake()
 		c.in.mu.Unlock()
-		c.readLimit.stop()
-		c.writeLimit.stop()
+		c.readLimit.Stop()
+		c.writeLimit.Stop()
 		if bothClosed {
 			c.stream.a.net.remove(c.stream)
 		}
@@ -291,10 +293,10 @@ func (c *conn) LocalAddr() net.Addr  { return net.TCPAddrFromAddrPort(c.local) }
 func (c *conn) RemoteAddr() net.Addr { return net.TCPAddrFromAddrPort(c.remote) }
 
 func (c *conn) SetDeadline(t time.Time) error {
-	c.readLimit.set(t)
-	c.writeLimit.set(t)
+	c.readLimit.Set(t)
+	c.writeLimit.Set(t)
 	return nil
 }
 
-func (c *conn) SetReadDeadline(t time.Time) error  { c.readLimit.set(t); return nil }
-func (c *conn) SetWriteDeadline(t time.Time) error { c.writeLimit.set(t); return nil }
+func (c *conn) SetReadDeadline(t time.Time) error  { c.readLimit.Set(t); return nil }
+func (c *conn) SetWriteDeadline(t time.Time) error { c.writeLimit.Set(t); return nil }

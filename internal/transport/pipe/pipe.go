@@ -45,21 +45,23 @@ type end struct {
 	sync.Locker // only for the caller; see shoal.Broker.Dial
 	in, out     *half
 	addr        addr
-	read, write *deadline
+	read, write *syncx.Deadline
 }
 
 func newEnd(in, out *half, name string) *end {
 	return &end{
 		Locker: syncx.NewMutex(), in: in, out: out, addr: addr(name),
-		read: newDeadline(), write: newDeadline(),
+		read: syncx.NewDeadline(), write: syncx.NewDeadline(),
 	}
 }
 
 func (e *end) Read(p []byte) (int, error) {
 	for {
-		deadline := e.read.wait() // must be called before the check, so that no change is missed
-		if e.read.passed() {
+		deadline := e.read.Passed()
+		select {
+		case <-deadline:
 			return 0, os.ErrDeadlineExceeded
+		default:
 		}
 		e.in.mu.Lock()
 		switch {
@@ -90,9 +92,11 @@ func (e *end) Read(p []byte) (int, error) {
 
 func (e *end) Write(p []byte) (n int, err error) {
 	for {
-		deadline := e.write.wait()
-		if e.write.passed() {
+		deadline := e.write.Passed()
+		select {
+		case <-deadline:
 			return n, os.ErrDeadlineExceeded
+		default:
 		}
 		e.out.mu.Lock()
 		if e.out.closed || e.out.broken {
@@ -132,8 +136,8 @@ func (e *end) Close() error {
 	e.in.buf = nil
 	e.in.change()
 	e.in.mu.Unlock()
-	e.read.stop()
-	e.write.stop()
+	e.read.Stop()
+	e.write.Stop()
 	return nil
 }
 
@@ -141,74 +145,17 @@ func (e *end) LocalAddr() net.Addr  { return e.addr }
 func (e *end) RemoteAddr() net.Addr { return e.addr }
 
 func (e *end) SetDeadline(t time.Time) error {
-	e.read.set(t)
-	e.write.set(t)
+	e.read.Set(t)
+	e.write.Set(t)
 	return nil
 }
 
 func (e *end) SetReadDeadline(t time.Time) error {
-	e.read.set(t)
+	e.read.Set(t)
 	return nil
 }
 
 func (e *end) SetWriteDeadline(t time.Time) error {
-	e.write.set(t)
+	e.write.Set(t)
 	return nil
-}
-
-// deadline is a deadline that can change while a goroutine waits for it.
-type deadline struct {
-	mu    sync.Mutex
-	at    time.Time
-	timer *time.Timer
-	ch    chan struct{} // closed when the deadline passes or changes
-}
-
-func newDeadline() *deadline { return &deadline{ch: make(chan struct{})} }
-
-func (d *deadline) set(t time.Time) {
-	d.mu.Lock()
-	defer d.mu.Unlock()
-	if d.timer != nil {
-		d.timer.Stop()
-		d.timer = nil
-	}
-	d.at = t
-	close(d.ch)
-	d.ch = make(chan struct{})
-	if t.IsZero() {
-		return
-	}
-	if left := time.Until(t); left > 0 {
-		ch := d.ch
-		d.timer = time.AfterFunc(left, func() {
-			d.mu.Lock()
-			defer d.mu.Unlock()
-			if d.ch == ch {
-				close(d.ch)
-				d.ch = make(chan struct{})
-			}
-		})
-	}
-}
-
-func (d *deadline) stop() {
-	d.mu.Lock()
-	defer d.mu.Unlock()
-	if d.timer != nil {
-		d.timer.Stop()
-		d.timer = nil
-	}
-}
-
-func (d *deadline) passed() bool {
-	d.mu.Lock()
-	defer d.mu.Unlock()
-	return !d.at.IsZero() && !time.Now().Before(d.at)
-}
-
-func (d *deadline) wait() <-chan struct{} {
-	d.mu.Lock()
-	defer d.mu.Unlock()
-	return d.ch
 }

@@ -1,22 +1,22 @@
-package memnet
+package syncx
 
 import (
-	"context"
 	"sync"
 	"time"
 )
 
-// deadline is a time limit that can change while a goroutine waits for it.
-type deadline struct {
+// Deadline is a time limit that can change while a goroutine waits for it, as that of a net.Conn.
+type Deadline struct {
 	mu    sync.Mutex
 	timer *time.Timer
 	past  chan struct{} // closed when the limit has passed
 }
 
-func newDeadline() *deadline { return &deadline{past: make(chan struct{})} }
+// NewDeadline returns a Deadline without a limit.
+func NewDeadline() *Deadline { return &Deadline{past: make(chan struct{})} }
 
-// set changes the limit. The zero time means no limit.
-func (d *deadline) set(t time.Time) {
+// Set changes the limit. The zero time means no limit.
+func (d *Deadline) Set(t time.Time) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	if d.timer != nil {
@@ -48,31 +48,19 @@ func (d *deadline) set(t time.Time) {
 	d.timer = timer
 }
 
-func (d *deadline) passed() <-chan struct{} {
+// Passed returns a channel that is closed when the limit has passed.
+func (d *Deadline) Passed() <-chan struct{} {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	return d.past
 }
 
-func (d *deadline) stop() {
+// Stop releases the timer. A limit that has not passed yet never does.
+func (d *Deadline) Stop() {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	if d.timer != nil {
 		d.timer.Stop()
 		d.timer = nil
-	}
-}
-
-func sleep(ctx context.Context, d time.Duration) error {
-	if d <= 0 {
-		return nil
-	}
-	t := time.NewTimer(d)
-	defer t.Stop()
-	select {
-	case <-t.C:
-		return nil
-	case <-ctx.Done():
-		return ctx.Err()
 	}
 }
