@@ -133,8 +133,6 @@ linters:
         source: '["`].{40}|["`][^"`]*$|^\s*//(\t|  )|//nolint:'
       - linters: [noctx] # binding a port does not wait
         text: net\.(Listen|ListenPacket) must not be called
-      - path: cluster/internal/logbridge/ # passes on what libraries say
-        linters: [sloglint]
 
 formatters:
   enable:
