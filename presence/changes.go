@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/shoalmq/shoal"
+	"github.com/shoalmq/shoal/internal/base/syncx"
 )
 
 // maxChanges is the number of keys above which changes only notes that any record may have changed.
@@ -49,12 +50,7 @@ func (c *changes) add(keys []string) {
 	c.wake()
 }
 
-func (c *changes) wake() {
-	select {
-	case c.added <- struct{}{}:
-	default:
-	}
-}
+func (c *changes) wake() { syncx.Notify(c.added) }
 
 // await waits until there may be something to take. It returns false if ctx has ended.
 func (c *changes) await(ctx context.Context) bool {

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/shoalmq/shoal"
+	"github.com/shoalmq/shoal/internal/base/syncx"
 	"github.com/shoalmq/shoal/internal/base/textfile"
 	"github.com/shoalmq/shoal/internal/broker/sharerules"
 )
@@ -61,10 +62,7 @@ func (u *Users) importFirst(ctx context.Context, t *shoal.Table, tried func()) {
 				"error", err)
 		}
 		tried()
-		select {
-		case <-time.After(retryInterval):
-		case <-ctx.Done():
-		}
+		syncx.Sleep(ctx, retryInterval)
 	}
 }
 

@@ -115,7 +115,7 @@ func (c *client) takeOver(ctx context.Context, old *link) *link {
 		var err error
 		l, err = c.open(ctx)
 		if err != nil {
-			c.sleep(ctx, c.around(c.like.pause))
+			sleep(ctx, c.around(c.like.pause))
 		}
 	}
 	if l == nil {
@@ -158,9 +158,9 @@ func (w *workload) visit(ctx context.Context, number, node int) {
 		return c.granted["r/#"]
 	}
 	for i := 0; i < 50 && !ok() && !l.over(); i++ {
-		c.sleep(ctx, 100*time.Millisecond)
+		sleep(ctx, 100*time.Millisecond)
 	}
-	c.sleep(ctx, 500*time.Millisecond)
+	sleep(ctx, 500*time.Millisecond)
 	if !ok() {
 		return
 	}
@@ -172,7 +172,7 @@ func (w *workload) visit(ctx context.Context, number, node int) {
 		return c.ordinary
 	}
 	for i := 0; i < 15 && !ended() && !l.over(); i++ {
-		c.sleep(ctx, 100*time.Millisecond)
+		sleep(ctx, 100*time.Millisecond)
 	}
 	c.mu.Lock()
 	l.send(&packets.PingReq{})

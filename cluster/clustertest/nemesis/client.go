@@ -61,14 +61,14 @@ func (c *client) run(ctx context.Context) {
 	for ctx.Err() == nil {
 		l, err := c.open(ctx)
 		if err != nil {
-			c.sleep(ctx, c.around(c.like.pause))
+			sleep(ctx, c.around(c.like.pause))
 			continue
 		}
 		c.live(ctx, l)
 		if c.w.settling.Load() {
-			c.sleep(ctx, reconnectPause)
+			sleep(ctx, reconnectPause)
 		} else {
-			c.sleep(ctx, c.around(c.like.pause))
+			sleep(ctx, c.around(c.like.pause))
 		}
 	}
 	c.mu.Lock()
@@ -86,15 +86,6 @@ const reconnectPause = 10 * time.Millisecond
 // around returns a time near d.
 func (c *client) around(d time.Duration) time.Duration {
 	return d/2 + time.Duration(c.rng.Int64N(int64(d)+1))
-}
-
-func (c *client) sleep(ctx context.Context, d time.Duration) {
-	t := time.NewTimer(d)
-	defer t.Stop()
-	select {
-	case <-t.C:
-	case <-ctx.Done():
-	}
 }
 
 // open connects to a node, whichever, and goes on where the client was.

@@ -317,9 +317,7 @@ func (g *Gossip) join(ctx context.Context, m *memberlist.Memberlist) {
 			})
 		}
 		wg.Wait()
-		select {
-		case <-time.After(joinInterval):
-		case <-ctx.Done():
+		if !syncx.Sleep(ctx, joinInterval) {
 			return
 		}
 	}

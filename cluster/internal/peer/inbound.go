@@ -216,12 +216,7 @@ func (e *epoch) finish(seq uint64, err error) {
 	e.notify()
 }
 
-func (e *epoch) notify() {
-	select {
-	case e.wake <- struct{}{}:
-	default:
-	}
-}
+func (e *epoch) notify() { syncx.Notify(e.wake) }
 
 // maxPending is the largest number of batches that an acknowledgement names as not finished. Later
 // batches are not acknowledged before one of these is.

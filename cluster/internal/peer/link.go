@@ -14,6 +14,7 @@ import (
 
 	"github.com/shoalmq/shoal"
 	"github.com/shoalmq/shoal/cluster/internal/peer/peerpb"
+	"github.com/shoalmq/shoal/internal/base/syncx"
 )
 
 const (
@@ -68,12 +69,7 @@ func (l *link) push(batch []byte, done func(error)) bool {
 	return true
 }
 
-func (l *link) notify() {
-	select {
-	case l.wake <- struct{}{}:
-	default:
-	}
-}
+func (l *link) notify() { syncx.Notify(l.wake) }
 
 // run keeps a stream open until the node is lost, and then fails the remaining batches.
 func (l *link) run() {

@@ -10,6 +10,7 @@ import (
 	"github.com/shoalmq/shoal"
 	"github.com/shoalmq/shoal/cluster/internal/roster"
 	"github.com/shoalmq/shoal/internal/base/guard"
+	"github.com/shoalmq/shoal/internal/base/syncx"
 )
 
 const (
@@ -95,9 +96,7 @@ func (pr *Prober) runSource(ctx context.Context, self shoal.Node) {
 		}
 		pr.cfg.Logger.Error("Config.Discovery has ended and will be restarted; until then, the nodes that it listed last are used",
 			"node", self.Name, "error", err, "after", restartAfter)
-		select {
-		case <-time.After(restartAfter):
-		case <-ctx.Done():
+		if !syncx.Sleep(ctx, restartAfter) {
 			return
 		}
 	}
@@ -115,10 +114,7 @@ func (pr *Prober) list(nodes []shoal.Node) {
 	pr.mu.Lock()
 	pr.listed = slices.Compact(addrs)
 	pr.mu.Unlock()
-	select {
-	case pr.changed <- struct{}{}:
-	default:
-	}
+	syncx.Notify(pr.changed)
 }
 
 // round asks all nodes once, and returns those that are live.

@@ -8,6 +8,7 @@ import (
 
 	"github.com/shoalmq/shoal/cluster/internal/transport"
 	"github.com/shoalmq/shoal/internal/base/codec"
+	"github.com/shoalmq/shoal/internal/base/syncx"
 )
 
 const (
@@ -31,10 +32,7 @@ func (l *Log) Barrier(ctx context.Context) error {
 	l.barriers.mu.Lock()
 	if l.barriers.next == nil {
 		l.barriers.next = make(chan struct{})
-		select {
-		case l.barriers.wake <- struct{}{}:
-		default:
-		}
+		syncx.Notify(l.barriers.wake)
 	}
 	over := l.barriers.next
 	l.barriers.mu.Unlock()
@@ -101,10 +99,7 @@ func (l *Log) awaitNode(ctx context.Context, m member, index uint64) {
 		if l.confirmsIndex(ctx, m, ask) || l.leaderKnows(ctx, m, index) {
 			return
 		}
-		select {
-		case <-time.After(reachedPause):
-		case <-ctx.Done():
-		}
+		syncx.Sleep(ctx, reachedPause)
 	}
 }
 

@@ -11,6 +11,7 @@ import (
 	"github.com/shoalmq/shoal/cluster/internal/transport"
 	"github.com/shoalmq/shoal/cluster/internal/wal"
 	"github.com/shoalmq/shoal/internal/base/codec"
+	"github.com/shoalmq/shoal/internal/base/syncx"
 	state "github.com/shoalmq/shoal/internal/state/fsm"
 )
 
@@ -104,12 +105,7 @@ func (b *batcher) enqueue(p proposal) error {
 	return nil
 }
 
-func (b *batcher) notify() {
-	select {
-	case b.wake <- struct{}{}:
-	default:
-	}
-}
+func (b *batcher) notify() { syncx.Notify(b.wake) }
 
 // run submits batches until ctx ends.
 func (b *batcher) run(ctx context.Context) {
@@ -207,10 +203,7 @@ func (b *batcher) submitUntilApplied(ctx context.Context, bt *batch) bool {
 		case <-t.C:
 		case <-retry:
 			// Wait a moment, because the new leader may not know yet that it leads.
-			select {
-			case <-time.After(retryMin):
-			case <-ctx.Done():
-			}
+			syncx.Sleep(ctx, retryMin)
 		case <-ctx.Done():
 		}
 		t.Stop()
@@ -385,10 +378,7 @@ func (c *completer) add(cn completion) {
 		go cn.run() // Close has ended run
 		return
 	}
-	select {
-	case c.wake <- struct{}{}:
-	default:
-	}
+	syncx.Notify(c.wake)
 }
 
 func (cn completion) run() {

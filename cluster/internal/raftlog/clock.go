@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/shoalmq/shoal/internal/base/codec"
+	"github.com/shoalmq/shoal/internal/base/syncx"
 	"github.com/shoalmq/shoal/internal/base/uptime"
 )
 
@@ -137,10 +138,7 @@ func (l *Log) syncTime(ctx context.Context) {
 		wg.Go(func() {
 			r, err := l.askTime(ctx, name)
 			for ; err != nil && ctx.Err() == nil; r, err = l.askTime(ctx, name) {
-				select {
-				case <-time.After(reachedPause):
-				case <-ctx.Done():
-				}
+				syncx.Sleep(ctx, reachedPause)
 			}
 			if err != nil {
 				return

@@ -12,6 +12,7 @@ import (
 
 	"github.com/shoalmq/shoal/cluster/internal/stopwatch"
 	"github.com/shoalmq/shoal/cluster/internal/transport"
+	"github.com/shoalmq/shoal/internal/base/syncx"
 )
 
 // leaderTerm is one term in which this node is the leader, with the leases that it grants and the
@@ -116,10 +117,8 @@ func (r *leaderTerm) run(ctx context.Context) {
 	began := time.Now()
 	barrier := func() error { return r.log.raft.Barrier(enqueueTimeout).Error() }
 	for r.log.inFlight.do(barrier) != nil {
-		select {
-		case <-ctx.Done():
+		if !syncx.Sleep(ctx, retryMin) {
 			return
-		case <-time.After(retryMin):
 		}
 	}
 	replay := time.Since(began)

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/shoalmq/shoal/internal/base/codec"
+	"github.com/shoalmq/shoal/internal/base/syncx"
 	"github.com/shoalmq/shoal/internal/base/uptime"
 )
 
@@ -78,12 +79,7 @@ func (l *lease) poll() (held, interrupted bool) {
 	return l.held(), interrupted
 }
 
-func (l *lease) notify() {
-	select {
-	case l.wake <- struct{}{}:
-	default:
-	}
-}
+func (l *lease) notify() { syncx.Notify(l.wake) }
 
 // run calls changed when the lease begins or ends, until ctx ends. If there is a lease then, it
 // calls changed once more.
@@ -150,12 +146,7 @@ func (l *Log) renew(ctx context.Context) {
 	}
 }
 
-func (l *Log) renewSoon() {
-	select {
-	case l.renewNow <- struct{}{}:
-	default:
-	}
-}
+func (l *Log) renewSoon() { syncx.Notify(l.renewNow) }
 
 func (l *Log) renewOnce(ctx context.Context, incarnation uint64) error {
 	// The first renewal begins while the node's NodeUp is being applied. The leader would refuse it

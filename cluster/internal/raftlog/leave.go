@@ -13,6 +13,7 @@ import (
 
 	"github.com/shoalmq/shoal"
 	"github.com/shoalmq/shoal/internal/base/codec"
+	"github.com/shoalmq/shoal/internal/base/syncx"
 )
 
 const (
@@ -75,9 +76,7 @@ func (l *Log) leave() error {
 			return nil
 		}
 		l.cfg.Logger.Debug("leaving", "error", err)
-		select {
-		case <-time.After(nodeUpPause):
-		case <-ctx.Done():
+		if !syncx.Sleep(ctx, nodeUpPause) {
 			if permanent {
 				return fmt.Errorf("%w: %w", errNotLeft, l.withMissingVoters(why))
 			}

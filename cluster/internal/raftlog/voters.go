@@ -13,6 +13,7 @@ import (
 
 	"github.com/shoalmq/shoal"
 	"github.com/shoalmq/shoal/cluster/internal/stopwatch"
+	"github.com/shoalmq/shoal/internal/base/syncx"
 )
 
 const (
@@ -32,10 +33,7 @@ func (l *Log) SetPeers(live []shoal.Node) {
 			l.transport.Disconnect(n.Name)
 		}
 	}
-	select {
-	case l.peersChanged <- struct{}{}:
-	default:
-	}
+	syncx.Notify(l.peersChanged)
 }
 
 // reconcileVoters adapts raft's configuration to the live nodes while this node is the leader.

@@ -8,6 +8,7 @@ import (
 	"sync"
 
 	"github.com/shoalmq/shoal"
+	"github.com/shoalmq/shoal/internal/base/syncx"
 )
 
 // Config is the configuration of a Roster.
@@ -40,12 +41,7 @@ func New(cfg Config) *Roster {
 }
 
 // Refresh makes the Roster check the description of this node, and the names, again.
-func (r *Roster) Refresh() {
-	select {
-	case r.changed <- struct{}{}:
-	default:
-	}
-}
+func (r *Roster) Refresh() { syncx.Notify(r.changed) }
 
 // Run implements shoal.Discovery.
 func (r *Roster) Run(ctx context.Context, self shoal.Node, update func(live []shoal.Node)) error {

@@ -8,6 +8,8 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
+
+	"github.com/shoalmq/shoal/internal/base/syncx"
 )
 
 // follower is what the leader's transport knows of a follower.
@@ -160,10 +162,7 @@ func (f *follower) nextCommit() (index uint64, advanced bool) {
 // notifyIfAdvanced wakes sendCommitIndex if there is a new commit index. The caller holds f.mu.
 func (f *follower) notifyIfAdvanced() {
 	if _, advanced := f.nextCommit(); advanced {
-		select {
-		case f.wake <- struct{}{}:
-		default:
-		}
+		syncx.Notify(f.wake)
 	}
 }
 

@@ -12,6 +12,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/shoalmq/shoal/cluster/internal/stopwatch"
+	"github.com/shoalmq/shoal/internal/base/syncx"
 	"github.com/shoalmq/shoal/internal/store/kv/diskspace"
 )
 
@@ -81,10 +82,7 @@ func (h *Health) track(size int, fn func() error) error {
 		return err
 	}
 	if h.err == nil {
-		select {
-		case h.wake <- struct{}{}:
-		default:
-		}
+		syncx.Notify(h.wake)
 	}
 	h.err = err
 	h.size = max(h.size, size)

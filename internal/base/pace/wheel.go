@@ -4,6 +4,8 @@ import (
 	"context"
 	"sync"
 	"time"
+
+	"github.com/shoalmq/shoal/internal/base/syncx"
 )
 
 // step is the accuracy of a Wheel.
@@ -36,10 +38,7 @@ func (w *Wheel[T]) Hold(v T, d time.Duration) bool {
 	now := int64(time.Since(w.began) / step)
 	if w.held == 0 {
 		w.done = now
-		select {
-		case w.wake <- struct{}{}:
-		default:
-		}
+		syncx.Notify(w.wake)
 	}
 	due := now + int64(max(step, min(d, MaxDelay))/step)
 	due = min(max(due, w.done+1), w.done+int64(len(w.slots))-1)

@@ -40,8 +40,5 @@ func (m *Mutex) Lock() {
 // Unlock unlocks m.
 func (m *Mutex) Unlock() {
 	m.mu.Unlock()
-	select {
-	case m.free <- struct{}{}:
-	default:
-	}
+	Notify(m.free)
 }

@@ -5,6 +5,8 @@ import (
 	"strings"
 	"sync"
 	"time"
+
+	"github.com/shoalmq/shoal/internal/base/syncx"
 )
 
 const (
@@ -63,10 +65,7 @@ func (c *Counter) Add(reason, clientID, detail string) {
 	key.ClientID = strings.Clone(key.ClientID)
 	c.repeats[key] = new(int)
 	c.first = append(c.first, Warning{Key: key, Detail: strings.Clone(cut(detail))})
-	select {
-	case c.added <- struct{}{}:
-	default:
-	}
+	syncx.Notify(c.added)
 }
 
 func cut(s string) string { return s[:min(len(s), maxText)] }

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/shoalmq/shoal/internal/base/outbox"
+	"github.com/shoalmq/shoal/internal/base/syncx"
 	"github.com/shoalmq/shoal/internal/state/session"
 	"github.com/shoalmq/shoal/internal/transport/wire"
 	"github.com/shoalmq/shoal/packets"
@@ -227,12 +228,7 @@ type ack struct {
 	ready bool
 }
 
-func (l *link) wakeWriter() {
-	select {
-	case l.wake <- struct{}{}:
-	default:
-	}
-}
+func (l *link) wakeWriter() { syncx.Notify(l.wake) }
 
 // RefusedError is why a connection came to nothing or ended: the broker said so.
 type RefusedError struct {

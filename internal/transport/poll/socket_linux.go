@@ -8,6 +8,8 @@ import (
 	"sync/atomic"
 	"syscall"
 	"time"
+
+	"github.com/shoalmq/shoal/internal/base/syncx"
 )
 
 // socket is a Conn. There is one for each idle client, so it is small.
@@ -49,18 +51,11 @@ func (s *socket) ensureWaits() *waits {
 	return s.waits
 }
 
-func notify(c chan struct{}) {
-	select {
-	case c <- struct{}{}:
-	default:
-	}
-}
-
 // happened handles events of epoll. The caller holds the Poller's lock.
 func (s *socket) happened(events uint32) {
 	s.unusual = s.unusual || events&unusualEvents != 0
 	if s.waits != nil && events&(syscall.EPOLLOUT|unusualEvents) != 0 {
-		notify(s.waits.write)
+		syncx.Notify(s.waits.write)
 	}
 	if events&^syscall.EPOLLOUT != 0 {
 		s.wake()
@@ -76,7 +71,7 @@ func (s *socket) wake() {
 	}
 	s.woken = true
 	if s.waits != nil {
-		notify(s.waits.read)
+		syncx.Notify(s.waits.read)
 	}
 }
 
@@ -185,7 +180,7 @@ func (s *socket) Close() error {
 	s.p.sockets[s.fd] = nil
 	s.p.wheel.remove(s)
 	if s.waits != nil {
-		notify(s.waits.write)
+		syncx.Notify(s.waits.write)
 	}
 	s.wakeFromOutside()
 	return nil
@@ -412,7 +407,7 @@ func (s *socket) SetReadDeadline(t time.Time) error {
 	case at != 0 && s.parked:
 		s.p.wheel.add(s, now)
 	case s.waits != nil:
-		notify(s.waits.read)
+		syncx.Notify(s.waits.read)
 	}
 	return nil
 }
@@ -424,7 +419,7 @@ func (s *socket) SetWriteDeadline(t time.Time) error {
 	defer s.p.mu.Unlock()
 	if at != 0 || s.waits != nil {
 		s.ensureWaits().writeDeadline = at
-		notify(s.waits.write)
+		syncx.Notify(s.waits.write)
 	}
 	return s.check("set", 0)
 }
