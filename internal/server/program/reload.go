@@ -52,7 +52,7 @@ func (a *App) watch(ctx context.Context, b *shoal.Broker) (wait func()) {
 // reload is the same message as the end of the start.
 func (a *App) reloadAndNotify(ctx context.Context, b *shoal.Broker) {
 	if a.started.Load() {
-		notify("RELOADING=1\nMONOTONIC_USEC=" + monotonic())
+		notify(daemon.SdNotifyReloading + "\n" + daemon.SdNotifyMonotonicUsec())
 		defer notify(daemon.SdNotifyReady)
 	}
 	a.reload(ctx, b)
