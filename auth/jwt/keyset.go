@@ -34,7 +34,6 @@ type keySet struct {
 	url           string
 	refresh, keep time.Duration
 	client        *http.Client
-	transport     *http.Transport
 	removed       func() // called when a key was removed from the set
 	life          context.Context
 	cancel        context.CancelFunc
@@ -55,7 +54,7 @@ func newKeySet(cfg *Config) *keySet {
 		DialContext: (&net.Dialer{Timeout: fetching}).DialContext, DisableKeepAlives: true,
 	}
 	s := &keySet{
-		url: cfg.JWKS, refresh: cfg.Refresh, keep: cfg.KeepKeys, transport: tr,
+		url: cfg.JWKS, refresh: cfg.Refresh, keep: cfg.KeepKeys,
 		client: &http.Client{Transport: tr},
 	}
 	s.life, s.cancel = context.WithCancel(context.Background())

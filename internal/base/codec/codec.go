@@ -62,9 +62,7 @@ func (r *Reader) More() bool { return r.err == nil && len(r.b) > 0 }
 func (r *Reader) Rest() []byte { return r.b }
 
 // Fail makes the record malformed for a reason that the caller has found.
-func (r *Reader) Fail() { r.fail() }
-
-func (r *Reader) fail() {
+func (r *Reader) Fail() {
 	r.b = nil
 	r.err = ErrMalformed
 }
@@ -72,7 +70,7 @@ func (r *Reader) fail() {
 // Fixed64 reads eight bytes that AppendFixed64 wrote.
 func (r *Reader) Fixed64() uint64 {
 	if len(r.b) < 8 {
-		r.fail()
+		r.Fail()
 		return 0
 	}
 	v := binary.BigEndian.Uint64(r.b)
@@ -87,7 +85,7 @@ func (r *Reader) Uint() uint64 {
 	}
 	v, n := binary.Uvarint(r.b)
 	if n <= 0 {
-		r.fail()
+		r.Fail()
 		return 0
 	}
 	r.b = r.b[n:]
@@ -98,7 +96,7 @@ func (r *Reader) Uint() uint64 {
 func (r *Reader) Uint32() uint32 {
 	v := r.Uint()
 	if v > math.MaxUint32 {
-		r.fail()
+		r.Fail()
 		return 0
 	}
 	return uint32(v)
@@ -109,7 +107,7 @@ func (r *Reader) Uint32() uint32 {
 func (r *Reader) Count() int {
 	v := r.Uint()
 	if v > uint64(len(r.b)) {
-		r.fail()
+		r.Fail()
 		return 0
 	}
 	return int(v)
@@ -118,7 +116,7 @@ func (r *Reader) Count() int {
 // Byte reads a byte.
 func (r *Reader) Byte() byte {
 	if len(r.b) == 0 {
-		r.fail()
+		r.Fail()
 		return 0
 	}
 	v := r.b[0]
@@ -130,7 +128,7 @@ func (r *Reader) Byte() byte {
 func (r *Reader) Bool() bool {
 	v := r.Byte()
 	if v > 1 {
-		r.fail()
+		r.Fail()
 	}
 	return v == 1
 }

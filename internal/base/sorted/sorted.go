@@ -6,7 +6,6 @@ package sorted
 import (
 	"iter"
 	"slices"
-	"sync"
 )
 
 // Keyed is a value with a key. The key must not change while the value is in a Set.
@@ -134,33 +133,6 @@ func (s *Set[V]) From(first string) iter.Seq[V] {
 			}
 			if there {
 				i++
-			}
-		}
-	}
-}
-
-// FromLocked is From for a Set that other goroutines change while they hold mu. It holds mu only to
-// copy a few values at a time, not while the loop runs.
-func (s *Set[V]) FromLocked(first string, mu sync.Locker) iter.Seq[V] {
-	return func(yield func(V) bool) {
-		batch := make([]V, 0, 64)
-		for from := first; ; from = batch[len(batch)-1].Key() + "\x00" {
-			batch = batch[:0]
-			mu.Lock()
-			for v := range s.From(from) {
-				batch = append(batch, v)
-				if len(batch) == cap(batch) {
-					break
-				}
-			}
-			mu.Unlock()
-			for _, v := range batch {
-				if !yield(v) {
-					return
-				}
-			}
-			if len(batch) < cap(batch) {
-				return
 			}
 		}
 	}

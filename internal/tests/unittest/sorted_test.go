@@ -5,7 +5,6 @@ import (
 	"math/rand/v2"
 	"slices"
 	"strconv"
-	"sync"
 	"testing"
 
 	"github.com/stretchr/testify/require"
@@ -54,7 +53,6 @@ func TestSetIsLikeAMap(t *testing.T) {
 				}
 			}
 			require.Equal(t, want, slices.Collect(s.From(first)))
-			require.Equal(t, want, slices.Collect(s.FromLocked(first, new(sync.Mutex))))
 		}
 	}
 }
@@ -76,13 +74,10 @@ func TestLoopMayChangeTheSet(t *testing.T) {
 	}
 }
 
-func TestLockIsNotHeldInTheLoop(t *testing.T) {
+func TestEmptiedSetHasNoMemory(t *testing.T) {
 	s := filled(200)
-	mu := new(sync.Mutex)
-	for p := range s.FromLocked("", mu) {
-		require.True(t, mu.TryLock())
+	for p := range s.All() {
 		s.Delete(p.key)
-		mu.Unlock()
 	}
 	require.Zero(t, *s, "an empty Set has no memory")
 }
