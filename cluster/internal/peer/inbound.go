@@ -94,7 +94,7 @@ func (v service) Link(s grpc.BidiStreamingServer[peerpb.Frame, peerpb.Ack]) erro
 	defer cancel()
 	ended := make(chan error, 1)
 	acks := make(chan struct{})
-	m.wg.Go(func() { defer close(acks); st.epoch.sendAcks(ctx, s, st.number, h.AnyOrder) })
+	m.wg.Go(func() { defer close(acks); st.epoch.sendAcks(ctx, s, st.number) })
 	m.wg.Go(func() {
 		err := in.inTurn(ctx, func() error { return m.receive(s, h.From, st) })
 		cancel()
@@ -226,7 +226,7 @@ const maxPending = 4096
 // batches, so that none of them matters if it is lost. A new stream also repeats the refusals that
 // the sender may not have received on the last one.
 func (e *epoch) sendAcks(ctx context.Context,
-	s grpc.BidiStreamingServer[peerpb.Frame, peerpb.Ack], stream uint64, anyOrder bool,
+	s grpc.BidiStreamingServer[peerpb.Frame, peerpb.Ack], stream uint64,
 ) {
 	for {
 		select {
@@ -235,7 +235,7 @@ func (e *epoch) sendAcks(ctx context.Context,
 			return
 		}
 		runtime.Gosched() // the next batches may be accepted meanwhile
-		ack := e.ack(stream, anyOrder)
+		ack := e.ack(stream)
 		if ack == nil || s.Send(ack) != nil {
 			e.notify() // wakes the next stream
 			return
@@ -257,18 +257,15 @@ func (e *epoch) beginStream(confirmed uint64) (stream, received uint64) {
 }
 
 // ack returns the next acknowledgement for a stream, or nil if there is a newer stream: what the
-// old one was told might not arrive. A sender that does not support any order gets the result of a
-// batch when all earlier ones are finished.
-func (e *epoch) ack(stream uint64, anyOrder bool) *peerpb.Ack {
+// old one was told might not arrive.
+func (e *epoch) ack(stream uint64) *peerpb.Ack {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	if stream != e.streams {
 		return nil
 	}
 	ack := &peerpb.Ack{Accepted: e.batches.Through()}
-	if anyOrder {
-		ack.Through, ack.Pending = e.finished()
-	}
+	ack.Through, ack.Pending = e.finished()
 	through := max(ack.Accepted, ack.Through)
 	ack.Refused = e.refused.takeUnsent(through)
 	e.held = slices.DeleteFunc(e.held, func(h *peerpb.Held) bool {

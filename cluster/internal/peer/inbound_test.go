@@ -77,13 +77,13 @@ func TestAcknowledgementsLookAtNewRefusalsOnly(t *testing.T) {
 			e.finish(seq, errors.New("no room"))
 		}
 	}
-	require.Len(t, e.ack(stream, true).Refused, 99)
+	require.Len(t, e.ack(stream).Refused, 99)
 	require.Empty(t, e.refused.unsent)
 	e.finish(50, errors.New("no room"))
-	require.Len(t, e.ack(stream, true).Refused, 1)
+	require.Len(t, e.ack(stream).Refused, 1)
 	next, _ := e.beginStream(0)
-	require.Nil(t, e.ack(stream, true), "the old stream must not take what the new one has to say")
-	require.Len(t, e.ack(next, true).Refused, 100)
+	require.Nil(t, e.ack(stream), "the old stream must not take what the new one has to say")
+	require.Len(t, e.ack(next).Refused, 100)
 	require.False(t, e.begin(stream, 101, 1), "the sender repeats this batch on the new stream")
 }
 
