@@ -2,7 +2,6 @@ package memory
 
 import (
 	"math"
-	"runtime/metrics"
 	"sync"
 )
 
@@ -50,11 +49,4 @@ func Acquire(bytes int64) (release func()) {
 }
 
 // runtimeLimit returns the value of GOMEMLIMIT or debug.SetMemoryLimit.
-func runtimeLimit() int64 {
-	sample := [...]metrics.Sample{{Name: "/gc/gomemlimit:bytes"}}
-	metrics.Read(sample[:])
-	if sample[0].Value.Kind() != metrics.KindUint64 {
-		return math.MaxInt64 // a later version of Go may not have this metric
-	}
-	return int64(min(sample[0].Value.Uint64(), math.MaxInt64))
-}
+func runtimeLimit() int64 { return int64(min(Metric("/gc/gomemlimit:bytes"), math.MaxInt64)) }

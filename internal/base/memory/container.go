@@ -4,6 +4,7 @@ import (
 	"io/fs"
 	"math"
 	"path"
+	"slices"
 	"strconv"
 	"strings"
 )
@@ -42,7 +43,7 @@ func ContainerLimit(root fs.FS) (limit int64, file string) {
 			look("sys/fs/cgroup", parts[2], "memory.max")
 			// Above this one, the kernel does not kill the process, but slows it down to a crawl.
 			look("sys/fs/cgroup", parts[2], "memory.high")
-		case hasController(parts[1], "memory"): // version 1
+		case slices.Contains(strings.Split(parts[1], ","), "memory"): // version 1
 			look("sys/fs/cgroup/memory", parts[2], "memory.limit_in_bytes")
 		}
 	}
@@ -55,12 +56,3 @@ func ContainerLimit(root fs.FS) (limit int64, file string) {
 // noLimit is less than the value with which version 1 means that there is no limit, which is the
 // greatest integer rounded down to a page.
 const noLimit = 1 << 60
-
-func hasController(list, name string) bool {
-	for c := range strings.SplitSeq(list, ",") {
-		if c == name {
-			return true
-		}
-	}
-	return false
-}

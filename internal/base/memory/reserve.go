@@ -92,11 +92,14 @@ func LargestMessage(limit int64) uint32 {
 func CollectorLimit(limit int64) int64 { return limit / 100 * collectorShare }
 
 // liveHeap returns the bytes that the last garbage collection has found in use.
-func liveHeap() uint64 {
-	sample := [...]metrics.Sample{{Name: "/gc/heap/live:bytes"}}
+func liveHeap() uint64 { return Metric("/gc/heap/live:bytes") }
+
+// Metric returns a number of package runtime/metrics, or 0 if this version of Go does not have it.
+func Metric(name string) uint64 {
+	sample := [...]metrics.Sample{{Name: name}}
 	metrics.Read(sample[:])
 	if sample[0].Value.Kind() != metrics.KindUint64 {
-		return 0 // a later version of Go may not have this metric
+		return 0
 	}
 	return sample[0].Value.Uint64()
 }

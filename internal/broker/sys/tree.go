@@ -4,13 +4,13 @@ import (
 	"context"
 	"fmt"
 	"runtime"
-	rtmetrics "runtime/metrics"
 	"strconv"
 	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
 
+	"github.com/shoalmq/shoal/internal/base/memory"
 	"github.com/shoalmq/shoal/internal/base/metrics"
 	"github.com/shoalmq/shoal/internal/base/release"
 	core "github.com/shoalmq/shoal/internal/state/session"
@@ -217,18 +217,8 @@ func (t *Tree) values(now time.Time) []TopicValue {
 // heapBytes returns the memory of live objects and of those that are not swept yet, and the most
 // memory that the Go runtime has had from the system.
 func heapBytes() (live, most uint64) {
-	samples := []rtmetrics.Sample{
-		{Name: "/memory/classes/heap/objects:bytes"},
-		{Name: "/memory/classes/total:bytes"},
-	}
-	rtmetrics.Read(samples)
-	value := func(s rtmetrics.Sample) uint64 {
-		if s.Value.Kind() != rtmetrics.KindUint64 {
-			return 0 // the metric may disappear in a later version of Go
-		}
-		return s.Value.Uint64()
-	}
-	return value(samples[0]), value(samples[1])
+	return memory.Metric("/memory/classes/heap/objects:bytes"),
+		memory.Metric("/memory/classes/total:bytes")
 }
 
 // Source is what the tree needs from its broker.

@@ -5,12 +5,12 @@ import (
 	"fmt"
 	"maps"
 	"runtime"
-	runtimemetrics "runtime/metrics"
 	"slices"
 	"strings"
 	"sync"
 	"time"
 
+	"github.com/shoalmq/shoal/internal/base/memory"
 	"github.com/shoalmq/shoal/internal/base/metrics"
 	"github.com/shoalmq/shoal/internal/base/release"
 	"github.com/shoalmq/shoal/internal/base/setting"
@@ -176,13 +176,12 @@ var version = sync.OnceValue(release.Version)
 func (in *Inspector) serveStatus(context.Context, none) (statusAnswer, error) {
 	facts := in.b.NodeFacts()
 	report := in.report()
-	heap := []runtimemetrics.Sample{{Name: "/memory/classes/heap/objects:bytes"}}
-	runtimemetrics.Read(heap)
+	heap := memory.Metric("/memory/classes/heap/objects:bytes")
 	n := NodeStatus{
 		State: nodeServing, Answered: true, Version: version(), StartedAt: facts.StartedAt,
 		Time: time.Now().Round(0), Listeners: facts.Listeners, AppliedIndex: report.AppliedIndex,
 		Disk: report.Disk, StoreFailing: facts.StoreFailing, Goroutines: runtime.NumGoroutine(),
-		HeapBytes: heap[0].Value.Uint64(), Metrics: in.b.Metrics(), Open: report.Open,
+		HeapBytes: heap, Metrics: in.b.Metrics(), Open: report.Open,
 		CPUTime: cpuTime(), Shards: facts.Shards, Witness: in.isWitness(),
 	}
 	switch {

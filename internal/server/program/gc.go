@@ -4,9 +4,10 @@ import (
 	"os"
 	"runtime"
 	"runtime/debug"
-	"runtime/metrics"
 	"sync"
 	"time"
+
+	"github.com/shoalmq/shoal/internal/base/memory"
 )
 
 const (
@@ -58,16 +59,10 @@ func gogc(live, scanned uint64) int {
 }
 
 // heapInUse returns the bytes that the last garbage collection has found in use.
-func heapInUse() uint64 { return readMetric("/gc/heap/live:bytes") }
+func heapInUse() uint64 { return memory.Metric("/gc/heap/live:bytes") }
 
 // heapToScan returns the bytes of the heap in which a garbage collection looks for pointers.
-func heapToScan() uint64 { return readMetric("/gc/scan/heap:bytes") }
-
-func readMetric(name string) uint64 {
-	sample := [1]metrics.Sample{{Name: name}}
-	metrics.Read(sample[:])
-	return sample[0].Value.Uint64()
-}
+func heapToScan() uint64 { return memory.Metric("/gc/scan/heap:bytes") }
 
 // afterEachCollection calls f after each garbage collection, on the goroutine of the finalizers.
 func afterEachCollection(f func()) {
@@ -139,7 +134,7 @@ func releaseAfterBursts() (stop func()) {
 			case <-tick:
 			}
 			live := heapInUse()
-			if !b.ended(readMetric("/gc/heap/allocs:bytes"), live) {
+			if !b.ended(memory.Metric("/gc/heap/allocs:bytes"), live) {
 				continue
 			}
 			if live < largeHeap {
