@@ -6,7 +6,6 @@ import (
 	"crypto/subtle"
 	"errors"
 	"fmt"
-	"net"
 	"net/http"
 	"net/netip"
 	"strings"
@@ -112,7 +111,7 @@ type caller struct {
 func (h *Handler) withoutCredentials(r *http.Request) caller {
 	who := caller{role: roleNone}
 	who.seesFigures = h.cfg.Token == "" && h.cfg.User == nil && fromThisMachine(r)
-	if who.seesFigures && !proxied(r) && !inventory.Of(h.cfg.Broker).HasUsers() {
+	if who.seesFigures && !ipnet.IsProxied(r.Header) && !inventory.Of(h.cfg.Broker).HasUsers() {
 		who.role = roleLocal
 	}
 	return who
@@ -242,23 +241,8 @@ func same(a, b string) bool {
 
 // fromThisMachine also requires a loopback address as the host name, so that a web page cannot
 // reach the handler by a name of its own that resolves to this machine.
-func fromThisMachine(r *http.Request) bool { return local(r.RemoteAddr) && local(r.Host) }
-
-func proxied(r *http.Request) bool {
-	return r.Header.Get("Forwarded")+r.Header.Get("X-Forwarded-For")+r.Header.Get("X-Real-Ip") != ""
-}
-
-// local reports whether an address, with or without a port, is a loopback one.
-func local(address string) bool {
-	host := address
-	if h, _, err := net.SplitHostPort(address); err == nil {
-		host = h
-	}
-	if host == "localhost" {
-		return true
-	}
-	ip, err := netip.ParseAddr(strings.Trim(host, "[]"))
-	return err == nil && ip.IsLoopback()
+func fromThisMachine(r *http.Request) bool {
+	return ipnet.IsLoopback(r.RemoteAddr) && ipnet.IsLoopback(r.Host)
 }
 
 // The limit of failed attempts to log in.

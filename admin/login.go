@@ -11,6 +11,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/shoalmq/shoal/internal/base/ipnet"
 	"github.com/shoalmq/shoal/internal/operate/adminapi"
 )
 
@@ -143,7 +144,7 @@ func (h *Handler) loginRoutes() {
 func (h *Handler) whoAmI(_ context.Context, c *call, _ nothing) (adminapi.Caller, error) {
 	who, err := h.identify(c.r)
 	answer := adminapi.Caller{Name: who.name, Role: string(who.role), Users: h.cfg.User != nil}
-	if fromThisMachine(c.r) && !proxied(c.r) {
+	if fromThisMachine(c.r) && !ipnet.IsProxied(c.r.Header) {
 		answer.TokenFile = h.cfg.TokenFile
 	}
 	return answer, err

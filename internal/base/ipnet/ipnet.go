@@ -9,6 +9,7 @@ import (
 	"net/http"
 	"net/netip"
 	"slices"
+	"strings"
 )
 
 // OutsideError is the cause of a refused login, for the log. The client gets the same answer as for
@@ -85,6 +86,15 @@ func (s Set) Contains(ip netip.Addr) bool {
 // Contains reports whether a network contains an address. Both may have any form.
 func Contains(network netip.Prefix, ip netip.Addr) bool {
 	return Normal(network).Contains(ip.Unmap().WithZone(""))
+}
+
+// IsLoopback reports whether a host, with or without a port, is localhost or a loopback address.
+func IsLoopback(address string) bool {
+	if host, _, err := net.SplitHostPort(address); err == nil {
+		address = host
+	}
+	ip, err := netip.ParseAddr(strings.Trim(address, "[]"))
+	return address == "localhost" || err == nil && ip.IsLoopback()
 }
 
 // IsProxied reports whether a request has a header that HTTP proxies add.

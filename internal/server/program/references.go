@@ -5,12 +5,12 @@ import (
 	"crypto/sha256"
 	"fmt"
 	"net"
-	"net/netip"
 	"net/url"
 	"slices"
 	"strings"
 
 	"github.com/shoalmq/shoal"
+	"github.com/shoalmq/shoal/internal/base/ipnet"
 )
 
 // A client that is sent to another node gets the address of a listener that treats it as its own
@@ -53,7 +53,7 @@ func (a *App) references() *references {
 	if given := a.Cluster.ServerReference; given != "" {
 		r.deriveFrom(given)
 	}
-	isOnOneMachine := isLoopback(net.JoinHostPort(a.Cluster.BindAddr, "0"))
+	isOnOneMachine := ipnet.IsLoopback(a.Cluster.BindAddr)
 	for i := range r.listeners {
 		l := &r.listeners[i]
 		_, host := l.parse()
@@ -61,7 +61,8 @@ func (a *App) references() *references {
 		if own == "" && l.entry.IsLocalOnly && isOnOneMachine {
 			own = net.JoinHostPort(Loopback, l.portNumber())
 		}
-		if isLoopback(own) && r.node != "" && !isLoopback(r.node) || l.portNumber() == "0" {
+		if ipnet.IsLoopback(own) && r.node != "" && !ipnet.IsLoopback(r.node) ||
+			l.portNumber() == "0" {
 			own = "" // clients of other nodes cannot use it
 		}
 		l.address = cmp.Or(l.reference, l.address, own)
@@ -184,10 +185,4 @@ func (p place) portNumber() string {
 	_, address := p.parse()
 	_, port, _ := net.SplitHostPort(address)
 	return port
-}
-
-func isLoopback(address string) bool {
-	host, _, _ := net.SplitHostPort(address)
-	ip, err := netip.ParseAddr(host)
-	return host == "localhost" || err == nil && ip.IsLoopback()
 }

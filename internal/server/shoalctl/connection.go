@@ -10,13 +10,13 @@ import (
 	"fmt"
 	"io"
 	"net/http"
-	"net/netip"
 	"net/url"
 	"path/filepath"
 	"regexp"
 	"strings"
 	"time"
 
+	"github.com/shoalmq/shoal/internal/base/ipnet"
 	"github.com/shoalmq/shoal/internal/base/textfile"
 	api "github.com/shoalmq/shoal/internal/operate/adminapi"
 )
@@ -57,7 +57,7 @@ func (c *ctl) connect(ctx context.Context) (*connection, error) {
 			failures = append(failures, fmt.Sprintf("%s: %v", conn.server, err))
 			continue
 		}
-		if conn.token == "" && isLoopback(u.Hostname()) {
+		if conn.token == "" && ipnet.IsLoopback(u.Host) {
 			conn.readToken(caller.TokenFile)
 		}
 		c.conn = conn
@@ -114,11 +114,6 @@ func parseServer(server string) (*url.URL, error) {
 			defaultServer)
 	}
 	return u, nil
-}
-
-func isLoopback(host string) bool {
-	ip, err := netip.ParseAddr(host)
-	return host == "localhost" || err == nil && ip.IsLoopback()
 }
 
 // probe checks that the server is Shoal before it gets the token.
