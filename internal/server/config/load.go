@@ -66,7 +66,8 @@ func (e *UsageError) Error() string { return e.Err.Error() }
 // Unwrap returns Err.
 func (e *UsageError) Unwrap() error { return e.Err }
 
-func usagef(format string, args ...any) error { return &UsageError{fmt.Errorf(format, args...)} }
+// Usagef returns a UsageError.
+func Usagef(format string, args ...any) error { return &UsageError{fmt.Errorf(format, args...)} }
 
 // Load loads and validates the settings of a program from its arguments, the environment (in the
 // format of os.Environ) and the file that they name. With -h it writes the help to out and returns
@@ -304,7 +305,7 @@ func (l *Loaded) parseFlags(args []string, out io.Writer) (map[string]string, er
 	case err != nil:
 		return nil, flagError(err, names)
 	case fs.NArg() > 0:
-		return nil, usagef("unexpected argument %q: use only flags, such as -data-dir; write the "+
+		return nil, Usagef("unexpected argument %q: use only flags, such as -data-dir; write the "+
 			"value true or false after =, as in -grpc-enable=true", fs.Arg(0))
 	}
 	return given, nil
@@ -313,9 +314,9 @@ func (l *Loaded) parseFlags(args []string, out io.Writer) (map[string]string, er
 func flagError(err error, names []string) error {
 	if name, ok := strings.CutPrefix(err.Error(), "flag provided but not defined: -"); ok {
 		if best := nearest(name, names); best != "" {
-			return usagef("there is no flag -%s; did you mean -%s?", name, best)
+			return Usagef("there is no flag -%s; did you mean -%s?", name, best)
 		}
-		return usagef("there is no flag -%s", name)
+		return Usagef("there is no flag -%s", name)
 	}
 	return &UsageError{err}
 }

@@ -46,7 +46,8 @@ func newAccess(l *config.Loaded, sockets systemdSockets, old *access, limiter *p
 	}
 	if len(sockets.others) > 0 {
 		if len(l.SourcesOf(nil)) == 0 {
-			return nil, Usagef("mqtt.sources is missing; it says which sources the sockets of systemd ask")
+			return nil, config.Usagef(
+				"mqtt.sources is missing; it says which sources the sockets of systemd ask")
 		}
 		a.entries[inheritedSocket] = entryOf(l, &config.Listener{})
 	}
@@ -59,7 +60,8 @@ func newAccess(l *config.Loaded, sockets systemdSockets, old *access, limiter *p
 	for _, n := range named {
 		s, err := a.create(n, old.source(n.Name), limiter, log)
 		if err != nil {
-			return nil, errors.Join(&UsageError{Err: sourceError(l, n, err)}, a.closeExcept(old))
+			err = &config.UsageError{Err: sourceError(l, n, err)}
+			return nil, errors.Join(err, a.closeExcept(old))
 		}
 		a.sources = append(a.sources, s)
 	}

@@ -41,7 +41,7 @@ func inheritSockets(l *config.Loaded) (s systemdSockets, err error) {
 		}
 		for _, p := range all {
 			if p.port().collides(portOf(socket)) {
-				return s, Usagef("%s has %s, which collides with the socket %s of systemd; "+
+				return s, config.Usagef("%s has %s, which collides with the socket %s of systemd; "+
 					"write the same address in ListenStream, or choose another port",
 					p.givenBy, p.port().Address, socket.Addr())
 			}

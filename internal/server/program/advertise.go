@@ -27,7 +27,7 @@ func (a *App) AdvertiseIP(ctx context.Context) (string, error) {
 	}
 	ip, how, err := routeToMembers(ctx, c.Members)
 	if err != nil {
-		return "", Usagef("%s is %s, which means all addresses: %v; set one with -advertise",
+		return "", config.Usagef("%s is %s, which means all addresses: %v; set one with -advertise",
 			a.GivenBy("cluster.bind-addr"), c.BindAddr, err)
 	}
 	a.Log.Info("chose the address at which other nodes reach this one; -advertise sets another",
@@ -43,7 +43,7 @@ func resolve(ctx context.Context, l *config.Loaded, host string) (string, error)
 	defer cancel()
 	found, err := net.DefaultResolver.LookupHost(ctx, host)
 	if err != nil || len(found) == 0 {
-		return "", Usagef("%s: %q is neither an IP address nor a known host name: %v",
+		return "", config.Usagef("%s: %q is neither an IP address nor a known host name: %v",
 			l.GivenBy("cluster.advertise-addr"), host, err)
 	}
 	return found[0], nil

@@ -106,7 +106,7 @@ func hashPassword(s Streams, forSCRAM bool) error {
 	}
 	line = trimNewline(strings.TrimPrefix(line, "\ufeff"))
 	if line == "" {
-		return Usagef("-hash-password: there is no password on standard input; " +
+		return config.Usagef("-hash-password: there is no password on standard input; " +
 			"try: echo secret | … -hash-password")
 	}
 	var hash string
@@ -151,7 +151,7 @@ func (a *App) tryCreate(create Create, warnings io.Writer) (b *shoal.Broker, err
 	defer func() { err = errors.Join(err, a.auth.close()) }()
 	b, err = create(a)
 	if err != nil {
-		return nil, &UsageError{Err: err}
+		return nil, &config.UsageError{Err: err}
 	}
 	for _, warning := range inventory.Of(b).CheckProtection() {
 		_, _ = fmt.Fprintln(warnings, warning)
@@ -164,7 +164,7 @@ func (a *App) tryCreate(create Create, warnings io.Writer) (b *shoal.Broker, err
 func (a *App) prepare() (err error) {
 	a.info, err = newInfo(a.Loaded)
 	if err != nil {
-		return &UsageError{Err: err}
+		return &config.UsageError{Err: err}
 	}
 	a.auth, err = newAuthenticator(a.Loaded, a.sockets, a.Log)
 	if err != nil {

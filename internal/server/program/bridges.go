@@ -62,7 +62,7 @@ func createBridges(l *config.Loaded, old []*namedBridge) ([]*namedBridge, error)
 			if l.Given("bridges." + n.Name) {
 				where = l.GivenBy("bridges." + n.Name)
 			}
-			return nil, &UsageError{Err: fmt.Errorf("%s: %w", where, err)}
+			return nil, &config.UsageError{Err: fmt.Errorf("%s: %w", where, err)}
 		}
 		created := &namedBridge{settings: n, bridge: br}
 		if optional, ok := br.(shoal.OptionalHooks); ok {

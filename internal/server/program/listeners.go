@@ -66,7 +66,7 @@ func newListeners(l *config.Loaded, sockets systemdSockets, announce func(net.Ad
 	}
 	proxies, err := ipnet.ParseSet(l.MQTT.WSProxies)
 	if err != nil {
-		return nil, Usagef("%s: %v", l.GivenBy("mqtt.ws-trusted-proxies"), err)
+		return nil, config.Usagef("%s: %v", l.GivenBy("mqtt.ws-trusted-proxies"), err)
 	}
 	ls.websocket = listen.WebSocketOptions{Origins: l.MQTT.WSOrigins, Proxies: proxies}
 	all, err := places(l, sockets.exist())

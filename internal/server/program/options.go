@@ -101,7 +101,7 @@ func parseDurability(name string) (shoal.Durability, error) {
 	}
 	d, err := shoal.ParseDurability(name)
 	if err != nil {
-		return d, Usagef("-durability: %v", err)
+		return d, config.Usagef("-durability: %v", err)
 	}
 	return d, nil
 }

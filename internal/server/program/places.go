@@ -89,15 +89,15 @@ func places(l *config.Loaded, inherited bool) ([]place, error) {
 		}
 		p.givenBy = p.key
 		if err := shoal.CheckTenant(e.Tenant); e.Tenant != "" && err != nil {
-			return nil, Usagef("%s: %v", l.GivenBy(p.key+".tenant"), err)
+			return nil, config.Usagef("%s: %v", l.GivenBy(p.key+".tenant"), err)
 		}
 		if err := p.check(); err != nil {
 			return nil, err
 		}
 		// Clients are told apart by the URL of their listener.
 		if i := slices.IndexFunc(all, func(o place) bool { return o.url == p.url }); i >= 0 {
-			return nil, Usagef("%s and %s are both %s; give each an address of its own", all[i].givenBy,
-				p.givenBy, p.url)
+			return nil, config.Usagef("%s and %s are both %s; give each an address of its own",
+				all[i].givenBy, p.givenBy, p.url)
 		}
 		all = append(all, p)
 	}
@@ -107,13 +107,14 @@ func places(l *config.Loaded, inherited bool) ([]place, error) {
 func (p place) check() error {
 	scheme, _, _ := strings.Cut(p.url, "://")
 	if p.proxies != "" && (scheme == "quic" || scheme == "unix") {
-		return Usagef("%s.trusted-proxies: %s does not support the PROXY protocol", p.key, scheme)
+		return config.Usagef("%s.trusted-proxies: %s does not support the PROXY protocol",
+			p.key, scheme)
 	}
 	if scheme == "quic" {
 		return nil
 	}
 	if _, err := listen.Parse(p.url); err != nil {
-		return Usagef("%s.address: %v", p.key, err)
+		return config.Usagef("%s.address: %v", p.key, err)
 	}
 	return nil
 }

@@ -51,7 +51,7 @@ func fixedRules(l *config.Loaded, bridges []*namedBridge) (all []spec.Rule, _ er
 		all = append(all, r)
 	}
 	if errs != nil {
-		return nil, &UsageError{Err: errors.Join(errs...)}
+		return nil, &config.UsageError{Err: errors.Join(errs...)}
 	}
 	return all, nil
 }
@@ -64,7 +64,7 @@ func (a *App) createRules(b *shoal.Broker) (err error) {
 		QueuedBytes: a.RuleEngine.QueuedBytes, Logger: a.Log,
 	})
 	if err != nil {
-		return &UsageError{Err: err}
+		return &config.UsageError{Err: err}
 	}
 	return nil
 }

@@ -27,20 +27,6 @@ const (
 // signal twice, to the process and to its process group.
 const sameSignal = 200 * time.Millisecond
 
-// UsageError is a mistake in the flags or the configuration. Its text names the flag or the key.
-type UsageError struct{ Err error }
-
-// Error implements error.
-func (e *UsageError) Error() string { return e.Err.Error() }
-
-// Unwrap returns Err.
-func (e *UsageError) Unwrap() error { return e.Err }
-
-// Usagef returns a UsageError.
-func Usagef(format string, args ...any) error {
-	return &UsageError{Err: fmt.Errorf(format, args...)}
-}
-
 // Run calls run with a context that ends at the first SIGINT or SIGTERM, writes its errors to
 // stderr, and returns the exit status of the program. The second signal ends the process at once.
 func Run(name string, stderr io.Writer, run func(ctx context.Context) error) int {
@@ -83,7 +69,7 @@ func status(name string, stderr io.Writer, err error) int {
 	for line := range strings.SplitSeq(err.Error(), "\n") { // joined errors
 		_, _ = fmt.Fprintf(stderr, "%s: %s\n", name, strings.TrimPrefix(line, name+": "))
 	}
-	if errors.As(err, new(*UsageError)) || errors.As(err, new(*config.UsageError)) {
+	if errors.As(err, new(*config.UsageError)) {
 		_, _ = fmt.Fprintf(stderr, "%s -h lists the flags.\n", name)
 		return statusUsage
 	}

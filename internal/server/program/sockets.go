@@ -44,11 +44,11 @@ func collision(others []Port, p Port) error {
 		switch {
 		case !p.collides(other):
 		case other.Address == p.Address:
-			return Usagef("%s and %s are both %s; give each an address of its own", other.Flag, p.Flag,
-				p.Address)
+			return config.Usagef("%s and %s are both %s; give each an address of its own",
+				other.Flag, p.Flag, p.Address)
 		default:
-			return Usagef("%s has %s, which collides with %s of %s; give each an address of its own",
-				other.Flag, other.Address, p.Address, p.Flag)
+			return config.Usagef("%s has %s, which collides with %s of %s; give each an address "+
+				"of its own", other.Flag, other.Address, p.Address, p.Flag)
 		}
 	}
 	return nil

@@ -15,7 +15,7 @@ func (a *App) prepareTenants() (err error) {
 		Defaults: tenantDefaults(a.Loaded), Delete: a.deleteUsersOf, Logger: a.Log,
 	})
 	if err != nil {
-		return Usagef("tenants.defaults: %v", err)
+		return config.Usagef("tenants.defaults: %v", err)
 	}
 	return nil
 }

@@ -109,7 +109,7 @@ func (a *App) deviceTopics(l *config.Loaded) (devicetopics.Config, error) {
 			devicetopics.Config{Subscriptions: c.Subscriptions[i:]})
 	}
 	if err := errors.Join(mistakes...); err != nil {
-		return c, &UsageError{Err: err}
+		return c, &config.UsageError{Err: err}
 	}
 	return c, nil
 }
