@@ -257,25 +257,13 @@ func precedence(origin string) int {
 	return fromEnvironment
 }
 
-// flagValue stores the text of a flag in given. applyFlags parses it after the file and the
-// environment were read.
-type flagValue struct {
-	given  map[string]string
-	name   string
-	isBool bool
-}
-
-func (f flagValue) String() string   { return "" }
-func (f flagValue) IsBoolFlag() bool { return f.isBool }
-func (f flagValue) Set(s string) error {
-	f.given[f.name] = s
-	return nil
-}
-
-// parseFlags returns the texts of all flags that belong to keys. It sets File and Command from the
-// other flags.
+// parseFlags returns the texts of all flags that belong to keys. applyFlags parses them after the
+// file and the environment were read. parseFlags sets File and Command from the other flags.
 func (l *Loaded) parseFlags(args []string, out io.Writer) (map[string]string, error) {
 	given := make(map[string]string)
+	keep := func(name string) func(string) error {
+		return func(text string) error { given[name] = text; return nil }
+	}
 	fs := flag.NewFlagSet(l.Program.Name, flag.ContinueOnError)
 	fs.SetOutput(io.Discard)
 	fs.Usage = func() {}
@@ -292,11 +280,15 @@ func (l *Loaded) parseFlags(args []string, out io.Writer) (map[string]string, er
 		if leaf.flag == "" || !l.Program.has(leaf.only) {
 			continue
 		}
-		fs.Var(flagValue{given, leaf.flag, leaf.value.Kind() == reflect.Bool}, leaf.flag, "")
+		if leaf.value.Kind() == reflect.Bool {
+			fs.BoolFunc(leaf.flag, "", keep(leaf.flag))
+		} else {
+			fs.Func(leaf.flag, "", keep(leaf.flag))
+		}
 		names = append(names, leaf.flag)
 	}
 	for name := range deadFlags {
-		fs.Var(flagValue{given, name, false}, name, "")
+		fs.Func(name, "", keep(name))
 	}
 	switch err := fs.Parse(args); {
 	case errors.Is(err, flag.ErrHelp):
