@@ -4,8 +4,9 @@ import (
 	"fmt"
 	"log/slog"
 	"runtime/debug"
-	"sync/atomic"
 	"time"
+
+	"github.com/shoalmq/shoal/internal/base/syncx"
 )
 
 // Driver turns the panics of one driver into errors. A driver may be called for every message, so
@@ -14,7 +15,7 @@ type Driver struct {
 	Name string // of its interface, such as "Storage"
 	Log  *slog.Logger
 
-	quietUntil atomic.Int64 // Unix seconds
+	logged syncx.Seldom
 }
 
 // Recover must be deferred. After a panic it sets *err, unless err is nil.
@@ -31,8 +32,7 @@ func (d *Driver) Recover(err *error) {
 
 // Report logs a panic that the caller has recovered, and returns it as an error.
 func (d *Driver) Report(p any) error {
-	if now := time.Now(); now.Unix() >= d.quietUntil.Load() {
-		d.quietUntil.Store(now.Add(time.Minute).Unix())
+	if d.logged.Due(time.Minute) {
 		d.Log.Error("panic in a driver", "driver", d.Name, "panic", p, "stack", string(debug.Stack()))
 	}
 	return fmt.Errorf("panic in the %s: %v", d.Name, p)

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/shoalmq/shoal/internal/base/errs"
+	"github.com/shoalmq/shoal/internal/transport/pending"
 	"github.com/shoalmq/shoal/packets"
 )
 
@@ -44,7 +45,7 @@ func (r FileReserve) size(limit int) int {
 // Check returns the limit of the process and how many descriptors clients may use. low reports that
 // these are fewer than wanted, or only a few if wanted is 0.
 func (r FileReserve) Check(wanted int) (limit, forClients int, low bool) {
-	limit = fileLimit()
+	limit = pending.FileLimit()
 	forClients = limit - r.size(limit)
 	if wanted > 0 {
 		return limit, forClients, limit > 0 && forClients < wanted
@@ -55,7 +56,7 @@ func (r FileReserve) Check(wanted int) (limit, forClients int, low bool) {
 // Admit takes a connection that has just been accepted. It returns nc, or a connection for which
 // IsSurplus is true. It blocks for up to surplusGrace for each caller that waits for a slot.
 func (r FileReserve) Admit(nc net.Conn) net.Conn {
-	limit := fileLimit()
+	limit := pending.FileLimit()
 	size := r.size(limit)
 	// The descriptor of a new connection was the lowest free one, which spares two system calls.
 	if s, ok := nc.(interface{ Descriptor() int }); ok && s.Descriptor() < limit-size {
@@ -150,7 +151,7 @@ var ErrNoFiles = &errs.Error{
 // FileLimitRemedy says, for an operator, what to do about ErrNoFiles.
 func FileLimitRemedy() string {
 	return fmt.Sprintf("raise the limit of %d open files (ulimit -n, or LimitNOFILE of systemd)",
-		fileLimit())
+		pending.FileLimit())
 }
 
 // RefuseSurplus is Admit for a surplus connection.

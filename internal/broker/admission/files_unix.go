@@ -8,16 +8,6 @@ import (
 	"syscall"
 )
 
-// fileLimit returns how many files the process may open, or 0 if that is not known. It is read each
-// time, because an operator can raise it while the process runs.
-func fileLimit() int {
-	var limit syscall.Rlimit
-	if syscall.Getrlimit(syscall.RLIMIT_NOFILE, &limit) != nil {
-		return 0
-	}
-	return int(min(limit.Cur, math.MaxInt32))
-}
-
 // lowestFreeFile returns the descriptor that the next file would get, or 0 if that is not known.
 func lowestFreeFile() int {
 	fd, err := syscall.Open("/dev/null", syscall.O_RDONLY|syscall.O_CLOEXEC, 0)

@@ -5,8 +5,10 @@
 package pending
 
 import (
+	"cmp"
 	"context"
 	"crypto/tls"
+	"math"
 	"net"
 	"sync"
 	"time"
@@ -36,7 +38,7 @@ type Limit struct {
 // Add waits until there is room for a new connection, so the goroutine that accepts calls it. It
 // closes c if ctx ends first.
 func (l *Limit) Add(ctx context.Context, c net.Conn) {
-	size := min(max(fileLimit()/oneIn, minConns), maxConns)
+	size := min(max(cmp.Or(FileLimit(), math.MaxInt32)/oneIn, minConns), maxConns)
 	for {
 		added, evicted := l.tryAdd(c, size)
 		switch {

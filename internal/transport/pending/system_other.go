@@ -3,11 +3,11 @@
 package pending
 
 import (
-	"math"
 	"net"
 )
 
-func fileLimit() int { return math.MaxInt32 }
+// FileLimit returns 0, because the system has no such limit.
+func FileLimit() int { return 0 }
 
 // AwaitData returns at once, since this system has no limit of descriptors to protect.
 func AwaitData(*net.TCPConn) error { return nil }

@@ -9,12 +9,12 @@ import (
 	"syscall"
 )
 
-// fileLimit returns how many files the process may open. It is read each time, because an operator
-// can raise it while the process runs.
-func fileLimit() int {
+// FileLimit returns how many files the process may open, or 0 if that is not known. It is read each
+// time, because an operator can raise it while the process runs.
+func FileLimit() int {
 	var limit syscall.Rlimit
 	if syscall.Getrlimit(syscall.RLIMIT_NOFILE, &limit) != nil {
-		return math.MaxInt32
+		return 0
 	}
 	return int(min(limit.Cur, math.MaxInt32))
 }
