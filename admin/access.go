@@ -6,6 +6,7 @@ import (
 	"crypto/subtle"
 	"errors"
 	"fmt"
+	"maps"
 	"net/http"
 	"net/netip"
 	"strings"
@@ -274,11 +275,9 @@ func (a *attempts) count(address string, failed bool) time.Duration {
 	now := time.Now()
 	if now.Sub(a.swept) > failureWindow {
 		a.swept = now
-		for key, f := range a.failures {
-			if !now.Before(f.until) {
-				delete(a.failures, key)
-			}
-		}
+		maps.DeleteFunc(a.failures, func(_ netip.Prefix, f failures) bool {
+			return !now.Before(f.until)
+		})
 	}
 	key := network(address)
 	if _, known := a.failures[key]; !known && len(a.failures) >= maxAddresses {

@@ -1,6 +1,7 @@
 package cluster
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -338,8 +339,8 @@ func (c *Cluster) listen(port, advertised int) (net.Listener, string, error) {
 		}
 		ip := ap.Addr().String()
 		announced := int(ap.Port())
-		setUnlessZero(&ip, c.cfg.AdvertiseIP)
-		setUnlessZero(&announced, advertised)
+		ip = cmp.Or(c.cfg.AdvertiseIP, ip)
+		announced = cmp.Or(advertised, announced)
 		addr = net.JoinHostPort(ip, strconv.Itoa(announced))
 	}
 	return l, addr, nil

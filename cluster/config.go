@@ -1,8 +1,10 @@
 package cluster
 
 import (
+	"cmp"
 	"crypto/tls"
 	"log/slog"
+	"maps"
 	"math"
 	"strconv"
 	"time"
@@ -225,25 +227,25 @@ type Config struct {
 
 // withDefaults replaces zero fields by their defaults.
 func (c Config) withDefaults() Config {
-	setDefault(&c.BindIP, DefaultBindIP)
+	c.BindIP = cmp.Or(c.BindIP, DefaultBindIP)
 	if c.Disposable {
 		c.setDisposableDefaults()
 	}
-	setDefault(&c.GossipPort, DefaultGossipPort)
-	setDefault(&c.RaftPort, portAbove(c.GossipPort, raftAboveGossip))
-	setDefault(&c.PeerPort, portAbove(c.GossipPort, peerAboveGossip))
-	setDefault(&c.LeaseDuration, DefaultLeaseDuration)
+	c.GossipPort = cmp.Or(c.GossipPort, DefaultGossipPort)
+	c.RaftPort = cmp.Or(c.RaftPort, portAbove(c.GossipPort, raftAboveGossip))
+	c.PeerPort = cmp.Or(c.PeerPort, portAbove(c.GossipPort, peerAboveGossip))
+	c.LeaseDuration = cmp.Or(c.LeaseDuration, DefaultLeaseDuration)
 	if c.HeartbeatTimeout == 0 && c.ElectionTimeout == 0 {
 		// A leader steps down after HeartbeatTimeout, and grants no lease then, however long.
 		c.HeartbeatTimeout = max(DefaultHeartbeatTimeout, c.LeaseDuration/4)
 		c.ElectionTimeout = max(DefaultElectionTimeout, c.LeaseDuration/4)
 	}
-	setDefault(&c.HeartbeatTimeout, DefaultHeartbeatTimeout)
-	setDefault(&c.ElectionTimeout, DefaultElectionTimeout)
-	setDefault(&c.RemoveLostAfter, DefaultRemoveLostAfter)
-	setDefault(&c.Voters, DefaultVoters)
-	setDefault(&c.SnapshotEntries, DefaultSnapshotEntries)
-	setDefault(&c.SnapshotBytes, DefaultSnapshotBytes)
+	c.HeartbeatTimeout = cmp.Or(c.HeartbeatTimeout, DefaultHeartbeatTimeout)
+	c.ElectionTimeout = cmp.Or(c.ElectionTimeout, DefaultElectionTimeout)
+	c.RemoveLostAfter = cmp.Or(c.RemoveLostAfter, DefaultRemoveLostAfter)
+	c.Voters = cmp.Or(c.Voters, DefaultVoters)
+	c.SnapshotEntries = cmp.Or(c.SnapshotEntries, DefaultSnapshotEntries)
+	c.SnapshotBytes = cmp.Or(c.SnapshotBytes, DefaultSnapshotBytes)
 	if c.Network == nil {
 		c.Network = network.Real{}
 	}
@@ -258,21 +260,6 @@ func portAbove(gossip, by int) int {
 		return gossip
 	}
 	return gossip + by
-}
-
-// setUnlessZero sets *v to configured, unless that is zero.
-func setUnlessZero[T comparable](v *T, configured T) {
-	var zero T
-	if configured != zero {
-		*v = configured
-	}
-}
-
-func setDefault[T comparable](v *T, d T) {
-	var zero T
-	if *v == zero {
-		*v = d
-	}
 }
 
 // largestNode is this node with addresses as long as they can become.
@@ -291,9 +278,7 @@ func (c Config) node(incarnation uint64) shoal.Node {
 		Name: c.Name, Incarnation: incarnation, ServerReference: c.ServerReference,
 		Attributes: make(map[string]string),
 	}
-	for k, v := range c.Attributes {
-		n.Attributes[k] = v
-	}
+	maps.Copy(n.Attributes, c.Attributes)
 	n.Attributes[attributeLevels] = level.Of(c.Network).String()
 	if c.Witness {
 		n.ServerReference = ""

@@ -1,6 +1,7 @@
 package cluster
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -33,12 +34,12 @@ func (c *Config) setDisposableDefaults() {
 	suffix := fmt.Sprintf("-%08x", rand.Uint32())
 	if c.Name == "" {
 		c.Name, _ = os.Hostname()
-		setDefault(&c.Name, "replica")
+		c.Name = cmp.Or(c.Name, "replica")
 	}
 	c.Name = c.Name[:min(len(c.Name), maxName-len(suffix))] + suffix
-	setDefault(&c.RemoveLostAfter, removeReplicaAfter)
+	c.RemoveLostAfter = cmp.Or(c.RemoveLostAfter, removeReplicaAfter)
 	if ip, err := netip.ParseAddr(c.BindIP); err == nil && ip.IsLoopback() {
-		setDefault(&c.GossipPort, AnyPort)
+		c.GossipPort = cmp.Or(c.GossipPort, AnyPort)
 	}
 }
 

@@ -2,6 +2,7 @@ package cluster
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"fmt"
 	"net"
@@ -321,7 +322,7 @@ func TestOpenClusterWarns(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			var said logLines
 			cfg := tc.cfg
-			setDefault(&cfg.BindIP, "192.0.2.1")
+			cfg.BindIP = cmp.Or(cfg.BindIP, "192.0.2.1")
 			cfg.Name = "c01"
 			cfg.Network = bindsLoopback{}
 			cfg.Logger = said.logger()

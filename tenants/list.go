@@ -6,6 +6,7 @@ import (
 	"encoding/base64"
 	"encoding/json"
 	"fmt"
+	"maps"
 	"slices"
 	"strings"
 	"time"
@@ -99,9 +100,7 @@ func (m *Manager) List(ctx context.Context, prefix string, p shoal.Paging,
 	}
 	shares, unanswered := m.ask(ctx, &q)
 	page.Unanswered = unanswered
-	for name := range shares {
-		names = append(names, name)
-	}
+	names = slices.AppendSeq(names, maps.Keys(shares))
 	names = m.firstOf(names, &q)
 	if len(names) > limit {
 		names = names[:limit]
@@ -156,10 +155,7 @@ func (m *Manager) storedNames(ctx context.Context, q *query) (names []string, er
 	})
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	for name := range m.records {
-		names = append(names, name)
-	}
-	return names, err
+	return slices.AppendSeq(names, maps.Keys(m.records)), err
 }
 
 func (m *Manager) isListed(name string, q *query) bool {

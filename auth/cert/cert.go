@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"io"
 	"log/slog"
+	"maps"
 	"strings"
 	"unicode/utf8"
 
@@ -235,11 +236,7 @@ func attributes(c *x509.Certificate) map[string]string {
 		"dns":   first(c.DNSNames),
 		"email": first(c.EmailAddresses), "uri": uri,
 	}
-	for name, value := range all {
-		if value == "" {
-			delete(all, name)
-		}
-	}
+	maps.DeleteFunc(all, func(_, value string) bool { return value == "" })
 	return all
 }
 

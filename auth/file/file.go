@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"io"
 	"log/slog"
+	"maps"
 	"slices"
 	"strings"
 	"sync"
@@ -179,7 +180,7 @@ func (f *files) reload() (changed bool, err error) {
 	data, err := readAll(f.paths())
 	switch {
 	case err != nil:
-	case same(data, f.read):
+	case maps.Equal(data, f.read):
 		return false, nil
 	default:
 		f.read = data // also if the files are invalid, so that the error is reported only once
@@ -287,15 +288,6 @@ func readAll(paths []string) (map[string]string, error) {
 		data[p] = string(text)
 	}
 	return data, nil
-}
-
-func same(a, b map[string]string) bool {
-	for path, text := range a {
-		if b[path] != text {
-			return false
-		}
-	}
-	return true
 }
 
 func orDiscard(l *slog.Logger) *slog.Logger {

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"maps"
 	"sync"
 	"sync/atomic"
 
@@ -130,7 +131,7 @@ func (l *Ledger) reload() ([]func(), error) {
 	defer l.mu.Unlock()
 	data, err := readAll([]string{l.cfg.Path})
 	if err == nil {
-		if same(data, l.read) {
+		if maps.Equal(data, l.read) {
 			return nil, nil
 		}
 		err = l.use(data)

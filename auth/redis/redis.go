@@ -7,6 +7,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"maps"
 	"slices"
 	"strconv"
 	"strings"
@@ -231,11 +232,7 @@ func (r *store) Rules(ctx context.Context, s *source.Subject) (*acl.List, error)
 	if err != nil {
 		return nil, fmt.Errorf("redis: HGETALL of a hash %s:…: %w", r.rules, err)
 	}
-	filters := make([]string, 0, len(fields))
-	for f := range fields {
-		filters = append(filters, f)
-	}
-	slices.Sort(filters) // so that the errors are always in the same order
+	filters := slices.Sorted(maps.Keys(fields)) // so that the errors are always in the same order
 	var rules []acl.Rule
 	var errs []error
 	for _, f := range filters {

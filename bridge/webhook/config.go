@@ -1,6 +1,7 @@
 package webhook
 
 import (
+	"cmp"
 	"crypto/tls"
 	"errors"
 	"fmt"
@@ -101,27 +102,20 @@ func EventKinds() []string {
 }
 
 func (c *Config) setDefaults() {
-	setDefault(&c.Name, "webhook")
-	setDefault(&c.QoS, 1)
+	c.Name = cmp.Or(c.Name, "webhook")
+	c.QoS = cmp.Or(c.QoS, 1)
 	if c.Body == BodyPayload {
 		c.Batch = 1
 	}
 	if c.Body == BodyLines {
-		setDefault(&c.ContentType, "text/plain; charset=utf-8")
+		c.ContentType = cmp.Or(c.ContentType, "text/plain; charset=utf-8")
 	}
-	setDefault(&c.ContentType, "application/json")
-	setDefault(&c.Batch, 100)
-	setDefault(&c.BatchBytes, 1<<20)
-	setDefault(&c.Timeout, 10*time.Second)
-	setDefault(&c.RetryFirst, 500*time.Millisecond)
-	setDefault(&c.RetryLongest, max(30*time.Second, c.RetryFirst))
-}
-
-func setDefault[T comparable](v *T, d T) {
-	var zero T
-	if *v == zero {
-		*v = d
-	}
+	c.ContentType = cmp.Or(c.ContentType, "application/json")
+	c.Batch = cmp.Or(c.Batch, 100)
+	c.BatchBytes = cmp.Or(c.BatchBytes, 1<<20)
+	c.Timeout = cmp.Or(c.Timeout, 10*time.Second)
+	c.RetryFirst = cmp.Or(c.RetryFirst, 500*time.Millisecond)
+	c.RetryLongest = cmp.Or(c.RetryLongest, max(30*time.Second, c.RetryFirst))
 }
 
 // ownHeaders has the headers that the bridge sets itself.

@@ -1,6 +1,7 @@
 package history
 
 import (
+	"maps"
 	"slices"
 
 	"github.com/shoalmq/shoal/topics"
@@ -17,11 +18,7 @@ type write struct {
 // checkRetained checks RetainedStale, RetainedMissing and RetainedDiffers for new subscriptions.
 func (c *checker) checkRetained() {
 	writes := c.writes()
-	var topicNames []string
-	for topic := range writes {
-		topicNames = append(topicNames, topic)
-	}
-	slices.Sort(topicNames)
+	topicNames := slices.Sorted(maps.Keys(writes))
 	for _, s := range c.sessions {
 		for _, d := range s.deliveries {
 			if d.retain && writes[d.m.topic] != nil {

@@ -3,8 +3,8 @@ package userfile
 import (
 	"errors"
 	"fmt"
+	"maps"
 	"slices"
-	"sort"
 	"strconv"
 	"strings"
 
@@ -93,11 +93,7 @@ func (d *Document) Mapping(n *yaml.Node, path string, fields Fields) {
 	d.Each(n, path, func(key string, k, v *yaml.Node, path string) {
 		read, known := fields[key]
 		if !known {
-			names := make([]string, 0, len(fields))
-			for name := range fields {
-				names = append(names, name)
-			}
-			sort.Strings(names)
+			names := slices.Sorted(maps.Keys(fields))
 			d.Wrong(k, path, "unknown key; there are %s", strings.Join(names, ", "))
 			return
 		}
