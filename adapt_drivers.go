@@ -115,6 +115,15 @@ func (a storageAdapter) Room(ctx context.Context) (room int64) {
 	return room
 }
 
+func (a storageAdapter) FreeMemory() (free int64) {
+	defer a.panics.Recover(nil)
+	free = math.MaxInt64
+	if teller, ok := a.Storage.(MemoryTeller); ok {
+		return teller.FreeMemory()
+	}
+	return free
+}
+
 func (a storageAdapter) Runs(ctx context.Context) (_ []string, err error) {
 	defer a.panics.Recover(&err)
 	if teller, ok := a.Storage.(RunTeller); ok {

@@ -344,6 +344,7 @@ func programConfig(b *Broker) wiring.Config {
 			Age:   cmp.Or(c.deadLetters.Age, deadletters.DefaultAge),
 		},
 		Refusing:   c.refusing,
+		Dropping:   c.dropping,
 		IsWitness:  c.isWitness(),
 		HasStreams: p.hooks.hasStreams(),
 		Hooks:      c.hooks,

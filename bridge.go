@@ -335,7 +335,7 @@ type BridgeSubscription struct {
 	SkipRetained bool
 	// QueuedBytes lets the queue of the session grow to this size, or to Limits.QueuedBytes if
 	// that is larger, whatever the number of its messages. Default: the limits of a client.
-	// A full queue drops messages, unless WithRefuseWhenFull names the bridge.
+	// A full queue refuses publishers, unless WithDropWhenFull names the bridge.
 	QueuedBytes int
 }
 
@@ -365,6 +365,9 @@ func (h *BridgeHost) SetFilters(ctx context.Context, filters []string) error {
 // WithDeadLetterLimits limits the dead letters of each bridge by their size together, and by the
 // time since they were set aside. Beyond the size, the oldest are dropped. A letter counts with its
 // message, its reason and about 200 bytes. Zero gives the defaults, 1 GiB and seven days.
+//
+// A letter with [RetryAlways] only waits for the other system, and is never dropped. When such
+// letters have filled the size, the next message waits in the queue of the bridge.
 func WithDeadLetterLimits(bytes int64, age time.Duration) Option {
 	return func(c *config) { c.deadLetters = deadletters.Limits{Bytes: bytes, Age: age} }
 }

@@ -96,9 +96,8 @@
 // # When the storage fails
 //
 // While the [Storage] returns errors, the broker continues to serve clients, but refuses
-// messages that it would have to store, with Implementation specific error (0x83). It closes
-// the connection of MQTT 3 clients instead, because MQTT 3 cannot refuse a message. This
-// affects:
+// messages that it would have to store. It closes the publisher's connection without an answer,
+// so that the client sends the message again; see [WithRefusalCodes]. This affects:
 //
 //   - retained messages,
 //   - QoS 1 and 2 messages for persistent sessions, which are those that outlive their

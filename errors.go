@@ -31,7 +31,8 @@ var (
 	// ErrNotServing means that this node has no lease, because it cannot reach the majority of
 	// its cluster.
 	ErrNotServing = errs.ErrNotServing
-	// ErrQueueFull means that a queue has reached its limit.
+	// ErrQueueFull means that a Subscription without a Name has missed messages, because its
+	// buffer was full.
 	ErrQueueFull = errs.ErrQueueFull
 	// ErrTakenOver means that another Subscription with the same Name, on this or another node,
 	// has taken over the session. Subscribe again to wait until the session is free.

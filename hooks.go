@@ -75,8 +75,9 @@ type SubscribeEvent struct {
 //   - [ErrTryAgain], or what counts as that, withholds the acknowledgement. The broker closes the
 //     connection, and a client with a persistent session sends this message and the later ones
 //     again, in order. Return it when your database is down. A message of QoS 0 is dropped.
-//   - Any other error refuses the message for good. MQTT 3 has no refusals, so such a client gets
-//     an acknowledgement, and the message is dropped. Return an [*Error] to say that this is meant.
+//   - An [*Error] refuses the message for good. MQTT 3 has no refusals, so such a client gets an
+//     acknowledgement, and the message is dropped.
+//   - Any other error refuses a message of MQTT 5, and counts as ErrTryAgain with MQTT 3.
 //
 // It is called for each message that a client publishes, after authorization and before the message
 // is stored or routed. To store each message exactly once, use a named [Broker.Subscribe] instead.

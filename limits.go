@@ -53,9 +53,13 @@ type Limits struct {
 	// long after a disconnect. Default: no limit.
 	SessionExpiryMaximum uint32
 	// QueuedMessages and QueuedBytes limit the queue of one client, which includes the messages
-	// in flight. The defaults are 100,000 messages and 64 MiB, or MaximumPacketSize if that is
-	// larger. WhenFull says what happens to a message that does not fit. An empty queue accepts
+	// in flight. WhenFull says what happens to a message that does not fit. An empty queue accepts
 	// a message of any size.
+	//
+	// For a queue in memory, the defaults are 100,000 messages and 64 MiB, or MaximumPacketSize if
+	// that is larger. By default, a queue in a store has no limit of messages, and grows to a third
+	// of the room that is still free there, or to 1 GiB if the store does not tell. While its
+	// client is connected, publishers are slowed down at the same size as for a queue in memory.
 	QueuedMessages int
 	QueuedBytes    int
 	WhenFull       QueuePolicy
@@ -114,13 +118,14 @@ const (
 	// up to 2 s, so that they publish as fast as the client reads. During that time the queue
 	// may grow to twice its limit, or by Limits.BurstBytes. The broker drops the message, with the
 	// reason queue_full, if it does not fit even then, or if the client is disconnected or has
-	// acknowledged nothing for 2 s.
+	// acknowledged nothing for 2 s. The client is then disconnected with Quota exceeded (0x97), and
+	// its next CONNACK has Session Present 0. It keeps its subscriptions and the other messages.
 	//
 	// Publishers do not wait for a client that would need more than 2 s to make room. After 3 s
 	// they also stop waiting if another subscriber could get the message sooner: one with room on
 	// the same node, or any on another node. The log then names the slow client.
 	QueueWait QueuePolicy = iota
-	// QueueDropNewest drops the new message.
+	// QueueDropNewest drops the new message. As with QueueDropOldest, the client is not told.
 	QueueDropNewest
 	// QueueDropOldest drops the oldest messages in the queue to make room for the new one.
 	QueueDropOldest
@@ -186,10 +191,10 @@ func (l *Limits) validate() error {
 	return errors.Join(errs...)
 }
 
-// WithRefuseWhenFull names the consumers that refuse messages while their queue is full. The others
-// drop acknowledged messages then. It may be used several times. Give all nodes the same names:
+// WithRefuseWhenFull names the clients and shared groups that refuse messages while their queue is
+// full, as bridges, message rules and subscriptions with a Name do. Other clients lose messages
+// then. It may be used several times. Give all nodes the same names:
 //
-//   - "history" is a bridge, or a subscription with that Name. The message rules are "shoal.rules".
 //   - "client:backend" is the client with the ClientID "backend".
 //   - "group:workers" stands for all members of the shared groups "$share/workers/…".
 //
@@ -200,8 +205,8 @@ func (l *Limits) validate() error {
 // belongs to its user. The status warns of a name that anybody may use, but cannot tell that if an
 // [Authorizer] of your own decides.
 //
-// A message of QoS 1 or 2 for a full queue is refused with Quota exceeded (0x97), and no subscriber
-// gets it. An MQTT 3 publisher is disconnected without an acknowledgement. That ends when a tenth
+// No subscriber gets a message of QoS 1 or 2 for a full queue. Its publisher gets no answer and is
+// disconnected, so that it sends the message again; see [WithRefusalCodes]. That ends when a tenth
 // of the queue is free. The queue also takes wills, and the messages that were on their way, up to
 // its limit of bytes once more, or 64 MiB if that is more.
 //
@@ -214,6 +219,13 @@ func (l *Limits) validate() error {
 // reserved. At the memory limit, these queues refuse where others drop.
 func WithRefuseWhenFull(names ...string) Option {
 	return func(c *config) { c.refusing = append(c.refusing, names...) }
+}
+
+// WithDropWhenFull names the bridges, and the subscriptions with a Name, that drop acknowledged
+// messages while their queue is full, and so hold up no publisher. The message rules are
+// "shoal.rules". Limits.WhenFull says which messages are dropped. Give all nodes the same names.
+func WithDropWhenFull(names ...string) Option {
+	return func(c *config) { c.dropping = append(c.dropping, names...) }
 }
 
 // ClientLimits are limits for a single client, which an [Authenticator] returns in
@@ -252,9 +264,8 @@ type ClientLimits struct {
 //
 // Before it refuses a message, the broker stops reading from its publisher for up to 2 s,
 // because memory may become free in that time. QoS 0 messages are then dropped, with the reason
-// memory. MQTT 3 cannot refuse messages of QoS 1 and 2, so the broker closes the connections of
-// such publishers. It also closes connections with a large packet for the rest of which there is no
-// memory.
+// memory. Publishers of QoS 1 and 2 get no answer, and are disconnected; see [WithRefusalCodes].
+// The broker also closes connections with a large packet for the rest of which there is no memory.
 //
 // What clients leave behind is refused earlier, when live objects take 65 % of the limit: new
 // persistent sessions, their new subscriptions, and further retained and delayed messages. The
@@ -350,6 +361,11 @@ func (c *config) validateTotals() error {
 			errs = append(errs, fmt.Errorf("shoal: WithRefuseWhenFull: the name %q: %w", name, err))
 		}
 	}
+	for _, name := range c.dropping {
+		if err := validateName(name); err != nil {
+			errs = append(errs, fmt.Errorf("shoal: WithDropWhenFull: the name %q: %w", name, err))
+		}
+	}
 	if c.backlogLimit < 0 {
 		errs = append(errs, fmt.Errorf("shoal: WithBacklogLimit: %d is negative; 0 means no limit",
 			c.backlogLimit))
@@ -400,7 +416,7 @@ func (c *config) whyNoBacklogLimit() string {
 // count as for Limits.QueuedBytes, once for each session. The default, 0, is no limit.
 //
 // At the limit, a message of QoS 1 or 2 for a persistent session that is away or behind is refused
-// with Quota exceeded (0x97), and no subscriber gets it. An MQTT 3 publisher is disconnected.
+// as by a full queue of [WithRefuseWhenFull], and no subscriber gets it.
 // Wills are not refused, and clients can still empty their queues. A node does the same, without
 // this option, when its disk is nearly full. Where no backlog is on disk, and for nodes that share
 // a store, [New] refuses the option.

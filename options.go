@@ -56,7 +56,7 @@ type config struct {
 	fileReserve         int
 	writeDelay          time.Duration
 	backlogLimit        int64
-	refusing            []string
+	refusing, dropping  []string
 	forTests            any // a func(*engine.Config), see engine.NewOption; hidden as in partsOf
 	backlogWindow       int
 	tableLimit          int64
@@ -266,6 +266,15 @@ func WithQueuedQoS0() Option { return func(c *config) { c.compat.QueueQoS0 = tru
 func WithoutWillOnTakeover() Option {
 	return func(c *config) { c.compat.NoWillOnTakeover = true }
 }
+
+// WithRefusalCodes answers a message of MQTT 5 with Quota exceeded (0x97) if there is no room for
+// it, and with Implementation specific error (0x83) if the store fails. The publisher must then
+// publish it anew, which client libraries do not do [MQTT-4.4.0-2].
+//
+// By default such a message and the later ones get no answer, as with MQTT 3. The broker closes the
+// connection after a second, or after up to a minute if many publishers wait. A client with a
+// persistent session then repeats its messages by itself.
+func WithRefusalCodes() Option { return func(c *config) { c.compat.RefusalCodes = true } }
 
 // WithStrictReceiveMaximum disconnects every MQTT 5 client that exceeds [Limits].ReceiveMaximum,
 // with reason code 0x93. By default the broker only slows such a client down if it can, because

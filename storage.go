@@ -163,6 +163,13 @@ type RoomTeller interface {
 	Room(ctx context.Context) int64
 }
 
+// MemoryTeller is for authors of Storage drivers: an optional interface of a [Storage] on a server
+// with a limit of memory. FreeMemory returns about how many bytes are left there, or math.MaxInt64
+// without a limit. It must not block. The default size of a queue follows the result.
+type MemoryTeller interface {
+	FreeMemory() int64
+}
+
 // StorageAdviser is for authors of Storage drivers: an optional interface of a [Storage] that can
 // detect a bad configuration of its server, such as a Redis that evicts keys. When the store is
 // open, the broker logs a warning for each text that Advice returns. It asks again every few

@@ -24,9 +24,10 @@ type SubscribeOptions struct {
 	QoS packets.QoS
 	// Buffer and BufferBytes limit the messages that wait for Next, by number and by size.
 	// Defaults 1,024 and 16 MiB. A message that does not fit is dropped, with the reason
-	// queue_full. If Limits.WhenFull is QueueWait, the broker slows down the publishers of QoS
-	// 1 and 2 instead, as long as the program continues to call Next. An empty buffer accepts a
-	// message of any size. Retained messages for new filters do not need the buffer.
+	// queue_full, and Next returns ErrQueueFull in its place. If Limits.WhenFull is QueueWait, the
+	// broker slows down the publishers of QoS 1 and 2 instead, as long as the program continues to
+	// call Next. An empty buffer accepts a message of any size. Retained messages for new filters
+	// do not need the buffer.
 	Buffer      int
 	BufferBytes int
 	// RetainHandling and RetainAsPublished have the same meaning as in a SUBSCRIBE packet.
@@ -35,8 +36,9 @@ type SubscribeOptions struct {
 	// Name gives the subscription a persistent session like that of a client. After a restart,
 	// or on another node of the cluster, it continues with the messages that have arrived in
 	// the meantime. Messages of QoS 0 arrive only while the subscription is open.
-	// Limits.QueuedMessages, QueuedBytes and WhenFull apply to its queue; see also
-	// WithRefuseWhenFull. A Name consists of letters, digits and the characters - _ .
+	// Limits.QueuedMessages and QueuedBytes apply to its queue, which refuses publishers when it is
+	// full, also while the subscription is closed. A Name consists of letters, digits and the
+	// characters - _ .
 	//
 	// In a cluster only one subscription with the same Name is active at a time; Subscribe waits
 	// until this one is. When another one takes over, Next returns ErrTakenOver. When this node
@@ -158,6 +160,9 @@ func validateName(name string) error {
 }
 
 // Next waits for the next message, until ctx ends. Only one goroutine at a time may call it.
+//
+// A subscription without a Name returns [ErrQueueFull] where it has missed messages. The next call
+// goes on behind that gap.
 //
 // After Close it returns the remaining messages, and then [ErrClosed]. A subscription with a
 // Name returns an error as soon as it has ended; the remaining messages stay in its session. It
@@ -304,15 +309,13 @@ func (l *Subscription) unlist() {
 // it.
 //
 // To work in batches, call [Broker.Subscribe] with a Name and AcknowledgeByHand in a Service
-// instead, and give that name to WithRefuseWhenFull. That session misses what is published before
-// its first Subscribe.
+// instead. That session misses what is published before its first Subscribe.
 func WithSubscription(name string, filters []string,
 	handle func(ctx context.Context, m Message) error,
 ) Option {
 	return func(c *config) {
 		c.consumers = append(c.consumers,
 			&consumer{name: name, filters: slices.Clone(filters), handle: handle})
-		c.refusing = append(c.refusing, name)
 	}
 }
 

@@ -22,7 +22,8 @@ func TestLimitsOfQueuesCostAReaderNothing(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			on(t, func(t *testing.T, s *system) {
-				s.with(shoal.WithAnonymous(), limit)
+				// The reader's other messages are dropped, which would otherwise end its connection.
+				s.with(shoal.WithAnonymous(), shoal.WithLimits(shoal.Limits{WhenFull: shoal.QueueDropNewest}), limit)
 				s.start()
 				s.fill(0, 1000, 1)
 				c := s.connect(1, packets.V5, window(persistent("reader"), 2))

@@ -62,8 +62,8 @@ var queueKinds = map[string][]queueKind{
 		{name: "refusing client", refuses: true},
 		{name: "refusing group", refuses: true, member: true},
 	},
-	"A bridge": {{name: "bridge", bridge: true}, {name: "subscription", named: true}},
-	"A bridge that refuses": {
+	"A bridge that drops": {{name: "bridge", bridge: true}, {name: "subscription", named: true}},
+	"A bridge": {
 		{name: "refusing bridge", bridge: true, refuses: true},
 		{name: "refusing subscription", named: true, refuses: true},
 	},
@@ -164,10 +164,7 @@ func (c *cellRun) sessionID() string {
 }
 
 func (c *cellRun) refusingName() string {
-	switch {
-	case c.kind.bridge || c.kind.named:
-		return "sink"
-	case c.kind.member:
+	if c.kind.member {
 		return "group:" + shoal.TenantPrefix(c.row.tenant) + "workers"
 	}
 	return "client:" + c.sessionID()
@@ -176,7 +173,10 @@ func (c *cellRun) refusingName() string {
 func (c *cellRun) start(clustered bool) *world {
 	s := c.row.setup
 	s.options = s.options[:len(s.options):len(s.options)]
-	if c.kind.refuses {
+	switch isOwn := c.kind.bridge || c.kind.named; {
+	case isOwn && !c.kind.refuses:
+		s.options = append(s.options, shoal.WithDropWhenFull("sink"))
+	case !isOwn && c.kind.refuses:
 		s.options = append(s.options, shoal.WithRefuseWhenFull(c.refusingName()))
 	}
 	if c.kind.bridge {

@@ -69,7 +69,7 @@ func TestProtectionFollowsAReload(t *testing.T) {
 		w := start(protecting())
 		reload := func(limit int, names ...string) {
 			w.eachBroker(func(b *shoal.Broker) error {
-				inventory.Of(b).SetRefusing(names)
+				inventory.Of(b).SetRefusing(names, nil)
 				return b.SetLimits(shoal.Limits{QueuedMessages: limit})
 			})
 			time.Sleep(3 * time.Second) // a session may fall asleep

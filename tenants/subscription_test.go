@@ -424,7 +424,8 @@ func TestSubscriptionConfirmsAtTheLimitOfTheBacklog(t *testing.T) {
 			return w.broker(node).Publish(ctx, shoal.Message{TopicName: "ok", QoS: 1})
 		})
 		store := disk.Open(t.TempDir()+"/store", disk.WithNoSync())
-		w = alone(t, append(subscription(0), shoal.WithStorage(store), shoal.WithBacklogLimit(1<<20))...)
+		w = alone(t, append(subscription(0), shoal.WithStorage(store), shoal.WithBacklogLimit(1<<20),
+			shoal.WithLimits(shoal.Limits{QueuedBytes: 64 << 20}))...)
 		absent := w.connect(0, "", "absent", persistent)
 		absent.Subscribe(1, "ok")
 		absent.Disconnect()

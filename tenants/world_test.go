@@ -61,6 +61,7 @@ func (s setup) application(t testing.TB) (clustertest.Application, *tenants.Mana
 		Options: append([]shoal.Option{
 			shoal.WithAuthenticator(s.auth), shoal.WithHook(manager),
 			shoal.WithPublishHandler(delayed.Prefix, later.Handle),
+			shoal.WithRefusalCodes(), // so that one connection can count the refused messages
 		}, s.options...),
 		Run: func(ctx context.Context, b *shoal.Broker) error {
 			var wg sync.WaitGroup

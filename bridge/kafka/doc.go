@@ -12,9 +12,8 @@
 //
 // Messages that match a rule wait in the bridge's session until Kafka has acknowledged them.
 // The session is stored and replicated like those of clients. While Kafka is unreachable, its
-// queue grows up to the broker's Limits.QueuedMessages and QueuedBytes. Messages that do not
-// fit are handled by Limits.WhenFull, and are dropped with the reason queue_full. The bridge
-// reconnects by itself.
+// queue grows up to the broker's Limits.QueuedMessages and QueuedBytes, and then holds the
+// publishers back. The bridge reconnects by itself.
 //
 // Messages of QoS 1 and 2 reach Kafka at least once: they may be sent twice if a node or the
 // bridge fails. Messages of QoS 0 are lost while the bridge is not running.

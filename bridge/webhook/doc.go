@@ -60,9 +60,8 @@
 // The server gets no request without items.
 //
 // While the server is unreachable, the queue of the session grows up to the broker's
-// Limits.QueuedMessages and QueuedBytes. Messages that do not fit are handled by
-// Limits.WhenFull, and are dropped with the reason queue_full. The bridge logs the beginning
-// and the end of a failure once.
+// Limits.QueuedMessages and QueuedBytes, and then holds the publishers back. The bridge logs the
+// beginning and the end of a failure once.
 //
 // # Many bad messages
 //

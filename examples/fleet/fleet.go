@@ -71,8 +71,6 @@ func (f *fleet) options() []shoal.Option {
 		shoal.WithService(shoal.Service{Name: "online", Run: f.watchPresence}),
 		shoal.WithSubscription("readings",
 			[]string{shoal.TenantPrefix("+") + "devices/+/reading"}, f.saveReading),
-		// This is how many readings can wait while the database is down.
-		shoal.WithLimits(shoal.Limits{QueuedMessages: 1_000_000, QueuedBytes: 1 << 30}),
 	}
 }
 

@@ -38,8 +38,9 @@ const (
 type disks struct {
 	own kv.RoomTeller // nil without a disk
 
-	mu     sync.Mutex
-	limits map[string]diskLimit // by node
+	mu      sync.Mutex
+	ownRoom int64                // at the last check
+	limits  map[string]diskLimit // by node
 }
 
 type diskLimit struct {
@@ -103,6 +104,9 @@ func (n *clusterNode) limitBacklog(node string, room int64) {
 	if d.limits == nil {
 		d.limits = make(map[string]diskLimit)
 	}
+	if node == n.Name() {
+		d.ownRoom = room
+	}
 	// Without a backlog there is nothing to limit, however full the disk is.
 	d.limits[node] = diskLimit{room, max(1, bytes+room/bytesPerByte), now.Add(roomValid)}
 	maps.DeleteFunc(d.limits, func(_ string, l diskLimit) bool {
@@ -118,6 +122,7 @@ func (n *clusterNode) limitBacklog(node string, room int64) {
 		least.bytes = metrics.NoRoom
 	}
 	n.b.LimitBacklog(least.bytes)
+	n.b.SetDiskRoom(min(d.ownRoom, least.room))
 	if n.spool != nil {
 		n.spool.SetRoom(least.room)
 	}

@@ -2,6 +2,8 @@ package redis
 
 import (
 	"context"
+	"math"
+	"strconv"
 	"sync"
 
 	"github.com/redis/rueidis"
@@ -37,6 +39,24 @@ func (s *Store) Full(ctx context.Context) (full bool) {
 		}
 	}
 	return full
+}
+
+// FreeMemory implements shoal.MemoryTeller, for the server that has the least left.
+func (s *Store) FreeMemory() int64 {
+	if free := s.freeMemory.Load(); free != nil {
+		return *free
+	}
+	return math.MaxInt64 / 2 // there may be a limit, which must not be guessed too low
+}
+
+// freeMemoryIn returns FreeMemory for the answer of one server to INFO.
+func freeMemoryIn(fields map[string]string) int64 {
+	most, _ := strconv.ParseInt(fields["maxmemory"], 10, 64) // 0 if the server does not tell
+	used, _ := strconv.ParseInt(fields["used_memory"], 10, 64)
+	if most == 0 {
+		return math.MaxInt64
+	}
+	return most - used
 }
 
 // ShardFull implements shoal.ShardedStorage. It asks the server only if that was full before.

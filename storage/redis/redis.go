@@ -42,7 +42,9 @@ type Store struct {
 	advice []string // of Open
 	// warnings are those of watchServers.
 	warnings []string
-	closed   bool
+
+	freeMemory atomic.Pointer[int64] // nil until the servers have been asked
+	closed     bool
 	// failed has the keys that make failed calls of Commit void; see late.go.
 	failed    []string
 	releasing bool // the goroutine of releaseDropped runs

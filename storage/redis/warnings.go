@@ -3,6 +3,7 @@ package redis
 import (
 	"context"
 	"maps"
+	"math"
 	"slices"
 	"time"
 
@@ -28,13 +29,18 @@ func (s *Store) watchServers() {
 	var last map[string][]string
 	for more := true; more; more = syncx.Sleep(s.life, warningsInterval) {
 		now := make(map[string][]string)
+		free := int64(math.MaxInt64)
 		for addr, node := range s.layout.Load().primaries() {
-			warnings, err := s.warningsOf(s.life, addr, node)
-			if err != nil {
-				warnings = last[addr]
+			fields, err := node.info(s.life, "memory", "persistence")
+			if err != nil && !lacksCommand(err) {
+				now[addr] = last[addr]
+				free = min(free, s.FreeMemory())
+				continue
 			}
-			now[addr] = warnings
+			now[addr] = s.warningsOf(s.life, addr, node, fields)
+			free = min(free, freeMemoryIn(fields))
 		}
+		s.freeMemory.Store(&free)
 		last = now
 		all := slices.Concat(slices.Collect(maps.Values(now))...)
 		slices.Sort(all)
@@ -44,17 +50,13 @@ func (s *Store) watchServers() {
 	}
 }
 
-func (s *Store) warningsOf(ctx context.Context, addr string, node server) ([]string, error) {
-	fields, err := node.info(ctx, "memory", "persistence")
-	if err != nil && !lacksCommand(err) {
-		return nil, err
-	}
-	var warnings []string
+func (s *Store) warningsOf(ctx context.Context, addr string, node server, fields map[string]string,
+) (warnings []string) {
 	if text := policyAdvice(addr, fields["maxmemory_policy"]); text != "" && !s.eviction {
 		warnings = append(warnings, text)
 	}
 	if text := node.fileWarning(ctx, addr, fields); text != "" {
 		warnings = append(warnings, text)
 	}
-	return warnings, nil
+	return warnings
 }

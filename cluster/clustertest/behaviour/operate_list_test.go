@@ -89,7 +89,7 @@ func TestSearch(t *testing.T) {
 }
 
 func TestClientInDetail(t *testing.T) {
-	everywhere(t, withRules(queueOf(4)), func(t *testing.T, w *operated) {
+	everywhere(t, withRules(shoal.WithLimits(shoal.Limits{QueuedMessages: 4, WhenFull: shoal.QueueDropNewest})), func(t *testing.T, w *operated) {
 		ctx := t.Context()
 		began := time.Now()
 		c := w.connect(1, "c", user("anna"), will(30), func(p *packets.Connect) {

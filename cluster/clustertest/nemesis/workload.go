@@ -144,7 +144,8 @@ func (w *workload) populate() {
 		version: packets.V5, expiry: long, subs: sub(2, "p/pub0/#", "p/pub3/2"),
 		moves: 0.5, pause: 8 * time.Second,
 	})
-	// Slow subscribers of retained messages. After each SUBSCRIBE, later messages wait behind those.
+	// Slow subscribers of retained messages. After each SUBSCRIBE, later messages wait behind
+	// those.
 	for _, id := range []string{"reader0", "reader1"} {
 		add(id, profile{
 			version: packets.V5, expiry: long, receiveMaximum: 1, subs: sub(2, "r/#", "p/pub1/2"),
@@ -182,8 +183,8 @@ func (w *workload) populate() {
 	for _, id := range []string{"loyal0", "loyal1"} {
 		add(id, profile{version: packets.V5, expiry: long, subs: sub(1, "$share/l/s/#")})
 	}
-	// A shared group whose members are mostly away, so that it has a backlog. One has messages of its
-	// own in between.
+	// A shared group whose members are mostly away, so that it has a backlog. One has messages of
+	// its own in between.
 	rare := sub(2, "$share/b/s/#")
 	add("rare0", profile{version: packets.V5, expiry: long, subs: rare, moves: 0.5, pause: 6 * time.Second})
 	add("rare1", profile{

@@ -2,14 +2,12 @@ package deadletters
 
 import (
 	"context"
-	"math"
 	"math/rand/v2"
 	"time"
 
 	"github.com/shoalmq/shoal/internal/base/metrics"
 	"github.com/shoalmq/shoal/internal/broker/engine"
 	core "github.com/shoalmq/shoal/internal/state/session"
-	"github.com/shoalmq/shoal/packets"
 )
 
 // StoreIncoming stores a letter for a message from the other system, and calls then with the
@@ -34,10 +32,7 @@ func StoreIncoming(ctx context.Context, b *engine.Broker, cfg Config, m *engine.
 	if seconds, ok := m.Properties.MessageExpiryInterval.Get(); ok {
 		l.Message.Expires = now + int64(seconds)*int64(time.Second)
 	}
-	stored := engine.Message{TopicName: k.id, Payload: l.encode(), QoS: 1}
-	seconds := min((cfg.Age-1)/time.Second+1, math.MaxUint32)
-	stored.Properties.MessageExpiryInterval = packets.Some(uint32(seconds))
-	b.Requeue(ctx, cfg.ClientID, stored, func(err error) {
+	b.Requeue(ctx, cfg.ClientID, k.messageOf(l), func(err error) {
 		if err == nil && why.Retry == RetryNever {
 			k.drop(l, metrics.DropRefused)
 		}

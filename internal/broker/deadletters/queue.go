@@ -94,17 +94,24 @@ func (q *Queue) remove(ctx context.Context, s *Selection, reason metrics.DropRea
 		})
 }
 
-// dropOldest drops letters from the beginning until they have made room for some bytes.
-func (q *Queue) dropOldest(ctx context.Context, bytes int64) error {
-	var through uint64
-	err := q.s.EachMessage(ctx, 0, func(id uint64, m *core.Message) bool {
-		through, bytes = id, bytes-int64(m.Cost())
+// dropOldest drops the first letters after an ID until they have made room for some bytes. The
+// letters that wait for the other system stay, and those are the ones without an expiry. It returns
+// the ID up to which no others are left.
+func (q *Queue) dropOldest(ctx context.Context, after uint64, bytes int64) (uint64, error) {
+	mayDrop := func(_ uint64, m *core.Message) bool { return m.Expires != 0 }
+	through := after
+	err := q.s.EachMessage(ctx, after, func(id uint64, m *core.Message) bool {
+		through = id
+		if mayDrop(id, m) {
+			bytes -= int64(m.Cost())
+		}
 		return bytes > 0
 	})
-	if err != nil {
-		return err
+	if err == nil && through > after {
+		_, err = q.s.RemoveMessages(ctx, after, through, metrics.DropDeadLettersFull, mayDrop)
 	}
-	_, err = q.s.RemoveMessages(ctx, 0, through, metrics.DropDeadLettersFull,
-		func(uint64, *core.Message) bool { return true })
-	return err
+	if err != nil {
+		return after, err
+	}
+	return through, nil
 }

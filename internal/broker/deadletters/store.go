@@ -2,6 +2,7 @@ package deadletters
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"log/slog"
 	"math"
@@ -55,6 +56,7 @@ type Store struct {
 
 	// These belong to the goroutine of keep.
 	attached bool
+	trimmed  uint64 // up to this ID, all letters wait for the other system
 	// known has the last letters that an earlier subscription has stored. If it has ended before
 	// their messages were acknowledged, the bridge sets them aside a second time.
 	known map[identity]bool
@@ -334,6 +336,7 @@ func (k *Store) attach(ctx context.Context, create bool) error {
 	}
 	_ = sub.Close() // cannot fail
 	k.attached = true
+	k.trimmed = 0 // the session may be a new one
 	k.known = make(map[identity]bool)
 	// After an error, a message may get a second letter.
 	if q, err := Open(ctx, k.b, k.cfg.Bridge); err == nil {
@@ -346,6 +349,23 @@ func (k *Store) attach(ctx context.Context, create bool) error {
 	return nil
 }
 
+var errFull = errors.New("those that wait for the other system have reached the limit " +
+	"(WithDeadLetterLimits; limits.dead-letter-bytes)")
+
+// waits reports whether a letter only waits for the other system. Such a letter has no fault, and
+// so is dropped neither for its age nor for the limit of bytes.
+func (l *Letter) waits() bool { return l.Retry == RetryAlways }
+
+// messageOf returns the message as which a letter is stored.
+func (k *Store) messageOf(l *Letter) engine.Message {
+	m := engine.Message{TopicName: k.id, Payload: l.encode(), QoS: 1}
+	if !l.waits() {
+		seconds := min((k.cfg.Age-1)/time.Second+1, math.MaxUint32)
+		m.Properties.MessageExpiryInterval = packets.Some(uint32(seconds))
+	}
+	return m
+}
+
 // store stores letters. It returns those that it could not store, with the reason.
 func (k *Store) store(ctx context.Context, letters []unstored) (rest []unstored, err error) {
 	type result struct {
@@ -353,14 +373,18 @@ func (k *Store) store(ctx context.Context, letters []unstored) (rest []unstored,
 		err error
 	}
 	results := make(chan result, len(letters))
+	_, kept := k.b.QueueSize(k.id)
 	for _, u := range letters {
 		if u.delivery.Source == nil && k.known[u.identity()] {
 			results <- result{u, nil}
 			continue
 		}
-		m := engine.Message{TopicName: k.id, Payload: u.encode(), QoS: 1}
-		seconds := min((k.cfg.Age-1)/time.Second+1, math.MaxUint32)
-		m.Properties.MessageExpiryInterval = packets.Some(uint32(seconds))
+		if u.waits() && u.delivery.Source == nil && int64(kept) > k.cfg.Bytes {
+			results <- result{u, errFull}
+			continue
+		}
+		m := k.messageOf(u.Letter)
+		kept += len(m.Payload)
 		k.b.Requeue(ctx, k.cfg.ClientID, m, func(err error) { results <- result{u, err} })
 	}
 	for range letters {
@@ -394,6 +418,6 @@ func (k *Store) trim(ctx context.Context) {
 		return
 	}
 	if q, err := Open(ctx, k.b, k.cfg.Bridge); err == nil {
-		_ = q.dropOldest(ctx, excess) // keep calls trim again
+		k.trimmed, _ = q.dropOldest(ctx, k.trimmed, excess) // after an error, keep calls trim again
 	}
 }

@@ -3,10 +3,12 @@ package engine
 import (
 	"context"
 	"errors"
+	"fmt"
 	"net/netip"
 	"time"
 
 	"github.com/shoalmq/shoal/internal/base/codec"
+	"github.com/shoalmq/shoal/internal/base/errs"
 	"github.com/shoalmq/shoal/internal/base/ipnet"
 	"github.com/shoalmq/shoal/internal/broker/admission"
 	"github.com/shoalmq/shoal/internal/store/kv"
@@ -24,6 +26,10 @@ func (b *Broker) ChangeBan(ctx context.Context, ban admission.Ban, lift bool,
 	ban, err = ban.Normalise(now, lift)
 	if err != nil {
 		return false, err
+	}
+	if !lift && isReserved(ban.ClientID) {
+		return false, fmt.Errorf("%w: %.200q is a session of the broker itself, and no client",
+			errs.ErrInvalidArgument, ban.ClientID)
 	}
 	if err := b.AwaitServing(ctx); err != nil {
 		return false, err

@@ -100,12 +100,12 @@ type Broker struct {
 	sys           *sys.Tree                 // nil if the $SYS tree is turned off
 	dropEvents    chan metrics.DroppedEvent // nil without a DropObserver
 	killed        atomic.Bool               // see Kill
-	warnedOfAck   atomic.Bool               // see warnOfAcknowledgedDrop
-	hintedShare   atomic.Bool               // see hintAtShare
-	authzEpoch    atomic.Uint32             // incremented by InvalidateAuthorization
-	watchedLease  atomic.Uint64             // see awaitWatchers
-	rightsChanged chan struct{}             // wakes runAuthorizationChecks
-	undecided     *syncx.SetBatcher[*Conn]  // for runReviews
+	withholding   withholdSchedule
+	hintedShare   atomic.Bool              // see hintAtShare
+	authzEpoch    atomic.Uint32            // incremented by InvalidateAuthorization
+	watchedLease  atomic.Uint64            // see awaitWatchers
+	rightsChanged chan struct{}            // wakes runAuthorizationChecks
+	undecided     *syncx.SetBatcher[*Conn] // for runReviews
 	sources       recheck.Hub
 	revocations   revocations
 	ackFlusher    ackFlusher

@@ -118,6 +118,7 @@ type Compatibility struct {
 	RetainedRights   bool
 	IDPrefix         *string // nil: the default
 
+	RefusalCodes               bool
 	StrictReceiveMaximum       bool
 	KeepSessionsOfDeletedUsers bool
 	EndDeniedSubscriptions     bool

@@ -132,6 +132,8 @@ type connExtras struct {
 	readBuffer   int                     // its part of Conn.buffered
 	drainedBytes int                     // bytes read since it is being closed; see drainInput
 	earlier      *dedup.EarlierExchanges // nil until the first QoS 2 message
+	withheld     *time.Timer             // nil until withhold is called
+	toldLoss     bool                    // see tellLoss
 	caughtUp     bool                    // this node has applied all up to since; see catchUp
 }
 
@@ -229,6 +231,7 @@ func (c *Conn) finish(end *connEnd) {
 	c.countReceived()
 	c.dropAcks()
 	c.endReauthentication()
+	c.endWithholding()
 	c.uncountConnection() // before anybody can know that the client may connect again
 	c.recordEnd(end)
 	tellObservers := c.noteEnd(end)

@@ -97,12 +97,19 @@ const reasonInDoubt = "the store or a node fails or is full, and some subscriber
 	"unacknowledged message; connect again later, and send it again"
 
 // closesAt reports whether the connection is closed in place of this acknowledgement, since the
-// message was refused with code. MQTT 3.1.1 cannot refuse a message, and a QoS 2 message that some
-// subscribers may have must not be refused either. The client sends it again.
+// message was refused with code after it was routed. The client sends it again.
 func (c *Conn) closesAt(slot *AckSlot, code packets.ReasonCode) bool {
-	return code.IsError() && slot.Pending != nil && (c.version < packets.V5 ||
-		slot.Pending.silent ||
-		(slot.Type == packets.TypePubRec && code == errCannotStore.ReasonCode))
+	switch {
+	case !code.IsError() || slot.Pending == nil:
+		return false
+	case c.version < packets.V5 || slot.Pending.silent:
+		return true
+	case c.takesRefusalCodes(): // some subscribers may have a QoS 2 message
+		return slot.Type == packets.TypePubRec && code == errCannotStore.ReasonCode
+	}
+	// Any other code is the decision of a Handler.
+	return code == errCannotStore.ReasonCode || code == packets.ServerUnavailable ||
+		code == packets.ServerShuttingDown || code == packets.ServerBusy
 }
 
 // appendRefusal appends an acknowledgement with a Reason String, or without it if the packet

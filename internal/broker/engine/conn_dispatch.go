@@ -10,6 +10,9 @@ import (
 
 // handle handles one packet after CONNECT.
 func (c *Conn) handle(batch *Batch, h packets.FixedHeader, body []byte) *connEnd {
+	if c.readExtras().toldLoss {
+		c.confirmLoss()
+	}
 	if len(c.subscribing.all()) > 0 && h.Type != packets.TypeSubscribe &&
 		h.Type != packets.TypeUnsubscribe {
 		if end := c.finishSubscribes(batch); end != nil {

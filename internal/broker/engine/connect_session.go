@@ -200,9 +200,6 @@ func (a *attachment) storeSession(ctx context.Context) error {
 // accept attaches the connection to the session, and sends the CONNACK and the queued messages.
 func (a *attachment) accept() error {
 	b, c, s := a.b, a.c, a.s
-	if a.present && c.version != packets.V31 {
-		setSessionPresent(a.connAck)
-	}
 	s.mu.Lock()
 	if b.cluster != nil && !b.cluster.State().Holds(b.cluster.Name(), s.clientID, a.epoch) {
 		// Another node has claimed the ClientID, or the cluster has evicted this node. If that
@@ -224,6 +221,10 @@ func (a *attachment) accept() error {
 		}
 	}
 	a.link()
+	a.tellLoss()
+	if a.present && c.version != packets.V31 {
+		setSessionPresent(a.connAck)
+	}
 	a.beginSending()
 	s.resumeRetained()
 	released := s.queue.Released()
@@ -482,8 +483,7 @@ func (s *Session) setCreator(c fsm.Creator) {
 		return
 	}
 	own := s.limits.Limits
-	override(&own.QueuedMessages, int(c.Queue.Messages))
-	override(&own.QueuedBytes, int(c.Queue.Bytes))
+	own.setQueue(int(c.Queue.Messages), int(c.Queue.Bytes))
 	s.limits = s.b.newActiveLimits(own)
 	s.queue.SetLimits(&s.limits.core)
 	if s.own != nil {

@@ -286,6 +286,12 @@ func (batch *Batch) passOver(reason metrics.DropReason) {
 	}
 }
 
+// passOverFull is passOver for a member that has no room.
+func (batch *Batch) passOverFull(s *Session, reason metrics.DropReason) {
+	batch.dropReason = reason
+	batch.fullMembers = append(batch.fullMembers, s)
+}
+
 // deferQoS0 is deliverQoS0 for a message that must wait for an authorization check or an
 // interceptor; see deliver_check.go. The caller holds s.mu.
 func (s *Session) deferQoS0(batch *Batch, e core.Entry) bool {
@@ -361,6 +367,9 @@ func (s *Session) enqueue(batch *Batch, sub *Subscription, e *core.Entry, filter
 	} else if s.stores(e) || s.phase.collects() {
 		batch.routed.storeFor(s)
 	}
+	if !taken && e.Share == "" {
+		batch.routed.awaitLossMark(s)
+	}
 	if taken && e.Share != "" && batch.routed.groupsOnly {
 		batch.routed.taker = s
 	}
@@ -397,9 +406,11 @@ func (s *Session) admit(batch *Batch, e *core.Entry) (admitted, refused bool) {
 	case batch.takesFromEnded() || s.roomFor(batch, e.Msg):
 		return true, false
 	case e.Share != "":
-		batch.dropReason = metrics.DropBrokerFull // another member of the group may take it
+		batch.passOverFull(s, metrics.DropBrokerFull)
 	default:
 		s.recordDropAtLimit(e)
+		s.noteDrop(e, metrics.DropBrokerFull)
+		batch.routed.awaitLossMark(s)
 		s.b.dropFor(batch.dropCause, e.QoS > 0, metrics.DroppedEvent{
 			ClientID: s.clientID, TopicName: e.Msg.TopicName, QoS: e.QoS,
 			Reason: metrics.DropBrokerFull,
@@ -459,7 +470,7 @@ func (s *Session) take(batch *Batch, sub *Subscription, e *core.Entry, filter st
 			r.holdBack(sub, pressure, s.limits.WhenFull, true)
 		}
 	case e.Share != "" && s.passesOver(batch, e.Msg):
-		batch.dropReason = metrics.DropQueueFull // another member of the group may take it
+		batch.passOverFull(s, metrics.DropQueueFull)
 		if s.own != nil && !s.own.unused || s.isProtected() {
 			batch.dropCause = cause{causeOwnQueue, s.clientID}
 		}

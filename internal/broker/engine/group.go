@@ -297,6 +297,7 @@ func (b *Broker) DeliverShared(batch *Batch, g *Group) bool {
 	batch.metRefusing = false
 	batch.dropReason = ""
 	batch.dropCause = cause{}
+	batch.fullMembers = nil
 	c := sharing.Chooser{Strategy: g.strategy, Publisher: batch.routed.publisher}
 	first := g.pick(c)
 	if first == nil {
@@ -419,6 +420,7 @@ func (b *Broker) DropForGroup(batch *Batch) {
 	var why cause
 	if reason == metrics.DropBrokerFull || reason == metrics.DropQueueFull {
 		why = batch.dropCause
+		batch.markFullMembers()
 	}
 	b.dropFor(why, batch.routed.QoS() > 0, metrics.DroppedEvent{
 		TopicName: strings.Clone(batch.routed.packet.TopicName), QoS: batch.routed.QoS(),

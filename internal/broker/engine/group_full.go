@@ -65,7 +65,7 @@ func (s *Session) passesOver(batch *Batch, m *core.Message) bool {
 	switch {
 	case batch.takesFromEnded():
 		return s.queue.Full(m) &&
-			s.queue.Bytes()+m.Cost() > plusCapped(s.limits.QueuedBytes, s.headroom())
+			s.queue.Bytes()+m.Cost() > plusCapped(s.queueLimit().Bytes, s.headroom())
 	case s.isRefusing(): // the limits of its queue include the headroom
 		batch.metRefusing = true
 		return !batch.useHeadroom || s.queue.Full(m)

@@ -162,8 +162,8 @@ func timeOf(nano int64) time.Time {
 func (s *Session) Detail(payloads bool) view.ClientDetail {
 	s.mu.Lock()
 	d := view.ClientDetail{
-		Tenant: s.tenant(), QueueLimit: s.limits.QueuedMessages,
-		QueueBytesLimit: s.limits.QueuedBytes,
+		Tenant: s.tenant(), QueueLimit: s.queueLimit().Len,
+		QueueBytesLimit: s.queueLimit().Bytes,
 	}
 	var remote net.Addr
 	d.Client, remote = s.summary()

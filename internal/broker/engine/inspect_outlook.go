@@ -68,18 +68,19 @@ func (s *Session) Outlook(topic string, size int, qos, subscribed packets.QoS, i
 			c.qos0 != nil && c.qos0.overloaded
 		c.mu.Unlock()
 	}
-	if s.phase == PhaseOwned && s.queue.Len() > 0 && size <= s.limits.QueuedBytes {
-		m.Payload = make([]byte, min(size, max(0, s.limits.QueuedBytes-s.queue.Bytes()+1)))
+	limit := s.queueLimit()
+	if s.phase == PhaseOwned && s.queue.Len() > 0 && size <= limit.Bytes {
+		m.Payload = make([]byte, min(size, max(0, limit.Bytes-s.queue.Bytes()+1)))
 		s.queue.Expire(m, b.Nano()) // as the message would, if there is no room for it
 	}
 	queued := s.queue.Len()
 	o.WhenFull = s.limits.WhenFull
 	o.MayHaveExpired = s.queue.MayExceed(m, b.Nano())
 	o.QueueFull = queued > 0 &&
-		(queued >= s.limits.QueuedMessages || s.queue.Bytes()+cost > s.limits.QueuedBytes)
+		(queued >= limit.Len || s.queue.Bytes()+cost > limit.Bytes)
 	if queued > 0 {
 		o.UsualSize = max(0, s.queue.Bytes()/queued-(cost-size))
-		o.FullForUsual = s.queue.Bytes()+s.queue.Bytes()/queued > s.limits.QueuedBytes
+		o.FullForUsual = s.queue.Bytes()+s.queue.Bytes()/queued > limit.Bytes
 	}
 	denier, _ := s.deniedBy(cost)
 	o.BrokerFull = denier != nil

@@ -40,6 +40,19 @@ type Limits struct {
 	TopicLevels          int
 	TopicLength          int
 	UserProperties       int
+	overflow             overflow
+}
+
+// overflow says which limits of a queue nobody has set. A stored queue may exceed these; see
+// Broker.QueueRoom.
+type overflow struct{ messages, bytes bool }
+
+// setQueue applies the limits that one queue has, as far as they are positive.
+func (l *Limits) setQueue(messages, bytes int) {
+	override(&l.QueuedMessages, messages)
+	override(&l.QueuedBytes, bytes)
+	l.overflow.messages = l.overflow.messages && messages <= 0
+	l.overflow.bytes = l.overflow.bytes && bytes <= 0
 }
 
 // QueuePolicy says what happens to a message for a full queue. See shoal.QueuePolicy.
@@ -118,6 +131,7 @@ func (b *Broker) newActiveLimits(l Limits) *activeLimits {
 		ShortOfMemory:  &b.shortOfMemory,
 		QueuedMessages: l.QueuedMessages,
 		QueuedBytes:    l.QueuedBytes,
+		Overflow:       b.queueOverflow(l.overflow),
 		DropOldest:     l.WhenFull == QueueDropOldest,
 		Wait:           l.WhenFull.waits(),
 		BurstBytes:     burst,
@@ -126,6 +140,10 @@ func (b *Broker) newActiveLimits(l Limits) *activeLimits {
 		InFlightBytes:  l.InFlightBytes,
 		PageLen:        b.cfg.PageLen,
 	}}
+}
+
+func (b *Broker) queueOverflow(o overflow) core.Overflow {
+	return core.Overflow{Messages: o.messages, Bytes: o.bytes, Store: b}
 }
 
 // Limits returns the limits in force.
@@ -138,6 +156,12 @@ func (b *Broker) SetLimits(l Limits) {
 	old := b.limits.Load()
 	b.writeTimeoutSet.Store(l.WriteTimeout != 0 &&
 		(old == nil || b.writeTimeoutSet.Load() || l.WriteTimeout != old.WriteTimeout))
+	l.overflow = overflow{
+		messages: l.QueuedMessages == 0 ||
+			old != nil && old.overflow.messages && l.QueuedMessages == old.QueuedMessages,
+		bytes: l.QueuedBytes == 0 ||
+			old != nil && old.overflow.bytes && l.QueuedBytes == old.QueuedBytes,
+	}
 	sizeIsChosen := l.MaximumPacketSize != 0
 	l.SetDefaults()
 	if !sizeIsChosen {
@@ -189,8 +213,7 @@ func (c *Conn) applyLimits(l *ClientLimits) {
 	own := c.limits.Limits
 	override(&own.ReceiveMaximum, l.ReceiveMaximum)
 	override(&own.InFlight, l.InFlight)
-	override(&own.QueuedMessages, l.QueuedMessages)
-	override(&own.QueuedBytes, l.QueuedBytes)
+	own.setQueue(l.QueuedMessages, l.QueuedBytes)
 	override(&own.Subscriptions, l.Subscriptions)
 	override(&own.KeepAliveMaximum, l.KeepAliveMaximum)
 	override(&own.MaximumPacketSize, min(l.MaximumPacketSize, own.MaximumPacketSize))

@@ -65,11 +65,15 @@ func (b *Broker) lacksMemoryForConnect(p *packets.Connect) bool {
 // wait for a slow subscriber before limits_shed.go would drop its messages.
 func (b *Broker) cleanLimits(l Limits) *activeLimits {
 	most := 2 * int64(memory.LargestMessage(b.MemoryLimit()))
-	if l.QueuedBytes != defaultQueuedBytes || most >= defaultQueuedBytes {
+	clean := l
+	clean.overflow = overflow{}
+	if l.QueuedBytes == defaultQueuedBytes && most < defaultQueuedBytes {
+		clean.QueuedBytes = int(most)
+	}
+	if clean == l {
 		return nil
 	}
-	l.QueuedBytes = int(most)
-	return b.newActiveLimits(l)
+	return b.newActiveLimits(clean)
 }
 
 // lacksMemoryToRetain reports whether a retained message is refused. One that replaces a message of

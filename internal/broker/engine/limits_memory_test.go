@@ -20,7 +20,7 @@ import (
 func TestReserveOfMemoryIsNotForWhatStays(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var live atomic.Uint64
-		b := New(Config{MemoryLimit: 1000})
+		b := New(Config{MemoryLimit: 1000, Compatibility: Compatibility{RefusalCodes: true}})
 		b.memory = memory.NewOf(1000, live.Load, func() {}).WithLive(live.Load)
 		require.NoError(t, b.Start(t.Context()))
 		t.Cleanup(func() { _ = b.Shutdown(context.WithoutCancel(t.Context())) })
@@ -83,7 +83,7 @@ func TestStalledClientsPayForMemory(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const limit = 32 << 20
 		var live atomic.Uint64
-		b := New(Config{MemoryLimit: limit})
+		b := New(Config{MemoryLimit: limit, Limits: Limits{WhenFull: QueueDropNewest}})
 		b.memory = memory.NewOf(limit, live.Load, func() {}).WithLive(live.Load)
 		require.NoError(t, b.Start(t.Context()))
 		t.Cleanup(func() { _ = b.Shutdown(context.WithoutCancel(t.Context())) })

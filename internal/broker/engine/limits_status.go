@@ -128,6 +128,7 @@ func (b *Broker) LimitStatus() metrics.LimitStatus {
 	st.addTenants()
 	st.addOwnQueues()
 	st.addProtected()
+	st.addLongQueues()
 	st.addStillEnding()
 	st.addShards()
 	st.addSilentMembers()
@@ -225,7 +226,7 @@ func (st *limitStatus) addOwnQueues() {
 		s.mu.Lock()
 		size, room, most := s.queueSize(), s.ownRoom(), s.own.parts.Most
 		tenant, part := s.own.parts.LargestLimited()
-		listed := s.own.listed
+		refuses := s.own.refuses
 		s.mu.Unlock()
 		kind, name := splitOwn(s.clientID)
 		why := cause{causeOwnQueue, s.clientID}
@@ -263,7 +264,7 @@ func (st *limitStatus) addOwnQueues() {
 				st.b.settingOf(why)))
 		case near:
 			effect := "acknowledged messages are dropped"
-			if listed {
+			if refuses {
 				effect = "publishers are refused"
 			}
 			st.warn("%s%s has %d messages with %d bytes, and at its limit %s: get them delivered, or "+

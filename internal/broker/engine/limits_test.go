@@ -49,6 +49,7 @@ func TestLoadIsRefusedWithoutMemory(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var used atomic.Uint64
 		b := withMemory(t, &used)
+		b.cfg.Compatibility.RefusalCodes = true
 		sub, _ := connectTo(t, b, packets.V5, "sub")
 		sub.Subscribe(1, "t")
 		pub, _ := connectTo(t, b, packets.V5, "pub")

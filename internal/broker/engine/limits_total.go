@@ -83,11 +83,6 @@ func (s *Session) countNewInQuota(replaces bool) bool {
 	return true
 }
 
-// isFull is core.Session.Full. The caller holds s.mu.
-func (s *Session) isFull(m *core.Message) bool {
-	return s.limits.core.IsFull(core.Size(s.queueSize()), m.Cost())
-}
-
 // openAccount returns the account in which the session counts.
 func (s *Session) openAccount() *quota.Account {
 	if s.isStream() {
@@ -204,7 +199,7 @@ func (s *Session) roomFor(batch *Batch, m *core.Message) bool {
 	}
 	// A redelivered message gives its room back in the queue of the other member. A message that
 	// the session's own limits drop needs none.
-	if borrows && !batch.routed.groupsOnly && !s.isFull(m) {
+	if borrows && !batch.routed.groupsOnly && !s.queue.Full(m) {
 		s.charge.account.Borrow(int64(m.Cost()), s.b.totals.debtors.Add)
 	}
 	return true

@@ -62,9 +62,7 @@ func (d *depths) add(size, limit core.Size) {
 }
 
 // queueLimit returns the limits of the queue. The caller holds s.mu.
-func (s *Session) queueLimit() core.Size {
-	return core.Size{Len: s.limits.QueuedMessages, Bytes: s.limits.QueuedBytes}
-}
+func (s *Session) queueLimit() core.Size { return s.limits.core.Most() }
 
 func (d *queueDepths) of(sessions *Sessions) (now depths) {
 	began := time.Now()
@@ -84,7 +82,7 @@ func (d *queueDepths) of(sessions *Sessions) (now depths) {
 		})
 	}
 	for _, head := range sessions.sleeping() {
-		now.add(head.size, head.limit)
+		now.add(head.size, sessions.b.queueLimitOf(&head))
 	}
 	for _, list := range sessions.b.listQueues() {
 		now.all += list.Messages

@@ -15,6 +15,7 @@ import (
 	"github.com/shoalmq/shoal/internal/broker/protected"
 	"github.com/shoalmq/shoal/internal/broker/quota"
 	"github.com/shoalmq/shoal/internal/broker/streamname"
+	core "github.com/shoalmq/shoal/internal/state/session"
 )
 
 // The broker's own sessions are those of bridges, dead letters, streams, and subscriptions with a
@@ -23,7 +24,7 @@ import (
 //
 //   - A tenant's messages count for that tenant (own_queue_tenants.go). If it has a limit, they
 //     take no room from the others.
-//   - A full queue can refuse its publishers instead of dropping (own_queue_refusal.go).
+//   - A full queue refuses its publishers, unless the operator lets it drop (own_queue_refusal.go).
 
 // These begin the ClientIDs of bridges and of their dead letters.
 const (
@@ -81,6 +82,7 @@ type ownQueues struct {
 	protected map[*Session]struct{} // see protected_queue.go
 	bridges   []string
 	refusing  []string
+	dropping  []string
 }
 
 func (o *ownQueues) init() {
@@ -107,12 +109,12 @@ func (o *ownQueues) isRemoved(clientID string) bool {
 	return kind != ownSubscription && !slices.Contains(o.bridges, name)
 }
 
-// isListed reports whether SetRefusing has named a reserved ClientID.
-func (o *ownQueues) isListed(clientID string) bool {
+// refuses reports whether the full queue with a reserved ClientID refuses messages.
+func (o *ownQueues) refuses(clientID string) bool {
 	kind, name := splitOwn(clientID)
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	return kind != ownDeadLetters && slices.Contains(o.refusing, name)
+	return kind == ownStream || kind != ownDeadLetters && !slices.Contains(o.dropping, name)
 }
 
 // SetBridges tells the broker the names of its bridges, and those with SubscriptionLetters.
@@ -123,20 +125,22 @@ func (b *Broker) SetBridges(names []string) {
 	b.reviewOwnQueues()
 }
 
-// SetRefusing names the consumers whose full queues refuse messages; see package protected too.
-func (b *Broker) SetRefusing(names []string) {
+// SetRefusing names the clients and groups whose full queues refuse messages; see package
+// protected. dropping names the bridges and subscriptions whose full queues do not.
+func (b *Broker) SetRefusing(names, dropping []string) {
 	b.own.mu.Lock()
 	b.own.refusing = slices.Clone(names)
+	b.own.dropping = slices.Clone(dropping)
 	b.own.mu.Unlock()
 	b.setProtected(protected.Of(names))
 	b.reviewOwnQueues()
 }
 
-// Refusing returns a copy of the names of SetRefusing.
-func (b *Broker) Refusing() []string {
+// Refusing returns copies of the arguments of SetRefusing.
+func (b *Broker) Refusing() (names, dropping []string) {
 	b.own.mu.Lock()
 	defer b.own.mu.Unlock()
-	return slices.Clone(b.own.refusing)
+	return slices.Clone(b.own.refusing), slices.Clone(b.own.dropping)
 }
 
 // BridgeSessions returns the ClientIDs of the sessions that a bridge has on this node.
@@ -179,8 +183,9 @@ func (b *Broker) reviewOwnQueues() {
 // session's lock.
 type ownQueue struct {
 	refusingQueue
-	listed      bool // see SetRefusing
+	refuses     bool // when it is full; see SetRefusing
 	unused      bool // nobody is going to empty the queue, so it must stop no publisher
+	isForgotten bool // see forgottenAfter
 	parts       quota.Parts
 	isStream    bool // never changes; see own_queue_streams.go
 	opening     Opening
@@ -189,8 +194,9 @@ type ownQueue struct {
 	recount     *recount // nil unless the queue is being read, or was a moment ago
 }
 
-// unusedAfter is how long a subscription with a Name may be closed before it counts as forgotten.
-const unusedAfter = time.Hour
+// forgottenAfter is how long a subscription with a Name may be closed before it counts as
+// forgotten. Its messages then count for no tenant.
+const forgottenAfter = time.Hour
 
 // beginOwn is called when the session begins to count. The caller holds s.mu.
 func (s *Session) beginOwn() {
@@ -217,17 +223,18 @@ func (s *Session) reviewOwn() {
 		return
 	}
 	o := s.own
-	o.listed = o.isStream || s.b.own.isListed(s.clientID) || s.isNamed()
+	o.refuses = s.b.own.refuses(s.clientID) || s.isNamed()
 	kind, _ := splitOwn(s.clientID)
-	forgotten := kind == ownSubscription && !o.listed && s.conn == nil &&
-		s.disconnectedAt != 0 && time.Duration(s.b.Nano()-s.disconnectedAt) > unusedAfter
-	o.unused = forgotten || s.b.own.isRemoved(s.clientID)
-	o.parts.Most = quota.Size{Len: s.limits.QueuedMessages, Bytes: s.limits.QueuedBytes}
-	if o.unused {
+	o.isForgotten = kind == ownSubscription && s.conn == nil && s.disconnectedAt != 0 &&
+		time.Duration(s.b.Nano()-s.disconnectedAt) > forgottenAfter
+	o.unused = o.isForgotten && !o.refuses || s.b.own.isRemoved(s.clientID)
+	o.parts.Most = quota.Size(s.queueLimit())
+	if o.unused || o.isForgotten {
 		o.parts.Replace(nil)
 	}
 	o.parts.Review()
 	o.limits = s.limits.core
+	o.limits.Overflow = core.Overflow{} // ownRoom includes it
 	o.limits.DropOldest = o.limits.DropOldest && !o.isStream
 	o.limits.KeepsExpired = o.isStream
 	s.queue.SetLimits(&o.limits)
@@ -255,9 +262,10 @@ func (s *Session) ownRoom() quota.Size {
 		uncounted := s.queueSize().Minus(o.parts.All())
 		exempt = exempt.Plus(quota.Size{Len: max(0, uncounted.Len), Bytes: max(0, uncounted.Bytes)})
 	}
+	limit := s.queueLimit()
 	return quota.Size{
-		Len:   plusCapped(s.limits.QueuedMessages, exempt.Len),
-		Bytes: plusCapped(s.limits.QueuedBytes, min(exempt.Bytes, s.headroom())),
+		Len:   plusCapped(limit.Len, exempt.Len),
+		Bytes: plusCapped(limit.Bytes, min(exempt.Bytes, s.headroom())),
 	}
 }
 
@@ -271,7 +279,7 @@ func (s *Session) ownChanged() {
 	room := s.ownRoom()
 	o.limits.QueuedMessages = room.Len
 	o.limits.QueuedBytes = room.Bytes
-	if !o.listed {
+	if !o.refuses {
 		s.setFull(false)
 		return
 	}

@@ -106,11 +106,17 @@ func (s *Session) isRefusing() bool {
 	return q != nil && q.full
 }
 
-// stillRefuses is isRefusing after expired messages have made room. No new message would remove
-// them, since none arrives. The caller holds s.mu.
+// stillRefuses is isRefusing after expired messages have made room, or the store has got more. No
+// new message would notice that, since none arrives. The caller holds s.mu.
 func (s *Session) stillRefuses() bool {
-	if s.isRefusing() {
-		s.expireDue()
+	if !s.isRefusing() {
+		return false
+	}
+	s.expireDue()
+	if s.own != nil {
+		s.refuseAt(s.ownRoom(), !s.own.unused)
+	} else {
+		s.refuseAt(s.protectedRoom(), true)
 	}
 	return s.isRefusing()
 }

@@ -32,7 +32,7 @@ func (b *Broker) hasQueueLimit(tenant string) bool {
 	return b.tenants.Policy(tenant).QueuedBytes > 0
 }
 
-func (o *ownQueue) countsTenants() bool { return !o.unused && !o.isStream }
+func (o *ownQueue) countsTenants() bool { return !o.unused && !o.isForgotten && !o.isStream }
 
 // countOwn counts an entry that enters the queue, if n is 1, or leaves it, if n is -1. The caller
 // holds s.mu.
@@ -132,7 +132,7 @@ func (s *Session) readForRecount(r *recount) {
 	})
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if err == nil && s.charge.account != nil && !s.own.unused {
+	if err == nil && s.charge.account != nil && s.own.countsTenants() {
 		s.own.parts.Replace(r.sizes)
 		s.ownChanged()
 	}

@@ -1,12 +1,12 @@
 package engine
 
 import (
-	"cmp"
 	"maps"
 	"slices"
 
 	"github.com/shoalmq/shoal/internal/broker/protected"
 	"github.com/shoalmq/shoal/internal/broker/quota"
+	core "github.com/shoalmq/shoal/internal/state/session"
 )
 
 // The session of a client is protected if SetRefusing names the client, or a shared group of which
@@ -110,6 +110,7 @@ func (s *Session) beginProtection() {
 	s.takeQueueLimits()
 	p := s.extras.protected
 	p.limits = s.limits.core
+	p.limits.Overflow = core.Overflow{} // protectedRoom includes it
 	s.queue.SetLimits(&p.limits)
 }
 
@@ -132,8 +133,9 @@ func (s *Session) takeQueueLimits() {
 	}
 	ofClient := s.creator.get().Queue
 	l := s.limits.Limits
-	l.QueuedMessages = cmp.Or(int(ofClient.Messages), general.QueuedMessages)
-	l.QueuedBytes = cmp.Or(int(ofClient.Bytes), general.QueuedBytes)
+	l.QueuedMessages, l.QueuedBytes = general.QueuedMessages, general.QueuedBytes
+	l.overflow = general.overflow
+	l.setQueue(int(ofClient.Messages), int(ofClient.Bytes))
 	if l != s.limits.Limits {
 		s.limits = s.b.newActiveLimits(l)
 	}
@@ -148,7 +150,7 @@ func (b *Broker) reviewProtected() {
 
 // protectedRoom returns the size at which a protected queue is full. The caller holds s.mu.
 func (s *Session) protectedRoom() quota.Size {
-	room := quota.Size{Len: s.limits.QueuedMessages, Bytes: s.limits.QueuedBytes}
+	room := quota.Size(s.queueLimit())
 	if s.extras.protected.shortOfMemory {
 		room.Len = 1
 	}

@@ -118,7 +118,8 @@ func (st *limitStatus) addUnusedNames() {
 		}
 	}
 	var unused []string
-	for _, name := range b.Refusing() {
+	names, _ := b.Refusing()
+	for _, name := range names {
 		id, isClient := strings.CutPrefix(name, protected.ClientPrefix)
 		switch {
 		case isClient && !b.hasSession(id), !isClient && protected.Is(name) && !groups[name]:

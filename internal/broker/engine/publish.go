@@ -39,6 +39,9 @@ func (c *Conn) handlePublish(batch *Batch, h packets.FixedHeader, body []byte) *
 	if err := c.checkPublish(p); err != nil {
 		return c.protocolEnd(err)
 	}
+	if p.QoS > 0 && c.isWithholding() {
+		return nil // the client sends the message again, behind the refused one
+	}
 	return c.acceptPublish(batch, p, h.Size+h.Remaining)
 }
 
@@ -262,9 +265,14 @@ func (c *Conn) intercept(batch *Batch, p *packets.Publish) (packets.QoS, *refusa
 		return p.QoS, nil
 	}
 	if err != nil {
-		c.warnOfAcknowledgedDrop(p, err)
+		// MQTT 3 cannot refuse a message, so its publisher gets an acknowledgement only if the
+		// reason code of the error says that the refusal is meant.
+		otherwise := packets.ImplementationSpecificError
+		if c.version < packets.V5 {
+			otherwise = packets.ServerUnavailable
+		}
 		return 0, &refusal{
-			code:   errs.ReasonCodeOf(err, packets.ImplementationSpecificError),
+			code:   errs.ReasonCodeOf(err, otherwise),
 			reason: errs.ReasonStringOf(err), cause: err, drop: metrics.DropIntercepted,
 		}
 	}
@@ -278,19 +286,6 @@ func (c *Conn) intercept(batch *Batch, p *packets.Publish) (packets.QoS, *refusa
 	changed.QoS = p.QoS
 	*p = changed
 	return m.QoS, nil
-}
-
-// warnOfAcknowledgedDrop logs once that an interceptor may have lost a message by mistake: its
-// error says neither that the failure is temporary, nor by a reason code that the refusal is meant.
-func (c *Conn) warnOfAcknowledgedDrop(p *packets.Publish, err error) {
-	if c.version >= packets.V5 || p.QoS == 0 || errs.ReasonCodeOf(err, packets.Success).IsError() ||
-		c.b.warnedOfAck.Swap(true) {
-		return
-	}
-	c.logger().Warn("a message was acknowledged and dropped, because a PublishInterceptor has "+
-		"failed and MQTT 3 has no refusals; return shoal.ErrTryAgain to get it again, or a "+
-		"*shoal.Error if the refusal is meant; this is logged only once",
-		"topic", strings.Clone(p.TopicName), "error", err)
 }
 
 // routeAndAcknowledge routes a message with QoS 1 or 2, and queues its acknowledgement. That is

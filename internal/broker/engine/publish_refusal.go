@@ -24,7 +24,8 @@ type refusal struct {
 func (c *Conn) refusePublish(batch *Batch, p *packets.Publish, r *refusal) *connEnd {
 	c.dropPublish(p, r.drop)
 	end := c.answerRefused(batch, p, r)
-	if p.QoS > 0 && (c.version >= packets.V5 || end != nil) { // otherwise nothing tells the client
+	// Otherwise nothing tells the client.
+	if p.QoS > 0 && (c.version >= packets.V5 || end != nil || c.isWithholding()) {
 		c.b.counters.CountRefusal(r.drop)
 	}
 	return end
@@ -68,10 +69,9 @@ func (c *Conn) answerRefused(batch *Batch, p *packets.Publish, r *refusal) *conn
 			code: packets.ServerBusy, reason: r.reason, notify: true,
 			err: &errs.Error{ReasonCode: r.code, Reason: reasonWithheld, Err: r.cause},
 		}
-	case r.reason == reasonNoMemory && c.version < packets.V5:
-		// MQTT 3.1.1 cannot refuse a message, and it must not be acknowledged, so the connection
-		// is closed.
-		return &connEnd{code: r.code, err: errNoMemoryForMore, notify: true}
+	case r.reason == reasonNoMemory && !c.takesRefusalCodes():
+		c.withhold(batch, errNoMemoryForMore)
+		return nil
 	}
 	batch.endRun()
 	slot := AckSlot{ID: p.PacketID, Type: packets.TypePubAck, code: r.code, reason: r.reason}

@@ -102,6 +102,7 @@ func TestMessageBehindATemporaryRefusal(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				c, batch, first := withUnfinishedMessage(t, packets.V5)
+				c.b.cfg.Compatibility.RefusalCodes = true
 				first.Finish(errCannotStore.ReasonCode)
 				require.False(t, c.hasOutput())
 				if waits {

@@ -46,13 +46,14 @@ type Batch struct {
 	useHeadroom   bool // it takes the message beyond its limits; see group_full.go
 	metRefusing   bool // a member that refuses publishers has left the message to the others
 	// dropReason is why members of a shared group did not take the message, "" if none was asked.
-	dropReason metrics.DropReason
-	dropCause  cause // the limit behind that, if many share it
-	locals     []*LocalSubscription
-	dirty      []*Conn
-	peers      []Peer    // queues to other nodes that have got messages
-	ext        Extension // nil until Extend is called
-	run        ackRun
+	dropReason  metrics.DropReason
+	dropCause   cause      // the limit behind that, if many share it
+	fullMembers []*Session // those that had no room
+	locals      []*LocalSubscription
+	dirty       []*Conn
+	peers       []Peer    // queues to other nodes that have got messages
+	ext         Extension // nil until Extend is called
+	run         ackRun
 	// leaseInDoubt: this node may have lost its lease while it routed messages of conn, which
 	// therefore gets no more answers.
 	leaseInDoubt bool
@@ -159,6 +160,7 @@ func (batch *Batch) Release() {
 	batch.routed.Reset()
 	batch.matches = nil
 	batch.woken = nil
+	batch.fullMembers = nil
 	batch.recipients = 0
 	batch.recent.Forget()
 	batch.absent.Forget()

@@ -275,8 +275,8 @@ func (s *Session) missedSize() core.Size {
 		q.sizes.byKey[string(key)] = size
 	}
 	average := max(1, size.Bytes/max(1, size.Len))
-	room := min(s.limits.QueuedMessages-s.queue.Len(),
-		(s.limits.QueuedBytes-s.queue.Bytes())/average)
+	limit := s.queueLimit()
+	room := min(limit.Len-s.queue.Len(), (limit.Bytes-s.queue.Bytes())/average)
 	if size.Len > room {
 		return core.Size{Len: max(0, room), Bytes: max(0, room) * average}
 	}

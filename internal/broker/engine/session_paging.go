@@ -361,6 +361,7 @@ func (s *Session) reportMissing(n int) {
 		return
 	}
 	s.b.log.Error("messages of a queue are missing in the store", "client_id", s.clientID, "count", n)
+	s.markLoss()
 	for range n {
 		s.b.Drop(metrics.DroppedEvent{ClientID: s.clientID, Reason: metrics.DropStoreAway})
 	}

@@ -17,7 +17,8 @@ import (
 // recordHead is the beginning of a record. It has what a pass over all sessions needs.
 type recordHead struct {
 	size, limit core.Size // of the queue
-	tenant      string    // of the session's quota.Account
+	overflow    overflow
+	tenant      string // of the session's quota.Account
 	position
 	arrivedAt int64 // see firstArrival
 	hasLogin  bool  // see Session.hasLogin
@@ -28,7 +29,7 @@ func (h *recordHead) code(c *codec.Coder) {
 	c.Strings(&h.tenant)
 	codec.Numbers(c, &h.lastBroadcast)
 	codec.Numbers(c, &h.rightsStamp)
-	c.Flags(&h.hasPosition, &h.mayCheck, &h.hasLogin)
+	c.Flags(&h.hasPosition, &h.mayCheck, &h.hasLogin, &h.overflow.messages, &h.overflow.bytes)
 	codec.Numbers(c, &h.arrivedAt)
 }
 
@@ -116,7 +117,8 @@ func (r *Sessions) putRecord(s *Session, queue *core.Idle) {
 	c := codec.Coder{Buf: make([]byte, 0, 256)}
 	head := recordHead{
 		size: queue.Paged.Size, tenant: s.charge.account.Tenant(), position: s.position(),
-		limit: s.queueLimit(), arrivedAt: queue.Paged.ArrivedAt, hasLogin: s.hasLogin(),
+		limit:    core.Size{Len: s.limits.QueuedMessages, Bytes: s.limits.QueuedBytes},
+		overflow: s.limits.overflow, arrivedAt: queue.Paged.ArrivedAt, hasLogin: s.hasLogin(),
 	}
 	head.code(&c)
 	c.Buf = codec.AppendUint(c.Buf, uint64(s.limits.WhenFull))
@@ -142,7 +144,7 @@ func (b *Broker) readRecord(id, record string) (_ *Session, tenant string) {
 	s.lastBroadcast = head.lastBroadcast
 	s.rightsStamp = head.rightsStamp
 	s.hasPosition = head.hasPosition
-	s.limits = b.limitsWith(head.limit, QueuePolicy(c.Reader.Uint()))
+	s.limits = b.limitsWith(&head, QueuePolicy(c.Reader.Uint()))
 	s.initQueue()
 	queue := core.Idle{Paged: core.Paged{Size: head.size, ArrivedAt: head.arrivedAt}}
 	s.code(&c, &queue)
@@ -161,16 +163,24 @@ func (b *Broker) readRecord(id, record string) (_ *Session, tenant string) {
 	return s, head.tenant
 }
 
-// limitsWith returns the limits of the broker, with those of a queue in place of its own.
-func (b *Broker) limitsWith(queue core.Size, whenFull QueuePolicy) *activeLimits {
+// limitsWith returns the limits of the broker, with those of a record's queue in place of its own.
+func (b *Broker) limitsWith(h *recordHead, whenFull QueuePolicy) *activeLimits {
 	limits := b.limits.Load()
 	own := limits.Limits
-	if own.QueuedMessages == queue.Len && own.QueuedBytes == queue.Bytes &&
-		own.WhenFull == whenFull {
+	own.QueuedMessages, own.QueuedBytes = h.limit.Len, h.limit.Bytes
+	own.overflow, own.WhenFull = h.overflow, whenFull
+	if own == limits.Limits {
 		return limits
 	}
-	own.QueuedMessages, own.QueuedBytes, own.WhenFull = queue.Len, queue.Bytes, whenFull
 	return b.newActiveLimits(own)
+}
+
+// queueLimitOf is Session.queueLimit for a record.
+func (b *Broker) queueLimitOf(h *recordHead) core.Size {
+	l := core.Limits{
+		QueuedMessages: h.limit.Len, QueuedBytes: h.limit.Bytes, Overflow: b.queueOverflow(h.overflow),
+	}
+	return l.Most()
 }
 
 // code writes or reads the fields of a session, except for its subscriptions.

@@ -43,7 +43,7 @@ func TestSessionWakesAsItFellAsleep(t *testing.T) {
 		s.term.Store(35)
 		s.setCreator(fsm.Creator{Known: true, Name: "n", Tenant: "t", Queue: fsm.QueueLimits{Bytes: 2500}})
 		s.queue.ResumeIdle(&core.Idle{
-			Last: 40, Stored: 39, Held: true, HasNewQoS2: true,
+			Last: 40, Stored: 39, Held: true, HasNewQoS2: true, HasLoss: true,
 			Paged: core.Paged{From: 27, Through: 38, Size: core.Size{Len: 3, Bytes: 400}, FirstExpiry: 28, ArrivedAt: 29},
 		})
 		s.queue.ResumeConn(&core.Conn{MaximumPacketSize: 26})

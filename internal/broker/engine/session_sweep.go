@@ -417,6 +417,7 @@ func (s *Session) carryOut(w *sweep, reserved []core.Entry, fates []fate) (unloc
 		case fateDrop:
 			s.dropReserved(e, w.reason, w.cause)
 		case fateDiscard:
+			s.noteDrop(e, w.reason)
 			s.queue.ForgetReserved(e.Seq)
 			s.reportDrop(e, w.reason, w.cause)
 		case fateLeave:

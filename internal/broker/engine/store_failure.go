@@ -143,16 +143,17 @@ func (c *Conn) refuseUnstored(batch *Batch, p *packets.Publish) *connEnd {
 	return c.answerUnstored(batch, p, err)
 }
 
-// answerUnstored answers a PUBLISH that its client must keep. It closes the connection of MQTT 3
-// clients, because MQTT 3 cannot refuse a message. It also closes the connection if another node
-// may already have delivered the message, because the client must not consider it refused.
+// answerUnstored withholds the answer to a PUBLISH that its client must keep, unless the client
+// takes reason codes. Even such a client gets no answer if another node may already have delivered
+// the message, because the client must not consider it refused.
 func (c *Conn) answerUnstored(batch *Batch, p *packets.Publish, err *errs.Error) *connEnd {
 	if end := c.checkFence(); end != nil {
 		return end
 	}
 	mayBeOut := p.QoS == 2 && p.Dup && c.b.cluster != nil && c.s.checkPersistent()
-	if p.QoS > 0 && (c.version < packets.V5 || mayBeOut) {
-		return c.protocolEnd(err)
+	if p.QoS > 0 && (!c.takesRefusalCodes() || mayBeOut) {
+		c.withhold(batch, err)
+		return nil
 	}
 	return c.answerRefused(batch, p, &refusal{code: err.ReasonCode, reason: err.Reason})
 }

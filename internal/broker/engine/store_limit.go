@@ -28,6 +28,9 @@ type backlogLimit struct {
 	// shortAt is the limit while a disk has little room, and otherwise 0.
 	shortAt atomic.Int64
 	filters atomic.Pointer[backlogFilters]
+
+	freeOnDisks atomic.Pointer[int64] // see SetDiskRoom
+	long        longQueues
 }
 
 // backlogFilters are the filters of the sessions, on any node, that are away or behind.

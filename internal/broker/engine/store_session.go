@@ -39,6 +39,7 @@ func (l *SessionLog) Enqueued(e *core.Entry) {
 	}
 	if (*Session)(l).stores(e) {
 		l.b.journal.Enqueued((*Session)(l), e)
+		(*Session)(l).noteIfLong()
 		if l.conn == nil {
 			(*Session)(l).page(0) // the time matters only for a connected client
 		}
@@ -110,6 +111,9 @@ func (l *SessionLog) Ended(e *core.Entry, why core.Why) {
 	case core.QueueFull:
 		reason = metrics.DropQueueFull
 		(*Session)(l).recordDropAtLimit(e)
+		if e.Share == "" { // otherwise another member of the group may take it
+			(*Session)(l).noteDrop(e, reason)
+		}
 	case core.InDoubt:
 		reason = metrics.DropOffline
 	case core.Acknowledged, core.SentOnce, core.Withdrawn, core.Requeued:
@@ -130,6 +134,7 @@ func (l *SessionLog) Ended(e *core.Entry, why core.Why) {
 
 // dropReserved removes a reserved entry, and reports it as dropped. The caller holds s.mu.
 func (s *Session) dropReserved(e *core.Entry, reason metrics.DropReason, why cause) {
+	s.noteDrop(e, reason) // first, so that no crash stores only the removal
 	s.queue.RemoveReserved(e.Seq)
 	s.reportDrop(e, reason, why)
 }

@@ -41,6 +41,9 @@ type LocalSubscription struct {
 	bytes   int
 	closed  bool
 	skipped uint64 // see SkipWhenFull
+	// gaps has, for each run of dropped messages, the value of queued at that time.
+	gaps    []uint64
+	queued  uint64 // counts the messages that were added to queue
 	emptyAt int64  // when the queue was last empty
 	signal  chan struct{}
 	// progress measures how fast the program calls Next.
@@ -125,6 +128,9 @@ func (l *LocalSubscription) push(r *Routed, sub *Subscription, m *core.Message, 
 			l.b.Drop(metrics.DroppedEvent{
 				TopicName: m.TopicName, QoS: qos, Reason: metrics.DropQueueFull,
 			})
+			if n := len(l.gaps); n == 0 || l.gaps[n-1] != l.queued {
+				l.gaps = append(l.gaps, l.queued)
+			}
 		}
 		return false
 	}
@@ -133,6 +139,7 @@ func (l *LocalSubscription) push(r *Routed, sub *Subscription, m *core.Message, 
 	pub.Retain = retain
 	pub.Properties.SubscriptionIdentifiers = ids
 	l.queue = append(l.queue, pub)
+	l.queued++
 	l.bytes += cost
 	syncx.Notify(l.signal)
 	return true
@@ -155,7 +162,11 @@ func (l *LocalSubscription) acceptOverfull(r *Routed, sub *Subscription, cost in
 	return taken
 }
 
-// Next waits for the next message. After Close it returns the remaining ones, and then ErrClosed.
+var errGap = fmt.Errorf("%w: messages were dropped here, because the subscription was read too "+
+	"slowly; give it a Name or a larger Buffer, or set SkipWhenFull", errs.ErrQueueFull)
+
+// Next waits for the next message. It returns ErrQueueFull once in place of a run of dropped
+// messages. After Close it returns the remaining messages, and then ErrClosed.
 func (l *LocalSubscription) Next(ctx context.Context) (Message, error) {
 	for {
 		if m, ok := l.nextRetained(); ok {
@@ -165,6 +176,11 @@ func (l *LocalSubscription) Next(ctx context.Context) (Message, error) {
 			continue
 		}
 		l.mu.Lock()
+		if len(l.gaps) > 0 && l.gaps[0] == l.queued-uint64(len(l.queue)) {
+			l.gaps = l.gaps[1:]
+			l.mu.Unlock()
+			return Message{}, errGap
+		}
 		if len(l.queue) > 0 {
 			m := l.queue[0]
 			l.queue[0] = Message{}

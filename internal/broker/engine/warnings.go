@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
+	"math"
 	"strings"
 
 	"github.com/shoalmq/shoal/internal/base/errs"
@@ -90,7 +91,11 @@ func (b *Broker) limitFor(reason metrics.DropReason, clientID string) string {
 	}
 	switch reason {
 	case metrics.DropQueueFull:
-		return fmt.Sprintf("%d messages, %d bytes", l.QueuedMessages, l.QueuedBytes)
+		most := l.core.Most()
+		if most.Len == math.MaxInt32 {
+			return fmt.Sprintf("%d bytes", most.Bytes)
+		}
+		return fmt.Sprintf("%d messages, %d bytes", most.Len, most.Bytes)
 	case metrics.DropSlowConsumer:
 		return fmt.Sprintf("%d bytes", l.QoS0Bytes)
 	case metrics.DropBacklogFull:

@@ -164,6 +164,9 @@ func (r *Replies) read(b *engine.Broker, l *listener, filters []string) error {
 	close(l.subscribed)
 	for {
 		m, err := sub.Next(l.ctx)
+		if errors.Is(err, errs.ErrQueueFull) {
+			continue // the replies to the other requests may still come
+		}
 		if err != nil {
 			return err
 		}

@@ -496,7 +496,7 @@ func (h *historian) findLimits(t *testing.T) {
 	for _, payload := range []string{"third", "dropped"} {
 		pub.Publish(1, "commands", payload)
 	}
-	c := h.login(t, 1, "lim", "limited", true)
+	c := h.login(t, 1, "lim", "limited", false) // it is told of its loss
 	for _, payload := range []string{"first", "second", "third"} {
 		expect(t, c, 1, "commands", payload)
 	}

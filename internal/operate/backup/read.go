@@ -176,8 +176,7 @@ func (c *contents) addSession(s *target) error {
 	if _, twice := c.clientIDs[s.ClientID]; twice {
 		return fmt.Errorf("the session %q is there twice", s.ClientID)
 	}
-	if s.ClientID == "" || s.Expiry == 0 || s.DisconnectedAt < 0 || s.Last > maxSeq ||
-		slices.Contains(s.Received, 0) {
+	if s.ClientID == "" || s.Expiry == 0 || s.DisconnectedAt < 0 || s.Last > maxSeq {
 		return errRecord
 	}
 	c.clientIDs[s.ClientID] = struct{}{}

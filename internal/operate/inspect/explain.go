@@ -481,8 +481,8 @@ func (x *explainer) checkQueue(o *engine.Outlook) {
 			"behind are refused.")
 	case o.Refuses:
 		x.add(notDelivered, causeQueueFull, "The queue of %q is full, so the message would be refused "+
-			"(WithRefuseWhenFull; limits.refuse-when-full), unless it is for a shared group in which "+
-			"another member has room.", c.ClientID)
+			"(WithRefuseWhenFull and WithDropWhenFull; limits.refuse-when-full and drop-when-full), "+
+			"unless it is for a shared group in which another member has room.", c.ClientID)
 	case o.BrokerFull:
 		x.add(notDelivered, causeOverLimit, "The queues of all sessions together, or of the tenant, "+
 			"are full (TotalLimits.QueuedBytes; limits.total; or the limit "+

@@ -87,8 +87,8 @@ type Source interface {
 	AcceptsMessages() bool
 	// CountExpired counts messages that another system has deleted before a bridge read them.
 	CountExpired(n uint64)
-	// SetRefusing replaces the names of shoal.WithRefuseWhenFull on this node.
-	SetRefusing(names []string)
+	// SetRefusing replaces the names of shoal.WithRefuseWhenFull and WithDropWhenFull on this node.
+	SetRefusing(names, dropping []string)
 	// CheckFilters returns an error for each filter that CheckOwnFilter refuses.
 	CheckFilters(filters ...string) error
 	// CheckProtection returns the warnings about these names for a broker that is not started.

@@ -29,6 +29,7 @@ type Config struct {
 
 	DeadLetters deadletters.Limits
 	Refusing    []string // see shoal.WithRefuseWhenFull
+	Dropping    []string // see shoal.WithDropWhenFull
 	IsWitness   bool
 	HasStreams  bool
 
@@ -98,7 +99,7 @@ func (p *Program) Bind(b *engine.Broker, in *inspect.Inspector, cfg Config) inve
 		declared = nil
 	}
 	p.Services = services.NewSet(b, p.Consumers, declared)
-	b.SetRefusing(cfg.Refusing)
+	b.SetRefusing(cfg.Refusing, cfg.Dropping)
 	in.SetBridges(p.describeBridges)
 	in.SetWiring(p.describe)
 	in.SetStores(p.deadLettersOf)

@@ -20,7 +20,7 @@ const maxProtectionWarnings = 10
 func (p *Program) protectionWarnings() (warnings []string) {
 	noWait, cancel := context.WithCancel(context.Background())
 	cancel()
-	names := p.b.Refusing()
+	names, _ := p.b.Refusing()
 	slices.Sort(names)
 	for _, name := range slices.Compact(names) {
 		if strings.HasPrefix(name, protected.ClientPrefix) && p.cfg.SessionsBelongToNobody() {

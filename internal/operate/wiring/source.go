@@ -61,7 +61,7 @@ func (s source) AcceptsMessages() bool { return s.p.b.Serving() && !s.p.b.Memory
 
 func (s source) CountExpired(n uint64) { s.p.b.Counters().AddDropped(metrics.DropExpired, n) }
 
-func (s source) SetRefusing(names []string) { s.p.b.SetRefusing(names) }
+func (s source) SetRefusing(names, dropping []string) { s.p.b.SetRefusing(names, dropping) }
 
 func (s source) CheckFilters(filters ...string) error {
 	return inventory.CheckOwnFilters(filters, s.p.cfg.HasStreams)

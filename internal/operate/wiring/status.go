@@ -11,7 +11,10 @@ import (
 	"github.com/shoalmq/shoal/internal/operate/inventory"
 )
 
-const refusingSetting = "WithRefuseWhenFull (limits.refuse-when-full)"
+const (
+	refusingSetting = "WithRefuseWhenFull (limits.refuse-when-full)"
+	droppingSetting = "WithDropWhenFull (limits.drop-when-full)"
+)
 
 // describe describes the Program for the status.
 func (p *Program) describe() inspect.Wiring {
@@ -20,7 +23,9 @@ func (p *Program) describe() inspect.Wiring {
 		Filters: make(map[string][]string), Passing: make(map[string][]string),
 		Readers: make(map[string]streamname.Filter), Settings: maps.Clone(p.cfg.Settings),
 	}
-	w.Settings[refusingSetting] = fmt.Sprint(p.refusingBeyondConsumers())
+	refusing, dropping := p.b.Refusing()
+	w.Settings[refusingSetting] = describeNames(refusing)
+	w.Settings[droppingSetting] = describeNames(dropping)
 	p.describeDeclared(&w)
 	w.Warnings = append(w.Warnings, p.protectionWarnings()...)
 	p.Consumers.Describe(&w)
@@ -59,15 +64,9 @@ func (p *Program) describeExtensions(w *inspect.Wiring) {
 	}
 }
 
-// refusingBeyondConsumers returns the sorted names of WithRefuseWhenFull. It leaves out those of
-// WithSubscription, since the status names a missing subscription already.
-func (p *Program) refusingBeyondConsumers() []string {
-	names := slices.DeleteFunc(p.b.Refusing(), func(name string) bool {
-		isNamed := func(c consumers.Config) bool { return c.Name == name }
-		return slices.ContainsFunc(p.cfg.Consumers, isNamed)
-	})
+func describeNames(names []string) string {
 	slices.Sort(names)
-	return slices.Compact(names)
+	return fmt.Sprint(slices.Compact(names))
 }
 
 // describeBridges describes the bridges, and the consumers with dead letters on this node.

@@ -100,19 +100,26 @@ func (l *Loaded) AllBridges() ([]Named, error) {
 	return withTLSFiles(all), nil
 }
 
-// refusingBridges checks limits.refuse-when-full. A mistyped name would leave its bridge dropping.
+// refusingBridges checks the names in limits.refuse-when-full and limits.drop-when-full.
 func (v *validator) refusingBridges() {
 	l := v.l
 	comqtt := map[int]string{BridgeToKafka: "kafka", BridgeToWebhook: "webhook"}[l.BridgeWay]
+	isBridge := func(name string) bool {
+		return name != "" && (name == "shoal.rules" || name == comqtt || find(l.Bridges, name) != nil)
+	}
+	const noBridge = "there is no bridge %q; write a name that is below bridges, or shoal.rules"
 	for _, name := range l.Limits.RefuseWhenFull {
 		if protected.Is(name) {
 			if err := protected.Check(name); err != nil {
 				v.bad("limits.refuse-when-full", "%q: %v", name, err)
 			}
-		} else if name == "" || name != "shoal.rules" && name != comqtt &&
-			find(l.Bridges, name) == nil {
-			v.bad("limits.refuse-when-full", "there is no bridge %q; write a name that is below "+
-				"bridges, or shoal.rules; %s", name, protected.Usage)
+		} else if !isBridge(name) {
+			v.bad("limits.refuse-when-full", noBridge+"; %s", name, protected.Usage)
+		}
+	}
+	for _, name := range l.Limits.DropWhenFull {
+		if !isBridge(name) {
+			v.bad("limits.drop-when-full", noBridge, name)
 		}
 	}
 }

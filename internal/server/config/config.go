@@ -208,7 +208,8 @@ type Limits struct {
 	QoS0Wait           time.Duration `key:"qos0-wait" empty:"allowed" doc:"time after which a message of QoS 0 is dropped if its client gets them faster than it reads; a burst that is over waits four times as long"`
 	BurstBytes         int           `key:"burst-bytes" empty:"allowed" is:"bytes" doc:"bytes by which a client that keeps reading may exceed the default limits of its queue and of QoS 0; 1 turns this off"`
 	WhenFull           string        `key:"when-full" empty:"allowed" default:"wait" is:"word" doc:"what happens when the queue of a client is full: wait (delay the publishers as long as the client reads; for 3 s if others want the messages too), wait-always, drop-newest or drop-oldest"`
-	RefuseWhenFull     []string      `key:"refuse-when-full" empty:"refused" doc:"consumers that refuse messages while their queue is full, instead of dropping them: the name of a bridge, shoal.rules for the message rules, client:CLIENTID, or group:SHARENAME"`
+	RefuseWhenFull     []string      `key:"refuse-when-full" empty:"refused" doc:"clients and groups that refuse messages while their queue is full, as bridges and message rules do: client:CLIENTID, or group:SHARENAME"`
+	DropWhenFull       []string      `key:"drop-when-full" empty:"refused" doc:"bridges that drop messages while their queue is full, instead of refusing publishers; shoal.rules stands for the message rules"`
 	ConnectTimeout     time.Duration `key:"connect-timeout" empty:"allowed" doc:"time after which a connection without a CONNECT is closed"`
 	WriteTimeout       time.Duration `key:"write-timeout" empty:"allowed" doc:"time after which a connection is closed if the client reads nothing (default: 30s, or one and a half times the Keep Alive if that is longer)"`
 	StickyTimeout      time.Duration `key:"sticky-timeout" empty:"allowed" doc:"time after which a standby replaces the active member of a sticky group that has messages and acknowledges none; the status warns after half of it (default: 30s)"`
@@ -254,6 +255,7 @@ type Customs struct {
 	QueueQoS0Messages          bool   `key:"queue-qos0-messages" empty:"allowed" doc:"keep messages of QoS 0 for a persistent session while its client is away"`
 	NoWillOnTakeover           bool   `key:"no-will-on-takeover" empty:"allowed" doc:"do not publish the will of a connection that is closed because the same client has connected again"`
 	CheckRetainSource          bool   `key:"check-retain-source" empty:"refused" doc:"send a retained message to new subscribers only if its publisher is still allowed to publish it"`
+	RefusalCodes               bool   `key:"refusal-codes" empty:"allowed" doc:"answer a message of MQTT 5 with 0x97 or 0x83 if there is no room or the store fails, instead of disconnecting its publisher without an answer; the publisher must then publish it anew"`
 	StrictReceiveMaximum       bool   `key:"strict-receive-maximum" empty:"allowed" doc:"disconnect an MQTT 5 client that exceeds the Receive Maximum, even if it could be slowed down"`
 	KeepSessionsOfDeletedUsers bool   `key:"keep-sessions-of-deleted-users" empty:"allowed" doc:"refuse another user with the client ID of a session even if the user who created it was deleted"`
 	EndDeniedSubscriptions     bool   `key:"end-denied-subscriptions" empty:"allowed" doc:"end a subscription that the access rules no longer allow, instead of suspending it until they do"`

@@ -11,7 +11,7 @@ import (
 
 // setLimits applies the limits in fresh that can change while the broker runs.
 func (a *App) setLimits(b *shoal.Broker, fresh *config.Loaded) error {
-	inventory.Of(b).SetRefusing(fresh.Limits.RefuseWhenFull)
+	inventory.Of(b).SetRefusing(fresh.Limits.RefuseWhenFull, fresh.Limits.DropWhenFull)
 	return errors.Join(b.SetLimits(a.changedLimits(fresh)), a.limitConnections(b, fresh),
 		b.SetRateLimits(rateLimits(&fresh.Limits)), a.tenants.SetDefaults(tenantDefaults(fresh)),
 		b.SetTotalLimits(total(&fresh.Limits.Total)))

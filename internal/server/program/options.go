@@ -28,6 +28,7 @@ func (a *App) Options() ([]shoal.Option, error) {
 		shoal.WithSharedStrategy(sharedStrategy(l.SharedStrategy)),
 		shoal.WithLimits(limits(l)),
 		shoal.WithRefuseWhenFull(l.Limits.RefuseWhenFull...),
+		shoal.WithDropWhenFull(l.Limits.DropWhenFull...),
 		shoal.WithCapabilities(capabilities(&caps)),
 		shoal.WithTotalLimits(total(&l.Limits.Total)),
 		shoal.WithMemoryLimit(a.memory.broker),
@@ -139,6 +140,9 @@ func customs(c *config.Customs) (opts []shoal.Option) {
 	}
 	if c.QueueQoS0Messages {
 		opts = append(opts, shoal.WithQueuedQoS0())
+	}
+	if c.RefusalCodes {
+		opts = append(opts, shoal.WithRefusalCodes())
 	}
 	if c.StrictReceiveMaximum {
 		opts = append(opts, shoal.WithStrictReceiveMaximum())

@@ -7,6 +7,7 @@ import "github.com/shoalmq/shoal/internal/base/codec"
 type Idle struct {
 	Last, Stored     uint64
 	Held, HasNewQoS2 bool
+	HasLoss          bool
 	Paged            Paged // its From is 0 if the queue is empty
 	// Conn is the last connection if that had a Maximum Packet Size, and otherwise nil; see Detach.
 	Conn *Conn
@@ -20,6 +21,7 @@ func (s *Session) Idle() (idle Idle, ok bool) {
 		return idle, false
 	}
 	idle = Idle{Last: s.seq, Stored: s.stored, Held: s.held, HasNewQoS2: s.hasNewQoS2}
+	idle.HasLoss = s.hasLoss
 	if s.paged != nil {
 		idle.Paged = *s.paged
 	}
@@ -34,6 +36,7 @@ func (s *Session) ResumeIdle(idle *Idle) {
 	s.seq = idle.Last
 	s.Hold(idle.Held, idle.Stored)
 	s.hasNewQoS2 = idle.HasNewQoS2
+	s.hasLoss = idle.HasLoss
 	if idle.Paged.From != 0 {
 		s.ResumeRange(new(idle.Paged))
 	}
@@ -50,7 +53,7 @@ func (s *Session) ResumeConn(c *Conn) {
 // Paged.ArrivedAt and Conn.
 func (idle *Idle) Code(c *codec.Coder) {
 	codec.Numbers(c, &idle.Last, &idle.Stored)
-	c.Flags(&idle.Held, &idle.HasNewQoS2)
+	c.Flags(&idle.Held, &idle.HasNewQoS2, &idle.HasLoss)
 	if p := &idle.Paged; c.Has(p.From != 0) {
 		codec.Numbers(c, &p.From, &p.Through)
 		codec.Numbers(c, &p.FirstExpiry)

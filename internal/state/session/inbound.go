@@ -100,7 +100,7 @@ func (s *Session) UnreserveID(id uint16) bool {
 }
 
 // Unreleased returns the packet identifiers that were received and not released, except for
-// reserved ones, in no order.
+// reserved ones, in no order. LossID is among them if the session has that mark.
 func (s *Session) Unreleased() []uint16 {
 	ids := make([]uint16, 0, len(s.in))
 	for id, r := range s.in {
@@ -108,8 +108,17 @@ func (s *Session) Unreleased() []uint16 {
 			ids = append(ids, id)
 		}
 	}
+	if s.hasLoss {
+		ids = append(ids, LossID)
+	}
 	return ids
 }
 
 // ResumeReceived restores a packet identifier, as Resume restores entries.
-func (s *Session) ResumeReceived(id uint16) { s.take(id, received{}) }
+func (s *Session) ResumeReceived(id uint16) {
+	if id == LossID {
+		s.hasLoss = true
+		return
+	}
+	s.take(id, received{})
+}

@@ -38,7 +38,7 @@ func (s *Session) Offer(e *Entry, now int64) (p pace.Pressure, taken bool) {
 		progress.Empty(now)
 	case !s.limits.Wait:
 	case 2*s.live >= s.limits.QueuedMessages || 2*s.bytes >= s.limits.QueuedBytes:
-		if cost := e.Msg.Cost(); s.full(cost) {
+		if cost := e.Msg.Cost(); s.full(cost) || s.attached && s.slowsDown(cost) {
 			return s.offerFull(e, cost, now)
 		}
 		progress.Look(now)
@@ -50,6 +50,7 @@ func (s *Session) Offer(e *Entry, now int64) (p pace.Pressure, taken bool) {
 
 func (s *Session) offerFull(e *Entry, cost int, now int64) (p pace.Pressure, taken bool) {
 	p, taken = s.pressure(cost, now)
+	taken = taken || !s.full(cost)
 	if taken {
 		s.push(e)
 	} else if e.Share == "" { // otherwise another member of the group may take it
@@ -61,8 +62,11 @@ func (s *Session) offerFull(e *Entry, cost int, now int64) (p pace.Pressure, tak
 // MayExceed reports whether the queue is full, but may have expired messages that are not in
 // memory, and stays within twice its limits with m.
 func (s *Session) MayExceed(m *Message, now int64) bool {
-	return s.MayHaveExpired(now) && s.full(m.Cost()) && s.live/2 < s.limits.QueuedMessages &&
-		(s.bytes+m.Cost())/2 <= s.limits.QueuedBytes
+	if !s.MayHaveExpired(now) || !s.full(m.Cost()) {
+		return false
+	}
+	most := s.limits.Most()
+	return s.live/2 < most.Len && (s.bytes+m.Cost())/2 <= most.Bytes
 }
 
 // OfferBeyond is Offer after MayExceed. It takes the entry, and reports whether Offer would have.
@@ -103,12 +107,16 @@ func (s *Session) over(cost int) int {
 	return over
 }
 
-// Overfull reports whether the queue is over its limits.
-func (s *Session) Overfull() bool { return s.Exceeds(Size{s.live, s.bytes}) }
+// Overfull reports whether the queue is over the limits at which publishers are slowed down.
+func (s *Session) Overfull() bool {
+	return Size{s.live, s.bytes}.exceeds(Size{s.limits.QueuedMessages, s.limits.QueuedBytes})
+}
 
-// Exceeds reports whether a queue of this size would be over the limits.
-func (s *Session) Exceeds(size Size) bool {
-	return size.Len > s.limits.QueuedMessages || size.Bytes > s.limits.QueuedBytes && size.Len > 1
+// Exceeds reports whether a queue of this size would have more than it may take.
+func (s *Session) Exceeds(size Size) bool { return size.exceeds(s.limits.Most()) }
+
+func (size Size) exceeds(limit Size) bool {
+	return size.Len > limit.Len || size.Bytes > limit.Bytes && size.Len > 1
 }
 
 // DropsUnsent reports whether further messages may soon push out some that are not sent yet.
@@ -119,12 +127,16 @@ func (s *Session) DropsUnsent() bool {
 
 // full reports whether there is no room for a message.
 func (s *Session) full(cost int) bool {
-	return s.limits.IsFull(Size{s.live, s.bytes}, cost)
+	return (!s.attached || s.slowsDown(cost)) && Size{s.live, s.bytes}.lacksRoom(s.limits.Most(), cost)
 }
 
-// IsFull reports whether a queue of a size has no room for a message.
-func (l *Limits) IsFull(size Size, cost int) bool {
-	return size.Len > 0 && (size.Len >= l.QueuedMessages || size.Bytes+cost > l.QueuedBytes)
+// slowsDown reports whether the queue would be full without its Overflow.
+func (s *Session) slowsDown(cost int) bool {
+	return Size{s.live, s.bytes}.lacksRoom(Size{s.limits.QueuedMessages, s.limits.QueuedBytes}, cost)
+}
+
+func (size Size) lacksRoom(limit Size, cost int) bool {
+	return size.Len > 0 && (size.Len >= limit.Len || size.Bytes+cost > limit.Bytes)
 }
 
 // Full reports whether Push would drop m or others.

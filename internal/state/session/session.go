@@ -15,6 +15,9 @@ type Limits struct {
 	// counts Message.Cost. A single message may exceed it.
 	QueuedMessages int
 	QueuedBytes    int
+	// Overflow replaces these limits for a stored queue. A connected client still gets them, and
+	// its publishers are still slowed down there.
+	Overflow Overflow
 	// DropOldest drops the oldest queued message instead of the new one.
 	DropOldest bool
 	// KeepsExpired lets expired messages stay in the queue until their turn.
@@ -38,6 +41,35 @@ type Limits struct {
 	ShortOfMemory *atomic.Bool
 	// PageLen, unless it is 0, is the number of entries in a page; see PageSize.
 	PageLen int
+}
+
+// Overflow says which limits of a queue give way to the room in its store. The zero value is none.
+type Overflow struct {
+	Messages, Bytes bool
+	Store           RoomTeller
+}
+
+// RoomTeller is the store of the queues.
+type RoomTeller interface {
+	// QueueRoom returns the size that one queue may have now, or 0 if the queues stay in memory. It
+	// must not block.
+	QueueRoom() int
+}
+
+// Most returns the size at which a queue takes no more messages.
+func (l *Limits) Most() Size {
+	most := Size{l.QueuedMessages, l.QueuedBytes}
+	if !l.Overflow.Messages && !l.Overflow.Bytes {
+		return most
+	}
+	room := l.Overflow.Store.QueueRoom()
+	if l.Overflow.Messages && room > 0 {
+		most.Len = math.MaxInt32
+	}
+	if l.Overflow.Bytes && room > 0 {
+		most.Bytes = room
+	}
+	return most
 }
 
 // Conn is what a session must know of a connection and its CONNECT.
@@ -117,6 +149,7 @@ type Session struct {
 	held           bool // QoS 2 entries must be stored before they are sent
 	hasNewQoS2     bool // see MayAwaitStore
 	needsIntercept bool // the next entry waits only for Intercepted
+	hasLoss        bool // see MarkLoss
 }
 
 // activity is the part of a Session that an absent client with an empty queue does not need.

@@ -3,6 +3,7 @@ package kv
 import (
 	"context"
 	"errors"
+	"math"
 	"syscall"
 	"time"
 )
@@ -56,6 +57,19 @@ func (w *Writer) Room() (bytes int64, near bool) {
 	return room / 2, room < nearLimit // see LacksRoom
 }
 
+// Free returns how many more bytes the store takes, and false if it does not tell. It does not
+// block.
+func (w *Writer) Free() (bytes int64, isKnown bool) {
+	if w.teller != nil && !w.hasAsked.Load() {
+		return math.MaxInt64, true // no queue is cut short before the first answer
+	}
+	bytes = w.storeRoom.Load()
+	if w.memory != nil {
+		bytes = min(bytes, w.memory.FreeMemory())
+	}
+	return bytes, bytes != math.MaxInt64
+}
+
 // LacksRoom reports whether the store would use its reserve with so many more bytes, besides the
 // changes that are not committed. A store may write each byte to a log first, so they count twice.
 func (w *Writer) LacksRoom(bytes int) bool {
@@ -91,6 +105,7 @@ func (w *Writer) checkLimit(ctx context.Context) {
 		}
 	}
 	w.limitCheckedAt = time.Now()
+	w.hasAsked.Store(true)
 	if !full {
 		w.overLimit.Store(0)
 	}

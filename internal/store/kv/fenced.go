@@ -86,6 +86,7 @@ func NewFencedWriter(s FencedStorage, log *slog.Logger,
 	w := &FencedWriter{store: s, stale: stale, proposeDedup: proposeDedup}
 	w.init(log, FailureTimeout, FailureTimeout, maxSharedCommitBytes)
 	w.teller, _ = s.(FullTeller)
+	w.memory, _ = s.(MemoryTeller)
 	w.put = w.putFenced
 	w.afterCommit = func(wait *ack.Pending) {
 		w.awaitStaleChecks(nil, false, wait)

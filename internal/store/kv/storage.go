@@ -29,6 +29,11 @@ type FullTeller interface {
 	Full(ctx context.Context) bool
 }
 
+// MemoryTeller is the internal form of shoal.MemoryTeller, which has the documentation.
+type MemoryTeller interface {
+	FreeMemory() int64
+}
+
 // RoomTeller is the internal form of shoal.RoomTeller, which has the documentation.
 type RoomTeller interface {
 	Room(ctx context.Context) int64

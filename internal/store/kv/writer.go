@@ -51,6 +51,8 @@ type Writer struct {
 	overLimit        atomic.Int64 // bytes that were committed since the store is full
 	limitCheckedAt   time.Time    // only Run uses it
 	fullWarning      syncx.Seldom
+	memory           MemoryTeller // nil if the store is none
+	hasAsked         atomic.Bool  // checkLimit has run
 
 	mu         sync.Mutex
 	units      []unit
@@ -123,6 +125,7 @@ func NewWriter(s Storage, log *slog.Logger) *Writer {
 	w := new(Writer)
 	w.init(log, localCommitTimeout, 0, maxCommitBytes)
 	w.teller, _ = s.(FullTeller)
+	w.memory, _ = s.(MemoryTeller)
 	w.put = func(ctx context.Context, units []unit) (func(*ack.Pending), error) {
 		ops := units[0].ops
 		for i := range units[1:] {

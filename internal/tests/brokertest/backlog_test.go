@@ -422,7 +422,7 @@ func (s slowCommits) Commit(ctx context.Context, ops []shoal.Op) error {
 func TestBacklogLimitRefusesUntilAQueueIsDrained(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const limit = 10_000
-		b := start(t, shoal.WithStorage(disk.Open(t.TempDir()+"/db", disk.WithNoSync())),
+		b := start(t, shoal.WithRefusalCodes(), shoal.WithStorage(disk.Open(t.TempDir()+"/db", disk.WithNoSync())),
 			shoal.WithBacklogLimit(limit))
 		subscribeAndLeave(t, b, "away", 1, "t", "will")
 		live, _ := connectWith(t, b, persistent("live", true))

@@ -179,7 +179,7 @@ func TestBridgeQueueIsBounded(t *testing.T) {
 			<-ctx.Done()
 			return nil
 		}}
-		b := start(t, shoal.WithBridge(br), shoal.WithLimits(shoal.Limits{
+		b := start(t, shoal.WithBridge(br), shoal.WithDropWhenFull("b"), shoal.WithLimits(shoal.Limits{
 			QueuedMessages: 5,
 			InFlight:       5,
 		}))

@@ -136,13 +136,15 @@ func TestSubscribe(t *testing.T) {
 		for i := range 3 { // the others found it full
 			require.Equal(t, strconv.Itoa(i), string(next(t, s).Payload))
 		}
+		_, err := s.Next(t.Context())
+		require.ErrorIs(t, err, shoal.ErrQueueFull)
 		none(t, s)
 		require.EqualValues(t, 2, b.Metrics().Dropped[shoal.DropQueueFull])
 		pub.Publish(1, "t", "left")
 		require.NoError(t, s.Close())
 		require.NoError(t, s.Close())
 		require.Equal(t, "left", string(next(t, s).Payload))
-		_, err := s.Next(t.Context())
+		_, err = s.Next(t.Context())
 		require.ErrorIs(t, err, shoal.ErrClosed)
 		none(t, subscribe(t, b, shoal.SubscribeOptions{RetainHandling: 2}, "#"))
 

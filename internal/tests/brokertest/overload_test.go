@@ -142,7 +142,7 @@ func TestNobodyIsHeldBackForAStalledSubscriber(t *testing.T) {
 			good.Quiesce() // its acknowledgement has arrived
 		}
 		require.LessOrEqual(t, time.Since(began), time.Millisecond)
-		require.EqualValues(t, 4*limit+1, b.Metrics().Dropped[shoal.DropQueueFull])
+		require.Equal(t, packets.QuotaExceeded, stalled.AwaitEnd().ReasonCode, "it is told of its loss")
 	})
 }
 

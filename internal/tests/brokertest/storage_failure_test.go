@@ -169,7 +169,7 @@ func TestUnstoredMessagesAreRefusedBeforeTheyGoOut(t *testing.T) {
 			t.Run(name+" "+version, func(t *testing.T) {
 				synctest.Test(t, func(t *testing.T) {
 					store := &gated{Store: memory.New()}
-					b := start(t, shoal.WithStorage(store))
+					b := start(t, shoal.WithRefusalCodes(), shoal.WithStorage(store))
 					live := connect(t, b, "live")
 					live.Subscribe(2, "#")
 					kept, _ := connectWith(t, b, persistent("kept", true))
@@ -486,7 +486,7 @@ func TestChangesOfAFailingStoreAreCompacted(t *testing.T) {
 func TestGroupOfClientsWithoutASessionWhileTheStoreFails(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		store := &gated{Store: memory.New()}
-		b := start(t, shoal.WithStorage(store))
+		b := start(t, shoal.WithRefusalCodes(), shoal.WithStorage(store))
 		member := connect(t, b, "member")
 		member.Subscribe(1, "$share/g/t")
 		pub := connect(t, b, "pub")
@@ -506,7 +506,7 @@ func TestGroupOfClientsWithoutASessionWhileTheStoreFails(t *testing.T) {
 func TestNoMessageOvertakesARefusedOne(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		store := &gated{Store: memory.New()}
-		b := start(t, shoal.WithStorage(&run{Storage: store}))
+		b := start(t, shoal.WithRefusalCodes(), shoal.WithStorage(&run{Storage: store}))
 		sub := connect(t, b, "sub")
 		sub.Subscribe(0, "unstored")
 		pub, _ := connectWith(t, b, persistent("pub", true))

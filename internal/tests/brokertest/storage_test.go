@@ -378,7 +378,7 @@ func TestClockPutBackOverRestart(t *testing.T) {
 func TestStorageFails(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		store := &gated{Store: memory.New()}
-		b := start(t, shoal.WithStorage(store))
+		b := start(t, shoal.WithRefusalCodes(), shoal.WithStorage(store))
 		sub, _ := connectWith(t, b, persistent("sub", true))
 		sub.Subscribe(2, "t")
 		sub.Disconnect()

@@ -1,13 +1,10 @@
 package brokertest
 
 import (
-	"bytes"
 	"context"
 	"errors"
 	"fmt"
-	"log/slog"
 	"net"
-	"strings"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
@@ -156,23 +153,6 @@ func TestTemporaryFailureDelaysAWill(t *testing.T) {
 		sub.ExpectPublish("t", "")
 		sub.ExpectNothing(2 * time.Minute)
 	}, "will", "authorize publish")
-}
-
-// A program that refuses bad payloads does not send its devices into a loop.
-func TestPlainErrorStillDropsAndSaysSoOnce(t *testing.T) {
-	var log bytes.Buffer
-	synctest.Test(t, func(t *testing.T) {
-		o := &outage{hook: "publish", err: errRefused}
-		o.down.Store(true)
-		b := start(t, shoal.WithHook(o), shoal.WithLogger(slog.New(slog.NewTextHandler(&log, nil))))
-		device := dial(t, b, packets.V311)
-		device.Connect(&packets.Connect{ClientID: "device"})
-		for range 3 {
-			require.Equal(t, packets.Success, device.Publish(1, "t", "bad"))
-		}
-		require.True(t, connect(t, b, "new").Publish(1, "t", "bad").IsError())
-	})
-	require.Equal(t, 1, strings.Count(log.String(), "shoal.ErrTryAgain"))
 }
 
 func TestConsumedMessageIsAcknowledgedAndNotRouted(t *testing.T) {

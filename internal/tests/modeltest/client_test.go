@@ -49,6 +49,8 @@ type inbox struct {
 	mu      sync.Mutex
 	events  []event
 	arrived chan struct{}
+	// dropsFirst puts a drop before the packets of the same moment, which may tell of it.
+	dropsFirst bool
 }
 
 // readFrom returns when the connection has ended.
@@ -78,7 +80,7 @@ func (in *inbox) take() []event {
 	events := in.events
 	in.events = nil
 	rank := func(e event) int {
-		if e.conn != nil && e.conn.givenUp {
+		if e.drop != nil && in.dropsFirst || e.conn != nil && e.conn.givenUp {
 			return 0
 		}
 		return 1
@@ -95,6 +97,11 @@ func (r *run) handle(e event) {
 		return
 	}
 	c := e.conn
+	d, _ := e.packet.(*packets.Disconnect)
+	isKicked := e.err != nil && !c.isV5() || d != nil && d.ReasonCode == packets.QuotaExceeded
+	if r.options.TellsLoss && isKicked && c.accepted && !c.givenUp {
+		r.check(r.model.CheckKick(c.client))
+	}
 	if e.err != nil {
 		c.ended = true
 		if !c.givenUp && !r.handleRefusal(e) {
@@ -201,7 +208,7 @@ func (r *run) dial(s step, node int) *conn {
 	if p.ProtocolVersion == packets.V31 && !r.model.IsCertain(s.Client) {
 		p.ProtocolVersion = packets.V311
 	}
-	c := &conn{client: s.Client, node: node, connect: p, manual: s.Manual}
+	c := &conn{client: s.Client, node: node, connect: p, manual: s.Manual && !r.options.TellsLoss}
 	if s.Topic != "" {
 		m := r.newMessage(c, s)
 		p.Will = &packets.Will{

@@ -11,8 +11,8 @@
 //
 // One script in five is about a stream instead, and has a model of its own; see Stream and Reader.
 // Its readers come and go while rights and settings change, limits remove messages, nodes fail and
-// stores are lost. Between two messages that a reader gets, each stored message that it has asked for
-// must be denied, expired, or covered by the notice of a gap. No position may be used twice.
+// stores are lost. Between two messages that a reader gets, each stored message that it has asked
+// for must be denied, expired, or covered by the notice of a gap. No position may be used twice.
 //
 // # Scripts
 //
@@ -23,7 +23,9 @@
 //   - users and filter, in the first line: each client has a built-in user, with or without
 //     filtering on delivery. The client x:a is a in the tenant x.
 //   - queue=5, in the first line: the queues are small, and each missing message needs a counted
-//     drop. With protect, some clients and groups refuse publishers instead.
+//     drop. With protect, some clients and groups refuse publishers instead, and with codes they
+//     do so by a reason code. With tell, a session that has dropped a message must not be present.
+//     Such a script is judged only until a connected client has a loss.
 //   - deny, allow, password, ban, unban and remove: an operator changes the rights of a client, or
 //     removes its subscription. After deny partly, the client may still read one topic.
 //   - knock and heal: a client tries a node that is cut off, or keeps trying one that comes back.

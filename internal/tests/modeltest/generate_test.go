@@ -56,6 +56,9 @@ func generate(setUp string, seed uint64) script {
 			g.addSteps(oneOf(g, g.clients...))
 		}
 	}
+	first := &g.script[0]
+	first.Codes = first.Protect && seed%2 == 0
+	first.Tell = first.Queue > 0 && !first.Protect && seed%3 > 0
 	return g.script
 }
 

@@ -19,6 +19,7 @@ type Options struct {
 	FilterOnDelivery bool
 	Sticky           bool // all groups have shoal.SharedSticky
 	QueuedMessages   int  // the limit of each queue, if it is small
+	TellsLoss        bool // a full queue has the default policy, and not one that drops in silence
 	// Protected has the names of shoal.WithRefuseWhenFull. "group:x:y" is the group y of the tenant x.
 	Protected []string
 }
@@ -39,8 +40,8 @@ type Model struct {
 	stableAt time.Time // when the broker has recovered from the last fault
 	routedAt time.Time // when it has routed the messages that nobody acknowledges to a client
 	storedAt time.Time // when it has stored the retained messages of QoS 0
-	// endedUntil is when it has forgotten the full queues of ended sessions, and reportedUntil those
-	// of a failed node.
+	// endedUntil is when it has forgotten the full queues of ended sessions, and reportedUntil
+	// those of a failed node.
 	endedUntil, reportedUntil time.Time
 }
 
@@ -182,8 +183,8 @@ func (m *Model) Fail(f Fault) {
 	}
 }
 
-// blurTimes records a stop whose length the broker cannot know. It may count nothing of the stop, or
-// up to clockRefresh. What has expired before stays expired.
+// blurTimes records a stop whose length the broker cannot know. It may count nothing of the stop,
+// or up to clockRefresh. What has expired before stays expired.
 func (m *Model) blurTimes(stop time.Duration) {
 	m.Gaps["time-unseen"]++
 	spans := make(map[*span]bool)
@@ -209,6 +210,9 @@ func (m *Model) blurTimes(stop time.Duration) {
 // Sent records a packet that a client sends.
 func (m *Model) Sent(client string, packet packets.Packet) {
 	s := m.sessions[client]
+	if s != nil && s.loss == told && packet.Type() != packets.TypeConnect {
+		s.loss = noLoss
+	}
 	switch p := packet.(type) {
 	case *packets.Connect:
 		m.connect(p)

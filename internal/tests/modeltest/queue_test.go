@@ -44,7 +44,9 @@ func (r *run) offer(c *conn, p *packets.Publish) (accepted bool) {
 	case !refused:
 		r.model.Sent(c.client, p)
 		r.await("answer", c, func() bool { return !r.model.AwaitsAnswer(c.client) })
-	case !c.isV5():
+	case !r.codes && refusal.packet != nil && refusal.packet.Type() != packets.TypeDisconnect:
+		r.check(errors.New("final answer: the client may not repeat this message [MQTT-4.4.0-2]"))
+	case !c.isV5() || !r.codes:
 		r.giveUp(c)
 		r.model.Closed(c.client)
 	case refusal.packet.Type() == packets.TypeDisconnect:

@@ -87,8 +87,9 @@ func (m *Model) refuses(client string, sub *subscription) bool {
 	return first == denied
 }
 
-// excuseDenied lets the broker drop the denied messages of connected clients. An absent client keeps
-// them, because the right may be back when it returns. A group keeps them for its other members.
+// excuseDenied lets the broker drop the denied messages of connected clients. An absent client
+// keeps them, because the right may be back when it returns. A group keeps them for its other
+// members.
 func (m *Model) excuseDenied() {
 	for client, r := range m.rights {
 		s := m.sessions[client]
@@ -142,6 +143,9 @@ func (m *Model) Dropped(client, topic string, qos packets.QoS) error {
 	if _, isProtected := m.protection(s); isProtected {
 		return errors.New("drop at a protected queue: " + client)
 	}
+	if m.options.TellsLoss && qos > 0 {
+		s.loss = untold
+	}
 	waiting := len(s.withheld)
 	for _, g := range m.shared {
 		if g.offers[s] != nil && g.holder == nil {
@@ -157,8 +161,8 @@ func (m *Model) Dropped(client, topic string, qos packets.QoS) error {
 	if waiting <= m.options.QueuedMessages && !s.crashed && !isNew {
 		return errors.New("needless drop: the queue of " + client + " has room")
 	}
-	// The count does not say whether it is for the last message or for a retained one. After a crash,
-	// the model has several copies of a retained message, of which the broker sends one. Nor
+	// The count does not say whether it is for the last message or for a retained one. After a
+	// crash, the model has several copies of a retained message, of which the broker sends one. Nor
 	// does it say for which subscription it is, if each gets a copy.
 	var last *delivery
 	for _, d := range slices.Backward(s.deliveries) {
@@ -167,8 +171,8 @@ func (m *Model) Dropped(client, topic string, qos packets.QoS) error {
 		switch {
 		case !fits:
 		case last == nil && !isRetained && (d.gap != "" || m.mayBeExpired(d.msg)):
-			// A broadcast is dropped only when its session wakes. By then, a later one may have expired,
-			// or a crash may have allowed a copy of an earlier message.
+			// A broadcast is dropped only when its session wakes. By then, a later one may have
+			// expired, or a crash may have allowed a copy of an earlier message.
 		case isRetained || last == nil:
 			d.dropped = true
 			d.optional = true

@@ -23,6 +23,7 @@ type run struct {
 	model   *modeltest.Model
 	system  system
 	options modeltest.Options
+	codes   bool // see step.Codes
 	// latency is the time of one trip between the nodes, or of one commit.
 	latency time.Duration
 
@@ -63,12 +64,14 @@ func play(t *testing.T, s script) (o outcome) {
 			Cluster: setUp.Do != "single", PerSubscription: setUp.PerSubscription, QueueQoS0: setUp.QueueQoS0,
 			Users: setUp.Users, FilterOnDelivery: setUp.Filter, QueuedMessages: setUp.Queue,
 			Sticky: setUp.Strategy == int(shoal.SharedSticky), Protected: protectedIn(setUp),
+			TellsLoss: setUp.Tell,
 		}
 		r := &run{
-			t: t, latency: millis(setUp.Latency), options: options, model: modeltest.New(options),
+			t: t, latency: millis(setUp.Latency), options: options, codes: setUp.Codes, model: modeltest.New(options),
 			unreleased: make(map[exchange]*packets.Publish), passwords: make(map[string]string),
 			conns: make(map[string]*conn), inbox: inbox{arrived: make(chan struct{}, 1)}, began: time.Now(),
 		}
+		r.inbox.dropsFirst = setUp.Tell
 		r.system = startSystem(t, setUp, dropCounter{&r.inbox}, func(int) []shoal.Option { return nil })
 		r.started = time.Now()
 		defer func() {
@@ -77,6 +80,10 @@ func play(t *testing.T, s script) (o outcome) {
 			switch v := recover().(type) {
 			case nil:
 			case difference:
+				if errors.Is(v.error, modeltest.ErrUnknowable) {
+					o.gaps["(judged in part)"]++
+					return
+				}
 				o.difference = v.error
 			default:
 				panic(v)

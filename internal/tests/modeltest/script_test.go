@@ -36,6 +36,8 @@ type step struct {
 	Filter          bool // with Users, see builtin.Config.FilterOnDelivery
 	Queue           int  // a limit for the messages of each queue
 	Protect         bool // some queues refuse publishers while they are full; see protectedIn
+	Codes           bool // they do so with reason codes; see shoal.WithRefusalCodes
+	Tell            bool // with Queue, a client is told when its queue has dropped a message
 
 	// A set-up with Stream has the steps of streamRun.do. It and the step "settings" have the filters of
 	// the stream in Topic. With a Client, a Handler reads the history of that client's tenant. In a fault,

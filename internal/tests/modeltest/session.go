@@ -27,6 +27,7 @@ type session struct {
 	withheld      []*message      // those that it has not got for lack of the right
 	// crashed is set once the broker has crashed. It may then repeat a PUBREL.
 	crashed bool
+	loss    loss
 	emptyAt time.Time // when its queue was last known to be empty
 	// completedAgain counts the exchanges of QoS 2 whose ends a crash may have lost.
 	completedAgain int
@@ -99,7 +100,15 @@ func (m *Model) connect(p *packets.Connect) {
 // Connected judges the CONNACK that has accepted a CONNECT.
 func (m *Model) Connected(p *packets.Connect, ack *packets.ConnAck) error {
 	s := m.sessions[p.ClientID]
+	tellsLoss := false
+	if s != nil {
+		var err error
+		if tellsLoss, err = m.judgeLoss(s, p, ack); err != nil {
+			return err
+		}
+	}
 	switch {
+	case tellsLoss:
 	case p.ProtocolVersion == packets.V31: // it has no Session Present; see IsCertain
 	case ack.SessionPresent && s == nil:
 		return errors.New("session present: it should have ended [MQTT-4.1.0-2]")

@@ -84,8 +84,13 @@ func brokerOptions(t *testing.T, setUp step, drops shoal.DropObserver) (opts []s
 	limits := shoal.Limits{StickyTimeout: math.MaxInt64}
 	if setUp.Queue > 0 {
 		limits.QueuedMessages = setUp.Queue
-		limits.WhenFull = shoal.QueueDropNewest
 		opts = append(opts, shoal.WithHook(drops))
+	}
+	if setUp.Queue > 0 && !setUp.Tell {
+		limits.WhenFull = shoal.QueueDropNewest
+	}
+	if setUp.Codes {
+		opts = append(opts, shoal.WithRefusalCodes())
 	}
 	opts = append(opts, shoal.WithLimits(limits))
 	for _, name := range protectedIn(setUp) {

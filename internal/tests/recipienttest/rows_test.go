@@ -302,8 +302,8 @@ var named = &recipient{
 		rightWhileFull:  keepsAccepted,
 		prefixForgotten: filterLacksPrefix("the subscription reader"),
 		greedyTenant:    besideGreedyTenant(allTenants),
-		queuedMessages:  atLimit(queuedMessages, drops),
-		queuedBytes:     atLimit(queuedBytes, drops),
+		queuedMessages:  atLimit(queuedMessages, refuses),
+		queuedBytes:     atLimit(queuedBytes, refuses),
 		totalBytes:      atLimit(totalBytes, noEffect),
 		tenantBytes:     atLimit(tenantBytes, refuses),
 		backlogBytes:    atLimit(backlogBytes, refuses),
@@ -314,7 +314,7 @@ var named = &recipient{
 		rollTakenBack:   rolledBack,
 		consumerHangs:   statusNamesHung("the subscription reader"),
 		consumerIsSlow:  statusNamesSlow("the subscription reader"),
-		inExplain:       explained(drops),
+		inExplain:       explained(refuses),
 		inLists:         queueListed("$shoal/reader"),
 		inMetrics:       shown("/metrics", `shoal_subscription_queued{.*"reader"} 3`),
 		emptyArguments: testCase(func(t *testing.T, r *recipient) {
@@ -417,8 +417,8 @@ var bridged = &recipient{
 		rightWhileFull:  keepsAccepted,
 		prefixForgotten: filterLacksPrefix("the bridge sink"),
 		greedyTenant:    besideGreedyTenant(allTenants),
-		queuedMessages:  atLimit(queuedMessages, drops),
-		queuedBytes:     atLimit(queuedBytes, drops),
+		queuedMessages:  atLimit(queuedMessages, refuses),
+		queuedBytes:     atLimit(queuedBytes, refuses),
 		totalBytes:      atLimit(totalBytes, noEffect),
 		tenantBytes:     atLimit(tenantBytes, refuses),
 		backlogBytes:    atLimit(backlogBytes, refuses),
@@ -429,7 +429,7 @@ var bridged = &recipient{
 		rollTakenBack:   rolledBack,
 		consumerHangs:   statusNamesHung("bridge sink.*stopped delivering"),
 		consumerIsSlow:  statusNamesSlow("bridge sink"),
-		inExplain:       explained(drops),
+		inExplain:       explained(refuses),
 		inLists:         queueListed("$shoal/bridge/sink", "/api/v2/bridges", `"queued":3`),
 		inMetrics:       shown("/metrics", `shoal_bridge_queued{bridge="sink"} 3`),
 		emptyArguments: testCase(func(t *testing.T, r *recipient) {
@@ -488,7 +488,7 @@ var ruled = &recipient{
 		prefixForgotten: filterLacksPrefix("shoal.rules"),
 		greedyTenant:    besideGreedyTenant(allTenants),
 		queuedMessages:  atLimit(queuedMessages, noEffect),
-		queuedBytes:     atLimit(queuedBytes, drops),
+		queuedBytes:     atLimit(queuedBytes, refuses),
 		totalBytes:      atLimit(totalBytes, noEffect),
 		tenantBytes:     atLimit(tenantBytes, noEffect),
 		backlogBytes:    atLimit(backlogBytes, refuses),
@@ -499,7 +499,7 @@ var ruled = &recipient{
 		rollTakenBack:   rolledBack,
 		consumerHangs:   whenConsumerIsFull(true, "shoal.rules"),
 		consumerIsSlow:  whenConsumerIsFull(false, "shoal.rules"),
-		inExplain:       explained(drops),
+		inExplain:       explained(refuses),
 		inLists: testCase(func(t *testing.T, r *recipient) {
 			s := start(t, r, settings{})
 			s.works()

@@ -2,6 +2,7 @@ package recipienttest
 
 import (
 	"context"
+	"errors"
 	"log/slog"
 	"net"
 	"net/http"
@@ -199,6 +200,7 @@ func (s *scene) application(i int) clustertest.Application {
 	options := append([]shoal.Option{
 		shoal.WithAuthenticator(n.users), shoal.WithHook(n.tenants), n.later.Option(), shoal.WithHook(n.streams),
 		shoal.WithLimits(n.limits),
+		shoal.WithRefusalCodes(), // so that one connection can count the refused messages
 	}, n.options...)
 	if s.row.options != nil {
 		options = append(options, s.row.options(s, n)...)
@@ -295,10 +297,11 @@ func (s *scene) attach(changes ...func(*packets.Connect)) {
 	if s.row.subscribe == nil {
 		return
 	}
+	_, err := s.broker().Client(s.t.Context(), shoal.TenantPrefix(s.tenant)+"consumer", shoal.ClientOptions{})
 	s.consumer = s.connect(s.tenant, "consumer", append(changes, func(p *packets.Connect) {
 		p.Properties.ReceiveMaximum = packets.Some(uint16(2))
 	})...)
-	if !s.consumer.Ack.SessionPresent {
+	if errors.Is(err, shoal.ErrNoSession) { // after a loss, a session is there without being present
 		s.row.subscribe(s.consumer)
 	}
 }
