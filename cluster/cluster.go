@@ -282,7 +282,8 @@ func start(c *Cluster, self shoal.Node, sm shoal.StateMachine) (_ *running, err 
 		RemoveLostAfter: c.cfg.RemoveLostAfter, Voters: c.cfg.Voters,
 		Levels: level.Of(c.cfg.Network), SnapshotEntries: c.cfg.SnapshotEntries,
 		SnapshotBytes: c.cfg.SnapshotBytes, NoLazySync: c.cfg.NoLazySync,
-		OnLevel: func(level int) { c.level.Store(int64(level)) },
+		MayCreate: c.cfg.MayCreate,
+		OnLevel:   func(level int) { c.level.Store(int64(level)) },
 	}
 	if p := replicaOf(c); p != nil {
 		rc.Disposable = &raftlog.Disposable{

@@ -102,6 +102,10 @@ type Config struct {
 	// Two clusters can only be created by mistake if twice as many nodes start while the
 	// network is split into halves.
 	ExpectNodes int
+	// MayCreate is called whenever this node has found no cluster, and is about to create one,
+	// alone or with others. If it returns an error, the node goes on looking for a cluster, and
+	// gives that error as the reason why it does not serve. It may be nil, and must not block.
+	MayCreate func() error
 	// Dir is the directory for the replicated log, its snapshots, and the backlogs of persistent
 	// sessions. If it is empty, they are kept in memory. A node that restarts then copies
 	// everything from the other nodes, and all data is lost when all nodes are down at once.

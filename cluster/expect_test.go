@@ -1,6 +1,7 @@
 package cluster
 
 import (
+	"errors"
 	"log/slog"
 	"testing"
 	"time"
@@ -139,5 +140,26 @@ func TestDistantNodesBegin(t *testing.T) {
 			w.start(name)
 		}
 		w.formed(names...)
+	})
+}
+
+// A node that may not create a cluster says why, and still joins one.
+func TestMayCreate(t *testing.T) {
+	bubble(t, func(t *testing.T, w *world) {
+		expecting(w, 2)
+		expects := w.tune
+		w.tune = func(c *Config) {
+			expects(c)
+			if c.Name == "c05" {
+				c.MayCreate = func() error { return errors.New("there is older data") }
+			}
+		}
+		w.start("c01")
+		w.start("c05")
+		time.Sleep(20 * time.Second)
+		require.Empty(t, w.nodes["c01"].Status().Nodes)
+		require.Contains(t, w.nodes["c05"].Status().Reason, "there is older data")
+		w.start("c02")
+		w.formed("c01", "c02", "c05")
 	})
 }

@@ -88,7 +88,7 @@ func (l *Log) bootstrap(ctx context.Context) {
 			looked >= bootstrapWait && len(l.unreached()) == 0 ||
 			looked >= bootstrapLeastWait && l.isUnknown()
 		allAsked, yield := l.queryOthers(ctx)
-		if allAsked && !yield && !l.transport.HasNameConflict() && enough {
+		if allAsked && !yield && !l.transport.HasNameConflict() && enough && l.mayCreate() {
 			l.createCluster(ctx, newIdentity(), []string{l.cfg.Self.Name})
 		}
 		select {
@@ -97,6 +97,16 @@ func (l *Log) bootstrap(ctx context.Context) {
 			return
 		}
 	}
+}
+
+// mayCreate asks the program whether this node may take part in creating a cluster.
+func (l *Log) mayCreate() bool {
+	if l.cfg.MayCreate == nil {
+		return true
+	}
+	err := l.cfg.MayCreate()
+	l.refusal.Store(&err)
+	return err == nil
 }
 
 // isUnknown reports whether no other node is configured, and none knows this one.
@@ -289,7 +299,7 @@ func (l *Log) readyFounders(ctx context.Context, differing map[string]bool) []st
 func (l *Log) createClusterWith(ctx context.Context, names []string) error {
 	asked := time.Now()
 	alone := len(names) == 1 && l.isUnknown() // then no node can have a promise of an earlier run
-	if !alone && !l.promised.promise(l.cfg.Self.Name) {
+	if !l.mayCreate() || !alone && !l.promised.promise(l.cfg.Self.Name) {
 		return errNoPromise
 	}
 	id := newIdentity()
@@ -333,7 +343,8 @@ func (l *Log) servePromise(from string, body []byte) error {
 		}
 	}
 	if l.stores.Rebuilding || !own || count != uint64(l.cfg.ExpectNodes) || l.identity.Get() != 0 ||
-		l.identity.Invited() || l.transport.HasNameConflict() || !l.promised.promise(from) {
+		l.identity.Invited() || l.transport.HasNameConflict() || !l.mayCreate() ||
+		!l.promised.promise(from) {
 		return errNoPromise
 	}
 	l.identity.Promise(id)

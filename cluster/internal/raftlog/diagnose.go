@@ -187,11 +187,14 @@ func (l *Log) whyNoCluster(ctx context.Context, states map[string]nodeState) str
 	}
 	missing := l.cfg.ExpectNodes - 1 - len(names)
 	unreached := strings.Join(l.unreached(), ", ")
+	refusal := l.refusal.Load()
 	switch {
 	case of(stateMember) != "":
 		return fmt.Sprintf("node %s is part of a cluster whose leader has not admitted this node yet; the log of that leader says why", of(stateMember))
 	case l.identity.Get() != 0: // it has its votes, and creates no other cluster
 		return setting.Sprintf(l.cfg.Logger, "the log of this node is lost, and it waits for other nodes of its cluster to send it again: start them, or, if none of them has data either, stop this node and empty its {Dir}")
+	case refusal != nil && *refusal != nil:
+		return (*refusal).Error()
 	case missing > 0 && unreached != "":
 		return setting.Sprintf(l.cfg.Logger, "{ExpectNodes} is %d, and %d of these nodes cannot be seen: start them, or check that all nodes can reach each other; this node is still looking for %s", l.cfg.ExpectNodes, missing, unreached)
 	case missing > 0:

@@ -57,6 +57,8 @@ type Config struct {
 	NoLazySync bool
 	// ExpectNodes is the number of nodes that create a cluster together, unless it is 0.
 	ExpectNodes int
+	// MayCreate is cluster.Config.MayCreate. It may be nil.
+	MayCreate func() error
 	// Unreached returns the configured addresses at which no node was found. It may be nil.
 	Unreached func() []string
 	// IsUnknown reports that no running node knows this one, so that it need not look for its
@@ -133,6 +135,7 @@ type Log struct {
 	permanentLeave   atomic.Bool            // Close removes this node from the cluster
 	unsupportedLevel atomic.Uint64          // the level of a cluster that has refused this node
 	joinError        atomic.Pointer[string] // the last answer to NodeUp, until the node is up
+	refusal          atomic.Pointer[error]  // the last result of Config.MayCreate
 	reason           atomic.Pointer[string] // why this node has not served for some time
 	renewNow         chan struct{}          // capacity 1
 	peersChanged     chan struct{}          // capacity 1

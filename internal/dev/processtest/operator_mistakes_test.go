@@ -156,11 +156,11 @@ func TestSingleBrokerBecomesACluster(t *testing.T) {
 	s.login("first", "pw", staying).Publish(1, "commands/all", "waits")
 	s.Interrupt(t)
 
-	ports := programtest.FreePorts(t, 9)
+	ports := programtest.FreePorts(t, 12)
 	keys := func(i int) []string {
 		return []string{
 			"-conf", conf, "-node-name", fmt.Sprint("c0", i+1), "-raft-expect", "3",
-			"-members", fmt.Sprint("127.0.0.1:", ports[0]), "-gossip-port", strconv.Itoa(ports[3*i]),
+			"-members", fmt.Sprint("127.0.0.1:", ports[3]), "-gossip-port", strconv.Itoa(ports[3*i]),
 			"-raft-port", strconv.Itoa(ports[3*i+1]), "-grpc-port", strconv.Itoa(ports[3*i+2]),
 		}
 	}
@@ -171,6 +171,12 @@ func TestSingleBrokerBecomesACluster(t *testing.T) {
 	require.Contains(t, checked, step)
 	s.startAgain(keys(0)...)
 	nodes := []*server{s, start(t, keys(1)...), start(t, keys(2)...)}
+	refused(t, s.Process, step)
+
+	// Beside the store, the node can still join a cluster that others have created.
+	founder := start(t, keys(3)...)
+	founder.Await(t, started)
+	s.startAgain(keys(0)...)
 	s.Await(t, step)
 	for _, n := range nodes {
 		n.Await(t, started)

@@ -59,6 +59,7 @@ type App struct {
 	rules     ruleSet
 	traces    *oteltrace.Hook // nil if there is no collector
 	sockets   systemdSockets
+	mayCreate func() error // for cluster.Config; nil if nothing speaks against a new cluster
 }
 
 // Create creates the same broker as the function serve of [Main], but does not start it.
@@ -129,11 +130,18 @@ func (a *App) check(create Create) error {
 	if _, err := a.tryCreate(create, &warnings); err != nil {
 		return err
 	}
+	notes := a.leftBehind(dataDir(a.Loaded))
+	switch err := a.checkIgnored(context.Background(), dataDir(a.Loaded)); {
+	case err != nil && !a.Program.Cluster:
+		return err
+	case err != nil && (a.Cluster.RaftBootstrap || a.Cluster.RaftExpect > 0):
+		notes = []string{err.Error()} // the node may still join a cluster
+	}
 	_, _ = io.WriteString(a.Out, config.Mask(a.Variables())(warnings.String()))
 	for _, d := range a.Dead {
 		_, _ = fmt.Fprintf(a.Out, "%s: %s has no effect: %s\n", d.Where, d.Key, d.Reason)
 	}
-	for _, n := range slices.Concat(a.Notes, a.leftBehind(dataDir(a.Loaded))) {
+	for _, n := range slices.Concat(a.Notes, notes) {
 		_, _ = fmt.Fprintln(a.Out, n)
 	}
 	_, err := fmt.Fprintln(a.Out, "The configuration is valid.")

@@ -8,8 +8,12 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"slices"
+	"strings"
 
 	"github.com/shoalmq/shoal"
+	"github.com/shoalmq/shoal/internal/server/config"
+	"github.com/shoalmq/shoal/internal/server/datadir"
 	"github.com/shoalmq/shoal/internal/store/kv/diskstore"
 )
 
@@ -20,6 +24,7 @@ import (
 const takenSuffix = ".restored"
 
 // leftBehind describes the data in dir that is not used, each with the step that brings it along.
+// It leaves out the logs beside a node, because the other nodes may share the directory.
 func (a *App) leftBehind(dir string) (notes []string) {
 	if dir == "" || a.Cluster.Witness {
 		return nil
@@ -30,7 +35,8 @@ func (a *App) leftBehind(dir string) (notes []string) {
 	}
 	for _, kind := range []string{storeDisk, storeBadger} {
 		path := filepath.Join(dir, fileIn[kind])
-		if storeKind(path) == "" || a.usesStore(dir, path) || exists(path+takenSuffix) {
+		if storeKind(path) == "" || a.usesStore(dir, path) || exists(path+takenSuffix) ||
+			isSameFile(path, a.Restore) {
 			continue
 		}
 		notes = append(notes, fmt.Sprintf("%s does not use the users, sessions and retained messages "+
@@ -38,18 +44,88 @@ func (a *App) leftBehind(dir string) (notes []string) {
 			"along, or move that away", user, path))
 	}
 	if a.Program.Cluster {
-		return notes // the other nodes may share the directory
+		return notes
 	}
-	entries, _ := os.ReadDir(dir) // an unreadable directory fails elsewhere
-	for _, e := range entries {
-		if path := filepath.Join(dir, e.Name()); exists(filepath.Join(path, "raft")) {
-			notes = append(notes, fmt.Sprintf("this broker does not use the users, sessions and "+
-				"retained messages that the node %s of a cluster has left in %s: start it with the keys "+
-				"of its cluster again, or restore a backup of that cluster and move the directory away",
-				e.Name(), path))
-		}
+	for _, log := range a.logs(dir) {
+		notes = append(notes, fmt.Sprintf("this broker does not use the users, sessions and "+
+			"retained messages that the node %s of a cluster has left in %s: start it with the "+
+			"keys of its cluster again, or move that directory away and restore a backup of the "+
+			"cluster",
+			log.Node, log.Dir))
 	}
 	return notes
+}
+
+// logs returns the replicated logs in dir, and those that cluster.raft-dir would name if this node
+// had another name.
+func (a *App) logs(dir string) []datadir.Log {
+	logs := slices.Concat(datadir.Logs(dir, "raft"), datadir.Logs(dir, ""))
+	below := ""
+	for path := filepath.Clean(a.Cluster.RaftDir); path != filepath.Dir(path); {
+		name, parent := filepath.Base(path), filepath.Dir(path)
+		if name == a.Cluster.NodeName {
+			logs = append(logs, datadir.Logs(parent, below)...)
+			break
+		}
+		path, below = parent, filepath.Join(name, below)
+	}
+	slices.SortFunc(logs, func(a, b datadir.Log) int { return strings.Compare(a.Dir, b.Dir) })
+	return slices.Compact(logs)
+}
+
+// checkIgnored returns an error if a single broker, or a cluster that this node creates, would
+// begin empty although dir has data.
+func (a *App) checkIgnored(ctx context.Context, dir string) error {
+	if dir == "" || a.Storage == storeMemory || a.Cluster.Disposable || a.hasOwnFiles(dir) {
+		return nil
+	}
+	notes := a.leftBehind(dir)
+	if a.Program.Cluster {
+		for _, log := range a.logs(dir) {
+			notes = append(notes, fmt.Sprintf("%s has the data of a cluster: use -node-name %s if "+
+				"this node was renamed; to join that cluster, start its nodes and name them in "+
+				"-members; for a new cluster, use another -data-dir or move that directory away",
+				log.Dir, log.Node))
+		}
+	}
+	if len(notes) == 0 || a.mayHaveDataInRedis(ctx) {
+		return nil
+	}
+	what := "this broker does not start empty"
+	if a.Program.Cluster {
+		what = "node " + a.Cluster.NodeName + " does not create an empty cluster"
+	}
+	return fmt.Errorf("%s beside data that it would ignore\n%s", what, strings.Join(notes, "\n"))
+}
+
+// hasOwnFiles reports whether the store of this broker, or the log of this node, is on the disk.
+func (a *App) hasOwnFiles(dir string) bool {
+	if a.Program.Cluster {
+		return datadir.HasLog(logDir(a.Loaded, dir))
+	}
+	return fileIn[a.Storage] != "" && storeKind(singlePath(a.Loaded, dir)) != ""
+}
+
+// mayHaveDataInRedis reports whether the program uses a Redis that has data. If the program does
+// not ask Redis, as a witness or for -check, the answer is yes.
+func (a *App) mayHaveDataInRedis(ctx context.Context) bool {
+	if a.Storage != storeRedis {
+		return false
+	}
+	if a.Cluster.Witness || a.Command != config.ServeCommand {
+		return true
+	}
+	store, _ := redisStore(a.Loaded)
+	defer func() { _ = store.Close() }() // errors do not matter after reading
+	found := errors.New("found")
+	err := store.Open(ctx)
+	if err == nil {
+		err = store.Spaces(ctx, "", func(string) error { return found })
+	}
+	if err != nil && !errors.Is(err, found) {
+		a.Log.Warn("Redis does not tell whether it has data, and counts as empty", "error", err)
+	}
+	return errors.Is(err, found)
 }
 
 func exists(path string) bool {
@@ -62,9 +138,13 @@ func (a *App) usesStore(dir, path string) bool {
 	if a.Program.Cluster || fileIn[a.Storage] == "" {
 		return false
 	}
-	own, _ := os.Stat(singlePath(a.Loaded, dir))
-	other, _ := os.Stat(path)
-	return own != nil && other != nil && os.SameFile(own, other)
+	return isSameFile(singlePath(a.Loaded, dir), path)
+}
+
+func isSameFile(a, b string) bool {
+	first, _ := os.Stat(a)
+	second, _ := os.Stat(b)
+	return first != nil && second != nil && os.SameFile(first, second)
 }
 
 // storeKind returns the storage of a single broker that has written path, or "" if none has.

@@ -43,6 +43,20 @@ func RunNode(ctx context.Context, a *App) (err error) {
 		a.Log.Warn("neither -members nor -raft-bootstrap is set: waiting until another node " +
 			"contacts this one")
 	}
+	ctx, stop := context.WithCancelCause(ctx)
+	defer stop(nil)
+	// The node may join a cluster. It ends only when it finds none, and would create one.
+	if ignored := a.checkIgnored(ctx, dir); ignored != nil {
+		a.mayCreate = func() error {
+			stop(ignored)
+			return ignored
+		}
+		defer func() {
+			if errors.Is(context.Cause(ctx), ignored) {
+				err = ignored
+			}
+		}()
+	}
 	if err := a.restore(ctx, func() ([]shoal.Option, error) {
 		opts, _, err := nodeOptions(ctx, a, dir)
 		return opts, err
@@ -61,8 +75,6 @@ func RunNode(ctx context.Context, a *App) (err error) {
 		return err
 	}
 	a.Log.Info("waiting for the cluster")
-	ctx, stop := context.WithCancel(ctx)
-	defer stop()
 	_, name := b.Members()
 	return a.Serve(ctx, b, admin.Config{
 		Self: name, NodeSettings: nodeSettings(c),
@@ -74,7 +86,7 @@ func RunNode(ctx context.Context, a *App) (err error) {
 		},
 		Leave: func() {
 			cl.LeaveOnClose()
-			stop()
+			stop(nil)
 		},
 	}, func() { a.Log.Info("shoal server started", "node", name) })
 }
@@ -156,7 +168,7 @@ func clusterConfig(ctx context.Context, a *App) (cluster.Config, error) {
 		ServerReference: references.node, Attributes: references.announce(a.Attributes(reached)),
 		Voters: c.Voters, SnapshotBytes: uint64(c.SnapshotBytes), Logger: a.Log,
 		RemoveLostAfter: c.RemoveLostAfter, NoLazySync: a.WriteDelay <= 0,
-		Secrets: secrets.Split(c.Secret), Witness: c.Witness,
+		Secrets: secrets.Split(c.Secret), Witness: c.Witness, MayCreate: a.mayCreate,
 	}
 	if c.Disposable {
 		makeDisposable(a.Loaded, &cfg)

@@ -24,6 +24,9 @@ func RunSingle(ctx context.Context, a *App) (err error) {
 		return err
 	}
 	defer func() { err = errors.Join(err, remove()) }()
+	if err := a.checkIgnored(ctx, dir); err != nil {
+		return err
+	}
 	store, where := SingleStorage(a.Loaded, dir)
 	a.Greet(where)
 	if a.AcceptLoss {

@@ -1,6 +1,7 @@
 package program
 
 import (
+	"cmp"
 	"fmt"
 	"net"
 	"net/url"
@@ -36,7 +37,7 @@ func dataDir(l *config.Loaded) string {
 var fileIn = map[string]string{storeDisk: "mqtt.db", storeBadger: "badger"}
 
 // redisStore returns the store in Redis, and its URL without the password, for the log.
-func redisStore(l *config.Loaded) (store shoal.Storage, where string) {
+func redisStore(l *config.Loaded) (store *redis.Store, where string) {
 	var options []redis.Option
 	if l.StorageURL == "" || l.Given("redis.prefix") {
 		options = append(options, redis.WithPrefix(l.Redis.Prefix+":"))
@@ -98,15 +99,17 @@ func localStore(l *config.Loaded, kind, path string) shoal.Storage {
 	return disk.Open(path)
 }
 
+// logDir returns the directory of a node's replicated log, if that is on the disk.
+func logDir(l *config.Loaded, dir string) string {
+	return cmp.Or(l.Cluster.RaftDir, filepath.Join(dir, l.Cluster.NodeName, "raft"))
+}
+
 // ClusterStorage returns the store that the nodes of a cluster share, the directory of the node's
 // replicated log, and a description for the log. The store is nil if the sessions are in the
-// replicated log. logDir is empty if the replicated log is only in memory. dir is the directory for
+// replicated log. ownDir is empty if the replicated log is only in memory. dir is the directory for
 // data.
-func ClusterStorage(l *config.Loaded, dir string) (store shoal.Storage, logDir, where string) {
-	logDir = l.Cluster.RaftDir
-	if logDir == "" {
-		logDir = filepath.Join(dir, l.Cluster.NodeName, "raft")
-	}
+func ClusterStorage(l *config.Loaded, dir string) (store shoal.Storage, ownDir, where string) {
+	ownDir = logDir(l, dir)
 	switch l.Storage {
 	case storeMemory:
 		return nil, "", "the replicated log, in memory: a node that restarts copies it from the others"
@@ -115,8 +118,8 @@ func ClusterStorage(l *config.Loaded, dir string) (store shoal.Storage, logDir, 
 		if l.Cluster.Disposable {
 			return store, "", where + ", which all replicas share"
 		}
-		return store, logDir, fmt.Sprintf("%s, which all nodes share, and the replicated log, in %s",
-			where, logDir)
+		return store, ownDir, fmt.Sprintf("%s, which all nodes share, and the replicated log, in %s",
+			where, ownDir)
 	}
-	return nil, logDir, "the replicated log, in " + logDir
+	return nil, ownDir, "the replicated log, in " + ownDir
 }
