@@ -7,6 +7,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"syscall"
 	"testing"
 
 	"github.com/stretchr/testify/require"
@@ -24,10 +25,14 @@ func leaveMessage(t *testing.T, port int) {
 	programtest.Connect(t, port, "sender", false).Publish(1, "kept", "x")
 }
 
-// findMessage expects the message of leaveMessage, and leaves it unacknowledged.
+// findMessage expects the message of leaveMessage, and leaves another one.
 func findMessage(t *testing.T, port int) {
 	t.Helper()
-	programtest.Connect(t, port, "keeper", true).ExpectPublish("kept", "x")
+	sub := programtest.Connect(t, port, "keeper", true)
+	sub.ExpectPublish("kept", "x")
+	sub.ExpectQuiet()
+	sub.Disconnect()
+	programtest.Connect(t, port, "sender", false).Publish(1, "kept", "x")
 }
 
 // refused expects a program to end with a text, without having served clients.
@@ -189,4 +194,99 @@ func TestBrokerDoesNotStartEmptyBesideANode(t *testing.T) {
 
 	require.NoError(t, os.Rename(filepath.Join(dir, "c01"), filepath.Join(t.TempDir(), "c01")))
 	start(t, "-data-dir", dir).Await(t, started)
+}
+
+// The commands are those of comqtt's README, with free ports.
+func TestNodesKeepTheirDataWithoutAFlag(t *testing.T) {
+	t.Parallel()
+	dir := t.TempDir()
+	members := newMembers(t, 3)
+	for round := range 2 {
+		for _, m := range members {
+			m.Process = shoal.StartIn(t, dir, nil, m.args...)
+		}
+		for _, m := range members {
+			m.Await(t, started)
+		}
+		if round == 0 {
+			leaveMessage(t, members[1].tcp)
+		} else {
+			findMessage(t, members[2].tcp)
+		}
+		for _, m := range members {
+			m.Signal(t, syscall.SIGINT)
+		}
+		for _, m := range members {
+			m.Exit(t)
+		}
+	}
+}
+
+// runIn runs a broker in a working directory for as long as use takes.
+func runIn(t *testing.T, dir string, use func(t *testing.T, port int), args ...string) {
+	t.Helper()
+	port := programtest.FreePorts(t, 1)[0]
+	p := shoal.StartIn(t, dir, nil,
+		append(args, "-tcp", fmt.Sprint("127.0.0.1:", port), "-ws", "", "-http", "")...)
+	p.Await(t, started)
+	use(t, port)
+	p.Interrupt(t)
+}
+
+func TestBrokerKeepsItsDataUnlessInMemory(t *testing.T) {
+	t.Parallel()
+	dir := t.TempDir()
+	runIn(t, dir, leaveMessage, "-storage", "memory")
+	require.NoDirExists(t, filepath.Join(dir, "data"))
+	runIn(t, dir, leaveMessage)
+	runIn(t, dir, findMessage)
+}
+
+func TestPlacesInAFileAreFoundFromEverywhere(t *testing.T) {
+	t.Parallel()
+	for name, place := range map[string]struct{ key, path string }{
+		"default":      {"", "data"},
+		"data-dir":     {"data-dir: var/mine", "var/mine"},
+		"storage-path": {"storage-path: mine.db", "mine.db"},
+		"raft-dir":     {"cluster: {raft-dir: data/c01}", "data/c01"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			var flags []string
+			if name == "raft-dir" {
+				flags = newMembers(t, 1)[0].args
+			}
+			withFile := func(dir string) []string {
+				file := filepath.Join(dir, "shoal.yml")
+				require.NoError(t, os.WriteFile(file, []byte("presence: false\n"+place.key), 0o600))
+				return slices.Concat(flags, []string{"-conf", file})
+			}
+			first, elsewhere := t.TempDir(), t.TempDir()
+			runIn(t, elsewhere, leaveMessage, withFile(first)...)
+			runIn(t, t.TempDir(), findMessage, withFile(first)...)
+			require.DirExists(t, filepath.Join(first, place.path))
+			require.NoDirExists(t, filepath.Join(elsewhere, "data"))
+
+			// For a file in another directory, the data is where release 0.9 has left it.
+			second := t.TempDir()
+			for _, dir := range []string{first, t.TempDir(), first} {
+				runIn(t, dir, findMessage, withFile(second)...)
+			}
+
+			third := t.TempDir()
+			runIn(t, t.TempDir(), leaveMessage, withFile(third)...)
+			p := shoal.StartIn(t, first, nil, withFile(third)...)
+			p.Await(t, "have data; write the whole path")
+			require.Equal(t, 2, p.Exit(t))
+		})
+	}
+}
+
+// The package and the image set the variable, and the directory of their file is read-only.
+func TestRelativeStoreIsInAnAbsoluteDataDir(t *testing.T) {
+	t.Parallel()
+	dir := t.TempDir()
+	runIn(t, t.TempDir(), leaveMessage, "-data-dir", dir,
+		"-conf", write(t, "shoal.yml", "storage-path: comqtt.db"))
+	require.DirExists(t, filepath.Join(dir, "comqtt.db"))
 }

@@ -9,6 +9,7 @@ import (
 	"net/http"
 	"os"
 	"path/filepath"
+	"regexp"
 	"strings"
 	"syscall"
 	"testing"
@@ -52,7 +53,7 @@ func TestCommands(t *testing.T) {
 	require.NotContains(t, out, "sesame")
 	require.Contains(t, out, "auth.conf-path")
 	require.Regexp(t, `(?m)^limits\.in-flight +"16384" +# default$`, out, "the broker's default")
-	require.Regexp(t, `(?m)^storage-path +"data/mqtt.db" +# default$`, out)
+	require.Regexp(t, `(?m)^storage-path +"`+regexp.QuoteMeta(dir)+`/data/mqtt.db" +# default$`, out)
 
 	writeAt(t, users, "users: {ann: {pasword: x}}\n")
 	status, _, errs = single.Output(t, "", "-conf", conf, "-check")
@@ -214,7 +215,7 @@ func TestComqttSingle(t *testing.T) {
 	programtest.Connect(t, ports[0], "pub", false).Publish(1, "a", "x")
 	sub.ExpectPublish("a", "x")
 	p.Interrupt(t)
-	require.DirExists(t, filepath.Join(dir, "comqtt.db"))
+	require.DirExists(t, filepath.Join(dir, "config", "comqtt.db"))
 	require.FileExists(t, filepath.Join(dir, "logs", "comqtt.log"))
 }
 

@@ -177,11 +177,12 @@ func TestDataDirInUse(t *testing.T) {
 	require.Contains(t, lines[len(lines)-1], "mqtt.db: locked by another process")
 }
 
-func TestTemporaryDataIsRemoved(t *testing.T) {
+// With the data in memory, the operator's token is in a temporary directory.
+func TestTemporaryTokenIsRemoved(t *testing.T) {
 	tmp := t.TempDir()
 	port := programtest.FreePorts(t, 1)[0]
 	t.Setenv("TMPDIR", tmp)
-	p := single.Start(t, "-tcp", fmt.Sprint("127.0.0.1:", port))
+	p := single.Start(t, "-tcp", fmt.Sprint("127.0.0.1:", port), "-storage", "memory")
 	p.Await(t, started)
 	entries, err := os.ReadDir(tmp)
 	require.NoError(t, err)

@@ -32,7 +32,7 @@ func TestComqttFiles(t *testing.T) {
 	}{
 		{"single.yml", single, nil, func(t *testing.T, l *config.Loaded) {
 			require.Equal(t, 1, l.StorageWay)
-			require.Equal(t, "comqtt.db", l.StoragePath)
+			require.Equal(t, filepath.Join(dir, "comqtt.db"), l.StoragePath)
 			require.Equal(t, ":1883", l.MQTT.TCP)
 			require.Equal(t, 1, l.MQTT.Options.SysTopicResendInterval)
 			require.Equal(t, 30, l.Log.MaxAge, "max-age, which comqtt does not read")
@@ -43,7 +43,7 @@ func TestComqttFiles(t *testing.T) {
 			require.Equal(t, "c01", l.Cluster.NodeName)
 			require.True(t, l.Cluster.RaftBootstrap)
 			require.Equal(t, []string{"127.0.0.1:7946"}, l.Cluster.Members)
-			require.Equal(t, "data/c01", l.Cluster.RaftDir)
+			require.Equal(t, filepath.Join(dir, "data/c01"), l.Cluster.RaftDir)
 			require.Equal(t, 3, l.StorageWay)
 			require.Equal(t, "comqtt", l.Redis.Prefix)
 		}},

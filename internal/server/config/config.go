@@ -17,7 +17,7 @@ import "time"
 //	doc      the description in -h, in the schema and in docs/configuration.md
 //	comqtt   the description among comqtt's keys there; a key without doc is only among these
 type Config struct {
-	DataDir             string         `key:"data-dir" empty:"allowed" flag:"data-dir" is:"dir" doc:"directory for data (default: data if there is a configuration file or the storage is chosen; otherwise the data is temporary and is deleted when the program ends)"`
+	DataDir             string         `key:"data-dir" empty:"allowed" flag:"data-dir" is:"dir" doc:"directory for data (default: data, beside the configuration file or else in the working directory)"`
 	Storage             string         `key:"storage" empty:"allowed" default:"disk" is:"word" doc:"where sessions and retained messages are stored: memory, disk, badger or redis; in a cluster, disk and badger mean the replicated log on disk"`
 	StorageWay          int            `key:"storage-way" empty:"allowed" flag:"storage-way" default:"1" comqtt:"where sessions and retained messages are stored: 0 in memory, 1 on disk (in a cluster the replicated log), 2 on disk (badger; in a cluster the same as 1), 3 in Redis"`
 	StoragePath         string         `key:"storage-path" empty:"allowed" flag:"storage-path" is:"dir" only:"single" doc:"directory of the store, for disk or badger (default DATA-DIR/mqtt.db or DATA-DIR/badger)"`

@@ -37,11 +37,15 @@ type Loaded struct {
 	// logs both once when it starts.
 	Dead  []DeadKey
 	Notes []string
+	// Links are for the program to create when it starts.
+	Links []Link
 
 	// origins has the origin of each value that is not a default, by the path of its key: a flag,
 	// an environment variable, or a position in the file.
 	origins   map[string]string
 	variables fromVariables
+	// besideFile is the default of data-dir if there is a file.
+	besideFile string
 }
 
 // Command says what a program does.
@@ -112,7 +116,10 @@ func (l *Loaded) load(given map[string]string, environ []string) error {
 	if err := l.findPaths(); err != nil {
 		return err
 	}
-	return l.validate()
+	if err := l.validate(); err != nil {
+		return err
+	}
+	return l.placeData()
 }
 
 func environment(environ []string) map[string]string {

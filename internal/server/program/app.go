@@ -10,6 +10,7 @@ import (
 	"net"
 	"os"
 	"os/signal"
+	"path/filepath"
 	"slices"
 	"strings"
 	"sync/atomic"
@@ -23,6 +24,7 @@ import (
 	"github.com/shoalmq/shoal/internal/base/release"
 	"github.com/shoalmq/shoal/internal/operate/inventory"
 	"github.com/shoalmq/shoal/internal/server/config"
+	"github.com/shoalmq/shoal/internal/server/datadir"
 	"github.com/shoalmq/shoal/storage/redis"
 	"github.com/shoalmq/shoal/tenants"
 )
@@ -46,7 +48,6 @@ type App struct {
 	shown     []inventory.Setting // see showSettings
 	memory    memoryLimits
 	logging   *logging
-	temporary bool // the data is deleted when the program ends
 	auth      *authenticator
 	info      *info
 	dir       string // for data; empty if that is only in memory
@@ -130,8 +131,8 @@ func (a *App) check(create Create) error {
 	if _, err := a.tryCreate(create, &warnings); err != nil {
 		return err
 	}
-	notes := a.leftBehind(dataDir(a.Loaded))
-	switch err := a.checkIgnored(context.Background(), dataDir(a.Loaded)); {
+	notes := a.leftBehind(a.Data())
+	switch err := a.checkIgnored(context.Background(), a.Data()); {
 	case err != nil && !a.Program.Cluster:
 		return err
 	case err != nil && (a.Cluster.RaftBootstrap || a.Cluster.RaftExpect > 0):
@@ -323,9 +324,6 @@ func (a *App) Greet(where string, attrs ...any) {
 		a.auth.now.Load().describe(a.Log)
 	}
 	a.Log.Info("storage", "where", where)
-	if a.temporary {
-		a.Log.Info("the data is temporary and is deleted when the program ends; -data-dir keeps it")
-	}
 	a.warnOfLostUsers()
 	for _, n := range a.bridges.all() {
 		//nolint:sloglint // the message is the same for each type of bridge
@@ -335,14 +333,34 @@ func (a *App) Greet(where string, attrs ...any) {
 
 const everyone = "all clients are accepted: there is no authentication"
 
-// Directory returns the directory for data, and a function that deletes it if it is temporary. The
-// path is empty if the data is only in memory.
-func (a *App) Directory() (path string, remove func() error, err error) {
-	if (a.Storage == storeMemory || a.Cluster.Disposable) && a.DataDir == "" {
-		return "", func() error { return nil }, nil
+// Directory creates the directory for data, and returns it. The path is empty if the program keeps
+// nothing on its disk.
+func (a *App) Directory() (string, error) {
+	a.dir = a.Data()
+	if a.dir == "" {
+		return "", nil
 	}
-	dir := dataDir(a.Loaded)
-	a.temporary = dir == "" && a.Storage != storeRedis
-	a.dir, remove, err = DataDir(dir)
-	return a.dir, remove, err
+	for _, l := range a.Links {
+		a.link(l)
+	}
+	if err := os.MkdirAll(a.dir, 0o700); err != nil {
+		return "", fmt.Errorf("-data-dir: %w; name a directory that this user may write to, "+
+			"or keep no data with -storage memory", err)
+	}
+	return a.dir, nil
+}
+
+// link lets later starts find the data from any working directory.
+func (a *App) link(l config.Link) {
+	err := os.MkdirAll(filepath.Dir(l.Place), 0o700)
+	if err == nil {
+		err = os.Symlink(l.Data, l.Place)
+	}
+	if datadir.Same(l.Place, l.Data) { // another node may have been faster
+		a.Log.Info("the data is in the working directory, and a link leads there", "key", l.Key,
+			"data", l.Data, "link", l.Place)
+		return
+	}
+	a.Log.Warn("the data is found only from this working directory; write its whole path "+
+		"into the key", "key", l.Key, "data", l.Data, "error", err)
 }

@@ -43,8 +43,8 @@ func (a *access) attach(b *shoal.Broker) {
 
 // warnOfLostUsers logs if the built-in users will be gone after a restart.
 func (a *App) warnOfLostUsers() {
-	if a.auth.now.Load().builtinUsers() != nil && (a.temporary || a.Storage == storeMemory) {
+	if a.auth.now.Load().builtinUsers() != nil && a.Storage == storeMemory {
 		a.Log.Warn("the built-in users are not on a disk, and are lost when all nodes have " +
-			"ended; set data-dir, and a storage other than memory")
+			"ended; choose a storage other than memory")
 	}
 }

@@ -71,10 +71,7 @@ func effective(l *config.Loaded, b *shoal.Broker) map[string]string {
 
 // effectivePlaces sets where the data is, and the addresses of a node.
 func effectivePlaces(l *config.Loaded, set func(key string, value any)) {
-	dir := dataDir(l)
-	if dir == "" {
-		dir = "(temporary)"
-	}
+	dir := l.Data()
 	c := &l.Cluster
 	inLog := l.Program.Cluster && l.Storage != storeMemory && !c.Disposable
 	if l.Storage != storeMemory && !c.Disposable {

@@ -36,7 +36,7 @@ func (a *App) leftBehind(dir string) (notes []string) {
 	for _, kind := range []string{storeDisk, storeBadger} {
 		path := filepath.Join(dir, fileIn[kind])
 		if storeKind(path) == "" || a.usesStore(dir, path) || exists(path+takenSuffix) ||
-			isSameFile(path, a.Restore) {
+			datadir.Same(path, a.Restore) {
 			continue
 		}
 		notes = append(notes, fmt.Sprintf("%s does not use the users, sessions and retained messages "+
@@ -138,13 +138,7 @@ func (a *App) usesStore(dir, path string) bool {
 	if a.Program.Cluster || fileIn[a.Storage] == "" {
 		return false
 	}
-	return isSameFile(singlePath(a.Loaded, dir), path)
-}
-
-func isSameFile(a, b string) bool {
-	first, _ := os.Stat(a)
-	second, _ := os.Stat(b)
-	return first != nil && second != nil && os.SameFile(first, second)
+	return datadir.Same(singlePath(a.Loaded, dir), path)
 }
 
 // storeKind returns the storage of a single broker that has written path, or "" if none has.

@@ -27,11 +27,10 @@ func RunNode(ctx context.Context, a *App) (err error) {
 	if err := CheckPorts(ctx, nodePorts(&a.Cluster)); err != nil {
 		return err
 	}
-	dir, remove, err := a.Directory()
+	dir, err := a.Directory()
 	if err != nil {
 		return err
 	}
-	defer func() { err = errors.Join(err, remove()) }()
 	_, _, where := nodeStorage(a.Loaded, dir)
 	c := &a.Cluster
 	if c.Disposable {

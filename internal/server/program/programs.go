@@ -13,19 +13,20 @@ import (
 const shoalUsage = `Shoal, an MQTT broker: alone, or as a node of a cluster.
 Only clients on this machine get in, unless -password-file, -allow-anonymous or a file says more.
 
-  shoal -data-dir data
+  shoal
         A single broker on port 1883, with its dashboard on http://127.0.0.1:8080.
 
-  shoal -data-dir data -node-name c01 -raft-bootstrap
-  shoal -data-dir data -node-name c02 -gossip-port 7947 -members localhost:7946 \
+  shoal -node-name c01 -raft-bootstrap
+  shoal -node-name c02 -gossip-port 7947 -members localhost:7946 \
         -tcp :1885 -ws :1886 -http :8081
-  shoal -data-dir data -node-name c03 -gossip-port 7948 -members localhost:7946 \
+  shoal -node-name c03 -gossip-port 7948 -members localhost:7946 \
         -tcp :1887 -ws :1888 -http :8082
         Three nodes on one machine. Any setting of the cluster makes the program a node.
 
   shoal -conf shoal.yml
         The settings are in a file, which may be one of comqtt.
 
+The data is in the directory "data", unless -data-dir names another or -storage says memory.
 shoalctl and the dashboard use the token that the first start writes to DATA-DIR/operator.token.
 
 Nodes on several machines need the same secret: "shoalctl secret FILE" makes one for -secret-file.
@@ -34,7 +35,7 @@ Nodes on several machines need the same secret: "shoalctl secret FILE" makes one
 const singleUsage = `Shoal as one broker.
 Only clients on this machine get in, unless -password-file, -allow-anonymous or a file says more.
 
-  single -data-dir data
+  single
         MQTT on port 1883, with sessions and retained messages in data/mqtt.db.
 
   single -conf single.yml

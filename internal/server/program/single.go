@@ -2,7 +2,6 @@ package program
 
 import (
 	"context"
-	"errors"
 
 	"github.com/shoalmq/shoal"
 	"github.com/shoalmq/shoal/admin"
@@ -18,12 +17,11 @@ func CreateSingle(a *App) (*shoal.Broker, error) {
 }
 
 // RunSingle runs a single broker until ctx ends, and then shuts it down.
-func RunSingle(ctx context.Context, a *App) (err error) {
-	dir, remove, err := a.Directory()
+func RunSingle(ctx context.Context, a *App) error {
+	dir, err := a.Directory()
 	if err != nil {
 		return err
 	}
-	defer func() { err = errors.Join(err, remove()) }()
 	if err := a.checkIgnored(ctx, dir); err != nil {
 		return err
 	}

@@ -11,6 +11,7 @@ import (
 	"github.com/shoalmq/shoal"
 	"github.com/shoalmq/shoal/internal/base/redact"
 	"github.com/shoalmq/shoal/internal/server/config"
+	"github.com/shoalmq/shoal/internal/server/datadir"
 	"github.com/shoalmq/shoal/storage/badger"
 	"github.com/shoalmq/shoal/storage/disk"
 	"github.com/shoalmq/shoal/storage/redis"
@@ -24,17 +25,8 @@ const (
 	storeRedis  = "redis"
 )
 
-// dataDir returns the directory for data, or "" for a temporary one. If the storage is chosen or
-// there is a configuration file, the default is the directory "data", so that the data is kept.
-func dataDir(l *config.Loaded) string {
-	if l.DataDir == "" && (l.StorageGiven() || l.File != "") && l.Storage != storeMemory {
-		return "data"
-	}
-	return l.DataDir
-}
-
 // fileIn has the name of a single broker's store in its directory for data.
-var fileIn = map[string]string{storeDisk: "mqtt.db", storeBadger: "badger"}
+var fileIn = map[string]string{storeDisk: datadir.Disk, storeBadger: datadir.Badger}
 
 // redisStore returns the store in Redis, and its URL without the password, for the log.
 func redisStore(l *config.Loaded) (store *redis.Store, where string) {

@@ -17,6 +17,7 @@ func (b *Binary) Output(t testing.TB, stdin string,
 	t.Helper()
 	var out, errs strings.Builder
 	cmd := exec.CommandContext(t.Context(), b.Path(t), args...)
+	cmd.Dir = t.TempDir()
 	cmd.Stdin = strings.NewReader(stdin)
 	cmd.Stdout = &out
 	cmd.Stderr = &errs

@@ -38,7 +38,11 @@ func (b *Binary) StartBy(t testing.TB, command func(path string, args ...string)
 	args ...string,
 ) *Process {
 	t.Helper()
-	return StartCommand(t, command(b.Path(t), args...))
+	cmd := command(b.Path(t), args...)
+	if cmd.Dir == "" {
+		cmd.Dir = t.TempDir() // the server keeps its data in the working directory
+	}
+	return StartCommand(t, cmd)
 }
 
 // StartCommand is [Binary.Start] for any command.
