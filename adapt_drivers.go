@@ -100,6 +100,12 @@ func (a storageAdapter) Warnings() []string {
 	return nil
 }
 
+func (a storageAdapter) Volatile() bool {
+	defer a.panics.Recover(nil)
+	teller, ok := a.Storage.(VolatileTeller)
+	return ok && teller.Volatile()
+}
+
 func (a storageAdapter) Full(ctx context.Context) bool {
 	defer a.panics.Recover(nil)
 	teller, ok := a.Storage.(FullTeller)

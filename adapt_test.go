@@ -222,6 +222,7 @@ type nilStorage struct {
 	Opener
 	FullTeller
 	RoomTeller
+	VolatileTeller
 	StorageAdviser
 	StorageWarner
 	RunTeller

@@ -147,6 +147,14 @@ func (op *PagedOp) Check() error {
 	return (&Op{op.Space, op.Key, op.Value}).Check()
 }
 
+// VolatileTeller is for authors of Storage drivers: an optional interface of a [PagedStorage].
+// Volatile reports whether a crash of the store's server would lose confirmed data. While it
+// returns true, the broker keeps the queues of sessions in memory too, except for the histories of
+// streams. It is called often, and with locks held: it must not block or call the broker.
+type VolatileTeller interface {
+	Volatile() bool
+}
+
 // FullTeller is for authors of Storage drivers: an optional interface of a [Storage] that has a
 // limit, and keeps a reserve beyond it. While Full returns true, the broker refuses messages that
 // it would have to store, and commits the small changes with which clients empty their queues. It

@@ -31,7 +31,7 @@ func aloneAndInACluster(t *testing.T,
 	window := shoal.WithBacklogWindow(2)
 	t.Run("alone", func(t *testing.T) {
 		t.Parallel()
-		server := testservers.Redis(t, "--appendonly", "no")
+		server := testservers.Redis(t, "--appendfsync", "no")
 		test(t, server, func() *nodes {
 			b, err := shoal.New(shoal.WithAnonymous(), window, shoal.WithWriteDelay(-1),
 				shoal.WithStorage(redis.Open("redis://"+server.Addr())))
@@ -44,7 +44,7 @@ func aloneAndInACluster(t *testing.T,
 	})
 	t.Run("cluster", func(t *testing.T) {
 		t.Parallel()
-		server := testservers.Redis(t, "--appendonly", "no")
+		server := testservers.Redis(t, "--appendfsync", "no")
 		test(t, server, func() *nodes { return startNodes(t, server, 3, window) })
 	})
 }
@@ -194,7 +194,7 @@ func (s inverting) Scan(ctx context.Context, space string, from []byte,
 // A type that embeds a Store and knows nothing of paging sees everything that is written.
 func TestEmbeddedStoreIsNotBypassed(t *testing.T) {
 	t.Parallel()
-	server := testservers.Redis(t, "--appendonly", "no")
+	server := testservers.Redis(t, "--appendfsync", "no")
 	start := func() *nodes {
 		return startNodesWith(t, server, func(s *redis.Store) shoal.Storage { return inverting{s} },
 			1, shoal.WithBacklogWindow(2))
@@ -240,7 +240,7 @@ func TestSessionMovesInShortCalls(t *testing.T) {
 	t.Parallel()
 	const messages = 200
 	var most atomic.Int64
-	server := testservers.Redis(t, "--appendonly", "no")
+	server := testservers.Redis(t, "--appendfsync", "no")
 	wrap := func(s *redis.Store) shoal.Storage { return measured{s, &most} }
 	c := startNodesWith(t, server, wrap, 2)
 	sub := c.connect(0, "sub", true)

@@ -22,7 +22,7 @@ func init() { engine.PageSmallSharedBacklogs.Store(true) } // see aloneAndInAClu
 func TestLongSpaceIsDroppedInSteps(t *testing.T) {
 	t.Parallel()
 	for _, mayRename := range []bool{true, false} {
-		server := testservers.Redis(t, "--appendonly", "no")
+		server := testservers.Redis(t, "--appendfsync", "no")
 		do := console(t, server.Addr())
 		if !mayRename {
 			require.NoError(t, do("ACL", "SETUSER", "default", "-rename").Error())

@@ -31,11 +31,12 @@ type Store struct {
 	queuesInMemory bool
 	maxReplicas    int
 
-	layout  atomic.Pointer[layout] // nil until the Store is open; replaced with mu held
-	moving  movingSlots
-	life    context.Context //nolint:containedctx // a goroutine begins with each new primary
-	stop    func()
-	running sync.WaitGroup
+	layout   atomic.Pointer[layout] // nil until the Store is open; replaced with mu held
+	moving   movingSlots
+	volatile atomic.Bool
+	life     context.Context //nolint:containedctx // a goroutine begins with each new primary
+	stop     func()
+	running  sync.WaitGroup
 
 	mu     sync.RWMutex // guards the fields below; held only for a short time
 	client *redisconn.Client
@@ -58,6 +59,7 @@ func WithPrefix(prefix string) Option { return func(s *Store) { s.prefix = prefi
 
 // WithQueuesInMemory makes brokers keep the whole queue of each session in memory too, so that the
 // nodes of a cluster can write it again if Redis loses its data. Give it to all nodes or to none.
+// While Redis has neither an append-only file nor a replica, brokers keep the queues without it.
 func WithQueuesInMemory() Option { return func(s *Store) { s.queuesInMemory = true } }
 
 // WithClientOption changes the options of the Redis client after the URL was parsed, such as
@@ -119,6 +121,7 @@ func (s *Store) Open(ctx context.Context) error {
 		client.Close()
 		return err
 	}
+	s.checkVolatile(ctx, l)
 	if err := s.start(client, l, advice); err != nil {
 		return err
 	}

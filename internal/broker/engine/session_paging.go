@@ -94,13 +94,14 @@ func (s *Session) pagingState() *paging {
 }
 
 // mayPageOut reports whether entries may leave memory. QueueDropOldest needs the oldest one at any
-// time, and a move needs those that have arrived since the offer. The caller holds s.mu.
+// time, a volatile store may lose them, and a move needs those that have arrived since the offer.
+// The caller holds s.mu.
 func (s *Session) mayPageOut() bool {
 	if s.isOffered() || s.paging != nil && s.paging.unstored || s.keepsSharedBacklog() {
 		return false
 	}
-	dropsOldest := s.limits.core.DropOldest && !s.isStream()
-	return s.isPersistent() && !dropsOldest && s.b.pager.store.Pages() &&
+	staysWhole := (s.limits.core.DropOldest || s.b.isStoreVolatile()) && !s.isStream()
+	return s.isPersistent() && !staysWhole && s.b.pager.store.Pages() &&
 		(s.phase == PhaseOwned || s.phase == PhaseTransferring)
 }
 
@@ -121,7 +122,14 @@ func (b *Broker) SpoolRoundBytes() int64 {
 
 // RestoresWhole reports whether the queue of a session must be read whole; see mayPageOut.
 func (b *Broker) RestoresWhole(clientID string) bool {
-	return b.limits.Load().core.DropOldest && !strings.HasPrefix(clientID, streamname.SessionPrefix)
+	return (b.limits.Load().core.DropOldest || b.isStoreVolatile()) &&
+		!strings.HasPrefix(clientID, streamname.SessionPrefix)
+}
+
+// isStoreVolatile reports whether a crash of the store's server would lose the backlogs.
+func (b *Broker) isStoreVolatile() bool {
+	teller, ok := b.cfg.Storage.(kv.VolatileTeller)
+	return ok && teller.Volatile()
 }
 
 // page starts to move entries out of memory or back, if that is due. The caller holds s.mu.

@@ -270,7 +270,7 @@ type Redis struct {
 	Options RedisOptions `key:"options"`
 	Prefix  string       `key:"prefix" empty:"literal" default:"shoal" doc:"prefix of all keys in Redis"`
 
-	QueuesInMemory bool `key:"queues-in-memory" empty:"allowed" doc:"keep backlogs in memory as well, so that they survive if Redis loses its data; set it on all nodes or on none"`
+	QueuesInMemory bool `key:"queues-in-memory" empty:"allowed" doc:"keep backlogs in memory as well, so that they survive if Redis loses its data, even if Redis has an append-only file or a replica; set it on all nodes or on none"`
 	Replicas       int  `key:"replicas" empty:"allowed" doc:"for how many replicas of a primary a write waits at most; without this key, for all that are up"`
 	Eviction       bool `key:"eviction" empty:"allowed" doc:"accept a Redis whose maxmemory-policy evicts any key, such as allkeys-lru; evicted sessions and messages are lost"`
 }

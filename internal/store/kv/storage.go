@@ -24,6 +24,11 @@ type PagedStorage interface {
 	Paged() bool
 }
 
+// VolatileTeller is the internal form of shoal.VolatileTeller, which has the documentation.
+type VolatileTeller interface {
+	Volatile() bool
+}
+
 // FullTeller is the internal form of shoal.FullTeller, which has the documentation.
 type FullTeller interface {
 	Full(ctx context.Context) bool

@@ -95,7 +95,7 @@ func deploy(t *testing.T, s setup, dirs ...string) *deployment {
 	d := &deployment{t: t}
 	store := []string{"-storage-way", s.storageWay}
 	if s.storageWay == "3" {
-		d.redis = testservers.Redis(t, "--save", "", "--appendonly", "no")
+		d.redis = testservers.Redis(t, "--save", "", "--appendfsync", "no")
 		store = []string{"-storage", "redis://" + d.redis.Addr()}
 	}
 	ports := programtest.FreePorts(t, 5*s.nodes)
