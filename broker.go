@@ -125,6 +125,10 @@ func BrokerOf(ctx context.Context) *Broker {
 // returns within a few seconds, even if a storage driver blocks; the rest is undone when the
 // driver returns.
 //
+// A single broker with a shared [Storage], such as Redis, first waits until no other broker uses
+// that store. After a crash of the last one, that takes ten seconds. If another broker takes the
+// store later, this one stops, and [Broker.Run] and [Broker.Shutdown] return the reason.
+//
 // In a cluster, Start does not wait for other nodes; [Broker.Ready] does. Clients that connect
 // before this node has joined wait, for up to Limits.ConnectTimeout.
 func (b *Broker) Start(ctx context.Context) error {

@@ -68,8 +68,8 @@
 // If the server loses its data while a cluster runs, for example because it was restarted
 // without its files, the nodes notice this within two seconds, log it, and write their
 // sessions, retained messages and bans again. They do the same after each restart and each
-// failover, since the last writes may be missing. A single broker does not do this. Backlogs that
-// were only in Redis are lost; see below.
+// failover, since the last writes may be missing. So does a single broker. Backlogs that were only
+// in Redis are lost; see below.
 //
 // # Backlogs
 //

@@ -33,6 +33,7 @@ import (
 	core "github.com/shoalmq/shoal/internal/state/session"
 	"github.com/shoalmq/shoal/internal/state/table"
 	"github.com/shoalmq/shoal/internal/store/kv"
+	"github.com/shoalmq/shoal/internal/store/lease"
 	"github.com/shoalmq/shoal/internal/store/spool"
 	"github.com/shoalmq/shoal/internal/transport/poll"
 	"github.com/shoalmq/shoal/packets"
@@ -93,6 +94,7 @@ type Broker struct {
 	// localWriter writes retained messages, bans and wills to the Storage of a broker without a
 	// cluster. It is nil if there is none. Sessions are written through the journal.
 	localWriter   *kv.Writer
+	storeLease    *storeLease   // nil unless a single broker has a store that others can reach
 	bodies        *spool.Bodies // those that sessions share in that Storage
 	pager         *pager
 	backlog       backlogLimit
@@ -277,6 +279,10 @@ func New(cfg Config) *Broker {
 	}
 	if cfg.Storage != nil {
 		b.localWriter = kv.NewWriter(cfg.Storage, b.log)
+		if shared, ok := cfg.Storage.(kv.FencedStorage); ok {
+			b.storeLease = &storeLease{Single: lease.NewSingle(shared, b.log)}
+			b.localWriter.CommitThrough(b.storeLease.Commit)
+		}
 		b.localWriter.SetDelay(cmp.Or(cfg.WriteDelay, kv.DefaultWriteDelay))
 		b.localWriter.CommitTime = &b.counters.CommitTime
 		b.journal = b.newLocalJournal(b.localWriter)

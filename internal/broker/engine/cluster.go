@@ -133,10 +133,10 @@ type Node interface {
 	WillDone(clientID string, epoch uint64) <-chan struct{}
 }
 
-// StoreWarnings is Node.StoreWarnings. It returns nil for a single broker.
+// StoreWarnings returns the warnings of the status about a store that others can reach.
 func (b *Broker) StoreWarnings() []string {
 	if b.cluster == nil {
-		return nil
+		return b.storeLease.warnings()
 	}
 	return b.cluster.node.StoreWarnings()
 }
@@ -153,6 +153,7 @@ func (b *Broker) JoinCluster(m *membership.Member, node Node, restores routes.Fa
 	cl.mirror = mirror.NewWriter(m, shared, &b.retainedStore, &b.banList, &b.tables, b.Nano)
 	b.cluster = cl
 	b.localWriter = nil
+	b.storeLease = nil
 	b.tenants.JoinCluster(m)
 	b.userLimits.Peers = m
 	m.Handle(admission.UserCountRequest, b.userLimits.ServeCount)

@@ -75,7 +75,11 @@ func (b *Broker) closeStorage() error {
 	if b.cfg.Storage == nil {
 		return nil
 	}
-	return b.cfg.Storage.Close()
+	var err error
+	if l := b.storeLease; l != nil && l.end != nil {
+		err = l.end()
+	}
+	return errors.Join(err, b.cfg.Storage.Close())
 }
 
 // FlushJournal waits until the other nodes have the changes of this node's sessions. Without a
@@ -98,8 +102,8 @@ func (b *Broker) drain(ctx context.Context) error {
 	b.clientsLeft.Store(true)
 	b.finishAbsentChecks(ctx)
 	b.tenants.Store(ctx)
+	err := b.leaveStoreWhole(ctx)
 	b.sessions.closeLocal()
-	var err error
 	if b.cluster != nil {
 		b.cluster.node.DrainGroups(ctx)
 		err = b.cluster.node.Stop(ctx)

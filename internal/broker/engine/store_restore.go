@@ -49,6 +49,9 @@ func (b *Broker) openStorage(ctx context.Context) error {
 		b.runJournal(b.cluster.sharedWriter.Run)
 		return nil
 	}
+	if err := b.acquireStore(ctx); err != nil {
+		return err
+	}
 	level, err := kv.ClaimLevel(ctx, b.cfg.Storage)
 	if err != nil {
 		return fmt.Errorf("shoal: open storage: %w", err)
@@ -89,6 +92,9 @@ func (b *Broker) openStorage(ctx context.Context) error {
 		})
 	}
 	b.runJournal(b.localWriter.Run)
+	if b.storeLease != nil {
+		b.wg.Go(b.rewriteAfterLosses)
+	}
 	if b.pager != nil {
 		b.wg.Go(func() { b.countBodies(uncounted) })
 	}

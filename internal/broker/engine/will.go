@@ -30,13 +30,14 @@ type Will struct {
 	// isOver is set when the will is published or cancelled, and will not be tried again.
 	isOver atomic.Bool
 
-	mu       sync.Mutex
-	timer    *time.Timer
-	done     bool
-	stored   uint64        // key in the store, 0 if it is not there; see will_store.go
-	restored bool          // it was in the store when the broker started
-	pause    time.Duration // the last pause between two attempts to publish it
-	dueAt    int64         // see DueAt
+	mu        sync.Mutex
+	timer     *time.Timer
+	done      bool
+	stored    uint64        // key in the store, 0 if it is not there; see will_store.go
+	storedDue int64         // the last argument of op
+	restored  bool          // it was in the store when the broker started
+	pause     time.Duration // the last pause between two attempts to publish it
+	dueAt     int64         // see DueAt
 }
 
 // Delay returns the Will Delay Interval.

@@ -82,6 +82,7 @@ func willNumber(n uint64) []byte { return binary.BigEndian.AppendUint64(nil, n) 
 // op returns the Op that stores the will. due is the time at which it is to be published, in Unix
 // nanoseconds, or 0 while the client is connected. The caller holds w.mu.
 func (w *Will) op(due int64) kv.Op {
+	w.storedDue = due
 	v := codec.AppendUint(codec.AppendString(record.New(), w.client.ClientID), uint64(due))
 	return kv.Op{
 		Space: kv.SpaceWills, Key: willNumber(w.stored),
@@ -111,6 +112,7 @@ func (w *Will) unstore() {
 	w.b.localWriter.WriteNow(kv.Op{Space: kv.SpaceWills, Key: willNumber(w.stored)})
 	w.b.wills.forget(w)
 	w.b.wills.unfinished.Delete(w.stored)
+	w.b.storeLease.forgetWill(w)
 	w.stored = 0
 }
 
@@ -244,6 +246,7 @@ func (b *Broker) restoreWills(ctx context.Context) error {
 		list = append(list, w)
 		dues = append(dues, at)
 		b.wills.last = w.stored
+		b.storeLease.noteWill(w)
 		b.wills.unfinished.Store(w.stored, nil)
 		return nil
 	})

@@ -110,6 +110,17 @@ func (s *Store) put(m *core.Message, now int64) {
 	s.changed(replaced, &cause)
 }
 
+// Rewrite stores the message of a topic again, or that the topic has none. It follows WriteTo.
+func (s *Store) Rewrite(topic string) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	m, ok := s.Get(topic)
+	if !ok {
+		m = &core.Message{TopicName: topic}
+	}
+	s.write(OpFor(m))
+}
+
 // add numbers a message and stores its record. The caller holds mu.
 func (s *Store) add(key string, m *core.Message, now int64) (old string, had bool) {
 	number := max(s.number.Load()+1, uint64(now))

@@ -290,3 +290,20 @@ func TestRelativeStoreIsInAnAbsoluteDataDir(t *testing.T) {
 		"-conf", write(t, "shoal.yml", "storage-path: comqtt.db"))
 	require.DirExists(t, filepath.Join(dir, "comqtt.db"))
 }
+
+// The first broker stands still for so long that the second one takes the store.
+func TestBrokerEndsWhenAnotherHasItsRedis(t *testing.T) {
+	t.Parallel()
+	url := "redis://" + testservers.Redis(t).Addr()
+	first := start(t, "-storage", url)
+	first.Await(t, started)
+	leaveMessage(t, first.tcp)
+	second := start(t, "-storage", url)
+	second.Await(t, "another broker or cluster is using the store")
+	first.Signal(t, syscall.SIGSTOP)
+	second.Await(t, started)
+	first.Signal(t, syscall.SIGCONT)
+	first.Await(t, "another broker or cluster has taken the store")
+	require.Equal(t, 1, first.Exit(t))
+	findMessage(t, second.tcp)
+}

@@ -44,6 +44,9 @@ func (in *Inspector) SetWarnings(describe func() []string) {
 	in.describers.warnings.Store(&describe)
 }
 
+// Stopped returns a channel that is closed when the broker has stopped.
+func (in *Inspector) Stopped() <-chan struct{} { return in.b.Stopped() }
+
 // Settings returns the settings of a node; "" is this one.
 func (in *Inspector) Settings(ctx context.Context, node string) ([]inventory.Setting, error) {
 	node = cmp.Or(node, in.b.NodeName())

@@ -46,6 +46,8 @@ type Source interface {
 	SetSettings(describe func() []Setting)
 	// SetWarnings sets the function that returns warnings of the program, for the status.
 	SetWarnings(describe func() []string)
+	// Stopped returns a channel that is closed when this broker has stopped, perhaps by itself.
+	Stopped() <-chan struct{}
 	// SetCommon sets the value of a setting that must be the same on all nodes. The status names it
 	// if the nodes that have called this differ, and shows no value.
 	SetCommon(setting, value string)

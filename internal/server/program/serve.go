@@ -10,6 +10,7 @@ import (
 
 	"github.com/shoalmq/shoal"
 	"github.com/shoalmq/shoal/admin"
+	"github.com/shoalmq/shoal/internal/operate/inventory"
 )
 
 func refusesClients(err error) bool {
@@ -33,8 +34,10 @@ func (a *App) Serve(ctx context.Context, b *shoal.Broker, info admin.Config, rea
 	}
 	defer a.info.stop(ctx)
 	a.auth.start(ctx)
+	ctx, cancel := context.WithCancel(ctx)
 	wait := a.watch(ctx, b)
 	defer wait()
+	defer cancel()
 	// A broker that is drained or full has started nevertheless.
 	if err := b.Ready(ctx); err != nil && ctx.Err() == nil && !refusesClients(err) {
 		return errors.Join(err, stop(ctx, a.DrainTimeout, b))
@@ -44,7 +47,11 @@ func (a *App) Serve(ctx context.Context, b *shoal.Broker, info admin.Config, rea
 		ready()
 		notify(daemon.SdNotifyReady)
 	}
-	<-ctx.Done()
+	select {
+	case <-ctx.Done():
+	case <-inventory.Of(b).Stopped(): // Shutdown returns the reason
+		return b.Shutdown(ctx)
+	}
 	notify(daemon.SdNotifyStopping)
 	a.Log.Info("draining; a second signal stops at once")
 	return stop(ctx, a.DrainTimeout, b)

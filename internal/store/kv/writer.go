@@ -126,18 +126,24 @@ func NewWriter(s Storage, log *slog.Logger) *Writer {
 	w.init(log, localCommitTimeout, 0, maxCommitBytes)
 	w.teller, _ = s.(FullTeller)
 	w.memory, _ = s.(MemoryTeller)
+	w.CommitThrough(func(ctx context.Context, ops []Op) error { return s.Commit(ctx, ops) })
+	return w
+}
+
+// CommitThrough makes a Writer of NewWriter call commit in place of the Commit of its Storage. It
+// must be called before Run.
+func (w *Writer) CommitThrough(commit func(ctx context.Context, ops []Op) error) {
 	w.put = func(ctx context.Context, units []unit) (func(*ack.Pending), error) {
 		ops := units[0].ops
 		for i := range units[1:] {
 			ops = append(ops[:len(ops):len(ops)], units[i+1].ops...)
 		}
-		err := s.Commit(ctx, ops)
+		err := commit(ctx, ops)
 		if err == nil { // nobody reads the units any more
 			releaseOps(units[0].ops)
 		}
 		return nil, err
 	}
-	return w
 }
 
 // spares has the memory of units that are committed. Under load a unit has thousands of Ops, and

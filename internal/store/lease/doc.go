@@ -67,6 +67,11 @@
 // above its last one. Its record has that last generation, and the winner raises its own above all
 // that it sees.
 //
+// # A single broker
+//
+// Each run of a broker without a cluster is a new cluster of one node; see Single. Its commits have
+// no fences, so one that was already on its way when the lease ended may still reach the store.
+//
 // # What the proof relies on
 //
 //   - The store applies a commit as a whole, and a read shows all that it has confirmed before.

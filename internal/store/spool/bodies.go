@@ -53,12 +53,17 @@ func (b *Bodies) add(id session.ID, n int32) uint32 {
 	return counts[i]
 }
 
+// BodyOp returns the Op that stores the body of a message.
+func BodyOp(m *session.Message) kv.Op {
+	return kv.Op{Space: kv.SpaceBodies, Key: bodyKey(m.ID), Value: m.Payload}
+}
+
 // Acquire counts an entry that is about to be written, and writes the body for the first one.
 func (b *Bodies) Acquire(m *session.Message) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	if b.add(m.ID, 1) == 1 {
-		b.write(kv.Op{Space: kv.SpaceBodies, Key: bodyKey(m.ID), Value: m.Payload})
+		b.write(BodyOp(m))
 	}
 }
 
