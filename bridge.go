@@ -45,7 +45,8 @@ type Bridge interface {
 	Run(ctx context.Context, h *BridgeHost) error
 }
 
-// WithBridge adds a bridge to another system. It may be used several times.
+// WithBridge adds a bridge to another system. It may be used several times. The broker needs a
+// place for its data, also for [Broker.AddBridge]; see [WithMemoryOnly].
 func WithBridge(br Bridge) Option { return func(c *config) { c.bridges = append(c.bridges, br) } }
 
 // AddBridge adds a bridge while the broker runs. If a bridge had its name before, it continues with
@@ -63,6 +64,9 @@ func (b *Broker) AddBridge(br Bridge) error {
 		return err
 	}
 	if err := checkNoHook("AddBridge", br); err != nil {
+		return err
+	}
+	if err := partsOf(b).cfg.needPlace("AddBridge", "a bridge"); err != nil {
 		return err
 	}
 	return partsOf(b).program.Bridges.Add(adaptBridge(b, br))

@@ -667,7 +667,7 @@ func (p *printer) Run(ctx context.Context, h *shoal.BridgeHost) error {
 func ExampleWithBridge() {
 	ctx := context.Background()
 	p := &printer{done: make(chan struct{}, 1)}
-	b, err := shoal.New(shoal.WithAnonymous(), shoal.WithBridge(p))
+	b, err := shoal.New(shoal.WithMemoryOnly(), shoal.WithAnonymous(), shoal.WithBridge(p))
 	if err != nil {
 		panic(err)
 	}

@@ -15,6 +15,7 @@ import (
 	"github.com/shoalmq/shoal/internal/base/ipnet"
 	"github.com/shoalmq/shoal/internal/broker/deadletters"
 	"github.com/shoalmq/shoal/internal/broker/engine"
+	"github.com/shoalmq/shoal/internal/operate/inventory"
 	"github.com/shoalmq/shoal/internal/transport/listen"
 	"github.com/shoalmq/shoal/packets"
 	"github.com/shoalmq/shoal/topics"
@@ -56,6 +57,7 @@ type config struct {
 	fileReserve         int
 	writeDelay          time.Duration
 	backlogLimit        int64
+	memoryOnly          bool
 	refusing, dropping  []string
 	forTests            any // a func(*engine.Config), see engine.NewOption; hidden as in partsOf
 	backlogWindow       int
@@ -88,7 +90,14 @@ func WithHook(h ...any) Option { return func(c *config) { c.hooks = append(c.hoo
 // a Storage that all nodes share, such as that of storage/redis; see [FencedStorage].
 func WithStorage(s Storage) Option { return func(c *config) { c.storage = s } }
 
-// WithCluster makes the broker a node of a cluster.
+// WithMemoryOnly accepts that the broker has its data only in memory, and loses it when it stops,
+// or when all nodes of its cluster do. Without that, [New] refuses a cluster, [WithSubscription], a
+// bridge or a stream if there is neither a [Storage] nor a directory of the node. The option has no
+// effect if there is one.
+func WithMemoryOnly() Option { return func(c *config) { c.memoryOnly = true } }
+
+// WithCluster makes the broker a node of a cluster. The node needs a directory or a shared
+// [Storage], or else [WithMemoryOnly].
 func WithCluster(cl Cluster) Option { return func(c *config) { c.cluster = append(c.cluster, cl) } }
 
 // WithClusterName names the cluster of nodes that share a store. The store records the name. A node
@@ -345,7 +354,7 @@ func (c *config) validate() (endpoints []engine.Endpoint, err error) {
 	if len(c.cluster) > 0 && c.storage == nil && disposable.Of(c.cluster[0]) != nil {
 		errs = append(errs, errors.New("shoal: cluster.Config.Disposable needs a store that all replicas share: add WithStorage, for example with storage/redis"))
 	}
-	errs = append(errs, c.validateClusterName())
+	errs = append(errs, c.validateClusterName(), c.validatePlace())
 	for _, u := range c.listen {
 		e, err := c.endpoint(u)
 		if err != nil {
@@ -377,6 +386,37 @@ func (c *config) validate() (endpoints []engine.Endpoint, err error) {
 	}
 	errs = append(errs, c.durabilities.validate(names, cl))
 	return endpoints, errors.Join(errs...)
+}
+
+// validatePlace returns an error if the options promise to keep data, and there is no place for it.
+func (c *config) validatePlace() error {
+	switch {
+	case len(c.cluster) > 0 && (c.cluster[0] == nil || c.storage != nil ||
+		disposable.Of(c.cluster[0]) != nil):
+		return nil // the checks of the cluster and its store have their own errors
+	case len(c.cluster) > 0:
+		return c.needPlace("WithCluster", "the cluster")
+	case len(c.consumers) > 0:
+		return c.needPlace("WithSubscription", "the subscription "+c.consumers[0].name)
+	case len(c.bridges) > 0:
+		return c.needPlace("WithBridge", "a bridge")
+	}
+	for _, h := range c.hooks {
+		if _, keepsMessages := inventory.ExtensionOf(h).(extension); keepsMessages {
+			return c.needPlace("WithHook", "a stream")
+		}
+	}
+	return nil
+}
+
+// needPlace returns an error of a call unless the broker has a place for the data of something.
+func (c *config) needPlace(call, what string) error {
+	remedy := c.remedyForNoStore()
+	if remedy == "" || c.memoryOnly {
+		return nil
+	}
+	return fmt.Errorf("shoal: %s: %s has nowhere to keep its data, and would lose acknowledged "+
+		"messages in a restart: %s, or accept that with WithMemoryOnly", call, what, remedy)
 }
 
 // isWitness reports whether the broker is a witness of its cluster.

@@ -119,7 +119,7 @@ func withSink(t *testing.T, test func(t *testing.T, k *sink, b *shoal.Broker, f 
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
 		k := new(sink)
-		b, err := shoal.New(shoal.WithAnonymous(), shoal.WithBridge(k))
+		b, err := shoal.New(shoal.WithMemoryOnly(), shoal.WithAnonymous(), shoal.WithBridge(k))
 		require.NoError(t, err)
 		require.NoError(t, b.Start(t.Context()))
 		defer func() { require.NoError(t, b.Shutdown(context.Background())) }()
@@ -217,7 +217,8 @@ func TestDeadLettersOfASubscription(t *testing.T) {
 			}
 			return shoal.SetAside(fmt.Sprintf("no number: %q", m.Payload))
 		}
-		b, err := shoal.New(shoal.WithAnonymous(), shoal.WithSubscription("db", []string{"t"}, handle))
+		b, err := shoal.New(shoal.WithMemoryOnly(), shoal.WithAnonymous(),
+			shoal.WithSubscription("db", []string{"t"}, handle))
 		require.NoError(t, err)
 		require.NoError(t, b.Start(t.Context()))
 		defer func() { require.NoError(t, b.Shutdown(context.Background())) }()

@@ -37,7 +37,7 @@ func TestMetricsOfSubscriptions(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		hangs := make(chan struct{})
 		failed := false
-		b, err := shoal.New(shoal.WithAnonymous(), shoal.WithSubscription("new", []string{"t"}, func(context.Context, shoal.Message) error {
+		b, err := shoal.New(shoal.WithMemoryOnly(), shoal.WithAnonymous(), shoal.WithSubscription("new", []string{"t"}, func(context.Context, shoal.Message) error {
 			if !failed {
 				failed = true
 				return errors.New("no database")

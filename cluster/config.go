@@ -108,7 +108,8 @@ type Config struct {
 	MayCreate func() error
 	// Dir is the directory for the replicated log, its snapshots, and the backlogs of persistent
 	// sessions. If it is empty, they are kept in memory. A node that restarts then copies
-	// everything from the other nodes, and all data is lost when all nodes are down at once.
+	// everything from the other nodes, and all data is lost when all nodes are down at once. So a
+	// node without Dir needs a shared store, or [shoal.WithMemoryOnly].
 	Dir string
 	// NoLazySync syncs retained messages of QoS 0 to the disk after 50 ms, like all other entries
 	// of the log. By default they may wait for 250 ms, which spares flash memory. With the

@@ -93,7 +93,7 @@ func TestDocumentedNodesFormACluster(t *testing.T) {
 func TestNodeLogsWhereItsBrokerDoes(t *testing.T) {
 	var said bytes.Buffer // read when nobody writes any more
 	synctest.Test(t, func(t *testing.T) {
-		b, err := shoal.New(shoal.WithAnonymous(),
+		b, err := shoal.New(shoal.WithMemoryOnly(), shoal.WithAnonymous(),
 			shoal.WithLogger(slog.New(slog.NewTextHandler(&said, nil))),
 			shoal.WithCluster(cluster.New(cluster.Config{
 				Name: "c02", Network: memnet.New(1).Host("c02"), Join: []string{"10.0.0.9:7946"},

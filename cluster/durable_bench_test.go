@@ -27,7 +27,8 @@ func threeOnDisk(b *testing.B) (nodes []*shoal.Broker) {
 			Name: name, Bootstrap: i == 0, GossipPort: cluster.AnyPort,
 			Join: join(seed), Dir: filepath.Join(b.TempDir(), name),
 		})
-		broker, err := shoal.New(shoal.WithAnonymous(), shoal.WithCluster(c),
+		broker, err := shoal.New(shoal.WithMemoryOnly(), shoal.WithAnonymous(),
+			shoal.WithCluster(c),
 			shoal.WithLimits(shoal.Limits{QueuedMessages: 1 << 20, QueuedBytes: 1 << 30}))
 		require.NoError(b, err)
 		require.NoError(b, broker.Start(b.Context()))

@@ -14,7 +14,7 @@ func ExampleNew() {
 	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
 	defer cancel()
 	start := func(c *cluster.Cluster) *shoal.Broker {
-		b, err := shoal.New(shoal.WithAnonymous(), shoal.WithCluster(c))
+		b, err := shoal.New(shoal.WithMemoryOnly(), shoal.WithAnonymous(), shoal.WithCluster(c))
 		if err == nil {
 			err = b.Start(ctx)
 		}

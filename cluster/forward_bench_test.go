@@ -22,7 +22,8 @@ func BenchmarkForwardMessage(b *testing.B) {
 			Name: fmt.Sprint("n", i), Bootstrap: i == 0,
 			GossipPort: cluster.AnyPort, Join: join(seed),
 		})
-		broker, err := shoal.New(shoal.WithAnonymous(), shoal.WithCluster(c))
+		broker, err := shoal.New(shoal.WithMemoryOnly(), shoal.WithAnonymous(),
+			shoal.WithCluster(c))
 		require.NoError(b, err)
 		require.NoError(b, broker.Start(b.Context()))
 		b.Cleanup(func() { _ = broker.Shutdown(context.Background()) })

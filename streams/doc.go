@@ -19,8 +19,8 @@
 // message has a position. Positions only grow, may skip numbers, and are the same on all nodes.
 // Each tenant has a history of its own in each stream, with its own positions and limits.
 //
-// A single broker without a store keeps its streams only in memory, where together they take no
-// more than an eighth of shoal.WithMemoryLimit.
+// A single broker needs a store for streams, or shoal.WithMemoryOnly. In memory they together take
+// no more than an eighth of shoal.WithMemoryLimit.
 //
 // Give all nodes the same streams. The page docs/streams.md says
 // how a client chooses its start, and which rights it needs.

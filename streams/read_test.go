@@ -114,11 +114,11 @@ func TestWrongConfigs(t *testing.T) {
 		require.NoError(t, err)
 		_, err = history.Describe(t.Context(), "readings", "")
 		require.ErrorContains(t, err, "shoal.WithHook")
-		_, err = shoal.New(shoal.WithAnonymous(), shoal.WithHook(history))
+		_, err = shoal.New(shoal.WithMemoryOnly(), shoal.WithAnonymous(), shoal.WithHook(history))
 		require.NoError(t, err)
 		_, err = history.Describe(t.Context(), "readings", "")
 		require.ErrorIs(t, err, shoal.ErrNotStarted)
-		_, err = shoal.New(shoal.WithAnonymous(), shoal.WithHook(history))
+		_, err = shoal.New(shoal.WithMemoryOnly(), shoal.WithAnonymous(), shoal.WithHook(history))
 		require.ErrorContains(t, err, "another broker")
 	})
 }

@@ -44,7 +44,8 @@ func problemsOf(t *testing.T, b *shoal.Broker) string {
 // alone starts a single broker that accepts everybody.
 func alone(t *testing.T, options ...shoal.Option) *world {
 	t.Helper()
-	b, err := shoal.New(append(options, shoal.WithAuthenticator(byPassword{}))...)
+	b, err := shoal.New(append(options, shoal.WithMemoryOnly(),
+		shoal.WithAuthenticator(byPassword{}))...)
 	require.NoError(t, err)
 	require.NoError(t, b.Start(t.Context()))
 	t.Cleanup(func() { require.NoError(t, b.Shutdown(context.Background())) })
@@ -205,7 +206,7 @@ func TestDeclaredSubscriptionMissesNothing(t *testing.T) {
 
 func TestCallsWaitAMomentForStart(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		b, err := shoal.New(shoal.WithAnonymous())
+		b, err := shoal.New(shoal.WithMemoryOnly(), shoal.WithAnonymous())
 		require.NoError(t, err)
 		require.ErrorIs(t, b.Ready(t.Context()), shoal.ErrNotStarted)
 		ran := make(chan error)

@@ -102,7 +102,7 @@ func inCluster(t *testing.T, s setup, fn func(t *testing.T, w *world)) {
 // startSingle starts a single broker, which stops with the test unless stop is called before.
 func startSingle(t testing.TB, s setup) (w *world, stop func()) {
 	app, manager := s.onNode(t, 0).application(t)
-	b, err := shoal.New(app.Options...)
+	b, err := shoal.New(append(app.Options, shoal.WithMemoryOnly())...)
 	require.NoError(t, err)
 	require.NoError(t, b.Start(t.Context()))
 	ctx, cancel := context.WithCancel(context.Background())

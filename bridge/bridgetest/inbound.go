@@ -53,7 +53,7 @@ func RunInbound(t *testing.T, open func(t *testing.T) Source) {
 func (s *Source) start(t *testing.T, prefix string, opts ...shoal.Option) *shoal.Broker {
 	t.Helper()
 	opts = append(opts, shoal.WithAnonymous(), shoal.WithBridge(s.Bridge(t, prefix)))
-	b, err := shoal.New(opts...)
+	b, err := shoal.New(append(opts, shoal.WithMemoryOnly())...)
 	require.NoError(t, err)
 	require.NoError(t, b.Start(t.Context()))
 	t.Cleanup(func() { Stop(t, b) })

@@ -75,7 +75,9 @@ func Run(t *testing.T, open func(t *testing.T) Far) {
 // Start starts a broker with a bridge, and waits until the bridge is running.
 func Start(t testing.TB, br shoal.Bridge, opts ...shoal.Option) *shoal.Broker {
 	t.Helper()
-	b, err := shoal.New(append([]shoal.Option{shoal.WithAnonymous(), shoal.WithBridge(br)},
+	b, err := shoal.New(append([]shoal.Option{
+		shoal.WithMemoryOnly(), shoal.WithAnonymous(), shoal.WithBridge(br),
+	},
 		opts...)...)
 	require.NoError(t, err)
 	require.NoError(t, b.Start(t.Context()))

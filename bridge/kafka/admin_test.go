@@ -23,7 +23,8 @@ import (
 // start starts a broker with a bridge, which need not have a rule in Out.
 func start(t *testing.T, cfg kafka.Config, opts ...shoal.Option) *shoal.Broker {
 	t.Helper()
-	b, err := shoal.New(append(opts, shoal.WithAnonymous(), shoal.WithBridge(kafka.New(cfg)))...)
+	b, err := shoal.New(append(opts, shoal.WithMemoryOnly(), shoal.WithAnonymous(),
+		shoal.WithBridge(kafka.New(cfg)))...)
 	require.NoError(t, err)
 	require.NoError(t, b.Start(t.Context()))
 	t.Cleanup(func() { bridgetest.Stop(t, b) })

@@ -70,7 +70,7 @@ func BenchmarkFromKafka(b *testing.B) {
 		}, nil)
 	}
 	require.NoError(b, cl.Flush(b.Context()))
-	sb, err := shoal.New(shoal.WithAnonymous(), bridgetest.Wide(), shoal.WithBridge(kafka.New(kafka.Config{
+	sb, err := shoal.New(shoal.WithMemoryOnly(), shoal.WithAnonymous(), bridgetest.Wide(), shoal.WithBridge(kafka.New(kafka.Config{
 		Brokers: []string{k.Addr()}, In: []kafka.In{{
 			Topics: []string{"in"}, Group: "g",
 			Topic: "in/${key}", FromStart: true,

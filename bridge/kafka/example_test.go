@@ -25,6 +25,7 @@ func ExampleNew() {
 
 	b, err := shoal.New(
 		shoal.WithAnonymous(),
+		shoal.WithMemoryOnly(), // a real program keeps the queue of the bridge with WithStorage
 		shoal.WithBridge(kafka.New(kafka.Config{
 			Brokers: server.ListenAddrs(),
 			Out:     []kafka.Out{{Filters: []string{"sensors/#"}, Topic: "sensors", Key: "${2}"}},

@@ -243,7 +243,7 @@ func TestRecordsCannotChooseATenant(t *testing.T) {
 		"$SYS/${key}":                     "begin with $",
 		"$shoal/tenant/acme/$SYS/${key}":  "begin with $",
 	} {
-		_, err := shoal.New(shoal.WithAnonymous(), shoal.WithBridge(kafka.New(kafka.Config{
+		_, err := shoal.New(shoal.WithMemoryOnly(), shoal.WithAnonymous(), shoal.WithBridge(kafka.New(kafka.Config{
 			Brokers: []string{"127.0.0.1:1"}, In: []kafka.In{{Topics: []string{"a"}, Group: "g", Topic: template}},
 		})))
 		if want == "" {

@@ -303,7 +303,8 @@ func TestConfigIsChecked(t *testing.T) {
 		}},
 		"Events.Filters": {Events: kafka.Events{Topic: "e", Filters: []string{""}}},
 	} {
-		_, err := shoal.New(shoal.WithAnonymous(), shoal.WithBridge(kafka.New(cfg)))
+		_, err := shoal.New(shoal.WithMemoryOnly(), shoal.WithAnonymous(),
+			shoal.WithBridge(kafka.New(cfg)))
 		require.ErrorContains(t, err, want)
 	}
 }

@@ -154,7 +154,7 @@ func startOfGroup(t *testing.T, brokers []string) {
 		})
 	}
 	start := func() *shoal.Broker {
-		b, err := shoal.New(shoal.WithAnonymous(),
+		b, err := shoal.New(shoal.WithMemoryOnly(), shoal.WithAnonymous(),
 			shoal.WithBridge(kafka.New(kafka.Config{
 				Brokers: brokers,
 				In: []kafka.In{{

@@ -24,7 +24,7 @@ func ExampleNew() {
 	if err != nil {
 		panic(err)
 	}
-	site, err := shoal.New(shoal.WithAnonymous(), shoal.WithBridge(mqtt.New(mqtt.Config{
+	site, err := shoal.New(shoal.WithMemoryOnly(), shoal.WithAnonymous(), shoal.WithBridge(mqtt.New(mqtt.Config{
 		Addresses: []string{"mqtt://" + hub.Addrs()[0].String()},
 		ClientID:  "site-7",
 		Out:       []mqtt.Rule{{Filter: "sensors/#", RemotePrefix: "site-7/"}},

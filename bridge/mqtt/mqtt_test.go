@@ -124,7 +124,8 @@ type another struct {
 
 func (a *another) start(t testing.TB) {
 	var err error
-	a.b, err = shoal.New(shoal.WithAnonymous(), shoal.WithListen("tcp://"+a.addr),
+	a.b, err = shoal.New(shoal.WithMemoryOnly(), shoal.WithAnonymous(),
+		shoal.WithListen("tcp://"+a.addr),
 		shoal.WithStorage(a.store))
 	require.NoError(t, err)
 	require.NoError(t, a.b.Start(context.Background()))
@@ -186,7 +187,8 @@ func TestConfigIsChecked(t *testing.T) {
 		Addresses: []string{"mqtt://h"}, ClientID: "c",
 		Out: []mqtt.Rule{{Filter: "a/#"}},
 	}
-	_, err := shoal.New(shoal.WithAnonymous(), shoal.WithBridge(mqtt.New(good)))
+	_, err := shoal.New(shoal.WithMemoryOnly(), shoal.WithAnonymous(),
+		shoal.WithBridge(mqtt.New(good)))
 	require.NoError(t, err)
 	for want, change := range map[string]func(c *mqtt.Config){
 		"Addresses is empty":   func(c *mqtt.Config) { c.Addresses = nil },
@@ -209,7 +211,8 @@ func TestConfigIsChecked(t *testing.T) {
 	} {
 		c := good
 		change(&c)
-		_, err := shoal.New(shoal.WithAnonymous(), shoal.WithBridge(mqtt.New(c)))
+		_, err := shoal.New(shoal.WithMemoryOnly(), shoal.WithAnonymous(),
+			shoal.WithBridge(mqtt.New(c)))
 		require.ErrorContains(t, err, want)
 	}
 }

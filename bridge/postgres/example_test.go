@@ -5,11 +5,13 @@ import (
 
 	"github.com/shoalmq/shoal"
 	"github.com/shoalmq/shoal/bridge/postgres"
+	"github.com/shoalmq/shoal/storage/disk"
 )
 
 func Example() {
 	_, err := shoal.New(
 		shoal.WithAnonymous(),
+		shoal.WithStorage(disk.Open("data/mqtt.db")),
 		shoal.WithBridge(postgres.New(postgres.Config{
 			DSN:     "postgres://shoal@db.example.org/plant",
 			Table:   "readings",

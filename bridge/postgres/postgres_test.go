@@ -292,7 +292,7 @@ func repeatedBatch(t *testing.T, d *database) {
 	_, err := b.Backup(t.Context(), &backup, shoal.BackupOptions{})
 	require.NoError(t, err)
 	bridgetest.Stop(t, b)
-	other, err := shoal.New(shoal.WithAnonymous())
+	other, err := shoal.New(shoal.WithMemoryOnly(), shoal.WithAnonymous())
 	require.NoError(t, err)
 	require.NoError(t, other.Start(t.Context()))
 	defer bridgetest.Stop(t, other)
@@ -465,7 +465,8 @@ func TestMistakes(t *testing.T) {
 		"write timestamptz":        column(postgres.Column{Name: "a", Value: "1", Type: "datetime NOT NULL"}),
 		"a name of its own":        column(postgres.Column{Name: "a", Value: "1"}, postgres.Column{Name: "a", Value: "2"}),
 	} {
-		_, err := shoal.New(shoal.WithAnonymous(), shoal.WithBridge(postgres.New(cfg)))
+		_, err := shoal.New(shoal.WithMemoryOnly(), shoal.WithAnonymous(),
+			shoal.WithBridge(postgres.New(cfg)))
 		require.ErrorContains(t, err, want)
 		require.NotContains(t, err.Error(), "hidden")
 	}

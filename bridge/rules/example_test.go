@@ -17,7 +17,7 @@ func Example() {
 		}
 	}
 	ctx := context.Background()
-	b, err := shoal.New(shoal.WithAnonymous())
+	b, err := shoal.New(shoal.WithMemoryOnly(), shoal.WithAnonymous())
 	check(err)
 	e, err := rules.New(b, rules.Config{Rules: []spec.Rule{{
 		Name: "too-hot", Filters: []string{"sensors/+/temperature"}, If: "json.value > 30",

@@ -46,7 +46,8 @@ type node struct {
 
 func start(t *testing.T, fixed []spec.Rule, opts ...shoal.Option) *node {
 	t.Helper()
-	b, err := shoal.New(append(opts, shoal.WithAnonymous(), shoal.WithLogger(silent))...)
+	b, err := shoal.New(append(opts, shoal.WithMemoryOnly(), shoal.WithAnonymous(),
+		shoal.WithLogger(silent))...)
 	require.NoError(t, err)
 	require.NoError(t, b.Start(t.Context()))
 	t.Cleanup(func() { bridgetest.Stop(t, b) })
@@ -182,7 +183,7 @@ func TestPropertiesQoSAndRetain(t *testing.T) {
 
 func TestAPayloadCannotChooseTheTopic(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		b, err := shoal.New(shoal.WithAnonymous())
+		b, err := shoal.New(shoal.WithMemoryOnly(), shoal.WithAnonymous())
 		require.NoError(t, err)
 		e, err := rules.New(b, rules.Config{})
 		require.NoError(t, err)

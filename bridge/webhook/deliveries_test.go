@@ -53,7 +53,8 @@ func (r *receipts) OptionalHooks() []any {
 func TestEachEndOfACommandHasAnEvent(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := &receipts{seen: make(map[string]int)}
-		b, err := shoal.New(shoal.WithAnonymous(), shoal.WithBridge(r), shoal.WithBacklogWindow(2),
+		b, err := shoal.New(shoal.WithMemoryOnly(), shoal.WithAnonymous(),
+			shoal.WithBridge(r), shoal.WithBacklogWindow(2),
 			shoal.WithStorage(disk.Open(filepath.Join(t.TempDir(), "db"))))
 		require.NoError(t, err)
 		require.NoError(t, b.Start(t.Context()))
@@ -154,7 +155,8 @@ func TestEventFitsIntoTheReplicatedLog(t *testing.T) {
 
 func startReceipts(t *testing.T, r *receipts, opts ...shoal.Option) *shoal.Broker {
 	t.Helper()
-	b, err := shoal.New(append(opts, shoal.WithAnonymous(), shoal.WithBridge(r))...)
+	b, err := shoal.New(append(opts, shoal.WithMemoryOnly(), shoal.WithAnonymous(),
+		shoal.WithBridge(r))...)
 	require.NoError(t, err)
 	require.NoError(t, b.Start(t.Context()))
 	return b

@@ -36,6 +36,7 @@ func ExampleNew() {
 
 	b, err := shoal.New(
 		shoal.WithAnonymous(),
+		shoal.WithMemoryOnly(), // a real program keeps the queue of the bridge with WithStorage
 		shoal.WithBridge(webhook.New(webhook.Config{
 			URL: server.URL, Secret: secret,
 			Filters: []string{"sensors/#"},

@@ -416,11 +416,13 @@ func TestConfigIsChecked(t *testing.T) {
 	} {
 		c := good()
 		change(&c)
-		_, err := shoal.New(shoal.WithAnonymous(), shoal.WithBridge(webhook.New(c)))
+		_, err := shoal.New(shoal.WithMemoryOnly(), shoal.WithAnonymous(),
+			shoal.WithBridge(webhook.New(c)))
 		require.ErrorContains(t, err, want)
 		require.NotContains(t, err.Error(), "pass@")
 		require.NotContains(t, err.Error(), "pass%")
 	}
-	_, err := shoal.New(shoal.WithAnonymous(), shoal.WithBridge(webhook.New(good())))
+	_, err := shoal.New(shoal.WithMemoryOnly(), shoal.WithAnonymous(),
+		shoal.WithBridge(webhook.New(good())))
 	require.NoError(t, err)
 }

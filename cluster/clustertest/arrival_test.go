@@ -160,7 +160,7 @@ func TestTimeOfArrivalOfAMessageForAFailedNode(t *testing.T) {
 // startSingle starts a single broker, and returns when its bridge, if any, has its session.
 func startSingle(t *testing.T, opts ...shoal.Option) *shoal.Broker {
 	t.Helper()
-	b, err := shoal.New(opts...)
+	b, err := shoal.New(append(opts, shoal.WithMemoryOnly())...)
 	require.NoError(t, err)
 	require.NoError(t, b.Start(t.Context()))
 	time.Sleep(time.Second)

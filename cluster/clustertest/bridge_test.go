@@ -300,7 +300,7 @@ func TestLeftoverOfAnotherNodeIsDeletedSoon(t *testing.T) {
 func TestRestoredLeftoverIsEmptiedSoon(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		start := func(br *ferry) *shoal.Broker {
-			b, err := shoal.New(shoal.WithAnonymous(), shoal.WithBridge(br))
+			b, err := shoal.New(shoal.WithMemoryOnly(), shoal.WithAnonymous(), shoal.WithBridge(br))
 			require.NoError(t, err)
 			require.NoError(t, b.Start(t.Context()))
 			t.Cleanup(func() { require.NoError(t, b.Shutdown(context.Background())) })

@@ -132,7 +132,10 @@ func (c *Cluster) start(i int) {
 		cfg.Join = nil
 	}
 	cl := cluster.New(cfg)
-	opts := []shoal.Option{shoal.WithCluster(cl), shoal.WithLogger(c.opts.logger.With("node", n.Name))}
+	opts := []shoal.Option{
+		shoal.WithCluster(cl), shoal.WithMemoryOnly(),
+		shoal.WithLogger(c.opts.logger.With("node", n.Name)),
+	}
 	var d puller
 	var app Application
 	if !cfg.Witness {

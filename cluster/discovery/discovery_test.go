@@ -134,7 +134,7 @@ func TestBadAddresses(t *testing.T) {
 	} {
 		err := d.Run(t.Context(), shoal.Node{}, func([]shoal.Node) {})
 		require.ErrorContains(t, err, "host:port")
-		_, err = shoal.New(shoal.WithAnonymous(),
+		_, err = shoal.New(shoal.WithMemoryOnly(), shoal.WithAnonymous(),
 			shoal.WithCluster(cluster.New(cluster.Config{Name: "c01", Discovery: d})))
 		require.ErrorContains(t, err, "cluster.Config.Discovery")
 	}

@@ -40,7 +40,7 @@ func Example() {
 	var brokers []*shoal.Broker
 	for i, d := range []shoal.Discovery{own, discovery.Static(addrs)} {
 		name := fmt.Sprintf("c%02d", i+1)
-		b, err := shoal.New(shoal.WithAnonymous(), shoal.WithCluster(cluster.New(cluster.Config{
+		b, err := shoal.New(shoal.WithMemoryOnly(), shoal.WithAnonymous(), shoal.WithCluster(cluster.New(cluster.Config{
 			Name: name, Discovery: d, ExpectNodes: 2, Network: net.Host(name),
 		})))
 		if err == nil {

@@ -76,7 +76,7 @@ func TestBrokersWithOwnReplicator(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var brokers []*shoal.Broker
 		for _, c := range ownClusters(newBus(), 3) {
-			b, err := shoal.New(shoal.WithAnonymous(), shoal.WithCluster(c))
+			b, err := shoal.New(shoal.WithMemoryOnly(), shoal.WithAnonymous(), shoal.WithCluster(c))
 			require.NoError(t, err)
 			require.NoError(t, b.Start(t.Context()))
 			require.NoError(t, b.Ready(t.Context()))

@@ -75,7 +75,7 @@ func inBubble(t *testing.T, fn func(*testing.T, context.Context, *memnet.Network
 // serve starts a node, and waits until it serves clients.
 func serve(ctx context.Context, t *testing.T, c shoal.Cluster, opts ...shoal.Option) *shoal.Broker {
 	t.Helper()
-	b, err := shoal.New(append(opts, shoal.WithCluster(c))...)
+	b, err := shoal.New(append(opts, shoal.WithMemoryOnly(), shoal.WithCluster(c))...)
 	require.NoError(t, err)
 	require.NoError(t, b.Start(ctx))
 	t.Cleanup(func() { _ = b.Shutdown(context.Background()) })

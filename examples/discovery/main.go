@@ -36,6 +36,7 @@ func main() {
 		shoal.WithLogger(slog.Default()),
 		shoal.WithCluster(cluster.New(cluster.Config{
 			Name:         *name,
+			Dir:          "data/" + *name,
 			Discovery:    file(*nodes),
 			PeerPort:     *port,
 			RaftOverGRPC: true, // so that this port is the only one

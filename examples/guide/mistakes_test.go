@@ -35,7 +35,8 @@ func errorOfNew(opts ...shoal.Option) string {
 }
 
 func errorOfNode(c cluster.Config) string {
-	return errorOfNew(shoal.WithAnonymous(), shoal.WithCluster(cluster.New(c)))
+	return errorOfNew(shoal.WithAnonymous(), shoal.WithMemoryOnly(),
+		shoal.WithCluster(cluster.New(c)))
 }
 
 // mistakesInOptions returns the errors of New by mistake.
@@ -87,7 +88,7 @@ func mistakesInCalls(t *testing.T) map[string]string {
 
 	taken := b.Addrs()[0].(*net.TCPAddr).Port //nolint:forcetypeassert // it is one
 	start := func(opts ...shoal.Option) string {
-		b, err := shoal.New(append(opts, shoal.WithAnonymous())...)
+		b, err := shoal.New(append(opts, shoal.WithMemoryOnly(), shoal.WithAnonymous())...)
 		require.NoError(t, err)
 		return strings.ReplaceAll(fmt.Sprint(b.Start(ctx)), fmt.Sprint(taken), "1883")
 	}
@@ -116,7 +117,8 @@ func logOf(t *testing.T, pause time.Duration, nodes ...node) string {
 				c.Join = []string{"10.0.0.1:7946"}
 			}
 			change(&c)
-			b, err := shoal.New(shoal.WithAnonymous(), shoal.WithCluster(cluster.New(c)),
+			b, err := shoal.New(shoal.WithMemoryOnly(), shoal.WithAnonymous(),
+				shoal.WithCluster(cluster.New(c)),
 				shoal.WithLogger(logger))
 			require.NoError(t, err)
 			require.NoError(t, b.Start(t.Context()))

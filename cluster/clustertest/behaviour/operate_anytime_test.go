@@ -60,7 +60,7 @@ func callThroughoutLife(t *testing.T, node, halts bool) {
 	} else {
 		options = append(options, shoal.WithStorage(haltingStorage{memory.New(), halt}))
 	}
-	b, err := shoal.New(options...)
+	b, err := shoal.New(append(options, shoal.WithMemoryOnly())...)
 	require.NoError(t, err)
 	callAllOnce(t, b)
 	ctx, stop := context.WithCancel(t.Context())

@@ -214,7 +214,8 @@ func TestClusterWithoutOptionalInterfaces(t *testing.T) {
 			c := cluster.New(cluster.Config{
 				Name: name, Network: host, BindIP: host.IP(), Bootstrap: join == nil, Join: join,
 			})
-			b, err := shoal.New(shoal.WithAnonymous(), shoal.WithCluster(struct{ shoal.Cluster }{c}))
+			b, err := shoal.New(shoal.WithMemoryOnly(), shoal.WithAnonymous(),
+				shoal.WithCluster(struct{ shoal.Cluster }{c}))
 			require.NoError(t, err)
 			require.NoError(t, b.Start(ctx))
 			t.Cleanup(func() { require.NoError(t, b.Shutdown(context.Background())) })

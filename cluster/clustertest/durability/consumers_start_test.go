@@ -47,7 +47,7 @@ func sinkInto(got chan<- string, delay time.Duration, filters ...string) shoal.B
 
 func startAlone(t *testing.T, options ...shoal.Option) *shoal.Broker {
 	t.Helper()
-	b, err := shoal.New(append(options, shoal.WithAnonymous())...)
+	b, err := shoal.New(append(options, shoal.WithMemoryOnly(), shoal.WithAnonymous())...)
 	require.NoError(t, err)
 	require.NoError(t, b.Start(t.Context()))
 	t.Cleanup(func() { require.NoError(t, b.Shutdown(context.WithoutCancel(t.Context()))) })

@@ -277,10 +277,11 @@ func TestWitnessRefusesWhatNeedsAServer(t *testing.T) {
 
 func TestOptionsThatAWitnessCannotHonour(t *testing.T) {
 	cfg := cluster.Config{Name: "w", Witness: true}
-	_, err := shoal.New(shoal.WithCluster(cluster.New(cfg)), shoal.WithListen("tcp://:1883"))
+	_, err := shoal.New(shoal.WithMemoryOnly(),
+		shoal.WithCluster(cluster.New(cfg)), shoal.WithListen("tcp://:1883"))
 	require.ErrorContains(t, err, "WithListen: this node is a witness")
 	cfg.Voters = 1
-	_, err = shoal.New(shoal.WithCluster(cluster.New(cfg)))
+	_, err = shoal.New(shoal.WithMemoryOnly(), shoal.WithCluster(cluster.New(cfg)))
 	require.ErrorContains(t, err, "no vote for a witness")
 }
 

@@ -20,7 +20,8 @@ import (
 // startBroker starts a broker without a cluster.
 func startBroker(t *testing.T, opts ...shoal.Option) endpoint {
 	t.Helper()
-	b, err := shoal.New(append(opts, shoal.WithListen("tcp://127.0.0.1:0"))...)
+	b, err := shoal.New(append(opts, shoal.WithMemoryOnly(),
+		shoal.WithListen("tcp://127.0.0.1:0"))...)
 	require.NoError(t, err)
 	require.NoError(t, b.Start(t.Context()))
 	t.Cleanup(func() { require.NoError(t, b.Shutdown(context.WithoutCancel(t.Context()))) })

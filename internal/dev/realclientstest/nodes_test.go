@@ -88,6 +88,7 @@ func startCluster(ctx context.Context, n int) (brokers []*shoal.Broker, err erro
 			return brokers, err
 		}
 		b, err := shoal.New(
+			shoal.WithMemoryOnly(),
 			shoal.WithHook(history),
 			shoal.WithListen("tcp://127.0.0.1:0", "ws://127.0.0.1:0"),
 			shoal.WithAnonymous(),

@@ -134,6 +134,9 @@ func nodeOptions(ctx context.Context, a *App, dir string,
 	cfg.Dir = logDir
 	cl := cluster.New(cfg)
 	opts := []shoal.Option{shoal.WithCluster(cl), shoal.WithServerReferences(a.references().of)}
+	if a.Storage == storeMemory {
+		opts = append(opts, shoal.WithMemoryOnly())
+	}
 	if store != nil {
 		opts = append(opts, shoal.WithStorage(store), shoal.WithClusterName(a.Cluster.Name))
 	}

@@ -13,7 +13,7 @@ func CreateSingle(a *App) (*shoal.Broker, error) {
 	if err != nil {
 		return nil, err
 	}
-	return shoal.New(opts...)
+	return shoal.New(append(opts, shoal.WithMemoryOnly())...)
 }
 
 // RunSingle runs a single broker until ctx ends, and then shuts it down.
@@ -41,8 +41,10 @@ func RunSingle(ctx context.Context, a *App) error {
 		return err
 	}
 	opts, err := a.Options()
-	if err == nil && store != nil {
+	if store != nil {
 		opts = append(opts, shoal.WithStorage(store))
+	} else {
+		opts = append(opts, shoal.WithMemoryOnly())
 	}
 	var b *shoal.Broker
 	if err == nil {

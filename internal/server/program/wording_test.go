@@ -35,6 +35,7 @@ var onlyForPrograms = map[string][]string{
 	"it gives no node a store of its own":                      {"remove WithStorage"},
 	"it refuses such keys itself":                              {"it needs WithTLSConfig", "WithClusterName has an effect"},
 	"it does not wrap its cluster":                             {"pass it to WithCluster directly"},
+	"it chooses memory itself if it has no store":              {"accept that with WithMemoryOnly"},
 }
 
 // An operator of the server cannot call a function of Go. So a message that names an option must

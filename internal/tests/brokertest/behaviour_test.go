@@ -26,7 +26,7 @@ func start(t testing.TB, opts ...shoal.Option) *shoal.Broker {
 // startWith is start with an Authenticator among the options.
 func startWith(t testing.TB, opts ...shoal.Option) *shoal.Broker {
 	t.Helper()
-	b, err := shoal.New(opts...)
+	b, err := shoal.New(append(opts, shoal.WithMemoryOnly())...)
 	require.NoError(t, err)
 	require.NoError(t, b.Start(t.Context()))
 	t.Cleanup(func() { stop(t, b) })

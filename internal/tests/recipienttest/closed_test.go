@@ -213,7 +213,7 @@ func TestGroupsOfTheProgramAreClosed(t *testing.T) {
 
 func startAlone(t *testing.T, options ...shoal.Option) (b *shoal.Broker, stop func()) {
 	t.Helper()
-	b, err := shoal.New(options...)
+	b, err := shoal.New(append(options, shoal.WithMemoryOnly())...)
 	require.NoError(t, err)
 	require.NoError(t, b.Start(t.Context()))
 	stop = func() { require.NoError(t, b.Shutdown(context.Background())) }

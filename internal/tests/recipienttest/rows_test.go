@@ -286,8 +286,9 @@ var unnamed = &recipient{
 				"$stream/history/#", func(shoal.Message) bool { return true })
 			require.ErrorIs(t, err, shoal.ErrInvalidArgument)
 
-			plain, err := shoal.New(shoal.WithAnonymous(), shoal.WithSubscription("s", []string{"$stream/#"},
-				func(context.Context, shoal.Message) error { return nil }))
+			plain, err := shoal.New(shoal.WithMemoryOnly(), shoal.WithAnonymous(),
+				shoal.WithSubscription("s", []string{"$stream/#"},
+					func(context.Context, shoal.Message) error { return nil }))
 			require.NoError(t, err, "without streams, these are ordinary topics")
 			require.NoError(t, plain.Shutdown(t.Context()))
 		}),
@@ -328,7 +329,7 @@ var named = &recipient{
 func declare(s *scene, filters []string) error {
 	history, err := streams.New(streams.Config{Streams: []streams.Stream{{Name: "history", Filters: []string{"h/#"}}}})
 	require.NoError(s.t, err)
-	_, err = shoal.New(shoal.WithAnonymous(),
+	_, err = shoal.New(shoal.WithMemoryOnly(), shoal.WithAnonymous(),
 		shoal.WithSubscription("s", filters, func(context.Context, shoal.Message) error { return nil }),
 		shoal.WithHook(history))
 	return err

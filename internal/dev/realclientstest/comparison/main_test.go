@@ -191,7 +191,7 @@ func startShoal(t *testing.T, cert tls.Certificate, n int) broker {
 		if n > 1 {
 			opts = append(opts, shoal.WithCluster(c))
 		}
-		b, err := shoal.New(opts...)
+		b, err := shoal.New(append(opts, shoal.WithMemoryOnly())...)
 		require.NoError(t, err)
 		require.NoError(t, b.Start(t.Context()))
 		all = append(all, b)
