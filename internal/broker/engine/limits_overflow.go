@@ -23,7 +23,7 @@ const (
 
 // QueueRoom implements core.RoomTeller.
 func (b *Broker) QueueRoom() int {
-	if b.pager == nil || b.limits.Load().core.DropOldest || !b.pager.store.Pages() {
+	if !b.PagesQueues() {
 		return 0
 	}
 	free, isKnown := b.freeRoom()
