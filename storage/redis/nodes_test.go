@@ -49,8 +49,9 @@ func startNodesWith(t testing.TB, server *testservers.Server, wrap func(*redis.S
 			Name: fmt.Sprintf("c%02d", i+1), Bootstrap: i == 0,
 			GossipPort: cluster.AnyPort, Join: join,
 		})
-		options := []shoal.Option{shoal.WithAnonymous(), shoal.WithMemoryOnly(),
-			shoal.WithCluster(cl)}
+		options := []shoal.Option{
+			shoal.WithAnonymous(), shoal.WithMemoryOnly(), shoal.WithCluster(cl),
+		}
 		if server != nil {
 			options = append(options, shoal.WithStorage(wrap(redis.Open("redis://"+server.Addr()))))
 		}

@@ -1,6 +1,7 @@
 package engine
 
 import (
+	"bytes"
 	"context"
 	"fmt"
 	"sync"
@@ -153,7 +154,7 @@ func (b *Broker) writePresent(space, key string, now func(key string) []byte) {
 		b.localWriter.Write(kv.Op{Space: space, Key: []byte(key), Value: value})
 		written := value
 		value = now(key)
-		if string(value) == string(written) {
+		if bytes.Equal(value, written) {
 			return
 		}
 	}

@@ -43,7 +43,7 @@ func TestComqttFiles(t *testing.T) {
 			require.Equal(t, "c01", l.Cluster.NodeName)
 			require.True(t, l.Cluster.RaftBootstrap)
 			require.Equal(t, []string{"127.0.0.1:7946"}, l.Cluster.Members)
-			require.Equal(t, filepath.Join(dir, "data/c01"), l.Cluster.RaftDir)
+			require.Equal(t, filepath.Join(dir, "data", "c01"), l.Cluster.RaftDir)
 			require.Equal(t, 3, l.StorageWay)
 			require.Equal(t, "comqtt", l.Redis.Prefix)
 		}},

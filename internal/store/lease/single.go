@@ -49,7 +49,8 @@ type Single struct {
 func NewSingle(store kv.FencedStorage, log *slog.Logger) *Single {
 	s := &Single{
 		store: store, log: log, uptime: uptime.New(nil), ended: make(chan struct{}),
-		wake: make(chan struct{}, 1), checks: make(chan chan struct{}), lost: make(chan struct{}, 1),
+		wake: make(chan struct{}, 1), checks: make(chan chan struct{}),
+		lost: make(chan struct{}, 1),
 	}
 	s.doubtedAt.Store(new(time.Time))
 	s.wholeAt.Store(new(time.Time))
