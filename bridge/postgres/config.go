@@ -59,7 +59,7 @@ type Config struct {
 	// Linger is negative.
 	Linger time.Duration
 	// QueuedBytes is the size up to which messages wait for the database; see
-	// shoal.BridgeSubscription. Default: the limits of a client.
+	// shoal.BridgeSubscription. Default 1 GiB.
 	QueuedBytes int
 	// Timeout is the maximum duration of a transaction, and of connecting. Default 30 s.
 	Timeout time.Duration
@@ -80,6 +80,7 @@ func (c *Config) setDefaults() {
 	c.DeadLetterTopic = cmp.Or(c.DeadLetterTopic, deadletter.TopicOf(c.Name))
 	c.Batch, c.BatchBytes = cmp.Or(c.Batch, 2000), cmp.Or(c.BatchBytes, 4<<20)
 	c.Linger, c.Timeout = cmp.Or(c.Linger, 20*time.Millisecond), cmp.Or(c.Timeout, 30*time.Second)
+	c.QueuedBytes = cmp.Or(c.QueuedBytes, 1<<30)
 	if c.AllTenants && len(c.Filters) == 0 {
 		c.Filters = []string{"#"}
 	}

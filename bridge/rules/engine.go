@@ -34,7 +34,7 @@ type Config struct {
 	// cannot handle. Default "$dead-letter/rule/".
 	DeadLetterPrefix string
 	// QueuedBytes is the size up to which messages wait for the rules; see
-	// shoal.BridgeSubscription. Default: the limits of a client.
+	// shoal.BridgeSubscription. Default 1 GiB.
 	QueuedBytes int
 	// Logger gets the problems of rules in the table. Default slog.Default().
 	Logger *slog.Logger
@@ -65,7 +65,7 @@ type Engine struct {
 // subscribed. That ends after two seconds unless [Engine.Run] has been called.
 func New(b *shoal.Broker, cfg Config) (*Engine, error) {
 	cfg.DeadLetterPrefix = cmp.Or(cfg.DeadLetterPrefix, deadletter.Prefix+"rule/")
-	cfg.Logger = cmp.Or(cfg.Logger, slog.Default())
+	cfg.QueuedBytes, cfg.Logger = cmp.Or(cfg.QueuedBytes, 1<<30), cmp.Or(cfg.Logger, slog.Default())
 	if err := deadletter.CheckTopic(cfg.DeadLetterPrefix + "name"); err != nil {
 		return nil, fmt.Errorf("rules: DeadLetterPrefix %q: %w", cfg.DeadLetterPrefix, err)
 	}

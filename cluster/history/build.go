@@ -164,8 +164,8 @@ func (b *builder) connack(i int, e *Event, c *conn) {
 	if e.SessionExpiry != nil {
 		c.expiry = *e.SessionExpiry
 	}
-	c.present = e.SessionPresent
 	cl := b.clients[c.client]
+	c.present = e.SessionPresent || b.mayTellLoss(cl, c)
 	var s *session
 	if n := len(cl.sessions); c.present && n > 0 {
 		s = cl.sessions[n-1]
@@ -180,6 +180,24 @@ func (b *builder) connack(i int, e *Event, c *conn) {
 	}
 	s.conns = append(s.conns, c)
 	c.session = s
+}
+
+// mayTellLoss reports whether a CONNACK with Session Present 0 may be that of a session which has
+// lost a message at a limit. Such a session goes on, with its subscriptions and its other messages.
+func (b *builder) mayTellLoss(cl *client, c *conn) bool {
+	hasLimit := b.limits[c.client].Messages > 0 || b.limits[prefixOf(c.client)].Bytes > 0
+	if c.clean || !hasLimit || len(cl.sessions) == 0 {
+		return false
+	}
+	before := cl.sessions[len(cl.sessions)-1].conns
+	old := before[len(before)-1]
+	if old.expiry == 0 || expired(old.aliveUntil, b.h[c.connack].At, min(old.expiry, c.expiry)) {
+		return false
+	}
+	// A CONNECT since then may have ended the session, although it has got no answer.
+	return !slices.ContainsFunc(cl.conns, func(other *conn) bool {
+		return other != c && other.connect > old.connect && (other.clean || other.expiry == 0)
+	})
 }
 
 func (b *builder) publish(i int, e *Event, c *conn) {

@@ -107,7 +107,8 @@ const (
 	// drained connection, or is online although all its connections have ended.
 	PresenceWrong Rule = "presence"
 	// SessionPresent: a CONNACK has Session Present 1 after a Clean Start [MQTT-3.2.2-2] or for a
-	// client without a session, or 0 although the session must exist (4, 5).
+	// client without a session, or 0 although the session must exist (4, 5). A session with a
+	// Limit may have 0 because it has lost a message, and then goes on.
 	SessionPresentWrong Rule = "session-present"
 )
 

@@ -118,14 +118,6 @@ func TestTablesBehindAWrapper(t *testing.T) {
 	})
 }
 
-// writerFunc is an io.Writer.
-type writerFunc func(line string)
-
-func (f writerFunc) Write(b []byte) (int, error) {
-	f(string(b))
-	return len(b), nil
-}
-
 func TestTablesWithAReplicatorThatIsNoReporter(t *testing.T) {
 	inBubble(t, func(t *testing.T, ctx context.Context, _ *memnet.Network) {
 		b := serve(ctx, t, ownClusters(newBus(), 1)[0], shoal.WithAnonymous())

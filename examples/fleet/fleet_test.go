@@ -281,7 +281,7 @@ func await(t *testing.T, db *pgxpool.Pool, query, want string) {
 }
 
 // wiring has what names each of fleet.options if it is missing.
-var wiring = []string{"WithAuthenticator", "tenants.Manager", "presence.Tracker", "stream", "service online", "service readings", "WithLimits"}
+var wiring = []string{"WithAuthenticator", "tenants.Manager", "presence.Tracker", "stream", "service online", "service readings"}
 
 func awaitProblem(t *testing.T, b *shoal.Broker, text string) {
 	t.Helper()

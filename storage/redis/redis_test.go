@@ -91,7 +91,7 @@ func TestServerGoesAway(t *testing.T) {
 	t.Parallel()
 	server := testservers.Redis(t)
 	broker := func() *shoal.Broker {
-		b, err := shoal.New(shoal.WithAnonymous(),
+		b, err := shoal.New(shoal.WithAnonymous(), shoal.WithRefusalCodes(),
 			shoal.WithStorage(redis.Open("redis://"+server.Addr())))
 		require.NoError(t, err)
 		require.NoError(t, b.Start(t.Context()))

@@ -304,5 +304,5 @@ func TestBacklogLimitRefusesOnEveryNode(t *testing.T) {
 		sub.ExpectNoMessage(time.Second)
 		require.Equal(t, packets.Success, pub.Publish(1, "t", "1"))
 		receiveBacklog(sub, 1, 2)
-	}, shoal.WithBacklogLimit(limit))
+	}, shoal.WithBacklogLimit(limit), shoal.WithRefusalCodes(), shoal.WithLimits(shoal.Limits{QueuedBytes: 64 << 20}))
 }

@@ -5,7 +5,6 @@ package durability_test
 import (
 	"context"
 	"fmt"
-	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -85,7 +84,11 @@ func TestBroadcastsStayOffTheDiskAndWithinTheLimitOfAQueue(t *testing.T) {
 		time.Sleep(5 * time.Second)
 		require.Equal(t, limit+2, b.Metrics().QueuedMessages, "each counts once")
 		require.Zero(t, b.Metrics().BacklogBytes)
-		expectCommands(t, c, 1, 200, slices.Repeat([]string{payload}, limit)...)
+		forEachDevice(200, func(name string) {
+			device := mqtt.Connect(t, c, 1, name, mqtt.Expiry(3600))
+			require.False(t, device.Ack.SessionPresent, "%s has lost two", name)
+			require.Equal(t, limit, device.Count(time.Second), name)
+		})
 	}, clustertest.WithDisk(), clustertest.WithBroker(func(int) []shoal.Option {
 		return []shoal.Option{shoal.WithAnonymous(), shoal.WithLimits(shoal.Limits{QueuedMessages: limit})}
 	}))

@@ -70,7 +70,7 @@ func TestAcceptedMessageIsAnsweredBeforeTheClose(t *testing.T) {
 		require.Equal(t, packets.Success, mqtttest.Expect[*packets.PubAck](pub).ReasonCode)
 		require.NotNil(t, pub.AwaitEnd())
 		require.Equal(t, 1, well.Count(time.Second))
-	}, shoal.WithBacklogLimit(100_000))
+	}, shoal.WithBacklogLimit(100_000), shoal.WithRefusalCodes(), shoal.WithLimits(shoal.Limits{QueuedBytes: 64 << 20}))
 }
 
 // The same holds while a shard is down, wherever the two sessions are, and in both orders.

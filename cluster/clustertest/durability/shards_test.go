@@ -41,7 +41,10 @@ func withShards(t *testing.T, fn func(t *testing.T, c *shardedSite)) {
 			c.layout.Move(slot, 1+slot%2)
 		}
 		c.layout.Move(sickSlot, 0)
-		c.Cluster = clustertest.New(t, 3, clustertest.WithSharedStorage(c.store))
+		c.Cluster = clustertest.New(t, 3, clustertest.WithSharedStorage(c.store),
+			clustertest.WithBroker(func(int) []shoal.Option {
+				return []shoal.Option{shoal.WithAnonymous(), shoal.WithRefusalCodes()}
+			}))
 		time.Sleep(2 * time.Second) // until each shard has its canaries
 		fn(t, c)
 	})

@@ -42,7 +42,7 @@ func withBacklog(t *testing.T, window int, fn func(t *testing.T, b *pagedCluster
 		b.store.Page()
 		b.Cluster = clustertest.New(t, 3, append(opts, clustertest.WithSharedStorage(b.store),
 			clustertest.WithBroker(func(int) []shoal.Option {
-				return []shoal.Option{shoal.WithAnonymous(), shoal.WithBacklogWindow(window)}
+				return []shoal.Option{shoal.WithAnonymous(), shoal.WithBacklogWindow(window), shoal.WithRefusalCodes()}
 			}))...)
 		sub := mqtt.Connect(t, b.Cluster, 0, "sub", mqtt.Expiry(36000))
 		sub.Subscribe(2, "t")
@@ -213,7 +213,9 @@ func TestLostBacklogIsReported(t *testing.T) {
 		b.next = b.sent
 		b.publish(1, 5)
 		time.Sleep(10 * time.Second)
-		b.drain(b.connect(0))
+		sub := mqtt.Connect(t, b.Cluster, 0, "sub", mqtt.Expiry(36000))
+		require.False(t, sub.Ack.SessionPresent, "the client is told")
+		b.drain(sub)
 		require.EqualValues(t, backlogLen, b.Node(0).Broker().Metrics().Dropped[shoal.DropStoreAway])
 	})
 }

@@ -28,7 +28,17 @@ func withStore(t *testing.T, fn func(t *testing.T, c *clustertest.Cluster,
 	s := clustertest.NewSharedStorage()
 	bubble.In(t, func(t *testing.T, c *clustertest.Cluster) {
 		fn(t, c, s)
-	}, append(opts, clustertest.WithSharedStorage(s))...)
+	}, append([]clustertest.Option{refusalCodes(), clustertest.WithSharedStorage(s)}, opts...)...)
+}
+
+// refusalCodes is bubble.LocalFirst for brokers that answer a refused message, so that a test sees
+// the result for each message.
+func refusalCodes() clustertest.Option {
+	return clustertest.WithBroker(func(int) []shoal.Option {
+		return []shoal.Option{
+			shoal.WithAnonymous(), shoal.WithSharedStrategy(shoal.SharedLocalFirst), shoal.WithRefusalCodes(),
+		}
+	})
 }
 
 func restartAll(c *clustertest.Cluster) {

@@ -87,7 +87,7 @@ func TestUnreadSessionsRefuseWhileTheStoreHangs(t *testing.T) {
 				time.Sleep(3 * time.Second)
 				require.Equal(t, packets.Success, backend.Publish(1, "all", "after"))
 				expectCommands(t, c, r.Leader, everyTenth, "before", "after")
-			}, clustertest.WithSharedStorage(store))
+			}, clustertest.WithSharedStorage(store), refusalCodes())
 		})
 	}
 }

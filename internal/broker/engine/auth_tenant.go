@@ -23,7 +23,7 @@ func (b *Broker) Tenants() *tenancy.Limiter { return b.tenants }
 func (b *Broker) SawTenant() bool { return b.sawTenant.Load() }
 
 // qualifyClientID returns the broker's ClientID for the one that the client has.
-func (c *Conn) qualifyClientID(ctx context.Context, own string) (string, error) {
+func (c *Conn) qualifyClientID(own string) (string, error) {
 	if strings.HasPrefix(own, ReservedPrefix) {
 		return "", errReservedClientID
 	}

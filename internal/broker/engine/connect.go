@@ -180,7 +180,7 @@ func (c *Conn) connect(ctx context.Context, p *packets.Connect) error {
 		p.ClientID = c.b.cfg.Compatibility.newClientID() // [MQTT-3.1.3-6]
 	}
 	c.clientID = p.ClientID
-	p.ClientID, err = c.qualifyClientID(ctx, p.ClientID)
+	p.ClientID, err = c.qualifyClientID(p.ClientID)
 	if err != nil {
 		return err
 	}

@@ -41,7 +41,7 @@ func (*Group) isTarget() {}
 type Groups struct {
 	mu      sync.Mutex
 	byName  map[string]*Group
-	own     map[string]int            // the number of members that belong to the program or a bridge
+	own     map[string]int            // how many members belong to the program or a bridge
 	changed *syncx.SetBatcher[string] // for checkOwnGroups
 	// silent is the last result of findSilentMembers, which is never changed.
 	silent atomic.Pointer[map[stickyMember]silence]

@@ -177,9 +177,8 @@ func (b *Broker) limitsWith(h *recordHead, whenFull QueuePolicy) *activeLimits {
 
 // queueLimitOf is Session.queueLimit for a record.
 func (b *Broker) queueLimitOf(h *recordHead) core.Size {
-	l := core.Limits{
-		QueuedMessages: h.limit.Len, QueuedBytes: h.limit.Bytes, Overflow: b.queueOverflow(h.overflow),
-	}
+	l := core.Limits{QueuedMessages: h.limit.Len, QueuedBytes: h.limit.Bytes}
+	l.Overflow = b.queueOverflow(h.overflow)
 	return l.Most()
 }
 

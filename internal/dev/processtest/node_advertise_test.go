@@ -26,7 +26,7 @@ func TestAdvertise(t *testing.T) {
 		[]string{"SHOAL_CLUSTER_ADVERTISE_PORT=" + advertised, "SHOAL_CLUSTER_SECRET=" + secrets.New()}, m.args...)
 	m.Await(t, started)
 	m.Await(t, "gossip=127.0.0.1:"+advertised+" ")
-	m.Await(t, "DBG entering follower state")
+	m.Await(t, "DBG [INFO]  entering follower state")
 	for _, line := range m.Lines() {
 		require.NotContains(t, line, "chose the address")
 	}

@@ -27,8 +27,7 @@ type hub struct {
 func shoalHub(t *testing.T) hub {
 	t.Helper()
 	s := newSite(t)
-	s.start("listeners: [{address: 'tcp://PORT0', sources: [anonymous]}]\n" +
-		"limits: {queued-messages: 10_000_000, queued-bytes: 4GiB}")
+	s.start("listeners: [{address: 'tcp://PORT0', sources: [anonymous]}]")
 	return hub{s, func() { s.Interrupt(t) }, func() { s.start("") }}
 }
 
@@ -38,14 +37,14 @@ func mosquittoHub(t *testing.T) hub {
 	return hub{&site{t: t, ports: []int{m.Port()}}, m.Stop, m.Start}
 }
 
-// edgeFile returns the ten lines of docs/bridges.md, with the addresses of the test.
+// edgeFile returns the nine lines of docs/bridges.md, with the addresses of the test.
 func edgeFile(t *testing.T, h hub) string {
 	t.Helper()
 	page, err := os.ReadFile("../../../docs/bridges.md")
 	require.NoError(t, err)
 	found := regexp.MustCompile("(?s)## Another MQTT broker.*?```yaml\n(.*?)```").FindSubmatch(page)
 	require.NotNil(t, found)
-	require.Equal(t, 10, strings.Count(string(found[1]), "\n"))
+	require.Equal(t, 9, strings.Count(string(found[1]), "\n"))
 	return strings.NewReplacer("/var/lib/shoal", "data", "127.0.0.1:1883", "PORT0",
 		"mqtts://hub.example.org:8883", fmt.Sprint("mqtt://127.0.0.1:", h.ports[0]),
 	).Replace(string(found[1]))
@@ -79,7 +78,7 @@ func measure(t *testing.T, c *mqtttest.Client, qos packets.QoS, from, to int) {
 
 // An edge stores while its hub is away, and forwards everything in order afterwards, although it is
 // killed while it stores and while it forwards. What was on its way then may arrive twice. A
-// day has two messages a second, which is more than a queue takes by default.
+// day has two messages a second, which is more than a queue in memory takes.
 func TestEdgeStoresAndForwards(t *testing.T) {
 	t.Parallel()
 	// With a topic that comes in, the bridge must keep its session on the hub.

@@ -22,7 +22,7 @@ type PostgresBridge struct {
 	Batch       int           `key:"batch" empty:"allowed" default:"2000" doc:"maximum number of rows in a transaction"`
 	BatchBytes  int           `key:"batch-bytes" empty:"allowed" default:"4194304" is:"bytes" doc:"size of the payloads in bytes at which a transaction takes no more"`
 	Linger      time.Duration `key:"linger" empty:"allowed" default:"20ms" doc:"how long a batch waits for more messages"`
-	QueuedBytes int           `key:"queued-bytes" empty:"allowed" is:"bytes" doc:"size in bytes up to which messages wait for the database, unless limits.queued-bytes is larger; by default that of any queue"`
+	QueuedBytes int           `key:"queued-bytes" empty:"allowed" default:"1073741824" is:"bytes" doc:"size in bytes up to which messages wait for the database, unless limits.queued-bytes is larger"`
 	Timeout     time.Duration `key:"timeout" empty:"allowed" default:"30s" doc:"maximum duration of a transaction"`
 
 	ClientTLS

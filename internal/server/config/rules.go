@@ -55,7 +55,7 @@ func (a *RuleAction) Level() *int {
 // RuleEngine has the settings for all rules, also for those of shoalctl and the dashboard.
 type RuleEngine struct {
 	DeadLetterPrefix string `key:"dead-letter-prefix" empty:"allowed" default:"$dead-letter/rule/" doc:"with the name of a message rule, the topic for the messages that the rule cannot handle"`
-	QueuedBytes      int    `key:"queued-bytes" empty:"allowed" is:"bytes" doc:"size in bytes up to which messages wait for the message rules, unless limits.queued-bytes is larger; by default that of any queue"`
+	QueuedBytes      int    `key:"queued-bytes" empty:"allowed" default:"1073741824" is:"bytes" doc:"size in bytes up to which messages wait for the message rules, unless limits.queued-bytes is larger"`
 }
 
 func (v *validator) messageRules(all []MessageRule) {

@@ -109,7 +109,7 @@ func (s *Session) over(cost int) int {
 
 // Overfull reports whether the queue is over the limits at which publishers are slowed down.
 func (s *Session) Overfull() bool {
-	return Size{s.live, s.bytes}.exceeds(Size{s.limits.QueuedMessages, s.limits.QueuedBytes})
+	return s.size().exceeds(Size{s.limits.QueuedMessages, s.limits.QueuedBytes})
 }
 
 // Exceeds reports whether a queue of this size would have more than it may take.
@@ -127,13 +127,15 @@ func (s *Session) DropsUnsent() bool {
 
 // full reports whether there is no room for a message.
 func (s *Session) full(cost int) bool {
-	return (!s.attached || s.slowsDown(cost)) && Size{s.live, s.bytes}.lacksRoom(s.limits.Most(), cost)
+	return (!s.attached || s.slowsDown(cost)) && s.size().lacksRoom(s.limits.Most(), cost)
 }
 
 // slowsDown reports whether the queue would be full without its Overflow.
 func (s *Session) slowsDown(cost int) bool {
-	return Size{s.live, s.bytes}.lacksRoom(Size{s.limits.QueuedMessages, s.limits.QueuedBytes}, cost)
+	return s.size().lacksRoom(Size{s.limits.QueuedMessages, s.limits.QueuedBytes}, cost)
 }
+
+func (s *Session) size() Size { return Size{s.live, s.bytes} }
 
 func (size Size) lacksRoom(limit Size, cost int) bool {
 	return size.Len > 0 && (size.Len >= limit.Len || size.Bytes+cost > limit.Bytes)

@@ -48,7 +48,9 @@ func onSmallDisks(t *testing.T, test func(f *fullDisk)) {
 				longtest.Only(t, "badger takes seconds to give space back")
 			}
 			f := &fullDisk{t: t, disk: testservers.SmallDisk(t, smallDiskMiB), size: 20_000}
-			f.b = start(t, shoal.WithStorage(open(filepath.Join(f.disk.Dir, "db"))))
+			// With its default limits, a queue would stop growing before the disk is full.
+			f.b = start(t, shoal.WithStorage(open(filepath.Join(f.disk.Dir, "db"))), shoal.WithRefusalCodes(),
+				shoal.WithLimits(shoal.Limits{QueuedBytes: 1 << 30}))
 			for i := range f.accepted {
 				subscribeAndLeave(t, f.b, fmt.Sprint("sub", i), 2, strconv.Itoa(i))
 			}

@@ -6,11 +6,13 @@ import (
 	"strings"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/stretchr/testify/require"
 
 	"github.com/shoalmq/shoal"
+	"github.com/shoalmq/shoal/cluster/clustertest"
 	"github.com/shoalmq/shoal/internal/testkit/longtest"
 	"github.com/shoalmq/shoal/internal/testkit/mqtttest"
 	"github.com/shoalmq/shoal/packets"
@@ -341,5 +343,27 @@ func TestBrokersOwnSessionsCannotBeBanned(t *testing.T) {
 		err := s.single.Ban(t.Context(), shoal.Ban{ClientID: "$shoal/shoal.delayed"})
 		require.ErrorIs(t, err, shoal.ErrInvalidArgument)
 		require.NoError(t, s.single.Ban(t.Context(), shoal.Ban{ClientID: shoal.TenantPrefix("acme") + "device"}))
+	})
+}
+
+func TestFailingStoreGivesNoFinalAnswer(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		store := clustertest.NewSharedStorage()
+		s := &system{t: t, cluster: clustertest.New(t, 3, clustertest.WithSharedStorage(store))}
+		s.leave("backend", "t")
+		store.FailWrites(errors.New("the store is away"))
+		refusals := 0
+		s.publishUntilAcknowledged(packets.V5, 20, func() {
+			if refusals++; refusals == 3 {
+				store.FailWrites(nil)
+			}
+		})
+		require.GreaterOrEqual(t, refusals, 3)
+		c := s.connect(0, "backend")
+		for next := 0; next < 20; { // QoS 1 may come twice
+			n := numberOf(c.Receive().Payload)
+			require.LessOrEqual(t, n, next)
+			next = max(next, n+1)
+		}
 	})
 }

@@ -33,6 +33,7 @@ type Model struct {
 	sessions map[string]*session
 	retained map[retainedKey]*message
 	rights   map[string]Rights
+	banned   map[string]bool // see BeginBan
 	shared   []*groupMessage
 	active   map[string]member // by the filter of a sticky group
 

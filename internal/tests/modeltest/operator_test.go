@@ -126,6 +126,7 @@ func (r *run) ban(s step) {
 	ban := shoal.Ban{ClientID: r.brokerID(s.Client)}
 	rights := r.model.Rights(s.Client)
 	rights.Banned = s.Do == "ban"
+	r.model.BeginBan(s.Client, rights.Banned)
 	if rights.Banned {
 		r.disconnectBy(s.Client, func() error { return b.Ban(r.t.Context(), ban) })
 	} else {

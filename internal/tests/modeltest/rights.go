@@ -61,6 +61,15 @@ func (m *Model) BeginChange(client string, next Rights) {
 	m.rights[client] = was
 }
 
+// BeginBan records that an operator is banning a client, or lifting its ban. A delayed will that
+// becomes due during a ban is dropped, also if the ban itself ends the session.
+func (m *Model) BeginBan(client string, isBanned bool) {
+	if m.banned == nil {
+		m.banned = make(map[string]bool)
+	}
+	m.banned[client] = isBanned
+}
+
 func (m *Model) mayRead(client, topic string) bool {
 	r := m.rights[client]
 	return r.Denied == "" || !matches(r.Denied, topic) || r.Partly && topic == SparedTopic

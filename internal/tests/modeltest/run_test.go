@@ -80,11 +80,9 @@ func play(t *testing.T, s script) (o outcome) {
 			switch v := recover().(type) {
 			case nil:
 			case difference:
-				if errors.Is(v.error, modeltest.ErrUnknowable) {
-					o.gaps["(judged in part)"]++
-					return
+				if !errors.Is(v.error, modeltest.ErrUnknowable) {
+					o.difference = v.error
 				}
-				o.difference = v.error
 			default:
 				panic(v)
 			}

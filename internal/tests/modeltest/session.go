@@ -211,7 +211,8 @@ func (m *Model) publishWill(s *session, at span) {
 	s.will = nil
 	at.latest = later(at.latest, m.soon().latest)
 	m.routedAt = later(m.routedAt, at.latest)
-	if m.rights[s.id].NoWill {
+	isDelayed := w.Properties.WillDelayInterval.Value > 0
+	if m.rights[s.id].NoWill || isDelayed && m.banned[s.id] {
 		return
 	}
 	msg := &message{publisher: s.id, tenant: s.tenant, at: at, isWill: true, Publish: packets.Publish{

@@ -181,6 +181,8 @@ func (r *streamRun) options(node int) []shoal.Option {
 	opts := []shoal.Option{shoal.WithTotalLimits(shoal.TotalLimits{QueuedBytes: int64(r.setUp.Total)})}
 	if r.setUp.Oldest {
 		opts = append(opts, shoal.WithLimits(shoal.Limits{QueuedMessages: r.setUp.Queue, WhenFull: shoal.QueueDropOldest}))
+	} else if r.setUp.Total > 0 { // the model of a reader knows no loss of its other messages
+		opts = append(opts, shoal.WithLimits(shoal.Limits{WhenFull: shoal.QueueDropNewest}))
 	}
 	if r.settings.Empty {
 		return opts

@@ -488,7 +488,7 @@ var ruled = &recipient{
 		rightWhileFull:  keepsAccepted,
 		prefixForgotten: filterLacksPrefix("shoal.rules"),
 		greedyTenant:    besideGreedyTenant(allTenants),
-		queuedMessages:  atLimit(queuedMessages, refuses),
+		queuedMessages:  atLimit(queuedMessages, noEffect),
 		queuedBytes:     atLimit(queuedBytes, refuses),
 		totalBytes:      atLimit(totalBytes, noEffect),
 		tenantBytes:     atLimit(tenantBytes, noEffect),
