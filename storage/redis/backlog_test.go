@@ -28,13 +28,18 @@ func aloneAndInACluster(t *testing.T,
 	test func(t *testing.T, server *testservers.Server, start func() *nodes),
 ) {
 	t.Helper()
-	window := shoal.WithBacklogWindow(2)
+	options := []shoal.Option{
+		shoal.WithBacklogWindow(2), shoal.WithRefusalCodes(),
+		shoal.WithLimits(shoal.Limits{QueuedBytes: 64 << 20}), // so that one queue can fill Redis
+	}
 	t.Run("alone", func(t *testing.T) {
 		t.Parallel()
 		server := testservers.Redis(t, "--appendfsync", "no")
 		test(t, server, func() *nodes {
-			b, err := shoal.New(shoal.WithAnonymous(), window, shoal.WithWriteDelay(-1),
-				shoal.WithStorage(redis.Open("redis://"+server.Addr())))
+			b, err := shoal.New(append([]shoal.Option{
+				shoal.WithAnonymous(), shoal.WithWriteDelay(-1),
+				shoal.WithStorage(redis.Open("redis://" + server.Addr())),
+			}, options...)...)
 			require.NoError(t, err)
 			require.NoError(t, b.Start(t.Context()))
 			c := &nodes{t: t, redis: server, brokers: []*shoal.Broker{b}}
@@ -45,7 +50,7 @@ func aloneAndInACluster(t *testing.T,
 	t.Run("cluster", func(t *testing.T) {
 		t.Parallel()
 		server := testservers.Redis(t, "--appendfsync", "no")
-		test(t, server, func() *nodes { return startNodes(t, server, 3, window) })
+		test(t, server, func() *nodes { return startNodes(t, server, 3, options...) })
 	})
 }
 
@@ -88,6 +93,23 @@ func TestBacklogsShareTheirBodies(t *testing.T) {
 		require.Eventually(t, func() bool { return storedBytes(t, do) < bodySize }, timelimit.Of(30*time.Second),
 			20*time.Millisecond)
 	})
+}
+
+// With its default limits, a queue takes only a part of maxmemory.
+func TestForgottenSessionDoesNotFillRedis(t *testing.T) {
+	t.Parallel()
+	server := testservers.Redis(t, "--appendfsync", "no", "--maxmemory", "80mb")
+	c := startNodes(t, server, 1, shoal.WithBacklogWindow(2))
+	sub := c.connect(0, "forgotten", true)
+	sub.Subscribe(1, "#")
+	sub.Disconnect()
+	pub := c.connect(0, "pub", true)
+	for n := range 2000 { // 100 MB
+		require.False(t, pub.Publish(1, "t", body(n)).IsError())
+	}
+	client, err := c.brokers[0].Client(t.Context(), "forgotten", shoal.ClientOptions{})
+	require.NoError(t, err)
+	require.InDelta(t, 22<<20, client.QueuedBytes, 6<<20)
 }
 
 // When Redis has no memory left, publishers are refused. A subscriber can connect, also to another

@@ -74,13 +74,21 @@ func (b *Broker) rewriteAfterLosses() {
 	}
 }
 
+// lastRewrites is how often leaveStoreWhole tries.
+const lastRewrites = 5
+
 // leaveStoreWhole makes up for a loss that has happened just before the broker stops.
 func (b *Broker) leaveStoreWhole(ctx context.Context) error {
 	if b.storeLease == nil || !b.HasRun() {
 		return nil
 	}
 	b.storeLease.Check(ctx)
-	if err := b.rewriteStore(ctx); err != nil {
+	// After a restart of the store, the writer fails until its next attempt.
+	err := b.rewriteStore(ctx)
+	for n := 1; err != nil && n < lastRewrites && syncx.Sleep(ctx, time.Second); n++ {
+		err = b.rewriteStore(ctx)
+	}
+	if err != nil {
 		return fmt.Errorf("shoal: writing the data to the store again: %w", err)
 	}
 	return nil

@@ -45,7 +45,12 @@ func (c *Conn) refuseForShards(batch *Batch, p *packets.Publish) *connEnd {
 		Reason: metrics.DropOverLimit,
 	})
 	c.b.counters.CountRefusal(metrics.DropOverLimit)
-	return c.answerUnstored(batch, p, errQoS2OnShards)
+	if c.version < packets.V5 {
+		return c.protocolEnd(errQoS2OnShards)
+	}
+	// Waiting does not lift this limit, so the answer is final.
+	r := refusal{code: errQoS2OnShards.ReasonCode, reason: errQoS2OnShards.Reason}
+	return c.answerRefused(batch, p, &r)
 }
 
 func (st *limitStatus) addShards() {
