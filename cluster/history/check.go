@@ -88,7 +88,7 @@ const (
 	// WillLost: a will was certainly due, but did not reach a session that must get it (5). A will
 	// with a delay is certainly due only if the client has not tried to resume its session until
 	// the cluster had been calm for the delay and 30 s more [MQTT-3.1.3-9]. A single broker may
-	// lose one if its store fails, and the client returns or the broker ends before it works again
+	// lose one if its store fails, and the broker ends before the store works again
 	// (gap will-while-store-fails).
 	WillLost Rule = "will-lost"
 	// WillEarly: a will came while the broker still answered on its connection, or before its delay

@@ -99,7 +99,7 @@ func (c *checker) checkDue(m *message) {
 var storeFaults = []string{"full-disk", "slow-disk", "disk-error", "no-descriptors"}
 
 // endsWhileStoreFails reports whether a connection had begun when the store failed or began while
-// it did, and whether its client has connected again or the broker has ended before the next calm.
+// it did, and whether the broker has ended before the next calm.
 func (m *model) endsWhileStoreFails(k *conn) bool {
 	for _, fault := range m.faults {
 		if !slices.Contains(storeFaults, m.h[fault].Fault) {
@@ -110,9 +110,6 @@ func (m *model) endsWhileStoreFails(k *conn) bool {
 			calm = m.calms[i]
 		}
 		during := func(event int) bool { return event > max(fault, k.connect) && event < calm }
-		returns := func(other *conn) bool {
-			return other.connect > k.connect && during(other.connack)
-		}
 		ends := func(other int) bool {
 			return during(other) && (m.h[other].Fault == FaultKill || m.h[other].Fault == FaultStop)
 		}
@@ -121,8 +118,7 @@ func (m *model) endsWhileStoreFails(k *conn) bool {
 		if !recent || k.closed >= calm {
 			continue
 		}
-		conns := m.clients[k.client].conns
-		if slices.ContainsFunc(conns, returns) || slices.ContainsFunc(m.faults, ends) {
+		if slices.ContainsFunc(m.faults, ends) {
 			return true
 		}
 	}

@@ -315,14 +315,15 @@ func TestWillEarly(t *testing.T) {
 }
 
 func TestWillOfASingleBrokerWhoseStoreFails(t *testing.T) {
-	check := func(o history.Options, fault string, returns bool) history.Report {
+	check := func(o history.Options, fault string, isKilled bool) history.Report {
 		s := &script{}
 		k := s.persistent("k", "#")
 		w := s.as("w", "n1").open(clean, willOf("gone", 0))
 		s.fault(fault, "n1")
 		w.drop()
-		if returns {
-			w.open(clean)
+		w.open(clean)
+		if isKilled {
+			s.fault(history.FaultKill, "n1")
 		}
 		s.calm()
 		s.wait(time.Minute)

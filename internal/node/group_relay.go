@@ -12,6 +12,7 @@ import (
 	"github.com/shoalmq/shoal/internal/base/codec"
 	"github.com/shoalmq/shoal/internal/base/errs"
 	"github.com/shoalmq/shoal/internal/base/metrics"
+	"github.com/shoalmq/shoal/internal/base/release"
 	"github.com/shoalmq/shoal/internal/base/syncx"
 	"github.com/shoalmq/shoal/internal/broker/engine"
 	"github.com/shoalmq/shoal/internal/broker/membership"
@@ -55,6 +56,9 @@ type relay struct {
 	// their rights or their full queues. A disconnected member takes it, and does not redeliver it
 	// at once. So does a member with headroom; see engine/group_full.go.
 	lastResort bool
+	// isLost: no node has had room even so. The nodes are asked once more, and mark the sessions of
+	// their full members; see engine/session_loss.go.
+	isLost bool
 	// attempt identifies the requests for this message, which are repeated if an answer does not
 	// arrive. The message itself may come to the same node again, after it has left it.
 	attempt uint64
@@ -206,11 +210,11 @@ func (n *clusterNode) tryAllNodes(rl *relay) (done bool, code packets.ReasonCode
 		rt := n.PickNode(rl.group, rl.msg.QoS, asked...)
 		onlineAsked := rt == nil || rt.Members.Online == 0
 		var given *relayDelivery
+		why := relayNoMember
 		// After an unsuitable member, a disconnected one here must wait for the last resort.
 		declined := !rl.lastResort && n.needsLastResort(rl, unwanted)
 		isNext := onlineAsked || n.ActiveNode(rl.group) == n.Name()
 		if !here && isNext && !declined {
-			var why byte
 			given, why = n.deliverRelayed(rl)
 			here = true
 			mayChange = mayChange || why == relayMoving
@@ -219,8 +223,10 @@ func (n *clusterNode) tryAllNodes(rl *relay) (done bool, code packets.ReasonCode
 		}
 		n.Routing().Leave(entered)
 		switch {
-		case given != nil:
+		case why == relayTaken:
 			return true, rl.await(n.Context(), given)
+		case why == relayFull && rl.isLost && rl.await(n.Context(), given).IsError():
+			return true, packets.ServerUnavailable
 		case onlineAsked && !rl.lastResort && n.needsLastResort(rl, unwanted):
 			rl.lastResort = true
 			return n.tryAllNodes(rl) // also the nodes that have declined, for their absent members
@@ -243,6 +249,9 @@ func (n *clusterNode) tryAllNodes(rl *relay) (done bool, code packets.ReasonCode
 		case full && !rl.lastResort && rl.msg.QoS > 0:
 			rl.lastResort = true
 			return n.tryAllNodes(rl) // a member that refuses publishers has headroom
+		case full && !rl.isLost && rl.msg.QoS > 0 && n.HasLevel(release.FormatLevel):
+			rl.isLost = true
+			return n.tryAllNodes(rl)
 		case full:
 			n.groupIsFull(rl, waiting)
 			n.dropRelay(rl, metrics.DropQueueFull)
@@ -360,6 +369,9 @@ func relayRequest(applied uint64, rl *relay) []byte {
 	if rl.lastResort {
 		req = codec.AppendBool(req, true)
 	}
+	if rl.isLost { // only after lastResort
+		req = codec.AppendBool(req, true)
+	}
 	return req
 }
 
@@ -374,6 +386,7 @@ func (n *clusterNode) serveRelay(ctx context.Context, node string,
 	attempt := r.Fixed64()
 	m := record.ReadMessage(r)
 	lastResort := r.More() && r.Bool()
+	isLost := r.More() && r.Bool()
 	if r.Err() != nil {
 		return nil, r.Err()
 	}
@@ -399,11 +412,14 @@ func (n *clusterNode) serveRelay(ctx context.Context, node string,
 		var why byte
 		g, why = n.deliverRelayed(&relay{
 			msg: m, group: group, possiblyDelivered: possiblyDelivered, lastResort: lastResort,
-			attempt: attempt,
+			isLost: isLost, attempt: attempt,
 		})
-		if g == nil {
+		if why != relayTaken {
 			if n.WasEvictedSince(index) { // the members may have been here just before
 				return nil, membership.ErrSentBeforeEviction
+			}
+			if isLost && why == relayFull && g.wait(ctx).IsError() {
+				return nil, engine.ErrStoreUnavailable
 			}
 			return membership.NewAnswer(why), nil
 		}
@@ -441,8 +457,9 @@ func (n *clusterNode) relayedBy(attempt uint64) *relayDelivery {
 	return n.relayed[attempt]
 }
 
-// deliverRelayed gives a message to a member of a group on this node. If that is not possible, it
-// returns nil and the answer to CallRelay.
+// deliverRelayed gives a message to a member of a group on this node, and returns the answer to
+// CallRelay. With relayTaken, given ends when the store has the message. With relayFull, it ends
+// when the store has the marks of a loss.
 func (n *clusterNode) deliverRelayed(rl *relay) (given *relayDelivery, why byte) {
 	m, attempt := rl.msg, rl.attempt
 	g := n.b.Groups().Get(rl.group)
@@ -461,6 +478,9 @@ func (n *clusterNode) deliverRelayed(rl *relay) (given *relayDelivery, why byte)
 	n.relayed[attempt] = given
 	n.mu.Unlock()
 	taken := n.b.DeliverShared(batch, g)
+	if !taken && rl.isLost {
+		batch.MarkFullMembers()
+	}
 	n.b.AwaitStored(r)
 	if n.LeaseEpoch() != leaseEpoch {
 		// The member's session may no longer belong to this node.
@@ -468,22 +488,31 @@ func (n *clusterNode) deliverRelayed(rl *relay) (given *relayDelivery, why byte)
 	}
 	a := r.Pending()
 	if !taken {
-		a.Then(func(packets.ReasonCode) {})
+		marked := &relayDelivery{done: make(chan struct{})}
+		a.Then(func(code packets.ReasonCode) {
+			marked.code = code
+			close(marked.done)
+		})
 		n.finishRelayed(attempt, given, packets.ServerUnavailable)
-		switch {
-		case batch.MemberMoving():
-			return nil, relayMoving
-		case batch.DropReason() == metrics.DropTooLarge:
-			return nil, relayTooLarge
-		case batch.DropReason() != "":
-			return nil, relayFull
-		case g.Denies(m.TopicName):
-			return nil, relayDenied
-		}
-		return nil, relayNoMember
+		return marked, answerWithoutTaker(batch, g, m)
 	}
 	a.Then(func(code packets.ReasonCode) { n.finishRelayed(attempt, given, code) })
 	return given, relayTaken
+}
+
+// answerWithoutTaker returns the answer to CallRelay if no member has taken the message.
+func answerWithoutTaker(batch *engine.Batch, g *engine.Group, m *core.Message) byte {
+	switch {
+	case batch.MemberMoving():
+		return relayMoving
+	case batch.DropReason() == metrics.DropTooLarge:
+		return relayTooLarge
+	case batch.DropReason() != "":
+		return relayFull
+	case g.Denies(m.TopicName):
+		return relayDenied
+	}
+	return relayNoMember
 }
 
 func (n *clusterNode) finishRelayed(attempt uint64, g *relayDelivery, code packets.ReasonCode) {

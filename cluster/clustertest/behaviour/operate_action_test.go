@@ -182,7 +182,8 @@ func TestSubscribeForAClient(t *testing.T) {
 		w.publish(0, "old", "no")
 		w.publish(0, "secret/x", "no")
 		w.publish(0, "t/new", "2")
-		c = w.resume(2, "absent", true)
+		c = w.dial(2, "192.0.2.1", packets.V5)
+		c.Connect(connectPacket("absent")) // not present if a successor could not check the suspension
 		c.ExpectPublish("t/retained", "kept")
 		c.ExpectPublish("t/new", "1")
 		c.ExpectPublish("t/new", "2")

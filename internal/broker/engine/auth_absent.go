@@ -277,6 +277,9 @@ func (s *Session) applyToAbsent(r checkResult) {
 		s.takeMissed()
 	}
 	s.setRights(r)
+	if r.isGuess && len(r.denied) > 0 {
+		s.markLoss() // the right may be back, and nobody can find that out
+	}
 	s.dropUnchecked()
 }
 
@@ -299,7 +302,7 @@ func (s *Session) askForAbsent(last *Principal, name string, hasName bool,
 		}
 	}
 	if !hasName {
-		return s.askRights(ctx, epoch, nil, func(*Subscription) bool { return false })
+		return s.guessRights(ctx, epoch, nil)
 	}
 	named := storedPrincipal(name)
 	switch found, err := b.findPrincipal(ctx, s.clientID, named); {
@@ -308,14 +311,20 @@ func (s *Session) askForAbsent(last *Principal, name string, hasName bool,
 	case isUndecided(ctx, err):
 		return checkResult{}, false
 	}
-	// The name alone may lack rights that the client has. So it can end a suspension, but begin
-	// none.
+	return s.guessRights(ctx, epoch, named)
+}
+
+// guessRights is askRights for a principal that has only a name, or is nil. The name alone may lack
+// rights that the client has. So the answer can end a suspension, but begin none.
+func (s *Session) guessRights(ctx context.Context, epoch uint32, named *Principal,
+) (_ checkResult, answered bool) {
 	r, answered := s.askRights(ctx, epoch, named, func(sub *Subscription) bool {
-		return s.isSuspended(sub.filter)
+		return named != nil && s.isSuspended(sub.filter)
 	})
 	for sub := range r.allowed {
 		r.allowed[sub] = rights.Restriction{}
 	}
+	r.isGuess = true
 	return r, answered
 }
 

@@ -134,6 +134,7 @@ type checkResult struct {
 	epoch   uint32 // the value of rightsEpoch before it was asked
 	denied  []*Subscription
 	allowed map[*Subscription]rights.Restriction
+	isGuess bool // see guessRights
 }
 
 // applyRights is setRights for a client that is connected or connecting. The caller holds s.mu, and

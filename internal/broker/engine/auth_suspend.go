@@ -13,7 +13,8 @@ import (
 // its group. It is checked like any other, and once a minute, and works again when it is allowed.
 //
 // The suspension is stored with the subscription, because the Authorizer may be unable to decide
-// about an absent client after a restart or a failover.
+// about an absent client after a restart or a failover. Such a client may miss messages although
+// its right is back, so its session is marked as after a loss.
 //
 // With Compatibility.EndDeniedSubscriptions, it ends instead (applyRights, revokeIfRefused). That
 // cannot be undone, so it is only suspended while the client is absent.

@@ -382,6 +382,7 @@ func (b *Broker) start(ctx context.Context) error {
 	b.wg.Go(b.letSessionsSleep)
 	b.wg.Go(b.runTimers)
 	b.wg.Go(b.countLosses)
+	b.wg.Go(b.tellLosses)
 	b.wg.Go(b.reviewBroadcasts)
 	if b.cluster != nil {
 		b.wg.Go(b.replicateBroadcasts)

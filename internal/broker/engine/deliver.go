@@ -475,6 +475,11 @@ func (s *Session) take(batch *Batch, sub *Subscription, e *core.Entry, filter st
 			batch.dropCause = cause{causeOwnQueue, s.clientID}
 		}
 		return false
+	case s.dropsUnrefusable(r):
+		s.b.Drop(metrics.DroppedEvent{
+			ClientID: s.clientID, TopicName: e.Msg.TopicName, Reason: metrics.DropQueueFull,
+		})
+		return e.Share != "" // the group has had its turn
 	case r.QoS() == 0: // a publisher of QoS 0 waits for no acknowledgement that could be delayed
 		if !s.queue.Push(*e) {
 			return false

@@ -53,6 +53,10 @@ type broadcasts struct {
 
 	reviewed uint64 // the last number that passDenied has seen; only its goroutine uses it
 
+	// untold has the messages that the list has had no room for, until their sessions are marked.
+	untold []*openBroadcast
+	toTell *syncx.Batcher[*openBroadcast]
+
 	sizes   missedSizes
 	toStore *syncx.Batcher[*openBroadcast]
 	lost    *syncx.Batcher[loss]
@@ -73,6 +77,7 @@ func (q *broadcasts) init(limit int) {
 	q.stored = make(map[core.ID]struct{})
 	q.tenants = make(map[string]*storedSize)
 	q.toStore = syncx.NewBatcher[*openBroadcast]()
+	q.toTell = syncx.NewBatcher[*openBroadcast]()
 	q.lost = syncx.NewBatcher[loss]()
 	q.toCheck = make(chan []string, 1)
 	q.changed = make(chan struct{}, 1)
@@ -264,12 +269,21 @@ func (b *Broker) lastByFilter(list []*broadcast.Broadcast) map[string]uint64 {
 
 // wakeInPortions lets sessions take their broadcasts, and fall asleep again.
 func (b *Broker) wakeInPortions(ids iter.Seq[string]) {
+	b.changeInPortions(ids, func(s *Session) int {
+		defer s.reviewPosition()
+		return s.takeMissed()
+	})
+}
+
+// changeInPortions wakes sessions, and lets them fall asleep again when the store has their
+// changes. change is called with the session's lock held, and returns how many entries it has added.
+func (b *Broker) changeInPortions(ids iter.Seq[string], change func(*Session) int) {
 	next, stop := iter.Pull(ids)
 	defer stop()
 	for more := true; more; {
 		select {
 		case b.broadcasts.turn <- struct{}{}:
-			more = b.wakePortion(next)
+			more = b.wakePortion(next, change)
 			<-b.broadcasts.turn
 		case <-b.life.Done():
 			return
@@ -278,7 +292,7 @@ func (b *Broker) wakeInPortions(ids iter.Seq[string]) {
 }
 
 // wakePortion wakes the next sessions, and reports whether there may be more.
-func (b *Broker) wakePortion(next func() (string, bool)) (more bool) {
+func (b *Broker) wakePortion(next func() (string, bool), change func(*Session) int) (more bool) {
 	var portion []*Session
 	for entries := 0; len(portion) < portionSessions && entries < portionEntries; {
 		var id string
@@ -287,8 +301,7 @@ func (b *Broker) wakePortion(next func() (string, bool)) (more bool) {
 			break
 		}
 		b.sessions.Wake(id).VisitLive(func(s *Session) {
-			entries += s.takeMissed()
-			s.reviewPosition()
+			entries += change(s)
 			portion = append(portion, s)
 		})
 	}

@@ -420,7 +420,7 @@ func (b *Broker) DropForGroup(batch *Batch) {
 	var why cause
 	if reason == metrics.DropBrokerFull || reason == metrics.DropQueueFull {
 		why = batch.dropCause
-		batch.markFullMembers()
+		batch.MarkFullMembers()
 	}
 	b.dropFor(why, batch.routed.QoS() > 0, metrics.DroppedEvent{
 		TopicName: strings.Clone(batch.routed.packet.TopicName), QoS: batch.routed.QoS(),

@@ -66,9 +66,9 @@ func (s *Session) passesOver(batch *Batch, m *core.Message) bool {
 	case batch.takesFromEnded():
 		return s.queue.Full(m) &&
 			s.queue.Bytes()+m.Cost() > plusCapped(s.queueLimit().Bytes, s.headroom())
-	case s.isRefusing(): // the limits of its queue include the headroom
+	case s.isRefusing():
 		batch.metRefusing = true
-		return !batch.useHeadroom || s.queue.Full(m)
+		return !batch.useHeadroom
 	}
 	return !batch.allowOverfull && s.queue.Full(m)
 }

@@ -119,7 +119,7 @@ func (b *Broker) admitBroadcast(r *Routed) bool {
 	switch {
 	case denier != nil:
 		denier.Refuse(quota.QueuedBytes)
-		b.loseRouted(r, metrics.DropBrokerFull, causeOf(denier))
+		b.loseAtLimit(r, causeOf(denier))
 		return false
 	case r.packet.QoS == 0 && q.lacksRoom(m): // its publisher waits for nothing
 		b.loseRouted(r, metrics.DropOffline, cause{})
@@ -200,6 +200,7 @@ func (b *Broker) dropBroadcasts(tenant string, bytes int64, why cause) (dropped 
 	list, index := b.storedBroadcasts()
 	oldest := oldestOf(list, tenant, int(bytes), (*core.Message).Cost)
 	isOldest := func(bc *broadcast.Broadcast) bool { return oldest[bc.Msg.ID] }
+	b.markLagging(slices.DeleteFunc(list, func(bc *broadcast.Broadcast) bool { return !isOldest(bc) }))
 	for _, bc := range b.removeBroadcasts(index, isOldest) {
 		b.lose(bc, metrics.DropBrokerFull, why)
 		dropped += int64(bc.Msg.Cost())

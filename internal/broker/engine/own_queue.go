@@ -241,8 +241,8 @@ func (s *Session) reviewOwn() {
 	s.ownChanged()
 }
 
-// minHeadroom is the least by which a queue may exceed its limits for messages that it must not
-// drop. It is for those that are on their way while the other nodes learn that they must refuse.
+// minHeadroom is the least by which a queue may exceed its limits for messages that have no other
+// place, such as those of a group's member whose session has ended.
 const minHeadroom = 64 << 20
 
 // plusCapped adds to a limit, and leaves package session room to multiply the result.

@@ -21,7 +21,8 @@ import (
 // A message for which a queue of SetRefusing has no room is refused by the node of its publisher,
 // before any subscriber gets it, as with a full disk. That node knows the full queues of the others
 // from node/fullqueues.go, and the tenants' counts from package tenancy. Both come a little late,
-// so a queue still takes what was accepted meanwhile; see minHeadroom.
+// so a queue still takes what was accepted meanwhile. It also takes wills and events, which cannot
+// be refused. So such a queue has no limit at which it drops.
 //
 // Package fullqueue decides. The publisher's node needs a report about a shared group from each
 // node with members. In a sticky group, only the active member counts, if there is one.
@@ -58,12 +59,15 @@ func (s *Session) refusing() *refusingQueue {
 	return nil
 }
 
-// refuseAt gives the queue its headroom above a size. If mayRefuse is set, the queue is full from
-// that size on. The caller holds s.mu.
+// refuseAt makes the queue refuse from a size on. Without mayRefuse, the queue drops when it has
+// used its headroom above that size. The caller holds s.mu.
 func (s *Session) refuseAt(room quota.Size, mayRefuse bool) {
 	q := s.refusing()
 	q.limits.QueuedMessages = plusCapped(room.Len, math.MaxInt)
-	q.limits.QueuedBytes = plusCapped(room.Bytes, s.headroom())
+	q.limits.QueuedBytes = plusCapped(room.Bytes, math.MaxInt)
+	if !mayRefuse {
+		q.limits.QueuedBytes = plusCapped(room.Bytes, s.headroom())
+	}
 	hasReserve := s.queue.Bytes() < plusCapped(room.Bytes, s.handlerReserve())
 	if q.full && hasReserve != q.hasReserve {
 		syncx.Notify(s.b.own.changed)
@@ -104,6 +108,12 @@ func (s *Session) wakeOwnGroups() {
 func (s *Session) isRefusing() bool {
 	q := s.refusing()
 	return q != nil && q.full
+}
+
+// dropsUnrefusable reports whether the full queue drops a message that was published with QoS 0,
+// and has got a higher QoS since. Nothing else would stop its publisher. The caller holds s.mu.
+func (s *Session) dropsUnrefusable(r *Routed) bool {
+	return r.packet.QoS == 0 && s.isRefusing() && !s.refusing().hasReserve
 }
 
 // stillRefuses is isRefusing after expired messages have made room, or the store has got more. No

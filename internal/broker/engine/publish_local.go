@@ -190,7 +190,7 @@ func (b *Broker) submitWith(batch *Batch, m *Message, publisher string, origin *
 ) {
 	// A will with an origin was checked before the cluster learnt that it has begun. If it were
 	// refused now, subscribers with QoS 0 would never get it; see Node.BeginWill.
-	if origin == nil && b.needsFailingStore(batch) {
+	if origin == nil && !batch.routed.waitsForStore && b.needsFailingStore(batch) {
 		batch.releaseMessage()
 		return nil, b.dropUnstored(m, publisher)
 	}

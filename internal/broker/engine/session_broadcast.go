@@ -85,6 +85,9 @@ func (s *Session) takeMissed() int {
 func (s *Session) takeFromList() int {
 	q := &s.b.broadcasts
 	defer func() { s.lastBroadcast = q.last.Load() }()
+	for _, o := range q.untold {
+		s.noteLost(o.Broadcast)
+	}
 	subs := s.subscriptionsIn(&q.list)
 	missed := s.missedIn(&q.list, subs)
 	if len(missed) == 0 {
@@ -329,11 +332,12 @@ type position struct {
 	lastBroadcast         uint64
 	rightsStamp           uint16
 	hasPosition, mayCheck bool
+	hasLoss               bool
 }
 
 func (s *Session) position() position {
 	mayCheck := s.b.hasAuthorizer() && s.mayCheckAbsent()
-	return position{s.lastBroadcast, s.rightsStamp, s.hasPosition, mayCheck}
+	return position{s.lastBroadcast, s.rightsStamp, s.hasPosition, mayCheck, s.queue.HasLoss()}
 }
 
 // positionOf wakes nobody. A session that is not in Sessions.absent lacks nothing. The caller holds

@@ -49,9 +49,9 @@ func (r *Routed) awaitLossMark(s *Session) {
 	}
 }
 
-// markFullMembers marks the members that had no room for a message which their group has dropped.
+// MarkFullMembers marks the members that had no room for a message which their group has dropped.
 // The caller holds no lock.
-func (batch *Batch) markFullMembers() {
+func (batch *Batch) MarkFullMembers() {
 	for _, s := range batch.fullMembers {
 		s.Visit(func() {
 			s.noteDrop(&core.Entry{QoS: batch.routed.QoS()}, batch.dropReason)

@@ -350,12 +350,22 @@ func (c *Conn) handleUnsubscribe(batch *Batch, p *packets.Unsubscribe) *connEnd 
 			return end
 		}
 	}
+	var staying []*Subscription
 	if replaced != nil {
 		batch.Flush() // other nodes may wait for it
-		done := c.awaitReplaced(replaced)
-		defer done()
-		if c.s.isDetached(c) {
+		err := c.awaitReplaced(replaced)
+		defer c.b.stayInGroups(replaced)
+		switch {
+		case c.s.isDetached(c):
 			return &connEnd{code: packets.SessionTakenOver, err: errConnClosed}
+		case err == nil:
+		case c.version != packets.V5: // its UNSUBACK cannot tell of a failure
+			return &connEnd{code: packets.ServerUnavailable, err: err}
+		case c.local != nil:
+			c.b.cluster.Spawn(func() { c.s.endWhenSettled(replaced) })
+			fallthrough
+		default:
+			staying = replaced
 		}
 		batch.nano = c.b.Nano()
 	}
@@ -366,6 +376,10 @@ func (c *Conn) handleUnsubscribe(batch *Batch, p *packets.Unsubscribe) *connEnd 
 	var gone []*Subscription
 	for i, filter := range p.TopicFilters {
 		own, _ := c.brokerFilter(filter)
+		if slices.ContainsFunc(staying, func(sub *Subscription) bool { return sub.filter == own }) {
+			ack.ReasonCodes[i] = packets.ImplementationSpecificError
+			continue
+		}
 		switch sub := c.s.unsubscribe(own); {
 		case topics.ValidateFilter(filter) != nil:
 			ack.ReasonCodes[i] = packets.TopicFilterInvalid

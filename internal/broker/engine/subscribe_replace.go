@@ -17,6 +17,9 @@ import (
 //  1. All nodes finish the messages that they have routed so far. Later ones match the new filter.
 //  2. If the session is the last member of a group on this node, the other nodes stop choosing this
 //     node, and their last messages for the group arrive. These would otherwise count as dropped.
+//
+// If a node does not answer in time, the subscription stays, and the consumer goes on. A client is
+// told that its UNSUBSCRIBE has failed. The subscription of an own session ends later by itself.
 
 // replacedBy returns the subscriptions of an UNSUBSCRIBE that must wait. These are all of one of
 // the broker's own sessions, whose successor may be another session. Of a client, they are those
@@ -54,26 +57,48 @@ func (s *Session) hasSuccessor(sub *Subscription, ending map[*Subscription]bool)
 	return false
 }
 
-// awaitReplaced takes the two steps. It gives up after routes.SubscribeTimeout, so that a broken
-// link does not stop the consumer. The caller ends the subscriptions, and then calls done.
-func (c *Conn) awaitReplaced(replaced []*Subscription) (done func()) {
-	cl := c.b.cluster
+// awaitReplaced takes the two steps, for up to routes.SubscribeTimeout. Afterwards the caller may
+// end the subscriptions, unless there is an error, and calls stayInGroups in any case.
+func (c *Conn) awaitReplaced(replaced []*Subscription) error {
 	ctx, cancel := c.contextUntil(time.Now().Add(routes.SubscribeTimeout))
 	defer cancel()
 	resume := c.pauseGroups()
 	defer resume()
-	err := cl.node.Settle(ctx)
+	err := c.b.cluster.node.Settle(ctx)
 	if err == nil {
 		err = c.b.withdraw(ctx, replaced)
 	}
 	if err != nil && !c.s.isDetached(c) {
-		c.b.log.Warn("a subscription ends although messages for it may still be on their way",
+		c.b.log.Warn("a subscription stays, because messages for it may still be on their way",
 			"client_id", c.clientID, "topic", replaced[0].filter, "error", err)
 	}
-	return func() {
+	return err
+}
+
+// endWhenSettled takes the two steps without a deadline, and then ends those of the subscriptions
+// that the session still has. The next connection of a session that has moved finds them again.
+func (s *Session) endWhenSettled(replaced []*Subscription) {
+	cl := s.b.cluster
+	if cl.node.Settle(cl.Context()) != nil {
+		return
+	}
+	defer s.b.stayInGroups(replaced)
+	if s.b.withdraw(cl.Context(), replaced) != nil {
+		return
+	}
+	s.Visit(func() {
 		for _, sub := range replaced {
-			c.b.setLeaving(sub, false)
+			if s.subs.Get(sub.filter) == sub && s.mayChange() == nil {
+				s.endSubscription(sub)
+			}
 		}
+	})
+}
+
+// stayInGroups undoes withdraw.
+func (b *Broker) stayInGroups(subs []*Subscription) {
+	for _, sub := range subs {
+		b.setLeaving(sub, false)
 	}
 }
 

@@ -112,8 +112,8 @@ func (w *Will) startDelay() bool {
 }
 
 // replaced is called when another CONNECT of the client is accepted. A will that is still delayed
-// is cancelled [MQTT-3.1.3-9]. One that was refused because the store fails is tried for the last
-// time: later, it could replace what the client has retained since.
+// is cancelled [MQTT-3.1.3-9]. One that was refused is tried for the last time: later, it could
+// replace what the client has retained since.
 func (w *Will) replaced() {
 	w.mu.Lock()
 	due := w.done
@@ -277,6 +277,9 @@ func (w *Will) send(m *Message) {
 	if cl == nil {
 		batch := w.b.batchFor(m, w.client.ClientID)
 		w.identify(&batch.routed)
+		// The will cannot wait for another attempt, because its client may return before.
+		store := w.b.localWriter
+		batch.routed.waitsForStore = store != nil && !store.Full() && !store.FarOverLimit()
 		err := w.b.publishWith(batch, m, w.client.ClientID, nil, w.accepted)
 		if err != nil {
 			w.retry()

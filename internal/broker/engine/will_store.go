@@ -170,7 +170,7 @@ func (wills *storedWills) stop() {
 	}
 }
 
-// retry publishes a will again after a pause, because it was refused while the store fails.
+// retry publishes a will again after a pause, because it was refused.
 func (w *Will) retry() {
 	w.mu.Lock()
 	defer w.mu.Unlock()

@@ -560,8 +560,6 @@ func (r *receipts) count(topic string) map[int]int {
 
 // check checks the messages of a publisher: everything that was acknowledged has arrived, QoS 2
 // messages only once [MQTT-4.3.3-13], and in the order in which they were published [MQTT-4.6.0-5].
-// Two members of a group may get a QoS 2 message if the process is killed, or the store fails,
-// while one redelivers it to the other (gap group-copy-after-kill).
 func (r *receipts) check(l *life, who string, p *publisher) {
 	had := r.byTopic[p.topic]
 	count := r.count(p.topic)
@@ -569,7 +567,7 @@ func (r *receipts) check(l *life, who string, p *publisher) {
 		if !p.refused[n] {
 			require.NotZero(l.t, count[n], "%s: message %d of %s is lost: %v", who, n, p.topic, had)
 		}
-		if p.qos == 2 && (l.gentle || !r.shared) {
+		if p.qos == 2 {
 			require.LessOrEqual(l.t, count[n], 1, "%s: message %d of %s: %v", who, n, p.topic, had)
 		}
 	}
@@ -627,7 +625,7 @@ func (m *mortal) lose() {
 
 // settle decides what must happen to the last will, now that the client connects again, or never
 // will. The will is published once [MQTT-3.1.2-8], unless the client is back before the end of the
-// delay [MQTT-3.1.3-9], or while the store fails. After a restart, the delay may begin again.
+// delay [MQTT-3.1.3-9]. After a restart, the delay may begin again.
 func (m *mortal) settle(returns bool) {
 	if len(m.wills) == 0 {
 		return
@@ -646,7 +644,7 @@ func (m *mortal) settle(returns bool) {
 			last.most = 0
 		}
 	case m.delay == 0 || time.Since(begun) > m.delay:
-		if m.stored && (knows || !returns) {
+		if m.stored && (knows || !returns || m.delay == 0) {
 			last.least = 1
 		}
 	}

@@ -174,8 +174,8 @@ func TestWillDelayGoesOnOverRestarts(t *testing.T) {
 	})
 }
 
-// A will that cannot be stored by those who are to have it is published when the store works, once.
-func TestWillWaitsForAFailingStore(t *testing.T) {
+// A will that cannot be stored for its subscribers is published all the same, and only once.
+func TestWillDoesNotWaitForAFailingStore(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		store := &gated{Store: memory.New()}
 		b := start(t, shoal.WithStorage(store))
@@ -188,15 +188,13 @@ func TestWillWaitsForAFailingStore(t *testing.T) {
 		c.Close()
 		d, _ := connectWith(t, b, withWill("d", 0, 0))
 		d.Close()
-		watch.ExpectNothing(time.Minute)
-		live.ExpectNothing(time.Minute)
-		store.set(nil, nil)
 		got := map[string]bool{}
 		for range 2 {
 			got[mqtttest.Expect[*packets.Publish](watch).TopicName] = true
 			mqtttest.Expect[*packets.Publish](live)
 		}
 		require.Len(t, got, 2)
+		store.set(nil, nil)
 		watch.ExpectNothing(5 * time.Minute)
 		live.ExpectQuiet()
 	})
@@ -281,10 +279,9 @@ func TestWillOfANewSessionKeepsItsDelayOverACrash(t *testing.T) {
 	})
 }
 
-// TestRefusedWillWhenItsClientReturns checks what happens to a will that was refused because the
-// store fails, when its client connects again. If the store works by then, the will is published
-// before the client can publish anything. Otherwise it is cancelled, also after a restart.
-func TestRefusedWillWhenItsClientReturns(t *testing.T) {
+// A will that is due while the store fails comes before all that its client publishes afterwards,
+// and does not come again after a restart.
+func TestWillOfAClientThatReturnsWhileTheStoreFails(t *testing.T) {
 	for name, works := range map[string]bool{"the store works": true, "the store fails": false} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -297,7 +294,7 @@ func TestRefusedWillWhenItsClientReturns(t *testing.T) {
 				c, _ := connectWith(t, b, device)
 				fails(t, b, store)
 				c.Close()
-				time.Sleep(8 * time.Second) // the next attempt is after 15 s
+				time.Sleep(8 * time.Second)
 				if works {
 					store.set(nil, nil)
 					time.Sleep(2 * time.Second)
@@ -306,9 +303,7 @@ func TestRefusedWillWhenItsClientReturns(t *testing.T) {
 				store.set(nil, nil)
 				time.Sleep(2 * time.Second)
 				require.Equal(t, packets.Success, c.Publish(1, "status", "online"))
-				if works {
-					watch.ExpectPublish("status", "offline")
-				}
+				watch.ExpectPublish("status", "offline")
 				watch.ExpectPublish("status", "online")
 				watch.ExpectNothing(5 * time.Minute)
 				c.Disconnect()
@@ -334,7 +329,7 @@ func TestRefusedWillDoesNotReplaceWhatItsClientRetains(t *testing.T) {
 		c, _ := connectWith(t, b, device)
 		fails(t, b, store)
 		c.Close()
-		time.Sleep(8 * time.Second) // the next attempt is after 15 s
+		time.Sleep(8 * time.Second)
 		store.set(nil, nil)
 		time.Sleep(2 * time.Second)
 		c, _ = connectWith(t, b, device)

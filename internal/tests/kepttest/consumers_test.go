@@ -173,7 +173,13 @@ func TestOutageLosesNothingWithoutAnySetting(t *testing.T) {
 // connection has ended, it repeats the messages without an answer. refused is called at each end.
 func (s *system) publishUntilAcknowledged(version packets.Version, n int, refused func()) {
 	for acknowledged, isRepeated := 0, false; acknowledged < n; isRepeated = true {
-		c := s.connectAs(version, 1, "publisher")
+		c := s.tryConnect(version, 1, "publisher")
+		if c.Ack.ReasonCode.IsError() {
+			c.Close()
+			refused()
+			time.Sleep(time.Second)
+			continue
+		}
 		for i := acknowledged; i < n; i++ {
 			c.Send(&packets.Publish{
 				TopicName: "t", QoS: 1, PacketID: uint16(i + 1), Dup: isRepeated, Payload: payload(i, 0),

@@ -27,6 +27,7 @@ type system struct {
 	cluster *clustertest.Cluster // nil for a single broker
 	single  *shoal.Broker
 	store   func() shoal.Storage
+	users   shoal.Option // of a single broker
 }
 
 // everywhere runs a test on each kind of system. options is called for each start of a broker.
@@ -62,10 +63,15 @@ func alone(t *testing.T, options func() []shoal.Option, test func(*testing.T, *s
 
 func startSingle(t *testing.T, options func() []shoal.Option, store func() shoal.Storage) *system {
 	t.Helper()
-	s := &system{t: t, options: options, store: store}
-	s.start()
-	t.Cleanup(func() { require.NoError(t, s.single.Shutdown(context.Background())) })
+	s := &system{t: t, options: options, store: store, users: shoal.WithAnonymous()}
+	s.begin()
 	return s
+}
+
+// begin starts a single broker, which ends with the test.
+func (s *system) begin() {
+	s.start()
+	s.t.Cleanup(func() { require.NoError(s.t, s.single.Shutdown(context.Background())) })
 }
 
 func with(options ...shoal.Option) func() []shoal.Option {
@@ -77,7 +83,7 @@ var shortQueues = shoal.WithLimits(shoal.Limits{QueuedMessages: 10})
 
 func (s *system) start() {
 	b, err := shoal.New(append([]shoal.Option{
-		shoal.WithAnonymous(), shoal.WithStorage(s.store()), shoal.WithLogger(slog.New(slog.DiscardHandler)),
+		s.users, shoal.WithStorage(s.store()), shoal.WithLogger(slog.New(slog.DiscardHandler)),
 	}, s.options()...)...)
 	require.NoError(s.t, err)
 	require.NoError(s.t, b.Start(s.t.Context()))
@@ -118,13 +124,19 @@ func (s *system) connect(node int, id string) *mqtttest.Client {
 }
 
 func (s *system) connectAs(version packets.Version, node int, id string) *mqtttest.Client {
+	c := s.tryConnect(version, node, id)
+	require.Equal(s.t, packets.Success, c.Ack.ReasonCode)
+	return c
+}
+
+func (s *system) tryConnect(version packets.Version, node int, id string) *mqtttest.Client {
 	c := mqtttest.New(s.t, s.dial(node), version)
 	c.Timeout = time.Minute
 	p := &packets.Connect{ClientID: id}
 	if version == packets.V5 {
 		p.Properties.SessionExpiryInterval = packets.Some(uint32(86400))
 	}
-	c.Connect(p)
+	c.TryConnect(p)
 	return c
 }
 
