@@ -10,6 +10,7 @@ import (
 	"reflect"
 	"slices"
 
+	"github.com/shoalmq/shoal/internal/base/memory"
 	"github.com/shoalmq/shoal/internal/base/ack"
 	"github.com/shoalmq/shoal/internal/base/metrics"
 	"github.com/shoalmq/shoal/internal/broker/admission"
@@ -55,12 +56,15 @@ func engineConfig(c *config) engine.Config {
 		Totals:           engine.TotalLimits(c.totals),
 		Unwrap:           bridges.Unwrap,
 		DeadLetterBytes:  cmp.Or(c.deadLetters.Bytes, deadletters.DefaultBytes),
-		MemoryLimit:      c.memoryLimit,
+		MemoryLimit:      memory.Default,
 		FileReserve:      admission.FileReserve(c.fileReserve),
 		WriteDelay:       c.writeDelay,
 		Strategies: convertValues(c.strategies, func(s SharedStrategy) sharing.Strategy {
 			return sharing.Strategy(s)
 		}),
+	}
+	if c.memoryLimit != nil {
+		cfg.MemoryLimit = *c.memoryLimit
 	}
 	if fn := c.responseInformation; fn != nil {
 		cfg.ResponseInformation = func(c engine.ClientInfo) string { return fn(publicClient(&c)) }

@@ -61,8 +61,8 @@ type brokerParts struct {
 	responseTopic string // that requests share
 }
 
-// New creates a [Broker]. It checks all options and returns all errors joined into one. It does
-// no I/O and starts no goroutine.
+// New creates a [Broker]. It checks all options and returns all errors joined into one. It starts
+// no goroutine, and its only I/O is to ask the system for the size of the memory.
 func New(opts ...Option) (*Broker, error) {
 	p := &brokerParts{responseTopic: newResponseTopic()}
 	b := &Broker{parts: p}

@@ -279,11 +279,14 @@ type ClientLimits struct {
 // disconnected. For a session that ends with its connection, the default of Limits.QueuedBytes
 // falls to 1/16 of the limit. docs/capacity.md has the steps.
 //
-// By default there is no limit; [ContainerMemoryLimit] returns that of the container. The
-// broker does not change the memory limit of the Go runtime. Set that a little lower than this
-// one, with debug.SetMemoryLimit or GOMEMLIMIT, so that the garbage collector runs before the
+// A limit of 0 is none. The default is all the memory of the container ([ContainerMemoryLimit]) or
+// the machine. The program's own heap then matters only when that memory runs short: what clients
+// leave behind is refused from 75 % on, and garbage does not count if the Go runtime has a limit.
+//
+// The broker does not change the memory limit of the Go runtime. Set that a little lower than
+// this one, with debug.SetMemoryLimit or GOMEMLIMIT, so that the garbage collector runs before the
 // broker refuses work. The buffers for stores and nodes, and password hashes, follow it too.
-func WithMemoryLimit(bytes int64) Option { return func(c *config) { c.memoryLimit = bytes } }
+func WithMemoryLimit(bytes int64) Option { return func(c *config) { c.memoryLimit = &bytes } }
 
 // ContainerMemoryLimit returns the memory limit that the control groups (version 1 or 2) set
 // for this process, in bytes, and the file that contains it. It returns 0 if there is no limit.
@@ -385,9 +388,9 @@ func (c *config) validateTotals() error {
 		errs = append(errs, fmt.Errorf("shoal: WithDeadLetterLimits: %d bytes and %v must not be negative; 0 is the default",
 			l.Bytes, l.Age))
 	}
-	if c.memoryLimit < 0 {
+	if c.memoryLimit != nil && *c.memoryLimit < 0 {
 		errs = append(errs, fmt.Errorf("shoal: WithMemoryLimit: %d is negative; 0 means no limit",
-			c.memoryLimit))
+			*c.memoryLimit))
 	}
 	return errors.Join(errs...)
 }

@@ -507,7 +507,7 @@ type Metrics struct {
 	// acknowledgement, and can send the message again. Each attempt counts.
 	PublishesRefused map[DropReason]uint64
 
-	// MemoryUsed and MemoryLimit are 0 without WithMemoryLimit.
+	// MemoryUsed and MemoryLimit are 0 without a limit; see WithMemoryLimit.
 	MemoryUsed  uint64 // memory of the process in bytes
 	MemoryLimit uint64
 

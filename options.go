@@ -53,7 +53,7 @@ type config struct {
 	anyPrincipal        bool
 	connectionLog       bool
 	totals              TotalLimits
-	memoryLimit         int64
+	memoryLimit         *int64 // nil for the default
 	fileReserve         int
 	writeDelay          time.Duration
 	backlogLimit        int64

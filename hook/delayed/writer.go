@@ -122,8 +122,8 @@ func (w *writer) flush(ctx context.Context) error {
 // copied several times on their way into the table and out of it.
 func (p *Publisher) buffer(usual int64) int64 {
 	const share = 128
-	if _, limit := p.memory.Now(); limit > 0 {
-		return min(usual, int64(limit/share)) //nolint:gosec // it is far below 2^63
+	if limit := p.memory.Limit(); limit > 0 {
+		return min(usual, limit/share)
 	}
 	return usual
 }

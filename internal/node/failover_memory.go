@@ -16,7 +16,7 @@ const (
 
 // expectSessions keeps the memory free for that share, until the node stops.
 func (n *clusterNode) expectSessions() {
-	if !n.b.Memory().AwaitLimit(n.Context()) {
+	if !n.b.Memory().AwaitNeed(n.Context()) {
 		return
 	}
 	for n.Sleep(expectInterval) {

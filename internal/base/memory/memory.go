@@ -1,12 +1,12 @@
 // Package memory watches the memory of the process, so that the broker can refuse load before the
-// kernel kills the process. It also finds the memory limit of a container.
+// kernel kills the process. It also finds the memory of the container and of the machine.
 package memory
 
 import (
 	"context"
+	"os"
 	"runtime/debug"
 	"runtime/metrics"
-	"sync"
 	"sync/atomic"
 	"time"
 )
@@ -14,9 +14,12 @@ import (
 // Budget is a limit for the memory of the process. While its limit is 0, it refuses nothing.
 type Budget struct {
 	limit atomic.Uint64
-	// limited is closed when the first limit is set.
-	limited     chan struct{}
-	limitedOnce sync.Once
+	// needed is closed when measures is set; see need.go.
+	needed   chan struct{}
+	measures atomic.Bool
+
+	size    func() int64 // returns the default limit; nil if the limit was chosen
+	resized time.Time    // when size was last called
 
 	used func() uint64
 	free func()
@@ -27,6 +30,7 @@ type Budget struct {
 	asked  time.Time // when the garbage collector was last run
 
 	live      func() uint64 // see reserve.go
+	lasting   int64         // the percentage of the limit at which the reserve begins
 	expected  atomic.Int64  // see Expect
 	inReserve atomic.Bool
 	recount   atomic.Bool // something was refused because of inReserve
@@ -44,19 +48,33 @@ const (
 	lowShare  = 85
 )
 
-// New returns a Budget of limit bytes. A limit of 0 is none.
+// New returns a Budget of limit bytes. A limit of 0 is none; see also Default.
 func New(limit int64) *Budget {
-	return NewOf(uint64(max(limit, 0)), Used, debug.FreeOSMemory).WithLive(liveHeap)
+	followReach()
+	updateReach()
+	if limit == Default {
+		return newDefault(os.DirFS("/"))
+	}
+	b := newBudget(Used, debug.FreeOSMemory).WithLive(liveHeap)
+	b.SetLimit(limit)
+	return b
 }
 
 // NewOf is New with functions instead of the Go runtime: used returns the memory in use, and free
-// releases memory that is not needed.
+// releases memory that is not needed. The Budget measures from the start.
 func NewOf(limit uint64, used func() uint64, free func()) *Budget {
-	b := &Budget{
-		limited: make(chan struct{}), used: used, free: free, live: func() uint64 { return 0 },
-	}
-	b.SetLimit(int64(limit)) //nolint:gosec // far below 2^63
+	b := newBudget(used, free)
+	b.limit.Store(limit)
+	b.measures.Store(true)
+	close(b.needed)
 	return b
+}
+
+func newBudget(used func() uint64, free func()) *Budget {
+	return &Budget{
+		needed: make(chan struct{}), used: used, free: free, live: func() uint64 { return 0 },
+		lasting: lastingShare,
+	}
 }
 
 // Limit returns the limit in bytes, or 0 if there is none.
@@ -70,25 +88,12 @@ func (b *Budget) Limit() int64 {
 // SetLimit replaces the limit. The next measurement decides by it whether load is refused.
 func (b *Budget) SetLimit(limit int64) {
 	b.limit.Store(uint64(max(limit, 0)))
-	if limit > 0 {
-		b.limitedOnce.Do(func() { close(b.limited) })
-	}
-}
-
-// AwaitLimit waits until the Budget has had a limit, so that a broker without one measures nothing.
-// It returns false if ctx ends first.
-func (b *Budget) AwaitLimit(ctx context.Context) bool {
-	select {
-	case <-b.limited:
-		return true
-	case <-ctx.Done():
-		return false
-	}
+	b.isNeeded()
 }
 
 // Run measures the memory until ctx ends.
 func (b *Budget) Run(ctx context.Context) {
-	if !b.AwaitLimit(ctx) {
+	if !b.AwaitNeed(ctx) {
 		return
 	}
 	tick := time.NewTicker(interval)
@@ -106,6 +111,7 @@ func (b *Budget) Run(ctx context.Context) {
 // look measures the memory and decides whether load is refused. Garbage does not count, so look may
 // run the garbage collector first.
 func (b *Budget) look(now time.Time) {
+	b.resize(now)
 	limit := b.limit.Load()
 	if limit == 0 { // it has been removed
 		b.now.Store(0)
@@ -134,15 +140,17 @@ func (b *Budget) look(now time.Time) {
 }
 
 // Over reports whether load must be refused. It is called for each message, and costs little.
-func (b *Budget) Over() bool { return b != nil && b.over.Load() }
+func (b *Budget) Over() bool { return b != nil && b.isNeeded() && b.over.Load() }
 
-// Fits reports whether n more bytes may be used now. It measures the memory, unless n is 0.
+// Fits reports whether n more bytes may be used now. It measures the memory, unless n is 0 or
+// the process is far from the limit.
 func (b *Budget) Fits(n int) bool {
 	limit := b.Limit()
 	if limit == 0 || b.Over() || n == 0 {
 		return !b.Over()
 	}
-	if b.used()+uint64(n) < uint64(limit)/100*highShare {
+	isFar := !b.measures.Load() && uint64(n) < uint64(limit)/needShare
+	if isFar || b.used()+uint64(n) < uint64(limit)/100*highShare {
 		return true
 	}
 	b.wanted.Store(uint64(n))
@@ -154,7 +162,11 @@ func (b *Budget) Now() (used, limit uint64) {
 	if b == nil {
 		return 0, 0
 	}
-	return b.now.Load(), b.limit.Load()
+	limit = b.limit.Load()
+	if used = b.now.Load(); used == 0 && limit > 0 { // nothing has been measured yet
+		used = b.used()
+	}
+	return used, limit
 }
 
 // Used returns the memory that the Go runtime has from the operating system.

@@ -13,8 +13,8 @@ import (
 const (
 	// lastingShare is the percentage of the limit that live objects take when the reserve begins.
 	lastingShare = 65
-	// farShare is the percentage for FarInReserve.
-	farShare = 70
+	// farShare is the further percentage for FarInReserve.
+	farShare = 5
 	// collectorShare is the percentage of the limit at which the garbage collector should run.
 	collectorShare = 80
 	// recountInterval is the shortest time between two collections that only look for room.
@@ -41,7 +41,7 @@ func (b *Budget) Expect(bytes int64) { b.expected.Store(bytes) }
 
 // InReserve reports whether only the reserve is left, so that nothing may be added that stays.
 func (b *Budget) InReserve() bool {
-	if b == nil || !b.inReserve.Load() {
+	if b == nil || !b.isNeeded() || !b.inReserve.Load() {
 		return false
 	}
 	b.recount.Store(true)
@@ -49,7 +49,9 @@ func (b *Budget) InReserve() bool {
 }
 
 // FarInReserve reports whether live objects have taken a part of the reserve too.
-func (b *Budget) FarInReserve() bool { return b.live() > b.limit.Load()/100*farShare }
+func (b *Budget) FarInReserve() bool {
+	return b.live() > b.limit.Load()/100*uint64(b.lasting+farShare)
+}
 
 // lookAtReserve decides whether only the reserve is left. Only a collection shows that objects have
 // gone, and an idle process has none for minutes.
@@ -66,7 +68,7 @@ func (b *Budget) room() int64 {
 	if limit == 0 {
 		return math.MaxInt64
 	}
-	free := limit/100*lastingShare - int64(b.live()) //nolint:gosec // far below 2^63
+	free := limit/100*b.lasting - int64(b.live()) //nolint:gosec // far below 2^63
 	return free - b.expected.Load()
 }
 

@@ -174,7 +174,7 @@ type observation struct {
 // run measures and sheds until the broker stops.
 func (sh *shedder) run() {
 	b := sh.b
-	if !b.memory.AwaitLimit(b.life) {
+	if !b.memory.AwaitNeed(b.life) {
 		return
 	}
 	var lowest uint64 // since the last measurement

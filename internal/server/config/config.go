@@ -222,7 +222,7 @@ type Limits struct {
 	TopicLevels        int           `key:"topic-levels" empty:"allowed" doc:"maximum number of levels of a topic or a filter"`
 	TopicLength        int           `key:"topic-length" empty:"allowed" is:"bytes" doc:"maximum length of a topic or a filter in bytes"`
 	UserProperties     int           `key:"user-properties" empty:"allowed" doc:"maximum number of User Properties in a packet"`
-	Memory             string        `key:"memory" empty:"allowed" default:"auto" doc:"memory limit of the process, such as 512MiB, near which new work is refused; by default a packet may have 1/32 of it; auto means nine tenths of the container's memory, 0 no limit"`
+	Memory             string        `key:"memory" empty:"allowed" default:"auto" doc:"memory limit of the process, such as 512MiB, near which new work is refused; by default a packet may have 1/32 of it; auto means 90% of the container or 80% of the machine, 0 none"`
 	BacklogBytes       int           `key:"backlog-bytes" empty:"refused" flag:"backlog-bytes" is:"bytes" doc:"maximum size of the queued messages on disk in bytes, at which further ones are refused; 0 means no limit"`
 	BacklogWindow      int           `key:"backlog-window" empty:"allowed" flag:"backlog-window" doc:"number of messages of a backlog that are read from the disk at a time; 0 follows the number in flight"`
 	TableBytes         int           `key:"table-bytes" empty:"allowed" is:"bytes" doc:"maximum size of built-in users, message rules, delayed messages and presence together, in bytes; 0 means 1 GiB"`

@@ -34,7 +34,7 @@ func adjustGOGC(limit int64) {
 		return
 	}
 	current := defaultGOGC
-	afterEachCollection(func() {
+	memory.AfterEachCollection(func() {
 		if next := gogc(heapInUse(), heapToScan()); next != current {
 			debug.SetGCPercent(next)
 			current = next
@@ -63,17 +63,6 @@ func heapInUse() uint64 { return memory.Metric("/gc/heap/live:bytes") }
 
 // heapToScan returns the bytes of the heap in which a garbage collection looks for pointers.
 func heapToScan() uint64 { return memory.Metric("/gc/scan/heap:bytes") }
-
-// afterEachCollection calls f after each garbage collection, on the goroutine of the finalizers.
-func afterEachCollection(f func()) {
-	type garbage struct{ _ *int } // with a pointer, it has its own memory
-	var again func(*garbage)
-	again = func(g *garbage) {
-		f()
-		runtime.SetFinalizer(g, again)
-	}
-	runtime.SetFinalizer(new(garbage), again)
-}
 
 // After a burst of work, such as a fleet that connects, the heap is up to twice as large as what is
 // in use. Go keeps that memory for the next burst, however long the program is idle.

@@ -7,6 +7,8 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/shoalmq/shoal/internal/base/memory"
+
 	"github.com/shoalmq/shoal/internal/testkit/timelimit"
 )
 
@@ -38,7 +40,7 @@ func TestHeapWithFewPointersGrowsLess(t *testing.T) {
 
 func TestAfterEachCollectionIsCalledAgain(t *testing.T) {
 	called := make(chan struct{}, 100)
-	afterEachCollection(func() {
+	memory.AfterEachCollection(func() {
 		select {
 		case called <- struct{}{}:
 		default:

@@ -20,10 +20,12 @@ const (
 	// containerShare is the percentage of the container's limit that the Go runtime may use. The
 	// rest is for the program's code and the kernel's buffers.
 	containerShare = 90
+	// machineShare is that percentage of the machine's memory, which the system needs too.
+	machineShare = 80
 )
 
 // memoryLimits derives the memory limits of the broker and of the Go runtime from the settings,
-// GOMEMLIMIT and the container. All sizes are in bytes.
+// GOMEMLIMIT, the container and the machine. All sizes are in bytes.
 type memoryLimits struct {
 	settings *config.Loaded // of the start
 	root     fs.FS          // of the file system, with the control groups
@@ -67,12 +69,19 @@ func (m *memoryLimits) update() (changed bool) {
 }
 
 // ofProcess returns GOMEMLIMIT if that is set, and otherwise a share of the container's limit.
+// Outside a container, or in one that is larger than the machine, the default is a share of the
+// machine.
 func (m *memoryLimits) ofProcess() (limit int64, file string) {
 	if os.Getenv("GOMEMLIMIT") != "" {
 		return m.original, ""
 	}
 	container, file := memory.ContainerLimit(m.root)
-	if container == 0 {
+	machine := memory.MachineSize(m.root)
+	isAuto := m.settings.Limits.Memory == config.MemoryAuto
+	switch {
+	case isAuto && machine > 0 && (container == 0 || container >= machine):
+		return min(m.original, machine/100*machineShare), ""
+	case container == 0:
 		return m.original, ""
 	}
 	return container / 100 * containerShare, file

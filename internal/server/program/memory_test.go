@@ -19,7 +19,10 @@ import (
 type container struct{ fstest.MapFS }
 
 func newContainer() container {
-	return container{fstest.MapFS{"proc/self/cgroup": {Data: []byte("0::/\n")}}}
+	return container{fstest.MapFS{
+		"proc/self/cgroup": {Data: []byte("0::/\n")},
+		"proc/meminfo":     {Data: []byte("MemTotal:        1000000 kB\n")},
+	}}
 }
 
 func (c container) set(file string, limit any) {
@@ -43,7 +46,7 @@ func TestMemoryLimitFollowsTheContainer(t *testing.T) {
 	t.Setenv("GOMEMLIMIT", "")
 	c := newContainer()
 	a, b := startIn(t, c)
-	largestPacket := b.Limits().MaximumPacketSize
+	require.EqualValues(t, 819_200_000, b.Metrics().MemoryLimit, "a share of the machine")
 	for _, step := range []struct {
 		file              string
 		value             any
@@ -53,14 +56,22 @@ func TestMemoryLimitFollowsTheContainer(t *testing.T) {
 		{"memory.max", 400_000_000, 360_000_000, 288_000_000, 11_250_000},
 		{"memory.high", 200_000_000, 180_000_000, 144_000_000, 5_625_000},
 		{"memory.high", "max", 360_000_000, 288_000_000, 11_250_000},
-		{"memory.max", "max", 0, a.memory.original, largestPacket},
+		{"memory.max", "max", 819_200_000, 655_360_000, 25_600_000},
+		{"memory.max", 2_000_000_000, 819_200_000, 655_360_000, 25_600_000},
 	} {
 		c.set(step.file, step.value)
 		a.followContainer(b)
 		require.EqualValues(t, step.broker, b.Metrics().MemoryLimit, step)
 		require.Equal(t, step.collector, debug.SetMemoryLimit(-1), step)
-		require.Equal(t, min(step.packet, largestPacket), b.Limits().MaximumPacketSize, step)
+		require.Equal(t, step.packet, b.Limits().MaximumPacketSize, step)
 	}
+}
+
+func TestNoMemoryLimitIsAChoice(t *testing.T) {
+	t.Setenv("GOMEMLIMIT", "")
+	a, b := startIn(t, newContainer(), "SHOAL_LIMITS_MEMORY=0")
+	require.Zero(t, b.Metrics().MemoryLimit)
+	require.Equal(t, a.memory.original, debug.SetMemoryLimit(-1))
 }
 
 func TestChosenMemoryLimitsStay(t *testing.T) {
