@@ -248,6 +248,7 @@ func newNode(cfg engine.Config, c Cluster) *engine.Broker {
 		t.TakeLogger(cfg.Logger)
 	}
 	guarded := guardCluster(c, cfg.Logger)
+	guarded.sharesStore = cfg.Storage != nil
 	if _, ok := c.(Timekeeper); ok {
 		cfg.Clock = clock.Of(c)
 		cfg.Clock.Now = func() int64 { return guarded.Now().UnixNano() }
@@ -396,6 +397,7 @@ type guardedCluster struct {
 	failed      atomic.Bool
 	closeOnce   func() error
 	hiddenLevel atomic.Pointer[func() int] // see throughWrappers
+	sharesStore bool
 }
 
 const reasonPanicked = "the Replicator of this node has panicked" + advice.RestartNode
@@ -647,6 +649,9 @@ type spooler interface {
 // throughWrappers returns the context for Replicator.Start; see package wrapped.
 func (g *guardedCluster) throughWrappers(ctx context.Context, own stateMachineAdapter,
 ) context.Context {
+	if g.sharesStore {
+		ctx = wrapped.WithSharedStore(ctx)
+	}
 	return wrapped.With(ctx, func(sm StateMachine, level func() int) StateMachine {
 		g.hiddenLevel.Store(&level)
 		if _, isOwn := sm.(stateMachineAdapter); isOwn {

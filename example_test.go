@@ -47,7 +47,7 @@ func Example() {
 func ExampleSubscribeOptions() {
 	ctx := context.Background()
 	// With WithStorage or in a cluster, its session also survives the end of the process.
-	b, err := shoal.New(shoal.WithAnonymous())
+	b, err := shoal.New(shoal.WithAnonymous(), shoal.WithMemoryOnly())
 	if err != nil {
 		panic(err)
 	}
@@ -149,7 +149,7 @@ func ExampleBroker_Ban() {
 // running returns a broker in which the session of "$shoal/meter" has subscribed to "plant/+/temp".
 // A client's session would do as well.
 func running(ctx context.Context) (*shoal.Broker, *shoal.Subscription) {
-	b, err := shoal.New(shoal.WithAnonymous())
+	b, err := shoal.New(shoal.WithAnonymous(), shoal.WithMemoryOnly())
 	if err != nil {
 		log.Fatal(err)
 	}

@@ -92,8 +92,8 @@ func WithStorage(s Storage) Option { return func(c *config) { c.storage = s } }
 
 // WithMemoryOnly accepts that the broker has its data only in memory, and loses it when it stops,
 // or when all nodes of its cluster do. Without that, [New] refuses a cluster, [WithSubscription], a
-// bridge or a stream if there is neither a [Storage] nor a directory of the node. The option has no
-// effect if there is one.
+// bridge or a stream if there is neither a [Storage] nor a directory of the node, and
+// [Broker.Subscribe] refuses a Name. The option has no effect if there is such a place.
 func WithMemoryOnly() Option { return func(c *config) { c.memoryOnly = true } }
 
 // WithCluster makes the broker a node of a cluster. The node needs a directory or a shared

@@ -38,7 +38,7 @@ type SubscribeOptions struct {
 	// the meantime. Messages of QoS 0 arrive only while the subscription is open.
 	// Limits.QueuedMessages and QueuedBytes apply to its queue, which refuses publishers when it is
 	// full, also while the subscription is closed. A Name consists of letters, digits and the
-	// characters - _ .
+	// characters - _ . The broker needs a place for its data; see [WithMemoryOnly].
 	//
 	// In a cluster only one subscription with the same Name is active at a time; Subscribe waits
 	// until this one is. When another one takes over, Next returns ErrTakenOver. When this node
@@ -120,6 +120,9 @@ func (b *Broker) subscribe(ctx context.Context, filters []string, opts Subscribe
 		}
 		if err := validateName(opts.Name); err != nil {
 			return nil, fmt.Errorf("shoal: Subscribe: Name %q: %w", opts.Name, err)
+		}
+		if err := partsOf(b).cfg.needPlace("Subscribe", "the subscription "+opts.Name); err != nil {
+			return nil, err
 		}
 		if opts.AcknowledgeByHand {
 			opts.QoS = max(opts.QoS, 1) // a session keeps no message of QoS 0

@@ -67,6 +67,7 @@ type Cluster struct {
 
 	startMu  sync.Mutex // held during Start, and while Close begins
 	starts   int
+	renamed  error // the result of checkRenamed in Start
 	stopped  chan struct{} // closed when Close is over
 	closeErr error         // the result of Close
 }
@@ -221,6 +222,9 @@ func (c *Cluster) Start(ctx context.Context, self shoal.Node, sm shoal.StateMach
 	if err := ctx.Err(); err != nil {
 		return err
 	}
+	if c.cfg.MayCreate == nil && !wrapped.HasSharedStore(ctx) {
+		c.renamed = c.cfg.checkRenamed()
+	}
 	r, err := start(c, self, wrapped.Connect(ctx, sm, c.FormatLevel))
 	if err != nil {
 		return fmt.Errorf("cluster: starting node %s: %w", self.Name, err)
@@ -282,7 +286,7 @@ func start(c *Cluster, self shoal.Node, sm shoal.StateMachine) (_ *running, err 
 		RemoveLostAfter: c.cfg.RemoveLostAfter, Voters: c.cfg.Voters,
 		Levels: level.Of(c.cfg.Network), SnapshotEntries: c.cfg.SnapshotEntries,
 		SnapshotBytes: c.cfg.SnapshotBytes, NoLazySync: c.cfg.NoLazySync,
-		MayCreate: c.cfg.MayCreate,
+		MayCreate: c.mayCreate,
 		OnLevel:   func(level int) { c.level.Store(int64(level)) },
 	}
 	if p := replicaOf(c); p != nil {

@@ -104,7 +104,11 @@ type Config struct {
 	ExpectNodes int
 	// MayCreate is called whenever this node has found no cluster, and is about to create one,
 	// alone or with others. If it returns an error, the node goes on looking for a cluster, and
-	// gives that error as the reason why it does not serve. It may be nil, and must not block.
+	// gives that error as the reason why it does not serve. It must not block.
+	//
+	// The default protects a node that was renamed. If Dir contains Name, as in "data/c01", the
+	// node creates no cluster while the same path with another name has a log, unless the nodes
+	// share a store.
 	MayCreate func() error
 	// Dir is the directory for the replicated log, its snapshots, and the backlogs of persistent
 	// sessions. If it is empty, they are kept in memory. A node that restarts then copies

@@ -30,7 +30,7 @@ func BenchmarkToKafka(b *testing.B) {
 		}))
 	})
 	b.Run("without Kafka", func(b *testing.B) {
-		sb, err := shoal.New(shoal.WithAnonymous(), bridgetest.Wide())
+		sb, err := shoal.New(shoal.WithMemoryOnly(), shoal.WithAnonymous(), bridgetest.Wide())
 		require.NoError(b, err)
 		require.NoError(b, sb.Start(b.Context()))
 		b.Cleanup(func() { bridgetest.Stop(b, sb) })

@@ -123,6 +123,7 @@ func (c *Cluster) start(i int) {
 	}
 	if c.opts.onDisk {
 		cfg.Dir = filepath.Join(c.folder(n), "raft")
+		cfg.MayCreate = func() error { return nil } // the folders stand for separate machines
 	}
 	if c.opts.config != nil {
 		c.opts.config(i, &cfg)

@@ -44,7 +44,7 @@ func newInstallation(t *testing.T, kind string, opts ...shoal.Option) *installat
 		return s
 	}
 	start := func() {
-		b, err := shoal.New(opts...)
+		b, err := shoal.New(append(opts, shoal.WithMemoryOnly())...)
 		require.NoError(t, err)
 		require.NoError(t, b.Start(t.Context()))
 		t.Cleanup(func() { require.NoError(t, b.Shutdown(context.WithoutCancel(t.Context()))) })

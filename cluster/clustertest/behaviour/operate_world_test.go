@@ -86,7 +86,7 @@ func inClusters(t *testing.T, fn func(t *testing.T, w *operated), opts ...cluste
 
 func (w *operated) start() {
 	var err error
-	w.single, err = shoal.New(w.options...)
+	w.single, err = shoal.New(append(w.options, shoal.WithMemoryOnly())...)
 	require.NoError(w.t, err)
 	require.NoError(w.t, w.single.Start(w.t.Context()))
 }

@@ -20,6 +20,7 @@ import (
 	"github.com/shoalmq/shoal/internal/base/release"
 	"github.com/shoalmq/shoal/internal/base/setting"
 	"github.com/shoalmq/shoal/internal/store/kv/diskspace"
+	"github.com/shoalmq/shoal/internal/store/logdir"
 )
 
 const (
@@ -256,7 +257,7 @@ func checkComplete(dir string, foundVotes bool, v *votes, l *diskLog, snapshots 
 }
 
 // ownerFile contains the name of the node to which a data directory belongs, after a checksum.
-const ownerFile = "node"
+const ownerFile = logdir.OwnerFile
 
 // claimDir keeps a node from using the data of another one, because it would then vote twice. The
 // caller has locked dir. If the file is missing or damaged, claimDir creates it.

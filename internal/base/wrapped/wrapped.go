@@ -24,6 +24,16 @@ func Connect[M any](ctx context.Context, sm M, level func() int) M {
 	return sm
 }
 
+type sharedKey struct{}
+
+// WithSharedStore returns a context for which HasSharedStore is true.
+func WithSharedStore(ctx context.Context) context.Context {
+	return context.WithValue(ctx, sharedKey{}, true)
+}
+
+// HasSharedStore reports whether the nodes keep their data in a store that they share.
+func HasSharedStore(ctx context.Context) bool { return ctx.Value(sharedKey{}) != nil }
+
 // AttributeLevels is the attribute with the format levels that a node supports. Only package
 // cluster sets it, so it shows before Start that this package is behind a wrapper.
 const AttributeLevels = "levels"

@@ -8,6 +8,7 @@ import (
 	"path/filepath"
 
 	"github.com/shoalmq/shoal/internal/server/datadir"
+	"github.com/shoalmq/shoal/internal/store/logdir"
 )
 
 // A place for data that a file names begins at the directory of that file, so that the program
@@ -60,7 +61,7 @@ func (l *Loaded) placeData() error {
 		inFile("storage-path", &l.StoragePath, within, datadir.HasStore)
 	}
 	if !l.keepsNothing() {
-		inFile("cluster.raft-dir", &l.Cluster.RaftDir, within, datadir.HasLog)
+		inFile("cluster.raft-dir", &l.Cluster.RaftDir, within, logdir.Has)
 	}
 	return errors.Join(errs...)
 }

@@ -6,6 +6,7 @@ import (
 	"path/filepath"
 
 	"github.com/shoalmq/shoal/internal/operate/adminapi"
+	"github.com/shoalmq/shoal/internal/store/logdir"
 )
 
 // The names of a single broker's store in its directory for data.
@@ -18,7 +19,7 @@ const (
 func HasData(dir string) bool {
 	_, err := os.Stat(filepath.Join(dir, adminapi.TokenFileName))
 	return err == nil || HasStore(filepath.Join(dir, Disk)) ||
-		HasStore(filepath.Join(dir, Badger)) || len(Logs(dir, "raft")) > 0
+		HasStore(filepath.Join(dir, Badger)) || len(logdir.In(dir, "raft")) > 0
 }
 
 // HasStore reports whether there is anything at the path of a store: a file, or a directory that
@@ -36,30 +37,4 @@ func Same(a, b string) bool {
 	first, _ := os.Stat(a)
 	second, _ := os.Stat(b)
 	return first != nil && second != nil && os.SameFile(first, second)
-}
-
-// Log is the replicated log of a node that has been a member of a cluster.
-type Log struct{ Node, Dir string }
-
-// HasLog reports whether dir has such a log. A node that has only waited for its cluster leaves
-// neither entries nor snapshots. comqtt's directories have no file "node".
-func HasLog(dir string) bool {
-	if _, err := os.Stat(filepath.Join(dir, "node")); err != nil {
-		return false
-	}
-	segments, _ := os.ReadDir(filepath.Join(dir, "log"))
-	snapshots, _ := os.ReadDir(filepath.Join(dir, "snapshots"))
-	_, err := os.Stat(filepath.Join(dir, "raft.db")) // of a release that used bbolt
-	return len(segments)+len(snapshots) > 0 || err == nil
-}
-
-// Logs returns the logs at parent/NAME/below, for each NAME.
-func Logs(parent, below string) (logs []Log) {
-	entries, _ := os.ReadDir(parent) // an unreadable directory fails where it is used
-	for _, e := range entries {
-		if dir := filepath.Join(parent, e.Name(), below); HasLog(dir) {
-			logs = append(logs, Log{e.Name(), dir})
-		}
-	}
-	return logs
 }

@@ -60,7 +60,7 @@ type App struct {
 	rules     ruleSet
 	traces    *oteltrace.Hook // nil if there is no collector
 	sockets   systemdSockets
-	mayCreate func() error // for cluster.Config; nil if nothing speaks against a new cluster
+	mayCreate func() error // for cluster.Config
 }
 
 // Create creates the same broker as the function serve of [Main], but does not start it.

@@ -15,6 +15,7 @@ import (
 	"github.com/shoalmq/shoal/internal/server/config"
 	"github.com/shoalmq/shoal/internal/server/datadir"
 	"github.com/shoalmq/shoal/internal/store/kv/diskstore"
+	"github.com/shoalmq/shoal/internal/store/logdir"
 )
 
 // A directory for data may hold what the program does not use with its present settings: the store
@@ -58,18 +59,10 @@ func (a *App) leftBehind(dir string) (notes []string) {
 
 // logs returns the replicated logs in dir, and those that cluster.raft-dir would name if this node
 // had another name.
-func (a *App) logs(dir string) []datadir.Log {
-	logs := slices.Concat(datadir.Logs(dir, "raft"), datadir.Logs(dir, ""))
-	below := ""
-	for path := filepath.Clean(a.Cluster.RaftDir); path != filepath.Dir(path); {
-		name, parent := filepath.Base(path), filepath.Dir(path)
-		if name == a.Cluster.NodeName {
-			logs = append(logs, datadir.Logs(parent, below)...)
-			break
-		}
-		path, below = parent, filepath.Join(name, below)
-	}
-	slices.SortFunc(logs, func(a, b datadir.Log) int { return strings.Compare(a.Dir, b.Dir) })
+func (a *App) logs(dir string) []logdir.Log {
+	logs := slices.Concat(logdir.In(dir, "raft"), logdir.In(dir, ""),
+		logdir.OfOtherNames(a.Cluster.RaftDir, a.Cluster.NodeName))
+	slices.SortFunc(logs, func(a, b logdir.Log) int { return strings.Compare(a.Dir, b.Dir) })
 	return slices.Compact(logs)
 }
 
@@ -101,7 +94,7 @@ func (a *App) checkIgnored(ctx context.Context, dir string) error {
 // hasOwnFiles reports whether the store of this broker, or the log of this node, is on the disk.
 func (a *App) hasOwnFiles(dir string) bool {
 	if a.Program.Cluster {
-		return datadir.HasLog(logDir(a.Loaded, dir))
+		return logdir.Has(logDir(a.Loaded, dir))
 	}
 	return fileIn[a.Storage] != "" && storeKind(singlePath(a.Loaded, dir)) != ""
 }

@@ -44,6 +44,7 @@ func RunNode(ctx context.Context, a *App) (err error) {
 	}
 	ctx, stop := context.WithCancelCause(ctx)
 	defer stop(nil)
+	a.mayCreate = func() error { return nil } // checkIgnored replaces the check of package cluster
 	// The node may join a cluster. It ends only when it finds none, and would create one.
 	if ignored := a.checkIgnored(ctx, dir); ignored != nil {
 		a.mayCreate = func() error {

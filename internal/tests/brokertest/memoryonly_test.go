@@ -56,3 +56,20 @@ func TestAddBridgeRefusesDataWithoutAPlace(t *testing.T) {
 	err = b.AddBridge(struct{ shoal.Bridge }{&stub{name: "b"}})
 	require.ErrorContains(t, err, "add WithStorage")
 }
+
+func TestNamedSubscribeRefusesDataWithoutAPlace(t *testing.T) {
+	errorOf := func(name string, opts ...shoal.Option) error {
+		b, err := shoal.New(append(opts, shoal.WithAnonymous())...)
+		require.NoError(t, err)
+		require.NoError(t, b.Start(t.Context()))
+		defer stop(t, b)
+		_, err = b.Subscribe(t.Context(), []string{"t"}, shoal.SubscribeOptions{Name: name})
+		return err
+	}
+	for _, text := range []string{"the subscription s", "add WithStorage", "WithMemoryOnly"} {
+		require.ErrorContains(t, errorOf("s"), text)
+	}
+	require.NoError(t, errorOf(""))
+	require.NoError(t, errorOf("s", shoal.WithMemoryOnly()))
+	require.NoError(t, errorOf("s", shoal.WithStorage(memory.New())))
+}

@@ -1,0 +1,74 @@
+// Package logdir finds the replicated logs that nodes have left on a disk, without opening them.
+package logdir
+
+import (
+	"os"
+	"path/filepath"
+	"strings"
+)
+
+// OwnerFile contains the name of the node to which a directory belongs, after a checksum and a
+// space.
+const OwnerFile = "node"
+
+// Log is the replicated log of a node that has been a member of a cluster.
+type Log struct{ Node, Dir string }
+
+// Has reports whether dir has such a log. A node that has only waited for its cluster leaves
+// neither entries nor snapshots. comqtt's directories have no OwnerFile.
+func Has(dir string) bool {
+	if _, err := os.Stat(filepath.Join(dir, OwnerFile)); err != nil {
+		return false
+	}
+	segments, _ := os.ReadDir(filepath.Join(dir, "log"))
+	snapshots, _ := os.ReadDir(filepath.Join(dir, "snapshots"))
+	_, err := os.Stat(filepath.Join(dir, "raft.db")) // of a release that used bbolt
+	return len(segments)+len(snapshots) > 0 || err == nil
+}
+
+// In returns the logs at parent/NAME/below, for each NAME.
+func In(parent, below string) (logs []Log) {
+	entries, _ := os.ReadDir(parent) // an unreadable directory fails where it is used
+	for _, e := range entries {
+		if dir := filepath.Join(parent, e.Name(), below); Has(dir) {
+			logs = append(logs, Log{e.Name(), dir})
+		}
+	}
+	return logs
+}
+
+// OfOtherNames returns the logs that the path dir would lead to if it had the name of another node
+// in place of name, such as data/old or raft-old for data/new or raft-new.
+func OfOtherNames(dir, name string) (logs []Log) {
+	below := ""
+	for path := filepath.Clean(dir); path != filepath.Dir(path); path = filepath.Dir(path) {
+		own := filepath.Base(path)
+		if name != "" && strings.Contains(own, name) {
+			for _, log := range In(filepath.Dir(path), below) {
+				owner := ownerOf(log.Dir)
+				if owner != name && isRenamed(own, name, log.Node, owner) {
+					logs = append(logs, Log{owner, log.Dir})
+				}
+			}
+		}
+		below = filepath.Join(own, below)
+	}
+	return logs
+}
+
+// isRenamed reports whether replacing one occurrence of name in own by owner gives other.
+func isRenamed(own, name, other, owner string) bool {
+	for i := range own {
+		if after, ok := strings.CutPrefix(own[i:], name); ok && own[:i]+owner+after == other {
+			return true
+		}
+	}
+	return false
+}
+
+// ownerOf returns the name of the node to which dir belongs, or "".
+func ownerOf(dir string) string {
+	content, _ := os.ReadFile(filepath.Join(dir, OwnerFile))
+	_, owner, _ := strings.Cut(strings.TrimSpace(string(content)), " ")
+	return owner
+}
