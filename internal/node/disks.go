@@ -27,6 +27,10 @@ const (
 	// littleRoom is more than a cluster fills between two checks of a large disk.
 	littleRoom   = 2 << 30
 	roomInterval = 250 * time.Millisecond
+	// growthInterval is the time between two looks at the backlog while a disk has little room.
+	growthInterval = 25 * time.Millisecond
+	// growthShare is the room divided by the growth of the backlog that causes an early check.
+	growthShare = 4 * bytesPerByte
 	// roomValid is how long a report counts. A node that is away does not limit the others.
 	roomValid = 5 * time.Second
 	// bytesPerByte is the space that a new byte of backlog takes for a while: in the replicated
@@ -53,7 +57,7 @@ func (n *clusterNode) watchDisks() {
 	var asking sync.WaitGroup
 	defer asking.Wait()
 	var warning syncx.Seldom
-	for pause, had := roomInterval, int64(math.MaxInt64); n.Sleep(pause); {
+	for pause, had := roomInterval, int64(math.MaxInt64); n.awaitDiskCheck(pause, had); {
 		room := int64(math.MaxInt64)
 		if n.disks.own != nil {
 			room = max(0, n.disks.own.Room(n.Context()))
@@ -83,6 +87,25 @@ func (n *clusterNode) watchDisks() {
 		}
 		had = room
 	}
+}
+
+// awaitDiskCheck waits for pause, and returns false if the node stops. It returns early if the
+// backlog takes much of a small room. A burst would otherwise reach the limit of the last check,
+// and be refused although the disk has room.
+func (n *clusterNode) awaitDiskCheck(pause time.Duration, room int64) bool {
+	if room >= littleRoom {
+		return n.Sleep(pause)
+	}
+	before, _ := n.b.BacklogBytes()
+	for ; pause > 0; pause -= growthInterval {
+		if !n.Sleep(growthInterval) {
+			return false
+		}
+		if bytes, _ := n.b.BacklogBytes(); bytes-before > room/growthShare {
+			break
+		}
+	}
+	return true
 }
 
 func (n *clusterNode) hearRoom(_ context.Context, from string, request []byte) ([]byte, error) {
