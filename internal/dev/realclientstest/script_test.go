@@ -17,6 +17,7 @@ import (
 //
 //	listen host port version clientID keep willTopic willPayload qos filter …
 //	publish host port version clientID qos retain topic
+//	report host port version count pauseInMilliseconds
 //
 // where version is MQTT's protocol level.
 type script struct {

@@ -2,6 +2,7 @@
 'use strict';
 
 const fs = require('node:fs');
+const { setTimeout: sleep } = require('node:timers/promises');
 const mqtt = require('mqtt');
 
 const keepSeconds = 600;
@@ -60,4 +61,28 @@ function publish(host, port, version, clientId, qos, retain, topic) {
   });
 }
 
-({ listen, publish })[process.argv[2]](...process.argv.slice(3));
+/**
+ * Publishes numbers with a persistent session, and writes those that MQTT.js says are sent.
+ * @param {string} host
+ * @param {string} port
+ * @param {string} version
+ * @param {string} count
+ * @param {string} pause
+ * @returns {Promise<void>}
+ */
+async function report(host, port, version, count, pause) {
+  const o = options(host, port, version, 'device', true);
+  delete o.reconnectPeriod;
+  const client = await mqtt.connectAsync(o);
+  client.on('error', console.error);
+  /** @type {Promise<void>[]} */
+  const results = [];
+  for (let number = 0; number < Number(count); number++) {
+    results.push(client.publishAsync('readings', String(number), { qos: 1 }).then(() => console.log(String(number)), console.error));
+    await sleep(Number(pause));
+  }
+  await Promise.all(results);
+  await client.endAsync();
+}
+
+({ listen, publish, report })[process.argv[2]](...process.argv.slice(3));

@@ -2,29 +2,32 @@
 
 import signal
 import sys
+import time
+from typing import Any
 
 import paho.mqtt.client as mqtt
-from paho.mqtt.enums import CallbackAPIVersion
+from paho.mqtt.enums import CallbackAPIVersion, MQTTProtocolVersion
 from paho.mqtt.packettypes import PacketTypes
 from paho.mqtt.properties import Properties
 
 KEEP_SECONDS = 600
 
 
-def say(*words):
+def say(*words: object) -> None:
     print(*words, flush=True)
 
 
-def make(version, client_id, keep):
+def make(version: int, client_id: str, keep: bool) -> tuple[mqtt.Client, dict[str, Any]]:
     """Returns a client, and what its connect takes besides host and port."""
     if version == mqtt.MQTTv5:
-        client = mqtt.Client(CallbackAPIVersion.VERSION2, client_id, protocol=version)
-        options = {"clean_start": not keep}
+        client = mqtt.Client(CallbackAPIVersion.VERSION2, client_id, protocol=mqtt.MQTTv5)
+        options: dict[str, Any] = {"clean_start": not keep}
         if keep:
             options["properties"] = Properties(PacketTypes.CONNECT)
             options["properties"].SessionExpiryInterval = KEEP_SECONDS
         return client, options
-    return mqtt.Client(CallbackAPIVersion.VERSION2, client_id, clean_session=not keep, protocol=version), {}
+    protocol = MQTTProtocolVersion(version)
+    return mqtt.Client(CallbackAPIVersion.VERSION2, client_id, clean_session=not keep, protocol=protocol), {}
 
 
 def listen(host, port, version, client_id, keep, will_topic, will_payload, qos, *filters):
@@ -75,5 +78,23 @@ def publish(host, port, version, client_id, qos, retain, topic):
     client.loop_stop()
 
 
+def report(host: str, port: str, version: str, count: str, pause: str) -> None:
+    """Publishes numbers with a persistent session, and writes those that Paho says are published."""
+    client, options = make(int(version), "device", keep=True)
+    published: set[int] = set()
+    client.on_publish = lambda client, userdata, mid, reason, properties: published.add(mid)
+    client.connect(host, int(port), **options)
+    client.loop_start()
+    numbers: dict[int, int] = {}
+    for number in range(int(count)):
+        numbers[client.publish("readings", str(number), qos=1).mid] = number
+        time.sleep(int(pause) / 1000)
+    while len(published) < len(numbers):
+        time.sleep(0.01)
+    client.disconnect()
+    client.loop_stop()
+    say(*(numbers[mid] for mid in published))
+
+
 if __name__ == "__main__":
-    {"listen": listen, "publish": publish}[sys.argv[1]](*sys.argv[2:])
+    {"listen": listen, "publish": publish, "report": report}[sys.argv[1]](*sys.argv[2:])
