@@ -67,7 +67,7 @@ type Cluster struct {
 
 	startMu  sync.Mutex // held during Start, and while Close begins
 	starts   int
-	renamed  error // the result of checkRenamed in Start
+	renamed  error         // the result of checkRenamed in Start
 	stopped  chan struct{} // closed when Close is over
 	closeErr error         // the result of Close
 }
