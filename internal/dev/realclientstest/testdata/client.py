@@ -3,6 +3,7 @@
 import signal
 import sys
 import time
+from collections.abc import Callable
 from typing import Any
 
 import paho.mqtt.client as mqtt
@@ -97,4 +98,5 @@ def report(host: str, port: str, version: str, count: str, pause: str) -> None:
 
 
 if __name__ == "__main__":
-    {"listen": listen, "publish": publish, "report": report}[sys.argv[1]](*sys.argv[2:])
+    commands: dict[str, Callable[..., None]] = {"listen": listen, "publish": publish, "report": report}
+    commands[sys.argv[1]](*sys.argv[2:])
