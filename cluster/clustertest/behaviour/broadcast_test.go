@@ -234,6 +234,8 @@ func TestLimitOfAQueueAppliesToBroadcastsWhenItsSessionWakes(t *testing.T) {
 		w.gets("a", strings.Fields("1 2 3"))
 		require.EqualValues(t, 2, dropped())
 		w.explains(to("b", "all"), "not_delivered queue_full", "3 messages")
+		require.EqualValues(t, 2, dropped(), "nor does a look at a client take them")
+		w.gets("b", strings.Fields("1 2 3"))
 		require.EqualValues(t, 2, w.client(0, "b").Dropped)
 		require.EqualValues(t, 4, dropped())
 	})

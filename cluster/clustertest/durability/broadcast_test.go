@@ -4,7 +4,10 @@ package durability_test
 
 import (
 	"context"
+	"crypto/rand"
 	"fmt"
+	"io/fs"
+	"path/filepath"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -137,4 +140,42 @@ func TestSmallBroadcastPassesALargeOne(t *testing.T) {
 		assert.Less(t, took("few"), 3*time.Second)
 		wg.Wait()
 	})
+}
+
+// Each device takes the broadcasts into its queue at another time.
+func TestBodyOfABroadcastIsOnTheDiskOnce(t *testing.T) {
+	const devices, woken, messages, size = 64, 16, 400, 20_000
+	bubble.In(t, func(t *testing.T, c *clustertest.Cluster) {
+		for i := range devices {
+			device := mqtt.Connect(t, c, 0, fmt.Sprint("device", i), mqtt.Expiry(3600))
+			device.Subscribe(1, "all", fmt.Sprint("own/", i))
+			device.Disconnect()
+		}
+		time.Sleep(3 * time.Second)
+		publish := func(topic string, size int) {
+			payload := make([]byte, size)
+			_, _ = rand.Read(payload) // cannot fail
+			require.NoError(t, c.Node(0).Broker().Publish(t.Context(),
+				shoal.Message{TopicName: topic, QoS: 1, Payload: payload}))
+		}
+		for range messages {
+			publish("all", size)
+		}
+		for i := range woken {
+			publish(fmt.Sprint("own/", i), 10)
+			time.Sleep(10 * time.Second)
+		}
+		require.Greater(t, c.Node(1).Broker().Metrics().BacklogBytes, int64((woken-2)*messages*size))
+		c.Stop(1)
+		used := int64(0)
+		require.NoError(t, filepath.Walk(c.Dir(1),
+			func(path string, info fs.FileInfo, err error) error {
+				if err == nil && strings.Contains(path, "backlog") && filepath.Base(path) != "RESERVE" {
+					used += info.Size()
+				}
+				return err
+			}))
+		require.Greater(t, used, int64(messages*size))
+		require.Less(t, used, int64(3*messages*size))
+	}, clustertest.WithDisk())
 }

@@ -2,6 +2,7 @@ package engine
 
 import (
 	"cmp"
+	"iter"
 	"maps"
 	"math"
 	"slices"
@@ -205,7 +206,7 @@ const namedLosses = 1 << 14
 // would collect more of them, which take longer to count.
 const maxLossPause = time.Second
 
-// countLosses counts a drop for each subscription and loss, until the broker stops. It visits the
+// countLosses counts a drop for each session and loss, until the broker stops. It visits the
 // members of a filter once for all the losses that have collected during its pause.
 func (b *Broker) countLosses() {
 	for b.broadcasts.lost.Wait(b.life) {
@@ -214,26 +215,44 @@ func (b *Broker) countLosses() {
 		slices.SortStableFunc(losses, func(x, y loss) int {
 			return cmp.Compare(x.number, y.number)
 		})
-		byFilter := make(map[string][]*loss)
+		byAudience := make(map[string][]*loss)
 		for i := range losses {
-			for _, filter := range b.sessions.absent.MatchingFilters(losses[i].event.TopicName) {
-				byFilter[filter] = append(byFilter[filter], &losses[i])
+			filters := b.sessions.absent.MatchingFilters(losses[i].event.TopicName)
+			slices.Sort(filters)
+			for last := range filters {
+				audience := strings.Join(filters[:last+1], "\x00")
+				byAudience[audience] = append(byAudience[audience], &losses[i])
 			}
 		}
 		named := 0
-		for _, filter := range slices.Sorted(maps.Keys(byFilter)) {
-			named += b.countLossesOf(filter, byFilter[filter], namedLosses-named)
+		for _, audience := range slices.Sorted(maps.Keys(byAudience)) {
+			members := b.onlyInLast(strings.Split(audience, "\x00"))
+			named += b.countLossesOf(members, byAudience[audience], namedLosses-named)
 		}
 		syncx.Sleep(b.life, min(10*time.Since(began), maxLossPause))
 	}
 }
 
-// countLossesOf is countLosses for one filter. It names clients in about mostNamed drops, and
+// onlyInLast returns the ClientIDs in Sessions.absent that have the last of some filters, and would
+// not get a message through an earlier one.
+func (b *Broker) onlyInLast(filters []string) iter.Seq[string] {
+	earlier, last := filters[:len(filters)-1], filters[len(filters)-1]
+	return func(yield func(string) bool) {
+		for p := range b.sessions.absent.Members(last) {
+			has := func(filter string) bool { return b.sessions.absent.Has(filter, p.Member) }
+			if (b.cfg.PerSubscription || !slices.ContainsFunc(earlier, has)) && !yield(p.Member) {
+				return
+			}
+		}
+	}
+}
+
+// countLossesOf is countLosses for some sessions. It names clients in about mostNamed drops, and
 // returns in how many.
-func (b *Broker) countLossesOf(filter string, losses []*loss, mostNamed int) (named int) {
+func (b *Broker) countLossesOf(ids iter.Seq[string], losses []*loss, mostNamed int) (named int) {
 	unnamed := make([]uint64, len(losses)+1) // the sessions, by the first message that they lose
-	for p := range b.sessions.absent.Members(filter) {
-		position := b.sessions.positionOf(p.Member).lastBroadcast
+	for id := range ids {
+		position := b.sessions.positionOf(id).lastBroadcast
 		first := sort.Search(len(losses), func(i int) bool { return losses[i].number > position })
 		if named >= mostNamed {
 			unnamed[first]++
@@ -241,7 +260,7 @@ func (b *Broker) countLossesOf(filter string, losses []*loss, mostNamed int) (na
 		}
 		for _, l := range losses[first:] {
 			e := l.event
-			e.ClientID = strings.Clone(p.Member)
+			e.ClientID = strings.Clone(id)
 			b.dropFor(l.why, e.QoS > 0, e)
 			named++
 		}

@@ -178,6 +178,9 @@ func (s *Session) Detail(payloads bool) view.ClientDetail {
 		d.OldestAge = max(d.OldestAge, s.describeEntry(e, false).Age)
 		return false
 	})
+	if missed := s.waitingInList(); len(missed) > 0 {
+		d.OldestAge = max(d.OldestAge, s.describeEntry(&missed[0], false).Age)
+	}
 	if s.conn != nil {
 		d.Connection = s.conn.describe()
 	} else {
@@ -311,13 +314,28 @@ func (s *Session) describeEntry(e *core.Entry, payloads bool) view.QueuedMessage
 }
 
 // MessagesAfter calls fn for the messages of the session whose numbers are greater than seq, in
-// order, until it returns false. fn is called with the session's lock held.
+// order, until it returns false. Its broadcasts come last, with the numbers that they would get. fn
+// is called with the session's lock held.
 func (s *Session) MessagesAfter(ctx context.Context, seq uint64, payloads bool,
 	fn func(seq uint64, m view.QueuedMessage) bool,
 ) error {
-	return s.eachEntryAfter(ctx, seq, func(e *core.Entry) bool {
-		return fn(e.Seq, s.describeEntry(e, payloads))
+	wantsMore := true
+	give := func(e *core.Entry) bool {
+		seq = e.Seq
+		wantsMore = fn(e.Seq, s.describeEntry(e, payloads))
+		return wantsMore
+	}
+	if err := s.eachEntryAfter(ctx, seq, give); err != nil || !wantsMore {
+		return err
+	}
+	s.Visit(func() {
+		for _, e := range s.waitingInList() {
+			if e.Seq > seq && !give(&e) {
+				return
+			}
+		}
 	})
+	return nil
 }
 
 // Subscriptions describes the subscriptions that keep selects, sorted by filter. keep gets the

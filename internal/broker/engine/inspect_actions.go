@@ -57,6 +57,28 @@ func (b *Broker) OwnedSession(ctx context.Context, id string) (*Session, error) 
 	return b.findSession(ctx, id)
 }
 
+// SessionToRead is OwnedSession for a caller that changes nothing. The session takes no broadcast,
+// so a look at a client neither uses room nor drops a message.
+func (b *Broker) SessionToRead(ctx context.Context, id string) (*Session, error) {
+	if !b.owns(id) {
+		return nil, ErrSessionBusy
+	}
+	s := b.sessions.Wake(id)
+	if s == nil {
+		return b.OwnedSession(ctx, id)
+	}
+	if b.cluster != nil { // its queue may not have been read since a failover
+		s.Visit(func() { b.cluster.node.Hurry(s.unread) })
+		if err := s.AwaitRead(ctx); err != nil {
+			return nil, err
+		}
+	}
+	if s = b.sessions.Wake(id); s != nil && s.isComplete() {
+		return s, nil
+	}
+	return b.OwnedSession(ctx, id)
+}
+
 func (b *Broker) owns(id string) bool {
 	cl := b.cluster
 	return cl == nil || cl.IsUp() && cl.State().IsOwner(cl.Name(), id)

@@ -73,14 +73,14 @@ func (s *Session) Outlook(topic string, size int, qos, subscribed packets.QoS, i
 		m.Payload = make([]byte, min(size, max(0, limit.Bytes-s.queue.Bytes()+1)))
 		s.queue.Expire(m, b.Nano()) // as the message would, if there is no room for it
 	}
-	queued := s.queue.Len()
+	missed := s.missedSize()
+	queued, bytes := s.queue.Len()+missed.Len, s.queue.Bytes()+missed.Bytes
 	o.WhenFull = s.limits.WhenFull
 	o.MayHaveExpired = s.queue.MayExceed(m, b.Nano())
-	o.QueueFull = queued > 0 &&
-		(queued >= limit.Len || s.queue.Bytes()+cost > limit.Bytes)
+	o.QueueFull = queued > 0 && (queued >= limit.Len || bytes+cost > limit.Bytes)
 	if queued > 0 {
-		o.UsualSize = max(0, s.queue.Bytes()/queued-(cost-size))
-		o.FullForUsual = s.queue.Bytes()+s.queue.Bytes()/queued > limit.Bytes
+		o.UsualSize = max(0, bytes/queued-(cost-size))
+		o.FullForUsual = bytes+bytes/queued > limit.Bytes
 	}
 	denier, _ := s.deniedBy(cost)
 	o.BrokerFull = denier != nil

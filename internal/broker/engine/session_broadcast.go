@@ -10,6 +10,7 @@ import (
 	"github.com/shoalmq/shoal/internal/base/ack"
 	"github.com/shoalmq/shoal/internal/base/codec"
 	"github.com/shoalmq/shoal/internal/base/errs"
+	"github.com/shoalmq/shoal/internal/base/metrics"
 	"github.com/shoalmq/shoal/internal/broker/rights"
 	"github.com/shoalmq/shoal/internal/state/broadcast"
 	"github.com/shoalmq/shoal/internal/state/dedup"
@@ -89,7 +90,7 @@ func (s *Session) takeFromList() int {
 		s.noteLost(o.Broadcast)
 	}
 	subs := s.subscriptionsIn(&q.list)
-	missed := s.missedIn(&q.list, subs)
+	missed := s.missedIn(&q.list, subs.all)
 	if len(missed) == 0 {
 		return 0
 	}
@@ -103,7 +104,7 @@ func (s *Session) takeFromList() int {
 		batch.beginBroadcast(bc)
 		batch.routed.isInherited = bc.FailedAt != 0 && expectsCopies
 		s.lastBroadcast = bc.Number // see localStore.Enqueued
-		s.withRightsOf(bc, func() { s.deliverMissed(batch, s.entriesFor(bc, subs)) })
+		s.withRightsOf(bc, func() { s.deliverMissed(batch, s.entriesFor(bc, subs.byTopic[bc.Msg.TopicName])) })
 	}
 	s.lastBroadcast = q.last.Load()
 	s.hasTaken = s.hasPosition
@@ -157,20 +158,31 @@ func (s *Session) queuesMissed(e *missedEntry) bool {
 	return e.QoS > 0 || s.b.queuesQoS0(e.Msg.TopicName) && !s.b.lacksRoomForQoS0(s.clientID)
 }
 
-// subscriptionsIn returns the subscriptions that match a broadcast after the position.
-func (s *Session) subscriptionsIn(list *broadcast.List) (subs []*Subscription) {
-	for sub := range s.subs.All() {
-		for range list.Matching(sub.filter, s.lastBroadcast) {
-			if !sub.shared {
-				subs = append(subs, sub)
-			}
-			break
-		}
-	}
-	return subs
+// matching has the subscriptions of a session that match broadcasts after its position.
+type matching struct {
+	all     []*Subscription
+	byTopic map[string][]*Subscription
 }
 
-// missedIn is List.Missed for the result of subscriptionsIn.
+func (s *Session) subscriptionsIn(list *broadcast.List) (m matching) {
+	for sub := range s.subs.All() {
+		if sub.shared {
+			continue
+		}
+		for topic := range list.Matching(sub.filter, s.lastBroadcast) {
+			if m.byTopic == nil {
+				m.byTopic = make(map[string][]*Subscription)
+			}
+			m.byTopic[topic] = append(m.byTopic[topic], sub)
+			if len(m.all) == 0 || m.all[len(m.all)-1] != sub {
+				m.all = append(m.all, sub)
+			}
+		}
+	}
+	return m
+}
+
+// missedIn is List.Missed for some subscriptions.
 func (s *Session) missedIn(list *broadcast.List, subs []*Subscription) []*broadcast.Broadcast {
 	if len(subs) == 0 {
 		return nil
@@ -225,9 +237,9 @@ func (s *Session) entriesFor(bc *broadcast.Broadcast, subs []*Subscription) (lis
 // missedEntries returns the entries that the session would take from a list, whatever its limits.
 func (s *Session) missedEntries(list *broadcast.List) (entries []core.Entry) {
 	subs := s.subscriptionsIn(list)
-	for _, bc := range s.missedIn(list, subs) {
+	for _, bc := range s.missedIn(list, subs.all) {
 		s.withRightsOf(bc, func() {
-			for _, e := range s.entriesFor(bc, subs) {
+			for _, e := range s.entriesFor(bc, subs.byTopic[bc.Msg.TopicName]) {
 				if s.queuesMissed(&e) {
 					e.Seq = s.queue.Last() + uint64(len(entries)) + 1
 					entries = append(entries, e.Entry)
@@ -236,6 +248,34 @@ func (s *Session) missedEntries(list *broadcast.List) (entries []core.Entry) {
 		})
 	}
 	return entries
+}
+
+// waitingInList returns those of missedEntries for which the queue has room.
+func (s *Session) waitingInList() []core.Entry {
+	room := s.missedSize().Len
+	if room == 0 {
+		return nil
+	}
+	s.b.broadcasts.mu.RLock()
+	defer s.b.broadcasts.mu.RUnlock()
+	entries := s.missedEntries(&s.b.broadcasts.list)
+	return entries[:min(room, len(entries))]
+}
+
+// dropMissed reports the broadcasts that an ending session has not taken.
+func (s *Session) dropMissed() {
+	if !s.lags() {
+		return
+	}
+	s.b.broadcasts.mu.RLock()
+	entries := s.missedEntries(&s.b.broadcasts.list)
+	s.b.broadcasts.mu.RUnlock()
+	for _, e := range entries {
+		s.b.Drop(metrics.DroppedEvent{
+			ClientID: s.clientID, TopicName: e.Msg.TopicName, QoS: e.QoS,
+			Reason: metrics.DropSessionEnded,
+		})
+	}
 }
 
 // missedSizes remembers results of missedSize, since most sessions of a fleet have the same.
@@ -258,7 +298,7 @@ func (s *Session) missedSize() core.Size {
 	q := &s.b.broadcasts
 	q.mu.RLock()
 	defer q.mu.RUnlock()
-	subs := s.subscriptionsIn(&q.list)
+	subs := s.subscriptionsIn(&q.list).all
 	if len(subs) == 0 {
 		return core.Size{}
 	}

@@ -31,6 +31,9 @@ func (s *Session) markEnded() (cleanUp func()) {
 	s.recordLastNumber()
 	s.removeFromQuota()
 	s.stopExpiry()
+	if !moved {
+		s.dropMissed()
+	}
 	s.removeFromAbsent()
 	subs := slices.Collect(s.subs.All())
 	var left []core.Entry

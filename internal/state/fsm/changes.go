@@ -269,6 +269,7 @@ func (d *decoder) entry() session.Entry {
 	case at == uint64(len(d.msgs))+1 && d.broadcasts != nil:
 		if copies := d.broadcasts.Copies(readID(d.r)); len(copies) > 0 {
 			e.Msg = copies[0].Msg
+			e.Broadcast = true
 		}
 		d.msgs = append(d.msgs, e.Msg)
 	default:

@@ -71,7 +71,8 @@ func (r *Runs) number(ctx context.Context, space string, key []byte) (uint64, er
 	return n, err
 }
 
-// Write stores stretches, and a body that several of their entries have only once.
+// Write stores stretches. It stores a body only once if several of their entries have it, or if it
+// is that of a broadcast, which other sessions take at other times.
 func (r *Runs) Write(ctx context.Context, list []fsm.Stretch) error {
 	copies := make(map[session.ID]int)
 	for i := range list {
@@ -90,7 +91,7 @@ func (r *Runs) Write(ctx context.Context, list []fsm.Stretch) error {
 		lastRun = max(lastRun, st.Run)
 		for _, e := range st.Entries {
 			sum, known := sums[e.Msg]
-			e.SharesBody = copies[e.Msg.ID] > 1 && len(e.Msg.Payload) >= ShareFrom
+			e.SharesBody = (e.Broadcast || copies[e.Msg.ID] > 1) && len(e.Msg.Payload) >= ShareFrom
 			if e.SharesBody {
 				if !known {
 					sum = crc32.ChecksumIEEE(e.Msg.Payload)

@@ -195,6 +195,10 @@ func (r *streamRun) handleEvents() {
 			continue
 		}
 		rd := r.readers[e.conn.client]
+		d, _ := e.packet.(*packets.Disconnect)
+		if r.mayHaveHoles && d != nil && d.ReasonCode == packets.QuotaExceeded {
+			r.check(modeltest.ErrUnknowable) // the reader is told of a loss among its other messages
+		}
 		if e.err != nil {
 			r.check(fmt.Errorf("connection ended: %s: %w", rd.name, e.err))
 		}

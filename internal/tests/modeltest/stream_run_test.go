@@ -34,6 +34,8 @@ type streamRun struct {
 	inbox   inbox
 
 	settledAt time.Time // when the nodes have taken over all sessions after the last fault
+	// mayHaveHoles is set once the shared store has lost queues that no node had in memory.
+	mayHaveHoles bool
 
 	began time.Time
 	trace []string
@@ -68,7 +70,9 @@ func playStream(t *testing.T, s script) (o outcome) {
 			switch v := recover().(type) {
 			case nil:
 			case difference:
-				o.difference = v.error
+				if !errors.Is(v.error, modeltest.ErrUnknowable) {
+					o.difference = v.error
+				}
 			default:
 				panic(v)
 			}
@@ -471,6 +475,7 @@ func (r *streamRun) flush(s step) {
 		unnoticedSince = unnoticedSince.Add(-1500 * time.Millisecond) // "the loss of the last second"
 		r.fail(step{Do: s.Fault, Node: s.Node, Hurry: true})
 		r.mayLoseSessions()
+		r.mayHaveHoles = true
 	}
 	cluster.store.Empty()
 	r.model.Lose(time.Now(), unnoticedSince)
