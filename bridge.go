@@ -73,7 +73,7 @@ func (b *Broker) AddBridge(br Bridge) error {
 }
 
 // RemoveBridge stops a bridge that has no methods of a hook, and waits for it until ctx ends. Its
-// session stays, and goes on collecting messages; [Broker.DeleteSession] ends it. It concerns only
+// session stays, and goes on collecting messages; [Broker.DeleteConsumer] ends it. It concerns only
 // this node; call it on each.
 //
 //go:noinline

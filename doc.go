@@ -115,7 +115,7 @@
 // A [Subscription] with a Name, and a [Bridge], have a persistent session. After a restart, or
 // on another node of the cluster, they receive the messages that have not been acknowledged.
 // ClientIDs and topics that begin with "$shoal/" are reserved for this, and clients cannot use
-// them.
+// them. These sessions are no clients: [Broker.Consumers] lists them.
 //
 // # Tenants
 //

@@ -163,11 +163,29 @@ func running(ctx context.Context) (*shoal.Broker, *shoal.Subscription) {
 	return b, sub
 }
 
+func ExampleBroker_Consumers() {
+	ctx := context.Background()
+	b, sub := running(ctx)
+	defer func() { _ = b.Shutdown(ctx) }()
+	_ = sub.Close()
+	_ = b.Publish(ctx, shoal.Message{TopicName: "plant/7/temp", QoS: 1})
+	consumers, _ := b.Consumers(ctx)
+	for _, c := range consumers {
+		if c.Unused {
+			fmt.Println(c.Name, c.Queued, b.DeleteConsumer(ctx, c.Name))
+		}
+	}
+	// Output: subscription/meter 1 <nil>
+}
+
 // In a cluster, the loop gets the clients of all nodes.
 func ExampleBroker_Clients() {
 	ctx := context.Background()
 	b, _ := running(ctx)
 	defer func() { _ = b.Shutdown(ctx) }()
+	conn, _ := b.Dial(ctx)
+	client := paho.NewClient(paho.ClientConfig{Conn: conn})
+	_, _ = client.Connect(ctx, &paho.Connect{ClientID: "meter", CleanStart: true})
 	for c, err := range b.Clients(ctx, shoal.ClientQuery{Search: "METER"}) {
 		if err != nil {
 			log.Print(err) // for example, a node has not answered
@@ -175,7 +193,7 @@ func ExampleBroker_Clients() {
 		}
 		fmt.Println(c.ClientID, c.State, c.Subscriptions)
 	}
-	// Output: $shoal/meter connected 1
+	// Output: meter connected 0
 }
 
 // A cursor lets a later request continue a list, on any node.

@@ -88,7 +88,8 @@ type Client struct {
 	State    ClientState
 	// User is the Name of the client's Principal. With WithAnonymous it is the User Name.
 	User string
-	// Program is set for the session of a bridge or of a Subscription with a Name.
+	// Program is set for one of the broker's own sessions, such as that of a bridge. No list has
+	// these, but [Broker.Client] describes them.
 	Program bool
 
 	Address        string // of the client, usually "ip:port"
@@ -308,8 +309,8 @@ type RetainedLevel struct {
 	Bytes    int64  // size of their payloads
 }
 
-// Clients returns an iterator over the sessions of the whole cluster, connected or not, sorted by
-// ClientID:
+// Clients returns an iterator over the clients of the whole cluster, connected or not, sorted by
+// ClientID. It leaves out the broker's own sessions; see [Broker.Consumers].
 //
 //	for c, err := range b.Clients(ctx, shoal.ClientQuery{User: "anna"}) {
 //		if err != nil {

@@ -194,7 +194,8 @@ func (b *Broker) Publish(ctx context.Context, m Message) error {
 // with QoS 0, and an [*Error] with Quota exceeded (0x97) if its queue is half full. The rights of
 // such a client are checked when it returns.
 //
-// The error is [ErrInvalidArgument] if the topic is not one of the client.
+// The error is [ErrInvalidArgument] if the topic is not one of the client, and for one of the
+// broker's own sessions.
 //
 // The broker reads no acknowledgement from a client while a hook runs for it. So a hook that sends
 // many messages to its own client must do so on another goroutine, or Send waits until ctx ends.

@@ -125,8 +125,8 @@ type DisconnectOptions struct {
 //
 // The errors of this and the other actions on a client are [ErrNoSession], [ErrNotServing],
 // [ErrInvalidArgument] and [*UnansweredError]; that of Disconnect also [ErrNotConnected]. If the
-// session is moving or failing over, they wait for up to 15 seconds. The session of a bridge or
-// Subscription cannot be changed while it is open, except by [Broker.ClearQueue].
+// session is moving or failing over, they wait for up to 15 seconds. They refuse the broker's own
+// sessions with ErrInvalidArgument; see [Broker.DeleteConsumer].
 func (b *Broker) Disconnect(ctx context.Context, clientID string, o DisconnectOptions) error {
 	inspector := partsOf(b).inspector
 	return inspectError(inspector.Disconnect(ctx, clientID, inspect.DisconnectOptions(o)))
@@ -454,7 +454,7 @@ type Metrics struct {
 	// websocket_upgrade, connect_timeout, protocol_error, keep_alive, write_timeout and taken_over.
 	ConnectionsFailed map[string]uint64
 
-	// Sessions.
+	// Sessions. The first three numbers leave out the broker's own sessions.
 	Sessions             int
 	SessionsOffline      int    // sessions of disconnected clients
 	SessionsExpired      uint64 // sessions that ended because their client did not return in time

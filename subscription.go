@@ -308,8 +308,8 @@ func (l *Subscription) unlist() {
 //
 // New filters apply when the node with the session has them. A waiting message that no running
 // version matches becomes a dead letter. After a subscription is renamed or removed, its session
-// "$shoal/NAME" goes on collecting messages, and the status warns until [Broker.DeleteSession] ends
-// it.
+// goes on collecting messages, and the status warns until [Broker.DeleteConsumer] deletes
+// "subscription/NAME".
 //
 // To work in batches, call [Broker.Subscribe] with a Name and AcknowledgeByHand in a Service
 // instead. That session misses what is published before its first Subscribe.

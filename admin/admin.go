@@ -179,6 +179,7 @@ func New(cfg Config) (*Handler, error) {
 	h.ruleRoutes()
 	h.delayedRoutes()
 	h.streamRoutes()
+	h.consumerRoutes()
 	h.tenantRoutes()
 	h.deadLetterRoutes()
 	h.auditRoutes()

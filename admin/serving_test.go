@@ -41,8 +41,8 @@ import (
 // or fails there. Otherwise list it as local, and say so in its documentation.
 
 var servingMethods = strings.Fields(`
-	Backup Ban BansPage ClearQueue CountDeadLetters DeadLettersPage DeleteRetained DeleteSession
-	DiscardDeadLetters Disconnect Publish Ready Rebalance RemoveNode Request RequestMatching
+	Backup Ban BansPage ClearQueue Consumers CountDeadLetters DeadLettersPage DeleteConsumer
+	DeleteRetained DeleteSession DiscardDeadLetters Disconnect Publish Ready Rebalance RemoveNode Request RequestMatching
 	ResendDeadLetters Restore Retained RetainedLevels RetainedLevelsPage RetainedMessages
 	RetainedMessagesPage Revoke Send Subscribe SubscribeClient Unban UnsubscribeClient
 	Table.Delete Table.Get Table.Len Table.List Table.Put`)
@@ -74,6 +74,8 @@ POST /api/v2/client/disconnect {` + someClient + `}
 DELETE /api/v2/client/messages?client_id=t
 POST /api/v2/client/subscriptions {` + someClient + `,"filter":"t"}
 DELETE /api/v2/client/subscriptions?client_id=t&filter=t
+GET /api/v2/consumers
+DELETE /api/v2/consumers?name=db
 GET /api/v2/dead-letters?bridge=db
 DELETE /api/v2/dead-letters?bridge=db&all=true
 GET /api/v2/dead-letters/count?bridge=db

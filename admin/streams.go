@@ -44,17 +44,21 @@ func (h *Handler) listStreams(ctx context.Context, _ *call, in api.Paging,
 	if err := inventory.Of(h.cfg.Broker).AwaitCurrent(ctx); err != nil {
 		return none, err
 	}
-	sessions, err := h.cfg.Broker.ClientsPage(ctx,
-		shoal.ClientQuery{Prefix: streamname.SessionPrefix}, shoal.Paging(in))
+	histories, err := inventory.Of(h.cfg.Broker).HistoriesPage(ctx, streamname.SessionPrefix,
+		in.Cursor, in.Limit)
 	if err != nil {
 		return none, err
 	}
-	page := pageOf(sessions, func(c shoal.Client) api.Stream {
-		name, tenant, _ := streamname.SplitSession(c.ClientID)
-		return api.Stream{
-			Name: name, Tenant: tenant, Node: c.Node, Bytes: int64(c.QueuedBytes), Removed: true,
-		}
-	})
+	page := api.Page[api.Stream]{
+		Items: each(histories.Items, func(s inventory.History) api.Stream {
+			name, tenant, _ := streamname.SplitSession(s.ClientID)
+			return api.Stream{Name: name, Tenant: tenant, Node: s.Node, Bytes: int64(s.Bytes), Removed: true}
+		}),
+		Next: histories.Next,
+		Unanswered: each(histories.Unanswered, func(u inventory.Unanswered) api.Unanswered {
+			return api.Unanswered(u)
+		}),
+	}
 	for i := range page.Items {
 		if err := h.describeStream(ctx, &page.Items[i]); err != nil {
 			return none, err

@@ -18,6 +18,7 @@ import (
 	"github.com/shoalmq/shoal/internal/broker/inproc"
 	"github.com/shoalmq/shoal/internal/broker/stream"
 	"github.com/shoalmq/shoal/internal/broker/streamname"
+	"github.com/shoalmq/shoal/internal/operate/inventory"
 	"github.com/shoalmq/shoal/internal/state/cursor"
 )
 
@@ -183,11 +184,12 @@ func (t *feedTurn) subscribe(ctx context.Context) (tenants []string, err error) 
 // listTenants returns the sorted tenants that have a history or a cursor, and are not deleted. A
 // list of sessions may lack one that is moving.
 func (t *feedTurn) listTenants(ctx context.Context) (tenants []string, _ error) {
-	for c, err := range t.p.b.Clients(ctx, shoal.ClientQuery{Prefix: streamname.SessionPrefix}) {
-		if err != nil {
-			return nil, err
-		}
-		if name, tenant, _ := streamname.SplitSession(c.ClientID); name == t.stream {
+	histories, err := inventory.Of(t.p.b).Histories(ctx, streamname.SessionPrefix)
+	if err != nil {
+		return nil, err
+	}
+	for _, h := range histories {
+		if name, tenant, _ := streamname.SplitSession(h.ClientID); name == t.stream {
 			tenants = append(tenants, tenant)
 		}
 	}

@@ -88,8 +88,7 @@ func TestPositionsGrowAfterAllMessagesAreGone(t *testing.T) {
 
 		s.publish(0, "devices/a", "cleared")
 		requireGrown("cleared")
-		_, err := s.broker(1).ClearQueue(t.Context(), "$shoal/stream/readings")
-		require.NoError(t, err)
+		s.clear()
 		requireEmpty()
 
 		s.publish(0, "devices/a", "last")

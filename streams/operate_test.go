@@ -45,14 +45,14 @@ func TestExplainKnowsReaders(t *testing.T) {
 	}, single, disks)
 }
 
-func TestAHistoryIsNoLongQueue(t *testing.T) {
+func TestAHistoryIsNoClient(t *testing.T) {
 	on(t, func(t *testing.T, s *system) {
 		s.start()
 		c := s.connect(1, packets.V5, persistent("behind"))
 		c.Manual = true
 		c.Subscribe(1, "devices/0")
 		s.fill(0, 30, 10)
-		for _, q := range []shoal.ClientQuery{{Sort: "queued"}, {MinQueued: 1}} {
+		for _, q := range []shoal.ClientQuery{{}, {Sort: "queued"}, {MinQueued: 1}} {
 			page, err := s.broker(0).ClientsPage(t.Context(), q, shoal.Paging{})
 			require.NoError(t, err)
 			require.Equal(t, "behind", page.Items[0].ClientID)
@@ -62,8 +62,15 @@ func TestAHistoryIsNoLongQueue(t *testing.T) {
 			q.Prefix = "$shoal/stream/"
 			page, err = s.broker(0).ClientsPage(t.Context(), q, shoal.Paging{})
 			require.NoError(t, err)
-			require.Len(t, page.Items, 1)
+			require.Empty(t, page.Items)
 		}
+		_, err := s.broker(0).ClearQueue(t.Context(), "$shoal/stream/readings")
+		require.ErrorIs(t, err, shoal.ErrInvalidArgument)
+		require.ErrorContains(t, err, "shoalctl streams delete readings")
+		require.Len(t, s.read(0, streams.Query{}), 30)
+		consumers, err := s.broker(0).Consumers(t.Context())
+		require.NoError(t, err)
+		require.Empty(t, consumers)
 	}, single, disks)
 }
 

@@ -164,6 +164,11 @@ func (s *system) history(node int) *streams.Streams {
 	return s.streams[node%s.nodes()]
 }
 
+// clear empties the stream readings.
+func (s *system) clear() {
+	require.NoError(s.t, streams.Clear(s.t.Context(), s.history(s.owner(0)), "readings"))
+}
+
 // owner returns the node that has the session of the stream readings.
 func (s *system) owner(asked int) int {
 	c, err := s.broker(asked).Client(s.t.Context(), "$shoal/stream/readings", shoal.ClientOptions{})

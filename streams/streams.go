@@ -126,19 +126,20 @@ func checkKept(filter string) error {
 // tenants. It returns the size of that. The error is [shoal.ErrInvalidArgument] for a stream that
 // is still in use, and [ErrUnknown] if nothing is left.
 func Delete(ctx context.Context, b *shoal.Broker, name string) (bytes int64, err error) {
+	histories, err := inventory.Of(b).Histories(ctx, streamname.SessionPrefix)
+	if err != nil {
+		return 0, err
+	}
 	err = fmt.Errorf("%w: nothing is left of %.80q", ErrUnknown, name)
-	for c, failure := range b.Clients(ctx, shoal.ClientQuery{Prefix: streamname.SessionPrefix}) {
-		if failure != nil {
-			return bytes, failure
-		}
-		if stream, _, _ := streamname.SplitSession(c.ClientID); stream != name {
+	for _, h := range histories {
+		if stream, _, _ := streamname.SplitSession(h.ClientID); stream != name {
 			continue
 		}
-		err = b.DeleteSession(ctx, c.ClientID)
+		err = inventory.Of(b).DeleteOwnSession(ctx, h.ClientID)
 		if err != nil {
 			return bytes, err
 		}
-		bytes += int64(c.QueuedBytes)
+		bytes += int64(h.Bytes)
 	}
 	if err != nil {
 		return 0, err

@@ -13,6 +13,7 @@ import (
 	"github.com/shoalmq/shoal/internal/base/guard"
 	"github.com/shoalmq/shoal/internal/base/syncx"
 	"github.com/shoalmq/shoal/internal/broker/streamname"
+	"github.com/shoalmq/shoal/internal/operate/inventory"
 )
 
 // A deletion begins with the state Deleting in the tenant's record. From then on, no node lets the
@@ -201,20 +202,19 @@ func (m *Manager) removeSome(ctx context.Context, tenant string) (found bool, er
 	case err != nil:
 		return false, err
 	case len(ids) > 0:
-		return true, m.removeSessions(ctx, ids)
+		return true, removeSessions(ctx, ids, m.broker.DeleteSession)
 	case usage.Connections+usage.Sessions > 0:
 		return false, errors.New("its last clients are still leaving")
 	}
-	streams := shoal.ClientQuery{Prefix: streamname.TenantPrefix(tenant)}
-	page, err := m.broker.ClientsPage(ctx, streams, shoal.Paging{Limit: deleteBatch})
+	histories, err := inventory.Of(m.broker).Histories(ctx, streamname.TenantPrefix(tenant))
 	if err != nil {
 		return false, err
 	}
-	for _, c := range page.Items {
-		ids = append(ids, c.ClientID)
+	for _, h := range histories {
+		ids = append(ids, h.ClientID)
 	}
 	if len(ids) > 0 {
-		return true, m.removeSessions(ctx, ids)
+		return true, removeSessions(ctx, ids, inventory.Of(m.broker).DeleteOwnSession)
 	}
 	if err := m.removeDelayed(ctx, tenant); err != nil {
 		return false, err
@@ -249,13 +249,14 @@ func (m *Manager) findSessions(ctx context.Context, tenant string,
 }
 
 // removeSessions returns an error also if none of the sessions was there, so that a pause follows.
-func (m *Manager) removeSessions(ctx context.Context, ids []string) error {
+func removeSessions(ctx context.Context, ids []string, remove func(context.Context, string) error,
+) error {
 	results := make([]error, len(ids))
 	var wg sync.WaitGroup
 	for first := range concurrentDeletes {
 		wg.Go(func() {
 			for i := first; i < len(ids); i += concurrentDeletes {
-				results[i] = m.broker.DeleteSession(ctx, ids[i])
+				results[i] = remove(ctx, ids[i])
 			}
 		})
 	}

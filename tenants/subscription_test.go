@@ -325,8 +325,8 @@ func TestSubscriptionThatWasRenamedShowsInTheStatus(t *testing.T) {
 		b = alone(t, store, shoal.WithSubscription("new", []string{"r/#"}, handle)).single
 		publishReadings(t, b, 3)
 		_, warnings := statusOf(t, b)
-		require.Regexp(t, `subscription old has 3 messages.*delete the session \$shoal/old`, warnings)
-		require.NoError(t, b.DeleteSession(t.Context(), "$shoal/old"))
+		require.Regexp(t, `subscription old has 3 messages.*shoalctl consumers delete subscription/old`, warnings)
+		require.NoError(t, b.DeleteConsumer(t.Context(), "subscription/old"))
 		_, warnings = statusOf(t, b)
 		require.Empty(t, warnings)
 	})

@@ -146,7 +146,7 @@ export const options = (s) => [
 ].filter(Boolean).join(", ");
 
 /** @param {Api.ClientDetail} c */
-function subscribed({ client_id, subscribed, subscriptions }) {
+function subscribed({ client_id, program, subscribed, subscriptions }) {
   const add = () => operate({
     title: "Add a subscription", text: ["The client ", name(client_id), " is not told."], verb: "Subscribe",
     fields: [input("Topic filter", { name: "filter", required: true }), selectQoS(null)],
@@ -161,22 +161,26 @@ function subscribed({ client_id, subscribed, subscriptions }) {
     return "The subscription has ended.";
   });
   const shown = subscribed.slice(0, 50);
-  return card(["Subscriptions", button("Add", add)],
+  return card(["Subscriptions", !program && button("Add", add)],
     shown.length === 0 ? empty("The client has no subscription.") : table(shown, [
       ["Filter", (s) => ownName(client_id, s.filter)], ["QoS", (s) => s.qos, "number"], ["Options", options],
-      ["Action", (s) => button("Unsubscribe", () => end(s.filter)), "end"],
+      !program && ["Action", (s) => button("Unsubscribe", () => end(s.filter)), "end"],
     ]),
     subscriptions > shown.length &&
       h("p", {}, h("a", { href: href("subscriptions", { client_id }) }, `All ${count(subscriptions)}`)));
 }
 
-/** @param {string} client_id @param {AbortSignal} signal */
-function queue(client_id, signal) {
-  const clear = () => operate({
+/** @param {string} client_id */
+function emptyButton(client_id) {
+  return button("Empty the queue", () => operate({
     title: "Empty this queue?", verb: "Empty", danger: true,
     text: ["The messages that wait for ", name(client_id), " are dropped."],
-  }, async () => `Dropped ${counted((await api("DELETE /client/messages", { client_id })).count, "message")}.`);
-  return card(["Queue", button("Empty the queue", clear, "danger")],
+  }, async () => `Dropped ${counted((await api("DELETE /client/messages", { client_id })).count, "message")}.`), "danger");
+}
+
+/** @param {string} client_id @param {HTMLElement} action @param {AbortSignal} signal */
+function queue(client_id, action, signal) {
+  return card(["Queue", action],
     list(signal, "No message waits.", (cursor) =>
       api("GET /client/messages", { client_id, cursor, limit: 20, payloads: mayRead() }, signal), [
       ["Topic", (m) => ownName(client_id, m.topic)],
@@ -191,13 +195,13 @@ function queue(client_id, signal) {
 export function client(parameters, signal) {
   const client_id = parameters.get("id") ?? "";
   const title = () => name(splitTenant(client_id).own);
-  const top = h("div", "stack", heading(title())), messages = queue(client_id, signal);
+  const top = h("div", "stack", heading(title())), clear = emptyButton(client_id), messages = queue(client_id, clear, signal);
   messages.hidden = true;
   poll(signal, async () => {
     try {
       const c = await api("GET /client", { client_id, payloads: mayRead(), ended: true }, signal);
       const ended = c.state === "ended";
-      update(top, heading(title(), actions(c).slice(0, ended ? 2 : undefined)),
+      update(top, heading(title(), actions(c).slice(0, ended || c.program ? 2 : undefined)),
         h("div", "halves", connection(c), ended ? card("Session", facts([["Ended", moment(c.expires_at ?? "")]])) : session(c)),
         h("div", "stack",
           c.drops.length > 0 && card("Dropped messages", dropTable(c.drops)),
@@ -206,6 +210,7 @@ export function client(parameters, signal) {
           ]))),
         ended ? h("div", {}) : subscribed(c));
       messages.hidden = ended;
+      if (c.program) clear.remove();
     } catch (error) {
       const gone = error instanceof Refusal && error.status === 404;
       update(top, heading(title(), h("a", { class: "button", href: href("trace", { client_id }) }, "Trace")),

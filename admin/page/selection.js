@@ -80,12 +80,12 @@ export function selection(changed) {
     bar,
     isEmpty: () => chosen.size === 0,
     clear: () => set([...chosen], false),
-    /** Tells which clients are shown. Those of the program cannot be selected. @param {Api.Client[]} clients */
-    show: (clients) => (listed = clients.filter((c) => !c.program).map((c) => c.client_id)),
+    /** Tells which clients are shown. @param {Api.Client[]} clients */
+    show: (clients) => (listed = clients.map((c) => c.client_id)),
     /** @type {import("./dom.js").Column<Api.Client>} */
     column: [
       () => box("Select all on this page", listed.length > 0 && listed.every((id) => chosen.has(id)), () => listed),
-      (c) => !c.program && box("Select", chosen.has(c.client_id), () => [c.client_id]), "pick",
+      (c) => box("Select", chosen.has(c.client_id), () => [c.client_id]), "pick",
     ],
   };
 }

@@ -43,6 +43,7 @@ const all = [
   ["System", "nodes", "Nodes", import("./nodes.js").then((m) => m.nodes)],
   ["System", "listeners", "Listeners", import("./system.js").then((m) => m.listeners)],
   ["System", "bridges", "Bridges", import("./system.js").then((m) => m.bridges)],
+  ["System", "consumers", "Consumers", import("./consumers.js").then((m) => m.consumers)],
   ["System", "settings", "Settings", import("./system.js").then((m) => m.settings)],
   ["System", "backup", "Backup", import("./system.js").then((m) => m.backup), { keep: true }],
 ];

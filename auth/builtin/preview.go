@@ -138,7 +138,7 @@ func (p *preview) count(ctx context.Context, b *shoal.Broker) error {
 		if err != nil {
 			return err
 		}
-		if r == nil || client.Program {
+		if r == nil {
 			continue
 		}
 		if r.applies {

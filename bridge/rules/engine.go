@@ -227,7 +227,7 @@ func (e *Engine) announceFixed() {
 func (e *Engine) deleteSession(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, longWait)
 	defer cancel()
-	_ = e.b.DeleteSession(ctx, sessionID) // mostly there is none
+	_ = inventory.Of(e.b).DeleteOwnSession(ctx, sessionID) // mostly there is none
 }
 
 // Matching returns the names of the rules whose filters match a topic.

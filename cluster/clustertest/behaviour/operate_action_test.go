@@ -270,7 +270,7 @@ func TestSessionOfTheProgram(t *testing.T) {
 		require.ErrorIs(t, b.Disconnect(ctx, id, shoal.DisconnectOptions{}), shoal.ErrInvalidArgument)
 		require.ErrorIs(t, b.DeleteSession(ctx, id), shoal.ErrInvalidArgument)
 		require.NoError(t, sub.Close())
-		require.NoError(t, b.DeleteSession(ctx, id))
+		require.NoError(t, b.DeleteConsumer(ctx, "subscription/own"))
 	})
 }
 

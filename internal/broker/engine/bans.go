@@ -133,7 +133,7 @@ func (c *Conn) outdateRights() {
 // banned returns the ban that applies to an authenticated client, or nil.
 func (c *Conn) banned() *admission.Ban {
 	who := c.who.Load()
-	if who == nil {
+	if who == nil || c.local != nil {
 		return nil
 	}
 	address := ipnet.Of(c.remote)
@@ -142,6 +142,9 @@ func (c *Conn) banned() *admission.Ban {
 
 // kickBanned ends the connection of a banned client, which gets no message meanwhile.
 func (c *Conn) kickBanned(ban *admission.Ban) {
+	if c.local != nil { // a banned user may have the name of one of the broker's own sessions
+		return
+	}
 	c.outdateRights()
 	c.kick(closeReason{code: packets.Banned, reason: ban.Refusal().Reason})
 }

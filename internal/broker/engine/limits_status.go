@@ -242,8 +242,8 @@ func (st *limitStatus) addOwnQueues() {
 			continue
 		case st.b.own.isRemoved(s.clientID):
 			if kind == ownBridge && size.Len > 0 {
-				st.warn("the session %s%s of a removed bridge has %d messages: add the bridge again, "+
-					"or delete the session", s.clientID, st.where, size.Len)
+				st.warn("the removed bridge %s%s has %d messages: add it again, or delete them with "+
+					"shoalctl consumers delete %[1]s (in Go, Broker.DeleteConsumer)", name, st.where, size.Len)
 			}
 			continue
 		case kind == ownDeadLetters:

@@ -14,7 +14,7 @@ import (
 // Metrics returns the current metrics of this node. It may be called at any time.
 func (b *Broker) Metrics() metrics.Snapshot {
 	m := b.counters.Snapshot()
-	m.Sessions = b.sessions.records.Len()
+	m.Sessions = b.sessions.countClients()
 	m.Subscriptions = b.index.Len() + b.sessions.absent.Len()
 	m.RetainedMessages = b.retainedStore.Len()
 	m.SessionsOffline = max(0, m.Sessions-int(b.counters.Online.Load()))

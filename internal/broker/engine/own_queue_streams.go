@@ -56,7 +56,7 @@ func (s *Session) checkStreamChange() error {
 		return nil
 	}
 	return fmt.Errorf("%w: the session belongs to the stream %s; remove that from the settings "+
-		"of all nodes first, or clear its queue instead", errs.ErrInvalidArgument, stream)
+		"of all nodes first", errs.ErrInvalidArgument, stream)
 }
 
 // QueueState describes a queue at one moment.

@@ -234,13 +234,15 @@ func (s *Session) setOnline(online bool) {
 	}
 	s.stalled.Store(false)
 	s.updateQueuedBytes() // see queueChanged
-	if online {
+	switch {
+	case isReserved(s.clientID): // the broker's own sessions are no clients
+	case online:
 		s.b.counters.Online.Add(1)
-		if !isReserved(s.clientID) {
-			s.b.counters.Clients.Add(1)
-		}
-	} else {
+		s.b.counters.Clients.Add(1)
+	default:
 		s.b.counters.Online.Add(-1)
+	}
+	if !online {
 		s.sleepLater()
 	}
 	s.refreshGroups()

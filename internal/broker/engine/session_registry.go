@@ -37,6 +37,7 @@ type Sessions struct {
 	// records has all ClientIDs. The value for a live session is empty, or outdated.
 	records    chunks.Map
 	references map[string]*references // of the records that have any
+	own        int                    // counts the records of the broker's own sessions
 	// absent has the subscriptions that are not in Broker.index, with their ClientIDs and QoS.
 	absent chunks.Index
 	local  map[Closer]struct{} // subscriptions of the program
@@ -163,8 +164,23 @@ func (r *Sessions) DeferExpiry(id string) {
 func (r *Sessions) put(s *Session) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
+	r.insert(s)
+}
+
+// insert is put for a caller that holds r.mu.
+func (r *Sessions) insert(s *Session) {
+	if isReserved(s.clientID) && !r.Has(s.clientID) {
+		r.own++
+	}
 	r.live[s.clientID] = s
 	r.records.Put(s.clientID, "")
+}
+
+// countClients returns the number of the sessions, without the broker's own.
+func (r *Sessions) countClients() int {
+	r.mu.RLock()
+	defer r.mu.RUnlock()
+	return r.records.Len() - r.own
 }
 
 // putAfter is put, unless the client has another session than old, which may have ended.
@@ -174,8 +190,7 @@ func (r *Sessions) putAfter(old, s *Session) bool {
 	if !r.hasOnly(s.clientID, old) {
 		return false
 	}
-	r.live[s.clientID] = s
-	r.records.Put(s.clientID, "")
+	r.insert(s)
 	return true
 }
 
@@ -190,6 +205,9 @@ func (r *Sessions) remove(s *Session) {
 	if r.live[s.clientID] == s {
 		delete(r.live, s.clientID)
 		r.records.Delete(s.clientID)
+		if isReserved(s.clientID) {
+			r.own--
+		}
 	}
 }
 

@@ -112,7 +112,9 @@ func (s *Session) expire(at int64) bool {
 	w := s.will
 	cleanUp := s.markEnded()
 	s.mu.Unlock()
-	s.b.counters.Expired.Add(1)
+	if !isReserved(s.clientID) {
+		s.b.counters.Expired.Add(1)
+	}
 	if w != nil {
 		w.ConnectionEnded(true)
 	}

@@ -2,6 +2,8 @@
 package reserved
 
 import (
+	"maps"
+	"slices"
 	"sync"
 
 	"github.com/shoalmq/shoal/internal/base/syncx"
@@ -50,6 +52,13 @@ func (r *IDs) State(id string) byte {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	return r.byID[id]
+}
+
+// All returns the ClientIDs that are in use on this node.
+func (r *IDs) All() []string {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return slices.Collect(maps.Keys(r.byID))
 }
 
 // SessionBegan is called when one of the broker's own sessions comes to this node, or any node

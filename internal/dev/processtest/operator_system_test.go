@@ -126,3 +126,48 @@ func selectClients(b *browser, s *server) {
 	b.miss("td", "away")
 	require.True(b.t, calm.Connected())
 }
+
+func TestRemovedBridges(t *testing.T) {
+	t.Parallel()
+	b := newBrowser(t)
+	away := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+		w.WriteHeader(http.StatusServiceUnavailable)
+	}))
+	defer away.Close()
+	conf := write(t, "shoal.yml", fmt.Sprintf(`bridges:
+  first: {type: webhook, url: %[1]q, filters: [log/#]}
+  second: {type: webhook, url: %[1]q, filters: [log/#]}
+`, away.URL))
+	s := start(t, "-conf", conf)
+	s.Await(t, started)
+	s.ctl(0, "publish", "log/x", "line", "--qos", "1")
+	require.NotContains(t, s.ctl(0, "clients"), "first")
+	require.Regexp(t, `first +used +1 `, s.ctl(0, "consumers"))
+	require.Contains(t, s.ctl(2, "clients", "clear", "$shoal/bridge/first", "-y"), "no client")
+	require.Contains(t, s.ctl(2, "consumers", "delete", "first", "-y"), "in use")
+
+	require.NoError(t, os.WriteFile(conf, []byte("{}"), 0o600))
+	s.Signal(t, syscall.SIGHUP)
+	s.Await(t, "shoalctl consumers delete second")
+	require.Contains(t, s.ctl(0, "status"), "shoalctl consumers delete first")
+	require.Regexp(t, `first +UNUSED +1 `, s.ctl(0, "consumers"))
+	s.ctl(0, "consumers", "delete", "first", "-y")
+	s.ctl(3, "consumers", "delete", "first", "-y")
+
+	b.do(chromedp.Navigate(strings.TrimSpace(s.ctl(0, "dashboard"))))
+	b.see(".health .good", "A single broker")
+	b.open("Consumers")
+	b.see("td .badge", "unused")
+	b.shoot("consumers")
+	b.click("a", "$shoal/bridge/second")
+	b.see("td", "log/x")
+	b.see("td", "log/#")
+	for _, action := range []string{"Empty the queue", "Delete session", "Unsubscribe"} {
+		b.miss("main", action)
+	}
+	b.open("Consumers")
+	b.click("button", "Delete")
+	b.confirm("Delete")
+	b.see("main", "There is no bridge")
+	require.NotContains(t, s.ctl(0, "status"), "second")
+}

@@ -82,7 +82,7 @@ func TestReloadOfBridges(t *testing.T) {
 	require.Contains(t, s.reload(conf), "applied=[bridges.alarms] needs_restart=[]")
 	await("/alarms", `"alarm"`)
 	require.Contains(t, s.reload(anonymousListener), "bridges.events")
-	s.Await(t, "$shoal/bridge/events")
+	s.Await(t, "shoalctl consumers delete events")
 	mayOnly(t, c, "still/here")
 	s.Interrupt(t)
 }

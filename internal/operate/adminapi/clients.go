@@ -43,7 +43,7 @@ type Client struct {
 	Node             string    `json:"node" doc:"empty without a cluster"`
 	State            string    `json:"state" enum:"connected disconnected ended"`
 	User             string    `json:"user"`
-	Program          bool      `json:"program" doc:"the session of a bridge or of the embedding program"`
+	Program          bool      `json:"program" doc:"a session of the broker itself, which no list has and no action takes"`
 	Address          string    `json:"address"`
 	Listener         string    `json:"listener"`
 	Protocol         string    `json:"protocol" doc:"3.1, 3.1.1 or 5.0; empty if unknown"`

@@ -23,7 +23,7 @@ import (
 func checkAway(ctx context.Context, in *inspect.Inspector, c *contents) error {
 	restored := make(map[string]bool, len(c.sessions))
 	for _, t := range c.sessions {
-		restored[t.ClientID] = !engine.IsProgram(t.ClientID)
+		restored[t.ClientID] = true
 	}
 	return eachClient(ctx, in, inspect.ClientQuery{State: view.Connected},
 		func(client *view.Client) error {

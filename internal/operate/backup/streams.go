@@ -5,7 +5,6 @@ import (
 	"fmt"
 
 	"github.com/shoalmq/shoal/internal/broker/streamname"
-	"github.com/shoalmq/shoal/internal/broker/view"
 	"github.com/shoalmq/shoal/internal/operate/inspect"
 )
 
@@ -21,14 +20,16 @@ func checkStreams(ctx context.Context, in *inspect.Inspector, c *contents) error
 	if len(restored) == 0 {
 		return nil
 	}
-	return eachClient(ctx, in, inspect.ClientQuery{Prefix: streamname.SessionPrefix},
-		func(client *view.Client) error {
-			name, ok := restored[client.ClientID]
-			if !ok || client.Queued == 0 {
-				return nil
-			}
+	histories, err := in.Histories(ctx, streamname.SessionPrefix)
+	if err != nil {
+		return err
+	}
+	for _, h := range histories {
+		if name, ok := restored[h.ClientID]; ok && h.Messages > 0 {
 			return fmt.Errorf("%w: the stream %q has had messages, and would leave out those of the "+
 				"backup at the same positions; restore into a new broker before anybody publishes, or "+
 				"accept that with --replace", ErrNotEmpty, name)
-		})
+		}
+	}
+	return nil
 }

@@ -155,6 +155,14 @@ func (bs *Set) find(name string) *Host {
 	return bs.named(name)
 }
 
+// Names returns the names of the bridges.
+func (bs *Set) Names() (names []string) {
+	for _, h := range bs.all() {
+		names = append(names, h.name)
+	}
+	return names
+}
+
 // Has reports whether there is a bridge with a name.
 func (bs *Set) Has(name string) bool { return bs.find(name) != nil }
 

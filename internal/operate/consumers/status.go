@@ -38,8 +38,9 @@ func (s *Set) Describe(w *inspect.Wiring) {
 	for _, q := range s.b.NamedQueues() {
 		if !q.Open && q.Messages > 0 && s.Get(q.Name) == nil {
 			w.Warnings = append(w.Warnings, fmt.Sprintf("the subscription %s%s has %d messages, and "+
-				"nothing reads them: subscribe with that name again, or delete the session %s", q.Name,
-				Where(s.b), q.Messages, engine.ReservedPrefix+q.Name))
+				"nothing reads them: subscribe with that name again, or delete them with shoalctl "+
+				"consumers delete %s (in Go, Broker.DeleteConsumer)", q.Name, Where(s.b), q.Messages,
+				lettersName(q.Name)))
 		}
 	}
 }

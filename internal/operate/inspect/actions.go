@@ -7,14 +7,42 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/shoalmq/shoal/internal/base/errs"
 	"github.com/shoalmq/shoal/internal/base/syncx"
+	"github.com/shoalmq/shoal/internal/broker/engine"
 	"github.com/shoalmq/shoal/internal/broker/membership"
+	"github.com/shoalmq/shoal/internal/broker/streamname"
 	"github.com/shoalmq/shoal/internal/broker/tenancy"
 	"github.com/shoalmq/shoal/packets"
 	"github.com/shoalmq/shoal/topics"
 )
+
+// actOnClient is actOnOwner for an action on a client.
+func actOnClient[Request, Answer any](ctx context.Context, in *Inspector, clientID string,
+	limit time.Duration, ask call[Request, Answer], r Request,
+) (a Answer, err error) {
+	if err := refuseOwn(clientID); err != nil {
+		return a, err
+	}
+	return actOnOwner(ctx, in, clientID, limit, ask, r)
+}
+
+// refuseOwn returns an error for the ClientID of one of the broker's own sessions. An action that
+// suits a client would erase a stream, or stop a bridge or a service.
+func refuseOwn(clientID string) error {
+	if !engine.IsOwnSession(clientID) {
+		return nil
+	}
+	if stream, _, ok := streamname.SplitSession(clientID); ok {
+		return invalid("%.200q is the history of a stream, and no client; once the stream is removed, "+
+			"delete it with shoalctl streams delete %.200s (in Go, streams.Delete)", clientID, stream)
+	}
+	return invalid("%.200q is a session of the broker itself, and no client; once its bridge or "+
+		"subscription is removed, delete it with shoalctl consumers delete %.200s (in Go, "+
+		"Broker.DeleteConsumer)", clientID, consumerOf(clientID))
+}
 
 type disconnectRequest struct {
 	ClientID string
@@ -34,7 +62,7 @@ func (in *Inspector) Disconnect(ctx context.Context, clientID string, o Disconne
 		return invalid("a Server Reference needs the reason code Use another server (0x9C) or " +
 			"Server moved (0x9D)")
 	case err == nil:
-		_, err = actOnOwner(ctx, in, clientID, actionTimeout, in.disconnect,
+		_, err = actOnClient(ctx, in, clientID, actionTimeout, in.disconnect,
 			disconnectRequest{clientID, o})
 	}
 	return err
@@ -53,6 +81,18 @@ func (in *Inspector) serveDisconnect(ctx context.Context, r disconnectRequest) (
 
 // DeleteSession ends the session of a client.
 func (in *Inspector) DeleteSession(ctx context.Context, clientID string) error {
+	if err := refuseOwn(clientID); err != nil {
+		return err
+	}
+	return in.deleteSession(ctx, clientID)
+}
+
+// DeleteOwnSession implements inventory.Source.
+func (in *Inspector) DeleteOwnSession(ctx context.Context, clientID string) error {
+	return in.deleteSession(ctx, clientID)
+}
+
+func (in *Inspector) deleteSession(ctx context.Context, clientID string) error {
 	inDoubt := false // a node has failed, perhaps after it had deleted the session
 	ask := func(ctx context.Context, node, id string) (none, error) {
 		_, err := in.delete(ctx, node, id)
@@ -72,7 +112,7 @@ func (in *Inspector) serveDelete(ctx context.Context, clientID string) (none, er
 
 // ClearQueue drops the messages that wait in a session.
 func (in *Inspector) ClearQueue(ctx context.Context, clientID string) (int, error) {
-	return actOnOwner(ctx, in, clientID, actionTimeout, in.clear, clientID)
+	return actOnClient(ctx, in, clientID, actionTimeout, in.clear, clientID)
 }
 
 func (in *Inspector) serveClear(ctx context.Context, clientID string) (int, error) {
@@ -105,7 +145,7 @@ func (in *Inspector) Subscribe(ctx context.Context, clientID string, s packets.S
 		return invalid("the filter is %.200q; for this client it must begin with %q, or have that "+
 			"behind the name of a shared group", s.TopicFilter, prefix)
 	}
-	_, err := actOnOwner(ctx, in, clientID, actionTimeout, in.subscribe,
+	_, err := actOnClient(ctx, in, clientID, actionTimeout, in.subscribe,
 		subscriptionRequest{clientID, s})
 	return err
 }
@@ -123,7 +163,7 @@ func (in *Inspector) Unsubscribe(ctx context.Context, clientID, filter string) (
 	if err := topics.ValidateFilter(filter); err != nil {
 		return false, invalid("the filter is %.200q: %v", filter, err)
 	}
-	return actOnOwner(ctx, in, clientID, actionTimeout, in.unsubscribe,
+	return actOnClient(ctx, in, clientID, actionTimeout, in.unsubscribe,
 		subscriptionRequest{clientID, packets.Subscription{TopicFilter: filter}})
 }
 

@@ -36,7 +36,7 @@ type Inspector struct {
 	cluster *engine.Cluster // nil without a cluster
 	pacer   pacer
 
-	clients       list[ClientQuery, view.Client]
+	clients       list[sessionQuery, view.Client]
 	subscriptions list[SubscriptionQuery, view.ClientSubscription]
 	filters       list[FilterQuery, FilterCount]
 	groups        list[FilterQuery, SharedGroup]
@@ -55,6 +55,7 @@ type Inspector struct {
 	drain       call[int, none]
 	send        call[sendRequest, none]
 	revoke      call[recheck.User, none]
+	consumers   call[uint64, consumersAnswer]
 	poll        call[pollRequest, pollAnswer]
 	histories   call[[]string, map[string]view.History]
 
@@ -110,6 +111,7 @@ func New(b *engine.Broker) *Inspector {
 	in.settings = handle(in, "settings", in.serveSettings)
 	in.samples = handle(in, "samples", in.serveSamples)
 	in.revoke = handle(in, revokeName, in.serveRevoke)
+	in.consumers = handle(in, consumersName, in.serveConsumers)
 	in.send = handle(in, sendName, in.serveSend)
 	in.handleDeadLetters()
 	in.timeline.wanted = make(chan struct{})

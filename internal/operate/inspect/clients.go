@@ -11,11 +11,17 @@ import (
 	"github.com/shoalmq/shoal/internal/base/errs"
 	"github.com/shoalmq/shoal/internal/base/ipnet"
 	"github.com/shoalmq/shoal/internal/broker/engine"
-	"github.com/shoalmq/shoal/internal/broker/streamname"
 	"github.com/shoalmq/shoal/internal/broker/view"
 )
 
-// Clients returns a page of sessions. Their keys are the ClientIDs.
+// sessionQuery is a ClientQuery as the nodes get it.
+type sessionQuery struct {
+	ClientQuery
+	// OnlyClients leaves out the broker's own sessions.
+	OnlyClients bool `json:",omitempty"`
+}
+
+// Clients returns a page of the sessions of clients. Their keys are the ClientIDs.
 func (in *Inspector) Clients(ctx context.Context, q ClientQuery, p Paging,
 ) (Page[view.Client], error) {
 	err := cmp.Or(checkText("Prefix", q.Prefix), checkText("Search", q.Search),
@@ -34,10 +40,11 @@ func (in *Inspector) Clients(ctx context.Context, q ClientQuery, p Paging,
 	if err != nil {
 		return Page[view.Client]{}, err
 	}
+	clients := sessionQuery{ClientQuery: q, OnlyClients: true}
 	if q.Sort != "" {
-		return in.rankedClients(ctx, q, p)
+		return in.rankedClients(ctx, clients, p)
 	}
-	page, err := in.clients.page(ctx, q, q.Node, p)
+	page, err := in.clients.page(ctx, clients, q.Node, p)
 	if err != nil || len(page.Items) == 0 {
 		return page, err
 	}
@@ -60,7 +67,7 @@ func normalNetwork(p netip.Prefix) (netip.Prefix, error) {
 	return ipnet.Normal(p), nil
 }
 
-func (in *Inspector) serveClients(q *ClientQuery, after string, p *part[view.Client]) {
+func (in *Inspector) serveClients(q *sessionQuery, after string, p *part[view.Client]) {
 	wanted := newSearch(q.Search)
 	in.b.Sessions().From(max(after, q.Prefix), func(s *engine.Session) bool {
 		id := s.ClientID()
@@ -76,18 +83,11 @@ func (in *Inspector) serveClients(q *ClientQuery, after string, p *part[view.Cli
 }
 
 // selects reports whether a client matches all of q but its Prefix. wanted is its Search.
-func (q *ClientQuery) selects(c *view.Client, ip netip.Addr, wanted search) bool {
+func (q *sessionQuery) selects(c *view.Client, ip netip.Addr, wanted search) bool {
 	return (q.User == "" || c.User == q.User) && (q.State == "" || c.State == q.State) &&
-		c.Queued+c.InFlight >= q.MinQueued && !q.leavesOut(c.ClientID) &&
+		c.Queued+c.InFlight >= q.MinQueued && (!q.OnlyClients || !c.Program) &&
 		(!q.Address.IsValid() || ipnet.Contains(q.Address, ip)) &&
 		wanted.in(c.ClientID, c.User, c.Address)
-}
-
-// leavesOut reports whether a session is the history of a stream, and q looks for clients that are
-// behind or busy. The messages of a history wait for nobody, so only a Prefix brings it in.
-func (q *ClientQuery) leavesOut(clientID string) bool {
-	return (q.Sort != "" || q.MinQueued > 0) && strings.HasPrefix(clientID, streamname.SessionPrefix) &&
-		!strings.HasPrefix(q.Prefix, streamname.SessionPrefix)
 }
 
 // mergeClients chooses between the two copies of a session that is moving.

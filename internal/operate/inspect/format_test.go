@@ -35,7 +35,7 @@ func TestFormat(t *testing.T) {
 	formattest.Check(t, func(f *formattest.File) {
 		f.Text("requests", requestPrefix+strings.Join(names, ", "))
 		f.Text("requests of level 8", sendName)
-		f.Text("requests of level 10", revokeName)
+		f.Text("requests of level 10", revokeName+", "+consumersName)
 		f.Text("counted filters", inventory.CountedTable+" "+inventory.CountedKey+" "+string(inventory.EncodeCounted([]string{"a/#"})))
 		f.Text("errors", strings.Join(slices.Sorted(maps.Keys(sentinels)), ", "))
 		for _, sample := range []struct {
@@ -53,6 +53,8 @@ func TestFormat(t *testing.T) {
 			{"request to subscribe", subscriptionRequest{}},
 			{"request to send", sendRequest{}},
 			{"request to revoke", recheck.User{}},
+			{"query for clients", sessionQuery{OnlyClients: true}},
+			{"consumers", consumersAnswer{[]consumerSession{{}}, []string{"name"}}},
 			{"poll", pollRequest{}},
 			{"answer to a poll", pollAnswer{}},
 			{"request for ranked clients", rankRequest{}},

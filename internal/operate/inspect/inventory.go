@@ -17,8 +17,9 @@ import (
 
 // describers has the functions that describe what this package does not know.
 type describers struct {
-	bridges func() []inventory.Bridge
-	wiring  func() Wiring
+	bridges   func() []inventory.Bridge
+	wiring    func() Wiring
+	consumers func() []string
 	// tableLimit is that of shoal.WithTableLimit, or 0 if it is not known.
 	tableLimit int64
 	common     sync.Map // the digests of SetCommon, by setting

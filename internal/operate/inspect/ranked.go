@@ -28,12 +28,12 @@ var sortValues = map[string]func(*view.Client) uint64{
 }
 
 type rankRequest struct {
-	partRequest[ClientQuery]
+	partRequest[sessionQuery]
 	// FormerDrops are those of sessions that have moved or ended, by ClientID.
 	FormerDrops map[string]uint64
 }
 
-func (in *Inspector) rankedClients(ctx context.Context, q ClientQuery, p Paging,
+func (in *Inspector) rankedClients(ctx context.Context, q sessionQuery, p Paging,
 ) (page Page[view.Client], _ error) {
 	c, limit, err := parsePaging("clients by "+q.Sort, p)
 	err = cmp.Or(in.beginLocal(ctx), err)

@@ -24,7 +24,7 @@ func (in *Inspector) Send(ctx context.Context, clientID string, m engine.Message
 		return err
 	}
 	r := sendRequest{clientID, record.AppendMessage(nil, direct)}
-	_, err = actOnOwner(ctx, in, clientID, math.MaxInt64, in.send, r)
+	_, err = actOnClient(ctx, in, clientID, math.MaxInt64, in.send, r)
 	return err
 }
 

@@ -75,6 +75,13 @@ type Source interface {
 	// NamedQueues and Handlers describe the program's subscriptions on this node.
 	NamedQueues() []metrics.NamedQueue
 	Handlers() []metrics.Handler
+	// HistoriesPage lists the sessions of streams whose ClientIDs begin with prefix. Histories
+	// returns all pages, or an error if a node does not answer.
+	HistoriesPage(ctx context.Context, prefix, cursor string, limit int) (HistoriesPage, error)
+	Histories(ctx context.Context, prefix string) ([]History, error)
+	// DeleteOwnSession is Broker.DeleteSession for one of the broker's own sessions. The node that
+	// has the session refuses while it uses the session.
+	DeleteOwnSession(ctx context.Context, clientID string) error
 	// HasUsers reports whether the broker verifies who its clients are.
 	HasUsers() bool
 	// Hooks returns the arguments of shoal.WithHook. The caller must not change the list.
@@ -113,6 +120,19 @@ const RestoreTable = "shoal.restore"
 
 // Unanswered is shoal.Unanswered.
 type Unanswered struct{ Node, Reason string }
+
+// History describes the session in which a stream has the messages of one tenant, or of none.
+type History struct {
+	ClientID, Node  string
+	Messages, Bytes int
+}
+
+// HistoriesPage is a shoal.Page of histories.
+type HistoriesPage struct {
+	Items      []History
+	Next       string
+	Unanswered []Unanswered
+}
 
 // Node is what a node has.
 type Node struct {

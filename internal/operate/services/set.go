@@ -56,6 +56,14 @@ func (ss *Set) Declared() (names []string) {
 	return names
 }
 
+// Names returns the names of all services.
+func (ss *Set) Names() (names []string) {
+	for _, r := range ss.all() {
+		names = append(names, r.Name)
+	}
+	return names
+}
+
 func (ss *Set) all() []*service { return *ss.list.Load() }
 
 // named returns the service with a name, or nil.

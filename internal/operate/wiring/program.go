@@ -101,6 +101,7 @@ func (p *Program) Bind(b *engine.Broker, in *inspect.Inspector, cfg Config) inve
 	p.Services = services.NewSet(b, p.Consumers, declared)
 	b.SetRefusing(cfg.Refusing, cfg.Dropping)
 	in.SetBridges(p.describeBridges)
+	in.SetConsumers(p.consumerNames)
 	in.SetWiring(p.describe)
 	in.SetStores(p.deadLettersOf)
 	return source{in, p}
@@ -136,6 +137,16 @@ func (p *Program) Stop(ctx context.Context) {
 func (p *Program) KeepsDeadLetters(name string) bool {
 	_, isConsumer := p.Consumers.DeadLettersOf(name)
 	return isConsumer || p.Bridges.Has(name)
+}
+
+// consumerNames returns the names of the bridges, and those of the services with the prefix of
+// subscriptions. A service and a subscription with the same name have the same session.
+func (p *Program) consumerNames() []string {
+	names := p.Bridges.Names()
+	for _, name := range p.Services.Names() {
+		names = append(names, engine.SubscriptionLetters+name)
+	}
+	return names
 }
 
 // deadLettersOf returns nil unless a bridge or a consumer is active on this node.

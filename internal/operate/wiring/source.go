@@ -23,6 +23,21 @@ func (s source) Settings(ctx context.Context, node string) ([]inventory.Setting,
 	return list, s.p.cfg.PublicError(err)
 }
 
+func (s source) HistoriesPage(ctx context.Context, prefix, cursor string, limit int,
+) (inventory.HistoriesPage, error) {
+	page, err := s.Inspector.HistoriesPage(ctx, prefix, cursor, limit)
+	return page, s.p.cfg.PublicError(err)
+}
+
+func (s source) Histories(ctx context.Context, prefix string) ([]inventory.History, error) {
+	list, err := s.Inspector.Histories(ctx, prefix)
+	return list, s.p.cfg.PublicError(err)
+}
+
+func (s source) DeleteOwnSession(ctx context.Context, clientID string) error {
+	return s.p.cfg.PublicError(s.Inspector.DeleteOwnSession(ctx, clientID))
+}
+
 func (s source) InvalidateHere() { s.p.b.CheckClients() }
 
 func (s source) AuthorizeDelayed(ctx context.Context, l recheck.Login, clientID, topic string,

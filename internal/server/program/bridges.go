@@ -13,9 +13,6 @@ import (
 	"github.com/shoalmq/shoal/internal/server/config"
 )
 
-// bridgeSession begins the ClientID of a bridge's session.
-const bridgeSession = "$shoal/bridge/"
-
 // namedBridge is a bridge with its settings.
 type namedBridge struct {
 	settings config.Named
@@ -131,8 +128,8 @@ func (s *bridgeSet) change(ctx context.Context, b *shoal.Broker, next []*namedBr
 		}
 		applied = append(applied, "bridges."+name)
 		if wanted == nil {
-			log.Warn("a bridge was removed, and its session still collects messages; if the "+
-				"bridge will not return, delete the session", "client_id", bridgeSession+name)
+			log.Warn("a bridge was removed, and still collects messages; if it will not return, "+
+				"delete them", "bridge", name, "command", "shoalctl consumers delete "+name)
 		}
 	}
 	return applied, restart

@@ -72,6 +72,13 @@ func (c *ctl) complete(kind string) cobra.CompletionFunc {
 			for _, name := range bridgeNames(page.Items) {
 				add(name)
 			}
+		case "CONSUMER":
+			page, _ := get[api.Page[api.Consumer]](ctx, c, "/consumers", nil)
+			for _, consumer := range page.Items {
+				if consumer.Unused {
+					add(consumer.Name)
+				}
+			}
 		case "FILE":
 			return nil, cobra.ShellCompDirectiveDefault
 		}

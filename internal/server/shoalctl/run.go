@@ -141,7 +141,7 @@ func (c *ctl) root() *cobra.Command {
 		}},
 		{"The cluster:", []*cobra.Command{
 			c.status(), c.nodes(), c.drain(), c.undrain(), c.rebalance(), c.listeners(),
-			c.bridges(),
+			c.bridges(), c.consumers(),
 			c.settings(), c.backup(), c.restore(), c.actions(), c.dashboard(),
 		}},
 		{"Setting up:", []*cobra.Command{c.secret(), c.fromMosquitto()}},

@@ -229,7 +229,7 @@ func TestAddAndRemoveBridges(t *testing.T) {
 		require.Equal(t, "t", (<-got).TopicName)
 
 		require.NoError(t, b.RemoveBridge(t.Context(), "b"))
-		require.NoError(t, b.DeleteSession(t.Context(), "$shoal/bridge/b"))
+		require.NoError(t, b.DeleteConsumer(t.Context(), "b"))
 		require.NoError(t, b.Shutdown(t.Context()))
 		require.ErrorIs(t, b.AddBridge(plain), shoal.ErrClosed)
 	})

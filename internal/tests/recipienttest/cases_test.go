@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"net/http"
 	"net/url"
+	"regexp"
 	"slices"
 	"strings"
 	"testing"
@@ -445,8 +446,12 @@ func shown(pathsAndTexts ...string) testCase {
 // queueListed is shown for the lists that have each session.
 func queueListed(session string, more ...string) testCase {
 	id := url.QueryEscape(session)
+	list, listed := "/api/v2/clients?min_queued=3&prefix="+id, `"client_id":`
+	if strings.HasPrefix(session, "$shoal/") {
+		list, listed = "/api/v2/consumers", `"queued":3,[^}]*"`+regexp.QuoteMeta(session)+`"`
+	}
 	return shown(append(more,
-		"/api/v2/clients?min_queued=3&prefix="+id, `"client_id":`,
+		list, listed,
 		"/api/v2/client/messages?client_id="+id, `(?s)("topic":"t/1".*){3}`)...)
 }
 

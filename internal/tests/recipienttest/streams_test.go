@@ -150,7 +150,7 @@ func keepsOwnHistory(t *testing.T, r *recipient) {
 }
 
 // streamFillsBacklog is atLimit for a stream that may grow beyond the backlog. Reading removes
-// nothing from it, so publishers are refused until an operator clears it. The status says why.
+// nothing from it, so publishers are refused until an operator lowers its size. The status says why.
 var streamFillsBacklog testCase = func(t *testing.T, r *recipient) {
 	s := start(t, r, settings{tenant: "acme", onDisk: true, options: []shoal.Option{
 		shoal.WithBacklogLimit(room), shoal.WithBacklogWindow(4),
@@ -166,9 +166,13 @@ var streamFillsBacklog testCase = func(t *testing.T, r *recipient) {
 	require.Equal(t, accepted, s.received())
 	require.Zero(t, s.lost())
 	assert.Regexp(t, "the streams may grow to .* lower their maximum sizes", s.status())
-	_, err := s.broker().ClearQueue(t.Context(), "$shoal/stream/acme/kept")
-	require.NoError(t, err)
-	time.Sleep(time.Second)
+	smaller := s.settings
+	smaller.streamBytes = room / 8
+	for i := range s.nodes {
+		s.restart(i, smaller, func() {})
+	}
+	time.Sleep(10 * time.Second)
+	s.attach()
 	s.works()
 }
 
