@@ -9,13 +9,16 @@ import (
 
 	"github.com/shoalmq/shoal"
 	"github.com/shoalmq/shoal/admin"
+	"github.com/shoalmq/shoal/cluster/clustertest"
 )
 
 func tryConsumers(t *testing.T, s *scene) {
 	s.ok("GET /api/v2/consumers", "", `"items":[]`)
 	db := new(sink)
 	db.hangs.Store(true)
-	b := broker(t, shoal.WithMemoryOnly(), shoal.WithBridge(db))
+	b := clustertest.New(t, 1, clustertest.WithBroker(func(int) []shoal.Option {
+		return []shoal.Option{shoal.WithAnonymous(), shoal.WithBridge(db)}
+	})).Node(0).Broker()
 	f := newFace(t, admin.Config{Broker: b})
 	f.done = s.done
 	f.ok("POST /api/v2/publish", `{"topic":"t","payload":"kept","qos":1}`)

@@ -51,6 +51,8 @@ declare namespace Api {
     "GET /streams": { in: Paging; out: StreamPage };
     "GET /streams/messages": { in: StreamQuery; out: StreamMessagePage };
     "DELETE /streams": { in: StreamRef; out: DeletedStream };
+    "GET /consumers": { in: Record<string, never>; out: ConsumerPage };
+    "DELETE /consumers": { in: ConsumerRef; out: Record<string, never> };
     "GET /tenants": { in: TenantQuery; out: TenantPage };
     "GET /tenant": { in: TenantRef; out: Tenant };
     "POST /tenant": { in: TenantChange; out: Tenant };
@@ -300,6 +302,22 @@ declare namespace Api {
     packets_sent: number;
     receive_maximum: number;
     tls: boolean;
+  }
+  interface Consumer {
+    client_ids: string[];
+    dead_letters: number;
+    name: string;
+    queued: number;
+    queued_bytes: number;
+    unused: boolean;
+  }
+  interface ConsumerPage {
+    items: Consumer[];
+    next?: string;
+    unanswered?: Unanswered[];
+  }
+  interface ConsumerRef {
+    name: string;
   }
   interface Count {
     count: number;

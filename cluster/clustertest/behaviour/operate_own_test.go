@@ -131,6 +131,20 @@ func (w *operated) consumers(i int) []string {
 	})
 }
 
+// crashEach kills one node after another, so that each session fails over.
+func (w *operated) crashEach() {
+	if w.cluster == nil {
+		w.crash(0)
+		return
+	}
+	for i := range w.cluster.Nodes() {
+		w.cluster.Kill(i)
+		time.Sleep(10 * time.Second)
+		w.cluster.Restart(i)
+		time.Sleep(10 * time.Second)
+	}
+}
+
 func TestDeleteConsumer(t *testing.T) {
 	for _, bridge := range []stuckBridge{{}, {spread: true}} {
 		t.Run(fmt.Sprint("spread=", bridge.spread), func(t *testing.T) {
@@ -155,8 +169,7 @@ func deleteConsumers(t *testing.T, w *operated, bridge stuckBridge) {
 	}
 	require.NoError(t, sub.Close())
 	w.publish(0, "t/good", "4")
-	w.crashAll()
-	time.Sleep(5 * time.Second)
+	w.crashEach()
 
 	b = w.node(2)
 	require.Equal(t, []string{
@@ -171,7 +184,7 @@ func deleteConsumers(t *testing.T, w *operated, bridge stuckBridge) {
 	require.NoError(t, b.DeleteConsumer(ctx, "subscription/own"))
 
 	w.publish(0, "t/good", "5")
-	w.crashAll()
+	w.crashEach()
 	require.Empty(t, w.consumers(1))
 	for _, node := range w.brokers() {
 		require.Zero(t, node.Metrics().Sessions)

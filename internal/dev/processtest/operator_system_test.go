@@ -128,6 +128,7 @@ func selectClients(b *browser, s *server) {
 }
 
 func TestRemovedBridges(t *testing.T) {
+	longtest.Only(t, "a browser")
 	t.Parallel()
 	b := newBrowser(t)
 	away := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {

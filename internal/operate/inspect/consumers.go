@@ -100,12 +100,13 @@ func (in *Inspector) askForConsumers(ctx context.Context,
 	inUse = make(map[string]bool)
 	for _, r := range askAll(ctx, in.members(), in.consumers, index) {
 		switch {
+		case r.err == nil:
 		case ctx.Err() != nil:
 			return nil, nil, ctx.Err()
 		case membership.IsUnknownRequest(r.err):
 			return nil, nil, fmt.Errorf("%w: node %s runs an earlier release; finish the upgrade",
 				errors.ErrUnsupported, r.node)
-		case r.err != nil:
+		default:
 			return nil, nil, &UnansweredError{[]Unanswered{unanswered(r.node, r.err)}}
 		}
 		sessions = append(sessions, r.answer.Sessions...)
