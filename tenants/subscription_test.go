@@ -17,6 +17,7 @@ import (
 	"github.com/shoalmq/shoal"
 	"github.com/shoalmq/shoal/cluster"
 	"github.com/shoalmq/shoal/cluster/clustertest"
+	"github.com/shoalmq/shoal/internal/operate/inventory"
 	"github.com/shoalmq/shoal/packets"
 	"github.com/shoalmq/shoal/storage/disk"
 	"github.com/shoalmq/shoal/storage/memory"
@@ -188,7 +189,7 @@ func TestSubscriptionLosesNothingWhileNodesComeAndGo(t *testing.T) {
 		time.Sleep(5 * time.Second)
 		var sessions int
 		for node := range 3 {
-			sessions += w.broker(node).Metrics().Sessions
+			sessions += len(inventory.Of(w.broker(node)).NamedQueues())
 			require.Zero(t, w.broker(node).Metrics().QueuedMessages)
 		}
 		require.Equal(t, 1, sessions)
@@ -515,7 +516,7 @@ func TestSubscriptionOutlivesClustersOfDisposableReplicas(t *testing.T) {
 		w.cluster.Restart(0)
 		h.await(t, 200)
 		time.Sleep(time.Second)
-		require.Equal(t, 1, w.broker(0).Metrics().Sessions)
+		require.Len(t, inventory.Of(w.broker(0)).NamedQueues(), 1)
 		require.Zero(t, w.broker(0).Metrics().QueuedMessages)
 	})
 }

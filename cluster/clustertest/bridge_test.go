@@ -281,18 +281,23 @@ func TestLeftoverOfAnotherNodeIsDeletedSoon(t *testing.T) {
 	bubble.In(t, func(t *testing.T, c *clustertest.Cluster) {
 		other := c.Node((at(t, c) + 1) % 3).Broker()
 		time.Sleep(10 * time.Second)
-		sessions := other.Metrics().Sessions
+		sessions := func() []string {
+			consumers, err := other.Consumers(t.Context())
+			require.NoError(t, err)
+			return consumers[0].ClientIDs
+		}
+		before := sessions()
 		for _, spread := range []bool{true, false} {
 			require.NoError(t, other.RemoveBridge(t.Context(), "ferry"))
 			require.NoError(t, other.AddBridge(&ferry{far: f, spread: spread}))
 		}
-		require.Equal(t, sessions+1, other.Metrics().Sessions)
+		require.Len(t, sessions(), len(before)+1)
 		time.Sleep(3 * time.Second)
 		send(t, c, 0, 0, 1)
 		time.Sleep(3 * time.Second)
 		_, repeated := f.crossed()
 		require.Zero(t, repeated)
-		require.Equal(t, sessions, other.Metrics().Sessions)
+		require.Equal(t, before, sessions())
 	}, ferried(f, false))
 }
 
