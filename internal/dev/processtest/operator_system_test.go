@@ -116,7 +116,7 @@ func selectClients(b *browser, s *server) {
 	b.see("tbody tr:first-child", "<img")
 	b.click("tbody tr:first-child input", "")
 	b.see(".selection", "1 selected")
-	b.click("tbody tr:nth-child(3) input", "") // the second one is the bridge
+	b.click("tbody tr:nth-child(2) input", "")
 	b.see(".selection", "2 selected")
 	b.shoot("selection")
 	b.click(".selection button", "Delete the sessions")
