@@ -52,7 +52,9 @@ func (h *Handler) listStreams(ctx context.Context, _ *call, in api.Paging,
 	page := api.Page[api.Stream]{
 		Items: each(histories.Items, func(s inventory.History) api.Stream {
 			name, tenant, _ := streamname.SplitSession(s.ClientID)
-			return api.Stream{Name: name, Tenant: tenant, Node: s.Node, Bytes: int64(s.Bytes), Removed: true}
+			return api.Stream{
+				Name: name, Tenant: tenant, Node: s.Node, Bytes: int64(s.Bytes), Removed: true,
+			}
 		}),
 		Next: histories.Next,
 		Unanswered: each(histories.Unanswered, func(u inventory.Unanswered) api.Unanswered {

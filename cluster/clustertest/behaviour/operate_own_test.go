@@ -106,7 +106,7 @@ func TestActionsOnClientsRefuseOwnSessions(t *testing.T) {
 				"UnsubscribeClient": second(b.UnsubscribeClient(ctx, id, "t/#")),
 				"Ban":               b.Ban(ctx, shoal.Ban{ClientID: id}),
 			} {
-				assert.ErrorIs(t, err, shoal.ErrInvalidArgument, "%s of %s", action, id)
+				require.ErrorIs(t, err, shoal.ErrInvalidArgument, "%s of %s", action, id)
 			}
 			require.NoError(t, b.Ban(ctx, shoal.Ban{Principal: id}), "a user may have that name")
 			time.Sleep(5 * time.Second)

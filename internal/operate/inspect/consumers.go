@@ -149,7 +149,10 @@ func (in *Inspector) serveConsumers(ctx context.Context, index uint64,
 				return false
 			}
 			c, _, exists := s.Summary()
-			found := consumerSession{c.ClientID, c.Subscriptions, c.Queued + c.InFlight, c.QueuedBytes}
+			found := consumerSession{
+				ClientID: c.ClientID, Subscriptions: c.Subscriptions,
+				Messages: c.Queued + c.InFlight, Bytes: c.QueuedBytes,
+			}
 			if exists && !found.isOfService() {
 				a.Sessions = append(a.Sessions, found)
 			}
