@@ -50,6 +50,7 @@ func (p *Properties) decodeOne(r *reader, at place, id propertyID) {
 		v := r.varint(name)
 		r.checkNumber(at, id, v)
 		p.SubscriptionIdentifiers = append(p.SubscriptionIdentifiers, v)
+		r.checkListLen(name, len(p.SubscriptionIdentifiers))
 	case idSessionExpiryInterval:
 		p.SessionExpiryInterval = Some(r.uint32(name))
 	case idAssignedClientIdentifier:
@@ -85,6 +86,7 @@ func (p *Properties) decodeOne(r *reader, at place, id propertyID) {
 	case idUserProperty:
 		p.UserProperties = append(p.UserProperties,
 			UserProperty{Key: r.text(name), Value: r.text(name)})
+		r.checkListLen(name, len(p.UserProperties))
 	case idMaximumPacketSize:
 		v := r.uint32(name)
 		r.checkNumber(at, id, v)

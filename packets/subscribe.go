@@ -49,6 +49,7 @@ func (p *Subscribe) Decode(h FixedHeader, body []byte, v Version) error {
 		s.setOptions(&r.fault, r.byte(fieldSubscriptionOptions))
 		s.check(&r.fault)
 		p.Subscriptions = append(p.Subscriptions, s)
+		r.checkListLen(fieldTopicFilter, len(p.Subscriptions))
 	}
 	r.checkNotEmpty(len(p.Subscriptions), fieldTopicFilter, "MQTT-3.8.3-3", "MQTT-3.8.3-2")
 	return r.end()

@@ -26,6 +26,7 @@ func (p *Unsubscribe) Decode(h FixedHeader, body []byte, v Version) error {
 			r.failEmpty(fieldTopicFilter)
 		}
 		p.TopicFilters = append(p.TopicFilters, filter)
+		r.checkListLen(fieldTopicFilter, len(p.TopicFilters))
 	}
 	r.checkNotEmpty(len(p.TopicFilters), fieldTopicFilter, "MQTT-3.10.3-2", "MQTT-3.10.3-2")
 	return r.end()

@@ -27,6 +27,16 @@ type reader struct {
 	aliased bool   // strings and slices may refer to the memory of b
 }
 
+// maxListLen limits each list in a packet. An element takes up to eight times its bytes in memory.
+const maxListLen = 100_000
+
+// checkListLen ends the reading of a list that has become too long.
+func (r *reader) checkListLen(field string, n int) {
+	if n > maxListLen {
+		r.fail(PacketTooLarge, field, "occurs more than 100,000 times", "")
+	}
+}
+
 // newReader returns a reader for body. It fails if the fixed header does not match the arguments of
 // Decode.
 func newReader(h FixedHeader, body []byte, v Version, t Type) (r reader) {

@@ -33,6 +33,10 @@ func Compile(source string) (*Program, error) {
 	if len(source) > maxSource {
 		return nil, fmt.Errorf("the expression has %d bytes; it may have %d", len(source), maxSource)
 	}
+	if hasTooManyNodes(source) {
+		return nil, fmt.Errorf("the expression has more than %d nodes, where the left side of ?: and "+
+			"the middle of a < b < c count twice; give such a part a name with let", maxNodes)
+	}
 	// The library checks the expression as it is written, so that its errors name what is there.
 	in := new(inspector)
 	written, err := expr.Compile(source, append(options(), expr.Patch(in), expr.Optimize(false))...)

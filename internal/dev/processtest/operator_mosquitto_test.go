@@ -65,7 +65,9 @@ func TestConfigurationsOfMosquitto(t *testing.T) {
 	mosquittoFiles(t, root+"/etc/mosquitto")
 	mosquittoFiles(t, root+"/mosquitto/config")
 	testcache.DependOn(t, "testdata/mosquitto")
-	paths, err := filepath.Glob("testdata/mosquitto/*.conf")
+	samples, err := filepath.Abs("testdata/mosquitto") // the programs run in a directory of their own
+	require.NoError(t, err)
+	paths, err := filepath.Glob(filepath.Join(samples, "*.conf"))
 	require.NoError(t, err)
 	require.GreaterOrEqual(t, len(paths), 15)
 	for _, path := range paths {
