@@ -322,12 +322,11 @@ func (h *hooks) interceptConnect(ctx context.Context, c engine.ClientInfo, p *pa
 		settings.Will = new(e.Will.toEngine())
 	}
 	if len(e.Rewrites)+len(e.Subscriptions) > 0 {
-		rewrites := slices.DeleteFunc(slices.Clone(e.Rewrites),
-			func(r *topics.Rewrite) bool { return r == nil })
 		settings.Topics = &session.Topics{
-			Rewrites: rewrites, Subscriptions: slices.Clone(e.Subscriptions),
-			HeadOf: streamname.HeadOf,
+			Subscriptions: slices.Clone(e.Subscriptions), HeadOf: streamname.HeadOf,
 		}
+		settings.Topics.SetRewrites(slices.DeleteFunc(slices.Clone(e.Rewrites),
+			func(r *topics.Rewrite) bool { return r == nil }))
 	}
 	return settings, nil
 }

@@ -16,6 +16,7 @@ type Rewrite struct {
 // template is a TopicFilter whose wildcards may have names.
 type template struct {
 	text   string
+	filter string // text without the names
 	levels []string
 	// slots has, for each wildcard, its position among those of the client's template.
 	slots []int
@@ -74,7 +75,8 @@ func (t *template) parse(text string) (wildcards []string, err error) {
 		}
 		wildcards = append(wildcards, level)
 	}
-	if err := ValidateFilter(strings.Join(filter, "/")); err != nil {
+	t.filter = strings.Join(filter, "/")
+	if err := ValidateFilter(t.filter); err != nil {
 		return nil, fmt.Errorf("%w, in %q", err, text)
 	}
 	if strings.HasPrefix(text, sharePrefix) {
@@ -88,6 +90,9 @@ func isWildcardLevel(level string) bool { return level != "" && (level[0] == '+'
 
 // Client returns the first argument of [NewRewrite].
 func (r *Rewrite) Client() string { return r.client.text }
+
+// Filters returns the arguments of [NewRewrite] as TopicFilters, without the names of wildcards.
+func (r *Rewrite) Filters() (client, broker string) { return r.client.filter, r.broker.filter }
 
 // ToBroker translates a TopicName or TopicFilter of the client. It returns false if that does not
 // match. A filter matches if everything that it covers does: "old/a/temp" and "old/+/temp" match

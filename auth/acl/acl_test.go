@@ -3,6 +3,7 @@ package acl_test
 import (
 	"fmt"
 	"math/rand/v2"
+	"slices"
 	"strings"
 	"testing"
 
@@ -330,6 +331,43 @@ func BenchmarkDecide(b *testing.B) {
 	for b.Loop() {
 		if a.Decide(r) != acl.Allowed {
 			b.Fatal("denied")
+		}
+	}
+}
+
+// A long list is searched by an index, and a merged one part by part. Either way, the rule decides
+// that Readable lists first among those that match.
+func TestFirstRuleDecidesInLongAndMergedLists(t *testing.T) {
+	r := rand.New(rand.NewPCG(3, 4))
+	topic := func(levels ...string) string {
+		pick := func() string { return levels[r.IntN(len(levels))] }
+		return pick() + "/" + pick() + "/" + pick()
+	}
+	for range 300 {
+		order := acl.Order(r.IntN(3))
+		rules := make([]acl.Rule, r.IntN(200))
+		for i := range rules {
+			rules[i] = acl.Rule{Effect: acl.Effect(r.IntN(2)), Filter: topic("a", "bb", "c", "d", "+", "%u")}
+		}
+		whole := access(t, order, ann, rules...)
+		cut := r.IntN(len(rules) + 1)
+		head, err := acl.Compile(order, rules[:cut])
+		require.NoError(t, err)
+		tail, err := acl.Compile(order, rules[cut:])
+		require.NoError(t, err)
+		merged := head.Merge(tail).For(ann)
+		ordered := whole.Readable(subscribe("#"))
+		require.Equal(t, ordered, merged.Readable(subscribe("#")))
+		for range 20 {
+			name := topic("a", "bb", "ann", "other")
+			want := acl.NoMatch
+			for _, rule := range slices.Backward(ordered) {
+				if topics.Match(rule.Filter, name) {
+					want = map[bool]acl.Decision{true: acl.Allowed, false: acl.Denied}[rule.Allow]
+				}
+			}
+			require.Equal(t, want, whole.Decide(publish(name)), name)
+			require.Equal(t, want, merged.Decide(publish(name)), name)
 		}
 	}
 }

@@ -5,6 +5,7 @@ import (
 	"slices"
 
 	"github.com/shoalmq/shoal"
+	"github.com/shoalmq/shoal/internal/base/filterlist"
 	"github.com/shoalmq/shoal/topics"
 )
 
@@ -31,48 +32,56 @@ func (d Decision) String() string {
 
 // Access is a [List] for one client. It may be used concurrently. A nil Access has no rules.
 type Access struct {
-	rules  []filled
-	groups []string // the ShareNames that the List names
+	order Order
+	parts []filledPart
+}
+
+// filledPart is a part of a List for one client.
+type filledPart struct {
+	*part
+	own filterlist.List[filled] // the rules with placeholders
 }
 
 // filled is a rule for one client. If filter is empty, the rule applies to all topics.
 type filled struct {
-	compiled
+	*compiled
 	filter  string
 	unknown bool // a value was not permitted in the filter
 }
+
+func filterOf(f *filled) string { return f.filter }
 
 // For returns the rules for a client, with the placeholders replaced.
 func (l *List) For(c Client) *Access {
 	if l == nil {
 		return nil
 	}
-	a := &Access{rules: make([]filled, 0, len(l.rules))}
-	for _, r := range l.rules {
-		if r.group != "" {
-			a.groups = append(a.groups, r.group)
+	a := &Access{order: l.order, parts: make([]filledPart, len(l.parts))}
+	for i, p := range l.parts {
+		own := make([]filled, 0, len(p.templates))
+		for _, r := range p.templates {
+			if filter, ok := r.template.fill(c); ok || r.effect == Deny {
+				own = append(own, filled{compiled: r, filter: filter, unknown: !ok})
+			}
 		}
-		if r.onlyNames {
-			continue
-		}
-		f := filled{compiled: r, unknown: true}
-		if r.template.texts != nil {
-			filter, ok := r.template.fill(c)
-			f.filter, f.unknown = filter, !ok
-		} else {
-			f.actions = Both
-			f.qos = [3]bool{true, true, true}
-		}
-		if f.unknown && r.effect == Allow {
-			continue
-		}
-		a.rules = append(a.rules, f)
-	}
-	if l.order == LongestWins {
-		slices.SortStableFunc(a.rules, byLength)
+		a.parts[i] = filledPart{p, filterlist.New(own, filterOf)}
 	}
 	return a
 }
+
+// compare returns which of two rules the Order examines first, or 0 if their positions decide.
+func (o Order) compare(a, b filled) int {
+	switch o {
+	case DenyWins:
+		return int(a.effect) - int(b.effect)
+	case LongestWins:
+		return byLength(a, b)
+	}
+	return 0
+}
+
+// compareInPart is compare for two rules of one part.
+func (o Order) compareInPart(a, b filled) int { return cmp.Or(o.compare(a, b), a.position-b.position) }
 
 // byLength is the order LongestWins: longer filters come first, and among filters of the same
 // length rules that deny. Rules with an unknown value, which always deny, come before all others.
@@ -141,42 +150,59 @@ func (a *Access) decide(r *shoal.AccessRequest) (Decision, *filled) {
 	if d, by := a.joins(&q); d == Denied {
 		return d, by
 	}
-	for i := range a.rules {
-		if d := a.rules[i].decide(&q); d != NoMatch {
-			return d, &a.rules[i]
-		}
-	}
-	return NoMatch, nil
+	by := a.first(&q, false)
+	return by.decision(), by
 }
 
 // joins also returns the rule that decides, or nil.
 func (a *Access) joins(q *request) (Decision, *filled) {
-	if a == nil || !slices.Contains(a.groups, q.group) {
+	namesGroup := func(p filledPart) bool { return slices.Contains(p.groups, q.group) }
+	if a == nil || q.group == "" || !slices.ContainsFunc(a.parts, namesGroup) {
 		return NoMatch, nil
 	}
-	for i := range a.rules {
-		f := &a.rules[i]
-		if d := f.decide(q); d != NoMatch && f.group != "" {
-			return d, f
-		}
-	}
-	return Denied, nil
+	by := a.first(q, true)
+	return cmp.Or(by.decision(), Denied), by
 }
 
-func (f *filled) decide(q *request) Decision {
-	if !f.about(q) {
-		return NoMatch
-	}
-	if f.effect == Allow {
-		if topics.Covers(f.filter, q.topic) {
-			return Allowed
+// first returns the first rule in the Order that applies, or nil. With needsGroup, the rule must
+// name a shared group.
+func (a *Access) first(q *request, needsGroup bool) (first *filled) {
+	for i := range a.parts {
+		var inPart *filled
+		for _, rules := range [...]filterlist.List[filled]{a.parts[i].fixed, a.parts[i].own} {
+			for f := range rules.For(q.topic) {
+				if (inPart == nil || a.order.compareInPart(*f, *inPart) < 0) &&
+					(!needsGroup || f.group != "") && f.applies(q) {
+					inPart = f
+				}
+			}
 		}
+		if first == nil || inPart != nil && a.order.compare(*inPart, *first) < 0 {
+			first = inPart
+		}
+	}
+	return first
+}
+
+// decision returns what a rule that applies decides. f may be nil.
+func (f *filled) decision() Decision {
+	switch {
+	case f == nil:
 		return NoMatch
+	case f.effect == Allow:
+		return Allowed
 	}
-	if f.filter == "" || topics.Overlap(f.filter, q.topic) {
-		return Denied
+	return Denied
+}
+
+func (f *filled) applies(q *request) bool {
+	switch {
+	case !f.about(q):
+		return false
+	case f.effect == Allow:
+		return topics.Covers(f.filter, q.topic)
 	}
-	return NoMatch
+	return f.filter == "" || topics.Overlap(f.filter, q.topic)
 }
 
 // about reports whether the rule applies to the action, the group, the QoS and the RETAIN flag of
@@ -201,8 +227,15 @@ func (a *Access) Readable(r *shoal.AccessRequest) (rules []shoal.TopicRule) {
 	if d, _ := a.joins(&q); d == Denied {
 		rules = append(rules, shoal.TopicRule{Allow: false})
 	}
-	for i := range a.rules {
-		if f := &a.rules[i]; f.about(&q) {
+	var all []filled
+	for _, p := range a.parts {
+		inPart := slices.Concat(p.fixed.All(), p.own.All())
+		slices.SortFunc(inPart, a.order.compareInPart)
+		all = append(all, inPart...)
+	}
+	slices.SortStableFunc(all, a.order.compare)
+	for _, f := range all {
+		if f.about(&q) {
 			rules = append(rules, shoal.TopicRule{Filter: f.filter, Allow: f.effect == Allow})
 		}
 	}

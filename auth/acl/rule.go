@@ -108,17 +108,7 @@ func ParseOrder(s string) (Order, error) {
 	return 0, fmt.Errorf("acl: unknown order %q; there are %s", s, strings.Join(orders, ", "))
 }
 
-// MaxRules is the maximum number of rules in a [List].
-const MaxRules = 10_000
-
-// List is a checked list of rules, which can be used for any number of clients. A nil List has
-// no rules.
-type List struct {
-	order Order
-	rules []compiled
-}
-
-// compiled is a parsed rule. The zero value stands for an invalid rule, and denies everything.
+// compiled is a parsed rule.
 type compiled struct {
 	effect   Effect
 	actions  Actions
@@ -128,67 +118,8 @@ type compiled struct {
 	group    string // the ShareName that the rule names, or ""
 	// onlyNames is set for a rule that has nothing behind the ShareName. It has no template.
 	onlyNames bool
+	position  int // in its part of a List
 }
-
-// Compile checks a list of rules. If a rule is invalid, it returns an error that contains the
-// number of the rule (starting with 1) and its filter. It then also returns a List in which
-// invalid rules are safe: they allow nothing, or deny everything. Callers should not use the
-// List if they can refuse the whole input instead.
-func Compile(order Order, rules []Rule) (*List, error) {
-	if len(rules) > MaxRules {
-		return Nothing(), fmt.Errorf("acl: %d rules; a list may have %d", len(rules), MaxRules)
-	}
-	l := &List{order: order}
-	var errs []error
-	if int(order) >= len(orders) {
-		errs = append(errs, fmt.Errorf("acl: unknown order %d", order))
-		l.rules = append(l.rules, compiled{})
-	}
-	for i, r := range rules {
-		c, err := r.compile()
-		if err != nil {
-			errs = append(errs, fmt.Errorf("acl: rule %d (%s): %w", i+1, r, err))
-			if r.Effect == Allow {
-				continue
-			}
-			c = compiled{}
-		}
-		l.rules = append(l.rules, c)
-	}
-	if order == DenyWins {
-		slices.SortStableFunc(l.rules, deniesFirst)
-	}
-	return l, errors.Join(errs...)
-}
-
-// Len returns the number of rules.
-func (l *List) Len() int {
-	if l == nil {
-		return 0
-	}
-	return len(l.rules)
-}
-
-// Nothing returns a List that denies everything.
-func Nothing() *List { return &List{rules: []compiled{{}}} }
-
-// Merge returns a List with the rules of l, followed by those of other, in the Order of l.
-// Either may be nil.
-func (l *List) Merge(other *List) *List {
-	switch {
-	case l.Len() == 0:
-		return other
-	case other.Len() == 0:
-		return l
-	}
-	m := &List{order: l.order, rules: slices.Concat(l.rules, other.rules)}
-	if m.order == DenyWins {
-		slices.SortStableFunc(m.rules, deniesFirst)
-	}
-	return m
-}
-
-func deniesFirst(a, b compiled) int { return int(a.effect) - int(b.effect) }
 
 func (r Rule) compile() (compiled, error) {
 	c := compiled{effect: r.Effect, actions: r.Actions, retain: r.Retain}

@@ -4,6 +4,8 @@ import (
 	"errors"
 	"strings"
 	"unicode/utf8"
+
+	"github.com/shoalmq/shoal/internal/base/filterlist"
 )
 
 // Client has the values for the placeholders in filters.
@@ -69,7 +71,7 @@ func (t template) fill(c Client) (filter string, ok bool) {
 		_, _ = b.WriteString(t.texts[i]) // never fails, like the other calls
 		value := c.value(name)
 		if !harmless(value, b.Len() == 0) {
-			return widest(b.String()), false
+			return filterlist.Below(b.String()), false
 		}
 		_, _ = b.WriteString(value)
 	}
@@ -92,13 +94,4 @@ func (c Client) value(name string) string {
 func harmless(value string, first bool) bool {
 	return value != "" && !strings.ContainsAny(value, "/+#\x00") && utf8.ValidString(value) &&
 		(!first || value[0] != '$')
-}
-
-// widest returns a filter for all topics that begin with the complete levels of head. If there are
-// none, it returns "", which stands for all topics including those that begin with '$'.
-func widest(head string) string {
-	if i := strings.LastIndexByte(head, '/'); i >= 0 {
-		return head[:i+1] + "#"
-	}
-	return ""
 }

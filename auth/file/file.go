@@ -262,6 +262,7 @@ func (f *files) parse(data map[string]string) (*contents, error) {
 		sameLine := func(d userfile.Warning) bool { return d.Line == typo.Line }
 		return slices.ContainsFunc(warnings, sameLine)
 	})
+	c.judged = judgedRulesOf(c.mosquitto)
 	// An acl_file has no tenants, so its rules are the same in all.
 	c.noteGroups(sharerules.AllTenants, c.mosquitto.Everybody)
 	c.noteGroups(sharerules.AllTenants, c.mosquitto.Anonymous)

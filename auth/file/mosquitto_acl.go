@@ -11,6 +11,7 @@ import (
 	"github.com/shoalmq/shoal/auth/acl"
 	"github.com/shoalmq/shoal/auth/internal/userfile"
 	"github.com/shoalmq/shoal/auth/source"
+	"github.com/shoalmq/shoal/internal/base/filterlist"
 	"github.com/shoalmq/shoal/internal/broker/sharerules"
 	"github.com/shoalmq/shoal/topics"
 )
@@ -18,6 +19,29 @@ import (
 // judge is the source for an acl_file. It decides as mosquitto does, which differs from package acl
 // in the order of the rules and in the names that a pattern accepts.
 type judge struct{ *files }
+
+// judgedRules has the lists of a userfile.MosquittoACL.
+type judgedRules struct {
+	users     map[string]filterlist.List[acl.Rule] // "" is the anonymous user
+	everybody filterlist.List[acl.Rule]
+}
+
+func judgedRulesOf(m *userfile.MosquittoACL) judgedRules {
+	users := map[string]filterlist.List[acl.Rule]{"": filterlist.New(m.Anonymous, widestFilter)}
+	for name, rules := range m.Users {
+		users[name] = filterlist.New(rules, widestFilter)
+	}
+	return judgedRules{users, filterlist.New(m.Everybody, widestFilter)}
+}
+
+// widestFilter covers a rule with any names in its placeholders, which may have several levels.
+func widestFilter(r *acl.Rule) string {
+	_, filter := sharerules.Split(r.Filter)
+	if head, _, hasPlaceholder := strings.Cut(filter, "%"); hasPlaceholder {
+		return filterlist.Below(head)
+	}
+	return filter
+}
 
 // Judge implements source.Judge.
 func (j judge) Judge(_ context.Context, s *source.Subject,
@@ -27,7 +51,7 @@ func (j judge) Judge(_ context.Context, s *source.Subject,
 	if r.Action == shoal.ActionSubscribe {
 		action = acl.Subscribe
 	}
-	m := j.now.Load().mosquitto
+	m := &j.now.Load().judged
 	if share, _, _ := topics.ParseShare(r.Topic); r.Group != "" && r.Group == share.Group {
 		within := *r // the group is closed; see source.Judge
 		within.Topic = share.Filter
@@ -69,13 +93,12 @@ func decideWhole(rules []shoal.TopicRule, topic string) (acl.Decision, error) {
 // rulesFor returns the rules of a client that concern an action on a TopicName or TopicFilter. The
 // first one that matches a topic decides. The client's own rules come before the patterns, so they
 // can allow what a pattern denies. A rule must name one of groups, of which "" stands for none.
-func rulesFor(m *userfile.MosquittoACL, s *source.Subject, action acl.Actions,
+func rulesFor(m *judgedRules, s *source.Subject, action acl.Actions,
 	topic string, groups ...string,
 ) (list []shoal.TopicRule) {
 	var values *strings.Replacer
-	add := func(rules []acl.Rule) {
-		for i := range rules {
-			r := &rules[i]
+	add := func(rules filterlist.List[acl.Rule]) {
+		for r := range rules.For(topic) {
 			group, filter := sharerules.Split(r.Filter)
 			if r.Actions&action == 0 || filter == "" || !slices.Contains(groups, group) {
 				continue
@@ -94,13 +117,9 @@ func rulesFor(m *userfile.MosquittoACL, s *source.Subject, action acl.Actions,
 			}
 		}
 	}
-	if s.UserName == "" {
-		add(m.Anonymous)
-	} else {
-		add(m.Users[s.UserName])
-	}
+	add(m.users[s.UserName])
 	if !strings.ContainsAny(s.UserName, "+#") && !strings.ContainsAny(s.ClientID, "+#") {
-		add(m.Everybody)
+		add(m.everybody)
 	}
 	return list
 }
@@ -115,12 +134,9 @@ func (c *contents) compileStrictly() error {
 		return l
 	}
 	c.unknown = compile(m.Everybody...)
-	c.nameless = compile(append(m.Anonymous, m.Everybody...)...)
+	c.nameless = compile(m.Anonymous...).Merge(c.unknown)
 	for name, u := range c.users {
-		u.rules = c.unknown
-		if own := m.Users[name]; len(own) > 0 {
-			u.rules = compile(append(own, m.Everybody...)...)
-		}
+		u.rules = compile(m.Users[name]...).Merge(c.unknown)
 	}
 	return errors.Join(errs...)
 }

@@ -19,6 +19,7 @@ type contents struct {
 	unruled   bool      // there are no rules, so everything is allowed
 	// mosquitto has the rules of an acl_file. anyName is set if there is no password_file.
 	mosquitto *userfile.MosquittoACL
+	judged    judgedRules // those rules, unless they are applied strictly
 	anyName   bool
 	typos     []userfile.Warning // in the users file or the acl_file
 	named     sharerules.Set     // the shared groups in all rules
@@ -79,27 +80,26 @@ func parseUsers(path string, data []byte) (*contents, error) {
 	}
 	c := &contents{users: usersByName(f.Users), anonymous: f.Anonymous, typos: f.Typos}
 	c.unknown = compile(f.Rules)
-	c.nameless = compile(append(f.AnonymousRules, f.Rules...))
+	c.nameless = compile(f.AnonymousRules).Merge(c.unknown)
 	c.noteGroups(sharerules.AllTenants, f.Rules)
 	c.noteGroups("", f.AnonymousRules)
-	for _, g := range f.Groups {
+	groups := make(map[string]*acl.List, len(f.Groups))
+	for name, g := range f.Groups {
 		c.noteGroups(sharerules.AllTenants, g.Rules)
+		groups[name] = compile(g.Rules)
 	}
 	for _, u := range f.Users {
 		c.noteGroups(u.Tenant, u.Rules)
-		rules := u.Rules
+		rules := compile(u.Rules)
 		for _, name := range u.Groups {
 			if g := f.Groups[name]; g != nil {
-				rules = append(rules, g.Rules...)
+				rules = rules.Merge(groups[name])
 				u.Inherit(g.Settings)
 			}
 		}
 		c.users[u.Name].user.Limits = u.Limits.ForClient()
 		c.users[u.Name].user.Networks = u.Networks
-		c.users[u.Name].rules = c.unknown
-		if len(rules) > 0 {
-			c.users[u.Name].rules = compile(append(rules, f.Rules...))
-		}
+		c.users[u.Name].rules = rules.Merge(c.unknown)
 	}
 	return c, errors.Join(errs...)
 }

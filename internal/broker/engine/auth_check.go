@@ -20,62 +20,8 @@ import (
 	"github.com/shoalmq/shoal/topics"
 )
 
-// authCache has the decisions of the Authorizer for the client's recent topics.
-type authCache struct {
-	epoch   uint32
-	until   time.Time
-	decided map[authKey]verdict
-}
-
-// verdict is the answer of the Authorizer: Success, or the reason code of a refusal.
-type verdict struct {
-	code   packets.ReasonCode
-	reason string
-}
-
-type authKey struct {
-	topic  string
-	qos    packets.QoS
-	retain bool
-}
-
-const (
-	authCacheSize = 64
-	authCacheTime = time.Minute
-)
-
-// mayPublish returns the answer of the Authorizer, from the cache if possible.
-func (c *Conn) mayPublish(batch *Batch, p *packets.Publish) *refusal {
-	a := &c.ensureExtras().authCache
-	if epoch := c.b.rightsEpoch(); a.decided == nil || a.epoch != epoch ||
-		batch.now.After(a.until) || len(a.decided) >= authCacheSize {
-		*a = authCache{
-			epoch: epoch, until: batch.now.Add(authCacheTime),
-			decided: make(map[authKey]verdict),
-		}
-	}
-	key := authKey{p.TopicName, p.QoS, p.Retain}
-	v, known := a.decided[key]
-	var err error
-	if !known {
-		batch.Flush()
-		err = c.b.authorize(c.context(), &AccessRequest{
-			ClientID: c.clientID, Principal: c.principal, Action: ActionPublish,
-			Topic: strings.Clone(p.TopicName), QoS: p.QoS, Retain: p.Retain,
-		})
-		if err != nil {
-			v = verdict{errs.ReasonCodeOf(err, packets.NotAuthorized), errs.ReasonStringOf(err)}
-		}
-		if !errs.IsTemporary(err) { // otherwise the next message asks again
-			key.topic = strings.Clone(key.topic)
-			a.decided[key] = v
-		}
-	}
-	if !v.code.IsError() {
-		return nil
-	}
-	return &refusal{code: v.code, reason: v.reason, cause: err, drop: metrics.DropNotAuthorized}
-}
+// authCacheTime is how long a decision of the Authorizer is valid.
+const authCacheTime = time.Minute
 
 func (b *Broker) authorize(ctx context.Context, r *AccessRequest) error {
 	if r.Action == ActionSubscribe {

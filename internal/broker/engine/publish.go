@@ -250,16 +250,18 @@ func (c *Conn) awaitServing(batch *Batch) bool {
 // intercept calls the interceptors with a copy of the packet, and replaces p by their result. The
 // exchange with the publisher keeps its QoS, so the QoS for the subscribers is returned.
 func (c *Conn) intercept(batch *Batch, p *packets.Publish) (packets.QoS, *refusal) {
-	batch.Flush() // the interceptors may block
 	own := p.Clone()
 	var packetID uint16
 	if own.QoS > 0 {
 		packetID = own.PacketID
 	}
-	m, err := c.b.hooks.InterceptPublish(c.context(), c.info(), Message{
+	ctx, client := c.context(), c.info()
+	batch.enterHook()
+	m, err := c.b.hooks.InterceptPublish(ctx, client, Message{
 		TopicName: own.TopicName, Payload: own.Payload, QoS: own.QoS, Retain: own.Retain,
 		Properties: own.Properties, Publisher: c.clientID,
 	}, packetID)
+	batch.leaveHook()
 	if errors.Is(err, ErrConsumed) {
 		markHandled(p)
 		return p.QoS, nil

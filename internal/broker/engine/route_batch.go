@@ -54,6 +54,7 @@ type Batch struct {
 	peers       []Peer    // queues to other nodes that have got messages
 	ext         Extension // nil until Extend is called
 	run         ackRun
+	hookFlush   hookFlush
 	// leaseInDoubt: this node may have lost its lease while it routed messages of conn, which
 	// therefore gets no more answers.
 	leaseInDoubt bool
@@ -150,6 +151,7 @@ func (batch *Batch) HasMatches(n int) bool {
 
 // Release flushes what is left and returns the memory to the pool.
 func (batch *Batch) Release() {
+	batch.hookFlush.stop()
 	batch.unanswered = nil
 	batch.Flush()
 	batch.conn = nil

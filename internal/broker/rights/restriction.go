@@ -4,6 +4,7 @@ import (
 	"slices"
 
 	"github.com/shoalmq/shoal/internal/base/codec"
+	"github.com/shoalmq/shoal/internal/base/filterlist"
 	"github.com/shoalmq/shoal/topics"
 )
 
@@ -13,15 +14,19 @@ type Rule struct {
 	Allow  bool
 }
 
+type ruleList = filterlist.List[Rule]
+
+func filterOf(r *Rule) string { return r.Filter }
+
 // Restriction says which topics of one subscription the client may read. Each of its lists of rules
 // must allow a topic. The zero value allows all.
 type Restriction struct {
-	lists     [][]Rule
+	lists     []ruleList
 	suspended bool
 }
 
 // Suspension is the Restriction of a suspended subscription. It allows no topic.
-var Suspension = Restriction{lists: [][]Rule{nil}, suspended: true}
+var Suspension = Restriction{lists: []ruleList{{}}, suspended: true}
 
 // Add adds the rules of one Authorizer, as far as they concern the subscription to a filter. The
 // filter and the rules lack the prefix of their tenant. They are compared without it, because a
@@ -41,7 +46,7 @@ func (r *Restriction) Add(prefix, filter string, rules []Rule) {
 			list = append(list, Rule{prefix + rule.Filter, rule.Allow})
 		}
 	}
-	r.lists = append(r.lists, list)
+	r.lists = append(r.lists, filterlist.New(list, filterOf))
 }
 
 // HasRules reports whether r is not the zero value.
@@ -61,10 +66,10 @@ func (r Restriction) Allows(topic string) bool {
 }
 
 // allows reports whether the first rule that matches a topic allows it.
-func allows(list []Rule, topic string) bool {
-	for i := range list {
-		if list[i].Filter == "" || topics.Match(list[i].Filter, topic) {
-			return list[i].Allow
+func allows(list ruleList, topic string) bool {
+	for rule := range list.For(topic) {
+		if rule.Filter == "" || topics.Match(rule.Filter, topic) {
+			return rule.Allow
 		}
 	}
 	return false
@@ -73,11 +78,11 @@ func allows(list []Rule, topic string) bool {
 // AllowsNone reports whether the client may read no topic that matches a filter. If several rules
 // deny its topics only together, it returns false.
 func (r Restriction) AllowsNone(filter string) bool {
-	return slices.ContainsFunc(r.lists, func(list []Rule) bool {
-		i := slices.IndexFunc(list, func(rule Rule) bool {
+	return slices.ContainsFunc(r.lists, func(list ruleList) bool {
+		i := slices.IndexFunc(list.All(), func(rule Rule) bool {
 			return rule.Allow || rule.Filter == "" || topics.Covers(rule.Filter, filter)
 		})
-		return i < 0 || !list[i].Allow
+		return i < 0 || !list.All()[i].Allow
 	})
 }
 
@@ -85,8 +90,8 @@ func (r Restriction) AllowsNone(filter string) bool {
 func (r Restriction) Append(b []byte) []byte {
 	b = codec.AppendUint(b, uint64(len(r.lists)))
 	for _, list := range r.lists {
-		b = codec.AppendUint(b, uint64(len(list)))
-		for _, rule := range list {
+		b = codec.AppendUint(b, uint64(len(list.All())))
+		for _, rule := range list.All() {
 			b = codec.AppendString(b, rule.Filter)
 			b = codec.AppendBool(b, rule.Allow)
 		}
@@ -101,7 +106,7 @@ func ReadRestriction(in *codec.Reader) (r Restriction) {
 		for range in.Count() {
 			list = append(list, Rule{Filter: in.String(), Allow: in.Bool()})
 		}
-		r.lists = append(r.lists, list)
+		r.lists = append(r.lists, filterlist.New(list, filterOf))
 	}
 	return r
 }

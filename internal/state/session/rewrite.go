@@ -5,6 +5,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/shoalmq/shoal/internal/base/filterlist"
 	"github.com/shoalmq/shoal/packets"
 	"github.com/shoalmq/shoal/topics"
 )
@@ -37,19 +38,32 @@ func Identifiers(ids []uint32) []uint32 {
 // Topics is what interceptors have decided about the topics of a connection, in the client's names.
 // It never changes. Its methods accept nil.
 type Topics struct {
-	Rewrites      []*topics.Rewrite
 	Subscriptions []packets.Subscription // that the broker makes for the client
 	// HeadOf returns the levels that a stream has put before a topic, or "". It may be nil.
 	HeadOf func(name string) string
+
+	byClient, byBroker filterlist.List[*topics.Rewrite]
+}
+
+// SetRewrites keeps rewrites. It is called before t is used.
+func (t *Topics) SetRewrites(rewrites []*topics.Rewrite) {
+	t.byClient = filterlist.New(rewrites, func(r **topics.Rewrite) string {
+		filter, _ := (*r).Filters()
+		return filter
+	})
+	t.byBroker = filterlist.New(rewrites, func(r **topics.Rewrite) string {
+		_, filter := (*r).Filters()
+		return filter
+	})
 }
 
 // ToBroker applies the first Rewrite that matches the TopicName of a message that the client
 // publishes, and returns it too.
 func (t *Topics) ToBroker(topic string) (string, *topics.Rewrite) {
 	if t != nil {
-		for _, r := range t.Rewrites {
-			if rewritten, ok := r.ToBroker(topic); ok {
-				return rewritten, r
+		for r := range t.byClient.For(topic) {
+			if rewritten, ok := (*r).ToBroker(topic); ok {
+				return rewritten, *r
 			}
 		}
 	}
@@ -62,13 +76,13 @@ func (t *Topics) ToBrokerAndBack(topic string) (string, *topics.Rewrite) {
 	if t == nil {
 		return topic, nil
 	}
-	for _, r := range t.Rewrites {
-		rewritten, ok := r.ToBroker(topic)
+	for r := range t.byClient.For(topic) {
+		rewritten, ok := (*r).ToBroker(topic)
 		if !ok {
 			continue
 		}
-		if _, ok := r.ToClient(rewritten); ok {
-			return rewritten, r
+		if _, ok := (*r).ToClient(rewritten); ok {
+			return rewritten, *r
 		}
 	}
 	return topic, nil
@@ -77,16 +91,17 @@ func (t *Topics) ToBrokerAndBack(topic string) (string, *topics.Rewrite) {
 // ToClient returns the name under which a client gets a message for subscriptions with these
 // identifiers.
 func (t *Topics) ToClient(name string, ids []uint32) string {
-	if t == nil || len(ids) == 0 {
+	if t == nil || !slices.ContainsFunc(ids, IsMark) {
 		return name
 	}
 	head := ""
 	if t.HeadOf != nil {
 		head = t.HeadOf(name)
 	}
-	for _, r := range t.Rewrites {
-		if slices.Contains(ids, MarkOf(r)) {
-			if asked, ok := r.ToClient(strings.TrimPrefix(name, head)); ok {
+	topic := strings.TrimPrefix(name, head)
+	for r := range t.byBroker.For(topic) {
+		if slices.Contains(ids, MarkOf(*r)) {
+			if asked, ok := (*r).ToClient(topic); ok {
 				return head + asked
 			}
 		}

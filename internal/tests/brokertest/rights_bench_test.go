@@ -80,9 +80,14 @@ func (c *benchClient) ask(b *testing.B, p packets.Packet) {
 func (c *benchClient) subscribe(b *testing.B, filters int) {
 	b.Helper()
 	for i := range filters {
-		sub := packets.Subscription{TopicFilter: fmt.Sprintf("t/%d/#", i), QoS: 1}
-		c.ask(b, &packets.Subscribe{PacketID: 1, Subscriptions: []packets.Subscription{sub}})
+		c.subscribeTo(b, fmt.Sprintf("t/%d/#", i))
 	}
+}
+
+func (c *benchClient) subscribeTo(b *testing.B, filter string) {
+	b.Helper()
+	sub := packets.Subscription{TopicFilter: filter, QoS: 1}
+	c.ask(b, &packets.Subscribe{PacketID: 1, Subscriptions: []packets.Subscription{sub}})
 }
 
 func (c *benchClient) flush() error {

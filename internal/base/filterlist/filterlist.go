@@ -1,0 +1,109 @@
+// Package filterlist searches an ordered list whose items have TopicFilters, such as access rules
+// or rewrites. It only narrows the list down. The caller decides whether an item applies.
+package filterlist
+
+import (
+	"crypto/sha256"
+	"iter"
+	"runtime"
+	"slices"
+	"strings"
+	"sync"
+	"weak"
+
+	"github.com/shoalmq/shoal/topics"
+)
+
+// longestScanned is the length up to which a list has no index, which takes several kilobytes.
+const longestScanned = 32
+
+// List never changes, and may be used concurrently. The zero List is empty.
+type List[T any] struct {
+	items []T
+	index func() *index // nil for a short list
+}
+
+// New returns the List of items, which it keeps. filterOf returns a valid TopicFilter that matches
+// each TopicName to which an item may apply, or "" for all of them.
+func New[T any](items []T, filterOf func(*T) string) List[T] {
+	if len(items) <= longestScanned {
+		return List[T]{items: items}
+	}
+	return List[T]{items, sync.OnceValue(func() *index {
+		filters := make([]string, len(items))
+		for i := range items {
+			filters[i] = filterOf(&items[i])
+		}
+		return indexOf(filters)
+	})}
+}
+
+// All returns the items. The caller must not change them.
+func (l List[T]) All() []T { return l.items }
+
+// For returns the items that may apply to a topic, in order. For a TopicFilter with wildcards,
+// those are all items.
+func (l List[T]) For(topic string) iter.Seq[*T] {
+	return func(yield func(*T) bool) {
+		var found []int
+		n := len(l.items)
+		if l.index != nil && topics.ValidateName(topic) == nil {
+			found = l.index().search(topic)
+			n = len(found)
+		}
+		for i := range n {
+			if found != nil {
+				i = found[i]
+			}
+			if !yield(&l.items[i]) {
+				return
+			}
+		}
+	}
+}
+
+// Below returns a TopicFilter for all names that begin with the complete levels of head. If there
+// are none, it returns "", which also stands for the names that begin with '$'.
+func Below(head string) string {
+	if i := strings.LastIndexByte(head, '/'); i >= 0 {
+		return head[:i+1] + "#"
+	}
+	return ""
+}
+
+// index has the positions of the items.
+type index struct {
+	byFilter topics.Index[int]
+	always   []int
+}
+
+func (x *index) search(name string) []int {
+	found := x.byFilter.AppendMatches(slices.Clone(x.always), name)
+	slices.Sort(found)
+	return found
+}
+
+// indexes has a weak.Pointer for the hash of each list of filters that is in use. The connections
+// of a fleet have equal lists, and so share one index.
+var indexes sync.Map
+
+func indexOf(filters []string) *index {
+	key := sha256.Sum256([]byte(strings.Join(filters, "\x00")))
+	if known, ok := indexes.Load(key); ok {
+		if x := known.(weak.Pointer[index]).Value(); x != nil { //nolint:forcetypeassert // see indexes
+			return x
+		}
+	}
+	x := new(index)
+	for i, filter := range filters {
+		if filter == "" {
+			x.always = append(x.always, i)
+		} else {
+			x.byFilter.AddOwned(filter, i)
+		}
+	}
+	pointer := weak.Make(x)
+	indexes.Store(key, pointer)
+	runtime.AddCleanup(x, func(key [sha256.Size]byte) { indexes.CompareAndDelete(key, pointer) }, key)
+	return x
+}
