@@ -84,6 +84,11 @@ func (c *checker) checkDue(m *message) {
 			c.accept(gapWillWhileStoreFails)
 			continue
 		}
+		// A CONNECT waits only for a limited time until the shared store has its will.
+		if !s.got(m) && c.losesAllBetween(k.connect, k.connack) {
+			c.accept(gapWillAfterTotalLoss)
+			continue
+		}
 		c.Summary.WillsDue++
 		if !s.got(m) {
 			c.found(WillLost, s.client, m, []int{
@@ -93,6 +98,13 @@ func (c *checker) checkDue(m *message) {
 				"the will %q of %s to %q was due and never came, though the session had subscribed to %q before", m.name, k.client, m.topic, sub.TopicFilter)
 		}
 	}
+}
+
+// losesAllBetween reports whether the nodes have lost all their data between two events.
+func (m *model) losesAllBetween(from, to int) bool {
+	return slices.ContainsFunc(m.faults, func(f int) bool {
+		return m.h[f].Fault == FaultLoseAll && from < f && f < to
+	})
 }
 
 // storeFaults are the faults during which a single broker cannot write to its store.

@@ -32,6 +32,22 @@ func TestWills(t *testing.T) {
 			s.wait(more)
 			k.drained()
 		}, one(history.WillLost)},
+		{"not published, all data was lost while it connected", func(s *script) {
+			k := s.persistent("k", "will")
+			w, ack := s.as("w", "n2").begin(clean, willOf("w", 0))
+			s.fault(history.FaultLoseAll, "")
+			w.add(ack).drop()
+			s.wait(more)
+			k.drained()
+		}, nil},
+		{"not published, all data was lost after its CONNACK", func(s *script) {
+			k := s.persistent("k", "will")
+			w := s.as("w", "n2").open(clean, willOf("w", 0))
+			s.fault(history.FaultLoseAll, "")
+			w.drop()
+			s.wait(more)
+			k.drained()
+		}, one(history.WillLost)},
 		{"not published yet", func(s *script) {
 			k := s.persistent("k", "will")
 			s.as("w", "n2").open(keep, willOf("w", 60)).drop()
