@@ -62,6 +62,8 @@ func (p *plan) readFile() {
 		p.wrong(0, "it is an archive; unpack it, or for a backup of EMQX 5, see docs/migrating.md#users-of-emqx")
 	case strings.TrimSpace(text) == "":
 		p.wrong(0, "it is empty")
+	case (f.Format == CSV || f.Format == MosquittoPasswords) && rowsIn(text) > maxRows:
+		p.wrong(0, "an import can have %d users; split the file", maxImported)
 	case f.Format == CSV:
 		p.readCSV(text)
 	case f.Format == YAML:
@@ -75,6 +77,21 @@ func (p *plan) readFile() {
 	default:
 		p.wrong(0, "%v", unknownFormat(f.Format))
 	}
+}
+
+// maxRows leaves room for titles and headings. plan.add counts the users themselves.
+const maxRows = maxImported + 1000
+
+// rowsIn counts the rows that are neither empty nor comments, without building them.
+func rowsIn(text string) (rows int) {
+	inQuotes := false
+	for line := range strings.Lines(text) {
+		if !inQuotes && strings.Trim(line, ",;|\" \t\n") != "" && line[0] != '#' {
+			rows++
+		}
+		inQuotes = inQuotes != (strings.Count(line, `"`)%2 == 1)
+	}
+	return rows
 }
 
 func unknownFormat(f Format) error {

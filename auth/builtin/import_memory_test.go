@@ -1,6 +1,8 @@
 package builtin_test
 
 import (
+	"fmt"
+	"runtime"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -9,6 +11,7 @@ import (
 
 	"github.com/shoalmq/shoal"
 	"github.com/shoalmq/shoal/auth/builtin"
+	"github.com/shoalmq/shoal/internal/testkit/alone"
 	"github.com/shoalmq/shoal/packets"
 )
 
@@ -25,4 +28,29 @@ func TestImportThatExceedsTheMemoryLimitIsRefusedAtOnce(t *testing.T) {
 			require.ErrorContains(t, err, "split the file")
 		}
 	})
+}
+
+func TestImportBeyondItsLimitsIsRefusedBeforeItIsBuilt(t *testing.T) {
+	if alone.Rerun(t) {
+		return
+	}
+	var csv, passwords strings.Builder
+	csv.WriteString("name,password\n")
+	for i := range 1_100_000 {
+		fmt.Fprintf(&csv, "%x,y\n", i)
+		fmt.Fprintf(&passwords, "%x:$6$y\n", i)
+	}
+	r := start(t, builtin.Config{}, shoal.WithMemoryLimit(0))
+	for text, want := range map[string]string{
+		csv.String():       "an import can have 1000000 users",
+		passwords.String(): "an import can have 1000000 users",
+		"users: {x: {groups: [" + strings.Repeat("a,", 5_000_000) + "]}}": "more than 4000000 entries",
+	} {
+		var before, after runtime.MemStats
+		runtime.ReadMemStats(&before)
+		_, err := r.Import(t.Context(), builtin.ImportOptions{}, files(text)...)
+		runtime.ReadMemStats(&after)
+		require.Less(t, after.TotalAlloc-before.TotalAlloc, uint64(12*len(text)), text[:20])
+		require.ErrorContains(t, err, want)
+	}
 }

@@ -39,13 +39,12 @@ func Read(path string) (string, error) {
 	return Decode(data), err
 }
 
-var lineEnds = strings.NewReplacer("\r\n", "\n", "\r", "\n", "\n\ufeff", "\n")
-
 // Decode converts UTF-16 to UTF-8 and all line ends to LF. It removes byte order marks, also those
 // at the start of a later line, where they remain when files are concatenated.
 func Decode(data []byte) string {
-	// The second pass removes the marks behind line ends that the first one has converted.
-	return lineEnds.Replace(lineEnds.Replace(toUTF8(data)))
+	text := strings.ReplaceAll(toUTF8(data), "\r\n", "\n")
+	text = strings.ReplaceAll(text, "\r", "\n")
+	return strings.ReplaceAll(text, "\n\ufeff", "\n")
 }
 
 // toUTF8 removes a byte order mark, and converts UTF-16, which Windows PowerShell writes by

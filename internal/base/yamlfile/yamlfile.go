@@ -20,14 +20,26 @@ import (
 // maxProblems is the maximum number of errors that are reported for one file.
 const maxProblems = 20
 
+// maxEntries limits the values of a file, each of which takes hundreds of bytes in its tree.
+const maxEntries = 4_000_000
+
+// entriesIn counts the characters that can begin or separate the values of a file.
+func entriesIn(text string) (n int) {
+	for _, mark := range []string{"\n", ",", "[", "{", "- ", "? "} {
+		n += strings.Count(text, mark)
+	}
+	return n
+}
+
 // Parse returns the top node of the only document in a file, or nil if the file has no content.
 // Errors begin with path and the line.
 func Parse(path string, data []byte) (*yaml.Node, error) {
 	text := textfile.Decode(data)
-	f := &file{
-		path: path, lines: strings.Split(otherLineEnds.Replace(text), "\n"),
-		used: make(map[*yaml.Node]bool),
+	lines := otherLineEnds.Replace(text)
+	if entriesIn(lines) > maxEntries {
+		return nil, fmt.Errorf("%s: it has more than %d entries; split it", path, maxEntries)
 	}
+	f := &file{path: path, lines: strings.Split(lines, "\n"), used: make(map[*yaml.Node]bool)}
 	f.checkLines()
 	if len(f.problems) > 0 {
 		return nil, errors.Join(f.problems...)

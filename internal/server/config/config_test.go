@@ -328,3 +328,13 @@ func TestPortsFollowTheGossipPort(t *testing.T) {
 	require.False(t, load(t, node, []string{"-data-dir", "d", "-log-level", "warn"}).IsNode(),
 		"that is the demonstration")
 }
+
+func TestOnlyTheFirstMistakesAreReported(t *testing.T) {
+	for _, entry := range []string{"{x: 1}", "1", "{address: x}"} {
+		text := "listeners: [" + strings.Repeat(entry+",", 5000) + "]\n"
+		_, err := config.Load(single, []string{"-conf", file(t, text)}, nil, new(bytes.Buffer))
+		require.Error(t, err)
+		require.Equal(t, 100, strings.Count(err.Error(), "\n"), entry)
+		require.Regexp(t, `\nand \d+ more mistakes$`, err.Error())
+	}
+}

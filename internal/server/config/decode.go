@@ -62,7 +62,17 @@ func (d *decoder) decode(path string, data []byte, into any) error {
 	d.file = path
 	d.lines = make(map[string]int)
 	d.section(root, reflect.ValueOf(into).Elem(), "")
-	return errors.Join(d.problems...)
+	return joinMistakes(d.problems)
+}
+
+// maxMistakes is how many mistakes of one file are reported.
+const maxMistakes = 100
+
+func joinMistakes(all []error) error {
+	if more := len(all) - maxMistakes; more > 0 {
+		all = append(all[:maxMistakes:maxMistakes], fmt.Errorf("and %d more mistakes", more))
+	}
+	return errors.Join(all...)
 }
 
 func (d *decoder) problem(n *yaml.Node, format string, args ...any) {

@@ -1,7 +1,6 @@
 package config
 
 import (
-	"errors"
 	"fmt"
 )
 
@@ -32,7 +31,7 @@ func ParseRule(path string, data []byte) (*RuleFile, error) {
 	for i, a := range f.Actions {
 		v.word(fmt.Sprintf("actions[%d].qos", i), a.QoS, "", "0", "1", "2")
 	}
-	return f, errors.Join(v.errs...)
+	return f, joinMistakes(v.errs)
 }
 
 // RuleAction is an action of a MessageRule.

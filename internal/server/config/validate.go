@@ -62,7 +62,7 @@ func (l *Loaded) validate() error {
 	if l.Program.Cluster && l.IsNode() {
 		v.cluster()
 	}
-	return errors.Join(v.errs...)
+	return joinMistakes(v.errs)
 }
 
 // responseInformation checks the template, which clients take for the beginning of a topic.

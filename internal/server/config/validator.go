@@ -1,7 +1,6 @@
 package config
 
 import (
-	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -34,7 +33,7 @@ func (v *validator) usageError() error {
 	if len(v.errs) == 0 {
 		return nil
 	}
-	return &UsageError{errors.Join(v.errs...)}
+	return &UsageError{joinMistakes(v.errs)}
 }
 
 func (v *validator) oneOf(path string, n, from, to int) {
