@@ -120,14 +120,25 @@ func (n *clusterNode) hearRoom(_ context.Context, from string, request []byte) (
 // limitBacklog records the room of a node's disk, and applies the limit of the smallest one.
 func (n *clusterNode) limitBacklog(node string, room int64) {
 	bytes, _ := n.b.BacklogBytes()
-	d := &n.disks
+	n.disks.mu.Lock()
+	defer n.disks.mu.Unlock()
+	least, free := n.disks.record(node, node == n.Name(), room, bytes)
+	n.b.LimitBacklog(least.bytes)
+	n.b.SetDiskRoom(free)
+	if n.spool != nil {
+		n.spool.SetRoom(least.room)
+	}
+}
+
+// record returns the limit of the smallest disk with little room, and the least room that is known.
+// bytes is the size of the backlog. The caller holds d.mu.
+func (d *disks) record(node string, isOwn bool, room, bytes int64) (least diskLimit, free int64) {
 	now := time.Now()
-	d.mu.Lock()
-	defer d.mu.Unlock()
 	if d.limits == nil {
 		d.limits = make(map[string]diskLimit)
+		d.ownRoom = math.MaxInt64 // another node may report before the first check
 	}
-	if node == n.Name() {
+	if isOwn {
 		d.ownRoom = room
 	}
 	// Without a backlog there is nothing to limit, however full the disk is.
@@ -135,7 +146,7 @@ func (n *clusterNode) limitBacklog(node string, room int64) {
 	maps.DeleteFunc(d.limits, func(_ string, l diskLimit) bool {
 		return l.room >= littleRoom || now.After(l.until)
 	})
-	least := diskLimit{room: math.MaxInt64}
+	least = diskLimit{room: math.MaxInt64}
 	for _, l := range d.limits {
 		if least.bytes == 0 || l.bytes < least.bytes {
 			least = l
@@ -144,9 +155,5 @@ func (n *clusterNode) limitBacklog(node string, room int64) {
 	if least.room == 0 {
 		least.bytes = metrics.NoRoom
 	}
-	n.b.LimitBacklog(least.bytes)
-	n.b.SetDiskRoom(min(d.ownRoom, least.room))
-	if n.spool != nil {
-		n.spool.SetRoom(least.room)
-	}
+	return least, min(d.ownRoom, least.room)
 }
