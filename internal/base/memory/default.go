@@ -24,7 +24,13 @@ const (
 func newDefault(root fs.FS) *Budget {
 	b := newBudget(nil, debug.FreeOSMemory).WithLive(liveHeap)
 	b.lasting = defaultLastingShare
-	b.size = func() int64 { return available(root) }
+	b.size = func() int64 {
+		sizes, isComplete := ReadSizes(root)
+		if !isComplete && b.Limit() > 0 {
+			return b.Limit()
+		}
+		return sizes.available()
+	}
 	b.used = func() uint64 {
 		// With a limit of its own, the runtime lets garbage fill the memory up to that limit, and
 		// collects the garbage in time.

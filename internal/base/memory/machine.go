@@ -1,6 +1,7 @@
 package memory
 
 import (
+	"errors"
 	"fmt"
 	"io/fs"
 	"math"
@@ -22,13 +23,39 @@ func MachineSize(root fs.FS) int64 {
 	return int64(min(size, math.MaxInt))
 }
 
+// Sizes is the memory that a process has, in bytes. A size is 0 if there is none or it is not known.
+type Sizes struct {
+	Container, Machine int64
+	File               string // has the limit of the container
+}
+
+// ReadSizes returns false if a file exists but cannot be read now, as while the process has no free
+// descriptors. The sizes may then lack a limit that still holds.
+func ReadSizes(root fs.FS) (s Sizes, isComplete bool) {
+	watched := &watchedFS{FS: root}
+	s.Container, s.File = ContainerLimit(watched)
+	s.Machine = MachineSize(watched)
+	return s, !watched.hasFailed
+}
+
+type watchedFS struct {
+	fs.FS
+	hasFailed bool
+}
+
+func (w *watchedFS) Open(name string) (fs.File, error) {
+	f, err := w.FS.Open(name)
+	if err != nil && !errors.Is(err, fs.ErrNotExist) && !errors.Is(err, fs.ErrPermission) {
+		w.hasFailed = true
+	}
+	return f, err
+}
+
 // available returns the memory of the container or the machine, whichever is less, or 0 if neither
 // is known.
-func available(root fs.FS) int64 {
-	container, _ := ContainerLimit(root)
-	machine := MachineSize(root)
-	if container == 0 || machine == 0 {
-		return max(container, machine)
+func (s Sizes) available() int64 {
+	if s.Container == 0 || s.Machine == 0 {
+		return max(s.Container, s.Machine)
 	}
-	return min(container, machine)
+	return min(s.Container, s.Machine)
 }

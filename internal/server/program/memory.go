@@ -48,8 +48,9 @@ func (m *memoryLimits) undo() { debug.SetMemoryLimit(m.original) }
 // update reads the container's limit, and sets that of the Go runtime. It reports whether the
 // limit of the process has changed.
 func (m *memoryLimits) update() (changed bool) {
-	process, file := m.ofProcess()
-	if process == m.process {
+	sizes, isComplete := memory.ReadSizes(m.root)
+	process, file := m.ofProcess(sizes)
+	if process == m.process || !isComplete && m.process != 0 {
 		return false
 	}
 	m.process = process
@@ -71,12 +72,11 @@ func (m *memoryLimits) update() (changed bool) {
 // ofProcess returns GOMEMLIMIT if that is set, and otherwise a share of the container's limit.
 // Outside a container, or in one that is larger than the machine, the default is a share of the
 // machine.
-func (m *memoryLimits) ofProcess() (limit int64, file string) {
+func (m *memoryLimits) ofProcess(sizes memory.Sizes) (limit int64, file string) {
 	if os.Getenv("GOMEMLIMIT") != "" {
 		return m.original, ""
 	}
-	container, file := memory.ContainerLimit(m.root)
-	machine := memory.MachineSize(m.root)
+	container, machine := sizes.Container, sizes.Machine
 	isAuto := m.settings.Limits.Memory == config.MemoryAuto
 	switch {
 	case isAuto && machine > 0 && (container == 0 || container >= machine):
@@ -84,7 +84,7 @@ func (m *memoryLimits) ofProcess() (limit int64, file string) {
 	case container == 0:
 		return m.original, ""
 	}
-	return container / 100 * containerShare, file
+	return container / 100 * containerShare, sizes.File
 }
 
 // followContainer applies a changed limit of the container. It runs on the goroutine that reloads

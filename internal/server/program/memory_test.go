@@ -3,9 +3,11 @@ package program
 import (
 	"fmt"
 	"io"
+	"io/fs"
 	"log/slog"
 	"math"
 	"runtime/debug"
+	"syscall"
 	"testing"
 	"testing/fstest"
 
@@ -88,4 +90,19 @@ func TestChosenMemoryLimitsStay(t *testing.T) {
 	a, b = startIn(t, c)
 	a.followContainer(b)
 	require.Zero(t, b.Metrics().MemoryLimit)
+}
+
+// withoutDescriptors is the file system of a process that can open no more files.
+type withoutDescriptors struct{}
+
+func (withoutDescriptors) Open(string) (fs.File, error) { return nil, syscall.EMFILE }
+
+func TestMemoryLimitStaysWhileItCannotBeRead(t *testing.T) {
+	t.Setenv("GOMEMLIMIT", "")
+	c := newContainer()
+	c.set("memory.max", 400_000_000)
+	a, b := startIn(t, c)
+	a.memory.root = withoutDescriptors{}
+	a.followContainer(b)
+	require.EqualValues(t, 360_000_000, b.Metrics().MemoryLimit)
 }
