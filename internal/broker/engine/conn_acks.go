@@ -293,9 +293,15 @@ func (c *Conn) awaitAcks() {
 // that packet, and their subscribers would get them on each attempt.
 const lastAcksTimeout = 2 * time.Second
 
+// leaveAcksTimeout is the closeReason.ackTimeout of a stop, a drain and a rebalance.
+const leaveAcksTimeout = 5 * time.Second
+
 // finishAcks waits for the pending acknowledgements before the connection ends. It does not wait if
-// the connection was kicked, except for a refused message.
+// the connection was kicked, except for a refused message or with an ackTimeout.
 func (c *Conn) finishAcks(timeout time.Duration) {
+	if why := c.closing.Load(); why != nil && why.ackTimeout > 0 {
+		timeout = why.ackTimeout
+	}
 	timer := time.NewTimer(timeout)
 	defer timer.Stop()
 	for {
@@ -303,7 +309,7 @@ func (c *Conn) finishAcks(timeout time.Duration) {
 		waiting := len(c.acks.waiting()) > 0 && !c.broken
 		c.mu.Unlock()
 		why := c.closing.Load()
-		if !waiting || why != nil && why.reason != reasonInDoubt {
+		if !waiting || why != nil && why.reason != reasonInDoubt && why.ackTimeout == 0 {
 			return
 		}
 		select {

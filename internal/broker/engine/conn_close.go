@@ -24,14 +24,28 @@ type closeReason struct {
 	isRevoked bool // the user has lost its rights, so the will is not published
 	// drainInput lets the reader handle the packets that have already arrived; see Conn.drainInput.
 	drainInput bool
+	// ackTimeout, if it is set, is how long the connection stays open for the acknowledgements of
+	// the messages that it has accepted. The client would otherwise send those messages again.
+	ackTimeout time.Duration
 }
 
-// kick closes the connection. It may be called on any goroutine and with any lock held. Only the
-// first call counts, except that a call without drainInput replaces one with it.
+// firmness orders the reasons by how little a connection may still do before it is closed.
+func (why *closeReason) firmness() int {
+	switch {
+	case why.drainInput:
+		return 0
+	case why.ackTimeout > 0:
+		return 1
+	}
+	return 2
+}
+
+// kick closes the connection. It may be called on any goroutine and with any lock held. A later
+// call counts only if its reason is firmer.
 func (c *Conn) kick(why closeReason) {
 	for {
 		old := c.closing.Load()
-		if old != nil && (!old.drainInput || why.drainInput) {
+		if old != nil && why.firmness() <= old.firmness() {
 			return
 		}
 		if c.closing.CompareAndSwap(old, &why) {

@@ -157,6 +157,7 @@ func (s *Session) Redirect(before time.Time, reason, reference string) bool {
 	if ok {
 		s.conn.kick(closeReason{
 			code: packets.UseAnotherServer, reason: reason, reference: reference,
+			ackTimeout: leaveAcksTimeout,
 		})
 	}
 	return ok

@@ -153,8 +153,9 @@ func (b *Broker) closeListeners() {
 	}
 }
 
-// closeAllConns closes all connections and waits until they have ended. If there is another node
-// for the clients, it closes a limited number per second. It returns early when abort is closed.
+// closeAllConns closes all connections and waits until they have ended. Each connection stops
+// reading, and first acknowledges what it has accepted. If there is another node for the clients,
+// closeAllConns closes a limited number per second. It returns early when abort is closed.
 func (b *Broker) closeAllConns(ctx context.Context, perSecond int, abort <-chan struct{}) error {
 	paced := false
 	if cl := b.cluster; cl != nil {
@@ -192,7 +193,12 @@ func (b *Broker) closeAllConns(ctx context.Context, perSecond int, abort <-chan 
 		if ctx.Err() != nil {
 			return ctx.Err()
 		}
-		c.kick(b.shutdownReason())
+		why := b.shutdownReason()
+		why.ackTimeout = leaveAcksTimeout
+		if end, ok := ctx.Deadline(); ok { // the node needs the rest of the time to leave
+			why.ackTimeout = max(0, min(why.ackTimeout, time.Until(end)/4))
+		}
+		c.kick(why)
 	}
 	for _, c := range conns { // their wills must be published before the node leaves
 		select {
