@@ -42,9 +42,9 @@ func (p *pin) isComplete() bool { return p.last <= p.lane.completed.Load() }
 // laneInterval is the time between two checks of a lane's Spaces.
 const laneInterval = time.Second
 
-// shardDelay is how long the changes that nobody waits for collect in the lane of a shard; see
-// lazy.go. With many shards, each of them would otherwise have a commit of its own.
-const shardDelay = 50 * time.Millisecond
+// laneDelay is how long the changes that nobody waits for collect in a lane; see lazy.go. Each of
+// them would otherwise have a commit of its own, and no acknowledgement could linger.
+const laneDelay = 50 * time.Millisecond
 
 // Run commits changes until ctx ends, and then once more.
 func (w *SharedWriter) Run(ctx context.Context) {
@@ -139,7 +139,7 @@ func (w *SharedWriter) laneNamed(shard string) *lane {
 	writer.Gate = like.Gate
 	writer.InDoubt = like.InDoubt
 	writer.teller = shardTeller{w.shards, shard}
-	writer.SetDelay(shardDelay)
+	writer.SetDelay(laneDelay)
 	l := w.addLane(shard, writer)
 	ctx, stop := context.WithCancel(w.life)
 	l.stop = stop

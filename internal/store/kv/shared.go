@@ -59,6 +59,7 @@ func NewSharedWriter(first *FencedWriter) *SharedWriter {
 	}
 	w.life, w.stop = context.WithCancel(context.Background())
 	w.shards, _ = first.store.(ShardedStorage)
+	first.SetDelay(laneDelay)
 	w.first = w.addLane("", first)
 	first.numbered = func() bool { return !w.IsSharded() }
 	return w

@@ -26,13 +26,15 @@ func (w *SharedWriter) thenSync(a *ack.Pending, wait Wait) *ack.Pending {
 	if _, ok := w.Store().(Syncer); !ok {
 		return a
 	}
-	return ack.NewPending(func(code packets.ReasonCode) {
+	committed := ack.NewPending(func(code packets.ReasonCode) {
 		if code.IsError() {
 			a.Finish(code)
 			return
 		}
 		w.addSyncWait(syncWait{a, wait, time.Now()})
 	})
+	committed.SetLinger(a.Linger())
+	return committed
 }
 
 // addSyncWait finishes one count of s.a when all shards of its Spaces are synced.
