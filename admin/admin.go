@@ -158,7 +158,7 @@ func New(cfg Config) (*Handler, error) {
 		return nil, err
 	}
 	registry := prometheus.NewRegistry()
-	registry.MustRegister(&collector{h}, collectors.NewGoCollector(),
+	registry.MustRegister(&collector{h: h, withComqtt: true}, collectors.NewGoCollector(),
 		collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}))
 	for _, c := range cfg.Collectors {
 		if err := registry.Register(c); err != nil {

@@ -237,6 +237,9 @@ func TestCollectorInTheRegistryOfAProgram(t *testing.T) {
 			families, err := registry.Gather()
 			require.NoError(t, err)
 			for _, f := range families {
+				require.Regexp(t, "^(shoal|go)_", f.GetName())
+			}
+			for _, f := range families {
 				if f.GetName() == "shoal_ready" {
 					return f.GetMetric()[0].GetGauge().GetValue()
 				}

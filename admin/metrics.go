@@ -19,17 +19,21 @@ var alarmingDrops = []shoal.DropReason{
 }
 
 // NewCollector returns the metrics of a broker for a registry of the program, which then needs no
-// [Handler]. They are those of /metrics, without those of Go and of the process.
+// [Handler]. They are the metrics of /metrics whose names begin with shoal_.
 func NewCollector(b *shoal.Broker) (prometheus.Collector, error) {
 	h, err := New(Config{Broker: b, NoPage: true})
 	if err != nil {
 		return nil, err
 	}
-	return &collector{h}, nil
+	return &collector{h: h}, nil
 }
 
 // collector gets the metrics from the broker when Prometheus requests them.
-type collector struct{ h *Handler }
+type collector struct {
+	h *Handler
+	// withComqtt adds the names of comqtt. They have no prefix, and may be those of a program.
+	withComqtt bool
+}
 
 // Describe implements prometheus.Collector. It describes nothing, so Prometheus checks the metrics
 // each time.
@@ -47,9 +51,11 @@ func (c *collector) Collect(to chan<- prometheus.Metric) {
 			values...)
 	}
 	f := c.h.overall(context.Background())
-	c.comqtt(f, func(kind prometheus.ValueType, name, help string, value float64) {
-		emit(kind, name, help, value)
-	})
+	if c.withComqtt {
+		c.comqtt(f, func(kind prometheus.ValueType, name, help string, value float64) {
+			emit(kind, name, help, value)
+		})
+	}
 
 	const counter, gauge = prometheus.CounterValue, prometheus.GaugeValue
 	m := c.h.cfg.Broker.Metrics()
