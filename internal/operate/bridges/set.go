@@ -46,8 +46,9 @@ type Set struct {
 	b   *engine.Broker
 	cfg Config
 
-	mu    sync.Mutex
-	hosts []*Host // replaced, and never changed
+	mu     sync.Mutex
+	hosts  []*Host  // replaced, and never changed
+	adding []string // the names that reserve has taken
 	// ctx ends when the bridges are to stop. It is nil until Start.
 	ctx    context.Context //nolint:containedctx // for bridges that are added later
 	cancel context.CancelFunc
@@ -176,11 +177,16 @@ func (bs *Set) DeadLettersOf(name string) *deadletters.Store {
 
 // Add implements shoal.Broker.AddBridge.
 func (bs *Set) Add(br Bridge) error {
-	h := bs.newHost(br)
-	if err := h.bind(); err != nil {
+	if err := bs.reserve(br.Name); err != nil {
 		return err
 	}
-	if err := bs.insert(h); err != nil {
+	h := bs.newHost(br)
+	err := h.bind()
+	if err == nil {
+		err = bs.insert(h)
+	}
+	bs.unreserve(br.Name)
+	if err != nil {
 		return err
 	}
 	ctx, cancel := context.WithTimeout(bs.b.Life(), membership.LeaseWait)
@@ -189,15 +195,33 @@ func (bs *Set) Add(br Bridge) error {
 	return nil
 }
 
+// reserve takes the name of a bridge before its Bind is called, because a bridge that is refused
+// may be the one that runs.
+func (bs *Set) reserve(name string) error {
+	bs.mu.Lock()
+	defer bs.mu.Unlock()
+	if err := bs.running(); err != nil {
+		return err
+	}
+	if bs.named(name) != nil || slices.Contains(bs.adding, name) {
+		return fmt.Errorf("shoal: AddBridge: there is a bridge %q already; remove it first", name)
+	}
+	bs.adding = append(bs.adding, name)
+	return nil
+}
+
+func (bs *Set) unreserve(name string) {
+	bs.mu.Lock()
+	defer bs.mu.Unlock()
+	bs.adding = slices.DeleteFunc(bs.adding, func(other string) bool { return other == name })
+}
+
 // insert starts a bridge that is added while the broker runs.
 func (bs *Set) insert(h *Host) error {
 	bs.mu.Lock()
 	defer bs.mu.Unlock()
 	if err := bs.running(); err != nil {
 		return err
-	}
-	if bs.named(h.name) != nil {
-		return fmt.Errorf("shoal: AddBridge: there is a bridge %q already; remove it first", h.name)
 	}
 	h.holdClients()
 	bs.hosts = append(slices.Clip(bs.hosts), h)

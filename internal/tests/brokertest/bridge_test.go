@@ -234,3 +234,23 @@ func TestAddAndRemoveBridges(t *testing.T) {
 		require.ErrorIs(t, b.AddBridge(plain), shoal.ErrClosed)
 	})
 }
+
+// bindCounter is a Bridge that does nothing.
+type bindCounter struct{ binds int }
+
+func (*bindCounter) Name() string             { return "counter" }
+func (c *bindCounter) Bind(*shoal.BridgeHost) { c.binds++ }
+func (*bindCounter) Run(ctx context.Context, _ *shoal.BridgeHost) error {
+	<-ctx.Done()
+	return nil
+}
+
+func TestRefusedBridgeIsNotBoundAgain(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		b := start(t)
+		running := new(bindCounter)
+		require.NoError(t, b.AddBridge(running))
+		require.ErrorContains(t, b.AddBridge(running), "already")
+		require.Equal(t, 1, running.binds)
+	})
+}
