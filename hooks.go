@@ -107,8 +107,8 @@ func (e *PublishEvent) Consume() { e.consumed = true }
 // without a Reason String, and closes a connection of MQTT 3; see also [ErrTryAgain]. done must be
 // called in any case, and the function must limit how many messages it has.
 //
-// ok is false for any other event, such as that of [Broker.Publish]. The function must then finish
-// before it returns.
+// ok is true for clients and [Broker.PublishBatch]. For any other event, such as that of
+// [Broker.Publish], the function must finish before it returns.
 func (e *PublishEvent) AcknowledgeLater() (done func(error), ok bool) {
 	if e.answer == nil {
 		return nil, false

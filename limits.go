@@ -52,6 +52,10 @@ type Limits struct {
 	// seconds. Sessions of MQTT 3 clients that connect with Clean Session 0 are kept for this
 	// long after a disconnect. Default: no limit.
 	SessionExpiryMaximum uint32
+	// MessageExpiryMaximum is the longest Message Expiry Interval, in seconds. A message with a
+	// longer one, or with none, gets this one when it is published. That holds for MQTT 3, wills,
+	// retained messages, bridges and the program too, and in every queue. Default: no limit.
+	MessageExpiryMaximum uint32
 	// QueuedMessages and QueuedBytes limit the queue of one client, which includes the messages
 	// in flight. WhenFull says what happens to a message that does not fit. An empty queue accepts
 	// a message of any size.

@@ -182,6 +182,31 @@ func (b *Broker) Publish(ctx context.Context, m Message) error {
 	return publicError(partsOf(b).engine.Publish(ctx, m.toEngine()))
 }
 
+// PublishBatch is [Broker.Publish] for many messages, and returns the result of each at its index.
+// It routes them in their order, and does not wait for one before it begins the next. So they share
+// commits, as those of a client do, and cost a small part of a loop of Publish.
+//
+// A message that is refused does not stop the later ones. If ctx ends, all messages without a
+// result get its error, and subscribers may have some of them.
+func (b *Broker) PublishBatch(ctx context.Context, messages []Message) []error {
+	results := make([]error, len(messages))
+	valid := make([]engine.Message, 0, len(messages))
+	for i := range messages {
+		results[i] = b.checkPrefixOrder(messages[i].TopicName)
+		if results[i] == nil {
+			valid = append(valid, messages[i].toEngine())
+		}
+	}
+	published := partsOf(b).engine.PublishBatch(ctx, valid)
+	for i := range results {
+		if results[i] == nil {
+			results[i] = publicError(published[0])
+			published = published[1:]
+		}
+	}
+	return results
+}
+
 // Send gives a message to one client, on whichever node that is, and to no subscriber. The client
 // needs no subscription, but the [Authorizer] must allow it to subscribe to the topic. The topic
 // begins with the client's [TenantPrefix] and mount point, if it has any. QoS may be 0 or 1.
@@ -225,6 +250,9 @@ func (b *Broker) Retained(filter string) ([]Message, error) {
 // allowed to publish. A device with a mount point responds below that, as in "acme/response/…".
 // A bridge to the responder's broker needs a rule without a prefix that brings "response/+" in.
 //
+// If no subscription on any node matches m, and m is not retained, Request returns at once. The
+// error is then an [*Error] with the reason code [packets.NoMatchingSubscribers].
+//
 // Use a ctx with a deadline: there is no other error if nobody responds. The deadline, rounded up
 // to a second, is also the Message Expiry Interval, unless m has one. So a device that is away does
 // not get the request after that. But MQTT repeats a message of QoS 1 or 2 that was sent already,
@@ -257,7 +285,9 @@ func (b *Broker) Request(ctx context.Context, m Message) (response Message, err 
 		return bytes.Equal(r.Properties.CorrelationData, correlation) &&
 			strings.HasPrefix(request, strings.TrimSuffix(r.TopicName, topic))
 	}
-	response, err = b.request(ctx, m, filters, shared || !generated, matches)
+	response, err = b.request(ctx, m, &inproc.Expected{
+		Filters: filters, Again: shared || !generated, Correlation: correlation, Matches: matches,
+	})
 	if !generated && errors.Is(err, context.DeadlineExceeded) {
 		err = fmt.Errorf("%w; a device with a mount point gets only a Response Topic below it", err)
 	}
@@ -302,25 +332,26 @@ func (b *Broker) RequestMatching(ctx context.Context, m Message, filter string,
 			"not shared", ErrInvalidArgument)
 	}
 	matches := func(r *engine.Message) bool { return isReply(publicMessage(r)) }
-	return b.request(ctx, m, []string{filter}, true, matches)
+	return b.request(ctx, m, &inproc.Expected{Filters: []string{filter}, Again: true, Matches: matches})
 }
 
 // request publishes m and waits for its reply; see inproc.Replies.Await.
-func (b *Broker) request(ctx context.Context, m Message, filters []string, again bool,
-	matches func(*engine.Message) bool,
-) (Message, error) {
+func (b *Broker) request(ctx context.Context, m Message, e *inproc.Expected) (Message, error) {
 	if err := partsOf(b).engine.AwaitRunning(ctx); err != nil {
 		return Message{}, err
 	}
 	if err := b.refuseOnWitness(); err != nil {
 		return Message{}, err
 	}
-	if err := b.checkFilters(filters); err != nil {
+	if err := b.checkFilters(e.Filters); err != nil {
+		return Message{}, err
+	}
+	if err := b.checkPrefixOrder(m.TopicName); err != nil {
 		return Message{}, err
 	}
 	sent := false
 	p := partsOf(b)
-	reply, err := p.replies.Await(ctx, p.engine, filters, again, matches, func() error {
+	reply, err := p.replies.Await(ctx, p.engine, e, func() error {
 		if deadline, ok := ctx.Deadline(); ok && !m.Properties.MessageExpiryInterval.Set {
 			seconds := min(max(1, math.Ceil(time.Until(deadline).Seconds())), math.MaxUint32)
 			m.Properties.MessageExpiryInterval = packets.Some(uint32(seconds))
@@ -328,8 +359,10 @@ func (b *Broker) request(ctx context.Context, m Message, filters []string, again
 		if err := ctx.Err(); err != nil {
 			return err
 		}
-		err := b.Publish(ctx, m)
-		sent = err == nil
+		request := m.toEngine()
+		request.NeedsSubscriber = !m.Retain
+		err := p.engine.Publish(ctx, request)
+		sent = err == nil || errors.Is(err, engine.ErrNoSubscribers)
 		return err
 	})
 	if err != nil && sent {

@@ -28,12 +28,13 @@
 // "$delayed/SECONDS/$shoal/tenant/NAME/topic". Wills and the messages of bridges are not delayed.
 //
 // The PUBACK waits for a write to the disks, whatever the durability is. Messages share that write,
-// so keep several in flight. BenchmarkDelayed in cluster/clustertest/behaviour measures the cost.
+// so keep several in flight, or use [shoal.Broker.PublishBatch]. BenchmarkDelayed in
+// cluster/clustertest/behaviour measures the cost.
 //
 // The Message Expiry Interval begins when the message is due, and its receivers do not learn the
-// ClientID of its publisher. The messages of one publisher are published one after another, in the
-// order of their times. So thousands that are due together take longer than a second. A message
-// that the broker refuses is tried again each second, and after 30 seconds the status warns.
+// ClientID of its publisher. The messages of one publisher are published in the order of their
+// times, and those that are due together share commits. A message that the broker refuses is tried
+// again each second, and after 30 seconds the status warns.
 //
 // If the node that publishes fails, the messages are late until it is evicted, and up to 256 come
 // twice. A message also comes twice if its publisher misses the PUBACK and sends it again.

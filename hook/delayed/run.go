@@ -20,7 +20,7 @@ const (
 	// A batch is published and then deleted, so a failure repeats no more than one.
 	batchLen   = 256
 	batchBytes = 8 << 20
-	// batchTime is the time after which no further message of a batch is begun.
+	// batchTime is the time after which the rights to no further message of a batch are checked.
 	batchTime = 500 * time.Millisecond
 	// retryInterval is the pause before a message is published again that the broker has refused.
 	retryInterval = time.Second
@@ -126,13 +126,16 @@ func (p *Publisher) lead(ctx context.Context, b *shoal.Broker, _ func(error)) er
 type dueMessage struct {
 	Message
 	deletion shoal.Record
+	// isChecked says that denial is the result of authorize.
+	isChecked bool
+	denial    error
 }
 
 // publishBatch publishes and deletes the first slots, as far as they are due. It returns the
 // position of the last slot, and the error of a message that stays.
 func (p *Publisher) publishBatch(ctx context.Context, b *shoal.Broker, slots []*slot,
 ) (last string, refused error) {
-	byPublisher := make(map[string][]dueMessage)
+	due := make([]*dueMessage, 0, len(slots))
 	size := int64(0)
 	for _, s := range slots {
 		size += s.size
@@ -150,9 +153,7 @@ func (p *Publisher) publishBatch(ctx context.Context, b *shoal.Broker, slots []*
 			syncx.Sleep(ctx, time.Millisecond)
 			break
 		}
-		from := m.Message.Publisher
-		byPublisher[from] = append(byPublisher[from],
-			dueMessage{m, shoal.Record{Key: r.Key, Version: r.Version}})
+		due = append(due, &dueMessage{Message: m, deletion: shoal.Record{Key: r.Key, Version: r.Version}})
 	}
 	// What has begun is finished, so that the next node does not publish it again.
 	finishing, cancel := context.WithCancel(context.WithoutCancel(ctx))
@@ -161,51 +162,91 @@ func (p *Publisher) publishBatch(ctx context.Context, b *shoal.Broker, slots []*
 		syncx.Sleep(finishing, stopTimeout)
 		cancel()
 	})()
-	var mu sync.Mutex
 	var done []shoal.Record
-	var publishers sync.WaitGroup
-	began := time.Now()
-	for _, list := range byPublisher {
-		publishers.Go(func() {
-			for i := 0; i < len(list) && ctx.Err() == nil && time.Since(began) < batchTime; i++ {
-				err := p.publish(finishing, b, &list[i].Message)
-				mu.Lock()
-				if err == nil {
-					done = append(done, list[i].deletion)
-				} else {
-					refused = err
-				}
-				mu.Unlock()
-			}
-		})
+	finish := func(m *dueMessage, err error) {
+		if p.isDoneWith(&m.Message, err) {
+			done = append(done, m.deletion)
+		} else {
+			refused = err
+		}
 	}
-	publishers.Wait()
+	authorizeAll(ctx, finishing, b, due)
+	var plain, ofTenants []*dueMessage
+	for _, m := range due {
+		switch {
+		case !m.isChecked:
+		case errs.IsTemporary(m.denial):
+			refused = m.denial
+		case m.denial != nil:
+			p.cfg.Logger.Warn("a delayed message is dropped, because its user has lost the right to it",
+				"topic", m.Message.Message.TopicName, "client_id", m.Message.Message.Publisher,
+				"user", m.login.Name)
+			done = append(done, m.deletion)
+		case m.tenant() != "":
+			ofTenants = append(ofTenants, m)
+		default:
+			plain = append(plain, m)
+		}
+	}
+	publishAll(finishing, b, plain, finish)
+	publishAll(tenancy.ForClient(finishing), b, ofTenants, finish)
 	p.remove(finishing, done)
 	return last, refused
 }
 
-// publish returns nil also for a message that the broker will never accept.
-func (p *Publisher) publish(ctx context.Context, b *shoal.Broker, m *Message) error {
-	if err := authorize(ctx, b, m); errs.IsTemporary(err) {
-		return err
-	} else if err != nil {
-		p.cfg.Logger.Warn("a delayed message is dropped, because its user has lost the right to it",
-			"topic", m.Message.TopicName, "client_id", m.Message.Publisher, "user", m.login.Name)
-		return nil //nolint:nilerr // the message is done with
+// authorizeAll checks the rights to the messages, concurrently for different publishers. It begins
+// no check after batchTime, or after turn has ended.
+func authorizeAll(turn, ctx context.Context, b *shoal.Broker, due []*dueMessage) {
+	byPublisher := make(map[string][]*dueMessage)
+	for _, m := range due {
+		from := m.Message.Message.Publisher
+		if m.login == nil && byPublisher[from] == nil {
+			m.isChecked = true
+		} else {
+			byPublisher[from] = append(byPublisher[from], m)
+		}
 	}
-	if m.tenant() != "" {
-		ctx = tenancy.ForClient(ctx)
+	var publishers sync.WaitGroup
+	began := time.Now()
+	for _, list := range byPublisher {
+		publishers.Go(func() {
+			for i := 0; i < len(list) && turn.Err() == nil && time.Since(began) < batchTime; i++ {
+				list[i].denial = authorize(ctx, b, &list[i].Message)
+				list[i].isChecked = true
+			}
+		})
 	}
-	err := b.Publish(ctx, m.Message)
-	if slices.Contains([]packets.ReasonCode{
+	publishers.Wait()
+}
+
+// publishAll publishes messages in their order, and calls finish with the result of each.
+func publishAll(ctx context.Context, b *shoal.Broker, due []*dueMessage,
+	finish func(*dueMessage, error),
+) {
+	messages := make([]shoal.Message, len(due))
+	for i, m := range due {
+		messages[i] = m.Message.Message
+	}
+	for i, err := range b.PublishBatch(ctx, messages) {
+		finish(due[i], err)
+	}
+}
+
+// isDoneWith reports whether the result of a message says that the broker has accepted it, or that
+// it never will.
+func (p *Publisher) isDoneWith(m *Message, result error) bool {
+	if result == nil {
+		return true
+	}
+	isFinal := slices.Contains([]packets.ReasonCode{
 		packets.TopicNameInvalid, packets.PacketTooLarge, packets.NotAuthorized,
 		packets.RetainNotSupported, packets.QoSNotSupported,
-	}, shoal.ReasonCodeOf(err, packets.Success)) {
+	}, shoal.ReasonCodeOf(result, packets.Success))
+	if isFinal {
 		p.cfg.Logger.Error("a delayed message is dropped", "topic", m.Message.TopicName,
-			"client_id", m.Message.Publisher, "error", err)
-		return nil
+			"client_id", m.Message.Publisher, "error", result)
 	}
-	return err
+	return isFinal
 }
 
 // remove deletes records that were published. It tries until that succeeds or ctx ends.

@@ -105,6 +105,7 @@ func (b *Broker) NewDirectMessage(ctx context.Context, m *Message) (*core.Messag
 		return nil, err
 	}
 	p := publishOf(m)
+	b.limitExpiry(&p)
 	return core.NewMessage(&p, "", b.Nano()), nil
 }
 

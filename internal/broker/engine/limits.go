@@ -25,6 +25,7 @@ type Limits struct {
 	InFlightMinimum      uint16
 	InFlightBytes        int
 	SessionExpiryMaximum uint32
+	MessageExpiryMaximum uint32
 	QueuedMessages       int
 	QueuedBytes          int
 	WhenFull             QueuePolicy
@@ -311,6 +312,16 @@ func (b *Broker) exceedsLimits(p *packets.Publish, publisher string,
 	return nil, ""
 }
 
+// limitExpiry applies Limits.MessageExpiryMaximum to a new message. The broker's own messages, such
+// as dead letters, have their own lifetimes.
+func (b *Broker) limitExpiry(p *packets.Publish) {
+	most := b.limits.Load().MessageExpiryMaximum
+	if most > 0 && !isSys(p.TopicName) {
+		interval := &p.Properties.MessageExpiryInterval
+		*interval = packets.Some(min(interval.Or(most), most))
+	}
+}
+
 // awaitMemory waits up to memoryTimeout until n more bytes may be used, and reports whether they
 // may.
 func (b *Broker) awaitMemory(ctx context.Context, n int) bool {
@@ -342,9 +353,9 @@ func (c *Conn) checkMemoryForPacket() *connEnd {
 }
 
 // mayPublish applies the same limits to a message that the program publishes.
-func (b *Broker) mayPublish(ctx context.Context, m *Message, publisher string) error {
+func (b *Broker) mayPublish(m *Message, publisher string, beforeWait func() context.Context) error {
 	p := publishOf(m)
-	e, why := b.exceedsLimits(&p, publisher, func() context.Context { return ctx })
+	e, why := b.exceedsLimits(&p, publisher, beforeWait)
 	if e == nil {
 		return nil
 	}

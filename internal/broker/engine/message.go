@@ -15,9 +15,19 @@ type Message struct {
 	Properties packets.Properties
 	Publisher  string
 	Durability ack.Durability
+	// NeedsSubscriber makes Publish return ErrNoSubscribers if no subscription matches.
+	NeedsSubscriber bool
 }
 
 func (m *Message) size() int { return core.SizeOf(m.TopicName, m.Payload, &m.Properties) }
+
+// storedSize is size for a message that may have to be stored, and otherwise 0.
+func (m *Message) storedSize() int {
+	if m.QoS == 0 && !m.Retain {
+		return 0
+	}
+	return m.size()
+}
 
 func sizeOfPublish(p *packets.Publish) int {
 	return core.SizeOf(p.TopicName, p.Payload, &p.Properties)

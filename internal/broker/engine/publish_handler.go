@@ -13,15 +13,26 @@ import (
 )
 
 // Handler takes a message in place of its subscribers; see shoal.WithPublishHandler. The
-// HandlerAnswer is nil for a message of the program.
+// HandlerAnswer is nil for a message of Publish.
 type Handler func(_ context.Context, argument string, _ ClientInfo, _ Message, id uint16,
 	_ *HandlerAnswer) error
 
-// HandlerAnswer lets a Handler give its result for a client's message after it has returned.
+// HandlerAnswer lets a Handler give its result after it has returned.
 type HandlerAnswer struct {
 	b       *Broker
 	dropped metrics.DroppedEvent // for a refusal
 	pending *ack.Pending         // nil until Later is called
+	// With isForProgram, the result is no reason code, but the first error, which failure has.
+	isForProgram bool
+	failure      atomic.Pointer[error]
+}
+
+// result returns the result for the program, when pending is complete.
+func (a *HandlerAnswer) result() error {
+	if err := a.failure.Load(); err != nil {
+		return *err
+	}
+	return nil
 }
 
 // codeTryAgain is the result of a message that a Handler cannot take now. It is no reason code of
@@ -40,7 +51,9 @@ func (a *HandlerAnswer) Later() func(error) {
 			return
 		}
 		code := packets.Success
-		if err != nil {
+		if err != nil && a.isForProgram {
+			a.failure.CompareAndSwap(nil, &err)
+		} else if err != nil {
 			a.b.Drop(a.dropped)
 			if a.dropped.QoS > 0 {
 				a.b.counters.CountRefusal(a.dropped.Reason)
@@ -129,8 +142,9 @@ func markHandled(p *packets.Publish) {
 	*p = packets.Publish{TopicName: handledTopic, QoS: p.QoS, PacketID: p.PacketID, Dup: p.Dup}
 }
 
-// handleLocal gives a message of the program to its Handler, if it has one.
-func (b *Broker) handleLocal(ctx context.Context, m Message) (handled bool, err error) {
+// handleLocal gives a message of the program to its Handler, if it has one. answer may be nil.
+func (b *Broker) handleLocal(ctx context.Context, m Message, answer *HandlerAnswer,
+) (handled bool, err error) {
 	call, topic := b.findHandler(m.TopicName)
 	if call.handle == nil || call.err != nil {
 		return call.handle != nil, call.err
@@ -143,5 +157,10 @@ func (b *Broker) handleLocal(ctx context.Context, m Message) (handled bool, err 
 	if isSys(topic) {
 		return true, errTopicOfServer
 	}
-	return true, call.handle(ctx, call.argument, ClientInfo{}, m, 0, nil)
+	if answer != nil { // the Handler may keep the message after the caller has given up
+		p := publishOf(&m)
+		own := p.Clone()
+		m.Payload, m.Properties = own.Payload, own.Properties
+	}
+	return true, call.handle(ctx, call.argument, ClientInfo{}, m, 0, answer)
 }

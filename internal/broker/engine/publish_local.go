@@ -2,6 +2,7 @@ package engine
 
 import (
 	"context"
+	"errors"
 	"fmt"
 
 	"github.com/shoalmq/shoal/internal/base/ack"
@@ -14,22 +15,26 @@ import (
 	"github.com/shoalmq/shoal/topics"
 )
 
+// ErrNoSubscribers is the result of a message with NeedsSubscriber that was routed to nobody.
+var ErrNoSubscribers = &errs.Error{
+	ReasonCode: packets.NoMatchingSubscribers, Reason: "nobody has subscribed to the topic",
+}
+
 // Publish publishes a message of the program, and waits as long as a client would for its
 // acknowledgement.
 func (b *Broker) Publish(ctx context.Context, m Message) error {
-	if handled, err := b.handleLocal(ctx, m); handled {
+	if handled, err := b.handleLocal(ctx, m, nil); handled {
 		return err
 	}
-	if m.Retain && tenancy.IsForClient(ctx) { // without room it loses RETAIN, as a will does
-		m.Retain = b.mayRetain(new(publishOf(&m)), "")
+	if tenancy.IsForClient(ctx) {
+		b.dropRetainWithoutRoom(&m)
 	}
 	wait, err := b.publishAs(ctx, "", &m)
-	if err != nil {
-		return err
+	if err == nil || errors.Is(err, ErrNoSubscribers) {
+		b.published(ClientInfo{}, &m, false)
 	}
-	b.published(ClientInfo{}, &m, false)
 	if wait == nil {
-		return nil
+		return err
 	}
 	done := make(chan packets.ReasonCode, 1)
 	wait.Then(func(code packets.ReasonCode) { done <- code })
@@ -43,12 +48,37 @@ func (b *Broker) Publish(ctx context.Context, m Message) error {
 	}
 }
 
+// dropRetainWithoutRoom is for a message that the program publishes for a client. Without room the
+// message loses RETAIN, as a will does.
+func (b *Broker) dropRetainWithoutRoom(m *Message) {
+	m.Retain = m.Retain && b.mayRetain(new(publishOf(m)), "")
+}
+
 // checkPublishable waits until the node may publish. It returns an error if the message is
 // invalid.
 func (b *Broker) checkPublishable(ctx context.Context, publisher string, m *Message) error {
+	if err := b.awaitPublishing(ctx); err != nil {
+		return err
+	}
+	if err := b.checkMessage(m); err != nil {
+		return err
+	}
+	if err := b.awaitCluster(ctx); err != nil {
+		return err
+	}
+	return b.awaitSubscriptions(ctx, publisher, m)
+}
+
+// awaitPublishing is AwaitRunning, but succeeds during Shutdown as long as hooks may publish.
+func (b *Broker) awaitPublishing(ctx context.Context) error {
 	if err := b.AwaitRunning(ctx); err != nil && !b.stillPublishes() {
 		return err
 	}
+	return nil
+}
+
+// checkMessage returns an error if a message of the program is invalid.
+func (b *Broker) checkMessage(m *Message) error {
 	if err := topics.ValidateName(m.TopicName); err != nil {
 		return &errs.Error{
 			ReasonCode: packets.TopicNameInvalid,
@@ -78,8 +108,13 @@ func (b *Broker) checkPublishable(ctx context.Context, publisher string, m *Mess
 				"(mqtt.options.capabilities.maximum-packet-size) allows %d", size, most),
 		}
 	}
-	if err := b.awaitCluster(ctx); err != nil || b.cfg.AwaitSubscriptions == nil {
-		return err
+	return nil
+}
+
+// awaitSubscriptions calls Config.AwaitSubscriptions, if there is one.
+func (b *Broker) awaitSubscriptions(ctx context.Context, publisher string, m *Message) error {
+	if b.cfg.AwaitSubscriptions == nil {
+		return nil
 	}
 	return b.cfg.AwaitSubscriptions(ctx, publisher, m.TopicName)
 }
@@ -101,13 +136,12 @@ func (b *Broker) awaitCluster(ctx context.Context) error {
 	return nil
 }
 
-// enterJournal waits until the journal has room for a message that may have to be stored. The
-// caller releases the room by calling leave.
-func (b *Broker) enterJournal(ctx context.Context, m *Message) (leave func(), err error) {
-	if b.journal == nil || (m.QoS == 0 && !m.Retain) {
+// enterJournal waits until the journal has room for messages with a storedSize. The caller releases
+// the room by calling leave.
+func (b *Broker) enterJournal(ctx context.Context, size int) (leave func(), err error) {
+	if b.journal == nil || size == 0 {
 		return func() {}, nil
 	}
-	size := m.size()
 	if err := b.journal.Reserve(ctx, size); err != nil {
 		return nil, fmt.Errorf("shoal: there is no room for the message while those before it are being stored: %w", err)
 	}
@@ -124,7 +158,8 @@ func (b *Broker) publish(m *Message, publisher string, origin *core.Origin,
 func (b *Broker) publishWith(batch *Batch, m *Message, publisher string, origin *core.Origin,
 	then func(packets.ReasonCode),
 ) error {
-	wait, err := b.submitWith(batch, m, publisher, origin)
+	wait, err := b.routeSubmitted(batch, m, publisher, origin)
+	batch.releaseMessage()
 	switch {
 	case err != nil:
 		return err
@@ -146,9 +181,14 @@ func (b *Broker) CannotPublish(m *Message, publisher string) bool {
 // batchFor returns a Batch with which m is routed. Its owner calls releaseMessage.
 func (b *Broker) batchFor(m *Message, publisher string) *Batch {
 	batch := b.NewBatch()
-	batch.pub = publishOf(m)
-	batch.routed.begin(&batch.pub, publisher, b.sessions.Peek(publisher), batch)
+	batch.begin(m, publisher)
 	return batch
+}
+
+// begin makes m the routed message.
+func (batch *Batch) begin(m *Message, publisher string) {
+	batch.pub = publishOf(m)
+	batch.routed.begin(&batch.pub, publisher, batch.b.sessions.Peek(publisher), batch)
 }
 
 func (batch *Batch) releaseMessage() {
@@ -156,13 +196,12 @@ func (batch *Batch) releaseMessage() {
 	batch.Release()
 }
 
-// submit routes a message that does not come from a connection. The caller begins to wait for the
-// returned ack.Pending, which is nil if the message is accepted already. If submit returns an
-// error, no session has the message.
-func (b *Broker) submit(m *Message, publisher string, byHandler bool) (*ack.Pending, error) {
-	batch := b.batchFor(m, publisher)
+// submit routes m, which does not come from a connection, and with which batch has begun. The
+// caller begins to wait for the returned ack.Pending, which is nil if the message is accepted
+// already. If submit returns an error, no session has the message.
+func (b *Broker) submit(batch *Batch, m *Message, publisher string, byHandler bool,
+) (*ack.Pending, error) {
 	if err := b.checkLogLimit(&batch.routed, m.size()); err != nil {
-		batch.releaseMessage()
 		b.reportRefusal(metrics.DroppedEvent{
 			ClientID: publisher, TopicName: m.TopicName, QoS: m.QoS, Reason: metrics.DropOverLimit,
 		})
@@ -170,7 +209,6 @@ func (b *Broker) submit(m *Message, publisher string, byHandler bool) (*ack.Pend
 	}
 	inReserve := byHandler && b.hasBacklogReserve(m.size())
 	if !inReserve && b.exceedsBacklog(batch) || b.needsFailingStore(batch) {
-		batch.releaseMessage()
 		err, why := b.storeRefusal()
 		b.reportRefusal(metrics.DroppedEvent{
 			ClientID: publisher, TopicName: m.TopicName, QoS: m.QoS, Reason: why,
@@ -178,20 +216,18 @@ func (b *Broker) submit(m *Message, publisher string, byHandler bool) (*ack.Pend
 		return nil, err
 	}
 	if err := b.checkOwnQueues(batch, byHandler); err != nil {
-		batch.releaseMessage()
 		return nil, err
 	}
-	return b.submitWith(batch, m, publisher, nil)
+	return b.routeSubmitted(batch, m, publisher, nil)
 }
 
-// submitWith is submit with the result of batchFor, which it releases.
-func (b *Broker) submitWith(batch *Batch, m *Message, publisher string, origin *core.Origin) (
+// routeSubmitted is submit without the limits.
+func (b *Broker) routeSubmitted(batch *Batch, m *Message, publisher string, origin *core.Origin) (
 	*ack.Pending, error,
 ) {
 	// A will with an origin was checked before the cluster learnt that it has begun. If it were
 	// refused now, subscribers with QoS 0 would never get it; see Node.BeginWill.
 	if origin == nil && !batch.routed.waitsForStore && b.needsFailingStore(batch) {
-		batch.releaseMessage()
 		return nil, b.dropUnstored(m, publisher)
 	}
 	batch.routed.durability = ack.FirstSet(m.Durability, batch.routed.durability)
@@ -207,9 +243,11 @@ func (b *Broker) submitWith(batch *Batch, m *Message, publisher string, origin *
 		}
 		cancel()
 	}
-	b.route(batch)
+	matched, _ := b.route(batch)
 	wait := batch.routed.wait
-	batch.releaseMessage()
+	if m.NeedsSubscriber && !matched && wait == nil {
+		return nil, ErrNoSubscribers
+	}
 	return wait, nil
 }
 
@@ -220,15 +258,17 @@ func (b *Broker) publishAs(ctx context.Context, publisher string, m *Message,
 	if err := b.checkPublishable(ctx, publisher, m); err != nil {
 		return nil, err
 	}
-	if err := b.mayPublish(ctx, m, publisher); err != nil {
+	if err := b.mayPublish(m, publisher, func() context.Context { return ctx }); err != nil {
 		return nil, err
 	}
-	leave, err := b.enterJournal(ctx, m)
+	leave, err := b.enterJournal(ctx, m.storedSize())
 	if err != nil {
 		return nil, err
 	}
 	defer leave()
-	return b.submit(m, publisher, b.isByHandler(ctx, publisher))
+	batch := b.batchFor(m, publisher)
+	defer batch.releaseMessage()
+	return b.submit(batch, m, publisher, b.isByHandler(ctx, publisher))
 }
 
 // PublishResult returns the error for the reason code with which a message was acknowledged.
@@ -267,7 +307,7 @@ func (b *Broker) Requeue(ctx context.Context, publisher string, m Message, then 
 		then(err)
 		return
 	}
-	leave, err := b.enterJournal(ctx, &m)
+	leave, err := b.enterJournal(ctx, m.storedSize())
 	if err != nil {
 		then(err)
 		return

@@ -38,25 +38,38 @@ type listener struct {
 	ctx        context.Context
 	stop       context.CancelFunc
 
-	// These are guarded by Replies.mu. waiting is replaced, never changed, when a request leaves.
-	waiting []*request // the oldest first
+	// These are guarded by Replies.mu. waiting has the requests by Expected.Correlation, the oldest
+	// first. A slice is replaced, never changed, when a request leaves.
+	waiting map[string][]*request
 	idle    *time.Timer
 }
 
+// Expected describes the reply to a request.
+type Expected struct {
+	Filters []string
+	Again   bool // later requests may have the same Filters
+	// Correlation is the Correlation Data of the reply, by which the request is found. If it is
+	// empty, Matches is called for each message.
+	Correlation []byte
+	Matches     func(*engine.Message) bool
+}
+
 type request struct {
+	key     string // in listener.waiting
 	matches func(*engine.Message) bool
 	reply   chan engine.Message // has room for the one reply; closed if matches has panicked
 	open    atomic.Bool         // it is being sent or has been, and has no reply yet
 }
 
-// Await calls send when the filters are active, and returns the first message for which matches is
-// true and that no earlier request takes. again says that later calls may have the same filters.
-func (r *Replies) Await(ctx context.Context, b *engine.Broker, filters []string, again bool,
-	matches func(*engine.Message) bool, send func() error,
+// Await calls send when the filters are active, and returns the first message for which Matches is
+// true and that no earlier request takes.
+func (r *Replies) Await(ctx context.Context, b *engine.Broker, e *Expected, send func() error,
 ) (engine.Message, error) {
-	q := &request{matches: matches, reply: make(chan engine.Message, 1)}
-	l := r.join(b, filters, q)
-	defer r.leave(l, q, again)
+	q := &request{
+		key: string(e.Correlation), matches: e.Matches, reply: make(chan engine.Message, 1),
+	}
+	l := r.join(b, e.Filters, q)
+	defer r.leave(l, q, e.Again)
 	select {
 	case <-l.subscribed:
 	case <-l.ended:
@@ -89,6 +102,7 @@ func (r *Replies) join(b *engine.Broker, filters []string, q *request) *listener
 	l := r.listeners[key]
 	if l == nil {
 		l = &listener{key: key, subscribed: make(chan struct{}), ended: make(chan struct{})}
+		l.waiting = make(map[string][]*request)
 		l.ctx, l.stop = context.WithCancel(b.Life())
 		if err := b.Spawn(func(context.Context) { r.listen(b, l, filters) }); err != nil {
 			l.err = err
@@ -100,7 +114,7 @@ func (r *Replies) join(b *engine.Broker, filters []string, q *request) *listener
 		}
 		r.listeners[key] = l
 	}
-	l.waiting = append(l.waiting, q)
+	l.waiting[q.key] = append(l.waiting[q.key], q)
 	return l
 }
 
@@ -110,8 +124,15 @@ func (r *Replies) leave(l *listener, q *request, again bool) {
 	q.open.Store(false)
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if i := slices.Index(l.waiting, q); i >= 0 {
-		l.waiting = slices.Concat(l.waiting[:i], l.waiting[i+1:])
+	list := l.waiting[q.key]
+	switch i := slices.Index(list, q); {
+	case i < 0:
+	case len(list) == 1:
+		delete(l.waiting, q.key)
+	case i == 0:
+		l.waiting[q.key] = list[1:]
+	default:
+		l.waiting[q.key] = slices.Concat(list[:i], list[i+1:])
 	}
 	switch {
 	case len(l.waiting) > 0:
@@ -171,12 +192,11 @@ func (r *Replies) read(b *engine.Broker, l *listener, filters []string) error {
 			return err
 		}
 		r.mu.Lock()
-		waiting := l.waiting
+		correlated, others := l.waiting[string(m.Properties.CorrelationData)], l.waiting[""]
 		r.mu.Unlock()
-		for _, q := range waiting {
-			if q.takes(b, &m) {
-				break
-			}
+		takes := func(q *request) bool { return q.takes(b, &m) }
+		if !slices.ContainsFunc(correlated, takes) && len(m.Properties.CorrelationData) > 0 {
+			_ = slices.ContainsFunc(others, takes)
 		}
 	}
 }

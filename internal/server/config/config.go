@@ -200,37 +200,38 @@ type Capabilities struct {
 
 // Limits has the limits for each client. Zero means the default of the broker.
 type Limits struct {
-	InFlight           uint16        `key:"in-flight" empty:"allowed" doc:"maximum number of unacknowledged QoS 1 and 2 messages to a client"`
-	InFlightMinimum    uint16        `key:"in-flight-minimum" empty:"allowed" doc:"number of these messages with which a client begins; it gets more if it acknowledges more in a second"`
-	InFlightBytes      int           `key:"in-flight-bytes" empty:"allowed" is:"bytes" doc:"maximum size of these messages in bytes; a single message may be larger"`
-	QueuedMessages     int           `key:"queued-messages" empty:"allowed" doc:"maximum number of messages in the queue of a client"`
-	QueuedBytes        int           `key:"queued-bytes" empty:"allowed" is:"bytes" doc:"maximum size of the queue of a client in bytes"`
-	QoS0Wait           time.Duration `key:"qos0-wait" empty:"allowed" doc:"time after which a message of QoS 0 is dropped if its client gets them faster than it reads; a burst that is over waits four times as long"`
-	BurstBytes         int           `key:"burst-bytes" empty:"allowed" is:"bytes" doc:"bytes by which a client that keeps reading may exceed the default limits of its queue and of QoS 0; 1 turns this off"`
-	WhenFull           string        `key:"when-full" empty:"allowed" default:"wait" is:"word" doc:"what happens when the queue of a client is full: wait (delay the publishers as long as the client reads; for 3 s if others want the messages too), wait-always, drop-newest or drop-oldest"`
-	RefuseWhenFull     []string      `key:"refuse-when-full" empty:"refused" doc:"clients and groups that refuse messages while their queue is full, as bridges and message rules do: client:CLIENTID, or group:SHARENAME"`
-	DropWhenFull       []string      `key:"drop-when-full" empty:"refused" doc:"bridges that drop messages while their queue is full, instead of refusing publishers; shoal.rules stands for the message rules"`
-	ConnectTimeout     time.Duration `key:"connect-timeout" empty:"allowed" doc:"time after which a connection without a CONNECT is closed"`
-	WriteTimeout       time.Duration `key:"write-timeout" empty:"allowed" doc:"time after which a connection is closed if the client reads nothing (default: 30s, or one and a half times the Keep Alive if that is longer)"`
-	StickyTimeout      time.Duration `key:"sticky-timeout" empty:"allowed" doc:"time after which a standby replaces the active member of a sticky group that has messages and acknowledges none; the status warns after half of it (default: 30s)"`
-	KeepAliveMaximum   uint16        `key:"keep-alive-maximum" empty:"refused" is:"seconds" doc:"maximum Keep Alive in seconds"`
-	Subscriptions      int           `key:"subscriptions" empty:"allowed" doc:"maximum number of subscriptions of a session"`
-	Connections        int           `key:"connections" empty:"refused" doc:"maximum number of connections to this node"`
-	FileReserve        int           `key:"file-reserve" empty:"allowed" doc:"number of file descriptors that are kept from clients, for stores and other nodes (default: 64 and an eighth of ulimit -n, at most 4096)"`
-	ConnectionsPerIP   int           `key:"connections-per-ip" empty:"refused" doc:"maximum number of connections from one IP address"`
-	PublishesPerClient float64       `key:"publishes-per-client" empty:"refused" doc:"maximum number of messages per second from a connection"`
-	TopicLevels        int           `key:"topic-levels" empty:"allowed" doc:"maximum number of levels of a topic or a filter"`
-	TopicLength        int           `key:"topic-length" empty:"allowed" is:"bytes" doc:"maximum length of a topic or a filter in bytes"`
-	UserProperties     int           `key:"user-properties" empty:"allowed" doc:"maximum number of User Properties in a packet"`
-	Memory             string        `key:"memory" empty:"allowed" default:"auto" doc:"memory limit of the process, such as 512MiB, near which new work is refused; by default a packet may have 1/32 of it; auto means 90% of the container or 80% of the machine, 0 none"`
-	BacklogBytes       int           `key:"backlog-bytes" empty:"refused" flag:"backlog-bytes" is:"bytes" doc:"maximum size of the queued messages on disk in bytes, at which further ones are refused; 0 means no limit"`
-	BacklogWindow      int           `key:"backlog-window" empty:"allowed" flag:"backlog-window" doc:"number of messages of a backlog that are read from the disk at a time; 0 follows the number in flight"`
-	TableBytes         int           `key:"table-bytes" empty:"allowed" is:"bytes" doc:"maximum size of built-in users, message rules, delayed messages and presence together, in bytes; 0 means 1 GiB"`
-	StreamReaders      int           `key:"stream-readers" empty:"allowed" doc:"maximum number of subscriptions to streams that are read on this node at a time; 0 means 1000"`
-	DeadLetterBytes    int           `key:"dead-letter-bytes" empty:"allowed" is:"bytes" doc:"maximum size of the dead letters of each bridge, and of the message rules, in bytes, beyond which the oldest are dropped; 0 means 1 GiB"`
-	DeadLetterAge      time.Duration `key:"dead-letter-age" empty:"allowed" doc:"how long a dead letter is kept; 0 means seven days"`
-	Flapping           Flapping      `key:"flapping"`
-	Total              Total         `key:"total"`
+	InFlight             uint16        `key:"in-flight" empty:"allowed" doc:"maximum number of unacknowledged QoS 1 and 2 messages to a client"`
+	InFlightMinimum      uint16        `key:"in-flight-minimum" empty:"allowed" doc:"number of these messages with which a client begins; it gets more if it acknowledges more in a second"`
+	InFlightBytes        int           `key:"in-flight-bytes" empty:"allowed" is:"bytes" doc:"maximum size of these messages in bytes; a single message may be larger"`
+	QueuedMessages       int           `key:"queued-messages" empty:"allowed" doc:"maximum number of messages in the queue of a client"`
+	QueuedBytes          int           `key:"queued-bytes" empty:"allowed" is:"bytes" doc:"maximum size of the queue of a client in bytes"`
+	QoS0Wait             time.Duration `key:"qos0-wait" empty:"allowed" doc:"time after which a message of QoS 0 is dropped if its client gets them faster than it reads; a burst that is over waits four times as long"`
+	BurstBytes           int           `key:"burst-bytes" empty:"allowed" is:"bytes" doc:"bytes by which a client that keeps reading may exceed the default limits of its queue and of QoS 0; 1 turns this off"`
+	WhenFull             string        `key:"when-full" empty:"allowed" default:"wait" is:"word" doc:"what happens when the queue of a client is full: wait (delay the publishers as long as the client reads; for 3 s if others want the messages too), wait-always, drop-newest or drop-oldest"`
+	RefuseWhenFull       []string      `key:"refuse-when-full" empty:"refused" doc:"clients and groups that refuse messages while their queue is full, as bridges and message rules do: client:CLIENTID, or group:SHARENAME"`
+	DropWhenFull         []string      `key:"drop-when-full" empty:"refused" doc:"bridges that drop messages while their queue is full, instead of refusing publishers; shoal.rules stands for the message rules"`
+	ConnectTimeout       time.Duration `key:"connect-timeout" empty:"allowed" doc:"time after which a connection without a CONNECT is closed"`
+	WriteTimeout         time.Duration `key:"write-timeout" empty:"allowed" doc:"time after which a connection is closed if the client reads nothing (default: 30s, or one and a half times the Keep Alive if that is longer)"`
+	StickyTimeout        time.Duration `key:"sticky-timeout" empty:"allowed" doc:"time after which a standby replaces the active member of a sticky group that has messages and acknowledges none; the status warns after half of it (default: 30s)"`
+	KeepAliveMaximum     uint16        `key:"keep-alive-maximum" empty:"refused" is:"seconds" doc:"maximum Keep Alive in seconds"`
+	MessageExpiryMaximum uint32        `key:"message-expiry-maximum" empty:"refused" is:"seconds" doc:"maximum Message Expiry Interval in seconds; messages without one get it too, also retained ones"`
+	Subscriptions        int           `key:"subscriptions" empty:"allowed" doc:"maximum number of subscriptions of a session"`
+	Connections          int           `key:"connections" empty:"refused" doc:"maximum number of connections to this node"`
+	FileReserve          int           `key:"file-reserve" empty:"allowed" doc:"number of file descriptors that are kept from clients, for stores and other nodes (default: 64 and an eighth of ulimit -n, at most 4096)"`
+	ConnectionsPerIP     int           `key:"connections-per-ip" empty:"refused" doc:"maximum number of connections from one IP address"`
+	PublishesPerClient   float64       `key:"publishes-per-client" empty:"refused" doc:"maximum number of messages per second from a connection"`
+	TopicLevels          int           `key:"topic-levels" empty:"allowed" doc:"maximum number of levels of a topic or a filter"`
+	TopicLength          int           `key:"topic-length" empty:"allowed" is:"bytes" doc:"maximum length of a topic or a filter in bytes"`
+	UserProperties       int           `key:"user-properties" empty:"allowed" doc:"maximum number of User Properties in a packet"`
+	Memory               string        `key:"memory" empty:"allowed" default:"auto" doc:"memory limit of the process, such as 512MiB, near which new work is refused; by default a packet may have 1/32 of it; auto means 90% of the container or 80% of the machine, 0 none"`
+	BacklogBytes         int           `key:"backlog-bytes" empty:"refused" flag:"backlog-bytes" is:"bytes" doc:"maximum size of the queued messages on disk in bytes, at which further ones are refused; 0 means no limit"`
+	BacklogWindow        int           `key:"backlog-window" empty:"allowed" flag:"backlog-window" doc:"number of messages of a backlog that are read from the disk at a time; 0 follows the number in flight"`
+	TableBytes           int           `key:"table-bytes" empty:"allowed" is:"bytes" doc:"maximum size of built-in users, message rules, delayed messages and presence together, in bytes; 0 means 1 GiB"`
+	StreamReaders        int           `key:"stream-readers" empty:"allowed" doc:"maximum number of subscriptions to streams that are read on this node at a time; 0 means 1000"`
+	DeadLetterBytes      int           `key:"dead-letter-bytes" empty:"allowed" is:"bytes" doc:"maximum size of the dead letters of each bridge, and of the message rules, in bytes, beyond which the oldest are dropped; 0 means 1 GiB"`
+	DeadLetterAge        time.Duration `key:"dead-letter-age" empty:"allowed" doc:"how long a dead letter is kept; 0 means seven days"`
+	Flapping             Flapping      `key:"flapping"`
+	Total                Total         `key:"total"`
 }
 
 // Flapping says when a client that connects too often is banned.

@@ -11,7 +11,7 @@ var deadKeys = map[string]string{
 	"mqtt.options.inline-client":                                           "the in-process client is always available",
 	"mqtt.options.fan-pool-size":                                           "messages do not pass through worker pools",
 	"mqtt.options.fan-pool-queue-size":                                     "messages do not pass through worker pools",
-	"mqtt.options.capabilities.maximum-message-expiry-interval":            "only the publisher of a message decides when it expires",
+	"mqtt.options.capabilities.maximum-message-expiry-interval":            "use limits.message-expiry-maximum",
 	"mqtt.options.capabilities.maximum-client-writes-pending":              "use limits.queued-messages and limits.queued-bytes",
 	"mqtt.options.capabilities.server-keep-alive":                          "use limits.keep-alive-maximum",
 	"mqtt.options.capabilities.compatibilities.obscure-not-authorized":     "clients always get the exact reason code",

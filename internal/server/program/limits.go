@@ -83,6 +83,7 @@ func limits(l *config.Loaded) shoal.Limits {
 		ReceiveMaximum: c.ReceiveMaximum, MaximumPacketSize: c.MaximumPacketSize,
 		TopicAliasMaximum:    c.TopicAliasMaximum,
 		SessionExpiryMaximum: c.MaximumSessionExpiryInterval,
+		MessageExpiryMaximum: m.MessageExpiryMaximum,
 		InFlight:             m.InFlight, InFlightBytes: m.InFlightBytes,
 		InFlightMinimum: m.InFlightMinimum, BurstBytes: m.BurstBytes, QoS0Wait: m.QoS0Wait,
 		TopicLevels: m.TopicLevels, TopicLength: m.TopicLength, UserProperties: m.UserProperties,

@@ -3,6 +3,7 @@ package brokertest
 import (
 	"context"
 	"crypto/tls"
+	"runtime"
 	"sync"
 	"testing"
 	"testing/synctest"
@@ -11,6 +12,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/shoalmq/shoal"
+	"github.com/shoalmq/shoal/internal/testkit/alone"
 	"github.com/shoalmq/shoal/packets"
 )
 
@@ -68,9 +70,37 @@ func TestRequest(t *testing.T) {
 
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
-		_, err = b.Request(ctx, shoal.Message{TopicName: "nobody"})
+		subscribe(t, b, shoal.SubscribeOptions{}, "silent")
+		_, err = b.Request(ctx, shoal.Message{TopicName: "silent"})
 		require.ErrorIs(t, err, context.DeadlineExceeded)
-		require.ErrorContains(t, err, `no response to the request on "nobody"`)
+		require.ErrorContains(t, err, `no response to the request on "silent"`)
+	})
+}
+
+func TestRequestCostsNoMoreWhileManyAreOpen(t *testing.T) {
+	if alone.Rerun(t) {
+		return
+	}
+	synctest.Test(t, func(t *testing.T) {
+		b := start(t)
+		subscribe(t, b, shoal.SubscribeOptions{}, "silent")
+		bytesOfRequests := func() uint64 {
+			var before, after runtime.MemStats
+			runtime.ReadMemStats(&before)
+			for range 200 {
+				ctx, cancel := context.WithTimeout(t.Context(), time.Millisecond)
+				_, _ = b.Request(ctx, shoal.Message{TopicName: "silent"})
+				cancel()
+			}
+			runtime.ReadMemStats(&after)
+			return after.TotalAlloc - before.TotalAlloc
+		}
+		few := bytesOfRequests()
+		for range 3000 {
+			go func() { _, _ = b.Request(t.Context(), shoal.Message{TopicName: "silent"}) }()
+		}
+		synctest.Wait()
+		require.Less(t, bytesOfRequests(), 2*few)
 	})
 }
 

@@ -23,7 +23,7 @@ var messageTypes = []string{"Message", "Subscription", "BridgeHost", "PublishEve
 var withoutRow = map[string]string{
 	"they are bridges": `kafka.Bridge.Bind kafka.Bridge.Run mqtt.Bridge.Bind mqtt.Bridge.Run
 		postgres.Bridge.Bind postgres.Bridge.Run webhook.Bridge.Bind webhook.Bridge.Run`,
-	"they give a message to the broker": `shoal.Broker.Publish shoal.BridgeHost.Publish
+	"they give a message to the broker": `shoal.Broker.Publish shoal.Broker.PublishBatch shoal.BridgeHost.Publish
 		shoal.BridgeHost.PublishAsync shoal.BridgeHost.PublishEvent shoal.BridgeHost.KeepEvent
 		shoal.BridgeHost.SetAside shoal.BridgeHost.SetAsideIncoming`,
 	"they look at a message, and nothing waits for them": `shoal.Broker.Retained
