@@ -594,7 +594,7 @@ func publicCredentials(c *engine.Credentials) *Credentials {
 		ClientID: c.ClientID, UserName: p.UserName.Value, HasUserName: p.UserName.Set,
 		Password: p.Password, HasPassword: p.Password != nil,
 		Version: p.ProtocolVersion, CleanStart: p.CleanStart,
-		RemoteAddr: c.RemoteAddr, Listener: c.Listener, TLS: c.TLS,
+		RemoteAddr: c.RemoteAddr, Listener: c.Listener, TLS: c.TLS, Request: c.Request,
 		Local:          c.Location == listen.Local,
 		UserProperties: p.Properties.UserProperties, Principal: publicPrincipal(c.Principal),
 	}

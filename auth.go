@@ -4,6 +4,7 @@ import (
 	"context"
 	"crypto/tls"
 	"net"
+	"net/http"
 	"time"
 
 	"github.com/shoalmq/shoal/internal/broker/rights"
@@ -44,6 +45,10 @@ type Credentials struct {
 	// [Broker.Dial]. A web page from another site is not local, unless [WithWebSocketOrigins] lists
 	// it. Nor is a client for which an HTTP proxy has added a header such as X-Forwarded-For.
 	Local bool
+	// Request is the HTTP request that [Broker.WebSocketHandler] has upgraded, with its cookies and
+	// with the context that your middleware has given it. It must not be changed. It is nil for all
+	// other clients, also for those of a ws or wss listener.
+	Request *http.Request
 	// Principal is the result of the previous authentication in a re-authentication, and nil in
 	// a CONNECT.
 	Principal *Principal

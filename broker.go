@@ -106,6 +106,10 @@ func New(opts ...Option) (*Broker, error) {
 	p.inspector.SetTableLimit(p.tables.Limit())
 	p.clock = clockwatch.New(p.engine, p.tables)
 	p.backups = backup.New(p.engine, p.tables)
+	if r := p.cfg.restore; r != nil {
+		r.hold = p.program.Hold("a session of the backup", "")
+		r.hold.Begin()
+	}
 	if err := b.bindExtensions(); err != nil {
 		return nil, err
 	}
@@ -121,9 +125,9 @@ func BrokerOf(ctx context.Context) *Broker {
 }
 
 // Start restores the stored sessions, binds all listeners, begins to serve clients and returns.
-// If it fails, it undoes what it has done. ctx limits the time of Start only. When ctx ends, Start
-// returns within a few seconds, even if a storage driver blocks; the rest is undone when the
-// driver returns.
+// If it fails, it undoes what it has done, and a further attempt needs a new Broker. ctx limits the
+// time of Start only. When ctx ends, Start returns within a few seconds, even if a storage driver
+// blocks; the rest is undone when the driver returns.
 //
 // A single broker with a shared [Storage], such as Redis, first waits until no other broker uses
 // that store. After a crash of the last one, that takes ten seconds. If another broker takes the
@@ -138,7 +142,7 @@ func (b *Broker) Start(ctx context.Context) error {
 	partsOf(b).inspector.Start()
 	_ = partsOf(b).engine.Spawn(b.countChosenTopics) // or else it is shutting down already
 	_ = partsOf(b).engine.Spawn(partsOf(b).clock.Run)
-	return nil
+	return partsOf(b).cfg.restore.await(ctx, b)
 }
 
 // countChosenTopics keeps the filters that this node counts equal to those in the table.

@@ -25,8 +25,8 @@ import (
 //
 // An empty host means all interfaces, and so do 0.0.0.0 and [::], with both versions of IP unless
 // the URL ends in ?only=ipv4 or ?only=ipv6. With port 0 the system chooses a free port;
-// [Broker.Addrs] returns it. The default path of a WebSocket listener is /mqtt; the path /
-// accepts clients on every path. tls and wss need [WithTLSConfig] or [WithListenTLS].
+// [Broker.Addrs] returns it. A WebSocket listener without a path serves /mqtt and /; one with the
+// path / accepts clients on every path. tls and wss need [WithTLSConfig] or [WithListenTLS].
 func WithListen(urls ...string) Option {
 	return func(c *config) { c.listen = append(c.listen, urls...) }
 }

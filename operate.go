@@ -352,8 +352,8 @@ type BackupOptions struct {
 	Tables []string
 	// Replace makes Restore delete what the backup does not have: the other records of the tables,
 	// and, unless Tables is set, first all persistent sessions, retained messages and bans. The
-	// sessions of bridges and named subscriptions stay. No client with a session in the backup may
-	// be connected.
+	// sessions of bridges and named subscriptions stay. The clients of the other sessions, and
+	// those of the backup, are disconnected.
 	Replace bool
 	// KeepSessions lets Restore add the backup to a broker that is not empty. The sessions and
 	// retained messages that it has stay, and those of the backup for the same ClientIDs and topics
@@ -423,7 +423,8 @@ func (b *Broker) Backup(ctx context.Context, w io.Writer, o BackupOptions) (Back
 // Restore reads and checks all of r before it changes anything, and then reads the queues again, a
 // few megabytes at a time; see [BackupOptions.TempDir]. From then on, it does not stop when ctx
 // ends. The sessions come back as after a crash: their
-// clients are disconnected, and wills are published after their delays.
+// clients are disconnected, and wills are published after their delays. Meanwhile CONNECTs wait on
+// all nodes, for up to Limits.ConnectTimeout, unless o has Tables. See also [WithRestore].
 func (b *Broker) Restore(ctx context.Context, r io.Reader, o BackupOptions) (BackupSummary, error) {
 	if err := b.refuseOnWitness(); err != nil {
 		return BackupSummary{}, err

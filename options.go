@@ -67,6 +67,7 @@ type config struct {
 	compat              engine.Compatibility
 	origins             []string
 	proxies             []string
+	restore             *startRestore             // nil without WithRestore
 	strategies          map[string]SharedStrategy // by ShareName, "" for all others
 }
 
@@ -248,6 +249,11 @@ func validateStrategies(m map[string]SharedStrategy) error {
 	for name, s := range m {
 		if !s.valid() {
 			return fmt.Errorf("shoal: WithSharedStrategy: there is no strategy %d; use one of the constants", byte(s))
+		}
+		if strings.Contains(name, "/") {
+			group, _, _ := strings.Cut(strings.TrimPrefix(name, "$share/"), "/")
+			return fmt.Errorf("shoal: WithSharedStrategy: the ShareName %q is more than the one level "+
+				"after $share/; write %q", name, group)
 		}
 		if err := topics.ValidateFilter("$share/" + name + "/t"); name != "" && err != nil {
 			return fmt.Errorf("shoal: WithSharedStrategy: ShareName %q: %w", name, err)

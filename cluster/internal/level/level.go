@@ -33,6 +33,7 @@ const Max = 255
 //   - A store says its level.
 //   - A delayed message has the login of its publisher.
 //   - A session that has lost a message has a mark; see session.LossID.
+//   - A restore asks the nodes to let new clients wait.
 func Own() Range { return Range{Oldest: release.OldestLevel, Newest: release.FormatLevel} }
 
 // Override is an optional interface of a cluster's Network, for tests of upgrades in which a

@@ -4,6 +4,7 @@ import (
 	"context"
 	"crypto/tls"
 	"net"
+	"net/http"
 	"time"
 
 	"github.com/shoalmq/shoal/internal/broker/recheck"
@@ -21,6 +22,7 @@ type Credentials struct {
 	TLS        *tls.ConnectionState // nil without TLS
 	Principal  *Principal           // nil unless this is a re-authentication
 	Location   listen.Location
+	Request    *http.Request // see listen.RequestOf
 }
 
 // Principal has the parts of a shoal.Principal that the engine acts on.

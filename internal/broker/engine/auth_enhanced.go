@@ -48,13 +48,13 @@ func (c *Conn) authenticateEnhanced(ctx context.Context, cr Credentials,
 	c.ensureExtras().enhanced = e
 	x, err := c.b.access.Begin(ctx, cr, e.method)
 	if err != nil {
-		return nil, errs.WithCode(errs.FromHook(err), packets.NotAuthorized)
+		return nil, c.b.authResult(ctx, err)
 	}
 	data := p.Properties.AuthenticationData
 	for {
 		response, principal, err := x(ctx, data)
-		if err != nil {
-			return nil, errs.WithCode(errs.FromHook(err), packets.NotAuthorized)
+		if err := c.b.authResult(ctx, err); err != nil {
+			return nil, err
 		}
 		if principal != nil {
 			e.final = response

@@ -120,6 +120,8 @@ type Broker struct {
 	// Strangers can fill handshakeWarnings, so they are apart from those about accepted clients.
 	handshakeWarnings, endWarnings *warnings.Counter
 	connectLines                   admission.ConnectLines
+	connectPauses                  connectPauses
+	authFailure                    atomic.Pointer[authFailure] // nil while the Authenticator works
 	depths                         queueDepths
 	// qos0Burst is the sum of Conn.burst.
 	qos0Burst atomic.Int64
@@ -166,6 +168,7 @@ type Broker struct {
 	conns     map[*Conn]struct{}
 	stopped   chan struct{} // closed when Shutdown has finished
 	stopErr   error
+	startErr  error // why Start has failed
 }
 
 // Groups returns the shared groups that have members on this node.
@@ -325,7 +328,11 @@ func (b *Broker) WithPublic(ctx context.Context) context.Context {
 func (b *Broker) Start(ctx context.Context) error {
 	b.mu.Lock()
 	if b.state != stateNew {
-		b.mu.Unlock()
+		defer b.mu.Unlock()
+		if b.startErr != nil {
+			return fmt.Errorf("%w: a broker starts only once, so call New again; its Start has failed "+
+				"with: %s", errs.ErrClosed, b.startErr.Error())
+		}
 		return errs.ErrStarted
 	}
 	b.state = stateStarting
@@ -337,16 +344,28 @@ func (b *Broker) Start(ctx context.Context) error {
 		close(b.begun)
 		started <- err
 	}()
-	stop, cancel := context.WithTimeout(context.WithoutCancel(ctx), 5*time.Second)
-	defer cancel()
 	returned, err := awaitStart(ctx, started)
-	if !returned {
-		cancel()
-	}
-	if err != nil {
-		_ = b.Shutdown(stop) // what matters is why the start failed
+	switch {
+	case !returned:
+		b.undoStart(ctx, err, 0)
+	case err != nil:
+		b.UndoStart(ctx, err)
 	}
 	return err
+}
+
+// UndoStart stops a broker whose start has failed for a reason, even if ctx has ended.
+func (b *Broker) UndoStart(ctx context.Context, reason error) {
+	b.undoStart(ctx, reason, 5*time.Second)
+}
+
+func (b *Broker) undoStart(ctx context.Context, reason error, limit time.Duration) {
+	b.mu.Lock()
+	b.startErr = reason
+	b.mu.Unlock()
+	stop, cancel := context.WithTimeout(context.WithoutCancel(ctx), limit)
+	defer cancel()
+	_ = b.Shutdown(stop) // what matters is why the start failed
 }
 
 // awaitStart returns the result of Broker.start, or, if that has not returned soon after ctx has

@@ -2,6 +2,8 @@ package engine
 
 import (
 	"context"
+	"errors"
+	"io"
 	"net"
 	"strings"
 
@@ -51,7 +53,19 @@ func (b *Broker) ServeLocal(local LocalClient) (client net.Conn, c *Conn) {
 	c = NewConn(b, server, InProcess)
 	c.local = local
 	b.serveConn(c, false)
-	return client, c
+	return localEnd{client}, c
+}
+
+// localEnd is the program's end of a connection of ServeLocal.
+type localEnd struct{ net.Conn }
+
+// Write returns ErrClosed if the broker has closed its end, as a drained node does at once.
+func (e localEnd) Write(p []byte) (int, error) {
+	n, err := e.Conn.Write(p)
+	if errors.Is(err, io.ErrClosedPipe) {
+		err = errs.ErrClosed
+	}
+	return n, err
 }
 
 // connectLocal handles a CONNECT of the program.

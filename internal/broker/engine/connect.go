@@ -148,6 +148,10 @@ func (c *Conn) connect(ctx context.Context, p *packets.Connect) error {
 	if l := c.ticket; l != nil && l.Refused() != nil {
 		return l.Refused()
 	}
+	if err := c.b.connectPauses.enter(ctx); err != nil {
+		return err
+	}
+	defer c.b.connectPauses.leave()
 	epoch, err := c.b.awaitState(ctx)
 	if err != nil {
 		return errs.WithCode(err, packets.ServerUnavailable)
@@ -306,7 +310,7 @@ func (c *Conn) checkConnect(p *packets.Connect) error {
 func (c *Conn) authenticate(ctx context.Context, p *packets.Connect) (*Principal, error) {
 	cr := Credentials{
 		Connect: p, ClientID: p.ClientID, RemoteAddr: c.remote, Listener: *c.listener,
-		Location: listen.Locate(c.nc),
+		Location: listen.Locate(c.nc), Request: listen.RequestOf(c.nc),
 	}
 	switch t := c.nc.(type) {
 	case interface{ ConnectionState() tls.ConnectionState }: // a *tls.Conn, or what embeds it
@@ -319,8 +323,8 @@ func (c *Conn) authenticate(ctx context.Context, p *packets.Connect) (*Principal
 		return c.authenticateEnhanced(ctx, cr, p)
 	}
 	principal, err := c.b.access.Authenticate(ctx, cr)
-	if err != nil {
-		return nil, errs.WithCode(errs.FromHook(err), packets.NotAuthorized)
+	if err := c.b.authResult(ctx, err); err != nil {
+		return nil, err
 	}
 	return principal, nil
 }

@@ -133,6 +133,7 @@ func (b *Broker) LimitStatus() metrics.LimitStatus {
 	st.addShards()
 	st.addSilentMembers()
 	st.addLosses()
+	st.addAuthFailure()
 	return st.LimitStatus
 }
 

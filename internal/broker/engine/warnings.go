@@ -132,6 +132,9 @@ func (c *Conn) refusalDetail(err error) string {
 	if reason := errs.ReasonStringOf(err); reason != "" {
 		detail += ": " + reason
 	}
+	if failure, ok := errors.AsType[*authFailure](err); ok {
+		detail += "; the Authenticator fails: " + failure.text
+	}
 	if outside, ok := errors.AsType[*ipnet.OutsideError](err); ok {
 		detail += "; in fact, " + outside.Error()
 	}

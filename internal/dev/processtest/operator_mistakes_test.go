@@ -130,17 +130,11 @@ func TestWrongBackupIsUndone(t *testing.T) {
 	require.NotContains(t, nodes[0].ctl(0, "rules"), "trial")
 	require.Contains(t, nodes[2].ctl(0, "rules"), "alarm")
 
-	nodes[0].login("device0", passwords[0], staying)
-	require.Contains(t, nodes[1].ctl(1, "restore", right, "--replace", "--yes"), "drain all nodes")
-	names := []string{"c01", "c02", "c03"}
-	for _, name := range names {
-		nodes[0].ctl(0, "nodes", "drain", name, "--yes")
-	}
+	connected := nodes[0].login("device0", passwords[0], staying)
+	connected.Manual = true
 	require.Contains(t, nodes[1].ctl(0, "restore", right, "--replace", "--yes"),
 		`1 session ("root"); 1 retained message ("state").`)
-	for _, name := range names {
-		nodes[0].ctl(0, "nodes", "undrain", name)
-	}
+	connected.AwaitEnd()
 	nodes[2].login("device0", passwords[0], staying).ExpectPublish("commands/all", "waits")
 	nodes[0].eventually(0, "status")
 }

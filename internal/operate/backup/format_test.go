@@ -141,6 +141,8 @@ func TestFormat(t *testing.T) {
 
 		f.Constants("kinds of requests", "askOpen")
 		f.Bytes("request", codec.AppendString(newRequest(askSessions, 610), "client"))
+		f.Bytes("request to pause", newRequest(askPause, 613))
+		f.Bytes("request to resume", newRequest(askResume, 613))
 		f.Bytes("request to append", appendRequest("client", sampleSession().Entries))
 		p := page{more: true, elsewhere: []string{"moved"}, records: [][]byte{{kindEnd}}}
 		formattest.Full(t, &p)

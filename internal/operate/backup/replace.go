@@ -18,8 +18,8 @@ import (
 // This file has what a restore does about the sessions, retained messages and bans of a broker that
 // is not empty.
 
-// checkAway returns an error if a client is connected that has a session in the backup. It would
-// return at once if its session were deleted, and make the restore fail.
+// checkAway returns an error if a client is connected that has a session in the backup. Without a
+// pause, the client would return at once if its session were deleted, and make the restore fail.
 func checkAway(ctx context.Context, in *inspect.Inspector, c *contents) error {
 	restored := make(map[string]bool, len(c.sessions))
 	for _, t := range c.sessions {
@@ -31,8 +31,8 @@ func checkAway(ctx context.Context, in *inspect.Inspector, c *contents) error {
 				return nil
 			}
 			return fmt.Errorf("%w: nothing was changed, because the client %q is connected, and has "+
-				"a session in the backup; drain all nodes first, or restore only the users or the "+
-				"rules", ErrNotEmpty, client.ClientID)
+				"a session in the backup; finish the upgrade or drain all nodes first, or restore "+
+				"only the users or the rules", ErrNotEmpty, client.ClientID)
 		})
 }
 
@@ -69,16 +69,21 @@ func (s *Service) persistentClients() []string {
 // deletesAtOnce is how many sessions are deleted concurrently.
 const deletesAtOnce = 64
 
-// empty deletes the persistent sessions, then the retained messages, among which may be their
-// wills, and the bans. It adds to gone those that the backup does not have.
+// empty deletes the persistent sessions and all others with a ClientID of the backup. Then it
+// deletes the retained messages, among which may be their wills, and the bans. It adds to gone
+// those that the backup does not have.
 func (s *Service) empty(in *inspect.Inspector, c *contents, gone *names) error {
 	ctx := s.b.Life()
 	restored := make(map[string]bool)
+	clients := s.persistentClients()
 	for _, t := range c.sessions {
 		restored[t.ClientID] = true
+		if _, exists := s.ownerOf(t.ClientID); exists && !engine.IsProgram(t.ClientID) {
+			clients = append(clients, t.ClientID)
+		}
 	}
-	clients := slices.Sorted(slices.Values(s.persistentClients()))
-	for ids := range slices.Chunk(clients, deletesAtOnce) {
+	slices.Sort(clients)
+	for ids := range slices.Chunk(slices.Compact(clients), deletesAtOnce) {
 		results := make([]error, len(ids))
 		var wg sync.WaitGroup
 		for i, id := range ids {
@@ -132,9 +137,14 @@ func (s *Service) empty(in *inspect.Inspector, c *contents, gone *names) error {
 // deleteSession deletes a session. With await, it returns when its ClientID is free.
 func (s *Service) deleteSession(ctx context.Context, in *inspect.Inspector, id string, await bool,
 ) error {
-	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
+	ctx, cancel := context.WithTimeout(ctx, stepTimeout)
 	defer cancel()
-	if err := in.DeleteSession(ctx, id); err != nil && !errors.Is(err, errs.ErrNoSession) {
+	err := in.DeleteSession(ctx, id)
+	// A move that its client has abandoned keeps the session for longer than DeleteSession waits.
+	for isUnanswered(err) && syncx.Sleep(ctx, retryInterval) {
+		err = in.DeleteSession(ctx, id)
+	}
+	if err != nil && !errors.Is(err, errs.ErrNoSession) {
 		return fmt.Errorf("session %q: %w", id, err)
 	}
 	for {
@@ -145,6 +155,11 @@ func (s *Service) deleteSession(ctx context.Context, in *inspect.Inspector, id s
 			return fmt.Errorf("the client %q has connected meanwhile", id)
 		}
 	}
+}
+
+func isUnanswered(err error) bool {
+	_, is := errors.AsType[*inspect.UnansweredError](err)
+	return is
 }
 
 // leaveOutExisting removes from c the sessions and wills of clients that have a session here.

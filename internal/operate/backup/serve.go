@@ -36,7 +36,8 @@ type Service struct {
 	tables *tables.Service
 
 	mu        sync.Mutex
-	parts     map[uint64]*part // by the number of their backup
+	parts     map[uint64]*part  // by the number of their backup
+	pauses    map[uint64]*pause // by the number of their restore
 	restoring bool
 }
 
@@ -46,6 +47,7 @@ const requestName = "backup"
 // New returns the Service of a broker that has not been started.
 func New(b *engine.Broker, t *tables.Service) *Service {
 	s := &Service{b: b, tables: t, cl: b.Cluster(), parts: make(map[uint64]*part)}
+	s.pauses = make(map[uint64]*pause)
 	if s.cl != nil {
 		s.node, _ = s.cl.Node().(Node)
 		s.cl.Handle(requestName, s.serve)
@@ -71,6 +73,13 @@ const askRest byte = 8
 // askCursors follows the last askAppend for a session. Its ClientID, SessionCopy.Last and the
 // records of its subscriptions follow.
 const askCursors byte = 9
+
+// askPause begins or prolongs the pause of a restore, and askResume ends it; see pause.go. Both
+// belong to level 10.
+const (
+	askPause  byte = 10
+	askResume byte = 11
+)
 
 func newRequest(kind byte, number uint64) []byte {
 	return codec.AppendFixed64(append(record.New(), kind), number)
@@ -218,7 +227,8 @@ func (s *Service) serve(ctx context.Context, _ string, request []byte) ([]byte, 
 	}
 	kind := r.Byte()
 	number := r.Fixed64()
-	if err := errors.Join(r.Err(), s.b.Running()); err != nil && kind != askClose {
+	ends := kind == askClose || kind == askResume
+	if err := errors.Join(r.Err(), s.b.Running()); err != nil && !ends {
 		return nil, err
 	}
 	switch kind {
@@ -229,6 +239,11 @@ func (s *Service) serve(ctx context.Context, _ string, request []byte) ([]byte, 
 		return record.New(), err
 	case askClose:
 		s.close(number)
+		return record.New(), nil
+	case askPause:
+		return record.New(), s.servePause(ctx, number)
+	case askResume:
+		s.endPause(number)
 		return record.New(), nil
 	case askAppend:
 		return record.New(), s.serveAppend(ctx, r)

@@ -18,7 +18,8 @@ import (
 func (s *Service) copyTables() []table.Record {
 	return slices.DeleteFunc(s.b.Tables().All(), func(r table.Record) bool {
 		name, _ := r.Split()
-		return name == "" || name == inventory.RestoreTable || name == clock.Table
+		return name == "" || name == inventory.RestoreTable || name == restoredTable ||
+			name == clock.Table
 	})
 }
 

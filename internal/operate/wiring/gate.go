@@ -35,7 +35,7 @@ func (p *Program) holdClients(a *engine.Access) {
 	authenticate := a.Authenticate
 	a.Authenticate = func(ctx context.Context, c engine.Credentials) (*engine.Principal, error) {
 		if err := p.AwaitReady(ctx); err != nil {
-			return nil, err
+			return nil, engine.NotAsked(err)
 		}
 		return authenticate(ctx, c)
 	}
@@ -46,7 +46,7 @@ func (p *Program) holdClients(a *engine.Access) {
 	a.Begin = func(ctx context.Context, c engine.Credentials, method string,
 	) (engine.AuthExchange, error) {
 		if err := p.AwaitReady(ctx); err != nil {
-			return nil, err
+			return nil, engine.NotAsked(err)
 		}
 		return begin(ctx, c, method)
 	}

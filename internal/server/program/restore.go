@@ -4,13 +4,13 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io"
 	"io/fs"
 	"log/slog"
 	"os"
 	"path/filepath"
 
 	"github.com/shoalmq/shoal"
+	"github.com/shoalmq/shoal/internal/operate/backup"
 )
 
 // restoredName is the file in the data directory that says which backup has been restored.
@@ -34,10 +34,11 @@ func (a *App) restore(ctx context.Context, data func() ([]shoal.Option, error)) 
 		return fmt.Errorf("restore: %w", err)
 	}
 	defer func() { _ = f.Close() }() // errors do not matter after reading
-	id, err := identify(f)
+	id, err := backup.Identify(f)
 	if err != nil {
 		return fmt.Errorf("restore: %w", err)
 	}
+	id += "\n"
 	mark := filepath.Join(a.dir, a.Cluster.NodeName, restoredName)
 	switch done, err := os.ReadFile(mark); {
 	case string(done) == id:
@@ -64,19 +65,6 @@ func (a *App) restore(ctx context.Context, data func() ([]shoal.Option, error)) 
 	a.Log.Info("the backup was restored", "sessions", s.Sessions, "messages", s.Messages,
 		"retained", s.Retained)
 	return writeSynced(mark, id)
-}
-
-// identify returns a text that differs for other backups: the size, and the checksum at the end.
-func identify(f *os.File) (string, error) {
-	info, err := f.Stat()
-	if err != nil {
-		return "", err
-	}
-	var sum [4]byte
-	if _, err := f.ReadAt(sum[:], max(0, info.Size()-4)); err != nil && !errors.Is(err, io.EOF) {
-		return "", err
-	}
-	return fmt.Sprintf("%d %x\n", info.Size(), sum), nil
 }
 
 func (a *App) restoreInto(ctx context.Context, f *os.File, opts []shoal.Option,

@@ -357,3 +357,15 @@ func TestCapabilities(t *testing.T) {
 		}
 	})
 }
+
+func TestStartAfterAFailedStartSaysWhyThatFailed(t *testing.T) {
+	taken := start(t, shoal.WithListen("tcp://127.0.0.1:0")).Addrs()[0].String()
+	b, err := shoal.New(shoal.WithAnonymous(), shoal.WithListen("tcp://"+taken))
+	require.NoError(t, err)
+	first := b.Start(t.Context())
+	require.Error(t, first)
+	err = b.Start(t.Context())
+	require.ErrorIs(t, err, shoal.ErrClosed)
+	require.ErrorContains(t, err, "call New again")
+	require.ErrorContains(t, err, first.Error())
+}

@@ -129,6 +129,8 @@ func TestSharedStrategyIsChecked(t *testing.T) {
 		require.ErrorContains(t, err, "there is no strategy 42")
 		_, err = shoal.New(shoal.WithAnonymous(), shoal.WithSharedStrategy(shoal.SharedRandom, "a/b+"))
 		require.ErrorContains(t, err, `ShareName "a/b+"`)
+		_, err = shoal.New(shoal.WithAnonymous(), shoal.WithSharedStrategy(shoal.SharedRandom, "$share/billing"))
+		require.ErrorContains(t, err, `write "billing"`)
 		require.Equal(t, "SharedStrategy(42)", shoal.SharedStrategy(42).String())
 	})
 }

@@ -53,7 +53,8 @@ func TestWebSocket(t *testing.T) {
 // response for other paths contains the right one.
 func TestPathsOfWebSocketListeners(t *testing.T) {
 	for pattern, served := range map[string]map[string]bool{
-		"":            {"/mqtt": true, "/": false, "/other": false},
+		"":            {"/mqtt": true, "/": true, "/other": false},
+		"/mqtt":       {"/mqtt": true, "/": false},
 		"/":           {"/mqtt": true, "/": true, "/other/path": true},
 		"/{path...}":  {"/mqtt": true, "/": true, "/other/path": true},
 		"/a/{tenant}": {"/a/b": true, "/a/b/c": false},
@@ -169,4 +170,42 @@ func TestWebSocketListenersAreHeldToConnectTimeout(t *testing.T) {
 		_, err := shoal.New(shoal.WithAnonymous(), o)
 		require.ErrorContains(t, err, text)
 	}
+}
+
+// cookieLogin admits the user whom a middleware has found, if the request also has its cookie.
+type cookieLogin struct{}
+
+func (cookieLogin) Authenticate(_ context.Context, c *shoal.Credentials) (*shoal.Principal, error) {
+	if c.Request == nil {
+		return nil, &shoal.Error{ReasonCode: packets.BadAuthenticationMethod}
+	}
+	if _, err := c.Request.Cookie("login"); err != nil {
+		return nil, err
+	}
+	name, _ := c.Request.Context().Value(cookieLogin{}).(string)
+	return &shoal.Principal{Name: name}, c.Request.Context().Err()
+}
+
+func TestAuthenticatorSeesTheRequestOfTheWebSocketHandler(t *testing.T) {
+	b := startWith(t, shoal.WithAuthenticator(cookieLogin{}), shoal.WithListen("ws://127.0.0.1:0"))
+	handler := b.WebSocketHandler()
+	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		handler.ServeHTTP(w, r.WithContext(context.WithValue(r.Context(), cookieLogin{}, "ann")))
+	}))
+	t.Cleanup(server.Close)
+	logIn := func(addr net.Addr, cookie string) packets.ReasonCode {
+		//nolint:bodyclose // of an upgraded connection there is none
+		ws, _, err := websocket.Dial(t.Context(), "ws://"+addr.String(), &websocket.DialOptions{
+			Subprotocols: []string{"mqtt"}, HTTPClient: server.Client(), HTTPHeader: http.Header{"Cookie": {cookie}},
+		})
+		require.NoError(t, err)
+		c := mqtttest.New(t, websocket.NetConn(context.Background(), ws, websocket.MessageBinary), packets.V5)
+		return c.TryConnect(&packets.Connect{ClientID: "page", CleanStart: true}).ReasonCode
+	}
+	require.Equal(t, packets.BadAuthenticationMethod, logIn(b.Addrs()[0], "login=1"))
+	require.Equal(t, packets.NotAuthorized, logIn(server.Listener.Addr(), "other=1"))
+	require.Equal(t, packets.Success, logIn(server.Listener.Addr(), "login=1"))
+	page, err := b.Client(t.Context(), "page", shoal.ClientOptions{})
+	require.NoError(t, err)
+	require.Equal(t, "ann", page.User)
 }

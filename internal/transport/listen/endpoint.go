@@ -22,6 +22,8 @@ type Endpoint struct {
 	TLS       bool
 	WebSocket bool
 	Path      string // of WebSocket, a pattern of http.ServeMux
+	// HasDefaultPath says that the URL has no path. The listener then serves "/" beside Path.
+	HasDefaultPath bool
 	// Options are the options of a WebSocket listener.
 	Options WebSocketOptions
 	// Wrap is applied to the listening socket, below TLS and WebSocket. It may be nil.
@@ -58,6 +60,7 @@ func Parse(raw string) (Endpoint, error) {
 		e.Path = u.Path
 		if e.Path == "" {
 			e.Path = "/mqtt"
+			e.HasDefaultPath = true
 		}
 		if err := checkPath(e.Path); err != nil {
 			return Endpoint{}, err
@@ -126,7 +129,9 @@ func (e Endpoint) Over(l net.Listener, tlsConfig *tls.Config) net.Listener {
 		l = &tlsListener{Listener: l, config: withALPN(tlsConfig, protocol), forHTTP: e.WebSocket}
 	}
 	if e.WebSocket {
-		l = WebSocket(l, e.Path, e.Options)
+		o := e.Options
+		o.servesRoot = e.HasDefaultPath
+		l = WebSocket(l, e.Path, o)
 	}
 	return l
 }

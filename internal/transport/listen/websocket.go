@@ -46,6 +46,8 @@ type WebSocketOptions struct {
 	// MaxPendingPerHost that for one address. The default of both is 1,024.
 	MaxPending        int
 	MaxPendingPerHost int
+
+	servesRoot bool // see Endpoint.HasDefaultPath
 }
 
 // WebSocket returns a listener for the WebSocket connections to path that arrive on inner. Closing
@@ -64,7 +66,11 @@ func WebSocket(inner net.Listener, path string, o WebSocketOptions) net.Listener
 		isOnLoopback: ipnet.Of(inner.Addr()).IsLoopback(), serve: w.accepted, failed: w.failed,
 	}
 	mux := http.NewServeMux()
-	mux.HandleFunc(path, func(rw http.ResponseWriter, r *http.Request) { u.upgrade(rw, r) })
+	upgrade := func(rw http.ResponseWriter, r *http.Request) { u.upgrade(rw, r) }
+	mux.HandleFunc(path, upgrade)
+	if o.servesRoot {
+		mux.HandleFunc("/{$}", upgrade)
+	}
 	w.server = &http.Server{
 		Handler: w.orTellPath(mux, path), ReadHeaderTimeout: o.Timeout, MaxHeaderBytes: 16 << 10,
 		ConnState: w.changed,

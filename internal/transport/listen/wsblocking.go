@@ -2,6 +2,7 @@ package listen
 
 import (
 	"net"
+	"net/http"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -15,6 +16,7 @@ import (
 type blockingWS struct {
 	net.Conn // the connection below
 	upgraded
+	request *http.Request // see RequestOf
 
 	// reading and writing have an element while a goroutine reads from, or writes to, the
 	// connection below.

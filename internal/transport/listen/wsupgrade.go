@@ -21,7 +21,7 @@ import (
 // The handler refuses the pages of other origins unless o lists them, because the server around it
 // may trust the cookies that a browser adds.
 func Upgrade(o WebSocketOptions, serve func(net.Conn) bool, failed FailureFunc) http.Handler {
-	u := upgrader{WebSocketOptions: o, serve: serve, failed: failed}
+	u := upgrader{WebSocketOptions: o, keepsRequest: true, serve: serve, failed: failed}
 	return http.HandlerFunc(func(rw http.ResponseWriter, r *http.Request) {
 		if c, ok := u.upgrade(rw, r).(*blockingWS); ok {
 			<-c.closed
@@ -29,11 +29,20 @@ func Upgrade(o WebSocketOptions, serve func(net.Conn) bool, failed FailureFunc) 
 	})
 }
 
+// RequestOf returns the request of a connection that comes from Upgrade, and otherwise nil.
+func RequestOf(nc net.Conn) *http.Request {
+	if c, ok := nc.(*blockingWS); ok {
+		return c.request
+	}
+	return nil
+}
+
 // upgrader turns HTTP requests into WebSocket connections.
 type upgrader struct {
 	WebSocketOptions
 	allowsAllPages bool
 	isOnLoopback   bool // the listener has a loopback address
+	keepsRequest   bool // the handler runs for as long as the connection lasts
 	serve          func(net.Conn) bool
 	failed         FailureFunc
 }
@@ -85,7 +94,11 @@ func (o *upgrader) upgrade(rw http.ResponseWriter, r *http.Request) net.Conn {
 		below.Wake() // there may be early bytes, also in TLS
 		c = &polledWS{layer: layer{Conn: below}, upgraded: u}
 	default:
-		c = newBlockingWS(below, u)
+		blocking := newBlockingWS(below, u)
+		if o.keepsRequest {
+			blocking.request = r
+		}
+		c = blocking
 	}
 	if !o.serve(c) {
 		_ = nc.Close()
