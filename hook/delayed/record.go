@@ -1,11 +1,11 @@
 package delayed
 
 import (
-	"bytes"
 	"cmp"
 	"crypto/rand"
 	"crypto/sha256"
 	"fmt"
+	"io"
 	"time"
 
 	"github.com/shoalmq/shoal"
@@ -77,15 +77,16 @@ func (m *Message) encode() ([]byte, error) {
 	return b, err
 }
 
+// decode returns a message that refers to the Value of the record.
 func decode(record shoal.Record) (Message, error) {
 	r := codec.NewReader(record.Value)
 	version := r.Byte()
 	m := Message{ID: record.Key, Due: time.Unix(0, int64(r.Uint()))}
 	m.Message.Publisher = r.String()
 	m.Key = r.String()
-	rest := bytes.NewBuffer(r.Rest())
-	packet, err := packets.Read(rest, packets.V5, len(record.Value))
-	r = codec.NewReader(rest.Bytes())
+	var p packets.Publish
+	rest, err := decodePublish(&p, r.Rest())
+	r = codec.NewReader(rest)
 	if _ = r.String(); r.More() {
 		m.login = &recheck.Login{
 			Name: r.String(), Realm: r.String(), ClientID: r.String(), MountPoint: r.String(),
@@ -93,8 +94,7 @@ func decode(record shoal.Record) (Message, error) {
 		}
 		err = cmp.Or(err, r.Err())
 	}
-	p, ok := packet.(*packets.Publish)
-	if version != recordVersion || err != nil || !ok {
+	if version != recordVersion || err != nil {
 		return Message{}, fmt.Errorf("delayed: the message %.80q is damaged, or of a later version",
 			record.Key)
 	}
@@ -103,4 +103,17 @@ func decode(record shoal.Record) (Message, error) {
 	m.Message.Retain = p.Retain
 	m.Message.Properties = p.Properties
 	return m, nil
+}
+
+// decodePublish decodes the PUBLISH at the start of b, and returns the bytes after it.
+func decodePublish(p *packets.Publish, b []byte) (rest []byte, _ error) {
+	h, err := packets.ParseFixedHeader(b)
+	if err != nil {
+		return nil, err
+	}
+	end := h.Size + h.Remaining
+	if h.Type != packets.TypePublish || end > len(b) {
+		return nil, io.ErrUnexpectedEOF
+	}
+	return b[end:], p.Decode(h, b[h.Size:end:end], packets.V5)
 }
