@@ -210,3 +210,12 @@ func TestCheckRefusesFiltersThatNeverMatch(t *testing.T) {
 		require.Equal(t, valid, !strings.Contains(output, "the filter"), output)
 	}
 }
+
+func TestCheckNamesTheKeyForTheExpiryOfMessages(t *testing.T) {
+	_, output := check(t, "mqtt: {options: {capabilities: {maximum-message-expiry-interval: 60}}}")
+	require.Contains(t, output, "limits.message-expiry-maximum")
+
+	l := new(config.Loaded)
+	l.Limits.MessageExpiryMaximum = 60
+	require.EqualValues(t, 60, limits(l).MessageExpiryMaximum)
+}

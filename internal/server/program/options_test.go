@@ -20,6 +20,7 @@ var withoutKey = map[string]string{
 	"WithService":                 "it takes a function",
 	"WithPublishHandler":          "it takes a function",
 	"WithListen":                  "the server opens its listeners itself, so that a reload can change them",
+	"WithRestore":                 "the key restore has a broker of its own, which can also read a store",
 	"WithListenTLS":               "the same",
 	"WithSessionsOfAnyPrincipal":  "it lets a user take the session of another; a program can guard that in a hook",
 	"WithDeliveryPerSubscription": "the copies may differ after the failure of a node",
