@@ -78,6 +78,37 @@ func TestRestoreKeepsReconnectingClientsAway(t *testing.T) {
 	})
 }
 
+// The CONNECTs time out at different steps of their moves. After the last step but one, the old node
+// keeps the session unchanged for 30 seconds.
+func TestRestoreWaitsForAnAbandonedMove(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const devices, hop = 50, 20 * time.Millisecond
+		s := newInstallation(t, "replicated log")
+		for i := range devices {
+			s.absent(1, fmt.Sprint("device", i), "t")
+		}
+		file, _ := s.backup(0)
+		for i := range 9 {
+			s.cluster.Network().SetDelay(s.cluster.Node(i/3).Host(), s.cluster.Node(i%3).Host(), hop)
+		}
+		for i := range devices {
+			require.NoError(t, s.broker(2).SetLimits(shoal.Limits{ConnectTimeout: time.Duration(i+1) * hop}))
+			connect := connectOf(fmt.Sprint("device", i), day)
+			connect.ProtocolVersion = packets.V5
+			s.dial(2).Send(connect)
+			synctest.Wait()
+		}
+		time.Sleep(time.Second)
+		began := time.Now()
+		_, err := s.broker(0).Restore(t.Context(), bytes.NewReader(file), shoal.BackupOptions{Replace: true})
+		require.NoError(t, err)
+		require.Greater(t, time.Since(began), 20*time.Second, "no move was abandoned")
+		for i := range devices {
+			s.resume(0, fmt.Sprint("device", i))
+		}
+	})
+}
+
 // stalledFile is a file whose second reading waits until resume is closed.
 type stalledFile struct {
 	*bytes.Reader
