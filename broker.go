@@ -107,8 +107,9 @@ func New(opts ...Option) (*Broker, error) {
 	p.clock = clockwatch.New(p.engine, p.tables)
 	p.backups = backup.New(p.engine, p.tables)
 	if r := p.cfg.restore; r != nil {
-		r.hold = p.program.Hold("a session of the backup", "")
-		r.hold.Begin()
+		hold := p.program.Hold("a session of the backup", "")
+		hold.Begin()
+		r.hold = hold
 	}
 	if err := b.bindExtensions(); err != nil {
 		return nil, err

@@ -359,9 +359,7 @@ func (b *Broker) request(ctx context.Context, m Message, e *inproc.Expected) (Me
 		if err := ctx.Err(); err != nil {
 			return err
 		}
-		request := m.toEngine()
-		request.NeedsSubscriber = !m.Retain
-		err := p.engine.Publish(ctx, request)
+		err := p.engine.PublishRequest(ctx, m.toEngine())
 		sent = err == nil || errors.Is(err, engine.ErrNoSubscribers)
 		return err
 	})

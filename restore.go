@@ -5,7 +5,6 @@ import (
 	"context"
 	"fmt"
 
-	"github.com/shoalmq/shoal/internal/broker/inproc"
 	"github.com/shoalmq/shoal/internal/operate/backup"
 )
 
@@ -17,6 +16,8 @@ import (
 // A single broker restores within [Broker.Start], which returns any error. In a cluster, give all
 // nodes the option and the file. One node restores it, and [Broker.Ready] waits for that. After an
 // error the nodes keep their clients out and try again, and the log and the status have the error.
+//
+//go:noinline
 func WithRestore(path string) Option {
 	return func(c *config) {
 		r := &startRestore{path: path, results: make(chan error, 1)}
@@ -27,9 +28,10 @@ func WithRestore(path string) Option {
 
 // startRestore carries out WithRestore.
 type startRestore struct {
-	path    string
-	hold    *inproc.Hold // keeps the messages of the program and of bridges out
-	results chan error   // gets that of the first attempt
+	path string
+	// hold keeps the messages of the program and of bridges out. For its type, see partsOf.
+	hold    interface{ Release() }
+	results chan error // gets that of the first attempt
 }
 
 // run is the Run of the service.

@@ -8,15 +8,14 @@ import (
 
 // Message is an Application Message as hooks and the program see it. See shoal.Message.
 type Message struct {
-	TopicName  string
-	Payload    []byte
-	QoS        packets.QoS
-	Retain     bool
-	Properties packets.Properties
-	Publisher  string
-	Durability ack.Durability
-	// NeedsSubscriber makes Publish return ErrNoSubscribers if no subscription matches.
-	NeedsSubscriber bool
+	TopicName       string
+	Payload         []byte
+	QoS             packets.QoS
+	Retain          bool
+	Properties      packets.Properties
+	Publisher       string
+	Durability      ack.Durability
+	needsSubscriber bool // see PublishRequest
 }
 
 func (m *Message) size() int { return core.SizeOf(m.TopicName, m.Payload, &m.Properties) }

@@ -15,7 +15,7 @@ import (
 	"github.com/shoalmq/shoal/topics"
 )
 
-// ErrNoSubscribers is the result of a message with NeedsSubscriber that was routed to nobody.
+// ErrNoSubscribers is the result of a request that was routed to nobody.
 var ErrNoSubscribers = &errs.Error{
 	ReasonCode: packets.NoMatchingSubscribers, Reason: "nobody has subscribed to the topic",
 }
@@ -46,6 +46,13 @@ func (b *Broker) Publish(ctx context.Context, m Message) error {
 	case <-b.life.Done():
 		return errs.ErrClosed
 	}
+}
+
+// PublishRequest is Publish, but returns ErrNoSubscribers if nobody gets the message, now or as a
+// retained one.
+func (b *Broker) PublishRequest(ctx context.Context, m Message) error {
+	m.needsSubscriber = !m.Retain
+	return b.Publish(ctx, m)
 }
 
 // dropRetainWithoutRoom is for a message that the program publishes for a client. Without room the
@@ -245,7 +252,7 @@ func (b *Broker) routeSubmitted(batch *Batch, m *Message, publisher string, orig
 	}
 	matched, _ := b.route(batch)
 	wait := batch.routed.wait
-	if m.NeedsSubscriber && !matched && wait == nil {
+	if m.needsSubscriber && !matched && wait == nil {
 		return nil, ErrNoSubscribers
 	}
 	return wait, nil

@@ -354,6 +354,15 @@ var connectionBounds = []bound{
 
 var packetBounds = []bound{
 	{
+		name: "message expiry", bound: shoal.Limits{MessageExpiryMaximum: 3600},
+		holds: func(v *visitor) {
+			cl := v.connect("own")
+			cl.Subscribe(0, "t")
+			cl.Publish(0, "t", "m")
+			require.InDelta(v, 3600, cl.ExpectPublish("t", "m").Properties.MessageExpiryInterval.Value, 60)
+		},
+	},
+	{
 		name: "packet size", bound: shoal.Limits{MaximumPacketSize: 1000},
 		holds: func(v *visitor) {
 			cl := v.connect("large")

@@ -16,7 +16,7 @@ func TestParse(t *testing.T) {
 		"mqtts://:8883":        {Network: "tcp", Address: ":8883", TLS: true},
 		"ws://:8080": {
 			Network: "tcp", Address: ":8080", WebSocket: true,
-			Path: "/mqtt",
+			Path: "/mqtt", HasDefaultPath: true,
 		},
 		"ws://:8080/": {Network: "tcp", Address: ":8080", WebSocket: true, Path: "/"},
 		"ws://:8080/{path...}": {
