@@ -56,6 +56,7 @@ type brokerParts struct {
 	tables    *tables.Service
 	backups   *backup.Service
 	clock     *clockwatch.Watcher
+	restore   *startRestore // nil without WithRestore
 
 	replies       inproc.Replies
 	responseTopic string // that requests share
@@ -72,6 +73,7 @@ func New(opts ...Option) (*Broker, error) {
 		}
 		o(&p.cfg)
 	}
+	p.addRestore()
 	endpoints, err := p.cfg.validate()
 	handlers, wrong := engineHandlers(p.cfg.handlers)
 	err = errors.Join(err, wrong, b.addHooks(), b.addBridges(), p.validateServices())
@@ -106,10 +108,9 @@ func New(opts ...Option) (*Broker, error) {
 	p.inspector.SetTableLimit(p.tables.Limit())
 	p.clock = clockwatch.New(p.engine, p.tables)
 	p.backups = backup.New(p.engine, p.tables)
-	if r := p.cfg.restore; r != nil {
-		hold := p.program.Hold("a session of the backup", "")
-		hold.Begin()
-		r.hold = hold
+	if r := p.restore; r != nil {
+		r.hold = p.program.Hold("a session of the backup", "")
+		r.hold.Begin()
 	}
 	if err := b.bindExtensions(); err != nil {
 		return nil, err
@@ -143,7 +144,7 @@ func (b *Broker) Start(ctx context.Context) error {
 	partsOf(b).inspector.Start()
 	_ = partsOf(b).engine.Spawn(b.countChosenTopics) // or else it is shutting down already
 	_ = partsOf(b).engine.Spawn(partsOf(b).clock.Run)
-	return partsOf(b).cfg.restore.await(ctx, b)
+	return partsOf(b).restore.await(ctx, b)
 }
 
 // countChosenTopics keeps the filters that this node counts equal to those in the table.

@@ -67,7 +67,7 @@ type config struct {
 	compat              engine.Compatibility
 	origins             []string
 	proxies             []string
-	restore             *startRestore             // nil without WithRestore
+	restore             string                    // the path of WithRestore
 	strategies          map[string]SharedStrategy // by ShareName, "" for all others
 }
 

@@ -5,33 +5,34 @@ import (
 	"context"
 	"fmt"
 
+	"github.com/shoalmq/shoal/internal/broker/inproc"
 	"github.com/shoalmq/shoal/internal/operate/backup"
 )
 
 // WithRestore restores the backup in a file when the broker starts, before any client, bridge or
 // Publish gets in. The broker must have no other data; see [ErrNotEmpty]. It records that it has
-// restored this backup, so a later start with the same file keeps the newer data. Remove
-// the option before you delete the file.
+// restored this backup, so a later start with the same file keeps the newer data. Remove the
+// option before you delete the file. An empty path restores nothing.
 //
 // A single broker restores within [Broker.Start], which returns any error. In a cluster, give all
 // nodes the option and the file. One node restores it, and [Broker.Ready] waits for that. After an
 // error the nodes keep their clients out and try again, and the log and the status have the error.
-//
-//go:noinline
-func WithRestore(path string) Option {
-	return func(c *config) {
-		r := &startRestore{path: path, results: make(chan error, 1)}
-		c.restore = r
-		c.services = append(c.services, Service{Name: "shoal.restore", HoldClients: true, Run: r.run})
-	}
-}
+func WithRestore(path string) Option { return func(c *config) { c.restore = path } }
 
 // startRestore carries out WithRestore.
 type startRestore struct {
-	path string
-	// hold keeps the messages of the program and of bridges out. For its type, see partsOf.
-	hold    interface{ Release() }
-	results chan error // gets that of the first attempt
+	path    string
+	hold    *inproc.Hold // keeps the messages of the program and of bridges out
+	results chan error   // gets that of the first attempt
+}
+
+// addRestore adds the service of WithRestore, if there is a file.
+func (p *brokerParts) addRestore() {
+	if p.cfg.restore != "" {
+		p.restore = &startRestore{path: p.cfg.restore, results: make(chan error, 1)}
+		p.cfg.services = append(p.cfg.services,
+			Service{Name: "shoal.restore", HoldClients: true, Run: p.restore.run})
+	}
 }
 
 // run is the Run of the service.
