@@ -332,7 +332,8 @@ func (b *Broker) RequestMatching(ctx context.Context, m Message, filter string,
 			"not shared", ErrInvalidArgument)
 	}
 	matches := func(r *engine.Message) bool { return isReply(publicMessage(r)) }
-	return b.request(ctx, m, &inproc.Expected{Filters: []string{filter}, Again: true, Matches: matches})
+	expected := &inproc.Expected{Filters: []string{filter}, Again: true, Matches: matches}
+	return b.request(ctx, m, expected)
 }
 
 // request publishes m and waits for its reply; see inproc.Replies.Await.

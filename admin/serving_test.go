@@ -42,8 +42,8 @@ import (
 
 var servingMethods = strings.Fields(`
 	Backup Ban BansPage ClearQueue Consumers CountDeadLetters DeadLettersPage DeleteConsumer
-	DeleteRetained DeleteSession DiscardDeadLetters Disconnect Publish Ready Rebalance RemoveNode Request RequestMatching
-	ResendDeadLetters Restore Retained RetainedLevels RetainedLevelsPage RetainedMessages
+	DeleteRetained DeleteSession DiscardDeadLetters Disconnect Publish PublishBatch Ready Rebalance RemoveNode
+	Request RequestMatching ResendDeadLetters Restore Retained RetainedLevels RetainedLevelsPage RetainedMessages
 	RetainedMessagesPage Revoke Send Subscribe SubscribeClient Unban UnsubscribeClient
 	Table.Delete Table.Get Table.Len Table.List Table.Put`)
 
@@ -439,6 +439,8 @@ func (n *nodeUnderTest) callMethod(name string) (err error) {
 		switch v := result.Interface().(type) {
 		case error:
 			err = v
+		case []error:
+			err = errors.Join(v...)
 		case io.Closer:
 			_ = v.Close()
 		}
@@ -466,6 +468,8 @@ func (n *nodeUnderTest) argument(ctx context.Context, method string, p any) any 
 			return ""
 		}
 		return "t" // for Listen that is no URL, because a socket cannot be used in virtual time
+	case *[]shoal.Message:
+		return []shoal.Message{{TopicName: "t"}}
 	case *[]string:
 		return []string{"t"}
 	case *[]shoal.Record:

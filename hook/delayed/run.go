@@ -153,7 +153,8 @@ func (p *Publisher) publishBatch(ctx context.Context, b *shoal.Broker, slots []*
 			syncx.Sleep(ctx, time.Millisecond)
 			break
 		}
-		due = append(due, &dueMessage{Message: m, deletion: shoal.Record{Key: r.Key, Version: r.Version}})
+		deletion := shoal.Record{Key: r.Key, Version: r.Version}
+		due = append(due, &dueMessage{Message: m, deletion: deletion})
 	}
 	// What has begun is finished, so that the next node does not publish it again.
 	finishing, cancel := context.WithCancel(context.WithoutCancel(ctx))

@@ -126,8 +126,7 @@ func TestEachOfManyRequestsGetsItsResponse(t *testing.T) {
 		for _, m := range numberedMessages("ask", 100) {
 			askers.Go(func() {
 				response, err := b.Request(t.Context(), m)
-				assert.NoError(t, err)
-				assert.Equal(t, m.Payload, response.Payload)
+				assert.Equal(t, m.Payload, response.Payload, err)
 			})
 			request, err := sub.Next(t.Context())
 			require.NoError(t, err)

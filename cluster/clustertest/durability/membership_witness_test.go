@@ -249,16 +249,17 @@ func TestWitnessRefusesWhatNeedsAServer(t *testing.T) {
 		second := func(_ any, err error) error { return err }
 		began := time.Now()
 		for name, err := range map[string]error{
-			"Publish":   b.Publish(ctx, shoal.Message{TopicName: "t"}),
-			"Subscribe": second(b.Subscribe(ctx, []string{"t"}, shoal.SubscribeOptions{})),
-			"Request":   second(b.Request(ctx, shoal.Message{TopicName: "t"})),
-			"Dial":      second(b.Dial(ctx)),
-			"Listen":    second(b.Listen(ctx, "tcp://127.0.0.1:0")),
-			"Ban":       b.Ban(ctx, shoal.Ban{ClientID: "c"}),
-			"Backup":    second(b.Backup(ctx, io.Discard, shoal.BackupOptions{})),
-			"Rebalance": second(b.Rebalance(ctx, shoal.RebalanceOptions{})),
-			"Retained":  second(b.DeleteRetained(ctx, "#")),
-			"Table":     second(b.Table("t").Put(ctx, shoal.Record{Key: "k"})),
+			"Publish":      b.Publish(ctx, shoal.Message{TopicName: "t"}),
+			"PublishBatch": b.PublishBatch(ctx, []shoal.Message{{TopicName: "t"}})[0],
+			"Subscribe":    second(b.Subscribe(ctx, []string{"t"}, shoal.SubscribeOptions{})),
+			"Request":      second(b.Request(ctx, shoal.Message{TopicName: "t"})),
+			"Dial":         second(b.Dial(ctx)),
+			"Listen":       second(b.Listen(ctx, "tcp://127.0.0.1:0")),
+			"Ban":          b.Ban(ctx, shoal.Ban{ClientID: "c"}),
+			"Backup":       second(b.Backup(ctx, io.Discard, shoal.BackupOptions{})),
+			"Rebalance":    second(b.Rebalance(ctx, shoal.RebalanceOptions{})),
+			"Retained":     second(b.DeleteRetained(ctx, "#")),
+			"Table":        second(b.Table("t").Put(ctx, shoal.Record{Key: "k"})),
 		} {
 			require.ErrorIs(t, err, shoal.ErrNotServing, name)
 			require.ErrorContains(t, err, "witness", name)

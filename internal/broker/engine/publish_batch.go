@@ -26,7 +26,7 @@ type batchPublish struct {
 	b        *Broker
 	messages []Message
 	results  []error
-	// isDone says which messages have their results. open counts the other messages that have begun.
+	// isDone says which messages have their results. open counts the others that have begun.
 	isDone  []bool
 	open    int
 	answers chan batchAnswer // has room for all open messages
@@ -114,7 +114,9 @@ func (p *batchPublish) giveToHandler(ctx context.Context, i int) bool {
 		p.finish(i, err)
 	default:
 		p.open++
-		answer.pending.Then(func(packets.ReasonCode) { p.answers <- batchAnswer{i, answer.result()} })
+		answer.pending.Then(func(packets.ReasonCode) {
+			p.answers <- batchAnswer{i, answer.result()}
+		})
 	}
 	return handled
 }
@@ -199,6 +201,8 @@ func (p *batchPublish) routeGroup(ctx context.Context, first, end int) {
 			continue
 		}
 		p.open++
-		wait.Then(func(code packets.ReasonCode) { p.answers <- batchAnswer{i, PublishResult(code)} })
+		wait.Then(func(code packets.ReasonCode) {
+			p.answers <- batchAnswer{i, PublishResult(code)}
+		})
 	}
 }
