@@ -145,6 +145,40 @@ func TestRebalanceSendsClientsToTheEmptyNode(t *testing.T) {
 	})
 }
 
+// A message that the subscriber has, and that is not acknowledged, would come twice.
+func TestRebalanceAcknowledgesWhatWasTaken(t *testing.T) {
+	inOneCluster(t, func(t *testing.T, w *operated) {
+		w.absent(1, "sub", "t")
+		var publishers []*mqtttest.Client
+		for i := range 6 {
+			publishers = append(publishers, w.connect(0, fmt.Sprint("pub", i)))
+		}
+		time.Sleep(time.Second)
+		w.cluster.Network().SetDelay(w.cluster.Node(0).Host(), w.cluster.Node(1).Host(), 50*time.Millisecond)
+		w.rebalance(shoal.RebalanceOptions{Rate: 2})
+		for id := range uint16(100) {
+			reading, err := packets.Append(nil, &packets.Publish{TopicName: "t", QoS: 1, PacketID: id + 1}, packets.V5)
+			require.NoError(t, err)
+			for _, c := range publishers {
+				_ = c.TrySend(reading) // it may have been sent away
+			}
+			time.Sleep(20 * time.Millisecond)
+		}
+		acknowledged := 0
+		for _, c := range publishers {
+			for p, err := c.Read(time.Second); err == nil; p, err = c.Read(time.Second) {
+				if _, isAck := p.(*packets.PubAck); isAck {
+					acknowledged++
+				}
+			}
+		}
+		require.Less(t, acknowledged, 600, "nobody was sent away")
+		sub, err := w.node(1).Client(t.Context(), "sub", shoal.ClientOptions{})
+		require.NoError(t, err)
+		require.Equal(t, acknowledged, sub.Queued)
+	})
+}
+
 func TestRebalanceBehindALoadBalancer(t *testing.T) {
 	turn := 0
 	for name, c := range map[string]struct {
