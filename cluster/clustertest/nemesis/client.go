@@ -61,7 +61,11 @@ func (c *client) run(ctx context.Context) {
 	for ctx.Err() == nil {
 		l, err := c.open(ctx)
 		if err != nil {
-			sleep(ctx, c.around(c.like.pause))
+			pause := c.around(c.like.pause)
+			if !c.w.begun.Load() { // workload.start waits for each client, however long its pauses are
+				pause = min(pause, time.Second)
+			}
+			sleep(ctx, pause)
 			continue
 		}
 		c.live(ctx, l)

@@ -393,6 +393,7 @@ func (m *Model) gotPubRel(s *session, p *packets.PubRel) error {
 			d.state = done
 		}
 		c.open[p.PacketID] = false
+		s.releasedAgain = append(s.releasedAgain, m.now)
 		return nil
 	}
 	return errors.New("unexpected PUBREL: [MQTT-4.3.3-4]")

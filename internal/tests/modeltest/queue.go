@@ -212,6 +212,11 @@ func (m *Model) queuesFail() {
 				s.completedAgain++
 			}
 		}
+		for _, at := range s.releasedAgain {
+			if m.now.Sub(at) < writeDelay {
+				s.completedAgain++
+			}
+		}
 		if m.options.Cluster && m.mayBeFull(s) {
 			m.reportedUntil = later(m.stableAt, m.now.Add(reportValid))
 		}

@@ -48,6 +48,7 @@ func (r *run) offer(c *conn, p *packets.Publish) (accepted bool) {
 		r.check(errors.New("final answer: the client may not repeat this message [MQTT-4.4.0-2]"))
 	case !c.isV5() || !r.codes:
 		r.giveUp(c)
+		r.model.Advance(refusal.at) // the broker has waited for room until then
 		r.model.Closed(c.client)
 	case refusal.packet.Type() == packets.TypeDisconnect:
 		if p.QoS < 2 || !r.options.Cluster {

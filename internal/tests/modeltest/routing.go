@@ -132,9 +132,9 @@ func (m *Model) repeatRetained(s *session) {
 			continue
 		}
 		sub.interrupted = false
-		for _, d := range s.deliveries { // the client may have subscribed again, with No Local
+		for _, d := range s.deliveries { // the client may have subscribed again, with other options
 			isCutOff := d.retainedFor == sub.TopicFilter && d.state == queued
-			d.optional = d.optional || isCutOff && !s.wants(sub, d.msg)
+			d.optional = d.optional || isCutOff && (!s.wants(sub, d.msg) || d.qos > sub.QoS)
 		}
 		for _, d := range m.addRetained(s, sub) {
 			d.optional = true

@@ -31,6 +31,7 @@ type session struct {
 	emptyAt time.Time // when its queue was last known to be empty
 	// completedAgain counts the exchanges of QoS 2 whose ends a crash may have lost.
 	completedAgain int
+	releasedAgain  []time.Time // when the broker has repeated the PUBREL of such an exchange
 }
 
 // connection is what lasts only from a CONNECT to the end of its connection.

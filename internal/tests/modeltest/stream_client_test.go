@@ -85,6 +85,11 @@ func (r *streamRun) read(rd *reader, s step) {
 			r.check(fmt.Errorf("session lost: %s", rd.name))
 		}
 		rd.model.Unsubscribe()
+		if !s.Clean && r.mayHaveHoles { // a session that tells of a loss keeps its subscriptions
+			rd.giveUp()
+			s.Clean = true
+			r.connect(rd, s)
+		}
 	}
 	rd.mayBeForgotten = false
 	if s.Overlap { // its messages fill the queue, and are not judged

@@ -475,8 +475,8 @@ func (r *streamRun) flush(s step) {
 		unnoticedSince = unnoticedSince.Add(-1500 * time.Millisecond) // "the loss of the last second"
 		r.fail(step{Do: s.Fault, Node: s.Node, Hurry: true})
 		r.mayLoseSessions()
-		r.mayHaveHoles = true
 	}
+	r.mayHaveHoles = r.mayHaveHoles || s.Fault != "" || r.setUp.Window > 0
 	cluster.store.Empty()
 	r.model.Lose(time.Now(), unnoticedSince)
 	r.sleep(10 * time.Second) // the nodes notice the loss, and write everything else again
