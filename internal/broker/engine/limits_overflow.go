@@ -26,11 +26,14 @@ func (b *Broker) QueueRoom() int {
 	if !b.PagesQueues() {
 		return 0
 	}
-	free, isKnown := b.freeRoom()
-	if !isKnown {
+	switch free, isKnown := b.freeRoom(); {
+	case !isKnown:
 		return min(unknownRoom, math.MaxInt/4)
+	case free <= 0: // a full store refuses messages, so no queue has to drop one
+		return math.MaxInt / 4
+	default:
+		return int(min(max(leastRoom, free/freeRoomShare), math.MaxInt/4))
 	}
-	return int(min(max(leastRoom, free/freeRoomShare), math.MaxInt/4))
 }
 
 // freeRoom returns by how many bytes the backlog may still grow. It takes no lock.

@@ -326,3 +326,37 @@ func TestKillLeavesOneCopyInAGroup(t *testing.T) {
 		}
 	}
 }
+
+// A backlog that is full has no room of which a queue could get a share. But messages that would be
+// stored are refused then, so no queue needs to drop one. For a moment after a client has left, the
+// nodes still accept its messages.
+func TestFullBacklogCutsNoQueueShort(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		limit := clustertest.WithBroker(func(int) []shoal.Option {
+			return []shoal.Option{shoal.WithAnonymous(), shoal.WithBacklogLimit(32 << 10)}
+		})
+		s := &system{t: t, cluster: clustertest.New(t, 3, clustertest.WithDisk(), limit)}
+		publish := func(topic string, n int) error {
+			m := shoal.Message{TopicName: topic, QoS: 1, Payload: payload(n, 20_000)}
+			return s.broker(0).Publish(t.Context(), m)
+		}
+		s.leave("absent", "u")
+		for publish("u", 0) == nil {
+			time.Sleep(5 * time.Second)
+		}
+		slow := s.connect(0, "slow")
+		slow.Subscribe(1, "t")
+		time.Sleep(5 * time.Second)
+		accepted := 0
+		for ; accepted < 8 && publish("t", accepted) == nil; accepted++ {
+		}
+		slow.Close()
+		synctest.Wait()
+		if publish("t", accepted) == nil {
+			accepted++
+		}
+		slow = s.connect(0, "slow")
+		require.True(t, slow.Ack.SessionPresent)
+		requireNumbers(t, slow, accepted)
+	})
+}
