@@ -85,3 +85,34 @@ func TestVolatileFollowsTheServer(t *testing.T) {
 	require.NoError(t, console(t, server.Addr())("CONFIG", "SET", "appendonly", "yes").Error())
 	becomes(false)
 }
+
+// Redis comes back from a snapshot while the broker is down, so nobody can write the queues again.
+func TestClientsAreToldIfRedisHasGoneBackUnseen(t *testing.T) {
+	t.Parallel()
+	for name, isPresent := range map[string]bool{"killed": false, "saved": true} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			server := testservers.Redis(t, "--appendonly", "no")
+			save := func() {
+				_, err := server.Redis("SAVE")
+				require.NoError(t, err)
+			}
+			c := startSingle(t, server)
+			sub := c.connect(0, "sub", true)
+			sub.Subscribe(1, "t")
+			sub.Disconnect()
+			c.connect(0, "first", true).Publish(1, "t", "early")
+			save()
+			c.connect(0, "second", true).Publish(1, "t", "late")
+			c.stop()
+			if isPresent {
+				save()
+			}
+			server.Kill()
+			server.Start()
+			sub = startSingle(t, server).dial(0)
+			require.Equal(t, isPresent, sub.Connect(lasting("sub", false)).SessionPresent)
+			sub.ExpectPublish("t", "early")
+		})
+	}
+}

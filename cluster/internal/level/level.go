@@ -30,7 +30,7 @@ const Max = 255
 //
 // Code that needs the newest level asks membership.Member.HasLevel. Level 10 adds:
 //
-//   - A store says its level.
+//   - A store says its level, and a shared one the runs of its servers; see package lease.
 //   - A delayed message has the login of its publisher.
 //   - A session that has lost a message has a mark; see session.LossID.
 //   - A restore asks the nodes to let new clients wait.

@@ -4,7 +4,9 @@ import (
 	"bytes"
 	"context"
 	"fmt"
+	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/shoalmq/shoal/internal/base/syncx"
@@ -27,6 +29,8 @@ type storeLease struct {
 	end func() error
 	// wills has each stored *Will by its key.
 	wills sync.Map
+	// lostUnseenAt is when the broker has started on a store that may have gone back.
+	lostUnseenAt atomic.Pointer[time.Time]
 }
 
 // acquireStore takes the lease, if the store has one, and renews it until closeStorage.
@@ -60,6 +64,33 @@ func (b *Broker) acquireStore(ctx context.Context) error {
 	return nil
 }
 
+// tellUnseenLoss marks all sessions if a store that forgets confirmed writes has restarted while no
+// broker could write them again. Nobody knows which sessions lack messages or subscriptions.
+func (b *Broker) tellUnseenLoss(ctx context.Context) error {
+	hasRestarted, err := b.storeLease.HasRestartedUnseen(ctx)
+	if err != nil {
+		return fmt.Errorf("shoal: open storage: %w", err)
+	}
+	if hasRestarted && b.isStoreVolatile() {
+		b.storeLease.lostUnseenAt.Store(new(time.Now()))
+		b.log.Error(unseenLoss)
+		var ids []string
+		for id := range b.sessions.records.From("") {
+			ids = append(ids, id)
+		}
+		b.changeInPortions(slices.Values(ids), func(s *Session) int {
+			s.markLoss()
+			return 0
+		})
+	}
+	b.localWriter.Write(b.storeLease.RunsOp(ctx)) // after the marks, since it ends the doubt
+	return nil
+}
+
+const unseenLoss = "the store has restarted from a snapshot while the broker was down, and may " +
+	"lack messages; each client gets Session Present 0 once. Give Redis an append-only file with " +
+	"CONFIG SET appendonly yes"
+
 // rewriteAfterLosses keeps the store whole until the broker stops.
 func (b *Broker) rewriteAfterLosses() {
 	for {
@@ -91,6 +122,7 @@ func (b *Broker) leaveStoreWhole(ctx context.Context) error {
 	if err != nil {
 		return fmt.Errorf("shoal: writing the data to the store again: %w", err)
 	}
+	b.localWriter.Write(lease.ForgetRunsOp())
 	return nil
 }
 
@@ -98,7 +130,13 @@ func (b *Broker) leaveStoreWhole(ctx context.Context) error {
 const lossWarningTime = time.Hour
 
 func (l *storeLease) warnings() []string {
-	if l == nil || time.Since(l.LostAt()) >= lossWarningTime {
+	if l == nil {
+		return nil
+	}
+	if at := l.lostUnseenAt.Load(); at != nil && time.Since(*at) < lossWarningTime {
+		return []string{unseenLoss}
+	}
+	if time.Since(l.LostAt()) >= lossWarningTime {
 		return nil
 	}
 	return []string{"within the last hour, the store has lost data; the broker writes again what " +
@@ -108,6 +146,7 @@ func (l *storeLease) warnings() []string {
 // rewriteStore writes the data again if the store may lack some.
 func (b *Broker) rewriteStore(ctx context.Context) error {
 	return b.storeLease.Rewrite(func() error {
+		runs := b.storeLease.RunsOp(ctx)
 		level, err := kv.ClaimLevel(ctx, b.cfg.Storage)
 		if err != nil {
 			return err
@@ -120,6 +159,7 @@ func (b *Broker) rewriteStore(ctx context.Context) error {
 				return err
 			}
 		}
+		b.localWriter.Write(runs)
 		if err := b.localWriter.Flush(ctx); err != nil {
 			return err
 		}

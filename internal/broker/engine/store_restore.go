@@ -93,6 +93,9 @@ func (b *Broker) openStorage(ctx context.Context) error {
 	}
 	b.runJournal(b.localWriter.Run)
 	if b.storeLease != nil {
+		if err := b.tellUnseenLoss(ctx); err != nil {
+			return err
+		}
 		b.wg.Go(b.rewriteAfterLosses)
 	}
 	if b.pager != nil {

@@ -108,8 +108,9 @@
 //	                 key "name"        → the name of the cluster, if it has one
 //	                 key "mark/NUMBER" → nothing; see mark.go
 //	                 key "keep-log"    → anything that an operator writes
+//	                 key "runs"        → the runs of a single broker's servers; see single_runs.go
 //
 // The keys "leased" and "node/RUN" exist from format level 7 on. The next three keys, and the end of
-// a Record, exist from level 8 on. The last two keys, and the age in a Record, exist from level 9
-// on. Earlier versions ignore what they do not know.
+// a Record, exist from level 8 on. The next two keys, and the age in a Record, exist from level 9
+// on, and "runs" from level 10 on. Earlier versions ignore what they do not know.
 package lease

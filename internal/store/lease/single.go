@@ -172,14 +172,7 @@ func (s *Single) takeBack(ctx context.Context) error {
 
 // hasNewRun reports whether a server of the store has restarted, or has been replaced.
 func (s *Single) hasNewRun(ctx context.Context) (isNew bool) {
-	teller, ok := s.store.(kv.RunTeller)
-	if !ok {
-		return false
-	}
-	ctx, cancel := context.WithTimeout(ctx, Interval)
-	defer cancel()
-	runs, _ := teller.Runs(ctx) // a server that does not answer is asked again
-	for _, run := range runs {
+	for _, run := range s.presentRuns(ctx) {
 		if !slices.Contains(s.runs, run) {
 			s.runs = append(s.runs, run)
 			isNew = true
