@@ -1,16 +1,19 @@
 package packets_test
 
 import (
-	"runtime"
 	"slices"
 	"testing"
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/shoalmq/shoal/internal/testkit/alone"
 	"github.com/shoalmq/shoal/packets"
 )
 
 func TestLongListIsRefusedWhileItIsRead(t *testing.T) {
+	if alone.Rerun(t) {
+		return
+	}
 	const n = 2_000_000
 	for _, p := range []packets.Packet{
 		&packets.Publish{TopicName: "t", Properties: packets.Properties{UserProperties: make([]packets.UserProperty, n)}},
@@ -22,11 +25,10 @@ func TestLongListIsRefusedWhileItIsRead(t *testing.T) {
 		require.NoError(t, err)
 		h, err := packets.ParseFixedHeader(encoded)
 		require.NoError(t, err)
-		var before, after runtime.MemStats
-		runtime.ReadMemStats(&before)
+		before := alone.Allocated(t)
 		err = packets.New(p.Type()).Decode(h, encoded[len(encoded)-h.Remaining:], packets.V5)
-		runtime.ReadMemStats(&after)
+		allocated := alone.Allocated(t) - before
 		require.ErrorContains(t, err, "more than 100,000 times")
-		require.Less(t, after.TotalAlloc-before.TotalAlloc, uint64(4*len(encoded)), p.Type())
+		require.Less(t, allocated, int64(4*len(encoded)), p.Type())
 	}
 }

@@ -39,7 +39,7 @@ type Access struct {
 // filledPart is a part of a List for one client.
 type filledPart struct {
 	*part
-	own filterlist.List[filled] // the rules with placeholders
+	own filledList // the rules with placeholders
 }
 
 // filled is a rule for one client. If filter is empty, the rule applies to all topics.
@@ -49,7 +49,14 @@ type filled struct {
 	unknown bool // a value was not permitted in the filter
 }
 
-func filterOf(f *filled) string { return f.filter }
+type filledList struct {
+	rules []filled
+	index filterlist.Index
+}
+
+func listOf(rules []filled) filledList {
+	return filledList{rules, filterlist.New(len(rules), func(i int) string { return rules[i].filter })}
+}
 
 // For returns the rules for a client, with the placeholders replaced.
 func (l *List) For(c Client) *Access {
@@ -64,7 +71,7 @@ func (l *List) For(c Client) *Access {
 				own = append(own, filled{compiled: r, filter: filter, unknown: !ok})
 			}
 		}
-		a.parts[i] = filledPart{p, filterlist.New(own, filterOf)}
+		a.parts[i] = filledPart{p, listOf(own)}
 	}
 	return a
 }
@@ -169,8 +176,9 @@ func (a *Access) joins(q *request) (Decision, *filled) {
 func (a *Access) first(q *request, needsGroup bool) (first *filled) {
 	for i := range a.parts {
 		var inPart *filled
-		for _, rules := range [...]filterlist.List[filled]{a.parts[i].fixed, a.parts[i].own} {
-			for f := range rules.For(q.topic) {
+		for _, list := range [...]*filledList{&a.parts[i].fixed, &a.parts[i].own} {
+			for at := range list.index.For(q.topic) {
+				f := &list.rules[at]
 				if (inPart == nil || a.order.compareInPart(*f, *inPart) < 0) &&
 					(!needsGroup || f.group != "") && f.applies(q) {
 					inPart = f
@@ -229,7 +237,7 @@ func (a *Access) Readable(r *shoal.AccessRequest) (rules []shoal.TopicRule) {
 	}
 	var all []filled
 	for _, p := range a.parts {
-		inPart := slices.Concat(p.fixed.All(), p.own.All())
+		inPart := slices.Concat(p.fixed.rules, p.own.rules)
 		slices.SortFunc(inPart, a.order.compareInPart)
 		all = append(all, inPart...)
 	}

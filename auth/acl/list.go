@@ -4,8 +4,6 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-
-	"github.com/shoalmq/shoal/internal/base/filterlist"
 )
 
 // MaxRules is the maximum number of rules in a [List].
@@ -21,9 +19,9 @@ type List struct {
 // part has the rules of one call of Compile. It never changes.
 type part struct {
 	rules     []compiled
-	fixed     filterlist.List[filled] // the rules without placeholders
-	templates []*compiled             // the other rules
-	groups    []string                // the ShareNames that the rules name
+	fixed     filledList  // the rules without placeholders
+	templates []*compiled // the other rules
+	groups    []string    // the ShareNames that the rules name
 }
 
 func newList(order Order, rules []compiled) *List {
@@ -48,7 +46,7 @@ func newList(order Order, rules []compiled) *List {
 			fixed = append(fixed, filled{compiled: r, filter: r.template.texts[0]})
 		}
 	}
-	p.fixed = filterlist.New(fixed, filterOf)
+	p.fixed = listOf(fixed)
 	return &List{order: order, parts: []*part{p}}
 }
 

@@ -2,7 +2,6 @@ package builtin_test
 
 import (
 	"fmt"
-	"runtime"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -46,11 +45,9 @@ func TestImportBeyondItsLimitsIsRefusedBeforeItIsBuilt(t *testing.T) {
 		passwords.String(): "an import can have 1000000 users",
 		"users: {x: {groups: [" + strings.Repeat("a,", 5_000_000) + "]}}": "more than 4000000 entries",
 	} {
-		var before, after runtime.MemStats
-		runtime.ReadMemStats(&before)
+		before := alone.Allocated(t)
 		_, err := r.Import(t.Context(), builtin.ImportOptions{}, files(text)...)
-		runtime.ReadMemStats(&after)
-		require.Less(t, after.TotalAlloc-before.TotalAlloc, uint64(12*len(text)), text[:20])
+		require.Less(t, alone.Allocated(t)-before, int64(12*len(text)), text[:20])
 		require.ErrorContains(t, err, want)
 	}
 }

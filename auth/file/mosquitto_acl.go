@@ -22,16 +22,25 @@ type judge struct{ *files }
 
 // judgedRules has the lists of a userfile.MosquittoACL.
 type judgedRules struct {
-	users     map[string]filterlist.List[acl.Rule] // "" is the anonymous user
-	everybody filterlist.List[acl.Rule]
+	users     map[string]ruleList // "" is the anonymous user
+	everybody ruleList
 }
 
 func judgedRulesOf(m *userfile.MosquittoACL) judgedRules {
-	users := map[string]filterlist.List[acl.Rule]{"": filterlist.New(m.Anonymous, widestFilter)}
+	users := map[string]ruleList{"": listOf(m.Anonymous)}
 	for name, rules := range m.Users {
-		users[name] = filterlist.New(rules, widestFilter)
+		users[name] = listOf(rules)
 	}
-	return judgedRules{users, filterlist.New(m.Everybody, widestFilter)}
+	return judgedRules{users, listOf(m.Everybody)}
+}
+
+type ruleList struct {
+	rules []acl.Rule
+	index filterlist.Index
+}
+
+func listOf(rules []acl.Rule) ruleList {
+	return ruleList{rules, filterlist.New(len(rules), func(i int) string { return widestFilter(&rules[i]) })}
 }
 
 // widestFilter covers a rule with any names in its placeholders, which may have several levels.
@@ -97,8 +106,9 @@ func rulesFor(m *judgedRules, s *source.Subject, action acl.Actions,
 	topic string, groups ...string,
 ) (list []shoal.TopicRule) {
 	var values *strings.Replacer
-	add := func(rules filterlist.List[acl.Rule]) {
-		for r := range rules.For(topic) {
+	add := func(from ruleList) {
+		for i := range from.index.For(topic) {
+			r := &from.rules[i]
 			group, filter := sharerules.Split(r.Filter)
 			if r.Actions&action == 0 || filter == "" || !slices.Contains(groups, group) {
 				continue

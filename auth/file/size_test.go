@@ -2,7 +2,6 @@ package file_test
 
 import (
 	"fmt"
-	"runtime"
 	"strings"
 	"testing"
 
@@ -26,15 +25,9 @@ func bytesPerUser(t testing.TB, users, common int) float64 {
 		fmt.Fprintf(&text, "  u%d: {password: %q, rules: [{allow: publish, topic: up/%d}]}\n", i, password, i)
 	}
 	path := write(t, "", text.String())
-	heap := func() float64 {
-		var m runtime.MemStats
-		runtime.GC()
-		runtime.ReadMemStats(&m)
-		return float64(m.HeapAlloc)
-	}
-	before := heap()
+	before := alone.Heap(t)
 	open(t, file.Config{Path: path})
-	return (heap() - before) / float64(users)
+	return float64(alone.Heap(t)-before) / float64(users)
 }
 
 func TestUsersShareTheCommonRules(t *testing.T) {

@@ -5,10 +5,15 @@ import (
 	"testing"
 
 	"github.com/stretchr/testify/assert"
+
+	"github.com/shoalmq/shoal/internal/testkit/alone"
 )
 
 // The compiler's work could double with each level of any form. The allocations stand for that work.
 func TestNestingDoesNotMultiplyTheWorkOfTheCompiler(t *testing.T) {
+	if alone.Rerun(t) {
+		return
+	}
 	forms := []string{
 		"(X ?: 1)", "(1 ?: X)", "(X ?? 1)", "(X ? 1 : 2)", "(1 < (X) < 3)", "(X in 1..3)", "(1 in X..3)",
 		"-(X)", "(X + 1)", "[X][0]", "{a: X}.a", "(X)?.a", "(X)[1:]", "(let v = X; v)", "(X | string())",
@@ -27,7 +32,7 @@ func TestNestingDoesNotMultiplyTheWorkOfTheCompiler(t *testing.T) {
 			for range depth {
 				source = strings.Replace(form, "X", source, 1)
 			}
-			return testing.AllocsPerRun(1, func() { _, _ = Compile(source) })
+			return alone.AllocsPerRun(t, 1, func() { _, _ = Compile(source) })
 		}
 		assert.Less(t, work(16), 30*work(4), form)
 	}

@@ -17,45 +17,48 @@ import (
 // longestScanned is the length up to which a list has no index, which takes several kilobytes.
 const longestScanned = 32
 
-// List never changes, and may be used concurrently. The zero List is empty.
-type List[T any] struct {
-	items []T
-	index func() *index // nil for a short list
+// Index finds the positions of items in a list. It never changes, and may be used concurrently. The
+// zero Index is that of an empty list.
+type Index struct {
+	length int
+	// search is nil for a short list. As a function it hides the generic types of package topics,
+	// which each package that can reach an Index would compile again.
+	search func(name string) []int
 }
 
-// New returns the List of items, which it keeps. filterOf returns a valid TopicFilter that matches
-// each TopicName to which an item may apply, or "" for all of them.
-func New[T any](items []T, filterOf func(*T) string) List[T] {
-	if len(items) <= longestScanned {
-		return List[T]{items: items}
+// New returns the Index of a list. filterAt returns a valid TopicFilter that matches each TopicName
+// to which an item may apply, or "" for all of them. It is called at the first search.
+//
+//go:noinline
+func New(length int, filterAt func(position int) string) Index {
+	if length <= longestScanned {
+		return Index{length: length}
 	}
-	return List[T]{items, sync.OnceValue(func() *index {
-		filters := make([]string, len(items))
-		for i := range items {
-			filters[i] = filterOf(&items[i])
+	built := sync.OnceValue(func() *index {
+		filters := make([]string, length)
+		for i := range filters {
+			filters[i] = filterAt(i)
 		}
 		return indexOf(filters)
-	})}
+	})
+	return Index{length, func(name string) []int { return built().search(name) }}
 }
 
-// All returns the items. The caller must not change them.
-func (l List[T]) All() []T { return l.items }
-
-// For returns the items that may apply to a topic, in order. For a TopicFilter with wildcards,
-// those are all items.
-func (l List[T]) For(topic string) iter.Seq[*T] {
-	return func(yield func(*T) bool) {
+// For returns the positions of the items that may apply to a topic, in order. For a TopicFilter
+// with wildcards, those are all items.
+func (x Index) For(topic string) iter.Seq[int] {
+	return func(yield func(int) bool) {
 		var found []int
-		n := len(l.items)
-		if l.index != nil && topics.ValidateName(topic) == nil {
-			found = l.index().search(topic)
+		n := x.length
+		if x.search != nil && topics.ValidateName(topic) == nil {
+			found = x.search(topic)
 			n = len(found)
 		}
 		for i := range n {
 			if found != nil {
 				i = found[i]
 			}
-			if !yield(&l.items[i]) {
+			if !yield(i) {
 				return
 			}
 		}

@@ -11,8 +11,6 @@ import (
 	"github.com/shoalmq/shoal/topics"
 )
 
-func itself(filter *string) string { return *filter }
-
 func randomTopic(r *rand.Rand, levels ...string) string {
 	var topic []string
 	for len(topic) < 4 && (len(topic) == 0 || r.IntN(4) > 0) && !slices.Contains(topic, "#") {
@@ -28,7 +26,7 @@ func TestForFindsWhatAScanFinds(t *testing.T) {
 		for i := range filters {
 			filters[i] = randomTopic(r, "a", "b", "$c", "", "+", "#")
 		}
-		list := New(filters, itself)
+		list := New(len(filters), func(i int) string { return filters[i] })
 		for range 50 {
 			topic := randomTopic(r, "a", "b", "$c", "d", "a", "b", "+")
 			applies := func(filter string) bool { return filter == "" || topics.Overlap(filter, topic) }
@@ -38,9 +36,9 @@ func TestForFindsWhatAScanFinds(t *testing.T) {
 					want = append(want, filter)
 				}
 			}
-			for filter := range list.For(topic) {
-				if applies(*filter) {
-					got = append(got, *filter)
+			for i := range list.For(topic) {
+				if applies(filters[i]) {
+					got = append(got, filters[i])
 				} else {
 					require.True(t, len(filters) <= longestScanned || topics.HasWildcard(topic))
 				}
@@ -51,7 +49,7 @@ func TestForFindsWhatAScanFinds(t *testing.T) {
 }
 
 func TestEqualListsShareTheirIndex(t *testing.T) {
-	list := func(filter string) *index { return New(slices.Repeat([]string{filter}, 50), itself).index() }
+	list := func(filter string) *index { return indexOf(slices.Repeat([]string{filter}, 50)) }
 	first := list("a/+")
 	require.Same(t, first, list("a/+"))
 	require.NotSame(t, first, list("b/+"))

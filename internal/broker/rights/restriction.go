@@ -14,9 +14,14 @@ type Rule struct {
 	Allow  bool
 }
 
-type ruleList = filterlist.List[Rule]
+type ruleList struct {
+	rules []Rule
+	index filterlist.Index
+}
 
-func filterOf(r *Rule) string { return r.Filter }
+func listOf(rules []Rule) ruleList {
+	return ruleList{rules, filterlist.New(len(rules), func(i int) string { return rules[i].Filter })}
+}
 
 // Restriction says which topics of one subscription the client may read. Each of its lists of rules
 // must allow a topic. The zero value allows all.
@@ -46,7 +51,7 @@ func (r *Restriction) Add(prefix, filter string, rules []Rule) {
 			list = append(list, Rule{prefix + rule.Filter, rule.Allow})
 		}
 	}
-	r.lists = append(r.lists, filterlist.New(list, filterOf))
+	r.lists = append(r.lists, listOf(list))
 }
 
 // HasRules reports whether r is not the zero value.
@@ -67,8 +72,8 @@ func (r Restriction) Allows(topic string) bool {
 
 // allows reports whether the first rule that matches a topic allows it.
 func allows(list ruleList, topic string) bool {
-	for rule := range list.For(topic) {
-		if rule.Filter == "" || topics.Match(rule.Filter, topic) {
+	for i := range list.index.For(topic) {
+		if rule := &list.rules[i]; rule.Filter == "" || topics.Match(rule.Filter, topic) {
 			return rule.Allow
 		}
 	}
@@ -79,10 +84,10 @@ func allows(list ruleList, topic string) bool {
 // deny its topics only together, it returns false.
 func (r Restriction) AllowsNone(filter string) bool {
 	return slices.ContainsFunc(r.lists, func(list ruleList) bool {
-		i := slices.IndexFunc(list.All(), func(rule Rule) bool {
+		i := slices.IndexFunc(list.rules, func(rule Rule) bool {
 			return rule.Allow || rule.Filter == "" || topics.Covers(rule.Filter, filter)
 		})
-		return i < 0 || !list.All()[i].Allow
+		return i < 0 || !list.rules[i].Allow
 	})
 }
 
@@ -90,8 +95,8 @@ func (r Restriction) AllowsNone(filter string) bool {
 func (r Restriction) Append(b []byte) []byte {
 	b = codec.AppendUint(b, uint64(len(r.lists)))
 	for _, list := range r.lists {
-		b = codec.AppendUint(b, uint64(len(list.All())))
-		for _, rule := range list.All() {
+		b = codec.AppendUint(b, uint64(len(list.rules)))
+		for _, rule := range list.rules {
 			b = codec.AppendString(b, rule.Filter)
 			b = codec.AppendBool(b, rule.Allow)
 		}
@@ -106,7 +111,7 @@ func ReadRestriction(in *codec.Reader) (r Restriction) {
 		for range in.Count() {
 			list = append(list, Rule{Filter: in.String(), Allow: in.Bool()})
 		}
-		r.lists = append(r.lists, filterlist.New(list, filterOf))
+		r.lists = append(r.lists, listOf(list))
 	}
 	return r
 }

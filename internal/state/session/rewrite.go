@@ -42,17 +42,19 @@ type Topics struct {
 	// HeadOf returns the levels that a stream has put before a topic, or "". It may be nil.
 	HeadOf func(name string) string
 
-	byClient, byBroker filterlist.List[*topics.Rewrite]
+	rewrites           []*topics.Rewrite
+	byClient, byBroker filterlist.Index
 }
 
 // SetRewrites keeps rewrites. It is called before t is used.
 func (t *Topics) SetRewrites(rewrites []*topics.Rewrite) {
-	t.byClient = filterlist.New(rewrites, func(r **topics.Rewrite) string {
-		filter, _ := (*r).Filters()
+	t.rewrites = rewrites
+	t.byClient = filterlist.New(len(rewrites), func(i int) string {
+		filter, _ := rewrites[i].Filters()
 		return filter
 	})
-	t.byBroker = filterlist.New(rewrites, func(r **topics.Rewrite) string {
-		_, filter := (*r).Filters()
+	t.byBroker = filterlist.New(len(rewrites), func(i int) string {
+		_, filter := rewrites[i].Filters()
 		return filter
 	})
 }
@@ -61,9 +63,10 @@ func (t *Topics) SetRewrites(rewrites []*topics.Rewrite) {
 // publishes, and returns it too.
 func (t *Topics) ToBroker(topic string) (string, *topics.Rewrite) {
 	if t != nil {
-		for r := range t.byClient.For(topic) {
-			if rewritten, ok := (*r).ToBroker(topic); ok {
-				return rewritten, *r
+		for i := range t.byClient.For(topic) {
+			r := t.rewrites[i]
+			if rewritten, ok := r.ToBroker(topic); ok {
+				return rewritten, r
 			}
 		}
 	}
@@ -76,13 +79,14 @@ func (t *Topics) ToBrokerAndBack(topic string) (string, *topics.Rewrite) {
 	if t == nil {
 		return topic, nil
 	}
-	for r := range t.byClient.For(topic) {
-		rewritten, ok := (*r).ToBroker(topic)
+	for i := range t.byClient.For(topic) {
+		r := t.rewrites[i]
+		rewritten, ok := r.ToBroker(topic)
 		if !ok {
 			continue
 		}
-		if _, ok := (*r).ToClient(rewritten); ok {
-			return rewritten, *r
+		if _, ok := r.ToClient(rewritten); ok {
+			return rewritten, r
 		}
 	}
 	return topic, nil
@@ -99,9 +103,10 @@ func (t *Topics) ToClient(name string, ids []uint32) string {
 		head = t.HeadOf(name)
 	}
 	topic := strings.TrimPrefix(name, head)
-	for r := range t.byBroker.For(topic) {
-		if slices.Contains(ids, MarkOf(*r)) {
-			if asked, ok := (*r).ToClient(topic); ok {
+	for i := range t.byBroker.For(topic) {
+		r := t.rewrites[i]
+		if slices.Contains(ids, MarkOf(r)) {
+			if asked, ok := r.ToClient(topic); ok {
 				return head + asked
 			}
 		}

@@ -3,7 +3,6 @@ package brokertest
 import (
 	"context"
 	"crypto/tls"
-	"runtime"
 	"sync"
 	"testing"
 	"testing/synctest"
@@ -84,16 +83,14 @@ func TestRequestCostsNoMoreWhileManyAreOpen(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := start(t)
 		subscribe(t, b, shoal.SubscribeOptions{}, "silent")
-		bytesOfRequests := func() uint64 {
-			var before, after runtime.MemStats
-			runtime.ReadMemStats(&before)
+		bytesOfRequests := func() int64 {
+			before := alone.Allocated(t)
 			for range 200 {
 				ctx, cancel := context.WithTimeout(t.Context(), time.Millisecond)
 				_, _ = b.Request(ctx, shoal.Message{TopicName: "silent"})
 				cancel()
 			}
-			runtime.ReadMemStats(&after)
-			return after.TotalAlloc - before.TotalAlloc
+			return alone.Allocated(t) - before
 		}
 		few := bytesOfRequests()
 		for range 3000 {
