@@ -37,7 +37,8 @@
 //     they may do, if it is an [Authorizer]. [WithAnonymous] allows everything to everybody.
 //   - [WithStorage] keeps sessions across restarts. [WithCluster] joins other nodes instead.
 //   - [WithSubscription] gives your function each matching [Message]. The function gets the broker
-//     from [BrokerOf], and can answer with [Broker.Publish] or [Broker.Send].
+//     from [BrokerOf], and can answer with [Broker.Publish] or [Broker.Send]. For many messages, add
+//     [ConcurrentByTopic], or use [WithBatchSubscription].
 //
 // You can skip two groups of types until you need them:
 //

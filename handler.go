@@ -5,8 +5,10 @@ import (
 	"context"
 	"fmt"
 	"slices"
+	"time"
 
 	"github.com/shoalmq/shoal/internal/broker/engine"
+	"github.com/shoalmq/shoal/internal/broker/handling"
 	"github.com/shoalmq/shoal/internal/broker/inproc"
 	"github.com/shoalmq/shoal/internal/operate/consumers"
 	"github.com/shoalmq/shoal/internal/operate/inventory"
@@ -16,6 +18,9 @@ import (
 // WithSubscription gives handle each message that matches the filters, one after another and on one
 // node at a time. If all filters are shared, as in "$share/group/filter", all nodes work at the
 // same time instead, each on one message, and the order is not kept.
+//
+// So a function that takes 5 ms handles 200 messages a second. For more, pass [ConcurrentByTopic]
+// or [ConcurrentByPublisher], or use [WithBatchSubscription].
 //
 // It is a subscription with a Name (see [SubscribeOptions]), has one queue for the whole cluster,
 // and runs as a [Service]. Clients, bridges and [Broker.Publish] wait until it exists. Give all
@@ -69,27 +74,106 @@ import (
 // version matches becomes a dead letter. After a subscription is renamed or removed, its session
 // goes on collecting messages, and the status warns until [Broker.DeleteConsumer] deletes
 // "subscription/NAME".
-//
-// To work in batches, call [Broker.Subscribe] with a Name and AcknowledgeByHand in a Service
-// instead. That session misses what is published before its first Subscribe.
 func WithSubscription(name string, filters []string,
-	handle func(ctx context.Context, m Message) error,
+	handle func(ctx context.Context, m Message) error, opts ...HandlerOption,
 ) Option {
-	return func(c *config) {
-		c.consumers = append(c.consumers,
-			&consumer{name: name, filters: slices.Clone(filters), handle: handle})
-	}
+	sub := newConsumer(name, filters, false, opts)
+	sub.handleOne = handle
+	return func(c *config) { c.consumers = append(c.consumers, sub) }
 }
 
-// consumer has the arguments of WithSubscription.
+// WithBatchSubscription is [WithSubscription] for a function that takes many messages in one call,
+// for example to store them with one INSERT. A batch has 1 to 500 messages, and waits up to 10 ms
+// to fill; see [MaxBatch]. handle may keep or change the slice.
+//
+// All messages of a batch are acknowledged when handle returns nil. After an error or a panic, the
+// same batch comes again. After a restart or a failover, its messages may come in other batches,
+// each with the same [Message.ID].
+//
+// For a message that cannot be handled, call [Message.SetAside], and go on with the others. If
+// handle returns [SetAside] instead, it gets each half of the batch again, until the message is
+// alone. So only that message becomes a dead letter.
+//
+// A subscription keeps its queue if a new version of the program changes between the two forms.
+func WithBatchSubscription(name string, filters []string,
+	handle func(ctx context.Context, batch []Message) error, opts ...HandlerOption,
+) Option {
+	sub := newConsumer(name, filters, true, opts)
+	sub.handleBatch = handle
+	return func(c *config) { c.consumers = append(c.consumers, sub) }
+}
+
+// HandlerOption is an option of [WithSubscription], [WithBatchSubscription], and the handlers of
+// package streams. A later option replaces an earlier one of its kind.
+type HandlerOption func(*handlerOptions)
+
+type handlerOptions = handling.Options
+
+// ConcurrentByTopic lets up to 1,024 calls of a handler run at a time. Messages with the same topic
+// keep their order, and are never in two calls at once. After a failover, the last messages of a
+// topic may come again, in their order.
+//
+// If all filters are shared, each node runs that many calls, and each topic still keeps its order.
+// For that, the subscription gets all messages, and leaves none to other members of the group.
+//
+// While a call fails or hangs, only the later messages of its topics wait. All messages wait once
+// 1,024 or more have piled up in that way, or 128 or more calls keep failing.
+func ConcurrentByTopic(calls int) HandlerOption {
+	return func(o *handlerOptions) { o.Calls, o.Key = calls, handling.ByTopic }
+}
+
+// ConcurrentByPublisher is [ConcurrentByTopic] for messages with the same [Message.Publisher], such
+// as those of a device with several topics. The program itself counts as one publisher.
+func ConcurrentByPublisher(calls int) HandlerOption {
+	return func(o *handlerOptions) { o.Calls, o.Key = calls, handling.ByPublisher }
+}
+
+// MaxBatch sets the most messages in a batch, up to 10,000, and how long a batch waits to fill, up
+// to 10 seconds. With a wait of 0, a batch has the messages that are there. A batch of several
+// messages also ends at 4 MiB.
+func MaxBatch(messages int, wait time.Duration) HandlerOption {
+	return func(o *handlerOptions) { o.BatchSize, o.BatchWait = messages, wait }
+}
+
+// MaxAttempts makes a message a dead letter when the handler has failed on it that many times; see
+// [SetAside]. By default there is no limit, so that an outage of a database sets nothing aside. The
+// pause between two attempts doubles from 0.1 to 5 seconds. The count begins again after a restart
+// or a failover.
+//
+// When a batch has used its attempts, each half of it gets one more, and so on. Only a message that
+// also fails alone becomes a dead letter.
+func MaxAttempts(n int) HandlerOption {
+	return func(o *handlerOptions) { o.Attempts = n }
+}
+
+// MaxQueued gives the queue of a subscription limits of its own, in place of Limits.QueuedMessages
+// and QueuedBytes. For 0, that limit of the broker applies. The handler of a stream has no queue,
+// and refuses this option.
+func MaxQueued(messages, bytes int) HandlerOption {
+	return func(o *handlerOptions) { o.QueuedMessages, o.QueuedBytes = messages, bytes }
+}
+
+// consumer has the arguments of WithSubscription or WithBatchSubscription.
 type consumer struct {
-	name    string
-	filters []string
-	handle  func(context.Context, Message) error
+	name        string
+	filters     []string
+	handleOne   func(context.Context, Message) error
+	handleBatch func(context.Context, []Message) error
+	options     handlerOptions
+	mistake     error // in the options
+}
+
+func newConsumer(name string, filters []string, takesBatches bool, opts []HandlerOption) *consumer {
+	c := &consumer{name: name, filters: slices.Clone(filters)}
+	c.options, c.mistake = handling.New(takesBatches, opts)
+	return c
 }
 
 func (c *consumer) validate(hasStreams bool) error {
-	if c.handle == nil || len(c.filters) == 0 {
+	if c.mistake != nil {
+		return fmt.Errorf("shoal: WithSubscription %q: %w", c.name, c.mistake)
+	}
+	if c.handleOne == nil && c.handleBatch == nil || len(c.filters) == 0 {
 		return fmt.Errorf("shoal: WithSubscription %q: it needs a filter and a function", c.name)
 	}
 	for _, f := range c.filters {
@@ -118,14 +202,34 @@ func (c *consumer) validate(hasStreams bool) error {
 // refuses it, or if the filters no longer match it. A new letter also counts as dropped with the
 // reason refused, and no notice of it is published.
 func SetAside(reason string) error {
-	return &inproc.SetAsideError{Reason: cmp.Or(reason, "the handler gives no reason")}
+	return &inproc.SetAsideError{Reason: cmp.Or(reason, noReason)}
+}
+
+const noReason = "the handler gives no reason"
+
+// SetAside makes one message of a batch a dead letter, as the function [SetAside] describes, if the
+// handler then returns nil. After an error the message comes again with its batch. SetAside has an
+// effect only during the call of the handler that has got the message.
+//
+//go:noinline
+func (m *Message) SetAside(reason string) {
+	if d := deliveryOf(m); d != nil {
+		d.SetAside(cmp.Or(reason, noReason))
+	}
 }
 
 func adaptConsumer(c *consumer) consumers.Config {
 	return consumers.Config{
-		Name: c.name, Filters: c.filters,
-		Handle: func(ctx context.Context, m engine.Message, d *inproc.Delivery) error {
-			return c.handle(ctx, deliveredMessage(&m, d))
+		Name: c.name, Filters: c.filters, Options: c.options,
+		Handle: func(ctx context.Context, items []*inproc.Item) error {
+			if c.handleOne != nil {
+				return c.handleOne(ctx, deliveredMessage(&items[0].Message, &items[0].Delivery))
+			}
+			batch := make([]Message, len(items))
+			for i, it := range items {
+				batch[i] = deliveredMessage(&it.Message, &it.Delivery)
+			}
+			return c.handleBatch(ctx, batch)
 		},
 	}
 }

@@ -9,6 +9,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/shoalmq/shoal"
@@ -22,13 +23,15 @@ import (
 )
 
 // feed is the consumers.Feed of a Handler. The handler's session has a subscription with a cursor
-// for each history that it reads. A follower reads that history, and offers one message at a time.
+// for each history that it reads. A follower reads that history, and offers its messages.
 type feed struct {
 	p            *parts
 	name, stream string
 	query        Query
 	tenant       string // "+" for all
 	topics       string // the filter within a tenant
+	// window limits the messages on offer. The followers that are offering share it equally.
+	window int
 
 	mu        sync.Mutex
 	followers map[string]*follower // by tenant; nil while another node has the session
@@ -39,8 +42,12 @@ type feed struct {
 const allTenants = "+"
 
 // newFeed checks a query.
-func (p *parts) newFeed(name, stream string, q Query) (*feed, error) {
-	f := &feed{p: p, name: name, stream: stream, query: q}
+func (p *parts) newFeed(h *handler) (*feed, error) {
+	q := h.query
+	f := &feed{p: p, name: h.name, stream: h.stream, query: q, window: h.options.Window()}
+	if h.options.IsSerial() {
+		f.window = 1 // so the tenants take turns, and a stop repeats nothing
+	}
 	f.tenant, f.topics = shoal.SplitTenant(q.Filter)
 	if f.tenant == allTenants {
 		if q.From != 0 {
@@ -48,7 +55,7 @@ func (p *parts) newFeed(name, stream string, q Query) (*feed, error) {
 		}
 		q.Filter = shoal.TenantPrefix("any") + f.topics
 	}
-	_, err := p.newReader(stream, &q)
+	_, err := p.newReader(h.stream, &q)
 	return f, err
 }
 
@@ -95,7 +102,7 @@ func (f *feed) Reads() streamname.Filter {
 func (f *feed) Lag() (lag time.Duration) {
 	now := f.p.engine.Clock().Wall()
 	for _, fl := range f.allFollowers() {
-		if at := fl.offeredAt.Load(); at != 0 {
+		if at := fl.oldestArrival(); at != 0 {
 			lag = max(lag, time.Duration(now-at))
 		}
 	}
@@ -128,30 +135,47 @@ type feedTurn struct {
 	sub     *inproc.Subscription
 	session *engine.Session
 	filters []string // that the session has, sorted
+	// hasPut is set if a cursor has changed since the last commit.
+	hasPut   bool
+	offering atomic.Int32 // see follower
 }
 
 // step starts a follower for each history that lacks one, and saves the positions of the others.
+// One commit stores the cursors of all tenants.
 func (t *feedTurn) step(ctx context.Context) error {
 	running := t.allFollowers()
 	var all []error
 	for tenant, fl := range running {
 		hasEnded := fl.hasEnded() // it then begins again at the position that is saved
-		isCurrent, err := t.save(ctx, fl)
+		isCurrent, err := t.save(fl)
 		all = append(all, err)
 		if hasEnded || !isCurrent || tenant != "" && t.p.engine.Tenants().Policy(tenant).Deleted {
 			t.setFollower(tenant, nil)
 			delete(running, tenant)
 		}
 	}
+	all = append(all, t.commit(ctx))
 	tenants, err := t.subscribe(ctx)
 	if err != nil {
 		return err
 	}
 	hasBegun := t.tenant == allTenants && t.session.Cursor(t.cursorFilter(allTenants)) != nil
+	added := make(map[string]*follower)
 	for _, tenant := range tenants {
-		if running[tenant] == nil {
-			all = append(all, t.startFollower(ctx, tenant, hasBegun))
+		if running[tenant] != nil {
+			continue
 		}
+		if fl, err := t.newFollower(ctx, tenant, hasBegun); err != nil {
+			all = append(all, err)
+		} else {
+			added[tenant] = fl
+		}
+	}
+	if err := t.commit(ctx); err != nil {
+		return err
+	}
+	for tenant, fl := range added {
+		t.startFollower(ctx, tenant, fl)
 	}
 	if err := errors.Join(all...); err != nil || t.tenant != allTenants || hasBegun {
 		return err
@@ -222,46 +246,50 @@ func (f *feed) setFollower(tenant string, next *follower) {
 	}
 }
 
-// startFollower begins at the cursor of a history. Without one, it begins where the query says, or
-// with the oldest message if the history is new to a handler that has begun before.
-func (t *feedTurn) startFollower(ctx context.Context, tenant string, hasBegun bool) error {
+// newFollower returns a follower at the cursor of a history. Without one, it begins where the query
+// says, or with the oldest message if the history is new to a handler that has begun before.
+func (t *feedTurn) newFollower(ctx context.Context, tenant string, hasBegun bool,
+) (*follower, error) {
 	filter := t.topics
 	if tenant != "" {
 		filter = shoal.TenantPrefix(tenant) + t.topics
 	}
 	r, err := t.p.readerFor(t.stream, tenant, filter, stream.Start{})
 	if err != nil {
-		return err
+		return nil, err
 	}
 	fl := &follower{
 		feed: t.feed, reader: r, filter: t.cursorFilter(tenant), done: make(chan struct{}),
-		finished: make(chan struct{}, 1),
+		finished: make(chan struct{}, 1), offering: &t.offering,
 	}
 	if t.tenant == allTenants {
 		r.request.Limit = stream.PageLen / 16 // there is a page for each tenant
 	}
 	err = t.p.level8.GiveToHandler(ctx, t.name, r.request.SessionID, t.session, fl.filter)
 	if err != nil {
-		return err
+		return nil, err
 	}
 	c := t.session.Cursor(fl.filter)
 	if c == nil {
 		c, err = t.firstCursor(ctx, r, hasBegun)
 		if err == nil {
-			err = t.store(ctx, fl, c)
+			err = t.put(fl, c)
 		}
 	}
 	if err != nil {
-		return err
+		return nil, err
 	}
 	r.resumeWith(c)
 	fl.cursor = c
-	fl.position.Store(c.Position)
+	fl.next = c.Position
+	return fl, nil
+}
+
+func (t *feedTurn) startFollower(ctx context.Context, tenant string, fl *follower) {
 	following, cancel := context.WithCancel(ctx)
 	fl.cancel = cancel
 	t.setFollower(tenant, fl)
 	go fl.run(following, t)
-	return nil
 }
 
 func (t *feedTurn) firstCursor(ctx context.Context, r *reader, hasBegun bool,
@@ -294,24 +322,36 @@ func (t *feedTurn) isRestored(ctx context.Context, fl *follower) bool {
 	return c == nil || c.Position != beforeAll
 }
 
-// save stores the position of a follower. It returns false if a restore has brought another one.
-func (t *feedTurn) save(ctx context.Context, fl *follower) (isCurrent bool, err error) {
+// save puts the position of a follower into its cursor, for the next commit. It returns false if a
+// restore has brought another position.
+func (t *feedTurn) save(fl *follower) (isCurrent bool, err error) {
 	stored := t.session.Cursor(fl.filter)
 	if stored == nil || stored.Position != fl.cursor.Position {
 		return false, nil
 	}
-	if position := fl.position.Load(); position != stored.Position {
-		err = t.store(ctx, fl, &cursor.Cursor{Position: position, Data: stored.Data})
+	if position := fl.position(); position != stored.Position {
+		err = t.put(fl, &cursor.Cursor{Position: position, Data: stored.Data})
 	}
 	return true, err
 }
 
-func (t *feedTurn) store(ctx context.Context, fl *follower, c *cursor.Cursor) error {
+func (t *feedTurn) put(fl *follower, c *cursor.Cursor) error {
 	if err := t.session.PutCursor(fl.filter, c.Clone(), nil); err != nil {
 		return err
 	}
 	fl.cursor = c
-	return t.session.AwaitStored(ctx)
+	t.hasPut = true
+	return nil
+}
+
+// commit returns when the cursors are stored.
+func (t *feedTurn) commit(ctx context.Context) error {
+	if !t.hasPut {
+		return nil
+	}
+	err := t.session.AwaitStored(ctx)
+	t.hasPut = err != nil
+	return err
 }
 
 // end stops the followers, and saves their positions.
@@ -320,8 +360,9 @@ func (t *feedTurn) end(ctx context.Context) {
 	defer cancel()
 	for tenant, fl := range t.allFollowers() {
 		t.setFollower(tenant, nil)
-		_, _ = t.save(ctx, fl) // otherwise the next turn handles some messages again
+		_, _ = t.save(fl) // after an error, the next turn handles some messages again
 	}
+	_ = t.commit(ctx)
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.failure = nil

@@ -2,10 +2,12 @@ package streams
 
 import (
 	"context"
+	"sync"
 	"sync/atomic"
 	"time"
 
 	"github.com/shoalmq/shoal/internal/base/syncx"
+	"github.com/shoalmq/shoal/internal/broker/handling"
 	"github.com/shoalmq/shoal/internal/broker/inproc"
 	"github.com/shoalmq/shoal/internal/broker/stream"
 	"github.com/shoalmq/shoal/internal/state/cursor"
@@ -16,24 +18,38 @@ type follower struct {
 	feed   *feed
 	reader *reader
 	filter string // see feed.cursorFilter
+	// offering counts the followers of this turn that have offers.
+	offering *atomic.Int32
 
 	// These belong to the goroutine of the feed.
 	cursor *cursor.Cursor // as it was stored last
 	cancel context.CancelFunc
 	done   chan struct{}
 
-	position  atomic.Uint64 // the first one that is not handled
-	offeredAt atomic.Int64  // when the message has arrived that is on offer, or 0
-	next      uint64        // the position after that message
-	finished  chan struct{}
+	finished chan struct{} // has one element if offers may have become shorter
+
+	mu     sync.Mutex
+	next   uint64   // the position from which the follower reads on; only run changes it
+	offers []*offer // from the oldest that is not handled
+	bytes  int      // of offers
+}
+
+// offer is a message that a follower has given to the handler. It implements inproc.Source.
+type offer struct {
+	fl         *follower
+	from       uint64 // the position from which the message is read again
+	arrived    int64
+	bytes      int
+	isFinished bool // guarded by fl.mu
 }
 
 // run returns when ctx ends, the broker stops, or another follower must take its place.
 func (fl *follower) run(ctx context.Context, t *feedTurn) {
 	defer close(fl.done)
+	defer fl.drain(ctx)
 	e := fl.feed.p.engine
 	for {
-		from := fl.position.Load()
+		from := fl.next
 		page, err := fl.reader.resume(ctx, from)
 		if err != nil {
 			return
@@ -58,7 +74,9 @@ func (fl *follower) run(ctx context.Context, t *feedTurn) {
 				return
 			}
 		}
-		fl.position.Store(page.Next)
+		fl.mu.Lock()
+		fl.next = page.Next
+		fl.mu.Unlock()
 	}
 }
 
@@ -71,24 +89,83 @@ func (fl *follower) hasEnded() bool {
 	}
 }
 
-// offer returns when the handler has finished a message, or false when ctx has ended.
-func (fl *follower) offer(ctx context.Context, sub *inproc.Subscription, m stream.Message) bool {
-	fl.next = m.Position + 1
-	fl.offeredAt.Store(m.ArrivedAt())
-	defer fl.offeredAt.Store(0)
-	stamp := inproc.Stamp{ID: m.ID, Arrived: m.ArrivedAt()}
-	sub.Offer(withPosition(m, fl.feed.p.engine.Nano()), stamp, false, fl)
-	select {
-	case <-fl.finished:
-		return true
-	case <-ctx.Done():
-		return false
+// position returns where the handler goes on after a restart.
+func (fl *follower) position() uint64 {
+	fl.mu.Lock()
+	defer fl.mu.Unlock()
+	if len(fl.offers) > 0 {
+		return fl.offers[0].from
 	}
+	return fl.next
+}
+
+// oldestArrival returns when the oldest message has arrived that is on offer, or 0.
+func (fl *follower) oldestArrival() int64 {
+	fl.mu.Lock()
+	defer fl.mu.Unlock()
+	if len(fl.offers) > 0 {
+		return fl.offers[0].arrived
+	}
+	return 0
+}
+
+// offer gives the handler a message. It returns when there is room for the next one, or false when
+// ctx has ended.
+func (fl *follower) offer(ctx context.Context, sub *inproc.Subscription, m stream.Message) bool {
+	o := &offer{fl: fl, from: fl.next, arrived: m.ArrivedAt(), bytes: m.Cost()}
+	fl.mu.Lock()
+	if len(fl.offers) == 0 {
+		fl.offering.Add(1)
+	}
+	fl.offers = append(fl.offers, o)
+	fl.bytes += o.bytes
+	fl.next = m.Position + 1
+	fl.mu.Unlock()
+	stamp := inproc.Stamp{ID: m.ID, Arrived: o.arrived}
+	sub.Offer(withPosition(m, fl.feed.p.engine.Nano()), stamp, false, o)
+	return fl.await(ctx, func() bool {
+		shares := max(1, int(fl.offering.Load()))
+		most := max(1, fl.feed.window/shares)
+		return len(fl.offers) < most && fl.bytes < handling.WindowBytes/shares
+	})
+}
+
+// drain waits for the messages on offer, so that the next follower does not offer them again.
+func (fl *follower) drain(ctx context.Context) {
+	fl.await(ctx, func() bool { return len(fl.offers) == 0 })
+}
+
+// await returns true when a condition holds, which it checks under fl.mu, or false when ctx ends.
+func (fl *follower) await(ctx context.Context, holds func() bool) bool {
+	for ctx.Err() == nil {
+		fl.mu.Lock()
+		ok := holds()
+		fl.mu.Unlock()
+		if ok {
+			return true
+		}
+		select {
+		case <-fl.finished:
+		case <-ctx.Done():
+		}
+	}
+	return false
 }
 
 // Finished implements inproc.Source.
-func (fl *follower) Finished(bool) {
-	fl.position.Store(fl.next)
+func (o *offer) Finished(bool) {
+	fl := o.fl
+	fl.mu.Lock()
+	defer fl.mu.Unlock()
+	o.isFinished = true
+	for len(fl.offers) > 0 && fl.offers[0].isFinished {
+		fl.bytes -= fl.offers[0].bytes
+		fl.offers[0] = nil
+		fl.offers = fl.offers[1:]
+	}
+	if len(fl.offers) == 0 {
+		fl.offering.Add(-1)
+	}
 	syncx.Notify(fl.finished)
 }
 

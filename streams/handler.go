@@ -9,6 +9,7 @@ import (
 	"github.com/shoalmq/shoal"
 	"github.com/shoalmq/shoal/internal/base/errs"
 	"github.com/shoalmq/shoal/internal/broker/engine"
+	"github.com/shoalmq/shoal/internal/broker/handling"
 	"github.com/shoalmq/shoal/internal/broker/inproc"
 	"github.com/shoalmq/shoal/internal/broker/stream"
 	"github.com/shoalmq/shoal/internal/operate/consumers"
@@ -29,29 +30,91 @@ import (
 // before it gets to them, it goes on with the oldest one that is left. The status shows that, and a
 // handler that hangs or is behind.
 //
+// The options are those of WithSubscription, except for [shoal.MaxQueued]. The position is that of
+// the oldest message that is not handled. So with concurrent calls, the messages that have passed
+// that one come again after any stop.
+//
 //go:noinline
 func (s *Streams) Handler(name, stream string, q Query,
-	handle func(ctx context.Context, m Message) error,
+	handle func(ctx context.Context, m Message) error, opts ...shoal.HandlerOption,
 ) shoal.Service {
 	p := partsOf(s)
+	h := handler{name: name, stream: stream, query: q}
+	h.options, h.mistake = handling.New(false, opts)
+	if handle != nil {
+		h.handle = func(ctx context.Context, items []*inproc.Item) error {
+			return handle(ctx, p.messageOf(items[0]))
+		}
+	}
+	return p.serviceOf(&h)
+}
+
+// BatchHandler is [Streams.Handler] for a function that takes many messages in one call, like that
+// of [shoal.WithBatchSubscription]. A batch may have messages of several tenants.
+//
+//go:noinline
+func (s *Streams) BatchHandler(name, stream string, q Query,
+	handle func(ctx context.Context, batch []Message) error, opts ...shoal.HandlerOption,
+) shoal.Service {
+	p := partsOf(s)
+	h := handler{name: name, stream: stream, query: q}
+	h.options, h.mistake = handling.New(true, opts)
+	if handle != nil {
+		h.handle = func(ctx context.Context, items []*inproc.Item) error {
+			batch := make([]Message, len(items))
+			for i, it := range items {
+				batch[i] = p.messageOf(it)
+			}
+			return handle(ctx, batch)
+		}
+	}
+	return p.serviceOf(&h)
+}
+
+// handler has the arguments of Handler or BatchHandler.
+type handler struct {
+	name, stream string
+	query        Query
+	handle       inproc.Handler
+	options      handling.Options
+	mistake      error // in the options
+}
+
+func (h *handler) check() error {
+	switch {
+	case h.handle == nil:
+		return invalid("the handler %s has no function", h.name)
+	case h.mistake != nil:
+		return invalid("the handler %s: %v", h.name, h.mistake)
+	case h.options.QueuedMessages > 0 || h.options.QueuedBytes > 0:
+		return invalid("the handler %s has no queue; leave out MaxQueued, and set Stream.MaxBytes",
+			h.name)
+	}
+	return nil
+}
+
+func (p *parts) serviceOf(h *handler) shoal.Service {
 	run := func(ctx context.Context, _ *shoal.Broker, report func(error)) error {
-		f, err := p.newFeed(name, stream, q)
+		f, err := p.newFeed(h)
 		if err != nil {
 			return err
 		}
-		if handle == nil {
-			return invalid("the handler %s has no function", name)
+		if err := h.check(); err != nil {
+			return err
 		}
 		c := p.consumers.Add(consumers.Config{
-			Name: name, Filters: []string{cmp.Or(q.Filter, "#")}, Feed: f,
-			Handle: func(ctx context.Context, m engine.Message, d *inproc.Delivery) error {
-				position := takePosition(&m)
-				return handle(ctx, Message{p.delivered(&m, d), position})
-			},
+			Name: h.name, Filters: []string{cmp.Or(h.query.Filter, "#")}, Feed: f,
+			Handle: h.handle, Options: h.options,
 		})
 		return errs.Public(c.Run(ctx, report))
 	}
-	return shoal.Service{Name: name, Run: run}
+	return shoal.Service{Name: h.name, Run: run}
+}
+
+func (p *parts) messageOf(it *inproc.Item) Message {
+	m := it.Message // a copy, because the message may come again
+	position := takePosition(&m)
+	return Message{p.delivered(&m, &it.Delivery), position}
 }
 
 // withPosition returns a message for a handler. Its position is its last User Property, and so

@@ -3,8 +3,10 @@ package streams_test
 import (
 	"bytes"
 	"context"
+	"fmt"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -144,4 +146,99 @@ func TestAHandlerGoesOnWhereItWasInTheBackup(t *testing.T) {
 			}
 		}, single, disks)
 	}
+}
+
+func TestABatchHandlerGoesOnAtTheOldestMessageThatIsNotHandled(t *testing.T) {
+	on(t, func(t *testing.T, s *system) {
+		var mu sync.Mutex
+		var handled []string
+		var largest int
+		var mended atomic.Bool
+		handle := func(_ context.Context, batch []streams.Message) error {
+			mu.Lock()
+			defer mu.Unlock()
+			if batch[0].TopicName == "devices/stuck" && !mended.Load() {
+				return assert.AnError
+			}
+			largest = max(largest, len(batch))
+			for _, m := range batch {
+				assert.NotZero(t, m.Position)
+				assert.Empty(t, m.Properties.UserProperties)
+				if string(m.Payload) == "3" {
+					m.SetAside("bad")
+				}
+				handled = append(handled, string(m.Payload))
+			}
+			return nil
+		}
+		take := func() (list []string) {
+			time.Sleep(10 * time.Second)
+			mu.Lock()
+			defer mu.Unlock()
+			list, handled = handled, nil
+			return list
+		}
+		s.options = func(history *streams.Streams) []shoal.Option {
+			return []shoal.Option{shoal.WithAnonymous(), shoal.WithService(history.BatchHandler("work", "readings",
+				streams.Query{}, handle, shoal.MaxBatch(10, time.Second), shoal.ConcurrentByTopic(2)))}
+		}
+		s.start()
+		s.fill(0, 25, 1)
+		require.Equal(t, numbers(0, 25, nil), take())
+		require.Equal(t, 10, largest)
+		letters, err := s.broker(0).CountDeadLetters(t.Context(), shoal.DeadLetterQuery{Bridge: "subscription/work"})
+		require.NoError(t, err)
+		require.Equal(t, 1, letters.Count)
+
+		s.publish(0, "devices/stuck", "stuck")
+		require.Empty(t, take())
+		s.fill(25, 30, 1)
+		require.Equal(t, numbers(25, 30, nil), take(), "other topics pass")
+		s.restart()
+		mended.Store(true)
+		require.ElementsMatch(t, append(numbers(25, 30, nil), "stuck"), take())
+	}, single, disks)
+}
+
+// Each commit takes long, so one for each tenant in a row would not end before the crash.
+func TestAHandlerSavesThePositionsOfAllTenantsTogether(t *testing.T) {
+	on(t, func(t *testing.T, s *system) {
+		const tenants = 60
+		handled := s.withHandler(streams.Query{Filter: shoal.TenantPrefix("+") + "devices/#"}, nil)
+		s.start()
+		publishInAll := func() {
+			var wg sync.WaitGroup
+			for i := range tenants {
+				wg.Go(func() { s.publish(i, shoal.TenantPrefix(fmt.Sprint("t", i))+"devices/0", "x") })
+			}
+			wg.Wait()
+		}
+		publishInAll()
+		require.Len(t, handled(), tenants)
+		for node := range 3 {
+			s.cluster.SlowDisk(node, 100*time.Millisecond)
+		}
+		publishInAll()
+		time.Sleep(3 * time.Second)
+		for node := range 3 {
+			s.cluster.SlowDisk(node, 0)
+		}
+		s.restart()
+		require.Len(t, handled(), 2*tenants)
+	}, disks)
+}
+
+func TestAHandlerRefusesWrongOptions(t *testing.T) {
+	on(t, func(t *testing.T, s *system) {
+		s.start()
+		handle := func(context.Context, streams.Message) error { return nil }
+		for want, option := range map[string]shoal.HandlerOption{
+			"leave out MaxQueued": shoal.MaxQueued(10, 0), "BatchHandler": shoal.MaxBatch(10, 0),
+		} {
+			service := s.history(0).Handler("work", "readings", streams.Query{}, handle, option)
+			err := service.Run(t.Context(), s.broker(0), func(error) {})
+			require.ErrorIs(t, err, shoal.ErrInvalidArgument)
+			require.ErrorContains(t, err, want)
+		}
+	}, single)
 }

@@ -34,6 +34,7 @@ const Max = 255
 //   - A delayed message has the login of its publisher.
 //   - A session that has lost a message has a mark; see session.LossID.
 //   - A restore asks the nodes to let new clients wait.
+//   - A node gives the handler of another node a batch of messages.
 func Own() Range { return Range{Oldest: release.OldestLevel, Newest: release.FormatLevel} }
 
 // Override is an optional interface of a cluster's Network, for tests of upgrades in which a

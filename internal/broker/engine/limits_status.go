@@ -71,7 +71,10 @@ func (b *Broker) settingOf(why cause) string {
 		return "the Storage, whose shards cannot take QoS 2 from a single broker: " + shardsRemedy
 	}
 	if s := b.sessions.Live(why.whose); why.limit == causeOwnQueue && s != nil {
+		kind, _ := splitOwn(why.whose)
 		switch own := s.createdBy().Queue; {
+		case s.own != nil && kind == ownSubscription && own.Bytes+own.Messages > 0:
+			return "MaxQueued of the subscription"
 		case s.own != nil && own.Bytes > 0:
 			return "QueuedBytes of the bridge (its key queued-bytes, or rule-engine.queued-bytes)"
 		case s.own == nil && own.Bytes+own.Messages > 0:

@@ -30,6 +30,8 @@ type Options struct {
 	Inbox string
 	// QueuedBytes raises the limits of the queue; see shoal.BridgeSubscription.
 	QueuedBytes int
+	// OwnLimits replaces the limits of the broker for the session. It may be nil.
+	OwnLimits *engine.ClientLimits
 	// Idle makes a subscription that takes no messages. It only creates or fetches the session.
 	Idle bool
 	// KeepsFilters keeps the filters that the session has, until SetFilters is called.
@@ -223,7 +225,7 @@ func (s *Subscription) LastClaim() uint64 { return s.follows }
 // Limits implements LocalClient.
 func (s *Subscription) Limits() *engine.ClientLimits {
 	if s.opts.QueuedBytes <= 0 {
-		return nil
+		return s.opts.OwnLimits
 	}
 	return &engine.ClientLimits{
 		QueuedMessages: math.MaxInt32,

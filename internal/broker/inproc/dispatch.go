@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/shoalmq/shoal/internal/base/guard"
@@ -16,13 +17,19 @@ import (
 // node that has the session gives each message to a Worker, and acknowledges the message when the
 // Handler there has returned nil. The other nodes store nothing. So a node that never comes back
 // leaves no queue behind, and a new node helps with the backlog at once.
+//
+// Each call of a Handler gets a batch, which has one message unless the program has asked for more.
+// One goroutine reads the messages, and forms the batches (lanes.go). Each batch then has a
+// goroutine, which gives it to a node (dispatch_pool.go) until it is handled.
 
 const (
 	// handOverAfter is how often a message fails before a Worker that gets all messages is
 	// replaced.
 	handOverAfter = 3
-	// maxSpread limits the messages that are being handled, or wait for another attempt.
-	maxSpread = 128
+	// leastOpen and openPerCall limit the batches that are being handled, or wait for another
+	// attempt. The greater result applies.
+	leastOpen   = 128
+	openPerCall = 16
 	// nodeInterval is how often a message that no Worker takes looks for one again.
 	nodeInterval = 100 * time.Millisecond
 	// remoteGrace is how long a node that stops waits for the Handlers of other nodes.
@@ -33,7 +40,8 @@ const (
 type Dispatcher struct {
 	Worker       *Worker // of this node
 	Subscription *Subscription
-	// Spread lets all Workers run at the same time. Otherwise the messages keep their order.
+	// Spread lets all Workers run at the same time. The messages then keep their order only
+	// for each key, if the Worker has keys.
 	Spread bool
 	// Report gets the errors of messages that wait for another attempt, and nil when none is left.
 	Report func(error)
@@ -59,10 +67,12 @@ func (d *Dispatcher) Run(ctx, abort context.Context) error {
 		case <-calls.Done():
 		}
 	})
-	if d.Spread {
-		return d.spread(ctx, calls)
+	opts := &d.Worker.opts
+	r := &dispatchRun{
+		Dispatcher: d, lanes: newLanes(opts, d.Spread), pool: newPool(d),
+		ended: make(chan *batch, max(leastOpen, openPerCall*opts.Calls)),
 	}
-	return d.inOrder(ctx, calls)
+	return r.run(ctx, calls)
 }
 
 // nodes returns the sorted names of the nodes that can be given a message. It has at least one.
@@ -81,71 +91,182 @@ func (d *Dispatcher) nodeAfter(node string) string {
 	return names[(slices.Index(names, node)+1)%len(names)]
 }
 
-// next returns the next message that the Worker of this node wants.
-func (d *Dispatcher) next(ctx, calls context.Context) (queued, error) {
-	for ctx.Err() == nil {
-		m, delivery, err := d.Subscription.Next(ctx)
-		if err != nil || d.Worker.wants(&m) {
-			return queued{m, delivery}, err
-		}
-		d.passOn(ctx, calls, queued{m, delivery})
-	}
-	return queued{}, ctx.Err()
+// dispatchRun is the state of one Run of a Dispatcher.
+type dispatchRun struct {
+	*Dispatcher
+	pool    *pool
+	ended   chan *batch  // has room for all open batches
+	failing atomic.Int32 // counts the batches that were reported, and are not handled yet
+
+	// These belong to the goroutine of run.
+	lanes *lanes
+	open  int // the batches that were taken, and not released
 }
 
-// passOn offers each other node a message that was queued for the filters of another version. If no
-// node takes it, it becomes a dead letter, because that version may never run again.
-func (d *Dispatcher) passOn(ctx, calls context.Context, q queued) {
-	for _, node := range d.nodes() {
-		if d.Worker.submitTo(calls, node, q) == nil {
-			q.delivery.Acknowledge()
-			return
-		}
-	}
-	if ctx.Err() == nil && d.Worker.b.Serving() {
-		d.Worker.keep(&q.message, q.delivery, "no filter of the subscription matches it any more")
-		q.delivery.Acknowledge()
-	}
-}
-
-// inOrder gives all messages to one Worker, for as long as that one works. It begins on this node.
-func (d *Dispatcher) inOrder(ctx, calls context.Context) error {
-	node := d.Worker.b.NodeName()
-	for ctx.Err() == nil {
-		q, err := d.next(ctx, calls)
-		if err != nil {
+// run starts batches until ctx ends, and waits for them. calls is the context of the Handlers.
+func (r *dispatchRun) run(ctx, calls context.Context) error {
+	var wg sync.WaitGroup
+	defer wg.Wait()
+	for {
+		if err := r.awaitBatch(ctx); err != nil {
 			return err
 		}
-		node = d.handleInOrder(ctx, calls, node, q)
+		node := r.pool.acquire(ctx)
+		if node == nil {
+			return ctx.Err()
+		}
+		if err := r.fillLanes(); err != nil { // the wait for a node may have brought more messages
+			return err
+		}
+		// A batch ends without being handled only after ctx. The next one with its key must not go.
+		if err := r.Subscription.endedBy(ctx.Err()); err != nil {
+			return err
+		}
+		b := r.lanes.take()
+		r.open++
+		wg.Go(func() {
+			if b.items[0].unwanted {
+				r.passOn(ctx, calls, b.items)
+				r.pool.release(node, nil, 0)
+			} else {
+				r.deliver(ctx, calls, node, b.items, 0)
+			}
+			r.ended <- b
+		})
+	}
+}
+
+// awaitBatch returns nil when the next batch is full, or has waited for long enough.
+func (r *dispatchRun) awaitBatch(ctx context.Context) error {
+	for ctx.Err() == nil {
+		if err := r.Subscription.awaitServing(ctx); err != nil {
+			return err
+		}
+		if err := r.fillLanes(); err != nil {
+			return err
+		}
+		var due <-chan time.Time
+		wanted := 1
+		if wait, ok := r.lanes.nextBatchIn(); ok && r.open < cap(r.ended) {
+			if wait <= 0 {
+				return nil
+			}
+			due = time.After(wait)
+			wanted = r.lanes.lacking()
+		}
+		var arrived <-chan struct{}
+		if r.lanes.hasRoom() {
+			arrived = r.Subscription.signalAfter(wanted)
+		}
+		select {
+		case b := <-r.ended:
+			r.release(b)
+		case <-arrived:
+		case <-due:
+		case <-ctx.Done():
+		}
 	}
 	return ctx.Err()
 }
 
-// handleInOrder returns the node that has handled a message, unless ctx ends first.
-func (d *Dispatcher) handleInOrder(ctx, calls context.Context, node string, q queued) string {
-	var pause time.Duration
-	for failures := 0; ctx.Err() == nil; {
-		switch err := d.Worker.submitTo(calls, node, q); {
+// fillLanes releases the batches that have ended, and reads the messages that wait.
+func (r *dispatchRun) fillLanes() error {
+	for len(r.ended) > 0 {
+		r.release(<-r.ended)
+	}
+	for r.lanes.hasRoom() {
+		it, err := r.Subscription.poll()
+		if it == nil {
+			return err
+		}
+		it.unwanted = !r.Worker.wants(it)
+		r.lanes.add(it)
+	}
+	return nil
+}
+
+func (r *dispatchRun) release(b *batch) {
+	r.lanes.release(b)
+	r.open--
+}
+
+// passOn offers each other node one message that was queued for the filters of another version. If
+// no node takes it, it becomes a dead letter, because that version may never run again.
+func (r *dispatchRun) passOn(ctx, calls context.Context, one []*Item) {
+	for _, node := range r.nodes() {
+		switch err := r.Worker.submitTo(calls, node, one); {
 		case err == nil:
-			q.delivery.Acknowledge()
-			if failures > 0 {
-				d.Report(nil)
-			}
-			return node
-		case errors.Is(err, errNoLease): // no other Worker can be given the message either
-			syncx.Sleep(ctx, nodeInterval)
-		case errors.Is(err, errUnavailable):
-			node = d.nodeAfter(node)
-			syncx.Sleep(ctx, nodeInterval)
-		default:
-			d.Report(fmt.Errorf("messages wait behind one on %.200q: %w", q.message.TopicName, err))
-			failures++
-			if failures >= handOverAfter {
-				node = d.nodeAfter(node)
-			}
-			pause = guard.NextPause(pause)
-			syncx.Sleep(ctx, pause)
+			r.Worker.acknowledge(one)
+			return
+		case isSetAside(err):
+			r.Worker.setAside(one[0], r.Worker.reasonOf(err))
+			return
 		}
 	}
-	return node
+	if ctx.Err() == nil && r.Worker.b.Serving() {
+		r.Worker.setAside(one[0], "no filter of the subscription matches it any more")
+	}
+}
+
+// deliver gives a batch to a node that was acquired, and after a failure to the next node that the
+// pool names. It returns when each message is handled or set aside, or ctx has ended. The messages
+// have failed that many times before.
+func (r *dispatchRun) deliver(ctx, calls context.Context, node *poolNode, items []*Item,
+	failures int,
+) {
+	var pause time.Duration
+	isReported := false
+	for ; node != nil; node = r.pool.acquire(ctx) {
+		err := r.Worker.submitTo(calls, node.name, items)
+		r.pool.release(node, err, failures)
+		if errors.Is(err, errUnavailable) {
+			continue
+		}
+		if err != nil && !isSetAside(err) && failures+1 != r.Worker.opts.Attempts {
+			failures++
+			isReported = r.report(items[0], err, failures, isReported)
+			pause = guard.NextPause(pause)
+			syncx.Sleep(ctx, pause)
+			continue
+		}
+		if isReported && r.failing.Add(-1) == 0 {
+			r.Report(nil)
+		}
+		if err == nil {
+			r.Worker.acknowledge(items)
+		} else {
+			r.giveUp(ctx, calls, items, err, failures)
+		}
+		return
+	}
+}
+
+// giveUp makes a dead letter of a single message. It delivers each half of a larger batch once
+// more, so that one bad message does not take the others with it.
+func (r *dispatchRun) giveUp(ctx, calls context.Context, items []*Item, err error, failures int) {
+	if len(items) == 1 {
+		r.Worker.setAside(items[0], r.Worker.reasonOf(err))
+		return
+	}
+	for half := range slices.Chunk(items, (len(items)+1)/2) {
+		r.deliver(ctx, calls, r.pool.acquire(ctx), half, failures)
+	}
+}
+
+// report tells of a batch that waits for another attempt, and returns whether it has. With Spread,
+// the first failure counts against the node, and not against the batch.
+func (r *dispatchRun) report(first *Item, err error, failures int, wasReported bool) bool {
+	if r.Spread && failures == 1 {
+		return false
+	}
+	if !wasReported {
+		r.failing.Add(1)
+	}
+	topic := first.Message.TopicName
+	if r.lanes.unordered {
+		r.Report(fmt.Errorf("a message on %.200q keeps failing: %w", topic, err))
+	} else {
+		r.Report(fmt.Errorf("messages wait behind one on %.200q: %w", topic, err))
+	}
+	return true
 }

@@ -6,6 +6,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/shoalmq/shoal/internal/base/codec"
 	"github.com/shoalmq/shoal/internal/broker/engine"
 	"github.com/shoalmq/shoal/internal/broker/membership"
 	"github.com/shoalmq/shoal/internal/testkit/formattest"
@@ -43,11 +44,23 @@ func TestFormat(t *testing.T) {
 		f.Constants("answers of a handler", "answerHandled")
 		m1.QoS = 2
 		m1.Properties.CorrelationData = []byte("c")
-		request, err := encodeJob(queued{m1, d})
-		require.NoError(t, err)
-		q, err := decodeJob(f.Bytes("request, "+handleRequest, request))
-		require.NoError(t, err)
-		require.Equal(t, m1, q.message)
-		require.Equal(t, stamp, q.delivery.Stamp)
+		item := &Item{Message: m1, Delivery: Delivery{Stamp: stamp}}
+		for i, name := range []string{handleRequest, batchRequest} {
+			request, err := encodeJob([]*Item{item, item}[:i+1])
+			require.NoError(t, err)
+			items, err := decodeJob(f.Bytes("request, "+name, request))
+			require.NoError(t, err)
+			require.Len(t, items, i+1)
+			require.Equal(t, m1, items[i].Message)
+			require.Equal(t, stamp, items[i].Delivery.Stamp)
+		}
+
+		refused := &Item{Delivery: Delivery{Source: new(remoteSource)}}
+		aside := new(Item)
+		answer := codec.AppendBytes([]byte{answerEach}, []byte{answerRefused})
+		answer = codec.AppendBytes(answer, []byte{answerSetAside, 'x'})
+		require.NoError(t, applyAnswer(f.Bytes("answer for a batch", answer), "", []*Item{refused, aside}))
+		require.True(t, refused.Delivery.Source.(*remoteSource).refused.Load())
+		require.Equal(t, "x", *aside.Delivery.aside.Load())
 	})
 }

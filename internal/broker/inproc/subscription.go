@@ -42,12 +42,13 @@ type Subscription struct {
 	deliveredAt atomic.Int64
 
 	mu      sync.Mutex
-	queue   []queued
-	offered []queued // see Offer
-	bytes   int      // cost of the unacknowledged messages, and of those of QoS 0 in the queue
-	stalled bool     // the session has more messages than there is room for
-	err     error    // the error that Next returns after the end
+	queue   chain[Item, *Item]
+	offered chain[Item, *Item] // see Offer
+	bytes   int                // cost of the unacknowledged messages, and of queued ones of QoS 0
+	stalled bool               // the session has more messages than there is room for
+	err     error              // the error that Next returns after the end
 	signal  chan struct{}
+	wanted  int // see signalAfter
 }
 
 // Delivery is a message that waits for the program's acknowledgement.
@@ -62,6 +63,8 @@ type Delivery struct {
 	qos  packets.QoS
 	cost int
 	done atomic.Bool
+
+	aside atomic.Pointer[string] // the reason of SetAside
 
 	answered atomic.Bool // by Acknowledge or Refuse
 	held     atomic.Bool
@@ -83,11 +86,13 @@ type Source interface {
 
 // Offer makes Next return a message before those of the session. The caller limits their number.
 func (s *Subscription) Offer(m engine.Message, stamp Stamp, forwarded bool, source Source) {
-	d := &Delivery{Stamp: stamp, Forwarded: forwarded, Source: source, sub: s}
+	it := &Item{
+		Message: m, Delivery: Delivery{Stamp: stamp, Forwarded: forwarded, Source: source, sub: s},
+	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.err == nil {
-		s.offered = append(s.offered, queued{m, d})
+		s.offered.push(it)
 		s.wake()
 	}
 }
@@ -101,7 +106,7 @@ func (s *Subscription) Room(e *core.Entry) bool {
 	defer s.mu.Unlock()
 	room := s.bytes == 0 || s.bytes+e.Msg.Cost() <= s.opts.BufferBytes
 	if e.QoS == 0 {
-		room = room && len(s.queue) < s.opts.Buffer
+		room = room && s.queue.len < s.opts.Buffer
 	}
 	s.stalled = s.stalled || !room
 	return room || s.err != nil
@@ -109,21 +114,36 @@ func (s *Subscription) Room(e *core.Entry) bool {
 
 // Take implements session.Taker.
 func (s *Subscription) Take(e *core.Entry, _ bool, now int64) {
-	m := engine.MessageOf(e.Msg, now)
+	it := &Item{Message: engine.MessageOf(e.Msg, now)}
+	m, d := &it.Message, &it.Delivery
 	m.QoS = e.QoS
 	m.Retain = e.Retain
 	m.Properties.SubscriptionIdentifiers = e.SubIDs
 	cost := e.Msg.Cost()
-	d := &Delivery{sub: s, id: e.PacketID, qos: e.QoS, cost: cost}
+	d.sub, d.id, d.qos, d.cost = s, e.PacketID, e.QoS, cost
 	d.Stamp = Stamp{ID: e.Msg.ID, Arrived: cmp.Or(e.Msg.ArrivedAt(), now)}
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.err != nil {
 		return // the message stays in the session
 	}
-	s.queue = append(s.queue, queued{m, d})
+	s.queue.push(it)
 	s.bytes += cost
-	s.wake()
+	if s.queue.len >= s.wanted || s.bytes >= maxBatchBytes {
+		s.wake()
+	}
+}
+
+// signalAfter returns a channel that gets an element when the queue has n messages, or earlier. So
+// a batch that is filling does not wake its Dispatcher for each message.
+func (s *Subscription) signalAfter(n int) <-chan struct{} {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.wanted = n
+	if s.queue.len >= n {
+		s.wake()
+	}
+	return s.signal
 }
 
 // wake wakes Next. The caller holds s.mu.
@@ -137,26 +157,13 @@ func (s *Subscription) Next(ctx context.Context) (engine.Message, *Delivery, err
 		if err := s.awaitServing(ctx); err != nil {
 			return engine.Message{}, nil, err
 		}
-		q, ok, err := s.pop()
-		switch {
+		switch it, err := s.poll(); {
 		case err != nil:
 			return engine.Message{}, nil, err
-		case ok && q.delivery.Source != nil:
-			return q.message, q.delivery, nil
-		case ok && s.opts.Skip != "" && q.message.Publisher == s.opts.Skip:
-			q.delivery.Finish(packets.Success)
-			continue
-		case ok && q.message.TopicName == s.opts.Inbox && !unwrap(&q.message, q.delivery):
-			q.delivery.Finish(packets.PayloadFormatInvalid)
-			continue
-		case ok:
-			if q.message.QoS == 0 || !s.opts.AcknowledgeByHand {
-				q.delivery.Finish(packets.Success)
-			}
-			if !s.opts.AcknowledgeByHand {
-				q.delivery = nil
-			}
-			return q.message, q.delivery, nil
+		case it != nil && (s.opts.AcknowledgeByHand || it.Delivery.Source != nil):
+			return it.Message, &it.Delivery, nil
+		case it != nil:
+			return it.Message, nil, nil
 		}
 		select {
 		case <-s.signal:
@@ -184,29 +191,52 @@ func (s *Subscription) awaitServing(ctx context.Context) error {
 	return nil
 }
 
-// queued is a message that waits for Next.
-type queued struct {
-	message  engine.Message
-	delivery *Delivery
+// Item is a message that waits for Next, or for a Handler.
+type Item struct {
+	Message  engine.Message
+	Delivery Delivery
+
+	link[Item] //nolint:unused // chain uses it
+
+	unwanted bool // by the Worker of this node; see dispatchRun.passOn
 }
 
-func (s *Subscription) pop() (m queued, ok bool, err error) {
+// size returns about how much memory the message takes.
+func (it *Item) size() int {
+	return max(it.Delivery.cost, len(it.Message.TopicName)+len(it.Message.Payload))
+}
+
+// poll returns the next message for the program, or nil if none waits.
+func (s *Subscription) poll() (*Item, error) {
+	for {
+		it, err := s.pop()
+		if it == nil || it.Delivery.Source != nil {
+			return it, err
+		}
+		switch m, d := &it.Message, &it.Delivery; {
+		case s.opts.Skip != "" && m.Publisher == s.opts.Skip:
+			d.Finish(packets.Success)
+		case m.TopicName == s.opts.Inbox && !unwrap(m, d):
+			d.Finish(packets.PayloadFormatInvalid)
+		default:
+			if m.QoS == 0 || !s.opts.AcknowledgeByHand {
+				d.Finish(packets.Success)
+			}
+			return it, nil
+		}
+	}
+}
+
+func (s *Subscription) pop() (*Item, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.err != nil {
-		return m, false, s.err
+	switch {
+	case s.offered.len > 0:
+		return s.offered.pop(), nil
+	case s.queue.len > 0:
+		return s.queue.pop(), nil
 	}
-	from := &s.queue
-	if len(s.offered) > 0 {
-		from = &s.offered
-	}
-	if len(*from) == 0 {
-		return m, false, nil
-	}
-	m = (*from)[0]
-	(*from)[0] = queued{}
-	*from = (*from)[1:]
-	return m, true, nil
+	return nil, s.err
 }
 
 // IsFrom reports whether the message has come from a subscription.
@@ -275,8 +305,8 @@ func (s *Subscription) end(err error) {
 	defer s.mu.Unlock()
 	if s.err == nil {
 		s.err = err
-		s.queue = nil
-		s.offered = nil
+		s.queue = chain[Item, *Item]{}
+		s.offered = chain[Item, *Item]{}
 		s.wake()
 	}
 }

@@ -9,6 +9,7 @@ import (
 
 	"github.com/shoalmq/shoal/internal/base/codec"
 	"github.com/shoalmq/shoal/internal/base/redact"
+	"github.com/shoalmq/shoal/internal/base/release"
 	"github.com/shoalmq/shoal/internal/broker/engine"
 	"github.com/shoalmq/shoal/packets"
 )
@@ -17,77 +18,126 @@ const (
 	// handleRequest, followed by the name of a subscription, gives a message to the Worker of
 	// another node. The answer comes when its Handler has returned.
 	handleRequest = "handle/"
+	// batchRequest is handleRequest for several messages. It needs level 10.
+	batchRequest = "handle-batch/"
 )
 
-// The first byte of the answer to handleRequest.
+// The first byte of the answer to handleRequest or batchRequest.
 const (
 	answerHandled byte = iota
 	answerRefused
 	answerFailed   // the text of the error follows
 	answerSetAside // the reason follows
+	answerEach     // the batch is handled, and the answer for each message follows with its length
 )
 
-// submitTo is submit for the Worker of any node. It returns nil for a message that is set aside.
-func (w *Worker) submitTo(ctx context.Context, node string, q queued) error {
+// submitTo is submit for the Worker of any node.
+func (w *Worker) submitTo(ctx context.Context, node string, items []*Item) error {
+	for _, it := range items {
+		it.Delivery.aside.Store(nil) // of a call that has failed
+	}
 	if node == w.b.NodeName() {
-		return w.keepIfSetAside(q, w.submit(ctx, q))
+		return w.submit(ctx, items)
 	}
 	if !w.b.Serving() { // the other node may not know yet that this one is evicted
 		return errNoLease
 	}
-	request, err := encodeJob(q)
+	cl := w.b.Cluster()
+	name := handleRequest
+	if len(items) > 1 {
+		name = batchRequest
+	}
+	if name == batchRequest && !cl.HasLevel(release.FormatLevel) {
+		return errUnavailable
+	}
+	request, err := encodeJob(items)
 	if err != nil { // the program has published it, with properties that no packet can have
 		return errUnavailable
 	}
-	cl := w.b.Cluster()
 	ctx, cancel := cl.ContextWhile(ctx, func() bool { return cl.IsMember(node) })
 	defer cancel()
-	answer, err := cl.Ask(ctx, node, handleRequest+w.name, request)
+	answer, err := cl.Ask(ctx, node, name+w.name, request)
 	if err != nil || len(answer) == 0 {
 		return errUnavailable
 	}
+	return applyAnswer(answer, node, items)
+}
+
+// applyAnswer does to the messages what the Handler of another node has done to their copies, and
+// returns the result of that Handler.
+func applyAnswer(answer []byte, node string, items []*Item) error {
 	switch answer[0] {
 	case answerHandled:
 		return nil
 	case answerRefused:
-		q.delivery.Refuse()
+		items[0].Delivery.Refuse()
 		return nil
 	case answerSetAside:
-		w.keep(&q.message, q.delivery, string(answer[1:]))
+		return &SetAsideError{Reason: string(answer[1:])}
+	case answerEach:
+		r := codec.NewReader(answer[1:])
+		for _, it := range items {
+			switch one := r.Bytes(); {
+			case len(one) == 0:
+				return errUnavailable
+			case one[0] == answerRefused:
+				it.Delivery.Refuse()
+			case one[0] == answerSetAside:
+				it.Delivery.SetAside(string(one[1:]))
+			}
+		}
 		return nil
 	}
 	return fmt.Errorf("%s (on node %s)", answer[1:], node)
 }
 
-// serve answers handleRequest. The context of the Handler also ends when the other node is evicted,
-// because its successor then gets the message.
+// serve answers handleRequest and batchRequest. The context of the Handler also ends when the other
+// node is evicted, because its successor then gets the messages.
 func (w *Worker) serve(ctx context.Context, from string, request []byte) ([]byte, error) {
 	cl := w.b.Cluster()
 	if !w.runs.Load() || w.b.IsDrained() || !cl.IsMember(from) {
 		return nil, errUnavailable
 	}
-	q, err := decodeJob(request)
+	items, err := decodeJob(request)
 	if err != nil {
 		return nil, err
 	}
-	source := new(remoteSource)
-	q.delivery.Source = source
 	ctx, cancel := cl.ContextWhile(ctx, func() bool { return cl.IsMember(from) })
 	defer cancel()
-	err = w.submit(ctx, q)
-	if aside, ok := errors.AsType[*SetAsideError](err); ok {
-		return w.answerForSetAside(aside), nil
-	}
-	switch {
+	switch err := w.submit(ctx, items); {
+	case isSetAside(err):
+		return w.answerForSetAside(w.reasonOf(err)), nil
 	case errors.Is(err, errUnavailable):
 		return nil, err
 	case err != nil:
-		text := redact.Text(redact.For(w.b.Logger().Handler(), err.Error()))
-		return fmt.Appendf([]byte{answerFailed}, "%.400s", text), nil
-	case source.refused.Load():
-		return []byte{answerRefused}, nil
+		return fmt.Appendf([]byte{answerFailed}, "%.400s", w.redacted(err)), nil
 	}
-	return []byte{answerHandled}, nil
+	return w.answerForHandled(items), nil
+}
+
+// answerForHandled returns the answer for the results of decodeJob, after a call that has returned
+// nil.
+func (w *Worker) answerForHandled(items []*Item) []byte {
+	if len(items) > 1 {
+		answer := []byte{answerEach}
+		for i := range items {
+			answer = codec.AppendBytes(answer, w.answerForHandled(items[i:i+1]))
+		}
+		return answer
+	}
+	d := &items[0].Delivery
+	if reason := d.aside.Load(); reason != nil {
+		return w.answerForSetAside(*reason)
+	}
+	if d.Source.(*remoteSource).refused.Load() {
+		return []byte{answerRefused}
+	}
+	return []byte{answerHandled}
+}
+
+// redacted returns the text of a Handler's error without secrets.
+func (w *Worker) redacted(err error) string {
+	return redact.Text(redact.For(w.b.Logger().Handler(), err.Error()))
 }
 
 // remoteSource is the Source of a message whose session is on another node.
@@ -95,38 +145,49 @@ type remoteSource struct{ refused atomic.Bool }
 
 func (s *remoteSource) Finished(refused bool) { s.refused.Store(refused) }
 
-// encodeJob returns the Stamp and the publisher of a message, followed by its PUBLISH packet.
-func encodeJob(q queued) ([]byte, error) {
-	m := &q.message
-	b := codec.AppendUint(nil, q.delivery.ID.Origin)
-	b = codec.AppendUint(b, q.delivery.ID.Number)
-	b = codec.AppendUint(b, uint64(q.delivery.Arrived))
-	b = codec.AppendString(b, m.Publisher)
-	p := packets.Publish{
-		TopicName: m.TopicName, Payload: m.Payload, QoS: m.QoS, Retain: m.Retain,
-		Properties: m.Properties,
+// encodeJob returns for each message its Stamp and its publisher, followed by its PUBLISH packet.
+func encodeJob(items []*Item) (b []byte, err error) {
+	for _, it := range items {
+		m, d := &it.Message, &it.Delivery
+		b = codec.AppendUint(b, d.ID.Origin)
+		b = codec.AppendUint(b, d.ID.Number)
+		b = codec.AppendUint(b, uint64(d.Arrived))
+		b = codec.AppendString(b, m.Publisher)
+		p := packets.Publish{
+			TopicName: m.TopicName, Payload: m.Payload, QoS: m.QoS, Retain: m.Retain,
+			Properties: m.Properties,
+		}
+		if m.QoS > 0 {
+			p.PacketID = 1
+		}
+		if b, err = p.Append(b, packets.V5); err != nil {
+			return nil, err
+		}
 	}
-	if m.QoS > 0 {
-		p.PacketID = 1
-	}
-	return p.Append(b, packets.V5)
+	return b, nil
 }
 
-func decodeJob(request []byte) (queued, error) {
-	r := codec.NewReader(request)
-	d := new(Delivery)
-	d.ID.Origin = r.Uint()
-	d.ID.Number = r.Uint()
-	d.Arrived = int64(r.Uint())
-	publisher := r.String()
-	packet, err := packets.Read(bytes.NewReader(r.Rest()), packets.V5, len(request))
-	p, ok := packet.(*packets.Publish)
-	if err != nil || r.Err() != nil || !ok {
-		return queued{}, errors.New("shoal: the message for a handler is malformed")
+// decodeJob returns at least one message. Each has a remoteSource.
+func decodeJob(request []byte) (items []*Item, _ error) {
+	for len(request) > 0 || len(items) == 0 {
+		r := codec.NewReader(request)
+		it := &Item{Delivery: Delivery{Source: new(remoteSource)}}
+		it.Delivery.ID.Origin = r.Uint()
+		it.Delivery.ID.Number = r.Uint()
+		it.Delivery.Arrived = int64(r.Uint())
+		publisher := r.String()
+		rest := bytes.NewReader(r.Rest())
+		packet, err := packets.Read(rest, packets.V5, len(request))
+		p, ok := packet.(*packets.Publish)
+		if err != nil || r.Err() != nil || !ok {
+			return nil, errors.New("shoal: the message for a handler is malformed")
+		}
+		it.Message = engine.Message{
+			TopicName: p.TopicName, Payload: p.Payload, QoS: p.QoS, Retain: p.Retain,
+			Properties: p.Properties, Publisher: publisher,
+		}
+		items = append(items, it)
+		request = request[len(request)-rest.Len():]
 	}
-	m := engine.Message{
-		TopicName: p.TopicName, Payload: p.Payload, QoS: p.QoS, Retain: p.Retain,
-		Properties: p.Properties, Publisher: publisher,
-	}
-	return queued{m, d}, nil
+	return items, nil
 }

@@ -9,12 +9,14 @@ package consumers
 import (
 	"context"
 	"fmt"
+	"slices"
 	"strings"
 	"sync"
 	"time"
 
 	"github.com/shoalmq/shoal/internal/base/errs"
 	"github.com/shoalmq/shoal/internal/broker/engine"
+	"github.com/shoalmq/shoal/internal/broker/handling"
 	"github.com/shoalmq/shoal/internal/broker/inproc"
 	"github.com/shoalmq/shoal/internal/broker/sharing"
 	"github.com/shoalmq/shoal/internal/broker/streamname"
@@ -26,6 +28,7 @@ type Config struct {
 	// Filters are those of the session. With a Feed, they only describe it for the status.
 	Filters []string
 	Handle  inproc.Handler
+	Options handling.Options
 	Hold    *inproc.Hold // may be nil
 	Feed    Feed         // may be nil
 }
@@ -52,8 +55,18 @@ type Consumer struct {
 
 func isShared(filter string) bool { return strings.HasPrefix(filter, "$share/") }
 
+// spreadsByKey reports whether all nodes work at once, and keep the order for each key. The session
+// then joins no group, because a group reorders the messages of a member that leaves or moves.
+func (c *Consumer) spreadsByKey() bool {
+	isPlain := func(filter string) bool { return !isShared(filter) }
+	return c.Options.Key != handling.NoKey && !slices.ContainsFunc(c.Filters, isPlain)
+}
+
 // whyOrdered returns why the messages must keep their order, or "" if all nodes may work at once.
 func (c *Consumer) whyOrdered() string {
+	if c.spreadsByKey() {
+		return ""
+	}
 	for _, f := range c.Filters {
 		if !isShared(f) {
 			return fmt.Sprintf("%.200q is not shared: give it a subscription of its own", f)
@@ -77,15 +90,7 @@ func (c *Consumer) Run(ctx context.Context, report func(error)) error {
 		c.worker.Run(ctx)
 		stop()
 	})
-	// With QoS 2 the session recognises a message that its publisher repeats after a failover.
-	o := inproc.Options{Hold: c.Hold, KeepsFilters: c.Feed != nil}
-	o.SubscribeOptions = engine.SubscribeOptions{
-		Name: c.Name, QoS: 2, RetainHandling: 1, AcknowledgeByHand: true,
-	}
-	var filters []string
-	if c.Feed == nil {
-		filters = c.Filters
-	}
+	filters, o := c.subscription()
 	dispatch := func(turn context.Context, sub *inproc.Subscription) error {
 		defer report(nil) // the node that has the session next reports for itself
 		stopFeed := c.startFeed(ctx, sub)
@@ -104,6 +109,28 @@ func (c *Consumer) Run(ctx context.Context, report func(error)) error {
 		return errs.ErrClosed
 	}
 	return err
+}
+
+// subscription returns the filters and the options of the session.
+func (c *Consumer) subscription() (filters []string, o inproc.Options) {
+	o = inproc.Options{Hold: c.Hold, KeepsFilters: c.Feed != nil}
+	// With QoS 2 the session recognises a message that its publisher repeats after a failover.
+	o.SubscribeOptions = engine.SubscribeOptions{
+		Name: c.Name, QoS: 2, RetainHandling: 1, AcknowledgeByHand: true,
+		Buffer: c.Options.Window(), BufferBytes: handling.WindowBytes,
+	}
+	messages, bytes := c.Options.QueuedMessages, c.Options.QueuedBytes
+	if messages > 0 || bytes > 0 {
+		o.OwnLimits = &engine.ClientLimits{QueuedMessages: messages, QueuedBytes: bytes}
+	}
+	switch {
+	case c.Feed != nil:
+		return nil, o
+	case c.spreadsByKey():
+		o.RetainHandling = 2 // a shared filter gets no retained messages
+		return inproc.WithoutGroups(c.Filters), o
+	}
+	return c.Filters, o
 }
 
 // startFeed runs the Feed, if there is one, until stop is called.

@@ -34,7 +34,7 @@ func (s *Set) Add(cfg Config) *Consumer {
 	if cfg.Feed != nil {
 		wanted = nil
 	}
-	c.worker = inproc.NewWorker(s.b, cfg.Name, wanted, cfg.Handle)
+	c.worker = inproc.NewWorker(s.b, cfg.Name, wanted, cfg.Options, cfg.Handle)
 	c.letters = &letters{b: s.b, cfg: deadletters.Config{
 		Bridge: lettersName(cfg.Name), ClientID: engine.ReservedPrefix + cfg.Name,
 		Log: s.b.Logger().With(slog.String("service", cfg.Name)), Limits: s.limits,

@@ -1,6 +1,7 @@
 package wiring
 
 import (
+	"cmp"
 	"fmt"
 	"maps"
 	"slices"
@@ -47,8 +48,9 @@ func (p *Program) describeDeclared(w *inspect.Wiring) {
 	for _, c := range p.cfg.Consumers {
 		name := "the subscription " + c.Name
 		w.Filters[name] = c.Filters
-		w.Settings["the queue of "+name+" (WithLimits)"] = fmt.Sprint(limits.QueuedMessages,
-			limits.QueuedBytes)
+		w.Settings["the queue of "+name+" (WithLimits)"] = fmt.Sprint(
+			cmp.Or(c.Options.QueuedMessages, limits.QueuedMessages),
+			cmp.Or(c.Options.QueuedBytes, limits.QueuedBytes))
 		if remedy := p.cfg.RemedyForNoStore(); remedy != "" {
 			w.Warnings = append(w.Warnings, name+" has its messages only in memory: "+remedy)
 		}

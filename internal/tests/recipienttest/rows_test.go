@@ -369,6 +369,22 @@ var declared = &recipient{
 	},
 }
 
+// batched has limits of its own in place of those of the broker, and limited attempts.
+var batched = declared.variant(&recipient{
+	name: "WithBatchSubscription and options", api: []string{"shoal.WithBatchSubscription"},
+	options: func(s *scene, n *node) []shoal.Option {
+		own := shoal.MaxQueued(n.limits.QueuedMessages, n.limits.QueuedBytes)
+		general := n.limits
+		general.QueuedMessages, general.QueuedBytes = 0, 0
+		return []shoal.Option{
+			shoal.WithLimits(general),
+			shoal.WithBatchSubscription("handler", n.ownFilters(), s.handleBatch, append(batchOptions, own)...),
+		}
+	},
+})
+
+var batchOptions = []shoal.HandlerOption{shoal.ConcurrentByTopic(4), shoal.MaxBatch(2, time.Millisecond), shoal.MaxAttempts(3)}
+
 // sink is a bridge that gives its messages to a scene.
 type sink struct {
 	s       *scene

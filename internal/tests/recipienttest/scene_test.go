@@ -377,6 +377,20 @@ func (s *scene) handle(ctx context.Context, m shoal.Message) error {
 	return err
 }
 
+// handleBatch is take for a function that gets batches.
+func (s *scene) handleBatch(ctx context.Context, batch []shoal.Message) error {
+	for _, m := range batch {
+		keep, err := s.take(ctx, &m)
+		if err != nil {
+			return err
+		}
+		if !keep {
+			m.SetAside("bad")
+		}
+	}
+	return nil
+}
+
 // hang makes the consumer take no more messages until received is called. A client reads only then
 // anyway.
 func (s *scene) hang() {

@@ -62,12 +62,8 @@ var streamHandler = &recipient{
 	name: "a stream's Handler", session: "$shoal/handler", readsStream: true,
 	api: []string{"streams.Streams.Handler"},
 	options: func(s *scene, n *node) []shoal.Option {
-		var q streams.Query // with several filters, it takes all that the stream keeps
-		if filters := n.ownFilters(); len(filters) == 1 {
-			q.Filter = filters[0]
-		}
 		handle := func(ctx context.Context, m streams.Message) error { return s.handle(ctx, m.Message) }
-		return []shoal.Option{shoal.WithService(n.streams.Handler("handler", "kept", q, handle))}
+		return []shoal.Option{shoal.WithService(n.streams.Handler("handler", "kept", n.query(), handle))}
 	},
 	cells: map[column]cell{
 		rightTaken:      losesRight("publisher", false),
@@ -96,6 +92,28 @@ var streamHandler = &recipient{
 		}),
 		impossibleFilters: refusesQueries(handleWith),
 	},
+}
+
+var streamBatches = streamHandler.variant(&recipient{
+	name: "a stream's BatchHandler and options", api: []string{"streams.Streams.BatchHandler"},
+	options: func(s *scene, n *node) []shoal.Option {
+		handle := func(ctx context.Context, batch []streams.Message) error {
+			var plain []shoal.Message
+			for _, m := range batch {
+				plain = append(plain, m.Message)
+			}
+			return s.handleBatch(ctx, plain)
+		}
+		return []shoal.Option{shoal.WithService(n.streams.BatchHandler("handler", "kept", n.query(), handle, batchOptions...))}
+	},
+})
+
+// query returns the query of a handler. With several filters, it takes all that the stream keeps.
+func (cfg settings) query() (q streams.Query) {
+	if filters := cfg.ownFilters(); len(filters) == 1 {
+		q.Filter = filters[0]
+	}
+	return q
 }
 
 // all runs several cases in one cell.

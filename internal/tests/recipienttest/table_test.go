@@ -53,8 +53,8 @@ var columns = []column{
 }
 
 var rows = []*recipient{
-	subscription, member, protectedClient, protectedGroup, sent, unnamed, named, declared, bridged,
-	ruled, postponed, streamReader, streamHandler,
+	subscription, member, protectedClient, protectedGroup, sent, unnamed, named, declared, batched,
+	bridged, ruled, postponed, streamReader, streamHandler, streamBatches,
 }
 
 // recipient is a row. Its messages are those for the topics below "t/". It passes each to
@@ -79,6 +79,12 @@ type recipient struct {
 	give func(s *scene, tenant, topic, payload string) error
 
 	cells map[column]cell
+}
+
+// variant completes a row that must behave like r.
+func (r *recipient) variant(v *recipient) *recipient {
+	v.session, v.readsStream, v.cells = r.session, r.readsStream, r.cells
+	return v
 }
 
 // cell is a testCase, or cannotApply.
