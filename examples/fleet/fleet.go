@@ -69,8 +69,8 @@ func (f *fleet) options() []shoal.Option {
 		shoal.WithHook(f.tracker),
 		shoal.WithHook(f.history),
 		shoal.WithService(shoal.Service{Name: "online", Run: f.watchPresence}),
-		shoal.WithSubscription("readings",
-			[]string{shoal.TenantPrefix("+") + "devices/+/reading"}, f.saveReading),
+		shoal.WithBatchSubscription("readings",
+			[]string{shoal.TenantPrefix("+") + "devices/+/reading"}, f.saveReadings),
 	}
 }
 
@@ -116,17 +116,20 @@ func (f *fleet) Authorize(_ context.Context, r *shoal.AccessRequest) error {
 	return nil
 }
 
-// saveReading makes no second row for a message that comes again, because that has the same ID.
-func (f *fleet) saveReading(ctx context.Context, m shoal.Message) error {
-	if _, err := strconv.ParseFloat(string(m.Payload), 64); err != nil {
-		complain(ctx, m)
-		return shoal.SetAside(fmt.Sprintf("the reading is no number: %.40q", m.Payload))
+// saveReadings makes no second row for a message that comes again, because that has the same ID.
+func (f *fleet) saveReadings(ctx context.Context, batch []shoal.Message) error {
+	var rows pgx.Batch // one transaction
+	for _, m := range batch {
+		if _, err := strconv.ParseFloat(string(m.Payload), 64); err != nil {
+			complain(ctx, m)
+			m.SetAside(fmt.Sprintf("the reading is no number: %.40q", m.Payload))
+			continue
+		}
+		tenant, topic := shoal.SplitTenant(m.TopicName)
+		rows.Queue(`INSERT INTO readings VALUES ($1, $2, $3, $4, $5) ON CONFLICT (id) DO NOTHING`,
+			m.ID(), tenant, strings.Split(topic, "/")[1], m.Time(), m.Payload)
 	}
-	tenant, topic := shoal.SplitTenant(m.TopicName)
-	device := strings.Split(topic, "/")[1]
-	_, err := f.db.Exec(ctx, `INSERT INTO readings VALUES ($1, $2, $3, $4, $5)
-		ON CONFLICT (id) DO NOTHING`, m.ID(), tenant, device, m.Time(), m.Payload)
-	return err
+	return f.db.SendBatch(ctx, &rows).Close()
 }
 
 // complain tells the device that has published m, and no other client, that it was refused.

@@ -117,36 +117,53 @@ func TestRemovedDeviceLeaves(t *testing.T) {
 	lamp.ExpectDisconnect(packets.NotAuthorized)
 }
 
-func TestWithProcesses(t *testing.T) {
-	longtest.Only(t, "it is the same scenario")
+// processes are three nodes as processes.
+type processes struct {
+	t         testing.TB
+	database  *testservers.Server
+	dir       string
+	token     string
+	addresses []string
+	nodes     [3]*programtest.Process
+}
+
+func startProcesses(t testing.TB) *processes {
+	t.Helper()
 	if runtime.GOOS != "linux" {
 		t.Skip("it needs several addresses of the loopback interface")
 	}
-	server := testservers.Postgres(t)
-	dir := t.TempDir()
-	var addresses []string
+	p := &processes{t: t, database: testservers.Postgres(t), dir: t.TempDir(), token: secrets.New()}
 	network := fmt.Sprintf("127.%d.%d.", 1+rand.IntN(250), rand.IntN(250))
 	for node := range 3 {
-		addresses = append(addresses, network+strconv.Itoa(node+1))
-	}
-	token := secrets.New()
-	var processes [3]*programtest.Process
-	start := func(node int) {
-		processes[node] = program.StartIn(t, dir, []string{"FLEET_TOKEN=" + token}, "-address", addresses[node],
-			"-nodes", strings.Join(addresses, ","), "-database", urlOf(server))
+		p.addresses = append(p.addresses, network+strconv.Itoa(node+1))
 	}
 	for node := range 3 {
-		start(node)
+		p.start(node)
 	}
-	scenario(t, server, site{
-		dial: func(node int) (net.Conn, error) {
-			return new(net.Dialer).DialContext(t.Context(), "tcp", addresses[node]+":1883")
-		},
+	return p
+}
+
+func (p *processes) start(node int) {
+	p.nodes[node] = program.StartIn(p.t, p.dir, []string{"FLEET_TOKEN=" + p.token}, "-address", p.addresses[node],
+		"-nodes", strings.Join(p.addresses, ","), "-database", urlOf(p.database))
+}
+
+func (p *processes) kill(node int) { p.nodes[node].Kill() }
+
+func (p *processes) dial(node int) (net.Conn, error) {
+	return new(net.Dialer).DialContext(p.t.Context(), "tcp", p.addresses[node]+":1883")
+}
+
+func TestWithProcesses(t *testing.T) {
+	longtest.Only(t, "it is the same scenario")
+	p := startProcesses(t)
+	scenario(t, p.database, site{
+		dial: p.dial,
 		command: func(node int, path string) string {
 			r, err := http.NewRequestWithContext(t.Context(), http.MethodPost,
-				"http://"+addresses[node]+":8080"+path, strings.NewReader("unlock"))
+				"http://"+p.addresses[node]+":8080"+path, strings.NewReader("unlock"))
 			require.NoError(t, err)
-			r.Header.Set("Authorization", "Bearer "+token)
+			r.Header.Set("Authorization", "Bearer "+p.token)
 			response, err := new(http.Transport{DisableKeepAlives: true}).RoundTrip(r)
 			if err != nil {
 				return err.Error()
@@ -155,9 +172,9 @@ func TestWithProcesses(t *testing.T) {
 			body, _ := io.ReadAll(response.Body)
 			return string(body)
 		},
-		kill: func(node int) { processes[node].Kill() }, restart: start,
+		kill: p.kill, restart: p.start,
 	})
-	processes[0].Interrupt(t)
+	p.nodes[0].Interrupt(t)
 }
 
 func urlOf(server *testservers.Server) string {
@@ -271,7 +288,7 @@ func answerRequest(t *testing.T, s site) {
 }
 
 // await waits until a query has a result.
-func await(t *testing.T, db *pgxpool.Pool, query, want string) {
+func await(t testing.TB, db *pgxpool.Pool, query, want string) {
 	t.Helper()
 	require.EventuallyWithT(t, func(c *assert.CollectT) {
 		var got string
