@@ -303,7 +303,7 @@ func (s *Session) replayOne(batch *Batch, rp *replay, m *core.Message) replayRes
 		return replayContinue
 	}
 	cl := s.b.cluster
-	unsure := cl != nil && current.awaitsReplacement(m.TopicName, cl.rounds)
+	unsure := cl != nil && rp.awaitsReplacement(current, m.TopicName, cl.rounds)
 	result := replayContinue
 	rp.dedup.SendRetained(m, batch.nano, func() bool {
 		if unsure {

@@ -29,11 +29,15 @@ func (sub *Subscription) acceptLive(r *Routed) bool {
 	return d.AcceptRouted(&sub.retainedDedup, r.id, r.packet.TopicName, r.nano, nextRound)
 }
 
-// awaitsReplacement reports whether the subscription has got an ordinary message that may still
-// replace the retained message of a topic.
-func (sub *Subscription) awaitsReplacement(topic string, rounds *routes.Rounds) bool {
-	d := sub.retainedDedup.Load()
-	return d != nil && d.RoundOf(topic) > rounds.LastRound()
+// awaitsReplacement reports whether the client has got an ordinary message that may still replace
+// the retained message of a topic. If the client has sent the filter again, that message went to the
+// subscription of the replay or to the current one.
+func (rp *replay) awaitsReplacement(current *Subscription, topic string, rounds *routes.Rounds) bool {
+	round := rp.dedup.RoundOf(topic)
+	if d := current.retainedDedup.Load(); d != nil {
+		round = max(round, d.RoundOf(topic))
+	}
+	return round > rounds.LastRound()
 }
 
 // undoAcceptLive is called if the message could not be delivered after acceptLive. The
