@@ -153,7 +153,7 @@ func formatOfWill(t *testing.T, f *formattest.File) {
 		},
 	}
 	w.message.Properties.MessageExpiryInterval = packets.Some[uint32](303)
-	formattest.Full(t, &w.message, "Message.Publisher", "Message.Durability")
+	formattest.Full(t, &w.message, "Message.Publisher", "Message.Durability", "Message.needsSubscriber")
 	op := w.op(304)
 	f.Op("will of a single broker", op.Space, op.Key, op.Value)
 	m, delay, user, err := decodeWill(f.Bytes("will", EncodeWill(w, NeverExpires)))

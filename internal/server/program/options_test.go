@@ -17,6 +17,7 @@ import (
 // withoutKey has the options of the root package that have no key, each with the reason.
 var withoutKey = map[string]string{
 	"WithSubscription":            "it takes a function",
+	"WithBatchSubscription":       "it takes a function",
 	"WithService":                 "it takes a function",
 	"WithPublishHandler":          "it takes a function",
 	"WithListen":                  "the server opens its listeners itself, so that a reload can change them",

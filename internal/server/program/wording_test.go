@@ -29,7 +29,7 @@ var (
 
 // onlyForPrograms has parts of the messages that the server cannot print, by the reason.
 var onlyForPrograms = map[string][]string{
-	"it has no subscriptions of its own":                       {"see WithSharedStrategy", " (WithLimits)", "add WithStorage"},
+	"it has no subscriptions of its own":                       {"see WithSharedStrategy", " (WithLimits)", "WithBatchSubscription", "add WithStorage"},
 	"it registers all hooks that it creates":                   {"tenants.Manager", "to shoal.WithHook", "to WithHook in a value"},
 	"it always has one authenticator, and at most one cluster": {"WithAnonymous", "WithCluster given more"},
 	"it gives no node a store of its own":                      {"remove WithStorage"},
