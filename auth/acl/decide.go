@@ -55,7 +55,8 @@ type filledList struct {
 }
 
 func listOf(rules []filled) filledList {
-	return filledList{rules, filterlist.New(len(rules), func(i int) string { return rules[i].filter })}
+	filterAt := func(i int) string { return rules[i].filter }
+	return filledList{rules, filterlist.New(len(rules), filterAt)}
 }
 
 // For returns the rules for a client, with the placeholders replaced.
@@ -88,7 +89,9 @@ func (o Order) compare(a, b filled) int {
 }
 
 // compareInPart is compare for two rules of one part.
-func (o Order) compareInPart(a, b filled) int { return cmp.Or(o.compare(a, b), a.position-b.position) }
+func (o Order) compareInPart(a, b filled) int {
+	return cmp.Or(o.compare(a, b), a.position-b.position)
+}
 
 // byLength is the order LongestWins: longer filters come first, and among filters of the same
 // length rules that deny. Rules with an unknown value, which always deny, come before all others.

@@ -26,7 +26,7 @@ type part struct {
 
 func newList(order Order, rules []compiled) *List {
 	if order == DenyWins {
-		slices.SortStableFunc(rules, func(a, b compiled) int { return int(a.effect) - int(b.effect) })
+		slices.SortStableFunc(rules, deniesFirst)
 	}
 	p := &part{rules: rules}
 	var fixed []filled
@@ -49,6 +49,8 @@ func newList(order Order, rules []compiled) *List {
 	p.fixed = listOf(fixed)
 	return &List{order: order, parts: []*part{p}}
 }
+
+func deniesFirst(a, b compiled) int { return int(a.effect) - int(b.effect) }
 
 // denyAll stands for an invalid rule. It has no template.
 var denyAll = compiled{actions: Both, qos: [3]bool{true, true, true}}

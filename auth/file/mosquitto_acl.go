@@ -40,7 +40,8 @@ type ruleList struct {
 }
 
 func listOf(rules []acl.Rule) ruleList {
-	return ruleList{rules, filterlist.New(len(rules), func(i int) string { return widestFilter(&rules[i]) })}
+	filterAt := func(i int) string { return widestFilter(&rules[i]) }
+	return ruleList{rules, filterlist.New(len(rules), filterAt)}
 }
 
 // widestFilter covers a rule with any names in its placeholders, which may have several levels.

@@ -107,6 +107,7 @@ func indexOf(filters []string) *index {
 	}
 	pointer := weak.Make(x)
 	indexes.Store(key, pointer)
-	runtime.AddCleanup(x, func(key [sha256.Size]byte) { indexes.CompareAndDelete(key, pointer) }, key)
+	forget := func(key [sha256.Size]byte) { indexes.CompareAndDelete(key, pointer) }
+	runtime.AddCleanup(x, forget, key)
 	return x
 }

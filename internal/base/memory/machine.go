@@ -23,7 +23,8 @@ func MachineSize(root fs.FS) int64 {
 	return int64(min(size, math.MaxInt))
 }
 
-// Sizes is the memory that a process has, in bytes. A size is 0 if there is none or it is not known.
+// Sizes is the memory that a process has, in bytes. A size is 0 if there is none, or if the
+// system does not tell.
 type Sizes struct {
 	Container, Machine int64
 	File               string // has the limit of the container

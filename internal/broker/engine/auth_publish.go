@@ -53,7 +53,8 @@ func (a *authCache) add(key authKey, v verdict, limit int) {
 // mayPublish returns the answer of the Authorizer, from the cache if possible.
 func (c *Conn) mayPublish(batch *Batch, p *packets.Publish) *refusal {
 	a := &c.ensureExtras().authCache
-	if epoch := c.b.rightsEpoch(); a.decided == nil || a.epoch != epoch || batch.now.After(a.until) {
+	epoch := c.b.rightsEpoch()
+	if a.decided == nil || a.epoch != epoch || batch.now.After(a.until) {
 		*a = authCache{
 			epoch: epoch, until: batch.now.Add(authCacheTime),
 			decided: make(map[authKey]verdict),

@@ -276,7 +276,8 @@ func (b *Broker) wakeInPortions(ids iter.Seq[string]) {
 }
 
 // changeInPortions wakes sessions, and lets them fall asleep again when the store has their
-// changes. change is called with the session's lock held, and returns how many entries it has added.
+// changes. change is called with the session's lock held, and returns how many entries it has
+// added.
 func (b *Broker) changeInPortions(ids iter.Seq[string], change func(*Session) int) {
 	next, stop := iter.Pull(ids)
 	defer stop()

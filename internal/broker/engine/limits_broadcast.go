@@ -200,7 +200,8 @@ func (b *Broker) dropBroadcasts(tenant string, bytes int64, why cause) (dropped 
 	list, index := b.storedBroadcasts()
 	oldest := oldestOf(list, tenant, int(bytes), (*core.Message).Cost)
 	isOldest := func(bc *broadcast.Broadcast) bool { return oldest[bc.Msg.ID] }
-	b.markLagging(slices.DeleteFunc(list, func(bc *broadcast.Broadcast) bool { return !isOldest(bc) }))
+	stays := func(bc *broadcast.Broadcast) bool { return !isOldest(bc) }
+	b.markLagging(slices.DeleteFunc(list, stays))
 	for _, bc := range b.removeBroadcasts(index, isOldest) {
 		b.lose(bc, metrics.DropBrokerFull, why)
 		dropped += int64(bc.Msg.Cost())

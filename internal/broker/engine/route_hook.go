@@ -6,8 +6,8 @@ import (
 )
 
 // A hook may block, and must then not hold back the earlier messages of its batch. A flush before
-// each call would cost a system call for each message. So a timer flushes the batch if the reader is
-// in a hook, and otherwise tells the reader to flush before its next call.
+// each call would cost a system call for each message. So a timer flushes the batch if the reader
+// is in a hook, and otherwise tells the reader to flush before its next call.
 
 // hookFlushDelay is how long hooks can hold a message back.
 const hookFlushDelay = time.Millisecond

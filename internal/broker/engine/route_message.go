@@ -110,7 +110,8 @@ type Routed struct {
 	fromEnded bool
 	// lastResort: no connected member of the group can get the message, on any node.
 	lastResort bool
-	// waitsForStore: while the store fails or is full, the message is not refused, but stored later.
+	// waitsForStore: while the store fails or is full, the message is not refused, but stored
+	// later.
 	waitsForStore bool
 	// sequenceFailed: the message goes to a successor, which may not know that its publish sequence
 	// has failed.

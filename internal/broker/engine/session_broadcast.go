@@ -104,7 +104,8 @@ func (s *Session) takeFromList() int {
 		batch.beginBroadcast(bc)
 		batch.routed.isInherited = bc.FailedAt != 0 && expectsCopies
 		s.lastBroadcast = bc.Number // see localStore.Enqueued
-		s.withRightsOf(bc, func() { s.deliverMissed(batch, s.entriesFor(bc, subs.byTopic[bc.Msg.TopicName])) })
+		matching := subs.byTopic[bc.Msg.TopicName]
+		s.withRightsOf(bc, func() { s.deliverMissed(batch, s.entriesFor(bc, matching)) })
 	}
 	s.lastBroadcast = q.last.Load()
 	s.hasTaken = s.hasPosition

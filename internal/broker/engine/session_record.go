@@ -29,7 +29,8 @@ func (h *recordHead) code(c *codec.Coder) {
 	c.Strings(&h.tenant)
 	codec.Numbers(c, &h.lastBroadcast)
 	codec.Numbers(c, &h.rightsStamp)
-	c.Flags(&h.hasPosition, &h.mayCheck, &h.hasLoss, &h.hasLogin, &h.overflow.messages, &h.overflow.bytes)
+	c.Flags(&h.hasPosition, &h.mayCheck, &h.hasLoss, &h.hasLogin,
+		&h.overflow.messages, &h.overflow.bytes)
 	codec.Numbers(c, &h.arrivedAt)
 }
 

@@ -20,7 +20,8 @@ type ruleList struct {
 }
 
 func listOf(rules []Rule) ruleList {
-	return ruleList{rules, filterlist.New(len(rules), func(i int) string { return rules[i].Filter })}
+	filterAt := func(i int) string { return rules[i].Filter }
+	return ruleList{rules, filterlist.New(len(rules), filterAt)}
 }
 
 // Restriction says which topics of one subscription the client may read. Each of its lists of rules
