@@ -116,8 +116,9 @@ type handlerOptions = handling.Options
 // If all filters are shared, each node runs that many calls, and each topic still keeps its order.
 // For that, the subscription gets all messages, and leaves none to other members of the group.
 //
-// While a call fails or hangs, only the later messages of its topics wait. All messages wait once
-// 1,024 or more have piled up in that way, or 128 or more calls keep failing.
+// While a call fails or hangs, only the later messages of its topics wait, and with batches those
+// are all topics of the batch. All messages wait once 1,024 or more have piled up in that way, or
+// 128 or more calls keep failing.
 func ConcurrentByTopic(calls int) HandlerOption {
 	return func(o *handlerOptions) { o.Calls, o.Key = calls, handling.ByTopic }
 }
@@ -140,15 +141,15 @@ func MaxBatch(messages int, wait time.Duration) HandlerOption {
 // pause between two attempts doubles from 0.1 to 5 seconds. The count begins again after a restart
 // or a failover.
 //
-// When a batch has used its attempts, each half of it gets one more, and so on. Only a message that
-// also fails alone becomes a dead letter.
+// When a batch has used its attempts, each half of it gets one more after a pause, and so on. Only a
+// message that also fails alone becomes a dead letter.
 func MaxAttempts(n int) HandlerOption {
 	return func(o *handlerOptions) { o.Attempts = n }
 }
 
 // MaxQueued gives the queue of a subscription limits of its own, in place of Limits.QueuedMessages
 // and QueuedBytes. For 0, that limit of the broker applies. The handler of a stream has no queue,
-// and refuses this option.
+// and refuses this option. Other nodes learn of a full queue late; see [WithRefuseWhenFull].
 func MaxQueued(messages, bytes int) HandlerOption {
 	return func(o *handlerOptions) { o.QueuedMessages, o.QueuedBytes = messages, bytes }
 }

@@ -444,3 +444,36 @@ func TestWrongOptionsOfAHandlerAreNamed(t *testing.T) {
 		assert.ErrorContains(t, err, want)
 	}
 }
+
+// The halves of a batch get their attempts after pauses too. Otherwise a short outage would make a
+// dead letter of each message.
+func TestOutageSetsFewMessagesOfABatchAside(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var j journal
+		back := time.Now().Add(time.Minute)
+		w := alone(t, j.inBatches("r/#", func(context.Context, int, []shoal.Message) error {
+			if time.Now().Before(back) {
+				return errors.New("the database is down")
+			}
+			return nil
+		}, shoal.MaxAttempts(5))(0)...)
+		w.fill("device", 1000, 1)
+		require.Greater(t, len(j.after(2*time.Minute).handled), 980)
+	})
+}
+
+func TestHandlerGetsNoMessageThatHasExpiredWhileItWaited(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var j journal
+		w := alone(t, j.singly("r/#", lasts(time.Minute), shoal.ConcurrentByTopic(2))(0)...)
+		for i, seconds := range []uint32{10, 10, 100} {
+			m := shoal.Message{TopicName: "r/0", QoS: 1, Payload: fmt.Append(nil, i)}
+			m.Properties.MessageExpiryInterval = packets.Some(seconds)
+			require.NoError(t, w.single.Publish(t.Context(), m))
+		}
+		got := j.after(time.Hour)
+		require.Equal(t, []int{0, 2}, got.handled)
+		require.InDelta(t, 40, got.calls[1][0].Properties.MessageExpiryInterval.Value, 1)
+		require.EqualValues(t, 1, w.single.Metrics().Dropped[shoal.DropExpired])
+	})
+}

@@ -2,8 +2,10 @@ package engine
 
 import (
 	"context"
+	"time"
 
 	"github.com/shoalmq/shoal/internal/base/errs"
+	"github.com/shoalmq/shoal/internal/base/syncx"
 	"github.com/shoalmq/shoal/internal/broker/tenancy"
 	"github.com/shoalmq/shoal/packets"
 )
@@ -19,6 +21,8 @@ const (
 	// programWindow is how many messages may be without a result when a group begins. The window
 	// lets full queues slow the program down, as the Receive Maximum does for a client.
 	programWindow = 1024
+	// roomInterval is the time between two looks at a full queue.
+	roomInterval = time.Millisecond
 )
 
 // batchPublish is one call of PublishBatch. Only answers is used by other goroutines.
@@ -30,6 +34,9 @@ type batchPublish struct {
 	isDone  []bool
 	open    int
 	answers chan batchAnswer // has room for all open messages
+	// refused has the topics of which a message has found no room. Their later messages get the same
+	// error, so that the caller can publish them again in their order.
+	refused map[string]error
 }
 
 type batchAnswer struct {
@@ -184,6 +191,10 @@ func (p *batchPublish) routeGroup(ctx context.Context, first, end int) {
 			continue
 		}
 		m := &p.messages[i]
+		if err := p.refused[m.TopicName]; err != nil {
+			p.finish(i, err)
+			continue
+		}
 		if isForClient {
 			b.dropRetainWithoutRoom(m)
 		}
@@ -195,7 +206,13 @@ func (p *batchPublish) routeGroup(ctx context.Context, first, end int) {
 			batch.updateClock()
 		}
 		batch.begin(m, "")
+		if p.refused == nil {
+			b.awaitQueueRoom(ctx, batch, m, byHandler)
+		}
 		wait, err := b.submit(batch, m, "", byHandler)
+		if errs.ReasonCodeOf(err, packets.Success) == packets.QuotaExceeded {
+			p.refuse(m.TopicName, err)
+		}
 		if wait == nil {
 			p.finish(i, err)
 			continue
@@ -204,5 +221,25 @@ func (p *batchPublish) routeGroup(ctx context.Context, first, end int) {
 		wait.Then(func(code packets.ReasonCode) {
 			p.answers <- batchAnswer{i, PublishResult(code)}
 		})
+	}
+}
+
+func (p *batchPublish) refuse(topic string, err error) {
+	if p.refused == nil {
+		p.refused = make(map[string]error)
+	}
+	p.refused[topic] = err
+}
+
+// awaitQueueRoom waits as long as a client would while a full queue refuses m, with which batch has
+// begun. A batch would otherwise outrun even a consumer that keeps up with all clients.
+func (b *Broker) awaitQueueRoom(ctx context.Context, batch *Batch, m *Message, byHandler bool) {
+	for left := minWithhold; left > 0 && b.fullQueueFor(batch, byHandler) != ""; left -= roomInterval {
+		batch.Flush()
+		if !syncx.Sleep(ctx, roomInterval) {
+			return
+		}
+		batch.updateClock()
+		batch.begin(m, "")
 	}
 }

@@ -125,11 +125,14 @@ func (r *dispatchRun) run(ctx, calls context.Context) error {
 		b := r.lanes.take()
 		r.open++
 		wg.Go(func() {
-			if b.items[0].unwanted {
-				r.passOn(ctx, calls, b.items)
+			switch items := slices.DeleteFunc(b.items, r.Subscription.dropIfExpired); {
+			case len(items) == 0:
 				r.pool.release(node, nil, 0)
-			} else {
-				r.deliver(ctx, calls, node, b.items, 0)
+			case items[0].unwanted:
+				r.passOn(ctx, calls, items)
+				r.pool.release(node, nil, 0)
+			default:
+				r.deliver(ctx, calls, node, items, 0, new(time.Duration))
 			}
 			r.ended <- b
 		})
@@ -210,11 +213,10 @@ func (r *dispatchRun) passOn(ctx, calls context.Context, one []*Item) {
 
 // deliver gives a batch to a node that was acquired, and after a failure to the next node that the
 // pool names. It returns when each message is handled or set aside, or ctx has ended. The messages
-// have failed that many times before.
+// have failed that many times before. pause is the last pause since a call has succeeded.
 func (r *dispatchRun) deliver(ctx, calls context.Context, node *poolNode, items []*Item,
-	failures int,
+	failures int, pause *time.Duration,
 ) {
-	var pause time.Duration
 	isReported := false
 	for ; node != nil; node = r.pool.acquire(ctx) {
 		err := r.Worker.submitTo(calls, node.name, items)
@@ -225,17 +227,18 @@ func (r *dispatchRun) deliver(ctx, calls context.Context, node *poolNode, items 
 		if err != nil && !isSetAside(err) && failures+1 != r.Worker.opts.Attempts {
 			failures++
 			isReported = r.report(items[0], err, failures, isReported)
-			pause = guard.NextPause(pause)
-			syncx.Sleep(ctx, pause)
+			*pause = guard.NextPause(*pause)
+			syncx.Sleep(ctx, *pause)
 			continue
 		}
 		if isReported && r.failing.Add(-1) == 0 {
 			r.Report(nil)
 		}
 		if err == nil {
+			*pause = 0
 			r.Worker.acknowledge(items)
 		} else {
-			r.giveUp(ctx, calls, items, err, failures)
+			r.giveUp(ctx, calls, items, err, failures, pause)
 		}
 		return
 	}
@@ -243,13 +246,19 @@ func (r *dispatchRun) deliver(ctx, calls context.Context, node *poolNode, items 
 
 // giveUp makes a dead letter of a single message. It delivers each half of a larger batch once
 // more, so that one bad message does not take the others with it.
-func (r *dispatchRun) giveUp(ctx, calls context.Context, items []*Item, err error, failures int) {
+func (r *dispatchRun) giveUp(ctx, calls context.Context, items []*Item, err error, failures int,
+	pause *time.Duration,
+) {
 	if len(items) == 1 {
 		r.Worker.setAside(items[0], r.Worker.reasonOf(err))
 		return
 	}
+	if !isSetAside(err) { // during an outage, all halves would fail at once
+		*pause = guard.NextPause(*pause)
+		syncx.Sleep(ctx, *pause)
+	}
 	for half := range slices.Chunk(items, (len(items)+1)/2) {
-		r.deliver(ctx, calls, r.pool.acquire(ctx), half, failures)
+		r.deliver(ctx, calls, r.pool.acquire(ctx), half, failures, pause)
 	}
 }
 

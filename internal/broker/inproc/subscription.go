@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/shoalmq/shoal/internal/base/errs"
+	"github.com/shoalmq/shoal/internal/base/metrics"
 	"github.com/shoalmq/shoal/internal/base/syncx"
 	"github.com/shoalmq/shoal/internal/broker/engine"
 	core "github.com/shoalmq/shoal/internal/state/session"
@@ -114,7 +115,7 @@ func (s *Subscription) Room(e *core.Entry) bool {
 
 // Take implements session.Taker.
 func (s *Subscription) Take(e *core.Entry, _ bool, now int64) {
-	it := &Item{Message: engine.MessageOf(e.Msg, now)}
+	it := &Item{Message: engine.MessageOf(e.Msg, now), expires: e.Msg.Expires}
 	m, d := &it.Message, &it.Delivery
 	m.QoS = e.QoS
 	m.Retain = e.Retain
@@ -198,12 +199,31 @@ type Item struct {
 
 	link[Item] //nolint:unused // chain uses it
 
-	unwanted bool // by the Worker of this node; see dispatchRun.passOn
+	expires  int64 // as in core.Message; 0 for never
+	unwanted bool  // by the Worker of this node; see dispatchRun.passOn
 }
 
 // size returns about how much memory the message takes.
 func (it *Item) size() int {
 	return max(it.Delivery.cost, len(it.Message.TopicName)+len(it.Message.Payload))
+}
+
+// dropIfExpired reports whether a message has expired while it waited for its Handler, and then
+// ends its delivery. Otherwise it brings the Message Expiry Interval up to date.
+func (s *Subscription) dropIfExpired(it *Item) bool {
+	if it.expires == 0 || it.Delivery.Forwarded {
+		return false
+	}
+	m := &it.Message
+	if left := time.Duration(it.expires - s.b.Nano()); left > 0 {
+		m.Properties.MessageExpiryInterval = packets.Some(uint32((left + time.Second - 1) / time.Second))
+		return false
+	}
+	s.b.Drop(metrics.DroppedEvent{
+		ClientID: s.id, TopicName: m.TopicName, QoS: m.QoS, Reason: metrics.DropExpired,
+	})
+	it.Delivery.Finish(packets.Success)
+	return true
 }
 
 // poll returns the next message for the program, or nil if none waits.

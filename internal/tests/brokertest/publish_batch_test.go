@@ -88,3 +88,31 @@ func TestPublishBatchSucceedsOnlyForWhatIsStored(t *testing.T) {
 		require.NoError(t, results[2])
 	})
 }
+
+func TestPublishBatchWaitsForAHandler(t *testing.T) {
+	publish := func(t *testing.T, takes func(n int) time.Duration) []error {
+		handled := 0
+		b := start(t, shoal.WithSubscription("slow", []string{"t"}, func(ctx context.Context, _ shoal.Message) error {
+			handled++
+			select {
+			case <-time.After(takes(handled)):
+			case <-ctx.Done():
+			}
+			return nil
+		}, shoal.MaxQueued(100, 0)))
+		return b.PublishBatch(t.Context(), append(numberedMessages("t", 2000), numberedMessages("other", 1)...))
+	}
+	synctest.Test(t, func(t *testing.T) {
+		require.NoError(t, errors.Join(publish(t, func(int) time.Duration { return time.Millisecond })...))
+	})
+	// The caller can publish the refused messages again, and their order stays.
+	synctest.Test(t, func(t *testing.T) {
+		results := publish(t, func(n int) time.Duration { return time.Duration(max(0, 2-n)) * 1001 * time.Millisecond })
+		first := slices.IndexFunc(results, func(err error) bool { return err != nil })
+		require.Positive(t, first)
+		for _, err := range results[first:2000] {
+			require.Equal(t, packets.QuotaExceeded, shoal.ReasonCodeOf(err, packets.Success))
+		}
+		require.NoError(t, results[2000])
+	})
+}
