@@ -4,6 +4,7 @@ package logdir
 import (
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 )
 
@@ -23,7 +24,8 @@ func Has(dir string) bool {
 	segments, _ := os.ReadDir(filepath.Join(dir, "log"))
 	snapshots, _ := os.ReadDir(filepath.Join(dir, "snapshots"))
 	_, err := os.Stat(filepath.Join(dir, "raft.db")) // of a release that used bbolt
-	return len(segments)+len(snapshots) > 0 || err == nil
+	// Each snapshot is a directory. Raft tries its permissions with a file there, at each start.
+	return len(segments) > 0 || slices.ContainsFunc(snapshots, os.DirEntry.IsDir) || err == nil
 }
 
 // In returns the logs at parent/NAME/below, for each NAME.

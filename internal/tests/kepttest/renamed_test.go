@@ -2,6 +2,7 @@ package kepttest
 
 import (
 	"context"
+	"os"
 	"path/filepath"
 	"strings"
 	"testing"
@@ -69,5 +70,18 @@ func TestRenamedNodeOfAProgramGoesOnWithASharedStore(t *testing.T) {
 		for _, name := range []string{"old", "new"} {
 			require.Empty(t, runNode(t, name, dir, shoal.WithStorage(store.Storage(name))))
 		}
+	})
+}
+
+// Raft creates a file among its snapshots for a moment, to try its permissions. Nodes that start
+// together in one directory must not take that file for the data of a cluster.
+func TestStartingNeighbourHindersNoNode(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		dir := t.TempDir()
+		require.NoError(t, os.MkdirAll(filepath.Join(dir, "other", "snapshots"), 0o700))
+		for file, content := range map[string]string{"node": "00000000 other\n", "snapshots/permTest": ""} {
+			require.NoError(t, os.WriteFile(filepath.Join(dir, "other", file), []byte(content), 0o600))
+		}
+		require.Empty(t, runNode(t, "own", filepath.Join(dir, "NAME")))
 	})
 }
