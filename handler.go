@@ -141,8 +141,8 @@ func MaxBatch(messages int, wait time.Duration) HandlerOption {
 // pause between two attempts doubles from 0.1 to 5 seconds. The count begins again after a restart
 // or a failover.
 //
-// When a batch has used its attempts, each half of it gets one more after a pause, and so on. Only a
-// message that also fails alone becomes a dead letter.
+// When a batch has used its attempts, each half of it gets one more after a pause, and so on.
+// Only a message that also fails alone becomes a dead letter.
 func MaxAttempts(n int) HandlerOption {
 	return func(o *handlerOptions) { o.Attempts = n }
 }

@@ -34,8 +34,8 @@ type batchPublish struct {
 	isDone  []bool
 	open    int
 	answers chan batchAnswer // has room for all open messages
-	// refused has the topics of which a message has found no room. Their later messages get the same
-	// error, so that the caller can publish them again in their order.
+	// refused has the topics of which a message has found no room. Their later messages get the
+	// same error, so that the caller can publish them again in their order.
 	refused map[string]error
 }
 

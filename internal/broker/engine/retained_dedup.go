@@ -30,9 +30,10 @@ func (sub *Subscription) acceptLive(r *Routed) bool {
 }
 
 // awaitsReplacement reports whether the client has got an ordinary message that may still replace
-// the retained message of a topic. If the client has sent the filter again, that message went to the
-// subscription of the replay or to the current one.
-func (rp *replay) awaitsReplacement(current *Subscription, topic string, rounds *routes.Rounds) bool {
+// the retained message of a topic. If the client has sent the filter again, that message went to
+// the subscription of the replay or to the current one.
+func (rp *replay) awaitsReplacement(current *Subscription, topic string, rounds *routes.Rounds,
+) bool {
 	round := rp.dedup.RoundOf(topic)
 	if d := current.retainedDedup.Load(); d != nil {
 		round = max(round, d.RoundOf(topic))

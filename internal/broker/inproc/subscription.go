@@ -216,7 +216,8 @@ func (s *Subscription) dropIfExpired(it *Item) bool {
 	}
 	m := &it.Message
 	if left := time.Duration(it.expires - s.b.Nano()); left > 0 {
-		m.Properties.MessageExpiryInterval = packets.Some(uint32((left + time.Second - 1) / time.Second))
+		seconds := (left + time.Second - 1) / time.Second
+		m.Properties.MessageExpiryInterval = packets.Some(uint32(seconds))
 		return false
 	}
 	s.b.Drop(metrics.DroppedEvent{
