@@ -5,13 +5,18 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"go/build"
 	"io"
+	"io/fs"
 	"path"
+	"path/filepath"
 	"slices"
 	"strings"
 	"testing"
 
 	"github.com/stretchr/testify/require"
+
+	"github.com/shoalmq/shoal/internal/testkit/testcache"
 )
 
 // Imports run one way only. The rows of the table, and what the packages of each may import
@@ -269,8 +274,7 @@ func rootViolations(root *listed, packages map[string]*listed) (wrong []string) 
 
 func listPackages(t *testing.T) map[string]*listed {
 	t.Helper()
-	cmd := goInBothModules(t, "list", "-deps",
-		"-json=ImportPath,Standard,Imports,Deps,Module", module+"/...")
+	cmd := testcache.Go(t, "list", "-deps", "-json=ImportPath,Standard,Imports,Deps,Module", "./...")
 	var stderr bytes.Buffer
 	cmd.Stderr = &stderr
 	out, err := cmd.Output()
@@ -287,8 +291,33 @@ func listPackages(t *testing.T) map[string]*listed {
 	}
 }
 
+// addDevPackages reads the imports of the second module from its files. The command go would fetch
+// the libraries of that module, and the test would need a network.
+func addDevPackages(t *testing.T, packages map[string]*listed) {
+	t.Helper()
+	require.NoError(t, filepath.WalkDir(devDir, func(dir string, d fs.DirEntry, err error) error {
+		switch {
+		case err != nil || !d.IsDir():
+			return err
+		case d.Name() == "testdata":
+			return fs.SkipDir
+		}
+		p, err := build.ImportDir(dir, 0)
+		if _, isEmpty := errors.AsType[*build.NoGoError](err); isEmpty {
+			return nil
+		}
+		name := module + "/" + filepath.ToSlash(dir)
+		packages[name] = &listed{ImportPath: name, Imports: p.Imports, Module: &struct{ Path string }{devModule}}
+		return err
+	}))
+}
+
 func TestImportTable(t *testing.T) {
 	packages := listPackages(t)
+	if hasDevModule() {
+		addDevPackages(t, packages)
+		require.Contains(t, packages[devModule+"/loadtest/load"].Imports, devModule+"/loadtest/hist")
+	}
 	require.Contains(t, packages, module)
 	require.Contains(t, packages, module+"/cluster")
 	require.Contains(t, packages, module+"/auth/scram")
