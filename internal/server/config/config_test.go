@@ -51,6 +51,9 @@ func TestMistakesInFiles(t *testing.T) {
 	for _, tc := range []struct{ text, says string }{
 		{"mqtt:\n  tpc: :1883\n", `:2:3: there is no key "mqtt.tpc"; did you mean "mqtt.tcp"?`},
 		{"storage-wya: 1\n", `:1:1: there is no key "storage-wya"; did you mean "storage-way"?`},
+		{"dashboard:\n  enabled: true\n", `there is no key "dashboard.enabled"; did you mean "dashboard-enable"?`},
+		{"dashboard:\n  enable: true\n", `did you mean "dashboard-enable"?`},
+		{"tenants:\n  enabled: true\n", `there is no key "tenants.enabled"; docs/configuration.md lists the keys`},
 		{"node-name: c01\n", `did you mean "cluster.node-name", in another place?`},
 		{"zzz: 1\n", `:1:1: there is no key "zzz"`},
 		{"storage-way: many\n", `:1:14: storage-way: "many" is not a whole number`},

@@ -6,6 +6,7 @@ import (
 	"reflect"
 	"regexp"
 	"slices"
+	"strconv"
 	"strings"
 
 	"go.yaml.in/yaml/v3"
@@ -361,10 +362,28 @@ func (d *decoder) suggestion(key string, fields []field, path string) string {
 	if strings.HasPrefix(path, "sources.") || strings.HasPrefix(path, "bridges.") {
 		return "; the keys here are " + strings.Join(names, ", ")
 	}
+	if !d.main {
+		return ""
+	}
+	return elsewhere(key, path)
+}
+
+// elsewhere is the suggestion for a key of the main file that resembles none in its section.
+func elsewhere(key, section string) string {
+	var paths, sameKey []string
 	for _, l := range leavesOf(reflect.ValueOf(&Config{}).Elem()) {
-		if l.key == key && d.main {
-			return fmt.Sprintf("; did you mean %q, in another place?", l.path)
+		paths = append(paths, l.path)
+		if l.key == key {
+			sameKey = append(sameKey, strconv.Quote(l.path))
 		}
 	}
-	return ""
+	// The key may be spelled with the name of its section, as dashboard-enable is.
+	if best := nearest(section+"-"+key, paths); section != "" && strings.HasPrefix(best, section+"-") {
+		return fmt.Sprintf("; did you mean %q?", best)
+	}
+	// A switch of another section would turn on something else.
+	if len(sameKey) == 0 || strings.HasPrefix(key, "enable") {
+		return "; docs/configuration.md lists the keys"
+	}
+	return fmt.Sprintf("; did you mean %s, in another place?", strings.Join(sameKey, " or "))
 }
