@@ -378,11 +378,10 @@ type BackupSummary struct {
 	Rules  int // stored ones, among Records
 	// Names counts the users, groups, rules and sessions in plain English, and names a few.
 	Names string
-	// Others is the same for what Restore has found in the broker and not in the backup. It has
-	// left these as they were, or deleted them because of Replace. Others is "" if there were none.
+	// Others describes, as Names does, what Restore has found in the broker and not in the backup.
+	// With Replace, Restore has deleted that data. Others is "" if there was none.
 	Others string
-	// Resumed is the same for the tenants that were suspended or deleted, and that Restore has made
-	// active again, as they were at the time of the backup.
+	// Resumed counts the suspended or deleted tenants that Restore has reactivated, and names a few.
 	Resumed string
 }
 

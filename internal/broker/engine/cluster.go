@@ -98,7 +98,7 @@ type Node interface {
 	// Read has the queue of a session read, and Hurry has that done before others. Neither blocks.
 	Read(u *UnreadSession)
 	Hurry(u *UnreadSession)
-	// AwaitReads returns when the sessions of all earlier calls of Read are read.
+	// AwaitReads waits until each queue that Read was asked to load is in memory.
 	AwaitReads(ctx context.Context) error
 
 	// These send a message that is being routed to other nodes.

@@ -54,8 +54,8 @@ func (s *Session) Cursor(filter string) *cursor.Cursor {
 	return s.subs.Get(filter).cursor().Clone()
 }
 
-// PutCursor replaces the cursor of a subscription. If it is not nil, wanted decides that by the
-// present one, which may be nil. The next commit stores it; see AwaitStored.
+// PutCursor replaces the cursor of a subscription. If wanted is set, the cursor is replaced only if
+// wanted(current) is true; current may be nil. The next commit stores the cursor; see AwaitStored.
 func (s *Session) PutCursor(filter string, c *cursor.Cursor, wanted func(*cursor.Cursor) bool,
 ) error {
 	s.mu.Lock()

@@ -73,7 +73,7 @@ func (st *Store) otherNodes() []string {
 	return nil
 }
 
-// exchangeTimeout limits the time for which another node may add the filters of this one.
+// exchangeTimeout is how long exchange waits for the peer to apply our filters.
 const exchangeTimeout = 15 * time.Second
 
 // exchange leaves a node that does not answer to the next call of Agree.
