@@ -498,11 +498,22 @@ func (b *Broker) CountDeadLetters(ctx context.Context, q DeadLetterQuery,
 // to another node before that, the call must be repeated for the rest.
 func (b *Broker) ResendDeadLetters(ctx context.Context, q DeadLetterQuery) (int, error) {
 	if !partsOf(b).program.KeepsDeadLetters(q.Bridge) && !b.IsWitness() {
-		return 0, fmt.Errorf("%w: there is no bridge %q that could send dead letters again; for a "+
-			"subscription, write %sNAME", ErrInvalidArgument, q.Bridge, engine.SubscriptionLetters)
+		return 0, b.noBridgeToResend(ctx, q.Bridge)
 	}
 	inspector := partsOf(b).inspector
 	return publicResult[int](inspector.ResendDeadLetters(ctx, inspect.DeadLetterQuery(q)))
+}
+
+// noBridgeToResend returns the error of ResendDeadLetters for a bridge that this node lacks.
+func (b *Broker) noBridgeToResend(ctx context.Context, name string) error {
+	// If the lookup fails, the general text below is still true.
+	kept, _ := b.DeadLettersPage(ctx, DeadLetterQuery{Bridge: name}, Paging{Limit: 1})
+	if len(kept.Items) > 0 {
+		return fmt.Errorf("%w: %q does not run, and its dead letters are kept; add or enable it, and "+
+			"then send them again", ErrInvalidArgument, name)
+	}
+	return fmt.Errorf("%w: there is no bridge %q that could send dead letters again; for a "+
+		"subscription, write %sNAME", ErrInvalidArgument, name, engine.SubscriptionLetters)
 }
 
 // DiscardDeadLetters drops dead letters with the reason [DropCleared], and returns their number

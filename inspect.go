@@ -472,6 +472,7 @@ type Cause string
 const (
 	CauseNoSession        Cause = "no_session"         // the ClientID has no session
 	CauseBanned           Cause = "banned"             // the client is banned
+	CauseUserRefused      Cause = "user_refused"       // its user is disabled or deleted
 	CauseTenantInactive   Cause = "tenant_inactive"    // its tenant is suspended or deleted
 	CauseNotServing       Cause = "not_serving"        // the client's node has no lease
 	CausePublishDenied    Cause = "publish_denied"     // the publisher may not publish it

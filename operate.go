@@ -381,7 +381,8 @@ type BackupSummary struct {
 	// Others describes, as Names does, what Restore has found in the broker and not in the backup.
 	// With Replace, Restore has deleted that data. Others is "" if there was none.
 	Others string
-	// Resumed counts the suspended or deleted tenants that Restore has reactivated, and names a few.
+	// Resumed counts the suspended or deleted tenants that Restore has reactivated, and names
+	// a few of them.
 	Resumed string
 }
 

@@ -46,7 +46,7 @@ func TestEveryRoute(t *testing.T) {
 		"topic metrics": tryTopicMetrics, "delayed": tryDelayed, "dead letters": tryDeadLetters,
 		"backup": tryBackup, "comqtt": tryComqtt, "comqtt cluster": tryComqttCluster, "users": tryUsers,
 		"built-in users": tryBuiltinUsers, "tenants": tryTenants, "histories": tryHistories,
-		"consumers": tryConsumers,
+		"consumers": tryConsumers, "bans": tryBans,
 	}
 	ran := 0
 	for name, try := range scenes {

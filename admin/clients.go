@@ -51,6 +51,7 @@ func (h *Handler) clientRoutes() {
 	handle(h, reads("/filters", "List the topic filters that have subscribers"), h.filters)
 	handle(h, reads("/groups", "List shared subscriptions, with members and backlog"), h.groups)
 	handle(h, reads("/bans", "List the bans"), h.bans)
+	handle(h, reads("/bans/preview", "Say which clients a ban would hit"), h.previewBan)
 	handle(h, changes("POST", "/bans", "ban",
 		"Disconnect and refuse a ClientID, a user or a network"), h.ban)
 	handle(h, changes("DELETE", "/bans", "unban", "Remove a ban"), h.unban)
@@ -168,16 +169,17 @@ func parseBan(in api.BanRef) (shoal.Ban, error) {
 	return shoal.Ban{ClientID: in.ClientID, Principal: in.User, Address: address}, err
 }
 
-func (h *Handler) ban(ctx context.Context, _ *call, in api.BanRequest) (api.Ban, error) {
+func (h *Handler) ban(ctx context.Context, _ *call, in api.BanRequest) (api.AddedBan, error) {
 	ban, err := parseBan(in.BanRef)
 	if err := cmp.Or(err, checkTexts("reason", in.Reason)); err != nil {
-		return api.Ban{}, err
+		return api.AddedBan{}, err
 	}
+	effect := h.effectOf(ctx, ban) // afterwards, the clean sessions are gone
 	ban.Reason = in.Reason
 	if in.Seconds > 0 {
 		ban.Until = time.Now().Add(time.Duration(in.Seconds) * time.Second)
 	}
-	return banOf(ban), h.cfg.Broker.Ban(ctx, ban)
+	return api.AddedBan{Ban: banOf(ban), Effect: effect}, h.cfg.Broker.Ban(ctx, ban)
 }
 
 func (h *Handler) unban(ctx context.Context, _ *call, in api.BanRef) (nothing, error) {

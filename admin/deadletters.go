@@ -22,7 +22,7 @@ func (h *Handler) deadLetterRoutes() {
 	handle(h, count, h.countDeadLetters)
 	handle(h, changes("POST", "/dead-letters/resend", "resend dead letters",
 		"Have a bridge send dead letters again; each is kept until it is delivered"),
-		h.changeDeadLetters(h.cfg.Broker.ResendDeadLetters))
+		h.changeDeadLetters(h.resendDeadLetters))
 	handle(h, changes("DELETE", "/dead-letters", "discard dead letters", "Discard dead letters"),
 		h.changeDeadLetters(h.cfg.Broker.DiscardDeadLetters))
 }
@@ -100,6 +100,38 @@ func (h *Handler) countDeadLetters(ctx context.Context, _ *call, in api.DeadLett
 			return api.DeadLetterReason(r)
 		}),
 	}, err
+}
+
+// resendDeadLetters refuses the letters of a disabled rule. They would become dead letters again at
+// once, and lose the reason that the operator needs to mend the rule.
+func (h *Handler) resendDeadLetters(ctx context.Context, q shoal.DeadLetterQuery) (int, error) {
+	if q.Bridge != inventory.RulesService || h.cfg.Rules == nil {
+		return h.cfg.Broker.ResendDeadLetters(ctx, q)
+	}
+	rules, err := h.cfg.Rules.List(ctx)
+	if err != nil {
+		return 0, err
+	}
+	disabled := make(map[string]bool)
+	for i := range rules.Items {
+		if r := &rules.Items[i].Rule; r.Disabled {
+			disabled[r.Name] = true
+		}
+	}
+	var counts shoal.DeadLetterCounts
+	if len(disabled) > 0 {
+		counts, err = h.cfg.Broker.CountDeadLetters(ctx, q)
+	}
+	if err != nil {
+		return 0, err
+	}
+	for _, r := range counts.Reasons {
+		if disabled[r.Rule] {
+			return 0, failf(http.StatusConflict, "the rule %q is disabled, so nothing is sent again; "+
+				"enable it first, or select the dead letters of another rule", r.Rule)
+		}
+	}
+	return h.cfg.Broker.ResendDeadLetters(ctx, q)
 }
 
 // changeDeadLetters returns the handler that calls change. It takes all dead letters only on

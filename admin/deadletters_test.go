@@ -250,3 +250,17 @@ func TestDeadLettersOfASubscription(t *testing.T) {
 		f.ok("GET /api/v2/bridges", "", `"items":[]`)
 	})
 }
+
+func TestDeadLettersOfARemovedBridge(t *testing.T) {
+	withSink(t, func(t *testing.T, _ *sink, b *shoal.Broker, f *face) {
+		feed(t, b, 2, "bad number")
+		require.NoError(t, b.RemoveBridge(t.Context(), "db"))
+		f.ok("GET /api/v2/bridges", "", `"name":"db"`, `"state":"stopped"`, `"dead_letters":2`)
+		f.ok(getStatus, "", healthy, "bridge db keeps 2 dead letters")
+		require.Regexp(t, `shoal_bridge_dead_letters{bridge="db".*} 2`, f.ok("GET /metrics", ""))
+		f.expect(http.StatusBadRequest, "POST /api/v2/dead-letters/resend", `{"bridge":"db","all":true}`,
+			"its dead letters are kept")
+		f.ok("DELETE /api/v2/dead-letters?bridge=db&all=true", "", `"count":2`)
+		f.ok("GET /api/v2/bridges", "", `"items":[]`)
+	})
+}

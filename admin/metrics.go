@@ -3,6 +3,7 @@ package admin
 import (
 	"context"
 	"maps"
+	"slices"
 
 	"github.com/prometheus/client_golang/prometheus"
 
@@ -202,7 +203,17 @@ func collectLetters(emit emitter, l metrics.Letters) {
 
 // collectBridges emits the state of the bridges on this node.
 func (c *collector) collectBridges(emit emitter) {
-	for _, br := range c.h.cfg.Broker.Bridges() {
+	bridges := c.h.cfg.Broker.Bridges()
+	for _, left := range inventory.Of(c.h.cfg.Broker).LeftLetters() {
+		// A bridge that was removed a moment ago is in both lists.
+		hasName := func(b shoal.BridgeStatus) bool { return b.Name == left.Name }
+		if !slices.ContainsFunc(bridges, hasName) {
+			collectLetters(emit, metrics.Letters{
+				Name: left.Name, Kept: left.DeadLetters, Bytes: left.DeadLetterBytes,
+			})
+		}
+	}
+	for _, br := range bridges {
 		gauge := func(name, help string, value float64) {
 			emit(prometheus.GaugeValue, name, help, value, "bridge", br.Name)
 		}

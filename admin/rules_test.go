@@ -62,6 +62,24 @@ func tryRules(t *testing.T, s *scene) {
 	f.ok("GET /api/v2/rules", "", `"failed":1`, `not JSON`, `"node":"`+s.names[0]+`"`)
 	f.ok("GET /api/v2/rules/explain?topic=plant/1/temp", "", `{"rules":["hot"],"bridges":["listening"]}`)
 	f.ok("GET /api/v2/explain?topic=plant/1/temp&"+oddQuery, "", `"rules":["hot"]`)
+	for _, spaced := range []string{
+		`{"name":"x","filters":["a "],"actions":[{"topic":"b"}]}`,
+		`{"name":"x","filters":["a"],"actions":[{"topic":" b"}]}`,
+	} {
+		f.expect(http.StatusBadRequest, "POST /api/v2/rules", spaced, "white space")
+		f.expect(http.StatusBadRequest, "POST /api/v2/rules/try", `{"topic":"a","rule":`+spaced+`}`, "white space")
+	}
+
+	// The dead letter keeps its reason, whether or not another rule runs.
+	const resend, all = "POST /api/v2/dead-letters/resend", `{"bridge":"shoal.rules","all":true}`
+	f.ok("POST /api/v2/rules", `{"disabled":true,`+rule[1:])
+	synctest.Wait()
+	s.ok("GET /api/v2/bridges", "", `"name":"shoal.rules"`, `"state":"stopped"`, `"dead_letters":1`)
+	f.expect(http.StatusConflict, resend, all, "is disabled")
+	f.ok("POST /api/v2/rules", `{"name":"other","filters":["a"],"actions":[{"topic":"b"}]}`)
+	f.expect(http.StatusConflict, resend, all, "is disabled")
+	f.ok("GET /api/v2/dead-letters/count?bridge=shoal.rules", "", "not JSON")
+
 	f.ok("DELETE /api/v2/rules?name=hot", "")
 	f.expect(http.StatusNotFound, "DELETE /api/v2/rules?name=hot", "")
 }

@@ -67,6 +67,7 @@ GET /readyz
 GET /api/v2/backup
 POST /api/v2/restore BACKUP
 GET /api/v2/bans
+GET /api/v2/bans/preview?user=ann
 POST /api/v2/bans {"client_id":"banned"}
 DELETE /api/v2/bans?client_id=banned
 DELETE /api/v2/client?client_id=t

@@ -1,5 +1,5 @@
 // Requests to the HTTP API, and who is logged in.
-import { ask, checkbox, input } from "./dom.js";
+import { ask, button, checkbox, input } from "./dom.js";
 import { capital } from "./format.js";
 
 const tokenKey = "shoal.token";
@@ -182,6 +182,22 @@ export function needs(role) {
   if (!has) askToLogIn(`This needs a token with the role ${role}. `);
   return has;
 }
+
+/**
+ * Marks a button that needs the role operate. Without the role it looks disabled, and a click asks
+ * for a token.
+ * @param {HTMLButtonElement} element
+ */
+export function operates(element) {
+  const lacks = caller.role !== "operate";
+  element.classList.add("operates");
+  element.ariaDisabled = lacks ? "true" : null;
+  element.title = lacks ? "This needs a token with the role operate." : "";
+  return element;
+}
+
+/** A button that needs the role operate. @param {string} text @param {() => void} onclick @param {string} [kind] */
+export const action = (text, onclick, kind) => operates(button(text, onclick, kind));
 
 /** Asks for a confirmation of something that needs the role operate. @type {typeof ask} */
 export function operate(contents, action) {

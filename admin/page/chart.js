@@ -1,6 +1,6 @@
 // Charts of the history.
-import { h, update } from "./dom.js";
-import { clock } from "./format.js";
+import { h, name, update } from "./dom.js";
+import { clock, moment, reading } from "./format.js";
 import { cluster, loadPast, onStatus } from "./live.js";
 
 /**
@@ -19,6 +19,27 @@ function colour(variable) {
   const resolved = getComputedStyle(probe).color;
   probe.remove();
   return resolved;
+}
+
+/** Returns the size of the text in a plot, and what both of its axes have in common. @param {HTMLElement} area */
+function styleOf(area) {
+  // uPlot multiplies the digits before "px" by the pixel ratio, so the size must be a whole number.
+  const text = getComputedStyle(area), em = Math.round(parseFloat(text.fontSize));
+  const font = `${em}px ${text.fontFamily}`;
+  /** @param {uPlot} plot @param {string[] | null} labels */
+  function size(plot, labels) {
+    plot.ctx.save();
+    plot.ctx.font = font;
+    const widest = Math.max(0, ...(labels ?? []).map((label) => plot.ctx.measureText(label).width));
+    plot.ctx.restore();
+    return Math.max(5 * em, Math.ceil(widest) + 2 * em);
+  }
+  const axis = { stroke: colour("muted"), font, ticks: { show: false } };
+  return {
+    em,
+    x: { ...axis, grid: { show: false }, size: 2.4 * em, gap: 0.8 * em, space: 7 * em },
+    y: { ...axis, grid: { stroke: colour("line"), width: 1 }, size, space: 2.5 * em },
+  };
 }
 
 /** Returns the ticks of a logarithmic axis: every other one if they are many. @param {number} min @param {number} max */
@@ -52,11 +73,9 @@ export function chart(signal, title, format, series, { least = 4, increments, lo
 
   /** @param {uPlot.AlignedData} data */
   function create(data) {
-    const text = getComputedStyle(area);
-    const axis = { stroke: colour("muted"), font: `${text.fontSize} ${text.fontFamily}`, ticks: { show: false } };
-    const em = parseFloat(text.fontSize);
+    const { em, x, y } = styleOf(area);
     return new uPlot({
-      width: area.clientWidth, height: area.clientHeight, padding: [em, 2 * em, 0, 0],
+      width: area.clientWidth, height: area.clientHeight, padding: [em, 3 * em, 0, 0],
       legend: { show: false }, cursor: { y: false, drag: { x: false, y: false } },
       hooks: { setCursor: [showLegend] },
       scales: {
@@ -73,11 +92,11 @@ export function chart(signal, title, format, series, { least = 4, increments, lo
       },
       axes: [
         {
-          ...axis, grid: { show: false }, size: 2.4 * em, gap: 0.8 * em, space: 7 * em, incrs: [15, 30, 60, 120, 300, 600, 900, 1200, 1800],
+          ...x, incrs: [15, 30, 60, 120, 300, 600, 900, 1200, 1800],
           values: (_, ticks) => ticks.map((t) => clock(t * 1000).slice(0, ticks.every((tick) => tick % 60 === 0) ? 5 : 8)),
         },
         {
-          ...axis, grid: { stroke: colour("line"), width: 1 }, size: 5 * em, space: 2.5 * em, incrs: increments,
+          ...y, incrs: increments,
           values: (_, ticks) => ticks.map(format), filter: (_, ticks) => ticks,
           splits: logarithmic ? (_, __, min, max) => powersOfTen(min, max) : undefined,
         },
@@ -120,51 +139,62 @@ export function chart(signal, title, format, series, { least = 4, increments, lo
   return h("section", "card chart", h("h2", {}, title), legend, area);
 }
 
+/** @typedef {{label: string, times: number[], values: number[]}} Points */
+
+const day = 86400;
+const timeSteps = [1, 2, 5, 10, 15, 30, 60, 120, 300, 600, 900, 1800, 3600, 7200, 10800, 21600, 43200,
+  ...[1, 2, 7, 14, 30, 90, 365].map((days) => days * day)];
+
 /**
- * A plot of numbers over time. The result has a function that shows other points.
- * @param {AbortSignal} signal
+ * A plot of one series, with a scale of its own.
+ * @param {string} label @param {string} tone the name of a variable of the style sheet
  */
-export function pointsChart(signal) {
-  const legend = h("ul", "legend");
-  const area = h("div", { class: "plot", role: "img", "aria-label": "The values of the table, over time" });
+export function pointsChart(label, tone) {
+  const last = h("b"), area = h("div", { class: "plot", role: "img", "aria-label": label + ", over time" });
   /** @type {uPlot | undefined} */
   let plot;
-  /** @type {{times: number[], series: {label: string, values: (number | null)[]}[]}} */
-  let shown = { times: [], series: [] };
+  /** @type {uPlot.AlignedData} */
+  let data = [[], []];
+  let from = 0, to = 0, look = "", isRemoved = false;
+
+  /** @param {number} time */
+  const timeLabel = (time) => (to - from > day ? moment(new Date(time * 1000).toISOString()).slice(5, 16) : clock(time * 1000));
 
   function draw() {
+    if (isRemoved || area.clientWidth === 0) return;
+    const wanted = [colour("line"), area.clientWidth, area.clientHeight].join();
+    if (plot && wanted === look) return plot.setData(data);
+    const { em, x, y } = styleOf(area);
+    look = wanted;
     plot?.destroy();
-    plot = undefined;
-    update(legend, shown.series.map((s, i) => h("li", nth(i), s.label)));
-    if (area.clientWidth === 0 || shown.series.length === 0) return;
-    const text = getComputedStyle(area), em = parseFloat(text.fontSize);
-    const axis = { stroke: colour("muted"), font: `${text.fontSize} ${text.fontFamily}`, ticks: { show: false } };
     plot = new uPlot({
-      width: area.clientWidth, height: area.clientHeight, padding: [em, 2 * em, 0, 0],
+      width: area.clientWidth, height: area.clientHeight, padding: [em, 3 * em, 0, 0],
       legend: { show: false }, cursor: { show: false },
+      scales: { x: { range: () => [Math.min(from, to - 1), to] } },
       axes: [
-        { ...axis, grid: { show: false }, size: 2.4 * em, space: 7 * em, values: (_, ticks) => ticks.map((t) => clock(t * 1000)) },
-        { ...axis, grid: { stroke: colour("line"), width: 1 }, size: 5 * em, space: 2.5 * em },
+        { ...x, space: 8 * em, incrs: timeSteps, values: (_, ticks) => ticks.map(timeLabel) },
+        { ...y, values: (_, ticks) => ticks.map(reading) },
       ],
-      series: [{}, ...shown.series.map((_, i) => ({ stroke: colour(nth(i)), width: 2, spanGaps: true }))],
-    }, [shown.times, ...shown.series.map((s) => s.values)], area);
+      series: [{}, { stroke: colour(tone), width: 2 }],
+    }, data, area);
   }
 
-  const sizes = new ResizeObserver(() => requestAnimationFrame(() => signal.aborted || draw()));
+  const sizes = new ResizeObserver(() => requestAnimationFrame(draw));
   sizes.observe(area);
-  signal.addEventListener("abort", () => {
-    sizes.disconnect();
-    plot?.destroy();
-  });
-  const element = h("section", { class: "card chart alone", hidden: true }, legend, area);
+  const element = h("section", "card chart", h("h2", {}, name(label), last), area);
   return {
     element,
-    /** @param {typeof shown} points */
-    show(points) {
-      if (JSON.stringify(points) === JSON.stringify(shown)) return;
-      shown = points;
-      element.hidden = points.series.length === 0;
+    /** @param {Points} points @param {number} first @param {number} latest the ends of the axis of time */
+    show({ times, values }, first, latest) {
+      data = [times, values], from = first, to = latest;
+      update(last, reading(values[values.length - 1]));
       draw();
+    },
+    remove() {
+      isRemoved = true;
+      sizes.disconnect();
+      plot?.destroy();
+      element.remove();
     },
   };
 }

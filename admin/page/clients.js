@@ -1,13 +1,15 @@
 // The list of clients, and one client in detail.
-import { api, mayRead, operate, Refusal } from "./api.js";
+import { action, api, mayRead, operate, Refusal } from "./api.js";
 import { addBan } from "./bans.js";
 import {
-  badge, button, card, clientLink, empty, facts, failure, h, heading, href, input, inTenant, name, ownName,
-  select, selectQoS, splitTenant, stateBadge, table, update,
+  badge, card, clientLink, empty, facts, failure, h, heading, href, input, inTenant, name,
+  ownName, select, selectQoS, splitTenant, stateBadge, table, update,
 } from "./dom.js";
 import { age, bytes, compact, count, counted, moment, payload, since, span, words } from "./format.js";
 import { cluster, list, poll, search } from "./live.js";
 import { selection } from "./selection.js";
+
+const mostRefused = 8; // that a session remembers
 
 /** @param {Api.Client} c */
 const changedAt = (c) => (c.state === "connected" ? c.connected_at : c.disconnected_at);
@@ -23,7 +25,7 @@ export function clients(parameters, signal) {
     // While clients are selected the rows stand still, or else a sorted list would move below the pointer.
     if (selected.isEmpty() || shown?.cursor !== cursor) {
       const page = await api("GET /clients", {
-        search: get("search"), tenant: get("tenant").trim(), node: get("node"), min_queued: Number(get("min_queued")), cursor, limit: 50,
+        search: get("search"), user: get("user"), tenant: get("tenant").trim(), node: get("node"), min_queued: Number(get("min_queued")), cursor, limit: 50,
         state: /** @type {Api.ClientQuery["state"]} */ (get("state")),
         sort: /** @type {Api.ClientQuery["sort"]} */ (get("sort")),
       }, signal);
@@ -49,6 +51,7 @@ export function clients(parameters, signal) {
   const nodes = cluster.status?.nodes.filter((n) => !n.witness).map((n) => [n.name, n.name]) ?? [];
   return [heading("Clients"), card("", search(parameters, () => (shown = undefined, selected.clear(), restart()),
     input("ClientID, user or address", { name: "search", type: "search", value: get("search"), "data-first": true }),
+    parameters.has("user") && input("User, exactly", { name: "user", type: "search", value: get("user") }),
     input("Tenant", { name: "tenant", type: "search", value: get("tenant") }),
     select("State", "state", [["", "any"], ["connected", "connected"], ["disconnected", "disconnected"]], get("state")),
     clustered && select("Node", "node", [["", "any"], ...nodes], get("node")),
@@ -63,7 +66,7 @@ function actions(c) {
   return [
     h("a", { class: "button", href: href("explain", { client_id: c.own_id ?? client_id, tenant: splitTenant(client_id).tenant }) }, "Explain"),
     h("a", { class: "button", href: href("trace", { client_id }) }, "Trace"),
-    c.state === "connected" && button("Disconnect", () => operate({
+    c.state === "connected" && action("Disconnect", () => operate({
       title: "Disconnect this client?", verb: "Disconnect", danger: true,
       text: [name(client_id), " may connect again. Its will is published, and a persistent session stays."],
       fields: [
@@ -77,8 +80,8 @@ function actions(c) {
       await api("POST /client/disconnect", { client_id, reason, reason_code: Number(code) });
       return "The client is disconnected.";
     }), "danger"),
-    button("Ban", () => addBan(client_id), "danger"),
-    button("Delete session", () => operate({
+    action("Ban", () => addBan(c), "danger"),
+    action("Delete session", () => operate({
       title: "Delete this session?", verb: "Delete", danger: true,
       text: [name(client_id), ` loses its connection, ${counted(c.subscriptions, "subscription")} and ` +
         `${counted(c.queued + c.in_flight, "message")}.`],
@@ -161,10 +164,10 @@ function subscribed({ client_id, program, subscribed, subscriptions }) {
     return "The subscription has ended.";
   });
   const shown = subscribed.slice(0, 50);
-  return card(["Subscriptions", !program && button("Add", add)],
+  return card(["Subscriptions", !program && action("Add", add)],
     shown.length === 0 ? empty("The client has no subscription.") : table(shown, [
       ["Filter", (s) => ownName(client_id, s.filter)], ["QoS", (s) => s.qos, "number"], ["Options", options],
-      !program && ["Action", (s) => button("Unsubscribe", () => end(s.filter)), "end"],
+      !program && ["Action", (s) => action("Unsubscribe", () => end(s.filter)), "end"],
     ]),
     subscriptions > shown.length &&
       h("p", {}, h("a", { href: href("subscriptions", { client_id }) }, `All ${count(subscriptions)}`)));
@@ -172,15 +175,15 @@ function subscribed({ client_id, program, subscribed, subscriptions }) {
 
 /** @param {string} client_id */
 function emptyButton(client_id) {
-  return button("Empty the queue", () => operate({
+  return action("Empty the queue", () => operate({
     title: "Empty this queue?", verb: "Empty", danger: true,
     text: ["The messages that wait for ", name(client_id), " are dropped."],
   }, async () => `Dropped ${counted((await api("DELETE /client/messages", { client_id })).count, "message")}.`), "danger");
 }
 
-/** @param {string} client_id @param {HTMLElement} action @param {AbortSignal} signal */
-function queue(client_id, action, signal) {
-  return card(["Queue", action],
+/** @param {string} client_id @param {HTMLElement} tool @param {AbortSignal} signal */
+function queue(client_id, tool, signal) {
+  return card(["Queue", tool],
     list(signal, "No message waits.", (cursor) =>
       api("GET /client/messages", { client_id, cursor, limit: 20, payloads: mayRead() }, signal), [
       ["Topic", (m) => ownName(client_id, m.topic)],
@@ -205,7 +208,7 @@ export function client(parameters, signal) {
         h("div", "halves", connection(c), ended ? card("Session", facts([["Ended", moment(c.expires_at ?? "")]])) : session(c)),
         h("div", "stack",
           c.drops.length > 0 && card("Dropped messages", dropTable(c.drops)),
-          c.refused.length > 0 && card("Refused subscriptions", table(c.refused, [
+          c.refused.length > 0 && card(["Refused subscriptions", c.refused.length >= mostRefused && h("small", {}, `the last ${mostRefused}`)], table(c.refused, [
             ["Filter", (r) => ownName(client_id, r.filter)], ["Why", (r) => r.reason], ["When", (r) => since(r.at) + " ago", "number"],
           ]))),
         ended ? h("div", {}) : subscribed(c));

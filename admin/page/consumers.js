@@ -1,6 +1,6 @@
 // Consumers: what waits for bridges, message rules and subscriptions, also for removed ones.
-import { api, operate } from "./api.js";
-import { badge, button, card, clientLink, h, heading, href, name } from "./dom.js";
+import { action, api, operate } from "./api.js";
+import { badge, card, clientLink, h, heading, href, name } from "./dom.js";
 import { bytes, count, counted } from "./format.js";
 import { list } from "./live.js";
 
@@ -24,6 +24,6 @@ export function consumers(_, signal) {
       ["Backlog", (c) => [count(c.queued), c.queued > 0 && h("small", {}, bytes(c.queued_bytes))], "number"],
       ["Dead letters", (c) => (c.dead_letters ? h("a", { href: href("bridge-letters", { bridge: c.name }) }, count(c.dead_letters)) : 0), "number"],
       ["Sessions", (c) => c.client_ids.map((id) => h("div", {}, clientLink(id)))],
-      ["Action", (c) => c.unused && button("Delete", () => remove(c), "danger"), "end"],
+      ["Action", (c) => c.unused && action("Delete", () => remove(c), "danger"), "end"],
     ]).element)];
 }

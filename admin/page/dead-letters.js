@@ -1,6 +1,6 @@
 // Dead letters: the bridges that keep some, and those of one bridge by reason and one by one.
-import { api, mayRead, needs, operate } from "./api.js";
-import { button, card, clientLink, empty, facts, failure, h, heading, href, name, table, update } from "./dom.js";
+import { action, api, mayRead, needs, operate } from "./api.js";
+import { badge, button, card, clientLink, empty, facts, failure, h, heading, href, name, table, update } from "./dom.js";
 import { bytes, count, counted, moment, payload } from "./format.js";
 import { list, poll } from "./live.js";
 
@@ -9,12 +9,12 @@ const reasonText = (text) => payload({ payload: text }, 1100);
 
 /** @param {Api.DeadLetterRequest} request @param {number} n how many it selects at present */
 const actions = (request, n) => [
-  button(request.all ? "Send all again" : "Send again", () => operate({
+  action(request.all ? "Send all again" : "Send again", () => operate({
     title: `Send ${counted(n, "dead letter")} again?`, verb: "Send again",
     text: "Each keeps its ID and its time, and stays here until it is delivered.",
   }, async () => `The bridge sends ${counted((await api("POST /dead-letters/resend", request)).count, "dead letter")} again.`)),
   " ",
-  button(request.all ? "Discard all" : "Discard", () => operate({
+  action(request.all ? "Discard all" : "Discard", () => operate({
     title: `Discard ${counted(n, "dead letter")}?`, verb: "Discard", danger: true,
     text: request.ids ? "The message is lost." : "The messages are lost, and so are those that join them before you confirm.",
   }, async () => `Discarded ${counted((await api("DELETE /dead-letters", request)).count, "dead letter")}.`), "danger"),
@@ -28,6 +28,7 @@ export function deadLetters(_, signal) {
       return { ...page, items: page.items.filter((b) => b.dead_letters) };
     }, [
       ["Bridge", (b) => h("a", { href: href("bridge-letters", { bridge: b.name }) }, name(b.name))],
+      ["State", (b) => (b.state === "stopped" ? badge("warn", "removed or disabled") : badge("plain", b.state)), "tight"],
       ["Dead letters", (b) => count(b.dead_letters), "number"],
       ["Size", (b) => bytes(b.dead_letter_bytes), "number"],
     ]).element)];

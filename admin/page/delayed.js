@@ -1,6 +1,6 @@
 // Delayed messages.
-import { api, mayRead, operate } from "./api.js";
-import { button, card, clientLink, h, heading, name } from "./dom.js";
+import { action, api, mayRead, operate } from "./api.js";
+import { card, clientLink, h, heading, name } from "./dom.js";
 import { bytes, moment, payload, span } from "./format.js";
 import { list } from "./live.js";
 
@@ -23,6 +23,6 @@ export function delayed(_, signal) {
       ["Topic", (m) => [name(m.topic), h("small", {}, `QoS ${m.qos}${m.retain ? ", retained" : ""}, ${bytes(m.size)}`)]],
       mayRead() && ["Payload", (m) => payload(m, 200)],
       ["Publisher", (m) => [clientLink(m.publisher), m.key && h("small", {}, "key ", name(m.key))]],
-      ["Action", (m) => button("Cancel", () => cancel(m)), "end"],
+      ["Action", (m) => action("Cancel", () => cancel(m)), "end"],
     ]).element)];
 }

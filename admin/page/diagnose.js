@@ -17,9 +17,13 @@ const verdicts = /** @type {const} */ ({
   not_delivered: ["bad", "The message would not arrive", "no"],
 });
 
+/** The causes for which a message waits in vain. */
+const lockedOut = ["banned", "user_refused", "tenant_inactive"];
+
 /** @param {Api.Explanation} e @param {string} topic */
 function explanation(e, topic) {
-  const [tone, title] = verdicts[e.verdict];
+  const [tone, title] = e.verdict === "queued" && lockedOut.includes(e.cause ?? "")
+    ? ["bad", "The client cannot connect to get the message"] : verdicts[e.verdict];
   return [
     h("section", "banner verdict " + tone, h("div", {}, h("b", {}, title), h("p", {}, e.summary))),
     h("div", "halves",
@@ -61,6 +65,7 @@ export function explain(parameters, signal) {
   input("Tenant of all three (optional)", { name: "tenant", value: get("tenant") }),
   selectQoS(parameters.get("qos")), input("Bytes", { name: "size", value: get("size") }),
   checkbox("Retain", "retain", !!get("retain")), submit("Explain"));
+  question.addEventListener("input", () => result.replaceChildren()); // it answers another question
   if (get("client_id") && get("topic")) queueMicrotask(() => question.requestSubmit());
   return [heading("Explain"), card("", question), result];
 }

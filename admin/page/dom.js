@@ -184,13 +184,29 @@ export function table(items, columns) {
     h("thead", {}, h("tr", {}, shown.map(([title, , kind]) =>
       h("th", { scope: "col", class: kind }, typeof title === "string" ? title : title())))),
     h("tbody", {}, items.map((item) =>
-      h("tr", {}, shown.map(([, cell, kind]) => h("td", { class: kind }, cell(item))))))));
+      h("tr", {}, shown.map(([title, cell, kind]) =>
+        h("td", { class: kind, "data-label": typeof title === "string" && title }, cell(item))))))));
 }
 
-/** @param {string} label @param {Attributes} attributes */
-export const input = (label, attributes) =>
-  h("label", attributes.type === "number" ? "field narrow" : "field", h("span", {}, label),
-    h("input", { autocomplete: "off", autocapitalize: "off", spellcheck: "false", ...attributes }));
+/**
+ * A field. It points out a space at an end of its text, which nobody sees, and which makes it
+ * another name or topic.
+ * @param {string} label @param {Attributes} attributes
+ */
+export function input(label, attributes) {
+  const field = h("input", { autocomplete: "off", autocapitalize: "off", spellcheck: "false", ...attributes });
+  const note = h("small", "spaced");
+  function check() {
+    const text = field.type === "password" ? "" : field.value;
+    note.textContent = /\s$/.test(text) ? "This ends with a space." : /^\s/.test(text) ? "This begins with a space." : "";
+  }
+  field.addEventListener("input", check);
+  check();
+  return h("label", attributes.type === "number" ? "field narrow" : "field", h("span", {}, label), field, note);
+}
+
+/** Returns the field with a name. @param {Element} within @param {string} key */
+export const control = (within, key) => /** @type {HTMLInputElement} */ (within.querySelector(`[name=${key}]`));
 
 /**
  * @param {string} label
@@ -237,19 +253,30 @@ export function form(action, ...children) {
 }
 
 /**
- * Opens a dialog. It closes when its action has succeeded, and shows what that returns.
+ * Opens a dialog. It closes when its action has succeeded, and shows what that returns. It also
+ * closes when the view is left, since its question is about that view.
  * @param {{title: string, text: Child, fields?: Child, verb: string, danger?: boolean}} contents
  * @param {(values: Record<string, string>) => Promise<string>} action
  */
 export function ask({ title, text, fields, verb, danger }, action) {
-  const dialog = h("dialog", { "aria-labelledby": "dialog-title", onclose: () => dialog.remove() },
+  const close = () => dialog.close();
+  const onclose = () => {
+    removeEventListener("hashchange", close);
+    dialog.remove();
+  };
+  /** @type {HTMLDialogElement} */
+  const dialog = h("dialog", { "aria-labelledby": "dialog-title", onclose },
     h("h2", { id: "dialog-title" }, title), h("p", {}, text),
     form(async (values) => {
-      toast(await action(values));
-      dialog.close();
+      toast(await action(values).catch((error) => {
+        if (dialog.open) throw error;
+        return error instanceof Error ? error.message : String(error);
+      }));
+      close();
       dispatchEvent(new Event("changed"));
     }, fields, h("div", "buttons",
-      button("Cancel", () => dialog.close()), submit(verb, danger ? "danger solid" : "primary"))));
+      button("Cancel", close), submit(verb, danger ? "danger solid" : "primary"))));
+  addEventListener("hashchange", close);
   document.body.append(dialog);
   dialog.showModal();
 }

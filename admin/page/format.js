@@ -10,6 +10,11 @@ export const count = (n) => whole.format(n);
 /** @param {number} n */
 export const compact = (n) => short.format(n);
 
+const exact = new Intl.NumberFormat("en", { maximumSignificantDigits: 15 });
+
+/** Returns a measured value with all its digits. @param {number} n */
+export const reading = (n) => (n !== 0 && (Math.abs(n) < 1e-6 || Math.abs(n) >= 1e15) ? (+n.toPrecision(15)).toExponential() : exact.format(n || 0));
+
 /** @param {number} n @param {string} noun */
 export const counted = (n, noun) => `${count(n)} ${noun}${n === 1 ? "" : "s"}`;
 
@@ -56,16 +61,20 @@ export const capital = (text) => text.charAt(0).toUpperCase() + text.slice(1);
 /** @param {string} constant such as queue_full */
 export const words = (constant) => constant.replaceAll("_", " ");
 
+/** How many bytes of a payload the API returns. */
+export const mostPayload = 65536;
+
 /**
  * Shows the beginning of a payload, in hexadecimal if it is not text.
- * @param {{payload?: string, payload_base64?: string}} m
+ * @param {{payload?: string, payload_base64?: string, size?: number}} m
  * @param {number} most characters
  */
 export function payload(m, most) {
   const text = m.payload ?? "hex " + [...atob(m.payload_base64 ?? "").slice(0, most)]
     .map((c) => c.charCodeAt(0).toString(16).padStart(2, "0")).join(" ");
   if (!m.payload && !m.payload_base64) return false;
-  return h("bdi", "payload", spelled(text, most, /((?![\t\r\n])[\p{Cc}\p{Bidi_Control}])/u));
+  const isCut = text.length <= most && (m.size ?? 0) > mostPayload;
+  return h("bdi", "payload", spelled(text, most, /((?![\t\r\n])[\p{Cc}\p{Bidi_Control}])/u), isCut && "…");
 }
 
 /** @param {number} share of one processor */

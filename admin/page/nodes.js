@@ -1,7 +1,7 @@
 // The nodes, and what operators have done.
-import { api, mayRead, operate } from "./api.js";
+import { action, api, mayRead, operate } from "./api.js";
 import { byNode, chart } from "./chart.js";
-import { badge, button, card, empty, h, heading, href, table, update } from "./dom.js";
+import { badge, card, empty, h, heading, href, table, update } from "./dom.js";
 import { bytes, count, counted, latency, moment, percent, since, span, words } from "./format.js";
 import { cluster, list, onStatus } from "./live.js";
 import { planRebalance, rebalanceCard } from "./rebalance.js";
@@ -94,8 +94,8 @@ function nodeTable(status) {
     status.clustered && ["Free disk", reported((r) => (r.disk_bytes ? bytes(r.disk_free_bytes) : "–")), "number"],
     ["Version", reported((r) => r.version)],
     status.clustered && ["Action", (n) => (n.report
-      ? n.state === "draining" ? button("Undrain", () => undrain(n)) : n.state === "serving" && button("Drain", () => drain(n))
-      : button("Remove", () => remove(n), "danger")), "end"],
+      ? n.state === "draining" ? action("Undrain", () => undrain(n)) : n.state === "serving" && action("Drain", () => drain(n))
+      : action("Remove", () => remove(n), "danger")), "end"],
   ]);
 }
 
@@ -137,7 +137,7 @@ export function nodes(_, signal) {
     update(drops, dropTable(s));
   });
   return [
-    heading("Nodes", summary, clustered && button("Rebalance", planRebalance)), card("", all), shards,
+    heading("Nodes", summary, clustered && action("Rebalance", planRebalance)), card("", all), shards,
     clustered && rebalanceCard(signal),
     h("div", "halves", chart(signal, "CPU, where 100 % is one core", percent, byNode("cpu"), { least: 0.1 }),
       card("Dropped messages since each node's start", drops)),

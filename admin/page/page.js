@@ -1,6 +1,6 @@
 // The frame of the dashboard: navigation, health, logging in, and the choice of the view.
-import { askToLogIn, caller, identify, logIn, loginFields, loginHelp, logOut, useToken } from "./api.js";
-import { button, card, form, h, href, submit, toast, toasts, update } from "./dom.js";
+import { askToLogIn, caller, identify, logIn, loginFields, loginHelp, logOut, operates, useToken } from "./api.js";
+import { badge, button, card, form, h, href, submit, toast, toasts, update } from "./dom.js";
 import { capital, clock, counted } from "./format.js";
 import { cluster, poll, refreshStatus } from "./live.js";
 import { views } from "./views.js";
@@ -61,7 +61,7 @@ function showTheme() {
   const theme = localStorage.getItem("shoal.theme") ?? (dark.matches ? "dark" : "light");
   const other = theme === "dark" ? "light" : "dark";
   document.documentElement.dataset.theme = theme;
-  update(account,
+  update(account, caller.role === "read" && badge("plain", "Read only"),
     button(other === "dark" ? "Dark" : "Light", () => {
       localStorage.setItem("shoal.theme", other);
       showTheme();
@@ -126,8 +126,9 @@ addEventListener("hashchange", () => takeToken().then(showView));
 addEventListener("caller", async () => {
   if (!cluster.status) await refreshStatus();
   const keep = current.keep && caller.role !== "none" && main.className !== "login";
-  if (keep) showTheme();
-  else showView();
+  if (!keep) return showView();
+  for (const element of main.querySelectorAll("button.operates")) operates(/** @type {HTMLButtonElement} */ (element));
+  showTheme();
 });
 addEventListener("keydown", (event) => {
   if (event.key !== "/" || event.target instanceof Element && event.target.closest("input, textarea, select, dialog")) return;

@@ -1,5 +1,5 @@
 // Publishing, and watching a topic filter.
-import { api, follow, needs } from "./api.js";
+import { api, follow, needs, operates } from "./api.js";
 import { card, checkbox, clientLink, form, h, heading, input, name, selectQoS, submit, toast } from "./dom.js";
 import { bytes, clock, payload } from "./format.js";
 import { stream } from "./stream.js";
@@ -24,7 +24,7 @@ export function publish(parameters, signal) {
     input("Topic", { name: "topic", placeholder: "plant/7/temp", required: true, value: parameters.get("topic") ?? "", "data-first": true }),
     selectQoS(null), checkbox("Retain", "retain"),
     h("label", "field wide", h("span", {}, "Payload"), h("textarea", { name: "text", rows: 6, spellcheck: "false" })),
-    submit("Publish"))),
+    operates(submit("Publish")))),
     card("Watch", form(({ filter }) => {
       watch.start((stop, each) => follow("GET /watch", { filter }, stop,
         ({ kind, item }) => each({ kind, item: item && { ...item, time: Date.now() } })));

@@ -1,6 +1,6 @@
 // Rebalancing: the plan, the progress and the result.
-import { api, needs, operate } from "./api.js";
-import { ask, badge, button, card, failure, h, input, table, toast, update } from "./dom.js";
+import { action, api, needs, operate } from "./api.js";
+import { ask, badge, card, failure, h, input, table, toast, update } from "./dom.js";
 import { capital, count, moment } from "./format.js";
 import { poll } from "./live.js";
 
@@ -17,7 +17,8 @@ const shares = (r) => table(r.nodes, [
 export async function planRebalance() {
   if (!needs("operate")) return;
   try {
-    const plan = await api("POST /rebalance", { dry_run: true });
+    const view = location.hash, plan = await api("POST /rebalance", { dry_run: true });
+    if (location.hash !== view) return;
     if (plan.remaining === 0) return toast(`Nothing to do: ${plan.summary}.`);
     ask({
       title: "Rebalance the clients?", verb: "Rebalance",
@@ -49,7 +50,7 @@ export function rebalanceCard(signal) {
     try {
       const r = await api("GET /rebalance", {}, signal);
       running = r.running;
-      update(element, r.started_at && card([r.running ? "Rebalance" : "Last rebalance", r.running && button("Stop", stop)],
+      update(element, r.started_at && card([r.running ? "Rebalance" : "Last rebalance", r.running && action("Stop", stop)],
         h("p", {}, r.running ? badge("warn", "running") : r.even ? badge("good", "even") : badge("plain", "uneven"),
           ` ${capital(r.summary)}.`, h("small", {}, `Begun at ${moment(r.started_at)} by ${r.node}, at up to ${count(r.rate)} per second`)),
         r.running && h("progress", { value: r.disconnected, max: r.disconnected + r.remaining || 1, "aria-label": "Progress" }),

@@ -1,5 +1,5 @@
 // Retained messages, as a tree of topics or as the list for a filter.
-import { api, mayRead, needs, operate } from "./api.js";
+import { action, api, mayRead, needs, operate } from "./api.js";
 import { button, card, clientLink, empty, facts, failure, h, heading, input, name, toast, update } from "./dom.js";
 import { age, bytes, count, counted, moment, payload } from "./format.js";
 import { list, poll, search } from "./live.js";
@@ -8,7 +8,8 @@ import { list, poll, search } from "./live.js";
 async function askToDelete(filter) {
   if (!needs("operate")) return;
   try {
-    const found = await api("GET /retained/count", { filter });
+    const view = location.hash, found = await api("GET /retained/count", { filter });
+    if (location.hash !== view) return;
     if (found.count === 0) return toast("No retained message matches.");
     operate({
       title: `Delete ${counted(found.count, "retained message")}?`, verb: "Delete", danger: true,
@@ -83,8 +84,8 @@ export function retained(parameters, signal) {
     const m = own?.items[0];
     return card(topic ? name(topic) : "Empty level", m ? message(m) : h("p", "muted", "This topic itself has no retained message."),
       h("div", "tools",
-        m && button("Delete this message", () => askToDelete(topic), "danger"),
-        all.items.length > 0 && button("Delete this level and all below", () => askToDelete(topic + "/#"), "danger")));
+        m && action("Delete this message", () => askToDelete(topic), "danger"),
+        all.items.length > 0 && action("Delete this level and all below", () => askToDelete(topic + "/#"), "danger")));
   }
 
   const refresh = poll(signal, async () => {
@@ -100,7 +101,7 @@ export function retained(parameters, signal) {
       ["Topic", (m) => h("button", { type: "button", class: "link", onclick: () => choose(m.topic) }, name(m.topic))],
       ["Size", (m) => bytes(m.size), "number"], ["Age", age, "number"],
     ]);
-  const deleteAll = button("Delete all that match", () => askToDelete(filter()), "danger");
+  const deleteAll = action("Delete all that match", () => askToDelete(filter()), "danger");
   function showFilter() {
     tree.hidden = !!filter();
     matches.element.hidden = deleteAll.disabled = !filter();

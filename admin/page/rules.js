@@ -1,6 +1,9 @@
 // Rules: the list, and the editor in which a rule can be tried before it is saved.
-import { api, follow, needs, operate } from "./api.js";
-import { badge, button, card, checkbox, empty, failure, form, h, heading, href, input, name, select, spelled, submit, table, toast, update } from "./dom.js";
+import { action, api, follow, needs, operate, operates } from "./api.js";
+import {
+  badge, button, card, checkbox, control, empty, failure, form, h, heading, href, input,
+  name, select, spelled, submit, table, toast, update,
+} from "./dom.js";
 import { count, moment } from "./format.js";
 import { poll } from "./live.js";
 import { stream } from "./stream.js";
@@ -38,7 +41,7 @@ const columns = [
   ["Matched", (s) => count(s.matched), "number"], ["Passed", (s) => count(s.passed), "number"], ["Failed", (s) => count(s.failed), "number"],
   ["Last error", lastError],
   ["Action", (s) => (s.fixed ? h("span", "muted", "in the server's file")
-    : [button(s.rule.disabled ? "Enable" : "Disable", () => toggle(s.rule)), " ", button("Delete", () => remove(s.rule))]), "end"],
+    : [action(s.rule.disabled ? "Enable" : "Disable", () => toggle(s.rule)), " ", action("Delete", () => remove(s.rule))]), "end"],
 ];
 
 /** @type {import("./page.js").View} */
@@ -97,9 +100,6 @@ function actionFields(a, bridges) {
   return element;
 }
 
-/** @param {Element} within @param {string} key */
-const control = (within, key) => /** @type {HTMLInputElement} */ (within.querySelector(`[name=${key}]`));
-
 /** @param {Api.RuleList} list @param {Api.RuleStatus | undefined} saved @param {AbortSignal} signal */
 function editor(list, saved, signal) {
   const first = saved?.rule ?? { name: "", filters: [], actions: [{}] };
@@ -114,7 +114,7 @@ function editor(list, saved, signal) {
   });
   /** @type {HTMLElement} */
   const buttons = h("div", "buttons", button("Add an action", () => buttons.before(actionFields({}, list.bridges))),
-    saved?.fixed ? h("span", "muted", "This rule is in the server's file. You can try changes here, and make them there.") : submit("Save"));
+    saved?.fixed ? h("span", "muted", "This rule is in the server's file. You can try changes here, and make them there.") : operates(submit("Save")));
   const fields = form(async () => {
     if (saved?.fixed || !needs("operate")) return;
     const edited = read();
@@ -140,9 +140,17 @@ function editor(list, saved, signal) {
     result.append(table([trial], trialColumns));
   },
   input("Topic of a sample", { name: "sample_topic", required: true, placeholder: "sensors/hall/temperature" }),
-  input("Its payload", { name: "sample", placeholder: '{"value": 31}' }), submit("Try the sample", ""),
-  button("Try live traffic", () => needs("operate") &&
+  input("Its payload", { name: "sample", placeholder: '{"value": 31}' }), operates(submit("Try the sample", "")),
+  action("Try live traffic", () => needs("operate") &&
     live.start((stop, each) => follow("GET /rules/watch", { rule: JSON.stringify(read()) }, stop, each))));
+  // A result is that of the rule and the sample as they were.
+  const forget = () => {
+    result.replaceChildren();
+    live.reset();
+  };
+  fields.addEventListener("input", forget);
+  fields.addEventListener("click", ({ target }) => target instanceof HTMLButtonElement && target.type === "button" && forget());
+  sample.addEventListener("input", () => result.replaceChildren());
   return [card("", fields), card("Try it", sample, result, live.element)];
 }
 

@@ -1,5 +1,5 @@
 // Actions on several clients of a list.
-import { api, operate, Refusal } from "./api.js";
+import { action, api, operate, Refusal } from "./api.js";
 import { button, h, name, select, update } from "./dom.js";
 import { count, counted } from "./format.js";
 
@@ -21,12 +21,12 @@ export function selection(changed) {
   }
 
   /**
-   * Asks, and then calls action for each client. Those for which it fails stay selected.
+   * Asks, and then calls change for each client. Those for which it fails stay selected.
    * @param {string} verb @param {string} effect
-   * @param {(client_id: string, values: Record<string, string>) => Promise<unknown>} action
+   * @param {(client_id: string, values: Record<string, string>) => Promise<unknown>} change
    * @param {import("./dom.js").Child} [fields]
    */
-  function forEach(verb, effect, action, fields) {
+  function forEach(verb, effect, change, fields) {
     const all = [...chosen];
     operate({
       title: `${verb}: ${counted(all.length, "client")}?`, verb, danger: true, fields,
@@ -39,7 +39,7 @@ export function selection(changed) {
       await Promise.all(Array.from({ length: concurrent }, async () => {
         for (let id; (id = waiting.shift()) !== undefined;) {
           try {
-            await action(id, values);
+            await change(id, values);
           } catch (error) {
             // A client that is gone, or not connected, is as wanted.
             if (!(error instanceof Refusal && [404, 409].includes(error.status))) {
@@ -60,14 +60,14 @@ export function selection(changed) {
   function draw() {
     bar.hidden = chosen.size === 0;
     update(bar, h("b", {}, `${count(chosen.size)} selected`),
-      button("Disconnect", () => forEach("Disconnect", "They may connect again. Their wills are published.",
+      action("Disconnect", () => forEach("Disconnect", "They may connect again. Their wills are published.",
         (client_id) => api("POST /client/disconnect", { client_id })), "danger"),
-      button("Empty the queues", () => forEach("Empty the queues", "The messages that wait for them are dropped.",
+      action("Empty the queues", () => forEach("Empty the queues", "The messages that wait for them are dropped.",
         (client_id) => api("DELETE /client/messages", { client_id })), "danger"),
-      button("Ban", () => forEach("Ban", "They are disconnected and refused on all nodes. Their sessions stay.",
+      action("Ban", () => forEach("Ban", "They are disconnected and refused on all nodes. Their sessions stay.",
         (client_id, { seconds }) => api("POST /bans", { client_id, seconds: Number(seconds) }),
         select("For", "seconds", [["600", "10 minutes"], ["3600", "1 hour"], ["86400", "1 day"], ["0", "ever"]], "3600")), "danger"),
-      button("Delete the sessions", () => forEach("Delete the sessions", "They lose their connections, subscriptions and messages.",
+      action("Delete the sessions", () => forEach("Delete the sessions", "They lose their connections, subscriptions and messages.",
         (client_id) => api("DELETE /client", { client_id })), "danger"),
       button("Select none", () => set([...chosen], false), "quiet"));
   }

@@ -47,7 +47,7 @@ export function stream(view, idle, columns, order, file) {
           h("span", "muted", total > mostRows ? `the last ${mostRows} of ${count(total)}` : `${total} so far`),
           left > 0 && h("span", "muted", `${count(left)} left out, because they came too fast`),
           running && button("Stop", () => run.abort()),
-          saved.length > 0 && button("Download", download)),
+          saved.length > 0 && button(total > saved.length ? `Download the first ${count(saved.length)}` : "Download", download)),
         h("div", {}, !!problem && failure(problem)),
         items.length > 0 ? table(items.toReversed(), columns) : running && empty("Nothing has happened yet."));
     }
@@ -68,5 +68,12 @@ export function stream(view, idle, columns, order, file) {
     }
     draw();
   }
-  return { element, start };
+
+  /** Ends the stream, and forgets its items. */
+  function reset() {
+    current?.abort();
+    current = undefined;
+    update(element, empty(idle));
+  }
+  return { element, start, reset };
 }

@@ -1,9 +1,9 @@
 // Streams: their sizes, and the history of some topics as a table and a plot.
-import { api, mayRead, needs, operate } from "./api.js";
-import { pointsChart } from "./chart.js";
+import { action, api, mayRead, needs, operate } from "./api.js";
 import { badge, button, card, clientLink, empty, h, heading, href, inTenant, input, name, select, splitTenant } from "./dom.js";
 import { bytes, moment, payload, since, span } from "./format.js";
 import { list, search } from "./live.js";
+import { readingsPlots } from "./readings.js";
 
 /** @param {Api.Stream} s */
 function remove(s) {
@@ -24,39 +24,24 @@ export function streams(_, signal) {
         ["Filters", (s) => (s.removed ? badge("warn", "not in the settings") : s.filters?.map((f) => h("div", {}, name(f))))],
         ["Size", (s) => [bytes(s.bytes), s.max_bytes && h("small", {}, "of " + bytes(s.max_bytes))], "number"],
         ["Oldest message", (s) => [s.oldest ? since(s.oldest) : "–", s.max_age && h("small", {}, "kept for " + span(s.max_age))], "number"],
-        ["Action", (s) => s.removed && button("Delete", () => remove(s), "danger"), "end"],
+        ["Action", (s) => s.removed && action("Delete", () => remove(s), "danger"), "end"],
       ]).element)];
 }
 
-/** Returns the numbers in a payload, by their names: the payload itself, or the fields of a JSON object. @param {Api.StreamMessage} m */
-function numbersIn(m) {
-  /** @type {unknown} */
-  let value;
-  try {
-    value = JSON.parse(m.payload ?? "");
-  } catch {
-    return [];
-  }
-  const fields = typeof value === "object" && value !== null && !Array.isArray(value) ? Object.entries(value) : [["", value]];
-  return fields.flatMap(([key, n]) => (typeof n === "number" && Number.isFinite(n) ? [{ key: String(key), n }] : []));
-}
-
-const mostSeries = 6;
-
-/** @param {Api.StreamMessage[]} messages */
-function pointsOf(messages) {
-  const sorted = [...messages].sort((a, b) => Date.parse(a.time) - Date.parse(b.time));
-  /** @type {Map<string, (number | null)[]>} */
-  const series = new Map();
-  sorted.forEach((m, i) => {
-    for (const { key, n } of numbersIn(m)) {
-      const label = `${splitTenant(m.topic).own} ${key}`.trim();
-      if (!series.has(label) && series.size < mostSeries) series.set(label, sorted.map(() => null));
-      const values = series.get(label);
-      if (values) values[i] = n;
-    }
-  });
-  return { times: sorted.map((m) => Date.parse(m.time) / 1000), series: [...series].map(([label, values]) => ({ label, values })) };
+/**
+ * Reads the last messages of a stream. A page of the API may end early, at its limit of bytes.
+ * @param {string} stream @param {string} filter @param {number} last @param {AbortSignal} signal
+ */
+async function readLast(stream, filter, last, signal) {
+  /** @type {Api.StreamMessage[]} */
+  const all = [];
+  let cursor = "";
+  do {
+    const page = await api("GET /streams/messages", { stream, filter, last, cursor, limit: last - all.length, payloads: true }, signal);
+    all.push(...page.items);
+    cursor = page.next ?? "";
+  } while (cursor && all.length < last);
+  return all;
 }
 
 /** @type {import("./page.js").View} */
@@ -66,12 +51,12 @@ export function history(parameters, signal) {
   if (!mayRead()) {
     return [heading(title, button("Log in", () => needs("read"), "primary")), card("", empty("The messages of a stream need a token."))];
   }
-  const chart = pointsChart(signal);
+  const plots = readingsPlots(signal);
   const messages = list(signal, "No message matches.", async () => {
     const own = parameters.get("filter") ?? "", last = Number(parameters.get("last") || 100);
     const filter = tenant ? inTenant(tenant, own || "#") : own;
-    const { items } = await api("GET /streams/messages", { stream, filter, last, limit: last, payloads: true }, signal);
-    chart.show(pointsOf(items));
+    const items = await readLast(stream, filter, last, signal);
+    plots.show(items);
     return { items: items.reverse() };
   }, [
     ["Position", (m) => String(m.position), "number"],
@@ -83,5 +68,5 @@ export function history(parameters, signal) {
   const fields = search(parameters, messages.restart,
     input("Topic or filter", { name: "filter", value: parameters.get("filter") ?? "", placeholder: "devices/7/temperature" }),
     select("The last", "last", [["100", "100"], ["1000", "1,000"]], parameters.get("last") ?? "100"));
-  return [heading(title), fields, chart.element, card("", messages.element)];
+  return [heading(title), fields, plots.element, card("", messages.element)];
 }

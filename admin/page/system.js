@@ -1,5 +1,5 @@
 // What the nodes have: listeners, bridges and settings. And the backup.
-import { api, download, mayRead, needs } from "./api.js";
+import { api, download, mayRead, needs, operates } from "./api.js";
 import { badge, button, card, empty, form, h, heading, href, input, name, save, select, submit, toast } from "./dom.js";
 import { bytes, count, counted, moment, since, span, stamp } from "./format.js";
 import { cluster, list, search } from "./live.js";
@@ -94,7 +94,7 @@ export function backup(_, signal) {
       } finally {
         progress.textContent = "";
       }
-    }, h("div", "tools", submit("Download a backup"), progress)),
+    }, h("div", "tools", operates(submit("Download a backup")), progress)),
     h("p", "muted", "“shoalctl restore FILE” restores it, or only its users or message rules. For many gigabytes, use " +
       "“shoalctl backup FILE”, since the browser holds the file until it is complete."))];
 }

@@ -1,6 +1,6 @@
 // Tenants: what they use of their limits, and their traffic.
-import { api, operate } from "./api.js";
-import { badge, button, card, h, heading, href, input, name } from "./dom.js";
+import { action, api, operate } from "./api.js";
+import { badge, card, h, heading, href, input, name } from "./dom.js";
 import { bytes, capital, count, counted, words } from "./format.js";
 import { amount, limitText, parseLimit } from "./limits.js";
 import { list, search } from "./live.js";
@@ -99,11 +99,11 @@ export function tenants(parameters, signal) {
       ["Received", (t) => traffic(t.traffic.messages_received, t.traffic.bytes_received), "number"],
       ["Sent", (t) => traffic(t.traffic.messages_sent, t.traffic.bytes_sent), "number"],
       ["Action", (t) => t.state !== "deleting" && [
-        button("Limits", () => edit(t)), " ", button(t.state === "suspended" ? "Resume" : "Suspend", () => toggle(t)), " ",
-        button("Delete", () => remove(t), "danger"),
+        action("Limits", () => edit(t)), " ", action(t.state === "suspended" ? "Resume" : "Suspend", () => toggle(t)), " ",
+        action("Delete", () => remove(t), "danger"),
       ], "end"],
     ]);
-  return [heading("Tenants", button("Add a tenant", () => edit(), "primary")), card("",
+  return [heading("Tenants", action("Add a tenant", () => edit(), "primary")), card("",
     search(parameters, restart, input("Name begins with", { name: "prefix", type: "search", value: prefix(), "data-first": true })),
     element)];
 }

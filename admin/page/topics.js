@@ -1,6 +1,6 @@
 // Messages and bytes of chosen topic filters.
-import { api, operate } from "./api.js";
-import { button, card, h, heading, href, input, name } from "./dom.js";
+import { action, api, operate } from "./api.js";
+import { card, h, heading, href, input, name } from "./dom.js";
 import { bytes, compact, count } from "./format.js";
 import { list } from "./live.js";
 
@@ -54,7 +54,7 @@ export function topics(_, signal) {
     ["Payloads / s", (m) => (m.byteRate === undefined ? "–" : bytes(m.byteRate)), "number"],
     ["Messages", (m) => count(m.messages), "number"],
     ["Payloads", (m) => bytes(m.bytes), "number"],
-    ["Action", (m) => button("Remove", () => remove(m.filter)), "end"],
+    ["Action", (m) => action("Remove", () => remove(m.filter)), "end"],
   ]);
-  return [heading("Topics", button("Count a filter", add, "primary")), card("", element)];
+  return [heading("Topics", action("Count a filter", add, "primary")), card("", element)];
 }

@@ -1,6 +1,6 @@
 // The rules that built-in users share: those of groups, and the policy for all.
-import { api, operate } from "./api.js";
-import { button, card, checkbox, empty, facts, failure, h, heading, href, input, name, select, update } from "./dom.js";
+import { action, api, operate } from "./api.js";
+import { card, checkbox, empty, facts, failure, h, heading, href, input, name, select, update } from "./dom.js";
 import { userLimitChanges, userLimitFields, userLimits } from "./limits.js";
 import { list, poll } from "./live.js";
 
@@ -96,13 +96,13 @@ export function groupsAndPolicy(signal) {
   const groups = list(signal, "There is no user group.", (cursor) => api("GET /user-groups", { cursor, limit: 50 }, signal), [
     ["User group", (g) => h("a", { href: href("users", { group: g.name }) }, name(g.name))], ["Access rules", (g) => ruleList(g.rules, 10)],
     ["Limits of each member", userLimits],
-    ["Action", (g) => [button("Edit", () => setGroup(g)), " ", button("Delete", () => removeGroup(g), "danger")], "end"],
+    ["Action", (g) => [action("Edit", () => setGroup(g)), " ", action("Delete", () => removeGroup(g), "danger")], "end"],
   ]);
   const policy = h("div", {}, empty("Loading…"));
   poll(signal, async () => {
     try {
       const p = await api("GET /user-policy", {}, signal);
-      update(policy, card(["Policy", button("Edit the policy", () => editPolicy(p))], facts([
+      update(policy, card(["Policy", action("Edit the policy", () => editPolicy(p))], facts([
         ["Access rules for all", ruleList(p.rules, 1000)], ["Of several rules", `${orders.find(([key]) => key === p.order)?.[1]} decides`],
         ["Without a user name", p.anonymous ? "clients may connect" : "clients are refused"],
         ["Their access rules", p.anonymous && ruleList(p.anonymous_rules, 1000)],
@@ -111,6 +111,6 @@ export function groupsAndPolicy(signal) {
       update(policy, card("Policy", failure(error)));
     }
   });
-  return [heading("User groups and policy", button("Add a user group", () => setGroup(), "primary")),
+  return [heading("User groups and policy", action("Add a user group", () => setGroup(), "primary")),
     h("div", "halves top", card("User groups", groups.element), policy)];
 }

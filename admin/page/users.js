@@ -1,5 +1,5 @@
 // The built-in users: their list, and one user with the question what it may do.
-import { api, mayRead, needs, operate } from "./api.js";
+import { action, api, mayRead, needs, operate } from "./api.js";
 import { badge, button, card, checkbox, empty, facts, failure, form, h, heading, href, input, name, select, selectQoS, submit, update } from "./dom.js";
 import { capital } from "./format.js";
 import { userLimitChanges, userLimitFields, userLimits } from "./limits.js";
@@ -144,10 +144,10 @@ export function users(parameters, signal) {
       ["User", (u) => h("a", { href: href("user", { name: u.name }) }, name(u.name), u.tenant && h("small", { title: u.tenant_note }, "tenant ", name(u.tenant)))],
       ["State", state, "tight"],
       ["User groups", groupLinks], ["Own access rules", (u) => ruleList(u.rules, 3)],
-      ["Action", (u) => button("Edit", () => edit(u)), "end"],
+      ["Action", (u) => action("Edit", () => edit(u)), "end"],
     ]);
   return [
-    heading("Users", button("Import", importUsers), button("Export", () => exportUsers(signal)), button("Add a user", addUser, "primary")),
+    heading("Users", action("Import", importUsers), action("Export", () => exportUsers(signal)), action("Add a user", addUser, "primary")),
     card("", search(parameters, restart,
       input("Name", { name: "search", type: "search", value: get("search"), "data-first": true }),
       input("User group", { name: "group", type: "search", value: get("group") }),
@@ -169,28 +169,29 @@ export function user(parameters, signal) {
       const u = await api("GET /user", { name: wanted }, signal);
       if (u.version !== version) update(answer); // it may be wrong now
       version = u.version;
-      update(top, heading(name(u.name), button("Edit", () => edit(u), "primary"), button("New password", () => replacePassword(u)),
-        button(u.disabled ? "Enable" : "Disable", () => toggle(u)), button("Delete", () => remove(u), "danger")));
+      update(top, heading(name(u.name), action("Edit", () => edit(u), "primary"), action("New password", () => replacePassword(u)),
+        action(u.disabled ? "Enable" : "Disable", () => toggle(u)), action("Delete", () => remove(u), "danger")));
       update(about, facts([
         ["State", state(u)], ["User groups", groupLinks(u)], ["Tenant", u.tenant && [name(u.tenant), h("div", {}, tenantNote(u))]],
         ["Mount point", u.mount_point && name(u.mount_point)], ["Own limits", userLimits(u)],
         ["Attributes", u.attributes && Object.entries(u.attributes).map(([key, value]) => h("div", {}, name(key), " = ", name(value)))],
-        ["Own access rules", ruleList(u.rules, 1000)], ["Clients", h("a", { href: href("clients", { search: u.name }) }, "Show them")],
+        ["Own access rules", ruleList(u.rules, 1000)], ["Clients", h("a", { href: href("clients", { user: u.name }) }, "Show them")],
       ]));
     } catch (error) {
       update(top, heading(name(wanted)));
       update(about, failure(error));
     }
   });
-  const question = form(async ({ action, topic, qos, retain, client }) => {
+  const question = form(async ({ action: asked, topic, qos, retain, client }) => {
     update(answer);
     const a = await api("GET /user/access", {
-      name: wanted, action: action === "publish" ? action : "subscribe", topic, qos: Number(qos), retain: !!retain, client_id: client,
+      name: wanted, action: asked === "publish" ? asked : "subscribe", topic, qos: Number(qos), retain: !!retain, client_id: client,
     }, signal);
     update(answer, h("section", "banner " + (a.allowed ? "good" : "bad"),
       h("div", {}, h("b", {}, a.allowed ? "Allowed" : "Not allowed"), h("p", {}, name(a.topic)), h("p", {}, capital(a.reason)))));
   }, select("Action", "action", [["publish", "publish"], ["subscribe", "subscribe"]]),
   input("Topic", { name: "topic", required: true, placeholder: "plant/7/temp" }), selectQoS(null),
   input("ClientID, for access rules with %c", { name: "client" }), checkbox("Retain", "retain"), submit("Check"));
+  question.addEventListener("input", () => update(answer));
   return [top, h("div", "halves top", card("User", about), card("May it do this?", question, answer))];
 }

@@ -30,7 +30,8 @@ declare namespace Api {
     "GET /filters": { in: FilterQuery; out: FilterPage };
     "GET /groups": { in: FilterQuery; out: GroupPage };
     "GET /bans": { in: BanQuery; out: BanPage };
-    "POST /bans": { in: BanRequest; out: Ban };
+    "GET /bans/preview": { in: BanRef; out: BanEffect };
+    "POST /bans": { in: BanRequest; out: AddedBan };
     "DELETE /bans": { in: BanRef; out: Record<string, never> };
     "GET /retained": { in: RetainedQuery; out: MessagePage };
     "GET /retained/levels": { in: LevelQuery; out: LevelPage };
@@ -106,6 +107,14 @@ declare namespace Api {
   interface Actions {
     items: Action[];
   }
+  interface AddedBan {
+    address?: string;
+    client_id?: string;
+    effect: BanEffect;
+    reason?: string;
+    until?: string;
+    user?: string;
+  }
   interface Backup {
     bans: number;
     began: string;
@@ -129,6 +138,12 @@ declare namespace Api {
     reason?: string;
     until?: string;
     user?: string;
+  }
+  interface BanEffect {
+    clients: number;
+    connected: number;
+    partial?: boolean;
+    summary: string;
   }
   interface BanPage {
     items: Ban[];

@@ -67,6 +67,8 @@ func (a *Authenticator) FindPrincipal(ctx context.Context, named *shoal.Principa
 		return nil, found.refusal
 	case found.user.Name != "" && found.user.Name != name, expired(found.user):
 		return nil, errors.ErrUnsupported
+	case found.user.Disabled && recheck.IsForLogin(ctx):
+		return nil, recheck.ErrDisabled
 	}
 	l := new(login)
 	if !found.user.Verified {

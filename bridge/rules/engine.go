@@ -101,6 +101,8 @@ func (e *Engine) compileFixed(all []spec.Rule) (map[string]*rule, error) {
 		r.fixed = true
 		if old := e.fixed[s.Name]; old != nil && reflect.DeepEqual(old.Rule, r.Rule) {
 			r = old
+		} else if err := checkSpaces(s); err != nil {
+			e.cfg.Logger.Warn("a rule probably has a mistake", "rule", s.Name, "error", err)
 		}
 		fixed[s.Name] = r
 	}
@@ -246,7 +248,7 @@ func (e *Engine) Tester(s spec.Rule) (func(*shoal.Message) spec.Trial, error) {
 	s.Name = cmp.Or(s.Name, "unnamed")
 	r, err := e.compile(s)
 	if err == nil {
-		err = e.checkBridges(r)
+		err = cmp.Or(e.checkBridges(r), checkSpaces(s))
 	}
 	if err != nil {
 		return nil, err

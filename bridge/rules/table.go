@@ -133,6 +133,23 @@ func (e *Engine) checkBridges(r *rule) error {
 	return nil
 }
 
+// checkSpaces refuses a filter or a topic that begins or ends with white space. MQTT allows that,
+// but nobody sees it, and the rule then matches nothing. Rules that are stored or fixed still run.
+func checkSpaces(s spec.Rule) error {
+	const mistake = "%s: %.100q begins or ends with white space; remove that"
+	for _, f := range s.Filters {
+		if strings.TrimSpace(f) != f {
+			return invalid{fmt.Errorf(mistake, "filters", f)}
+		}
+	}
+	for i, a := range s.Actions {
+		if strings.TrimSpace(a.Topic) != a.Topic {
+			return invalid{fmt.Errorf(mistake, fmt.Sprintf("actions[%d]: topic", i), a.Topic)}
+		}
+	}
+	return nil
+}
+
 // refusal is an error that matches one of package fs, without its text.
 type refusal struct {
 	kind error
@@ -155,7 +172,7 @@ func errFixed(name string) error {
 func (e *Engine) Put(ctx context.Context, s spec.Rule) (spec.Rule, error) {
 	r, err := e.compile(s)
 	if err == nil && !s.Disabled { // a rule whose bridge is gone can still be switched off
-		err = e.checkBridges(r)
+		err = cmp.Or(e.checkBridges(r), checkSpaces(s))
 	}
 	if err != nil {
 		return s, err

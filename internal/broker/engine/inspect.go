@@ -169,7 +169,7 @@ func (s *Session) Detail(payloads bool) view.ClientDetail {
 	d.Client, remote = s.summary()
 	h := s.history.Load()
 	d.Drops = h.DropCounts()
-	d.Refused = h.Refusals(func(filter string) bool { return s.subs.Get(filter) != nil })
+	d.Refused = s.refusals()
 	if paged := s.queue.Paged(); paged != nil {
 		arrived := cmp.Or(paged.ArrivedAt, s.created+s.b.clock.Correction())
 		d.OldestAge = max(0, time.Duration(s.b.clock.Wall()-arrived))

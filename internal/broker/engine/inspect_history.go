@@ -42,6 +42,11 @@ func (s *Session) recordRefusal(filter string, code packets.ReasonCode, err erro
 	s.ensureHistory().AddRefusal(r)
 }
 
+// refusals returns the refused filters that the session still lacks. The caller holds s.mu.
+func (s *Session) refusals() []view.RefusedSubscription {
+	return s.history.Load().Refusals(func(filter string) bool { return s.subs.Get(filter) != nil })
+}
+
 // recordConnect is called for a well-formed CONNECT.
 func (c *Conn) recordConnect(p *packets.Connect) {
 	c.cleanStart = p.CleanStart
@@ -90,7 +95,7 @@ func (s *Session) leaveHistory(moved bool) (remember func()) {
 	case !moved:
 		h.End = &view.End{
 			At: s.b.clock.Show(s.b.Nano()), Cause: view.EndedReplaced,
-			DisconnectReason: s.connFacts().endedBecause,
+			DisconnectReason: s.connFacts().endedBecause, Refused: s.refusals(),
 		}
 		h.End.Client, remote = s.summary()
 		switch {

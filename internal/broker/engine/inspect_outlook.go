@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	"github.com/shoalmq/shoal/internal/base/errs"
+	"github.com/shoalmq/shoal/internal/broker/recheck"
 	"github.com/shoalmq/shoal/internal/broker/rights"
 	"github.com/shoalmq/shoal/internal/broker/streamname"
 	"github.com/shoalmq/shoal/internal/broker/view"
@@ -159,6 +160,8 @@ func (s *Session) ask(ctx context.Context, r *AccessRequest) AccessAnswer {
 	p := s.lastPrincipal()
 	known := p != nil || s.lastConn != nil || s.creator.get().Known
 	realm := storedPrincipal(s.creator.get().Name).Realm
+	name, hasName := s.nameToFind()
+	isAbsent := s.conn == nil
 	s.mu.Unlock()
 	switch {
 	case isReserved(s.clientID):
@@ -171,14 +174,44 @@ func (s *Session) ask(ctx context.Context, r *AccessRequest) AccessAnswer {
 	case !known:
 		return AccessAnswer{Asked: !s.b.hasAuthorizer()}
 	}
-	if f.findAs != nil {
-		p, _ = s.b.findPrincipal(ctx, s.clientID, storedPrincipal(*f.findAs)) // nil if it is gone
+	if p != nil {
+		// A login that has ended is denied everything. As in askForAbsent, its user's rights count.
+		err := s.authorizeFor(ctx, p, r)
+		if err == nil || !isAbsent || !isRefused(ctx, s.b.review(ctx, p)) {
+			return AccessAnswer{Asked: true, Err: err}
+		}
 	}
-	if p == nil {
-		err := s.authorizeFor(ctx, &Principal{Name: f.user, Realm: realm}, r)
-		return AccessAnswer{Asked: err == nil, Err: err}
+	if hasName {
+		if found, _ := s.b.findPrincipal(ctx, s.clientID, storedPrincipal(name)); found != nil {
+			return AccessAnswer{Asked: true, Err: s.authorizeFor(ctx, found, r)}
+		}
 	}
-	return AccessAnswer{Asked: true, Err: s.authorizeFor(ctx, p, r)}
+	err := s.authorizeFor(ctx, &Principal{Name: f.user, Realm: realm}, r)
+	return AccessAnswer{Asked: err == nil, Err: err}
+}
+
+// WhyUserIsRefused says why the user of an absent client cannot connect. It returns "" if the user
+// can, or if the Authenticator cannot tell without a login.
+func (s *Session) WhyUserIsRefused(ctx context.Context) string {
+	s.mu.Lock()
+	name, isKnown := s.nameToFind()
+	isAbsent := s.conn == nil
+	s.mu.Unlock()
+	if !isAbsent || !isKnown || isReserved(s.clientID) {
+		return ""
+	}
+	named := storedPrincipal(name)
+	_, err := s.b.findPrincipal(recheck.ForLogin(ctx), s.clientID, named)
+	switch {
+	case errors.Is(err, recheck.ErrDisabled):
+		return fmt.Sprintf("its user %q is disabled", named.Name)
+	case !isRefused(ctx, err):
+		return ""
+	}
+	if _, err := s.b.lookUp(ctx, s.clientID, named); errors.Is(err, errUserGone) {
+		return fmt.Sprintf("its user %q does not exist", named.Name)
+	}
+	return ""
 }
 
 // lastPrincipal returns the principal of the present or the last connection, or nil if that was not

@@ -22,6 +22,10 @@ const Interval = time.Minute
 // password. The client's will is published only after such a refusal.
 var ErrLogInAgain = errors.New("the client has to log in again")
 
+// ErrDisabled is the answer of a source to FindPrincipal for a disabled user, if the context is
+// from ForLogin.
+var ErrDisabled = errors.New("the user is disabled")
+
 // Hub is the side of a broker.
 type Hub struct {
 	// CheckHere has the clients of this node checked again. TellOthers makes the other nodes call
@@ -34,6 +38,7 @@ type Hub struct {
 type (
 	hubKey   struct{}
 	freshKey struct{}
+	loginKey struct{}
 )
 
 // WithHub returns a context with which sources join h.
@@ -49,6 +54,15 @@ func WithFreshAnswers(ctx context.Context) context.Context {
 
 // WantsFreshAnswers reports whether ctx is from WithFreshAnswers.
 func WantsFreshAnswers(ctx context.Context) bool { return ctx.Value(freshKey{}) != nil }
+
+// ForLogin returns the context with which FindPrincipal is asked whether a user could connect.
+// Without it a disabled user is found, because its sessions go on collecting messages.
+func ForLogin(ctx context.Context) context.Context {
+	return context.WithValue(ctx, loginKey{}, true)
+}
+
+// IsForLogin reports whether ctx is from ForLogin.
+func IsForLogin(ctx context.Context) bool { return ctx.Value(loginKey{}) != nil }
 
 // ExpireAll makes the sources ask again before they use a cached answer.
 func (h *Hub) ExpireAll() {

@@ -69,6 +69,9 @@ func (e *historyEntry) size() int {
 	}
 	if end := e.End; end != nil {
 		n += len(end.Client.User) + len(end.Client.Address) + len(end.DisconnectReason)
+		for i := range end.Refused {
+			n += 64 + len(end.Refused[i].TopicFilter) + len(end.Refused[i].Reason)
+		}
 	}
 	return n
 }

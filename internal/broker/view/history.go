@@ -43,6 +43,7 @@ type End struct {
 	Cause            EndCause
 	Client           Client
 	DisconnectReason string
+	Refused          []RefusedSubscription `json:",omitempty"`
 }
 
 // EndCause says why a session has ended.

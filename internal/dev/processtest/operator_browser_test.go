@@ -57,6 +57,9 @@ func newBrowser(t *testing.T) *browser {
 	return b
 }
 
+// in returns the same tab for a subtest.
+func (b *browser) in(t *testing.T) *browser { return &browser{t, b.ctx} }
+
 func run[T any](b *browser, action chromedp.Action[T]) T {
 	b.t.Helper()
 	ctx, cancel := context.WithTimeout(b.ctx, patience)

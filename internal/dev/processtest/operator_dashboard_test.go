@@ -150,7 +150,8 @@ func useTools(b *browser, nodes []*server) {
 
 	b.open("Bans")
 	b.click("button", "Add a ban")
-	b.fill("who", markup+"\r")
+	b.fill("who", markup)
+	b.confirm("Ban anyway")
 	b.see("td .name", markup)
 	b.shoot("bans")
 	b.click("td button", "Remove")
@@ -180,7 +181,10 @@ func (b *browser) fitsAPhone(view string) {
 	require.LessOrEqual(b.t, run(b, chromedp.Evaluate[int]("document.documentElement.scrollWidth")),
 		phoneWidth, view)
 	require.Empty(b.t, run(b, chromedp.Evaluate[[]string](`[...document.querySelectorAll("td + td")]
-		.filter((cell) => cell.getBoundingClientRect().left + 1 < cell.previousSibling.getBoundingClientRect().right)
+		.filter((cell) => {
+			const own = cell.getBoundingClientRect(), before = cell.previousSibling.getBoundingClientRect();
+			return own.width > 0 && own.left + 1 < before.right && own.top + 1 < before.bottom;
+		})
 		.map((cell) => cell.textContent)`)), view)
 }
 

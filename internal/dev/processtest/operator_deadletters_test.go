@@ -60,6 +60,13 @@ func TestDeadLettersWithShoalctl(t *testing.T) {
 	s.ctl(3, "dead-letters", "resend", "shoal.rules", "--reason", "none")
 	s.ctl(3, "dead-letters", "rules")
 
+	s.ctl(0, "rules", "disable", "hot")
+	s.awaitOutput(`shoal\.rules +\S+ +stopped .* 2 `, "bridges")
+	require.Regexp(t, `shoal\.rules +hot +1 .*not JSON`, s.ctl(0, "dead-letters"))
+	require.Contains(t, s.ctl(0, "status"), "keeps 2 dead letters")
+	require.Contains(t, s.ctl(1, "dead-letters", "resend", "shoal.rules", "--all"), `"hot" is disabled`)
+
+	require.Contains(t, s.ctl(2, "rules", "set", "hot", "--filter", "in/a ", "--topic", "out"), "white space")
 	s.ctl(0, "rules", "set", "hot", "--filter", "in/#", "--topic", "out")
 	require.Contains(t, s.ctl(0, "dead-letters", "resend", "shoal.rules", "--rule", "hot"), "2 dead letters")
 	c.ExpectPublish("out", "second")

@@ -213,3 +213,32 @@ func TestRebalanceWithTheDashboard(t *testing.T) {
 	f.held.Store(false)
 	f.requireNothingLost()
 }
+
+func TestRetiringANodeWithTheDashboard(t *testing.T) {
+	longtest.Only(t, "a browser and three processes")
+	t.Parallel()
+	nodes := startCluster(t, 1_000_000)
+	f := startFleet(t, nodes)
+	b := nodes[0].dashboard()
+	b.open("Nodes")
+	const c03 = "main .card:first-of-type tbody tr:nth-child(3)"
+	b.click(c03+" button", "Drain")
+	b.see("dialog", "This sends 20 clients to the other nodes")
+	b.confirm("Drain")
+	b.see(c03+" .badge", "draining")
+	b.await(element(c03+" a", "") + `.textContent === "0"`)
+	b.see(".health .warn", "2 of 3 nodes serving")
+	b.shoot("drained")
+
+	nodes[2].Interrupt(t)
+	b.click(c03+" button", "Remove")
+	b.see("dialog", "Remove c03?")
+	b.confirm("Remove")
+	b.miss("main table b", "c03")
+	b.see(".heading", "2 voters")
+	b.shoot("removed")
+	require.NotContains(t, nodes[1].ctl(0, "nodes"), "c03")
+	b.open("Overview")
+	b.see(".health .good", "2 of 2 nodes serving")
+	f.requireNothingLost()
+}

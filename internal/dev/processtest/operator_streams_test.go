@@ -12,6 +12,7 @@ import (
 
 	"github.com/shoalmq/shoal/internal/testkit/longtest"
 	"github.com/shoalmq/shoal/internal/testkit/programtest"
+	"github.com/shoalmq/shoal/packets"
 )
 
 const readingsStream = "streams: {readings: {filters: [devices/#], max-age: 48h, max-bytes: 1GiB}}\n"
@@ -82,10 +83,91 @@ func TestStreamsInABrowser(t *testing.T) {
 	b.shoot("streams")
 	b.click("td a", "readings")
 	b.see("td .payload", "<img src=x onerror=alert(1)>")
-	b.see(".legend li", "devices/pump <b>flow</b>")
+	b.see(".chart", "devices/pump <b>flow</b>")
 	b.await(`document.querySelector(".plot canvas")?.clientHeight > 100`)
 	b.shoot("stream")
 	b.fill("filter", "devices/note\r")
 	b.miss(".plot canvas", "")
 	b.miss("td", "devices/pump")
+}
+
+func TestTheLastThousandOfAStream(t *testing.T) {
+	longtest.Only(t, "it starts a browser")
+	t.Parallel()
+	s := start(t, "-conf", write(t, "shoal.yml", readingsStream))
+	s.Await(t, started)
+	c := programtest.Connect(t, s.tcp, "c", false)
+	for i := range 1010 {
+		c.Publish(packets.QoS(i/1009), "devices/camera", fmt.Sprintf(`{"n": %d, "image": "%07000d"}`, i, 0))
+	}
+	b := s.dashboard()
+	b.visit("history?stream=readings&last=1000")
+	b.see("tbody tr:first-child", `"n": 1009,`)
+	b.see("tbody tr:nth-child(1000):last-child", `"n": 10,`)
+}
+
+// recordLabels makes window.labels have the texts that are drawn on each canvas, by the name of
+// its plot.
+const recordLabels = `{
+	window.labels = {};
+	const fillText = CanvasRenderingContext2D.prototype.fillText;
+	CanvasRenderingContext2D.prototype.fillText = function (text, x, y) {
+		const { actualBoundingBoxLeft, actualBoundingBoxAscent, actualBoundingBoxDescent } = this.measureText(text);
+		(labels[this.canvas.closest(".plot").ariaLabel.split(",")[0]] ??= []).push({
+			text, left: x - actualBoundingBoxLeft, height: (actualBoundingBoxAscent + actualBoundingBoxDescent) / devicePixelRatio,
+		});
+		fillText.call(this, text, x, y);
+	};
+}`
+
+func TestPlotsOfOrdinaryReadings(t *testing.T) {
+	longtest.Only(t, "it starts a browser")
+	t.Parallel()
+	s := start(t, "-conf", write(t, "shoal.yml", readingsStream))
+	s.Await(t, started)
+	c := programtest.Connect(t, s.tcp, "c", false)
+	c.Publish(1, "devices/7", "offline")
+	for i := range 20 {
+		c.Publish(1, "devices/7", fmt.Sprintf(`{"ts":%d,"temp":%g,"meter":%d,"leak":0.000%d,"a":1,"b":-2e21,"c":3e-9,`+
+			`"gps":{"height":%d}}`, 1799097246740+i*1000, 26.5+float64(i%4), 12345676+i, 1+i%3, i))
+	}
+	b := s.dashboard()
+	b.do(chromedp.EmulateViewport(1440, 860, chromedp.EmulateScale(2)), chromedp.Evaluate[chromedp.Void](recordLabels))
+	drawn := func(b *browser, plot, pattern string) {
+		b.t.Helper()
+		b.await(fmt.Sprintf(`labels[%q]?.some((l) => /^%s$/.test(l.text))`, plot, pattern))
+	}
+	t.Run("the size of labels", func(t *testing.T) {
+		b := b.in(t)
+		b.do(chromedp.EmulateViewport(1300, 860, chromedp.EmulateScale(2)))
+		drawn(b, "Connected clients", "2")
+		require.GreaterOrEqual(t, run(b, chromedp.Evaluate[float64](`labels["Connected clients"].at(-1).height`)), 7.0)
+		b.shoot("overview-ratio-2")
+	})
+	b.visit("history?stream=readings")
+	t.Run("scales", func(t *testing.T) {
+		b := b.in(t)
+		drawn(b, "devices/7 temp", "28")
+		drawn(b, "devices/7 meter", "12,345,680")
+		drawn(b, "devices/7 leak", `0\.0002\d*`)
+		require.Empty(t, run(b, chromedp.Evaluate[[]string](
+			`Object.values(labels).flat().filter((l) => l.left < 0 && !l.text.includes(":")).map((l) => l.text)`)))
+		b.shoot("plots")
+	})
+	t.Run("the choice of series", func(t *testing.T) {
+		b := b.in(t)
+		b.see(".series", "6 of 8 series")
+		b.see(".series", "1 message has no number")
+		b.see(`.series [aria-pressed="false"]`, "devices/7 ts")
+		b.click(".series button", "gps.height")
+		drawn(b, "devices/7 gps.height", "10")
+		b.click(".series button", "temp")
+		b.miss(".chart", "temp")
+	})
+	t.Run("on a phone", func(t *testing.T) {
+		b := b.in(t)
+		b.do(chromedp.EmulateViewport(phoneWidth, 720, chromedp.EmulateScale(2)))
+		b.await(element("td .payload", "temp") + fmt.Sprint(".getBoundingClientRect().right <= ", phoneWidth))
+		b.fitsAPhone("stream")
+	})
 }

@@ -244,6 +244,20 @@ type Ban struct {
 	Reason string    `json:"reason,omitempty" doc:"MQTT 5 clients are told"`
 }
 
+// BanEffect says whom a ban hits.
+type BanEffect struct {
+	Clients   int    `json:"clients" doc:"sessions that match, connected or not"`
+	Connected int    `json:"connected"`
+	Partial   bool   `json:"partial,omitempty" doc:"there may be more, because the search was cut short or a node did not answer"`
+	Summary   string `json:"summary" doc:"names the first clients, or a name that was probably meant"`
+}
+
+// AddedBan is a ban, with the clients that it has hit.
+type AddedBan struct {
+	Ban
+	Effect BanEffect `json:"effect"`
+}
+
 // BanRequest adds a ban.
 type BanRequest struct {
 	BanRef

@@ -24,7 +24,7 @@ type Certificate struct {
 type Bridge struct {
 	Name        string    `json:"name"`
 	Node        string    `json:"node"`
-	State       string    `json:"state" enum:"waiting standby running failed stopped" doc:"a running bridge may have a problem"`
+	State       string    `json:"state" enum:"waiting standby running failed stopped" doc:"a running bridge may have a problem; a removed one is listed as stopped while it has dead letters"`
 	Since       time.Time `json:"since,omitzero"`
 	Queued      int       `json:"queued" doc:"messages that wait or are not acknowledged"`
 	QueuedBytes int       `json:"queued_bytes"`

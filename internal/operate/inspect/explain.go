@@ -34,6 +34,7 @@ var verdicts = []string{delivered, queued, maybe, notDelivered}
 const (
 	causeNoSession        = "no_session"
 	causeBanned           = "banned"
+	causeUserRefused      = "user_refused"
 	causeTenantInactive   = "tenant_inactive"
 	causeNotServing       = "not_serving"
 	causePublishDenied    = "publish_denied"
@@ -83,18 +84,7 @@ func (in *Inspector) Explain(ctx context.Context, r ExplainRequest) (Explanation
 	}
 	x, err := askOwner(ctx, in, r.ClientID, readTimeout, in.explain, r)
 	if errors.Is(err, errs.ErrNoSession) {
-		in.addBan(&x, notDelivered, &view.Client{ClientID: r.ClientID})
-		h := in.historyOf(ctx, r.ClientID)
-		why := "It has never connected with this ClientID, or its session has ended."
-		x.Drops = h.Drops
-		if h.End != nil {
-			why = endText(h.End)
-		}
-		if tenantOf(r.ClientID) == "" && len(in.b.Tenants().Names()) > 0 {
-			why += " If it is the client of a tenant, name that too."
-		}
-		x.add(notDelivered, causeNoSession, "%q has no session. %s A session outlives its connection "+
-			"only with a Session Expiry Interval, or in MQTT 3 without Clean Session.", r.ClientID, why)
+		x = in.explainNoSession(ctx, &r)
 	} else if err != nil {
 		return Explanation{}, err
 	}
@@ -108,6 +98,28 @@ func (in *Inspector) Explain(ctx context.Context, r ExplainRequest) (Explanation
 	x.conclude(r.ClientID)
 	x.useOwnNames(&r)
 	return x, nil
+}
+
+// explainNoSession explains by what the nodes remember of the client's last session.
+func (in *Inspector) explainNoSession(ctx context.Context, r *ExplainRequest) (x Explanation) {
+	h := in.historyOf(ctx, r.ClientID)
+	x.Drops = h.Drops
+	last := view.End{Client: view.Client{ClientID: r.ClientID}}
+	why := "It has never connected with this ClientID, or its session has ended."
+	if h.End != nil {
+		last = *h.End
+		why = endText(h.End)
+	}
+	in.addBan(&x, notDelivered, &last.Client)
+	if tenantOf(r.ClientID) == "" && len(in.b.Tenants().Names()) > 0 {
+		why += " If it is the client of a tenant, name that too."
+	}
+	if !x.addRefusals(last.Refused, r.Topic) {
+		why += nearRefusalText(last.Refused, nil, r.Topic) + " A session outlives its connection " +
+			"only with a Session Expiry Interval, or in MQTT 3 without Clean Session."
+	}
+	x.add(notDelivered, causeNoSession, "%q has no session. %s", r.ClientID, why)
+	return x
 }
 
 // conclude takes the verdict from the first of the worst findings.
@@ -169,6 +181,10 @@ func (in *Inspector) serveMayPublish(ctx context.Context, r ExplainRequest) (Fin
 	}
 	ctx, cancel := context.WithTimeout(ctx, authorizerTimeout)
 	defer cancel()
+	if why := s.WhyUserIsRefused(ctx); why != "" {
+		return finding(notDelivered, causeUserRefused, "The publisher %q cannot connect: %s.",
+			r.Publisher, why), nil
+	}
 	a := s.MayPublish(ctx, r.Topic, r.QoS.Value, r.Retain)
 	f := publishFinding(ctx, &r, a, "not all of its user is known")
 	f.Text += rewrittenText(s, r.Publisher, r.Topic)
@@ -215,6 +231,8 @@ type explainer struct {
 	r       *ExplainRequest
 	detail  view.ClientDetail
 	present bool // the client is connected
+	// userRefused says why the user of an absent client cannot connect, or is "".
+	userRefused string
 }
 
 func (in *Inspector) serveExplain(ctx context.Context, r ExplainRequest) (Explanation, error) {
@@ -230,6 +248,7 @@ func (in *Inspector) serveExplain(ctx context.Context, r ExplainRequest) (Explan
 	x.Client = &x.detail.Client
 	x.Drops = x.detail.Drops
 	x.present = x.detail.Connection != nil
+	x.userRefused = s.WhyUserIsRefused(ctx)
 	x.checkSession(in.beginningText(s.Beginning(), &h))
 	if f, isHandler := in.readByHandler(r.ClientID); isHandler {
 		x.checkHandler(ctx, f)
@@ -246,7 +265,21 @@ func (in *Inspector) serveExplain(ctx context.Context, r ExplainRequest) (Explan
 	} else if usable := x.checkSubscriptions(ctx); len(usable) > 0 {
 		x.checkCopies(usable)
 	}
+	x.addRefusedUser()
 	return x.Explanation, nil
+}
+
+// addRefusedUser says so if the user cannot connect. That comes right after the session, because it
+// is the reason why the client is away.
+func (x *explainer) addRefusedUser() {
+	if x.userRefused == "" {
+		return
+	}
+	f := finding(queued, causeUserRefused, "%q cannot connect: %s.", x.r.ClientID, x.userRefused)
+	if slices.ContainsFunc(x.Findings, isLostThroughAbsence) {
+		f.Verdict = notDelivered
+	}
+	x.Findings = slices.Insert(x.Findings, 1, f)
 }
 
 func (x *explainer) checkSession(beginning string) {
@@ -265,15 +298,7 @@ func (x *explainer) checkSession(beginning string) {
 // checkMissingSubscription finds out why the client has no subscription for the topic.
 func (x *explainer) checkMissingSubscription(ctx context.Context, subs []view.ClientSubscription) {
 	id, topic := x.r.ClientID, x.r.Topic
-	refused := false
-	for _, r := range slices.Backward(x.detail.Refused) {
-		filter := r.TopicFilter
-		if topics.ValidateFilter(filter) == nil && topics.Match(matchOf(filter), topic) {
-			refused = true
-			x.add(notDelivered, causeSubscribeDenied, "%s When that is corrected, the client must "+
-				"subscribe again.", refusalText(&r))
-		}
-	}
+	refused := x.addRefusals(x.detail.Refused, topic)
 	exact := view.ClientSubscription{TopicFilter: topic, QoS: x.r.QoS.Value}
 	a := x.s.MayReceive(ctx, &exact, topic)
 	if !refused && a.Asked && a.Err != nil && verdictOf(ctx, a.Err) == notDelivered {
@@ -287,17 +312,41 @@ func (x *explainer) checkMissingSubscription(ctx context.Context, subs []view.Cl
 			x.Nearest, difference(strings.TrimPrefix(matchOf(x.Nearest), prefix),
 				strings.TrimPrefix(topic, prefix)))
 	}
-	// A filter with a typing error is often refused, because no rule allows it or it is invalid.
-	for _, r := range x.detail.Refused {
+	if !refused {
+		text += nearRefusalText(x.detail.Refused, subs, topic)
+	}
+	x.add(notDelivered, causeNoMatchingFilter, "%s%s", text, rewrittenText(x.s, id, topic))
+}
+
+// addRefusals adds a finding for each refused filter that matches a topic, and reports whether
+// there is one.
+func (x *Explanation) addRefusals(refused []view.RefusedSubscription, topic string) (found bool) {
+	for _, r := range slices.Backward(refused) {
+		filter := r.TopicFilter
+		if topics.ValidateFilter(filter) == nil && topics.Match(matchOf(filter), topic) {
+			found = true
+			x.add(notDelivered, causeSubscribeDenied, "%s When that is corrected, the client must "+
+				"subscribe again.", refusalText(&r))
+		}
+	}
+	return found
+}
+
+// nearRefusalText describes a refused filter that is nearer to a topic than all of subs, or returns
+// "". A filter with a typing error is often refused, because no rule allows it or it is invalid.
+func nearRefusalText(refused []view.RefusedSubscription, subs []view.ClientSubscription,
+	topic string,
+) string {
+	for _, r := range refused {
 		subs = append(subs, view.ClientSubscription{TopicFilter: r.TopicFilter})
 	}
 	closest := nearest(subs, topic)
-	for _, r := range x.detail.Refused {
-		if r.TopicFilter == closest && !refused {
-			text += " " + refusalText(&r)
+	for _, r := range refused {
+		if r.TopicFilter == closest {
+			return " " + refusalText(&r)
 		}
 	}
-	x.add(notDelivered, causeNoMatchingFilter, "%s%s", text, rewrittenText(x.s, id, topic))
+	return ""
 }
 
 func refusalText(r *view.RefusedSubscription) string {
@@ -348,6 +397,8 @@ func (x *explainer) checkSubscription(ctx context.Context, sub *view.ClientSubsc
 	case sub.NoLocal && x.r.Publisher == id:
 		return finding(notDelivered, causeNoLocal, "%q has subscribed to %q with No Local, so it does "+
 			"not get its own messages.", id, filter)
+	case !a.Asked && x.userRefused != "": // a refusal would be about the user, and not the filter
+		return finding(delivered, "", "The subscription %q matches.", filter)
 	case !a.Asked && a.Err != nil && !a.Restricted:
 		return finding(delivered, "", "The subscription %q matches. The rights of %q are checked again "+
 			"when it connects: only the name of its user is known, and for that alone the Authorizer "+

@@ -70,6 +70,7 @@ func TestFormat(t *testing.T) {
 			{"what nodes have in common", common{[]string{"extension"}, map[string]string{"setting": digest("value")}}},
 			{"sample", inventory.Sample{Nodes: []inventory.Counters{{Dropped: map[string]uint64{"reason": 1}}}}},
 			{"history", view.History{Beginning: &view.Beginning{}, End: &view.End{}}},
+			{"end with a refused subscription", view.End{Refused: []view.RefusedSubscription{{}}}},
 		} {
 			data, err := json.Marshal(sample.value)
 			require.NoError(t, err)

@@ -62,6 +62,7 @@ func addDrops(d *view.ClientDetail, h *view.History) {
 func endedClient(h *view.History) view.ClientDetail {
 	d := view.ClientDetail{Client: h.End.Client, DisconnectReason: h.End.DisconnectReason}
 	d.State = view.Ended
+	d.Refused = h.End.Refused
 	d.ExpiresAt = h.End.At
 	d.Subscriptions = 0
 	d.Queued = 0

@@ -75,6 +75,9 @@ type Source interface {
 	// NamedQueues and Handlers describe the program's subscriptions on this node.
 	NamedQueues() []metrics.NamedQueue
 	Handlers() []metrics.Handler
+	// LeftLetters describes the dead letters on this node whose bridge or subscription the node
+	// does not have, each as a bridge that is stopped.
+	LeftLetters() []Bridge
 	// HistoriesPage lists the sessions of streams whose ClientIDs begin with prefix. Histories
 	// returns all pages, or an error if a node does not answer.
 	HistoriesPage(ctx context.Context, prefix, cursor string, limit int) (HistoriesPage, error)

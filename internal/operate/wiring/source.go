@@ -62,6 +62,8 @@ func (s source) NamedQueues() []metrics.NamedQueue { return s.p.Consumers.Queues
 
 func (s source) Handlers() []metrics.Handler { return s.p.Consumers.Handlers() }
 
+func (s source) LeftLetters() []inventory.Bridge { return s.p.leftLetters() }
+
 func (s source) HasUsers() bool { return s.p.cfg.HasUsers() }
 
 func (s source) Hooks() []any { return s.p.cfg.Hooks }

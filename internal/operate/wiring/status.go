@@ -5,8 +5,11 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"strings"
 
+	"github.com/shoalmq/shoal/internal/broker/engine"
 	"github.com/shoalmq/shoal/internal/broker/streamname"
+	"github.com/shoalmq/shoal/internal/operate/bridges"
 	"github.com/shoalmq/shoal/internal/operate/consumers"
 	"github.com/shoalmq/shoal/internal/operate/inspect"
 	"github.com/shoalmq/shoal/internal/operate/inventory"
@@ -71,7 +74,24 @@ func describeNames(names []string) string {
 	return fmt.Sprint(slices.Compact(names))
 }
 
-// describeBridges describes the bridges, and the consumers with dead letters on this node.
+// describeBridges describes the bridges, and all others with dead letters on this node.
 func (p *Program) describeBridges() []inventory.Bridge {
-	return append(p.Bridges.Describe(), p.Consumers.AsBridges()...)
+	return slices.Concat(p.Bridges.Describe(), p.Consumers.AsBridges(), p.leftLetters())
+}
+
+// leftLetters implements inventory.Source.LeftLetters.
+func (p *Program) leftLetters() (list []inventory.Bridge) {
+	p.b.Sessions().From(engine.DeadLettersPrefix, func(s *engine.Session) bool {
+		name, hasLetters := strings.CutPrefix(s.ClientID(), engine.DeadLettersPrefix)
+		if !hasLetters || p.KeepsDeadLetters(name) {
+			return hasLetters
+		}
+		if n, bytes := p.b.QueueSize(s.ClientID()); n > 0 {
+			list = append(list, inventory.Bridge{
+				Name: name, State: string(bridges.Stopped), DeadLetters: n, DeadLetterBytes: bytes,
+			})
+		}
+		return true
+	})
+	return list
 }

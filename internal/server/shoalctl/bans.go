@@ -71,6 +71,7 @@ func seconds(flag string, d time.Duration) (int, error) {
 func (c *ctl) addBan() *cobra.Command {
 	var r api.BanRequest
 	var duration time.Duration
+	var dryRun bool
 	cmd := c.command("add", "Disconnect and refuse a ClientID, a user or a network",
 		func(ctx context.Context, _ []string) error {
 			n, err := seconds("--for", duration)
@@ -78,9 +79,19 @@ func (c *ctl) addBan() *cobra.Command {
 				return err
 			}
 			r.Seconds = uint32(n) //nolint:gosec // seconds has checked it
-			ban, err := call[api.Ban](ctx, c, http.MethodPost, "/bans", r)
+			if dryRun {
+				return c.previewBan(ctx, r.BanRef)
+			}
+			told, err := c.confirmBan(ctx, r.BanRef)
 			if err != nil {
 				return err
+			}
+			ban, err := call[api.AddedBan](ctx, c, http.MethodPost, "/bans", r)
+			if err != nil {
+				return err
+			}
+			if !told && !c.json && ban.Effect.Summary != "" {
+				c.note("%s", sentence(ban.Effect.Summary))
 			}
 			kind, name := banned(ban.BanRef)
 			if ban.Until.IsZero() {
@@ -91,7 +102,31 @@ func (c *ctl) addBan() *cobra.Command {
 	c.banFlags(cmd, &r.BanRef)
 	cmd.Flags().DurationVar(&duration, "for", 0, "how long, such as 30m (default: until it is removed)")
 	cmd.Flags().StringVar(&r.Reason, "reason", "", "`text` for the list, and for MQTT 5 clients")
+	cmd.Flags().BoolVar(&dryRun, "dry-run", false, "only say which clients the ban would hit")
 	return cmd
+}
+
+func (c *ctl) previewBan(ctx context.Context, ref api.BanRef) error {
+	e, err := get[api.BanEffect](ctx, c, "/bans/preview", ref)
+	if err != nil {
+		return err
+	}
+	return c.done(e, "%s Nothing was changed.", sentence(e.Summary))
+}
+
+// confirmBan says at a terminal whom a ban hits, and asks whether to add it. A script is not
+// stopped. told reports whether the user has seen the clients.
+func (c *ctl) confirmBan(ctx context.Context, ref api.BanRef) (told bool, _ error) {
+	if c.yes || !isTerminal(c.in) {
+		return false, nil
+	}
+	e, err := get[api.BanEffect](ctx, c, "/bans/preview", ref)
+	if err != nil {
+		return false, nil //nolint:nilerr // the server is older, or the ban gets the same error
+	}
+	c.note("%s", sentence(e.Summary))
+	kind, name := banned(ref)
+	return true, c.confirm(ctx, "ban the %s %s", kind, name)
 }
 
 func (c *ctl) removeBan() *cobra.Command {

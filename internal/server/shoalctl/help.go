@@ -73,7 +73,7 @@ limits, sessions, messages or traffic.`
 const aboutDeadLetters = `BRIDGE is a bridge, shoal.rules for the message rules, or subscription/NAME.
 
 If a bridge moves to another node while it resends, repeat the command. The dead letters of a
-removed bridge are listed only if you name it, and cannot be resent until it is back.
+removed bridge or a disabled message rule stay listed, and can be resent once it is back.
 
 Dead letters are the queue of the session $shoal/dead-letters/NAME, even with QoS 0. While the store
 is full or fails, the messages stay in the bridge's own session, and are tried again every 30 s.

@@ -295,7 +295,8 @@ func (l listing[T]) write(ctx context.Context, c *ctl) error {
 		_, err = io.WriteString(c.out, "\n]\n")
 	case written == 0:
 		c.note("No %s found.", l.noun)
-	case l.paging.Cursor != "":
+	}
+	if written > 0 && l.paging.Cursor != "" {
 		c.note("These are the first %d; more may follow.", written)
 	}
 	slices.Sort(missing)
