@@ -216,7 +216,7 @@ func (s *Streams) Subscribed(e shoal.SubscribedEvent) {
 //go:noinline
 func (s *Streams) Connected(e shoal.ConnectedEvent) {
 	p := partsOf(s)
-	session := p.engine.Sessions().Live(e.Client.ClientID)
+	session := p.engine.Sessions().Peek(e.Client.ClientID)
 	if session == nil || !e.SessionPresent {
 		return
 	}

@@ -73,7 +73,7 @@ const lastSaveTimeout = 2 * time.Second
 
 // Run implements consumers.Feed.
 func (f *feed) Run(ctx context.Context, sub *inproc.Subscription) {
-	s := f.p.engine.Sessions().Live(sub.ClientID())
+	s := f.p.engine.Sessions().Peek(sub.ClientID())
 	if s == nil {
 		return // the subscription has ended
 	}

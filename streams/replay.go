@@ -53,7 +53,7 @@ func (p *parts) newReplay(info *shoal.ClientInfo, filter string) (*replay, error
 	if err != nil {
 		return nil, err
 	}
-	session := p.engine.Sessions().Live(info.ClientID)
+	session := p.engine.Sessions().Peek(info.ClientID)
 	if session == nil {
 		return nil, engine.ErrSessionBusy
 	}

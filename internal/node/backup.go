@@ -68,7 +68,7 @@ func (n *clusterNode) ImportSessions(ctx context.Context, list []engine.Failover
 		return err
 	}
 	for i := range own {
-		if s := n.b.Sessions().Get(own[i].ClientID); s != nil {
+		if s := n.b.Sessions().Wake(own[i].ClientID); s != nil {
 			s.StoreImported()
 		}
 	}

@@ -192,7 +192,7 @@ func (q *adoptions) readAll(a *adoption) {
 		if woken%readTogether == 0 && n.reader.awaitAll(a.ctx) != nil {
 			return
 		}
-		n.b.Sessions().Get(in.ClientID)
+		n.b.Sessions().Wake(in.ClientID)
 		woken++
 	}
 	_ = n.reader.awaitAll(a.ctx) // the adoption ends in any case

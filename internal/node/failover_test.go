@@ -82,7 +82,7 @@ func TestCleanStartWaitsForTheRestoredSession(t *testing.T) {
 		close(begun)
 		synctest.Wait()
 		require.NotNil(t, found)
-		require.Same(t, n.b.Sessions().Get("x"), found)
+		require.Same(t, n.b.Sessions().Wake("x"), found)
 
 		late := n.newSession("x") // for example because the store could not be read until now
 		require.False(t, n.b.Sessions().Internals().PutAfter(nil, late))
@@ -136,7 +136,7 @@ func TestMessageIsRoutedWhileASessionIsRestored(t *testing.T) {
 		n.Routing().Leave(entered)
 		batch.Release()
 		synctest.Wait()
-		s := n.b.Sessions().Get("s")
+		s := n.b.Sessions().Wake("s")
 		require.Len(t, numbers(s), 1)
 		stopExpiry(s)
 		n.cancel()
@@ -235,11 +235,11 @@ func TestSessionsOfALateFailoverAreOutdated(t *testing.T) {
 	n.useCluster(p)
 
 	n.runFailover(n.failovers.queue[0])
-	require.NotNil(t, n.b.Sessions().Get("m"))
+	require.NotNil(t, n.b.Sessions().Wake("m"))
 	n.proposeChanges()
 	require.Empty(t, *p.proposed)
 	n.DiscardAll()
-	require.Nil(t, n.b.Sessions().Get("m"))
+	require.Nil(t, n.b.Sessions().Wake("m"))
 }
 
 // Guarantee 6: a retained message that is being routed when the node is evicted must not wait for
@@ -276,7 +276,7 @@ func TestSessionsOfTheNextMembershipAreNotOutdated(t *testing.T) {
 	}
 	n.persistentSession("new")
 	for _, id := range []string{"own", "of x", "new"} {
-		s := n.b.Sessions().Get(id)
+		s := n.b.Sessions().Wake(id)
 		require.False(t, s.IsOutdated(), id)
 		stopExpiry(s)
 	}
@@ -352,7 +352,7 @@ func TestMoveDoesNotReplaceARestoredSession(t *testing.T) {
 	s, _, err := n.BeginFetch("m", emptyOffer())
 	require.ErrorIs(t, err, engine.ErrRetryMove)
 	n.DiscardFetched(s)
-	require.Same(t, successor, n.b.Sessions().Get("m"))
+	require.Same(t, successor, n.b.Sessions().Wake("m"))
 	require.Equal(t, engine.PhaseRestoring, successor.Phase())
 }
 
@@ -381,9 +381,9 @@ func TestRestoredSessionReplacesOneThatArrivesMeanwhile(t *testing.T) {
 			*successor.Internals().Phase = engine.PhaseRestoring
 			n.register(first)
 			n.Cluster.Internals().PutRestored(nil, successor)
-			require.Equal(t, stays, n.b.Sessions().Get("m") == first)
+			require.Equal(t, stays, n.b.Sessions().Wake("m") == first)
 			require.Equal(t, stays, first.Phase().Internals().Lives())
-			require.Equal(t, !stays, n.b.Sessions().Get("m") == successor)
+			require.Equal(t, !stays, n.b.Sessions().Wake("m") == successor)
 			require.Equal(t, !stays, successor.Phase().Internals().Lives())
 		})
 	}

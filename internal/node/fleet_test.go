@@ -149,7 +149,7 @@ func TestFailoverMakesNoAbsentSessionLive(t *testing.T) {
 		m := n.b.Metrics()
 		require.Equal(t, []int{300, 300}, []int{m.Sessions, m.SessionSubscriptions})
 		n.b.Sessions().From("", func(s *engine.Session) bool {
-			require.Nil(t, n.b.Sessions().Live(s.ClientID()))
+			require.False(t, n.b.Sessions().IsAwake(s.ClientID()))
 			return true
 		})
 	})
@@ -160,10 +160,10 @@ func TestClientThatReturnsHasItsSessionAdoptedOnce(t *testing.T) {
 		n := succeedFleet(t)
 		n.adoptions.hurry(9, "device-99")
 		require.Equal(t, 1, n.b.Metrics().Sessions)
-		s := n.b.Sessions().Get("device-99")
+		s := n.b.Sessions().Wake("device-99")
 		n.Spawn(n.failovers.run)
 		require.NoError(t, n.AwaitFailovers(t.Context(), 9))
-		require.Same(t, s, n.b.Sessions().Get("device-99"))
+		require.Same(t, s, n.b.Sessions().Wake("device-99"))
 		require.Equal(t, 300, n.b.Metrics().Sessions)
 	})
 }

@@ -100,7 +100,7 @@ func TestRelayedDuringAFailover(t *testing.T) {
 				}()
 				time.Sleep(2 * relayTimeout)
 				synctest.Wait()
-				m := n.b.Sessions().Get("m")
+				m := n.b.Sessions().Wake("m")
 				require.NotNil(t, m)
 				require.True(t, acknowledged)
 				require.Equal(t, 1, m.Queue().Len(),

@@ -37,7 +37,7 @@ func TestNewSessionWaitsUntilTheGroupHasWhatTheLastOneLeft(t *testing.T) {
 			return err
 		},
 		"while the session ends": func(ctx context.Context, n *testNode) error {
-			_, _, err := n.b.Internals().TakeSession(ctx, "m", fsm.Creator{}, n.b.Sessions().Get("m"), true, false)
+			_, _, err := n.b.Internals().TakeSession(ctx, "m", fsm.Creator{}, n.b.Sessions().Wake("m"), true, false)
 			return err
 		},
 	}
@@ -75,7 +75,7 @@ func connectDuringRedelivery(t *testing.T, ended bool,
 	time.Sleep(time.Minute)
 	require.True(t, isStored(), "if this node fails now, nobody has the message")
 	require.ErrorContains(t, err, "still ending")
-	require.Same(t, m, n.b.Sessions().Get("m"))
+	require.Same(t, m, n.b.Sessions().Wake("m"))
 
 	sent := n.takeBatches()
 	require.Len(t, sent, 1)

@@ -197,7 +197,7 @@ func (j joinAttempt) restoreClaimed(ctx context.Context, own []engine.FailoverSe
 			return 0, membership.ErrEvicted
 		}
 		for i := range some {
-			if s := n.b.Sessions().Get(some[i].ClientID); s != nil && n.replicateRestored(s) {
+			if s := n.b.Sessions().Wake(some[i].ClientID); s != nil && n.replicateRestored(s) {
 				count++
 			}
 		}

@@ -93,15 +93,15 @@ func TestRestoredSessionIsStoredBeforeItHasSuccessors(t *testing.T) {
 		go n.failovers.run()
 		go func() { _, _ = joinAttempt{n: n.clusterNode}.restoreSessions(n.Context()) }()
 		synctest.Wait()
-		require.Equal(t, 1, n.b.Sessions().Get("m").Queue().Len())
-		n.b.Sessions().Get("m").Queue().Entries(func(e *core.Entry) {
+		require.Equal(t, 1, n.b.Sessions().Wake("m").Queue().Len())
+		n.b.Sessions().Wake("m").Queue().Entries(func(e *core.Entry) {
 			require.Nil(t, e.Msg.Origin, "the moments of the last cluster mean nothing in this one")
 		})
 		require.Nil(t, n.State().Stored("self", "m"))
 		commit(t.Context(), log)
 		synctest.Wait()
 		require.NotNil(t, n.State().Stored("self", "m"))
-		n.b.Sessions().Get("m").Internals().StopExpiry()
+		n.b.Sessions().Wake("m").Internals().StopExpiry()
 		n.cancel()
 	})
 }
@@ -202,7 +202,7 @@ func TestRestorerThatWasEvictedDoesNotGoOn(t *testing.T) {
 			close(goOn)
 			time.Sleep(time.Second)
 			require.True(t, n.Serving(), at)
-			require.Nil(t, n.b.Sessions().Get("m"), at)
+			require.Nil(t, n.b.Sessions().Wake("m"), at)
 			require.False(t, n.State().IsOwner("self", "m"), at)
 			for range n.b.RetainedStore().All {
 				require.Fail(t, "the old retained message was restored", at)
@@ -248,7 +248,7 @@ func TestRestoredSessionEndsWhenItsNodeServes(t *testing.T) {
 
 		n.Spawn(n.Routes().Run)
 		time.Sleep(time.Minute)
-		require.Nil(t, n.b.Sessions().Get("m"))
+		require.Nil(t, n.b.Sessions().Wake("m"))
 		require.Nil(t, n.State().Placement("m"))
 	})
 }
@@ -315,7 +315,7 @@ func TestSuccessorEndsNoSessionWhileTheStoreIsRestored(t *testing.T) {
 				{ClientID: "m", Placement: *o, Stored: new(fsm.Session)},
 			}})
 			time.Sleep(time.Minute)
-			s := n.b.Sessions().Get("m")
+			s := n.b.Sessions().Wake("m")
 			require.Equal(t, restored, s == nil)
 			n.b.Sessions().Internals().StopTimers()
 		})

@@ -117,7 +117,7 @@ func (p sharedPlacement) loadAdopted(in *engine.FailoverSession, at int64) (bool
 // loadOne reads one session. It repeats this until the store answers, or the session no longer
 // belongs to this node. It calls failed after each attempt that fails.
 func (n *clusterNode) loadOne(in *engine.FailoverSession, reroutableAt int64, failed func()) bool {
-	if s := n.b.Sessions().Get(in.ClientID); s != nil && n.IsCurrent(s) {
+	if s := n.b.Sessions().Wake(in.ClientID); s != nil && n.IsCurrent(s) {
 		return false
 	}
 	for began, logged := time.Now(), false; ; logged = true {

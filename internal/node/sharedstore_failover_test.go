@@ -211,7 +211,7 @@ func TestStoreStopsWhileANewClusterReadsIt(t *testing.T) {
 		go n.failovers.run()
 		go func() { _, _ = joinAttempt{n: n.clusterNode}.restoreSessions(n.Context()) }()
 		time.Sleep(4 * kv.FailureTimeout)
-		restored := n.b.Sessions().Get("m")
+		restored := n.b.Sessions().Wake("m")
 		require.NotNil(t, restored)
 		lockSession(restored)
 		stopExpiry(restored)

@@ -32,12 +32,12 @@ func restoreUnread(n *testNode, replicated *fsm.Session) (read func(*fsm.Session
 	n.reader.workers = loaders // so that none is started
 	n.reader.isWatched = true
 	n.Adopt(in, n.BeginAdoption())
-	u := n.b.Sessions().Get("m").Unread()
+	u := n.b.Sessions().Wake("m").Unread()
 	return func(stored *fsm.Session) *engine.Session {
 		applyLoaded(in, stored)
 		u.Fill(in)
 		u.FinishRestore()
-		s := n.b.Sessions().Get("m")
+		s := n.b.Sessions().Wake("m")
 		stopExpiry(s)
 		return s
 	}
@@ -91,7 +91,7 @@ func TestUnreadSessionRemembersMessagesOnlyIfACopyCanCome(t *testing.T) {
 		n.reader.workers = loaders // so that none is started
 		n.reader.isWatched = true
 		n.Adopt(in, n.BeginAdoption())
-		s := n.b.Sessions().Get("m")
+		s := n.b.Sessions().Wake("m")
 		u := s.Unread()
 
 		batch := n.b.NewBatch()

@@ -169,11 +169,10 @@ func (n *clusterNode) ownedSession(ctx context.Context, id string) (*engine.Sess
 	if err := n.awaitRestored(ctx, id); err != nil {
 		return nil, err
 	}
-	if s := n.b.Sessions().Get(id); s != nil && !s.IsElsewhere() {
+	if s := n.b.Sessions().Wake(id); s != nil && !s.IsElsewhere() {
 		if s.HasEnded() {
 			return nil, s.AwaitCleared(ctx)
 		}
-		s.Activate()
 		return s, nil
 	}
 	in := n.State().Stored(n.Name(), id)

@@ -56,7 +56,7 @@ func TestSessionStaysWhereItsMoveMayBeCommittedYet(t *testing.T) {
 			}
 			(*p.made)[0].done(tc.result, tc.err)
 			n.publishHere("2")
-			require.Equal(t, tc.stays, n.b.Sessions().Get("m") == s)
+			require.Equal(t, tc.stays, n.b.Sessions().Wake("m") == s)
 			if tc.stays {
 				require.Equal(t, 2, s.Queue().Len())
 				require.NotZero(t, *s.Internals().ExpiresAt, "it expires, since nobody has it")

@@ -55,6 +55,10 @@ func (n *clusterNode) offer(ctx context.Context, id string, epoch uint64,
 	if !stores && n.storeRefuses(id) {
 		return membership.NewAnswer(engine.AnswerStoreUnavailable), nil
 	}
+	if err := s.CatchUp(ctx); err != nil {
+		return nil, err
+	}
+	s.Activate()
 	return n.offerInOrder(ctx, s)
 }
 
@@ -85,10 +89,7 @@ func (n *clusterNode) currentSession(ctx context.Context, id string, cleanStart 
 	if err := n.awaitRestored(ctx, id); err != nil {
 		return nil, err
 	}
-	if err := n.b.Sessions().Wake(id).TakeInTurn(ctx); err != nil {
-		return nil, err
-	}
-	if s := n.b.Sessions().Get(id); s == nil || s.HasEnded() {
+	if s := n.b.Sessions().Wake(id); s == nil || s.HasEnded() {
 		if s != nil {
 			if err := s.AwaitCleared(ctx); err != nil {
 				return nil, err
@@ -126,6 +127,7 @@ func (n *clusterNode) transfer(ctx context.Context, id string, epoch uint64,
 	if s == nil {
 		return membership.NewAnswer(engine.AnswerNoSession), nil
 	}
+	s.Activate() // it may have slept since the offer
 	if err := s.AwaitQuiescent(ctx); err != nil {
 		return nil, err
 	}

@@ -176,7 +176,7 @@ func fetchFromX(n *testNode, asked func(kind byte, old *engine.Session)) (s *eng
 		case membership.CallFetch:
 			if first {
 				first = false
-				n.b.Sessions().Get("m").Internals().Collect(core.Entry{QoS: 2, Msg: &core.Message{
+				n.b.Sessions().Wake("m").Internals().Collect(core.Entry{QoS: 2, Msg: &core.Message{
 					ID: engine.MsgID{Origin: 1, Number: engine.MaxDuplicates}, TopicName: "t", QoS: 2,
 				}}, "", nil)
 			}
@@ -231,7 +231,7 @@ func TestPreviousOwnerStoresWhatWasCollected(t *testing.T) {
 		useSharedStore(n.clusterNode)
 		_, kinds := fetchFromX(n, func(kind byte, _ *engine.Session) {
 			if kind == membership.CallStoreRouted {
-				require.NotNil(t, *n.b.Sessions().Get("m").Internals().Move(), "later messages wait for this node")
+				require.NotNil(t, *n.b.Sessions().Wake("m").Internals().Move(), "later messages wait for this node")
 			}
 		})
 		require.Equal(t, membership.CallStoreRouted, kinds[len(kinds)-1])

@@ -206,6 +206,7 @@ func TestSessionsTakeTheBroadcastsOfAListThatOverflows(t *testing.T) {
 		w.publish(0, "all", all[10:]...)
 		time.Sleep(time.Second)
 		require.GreaterOrEqual(t, w.queuedOn(1), 2*len(all)-16, "at most 16 count once")
+		require.LessOrEqual(t, w.queuedOn(1), 2*len(all)-8, "only the oldest have left the list")
 		w.crash(1)
 		w.gets("a", all)
 		w.gets("b", all)

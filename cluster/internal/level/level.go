@@ -35,6 +35,7 @@ const Max = 255
 //   - A session that has lost a message has a mark; see session.LossID.
 //   - A restore asks the nodes to let new clients wait.
 //   - A node gives the handler of another node a batch of messages.
+//   - An entry says that it was taken from the list of broadcasts; see session.Entry.Listed.
 func Own() Range { return Range{Oldest: release.OldestLevel, Newest: release.FormatLevel} }
 
 // Override is an optional interface of a cluster's Network, for tests of upgrades in which a

@@ -29,7 +29,8 @@ import (
 // outdated rights of its sessions checked, for which they need not take it. A session takes its
 // broadcasts only if that check would otherwise change an earlier decision, or if one is denied.
 // Nothing else stores these decisions. So a broadcast that is left after a restart or a failover
-// counts as an older message, for which only a stored suspension matters.
+// counts as an older message, for which only a stored suspension matters. auth_pass.go lets the
+// checks come before the next change of rights.
 //
 // None of this is needed to keep a message from a client that may not read it; see auth_gate.go.
 
@@ -93,14 +94,11 @@ func (s *Session) changesMissed(r checkResult) bool {
 // deniedClients returns the ClientIDs of the sessions that lie before one of some broadcasts, and
 // whose subscription matches it but is denied its topic.
 func (b *Broker) deniedClients(list []*broadcast.Broadcast) iter.Seq[string] {
-	lastByTopic := make(map[string]uint64)
-	for _, bc := range list {
-		lastByTopic[bc.Msg.TopicName] = max(lastByTopic[bc.Msg.TopicName], bc.Number)
-	}
+	byTopic := lastByTopic(list)
 	r := &b.sessions
 	isDenied := func(p chunks.Pair) bool {
 		position := r.positionOf(p.Member).lastBroadcast
-		for topic, last := range lastByTopic {
+		for topic, last := range byTopic {
 			if position < last && topics.Match(p.Filter, topic) &&
 				!r.isGranted(p, rights.Message{Topic: topic}) {
 				return true

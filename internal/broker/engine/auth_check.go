@@ -6,6 +6,7 @@ import (
 	"maps"
 	"slices"
 	"strings"
+	"sync"
 	"time"
 
 	"github.com/shoalmq/shoal/internal/base/errs"
@@ -65,6 +66,7 @@ func (b *Broker) Sources() *recheck.Hub { return &b.sources }
 // It does not wait for that.
 func (b *Broker) CheckClients() {
 	b.authzEpoch.Add(1)
+	b.beginPass()
 	syncx.Notify(b.rightsChanged)
 }
 
@@ -76,8 +78,10 @@ func (b *Broker) runAuthorizationChecks() {
 	defer tick.Stop()
 	for {
 		var due iter.Seq[*Session]
+		var pass *rightsPass
 		select {
 		case <-b.rightsChanged:
+			pass = b.rightsPass.Load()
 			due = b.allOutdated()
 		case <-tick.C:
 			due = b.sessionsToCheck((*Session).expireRestrictions, (*references).isCheckedAgain)
@@ -88,16 +92,23 @@ func (b *Broker) runAuthorizationChecks() {
 		case <-b.life.Done():
 			return
 		}
+		running := new(sync.WaitGroup)
 		for s := range due {
 			if b.life.Err() != nil {
 				return
 			}
-			pool.run(func() {
+			pool.run(running, func() {
 				if c := s.beginCheck(); c != nil {
 					c.checkAuthorization()
 				} else {
 					s.checkWoken()
 				}
+			})
+		}
+		if pass != nil {
+			b.wg.Go(func() {
+				running.Wait()
+				pass.end()
 			})
 		}
 	}
@@ -143,9 +154,10 @@ func (b *Broker) sessionsToCheck(isDue func(*Session) bool, wakes func(*referenc
 // allOutdated returns the sessions that are checked after InvalidateAuthorization.
 func (b *Broker) allOutdated() iter.Seq[*Session] {
 	first := b.sessionsToCheck((*Session).needsCheck, (*references).isRestricted)
-	withLogins := func(yield func(string) bool) {
+	checksAll := b.awaitsPasses()
+	others := func(yield func(string) bool) {
 		for id, head := range b.sessions.sleeping() {
-			if head.hasLogin && !yield(id) {
+			if (head.hasLogin || checksAll) && !yield(id) {
 				return
 			}
 		}
@@ -156,7 +168,7 @@ func (b *Broker) allOutdated() iter.Seq[*Session] {
 				return
 			}
 		}
-		b.stillOutdated(withLogins)(yield)
+		b.stillOutdated(others)(yield)
 	}
 }
 

@@ -94,7 +94,7 @@ func (b *Broker) endSessionOf(ctx context.Context, id string, creator fsm.Creato
 		return errStillEnding
 	}
 	defer release()
-	old := b.sessions.Get(id)
+	old := b.sessions.Wake(id)
 	cl := b.cluster
 	var epoch uint64
 	if cl != nil {

@@ -54,7 +54,7 @@ func (b *Broker) runReviews() {
 		for step := range slices.Chunk(due, reviewsPerStep) {
 			for _, c := range step {
 				if c.who.Load() != nil && c.local == nil && c.closing.Load() == nil {
-					pool.run(func() { c.review(recheck.WithFreshAnswers(b.life)) })
+					pool.run(new(sync.WaitGroup), func() { c.review(recheck.WithFreshAnswers(b.life)) })
 				}
 			}
 			if !syncx.Sleep(b.life, reviewStep) {
@@ -118,7 +118,7 @@ func (b *Broker) newCheckPool() checkPool {
 
 // run starts a check when a slot is free. A check loses its slot after Limits.ConnectTimeout, so
 // that code which ignores its context does not block the others.
-func (p checkPool) run(check func()) {
+func (p checkPool) run(running *sync.WaitGroup, check func()) {
 	select {
 	case p.slots <- struct{}{}:
 	case <-p.b.life.Done():
@@ -126,7 +126,9 @@ func (p checkPool) run(check func()) {
 	}
 	free := sync.OnceFunc(func() { <-p.slots })
 	late := time.AfterFunc(p.b.limits.Load().ConnectTimeout, free)
+	running.Add(1)
 	p.b.wg.Go(func() {
+		defer running.Done()
 		check()
 		late.Stop()
 		free()

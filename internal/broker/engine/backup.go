@@ -201,7 +201,7 @@ func (b *Broker) ClientIDs(persistent bool) (ids []string) {
 	}
 	for id := range b.sessions.records.From("") {
 		lasts := true
-		if s := b.sessions.Live(id); s != nil && persistent {
+		if s := b.sessions.liveSession(id); s != nil && persistent {
 			s.Visit(func() { lasts = s.expiry > 0 && s.exists() })
 		}
 		if lasts {
@@ -545,7 +545,7 @@ func (b *Broker) importWill(ctx context.Context, copied WillCopy) error {
 		return err
 	}
 	defer release()
-	s := b.sessions.Get(copied.ClientID)
+	s := b.sessions.Wake(copied.ClientID)
 	var disconnectedAt int64
 	if s != nil {
 		s.Visit(func() { disconnectedAt = s.disconnectedUnix() })

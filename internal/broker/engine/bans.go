@@ -153,7 +153,7 @@ func (c *Conn) kickBanned(ban *admission.Ban) {
 // check the bans themselves.
 func (b *Broker) disconnectBanned(ban *admission.Ban) {
 	if ban.ClientID != "" {
-		s := b.sessions.Live(ban.ClientID)
+		s := b.sessions.liveSession(ban.ClientID)
 		if s == nil {
 			return
 		}

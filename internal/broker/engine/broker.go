@@ -103,11 +103,12 @@ type Broker struct {
 	dropEvents    chan metrics.DroppedEvent // nil without a DropObserver
 	killed        atomic.Bool               // see Kill
 	withholding   withholdSchedule
-	hintedShare   atomic.Bool              // see hintAtShare
-	authzEpoch    atomic.Uint32            // incremented by InvalidateAuthorization
-	watchedLease  atomic.Uint64            // see awaitWatchers
-	rightsChanged chan struct{}            // wakes runAuthorizationChecks
-	undecided     *syncx.SetBatcher[*Conn] // for runReviews
+	hintedShare   atomic.Bool                // see hintAtShare
+	authzEpoch    atomic.Uint32              // incremented by InvalidateAuthorization
+	watchedLease  atomic.Uint64              // see awaitWatchers
+	rightsPass    atomic.Pointer[rightsPass] // the last one, or nil
+	rightsChanged chan struct{}              // wakes runAuthorizationChecks
+	undecided     *syncx.SetBatcher[*Conn]   // for runReviews
 	sources       recheck.Hub
 	revocations   revocations
 	ackFlusher    ackFlusher

@@ -139,7 +139,7 @@ func (c *Conn) Abort() { c.kick(closeReason{code: packets.AdministrativeAction, 
 
 // IsConnected reports whether a client is connected to this node.
 func (b *Broker) IsConnected(clientID string) bool {
-	s := b.sessions.Live(clientID)
+	s := b.sessions.liveSession(clientID)
 	if s == nil {
 		return false
 	}

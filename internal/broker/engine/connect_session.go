@@ -349,7 +349,7 @@ func (b *Broker) takeSession(ctx context.Context, id string, creator fsm.Creator
 		case err != nil:
 			return nil, false, err
 		case !over:
-			if err := old.TakeInTurn(ctx); err != nil {
+			if err := old.CatchUp(ctx); err != nil {
 				return nil, false, err
 			}
 			old.Activate()
@@ -358,7 +358,7 @@ func (b *Broker) takeSession(ctx context.Context, id string, creator fsm.Creator
 			return nil, false, ErrSuperseded
 		}
 	}
-	if left := b.sessions.Get(id); left != nil && left != old { // from an earlier move
+	if left := b.sessions.Wake(id); left != nil && left != old { // from an earlier move
 		left.Abandon()
 		if _, err := b.CloseOldConn(ctx, left, true); err != nil {
 			return nil, false, err

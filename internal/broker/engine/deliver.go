@@ -339,6 +339,7 @@ func (s *Session) deliverQueued(batch *Batch, sub *Subscription, e *core.Entry,
 		return false
 	}
 	defer s.mu.Unlock()
+	s.takeMissed()
 	if s != found { // it has slept since sub was found
 		sub = s.subs.Get(sub.filter)
 	}
@@ -403,7 +404,7 @@ func (s *Session) admit(batch *Batch, e *core.Entry) (admitted, refused bool) {
 			ClientID: s.clientID, TopicName: e.Msg.TopicName, QoS: e.QoS, Reason: reason,
 		})
 		return false, true
-	case batch.takesFromEnded() || s.roomFor(batch, e.Msg):
+	case batch.takesFromEnded() || s.roomFor(batch, e):
 		return true, false
 	case e.Share != "":
 		batch.passOverFull(s, metrics.DropBrokerFull)

@@ -127,9 +127,6 @@ func (batch *Batch) wakeFor(pairs []chunks.Pair) {
 		return
 	}
 	b.sessions.Wake(id).VisitLive(func(s *Session) {
-		if isQueued {
-			s.takeMissed()
-		}
 		for _, p := range pairs {
 			if sub := s.subs.Get(p.Filter); sub != nil {
 				batch.woken = append(batch.woken, sub)

@@ -2,6 +2,7 @@ package engine
 
 import (
 	"iter"
+	"math"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -63,7 +64,7 @@ type broadcasts struct {
 	toCheck chan []string // ClientIDs for runAuthorizationChecks
 	changed chan struct{} // wakes reviewBroadcasts
 	turn    chan struct{} // has an element during a portion
-	takers  chan struct{} // has one for each session in TakeInTurn
+	takers  chan struct{} // has one for each session that stores a page; see CatchUp
 	// unpositioned grows when a session in Sessions.absent has no stored position. positioned is
 	// its value before the last storePositions.
 	unpositioned, positioned atomic.Uint64
@@ -94,9 +95,11 @@ type openBroadcast struct {
 	evicted  func() bool
 }
 
-// memoryOf returns what a message counts in the list. Each one also takes the time of every session
-// that wakes, so none counts as small.
-func memoryOf(m *core.Message) int { return 4<<10 + m.Memory() }
+// memoryOf returns about how much memory a message takes in the list.
+func memoryOf(m *core.Message) int { return 512 + m.Memory() }
+
+// memory is memoryOf with what an open broadcast needs besides, such as a goroutine.
+func (o *openBroadcast) memory() int { return 4<<10 + o.Msg.Memory() }
 
 // WasDeferred reports whether the message is a broadcast whose sessions are woken in portions.
 func (r *Routed) WasDeferred() bool { return r.wasDeferred }
@@ -141,12 +144,13 @@ func (batch *Batch) deferForAbsent(adopted <-chan struct{}) {
 		finish = r.Pending().Finish
 	}
 	o.wait = ack.NewPending(finish)
+	b.awaitPass(o.wait)
 	if stores && b.cluster == nil {
 		b.storeLocally(o)
 		return
 	}
 	q.open[o.Broadcast] = o
-	q.openBytes += memoryOf(o.Msg)
+	q.openBytes += o.memory()
 	if stores {
 		r.toStore = o // see routeLocal
 		return
@@ -184,10 +188,11 @@ func (b *Broker) newBroadcast(r *Routed) *broadcast.Broadcast {
 // originalOf returns Broadcast.Repeats for a message with an Origin. The caller holds
 // broadcasts.mu.
 func (b *Broker) originalOf(m *core.Message) core.ID {
+	key := dedup.KeyOf(m.Origin)
 	for _, earlier := range b.broadcasts.list.Matching(m.TopicName, 0) {
 		for _, bc := range earlier {
-			if o := bc.Msg.Origin; o != nil && bc.Msg.Publisher == m.Publisher &&
-				dedup.KeyOf(o) == dedup.KeyOf(m.Origin) && dedup.Repeats(m.Origin, o.At) &&
+			if o := bc.Msg.Origin; o != nil && dedup.KeyOf(o) == key &&
+				bc.Msg.Publisher == m.Publisher && dedup.Repeats(m.Origin, o.At) &&
 				b.mayBeRepeated(bc) {
 				return bc.Original()
 			}
@@ -211,7 +216,7 @@ func (b *Broker) giveToAll(open ...*openBroadcast) {
 		b.awaitAdoption(o.adopted)
 		list = append(list, o.Broadcast)
 	}
-	b.wakeInPortions(b.laggingClients(list))
+	b.wakeInPortions(b.laggingClients(list), math.MaxUint64)
 	for _, o := range open {
 		b.journal.Await(o.wait, ack.Durability(o.Msg.Durability()))
 		b.closeBroadcast(o, false)
@@ -223,7 +228,7 @@ func (b *Broker) closeBroadcast(o *openBroadcast, isStored bool) {
 	q := &b.broadcasts
 	q.mu.Lock()
 	delete(q.open, o.Broadcast)
-	q.openBytes -= memoryOf(o.Msg)
+	q.openBytes -= o.memory()
 	q.room.WakeAll()
 	copies := q.list.Copies(o.Msg.ID) // none after an eviction
 	if isStored && slices.Contains(copies, o.Broadcast) {
@@ -259,19 +264,27 @@ func (b *Broker) laggingClients(list []*broadcast.Broadcast) iter.Seq[string] {
 // greatest number among those.
 func (b *Broker) lastByFilter(list []*broadcast.Broadcast) map[string]uint64 {
 	last := make(map[string]uint64)
-	for _, bc := range list {
-		for _, filter := range b.sessions.absent.MatchingFilters(bc.Msg.TopicName) {
-			last[filter] = max(last[filter], bc.Number)
+	for topic, number := range lastByTopic(list) {
+		for _, filter := range b.sessions.absent.MatchingFilters(topic) {
+			last[filter] = max(last[filter], number)
 		}
 	}
 	return last
 }
 
-// wakeInPortions lets sessions take their broadcasts, and fall asleep again.
-func (b *Broker) wakeInPortions(ids iter.Seq[string]) {
+func lastByTopic(list []*broadcast.Broadcast) map[string]uint64 {
+	last := make(map[string]uint64)
+	for _, bc := range list {
+		last[bc.Msg.TopicName] = max(last[bc.Msg.TopicName], bc.Number)
+	}
+	return last
+}
+
+// wakeInPortions lets sessions take their broadcasts up to a number, and fall asleep again.
+func (b *Broker) wakeInPortions(ids iter.Seq[string], last uint64) {
 	b.changeInPortions(ids, func(s *Session) int {
 		defer s.reviewPosition()
-		return s.takeMissed()
+		return s.takeThrough(min(last, b.broadcasts.last.Load()))
 	})
 }
 

@@ -79,7 +79,7 @@ func (s *Session) hasRoomForDirect(m *core.Message) bool {
 	if !s.hasQueuedBytesLimit() || size.Len == 0 && s.conn != nil {
 		return true
 	}
-	denier, _ := s.deniedBy(m.Cost())
+	denier, _ := s.deniedBy(m.Cost(), false)
 	return denier == nil
 }
 
@@ -124,6 +124,9 @@ func (s *Session) SendDirect(ctx context.Context, m *core.Message) error {
 		return errProgramSession
 	case m.QoS > 0 && s.checkPersistent() && s.b.isStoreFailing(s.clientID):
 		return errCannotStore
+	}
+	if err := s.CatchUp(ctx); err != nil {
+		return err
 	}
 	d := directSend{
 		s: s, e: core.Entry{Msg: m, QoS: m.QoS, Retain: m.Retain, Source: core.FromSend},
@@ -226,7 +229,9 @@ func (s *Session) queueForAbsent(e *core.Entry, lacksRoom bool) error {
 		return errs.ErrNotConnected
 	case lacksRoom:
 		return errBacklogFull
-	case !s.hasRoomForDirect(e.Msg):
+	}
+	s.takeMissed()
+	if !s.hasRoomForDirect(e.Msg) {
 		return errQueueFull
 	}
 	s.pushDirect(e)

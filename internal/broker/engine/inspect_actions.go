@@ -46,7 +46,15 @@ func (b *Broker) OwnedSession(ctx context.Context, id string) (*Session, error) 
 	if !b.owns(id) {
 		return nil, ErrSessionBusy
 	}
-	if s := b.sessions.Get(id); s != nil && s.isComplete() {
+	s := b.sessions.Wake(id)
+	if s != nil && b.cluster != nil { // its queue may not have been read since a failover
+		s.Visit(func() { b.cluster.node.Hurry(s.unread) })
+		if err := s.AwaitRead(ctx); err != nil {
+			return nil, err
+		}
+		s = b.sessions.Wake(id)
+	}
+	if s != nil && s.isComplete() {
 		return s, nil
 	}
 	release, err := b.sessions.Claim(id, ctx.Done())
@@ -55,28 +63,6 @@ func (b *Broker) OwnedSession(ctx context.Context, id string) (*Session, error) 
 	}
 	defer release()
 	return b.findSession(ctx, id)
-}
-
-// SessionToRead is OwnedSession for a caller that changes nothing. The session takes no broadcast,
-// so a look at a client neither uses room nor drops a message.
-func (b *Broker) SessionToRead(ctx context.Context, id string) (*Session, error) {
-	if !b.owns(id) {
-		return nil, ErrSessionBusy
-	}
-	s := b.sessions.Wake(id)
-	if s == nil {
-		return b.OwnedSession(ctx, id)
-	}
-	if b.cluster != nil { // its queue may not have been read since a failover
-		s.Visit(func() { b.cluster.node.Hurry(s.unread) })
-		if err := s.AwaitRead(ctx); err != nil {
-			return nil, err
-		}
-	}
-	if s = b.sessions.Wake(id); s != nil && s.isComplete() {
-		return s, nil
-	}
-	return b.OwnedSession(ctx, id)
 }
 
 func (b *Broker) owns(id string) bool {
@@ -97,7 +83,7 @@ func (b *Broker) findSession(ctx context.Context, id string) (s *Session, err er
 	case !b.owns(id):
 		return nil, ErrSessionBusy
 	case b.cluster == nil:
-		s = b.sessions.Get(id)
+		s = b.sessions.Wake(id)
 	default:
 		s, err = b.cluster.node.FindSession(ctx, id)
 		if err != nil {
@@ -252,6 +238,7 @@ func (s *Session) clearQueue(ctx context.Context) (int, error) {
 	if err != nil {
 		return 0, err
 	}
+	s.takeMissed()
 	clearable := func(e *core.Entry) bool {
 		return e.IsDroppable() || e.QoS < 2 && s.conn == nil
 	}

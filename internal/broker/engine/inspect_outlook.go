@@ -83,7 +83,7 @@ func (s *Session) Outlook(topic string, size int, qos, subscribed packets.QoS, i
 		o.UsualSize = max(0, bytes/queued-(cost-size))
 		o.FullForUsual = bytes+bytes/queued > limit.Bytes
 	}
-	denier, _ := s.deniedBy(cost)
+	denier, _ := s.deniedBy(cost, false)
 	o.BrokerFull = denier != nil
 	if s.isProtected() {
 		o.QueueFull, o.FullForUsual, o.BrokerFull = false, false, false

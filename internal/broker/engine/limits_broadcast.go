@@ -19,9 +19,10 @@ import (
 	"github.com/shoalmq/shoal/packets"
 )
 
-// The stored broadcasts of a tenant count as one of its queues, and so do those of no tenant. All
-// lists together have a limit of memory. Beyond it, the sessions take the oldest broadcasts of the
-// longest list. At twice the limit, the publishers of the long lists wait for that.
+// The stored broadcasts of a tenant count as one of its queues, together with those that sessions
+// have taken (quota.Part). So do those of no tenant. All lists together have a limit of memory.
+// Beyond it, the sessions take the oldest broadcasts of the longest list. At twice the limit, the
+// publishers of the long lists wait for that.
 
 const (
 	maxListBytes = 64 << 20
@@ -35,7 +36,7 @@ const (
 
 func (b *Broker) listLimit() int {
 	if b.sleepsAtOnce() {
-		return 64 << 10
+		return 10 << 10
 	}
 	return memory.Buffer(maxListBytes)
 }
@@ -90,9 +91,8 @@ func (b *Broker) countStored(m *core.Message, n int) {
 		size = &storedSize{account: b.totals.Open(tenantOf(m))}
 		q.tenants[size.account.Tenant()] = size
 	}
-	before := size.queue
-	size.queue = before.Plus(quota.Size{Len: n, Bytes: n * m.Cost()})
-	size.account.Resize(int64(before.Bytes), int64(size.queue.Bytes))
+	size.queue = size.queue.Plus(quota.Size{Len: n, Bytes: n * m.Cost()})
+	size.account.ResizeList(int64(size.queue.Bytes))
 	size.memory += n * memoryOf(m)
 	q.spare -= n * memoryOf(m)
 	if size.queue.Len == 0 {
@@ -171,15 +171,16 @@ func (b *Broker) listQueues() map[string]quota.ClientQueue {
 func (b *Broker) storedBroadcasts() (list []*broadcast.Broadcast, index uint64) {
 	q := &b.broadcasts
 	q.mu.RLock()
-	defer q.mu.RUnlock()
 	list = slices.DeleteFunc(q.list.All(), func(bc *broadcast.Broadcast) bool {
 		return !q.isStored(bc.Msg)
 	})
+	index = q.index
+	q.mu.RUnlock()
 	slices.SortFunc(list, func(x, y *broadcast.Broadcast) int {
 		return cmp.Or(cmp.Compare(x.Msg.ArrivedAt(), y.Msg.ArrivedAt()),
 			cmp.Compare(x.Number, y.Number))
 	})
-	return list, q.index
+	return list, index
 }
 
 // oldestOf returns the oldest messages of a tenant, until they have some bytes together.
@@ -195,8 +196,26 @@ func oldestOf(list []*broadcast.Broadcast, tenant string, bytes int, size func(*
 	return oldest
 }
 
-// dropBroadcasts is dropUnsent for the list of a tenant.
-func (b *Broker) dropBroadcasts(tenant string, bytes int64, why cause) (dropped int64) {
+// dropListed is dropUnsent for the list of a tenant and the parts of its sessions. It makes all of
+// them as short as the longest must become.
+func (b *Broker) dropListed(ctx context.Context, tenant string, bytes int64, why cause) int64 {
+	account := b.totals.Open(tenant)
+	defer b.totals.Close(account)
+	before := account.Listed()
+	most := max(0, before-bytes)
+	if excess := b.listQueues()[tenant].Bytes - most; excess > 0 {
+		b.dropBroadcasts(tenant, excess, why)
+	}
+	for q := range b.sessions.queues() {
+		if excess := q.listed - most; q.tenant == tenant && excess > 0 && ctx.Err() == nil {
+			b.dropUnsent(ctx, q.ClientID, excess, true, why)
+		}
+	}
+	return max(0, before-account.Listed())
+}
+
+// dropBroadcasts drops the oldest broadcasts in the list of a tenant.
+func (b *Broker) dropBroadcasts(tenant string, bytes int64, why cause) {
 	list, index := b.storedBroadcasts()
 	oldest := oldestOf(list, tenant, int(bytes), (*core.Message).Cost)
 	isOldest := func(bc *broadcast.Broadcast) bool { return oldest[bc.Msg.ID] }
@@ -204,9 +223,7 @@ func (b *Broker) dropBroadcasts(tenant string, bytes int64, why cause) (dropped 
 	b.markLagging(slices.DeleteFunc(list, stays))
 	for _, bc := range b.removeBroadcasts(index, isOldest) {
 		b.lose(bc, metrics.DropBrokerFull, why)
-		dropped += int64(bc.Msg.Cost())
 	}
-	return dropped
 }
 
 // reviewBroadcasts keeps the list short, until the broker stops. A review visits all subscribers of
@@ -231,23 +248,29 @@ func (b *Broker) reviewBroadcasts() {
 
 // reviewList removes the broadcasts that nobody needs, and returns how long it has searched.
 func (b *Broker) reviewList() (took time.Duration, isEmpty bool) {
+	began := time.Now()
 	list, index := b.storedBroadcasts()
+	took = time.Since(began)
 	if len(list) == 0 && !b.storesBroadcasts() || b.AwaitSessions(b.life, index) != nil {
 		return 0, len(list) == 0
 	}
 	b.storePositions()
 	b.passDenied(list)
 	overflow := b.overflowOf(list)
+	var lastOverflow uint64
+	for _, bc := range overflow {
+		lastOverflow = max(lastOverflow, bc.Number)
+	}
 	b.wakeInPortions(func(yield func(string) bool) {
 		for id := range b.laggingClients(overflow) {
 			if b.isBacklogFull() || b.journal.refuses() || !yield(id) {
 				return
 			}
 		}
-	})
-	began := time.Now()
+	}, lastOverflow)
+	began = time.Now()
 	passed := b.passedBroadcasts(list, len(overflow) > 0)
-	took = time.Since(began)
+	took += time.Since(began)
 	b.removeBroadcasts(index, func(bc *broadcast.Broadcast) bool { return passed[bc] })
 	if now := b.Nano(); b.clockReliable() {
 		hasExpired := func(bc *broadcast.Broadcast) bool { return bc.Msg.Expired(now) }
@@ -272,7 +295,7 @@ func (b *Broker) passDenied(list []*broadcast.Broadcast) {
 	for _, bc := range fresh {
 		q.reviewed = max(q.reviewed, bc.Number)
 	}
-	b.wakeInPortions(b.deniedClients(fresh))
+	b.wakeInPortions(b.deniedClients(fresh), math.MaxUint64)
 }
 
 // routedHere returns those of a list that were not read from a store.
@@ -333,11 +356,19 @@ func (b *Broker) passedBroadcasts(list []*broadcast.Broadcast, overflows bool,
 	// The next copy is recognised by those in the list.
 	expectsCopies := time.Since(q.indexedAt) < dedup.RerouteTimeout && !overflows
 	q.mu.RUnlock()
+	firstByTopic := lastByTopic(list)
+	for topic := range firstByTopic {
+		firstByTopic[topic] = math.MaxUint64
+		for _, filter := range b.sessions.absent.MatchingFilters(topic) {
+			firstByTopic[topic] = min(firstByTopic[topic], first[filter])
+		}
+	}
 	passed := make(map[*broadcast.Broadcast]bool)
 	for _, bc := range list {
-		lags := func(filter string) bool { return first[filter] < bc.Number }
-		passed[bc] = !(expectsCopies && (bc.FailedAt != 0 || bc.ReroutedAt != 0)) &&
-			!slices.ContainsFunc(b.sessions.absent.MatchingFilters(bc.Msg.TopicName), lags)
+		awaitsCopy := expectsCopies && (bc.FailedAt != 0 || bc.ReroutedAt != 0)
+		if !awaitsCopy && bc.Number <= firstByTopic[bc.Msg.TopicName] {
+			passed[bc] = true
+		}
 	}
 	return passed
 }

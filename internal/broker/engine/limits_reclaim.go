@@ -3,6 +3,7 @@ package engine
 import (
 	"cmp"
 	"context"
+	"iter"
 	"slices"
 	"strings"
 	"time"
@@ -106,26 +107,55 @@ func (b *Broker) clientQueues() map[string][]quota.ClientQueue {
 			queues[tenant] = append(queues[tenant], q)
 		}
 	}
-	for _, s := range b.sessions.allLive() {
-		s.Visit(func() {
-			if c := s.charge; c.bytes > 0 && s.own == nil {
-				add(c.account.Tenant(), quota.ClientQueue{
-					ClientID: s.clientID, Bytes: c.bytes, Messages: s.queue.Len(),
-					Oldest: s.firstArrival(),
-				})
-			}
-		})
+	lists := b.listQueues()
+	for q := range b.sessions.queues() {
+		add(q.tenant, q.ClientQueue)
+		if q.listed > lists[q.tenant].Bytes {
+			q.ClientID = listPrefix + q.tenant
+			q.Bytes = q.listed
+			lists[q.tenant] = q.ClientQueue
+		}
 	}
-	for id, head := range b.sessions.sleeping() {
-		add(head.tenant, quota.ClientQueue{
-			ClientID: id, Bytes: int64(head.size.Bytes), Messages: head.size.Len,
-			Oldest: head.arrivedAt,
-		})
-	}
-	for tenant, list := range b.listQueues() {
+	for tenant, list := range lists {
 		add(tenant, list)
 	}
 	return queues
+}
+
+// chargedQueue is the queue of a client. Its Bytes leave out the listed ones.
+type chargedQueue struct {
+	quota.ClientQueue
+	tenant string
+	listed int64
+}
+
+// queues returns the queues of all clients, and wakes nobody. The loop's body runs without a lock.
+func (r *Sessions) queues() iter.Seq[chargedQueue] {
+	return func(yield func(chargedQueue) bool) {
+		for _, s := range r.allLive() {
+			var q chargedQueue
+			s.Visit(func() {
+				if c := s.charge; (c.bytes > 0 || c.part > 0) && s.own == nil {
+					q = chargedQueue{quota.ClientQueue{
+						ClientID: s.clientID, Bytes: c.bytes, Messages: s.queue.Len(),
+						Oldest: s.firstArrival(),
+					}, c.account.Tenant(), int64(s.queue.ListedBytes())}
+				}
+			})
+			if q.Messages > 0 && !yield(q) {
+				return
+			}
+		}
+		for id, head := range r.sleeping() {
+			q := chargedQueue{quota.ClientQueue{
+				ClientID: id, Bytes: int64(head.size.Bytes - head.listed), Messages: head.size.Len,
+				Oldest: head.arrivedAt,
+			}, head.tenant, int64(head.listed)}
+			if q.Messages > 0 && !yield(q) {
+				return
+			}
+		}
+	}
 }
 
 // firstArrival returns when the oldest message of the queue arrived. The caller holds s.mu.
@@ -143,21 +173,23 @@ func (s *Session) firstArrival() (at int64) {
 // dropperFor returns dropUnsent for one cause.
 func (b *Broker) dropperFor(why cause) quota.DropFunc {
 	return func(ctx context.Context, id string, bytes int64) int64 {
-		return b.dropUnsent(ctx, id, bytes, why)
+		if tenant, isList := strings.CutPrefix(id, listPrefix); isList {
+			return b.dropListed(ctx, tenant, bytes, why)
+		}
+		return b.dropUnsent(ctx, id, bytes, false, why)
 	}
 }
 
 // dropUnsent drops unsent messages until they have some bytes together, and returns their bytes.
-// It begins with those in memory, and then with the oldest in the store.
-func (b *Broker) dropUnsent(ctx context.Context, id string, bytes int64, why cause) int64 {
-	if tenant, isList := strings.CutPrefix(id, listPrefix); isList {
-		return b.dropBroadcasts(tenant, bytes, why)
-	}
+// It begins with those in memory, and then with the oldest in the store. It drops only entries with
+// the given value of Listed.
+func (b *Broker) dropUnsent(ctx context.Context, id string, bytes int64, listed bool, why cause,
+) int64 {
 	var dropped int64
 	w := &sweep{kind: sweepOrdered, reason: metrics.DropBrokerFull, cause: why}
 	w.wanted = func() bool { return dropped < bytes }
 	w.decide = func(e *core.Entry) fate {
-		if dropped >= bytes || !e.IsDroppable() {
+		if dropped >= bytes || e.Listed != listed || !e.IsDroppable() {
 			return fateKeep
 		}
 		dropped += int64(e.Msg.Cost())

@@ -70,7 +70,7 @@ func (b *Broker) settingOf(why cause) string {
 	if why.limit == causeShards {
 		return "the Storage, whose shards cannot take QoS 2 from a single broker: " + shardsRemedy
 	}
-	if s := b.sessions.Live(why.whose); why.limit == causeOwnQueue && s != nil {
+	if s := b.sessions.liveSession(why.whose); why.limit == causeOwnQueue && s != nil {
 		kind, _ := splitOwn(why.whose)
 		switch own := s.createdBy().Queue; {
 		case s.own != nil && kind == ownSubscription && own.Bytes+own.Messages > 0:

@@ -49,8 +49,9 @@ func (t *totals) set(l *TotalLimits) {
 // charge is what a session adds to the totals. It is guarded by the session's lock.
 type charge struct {
 	account *quota.Account // nil before the session is counted, and after the end of the session
-	subs    int64
-	bytes   int64
+	bytes   int64          // without those of part
+	subs    int32
+	part    quota.Part
 }
 
 var errTooManySessions = &errs.Error{
@@ -103,7 +104,7 @@ func (s *Session) countInQuota() {
 	if c := &s.charge; c.account == nil {
 		*c = charge{account: s.openAccount(), subs: c.subs}
 		c.account.Add(quota.Sessions, 1)
-		c.account.Add(quota.Subscriptions, c.subs)
+		c.account.Add(quota.Subscriptions, int64(c.subs))
 	}
 	if s.own != nil {
 		s.beginOwn()
@@ -119,8 +120,9 @@ func (s *Session) removeFromQuota() {
 		return
 	}
 	c.account.Add(quota.Sessions, -1)
-	c.account.Add(quota.Subscriptions, -c.subs)
+	c.account.Add(quota.Subscriptions, -int64(c.subs))
 	c.account.Add(quota.QueuedBytes, -c.bytes)
+	c.account.ResizePart(c.part, 0)
 	s.b.totals.Close(c.account)
 	s.charge = charge{}
 	if s.own != nil {
@@ -133,13 +135,19 @@ func (s *Session) removeFromQuota() {
 // s.mu.
 func (s *Session) updateQueuedBytes() {
 	c := &s.charge
-	now := int64(s.queueSize().Bytes)
+	listed := s.queue.ListedBytes()
+	now := int64(s.queue.Bytes() - listed)
 	if s.phase == PhaseTransferring && s.countsAtNextOwner() {
-		now = 0
+		now, listed = 0, 0
 	}
 	if s.isProtected() {
-		now = 0
+		now, listed = 0, 0
 		s.refuseAt(s.protectedRoom(), true)
+	}
+	if (listed != 0 || c.part != 0) && c.account != nil {
+		part := quota.PartOf(listed)
+		c.account.ResizePart(c.part, part)
+		c.part = part
 	}
 	if now != c.bytes && c.account != nil {
 		c.account.Resize(c.bytes, now)
@@ -174,21 +182,29 @@ func (s *Session) hasQueuedBytesLimit() bool {
 
 // deniedBy returns the account whose limit of QueuedBytes keeps a message out of the queue, or nil.
 // borrows is that of quota.Account.Denier. A connected client with a short queue always has room.
-// The caller holds s.mu.
-func (s *Session) deniedBy(cost int) (denier *quota.Account, borrows bool) {
-	if s.conn != nil && s.queue.Len() < int(s.limits.InFlight) {
+// So has a listed message, as long as the account counts a longer part or list anyway. The caller
+// holds s.mu.
+func (s *Session) deniedBy(cost int, isListed bool) (denier *quota.Account, borrows bool) {
+	size := quota.Size{Len: s.queue.Len(), Bytes: s.queue.ListedBytes()}
+	switch {
+	case s.conn != nil && size.Len < int(s.limits.InFlight):
+		return nil, false
+	case !isListed:
+		size.Bytes = s.queue.Bytes() - size.Bytes
+	case quota.PartOf(size.Bytes+cost).Bytes() <= s.charge.account.Listed():
 		return nil, false
 	}
-	return s.charge.account.Denier(s.queueSize(), int64(cost))
+	return s.charge.account.Denier(size, int64(cost))
 }
 
 // roomFor reports whether the shared limits of QueuedBytes allow the routed message. If not, it
 // sets batch.dropCause. The caller holds s.mu.
-func (s *Session) roomFor(batch *Batch, m *core.Message) bool {
+func (s *Session) roomFor(batch *Batch, e *core.Entry) bool {
 	if !s.hasQueuedBytesLimit() || s.refusing() != nil {
 		return true
 	}
-	denier, borrows := s.deniedBy(m.Cost())
+	m := e.Msg
+	denier, borrows := s.deniedBy(m.Cost(), e.Listed)
 	if m.Expires != 0 || denier != nil || borrows {
 		s.b.expireInMemory()
 	}

@@ -147,7 +147,7 @@ func (b *Broker) Refusing() (names, dropping []string) {
 func (b *Broker) BridgeSessions(bridge string) (ids []string) {
 	for _, s := range b.own.all() {
 		kind, name := splitOwn(s.clientID)
-		if kind == ownBridge && name == bridge && b.sessions.Live(s.clientID) == s {
+		if kind == ownBridge && name == bridge && b.sessions.liveSession(s.clientID) == s {
 			ids = append(ids, s.clientID)
 		}
 	}
@@ -158,7 +158,7 @@ func (b *Broker) BridgeSessions(bridge string) (ids []string) {
 func (b *Broker) NamedQueues() (list []metrics.NamedQueue) {
 	for _, s := range b.own.all() {
 		kind, name := splitOwn(s.clientID)
-		if kind != ownSubscription || b.sessions.Live(s.clientID) != s {
+		if kind != ownSubscription || b.sessions.liveSession(s.clientID) != s {
 			continue
 		}
 		messages, _ := b.QueueSize(s.clientID)

@@ -29,7 +29,7 @@ func (o *ownQueues) hasStreams() bool { return o.streams.Load() != nil }
 // StreamSessions returns the ClientIDs of the sessions that streams have on this node.
 func (b *Broker) StreamSessions() (ids []string) {
 	for _, s := range b.own.all() {
-		if s.isStream() && b.sessions.Live(s.clientID) == s {
+		if s.isStream() && b.sessions.liveSession(s.clientID) == s {
 			ids = append(ids, s.clientID)
 		}
 	}

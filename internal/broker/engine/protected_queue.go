@@ -36,7 +36,7 @@ func (b *Broker) setProtected(names *protected.Names) {
 	}
 	list := b.sessions.allLive()
 	for _, id := range names.Clients() {
-		list = append(list, b.sessions.Get(id))
+		list = append(list, b.sessions.Wake(id))
 	}
 	for _, s := range list {
 		s.VisitLive(func(live *Session) {

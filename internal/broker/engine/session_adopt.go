@@ -44,6 +44,7 @@ func (cl *Cluster) Adopt(in *FailoverSession, a Adoption) {
 	}
 	var paged core.Paged
 	paged.Size, paged.FirstExpiry = in.Stored.Queued()
+	paged.Listed = in.Stored.ListedBytes()
 	if paged.Len > 0 { // for lists and limits, until the queue is read
 		paged.From, paged.Through = 1, in.Stored.Top
 		s.queue.ResumeRange(&paged)
@@ -54,7 +55,7 @@ func (cl *Cluster) Adopt(in *FailoverSession, a Adoption) {
 	}
 	isSuspended := s.restrictions != nil
 	for !r.putAdopted(old, s, &core.Idle{Paged: paged}) {
-		old = r.Get(s.clientID)
+		old = r.Wake(s.clientID)
 		if old != nil && old.isOwned() {
 			s.removeFromQuota() // the client has a new session
 			return

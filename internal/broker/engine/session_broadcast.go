@@ -20,52 +20,59 @@ import (
 )
 
 // A session whose subscriptions are in Sessions.absent has a position in the list of broadcasts,
-// whether it sleeps or not. Sessions.Get lets it take what it has missed. The limits of its queue
-// apply then, as to any message. The caller holds s.mu for the methods here, except for the first
-// two.
+// whether it sleeps or not. It takes what it has missed before it gets another message, and before
+// its subscriptions change. The limits of its queue apply then, as to any message. The caller holds
+// s.mu for the methods here, except for CatchUp.
 
-// At most mostTakers sessions of returning clients at a time store manyMissed broadcasts or more.
-const mostTakers, manyMissed = 4, 64
+const (
+	// A page has the broadcasts among pageNumbers numbers of the list.
+	pageNumbers = 512
+	// At most mostTakers sessions at a time store a page with manyMissed broadcasts or more.
+	mostTakers, manyMissed = 4, 64
+)
 
 var errManyReturn = &errs.Error{
 	ReasonCode: packets.ServerBusy, Reason: "many clients are returning to long queues; try again",
 }
 
-// TakeInTurn takes the broadcasts of a returning client if they are many, and waits until they are
-// stored. The changes of all other clients would otherwise stand behind those of a whole fleet that
+// CatchUp takes the broadcasts page by page if they are many, and waits until each page is stored.
+// The changes of all other clients would otherwise stand behind those of a whole fleet that
 // returns. s may be nil.
-func (s *Session) TakeInTurn(ctx context.Context) error {
+func (s *Session) CatchUp(ctx context.Context) error {
 	if s == nil || !s.inAbsent.Load() || s.b.journal == nil || !s.b.storesBroadcasts() {
 		return nil
 	}
-	missed := 0
-	s.Visit(func() { missed = s.missedSize().Len })
-	if missed == 0 || missed < manyMissed && !s.b.sleepsAtOnce() {
-		return nil
+	// A flood of further broadcasts must not keep the client waiting.
+	for last := s.b.broadcasts.last.Load(); ; {
+		var hasMany bool
+		s.VisitLive(func(live *Session) {
+			s = live
+			hasMany = s.lastBroadcast < last && s.phase.lives() && s.hasMissedMany()
+		})
+		if !hasMany {
+			return nil
+		}
+		select {
+		case s.b.broadcasts.takers <- struct{}{}:
+		case <-ctx.Done():
+			return errManyReturn
+		}
+		s.VisitLive(func(live *Session) { live.takePage(math.MaxUint64) })
+		if w := s.b.localWriter; w == nil || !w.Fails() {
+			_ = s.flushJournal(ctx, ack.DurabilityQuorum) // this wait only sets the pace
+		}
+		<-s.b.broadcasts.takers
 	}
-	select {
-	case s.b.broadcasts.takers <- struct{}{}:
-	case <-ctx.Done():
-		return errManyReturn
-	}
-	defer func() { <-s.b.broadcasts.takers }()
-	s.takeBroadcasts()
-	if w := s.b.localWriter; w == nil || !w.Fails() {
-		_ = s.flushJournal(ctx, ack.DurabilityQuorum) // this wait only sets the pace
-	}
-	return nil
 }
 
-// takeBroadcasts is takeMissed for a caller that holds no lock. It returns false if the session has
-// fallen asleep.
-func (s *Session) takeBroadcasts() (isLive bool) {
-	if !s.inAbsent.Load() {
-		return true
+func (s *Session) hasMissedMany() bool {
+	if !s.lags() {
+		return false
 	}
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	s.takeMissed()
-	return s.phase != PhaseAsleep
+	s.b.broadcasts.mu.RLock()
+	defer s.b.broadcasts.mu.RUnlock()
+	count := s.subscriptionsIn(&s.b.broadcasts.list).count
+	return count >= manyMissed || count > 0 && s.b.sleepsAtOnce()
 }
 
 func (s *Session) lags() bool {
@@ -74,23 +81,60 @@ func (s *Session) lags() bool {
 
 // takeMissed delivers the broadcasts that the session has missed, and returns their number.
 func (s *Session) takeMissed() int {
+	if !s.inAbsent.Load() {
+		return 0
+	}
+	return s.takeThrough(s.b.broadcasts.last.Load())
+}
+
+// takeThrough is takeMissed for the broadcasts up to a number. Others can use the list between the
+// pages.
+func (s *Session) takeThrough(last uint64) (taken int) {
+	for s.lastBroadcast < last && s.lags() && s.phase.lives() {
+		taken += s.takePage(last)
+	}
+	return taken
+}
+
+// takePage is takeThrough for the next page.
+func (s *Session) takePage(last uint64) int {
 	if !s.lags() || !s.phase.lives() {
 		return 0
 	}
-	s.b.broadcasts.mu.RLock()
-	defer s.b.broadcasts.mu.RUnlock()
-	return s.takeFromList()
+	q := &s.b.broadcasts
+	q.mu.RLock()
+	defer q.mu.RUnlock()
+	subs := s.subscriptionsIn(&q.list)
+	if subs.count > 0 && !s.phase.collects() {
+		last = min(last, subs.first+s.b.pageNumbers(subs))
+	} else {
+		last = math.MaxUint64
+	}
+	return s.takeFrom(subs, q.list.Cut(s.lastBroadcast, last))
 }
 
-// takeFromList is takeMissed for a caller that holds broadcasts.mu.
-func (s *Session) takeFromList() int {
+// pageNumbers grows with the topics, since each page searches all of them.
+func (b *Broker) pageNumbers(subs matching) uint64 {
+	if b.sleepsAtOnce() {
+		return 3
+	}
+	return uint64(max(pageNumbers, len(subs.byTopic)/2))
+}
+
+// takeFromList is takeMissed in one step, for a caller that holds broadcasts.mu.
+func (s *Session) takeFromList() {
+	s.takeFrom(s.subscriptionsIn(&s.b.broadcasts.list), math.MaxUint64)
+}
+
+// takeFrom takes the broadcasts up to a result of List.Cut. The caller holds broadcasts.mu.
+func (s *Session) takeFrom(subs matching, through uint64) int {
 	q := &s.b.broadcasts
-	defer func() { s.lastBroadcast = q.last.Load() }()
+	through = min(through, q.last.Load())
+	defer func() { s.lastBroadcast = through }()
 	for _, o := range q.untold {
 		s.noteLost(o.Broadcast)
 	}
-	subs := s.subscriptionsIn(&q.list)
-	missed := s.missedIn(&q.list, subs.all)
+	missed := s.missedIn(&q.list, subs.all, through)
 	if len(missed) == 0 {
 		return 0
 	}
@@ -107,7 +151,7 @@ func (s *Session) takeFromList() int {
 		matching := subs.byTopic[bc.Msg.TopicName]
 		s.withRightsOf(bc, func() { s.deliverMissed(batch, s.entriesFor(bc, matching)) })
 	}
-	s.lastBroadcast = q.last.Load()
+	s.lastBroadcast = through
 	s.hasTaken = s.hasPosition
 	s.storePosition()
 	return len(missed)
@@ -139,6 +183,7 @@ func (s *Session) deliverMissed(batch *Batch, entries []missedEntry) {
 	}
 	for i := range entries {
 		e := &entries[i]
+		e.Listed = s.b.MarksListed()
 		s.markIfRepeated(&e.Entry, e.Msg.Origin) // also if its exchange is over
 		taken := false
 		if s.queuesMissed(e) {
@@ -163,6 +208,8 @@ func (s *Session) queuesMissed(e *missedEntry) bool {
 type matching struct {
 	all     []*Subscription
 	byTopic map[string][]*Subscription
+	count   int    // of the broadcasts, once for each subscription
+	first   uint64 // their least number
 }
 
 func (s *Session) subscriptionsIn(list *broadcast.List) (m matching) {
@@ -170,10 +217,13 @@ func (s *Session) subscriptionsIn(list *broadcast.List) (m matching) {
 		if sub.shared {
 			continue
 		}
-		for topic := range list.Matching(sub.filter, s.lastBroadcast) {
+		for topic, later := range list.Matching(sub.filter, s.lastBroadcast) {
 			if m.byTopic == nil {
 				m.byTopic = make(map[string][]*Subscription)
+				m.first = math.MaxUint64
 			}
+			m.count += len(later)
+			m.first = min(m.first, later[0].Number)
 			m.byTopic[topic] = append(m.byTopic[topic], sub)
 			if len(m.all) == 0 || m.all[len(m.all)-1] != sub {
 				m.all = append(m.all, sub)
@@ -184,13 +234,14 @@ func (s *Session) subscriptionsIn(list *broadcast.List) (m matching) {
 }
 
 // missedIn is List.Missed for some subscriptions.
-func (s *Session) missedIn(list *broadcast.List, subs []*Subscription) []*broadcast.Broadcast {
+func (s *Session) missedIn(list *broadcast.List, subs []*Subscription, through uint64,
+) []*broadcast.Broadcast {
 	if len(subs) == 0 {
 		return nil
 	}
 	r := broadcast.Reader{
 		ClientID: s.clientID, Failovers: s.failovers(), Position: s.lastBroadcast,
-		Queued: s.lastBroadcast,
+		Through: through, Queued: s.lastBroadcast,
 	}
 	if s.unread != nil && s.phase.collects() {
 		r.Queued = s.unread.lastBroadcast
@@ -238,11 +289,12 @@ func (s *Session) entriesFor(bc *broadcast.Broadcast, subs []*Subscription) (lis
 // missedEntries returns the entries that the session would take from a list, whatever its limits.
 func (s *Session) missedEntries(list *broadcast.List) (entries []core.Entry) {
 	subs := s.subscriptionsIn(list)
-	for _, bc := range s.missedIn(list, subs.all) {
+	for _, bc := range s.missedIn(list, subs.all, math.MaxUint64) {
 		s.withRightsOf(bc, func() {
 			for _, e := range s.entriesFor(bc, subs.byTopic[bc.Msg.TopicName]) {
 				if s.queuesMissed(&e) {
 					e.Seq = s.queue.Last() + uint64(len(entries)) + 1
+					e.Listed = true
 					entries = append(entries, e.Entry)
 				}
 			}

@@ -217,7 +217,7 @@ func (cl *Cluster) RestoreFromColdStart(in *FailoverSession) *Session {
 // abandoned or is nil.
 func (cl *Cluster) putRestored(old, s *Session) {
 	for !cl.b.sessions.putAfter(old, s) {
-		old = cl.b.sessions.Get(s.clientID)
+		old = cl.b.sessions.Wake(s.clientID)
 		if old != nil && old.isOwned() {
 			s.Abandon() // the client has a new session
 			return
@@ -265,7 +265,7 @@ func (cl *Cluster) DiscardAll() {
 			return // the node stops, and must not wait for a large fleet
 		}
 		// Any other session has moved here since.
-		if s := cl.b.sessions.Get(id); s != nil && (s.IsElsewhere() || cl.isStray(s)) {
+		if s := cl.b.sessions.Wake(id); s != nil && (s.IsElsewhere() || cl.isStray(s)) {
 			s.Abandon()
 		}
 	}

@@ -5,6 +5,7 @@ import (
 	"strings"
 
 	"github.com/shoalmq/shoal/internal/base/codec"
+	"github.com/shoalmq/shoal/internal/broker/quota"
 	"github.com/shoalmq/shoal/internal/broker/rights"
 	"github.com/shoalmq/shoal/internal/broker/view"
 	"github.com/shoalmq/shoal/internal/state/fsm"
@@ -17,6 +18,7 @@ import (
 // recordHead is the beginning of a record. It has what a pass over all sessions needs.
 type recordHead struct {
 	size, limit core.Size // of the queue
+	listed      int       // the part of size.Bytes that is Listed
 	overflow    overflow
 	tenant      string // of the session's quota.Account
 	position
@@ -25,7 +27,7 @@ type recordHead struct {
 }
 
 func (h *recordHead) code(c *codec.Coder) {
-	codec.Numbers(c, &h.size.Len, &h.size.Bytes, &h.limit.Len, &h.limit.Bytes)
+	codec.Numbers(c, &h.size.Len, &h.size.Bytes, &h.listed, &h.limit.Len, &h.limit.Bytes)
 	c.Strings(&h.tenant)
 	codec.Numbers(c, &h.lastBroadcast)
 	codec.Numbers(c, &h.rightsStamp)
@@ -118,6 +120,7 @@ func (r *Sessions) putRecord(s *Session, queue *core.Idle) {
 	c := codec.Coder{Buf: make([]byte, 0, 256)}
 	head := recordHead{
 		size: queue.Paged.Size, tenant: s.charge.account.Tenant(), position: s.position(),
+		listed:   queue.Paged.Listed,
 		limit:    core.Size{Len: s.limits.QueuedMessages, Bytes: s.limits.QueuedBytes},
 		overflow: s.limits.overflow, arrivedAt: queue.Paged.ArrivedAt, hasLogin: s.hasLogin(),
 	}
@@ -147,7 +150,9 @@ func (b *Broker) readRecord(id, record string) (_ *Session, tenant string) {
 	s.hasPosition = head.hasPosition
 	s.limits = b.limitsWith(&head, QueuePolicy(c.Reader.Uint()))
 	s.initQueue()
-	queue := core.Idle{Paged: core.Paged{Size: head.size, ArrivedAt: head.arrivedAt}}
+	queue := core.Idle{Paged: core.Paged{
+		Size: head.size, Listed: head.listed, ArrivedAt: head.arrivedAt,
+	}}
 	s.code(&c, &queue)
 	s.queue.ResumeIdle(&queue)
 	for c.Reader.More() {
@@ -160,7 +165,10 @@ func (b *Broker) readRecord(id, record string) (_ *Session, tenant string) {
 	}
 	s.several.Store(s.subs.Len() > 1)
 	s.inAbsent.Store(true)
-	s.charge = charge{subs: int64(s.subs.Len()), bytes: int64(head.size.Bytes)}
+	s.charge = charge{
+		subs:  int32(s.subs.Len()), //nolint:gosec // each takes memory
+		bytes: int64(head.size.Bytes - head.listed), part: quota.PartOf(head.listed),
+	}
 	return s, head.tenant
 }
 

@@ -66,27 +66,20 @@ func (r *Sessions) Has(id string) bool {
 // RecordBytes returns the memory of the records and of their subscriptions.
 func (r *Sessions) RecordBytes() int { return r.records.Bytes() + r.absent.Bytes() }
 
-// Live returns the session of a client if that is live, as it is while the client is connected.
-func (r *Sessions) Live(id string) *Session {
+// liveSession returns the session of a client if that is live, as it is while the client is
+// connected.
+func (r *Sessions) liveSession(id string) *Session {
 	r.mu.RLock()
 	defer r.mu.RUnlock()
 	return r.live[id]
 }
 
-// Get returns the session of a client, or nil. It wakes the session if that sleeps, and lets it
-// take the broadcasts that it has missed. The session can fall asleep again at any time, unless the
-// ClientID is claimed. The caller holds no lock of a session.
-func (r *Sessions) Get(id string) *Session {
-	for {
-		if s := r.Wake(id); s == nil || s.takeBroadcasts() {
-			return s
-		}
-	}
-}
+// IsAwake reports whether a client has a session that does not sleep.
+func (r *Sessions) IsAwake(id string) bool { return r.liveSession(id) != nil }
 
-// Wake is Get for a caller that adds no message to the session, and changes neither its
-// subscriptions nor its rights. The broadcasts stay in the list, so a pass over all sessions does
-// not multiply them.
+// Wake returns the session of a client for a change, or nil. The session can fall asleep again at
+// any time, unless the ClientID is claimed. Its broadcasts stay in the list. The caller holds no
+// lock of a session.
 func (r *Sessions) Wake(id string) *Session {
 	for {
 		s, record := r.find(id)
@@ -99,7 +92,8 @@ func (r *Sessions) Wake(id string) *Session {
 	}
 }
 
-// Peek is Get for a caller that only describes the session. If that sleeps, it returns a copy.
+// Peek returns the session of a client for reading, or nil. If the session sleeps, Peek returns a
+// copy, which does not change.
 func (r *Sessions) Peek(id string) *Session {
 	s, record := r.find(id)
 	if record == "" {
@@ -141,7 +135,7 @@ func (r *Sessions) From(first string, fn func(*Session) bool) {
 func (r *Sessions) sleeping() iter.Seq2[string, recordHead] {
 	return func(yield func(string, recordHead) bool) {
 		for id, record := range r.records.From("") {
-			if record != "" && r.Live(id) == nil && !yield(id, readHead(record)) {
+			if record != "" && r.liveSession(id) == nil && !yield(id, readHead(record)) {
 				return
 			}
 		}

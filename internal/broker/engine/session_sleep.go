@@ -9,7 +9,7 @@ import (
 
 // A session is live, or it sleeps. The session of an absent client falls asleep when its whole
 // queue is stored, and nothing is in progress for it. It is then only a record (session_record.go),
-// and Sessions.Get makes a new Session of that. Waking needs no I/O, and cannot fail.
+// and Sessions.Wake makes a new Session of that. Waking needs no I/O, and cannot fail.
 //
 // The Session that was left behind is in PhaseAsleep. Like one that has ended, it can be read but
 // does not change. So whoever must change a session claims its ClientID, or uses VisitLive.
@@ -36,7 +36,7 @@ func (s *Session) lockLive() *Session {
 			break
 		}
 		s.mu.Unlock()
-		s = s.b.sessions.Get(s.clientID)
+		s = s.b.sessions.Wake(s.clientID)
 	}
 	return s
 }
@@ -163,6 +163,7 @@ func (s *Session) Activate() {
 		return
 	}
 	s.countFilters(1) // first, so that the routes stay
+	s.takeMissed()
 	s.b.broadcasts.mu.RLock()
 	defer s.b.broadcasts.mu.RUnlock()
 	if s.lags() && s.phase.lives() {
@@ -248,7 +249,7 @@ func (b *Broker) letSessionsSleep() {
 			return
 		}
 		waiting = slices.Clone(slices.DeleteFunc(waiting, func(id string) bool {
-			s := b.sessions.Live(id)
+			s := b.sessions.liveSession(id)
 			return s == nil || s.sleep()
 		}))
 	}

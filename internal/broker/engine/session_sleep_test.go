@@ -63,8 +63,8 @@ func TestSessionWakesAsItFellAsleep(t *testing.T) {
 		subs, restrictions, extras := s.EncodedSubscriptions(), s.restrictions, s.extras
 
 		require.True(t, s.sleep())
-		require.Nil(t, b.sessions.Live("device"))
-		woken := b.sessions.Get("device")
+		require.Nil(t, b.sessions.liveSession("device"))
+		woken := b.sessions.Wake("device")
 		require.NotSame(t, s, woken)
 		require.Equal(t, subs, woken.EncodedSubscriptions())
 		s.restrictions, s.extras, s.phase, s.sleepDue = restrictions, extras, PhaseOwned, true
@@ -106,8 +106,8 @@ func TestListsAndMetricsWakeNobody(t *testing.T) {
 		c.Subscribe(1, "t")
 		c.Disconnect()
 		synctest.Wait()
-		awake := b.sessions.Live("device").Detail(false)
-		isAsleep := func() bool { return b.sessions.Live("device") == nil }
+		awake := b.sessions.liveSession("device").Detail(false)
+		isAsleep := func() bool { return b.sessions.liveSession("device") == nil }
 		require.False(t, isAsleep())
 		time.Sleep(3 * sleepDelay)
 		require.True(t, isAsleep())

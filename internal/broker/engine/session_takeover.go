@@ -232,7 +232,7 @@ func (cl *Cluster) DropTransferred(id string) {
 	if !cl.IsUp() {
 		return
 	}
-	s := cl.b.sessions.Get(id).lockLive()
+	s := cl.b.sessions.Wake(id).lockLive()
 	if s == nil {
 		return
 	}
@@ -282,7 +282,7 @@ func (cl *Cluster) BeginFetch(id string, offer *codec.Reader) (*Session, []*Subs
 // putArriving makes a session that is moving here the session of its client. It returns
 // ErrRetryMove if this node has become the successor. The session must not have subscriptions yet.
 func (cl *Cluster) putArriving(s *Session) error {
-	old := cl.b.sessions.Get(s.clientID) // before the check, so that it is not the restored one
+	old := cl.b.sessions.Wake(s.clientID) // before the check, so that it is not the restored one
 	if cl.State().IsOwner(cl.Name(), s.clientID) {
 		return ErrRetryMove
 	}
@@ -421,7 +421,7 @@ func (cl *Cluster) DiscardFetched(s *Session) {
 // DiscardUnlessNewer discards s, unless this node has a newer version of the client's session, or
 // is about to get one: a later CONNECT has fetched it, or it has failed over to this node.
 func (cl *Cluster) DiscardUnlessNewer(s *Session) {
-	if cl.b.sessions.Live(s.clientID) == s && !cl.State().IsOwner(cl.Name(), s.clientID) {
+	if cl.b.sessions.liveSession(s.clientID) == s && !cl.State().IsOwner(cl.Name(), s.clientID) {
 		cl.DiscardFetched(s)
 	}
 }

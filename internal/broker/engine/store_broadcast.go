@@ -5,11 +5,13 @@ import (
 	"context"
 	"encoding/binary"
 	"errors"
+	"math"
 	"slices"
 	"time"
 
 	"github.com/shoalmq/shoal/internal/base/ack"
 	"github.com/shoalmq/shoal/internal/base/errs"
+	"github.com/shoalmq/shoal/internal/base/release"
 	"github.com/shoalmq/shoal/internal/base/syncx"
 	"github.com/shoalmq/shoal/internal/state/broadcast"
 	"github.com/shoalmq/shoal/internal/state/fsm"
@@ -24,6 +26,11 @@ import (
 func (b *Broker) storesBroadcasts() bool {
 	_, mayBeShared := b.cfg.Storage.(kv.FencedStorage)
 	return !mayBeShared
+}
+
+// MarksListed reports whether an entry may have core.Entry.Listed.
+func (b *Broker) MarksListed() bool {
+	return b.storesBroadcasts() && (b.cluster == nil || b.cluster.HasLevel(release.FormatLevel))
 }
 
 // broadcastOp returns the Op that deletes a broadcast of a single broker.
@@ -184,7 +191,7 @@ func (b *Broker) storePositions() {
 				return
 			}
 		}
-	})
+	}, math.MaxUint64)
 	syncx.StoreMax(&q.positioned, count)
 }
 

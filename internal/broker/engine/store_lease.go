@@ -284,7 +284,7 @@ func (b *Broker) rewriteSessions(ctx context.Context) error {
 			return
 		}
 		defer release()
-		if s := b.sessions.Get(id).lockLive(); s != nil {
+		if s := b.sessions.Wake(id).lockLive(); s != nil {
 			defer s.mu.Unlock()
 			if s.durable && (s.phase.lives() || s.isEnding()) {
 				s.rewrite(bodies)

@@ -288,7 +288,7 @@ func (cl *Cluster) RewriteSessions(ctx context.Context, shard string) (count int
 		if err := w.Lane(space).AwaitRoom(ctx); err != nil {
 			return count, err
 		}
-		s := cl.b.sessions.Get(id).lockLive()
+		s := cl.b.sessions.Wake(id).lockLive()
 		if s == nil {
 			continue
 		}

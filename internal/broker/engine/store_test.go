@@ -87,7 +87,7 @@ func TestPublishIsAnExchange(t *testing.T) {
 		j.Internals().Mu.Unlock()
 		pub.Send(&packets.Publish{QoS: 2, TopicName: "t", PacketID: 1})
 		pub.ExpectNothing(time.Minute)
-		s := b.sessions.Get("sub")
+		s := b.sessions.Wake("sub")
 		s.mu.Lock()
 		require.Zero(t, s.queue.Len())
 		s.mu.Unlock()

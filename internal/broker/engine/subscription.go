@@ -138,6 +138,7 @@ func (s *Session) subscribe(sub *Subscription, d decision) (isNew bool, err erro
 	if !s.phase.lives() {
 		return false, errConnClosed
 	}
+	s.takeMissed()
 	old := s.subs.Get(sub.filter)
 	// What the client has subscribed to before stays, even if the limit is lower now.
 	if old == nil && s.conn != nil && s.own == nil && s.subs.Len() >= s.limits.Subscriptions {
@@ -276,6 +277,7 @@ func (s *Session) endSubscription(sub *Subscription) bool {
 	if !s.phase.lives() {
 		return false
 	}
+	s.takeMissed()
 	s.restrict(sub.filter, rights.Restriction{})
 	s.subs.Delete(sub.filter)
 	sub.ended = true

@@ -259,7 +259,7 @@ func (b *Broker) restoreWills(ctx context.Context) error {
 		newest[w.client.ClientID] = w
 	}
 	for i, w := range list {
-		if s := b.sessions.Get(w.client.ClientID); s == nil || newest[w.client.ClientID] != w ||
+		if s := b.sessions.Wake(w.client.ClientID); s == nil || newest[w.client.ClientID] != w ||
 			!s.restoreWill(w, dues[i]) {
 			b.wills.addPending(w)
 		}

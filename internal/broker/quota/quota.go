@@ -54,6 +54,7 @@ type Account struct {
 	touched  atomic.Bool // accounts.touched has the account
 	users    int         // protected by Accounts.mu
 	queueCounts
+	listedCounts
 }
 
 // Touch makes Accounts.TakeTouched name the tenant. The account calls it after each change, except

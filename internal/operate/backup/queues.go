@@ -111,6 +111,7 @@ func (q *queues) peek(t *target) (e storedEntry, next int64, err error) {
 func (q *queues) complete(e *storedEntry) error {
 	m := e.Msg
 	shiftMessage(m, -q.correction)
+	e.Listed = e.Listed && q.b.MarksListed()
 	if e.body != 0 {
 		m.Payload = q.payloads[e.body]
 		if m.Payload == nil {

@@ -430,7 +430,7 @@ func (q *queues) createSessions(list []*target) (n int, releases []func(), err e
 	}
 	for _, t := range list[:n] {
 		if !t.exists {
-			t.session = q.b.Sessions().Get(t.ClientID)
+			t.session = q.b.Sessions().Wake(t.ClientID)
 		}
 	}
 	return n, releases, err

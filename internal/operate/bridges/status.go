@@ -188,7 +188,7 @@ func (h *Host) report() Status {
 		st.Queued += messages
 		st.QueuedBytes += bytes
 	}
-	if s := h.b.Sessions().Get(id); s != nil {
+	if s := h.b.Sessions().Wake(id); s != nil {
 		st.OldestAge = s.Detail(false).OldestAge
 	}
 	if p.text == "" && sub != nil {

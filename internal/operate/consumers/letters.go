@@ -88,7 +88,7 @@ func (l *letters) describe() inventory.Bridge {
 	d.Since = t.began
 	d.Delivered = t.store.Subscription().Delivered()
 	d.Queued, d.QueuedBytes = l.b.QueueSize(l.cfg.ClientID)
-	if s := l.b.Sessions().Get(l.cfg.ClientID); s != nil {
+	if s := l.b.Sessions().Wake(l.cfg.ClientID); s != nil {
 		d.OldestAge = s.Detail(false).OldestAge
 	}
 	problem, since := t.store.Problem()

@@ -121,7 +121,7 @@ func (in *Inspector) Client(ctx context.Context, clientID string, payloads, ende
 }
 
 func (in *Inspector) serveClient(ctx context.Context, r clientRequest) (view.ClientDetail, error) {
-	s, err := in.b.SessionToRead(ctx, r.ClientID)
+	s, err := in.b.OwnedSession(ctx, r.ClientID)
 	if err != nil {
 		return view.ClientDetail{}, err
 	}
@@ -157,7 +157,7 @@ func (in *Inspector) serveQueue(ctx context.Context, r partRequest[QueueQuery],
 	if err != nil {
 		return p, invalid("the cursor is damaged; begin without one")
 	}
-	s, err := in.b.SessionToRead(ctx, r.Query.ClientID)
+	s, err := in.b.OwnedSession(ctx, r.Query.ClientID)
 	if err != nil {
 		return p, err
 	}

@@ -175,7 +175,7 @@ func (in *Inspector) explainPublish(ctx context.Context, r ExplainRequest) ([]Fi
 }
 
 func (in *Inspector) serveMayPublish(ctx context.Context, r ExplainRequest) (Finding, error) {
-	s, err := in.b.SessionToRead(ctx, r.Publisher)
+	s, err := in.b.OwnedSession(ctx, r.Publisher)
 	if err != nil {
 		return Finding{}, err
 	}
@@ -236,7 +236,7 @@ type explainer struct {
 }
 
 func (in *Inspector) serveExplain(ctx context.Context, r ExplainRequest) (Explanation, error) {
-	s, err := in.b.SessionToRead(ctx, r.ClientID)
+	s, err := in.b.OwnedSession(ctx, r.ClientID)
 	if err != nil {
 		return Explanation{}, err
 	}

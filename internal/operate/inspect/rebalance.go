@@ -182,7 +182,7 @@ func (c rebalancing) Redirect(ctx context.Context, node string, before time.Time
 
 func (in *Inspector) serveRedirect(_ context.Context, r redirectRequest) (n int, _ error) {
 	for _, c := range r.Clients {
-		s := in.b.Sessions().Live(c.ClientID)
+		s := in.b.Sessions().Peek(c.ClientID)
 		if s != nil && s.Redirect(r.Before, "the cluster is being rebalanced", c.Reference) {
 			n++
 		}

@@ -54,7 +54,7 @@ func (s source) Kill() {
 	s.p.Services.Kill()
 }
 
-func (s source) IsLive(id string) bool { return s.p.b.Sessions().Live(id) != nil }
+func (s source) IsLive(id string) bool { return s.p.b.Sessions().IsAwake(id) }
 
 func (s source) LimitStatus() metrics.LimitStatus { return s.p.b.LimitStatus() }
 

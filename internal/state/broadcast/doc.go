@@ -10,8 +10,9 @@
 // same messages as if it had been awake, in the same order.
 //
 // The new position and the entries are in one commit, so a crash neither loses nor repeats a
-// broadcast. When the client returns, the session takes the rest and gives its position up. A
-// session without a position gets each message when that is routed, and nothing from the list.
+// broadcast. When the client returns, the session takes the rest, a page for each commit, and gives
+// its position up. A session without a position gets each message when that is routed, and nothing
+// from the list.
 //
 // A node stores a broadcast only after all its earlier changes of sessions, and then acknowledges
 // it. So once a broadcast is stored, each session of the node has either an entry for it, or a
@@ -37,5 +38,5 @@
 // # The end of a broadcast
 //
 // The engine removes a message when it has expired, or when no matching session lies before it. If
-// the list is too long, it wakes the sessions that lie before the oldest ones.
+// the list is too long, the sessions that lie before the oldest ones take these, and no others.
 package broadcast

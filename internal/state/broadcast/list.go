@@ -6,14 +6,17 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/shoalmq/shoal/internal/base/sorted"
 	"github.com/shoalmq/shoal/internal/state/session"
 	"github.com/shoalmq/shoal/topics"
 )
 
 // List has the broadcasts of one node. It has no lock. The zero List is empty.
 type List struct {
-	topics []topic // by name
+	topics sorted.Set[*topic]
 	copies map[session.ID][]*Broadcast
+	// lastUnordered is the greatest number of a broadcast that is rerouted or repeats another.
+	lastUnordered uint64
 }
 
 // topic has the broadcasts with one TopicName, by their numbers.
@@ -22,7 +25,7 @@ type topic struct {
 	broadcasts []*Broadcast
 }
 
-func byName(t topic, name string) int { return strings.Compare(t.name, name) }
+func (t *topic) Key() string { return t.name }
 
 // after returns the index of the first broadcast after a position.
 func (t *topic) after(position uint64) int {
@@ -53,12 +56,15 @@ func (l *List) Add(b *Broadcast) {
 		l.copies = make(map[session.ID][]*Broadcast)
 	}
 	l.copies[b.Msg.ID] = append(copies, b)
-	i, found := slices.BinarySearchFunc(l.topics, b.Msg.TopicName, byName)
-	if !found {
-		// The name of the message shares its memory with the payload.
-		l.topics = slices.Insert(l.topics, i, topic{name: strings.Clone(b.Msg.TopicName)})
+	if b.ReroutedAt != 0 || b.Repeats != (session.ID{}) {
+		l.lastUnordered = max(l.lastUnordered, b.Number)
 	}
-	t := &l.topics[i]
+	t := l.topics.Get(b.Msg.TopicName)
+	if t == nil {
+		// The name of the message shares its memory with the payload.
+		t = &topic{name: strings.Clone(b.Msg.TopicName)}
+		l.topics.Put(t)
+	}
 	t.broadcasts = slices.Insert(t.broadcasts, t.after(b.Number), b)
 }
 
@@ -74,19 +80,30 @@ func (l *List) Remove(id session.ID, key Key) {
 	if len(copies) == 1 {
 		delete(l.copies, id)
 	}
-	i, _ := slices.BinarySearchFunc(l.topics, b.Msg.TopicName, byName)
-	t := &l.topics[i]
-	at = slices.Index(t.broadcasts, b)
-	t.broadcasts = slices.Delete(t.broadcasts, at, at+1)
+	t := l.topics.Get(b.Msg.TopicName)
+	t.remove(b)
 	if len(t.broadcasts) == 0 {
-		l.topics = slices.Delete(l.topics, i, i+1)
+		l.topics.Delete(t.name)
 	}
+}
+
+// remove moves the shorter side of the rest, since broadcasts mostly leave near the front.
+func (t *topic) remove(b *Broadcast) {
+	at := t.after(b.Number - 1)
+	at += slices.Index(t.broadcasts[at:], b)
+	if at > len(t.broadcasts)/2 {
+		t.broadcasts = slices.Delete(t.broadcasts, at, at+1)
+		return
+	}
+	copy(t.broadcasts[1:], t.broadcasts[:at])
+	t.broadcasts[0] = nil
+	t.broadcasts = t.broadcasts[1:]
 }
 
 // All returns the broadcasts, by topic and then by number. l may be nil.
 func (l *List) All() (all []*Broadcast) {
 	if l != nil {
-		for _, t := range l.topics {
+		for t := range l.topics.All() {
 			all = append(all, t.broadcasts...)
 		}
 	}
@@ -110,9 +127,10 @@ func (l *List) Matching(filter string, position uint64) iter.Seq2[string, []*Bro
 		if wildcard := strings.IndexAny(filter, "+#"); wildcard >= 0 {
 			prefix = strings.TrimSuffix(filter[:wildcard], "/") // "a/#" matches "a" [MQTT-4.7.1-2]
 		}
-		i, _ := slices.BinarySearchFunc(l.topics, prefix, byName)
-		for ; i < len(l.topics) && strings.HasPrefix(l.topics[i].name, prefix); i++ {
-			t := &l.topics[i]
+		for t := range l.topics.From(prefix) {
+			if !strings.HasPrefix(t.name, prefix) || prefix == filter && t.name != filter {
+				return
+			}
 			later := t.broadcasts[t.after(position):]
 			if len(later) > 0 && topics.Match(filter, t.name) && !yield(t.name, later) {
 				return
@@ -121,12 +139,22 @@ func (l *List) Matching(filter string, position uint64) iter.Seq2[string, []*Bro
 	}
 }
 
+// Cut returns the first number from through on at which a session may stop to take broadcasts. It
+// must see those that are rerouted or repeat another together with all earlier ones.
+func (l *List) Cut(position, through uint64) uint64 {
+	if position < l.lastUnordered {
+		return max(through, l.lastUnordered)
+	}
+	return through
+}
+
 // Reader is a session that asks what it has missed.
 type Reader struct {
 	ClientID  string
 	Filters   []string
 	Failovers []uint64 // see Broadcast.Addresses
 	Position  uint64
+	Through   uint64 // the last number that it wants; see List.Cut
 	// Queued is the position up to which the messages are in its queue. That is less than Position
 	// while the session collects messages. It must then see each copy, to find their order.
 	Queued uint64
@@ -139,6 +167,9 @@ func (l *List) Missed(r *Reader) (missed []*Broadcast) {
 	for _, filter := range r.Filters {
 		for _, later := range l.Matching(filter, r.Position) {
 			for _, b := range later {
+				if b.Number > r.Through {
+					break
+				}
 				if b.Addresses(r.Failovers) && !slices.ContainsFunc(l.copies[b.Msg.ID], isQueued) {
 					missed = append(missed, b)
 				}

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"encoding/hex"
 	"fmt"
+	"math"
 	"math/rand/v2"
 	"os"
 	"slices"
@@ -63,6 +64,7 @@ func missedBy(s *State, id string) int {
 	p := s.Placement(id)
 	last := s.session(id).LastBroadcast
 	return len(s.broadcasts[p.Owner].Missed(&broadcast.Reader{
+Through: math.MaxUint64,
 		Filters: []string{"all"}, Position: last, Queued: last,
 		Failovers: append(slices.Clone(p.EarlierFailovers), p.FailoverIndex),
 	}))

@@ -308,7 +308,7 @@ func formatOfSpooled(t *testing.T, f *formattest.File) []byte {
 		},
 	}}
 	sp := s.session("client").spooled
-	formattest.Full(t, &sp.sums)
+	formattest.Full(t, &sp.sums, "Paged.Listed") // package record has that one
 	formattest.Full(t, sp, "spooled.open", "spooled.period")
 	var local, whole, again bytes.Buffer
 	require.NoError(t, s.Snapshot(nil)(&local))

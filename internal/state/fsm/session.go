@@ -151,6 +151,19 @@ func (sess *Session) Queued() (size session.Size, firstExpiry int64) {
 	return size, firstExpiry
 }
 
+// ListedBytes returns the cost of the messages that are Listed, wherever they are.
+func (sess *Session) ListedBytes() (bytes int) {
+	if sess.spooled != nil {
+		bytes = sess.spooled.sums.Listed
+	}
+	for i := range sess.Entries {
+		if e := &sess.Entries[i]; e.Listed {
+			bytes += e.Msg.Cost()
+		}
+	}
+	return bytes
+}
+
 // RecordBytes returns about how much memory the ClientIDs and the subscriptions of all stored
 // sessions take.
 func (s *State) RecordBytes() int { return max(0, int(s.recordBytes.Load())) }

@@ -19,6 +19,9 @@ const (
 // is written at any level, since earlier versions ignore these bits.
 const sourceShift = 16
 
+// flagListed is in that number too, above the Source.
+const flagListed = 1 << 24
+
 // AppendEntry appends an entry of a session's queue.
 func AppendEntry(b []byte, e *session.Entry) []byte {
 	return AppendMessage(AppendEntryHead(b, e), e.Msg)
@@ -41,7 +44,11 @@ func AppendEntryHead(b []byte, e *session.Entry) []byte {
 	}
 	b = append(b, flags)
 	b = codec.AppendUint(b, e.Seq)
-	b = codec.AppendUint(b, uint64(e.PacketID)|uint64(e.Source)<<sourceShift)
+	number := uint64(e.PacketID) | uint64(e.Source)<<sourceShift
+	if e.Listed {
+		number |= flagListed
+	}
+	b = codec.AppendUint(b, number)
 	b = codec.AppendString(b, e.Share)
 	b = codec.AppendUint(b, uint64(len(e.SubIDs)))
 	for _, id := range e.SubIDs {
@@ -76,6 +83,7 @@ func ReadEntryHead(r *codec.Reader) (e session.Entry) {
 	number := r.Uint()
 	e.PacketID = uint16(number)
 	e.Source = session.Source(number >> sourceShift)
+	e.Listed = number&flagListed != 0
 	e.Share = r.String()
 	for range r.Count() {
 		e.SubIDs = append(e.SubIDs, r.Uint32())

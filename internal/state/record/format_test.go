@@ -13,7 +13,8 @@ import (
 
 func TestFormat(t *testing.T) {
 	formattest.Full(t, formattest.Entry(), "Entry.counted", "Message.Retained",
-		"Message.arrived", "Entry.Source", "Entry.Broadcast", "Entry.SharesBody") // package spool has that one
+		"Message.arrived", "Entry.Source", "Entry.Listed",
+		"Entry.Broadcast", "Entry.SharesBody") // package spool has that one
 	formattest.Check(t, func(f *formattest.File) {
 		f.Bytes("version", New())
 		f.Constants("flags of a message", "FlagRetain")
@@ -34,6 +35,9 @@ func TestFormat(t *testing.T) {
 		entry("entry, done", session.Entry{State: session.Done, Redelivered: true})
 		entry("entry, from Send", session.Entry{PacketID: 65535, Source: session.FromSend})
 		entry("entry, from a stream", session.Entry{Source: session.FromStream})
+		entry("entry, from the list", session.Entry{Listed: true})
+		listed := session.Paged{From: 1, Through: 2, Listed: 3, Groups: map[string]session.Size{"g": {}}}
+		require.Equal(t, listed, ReadPaged(codec.NewReader(f.Bytes("paged, listed", AppendPaged(nil, &listed)))))
 		few := &session.Message{
 			Payload: []byte("p"), QoS: 1,
 			Properties: &packets.Properties{ContentType: packets.Some("type")},

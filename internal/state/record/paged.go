@@ -8,11 +8,17 @@ import (
 	"github.com/shoalmq/shoal/internal/state/session"
 )
 
-// AppendPaged appends the description of entries that are not in memory.
+// AppendPaged appends the description of entries that are not in memory. Paged.Listed is written
+// like a group without a name.
 func AppendPaged(b []byte, p *session.Paged) []byte {
 	b = appendSize(codec.AppendUint(codec.AppendUint(b, p.From), p.Through), p.Size)
 	b = codec.AppendUint(codec.AppendUint(b, uint64(p.FirstExpiry)), uint64(p.ArrivedAt))
-	b = codec.AppendUint(b, uint64(len(p.Groups)))
+	if p.Listed > 0 {
+		b = codec.AppendUint(b, uint64(len(p.Groups))+1)
+		b = appendSize(codec.AppendString(b, ""), session.Size{Bytes: p.Listed})
+	} else {
+		b = codec.AppendUint(b, uint64(len(p.Groups)))
+	}
 	for _, group := range slices.Sorted(maps.Keys(p.Groups)) {
 		b = appendSize(codec.AppendString(b, group), p.Groups[group])
 	}
@@ -24,10 +30,15 @@ func ReadPaged(r *codec.Reader) session.Paged {
 	p := session.Paged{From: r.Uint(), Through: r.Uint(), Size: readSize(r)}
 	p.FirstExpiry, p.ArrivedAt = int64(r.Uint()), int64(r.Uint())
 	for range r.Count() {
+		group, size := r.String(), readSize(r)
+		if group == "" {
+			p.Listed = size.Bytes
+			continue
+		}
 		if p.Groups == nil {
 			p.Groups = make(map[string]session.Size)
 		}
-		p.Groups[r.String()] = readSize(r)
+		p.Groups[group] = size
 	}
 	return p
 }

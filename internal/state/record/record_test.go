@@ -18,7 +18,7 @@ import (
 func TestEntriesAreReadAsTheyWereWritten(t *testing.T) {
 	full := session.Entry{
 		Seq: 7, PacketID: 9, QoS: 2, State: session.Released, Retain: true, PossiblyDelivered: true,
-		Redelivered: true, Fresh: true, Source: session.FromSend,
+		Redelivered: true, Fresh: true, Listed: true, Source: session.FromSend,
 		Share: "$share/g/a", SubIDs: []uint32{1, 268_435_455},
 		Msg: &session.Message{
 			ID: session.ID{Origin: 3, Number: 4}, TopicName: "a/b", Payload: []byte("payload"),

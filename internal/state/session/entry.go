@@ -51,6 +51,9 @@ type Entry struct {
 	SharesBody bool
 	// Broadcast is set if many sessions get the message, and so share its memory. It is not stored.
 	Broadcast bool
+	// Listed is set if the session has taken the message from the list of broadcasts; see
+	// quota.Part. It needs format level 10.
+	Listed bool
 	// counted is the cost of the message while it counts against the client's Receive Maximum on
 	// this connection, and otherwise 0. So an acknowledgement need not read the message, which has
 	// left the processor's cache by then.
@@ -61,6 +64,14 @@ type Entry struct {
 // that a failed node may have sent cannot: the client keeps its packet identifier until it gets a
 // PUBREL, and would take a later message for a copy [MQTT-4.3.3-10].
 func (e *Entry) IsDroppable() bool { return e.State == Queued && !e.awaitsRelease() }
+
+// listedOf returns the part of a cost that counts among the Listed entries.
+func (e *Entry) listedOf(cost int) int {
+	if e.Listed {
+		return cost
+	}
+	return 0
+}
 
 // Why is the reason why an Entry has ended.
 type Why byte

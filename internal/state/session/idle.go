@@ -50,7 +50,7 @@ func (s *Session) ResumeConn(c *Conn) {
 }
 
 // Code writes or reads idle for a record in the same process, except for Paged.Size,
-// Paged.ArrivedAt and Conn.
+// Paged.Listed, Paged.ArrivedAt and Conn.
 func (idle *Idle) Code(c *codec.Coder) {
 	codec.Numbers(c, &idle.Last, &idle.Stored)
 	c.Flags(&idle.Held, &idle.HasNewQoS2, &idle.HasLoss)

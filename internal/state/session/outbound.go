@@ -119,8 +119,8 @@ func (s *Session) Resume(e Entry) {
 	s.expiresAt(e.Msg.Expires)
 	p := s.out.push(&e)
 	s.arrives(p)
-	s.live++
-	s.bytes += e.Msg.Cost()
+	cost := e.Msg.Cost()
+	s.count(1, cost, e.listedOf(cost))
 	if p.PacketID != 0 {
 		s.scattered = s.scattered || p.PacketID != idOf(p.Seq)
 		s.sent = s.out.n

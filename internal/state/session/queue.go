@@ -193,8 +193,8 @@ func (s *Session) push(e *Entry) {
 	if e.QoS == 2 {
 		s.hasNewQoS2 = true
 	}
-	s.live++
-	s.bytes += e.Msg.Cost()
+	cost := e.Msg.Cost()
+	s.count(1, cost, e.listedOf(cost))
 	s.expiresAt(e.Msg.Expires)
 	p := s.out.push(e)
 	p.Seq = s.seq
@@ -241,8 +241,7 @@ func (s *Session) finish(e *Entry, why Why) {
 	if e.State == Sent && (why == Acknowledged || why == Refused) {
 		s.ensurePacing().rate.Add()
 	}
-	s.live--
-	s.bytes -= cost
+	s.count(-1, -cost, -e.listedOf(cost))
 	e.State = Done
 	e.counted = 0
 	s.leaves(e)

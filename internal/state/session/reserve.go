@@ -170,8 +170,8 @@ func (s *Session) unreserve(seq uint64) (e Entry, ok bool) {
 	r := s.reserved
 	e = r.entries[i]
 	s.holes++
-	s.live--
-	s.bytes -= e.Msg.Cost()
+	cost := e.Msg.Cost()
+	s.count(-1, -cost, -e.listedOf(cost))
 	r.entries[i] = Entry{Seq: seq, State: Done} // the list is shortened only occasionally
 	r.ended++
 	for len(r.entries) > 0 && r.entries[0].State == Done { // usually they end in order

@@ -157,6 +157,7 @@ type activity struct {
 	conn    Conn
 	aliases topicAliases
 	pacing  *pacing // nil until ensurePacing is called
+	listed  int     // the part of Session.bytes that is Listed
 }
 
 // pacing is what a client needs only if it gets messages of QoS 1 or 2.
@@ -166,6 +167,18 @@ type pacing struct {
 	batches   *ackBatches   // nil until messages have waited for the window
 	discarded []uint16      // see TakeDiscarded
 	gating    *gating       // nil unless entries have to pass a Gate
+}
+
+// ListedBytes returns the part of Bytes that is Listed.
+func (s *Session) ListedBytes() int { return s.listed }
+
+// count adds entries to the sums of the queue, or subtracts them.
+func (s *Session) count(n, bytes, listed int) {
+	s.live += n
+	s.bytes += bytes
+	if listed != 0 {
+		s.activate().listed += listed
+	}
 }
 
 // inactive is shared by sessions, and never changed.

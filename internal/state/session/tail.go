@@ -15,6 +15,7 @@ type Paged struct {
 	From, Through uint64
 	Size
 	Groups      map[string]Size // the part that came through each shared group
+	Listed      int             // the part of Bytes that is Listed
 	FirstExpiry int64           // none of them can be removed as expired before; 0 means never
 	ArrivedAt   int64           // of the first one; see Message.ArrivedAt
 }
@@ -24,6 +25,7 @@ type Size struct{ Len, Bytes int }
 
 func (p *Paged) count(e *Entry, n, bytes int) {
 	p.Len, p.Bytes = p.Len+n, p.Bytes+bytes
+	p.Listed += e.listedOf(bytes)
 	if e.Share == "" {
 		return
 	}
@@ -194,8 +196,7 @@ func (e *Entry) awaitsRelease() bool { return e.QoS == 2 && e.PossiblyDelivered 
 func (s *Session) ResumeRange(p *Paged) {
 	s.seq = max(s.seq, p.Through)
 	s.paged = p
-	s.live += p.Len
-	s.bytes += p.Bytes
+	s.count(p.Len, p.Bytes, p.Listed)
 }
 
 // PageIn returns entries to memory: all that the log has from Paged.From through a number, in
@@ -226,8 +227,7 @@ func (s *Session) SkipPaged(through uint64, first *Entry) (missing int) {
 	if p.From <= p.Through {
 		return 0
 	}
-	s.live -= p.Len
-	s.bytes -= p.Bytes
+	s.count(-p.Len, -p.Bytes, -p.Listed)
 	s.paged = nil
 	return p.Len
 }
@@ -246,8 +246,7 @@ func (s *Session) ReservePaged(entries []Entry) {
 func (s *Session) ForgetPaged(lost Size) {
 	s.paged.Len -= lost.Len
 	s.paged.Bytes -= lost.Bytes
-	s.live -= lost.Len
-	s.bytes -= lost.Bytes
+	s.count(-lost.Len, -lost.Bytes, 0)
 }
 
 // MayHaveExpired reports whether paged entries may have expired.

@@ -91,7 +91,8 @@ func (r *Runs) Write(ctx context.Context, list []fsm.Stretch) error {
 		lastRun = max(lastRun, st.Run)
 		for _, e := range st.Entries {
 			sum, known := sums[e.Msg]
-			e.SharesBody = (e.Broadcast || copies[e.Msg.ID] > 1) && len(e.Msg.Payload) >= ShareFrom
+			isForMany := e.Broadcast || e.Listed || copies[e.Msg.ID] > 1
+			e.SharesBody = isForMany && len(e.Msg.Payload) >= ShareFrom
 			if e.SharesBody {
 				if !known {
 					sum = crc32.ChecksumIEEE(e.Msg.Payload)

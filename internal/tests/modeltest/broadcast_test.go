@@ -38,6 +38,12 @@ func (g *generator) addWhileAbsent(client string) {
 		g.add(g.connect(client), g.subscribe(client), g.disconnect(client))
 	case n >= 58 && n < 63:
 		g.add(g.sleep())
+	case n >= 63 && n < 73 && g.has("inspections"):
+		inspect := step{Do: "inspect", Client: client, Node: g.IntN(3), Clean: g.IntN(5) == 0}
+		g.add(inspect)
+		if inspect.Clean {
+			g.add(g.connect(client), g.subscribe(client), g.disconnect(client))
+		}
 	default:
 		publish.More = min(publish.More, 3)
 		g.add(publish)

@@ -28,6 +28,8 @@
 //     Such a script is judged only until a connected client has a loss.
 //   - deny, allow, password, ban, unban and remove: an operator changes the rights of a client, or
 //     removes its subscription. After deny partly, the client may still read one topic.
+//   - inspect: an operator looks at an absent client in all ways, which must drop nothing. With
+//     clean, the client then starts clean, and each message that was listed must count as dropped.
 //   - knock and heal: a client tries a node that is cut off, or keeps trying one that comes back.
 //   - program, program away, send and send foreign: the host program publishes or calls Send.
 //   - power behind: all nodes start with a clock that is two hours behind, which clock corrects.

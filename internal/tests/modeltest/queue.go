@@ -222,3 +222,20 @@ func (m *Model) queuesFail() {
 		}
 	}
 }
+
+// Inspected judges the number of messages that an operator sees in the queue of an absent client.
+// It must have all that are certain, as far as the limit of the queue allows.
+func (m *Model) Inspected(client string, listed int) error {
+	s := m.sessions[client]
+	if s == nil || !m.IsCertain(client) {
+		return nil
+	}
+	least := m.leastQueued(s)
+	if limit := m.options.QueuedMessages; limit > 0 {
+		least = min(least, limit)
+	}
+	if listed < least {
+		return fmt.Errorf("the queue of %s shows %d messages, but has at least %d", client, listed, least)
+	}
+	return nil
+}

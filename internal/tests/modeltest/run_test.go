@@ -162,6 +162,8 @@ func (r *run) do(s step) {
 		r.program(s)
 	case "send":
 		r.sendTo(s)
+	case "inspect":
+		r.inspect(s)
 	case "sleep":
 		r.sleep(millis(s.Millis))
 	case "clock":

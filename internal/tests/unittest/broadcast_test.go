@@ -1,6 +1,8 @@
 package unittest
 
 import (
+	"cmp"
+	"math"
 	"math/rand/v2"
 	"slices"
 	"testing"
@@ -21,6 +23,7 @@ func broadcastOf(number, message uint64, b broadcast.Broadcast) *broadcast.Broad
 
 func missedMessages(l *broadcast.List, r broadcast.Reader) (messages []uint64) {
 	r.Filters = append(r.Filters, "all", "#")
+	r.Through = cmp.Or(r.Through, math.MaxUint64)
 	for _, b := range l.Missed(&r) {
 		messages = append(messages, b.Msg.ID.Number)
 	}
@@ -106,8 +109,38 @@ func TestListFindsTheTopicsOfEachFilter(t *testing.T) {
 					want = append(want, b)
 				}
 			}
-			r := broadcast.Reader{Filters: []string{filter}, Position: position, Queued: position}
+			r := broadcast.Reader{
+				Filters: []string{filter}, Position: position, Queued: position, Through: math.MaxUint64,
+			}
 			require.Equal(t, want, l.Missed(&r), filter)
 		}
+	}
+}
+
+func TestPagesOfAListHaveTheMessagesOfTheWholeInTheirOrder(t *testing.T) {
+	random := rand.New(rand.NewPCG(1, 2))
+	for range 200 {
+		var l broadcast.List
+		for n := uint64(2); n < 40; n++ {
+			var b broadcast.Broadcast
+			message := n
+			switch random.IntN(40) {
+			case 0:
+				b.Repeats = session.ID{Origin: 1, Number: n - 1}
+			case 1:
+				b = broadcast.Broadcast{Index: 10, ReroutedAt: 10, SentAt: 5}
+				message = n - random.Uint64N(3)
+			}
+			b.Index = 10
+			l.Add(broadcastOf(n, message, b))
+		}
+		r := broadcast.Reader{Position: broadcast.First, Failovers: []uint64{10}}
+		whole := missedMessages(&l, r)
+		var paged []uint64
+		for ; r.Position < 40; r.Position, r.Queued = r.Through, r.Through {
+			r.Through = l.Cut(r.Position, r.Position+1+random.Uint64N(5))
+			paged = append(paged, missedMessages(&l, r)...)
+		}
+		require.Equal(t, whole, paged)
 	}
 }
