@@ -227,6 +227,9 @@ func (m *Model) identify(s *session, p *packets.Publish) (*delivery, error) {
 				continue
 			}
 			err := m.checkFirst(s, d, p)
+			if err != nil && m.moveDropsBefore(s, d) {
+				err = m.checkFirst(s, d, p)
+			}
 			if err == nil {
 				s.excuseLate(d)
 				m.excuseEqual(s, d, p)

@@ -19,6 +19,7 @@ type Options struct {
 	FilterOnDelivery bool
 	Sticky           bool // all groups have shoal.SharedSticky
 	QueuedMessages   int  // the limit of each queue, if it is small
+	Lists            bool // each message for an absent client is a broadcast
 	TellsLoss        bool // a full queue has the default policy, and not one that drops in silence
 	// Protected has the names of shoal.WithRefuseWhenFull. "group:x:y" is the group y of the tenant x.
 	Protected []string

@@ -194,3 +194,25 @@ func (m *Model) Dropped(client, topic string, qos packets.QoS) error {
 	}
 	return nil
 }
+
+// moveDropsBefore reports whether counted drops explain messages that got has overtaken. Dropped
+// takes a drop for that of the last message. But a session may take only the oldest broadcasts, and
+// have room again for later ones.
+func (m *Model) moveDropsBefore(s *session, got *delivery) (moved bool) {
+	at := slices.Index(s.deliveries, got)
+	for _, missing := range s.deliveries[:at] {
+		if !m.options.Lists || missing.state != queued || !m.mustPublish(s, missing) {
+			continue
+		}
+		for _, d := range s.deliveries[at:] {
+			if d.state == queued && d.dropped && d.msg.TopicName == missing.msg.TopicName && d.qos == missing.qos {
+				missing.dropped, missing.optional = true, true
+				d.dropped = false
+				d.optional = m.options.Users || s.crashed // these have reasons of their own
+				moved = true
+				break
+			}
+		}
+	}
+	return moved
+}

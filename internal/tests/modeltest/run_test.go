@@ -64,7 +64,7 @@ func play(t *testing.T, s script) (o outcome) {
 			Cluster: setUp.Do != "single", PerSubscription: setUp.PerSubscription, QueueQoS0: setUp.QueueQoS0,
 			Users: setUp.Users, FilterOnDelivery: setUp.Filter, QueuedMessages: setUp.Queue,
 			Sticky: setUp.Strategy == int(shoal.SharedSticky), Protected: protectedIn(setUp),
-			TellsLoss: setUp.Tell,
+			TellsLoss: setUp.Tell, Lists: setUp.Window == 1,
 		}
 		r := &run{
 			t: t, latency: millis(setUp.Latency), options: options, codes: setUp.Codes, model: modeltest.New(options),
