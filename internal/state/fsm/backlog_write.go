@@ -36,13 +36,26 @@ func (s *State) markWaiting(id string, entries []session.Entry, sent uint64) {
 	}
 	cost := 0
 	for i := len(entries) - 1; i >= 0 && entries[i].Seq > sent; i-- {
-		if m := entries[i].Msg; m != nil {
-			cost += m.Cost()
+		if e := &entries[i]; e.Msg != nil {
+			cost += s.waitingCost(e)
 		}
 	}
 	if cost > 0 {
 		b.wait(id, 0, cost)
 	}
+}
+
+// listedCost is a quarter of what an entry takes without its message.
+const listedCost = 20
+
+// waitingCost returns what an entry counts while it waits. A message in a list is in memory anyway.
+// So a few hundred clients that return can take their broadcasts, and none is written and read
+// again. The caller holds s.mu.
+func (s *State) waitingCost(e *session.Entry) int {
+	if e.Listed && s.listedMessage(e.Msg.ID) == e.Msg {
+		return listedCost
+	}
+	return e.Msg.Cost()
 }
 
 func (b *backlog) wait(id string, seen uint64, cost int) {
@@ -115,7 +128,7 @@ func (s *State) NextStretch(clientID string, seen uint64, maxBytes int) (st Stre
 			st.Entries = append(st.Entries, *e)
 			maxBytes -= e.Msg.Cost()
 		} else {
-			due += e.Msg.Cost()
+			due += s.waitingCost(e)
 		}
 	}
 	if n := len(unsent); due > 0 || n > 0 && unsent[n-1].Seq > seen {

@@ -1,6 +1,8 @@
 package fsm
 
 import (
+	"cmp"
+
 	"github.com/shoalmq/shoal/internal/base/codec"
 	"github.com/shoalmq/shoal/internal/state/broadcast"
 	"github.com/shoalmq/shoal/internal/state/dedup"
@@ -32,13 +34,19 @@ func (s *State) applyAddBroadcast(node string, r *codec.Reader) error {
 // addBroadcast keeps a message only once, though each node stores it. The caller holds s.mu, as for
 // the other unexported methods below.
 func (s *State) addBroadcast(node string, b *broadcast.Broadcast) {
-	for _, list := range s.broadcasts {
-		if copies := list.Copies(b.Msg.ID); len(copies) > 0 {
-			b.Msg = copies[0].Msg
-		}
-	}
+	b.Msg = cmp.Or(s.listedMessage(b.Msg.ID), b.Msg)
 	s.ensureList(node).Add(b)
 	s.lastBroadcast = max(s.lastBroadcast, b.Number)
+}
+
+// listedMessage returns a message that any list has, or nil.
+func (s *State) listedMessage(id session.ID) *session.Message {
+	for _, list := range s.broadcasts {
+		if copies := list.Copies(id); len(copies) > 0 {
+			return copies[0].Msg
+		}
+	}
+	return nil
 }
 
 func (s *State) ensureList(node string) *broadcast.List {
@@ -74,7 +82,11 @@ func (s *State) applyRemoveBroadcasts(node string, r *codec.Reader) error {
 		id := readID(r)
 		key := broadcast.Key{FailedAt: r.Uint(), Number: r.Uint()}
 		if r.Err() == nil && (isCurrent || key.FailedAt == 0) {
+			m := s.listedMessage(id)
 			s.ensureList(node).Remove(id, key)
+			if m != nil && len(s.backlog.waiting) > 0 && s.listedMessage(id) == nil {
+				s.backlog.waitingBytes.Add(int64(m.Cost())) // see waitingCost
+			}
 		}
 	}
 	return r.Err()
