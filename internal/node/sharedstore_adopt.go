@@ -9,12 +9,13 @@ import (
 	"github.com/shoalmq/shoal/internal/broker/engine"
 	"github.com/shoalmq/shoal/internal/migrate/broadcasts"
 	"github.com/shoalmq/shoal/internal/store/kv"
+	"github.com/shoalmq/shoal/internal/store/spool"
 )
 
 // adoptSessions makes the sessions that a single broker has left in a store those of a new cluster.
-// The records differ only in the place of the one with the expiry and the creator. A single broker
-// that has shared bodies keeps them in another form, and needs a backup.
-func adoptSessions(ctx context.Context, store kv.Storage) error {
+// The records differ in the place of the one with the expiry and the creator, and in the form of
+// shared bodies. After a crash, the next call goes on.
+func adoptSessions(ctx context.Context, store kv.Storage, isPaged bool) error {
 	var metas []kv.Op
 	err := store.Scan(ctx, kv.SpaceSessions, nil, func(id, value []byte) error {
 		metas = append(metas, engine.MetaOpOf(string(id), value))
@@ -27,8 +28,14 @@ func adoptSessions(ctx context.Context, store kv.Storage) error {
 		return err
 	}
 	body, err := firstKey(ctx, store, kv.SpaceBodies, nil)
-	if err != nil || body != nil {
+	if err != nil {
 		return err
+	}
+	convertBodies := func(space string) error {
+		if body == nil {
+			return nil
+		}
+		return spool.ShareInStore(ctx, store, isPaged, space)
 	}
 	for some := range slices.Chunk(metas, restoredAtOnce) {
 		var adopted, deleted []kv.Op
@@ -40,6 +47,9 @@ func adoptSessions(ctx context.Context, store kv.Storage) error {
 				return err
 			}
 			if key != nil && !bytes.Equal(key, meta.Key) {
+				if err := convertBodies(meta.Space); err != nil {
+					return err
+				}
 				adopted = append(adopted, meta)
 			}
 			id := meta.Space[len(kv.SessionPrefix):]
@@ -52,7 +62,7 @@ func adoptSessions(ctx context.Context, store kv.Storage) error {
 			}
 		}
 	}
-	return nil
+	return store.Commit(ctx, []kv.Op{{Space: kv.SpaceBodies}})
 }
 
 var errFoundKey = errors.New("a key was found")

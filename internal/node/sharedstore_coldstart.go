@@ -112,7 +112,7 @@ func (j joinAttempt) restoreAll(ctx context.Context) error {
 	}); err != nil {
 		return fmt.Errorf("shoal: restore delivery locks: %w", err)
 	}
-	if err := adoptSessions(ctx, n.SharedWriter().Store()); err != nil {
+	if err := adoptSessions(ctx, n.SharedWriter().Store(), n.b.HasPagedStore()); err != nil {
 		return fmt.Errorf("shoal: adopt the sessions of a single broker: %w", err)
 	}
 	sessions, err := j.restoreSessions(ctx)

@@ -379,3 +379,29 @@ func TestClusterAdoptsTheSessionsOfASingleBroker(t *testing.T) {
 		c.ExpectPublish("t", "after")
 	})
 }
+
+func TestClusterAdoptsTheBodiesThatASingleBrokerHasShared(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		store := clustertest.NewSharedStorage()
+		store.Page()
+		s := newInstallation(t, "memory", shoal.WithStorage(store.Storage("single")))
+		s.absent(0, "one", "t")
+		s.absent(0, "two", "t")
+		payloads := kilobytes(300)
+		for _, payload := range payloads {
+			s.publish("t", payload)
+		}
+		require.NoError(t, s.single.Shutdown(t.Context()))
+
+		s.cluster = clustertest.New(t, 3, clustertest.WithSharedStorage(store),
+			clustertest.WithBroker(func(int) []shoal.Option {
+				return []shoal.Option{shoal.WithAuthenticator(named{})}
+			}))
+		for _, id := range []string{"one", "two"} {
+			c := s.resume(1, id)
+			for _, payload := range payloads {
+				c.ExpectPublish("t", payload)
+			}
+		}
+	})
+}

@@ -39,6 +39,7 @@ func (w *operated) requireNoDropAtALimit() {
 
 func TestBroadcastCountsOnceInSharedLimitsHoweverManySessionsHaveTakenIt(t *testing.T) {
 	withLists(t, withRules(sharedLimit), func(t *testing.T, w *operated) {
+		w.absent(1, "spare", "all") // d0 will not sleep again
 		all := w.leaveNearTheLimit()
 		w.connect(1, "d0").Close() // it acknowledges nothing
 		sent := shoal.Message{TopicName: "d1", QoS: 1, Payload: []byte("sent")}
@@ -48,7 +49,6 @@ func TestBroadcastCountsOnceInSharedLimitsHoweverManySessionsHaveTakenIt(t *test
 		}
 		w.requireNoDropAtALimit()
 		w.crashAll()
-		time.Sleep(3 * time.Second) // d0 falls asleep
 		w.publish(0, "all", "last")
 		w.requireNoDropAtALimit()
 		w.gets("d0", append(all, "last"))

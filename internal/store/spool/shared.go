@@ -2,6 +2,8 @@ package spool
 
 import (
 	"bytes"
+	"context"
+	"math"
 
 	"github.com/shoalmq/shoal/internal/base/codec"
 	"github.com/shoalmq/shoal/internal/state/session"
@@ -22,6 +24,33 @@ func EntryOpWithBody(space string, e *session.Entry) kv.Op {
 	op.Value = codec.AppendUint(op.Value[:size], uint64(len(e.Msg.Payload)))
 	op.Body = e.Msg.Payload
 	return op
+}
+
+// ShareInStore rewrites those entries of a single broker's session that refer to kv.SpaceBodies.
+// Unless the store is paged, each of them gets its own body.
+func ShareInStore(ctx context.Context, store kv.Storage, isPaged bool, space string) error {
+	entryOp := EntryOp
+	if isPaged {
+		entryOp = EntryOpWithBody
+	}
+	page := Page{Space: space, Through: math.MaxUint64, Limit: session.Size{Len: 256, Bytes: 1 << 20}}
+	for {
+		entries, through, err := Read(ctx, store, page)
+		var ops []kv.Op
+		for _, e := range entries {
+			if e.SharesBody {
+				e.SharesBody = false
+				ops = append(ops, entryOp(space, &e))
+			}
+		}
+		if len(ops) > 0 {
+			err = store.Commit(ctx, ops)
+		}
+		if err != nil || through == page.Through {
+			return err
+		}
+		page.From = through + 1
+	}
 }
 
 // Skip returns the key at which a Scan continues that leaves out the entries from one number
