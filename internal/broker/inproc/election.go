@@ -94,7 +94,7 @@ func hasLocalFilters(b *engine.Broker, id string, filters []string) bool {
 	for _, f := range filters {
 		missing[f] = true
 	}
-	if s := b.Sessions().Wake(id); s != nil {
+	if s := b.Sessions().Peek(id); s != nil {
 		for _, sub := range s.Subscriptions(func(string, string) bool { return true }) {
 			delete(missing, sub.TopicFilter)
 		}
@@ -169,7 +169,7 @@ func CountFilters(b *engine.Broker, id string) int {
 	if cl := b.Cluster(); cl != nil {
 		return len(cl.State().AppendFilters(nil, id))
 	}
-	if s := b.Sessions().Wake(id); s != nil {
+	if s := b.Sessions().Peek(id); s != nil {
 		return len(s.Subscriptions(func(string, string) bool { return true }))
 	}
 	return 0
