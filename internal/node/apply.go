@@ -454,8 +454,7 @@ func (n *clusterNode) applyFailure(index uint64, failed, successor string) {
 	}
 	// Messages that are routed before this are marked with an earlier log index.
 	n.BeginChange(index)
-	n.State().ReassignSessions(index, plan, n.Name())
-	n.InheritBroadcasts(index)
+	n.reassignSessions(index, plan)
 	if mine, isSuccessor := plan.Routes[n.Name()]; isSuccessor && n.IsUp() {
 		begun := make(chan struct{})
 		defer close(begun)
@@ -480,8 +479,7 @@ func (n *clusterNode) applyFailure(index uint64, failed, successor string) {
 // Rerouting.ChangeMembers.
 func (n *clusterNode) applyRejoin(index uint64, node string) {
 	plan := n.State().PlanRejoin(node)
-	n.State().ReassignSessions(index, plan, n.Name())
-	n.InheritBroadcasts(index)
+	n.reassignSessions(index, plan)
 	if (len(plan.Sessions) > 0 || plan.HasAbsent) && n.IsUp() {
 		begun := make(chan struct{})
 		defer close(begun)
@@ -492,6 +490,15 @@ func (n *clusterNode) applyRejoin(index uint64, node string) {
 		})
 	}
 	n.finishChange(index)
+}
+
+// reassignSessions gives the sessions and broadcasts of a failed node to its successors.
+func (n *clusterNode) reassignSessions(index uint64, plan *fsm.FailoverPlan) {
+	n.State().ReassignSessions(index, plan, n.Name())
+	n.InheritBroadcasts(index)
+	if sweep := plan.Sweep; sweep != nil {
+		n.Spawn(func() { sweep(n.Context()) })
+	}
 }
 
 // finishChange completes a log entry with which a node has joined or was evicted.

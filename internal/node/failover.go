@@ -33,7 +33,7 @@ import (
 // successor later (forward/reroute.go). If a message reaches a session both ways, its ID shows
 // that.
 //
-// The sessions of absent clients are not restored, but adopted (failover_absent.go).
+// Most sessions are not restored, but adopted (failover_absent.go).
 
 // failover is what this node does for one entry of the replicated log: it restores sessions, or, if
 // the cluster has evicted this node, deletes all its sessions.
@@ -44,7 +44,7 @@ type failover struct {
 	// afterDiscard, unless it is nil, is called when the sessions are deleted.
 	afterDiscard func()
 	sessions     []engine.FailoverSession
-	adoption     *adoption // nil unless there are sessions of absent clients
+	adoption     *adoption // nil unless the eviction has deferred sessions
 	filters      []string  // routes that this node may have got with them
 	// begun is closed when the log entry is applied; nil if nothing has to wait for that.
 	begun     chan struct{}

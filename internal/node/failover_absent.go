@@ -14,9 +14,9 @@ import (
 	"github.com/shoalmq/shoal/internal/state/fsm"
 )
 
-// A failover does not restore the sessions of absent clients. The successor adopts them, which
-// makes none of them live (engine/session_adopt.go). Only the acknowledgements of their messages
-// wait for that. A client that returns has its own session adopted at once.
+// A failover does not restore the sessions that the eviction has deferred. The successor adopts
+// them, which makes none of them live (engine/session_adopt.go). Only the acknowledgements of their
+// messages wait for that. A client that returns has its own session adopted at once.
 //
 // The routes of the failed node lead to its successors until these have announced their own; see
 // fsm/failover_absent.go. A node that has restarted is its own successor, and keeps its routes.
@@ -131,17 +131,16 @@ func (n *clusterNode) takeOwnSessions(f *failover) {
 func (q *adoptions) run(a *adoption) {
 	defer q.remove(a)
 	n := q.n
-	count := q.adopt(a)
-	if n.SharedWriter() != nil {
-		q.readAll(a)
-	}
+	count, unread := q.adopt(a)
+	q.readAll(a, unread)
 	if count > 0 && a.ctx.Err() == nil {
 		n.Log().Info("sessions of absent clients adopted", "node", a.failed, "sessions", count)
 	}
 }
 
-// adopt makes the records, after those of earlier failovers, and returns their number.
-func (q *adoptions) adopt(a *adoption) (count int) {
+// adopt makes the records, after those of earlier failovers, and returns their number. unread has
+// the ClientIDs for readAll.
+func (q *adoptions) adopt(a *adoption) (count int, unread []string) {
 	defer close(a.adopted)
 	for _, earlier := range q.all() {
 		if earlier.index < a.index {
@@ -159,8 +158,11 @@ func (q *adoptions) adopt(a *adoption) (count int) {
 		}
 		a.last = in.ClientID
 		a.mu.Unlock()
+		if q.n.SharedWriter() != nil || in.Stored.DisconnectedAt == 0 {
+			unread = append(unread, in.ClientID)
+		}
 	}
-	return count
+	return count, unread
 }
 
 // hurry adopts a client's session now, if this node has got it in the failover at a membership
@@ -183,19 +185,20 @@ func (q *adoptions) hurry(index uint64, id string) {
 // readTogether is the number of sessions that readAll wakes at a time.
 const readTogether = 512
 
-// readAll reads each session from a shared store once. Only the store knows when it expires, and
-// how much its queue takes of the limits.
-func (q *adoptions) readAll(a *adoption) {
+// readAll wakes sessions once, so that they are read. A session whose client was connected then
+// stores when it was disconnected. Only a shared store knows when its sessions expire, and how much
+// their queues take of the limits.
+func (q *adoptions) readAll(a *adoption, ids []string) {
 	n := q.n
-	woken := 0
-	for in := range n.State().Got(n.Name(), a.index, "") {
-		if woken%readTogether == 0 && n.reader.awaitAll(a.ctx) != nil {
+	for some := range slices.Chunk(ids, readTogether) {
+		if a.ctx.Err() != nil {
 			return
 		}
-		n.b.Sessions().Wake(in.ClientID)
-		woken++
+		for _, id := range some {
+			n.b.Sessions().Wake(id)
+		}
+		_ = n.reader.awaitAll(a.ctx) // it fails only when a.ctx has ended
 	}
-	_ = n.reader.awaitAll(a.ctx) // the adoption ends in any case
 }
 
 // await returns when all sessions are adopted, and read if the nodes share a store. Otherwise it

@@ -27,15 +27,35 @@ type willKey struct {
 	epoch    uint64
 }
 
+// willsTogether is the number of clients whose wills a successor begins to publish at a time. More
+// would only wait in the replicated log, in front of the clients that return.
+const willsTogether = 1024
+
 // publishPendingWills starts the delay of the wills that this node must publish for failed nodes.
 func (n *clusterNode) publishPendingWills() {
-	for _, o := range n.State().PendingWills(n.Name()) {
-		key := willKey{o.ClientID, o.Epoch}
-		w, err := n.b.RestoreWill(o.ClientID, o.Epoch, o.Will, o.DisconnectedAt)
+	inProgress := make(chan struct{}, willsTogether)
+	for id := range n.State().ClientsWithPendingWills(n.Name()) {
+		select {
+		case inProgress <- struct{}{}:
+		case <-n.Context().Done():
+			return
+		}
+		n.Spawn(func() {
+			defer func() { <-inProgress }()
+			n.publishWillsOf(id)
+		})
+	}
+}
+
+// publishWillsOf is publishPendingWills for one client. It may be called again at any time.
+func (n *clusterNode) publishWillsOf(id string) {
+	for _, o := range n.State().PendingWills(n.Name(), id) {
+		key := willKey{id, o.Epoch}
+		w, err := n.b.RestoreWill(id, o.Epoch, o.Will, o.DisconnectedAt)
 		if err != nil {
 			n.Log().Error("cannot read the will of a client whose node was lost",
-				"client_id", o.ClientID, "error", err)
-			n.WillDone(o.ClientID, o.Epoch)
+				"client_id", id, "error", err)
+			n.WillDone(id, o.Epoch)
 			continue
 		}
 
@@ -43,24 +63,22 @@ func (n *clusterNode) publishPendingWills() {
 		if known := n.wills[key]; known != nil {
 			n.mu.Unlock()
 			if o.Due { // clientReturned is not called for a snapshot, or while this node is down
-				n.Spawn(known.Publish)
+				known.Publish()
 			}
 			continue
 		}
 		n.wills[key] = w
 		n.mu.Unlock()
-		if !n.State().PublishesWill(n.Name(), o.ClientID, o.Epoch) {
+		if !n.State().PublishesWill(n.Name(), id, o.Epoch) {
 			// The client has reconnected before the will was in n.wills, where clientReturned would
 			// have found it.
 			n.forgetWill(key)
 			continue
 		}
-		n.Spawn(func() {
-			w.ConnectionEnded(o.Due)
-			if !o.Due && o.DisconnectedAt == 0 && w.Delay() > 0 {
-				n.placement.willRestored(w)
-			}
-		})
+		w.ConnectionEnded(o.Due)
+		if !o.Due && o.DisconnectedAt == 0 && w.Delay() > 0 {
+			n.Spawn(func() { n.placement.willRestored(w) })
+		}
 	}
 }
 
@@ -190,7 +208,14 @@ func (n *clusterNode) clientReturned(id string, epoch uint64, due bool) {
 	}
 	n.mu.Unlock()
 	switch {
-	case w == nil: // publishPendingWills will find out
+	case w == nil && due && len(n.State().PendingWills(n.Name(), id)) > 0:
+		// The CONNECT waits for this will, and publishPendingWills may have many others before it.
+		n.Spawn(func() {
+			if n.AwaitServing(n.Context()) == nil {
+				n.publishWillsOf(id)
+			}
+		})
+	case w == nil:
 	case due:
 		n.Spawn(w.Publish) // [MQTT-3.1.2-8]
 	default:

@@ -36,6 +36,7 @@ const Max = 255
 //   - A restore asks the nodes to let new clients wait.
 //   - A node gives the handler of another node a batch of messages.
 //   - An entry says that it was taken from the list of broadcasts; see session.Entry.Listed.
+//   - An eviction defers the sessions and wills of connected clients; see fsm.ConnectedLevel.
 func Own() Range { return Range{Oldest: release.OldestLevel, Newest: release.FormatLevel} }
 
 // Override is an optional interface of a cluster's Network, for tests of upgrades in which a

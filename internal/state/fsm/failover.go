@@ -1,6 +1,7 @@
 package fsm
 
 import (
+	"context"
 	"hash/fnv"
 	"iter"
 	"maps"
@@ -31,14 +32,18 @@ type FailoverPlan struct {
 	// Sessions are those that the applying node must restore.
 	Sessions []FailoverSession
 
-	// Level is the format level of the cluster. It decides whether ReassignSessions leaves the
-	// sessions of absent clients out of Routes and Sessions; see failover_absent.go.
+	// Level is the format level of the cluster. It decides whether ReassignSessions leaves
+	// sessions out of Routes and Sessions; see failover_absent.go.
 	Level int
 	// HasAbsent is set if the applying node may have got sessions in that way; see State.Got.
 	HasAbsent bool
-	deferred  bool            // some node gets sessions in that way
-	self      string          // the applying node
-	inUse     map[uint64]bool // see recordFailover
+	// Sweep is nil, or the applying node calls it on another goroutine; see failover_ended.go.
+	Sweep func(context.Context)
+
+	deferred bool            // some node gets sessions in that way
+	hasEnded bool            // sessions in records have ended; see failover_ended.go
+	self     string          // the applying node
+	inUse    map[uint64]bool // see recordFailover
 }
 
 // FailoverSession is a session that a node must restore.
@@ -102,6 +107,15 @@ func (plan *FailoverPlan) SuccessorOf(clientID string) string {
 	return plan.candidates[hashOf(clientID)%uint32(len(plan.candidates))]
 }
 
+// successorOfBucket returns the node that publishes the wills of the clients in a bucket that have
+// no stored session, from ConnectedLevel on.
+func (plan *FailoverPlan) successorOfBucket(bucket uint8) string {
+	if len(plan.candidates) == 0 {
+		return plan.Successor
+	}
+	return plan.candidates[int(bucket)%len(plan.candidates)]
+}
+
 func hashOf(clientID string) uint32 {
 	h := fnv.New32a()
 	_, _ = h.Write([]byte(clientID))
@@ -138,20 +152,17 @@ func (s *State) ReassignSessions(index uint64, plan *FailoverPlan, self string) 
 	}
 	plan.self = self
 	plan.inUse = s.failoversInUse(plan.Failed)
+	s.packRecent(0) // so that a small cluster fails over in the same way as a large one
 	choose := s.reassignRecords(index, plan)
 	for id, p := range s.placements {
-		if choose == nil || p.Owner != plan.Failed || !s.isDeferrable(id, p) {
+		if choose != nil && s.isDeferrable(plan, id, p) {
+			s.deferClient(index, plan, id, choose(id, p))
+		} else {
 			s.reassignClient(index, plan, id, p)
-			continue
 		}
-		now := *p
-		now.Node = ""
-		now.Owner = choose(id, p)
-		now.recordFailover(index, plan.inUse)
-		s.setPlacement(id, &now)
-		plan.deferTo(now.Owner)
 	}
 	s.packChanged()
+	s.beginSweep(plan)
 	successors := plan.Successors()
 	s.passBroadcastsOn(plan.Failed, index, successors)
 	for _, name := range successors {
@@ -174,12 +185,32 @@ func (s *State) ReassignSessions(index uint64, plan *FailoverPlan, self string) 
 	}
 }
 
+// deferClient gives a deferred session that is no record to a successor, with its will. The caller
+// holds s.mu.
+func (s *State) deferClient(index uint64, plan *FailoverPlan, id, successor string) {
+	now := *s.placements[id]
+	if now.Successor != "" || now.Node != "" && now.Will != nil {
+		now.Successor = successor
+	}
+	now.Node = ""
+	now.Owner = successor
+	now.recordFailover(index, plan.inUse)
+	s.setPlacement(id, &now)
+	if plan.Level >= ConnectedLevel && s.sessions[id].claimed != 0 {
+		s.mutableSession(id).markOwnerFailed()
+	}
+	plan.deferTo(successor)
+}
+
 // reassignClient is ReassignSessions for one client. The caller holds s.mu.
 func (s *State) reassignClient(index uint64, plan *FailoverPlan, id string, p *Placement) {
-	successor := plan.SuccessorOf(id)
 	isDue := slices.ContainsFunc(p.Due, func(d DueWill) bool { return d.Node == plan.Failed })
 	if !isDue && p.Node != plan.Failed && p.Owner != plan.Failed && p.Successor != plan.Failed {
 		return
+	}
+	successor := plan.SuccessorOf(id)
+	if plan.Level >= ConnectedLevel && s.sessions[id] == nil {
+		successor = plan.successorOfBucket(bucketOf(id))
 	}
 	now := *p
 	if isDue {
@@ -217,7 +248,7 @@ func (s *State) reassignClient(index uint64, plan *FailoverPlan, id string, p *P
 			switch {
 			case successor != plan.self:
 				plan.addRoutes(successor, sess)
-			case s.isDeferrable(id, p) && s.defersOwn(plan):
+			case s.canDefer(p, sess) && s.defersOwn(plan):
 				plan.HasAbsent = true
 			default:
 				plan.addRoutes(successor, sess)

@@ -9,11 +9,11 @@ import (
 	"github.com/shoalmq/shoal/internal/state/session"
 )
 
-// Most sessions of a large fleet belong to clients that are absent. If the entry that evicts a node
-// moved each of them and its routes, the log would stand still for seconds. So that entry only
-// changes their roles, which name their owners. The routes of the failed node stay as they are, and
-// its successors inherit them: a message that matches one goes to all heirs, and each gives it to
-// its own sessions.
+// If the entry that evicts a node moved each client of a large fleet and its routes, the log would
+// stand still for seconds. So that entry defers the sessions: it only changes their roles, which
+// name their owners and who publishes their wills. The routes of the failed node stay as they are,
+// and its successors inherit them: a message that matches one goes to all heirs, and each gives it
+// to its own sessions. The clients that were connected to the failed node are absent from then on.
 //
 // A successor finds these sessions with Got, and announces their routes like any others. Then it
 // proposes AnnouncedCommand, and is no heir any more. The routes of the failed node are removed
@@ -22,8 +22,7 @@ import (
 // A node that restarts keeps its routes, so nothing is inherited. It finds its sessions with Got
 // too, which only that node needs to know.
 //
-// If the nodes share a store, the State does not know who has disconnected. All clients of the
-// failed node then count as absent, unless a will or a shared group depends on their sessions.
+// A session is not deferred if a shared group depends on it, or if its client is just moving.
 
 // The format levels that have changed the eviction of a node.
 const (
@@ -33,6 +32,8 @@ const (
 	AllAbsentLevel = 7
 	// BucketLevel gives these sessions to the successors in whole buckets; see bucketOf.
 	BucketLevel = 8
+	// ConnectedLevel does so also for connected clients, and for wills.
+	ConnectedLevel = 10
 )
 
 // Got returns the stored sessions that a node has got in the failover at a membership index and
@@ -41,7 +42,8 @@ const (
 // began, and may keep them.
 func (s *State) Got(node string, index uint64, first string) iter.Seq[*FailoverSession] {
 	return func(yield func(*FailoverSession) bool) {
-		for id, c := range s.view().from(first) {
+		isGot := func(r *role) bool { return r.owner == node && r.failoverIndex == index }
+		for id, c := range s.view().from(first, isGot) {
 			p := c.placement
 			if p == nil || c.session == nil || p.Owner != node || p.FailoverIndex != index {
 				continue
@@ -69,31 +71,36 @@ func (s *State) GotOne(node string, index uint64, clientID string) *FailoverSess
 	return in
 }
 
-// isAbsent reports whether the client of a session is away, and no shared group depends on the
-// session.
-func (sess *Session) isAbsent() bool {
-	if sess.claimed != 0 || sess.DisconnectedAt == 0 || sess.Expiry == 0 ||
-		sess.spooled != nil && len(sess.spooled.sums.Groups) > 0 {
-		return false
-	}
-	isOfGroup := func(e session.Entry) bool { return e.Share != "" }
-	return !sess.Subscriptions.hasShared() && !slices.ContainsFunc(sess.Entries, isOfGroup)
+// hasGroupEntries reports whether the session has messages of a shared group.
+func (sess *Session) hasGroupEntries() bool {
+	return sess.spooled != nil && len(sess.spooled.sums.Groups) > 0 ||
+		slices.ContainsFunc(sess.Entries, func(e session.Entry) bool { return e.Share != "" })
 }
 
-// countsAsAbsent reports whether a session allows a failover to defer it. The caller holds s.mu,
+// canDefer reports whether a failover may defer a session, which may be nil. The caller holds s.mu,
 // as for the other unexported methods that concern sessions.
-func (s *State) countsAsAbsent(sess *Session) bool {
-	if s.sharesStore() {
-		return sess.Expiry > 0 && !sess.Subscriptions.hasShared()
-	}
-	return sess.isAbsent()
+func (s *State) canDefer(p *Placement, sess *Session) bool {
+	return sess != nil && sess.Expiry > 0 && p.Owner != "" && p.isSettled() &&
+		!sess.Subscriptions.hasShared() && (s.sharesStore() || !sess.hasGroupEntries())
 }
 
-// isDeferrable reports whether a failover may defer a client that has structs. It may defer all
+// countsAsAbsent is canDefer below ConnectedLevel. If the nodes share a store, the State does not
+// know who has disconnected.
+func (s *State) countsAsAbsent(p *Placement, sess *Session) bool {
+	return p.isPlain() && s.canDefer(p, sess) &&
+		(s.sharesStore() || sess.claimed == 0 && sess.DisconnectedAt != 0)
+}
+
+// isDeferrable reports whether an eviction may defer a client that has structs. The same holds for
 // records, so it does not matter which clients a node has packed.
-func (s *State) isDeferrable(id string, p *Placement) bool {
-	sess := s.sessions[id]
-	return sess != nil && p.isPlain() && s.countsAsAbsent(sess)
+func (s *State) isDeferrable(plan *FailoverPlan, id string, p *Placement) bool {
+	switch {
+	case p.Owner != plan.Failed:
+		return false
+	case plan.Level < ConnectedLevel:
+		return s.countsAsAbsent(p, s.sessions[id])
+	}
+	return s.canDefer(p, s.sessions[id])
 }
 
 // IsAway reports whether the State has a client's session, and knows when the client has
@@ -149,30 +156,37 @@ type ownerChoice func(id string, p *Placement) string
 // reassignRecords gives the records of a failed node to its successors, or unpacks them if the plan
 // cannot defer them. It returns nil unless it is an eviction that defers sessions.
 func (s *State) reassignRecords(index uint64, plan *FailoverPlan) ownerChoice {
-	switch {
-	case plan.Successor == plan.Failed && (plan.Failed != plan.self || s.defersOwn(plan)):
+	if plan.Successor == plan.Failed && (plan.Failed != plan.self || s.defersOwn(plan)) {
 		s.reassignRoles(index, plan, func(uint8) string { return plan.Failed })
+		return nil
+	}
+	if plan.Level < ConnectedLevel {
+		s.unpackAll(func(r *role) bool { return r.names(plan.Failed) && !r.has(absentTrait) })
+	}
+	switch {
 	case !s.defersAbsent(plan):
-		for id := range s.ownedRecords(plan.Failed) {
-			s.unpack(id)
-		}
+		s.unpackAll(func(r *role) bool { return r.names(plan.Failed) })
+		return nil
 	case plan.Level < BucketLevel:
 		return s.reassignByEpoch(index, plan)
-	default:
-		owners := s.distributeBuckets(plan)
-		s.reassignRoles(index, plan, func(bucket uint8) string { return owners[bucket] })
-		return func(id string, _ *Placement) string { return owners[bucketOf(id)] }
 	}
-	return nil
+	owners := s.distributeBuckets(plan)
+	s.reassignRoles(index, plan, func(bucket uint8) string { return owners[bucket] })
+	return func(id string, _ *Placement) string { return owners[bucketOf(id)] }
 }
 
-// reassignRoles gives each record of a failed node to the new owner of its bucket.
+// reassignRoles gives each record of a failed node to the successor for its bucket. ownerOf names
+// that for the stored sessions.
 func (s *State) reassignRoles(index uint64, plan *FailoverPlan, ownerOf func(bucket uint8) string) {
 	for number, r := range s.records.roles.items {
-		if r.records > 0 && r.owner == plan.Failed {
-			s.changeRole(uint32(number), r.failedOver(index, ownerOf(r.bucket), plan.inUse))
-			plan.deferTo(ownerOf(r.bucket))
+		if r.records == 0 || !r.names(plan.Failed) {
+			continue
 		}
+		successor := plan.successorOfBucket(r.bucket)
+		if r.has(storedTrait) {
+			successor = ownerOf(r.bucket)
+		}
+		s.changeRole(uint32(number), s.failedOver(r, index, plan, successor))
 	}
 }
 
@@ -191,6 +205,9 @@ func (s *State) distributeBuckets(plan *FailoverPlan) (owners [buckets]string) {
 	var sizes [buckets]int
 	owned := make(map[string]int)
 	for _, r := range s.records.roles.items {
+		if !r.has(storedTrait) {
+			continue
+		}
 		owned[r.owner] += r.records
 		if r.owner == plan.Failed {
 			sizes[r.bucket] += r.records
@@ -200,7 +217,7 @@ func (s *State) distributeBuckets(plan *FailoverPlan) (owners [buckets]string) {
 		if s.sessions[id] != nil {
 			owned[p.Owner]++
 		}
-		if p.Owner == plan.Failed && s.isDeferrable(id, p) {
+		if s.isDeferrable(plan, id, p) {
 			sizes[bucketOf(id)]++
 		}
 	}

@@ -330,15 +330,13 @@ func TestBucketsStayTheSame(t *testing.T) {
 func TestFailoversDependOnlyOnTheReplicatedState(t *testing.T) {
 	restore := func(s *State) { require.NoError(t, s.Restore(snapshotBytes(t, s), nil)) }
 	unpack := func(s *State) {
-		for _, id := range s.ClientIDs(true) {
-			s.unpack(id)
-		}
+		s.unpackAll(func(*role) bool { return true })
 	}
-	for _, level := range []int{AllAbsentLevel, BucketLevel} {
+	for _, level := range []int{AllAbsentLevel, BucketLevel, ConnectedLevel} {
 		for _, shared := range []bool{false, true} {
-			want := fleetHistory(8, level, shared, "a", func(*State) {})
-			require.Equal(t, want, fleetHistory(8, level, shared, "b", restore), level)
-			require.Equal(t, want, fleetHistory(8, level, shared, "c", unpack), level)
+			want := fleetHistory(8, level, shared, "a", withWills(func(*State) {}))
+			require.Equal(t, want, fleetHistory(8, level, shared, "b", withWills(restore)), level)
+			require.Equal(t, want, fleetHistory(8, level, shared, "c", withWills(unpack)), level)
 		}
 	}
 }

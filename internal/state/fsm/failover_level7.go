@@ -23,7 +23,7 @@ func (s *State) hasManyAbsent(node string) bool {
 		}
 	}
 	for id, p := range s.placements {
-		if p.Owner == node && s.isDeferrable(id, p) {
+		if p.Owner == node && s.countsAsAbsent(p, s.sessions[id]) {
 			n++
 		}
 	}
@@ -40,15 +40,14 @@ func (s *State) reassignByEpoch(index uint64, plan *FailoverPlan) ownerChoice {
 	}
 	var p Placement
 	var buf []byte
-	for id, record := range s.ownedRecords(plan.Failed) {
+	for id, record := range s.recordsWith(func(r *role) bool { return r.owner == plan.Failed }) {
 		s.records.readPlacement(id, codec.NewStringReader(record), &p)
 		owner := choose(id, &p)
 		old, rest := splitRole(record)
-		now := s.acquireRole(s.records.roles.items[old].failedOver(index, owner, plan.inUse))
+		now := s.acquireRole(s.failedOver(s.records.roles.items[old], index, plan, owner))
 		s.releaseRole(old)
 		buf = append(codec.AppendUint(buf[:0], uint64(now)), rest...)
 		s.records.byID.Put(id, string(buf))
-		plan.deferTo(owner)
 	}
 	return choose
 }
@@ -60,8 +59,10 @@ func (s *State) shareBounds(plan *FailoverPlan) (bounds []int) {
 	all := 0
 	if plan.Level >= AllAbsentLevel && len(plan.candidates) > 1 {
 		for _, r := range s.records.roles.items {
-			owned[r.owner] += r.records
-			all += r.records
+			if !r.has(willTrait) && r.successor == "" && !r.isEmpty() {
+				owned[r.owner] += r.records
+				all += r.records
+			}
 		}
 		for _, p := range s.placements {
 			if p.isPlain() {

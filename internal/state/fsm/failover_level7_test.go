@@ -138,3 +138,42 @@ func TestEvictionsOfEarlierLevelsHaveTheirOldResults(t *testing.T) {
 		require.Equal(t, c.want, fleetHistory(24, c.level, c.shared, "b", func(*State) {}), "%+v", c)
 	}
 }
+
+// withWills returns an argument for fleetHistory that first connects clients with wills. The
+// sessions of half of them end with their connections.
+func withWills(before func(s *State)) func(s *State) {
+	random := rand.New(rand.NewPCG(1, 2))
+	return func(s *State) {
+		for range 100 {
+			members := s.Members()
+			node, i := members[random.IntN(len(members))], random.IntN(600)
+			id := deviceID(i)
+			if p := s.Placement(id); p == nil || p.Will == nil || p.Successor != "" && i%3 == 0 {
+				epoch := crowd{s, uint32(i % 2 * 60)}.connect(id, node)
+				if i%5 == 0 {
+					s.Apply(1, node, WillDoneCommand(id, epoch))
+				}
+			}
+		}
+		before(s)
+	}
+}
+
+// The hashes are those of release 0.9, which has packed none of these clients.
+func TestEvictionsOfEarlierLevelsHaveTheirOldResultsForWills(t *testing.T) {
+	for _, c := range []struct {
+		level  int
+		shared bool
+		want   uint64
+	}{
+		{6, false, 0x6bb0ffa0e0e1150b},
+		{6, true, 0x47553f3d082fe814},
+		{7, false, 0xe86dbf52233a52db},
+		{7, true, 0x96cd6956405f366b},
+		{9, false, 0x33d5894fa9886963},
+		{9, true, 0x8e78dc7763ce59f1},
+	} {
+		got := fleetHistory(16, c.level, c.shared, "b", withWills(func(*State) {}))
+		require.Equal(t, c.want, got, "%+v", c)
+	}
+}

@@ -1,6 +1,7 @@
 package fsm
 
 import (
+	"cmp"
 	"slices"
 	"strings"
 
@@ -92,11 +93,15 @@ func (p *Placement) isEmpty() bool {
 	return p.Node == "" && p.Owner == "" && p.Will == nil && len(p.Due) == 0
 }
 
-// isPlain reports whether the Placement has no wills, and does not name two different nodes.
-func (p *Placement) isPlain() bool {
-	return p.Will == nil && p.Successor == "" && len(p.Due) == 0 &&
-		(p.Node == "" || p.Owner == "" || p.Node == p.Owner)
+// isSettled reports whether the Placement names at most one node, and has no wills of earlier
+// connections.
+func (p *Placement) isSettled() bool {
+	node := cmp.Or(p.Owner, p.Node, p.Successor)
+	return len(p.Due) == 0 && cmp.Or(p.Node, node) == node && cmp.Or(p.Successor, node) == node
 }
+
+// isPlain reports whether the Placement is settled, and has no will.
+func (p *Placement) isPlain() bool { return p.Will == nil && p.Successor == "" && p.isSettled() }
 
 // Placement returns the Placement of a client, nil if there is none.
 func (s *State) Placement(clientID string) *Placement {

@@ -1,22 +1,24 @@
 package fsm
 
 import (
+	"bytes"
 	"iter"
 	"maps"
-	"slices"
 	"strings"
 
 	"github.com/shoalmq/shoal/internal/base/chunks"
 	"github.com/shoalmq/shoal/internal/base/codec"
 )
 
-// Every node has every session, and most sessions of a large fleet belong to absent clients. Such a
-// session and its Placement are one record in a chunks.Map, which has no pointers. All other
-// clients have structs, in State.placements and State.sessions.
+// Every node has every client of the cluster, and most clients of a large fleet have nothing in
+// progress, whether they are connected or absent. The Placement of such a client, its will and its
+// stored session are one record in a chunks.Map, which has no pointers. All other clients have
+// structs, in State.placements and State.sessions.
 //
 // A command unpacks the record of a client before it changes anything, and the client is packed
 // again at the end of the command if that is possible. The old record stays where it is meanwhile,
-// and is hidden by the Placement, because to remove it would copy its chunk once more.
+// and is hidden by the Placement, because to remove it would copy its chunk once more. A connected
+// client is packed later, since more commands for it are likely to follow; see maxRecent.
 //
 // Each node decides for itself which clients are records. So packing changes the effect of no
 // command, and does not show in a snapshot. The caller holds s.mu for all methods in this file.
@@ -40,7 +42,7 @@ const (
 	withLongList
 )
 
-// appendRecord appends a record without the number of its role.
+// appendRecord appends a record without the number of its role. sess may be nil.
 func appendRecord(b []byte, id string, p *Placement, sess *Session) []byte {
 	at := len(b)
 	b = codec.AppendUint(codec.AppendUint(append(b, 0), p.Epoch), p.Epoch-p.MovedEpoch)
@@ -50,6 +52,12 @@ func appendRecord(b []byte, id string, p *Placement, sess *Session) []byte {
 		creator.Name = ""
 	}
 	b = creator.Append(b)
+	if p.Will != nil {
+		b = appendWithout(b, p.Will, id)
+	}
+	if sess == nil {
+		return b
+	}
 	b = codec.AppendUint(codec.AppendUint(b, uint64(sess.Expiry)), uint64(sess.DisconnectedAt))
 	b = codec.AppendUint(codec.AppendUint(b, sess.Top), sess.MaybeSentUpTo)
 	b = codec.AppendUint(codec.AppendUint(b, sess.Recorded), sess.LastBroadcast)
@@ -77,6 +85,34 @@ func appendRecord(b []byte, id string, p *Placement, sess *Session) []byte {
 	return append(b, sess.Subscriptions.pack()...)
 }
 
+// appendWithout appends the size of a will, and its parts between the occurrences of the ClientID.
+// Its topic and the name of its Principal usually contain that.
+func appendWithout(b, will []byte, id string) []byte {
+	b = codec.AppendUint(b, uint64(len(will)))
+	if id == "" && len(will) > 0 {
+		return codec.AppendBytes(b, will)
+	}
+	for len(will) > 0 {
+		var part []byte
+		part, will, _ = bytes.Cut(will, []byte(id))
+		b = codec.AppendBytes(b, part)
+	}
+	return b
+}
+
+// readWith reads what appendWithout wrote, into memory of its own.
+func readWith(r *codec.Reader, id string) []byte {
+	size := int(r.Uint())
+	will := make([]byte, 0, size)
+	for len(will) < size {
+		will = append(will, r.Bytes()...)
+		if len(will) < size {
+			will = append(will, id...)
+		}
+	}
+	return will
+}
+
 // splitRole returns the number of a record's role, and the rest of the record.
 func splitRole(record string) (number uint32, rest string) {
 	r := codec.NewStringReader(record)
@@ -84,10 +120,17 @@ func splitRole(record string) (number uint32, rest string) {
 	return number, record[len(record)-len(r.Rest()):]
 }
 
-// readPlacement reads the Placement of a record, and returns the record's bits. The strings of the
-// Creator refer to the record.
-func (t *records) readPlacement(id string, r *codec.Reader, p *Placement) (has byte) {
-	t.roles.items[r.Uint32()].expand(p)
+// roleOf returns the role of a record. That of a hidden record means nothing.
+func (t *records) roleOf(record string) *role {
+	number, _ := splitRole(record)
+	return &t.roles.items[number]
+}
+
+// readPlacement reads the Placement of a record, and returns the record's role and bits. The strings
+// of the Creator refer to the record.
+func (t *records) readPlacement(id string, r *codec.Reader, p *Placement) (as *role, has byte) {
+	as = &t.roles.items[r.Uint32()]
+	as.expand(p)
 	has = r.Byte()
 	p.Epoch = r.Uint()
 	p.MovedEpoch = p.Epoch - r.Uint()
@@ -95,13 +138,20 @@ func (t *records) readPlacement(id string, r *codec.Reader, p *Placement) (has b
 	if has&nameIsClientID != 0 {
 		p.Creator.Name = id
 	}
-	return has
+	if as.has(willTrait) {
+		p.Will = readWith(r, id)
+	}
+	return as, has
 }
 
-// read reads a record. The results refer to the record and to each other; see detach.
+// read reads a record, and leaves sess as it is unless the role has the storedTrait. The results
+// refer to the record and to each other; see detach.
 func (t *records) read(id, record string, p *Placement, sess *Session) {
 	r := codec.NewStringReader(record)
-	has := t.readPlacement(id, r, p)
+	as, has := t.readPlacement(id, r, p)
+	if !as.has(storedTrait) {
+		return
+	}
 	*sess = Session{
 		Expiry: r.Uint32(), DisconnectedAt: int64(r.Uint()), Top: r.Uint(),
 		MaybeSentUpTo: r.Uint(), Recorded: r.Uint(), LastBroadcast: r.Uint(),
@@ -117,6 +167,9 @@ func (t *records) read(id, record string, p *Placement, sess *Session) {
 		sess.served = r.Uint()
 		sess.servedAt = r.Uint()
 	}
+	if as.has(ownerFailedTrait) {
+		sess.markOwnerFailed()
+	}
 	if has&withSpooled != 0 {
 		sess.spooled = readSpooled(r)
 	}
@@ -126,20 +179,23 @@ func (t *records) read(id, record string, p *Placement, sess *Session) {
 	}
 }
 
-// copyOf returns the contents of a record in memory of their own.
-func (t *records) copyOf(id, record string) (*Placement, *Session) {
-	p, sess := new(Placement), new(Session)
+// copyOf returns the contents of a record in memory of their own. sess may be nil.
+func (t *records) copyOf(id, record string) (p *Placement, sess *Session) {
+	p = new(Placement)
+	if t.roleOf(record).has(storedTrait) {
+		sess = new(Session)
+	}
 	t.read(id, record, p, sess)
 	detach(p, sess)
 	return p, sess
 }
 
 // detach replaces the strings of a record that was read by copies. Each of them would keep a whole
-// chunk in memory.
+// chunk in memory. sess may be nil.
 func detach(p *Placement, sess *Session) {
 	p.Creator = p.Creator.clone()
-	if subs := &sess.Subscriptions; len(subs.packed) <= maxPackedBytes {
-		subs.packed = strings.Clone(subs.packed)
+	if sess != nil && len(sess.Subscriptions.packed) <= maxPackedBytes {
+		sess.Subscriptions.packed = strings.Clone(sess.Subscriptions.packed)
 	}
 }
 
@@ -153,7 +209,7 @@ func (s *State) loadPlacement(id string, into *Placement) *Placement {
 		return p
 	}
 	record, ok := s.records.byID.Get(id)
-	if !ok {
+	if !ok || s.records.roleOf(record).isEmpty() {
 		return nil
 	}
 	s.records.readPlacement(id, codec.NewStringReader(record), into)
@@ -186,37 +242,63 @@ func (s *State) unpack(id string) *Placement {
 	if !ok {
 		return nil
 	}
+	return s.unpackRecord(id, record)
+}
+
+// unpackRecord replaces a record that is not hidden by structs, and returns the Placement or nil.
+func (s *State) unpackRecord(id, record string) *Placement {
 	id = strings.Clone(id)
 	p, sess := s.records.copyOf(id, record)
-	sess.version = s.version
-	s.sessions[id] = sess
-	s.placements[id] = p
+	if at := s.records.roleOf(record).endedAt; at != 0 {
+		s.reportEnd(id, at)
+	}
 	number, _ := splitRole(record)
 	s.releaseRole(number)
+	if p.isEmpty() {
+		s.records.byID.Delete(id)
+		return nil
+	}
+	s.placements[id] = p
+	if sess != nil {
+		sess.version = s.version
+		s.sessions[id] = sess
+	}
 	return p
 }
 
-// maxSubscribing is the number of sessions in State.subscribing.
-const maxSubscribing = 1024
+// unpackAll unpacks the records whose roles match.
+func (s *State) unpackAll(match func(*role) bool) {
+	for id := range s.recordsWith(match) {
+		s.unpack(id)
+	}
+}
+
+// maxRecent is the number of connected clients that keep their structs after a change. Otherwise
+// each step of a CONNECT, each message and each SUBSCRIBE would encode the whole record.
+const maxRecent = 8192
+
+// recentClients has the last clients that a command has changed, and that may be connected.
+type recentClients struct {
+	queue []string // the oldest first
+	has   map[string]bool
+}
 
 // packChanged ends a change. Earlier results of mutableSession must not be changed afterwards.
 func (s *State) packChanged() {
 	s.mostPlacements = max(s.mostPlacements, len(s.placements))
 	for _, id := range s.changed {
-		sess := s.sessions[id]
-		switch {
-		case sess == nil || !s.canPack(id, sess):
-		case sess.claimed == 0 || sess.Subscriptions.set == nil:
+		switch sess := s.sessions[id]; {
+		case sess != nil && sess.claimed == 0:
 			s.pack(id)
-		case !slices.Contains(s.subscribing, id):
-			s.subscribing = append(s.subscribing, strings.Clone(id))
+		case !s.recent.has[id] && s.placements[id] != nil:
+			id = strings.Clone(id)
+			s.recent.has[id] = true
+			s.recent.queue = append(s.recent.queue, id)
+			s.packRecent(maxRecent)
 		}
 	}
 	clear(s.changed)
 	s.changed = s.changed[:0]
-	for ; len(s.subscribing) > maxSubscribing; s.subscribing = s.subscribing[1:] {
-		s.pack(s.subscribing[0])
-	}
 	if s.mostPlacements > 8*len(s.placements)+4096 { // a map keeps its memory, and so does a clone
 		s.placements = maps.Collect(maps.All(s.placements))
 		s.sessions = maps.Collect(maps.All(s.sessions))
@@ -225,28 +307,34 @@ func (s *State) packChanged() {
 	}
 }
 
-// canPack reports whether a client can be a record. A failover changes only the role of a record,
-// so markOwnerFailed must have no effect on its session.
-func (s *State) canPack(id string, sess *Session) bool {
-	if len(sess.Entries) > 0 || len(sess.Received) > 0 || !s.countsAsAbsent(sess) ||
-		sess.claimed != 0 && sess.MaybeSentUpTo != sess.Top {
-		return false
+// packRecent packs the recent clients, except for the last keep ones.
+func (s *State) packRecent(keep int) {
+	for ; len(s.recent.queue) > keep; s.recent.queue = s.recent.queue[1:] {
+		id := s.recent.queue[0]
+		delete(s.recent.has, id)
+		s.pack(id)
 	}
-	p := s.placements[id]
-	return p != nil && p.Owner != "" && p.isPlain()
+}
+
+// canPack reports whether a client can be a record. A failover changes only the role of a record,
+// so it must be able to defer the session. Either argument may be nil.
+func (s *State) canPack(p *Placement, sess *Session) bool {
+	if p == nil || sess == nil {
+		return p != nil && p.isSettled() && !p.isEmpty()
+	}
+	return len(sess.Entries) == 0 && len(sess.Received) == 0 && s.canDefer(p, sess)
 }
 
 // pack replaces the structs of a client by a record, if that is possible.
 func (s *State) pack(id string) {
-	sess := s.sessions[id]
-	if sess == nil || !s.canPack(id, sess) {
+	p, sess := s.placements[id], s.sessions[id]
+	if !s.canPack(p, sess) {
 		return
 	}
-	p := s.placements[id]
-	var buf [256]byte
-	b := codec.AppendUint(buf[:0], uint64(s.acquireRole(roleOf(id, p))))
+	var buf [512]byte
+	b := codec.AppendUint(buf[:0], uint64(s.acquireRole(s.roleOf(id, p, sess))))
 	s.records.byID.Put(id, string(appendRecord(b, id, p, sess)))
-	if sess.Subscriptions.bytes() > maxPackedBytes {
+	if sess != nil && sess.Subscriptions.bytes() > maxPackedBytes {
 		s.records.longLists.Put(id, sess.Subscriptions.pack())
 	} else {
 		s.records.longLists.Delete(id)
@@ -255,13 +343,24 @@ func (s *State) pack(id string) {
 	delete(s.sessions, id)
 }
 
-// ownedRecords returns the records that are not hidden, and whose owner is a node.
-func (s *State) ownedRecords(node string) iter.Seq2[string, string] {
+// hasRole reports whether the role of any record matches.
+func (t *records) hasRole(match func(*role) bool) bool {
+	for i := range t.roles.items {
+		if r := &t.roles.items[i]; r.records > 0 && match(r) {
+			return true
+		}
+	}
+	return false
+}
+
+// recordsWith returns the records that are not hidden, and whose roles match.
+func (s *State) recordsWith(match func(*role) bool) iter.Seq2[string, string] {
 	return func(yield func(id, record string) bool) {
+		if !s.records.hasRole(match) {
+			return
+		}
 		for id, record := range s.records.byID.From("") {
-			number, _ := splitRole(record)
-			if s.placements[id] == nil && s.records.roles.items[number].owner == node &&
-				!yield(id, record) {
+			if match(s.records.roleOf(record)) && s.placements[id] == nil && !yield(id, record) {
 				return
 			}
 		}

@@ -43,7 +43,7 @@ func TestPackingLosesNoFieldOfASession(t *testing.T) {
 		"Recorded":       {func(s *Session) { s.Recorded = 7 }, true},
 		"Entries":        {func(s *Session) { s.Add(session.Entry{Seq: 1}) }, false},
 		"spooled":        {spool, true},
-		"claimed":        {func(s *Session) { s.claimed = 7 }, false},
+		"claimed":        {func(s *Session) { s.claimed = 7 }, true},
 		"served":         {inStore, true},
 		"servedAt":       {inStore, true},
 		"Received":       {func(s *Session) { s.SetReceived(7, true) }, false},
@@ -70,10 +70,10 @@ func TestPackingLosesNoFieldOfASession(t *testing.T) {
 		want := contents()
 		for _, next := range []Placement{{Owner: "b"}, {Owner: "a", Will: []byte{1}}, {}} {
 			s.setPlacement(id, &Placement{Owner: "a", Creator: user})
-			s.packChanged()
+			s.packRestored()
 			require.Equal(t, sample.packs, len(s.sessions) == 0, name)
 			s.setPlacement(id, &next)
-			s.packChanged()
+			s.packRestored()
 			require.Equal(t, want, contents(), name)
 		}
 	}
@@ -87,7 +87,8 @@ func TestPackingLosesNoFieldOfAPlacement(t *testing.T) {
 		"Creator": {Creator: sampleCreator()}, "own name": {Creator: Creator{Name: id}},
 		"Will": {Will: []byte{}}, "Successor": {Successor: "a"}, "Due": {Due: []DueWill{{}}},
 		"FailoverIndex": {FailoverIndex: 1}, "EarlierFailovers": {EarlierFailovers: []uint64{1}},
-		"two nodes": {Node: "b"},
+		"two nodes": {Node: "b"}, "own topic": {Will: []byte("to " + id + id + "/" + id)},
+		"other topic": {Will: []byte("device-1")}, "only the ClientID": {Will: []byte(id)},
 	}
 	for field := range reflect.TypeFor[Placement]().Fields() {
 		require.Contains(t, samples, field.Name)
@@ -179,7 +180,7 @@ func TestSessionWithABacklogIsARecord(t *testing.T) {
 
 // With a shared store, a client that subscribes to much is packed only after many others have.
 func TestLongListIsNotPackedForEachSubscription(t *testing.T) {
-	s, _ := fleetState(1+maxSubscribing, "a")
+	s, _ := fleetState(1+maxRecent, "a")
 	s.store.Sessions = SharedStore
 	subscribe := func(id, filter string) {
 		applyChange(t, s, Changes{
@@ -191,7 +192,7 @@ func TestLongListIsNotPackedForEachSubscription(t *testing.T) {
 		subscribe("device-0", fmt.Sprint(i))
 		require.Contains(t, s.sessions, "device-0")
 	}
-	for i := range maxSubscribing {
+	for i := range maxRecent {
 		subscribe(fmt.Sprint("device-", 1+i), "t")
 	}
 	require.NotContains(t, s.sessions, "device-0")

@@ -88,12 +88,14 @@ func TestWillsInStore(t *testing.T) {
 		}
 	}
 	due := make(map[string][]bool)
-	for _, w := range s.state.PendingWills("b") {
-		require.True(t, s.state.PublishesWill("b", w.ClientID, w.Epoch))
-		due[w.ClientID] = append(due[w.ClientID], w.Due)
+	for id := range s.state.ClientsWithPendingWills("b") {
+		for _, w := range s.state.PendingWills("b", id) {
+			require.True(t, s.state.PublishesWill("b", id, w.Epoch))
+			due[id] = append(due[id], w.Due)
+		}
 	}
 	require.Equal(t, map[string][]bool{
-		"patient": {false}, "guest": {true}, "hasty": {false, true},
+		"patient": {false}, "guest": {true}, "hasty": {true, false},
 	}, due)
 	s.do(strings.Fields("claim b patient"))
 	require.Contains(t, s.state.ClientsWithWills(), "patient")

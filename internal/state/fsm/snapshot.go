@@ -341,7 +341,7 @@ func (s *State) restore(kind byte, r *codec.Reader, rest *restoring) error {
 
 // restoreSession packs the previous client, and restores the next. The caller holds s.mu.
 func (s *State) restoreSession(r *codec.Reader, rest *restoring) error {
-	s.packChanged()
+	s.packRestored()
 	id := r.String()
 	sess := &Session{version: s.version}
 	sess.readHead(r)
@@ -361,6 +361,14 @@ func (s *State) restoreSession(r *codec.Reader, rest *restoring) error {
 	return err
 }
 
+// packRestored is packChanged, except that connected clients do not count as recent.
+func (s *State) packRestored() {
+	for _, id := range s.changed {
+		s.pack(id)
+	}
+	s.changed = s.changed[:0]
+}
+
 // finishClients packs the last client, and restores the Placements that have got no session.
 func (s *State) finishClients(rest *restoring) (err error) {
 	if rest.session == nil && rest.placements.Len() == 0 {
@@ -368,7 +376,7 @@ func (s *State) finishClients(rest *restoring) (err error) {
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.packChanged()
+	s.packRestored()
 	rest.session = nil
 	for id, encoded := range rest.placements.From("") {
 		if _, isRecord := s.records.byID.Get(id); isRecord || s.placements[id] != nil {
@@ -378,6 +386,7 @@ func (s *State) finishClients(rest *restoring) (err error) {
 		if err != nil {
 			return err
 		}
+		s.pack(id)
 	}
 	rest.placements.Clear()
 	return nil

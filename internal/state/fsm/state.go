@@ -89,9 +89,7 @@ type State struct {
 	roleNumbers    map[string]uint32 // by role.appendKey
 	changed        []string          // clients that this command may have changed
 	changedWills   []string          // clients whose Wills this command has changed
-	// subscribing has the last clients that have changed a long list of subscriptions, and may
-	// still be connected. They are packed later, or each SUBSCRIBE would encode the whole list.
-	subscribing []string
+	recent         recentClients
 
 	backlog         backlog
 	broadcasts      map[string]*broadcast.List // by node
@@ -122,7 +120,7 @@ func (s *State) reset() {
 	s.records = records{byID: new(chunks.Map), longLists: new(chunks.Map)}
 	s.roleNumbers = make(map[string]uint32)
 	s.changed = nil
-	s.subscribing = nil
+	s.recent = recentClients{has: make(map[string]bool)}
 	s.locks = lockTable{byMessage: make(map[Digest]heldLock)}
 	s.store = Store{}
 	s.broadcasts = make(map[string]*broadcast.List)

@@ -4,6 +4,8 @@ import (
 	"iter"
 	"maps"
 	"slices"
+
+	"github.com/shoalmq/shoal/internal/base/chunks"
 )
 
 // view has the Placements and the sessions of a State as they were at one moment. One goroutine
@@ -42,14 +44,17 @@ type viewed struct {
 
 // all is an iterator over the clients, in the order of their ClientIDs. The loop must not change a
 // client, nor keep it or its ClientID.
-func (v *view) all(yield func(id string, c viewed) bool) { v.each("", yield) }
-
-// from is all for the ClientIDs that are not less than first.
-func (v *view) from(first string) iter.Seq2[string, viewed] {
-	return func(yield func(string, viewed) bool) { v.each(first, yield) }
+func (v *view) all(yield func(id string, c viewed) bool) {
+	v.each("", func(r *role) bool { return !r.isEmpty() }, yield)
 }
 
-func (v *view) each(first string, yield func(id string, c viewed) bool) {
+// from is all for the ClientIDs that are not less than first. It passes over the records whose
+// roles do not match, which is much faster than to read them.
+func (v *view) from(first string, match func(*role) bool) iter.Seq2[string, viewed] {
+	return func(yield func(string, viewed) bool) { v.each(first, match, yield) }
+}
+
+func (v *view) each(first string, match func(*role) bool, yield func(id string, c viewed) bool) {
 	if v.ids == nil {
 		v.ids = slices.AppendSeq(slices.Collect(maps.Keys(v.placements)), maps.Keys(v.sessions))
 		slices.Sort(v.ids)
@@ -57,8 +62,16 @@ func (v *view) each(first string, yield func(id string, c viewed) bool) {
 	}
 	skipped, _ := slices.BinarySearch(v.ids, first)
 	ids := v.ids[skipped:]
-	read := viewed{new(Placement), new(Session)}
-	for id, record := range v.records.byID.From(first) {
+	p, sess := new(Placement), new(Session)
+	byID := v.records.byID
+	if !v.records.hasRole(match) {
+		byID = new(chunks.Map)
+	}
+	for id, record := range byID.From(first) {
+		as := v.records.roleOf(record)
+		if !match(as) {
+			continue
+		}
 		isHidden := false
 		for ; len(ids) > 0 && ids[0] <= id; ids = ids[1:] {
 			isHidden = ids[0] == id
@@ -69,7 +82,11 @@ func (v *view) each(first string, yield func(id string, c viewed) bool) {
 		if isHidden {
 			continue
 		}
-		v.records.read(id, record, read.placement, read.session)
+		v.records.read(id, record, p, sess)
+		read := viewed{placement: p}
+		if as.has(storedTrait) {
+			read.session = sess
+		}
 		if !yield(id, read) {
 			return
 		}

@@ -1,8 +1,10 @@
 package fsm
 
 import (
+	"iter"
 	"math"
 	"slices"
+	"strings"
 
 	"github.com/shoalmq/shoal/internal/base/codec"
 	"github.com/shoalmq/shoal/internal/state/dedup"
@@ -209,36 +211,51 @@ func (s *State) ForgetIfOver(publisher string, o *session.Origin) bool {
 
 // PendingWill is a will that a node must publish because the client's node failed.
 type PendingWill struct {
-	ClientID string
-	Epoch    uint64 // the epoch of the connection
-	Will     []byte
-	Due      bool // publish the will at once, not after its delay
+	Epoch uint64 // the epoch of the connection
+	Will  []byte
+	Due   bool // publish the will at once, not after its delay
 	// DisconnectedAt is when the client had disconnected, in Unix seconds; 0 if it was connected
 	// when its node failed.
 	DisconnectedAt int64
 }
 
-// PendingWills returns the wills of clients of failed nodes that a node must publish.
-func (s *State) PendingWills(node string) (list []PendingWill) {
-	s.mu.RLock()
-	defer s.mu.RUnlock()
-	for id, p := range s.placements {
-		if p.Will == nil && len(p.Due) == 0 {
-			continue
-		}
-		disconnectedAt := int64(0)
-		if sess := s.session(id); sess != nil {
-			disconnectedAt = sess.DisconnectedAt
-		}
-		if p.Successor == node && p.Will != nil {
-			over := p.Owner == "" // the session ended with the node, or has ended
-			list = append(list, PendingWill{id, p.Epoch, p.Will, over, disconnectedAt})
-		}
-		for _, d := range p.Due {
-			if d.FailedOver && d.Node == node {
-				list = append(list, PendingWill{id, d.Epoch, d.Will, !d.Waits, disconnectedAt})
+// ClientsWithPendingWills returns the ClientIDs for which a node had PendingWills when the loop
+// began. The loop holds no lock.
+func (s *State) ClientsWithPendingWills(node string) iter.Seq[string] {
+	return func(yield func(string) bool) {
+		for id, c := range s.view().from("", func(r *role) bool { return r.successor == node }) {
+			if len(c.pendingWills(node)) > 0 && !yield(strings.Clone(id)) {
+				return
 			}
 		}
+	}
+}
+
+// PendingWills returns the wills of a client that a node must publish for failed nodes, the oldest
+// first.
+func (s *State) PendingWills(node, clientID string) []PendingWill {
+	s.mu.RLock()
+	defer s.mu.RUnlock()
+	return viewed{s.placement(clientID), s.session(clientID)}.pendingWills(node)
+}
+
+func (c viewed) pendingWills(node string) (list []PendingWill) {
+	p := c.placement
+	if p == nil {
+		return nil
+	}
+	disconnectedAt := int64(0)
+	if c.session != nil {
+		disconnectedAt = c.session.DisconnectedAt
+	}
+	for _, d := range p.Due {
+		if d.FailedOver && d.Node == node {
+			list = append(list, PendingWill{d.Epoch, d.Will, !d.Waits, disconnectedAt})
+		}
+	}
+	if p.Successor == node && p.Will != nil {
+		over := p.Owner == "" // the session ended with the node, or has ended
+		list = append(list, PendingWill{p.Epoch, p.Will, over, disconnectedAt})
 	}
 	return list
 }
@@ -285,11 +302,9 @@ func (s *State) Wills(clientID string) []byte {
 
 // ClientsWithWills returns the ClientIDs for which Wills returns something.
 func (s *State) ClientsWithWills() (ids []string) {
-	s.mu.RLock()
-	defer s.mu.RUnlock()
-	for id, p := range s.placements {
-		if p.Will != nil || len(p.Due) > 0 {
-			ids = append(ids, id)
+	for id, c := range s.view().from("", func(r *role) bool { return r.has(willTrait) }) {
+		if p := c.placement; p != nil && (p.Will != nil || len(p.Due) > 0) {
+			ids = append(ids, strings.Clone(id))
 		}
 	}
 	return ids
