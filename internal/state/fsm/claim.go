@@ -304,7 +304,7 @@ func (s *State) applyRelease(node string, r *codec.Reader) any {
 		return r.Err()
 	}
 	s.mu.Lock()
-	p := s.placement(id)
+	p := s.unpack(id)
 	if !p.IsReleasedBy(node, epoch) {
 		s.mu.Unlock()
 		return nil

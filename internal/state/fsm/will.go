@@ -150,7 +150,7 @@ func (s *State) applyWillDone(r *codec.Reader) any {
 	s.Delivered.End(id, dedup.Key{Will: epoch}, math.MaxUint64)
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	p := s.placement(id)
+	p := s.unpack(id)
 	if p == nil {
 		return nil
 	}
