@@ -82,7 +82,8 @@ type Limits struct {
 	// times BurstBytes. Default 64 MiB; 1 turns it off.
 	BurstBytes int
 	// ConnectTimeout is the time in which a new connection must have sent its CONNECT and been
-	// authenticated. Default 10 s.
+	// authenticated. Its time in line for a TLS handshake, a password hash or the cluster does not
+	// count. Default 10 s.
 	ConnectTimeout time.Duration
 	// WriteTimeout is how long a client may read nothing while data waits for it. Then the
 	// broker closes the connection. The default is 30 s, or one and a half times the client's Keep

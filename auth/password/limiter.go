@@ -5,6 +5,8 @@ import (
 	"runtime"
 	"sync"
 	"sync/atomic"
+
+	"github.com/shoalmq/shoal/internal/base/syncx"
 )
 
 // Limiter limits how many slow hashes are computed concurrently. Use one for all authenticators
@@ -36,25 +38,16 @@ func NewLimiter(n int) *Limiter {
 }
 
 // Verify calls h.Verify as soon as the limit allows it. Fast hashes do not wait. If ctx ends
-// first, Verify returns its error.
+// first, Verify returns its error. With the context that an Authenticator gets, the wait does not
+// count against the ConnectTimeout of the client, for up to two minutes.
 func (l *Limiter) Verify(ctx context.Context, h *Hash, password []byte) (bool, error) {
 	if !h.Slow() {
 		return h.Verify(password), nil
 	}
-	l.waiting.Add(1)
-	select {
-	case l.slots <- struct{}{}:
-		l.waiting.Add(-1)
-	case <-ctx.Done():
-		l.waiting.Add(-1)
-		l.gaveUp.Add(1)
-		return false, context.Cause(ctx)
+	if err := l.wait(ctx, l.slots); err != nil {
+		return false, err
 	}
 	defer func() { <-l.slots }()
-	if ctx.Err() != nil { // both cases of the select were ready
-		l.gaveUp.Add(1)
-		return false, context.Cause(ctx)
-	}
 	l.verified.Add(1)
 	return h.Verify(password), nil
 }
@@ -69,17 +62,22 @@ func (l *Limiter) VerifyFrom(ctx context.Context, address string, h *Hash,
 	}
 	own := l.enter(address)
 	defer l.leave(address, own)
-	l.waiting.Add(1)
-	select {
-	case own.slots <- struct{}{}:
-		l.waiting.Add(-1)
-		defer func() { <-own.slots }()
-		return l.Verify(ctx, h, password)
-	case <-ctx.Done():
-		l.waiting.Add(-1)
-		l.gaveUp.Add(1)
-		return false, context.Cause(ctx)
+	if err := l.wait(ctx, own.slots); err != nil {
+		return false, err
 	}
+	defer func() { <-own.slots }()
+	return l.Verify(ctx, h, password)
+}
+
+// wait takes one of the slots.
+func (l *Limiter) wait(ctx context.Context, slots chan struct{}) error {
+	l.waiting.Add(1)
+	err := syncx.WaitInLine(ctx, slots)
+	l.waiting.Add(-1)
+	if err != nil {
+		l.gaveUp.Add(1)
+	}
+	return err
 }
 
 func (l *Limiter) enter(address string) *host {

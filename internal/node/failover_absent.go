@@ -26,8 +26,8 @@ type adoption struct {
 	engine.Adoption
 	index   uint64 // the membership index of the failover
 	failed  string
-	adopted chan struct{} // closed when all records exist, or never will
-	ctx     context.Context
+	adopted chan struct{}   // closed when all records exist, or never will
+	ctx     context.Context // ends when the adoption is complete, or is given up
 	cancel  context.CancelFunc
 
 	// mu is held while a session is adopted, and before its lock. The sessions up to the ClientID

@@ -361,7 +361,11 @@ func (n *clusterNode) hasWaited(since time.Time, id string) bool {
 // [MQTT-3.1.3-9]. Only the shared store knows that time, so this waits until the session is read.
 func (p sharedPlacement) willRestored(w *engine.Will) {
 	began := p.n.b.Now()
-	if p.n.failovers.Await(p.n.Context()) == nil {
-		w.Backdate(began)
+	if p.n.failovers.Await(p.n.Context()) != nil {
+		return
 	}
+	for _, a := range p.n.adoptions.all() {
+		<-a.ctx.Done()
+	}
+	w.Backdate(began)
 }

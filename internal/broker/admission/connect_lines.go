@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/shoalmq/shoal/internal/base/errs"
+	"github.com/shoalmq/shoal/internal/base/syncx"
 	"github.com/shoalmq/shoal/packets"
 )
 
@@ -15,13 +16,9 @@ import (
 // would wait behind them until leases end. So CONNECTs wait in line before they cost the cluster
 // anything, and their time limit is suspended meanwhile.
 
-const (
-	// concurrentConnects is more than the processors need to be busy, because nodes that are far
-	// apart need time for each request.
-	concurrentConnects = 128
-	// lineTimeout is how long a CONNECT waits for its turn.
-	lineTimeout = 2 * time.Minute
-)
+// concurrentConnects is more than the processors need to be busy, because nodes that are far apart
+// need time for each request.
+const concurrentConnects = 128
 
 var errLineTimeout = &errs.Error{
 	ReasonCode: packets.ServerBusy,
@@ -73,7 +70,7 @@ func (l *ConnectLines) Take(ctx context.Context, key LineKey) (release func(), e
 		return release, nil // without a timer and the channel of ctx
 	default:
 	}
-	timer := time.NewTimer(lineTimeout)
+	timer := time.NewTimer(syncx.MaxTimeInLine)
 	defer timer.Stop()
 	select {
 	case line.turns <- struct{}{}:

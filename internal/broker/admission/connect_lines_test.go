@@ -6,6 +6,8 @@ import (
 	"time"
 
 	"github.com/stretchr/testify/require"
+
+	"github.com/shoalmq/shoal/internal/base/syncx"
 )
 
 // Only so many CONNECTs of one line are handled at the same time. The next ones wait, but not for
@@ -27,7 +29,7 @@ func TestConnectsTakeTurns(t *testing.T) {
 		}
 		require.NoError(t, take("other"))
 		require.ErrorIs(t, take("busy"), errLineTimeout)
-		require.Equal(t, lineTimeout, time.Since(began))
+		require.Equal(t, syncx.MaxTimeInLine, time.Since(began))
 		time.AfterFunc(time.Minute, releases[0])
 		require.NoError(t, take("busy"))
 		for _, release := range releases[1:] {

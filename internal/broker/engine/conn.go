@@ -65,6 +65,7 @@ type Conn struct {
 
 	// These belong to the reader.
 	will        bool // publish the will when the connection ends; false after a DISCONNECT
+	hasConnect  bool // its CONNECT has been read
 	established bool
 	rd          wire.Reader
 	principal   *Principal // replaced by a re-authentication
@@ -277,15 +278,14 @@ func (c *Conn) open() *connEnd {
 	if why := c.closing.Load(); why != nil {
 		return &connEnd{code: why.code, err: errConnClosed}
 	}
+	ctx := c.connectContext()
+	defer ctx.Cancel()
 	if t, ok := c.nc.(interface{ HandshakeContext(context.Context) error }); ok { // *tls.Conn
-		ctx, cancel := c.contextUntil(c.started.Add(c.limits.ConnectTimeout))
-		err := t.HandshakeContext(ctx)
-		cancel()
-		if err != nil {
+		if err := t.HandshakeContext(ctx); err != nil {
 			return &connEnd{code: packets.UnspecifiedError, err: tlsError{err}}
 		}
 	}
-	return c.handshake()
+	return c.handshake(ctx)
 }
 
 func (c *Conn) serve() (end *connEnd) {

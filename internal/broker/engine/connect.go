@@ -19,17 +19,16 @@ import (
 )
 
 // handshake reads the CONNECT and answers it.
-func (c *Conn) handshake() *connEnd {
+func (c *Conn) handshake(ctx context.Context) *connEnd {
 	p, err := c.readConnect()
 	if err != nil {
 		return c.refuse(err)
 	}
 	c.clientID = p.ClientID
+	c.hasConnect = true
 	began := time.Now()
 	defer func() { c.b.counters.LoginTime.Observe(time.Since(began)) }()
 	c.recordConnect(p)
-	ctx, cancel := c.contextUntil(c.started.Add(c.limits.ConnectTimeout))
-	defer cancel()
 	if err := c.connect(ctx, p); err != nil {
 		return c.refuse(err)
 	}

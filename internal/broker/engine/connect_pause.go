@@ -3,6 +3,7 @@ package engine
 import (
 	"context"
 	"sync"
+	"sync/atomic"
 
 	"github.com/shoalmq/shoal/internal/base/errs"
 	"github.com/shoalmq/shoal/internal/base/syncx"
@@ -14,53 +15,55 @@ var errPaused = &errs.Error{
 }
 
 // connectPauses lets CONNECTs wait while a restore replaces the sessions.
+// Without a pause, they take no lock: a CONNECT counts itself before it looks for pauses, and a
+// pause does it the other way round, so one of them sees the other.
 type connectPauses struct {
-	mu         sync.Mutex
-	pauses     int
-	connecting int // the CONNECTs that have passed enter, and have no answer yet
+	pauses     atomic.Int64
+	connecting atomic.Int64 // the CONNECTs that have passed enter, and have no answer yet
+	mu         sync.Mutex   // for changed
 	changed    syncx.Broadcast
 }
 
 // enter waits until there is no pause. If it returns nil, the caller calls leave.
 func (p *connectPauses) enter(ctx context.Context) error {
-	err := p.changed.Until(ctx, &p.mu, func() bool {
-		if p.pauses == 0 {
-			p.connecting++
+	for {
+		p.connecting.Add(1)
+		if p.pauses.Load() == 0 {
+			return nil
 		}
-		return p.pauses == 0
-	})
-	if err != nil {
-		return errPaused
+		p.leave()
+		if p.changed.Until(ctx, &p.mu, func() bool { return p.pauses.Load() == 0 }) != nil {
+			return errPaused
+		}
 	}
-	return nil
 }
 
 func (p *connectPauses) leave() {
+	if p.connecting.Add(-1) == 0 && p.pauses.Load() > 0 {
+		p.wakeAll()
+	}
+}
+
+func (p *connectPauses) wakeAll() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.connecting--
-	if p.connecting == 0 {
-		p.changed.WakeAll()
-	}
+	p.changed.WakeAll()
 }
 
 // PauseConnects lets new clients of this node wait until resume is called, for up to their
 // ConnectTimeout. resume may be called more than once.
 func (b *Broker) PauseConnects() (resume func()) {
 	p := &b.connectPauses
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	p.pauses++
+	p.pauses.Add(1)
 	return sync.OnceFunc(func() {
-		p.mu.Lock()
-		defer p.mu.Unlock()
-		p.pauses--
-		p.changed.WakeAll()
+		p.pauses.Add(-1)
+		p.wakeAll()
 	})
 }
 
-// AwaitConnects returns when the CONNECTs from before PauseConnects have their answers.
+// AwaitConnects returns when the CONNECTs from before PauseConnects have their answers, or when
+// the pause has ended.
 func (b *Broker) AwaitConnects(ctx context.Context) error {
 	p := &b.connectPauses
-	return p.changed.Until(ctx, &p.mu, func() bool { return p.connecting == 0 })
+	return p.changed.Until(ctx, &p.mu, func() bool { return p.connecting.Load() == 0 || p.pauses.Load() == 0 })
 }

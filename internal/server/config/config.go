@@ -219,6 +219,7 @@ type Limits struct {
 	Connections          int           `key:"connections" empty:"refused" doc:"maximum number of connections to this node"`
 	FileReserve          int           `key:"file-reserve" empty:"allowed" doc:"number of file descriptors that are kept from clients, for stores and other nodes (default: 64 and an eighth of ulimit -n, at most 4096)"`
 	ConnectionsPerIP     int           `key:"connections-per-ip" empty:"refused" doc:"maximum number of connections from one IP address"`
+	ConnectionsPerSecond float64       `key:"connections-per-second" empty:"refused" doc:"maximum number of new connections per second to this node"`
 	PublishesPerClient   float64       `key:"publishes-per-client" empty:"refused" doc:"maximum number of messages per second from a connection"`
 	TopicLevels          int           `key:"topic-levels" empty:"allowed" doc:"maximum number of levels of a topic or a filter"`
 	TopicLength          int           `key:"topic-length" empty:"allowed" is:"bytes" doc:"maximum length of a topic or a filter in bytes"`

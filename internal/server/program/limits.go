@@ -61,7 +61,7 @@ func (a *App) limitConnections(b *shoal.Broker, l *config.Loaded) error {
 
 func connectionLimits(l *config.Limits) shoal.ConnectionLimits {
 	return shoal.ConnectionLimits{
-		Broker:  shoal.ConnectionLimit{Open: l.Connections},
+		Broker:  shoal.ConnectionLimit{Open: l.Connections, PerSecond: l.ConnectionsPerSecond},
 		Address: shoal.ConnectionLimit{Open: l.ConnectionsPerIP},
 	}
 }

@@ -7,7 +7,8 @@ import (
 
 // withALPN returns a copy of config for MQTT clients. A client may request the protocol by ALPN or
 // not. The NextProtos of config are ignored, because a configuration that is shared with an HTTP
-// server would refuse MQTT clients that request their protocol.
+// server would refuse MQTT clients that request their protocol. The handshakes of the copy wait in
+// a handshakeLine.
 func withALPN(config *tls.Config, protocol string) *tls.Config {
 	named, silent := config.Clone(), config.Clone()
 	named.NextProtos = []string{protocol}
@@ -18,11 +19,7 @@ func withALPN(config *tls.Config, protocol string) *tls.Config {
 		}
 		return silent
 	}
-	c := silent.Clone()
-	c.GetConfigForClient = func(h *tls.ClientHelloInfo) (*tls.Config, error) {
-		if below, ok := h.Conn.(hasRecords); ok {
-			defer below.recordState().greet() // after config, which may call LimitRecords
-		}
+	find := func(h *tls.ClientHelloInfo) (*tls.Config, error) {
 		if config.GetConfigForClient == nil {
 			return choose(h), nil
 		}
@@ -33,6 +30,16 @@ func withALPN(config *tls.Config, protocol string) *tls.Config {
 		found = found.Clone()
 		found.NextProtos = choose(h).NextProtos
 		return found, nil
+	}
+	line := newHandshakeLine()
+	c := silent.Clone()
+	c.GetConfigForClient = func(h *tls.ClientHelloInfo) (*tls.Config, error) {
+		found, err := find(h)
+		if below, ok := h.Conn.(hasRecords); ok && err == nil {
+			below.recordState().greet() // after config, which may call LimitRecords
+			err = line.enter(h, below.recordState())
+		}
+		return found, err
 	}
 	return c
 }

@@ -31,6 +31,7 @@ const (
 // recordState is what a connection knows about the records below its tls.Conn.
 type recordState struct {
 	hello []byte // what has arrived, until the ClientHello is complete
+	place *place // in the handshakeLine, or nil
 	// arriving is when bytes of an incomplete record have last arrived, or zero. It belongs to
 	// the reader.
 	arriving time.Time
@@ -89,6 +90,7 @@ func (s *recordState) greet() {
 
 // write writes records of the handshake, or later ones.
 func (s *recordState) write(below net.Conn, b []byte) (int, error) {
+	s.leaveLine()
 	if _, err := below.Write(s.split(b)); err != nil {
 		return 0, err // package tls writes nothing after an error
 	}
