@@ -24,10 +24,10 @@ BACKLOG  ?= .
 PKG      ?= $(ALL)
 PLATFORMS ?= linux/arm linux/arm64 darwin/arm64 windows/amd64
 
-.PHONY: all dist goreleaser vulncheck lint-workflows newest-go api api-record upgrade test integration test-long race lint fmt tidy bench fuzz model chaos chaos-pauses chaos-processes hostile backlog fleet fleet-roll shards compare regression growth performance-docs mochi cover gen tools kafka valkey-helm platforms cross test-386 types operator
+.PHONY: all dist goreleaser vulncheck lint-workflows newest-go api api-record upgrade test integration test-long race lint fmt tidy bench fuzz model chaos chaos-pauses chaos-processes hostile backlog fleet fleet-roll shards storm compare regression growth performance-docs mochi cover gen tools kafka valkey-helm platforms cross test-386 types operator
 
 # internal/dev is a module of its own. These targets reach both modules through its workspace.
-test integration test-long race cross lint operator api api-record upgrade bench fuzz chaos-processes shards \
+test integration test-long race cross lint operator api api-record upgrade bench fuzz chaos-processes shards storm \
 compare regression growth performance-docs cover: export GOWORK := $(CURDIR)/internal/dev/go.work
 
 all: lint test
@@ -203,9 +203,14 @@ shards: RUNS ?= 3
 shards:
 	go test -tags integration -count=1 -v -timeout 30m -run '^TestGrowthWithShards$$' ./internal/dev/processtest -growth $(RUNS)
 
+# So many devices connect at once with TLS and an RSA key: to one broker, to mosquitto, and to three nodes after a kill. Linux only.
+storm: STORM ?= 3000
+storm:
+	PATH="$$PATH:/usr/sbin" go test -tags integration -count=1 -v -timeout 30m -run '^TestStormOfHandshakes$$' ./internal/dev/processtest -storm $(STORM)
+
 # Shoal beside a relay, and beside mosquitto, mochi (`make mochi`), FlashMQ and rmqtt where they are installed. Linux only.
 # `make regression` divides Shoal's costs by those of the program EARLIER, whose commit EARLIER_COMMIT names. `make growth` has them at 1,
-# 10 and 100 times the size, and with 1 to 7 nodes. ROWS, ONLY, RUNS and DURATION narrow each down; see internal/dev/loadtest/README.md.
+# 10 and 100 times the size, and with 1 to 9 nodes. ROWS, ONLY, RUNS and DURATION narrow each down; see internal/dev/loadtest/README.md.
 RESULTS ?= $(BIN)/results
 growth: RUNS ?= 1
 compare regression growth:

@@ -152,6 +152,26 @@ func testWillIsPublishedUntilItIsAccepted(t *testing.T, qos packets.QoS) {
 	})
 }
 
+// Guarantee 5: the CONNECT of a client waits only briefly for its will. So that will does not wait
+// for its turn among all those of the failed node.
+func TestWillOfAReturningClientComesFirst(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		n := newWillNode(t)
+		will := engine.WillFixture{B: n.b, Message: engine.Message{TopicName: "w", QoS: 1}}.Build()
+		n.State().Facts().Placements["ill"] = &fsm.Placement{
+			Epoch: 4, Successor: "self", Will: engine.EncodeWill(will, 0),
+		}
+		subscriber := n.subscriber("subscriber", "w")
+		n.State().Apply(1, "x", (&fsm.Claim{ClientID: "ill"}).Command())
+		synctest.Wait()
+		require.Equal(t, 1, subscriber.Queue().Len())
+		n.publishPendingWills()
+		synctest.Wait()
+		require.Equal(t, 1, subscriber.Queue().Len())
+		n.cancelAndWait()
+	})
+}
+
 // Guarantee 5: a node failed while it published a will, and another node publishes the will again.
 // Recipients with QoS 0 may have had the will, and do not get it. If the failed node had not begun,
 // they get it.

@@ -81,7 +81,10 @@ type Connect struct {
 	KeepSession   bool   // clean session / clean start = 0
 	SessionExpiry uint32 // v5 only, seconds
 	ReceiveMax    uint16 // v5 only, 0 = absent
+	WillTopic     string // of a will of QoS 0 that says "offline"; "" = no will
 }
+
+const willPayload = "offline"
 
 // AppendConnect appends a CONNECT packet.
 func AppendConnect(b []byte, c *Connect) []byte {
@@ -97,6 +100,13 @@ func AppendConnect(b []byte, c *Connect) []byte {
 	if c.Password != "" {
 		flags |= 0x40
 		n += 2 + len(c.Password)
+	}
+	if c.WillTopic != "" {
+		flags |= 0x04
+		n += 2 + len(c.WillTopic) + 2 + len(willPayload)
+		if c.Version == V5 {
+			n++ // the length of its properties
+		}
 	}
 	props := 0
 	if c.Version == V5 {
@@ -123,6 +133,12 @@ func AppendConnect(b []byte, c *Connect) []byte {
 		}
 	}
 	b = appendString(b, c.ClientID)
+	if c.WillTopic != "" {
+		if c.Version == V5 {
+			b = append(b, 0)
+		}
+		b = appendString(appendString(b, c.WillTopic), willPayload)
+	}
 	if c.Username != "" {
 		b = appendString(b, c.Username)
 	}

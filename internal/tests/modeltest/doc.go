@@ -31,6 +31,7 @@
 //   - inspect: an operator looks at an absent client in all ways, which must drop nothing. With
 //     clean, the client then starts clean, and each message that was listed must count as dropped.
 //   - knock and heal: a client tries a node that is cut off, or keeps trying one that comes back.
+//   - failover back: the clients of the node return during the failover, and their wills are due.
 //   - program, program away, send and send foreign: the host program publishes or calls Send.
 //   - power behind: all nodes start with a clock that is two hours behind, which clock corrects.
 //

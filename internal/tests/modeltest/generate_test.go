@@ -267,6 +267,11 @@ func (g *generator) addFaultAlone() {
 	last := &g.script[len(g.script)-1]
 	last.Hurry = g.now("hurry", 1) && slices.Contains([]string{"connect", "subscribe", "unsubscribe", "publish"}, last.Do)
 	g.add(step{Do: fault, Node: g.IntN(3), Millis: oneOf(g, 0, 0, 0, 3500), Behind: g.now("clock", 3)})
+	// This draws no number, so that the fixed seeds keep their other steps.
+	if last := &g.script[len(g.script)-1]; fault == "failover" && len(g.script)%3 > 0 {
+		last.Back = true
+		last.Millis = []int{0, 1000, 1500, 2000, 2500}[len(g.script)%5]
+	}
 }
 
 // dollar returns "$", unless the clients have tenants and may not use such topics.

@@ -145,6 +145,13 @@ func (m *Model) WillsDoneAt() time.Time {
 	return at
 }
 
+// HasDelayedWillWithin reports whether the delay of a will may end within some time.
+func (m *Model) HasDelayedWillWithin(d time.Duration) bool {
+	return slices.ContainsFunc(m.allSessions(), func(s *session) bool {
+		return s.conn == nil && s.will != nil && s.willAt().earliest.Before(m.now.Add(d))
+	})
+}
+
 // NextFaultAt returns from when on a fault must lose nothing.
 func (m *Model) NextFaultAt() time.Time { return later(m.NextStepAt(), later(m.stableAt, m.storedAt)) }
 

@@ -257,10 +257,12 @@ func (r *run) fail(s step) {
 	s.Behind = s.Behind && s.Do != "restore" && (hitsAll || !r.options.Cluster)
 	f.ClockBehind = s.Behind
 	r.cutOff = nil
+	var hit []*conn
 	for _, client := range slices.Sorted(maps.Keys(r.conns)) {
 		if c := r.conns[client]; hitsAll || c.node == s.Node {
 			r.giveUp(c)
 			f.Clients = append(f.Clients, client)
+			hit = append(hit, c)
 			if s.Do == "isolate" && r.options.Cluster {
 				c.isCutOff = true
 				r.cutOff = append(r.cutOff, c)
@@ -272,6 +274,29 @@ func (r *run) fail(s step) {
 	r.check(err)
 	f.Recovered = time.Now().Add(recovery)
 	r.model.Fail(f)
+	if s.Back && s.Do == "failover" && r.options.Cluster {
+		r.rushBack(hit, s)
+	}
+}
+
+// rushBack lets the clients of a failed node connect during its failover, each with a new will. It
+// does nothing if a delayed will may be due meanwhile, since that has two correct outcomes.
+func (r *run) rushBack(hit []*conn, fault step) {
+	if r.model.HasDelayedWillWithin(10 * time.Second) {
+		return
+	}
+	r.sleep(millis(fault.Millis))
+	for i, old := range hit {
+		back := step{
+			Do: "connect", Client: old.client, Node: fault.Node + 1 + i%2, Topic: "t/will", QoS: 1,
+			Expiry: int(old.connect.Properties.SessionExpiryInterval.Or(0)),
+		}
+		if !old.isV5() && !old.connect.CleanStart {
+			back.Expiry = longExpiry
+		}
+		r.log(time.Now(), "-- %v", back)
+		r.connect(back)
+	}
 }
 
 // receive handles packets until the broker and the clients have nothing more to do at this moment.

@@ -85,6 +85,7 @@ type step struct {
 	Away    bool // "program" publishes on the node that is away
 	Partly  bool // "deny" leaves out modeltest.SparedTopic
 	Foreign bool // "send" gives the topic the prefix of another tenant, or none
+	Back    bool // the clients of a failed node return after Millis, without waiting for their wills
 	Millis  int  // of a sleep, or for which a broker stays down
 }
 

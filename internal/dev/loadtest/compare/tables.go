@@ -313,5 +313,5 @@ func Growth() []Table {
 		perConnection, busiest(perConnection), handshakes)
 	add("nodes-filters", "100,000 filters", "subs --clients 100 --filters 1000 --publishers 0",
 		false, perFilter, busiest(perFilter))
-	return []Table{load, nodes}
+	return []Table{load, nodes, scalingTable()}
 }

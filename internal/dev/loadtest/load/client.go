@@ -95,6 +95,9 @@ func (c *client) greet() {
 		connect.KeepSession = true
 		connect.SessionExpiry = 3600
 	}
+	if cfg.Will {
+		connect.WillTopic = cfg.Topic + "/status/" + c.id
+	}
 	c.r.scratch = wire.AppendConnect(c.r.scratch[:0], &connect)
 	c.write(c.r.scratch)
 }

@@ -29,6 +29,7 @@ type Config struct {
 	Password string
 
 	Persistent bool // sessions outlive their connections
+	Will       bool // each client has one, with a topic of its own
 
 	Publishers  int
 	Subscribers int

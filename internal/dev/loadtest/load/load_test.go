@@ -166,6 +166,7 @@ func TestScenariosWithState(t *testing.T) {
 	require.EqualValues(t, 500, value(t, passes(t, FanIn, cfg), "delivered"))
 	cfg.Subscribers = 250
 	require.EqualValues(t, 100, value(t, passes(t, Sessions, cfg), "delivered"))
+	passes(t, Returning, cfg)
 }
 
 func TestFixedRate(t *testing.T) {

@@ -132,6 +132,7 @@ func (r *Report) broker(u *usage, n uint64, unit string) {
 		r.add("broker_cpu_s", round(u.used().Seconds(), 2), "broker CPU seconds")
 		r.add("broker_cpu_us_per_"+unit, perUnit(u.used(), n), "broker CPU µs per "+unit)
 		r.add("busiest_cpu_us_per_"+unit, perUnit(u.busiest, n), "of that, in the busiest process")
+		r.add("idlest_cpu_us_per_"+unit, perUnit(u.idlest, n), "of that, in the idlest process")
 		r.add("broker_rss_mb", mb(u.stopRSS), "broker RSS at the end, MiB")
 		r.add("broker_rss_peak_mb", mb(u.peak), "broker RSS peak, MiB")
 		r.add("broker_rss_peak_growth_mb", mb(u.peak-u.startRSS), "of that, above the start")

@@ -3,6 +3,7 @@
 package load
 
 import (
+	"math"
 	"os"
 	"runtime"
 	"sync"
@@ -24,6 +25,7 @@ type usage struct {
 	startRSS, stopRSS int64
 	startEach         []time.Duration // CPU time by index in pids
 	busiest           time.Duration   // the most that one of the processes has used
+	idlest            time.Duration   // the least
 	startSelf, self   time.Duration   // the generator's own CPU time
 	startAll          map[int]time.Duration
 	startSteal        time.Duration
@@ -102,12 +104,14 @@ func (u *usage) stop() {
 	u.sample()
 	self, _ := procstat.CPU(os.Getpid())
 	u.busiest = 0
+	u.idlest = math.MaxInt64
 	var peaks int64
 	for i, pid := range u.pids {
 		_, peak, _ := procstat.RSS(pid)
 		peaks += peak
 		cpu, _ := procstat.CPU(pid) // 0 if the process has gone
 		u.busiest = max(u.busiest, cpu-u.startEach[i])
+		u.idlest = min(u.idlest, cpu-u.startEach[i])
 	}
 	all := procstat.Processes()
 	steal, _ := procstat.Steal()

@@ -31,13 +31,14 @@ scenarios:
   conn      open many connections and hold them idle
   subs      subscribe many distinct filters, then publish to them
   sessions  leave persistent sessions behind, then check a sample of them
+  returning let the clients of such sessions return to the next address, and disconnect
   retained  store retained messages, then time their delivery
   relay     be the stand-in for a broker that only copies bytes
 
 tables, for which it starts the brokers:
   compare      Shoal beside the relay and the brokers that are installed, alone and as three nodes
   regression   Shoal's costs divided by those of an earlier build, both running at the same time
-  growth       Shoal's costs at 1, 10 and 100 times the size, and with 1 to 7 nodes
+  growth       Shoal's costs at 1, 10 and 100 times the size, and with 1 to 9 nodes
   docs         copy the results of the first two into the documentation
 
 "mqttload SCENARIO --help" lists the flags.`
@@ -74,7 +75,7 @@ func run(args []string) error {
 	scenarios := map[string]func(context.Context, load.Config) (*load.Report, error){
 		"pairs": load.Pairs, "fanin": load.FanIn, "fanout": load.FanOut,
 		"conn": load.Conn, "subs": load.Subs, "retained": load.Retained,
-		"sessions": load.Sessions,
+		"sessions": load.Sessions, "returning": load.Returning,
 	}
 	scenario := scenarios[name]
 	if scenario == nil {
@@ -174,7 +175,7 @@ func parse(name string, args []string) (cfg load.Config, json string, err error)
 		fs.IntVar(&cfg.PerPacket, "per-packet", 10, "filters per SUBSCRIBE")
 		fs.StringVar(&cfg.Wildcard, "wildcard", "none", "none, plus, hash or mix")
 		fs.IntVar(&cfg.Publishers, "publishers", 1, "publishers of the second part; 0: none")
-	case "sessions":
+	case "sessions", "returning":
 		fs.IntVar(&cfg.Subscribers, "n", 10000, "sessions")
 		fs.DurationVar(&cfg.Settle, "settle", 0, "pause before the memory is measured")
 	case "retained":
@@ -258,7 +259,7 @@ func parse(name string, args []string) (cfg load.Config, json string, err error)
 		{messages < 0 || messages > 1<<30, "--messages out of range"},
 		{messages > 0 && cfg.Duration > 0, "--messages and --duration exclude each other"},
 		{cfg.Subscribers < 1, "there must be subscribers"},
-		{cfg.Publishers < 1 && !is("conn", "subs", "sessions"), "there must be publishers"},
+		{cfg.Publishers < 1 && !is("conn", "subs", "sessions", "returning"), "there must be publishers"},
 		{
 			is("subs") && cfg.Wildcard != "none" && cfg.Wildcard != "plus" && cfg.Wildcard != "hash" && cfg.Wildcard != "mix",
 			"--wildcard must be none, plus, hash or mix",
