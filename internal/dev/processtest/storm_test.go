@@ -120,7 +120,7 @@ func (s *storm) shoalFlags(t *testing.T) []string {
 func (s *storm) measureSingle(t *testing.T) time.Duration {
 	t.Helper()
 	ports := programtest.FreePorts(t, 1)
-	p := binary.Start(t, append(s.shoalFlags(t), "-ws", "", "-tcp", fmt.Sprint("127.0.0.1:", ports[0]))...)
+	p := single.Start(t, append(s.shoalFlags(t), "-ws", "", "-tcp", fmt.Sprint("127.0.0.1:", ports[0]))...)
 	p.Await(t, started)
 	took, ratio := s.measure(t, ports, []int{p.PID()}, func() {})
 	assert.LessOrEqual(t, ratio, 1.2)
