@@ -65,7 +65,6 @@ type Conn struct {
 
 	// These belong to the reader.
 	will        bool // publish the will when the connection ends; false after a DISCONNECT
-	hasConnect  bool // its CONNECT has been read
 	established bool
 	rd          wire.Reader
 	principal   *Principal // replaced by a re-authentication
@@ -278,14 +277,17 @@ func (c *Conn) open() *connEnd {
 	if why := c.closing.Load(); why != nil {
 		return &connEnd{code: why.code, err: errConnClosed}
 	}
-	ctx := c.connectContext()
-	defer ctx.Cancel()
+	deadline := c.started.Add(c.limits.ConnectTimeout)
 	if t, ok := c.nc.(interface{ HandshakeContext(context.Context) error }); ok { // *tls.Conn
-		if err := t.HandshakeContext(ctx); err != nil {
+		ctx := c.timeoutAt(deadline, (*awaitingTLS)(c))
+		err := t.HandshakeContext(ctx)
+		ctx.Cancel()
+		if err != nil {
 			return &connEnd{code: packets.UnspecifiedError, err: tlsError{err}}
 		}
+		deadline, _ = ctx.Deadline()
 	}
-	return c.handshake(ctx)
+	return c.handshake(deadline)
 }
 
 func (c *Conn) serve() (end *connEnd) {

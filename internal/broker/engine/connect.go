@@ -19,16 +19,17 @@ import (
 )
 
 // handshake reads the CONNECT and answers it.
-func (c *Conn) handshake(ctx context.Context) *connEnd {
+func (c *Conn) handshake(deadline time.Time) *connEnd {
 	p, err := c.readConnect()
 	if err != nil {
 		return c.refuse(err)
 	}
 	c.clientID = p.ClientID
-	c.hasConnect = true
 	began := time.Now()
 	defer func() { c.b.counters.LoginTime.Observe(time.Since(began)) }()
 	c.recordConnect(p)
+	ctx := c.timeoutAt(deadline, (*awaitingLogin)(c))
+	defer ctx.Cancel()
 	if err := c.connect(ctx, p); err != nil {
 		return c.refuse(err)
 	}

@@ -13,25 +13,33 @@ import (
 // hangUpAfter is the time in line after which a client may have closed its connection.
 const hangUpAfter = 500 * time.Millisecond
 
-// connectContext is Conn.context until the ConnectTimeout, without the time in line for the TLS
-// handshake and for the hash of the password.
-func (c *Conn) connectContext() *syncx.Timeout {
+// timeoutAt is Conn.contextUntil, except that the time in line does not count.
+func (c *Conn) timeoutAt(deadline time.Time, w syncx.Waiter) *syncx.Timeout {
 	c.mayBlock()
-	ctx := c.ctx.NewTimeout(c.b.values, c.started.Add(c.limits.ConnectTimeout), (*inLine)(c))
+	ctx := c.ctx.NewTimeout(c.b.values, deadline, w)
 	if c.b.life.Err() != nil {
 		c.ctx.End()
 	}
 	return ctx
 }
 
-// inLine is a Conn as a syncx.Waiter. Its reader is within the handshake or the Authenticator.
-type inLine Conn
+// awaitingTLS is a Conn whose TLS handshake may wait in line.
+type awaitingTLS Conn
 
 // HasWaited implements syncx.Waiter.
-func (w *inLine) HasWaited(waited time.Duration, newDeadline time.Time) bool {
+func (w *awaitingTLS) HasWaited(_ time.Duration, newDeadline time.Time) bool {
+	(*Conn)(w).setDeadline(newDeadline)
+	return true // package listen looks whether the client has left
+}
+
+// awaitingLogin is a Conn whose Authenticator may wait in line, for the hash of the password.
+type awaitingLogin Conn
+
+// HasWaited implements syncx.Waiter.
+func (w *awaitingLogin) HasWaited(waited time.Duration, newDeadline time.Time) bool {
 	c := (*Conn)(w)
 	c.setDeadline(newDeadline)
-	return !c.hasConnect || waited < hangUpAfter || !wire.HasHungUp(c.nc) || c.checkHangUp() == nil
+	return waited < hangUpAfter || !wire.HasHungUp(c.nc) || c.checkHangUp() == nil
 }
 
 // checkHangUp returns an error if the client has closed its connection after the CONNECT. One that

@@ -163,7 +163,7 @@ func TestWorkInTheLogDoesNotGrowWithConnectedClients(t *testing.T) {
 		c := newCrowd(n, expiry)
 		require.Len(t, c.placements, maxRecent)
 		plan := c.evict()
-		require.Empty(t, c.placements)
+		require.Less(t, len(c.placements), maxRecent)
 		require.Empty(t, plan.Sessions)
 		require.Equal(t, expiry == 0, plan.Sweep != nil)
 	}
@@ -209,20 +209,20 @@ func TestEntriesOfAPackedSessionAreInDoubtAfterAFailover(t *testing.T) {
 }
 
 func TestSessionsThatAreNotStoredEndBeforeTheyAreSwept(t *testing.T) {
-	const n = sweptInEntry + 1000
+	const n = 14_000 // more than maxRecent and sweptInEntry together
 	c := newCrowd(n, 0)
 	for i := 0; i < n; i += 2 * crowdNodes {
 		c.Apply(1, crowdNode(0), WillDoneCommand(deviceID(i), c.Placement(deviceID(i)).Epoch))
 	}
 	ended := make(map[string]int)
 	c.OnSessionEnded(func(id string) { ended[id]++ })
-	withoutWill, returning := deviceID(5000), deviceID(5020)
+	withoutWill, returning := deviceID(13_000), deviceID(13_020)
 	origin, to := &session.Origin{PacketID: 1, At: 1}, dedup.Recipient{Name: "subscriber"}
 	c.Delivered.Agree(withoutWill, origin, to)
 
 	plan := c.evict()
 	require.Nil(t, c.Placement(withoutWill))
-	require.False(t, c.HasSession(deviceID(5010)))
+	require.False(t, c.HasSession(deviceID(13_010)))
 	c.connect(returning, crowdNode(1))
 	require.Equal(t, 1, ended[returning])
 	want := c.Checksums()
@@ -230,7 +230,7 @@ func TestSessionsThatAreNotStoredEndBeforeTheyAreSwept(t *testing.T) {
 	plan.Sweep(t.Context())
 	require.Equal(t, want, c.Checksums())
 	require.False(t, c.Delivered.Has(withoutWill, origin, to))
-	require.Len(t, ended, n/crowdNodes+1)
+	require.Len(t, ended, n/crowdNodes)
 	require.Equal(t, 1, slices.Max(slices.Collect(maps.Values(ended))))
 	require.False(t, c.records.hasRole(func(r *role) bool { return r.endedAt != 0 }))
 }

@@ -152,7 +152,7 @@ func (s *State) ReassignSessions(index uint64, plan *FailoverPlan, self string) 
 	}
 	plan.self = self
 	plan.inUse = s.failoversInUse(plan.Failed)
-	s.packRecent(0) // so that a small cluster fails over in the same way as a large one
+	s.packRecentOf(plan.Failed) // so that a small cluster fails over in the same way as a large one
 	choose := s.reassignRecords(index, plan)
 	for id, p := range s.placements {
 		if choose != nil && s.isDeferrable(plan, id, p) {

@@ -294,7 +294,7 @@ func (s *State) packChanged() {
 			id = strings.Clone(id)
 			s.recent.has[id] = true
 			s.recent.queue = append(s.recent.queue, id)
-			s.packRecent(maxRecent)
+			s.trimRecent()
 		}
 	}
 	clear(s.changed)
@@ -307,12 +307,24 @@ func (s *State) packChanged() {
 	}
 }
 
-// packRecent packs the recent clients, except for the last keep ones.
-func (s *State) packRecent(keep int) {
-	for ; len(s.recent.queue) > keep; s.recent.queue = s.recent.queue[1:] {
+// trimRecent packs the oldest clients beyond maxRecent, and forgets the oldest ones that have left.
+func (s *State) trimRecent() {
+	for ; len(s.recent.queue) > 0; s.recent.queue = s.recent.queue[1:] {
 		id := s.recent.queue[0]
+		if len(s.recent.queue) <= maxRecent && s.placements[id] != nil {
+			return
+		}
 		delete(s.recent.has, id)
 		s.pack(id)
+	}
+}
+
+// packRecentOf packs the recent clients whose sessions a node owns.
+func (s *State) packRecentOf(node string) {
+	for _, id := range s.recent.queue {
+		if p := s.placements[id]; p != nil && p.Owner == node {
+			s.pack(id)
+		}
 	}
 }
 
