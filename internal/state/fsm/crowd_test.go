@@ -194,6 +194,18 @@ func TestEachWillOfAFailedNodeHasOneSuccessor(t *testing.T) {
 	}
 }
 
+// A client may have claimed another node before its own was evicted.
+func TestWillOfAClientThatIsBackComesFirst(t *testing.T) {
+	c := newCrowd(1000, 3600)
+	back := deviceID(990)
+	c.Apply(1, crowdNode(1), (&Claim{ClientID: back}).Command())
+	c.evict()
+	ids := slices.Collect(c.ClientsWithPendingWills(c.Placement(back).Due[0].Node))
+	require.Greater(t, len(ids), 1)
+	require.Equal(t, back, ids[0])
+	require.NotContains(t, ids[1:], back)
+}
+
 // The failed node may have sent all that the session had then, but nothing later.
 func TestEntriesOfAPackedSessionAreInDoubtAfterAFailover(t *testing.T) {
 	c := newCrowd(1, 3600)

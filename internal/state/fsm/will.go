@@ -220,12 +220,18 @@ type PendingWill struct {
 }
 
 // ClientsWithPendingWills returns the ClientIDs for which a node had PendingWills when the loop
-// began. The loop holds no lock.
+// began. Clients that have connected again come first, because their CONNECTs wait for the wills.
+// The loop holds no lock.
 func (s *State) ClientsWithPendingWills(node string) iter.Seq[string] {
 	return func(yield func(string) bool) {
-		for id, c := range s.view().from("", func(r *role) bool { return r.successor == node }) {
-			if len(c.pendingWills(node)) > 0 && !yield(strings.Clone(id)) {
-				return
+		v := s.view()
+		for _, areBack := range []bool{true, false} {
+			mayHaveWill := func(r *role) bool { return !areBack && r.successor == node }
+			for id, c := range v.from("", mayHaveWill) {
+				if len(c.pendingWills(node)) > 0 && areBack == (len(c.placement.Due) > 0) &&
+					!yield(strings.Clone(id)) {
+					return
+				}
 			}
 		}
 	}
