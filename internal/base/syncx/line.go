@@ -39,8 +39,10 @@ type Timeout struct {
 
 // NewTimeout is WithDeadline for a Timeout. The caller must call Cancel.
 func (l *Contexts) NewTimeout(values context.Context, at time.Time, w Waiter) *Timeout {
-	t := &Timeout{list: l, values: values, waiter: w, at: at}
-	t.listed.ctx, t.listed.cancel = context.WithCancel(context.Background())
+	ctx, cancel := context.WithCancel(context.Background())
+	t := &Timeout{
+		listed: listedContext{ctx: ctx, cancel: cancel}, list: l, values: values, waiter: w, at: at,
+	}
 	t.timer = time.AfterFunc(time.Until(at), t.expire)
 	l.mu.Lock()
 	defer l.mu.Unlock()

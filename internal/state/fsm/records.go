@@ -126,8 +126,8 @@ func (t *records) roleOf(record string) *role {
 	return &t.roles.items[number]
 }
 
-// readPlacement reads the Placement of a record, and returns the record's role and bits. The strings
-// of the Creator refer to the record.
+// readPlacement reads the Placement of a record, and returns the record's role and bits. The
+// strings of the Creator refer to the record.
 func (t *records) readPlacement(id string, r *codec.Reader, p *Placement) (as *role, has byte) {
 	as = &t.roles.items[r.Uint32()]
 	as.expand(p)
