@@ -3,7 +3,6 @@ package durability_test
 import (
 	"fmt"
 	"os"
-	"runtime"
 	"strconv"
 	"strings"
 	"sync"
@@ -61,10 +60,6 @@ func TestCrowdLosesItsNode(t *testing.T) {
 			return device
 		}
 		inCrowd(devices, 500, func(i int) { connect(i, i%3).Subscribe(1, "command/"+name(i)) })
-		var stats runtime.MemStats
-		runtime.GC()
-		runtime.ReadMemStats(&stats)
-		t.Logf("%d devices and three nodes have a heap of %d MB", devices, stats.HeapAlloc>>20)
 
 		watch := mqtt.Connect(t, c, 0, "watch", mqtt.Expiry(3600))
 		watch.Manual = false

@@ -64,7 +64,7 @@ func missedBy(s *State, id string) int {
 	p := s.Placement(id)
 	last := s.session(id).LastBroadcast
 	return len(s.broadcasts[p.Owner].Missed(&broadcast.Reader{
-Through: math.MaxUint64,
+		Through: math.MaxUint64,
 		Filters: []string{"all"}, Position: last, Queued: last,
 		Failovers: append(slices.Clone(p.EarlierFailovers), p.FailoverIndex),
 	}))

@@ -5,7 +5,6 @@ import (
 	"maps"
 	"math/rand/v2"
 	"os"
-	"runtime"
 	"slices"
 	"strconv"
 	"testing"
@@ -16,6 +15,7 @@ import (
 	"github.com/shoalmq/shoal/internal/state/dedup"
 	"github.com/shoalmq/shoal/internal/state/record"
 	"github.com/shoalmq/shoal/internal/state/session"
+	"github.com/shoalmq/shoal/internal/testkit/alone"
 )
 
 // crowd is the State of a node in a cluster of ten, and applies the commands of their devices.
@@ -109,13 +109,6 @@ func (c crowd) evict() *FailoverPlan {
 	return plan
 }
 
-func heapInUse() float64 {
-	var stats runtime.MemStats
-	runtime.GC()
-	runtime.ReadMemStats(&stats)
-	return float64(stats.HeapAlloc)
-}
-
 // BenchmarkCrowd measures what connected devices cost a node that serves none of them. CROWD is
 // their number. Run it with -benchtime 1x.
 func BenchmarkCrowd(b *testing.B) {
@@ -127,9 +120,9 @@ func BenchmarkCrowd(b *testing.B) {
 		b.Run(fmt.Sprint("failover/expiry=", expiry), func(b *testing.B) {
 			for b.Loop() {
 				b.StopTimer()
-				before := heapInUse()
+				before := float64(alone.Heap(b))
 				c := newCrowd(n, expiry)
-				b.ReportMetric((heapInUse()-before)/float64(n), "B/connected")
+				b.ReportMetric((float64(alone.Heap(b))-before)/float64(n), "B/connected")
 				b.StartTimer()
 				c.evict()
 			}
@@ -138,10 +131,10 @@ func BenchmarkCrowd(b *testing.B) {
 		b.Run(fmt.Sprint("visit/expiry=", expiry), func(b *testing.B) {
 			epochs := make([]uint64, n)
 			order := rand.Perm(n)
-			before := heapInUse()
+			before := float64(alone.Heap(b))
 			c := newCrowd(n, expiry)
 			c.disconnectAll(n)
-			absent := (heapInUse() - before) / float64(n)
+			absent := (float64(alone.Heap(b)) - before) / float64(n)
 			for round := 1; b.Loop(); round++ {
 				for _, i := range order {
 					epochs[i] = c.connect(deviceID(i), crowdNode(i+round))
