@@ -186,10 +186,11 @@ func (b *Broker) Publish(ctx context.Context, m Message) error {
 // It routes them in their order, and does not wait for one before it begins the next. So they share
 // commits, as those of a client do, and cost a small part of a loop of Publish.
 //
-// A message waits up to a second for room in a full queue. If it is refused for lack of room, so
-// are the later messages of its topic, which you can then publish again in their order. Other
-// errors stop no later message. If ctx ends, all messages without a result get its error, and
-// subscribers may have some of them.
+// A message waits up to a second for room in a full queue. If it is then refused before it is
+// routed, so are the later messages of its topic, which you can publish again in their order. Other
+// errors stop no later message, and nor does a refusal that comes from the store or from another
+// node afterwards. If ctx ends, all messages without a result get its error, and subscribers may
+// have some of them.
 func (b *Broker) PublishBatch(ctx context.Context, messages []Message) []error {
 	results := make([]error, len(messages))
 	valid := make([]engine.Message, 0, len(messages))
