@@ -85,7 +85,9 @@ func (l *SessionLog) Ended(e *core.Entry, why core.Why) {
 		(*Session)(l).recordAcked(e, why)
 		(*Session)(l).expectNoCopy(e)
 	}
-	if e.Seq != 0 && (*Session)(l).stores(e) {
+	// An entry that shares its body is in the store, even if the session no longer outlives its
+	// connection.
+	if e.Seq != 0 && (e.SharesBody || (*Session)(l).stores(e)) {
 		l.b.journal.EntryEnded((*Session)(l), e)
 	}
 	if e.Seq != 0 && e.SharesBody {

@@ -28,6 +28,10 @@ type Bodies struct {
 
 type block [16]uint32
 
+// isWritten is set in a count once this process has written the body. A count alone does not show
+// that the store has the body, since a crash may have kept an entry whose body was deleted.
+const isWritten = 1 << 31
+
 // NewBodies returns Bodies that passes its changes to write, which must not block.
 func NewBodies(write func(...kv.Op)) *Bodies {
 	return &Bodies{write: write, blocks: make(map[session.ID]*block)}
@@ -47,6 +51,9 @@ func (b *Bodies) add(id session.ID, n int32) uint32 {
 		b.blocks[first] = counts
 	}
 	counts[i] += uint32(n)
+	if counts[i] == isWritten {
+		counts[i] = 0
+	}
 	if *counts == (block{}) {
 		delete(b.blocks, first)
 	}
@@ -62,7 +69,9 @@ func BodyOp(m *session.Message) kv.Op {
 func (b *Bodies) Acquire(m *session.Message) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	if b.add(m.ID, 1) == 1 {
+	if b.add(m.ID, 1)&isWritten == 0 {
+		first, i := blockOf(m.ID)
+		b.blocks[first][i] |= isWritten
 		b.write(BodyOp(m))
 	}
 }
