@@ -8,6 +8,7 @@ import (
 	"github.com/stretchr/testify/require"
 	"pgregory.net/rapid"
 
+	"github.com/shoalmq/shoal/internal/testkit/parsertest"
 	"github.com/shoalmq/shoal/packets"
 )
 
@@ -20,31 +21,34 @@ func FuzzDecode(f *testing.F) {
 	for _, m := range malformed {
 		f.Add(byte(m.version), unhex(f, m.hex))
 	}
+	limits := parsertest.Limits{Fixed: 64 << 10, PerByte: 300, Variants: 4}
 	f.Fuzz(func(t *testing.T, version byte, b []byte) {
-		v := versions[int(version)%len(versions)]
-		p, err := decode(b, v)
-		if err != nil {
-			var typed *packets.Error
-			if !errors.Is(err, packets.ErrIncomplete) {
-				require.ErrorAs(t, err, &typed)
-				require.True(t, typed.Code.IsError())
-				require.NotEmpty(t, typed.Problem)
-				require.NotEmpty(t, typed.Clause)
+		limits.Check(t, b, func(b []byte) {
+			v := versions[int(version)%len(versions)]
+			p, err := decode(b, v)
+			if err != nil {
+				var typed *packets.Error
+				if !errors.Is(err, packets.ErrIncomplete) {
+					require.ErrorAs(t, err, &typed)
+					require.True(t, typed.Code.IsError())
+					require.NotEmpty(t, typed.Problem)
+					require.NotEmpty(t, typed.Clause)
+				}
+				return
 			}
-			return
-		}
-		if c, ok := p.(*packets.Connect); ok {
-			v = c.ProtocolVersion
-		}
-		again, err := p.Append(nil, v)
-		require.NoError(t, err)
-		got, err := decode(again, v)
-		require.NoError(t, err)
-		require.Equal(t, p, got)
-		if publish, ok := p.(*packets.Publish); ok {
-			require.Equal(t, publish, publish.Clone())
-			require.Len(t, again, publish.Size(v))
-		}
+			if c, ok := p.(*packets.Connect); ok {
+				v = c.ProtocolVersion
+			}
+			again, err := p.Append(nil, v)
+			require.NoError(t, err)
+			got, err := decode(again, v)
+			require.NoError(t, err)
+			require.Equal(t, p, got)
+			if publish, ok := p.(*packets.Publish); ok {
+				require.Equal(t, publish, publish.Clone())
+				require.Len(t, again, publish.Size(v))
+			}
+		})
 	})
 }
 

@@ -7,6 +7,7 @@ import (
 
 	"github.com/shoalmq/shoal"
 	"github.com/shoalmq/shoal/auth/acl"
+	"github.com/shoalmq/shoal/internal/testkit/parsertest"
 	"github.com/shoalmq/shoal/packets"
 )
 
@@ -130,15 +131,18 @@ func FuzzParseJSON(f *testing.F) {
 	f.Add([]byte(`[{"allow":"publish","topic":"a/%u","topics":["b"],"qos":[0,1],"retain":false}]`),
 		"ann")
 	f.Add([]byte(`{"topictest/1":2}`), "a/#")
+	limits := parsertest.Limits{Fixed: 64 << 10, PerByte: 300, Variants: 10}
 	f.Fuzz(func(t *testing.T, data []byte, name string) {
-		rules, err := acl.ParseJSON(acl.LongestWins, data)
-		if err != nil {
-			return
-		}
-		l, err := acl.Compile(acl.LongestWins, rules)
-		if l == nil {
-			t.Fatal("no list", err)
-		}
-		l.For(acl.Client{UserName: name, ClientID: name}).Decide(publish("a/b"))
+		limits.Check(t, data, func(data []byte) {
+			rules, err := acl.ParseJSON(acl.LongestWins, data)
+			if err != nil {
+				return
+			}
+			l, err := acl.Compile(acl.LongestWins, rules)
+			if l == nil {
+				t.Fatal("no list", err)
+			}
+			l.For(acl.Client{UserName: name, ClientID: name}).Decide(publish("a/b"))
+		})
 	})
 }

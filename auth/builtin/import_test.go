@@ -20,6 +20,7 @@ import (
 	"github.com/shoalmq/shoal"
 	"github.com/shoalmq/shoal/auth/builtin"
 	"github.com/shoalmq/shoal/auth/file"
+	"github.com/shoalmq/shoal/internal/testkit/parsertest"
 	"github.com/shoalmq/shoal/packets"
 )
 
@@ -328,10 +329,13 @@ func FuzzImport(f *testing.F) {
 		f.Add(seed)
 	}
 	r := start(f, builtin.Config{})
+	limits := parsertest.Limits{Fixed: 1 << 20, PerByte: 5000, Variants: 25}
 	f.Fuzz(func(t *testing.T, text string) {
-		o := builtin.ImportOptions{DryRun: true, Passwords: new(bytes.Buffer)}
-		if _, err := r.Import(t.Context(), o, files(text)...); err != nil {
-			require.ErrorIs(t, err, fs.ErrInvalid)
-		}
+		limits.Check(t, files(text)[0].Data, func(data []byte) {
+			o := builtin.ImportOptions{DryRun: true, Passwords: new(bytes.Buffer)}
+			if _, err := r.Import(t.Context(), o, builtin.File{Name: "f", Data: data}); err != nil {
+				require.ErrorIs(t, err, fs.ErrInvalid)
+			}
+		})
 	})
 }

@@ -20,6 +20,7 @@ import (
 	"github.com/shoalmq/shoal/auth/file"
 	"github.com/shoalmq/shoal/auth/password"
 	"github.com/shoalmq/shoal/auth/source"
+	"github.com/shoalmq/shoal/internal/testkit/parsertest"
 	"github.com/shoalmq/shoal/internal/testkit/timelimit"
 )
 
@@ -257,10 +258,13 @@ func BenchmarkLogin(b *testing.B) {
 func FuzzUsers(f *testing.F) {
 	f.Add([]byte(contractText))
 	f.Add([]byte("users: {ann: {password: x}}\nrules:\n- {allow: both, topics: [a, b], qos: [1], retain: true}"))
+	limits := parsertest.Limits{Fixed: 256 << 10, PerByte: 1000, Variants: 4}
 	f.Fuzz(func(t *testing.T, data []byte) {
-		if err := file.ParseUsers(data); err != nil && !strings.Contains(err.Error(), "fuzz") {
-			t.Fatal("an error that does not name the file", err)
-		}
+		limits.Check(t, data, func(data []byte) {
+			if err := file.ParseUsers(data); err != nil && !strings.Contains(err.Error(), "fuzz") {
+				t.Fatal("an error that does not name the file", err)
+			}
+		})
 	})
 }
 

@@ -15,6 +15,7 @@ import (
 	"github.com/shoalmq/shoal/auth/authtest"
 	"github.com/shoalmq/shoal/auth/file"
 	"github.com/shoalmq/shoal/auth/source"
+	"github.com/shoalmq/shoal/internal/testkit/parsertest"
 	"github.com/shoalmq/shoal/internal/testkit/timelimit"
 	"github.com/shoalmq/shoal/packets"
 )
@@ -283,9 +284,12 @@ func FuzzLedger(f *testing.F) {
 		f.Add(data)
 	}
 	f.Add([]byte(`{"users":{"ann":{"acl":{"a/#":3}}},"auth":[{"client":"x*","allow":true}]}`))
+	limits := parsertest.Limits{Fixed: 256 << 10, PerByte: 1000, Variants: 4}
 	f.Fuzz(func(t *testing.T, data []byte) {
-		if err := file.ParseLedger(data); err != nil && !strings.Contains(err.Error(), "fuzz") {
-			t.Fatal("an error that does not name the file", err)
-		}
+		limits.Check(t, data, func(data []byte) {
+			if err := file.ParseLedger(data); err != nil && !strings.Contains(err.Error(), "fuzz") {
+				t.Fatal("an error that does not name the file", err)
+			}
+		})
 	})
 }

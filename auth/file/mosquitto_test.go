@@ -13,6 +13,7 @@ import (
 	"github.com/shoalmq/shoal/auth/authtest"
 	"github.com/shoalmq/shoal/auth/file"
 	"github.com/shoalmq/shoal/auth/source"
+	"github.com/shoalmq/shoal/internal/testkit/parsertest"
 	"github.com/shoalmq/shoal/packets"
 )
 
@@ -131,7 +132,10 @@ func TestMosquittoFilesHaveLineNumbers(t *testing.T) {
 func FuzzMosquitto(f *testing.F) {
 	f.Add([]byte("ann:$7$101$AA==$AA=="),
 		[]byte("topic read public/#\npattern readwrite d/%c/%u/100%\nuser bob\ntopic readwrite my topic\n"))
+	limits := parsertest.Limits{Fixed: 64 << 10, PerByte: 500, Variants: 4}
 	f.Fuzz(func(t *testing.T, passwords, rules []byte) {
 		_ = file.ParseMosquitto(passwords, rules)
+		limits.Check(t, passwords, func(data []byte) { _ = file.ParseMosquitto(data, nil) })
+		limits.Check(t, rules, func(data []byte) { _ = file.ParseMosquitto(nil, data) })
 	})
 }

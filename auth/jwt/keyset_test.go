@@ -19,6 +19,7 @@ import (
 	"github.com/shoalmq/shoal/auth/jwt"
 	"github.com/shoalmq/shoal/auth/source"
 	"github.com/shoalmq/shoal/internal/testkit/longtest"
+	"github.com/shoalmq/shoal/internal/testkit/parsertest"
 	"github.com/shoalmq/shoal/internal/testkit/timelimit"
 	"github.com/shoalmq/shoal/packets"
 )
@@ -139,9 +140,12 @@ func newRSASmall(t testing.TB) *rsa.PrivateKey {
 
 func FuzzKeySet(f *testing.F) {
 	f.Add([]byte(`{"keys":[{"kty":"RSA","n":"AQAB","e":"AQAB"},{"kty":"EC","crv":"P-256","x":"AA","y":"AA"},{"kty":"OKP","crv":"Ed25519","x":"AA"}]}`))
+	limits := parsertest.Limits{Fixed: 64 << 10, PerByte: 300, Variants: 100}
 	f.Fuzz(func(t *testing.T, data []byte) {
-		if n, err := jwt.ParseKeySet(data); (n == 0) != (err != nil) {
-			t.Fatal(n, err)
-		}
+		limits.Check(t, data, func(data []byte) {
+			if n, err := jwt.ParseKeySet(data); (n == 0) != (err != nil) {
+				t.Fatal(n, err)
+			}
+		})
 	})
 }

@@ -12,6 +12,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/shoalmq/shoal/auth/password"
+	"github.com/shoalmq/shoal/internal/testkit/parsertest"
 )
 
 const secret = "päss word"
@@ -279,14 +280,18 @@ func FuzzParse(f *testing.F) {
 		f.Add(s)
 	}
 	f.Add("$argon2id$v=19$m=67108864,t=1,p=1$" + salt16 + "$" + key32)
+	limits := parsertest.Limits{Fixed: 64 << 10, PerByte: 50, Variants: 10}
 	f.Fuzz(func(t *testing.T, stored string) {
-		h, err := password.Parse(stored)
-		if (h == nil) != (err != nil) {
-			t.Fatal("neither or both")
-		}
-		if err != nil && !errors.Is(err, password.ErrMalformed) {
-			t.Fatal(err)
-		}
+		limits.Check(t, []byte(stored), func(data []byte) {
+			stored := string(data)
+			h, err := password.Parse(stored)
+			if (h == nil) != (err != nil) {
+				t.Fatal("neither or both")
+			}
+			if err != nil && !errors.Is(err, password.ErrMalformed) {
+				t.Fatal(err)
+			}
+		})
 	})
 }
 

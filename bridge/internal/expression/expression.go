@@ -18,6 +18,7 @@ import (
 
 	"github.com/expr-lang/expr"
 	"github.com/expr-lang/expr/file"
+	"github.com/expr-lang/expr/parser/lexer"
 	"github.com/expr-lang/expr/vm"
 )
 
@@ -32,6 +33,10 @@ type Program struct {
 func Compile(source string) (*Program, error) {
 	if len(source) > maxSource {
 		return nil, fmt.Errorf("the expression has %d bytes; it may have %d", len(source), maxSource)
+	}
+	// After a wrong character, the parser would describe it again for each level that is open.
+	if _, err := lexer.Lex(file.NewSource(source)); err != nil {
+		return nil, advised(err)
 	}
 	if hasTooManyNodes(source) {
 		return nil, fmt.Errorf("the expression has more than %d nodes, where the left side of ?: and "+

@@ -14,6 +14,7 @@ import (
 	"github.com/shoalmq/shoal"
 	"github.com/shoalmq/shoal/bridge/internal/expression"
 	"github.com/shoalmq/shoal/internal/testkit/alone"
+	"github.com/shoalmq/shoal/internal/testkit/parsertest"
 	"github.com/shoalmq/shoal/packets"
 )
 
@@ -285,4 +286,18 @@ func BenchmarkReading(b *testing.B) {
 		_, _ = in.Value(value)
 		_, _ = in.Holds(condition)
 	}
+}
+
+func FuzzCompile(f *testing.F) {
+	for _, seed := range []string{
+		`(json.a?.b ?: 1) < qos + 2 < 7 && topic matches "^a.{1,9}" ? levels[1:] : [1, 2]`,
+		`let n = len(payload); map(filter(1..n, # % 2 in [0, 1]), {v: # ** 2}) | toJSON()`,
+		`if retain { upper(client) + "x" } else { repeat("ab", 3) ?? date("2024-01-02") }`,
+	} {
+		f.Add([]byte(seed))
+	}
+	limits := parsertest.Limits{Fixed: 8 << 20, PerByte: 2000, Variants: 50}
+	f.Fuzz(func(t *testing.T, source []byte) {
+		limits.Check(t, source, func(source []byte) { _, _ = expression.Compile(string(source)) })
+	})
 }

@@ -24,6 +24,7 @@ import (
 	"github.com/shoalmq/shoal/internal/state/table"
 	"github.com/shoalmq/shoal/internal/testkit/formattest"
 	"github.com/shoalmq/shoal/internal/testkit/longtest"
+	"github.com/shoalmq/shoal/internal/testkit/parsertest"
 	"github.com/shoalmq/shoal/packets"
 )
 
@@ -232,12 +233,15 @@ func FuzzRestore(f *testing.F) {
 func FuzzCheck(f *testing.F) {
 	f.Add(fileOf(f, sampleRecords()...))
 	f.Add(fileOf(f, sharingRecords()...))
+	limits := parsertest.Limits{Fixed: 4 << 20, PerByte: 100, Variants: 25}
 	f.Fuzz(func(t *testing.T, file []byte) {
-		if summary, err := Check(t.Context(), bytes.NewReader(file), nil); err != nil {
-			require.ErrorIs(t, err, ErrInvalid)
-		} else {
-			require.EqualValues(t, len(file), summary.Bytes)
-		}
+		limits.Check(t, file, func(file []byte) {
+			if summary, err := Check(t.Context(), bytes.NewReader(file), nil); err != nil {
+				require.ErrorIs(t, err, ErrInvalid)
+			} else {
+				require.EqualValues(t, len(file), summary.Bytes)
+			}
+		})
 	})
 }
 

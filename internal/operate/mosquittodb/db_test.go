@@ -11,6 +11,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/shoalmq/shoal/internal/operate/backup"
+	"github.com/shoalmq/shoal/internal/testkit/parsertest"
 )
 
 // sample is what mosquitto 2.0.11 has written in TestClientsContinue; UPDATE=1 writes it anew.
@@ -112,9 +113,12 @@ func TestDamage(t *testing.T) {
 // Whatever is accepted becomes a valid backup.
 func FuzzDB(f *testing.F) {
 	f.Add(readSample(f))
+	limits := parsertest.Limits{Fixed: 8 << 20, PerByte: 100, Variants: 50}
 	f.Fuzz(func(t *testing.T, data []byte) {
-		if db, err := parse(data); err == nil {
-			summary(t, db, Options{Now: time.Unix(1e9, 0), Owned: true})
-		}
+		limits.Check(t, data, func(data []byte) {
+			if db, err := parse(data); err == nil {
+				summary(t, db, Options{Now: time.Unix(1e9, 0), Owned: true})
+			}
+		})
 	})
 }

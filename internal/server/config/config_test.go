@@ -6,6 +6,7 @@ import (
 	"net/http"
 	"os"
 	"path/filepath"
+	"regexp"
 	"strings"
 	"testing"
 	"time"
@@ -13,6 +14,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/shoalmq/shoal/internal/server/config"
+	"github.com/shoalmq/shoal/internal/testkit/parsertest"
 )
 
 var (
@@ -252,6 +254,9 @@ func TestWebhookFile(t *testing.T) {
 	}
 }
 
+// outerPath matches the start of a path that could leave the directory of the test.
+var outerPath = regexp.MustCompile(`(^|[^\w/:+]|\W[:+])/+|\.\.|\\`)
+
 func FuzzFile(f *testing.F) {
 	entries, err := os.ReadDir("testdata/comqtt")
 	if err != nil {
@@ -264,15 +269,19 @@ func FuzzFile(f *testing.F) {
 		}
 		f.Add(content)
 	}
+	limits := parsertest.Limits{Fixed: 24 << 20, PerByte: 2000, Variants: 5}
 	f.Fuzz(func(t *testing.T, content []byte) {
-		path := filepath.Join(t.TempDir(), "x.yml")
-		if err := os.WriteFile(path, content, 0o600); err != nil {
-			t.Fatal(err)
-		}
-		for _, p := range []config.Program{single, node} {
-			// It must not panic.
-			_, _ = config.Load(p, []string{"-conf", path}, nil, new(bytes.Buffer))
-		}
+		limits.Check(t, content, func(content []byte) {
+			content = outerPath.ReplaceAll(content, []byte("${1}_"))
+			path := filepath.Join(t.TempDir(), "x.yml")
+			if err := os.WriteFile(path, content, 0o600); err != nil {
+				t.Fatal(err)
+			}
+			for _, p := range []config.Program{single, node} {
+				// It must not panic.
+				_, _ = config.Load(p, []string{"-conf", path}, nil, new(bytes.Buffer))
+			}
+		})
 	})
 }
 

@@ -1,6 +1,7 @@
 package config
 
 import (
+	"sync"
 	"errors"
 	"fmt"
 	"reflect"
@@ -344,6 +345,9 @@ func (d *decoder) expand(n *yaml.Node, f field) (string, bool) {
 	}
 }
 
+// emptyLeaves has the keys of the main file. Nothing changes their values.
+var emptyLeaves = sync.OnceValue(func() []leaf { return leavesOf(reflect.ValueOf(&Config{}).Elem()) })
+
 // suggestion returns the end of an error message with the key that was probably meant, or "".
 func (d *decoder) suggestion(key string, fields []field, path string) string {
 	names := make([]string, 0, len(fields))
@@ -371,7 +375,7 @@ func (d *decoder) suggestion(key string, fields []field, path string) string {
 // elsewhere is the suggestion for a key of the main file that resembles none in its section.
 func elsewhere(key, section string) string {
 	var paths, sameKey []string
-	for _, l := range leavesOf(reflect.ValueOf(&Config{}).Elem()) {
+	for _, l := range emptyLeaves() {
 		paths = append(paths, l.path)
 		if l.key == key {
 			sameKey = append(sameKey, strconv.Quote(l.path))

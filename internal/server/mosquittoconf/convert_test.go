@@ -8,6 +8,8 @@ import (
 	"testing"
 
 	"github.com/stretchr/testify/require"
+
+	"github.com/shoalmq/shoal/internal/testkit/parsertest"
 )
 
 // convert converts a configuration with semicolons for line ends. Further arguments are the names
@@ -127,13 +129,17 @@ func TestIncludedFiles(t *testing.T) {
 func FuzzConvert(f *testing.F) {
 	f.Add(secure + "ciphers A-B;persistent_client_expiration 1d;log_dest file x;log_type all")
 	f.Add(bridging + `topic "" both 1 a b;notification_topic t;address a:1 b`)
+	limits := parsertest.Limits{Fixed: 1 << 20, PerByte: 1000, Variants: 25}
 	f.Fuzz(func(t *testing.T, conf string) {
-		if strings.ContainsAny(conf, "/.") { // it would read other files of this machine
-			t.Skip()
-		}
-		if got, err := convert(t, conf); err == nil {
-			require.Contains(t, got, "listeners:\n  - address: ")
-		}
+		limits.Check(t, []byte(conf), func(data []byte) {
+			conf := string(data)
+			if strings.ContainsAny(conf, "/.") { // it would read other files of this machine
+				return
+			}
+			if got, err := convert(t, conf); err == nil {
+				require.Contains(t, got, "listeners:\n  - address: ")
+			}
+		})
 	})
 }
 

@@ -9,6 +9,8 @@ import (
 	"github.com/gobwas/ws"
 	"github.com/stretchr/testify/require"
 	"pgregory.net/rapid"
+
+	"github.com/shoalmq/shoal/internal/testkit/parsertest"
 )
 
 type pongs []string
@@ -77,10 +79,13 @@ func TestFramesThatEndTheStream(t *testing.T) {
 func FuzzFramesAndHello(f *testing.F) {
 	f.Add(clientFrame(ws.OpBinary, true, []byte("data")))
 	f.Add([]byte("\x16\x03\x01\x00\x05hello"))
+	limits := parsertest.Limits{Fixed: 64 << 10, PerByte: 4, Variants: 100}
 	f.Fuzz(func(t *testing.T, b []byte) {
-		require.Less(t, askedRecordSize(b), MaxRecordSize)
-		var d frameDecoder
-		require.LessOrEqual(t, d.decode(slices.Clone(b), noPongs{}), len(b))
-		require.LessOrEqual(t, len(d.closeBody()), ws.MaxControlFramePayloadSize)
+		limits.Check(t, b, func(b []byte) {
+			require.Less(t, askedRecordSize(b), MaxRecordSize)
+			var d frameDecoder
+			require.LessOrEqual(t, d.decode(slices.Clone(b), noPongs{}), len(b))
+			require.LessOrEqual(t, len(d.closeBody()), ws.MaxControlFramePayloadSize)
+		})
 	})
 }
