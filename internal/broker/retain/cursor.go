@@ -97,7 +97,7 @@ func (c *Cursor) search() bool {
 	c.passed = 0
 	c.changes = c.s.changes.Load()
 	c.ended = true
-	match(&c.s.records, c.filter, c.from, func(key, rec string) bool {
+	c.s.search(&c.s.records, c.filter, c.from, func(key, rec string) bool {
 		switch {
 		case len(c.ahead) == readAhead:
 			c.from = strings.Clone(key)

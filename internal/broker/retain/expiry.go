@@ -61,6 +61,7 @@ func (s *Store) removeFirstExpired() (topic string, removed bool) {
 	}
 	topic = topicOf(key)
 	rec, _ := s.records.Delete(key)
+	s.updateIndexes(key, false)
 	s.release(topic, key, rec)
 	if s.changed != nil {
 		s.changed(s.decode(key, rec), nil)
@@ -71,12 +72,16 @@ func (s *Store) removeFirstExpired() (topic string, removed bool) {
 	return topic, true
 }
 
-// Stop ends the expiry of messages when the broker shuts down.
+// Stop ends the expiry of messages and the building of indexes when the broker shuts down.
 func (s *Store) Stop() {
+	s.indexes.stopBuilder()
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.closed = true
 	if s.timer != nil {
 		s.timer.Stop()
+	}
+	if s.indexes.timer != nil {
+		s.indexes.timer.Stop()
 	}
 }

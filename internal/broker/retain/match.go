@@ -13,18 +13,19 @@ import (
 const stepsBeforeSeek = 8
 
 // match calls fn for the records from the key first on that match a filter, until it returns false.
-// After a key that does not match, it goes on at the least key that could.
-func match(records *chunks.Map, filter, first string, fn func(key, rec string) bool) {
+// After a key that does not match, it goes on at the least key that could. It returns how many
+// keys it has looked at.
+func match(records *chunks.Map, filter, first string, fn func(key, rec string) bool) (visited int) {
 	var room [usualKey]byte
 	target := appendLiteral(room[:0], filter)
 	if first > string(target) {
 		target = append(target[:0], first...)
 	}
-	hidesDollar := hasWildcardFirst(filter)
 	for seeks := true; seeks; {
 		seeks = false
 		steps := 0
 		for key, rec := range records.From(aliasString(target)) {
+			visited++
 			if key < aliasString(target) {
 				steps++
 				seeks = steps == stepsBeforeSeek
@@ -34,21 +35,24 @@ func match(records *chunks.Map, filter, first string, fn func(key, rec string) b
 				continue
 			}
 			steps = 0
-			if hidesDollar && strings.HasPrefix(key, string(dollar)) { // [MQTT-4.7.2-1]
+			if isHidden(filter, key) {
 				target = append(target[:0], dollar+1)
 				continue
 			}
 			var matches bool
 			matches, target = compare(filter, key, target[:0])
 			if matches && !fn(key, rec) || !matches && len(target) == 0 {
-				return
+				return visited
 			}
 		}
 	}
+	return visited
 }
 
-func hasWildcardFirst(filter string) bool {
-	return strings.HasPrefix(filter, singleLevel) || strings.HasPrefix(filter, multiLevel)
+// isHidden reports whether a key begins with "$", and the filter with a wildcard [MQTT-4.7.2-1].
+func isHidden(filter, key string) bool {
+	return strings.HasPrefix(key, string(dollar)) &&
+		(strings.HasPrefix(filter, singleLevel) || strings.HasPrefix(filter, multiLevel))
 }
 
 // compare reports whether a filter matches a key. If not, it appends the least greater key that may

@@ -54,7 +54,7 @@ func (s *Store) From(filter, first string, fn func(topic string, m *core.Message
 	case filter == "":
 		s.records.Snapshot().From(keyOf(first))(each)
 	case topics.HasWildcard(filter):
-		match(s.records.Snapshot(), keyOf(filter), keyOf(first), each)
+		s.search(s.records.Snapshot(), keyOf(filter), keyOf(first), each)
 	default:
 		match(&s.records, keyOf(filter), keyOf(first), each)
 	}
@@ -64,7 +64,7 @@ func (s *Store) From(filter, first string, fn func(topic string, m *core.Message
 // numbers that the message has as Retained and as ID.
 func (s *Store) Any(filter string, meets func(number uint64, id core.ID) bool) (found bool) {
 	var room [usualKey]byte
-	match(&s.records, aliasString(appendKey(room[:0], filter)), "", func(key, rec string) bool {
+	s.search(&s.records, aliasString(appendKey(room[:0], filter)), "", func(key, rec string) bool {
 		var m core.Message
 		readRecord(&m, key, rec)
 		found = meets(m.Retained, m.ID)

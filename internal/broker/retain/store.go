@@ -17,6 +17,7 @@ import (
 type Store struct {
 	records chunks.Map // by the keys of the topics
 	large   largeMessages
+	indexes indexes
 
 	// number is that of the last message; see Message.Retained.
 	number atomic.Uint64
@@ -92,6 +93,9 @@ func (s *Store) put(m *core.Message, now int64) {
 	} else {
 		old, had = s.add(key, m, now)
 	}
+	if exists := len(m.Payload) > 0; exists != had {
+		s.updateIndexes(key, exists)
+	}
 	if had {
 		s.release(m.TopicName, key, old)
 	}
@@ -165,6 +169,7 @@ func (s *Store) Clear() {
 	old := s.records.Snapshot()
 	s.records.Clear()
 	s.expiring.Clear()
+	s.indexes.clear()
 	var topic []byte
 	for key, rec := range old.From("") {
 		topic = appendTopic(topic[:0], key)

@@ -1,0 +1,306 @@
+package retain
+
+import (
+	"cmp"
+	"encoding/binary"
+	"hash/maphash"
+	"slices"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/shoalmq/shoal/internal/base/chunks"
+)
+
+// For a filter such as site/+/dev17/state, match looks below each site. Devices that each subscribe
+// to such a filter would cost sites × devices. An index finds their messages directly, but takes
+// memory that most brokers need not spend. So a shape of filters gets an index only after its searches
+// have wasted as much time as the index takes to build, and loses it when they have stopped.
+
+const (
+	// stepsPerMatch is how many keys a search may pass for each match without being wasteful, and
+	// freeSteps how many it may pass in addition.
+	stepsPerMatch, freeSteps = 8, 256
+	// stepsPerEntry is about the time in which a key is added to an index, in steps of a search.
+	stepsPerEntry = 2
+	maxIndexes    = 8
+	// Several indexes together may take as much memory as the messages, or minIndexBytes.
+	minIndexBytes = 16 << 20
+	// maxShapes limits the shapes whose waste is counted.
+	maxShapes = 256
+	// indexIdleTime is the least time for which an index stays after its last search.
+	indexIdleTime = 5 * time.Minute
+)
+
+// shape is what the filters have in common that differ only in the text of their levels.
+type shape struct {
+	literals uint64 // has a bit for each level without a wildcard
+	levels   int    // without a last "#"
+	isOpen   bool   // the filters end with "#"
+}
+
+// shapeOf returns false for a filter that no index can help.
+func shapeOf(filter string) (s shape, ok bool) {
+	for level := range strings.SplitSeq(filter, separator) {
+		switch level {
+		case multiLevel:
+			s.isOpen = true
+			continue
+		case singleLevel:
+			ok = true
+		default:
+			s.literals |= 1 << s.levels
+		}
+		s.levels++
+	}
+	return s, ok && s.levels <= 64
+}
+
+var seed = maphash.MakeSeed()
+
+// hash returns the hash of those levels of a key that are literals in the shape. A filter has the
+// same hash as the keys that it matches. ok is false if no filter of the shape matches the key.
+func (s shape) hash(key string) (sum uint64, ok bool) {
+	more := true
+	for i := range s.levels {
+		if !more {
+			return 0, false
+		}
+		var level string
+		level, key, more = strings.Cut(key, separator)
+		if s.literals&(1<<i) != 0 {
+			sum = sum*31 + maphash.String(seed, level)
+		}
+	}
+	return sum, s.isOpen || !more
+}
+
+const hashSize = 8
+
+func appendEntry(b []byte, hash uint64, key string) []byte {
+	return append(binary.BigEndian.AppendUint64(b, hash), key...)
+}
+
+// index has an entry for each key that a filter of its shape can match: the hash, and then the key.
+type index struct {
+	shape
+	entries chunks.Map
+	isUsed  atomic.Bool // since the last call of dropIdleIndexes
+}
+
+// indexes is the state of a Store's indexes.
+type indexes struct {
+	ready atomic.Pointer[[]*index] // the oldest first; it changes while Store.mu is held
+
+	// Store.mu guards these.
+	building *index
+	changed  []string // the keys that were added or removed since the snapshot for building
+	timer    *time.Timer
+
+	mu         sync.Mutex
+	waste      map[shape]int // in steps
+	hasBuilder bool
+	isStopped  bool
+	builder    sync.WaitGroup
+}
+
+func (xs *indexes) all() []*index {
+	if ready := xs.ready.Load(); ready != nil {
+		return *ready
+	}
+	return nil
+}
+
+// search is match, with an index if there is one. records is s.records, or a snapshot of it.
+func (s *Store) search(records *chunks.Map, filter, first string, fn func(key, rec string) bool) {
+	sh, ok := shapeOf(filter)
+	if !ok {
+		match(records, filter, first, fn)
+		return
+	}
+	for _, x := range s.indexes.all() {
+		if x.shape == sh {
+			x.isUsed.Store(true)
+			entries := &x.entries
+			if records != &s.records {
+				entries = entries.Snapshot()
+			}
+			x.match(entries, records, filter, first, fn)
+			return
+		}
+	}
+	matches := 0
+	steps := match(records, filter, first, func(key, rec string) bool {
+		matches++
+		return fn(key, rec)
+	})
+	if waste := steps - matches*stepsPerMatch; waste > freeSteps {
+		s.noteWaste(sh, waste)
+	}
+}
+
+func (s shape) match(entries, records *chunks.Map, filter, first string,
+	fn func(key, rec string) bool,
+) {
+	hash, _ := s.hash(filter)
+	var room, spare [usualKey]byte
+	from := aliasString(appendEntry(room[:0], hash, first))
+	for entry := range entries.From(from) {
+		if entry[:hashSize] != from[:hashSize] {
+			return
+		}
+		key := entry[hashSize:]
+		if matches, _ := compare(filter, key, spare[:0]); !matches || isHidden(filter, key) {
+			continue
+		}
+		if rec, ok := records.Get(key); ok && !fn(key, rec) {
+			return
+		}
+	}
+}
+
+// noteWaste starts to build an index when it would have paid. The search does not wait for that,
+// because it may hold the lock of a session.
+func (s *Store) noteWaste(sh shape, steps int) {
+	xs := &s.indexes
+	xs.mu.Lock()
+	defer xs.mu.Unlock()
+	if xs.waste == nil || len(xs.waste) == maxShapes {
+		xs.waste = make(map[shape]int)
+	}
+	xs.waste[sh] += steps
+	if xs.hasBuilder || xs.isStopped || xs.waste[sh] < stepsPerEntry*s.Len() {
+		return
+	}
+	xs.hasBuilder = true
+	xs.builder.Go(func() {
+		s.buildIndex(sh)
+		xs.mu.Lock()
+		defer xs.mu.Unlock()
+		xs.hasBuilder = false
+		delete(xs.waste, sh)
+	})
+}
+
+func (s *Store) buildIndex(sh shape) {
+	xs := &s.indexes
+	x := &index{shape: sh}
+	s.mu.Lock()
+	xs.building = x
+	records := s.records.Snapshot()
+	s.mu.Unlock()
+
+	x.fill(records)
+
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	changed := xs.changed
+	xs.changed = nil
+	if xs.building != x || s.closed {
+		return
+	}
+	xs.building = nil
+	for _, key := range changed {
+		_, exists := s.records.Get(key)
+		x.update(key, exists)
+	}
+	x.isUsed.Store(true)
+	others := slices.DeleteFunc(slices.Clone(xs.all()), func(o *index) bool { return o.shape == sh })
+	xs.ready.Store(new(append(others, x)))
+	s.limitIndexes()
+	if xs.timer == nil {
+		xs.timer = time.AfterFunc(indexIdleTime, s.dropIdleIndexes)
+	}
+}
+
+// fill adds the entries in their order, which is the fastest, and leaves full chunks.
+func (x *index) fill(records *chunks.Map) {
+	type pair struct {
+		hash uint64
+		key  string
+	}
+	pairs := make([]pair, 0, records.Len())
+	for key := range records.From("") {
+		if hash, ok := x.hash(key); ok {
+			pairs = append(pairs, pair{hash, key})
+		}
+	}
+	slices.SortFunc(pairs, func(a, b pair) int {
+		if a.hash != b.hash {
+			return cmp.Compare(a.hash, b.hash)
+		}
+		return strings.Compare(a.key, b.key)
+	})
+	var entry []byte
+	for _, p := range pairs {
+		entry = appendEntry(entry[:0], p.hash, p.key)
+		x.entries.Put(aliasString(entry), "")
+	}
+}
+
+func (x *index) update(key string, exists bool) {
+	hash, ok := x.hash(key)
+	if !ok {
+		return
+	}
+	var room [usualKey]byte
+	if entry := aliasString(appendEntry(room[:0], hash, key)); exists {
+		x.entries.Put(entry, "")
+	} else {
+		x.entries.Delete(entry)
+	}
+}
+
+// updateIndexes is called when a key has been added or removed. The caller holds s.mu.
+func (s *Store) updateIndexes(key string, exists bool) {
+	xs := &s.indexes
+	if xs.building != nil {
+		xs.changed = append(xs.changed, strings.Clone(key))
+	}
+	for _, x := range xs.all() {
+		x.update(key, exists)
+	}
+	s.limitIndexes()
+}
+
+// limitIndexes drops the oldest indexes if they are too many or too large. The caller holds s.mu.
+func (s *Store) limitIndexes() {
+	for all := s.indexes.all(); len(all) > 1; all = s.indexes.all() {
+		bytes := 0
+		for _, x := range all {
+			bytes += x.entries.Bytes()
+		}
+		if len(all) <= maxIndexes && bytes <= max(s.records.Bytes(), minIndexBytes) {
+			return
+		}
+		s.indexes.ready.Store(new(slices.Clone(all[1:])))
+	}
+}
+
+func (s *Store) dropIdleIndexes() {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	xs := &s.indexes
+	isIdle := func(x *index) bool { return !x.isUsed.Swap(false) }
+	used := slices.DeleteFunc(slices.Clone(xs.all()), isIdle)
+	xs.ready.Store(&used)
+	xs.timer = nil
+	if len(used) > 0 && !s.closed {
+		xs.timer = time.AfterFunc(indexIdleTime, s.dropIdleIndexes)
+	}
+}
+
+// clear drops all indexes. The caller holds Store.mu.
+func (xs *indexes) clear() {
+	xs.ready.Store(nil)
+	xs.building = nil
+}
+
+// stopBuilder returns when no index is being built, and none will be.
+func (xs *indexes) stopBuilder() {
+	xs.mu.Lock()
+	xs.isStopped = true
+	xs.mu.Unlock()
+	xs.builder.Wait()
+}
