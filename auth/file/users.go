@@ -75,10 +75,12 @@ func parseUsers(path string, data []byte) (*contents, error) {
 	errs := []error{f.Err()}
 	compile := func(rules []acl.Rule) *acl.List {
 		l, err := acl.Compile(f.Order, rules)
-		errs = append(errs, err)
+		if err != nil {
+			errs = append(errs, err)
+		}
 		return l
 	}
-	c := &contents{users: usersByName(f.Users), anonymous: f.Anonymous, typos: f.Typos}
+	c := &contents{users: make(map[string]*user, len(f.Users)), anonymous: f.Anonymous, typos: f.Typos}
 	c.unknown = compile(f.Rules)
 	c.nameless = compile(f.AnonymousRules).Merge(c.unknown)
 	c.noteGroups(sharerules.AllTenants, f.Rules)
@@ -88,7 +90,8 @@ func parseUsers(path string, data []byte) (*contents, error) {
 		c.noteGroups(sharerules.AllTenants, g.Rules)
 		groups[name] = compile(g.Rules)
 	}
-	for _, u := range f.Users {
+	for i, u := range f.Users {
+		f.Users[i] = nil // so that a long file is not in memory twice
 		c.noteGroups(u.Tenant, u.Rules)
 		rules := compile(u.Rules)
 		for _, name := range u.Groups {
@@ -97,9 +100,11 @@ func parseUsers(path string, data []byte) (*contents, error) {
 				u.Inherit(g.Settings)
 			}
 		}
-		c.users[u.Name].user.Limits = u.Limits.ForClient()
-		c.users[u.Name].user.Networks = u.Networks
-		c.users[u.Name].rules = rules.Merge(c.unknown)
+		known := userOf(u)
+		known.user.Limits = u.Limits.ForClient()
+		known.user.Networks = u.Networks
+		known.rules = rules.Merge(c.unknown)
+		c.users[u.Name] = known
 	}
 	return c, errors.Join(errs...)
 }
@@ -108,10 +113,14 @@ func parseUsers(path string, data []byte) (*contents, error) {
 func usersByName(all []*userfile.User) map[string]*user {
 	users := make(map[string]*user, len(all))
 	for _, u := range all {
-		users[u.Name] = &user{user: source.User{
-			Hash: u.Hash, Disabled: u.Disabled, Superuser: u.Superuser, Attributes: u.Attributes,
-			Tenant: u.Tenant, MountPoint: u.MountPoint, Groups: u.Groups,
-		}}
+		users[u.Name] = userOf(u)
 	}
 	return users
+}
+
+func userOf(u *userfile.User) *user {
+	return &user{user: source.User{
+		Hash: u.Hash, Disabled: u.Disabled, Superuser: u.Superuser, Attributes: u.Attributes,
+		Tenant: u.Tenant, MountPoint: u.MountPoint, Groups: u.Groups,
+	}}
 }

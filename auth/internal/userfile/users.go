@@ -44,24 +44,63 @@ type User struct {
 	Line                   int
 	userlimits.Settings
 
-	at *yaml.Node
+	column int
 }
 
 // Parse parses a users file. It does not check that users have passwords and that their groups
 // exist; see CheckComplete.
 func Parse(path string, data []byte) *File {
-	d := &File{Document: Document{Path: path}, Groups: make(map[string]*Group)}
+	if d := parseInPieces(path, data); d != nil {
+		return d
+	}
+	d := newFile(path)
 	if root := d.Parse(data); root != nil {
-		d.Mapping(root, "", Fields{
-			"order":           d.readOrder,
-			"anonymous":       d.Boolean(&d.Anonymous),
-			"rules":           d.readRules(&d.Rules),
-			"anonymous-rules": d.readRules(&d.AnonymousRules),
-			"groups":          d.readGroups,
-			"users":           d.readUsers,
-		})
+		d.readTop(root, d.readUsers)
 	}
 	return d
+}
+
+func newFile(path string) *File {
+	return &File{Document: Document{Path: path}, Groups: make(map[string]*Group)}
+}
+
+// parseInPieces needs far less memory for a long file. It returns nil for a short one, and for one
+// whose YAML is invalid or has a user twice.
+func parseInPieces(path string, data []byte) *File {
+	root, pieces := yamlfile.ParseInPieces(data, "users")
+	if root == nil {
+		return nil
+	}
+	d := newFile(path)
+	isValid := true
+	d.readTop(root, func(_ *yaml.Node, path string) {
+		for piece := range pieces {
+			if piece == nil {
+				isValid = false
+				return
+			}
+			d.readUsers(piece, path)
+		}
+	})
+	names := make(map[string]bool, len(d.Users))
+	for _, u := range d.Users {
+		names[u.Name] = true
+	}
+	if !isValid || len(names) < len(d.Users) || len(d.Users) == 0 {
+		return nil
+	}
+	return d
+}
+
+func (d *File) readTop(root *yaml.Node, readUsers func(*yaml.Node, string)) {
+	d.Mapping(root, "", Fields{
+		"order":           d.readOrder,
+		"anonymous":       d.Boolean(&d.Anonymous),
+		"rules":           d.readRules(&d.Rules),
+		"anonymous-rules": d.readRules(&d.AnonymousRules),
+		"groups":          d.readGroups,
+		"users":           readUsers,
+	})
 }
 
 func (d *File) readOrder(n *yaml.Node, path string) {
@@ -154,7 +193,7 @@ func (d *Document) readNetworks(to *userlimits.Settings) func(*yaml.Node, string
 
 func (d *File) readUsers(n *yaml.Node, path string) {
 	d.Each(n, path, func(key string, k, v *yaml.Node, path string) {
-		u := &User{Name: key, Line: k.Line, at: k}
+		u := &User{Name: key, Line: k.Line, column: k.Column}
 		d.needValues(v, path, "tenant", "mount-point", "disabled", "networks")
 		d.Mapping(v, path, Fields{
 			"password": func(n *yaml.Node, path string) {
@@ -205,12 +244,14 @@ func (d *File) readUsers(n *yaml.Node, path string) {
 func (d *File) CheckComplete() {
 	for _, u := range d.Users {
 		if u.Hash == "" {
-			d.Wrong(u.at, "users."+redact.Word(u.Name)+".password", "is missing; every user has one")
+			d.Wrong(u.position(), "users."+redact.Word(u.Name)+".password", "is missing; every user has one")
 		}
 		for _, g := range u.Groups {
 			if _, ok := d.Groups[g]; !ok {
-				d.Wrong(u.at, "users."+u.Name+".groups", "there is no group %q", g)
+				d.Wrong(u.position(), "users."+u.Name+".groups", "there is no group %q", g)
 			}
 		}
 	}
 }
+
+func (u *User) position() *yaml.Node { return &yaml.Node{Line: u.Line, Column: u.column} }
