@@ -343,19 +343,28 @@ func (h *hooks) interceptSubscribe(ctx context.Context, c engine.ClientInfo,
 	return e.Subscription.QoS, nil
 }
 
-func (h *hooks) interceptPublish(ctx context.Context, c engine.ClientInfo, m engine.Message,
-	packetID uint16,
-) (engine.Message, error) {
-	e := &PublishEvent{Client: publicClient(&c), Message: publicMessage(&m), PacketID: packetID}
+func (h *hooks) interceptPublish(ctx context.Context, c engine.ClientInfo, p *packets.Publish,
+) (packets.QoS, error) {
+	// A Message is large, so this copies its fields once in each direction.
+	e := &PublishEvent{Client: publicClient(&c)}
+	m := &e.Message
+	m.TopicName, m.Payload, m.QoS, m.Retain = p.TopicName, p.Payload, p.QoS, p.Retain
+	m.Properties = p.Properties
+	m.Publisher = c.ClientID
+	if p.QoS > 0 {
+		e.PacketID = p.PacketID
+	}
 	for _, i := range h.publish {
 		if err := i.InterceptPublish(ctx, e); err != nil {
-			return m, errs.FromHook(err)
+			return 0, errs.FromHook(err)
 		}
 		if e.consumed {
-			return m, engine.ErrConsumed
+			return 0, engine.ErrConsumed
 		}
 	}
-	return e.Message.toEngine(), nil
+	p.TopicName, p.Payload, p.Retain = m.TopicName, m.Payload, m.Retain
+	p.Properties = m.Properties
+	return m.QoS, nil
 }
 
 func (h *hooks) interceptDeliver(ctx context.Context, clientID string, m engine.Message) error {

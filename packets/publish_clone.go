@@ -4,17 +4,23 @@ package packets
 // each list that is not empty.
 func (p *Publish) Clone() *Publish {
 	c := *p
-	from := &p.Properties
-	to := &c.Properties
-	size := len(p.TopicName) + len(p.Payload) + textLength(from.ContentType) +
+	c.copyFrom(p) // Clone stays small enough to be inlined, so c need not be on the heap
+	return &c
+}
+
+// copyFrom gives the packet its own copy of all that other refers to.
+func (p *Publish) copyFrom(other *Publish) {
+	from := &other.Properties
+	to := &p.Properties
+	size := len(other.TopicName) + len(other.Payload) + textLength(from.ContentType) +
 		textLength(from.ResponseTopic) +
 		len(from.CorrelationData)
 	for i := range from.UserProperties {
 		size += len(from.UserProperties[i].Key) + len(from.UserProperties[i].Value)
 	}
 	m := memory(make([]byte, 0, size))
-	c.TopicName = m.text(p.TopicName)
-	c.Payload = m.bytes(p.Payload)
+	p.TopicName = m.text(other.TopicName)
+	p.Payload = m.bytes(other.Payload)
 	to.ContentType.Value = m.text(from.ContentType.Value)
 	to.ResponseTopic.Value = m.text(from.ResponseTopic.Value)
 	to.CorrelationData = m.bytes(from.CorrelationData)
@@ -28,7 +34,6 @@ func (p *Publish) Clone() *Publish {
 			to.UserProperties[i] = UserProperty{Key: m.text(u.Key), Value: m.text(u.Value)}
 		}
 	}
-	return &c
 }
 
 // memory is an allocation that is divided into several parts. The parts are never moved or

@@ -189,6 +189,6 @@ func (a *Authenticator) answered(err error) {
 
 // isDown reports whether err means that the source is unavailable.
 func isDown(err error) bool {
-	var d *down
-	return errors.As(err, &d)
+	_, ok := errors.AsType[*down](err)
+	return ok
 }

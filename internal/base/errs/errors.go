@@ -63,8 +63,7 @@ func ReasonCodeOf(err error, otherwise packets.ReasonCode) packets.ReasonCode {
 	if e, ok := As[*Error](err); ok && e.ReasonCode.IsError() {
 		return e.ReasonCode
 	}
-	var p *packets.Error
-	if errors.As(err, &p) && p.Code.IsError() {
+	if p, ok := errors.AsType[*packets.Error](err); ok && p.Code.IsError() {
 		return p.Code
 	}
 	return otherwise

@@ -14,6 +14,9 @@ var ErrTryAgain = errors.New("shoal: try again later")
 // IsTemporary reports whether an error of the program means "not now" rather than "no". A reason
 // code decides that if there is one. shoal.ErrTryAgain lists the other cases.
 func IsTemporary(err error) bool {
+	if err == nil { // the checks below allocate
+		return false
+	}
 	if errors.Is(err, ErrTryAgain) {
 		return true
 	}

@@ -1,6 +1,7 @@
 package engine
 
 import (
+	"math/rand/v2"
 	"strings"
 	"time"
 
@@ -34,9 +35,15 @@ func (k authKey) bytes() int { return 80 + len(k.topic) }
 // The limit of an authCache holds about 2,500 topics, or 80 while memory is scarce.
 const authCacheBytes, scarceAuthCacheBytes = 256 << 10, 8 << 10
 
-// add makes room by removing random decisions. A gateway that goes round more topics than the cache
-// holds would never find one if the oldest decisions went first.
+// A full authCache takes one in so many new decisions.
+const admittedOneIn = 8
+
+// add makes room seldom, and by removing random decisions. A gateway that goes round more topics
+// than the cache holds would otherwise replace each decision before it needs it again.
 func (a *authCache) add(key authKey, v verdict, limit int) {
+	if isFull := a.bytes <= limit && a.bytes+key.bytes() > limit; isFull && rand.N(admittedOneIn) > 0 {
+		return
+	}
 	a.bytes += key.bytes()
 	if a.bytes > limit {
 		for other := range a.decided {

@@ -21,8 +21,9 @@ type Hooks struct {
 		ConnectSettings) (ConnectSettings, error)
 	InterceptSubscribe func(context.Context, ClientInfo, packets.Subscription,
 		[]packets.UserProperty) (packets.QoS, error)
-	InterceptPublish func(_ context.Context, _ ClientInfo, _ Message, packetID uint16) (Message,
-		error)
+	// InterceptPublish changes the message in the packet instead, unless it returns an error. It
+	// returns the QoS for the subscribers. The program may keep what the packet refers to.
+	InterceptPublish func(context.Context, ClientInfo, *packets.Publish) (packets.QoS, error)
 	InterceptDeliver func(_ context.Context, clientID string, _ Message) error
 	InterceptWill    func(context.Context, ClientInfo, Message) (Message, error)
 

@@ -250,17 +250,11 @@ func (c *Conn) awaitServing(batch *Batch) bool {
 // intercept calls the interceptors with a copy of the packet, and replaces p by their result. The
 // exchange with the publisher keeps its QoS, so the QoS for the subscribers is returned.
 func (c *Conn) intercept(batch *Batch, p *packets.Publish) (packets.QoS, *refusal) {
-	own := p.Clone()
-	var packetID uint16
-	if own.QoS > 0 {
-		packetID = own.PacketID
-	}
-	ctx, client := c.context(), c.info()
+	*p = *p.Clone()
+	topic := p.TopicName
+	ctx := c.context()
 	batch.enterHook()
-	m, err := c.b.hooks.InterceptPublish(ctx, client, Message{
-		TopicName: own.TopicName, Payload: own.Payload, QoS: own.QoS, Retain: own.Retain,
-		Properties: own.Properties, Publisher: c.clientID,
-	}, packetID)
+	qos, err := c.b.hooks.InterceptPublish(ctx, c.info(), p)
 	batch.leaveHook()
 	if errors.Is(err, ErrConsumed) {
 		markHandled(p)
@@ -278,16 +272,15 @@ func (c *Conn) intercept(batch *Batch, p *packets.Publish) (packets.QoS, *refusa
 			reason: errs.ReasonStringOf(err), cause: err, drop: metrics.DropIntercepted,
 		}
 	}
-	if topics.ValidateName(m.TopicName) != nil || m.QoS > 2 {
+	if p.TopicName != topic && topics.ValidateName(p.TopicName) != nil || qos > 2 {
 		c.logger().Error("an interceptor made an invalid message; it is refused",
-			"topic", m.TopicName, "qos", m.QoS)
+			"topic", p.TopicName, "qos", qos)
+		p.TopicName = topic
 		return 0, &refusal{code: packets.ImplementationSpecificError, drop: metrics.DropIntercepted}
 	}
-	changed := publishOf(&m)
-	changed.PacketID = p.PacketID
-	changed.QoS = p.QoS
-	*p = changed
-	return m.QoS, nil
+	p.Properties.TopicAlias = packets.Optional[uint16]{} // which belongs to a connection
+	p.Properties.SubscriptionIdentifiers = nil
+	return qos, nil
 }
 
 // routeAndAcknowledge routes a message with QoS 1 or 2, and queues its acknowledgement. That is
