@@ -14,6 +14,7 @@ import (
 	"github.com/shoalmq/shoal"
 	"github.com/shoalmq/shoal/bridge/internal/delivery"
 	"github.com/shoalmq/shoal/bridge/internal/inbound"
+	"github.com/shoalmq/shoal/internal/base/burst"
 	"github.com/shoalmq/shoal/internal/base/guard"
 	"github.com/shoalmq/shoal/internal/base/redact"
 	"github.com/shoalmq/shoal/internal/base/syncx"
@@ -60,6 +61,8 @@ func (b *Bridge) Run(ctx context.Context, h *shoal.BridgeHost) error {
 	}
 	defer func() { _ = sub.Close() }() // cannot fail
 	c := &crossing{b: b, h: h, ctx: ctx, limits: make(map[string]bool)}
+	var incoming burst.Burst
+	c.inBurst = burst.With(ctx, &incoming)
 	if b.cfg.Version < packets.V5 && !b.cfg.TryPrivate && b.cfg.crossesBothWays() {
 		h.Logger().Warn("the other broker sends messages back, so subscribers here get them " +
 			"twice; MQTT 5.0 or try-private prevents that")
@@ -68,7 +71,7 @@ func (b *Bridge) Run(ctx context.Context, h *shoal.BridgeHost) error {
 	c.inbound.Host = h
 	c.refused = syncx.NewBatcher[refusal]()
 	c.remote = client.New(client.Config{
-		Version: b.cfg.Version, Receive: c.receive, Limited: c.limited,
+		Version: b.cfg.Version, Receive: c.receive, Idle: incoming.Flush, Limited: c.limited,
 		InFlight: uint16(b.cfg.InFlight), //nolint:gosec // validate has checked it
 		Omitted:  func(why string) { c.problems.Set(partSubscriptions, errors.New(why)) },
 		BeforeSubscribe: func(ctx context.Context) {
@@ -93,6 +96,7 @@ type crossing struct {
 	b        *Bridge
 	h        *shoal.BridgeHost
 	ctx      context.Context //nolint:containedctx // the context of Run
+	inBurst  context.Context //nolint:containedctx // ctx for incoming messages
 	remote   *client.Client
 	later    later
 	backlog  backlog

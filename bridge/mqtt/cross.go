@@ -136,7 +136,7 @@ func (c *crossing) receive(p *packets.Publish, accepted func(error)) {
 	}
 	tenant, _ := shoal.SplitTenant(rule.local()) // a wildcard there equals no tenant of a topic
 	from := inbound.Origin{Tenant: tenant, Place: func() string { return "topic " + p.TopicName }}
-	c.inbound.Publish(c.ctx, m, from, func(err error) {
+	c.inbound.Publish(c.inBurst, m, from, func(err error) {
 		if err == nil {
 			c.progress.Store(true)
 		}

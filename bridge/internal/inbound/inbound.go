@@ -75,9 +75,10 @@ func CheckTopic(topic, tenant string) error {
 // Publish publishes a message, or keeps it as a dead letter. It calls then with nil when one of the
 // two is done, and otherwise with an *Error. then is called on any goroutine and must not block.
 func (p *Publisher) Publish(ctx context.Context, m shoal.Message, from Origin, then func(error)) {
+	topic := m.TopicName // so that finish does not move m to the heap
 	finish := func(err error) {
 		if err != nil {
-			err = &Error{m.TopicName, err}
+			err = &Error{topic, err}
 		}
 		then(err)
 	}

@@ -6,6 +6,7 @@ import (
 	"fmt"
 
 	"github.com/shoalmq/shoal/internal/base/ack"
+	"github.com/shoalmq/shoal/internal/base/burst"
 	"github.com/shoalmq/shoal/internal/base/errs"
 	"github.com/shoalmq/shoal/internal/base/metrics"
 	"github.com/shoalmq/shoal/internal/broker/membership"
@@ -275,7 +276,25 @@ func (b *Broker) publishAs(ctx context.Context, publisher string, m *Message,
 	defer leave()
 	batch := b.batchFor(m, publisher)
 	defer batch.releaseMessage()
-	return b.submit(batch, m, publisher, b.isByHandler(ctx, publisher))
+	wait, err := b.submit(batch, m, publisher, b.isByHandler(ctx, publisher))
+	if publisher != "" && len(batch.dirty) > 0 {
+		batch.leaveWritesTo(burst.Of(ctx))
+	}
+	return wait, err
+}
+
+// leaveWritesTo lets a Burst flush the connections, unless it is nil. They stay marked as dirty, so
+// the next messages only add to their outboxes.
+func (batch *Batch) leaveWritesTo(to *burst.Burst) {
+	if to == nil {
+		return
+	}
+	for _, c := range batch.dirty {
+		c.b.wg.Add()
+		to.Add(func() { (*laterFlush)(c).Ready() })
+	}
+	clear(batch.dirty)
+	batch.dirty = batch.dirty[:0]
 }
 
 // PublishResult returns the error for the reason code with which a message was acknowledged.

@@ -25,6 +25,9 @@ type Config struct {
 	// acknowledgement, so that the broker sends the message again. Acknowledgements leave in
 	// the order of the messages [MQTT-4.6.0-2].
 	Receive func(p *packets.Publish, accepted func(error))
+	// Idle is called on that goroutine when Receive has had all messages that have arrived. It may
+	// be nil.
+	Idle func()
 	// ReceiveMaximum is how many messages of QoS 1 and 2 may wait for their acknowledgement. If the
 	// broker sends more, the client stops reading until these are accepted. Default 1,024.
 	ReceiveMaximum uint16

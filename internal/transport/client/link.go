@@ -97,6 +97,9 @@ func (l *link) next() (h packets.FixedHeader, body []byte, err error) {
 			return h, body, err
 		}
 		l.rd.Release()
+		if idle := l.c.cfg.Idle; idle != nil {
+			idle()
+		}
 		if err := l.rd.Fill(); err != nil {
 			return h, nil, err
 		}
