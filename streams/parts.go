@@ -27,6 +27,7 @@ type parts struct {
 	counters map[string]*counters // by the names of declared
 	places   places
 	clients  clients
+	stamps   stamps
 
 	// Bind sets these.
 	b         *shoal.Broker

@@ -4,7 +4,6 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
-	"strconv"
 	"strings"
 	"sync/atomic"
 	"time"
@@ -19,15 +18,6 @@ import (
 	"github.com/shoalmq/shoal/internal/state/cursor"
 	"github.com/shoalmq/shoal/packets"
 	"github.com/shoalmq/shoal/topics"
-)
-
-// The User Properties that a client of MQTT 5 gets with each message.
-const (
-	positionProperty = "stream-position"
-	timeProperty     = "stream-time"
-	timeLayout       = "2006-01-02T15:04:05.000Z"
-	// microsProperty is the time as stream-offset takes it. The clients of EMQX resume by it.
-	microsProperty = "ts"
 )
 
 // replay reads a stream for one subscription of a connected client, on a goroutine of its own.
@@ -184,27 +174,9 @@ func (rp *replay) copyOf(m stream.Message) *core.Message {
 	if rp.parsed.IsFull {
 		c.TopicName = rp.fullTopic(m.TopicName)
 	}
-	if !rp.isV5 {
-		return c
+	if rp.isV5 {
+		c.Properties = rp.p.stamps.of(m)
 	}
-	c.Properties = new(packets.Properties)
-	if m.Properties != nil {
-		*c.Properties = *m.Properties
-	}
-	given := c.Properties.UserProperties
-	user := make([]packets.UserProperty, 0, len(given)+3)
-	for _, u := range given {
-		if u.Key != positionProperty && u.Key != timeProperty { // a publisher must not forge them
-			user = append(user, u)
-		}
-	}
-	arrived := time.Unix(0, m.ArrivedAt()).UTC()
-	micros := strconv.FormatInt(arrived.UnixMicro(), 10)
-	user = append(user,
-		packets.UserProperty{Key: positionProperty, Value: strconv.FormatUint(m.Position, 10)},
-		packets.UserProperty{Key: timeProperty, Value: arrived.Format(timeLayout)},
-		packets.UserProperty{Key: microsProperty, Value: micros})
-	c.Properties.UserProperties = user
 	return c
 }
 
