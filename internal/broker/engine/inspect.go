@@ -5,6 +5,7 @@ import (
 	"cmp"
 	"context"
 	"crypto/tls"
+	"math"
 	"net"
 	"net/netip"
 	"slices"
@@ -342,15 +343,8 @@ func (s *Session) MessagesAfter(ctx context.Context, seq uint64, payloads bool,
 // filter with and without "$share/name/", and is called with the session's lock held. There are
 // none if the session has ended or is on another node.
 func (s *Session) Subscriptions(keep func(filter, match string) bool,
-) (list []view.ClientSubscription) {
-	s.mu.Lock()
-	for sub := range s.subs.All() {
-		if keep(sub.filter, sub.match()) && s.exists() {
-			list = append(list, sub.describe())
-		}
-	}
-	s.mu.Unlock()
-	return list
+) []view.ClientSubscription {
+	return s.SubscriptionsAfter("", math.MaxInt, keep)
 }
 
 func (sub *Subscription) describe() view.ClientSubscription {

@@ -43,13 +43,30 @@ func (in *Inspector) serveSubscriptions(q *SubscriptionQuery, after string,
 			(q.Topic == "" || topics.Match(match, q.Topic))
 	}
 	afterID, _, _ := strings.Cut(after, "\x00")
-	in.b.Sessions().From(max(afterID, q.ClientID), func(s *engine.Session) bool {
+	first := max(afterID, q.ClientID)
+	add := func(s *engine.Session) bool {
 		if q.ClientID != "" && s.ClientID() != q.ClientID {
 			return false
 		}
 		// This key follows those of the session, and precedes those of all later ones.
 		return addSubscriptions(p, s, after, keep) && p.skip(s.ClientID()+"\x01")
-	})
+	}
+	if q.Topic == "" || q.ClientID != "" || !in.eachSubscriber(q.Topic, first, add) {
+		in.b.Sessions().From(first, add)
+	}
+}
+
+// eachSubscriber is Sessions.From for the sessions with a subscription for a topic. It does nothing
+// and returns false if they are so many that a look at all sessions fills a page as quickly.
+func (in *Inspector) eachSubscriber(topic, first string, fn func(*engine.Session) bool) bool {
+	ids, ok := in.b.SubscribersOf(topic, maxExamined)
+	at, _ := slices.BinarySearch(ids, first)
+	for _, id := range ids[at:] {
+		if s := in.b.Sessions().Peek(id); s != nil && !fn(s) {
+			break
+		}
+	}
+	return ok
 }
 
 func anySubscription(_, _ string) bool { return true }
@@ -59,10 +76,17 @@ func anySubscription(_, _ string) bool { return true }
 func addSubscriptions(p *part[view.ClientSubscription], s *engine.Session, after string,
 	keep func(filter, match string) bool,
 ) bool {
-	list := s.Subscriptions(keep)
+	afterFilter, isWithin := strings.CutPrefix(after, s.ClientID()+"\x00")
+	if !isWithin {
+		afterFilter = ""
+		if s.ClientID()+"\x00" < after {
+			return true // an earlier page had all of them
+		}
+	}
+	list := s.SubscriptionsAfter(afterFilter, p.limit+1, keep) // one more shows that there are more
 	for i := range list {
 		key := list[i].ClientID + "\x00" + list[i].TopicFilter
-		if key > after && !p.add(key, &list[i], len(key)) {
+		if !p.add(key, &list[i], len(key)) {
 			return false
 		}
 	}
