@@ -3,6 +3,8 @@ package rules
 import (
 	"maps"
 	"slices"
+	"strings"
+	"sync"
 
 	"github.com/shoalmq/shoal/topics"
 )
@@ -11,7 +13,9 @@ import (
 type set struct {
 	rules   []*rule // sorted by name
 	filters []string
-	index   *topics.Index[int] // into rules, for those that run
+	// index leads into rules, for those that run. It is built when a message needs it, because a
+	// script that stores many rules replaces the set for each.
+	index func() *topics.Index[int]
 	// replaced is closed when there is a newer set.
 	replaced chan struct{}
 }
@@ -21,15 +25,13 @@ func newSet(fixed, stored map[string]*rule) *set {
 	all := make(map[string]*rule)
 	maps.Copy(all, stored)
 	maps.Copy(all, fixed)
-	s := &set{index: topics.NewIndex[int](), replaced: make(chan struct{})}
-	for i, name := range slices.Sorted(maps.Keys(all)) {
+	s := &set{replaced: make(chan struct{})}
+	s.index = sync.OnceValue(s.newIndex)
+	for _, name := range slices.Sorted(maps.Keys(all)) {
 		r := all[name]
 		s.rules = append(s.rules, r)
 		if r.runs() {
 			s.filters = append(s.filters, r.Filters...)
-			for _, f := range r.Filters {
-				s.index.Add(f, i)
-			}
 		}
 	}
 	slices.Sort(s.filters)
@@ -37,16 +39,29 @@ func newSet(fixed, stored map[string]*rule) *set {
 	return s
 }
 
+func (s *set) newIndex() *topics.Index[int] {
+	index := topics.NewIndex[int]()
+	for i, r := range s.rules {
+		if r.runs() {
+			for _, f := range r.Filters {
+				index.Add(f, i)
+			}
+		}
+	}
+	return index
+}
+
 // matching returns the indexes of the rules that would get a message, in order. It overwrites buf.
 func (s *set) matching(buf []int, topic string) []int {
-	buf = s.index.AppendMatches(buf[:0], topic)
+	buf = s.index().AppendMatches(buf[:0], topic)
 	slices.Sort(buf)
 	return slices.Compact(buf)
 }
 
 // named returns the rule with a name, or nil.
 func (s *set) named(name string) *rule {
-	if i := slices.IndexFunc(s.rules, func(r *rule) bool { return r.Name == name }); i >= 0 {
+	byName := func(r *rule, name string) int { return strings.Compare(r.Name, name) }
+	if i, found := slices.BinarySearchFunc(s.rules, name, byName); found {
 		return s.rules[i]
 	}
 	return nil

@@ -215,8 +215,11 @@ func (s *Subscription) subscribe(ctx context.Context, filters []string) error {
 
 // staleFilters returns the subscriptions of the session that are no longer wanted.
 func (s *Subscription) staleFilters(filters []string) (stale []string) {
-	return slices.DeleteFunc(s.c.Filters(),
-		func(f string) bool { return slices.Contains(filters, f) })
+	wanted := make(map[string]bool, len(filters))
+	for _, f := range filters {
+		wanted[f] = true
+	}
+	return slices.DeleteFunc(s.c.Filters(), func(f string) bool { return wanted[f] })
 }
 
 // LastClaim implements LocalClient.

@@ -54,9 +54,29 @@ func (s *Store) From(filter, first string, fn func(topic string, m *core.Message
 	case filter == "":
 		s.records.Snapshot().From(keyOf(first))(each)
 	case topics.HasWildcard(filter):
-		s.search(s.records.Snapshot(), keyOf(filter), keyOf(first), each)
+		s.searchSnapshot(keyOf(filter), keyOf(first), each)
 	default:
 		match(&s.records, keyOf(filter), keyOf(first), each)
+	}
+}
+
+// searchSnapshot is search without later changes. The cost of a snapshot grows with the store, so
+// there is none if only a few records match, and no record changes while they are found.
+func (s *Store) searchSnapshot(filter, first string, fn func(key, rec string) bool) {
+	number, changes := s.number.Load(), s.changes.Load()
+	few := make([]entry, 0, readAhead)
+	s.search(&s.records, filter, first, func(key, rec string) bool {
+		few = append(few, entry{key, rec})
+		return len(few) < readAhead
+	})
+	if len(few) == readAhead || s.number.Load() != number || s.changes.Load() != changes {
+		s.search(s.records.Snapshot(), filter, first, fn)
+		return
+	}
+	for _, e := range few {
+		if !fn(e.key, e.rec) {
+			return
+		}
 	}
 }
 
