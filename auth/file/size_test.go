@@ -7,8 +7,10 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/shoalmq/shoal"
 	"github.com/shoalmq/shoal/auth/file"
 	"github.com/shoalmq/shoal/internal/testkit/alone"
+	"github.com/shoalmq/shoal/internal/testkit/growth"
 )
 
 // bytesPerUser returns the heap for a user with one rule, in a file with some common rules.
@@ -38,3 +40,28 @@ func TestUsersShareTheCommonRules(t *testing.T) {
 }
 
 func BenchmarkMemory(b *testing.B) { b.ReportMetric(bytesPerUser(b, 100_000, 50), "B/user") }
+
+func TestLongACLFileIsSearchedByAnIndex(t *testing.T) {
+	for _, strict := range []bool{false, true} {
+		growth.Linear(t, 40, func(n int) func() {
+			var text strings.Builder
+			for i := range n {
+				fmt.Fprintf(&text, "topic readwrite site/%d/#\n", i)
+			}
+			a := open(t, file.Config{
+				MosquittoACL: write(t, "", text.String()), StrictACL: strict, Anonymous: true,
+				MosquittoPasswords: write(t, "", "ann:"+hash(t, "x")), NoWatch: true,
+			})
+			p, err := a.Authenticate(t.Context(), &shoal.Credentials{ClientID: "c"})
+			require.NoError(t, err)
+			return func() {
+				for i := range n {
+					require.NoError(t, a.Authorize(t.Context(), &shoal.AccessRequest{
+						ClientID: "c", Principal: p, Action: shoal.ActionPublish,
+						Topic: fmt.Sprintf("site/%d/value", i),
+					}))
+				}
+			}
+		})
+	}
+}

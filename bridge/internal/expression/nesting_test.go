@@ -37,3 +37,11 @@ func TestNestingDoesNotMultiplyTheWorkOfTheCompiler(t *testing.T) {
 		assert.Less(t, work(16), 30*work(4), form)
 	}
 }
+
+func TestWrongCharacterIsDescribedOnce(t *testing.T) {
+	if alone.Rerun(t) {
+		return
+	}
+	source := strings.Repeat("if {", 100) + "\x00"
+	assert.Less(t, alone.AllocsPerRun(t, 1, func() { _, _ = Compile(source) }), 100.0)
+}

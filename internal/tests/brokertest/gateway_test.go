@@ -2,15 +2,19 @@ package brokertest
 
 import (
 	"context"
+	"net"
 	"strconv"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
 
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
 	"github.com/shoalmq/shoal"
+	"github.com/shoalmq/shoal/internal/base/burst"
+	"github.com/shoalmq/shoal/internal/testkit/mqtttest"
 	"github.com/shoalmq/shoal/packets"
 )
 
@@ -40,6 +44,7 @@ func TestGatewayIsAuthorizedOnceForEachTopic(t *testing.T) {
 		require.Zero(t, publish(500))
 		publish(6000)
 		require.Greater(t, publish(6000), 3000, "the cache has a limit")
+		require.Less(t, publish(6000), 4500, "a full cache keeps its decisions for the next round")
 	})
 }
 
@@ -80,4 +85,94 @@ func TestSlowInterceptorHoldsNoEarlierMessageBack(t *testing.T) {
 			})
 		})
 	}
+}
+
+// countedConn counts the writes of the broker.
+type countedConn struct {
+	net.Conn
+	writes atomic.Int64
+}
+
+func (c *countedConn) Write(b []byte) (int, error) {
+	c.writes.Add(1)
+	return c.Conn.Write(b)
+}
+
+// writesFor returns the number of writes in which a subscriber gets the messages of publish.
+func writesFor(t *testing.T, b *shoal.Broker, messages int, publish func()) int {
+	t.Helper()
+	near, far := net.Pipe()
+	counted := &countedConn{Conn: far}
+	go func() { _ = b.ServeConn(counted) }() // the test fails without it
+	sub := mqtttest.New(t, near, packets.V5)
+	defer sub.Close()
+	sub.Connect(&packets.Connect{ClientID: "sub", CleanStart: true})
+	sub.Subscribe(0, "#")
+	synctest.Wait()
+	counted.writes.Store(0)
+	go publish()
+	for i := range messages {
+		sub.ExpectPublish(strconv.Itoa(i), "")
+	}
+	return int(counted.writes.Load())
+}
+
+// quickHooks take just long enough that a write could happen meanwhile.
+type quickHooks struct{ benchAuthorizer }
+
+func (quickHooks) Authorize(context.Context, *shoal.AccessRequest) error {
+	time.Sleep(time.Microsecond)
+	return nil
+}
+
+func (quickHooks) InterceptPublish(context.Context, *shoal.PublishEvent) error {
+	time.Sleep(time.Microsecond)
+	return nil
+}
+
+func TestQuickHooksLetMessagesShareTheirWrite(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		b := startWith(t, shoal.WithAuthenticator(quickHooks{}), shoal.WithHook(quickHooks{}))
+		var together []byte
+		for i := range 50 {
+			var err error
+			together, err = (&packets.Publish{TopicName: strconv.Itoa(i)}).Append(together, packets.V5)
+			require.NoError(t, err)
+		}
+		pub := connect(t, b, "pub")
+		require.Equal(t, 1, writesFor(t, b, 50, func() { pub.SendRaw(together) }))
+	})
+}
+
+// hostKeeper is a bridge that only gives its host to the test.
+type hostKeeper chan *shoal.BridgeHost
+
+func (hostKeeper) Name() string           { return "keeper" }
+func (hostKeeper) Bind(*shoal.BridgeHost) {}
+
+func (k hostKeeper) Run(ctx context.Context, h *shoal.BridgeHost) error {
+	k <- h
+	<-ctx.Done()
+	return ctx.Err()
+}
+
+func TestMessagesOfABurstShareTheirWrite(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		keeper := make(hostKeeper, 1)
+		b := start(t, shoal.WithBridge(keeper), shoal.WithMemoryOnly())
+		host := <-keeper
+		time.Sleep(time.Minute) // messages first wait for the bridge to subscribe
+		var incoming burst.Burst
+		publish := func() {
+			for i := range 50 {
+				assert.NoError(t, host.PublishAsync(burst.With(t.Context(), &incoming),
+					shoal.Message{TopicName: strconv.Itoa(i)}, func(error) {}))
+				time.Sleep(time.Microsecond)
+			}
+		}
+		began := time.Now()
+		require.Equal(t, 1, writesFor(t, b, 50, func() { publish(); incoming.Flush() }))
+		require.Less(t, time.Since(began), burst.LongestDelay)
+		require.Equal(t, 1, writesFor(t, b, 50, publish), "a bridge that waits holds nothing back")
+	})
 }
