@@ -209,16 +209,27 @@ storm:
 	PATH="$$PATH:/usr/sbin" go test -tags integration -count=1 -v -timeout 30m -run '^TestStormOfHandshakes$$' ./internal/dev/processtest -storm $(STORM)
 
 # Shoal beside a relay, and beside mosquitto, mochi (`make mochi`), FlashMQ and rmqtt where they are installed. Linux only.
-# `make regression` divides Shoal's costs by those of the program EARLIER, whose commit EARLIER_COMMIT names. `make growth` has them at 1,
-# 10 and 100 times the size, and with 1 to 9 nodes. ROWS, ONLY, RUNS and DURATION narrow each down; see internal/dev/loadtest/README.md.
+# `make regression` divides Shoal's costs by those of the program EARLIER, whose commit EARLIER_COMMIT names. `make growth` has them at 1 and
+# 10 times the size; with ONLY= also at 100, and with 1 to 9 nodes. ROWS, ONLY, RUNS and DURATION narrow each down; see internal/dev/loadtest/README.md.
 RESULTS ?= $(BIN)/results
 growth: RUNS ?= 1
+growth: DURATION ?= 1s
+growth: ONLY ?= $(if $(ROWS),,1 ×,10 ×)
+growth: $(if $(ROWS),,features)
 compare regression growth:
 	go build -o $(RESULTS)/ ./cmd/shoal ./internal/dev/loadtest/mqttload
 	PATH="$(TOOLS):$$PATH:/usr/sbin" $(RESULTS)/mqttload $@ --shoal $(RESULTS)/shoal --out $(RESULTS) \
 		--commit "$$(git rev-parse --short HEAD)" --rows '$(ROWS)' --columns '$(ONLY)' \
 		$(EARLIER:%=--earlier %) $(EARLIER_COMMIT:%=--earlier-commit %) \
 		$(RUNS:%=--runs % --most-runs 0) $(DURATION:%=--duration %)
+
+# The part of growth that measures each feature through MQTT, the Go API, HTTP and shoalctl, at a usual size and at ten times that.
+# It prints the worst ratios first. FEATURES is a pattern for its rows, such as retained. PROFILES is a directory for their profiles.
+.PHONY: features
+features: export GOWORK := $(CURDIR)/internal/dev/go.work
+features:
+	PATH="$$PATH:/usr/sbin" go test -C internal/dev/growthtest -tags integration -count=1 -timeout 1h -run 'TestGrowth/$(FEATURES)' \
+		-growth $(or $(RUNS),1) -profiles '$(abspath $(PROFILES))'
 
 # Copies the tables that compare has completed, and the chart, into the documentation.
 performance-docs:

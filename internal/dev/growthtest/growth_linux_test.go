@@ -1,0 +1,130 @@
+//go:build integration
+
+package growthtest
+
+import (
+	"cmp"
+	"flag"
+	"fmt"
+	"os"
+	"slices"
+	"strings"
+	"testing"
+	"text/tabwriter"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/shoalmq/shoal/internal/dev/loadtest/procstat"
+	"github.com/shoalmq/shoal/internal/server/program"
+	ctl "github.com/shoalmq/shoal/internal/server/shoalctl"
+	"github.com/shoalmq/shoal/internal/testkit/longtest"
+	"github.com/shoalmq/shoal/internal/testkit/programtest"
+)
+
+var (
+	runs     = flag.Int("growth", 0, "measure each row, and take the least cost of so many `runs`")
+	profiles = flag.String("profiles", "", "`directory` for a processor profile of each row")
+
+	server   = programtest.Binary{Name: "shoal", Main: profiled(program.Shoal)}
+	shoalctl = programtest.Binary{Name: "shoalctl", Main: ctl.Main}
+	embedded = programtest.Binary{Name: "embedded", Main: profiled(runEmbedded)}
+)
+
+func TestMain(m *testing.M) { programtest.Main(m, &server, &shoalctl, &embedded) }
+
+// A row is one feature through one interface.
+type row struct {
+	name   string
+	size   int
+	work   work
+	beside []reference
+}
+
+// work prepares n things, and measures the operations on them.
+type work func(r *run, n int)
+
+type reference struct {
+	name string
+	work work
+}
+
+// run is one call of a work.
+type run struct {
+	*testing.T
+	pid     int     // of the process that is measured
+	isOther bool    // that process is not Shoal
+	cost    float64 // in unit
+	unit    string
+	// The addresses of the broker.
+	mqtt, quic, http string
+}
+
+// measure adds the processor time that the broker uses during fn.
+func (r *run) measure(fn func()) {
+	before, err := procstat.CPU(r.pid)
+	require.NoError(r, err)
+	defer r.profile()()
+	fn()
+	after, err := procstat.CPU(r.pid)
+	require.NoError(r, err)
+	r.cost += (after - before).Seconds() * 1000
+}
+
+// costOf returns 0 if the work has failed or was skipped.
+func costOf(t *testing.T, name string, w work, n int) (least float64, unit string) {
+	for range max(1, *runs) {
+		t.Run(name, func(t *testing.T) {
+			r := &run{T: t, pid: os.Getpid(), unit: "ms"}
+			w(r, n)
+			least, unit = min(r.cost, cmp.Or(least, r.cost)), r.unit
+		})
+	}
+	return least, unit
+}
+
+// A line of the report has a ratio, and what was divided.
+type line struct {
+	ratio float64
+	text  string
+}
+
+func report(head string, lines []line) {
+	slices.SortFunc(lines, func(a, b line) int { return cmp.Compare(b.ratio, a.ratio) })
+	w := tabwriter.NewWriter(os.Stdout, 0, 0, 2, ' ', 0)
+	fmt.Fprintf(w, "\n%s\n", head)
+	for _, l := range lines {
+		fmt.Fprintf(w, "%.2f\t%s\n", l.ratio, l.text)
+	}
+	_ = w.Flush()
+}
+
+// TestGrowth only shows that some rows work, unless it has the flag -growth.
+func TestGrowth(t *testing.T) {
+	rows := slices.Concat(mqttRows(), goRows(), operatorRows())
+	if *runs == 0 {
+		for _, row := range longtest.Some(t, 4, rows) {
+			costOf(t, row.name, row.work, max(2, row.size/100))
+		}
+		return
+	}
+	var grown, compared []line
+	for _, row := range rows {
+		t.Run(row.name, func(t *testing.T) {
+			usual, unit := costOf(t, "usual", row.work, row.size)
+			large, _ := costOf(t, "large", row.work, 10*row.size)
+			if usual > 0 && large > 0 {
+				t.Logf("%.1f and %.1f %s", usual, large, unit)
+				grown = append(grown, line{large / usual, fmt.Sprintf("%s\t%d\t%.1f %s\t%.1f %[4]s",
+					row.name, row.size, usual, unit, large)})
+			}
+			for _, ref := range row.beside {
+				name := strings.ReplaceAll(ref.name, " ", "-")
+				if plain, _ := costOf(t, name, ref.work, 10*row.size); plain > 0 && large > 0 {
+					compared = append(compared, line{large / plain, row.name + "\t" + ref.name})
+				}
+			}
+		})
+	}
+	report("Growth\tRow\tSize\tCost\tAt ten times the size", grown)
+	report("Ratio\tRow\tDivided by", compared)
+}
