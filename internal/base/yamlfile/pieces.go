@@ -25,8 +25,12 @@ var entryStart = regexp.MustCompile(`^[\pL\d_"']`)
 //
 // root is nil if the file has no such mapping, or a mistake. After any nil, use Parse.
 func ParseInPieces(data []byte, key string) (root *yaml.Node, pieces iter.Seq[*yaml.Node]) {
+	line := regexp.QuoteMeta(key) + `:( +(#.*)?)?\r?\n`
+	if !regexp.MustCompile(line).Match(data) { // this spares the copy that Decode makes
+		return nil, nil
+	}
 	text := textfile.Decode(data)
-	head := regexp.MustCompile(`(?m)^` + regexp.QuoteMeta(key) + `:( +(#.*)?)?\n`).FindStringIndex(text)
+	head := regexp.MustCompile(`(?m)^` + line).FindStringIndex(text)
 	if head == nil || otherLineEnds.Replace(text) != text || entriesIn(text) > maxEntries {
 		return nil, nil
 	}

@@ -112,6 +112,16 @@ func (xs *indexes) all() []*index {
 	return nil
 }
 
+// of returns the index of a shape, or nil.
+func (xs *indexes) of(sh shape) *index {
+	for _, x := range xs.all() {
+		if x.shape == sh {
+			return x
+		}
+	}
+	return nil
+}
+
 // search is match, with an index if there is one. records is s.records, or a snapshot of it.
 func (s *Store) search(records *chunks.Map, filter, first string, fn func(key, rec string) bool) {
 	sh, ok := shapeOf(filter)
@@ -119,16 +129,14 @@ func (s *Store) search(records *chunks.Map, filter, first string, fn func(key, r
 		match(records, filter, first, fn)
 		return
 	}
-	for _, x := range s.indexes.all() {
-		if x.shape == sh {
-			x.isUsed.Store(true)
-			entries := &x.entries
-			if records != &s.records {
-				entries = entries.Snapshot()
-			}
-			x.match(entries, records, filter, first, fn)
-			return
+	if x := s.indexes.of(sh); x != nil {
+		x.isUsed.Store(true)
+		entries := &x.entries
+		if records != &s.records {
+			entries = entries.Snapshot()
 		}
+		x.match(entries, records, filter, first, fn)
+		return
 	}
 	matches := 0
 	steps := match(records, filter, first, func(key, rec string) bool {
@@ -166,6 +174,9 @@ func (s *Store) noteWaste(sh shape, steps int) {
 	xs := &s.indexes
 	xs.mu.Lock()
 	defer xs.mu.Unlock()
+	if xs.of(sh) != nil {
+		return // it has become ready during the search
+	}
 	if xs.waste == nil || len(xs.waste) == maxShapes {
 		xs.waste = make(map[shape]int)
 	}
@@ -206,8 +217,7 @@ func (s *Store) buildIndex(sh shape) {
 		x.update(key, exists)
 	}
 	x.isUsed.Store(true)
-	others := slices.DeleteFunc(slices.Clone(xs.all()), func(o *index) bool { return o.shape == sh })
-	xs.ready.Store(new(append(others, x)))
+	xs.ready.Store(new(append(slices.Clone(xs.all()), x)))
 	s.limitIndexes()
 	if xs.timer == nil {
 		xs.timer = time.AfterFunc(indexIdleTime, s.dropIdleIndexes)

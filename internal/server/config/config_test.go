@@ -269,7 +269,7 @@ func FuzzFile(f *testing.F) {
 		}
 		f.Add(content)
 	}
-	limits := parsertest.Limits{Fixed: 24 << 20, PerByte: 2000, Variants: 5}
+	limits := parsertest.Limits{Fixed: 24 << 20, PerByte: 2000, Variants: 2}
 	f.Fuzz(func(t *testing.T, content []byte) {
 		limits.Check(t, content, func(content []byte) {
 			content = outerPath.ReplaceAll(content, []byte("${1}_"))

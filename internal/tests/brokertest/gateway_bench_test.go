@@ -59,6 +59,7 @@ func BenchmarkGateway(b *testing.B) {
 		{"authorizer", 500, []shoal.Option{shoal.WithAuthenticator(benchAuthorizer{})}},
 		{"interceptor", 500, []shoal.Option{anonymous, shoal.WithHook(emptyInterceptor{})}},
 		{"acl-file", 100, []shoal.Option{withACLFile(b, 100)}},
+		{"acl-file-of-10000", 100, []shoal.Option{withACLFile(b, 10_000)}},
 		{"acl-file", 10_000, []shoal.Option{withACLFile(b, 10_000)}},
 		{"rewrites", 100, []shoal.Option{anonymous, withRewrites(b, 100)}},
 		{"rewrites", 1000, []shoal.Option{anonymous, withRewrites(b, 1000)}},
