@@ -65,10 +65,11 @@ func newStamp(source stampSource) *stamp {
 		}
 	}
 	arrived := time.Unix(0, source.arrived).UTC()
+	micros := strconv.FormatInt(arrived.UnixMicro(), 10)
 	user = append(user,
 		packets.UserProperty{Key: positionProperty, Value: strconv.FormatUint(source.position, 10)},
 		packets.UserProperty{Key: timeProperty, Value: arrived.Format(timeLayout)},
-		packets.UserProperty{Key: microsProperty, Value: strconv.FormatInt(arrived.UnixMicro(), 10)})
+		packets.UserProperty{Key: microsProperty, Value: micros})
 	s.properties.UserProperties = user
 	return s
 }

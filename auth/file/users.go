@@ -80,7 +80,8 @@ func parseUsers(path string, data []byte) (*contents, error) {
 		}
 		return l
 	}
-	c := &contents{users: make(map[string]*user, len(f.Users)), anonymous: f.Anonymous, typos: f.Typos}
+	c := &contents{anonymous: f.Anonymous, typos: f.Typos}
+	c.users = make(map[string]*user, len(f.Users))
 	c.unknown = compile(f.Rules)
 	c.nameless = compile(f.AnonymousRules).Merge(c.unknown)
 	c.noteGroups(sharerules.AllTenants, f.Rules)

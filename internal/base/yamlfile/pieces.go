@@ -95,7 +95,8 @@ func valueInLine(n *yaml.Node, line int) *yaml.Node {
 func parsePiece(text string, line int) *yaml.Node {
 	root, err := Parse("", []byte("key:\n"+text))
 	n := valueInLine(root, 1)
-	if err != nil || n == nil || n.Kind != yaml.MappingNode || n.Style != 0 || len(root.Content) != 2 {
+	if err != nil || n == nil || n.Kind != yaml.MappingNode || n.Style != 0 ||
+		len(root.Content) != 2 {
 		return nil
 	}
 	addLines(n, line-1)

@@ -41,7 +41,8 @@ const admittedOneIn = 8
 // add makes room seldom, and by removing random decisions. A gateway that goes round more topics
 // than the cache holds would otherwise replace each decision before it needs it again.
 func (a *authCache) add(key authKey, v verdict, limit int) {
-	if isFull := a.bytes <= limit && a.bytes+key.bytes() > limit; isFull && rand.N(admittedOneIn) > 0 {
+	isFull := a.bytes <= limit && a.bytes+key.bytes() > limit
+	if isFull && rand.N(admittedOneIn) > 0 {
 		return
 	}
 	a.bytes += key.bytes()

@@ -15,8 +15,8 @@ import (
 
 // For a filter such as site/+/dev17/state, match looks below each site. Devices that each subscribe
 // to such a filter would cost sites × devices. An index finds their messages directly, but takes
-// memory that most brokers need not spend. So a shape of filters gets an index only after its searches
-// have wasted as much time as the index takes to build, and loses it when they have stopped.
+// memory that most brokers need not spend. So a shape of filters gets an index only after its
+// searches have wasted as much time as the index takes to build, and loses it when they stop.
 
 const (
 	// stepsPerMatch is how many keys a search may pass for each match without being wasteful, and

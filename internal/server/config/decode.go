@@ -1,7 +1,6 @@
 package config
 
 import (
-	"sync"
 	"errors"
 	"fmt"
 	"reflect"
@@ -9,6 +8,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"sync"
 
 	"go.yaml.in/yaml/v3"
 
@@ -346,7 +346,9 @@ func (d *decoder) expand(n *yaml.Node, f field) (string, bool) {
 }
 
 // emptyLeaves has the keys of the main file. Nothing changes their values.
-var emptyLeaves = sync.OnceValue(func() []leaf { return leavesOf(reflect.ValueOf(&Config{}).Elem()) })
+var emptyLeaves = sync.OnceValue(func() []leaf {
+	return leavesOf(reflect.ValueOf(&Config{}).Elem())
+})
 
 // suggestion returns the end of an error message with the key that was probably meant, or "".
 func (d *decoder) suggestion(key string, fields []field, path string) string {

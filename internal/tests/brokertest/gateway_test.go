@@ -9,7 +9,6 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
 	"github.com/shoalmq/shoal"
@@ -165,8 +164,11 @@ func TestMessagesOfABurstShareTheirWrite(t *testing.T) {
 		var incoming burst.Burst
 		publish := func() {
 			for i := range 50 {
-				assert.NoError(t, host.PublishAsync(burst.With(t.Context(), &incoming),
-					shoal.Message{TopicName: strconv.Itoa(i)}, func(error) {}))
+				err := host.PublishAsync(burst.With(t.Context(), &incoming),
+					shoal.Message{TopicName: strconv.Itoa(i)}, func(error) {})
+				if err != nil {
+					t.Error(err)
+				}
 				time.Sleep(time.Microsecond)
 			}
 		}
