@@ -52,11 +52,12 @@ type Engine struct {
 	running atomic.Pointer[set]    // whose filters the session has; nil unless it is on this node
 	node    atomic.Pointer[string] // the name of this node; nil until there has been a bridge
 
-	changing      *syncx.Mutex // for the following; it is held while the bridge is added or removed
-	fixed, stored map[string]*rule
-	hasBridge     bool
-	loaded        chan struct{} // closed when the table has been read
-	isLoaded      bool
+	changing  *syncx.Mutex // for the following; it is held while the bridge is added or removed
+	fixed     map[string]*rule
+	stored    []*rule // sorted by name; nil until the table is read
+	hasBridge bool
+	loaded    chan struct{} // closed when the table has been read
+	isLoaded  bool
 }
 
 // New creates an [Engine] for a broker, which need not have been started. It does no I/O.

@@ -20,16 +20,18 @@ type set struct {
 	replaced chan struct{}
 }
 
-// newSet returns the set of the fixed rules, and of the stored ones that have other names.
-func newSet(fixed, stored map[string]*rule) *set {
-	all := make(map[string]*rule)
-	maps.Copy(all, stored)
-	maps.Copy(all, fixed)
+// newSet returns the set of the fixed rules, and of the stored ones that have other names. stored
+// is sorted by name.
+func newSet(fixed map[string]*rule, stored []*rule) *set {
 	s := &set{replaced: make(chan struct{})}
 	s.index = sync.OnceValue(s.newIndex)
-	for _, name := range slices.Sorted(maps.Keys(all)) {
-		r := all[name]
-		s.rules = append(s.rules, r)
+	s.rules = slices.DeleteFunc(slices.Clone(stored), func(r *rule) bool {
+		return fixed[r.Name] != nil
+	})
+	s.rules = slices.AppendSeq(s.rules, maps.Values(fixed))
+	slices.SortFunc(s.rules, func(a, b *rule) int { return strings.Compare(a.Name, b.Name) })
+	s.filters = make([]string, 0, len(s.rules))
+	for _, r := range s.rules {
 		if r.runs() {
 			s.filters = append(s.filters, r.Filters...)
 		}
@@ -59,10 +61,13 @@ func (s *set) matching(buf []int, topic string) []int {
 }
 
 // named returns the rule with a name, or nil.
-func (s *set) named(name string) *rule {
+func (s *set) named(name string) *rule { return findRule(s.rules, name) }
+
+// findRule is set.named for any rules that are sorted by name.
+func findRule(rules []*rule, name string) *rule {
 	byName := func(r *rule, name string) int { return strings.Compare(r.Name, name) }
-	if i, found := slices.BinarySearchFunc(s.rules, name, byName); found {
-		return s.rules[i]
+	if i, found := slices.BinarySearchFunc(rules, name, byName); found {
+		return rules[i]
 	}
 	return nil
 }

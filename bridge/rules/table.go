@@ -85,14 +85,15 @@ func (e *Engine) load(ctx context.Context) error {
 	e.changing.Lock()
 	defer e.changing.Unlock()
 	before := e.stored
-	e.stored = make(map[string]*rule, len(records))
+	e.stored = make([]*rule, 0, len(records))
 	for _, record := range records {
-		r := before[record.Key]
+		old := findRule(before, record.Key)
+		r := old
 		if r == nil || r.Version != record.Version {
 			r = e.decode(record)
 		}
-		e.stored[r.Name] = r
-		if e.fixed[r.Name] != nil && before[r.Name] == nil {
+		e.stored = append(e.stored, r)
+		if e.fixed[r.Name] != nil && old == nil {
 			e.cfg.Logger.Warn("a rule in the configuration hides a stored one with its name",
 				"rule", r.Name)
 		}

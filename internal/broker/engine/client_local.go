@@ -123,11 +123,11 @@ func (c *Conn) Acknowledge(qos packets.QoS, id uint16, code packets.ReasonCode) 
 	s.sendQueued(c.b.Nano())
 }
 
-// Filters returns the filters of the session's subscriptions. It is valid after the CONNACK.
+// Filters returns the sorted filters of the session's subscriptions. It is valid after the CONNACK.
 func (c *Conn) Filters() []string {
 	c.s.mu.Lock()
 	defer c.s.mu.Unlock()
-	var filters []string
+	filters := make([]string, 0, c.s.subs.Len())
 	for sub := range c.s.subs.All() {
 		filters = append(filters, sub.filter)
 	}

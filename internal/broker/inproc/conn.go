@@ -169,11 +169,16 @@ func (s *Subscription) SetFilters(ctx context.Context, filters []string) error {
 	if err := checkFilters(filters); err != nil {
 		return err
 	}
+	wanted := slices.Compact(slices.Sorted(slices.Values(filters)))
+	before := s.filters.Swap(&wanted)
+	if before != nil {
+		filters = without(wanted, *before)
+	}
 	// The new filters come first, so that a topic is not missed that an old and a new one match.
 	if err := s.addFilters(ctx, filters); err != nil {
 		return err
 	}
-	if stale := s.staleFilters(filters); len(stale) > 0 {
+	if stale := without(s.c.Filters(), wanted); len(stale) > 0 {
 		if _, err := s.ask(ctx, &packets.Unsubscribe{
 			PacketID:     1,
 			TopicFilters: stale,
@@ -213,13 +218,17 @@ func (s *Subscription) subscribe(ctx context.Context, filters []string) error {
 	return nil
 }
 
-// staleFilters returns the subscriptions of the session that are no longer wanted.
-func (s *Subscription) staleFilters(filters []string) (stale []string) {
-	wanted := make(map[string]bool, len(filters))
+// without returns the filters that are not among others. Both lists are sorted.
+func without(filters, others []string) (rest []string) {
 	for _, f := range filters {
-		wanted[f] = true
+		for len(others) > 0 && others[0] < f {
+			others = others[1:]
+		}
+		if len(others) == 0 || others[0] != f {
+			rest = append(rest, f)
+		}
 	}
-	return slices.DeleteFunc(s.c.Filters(), func(f string) bool { return wanted[f] })
+	return rest
 }
 
 // LastClaim implements LocalClient.

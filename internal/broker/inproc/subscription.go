@@ -36,6 +36,8 @@ type Subscription struct {
 	nc net.Conn     // the client's end of the connection
 	c  *engine.Conn // the broker's
 
+	filters atomic.Pointer[[]string] // of the last SetFilters, sorted; nil before the first
+
 	answers chan packets.Packet
 	ended   chan struct{} // closed when the connection has ended
 

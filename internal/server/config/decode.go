@@ -101,8 +101,9 @@ func (d *decoder) section(n *yaml.Node, v reflect.Value, path string) {
 		d.problem(n, "%s is not a list of keys with values", named(path))
 		return
 	}
+	fields := fieldsOf(v.Type(), path)
 	for i := 0; i+1 < len(n.Content); i += 2 {
-		d.entry(n.Content[i], resolve(n.Content[i+1]), v, path)
+		d.entry(n.Content[i], resolve(n.Content[i+1]), v, fields, path)
 	}
 }
 
@@ -123,7 +124,7 @@ func named(path string) string {
 	return path
 }
 
-func (d *decoder) entry(key, value *yaml.Node, v reflect.Value, path string) {
+func (d *decoder) entry(key, value *yaml.Node, v reflect.Value, fields []field, path string) {
 	whole := join(path, key.Value)
 	if reason, ok := d.dead[whole]; ok {
 		d.notes = append(d.notes, DeadKey{whole, fmt.Sprintf("%s:%d", d.file, key.Line), reason})
@@ -139,7 +140,6 @@ func (d *decoder) entry(key, value *yaml.Node, v reflect.Value, path string) {
 		}
 		return
 	}
-	fields := fieldsOf(v.Type(), path)
 	at := slices.IndexFunc(fields, func(f field) bool { return slices.Contains(f.keys, key.Value) })
 	if at < 0 {
 		if d.deadSection(whole) && value.Kind == yaml.MappingNode {
