@@ -1,6 +1,7 @@
 package engine
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"slices"
@@ -54,7 +55,7 @@ func (b *Broker) runReviews() {
 		for step := range slices.Chunk(due, reviewsPerStep) {
 			for _, c := range step {
 				if c.who.Load() != nil && c.local == nil && c.closing.Load() == nil {
-					pool.run(new(sync.WaitGroup), func() { c.review(recheck.WithFreshAnswers(b.life)) })
+					pool.run(nil, func() { c.review(recheck.WithFreshAnswers(b.life)) })
 				}
 			}
 			if !syncx.Sleep(b.life, reviewStep) {
@@ -117,7 +118,8 @@ func (b *Broker) newCheckPool() checkPool {
 }
 
 // run starts a check when a slot is free. A check loses its slot after Limits.ConnectTimeout, so
-// that code which ignores its context does not block the others.
+// that code which ignores its context does not block the others. running counts the check, and may
+// be nil.
 func (p checkPool) run(running *sync.WaitGroup, check func()) {
 	select {
 	case p.slots <- struct{}{}:
@@ -126,6 +128,7 @@ func (p checkPool) run(running *sync.WaitGroup, check func()) {
 	}
 	free := sync.OnceFunc(func() { <-p.slots })
 	late := time.AfterFunc(p.b.limits.Load().ConnectTimeout, free)
+	running = cmp.Or(running, new(sync.WaitGroup))
 	running.Add(1)
 	p.b.wg.Go(func() {
 		defer running.Done()

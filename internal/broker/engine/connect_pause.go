@@ -65,5 +65,6 @@ func (b *Broker) PauseConnects() (resume func()) {
 // the pause has ended.
 func (b *Broker) AwaitConnects(ctx context.Context) error {
 	p := &b.connectPauses
-	return p.changed.Until(ctx, &p.mu, func() bool { return p.connecting.Load() == 0 || p.pauses.Load() == 0 })
+	isOver := func() bool { return p.connecting.Load() == 0 || p.pauses.Load() == 0 }
+	return p.changed.Until(ctx, &p.mu, isOver)
 }

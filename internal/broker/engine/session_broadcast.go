@@ -79,16 +79,15 @@ func (s *Session) lags() bool {
 	return s.inAbsent.Load() && s.lastBroadcast < s.b.broadcasts.last.Load()
 }
 
-// takeMissed delivers the broadcasts that the session has missed, and returns their number.
-func (s *Session) takeMissed() int {
-	if !s.inAbsent.Load() {
-		return 0
+// takeMissed delivers the broadcasts that the session has missed.
+func (s *Session) takeMissed() {
+	if s.inAbsent.Load() {
+		s.takeThrough(s.b.broadcasts.last.Load())
 	}
-	return s.takeThrough(s.b.broadcasts.last.Load())
 }
 
-// takeThrough is takeMissed for the broadcasts up to a number. Others can use the list between the
-// pages.
+// takeThrough is takeMissed for the broadcasts up to a number, and returns how many it has taken.
+// Others can use the list between the pages.
 func (s *Session) takeThrough(last uint64) (taken int) {
 	for s.lastBroadcast < last && s.lags() && s.phase.lives() {
 		taken += s.takePage(last)

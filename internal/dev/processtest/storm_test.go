@@ -99,8 +99,9 @@ func (s *storm) writePasswords(t *testing.T) {
 		all.Go(func() {
 			name := fmt.Sprint("device-", i)
 			hash, err := pbkdf2.Key(sha512.New, name, salt, s.iterations, sha512.Size)
-			assert.NoError(t, err)
-			lines[i] = fmt.Sprintf("%s:$7$%d$%s$%s\n", name, s.iterations, encode(salt), encode(hash))
+			if assert.NoError(t, err) {
+				lines[i] = fmt.Sprintf("%s:$7$%d$%s$%s\n", name, s.iterations, encode(salt), encode(hash))
+			}
 		})
 	}
 	all.Wait()
@@ -222,7 +223,9 @@ func (s *storm) connect(t *testing.T, name string, port int) bool {
 	}
 	deadline, _ := ctx.Deadline()
 	b, err := p.Append(nil, packets.V311)
-	assert.NoError(t, cmp.Or(err, c.SetDeadline(deadline)))
+	if !assert.NoError(t, cmp.Or(err, c.SetDeadline(deadline))) {
+		return false
+	}
 	_, _ = c.Write(b) // if this fails, so does the read
 	answer, _ := packets.Read(c, packets.V311, 1<<10)
 	if ack, ok := answer.(*packets.ConnAck); !ok || ack.ReasonCode != packets.Success {

@@ -33,7 +33,8 @@ func ShareInStore(ctx context.Context, store kv.Storage, isPaged bool, space str
 	if isPaged {
 		entryOp = EntryOpWithBody
 	}
-	page := Page{Space: space, Through: math.MaxUint64, Limit: session.Size{Len: 256, Bytes: 1 << 20}}
+	page := Page{Space: space, Through: math.MaxUint64}
+	page.Limit = session.Size{Len: 256, Bytes: 1 << 20}
 	for {
 		entries, through, err := Read(ctx, store, page)
 		var ops []kv.Op
