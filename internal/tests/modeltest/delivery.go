@@ -227,7 +227,7 @@ func (m *Model) identify(s *session, p *packets.Publish) (*delivery, error) {
 				continue
 			}
 			err := m.checkFirst(s, d, p)
-			if err != nil && m.moveDropsBefore(s, d) {
+			if (err != nil || d.dropped) && m.moveDropsBefore(s, d) {
 				err = m.checkFirst(s, d, p)
 			}
 			if err == nil {
