@@ -110,7 +110,10 @@ func (b *Broker) withdraw(ctx context.Context, subs []*Subscription) error {
 	if err := b.cluster.AwaitRoutes(ctx, subs); err != nil {
 		return err
 	}
-	return b.cluster.node.FlushPeers(ctx)
+	if err := b.cluster.node.FlushPeers(ctx); err != nil {
+		return err
+	}
+	return b.cluster.node.Settle(ctx) // a message that has arrived may still wait in a relay
 }
 
 // setLeaving records whether a subscription is about to leave its group, if it is in one.

@@ -37,7 +37,7 @@ func (s *State) markWaiting(id string, entries []session.Entry, sent uint64) {
 	cost := 0
 	for i := len(entries) - 1; i >= 0 && entries[i].Seq > sent; i-- {
 		if e := &entries[i]; e.Msg != nil {
-			cost += s.waitingCost(e)
+			cost += s.waitingCost(id, e)
 		}
 	}
 	if cost > 0 {
@@ -48,14 +48,21 @@ func (s *State) markWaiting(id string, entries []session.Entry, sent uint64) {
 // listedCost is a quarter of what an entry takes without its message.
 const listedCost = 20
 
-// waitingCost returns what an entry counts while it waits. A message in a list is in memory anyway.
-// So a few hundred clients that return can take their broadcasts, and none is written and read
-// again. The caller holds s.mu.
-func (s *State) waitingCost(e *session.Entry) int {
-	if e.Listed && s.listedMessage(e.Msg.ID) == e.Msg {
+// waitingCost returns what an entry of a client counts while it waits. A message in a list is in
+// memory anyway. So a few hundred clients that return can take their broadcasts, and none is
+// written and read again. The caller holds s.mu.
+func (s *State) waitingCost(id string, e *session.Entry) int {
+	if e.Listed && s.isBack(id) && s.listedMessage(e.Msg.ID) == e.Msg {
 		return listedCost
 	}
 	return e.Msg.Cost()
+}
+
+// isBack reports whether a client with entries in memory is connected, or fetches its session to
+// another node. The caller holds s.mu.
+func (s *State) isBack(id string) bool {
+	sess, p := s.sessions[id], s.placements[id]
+	return sess != nil && sess.claimed != 0 || p != nil && p.Node != "" && p.Node != p.Owner
 }
 
 func (b *backlog) wait(id string, seen uint64, cost int) {
@@ -128,7 +135,7 @@ func (s *State) NextStretch(clientID string, seen uint64, maxBytes int) (st Stre
 			st.Entries = append(st.Entries, *e)
 			maxBytes -= e.Msg.Cost()
 		} else {
-			due += s.waitingCost(e)
+			due += s.waitingCost(clientID, e)
 		}
 	}
 	if n := len(unsent); due > 0 || n > 0 && unsent[n-1].Seq > seen {
