@@ -223,7 +223,8 @@ func (s *storm) connect(t *testing.T, name string, port int) bool {
 	}
 	deadline, _ := ctx.Deadline()
 	b, err := p.Append(nil, packets.V311)
-	if !assert.NoError(t, cmp.Or(err, c.SetDeadline(deadline))) {
+	if err := cmp.Or(err, c.SetDeadline(deadline)); err != nil {
+		t.Error(err)
 		return false
 	}
 	_, _ = c.Write(b) // if this fails, so does the read
