@@ -23,7 +23,8 @@ import (
 
 // slowRead is the time without a result after which the store counts as not answering, for the
 // sessions that have waited for kv.FailureTimeout. While it answers, a session waits for its turn
-// without a limit. Otherwise a message for a large fleet would always be refused.
+// without a limit, and its read then has the whole kv.FailureTimeout. Otherwise a message for a
+// large fleet would always be refused.
 const slowRead = time.Second
 
 // sessionReader reads the queues of these sessions.
@@ -237,12 +238,12 @@ func (r *sessionReader) takeOverdue() (overdue []*sessionRead) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	for _, u := range r.unread {
-		silentSince := u.firstTry
-		if silentSince.IsZero() {
-			silentSince = r.lastRead
+		began, silentSince := u.firstTry, u.firstTry
+		if began.IsZero() { // the session waits for its turn
+			began, silentSince = u.added, r.lastRead
 		}
 		if u.refuses || time.Since(silentSince) < slowRead ||
-			!r.n.hasWaited(u.added, u.Session.ClientID()) {
+			!r.n.hasWaited(began, u.Session.ClientID()) {
 			continue
 		}
 		u.refuses = true

@@ -3,14 +3,20 @@
 package durability_test
 
 import (
+	"context"
+	"fmt"
+	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/shoalmq/shoal"
 	"github.com/shoalmq/shoal/cluster/clustertest"
 	"github.com/shoalmq/shoal/cluster/clustertest/internal/bubble"
 	"github.com/shoalmq/shoal/cluster/clustertest/internal/mqtt"
+	"github.com/shoalmq/shoal/internal/store/kv"
 	"github.com/shoalmq/shoal/packets"
 )
 
@@ -111,4 +117,41 @@ func TestSuccessorFailsWithUnreadSessions(t *testing.T) {
 		require.Equal(t, packets.Success, backend.Publish(2, "all", "after"))
 		expectCommands(t, c, r.Leader, everyTenth, "before", "during", "after")
 	}, clustertest.WithSharedStorage(store))
+}
+
+// slowScans takes one to two seconds to read the session of a device.
+type slowScans struct {
+	shoal.FencedStorage
+	count *atomic.Int64
+}
+
+func (s slowScans) Scan(ctx context.Context, space string, from []byte,
+	fn func(key, value []byte) error,
+) error {
+	if strings.Contains(space, "device") {
+		time.Sleep(time.Second + time.Duration(s.count.Add(37)%100)*10*time.Millisecond)
+	}
+	return s.FencedStorage.Scan(ctx, space, from, fn)
+}
+
+// On a busy machine each read is slow. The store still answers, so a message waits for all reads.
+func TestUnreadSessionsWaitForABusyStore(t *testing.T) {
+	store := clustertest.NewSharedStorage()
+	count := new(atomic.Int64)
+	bubble.In(t, func(t *testing.T, c *clustertest.Cluster) {
+		r := bubble.RolesOf(t, c)
+		forEachDevice(2, func(name string) {
+			device := mqtt.Connect(t, c, r.Other, name, mqtt.Expiry(3600))
+			device.Subscribe(1, "all")
+			device.Disconnect()
+		})
+		backend := mqtt.Connect(t, c, r.Publisher, "backend", mqtt.Clean)
+		c.Stop(r.Other)
+		began := time.Now()
+		require.Equal(t, packets.Success, backend.Publish(1, "all", "during"))
+		require.Greater(t, time.Since(began), kv.FailureTimeout)
+	}, clustertest.WithBroker(func(node int) []shoal.Option {
+		slow := slowScans{store.Storage(fmt.Sprint(node)), count}
+		return []shoal.Option{shoal.WithAnonymous(), shoal.WithStorage(slow)}
+	}))
 }
