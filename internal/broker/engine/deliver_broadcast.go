@@ -64,7 +64,9 @@ type broadcasts struct {
 	toCheck chan []string // ClientIDs for runAuthorizationChecks
 	changed chan struct{} // wakes reviewBroadcasts
 	turn    chan struct{} // has an element during a portion
-	takers  chan struct{} // has one for each session that stores a page; see CatchUp
+	// unpaced has the number of entries that CatchUp has taken since its last pause. Whoever has
+	// received the number has the turn.
+	unpaced chan int
 	// unpositioned grows when a session in Sessions.absent has no stored position. positioned is
 	// its value before the last storePositions.
 	unpositioned, positioned atomic.Uint64
@@ -83,7 +85,8 @@ func (q *broadcasts) init(limit int) {
 	q.toCheck = make(chan []string, 1)
 	q.changed = make(chan struct{}, 1)
 	q.turn = make(chan struct{}, 1)
-	q.takers = make(chan struct{}, mostTakers)
+	q.unpaced = make(chan int, 1)
+	q.unpaced <- 0
 }
 
 // openBroadcast is a broadcast whose publisher has no answer yet.

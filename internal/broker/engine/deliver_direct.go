@@ -125,8 +125,10 @@ func (s *Session) SendDirect(ctx context.Context, m *core.Message) error {
 	case m.QoS > 0 && s.checkPersistent() && s.b.isStoreFailing(s.clientID):
 		return errCannotStore
 	}
-	if err := s.CatchUp(ctx); err != nil {
-		return err
+	if m.QoS > 0 { // an absent client gets no other message
+		if err := s.CatchUp(ctx); err != nil {
+			return err
+		}
 	}
 	d := directSend{
 		s: s, e: core.Entry{Msg: m, QoS: m.QoS, Retain: m.Retain, Source: core.FromSend},

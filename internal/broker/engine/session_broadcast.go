@@ -11,6 +11,7 @@ import (
 	"github.com/shoalmq/shoal/internal/base/codec"
 	"github.com/shoalmq/shoal/internal/base/errs"
 	"github.com/shoalmq/shoal/internal/base/metrics"
+	"github.com/shoalmq/shoal/internal/base/syncx"
 	"github.com/shoalmq/shoal/internal/broker/rights"
 	"github.com/shoalmq/shoal/internal/state/broadcast"
 	"github.com/shoalmq/shoal/internal/state/dedup"
@@ -27,42 +28,56 @@ import (
 const (
 	// A page has the broadcasts among pageNumbers numbers of the list.
 	pageNumbers = 512
-	// At most mostTakers sessions at a time store a page with manyMissed broadcasts or more.
-	mostTakers, manyMissed = 4, 64
+	// A session waits for its turn if it has missed so many broadcasts.
+	manyMissed = 64
 )
 
 var errManyReturn = &errs.Error{
 	ReasonCode: packets.ServerBusy, Reason: "many clients are returning to long queues; try again",
 }
 
-// CatchUp takes the broadcasts page by page if they are many, and waits until each page is stored.
-// The changes of all other clients would otherwise stand behind those of a whole fleet that
-// returns. s may be nil.
+// CatchUp takes the broadcasts page by page if they are many. Sessions do that one after the other,
+// and with pauses, because the changes of all other clients would otherwise stand behind a whole
+// fleet that returns. s may be nil.
 func (s *Session) CatchUp(ctx context.Context) error {
 	if s == nil || !s.inAbsent.Load() || s.b.journal == nil || !s.b.storesBroadcasts() {
 		return nil
 	}
-	// A flood of further broadcasts must not keep the client waiting.
-	for last := s.b.broadcasts.last.Load(); ; {
-		var hasMany bool
+	q := &s.b.broadcasts
+	last := q.last.Load() // a flood of further broadcasts must not keep the client waiting
+	hasMany := func() (many bool) {
 		s.VisitLive(func(live *Session) {
 			s = live
-			hasMany = s.lastBroadcast < last && s.phase.lives() && s.hasMissedMany()
+			many = s.lastBroadcast < last && s.phase.lives() && s.hasMissedMany()
 		})
-		if !hasMany {
-			return nil
+		return many
+	}
+	if !hasMany() {
+		return nil
+	}
+	var unpaced int
+	select {
+	case unpaced = <-q.unpaced:
+		defer func() { q.unpaced <- unpaced }()
+	case <-ctx.Done():
+		return errManyReturn
+	}
+	for hasMany() {
+		began := time.Now()
+		s.VisitLive(func(live *Session) { unpaced += live.takePage(math.MaxUint64) })
+		if unpaced < s.b.pageNumbers(0)/2 {
+			continue
 		}
-		select {
-		case s.b.broadcasts.takers <- struct{}{}:
-		case <-ctx.Done():
-			return errManyReturn
-		}
-		s.VisitLive(func(live *Session) { live.takePage(math.MaxUint64) })
+		unpaced = 0
 		if w := s.b.localWriter; w == nil || !w.Fails() {
 			_ = s.flushJournal(ctx, ack.DurabilityQuorum) // this wait only sets the pace
 		}
-		<-s.b.broadcasts.takers
+		// A commit takes longer while the nodes are busy with earlier sessions, and so does the pause.
+		if !syncx.Sleep(ctx, time.Since(began)) {
+			return errManyReturn
+		}
 	}
+	return nil
 }
 
 func (s *Session) hasMissedMany() bool {
@@ -105,7 +120,7 @@ func (s *Session) takePage(last uint64) int {
 	defer q.mu.RUnlock()
 	subs := s.subscriptionsIn(&q.list)
 	if subs.count > 0 && !s.phase.collects() {
-		last = min(last, subs.first+s.b.pageNumbers(subs))
+		last = min(last, subs.first+uint64(s.b.pageNumbers(len(subs.byTopic))))
 	} else {
 		last = math.MaxUint64
 	}
@@ -113,11 +128,11 @@ func (s *Session) takePage(last uint64) int {
 }
 
 // pageNumbers grows with the topics, since each page searches all of them.
-func (b *Broker) pageNumbers(subs matching) uint64 {
+func (b *Broker) pageNumbers(topics int) int {
 	if b.sleepsAtOnce() {
 		return 3
 	}
-	return uint64(max(pageNumbers, len(subs.byTopic)/2))
+	return max(pageNumbers, topics/2)
 }
 
 // takeFromList is takeMissed in one step, for a caller that holds broadcasts.mu.

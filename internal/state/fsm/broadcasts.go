@@ -129,8 +129,15 @@ func (s *State) broadcastRecords() (write func(*streamWriter)) {
 	}
 	return func(out *streamWriter) {
 		var buf []byte
+		written := make(map[session.ID]bool)
 		for _, node := range sortedNames(lists) {
 			for _, b := range lists[node] {
+				if written[b.Msg.ID] { // addBroadcast gives each copy the first one's message
+					bare := *b
+					bare.Msg = &session.Message{ID: b.Msg.ID, TopicName: b.Msg.TopicName}
+					b = &bare
+				}
+				written[b.Msg.ID] = true
 				buf = b.Append(codec.AppendString(append(buf[:0], snapBroadcast), node))
 				out.put(buf)
 			}

@@ -188,3 +188,35 @@ func describeQueue(t *testing.T, s *State, id string) (list []string) {
 	require.Len(t, list, n)
 	return list
 }
+
+func TestSnapshotHasTheMessageOfSeveralListsOnce(t *testing.T) {
+	s, _ := fleetState(0, "a")
+	nodes := []string{"a", "b", "c"}
+	for i, node := range nodes {
+		require.Nil(t, s.Apply(uint64(1+i), node, AddBroadcastCommand(sampleBroadcast(2))))
+	}
+	snapshot := snapshotBytes(t, s)
+	require.Less(t, snapshot.Len(), 2*len(sampleBroadcast(2).Msg.Payload))
+	require.NoError(t, s.Restore(snapshot, nil))
+	for _, node := range nodes {
+		list, _ := s.Broadcasts(node)
+		require.Equal(t, []*broadcast.Broadcast{sampleBroadcast(2)}, list)
+	}
+}
+
+// The entries of a client that is back leave soon, and a list has their messages in memory anyway.
+func TestListedEntriesOfAClientThatIsBackBeginNoRound(t *testing.T) {
+	s, _ := fleetState(2, "a")
+	s.UseSpool(mapSpool{}, 0)
+	listed := sampleBroadcast(2)
+	require.Nil(t, s.Apply(1, "a", AddBroadcastCommand(listed)))
+	s.unpack("device-1")
+	s.mutableSession("device-1").claimed = 2
+	waitingFor := func(id string) int {
+		s.TakeWaiting()
+		s.markWaiting(id, []session.Entry{{Seq: 1, Msg: s.listedMessage(listed.Msg.ID), Listed: true}}, 0)
+		return int(s.WaitingBytes())
+	}
+	require.Equal(t, listed.Msg.Cost(), waitingFor("device-0"))
+	require.Equal(t, listedCost, waitingFor("device-1"))
+}

@@ -1,0 +1,64 @@
+package behaviour_test
+
+import (
+	"context"
+	"fmt"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/shoalmq/shoal"
+	"github.com/shoalmq/shoal/cluster/clustertest/internal/mqtt"
+	"github.com/shoalmq/shoal/internal/state/broadcast"
+	"github.com/shoalmq/shoal/packets"
+	"github.com/shoalmq/shoal/storage/memory"
+)
+
+// measuredStore takes ten milliseconds for each commit, and notes the size of the largest one.
+type measuredStore struct {
+	shoal.Storage
+	largest atomic.Int64
+}
+
+func (s *measuredStore) Commit(ctx context.Context, ops []shoal.Op) error {
+	time.Sleep(10 * time.Millisecond)
+	s.largest.Store(max(s.largest.Load(), int64(len(ops))))
+	return s.Storage.Commit(ctx, ops)
+}
+
+// Each change of another client waits for the commit in progress.
+func TestFleetThatReturnsToBroadcastsKeepsCommitsShort(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const missed = 500
+		store := &measuredStore{Storage: memory.New()}
+		w := singleWith(t, withRules(shoal.WithStorage(store))())
+		w.leaveDevices()
+		w.publish(0, "all", mqtt.Numbered(missed)...)
+		store.largest.Store(0)
+		oneAtATime := func(p *packets.Connect) { p.Properties.ReceiveMaximum = packets.Some[uint16](1) }
+		var wg sync.WaitGroup
+		for i := range broadcast.ManyRecipients {
+			wg.Go(func() {
+				c := w.connect(0, fmt.Sprint("d", i), oneAtATime)
+				require.Equal(t, mqtt.Numbered(1)[0], string(c.Receive().Payload))
+			})
+		}
+		wg.Wait()
+		require.Greater(t, int(store.largest.Load()), missed)
+		require.Less(t, int(store.largest.Load()), 3*missed)
+	})
+}
+
+func TestRefusedSendLeavesTheBroadcastsInTheList(t *testing.T) {
+	withLists(t, withRules(), func(t *testing.T, w *operated) {
+		w.leaveDevices()
+		w.publish(0, "all", mqtt.Numbered(100)...)
+		err := w.node(0).Send(t.Context(), "d0", shoal.Message{TopicName: "d0"})
+		require.ErrorIs(t, err, shoal.ErrNotConnected)
+		require.Equal(t, 100, w.queuedOn(1))
+	})
+}
