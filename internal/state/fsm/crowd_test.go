@@ -1,6 +1,7 @@
 package fsm
 
 import (
+	"context"
 	"fmt"
 	"maps"
 	"math/rand/v2"
@@ -24,6 +25,12 @@ type crowd struct {
 	expiry uint32
 }
 
+// crowdObserver leaves out the purge of a failed node's routes, which a node does on another
+// goroutine than that of the log.
+type crowdObserver struct{ quietNode }
+
+func (crowdObserver) RouteEnded(*Route, func(context.Context)) {}
+
 const crowdNodes = 10
 
 func crowdNode(i int) string { return "node-" + strconv.Itoa(i%crowdNodes) }
@@ -33,7 +40,7 @@ func deviceID(i int) string { return "device-" + strconv.Itoa(100_000_000+i) }
 // newCrowd returns n connected devices with a Session Expiry Interval. Each has a will, a
 // subscription of its own, and one that all have.
 func newCrowd(n int, expiry uint32) crowd {
-	c := crowd{New(quietNode{}), expiry}
+	c := crowd{New(crowdObserver{}), expiry}
 	for i := range crowdNodes {
 		c.Enter(crowdNode(i), Member{Since: 1})
 	}
