@@ -224,12 +224,13 @@ compare regression growth:
 		$(RUNS:%=--runs % --most-runs 0) $(DURATION:%=--duration %)
 
 # The part of growth that measures each feature through MQTT, the Go API, HTTP and shoalctl, at a usual size and at ten times that.
-# It prints the worst ratios first. FEATURES is a pattern for its rows, such as retained. PROFILES is a directory for their profiles.
+# It prints the worst ratios first. FEATURES is a pattern for its rows, such as retained. SCALE multiplies the sizes.
+# PROFILES is a directory for their profiles.
 .PHONY: features
 features: export GOWORK := $(CURDIR)/internal/dev/go.work
 features:
 	PATH="$$PATH:/usr/sbin" go test -C internal/dev/growthtest -tags integration -count=1 -timeout 1h -run 'TestGrowth/$(FEATURES)' \
-		-growth $(or $(RUNS),1) -profiles '$(abspath $(PROFILES))'
+		-growth $(or $(RUNS),1) -scale $(or $(SCALE),1) -profiles '$(abspath $(PROFILES))'
 
 # Copies the tables that compare has completed, and the chart, into the documentation.
 performance-docs:

@@ -135,8 +135,12 @@ func (e *Engine) Run(ctx context.Context) {
 func (e *Engine) run(ctx context.Context, _ *shoal.Broker, _ func(error)) error {
 	ctx, fail := context.WithCancelCause(ctx)
 	defer fail(nil)
-	err := e.table.Watch(ctx, func(ctx context.Context, _ []string) {
-		if err := e.load(ctx); err != nil {
+	err := e.table.Watch(ctx, func(ctx context.Context, keys []string) {
+		prefix := ""
+		if len(keys) == 1 { // a script that stores many rules would otherwise read all for each
+			prefix = keys[0]
+		}
+		if err := e.load(ctx, prefix); err != nil {
 			fail(err)
 		}
 	})

@@ -29,7 +29,7 @@ func newSet(fixed map[string]*rule, stored []*rule) *set {
 		return fixed[r.Name] != nil
 	})
 	s.rules = slices.AppendSeq(s.rules, maps.Values(fixed))
-	slices.SortFunc(s.rules, func(a, b *rule) int { return strings.Compare(a.Name, b.Name) })
+	slices.SortFunc(s.rules, func(a, b *rule) int { return byName(a, b.Name) })
 	s.filters = make([]string, 0, len(s.rules))
 	for _, r := range s.rules {
 		if r.runs() {
@@ -63,9 +63,10 @@ func (s *set) matching(buf []int, topic string) []int {
 // named returns the rule with a name, or nil.
 func (s *set) named(name string) *rule { return findRule(s.rules, name) }
 
+func byName(r *rule, name string) int { return strings.Compare(r.Name, name) }
+
 // findRule is set.named for any rules that are sorted by name.
 func findRule(rules []*rule, name string) *rule {
-	byName := func(r *rule, name string) int { return strings.Compare(r.Name, name) }
 	if i, found := slices.BinarySearchFunc(rules, name, byName); found {
 		return rules[i]
 	}

@@ -76,16 +76,21 @@ func (e *Engine) compile(s spec.Rule) (*rule, error) {
 	return r, nil
 }
 
-// load reads the table after a change.
-func (e *Engine) load(ctx context.Context) error {
-	records, err := e.table.List(ctx, shoal.TableListOptions{Limit: 2 * maxRules})
+// load reads the rules of the table whose names begin with a prefix, and keeps the other rules.
+func (e *Engine) load(ctx context.Context, prefix string) error {
+	records, err := e.table.List(ctx, shoal.TableListOptions{Prefix: prefix, Limit: 2 * maxRules})
 	if err != nil {
 		return err
 	}
 	e.changing.Lock()
 	defer e.changing.Unlock()
-	before := e.stored
-	e.stored = make([]*rule, 0, len(records))
+	first, _ := slices.BinarySearchFunc(e.stored, prefix, byName)
+	end := first
+	for end < len(e.stored) && strings.HasPrefix(e.stored[end].Name, prefix) {
+		end++
+	}
+	before, later := e.stored[first:end], e.stored[end:]
+	e.stored = append(make([]*rule, 0, first+len(records)+len(later)), e.stored[:first]...)
 	for _, record := range records {
 		old := findRule(before, record.Key)
 		r := old
@@ -98,6 +103,7 @@ func (e *Engine) load(ctx context.Context) error {
 				"rule", r.Name)
 		}
 	}
+	e.stored = append(e.stored, later...)
 	if err := e.install(ctx); err != nil {
 		return err
 	}

@@ -9,6 +9,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/shoalmq/shoal/internal/base/errs"
@@ -61,8 +62,8 @@ func (ban Ban) Normalise(now time.Time, lift bool) (Ban, error) {
 	return ban, nil
 }
 
-// active reports whether the ban has not ended.
-func (ban *Ban) active(now time.Time) bool { return ban.Until.IsZero() || now.Before(ban.Until) }
+// IsActive reports whether the ban has not ended.
+func (ban *Ban) IsActive(now time.Time) bool { return ban.Until.IsZero() || now.Before(ban.Until) }
 
 // Refusal returns the error for a banned client.
 func (ban *Ban) Refusal() *errs.Error {
@@ -111,6 +112,8 @@ type BanList struct {
 	mu   sync.RWMutex
 	all  map[banKey]Ban
 	bits map[int]int // number of bans by prefix length; IPv4 lengths are negative, see lengthOf
+	// sorted is the result of Sorted, or nil after a change. Each page of a list asks for it.
+	sorted atomic.Pointer[[]Ban]
 }
 
 // Change adds or removes a ban. If there is no room, it first removes bans that have ended, and
@@ -122,11 +125,11 @@ func (l *BanList) Change(ban Ban, lift bool, now time.Time) (found bool, swept [
 	old, found := l.all[key]
 	if lift {
 		l.remove(key)
-		return found && old.active(now), nil, nil
+		return found && old.IsActive(now), nil, nil
 	}
 	if !found && len(l.all) >= maxBans {
 		for k, b := range l.all {
-			if !b.active(now) {
+			if !b.IsActive(now) {
 				swept = append(swept, b)
 				l.remove(k)
 			}
@@ -150,6 +153,7 @@ func (l *BanList) remove(key banKey) {
 		return
 	}
 	delete(l.all, key)
+	l.sorted.Store(nil)
 	if key.kind != banForRange {
 		return
 	}
@@ -183,6 +187,7 @@ func (l *BanList) add(key banKey, ban Ban) {
 		l.bits = make(map[int]int)
 	}
 	l.all[key] = ban
+	l.sorted.Store(nil)
 	if key.kind == banForRange {
 		l.bits[lengthOf(key.addr)]++
 	}
@@ -201,6 +206,7 @@ func (l *BanList) Clear() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.all, l.bits = nil, nil
+	l.sorted.Store(nil)
 }
 
 // Find returns a ban that applies to one of the arguments, or nil. Empty names and an invalid
@@ -212,7 +218,7 @@ func (l *BanList) Find(clientID, principal string, addr netip.Addr, now time.Tim
 		return nil
 	}
 	look := func(key banKey) *Ban {
-		if b, ok := l.all[key]; ok && b.active(now) {
+		if b, ok := l.all[key]; ok && b.IsActive(now) {
 			return &b
 		}
 		return nil
@@ -238,20 +244,24 @@ func (l *BanList) Find(clientID, principal string, addr netip.Addr, now time.Tim
 	return nil
 }
 
-// List returns the bans that have not ended, in a fixed order.
+// List returns the bans of Sorted that have not ended.
 func (l *BanList) List(now time.Time) []Ban {
-	l.mu.RLock()
-	list := make([]Ban, 0, len(l.all))
-	for _, b := range l.all {
-		if b.active(now) {
-			list = append(list, b)
-		}
+	return slices.DeleteFunc(slices.Clone(l.Sorted()), func(b Ban) bool { return !b.IsActive(now) })
+}
+
+// Sorted returns the bans of Snapshot in a fixed order. The caller must not change the result.
+func (l *BanList) Sorted() []Ban {
+	if known := l.sorted.Load(); known != nil && *known != nil {
+		return *known
 	}
-	l.mu.RUnlock()
+	unknown := new([]Ban) // a change replaces it, so that an outdated result is not kept
+	l.sorted.Store(unknown)
+	list := l.Snapshot()
 	slices.SortFunc(list, func(x, y Ban) int {
 		return cmp.Or(cmp.Compare(x.ClientID, y.ClientID), cmp.Compare(x.Principal, y.Principal),
 			x.Address.Addr().Compare(y.Address.Addr()),
 			cmp.Compare(x.Address.Bits(), y.Address.Bits()))
 	})
+	l.sorted.CompareAndSwap(unknown, &list)
 	return list
 }

@@ -62,3 +62,19 @@ func TestFindBan(t *testing.T) {
 	require.NotNil(t, l.Find("", "", netip.MustParseAddr("192.0.2.2"), now))
 	require.Nil(t, l.Find("", "", netip.MustParseAddr("::1"), now))
 }
+
+// Each page of a list asks for all bans.
+func TestBansAreSortedOnceForEachChange(t *testing.T) {
+	var l BanList
+	a, b := Ban{ClientID: "a"}, Ban{ClientID: "b"}
+	l.Put(b)
+	require.Equal(t, []Ban{b}, l.Sorted())
+	require.Same(t, &l.Sorted()[0], &l.Sorted()[0])
+	l.Put(a)
+	require.Equal(t, []Ban{a, b}, l.Sorted())
+	_, _, err := l.Change(b, true, time.Now())
+	require.NoError(t, err)
+	require.Equal(t, []Ban{a}, l.Sorted())
+	l.Clear()
+	require.Empty(t, l.Sorted())
+}

@@ -169,7 +169,9 @@ func (s *Subscription) SetFilters(ctx context.Context, filters []string) error {
 	if err := checkFilters(filters); err != nil {
 		return err
 	}
-	wanted := slices.Compact(slices.Sorted(slices.Values(filters)))
+	wanted := slices.Clone(filters)
+	slices.Sort(wanted)
+	wanted = slices.Compact(wanted)
 	before := s.filters.Swap(&wanted)
 	if before != nil {
 		filters = without(wanted, *before)

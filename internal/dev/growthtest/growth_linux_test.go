@@ -23,6 +23,7 @@ import (
 
 var (
 	runs     = flag.Int("growth", 0, "measure each row, and take the least cost of so many `runs`")
+	scale    = flag.Int("scale", 1, "`factor` for the usual size of each row")
 	profiles = flag.String("profiles", "", "`directory` for a processor profile of each row")
 
 	server   = programtest.Binary{Name: "shoal", Main: profiled(program.Shoal)}
@@ -109,6 +110,7 @@ func TestGrowth(t *testing.T) {
 	}
 	var grown, compared []line
 	for _, row := range rows {
+		row.size *= *scale
 		t.Run(row.name, func(t *testing.T) {
 			usual, unit := costOf(t, "usual", row.work, row.size)
 			large, _ := costOf(t, "large", row.work, 10*row.size)

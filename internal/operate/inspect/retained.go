@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/shoalmq/shoal/internal/broker/admission"
 	"github.com/shoalmq/shoal/internal/broker/membership"
@@ -136,8 +137,7 @@ func (in *Inspector) DeleteRetained(ctx context.Context, filter string) (deleted
 func (in *Inspector) Bans(ctx context.Context, text string, p Paging) (Page[admission.Ban], error) {
 	return localPage(ctx, in, "bans", p, func(after string, p *part[admission.Ban]) {
 		wanted := newSearch(text)
-		bans := in.b.Bans()
-		p.Work += len(bans)
+		bans, now := in.b.BanList().Sorted(), time.Now()
 		first, found := slices.BinarySearchFunc(bans, after, func(b admission.Ban, key string) int {
 			return strings.Compare(banKey(&b), key)
 		})
@@ -146,11 +146,12 @@ func (in *Inspector) Bans(ctx context.Context, text string, p Paging) (Page[admi
 		}
 		for i := first; i < len(bans); i++ {
 			ban := &bans[i]
+			p.Work++
 			address := ""
 			if ban.Address.IsValid() {
 				address = ban.Address.String()
 			}
-			if wanted.in(ban.ClientID, ban.Principal, address, ban.Reason) &&
+			if ban.IsActive(now) && wanted.in(ban.ClientID, ban.Principal, address, ban.Reason) &&
 				!p.add(banKey(ban), ban, len(ban.Reason)) {
 				return
 			}
@@ -158,7 +159,7 @@ func (in *Inspector) Bans(ctx context.Context, text string, p Paging) (Page[admi
 	})
 }
 
-// banKey returns a key in the order of BanList.List. It is hexadecimal, because the names in a ban
+// banKey returns a key in the order of BanList.Sorted. It is hexadecimal, because the names in a ban
 // may be any bytes.
 func banKey(ban *admission.Ban) string {
 	addr := ban.Address.Addr()
