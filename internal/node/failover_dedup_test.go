@@ -13,6 +13,7 @@ import (
 	"github.com/shoalmq/shoal/internal/base/errs"
 	"github.com/shoalmq/shoal/internal/broker/engine"
 	"github.com/shoalmq/shoal/internal/broker/membership"
+	"github.com/shoalmq/shoal/internal/broker/reroute"
 	"github.com/shoalmq/shoal/internal/node/forward"
 	"github.com/shoalmq/shoal/internal/state/dedup"
 	"github.com/shoalmq/shoal/internal/state/fsm"
@@ -443,7 +444,7 @@ func receiveAsSuccessor(t *testing.T, n *testNode, id engine.MsgID, firstBatch u
 	t.Helper()
 	batch := batchOf(engine.RoutedFixture{
 		Packet: &packets.Publish{TopicName: "t", QoS: 1}, ID: id, Publisher: "p",
-		FailoverIndex: 5, SentAt: 5, FirstBatch: firstBatch,
+		Target: reroute.Target{FailoverIndex: 5, SentAt: 5, FirstBatch: firstBatch},
 	}.Build())
 	forward.StampBatch(batch, forward.BatchID{Index: 5})
 	n.machine().Receive("x", batch, func(err error) { require.NoError(t, err) })

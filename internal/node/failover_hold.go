@@ -6,6 +6,7 @@ import (
 	"github.com/shoalmq/shoal/internal/base/ack"
 	"github.com/shoalmq/shoal/internal/base/metrics"
 	"github.com/shoalmq/shoal/internal/broker/engine"
+	"github.com/shoalmq/shoal/internal/broker/reroute"
 	"github.com/shoalmq/shoal/internal/node/forward"
 	"github.com/shoalmq/shoal/internal/state/sequence"
 	core "github.com/shoalmq/shoal/internal/state/session"
@@ -22,7 +23,7 @@ type heldMessage struct {
 	firstBatch uint64
 	wait       *ack.Pending
 	// seenBy are the ClientIDs of sessions that have already received the message; see
-	// engine.FailoverTarget.
+	// reroute.Target.
 	seenBy []string
 	// group is the shared group that the message is for; "" if it is for other subscriptions.
 	group string
@@ -51,8 +52,8 @@ func inOrder(held []heldMessage) []heldMessage {
 }
 
 // target returns which sessions get the message.
-func (h *heldMessage) target() engine.FailoverTarget {
-	return engine.FailoverTarget{
+func (h *heldMessage) target() reroute.Target {
+	return reroute.Target{
 		FailoverIndex: h.failoverIndex, SentAt: h.sentAt, FirstBatch: h.firstBatch,
 		SeenBy:   h.seenBy,
 		HeldBack: !h.returned,

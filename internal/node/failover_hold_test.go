@@ -12,6 +12,7 @@ import (
 	"github.com/shoalmq/shoal/internal/base/codec"
 	"github.com/shoalmq/shoal/internal/broker/engine"
 	"github.com/shoalmq/shoal/internal/broker/membership"
+	"github.com/shoalmq/shoal/internal/broker/reroute"
 	"github.com/shoalmq/shoal/internal/node/forward"
 	"github.com/shoalmq/shoal/internal/state/fsm"
 	core "github.com/shoalmq/shoal/internal/state/session"
@@ -42,7 +43,7 @@ func TestHeldMessagesStayInOrder(t *testing.T) {
 		sub, err := n.b.Internals().ParseSubscription(&packets.Subscription{TopicFilter: "t", QoS: 1}, nil)
 		require.NoError(t, err)
 		*sub.Internals().S = s
-		*s.Internals().FailoverIndex = 9
+		*s.Internals().Failovers = reroute.HistoryOf(&fsm.Placement{FailoverIndex: 9})
 		_, err = s.Internals().Subscribe(sub)
 		require.NoError(t, err)
 		var hold func(payload string, returned bool)

@@ -16,6 +16,7 @@ import (
 	"github.com/shoalmq/shoal/internal/base/errs"
 	"github.com/shoalmq/shoal/internal/broker/engine"
 	"github.com/shoalmq/shoal/internal/broker/membership"
+	"github.com/shoalmq/shoal/internal/broker/reroute"
 	"github.com/shoalmq/shoal/internal/node/forward"
 	"github.com/shoalmq/shoal/internal/state/fsm"
 	"github.com/shoalmq/shoal/packets"
@@ -217,9 +218,7 @@ func (m *orderModel) accept(node string) {
 		require.NoError(m.t, err)
 		for id, s := range m.sessions {
 			if o := m.State().Placement(id); o.Owner == node {
-				m.arrive(s, number, engine.RoutedFixture{
-					Packet: &came.Packet, SenderIndex: index, FailoverIndex: came.FailoverIndex, SentAt: came.SentAt,
-				}.Build(), engine.SessionFixture{ClientID: id, FailoverIndex: o.FailoverIndex, EarlierFailovers: o.EarlierFailovers}.Build())
+				m.arrive(s, id, number, index, &came.Target, reroute.HistoryOf(o))
 			}
 		}
 	}
@@ -227,16 +226,18 @@ func (m *orderModel) accept(node string) {
 }
 
 // arrive decides as the broker does whether a session gets a message; see Session.wasSeen.
-func (m *orderModel) arrive(s *modelSession, number int, r *engine.Routed, at *engine.Session) {
+func (m *orderModel) arrive(s *modelSession, id string, number int, senderIndex uint64,
+	to *reroute.Target, history reroute.History,
+) {
 	switch {
-	case (*r.Internals().FailoverIndex != 0 && !r.Internals().IsFor(at)) || r.Internals().Precedes(at) || s.seen[number]:
+	case to.IsSet() && !to.Includes(id, history), !to.IsSet() && history.IsUnknownAt(senderIndex), s.seen[number]:
 		return
-	case *r.Internals().FailoverIndex != 0 && number <= s.watermark:
-		m.logf("  %s takes %d for one that it has had", at.ClientID(), number)
+	case to.IsSet() && number <= s.watermark:
+		m.logf("  %s takes %d for one that it has had", id, number)
 		return
 	}
 	s.got = append(s.got, number)
-	if *r.Internals().FailoverIndex != 0 {
+	if to.IsSet() {
 		s.seen[number] = true
 	}
 }

@@ -135,21 +135,20 @@ func TestSeenSetOfARestoredSessionIsFreedInTime(t *testing.T) {
 		n.Spawn(n.b.Sessions().Internals().RunTimers)
 		lockSession(s)
 		for i := range uint64(1000) {
-			s.Internals().MarkSeen(&core.Entry{Msg: &core.Message{ID: engine.MsgID{Number: i}}})
+			s.Internals().MarkRestored(&core.Entry{Msg: &core.Message{ID: engine.MsgID{Number: i}, Publisher: "p"}})
 		}
-		*s.Internals().Watermarks() = map[engine.Stream]uint64{{Origin: 1, Publisher: "p"}: 3}
 		unlockSession(s)
 		time.Sleep(dedup.RerouteTimeout / 2)
 		lockSession(later)
-		later.Internals().MarkSeen(&core.Entry{Msg: &core.Message{ID: engine.MsgID{Number: 1}}})
+		later.Internals().MarkRestored(&core.Entry{Msg: &core.Message{ID: engine.MsgID{Number: 1}, Publisher: "p"}})
 		unlockSession(later)
 		seen := func(s *engine.Session) int {
 			synctest.Wait()
 			lockSession(s)
 			defer unlockSession(s)
-			return len(s.Internals().Seen()) + len(*s.Internals().Watermarks())
+			return s.Internals().Seen().Len()
 		}
-		require.Equal(t, 1001, seen(s))
+		require.Equal(t, 1000, seen(s))
 		time.Sleep(dedup.RerouteTimeout/2 + time.Second)
 		require.Zero(t, seen(s))
 		require.Equal(t, 1, seen(later))

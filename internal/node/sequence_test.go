@@ -13,6 +13,7 @@ import (
 	"github.com/shoalmq/shoal/internal/base/errs"
 	"github.com/shoalmq/shoal/internal/broker/engine"
 	"github.com/shoalmq/shoal/internal/broker/membership"
+	"github.com/shoalmq/shoal/internal/broker/reroute"
 	"github.com/shoalmq/shoal/internal/node/forward"
 	"github.com/shoalmq/shoal/internal/state/fsm"
 	"github.com/shoalmq/shoal/internal/state/record"
@@ -125,14 +126,14 @@ func TestSuccessorLearnsOfAFailedSequence(t *testing.T) {
 // get it.
 func TestSuccessorLearnsOfFailedSequencesBeforeItOffers(t *testing.T) {
 	h := newOwnerWithStore(t)
-	*h.s.Internals().FailoverIndex = 9
+	*h.s.Internals().Failovers = reroute.HistoryOf(&fsm.Placement{FailoverIndex: 9})
 	h.failovers.advance(9)
 	h.register(h.s)
 	h.State().Facts().Placements["m"] = &fsm.Placement{Node: "x", Owner: "self", Epoch: 2}
 	propagateRoutes(h.testNode)
 	arrive := sync.OnceFunc(func() {
 		batch := batchOf(engine.RoutedFixture{
-			Packet: &packets.Publish{TopicName: "t", QoS: 1}, Publisher: "p", FailoverIndex: 9,
+			Packet: &packets.Publish{TopicName: "t", QoS: 1}, Publisher: "p", Target: reroute.Target{FailoverIndex: 9},
 			ID: engine.MsgID{Origin: 4, Number: 100}, Sequence: sequence.ID{Origin: 4, Number: 1}, SequenceFailed: true,
 		}.Build())
 		forward.StampBatch(batch, forward.BatchID{Index: 9, Number: 1})

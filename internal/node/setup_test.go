@@ -16,6 +16,7 @@ import (
 	"github.com/shoalmq/shoal/internal/base/outbox"
 	"github.com/shoalmq/shoal/internal/broker/engine"
 	"github.com/shoalmq/shoal/internal/broker/membership"
+	"github.com/shoalmq/shoal/internal/broker/reroute"
 	"github.com/shoalmq/shoal/internal/node/forward"
 	"github.com/shoalmq/shoal/internal/node/replication"
 	"github.com/shoalmq/shoal/internal/state/fsm"
@@ -236,7 +237,7 @@ func (s *testNode) receivesBack(index, number, failoverIndex, sent uint64) {
 		Packet: &packets.Publish{TopicName: "t", QoS: 1}, ID: engine.MsgID{Origin: 4, Number: number},
 		Publisher: "p",
 	}.Build()
-	*r.Internals().FailoverIndex, *r.Internals().SentAt = failoverIndex, sent
+	r.LimitToRestored(reroute.Target{FailoverIndex: failoverIndex, SentAt: sent})
 	b := batchOf(r)
 	forward.StampBatch(b, forward.BatchID{Index: index})
 	s.machine().Receive("x", b, func(err error) { require.NoError(s.t, err) })

@@ -105,6 +105,6 @@ func TestUnreadSessionRemembersMessagesOnlyIfACopyCanCome(t *testing.T) {
 		stopExpiry(s)
 
 		require.Equal(t, 1, s.Queue().Len())
-		require.Len(t, s.Internals().Seen(), remembered)
+		require.Equal(t, remembered, s.Internals().Seen().Len())
 	}
 }

@@ -22,6 +22,7 @@ import (
 	"github.com/shoalmq/shoal/internal/base/sorted"
 	"github.com/shoalmq/shoal/internal/base/syncx"
 	"github.com/shoalmq/shoal/internal/broker/admission"
+	"github.com/shoalmq/shoal/internal/broker/listlimit"
 	"github.com/shoalmq/shoal/internal/broker/quota"
 	"github.com/shoalmq/shoal/internal/broker/recheck"
 	"github.com/shoalmq/shoal/internal/broker/reserved"
@@ -267,7 +268,7 @@ func New(cfg Config) *Broker {
 	b.waker = syncx.NewSetBatcher[string]()
 	b.retainedStore.Init(&b.totals.Accounts, b.Nano, b.clockReliable)
 	b.sessions.init(b)
-	b.broadcasts.init(b.listLimit())
+	b.broadcasts.init(listlimit.New(&b.totals.Accounts, b.listLimit()))
 	b.initEvents()
 	b.totals.Init()
 	b.totals.debtors = syncx.NewSetBatcher[*quota.Account]()

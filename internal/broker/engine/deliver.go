@@ -89,21 +89,9 @@ func (b *Broker) deliver(batch *Batch, sub *Subscription, qos packets.QoS, rap b
 		b.traceDelivery(batch, sub, qos, false)
 		return false
 	}
-	if r.failoverIndex != 0 && (!r.isFor(sub.s) || r.isEarlierThan(sub)) {
-		return false // the session has already had the message, or must not get this copy
-	}
 	qos = b.cfg.Compatibility.outgoing(qos, r.QoS()) // [MQTT-3.8.4-8]
-	if r.precedes(sub.s) && share == "" {
-		// this applies to QoS 0 as well, since the client may have got it from the failed node
-		return false
-	}
-	if r.seen && share == "" && (qos == 0 || sub.local != nil) {
-		return false
-	}
-	if qos == 0 && r.origin != nil && r.origin.Will != 0 && r.origin.Again != 0 {
-		// The client may have had the will; see Node.BeginWill. Then its group has had the will,
-		// too.
-		return share != "" && sub.connected()
+	if isCopy, taken := r.isCopy(sub, qos, share); isCopy {
+		return taken
 	}
 	if r.hasExpired() && (qos == 0 || sub.local != nil) { // the queue of a session checks it, too
 		return b.dropExpired(r, sub)
@@ -437,13 +425,13 @@ func (s *Session) isDuplicate(batch *Batch, e *core.Entry, filter string) bool {
 		s.recordDuplicate(e.Msg.ID)
 		return true
 	}
-	if r.failoverIndex != 0 || r.possiblyDelivered {
+	if r.target.IsSet() || r.possiblyDelivered {
 		// The failed node may have sent the message to the client without telling any other node.
 		// That is only possible at QoS 1, since QoS 2 messages are stored before they are sent.
 		e.PossiblyDelivered = e.QoS == 1
 	}
 	s.forgetSeen(batch.nano)
-	return !s.phase.collects() && s.wasSeen(r, e) && !s.isForFurtherSubscription(e, filter)
+	return !s.phase.collects() && s.wasSeen(r, e, filter)
 }
 
 // take puts the message into the queue, or, depending on the phase, into a list of collected
@@ -498,7 +486,7 @@ func (s *Session) take(batch *Batch, sub *Subscription, e *core.Entry, filter st
 		}
 	}
 	if r.isFromFailedNode() {
-		s.markSeenFor(e, filter)
+		s.markSeen(e, filter)
 	}
 	if s.stores(e) {
 		r.storeFor(s)

@@ -106,7 +106,7 @@ func (b *Broker) isForManyAbsent(m *core.Message) bool {
 // isDroppedOffline reports whether it counts as a drop that an absent client does not get the
 // message.
 func (r *Routed) isDroppedOffline() bool {
-	return !isSys(r.packet.TopicName) && r.failoverIndex == 0 && !r.seen
+	return !isSys(r.packet.TopicName) && !r.target.IsSet() && !r.seen
 }
 
 // wakeFor adds the subscriptions of one session to batch.woken. A message that the session would

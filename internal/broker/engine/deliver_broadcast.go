@@ -9,8 +9,8 @@ import (
 	"time"
 
 	"github.com/shoalmq/shoal/internal/base/ack"
-	"github.com/shoalmq/shoal/internal/base/memory"
 	"github.com/shoalmq/shoal/internal/base/syncx"
+	"github.com/shoalmq/shoal/internal/broker/listlimit"
 	"github.com/shoalmq/shoal/internal/state/broadcast"
 	"github.com/shoalmq/shoal/internal/state/dedup"
 	"github.com/shoalmq/shoal/internal/state/fsm"
@@ -31,26 +31,20 @@ const (
 	// A portion is the sessions that are woken for one commit. Other changes wait for that commit,
 	// so a portion ends after so many sessions, or when these have taken so many broadcasts.
 	portionSessions, portionEntries = 2048, 16384
-	// maxOpenBytes limits the memory of the open broadcasts. Store.Throttle cannot slow their
-	// publishers down, because their entries have not reached the store.
-	maxOpenBytes = 32 << 20
 )
 
 // broadcasts has the list of this node.
 type broadcasts struct {
 	// mu is held for reading while a session takes broadcasts or moves its subscriptions. It is
 	// taken after the lock of that session, and before Sessions.mu.
-	mu           sync.RWMutex
-	list         broadcast.List
-	last         atomic.Uint64 // the position after all broadcasts so far
-	index        uint64        // the membership index of the last InheritBroadcasts
-	indexedAt    time.Time     // when that was
-	open         map[*broadcast.Broadcast]*openBroadcast
-	openBytes    int
-	stored       map[core.ID]struct{}   // the messages that the store has
-	tenants      map[string]*storedSize // of those messages
-	limit, spare int                    // of their memory; spare is negative beyond the limit
-	room         syncx.Broadcast        // openBytes or a storedSize has fallen
+	mu        sync.RWMutex
+	list      broadcast.List
+	last      atomic.Uint64 // the position after all broadcasts so far
+	index     uint64        // the membership index of the last InheritBroadcasts
+	indexedAt time.Time     // when that was
+	open      map[*broadcast.Broadcast]*openBroadcast
+	budget    *listlimit.Budget
+	room      syncx.Broadcast // the budget has more room
 
 	reviewed uint64 // the last number that passDenied has seen; only its goroutine uses it
 
@@ -72,13 +66,10 @@ type broadcasts struct {
 	unpositioned, positioned atomic.Uint64
 }
 
-func (q *broadcasts) init(limit int) {
-	q.limit = limit
-	q.spare = limit
+func (q *broadcasts) init(budget *listlimit.Budget) {
+	q.budget = budget
 	q.last.Store(broadcast.First)
 	q.open = make(map[*broadcast.Broadcast]*openBroadcast)
-	q.stored = make(map[core.ID]struct{})
-	q.tenants = make(map[string]*storedSize)
 	q.toStore = syncx.NewBatcher[*openBroadcast]()
 	q.toTell = syncx.NewBatcher[*openBroadcast]()
 	q.lost = syncx.NewBatcher[loss]()
@@ -98,12 +89,6 @@ type openBroadcast struct {
 	evicted  func() bool
 }
 
-// memoryOf returns about how much memory a message takes in the list.
-func memoryOf(m *core.Message) int { return 512 + m.Memory() }
-
-// memory is memoryOf with what an open broadcast needs besides, such as a goroutine.
-func (o *openBroadcast) memory() int { return 4<<10 + o.Msg.Memory() }
-
 // WasDeferred reports whether the message is a broadcast whose sessions are woken in portions.
 func (r *Routed) WasDeferred() bool { return r.wasDeferred }
 
@@ -120,7 +105,7 @@ func (batch *Batch) mayDefer() bool {
 func (q *broadcasts) hasRoomToOpen() bool {
 	q.mu.RLock()
 	defer q.mu.RUnlock()
-	return q.openBytes < memory.Buffer(maxOpenBytes)
+	return q.budget.MayOpen()
 }
 
 // deferForAbsent adds the routed message to the list. adopted is the result of adoptionFor.
@@ -140,7 +125,7 @@ func (batch *Batch) deferForAbsent(adopted <-chan struct{}) {
 	q.list.Add(o.Broadcast)
 	q.sizes.reset()
 	r.takers++
-	r.lacksRoom = stores && q.lacksRoom(o.Msg)
+	r.lacksRoom = stores && q.budget.LacksRoom(o.Msg)
 	finish := func(packets.ReasonCode) {}
 	if r.packet.QoS > 0 && (r.durability != ack.DurabilityMemory || r.lacksRoom || !stores) {
 		r.Pending().Add()
@@ -153,7 +138,7 @@ func (batch *Batch) deferForAbsent(adopted <-chan struct{}) {
 		return
 	}
 	q.open[o.Broadcast] = o
-	q.openBytes += o.memory()
+	q.budget.Open(o.Msg)
 	if stores {
 		r.toStore = o // see routeLocal
 		return
@@ -168,17 +153,17 @@ func (b *Broker) newBroadcast(r *Routed) *broadcast.Broadcast {
 	q := &b.broadcasts
 	bc := &broadcast.Broadcast{
 		Key: broadcast.Key{Number: q.last.Add(1)}, Msg: r.Message(), Index: q.index,
-		ReroutedAt: r.failoverIndex, SentAt: r.sentAt, FirstBatch: r.firstBatch,
-		Except: slices.Clone(r.seenBy), RightsEpoch: packets.Some(b.rightsEpoch()),
+		ReroutedAt: r.target.FailoverIndex, SentAt: r.target.SentAt, FirstBatch: r.target.FirstBatch,
+		Except: slices.Clone(r.target.SeenBy), RightsEpoch: packets.Some(b.rightsEpoch()),
 	}
 	switch {
-	case r.heldBack:
-		bc.SentAt = r.failoverIndex
-	case r.failoverIndex == 0 && r.senderIndex != 0: // see Routed.precedes
+	case r.target.HeldBack:
+		bc.SentAt = r.target.FailoverIndex
+	case !r.target.IsSet() && r.senderIndex != 0: // see History.IsUnknownAt
 		bc.Index = min(q.index, r.senderIndex)
-	case r.failoverIndex != 0 &&
-		b.cluster.State().FailuresAfter(r.failoverIndex) >= fsm.MaxFailures:
-		bc.ReroutedAt = 0 // the sessions may have forgotten that failover; see Routed.isFor
+	case r.target.IsSet() &&
+		b.cluster.State().FailuresAfter(r.target.FailoverIndex) >= fsm.MaxFailures:
+		bc.ReroutedAt = 0 // the sessions may have forgotten that failover; see Target.Includes
 	}
 	if o := r.origin; o != nil {
 		had := b.cluster.State().Delivered.SessionsWith(bc.Msg.Publisher, o)
@@ -231,15 +216,15 @@ func (b *Broker) closeBroadcast(o *openBroadcast, isStored bool) {
 	q := &b.broadcasts
 	q.mu.Lock()
 	delete(q.open, o.Broadcast)
-	q.openBytes -= o.memory()
+	q.budget.Close(o.Msg)
 	q.room.WakeAll()
 	copies := q.list.Copies(o.Msg.ID) // none after an eviction
 	if isStored && slices.Contains(copies, o.Broadcast) {
-		b.markStored(o.Msg)
-	} else if !q.isStored(o.Msg) && !slices.ContainsFunc(copies, q.isOpen) {
-		b.forgetMessage(o.Msg)
+		q.markStored(o.Msg)
+	} else if !q.budget.IsStored(o.Msg) && !slices.ContainsFunc(copies, q.isOpen) {
+		q.forgetMessage(o.Msg)
 	}
-	waits := isStored && q.lacksRoom(o.Msg)
+	waits := isStored && q.budget.LacksRoom(o.Msg)
 	q.mu.Unlock()
 	if o.evicted() || b.life.Err() != nil {
 		o.wait.Fail(packets.ServerUnavailable) // the next owner of some sessions lacks the message

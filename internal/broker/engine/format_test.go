@@ -11,6 +11,7 @@ import (
 
 	"github.com/shoalmq/shoal/internal/base/ack"
 	"github.com/shoalmq/shoal/internal/base/codec"
+	"github.com/shoalmq/shoal/internal/broker/reroute"
 	"github.com/shoalmq/shoal/internal/broker/rights"
 	"github.com/shoalmq/shoal/internal/state/broadcast"
 	"github.com/shoalmq/shoal/internal/state/cursor"
@@ -181,8 +182,8 @@ func formatOfForwarded(t *testing.T, f *formattest.File) {
 			Properties: *m.Properties,
 		},
 		publisher: m.Publisher, id: m.ID, expires: m.Expires, origin: m.Origin,
-		sequence: sequence.ID{Number: 401}, durability: ack.DurabilityFsync, failoverIndex: 402,
-		sentAt: 403, firstBatch: 404, seenBy: []string{"a", "b"}, possiblyDelivered: true,
+		sequence: sequence.ID{Number: 401}, durability: ack.DurabilityFsync, possiblyDelivered: true,
+		target:     reroute.Target{FailoverIndex: 402, SentAt: 403, FirstBatch: 404, SeenBy: []string{"a", "b"}},
 		groupsOnly: true, fromEnded: true, sequenceFailed: true,
 		arrived: formattest.Timed().ArrivedAt(),
 	}, "g1", "g2"))

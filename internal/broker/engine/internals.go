@@ -10,6 +10,7 @@ import (
 	"github.com/shoalmq/shoal/internal/base/outbox"
 	"github.com/shoalmq/shoal/internal/base/sorted"
 	"github.com/shoalmq/shoal/internal/base/syncx"
+	"github.com/shoalmq/shoal/internal/broker/reroute"
 	"github.com/shoalmq/shoal/internal/state/dedup"
 	"github.com/shoalmq/shoal/internal/state/fsm"
 	"github.com/shoalmq/shoal/internal/state/sequence"
@@ -47,9 +48,8 @@ type SessionInternals struct {
 	Duplicates              func() *[]MsgID
 	PhaseData               func() *PhaseData
 	Changes                 *any
-	FailoverIndex           *uint64
-	Seen                    func() map[MsgID]struct{}
-	Watermarks              func() *map[Stream]uint64
+	Failovers               *reroute.History
+	Seen                    func() *reroute.Seen
 	LastTransferred         *uint64
 	Fence                   *kv.Fence
 	Move                    func() **pendingMove
@@ -61,7 +61,7 @@ type SessionInternals struct {
 	MarkEnded               func() (cleanUp func())
 	IsQuiescent             func() bool
 	ProposeEnd              func(held uint64)
-	MarkSeen                func(e *core.Entry)
+	MarkRestored            func(e *core.Entry)
 	Collect                 func(e core.Entry, filter string, o *core.Origin)
 	RecordDuplicate         func(id MsgID)
 	ForgetEarlierDeliveries func()
@@ -102,9 +102,8 @@ func (s *Session) Internals() SessionInternals {
 		Duplicates:              func() *[]MsgID { return &s.ensureExtras().duplicates },
 		PhaseData:               func() *PhaseData { return &s.ensureExtras().PhaseData },
 		Changes:                 &s.changes,
-		FailoverIndex:           &s.failoverIndex,
-		Seen:                    func() map[MsgID]struct{} { return s.readExtras().seen },
-		Watermarks:              func() *map[Stream]uint64 { return &s.ensureExtras().watermarks },
+		Failovers:               &s.failovers,
+		Seen:                    func() *reroute.Seen { return s.readExtras().seen },
 		LastTransferred:         &s.lastTransferred,
 		Fence:                   &s.fence,
 		Move:                    func() **pendingMove { return &s.ensureExtras().move },
@@ -116,7 +115,7 @@ func (s *Session) Internals() SessionInternals {
 		MarkEnded:               s.markEnded,
 		IsQuiescent:             s.isQuiescent,
 		ProposeEnd:              s.proposeEnd,
-		MarkSeen:                s.markSeen,
+		MarkRestored:            s.markRestored,
 		Collect:                 s.collect,
 		RecordDuplicate:         s.recordDuplicate,
 		ForgetEarlierDeliveries: s.forgetEarlierDeliveries,
@@ -326,15 +325,11 @@ type RoutedInternals struct {
 	Joins             *bool
 	LeaseEpoch        *uint64
 	Origin            **core.Origin
-	FailoverIndex     *uint64
-	SentAt            *uint64
 	RoutedIndex       *uint64
 	PossiblyDelivered *bool
 	GroupsOnly        *bool
 	FromEnded         *bool
 	Begin             func(p *packets.Publish, publisher string, from *Session, batch *Batch)
-	IsFor             func(s *Session) bool
-	Precedes          func(s *Session) bool
 	BeginAgain        func(p *packets.Publish, m *core.Message, nano int64)
 }
 
@@ -345,15 +340,11 @@ func (r *Routed) Internals() RoutedInternals {
 		Joins:             &r.joins,
 		LeaseEpoch:        &r.leaseEpoch,
 		Origin:            &r.origin,
-		FailoverIndex:     &r.failoverIndex,
-		SentAt:            &r.sentAt,
 		RoutedIndex:       &r.routedIndex,
 		PossiblyDelivered: &r.possiblyDelivered,
 		GroupsOnly:        &r.groupsOnly,
 		FromEnded:         &r.fromEnded,
 		Begin:             r.begin,
-		IsFor:             r.isFor,
-		Precedes:          r.precedes,
 		BeginAgain:        r.beginAgain,
 	}
 }
@@ -539,9 +530,7 @@ type RoutedFixture struct {
 	Expires           int64
 	Durability        ack.Durability
 	Origin            *core.Origin
-	FailoverIndex     uint64
-	SentAt            uint64
-	FirstBatch        uint64
+	Target            reroute.Target
 	SenderIndex       uint64
 	PossiblyDelivered bool
 	GroupsOnly        bool
@@ -558,29 +547,11 @@ func (f RoutedFixture) Build() *Routed {
 		expires:           f.Expires,
 		durability:        f.Durability,
 		origin:            f.Origin,
-		failoverIndex:     f.FailoverIndex,
-		sentAt:            f.SentAt,
-		firstBatch:        f.FirstBatch,
+		target:            f.Target,
 		senderIndex:       f.SenderIndex,
 		possiblyDelivered: f.PossiblyDelivered,
 		groupsOnly:        f.GroupsOnly,
 		sequenceFailed:    f.SequenceFailed,
-	}
-}
-
-// SessionFixture has the fields of a Session that tests set.
-type SessionFixture struct {
-	ClientID         string
-	FailoverIndex    uint64
-	EarlierFailovers []uint64
-}
-
-// Build is for tests only.
-func (f SessionFixture) Build() *Session {
-	return &Session{
-		clientID:         f.ClientID,
-		failoverIndex:    f.FailoverIndex,
-		earlierFailovers: &f.EarlierFailovers,
 	}
 }
 

@@ -3,7 +3,6 @@ package engine
 import (
 	"cmp"
 	"context"
-	"maps"
 	"math"
 	"slices"
 	"time"
@@ -11,23 +10,17 @@ import (
 	"github.com/shoalmq/shoal/internal/base/memory"
 	"github.com/shoalmq/shoal/internal/base/metrics"
 	"github.com/shoalmq/shoal/internal/base/syncx"
+	"github.com/shoalmq/shoal/internal/broker/listlimit"
 	"github.com/shoalmq/shoal/internal/broker/quota"
-	"github.com/shoalmq/shoal/internal/broker/tenancy"
 	"github.com/shoalmq/shoal/internal/state/broadcast"
 	"github.com/shoalmq/shoal/internal/state/dedup"
 	core "github.com/shoalmq/shoal/internal/state/session"
 	"github.com/shoalmq/shoal/packets"
 )
 
-// The stored broadcasts of a tenant count as one of its queues, together with those that sessions
-// have taken (quota.Part). So do those of no tenant. All lists together have a limit of memory.
-// Beyond it, the sessions take the oldest broadcasts of the longest list. At twice the limit, the
-// publishers of the long lists wait for that.
+// This file keeps the list of broadcasts within the limits that package listlimit states.
 
 const (
-	maxListBytes = 64 << 20
-	// maxListFailovers limits the failovers that sessions must remember because of the list.
-	maxListFailovers = 32
 	// reviewInterval is the least time after which a list that has not grown is reviewed again.
 	reviewInterval = 10 * time.Second
 	// listPrefix and a tenant stand for a list among the ClientIDs of queues.
@@ -38,90 +31,43 @@ func (b *Broker) listLimit() int {
 	if b.sleepsAtOnce() {
 		return 10 << 10
 	}
-	return memory.Buffer(maxListBytes)
-}
-
-// storedSize is the size of the stored broadcasts of one tenant.
-type storedSize struct {
-	account *quota.Account
-	queue   quota.Size
-	memory  int
-}
-
-func tenantOf(m *core.Message) string {
-	tenant, _ := tenancy.Split(m.TopicName)
-	return tenant
+	return memory.Buffer(listlimit.MaxBytes)
 }
 
 // The caller holds broadcasts.mu for the functions down to admitBroadcast.
 
-func (q *broadcasts) isStored(m *core.Message) bool {
-	_, stored := q.stored[m.ID]
-	return stored
-}
-
 // markStored records that the store has a message of the list.
-func (b *Broker) markStored(m *core.Message) {
-	if q := &b.broadcasts; !q.isStored(m) {
-		q.stored[m.ID] = struct{}{}
-		b.countStored(m, 1)
+func (q *broadcasts) markStored(m *core.Message) {
+	if q.budget.Store(m) {
 		syncx.Notify(q.changed)
 	}
 }
 
 // forgetMessage removes all copies of a message from the list in memory.
-func (b *Broker) forgetMessage(m *core.Message) {
-	q := &b.broadcasts
+func (q *broadcasts) forgetMessage(m *core.Message) {
 	for _, bc := range q.list.Copies(m.ID) {
 		q.list.Remove(m.ID, bc.Key)
 	}
 	q.sizes.reset()
-	if q.isStored(m) {
-		delete(q.stored, m.ID)
-		b.countStored(m, -1)
+	if q.budget.Forget(m) {
 		q.room.WakeAll()
 	}
-}
-
-// countStored counts one more message, or one less.
-func (b *Broker) countStored(m *core.Message, n int) {
-	q := &b.broadcasts
-	size := q.tenants[tenantOf(m)]
-	if size == nil {
-		size = &storedSize{account: b.totals.Open(tenantOf(m))}
-		q.tenants[size.account.Tenant()] = size
-	}
-	size.queue = size.queue.Plus(quota.Size{Len: n, Bytes: n * m.Cost()})
-	size.account.ResizeList(int64(size.queue.Bytes))
-	size.memory += n * memoryOf(m)
-	q.spare -= n * memoryOf(m)
-	if size.queue.Len == 0 {
-		b.totals.Close(size.account)
-		delete(q.tenants, tenantOf(m))
-	}
-}
-
-// lacksRoom reports whether the publisher of a message must wait.
-func (q *broadcasts) lacksRoom(m *core.Message) bool {
-	size := q.tenants[tenantOf(m)]
-	return q.openBytes >= memory.Buffer(maxOpenBytes) ||
-		size != nil && q.spare < -q.limit && size.memory > q.limit/len(q.tenants)
 }
 
 // admitBroadcast reports whether the limits allow the routed message in the list. If not, the
 // sessions in Sessions.absent lose it.
 func (b *Broker) admitBroadcast(r *Routed) bool {
 	q, m := &b.broadcasts, r.Message()
-	account := b.totals.Open(tenantOf(m))
+	account := b.totals.Open(listlimit.TenantOf(m))
 	defer b.totals.Close(account)
 	cost := int64(m.Cost())
-	denier, borrows := account.Denier(cmp.Or(q.tenants[tenantOf(m)], new(storedSize)).queue, cost)
+	denier, borrows := account.Denier(q.budget.Queue(account.Tenant()), cost)
 	switch {
 	case denier != nil:
 		denier.Refuse(quota.QueuedBytes)
 		b.loseAtLimit(r, causeOf(denier))
 		return false
-	case r.packet.QoS == 0 && q.lacksRoom(m): // its publisher waits for nothing
+	case r.packet.QoS == 0 && q.budget.LacksRoom(m): // its publisher waits for nothing
 		b.loseRouted(r, metrics.DropOffline, cause{})
 		return false
 	case borrows:
@@ -144,7 +90,7 @@ func (b *Broker) answerBroadcast(o *openBroadcast, waits bool) {
 
 func (b *Broker) awaitListRoom(ctx context.Context, m *core.Message) {
 	q := &b.broadcasts
-	hasRoom := func() bool { return !q.lacksRoom(m) }
+	hasRoom := func() bool { return !q.budget.LacksRoom(m) }
 	_ = q.room.Until(ctx, &q.mu, hasRoom) // the list has m in any case
 }
 
@@ -155,11 +101,11 @@ func (b *Broker) listQueues() map[string]quota.ClientQueue {
 	defer q.mu.RUnlock()
 	queues := make(map[string]quota.ClientQueue)
 	for _, bc := range q.list.All() {
-		tenant := tenantOf(bc.Msg)
-		if size := q.tenants[tenant]; size != nil {
+		tenant := listlimit.TenantOf(bc.Msg)
+		if size := q.budget.Queue(tenant); size.Len > 0 {
 			queues[tenant] = quota.ClientQueue{
 				ClientID: listPrefix + tenant,
-				Bytes:    int64(size.queue.Bytes), Messages: size.queue.Len,
+				Bytes:    int64(size.Bytes), Messages: size.Len,
 				Oldest: core.Earlier(queues[tenant].Oldest, bc.Msg.ArrivedAt()),
 			}
 		}
@@ -167,12 +113,11 @@ func (b *Broker) listQueues() map[string]quota.ClientQueue {
 	return queues
 }
 
-// storedBroadcasts returns those of all tenants, the oldest first, and broadcasts.index.
-func (b *Broker) storedBroadcasts() (list []*broadcast.Broadcast, index uint64) {
-	q := &b.broadcasts
+// stored returns the stored broadcasts of all tenants, the oldest first, and broadcasts.index.
+func (q *broadcasts) stored() (list []*broadcast.Broadcast, index uint64) {
 	q.mu.RLock()
 	list = slices.DeleteFunc(q.list.All(), func(bc *broadcast.Broadcast) bool {
-		return !q.isStored(bc.Msg)
+		return !q.budget.IsStored(bc.Msg)
 	})
 	index = q.index
 	q.mu.RUnlock()
@@ -181,19 +126,6 @@ func (b *Broker) storedBroadcasts() (list []*broadcast.Broadcast, index uint64) 
 			cmp.Compare(x.Number, y.Number))
 	})
 	return list, index
-}
-
-// oldestOf returns the oldest messages of a tenant, until they have some bytes together.
-func oldestOf(list []*broadcast.Broadcast, tenant string, bytes int, size func(*core.Message) int,
-) map[core.ID]bool {
-	oldest := make(map[core.ID]bool)
-	for _, bc := range list {
-		if bytes > 0 && tenantOf(bc.Msg) == tenant && !oldest[bc.Msg.ID] {
-			oldest[bc.Msg.ID] = true
-			bytes -= size(bc.Msg)
-		}
-	}
-	return oldest
 }
 
 // dropListed is dropUnsent for the list of a tenant and the parts of its sessions. It makes all of
@@ -216,8 +148,8 @@ func (b *Broker) dropListed(ctx context.Context, tenant string, bytes int64, why
 
 // dropBroadcasts drops the oldest broadcasts in the list of a tenant.
 func (b *Broker) dropBroadcasts(tenant string, bytes int64, why cause) {
-	list, index := b.storedBroadcasts()
-	oldest := oldestOf(list, tenant, int(bytes), (*core.Message).Cost)
+	list, index := b.broadcasts.stored()
+	oldest := listlimit.Oldest(list, tenant, int(bytes))
 	isOldest := func(bc *broadcast.Broadcast) bool { return oldest[bc.Msg.ID] }
 	stays := func(bc *broadcast.Broadcast) bool { return !isOldest(bc) }
 	b.markLagging(slices.DeleteFunc(list, stays))
@@ -249,14 +181,16 @@ func (b *Broker) reviewBroadcasts() {
 // reviewList removes the broadcasts that nobody needs, and returns how long it has searched.
 func (b *Broker) reviewList() (took time.Duration, isEmpty bool) {
 	began := time.Now()
-	list, index := b.storedBroadcasts()
+	list, index := b.broadcasts.stored()
 	took = time.Since(began)
 	if len(list) == 0 && !b.storesBroadcasts() || b.AwaitSessions(b.life, index) != nil {
 		return 0, len(list) == 0
 	}
 	b.storePositions()
 	b.passDenied(list)
-	overflow := b.overflowOf(list)
+	b.broadcasts.mu.RLock()
+	overflow := b.broadcasts.budget.Overflow(list)
+	b.broadcasts.mu.RUnlock()
 	var lastOverflow uint64
 	for _, bc := range overflow {
 		lastOverflow = max(lastOverflow, bc.Number)
@@ -302,29 +236,6 @@ func (b *Broker) passDenied(list []*broadcast.Broadcast) {
 func routedHere(list []*broadcast.Broadcast) []*broadcast.Broadcast {
 	isRead := func(bc *broadcast.Broadcast) bool { return !bc.RightsEpoch.Set }
 	return slices.DeleteFunc(slices.Clone(list), isRead)
-}
-
-// overflowOf returns the broadcasts that must leave a list that is too long.
-func (b *Broker) overflowOf(list []*broadcast.Broadcast) []*broadcast.Broadcast {
-	q := &b.broadcasts
-	var oldest map[core.ID]bool
-	q.mu.RLock()
-	if q.spare < 0 {
-		sizes := slices.Collect(maps.Values(q.tenants))
-		longest := slices.MaxFunc(sizes, func(x, y *storedSize) int {
-			return cmp.Compare(x.memory, y.memory)
-		})
-		oldest = oldestOf(list, longest.account.Tenant(), q.limit/4-q.spare, memoryOf)
-	}
-	q.mu.RUnlock()
-	failovers := make(map[uint64]bool)
-	for _, bc := range list {
-		failovers[bc.FailedAt] = true
-	}
-	return slices.DeleteFunc(slices.Clone(list), func(bc *broadcast.Broadcast) bool {
-		isOld := len(failovers) > maxListFailovers && bc.FailedAt == list[0].FailedAt
-		return !isOld && !oldest[bc.Msg.ID]
-	})
 }
 
 // passedBroadcasts returns those of a list before which no matching session lies. It also has the

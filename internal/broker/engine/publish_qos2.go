@@ -176,7 +176,7 @@ func (s *Session) ackWhenStored(slot AckSlot, d ack.Durability) {
 // the message is a will whose publication is complete, which nobody must get. This happens if two
 // nodes publish it, because the first one was evicted.
 func (cl *Cluster) RecordArrival(r *Routed) (proceed bool) {
-	if r.origin == nil || r.failoverIndex != 0 || r.groupsOnly {
+	if r.origin == nil || r.target.IsSet() || r.groupsOnly {
 		return true
 	}
 	m := r.Message()
@@ -201,7 +201,7 @@ func (s *Session) recordFirstDelivery(batch *Batch, e *core.Entry, filter string
 	case e.Share != "": // recorded for the group; see RecordGroupDelivery
 	case !persistent: // but it may have had the message on an earlier connection
 		return !batch.routed.seen && !delivered.Has(e.Msg.Publisher, e.Msg.Origin, to)
-	case !s.recordDelivery(e.Msg, to, batch.routed.failoverIndex != 0):
+	case !s.recordDelivery(e.Msg, to, batch.routed.target.IsSet()):
 		return false
 	case s.b.cluster.State().ForgetIfOver(e.Msg.Publisher, e.Msg.Origin):
 		return false // the will ended after RecordArrival

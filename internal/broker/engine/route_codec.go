@@ -5,6 +5,7 @@ import (
 
 	"github.com/shoalmq/shoal/internal/base/ack"
 	"github.com/shoalmq/shoal/internal/base/codec"
+	"github.com/shoalmq/shoal/internal/broker/reroute"
 	"github.com/shoalmq/shoal/internal/state/record"
 	"github.com/shoalmq/shoal/internal/state/sequence"
 	core "github.com/shoalmq/shoal/internal/state/session"
@@ -15,20 +16,17 @@ import (
 
 // Forwarded is one message from another node. Its strings and bytes refer to the batch.
 type Forwarded struct {
-	flags         uint64
-	durability    ack.Durability
-	Packet        packets.Publish
-	ID            MsgID
-	Sequence      sequence.ID
-	publisher     string
-	expires       int64
-	arrived       int64 // see Routed
-	Groups        []string
-	seenBy        []string // see Routed
-	FailoverIndex uint64
-	SentAt        uint64 // see Routed
-	FirstBatch    uint64 // see Routed
-	Origin        *core.Origin
+	flags      uint64
+	durability ack.Durability
+	Packet     packets.Publish
+	ID         MsgID
+	Sequence   sequence.ID
+	publisher  string
+	expires    int64
+	arrived    int64 // see Routed
+	Groups     []string
+	reroute.Target
+	Origin *core.Origin
 }
 
 // The flags of a forwarded message, in addition to its QoS and record.FlagRetain.
@@ -72,9 +70,9 @@ func AppendForward(b []byte, r *Routed, groups []string) []byte {
 		flags |= forwardGroups
 	}
 	b = append(codec.AppendUint(b, flags), byte(r.durability))
-	if r.failoverIndex != 0 {
-		b = codec.AppendUint(codec.AppendUint(b, r.failoverIndex), r.sentAt)
-		b = codec.AppendUint(b, r.firstBatch)
+	if r.target.IsSet() {
+		b = codec.AppendUint(codec.AppendUint(b, r.target.FailoverIndex), r.target.SentAt)
+		b = codec.AppendUint(b, r.target.FirstBatch)
 	}
 	b = codec.AppendUint(b, r.id.Origin)
 	b = codec.AppendUint(b, r.id.Number)
@@ -98,8 +96,8 @@ func AppendForward(b []byte, r *Routed, groups []string) []byte {
 	if len(groups) > 0 {
 		b = appendNames(b, groups)
 	}
-	if len(r.seenBy) > 0 {
-		b = appendNames(b, r.seenBy)
+	if len(r.target.SeenBy) > 0 {
+		b = appendNames(b, r.target.SeenBy)
 	}
 	return codec.AppendBytes(b, r.packet.Payload)
 }
@@ -129,13 +127,13 @@ func (r *Routed) forwardFlags() uint64 {
 	if r.fromEnded {
 		flags |= forwardFromEnded
 	}
-	if r.failoverIndex != 0 {
+	if r.target.IsSet() {
 		flags |= forwardFailover
 	}
 	if r.possiblyDelivered {
 		flags |= ForwardPossiblyDelivered
 	}
-	if len(r.seenBy) > 0 {
+	if len(r.target.SeenBy) > 0 {
 		flags |= forwardSeenBy
 	}
 	if r.sequence.Number != 0 {
@@ -199,7 +197,7 @@ func (f *Forwarded) Read(rd *codec.Reader, now int64) {
 		f.Groups = readNames(rd)
 	}
 	if f.flags&forwardSeenBy != 0 {
-		f.seenBy = readNames(rd)
+		f.SeenBy = readNames(rd)
 	}
 	f.Packet.Payload = rd.Bytes()
 }

@@ -1,13 +1,12 @@
 package engine
 
 import (
-	"slices"
 	"time"
 
 	"github.com/shoalmq/shoal/internal/base/ack"
 	"github.com/shoalmq/shoal/internal/base/outbox"
+	"github.com/shoalmq/shoal/internal/broker/reroute"
 	"github.com/shoalmq/shoal/internal/broker/rights"
-	"github.com/shoalmq/shoal/internal/state/fsm"
 	"github.com/shoalmq/shoal/internal/state/sequence"
 	core "github.com/shoalmq/shoal/internal/state/session"
 	"github.com/shoalmq/shoal/packets"
@@ -81,19 +80,8 @@ type Routed struct {
 	// borrowed: publisher refers to memory that is reused after the routing.
 	borrowed     bool
 	keepsPayload bool // see Batch.mayKeep
-	// failoverIndex is a log index. It is set for a message that was on its way to a node that was
-	// evicted at that index. Only sessions that were restored from that node get the message. With
-	// heldBack, the message was published on this node and had to wait for these sessions.
-	failoverIndex uint64
-	heldBack      bool
-	// sentAt is set with failoverIndex: the last log index that the sender had begun to apply when
-	// it chose the failed node for the message.
-	sentAt uint64
-	// firstBatch is set with failoverIndex: the Number in the serial of the first batch in which
-	// the message was sent, or 0 if it has not been sent before; see dedup.Serial.
-	firstBatch uint64
-	// seenBy are the ClientIDs of the sessions that have already had a rerouted message, in order.
-	seenBy []string
+	// target is set for a message that was on its way to a node that was evicted.
+	target reroute.Target
 	// routedIndex is the last log index that this node had begun to apply before it chose the nodes
 	// that get the message.
 	routedIndex uint64
@@ -202,57 +190,8 @@ func (r *Routed) storeFor(s *Session) {
 	r.store = true
 }
 
-// isFor reports whether a session gets a rerouted message.
-func (r *Routed) isFor(s *Session) bool {
-	if s == nil || s.failoverIndex < r.failoverIndex || r.isSeenBy(s) {
-		return false
-	}
-	var earlier []uint64
-	if s.earlierFailovers != nil {
-		earlier = *s.earlierFailovers
-	}
-	switch {
-	case r.heldBack:
-		return s.failoverIndex == r.failoverIndex
-	case s.failoverIndex == r.failoverIndex:
-		return r.wasOnFailedNode(earlier)
-	}
-	// The session may have failed over again since it was on the node for which the message was
-	// meant.
-	i := slices.Index(earlier, r.failoverIndex)
-	if i < 0 {
-		// If so many nodes failed since that the first failures are forgotten, for example one node
-		// that crashes again and again, the session may have been there. It must not miss the
-		// message, and knows whether it has had it.
-		return len(earlier) >= fsm.MaxFailures &&
-			r.failoverIndex < earlier[len(earlier)-fsm.MaxFailures]
-	}
-	return r.wasOnFailedNode(earlier[:i])
-}
-
 // isFromFailedNode reports whether the message comes before those that were routed to this node.
-func (r *Routed) isFromFailedNode() bool { return r.failoverIndex != 0 || r.isInherited }
-
-// isSeenBy reports whether the sender of a rerouted message knows that the session has had it.
-func (r *Routed) isSeenBy(s *Session) bool {
-	_, seen := slices.BinarySearch(r.seenBy, s.clientID)
-	return seen
-}
-
-// wasOnFailedNode reports whether the session was already on the failed node when the message was
-// sent there, as far as the sender knew. before are the log indexes at which the session had failed
-// over until then. If the session was still on an earlier node, the message was sent to that one as
-// well, and reaches the session from there, in the right order.
-func (r *Routed) wasOnFailedNode(before []uint64) bool {
-	return len(before) == 0 || before[len(before)-1] <= r.sentAt
-}
-
-// precedes reports whether another node sent the message before it knew that this node has restored
-// the session. Then it has also sent the message to the failed node, and sends it here again from
-// there, in the right order.
-func (r *Routed) precedes(s *Session) bool {
-	return r.senderIndex != 0 && r.failoverIndex == 0 && s != nil && r.senderIndex < s.failoverIndex
-}
+func (r *Routed) isFromFailedNode() bool { return r.target.IsSet() || r.isInherited }
 
 // hasExpired reports whether the message has expired on its way to this node [MQTT-3.3.2-5].
 func (r *Routed) hasExpired() bool { return r.expires != 0 && r.expires < r.nano }
@@ -367,8 +306,7 @@ func (r *Routed) frame(v packets.Version) []byte {
 func (r *Routed) BeginForwarded(f *Forwarded, index uint64, nano int64) {
 	r.beginDecoded(f, nano)
 	r.senderIndex = index
-	r.failoverIndex, r.sentAt = f.FailoverIndex, f.SentAt
-	r.firstBatch, r.seenBy = f.FirstBatch, f.seenBy
+	r.target = f.Target
 	r.groupsOnly = f.IsGroupsOnly()
 	r.fromEnded = f.flags&forwardFromEnded != 0
 	r.linger = lingerOf(f.flags)
@@ -377,7 +315,7 @@ func (r *Routed) BeginForwarded(f *Forwarded, index uint64, nano int64) {
 
 // BeginReturned prepares r for a message that a failed node has not accepted. failed says that its
 // publish sequence has failed.
-func (r *Routed) BeginReturned(f *Forwarded, to FailoverTarget, failed bool, nano int64) {
+func (r *Routed) BeginReturned(f *Forwarded, to reroute.Target, failed bool, nano int64) {
 	r.beginDecoded(f, nano)
 	r.sequenceFailed = failed
 	r.LimitToRestored(to)
@@ -407,21 +345,8 @@ func (batch *Batch) BeginWaiting(m *core.Message, id sequence.ID, possiblyDelive
 	batch.routed.possiblyDelivered = possiblyDelivered
 }
 
-// FailoverTarget says which of the sessions from a failed node get a message. The fields are those
-// of Routed.
-type FailoverTarget struct {
-	FailoverIndex, SentAt, FirstBatch uint64
-	SeenBy                            []string
-	HeldBack                          bool
-}
-
 // LimitToRestored gives the message only to sessions that were restored from a failed node.
-func (r *Routed) LimitToRestored(to FailoverTarget) {
-	r.failoverIndex = to.FailoverIndex
-	r.sentAt = to.SentAt
-	r.firstBatch = to.FirstBatch
-	r.seenBy, r.heldBack = to.SeenBy, to.HeldBack
-}
+func (r *Routed) LimitToRestored(to reroute.Target) { r.target = to }
 
 // LimitToGroups gives the message only to the shared groups that it is routed to explicitly.
 func (r *Routed) LimitToGroups() { r.groupsOnly = true }

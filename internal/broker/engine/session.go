@@ -10,6 +10,7 @@ import (
 	"github.com/shoalmq/shoal/internal/base/sorted"
 	"github.com/shoalmq/shoal/internal/base/syncx"
 	"github.com/shoalmq/shoal/internal/broker/quota"
+	"github.com/shoalmq/shoal/internal/broker/reroute"
 	"github.com/shoalmq/shoal/internal/broker/streamname"
 	"github.com/shoalmq/shoal/internal/broker/view"
 	"github.com/shoalmq/shoal/internal/state/cursor"
@@ -48,12 +49,8 @@ type Session struct {
 	history atomic.Pointer[view.LiveHistory] // nil until something has gone wrong
 	// own is nil for the session of a client. The pointer never changes.
 	own *ownQueue
-	// failoverIndex is the log index at which this node restored the session from a failed node, 0
-	// if it did not; see node/failover.go.
-	failoverIndex uint64
-	// earlierFailovers are the log indexes at which the session had failed over before, in order.
-	// It is nil if there are none.
-	earlierFailovers *[]uint64
+	// failovers is set before other goroutines know the session; see node/failover.go.
+	failovers reroute.History
 
 	mu      sync.Mutex // taken before Conn.mu; never held across I/O or user code
 	phase   Phase
@@ -125,16 +122,7 @@ type sessionExtras struct {
 	// quiescent is closed when all QoS 2 messages from the client have been delivered to their
 	// recipients. It is nil if nobody waits for that.
 	quiescent chan struct{}
-	// seen holds the IDs of the messages that the session had when it was restored. It is kept
-	// until seenUntil, since copies that were on their way to the failed node may still arrive.
-	seen      map[MsgID]struct{}
-	seenUntil int64 // Unix nanoseconds
-	// seenFor has the TopicFilters for which the session has got a message of seen since it was
-	// restored, with WithDeliveryPerSubscription.
-	seenFor map[MsgID][]string
-	// watermarks is kept for the same time. It says, for each stream, which message was the last
-	// one that the failed node had handled; see raiseWatermark.
-	watermarks map[Stream]uint64
+	seen      *reroute.Seen // nil unless copies may arrive that were on their way to a failed node
 	// firstUnchecked is the first entry that was taken while the rights were outdated, or 0.
 	firstUnchecked uint64
 	room           syncx.Broadcast // wakes SendDirect and the StreamReaders
@@ -192,7 +180,7 @@ func (s *Session) Durable() bool { return s.durable }
 func (s *Session) Changes() any { return s.changes }
 
 // FailoverIndex returns the log index of the failover that brought the session here, or 0.
-func (s *Session) FailoverIndex() uint64 { return s.failoverIndex }
+func (s *Session) FailoverIndex() uint64 { return s.failovers.Last() }
 
 // Created returns when this node has got the session, in Unix nanoseconds.
 func (s *Session) Created() int64 { return s.created }

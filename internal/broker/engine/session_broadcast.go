@@ -177,7 +177,7 @@ func (batch *Batch) beginBroadcast(bc *broadcast.Broadcast) {
 	batch.recipients = broadcast.ManyRecipients
 	p := publishOfShared(bc.Msg) // not batch.pub, into whose slices the next packet is decoded
 	r.beginAgain(&p, bc.Msg, batch.nano)
-	r.failoverIndex = bc.ReroutedAt
+	r.target.FailoverIndex = bc.ReroutedAt
 	if batch.b.mayBeRepeated(bc) {
 		r.origin = bc.Msg.Origin
 	}
@@ -254,7 +254,7 @@ func (s *Session) missedIn(list *broadcast.List, subs []*Subscription, through u
 		return nil
 	}
 	r := broadcast.Reader{
-		ClientID: s.clientID, Failovers: s.failovers(), Position: s.lastBroadcast,
+		ClientID: s.clientID, Failovers: s.failovers.All(), Position: s.lastBroadcast,
 		Through: through, Queued: s.lastBroadcast,
 	}
 	if s.unread != nil && s.phase.collects() {
@@ -264,14 +264,6 @@ func (s *Session) missedIn(list *broadcast.List, subs []*Subscription, through u
 		r.Filters = append(r.Filters, sub.filter)
 	}
 	return list.Missed(&r)
-}
-
-// failovers returns the membership indexes at which the session has failed over, in order.
-func (s *Session) failovers() []uint64 {
-	if s.earlierFailovers == nil {
-		return []uint64{s.failoverIndex}
-	}
-	return append(slices.Clip(*s.earlierFailovers), s.failoverIndex)
 }
 
 // missedEntry is an entry for a broadcast, with the first subscription that it is for.
@@ -396,7 +388,7 @@ func (s *Session) missedSize() core.Size {
 // appendMissedKey appends what missedEntries depends on, apart from the rare exceptions of a
 // rerouted or repeated message.
 func (s *Session) appendMissedKey(key []byte, subs []*Subscription) []byte {
-	for _, n := range append(s.failovers(), 0, s.lastBroadcast, uint64(s.rightsStamp)) {
+	for _, n := range append(s.failovers.All(), 0, s.lastBroadcast, uint64(s.rightsStamp)) {
 		key = codec.AppendUint(key, n)
 	}
 	for _, sub := range subs {

@@ -1,116 +1,58 @@
 package engine
 
 import (
-	"slices"
 	"time"
 
+	"github.com/shoalmq/shoal/internal/broker/reroute"
 	"github.com/shoalmq/shoal/internal/state/dedup"
 	core "github.com/shoalmq/shoal/internal/state/session"
+	"github.com/shoalmq/shoal/packets"
 	"github.com/shoalmq/shoal/topics"
 )
 
 // A failover or a move can bring a session the same message twice, or an old one late. The seen
 // set, the watermarks and the deduplication history in this file recognise such messages.
 
-// markSeen records that the session had a message when it was restored. A copy of the message may
-// arrive from another node after the client has acknowledged it, when the session's queue no longer
-// has it. For messages of shared groups, see dropGroupDuplicates. The caller holds s.mu, unless no
-// other goroutine knows the session yet.
-func (s *Session) markSeen(e *core.Entry) {
+// markSeen records that the session has a message of which a copy may still arrive. filter is that
+// of Collected. For messages of shared groups, see dropGroupDuplicates. The caller holds s.mu,
+// unless no other goroutine knows the session yet.
+func (s *Session) markSeen(e *core.Entry, filter string) {
 	if e.Share != "" {
 		return
 	}
-	s.ensureSeen()
-	s.extras.seen[e.Msg.ID] = struct{}{}
-}
-
-// hasSeen reports whether a message is in the seen set. The caller holds s.mu.
-func (s *Session) hasSeen(id MsgID) bool {
-	_, seen := s.readExtras().seen[id]
-	return seen
-}
-
-// ensureSeen creates the seen set, and the timer that frees it when no copy can arrive any more.
-func (s *Session) ensureSeen() {
-	if s.readExtras().seen == nil {
-		s.ensureExtras().seen = make(map[MsgID]struct{})
-		s.ensureExtras().seenUntil = s.b.Now().Add(dedup.RerouteTimeout).UnixNano()
+	extras := s.ensureExtras()
+	if extras.seen == nil {
+		extras.seen = reroute.NewSeen(s.b.Now().Add(dedup.RerouteTimeout).UnixNano())
 		s.b.sessions.addTimer(s.b.sessions.timeAfter(dedup.RerouteTimeout+1), s.clientID)
 	}
+	extras.seen.Add(e.Msg.ID, filter)
 }
 
-// markSeenFor is markSeen for a message that arrives after a failover. filter is that of Collected.
-func (s *Session) markSeenFor(e *core.Entry, filter string) {
-	s.markSeen(e)
-	if filter == "" || e.Share != "" {
-		return
+// markRestored is markSeen for an entry from the failed node.
+func (s *Session) markRestored(e *core.Entry) {
+	s.markSeen(e, "")
+	if isInStream(e) {
+		s.extras.seen.RaiseWatermark(e.Msg)
 	}
-	extras := s.ensureExtras()
-	if extras.seenFor == nil {
-		extras.seenFor = make(map[MsgID][]string)
-	}
-	extras.seenFor[e.Msg.ID] = append(extras.seenFor[e.Msg.ID], filter)
 }
 
-// isForFurtherSubscription reports whether the session has got a message since it was restored, but
-// only for other subscriptions. The caller holds s.mu.
-func (s *Session) isForFurtherSubscription(e *core.Entry, filter string) bool {
-	filters := s.readExtras().seenFor[e.Msg.ID]
-	return e.Share == "" && len(filters) > 0 && !slices.Contains(filters, filter)
-}
-
-// forgetSeen deletes the seen set and the watermarks if they have expired, and otherwise returns
-// how long it is still needed. The caller holds s.mu.
-func (s *Session) forgetSeen(now int64) time.Duration {
-	switch {
-	case s.readExtras().seen == nil:
-		return 0
-	case now <= s.readExtras().seenUntil:
-		return time.Duration(s.readExtras().seenUntil-now) + 1
-	}
-	s.extras.seen = nil
-	s.extras.seenFor = nil
-	s.extras.seenUntil = 0
-	s.extras.watermarks = nil
-	s.releaseExtras()
-	return 0
-}
-
-// Stream identifies the messages that one publisher sent through one node. They reach every other
-// node in order.
-type Stream struct {
-	Origin    uint64
-	Publisher string
-}
-
-// raiseWatermark raises the watermark of an entry's stream to that entry, which was restored. Since
-// messages arrive in order, the failed node had already handled all earlier ones of the stream. If
-// such a message is not in the session, the client has acknowledged it, or it was published before
-// the subscription. Retained messages are not counted, because they are sent at any time after a
-// SUBSCRIBE. Nor are those of the program and of bridges, which may publish on several goroutines.
-// No other goroutine knows the session yet.
-func (s *Session) raiseWatermark(e *core.Entry) {
-	m := e.Msg
-	if !isInStream(e) {
-		return
-	}
-	if s.readExtras().watermarks == nil {
-		s.ensureExtras().watermarks = make(map[Stream]uint64)
-	}
-	k := Stream{m.ID.Origin, m.Publisher}
-	s.ensureExtras().watermarks[k] = max(s.readExtras().watermarks[k], m.ID.Number)
-}
-
-// isInStream reports whether an entry counts for raiseWatermark.
+// isInStream reports whether an entry has arrived in the order of its publisher. Retained messages
+// are sent at any time after a SUBSCRIBE, and the program and bridges may publish on several
+// goroutines.
 func isInStream(e *core.Entry) bool {
 	return e.Share == "" && !e.Retain && e.Msg.Publisher != "" && !isReserved(e.Msg.Publisher)
 }
 
-// isBelowWatermark reports whether the failed node had already handled a message that was on its
-// way to it. The caller holds s.mu.
-func (s *Session) isBelowWatermark(m *core.Message) bool {
-	return m.Publisher != "" &&
-		m.ID.Number <= s.readExtras().watermarks[Stream{m.ID.Origin, m.Publisher}]
+// forgetSeen deletes the seen set if it has expired, and otherwise returns how long it is still
+// needed. The caller holds s.mu.
+func (s *Session) forgetSeen(now int64) time.Duration {
+	seen := s.readExtras().seen
+	left := seen.Left(now)
+	if seen != nil && left == 0 {
+		s.extras.seen = nil
+		s.releaseExtras()
+	}
+	return left
 }
 
 // failedNodeMayHaveSent reports whether a node that failed may have sent the client a message of
@@ -126,12 +68,32 @@ func (s *Session) failedNodeMayHaveSent(e *core.Entry) bool {
 
 // wasSeen reports whether a restored session has already had a message, either from the failed
 // node or from the node that sent it there. The caller holds s.mu.
-func (s *Session) wasSeen(r *Routed, e *core.Entry) bool {
-	seen := s.hasSeen(e.Msg.ID)
-	if r.failoverIndex == 0 {
-		return seen && e.Share == ""
+func (s *Session) wasSeen(r *Routed, e *core.Entry, filter string) bool {
+	seen := s.readExtras().seen
+	had := seen.Has(e.Msg.ID) && e.Share == ""
+	if r.target.IsSet() {
+		had = seen.Has(e.Msg.ID) || seen.IsBelowWatermark(e.Msg) || s.hasQueued(e)
 	}
-	return seen || s.isBelowWatermark(e.Msg) || s.hasQueued(e)
+	return had && !seen.IsForFurtherSubscription(e, filter)
+}
+
+// isCopy reports whether a failover has given the subscription the message in another way, or may
+// have. taken is then the result of Broker.deliver.
+func (r *Routed) isCopy(sub *Subscription, qos packets.QoS, share string) (isCopy, taken bool) {
+	s, isShared := sub.s, share != ""
+	switch {
+	case r.target.IsSet() &&
+		(s == nil || !r.target.Includes(s.clientID, s.failovers) || r.isEarlierThan(sub)):
+		return true, false // the session has already had the message, or must not get this copy
+	case !isShared && !r.target.IsSet() && s != nil && s.failovers.IsUnknownAt(r.senderIndex):
+		return true, false // with QoS 0 too, since the client may have got it from the failed node
+	case !isShared && r.seen && (qos == 0 || sub.local != nil):
+		return true, false
+	case qos == 0 && r.origin != nil && r.origin.Will != 0 && r.origin.Again != 0:
+		// The client may have had the will; see Node.BeginWill. Then its group has had the will, too.
+		return true, isShared && sub.connected()
+	}
+	return false, false
 }
 
 // setWatermarks sets sub.watermarks for a subscription that a client makes. The subscription must
@@ -173,7 +135,7 @@ func (s *Session) withoutOverlap(sub *Subscription, marks *dedup.Watermarks) *de
 // isEarlierThan reports whether the message had been sent to a failed node before the subscription
 // existed.
 func (r *Routed) isEarlierThan(sub *Subscription) bool {
-	return sub.isLaterThan(r.id, r.firstBatch)
+	return sub.isLaterThan(r.id, r.target.FirstBatch)
 }
 
 func (sub *Subscription) isLaterThan(id core.ID, firstBatch uint64) bool {

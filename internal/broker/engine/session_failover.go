@@ -4,6 +4,7 @@ import (
 	"time"
 
 	"github.com/shoalmq/shoal/internal/base/codec"
+	"github.com/shoalmq/shoal/internal/broker/reroute"
 	"github.com/shoalmq/shoal/internal/state/fsm"
 	core "github.com/shoalmq/shoal/internal/state/session"
 	"github.com/shoalmq/shoal/packets"
@@ -45,7 +46,7 @@ func (cl *Cluster) beginRestore(in *FailoverSession) (old, s *Session) {
 	s = b.newSession(in.ClientID)
 	s.enter(PhaseRestoring)
 	s.forgetEarlierDeliveries()
-	s.epoch, s.failoverIndex = in.Placement.Epoch, in.Placement.FailoverIndex
+	s.epoch, s.failovers = in.Placement.Epoch, reroute.HistoryOf(&in.Placement)
 	if in.Placement.Node != "" && s.epoch > in.Placement.MovedEpoch {
 		s.epoch-- // the client is just connecting, and has got nothing with its last claim
 	}
@@ -55,9 +56,6 @@ func (cl *Cluster) beginRestore(in *FailoverSession) (old, s *Session) {
 		s.setCreator(in.Stored.Creator())
 	}
 	s.fence = FenceOf(&in.Placement)
-	if earlier := in.Placement.EarlierFailovers; len(earlier) > 0 {
-		s.earlierFailovers = &earlier
-	}
 	s.disconnectedAt = b.Nano()
 	return old, s
 }
@@ -72,8 +70,7 @@ func (s *Session) restoreContents(in *FailoverSession) {
 				(e.State == core.Queued && e.Seq <= in.Stored.MaybeSentUpTo)
 			s.queue.Resume(e)
 			if !in.NothingRerouted {
-				s.markSeen(&e)
-				s.raiseWatermark(&e)
+				s.markRestored(&e)
 			}
 		}
 	}
@@ -137,8 +134,7 @@ func (s *Session) restoreBacklog(in *FailoverSession) {
 	if in.Reroutable != nil {
 		for e := range in.Reroutable {
 			s.expectCopy(e)
-			s.markSeen(e)
-			s.raiseWatermark(e)
+			s.markRestored(e)
 		}
 	}
 }
@@ -160,15 +156,15 @@ func (s *Session) FinishRestore() {
 	s.b.journal.Restored(s, restoring.Rewrite)
 	for i, list := range [][]Collected{restoring.Early, restoring.Collected} {
 		for _, e := range list {
-			seen := s.hasSeen(e.Msg.ID) // it may be paged
-			had := (seen && e.Share == "") || s.hasQueued(&e.Entry) ||
-				(i == 0 && s.isBelowWatermark(e.Msg))
-			if had && !s.isForFurtherSubscription(&e.Entry, e.filter) {
+			seen := s.readExtras().seen // an entry may be paged
+			had := (seen.Has(e.Msg.ID) && e.Share == "") || s.hasQueued(&e.Entry) ||
+				(i == 0 && seen.IsBelowWatermark(e.Msg))
+			if had && !seen.IsForFurtherSubscription(&e.Entry, e.filter) {
 				continue
 			}
 			s.withRights(e.isChecked, func() { s.pushCollected(&e.Entry) })
 			if copiesMayCome || i == 0 || e.filter != "" {
-				s.markSeenFor(&e.Entry, e.filter)
+				s.markSeen(&e.Entry, e.filter)
 			}
 		}
 	}

@@ -194,12 +194,10 @@ func (b *Broker) queueLimitOf(h *recordHead) core.Size {
 // code writes or reads the fields of a session, except for its subscriptions.
 func (s *Session) code(c *codec.Coder, queue *core.Idle) {
 	term := s.term.Load()
-	codec.Numbers(c, &term, &s.number, &s.failoverIndex, &s.lastTransferred)
+	codec.Numbers(c, &term, &s.number, &s.lastTransferred)
 	s.term.Store(term)
 	codec.Numbers(c, &s.epoch, &s.servedEpoch, &s.fence.Epoch, &s.fence.Step)
-	if codec.Pointer(c, &s.earlierFailovers) {
-		codec.List(c, s.earlierFailovers)
-	}
+	s.failovers.Code(c)
 	codec.Numbers(c, &s.created, &s.expiresAt, &s.disconnectedAt)
 	codec.Numbers(c, &s.expiry)
 	codec.Numbers(c, &s.began)

@@ -10,6 +10,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/shoalmq/shoal/internal/broker/reroute"
 	"github.com/shoalmq/shoal/internal/broker/rights"
 	"github.com/shoalmq/shoal/internal/broker/view"
 	"github.com/shoalmq/shoal/internal/state/fsm"
@@ -38,7 +39,8 @@ func TestSessionWakesAsItFellAsleep(t *testing.T) {
 			"user", "listener", "mount", remote, 19, 20, 21, 22, 23, "why", &Principal{Name: "p"}, new("q"),
 			24, packets.V5, true,
 		}
-		s.failoverIndex, s.earlierFailovers, s.rightsStamp = 31, &[]uint64{32, 33}, 34
+		s.failovers = reroute.HistoryOf(&fsm.Placement{FailoverIndex: 31, EarlierFailovers: []uint64{32, 33}})
+		s.rightsStamp = 34
 		s.began, s.ensureSums().HasWill = view.BeganMoved, true
 		s.term.Store(35)
 		s.setCreator(fsm.Creator{Known: true, Name: "n", Tenant: "t", Queue: fsm.QueueLimits{Bytes: 2500}})

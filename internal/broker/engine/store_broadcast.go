@@ -47,8 +47,8 @@ func (b *Broker) storeLocally(o *openBroadcast) {
 		b.localWriter.Write(op)
 		b.journal.Await(o.wait, ack.Durability(o.Msg.Durability()))
 	}
-	b.markStored(o.Msg)
-	b.answerBroadcast(o, b.broadcasts.lacksRoom(o.Msg))
+	b.broadcasts.markStored(o.Msg)
+	b.answerBroadcast(o, b.broadcasts.budget.LacksRoom(o.Msg))
 }
 
 // readBroadcasts returns the list in the store of a single broker.
@@ -66,13 +66,13 @@ func readBroadcasts(ctx context.Context, store kv.Storage) (*broadcast.List, err
 
 // inherit adds stored broadcasts to the list. The caller holds broadcasts.mu, unless the broker is
 // starting.
-func (b *Broker) inherit(list []*broadcast.Broadcast) {
+func (q *broadcasts) inherit(list []*broadcast.Broadcast) {
 	for _, bc := range list {
-		b.broadcasts.list.Add(bc)
-		b.markStored(bc.Msg)
-		syncx.StoreMax(&b.broadcasts.last, bc.Number)
+		q.list.Add(bc)
+		q.markStored(bc.Msg)
+		syncx.StoreMax(&q.last, bc.Number)
 	}
-	b.broadcasts.sizes.reset()
+	q.sizes.reset()
 }
 
 // InheritBroadcasts follows each change of the members, before this node restores sessions because
@@ -85,7 +85,7 @@ func (cl *Cluster) InheritBroadcasts(index uint64) {
 	q.index = index
 	q.indexedAt = time.Now()
 	syncx.StoreMax(&q.last, last)
-	cl.b.inherit(slices.DeleteFunc(list, func(bc *broadcast.Broadcast) bool {
+	q.inherit(slices.DeleteFunc(list, func(bc *broadcast.Broadcast) bool {
 		return bc.FailedAt == 0 || !cl.IsUp()
 	}))
 	syncx.Notify(q.changed)
@@ -97,7 +97,7 @@ func (cl *Cluster) ForgetBroadcasts() {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	for _, bc := range q.list.All() {
-		cl.b.forgetMessage(bc.Msg)
+		q.forgetMessage(bc.Msg)
 	}
 }
 
@@ -108,7 +108,7 @@ func (b *Broker) IsListed(m *core.Message) bool {
 	q.mu.RLock()
 	defer q.mu.RUnlock()
 	hasMessage := func(bc *broadcast.Broadcast) bool { return bc.Msg == m }
-	return q.isStored(m) && slices.ContainsFunc(q.list.Copies(m.ID), hasMessage)
+	return q.budget.IsStored(m) && slices.ContainsFunc(q.list.Copies(m.ID), hasMessage)
 }
 
 // replicateBroadcasts proposes the open broadcasts, until the broker stops.
@@ -205,10 +205,10 @@ func (b *Broker) removeBroadcasts(index uint64, isOver func(*broadcast.Broadcast
 	q.mu.Lock()
 	for _, bc := range q.list.All() {
 		copies := q.list.Copies(bc.Msg.ID)
-		if q.index == index && q.isStored(bc.Msg) && !slices.ContainsFunc(copies, stays) {
+		if q.index == index && q.budget.IsStored(bc.Msg) && !slices.ContainsFunc(copies, stays) {
 			all = append(all, copies...)
 			removed = append(removed, copies[len(copies)-1])
-			b.forgetMessage(bc.Msg)
+			q.forgetMessage(bc.Msg)
 		}
 	}
 	q.mu.Unlock()

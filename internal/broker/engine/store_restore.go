@@ -76,7 +76,7 @@ func (b *Broker) openStorage(ctx context.Context) error {
 	if err != nil {
 		return fmt.Errorf("shoal: restore broadcasts: %w", err)
 	}
-	b.inherit(list.All())
+	b.broadcasts.inherit(list.All())
 	uncounted, err := b.restoreSessions(ctx)
 	if err != nil {
 		return fmt.Errorf("shoal: restore sessions: %w", err)

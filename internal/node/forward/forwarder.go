@@ -11,6 +11,7 @@ import (
 	"github.com/shoalmq/shoal/internal/base/memory"
 	"github.com/shoalmq/shoal/internal/base/syncx"
 	"github.com/shoalmq/shoal/internal/broker/engine"
+	"github.com/shoalmq/shoal/internal/broker/reroute"
 	"github.com/shoalmq/shoal/internal/state/sequence"
 	core "github.com/shoalmq/shoal/internal/state/session"
 )
@@ -58,7 +59,7 @@ type FailoverQueue interface {
 type ReturnedMessage struct {
 	Msg      *core.Message
 	Sequence sequence.ID
-	To       engine.FailoverTarget
+	To       reroute.Target
 	Wait     *ack.Pending
 }
 

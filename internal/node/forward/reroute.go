@@ -13,6 +13,7 @@ import (
 	"github.com/shoalmq/shoal/internal/base/metrics"
 	"github.com/shoalmq/shoal/internal/base/syncx"
 	"github.com/shoalmq/shoal/internal/broker/engine"
+	"github.com/shoalmq/shoal/internal/broker/reroute"
 	"github.com/shoalmq/shoal/internal/state/dedup"
 	core "github.com/shoalmq/shoal/internal/state/session"
 	"github.com/shoalmq/shoal/packets"
@@ -345,7 +346,7 @@ func (d *distribution) toSuccessors(work *engine.Batch, m *returnedRecord) {
 		// The failed node may have refused the message for a session that has moved on since.
 		m.wait.Fail(packets.ServerUnavailable)
 	}
-	sessions := engine.FailoverTarget{
+	sessions := reroute.Target{
 		FailoverIndex: m.failedAt, SentAt: m.batch.routedIndex,
 		SeenBy:     f.unacked.sessionsWith(fwd.ID),
 		FirstBatch: cmp.Or(fwd.FirstBatch, SerialOf(m.batch.buf).Number),

@@ -114,7 +114,7 @@ var brokerRows = [][]string{
 	{"kv"},
 	{"spool", "lease", "admission", "sys", "membership"},
 	{"tenancy"},
-	{"retain", "rights"},
+	{"retain", "rights", "listlimit"},
 	{"routes", "mirror", "trace", "fullqueue"},
 	{"engine"},
 	{"tables", "inproc", "broadcasts", "positions"},

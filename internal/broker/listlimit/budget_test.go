@@ -1,0 +1,43 @@
+package listlimit
+
+import (
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/shoalmq/shoal/internal/broker/quota"
+	"github.com/shoalmq/shoal/internal/state/broadcast"
+	"github.com/shoalmq/shoal/internal/state/session"
+)
+
+func TestListOverflowsAtItsLimitAndHoldsPublishersAtTwiceThat(t *testing.T) {
+	var accounts quota.Accounts
+	accounts.Init()
+	m := &session.Message{TopicName: "all", Payload: make([]byte, 1000)}
+	b := New(&accounts, 20*memoryOf(m))
+	var list []*broadcast.Broadcast
+	fillTo := func(n int) {
+		for len(list) < n {
+			next := &session.Message{TopicName: m.TopicName, Payload: m.Payload}
+			next.ID.Number = uint64(1 + len(list))
+			require.True(t, b.Store(next))
+			require.False(t, b.Store(next))
+			list = append(list, &broadcast.Broadcast{Msg: next})
+		}
+	}
+	fillTo(20)
+	require.Empty(t, b.Overflow(list))
+	fillTo(21)
+	require.Equal(t, list[:6], b.Overflow(list), "a quarter, and the excess")
+	fillTo(40)
+	require.False(t, b.LacksRoom(m))
+	fillTo(41)
+	require.True(t, b.LacksRoom(m))
+	require.Equal(t, quota.Size{Len: 41, Bytes: 41 * m.Cost()}, b.Queue(""))
+
+	for _, bc := range list {
+		require.True(t, b.Forget(bc.Msg))
+	}
+	require.Zero(t, b.Queue(""))
+	require.False(t, b.LacksRoom(m))
+}
