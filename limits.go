@@ -483,7 +483,7 @@ func WithConnectionLimits(l ConnectionLimits) Option { return func(c *config) { 
 // connections that are already open do not count for the new one. Listeners may also name those
 // that were added while the broker runs. It concerns only this node; call it on each.
 func (b *Broker) SetConnectionLimits(l ConnectionLimits) error {
-	listeners := append(partsOf(b).cfg.listenerNames(), partsOf(b).engine.ListenerNames()...)
+	listeners := append(partsOf(b).cfg.listenerNames(), partsOf(b).engine.Listeners().Names()...)
 	if err := l.validate(listeners); err != nil {
 		return err
 	}

@@ -12,6 +12,7 @@ import (
 
 	"github.com/shoalmq/shoal/internal/base/ipnet"
 	"github.com/shoalmq/shoal/internal/broker/engine"
+	"github.com/shoalmq/shoal/internal/broker/listeners"
 	"github.com/shoalmq/shoal/internal/transport/listen"
 )
 
@@ -80,7 +81,7 @@ func (b *Broker) Listen(ctx context.Context, url string) (net.Addr, error) {
 	if err != nil {
 		return nil, fmt.Errorf("shoal: Listen %q: %w", url, err)
 	}
-	return partsOf(b).engine.Listen(ctx, e)
+	return partsOf(b).engine.Listeners().Listen(ctx, e)
 }
 
 // ServeListener accepts connections from a listener that the program has created, like
@@ -90,7 +91,7 @@ func (b *Broker) ServeListener(l net.Listener) error {
 	if err := b.refuseOnWitness(); err != nil {
 		return err
 	}
-	return partsOf(b).engine.ServeListener(l)
+	return partsOf(b).engine.Listeners().Add(l)
 }
 
 // CloseListener closes the listener with the given address, which must be one of [Broker.Addrs].
@@ -98,7 +99,7 @@ func (b *Broker) ServeListener(l net.Listener) error {
 //
 //go:noinline
 func (b *Broker) CloseListener(addr net.Addr) error {
-	return partsOf(b).engine.CloseListener(addr)
+	return partsOf(b).engine.Listeners().Remove(addr)
 }
 
 // ServeConn serves an MQTT connection that the program has accepted. It returns at once. The broker
@@ -115,7 +116,7 @@ func (b *Broker) ServeConn(nc net.Conn) error {
 //
 //go:noinline
 func (b *Broker) Addrs() []net.Addr {
-	return partsOf(b).engine.Addrs()
+	return partsOf(b).engine.Listeners().Addrs()
 }
 
 // webSocketHandler is the listener's name for connections of Broker.WebSocketHandler.
@@ -200,13 +201,13 @@ func (c *config) tlsFor(url string) *tls.Config {
 }
 
 // endpoint parses the URL of a listener.
-func (c *config) endpoint(url string) (engine.Endpoint, error) {
+func (c *config) endpoint(url string) (listeners.Endpoint, error) {
 	e, err := listen.Parse(url)
 	if err == nil && e.TLS && c.tlsFor(url) == nil {
 		err = errors.New("it needs WithTLSConfig")
 	}
 	e.Options = c.webSocketOptions()
-	return engine.Endpoint{Endpoint: e, TLSConfig: c.tlsFor(url)}, err
+	return listeners.Endpoint{Endpoint: e, TLSConfig: c.tlsFor(url)}, err
 }
 
 // listenerNames returns the names of the listeners in Credentials, ClientInfo and limits.

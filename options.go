@@ -15,6 +15,7 @@ import (
 	"github.com/shoalmq/shoal/internal/base/ipnet"
 	"github.com/shoalmq/shoal/internal/broker/deadletters"
 	"github.com/shoalmq/shoal/internal/broker/engine"
+	"github.com/shoalmq/shoal/internal/broker/listeners"
 	"github.com/shoalmq/shoal/internal/operate/inventory"
 	"github.com/shoalmq/shoal/internal/transport/listen"
 	"github.com/shoalmq/shoal/packets"
@@ -326,7 +327,7 @@ func validateIDPrefix(p *string) error {
 }
 
 // validate checks everything that can be checked without I/O, and returns all errors joined.
-func (c *config) validate() (endpoints []engine.Endpoint, err error) {
+func (c *config) validate() (endpoints []listeners.Endpoint, err error) {
 	var errs []error
 	if c.isWitness() {
 		errs = append(errs, c.validateWitness())

@@ -207,7 +207,8 @@ func (n *clusterNode) logServing() {
 	case n.IsWitness():
 		n.Log().Info("this witness has caught up with its cluster", "node", n.Name())
 	default:
-		n.Log().Info("serving clients", "node", n.Name(), "addresses", fmt.Sprint(n.b.Addrs()))
+		n.Log().Info("serving clients", "node", n.Name(),
+			"addresses", fmt.Sprint(n.b.Listeners().Addrs()))
 	}
 }
 

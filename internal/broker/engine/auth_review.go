@@ -37,7 +37,7 @@ func (b *Broker) runReviews() {
 		var due []*Conn
 		select {
 		case <-round.C:
-			due = b.allConns()
+			due = b.conns.all()
 			if len(b.undecided.Take()) == 0 {
 				pause = hookRetryInterval
 			}

@@ -74,7 +74,7 @@ func (b *Broker) OnRevoke(fn func(context.Context, recheck.User) error) {
 func (b *Broker) Revoke(ctx context.Context, u recheck.User) (err error) {
 	b.sources.Forget(u.Name) // first, so that a client that connects again is looked up
 	b.revocations.add(u, b.limits.Load().ConnectTimeout)
-	conns := slices.DeleteFunc(b.allConns(), func(c *Conn) bool {
+	conns := slices.DeleteFunc(b.conns.all(), func(c *Conn) bool {
 		who := c.who.Load()
 		return who == nil || c.local != nil || !u.Is(who.principal.Tenant, who.principal.Name)
 	})

@@ -165,9 +165,7 @@ func (b *Broker) disconnectBanned(ban *admission.Ban) {
 		}
 		return
 	}
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	for c := range b.conns {
+	for c := range b.conns.locked {
 		if ipnet.Contains(ban.Address, ipnet.Of(c.remote)) {
 			c.kickBanned(ban)
 			continue
@@ -181,9 +179,7 @@ func (b *Broker) disconnectBanned(ban *admission.Ban) {
 
 // DisconnectAllBanned ends the connections of all banned clients, after the bans were replaced.
 func (b *Broker) DisconnectAllBanned() {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	for c := range b.conns {
+	for c := range b.conns.locked {
 		if ban := c.banned(); ban != nil {
 			c.kickBanned(ban)
 		}

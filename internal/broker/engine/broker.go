@@ -3,18 +3,14 @@ package engine
 import (
 	"cmp"
 	"context"
-	"fmt"
 	"log/slog"
-	"maps"
 	"math/rand/v2"
-	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
 
 	"github.com/shoalmq/shoal/internal/base/ack"
 	"github.com/shoalmq/shoal/internal/base/clock"
-	"github.com/shoalmq/shoal/internal/base/errs"
 	"github.com/shoalmq/shoal/internal/base/memory"
 	"github.com/shoalmq/shoal/internal/base/metrics"
 	"github.com/shoalmq/shoal/internal/base/outbox"
@@ -22,6 +18,8 @@ import (
 	"github.com/shoalmq/shoal/internal/base/sorted"
 	"github.com/shoalmq/shoal/internal/base/syncx"
 	"github.com/shoalmq/shoal/internal/broker/admission"
+	"github.com/shoalmq/shoal/internal/broker/lifecycle"
+	"github.com/shoalmq/shoal/internal/broker/listeners"
 	"github.com/shoalmq/shoal/internal/broker/listlimit"
 	"github.com/shoalmq/shoal/internal/broker/quota"
 	"github.com/shoalmq/shoal/internal/broker/recheck"
@@ -36,7 +34,6 @@ import (
 	"github.com/shoalmq/shoal/internal/store/kv"
 	"github.com/shoalmq/shoal/internal/store/lease"
 	"github.com/shoalmq/shoal/internal/store/spool"
-	"github.com/shoalmq/shoal/internal/transport/poll"
 	"github.com/shoalmq/shoal/packets"
 	"github.com/shoalmq/shoal/topics"
 )
@@ -45,9 +42,12 @@ import (
 // which may be called concurrently.
 //
 // No goroutine owns it: the reader of a connection, or a caller of the program, does all the work
-// for a message itself. mu guards only the fields below it, which concern the broker's life and its
-// connections. The others are set before the first connection, are atomic, or have their own lock.
+// for a message itself. Its fields are set before the first connection, are atomic, or have their
+// own lock.
 type Broker struct {
+	*lifecycle.Stage
+	control lifecycle.Control
+
 	cfg    Config
 	limits atomic.Pointer[activeLimits] // see SetLimits
 	// writeTimeoutSet: Limits.WriteTimeout is not the default, so a Keep Alive does not extend it.
@@ -150,27 +150,11 @@ type Broker struct {
 	journalEnd  context.CancelFunc
 	journalDone chan struct{}
 
-	hasRun   atomic.Bool // Start has succeeded
-	wasReady atomic.Bool // Ready has returned nil
+	wasReady    atomic.Bool // Ready has returned nil
+	clientsLeft atomic.Bool // Shutdown has closed all connections
 
-	begun        chan struct{} // closed when start has returned
-	clientsLeft  atomic.Bool   // Shutdown has closed all connections
-	shuttingDown chan struct{} // closed when Shutdown begins
-
-	// switching has a value while listeners are added, or closed or opened for a drain.
-	switching chan struct{}
-
-	mu        sync.Mutex
-	drains    map[*context.CancelCauseFunc]struct{} // those that are under way
-	state     brokerState
-	closing   bool // the broker is drained, or shuts down
-	accepting bool // connections are accepted
-	listeners []*listener
-	poller    *poll.Poller // nil until a listener needs it
-	conns     map[*Conn]struct{}
-	stopped   chan struct{} // closed when Shutdown has finished
-	stopErr   error
-	startErr  error // why Start has failed
+	listeners *listeners.Set
+	conns     connSet
 }
 
 // Groups returns the shared groups that have members on this node.
@@ -207,26 +191,11 @@ func (b *Broker) TopicCounts() *metrics.TopicCounts { return &b.topicCounts }
 
 // Spawn runs fn on a goroutine for which Shutdown waits, unless the broker does not run.
 func (b *Broker) Spawn(fn func(life context.Context)) error {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	if b.state == stateRunning {
-		b.wg.Go(func() { fn(b.life) })
-	}
-	return b.state.check()
+	return b.control.IfRunning(func() { b.wg.Go(func() { fn(b.life) }) })
 }
 
 // Origin returns the Origin in the IDs of the messages that this run of the broker accepts.
 func (b *Broker) Origin() uint64 { return b.origin }
-
-type brokerState byte
-
-const (
-	stateNew      brokerState = iota
-	stateStarting             // the stored state is being restored, and the cluster opened
-	stateRunning
-	stateDraining
-	stateStopped
-)
 
 // New returns a broker without a cluster. It does no I/O and starts no goroutine.
 func New(cfg Config) *Broker {
@@ -239,10 +208,15 @@ func New(cfg Config) *Broker {
 	}
 	b := &Broker{
 		cfg: cfg, caps: cfg.Capabilities, log: cfg.Logger, access: cfg.Access, hooks: cfg.Hooks,
-		conns: make(map[*Conn]struct{}), stopped: make(chan struct{}),
-		begun: make(chan struct{}), shuttingDown: make(chan struct{}),
+		control: lifecycle.New(), conns: connSet{set: make(map[*Conn]struct{})},
 		rightsChanged: make(chan struct{}, 1), origin: rand.Uint64(), began: time.Now(),
 	}
+	b.Stage = b.control.Stage
+	b.listeners = listeners.New(listeners.Config{
+		Endpoints: cfg.Endpoints, Foreign: cfg.Listeners, Files: cfg.FileReserve,
+		MaxConns: cfg.ConnectionLimits.Broker.Open, Stage: b.Stage, Log: b.log, Go: b.wg.Go,
+		Serve: b.serve, HandshakeFailed: b.HandshakeFailed,
+	})
 	b.clock.Source = cfg.Clock
 	if cfg.Clock.Now == nil {
 		b.clock.Source = clock.Local(b.began)
@@ -250,8 +224,6 @@ func New(cfg Config) *Broker {
 	b.undecided = syncx.NewSetBatcher[*Conn]()
 	b.sources.CheckHere = b.CheckClients
 	b.sources.TellOthers = func() {}
-	b.switching = make(chan struct{}, 1)
-	b.drains = make(map[*context.CancelCauseFunc]struct{})
 	b.ackFlusher.conns = syncx.NewBatcher[*Conn]()
 	b.heldBack = pace.NewWheel[*ack.Pending]()
 	b.memory = memory.New(cfg.MemoryLimit)
@@ -314,12 +286,6 @@ func (b *Broker) NodeName() string {
 // Done returns a channel that is closed when the broker has drained. It is valid after Start.
 func (b *Broker) Done() <-chan struct{} { return b.life.Done() }
 
-// Begun returns a channel that is closed when Start has succeeded or failed.
-func (b *Broker) Begun() <-chan struct{} { return b.begun }
-
-// Stopped returns a channel that is closed when Shutdown has finished.
-func (b *Broker) Stopped() <-chan struct{} { return b.stopped }
-
 // WithPublic returns a context for code of the program, which finds its broker there.
 func (b *Broker) WithPublic(ctx context.Context) context.Context {
 	return recheck.WithHub(context.WithValue(ctx, ContextKey{}, b.cfg.Public), &b.sources)
@@ -328,32 +294,14 @@ func (b *Broker) WithPublic(ctx context.Context) context.Context {
 // Start restores the stored state, binds the listeners and begins to serve clients. If it fails, it
 // undoes what it has done.
 func (b *Broker) Start(ctx context.Context) error {
-	b.mu.Lock()
-	if b.state != stateNew {
-		defer b.mu.Unlock()
-		if b.startErr != nil {
-			return fmt.Errorf("%w: a broker starts only once, so call New again; its Start has failed "+
-				"with: %s", errs.ErrClosed, b.startErr.Error())
+	prepare := func() { b.life, b.kill = context.WithCancel(b.values) }
+	return b.control.Start(ctx, CloseTimeout, prepare, b.start, func(err error, returned bool) {
+		if returned {
+			b.UndoStart(ctx, err)
+		} else {
+			b.undoStart(ctx, err, 0)
 		}
-		return errs.ErrStarted
-	}
-	b.state = stateStarting
-	b.life, b.kill = context.WithCancel(b.values)
-	b.mu.Unlock()
-	started := make(chan error, 1)
-	go func() {
-		err := b.start(ctx)
-		close(b.begun)
-		started <- err
-	}()
-	returned, err := awaitStart(ctx, started)
-	switch {
-	case !returned:
-		b.undoStart(ctx, err, 0)
-	case err != nil:
-		b.UndoStart(ctx, err)
-	}
-	return err
+	})
 }
 
 // UndoStart stops a broker whose start has failed for a reason, even if ctx has ended.
@@ -362,31 +310,10 @@ func (b *Broker) UndoStart(ctx context.Context, reason error) {
 }
 
 func (b *Broker) undoStart(ctx context.Context, reason error, limit time.Duration) {
-	b.mu.Lock()
-	b.startErr = reason
-	b.mu.Unlock()
+	b.control.NoteFailedStart(reason)
 	stop, cancel := context.WithTimeout(context.WithoutCancel(ctx), limit)
 	defer cancel()
 	_ = b.Shutdown(stop) // what matters is why the start failed
-}
-
-// awaitStart returns the result of Broker.start, or, if that has not returned soon after ctx has
-// ended, the error of ctx.
-func awaitStart(ctx context.Context, started <-chan error) (returned bool, err error) {
-	select {
-	case err := <-started:
-		return true, err
-	case <-ctx.Done():
-	}
-	timer := time.NewTimer(CloseTimeout)
-	defer timer.Stop()
-	select {
-	case err := <-started:
-		return true, err
-	case <-timer.C:
-		return false, fmt.Errorf("shoal: Start: the storage or the cluster has not answered: %w",
-			ctx.Err())
-	}
 }
 
 func (b *Broker) start(ctx context.Context) error {
@@ -438,7 +365,7 @@ func (b *Broker) start(ctx context.Context) error {
 		b.sys.Start()
 		b.wg.Go(func() { b.sys.Run(b.life) })
 	}
-	if err := b.bindListeners(ctx); err != nil {
+	if err := b.listeners.Bind(ctx, b.life); err != nil {
 		return err
 	}
 	if b.cluster != nil {
@@ -446,11 +373,11 @@ func (b *Broker) start(ctx context.Context) error {
 			return err
 		}
 	}
-	b.becomeRunning()
+	b.control.BecomeRunning()
 	if b.cfg.Bridges != nil {
 		b.cfg.Bridges.Start(b.life)
 	}
-	b.acceptAll()
+	b.listeners.Accept()
 	b.wg.Go(b.publishRestored)
 	return nil
 }
@@ -465,18 +392,12 @@ func (b *Broker) kickAll(why closeReason) {
 	if why.reference != "" {
 		refs = b.cluster.ServerReferences()
 	}
-	for _, c := range b.allConns() {
+	for _, c := range b.conns.all() {
 		if len(refs) > 0 {
 			why.reference = b.cluster.NextReference(refs)
 		}
 		c.kick(why)
 	}
-}
-
-func (b *Broker) allConns() []*Conn {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	return slices.Collect(maps.Keys(b.conns))
 }
 
 // NewID returns the ID of a message that this node has accepted.

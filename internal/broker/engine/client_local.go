@@ -152,6 +152,3 @@ func (b *Broker) IsConnected(clientID string) bool {
 func (b *Broker) HasSubscribers(topic string) bool {
 	return len(b.index.AppendMatches(nil, topic)) > 0
 }
-
-// Stopping returns a channel that is closed when Shutdown begins.
-func (b *Broker) Stopping() <-chan struct{} { return b.shuttingDown }

@@ -12,6 +12,7 @@ import (
 	"github.com/shoalmq/shoal/internal/base/ack"
 	"github.com/shoalmq/shoal/internal/base/clock"
 	"github.com/shoalmq/shoal/internal/broker/admission"
+	"github.com/shoalmq/shoal/internal/broker/listeners"
 	"github.com/shoalmq/shoal/internal/broker/membership"
 	"github.com/shoalmq/shoal/internal/broker/sharing"
 	"github.com/shoalmq/shoal/internal/store/kv"
@@ -21,7 +22,7 @@ import (
 // Config is the configuration of a Broker. Package shoal makes it from its options, which it has
 // checked, and documents the settings. The zero value of a field means the default.
 type Config struct {
-	Endpoints []Endpoint
+	Endpoints []listeners.Endpoint
 	Listeners []net.Listener // those that the program has made
 	Storage   kv.Storage     // nil if there is none
 	Paged     bool           // backlogs are kept only in Storage; see session_paging.go

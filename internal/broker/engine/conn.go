@@ -41,7 +41,7 @@ type Conn struct {
 	nc       net.Conn
 	listener *string
 	started  time.Time
-	remote   net.Addr          // nil until begin; written with b.mu held
+	remote   net.Addr          // nil until begin; written with connSet.mu held
 	ticket   *admission.Ticket // nil for connections of the program, which are not limited
 	// local is the program's subscription, if the program is the client, and otherwise nil; see
 	// client_local.go.
@@ -254,9 +254,9 @@ func (c *Conn) finish(end *connEnd) {
 func (c *Conn) begin() bool {
 	c.setDeadline(c.started.Add(c.limits.ConnectTimeout))
 	remote := c.nc.RemoteAddr()
-	c.b.mu.Lock()
+	c.b.conns.mu.Lock()
 	c.remote = remote
-	c.b.mu.Unlock()
+	c.b.conns.mu.Unlock()
 	return c.local != nil || c.countConnection()
 }
 

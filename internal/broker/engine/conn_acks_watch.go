@@ -23,7 +23,7 @@ func (b *Broker) watchAcks() {
 	for syncx.Sleep(b.life, ackCheckInterval) {
 		now := make(map[*ackResult]int)
 		var slow []*Conn
-		for _, c := range b.allConns() {
+		for _, c := range b.conns.all() {
 			if p := c.oldestPendingAck(); p != nil {
 				now[p] = checks[p] + 1
 				if now[p] == slowAckChecks+1 {

@@ -1,9 +1,6 @@
 package engine
 
 import (
-	"errors"
-	"net"
-
 	"github.com/shoalmq/shoal/internal/transport/poll"
 	"github.com/shoalmq/shoal/packets"
 )
@@ -11,34 +8,6 @@ import (
 // A poll.Conn has no goroutine. Its reader is a series of turns, each of which handles what has
 // arrived, on a worker that serves other clients before and after. So the reader calls mayBlock
 // before it waits or runs user code. Conn.context and Conn.woken do that for their callers.
-
-// polled returns a listener whose connections are served in turns, or l if that is not possible.
-// Only the broker may have the connections of l.
-func (b *Broker) polled(l net.Listener) net.Listener {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	if b.poller == nil && b.state <= stateRunning {
-		var err error
-		b.poller, err = poll.New()
-		if err != nil && !errors.Is(err, errors.ErrUnsupported) {
-			b.log.Warn("each connection needs a goroutine, because epoll has failed", "error", err)
-		}
-	}
-	if b.poller == nil {
-		return l
-	}
-	return b.poller.Listener(l)
-}
-
-// closePoller is called when all connections have ended.
-func (b *Broker) closePoller() {
-	b.mu.Lock()
-	p := b.poller
-	b.mu.Unlock()
-	if p != nil {
-		p.Close()
-	}
-}
 
 // mayBlock makes sure that no other client waits for this one's reader.
 func (c *Conn) mayBlock() {

@@ -414,12 +414,8 @@ func (b *Broker) NodeFacts() NodeFacts {
 		f.Shards = b.cluster.sharedWriter.ShardProblems()
 	}
 	f.Failure = b.whyRefusing()
-	b.mu.Lock()
-	defer b.mu.Unlock()
 	f.StartedAt = time.Now().Round(0).Add(-time.Since(b.began)).Round(time.Millisecond)
-	f.Draining = b.closing
-	for _, l := range b.listeners {
-		f.Listeners = append(f.Listeners, l.name)
-	}
+	_, f.Draining = b.listeners.Progress()
+	f.Listeners = b.listeners.Names()
 	return f
 }

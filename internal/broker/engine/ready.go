@@ -3,85 +3,10 @@ package engine
 import (
 	"cmp"
 	"context"
-	"errors"
-	"time"
 
 	"github.com/shoalmq/shoal/internal/base/errs"
 	"github.com/shoalmq/shoal/packets"
 )
-
-// becomeRunning lets the program use the broker, unless Shutdown has begun.
-func (b *Broker) becomeRunning() {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	if b.state == stateStarting {
-		b.state = stateRunning
-		b.hasRun.Store(true)
-	}
-}
-
-// HasRun reports whether the broker runs, or has run.
-func (b *Broker) HasRun() bool { return b.hasRun.Load() }
-
-// Running returns nil from the end of Start until Shutdown, and otherwise ErrNotStarted or
-// ErrClosed.
-func (b *Broker) Running() error {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	return b.state.check()
-}
-
-func (s brokerState) check() error {
-	switch s {
-	case stateNew, stateStarting:
-		return errs.ErrNotStarted
-	case stateRunning:
-		return nil
-	}
-	return errs.ErrClosed
-}
-
-// startPatience is how long a call waits for a Start that another goroutine is about to make.
-const startPatience = time.Second
-
-// awaitStartCall returns the state when Start has been called, or after startPatience.
-func (b *Broker) awaitStartCall(ctx context.Context) brokerState {
-	if state := b.currentState(); state != stateNew {
-		return state
-	}
-	timer := time.NewTimer(startPatience)
-	defer timer.Stop()
-	select {
-	case <-b.begun:
-	case <-b.stopped:
-	case <-timer.C:
-	case <-ctx.Done():
-	}
-	return b.currentState()
-}
-
-func (b *Broker) currentState() brokerState {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	return b.state
-}
-
-// AwaitRunning is Running, but waits for a Start that is under way or comes in a moment. Each call
-// of the program that needs the stored state or the cluster begins with it.
-func (b *Broker) AwaitRunning(ctx context.Context) error {
-	if state := b.awaitStartCall(ctx); state != stateStarting {
-		return state.check()
-	}
-	select {
-	case <-b.begun:
-		return b.Running()
-	case <-ctx.Done():
-		return &errs.Error{
-			ReasonCode: packets.ServerUnavailable, Reason: "the broker is starting",
-			Err: errors.Join(errs.ErrNotStarted, ctx.Err()),
-		}
-	}
-}
 
 var errDrained = &errs.Error{
 	ReasonCode: packets.ServerUnavailable, Err: errs.ErrNotServing,
@@ -89,7 +14,7 @@ var errDrained = &errs.Error{
 }
 
 // IsDrained reports whether the node accepts no connections, because of Drain or Shutdown.
-func (b *Broker) IsDrained() bool { return b.checkAccepting() != nil }
+func (b *Broker) IsDrained() bool { return b.listeners.Accepting() != nil }
 
 // Ready waits until the broker serves clients, and returns an error if a client cannot connect now.
 func (b *Broker) Ready(ctx context.Context) error {
@@ -99,7 +24,7 @@ func (b *Broker) Ready(ctx context.Context) error {
 	if b.IsDrained() {
 		return errDrained
 	}
-	if err := b.failedListener(); err != nil {
+	if err := b.listeners.Failure(); err != nil {
 		return err
 	}
 	if err := b.failedDisk(); err != nil {
@@ -128,7 +53,7 @@ func (b *Broker) checkRoom() error {
 
 // whyRefusing returns why a broker that serves its clients accepts no further ones, or nil.
 func (b *Broker) whyRefusing() error {
-	return cmp.Or(b.failedListener(), b.failedDisk(), b.checkRoom())
+	return cmp.Or(b.listeners.Failure(), b.failedDisk(), b.checkRoom())
 }
 
 // failedDisk returns an error while the disk of a single broker's store fails. Only such a store

@@ -13,54 +13,15 @@ import (
 // Shutdown disconnects all clients, stores their sessions and leaves the cluster. If ctx ends
 // first, it returns within a few seconds, and the rest follows when blocked code returns.
 func (b *Broker) Shutdown(ctx context.Context) error {
-	b.mu.Lock()
-	switch b.state {
-	case stateNew:
-		b.state = stateStopped
-		b.mu.Unlock()
-		b.stopErr = b.closeUnstarted()
-		close(b.stopped)
-		return b.stopErr
-	case stateDraining, stateStopped:
-		b.mu.Unlock()
-		return b.awaitStopped(ctx, 0)
-	}
-	b.state = stateDraining
-	close(b.shuttingDown)
-	b.mu.Unlock()
-
-	go func() {
-		b.closeListeners()
-		<-b.begun
+	return b.control.Stop(ctx, CloseTimeout, b.closeUnstarted, func() error {
+		b.listeners.Close()
+		<-b.Begun()
 		err := b.drain(ctx)
-		b.mu.Lock()
-		b.state, b.stopErr = stateStopped, err
-		served := b.accepting
-		b.mu.Unlock()
-		if served && err == nil {
+		if served, _ := b.listeners.Progress(); served && err == nil {
 			b.log.Info("broker stopped")
 		}
-		close(b.stopped)
-	}()
-	return b.awaitStopped(ctx, CloseTimeout)
-}
-
-// awaitStopped waits until the broker has stopped, but not longer than cutOff after ctx has
-// ended.
-func (b *Broker) awaitStopped(ctx context.Context, cutOff time.Duration) error {
-	select {
-	case <-b.stopped:
-		return b.stopErr
-	case <-ctx.Done():
-	}
-	timer := time.NewTimer(cutOff)
-	defer timer.Stop()
-	select {
-	case <-b.stopped:
-		return b.stopErr
-	case <-timer.C:
-		return ctx.Err()
-	}
+		return err
+	})
 }
 
 // closeUnstarted closes the listeners and the storage of a broker that was never started.
@@ -110,14 +71,14 @@ func (b *Broker) drain(ctx context.Context) error {
 	}
 	b.retainedStore.Stop()
 	b.kill()
-	for _, c := range b.allConns() {
+	for _, c := range b.conns.all() {
 		c.ctx.End()
 	}
 	done := make(chan struct{})
 	go func() {
 		b.stopBridges(context.WithoutCancel(ctx))
 		b.wg.Await(context.WithoutCancel(ctx))
-		b.closePoller()
+		b.listeners.ClosePoller()
 		b.sessions.stopWills()
 		b.wills.stop()
 		if b.journalEnd != nil {
@@ -130,7 +91,7 @@ func (b *Broker) drain(ctx context.Context) error {
 	select {
 	case <-done:
 	case <-ctx.Done():
-		for _, c := range b.allConns() {
+		for _, c := range b.conns.all() {
 			go c.cutOff() // it may be user code, which may block
 		}
 		<-done
@@ -145,14 +106,6 @@ func (b *Broker) stopBridges(ctx context.Context) {
 	}
 }
 
-// closeListeners stops accepting connections for ever.
-func (b *Broker) closeListeners() {
-	b.stopAccepting(false)
-	for _, l := range b.cfg.Listeners { // some were never used if Start has failed
-		_ = l.Close()
-	}
-}
-
 // closeAllConns closes all connections and waits until they have ended. Each connection stops
 // reading, and first acknowledges what it has accepted. If there is another node for the clients,
 // closeAllConns closes a limited number per second. It returns early when abort is closed.
@@ -162,7 +115,7 @@ func (b *Broker) closeAllConns(ctx context.Context, perSecond int, abort <-chan 
 		cl.Yield(ctx)
 		paced = len(cl.OtherMembers()) > 0
 	}
-	conns := b.allConns()
+	conns := b.conns.all()
 	rate := float64(perSecond)
 	if rate == 0 {
 		rate = DefaultDrainRate

@@ -20,7 +20,7 @@ func (b *Broker) Tracer() *trace.Tracer { return &b.tracer }
 
 // ClientsIn returns the ClientIDs of the clients in a network that are connected to this node.
 func (b *Broker) ClientsIn(network netip.Prefix) (ids []string) {
-	for _, c := range b.allConns() {
+	for _, c := range b.conns.all() {
 		if who := c.who.Load(); who != nil && ipnet.Contains(network, ipnet.Of(c.remote)) {
 			ids = append(ids, who.clientID)
 		}

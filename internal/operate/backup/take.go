@@ -170,7 +170,7 @@ func (t *taking) origin() string {
 	if host, err := os.Hostname(); err == nil {
 		text += ", on the host " + host
 	}
-	if listeners := t.b.ListenerNames(); len(listeners) > 0 {
+	if listeners := t.b.Listeners().Names(); len(listeners) > 0 {
 		text += ", listening on " + strings.Join(listeners, ", ")
 	}
 	return fmt.Sprintf("%.*s", maxOrigin/utf8.UTFMax, text)

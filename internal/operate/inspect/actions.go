@@ -208,7 +208,7 @@ func (in *Inspector) Undrain(ctx context.Context, node string) error {
 }
 
 func (in *Inspector) serveUndrain(ctx context.Context, _ none) (none, error) {
-	return none{}, in.b.Undrain(ctx)
+	return none{}, in.b.Listeners().Undrain(ctx)
 }
 
 // RemoveNode removes a node that is not running.

@@ -89,7 +89,7 @@ func (in *Inspector) Inventory() inventory.Node {
 		Name: in.b.NodeName(), Time: time.Now().Round(0), Topics: in.b.TopicCounts().Counts(),
 		Bridges: in.describers.bridges(),
 	}
-	in.b.EachListener(func(l listen.Managed, accepting bool) {
+	in.b.Listeners().Each(func(l listen.Managed, accepting bool) {
 		d := inventory.Listener{
 			URL: l.URL, Address: l.Addr().String(), TLS: l.TLS != nil, Accepting: accepting,
 		}
