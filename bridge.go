@@ -9,7 +9,7 @@ import (
 
 	"github.com/shoalmq/shoal/internal/base/metrics"
 	"github.com/shoalmq/shoal/internal/broker/deadletters"
-	"github.com/shoalmq/shoal/internal/broker/engine"
+	"github.com/shoalmq/shoal/internal/broker/ownqueue"
 	"github.com/shoalmq/shoal/internal/operate/bridges"
 	"github.com/shoalmq/shoal/internal/operate/inspect"
 	"github.com/shoalmq/shoal/packets"
@@ -513,7 +513,7 @@ func (b *Broker) noBridgeToResend(ctx context.Context, name string) error {
 			"then send them again", ErrInvalidArgument, name)
 	}
 	return fmt.Errorf("%w: there is no bridge %q that could send dead letters again; for a "+
-		"subscription, write %sNAME", ErrInvalidArgument, name, engine.SubscriptionLetters)
+		"subscription, write %sNAME", ErrInvalidArgument, name, ownqueue.SubscriptionLetters)
 }
 
 // DiscardDeadLetters drops dead letters with the reason [DropCleared], and returns their number

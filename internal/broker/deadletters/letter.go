@@ -5,7 +5,7 @@ import (
 	"strings"
 
 	"github.com/shoalmq/shoal/internal/base/codec"
-	"github.com/shoalmq/shoal/internal/broker/engine"
+	"github.com/shoalmq/shoal/internal/broker/ownqueue"
 	"github.com/shoalmq/shoal/internal/state/record"
 	core "github.com/shoalmq/shoal/internal/state/session"
 )
@@ -40,7 +40,7 @@ type Letter struct {
 
 // SessionID returns the ClientID of the session with the letters of a bridge. It is also the topic
 // to which that session subscribes.
-func SessionID(bridge string) string { return engine.DeadLettersPrefix + bridge }
+func SessionID(bridge string) string { return ownqueue.DeadLettersPrefix + bridge }
 
 // Peek returns the topic and the publisher of the message in a stored letter, or "".
 func Peek(payload []byte) (topic, publisher string) {

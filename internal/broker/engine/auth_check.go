@@ -41,7 +41,7 @@ func (b *Broker) askAuthorizer(ctx context.Context, r *AccessRequest) error {
 	}
 	// Such a reader would take a place, and pass over each message for good.
 	_, readsStream := streamname.Parse(r.Topic)
-	if readsStream && b.own.hasStreams() && r.Restriction.AllowsNone(r.Topic) {
+	if readsStream && b.own.HasStreams() && r.Restriction.AllowsNone(r.Topic) {
 		return errMayNotRead
 	}
 	return nil

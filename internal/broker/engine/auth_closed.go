@@ -35,7 +35,7 @@ func (b *Broker) authorizeReading(ctx context.Context, r *AccessRequest) error {
 	}
 	group := topics.Shared{Group: r.Group, Filter: r.Topic}.String()
 	if b.isOwnGroup(group) ||
-		b.own.names.Load().HasGroup(group) && b.rulesFor(ctx, r) == sharerules.Open {
+		b.own.Names().HasGroup(group) && b.rulesFor(ctx, r) == sharerules.Open {
 		ask = sharerules.Joining.Require(ask)
 	}
 	return ask(ctx)

@@ -93,7 +93,7 @@ func (b *Broker) topicsOf(sub *Subscription) string {
 
 // topicsRead is topicsOf for a filter that is not shared.
 func (b *Broker) topicsRead(filter string) string {
-	if f, ok := streamname.Parse(filter); ok && b.own.hasStreams() {
+	if f, ok := streamname.Parse(filter); ok && b.own.HasStreams() {
 		return f.FullTopics()
 	}
 	return filter

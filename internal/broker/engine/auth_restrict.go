@@ -174,7 +174,7 @@ func (s *Session) setRights(r checkResult) {
 		s.rightsStamp = stampOf(r.epoch)
 	}
 	if s.refusing() != nil || s.shares > 0 {
-		s.b.renewReport()
+		s.b.own.full.RenewReport()
 	}
 }
 

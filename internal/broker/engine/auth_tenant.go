@@ -7,6 +7,7 @@ import (
 
 	"github.com/shoalmq/shoal/internal/base/errs"
 	"github.com/shoalmq/shoal/internal/base/metrics"
+	"github.com/shoalmq/shoal/internal/broker/ownqueue"
 	"github.com/shoalmq/shoal/internal/broker/quota"
 	"github.com/shoalmq/shoal/internal/broker/tenancy"
 	"github.com/shoalmq/shoal/packets"
@@ -145,7 +146,9 @@ func (b *tenantSource) HasSession(clientID string) bool {
 	return (*Broker)(b).hasSession(clientID)
 }
 
-func (b *tenantSource) StreamSessions() []string { return (*Broker)(b).StreamSessions() }
+func (b *tenantSource) StreamSessions() []string {
+	return (*Broker)(b).OwnSessions(ownqueue.Stream, "")
+}
 
 // hasSession reports whether a client has a session on any node.
 func (b *Broker) hasSession(clientID string) bool {

@@ -5,11 +5,10 @@ import (
 	"errors"
 	"io"
 	"net"
-	"strings"
 
 	"github.com/shoalmq/shoal/internal/base/errs"
 	"github.com/shoalmq/shoal/internal/base/outbox"
-	"github.com/shoalmq/shoal/internal/broker/tenancy"
+	"github.com/shoalmq/shoal/internal/broker/ownqueue"
 	core "github.com/shoalmq/shoal/internal/state/session"
 	"github.com/shoalmq/shoal/internal/transport/pipe"
 	"github.com/shoalmq/shoal/internal/transport/wire"
@@ -24,14 +23,11 @@ import (
 
 // ReservedPrefix begins the ClientIDs and topics that are reserved for the broker. Clients can
 // neither connect with such a ClientID, nor publish or subscribe to such a topic.
-const ReservedPrefix = "$shoal/"
+const ReservedPrefix = ownqueue.Prefix
 
 // isReserved reports whether a ClientID or a topic is reserved for the broker. Those of tenants
 // are ordinary ones, although they have the prefix.
-func isReserved(name string) bool {
-	return len(name) > 0 && name[0] == '$' && strings.HasPrefix(name, ReservedPrefix) &&
-		!strings.HasPrefix(name, tenancy.Root)
-}
+func isReserved(name string) bool { return ownqueue.IsReserved(name) }
 
 // IsOwnSession reports whether a ClientID is that of one of the broker's own sessions.
 func IsOwnSession(clientID string) bool { return isReserved(clientID) }

@@ -48,7 +48,7 @@ func (c *Conn) brokerTopic(name string) string {
 // has changed it, or nil.
 func (c *Conn) brokerFilter(filter string) (string, *topics.Rewrite) {
 	f, readsStream := streamname.Parse(filter)
-	if !readsStream || !c.b.own.hasStreams() || f.Tenant != "" ||
+	if !readsStream || !c.b.own.HasStreams() || f.Tenant != "" ||
 		topics.ValidateFilter(f.String()) != nil {
 		return filterFor(filter, c.readExtras().topics, c.mount)
 	}

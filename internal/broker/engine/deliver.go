@@ -142,7 +142,7 @@ func (b *Broker) dropExpired(r *Routed, sub *Subscription) bool {
 // shoal.WithQueuedQoS0. After the client has returned, it does so until it would overtake none.
 // isBehind says that the client is connected, and that the message would overtake some.
 func (s *Session) queuesQoS0(r *Routed, share string) (queues, isBehind bool) {
-	if share != "" || s.own != nil && !s.own.isStream || isSys(r.packet.TopicName) {
+	if share != "" || s.own != nil && !s.own.IsStream() || isSys(r.packet.TopicName) {
 		return false, false
 	}
 	s.mu.Lock()
@@ -460,7 +460,7 @@ func (s *Session) take(batch *Batch, sub *Subscription, e *core.Entry, filter st
 		}
 	case e.Share != "" && s.passesOver(batch, e.Msg):
 		batch.passOverFull(s, metrics.DropQueueFull)
-		if s.own != nil && !s.own.unused || s.isProtected() {
+		if s.own != nil && !s.own.IsUnused() || s.isProtected() {
 			batch.dropCause = cause{causeOwnQueue, s.clientID}
 		}
 		return false

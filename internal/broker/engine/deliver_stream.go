@@ -101,7 +101,7 @@ func (s *Session) storeCursor(sub *Subscription) {
 
 // listReaders updates sessionExtras.readers. The caller holds s.mu.
 func (s *Session) listReaders() {
-	if s.own != nil || !s.b.own.hasStreams() {
+	if s.own != nil || !s.b.own.HasStreams() {
 		return
 	}
 	var readers []*Subscription

@@ -76,7 +76,7 @@ func (b *Broker) join(sub *Subscription, old *Subscription) {
 	}
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	b.renewReport()
+	b.own.full.RenewReport()
 	if old != nil && old.place.member != 0 {
 		g.replace(old, sub)
 		return
@@ -95,7 +95,7 @@ func (b *Broker) leave(sub *Subscription) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	g.remove(sub)
-	b.renewReport()
+	b.own.full.RenewReport()
 	if len(g.members) == 0 {
 		delete(b.groups.byName, g.name)
 		b.index.Remove(g.filter, g)
@@ -240,7 +240,7 @@ func (b *Broker) refreshMember(sub *Subscription) {
 		before := len(g.online)
 		g.refresh(sub)
 		if len(g.online) != before {
-			b.renewReport()
+			b.own.full.RenewReport()
 		}
 	}
 }

@@ -65,7 +65,7 @@ func (s *Session) passesOver(batch *Batch, m *core.Message) bool {
 	switch {
 	case batch.takesFromEnded():
 		return s.queue.Full(m) &&
-			s.queue.Bytes()+m.Cost() > plusCapped(s.queueLimit().Bytes, s.headroom())
+			!s.fill().FitsHeadroom(m.Cost())
 	case s.isRefusing():
 		batch.metRefusing = true
 		return !batch.useHeadroom

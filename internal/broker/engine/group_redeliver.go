@@ -313,7 +313,7 @@ func (b *Broker) othersOnline(name string) bool {
 	if b.cluster == nil {
 		return false
 	}
-	except := append(b.own.elsewhere.Load().FullNodes(name), b.cluster.Name())
+	except := append(b.own.full.Elsewhere().FullNodes(name), b.cluster.Name())
 	return b.cluster.State().FirstOnline(name, except...) != nil
 }
 

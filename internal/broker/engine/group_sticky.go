@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/shoalmq/shoal/internal/base/syncx"
+	"github.com/shoalmq/shoal/internal/broker/ownqueue"
 	"github.com/shoalmq/shoal/internal/broker/sharing"
 	core "github.com/shoalmq/shoal/internal/state/session"
 	"github.com/shoalmq/shoal/packets"
@@ -109,7 +110,7 @@ func (g *Groups) sticky() (list []*Group) {
 // owesAcknowledgement returns the connection and the start of a silence, if messages of a group
 // wait for an acknowledgement of the client. Otherwise it returns nil.
 func (s *Session) owesAcknowledgement(group string) (*Conn, silence) {
-	if kind, _ := splitOwn(s.clientID); kind == ownBridge {
+	if kind, _ := ownqueue.Split(s.clientID); kind == ownqueue.Bridge {
 		return nil, silence{} // the bridge on another node would wait for the same system
 	}
 	s.mu.Lock()

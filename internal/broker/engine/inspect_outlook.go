@@ -249,7 +249,7 @@ func outsideMountError(mount string) error {
 func (b *Broker) accessRequest(sub *Subscription, r *rights.Restriction) AccessRequest {
 	share, _, _ := topics.ParseShare(sub.filter)
 	topic := sub.match()
-	if f, ok := streamname.Parse(sub.filter); ok && b.own.hasStreams() {
+	if f, ok := streamname.Parse(sub.filter); ok && b.own.HasStreams() {
 		topic = f.Right(f.Topics)
 	}
 	return AccessRequest{

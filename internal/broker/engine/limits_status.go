@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/shoalmq/shoal/internal/base/metrics"
+	"github.com/shoalmq/shoal/internal/broker/ownqueue"
 	"github.com/shoalmq/shoal/internal/broker/quota"
 	"github.com/shoalmq/shoal/internal/broker/warnings"
 )
@@ -59,7 +60,7 @@ func (b *Broker) ownCauseOf(e *metrics.DroppedEvent) cause {
 	case e.Reason == metrics.DropDeadLettersFull:
 		return cause{causeDeadLetters, e.ClientID}
 	case e.Reason == metrics.DropQueueFull && isReserved(e.ClientID) &&
-		!b.own.isRemoved(e.ClientID):
+		!b.own.IsRemoved(e.ClientID):
 		return cause{causeOwnQueue, e.ClientID}
 	}
 	return cause{}
@@ -71,9 +72,9 @@ func (b *Broker) settingOf(why cause) string {
 		return "the Storage, whose shards cannot take QoS 2 from a single broker: " + shardsRemedy
 	}
 	if s := b.sessions.liveSession(why.whose); why.limit == causeOwnQueue && s != nil {
-		kind, _ := splitOwn(why.whose)
+		kind, _ := ownqueue.Split(why.whose)
 		switch own := s.createdBy().Queue; {
-		case s.own != nil && kind == ownSubscription && own.Bytes+own.Messages > 0:
+		case s.own != nil && kind == ownqueue.Subscription && own.Bytes+own.Messages > 0:
 			return "MaxQueued of the subscription"
 		case s.own != nil && own.Bytes > 0:
 			return "QueuedBytes of the bridge (its key queued-bytes, or rule-engine.queued-bytes)"
@@ -86,7 +87,7 @@ func (b *Broker) settingOf(why cause) string {
 
 // describe says in plain English what is at a limit.
 func (why cause) describe() string {
-	kind, name := splitOwn(why.whose)
+	kind, name := ownqueue.Split(why.whose)
 	switch why.limit {
 	case causeTenant:
 		return fmt.Sprintf("the queues of the tenant %q", why.whose)
@@ -96,7 +97,7 @@ func (why cause) describe() string {
 		}
 		return fmt.Sprintf("the queue of the %s %s", kind, name)
 	case causeDeadLetters:
-		if subscription, ok := strings.CutPrefix(name, SubscriptionLetters); ok {
+		if subscription, ok := strings.CutPrefix(name, ownqueue.SubscriptionLetters); ok {
 			return "the dead letters of the subscription " + subscription
 		}
 		return "the dead letters of the bridge " + name
@@ -228,29 +229,29 @@ func (st *limitStatus) addOwnQueues() {
 		all, groups := st.holdsUp(s)
 		full := all || len(groups) > 0
 		s.mu.Lock()
-		size, room, most := s.queueSize(), s.ownRoom(), s.own.parts.Most
-		tenant, part := s.own.parts.LargestLimited()
-		refuses := s.own.refuses
+		size, room := s.queueSize(), s.own.FullAt(s.fill())
+		tenant, part, most := s.own.LargestTenant()
+		refuses := s.own.Refuses()
 		s.mu.Unlock()
-		kind, name := splitOwn(s.clientID)
+		kind, name := ownqueue.Split(s.clientID)
 		why := cause{causeOwnQueue, s.clientID}
 		switch {
-		case kind == ownStream && st.b.own.isRemoved(s.clientID):
+		case kind == ownqueue.Stream && st.b.own.IsRemoved(s.clientID):
 			removedStreams[name] += size.Bytes
 			continue
-		case kind == ownStream:
+		case kind == ownqueue.Stream:
 			if full {
 				st.Problems = append(st.Problems, fmt.Sprintf("the stream %s%s cannot remove its oldest "+
 					"messages as fast as new ones come, so its publishers are refused", name, st.where))
 			}
 			continue
-		case st.b.own.isRemoved(s.clientID):
-			if kind == ownBridge && size.Len > 0 {
+		case st.b.own.IsRemoved(s.clientID):
+			if kind == ownqueue.Bridge && size.Len > 0 {
 				st.warn("the removed bridge %s%s has %d messages: add it again, or delete them with "+
 					"shoalctl consumers delete %[1]s (in Go, Broker.DeleteConsumer)", name, st.where, size.Len)
 			}
 			continue
-		case kind == ownDeadLetters:
+		case kind == ownqueue.DeadLetters:
 			why.limit = causeDeadLetters
 			limit := st.b.cfg.DeadLetterBytes
 			if st.isNearEnd(why.limit, int64(size.Bytes), limit) {

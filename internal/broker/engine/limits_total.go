@@ -142,7 +142,7 @@ func (s *Session) updateQueuedBytes() {
 	}
 	if s.isProtected() {
 		now, listed = 0, 0
-		s.refuseAt(s.protectedRoom(), true)
+		s.reviewRoom()
 	}
 	if (listed != 0 || c.part != 0) && c.account != nil {
 		part := quota.PartOf(listed)

@@ -3,6 +3,8 @@ package engine
 import (
 	"context"
 	"strings"
+
+	"github.com/shoalmq/shoal/internal/broker/ownqueue"
 )
 
 // The handler of a shoal.WithSubscription may have to publish before its message leaves the queue.
@@ -25,13 +27,9 @@ func (b *Broker) AssumeHandler() (end func()) {
 }
 
 func (b *Broker) isByHandler(ctx context.Context, publisher string) bool {
-	return !strings.HasPrefix(publisher, BridgePrefix) &&
+	return !strings.HasPrefix(publisher, ownqueue.BridgePrefix) &&
 		(ctx.Value(handlerKey{}) != nil || b.own.assumedHandlers.Load() > 0)
 }
-
-// handlerReserve returns the bytes by which handlers may exceed the limit of the queue. The rest of
-// the headroom is for messages that are on their way.
-func (s *Session) handlerReserve() int { return s.headroom() / 2 }
 
 // hasBacklogReserve reports whether a handler may add to a backlog that is at its limit. A store or
 // a disk without room has no reserve.
@@ -43,5 +41,5 @@ func (b *Broker) hasBacklogReserve(payload int) bool {
 	if short := b.backlog.shortAt.Load(); short > 0 && bytes >= short {
 		return false
 	}
-	return bytes-limit < minHeadroom/2
+	return bytes-limit < ownqueue.MinHeadroom/2
 }

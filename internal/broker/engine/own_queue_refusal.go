@@ -3,18 +3,16 @@ package engine
 import (
 	"fmt"
 	"iter"
-	"math"
 	"slices"
 	"strings"
 
 	"github.com/shoalmq/shoal/internal/base/errs"
 	"github.com/shoalmq/shoal/internal/base/metrics"
-	"github.com/shoalmq/shoal/internal/base/syncx"
 	"github.com/shoalmq/shoal/internal/broker/fullqueue"
+	"github.com/shoalmq/shoal/internal/broker/ownqueue"
 	"github.com/shoalmq/shoal/internal/broker/quota"
 	"github.com/shoalmq/shoal/internal/broker/sharing"
 	"github.com/shoalmq/shoal/internal/broker/tenancy"
-	core "github.com/shoalmq/shoal/internal/state/session"
 	"github.com/shoalmq/shoal/packets"
 )
 
@@ -38,82 +36,54 @@ var (
 	}
 )
 
-// refusingQueue is the state of a queue that may refuse messages. It is guarded by the session's
-// lock.
-type refusingQueue struct {
-	// limits are those that the queue applies. They are higher than Session.limits by what must not
-	// be dropped.
-	limits     core.Limits
-	full       bool // it refuses messages
-	hasReserve bool // see fullqueue.OnlyReserve
-}
-
 // refusing returns nil unless the session is the broker's own, or protected. The caller holds s.mu.
-func (s *Session) refusing() *refusingQueue {
+func (s *Session) refusing() *ownqueue.Limit {
 	if s.own != nil {
-		return &s.own.refusingQueue
+		return &s.own.Limit
 	}
 	if p := s.readExtras().protected; p != nil {
-		return &p.refusingQueue
+		return &p.Limit
 	}
 	return nil
 }
 
-// refuseAt makes the queue refuse from a size on. Without mayRefuse, the queue drops when it has
-// used its headroom above that size. The caller holds s.mu.
-func (s *Session) refuseAt(room quota.Size, mayRefuse bool) {
-	q := s.refusing()
-	q.limits.QueuedMessages = plusCapped(room.Len, math.MaxInt)
-	q.limits.QueuedBytes = plusCapped(room.Bytes, math.MaxInt)
-	if !mayRefuse {
-		q.limits.QueuedBytes = plusCapped(room.Bytes, s.headroom())
+// fill describes the queue for package ownqueue. The caller holds s.mu.
+func (s *Session) fill() ownqueue.Fill {
+	return ownqueue.Fill{
+		Size: s.queueSize(), Most: quota.Size(s.queueLimit()), QueuedBytes: s.limits.QueuedBytes,
 	}
-	hasReserve := s.queue.Bytes() < plusCapped(room.Bytes, s.handlerReserve())
-	if q.full && hasReserve != q.hasReserve {
-		syncx.Notify(s.b.own.changed)
-	}
-	q.hasReserve = hasReserve
-	if q.full { // publishers would otherwise be refused and admitted with each message
-		room = room.Minus(quota.Size{Len: room.Len / 10, Bytes: room.Bytes / 10})
-	}
-	s.setFull(mayRefuse && s.queueSize().Reaches(room))
 }
 
-func (s *Session) setFull(full bool) {
-	q := s.refusing()
-	if q.full == full {
+// reviewRoom decides whether a queue that may refuse is full. The caller holds s.mu.
+func (s *Session) reviewRoom() {
+	if s.own != nil {
+		s.noteRoom(s.own.Resize(s.fill()))
+	} else {
+		s.noteRoom(s.extras.protected.Resize(s.fill()))
+	}
+}
+
+// noteRoom tells the publishers of a change. A member that has room again gets what absent members
+// have taken in its place. The caller holds s.mu.
+func (s *Session) noteRoom(change ownqueue.Change) {
+	s.b.own.full.Note(change)
+	if change != ownqueue.Drained || s.conn == nil {
 		return
 	}
-	q.full = full
-	if full {
-		s.b.own.full.Add(1)
-	} else {
-		s.b.own.full.Add(-1)
-		s.wakeOwnGroups()
-	}
-	syncx.Notify(s.b.own.changed)
-}
-
-// wakeOwnGroups lets a member that has room again get what absent members have taken in its place.
-// The caller holds s.mu.
-func (s *Session) wakeOwnGroups() {
 	for sub := range s.subs.All() {
-		if sub.shared && s.conn != nil {
+		if sub.shared {
 			s.b.waker.Add(sub.filter)
 		}
 	}
 }
 
 // isRefusing reports whether the queue is full, and refuses messages. The caller holds s.mu.
-func (s *Session) isRefusing() bool {
-	q := s.refusing()
-	return q != nil && q.full
-}
+func (s *Session) isRefusing() bool { return s.refusing().IsFull() }
 
 // dropsUnrefusable reports whether the full queue drops a message that was published with QoS 0,
 // and has got a higher QoS since. Nothing else would stop its publisher. The caller holds s.mu.
 func (s *Session) dropsUnrefusable(r *Routed) bool {
-	return r.packet.QoS == 0 && s.isRefusing() && !s.refusing().hasReserve
+	return r.packet.QoS == 0 && s.refusing().Room() == fullqueue.NoRoom
 }
 
 // stillRefuses is isRefusing after expired messages have made room, or the store has got more. No
@@ -123,23 +93,15 @@ func (s *Session) stillRefuses() bool {
 		return false
 	}
 	s.expireDue()
-	if s.own != nil {
-		s.refuseAt(s.ownRoom(), !s.own.unused)
-	} else {
-		s.refuseAt(s.protectedRoom(), true)
-	}
+	s.reviewRoom()
 	return s.isRefusing()
 }
 
 // queueOf describes a subscription of the session for package fullqueue. The caller holds s.mu.
 func (s *Session) queueOf(sub *Subscription) fullqueue.Queue {
 	q := fullqueue.Queue{ClientID: s.clientID, Grant: s.grantOf(sub)}
-	switch {
-	case sub.qos == 0 || !s.stillRefuses():
-	case s.refusing().hasReserve:
-		q.Room = fullqueue.OnlyReserve
-	default:
-		q.Room = fullqueue.NoRoom
+	if sub.qos > 0 && s.stillRefuses() {
+		q.Room = s.refusing().Room()
 	}
 	return q
 }
@@ -167,7 +129,7 @@ func (s *Session) isFullConsumer() bool {
 
 // fullQueueFor returns the ClientID of a full queue that refuses the routed message, or "".
 func (b *Broker) fullQueueFor(batch *Batch, byHandler bool) string {
-	if b.own.full.Load() == 0 {
+	if !b.own.full.Any() {
 		return ""
 	}
 	return b.findFullQueue(batch, byHandler)
@@ -180,7 +142,7 @@ func (b *Broker) findFullQueue(batch *Batch, byHandler bool) string {
 	}
 	m := fullqueue.Message{Message: r.forRights()}
 	m.UsesReserve = byHandler || r.from.isFullConsumer()
-	elsewhere := b.own.elsewhere.Load()
+	elsewhere := b.own.full.Elsewhere()
 	if clientID := elsewhere.Refuser(m); clientID != "" {
 		return clientID
 	}
@@ -212,7 +174,7 @@ func (b *Broker) askGroup(group string, m fullqueue.Message) fullqueue.Answer {
 	}
 	switch active := b.cluster.ActiveNode(group); {
 	case active != "" && active != b.cluster.Name():
-		there, _ := b.own.elsewhere.Load().AnswerOf(group, active, m)
+		there, _ := b.own.full.Elsewhere().AnswerOf(group, active, m)
 		return there
 	case active != "" || here.HasRoom:
 		return here
@@ -226,7 +188,7 @@ func (b *Broker) askGroupElsewhere(group string, m fullqueue.Message) fullqueue.
 	if b.cluster == nil {
 		return fullqueue.Answer{}
 	}
-	reports := b.own.elsewhere.Load()
+	reports := b.own.full.Elsewhere()
 	for rt := range b.cluster.State().Group(group) {
 		_, reported := reports.AnswerOf(group, rt.Node, m)
 		if rt.Node != b.cluster.Name() && rt.Members.AnyFor(1) && !reported {
@@ -277,7 +239,7 @@ func (s *Session) describeFull() (list []fullqueue.Queue, groups []string) {
 // FullQueues returns the report of this node, always in the same order. It also has the groups with
 // a full member on another node, because the members here may be unable to take its messages.
 func (b *Broker) FullQueues() (list []fullqueue.Queue) {
-	groups := b.own.elsewhere.Load().FullGroups()
+	groups := b.own.full.Elsewhere().FullGroups()
 	for _, s := range slices.Concat(b.own.all(), b.own.allProtected()) {
 		queues, shared := s.describeFull()
 		list = append(list, queues...)
@@ -295,31 +257,12 @@ func (b *Broker) FullQueues() (list []fullqueue.Queue) {
 
 // FullQueuesChanged returns a channel that has an element when a queue has become full, or has room
 // again.
-func (b *Broker) FullQueuesChanged() chan struct{} { return b.own.changed }
-
-// renewReport has the node report again, if a queue of the cluster is full. The caller changes
-// something that FullQueues reads, and holds the lock that guards it: a subscription or the rights
-// of a queue that may refuse, or any member of a group.
-func (b *Broker) renewReport() {
-	if b.own.full.Load() > 0 {
-		syncx.Notify(b.own.changed)
-	}
-}
+func (b *Broker) FullQueuesChanged() chan struct{} { return b.own.full.Changed() }
 
 // SetFullElsewhere tells the broker the reports of all other nodes. now may be nil.
 func (b *Broker) SetFullElsewhere(now *fullqueue.Reports) {
-	if now != nil {
-		b.own.full.Add(1)
-	}
-	before := b.own.elsewhere.Swap(now)
-	if before == nil {
-		return
-	}
-	b.own.full.Add(-1)
-	for _, group := range before.FullGroups() {
-		if now.HasMoreRoom(before, group) {
-			b.waker.Add(group) // as wakeOwnGroups does
-		}
+	for _, group := range b.own.full.SetElsewhere(now) {
+		b.waker.Add(group) // as noteRoom does
 	}
 }
 
@@ -354,7 +297,7 @@ func (b *Broker) checkOwnQueues(batch *Batch, byHandler bool) error {
 		b.dropRefused(r.publisher, topic, r.QoS(), cause{causeOwnQueue, clientID})
 		return errQueueFull
 	}
-	if r.QoS() == 0 || byHandler || strings.HasPrefix(r.publisher, BridgePrefix) {
+	if r.QoS() == 0 || byHandler || strings.HasPrefix(r.publisher, ownqueue.BridgePrefix) {
 		return nil
 	}
 	a := b.accountOfTopic(topic)

@@ -20,39 +20,18 @@ import (
 // SetStreams tells the broker the names of its streams, and for each the size at which its queue
 // refuses messages. The first call comes before the start.
 func (b *Broker) SetStreams(room map[string]int) {
-	b.own.streams.Store(&room)
+	b.own.SetStreams(room)
 	b.reviewOwnQueues()
 }
 
-func (o *ownQueues) hasStreams() bool { return o.streams.Load() != nil }
-
-// StreamSessions returns the ClientIDs of the sessions that streams have on this node.
-func (b *Broker) StreamSessions() (ids []string) {
-	for _, s := range b.own.all() {
-		if s.isStream() && b.sessions.liveSession(s.clientID) == s {
-			ids = append(ids, s.clientID)
-		}
-	}
-	return ids
-}
-
 // isStream needs no lock. s may be nil.
-func (s *Session) isStream() bool { return s != nil && s.own != nil && s.own.isStream }
-
-// streamRoom returns the size of SetStreams, or 0 unless a ClientID is that of such a stream.
-func (o *ownQueues) streamRoom(clientID string) int {
-	stream, _, _ := streamname.SplitSession(clientID)
-	if room := o.streams.Load(); room != nil {
-		return (*room)[stream]
-	}
-	return 0
-}
+func (s *Session) isStream() bool { return s != nil && s.own != nil && s.own.IsStream() }
 
 // checkStreamChange refuses an operator's change of the session of a stream that is in use. It
 // would miss messages, or number them from the beginning again.
 func (s *Session) checkStreamChange() error {
 	stream, tenant, _ := streamname.SplitSession(s.clientID)
-	if s.b.own.streamRoom(s.clientID) == 0 || tenant != "" && s.b.tenants.Policy(tenant).Deleted {
+	if s.b.own.StreamRoom(s.clientID) == 0 || tenant != "" && s.b.tenants.Policy(tenant).Deleted {
 		return nil
 	}
 	return fmt.Errorf("%w: the session belongs to the stream %s; remove that from the settings "+

@@ -1,7 +1,6 @@
 package engine
 
 import (
-	"strings"
 	"time"
 
 	"github.com/shoalmq/shoal/internal/base/syncx"
@@ -10,10 +9,8 @@ import (
 	core "github.com/shoalmq/shoal/internal/state/session"
 )
 
-// Each of the broker's own sessions counts how much of its queue belongs to each tenant. It counts
-// a message when it enters and when it leaves. The counts are not stored. After a start, a move, a
-// failover or a restore, they therefore do not add up to the size of the queue, and the session
-// reads its queue once.
+// Each of the broker's own sessions counts how much of its queue belongs to each tenant; see
+// ownqueue.Queue.
 
 // tenantOfMessage returns the tenant of a message's topic, or else that of its publisher, or "".
 func (b *Broker) tenantOfMessage(m *core.Message) string {
@@ -32,48 +29,12 @@ func (b *Broker) hasQueueLimit(tenant string) bool {
 	return b.tenants.Policy(tenant).QueuedBytes > 0
 }
 
-func (o *ownQueue) countsTenants() bool { return !o.unused && !o.isForgotten && !o.isStream }
-
 // countOwn counts an entry that enters the queue, if n is 1, or leaves it, if n is -1. The caller
 // holds s.mu.
 func (s *Session) countOwn(e *core.Entry, n int) {
-	o := s.own
-	if !o.countsTenants() || s.charge.account == nil || e.Seq == 0 {
-		return
+	if s.own.CountsTenants() && s.charge.account != nil && e.Seq != 0 {
+		s.own.Count(e.Seq, s.b.tenantOfMessage(e.Msg), quota.Size{Len: n, Bytes: n * e.Msg.Cost()})
 	}
-	tenant := s.b.tenantOfMessage(e.Msg)
-	change := quota.Size{Len: n, Bytes: n * e.Msg.Cost()}
-	o.parts.Add(tenant, change)
-	if r := o.recount; r != nil && r.sizes != nil {
-		r.change(e.Seq, tenant, change)
-	}
-}
-
-// recount has the counts of a queue that is being read, while it goes on changing.
-type recount struct {
-	sizes map[string]quota.Size // nil unless the queue is being read
-	// The entries after read, up to last, are still to be read. gone has those of them that have
-	// left the queue, because a page that is being read may still have them.
-	read, last uint64
-	gone       map[uint64]bool
-}
-
-func (r *recount) add(tenant string, change quota.Size) {
-	size := r.sizes[tenant]
-	r.sizes[strings.Clone(tenant)] = size.Plus(change) // the name is a part of a message
-}
-
-func (r *recount) change(seq uint64, tenant string, change quota.Size) {
-	if seq > r.read && seq <= r.last {
-		r.gone[seq] = true
-		return
-	}
-	r.add(tenant, change)
-}
-
-// needsRecount reports whether the counts lack some changes of the queue. The caller holds s.mu.
-func (s *Session) needsRecount() bool {
-	return s.b.own.hasTenants.Load() && s.own.countsTenants() && s.own.parts.All() != s.queueSize()
 }
 
 // recountRetry is the pause while a queue cannot be read, because it is still arriving.
@@ -86,62 +47,48 @@ func (s *Session) startRecount() {
 	if b.life == nil || b.life.Err() != nil {
 		return
 	}
-	r := new(recount)
-	s.own.recount = r
+	s.own.isRecounting = true
 	b.wg.Go(func() {
 		for again := true; again; {
 			began := time.Now()
 			pause := recountRetry
 			if s.isComplete() {
-				s.readForRecount(r)
+				s.readForRecount()
 				pause = expiryPause(began)
 			}
 			again = syncx.Sleep(b.life, pause)
 			s.Visit(func() {
-				again = again && s.charge.account != nil && s.needsRecount()
-				if !again {
-					s.own.recount = nil
-				}
+				again = again && s.charge.account != nil && s.own.NeedsRecount(s.queueSize())
+				s.own.isRecounting = again
 			})
 		}
 	})
 }
 
 // readForRecount reads the queue, and replaces the counts unless that fails.
-func (s *Session) readForRecount(r *recount) {
+func (s *Session) readForRecount() {
 	s.mu.Lock()
-	needed := s.needsRecount()
+	needed := s.own.NeedsRecount(s.queueSize())
 	if needed {
-		*r = recount{
-			sizes: make(map[string]quota.Size), last: s.queue.Last(), gone: make(map[uint64]bool),
-		}
+		s.own.BeginRecount(s.queue.Last())
 	}
 	s.mu.Unlock()
 	if !needed {
 		return
 	}
 	err := s.eachEntryAfter(s.b.life, 0, func(e *core.Entry) bool {
-		if e.Seq > r.last {
-			return false
-		}
-		r.read = e.Seq
-		if !r.gone[e.Seq] {
-			r.add(s.b.tenantOfMessage(e.Msg), quota.Size{Len: 1, Bytes: e.Msg.Cost()})
-		}
-		return true
+		return s.own.Recount(e.Seq, s.b.tenantOfMessage(e.Msg), e.Msg.Cost())
 	})
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if err == nil && s.charge.account != nil && s.own.countsTenants() {
-		s.own.parts.Replace(r.sizes)
+	if s.own.EndRecount(err == nil && s.charge.account != nil) {
 		s.ownChanged()
 	}
-	*r = recount{}
 }
 
 // ReviewWaiting implements tenancy.Engine.
 func (b *tenantSource) ReviewWaiting() {
-	b.own.hasTenants.Store(true)
+	b.own.SawTenant()
 	syncx.Notify(b.own.review)
 }
 

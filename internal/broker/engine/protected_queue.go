@@ -4,9 +4,7 @@ import (
 	"maps"
 	"slices"
 
-	"github.com/shoalmq/shoal/internal/broker/protected"
-	"github.com/shoalmq/shoal/internal/broker/quota"
-	core "github.com/shoalmq/shoal/internal/state/session"
+	"github.com/shoalmq/shoal/internal/broker/ownqueue"
 )
 
 // The session of a client is protected if SetRefusing names the client, or a shared group of which
@@ -14,28 +12,18 @@ import (
 // (own_queue_refusal.go). Like such a queue, it counts for no limit of queued bytes that clients
 // share, and it never sleeps. None of this is stored: each node decides by its own names.
 
-// protectedQueue is the further state of a protected session. It is guarded by the session's lock.
-type protectedQueue struct {
-	refusingQueue
-	// shortOfMemory is set while the queue holds too much of the memory; see limits_shed.go.
-	shortOfMemory bool
-}
-
 // IsProtectedClient reports whether SetRefusing has named a ClientID.
 func (b *Broker) IsProtectedClient(clientID string) bool {
-	return b.own.names.Load().HasClient(clientID)
+	return b.own.Names().HasClient(clientID)
 }
 
 // ProtectedClients returns the ClientIDs that SetRefusing has named.
-func (b *Broker) ProtectedClients() []string { return b.own.names.Load().Clients() }
+func (b *Broker) ProtectedClients() []string { return b.own.Names().Clients() }
 
-// setProtected applies the names of SetRefusing to the sessions of clients.
-func (b *Broker) setProtected(names *protected.Names) {
-	if b.own.names.Swap(names) == nil && names == nil {
-		return
-	}
+// applyProtection applies the names of SetRefusing to the sessions of clients.
+func (b *Broker) applyProtection() {
 	list := b.sessions.allLive()
-	for _, id := range names.Clients() {
+	for _, id := range b.own.Names().Clients() {
 		list = append(list, b.sessions.Wake(id))
 	}
 	for _, s := range list {
@@ -61,7 +49,7 @@ func (s *Session) isProtected() bool { return s.readExtras().protected != nil }
 // isNamed reports whether SetRefusing has named the client, or a group in which it is not
 // suspended. The caller holds s.mu.
 func (s *Session) isNamed() bool {
-	names := s.b.own.names.Load()
+	names := s.b.own.Names()
 	if names.HasClient(s.clientID) {
 		return true
 	}
@@ -80,10 +68,10 @@ func (s *Session) isNamed() bool {
 // changed, and when it begins or ceases to count. The caller holds s.mu.
 func (s *Session) reviewProtection() {
 	if s.refusing() != nil {
-		s.b.renewReport()
+		s.b.own.full.RenewReport()
 	}
 	if s.own != nil {
-		if s.b.own.names.Load().HasGroups() {
+		if s.b.own.Names().HasGroups() {
 			s.reviewOwn()
 		}
 		return
@@ -101,21 +89,18 @@ func (s *Session) reviewProtection() {
 
 func (s *Session) beginProtection() {
 	if !s.isProtected() {
-		s.ensureExtras().protected = new(protectedQueue)
+		s.ensureExtras().protected = new(ownqueue.Protected)
 		s.b.own.mu.Lock()
 		s.b.own.protected[s] = struct{}{}
 		s.b.own.mu.Unlock()
 		s.checkRestored()
 	}
 	s.takeQueueLimits()
-	p := s.extras.protected
-	p.limits = s.limits.core
-	p.limits.Overflow = core.Overflow{} // protectedRoom includes it
-	s.queue.SetLimits(&p.limits)
+	s.queue.SetLimits(s.extras.protected.Review(&s.limits.core))
 }
 
 func (s *Session) endProtection() {
-	s.setFull(false)
+	s.noteRoom(s.extras.protected.Admit())
 	s.queue.SetLimits(&s.limits.core)
 	s.extras.protected = nil
 	s.releaseExtras()
@@ -148,21 +133,12 @@ func (b *Broker) reviewProtected() {
 	}
 }
 
-// protectedRoom returns the size at which a protected queue is full. The caller holds s.mu.
-func (s *Session) protectedRoom() quota.Size {
-	room := quota.Size(s.queueLimit())
-	if s.extras.protected.shortOfMemory {
-		room.Len = 1
-	}
-	return room
-}
-
 // refuseForMemory lets some protected queues count as full, and ends that for the others.
 func (b *Broker) refuseForMemory(tooLarge map[*Session]bool) {
 	for _, s := range b.own.allProtected() {
 		s.Visit(func() {
 			if s.isProtected() {
-				s.extras.protected.shortOfMemory = tooLarge[s]
+				s.extras.protected.SetShortOfMemory(tooLarge[s])
 				s.updateQueuedBytes()
 			}
 		})

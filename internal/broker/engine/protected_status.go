@@ -9,6 +9,7 @@ import (
 
 	"github.com/shoalmq/shoal/internal/base/metrics"
 	"github.com/shoalmq/shoal/internal/broker/fullqueue"
+	"github.com/shoalmq/shoal/internal/broker/ownqueue"
 	"github.com/shoalmq/shoal/internal/broker/protected"
 )
 
@@ -54,9 +55,9 @@ func (st *limitStatus) addProtectedQueue(s *Session) {
 		s.mu.Unlock()
 		return
 	}
-	size, room := s.queueSize(), s.protectedRoom()
+	size, room := s.queueSize(), s.extras.protected.FullAt(s.fill())
 	connected, lasts := s.conn != nil, s.expiry > 0
-	shortOfMemory := s.extras.protected.shortOfMemory
+	shortOfMemory := s.extras.protected.IsShortOfMemory()
 	atQoS0 := s.filterWithQoS0()
 	s.mu.Unlock()
 
@@ -112,7 +113,7 @@ func (s *Session) filterWithQoS0() string {
 func (st *limitStatus) addUnusedNames() {
 	b := st.b
 	groups := make(map[string]bool)
-	if b.own.names.Load().HasGroups() {
+	if b.own.Names().HasGroups() {
 		for _, filter := range b.groupNames() {
 			groups[protected.GroupOf(filter)] = true
 		}
@@ -138,7 +139,7 @@ func (st *limitStatus) addUnusedNames() {
 
 // hasOwnQueueNamed reports whether a bridge or a subscription has a name.
 func (b *Broker) hasOwnQueueNamed(name string) bool {
-	return !b.own.isRemoved(BridgePrefix+name) || b.hasSession(ReservedPrefix+name)
+	return !b.own.IsRemoved(ownqueue.BridgePrefix+name) || b.hasSession(ReservedPrefix+name)
 }
 
 // groupNames returns the groups that have a member on any node, some of them twice.

@@ -2,16 +2,15 @@ package engine
 
 import (
 	"reflect"
-	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
 
 	"github.com/shoalmq/shoal/internal/base/sorted"
 	"github.com/shoalmq/shoal/internal/base/syncx"
+	"github.com/shoalmq/shoal/internal/broker/ownqueue"
 	"github.com/shoalmq/shoal/internal/broker/quota"
 	"github.com/shoalmq/shoal/internal/broker/reroute"
-	"github.com/shoalmq/shoal/internal/broker/streamname"
 	"github.com/shoalmq/shoal/internal/broker/view"
 	"github.com/shoalmq/shoal/internal/state/cursor"
 	core "github.com/shoalmq/shoal/internal/state/session"
@@ -125,11 +124,11 @@ type sessionExtras struct {
 	seen      *reroute.Seen // nil unless copies may arrive that were on their way to a failed node
 	// firstUnchecked is the first entry that was taken while the rights were outdated, or 0.
 	firstUnchecked uint64
-	room           syncx.Broadcast // wakes SendDirect and the StreamReaders
-	readers        []*Subscription // those with a cursor, while the client is connected
-	prepared       *cursor.Cursor  // see PrepareCursor
-	stallWatch     *stallWatch     // nil unless a member of groups has a backlog
-	protected      *protectedQueue // nil unless the client's full queue refuses publishers
+	room           syncx.Broadcast     // wakes SendDirect and the StreamReaders
+	readers        []*Subscription     // those with a cursor, while the client is connected
+	prepared       *cursor.Cursor      // see PrepareCursor
+	stallWatch     *stallWatch         // nil unless a member of groups has a backlog
+	protected      *ownqueue.Protected // nil unless the client's full queue refuses publishers
 }
 
 // ensureExtras returns the extras for writing.
@@ -258,10 +257,8 @@ func (b *Broker) newSession(id string) *Session {
 	s := &Session{b: b, clientID: id, number: b.sessions.numbers.Add(1), limits: limits}
 	s.created = b.Nano()
 	if isReserved(id) {
-		s.own = &ownQueue{
-			parts:    quota.Parts{Accounts: &b.totals.Accounts, HasLimit: b.hasQueueLimit},
-			isStream: strings.HasPrefix(id, streamname.SessionPrefix),
-		}
+		parts := quota.Parts{Accounts: &b.totals.Accounts, HasLimit: b.hasQueueLimit}
+		s.own = &ownQueue{Queue: ownqueue.New(id, &b.own.Settings, parts)}
 	}
 	s.initQueue()
 	if b.cluster != nil {

@@ -210,7 +210,7 @@ func (c *Conn) subscribe(ctx context.Context, p *packets.Subscription, ids []uin
 	d := decision{asked: true, epoch: c.b.rightsEpoch()}
 	if c.local == nil {
 		err := c.maySubscribe(ctx, p, sub, user, &d.Restriction)
-		if c.b.own.hasStreams() {
+		if c.b.own.HasStreams() {
 			sub.setCursor(c.s.takePrepared())
 		}
 		if err != nil {

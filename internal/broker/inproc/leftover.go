@@ -7,6 +7,7 @@ import (
 
 	"github.com/shoalmq/shoal/internal/base/syncx"
 	"github.com/shoalmq/shoal/internal/broker/engine"
+	"github.com/shoalmq/shoal/internal/broker/ownqueue"
 	"github.com/shoalmq/shoal/internal/broker/reserved"
 	"github.com/shoalmq/shoal/packets"
 )
@@ -28,7 +29,7 @@ const (
 )
 
 // BridgeID returns the ClientID of a bridge that is not spread.
-func BridgeID(bridge string) string { return engine.BridgePrefix + bridge }
+func BridgeID(bridge string) string { return ownqueue.BridgePrefix + bridge }
 
 // SpreadID returns the ClientID of a spread bridge on a node.
 func SpreadID(bridge, node string) string { return BridgeID(bridge) + "@" + node }
@@ -89,7 +90,7 @@ func watchSessions(ctx context.Context, ids *reserved.IDs, search func() (found 
 // siblings returns the other sessions of the bridge. A spread bridge runs on all nodes, so each
 // node takes only its own sessions.
 func (s *Subscription) siblings() []string {
-	ids := s.b.BridgeSessions(s.opts.Bridge)
+	ids := s.b.OwnSessions(ownqueue.Bridge, s.opts.Bridge)
 	ids = slices.DeleteFunc(ids, func(id string) bool { return id == s.id })
 	cl := s.b.Cluster()
 	if cl == nil || s.id != BridgeID(s.opts.Bridge) {

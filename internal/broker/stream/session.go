@@ -11,6 +11,7 @@ import (
 
 	"github.com/shoalmq/shoal/internal/broker/engine"
 	"github.com/shoalmq/shoal/internal/broker/inproc"
+	"github.com/shoalmq/shoal/internal/broker/ownqueue"
 	"github.com/shoalmq/shoal/internal/broker/streamname"
 	"github.com/shoalmq/shoal/internal/broker/tenancy"
 )
@@ -96,7 +97,7 @@ func (st *Store) applyFilters(ctx context.Context) error {
 	var running sync.WaitGroup
 	var failure atomic.Pointer[error]
 	slots := make(chan struct{}, atOnce)
-	for _, id := range st.b.StreamSessions() {
+	for _, id := range st.b.OwnSessions(ownqueue.Stream, "") {
 		name, _, _ := streamname.SplitSession(id)
 		wanted, ok := st.Wanted(name)
 		filters := filtersOf(id, wanted)

@@ -14,6 +14,7 @@ import (
 	"github.com/shoalmq/shoal/internal/base/syncx"
 	"github.com/shoalmq/shoal/internal/broker/engine"
 	"github.com/shoalmq/shoal/internal/broker/membership"
+	"github.com/shoalmq/shoal/internal/broker/ownqueue"
 	"github.com/shoalmq/shoal/internal/broker/streamname"
 )
 
@@ -200,7 +201,7 @@ func (st *Store) Keep(ctx context.Context) {
 	defer tick.Stop()
 	kept := make(map[*history]bool)
 	for {
-		for _, id := range st.b.StreamSessions() {
+		for _, id := range st.b.OwnSessions(ownqueue.Stream, "") {
 			if st.isKnown(id) {
 				continue
 			}

@@ -12,6 +12,7 @@ import (
 	"github.com/shoalmq/shoal/internal/broker/deadletters"
 	"github.com/shoalmq/shoal/internal/broker/engine"
 	"github.com/shoalmq/shoal/internal/broker/inproc"
+	"github.com/shoalmq/shoal/internal/broker/ownqueue"
 	"github.com/shoalmq/shoal/packets"
 	"github.com/shoalmq/shoal/topics"
 )
@@ -33,14 +34,14 @@ func (h *Host) Forward(ctx context.Context, to, key string, m engine.Message, d 
 }
 
 // inboxOf returns the topic on which a bridge gets the messages of Forward.
-func inboxOf(bridge string) string { return engine.BridgePrefix + bridge + inboxSuffix }
+func inboxOf(bridge string) string { return ownqueue.BridgePrefix + bridge + inboxSuffix }
 
 const inboxSuffix = "/$inbox"
 
 // Unwrap implements engine.Config.Unwrap.
 func Unwrap(topic string, payload []byte) (innerTopic, publisher string) {
 	switch {
-	case strings.HasPrefix(topic, engine.DeadLettersPrefix):
+	case strings.HasPrefix(topic, ownqueue.DeadLettersPrefix):
 		return deadletters.Peek(payload)
 	case strings.HasSuffix(topic, inboxSuffix):
 		return inproc.Peek(payload)

@@ -17,6 +17,7 @@ import (
 	"github.com/shoalmq/shoal/internal/broker/engine"
 	"github.com/shoalmq/shoal/internal/broker/inproc"
 	"github.com/shoalmq/shoal/internal/broker/membership"
+	"github.com/shoalmq/shoal/internal/broker/ownqueue"
 	"github.com/shoalmq/shoal/internal/operate/inventory"
 )
 
@@ -85,7 +86,7 @@ func (bs *Set) announce() {
 
 func (bs *Set) newHost(br Bridge) *Host {
 	h := &Host{set: bs, b: bs.b, bridge: br, name: br.Name, created: time.Now(), state: Waiting}
-	h.id = engine.BridgePrefix + h.name
+	h.id = ownqueue.BridgePrefix + h.name
 	h.log = inventory.RememberWarnings(bs.b.Logger().With("bridge", h.name))
 	return h
 }

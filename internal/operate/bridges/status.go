@@ -10,6 +10,7 @@ import (
 	"github.com/shoalmq/shoal/internal/base/redact"
 	"github.com/shoalmq/shoal/internal/broker/deadletters"
 	"github.com/shoalmq/shoal/internal/broker/inproc"
+	"github.com/shoalmq/shoal/internal/broker/ownqueue"
 	"github.com/shoalmq/shoal/internal/operate/inspect"
 	"github.com/shoalmq/shoal/internal/operate/inventory"
 )
@@ -183,7 +184,7 @@ func (h *Host) report() Status {
 		id = sub.ClientID()
 		st.Delivered += sub.Delivered()
 	}
-	for _, id := range h.b.BridgeSessions(h.name) { // some may be left over
+	for _, id := range h.b.OwnSessions(ownqueue.Bridge, h.name) { // some may be left over
 		messages, bytes := h.b.QueueSize(id)
 		st.Queued += messages
 		st.QueuedBytes += bytes

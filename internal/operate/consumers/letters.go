@@ -10,6 +10,7 @@ import (
 	"github.com/shoalmq/shoal/internal/broker/deadletters"
 	"github.com/shoalmq/shoal/internal/broker/engine"
 	"github.com/shoalmq/shoal/internal/broker/inproc"
+	"github.com/shoalmq/shoal/internal/broker/ownqueue"
 	"github.com/shoalmq/shoal/internal/operate/inventory"
 )
 
@@ -33,7 +34,7 @@ type lettersTurn struct {
 }
 
 // lettersName returns the name of a subscription's dead letters, which no bridge can have.
-func lettersName(subscription string) string { return engine.SubscriptionLetters + subscription }
+func lettersName(subscription string) string { return ownqueue.SubscriptionLetters + subscription }
 
 // start stores dead letters and sends them again through sub, until stop is called.
 func (l *letters) start(sub *inproc.Subscription) (stop func()) {

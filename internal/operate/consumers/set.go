@@ -10,6 +10,7 @@ import (
 	"github.com/shoalmq/shoal/internal/broker/deadletters"
 	"github.com/shoalmq/shoal/internal/broker/engine"
 	"github.com/shoalmq/shoal/internal/broker/inproc"
+	"github.com/shoalmq/shoal/internal/broker/ownqueue"
 )
 
 // Set has the consumers of a broker. All methods may be called concurrently.
@@ -74,7 +75,7 @@ func (s *Set) LetterNames() (names []string) {
 // DeadLettersOf reports whether a name is one of LetterNames. The Store is nil unless this node is
 // connected to the consumer's session.
 func (s *Set) DeadLettersOf(name string) (_ *deadletters.Store, isConsumer bool) {
-	own, hasPrefix := strings.CutPrefix(name, engine.SubscriptionLetters)
+	own, hasPrefix := strings.CutPrefix(name, ownqueue.SubscriptionLetters)
 	c := s.Get(own)
 	if !hasPrefix || c == nil {
 		return nil, false

@@ -12,6 +12,7 @@ import (
 	"github.com/shoalmq/shoal/internal/base/errs"
 	"github.com/shoalmq/shoal/internal/broker/engine"
 	"github.com/shoalmq/shoal/internal/broker/membership"
+	"github.com/shoalmq/shoal/internal/broker/ownqueue"
 	"github.com/shoalmq/shoal/internal/broker/streamname"
 	"github.com/shoalmq/shoal/internal/broker/tenancy"
 )
@@ -46,14 +47,14 @@ type consumerSession struct {
 // consumerOf returns the name of the consumer to which one of the broker's own sessions belongs.
 // The session must not be that of a stream.
 func consumerOf(clientID string) string {
-	if name, ok := strings.CutPrefix(clientID, engine.BridgePrefix); ok {
+	if name, ok := strings.CutPrefix(clientID, ownqueue.BridgePrefix); ok {
 		name, _, _ = strings.Cut(name, "@") // a spread bridge has a session on each node
 		return name
 	}
-	if name, ok := strings.CutPrefix(clientID, engine.DeadLettersPrefix); ok {
+	if name, ok := strings.CutPrefix(clientID, ownqueue.DeadLettersPrefix); ok {
 		return name
 	}
-	return engine.SubscriptionLetters + strings.TrimPrefix(clientID, engine.ReservedPrefix)
+	return ownqueue.SubscriptionLetters + strings.TrimPrefix(clientID, engine.ReservedPrefix)
 }
 
 // SetConsumers must be called before the broker starts. declared returns the names of the consumers
@@ -73,7 +74,7 @@ func (in *Inspector) Consumers(ctx context.Context) ([]Consumer, error) {
 		c.Name = name
 		c.Unused = !inUse[name]
 		c.ClientIDs = append(c.ClientIDs, s.ClientID)
-		if strings.HasPrefix(s.ClientID, engine.DeadLettersPrefix) {
+		if strings.HasPrefix(s.ClientID, ownqueue.DeadLettersPrefix) {
 			c.DeadLetters += s.Messages
 		} else {
 			c.Queued += s.Messages
@@ -186,7 +187,7 @@ func (in *Inspector) DeleteConsumer(ctx context.Context, name string) error {
 	})
 	if len(sessions) == 0 {
 		return fmt.Errorf("%w: nothing is left of %.200q; give the name of a bridge, or %sNAME",
-			errs.ErrNoSession, name, engine.SubscriptionLetters)
+			errs.ErrNoSession, name, ownqueue.SubscriptionLetters)
 	}
 	for _, s := range sessions {
 		err := in.DeleteOwnSession(ctx, s.ClientID)

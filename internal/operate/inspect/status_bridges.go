@@ -5,7 +5,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/shoalmq/shoal/internal/broker/engine"
+	"github.com/shoalmq/shoal/internal/broker/ownqueue"
 	"github.com/shoalmq/shoal/internal/operate/inventory"
 )
 
@@ -39,7 +39,7 @@ func (s *ClusterStatus) addBridges(node string, a *statusAnswer) {
 
 // titleOf returns how the status calls a bridge, or a subscription that is listed as one.
 func titleOf(b *inventory.Bridge) string {
-	if strings.HasPrefix(b.Name, engine.SubscriptionLetters) {
+	if strings.HasPrefix(b.Name, ownqueue.SubscriptionLetters) {
 		return b.Name
 	}
 	return "bridge " + b.Name

@@ -11,6 +11,7 @@ import (
 	"github.com/shoalmq/shoal/internal/broker/deadletters"
 	"github.com/shoalmq/shoal/internal/broker/engine"
 	"github.com/shoalmq/shoal/internal/broker/inproc"
+	"github.com/shoalmq/shoal/internal/broker/ownqueue"
 	"github.com/shoalmq/shoal/internal/operate/bridges"
 	"github.com/shoalmq/shoal/internal/operate/consumers"
 	"github.com/shoalmq/shoal/internal/operate/inspect"
@@ -144,7 +145,7 @@ func (p *Program) KeepsDeadLetters(name string) bool {
 func (p *Program) consumerNames() []string {
 	names := p.Bridges.Names()
 	for _, name := range p.Services.Names() {
-		names = append(names, engine.SubscriptionLetters+name)
+		names = append(names, ownqueue.SubscriptionLetters+name)
 	}
 	return names
 }

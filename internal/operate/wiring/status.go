@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	"github.com/shoalmq/shoal/internal/broker/engine"
+	"github.com/shoalmq/shoal/internal/broker/ownqueue"
 	"github.com/shoalmq/shoal/internal/broker/streamname"
 	"github.com/shoalmq/shoal/internal/operate/bridges"
 	"github.com/shoalmq/shoal/internal/operate/consumers"
@@ -81,8 +82,8 @@ func (p *Program) describeBridges() []inventory.Bridge {
 
 // leftLetters implements inventory.Source.LeftLetters.
 func (p *Program) leftLetters() (list []inventory.Bridge) {
-	p.b.Sessions().From(engine.DeadLettersPrefix, func(s *engine.Session) bool {
-		name, hasLetters := strings.CutPrefix(s.ClientID(), engine.DeadLettersPrefix)
+	p.b.Sessions().From(ownqueue.DeadLettersPrefix, func(s *engine.Session) bool {
+		name, hasLetters := strings.CutPrefix(s.ClientID(), ownqueue.DeadLettersPrefix)
 		if !hasLetters || p.KeepsDeadLetters(name) {
 			return hasLetters
 		}

@@ -116,6 +116,7 @@ var brokerRows = [][]string{
 	{"tenancy", "listeners"},
 	{"retain", "rights", "listlimit"},
 	{"routes", "mirror", "trace", "fullqueue"},
+	{"ownqueue"},
 	{"engine"},
 	{"tables", "inproc", "broadcasts", "positions"},
 	{"deadletters", "clockwatch", "stream"},

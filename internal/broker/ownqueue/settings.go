@@ -1,0 +1,88 @@
+package ownqueue
+
+import (
+	"slices"
+	"sync"
+	"sync/atomic"
+
+	"github.com/shoalmq/shoal/internal/broker/protected"
+	"github.com/shoalmq/shoal/internal/broker/streamname"
+)
+
+// Settings has what the program has said about the queues of this node. Its methods may be called
+// concurrently, and with the lock of a session held. After a change, each Queue needs Review.
+type Settings struct {
+	names   atomic.Pointer[protected.Names] // the clients and groups among refusing
+	streams atomic.Pointer[map[string]int]
+	// hasTenants is set from the first tenant on. Only then is it worth reading a stored queue.
+	hasTenants atomic.Bool
+
+	mu       sync.Mutex
+	bridges  []string
+	refusing []string
+	dropping []string
+}
+
+// SetBridges names the bridges, and the dead letters that have SubscriptionLetters.
+func (s *Settings) SetBridges(names []string) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.bridges = slices.Clone(names)
+}
+
+// SetRefusing names the clients and groups whose full queues refuse messages, and the bridges and
+// subscriptions whose full queues do not. It reports whether a client is or was protected.
+func (s *Settings) SetRefusing(names, dropping []string) (concernsClients bool) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.refusing, s.dropping = slices.Clone(names), slices.Clone(dropping)
+	now := protected.Of(names)
+	return s.names.Swap(now) != nil || now != nil
+}
+
+// Refusing returns copies of the arguments of SetRefusing.
+func (s *Settings) Refusing() (names, dropping []string) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return slices.Clone(s.refusing), slices.Clone(s.dropping)
+}
+
+// Names returns the protected clients and groups.
+func (s *Settings) Names() *protected.Names { return s.names.Load() }
+
+// SetStreams names the streams, each with the size at which its queue refuses messages.
+func (s *Settings) SetStreams(room map[string]int) { s.streams.Store(&room) }
+
+// HasStreams reports whether SetStreams was called.
+func (s *Settings) HasStreams() bool { return s.streams.Load() != nil }
+
+// StreamRoom returns the size of SetStreams, or 0 unless a ClientID is that of such a stream.
+func (s *Settings) StreamRoom(clientID string) int {
+	stream, _, _ := streamname.SplitSession(clientID)
+	if room := s.streams.Load(); room != nil {
+		return (*room)[stream]
+	}
+	return 0
+}
+
+// SawTenant lets the queues count the stored messages of tenants from now on.
+func (s *Settings) SawTenant() { s.hasTenants.Store(true) }
+
+// IsRemoved reports whether a reserved ClientID is of a bridge or a stream that this node lacks.
+func (s *Settings) IsRemoved(clientID string) bool {
+	kind, name := Split(clientID)
+	if kind == Stream {
+		return s.StreamRoom(clientID) == 0
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return kind != Subscription && !slices.Contains(s.bridges, name)
+}
+
+// refuses reports whether the full queue with a reserved ClientID refuses messages.
+func (s *Settings) refuses(clientID string) bool {
+	kind, name := Split(clientID)
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return kind == Stream || kind != DeadLetters && !slices.Contains(s.dropping, name)
+}
