@@ -11,6 +11,7 @@ import (
 	"github.com/shoalmq/shoal/internal/base/errs"
 	"github.com/shoalmq/shoal/internal/base/metrics"
 	"github.com/shoalmq/shoal/internal/base/syncx"
+	"github.com/shoalmq/shoal/internal/broker/health"
 	"github.com/shoalmq/shoal/internal/broker/rights"
 	"github.com/shoalmq/shoal/internal/state/broadcast"
 	core "github.com/shoalmq/shoal/internal/state/session"
@@ -177,7 +178,7 @@ func (s *Session) dropUnchecked() {
 	s.storeSoon() // after a crash, nothing would tell these messages from older ones
 	s.startSweep(&sweep{
 		kind: sweepUnchecked, next: first,
-		reason: metrics.DropNotAuthorized, cause: cause{limit: causeAccessRules},
+		reason: metrics.DropNotAuthorized, cause: health.Cause{Limit: health.AccessRules},
 		decide: func(e *core.Entry) fate {
 			switch {
 			case !isDenied(e):

@@ -57,10 +57,3 @@ func (b *Broker) authResult(ctx context.Context, err error) error {
 	b.authFailure.Store(f)
 	return f
 }
-
-func (st *limitStatus) addAuthFailure() {
-	if f := st.b.authFailure.Load(); f != nil && time.Since(f.at) < authFailureLasts {
-		st.Problems = append(st.Problems, fmt.Sprintf(
-			"clients cannot log in%s, because the Authenticator fails: %s", st.where, f.text))
-	}
-}

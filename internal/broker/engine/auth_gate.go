@@ -7,6 +7,7 @@ import (
 
 	"github.com/shoalmq/shoal/internal/base/metrics"
 	"github.com/shoalmq/shoal/internal/base/syncx"
+	"github.com/shoalmq/shoal/internal/broker/health"
 	"github.com/shoalmq/shoal/internal/broker/rights"
 	core "github.com/shoalmq/shoal/internal/state/session"
 	"github.com/shoalmq/shoal/topics"
@@ -189,7 +190,7 @@ func (s *Session) removeDenied(choose func(e *core.Entry) bool) {
 		if s.goesToGroup(&e) {
 			forGroups = append(forGroups, e)
 		} else {
-			s.dropReserved(&e, metrics.DropNotAuthorized, cause{limit: causeAccessRules})
+			s.dropReserved(&e, metrics.DropNotAuthorized, health.Cause{Limit: health.AccessRules})
 		}
 	}
 	if len(forGroups) > 0 {
@@ -199,7 +200,7 @@ func (s *Session) removeDenied(choose func(e *core.Entry) bool) {
 }
 
 func (s *Session) reportDenied(e *core.Entry) {
-	s.reportDrop(e, metrics.DropNotAuthorized, cause{limit: causeAccessRules})
+	s.reportDrop(e, metrics.DropNotAuthorized, health.Cause{Limit: health.AccessRules})
 }
 
 // Messages of QoS 0 have no place in the queue. They wait in memory, in three places: for a check

@@ -18,6 +18,7 @@ import (
 	"github.com/shoalmq/shoal/internal/base/sorted"
 	"github.com/shoalmq/shoal/internal/base/syncx"
 	"github.com/shoalmq/shoal/internal/broker/admission"
+	"github.com/shoalmq/shoal/internal/broker/health"
 	"github.com/shoalmq/shoal/internal/broker/lifecycle"
 	"github.com/shoalmq/shoal/internal/broker/listeners"
 	"github.com/shoalmq/shoal/internal/broker/listlimit"
@@ -80,7 +81,7 @@ type Broker struct {
 	totals         totals
 	own            ownQueues
 	stillEnding    sync.Map // has each *Session whose end takes longer than RedeliverTimeout
-	losses         warnings.Losses
+	drops          *health.Drops
 	tenants        *tenancy.Limiter
 	sawTenant      atomic.Bool    // a Principal with a Tenant has connected
 	memory         *memory.Budget // nil without a limit
@@ -118,7 +119,7 @@ type Broker struct {
 	topicCounts   metrics.TopicCounts
 	events        chan func() // for reportEvents; nil without such observers
 
-	dropWarnings, refusalWarnings, lagWarnings *warnings.Counter
+	refusalWarnings, lagWarnings *warnings.Counter
 	// Strangers can fill handshakeWarnings, so they are apart from those about accepted clients.
 	handshakeWarnings, endWarnings *warnings.Counter
 	connectLines                   admission.ConnectLines
@@ -248,8 +249,8 @@ func New(cfg Config) *Broker {
 	b.SetTotalLimits(cfg.Totals)
 	b.tenants = tenancy.New((*tenantSource)(b), &b.totals.Accounts)
 
-	b.dropWarnings, b.refusalWarnings = warnings.New(), warnings.New()
-	b.lagWarnings = warnings.New()
+	b.drops = health.NewDrops(b.log, b.givenLimits, b.limitsInForce)
+	b.lagWarnings, b.refusalWarnings = warnings.New(), warnings.New()
 	b.handshakeWarnings, b.endWarnings = warnings.New(), warnings.New()
 	if len(b.hooks.Dropped) > 0 {
 		b.dropEvents = make(chan metrics.DroppedEvent, 1<<16)
@@ -337,12 +338,12 @@ func (b *Broker) start(ctx context.Context) error {
 	}
 	b.wg.Go(b.reviewWaiting)
 	b.wg.Go(func() { b.tenants.Run(b.life) })
-	b.wg.Go(func() { b.dropWarnings.Run(b.life, b.logDrops) })
+	b.wg.Go(func() { b.drops.Run(b.life) })
 	if b.pager != nil {
 		b.wg.Go(b.removeExpired)
 	}
-	b.wg.Go(func() { b.lagWarnings.Run(b.life, b.logLag) })
-	b.wg.Go(func() { b.refusalWarnings.Run(b.life, b.logRefusals) })
+	b.wg.Go(func() { b.lagWarnings.Run(b.life, warnings.LogLag(b.log)) })
+	b.wg.Go(func() { b.refusalWarnings.Run(b.life, warnings.LogRefusal(b.log)) })
 	b.wg.Go(func() { b.handshakeWarnings.Run(b.life, b.logFailures) })
 	b.wg.Go(func() { b.endWarnings.Run(b.life, b.logFailures) })
 	b.wg.Go(func() { b.heldBack.Run(b.life, func(a *ack.Pending) { a.Finish(packets.Success) }) })

@@ -6,6 +6,7 @@ import (
 
 	"github.com/shoalmq/shoal/internal/base/ack"
 	"github.com/shoalmq/shoal/internal/base/metrics"
+	"github.com/shoalmq/shoal/internal/broker/health"
 	"github.com/shoalmq/shoal/internal/state/broadcast"
 	core "github.com/shoalmq/shoal/internal/state/session"
 	"github.com/shoalmq/shoal/packets"
@@ -461,7 +462,7 @@ func (s *Session) take(batch *Batch, sub *Subscription, e *core.Entry, filter st
 	case e.Share != "" && s.passesOver(batch, e.Msg):
 		batch.passOverFull(s, metrics.DropQueueFull)
 		if s.own != nil && !s.own.IsUnused() || s.isProtected() {
-			batch.dropCause = cause{causeOwnQueue, s.clientID}
+			batch.dropCause = health.OfQueue(s.clientID)
 		}
 		return false
 	case s.dropsUnrefusable(r):

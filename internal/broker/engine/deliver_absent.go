@@ -13,6 +13,7 @@ import (
 	"github.com/shoalmq/shoal/internal/base/chunks"
 	"github.com/shoalmq/shoal/internal/base/metrics"
 	"github.com/shoalmq/shoal/internal/base/syncx"
+	"github.com/shoalmq/shoal/internal/broker/health"
 	"github.com/shoalmq/shoal/internal/broker/rights"
 	"github.com/shoalmq/shoal/internal/state/broadcast"
 	core "github.com/shoalmq/shoal/internal/state/session"
@@ -75,7 +76,7 @@ func (batch *Batch) passesAbsentOver(adopted <-chan struct{}) bool {
 	switch {
 	case !isQueued && len(pairs) >= mostVisited:
 		if r.isDroppedOffline() {
-			b.loseRouted(r, metrics.DropOffline, cause{})
+			b.loseRouted(r, metrics.DropOffline, health.Cause{})
 		}
 	case isQueued && (adopted != nil || b.areMany(pairs, r.packet.TopicName, r.QoS())) &&
 		batch.mayDefer():
@@ -178,19 +179,19 @@ func (r *Sessions) sleepsUnrestricted(id string) bool {
 // before its number in the list of broadcasts.
 type loss struct {
 	number uint64
-	why    cause
+	why    health.Cause
 	event  metrics.DroppedEvent
 }
 
 // lose has countLosses report a broadcast that has left the list.
-func (b *Broker) lose(bc *broadcast.Broadcast, reason metrics.DropReason, why cause) {
+func (b *Broker) lose(bc *broadcast.Broadcast, reason metrics.DropReason, why health.Cause) {
 	b.broadcasts.lost.Add(loss{bc.Number, why, metrics.DroppedEvent{
 		TopicName: strings.Clone(bc.Msg.TopicName), QoS: bc.Msg.QoS, Reason: reason,
 	}})
 }
 
 // loseRouted is lose for a message that does not enter the list.
-func (b *Broker) loseRouted(r *Routed, reason metrics.DropReason, why cause) {
+func (b *Broker) loseRouted(r *Routed, reason metrics.DropReason, why health.Cause) {
 	key := broadcast.Key{Number: b.broadcasts.last.Load() + 1}
 	b.lose(&broadcast.Broadcast{Key: key, Msg: r.Message()}, reason, why)
 }

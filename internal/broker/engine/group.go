@@ -9,6 +9,7 @@ import (
 
 	"github.com/shoalmq/shoal/internal/base/metrics"
 	"github.com/shoalmq/shoal/internal/base/syncx"
+	"github.com/shoalmq/shoal/internal/broker/health"
 	"github.com/shoalmq/shoal/internal/broker/sharing"
 	"github.com/shoalmq/shoal/internal/state/fsm"
 )
@@ -296,7 +297,7 @@ func (b *Broker) DeliverShared(batch *Batch, g *Group) bool {
 	batch.memberMoving = false
 	batch.metRefusing = false
 	batch.dropReason = ""
-	batch.dropCause = cause{}
+	batch.dropCause = health.Cause{}
 	batch.fullMembers = nil
 	c := sharing.Chooser{Strategy: g.strategy, Publisher: batch.routed.publisher}
 	first := g.pick(c)
@@ -417,7 +418,7 @@ func (b *Broker) DropForGroup(batch *Batch) {
 	if batch.dropReason != "" {
 		reason = batch.dropReason
 	}
-	var why cause
+	var why health.Cause
 	if reason == metrics.DropBrokerFull || reason == metrics.DropQueueFull {
 		why = batch.dropCause
 		batch.MarkFullMembers()

@@ -7,6 +7,7 @@ import (
 
 	"github.com/shoalmq/shoal/internal/base/metrics"
 	"github.com/shoalmq/shoal/internal/base/syncx"
+	"github.com/shoalmq/shoal/internal/broker/health"
 	"github.com/shoalmq/shoal/internal/state/dedup"
 	"github.com/shoalmq/shoal/internal/state/fsm"
 	core "github.com/shoalmq/shoal/internal/state/session"
@@ -164,7 +165,7 @@ func (s *Session) finishRedelivery(e *core.Entry, chosen bool, code packets.Reas
 	case chosen && !code.IsError(), s.b.cluster != nil && s.b.cluster.isSurplus(e):
 		s.queue.CommitReserved(e.Seq)
 	case s.phase.lives() && s.isForOtherMembers(e):
-		s.dropReserved(e, metrics.DropNotAuthorized, cause{limit: causeAccessRules})
+		s.dropReserved(e, metrics.DropNotAuthorized, health.Cause{Limit: health.AccessRules})
 	case s.phase.lives():
 		s.queue.RollBack(e.Seq)
 		s.sendQueued(s.b.Nano())
@@ -176,7 +177,7 @@ func (s *Session) finishRedelivery(e *core.Entry, chosen bool, code packets.Reas
 		s.retryRedelivery(e, evicted)
 		return
 	case s.phase == PhaseEnded:
-		s.dropReserved(e, metrics.DropSessionEnded, cause{})
+		s.dropReserved(e, metrics.DropSessionEnded, health.Cause{})
 	default: // another node has the session, with this entry
 		s.queue.CommitReserved(e.Seq)
 	}

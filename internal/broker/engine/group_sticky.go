@@ -1,13 +1,12 @@
 package engine
 
 import (
-	"cmp"
-	"fmt"
 	"maps"
 	"slices"
 	"time"
 
 	"github.com/shoalmq/shoal/internal/base/syncx"
+	"github.com/shoalmq/shoal/internal/broker/health"
 	"github.com/shoalmq/shoal/internal/broker/ownqueue"
 	"github.com/shoalmq/shoal/internal/broker/sharing"
 	core "github.com/shoalmq/shoal/internal/state/session"
@@ -21,12 +20,7 @@ import (
 // the QoS 1 messages that were in flight. A member without a standby stays connected, since it may
 // recover.
 
-const (
-	reasonStickyTimeout = "the client acknowledges nothing, so a standby of its group replaces it"
-	stickySetting       = "Limits.StickyTimeout (limits.sticky-timeout)"
-	// maxSilentMembers limits the members that the status of a node names.
-	maxSilentMembers = 10
-)
+const reasonStickyTimeout = "the client acknowledges nothing, so a standby of its group replaces it"
 
 // stickyMember is the connection of a member of a sticky group.
 type stickyMember struct {
@@ -55,7 +49,7 @@ func (b *Broker) watchStickyMembers() {
 			if quiet.length >= quiet.timeout && b.hasStandby(m.group) &&
 				m.conn.closing.Load() == nil {
 				b.log.Warn("a member of a sticky group has acknowledged nothing, and is replaced",
-					"client_id", m.conn.clientID, "group", m.group, "setting", stickySetting)
+					"client_id", m.conn.clientID, "group", m.group, "setting", health.StickySetting)
 				m.conn.kick(closeReason{
 					code: packets.ImplementationSpecificError, reason: reasonStickyTimeout,
 				})
@@ -163,32 +157,15 @@ func (b *Broker) IsStandby(group, clientID string) bool {
 	return active != nil && active.owner() != clientID || b.isActiveElsewhere(g)
 }
 
-// addSilentMembers warns of members that have been silent for half of their timeout. After the
-// whole of it, they are a problem.
-func (st *limitStatus) addSilentMembers() {
-	silent := st.b.groups.silent.Load()
-	if silent == nil {
-		return
-	}
-	members := slices.SortedFunc(maps.Keys(*silent), func(x, y stickyMember) int {
-		return cmp.Or(cmp.Compare((*silent)[y].length, (*silent)[x].length),
-			cmp.Compare(x.group, y.group))
-	})
-	for _, m := range members[:min(len(members), maxSilentMembers)] {
-		quiet := (*silent)[m]
-		text := fmt.Sprintf("the member %.200q%s of the sticky group %.200q has acknowledged "+
-			"nothing for %v", m.conn.clientID, st.where, m.group,
-			quiet.length.Truncate(time.Second))
-		switch {
-		case quiet.length < quiet.timeout/2:
-		case st.b.hasStandby(m.group):
-			st.warn("%s, and a standby replaces it after %v: check the client, or raise %s", text,
-				quiet.timeout, stickySetting)
-		case quiet.length < quiet.timeout:
-			st.warn("%s, and has no standby: check the client, or connect another member", text)
-		default:
-			st.Problems = append(st.Problems, text+", and has no standby, so the group's messages "+
-				"wait: restart the client, or connect another member")
+// silentMembers returns the last result of findSilentMembers.
+func (g *Groups) silentMembers() (list []health.SilentMember) {
+	if silent := g.silent.Load(); silent != nil {
+		for m, quiet := range *silent {
+			list = append(list, health.SilentMember{
+				ClientID: m.conn.clientID, Group: m.group,
+				Length: quiet.length, Timeout: quiet.timeout,
+			})
 		}
 	}
+	return list
 }

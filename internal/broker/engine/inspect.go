@@ -171,17 +171,7 @@ func (s *Session) Detail(payloads bool) view.ClientDetail {
 	h := s.history.Load()
 	d.Drops = h.DropCounts()
 	d.Refused = s.refusals()
-	if paged := s.queue.Paged(); paged != nil {
-		arrived := cmp.Or(paged.ArrivedAt, s.created+s.b.clock.Correction())
-		d.OldestAge = max(0, time.Duration(s.b.clock.Wall()-arrived))
-	}
-	s.queue.EntriesAfter(0, func(e *core.Entry) bool {
-		d.OldestAge = max(d.OldestAge, s.describeEntry(e, false).Age)
-		return false
-	})
-	if missed := s.waitingInList(); len(missed) > 0 {
-		d.OldestAge = max(d.OldestAge, s.describeEntry(&missed[0], false).Age)
-	}
+	d.OldestAge = s.oldestAge()
 	if s.conn != nil {
 		d.Connection = s.conn.describe()
 	} else {
@@ -200,6 +190,22 @@ func (s *Session) Detail(payloads bool) view.ClientDetail {
 	}
 	d.Will, d.WillDelay = w.describe(payloads)
 	return d
+}
+
+// oldestAge returns how long the oldest message has waited. The caller holds s.mu.
+func (s *Session) oldestAge() (age time.Duration) {
+	if paged := s.queue.Paged(); paged != nil {
+		arrived := cmp.Or(paged.ArrivedAt, s.created+s.b.clock.Correction())
+		age = max(0, time.Duration(s.b.clock.Wall()-arrived))
+	}
+	s.queue.EntriesAfter(0, func(e *core.Entry) bool {
+		age = max(age, s.describeEntry(e, false).Age)
+		return false
+	})
+	if missed := s.waitingInList(); len(missed) > 0 {
+		age = max(age, s.describeEntry(&missed[0], false).Age)
+	}
+	return age
 }
 
 // describe is called with the session's lock held.

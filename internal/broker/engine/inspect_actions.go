@@ -9,6 +9,7 @@ import (
 	"github.com/shoalmq/shoal/internal/base/ack"
 	"github.com/shoalmq/shoal/internal/base/errs"
 	"github.com/shoalmq/shoal/internal/base/metrics"
+	"github.com/shoalmq/shoal/internal/broker/health"
 	core "github.com/shoalmq/shoal/internal/state/session"
 	"github.com/shoalmq/shoal/internal/store/kv"
 	"github.com/shoalmq/shoal/packets"
@@ -245,7 +246,7 @@ func (s *Session) clearQueue(ctx context.Context) (int, error) {
 	s.releaseAllHeld(s.b.Nano())
 	cleared := s.queue.Reserve(clearable)
 	for i := range cleared {
-		s.dropReserved(&cleared[i], metrics.DropCleared, cause{})
+		s.dropReserved(&cleared[i], metrics.DropCleared, health.Cause{})
 	}
 	s.notifyIfQuiescent()
 	s.notifyReplays()
@@ -290,7 +291,8 @@ func (s *Session) RemoveMessages(ctx context.Context, after, through uint64,
 	}
 	n := 0
 	w := &sweep{kind: sweepOrdered, reason: reason, next: after + 1}
-	w.cause = s.b.ownCauseOf(&metrics.DroppedEvent{ClientID: s.clientID, Reason: reason})
+	drop := metrics.DroppedEvent{ClientID: s.clientID, Reason: reason}
+	w.cause = health.OfDrop(&drop, &s.b.own.Settings)
 	w.wanted = func() bool { return w.next <= through }
 	w.decide = func(e *core.Entry) fate {
 		if e.Seq <= after || e.Seq > through || e.State != core.Queued || !choose(e.Seq, e.Msg) {

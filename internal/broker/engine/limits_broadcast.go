@@ -10,6 +10,7 @@ import (
 	"github.com/shoalmq/shoal/internal/base/memory"
 	"github.com/shoalmq/shoal/internal/base/metrics"
 	"github.com/shoalmq/shoal/internal/base/syncx"
+	"github.com/shoalmq/shoal/internal/broker/health"
 	"github.com/shoalmq/shoal/internal/broker/listlimit"
 	"github.com/shoalmq/shoal/internal/broker/quota"
 	"github.com/shoalmq/shoal/internal/state/broadcast"
@@ -65,10 +66,10 @@ func (b *Broker) admitBroadcast(r *Routed) bool {
 	switch {
 	case denier != nil:
 		denier.Refuse(quota.QueuedBytes)
-		b.loseAtLimit(r, causeOf(denier))
+		b.loseAtLimit(r, health.OfAccount(denier))
 		return false
 	case r.packet.QoS == 0 && q.budget.LacksRoom(m): // its publisher waits for nothing
-		b.loseRouted(r, metrics.DropOffline, cause{})
+		b.loseRouted(r, metrics.DropOffline, health.Cause{})
 		return false
 	case borrows:
 		account.Borrow(cost, b.totals.debtors.Add)
@@ -130,7 +131,8 @@ func (q *broadcasts) stored() (list []*broadcast.Broadcast, index uint64) {
 
 // dropListed is dropUnsent for the list of a tenant and the parts of its sessions. It makes all of
 // them as short as the longest must become.
-func (b *Broker) dropListed(ctx context.Context, tenant string, bytes int64, why cause) int64 {
+func (b *Broker) dropListed(ctx context.Context, tenant string, bytes int64, why health.Cause,
+) int64 {
 	account := b.totals.Open(tenant)
 	defer b.totals.Close(account)
 	before := account.Listed()
@@ -147,7 +149,7 @@ func (b *Broker) dropListed(ctx context.Context, tenant string, bytes int64, why
 }
 
 // dropBroadcasts drops the oldest broadcasts in the list of a tenant.
-func (b *Broker) dropBroadcasts(tenant string, bytes int64, why cause) {
+func (b *Broker) dropBroadcasts(tenant string, bytes int64, why health.Cause) {
 	list, index := b.broadcasts.stored()
 	oldest := listlimit.Oldest(list, tenant, int(bytes))
 	isOldest := func(bc *broadcast.Broadcast) bool { return oldest[bc.Msg.ID] }
@@ -209,7 +211,7 @@ func (b *Broker) reviewList() (took time.Duration, isEmpty bool) {
 	if now := b.Nano(); b.clockReliable() {
 		hasExpired := func(bc *broadcast.Broadcast) bool { return bc.Msg.Expired(now) }
 		for _, bc := range b.removeBroadcasts(index, hasExpired) {
-			b.lose(bc, metrics.DropExpired, cause{})
+			b.lose(bc, metrics.DropExpired, health.Cause{})
 		}
 	}
 	if len(overflow) > 0 && passed[overflow[0]] {

@@ -5,6 +5,8 @@ import (
 	"math"
 	"slices"
 	"sync"
+
+	"github.com/shoalmq/shoal/internal/broker/health"
 )
 
 // By default, a stored queue is limited by its store. It may grow until it has a third of the room
@@ -93,29 +95,27 @@ func (s *Session) noteIfLong() {
 	}
 }
 
-func (st *limitStatus) addLongQueues() {
-	long := &st.b.backlog.long
+// describeLongQueues returns the queues that are still long, and forgets the others.
+func (b *Broker) describeLongQueues() (list []health.Queue) {
+	long := &b.backlog.long
 	long.mu.Lock()
 	ids := slices.Sorted(maps.Keys(long.ids))
 	long.mu.Unlock()
 	for _, id := range ids {
-		if s := st.b.sessions.Peek(id); s == nil || !st.warnIfLong(s) {
+		before := len(list)
+		if s := b.sessions.Peek(id); s != nil {
+			s.Visit(func() {
+				if s.isLong() && (s.phase.lives() || s.phase == PhaseAsleep) {
+					f := s.fill()
+					list = append(list, health.Queue{ClientID: id, Size: f.Size, FullAt: f.Most})
+				}
+			})
+		}
+		if len(list) == before {
 			long.mu.Lock()
 			delete(long.ids, id)
 			long.mu.Unlock()
 		}
 	}
-}
-
-func (st *limitStatus) warnIfLong(s *Session) (isLong bool) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	size := s.queueSize()
-	if !s.isLong() || !s.phase.lives() && s.phase != PhaseAsleep {
-		return false
-	}
-	st.warn("the queue of the client %q%s has %d messages with %d bytes, and is full at about %d "+
-		"bytes: let the client fetch them, or delete its session", s.clientID, st.where, size.Len,
-		size.Bytes, s.queueLimit().Bytes)
-	return true
+	return list
 }

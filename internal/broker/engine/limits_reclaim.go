@@ -10,6 +10,7 @@ import (
 
 	"github.com/shoalmq/shoal/internal/base/metrics"
 	"github.com/shoalmq/shoal/internal/base/syncx"
+	"github.com/shoalmq/shoal/internal/broker/health"
 	"github.com/shoalmq/shoal/internal/broker/quota"
 	core "github.com/shoalmq/shoal/internal/state/session"
 )
@@ -76,7 +77,7 @@ func (b *Broker) repay(a *quota.Account, queues []quota.ClientQueue) bool {
 		dropped = b.tenants.ReclaimElsewhere(ctx, a.Tenant(), debt.Bytes, floor)
 	}
 	if dropped == 0 {
-		drop := b.dropperFor(causeOf(a))
+		drop := b.dropperFor(health.OfAccount(a))
 		dropped = quota.MakeRoom(ctx, queues, debt.Bytes, floor, debt.Limit, drop)
 	}
 	a.Repay(dropped)
@@ -91,7 +92,7 @@ func (b *tenantSource) Reclaim(ctx context.Context, a *quota.Account, bytes, flo
 	queues := (*Broker)(b).clientQueues()[a.Tenant()]
 	a.SetLongest(quota.LongestOf(queues).Bytes)
 	_, limit := a.SharedUse()
-	drop := (*Broker)(b).dropperFor(causeOf(a))
+	drop := (*Broker)(b).dropperFor(health.OfAccount(a))
 	return quota.MakeRoom(ctx, queues, bytes, floor, limit, drop)
 }
 
@@ -171,7 +172,7 @@ func (s *Session) firstArrival() (at int64) {
 }
 
 // dropperFor returns dropUnsent for one cause.
-func (b *Broker) dropperFor(why cause) quota.DropFunc {
+func (b *Broker) dropperFor(why health.Cause) quota.DropFunc {
 	return func(ctx context.Context, id string, bytes int64) int64 {
 		if tenant, isList := strings.CutPrefix(id, listPrefix); isList {
 			return b.dropListed(ctx, tenant, bytes, why)
@@ -183,7 +184,8 @@ func (b *Broker) dropperFor(why cause) quota.DropFunc {
 // dropUnsent drops unsent messages until they have some bytes together, and returns their bytes.
 // It begins with those in memory, and then with the oldest in the store. It drops only entries with
 // the given value of Listed.
-func (b *Broker) dropUnsent(ctx context.Context, id string, bytes int64, listed bool, why cause,
+func (b *Broker) dropUnsent(ctx context.Context, id string, bytes int64, listed bool,
+	why health.Cause,
 ) int64 {
 	var dropped int64
 	w := &sweep{kind: sweepOrdered, reason: metrics.DropBrokerFull, cause: why}
@@ -217,7 +219,7 @@ func (s *Session) mayDrop() bool {
 }
 
 // dropInMemory drops the entries in memory that choose selects. The caller holds s.mu.
-func (s *Session) dropInMemory(why cause, choose func(*core.Entry) bool) {
+func (s *Session) dropInMemory(why health.Cause, choose func(*core.Entry) bool) {
 	w := &sweep{reason: metrics.DropBrokerFull, cause: why}
 	chosen := s.queue.Reserve(choose)
 	s.carryOut(w, chosen, slices.Repeat([]fate{fateDrop}, len(chosen))) // none is redelivered

@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/shoalmq/shoal/internal/base/syncx"
+	"github.com/shoalmq/shoal/internal/broker/health"
 	"github.com/shoalmq/shoal/internal/broker/quota"
 	core "github.com/shoalmq/shoal/internal/state/session"
 	"github.com/shoalmq/shoal/packets"
@@ -272,7 +273,7 @@ func (h holder) dropPart(part float64) {
 		return
 	}
 	left := int64(part * float64(h.queued))
-	s.dropInMemory(cause{limit: causeMemory}, func(e *core.Entry) bool {
+	s.dropInMemory(health.Cause{Limit: health.Memory}, func(e *core.Entry) bool {
 		if left <= 0 || !e.IsDroppable() {
 			return false
 		}
@@ -288,7 +289,7 @@ func (s *Session) disconnectForMemory() {
 	if c != nil && c.closing.Load() == nil {
 		c.kick(closeReason{code: packets.QuotaExceeded, reason: reasonHoldsMemory})
 		c.logger().Warn("a client is disconnected, because too much waits on its connection",
-			"setting", causeSettings[causeMemory])
+			"setting", health.MemorySetting)
 	}
 }
 

@@ -5,6 +5,7 @@ import (
 
 	"github.com/shoalmq/shoal/internal/base/errs"
 	"github.com/shoalmq/shoal/internal/base/syncx"
+	"github.com/shoalmq/shoal/internal/broker/health"
 	"github.com/shoalmq/shoal/internal/broker/quota"
 	"github.com/shoalmq/shoal/internal/state/fsm"
 	core "github.com/shoalmq/shoal/internal/state/session"
@@ -210,7 +211,7 @@ func (s *Session) roomFor(batch *Batch, e *core.Entry) bool {
 	}
 	if denier != nil {
 		denier.Refuse(quota.QueuedBytes)
-		batch.dropCause = causeOf(denier)
+		batch.dropCause = health.OfAccount(denier)
 		return false
 	}
 	// A redelivered message gives its room back in the queue of the other member. A message that

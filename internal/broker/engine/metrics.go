@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/shoalmq/shoal/internal/base/metrics"
+	"github.com/shoalmq/shoal/internal/broker/health"
 	"github.com/shoalmq/shoal/internal/broker/quota"
 	"github.com/shoalmq/shoal/internal/broker/sys"
 	core "github.com/shoalmq/shoal/internal/state/session"
@@ -127,7 +128,9 @@ func (b *Broker) QueueSize(clientID string) (messages, bytes int) {
 
 // Drop counts a dropped message and reports it to the observers. It never blocks, and the caller
 // may hold a session's lock.
-func (b *Broker) Drop(e metrics.DroppedEvent) { b.dropFor(b.ownCauseOf(&e), e.QoS > 0, e) }
+func (b *Broker) Drop(e metrics.DroppedEvent) {
+	b.dropFor(health.OfDrop(&e, &b.own.Settings), e.QoS > 0, e)
+}
 
 // reportRefusal is Drop for a message whose publisher gets an error, and so still has it.
 func (b *Broker) reportRefusal(e metrics.DroppedEvent) {
@@ -137,12 +140,9 @@ func (b *Broker) reportRefusal(e metrics.DroppedEvent) {
 
 // dropFor is Drop for a caller that knows the cause, which may be zero. acknowledged says that the
 // publisher takes the message for delivered.
-func (b *Broker) dropFor(why cause, acknowledged bool, e metrics.DroppedEvent) {
-	if acknowledged && why.limit != "" {
-		b.noteLoss(why)
-	}
+func (b *Broker) dropFor(why health.Cause, acknowledged bool, e metrics.DroppedEvent) {
 	b.counters.CountDropped(e.Reason)
-	b.warnDropped(&e, why)
+	b.drops.Add(&e, why, acknowledged)
 	b.recordDrop(&e)
 	if writer := b.journal.KVWriter(); writer != nil && e.Reason == metrics.DropStoreAway {
 		writer.CountRefused()

@@ -9,6 +9,7 @@ import (
 	"github.com/shoalmq/shoal/internal/base/errs"
 	"github.com/shoalmq/shoal/internal/base/metrics"
 	"github.com/shoalmq/shoal/internal/broker/fullqueue"
+	"github.com/shoalmq/shoal/internal/broker/health"
 	"github.com/shoalmq/shoal/internal/broker/ownqueue"
 	"github.com/shoalmq/shoal/internal/broker/quota"
 	"github.com/shoalmq/shoal/internal/broker/sharing"
@@ -267,7 +268,7 @@ func (b *Broker) SetFullElsewhere(now *fullqueue.Reports) {
 }
 
 // dropRefused reports a message that was refused because of a limit. Its publisher still has it.
-func (b *Broker) dropRefused(publisher, topic string, qos packets.QoS, why cause) {
+func (b *Broker) dropRefused(publisher, topic string, qos packets.QoS, why health.Cause) {
 	b.dropFor(why, false, metrics.DroppedEvent{
 		ClientID: publisher, TopicName: strings.Clone(topic), QoS: qos,
 		Reason: metrics.DropBacklogFull,
@@ -277,14 +278,14 @@ func (b *Broker) dropRefused(publisher, topic string, qos packets.QoS, why cause
 
 // refuseForQueue answers a PUBLISH that the full queue of a session refuses.
 func (c *Conn) refuseForQueue(batch *Batch, p *packets.Publish, clientID string) *connEnd {
-	c.b.dropRefused(c.clientID, p.TopicName, p.QoS, cause{causeOwnQueue, clientID})
+	c.b.dropRefused(c.clientID, p.TopicName, p.QoS, health.OfQueue(clientID))
 	return c.answerUnstored(batch, p, errQueueFull)
 }
 
 // refuseForTenant answers a PUBLISH of a tenant that has too much waiting.
 func (c *Conn) refuseForTenant(batch *Batch, p *packets.Publish, a *quota.Account) *connEnd {
 	a.TurnAway()
-	c.b.dropRefused(c.clientID, p.TopicName, p.QoS, causeOf(a))
+	c.b.dropRefused(c.clientID, p.TopicName, p.QoS, health.OfAccount(a))
 	return c.answerUnstored(batch, p, errTenantFull)
 }
 
@@ -294,7 +295,7 @@ func (b *Broker) checkOwnQueues(batch *Batch, byHandler bool) error {
 	r := &batch.routed
 	topic := r.packet.TopicName
 	if clientID := b.fullQueueFor(batch, byHandler); clientID != "" {
-		b.dropRefused(r.publisher, topic, r.QoS(), cause{causeOwnQueue, clientID})
+		b.dropRefused(r.publisher, topic, r.QoS(), health.OfQueue(clientID))
 		return errQueueFull
 	}
 	if r.QoS() == 0 || byHandler || strings.HasPrefix(r.publisher, ownqueue.BridgePrefix) {
@@ -305,7 +306,7 @@ func (b *Broker) checkOwnQueues(batch *Batch, byHandler bool) error {
 		return nil
 	}
 	a.TurnAway()
-	b.dropRefused(r.publisher, topic, r.QoS(), causeOf(a))
+	b.dropRefused(r.publisher, topic, r.QoS(), health.OfAccount(a))
 	return &errs.Error{
 		ReasonCode: errTenantFull.ReasonCode,
 		Reason: fmt.Sprintf("the tenant %q is at its limit of queued bytes; publish again later",
@@ -332,7 +333,7 @@ func (b *Broker) IsFarOverLimit(topic string) bool {
 // DropAtTenantLimit reports a message that was dropped because of IsFarOverLimit.
 func (b *Broker) DropAtTenantLimit(clientID, topic string, qos packets.QoS) {
 	tenant, _ := tenancy.Split(topic)
-	b.dropFor(cause{causeTenant, tenant}, qos > 0, metrics.DroppedEvent{
+	b.dropFor(health.Cause{Limit: health.Tenant, Whose: tenant}, qos > 0, metrics.DroppedEvent{
 		ClientID: clientID, TopicName: topic, QoS: qos, Reason: metrics.DropBrokerFull,
 	})
 }

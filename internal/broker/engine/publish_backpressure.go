@@ -5,7 +5,6 @@ import (
 
 	"github.com/shoalmq/shoal/internal/base/ack"
 	"github.com/shoalmq/shoal/internal/base/pace"
-	"github.com/shoalmq/shoal/internal/broker/warnings"
 	"github.com/shoalmq/shoal/packets"
 )
 
@@ -63,12 +62,6 @@ func (b *Broker) weighLag(batch *Batch) {
 	}
 	r.delay = max(r.delay, r.lag.delay)
 	r.overfull = r.overfull || r.lag.overfull
-}
-
-func (b *Broker) logLag(w warnings.Warning) {
-	b.log.Warn("publishers no longer wait for a slow subscriber",
-		"client_id", warnedClient(w), "messages", max(1, w.Repeats),
-		"setting", "Limits.WhenFull (limits.when-full)")
 }
 
 // holdBackAck delays the acknowledgement if the queues of slow but active subscribers are full. It

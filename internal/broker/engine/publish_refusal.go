@@ -5,6 +5,7 @@ import (
 
 	"github.com/shoalmq/shoal/internal/base/errs"
 	"github.com/shoalmq/shoal/internal/base/metrics"
+	"github.com/shoalmq/shoal/internal/broker/health"
 	"github.com/shoalmq/shoal/internal/broker/membership"
 	"github.com/shoalmq/shoal/packets"
 )
@@ -32,9 +33,9 @@ func (c *Conn) refusePublish(batch *Batch, p *packets.Publish, r *refusal) *conn
 }
 
 func (c *Conn) dropPublish(p *packets.Publish, why metrics.DropReason) {
-	var at cause
+	var at health.Cause
 	if why == metrics.DropBrokerFull {
-		at.limit = causeRetained
+		at.Limit = health.Retained
 	}
 	// MQTT 3 cannot refuse the message, so its publisher gets an acknowledgement.
 	c.b.dropFor(at, p.QoS > 0 && c.version < packets.V5, metrics.DroppedEvent{

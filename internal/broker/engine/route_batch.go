@@ -6,6 +6,7 @@ import (
 
 	"github.com/shoalmq/shoal/internal/base/chunks"
 	"github.com/shoalmq/shoal/internal/base/metrics"
+	"github.com/shoalmq/shoal/internal/broker/health"
 	"github.com/shoalmq/shoal/packets"
 	"github.com/shoalmq/shoal/topics"
 )
@@ -47,8 +48,8 @@ type Batch struct {
 	metRefusing   bool // a member that refuses publishers has left the message to the others
 	// dropReason is why members of a shared group did not take the message, "" if none was asked.
 	dropReason  metrics.DropReason
-	dropCause   cause      // the limit behind that, if many share it
-	fullMembers []*Session // those that had no room
+	dropCause   health.Cause // the limit behind that, if many share it
+	fullMembers []*Session   // those that had no room
 	locals      []*LocalSubscription
 	dirty       []*Conn
 	peers       []Peer    // queues to other nodes that have got messages

@@ -5,6 +5,7 @@ import (
 
 	"github.com/shoalmq/shoal/internal/base/ack"
 	"github.com/shoalmq/shoal/internal/base/metrics"
+	"github.com/shoalmq/shoal/internal/broker/health"
 	"github.com/shoalmq/shoal/internal/state/broadcast"
 	"github.com/shoalmq/shoal/packets"
 )
@@ -45,7 +46,7 @@ func (b *Broker) markLagging(lost []*broadcast.Broadcast) {
 
 // loseAtLimit drops the routed message, for which the list has no room. Its publisher waits until
 // the sessions are marked. The caller holds broadcasts.mu.
-func (b *Broker) loseAtLimit(r *Routed, why cause) {
+func (b *Broker) loseAtLimit(r *Routed, why health.Cause) {
 	b.loseRouted(r, metrics.DropBrokerFull, why)
 	if r.packet.QoS == 0 {
 		return

@@ -9,6 +9,7 @@ import (
 
 	"github.com/shoalmq/shoal/internal/base/ack"
 	"github.com/shoalmq/shoal/internal/base/metrics"
+	"github.com/shoalmq/shoal/internal/broker/health"
 	"github.com/shoalmq/shoal/internal/state/fsm"
 	core "github.com/shoalmq/shoal/internal/state/session"
 	"github.com/shoalmq/shoal/packets"
@@ -53,7 +54,7 @@ const (
 type sweep struct {
 	kind   sweepKind
 	reason metrics.DropReason
-	cause  cause // of its drops; may be zero
+	cause  health.Cause // of its drops; may be zero
 	decide func(e *core.Entry) fate
 	skip   func(*pageSummary) bool // reports whether a page needs no reading; may be nil
 	wanted func() bool             // reports whether to go on; may be nil

@@ -5,6 +5,7 @@ import (
 
 	"github.com/shoalmq/shoal/internal/base/ack"
 	"github.com/shoalmq/shoal/internal/base/metrics"
+	"github.com/shoalmq/shoal/internal/broker/health"
 	"github.com/shoalmq/shoal/internal/state/fsm"
 	core "github.com/shoalmq/shoal/internal/state/session"
 	"github.com/shoalmq/shoal/packets"
@@ -128,20 +129,20 @@ func (l *SessionLog) Ended(e *core.Entry, why core.Why) {
 		Reason: reason,
 	}
 	if why == core.QueueFull && (*Session)(l).isProtected() {
-		l.b.dropFor(cause{causeOwnQueue, l.clientID}, e.QoS > 0, dropped)
+		l.b.dropFor(health.OfQueue(l.clientID), e.QoS > 0, dropped)
 		return
 	}
 	l.b.Drop(dropped)
 }
 
 // dropReserved removes a reserved entry, and reports it as dropped. The caller holds s.mu.
-func (s *Session) dropReserved(e *core.Entry, reason metrics.DropReason, why cause) {
+func (s *Session) dropReserved(e *core.Entry, reason metrics.DropReason, why health.Cause) {
 	s.noteDrop(e, reason) // first, so that no crash stores only the removal
 	s.queue.RemoveReserved(e.Seq)
 	s.reportDrop(e, reason, why)
 }
 
-func (s *Session) reportDrop(e *core.Entry, reason metrics.DropReason, why cause) {
+func (s *Session) reportDrop(e *core.Entry, reason metrics.DropReason, why health.Cause) {
 	if e.Source == core.FromStream {
 		return // its reader gets it from the stream again
 	}

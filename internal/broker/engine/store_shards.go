@@ -6,6 +6,7 @@ import (
 	"github.com/shoalmq/shoal/internal/base/ack"
 	"github.com/shoalmq/shoal/internal/base/errs"
 	"github.com/shoalmq/shoal/internal/base/metrics"
+	"github.com/shoalmq/shoal/internal/broker/health"
 	"github.com/shoalmq/shoal/internal/store/kv"
 	"github.com/shoalmq/shoal/packets"
 )
@@ -13,13 +14,6 @@ import (
 // A single broker stores a QoS 2 message in one commit with the packet identifier of its publisher.
 // A store with shards may keep only a part of that commit in a crash, and the message would be lost
 // or come twice. So the broker refuses such a message. The nodes of a cluster need no such commit.
-
-const (
-	// causeShards is the cause of that refusal. It is no limit, and has no metric.
-	causeShards  = "shards"
-	shardsRemedy = "take a backup, and restore it into a store without shards, or into a cluster " +
-		"of one node with another redis.prefix"
-)
 
 var errQoS2OnShards = &errs.Error{
 	ReasonCode: packets.ImplementationSpecificError,
@@ -40,7 +34,7 @@ func (c *Conn) spansShards(p *packets.Publish) bool {
 
 // refuseForShards answers a PUBLISH for which spansShards is true.
 func (c *Conn) refuseForShards(batch *Batch, p *packets.Publish) *connEnd {
-	c.b.dropFor(cause{limit: causeShards}, false, metrics.DroppedEvent{
+	c.b.dropFor(health.Cause{Limit: health.Shards}, false, metrics.DroppedEvent{
 		ClientID: c.clientID, TopicName: strings.Clone(p.TopicName), QoS: p.QoS,
 		Reason: metrics.DropOverLimit,
 	})
@@ -51,12 +45,4 @@ func (c *Conn) refuseForShards(batch *Batch, p *packets.Publish) *connEnd {
 	// Waiting does not lift this limit, so the answer is final.
 	r := refusal{code: errQoS2OnShards.ReasonCode, reason: errQoS2OnShards.Reason}
 	return c.answerRefused(batch, p, &r)
-}
-
-func (st *limitStatus) addShards() {
-	if st.b.isSingleOnShards() && st.b.caps.maximumQoS() == 2 {
-		st.warn("a single broker on a store with shards, such as a Redis Cluster, refuses QoS 2 "+
-			"messages from persistent sessions: %s; if no client needs QoS 2, set "+
-			"Capabilities.MaximumQoS (mqtt.options.capabilities.maximum-qos) to 1", shardsRemedy)
-	}
 }

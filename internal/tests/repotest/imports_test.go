@@ -117,6 +117,7 @@ var brokerRows = [][]string{
 	{"retain", "rights", "listlimit"},
 	{"routes", "mirror", "trace", "fullqueue"},
 	{"ownqueue"},
+	{"health"},
 	{"engine"},
 	{"tables", "inproc", "broadcasts", "positions"},
 	{"deadletters", "clockwatch", "stream"},

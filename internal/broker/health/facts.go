@@ -1,0 +1,55 @@
+package health
+
+import (
+	"time"
+
+	"github.com/shoalmq/shoal/internal/broker/ownqueue"
+	"github.com/shoalmq/shoal/internal/broker/quota"
+)
+
+// Facts is what a node knows about its limits at one moment.
+type Facts struct {
+	Node     string // "" without a cluster
+	Accounts *quota.Accounts
+	Settings *ownqueue.Settings
+	Drops    *Drops
+
+	BacklogBytes, BacklogLimit int64
+	DeadLetterLimit            int64
+	HoldsBackLarge             bool // large messages are refused, because memory is short
+	RefusesQoS2                bool // see Shards
+
+	Own, Protected, Long []Queue  // each sorted by ClientID
+	StillEnding          []string // the sessions that wait for other members of their groups
+	Silent               []SilentMember
+	AuthFailure          string // the error of an Authenticator that cannot decide
+
+	// These ask the whole cluster. GroupNames may return a group twice.
+	HasSession func(clientID string) bool
+	HasStandby func(group string) bool
+	GroupNames func() []string
+}
+
+// Queue describes the queue of one session.
+type Queue struct {
+	ClientID     string
+	Size, FullAt quota.Size
+	RefusesAll   bool     // it is full, and refuses all its messages
+	FullGroups   []string // it refuses those of these groups, in which no member has room
+
+	// These are for the broker's own sessions. Part is the largest of a tenant with a limit.
+	Drops            bool // when it is full
+	Tenant           string
+	Part, PartFullAt quota.Size
+
+	// These are for protected clients.
+	IsConnected, IsPersistent, IsShortOfMemory bool
+	OldestAge                                  time.Duration
+	FilterWithQoS0                             string // of any subscription, or ""
+}
+
+// SilentMember is a member of a sticky group that owes an acknowledgement.
+type SilentMember struct {
+	ClientID, Group string
+	Length, Timeout time.Duration
+}

@@ -1,0 +1,171 @@
+package health
+
+import (
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/shoalmq/shoal/internal/base/metrics"
+	"github.com/shoalmq/shoal/internal/broker/ownqueue"
+	"github.com/shoalmq/shoal/internal/broker/protected"
+	"github.com/shoalmq/shoal/internal/broker/quota"
+)
+
+const refusingSetting = "WithRefuseWhenFull (limits.refuse-when-full)"
+
+func (st *status) addOwnQueues() {
+	removedStreams := make(map[string]int)
+	defer st.warnOfStreams(removedStreams)
+	for _, q := range st.Own {
+		size, full := q.Size, q.RefusesAll || len(q.FullGroups) > 0
+		kind, name := ownqueue.Split(q.ClientID)
+		why := OfQueue(q.ClientID)
+		switch {
+		case kind == ownqueue.Stream && st.Settings.IsRemoved(q.ClientID):
+			removedStreams[name] += size.Bytes
+			continue
+		case kind == ownqueue.Stream:
+			if full {
+				st.problem("the stream %s%s cannot remove its oldest messages as fast as new ones "+
+					"come, so its publishers are refused", name, st.where)
+			}
+			continue
+		case st.Settings.IsRemoved(q.ClientID):
+			if kind == ownqueue.Bridge && size.Len > 0 {
+				st.warn("the removed bridge %s%s has %d messages: add it again, or delete them "+
+					"with shoalctl consumers delete %[1]s (in Go, Broker.DeleteConsumer)", name,
+					st.where, size.Len)
+			}
+			continue
+		case kind == ownqueue.DeadLetters:
+			why.Limit = DeadLetters
+			limit := st.DeadLetterLimit
+			if st.isNearEnd(why.Limit, int64(size.Bytes), limit) {
+				st.warn("%s have %d of %d bytes, and at that limit the oldest are dropped: send "+
+					"them again, discard them, or raise %s", why.describe(), size.Bytes, limit,
+					st.setting(why))
+			}
+			continue
+		}
+		near := st.isQueueNearEnd(size, q.FullAt)
+		switch {
+		case full:
+			st.problem("%s%s is full, so its publishers are "+
+				"refused: get its messages delivered, or raise %s", why.describe(), st.where,
+				st.setting(why))
+		case near:
+			effect := "publishers are refused"
+			if q.Drops {
+				effect = "acknowledged messages are dropped"
+			}
+			st.warn("%s%s has %d messages with %d bytes, and at its limit %s: get them delivered, "+
+				"or raise %s", why.describe(), st.where, size.Len, size.Bytes, effect,
+				st.setting(why))
+		}
+		if st.isQueueNearEnd(q.Part, q.PartFullAt) {
+			st.warn("the tenant %q has %d messages with %d bytes in %s%s, and at the limit of "+
+				"that queue its publishers are refused: get them delivered, or raise %s", q.Tenant,
+				q.Part.Len, q.Part.Bytes, why.describe(), st.where, st.setting(why))
+		}
+	}
+}
+
+func (st *status) isQueueNearEnd(size, room quota.Size) bool {
+	byLen := st.isNearEnd(OwnQueue, int64(size.Len), int64(room.Len))
+	byBytes := st.isNearEnd(OwnQueue, int64(size.Bytes), int64(room.Bytes))
+	return byLen || byBytes
+}
+
+// warnOfStreams names the streams that were removed from the settings. bytes has their sizes.
+func (st *status) warnOfStreams(bytes map[string]int) {
+	for _, name := range slices.Sorted(maps.Keys(bytes)) {
+		st.warn("the stream %s is not in the settings%s, but has %d bytes, and collects messages "+
+			"until it is full: add it again, or delete it with shoalctl streams delete %[1]s (in "+
+			"Go, streams.Delete)", name, st.where, bytes[name])
+	}
+}
+
+func (st *status) addProtected() {
+	problems, warnings := len(st.Problems), len(st.Warnings)
+	for i := range st.Protected {
+		st.addProtectedQueue(&st.Protected[i])
+	}
+	st.Problems = st.Problems[:min(len(st.Problems), problems+maxNamed)]
+	st.Warnings = st.Warnings[:min(len(st.Warnings), warnings+maxNamed)]
+}
+
+func (st *status) addProtectedQueue(q *Queue) {
+	why := OfQueue(q.ClientID)
+	queue := why.describe() + st.where
+	setting := st.setting(why)
+	if q.IsShortOfMemory {
+		setting = MemorySetting
+	}
+	remedy := "connect the client"
+	if q.IsConnected {
+		remedy = "let the client acknowledge its messages"
+	}
+	refuse := func(effect string) {
+		st.problem("%s is full, %s: %s, or raise %s; to drop messages instead, take the name out "+
+			"of %s", queue, effect, remedy, setting, refusingSetting)
+	}
+	near := st.isQueueNearEnd(q.Size, q.FullAt)
+	switch age := q.OldestAge; {
+	case q.RefusesAll:
+		refuse("so its publishers are refused")
+	case len(q.FullGroups) > 0:
+		refuse(fmt.Sprintf("and %q has no other member that takes its messages, so the "+
+			"group's publishers are refused", q.FullGroups[0]))
+	case near:
+		st.warn("%s has %d messages with %d bytes, and at its limit publishers are refused, "+
+			"unless another member of its group has room: %s, or raise %s", queue, q.Size.Len,
+			q.Size.Bytes, remedy, setting)
+	case age >= metrics.StallTime:
+		st.warn("%s has messages that have waited for %v: %s", queue, age.Round(time.Second),
+			remedy)
+	}
+	if q.IsConnected && !q.IsPersistent {
+		st.warn("%s protects the client %q, but its messages end with its connection, unless "+
+			"another member of its group takes them: let it ask for a persistent session",
+			refusingSetting, q.ClientID)
+	}
+	if q.FilterWithQoS0 != "" && st.Settings.Names().HasClient(q.ClientID) {
+		st.warn("%s names the client %q, but it has subscribed to %.200q with QoS 0, for which "+
+			"nothing is kept or refused: let it subscribe with QoS 1", refusingSetting, q.ClientID,
+			q.FilterWithQoS0)
+	}
+}
+
+// addUnusedNames warns of names that protect nobody, as after a typo. All nodes give the same text.
+func (st *status) addUnusedNames() {
+	groups := make(map[string]bool)
+	if st.Settings.Names().HasGroups() {
+		for _, filter := range st.GroupNames() {
+			groups[protected.GroupOf(filter)] = true
+		}
+	}
+	var unused []string
+	names, _ := st.Settings.Refusing()
+	for _, name := range names {
+		id, isClient := strings.CutPrefix(name, protected.ClientPrefix)
+		switch {
+		case isClient && !st.HasSession(id), !isClient && protected.Is(name) && !groups[name]:
+			unused = append(unused, name)
+		case !protected.Is(name) && st.HasSession(name) && !st.hasOwnQueueNamed(name):
+			st.warn("%s has the name %q, which does not protect the client with that ClientID: %s",
+				refusingSetting, name, protected.Usage)
+		}
+	}
+	slices.Sort(unused)
+	if unused = slices.Compact(unused); len(unused) > 0 {
+		st.warn("%s has names without a session or a member, for which no message is kept: %q; %s",
+			refusingSetting, unused[:min(len(unused), maxNamed)], protected.Unused)
+	}
+}
+
+// hasOwnQueueNamed reports whether a bridge or a subscription has a name.
+func (st *status) hasOwnQueueNamed(name string) bool {
+	return !st.Settings.IsRemoved(ownqueue.BridgePrefix+name) || st.HasSession(ownqueue.Prefix+name)
+}
