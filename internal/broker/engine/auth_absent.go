@@ -174,7 +174,7 @@ func (s *Session) dropUnchecked() {
 		return e.Seq >= first && e.IsDroppable() && grants.Decide(e) == core.Denied
 	}
 	s.removeDenied(isDenied)
-	s.dropHeld(isDenied)
+	s.replays.DropQueued(&s.queue, isDenied, s.reportDenied)
 	s.storeSoon() // after a crash, nothing would tell these messages from older ones
 	s.startSweep(&sweep{
 		kind: sweepUnchecked, next: first,

@@ -220,6 +220,6 @@ func (s *Session) dropWaitingQoS0(c *Conn, isDenied func(e *core.Entry) bool) {
 		return true
 	}
 	c.check.dropDeferred(drop)
-	s.dropHeldQoS0(drop)
+	s.replays.DropQoS0(drop)
 	c.dropQueuedQoS0(drop)
 }

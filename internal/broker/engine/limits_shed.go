@@ -126,10 +126,7 @@ func (all *holdings) add(s *Session, pages bool) {
 func (all *holdings) addConn(h *holder, c *Conn) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	h.buffers = int64(c.out.Len()) + int64(c.buffered.Load())
-	if r := h.s.replays; r != nil {
-		h.buffers += int64(r.heldQueued + r.heldQoS0)
-	}
+	h.buffers = int64(c.out.Len()) + int64(c.buffered.Load()) + int64(h.s.replays.Held())
 	all.buffers += h.buffers
 	if c.qos0 == nil {
 		return

@@ -6,8 +6,8 @@ import (
 
 	"github.com/shoalmq/shoal/internal/base/errs"
 	"github.com/shoalmq/shoal/internal/base/metrics"
-	"github.com/shoalmq/shoal/internal/base/syncx"
 	"github.com/shoalmq/shoal/internal/broker/membership"
+	"github.com/shoalmq/shoal/internal/broker/replays"
 	"github.com/shoalmq/shoal/internal/broker/retain"
 	"github.com/shoalmq/shoal/internal/broker/rights"
 	"github.com/shoalmq/shoal/internal/state/dedup"
@@ -22,7 +22,7 @@ import (
 // sends as many as there is room for. A second goroutine sends the rest, and ends when all are
 // sent, or when the session ends or moves.
 //
-// Messages that arrive for the session after the SUBACK wait until then; see retained_hold.go.
+// Messages that arrive for the session after the SUBACK wait until then; see package replays.
 //
 // If the client disconnects before, and its session is persistent, the remaining messages are put
 // into the session's queue. Those that exceed its limits are dropped and counted. For a crash, see
@@ -48,27 +48,10 @@ type replay struct {
 	// unsure: the client has got an ordinary message for the topic of the first one, and this node
 	// does not know yet which of them replaces the other.
 	unsure bool
-	// held are the messages that have come after the SUBACK, and before the next replay was added.
-	held []core.Entry
 }
 
-// replays are the replays of a session. The first one is in progress.
-type replays struct {
-	list []*replay
-	wake chan struct{} // there may be room again, or the connection has ended
-	// last is the number of the last entry that was put into the queue. count and bytes say how
-	// many entries were put there since the client had got all earlier ones.
-	last         uint64
-	count, bytes int
-	// heldQoS0 is the cost of the held messages of QoS 0, and heldQueued that of the others.
-	heldQoS0, heldQueued int
-}
-
-// At most one message, or this much, is in a session's queue in addition to its limits.
-const (
-	replayAhead      = 32
-	replayAheadBytes = 256 << 10
-)
+// replayLine has the replays of a session, and the messages that wait for them.
+type replayLine = replays.Line[*replay]
 
 // retainedSoFar returns the number of the last retained message that new subscriptions get, some of
 // which may be nil. A message with RETAIN comes from another node in the replicated log, and the
@@ -125,10 +108,10 @@ func (s *Session) sendRetained(batch *Batch, subs []*Subscription, isNew []bool,
 			continue
 		}
 		if s.replays == nil {
-			s.replays = &replays{wake: make(chan struct{}, 1)}
 			first = rp
 		}
-		s.addReplay(rp)
+		s.replays.Prune(s.subs.Len(), s.isLastReplay)
+		s.replays = s.replays.Add(rp)
 	}
 	s.mu.Unlock()
 	// The client's next connection may add replays for ever, so this goroutine has a limit.
@@ -140,25 +123,11 @@ func (s *Session) sendRetained(batch *Batch, subs []*Subscription, isNew []bool,
 	}
 }
 
-// addReplay adds a replay at the end. If there are very many, it removes those of subscriptions
-// that have ended, or that were replaced by others with replays. The caller holds s.mu.
-func (s *Session) addReplay(rp *replay) {
-	r := s.replays
-	if len(r.list) > 2*s.subs.Len()+replayAhead {
-		stand := r.list[:1]
-		for _, other := range r.list[1:] {
-			if now := s.subs.Get(other.sub.filter); now != nil &&
-				now.retainedDedup.Load() == other.dedup {
-				stand = append(stand, other)
-			} else {
-				before := stand[len(stand)-1]
-				before.held = append(before.held, other.held...)
-			}
-		}
-		clear(r.list[len(stand):])
-		r.list = stand
-	}
-	r.list = append(r.list, rp)
+// isLastReplay reports whether the subscription of a replay has neither ended, nor been replaced by
+// one with another replay. The caller holds s.mu.
+func (s *Session) isLastReplay(rp *replay) bool {
+	sub := s.subs.Get(rp.sub.filter)
+	return sub != nil && sub.retainedDedup.Load() == rp.dedup
 }
 
 // endReplay removes the present replay and returns the next one, nil if there is none.
@@ -166,17 +135,12 @@ func (s *Session) endReplay(batch *Batch, rp *replay) *replay {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	rp.dedup.End(&rp.sub.retainedDedup)
-	if len(rp.held) > 0 && s.phase.lives() {
+	if s.replays.FirstHolds() && s.phase.lives() {
 		s.releaseHeld(1, batch.nano)
 		s.sendQueuedSoon(batch)
 	}
-	r := s.replays
-	if len(r.list) > 0 && r.list[0] == rp {
-		r.list[0] = nil
-		r.list = r.list[1:]
-	}
-	if len(r.list) > 0 && s.phase.lives() {
-		return r.list[0]
+	if s.replays.EndFirst() && s.phase.lives() {
+		return s.replays.First()
 	}
 	s.replays = nil
 	s.notifyIfQuiescent()
@@ -186,8 +150,7 @@ func (s *Session) endReplay(batch *Batch, rp *replay) *replay {
 // replayRest sends the remaining messages, on its own goroutine.
 func (s *Session) replayRest() {
 	s.mu.Lock()
-	rp := s.replays.list[0]
-	wake := s.replays.wake
+	rp, wake := s.replays.First(), s.replays.Woken()
 	s.mu.Unlock()
 	for rp != nil {
 		batch := s.b.NewBatch()
@@ -216,9 +179,7 @@ func (s *Session) replayRest() {
 // notifyReplays makes replayRest and those who wait for sessionExtras.room check again whether
 // there is room. The caller holds s.mu.
 func (s *Session) notifyReplays() {
-	if s.replays != nil {
-		syncx.Notify(s.replays.wake)
-	}
+	s.replays.Wake()
 	if s.extras != nil {
 		s.extras.room.WakeAll()
 	}
@@ -247,18 +208,11 @@ func (b *Broker) replay(batch *Batch, s *Session, rp *replay) (done bool) {
 	rp.unsure = false
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.retainedQueued(rp)
-	// Until the last one has left the queue, a message of QoS 0 would pass it.
-	return s.conn == nil || !s.phase.lives() || s.hasSentReplayed()
-}
-
-// hasSentReplayed reports whether the queue has no unsent retained message. The caller holds s.mu.
-func (s *Session) hasSentReplayed() bool {
-	if s.replays.count == 0 {
-		return true
+	if s.isLastReplay(rp) && s.setRetainedPending(rp.sub.filter, false) {
+		s.storeSoon() // a crash before that would repeat the messages
 	}
-	first := s.queue.Unsent()
-	return first == 0 || first > s.replays.last
+	// Until the last one has left the queue, a message of QoS 0 would pass it.
+	return s.conn == nil || !s.phase.lives() || s.replays.AllSent(&s.queue)
 }
 
 // findRetained looks up the messages to send.
@@ -348,15 +302,18 @@ func (s *Session) sendReplay(batch *Batch, e *core.Entry) replayResult {
 		c.checkLater()
 		return replayWaits
 	case e.QoS > 0:
-		if !s.replayHasRoom(e.Msg.Cost()) {
+		most := replays.Ahead
+		if s.b.hasTinyWindow() {
+			most = s.b.cfg.PageLen
+		}
+		if !s.replays.Push(&s.queue, e, most) {
 			return replayWaits
 		}
-		s.replays.last = s.queue.PushUnlimited(*e)
 		s.send(c, batch.nano)
 	case s.b.cfg.Compatibility.QueueQoS0 && s.queue.Unsent() != 0:
 		return replayWaits // the queue may have older messages of its topic with QoS 0
 	case !c.sendsAtOnce(batch.nano):
-		if len(c.check.deferred.all()) >= replayAhead || !c.deferQoS0(*e, batch.nano) {
+		if len(c.check.deferred.all()) >= replays.Ahead || !c.deferQoS0(*e, batch.nano) {
 			return replayWaits
 		}
 	default:
@@ -386,25 +343,6 @@ func (s *Session) replayQoS0(batch *Batch, c *Conn, e *core.Entry) replayResult 
 		return replayContinue
 	}
 	return replaySent
-}
-
-// replayHasRoom reports whether an entry of this cost may be put into the queue now, and counts
-// it. The caller holds s.mu.
-func (s *Session) replayHasRoom(cost int) bool {
-	r := s.replays
-	if s.hasSentReplayed() {
-		r.count, r.bytes = 0, 0
-	}
-	ahead := replayAhead
-	if s.b.hasTinyWindow() {
-		ahead = s.b.cfg.PageLen
-	}
-	if r.count > 0 && (r.count >= ahead || r.bytes+cost > replayAheadBytes) {
-		return false
-	}
-	r.count++
-	r.bytes += cost
-	return true
 }
 
 // retain stores the message that is being routed. This happens before the message is matched, so

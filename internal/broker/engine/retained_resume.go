@@ -46,23 +46,12 @@ func (s *Session) setRetainedPending(filter string, pending bool) bool {
 	return true
 }
 
-// retainedQueued clears the flag after the last message of a replay, unless the client has sent the
-// filter again for another replay. The caller holds s.mu.
-func (s *Session) retainedQueued(rp *replay) {
-	sub := s.subs.Get(rp.sub.filter)
-	isLast := sub != nil && sub.retainedDedup.Load() == rp.dedup
-	if isLast && s.setRetainedPending(sub.filter, false) {
-		s.storeSoon() // a crash before that would repeat the messages
-	}
-}
-
 // resumeRetained begins the replays again that a crash has ended. The caller holds s.mu, and has
 // attached the connection.
 func (s *Session) resumeRetained() {
 	if s.replays != nil {
 		return // those of the last connection go on
 	}
-	var list []*replay
 	for sub := range s.subs.All() {
 		if !sub.retainedPending {
 			continue
@@ -76,10 +65,9 @@ func (s *Session) resumeRetained() {
 		}
 		sub.retainedDedup.Store(d)
 		last := s.b.retainedStore.LastNumber()
-		list = append(list, &replay{sub: sub, dedup: d, lastNumber: last})
+		s.replays = s.replays.Add(&replay{sub: sub, dedup: d, lastNumber: last})
 	}
-	if list != nil {
-		s.replays = &replays{list: list, wake: make(chan struct{}, 1)}
+	if s.replays != nil {
 		s.b.wg.Go(s.replayRest)
 	}
 }

@@ -68,8 +68,8 @@ type Session struct {
 	charge        charge
 	subs          sorted.Set[*Subscription]
 	will          *Will
-	expiresAt     int64    // its time in Sessions.timers, or 0
-	replays       *replays // retained messages that are still to be sent, or nil
+	expiresAt     int64       // its time in Sessions.timers, or 0
+	replays       *replayLine // retained messages that are still to be sent, or nil
 
 	queue   core.Session
 	shares  int32 // number of shared subscriptions
