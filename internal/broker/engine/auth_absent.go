@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"iter"
-	"math"
 	"time"
 
 	"github.com/shoalmq/shoal/internal/base/chunks"
@@ -35,26 +34,20 @@ import (
 //
 // None of this is needed to keep a message from a client that may not read it; see auth_gate.go.
 
-// stampOf returns Session.rightsStamp for a rightsEpoch. It is never 0.
-func stampOf(epoch uint32) uint16 { return uint16(epoch%math.MaxUint16) + 1 }
-
 // areRightsOutdated reports whether rights may have changed since the session's subscriptions were
 // checked. The caller holds s.mu.
 func (s *Session) areRightsOutdated() bool {
 	if c := s.conn; c != nil {
 		return c.areRightsOutdated()
 	}
-	return s.rightsStamp != stampOf(s.b.rightsEpoch())
+	return s.rightsStamp != rights.StampOf(s.b.rightsEpoch())
 }
 
 // withRightsOf calls fn with the rights counting as valid, if they were checked after a broadcast
 // or in its epoch, or if another process has routed it. The caller holds s.mu.
 func (s *Session) withRightsOf(bc *broadcast.Broadcast, fn func()) {
-	stamp := s.rightsStamp
-	now := s.b.rightsEpoch()
-	age := (uint32(stampOf(now)) + math.MaxUint16 - uint32(stamp)) % math.MaxUint16
 	epoch, isRoutedHere := bc.RightsEpoch.Get()
-	s.withRights(!isRoutedHere || stamp != 0 && now-epoch >= age, fn)
+	s.withRights(!isRoutedHere || s.rightsStamp.IsSince(epoch, s.b.rightsEpoch()), fn)
 }
 
 // withRights calls fn. If areValid is set, the rights count as valid meanwhile. The caller holds
@@ -62,7 +55,7 @@ func (s *Session) withRightsOf(bc *broadcast.Broadcast, fn func()) {
 func (s *Session) withRights(areValid bool, fn func()) {
 	stamp := s.rightsStamp
 	if areValid {
-		s.rightsStamp = stampOf(s.b.rightsEpoch())
+		s.rightsStamp = rights.StampOf(s.b.rightsEpoch())
 	}
 	fn()
 	s.rightsStamp = stamp
@@ -75,7 +68,7 @@ func (s *Session) changesMissed(r checkResult) bool {
 	q.mu.RLock()
 	defer q.mu.RUnlock()
 	for sub := range s.subs.All() {
-		old := s.restrictionOf(sub.filter)
+		old := s.restrictions.Of(sub.filter)
 		now, isAllowed := r.allowed[sub]
 		if !isAllowed {
 			now = rights.Suspension
@@ -318,7 +311,7 @@ func (s *Session) askForAbsent(last *Principal, name string, hasName bool,
 func (s *Session) guessRights(ctx context.Context, epoch uint32, named *Principal,
 ) (_ checkResult, answered bool) {
 	r, answered := s.askRights(ctx, epoch, named, func(sub *Subscription) bool {
-		return named != nil && s.isSuspended(sub.filter)
+		return named != nil && s.restrictions.Suspends(sub.filter)
 	})
 	for sub := range r.allowed {
 		r.allowed[sub] = rights.Restriction{}

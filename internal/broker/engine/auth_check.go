@@ -177,7 +177,7 @@ func (b *Broker) stillOutdated(ids iter.Seq[string]) iter.Seq[*Session] {
 	return func(yield func(*Session) bool) {
 		for id := range ids {
 			p := b.sessions.positionOf(id)
-			if !p.mayCheck || p.rightsStamp == stampOf(b.rightsEpoch()) {
+			if !p.mayCheck || p.rightsStamp == rights.StampOf(b.rightsEpoch()) {
 				continue
 			}
 			if s := b.sessions.Wake(id); s != nil && !yield(s) {
@@ -204,7 +204,7 @@ func (c *Conn) areRightsOutdated() bool {
 // rightsEpoch before the check. The caller holds the session's lock.
 func (c *Conn) setAuthorized(epoch uint32, who *identity) {
 	c.check.epoch, c.check.who = epoch, who
-	c.s.rightsStamp = stampOf(epoch)
+	c.s.rightsStamp = rights.StampOf(epoch)
 	c.check.until = c.b.Nano() + int64(authCacheTime)
 }
 

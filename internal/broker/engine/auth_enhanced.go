@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/shoalmq/shoal/internal/base/errs"
+	"github.com/shoalmq/shoal/internal/broker/rights"
 	"github.com/shoalmq/shoal/packets"
 )
 
@@ -238,7 +239,7 @@ func (c *Conn) reauthenticatedAs(p *Principal) error {
 	if err := c.limitPrincipal(p); err != nil {
 		return err
 	}
-	c.ensureExtras().authCache = authCache{}
+	c.ensureExtras().authCache = rights.PublishCache{}
 	c.setDeadline(c.nextDue()) // the new login may expire at another time
 	c.s.mu.Lock()
 	w := c.s.will

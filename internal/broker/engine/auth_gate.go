@@ -179,7 +179,7 @@ func (s *Session) isForOtherMembers(e *core.Entry) bool {
 	if g, ok := s.queue.Gate().(*gate); ok && g.grants.Decide(e) == core.Denied {
 		return true
 	}
-	return !s.restrictionOf(e.Share).Allows(e.Msg.TopicName)
+	return !s.restrictions.Of(e.Share).Allows(e.Msg.TopicName)
 }
 
 // removeDenied removes the entries in memory that choose selects. Those of shared groups go to

@@ -15,28 +15,10 @@ import (
 // Rules are not stored. A session that has none, because it was restored or has moved, or whose
 // rules are outdated, takes all messages; see auth_absent.go.
 
-// restrictions has the Restrictions of a session. It is guarded by the session's lock.
-type restrictions struct {
-	byFilter map[string]rights.Restriction
-}
-
-// of returns the Restriction of the subscription with a filter. r may be nil.
-func (r *restrictions) of(filter string) rights.Restriction {
-	if r == nil {
-		return rights.Restriction{}
-	}
-	return r.byFilter[filter]
-}
-
-// restrictionOf is restrictions.of for a caller that holds s.mu.
-func (s *Session) restrictionOf(filter string) rights.Restriction {
-	return s.restrictions.of(filter)
-}
-
 // grantOf returns what the last check allows a subscription. The caller holds s.mu.
 func (s *Session) grantOf(sub *Subscription) rights.Grant {
 	g := sub.grant()
-	g.Restriction = s.restrictionOf(sub.filter)
+	g.Restriction = s.restrictions.Of(sub.filter)
 	return g
 }
 
@@ -60,7 +42,7 @@ func (s *Session) newGrants(mount string, list []rights.Grant) *rights.Grants {
 // refused only for such a subscription. It asks the two parts of the Grant, because building that
 // for each delivery costs a tenth more. The caller holds s.mu.
 func (s *Session) isGranted(sub *Subscription, m rights.Message) bool {
-	return !sub.excludes(m.Publisher) && s.restrictions.of(sub.filter).Allows(m.Topic)
+	return !sub.excludes(m.Publisher) && s.restrictions.Of(sub.filter).Allows(m.Topic)
 }
 
 // takesFor reports whether the session takes a message for a subscription. Since that was found,
@@ -115,20 +97,6 @@ func (sub *Subscription) denies(m rights.Message) bool {
 	return s.restrictions != nil && !s.takesFor(sub, m)
 }
 
-// restrict sets the Restriction of the subscription with a filter. The caller holds s.mu.
-func (s *Session) restrict(filter string, r rights.Restriction) {
-	if !r.HasRules() {
-		if s.restrictions != nil {
-			delete(s.restrictions.byFilter, filter)
-		}
-		return
-	}
-	if s.restrictions == nil {
-		s.restrictions = &restrictions{byFilter: make(map[string]rights.Restriction)}
-	}
-	s.restrictions.byFilter[filter] = r
-}
-
 // checkResult is what the Authorizer has said about the subscriptions of a session.
 type checkResult struct {
 	epoch   uint32 // the value of rightsEpoch before it was asked
@@ -151,9 +119,6 @@ func (s *Session) applyRights(r checkResult) {
 // setRights suspends the subscriptions that are denied, and restricts the others. The caller holds
 // s.mu.
 func (s *Session) setRights(r checkResult) {
-	if old := s.restrictions; old != nil { // a new value tells checkAbsent of the change
-		s.restrictions = &restrictions{byFilter: old.byFilter}
-	}
 	covered := 0
 	set := func(sub *Subscription, restriction rights.Restriction) {
 		if s.subs.Get(sub.filter) == sub {
@@ -167,11 +132,9 @@ func (s *Session) setRights(r checkResult) {
 	for _, sub := range r.denied {
 		set(sub, rights.Suspension)
 	}
-	if s.restrictions != nil && len(s.restrictions.byFilter) == 0 {
-		s.restrictions = nil
-	}
-	if covered == s.subs.Len() { // an operator may have added one meanwhile
-		s.rightsStamp = stampOf(r.epoch)
+	s.restrictions = s.restrictions.Checked() // a new value tells checkAbsent of the change
+	if covered == s.subs.Len() {              // an operator may have added one meanwhile
+		s.rightsStamp = rights.StampOf(r.epoch)
 	}
 	if s.refusing() != nil || s.shares > 0 {
 		s.b.own.full.RenewReport()

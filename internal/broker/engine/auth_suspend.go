@@ -19,11 +19,6 @@ import (
 // With Compatibility.EndDeniedSubscriptions, it ends instead (applyRights, revokeIfRefused). That
 // cannot be undone, so it is only suspended while the client is absent.
 
-// isSuspended reports whether the subscription with a filter is suspended. The caller holds s.mu.
-func (s *Session) isSuspended(filter string) bool {
-	return s.restrictionOf(filter).IsSuspension()
-}
-
 // storedRestriction returns the Restriction of a subscription that is restored or has moved.
 func (b *Broker) storedRestriction(suspended bool) rights.Restriction {
 	if suspended && b.hasAuthorizer() {
@@ -47,8 +42,8 @@ func (s *Session) setRight(sub *Subscription, r rights.Restriction) {
 	if s.subs.Get(sub.filter) != sub || !s.phase.lives() {
 		return
 	}
-	changes := r.IsSuspension() != s.isSuspended(sub.filter)
-	s.restrict(sub.filter, r)
+	changes := r.IsSuspension() != s.restrictions.Suspends(sub.filter)
+	s.restrictions = s.restrictions.With(sub.filter, r)
 	if !changes {
 		return
 	}
@@ -62,7 +57,7 @@ func (s *Session) setRight(sub *Subscription, r rights.Restriction) {
 // updateMember lets a shared subscription leave its group or return to it, after its suspension has
 // begun or ended. The caller holds s.mu.
 func (s *Session) updateMember(sub *Subscription) {
-	if s.isSuspended(sub.filter) {
+	if s.restrictions.Suspends(sub.filter) {
 		s.b.leave(sub)
 	} else {
 		s.b.join(sub, nil)
@@ -120,12 +115,5 @@ func (s *Session) expireRestrictions() bool {
 
 // isCheckedAgain is expireRestrictions for the session of an absent client.
 func (refs *references) isCheckedAgain() bool {
-	if refs.restrictions != nil {
-		for _, r := range refs.restrictions.byFilter {
-			if r.IsSuspension() {
-				return true
-			}
-		}
-	}
-	return refs.extras != nil && refs.extras.firstUnchecked != 0
+	return refs.restrictions.SuspendsAny() || refs.extras != nil && refs.extras.firstUnchecked != 0
 }

@@ -18,6 +18,7 @@ import (
 	"github.com/shoalmq/shoal/internal/base/outbox"
 	"github.com/shoalmq/shoal/internal/base/syncx"
 	"github.com/shoalmq/shoal/internal/broker/admission"
+	"github.com/shoalmq/shoal/internal/broker/rights"
 	"github.com/shoalmq/shoal/internal/broker/tenancy"
 	"github.com/shoalmq/shoal/internal/state/dedup"
 	core "github.com/shoalmq/shoal/internal/state/session"
@@ -124,7 +125,7 @@ type connExtras struct {
 	admission    *tenancy.Admission    // nil unless the client's tenant may have limits
 	counted      *admission.UserClient // nil unless its user has a limit of connections
 	aliases      map[uint16]string     // Topic Aliases that the client has set
-	authCache    authCache
+	authCache    rights.PublishCache
 	enhanced     *enhanced               // nil if the CONNECT had no Authentication Method
 	rate         []*admission.Limiter    // for the client's messages
 	ownRate      *admission.RateLimit    // nil if the Authenticator has set none

@@ -159,10 +159,10 @@ func (batch *Batch) queuesForAbsent(counts func(clientID string) bool) (queues b
 func (r *Sessions) isGranted(p chunks.Pair, m rights.Message) (granted bool) {
 	r.mu.RLock()
 	s, refs := r.live[p.Member], r.references[p.Member]
-	granted = refs == nil || refs.restrictions.of(p.Filter).Allows(m.Topic)
+	granted = refs == nil || refs.restrictions.Of(p.Filter).Allows(m.Topic)
 	r.mu.RUnlock()
 	if s != nil {
-		s.Visit(func() { granted = s.restrictionOf(p.Filter).Allows(m.Topic) })
+		s.Visit(func() { granted = s.restrictions.Of(p.Filter).Allows(m.Topic) })
 	}
 	return granted
 }

@@ -161,7 +161,7 @@ func (s *Session) decideResend(grants *rights.Grants, e *core.Entry) core.Verdic
 		}
 		verdict := core.Denied
 		isGap := s.b.isTooOld(&sent) || !sent.IsNotice && s.cannotSend(e)
-		if !s.isSuspended(sub.filter) && !isGap {
+		if !s.restrictions.Suspends(sub.filter) && !isGap {
 			verdict = grants.DecideHistory(s.grantOf(sub), e, sent.IsNotice)
 		}
 		if verdict == core.Denied {
@@ -268,7 +268,7 @@ func (d *StreamReader) whenReady(ctx context.Context,
 		var done bool
 		s.mu.Lock()
 		sub, err := d.subscription()
-		if err == nil && d.rights.refresh(d.c) && !s.isSuspended(d.filter) {
+		if err == nil && d.rights.refresh(d.c) && !s.restrictions.Suspends(d.filter) {
 			d.c.mu.Lock()
 			room := s.queue.SendRoom(&d.c.out, s.b.Nano())
 			d.c.stalled = d.c.stalled || d.c.isOutboxFull() // the writer then wakes it

@@ -137,7 +137,7 @@ func formatOfSession(t *testing.T, f *formattest.File) {
 
 	guarded := &Broker{access: Access{Authorize: func(context.Context, AccessRequest) error { return nil }}}
 	suspended := &Subscription{filter: "f", s: &Session{b: guarded}}
-	suspended.s.restrict("f", rights.Suspension)
+	suspended.s.restrictions = suspended.s.restrictions.With("f", rights.Suspension)
 	r := codec.NewReader(load("subscription, suspended", SubscriptionOp("client", suspended))[1:])
 	_, err := b.readSubscription("", r)
 	require.NoError(t, err)

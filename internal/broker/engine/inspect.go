@@ -358,7 +358,7 @@ func (sub *Subscription) describe() view.ClientSubscription {
 		ClientID: sub.s.clientID, Node: sub.s.b.NodeName(), State: sub.s.state(),
 		TopicFilter: sub.filter, QoS: sub.qos, NoLocal: sub.noLocal,
 		RetainAsPublished: sub.retainAsPublished, RetainHandling: sub.retainHandling,
-		Suspended: sub.s.isSuspended(sub.filter),
+		Suspended: sub.s.restrictions.Suspends(sub.filter),
 	}
 	if ids := core.Identifiers(sub.ids()); len(ids) > 0 {
 		d.Identifier = ids[0]

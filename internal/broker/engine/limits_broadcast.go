@@ -13,6 +13,7 @@ import (
 	"github.com/shoalmq/shoal/internal/broker/health"
 	"github.com/shoalmq/shoal/internal/broker/listlimit"
 	"github.com/shoalmq/shoal/internal/broker/quota"
+	"github.com/shoalmq/shoal/internal/broker/rights"
 	"github.com/shoalmq/shoal/internal/state/broadcast"
 	"github.com/shoalmq/shoal/internal/state/dedup"
 	core "github.com/shoalmq/shoal/internal/state/session"
@@ -247,7 +248,7 @@ func (b *Broker) passedBroadcasts(list []*broadcast.Broadcast, overflows bool,
 	q := &b.broadcasts
 	first := make(map[string]uint64) // the least position, by filter
 	var outdated []string
-	stamp := stampOf(b.rightsEpoch())
+	stamp := rights.StampOf(b.rightsEpoch())
 	lastRouted := b.lastByFilter(routedHere(list))
 	for filter := range b.lastByFilter(list) {
 		last := lastRouted[filter]

@@ -57,7 +57,8 @@ func (s *Session) isNamed() bool {
 		return false
 	}
 	for sub := range s.subs.All() {
-		if sub.shared && sub.qos > 0 && names.HasGroup(sub.filter) && !s.isSuspended(sub.filter) {
+		if sub.shared && sub.qos > 0 && names.HasGroup(sub.filter) &&
+			!s.restrictions.Suspends(sub.filter) {
 			return true
 		}
 	}

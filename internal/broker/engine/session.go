@@ -11,6 +11,7 @@ import (
 	"github.com/shoalmq/shoal/internal/broker/ownqueue"
 	"github.com/shoalmq/shoal/internal/broker/quota"
 	"github.com/shoalmq/shoal/internal/broker/reroute"
+	"github.com/shoalmq/shoal/internal/broker/rights"
 	"github.com/shoalmq/shoal/internal/broker/view"
 	"github.com/shoalmq/shoal/internal/state/cursor"
 	core "github.com/shoalmq/shoal/internal/state/session"
@@ -57,14 +58,14 @@ type Session struct {
 	began   view.BeginCause
 	// These are set while the session waits for letSessionsSleep, and for checkAbsent.
 	sleepDue, checkDue bool
-	// rightsStamp says when the subscriptions were checked, and is 0 if they were not; see stampOf.
-	rightsStamp   uint16
-	conn          *Conn          // nil while the client is disconnected
-	lastBroadcast uint64         // its position, while inAbsent is set
-	unread        *UnreadSession // nil unless the queue is only in the store of the cluster
-	extras        *sessionExtras // nil while none of them is set
-	restrictions  *restrictions  // nil if the client may read all topics of subs
-	limits        *activeLimits  // for the client that connected last
+	// rightsStamp says when the subscriptions were checked, and is 0 if they were not.
+	rightsStamp   rights.Stamp
+	conn          *Conn                // nil while the client is disconnected
+	lastBroadcast uint64               // its position, while inAbsent is set
+	unread        *UnreadSession       // nil unless the queue is only in the store of the cluster
+	extras        *sessionExtras       // nil while none of them is set
+	restrictions  *rights.Restrictions // nil if the client may read all topics of subs
+	limits        *activeLimits        // for the client that connected last
 	charge        charge
 	subs          sorted.Set[*Subscription]
 	will          *Will

@@ -38,7 +38,7 @@ func (cl *Cluster) Adopt(in *FailoverSession, a Adoption) {
 	for filter, record := range in.Stored.Subscriptions.All() {
 		if sub, d := s.readRestored(filter, record); sub != nil {
 			s.subs.Put(sub)
-			s.restrict(filter, d.Restriction)
+			s.restrictions = s.restrictions.With(filter, d.Restriction)
 			s.takeSubscription()
 		}
 	}

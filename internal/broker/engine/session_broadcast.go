@@ -429,7 +429,7 @@ func (s *Session) reviewPosition() {
 // position is what a pass over Sessions.absent needs to know of a session.
 type position struct {
 	lastBroadcast         uint64
-	rightsStamp           uint16
+	rightsStamp           rights.Stamp
 	hasPosition, mayCheck bool
 	hasLoss               bool
 }

@@ -45,7 +45,7 @@ func readHead(record string) (h recordHead) {
 // Without an Authorizer, few sessions have any.
 type references struct {
 	principal    *Principal // see lastPrincipal
-	restrictions *restrictions
+	restrictions *rights.Restrictions
 	history      *view.LiveHistory
 	extras       *sessionExtras
 	remote       net.Addr   // unless it is a TCP address
@@ -129,7 +129,7 @@ func (r *Sessions) putRecord(s *Session, queue *core.Idle) {
 	s.code(&c, queue)
 	for sub := range s.subs.All() {
 		c.Buf = appendSubscriptionFields(c.Buf, sub)
-		c.Buf = codec.AppendBool(c.Buf, s.isSuspended(sub.filter))
+		c.Buf = codec.AppendBool(c.Buf, s.restrictions.Suspends(sub.filter))
 	}
 	r.records.Put(s.clientID, string(c.Buf))
 	delete(r.live, s.clientID)
@@ -160,7 +160,7 @@ func (b *Broker) readRecord(id, record string) (_ *Session, tenant string) {
 		sub.s = s
 		s.subs.Put(sub)
 		if c.Reader.Bool() {
-			s.restrict(sub.filter, rights.Suspension)
+			s.restrictions = s.restrictions.With(sub.filter, rights.Suspension)
 		}
 	}
 	s.several.Store(s.subs.Len() > 1)

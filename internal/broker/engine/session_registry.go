@@ -104,8 +104,8 @@ func (r *Sessions) Peek(id string) *Session {
 	defer r.mu.RUnlock()
 	refs := r.references[id]
 	refs.describe(s)
-	if refs != nil && refs.restrictions != nil {
-		s.restrictions = &restrictions{maps.Clone(refs.restrictions.byFilter)}
+	if refs != nil {
+		s.restrictions = refs.restrictions.Clone()
 	}
 	return s
 }

@@ -93,7 +93,7 @@ func (s *Session) EncodeOffer() ([]byte, error) {
 		if s.replays != nil { // they fill the queue before the session moves
 			b[flags] &^= subRetainedPending
 		}
-		if s.isSuspended(sub.filter) {
+		if s.restrictions.Suspends(sub.filter) {
 			suspended = append(suspended, sub.filter)
 		}
 	}

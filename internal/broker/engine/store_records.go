@@ -117,7 +117,7 @@ const (
 // byte. The caller holds the lock of its session, if it has one.
 func AppendSubscription(b []byte, sub *Subscription) []byte {
 	b = appendSubscriptionFields(b, sub)
-	if sub.s != nil && sub.s.isSuspended(sub.filter) {
+	if sub.s != nil && sub.s.restrictions.Suspends(sub.filter) {
 		b = codec.AppendBool(b, true)
 	}
 	return b

@@ -168,7 +168,7 @@ func (s *Session) subscribe(sub *Subscription, d decision) (isNew bool, err erro
 	if sub.cursor() != nil {
 		s.listReaders()
 	}
-	s.restrict(sub.filter, d.Restriction)
+	s.restrictions = s.restrictions.With(sub.filter, d.Restriction)
 	s.several.Store(s.subs.Len() > 1)
 	switch {
 	case s.conn != nil && sub.getsRetained(old == nil):
@@ -278,7 +278,7 @@ func (s *Session) endSubscription(sub *Subscription) bool {
 		return false
 	}
 	s.takeMissed()
-	s.restrict(sub.filter, rights.Restriction{})
+	s.restrictions = s.restrictions.With(sub.filter, rights.Restriction{})
 	s.subs.Delete(sub.filter)
 	sub.ended = true
 	if sub.cursor() != nil {

@@ -5,7 +5,9 @@
 //   - when the session takes the message,
 //   - when a message leaves that has waited while the rights may have changed; see Grants.
 //
-// The package does no I/O. The engine asks the Authorizer, and keeps the answers as Restrictions.
+// The package does no I/O. The engine asks the Authorizer, and keeps the answers here: those
+// for the subscriptions of a session in Restrictions, with the Stamp of their check, and those for
+// the topics of a publisher in a PublishCache.
 package rights
 
 // Grant says which messages one subscription gets, among those that match its filter.
