@@ -12,6 +12,7 @@ import (
 	"github.com/shoalmq/shoal/internal/base/syncx"
 	"github.com/shoalmq/shoal/internal/broker/health"
 	"github.com/shoalmq/shoal/internal/broker/rights"
+	"github.com/shoalmq/shoal/internal/broker/sweeps"
 	"github.com/shoalmq/shoal/internal/state/broadcast"
 	core "github.com/shoalmq/shoal/internal/state/session"
 	"github.com/shoalmq/shoal/topics"
@@ -169,17 +170,17 @@ func (s *Session) dropUnchecked() {
 	s.removeDenied(isDenied)
 	s.replays.DropQueued(&s.queue, isDenied, s.reportDenied)
 	s.storeSoon() // after a crash, nothing would tell these messages from older ones
-	s.startSweep(&sweep{
-		kind: sweepUnchecked, next: first,
-		reason: metrics.DropNotAuthorized, cause: health.Cause{Limit: health.AccessRules},
-		decide: func(e *core.Entry) fate {
+	s.startSweep(&sweeps.Sweep{
+		Kind: sweeps.Unchecked, Next: first,
+		Reason: metrics.DropNotAuthorized, Cause: health.Cause{Limit: health.AccessRules},
+		Decide: func(e *core.Entry) sweeps.Fate {
 			switch {
 			case !isDenied(e):
-				return fateKeep
+				return sweeps.Keep
 			case s.goesToGroup(e):
-				return fateRedeliver
+				return sweeps.Redeliver
 			}
-			return fateDrop
+			return sweeps.Drop
 		},
 	})
 }

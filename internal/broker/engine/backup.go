@@ -12,6 +12,7 @@ import (
 	"github.com/shoalmq/shoal/internal/base/codec"
 	"github.com/shoalmq/shoal/internal/base/errs"
 	"github.com/shoalmq/shoal/internal/broker/admission"
+	"github.com/shoalmq/shoal/internal/broker/sweeps"
 	"github.com/shoalmq/shoal/internal/state/cursor"
 	"github.com/shoalmq/shoal/internal/state/fsm"
 	"github.com/shoalmq/shoal/internal/state/record"
@@ -163,7 +164,7 @@ func (s *Session) CopyMore(ctx context.Context, c *SessionCopy,
 			entries = append(entries, unsent)
 			size += e.Msg.Cost()
 		}
-		more = len(entries) >= sweepPageSize.Len || size >= sweepPageSize.Bytes
+		more = len(entries) >= sweeps.PageLen || size >= sweeps.PageBytes
 		return !more
 	})
 	s.mu.Lock()

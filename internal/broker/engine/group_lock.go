@@ -4,6 +4,7 @@ import (
 	"slices"
 
 	"github.com/shoalmq/shoal/internal/broker/membership"
+	"github.com/shoalmq/shoal/internal/broker/sweeps"
 	"github.com/shoalmq/shoal/internal/state/fsm"
 	core "github.com/shoalmq/shoal/internal/state/session"
 	"github.com/shoalmq/shoal/internal/store/kv"
@@ -197,20 +198,15 @@ func (s *Session) dropLockedElsewhere() {
 	if paged := s.queue.Paged(); paged == nil || len(paged.Groups) == 0 {
 		return
 	}
-	s.startSweep(&sweep{
-		kind: sweepLocked,
-		skip: func(m *pageSummary) bool {
-			return !slices.ContainsFunc(m.locks, func(message fsm.Digest) bool {
+	s.startSweep(&sweeps.Sweep{
+		Kind: sweeps.Locked,
+		Skip: func(m *sweeps.Summary) bool {
+			return !slices.ContainsFunc(m.Locks(), func(message fsm.Digest) bool {
 				_, locked := s.b.cluster.State().LockHolder(message)
 				return locked
 			})
 		},
-		decide: func(e *core.Entry) fate {
-			if isSurplus(e) {
-				return fateWithdraw
-			}
-			return fateKeep
-		},
+		Decide: sweeps.If(isSurplus, sweeps.Withdraw),
 	})
 }
 

@@ -8,6 +8,7 @@ import (
 	"github.com/shoalmq/shoal/internal/base/metrics"
 	"github.com/shoalmq/shoal/internal/base/syncx"
 	"github.com/shoalmq/shoal/internal/broker/health"
+	"github.com/shoalmq/shoal/internal/broker/sweeps"
 	"github.com/shoalmq/shoal/internal/state/dedup"
 	"github.com/shoalmq/shoal/internal/state/fsm"
 	core "github.com/shoalmq/shoal/internal/state/session"
@@ -49,19 +50,16 @@ func (s *Session) redeliverReplicated() (waits bool) {
 		return true
 	}
 	if s.hasPagedForOthers() {
-		s.startSweep(&sweep{
-			kind: sweepRedeliver, done: s.redeliverTail,
-			tail: fsm.Range{From: s.queue.Paged().Through + 1, Through: s.queue.Last()},
-			wanted: func() bool {
+		s.startSweep(&sweeps.Sweep{
+			Kind: sweeps.ForGroups, Done: s.redeliverTail,
+			Tail: fsm.Range{From: s.queue.Paged().Through + 1, Through: s.queue.Last()},
+			Wanted: func() bool {
 				return s.phase == PhaseOwned && s.conn == nil && s.mayRedeliver() &&
 					s.hasPagedForOthers()
 			},
-			decide: func(e *core.Entry) fate { // all nodes know the entries that were paged
-				if e.Share != "" && IsRedeliverable(e) && s.b.othersOnline(e.Share) {
-					return fateRedeliver
-				}
-				return fateKeep
-			},
+			Decide: sweeps.If(func(e *core.Entry) bool { // all nodes know the paged entries
+				return e.Share != "" && IsRedeliverable(e) && s.b.othersOnline(e.Share)
+			}, sweeps.Redeliver),
 		})
 	}
 	reserved, waits := s.reserveForOthers()
@@ -109,7 +107,7 @@ func (s *Session) reserveForOthers() (reserved []core.Entry, waits bool) {
 	if s.phase != PhaseOwned || s.conn != nil {
 		return nil, false
 	}
-	w := s.runningSweep(sweepRedeliver)
+	w := s.paging.sweepSet().Running(sweeps.ForGroups)
 	reserved = s.queue.Reserve(func(e *core.Entry) bool {
 		if e.Share == "" || !IsRedeliverable(e) || !s.b.othersOnline(e.Share) {
 			return false
@@ -118,7 +116,7 @@ func (s *Session) reserveForOthers() (reserved []core.Entry, waits bool) {
 			waits = true
 			return false
 		}
-		return w == nil || !w.tail.Has(e.Seq)
+		return w == nil || !w.Tail.Has(e.Seq)
 	})
 	return reserved, waits
 }
@@ -377,9 +375,9 @@ func (s *Session) awaitRedelivered(life context.Context, evicted func() bool) bo
 	}
 	s.mu.Lock()
 	reserved := s.queue.Reserved()
-	sweeps := s.paging.busy()
+	isSwept := s.paging.sweepSet().IsBusy()
 	s.mu.Unlock()
-	if sweeps {
+	if isSwept {
 		return false
 	}
 	if s.b.cluster == nil {

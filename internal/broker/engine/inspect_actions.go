@@ -4,12 +4,12 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"slices"
 
 	"github.com/shoalmq/shoal/internal/base/ack"
 	"github.com/shoalmq/shoal/internal/base/errs"
 	"github.com/shoalmq/shoal/internal/base/metrics"
 	"github.com/shoalmq/shoal/internal/broker/health"
+	"github.com/shoalmq/shoal/internal/broker/sweeps"
 	core "github.com/shoalmq/shoal/internal/state/session"
 	"github.com/shoalmq/shoal/internal/store/kv"
 	"github.com/shoalmq/shoal/packets"
@@ -251,14 +251,14 @@ func (s *Session) clearQueue(ctx context.Context) (int, error) {
 	s.notifyIfQuiescent()
 	s.notifyReplays()
 	n := len(cleared)
-	err = s.awaitSweep(ctx, &sweep{
-		kind: sweepOrdered, reason: metrics.DropCleared,
-		decide: func(e *core.Entry) fate {
+	err = s.awaitSweep(ctx, &sweeps.Sweep{
+		Kind: sweeps.Ordered, Reason: metrics.DropCleared,
+		Decide: func(e *core.Entry) sweeps.Fate {
 			if !clearable(e) {
-				return fateKeep
+				return sweeps.Keep
 			}
 			n++
-			return fateDrop
+			return sweeps.Drop
 		},
 	})
 	return n, err
@@ -285,18 +285,18 @@ func (s *Session) EachMessage(ctx context.Context, after uint64,
 func (s *Session) RemoveMessages(ctx context.Context, after, through uint64,
 	reason metrics.DropReason, choose func(number uint64, m *core.Message) bool,
 ) (int, error) {
-	removal := fateDrop
+	removal := sweeps.Drop
 	if reason == "" {
-		removal = fateRemove
+		removal = sweeps.Remove
 	}
 	n := 0
-	w := &sweep{kind: sweepOrdered, reason: reason, next: after + 1}
+	w := &sweeps.Sweep{Kind: sweeps.Ordered, Reason: reason, Next: after + 1}
 	drop := metrics.DroppedEvent{ClientID: s.clientID, Reason: reason}
-	w.cause = health.OfDrop(&drop, &s.b.own.Settings)
-	w.wanted = func() bool { return w.next <= through }
-	w.decide = func(e *core.Entry) fate {
+	w.Cause = health.OfDrop(&drop, &s.b.own.Settings)
+	w.Wanted = func() bool { return w.Next <= through }
+	w.Decide = func(e *core.Entry) sweeps.Fate {
 		if e.Seq <= after || e.Seq > through || e.State != core.Queued || !choose(e.Seq, e.Msg) {
-			return fateKeep
+			return sweeps.Keep
 		}
 		n++
 		return removal
@@ -307,8 +307,7 @@ func (s *Session) RemoveMessages(ctx context.Context, after, through uint64,
 		err = errCannotStoreChange
 	}
 	if err == nil {
-		chosen := s.queue.Reserve(func(e *core.Entry) bool { return w.decide(e) != fateKeep })
-		s.carryOut(w, chosen, slices.Repeat([]fate{removal}, len(chosen))) // none is redelivered
+		s.carryOut(w, w.ChooseInMemory(&s.queue)) // none is redelivered
 		s.notifyIfQuiescent()
 		err = s.awaitSweep(ctx, w)
 	}

@@ -12,6 +12,7 @@ import (
 	"github.com/shoalmq/shoal/internal/base/syncx"
 	"github.com/shoalmq/shoal/internal/broker/health"
 	"github.com/shoalmq/shoal/internal/broker/quota"
+	"github.com/shoalmq/shoal/internal/broker/sweeps"
 	core "github.com/shoalmq/shoal/internal/state/session"
 )
 
@@ -188,14 +189,14 @@ func (b *Broker) dropUnsent(ctx context.Context, id string, bytes int64, listed 
 	why health.Cause,
 ) int64 {
 	var dropped int64
-	w := &sweep{kind: sweepOrdered, reason: metrics.DropBrokerFull, cause: why}
-	w.wanted = func() bool { return dropped < bytes }
-	w.decide = func(e *core.Entry) fate {
+	w := &sweeps.Sweep{Kind: sweeps.Ordered, Reason: metrics.DropBrokerFull, Cause: why}
+	w.Wanted = func() bool { return dropped < bytes }
+	w.Decide = func(e *core.Entry) sweeps.Fate {
 		if dropped >= bytes || e.Listed != listed || !e.IsDroppable() {
-			return fateKeep
+			return sweeps.Keep
 		}
 		dropped += int64(e.Msg.Cost())
-		return fateDrop
+		return sweeps.Drop
 	}
 	s := b.sessions.Wake(id).lockLive()
 	if s == nil {
@@ -205,7 +206,7 @@ func (b *Broker) dropUnsent(ctx context.Context, id string, bytes int64, listed 
 	if !s.mayDrop() {
 		return 0
 	}
-	s.dropInMemory(why, func(e *core.Entry) bool { return w.decide(e) == fateDrop })
+	s.dropInMemory(why, func(e *core.Entry) bool { return w.Decide(e) == sweeps.Drop })
 	if dropped < bytes {
 		_ = s.awaitSweep(ctx, w) // the next round makes up for what is missing
 		bytes = 0                // ends the sweep, if it still runs
@@ -220,8 +221,8 @@ func (s *Session) mayDrop() bool {
 
 // dropInMemory drops the entries in memory that choose selects. The caller holds s.mu.
 func (s *Session) dropInMemory(why health.Cause, choose func(*core.Entry) bool) {
-	w := &sweep{reason: metrics.DropBrokerFull, cause: why}
-	chosen := s.queue.Reserve(choose)
-	s.carryOut(w, chosen, slices.Repeat([]fate{fateDrop}, len(chosen))) // none is redelivered
+	w := &sweeps.Sweep{Reason: metrics.DropBrokerFull, Cause: why}
+	w.Decide = sweeps.If(choose, sweeps.Drop)
+	s.carryOut(w, w.ChooseInMemory(&s.queue)) // none is redelivered
 	s.notifyIfQuiescent()
 }

@@ -40,7 +40,9 @@ func (s *Session) markEnded() (cleanUp func()) {
 	if s.queue.Paged() != nil {
 		s.b.pager.watch(s)
 	}
-	s.endSweeps(ErrSessionBusy, allSweeps)
+	if s.paging.sweepSet().Abort(ErrSessionBusy) {
+		s.notifyIfQuiescent()
+	}
 	if !moved {
 		left = s.reserveRemaining()
 	}
@@ -77,7 +79,8 @@ func (s *Session) markEnded() (cleanUp func()) {
 			// again.
 			moved = evicted() || s.b.cluster != nil && s.b.cluster.Context().Err() != nil
 			s.mu.Lock()
-			moved = moved || s.b.life.Err() != nil && (s.paging.busy() || s.queue.Reserved() > 0)
+			moved = moved || s.b.life.Err() != nil &&
+				(s.paging.sweepSet().IsBusy() || s.queue.Reserved() > 0)
 			forget()
 			s.mu.Unlock()
 			s.clear(held, stored, moved)
@@ -118,7 +121,7 @@ func (s *Session) clear(held uint64, stored, moved bool) {
 // messages from the client. If a recipient's node failed after that, before it has accepted such a
 // message, the successor would give it to the recipient a second time.
 func (s *Session) isQuiescent() bool {
-	return s.queue.Open() == 0 && s.queue.Reserved() == 0 && !s.paging.busy() &&
+	return s.queue.Open() == 0 && s.queue.Reserved() == 0 && !s.paging.sweepSet().IsBusy() &&
 		(s.replays == nil || s.phase == PhaseEnded)
 }
 

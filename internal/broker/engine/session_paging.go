@@ -156,23 +156,14 @@ func (s *Session) page(now int64) {
 		s.mu.Lock()
 		defer s.mu.Unlock()
 		p.evicting = false
-		if p.sweeps != nil && len(p.sweeps.list) > 0 {
+		if len(p.sweepSet().All()) > 0 {
 			s.startReader() // see nextSweep
 		}
 		if code.IsError() || !s.mayPageOut() || p.first {
 			return
 		}
 		now := s.b.Nano()
-		if s.runningSweep(sweepExpired) != nil {
-			s.queue.Entries(func(e *core.Entry) {
-				p.sweeps.pagedExpiry = core.Earlier(p.sweeps.pagedExpiry, e.ExpiresUnsent())
-			})
-		}
-		left := s.queue.PageOut(mark, now)
-		if left && p.sweeps != nil {
-			p.sweeps.evicted = true
-		}
-		if !left || s.queue.Mark() != mark {
+		if !p.sweepSet().PageOut(&s.queue, mark, now) || s.queue.Mark() != mark {
 			s.page(now)
 		}
 		s.b.journal.PagedChanged(s)
@@ -235,7 +226,7 @@ func (s *Session) pageOf(paged *core.Paged) spool.Page {
 // s.mu, which readPage releases meanwhile.
 func (s *Session) readPage(ctx context.Context, page spool.Page) ([]core.Entry, uint64, error) {
 	p := s.paging
-	taken := p.takenEntries() // the store may have them until the read ends
+	taken := p.sweepSet().Taken() // the store may have them until the read ends
 	s.mu.Unlock()
 	entries, through, err := s.b.pager.store.ReadPage(ctx, page)
 	s.mu.Lock()
@@ -267,9 +258,9 @@ func (s *Session) readNext(p *paging) bool {
 	}
 	first := p.first
 	waits := sends && s.lacksMemoryForPage()
-	sweeps := !sends || waits && s.nextSweep() != nil
+	sweepsNow := !sends || waits && s.nextSweep() != nil
 	s.mu.Unlock()
-	if sweeps {
+	if sweepsNow {
 		s.sweepPage(p)
 		return true
 	}
@@ -332,8 +323,8 @@ func (s *Session) pageIn(p *paging) (unlocked []func(), err error) {
 	p.read = make(chan struct{})
 	p.first = false
 	if err != nil {
-		if p.sweeps != nil {
-			s.noteSweepFailure(p.sweeps)
+		if p.sweepSet().ReadFailed(time.Now(), ErrStoreUnavailable) {
+			s.notifyIfQuiescent()
 		}
 		return nil, err
 	}
@@ -347,14 +338,15 @@ func (s *Session) pageIn(p *paging) (unlocked []func(), err error) {
 	}
 	s.b.journal.PagedChanged(s)
 	s.countPaged()
-	unlocked = s.sweepMemory(fsm.Range{From: page.From, Through: through})
+	for _, w := range p.sweepSet().All() {
+		chosen := w.ChoosePagedIn(&s.queue, fsm.Range{From: page.From, Through: through})
+		if len(chosen.Entries) > 0 {
+			unlocked = append(unlocked, s.carryOut(w, chosen))
+		}
+	}
 	if s.queue.Paged() == nil {
 		s.b.pager.watch(s)
-		if st := p.sweeps; st != nil {
-			st.summaries = nil
-			st.excess = nil
-			st.failedAt = time.Time{}
-		}
+		p.sweepSet().AllPagedIn()
 	}
 	if c := s.conn; c != nil {
 		s.sendQueued(s.b.Nano())

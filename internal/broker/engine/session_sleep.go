@@ -142,9 +142,7 @@ func (p *paging) isIdle() bool {
 	if p == nil {
 		return true
 	}
-	// Without its summaries, each sweep of a long queue would read all pages again.
-	if st := p.sweeps; st != nil && (len(st.list) > 0 || st.taken != nil || st.paused ||
-		len(st.excess) > 0 || len(st.summaries) > 1) {
+	if st := p.sweeps; st != nil && (st.paused || !st.IsIdle()) {
 		return false
 	}
 	return !p.evicting && p.read == nil && !p.first && !p.unstored && p.copies == nil &&

@@ -313,7 +313,7 @@ func (s *Session) rewrite(bodies map[core.ID]bool) {
 	if s.paging != nil && s.paging.inDoubt > 0 {
 		ops = append(ops, spool.InDoubtOp(space, s.paging.inDoubt))
 	}
-	for _, seq := range s.endedInRange() {
+	for _, seq := range s.paging.sweepSet().EndedInRange(&s.queue) {
 		ops = append(ops, EndOps(s.clientID, &core.Entry{Seq: seq})...)
 	}
 	sameThrough := s.queue.Last()

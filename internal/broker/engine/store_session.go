@@ -333,7 +333,7 @@ func (s *Session) AsChanges() fsm.Changes {
 	}
 	if paged := s.queue.Paged(); paged != nil {
 		c.Keep = fsm.Range{From: paged.From, Through: paged.Through}
-		c.Ended = s.endedInRange()
+		c.Ended = s.paging.sweepSet().EndedInRange(&s.queue)
 	}
 	s.queue.EachStored(func(e *core.Entry) {
 		if s.stores(e) && !c.Keep.Has(e.Seq) {

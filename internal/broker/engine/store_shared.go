@@ -23,7 +23,7 @@ func (s *Session) WriteWhole(sameThrough uint64) {
 	space := SessionSpace(s.clientID)
 	w := s.b.cluster.sharedWriter
 	ops := slices.Concat([]kv.Op{s.MetaOp()}, s.backlogOps(), s.wholeOpsWith(s.SharedEntryOp))
-	for _, seq := range s.endedInRange() {
+	for _, seq := range s.paging.sweepSet().EndedInRange(&s.queue) {
 		ops = append(ops, EndOps(s.clientID, &core.Entry{Seq: seq})...)
 	}
 	if s.b.pager == nil { // the store cannot delete a range

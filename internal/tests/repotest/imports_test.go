@@ -118,6 +118,7 @@ var brokerRows = [][]string{
 	{"routes", "mirror", "trace", "fullqueue"},
 	{"ownqueue"},
 	{"health"},
+	{"sweeps"},
 	{"engine"},
 	{"tables", "inproc", "broadcasts", "positions"},
 	{"deadletters", "clockwatch", "stream"},
