@@ -355,7 +355,6 @@ func TestNodeStartsWhileTheStoreIsUnavailable(t *testing.T) {
 			n.cancel()
 			n.b.Internals().Wg.Await(context.Background())
 			n.b.Internals().JournalEnd()
-			<-n.b.Internals().JournalDone
 		}()
 		require.NoError(t, n.b.Internals().OpenStorage(t.Context()))
 		time.Sleep(time.Minute)

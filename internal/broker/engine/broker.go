@@ -19,6 +19,7 @@ import (
 	"github.com/shoalmq/shoal/internal/base/syncx"
 	"github.com/shoalmq/shoal/internal/broker/admission"
 	"github.com/shoalmq/shoal/internal/broker/health"
+	"github.com/shoalmq/shoal/internal/broker/keeper"
 	"github.com/shoalmq/shoal/internal/broker/lifecycle"
 	"github.com/shoalmq/shoal/internal/broker/listeners"
 	"github.com/shoalmq/shoal/internal/broker/listlimit"
@@ -33,7 +34,6 @@ import (
 	core "github.com/shoalmq/shoal/internal/state/session"
 	"github.com/shoalmq/shoal/internal/state/table"
 	"github.com/shoalmq/shoal/internal/store/kv"
-	"github.com/shoalmq/shoal/internal/store/lease"
 	"github.com/shoalmq/shoal/internal/store/spool"
 	"github.com/shoalmq/shoal/packets"
 	"github.com/shoalmq/shoal/topics"
@@ -92,11 +92,11 @@ type Broker struct {
 	endings        endings
 	lastSince      atomic.Uint64 // see nextSince
 
+	keeper  *keeper.Keeper
 	journal *journal // nil if nothing is stored
 	// localWriter writes retained messages, bans and wills to the Storage of a broker without a
 	// cluster. It is nil if there is none. Sessions are written through the journal.
 	localWriter   *kv.Writer
-	storeLease    *storeLease   // nil unless a single broker has a store that others can reach
 	bodies        *spool.Bodies // those that sessions share in that Storage
 	pager         *pager
 	backlog       backlogLimit
@@ -147,9 +147,6 @@ type Broker struct {
 	life   context.Context // ends when the broker has drained
 	kill   context.CancelFunc
 	wg     syncx.PendingCount // the goroutines that Shutdown waits for
-	// journalEnd stops the journal, after everything that writes to it.
-	journalEnd  context.CancelFunc
-	journalDone chan struct{}
 
 	wasReady    atomic.Bool // Ready has returned nil
 	clientsLeft atomic.Bool // Shutdown has closed all connections
@@ -255,12 +252,15 @@ func New(cfg Config) *Broker {
 	if len(b.hooks.Dropped) > 0 {
 		b.dropEvents = make(chan metrics.DroppedEvent, 1<<16)
 	}
-	if cfg.Storage != nil {
-		b.localWriter = kv.NewWriter(cfg.Storage, b.log)
-		if shared, ok := cfg.Storage.(kv.FencedStorage); ok {
-			b.storeLease = &storeLease{Single: lease.NewSingle(shared, b.log)}
-			b.localWriter.CommitThrough(b.storeLease.Commit)
-		}
+	b.keeper = keeper.New(keeper.Config{
+		Storage: cfg.Storage, Log: b.log, Go: b.wg.Go, LeaseLost: b.stopSoon,
+		Tables: &b.tables, Retained: &b.retainedStore, Bans: &b.banList,
+		Sessions: b.sessions.contents, Wills: b.willContents,
+	})
+	if b.keeper.Rewrites() {
+		b.wills.byKey = new(sync.Map)
+	}
+	if b.localWriter = b.keeper.Writer(); b.localWriter != nil {
 		b.localWriter.SetDelay(cmp.Or(cfg.WriteDelay, kv.DefaultWriteDelay))
 		b.localWriter.CommitTime = &b.counters.CommitTime
 		b.journal = b.newLocalJournal(b.localWriter)

@@ -136,7 +136,7 @@ type Node interface {
 // StoreWarnings returns the warnings of the status about a store that others can reach.
 func (b *Broker) StoreWarnings() []string {
 	if b.cluster == nil {
-		return b.storeLease.warnings()
+		return b.keeper.Warnings()
 	}
 	return b.cluster.node.StoreWarnings()
 }
@@ -153,7 +153,7 @@ func (b *Broker) JoinCluster(m *membership.Member, node Node, restores routes.Fa
 	cl.mirror = mirror.NewWriter(m, shared, &b.retainedStore, &b.banList, &b.tables, b.Nano)
 	b.cluster = cl
 	b.localWriter = nil
-	b.storeLease = nil
+	b.keeper.JoinCluster()
 	b.tenants.JoinCluster(m)
 	b.userLimits.Peers = m
 	m.Handle(admission.UserCountRequest, b.userLimits.ServeCount)

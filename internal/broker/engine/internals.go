@@ -151,7 +151,6 @@ type BrokerInternals struct {
 	SetLife           func(context.Context)
 	Wg                *syncx.PendingCount
 	JournalEnd        context.CancelFunc
-	JournalDone       chan struct{}
 	Publish           func(*Message, string, *core.Origin, func(packets.ReasonCode)) error
 	BatchFor          func(m *Message, publisher string) *Batch
 	SendRetained      func(batch *Batch, sub *Subscription, isNew bool)
@@ -185,8 +184,7 @@ func (b *Broker) Internals() BrokerInternals {
 		Journal:           b.journal,
 		SetLife:           b.setLife,
 		Wg:                &b.wg,
-		JournalEnd:        b.journalEnd,
-		JournalDone:       b.journalDone,
+		JournalEnd:        b.keeper.StopWriting,
 		Publish:           b.publish,
 		BatchFor:          b.batchFor,
 		SendRetained: func(batch *Batch, sub *Subscription, isNew bool) {

@@ -29,18 +29,14 @@ func (b *Broker) closeUnstarted() error {
 	for _, l := range b.cfg.Listeners {
 		_ = l.Close() // nothing is lost with a listener
 	}
-	return b.closeStorage()
+	return b.keeper.Close()
 }
 
-func (b *Broker) closeStorage() error {
-	if b.cfg.Storage == nil {
-		return nil
-	}
-	var err error
-	if l := b.storeLease; l != nil && l.end != nil {
-		err = l.end()
-	}
-	return errors.Join(err, b.cfg.Storage.Close())
+// stopSoon is Shutdown for a broker that must not go on.
+func (b *Broker) stopSoon(ctx context.Context) {
+	ctx, cancel := context.WithTimeout(ctx, CloseTimeout)
+	defer cancel()
+	_ = b.Shutdown(ctx) // each other call returns the error too
 }
 
 // FlushJournal waits until the other nodes have the changes of this node's sessions. Without a
@@ -63,7 +59,10 @@ func (b *Broker) drain(ctx context.Context) error {
 	b.clientsLeft.Store(true)
 	b.finishAbsentChecks(ctx)
 	b.tenants.Store(ctx)
-	err := b.leaveStoreWhole(ctx)
+	var err error
+	if b.HasRun() {
+		err = b.keeper.LeaveWhole(ctx)
+	}
 	b.sessions.closeLocal()
 	if b.cluster != nil {
 		b.cluster.node.DrainGroups(ctx)
@@ -81,10 +80,7 @@ func (b *Broker) drain(ctx context.Context) error {
 		b.listeners.ClosePoller()
 		b.sessions.stopWills()
 		b.wills.stop()
-		if b.journalEnd != nil {
-			b.journalEnd()
-			<-b.journalDone
-		}
+		b.keeper.StopWriting()
 		b.reportLastDrops()
 		close(done)
 	}()
@@ -97,7 +93,7 @@ func (b *Broker) drain(ctx context.Context) error {
 		<-done
 		err = errors.Join(err, ctx.Err())
 	}
-	return errors.Join(err, b.closeStorage())
+	return errors.Join(err, b.keeper.Close())
 }
 
 func (b *Broker) stopBridges(ctx context.Context) {

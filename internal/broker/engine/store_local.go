@@ -257,7 +257,7 @@ func (ls *localStore) StoreWill(ctx context.Context, s *Session, w *Will, d ack.
 	b.wills.mu.Unlock()
 	w.mu.Lock()
 	w.stored = number
-	b.storeLease.noteWill(w)
+	b.wills.note(w)
 	ls.log.Write(w.op(0))
 	w.mu.Unlock()
 	if !ls.log.Fails() {

@@ -4,22 +4,17 @@ import (
 	"bytes"
 	"cmp"
 	"context"
-	"errors"
 	"fmt"
-	"io"
 	"maps"
-	"net"
 	"slices"
 	"time"
 
 	"github.com/shoalmq/shoal/internal/base/codec"
 	"github.com/shoalmq/shoal/internal/base/syncx"
-	"github.com/shoalmq/shoal/internal/broker/admission"
 	"github.com/shoalmq/shoal/internal/state/broadcast"
 	"github.com/shoalmq/shoal/internal/state/fsm"
 	"github.com/shoalmq/shoal/internal/state/record"
 	core "github.com/shoalmq/shoal/internal/state/session"
-	"github.com/shoalmq/shoal/internal/state/table"
 	"github.com/shoalmq/shoal/internal/store/kv"
 	"github.com/shoalmq/shoal/internal/store/spool"
 )
@@ -32,40 +27,16 @@ func (b *Broker) openStorage(ctx context.Context) error {
 	if b.cfg.Storage == nil {
 		return nil
 	}
-	if o, ok := b.cfg.Storage.(kv.Opener); ok {
-		err := o.Open(ctx)
-		if err != nil && (b.cluster == nil || !isUnreachable(err)) {
-			return fmt.Errorf("shoal: open storage: %w", err)
-		}
-		if err != nil {
-			b.log.Error("cannot reach the store; this node starts without it, and tries again",
-				"error", err)
-			b.wg.Go(func() { b.openLater(o) })
-		}
-	}
-	b.logAdvice()
-	if b.cluster != nil {
-		// The data belongs to all nodes; see node/sharedstore_coldstart.go and node/failover.go.
-		b.runJournal(b.cluster.sharedWriter.Run)
-		return nil
-	}
-	if err := b.acquireStore(ctx); err != nil {
+	if err := b.keeper.Open(ctx, b.life); err != nil {
 		return err
 	}
-	level, err := kv.ClaimLevel(ctx, b.cfg.Storage)
-	if err != nil {
-		return fmt.Errorf("shoal: open storage: %w", err)
+	if b.cluster != nil {
+		// The data belongs to all nodes; see node/sharedstore_coldstart.go and node/failover.go.
+		b.keeper.Run(b.cluster.sharedWriter.Run)
+		return nil
 	}
-	b.localWriter.Write(level...) // without waiting, because a broker starts on a full disk too
-	if err := b.restoreTables(ctx); err != nil {
-		return fmt.Errorf("shoal: restore tables: %w", err)
-	}
-	b.LoadClock()
-	if err := b.restoreRetained(ctx); err != nil {
-		return fmt.Errorf("shoal: restore retained messages: %w", err)
-	}
-	if err := b.restoreBans(ctx); err != nil {
-		return fmt.Errorf("shoal: restore bans: %w", err)
+	if err := b.keeper.Restore(ctx, b.LoadClock, b.Nano); err != nil {
+		return err
 	}
 	if migrate := b.cfg.Migrate; migrate != nil {
 		if err := migrate(ctx, b.cfg.Storage); err != nil {
@@ -91,81 +62,14 @@ func (b *Broker) openStorage(ctx context.Context) error {
 			}
 		})
 	}
-	b.runJournal(b.localWriter.Run)
-	if b.storeLease != nil {
-		if err := b.tellUnseenLoss(ctx); err != nil {
-			return err
-		}
-		b.wg.Go(b.rewriteAfterLosses)
+	b.keeper.Run(b.localWriter.Run)
+	if err := b.keeper.Watch(ctx, b.life, b.markAllLost); err != nil {
+		return err
 	}
 	if b.pager != nil {
 		b.wg.Go(func() { b.countBodies(uncounted) })
 	}
 	return nil
-}
-
-// isUnreachable reports whether a store could not be opened because it does not answer. A node of a
-// cluster then starts nevertheless, since the others may need it for a majority.
-func isUnreachable(err error) bool {
-	var network net.Error
-	return errors.As(err, &network) || errors.Is(err, io.EOF) ||
-		errors.Is(err, context.DeadlineExceeded)
-}
-
-// openLater opens the store when it answers. Until then, all calls of the store fail.
-func (b *Broker) openLater(o kv.Opener) {
-	for last := ""; ; {
-		if !syncx.Sleep(b.life, kv.MaxRetryInterval) {
-			return
-		}
-		err := o.Open(b.life)
-		if err == nil {
-			return
-		}
-		if text := err.Error(); text != last && !isUnreachable(err) {
-			b.log.Error("cannot open the store", "error", err)
-			last = text
-		}
-	}
-}
-
-// adviceInterval is how often the store is asked for new advice.
-const adviceInterval = 5 * time.Second
-
-// logAdvice logs what the store says about its configuration, now and whenever it says something
-// new, until the broker stops.
-func (b *Broker) logAdvice() {
-	a, ok := b.cfg.Storage.(kv.StorageAdviser)
-	if !ok {
-		return
-	}
-	var said []string
-	logNews := func() {
-		now := a.Advice()
-		for _, text := range now {
-			if !slices.Contains(said, text) {
-				b.log.Warn("the store is configured so that it can lose data", "advice", text)
-			}
-		}
-		said = now
-	}
-	logNews()
-	b.wg.Go(func() {
-		for syncx.Sleep(b.life, adviceInterval) {
-			logNews()
-		}
-	})
-}
-
-// runJournal runs the goroutine that commits changes, until the broker stops.
-func (b *Broker) runJournal(run func(context.Context)) {
-	ctx, cancel := context.WithCancel(context.Background())
-	b.journalEnd = cancel
-	b.journalDone = make(chan struct{})
-	go func() {
-		defer close(b.journalDone)
-		run(ctx)
-	}()
 }
 
 // restoreSessions returns the Spaces of which it has left shared bodies out.
@@ -371,58 +275,4 @@ func (s *Session) restore(sub *Subscription, d decision) (bool, error) {
 	isNew, err := s.subscribe(sub, d)
 	s.durable = durable
 	return isNew, err
-}
-
-func (b *Broker) restoreRetained(ctx context.Context) error {
-	now := b.Nano()
-	defer b.retainedStore.WriteTo(b.localWriter.Write)
-	return b.cfg.Storage.Scan(ctx, kv.SpaceRetained, nil, func(key, value []byte) error {
-		r, err := record.Open(value)
-		if err != nil {
-			return err
-		}
-		m := record.ReadMessage(r)
-		switch {
-		case r.Err() != nil:
-			return r.Err()
-		case !m.Expired(now):
-			b.retainedStore.Restore(m)
-		case b.clockReliable():
-			b.localWriter.Write(kv.Op{Space: kv.SpaceRetained, Key: bytes.Clone(key)})
-		}
-		return nil
-	})
-}
-
-func (b *Broker) restoreBans(ctx context.Context) error {
-	now := time.Now()
-	return b.cfg.Storage.Scan(ctx, kv.SpaceBans, nil, func(key, value []byte) error {
-		if string(key) == kv.StopKey {
-			return nil
-		}
-		r, err := record.Open(value)
-		if err != nil {
-			return err
-		}
-		ban := admission.ReadBan(r)
-		if r.Err() != nil {
-			return r.Err()
-		}
-		_, _, err = b.banList.Change(ban, false, now)
-		return err
-	})
-}
-
-func (b *Broker) restoreTables(ctx context.Context) error {
-	return b.cfg.Storage.Scan(ctx, kv.SpaceTables, nil, func(_, value []byte) error {
-		r, err := record.Open(value)
-		if err != nil {
-			return err
-		}
-		stored := table.ReadRecord(r)
-		if r.Err() == nil {
-			b.tables.Restore(stored)
-		}
-		return r.Err()
-	})
 }

@@ -60,6 +60,8 @@ type storedWills struct {
 	unfinished sync.Map
 	// delayed has each *Will whose delay has begun, stored or not, so that Revoke finds it.
 	delayed sync.Map
+	// byKey has each stored *Will by its key. It is nil unless the keeper may write them again.
+	byKey *sync.Map
 }
 
 func (wills *storedWills) anyUnfinished() bool {
@@ -112,7 +114,9 @@ func (w *Will) unstore() {
 	w.b.localWriter.WriteNow(kv.Op{Space: kv.SpaceWills, Key: willNumber(w.stored)})
 	w.b.wills.forget(w)
 	w.b.wills.unfinished.Delete(w.stored)
-	w.b.storeLease.forgetWill(w)
+	if byKey := w.b.wills.byKey; byKey != nil {
+		byKey.Delete(string(willNumber(w.stored)))
+	}
 	w.stored = 0
 }
 
@@ -246,7 +250,7 @@ func (b *Broker) restoreWills(ctx context.Context) error {
 		list = append(list, w)
 		dues = append(dues, at)
 		b.wills.last = w.stored
-		b.storeLease.noteWill(w)
+		b.wills.note(w)
 		b.wills.unfinished.Store(w.stored, nil)
 		return nil
 	})

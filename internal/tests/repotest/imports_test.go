@@ -115,7 +115,7 @@ var brokerRows = [][]string{
 	{"spool", "lease", "admission", "sys", "membership"},
 	{"tenancy", "listeners"},
 	{"retain", "rights", "listlimit"},
-	{"routes", "mirror", "trace", "fullqueue"},
+	{"routes", "mirror", "trace", "fullqueue", "keeper"},
 	{"ownqueue"},
 	{"health"},
 	{"sweeps"},
