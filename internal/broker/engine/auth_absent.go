@@ -283,7 +283,7 @@ func (s *Session) askForAbsent(last *Principal, name string, hasName bool,
 	b := s.b
 	ctx, cancel := context.WithTimeout(b.life, b.limits.Load().ConnectTimeout)
 	defer cancel()
-	epoch, err := b.awaitState(ctx)
+	epoch, err := b.epoch.Await(ctx)
 	if err != nil {
 		return checkResult{}, false
 	}

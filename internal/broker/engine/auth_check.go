@@ -9,9 +9,11 @@ import (
 	"sync"
 	"time"
 
+	"github.com/shoalmq/shoal/internal/base/ack"
 	"github.com/shoalmq/shoal/internal/base/errs"
 	"github.com/shoalmq/shoal/internal/base/metrics"
 	"github.com/shoalmq/shoal/internal/base/syncx"
+	"github.com/shoalmq/shoal/internal/broker/checks"
 	"github.com/shoalmq/shoal/internal/broker/recheck"
 	"github.com/shoalmq/shoal/internal/broker/rights"
 	"github.com/shoalmq/shoal/internal/broker/routes"
@@ -35,7 +37,7 @@ func (b *Broker) askAuthorizer(ctx context.Context, r *AccessRequest) error {
 	if !b.hasAuthorizer() {
 		return nil
 	}
-	b.awaitWatchers(ctx)
+	b.epoch.AwaitWatchers(ctx)
 	if err := errs.FromHook(b.access.Authorize(ctx, *r)); err != nil || r.Restriction == nil {
 		return err
 	}
@@ -64,10 +66,24 @@ func (b *Broker) Sources() *recheck.Hub { return &b.sources }
 
 // CheckClients discards the broker's cached decisions, and has all connected clients checked again.
 // It does not wait for that.
-func (b *Broker) CheckClients() {
-	b.authzEpoch.Add(1)
-	b.beginPass()
-	syncx.Notify(b.rightsChanged)
+func (b *Broker) CheckClients() { b.epoch.Advance() }
+
+// rightsEpoch returns a number that changes whenever the decisions about clients become outdated.
+func (b *Broker) rightsEpoch() uint32 { return b.epoch.Now() }
+
+// maxPassSessions is the number of sessions above which no publisher waits for a checks.Pass,
+// because it would not end in time anyway.
+const maxPassSessions = 50_000
+
+func (b *Broker) awaitsPasses() bool {
+	return b.hasAuthorizer() && b.sessions.records.Len() <= maxPassSessions
+}
+
+// awaitPass makes the acknowledgement of a broadcast wait for the end of the present pass.
+func (b *Broker) awaitPass(a *ack.Pending) {
+	if p := b.epoch.Pass(); p.IsRunning() && b.awaitsPasses() {
+		p.Hold(a)
+	}
 }
 
 // runAuthorizationChecks checks the existing subscriptions after each InvalidateAuthorization, the
@@ -78,13 +94,13 @@ func (b *Broker) runAuthorizationChecks() {
 	defer tick.Stop()
 	for {
 		var due iter.Seq[*Session]
-		var pass *rightsPass
+		var pass *checks.Pass
 		select {
-		case <-b.rightsChanged:
-			pass = b.rightsPass.Load()
+		case <-b.epoch.Advanced():
+			pass = b.epoch.Pass()
 			due = b.allOutdated()
 		case <-tick.C:
-			due = b.sessionsToCheck((*Session).expireRestrictions, (*references).isCheckedAgain)
+			due = b.sessions.dueForCheck((*Session).expireRestrictions, (*references).isCheckedAgain)
 		case <-b.sessions.toCheck.Added():
 			due = slices.Values(b.sessions.toCheck.Take())
 		case ids := <-b.broadcasts.toCheck:
@@ -97,7 +113,7 @@ func (b *Broker) runAuthorizationChecks() {
 			if b.life.Err() != nil {
 				return
 			}
-			pool.run(running, func() {
+			pool.Run(running, func() {
 				if c := s.beginCheck(); c != nil {
 					c.checkAuthorization()
 				} else {
@@ -108,26 +124,26 @@ func (b *Broker) runAuthorizationChecks() {
 		if pass != nil {
 			b.wg.Go(func() {
 				running.Wait()
-				pass.end()
+				pass.End()
 			})
 		}
 	}
 }
 
-// sessionsToCheck returns the sessions that are due. Those of connected clients come first. It
+// dueForCheck returns the sessions that are due. Those of connected clients come first. It
 // wakes one that sleeps only when it is next.
-func (b *Broker) sessionsToCheck(isDue func(*Session) bool, wakes func(*references) bool,
+func (r *Sessions) dueForCheck(isDue func(*Session) bool, wakes func(*references) bool,
 ) iter.Seq[*Session] {
 	var connected []*Session
 	var absent []string
-	b.sessions.mu.RLock()
-	live := slices.Collect(maps.Values(b.sessions.live))
-	for id, refs := range b.sessions.references {
+	r.mu.RLock()
+	live := slices.Collect(maps.Values(r.live))
+	for id, refs := range r.references {
 		if wakes(refs) {
 			absent = append(absent, id)
 		}
 	}
-	b.sessions.mu.RUnlock()
+	r.mu.RUnlock()
 	for _, s := range live {
 		switch {
 		case !isDue(s):
@@ -144,7 +160,7 @@ func (b *Broker) sessionsToCheck(isDue func(*Session) bool, wakes func(*referenc
 			}
 		}
 		for _, id := range absent {
-			if s := b.sessions.Wake(id); s != nil && !yield(s) {
+			if s := r.Wake(id); s != nil && !yield(s) {
 				return
 			}
 		}
@@ -153,7 +169,7 @@ func (b *Broker) sessionsToCheck(isDue func(*Session) bool, wakes func(*referenc
 
 // allOutdated returns the sessions that are checked after InvalidateAuthorization.
 func (b *Broker) allOutdated() iter.Seq[*Session] {
-	first := b.sessionsToCheck((*Session).needsCheck, (*references).isRestricted)
+	first := b.sessions.dueForCheck((*Session).needsCheck, (*references).isRestricted)
 	checksAll := b.awaitsPasses()
 	others := func(yield func(string) bool) {
 		for id, head := range b.sessions.sleeping() {
@@ -172,7 +188,7 @@ func (b *Broker) allOutdated() iter.Seq[*Session] {
 	}
 }
 
-// stillOutdated is sessionsToCheck for those of some absent clients whose rights are outdated.
+// stillOutdated is dueForCheck for those of some absent clients whose rights are outdated.
 func (b *Broker) stillOutdated(ids iter.Seq[string]) iter.Seq[*Session] {
 	return func(yield func(*Session) bool) {
 		for id := range ids {
@@ -264,7 +280,7 @@ func (c *Conn) checkAuthorization() {
 		}
 		last := c.check
 		s.mu.Unlock()
-		epoch, err := s.b.awaitState(c.context())
+		epoch, err := s.b.epoch.Await(c.context())
 		if err != nil {
 			return // the connection ends
 		}
@@ -275,7 +291,7 @@ func (c *Conn) checkAuthorization() {
 		}
 		result, answered := c.rightsNow(epoch, who.principal, changed)
 		if changed && !answered { // the messages wait, since neither sending nor dropping is right
-			if !syncx.Sleep(c.context(), hookRetryInterval) {
+			if !syncx.Sleep(c.context(), checks.RetryInterval) {
 				return
 			}
 			continue
@@ -300,9 +316,6 @@ func (c *Conn) rightsNow(epoch uint32, p *Principal, changed bool) (_ checkResul
 	defer cancel()
 	return c.s.askRights(ctx, epoch, p, nil)
 }
-
-// hookRetryInterval is the pause before the program is asked again after a temporary failure.
-const hookRetryInterval = time.Second
 
 // isUndecided reports whether an error of the Authorizer means that it has not decided.
 func isUndecided(ctx context.Context, err error) bool {

@@ -49,12 +49,12 @@ func (c *Conn) authenticateEnhanced(ctx context.Context, cr Credentials,
 	c.ensureExtras().enhanced = e
 	x, err := c.b.access.Begin(ctx, cr, e.method)
 	if err != nil {
-		return nil, c.b.authResult(ctx, err)
+		return nil, c.b.logins.Result(ctx, err, c.b.log)
 	}
 	data := p.Properties.AuthenticationData
 	for {
 		response, principal, err := x(ctx, data)
-		if err := c.b.authResult(ctx, err); err != nil {
+		if err := c.b.logins.Result(ctx, err, c.b.log); err != nil {
 			return nil, err
 		}
 		if principal != nil {

@@ -7,6 +7,7 @@ import (
 
 	"github.com/shoalmq/shoal/internal/base/metrics"
 	"github.com/shoalmq/shoal/internal/base/syncx"
+	"github.com/shoalmq/shoal/internal/broker/checks"
 	"github.com/shoalmq/shoal/internal/broker/health"
 	"github.com/shoalmq/shoal/internal/broker/rights"
 	core "github.com/shoalmq/shoal/internal/state/session"
@@ -79,7 +80,7 @@ func (g *gate) verdict(e *core.Entry) core.Verdict {
 func (g *gate) resolve() {
 	c, s := g.c, g.c.s
 	answers, answered := c.askAbout(c.context(), g.questions())
-	if !answered && !syncx.Sleep(c.context(), hookRetryInterval) {
+	if !answered && !syncx.Sleep(c.context(), checks.RetryInterval) {
 		return // the next connection asks again
 	}
 	s.mu.Lock()

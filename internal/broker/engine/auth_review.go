@@ -1,15 +1,12 @@
 package engine
 
 import (
-	"cmp"
 	"context"
 	"errors"
-	"slices"
-	"sync"
 	"time"
 
 	"github.com/shoalmq/shoal/internal/base/errs"
-	"github.com/shoalmq/shoal/internal/base/syncx"
+	"github.com/shoalmq/shoal/internal/broker/checks"
 	"github.com/shoalmq/shoal/internal/broker/recheck"
 	"github.com/shoalmq/shoal/packets"
 )
@@ -18,51 +15,9 @@ import (
 // the client gets another message (auth_check.go). Most sources of users report no changes, so it
 // is also asked about each client once a minute. Messages do not wait for that review.
 
-// A node begins at most reviewsPerStep of the regular reviews in each reviewStep, which is 1,000 a
-// second. A round over more than 60,000 clients therefore takes longer than a minute.
-const (
-	reviewsPerStep = 20
-	reviewStep     = 20 * time.Millisecond
-)
-
-// runReviews reviews all clients once a minute, and repeats the reviews without a decision. The
-// pause before a repetition doubles while the Reviewer does not decide.
-func (b *Broker) runReviews() {
-	pool := b.newCheckPool()
-	round := time.NewTicker(recheck.Interval)
-	defer round.Stop()
-	var repeat <-chan time.Time
-	pause := hookRetryInterval
-	for {
-		var due []*Conn
-		select {
-		case <-round.C:
-			due = b.conns.all()
-			if len(b.undecided.Take()) == 0 {
-				pause = hookRetryInterval
-			}
-		case <-b.undecided.Added():
-			if repeat == nil {
-				repeat = time.After(pause)
-			}
-		case <-repeat:
-			due = b.undecided.Take()
-			repeat = nil
-			pause = min(2*pause, recheck.Interval)
-		case <-b.life.Done():
-			return
-		}
-		for step := range slices.Chunk(due, reviewsPerStep) {
-			for _, c := range step {
-				if c.who.Load() != nil && c.local == nil && c.closing.Load() == nil {
-					pool.run(nil, func() { c.review(recheck.WithFreshAnswers(b.life)) })
-				}
-			}
-			if !syncx.Sleep(b.life, reviewStep) {
-				return
-			}
-		}
-	}
+// isReviewed reports whether the connection gets the regular reviews.
+func (c *Conn) isReviewed() bool {
+	return c.who.Load() != nil && c.local == nil && c.closing.Load() == nil
 }
 
 // review ends the connection, and returns false, if the client is banned or the Reviewer refuses
@@ -80,7 +35,7 @@ func (c *Conn) review(ctx context.Context) (stays bool) {
 		case err == nil:
 			return true
 		case isUndecided(ctx, err):
-			c.b.undecided.Add(c)
+			c.b.reviews.Repeat(c)
 			return true
 		case c.who.Load().principal == p: // otherwise the client has re-authenticated meanwhile
 			c.outdateRights()
@@ -105,35 +60,7 @@ func (b *Broker) review(ctx context.Context, p *Principal) (err error) {
 // isRefused reports whether an answer of the program is a decision against the client.
 func isRefused(ctx context.Context, err error) bool { return err != nil && !isUndecided(ctx, err) }
 
-// checkPool runs up to maxRecheckers checks at the same time.
-type checkPool struct {
-	b     *Broker
-	slots chan struct{}
-}
-
-const maxRecheckers = 64
-
-func (b *Broker) newCheckPool() checkPool {
-	return checkPool{b, make(chan struct{}, maxRecheckers)}
-}
-
-// run starts a check when a slot is free. A check loses its slot after Limits.ConnectTimeout, so
-// that code which ignores its context does not block the others. running counts the check, and may
-// be nil.
-func (p checkPool) run(running *sync.WaitGroup, check func()) {
-	select {
-	case p.slots <- struct{}{}:
-	case <-p.b.life.Done():
-		return
-	}
-	free := sync.OnceFunc(func() { <-p.slots })
-	late := time.AfterFunc(p.b.limits.Load().ConnectTimeout, free)
-	running = cmp.Or(running, new(sync.WaitGroup))
-	running.Add(1)
-	p.b.wg.Go(func() {
-		defer running.Done()
-		check()
-		late.Stop()
-		free()
-	})
+func (b *Broker) newCheckPool() checks.Pool {
+	timeout := func() time.Duration { return b.limits.Load().ConnectTimeout }
+	return checks.NewPool(b.life, b.wg.Go, timeout)
 }

@@ -3,84 +3,36 @@ package engine
 import (
 	"context"
 	"errors"
-	"maps"
 	"net/netip"
 	"slices"
-	"sync"
-	"sync/atomic"
 	"time"
 
 	"github.com/shoalmq/shoal/internal/base/errs"
+	"github.com/shoalmq/shoal/internal/broker/checks"
 	"github.com/shoalmq/shoal/internal/broker/recheck"
 	"github.com/shoalmq/shoal/internal/broker/tenancy"
 	"github.com/shoalmq/shoal/packets"
 )
 
-const reasonRevoked = "the login was revoked"
-
-// revocations lets a login that is under way notice that its user was revoked meanwhile.
-type revocations struct {
-	count atomic.Uint64
-
-	mu        sync.Mutex
-	recent    map[recheck.User]revocation // of the last Limits.ConnectTimeout
-	swept     time.Time
-	observers []func(context.Context, recheck.User) error // see OnRevoke
-}
-
-type revocation struct {
-	number uint64
-	at     time.Time
-}
-
-func (r *revocations) add(u recheck.User, keep time.Duration) {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	if r.recent == nil {
-		r.recent = make(map[recheck.User]revocation)
-	}
-	if time.Since(r.swept) > keep {
-		r.swept = time.Now()
-		maps.DeleteFunc(r.recent, func(_ recheck.User, old revocation) bool {
-			return time.Since(old.at) > keep
-		})
-	}
-	r.recent[u] = revocation{r.count.Add(1), time.Now()}
-}
-
-// check refuses a principal that was revoked since count had the value before.
-func (r *revocations) check(p *Principal, before uint64) error {
-	if r.count.Load() == before {
-		return nil
-	}
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	if r.recent[recheck.User{Name: p.Name}].number <= before &&
-		r.recent[recheck.User{Tenant: p.Tenant, Name: p.Name}].number <= before {
-		return nil
-	}
-	return &errs.Error{ReasonCode: packets.ServerUnavailable, Reason: reasonRevoked}
-}
-
 // OnRevoke adds a function that ends what a user has begun outside the engine. Revoke calls it when
 // the user's connections to this node have ended.
 func (b *Broker) OnRevoke(fn func(context.Context, recheck.User) error) {
-	b.revocations.mu.Lock()
-	defer b.revocations.mu.Unlock()
-	b.revocations.observers = append(b.revocations.observers, fn)
+	b.revocations.Observe(fn)
 }
 
 // Revoke is shoal.Broker.Revoke for this node.
-func (b *Broker) Revoke(ctx context.Context, u recheck.User) (err error) {
+func (b *Broker) Revoke(ctx context.Context, u recheck.User) error {
 	b.sources.Forget(u.Name) // first, so that a client that connects again is looked up
-	b.revocations.add(u, b.limits.Load().ConnectTimeout)
+	b.revocations.Add(u, b.limits.Load().ConnectTimeout)
 	conns := slices.DeleteFunc(b.conns.all(), func(c *Conn) bool {
 		who := c.who.Load()
 		return who == nil || c.local != nil || !u.Is(who.principal.Tenant, who.principal.Name)
 	})
 	for _, c := range conns {
 		c.outdateRights()
-		c.kick(closeReason{code: packets.NotAuthorized, reason: reasonRevoked, isRevoked: true})
+		c.kick(closeReason{
+			code: packets.NotAuthorized, reason: checks.ReasonRevoked, isRevoked: true,
+		})
 	}
 	// A hook of one of these connections may be the caller, so the wait has a limit.
 	ending, cancel := context.WithTimeout(ctx, CloseTimeout)
@@ -91,13 +43,7 @@ func (b *Broker) Revoke(ctx context.Context, u recheck.User) (err error) {
 	for w := range b.wills.delayed.Range {
 		w.(*Will).revoke(u)
 	}
-	b.revocations.mu.Lock()
-	observers := slices.Clone(b.revocations.observers)
-	b.revocations.mu.Unlock()
-	for _, fn := range observers {
-		err = errors.Join(err, fn(ctx, u))
-	}
-	return err
+	return b.revocations.Tell(ctx, u)
 }
 
 // revoke cancels a delayed will if it is that of a user.

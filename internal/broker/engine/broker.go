@@ -18,6 +18,7 @@ import (
 	"github.com/shoalmq/shoal/internal/base/sorted"
 	"github.com/shoalmq/shoal/internal/base/syncx"
 	"github.com/shoalmq/shoal/internal/broker/admission"
+	"github.com/shoalmq/shoal/internal/broker/checks"
 	"github.com/shoalmq/shoal/internal/broker/health"
 	"github.com/shoalmq/shoal/internal/broker/keeper"
 	"github.com/shoalmq/shoal/internal/broker/lifecycle"
@@ -96,35 +97,32 @@ type Broker struct {
 	journal *journal // nil if nothing is stored
 	// localWriter writes retained messages, bans and wills to the Storage of a broker without a
 	// cluster. It is nil if there is none. Sessions are written through the journal.
-	localWriter   *kv.Writer
-	bodies        *spool.Bodies // those that sessions share in that Storage
-	pager         *pager
-	backlog       backlogLimit
-	cluster       *Cluster                  // nil without a cluster
-	sys           *sys.Tree                 // nil if the $SYS tree is turned off
-	dropEvents    chan metrics.DroppedEvent // nil without a DropObserver
-	killed        atomic.Bool               // see Kill
-	withholding   withholdSchedule
-	hintedShare   atomic.Bool                // see hintAtShare
-	authzEpoch    atomic.Uint32              // incremented by InvalidateAuthorization
-	watchedLease  atomic.Uint64              // see awaitWatchers
-	rightsPass    atomic.Pointer[rightsPass] // the last one, or nil
-	rightsChanged chan struct{}              // wakes runAuthorizationChecks
-	undecided     *syncx.SetBatcher[*Conn]   // for runReviews
-	sources       recheck.Hub
-	revocations   revocations
-	ackFlusher    ackFlusher
-	filters       sorted.Counts // of the subscriptions in index
-	tracer        trace.Tracer
-	topicCounts   metrics.TopicCounts
-	events        chan func() // for reportEvents; nil without such observers
+	localWriter *kv.Writer
+	bodies      *spool.Bodies // those that sessions share in that Storage
+	pager       *pager
+	backlog     backlogLimit
+	cluster     *Cluster                  // nil without a cluster
+	sys         *sys.Tree                 // nil if the $SYS tree is turned off
+	dropEvents  chan metrics.DroppedEvent // nil without a DropObserver
+	killed      atomic.Bool               // see Kill
+	withholding withholdSchedule
+	hintedShare atomic.Bool // see hintAtShare
+	epoch       checks.Epoch
+	reviews     checks.Reviews[*Conn]
+	logins      checks.Logins
+	sources     recheck.Hub
+	revocations checks.Revocations
+	ackFlusher  ackFlusher
+	filters     sorted.Counts // of the subscriptions in index
+	tracer      trace.Tracer
+	topicCounts metrics.TopicCounts
+	events      chan func() // for reportEvents; nil without such observers
 
 	refusalWarnings, lagWarnings *warnings.Counter
 	// Strangers can fill handshakeWarnings, so they are apart from those about accepted clients.
 	handshakeWarnings, endWarnings *warnings.Counter
 	connectLines                   admission.ConnectLines
 	connectPauses                  connectPauses
-	authFailure                    atomic.Pointer[authFailure] // nil while the Authenticator works
 	depths                         queueDepths
 	// qos0Burst is the sum of Conn.burst.
 	qos0Burst atomic.Int64
@@ -207,7 +205,7 @@ func New(cfg Config) *Broker {
 	b := &Broker{
 		cfg: cfg, caps: cfg.Capabilities, log: cfg.Logger, access: cfg.Access, hooks: cfg.Hooks,
 		control: lifecycle.New(), conns: connSet{set: make(map[*Conn]struct{})},
-		rightsChanged: make(chan struct{}, 1), origin: rand.Uint64(), began: time.Now(),
+		origin: rand.Uint64(), began: time.Now(),
 	}
 	b.Stage = b.control.Stage
 	b.listeners = listeners.New(listeners.Config{
@@ -219,7 +217,8 @@ func New(cfg Config) *Broker {
 	if cfg.Clock.Now == nil {
 		b.clock.Source = clock.Local(b.began)
 	}
-	b.undecided = syncx.NewSetBatcher[*Conn]()
+	b.epoch.Init(&b.tables)
+	b.reviews = checks.NewReviews[*Conn]()
 	b.sources.CheckHere = b.CheckClients
 	b.sources.TellOthers = func() {}
 	b.ackFlusher.conns = syncx.NewBatcher[*Conn]()
@@ -356,7 +355,9 @@ func (b *Broker) start(ctx context.Context) error {
 		b.wg.Go(b.runAuthorizationChecks)
 	}
 	if b.access.Review != nil {
-		b.wg.Go(b.runReviews)
+		b.wg.Go(func() {
+			b.reviews.Run(b.newCheckPool(), b.conns.all, (*Conn).isReviewed, (*Conn).review)
+		})
 	}
 	for _, l := range b.access.Links {
 		l.Join(b.life)

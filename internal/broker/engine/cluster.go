@@ -154,6 +154,7 @@ func (b *Broker) JoinCluster(m *membership.Member, node Node, restores routes.Fa
 	b.cluster = cl
 	b.localWriter = nil
 	b.keeper.JoinCluster()
+	b.epoch.JoinCluster(m)
 	b.tenants.JoinCluster(m)
 	b.userLimits.Peers = m
 	m.Handle(admission.UserCountRequest, b.userLimits.ServeCount)

@@ -12,6 +12,7 @@ import (
 	"unicode/utf8"
 
 	"github.com/shoalmq/shoal/internal/base/errs"
+	"github.com/shoalmq/shoal/internal/broker/recheck"
 	"github.com/shoalmq/shoal/internal/broker/tenancy"
 	"github.com/shoalmq/shoal/internal/transport/listen"
 	"github.com/shoalmq/shoal/packets"
@@ -152,7 +153,7 @@ func (c *Conn) connect(ctx context.Context, p *packets.Connect) error {
 		return err
 	}
 	defer c.b.connectPauses.leave()
-	epoch, err := c.b.awaitState(ctx)
+	epoch, err := c.b.epoch.Await(ctx)
 	if err != nil {
 		return errs.WithCode(err, packets.ServerUnavailable)
 	}
@@ -164,7 +165,7 @@ func (c *Conn) connect(ctx context.Context, p *packets.Connect) error {
 		c.b.counters.NoMemory.Add(1)
 		return errNoMemory
 	}
-	revoked := c.b.revocations.count.Load()
+	revoked := c.b.revocations.Mark()
 	principal, err := c.authenticate(ctx, p)
 	if err != nil {
 		return err
@@ -193,7 +194,8 @@ func (c *Conn) connect(ctx context.Context, p *packets.Connect) error {
 	if ban := c.banned(); ban != nil {
 		return ban.Refusal()
 	}
-	if err := c.b.revocations.check(principal, revoked); err != nil {
+	user := recheck.User{Tenant: principal.Tenant, Name: principal.Name}
+	if err := c.b.revocations.Check(user, revoked); err != nil {
 		return err
 	}
 	if err := c.limitPrincipal(principal); err != nil {
@@ -323,7 +325,7 @@ func (c *Conn) authenticate(ctx context.Context, p *packets.Connect) (*Principal
 		return c.authenticateEnhanced(ctx, cr, p)
 	}
 	principal, err := c.b.access.Authenticate(ctx, cr)
-	if err := c.b.authResult(ctx, err); err != nil {
+	if err := c.b.logins.Result(ctx, err, c.b.log); err != nil {
 		return nil, err
 	}
 	return principal, nil

@@ -7,6 +7,7 @@ import (
 	"github.com/shoalmq/shoal/internal/base/errs"
 	"github.com/shoalmq/shoal/internal/base/ipnet"
 	"github.com/shoalmq/shoal/internal/broker/admission"
+	"github.com/shoalmq/shoal/internal/broker/checks"
 	"github.com/shoalmq/shoal/internal/broker/health"
 	"github.com/shoalmq/shoal/packets"
 )
@@ -32,8 +33,8 @@ func (c *Conn) refusalDetail(err error) string {
 	if reason := errs.ReasonStringOf(err); reason != "" {
 		detail += ": " + reason
 	}
-	if failure, ok := errors.AsType[*authFailure](err); ok {
-		detail += "; the Authenticator fails: " + failure.text
+	if failure, ok := errors.AsType[*checks.Failure](err); ok {
+		detail += "; the Authenticator fails: " + failure.Text()
 	}
 	if outside, ok := errors.AsType[*ipnet.OutsideError](err); ok {
 		detail += "; in fact, " + outside.Error()

@@ -6,6 +6,7 @@ import (
 	"github.com/shoalmq/shoal/internal/base/errs"
 	"github.com/shoalmq/shoal/internal/base/metrics"
 	"github.com/shoalmq/shoal/internal/base/syncx"
+	"github.com/shoalmq/shoal/internal/broker/checks"
 	core "github.com/shoalmq/shoal/internal/state/session"
 )
 
@@ -143,7 +144,7 @@ func (c *Conn) runInterceptors() {
 		c.sendIntercepted(list[:len(allowed)], deferred, allowed)
 		if errs.IsTemporary(err) {
 			c.Flush()
-			if !syncx.Sleep(c.context(), hookRetryInterval) {
+			if !syncx.Sleep(c.context(), checks.RetryInterval) {
 				return // the next connection asks again
 			}
 		}

@@ -6,12 +6,12 @@ import (
 	"fmt"
 	"strings"
 
-	core "github.com/shoalmq/shoal/internal/state/session"
-
 	"github.com/shoalmq/shoal/internal/base/errs"
 	"github.com/shoalmq/shoal/internal/base/syncx"
+	"github.com/shoalmq/shoal/internal/broker/checks"
 	"github.com/shoalmq/shoal/internal/broker/rights"
 	"github.com/shoalmq/shoal/internal/broker/tenancy"
+	core "github.com/shoalmq/shoal/internal/state/session"
 	"github.com/shoalmq/shoal/packets"
 )
 
@@ -63,7 +63,7 @@ func (d *directRights) ask(ctx context.Context, asked questions) error {
 	answers, answered := d.checked.c.askAbout(ctx, asked)
 	d.grants.Remember(answers)
 	if !answered {
-		syncx.Sleep(ctx, hookRetryInterval)
+		syncx.Sleep(ctx, checks.RetryInterval)
 	}
 	return ctx.Err()
 }

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"maps"
 	"slices"
-	"time"
 
 	"github.com/shoalmq/shoal/internal/base/metrics"
 	"github.com/shoalmq/shoal/internal/broker/fullqueue"
@@ -32,8 +31,8 @@ func (b *Broker) LimitStatus() metrics.LimitStatus {
 			f.StillEnding = append(f.StillEnding, s.clientID)
 		}
 	}
-	if last := b.authFailure.Load(); last != nil && time.Since(last.at) < authFailureLasts {
-		f.AuthFailure = last.text
+	if last := b.logins.Failure(); last != nil {
+		f.AuthFailure = last.Text()
 	}
 	return health.Of(&f)
 }

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"slices"
 
+	"github.com/shoalmq/shoal/internal/broker/checks"
 	"github.com/shoalmq/shoal/internal/broker/engine"
 	"github.com/shoalmq/shoal/internal/broker/inproc"
 	"github.com/shoalmq/shoal/internal/broker/membership"
@@ -35,7 +36,7 @@ func (p *Program) holdClients(a *engine.Access) {
 	authenticate := a.Authenticate
 	a.Authenticate = func(ctx context.Context, c engine.Credentials) (*engine.Principal, error) {
 		if err := p.AwaitReady(ctx); err != nil {
-			return nil, engine.NotAsked(err)
+			return nil, checks.NotAsked(err)
 		}
 		return authenticate(ctx, c)
 	}
@@ -46,7 +47,7 @@ func (p *Program) holdClients(a *engine.Access) {
 	a.Begin = func(ctx context.Context, c engine.Credentials, method string,
 	) (engine.AuthExchange, error) {
 		if err := p.AwaitReady(ctx); err != nil {
-			return nil, engine.NotAsked(err)
+			return nil, checks.NotAsked(err)
 		}
 		return begin(ctx, c, method)
 	}

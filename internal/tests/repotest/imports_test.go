@@ -113,7 +113,7 @@ var allowedRows = map[row][]row{
 var brokerRows = [][]string{
 	{"kv"},
 	{"spool", "lease", "admission", "sys", "membership"},
-	{"tenancy", "listeners"},
+	{"tenancy", "listeners", "checks"},
 	{"retain", "rights", "listlimit"},
 	{"routes", "mirror", "trace", "fullqueue", "keeper"},
 	{"ownqueue"},

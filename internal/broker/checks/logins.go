@@ -1,9 +1,11 @@
-package engine
+package checks
 
 import (
 	"context"
 	"errors"
 	"fmt"
+	"log/slog"
+	"sync/atomic"
 	"time"
 
 	"github.com/shoalmq/shoal/internal/base/errs"
@@ -15,17 +17,20 @@ import (
 // clients out. So the log and the status name its error. The error of a refusal stays out of both,
 // because it may quote what the client has sent.
 
-// authFailureLasts is how long the status names an error if no further client tries to log in.
-const authFailureLasts = 2 * time.Minute
+// failureLasts is how long the status names an error if no further client tries to log in.
+const failureLasts = 2 * time.Minute
 
-// authFailure is the error of an Authenticator that could not decide.
-type authFailure struct {
+// Failure is the error of an Authenticator that could not decide.
+type Failure struct {
 	error
 	text string // for operators
 	at   time.Time
 }
 
-func (f *authFailure) Unwrap() error { return f.error }
+// Text returns the error of the Authenticator, without secrets.
+func (f *Failure) Text() string { return f.text }
+
+func (f *Failure) Unwrap() error { return f.error }
 
 // NotAsked marks an error of Access.Authenticate or Access.Begin that does not come from the
 // Authenticator.
@@ -35,8 +40,13 @@ type notAsked struct{ error }
 
 func (e notAsked) Unwrap() error { return e.error }
 
-// authResult records the result of an Authenticator, and returns the error for the client.
-func (b *Broker) authResult(ctx context.Context, err error) error {
+// Logins knows whether the Authenticator works.
+type Logins struct {
+	failure atomic.Pointer[Failure] // nil while it does
+}
+
+// Result records the result of an Authenticator, and returns the error for the client.
+func (l *Logins) Result(ctx context.Context, err error, log *slog.Logger) error {
 	var refusal error
 	if err != nil {
 		refusal = errs.WithCode(errs.FromHook(err), packets.NotAuthorized)
@@ -47,13 +57,21 @@ func (b *Broker) authResult(ctx context.Context, err error) error {
 	case code == packets.ServerBusy, wasNotAsked, hasClientLeft:
 		return refusal // none of these says whether the Authenticator works
 	case code != packets.ServerUnavailable:
-		if b.authFailure.Load() != nil {
-			b.authFailure.Store(nil)
+		if l.failure.Load() != nil {
+			l.failure.Store(nil)
 		}
 		return refusal
 	}
-	text := redact.Text(redact.For(b.log.Handler(), err.Error()))
-	f := &authFailure{refusal, fmt.Sprintf("%.500s", text), time.Now()}
-	b.authFailure.Store(f)
+	text := redact.Text(redact.For(log.Handler(), err.Error()))
+	f := &Failure{refusal, fmt.Sprintf("%.500s", text), time.Now()}
+	l.failure.Store(f)
 	return f
+}
+
+// Failure returns the error that keeps clients out, or nil.
+func (l *Logins) Failure() *Failure {
+	if f := l.failure.Load(); f != nil && time.Since(f.at) < failureLasts {
+		return f
+	}
+	return nil
 }
