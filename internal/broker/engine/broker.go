@@ -19,6 +19,7 @@ import (
 	"github.com/shoalmq/shoal/internal/base/syncx"
 	"github.com/shoalmq/shoal/internal/broker/admission"
 	"github.com/shoalmq/shoal/internal/broker/checks"
+	"github.com/shoalmq/shoal/internal/broker/events"
 	"github.com/shoalmq/shoal/internal/broker/health"
 	"github.com/shoalmq/shoal/internal/broker/keeper"
 	"github.com/shoalmq/shoal/internal/broker/lifecycle"
@@ -90,7 +91,7 @@ type Broker struct {
 	holdsBackLarge atomic.Bool    // step 4 of limits_shed.go
 	loaded         spool.Loaded
 	reservedIDs    reserved.IDs
-	endings        endings
+	endings        events.Endings
 	lastSince      atomic.Uint64 // see nextSince
 
 	keeper  *keeper.Keeper
@@ -116,7 +117,7 @@ type Broker struct {
 	filters     sorted.Counts // of the subscriptions in index
 	tracer      trace.Tracer
 	topicCounts metrics.TopicCounts
-	events      chan func() // for reportEvents; nil without such observers
+	events      *events.Queue // nil without observers of retained messages or nodes
 
 	refusalWarnings, lagWarnings *warnings.Counter
 	// Strangers can fill handshakeWarnings, so they are apart from those about accepted clients.
@@ -325,7 +326,9 @@ func (b *Broker) start(ctx context.Context) error {
 	b.wg.Go(b.checkOwnGroups)
 	b.wg.Go(b.watchStickyMembers)
 	b.wg.Go(b.watchAcks)
-	b.wg.Go(b.reportEvents)
+	if b.events != nil {
+		b.wg.Go(func() { b.events.Run(b.life) })
+	}
 	b.wg.Go(b.repayDebts)
 	b.wg.Go(b.letSessionsSleep)
 	b.wg.Go(b.runTimers)

@@ -7,6 +7,7 @@ import (
 	"github.com/shoalmq/shoal/internal/base/ack"
 	"github.com/shoalmq/shoal/internal/base/syncx"
 	"github.com/shoalmq/shoal/internal/broker/admission"
+	"github.com/shoalmq/shoal/internal/broker/events"
 	"github.com/shoalmq/shoal/internal/broker/membership"
 	"github.com/shoalmq/shoal/internal/broker/mirror"
 	"github.com/shoalmq/shoal/internal/broker/routes"
@@ -39,7 +40,7 @@ type Cluster struct {
 	lastNumber      atomic.Uint64
 	failedSequences sequence.Failed
 	handledBatches  dedup.HandledBatches
-	events          memberEvents
+	seen            events.Members
 	acked           dedup.Recent[GroupMessage] // see recordAcked
 	// pendingWills counts wills that are being published, or of which the cluster does not know yet
 	// that they were.

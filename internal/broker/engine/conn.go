@@ -465,7 +465,7 @@ func (c *Conn) linger() {
 
 func (c *Conn) observeConnected(present, cleanStart bool) {
 	if observe := c.b.hooks.Connected; observe != nil && c.local == nil && !c.b.killed.Load() {
-		c.b.endings.tellOf(c.clientID)
+		c.b.endings.TellOf(c.clientID)
 		observe(c.info(), present, cleanStart)
 	}
 }

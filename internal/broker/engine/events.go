@@ -1,53 +1,20 @@
 package engine
 
 import (
-	"maps"
 	"slices"
-	"sync"
-	"sync/atomic"
 	"time"
 
+	"github.com/shoalmq/shoal/internal/broker/events"
 	core "github.com/shoalmq/shoal/internal/state/session"
 )
-
-// Retained messages and the members of the cluster change while a lock is held, or while the
-// replicated log is being applied. So their observers are called later, on one goroutine and in
-// order.
-
-// maxEvents is how many events may wait for these observers.
-const maxEvents = 1 << 16
 
 // initEvents is called by New.
 func (b *Broker) initEvents() {
 	if len(b.hooks.RetainedChanged)+len(b.hooks.NodeChanged) > 0 {
-		b.events = make(chan func(), maxEvents)
+		b.events = events.NewQueue(&b.counters.EventsLost)
 	}
 	if len(b.hooks.RetainedChanged) > 0 {
 		b.retainedStore.OnChange(b.retainedChanged)
-	}
-}
-
-// reportLater never blocks. The caller may hold any lock.
-func (b *Broker) reportLater(event func()) {
-	select {
-	case b.events <- event:
-	default:
-		b.counters.EventsLost.Add(1)
-	}
-}
-
-// reportEvents calls the observers until the broker has stopped, and no event is left.
-func (b *Broker) reportEvents() {
-	for b.events != nil {
-		select {
-		case event := <-b.events:
-			event()
-		case <-b.life.Done():
-			for range len(b.events) {
-				(<-b.events)()
-			}
-			return
-		}
 	}
 }
 
@@ -62,7 +29,7 @@ func (b *Broker) retainedChanged(old, cause *core.Message) {
 	if removed {
 		m = old
 	}
-	b.reportLater(func() {
+	b.events.Add(func() {
 		if cl := b.cluster; cause == nil && cl != nil {
 			if !cl.Serving() || slices.Index(cl.State().Members(), cl.Name()) != 0 {
 				return
@@ -74,75 +41,25 @@ func (b *Broker) retainedChanged(old, cause *core.Message) {
 	})
 }
 
-// memberEvents is what this node has seen of the members of its cluster.
-type memberEvents struct {
-	// joinedAt is when this node last joined, in Unix nanoseconds of Broker.Nano.
-	joinedAt atomic.Int64
-
-	mu     sync.Mutex
-	up     map[string]bool      // the nodes whose last event says that they are members
-	downAt map[string]time.Time // of the last maxDown nodes that are not
-}
-
-const maxDown = 256
-
-// MemberChanged is called on Apply's goroutine after a node has joined, restarted or left. What
-// this node applies while it is not a member is history, or is seen too late. So when it joins, it
-// reports only how the members differ from those that it knew.
+// MemberChanged is called on Apply's goroutine after a node has joined, restarted or left.
 func (cl *Cluster) MemberChanged(name string) {
-	e := &cl.events
-	e.mu.Lock()
-	defer e.mu.Unlock()
-	if e.up == nil {
-		e.up = make(map[string]bool)
-		e.downAt = make(map[string]time.Time)
-	}
-	if !cl.IsUp() {
-		cl.setMember(cl.Name(), false)
-		return
-	}
-	if name == cl.Name() {
-		e.joinedAt.Store(cl.b.Nano())
-	}
-	members := cl.State().Members()
-	for _, known := range slices.Sorted(maps.Keys(e.up)) {
-		if known == name || !slices.Contains(members, known) {
-			cl.setMember(known, false)
+	b := cl.b
+	cl.seen.Changed(name, seenCluster{cl}, func(name string, up bool) {
+		for _, observe := range b.hooks.NodeChanged {
+			b.events.Add(func() { b.Guard(func() { observe(name, up) }) })
 		}
-	}
-	for _, member := range members {
-		cl.setMember(member, true)
-	}
+	})
 }
 
-// setMember reports a change, if it is one. The caller holds events.mu.
-func (cl *Cluster) setMember(name string, up bool) {
-	e, b := &cl.events, cl.b
-	switch {
-	case e.up[name] == up:
-		return
-	case up:
-		e.up[name] = true
-		delete(e.downAt, name)
-	default:
-		delete(e.up, name)
-		if len(e.downAt) >= maxDown {
-			delete(e.downAt, slices.MinFunc(slices.Collect(maps.Keys(e.downAt)),
-				func(x, y string) int { return e.downAt[x].Compare(e.downAt[y]) }))
-		}
-		e.downAt[name] = time.Now().Round(0)
-	}
-	for _, observe := range b.hooks.NodeChanged {
-		b.reportLater(func() { b.Guard(func() { observe(name, up) }) })
-	}
-}
+// seenCluster is a Cluster as an events.Cluster.
+type seenCluster struct{ *Cluster }
+
+func (cl seenCluster) Members() []string { return cl.State().Members() }
+
+func (cl seenCluster) Nano() int64 { return cl.b.Nano() }
 
 // DownSince returns when this node saw a node leave the cluster, or the zero time.
-func (cl *Cluster) DownSince(name string) time.Time {
-	cl.events.mu.Lock()
-	defer cl.events.mu.Unlock()
-	return cl.events.downAt[name]
-}
+func (cl *Cluster) DownSince(name string) time.Time { return cl.seen.DownSince(name) }
 
 // entryEnded traces an acknowledgement, and keeps it for observeAcknowledged. The caller holds
 // s.mu. Only the goroutine of the session's connection ends an entry with core.Acknowledged.

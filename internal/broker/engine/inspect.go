@@ -297,7 +297,7 @@ func (b *Broker) DescribeRetained(m *core.Message, payloads bool) view.MessageIn
 	at := int64(m.Retained)
 	since := b.began.UnixNano()
 	if b.cluster != nil {
-		since = b.cluster.events.joinedAt.Load()
+		since = b.cluster.seen.JoinedAt()
 	}
 	info.Age = max(0, time.Duration(b.Nano()-max(at, since)))
 	info.AgeIsMinimum = at < since

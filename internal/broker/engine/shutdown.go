@@ -55,7 +55,7 @@ func (b *Broker) drain(ctx context.Context) error {
 	if b.closeAllConns(ctx, 0, nil) != nil { // there is no time left
 		b.kickAll(b.shutdownReason())
 	}
-	b.endings.awaitTold(ctx)
+	b.endings.AwaitTold(ctx)
 	b.clientsLeft.Store(true)
 	b.finishAbsentChecks(ctx)
 	b.tenants.Store(ctx)
