@@ -306,21 +306,21 @@ type Ban struct {
 // if sessions do. There can be at most 100,000 bans; further ones fail with Quota exceeded
 // (0x97).
 func (b *Broker) Ban(ctx context.Context, ban Ban) error {
-	_, err := partsOf(b).engine.ChangeBan(ctx, admission.Ban(ban), false)
+	_, err := partsOf(b).engine.Bans().Change(ctx, admission.Ban(ban), false)
 	return publicError(err)
 }
 
 // Unban removes the ban of the same clients, and reports whether there was one. It ignores Until
 // and Reason. Like Ban, it acts on the whole cluster.
 func (b *Broker) Unban(ctx context.Context, ban Ban) (found bool, err error) {
-	found, err = partsOf(b).engine.ChangeBan(ctx, admission.Ban(ban), true)
+	found, err = partsOf(b).engine.Bans().Change(ctx, admission.Ban(ban), true)
 	return found, publicError(err)
 }
 
 // Bans returns the bans that are in effect, in a fixed order, as this node knows them. While it
 // does not serve, they may be old or missing; [Broker.BansPage] returns an error then.
 func (b *Broker) Bans() []Ban {
-	active := partsOf(b).engine.Bans()
+	active := partsOf(b).engine.Bans().InEffect()
 	list := make([]Ban, len(active))
 	for i, ban := range active {
 		list[i] = Ban(ban)

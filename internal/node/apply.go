@@ -435,7 +435,7 @@ func (ob *stateObserver) Retain(index uint64, r *codec.Reader) any {
 // Ban implements fsm.Node.
 func (ob *stateObserver) Ban(index uint64, r *codec.Reader) any {
 	defer ob.Mirror().Advance(index)
-	return ob.b.ApplyBanCommand(r)
+	return ob.b.Bans().ApplyCommand(r)
 }
 
 // Table implements fsm.Node.

@@ -100,7 +100,8 @@ func (b *Broker) runAuthorizationChecks() {
 			pass = b.epoch.Pass()
 			due = b.allOutdated()
 		case <-tick.C:
-			due = b.sessions.dueForCheck((*Session).expireRestrictions, (*references).isCheckedAgain)
+			due = b.sessions.dueForCheck((*Session).expireRestrictions,
+				(*references).isCheckedAgain)
 		case <-b.sessions.toCheck.Added():
 			due = slices.Values(b.sessions.toCheck.Take())
 		case ids := <-b.broadcasts.toCheck:

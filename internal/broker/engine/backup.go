@@ -515,7 +515,7 @@ func (b *Broker) ImportBans(ctx context.Context, list []admission.Ban) error {
 		case b.cluster != nil:
 			commands = append(commands, admission.BanCommand(ban, false, now))
 		default:
-			if _, err := b.applyBan(ban, false, now); err != nil {
+			if _, err := b.bans.Apply(ban, false, now); err != nil {
 				return err
 			}
 		}

@@ -1,93 +1,13 @@
 package engine
 
 import (
-	"context"
-	"errors"
-	"fmt"
 	"net/netip"
 	"time"
 
-	"github.com/shoalmq/shoal/internal/base/codec"
-	"github.com/shoalmq/shoal/internal/base/errs"
 	"github.com/shoalmq/shoal/internal/base/ipnet"
 	"github.com/shoalmq/shoal/internal/broker/admission"
-	"github.com/shoalmq/shoal/internal/store/kv"
 	"github.com/shoalmq/shoal/packets"
 )
-
-// Bans returns the bans that are in effect, in a fixed order.
-func (b *Broker) Bans() []admission.Ban { return b.banList.List(time.Now()) }
-
-// ChangeBan adds a ban, or removes it if lift is set, on all nodes. found reports whether the
-// clients were banned before.
-func (b *Broker) ChangeBan(ctx context.Context, ban admission.Ban, lift bool,
-) (found bool, err error) {
-	now := time.Now()
-	ban, err = ban.Normalise(now, lift)
-	if err != nil {
-		return false, err
-	}
-	if !lift && isReserved(ban.ClientID) {
-		return false, fmt.Errorf("%w: %.200q is a session of the broker itself, and no client",
-			errs.ErrInvalidArgument, ban.ClientID)
-	}
-	if err := b.AwaitServing(ctx); err != nil {
-		return false, err
-	}
-	if b.cluster != nil {
-		result, err := b.cluster.Replicator().Propose(ctx, admission.BanCommand(ban, lift, now))
-		if err != nil {
-			return false, err
-		}
-		if err, failed := result.(error); failed {
-			return false, err
-		}
-		found, _ = result.(bool)
-		if err := b.cluster.Replicator().Barrier(ctx); err != nil { // until all nodes know the ban
-			return found, err
-		}
-		if b.cluster.sharedWriter != nil {
-			return found, b.cluster.mirror.AwaitWritten(ctx, kv.SpaceBans, 0)
-		}
-		return found, nil
-	}
-	found, err = b.applyBan(ban, lift, now)
-	if err != nil || b.journal == nil {
-		return found, err
-	}
-	return found, b.journal.flush(ctx, b.durability)
-}
-
-// applyBan adds or removes a ban. In a cluster, all nodes call it in the same order and with the
-// time of the proposer, so they get the same result.
-func (b *Broker) applyBan(ban admission.Ban, lift bool, now time.Time) (found bool, err error) {
-	change := func() (ops []kv.Op) {
-		var swept []admission.Ban
-		found, swept, err = b.banList.Change(ban, lift, now)
-		if err != nil {
-			return nil
-		}
-		for _, s := range swept {
-			ops = append(ops, s.Op(true))
-		}
-		return append(ops, ban.Op(lift))
-	}
-	if b.cluster != nil {
-		b.cluster.mirror.Apply(change)
-	} else {
-		ops := change()
-		if err == nil && b.journal != nil {
-			b.localWriter.Write(ops...)
-		}
-	}
-	if err != nil {
-		return false, err
-	}
-	if !lift {
-		b.disconnectBanned(&ban)
-	}
-	return found, nil
-}
 
 // checkBans refuses the CONNECT of a banned client, by what is known before the authentication. If
 // there are tenants, that is not its ClientID: the ban of one client must not hit those of others.
@@ -184,48 +104,4 @@ func (b *Broker) DisconnectAllBanned() {
 			c.kickBanned(ban)
 		}
 	}
-}
-
-// checkFlapping bans and refuses a client that connects too often.
-func (c *Conn) checkFlapping() error {
-	now := time.Now()
-	ban := c.b.flaps.Check(c.clientID, now)
-	if ban == nil {
-		return nil
-	}
-	c.b.log.Warn("a client that connects too often is banned", "client_id", c.clientID,
-		"until", ban.Until)
-	c.b.banLater(*ban, now)
-	return ban.Refusal()
-}
-
-// banLater adds a ban without waiting for the other nodes.
-func (b *Broker) banLater(ban admission.Ban, now time.Time) {
-	if b.cluster != nil {
-		b.cluster.Replicator().ProposeAsync(admission.BanCommand(ban, false, now),
-			func(_ any, err error) {
-				if err != nil && !errors.Is(err, context.Canceled) {
-					b.log.Warn("a ban could not be stored", "client_id", ban.ClientID, "error", err)
-				}
-			})
-		return
-	}
-	if _, err := b.applyBan(ban, false, now); err != nil {
-		b.log.Warn("a client could not be banned", "client_id", ban.ClientID, "error", err)
-	}
-}
-
-// ApplyBanCommand applies a command that BanCommand made.
-func (b *Broker) ApplyBanCommand(r *codec.Reader) any {
-	lift := r.Bool()
-	now := r.Uint()
-	ban := admission.ReadBan(r)
-	if r.Err() != nil {
-		return r.Err()
-	}
-	found, err := b.applyBan(ban, lift, time.Unix(0, int64(now)))
-	if err != nil {
-		return err
-	}
-	return found
 }

@@ -18,6 +18,7 @@ import (
 	"github.com/shoalmq/shoal/internal/base/sorted"
 	"github.com/shoalmq/shoal/internal/base/syncx"
 	"github.com/shoalmq/shoal/internal/broker/admission"
+	"github.com/shoalmq/shoal/internal/broker/bans"
 	"github.com/shoalmq/shoal/internal/broker/checks"
 	"github.com/shoalmq/shoal/internal/broker/events"
 	"github.com/shoalmq/shoal/internal/broker/health"
@@ -77,7 +78,7 @@ type Broker struct {
 	connLimits     *admission.ConnectionLimiter
 	userLimits     admission.UserLimiter
 	rateLimits     atomic.Pointer[admission.RateLimiters] // nil without limits
-	flaps          *admission.FlapDetector                // nil without WithFlapping
+	bans           *bans.Service
 	sessions       Sessions
 	broadcasts     broadcasts
 	totals         totals
@@ -123,7 +124,7 @@ type Broker struct {
 	// Strangers can fill handshakeWarnings, so they are apart from those about accepted clients.
 	handshakeWarnings, endWarnings *warnings.Counter
 	connectLines                   admission.ConnectLines
-	connectPauses                  connectPauses
+	connectPauses                  admission.Pauses
 	depths                         queueDepths
 	// qos0Burst is the sum of Conn.burst.
 	qos0Burst atomic.Int64
@@ -162,6 +163,12 @@ func (b *Broker) RetainedStore() *retain.Store { return &b.retainedStore }
 
 // BanList returns the bans.
 func (b *Broker) BanList() *admission.BanList { return &b.banList }
+
+// Bans returns what changes the bans.
+func (b *Broker) Bans() *bans.Service { return b.bans }
+
+// ConnectPauses returns what lets new clients wait during a restore.
+func (b *Broker) ConnectPauses() *admission.Pauses { return &b.connectPauses }
 
 // Tables returns the records of the tables, which package tables changes.
 func (b *Broker) Tables() *table.State { return &b.tables }
@@ -229,9 +236,6 @@ func New(cfg Config) *Broker {
 	b.durability = cfg.Durabilities.ForListener("")
 	b.connLimits = admission.NewConnectionLimiter(&b.cfg.ConnectionLimits)
 	b.SetRateLimits(cfg.RateLimits)
-	if f := cfg.Flapping; f != nil {
-		b.flaps = admission.NewFlapDetector(*f)
-	}
 	b.sys = sys.NewTree((*sysSource)(b), cfg.SysInterval)
 	b.index = topics.NewIndex[target]()
 	b.groups.init()
@@ -269,6 +273,11 @@ func New(cfg Config) *Broker {
 			b.UsePaging(localPages{cfg.Storage, b.localWriter})
 		}
 	}
+	b.bans = bans.New(bans.Config{
+		List: &b.banList, Flapping: cfg.Flapping, Stage: b.Stage, Log: b.log, Writer: b.localWriter,
+		Flush:      func(ctx context.Context) error { return b.journal.flush(ctx, b.durability) },
+		IsReserved: isReserved, Disconnect: b.disconnectBanned,
+	})
 	b.values = b.WithPublic(context.Background())
 	return b
 }

@@ -156,6 +156,7 @@ func (b *Broker) JoinCluster(m *membership.Member, node Node, restores routes.Fa
 	b.localWriter = nil
 	b.keeper.JoinCluster()
 	b.epoch.JoinCluster(m)
+	b.bans.JoinCluster(m, cl.mirror, shared != nil)
 	b.tenants.JoinCluster(m)
 	b.userLimits.Peers = m
 	m.Handle(admission.UserCountRequest, b.userLimits.ServeCount)

@@ -149,10 +149,10 @@ func (c *Conn) connect(ctx context.Context, p *packets.Connect) error {
 	if l := c.ticket; l != nil && l.Refused() != nil {
 		return l.Refused()
 	}
-	if err := c.b.connectPauses.enter(ctx); err != nil {
+	if err := c.b.connectPauses.Enter(ctx); err != nil {
 		return err
 	}
-	defer c.b.connectPauses.leave()
+	defer c.b.connectPauses.Leave()
 	epoch, err := c.b.epoch.Await(ctx)
 	if err != nil {
 		return errs.WithCode(err, packets.ServerUnavailable)
@@ -230,7 +230,7 @@ func (c *Conn) connect(ctx context.Context, p *packets.Connect) error {
 		settings.KeepAlive = limit
 	}
 	c.setKeepAlive(settings.KeepAlive)
-	if err := c.checkFlapping(); err != nil {
+	if err := c.b.bans.CheckFlapping(c.clientID); err != nil {
 		return err
 	}
 	if err := c.admitForUser(ctx); err != nil {

@@ -86,13 +86,15 @@ func (s *Service) servePause(ctx context.Context, number uint64) error {
 		p.timer.Reset(pauseTimeout)
 	} else {
 		s.pauses[number] = &pause{
-			time.AfterFunc(pauseTimeout, func() { s.endPause(number) }), s.b.PauseConnects(),
+			time.AfterFunc(pauseTimeout, func() { s.endPause(number) }),
+			s.b.ConnectPauses().Begin(),
 		}
 	}
 	s.mu.Unlock()
 	ctx, cancel := context.WithTimeout(ctx, pauseInterval)
 	defer cancel()
-	_ = s.b.AwaitConnects(ctx) // a CONNECT that hangs must not prevent the restore
+	// A CONNECT that hangs must not prevent the restore.
+	_ = s.b.ConnectPauses().AwaitConnects(ctx)
 	return nil
 }
 

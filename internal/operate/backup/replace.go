@@ -123,8 +123,8 @@ func (s *Service) empty(in *inspect.Inspector, c *contents, gone *names) error {
 	for _, ban := range c.bans {
 		restored[whom(ban)] = true
 	}
-	for _, ban := range s.b.Bans() {
-		if _, err := s.b.ChangeBan(ctx, ban, true); err != nil {
+	for _, ban := range s.b.Bans().InEffect() {
+		if _, err := s.b.Bans().Change(ctx, ban, true); err != nil {
 			return err
 		}
 		if !restored[whom(ban)] {

@@ -255,7 +255,8 @@ func (s *Service) setRestoring(to bool) bool {
 // checkEmpty returns an error if the broker has data, or a client of c is connected.
 func (s *Service) checkEmpty(c *contents) error {
 	sessions := len(s.persistentClients())
-	if retained, bans := s.b.RetainedStore().Len(), len(s.b.Bans()); sessions+retained+bans > 0 {
+	retained, bans := s.b.RetainedStore().Len(), len(s.b.Bans().InEffect())
+	if sessions+retained+bans > 0 {
 		return fmt.Errorf("%w (persistent sessions: %d, retained messages: %d, bans: %d); "+
 			"--replace deletes them first, and --only users or --only rules leaves them alone",
 			ErrNotEmpty, sessions, retained, bans)

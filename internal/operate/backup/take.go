@@ -186,7 +186,7 @@ func (t *taking) writeShared(ctx context.Context) error {
 			return err
 		}
 	}
-	for _, ban := range t.b.Bans() {
+	for _, ban := range t.b.Bans().InEffect() {
 		if err := t.out.write(admission.AppendBan([]byte{kindBan}, &ban)); err != nil {
 			return err
 		}

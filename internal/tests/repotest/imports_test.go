@@ -119,6 +119,7 @@ var brokerRows = [][]string{
 	{"ownqueue"},
 	{"health"},
 	{"sweeps"},
+	{"bans"},
 	{"engine"},
 	{"tables", "inproc", "broadcasts", "positions"},
 	{"deadletters", "clockwatch", "stream"},

@@ -1,4 +1,4 @@
-package engine
+package admission
 
 import (
 	"context"
@@ -14,46 +14,46 @@ var errPaused = &errs.Error{
 	ReasonCode: packets.ServerUnavailable, Reason: "a backup is being restored",
 }
 
-// connectPauses lets CONNECTs wait while a restore replaces the sessions.
+// Pauses lets CONNECTs wait while a restore replaces the sessions.
 // Without a pause, they take no lock: a CONNECT counts itself before it looks for pauses, and a
 // pause does it the other way round, so one of them sees the other.
-type connectPauses struct {
+type Pauses struct {
 	pauses     atomic.Int64
-	connecting atomic.Int64 // the CONNECTs that have passed enter, and have no answer yet
+	connecting atomic.Int64 // the CONNECTs that have passed Enter, and have no answer yet
 	mu         sync.Mutex   // for changed
 	changed    syncx.Broadcast
 }
 
-// enter waits until there is no pause. If it returns nil, the caller calls leave.
-func (p *connectPauses) enter(ctx context.Context) error {
+// Enter waits until there is no pause. If it returns nil, the caller calls Leave.
+func (p *Pauses) Enter(ctx context.Context) error {
 	for {
 		p.connecting.Add(1)
 		if p.pauses.Load() == 0 {
 			return nil
 		}
-		p.leave()
+		p.Leave()
 		if p.changed.Until(ctx, &p.mu, func() bool { return p.pauses.Load() == 0 }) != nil {
 			return errPaused
 		}
 	}
 }
 
-func (p *connectPauses) leave() {
+// Leave is called when a CONNECT has its answer.
+func (p *Pauses) Leave() {
 	if p.connecting.Add(-1) == 0 && p.pauses.Load() > 0 {
 		p.wakeAll()
 	}
 }
 
-func (p *connectPauses) wakeAll() {
+func (p *Pauses) wakeAll() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.changed.WakeAll()
 }
 
-// PauseConnects lets new clients of this node wait until resume is called, for up to their
+// Begin lets new clients of this node wait until resume is called, for up to their
 // ConnectTimeout. resume may be called more than once.
-func (b *Broker) PauseConnects() (resume func()) {
-	p := &b.connectPauses
+func (p *Pauses) Begin() (resume func()) {
 	p.pauses.Add(1)
 	return sync.OnceFunc(func() {
 		p.pauses.Add(-1)
@@ -61,10 +61,9 @@ func (b *Broker) PauseConnects() (resume func()) {
 	})
 }
 
-// AwaitConnects returns when the CONNECTs from before PauseConnects have their answers, or when
+// AwaitConnects returns when the CONNECTs from before Begin have their answers, or when
 // the pause has ended.
-func (b *Broker) AwaitConnects(ctx context.Context) error {
-	p := &b.connectPauses
+func (p *Pauses) AwaitConnects(ctx context.Context) error {
 	isOver := func() bool { return p.connecting.Load() == 0 || p.pauses.Load() == 0 }
 	return p.changed.Until(ctx, &p.mu, isOver)
 }
