@@ -137,11 +137,11 @@ func (r *Sessions) queues() iter.Seq[chargedQueue] {
 		for _, s := range r.allLive() {
 			var q chargedQueue
 			s.Visit(func() {
-				if c := s.charge; (c.bytes > 0 || c.part > 0) && s.own == nil {
+				if bytes, hasAny := s.charge.Queued(); hasAny && s.own == nil {
 					q = chargedQueue{quota.ClientQueue{
-						ClientID: s.clientID, Bytes: c.bytes, Messages: s.queue.Len(),
+						ClientID: s.clientID, Bytes: bytes, Messages: s.queue.Len(),
 						Oldest: s.firstArrival(),
-					}, c.account.Tenant(), int64(s.queue.ListedBytes())}
+					}, s.charge.Account().Tenant(), int64(s.queue.ListedBytes())}
 				}
 			})
 			if q.Messages > 0 && !yield(q) {

@@ -47,14 +47,6 @@ func (t *totals) set(l *TotalLimits) {
 	t.retain.Store(l.RetainedMessages > 0 || l.RetainedBytes > 0)
 }
 
-// charge is what a session adds to the totals. It is guarded by the session's lock.
-type charge struct {
-	account *quota.Account // nil before the session is counted, and after the end of the session
-	bytes   int64          // without those of part
-	subs    int32
-	part    quota.Part
-}
-
 var errTooManySessions = &errs.Error{
 	ReasonCode: packets.QuotaExceeded,
 	Reason:     "there are as many sessions as the server allows",
@@ -73,15 +65,10 @@ func (b *Broker) mayCreateSession(clientID string) bool {
 // countNewInQuota counts a new session, and returns false if there are too many. One that replaces
 // an earlier session is always allowed. No other goroutine knows the session yet.
 func (s *Session) countNewInQuota(replaces bool) bool {
-	a := s.openAccount()
-	switch {
-	case replaces:
-		a.Add(quota.Sessions, 1)
-	case !a.Take(quota.Sessions, 1):
-		s.b.totals.Close(a)
-		return false
+	if !replaces {
+		return s.charge.TryOpen(&s.b.totals.Accounts, s.openAccount())
 	}
-	s.charge.account = a
+	s.charge.Open(s.openAccount())
 	return true
 }
 
@@ -102,10 +89,8 @@ func (s *Session) countInQuota() {
 	if s.cleared != nil {
 		return
 	}
-	if c := &s.charge; c.account == nil {
-		*c = charge{account: s.openAccount(), subs: c.subs}
-		c.account.Add(quota.Sessions, 1)
-		c.account.Add(quota.Subscriptions, int64(c.subs))
+	if !s.charge.IsOpen() {
+		s.charge.Open(s.openAccount())
 	}
 	if s.own != nil {
 		s.beginOwn()
@@ -116,16 +101,9 @@ func (s *Session) countInQuota() {
 
 // removeFromQuota stops counting the session. The caller holds s.mu.
 func (s *Session) removeFromQuota() {
-	c := s.charge
-	if c.account == nil {
+	if !s.charge.Close(&s.b.totals.Accounts) {
 		return
 	}
-	c.account.Add(quota.Sessions, -1)
-	c.account.Add(quota.Subscriptions, -int64(c.subs))
-	c.account.Add(quota.QueuedBytes, -c.bytes)
-	c.account.ResizePart(c.part, 0)
-	s.b.totals.Close(c.account)
-	s.charge = charge{}
 	if s.own != nil {
 		s.endOwn()
 	}
@@ -135,36 +113,23 @@ func (s *Session) removeFromQuota() {
 // updateQueuedBytes updates the count of queued bytes after the queue has changed. The caller holds
 // s.mu.
 func (s *Session) updateQueuedBytes() {
-	c := &s.charge
-	listed := s.queue.ListedBytes()
-	now := int64(s.queue.Bytes() - listed)
+	bytes, listed := s.queue.Bytes(), s.queue.ListedBytes()
 	if s.phase == PhaseTransferring && s.countsAtNextOwner() {
-		now, listed = 0, 0
+		bytes, listed = 0, 0
 	}
 	if s.isProtected() {
-		now, listed = 0, 0
+		bytes, listed = 0, 0
 		s.reviewRoom()
 	}
-	if (listed != 0 || c.part != 0) && c.account != nil {
-		part := quota.PartOf(listed)
-		c.account.ResizePart(c.part, part)
-		c.part = part
-	}
-	if now != c.bytes && c.account != nil {
-		c.account.Resize(c.bytes, now)
-		c.bytes = now
-		if s.own != nil {
-			s.ownChanged()
-		}
+	if s.charge.SetQueue(bytes, listed) && s.own != nil {
+		s.ownChanged()
 	}
 }
 
 // countsAtNextOwner reports whether the queue of a session that is being sent to another node is
 // left out of its tenant's bytes here. If it counted on both nodes, the tenant could lose messages
 // at half of its limit. The caller holds s.mu.
-func (s *Session) countsAtNextOwner() bool {
-	return s.charge.account != nil && s.charge.account.HasShare() && s.isMoving()
-}
+func (s *Session) countsAtNextOwner() bool { return s.charge.HasShare() && s.isMoving() }
 
 // queueChanged is updateQueuedBytes after a single entry. Without a limit, it leaves that to a
 // sendQueuedNow that is due, because all processors share the counter. The caller holds s.mu.
@@ -177,25 +142,17 @@ func (s *Session) queueChanged() {
 // hasQueuedBytesLimit reports whether the queue counts against a limit that it shares with others.
 // The caller holds s.mu.
 func (s *Session) hasQueuedBytesLimit() bool {
-	a := s.charge.account
-	return a != nil && (s.b.totals.queued.Load() || a.HasShare())
+	return s.charge.IsOpen() && s.b.totals.queued.Load() || s.charge.HasShare()
 }
 
 // deniedBy returns the account whose limit of QueuedBytes keeps a message out of the queue, or nil.
 // borrows is that of quota.Account.Denier. A connected client with a short queue always has room.
-// So has a listed message, as long as the account counts a longer part or list anyway. The caller
-// holds s.mu.
+// The caller holds s.mu.
 func (s *Session) deniedBy(cost int, isListed bool) (denier *quota.Account, borrows bool) {
-	size := quota.Size{Len: s.queue.Len(), Bytes: s.queue.ListedBytes()}
-	switch {
-	case s.conn != nil && size.Len < int(s.limits.InFlight):
-		return nil, false
-	case !isListed:
-		size.Bytes = s.queue.Bytes() - size.Bytes
-	case quota.PartOf(size.Bytes+cost).Bytes() <= s.charge.account.Listed():
+	if s.conn != nil && s.queue.Len() < int(s.limits.InFlight) {
 		return nil, false
 	}
-	return s.charge.account.Denier(size, int64(cost))
+	return s.charge.Denier(s.queueSize(), s.queue.ListedBytes(), cost, isListed)
 }
 
 // roomFor reports whether the shared limits of QueuedBytes allow the routed message. If not, it
@@ -217,7 +174,7 @@ func (s *Session) roomFor(batch *Batch, e *core.Entry) bool {
 	// A redelivered message gives its room back in the queue of the other member. A message that
 	// the session's own limits drop needs none.
 	if borrows && !batch.routed.groupsOnly && !s.queue.Full(m) {
-		s.charge.account.Borrow(int64(m.Cost()), s.b.totals.debtors.Add)
+		s.charge.Account().Borrow(int64(m.Cost()), s.b.totals.debtors.Add)
 	}
 	return true
 }
@@ -225,26 +182,15 @@ func (s *Session) roomFor(batch *Batch, e *core.Entry) bool {
 // takeSubscription counts one more subscription, and returns false if there are too many.
 // Subscriptions of sessions that are restored or moved are always allowed. The caller holds s.mu.
 func (s *Session) takeSubscription() bool {
-	c := &s.charge
-	switch {
-	case s.conn != nil && c.account != nil:
-		if !s.b.tenants.TakeSubscription(c.account, s.clientID) {
-			return false
-		}
-	case c.account != nil:
-		c.account.Add(quota.Subscriptions, 1)
+	switch a := s.charge.Account(); {
+	case s.conn == nil || a == nil:
+		s.charge.AddSubscriptions(1)
+	case s.b.tenants.TakeSubscription(a, s.clientID):
+		s.charge.TookSubscription()
+	default:
+		return false
 	}
-	c.subs++
 	return true
-}
-
-// releaseSubscription counts one subscription less. The caller holds s.mu.
-func (s *Session) releaseSubscription() {
-	c := &s.charge
-	c.subs--
-	if c.account != nil {
-		c.account.Add(quota.Subscriptions, -1)
-	}
 }
 
 var errTooManySubscriptions = &errs.Error{

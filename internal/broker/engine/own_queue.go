@@ -127,7 +127,7 @@ func (s *Session) endOwn() {
 
 // reviewOwn applies changes of the settings to the queue. The caller holds s.mu.
 func (s *Session) reviewOwn() {
-	if s.charge.account == nil {
+	if !s.charge.IsOpen() {
 		return
 	}
 	var closedFor time.Duration

@@ -32,7 +32,7 @@ func (b *Broker) hasQueueLimit(tenant string) bool {
 // countOwn counts an entry that enters the queue, if n is 1, or leaves it, if n is -1. The caller
 // holds s.mu.
 func (s *Session) countOwn(e *core.Entry, n int) {
-	if s.own.CountsTenants() && s.charge.account != nil && e.Seq != 0 {
+	if s.own.CountsTenants() && s.charge.IsOpen() && e.Seq != 0 {
 		s.own.Count(e.Seq, s.b.tenantOfMessage(e.Msg), quota.Size{Len: n, Bytes: n * e.Msg.Cost()})
 	}
 }
@@ -58,7 +58,7 @@ func (s *Session) startRecount() {
 			}
 			again = syncx.Sleep(b.life, pause)
 			s.Visit(func() {
-				again = again && s.charge.account != nil && s.own.NeedsRecount(s.queueSize())
+				again = again && s.charge.IsOpen() && s.own.NeedsRecount(s.queueSize())
 				s.own.isRecounting = again
 			})
 		}
@@ -81,7 +81,7 @@ func (s *Session) readForRecount() {
 	})
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.own.EndRecount(err == nil && s.charge.account != nil) {
+	if s.own.EndRecount(err == nil && s.charge.IsOpen()) {
 		s.ownChanged()
 	}
 }

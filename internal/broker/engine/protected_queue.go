@@ -77,7 +77,7 @@ func (s *Session) reviewProtection() {
 		}
 		return
 	}
-	switch named := s.charge.account != nil && s.isNamed(); {
+	switch named := s.charge.IsOpen() && s.isNamed(); {
 	case named:
 		s.beginProtection()
 	case s.isProtected():

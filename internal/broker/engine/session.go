@@ -66,7 +66,7 @@ type Session struct {
 	extras        *sessionExtras       // nil while none of them is set
 	restrictions  *rights.Restrictions // nil if the client may read all topics of subs
 	limits        *activeLimits        // for the client that connected last
-	charge        charge
+	charge        quota.Charge
 	subs          sorted.Set[*Subscription]
 	will          *Will
 	expiresAt     int64       // its time in Sessions.timers, or 0

@@ -119,7 +119,7 @@ func (r *Sessions) putRecord(s *Session, queue *core.Idle) {
 	s.forgetPrincipal()
 	c := codec.Coder{Buf: make([]byte, 0, 256)}
 	head := recordHead{
-		size: queue.Paged.Size, tenant: s.charge.account.Tenant(), position: s.position(),
+		size: queue.Paged.Size, tenant: s.charge.Account().Tenant(), position: s.position(),
 		listed:   queue.Paged.Listed,
 		limit:    core.Size{Len: s.limits.QueuedMessages, Bytes: s.limits.QueuedBytes},
 		overflow: s.limits.overflow, arrivedAt: queue.Paged.ArrivedAt, hasLogin: s.hasLogin(),
@@ -165,10 +165,7 @@ func (b *Broker) readRecord(id, record string) (_ *Session, tenant string) {
 	}
 	s.several.Store(s.subs.Len() > 1)
 	s.inAbsent.Store(true)
-	s.charge = charge{
-		subs:  int32(s.subs.Len()), //nolint:gosec // each takes memory
-		bytes: int64(head.size.Bytes - head.listed), part: quota.PartOf(head.listed),
-	}
+	s.charge = quota.AsleepCharge(s.subs.Len(), head.size.Bytes, head.listed)
 	return s, head.tenant
 }
 

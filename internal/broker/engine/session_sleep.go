@@ -56,8 +56,7 @@ func (r *Sessions) wakeRecord(id, record string) *Session {
 	delete(r.references, id)
 	r.mu.Unlock()
 
-	s.charge.account = r.b.totals.Open(tenant)
-	r.b.totals.Close(s.charge.account) // it has stayed open for the record
+	s.charge.Wake(&r.b.totals.Accounts, tenant)
 	s.phase = PhaseOwned
 	if s.unread != nil {
 		s.beginReading()

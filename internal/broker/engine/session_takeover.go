@@ -114,7 +114,7 @@ func (s *Session) BeginTransfer() error {
 	}
 	if s.countsAtNextOwner() {
 		s.updateQueuedBytes()
-		s.charge.account.ReportNow() // so that it arrives before the session
+		s.charge.Account().ReportNow() // so that it arrives before the session
 	}
 	return nil
 }

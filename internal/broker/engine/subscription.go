@@ -284,7 +284,7 @@ func (s *Session) endSubscription(sub *Subscription) bool {
 	if sub.cursor() != nil {
 		s.listReaders()
 	}
-	s.releaseSubscription()
+	s.charge.AddSubscriptions(-1)
 	if sub.shared {
 		s.shares--
 	}
