@@ -3,6 +3,7 @@ package engine
 import (
 	"time"
 
+	"github.com/shoalmq/shoal/internal/broker/stall"
 	core "github.com/shoalmq/shoal/internal/state/session"
 )
 
@@ -15,29 +16,10 @@ import (
 // A member of a sticky group may return as a standby before its backlog was redelivered. The same
 // checks then give the rest of that backlog to the active member.
 
-const (
-	stallInterval = 250 * time.Millisecond
-	// stallChecks is the number of consecutive checks that must find no new acknowledgement.
-	stallChecks = 8
-	// recoveredRate is the number of acknowledgements per second with which a member takes part
-	// again although it has a backlog.
-	recoveredRate = 20
-	// The number of messages that one check redelivers doubles from the first to the last of these
-	// values. If the other members hang as well, they stall before they have got all.
-	firstRedelivery, maxRedelivery = 64, 8192
-)
-
-// stallWatch is the state of the checks for one session. It is guarded by the session's lock.
+// stallWatch has the checks for one connection. It is guarded by the session's lock.
 type stallWatch struct {
-	conn   *Conn
-	total  uint32 // of the acknowledgements at the last check
-	silent int    // consecutive checks at which total was the same
-	step   int    // how many messages the next check may redeliver
-	// last is the last entry when redelivers was set. A standby keeps later entries, since the
-	// active member could not take them.
-	last uint64
-	// redelivers is set if the last check has found a member that may get the backlog.
-	redelivers bool
+	stall.Watch
+	conn *Conn
 }
 
 // watchStall is called for a member of groups when it has been sent what it may get. The caller
@@ -47,15 +29,15 @@ func (s *Session) watchStall(c *Conn, now int64) {
 		s.setStalled(false)
 	}
 	if w := s.readExtras().stallWatch; s.queue.Blocked() && (w == nil || w.conn != c) {
-		w = &stallWatch{conn: c, step: firstRedelivery}
-		w.total, _ = s.queue.Acknowledgements(now)
+		total, _ := s.queue.Acknowledgements(now)
+		w = &stallWatch{stall.NewWatch(total), c}
 		s.ensureExtras().stallWatch = w
 		s.checkStallLater(w)
 	}
 }
 
 func (s *Session) checkStallLater(w *stallWatch) {
-	time.AfterFunc(stallInterval, func() {
+	time.AfterFunc(stall.Interval, func() {
 		evicted := s.b.watchEviction()
 		if reserved := s.checkStall(w); len(reserved) > 0 {
 			s.redeliver(reserved, evicted)
@@ -80,56 +62,37 @@ func (s *Session) checkStall(w *stallWatch) (reserved []core.Entry) {
 		return nil
 	}
 	s.checkStallLater(w)
-	if store := s.b.journalOf(s.clientID).KVWriter(); store != nil && store.Lags(stallInterval) {
+	if store := s.b.journalOf(s.clientID).KVWriter(); store != nil && store.Lags(stall.Interval) {
 		// The member may be waiting for the store, and every redelivery would add to its work.
 		return nil
 	}
 	total, rate := s.queue.Acknowledgements(s.b.Nano())
-	w.silent++
-	if total != w.total {
-		w.silent = 0
-		w.total = total
+	if was := s.stalled.Load(); w.Check(was, total, rate) != was {
+		s.setStalled(!was)
 	}
-	if stalled := s.stalled.Load(); !stalled && w.silent >= stallChecks {
-		s.setStalled(true)
-	} else if stalled && rate >= recoveredRate && w.silent == 0 {
-		s.setStalled(false)
-	}
-	reserved = s.reserveUnsent(w)
-	w.step = min(max(2*len(reserved), firstRedelivery), maxRedelivery)
-	return reserved
+	return w.Reserve(&s.queue, s.groupsToRelieve(), func(e *core.Entry) bool {
+		return IsRedeliverable(e) && !s.b.isKnownOnlyLocally(e)
+	})
 }
 
-// reserveUnsent reserves up to w.step messages that were never sent, of groups that have a member
-// which gets them instead. The caller holds s.mu.
-func (s *Session) reserveUnsent(w *stallWatch) []core.Entry {
-	if !w.redelivers {
-		w.last = s.queue.Last()
-	}
-	through := make(map[string]uint64) // the last entry to redeliver, by group
+// groupsToRelieve returns the groups in which another member gets the backlog of this one. The
+// caller holds s.mu.
+func (s *Session) groupsToRelieve() map[string]stall.Share {
+	groups := make(map[string]stall.Share)
 	for sub := range s.subs.All() {
 		switch {
 		case !sub.shared || sub.qos == 0:
 		case s.stalled.Load() && s.b.StrategyOf(sub.filter).Balances() &&
 			s.b.othersOnline(sub.filter):
-			through[sub.filter] = s.queue.Last()
+			groups[sub.filter] = stall.All
 		case s.b.IsStandby(sub.filter, s.clientID):
-			through[sub.filter] = w.last
+			groups[sub.filter] = stall.Earlier
 		}
 	}
-	w.redelivers = len(through) > 0 && s.mayRedeliver()
-	if !w.redelivers {
+	if len(groups) == 0 || !s.mayRedeliver() {
 		return nil
 	}
-	n := w.step
-	return s.queue.Reserve(func(e *core.Entry) bool {
-		if n == 0 || e.State != core.Queued || e.Seq > through[e.Share] || !IsRedeliverable(e) ||
-			s.b.isKnownOnlyLocally(e) {
-			return false
-		}
-		n--
-		return true
-	})
+	return groups
 }
 
 // setStalled records whether the session has stalled. The caller holds s.mu.

@@ -9,6 +9,7 @@ import (
 	"github.com/shoalmq/shoal/internal/broker/health"
 	"github.com/shoalmq/shoal/internal/broker/ownqueue"
 	"github.com/shoalmq/shoal/internal/broker/sharing"
+	"github.com/shoalmq/shoal/internal/broker/stall"
 	core "github.com/shoalmq/shoal/internal/state/session"
 	"github.com/shoalmq/shoal/packets"
 )
@@ -43,7 +44,7 @@ func (b *Broker) watchStickyMembers() {
 		return
 	}
 	var last map[stickyMember]silence
-	for syncx.Sleep(b.life, stallInterval) {
+	for syncx.Sleep(b.life, stall.Interval) {
 		silent := b.findSilentMembers(last)
 		for m, quiet := range silent {
 			if quiet.length >= quiet.timeout && b.hasStandby(m.group) &&
@@ -80,7 +81,7 @@ func (b *Broker) findSilentMembers(last map[stickyMember]silence) map[stickyMemb
 			if before, ok := last[m]; ok && before.total == now.total {
 				now.length = before.length
 				if !sub.s.mayWaitForStore() {
-					now.length += stallInterval
+					now.length += stall.Interval
 				}
 			}
 			silent[m] = now
@@ -119,7 +120,7 @@ func (s *Session) owesAcknowledgement(group string) (*Conn, silence) {
 // mayWaitForStore reports whether a slow store may hold back a PUBLISH or a PUBREL for the client.
 func (s *Session) mayWaitForStore() bool {
 	store := s.b.journalOf(s.clientID).KVWriter()
-	return store != nil && (store.Fails() || store.Lags(stallInterval))
+	return store != nil && (store.Fails() || store.Lags(stall.Interval))
 }
 
 // hasMessagesOf reports whether the queue has a message of a group. The caller holds s.mu.

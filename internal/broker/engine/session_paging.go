@@ -307,7 +307,7 @@ func (s *Session) pageIn(p *paging) (unlocked []func(), err error) {
 	}
 	page := s.pageOf(s.queue.Paged())
 	page.Limit = s.queue.PageSize(s.b.Nano())
-	if w := s.readExtras().stallWatch; s.stalled.Load() || w != nil && w.redelivers {
+	if w := s.readExtras().stallWatch; s.stalled.Load() || w != nil && w.Redelivers() {
 		page.Limit.Len = stalledPage
 	}
 	entries, through, err := s.readPage(s.b.life, page)
