@@ -208,7 +208,7 @@ func (s *Session) reportDenied(e *core.Entry) {
 // or an interceptor, behind retained messages, and for a slow client.
 
 func (s *Session) hasWaitingQoS0(c *Conn) bool {
-	return len(c.check.deferred.all()) > 0 || s.replays != nil || c.qos0 != nil
+	return len(c.check.deferred.All()) > 0 || s.replays != nil || !c.qos0.IsEmpty()
 }
 
 // dropWaitingQoS0 drops those for which isDenied returns true. The caller holds s.mu.
@@ -220,7 +220,9 @@ func (s *Session) dropWaitingQoS0(c *Conn, isDenied func(e *core.Entry) bool) {
 		s.reportDenied(e)
 		return true
 	}
-	c.check.dropDeferred(drop)
+	c.check.deferred.DropIf(drop)
 	s.replays.DropQoS0(drop)
-	c.dropQueuedQoS0(drop)
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.qos0.DropIf(drop)
 }

@@ -18,6 +18,7 @@ import (
 	"github.com/shoalmq/shoal/internal/base/outbox"
 	"github.com/shoalmq/shoal/internal/base/syncx"
 	"github.com/shoalmq/shoal/internal/broker/admission"
+	"github.com/shoalmq/shoal/internal/broker/qos0"
 	"github.com/shoalmq/shoal/internal/broker/rights"
 	"github.com/shoalmq/shoal/internal/broker/tenancy"
 	"github.com/shoalmq/shoal/internal/state/dedup"
@@ -101,13 +102,12 @@ type Conn struct {
 	acks    ackQueue                 // acknowledgements that are not sent yet, oldest first
 	pubRels lazyList[*PendingPubRel] // PUBRELs that are not sent yet
 	writes  recentWrite
-	qos0    *qos0Queue // nil while no message of QoS 0 waits; see conn_qos0.go
+	qos0    qos0.Queue // changes with the session's lock held too
 	burst   int        // bytes by which the outbox may exceed QoS0Bytes; see hasRoomForQoS0
-	// outboxShare is how much the link carries in a moment; 0 until a write has had to wait.
-	outboxShare int32
-	broken      bool // nothing can be written any more
-	writing     bool // a goroutine is writing, and also writes what is appended meanwhile
-	dirty       bool // a goroutine is going to call Flush
+	link    qos0.Link
+	broken  bool // nothing can be written any more
+	writing bool // a goroutine is writing, and also writes what is appended meanwhile
+	dirty   bool // a goroutine is going to call Flush
 	// the session has more messages than fit into the outbox; call sendQueued when it is empty
 	stalled bool
 	// hasStopped is set when the connection no longer uses the session.

@@ -194,7 +194,7 @@ func (c *Conn) startWriter(batch *outbox.Batch) {
 // write writes batch and everything that is appended meanwhile. It waits for the client.
 func (c *Conn) write(batch *outbox.Batch) {
 	c.mu.Lock()
-	c.outboxShare = max(c.outboxShare, minOutboxShare)
+	c.link.Waits()
 	c.mu.Unlock()
 	for {
 		began := time.Now()
@@ -207,7 +207,7 @@ func (c *Conn) write(batch *outbox.Batch) {
 			return
 		}
 		c.mu.Lock()
-		c.measureLink(int(batch.Traffic.Bytes), time.Since(began))
+		c.link.Wrote(int(batch.Traffic.Bytes), time.Since(began))
 		c.mu.Unlock()
 		batch.Release()
 		c.sendQueuedIfStalled()

@@ -7,6 +7,7 @@ import (
 	"github.com/shoalmq/shoal/internal/base/metrics"
 	"github.com/shoalmq/shoal/internal/base/syncx"
 	"github.com/shoalmq/shoal/internal/broker/checks"
+	"github.com/shoalmq/shoal/internal/broker/qos0"
 	core "github.com/shoalmq/shoal/internal/state/session"
 )
 
@@ -31,21 +32,7 @@ type deliveryCheck struct {
 	// checking and intercepting are set while a goroutine checks the authorization or calls
 	// interceptors.
 	checking, intercepting bool
-	deferred               *deferredQoS0 // nil until a message has waited
-}
-
-// deferredQoS0 has the waiting messages of QoS 0, numbered by Entry.Seq. bytes is their cost.
-type deferredQoS0 struct {
-	entries []core.Entry
-	seq     uint64
-	bytes   int
-}
-
-func (d *deferredQoS0) all() []core.Entry {
-	if d == nil {
-		return nil
-	}
-	return d.entries
+	deferred               qos0.Deferred
 }
 
 const (
@@ -58,27 +45,20 @@ const (
 // sendsAtOnce reports whether a message of QoS 0 can be sent without any check. The caller holds
 // the session's lock.
 func (c *Conn) sendsAtOnce(now int64) bool {
-	return c.b.hooks.InterceptDeliver == nil && len(c.check.deferred.all()) == 0 &&
+	return c.b.hooks.InterceptDeliver == nil && len(c.check.deferred.All()) == 0 &&
 		c.isAuthorized(now)
 }
 
 // deferQoS0 keeps a message of QoS 0 until it may be sent. It returns false if too many are
 // waiting. The caller holds the session's lock.
 func (c *Conn) deferQoS0(e core.Entry, now int64) bool {
-	if c.check.deferred == nil {
-		c.check.deferred = new(deferredQoS0)
-	}
-	d := c.check.deferred
 	c.mu.Lock()
-	full := !c.hasRoomForQoS0(c.unsentBytes() + d.bytes)
+	full := !c.hasRoomForQoS0(c.unsentBytes() + c.check.deferred.Bytes())
 	c.mu.Unlock()
 	if full {
 		return false
 	}
-	d.seq++
-	e.Seq = d.seq
-	d.entries = append(d.entries, e)
-	d.bytes += e.Msg.Cost()
+	c.check.deferred.Push(e)
 	if c.isAuthorized(now) {
 		c.s.interceptLater(c)
 	} else {
@@ -87,28 +67,10 @@ func (c *Conn) deferQoS0(e core.Entry, now int64) bool {
 	return true
 }
 
-// dropDeferred removes the waiting messages of QoS 0 for which drop returns true.
-func (check *deliveryCheck) dropDeferred(drop func(e *core.Entry) bool) {
-	d := check.deferred
-	if d == nil {
-		return
-	}
-	stay := d.entries[:0]
-	for i := range d.entries {
-		if e := &d.entries[i]; drop(e) {
-			d.bytes -= e.Msg.Cost()
-		} else {
-			stay = append(stay, *e)
-		}
-	}
-	clear(d.entries[len(stay):])
-	d.entries = stay
-}
-
 // interceptLater starts a goroutine that calls the interceptors for the waiting messages. The
 // caller holds s.mu.
 func (s *Session) interceptLater(c *Conn) {
-	if !c.check.intercepting && (s.queue.NeedsIntercept() || len(c.check.deferred.all()) > 0) {
+	if !c.check.intercepting && (s.queue.NeedsIntercept() || len(c.check.deferred.All()) > 0) {
 		c.check.intercepting = true
 		c.b.wg.Go(c.runInterceptors)
 	}
@@ -162,7 +124,7 @@ func (c *Conn) nextToIntercept(list []core.Entry) (_ []core.Entry, n int) {
 	writes := !c.broken
 	c.mu.Unlock()
 	if writes && s.serves(c) && c.isAuthorized(s.b.Nano()) {
-		deferred := check.deferred.all()
+		deferred := check.deferred.All()
 		n = min(len(deferred), maxIntercepted)
 		list = append(list, deferred[:n]...)
 		list = s.queue.AppendToIntercept(list, maxIntercepted-len(list))
@@ -188,26 +150,13 @@ func (c *Conn) sendIntercepted(list []core.Entry, deferred int, allowed []bool) 
 		case i >= deferred:
 			s.queue.Intercepted(e.Seq, allowed[i])
 		case !allowed[i]:
-			c.takeDeferred(e.Seq)
+			c.check.deferred.Take(e.Seq)
 		case !current: // it is checked again after the authorization check
-		case c.takeDeferred(e.Seq):
+		case c.check.deferred.Take(e.Seq): // otherwise the client has lost the right to it
 			s.sendQoS0(c, e, now)
 		}
 	}
 	s.sendQueued(now)
-}
-
-// takeDeferred removes a waiting message of QoS 0. It returns false if the message has been removed
-// already, because the client has lost the right to it.
-func (c *Conn) takeDeferred(seq uint64) bool {
-	d := c.check.deferred
-	if len(d.all()) == 0 || d.entries[0].Seq != seq {
-		return false
-	}
-	d.bytes -= d.entries[0].Msg.Cost()
-	d.entries[0] = core.Entry{}
-	d.entries = d.entries[1:]
-	return true
 }
 
 // sendQoS0 puts a message that the client may get into the outbox. The caller holds the session's

@@ -65,8 +65,7 @@ func (s *Session) Outlook(topic string, size int, qos, subscribed packets.QoS, i
 	if c := s.conn; c != nil {
 		o.WindowFull = s.queue.InFlight() > 0 && !s.queue.HasRoom(b.Nano())
 		c.mu.Lock()
-		o.OutboxFull = c.unsentBytes() >= s.limits.QoS0Bytes ||
-			c.qos0 != nil && c.qos0.overloaded
+		o.OutboxFull = c.unsentBytes() >= s.limits.QoS0Bytes || c.qos0.IsOverloaded()
 		c.mu.Unlock()
 	}
 	limit := s.queueLimit()

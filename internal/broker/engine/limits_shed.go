@@ -128,16 +128,9 @@ func (all *holdings) addConn(h *holder, c *Conn) {
 	defer c.mu.Unlock()
 	h.buffers = int64(c.out.Len()) + int64(c.buffered.Load()) + int64(h.s.replays.Held())
 	all.buffers += h.buffers
-	if c.qos0 == nil {
-		return
-	}
-	for _, it := range c.qos0.items {
-		h.qos0 += int64(cap(it.frames))
-		all.unpaged += int64(cap(it.frames))
-		if it.entry != nil {
-			h.qos0 += all.count(&all.unpaged, it.entry.Msg)
-		}
-	}
+	frames := c.qos0.Memory(func(m *core.Message) { h.qos0 += all.count(&all.unpaged, m) })
+	h.qos0 += frames
+	all.unpaged += frames
 }
 
 // level returns the size from which a holder pays. It is as far below the largest one as the
@@ -260,10 +253,7 @@ func (h holder) dropPart(part float64) {
 	defer s.mu.Unlock()
 	if c := s.conn; c != nil {
 		c.mu.Lock()
-		if q := c.qos0; q != nil {
-			last := int(part * float64(len(q.items)-1))
-			s.dropStaleQoS0(c, q.items[last].at+1)
-		}
+		c.qos0.DropPart(part, s.dropSlow)
 		c.mu.Unlock()
 	}
 	if h.pages || s.isProtected() || !s.mayDrop() {

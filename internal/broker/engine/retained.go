@@ -313,7 +313,7 @@ func (s *Session) sendReplay(batch *Batch, e *core.Entry) replayResult {
 	case s.b.cfg.Compatibility.QueueQoS0 && s.queue.Unsent() != 0:
 		return replayWaits // the queue may have older messages of its topic with QoS 0
 	case !c.sendsAtOnce(batch.nano):
-		if len(c.check.deferred.all()) >= replays.Ahead || !c.deferQoS0(*e, batch.nano) {
+		if len(c.check.deferred.All()) >= replays.Ahead || !c.deferQoS0(*e, batch.nano) {
 			return replayWaits
 		}
 	default:
