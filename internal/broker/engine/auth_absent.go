@@ -30,7 +30,7 @@ import (
 // outdated rights of its sessions checked, for which they need not take it. A session takes its
 // broadcasts only if that check would otherwise change an earlier decision, or if one is denied.
 // Nothing else stores these decisions. So a broadcast that is left after a restart or a failover
-// counts as an older message, for which only a stored suspension matters. auth_pass.go lets the
+// counts as an older message, for which only a stored suspension matters. A checks.Pass lets the
 // checks come before the next change of rights.
 //
 // None of this is needed to keep a message from a client that may not read it; see auth_gate.go.
