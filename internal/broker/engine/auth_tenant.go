@@ -128,11 +128,7 @@ func (b *Broker) expectRetained(p *packets.Publish) {
 type tenantConn Conn
 
 func (c *tenantConn) Traffic() tenancy.Traffic {
-	in, out := &c.traffic.in, &c.traffic.out
-	return tenancy.Traffic{
-		MessagesReceived: in.publishes.Load(), MessagesSent: out.publishes.Load(),
-		BytesReceived: in.bytes.Load(), BytesSent: out.bytes.Load(),
-	}
+	return tenancy.Traffic(c.traffic.Counts())
 }
 
 func (c *tenantConn) Close(why *errs.Error) {

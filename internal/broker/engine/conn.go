@@ -21,6 +21,7 @@ import (
 	"github.com/shoalmq/shoal/internal/broker/qos0"
 	"github.com/shoalmq/shoal/internal/broker/rights"
 	"github.com/shoalmq/shoal/internal/broker/tenancy"
+	"github.com/shoalmq/shoal/internal/broker/view"
 	"github.com/shoalmq/shoal/internal/state/dedup"
 	core "github.com/shoalmq/shoal/internal/state/session"
 	"github.com/shoalmq/shoal/internal/transport/wire"
@@ -82,7 +83,7 @@ type Conn struct {
 	who     atomic.Pointer[identity] // principal and clientID for other goroutines
 	check   deliveryCheck
 	timing  timing
-	traffic connTraffic
+	traffic view.Traffic
 
 	closing atomic.Pointer[closeReason] // set by kick
 	waiters atomic.Pointer[waiters]     // nil until somebody waits
@@ -408,7 +409,7 @@ func (c *Conn) awaitRoom() {
 // countReceived counts the bytes and packets that were read since the last call.
 func (c *Conn) countReceived() {
 	c.b.counters.In.Add(&c.rd.Traffic)
-	c.traffic.received(&c.rd.Traffic, c.started.Add(c.lastRead))
+	c.traffic.Received(&c.rd.Traffic, c.started.Add(c.lastRead))
 	c.rd.Traffic = outbox.Traffic{}
 }
 

@@ -204,7 +204,7 @@ func (d *directSend) try() (room <-chan struct{}, asked questions, err error) {
 func (s *Session) checkDirect(e *core.Entry) error {
 	topic := e.Msg.TopicName
 	tenant, _ := tenancy.Split(s.clientID)
-	prefix := cmp.Or(s.connFacts().mount, tenancy.Prefix(tenant))
+	prefix := cmp.Or(s.connFacts().Mount, tenancy.Prefix(tenant))
 	switch {
 	case !s.isValid():
 		return ErrSessionBusy

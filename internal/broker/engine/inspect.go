@@ -1,22 +1,17 @@
 package engine
 
 import (
-	"bytes"
-	"cmp"
 	"context"
 	"crypto/tls"
 	"math"
 	"net"
 	"net/netip"
 	"slices"
-	"sync/atomic"
 	"time"
 
 	"github.com/shoalmq/shoal/internal/base/ipnet"
-	"github.com/shoalmq/shoal/internal/base/outbox"
 	"github.com/shoalmq/shoal/internal/broker/view"
 	core "github.com/shoalmq/shoal/internal/state/session"
-	"github.com/shoalmq/shoal/packets"
 )
 
 // This file describes sessions for package inspect. Each description holds the session's lock for a
@@ -41,71 +36,34 @@ func (b *Broker) FiltersFrom(first string, fn func(filter string, count int) boo
 	}
 }
 
-// connTraffic counts the packets of one connection.
-type connTraffic struct {
-	in, out  packetCounts
-	lastRead atomic.Int64 // Unix nanoseconds
-}
-
-// packetCounts has one writer at a time.
-type packetCounts struct{ packets, bytes, publishes atomic.Uint64 }
-
-func (p *packetCounts) add(t *outbox.Traffic) {
-	p.packets.Add(uint64(t.Packets))
-	p.bytes.Add(uint64(t.Bytes))
-	if t.PublishPackets > 0 {
-		p.publishes.Add(uint64(t.PublishPackets))
-	}
-}
-
-// received counts the packets that the connection's goroutine has read at a time.
-func (t *connTraffic) received(read *outbox.Traffic, at time.Time) {
-	if read.Packets > 0 {
-		t.in.add(read)
-		t.lastRead.Store(at.UnixNano())
-	}
-}
-
-// connFacts is what a session tells about its present connection, and remembers of its last one.
-type connFacts struct {
-	user, listener, mount                        string
-	remote                                       net.Addr
-	started                                      int64 // Unix nanoseconds
-	bytesIn, bytesOut, publishesIn, publishesOut uint64
-	endedBecause                                 string
-
-	principal *Principal // nil unless there is an Authorizer; set when the connection has ended
+// endedConn is what a session remembers of its last connection.
+type endedConn struct {
+	view.ConnFacts
+	principal *Principal // nil unless there is an Authorizer
 	// findAs is the storedName of a findable principal. It replaces the principal when the session
 	// falls asleep.
-	findAs     *string
-	keepAlive  uint16
-	version    packets.Version
-	cleanStart bool
+	findAs *string
 }
 
 // facts may be called on any goroutine after the connection was attached to its session.
-func (c *Conn) facts() connFacts {
-	t := &c.traffic
-	return connFacts{
-		user: c.who.Load().principal.Name, listener: *c.listener,
-		mount: c.mount, remote: c.remote,
-		started: c.started.UnixNano(), version: c.version, cleanStart: c.cleanStart,
-		keepAlive: uint16(c.keepAlive * 2 / 3 / time.Second),
-		bytesIn:   t.in.bytes.Load(), bytesOut: t.out.bytes.Load(),
-		publishesIn: t.in.publishes.Load(), publishesOut: t.out.publishes.Load(),
+func (c *Conn) facts() view.ConnFacts {
+	return view.ConnFacts{
+		User: c.who.Load().principal.Name, Listener: *c.listener, Mount: c.mount, Remote: c.remote,
+		Started: c.started.UnixNano(), Version: c.version, CleanStart: c.cleanStart,
+		KeepAlive: uint16(c.keepAlive * 2 / 3 / time.Second), Counts: c.traffic.Counts(),
 	}
 }
 
 // connFacts describes the present or the last connection. Without one, it has only the user, if
 // that is known. The caller holds s.mu.
-func (s *Session) connFacts() connFacts {
+func (s *Session) connFacts() view.ConnFacts {
 	switch {
 	case s.conn != nil:
 		return s.conn.facts()
 	case s.lastConn != nil:
-		return *s.lastConn
+		return s.lastConn.ConnFacts
 	}
-	return connFacts{user: storedPrincipal(s.creator.get().Name).Name}
+	return view.ConnFacts{User: storedPrincipal(s.creator.get().Name).Name}
 }
 
 // state returns view.Connected or view.Disconnected.
@@ -135,28 +93,16 @@ func (s *Session) summary() (view.Client, net.Addr) {
 	f := s.connFacts()
 	inFlight := s.queue.InFlight()
 	missed := s.missedSize()
-	c := view.Client{
-		ClientID: s.clientID, Node: s.b.NodeName(), State: s.state(), User: f.user,
-		Program: isReserved(s.clientID), Listener: f.listener, Version: f.version,
-		CleanStart: f.cleanStart, KeepAlive: f.keepAlive, ConnectedAt: timeOf(f.started),
-		BytesReceived: f.bytesIn, BytesSent: f.bytesOut,
-		MessagesReceived: f.publishesIn, MessagesSent: f.publishesOut,
-		SessionExpiryInterval: s.expiry, Subscriptions: s.subs.Len(),
-		Queued: s.queue.Len() - inFlight + missed.Len, InFlight: inFlight,
-		QueuedBytes: s.queue.Bytes() + missed.Bytes, Dropped: s.history.Load().TotalDropped(),
-	}
+	c := f.Client()
+	c.ClientID, c.Node, c.State = s.clientID, s.b.NodeName(), s.state()
+	c.Program, c.SessionExpiryInterval = isReserved(s.clientID), s.expiry
+	c.Subscriptions, c.Dropped = s.subs.Len(), s.history.Load().TotalDropped()
+	c.Queued, c.InFlight = s.queue.Len()-inFlight+missed.Len, inFlight
+	c.QueuedBytes = s.queue.Bytes() + missed.Bytes
 	if s.conn == nil {
 		c.DisconnectedAt = s.b.clock.Show(s.disconnectedAt)
 	}
-	return c, f.remote
-}
-
-// timeOf converts Unix nanoseconds, of which 0 means none.
-func timeOf(nano int64) time.Time {
-	if nano == 0 {
-		return time.Time{}
-	}
-	return time.Unix(0, nano)
+	return c, f.Remote
 }
 
 // Detail describes the session, except for its subscriptions. payloads includes that of the will.
@@ -175,7 +121,7 @@ func (s *Session) Detail(payloads bool) view.ClientDetail {
 	if s.conn != nil {
 		d.Connection = s.conn.describe()
 	} else {
-		d.DisconnectReason = s.connFacts().endedBecause
+		d.DisconnectReason = s.connFacts().EndedBecause
 		if s.expiry != NeverExpires {
 			d.ExpiresAt = d.DisconnectedAt.Add(time.Duration(s.expiry) * time.Second)
 		}
@@ -195,15 +141,14 @@ func (s *Session) Detail(payloads bool) view.ClientDetail {
 // oldestAge returns how long the oldest message has waited. The caller holds s.mu.
 func (s *Session) oldestAge() (age time.Duration) {
 	if paged := s.queue.Paged(); paged != nil {
-		arrived := cmp.Or(paged.ArrivedAt, s.created+s.b.clock.Correction())
-		age = max(0, time.Duration(s.b.clock.Wall()-arrived))
+		age, _ = view.Age(paged.ArrivedAt, &s.b.clock, s.created)
 	}
 	s.queue.EntriesAfter(0, func(e *core.Entry) bool {
-		age = max(age, s.describeEntry(e, false).Age)
+		age = max(age, view.OfEntry(e, &s.b.clock, s.created, false).Age)
 		return false
 	})
 	if missed := s.waitingInList(); len(missed) > 0 {
-		age = max(age, s.describeEntry(&missed[0], false).Age)
+		age = max(age, view.OfEntry(&missed[0], &s.b.clock, s.created, false).Age)
 	}
 	return age
 }
@@ -211,15 +156,9 @@ func (s *Session) oldestAge() (age time.Duration) {
 // describe is called with the session's lock held.
 func (c *Conn) describe() *view.Connection {
 	conn := c.s.queue.Conn()
-	d := &view.Connection{
-		MountPoint: c.mount, ReceiveMaximum: int(conn.ReceiveMaximum),
-		MaximumPacketSize: conn.MaximumPacketSize, LastReceivedAt: c.started.Round(0),
-		PacketsReceived: c.traffic.in.packets.Load(), PacketsSent: c.traffic.out.packets.Load(),
-		TLS: c.isTLS,
-	}
-	if at := c.traffic.lastRead.Load(); at > c.started.UnixNano() {
-		d.LastReceivedAt = timeOf(at)
-	}
+	d := c.traffic.Connection(c.started)
+	d.TLS, d.MountPoint = c.isTLS, c.mount
+	d.ReceiveMaximum, d.MaximumPacketSize = int(conn.ReceiveMaximum), conn.MaximumPacketSize
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	d.OutboxBytes = c.unsentBytes()
@@ -262,62 +201,19 @@ func (w *Will) describe(payloads bool) (*view.MessageInfo, time.Duration) {
 		return nil, 0
 	}
 	m := &w.message
-	return new(w.b.describeMessage(&core.Message{
+	return new(view.OfMessage(&core.Message{
 		TopicName: m.TopicName, Payload: m.Payload, QoS: m.QoS, Retain: m.Retain,
 		Publisher: w.client.ClientID, Properties: core.ForwardedProperties(&m.Properties),
-	}, payloads)), w.delay
-}
-
-// maxDescribedPayload is the most bytes of a payload in a description.
-const maxDescribedPayload = 64 << 10
-
-// describeMessage describes a message, except for its age.
-func (b *Broker) describeMessage(m *core.Message, payloads bool) view.MessageInfo {
-	info := view.MessageInfo{
-		TopicName: m.TopicName, QoS: m.QoS, Retain: m.Retain, Publisher: m.Publisher,
-		Size: len(m.Payload), ExpiresAt: b.clock.Show(m.Expires),
-	}
-	if payloads {
-		info.Payload = bytes.Clone(m.Payload[:min(len(m.Payload), maxDescribedPayload)])
-		if m.Properties != nil {
-			info.Properties = core.ForwardedProperties(m.Properties)
-		}
-	}
-	return info
+	}, &w.b.clock, payloads)), w.delay
 }
 
 // DescribeRetained describes a retained message.
 func (b *Broker) DescribeRetained(m *core.Message, payloads bool) view.MessageInfo {
-	info := b.describeMessage(m, payloads)
-	if m.IsTimed() {
-		info.Age = max(0, time.Duration(b.clock.Wall()-m.ArrivedAt()))
-		return info
-	}
-	// Another message has no time of its own if it was restored, from a store or from the log.
-	at := int64(m.Retained)
 	since := b.began.UnixNano()
 	if b.cluster != nil {
 		since = b.cluster.seen.JoinedAt()
 	}
-	info.Age = max(0, time.Duration(b.Nano()-max(at, since)))
-	info.AgeIsMinimum = at < since
-	return info
-}
-
-// describeEntry is called with s.mu held.
-func (s *Session) describeEntry(e *core.Entry, payloads bool) view.QueuedMessage {
-	m := view.QueuedMessage{
-		MessageInfo: s.b.describeMessage(e.Msg, payloads), InFlight: e.State != core.Queued,
-		PacketID: e.PacketID, Group: e.Share,
-	}
-	m.QoS, m.Retain = e.QoS, e.Retain
-	at := e.Msg.ArrivedAt()
-	m.AgeIsMinimum = at == 0
-	if m.AgeIsMinimum {
-		at = s.created + s.b.clock.Correction()
-	}
-	m.Age = max(0, time.Duration(s.b.clock.Wall()-at))
-	return m
+	return view.OfRetained(m, &b.clock, since, payloads)
 }
 
 // MessagesAfter calls fn for the messages of the session whose numbers are greater than seq, in
@@ -329,7 +225,7 @@ func (s *Session) MessagesAfter(ctx context.Context, seq uint64, payloads bool,
 	wantsMore := true
 	give := func(e *core.Entry) bool {
 		seq = e.Seq
-		wantsMore = fn(e.Seq, s.describeEntry(e, payloads))
+		wantsMore = fn(e.Seq, view.OfEntry(e, &s.b.clock, s.created, payloads))
 		return wantsMore
 	}
 	if err := s.eachEntryAfter(ctx, seq, give); err != nil || !wantsMore {

@@ -62,8 +62,8 @@ func (c *Conn) recordEnd(end *connEnd) {
 		return
 	}
 	s := c.s
-	f := c.facts()
-	f.endedBecause = end.String()
+	f := endedConn{ConnFacts: c.facts()}
+	f.EndedBecause = end.String()
 	if c.b.hasAuthorizer() {
 		f.principal = c.who.Load().principal
 	}
@@ -95,7 +95,7 @@ func (s *Session) leaveHistory(moved bool) (remember func()) {
 	case !moved:
 		h.End = &view.End{
 			At: s.b.clock.Show(s.b.Nano()), Cause: view.EndedReplaced,
-			DisconnectReason: s.connFacts().endedBecause, Refused: s.refusals(),
+			DisconnectReason: s.connFacts().EndedBecause, Refused: s.refusals(),
 		}
 		h.End.Client, remote = s.summary()
 		switch {

@@ -60,7 +60,7 @@ func (s *Session) Outlook(topic string, size int, qos, subscribed packets.QoS, i
 	conn := s.queue.Conn()
 	p := packets.Publish{TopicName: strings.TrimPrefix(topic, conn.Mount), QoS: o.QoS, PacketID: 1}
 	p.Properties.SubscriptionIdentifiers = ids
-	o.Size = sizeWithPayload(&p, conn.Version, size)
+	o.Size = view.PublishSize(&p, conn.Version, size)
 	o.MaxSize = conn.MaximumPacketSize
 	if c := s.conn; c != nil {
 		o.WindowFull = s.queue.InFlight() > 0 && !s.queue.HasRoom(b.Nano())
@@ -92,22 +92,6 @@ func (s *Session) Outlook(topic string, size int, qos, subscribed packets.QoS, i
 		b.isBacklogFull()
 	o.StoreFails = s.isPersistent() && b.isStoreFailing(s.clientID)
 	return o
-}
-
-// sizeWithPayload returns the size that p would have with a payload of n bytes.
-func sizeWithPayload(p *packets.Publish, v packets.Version, n int) int {
-	lengthBytes := func(remaining int) (count int) {
-		for count = 1; remaining >= 1<<(7*count) && count < 4; {
-			count++
-		}
-		return count
-	}
-	empty := p.Size(max(v, packets.V311))
-	remaining := empty - 2
-	for 1+lengthBytes(remaining)+remaining > empty {
-		remaining--
-	}
-	return 1 + lengthBytes(remaining+n) + remaining + n
 }
 
 // AccessAnswer is the answer to a question for the Authorizer.
@@ -165,8 +149,8 @@ func (s *Session) ask(ctx context.Context, r *AccessRequest) AccessAnswer {
 	switch {
 	case isReserved(s.clientID):
 		return AccessAnswer{Asked: true}
-	case !strings.HasPrefix(s.b.topicsRead(r.Topic), f.mount):
-		return AccessAnswer{Asked: true, Err: outsideMountError(f.mount)}
+	case !strings.HasPrefix(s.b.topicsRead(r.Topic), f.Mount):
+		return AccessAnswer{Asked: true, Err: outsideMountError(f.Mount)}
 	case isReserved(r.Topic), isForeign(r.Topic, s.clientID),
 		r.Action == ActionPublish && isSys(r.Topic):
 		return AccessAnswer{Asked: true, Err: errTopicOfServer}
@@ -185,7 +169,7 @@ func (s *Session) ask(ctx context.Context, r *AccessRequest) AccessAnswer {
 			return AccessAnswer{Asked: true, Err: s.authorizeFor(ctx, found, r)}
 		}
 	}
-	err := s.authorizeFor(ctx, &Principal{Name: f.user, Realm: realm}, r)
+	err := s.authorizeFor(ctx, &Principal{Name: f.User, Realm: realm}, r)
 	return AccessAnswer{Asked: err == nil, Err: err}
 }
 
@@ -291,5 +275,5 @@ func (b *Broker) PublishLimits(p *packets.Publish, n int) (size, most int, err e
 	case len(p.TopicName) > l.TopicLength || strings.Count(p.TopicName, "/") >= l.TopicLevels:
 		err = errTopicTooLong
 	}
-	return sizeWithPayload(p, packets.V311, n), int(l.MaximumPacketSize), err
+	return view.PublishSize(p, packets.V311, n), int(l.MaximumPacketSize), err
 }

@@ -97,7 +97,7 @@ type Session struct {
 	servedEpoch    uint64
 	disconnectedAt int64      // in Unix nanoseconds; 0 if no client has left it yet
 	oldConn        *Conn      // the previous connection, until it has stopped
-	lastConn       *connFacts // nil until a connection to this node has ended
+	lastConn       *endedConn // nil until a connection to this node has ended
 	// lastTransferred is the number of the last entry that came with the session from its previous
 	// owner node, and that all nodes know.
 	lastTransferred uint64

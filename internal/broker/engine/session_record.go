@@ -71,8 +71,8 @@ func (s *Session) takeReferences(queue *core.Idle) references {
 		extras: s.extras, conn: queue.Conn,
 	}
 	if f := s.lastConn; f != nil {
-		if _, isTCP := f.remote.(*net.TCPAddr); !isTCP {
-			refs.remote = f.remote
+		if _, isTCP := f.Remote.(*net.TCPAddr); !isTCP {
+			refs.remote = f.Remote
 		}
 	}
 	s.restrictions, s.extras = nil, nil
@@ -99,7 +99,7 @@ func (refs *references) describe(s *Session) {
 		s.lastConn.principal = refs.principal
 	}
 	if refs.remote != nil {
-		s.lastConn.remote = refs.remote
+		s.lastConn.Remote = refs.remote
 	}
 }
 
@@ -229,22 +229,9 @@ func (p *paging) code(c *codec.Coder) {
 	}
 }
 
-func (f *connFacts) code(c *codec.Coder) {
-	c.Strings(&f.user, &f.listener, &f.mount, &f.endedBecause)
-	codec.Numbers(c, &f.bytesIn, &f.bytesOut, &f.publishesIn, &f.publishesOut)
-	codec.Numbers(c, &f.started)
-	codec.Numbers(c, &f.keepAlive)
-	codec.Numbers(c, &f.version)
-	c.Flags(&f.cleanStart)
+func (f *endedConn) code(c *codec.Coder) {
+	f.Code(c)
 	if codec.Pointer(c, &f.findAs) {
 		c.Strings(f.findAs)
 	}
-	tcp, _ := f.remote.(*net.TCPAddr)
-	if !codec.Pointer(c, &tcp) {
-		return
-	}
-	c.Strings(&tcp.Zone)
-	codec.Numbers(c, &tcp.Port)
-	codec.List(c, (*[]byte)(&tcp.IP))
-	f.remote = tcp
 }

@@ -35,9 +35,13 @@ func TestSessionWakesAsItFellAsleep(t *testing.T) {
 				LastPaged: 13, InDoubt: 14, GroupInDoubt: 15, Newer: 16, Older: 17, Since: -18,
 			},
 		}
-		s.lastConn = &connFacts{
-			"user", "listener", "mount", remote, 19, 20, 21, 22, 23, "why", &Principal{Name: "p"}, new("q"),
-			24, packets.V5, true,
+		s.lastConn = &endedConn{
+			view.ConnFacts{
+				User: "user", Listener: "listener", Mount: "mount", Remote: remote, Started: 19,
+				Counts:       view.Counts{MessagesReceived: 20, MessagesSent: 21, BytesReceived: 22, BytesSent: 23},
+				EndedBecause: "why", KeepAlive: 24, Version: packets.V5, CleanStart: true,
+			},
+			&Principal{Name: "p"}, new("q"),
 		}
 		s.failovers = reroute.HistoryOf(&fsm.Placement{FailoverIndex: 31, EarlierFailovers: []uint64{32, 33}})
 		s.rightsStamp = 34
@@ -90,7 +94,7 @@ func TestSessionWakesAsItFellAsleep(t *testing.T) {
 		formattest.Full(t, s.paging, "paging.evicting", "paging.read", "paging.wake", "paging.first",
 			"paging.sweeps", "paging.unstored", "paging.copies", "paging.wills")
 		s.lastConn.principal = nil
-		formattest.Full(t, s.lastConn, "connFacts.principal")
+		formattest.Full(t, s.lastConn, "endedConn.principal")
 	}
 }
 

@@ -47,7 +47,7 @@ func (c *Conn) tracePacket(h packets.FixedHeader, body []byte) {
 
 // sending counts and traces the packets that are about to be written. The caller holds c.mu.
 func (c *Conn) sending(batch *outbox.Batch) {
-	c.traffic.out.add(&batch.Traffic)
+	c.traffic.Sent(&batch.Traffic)
 	if c.b.tracer.On() {
 		c.b.tracer.PacketsOut(c.traced(), batch.Bytes)
 	}

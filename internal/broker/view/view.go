@@ -1,6 +1,6 @@
-// Package view has the descriptions of sessions and messages that the engine makes for package
-// inspect. They are plain values, which share no memory that the engine changes. Package shoal
-// documents their fields.
+// Package view has the descriptions of sessions and messages that the engine gives to package
+// inspect, and makes those of messages and connections. They are plain values, which share no
+// memory that the engine changes. Package shoal documents their fields.
 //
 // The nodes send them to each other as JSON, so the names of the fields are part of the format.
 package view
