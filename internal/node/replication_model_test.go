@@ -115,7 +115,7 @@ func (m *logModel) acknowledge() {
 
 func (m *logModel) reserve() {
 	for _, e := range m.s.Queue().Reserve(func(e *core.Entry) bool {
-		return e.Share != "" && engine.IsRedeliverable(e)
+		return e.Share != "" && e.IsRedeliverable()
 	}) {
 		m.reserved = append(m.reserved, e.Seq)
 	}

@@ -168,7 +168,7 @@ func (g *gate) redeliverDenied() {
 // goesToGroup reports whether another member gets an entry that this client may not read. The
 // caller holds s.mu.
 func (s *Session) goesToGroup(e *core.Entry) bool {
-	return e.Share != "" && IsRedeliverable(e) && s.mayRedeliver()
+	return e.Share != "" && e.IsRedeliverable() && s.mayRedeliver()
 }
 
 // isForOtherMembers reports whether an entry is a message of a shared group that this member may

@@ -10,13 +10,10 @@ import (
 
 	"github.com/shoalmq/shoal/internal/base/ack"
 	"github.com/shoalmq/shoal/internal/base/codec"
-	"github.com/shoalmq/shoal/internal/base/errs"
-	"github.com/shoalmq/shoal/internal/broker/admission"
 	"github.com/shoalmq/shoal/internal/broker/sweeps"
-	"github.com/shoalmq/shoal/internal/state/cursor"
 	"github.com/shoalmq/shoal/internal/state/fsm"
-	"github.com/shoalmq/shoal/internal/state/record"
 	core "github.com/shoalmq/shoal/internal/state/session"
+	"github.com/shoalmq/shoal/internal/state/sessioncopy"
 	"github.com/shoalmq/shoal/internal/store/spool"
 	"github.com/shoalmq/shoal/packets"
 	"github.com/shoalmq/shoal/topics"
@@ -24,38 +21,6 @@ import (
 
 // This file has the steps of a backup and of a restore that read or change the broker. Package
 // backup describes their order.
-
-// SessionCopy is a session at one moment, without anything that is valid only in its cluster. It
-// shares the messages with the session.
-type SessionCopy struct {
-	ClientID string
-	// Expiry is the Session Expiry Interval. If it is 0, the session ends with its connection or
-	// has ended, and the copy has only the messages that other members of its groups can get.
-	Expiry         uint32
-	DisconnectedAt int64 // in Unix seconds; 0 while the client is connected
-	Creator        fsm.Creator
-	Subscriptions  []SubscriptionCopy
-	Entries        []core.Entry
-	Last           uint64   // the number of the last entry that the session has had
-	Received       []uint16 // the packet identifiers of the client's open QoS 2 exchanges
-	// More is set if Entries end before the paged ones. CopyMore returns those after the number
-	// After.
-	More  bool
-	After uint64
-	// held are the entries after that number which waited behind retained messages. No page has
-	// them, and they get new numbers when they return to the queue.
-	held []core.Entry
-	// missed are the entries for the broadcasts that the session has not taken. They come last.
-	missed []core.Entry
-}
-
-// SubscriptionCopy is a subscription of a SessionCopy.
-type SubscriptionCopy struct {
-	packets.Subscription
-	IDs             []uint32
-	RetainedPending bool           // see retained_resume.go
-	Cursor          *cursor.Cursor // may be nil
-}
 
 // WillCopy is a will that has not been published or cancelled.
 type WillCopy struct {
@@ -72,12 +37,9 @@ func (w *WillCopy) Check() error {
 	return errors.Join(err, topics.ValidateName(m.TopicName))
 }
 
-// IsProgram reports whether a ClientID is that of a bridge or of a named subscription.
-func IsProgram(clientID string) bool { return isReserved(clientID) }
-
 // Copy returns a copy of the session, and the Session for CopyMore. ok is false if this node does
 // not have all of it.
-func (s *Session) Copy() (c *SessionCopy, from *Session, ok bool) {
+func (s *Session) Copy() (c *sessioncopy.Copy, from *Session, ok bool) {
 	// The broadcasts that an earlier Session has missed may have left the list.
 	from = s.lockLive()
 	if from == nil {
@@ -90,108 +52,47 @@ func (s *Session) Copy() (c *SessionCopy, from *Session, ok bool) {
 }
 
 // copy is Copy for a caller that holds s.mu.
-func (s *Session) copy() (c *SessionCopy, ok bool) {
+func (s *Session) copy() (c *sessioncopy.Copy, ok bool) {
 	if s.phase.collects() || s.isAtAnotherNode() {
 		return nil, false
 	}
-	c = &SessionCopy{ClientID: s.clientID, Last: s.queue.Last()}
-	if paged := s.queue.Paged(); paged != nil {
-		c.More = true
-		c.After = paged.From - 1
+	if s.expiry == 0 || s.phase == PhaseEnded {
+		return sessioncopy.Of(s.clientID, 0, &s.queue), true
 	}
-	persistent := s.expiry > 0 && s.phase != PhaseEnded
-	s.queue.EachStored(func(e *core.Entry) {
-		switch {
-		case !persistent && (e.Share == "" || !IsRedeliverable(e)):
-		case !c.More || e.Seq <= c.After:
-			c.Entries = append(c.Entries, *e)
-		case e.Share == "" && s.queue.IsReserved(e.Seq):
-			c.held = append(c.held, *e)
-		}
-	})
-	if !persistent {
-		return c, true
+	c = sessioncopy.Of(s.clientID, s.expiry, &s.queue)
+	c.DisconnectedAt, c.Creator = s.disconnectedUnix(), s.creator.get()
+	if s.lags() {
+		s.b.broadcasts.mu.RLock()
+		c.AddMissed(s.missedEntries(&s.b.broadcasts.list))
+		s.b.broadcasts.mu.RUnlock()
 	}
-	c.Expiry = s.expiry
-	c.DisconnectedAt = s.disconnectedUnix()
-	c.Creator = s.creator.get()
-	c.Received = s.queue.Unreleased()
-	s.copyMissed(c)
 	for sub := range s.subs.All() {
-		c.Subscriptions = append(c.Subscriptions, SubscriptionCopy{packets.Subscription{
-			TopicFilter: sub.filter, QoS: sub.qos, NoLocal: sub.noLocal,
-			RetainAsPublished: sub.retainAsPublished, RetainHandling: sub.retainHandling,
-		}, sub.ids(), sub.retainedPending, sub.cursor().Clone()})
+		c.Subscriptions = append(c.Subscriptions, sessioncopy.Subscription{
+			Subscription: packets.Subscription{
+				TopicFilter: sub.filter, QoS: sub.qos, NoLocal: sub.noLocal,
+				RetainAsPublished: sub.retainAsPublished, RetainHandling: sub.retainHandling,
+			},
+			IDs: sub.ids(), RetainedPending: sub.retainedPending, Cursor: sub.cursor().Clone(),
+		})
 	}
 	return c, true
 }
 
-// copyMissed adds the broadcasts that the session has missed to a copy. The caller holds s.mu.
-func (s *Session) copyMissed(c *SessionCopy) {
-	if !s.lags() {
-		return
-	}
-	s.b.broadcasts.mu.RLock()
-	defer s.b.broadcasts.mu.RUnlock()
-	missed := s.missedEntries(&s.b.broadcasts.list)
-	c.Last += uint64(len(missed))
-	if c.More {
-		c.missed = missed
-	} else {
-		c.Entries = append(c.Entries, missed...)
-	}
-}
-
-// CopyMore replaces the Entries of a copy by the next page. They are as they were at the moment of
-// the copy, unless the client has got them since. With the last page it returns the messages that
-// are on their way to other members of groups, which the pages may lack. For ok, see Copy.
-func (s *Session) CopyMore(ctx context.Context, c *SessionCopy,
+// CopyMore replaces the Entries of a copy by the next page; see sessioncopy.Page.End. For ok, see
+// Copy.
+func (s *Session) CopyMore(ctx context.Context, c *sessioncopy.Copy,
 ) (reserved []core.Entry, ok bool, err error) {
-	var entries []core.Entry
-	after := c.After
-	size := 0
-	more := false
-	err = s.eachEntryAfter(ctx, after, func(e *core.Entry) bool {
-		if e.Seq > c.Last-uint64(len(c.missed)) {
-			return false
-		}
-		after = e.Seq
-		if e.State != core.Released && (c.Expiry > 0 || e.Share != "" && IsRedeliverable(e)) {
-			unsent := *e
-			unsent.PossiblyDelivered = e.PossiblyDelivered || e.State == core.Sent
-			unsent.State = core.Queued
-			unsent.PacketID = 0
-			entries = append(entries, unsent)
-			size += e.Msg.Cost()
-		}
-		more = len(entries) >= sweeps.PageLen || size >= sweeps.PageBytes
-		return !more
-	})
+	page := c.NextPage(core.Size{Len: sweeps.PageLen, Bytes: sweeps.PageBytes})
+	err = s.eachEntryAfter(ctx, c.After, page.Add)
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.phase.collects() || s.isAtAnotherNode() || errors.Is(err, ErrNotOwner) {
-		if len(c.held) > 0 { // the next owner could not tell which they are
+		if !c.MayMove() {
 			return nil, true, fmt.Errorf("the session %q has moved while its queue was copied", s.clientID)
 		}
 		return nil, false, nil
 	}
-	for len(c.held) > 0 && (!more || c.held[0].Seq < after) {
-		at, _ := fsm.FindEntry(entries, c.held[0].Seq)
-		entries = slices.Insert(entries, at, c.held[0])
-		c.held = c.held[1:]
-	}
-	c.Entries = entries
-	c.After = after
-	c.More = more
-	if !more {
-		c.Entries = append(c.Entries, c.missed...)
-		s.queue.EachStored(func(e *core.Entry) {
-			if e.Share != "" && IsRedeliverable(e) && s.queue.IsReserved(e.Seq) {
-				reserved = append(reserved, *e)
-			}
-		})
-	}
-	return reserved, true, err
+	return page.End(&s.queue), true, err
 }
 
 // ClientIDs returns the ClientIDs of all sessions, in a cluster those of all nodes. With
@@ -293,7 +194,7 @@ func (cl *Cluster) Node() Node { return cl.node }
 
 // ToStored converts a copy, without its entries, for ImportSessions. It fails if the Capabilities
 // of this broker do not allow one of the subscriptions.
-func (b *Broker) ToStored(c *SessionCopy) (*fsm.Session, error) {
+func (b *Broker) ToStored(c *sessioncopy.Copy) (*fsm.Session, error) {
 	now := b.Now().Add(time.Second - 1).Unix() // rounded up, as in disconnectedUnix
 	stored := &fsm.Session{
 		Expiry: c.Expiry, DisconnectedAt: min(c.DisconnectedAt, now), Top: c.Last,
@@ -453,7 +354,7 @@ func (s *Session) Append(entries []core.Entry) (err error) {
 
 // ImportCursors follows the last Append. It gives the session the cursors of a copy, which has no
 // entries. A history keeps its own if it has had messages before.
-func (s *Session) ImportCursors(c *SessionCopy) error {
+func (s *Session) ImportCursors(c *sessioncopy.Copy) error {
 	s.mu.Lock()
 	isUsed := s.isStream() && s.queue.Len() > 0 && !s.own.isImporting
 	s.mu.Unlock()
@@ -490,57 +391,9 @@ func (b *Broker) FlushImported(ctx context.Context) error {
 	return b.FlushStore(ctx)
 }
 
-// ImportRetained retains messages, and returns when they are stored. Subscribers do not get them.
-func (b *Broker) ImportRetained(ctx context.Context, list []*core.Message) error {
-	var commands [][]byte
-	for _, m := range list {
-		switch _, newer := b.retainedStore.Get(m.TopicName); {
-		case newer || m.Expired(b.Nano()):
-		case b.cluster != nil:
-			commands = append(commands, record.AppendMessage(fsm.RetainCommand(), m))
-		default:
-			b.retainedStore.Set(m)
-		}
-	}
-	return b.commitImported(ctx, commands)
-}
-
-// ImportBans adds those of the bans that have not ended, and returns when they are stored.
-func (b *Broker) ImportBans(ctx context.Context, list []admission.Ban) error {
-	var commands [][]byte
-	now := time.Now()
-	for _, ban := range list {
-		switch {
-		case !ban.Until.IsZero() && !ban.Until.After(now):
-		case b.cluster != nil:
-			commands = append(commands, admission.BanCommand(ban, false, now))
-		default:
-			if _, err := b.bans.Apply(ban, false, now); err != nil {
-				return err
-			}
-		}
-	}
-	return b.commitImported(ctx, commands)
-}
-
-// ImportWills treats the wills as those of connections that a crash has ended: each is published
-// after its delay, unless its client connects before, and at once if the client has no session.
-// That begins only with PublishImportedWills, or in a cluster with backup.Node.PublishWills.
-func (b *Broker) ImportWills(ctx context.Context, list []WillCopy) error {
-	var commands [][]byte
-	for _, w := range list {
-		if cl := b.cluster; cl != nil {
-			// The epoch must not be that of a later claim of the client.
-			epoch := max(cl.State().Epoch(), 1)
-			commands = append(commands, fsm.WillCommand(w.ClientID, epoch, w.Encoded))
-		} else if err := b.importWill(ctx, w); err != nil {
-			return err
-		}
-	}
-	return b.commitImported(ctx, commands)
-}
-
-func (b *Broker) importWill(ctx context.Context, copied WillCopy) error {
+// ImportWill adds a will to a broker without a cluster, as that of a connection which a crash has
+// ended. PublishImportedWills must follow.
+func (b *Broker) ImportWill(ctx context.Context, copied WillCopy) error {
 	release, err := b.sessions.Claim(copied.ClientID, ctx.Done())
 	if err != nil {
 		return err
@@ -570,7 +423,7 @@ func (b *Broker) importWill(ctx context.Context, copied WillCopy) error {
 	return nil
 }
 
-// PublishImportedWills publishes the wills of ImportWills on a broker without a cluster, or starts
+// PublishImportedWills publishes the wills of ImportWill on a broker without a cluster, or starts
 // their delays. It returns when the store has the result.
 func (b *Broker) PublishImportedWills(ctx context.Context) error {
 	b.wills.mu.Lock()
@@ -582,36 +435,4 @@ func (b *Broker) PublishImportedWills(ctx context.Context) error {
 	}
 	b.publishRestored()
 	return b.FlushImported(ctx)
-}
-
-// commitImported proposes commands, and returns when all nodes and a shared store have their
-// changes. Without a cluster there are no commands, and it waits for the store.
-func (b *Broker) commitImported(ctx context.Context, commands [][]byte) error {
-	cl := b.cluster
-	if cl == nil {
-		return b.FlushImported(ctx)
-	}
-	results := make(chan error, len(commands))
-	for _, cmd := range commands {
-		cl.Replicator().ProposeAsync(cmd, func(result any, err error) {
-			if refusal, failed := result.(error); failed {
-				err = refusal
-			}
-			results <- err
-		})
-	}
-	for range commands {
-		select {
-		case err := <-results:
-			if err != nil && !errors.Is(err, errs.ErrResultUnknown) {
-				return err
-			}
-		case <-ctx.Done():
-			return ctx.Err()
-		}
-	}
-	if err := cl.Replicator().Barrier(ctx); err != nil || cl.sharedWriter == nil {
-		return err
-	}
-	return cl.mirror.AwaitWritten(ctx, "", 0)
 }

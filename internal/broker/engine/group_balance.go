@@ -71,7 +71,7 @@ func (s *Session) checkStall(w *stallWatch) (reserved []core.Entry) {
 		s.setStalled(!was)
 	}
 	return w.Reserve(&s.queue, s.groupsToRelieve(), func(e *core.Entry) bool {
-		return IsRedeliverable(e) && !s.b.isKnownOnlyLocally(e)
+		return e.IsRedeliverable() && !s.b.isKnownOnlyLocally(e)
 	})
 }
 

@@ -256,7 +256,7 @@ func (s *Session) dropGroupDuplicates() {
 	}
 	twice := s.queue.Reserve(func(e *core.Entry) bool {
 		key := GroupMessage{e.Msg.ID, e.Share}
-		return e.Share != "" && (IsRedeliverable(e) || e.State == core.Queued) &&
+		return e.Share != "" && (e.IsRedeliverable() || e.State == core.Queued) &&
 			(e.Seq < last[key] || s.b.cluster.acked.Has(key)) && !s.holdsLock(e)
 	})
 	for i := range twice {

@@ -58,7 +58,7 @@ func (s *Session) redeliverReplicated() (waits bool) {
 					s.hasPagedForOthers()
 			},
 			Decide: sweeps.If(func(e *core.Entry) bool { // all nodes know the paged entries
-				return e.Share != "" && IsRedeliverable(e) && s.b.othersOnline(e.Share)
+				return e.Share != "" && e.IsRedeliverable() && s.b.othersOnline(e.Share)
 			}, sweeps.Redeliver),
 		})
 	}
@@ -109,7 +109,7 @@ func (s *Session) reserveForOthers() (reserved []core.Entry, waits bool) {
 	}
 	w := s.paging.sweepSet().Running(sweeps.ForGroups)
 	reserved = s.queue.Reserve(func(e *core.Entry) bool {
-		if e.Share == "" || !IsRedeliverable(e) || !s.b.othersOnline(e.Share) {
+		if e.Share == "" || !e.IsRedeliverable() || !s.b.othersOnline(e.Share) {
 			return false
 		}
 		if s.b.isKnownOnlyLocally(e) {
@@ -265,18 +265,6 @@ func (b *Broker) prepareRedelivery(batch *Batch, e *core.Entry, origin *core.Ori
 	r.possiblyDelivered = e.PossiblyDelivered || e.Redelivered || e.State == core.Sent || e.QoS == 2
 }
 
-// IsRedeliverable reports whether another member of the group may get an entry. It may not get a
-// QoS 2 message that was sent to this client, or may have been sent by a failed node.
-func IsRedeliverable(e *core.Entry) bool {
-	switch e.State {
-	case core.Queued:
-		return e.QoS < 2 || !e.PossiblyDelivered
-	case core.Sent:
-		return e.QoS == 1
-	}
-	return false
-}
-
 // isKnownOnlyLocally reports whether the publisher may send a message again, and only this node
 // knows that the group has already had it. If the message were redelivered and this node failed,
 // the group would get it twice.
@@ -420,7 +408,7 @@ func (s *Session) retryRedelivery(e *core.Entry, evicted func() bool) {
 // may get, and reports the others as dropped. QoS 2 messages that may have been sent to the client
 // must not go to another member [MQTT-4.8.2-5]. The caller holds s.mu.
 func (s *Session) reserveRemaining() []core.Entry {
-	redeliverable := func(e *core.Entry) bool { return e.Share != "" && IsRedeliverable(e) }
+	redeliverable := func(e *core.Entry) bool { return e.Share != "" && e.IsRedeliverable() }
 	s.queue.Entries(func(e *core.Entry) {
 		if !redeliverable(e) {
 			s.b.Drop(metrics.DroppedEvent{

@@ -249,7 +249,7 @@ func (s *Session) sweepEnded() {
 	s.startSweep(&sweeps.Sweep{
 		Kind: sweeps.Ordered, Reason: metrics.DropSessionEnded,
 		Decide: func(e *core.Entry) sweeps.Fate {
-			switch redeliverable := e.Share != "" && IsRedeliverable(e); {
+			switch redeliverable := e.Share != "" && e.IsRedeliverable(); {
 			case redeliverable && s.mayRedeliver():
 				return sweeps.Redeliver
 			case redeliverable:

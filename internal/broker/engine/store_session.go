@@ -94,7 +94,7 @@ func (l *SessionLog) Ended(e *core.Entry, why core.Why) {
 	if e.Seq != 0 && e.SharesBody {
 		(*Session)(l).releaseBody(e)
 	}
-	if (why == core.Withdrawn || why == core.Requeued) && e.Share != "" && IsRedeliverable(e) {
+	if (why == core.Withdrawn || why == core.Requeued) && e.Share != "" && e.IsRedeliverable() {
 		l.b.withdrawals.notify(e)
 	}
 	if e.Source == core.FromStream && !(*Session)(l).streamEntryEnded(e, why) {

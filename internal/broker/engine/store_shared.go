@@ -156,7 +156,7 @@ func (s *Session) HoldGroupMessages() {
 		s.queue.Hold(true, 0)
 	}
 	s.queue.Entries(func(e *core.Entry) {
-		if e.Share != "" && e.QoS == 2 && IsRedeliverable(e) {
+		if e.Share != "" && e.QoS == 2 && e.IsRedeliverable() {
 			s.queue.Hold(true, 0)
 		}
 	})

@@ -17,6 +17,7 @@ import (
 	"github.com/shoalmq/shoal/internal/state/fsm"
 	"github.com/shoalmq/shoal/internal/state/record"
 	core "github.com/shoalmq/shoal/internal/state/session"
+	"github.com/shoalmq/shoal/internal/state/sessioncopy"
 	"github.com/shoalmq/shoal/internal/state/table"
 	"github.com/shoalmq/shoal/packets"
 )
@@ -78,7 +79,7 @@ func willRecord(w engine.WillCopy) []byte {
 	return codec.AppendBytes(codec.AppendString([]byte{kindWill}, w.ClientID), w.Encoded)
 }
 
-func sessionRecord(c *engine.SessionCopy) []byte {
+func sessionRecord(c *sessioncopy.Copy) []byte {
 	b := codec.AppendUint(codec.AppendString([]byte{kindSession}, c.ClientID), uint64(c.Expiry))
 	b = codec.AppendUint(codec.AppendUint(b, uint64(c.DisconnectedAt)), c.Last)
 	b = codec.AppendUint(c.Creator.Append(b), uint64(len(c.Received)))
@@ -88,8 +89,8 @@ func sessionRecord(c *engine.SessionCopy) []byte {
 	return b
 }
 
-func readSession(r *codec.Reader) *engine.SessionCopy {
-	c := &engine.SessionCopy{
+func readSession(r *codec.Reader) *sessioncopy.Copy {
+	c := &sessioncopy.Copy{
 		ClientID: r.String(), Expiry: r.Uint32(), DisconnectedAt: int64(r.Uint()), Last: r.Uint(),
 		Creator: fsm.ReadCreator(r),
 	}
@@ -99,7 +100,7 @@ func readSession(r *codec.Reader) *engine.SessionCopy {
 	return c
 }
 
-func subscriptionRecord(s *engine.SubscriptionCopy) []byte {
+func subscriptionRecord(s *sessioncopy.Subscription) []byte {
 	b := append(codec.AppendString([]byte{kindSubscription}, s.TopicFilter), byte(s.QoS))
 	b = codec.AppendBool(codec.AppendBool(b, s.NoLocal), s.RetainAsPublished)
 	b = codec.AppendUint(append(b, s.RetainHandling), uint64(len(s.IDs)))
@@ -115,8 +116,8 @@ func subscriptionRecord(s *engine.SubscriptionCopy) []byte {
 	return b
 }
 
-func readSubscription(r *codec.Reader) engine.SubscriptionCopy {
-	s := engine.SubscriptionCopy{Subscription: packets.Subscription{
+func readSubscription(r *codec.Reader) sessioncopy.Subscription {
+	s := sessioncopy.Subscription{Subscription: packets.Subscription{
 		TopicFilter: r.String(), QoS: packets.QoS(r.Byte()), NoLocal: r.Bool(),
 		RetainAsPublished: r.Bool(), RetainHandling: r.Byte(),
 	}}

@@ -21,6 +21,7 @@ import (
 	"github.com/shoalmq/shoal/internal/state/fsm"
 	"github.com/shoalmq/shoal/internal/state/record"
 	core "github.com/shoalmq/shoal/internal/state/session"
+	"github.com/shoalmq/shoal/internal/state/sessioncopy"
 	"github.com/shoalmq/shoal/internal/state/table"
 	"github.com/shoalmq/shoal/internal/testkit/formattest"
 	"github.com/shoalmq/shoal/internal/testkit/longtest"
@@ -28,13 +29,13 @@ import (
 	"github.com/shoalmq/shoal/packets"
 )
 
-func sampleSession() *engine.SessionCopy {
-	return &engine.SessionCopy{
+func sampleSession() *sessioncopy.Copy {
+	return &sessioncopy.Copy{
 		ClientID: "client", Expiry: 601, DisconnectedAt: 602, Last: 603, Received: []uint16{604},
 		Creator: fsm.Creator{
 			Known: true, Name: "user", Tenant: "tenant", Queue: fsm.QueueLimits{Messages: 605, Bytes: 606},
 		},
-		Subscriptions: []engine.SubscriptionCopy{{Subscription: packets.Subscription{
+		Subscriptions: []sessioncopy.Subscription{{Subscription: packets.Subscription{
 			TopicFilter: "a/#", QoS: 2, NoLocal: true, RetainAsPublished: true, RetainHandling: 1,
 		}, IDs: []uint32{607}}},
 		Entries: []core.Entry{{
@@ -87,8 +88,8 @@ func fileOf(t testing.TB, records ...[]byte) []byte {
 }
 
 func TestFormat(t *testing.T) {
-	formattest.Full(t, &sampleSession().Subscriptions[0], "SubscriptionCopy.RetainedPending",
-		"SubscriptionCopy.Cursor")
+	formattest.Full(t, &sampleSession().Subscriptions[0], "Subscription.RetainedPending",
+		"Subscription.Cursor")
 	formattest.Check(t, func(f *formattest.File) {
 		pending := sampleSession().Subscriptions[0]
 		pending.RetainedPending = true
@@ -97,8 +98,8 @@ func TestFormat(t *testing.T) {
 		pending.Cursor = &cursor.Cursor{Position: 620, Data: []byte("data")}
 		withCursor := f.Bytes("subscription with a cursor", subscriptionRecord(&pending))
 		require.Equal(t, pending, readSubscription(codec.NewReader(withCursor[1:])))
-		f.Bytes("request with cursors", cursorsRequest(&engine.SessionCopy{
-			ClientID: "client", Last: 621, Subscriptions: []engine.SubscriptionCopy{pending},
+		f.Bytes("request with cursors", cursorsRequest(&sessioncopy.Copy{
+			ClientID: "client", Last: 621, Subscriptions: []sessioncopy.Subscription{pending},
 		}))
 
 		kinds := []byte{kindBegin, kindEnd}
@@ -113,7 +114,7 @@ func TestFormat(t *testing.T) {
 		require.Equal(t, Summary{
 			sampleTime, 1, 1, 2, 1, 1, 1, 0, int64(len(file)), "", 0, 0, read.Names, "", "",
 		}, read.Summary)
-		require.Equal(t, sessionRecord(sampleSession()), sessionRecord(c.sessions[0].SessionCopy))
+		require.Equal(t, sessionRecord(sampleSession()), sessionRecord(c.sessions[0].Copy))
 		require.Equal(t, sampleSession().Subscriptions, c.sessions[0].Subscriptions)
 
 		file = f.Bytes("backup with a shared body", fileOf(t, sharingRecords()...))

@@ -18,6 +18,7 @@ import (
 	"github.com/shoalmq/shoal/internal/state/fsm"
 	"github.com/shoalmq/shoal/internal/state/record"
 	core "github.com/shoalmq/shoal/internal/state/session"
+	"github.com/shoalmq/shoal/internal/state/sessioncopy"
 )
 
 // A restore reads the queues from the file again, in steps, and lets each step leave memory before
@@ -26,7 +27,7 @@ import (
 
 // target is a session that is being restored.
 type target struct {
-	*engine.SessionCopy // without entries
+	*sessioncopy.Copy // without entries
 	// offset is the place in the file from which the next entry is searched.
 	offset int64
 	// left is the number of entries that are still to be read.
@@ -144,7 +145,7 @@ func headOf(m *core.Message) []byte {
 // group in several places, so keepOnce records each such message, and keeps only its first copy.
 // Copies that a member may have got at QoS 2 all stay.
 func (q *queues) keepOnce(e *core.Entry) bool {
-	if e.Share == "" || !engine.IsRedeliverable(e) {
+	if e.Share == "" || !e.IsRedeliverable() {
 		return true
 	}
 	return q.ofGroup(e.Share).add(e.Msg.ID)
@@ -238,7 +239,7 @@ func (q *queues) restoreGroupEntries() error {
 			continue
 		}
 		t := group[i%len(group)]
-		isMember := func(sub engine.SubscriptionCopy) bool {
+		isMember := func(sub sessioncopy.Subscription) bool {
 			return sub.TopicFilter == e.Share && sub.QoS > 0
 		}
 		sub := t.Subscriptions[slices.IndexFunc(t.Subscriptions, isMember)]
@@ -260,7 +261,7 @@ func (q *queues) add(t *target, e *storedEntry) error {
 		return err
 	}
 	e.SharesBody = q.isShared(e.Msg.ID) && q.b.MayShareBody(e.Msg)
-	e.Redelivered = e.Share != "" && !engine.IsRedeliverable(&e.Entry) // see keepOnce
+	e.Redelivered = e.Share != "" && !e.IsRedeliverable() // see keepOnce
 	if len(t.pending) == 0 {
 		q.targets = append(q.targets, t)
 	}

@@ -159,7 +159,7 @@ func (c *contents) add(kind byte, r *codec.Reader, offset int64) error {
 		c.wills = append(c.wills, w)
 		return w.Check()
 	case kindSession:
-		return c.addSession(&target{SessionCopy: readSession(r), offset: offset})
+		return c.addSession(&target{Copy: readSession(r), offset: offset})
 	case kindSubscription:
 		s := readSubscription(r)
 		if c.last == nil || s.QoS > 2 || s.RetainHandling > 2 || !areIdentifiers(s.IDs) {
@@ -208,7 +208,7 @@ func (c *contents) addEntry(e storedEntry, offset int64) error {
 	}
 	if e.Share != "" {
 		placed := c.ofGroup(e.Share)
-		if e.kind == kindEntry && !engine.IsRedeliverable(&e.Entry) {
+		if e.kind == kindEntry && !e.IsRedeliverable() {
 			placed.add(e.Msg.ID)
 		}
 	}

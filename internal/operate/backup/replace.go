@@ -11,6 +11,7 @@ import (
 	"github.com/shoalmq/shoal/internal/base/syncx"
 	"github.com/shoalmq/shoal/internal/broker/admission"
 	"github.com/shoalmq/shoal/internal/broker/engine"
+	"github.com/shoalmq/shoal/internal/broker/ownqueue"
 	"github.com/shoalmq/shoal/internal/broker/view"
 	"github.com/shoalmq/shoal/internal/operate/inspect"
 )
@@ -63,7 +64,7 @@ func eachClient(ctx context.Context, in *inspect.Inspector, q inspect.ClientQuer
 // persistentClients returns the ClientIDs of the persistent sessions, but not those of the program,
 // which creates them when it starts.
 func (s *Service) persistentClients() []string {
-	return slices.DeleteFunc(s.b.ClientIDs(true), engine.IsProgram)
+	return slices.DeleteFunc(s.b.ClientIDs(true), ownqueue.IsReserved)
 }
 
 // deletesAtOnce is how many sessions are deleted concurrently.
@@ -78,7 +79,7 @@ func (s *Service) empty(in *inspect.Inspector, c *contents, gone *names) error {
 	clients := s.persistentClients()
 	for _, t := range c.sessions {
 		restored[t.ClientID] = true
-		if _, exists := s.ownerOf(t.ClientID); exists && !engine.IsProgram(t.ClientID) {
+		if _, exists := s.ownerOf(t.ClientID); exists && !ownqueue.IsReserved(t.ClientID) {
 			clients = append(clients, t.ClientID)
 		}
 	}
@@ -166,7 +167,7 @@ func isUnanswered(err error) bool {
 func (s *Service) leaveOutExisting(c *contents) {
 	exists := func(id string) bool {
 		_, ok := s.ownerOf(id)
-		return ok && !engine.IsProgram(id)
+		return ok && !ownqueue.IsReserved(id)
 	}
 	var left names
 	c.sessions = slices.DeleteFunc(c.sessions, func(t *target) bool {

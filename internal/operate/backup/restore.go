@@ -13,12 +13,14 @@ import (
 	"github.com/shoalmq/shoal/internal/base/errs"
 	"github.com/shoalmq/shoal/internal/broker/admission"
 	"github.com/shoalmq/shoal/internal/broker/engine"
+	"github.com/shoalmq/shoal/internal/broker/ownqueue"
 	"github.com/shoalmq/shoal/internal/broker/streamname"
 	"github.com/shoalmq/shoal/internal/operate/inspect"
 	"github.com/shoalmq/shoal/internal/operate/inventory"
 	"github.com/shoalmq/shoal/internal/state/fsm"
 	"github.com/shoalmq/shoal/internal/state/record"
 	core "github.com/shoalmq/shoal/internal/state/session"
+	"github.com/shoalmq/shoal/internal/state/sessioncopy"
 	"github.com/shoalmq/shoal/internal/state/table"
 	"github.com/shoalmq/shoal/internal/store/kv"
 )
@@ -103,8 +105,8 @@ func (s *Service) Restore(ctx context.Context, r io.Reader, o *RestoreOptions) (
 	}
 	c.correction = s.b.Clock().Correction()
 	for _, t := range c.sessions {
-		shiftSession(t.SessionCopy, -c.correction)
-		t.stored, err = s.b.ToStored(t.SessionCopy)
+		shiftSession(t.Copy, -c.correction)
+		t.stored, err = s.b.ToStored(t.Copy)
 		if err != nil {
 			return Summary{}, fmt.Errorf("shoal: nothing was restored: %w", err)
 		}
@@ -262,7 +264,8 @@ func (s *Service) checkEmpty(c *contents) error {
 			ErrNotEmpty, sessions, retained, bans)
 	}
 	for _, copied := range c.sessions {
-		if _, exists := s.ownerOf(copied.ClientID); exists && !engine.IsProgram(copied.ClientID) {
+		_, exists := s.ownerOf(copied.ClientID)
+		if exists && !ownqueue.IsReserved(copied.ClientID) {
 			return fmt.Errorf("%w: the client %q is connected, and has a session in the backup; keep "+
 				"clients away until the backup is restored", ErrNotEmpty, copied.ClientID)
 		}
@@ -309,18 +312,18 @@ func (q *queues) apply(changes []tableChange) error {
 	banSize := func(ban admission.Ban) int {
 		return len(ban.ClientID) + len(ban.Principal) + len(ban.Reason)
 	}
-	if err := inSteps(life, q.bans, banSize, q.report, q.b.ImportBans); err != nil {
+	if err := inSteps(life, q.bans, banSize, q.report, q.importBans); err != nil {
 		return fmt.Errorf("bans: %w", err)
 	}
 	if err := q.restoreSessions(); err != nil {
 		return fmt.Errorf("sessions: %w", err)
 	}
 	cost := (*core.Message).Cost
-	if err := inSteps(life, q.retained, cost, q.report, q.b.ImportRetained); err != nil {
+	if err := inSteps(life, q.retained, cost, q.report, q.importRetained); err != nil {
 		return fmt.Errorf("retained messages: %w", err)
 	}
 	willSize := func(w engine.WillCopy) int { return len(w.Encoded) }
-	if err := inSteps(life, q.wills, willSize, q.report, q.b.ImportWills); err != nil {
+	if err := inSteps(life, q.wills, willSize, q.report, q.importWills); err != nil {
 		return fmt.Errorf("wills: %w", err)
 	}
 	err := q.restoreRecords(changes, q.report)
@@ -395,7 +398,7 @@ func (q *queues) createSessions(list []*target) (n int, releases []func(), err e
 			return n, releases, err
 		}
 		t.owner, t.exists = q.ownerOf(t.ClientID)
-		if t.exists && engine.IsProgram(t.ClientID) {
+		if t.exists && ownqueue.IsReserved(t.ClientID) {
 			if err := q.appendTo(ctx, t, entries); err != nil {
 				return n, releases, err
 			}
@@ -485,14 +488,14 @@ func (s *Service) giveCursors(ctx context.Context, list []*target, ofHistories b
 		if !t.exists || isHistory != ofHistories {
 			continue
 		}
-		if _, err := s.ask(ctx, t.owner, cursorsRequest(t.SessionCopy)); err != nil {
+		if _, err := s.ask(ctx, t.owner, cursorsRequest(t.Copy)); err != nil {
 			return fmt.Errorf("session %q: %w", t.ClientID, err)
 		}
 	}
 	return nil
 }
 
-func cursorsRequest(c *engine.SessionCopy) []byte {
+func cursorsRequest(c *sessioncopy.Copy) []byte {
 	request := codec.AppendString(newRequest(askCursors, 0), c.ClientID)
 	request = codec.AppendUint(request, c.Last)
 	for i := range c.Subscriptions {

@@ -14,6 +14,7 @@ import (
 	"github.com/shoalmq/shoal/internal/state/fsm"
 	"github.com/shoalmq/shoal/internal/state/record"
 	core "github.com/shoalmq/shoal/internal/state/session"
+	"github.com/shoalmq/shoal/internal/state/sessioncopy"
 )
 
 // Node is what a backup needs from a node of a cluster. Package node implements it.
@@ -23,7 +24,7 @@ type Node interface {
 	OwnSession(ctx context.Context, id string) (s *engine.Session, own bool, err error)
 	// ImportSessions is Broker.ImportSessions for a cluster.
 	ImportSessions(ctx context.Context, list []engine.FailoverSession) error
-	// PublishWills begins the delays of the wills that Broker.ImportWills has given to this node.
+	// PublishWills begins the delays of the wills that a restore has given to this node.
 	PublishWills()
 }
 
@@ -67,10 +68,10 @@ const (
 )
 
 // askRest continues a session that has moved while it was copied. Its ClientID, the number of the
-// last entry so far and SessionCopy.Last follow, and the answer is a page.
+// last entry so far and Copy.Last follow, and the answer is a page.
 const askRest byte = 8
 
-// askCursors follows the last askAppend for a session. Its ClientID, SessionCopy.Last and the
+// askCursors follows the last askAppend for a session. Its ClientID, Copy.Last and the
 // records of its subscriptions follow.
 const askCursors byte = 9
 
@@ -137,7 +138,7 @@ const (
 
 // copying has the subscriptions and entries of a session that no page has had yet.
 type copying struct {
-	*engine.SessionCopy
+	*sessioncopy.Copy
 	session *engine.Session // has the entries beyond those, if More is set
 	loose   []core.Entry    // messages of groups that belong to no session
 }
@@ -271,7 +272,7 @@ func (s *Service) servePage(ctx context.Context, kind byte, number uint64,
 		return nil, ctx.Err()
 	}
 	if kind == askGroups {
-		p.rest = &copying{SessionCopy: new(engine.SessionCopy)}
+		p.rest = &copying{Copy: new(sessioncopy.Copy)}
 		p.rest.loose, err = p.recorded()
 	}
 	for r.More() {
@@ -310,7 +311,7 @@ func (s *Service) nextRecord(ctx context.Context, p *part, answer *page) (rec []
 		if !own {
 			answer.elsewhere = append(answer.elsewhere, id)
 		} else if p.rest != nil && p.rest.Expiry > 0 {
-			rec = sessionRecord(p.rest.SessionCopy)
+			rec = sessionRecord(p.rest.Copy)
 		}
 	case len(c.Subscriptions) > 0:
 		rec = subscriptionRecord(&c.Subscriptions[0])
@@ -323,7 +324,7 @@ func (s *Service) nextRecord(ctx context.Context, p *part, answer *page) (rec []
 		c.Entries = c.Entries[1:]
 	case c.More:
 		var own bool
-		c.loose, own, err = c.session.CopyMore(ctx, c.SessionCopy)
+		c.loose, own, err = c.session.CopyMore(ctx, c.Copy)
 		if !own {
 			p.rest = nil
 			answer.elsewhere = append(answer.elsewhere, c.ClientID)
@@ -349,7 +350,7 @@ func (s *Service) copySession(ctx context.Context, id string) (c *copying, own b
 	if !own {
 		return nil, false, nil
 	}
-	return &copying{SessionCopy: copied, session: session}, true, nil
+	return &copying{Copy: copied, session: session}, true, nil
 }
 
 func restRequest(clientID string, after, last uint64) []byte {
@@ -358,7 +359,7 @@ func restRequest(clientID string, after, last uint64) []byte {
 }
 
 func (s *Service) serveRest(ctx context.Context, r *codec.Reader) ([]byte, error) {
-	c := &engine.SessionCopy{ClientID: r.String(), After: r.Uint(), Last: r.Uint(), Expiry: 1}
+	c := &sessioncopy.Copy{ClientID: r.String(), After: r.Uint(), Last: r.Uint(), Expiry: 1}
 	session, own, err := s.ownSession(ctx, c.ClientID)
 	var loose []core.Entry
 	if session != nil {
@@ -406,7 +407,7 @@ func (s *Service) serveAppend(ctx context.Context, r *codec.Reader) error {
 }
 
 func (s *Service) serveCursors(ctx context.Context, r *codec.Reader) error {
-	c := &engine.SessionCopy{ClientID: r.String(), Last: r.Uint()}
+	c := &sessioncopy.Copy{ClientID: r.String(), Last: r.Uint()}
 	for r.More() {
 		rec := codec.NewReader(r.Bytes())
 		rec.Byte() // kindSubscription

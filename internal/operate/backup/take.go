@@ -17,8 +17,8 @@ import (
 	"github.com/shoalmq/shoal/internal/base/release"
 	"github.com/shoalmq/shoal/internal/base/syncx"
 	"github.com/shoalmq/shoal/internal/broker/admission"
-	"github.com/shoalmq/shoal/internal/broker/engine"
 	"github.com/shoalmq/shoal/internal/state/record"
+	"github.com/shoalmq/shoal/internal/state/sessioncopy"
 	"github.com/shoalmq/shoal/internal/state/table"
 )
 
@@ -31,7 +31,7 @@ type taking struct {
 	out     *writer
 	records []table.Record // of the tables
 	// session is the last one that was written, with the number of its last entry so far in After.
-	session *engine.SessionCopy
+	session *sessioncopy.Copy
 }
 
 const (

@@ -11,6 +11,7 @@ import (
 	"github.com/shoalmq/shoal/internal/operate/backup"
 	"github.com/shoalmq/shoal/internal/state/fsm"
 	core "github.com/shoalmq/shoal/internal/state/session"
+	"github.com/shoalmq/shoal/internal/state/sessioncopy"
 	"github.com/shoalmq/shoal/topics"
 )
 
@@ -43,9 +44,9 @@ func (db *DB) WriteBackup(w io.Writer, o Options) error {
 			retained = append(retained, m)
 		}
 	}
-	return backup.Write(w, o.Now, retained, func(yield func(*engine.SessionCopy) bool) {
+	return backup.Write(w, o.Now, retained, func(yield func(*sessioncopy.Copy) bool) {
 		for _, c := range db.clients {
-			if db.convert(c, &o) && !yield(&c.SessionCopy) {
+			if db.convert(c, &o) && !yield(&c.Copy) {
 				return
 			}
 		}
@@ -57,7 +58,7 @@ func (db *DB) WriteBackup(w io.Writer, o Options) error {
 func (db *DB) release() {
 	type subscriber struct {
 		*client
-		sub *engine.SubscriptionCopy
+		sub *sessioncopy.Subscription
 	}
 	index := topics.NewIndex[subscriber]()
 	var unreleased []*core.Message
@@ -91,7 +92,7 @@ func (db *DB) release() {
 	}
 }
 
-// convert completes the SessionCopy, and reports whether the backup is to have it.
+// convert completes the sessioncopy.Copy, and reports whether the backup is to have it.
 func (db *DB) convert(c *client, o *Options) bool {
 	switch name, isBridge := o.Bridges[c.ClientID]; {
 	case isBridge:

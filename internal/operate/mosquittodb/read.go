@@ -12,8 +12,9 @@ import (
 	"time"
 	"unicode/utf8"
 
-	"github.com/shoalmq/shoal/internal/broker/engine"
+	"github.com/shoalmq/shoal/internal/broker/ownqueue"
 	core "github.com/shoalmq/shoal/internal/state/session"
+	"github.com/shoalmq/shoal/internal/state/sessioncopy"
 	"github.com/shoalmq/shoal/packets"
 	"github.com/shoalmq/shoal/topics"
 )
@@ -67,7 +68,7 @@ type DB struct {
 
 // client is a persistent session.
 type client struct {
-	engine.SessionCopy
+	sessioncopy.Copy
 	user    string
 	expires int64 // in Unix seconds; 0 if the client was connected, or the session never expires
 	// unreleased are the client's own messages of QoS 2 for which it has sent no PUBREL.
@@ -274,7 +275,7 @@ func (db *DB) addClient(f *fields) error {
 		return errValue
 	}
 	db.byID[c.ClientID] = c
-	if c.ClientID == "" || !isText(c.ClientID) || engine.IsProgram(c.ClientID) {
+	if c.ClientID == "" || !isText(c.ClientID) || ownqueue.IsReserved(c.ClientID) {
 		db.skip("the session %.100q, whose ClientID Shoal does not allow", c.ClientID)
 	} else {
 		db.clients = append(db.clients, c)
@@ -335,7 +336,7 @@ func (db *DB) addSubscription(f *fields) error {
 	options := f.byte()
 	f.bytes(2) // padding
 	clientID := f.text(id)
-	s := engine.SubscriptionCopy{Subscription: packets.Subscription{
+	s := sessioncopy.Subscription{Subscription: packets.Subscription{
 		TopicFilter: f.text(filter), QoS: qos, NoLocal: options&4 != 0,
 		RetainAsPublished: options&8 != 0,
 	}}

@@ -60,6 +60,18 @@ type Entry struct {
 	counted int32
 }
 
+// IsRedeliverable reports whether another member of the group may get an entry. It may not get a
+// QoS 2 message that was sent to this client, or may have been sent by a failed node.
+func (e *Entry) IsRedeliverable() bool {
+	switch e.State {
+	case Queued:
+		return e.QoS < 2 || !e.PossiblyDelivered
+	case Sent:
+		return e.QoS == 1
+	}
+	return false
+}
+
 // IsDroppable reports whether an entry can end without a packet for the client. A QoS 2 message
 // that a failed node may have sent cannot: the client keeps its packet identifier until it gets a
 // PUBREL, and would take a later message for a copy [MQTT-4.3.3-10].
