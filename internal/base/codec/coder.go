@@ -7,15 +7,25 @@ type Coder struct {
 	Reader *Reader
 }
 
-// Flags codes fields with a byte each.
+// Flags codes up to eight fields in one byte.
 func (c *Coder) Flags(fields ...*bool) {
-	for _, field := range fields {
-		if c.Reader == nil {
-			c.Buf = AppendBool(c.Buf, *field)
-		} else {
-			*field = c.Reader.Bool()
+	var bits byte
+	if c.Reader != nil {
+		bits = c.Reader.Byte()
+		for i, field := range fields {
+			*field = bits>>i&1 != 0
+		}
+		return
+	}
+	if len(fields) > 8 {
+		panic("codec: more flags than a byte has bits")
+	}
+	for i, field := range fields {
+		if *field {
+			bits |= 1 << i
 		}
 	}
+	c.Buf = append(c.Buf, bits)
 }
 
 // Strings codes fields behind their lengths. Reading copies them.

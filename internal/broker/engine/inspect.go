@@ -88,6 +88,33 @@ func (s *Session) Summary() (c view.Client, ip netip.Addr, ok bool) {
 	return c, ip, ok
 }
 
+// Summaries calls fn with the result of Summary for the sessions of From, until it returns false.
+// It reads only as much of a sleeping session as that needs. fn may change c, but not keep it.
+func (r *Sessions) Summaries(first string, fn func(c *view.Client, ip netip.Addr, ok bool) bool) {
+	var c view.Client
+	var sleeping Session
+	for id := range r.records.From(first) {
+		s, record := r.find(id)
+		var head recordHead
+		if record != "" {
+			s = &sleeping
+			head = r.b.readInto(s, id, record, true)
+			r.mu.RLock()
+			r.references[id].describe(s)
+			r.mu.RUnlock()
+		}
+		if s == nil {
+			continue
+		}
+		summary, ip, ok := s.Summary()
+		c = summary
+		c.Subscriptions = max(c.Subscriptions, head.subs)
+		if !fn(&c, ip, ok) {
+			return
+		}
+	}
+}
+
 // summary is Summary without the address. The caller holds s.mu.
 func (s *Session) summary() (view.Client, net.Addr) {
 	f := s.connFacts()

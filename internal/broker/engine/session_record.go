@@ -19,6 +19,7 @@ import (
 type recordHead struct {
 	size, limit core.Size // of the queue
 	listed      int       // the part of size.Bytes that is Listed
+	subs        int       // the number of subscriptions
 	overflow    overflow
 	tenant      string // of the session's quota.Account
 	position
@@ -27,7 +28,7 @@ type recordHead struct {
 }
 
 func (h *recordHead) code(c *codec.Coder) {
-	codec.Numbers(c, &h.size.Len, &h.size.Bytes, &h.listed, &h.limit.Len, &h.limit.Bytes)
+	codec.Numbers(c, &h.size.Len, &h.size.Bytes, &h.listed, &h.limit.Len, &h.limit.Bytes, &h.subs)
 	c.Strings(&h.tenant)
 	codec.Numbers(c, &h.lastBroadcast)
 	codec.Numbers(c, &h.rightsStamp)
@@ -120,7 +121,7 @@ func (r *Sessions) putRecord(s *Session, queue *core.Idle) {
 	c := codec.Coder{Buf: make([]byte, 0, 256)}
 	head := recordHead{
 		size: queue.Paged.Size, tenant: s.charge.Account().Tenant(), position: s.position(),
-		listed:   queue.Paged.Listed,
+		listed: queue.Paged.Listed, subs: s.subs.Len(),
 		limit:    core.Size{Len: s.limits.QueuedMessages, Bytes: s.limits.QueuedBytes},
 		overflow: s.limits.overflow, arrivedAt: queue.Paged.ArrivedAt, hasLogin: s.hasLogin(),
 	}
@@ -141,10 +142,17 @@ func (r *Sessions) putRecord(s *Session, queue *core.Idle) {
 // readRecord returns the session of a record, in PhaseAsleep and without its references, and
 // recordHead.tenant.
 func (b *Broker) readRecord(id, record string) (_ *Session, tenant string) {
+	s := new(Session)
+	return s, b.readInto(s, id, record, false).tenant
+}
+
+// readInto is readRecord for a Session that nobody else has. With isBrief it leaves out the
+// subscriptions, unless the size of the queue depends on them.
+func (b *Broker) readInto(s *Session, id, record string, isBrief bool) (head recordHead) {
 	c := codec.Coder{Reader: codec.NewStringReader(record)}
-	var head recordHead
 	head.code(&c)
-	s := &Session{b: b, clientID: strings.Clone(id), phase: PhaseAsleep}
+	*s = Session{b: b, clientID: strings.Clone(id), phase: PhaseAsleep}
+	s.inAbsent.Store(true)
 	s.lastBroadcast = head.lastBroadcast
 	s.rightsStamp = head.rightsStamp
 	s.hasPosition = head.hasPosition
@@ -155,7 +163,7 @@ func (b *Broker) readRecord(id, record string) (_ *Session, tenant string) {
 	}}
 	s.code(&c, &queue)
 	s.queue.ResumeIdle(&queue)
-	for c.Reader.More() {
+	for wanted := !isBrief || s.lags(); wanted && c.Reader.More(); {
 		sub, _ := b.readSubscription(id, c.Reader) // the session has had it, so it is valid
 		sub.s = s
 		s.subs.Put(sub)
@@ -164,9 +172,8 @@ func (b *Broker) readRecord(id, record string) (_ *Session, tenant string) {
 		}
 	}
 	s.several.Store(s.subs.Len() > 1)
-	s.inAbsent.Store(true)
 	s.charge = quota.AsleepCharge(s.subs.Len(), head.size.Bytes, head.listed)
-	return s, head.tenant
+	return head
 }
 
 // limitsWith returns the limits of the broker, with those of a record's queue in place of its own.

@@ -2,6 +2,7 @@ package engine
 
 import (
 	"net"
+	"net/netip"
 	"reflect"
 	"slices"
 	"testing"
@@ -122,6 +123,12 @@ func TestListsAndMetricsWakeNobody(t *testing.T) {
 		require.Equal(t, awake, s.Detail(false))
 		summary, _, _ := s.Summary()
 		require.Equal(t, awake.Client, summary)
+		var listed []view.Client
+		b.sessions.Summaries("", func(c *view.Client, _ netip.Addr, ok bool) bool {
+			listed = append(listed, *c)
+			return ok
+		})
+		require.Equal(t, []view.Client{summary}, listed)
 		require.Len(t, s.Subscriptions(func(_, _ string) bool { return true }), 1)
 		copied, _ := s.copy()
 		require.Len(t, copied.Subscriptions, 1)

@@ -10,7 +10,6 @@ import (
 
 	"github.com/shoalmq/shoal/internal/base/errs"
 	"github.com/shoalmq/shoal/internal/base/ipnet"
-	"github.com/shoalmq/shoal/internal/broker/engine"
 	"github.com/shoalmq/shoal/internal/broker/view"
 )
 
@@ -68,15 +67,14 @@ func normalNetwork(p netip.Prefix) (netip.Prefix, error) {
 }
 
 func (in *Inspector) serveClients(q *sessionQuery, after string, p *part[view.Client]) {
-	wanted := newSearch(q.Search)
-	in.b.Sessions().From(max(after, q.Prefix), func(s *engine.Session) bool {
-		id := s.ClientID()
+	wanted, first := newSearch(q.Search), max(after, q.Prefix)
+	in.b.Sessions().Summaries(first, func(c *view.Client, ip netip.Addr, ok bool) bool {
+		id := c.ClientID
 		if !strings.HasPrefix(id, q.Prefix) {
 			return false
 		}
-		c, ip, ok := s.Summary()
-		if ok && id != after && q.selects(&c, ip, wanted) {
-			return p.add(id, &c, len(id)+len(c.User))
+		if ok && id != after && q.selects(c, ip, wanted) {
+			return p.add(id, c, len(id)+len(c.User))
 		}
 		return p.skip(id)
 	})

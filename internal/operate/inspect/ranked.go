@@ -5,6 +5,7 @@ import (
 	"context"
 	"fmt"
 	"math"
+	"net/netip"
 	"slices"
 	"strings"
 	"sync"
@@ -127,16 +128,15 @@ func (in *Inspector) serveRanked(ctx context.Context, r rankRequest) (part[view.
 	// One more than the limit shows that the list continues.
 	best := topClients{size: p.limit + 1}
 	wanted := newSearch(q.Search)
-	in.b.Sessions().From(q.Prefix, func(s *engine.Session) bool {
-		c, ip, ok := s.Summary()
+	in.b.Sessions().Summaries(q.Prefix, func(c *view.Client, ip netip.Addr, ok bool) bool {
 		if !strings.HasPrefix(c.ClientID, q.Prefix) {
 			return false
 		}
 		c.Dropped += r.FormerDrops[c.ClientID]
 		c.MessageRate = rates[c.ClientID]
-		if at := (rank{math.MaxUint64 - value(&c), c.ClientID}); ok && at.compare(after) > 0 &&
-			q.selects(&c, ip, wanted) {
-			best.add(at, &c)
+		if at := (rank{math.MaxUint64 - value(c), c.ClientID}); ok && at.compare(after) > 0 &&
+			q.selects(c, ip, wanted) {
+			best.add(at, c)
 		}
 		return true
 	})
@@ -227,8 +227,7 @@ func (m *rateMeter) measure(ctx context.Context, sessions *engine.Sessions) map[
 
 func read(sessions *engine.Sessions, before *reading) *reading {
 	r := &reading{time.Now(), make(map[string]uint64), make(map[string]float64)}
-	sessions.From("", func(s *engine.Session) bool {
-		c, _, _ := s.Summary()
+	sessions.Summaries("", func(c *view.Client, _ netip.Addr, _ bool) bool {
 		n := c.MessagesReceived + c.MessagesSent
 		if n == 0 || c.State != view.Connected {
 			return true
