@@ -33,7 +33,7 @@ func TestLostSessionAnswersNothing(t *testing.T) {
 		"PUBREC": func(_ *testing.T, c *engine.Conn, batch *engine.Batch) { c.Internals().HandlePubRec(batch, 1, 0) },
 		"PUBREL": func(_ *testing.T, c *engine.Conn, batch *engine.Batch) { c.Internals().HandlePubRel(batch, 1) },
 		"PUBLISH": func(t *testing.T, c *engine.Conn, batch *engine.Batch) {
-			require.True(t, c.Internals().BeginExchange(batch, &packets.Publish{QoS: 2, PacketID: 1}).Internals().Over)
+			require.True(t, c.Internals().BeginExchange(batch, &packets.Publish{QoS: 2, PacketID: 1}))
 		},
 		"PUBLISH that was routed": func(_ *testing.T, c *engine.Conn, batch *engine.Batch) {
 			c.Internals().AckPublish(batch, engine.AckSlot{ID: 1, Type: packets.TypePubRec}, nil)
@@ -74,7 +74,7 @@ func TestOutdatedSessionAnswersNothing(t *testing.T) {
 			c.Internals().HandlePubRel(engine.BatchFixture{B: c.Internals().B, Conn: c}.Build(), 1)
 			return func() bool {
 				replicationOf(*c.Internals().S).Internals().Propose()
-				return len(c.Internals().Acks.Internals().Waiting()) == 0
+				return len(c.Internals().WaitingAcks()) == 0
 			}
 		},
 		"PUBREL": func(c *engine.Conn) func() bool {

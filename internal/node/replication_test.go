@@ -255,7 +255,7 @@ func TestWaitsFailAfterTheReplicatorWasClosed(t *testing.T) {
 				ctx, cancel := context.WithTimeout(t.Context(), time.Millisecond)
 				defer cancel()
 				result := make(chan packets.ReasonCode)
-				n.b.Internals().Journal.Internals().Later(func(c packets.ReasonCode) { result <- c }, ack.DurabilityQuorum)
+				n.b.Internals().WhenStored(func(c packets.ReasonCode) { result <- c }, ack.DurabilityQuorum)
 				require.Equal(t, packets.ServerShuttingDown, <-result)
 				n.cancel()
 				synctest.Wait()

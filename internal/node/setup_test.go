@@ -73,7 +73,7 @@ func failureAt(index uint64, successors ...string) []fsm.Failure {
 
 // replicationOf returns the replication of the node that has a session.
 func replicationOf(s *engine.Session) *replication.Store {
-	return s.Internals().B.Cluster().Internals().Node.(*clusterNode).logStore
+	return s.Internals().B.Cluster().Node().(*clusterNode).logStore
 }
 
 const testGroup = "$share/g/t"
@@ -341,7 +341,7 @@ func (n *clusterNode) proposeChanges() { n.logStore.Internals().Propose() }
 
 // flushJournal waits until a majority has the changes of the node's sessions.
 func (n *clusterNode) flushJournal(ctx context.Context) error {
-	return n.b.Internals().Journal.Internals().Flush(ctx, ack.DurabilityQuorum)
+	return n.b.Internals().FlushJournal(ctx, ack.DurabilityQuorum)
 }
 
 // redeliver gives an entry to another member of its group, and ignores the result.

@@ -246,7 +246,7 @@ func TestRepetitionWaitsForTheMove(t *testing.T) {
 	beginMove(m.s)
 	m.repeat(5)
 	m.repeat(6)
-	require.Len(t, (*m.s.Internals().Move()).Internals().Waits, 2)
+	require.Len(t, m.s.Internals().MoveWaits(), 2)
 	m.s.EndMove(packets.Success)
 }
 
@@ -279,7 +279,7 @@ func TestMessagesDoNotWaitForAMoveThatIsNotProposed(t *testing.T) {
 	m.install()
 	beginMove(m.s)
 	m.repeat(5)
-	a := (*m.s.Internals().Move()).Internals().Waits[0]
+	a := m.s.Internals().MoveWaits()[0]
 	m.s.Internals().Disown(engine.PhaseEvicted)
 	owners := sharedPlacement{n: m.here.clusterNode}
 	require.ErrorIs(t, owners.commitMove(t.Context(), m.s, fsm.Move{}), engine.ErrSuperseded)

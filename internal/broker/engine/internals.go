@@ -53,6 +53,7 @@ type SessionInternals struct {
 	LastTransferred         *uint64
 	Fence                   *kv.Fence
 	Move                    func() **pendingMove
+	MoveWaits               func() []*ack.Pending
 	Limits                  *activeLimits
 	SendQueued              func(now int64)
 	Send                    func(c *Conn, now int64)
@@ -107,6 +108,7 @@ func (s *Session) Internals() SessionInternals {
 		LastTransferred:         &s.lastTransferred,
 		Fence:                   &s.fence,
 		Move:                    func() **pendingMove { return &s.ensureExtras().move },
+		MoveWaits:               func() []*ack.Pending { return s.extras.move.waits },
 		Limits:                  s.limits,
 		SendQueued:              s.sendQueued,
 		Send:                    s.send,
@@ -150,6 +152,8 @@ type BrokerInternals struct {
 	Journal           *journal
 	SetLife           func(context.Context)
 	Wg                *syncx.PendingCount
+	WhenStored        func(fn func(packets.ReasonCode), d ack.Durability)
+	FlushJournal      func(ctx context.Context, d ack.Durability) error
 	JournalEnd        context.CancelFunc
 	Publish           func(*Message, string, *core.Origin, func(packets.ReasonCode)) error
 	BatchFor          func(m *Message, publisher string) *Batch
@@ -182,8 +186,10 @@ func (b *Broker) Internals() BrokerInternals {
 		Pool:              &b.pool,
 		Index:             b.index,
 		Journal:           b.journal,
-		SetLife:           b.setLife,
+		SetLife:           func(ctx context.Context) { b.life = ctx },
 		Wg:                &b.wg,
+		WhenStored:        b.journal.later,
+		FlushJournal:      b.journal.flush,
 		JournalEnd:        b.keeper.StopWriting,
 		Publish:           b.publish,
 		BatchFor:          b.batchFor,
@@ -207,8 +213,6 @@ func (b *Broker) Internals() BrokerInternals {
 	}
 }
 
-func (b *Broker) setLife(ctx context.Context) { b.life = ctx }
-
 // ActiveLimitsInternals are the private parts of an activeLimits.
 type ActiveLimitsInternals struct {
 	Core *core.Limits
@@ -216,19 +220,17 @@ type ActiveLimitsInternals struct {
 
 // Internals is for tests only.
 func (x *activeLimits) Internals() ActiveLimitsInternals {
-	return ActiveLimitsInternals{
-		Core: &x.core,
-	}
+	return ActiveLimitsInternals{Core: &x.core}
 }
 
 // ConnInternals are the private parts of a Conn.
 type ConnInternals struct {
-	BeginExchange func(batch *Batch, p *packets.Publish) (x exchange)
+	BeginExchange func(batch *Batch, p *packets.Publish) (isOver bool)
 	B             *Broker
 	S             **Session
 	Version       *packets.Version
 	Out           *outbox.Buffer
-	Acks          *ackQueue
+	WaitingAcks   func() []AckSlot
 	Writing       *bool
 	Broken        *bool
 	JoinRun       func(batch *Batch, id uint16)
@@ -240,18 +242,20 @@ type ConnInternals struct {
 // Internals is for tests only.
 func (c *Conn) Internals() ConnInternals {
 	return ConnInternals{
-		BeginExchange: c.beginExchange,
-		B:             c.b,
-		S:             &c.s,
-		Version:       &c.version,
-		Out:           &c.out,
-		Acks:          &c.acks,
-		Writing:       &c.writing,
-		Broken:        &c.broken,
-		JoinRun:       c.joinRun,
-		AckPublish:    c.ackPublish,
-		HandlePubRel:  c.handlePubRel,
-		HandlePubRec:  c.handlePubRec,
+		BeginExchange: func(batch *Batch, p *packets.Publish) bool {
+			return c.beginExchange(batch, p).over
+		},
+		B:            c.b,
+		S:            &c.s,
+		Version:      &c.version,
+		Out:          &c.out,
+		WaitingAcks:  c.acks.waiting,
+		Writing:      &c.writing,
+		Broken:       &c.broken,
+		JoinRun:      c.joinRun,
+		AckPublish:   c.ackPublish,
+		HandlePubRel: c.handlePubRel,
+		HandlePubRec: c.handlePubRec,
 	}
 }
 
@@ -273,21 +277,8 @@ func (batch *Batch) Internals() BatchInternals {
 	}
 }
 
-// ExchangeInternals are the private parts of an exchange.
-type ExchangeInternals struct {
-	Over bool
-}
-
-// Internals is for tests only.
-func (x exchange) Internals() ExchangeInternals {
-	return ExchangeInternals{
-		Over: x.over,
-	}
-}
-
 // ClusterInternals are the private parts of a Cluster.
 type ClusterInternals struct {
-	Node         Node
 	SharedWriter **kv.SharedWriter
 	Acked        *dedup.Recent[GroupMessage]
 	PutRestored  func(old *Session, s *Session)
@@ -297,7 +288,6 @@ type ClusterInternals struct {
 // Internals is for tests only.
 func (cl *Cluster) Internals() ClusterInternals {
 	return ClusterInternals{
-		Node:         cl.node,
 		SharedWriter: &cl.sharedWriter,
 		Acked:        &cl.acked,
 		PutRestored:  cl.putRestored,
@@ -312,9 +302,7 @@ type ForwardedInternals struct {
 
 // Internals is for tests only.
 func (f *Forwarded) Internals() ForwardedInternals {
-	return ForwardedInternals{
-		Flags: f.flags,
-	}
+	return ForwardedInternals{Flags: f.flags}
 }
 
 // RoutedInternals are the private parts of a Routed.
@@ -347,18 +335,6 @@ func (r *Routed) Internals() RoutedInternals {
 	}
 }
 
-// AckQueueInternals are the private parts of an ackQueue.
-type AckQueueInternals struct {
-	Waiting func() []AckSlot
-}
-
-// Internals is for tests only.
-func (q *ackQueue) Internals() AckQueueInternals {
-	return AckQueueInternals{
-		Waiting: q.waiting,
-	}
-}
-
 // PhaseInternals are the private parts of a Phase.
 type PhaseInternals struct {
 	Lives    func() bool
@@ -367,10 +343,7 @@ type PhaseInternals struct {
 
 // Internals is for tests only.
 func (p Phase) Internals() PhaseInternals {
-	return PhaseInternals{
-		Lives:    p.lives,
-		Collects: p.collects,
-	}
+	return PhaseInternals{Lives: p.lives, Collects: p.collects}
 }
 
 // SessionsInternals are the private parts of a Sessions.
@@ -400,9 +373,7 @@ type PendingPubRelInternals struct {
 
 // Internals is for tests only.
 func (x *PendingPubRel) Internals() PendingPubRelInternals {
-	return PendingPubRelInternals{
-		Ready: x.ready,
-	}
+	return PendingPubRelInternals{Ready: x.ready}
 }
 
 // GroupInternals are the private parts of a Group.
@@ -413,10 +384,7 @@ type GroupInternals struct {
 
 // Internals is for tests only.
 func (g *Group) Internals() GroupInternals {
-	return GroupInternals{
-		Filter: g.filter,
-		Mu:     &g.mu,
-	}
+	return GroupInternals{Filter: g.filter, Mu: &g.mu}
 }
 
 // GroupsInternals are the private parts of a Groups.
@@ -427,36 +395,7 @@ type GroupsInternals struct {
 
 // Internals is for tests only.
 func (g *Groups) Internals() GroupsInternals {
-	return GroupsInternals{
-		Mu:     &g.mu,
-		ByName: g.byName,
-	}
-}
-
-// JournalInternals are the private parts of a journal.
-type JournalInternals struct {
-	Later func(fn func(packets.ReasonCode), d ack.Durability)
-	Flush func(ctx context.Context, d ack.Durability) error
-}
-
-// Internals is for tests only.
-func (j *journal) Internals() JournalInternals {
-	return JournalInternals{
-		Later: j.later,
-		Flush: j.flush,
-	}
-}
-
-// PendingMoveInternals are the private parts of a pendingMove.
-type PendingMoveInternals struct {
-	Waits []*ack.Pending
-}
-
-// Internals is for tests only.
-func (m *pendingMove) Internals() PendingMoveInternals {
-	return PendingMoveInternals{
-		Waits: m.waits,
-	}
+	return GroupsInternals{Mu: &g.mu, ByName: g.byName}
 }
 
 // SubscriptionInternals are the private parts of a Subscription.
@@ -468,11 +407,7 @@ type SubscriptionInternals struct {
 
 // Internals is for tests only.
 func (sub *Subscription) Internals() SubscriptionInternals {
-	return SubscriptionInternals{
-		S:     &sub.s,
-		QoS:   &sub.qos,
-		Ended: &sub.ended,
-	}
+	return SubscriptionInternals{S: &sub.s, QoS: &sub.qos, Ended: &sub.ended}
 }
 
 // WillInternals are the private parts of a Will.
@@ -482,9 +417,7 @@ type WillInternals struct {
 
 // Internals is for tests only.
 func (w *Will) Internals() WillInternals {
-	return WillInternals{
-		CancelByClient: w.cancelByClient,
-	}
+	return WillInternals{CancelByClient: w.cancelByClient}
 }
 
 // BatchFixture has the fields of a Batch that tests set.
@@ -495,10 +428,7 @@ type BatchFixture struct {
 
 // Build is for tests only.
 func (f BatchFixture) Build() *Batch {
-	return &Batch{
-		b:    f.B,
-		conn: f.Conn,
-	}
+	return &Batch{b: f.B, conn: f.Conn}
 }
 
 // ConnFixture has the fields of a Conn that tests set.
@@ -511,12 +441,7 @@ type ConnFixture struct {
 
 // Build is for tests only.
 func (f ConnFixture) Build() *Conn {
-	return &Conn{
-		b:       f.B,
-		s:       f.S,
-		version: f.Version,
-		limits:  f.Limits,
-	}
+	return &Conn{b: f.B, s: f.S, version: f.Version, limits: f.Limits}
 }
 
 // RoutedFixture has the fields of a Routed that tests set.
@@ -529,7 +454,6 @@ type RoutedFixture struct {
 	Durability        ack.Durability
 	Origin            *core.Origin
 	Target            reroute.Target
-	SenderIndex       uint64
 	PossiblyDelivered bool
 	GroupsOnly        bool
 	SequenceFailed    bool
@@ -546,7 +470,6 @@ func (f RoutedFixture) Build() *Routed {
 		durability:        f.Durability,
 		origin:            f.Origin,
 		target:            f.Target,
-		senderIndex:       f.SenderIndex,
 		possiblyDelivered: f.PossiblyDelivered,
 		groupsOnly:        f.GroupsOnly,
 		sequenceFailed:    f.SequenceFailed,
@@ -579,11 +502,5 @@ type WillFixture struct {
 
 // Build is for tests only.
 func (f WillFixture) Build() *Will {
-	return &Will{
-		b:       f.B,
-		client:  f.Client,
-		message: f.Message,
-		delay:   f.Delay,
-		epoch:   f.Epoch,
-	}
+	return &Will{b: f.B, client: f.Client, message: f.Message, delay: f.Delay, epoch: f.Epoch}
 }
