@@ -1,12 +1,14 @@
-// Package engine is the MQTT broker of one node. It owns the listeners, connections, sessions,
-// subscriptions, shared groups and wills, and the Storage of a broker without a cluster.
+// Package engine is the MQTT broker of one node. It owns the connections, sessions, subscriptions,
+// shared groups and wills.
 //
 // # What belongs here
 //
 // Only what MQTT itself demands of a connection or a session. Anything else takes the first place
 // that can carry it: a public package on the public API, a small general seam in the root, or a
-// package above this one, as inspect and inproc are. The package stays whole, because connections,
-// takeover, groups and stores all need the private state of a session.
+// package above this one, as inspect and inproc are.
+//
+// State with rules of its own is a part, in a package below this one, such as replays or listeners.
+// A Session or the Broker locks, asks its parts, and acts. docs/architecture.md lists the parts.
 //
 // # Files
 //
@@ -22,7 +24,7 @@
 //	store_           where and when sessions are stored
 //	auth_            logins and rights; auth_gate.go decides which messages may leave
 //	own_, protected_ the queues of bridges, and those of clients that refuse when they are full
-//	will_, limits_, bans, warnings
+//	will_, limits_, bans
 //
 // # What it may touch
 //
