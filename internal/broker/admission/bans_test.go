@@ -68,8 +68,9 @@ func TestBansAreSortedOnceForEachChange(t *testing.T) {
 	var l BanList
 	a, b := Ban{ClientID: "a"}, Ban{ClientID: "b"}
 	l.Put(b)
-	require.Equal(t, []Ban{b}, l.Sorted())
-	require.Same(t, &l.Sorted()[0], &l.Sorted()[0])
+	first := l.Sorted()
+	require.Equal(t, []Ban{b}, first)
+	require.Same(t, &first[0], &l.Sorted()[0])
 	l.Put(a)
 	require.Equal(t, []Ban{a, b}, l.Sorted())
 	_, _, err := l.Change(b, true, time.Now())

@@ -153,8 +153,9 @@ func (b *Broker) newBroadcast(r *Routed) *broadcast.Broadcast {
 	q := &b.broadcasts
 	bc := &broadcast.Broadcast{
 		Key: broadcast.Key{Number: q.last.Add(1)}, Msg: r.Message(), Index: q.index,
-		ReroutedAt: r.target.FailoverIndex, SentAt: r.target.SentAt, FirstBatch: r.target.FirstBatch,
-		Except: slices.Clone(r.target.SeenBy), RightsEpoch: packets.Some(b.rightsEpoch()),
+		ReroutedAt: r.target.FailoverIndex, SentAt: r.target.SentAt,
+		FirstBatch: r.target.FirstBatch, Except: slices.Clone(r.target.SeenBy),
+		RightsEpoch: packets.Some(b.rightsEpoch()),
 	}
 	switch {
 	case r.target.HeldBack:

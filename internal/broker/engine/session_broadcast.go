@@ -72,7 +72,7 @@ func (s *Session) CatchUp(ctx context.Context) error {
 		if w := s.b.localWriter; w == nil || !w.Fails() {
 			_ = s.flushJournal(ctx, ack.DurabilityQuorum) // this wait only sets the pace
 		}
-		// A commit takes longer while the nodes are busy with earlier sessions, and so does the pause.
+		// While the nodes are busy with earlier sessions, the commit and the pause take longer.
 		if !syncx.Sleep(ctx, time.Since(began)) {
 			return errManyReturn
 		}

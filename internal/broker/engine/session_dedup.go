@@ -90,7 +90,7 @@ func (r *Routed) isCopy(sub *Subscription, qos packets.QoS, share string) (isCop
 	case !isShared && r.seen && (qos == 0 || sub.local != nil):
 		return true, false
 	case qos == 0 && r.origin != nil && r.origin.Will != 0 && r.origin.Again != 0:
-		// The client may have had the will; see Node.BeginWill. Then its group has had the will, too.
+		// The client may have had the will, and then its group has too; see Node.BeginWill.
 		return true, isShared && sub.connected()
 	}
 	return false, false

@@ -16,7 +16,7 @@ type Seen struct {
 	// filters has the TopicFilters for which the session has got a message since it was restored,
 	// if each subscription gets a copy of its own.
 	filters map[session.ID][]string
-	// watermarks has the number of the last message of each stream that the failed node had handled.
+	// watermarks has, for each stream, the last message that the failed node had handled.
 	watermarks map[stream]uint64
 }
 

@@ -20,7 +20,10 @@ import (
 )
 
 // PageLen and PageBytes limit a page.
-const PageLen, PageBytes = 1024, 1 << 20
+const (
+	PageLen   = 1024
+	PageBytes = 1 << 20
+)
 
 // Fate is what a sweep does with an entry.
 type Fate byte

@@ -159,8 +159,8 @@ func (in *Inspector) Bans(ctx context.Context, text string, p Paging) (Page[admi
 	})
 }
 
-// banKey returns a key in the order of BanList.Sorted. It is hexadecimal, because the names in a ban
-// may be any bytes.
+// banKey returns a key in the order of BanList.Sorted. It is hexadecimal, because the names in a
+// ban may be any bytes.
 func banKey(ban *admission.Ban) string {
 	addr := ban.Address.Addr()
 	return fmt.Sprintf("%x %x %03d %x %03d", ban.ClientID, ban.Principal, addr.BitLen(), addr.AsSlice(),
