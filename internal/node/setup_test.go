@@ -36,7 +36,12 @@ type bareNode struct {
 
 func newBareNode(t testing.TB) *bareNode {
 	t.Helper()
-	b := engine.New(engine.Config{})
+	return bareNodeWith(t, engine.Config{})
+}
+
+func bareNodeWith(t testing.TB, cfg engine.Config) *bareNode {
+	t.Helper()
+	b := engine.New(cfg)
 	n := newClusterNode(b, stubCluster{forwarded: new(forwardedBatches)}, lease.Config{}, nil)
 	n.Member.Internals().SetContext(t.Context())
 	b.Internals().SetLife(n.Context())

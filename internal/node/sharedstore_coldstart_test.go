@@ -344,10 +344,9 @@ func (u *unopenedStore) because(why error) { u.why.Store(&why) }
 // store refuses it.
 func TestNodeStartsWhileTheStoreIsUnavailable(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		n := newBareNode(t).n
 		store := new(unopenedStore)
 		store.because(errors.New("wrong password"))
-		n.b.Internals().Cfg.Storage = store
+		n := bareNodeWith(t, engine.Config{Storage: store}).n
 		useSharedWriter(n, kv.NewFencedWriter(store, n.Log(), nil, nil))
 		require.ErrorContains(t, n.b.Internals().OpenStorage(t.Context()), "wrong password")
 		store.because(&net.OpError{Op: "dial", Err: errors.New("connection refused")})
