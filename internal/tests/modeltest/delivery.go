@@ -137,7 +137,7 @@ func (m *Model) dueFor(s *session) error {
 		if _, open := s.conn.open[d.packetID]; d.state == released && (!open || len(s.conn.pubRels) > 0) {
 			return fmt.Errorf("missing PUBREL: %s lacks it for #%d", s.id, d.packetID)
 		}
-		if s.conn.hasRoom() && m.mustPublish(s, d) {
+		if s.conn.hasRoom() && m.mustPublish(s, d) && !m.moveNeedlessDrop(s, d) {
 			return fmt.Errorf("missing message: %s lacks %s", s.id, contentOf(d.packet(s.conn)))
 		}
 	}

@@ -201,18 +201,35 @@ func (m *Model) Dropped(client, topic string, qos packets.QoS) error {
 func (m *Model) moveDropsBefore(s *session, got *delivery) (moved bool) {
 	at := slices.Index(s.deliveries, got)
 	for _, missing := range s.deliveries[:at] {
-		if !m.options.Lists || missing.state != queued || !m.mustPublish(s, missing) {
-			continue
-		}
-		for _, d := range s.deliveries[at:] {
-			if d.state == queued && d.dropped && d.msg.TopicName == missing.msg.TopicName && d.qos == missing.qos {
-				missing.dropped, missing.optional = true, true
-				d.dropped = false
-				d.optional = m.options.Users || s.crashed // these have reasons of their own
-				moved = true
-				break
-			}
+		if d := m.takeDrop(s, missing, s.deliveries[at:]); d != nil {
+			d.optional = m.options.Users || s.crashed // these have reasons of their own
+			moved = true
 		}
 	}
 	return moved
+}
+
+// moveNeedlessDrop is moveDropsBefore for a later message that the client would not get anyway,
+// because the message has expired or is too large.
+func (m *Model) moveNeedlessDrop(s *session, missing *delivery) (moved bool) {
+	later := slices.Clone(s.deliveries[slices.Index(s.deliveries, missing):])
+	return m.takeDrop(s, missing, slices.DeleteFunc(later, func(d *delivery) bool {
+		return !m.mayBeExpired(d.msg) && s.conn.takes(d.msg)
+	})) != nil
+}
+
+// takeDrop gives a missing broadcast the counted drop of one of some later ones, and returns that
+// one or nil.
+func (m *Model) takeDrop(s *session, missing *delivery, later []*delivery) *delivery {
+	if !m.options.Lists || missing.state != queued || !m.mustPublish(s, missing) {
+		return nil
+	}
+	for _, d := range later {
+		if d.state == queued && d.dropped && d.msg.TopicName == missing.msg.TopicName && d.qos == missing.qos {
+			missing.dropped, missing.optional = true, true
+			d.dropped = false
+			return d
+		}
+	}
+	return nil
 }
