@@ -209,13 +209,22 @@ func (m *Model) moveDropsBefore(s *session, got *delivery) (moved bool) {
 	return moved
 }
 
-// moveNeedlessDrop is moveDropsBefore for a later message that the client would not get anyway,
-// because the message has expired or is too large.
+// moveNeedlessDrop is moveDropsBefore for later messages that the client would not get anyway,
+// because they have expired or are too large. Their drops must explain all that is still missing of
+// the topic, since the first missing message may only be on its way.
 func (m *Model) moveNeedlessDrop(s *session, missing *delivery) (moved bool) {
-	later := slices.Clone(s.deliveries[slices.Index(s.deliveries, missing):])
-	return m.takeDrop(s, missing, slices.DeleteFunc(later, func(d *delivery) bool {
-		return !m.mayBeExpired(d.msg) && s.conn.takes(d.msg)
-	})) != nil
+	var needless []*delivery
+	due := 0
+	for _, d := range s.deliveries[slices.Index(s.deliveries, missing):] {
+		switch {
+		case d.state != queued || d.msg.TopicName != missing.msg.TopicName || d.qos != missing.qos:
+		case m.mustPublish(s, d):
+			due++
+		case d.dropped && (m.mayBeExpired(d.msg) || !s.conn.takes(d.msg)):
+			needless = append(needless, d)
+		}
+	}
+	return due <= len(needless) && m.takeDrop(s, missing, needless) != nil
 }
 
 // takeDrop gives a missing broadcast the counted drop of one of some later ones, and returns that
