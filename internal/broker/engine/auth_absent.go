@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"iter"
+	"slices"
 	"time"
 
 	"github.com/shoalmq/shoal/internal/base/chunks"
@@ -15,7 +16,6 @@ import (
 	"github.com/shoalmq/shoal/internal/broker/sweeps"
 	"github.com/shoalmq/shoal/internal/state/broadcast"
 	core "github.com/shoalmq/shoal/internal/state/session"
-	"github.com/shoalmq/shoal/topics"
 )
 
 // A client does not get what was published while its subscription was denied, even if the right is
@@ -89,20 +89,22 @@ func (s *Session) changesMissed(r checkResult) bool {
 // deniedClients returns the ClientIDs of the sessions that lie before one of some broadcasts, and
 // whose subscription matches it but is denied its topic.
 func (b *Broker) deniedClients(list []*broadcast.Broadcast) iter.Seq[string] {
-	byTopic := lastByTopic(list)
+	lastOf := lastByTopic(list)
 	r := &b.sessions
+	byFilter := make(map[string][]string)
+	for topic := range lastOf {
+		for _, filter := range r.absent.MatchingFilters(topic) {
+			byFilter[filter] = append(byFilter[filter], topic)
+		}
+	}
 	isDenied := func(p chunks.Pair) bool {
 		position := r.positionOf(p.Member).lastBroadcast
-		for topic, last := range byTopic {
-			if position < last && topics.Match(p.Filter, topic) &&
-				!r.isGranted(p, rights.Message{Topic: topic}) {
-				return true
-			}
-		}
-		return false
+		return slices.ContainsFunc(byFilter[p.Filter], func(topic string) bool {
+			return position < lastOf[topic] && !r.isGranted(p, rights.Message{Topic: topic})
+		})
 	}
 	return func(yield func(string) bool) {
-		for filter := range b.lastByFilter(list) {
+		for filter := range byFilter {
 			for p := range r.absent.Members(filter) {
 				if !r.sleepsUnrestricted(p.Member) && isDenied(p) && !yield(p.Member) {
 					return

@@ -264,7 +264,8 @@ func New(cfg Config) *Broker {
 	if b.keeper.Rewrites() {
 		b.wills.byKey = new(sync.Map)
 	}
-	if b.localWriter = b.keeper.Writer(); b.localWriter != nil {
+	b.localWriter = b.keeper.Writer()
+	if b.localWriter != nil {
 		b.localWriter.SetDelay(cmp.Or(cfg.WriteDelay, kv.DefaultWriteDelay))
 		b.localWriter.CommitTime = &b.counters.CommitTime
 		b.journal = b.newLocalJournal(b.localWriter)

@@ -78,7 +78,7 @@ func (batch *Batch) passesAbsentOver(adopted <-chan struct{}) bool {
 		if r.isDroppedOffline() {
 			b.loseRouted(r, metrics.DropOffline, health.Cause{})
 		}
-	case isQueued && (adopted != nil || b.areMany(pairs, r.packet.TopicName, r.QoS())) &&
+	case isQueued && (adopted != nil || b.belongsInList(pairs, r.packet.TopicName, r.QoS())) &&
 		batch.mayDefer():
 		batch.deferForAbsent(adopted)
 	default:
@@ -87,21 +87,46 @@ func (batch *Batch) passesAbsentOver(adopted <-chan struct{}) bool {
 	return true
 }
 
-// areMany reports whether a message is a broadcast because of some of its matches.
-func (b *Broker) areMany(pairs []chunks.Pair, topic string, qos packets.QoS) bool {
-	queues := 0
+// belongsInList reports whether a message is a broadcast because of some of its matches. That is
+// so if many sessions would queue the message, or if one would first copy many broadcasts.
+func (b *Broker) belongsInList(pairs []chunks.Pair, topic string, qos packets.QoS) bool {
+	queues, spares := 0, false
 	for _, p := range pairs[:min(len(pairs), mostVisited)] {
 		if b.mayQueue(topic, qos, packets.QoS(p.Value[0])) {
 			queues++
+			spares = spares || len(pairs) < broadcast.ManyRecipients && b.sparesCopies(p.Member, topic)
 		}
 	}
-	return len(pairs) >= mostVisited || queues >= broadcast.ManyRecipients ||
+	return len(pairs) >= mostVisited || queues >= broadcast.ManyRecipients || spares ||
 		queues > 0 && b.sleepsAtOnce()
+}
+
+// sparesCopies reports whether a message should wait in the list behind the many broadcasts that a
+// session has missed. A flood of one topic goes to the session's queue, whose limits then apply.
+func (b *Broker) sparesCopies(clientID, topic string) (spares bool) {
+	q := &b.broadcasts
+	position := b.sessions.positionOf(clientID).lastBroadcast
+	if position > q.last.Load() || q.last.Load()-position < manyMissed || !b.storesBroadcasts() {
+		return false
+	}
+	q.mu.RLock()
+	hasRoom := q.budget.HasRoomToSpare(topic)
+	for _, waiting := range q.list.Matching(topic, position) {
+		hasRoom = hasRoom && len(waiting) < manyMissed
+	}
+	q.mu.RUnlock()
+	if !hasRoom {
+		return false
+	}
+	if s := b.sessions.Peek(clientID); s != nil {
+		s.Visit(func() { spares = s.hasMissedMany() })
+	}
+	return spares
 }
 
 func (b *Broker) isForManyAbsent(m *core.Message) bool {
 	pairs := new(chunks.Recent).Matches(&b.sessions.absent, m.TopicName, mostVisited)
-	return b.areMany(pairs, m.TopicName, m.QoS)
+	return b.belongsInList(pairs, m.TopicName, m.QoS)
 }
 
 // isDroppedOffline reports whether it counts as a drop that an absent client does not get the

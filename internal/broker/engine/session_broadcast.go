@@ -2,6 +2,7 @@ package engine
 
 import (
 	"context"
+	"iter"
 	"math"
 	"slices"
 	"sync"
@@ -28,7 +29,8 @@ import (
 const (
 	// A page has the broadcasts among pageNumbers numbers of the list.
 	pageNumbers = 512
-	// A session waits for its turn if it has missed so many broadcasts.
+	// A session that has missed so many broadcasts waits for its turn when it returns, and its own
+	// messages wait in the list.
 	manyMissed = 64
 )
 
@@ -226,6 +228,24 @@ type matching struct {
 	first   uint64 // their least number
 }
 
+// apart yields each subscription alone, or all together if two of them match the same topic. So a
+// device's own messages do not keep it from sharing the other results of missedSize.
+func (m matching) apart() iter.Seq[matching] {
+	return func(yield func(matching) bool) {
+		for _, subs := range m.byTopic {
+			if len(subs) > 1 {
+				yield(m)
+				return
+			}
+		}
+		for i := range m.all {
+			if !yield(matching{all: m.all[i : i+1], byTopic: m.byTopic}) {
+				return
+			}
+		}
+	}
+}
+
 func (s *Session) subscriptionsIn(list *broadcast.List) (m matching) {
 	for sub := range s.subs.All() {
 		if sub.shared {
@@ -293,8 +313,12 @@ func (s *Session) entriesFor(bc *broadcast.Broadcast, subs []*Subscription) (lis
 }
 
 // missedEntries returns the entries that the session would take from a list, whatever its limits.
-func (s *Session) missedEntries(list *broadcast.List) (entries []core.Entry) {
-	subs := s.subscriptionsIn(list)
+func (s *Session) missedEntries(list *broadcast.List) []core.Entry {
+	return s.missedEntriesOf(list, s.subscriptionsIn(list))
+}
+
+// missedEntriesOf is missedEntries for some subscriptions.
+func (s *Session) missedEntriesOf(list *broadcast.List, subs matching) (entries []core.Entry) {
 	for _, bc := range s.missedIn(list, subs.all, math.MaxUint64) {
 		s.withRightsOf(bc, func() {
 			for _, e := range s.entriesFor(bc, subs.byTopic[bc.Msg.TopicName]) {
@@ -357,16 +381,33 @@ func (s *Session) missedSize() core.Size {
 	q := &s.b.broadcasts
 	q.mu.RLock()
 	defer q.mu.RUnlock()
-	subs := s.subscriptionsIn(&q.list).all
-	if len(subs) == 0 {
-		return core.Size{}
+	var size core.Size
+	for subs := range s.subscriptionsIn(&q.list).apart() {
+		part := s.missedSizeOf(subs)
+		size.Len += part.Len
+		size.Bytes += part.Bytes
 	}
-	key := s.appendMissedKey(make([]byte, 0, 128), subs)
+	if size.Len == 0 {
+		return size
+	}
+	average := max(1, size.Bytes/max(1, size.Len))
+	limit := s.queueLimit()
+	room := min(limit.Len-s.queue.Len(), (limit.Bytes-s.queue.Bytes())/average)
+	if size.Len > room {
+		return core.Size{Len: max(0, room), Bytes: max(0, room) * average}
+	}
+	return size
+}
+
+// missedSizeOf returns the size of missedEntriesOf. The caller holds broadcasts.mu.
+func (s *Session) missedSizeOf(subs matching) core.Size {
+	q := &s.b.broadcasts
+	key := s.appendMissedKey(make([]byte, 0, 128), subs.all)
 	q.sizes.mu.Lock()
 	defer q.sizes.mu.Unlock()
 	size, known := q.sizes.byKey[string(key)]
 	if !known {
-		for _, e := range s.missedEntries(&q.list) {
+		for _, e := range s.missedEntriesOf(&q.list, subs) {
 			size.Len++
 			size.Bytes += e.Msg.Cost()
 		}
@@ -375,12 +416,6 @@ func (s *Session) missedSize() core.Size {
 			q.sizes.byKey = make(map[string]core.Size)
 		}
 		q.sizes.byKey[string(key)] = size
-	}
-	average := max(1, size.Bytes/max(1, size.Len))
-	limit := s.queueLimit()
-	room := min(limit.Len-s.queue.Len(), (limit.Bytes-s.queue.Bytes())/average)
-	if size.Len > room {
-		return core.Size{Len: max(0, room), Bytes: max(0, room) * average}
 	}
 	return size
 }

@@ -124,6 +124,15 @@ func (b *Budget) LacksRoom(m *session.Message) bool {
 	return !b.MayOpen() || s != nil && b.spare < -b.limit && s.memory > b.limit/len(b.tenants)
 }
 
+// HasRoomToSpare reports whether a message for few sessions may join the list of its tenant. The
+// message must not bring the list near an overflow. Nor may the list count in a shared limit, since
+// all its sessions would then pay for the messages of one.
+func (b *Budget) HasRoomToSpare(topic string) bool {
+	tenant, _ := tenancy.Split(topic)
+	s := b.tenants[tenant]
+	return s != nil && b.spare > b.limit/4 && b.MayOpen() && !s.account.IsLimited()
+}
+
 // Queue returns the size of a tenant's list as a queue.
 func (b *Budget) Queue(tenant string) quota.Size {
 	if s := b.tenants[tenant]; s != nil {

@@ -178,6 +178,11 @@ func (a *Account) Denier(queue Size, n int64) (denier *Account, borrows bool) {
 	return nil, borrows
 }
 
+// IsLimited reports whether the queues of the account count in any limit.
+func (a *Account) IsLimited() bool {
+	return a != nil && (a.Limit(QueuedBytes) > 0 || a.HasShare() || a.whole.IsLimited())
+}
+
 // Borrow records n bytes for which there is no room, and calls owes for each account that lacks it.
 func (a *Account) Borrow(n int64, owes func(*Account)) {
 	for at := a; at != nil; at = at.whole {

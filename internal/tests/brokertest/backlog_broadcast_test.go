@@ -2,6 +2,7 @@ package brokertest
 
 import (
 	"bytes"
+	"slices"
 	"strconv"
 	"strings"
 	"testing"
@@ -142,4 +143,46 @@ func TestBroadcastsOpenInAStoreThatIsNoLongerPaged(t *testing.T) {
 		}
 		requireStoredOnce(t, store)
 	})
+}
+
+func TestOwnMessageOfADeviceWaitsBehindItsBroadcasts(t *testing.T) {
+	const missed, flood = 100, 70
+	for name, c := range map[string]struct {
+		own, limit int
+		copies     bool
+	}{
+		"a few":          {own: 3},
+		"a flood":        {own: flood, copies: true},
+		"a shared limit": {own: 3, limit: 1 << 30, copies: true},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				store := memory.New()
+				b := startFleet(t, store)
+				require.NoError(t, b.SetTotalLimits(shoal.TotalLimits{QueuedBytes: int64(c.limit)}))
+				id := deviceID(1)
+				topics := slices.Concat(slices.Repeat([]string{"all"}, missed-fleetMessages),
+					slices.Repeat([]string{id}, c.own), []string{"all"})
+				for i, topic := range topics {
+					m := shoal.Message{TopicName: topic, QoS: 1, Payload: []byte(strconv.Itoa(i))}
+					require.NoError(t, b.Publish(t.Context(), m))
+				}
+				require.Equal(t, c.copies, countEntries(t, store, "session/"+id) > missed)
+				info, err := b.Client(t.Context(), id, shoal.ClientOptions{})
+				require.NoError(t, err)
+				require.Equal(t, fleetMessages+len(topics), info.Queued)
+
+				stop(t, b)
+				b = start(t, shoal.WithStorage(&run{Storage: store}))
+				device, _ := connectWith(t, b, persistent(id, false))
+				for i := range fleetMessages {
+					device.ExpectPublish("all", fleetPayload(i))
+				}
+				for i, topic := range topics {
+					device.ExpectPublish(topic, strconv.Itoa(i))
+				}
+				device.ExpectQuiet()
+			})
+		})
+	}
 }
