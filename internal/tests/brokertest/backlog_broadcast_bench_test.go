@@ -28,6 +28,8 @@ func BenchmarkReturnToBroadcasts(b *testing.B) {
 					}
 					c.Disconnect()
 				}
+				b.StopTimer()
+				stop(b, broker) // its list would otherwise be reviewed during the next round
 			}
 		})
 	}
