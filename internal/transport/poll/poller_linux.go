@@ -17,6 +17,9 @@ const (
 	// stuckAfter is how often the watchdog looks at the workers, and the age of the turns that it
 	// detaches.
 	stuckAfter = 10 * time.Millisecond
+	// mostSpare limits the spare workers. Each CONNECT that waits for a cluster detaches a worker,
+	// and a new goroutine in its place would have to grow its stack again.
+	mostSpare = 128
 )
 
 // Poller waits for sockets and runs their turns.
@@ -27,7 +30,7 @@ const (
 type Poller struct {
 	epoll   epoll
 	began   time.Time // times are durations since then
-	most    int       // active workers, and spare ones
+	most    int       // active workers
 	workers sync.WaitGroup
 	needed  chan struct{} // wakes a spare worker; closed by Close
 
@@ -60,7 +63,7 @@ func New() (*Poller, error) {
 	if err := p.epoll.open(); err != nil {
 		return nil, err
 	}
-	p.needed = make(chan struct{}, p.most)
+	p.needed = make(chan struct{}, mostSpare)
 	p.watchdog = stoppedTimer(p.watch)
 	p.wheel.timer = stoppedTimer(p.expire)
 	p.mu.Lock()
@@ -130,7 +133,7 @@ func (p *Poller) serve(w *worker) (spare bool) {
 		}
 	}
 	p.active--
-	spare = p.spare+len(p.needed) < p.most
+	spare = p.spare+len(p.needed) < mostSpare
 	if spare {
 		p.spare++
 	}
