@@ -31,8 +31,8 @@ type PublishCache struct {
 }
 
 const (
-	// A PublishCache holds about 2,500 topics, or 80 while memory is scarce.
-	cacheBytes, scarceCacheBytes = 256 << 10, 8 << 10
+	// A PublishCache holds about 20,000 topics, or 80 while memory is scarce.
+	cacheBytes, scarceCacheBytes = 2 << 20, 8 << 10
 	// A full one takes one in so many new answers.
 	admittedOneIn = 8
 )
