@@ -100,7 +100,7 @@ func (b *Broker) checkOwnGroups() {
 			if wasOwn || !g.isOwn {
 				continue
 			}
-			for _, m := range g.allMembers() {
+			for _, m := range g.members.All() {
 				if !m.isOwn() {
 					m.s.Visit(m.s.outdateRights)
 				}

@@ -157,7 +157,7 @@ func (s *Session) dropDenied() {
 
 // Denies reports whether the group has a member on this node that may not read a topic.
 func (g *Group) Denies(topic string) bool {
-	return slices.ContainsFunc(g.allMembers(), func(m *Subscription) bool {
+	return slices.ContainsFunc(g.members.All(), func(m *Subscription) bool {
 		return m.denies(rights.Message{Topic: topic})
 	})
 }

@@ -69,7 +69,7 @@ func (b *Broker) findSilentMembers(last map[stickyMember]silence) map[stickyMemb
 		return silent
 	}
 	for _, g := range b.groups.sticky() {
-		for _, sub := range g.candidates() {
+		for _, sub := range g.members.Candidates() {
 			if sub.s == nil { // a subscription without a session acknowledges nothing
 				continue
 			}
@@ -95,7 +95,7 @@ func (g *Groups) sticky() (list []*Group) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	for _, group := range g.byName {
-		if group.strategy == sharing.Sticky {
+		if group.members.Strategy() == sharing.Sticky {
 			list = append(list, group)
 		}
 	}
@@ -136,22 +136,17 @@ func (b *Broker) hasStandby(group string) bool { return b.GroupMembers(group).On
 
 // activeMember returns the active member of a sticky group if that is on this node, or else nil.
 func (b *Broker) activeMember(g *Group) *Subscription {
-	if g.strategy != sharing.Sticky || b.isActiveElsewhere(g) {
+	if b.isActiveElsewhere(g) {
 		return nil
 	}
-	g.mu.Lock()
-	defer g.mu.Unlock()
-	if len(g.online) == 0 {
-		return nil
-	}
-	return g.online[0]
+	return g.members.Active()
 }
 
 // IsStandby reports whether a group is sticky, and its active member is not this client, which is a
 // member on this node.
 func (b *Broker) IsStandby(group, clientID string) bool {
 	g := b.groups.Get(group)
-	if g == nil || g.strategy != sharing.Sticky {
+	if g == nil || g.members.Strategy() != sharing.Sticky {
 		return false
 	}
 	active := b.activeMember(g)

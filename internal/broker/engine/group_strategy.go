@@ -26,91 +26,32 @@ func (b *Broker) StrategyOf(group string) sharing.Strategy {
 	return sharing.RoundRobin
 }
 
-// pick returns the member that gets the next message, or nil if there are no members. Connected
-// members come first.
-func (g *Group) pick(c sharing.Chooser) *Subscription {
-	if c.Strategy == sharing.LeastLoaded {
-		list := g.candidates()
-		if len(list) == 0 {
-			return nil
-		}
-		return list[leastLoaded(list, c.From(len(list), 0))]
+// pick returns the member that gets the next message of a publisher, or nil if there are no
+// members.
+func (g *Group) pick(publisher string) *Subscription {
+	if g.members.Strategy() != sharing.LeastLoaded {
+		return g.members.Pick(publisher)
 	}
-	g.mu.Lock()
-	defer g.mu.Unlock()
-	if len(g.members) == 0 {
+	list := g.members.Candidates()
+	if len(list) == 0 {
 		return nil
 	}
-	if c.Strategy == sharing.ByClient {
-		// While this member is connected, changes among the others have no influence.
-		if m := g.members[c.From(len(g.members), 0)]; m.place.online != 0 {
-			return m
-		}
-	}
-	list := g.online
-	if len(list) == 0 {
-		list = g.members
-	}
-	at := c.From(len(list), g.turn)
-	for g.stalled < len(g.online) && list[at].place.stalled {
-		at = (at + 1) % len(list)
-	}
-	if c.Strategy != sharing.Sticky { // whose other members are always tried in the same order
-		g.turn = uint64(at + 1)
-	}
-	return list[at]
-}
-
-// candidates returns a copy of the connected members that have not stalled. If there are none, it
-// returns the connected members, or else all.
-func (g *Group) candidates() []*Subscription {
-	g.mu.Lock()
-	defer g.mu.Unlock()
-	if g.stalled < len(g.online) {
-		return slices.DeleteFunc(slices.Clone(g.online), func(m *Subscription) bool {
-			return m.place.stalled
-		})
-	}
-	if len(g.online) > 0 {
-		return slices.Clone(g.online)
-	}
-	return slices.Clone(g.members)
+	return list[leastLoaded(list, rand.IntN(len(list)))]
 }
 
 // others returns the other members, in the order in which they get a message that first did not
-// take. Connected members come first.
-func (g *Group) others(c sharing.Chooser, first *Subscription) []*Subscription {
-	g.mu.Lock()
-	list := make([]*Subscription, 0, len(g.members))
-	turn := func(from []*Subscription) {
-		if n := len(from); n > 0 {
-			at := int(g.turn % uint64(n))
-			list = append(append(list, from[at:]...), from[:at]...)
-		}
-	}
-	turn(g.online)
-	online := len(list)
-	if online < len(g.members) {
-		turn(g.members)
-		list = append(list[:online], slices.DeleteFunc(list[online:], func(m *Subscription) bool {
-			return m.place.online != 0
-		})...)
-	}
-	g.mu.Unlock()
-	list = slices.DeleteFunc(list, func(m *Subscription) bool { return m == first })
-	if c.Strategy == sharing.LeastLoaded {
-		if first.connected() && online > 0 {
-			online--
-		}
-		sortByLoad(list[:min(online, len(list))])
-		sortByLoad(list[min(online, len(list)):])
+// take.
+func (g *Group) others(first *Subscription) []*Subscription {
+	list, online := g.members.Others(first)
+	if g.members.Strategy() == sharing.LeastLoaded {
+		sortByLoad(list[:online])
+		sortByLoad(list[online:])
 	}
 	return list
 }
 
 // leastLoaded returns the position of the member with the least load. If several have the same,
-// it is the first one from start on. leastLoaded takes the sessions' locks, which must be taken
-// before the group's.
+// it is the first one from start on. leastLoaded takes the sessions' locks.
 func leastLoaded(list []*Subscription, start int) (best int) {
 	best = start
 	least := list[start].load()

@@ -7,7 +7,6 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/shoalmq/shoal/internal/broker/sharing"
 	"github.com/shoalmq/shoal/internal/state/fsm"
 	"github.com/shoalmq/shoal/internal/testkit/growth"
 )
@@ -54,7 +53,7 @@ func groupOfMany(t testing.TB) growth.Work {
 			for i, s := range sessions {
 				come(true, s)
 				if g.Count() != (fsm.Members{All: n, Online: 1, Queuing: n - 1}) ||
-					g.pick(sharing.Chooser{}) != subs[i] {
+					g.pick("") != subs[i] {
 					panic("one is online")
 				}
 				come(false, s)

@@ -6,7 +6,6 @@ import (
 	"math"
 	"net"
 	"net/netip"
-	"slices"
 	"time"
 
 	"github.com/shoalmq/shoal/internal/base/ipnet"
@@ -296,10 +295,7 @@ func (b *Broker) EachMember(group string, fn func(m view.GroupMember, backlogByt
 		return
 	}
 	active := b.activeMember(g)
-	g.mu.Lock()
-	members := slices.Clone(g.members)
-	g.mu.Unlock()
-	for _, sub := range members {
+	for _, sub := range g.members.All() {
 		m := view.GroupMember{
 			Node: b.NodeName(), State: view.Connected, QoS: sub.qos, Active: sub == active,
 		}

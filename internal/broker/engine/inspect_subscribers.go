@@ -32,9 +32,7 @@ func (b *Broker) SubscribersOf(topic string, most int) (ids []string, ok bool) {
 		case *Subscription:
 			add(t)
 		case *Group:
-			t.mu.Lock()
-			add(t.members...)
-			t.mu.Unlock()
+			add(t.members.All()...)
 		}
 	}
 	if len(ids) > most {

@@ -384,7 +384,7 @@ type GroupInternals struct {
 
 // Internals is for tests only.
 func (g *Group) Internals() GroupInternals {
-	return GroupInternals{Filter: g.filter, Mu: &g.mu}
+	return GroupInternals{Filter: g.filter, Mu: g.members.Internals().Mu}
 }
 
 // GroupsInternals are the private parts of a Groups.

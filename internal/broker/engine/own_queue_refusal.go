@@ -12,7 +12,6 @@ import (
 	"github.com/shoalmq/shoal/internal/broker/health"
 	"github.com/shoalmq/shoal/internal/broker/ownqueue"
 	"github.com/shoalmq/shoal/internal/broker/quota"
-	"github.com/shoalmq/shoal/internal/broker/sharing"
 	"github.com/shoalmq/shoal/internal/broker/tenancy"
 	"github.com/shoalmq/shoal/packets"
 )
@@ -203,13 +202,11 @@ func (b *Broker) askGroupElsewhere(group string, m fullqueue.Message) fullqueue.
 func (g *Group) queues() iter.Seq[fullqueue.Queue] {
 	var members []*Subscription
 	if g != nil {
-		g.mu.Lock()
-		members = g.members
-		if g.strategy == sharing.Sticky && len(g.online) > 0 {
-			members = g.online[:1]
+		if active := g.members.Active(); active != nil {
+			members = append(members, active)
+		} else {
+			members = g.members.All()
 		}
-		members = slices.Clone(members)
-		g.mu.Unlock()
 	}
 	return func(yield func(fullqueue.Queue) bool) {
 		for _, m := range members {

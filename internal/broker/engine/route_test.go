@@ -9,7 +9,6 @@ import (
 
 	"github.com/shoalmq/shoal/internal/base/ack"
 	"github.com/shoalmq/shoal/internal/base/codec"
-	"github.com/shoalmq/shoal/internal/broker/sharing"
 	"github.com/shoalmq/shoal/internal/state/record"
 	core "github.com/shoalmq/shoal/internal/state/session"
 	"github.com/shoalmq/shoal/packets"
@@ -64,9 +63,9 @@ func testMemberLeavesWhileItIsChosen(t *testing.T) {
 	}
 	synctest.Wait() // wakeGroups has seen the new members, and will not redeliver the message
 	batch := b.batchFor(&Message{TopicName: "t", QoS: 1}, "")
-	first := b.groups.Get(name).pick(sharing.Chooser{}) // as in DeliverShared
-	online(first.s, false)                              // as in detach
-	first.s.redeliverGroups()                           // as in detach
+	first := b.groups.Get(name).pick("") // as in DeliverShared
+	online(first.s, false)               // as in detach
+	first.s.redeliverGroups()            // as in detach
 	taken := b.deliverMember(batch, first, b.groups.Get(name))
 	batch.releaseMessage()
 	require.True(t, taken)

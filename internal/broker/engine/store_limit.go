@@ -115,7 +115,7 @@ func (b *Broker) exceedsBacklog(batch *Batch) bool {
 			members = append(members, t)
 		case *Group:
 			online = t.Count().Online > 0
-			members = t.allMembers()
+			members = t.members.All()
 		}
 		if slices.ContainsFunc(members, func(m *Subscription) bool {
 			return r.isQueuedFor(m) && m.s.addsToBacklog(online)

@@ -122,22 +122,14 @@ func (b *Broker) setLeaving(sub *Subscription, leaving bool) {
 	if g == nil {
 		return
 	}
-	g.mu.Lock()
-	sub.place.leaving = leaving
-	g.mu.Unlock()
+	g.members.SetLeaving(placeOf(sub), leaving)
 	b.cluster.routes.Refresh(sub.filter)
 }
 
 // announced is Count for the other nodes. They are not told of a last member that is leaving.
 func (g *Group) announced() fsm.Members {
-	if g != nil && g.hasOnlyLeaver() {
+	if g != nil && g.members.HasOnlyLeaver() {
 		return fsm.Members{}
 	}
 	return g.Count()
-}
-
-func (g *Group) hasOnlyLeaver() bool {
-	g.mu.Lock()
-	defer g.mu.Unlock()
-	return len(g.members) == 1 && g.members[0].place.leaving
 }

@@ -8,6 +8,7 @@ import (
 	"github.com/shoalmq/shoal/internal/base/errs"
 	"github.com/shoalmq/shoal/internal/broker/retain"
 	"github.com/shoalmq/shoal/internal/broker/rights"
+	"github.com/shoalmq/shoal/internal/broker/sharing"
 	"github.com/shoalmq/shoal/internal/state/cursor"
 	"github.com/shoalmq/shoal/internal/state/dedup"
 	"github.com/shoalmq/shoal/packets"
@@ -41,9 +42,9 @@ type Subscription struct {
 // subscriptionExtras has the fields that most subscriptions do not need.
 type subscriptionExtras struct {
 	identifiers []uint32
-	groupFilter string         // the filter of a shared subscription without "$share/…"
-	place       groupPosition  // in its group, if it is shared
-	position    *cursor.Cursor // see deliver_stream.go; guarded by s.mu
+	groupFilter string                       // the filter of a shared subscription without "$share/…"
+	place       sharing.Place[*Subscription] // in its group, if it is shared
+	position    *cursor.Cursor               // see deliver_stream.go; guarded by s.mu
 }
 
 // newSubscription returns a subscription with a valid filter, and Subscription Identifiers.

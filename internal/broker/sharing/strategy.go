@@ -1,5 +1,5 @@
 // Package sharing has the strategies by which a shared group chooses the member that gets a
-// message. Package engine applies them to the members on one node, and package node to the nodes.
+// message. [Members] applies them to the members on one node, and package node to the nodes.
 package sharing
 
 import "math/rand/v2"

@@ -1,0 +1,92 @@
+package sharing
+
+import (
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/shoalmq/shoal/internal/state/fsm"
+)
+
+var (
+	connected = State{Queues: true, Online: true}
+	away      = State{Queues: true}
+	hanging   = State{Queues: true, Online: true, Stalled: true}
+)
+
+// group has members with the names a, b, c and so on, and counts how often it is woken.
+type group struct {
+	Members[string]
+	places map[string]*Place[string]
+	woken  int
+}
+
+func newGroup(strategy Strategy, states ...State) *group {
+	g := &group{places: make(map[string]*Place[string])}
+	g.Init(strategy, func() { g.woken++ })
+	for i, state := range states {
+		name := string(rune('a' + i))
+		g.places[name] = new(Place[string])
+		g.Join(name, g.places[name], nil, state)
+	}
+	return g
+}
+
+func (g *group) picks(n int) (names string) {
+	for range n {
+		names += g.Pick("publisher")
+	}
+	return names
+}
+
+func TestPickPrefersMembersThatTakeMessagesNow(t *testing.T) {
+	for want, g := range map[string]*group{
+		"acac": newGroup(RoundRobin, connected, away, connected),
+		"bbbb": newGroup(RoundRobin, hanging, connected, away),
+		"abab": newGroup(RoundRobin, hanging, hanging, away),
+		"abca": newGroup(RoundRobin, away, away, away),
+		"aaaa": newGroup(Sticky, hanging, connected),
+		"":     newGroup(RoundRobin),
+	} {
+		require.Equal(t, want, g.picks(4))
+	}
+}
+
+func TestOthersBeginWithTheConnectedOnes(t *testing.T) {
+	g := newGroup(RoundRobin, connected, away, connected, connected)
+	list, online := g.Others(g.Pick("publisher"))
+	require.Equal(t, []string{"c", "d", "b"}, list)
+	require.Equal(t, 2, online)
+}
+
+func TestStandbysBecomeActiveInTheirOrder(t *testing.T) {
+	g := newGroup(Sticky, connected, connected, connected, connected)
+	for _, next := range []string{"b", "c", "d"} {
+		before := g.Count().Period
+		require.True(t, g.Refresh(g.places[g.Active()], away))
+		require.Equal(t, next, g.Active())
+		require.NotEqual(t, before, g.Count().Period)
+	}
+}
+
+func TestCountFollowsAMemberThatChangesItsQoS(t *testing.T) {
+	g := newGroup(RoundRobin, away, hanging)
+	require.Equal(t, fsm.Members{All: 2, Queuing: 2}, g.Count())
+	next := new(Place[string])
+	g.Join("A", next, g.places["a"], State{})
+	require.Equal(t, fsm.Members{All: 2, Queuing: 1}, g.Count())
+	require.False(t, g.Leave(g.places["a"]), "it was replaced")
+	require.False(t, g.Leave(next))
+	require.True(t, g.Leave(g.places["b"]))
+	require.Zero(t, g.Count())
+}
+
+func TestKeptMessagesWakeTheGroupForAnyNewMember(t *testing.T) {
+	g := newGroup(RoundRobin, connected, away, away)
+	g.woken = 0
+	g.KeepFor(g.places["b"])
+	g.Refresh(g.places["c"], connected)
+	require.Equal(t, 1, g.woken)
+	require.Equal(t, []string{"b"}, g.TakeOffline())
+	require.False(t, g.Keeps())
+}
