@@ -17,6 +17,7 @@ import (
 	"github.com/shoalmq/shoal/internal/state/fsm"
 	core "github.com/shoalmq/shoal/internal/state/session"
 	"github.com/shoalmq/shoal/internal/store/kv"
+	"github.com/shoalmq/shoal/internal/store/sessionkv"
 	"github.com/shoalmq/shoal/packets"
 )
 
@@ -306,7 +307,7 @@ func TestHeldMessageIsRefusedIfTheNextSuccessorHasTheSession(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := newTestNode(t)
 		defer n.cancel()
-		store := &acceptingStore{stale: []string{engine.SessionSpace("m")}}
+		store := &acceptingStore{stale: []string{sessionkv.Space("m")}}
 		useSharedWriter(n.clusterNode, kv.NewFencedWriter(store, n.Log(), nil, nil))
 		o := &fsm.Placement{Owner: "self", Epoch: 3, MovedEpoch: 3, FailoverIndex: 5}
 		n.State().Facts().Placements["m"] = o

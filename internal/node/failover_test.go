@@ -18,6 +18,7 @@ import (
 	"github.com/shoalmq/shoal/internal/state/fsm"
 	"github.com/shoalmq/shoal/internal/state/record"
 	core "github.com/shoalmq/shoal/internal/state/session"
+	"github.com/shoalmq/shoal/internal/store/sessionkv"
 	"github.com/shoalmq/shoal/packets"
 )
 
@@ -49,7 +50,7 @@ func TestSuccessorStoresNoClaimThatWasNotServed(t *testing.T) {
 		s := n.RestoreSession(&in)
 		s.FinishRestore()
 		stopExpiry(s)
-		l := engine.NewSessionLoader()
+		l := sessionkv.NewLoader()
 		for _, u := range n.SharedWriter().Lane("").Writer.Internals().Units() {
 			for _, op := range u.Internals().Ops {
 				require.NoError(t, l.Read(op.Key, op.Value))

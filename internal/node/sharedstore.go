@@ -13,6 +13,7 @@ import (
 	"github.com/shoalmq/shoal/internal/state/fsm"
 	core "github.com/shoalmq/shoal/internal/state/session"
 	"github.com/shoalmq/shoal/internal/store/kv"
+	"github.com/shoalmq/shoal/internal/store/sessionkv"
 	"github.com/shoalmq/shoal/packets"
 )
 
@@ -39,7 +40,7 @@ func (st *sharedStore) Of(spaces []string) engine.Store {
 
 // write adds changes of a session's Space.
 func (st *sharedStore) write(s *engine.Session, dedupRecord []byte, ops ...kv.Op) {
-	st.log.Write(engine.SessionSpace(s.ClientID()), s.Fence(), dedupRecord, ops...)
+	st.log.Write(sessionkv.Space(s.ClientID()), s.Fence(), dedupRecord, ops...)
 }
 
 func (st *sharedStore) Meta(s *engine.Session) { st.write(s, nil, s.MetaOp()) }
@@ -50,7 +51,7 @@ func (st *sharedStore) Replace(s *engine.Session) {
 }
 
 func (st *sharedStore) Forget(s *engine.Session) {
-	st.write(s, nil, kv.Op{Space: engine.SessionSpace(s.ClientID())})
+	st.write(s, nil, kv.Op{Space: sessionkv.Space(s.ClientID())})
 	st.logStore.Forget(s)
 }
 
@@ -61,7 +62,7 @@ func (st *sharedStore) Subscribed(s *engine.Session, sub *engine.Subscription) {
 
 func (st *sharedStore) Unsubscribed(s *engine.Session, filter string) {
 	st.logStore.Unsubscribed(s, filter)
-	st.write(s, nil, engine.UnsubscribedOp(s.ClientID(), filter))
+	st.write(s, nil, sessionkv.SubscriptionOp(s.ClientID(), filter, nil))
 }
 
 func (st *sharedStore) Enqueued(s *engine.Session, e *core.Entry) {
@@ -69,23 +70,23 @@ func (st *sharedStore) Enqueued(s *engine.Session, e *core.Entry) {
 }
 
 func (st *sharedStore) Sent(s *engine.Session, e *core.Entry) {
-	st.write(s, nil, engine.StateOp(s.ClientID(), e))
+	st.write(s, nil, sessionkv.StateOp(s.ClientID(), e))
 }
 
 func (st *sharedStore) PubRecReceived(s *engine.Session, e *core.Entry) {
-	st.write(s, fsm.RecordOwner(), engine.StateOp(s.ClientID(), e))
+	st.write(s, fsm.RecordOwner(), sessionkv.StateOp(s.ClientID(), e))
 }
 
 func (st *sharedStore) EntryEnded(s *engine.Session, e *core.Entry) {
-	st.write(s, nil, engine.EndOps(s.ClientID(), e)...)
+	st.write(s, nil, sessionkv.EndOps(s.ClientID(), e)...)
 }
 
 func (st *sharedStore) Received(s *engine.Session, packetID uint16) {
-	st.write(s, nil, engine.ReceivedOp(s.ClientID(), packetID, true))
+	st.write(s, nil, sessionkv.ReceivedOp(s.ClientID(), packetID, true))
 }
 
 func (st *sharedStore) Completed(s *engine.Session, packetID uint16) {
-	st.write(s, s.DedupRecordForRelease(packetID), engine.ReceivedOp(s.ClientID(), packetID, false))
+	st.write(s, s.DedupRecordForRelease(packetID), sessionkv.ReceivedOp(s.ClientID(), packetID, false))
 }
 
 func (st *sharedStore) Await(a *ack.Pending, d ack.Durability) {
@@ -172,7 +173,7 @@ func (st *sharedStore) FirstShare(s *engine.Session) { s.TakeFence() }
 func (st *sharedStore) RefusesEntry(s *engine.Session, batch *engine.Batch, e *core.Entry) bool {
 	v := &nodeBatchOf(batch).store
 	failed := len(v.refusing) > 0 &&
-		slices.Contains(v.refusing, st.log.Lane(engine.SessionSpace(s.ClientID())).Base())
+		slices.Contains(v.refusing, st.log.Lane(sessionkv.Space(s.ClientID())).Base())
 	refuses := s.RefusesInSequence(batch, e, failed)
 	if u := s.Unread(); u != nil && (failed || u.Refuses() || st.n.storeRefuses(s.ClientID())) {
 		st.n.FailedSequences().Add(batch.Routed().Sequence())
@@ -191,7 +192,7 @@ func (st *sharedStore) PagedChanged(s *engine.Session) { s.WriteBacklog() }
 // storeRefuses reports whether the shard of a session has failed for so long that messages are
 // refused.
 func (n *clusterNode) storeRefuses(id string) bool {
-	return n.SharedWriter() != nil && n.SharedWriter().Lane(engine.SessionSpace(id)).Refuses()
+	return n.SharedWriter() != nil && n.SharedWriter().Lane(sessionkv.Space(id)).Refuses()
 }
 
 func (st *sharedStore) HasSequences() bool { return true }
@@ -203,7 +204,7 @@ func (st *sharedStore) StoreNew(ctx context.Context, s *engine.Session, epoch ui
 	present bool,
 ) error {
 	if expiry == 0 || (!s.WriteIfNew(epoch, expiry) &&
-		!st.log.Lane(engine.SessionSpace(s.ClientID())).Fails()) {
+		!st.log.Lane(sessionkv.Space(s.ClientID())).Fails()) {
 		return nil
 	}
 	if err := st.n.b.FlushSession(ctx, s.ClientID()); err != nil {

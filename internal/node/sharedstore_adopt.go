@@ -6,9 +6,9 @@ import (
 	"errors"
 	"slices"
 
-	"github.com/shoalmq/shoal/internal/broker/engine"
 	"github.com/shoalmq/shoal/internal/migrate/broadcasts"
 	"github.com/shoalmq/shoal/internal/store/kv"
+	"github.com/shoalmq/shoal/internal/store/sessionkv"
 	"github.com/shoalmq/shoal/internal/store/spool"
 )
 
@@ -18,7 +18,7 @@ import (
 func adoptSessions(ctx context.Context, store kv.Storage, isPaged bool) error {
 	var metas []kv.Op
 	err := store.Scan(ctx, kv.SpaceSessions, nil, func(id, value []byte) error {
-		metas = append(metas, engine.MetaOpOf(string(id), value))
+		metas = append(metas, sessionkv.SharedMetaOpOf(string(id), value))
 		return nil
 	})
 	if err != nil || len(metas) == 0 {

@@ -18,6 +18,7 @@ import (
 	"github.com/shoalmq/shoal/internal/broker/routes"
 	"github.com/shoalmq/shoal/internal/state/fsm"
 	"github.com/shoalmq/shoal/internal/store/kv"
+	"github.com/shoalmq/shoal/internal/store/sessionkv"
 	"github.com/shoalmq/shoal/packets"
 	"github.com/shoalmq/shoal/topics"
 )
@@ -122,7 +123,7 @@ func (n *clusterNode) loadOne(in *engine.FailoverSession, reroutableAt int64, fa
 	}
 	for began, logged := time.Now(), false; ; logged = true {
 		if n.Context().Err() != nil ||
-			engine.FenceOf(n.State().Placement(in.ClientID)) != engine.FenceOf(&in.Placement) {
+			sessionkv.FenceOf(n.State().Placement(in.ClientID)) != sessionkv.FenceOf(&in.Placement) {
 			return false
 		}
 		found, err := n.loadWithIdleTimeout(n.Context(), in, reroutableAt, failed)
@@ -202,8 +203,8 @@ var errTakenOver = errors.New("shoal: another node already has this session of t
 func (n *clusterNode) loadStored(ctx context.Context, in *engine.FailoverSession,
 	reroutableAt int64, progress func(),
 ) (found bool, err error) {
-	space := engine.SessionSpace(in.ClientID)
-	fence := engine.FenceOf(&in.Placement)
+	space := sessionkv.Space(in.ClientID)
+	fence := sessionkv.FenceOf(&in.Placement)
 	stale, err := n.SharedWriter().Commit(ctx, nil, map[string]kv.Fence{space: fence})
 	if err != nil {
 		return false, fmt.Errorf("shoal: load session: %w", err)

@@ -15,6 +15,7 @@ import (
 	"github.com/shoalmq/shoal/internal/state/fsm"
 	"github.com/shoalmq/shoal/internal/state/record"
 	"github.com/shoalmq/shoal/internal/store/kv"
+	"github.com/shoalmq/shoal/internal/store/sessionkv"
 	"github.com/shoalmq/shoal/packets"
 )
 
@@ -145,7 +146,7 @@ func (sharedPlacement) wrapStoreError(err error) error {
 }
 
 func (p sharedPlacement) canWrite(id string) bool {
-	return p.n.Mirror().CanWrite(engine.SessionSpace(id))
+	return p.n.Mirror().CanWrite(sessionkv.Space(id))
 }
 
 const (
@@ -277,7 +278,7 @@ func (n *clusterNode) hasLeft(id string, fence kv.Fence) (code packets.ReasonCod
 		return packets.ServerUnavailable, true // its owner failed, and there is no successor
 	case o.FailoverIndex > fence.Step:
 		return packets.ServerUnavailable, true // its owner failed
-	case engine.FenceOf(o) != fence:
+	case sessionkv.FenceOf(o) != fence:
 		return packets.Success, true // the session has moved, or a new one has begun elsewhere
 	}
 	return packets.Success, false

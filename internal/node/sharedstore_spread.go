@@ -11,6 +11,7 @@ import (
 	"github.com/shoalmq/shoal/internal/broker/engine"
 	"github.com/shoalmq/shoal/internal/state/fsm"
 	"github.com/shoalmq/shoal/internal/store/kv"
+	"github.com/shoalmq/shoal/internal/store/sessionkv"
 )
 
 // In a cold start, the restorer asks the other members to restore a part of the sessions, since a
@@ -186,6 +187,6 @@ func (n *clusterNode) probeStore(ctx context.Context, id string) error {
 	ctx, cancel := context.WithTimeout(ctx, kv.FailureTimeout)
 	defer cancel()
 	_, err := n.SharedWriter().Store().CommitFenced(ctx, nil,
-		map[string]kv.Fence{engine.SessionSpace(id): {}})
+		map[string]kv.Fence{sessionkv.Space(id): {}})
 	return err
 }

@@ -14,8 +14,8 @@ import (
 	"github.com/shoalmq/shoal/internal/state/fsm"
 	core "github.com/shoalmq/shoal/internal/state/session"
 	"github.com/shoalmq/shoal/internal/state/sessioncopy"
+	"github.com/shoalmq/shoal/internal/store/sessionkv"
 	"github.com/shoalmq/shoal/internal/store/spool"
-	"github.com/shoalmq/shoal/packets"
 	"github.com/shoalmq/shoal/topics"
 )
 
@@ -30,7 +30,7 @@ type WillCopy struct {
 
 // Check returns an error if the will cannot be decoded or published.
 func (w *WillCopy) Check() error {
-	m, _, _, err := decodeWill(w.Encoded)
+	m, err := sessionkv.DecodeWill(w.Encoded)
 	if err == nil && m.QoS > 2 {
 		err = errors.New("the will has no valid QoS")
 	}
@@ -68,11 +68,8 @@ func (s *Session) copy() (c *sessioncopy.Copy, ok bool) {
 	}
 	for sub := range s.subs.All() {
 		c.Subscriptions = append(c.Subscriptions, sessioncopy.Subscription{
-			Subscription: packets.Subscription{
-				TopicFilter: sub.filter, QoS: sub.qos, NoLocal: sub.noLocal,
-				RetainAsPublished: sub.retainAsPublished, RetainHandling: sub.retainHandling,
-			},
-			IDs: sub.ids(), RetainedPending: sub.retainedPending, Cursor: sub.cursor().Clone(),
+			Subscription: sub.stored().Subscription,
+			IDs:          sub.ids(), RetainedPending: sub.retainedPending, Cursor: sub.cursor().Clone(),
 		})
 	}
 	return c, true

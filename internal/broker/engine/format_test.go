@@ -20,6 +20,7 @@ import (
 	"github.com/shoalmq/shoal/internal/state/sequence"
 	core "github.com/shoalmq/shoal/internal/state/session"
 	"github.com/shoalmq/shoal/internal/store/kv"
+	"github.com/shoalmq/shoal/internal/store/sessionkv"
 	"github.com/shoalmq/shoal/internal/testkit/formattest"
 	"github.com/shoalmq/shoal/packets"
 )
@@ -67,9 +68,9 @@ func localMetaOp(ctx context.Context, s *Session) kv.Op {
 
 func formatOfSession(t *testing.T, f *formattest.File) {
 	t.Helper()
-	f.Constants("flags of a subscription", "subNoLocal")
+	f.Constants("flags of a subscription", "../../store/sessionkv/subNoLocal")
 	b := New(Config{})
-	loader := NewSessionLoader()
+	loader := sessionkv.NewLoader()
 	load := func(name string, op kv.Op) []byte {
 		committed := f.Op(name, op.Space, op.Key, op.Value)
 		require.NoError(t, loader.Read(op.Key, committed), name)
@@ -87,28 +88,29 @@ func formatOfSession(t *testing.T, f *formattest.File) {
 	op := localMetaOp(t.Context(), s)
 	f.Op("session of a single broker", op.Space, op.Key, op.Value)
 	load("session in a shared store", s.MetaOp())
-	s.hasPosition = true
-	s.lastBroadcast = 224
-	load("position among the broadcasts", s.positionOp(SessionSpace("client")))
-	require.EqualValues(t, 224, loader.lastBroadcast)
+	stored := load("position among the broadcasts", sessionkv.PositionOp(sessionkv.Space("client"), 224))
+	require.EqualValues(t, 224, codec.NewReader(stored[1:]).Uint())
 	// Package fsm has a sample of the value.
 	op = broadcastOp(&broadcast.Broadcast{Key: broadcast.Key{Number: 225}})
 	f.Text("key of a broadcast", op.Space+" "+string(op.Key))
-	load("state of an entry", StateOp("client", e))
-	load("entry", EntryOp("client", e))
+	load("state of an entry", sessionkv.StateOp("client", e))
+	load("entry", sessionkv.EntryOp("client", e))
 	require.Equal(t, *e, loader.Session.Entries[0])
 	require.Equal(t, s.creator.get(), loader.Session.Creator())
 	require.Equal(t, []any{s.expiry, int64(202), s.epoch},
 		[]any{loader.Session.Expiry, loader.Session.DisconnectedAt, loader.Session.Epoch})
 	backlog := fsm.Backlog{LastPaged: 211, InDoubt: 212, Newer: 213, Older: 214, Since: 215}
 	paged := &core.Paged{From: 216, Through: 217, Size: core.Size{Len: 2, Bytes: 218}}
-	load("backlog in a shared store", backlogOp("client", &backlog, paged))
-	require.Equal(t, []any{backlog, paged}, []any{loader.backlog, loader.paged})
+	load("backlog in a shared store", sessionkv.BacklogOp("client", &backlog, paged))
+	var in FailoverSession
+	loader.GiveBacklog(&in)
+	require.Equal(t, []any{backlog, paged}, []any{in.Backlog, in.Paged})
 	backlog.GroupInDoubt = 219
 	formattest.Full(t, &backlog)
-	load("backlog of a group in a shared store", backlogOp("client", &backlog, paged))
-	require.Equal(t, backlog, loader.backlog)
-	received := ReceivedOp("client", 206, true)
+	load("backlog of a group in a shared store", sessionkv.BacklogOp("client", &backlog, paged))
+	loader.GiveBacklog(&in)
+	require.Equal(t, backlog, in.Backlog)
+	received := sessionkv.ReceivedOp("client", 206, true)
 	f.Text("received identifier", received.Space+" "+string(received.Key)+" "+string(received.Value))
 
 	sub := &Subscription{
@@ -157,9 +159,9 @@ func formatOfWill(t *testing.T, f *formattest.File) {
 	formattest.Full(t, &w.message, "Message.Publisher", "Message.Durability", "Message.needsSubscriber")
 	op := w.op(304)
 	f.Op("will of a single broker", op.Space, op.Key, op.Value)
-	m, delay, user, err := decodeWill(f.Bytes("will", EncodeWill(w, NeverExpires)))
+	read, err := New(Config{}).RestoreWill("", 0, f.Bytes("will", EncodeWill(w, NeverExpires)), 0)
 	require.NoError(t, err)
-	require.Equal(t, []any{w.message, w.delay, "user"}, []any{m, delay, user})
+	require.Equal(t, []any{w.message, w.delay, "user"}, []any{read.message, read.delay, read.client.Principal.Name})
 }
 
 func formatOfForwarded(t *testing.T, f *formattest.File) {

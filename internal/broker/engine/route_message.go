@@ -9,6 +9,7 @@ import (
 	"github.com/shoalmq/shoal/internal/broker/rights"
 	"github.com/shoalmq/shoal/internal/state/sequence"
 	core "github.com/shoalmq/shoal/internal/state/session"
+	"github.com/shoalmq/shoal/internal/store/sessionkv"
 	"github.com/shoalmq/shoal/packets"
 )
 
@@ -185,7 +186,7 @@ func (r *Routed) Reset() {
 // storeFor makes the message wait until the store has the changes of a session.
 func (r *Routed) storeFor(s *Session) {
 	if s.b.IsSharded() && (!r.store || r.spaces != nil) { // it may have become sharded meanwhile
-		r.spaces = append(r.spaces, SessionSpace(s.clientID))
+		r.spaces = append(r.spaces, sessionkv.Space(s.clientID))
 	}
 	r.store = true
 }

@@ -7,6 +7,7 @@ import (
 	"github.com/shoalmq/shoal/internal/broker/reroute"
 	"github.com/shoalmq/shoal/internal/state/fsm"
 	core "github.com/shoalmq/shoal/internal/state/session"
+	"github.com/shoalmq/shoal/internal/store/sessionkv"
 	"github.com/shoalmq/shoal/packets"
 )
 
@@ -55,7 +56,7 @@ func (cl *Cluster) beginRestore(in *FailoverSession) (old, s *Session) {
 	} else {
 		s.setCreator(in.Stored.Creator())
 	}
-	s.fence = FenceOf(&in.Placement)
+	s.fence = sessionkv.FenceOf(&in.Placement)
 	s.disconnectedAt = b.Nano()
 	return old, s
 }
@@ -228,7 +229,7 @@ func (cl *Cluster) IsCurrent(s *Session) bool {
 	placed := cl.State().Placement(s.clientID)
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return placed != nil && placed.Owner == cl.Name() && FenceOf(placed) == s.fence &&
+	return placed != nil && placed.Owner == cl.Name() && sessionkv.FenceOf(placed) == s.fence &&
 		s.phase.lives()
 }
 

@@ -16,6 +16,7 @@ import (
 	"github.com/shoalmq/shoal/internal/state/fsm"
 	core "github.com/shoalmq/shoal/internal/state/session"
 	"github.com/shoalmq/shoal/internal/store/kv"
+	"github.com/shoalmq/shoal/internal/store/sessionkv"
 	"github.com/shoalmq/shoal/internal/store/spool"
 	"github.com/shoalmq/shoal/packets"
 )
@@ -213,7 +214,7 @@ func (s *Session) startReader() {
 func (s *Session) pageOf(paged *core.Paged) spool.Page {
 	p := s.pagingState()
 	page := spool.Page{
-		ClientID: s.clientID, Space: SessionSpace(s.clientID), From: paged.From,
+		ClientID: s.clientID, Space: sessionkv.Space(s.clientID), From: paged.From,
 		Through: paged.Through, InDoubt: p.inDoubt, GroupInDoubt: p.groupInDoubt,
 	}
 	if s.b.cluster == nil {

@@ -129,7 +129,7 @@ func (r *Sessions) putRecord(s *Session, queue *core.Idle) {
 	c.Buf = codec.AppendUint(c.Buf, uint64(s.limits.WhenFull))
 	s.code(&c, queue)
 	for sub := range s.subs.All() {
-		c.Buf = appendSubscriptionFields(c.Buf, sub)
+		c.Buf = sub.stored().Append(c.Buf)
 		c.Buf = codec.AppendBool(c.Buf, s.restrictions.Suspends(sub.filter))
 	}
 	r.records.Put(s.clientID, string(c.Buf))

@@ -88,11 +88,11 @@ func (s *Session) EncodeOffer() ([]byte, error) {
 	b = codec.AppendUint(b, uint64(s.subs.Len()))
 	var suspended []string
 	for sub := range s.subs.All() {
-		flags := len(b)
-		b = appendSubscriptionFields(b, sub)
+		stored := sub.stored()
 		if s.replays != nil { // they fill the queue before the session moves
-			b[flags] &^= subRetainedPending
+			stored.RetainedPending = false
 		}
+		b = stored.Append(b)
 		if s.restrictions.Suspends(sub.filter) {
 			suspended = append(suspended, sub.filter)
 		}

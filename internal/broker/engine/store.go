@@ -7,6 +7,7 @@ import (
 	"github.com/shoalmq/shoal/internal/state/fsm"
 	core "github.com/shoalmq/shoal/internal/state/session"
 	"github.com/shoalmq/shoal/internal/store/kv"
+	"github.com/shoalmq/shoal/internal/store/sessionkv"
 	"github.com/shoalmq/shoal/packets"
 )
 
@@ -82,7 +83,7 @@ func (b *Broker) journalOf(clientID string) *journal {
 	if !b.IsSharded() {
 		return b.journal
 	}
-	return b.journalOfSpaces(SessionSpace(clientID))
+	return b.journalOfSpaces(sessionkv.Space(clientID))
 }
 
 // journalOfSpaces is journalOf for some Spaces, or for all if there are none.

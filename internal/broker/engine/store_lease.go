@@ -6,6 +6,7 @@ import (
 
 	core "github.com/shoalmq/shoal/internal/state/session"
 	"github.com/shoalmq/shoal/internal/store/kv"
+	"github.com/shoalmq/shoal/internal/store/sessionkv"
 	"github.com/shoalmq/shoal/internal/store/spool"
 )
 
@@ -30,7 +31,7 @@ func (r *Sessions) allIDs() (ids []string) {
 // note records that a will has got its key in the store.
 func (wills *storedWills) note(w *Will) {
 	if wills.byKey != nil {
-		wills.byKey.Store(string(willNumber(w.stored)), w)
+		wills.byKey.Store(string(sessionkv.WillKey(w.stored)), w)
 	}
 }
 
@@ -70,7 +71,7 @@ func (r *Sessions) contents(ctx context.Context) ([]string, func(string)) {
 				return
 			}
 		}
-		r.b.localWriter.Write(kv.Op{Space: SessionSpace(id)},
+		r.b.localWriter.Write(kv.Op{Space: sessionkv.Space(id)},
 			kv.Op{Space: kv.SpaceSessions, Key: []byte(id)})
 	}
 }
@@ -78,10 +79,10 @@ func (r *Sessions) contents(ctx context.Context) ([]string, func(string)) {
 // rewrite replaces the records of a single broker's session, except for the entries that are only
 // in the store. It adds the shared bodies that it writes to bodies. The caller holds s.mu.
 func (s *Session) rewrite(bodies map[core.ID]bool) {
-	space, w := SessionSpace(s.clientID), s.b.localWriter
+	space, w := sessionkv.Space(s.clientID), s.b.localWriter
 	ops := s.wholeOpsWith(func(e *core.Entry) kv.Op {
 		if !e.SharesBody {
-			return EntryOp(s.clientID, e)
+			return sessionkv.EntryOp(s.clientID, e)
 		}
 		if !bodies[e.Msg.ID] {
 			bodies[e.Msg.ID] = true
@@ -93,7 +94,7 @@ func (s *Session) rewrite(bodies map[core.ID]bool) {
 		ops = append(ops, spool.InDoubtOp(space, s.paging.inDoubt))
 	}
 	for _, seq := range s.paging.sweepSet().EndedInRange(&s.queue) {
-		ops = append(ops, EndOps(s.clientID, &core.Entry{Seq: seq})...)
+		ops = append(ops, sessionkv.EndOps(s.clientID, &core.Entry{Seq: seq})...)
 	}
 	sameThrough := s.queue.Last()
 	if s.b.pager == nil { // the store cannot delete a range

@@ -6,14 +6,14 @@ import (
 
 	"github.com/shoalmq/shoal/internal/base/ack"
 	"github.com/shoalmq/shoal/internal/state/fsm"
-	"github.com/shoalmq/shoal/internal/state/record"
 	core "github.com/shoalmq/shoal/internal/state/session"
 	"github.com/shoalmq/shoal/internal/store/kv"
+	"github.com/shoalmq/shoal/internal/store/sessionkv"
 	"github.com/shoalmq/shoal/internal/store/spool"
 	"github.com/shoalmq/shoal/packets"
 )
 
-// localStore stores the sessions of a broker without a cluster in its Storage. store_records.go
+// localStore stores the sessions of a broker without a cluster in its Storage. Package sessionkv
 // describes the records.
 type localStore struct {
 	NoStoreSteps
@@ -25,11 +25,11 @@ type localStore struct {
 
 var _ Store = (*localStore)(nil)
 
-// space is SessionSpace, which seldom allocates.
+// space is sessionkv.Space, which seldom allocates.
 func (ls *localStore) space(s *Session) string {
 	last := ls.lastSpace.Load()
 	if last == nil || (*last)[len(kv.SessionPrefix):] != s.clientID {
-		last = new(SessionSpace(s.clientID))
+		last = new(sessionkv.Space(s.clientID))
 		ls.lastSpace.Store(last)
 	}
 	return *last
@@ -41,10 +41,7 @@ func (ls *localStore) Meta(s *Session) {
 		// After a crash, the interval would otherwise count from the restart.
 		write = ls.log.WriteNow
 	}
-	write(kv.Op{
-		Space: kv.SpaceSessions, Key: []byte(s.clientID),
-		Value: s.creator.get().Append(appendMeta(record.New(), s)),
-	})
+	write(sessionkv.MetaOp(s.clientID, s.Meta()))
 }
 
 // StoreConnected returns when the store has a persistent session, and knows that its client is
@@ -133,7 +130,7 @@ func (ls *localStore) Replace(s *Session) {
 	}
 	ops := append([]kv.Op{s.readSums().DeleteSpace(ls.space(s))}, s.wholeOps()...)
 	if ls.b.storesBroadcasts() {
-		ops = append(ops, s.positionOp(ls.space(s)))
+		ops = append(ops, sessionkv.PositionOp(ls.space(s), s.LastBroadcast()))
 	}
 	ls.log.Write(ops...)
 	ls.Meta(s)
@@ -156,25 +153,27 @@ func (ls *localStore) Subscribed(s *Session, sub *Subscription) {
 }
 
 func (ls *localStore) Unsubscribed(s *Session, filter string) {
-	ls.log.Write(UnsubscribedOp(s.clientID, filter))
+	ls.log.Write(sessionkv.SubscriptionOp(s.clientID, filter, nil))
 }
 
 func (ls *localStore) Enqueued(s *Session, e *core.Entry) {
 	var op kv.Op
 	if s.b.pager == nil {
-		op = EntryOp(s.clientID, e)
+		op = sessionkv.EntryOp(s.clientID, e)
 	} else {
 		s.noteStored(e)
 		op = spool.EntryOp(ls.space(s), e)
 	}
 	if e.Broadcast && s.hasPosition { // a commit may begin between two calls of Write
-		ls.log.Write(op, s.positionOp(op.Space))
+		ls.log.Write(op, sessionkv.PositionOp(op.Space, s.LastBroadcast()))
 		return
 	}
 	ls.log.Write(op)
 }
 
-func (ls *localStore) Positioned(s *Session) { ls.log.Write(s.positionOp(ls.space(s))) }
+func (ls *localStore) Positioned(s *Session) {
+	ls.log.Write(sessionkv.PositionOp(ls.space(s), s.LastBroadcast()))
+}
 
 func (ls *localStore) Sent(s *Session, e *core.Entry) {
 	if s.readSums().Covers(e.Seq) {
@@ -196,11 +195,11 @@ func (ls *localStore) EntryEnded(s *Session, e *core.Entry) {
 }
 
 func (ls *localStore) Received(s *Session, packetID uint16) {
-	ls.log.Write(ReceivedOp(s.clientID, packetID, true))
+	ls.log.Write(sessionkv.ReceivedOp(s.clientID, packetID, true))
 }
 
 func (ls *localStore) Completed(s *Session, packetID uint16) {
-	ls.log.Write(ReceivedOp(s.clientID, packetID, false))
+	ls.log.Write(sessionkv.ReceivedOp(s.clientID, packetID, false))
 }
 
 func (ls *localStore) Await(a *ack.Pending, d ack.Durability) {

@@ -16,11 +16,12 @@ import (
 	"github.com/shoalmq/shoal/internal/state/record"
 	core "github.com/shoalmq/shoal/internal/state/session"
 	"github.com/shoalmq/shoal/internal/store/kv"
+	"github.com/shoalmq/shoal/internal/store/sessionkv"
 	"github.com/shoalmq/shoal/internal/store/spool"
 )
 
-// This file has what a broker reads from its Storage when it starts. store_records.go describes the
-// records.
+// This file has what a broker reads from its Storage when it starts. Package sessionkv describes
+// the records.
 
 // openStorage opens the store and restores its contents, before the broker does anything else.
 func (b *Broker) openStorage(ctx context.Context) error {
@@ -75,10 +76,8 @@ func (b *Broker) openStorage(ctx context.Context) error {
 // restoreSessions returns the Spaces of which it has left shared bodies out.
 func (b *Broker) restoreSessions(ctx context.Context) (uncounted []string, _ error) {
 	type meta struct {
-		id             string
-		expiry         uint32
-		creator        fsm.Creator
-		disconnectedAt int64
+		id string
+		fsm.Meta
 	}
 	var metas []meta
 	err := b.cfg.Storage.Scan(ctx, kv.SpaceSessions, nil, func(key, value []byte) error {
@@ -86,10 +85,8 @@ func (b *Broker) restoreSessions(ctx context.Context) (uncounted []string, _ err
 		if err != nil {
 			return err
 		}
-		metas = append(metas, meta{
-			id: string(key), expiry: r.Uint32(), disconnectedAt: int64(r.Uint()),
-			creator: fsm.ReadLastCreator(r),
-		})
+		m, _ := sessionkv.ReadMeta(r)
+		metas = append(metas, meta{string(key), m})
 		return r.Err()
 	})
 	if err != nil {
@@ -99,15 +96,15 @@ func (b *Broker) restoreSessions(ctx context.Context) (uncounted []string, _ err
 	for i, m := range metas {
 		metas[i] = meta{} // otherwise the start needs more memory than the sessions had before it
 		s := b.newSession(m.id)
-		s.setCreator(m.creator)
-		s.expiry = m.expiry
+		s.setCreator(m.Creator)
+		s.expiry = m.Expiry
 		s.durable = true
 		s.disconnectedAt = now.UnixNano()
-		if m.disconnectedAt != 0 {
+		if m.DisconnectedAt != 0 {
 			// A clock that was set back must not prolong the session.
-			s.disconnectedAt = min(s.disconnectedAt, time.Unix(m.disconnectedAt, 0).UnixNano())
+			s.disconnectedAt = min(s.disconnectedAt, time.Unix(m.DisconnectedAt, 0).UnixNano())
 		}
-		if err := b.restoreSession(ctx, s, m.disconnectedAt == 0, &uncounted); err != nil {
+		if err := b.restoreSession(ctx, s, m.DisconnectedAt == 0, &uncounted); err != nil {
 			return nil, fmt.Errorf("session %q: %w", m.id, err)
 		}
 		b.sessions.put(s)
@@ -195,12 +192,12 @@ func (b *Broker) restoreSession(ctx context.Context, s *Session, wasConnected bo
 				}
 				return nil
 			}
-			if bytes.Equal(key, positionKey) {
+			if bytes.Equal(key, sessionkv.PositionKey) {
 				s.lastBroadcast = r.Uint()
 				return nil
 			}
-			if key[0] != 's' {
-				return errUnknownKey(key)
+			if key[0] != sessionkv.SubscriptionPrefix {
+				return sessionkv.ErrUnknownKey(key)
 			}
 			sub, err := b.readSubscription(s.clientID, r)
 			if err != nil || sub == nil {
@@ -211,7 +208,7 @@ func (b *Broker) restoreSession(ctx context.Context, s *Session, wasConnected bo
 			return err
 		},
 	}
-	err := spool.ScanAround(ctx, b.cfg.Storage, SessionSpace(s.clientID), &unread, records.Read)
+	err := spool.ScanAround(ctx, b.cfg.Storage, sessionkv.Space(s.clientID), &unread, records.Read)
 	if err != nil {
 		return err
 	}
@@ -219,8 +216,8 @@ func (b *Broker) restoreSession(ctx context.Context, s *Session, wasConnected bo
 		s.queue.ResumeRange(paged)
 	}
 	if unread != nil && s.sums.SharesBodies {
-		b.bodies.Uncounted(SessionSpace(s.clientID), unread.From, unread.Through)
-		*uncounted = append(*uncounted, SessionSpace(s.clientID))
+		b.bodies.Uncounted(sessionkv.Space(s.clientID), unread.From, unread.Through)
+		*uncounted = append(*uncounted, sessionkv.Space(s.clientID))
 	}
 	n := len(entries)
 	entries, err = spool.ReadBodies(ctx, b.cfg.Storage, entries)
@@ -241,7 +238,7 @@ func (b *Broker) restoreSession(ctx context.Context, s *Session, wasConnected bo
 	defer s.mu.Unlock()
 	if wasConnected && s.queue.Len() > 0 {
 		records.InDoubt = s.queue.Last()
-		b.localWriter.Write(spool.InDoubtOp(SessionSpace(s.clientID), records.InDoubt))
+		b.localWriter.Write(spool.InDoubtOp(sessionkv.Space(s.clientID), records.InDoubt))
 	}
 	if b.pager != nil && records.InDoubt > 0 {
 		s.pagingState().inDoubt = records.InDoubt

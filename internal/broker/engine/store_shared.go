@@ -11,6 +11,7 @@ import (
 	"github.com/shoalmq/shoal/internal/state/fsm"
 	core "github.com/shoalmq/shoal/internal/state/session"
 	"github.com/shoalmq/shoal/internal/store/kv"
+	"github.com/shoalmq/shoal/internal/store/sessionkv"
 	"github.com/shoalmq/shoal/internal/store/spool"
 	"github.com/shoalmq/shoal/packets"
 )
@@ -20,11 +21,11 @@ import (
 // WriteWhole replaces the contents of the session's Space, except for the entries that are only
 // there. For sameThrough, see spool.Replace. The caller holds s.mu.
 func (s *Session) WriteWhole(sameThrough uint64) {
-	space := SessionSpace(s.clientID)
+	space := sessionkv.Space(s.clientID)
 	w := s.b.cluster.sharedWriter
 	ops := slices.Concat([]kv.Op{s.MetaOp()}, s.backlogOps(), s.wholeOpsWith(s.SharedEntryOp))
 	for _, seq := range s.paging.sweepSet().EndedInRange(&s.queue) {
-		ops = append(ops, EndOps(s.clientID, &core.Entry{Seq: seq})...)
+		ops = append(ops, sessionkv.EndOps(s.clientID, &core.Entry{Seq: seq})...)
 	}
 	if s.b.pager == nil { // the store cannot delete a range
 		sameThrough = 0
@@ -48,7 +49,7 @@ func (s *Session) WriteRestored(rewrite bool) {
 		return
 	}
 	// The last owner node may have failed before it could propose the deduplication records.
-	s.b.cluster.sharedWriter.Write(SessionSpace(s.clientID), s.fence, s.dedupRecords(), s.MetaOp())
+	s.b.cluster.sharedWriter.Write(sessionkv.Space(s.clientID), s.fence, s.dedupRecords(), s.MetaOp())
 }
 
 // WriteIfNew writes a persistent session that the store does not have yet, and reports whether it
@@ -67,7 +68,7 @@ func (s *Session) WriteIfNew(epoch uint64, expiry uint32) bool {
 }
 
 // TakeFence sets the Fence of the session from the replicated state. The caller holds s.mu.
-func (s *Session) TakeFence() { s.fence = FenceOf(s.b.cluster.State().Placement(s.clientID)) }
+func (s *Session) TakeFence() { s.fence = sessionkv.FenceOf(s.b.cluster.State().Placement(s.clientID)) }
 
 // BeginNumbers makes the numbers of a new session's entries greater than those of the client's last
 // session here. The replicated log may learn of the end of that session late, or never if this node
@@ -127,7 +128,7 @@ func (s *Session) MoveIn(placed *fsm.Placement, epoch uint64) {
 	}
 	s.epoch = epoch
 	s.servedEpoch = epoch
-	s.fence = FenceOf(placed)
+	s.fence = sessionkv.FenceOf(placed)
 	s.durable = true
 	if paged := s.queue.Paged(); paged != nil {
 		// None of them is reroutable: what the last owner has not acknowledged is not rerouted
@@ -141,7 +142,7 @@ func (s *Session) MoveIn(placed *fsm.Placement, epoch uint64) {
 	}
 	s.mu.Unlock()
 	for _, a := range m.end() {
-		s.b.cluster.sharedWriter.Enqueue(a, kv.Wait{Spaces: []string{SessionSpace(s.clientID)}})
+		s.b.cluster.sharedWriter.Enqueue(a, kv.Wait{Spaces: []string{sessionkv.Space(s.clientID)}})
 	}
 }
 
@@ -160,16 +161,6 @@ func (s *Session) HoldGroupMessages() {
 			s.queue.Hold(true, 0)
 		}
 	})
-}
-
-// FenceOf returns the Fence with which the owner node of a session writes to the shared store. The
-// Fence grows with every move, because each has a new epoch, and with every failover. placed may be
-// nil.
-func FenceOf(placed *fsm.Placement) kv.Fence {
-	if placed == nil {
-		return kv.Fence{}
-	}
-	return kv.Fence{Epoch: placed.MovedEpoch, Step: placed.FailoverIndex}
 }
 
 // pendingMove is the move of a session to this node, from its arrival until the session is in the
@@ -281,7 +272,7 @@ func (cl *Cluster) RewriteSessions(ctx context.Context, shard string) (count int
 	w := cl.sharedWriter
 
 	for id := range cl.b.sessions.records.From("") {
-		space := SessionSpace(id)
+		space := sessionkv.Space(id)
 		if w.ShardOf(space) != shard {
 			continue
 		}

@@ -4,6 +4,7 @@ import (
 	"github.com/shoalmq/shoal/internal/base/syncx"
 	core "github.com/shoalmq/shoal/internal/state/session"
 	"github.com/shoalmq/shoal/internal/store/kv"
+	"github.com/shoalmq/shoal/internal/store/sessionkv"
 	"github.com/shoalmq/shoal/internal/store/spool"
 )
 
@@ -41,13 +42,13 @@ func (ls *localStore) PagedChanged(s *Session) {
 	if paged == nil || sum.HasWill || !s.durable || !s.phase.lives() || s.queue.Reserved() > 0 {
 		return
 	}
-	if ops := sum.Update(SessionSpace(s.clientID), paged); ops != nil {
+	if ops := sum.Update(sessionkv.Space(s.clientID), paged); ops != nil {
 		ls.log.Write(ops...)
 	}
 }
 
 // releaseBody releases the body that an entry shares. The caller holds s.mu.
-func (s *Session) releaseBody(e *core.Entry) { s.b.bodies.Release(SessionSpace(s.clientID), e) }
+func (s *Session) releaseBody(e *core.Entry) { s.b.bodies.Release(sessionkv.Space(s.clientID), e) }
 
 // countBodies reads which bodies the entries share that the start has left out. Until it has ended,
 // no body is deleted.

@@ -10,6 +10,7 @@ import (
 	"github.com/shoalmq/shoal/internal/broker/membership"
 	"github.com/shoalmq/shoal/internal/broker/rights"
 	"github.com/shoalmq/shoal/internal/broker/routes"
+	"github.com/shoalmq/shoal/internal/store/sessionkv"
 	"github.com/shoalmq/shoal/packets"
 	"github.com/shoalmq/shoal/topics"
 )
@@ -284,7 +285,7 @@ func (b *Broker) commitSubscriptions(ctx context.Context, subs []*Subscription, 
 			if sub.s != nil {
 				sub.s.mu.Lock()
 				if sub.s.durable {
-					durable = append(durable, SessionSpace(sub.s.clientID))
+					durable = append(durable, sessionkv.Space(sub.s.clientID))
 				}
 				sub.s.mu.Unlock()
 			}

@@ -8,10 +8,9 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/shoalmq/shoal/internal/base/codec"
 	"github.com/shoalmq/shoal/internal/base/errs"
 	"github.com/shoalmq/shoal/internal/base/metrics"
-	"github.com/shoalmq/shoal/internal/state/record"
+	"github.com/shoalmq/shoal/internal/store/sessionkv"
 	"github.com/shoalmq/shoal/packets"
 	"github.com/shoalmq/shoal/topics"
 )
@@ -58,15 +57,14 @@ func (w *Will) DueAt() int64 {
 	return w.dueAt
 }
 
-// willMessage returns the will of a CONNECT, or nil.
-func willMessage(p *packets.Connect) *Message {
-	if p.Will == nil {
+// willMessage returns the message of a client's will, or nil if w is nil.
+func willMessage(clientID string, w *packets.Will) *Message {
+	if w == nil {
 		return nil
 	}
 	return &Message{
-		TopicName: p.Will.TopicName, Payload: p.Will.Payload, QoS: p.Will.QoS,
-		Retain:     p.Will.Retain,
-		Properties: p.Will.Properties, Publisher: p.ClientID,
+		TopicName: w.TopicName, Payload: w.Payload, QoS: w.QoS, Retain: w.Retain,
+		Properties: w.Properties, Publisher: clientID,
 	}
 }
 
@@ -355,50 +353,18 @@ func EncodeWill(w *Will, expiry uint32) []byte {
 	if w == nil {
 		return nil
 	}
-	delay := w.delay
-	if expiry == 0 {
-		delay = 0 // the session ends with the connection [MQTT-3.1.3-9]
+	m := &w.message
+	stored := sessionkv.Will{Will: packets.Will{
+		TopicName: m.TopicName, Payload: m.Payload, QoS: m.QoS, Retain: m.Retain,
+		Properties: m.Properties,
+	}}
+	if expiry != 0 { // otherwise the session ends with the connection [MQTT-3.1.3-9]
+		stored.Delay = w.delay
 	}
-	b := codec.AppendUint(record.New(), uint64(delay/time.Second))
-	flags := byte(w.message.QoS)
-	if w.message.Retain {
-		flags |= record.FlagRetain
-	}
-	b = append(b, flags)
-	b = codec.AppendString(b, w.message.TopicName)
-	b = codec.AppendBytes(b, w.message.Payload)
-	v, ok := w.message.Properties.MessageExpiryInterval.Get()
-	b = codec.AppendUint(codec.AppendBool(b, ok), uint64(v))
-	b = record.AppendProperties(b, &w.message.Properties)
-	name := ""
 	if w.client.Principal != nil {
-		name = w.client.Principal.storedName()
+		stored.Principal = w.client.Principal.storedName()
 	}
-	return codec.AppendString(b, name)
-}
-
-func decodeWill(encoded []byte) (m Message, delay time.Duration, principal string, err error) {
-	r, err := record.Open(encoded)
-	if err != nil {
-		return Message{}, 0, "", err
-	}
-	delay = time.Duration(r.Uint32()) * time.Second
-	flags := r.Byte()
-	m = Message{
-		TopicName: r.String(), QoS: packets.QoS(flags & 3),
-		Retain: flags&record.FlagRetain != 0,
-	}
-	m.Payload = append([]byte(nil), r.Bytes()...)
-	expires := r.Bool()
-	interval := r.Uint32()
-	m.Properties = *record.ReadProperties(r)
-	if expires {
-		m.Properties.MessageExpiryInterval = packets.Some(interval)
-	}
-	if r.More() { // earlier versions did not write it
-		principal = r.String()
-	}
-	return m, delay, principal, r.Err()
+	return stored.Encode()
 }
 
 // The pause before a will is published again grows from minWillRetry to MaxWillRetry.
@@ -415,19 +381,18 @@ func WithWillInDoubt(err error) error { return fmt.Errorf("%w; %w", err, errWill
 // RestoreWill returns the will of a client whose node failed. Its delay has not begun.
 func (b *Broker) RestoreWill(clientID string, epoch uint64, encoded []byte, disconnectedAt int64,
 ) (*Will, error) {
-	m, delay, principal, err := decodeWill(encoded)
+	stored, err := sessionkv.DecodeWill(encoded)
 	if err != nil {
 		return nil, err
 	}
-	m.Publisher = clientID
-	var elapsed time.Duration
-	if disconnectedAt != 0 { // the delay began when the client disconnected [MQTT-3.1.3-9]
-		elapsed = max(0, b.Now().Sub(time.Unix(disconnectedAt, 0)))
+	w := &Will{
+		b: b, client: ClientInfo{ClientID: clientID, Principal: storedPrincipal(stored.Principal)},
+		message: *willMessage(clientID, &stored.Will), delay: stored.Delay, epoch: epoch,
 	}
-	return &Will{
-		b: b, client: ClientInfo{ClientID: clientID, Principal: storedPrincipal(principal)},
-		message: m, delay: delay, elapsed: elapsed, epoch: epoch,
-	}, nil
+	if disconnectedAt != 0 { // the delay began when the client disconnected [MQTT-3.1.3-9]
+		w.elapsed = max(0, b.Now().Sub(time.Unix(disconnectedAt, 0)))
+	}
+	return w, nil
 }
 
 // DoneWill returns a will that is never published, to take the place of one that is done.

@@ -2,8 +2,6 @@ package engine
 
 import (
 	"context"
-	"encoding/binary"
-	"fmt"
 	"maps"
 	"math/rand/v2"
 	"slices"
@@ -11,10 +9,9 @@ import (
 	"time"
 
 	"github.com/shoalmq/shoal/internal/base/ack"
-	"github.com/shoalmq/shoal/internal/base/codec"
-	"github.com/shoalmq/shoal/internal/state/record"
 	core "github.com/shoalmq/shoal/internal/state/session"
 	"github.com/shoalmq/shoal/internal/store/kv"
+	"github.com/shoalmq/shoal/internal/store/sessionkv"
 	"github.com/shoalmq/shoal/packets"
 )
 
@@ -24,8 +21,6 @@ import (
 // clients reconnect before. A will is removed from the store after it was published. If the broker
 // crashes in between, the will is published again, with the same message ID. So the sessions that
 // have it do not get it twice. Members of shared groups may.
-//
-//	Space "wills"  key number → ClientID, when it is due, the will
 
 // storedWillOrigin is the Origin in the message IDs of stored wills. The Number is the will's.
 const storedWillOrigin = 1
@@ -79,17 +74,14 @@ type pendingWills struct {
 	done  chan struct{} // closed when they have been published
 }
 
-func willNumber(n uint64) []byte { return binary.BigEndian.AppendUint64(nil, n) }
-
 // op returns the Op that stores the will. due is the time at which it is to be published, in Unix
 // nanoseconds, or 0 while the client is connected. The caller holds w.mu.
 func (w *Will) op(due int64) kv.Op {
 	w.storedDue = due
-	v := codec.AppendUint(codec.AppendString(record.New(), w.client.ClientID), uint64(due))
-	return kv.Op{
-		Space: kv.SpaceWills, Key: willNumber(w.stored),
-		Value: codec.AppendBytes(v, EncodeWill(w, NeverExpires)),
+	stored := sessionkv.WillRecord{
+		Number: w.stored, ClientID: w.client.ClientID, Due: due, Encoded: EncodeWill(w, NeverExpires),
 	}
+	return stored.Op()
 }
 
 // storeAgain stores a will again after it has changed. The caller holds w.mu.
@@ -111,11 +103,11 @@ func (w *Will) unstore() {
 		return
 	}
 	// without a delay, since a restart would publish the will
-	w.b.localWriter.WriteNow(kv.Op{Space: kv.SpaceWills, Key: willNumber(w.stored)})
+	w.b.localWriter.WriteNow(kv.Op{Space: kv.SpaceWills, Key: sessionkv.WillKey(w.stored)})
 	w.b.wills.forget(w)
 	w.b.wills.unfinished.Delete(w.stored)
 	if byKey := w.b.wills.byKey; byKey != nil {
-		byKey.Delete(string(willNumber(w.stored)))
+		byKey.Delete(string(sessionkv.WillKey(w.stored)))
 	}
 	w.stored = 0
 }
@@ -220,32 +212,19 @@ func (b *Broker) restoreWills(ctx context.Context) error {
 	var dues []time.Time
 	now := b.Now()
 	err := b.cfg.Storage.Scan(ctx, kv.SpaceWills, nil, func(key, value []byte) error {
-		if len(key) != 8 {
-			return fmt.Errorf("%w: key %q", codec.ErrMalformed, key)
-		}
-		r, err := record.Open(value)
+		stored, err := sessionkv.ReadWillRecord(key, value)
 		if err != nil {
 			return err
 		}
-		id := r.String()
-		due := int64(r.Uint())
-		record := slices.Clone(r.Bytes())
-		if r.Err() != nil {
-			return r.Err()
-		}
-		m, delay, principal, err := decodeWill(record)
+		w, err := b.RestoreWill(stored.ClientID, 0, stored.Encoded, 0)
 		if err != nil {
 			return err
 		}
-		m.Publisher = id
-		w := &Will{
-			b: b, client: ClientInfo{ClientID: id, Principal: storedPrincipal(principal)},
-			message: m, delay: delay, stored: binary.BigEndian.Uint64(key), restored: true,
-		}
-		at := now.Add(delay)
-		if stored := time.Unix(0, due); due != 0 && stored.Before(at) {
+		w.stored, w.restored = stored.Number, true
+		at := now.Add(w.delay)
+		if due := time.Unix(0, stored.Due); stored.Due != 0 && due.Before(at) {
 			// a clock that was set back must not prolong the delay
-			at = stored
+			at = due
 		}
 		list = append(list, w)
 		dues = append(dues, at)

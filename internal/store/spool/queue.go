@@ -11,7 +11,7 @@ import (
 )
 
 // This file writes and reads the records of a queue in the Space of its session. The engine's
-// store_records.go lists them.
+// Package sessionkv lists them.
 
 func numberKey(kind byte, n uint64) []byte {
 	return binary.BigEndian.AppendUint64(append(make([]byte, 0, 9), kind), n)

@@ -39,10 +39,12 @@ func (f *File) Kinds(name, member string, sampled []byte) {
 	}
 }
 
-// block finds a const block in the source, because a program cannot list its constants.
+// block finds a const block in the source, because a program cannot list its constants. member may
+// begin with the directory of another package.
 func block(t testing.TB, member string) []*types.Const {
 	t.Helper()
-	paths, err := filepath.Glob("*.go")
+	dir, member := filepath.Split(member)
+	paths, err := filepath.Glob(dir + "*.go")
 	require.NoError(t, err)
 	files := token.NewFileSet()
 	for _, path := range paths {

@@ -113,7 +113,7 @@ var allowedRows = map[row][]row{
 var brokerRows = [][]string{
 	{"kv"},
 	{"spool", "lease", "admission", "sys", "membership"},
-	{"tenancy", "listeners", "checks"},
+	{"tenancy", "listeners", "checks", "sessionkv"},
 	{"retain", "rights", "listlimit"},
 	{"routes", "mirror", "trace", "fullqueue", "keeper"},
 	{"ownqueue"},

@@ -1,0 +1,19 @@
+// Package sessionkv has the records of a session in a Storage. It writes nothing itself: the store
+// of a single broker, and that of a cluster, each commit the Ops that it returns.
+//
+//	Space "sessions"          key ClientID           → the fsm.Meta of a single broker's session
+//	Space "session/ClientID"  key "m"                → the fsm.Meta in a shared store, and the epoch
+//	                          key "q" + number       → an entry of the queue
+//	                          key "p" + number       → its packet identifier and state, once it was sent
+//	                          key "r" + identifier   → a QoS 2 message received and not released
+//	                          key "s" + filter       → a Subscription
+//	                          key "d"                → see spool.InDoubtKey
+//	                          key "n"                → see spool.SummaryKey
+//	                          key "k"                → the fsm.Backlog in a shared store
+//	                          key "l"                → the position in the list of broadcasts
+//	Space "wills"             key number             → ClientID, when it is due, and the Will
+//	Space "bodies"            see package spool
+//
+// The replicated log and the answers in a takeover have the same encodings of a Subscription and a
+// Will. A change of any record needs a new format level. The samples are those of package engine.
+package sessionkv
