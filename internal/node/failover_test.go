@@ -14,6 +14,7 @@ import (
 	"github.com/shoalmq/shoal/internal/base/errs"
 	"github.com/shoalmq/shoal/internal/broker/engine"
 	"github.com/shoalmq/shoal/internal/broker/membership"
+	"github.com/shoalmq/shoal/internal/broker/phase"
 	"github.com/shoalmq/shoal/internal/state/dedup"
 	"github.com/shoalmq/shoal/internal/state/fsm"
 	"github.com/shoalmq/shoal/internal/state/record"
@@ -354,7 +355,7 @@ func TestMoveDoesNotReplaceARestoredSession(t *testing.T) {
 	require.ErrorIs(t, err, engine.ErrRetryMove)
 	n.DiscardFetched(s)
 	require.Same(t, successor, n.b.Sessions().Wake("m"))
-	require.Equal(t, engine.PhaseRestoring, successor.Phase())
+	require.Equal(t, phase.Restoring, successor.Phase())
 }
 
 // Guarantee 4: a second move of a session has nothing of the first one, which has failed.
@@ -371,21 +372,21 @@ func TestArrivingSessionHasNothingOfAFailedMove(t *testing.T) {
 
 // Guarantee 5: a move puts its session in place while the node is restoring the session.
 func TestRestoredSessionReplacesOneThatArrivesMeanwhile(t *testing.T) {
-	for other, stays := range map[engine.Phase]bool{
-		engine.PhaseFetching: false, engine.PhaseMoved: false, engine.PhaseOwned: true,
+	for other, stays := range map[phase.Phase]bool{
+		phase.Fetching: false, phase.Moved: false, phase.Owned: true,
 	} {
 		t.Run(other.String(), func(t *testing.T) {
 			n := newTestNode(t, "x")
 			defer n.cancel()
 			first, successor := n.newSession("m"), n.newSession("m")
 			*first.Internals().Phase = other
-			*successor.Internals().Phase = engine.PhaseRestoring
+			*successor.Internals().Phase = phase.Restoring
 			n.register(first)
 			n.Cluster.Internals().PutRestored(nil, successor)
 			require.Equal(t, stays, n.b.Sessions().Wake("m") == first)
-			require.Equal(t, stays, first.Phase().Internals().Lives())
+			require.Equal(t, stays, first.Phase().Lives())
 			require.Equal(t, !stays, n.b.Sessions().Wake("m") == successor)
-			require.Equal(t, !stays, successor.Phase().Internals().Lives())
+			require.Equal(t, !stays, successor.Phase().Lives())
 		})
 	}
 }

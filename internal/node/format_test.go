@@ -162,7 +162,7 @@ func formatOfTakeover(t *testing.T, f *formattest.File) {
 	s.Queue().ResumeReceived(401)
 	offer, err := s.EncodeOffer()
 	require.NoError(t, err)
-	*s.Internals().Duplicates() = []engine.MsgID{{Origin: 402, Number: 403}}
+	s.Internals().RecordDuplicate(engine.MsgID{Origin: 402, Number: 403})
 	whole, err := s.Internals().EncodeTransfer(404, 405)
 	require.NoError(t, err)
 
@@ -174,7 +174,7 @@ func formatOfTakeover(t *testing.T, f *formattest.File) {
 	require.Equal(t, uint64(404), r.Uint())
 	require.NoError(t, next.FinishFetch(moved, r))
 	require.Empty(t, r.Rest())
-	require.Equal(t, formattest.Entry().Seq, moved.LastSeq())
+	require.Equal(t, formattest.Entry().Seq, moved.LastNumber())
 }
 
 func formatOfStore(t *testing.T, f *formattest.File) {

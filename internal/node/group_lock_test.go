@@ -11,6 +11,7 @@ import (
 	"github.com/shoalmq/shoal/internal/broker/engine"
 	"github.com/shoalmq/shoal/internal/broker/membership"
 	"github.com/shoalmq/shoal/internal/broker/mirror"
+	"github.com/shoalmq/shoal/internal/broker/phase"
 	"github.com/shoalmq/shoal/internal/state/fsm"
 	core "github.com/shoalmq/shoal/internal/state/session"
 	"github.com/shoalmq/shoal/internal/store/kv"
@@ -61,7 +62,7 @@ func TestMessagesOfASessionThatHasMovedMayHaveCopies(t *testing.T) {
 	r := transferOf(t, old, 0, 0)
 
 	m := n.newSession("m")
-	enterPhase(m, engine.PhaseFetching)
+	enterPhase(m, phase.Fetching)
 	require.NoError(t, n.FinishFetch(m, r))
 	require.Equal(t, 1, m.Queue().Len())
 	m.Queue().Entries(func(e *core.Entry) { require.True(t, e.NeedsLock()) })

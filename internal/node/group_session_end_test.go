@@ -13,6 +13,7 @@ import (
 	"github.com/shoalmq/shoal/internal/base/ack"
 	"github.com/shoalmq/shoal/internal/base/errs"
 	"github.com/shoalmq/shoal/internal/broker/engine"
+	"github.com/shoalmq/shoal/internal/broker/phase"
 	"github.com/shoalmq/shoal/internal/node/forward"
 	"github.com/shoalmq/shoal/internal/state/fsm"
 	core "github.com/shoalmq/shoal/internal/state/session"
@@ -129,7 +130,7 @@ func TestRefusedChangesOfAnEndedSessionAreRepeated(t *testing.T) {
 	withRejection(t, errs.ErrNotReplicated, func(t *testing.T, n *testNode, c rejectingCluster) {
 		m := n.persistentSession("m")
 		lockSession(m)
-		enterPhase(m, engine.PhaseEnded)
+		enterPhase(m, phase.Ended)
 		unlockSession(m)
 		n.replicate()
 		c.err.Store(nil)
@@ -143,7 +144,7 @@ func TestRefusedChangesOfAnEndedSessionAreRepeated(t *testing.T) {
 func TestEvictedNodeDoesNotWriteAnEndedSessionAgain(t *testing.T) {
 	n := mirrorNode(t, new(emptyStore))
 	s := n.newSession("m")
-	*s.Internals().Phase = engine.PhaseEnded
+	*s.Internals().Phase = phase.Ended
 	*s.Internals().Durable = true
 	n.register(s)
 	n.endTerm()

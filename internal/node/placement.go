@@ -100,7 +100,7 @@ func (p logPlacement) transfer(ctx context.Context, s *engine.Session, index uin
 	}
 	// Changes that reach the log after the move have no effect. So the new owner proposes all
 	// messages after this one itself.
-	stored := s.LastSeq()
+	stored := s.LastNumber()
 	if err := p.n.b.FlushStore(ctx); err != nil {
 		return nil, err
 	}

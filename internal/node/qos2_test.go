@@ -13,6 +13,7 @@ import (
 	"github.com/shoalmq/shoal/internal/base/codec"
 	"github.com/shoalmq/shoal/internal/base/errs"
 	"github.com/shoalmq/shoal/internal/broker/engine"
+	"github.com/shoalmq/shoal/internal/broker/phase"
 	"github.com/shoalmq/shoal/internal/state/dedup"
 	"github.com/shoalmq/shoal/internal/state/fsm"
 	core "github.com/shoalmq/shoal/internal/state/session"
@@ -56,7 +57,7 @@ func TestMessageComesAgainWhileASessionArrives(t *testing.T) {
 	for name, arrives := range map[string]func(*engine.Session){
 		"has come": func(s *engine.Session) {
 			known := &s.Internals().B.Cluster().State().Delivered
-			setPhase(s, engine.PhaseCommitting)
+			setPhase(s, phase.Committing)
 			s.Internals().PhaseData().History = known.ReadHistory(codec.NewReader(known.AppendHistory(nil, "m")), "m")
 		},
 		"is kept here": func(s *engine.Session) { makePersistent(s) },
@@ -119,7 +120,7 @@ func TestMessageComesAgainWhileASessionIsOnItsWay(t *testing.T) {
 			propagateRoutes(owner)
 			_, err := owner.offer(t.Context(), "m", 2, false, false)
 			require.NoError(t, err)
-			setPhase(s, engine.PhaseFetching)
+			setPhase(s, phase.Fetching)
 			receive := func(n *testNode, number uint64, again uint64) {
 				o := core.Origin{PacketID: 7 + uint16(number), At: 5, Again: again}
 				r := engine.RoutedFixture{

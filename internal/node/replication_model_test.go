@@ -10,6 +10,7 @@ import (
 
 	"github.com/shoalmq/shoal/internal/base/outbox"
 	"github.com/shoalmq/shoal/internal/broker/engine"
+	"github.com/shoalmq/shoal/internal/broker/phase"
 	"github.com/shoalmq/shoal/internal/state/fsm"
 	"github.com/shoalmq/shoal/internal/state/record"
 	core "github.com/shoalmq/shoal/internal/state/session"
@@ -177,10 +178,10 @@ func (m *logModel) move() {
 	if m.IntN(3) > 0 || m.s.Queue().Reserved() > 0 || m.s.BeginTransfer() != nil {
 		return
 	}
-	stored := m.s.LastSeq()
+	stored := m.s.LastNumber()
 	m.propose()
 	next := m.session()
-	enterPhase(next, engine.PhaseFetching)
+	enterPhase(next, phase.Fetching)
 	m.arrive(m.s)
 	answer, err := m.s.Internals().EncodeTransfer(0, stored)
 	require.NoError(m.t, err)
@@ -216,7 +217,7 @@ func (m *logModel) arrive(to ...*engine.Session) {
 	for range m.IntN(3) {
 		e := m.entry()
 		for _, s := range to {
-			if s.Phase().Internals().Collects() {
+			if s.Phase().Collects() {
 				s.Internals().PhaseData().Collected = append(s.Internals().PhaseData().Collected, engine.Collected{Entry: e})
 			} else {
 				s.Queue().Push(e)

@@ -14,6 +14,7 @@ import (
 	"github.com/shoalmq/shoal/internal/base/ack"
 	"github.com/shoalmq/shoal/internal/base/errs"
 	"github.com/shoalmq/shoal/internal/broker/engine"
+	"github.com/shoalmq/shoal/internal/broker/phase"
 	"github.com/shoalmq/shoal/internal/node/replication"
 	"github.com/shoalmq/shoal/internal/state/dedup"
 	"github.com/shoalmq/shoal/internal/state/fsm"
@@ -206,7 +207,7 @@ func TestWaitAfterARefusalFailsIfThereIsNoRepetition(t *testing.T) {
 		c.err.Store(nil)
 		time.AfterFunc(engine.StoreRetryInterval/2, func() {
 			n.endTerm()
-			m.Internals().Disown(engine.PhaseEvicted)
+			m.Internals().Disown(phase.Evicted)
 		})
 		require.Error(t, n.flushJournal(t.Context()))
 	})
@@ -220,7 +221,7 @@ func TestReplicationGoesOnAfterARepetitionWasCancelled(t *testing.T) {
 		n.replicate()
 		c.err.Store(nil)
 		n.endTerm()
-		old.Internals().Disown(engine.PhaseEvicted)
+		old.Internals().Disown(phase.Evicted)
 		n.persistentSession("new")
 		time.Sleep(5 * engine.StoreRetryInterval)
 		require.NoError(t, n.flushJournal(t.Context()))
@@ -274,7 +275,7 @@ func TestHopelessChangesDelayNobody(t *testing.T) {
 	}{
 		"too large": {errs.ErrCommandTooLarge, func(*testNode) {}},
 		"session is lost": {errs.ErrNotReplicated, func(n *testNode) {
-			n.persistentSession("lost").Internals().Disown(engine.PhaseEvicted)
+			n.persistentSession("lost").Internals().Disown(phase.Evicted)
 		}},
 		"node has joined again": {errs.ErrNotReplicated, func(n *testNode) {
 			n.endTerm()

@@ -16,6 +16,7 @@ import (
 	"github.com/shoalmq/shoal/internal/base/outbox"
 	"github.com/shoalmq/shoal/internal/broker/engine"
 	"github.com/shoalmq/shoal/internal/broker/membership"
+	"github.com/shoalmq/shoal/internal/broker/phase"
 	"github.com/shoalmq/shoal/internal/broker/reroute"
 	"github.com/shoalmq/shoal/internal/node/forward"
 	"github.com/shoalmq/shoal/internal/node/replication"
@@ -387,7 +388,7 @@ func markPersistent(s *engine.Session) {
 func setExpiry(s *engine.Session, seconds uint32) { *s.Internals().Expiry = seconds }
 
 // setPhase puts a session into a phase, whether or not it may follow the present one.
-func setPhase(s *engine.Session, p engine.Phase) { *s.Internals().Phase = p }
+func setPhase(s *engine.Session, p phase.Phase) { *s.Internals().Phase = p }
 
 // setQoS changes the QoS of a subscription.
 func setQoS(s *engine.Session, filter string, qos packets.QoS) {
@@ -440,7 +441,7 @@ func batchOf(r *engine.Routed, groups ...string) []byte {
 func setEpoch(s *engine.Session, epoch uint64) { *s.Internals().Epoch = epoch }
 
 // enterPhase changes the phase of a session as the broker does.
-func enterPhase(s *engine.Session, p engine.Phase) { s.Internals().Enter(p) }
+func enterPhase(s *engine.Session, p phase.Phase) { s.Internals().Enter(p) }
 
 // beginMove makes messages for a session wait until its move is committed.
 func beginMove(s *engine.Session) { allocate(s.Internals().Move()) }

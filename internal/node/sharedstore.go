@@ -86,7 +86,8 @@ func (st *sharedStore) Received(s *engine.Session, packetID uint16) {
 }
 
 func (st *sharedStore) Completed(s *engine.Session, packetID uint16) {
-	st.write(s, s.DedupRecordForRelease(packetID), sessionkv.ReceivedOp(s.ClientID(), packetID, false))
+	op := sessionkv.ReceivedOp(s.ClientID(), packetID, false)
+	st.write(s, s.DedupRecordForRelease(packetID), op)
 }
 
 func (st *sharedStore) Await(a *ack.Pending, d ack.Durability) {

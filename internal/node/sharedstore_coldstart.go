@@ -15,6 +15,7 @@ import (
 	"github.com/shoalmq/shoal/internal/broker/engine"
 	"github.com/shoalmq/shoal/internal/broker/membership"
 	"github.com/shoalmq/shoal/internal/broker/mirror"
+	"github.com/shoalmq/shoal/internal/broker/phase"
 	"github.com/shoalmq/shoal/internal/state/fsm"
 	"github.com/shoalmq/shoal/internal/state/record"
 	"github.com/shoalmq/shoal/internal/state/table"
@@ -261,7 +262,7 @@ func (j joinAttempt) claimSessions(ctx context.Context, ids []string) (own []eng
 // session has ended since it was restored.
 func (n *clusterNode) replicateRestored(s *engine.Session) (lives bool) {
 	s.VisitLive(func(s *engine.Session) {
-		lives = s.Phase() == engine.PhaseOwned
+		lives = s.Phase() == phase.Owned
 		if lives {
 			n.logStore.Replace(s)
 			s.Replaced()

@@ -123,7 +123,8 @@ func (n *clusterNode) loadOne(in *engine.FailoverSession, reroutableAt int64, fa
 	}
 	for began, logged := time.Now(), false; ; logged = true {
 		if n.Context().Err() != nil ||
-			sessionkv.FenceOf(n.State().Placement(in.ClientID)) != sessionkv.FenceOf(&in.Placement) {
+			sessionkv.FenceOf(n.State().Placement(in.ClientID)) !=
+				sessionkv.FenceOf(&in.Placement) {
 			return false
 		}
 		found, err := n.loadWithIdleTimeout(n.Context(), in, reroutableAt, failed)

@@ -14,6 +14,7 @@ import (
 	"github.com/shoalmq/shoal/internal/base/ack"
 	"github.com/shoalmq/shoal/internal/broker/engine"
 	"github.com/shoalmq/shoal/internal/broker/membership"
+	"github.com/shoalmq/shoal/internal/broker/phase"
 	"github.com/shoalmq/shoal/internal/node/replication"
 	"github.com/shoalmq/shoal/internal/state/dedup"
 	"github.com/shoalmq/shoal/internal/state/fsm"
@@ -119,7 +120,7 @@ func TestMoveTellsHowFarTheSessionHadCome(t *testing.T) {
 	}
 	whole := transferOf(t, old, 1, 0)
 	s := n.newSession("m")
-	enterPhase(s, engine.PhaseFetching)
+	enterPhase(s, phase.Fetching)
 	s.Internals().PhaseData().Collected = []engine.Collected{{Entry: core.Entry{Msg: &core.Message{
 		ID:        engine.MsgID{Origin: 1, Number: 9},
 		TopicName: "t", QoS: 1,
@@ -236,20 +237,20 @@ func TestOnlyTheFailureOfTheTakerIsAnError(t *testing.T) {
 // The store loses its data while a session is moving to another node, being restored, or
 // redelivering its messages after its end. If the session stays, the store must have all of it.
 func TestSessionThatIsMovingIsWrittenAgain(t *testing.T) {
-	for _, p := range []engine.Phase{engine.PhaseOwned, engine.PhaseTransferring, engine.PhaseRestoring, engine.PhaseEnded} {
+	for _, p := range []phase.Phase{phase.Owned, phase.Transferring, phase.Restoring, phase.Ended} {
 		t.Run(p.String(), func(t *testing.T) {
 			n := mirrorNode(t, new(emptyStore))
 			j := n.SharedWriter().Lane("")
 			s := n.newSession("x")
 			*s.Internals().Phase = p
-			*s.Internals().Durable = p != engine.PhaseRestoring
+			*s.Internals().Durable = p != phase.Restoring
 			*s.Internals().Expiry = 60
 			*s.Internals().DisconnectedAt = n.b.Nano()
 			s.Queue().Resume(core.Entry{Seq: 1, QoS: 1, Msg: &core.Message{TopicName: "t"}})
 			n.register(s)
 			_, err := n.RewriteSessions(t.Context(), "")
 			require.NoError(t, err)
-			if p == engine.PhaseRestoring {
+			if p == phase.Restoring {
 				s.FinishRestore()
 				stopExpiry(s)
 			}

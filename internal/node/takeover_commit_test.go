@@ -8,6 +8,7 @@ import (
 
 	"github.com/shoalmq/shoal/internal/base/errs"
 	"github.com/shoalmq/shoal/internal/broker/engine"
+	"github.com/shoalmq/shoal/internal/broker/phase"
 	"github.com/shoalmq/shoal/internal/state/dedup"
 	"github.com/shoalmq/shoal/internal/state/fsm"
 	core "github.com/shoalmq/shoal/internal/state/session"
@@ -39,7 +40,7 @@ func TestSessionStaysWhereItsMoveMayBeCommittedYet(t *testing.T) {
 			s := n.subscriber("m", "t")
 			n.register(s)
 			setExpiry(s, 60)
-			setPhase(s, engine.PhaseCommitting)
+			setPhase(s, phase.Committing)
 			ctx, cancel := context.WithCancel(t.Context())
 			cancel()
 			m := fsm.Move{
@@ -79,7 +80,7 @@ func TestMemberGetsNothingBeforeItsMoveIsDecided(t *testing.T) {
 	s := n.subscriber("m", testGroup)
 	n.register(s)
 	setExpiry(s, 60)
-	setPhase(s, engine.PhaseCommitting)
+	setPhase(s, phase.Committing)
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()
 	m := fsm.Move{Claimed: fsm.Claimed{Epoch: 9, Owner: "x"}, ClientID: "m", What: fsm.Whole}
@@ -109,7 +110,7 @@ func TestOutcomeOfAnEarlierMoveLeavesALaterSessionAlone(t *testing.T) {
 	n.State().Facts().Placements["m"] = &fsm.Placement{Node: "self", Owner: "x", Epoch: 10}
 	earlier, later := n.subscriber("m", "t"), n.subscriber("m", "t")
 	n.register(later)
-	setPhase(later, engine.PhaseFetching)
+	setPhase(later, phase.Fetching)
 	held := &core.Origin{PacketID: 7, At: 10}
 	h := dedup.Recipient{Kind: dedup.Session, Name: "m"}
 	require.True(t, n.State().Delivered.Take("pub", held, h, false))
@@ -119,9 +120,9 @@ func TestOutcomeOfAnEarlierMoveLeavesALaterSessionAlone(t *testing.T) {
 	}
 	owners := logPlacement{n.clusterNode}
 	require.ErrorIs(t, owners.onMoveResult(earlier, m, false, nil), engine.ErrSuperseded)
-	setPhase(earlier, engine.PhaseMoved)
+	setPhase(earlier, phase.Moved)
 	require.ErrorIs(t, n.placement.commitMove(t.Context(), earlier, m), engine.ErrSuperseded)
-	require.Equal(t, engine.PhaseFetching, later.Phase())
+	require.Equal(t, phase.Fetching, later.Phase())
 	require.True(t, n.State().Delivered.Has("pub", held, h))
 }
 
@@ -135,7 +136,7 @@ func TestSuccessorDoesNotSendWhatWasReplacedOnTheWay(t *testing.T) {
 	a.Facts().Placements["m"] = &fsm.Placement{Node: "self", Owner: "x", Epoch: 9}
 	s := a.n.newSession("m")
 	*s.Internals().Expiry = 60
-	*s.Internals().Phase = engine.PhaseCommitting
+	*s.Internals().Phase = phase.Committing
 	*s.Internals().LastTransferred = 2
 	limits := *s.Internals().Limits.Internals().Core
 	limits.QueuedMessages = 2
@@ -174,7 +175,7 @@ func TestMovedSessionsShareTheirMessages(t *testing.T) {
 		left.Queue().Resume(e)
 		r := transferOf(t, left, 0, 1)
 		s := to.n.newSession(id)
-		enterPhase(s, engine.PhaseFetching)
+		enterPhase(s, phase.Fetching)
 		require.NoError(t, to.n.FinishFetch(s, r))
 		s.Queue().Entries(func(e *core.Entry) { shared = append(shared, e.Msg) })
 	}
@@ -194,7 +195,7 @@ func TestChangesBehindAFailedMoveAreCancelled(t *testing.T) {
 	a.StoreForTest("m")
 	s := a.n.newSession("m")
 	*s.Internals().Expiry = 60
-	*s.Internals().Phase = engine.PhaseCommitting
+	*s.Internals().Phase = phase.Committing
 	*s.Internals().Epoch = 9
 	s.Internals().SetDurable(true)
 	s.Queue().Push(core.Entry{Msg: &core.Message{TopicName: "t", QoS: 1}, QoS: 1})
@@ -212,7 +213,7 @@ func TestWhatArrivedDuringAMoveIsStoredBeforeItIsSent(t *testing.T) {
 	m := n.newSession("m")
 	setExpiry(m, 60)
 	beginMove(m)
-	enterPhase(m, engine.PhaseCommitting)
+	enterPhase(m, phase.Committing)
 	msg := &core.Message{TopicName: "t", QoS: 2}
 	m.Queue().Resume(core.Entry{Msg: msg, QoS: 2})
 	m.Queue().Hold(true, m.Queue().Last())

@@ -11,6 +11,8 @@ import (
 	"github.com/shoalmq/shoal/internal/base/codec"
 	"github.com/shoalmq/shoal/internal/broker/engine"
 	"github.com/shoalmq/shoal/internal/broker/membership"
+	"github.com/shoalmq/shoal/internal/broker/phase"
+	"github.com/shoalmq/shoal/internal/broker/takeover"
 	"github.com/shoalmq/shoal/internal/state/dedup"
 	"github.com/shoalmq/shoal/internal/state/fsm"
 	"github.com/shoalmq/shoal/internal/state/record"
@@ -30,7 +32,7 @@ func newSessionMove(t *testing.T) *sessionMove {
 	t.Helper()
 	m := &sessionMove{owner: newTestNode(t, "x"), here: newTestNode(t, "x")}
 	m.old, m.s = m.owner.subscriber("m", "t"), m.here.subscriber("m", "t")
-	setPhase(m.s, engine.PhaseFetching)
+	setPhase(m.s, phase.Fetching)
 	return m
 }
 
@@ -126,7 +128,7 @@ func TestMessageThatWasDroppedDuringAMoveStaysDropped(t *testing.T) {
 	for _, size := range []int{3000, 3000, 1} {
 		publish(size, m.owner, m.here)
 	}
-	for range engine.MaxDuplicates { // a flood of drops does not make the move begin again
+	for range takeover.MaxDuplicates { // a flood of drops does not make the move begin again
 		publish(3000, m.owner)
 	}
 	m.transfer()
@@ -171,13 +173,12 @@ func fetchFromX(n *testNode, asked func(kind byte, old *engine.Session)) (s *eng
 		switch kind {
 		case membership.CallOffer:
 			allocate(old.Internals().Offered())
-			*old.Internals().Duplicates() = nil
 			return codec.AppendUint(codec.AppendUint(membership.NewAnswer(engine.AnswerSession), 60), 0), nil
 		case membership.CallFetch:
 			if first {
 				first = false
 				n.b.Sessions().Wake("m").Internals().Collect(core.Entry{QoS: 2, Msg: &core.Message{
-					ID: engine.MsgID{Origin: 1, Number: engine.MaxDuplicates}, TopicName: "t", QoS: 2,
+					ID: engine.MsgID{Origin: 1, Number: takeover.MaxDuplicates}, TopicName: "t", QoS: 2,
 				}}, "", nil)
 			}
 			return old.Internals().EncodeTransfer(n.AppliedIndex(), 0)
@@ -200,7 +201,7 @@ func TestMoveBeginsAgainIfRepetitionsAreUnknown(t *testing.T) {
 		"they are known":     {func(*testNode, *engine.Session) {}, 1},
 		"the owner restarts": {func(n *testNode, _ *engine.Session) { n.failovers.advance(9) }, 0},
 		"there are too many": {func(_ *testNode, old *engine.Session) {
-			for number := range uint64(engine.MaxDuplicates + 1) {
+			for number := range uint64(takeover.MaxDuplicates + 1) {
 				old.Internals().RecordDuplicate(engine.MsgID{Origin: 1, Number: number})
 			}
 		}, 0},
@@ -280,7 +281,7 @@ func TestMessagesDoNotWaitForAMoveThatIsNotProposed(t *testing.T) {
 	beginMove(m.s)
 	m.repeat(5)
 	a := m.s.Internals().MoveWaits()[0]
-	m.s.Internals().Disown(engine.PhaseEvicted)
+	m.s.Internals().Disown(phase.Evicted)
 	owners := sharedPlacement{n: m.here.clusterNode}
 	require.ErrorIs(t, owners.commitMove(t.Context(), m.s, fsm.Move{}), engine.ErrSuperseded)
 	require.Equal(t, packets.ServerUnavailable, a.Result())
@@ -322,11 +323,11 @@ func TestSessionStaysWhileItRedelivers(t *testing.T) {
 	require.Len(t, reserved, 1)
 	_, err := m.Internals().EncodeTransfer(0, 1)
 	require.ErrorIs(t, err, engine.ErrSessionBusy)
-	require.Equal(t, engine.PhaseOwned, m.Phase())
+	require.Equal(t, phase.Owned, m.Phase())
 	m.Internals().FinishRedelivery(&reserved[0], true, packets.Success, n.b.Internals().WatchEviction())
 	_, err = m.Internals().EncodeTransfer(0, 1)
 	require.NoError(t, err)
-	require.Equal(t, engine.PhaseTransferring, m.Phase())
+	require.Equal(t, phase.Transferring, m.Phase())
 }
 
 // Guarantee 4: with WithDeliveryPerSubscription, a session is not transferred between two copies of
@@ -371,7 +372,7 @@ func TestOriginsMoveWithTheirSession(t *testing.T) {
 	require.Equal(t, engine.AnswerSession, r.Byte())
 	require.Zero(t, r.Uint())
 	arriving := to.n.newSession("client")
-	enterPhase(arriving, engine.PhaseFetching)
+	enterPhase(arriving, phase.Fetching)
 	require.NoError(t, to.n.FinishFetch(arriving, r))
 	require.False(t, to.Delivered.Take("p", &core.Origin{PacketID: 7, At: 9, Again: 5}, seen, false))
 	require.False(t, to.Delivered.Has("p", o, dedup.Recipient{
@@ -393,7 +394,7 @@ func TestSessionTravelsUntilItsMoveCannotBeCommitted(t *testing.T) {
 			return s.Internals().IsMoving()
 		}
 		lockSession(s)
-		enterPhase(s, engine.PhaseTransferring)
+		enterPhase(s, phase.Transferring)
 		s.Internals().StartExpiry(time.Second)
 		unlockSession(s)
 		n.machine().ServingChanged(false)

@@ -12,6 +12,7 @@ import (
 	"github.com/shoalmq/shoal/internal/base/metrics"
 	"github.com/shoalmq/shoal/internal/base/syncx"
 	"github.com/shoalmq/shoal/internal/broker/health"
+	"github.com/shoalmq/shoal/internal/broker/phase"
 	"github.com/shoalmq/shoal/internal/broker/rights"
 	"github.com/shoalmq/shoal/internal/broker/sweeps"
 	"github.com/shoalmq/shoal/internal/state/broadcast"
@@ -214,12 +215,12 @@ func (s *Session) checkAbsent() {
 		r, answered = s.askForAbsent(last, name, hasName)
 	}
 	s.mu.Lock()
-	if answered && s.conn == nil && s.phase == PhaseOwned && s.restrictions == old &&
+	if answered && s.conn == nil && s.phase == phase.Owned && s.restrictions == old &&
 		s.rightsStamp == stamp {
 		s.applyToAbsent(r)
 	}
 	s.checkDue = false
-	if answered && s.phase == PhaseOwned && s.readExtras().firstUnchecked != 0 {
+	if answered && s.phase == phase.Owned && s.readExtras().firstUnchecked != 0 {
 		s.checkAbsentLater() // rights have changed again
 	}
 	s.mu.Unlock()

@@ -39,7 +39,7 @@ func (s *Session) checkRestored() {
 // setRight gives a subscription a Restriction, which may be suspension, unless it has ended or was
 // replaced. The caller holds s.mu.
 func (s *Session) setRight(sub *Subscription, r rights.Restriction) {
-	if s.subs.Get(sub.filter) != sub || !s.phase.lives() {
+	if s.subs.Get(sub.filter) != sub || !s.phase.Lives() {
 		return
 	}
 	changes := r.IsSuspension() != s.restrictions.Suspends(sub.filter)

@@ -10,6 +10,7 @@ import (
 
 	"github.com/shoalmq/shoal/internal/base/ack"
 	"github.com/shoalmq/shoal/internal/base/codec"
+	"github.com/shoalmq/shoal/internal/broker/phase"
 	"github.com/shoalmq/shoal/internal/broker/sweeps"
 	"github.com/shoalmq/shoal/internal/state/fsm"
 	core "github.com/shoalmq/shoal/internal/state/session"
@@ -53,10 +54,10 @@ func (s *Session) Copy() (c *sessioncopy.Copy, from *Session, ok bool) {
 
 // copy is Copy for a caller that holds s.mu.
 func (s *Session) copy() (c *sessioncopy.Copy, ok bool) {
-	if s.phase.collects() || s.isAtAnotherNode() {
+	if s.phase.Collects() || s.isAtAnotherNode() {
 		return nil, false
 	}
-	if s.expiry == 0 || s.phase == PhaseEnded {
+	if s.expiry == 0 || s.phase == phase.Ended {
 		return sessioncopy.Of(s.clientID, 0, &s.queue), true
 	}
 	c = sessioncopy.Of(s.clientID, s.expiry, &s.queue)
@@ -68,8 +69,8 @@ func (s *Session) copy() (c *sessioncopy.Copy, ok bool) {
 	}
 	for sub := range s.subs.All() {
 		c.Subscriptions = append(c.Subscriptions, sessioncopy.Subscription{
-			Subscription: sub.stored().Subscription,
-			IDs:          sub.ids(), RetainedPending: sub.retainedPending, Cursor: sub.cursor().Clone(),
+			Subscription: sub.stored().Subscription, IDs: sub.ids(),
+			RetainedPending: sub.retainedPending, Cursor: sub.cursor().Clone(),
 		})
 	}
 	return c, true
@@ -83,7 +84,7 @@ func (s *Session) CopyMore(ctx context.Context, c *sessioncopy.Copy,
 	err = s.eachEntryAfter(ctx, c.After, page.Add)
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.phase.collects() || s.isAtAnotherNode() || errors.Is(err, ErrNotOwner) {
+	if s.phase.Collects() || s.isAtAnotherNode() || errors.Is(err, ErrNotOwner) {
 		if !c.MayMove() {
 			return nil, true, fmt.Errorf("the session %q has moved while its queue was copied", s.clientID)
 		}
@@ -266,7 +267,7 @@ func (s *Session) ImportSubscriptions(stored *fsm.Session) error {
 func (s *Session) StoreImported() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.phase.lives() {
+	if s.phase.Lives() {
 		s.b.journal.Replace(s)
 		s.Replaced()
 	}
@@ -279,9 +280,9 @@ func (s *Session) ImportEntries(entries []core.Entry, last uint64) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	switch {
-	case s.phase == PhaseEnded:
+	case s.phase == phase.Ended:
 		return nil
-	case s.phase != PhaseOwned || s.readExtras().offered != nil || s.IsOutdated():
+	case s.phase != phase.Owned || s.readExtras().offered != nil || s.IsOutdated():
 		return fmt.Errorf("the client %q has connected meanwhile", s.clientID)
 	}
 	for _, e := range entries {
@@ -300,7 +301,7 @@ func (s *Session) ImportEntries(entries []core.Entry, last uint64) error {
 func (s *Session) ImportExpiry(expiry uint32) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.phase == PhaseOwned && s.conn == nil {
+	if s.phase == phase.Owned && s.conn == nil {
 		s.expiry = expiry
 		s.LogMeta()
 		s.startExpiry(max(s.remainingExpiry(), 0))
@@ -323,14 +324,14 @@ func (s *Session) Append(entries []core.Entry) (err error) {
 			leftOut++
 			continue
 		}
-		if s.isStream() && s.phase == PhaseOwned {
+		if s.isStream() && s.phase == phase.Owned {
 			s.queue.Skip(e.Seq - 1)
 		}
 		e.Seq = 0
 		e.PacketID = 0
 		e.State = core.Queued
 		e.SharesBody = false
-		if s.phase != PhaseOwned {
+		if s.phase != phase.Owned {
 			err = fmt.Errorf("the session %q takes no more messages", s.clientID)
 			break
 		}

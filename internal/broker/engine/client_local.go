@@ -104,7 +104,7 @@ func (c *Conn) Acknowledge(qos packets.QoS, id uint16, code packets.ReasonCode) 
 	s := c.s
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.conn != c || !s.phase.lives() {
+	if s.conn != c || !s.phase.Lives() {
 		return
 	}
 	switch qos {

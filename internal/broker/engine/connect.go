@@ -205,7 +205,8 @@ func (c *Conn) connect(ctx context.Context, p *packets.Connect) error {
 		return err
 	}
 	settings := ConnectSettings{
-		SessionExpiryInterval: c.sessionExpiry(p), KeepAlive: p.KeepAlive, Will: willMessage(p.ClientID, p.Will),
+		SessionExpiryInterval: c.sessionExpiry(p), KeepAlive: p.KeepAlive,
+		Will: willMessage(p.ClientID, p.Will),
 	}
 	asked := p.Properties.RequestResponseInformation.Or(0) == 1
 	if fn := c.b.cfg.ResponseInformation; asked && fn != nil {

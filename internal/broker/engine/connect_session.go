@@ -4,6 +4,7 @@ import (
 	"context"
 
 	"github.com/shoalmq/shoal/internal/base/errs"
+	"github.com/shoalmq/shoal/internal/broker/phase"
 	"github.com/shoalmq/shoal/internal/broker/view"
 	"github.com/shoalmq/shoal/internal/state/fsm"
 	core "github.com/shoalmq/shoal/internal/state/session"
@@ -212,7 +213,7 @@ func (a *attachment) accept() error {
 		s.mu.Unlock()
 		return a.refuse(ban.Refusal())
 	}
-	if !s.enter(PhaseOwned) {
+	if !s.enter(phase.Owned) {
 		// The session has expired, because its previous connection took too long to end.
 		s.mu.Unlock()
 		return &errs.Error{

@@ -7,6 +7,7 @@ import (
 	"github.com/shoalmq/shoal/internal/base/ack"
 	"github.com/shoalmq/shoal/internal/base/metrics"
 	"github.com/shoalmq/shoal/internal/broker/health"
+	"github.com/shoalmq/shoal/internal/broker/phase"
 	"github.com/shoalmq/shoal/internal/state/broadcast"
 	core "github.com/shoalmq/shoal/internal/state/session"
 	"github.com/shoalmq/shoal/packets"
@@ -310,7 +311,7 @@ func (s *Session) dropSlow(topic string) {
 // dropOffline reports a message of QoS 0 for a persistent session without a connection. While the
 // session moves, its client may get the message from the other node. The caller holds s.mu.
 func (s *Session) dropOffline(topic string) {
-	if s.expiry > 0 && (s.phase == PhaseOwned || s.phase == PhaseAsleep || s.unread != nil) {
+	if s.expiry > 0 && (s.phase == phase.Owned || s.phase == phase.Asleep || s.unread != nil) {
 		s.b.Drop(metrics.DroppedEvent{
 			ClientID: s.clientID, TopicName: topic, Reason: metrics.DropOffline,
 		})
@@ -346,7 +347,7 @@ func (s *Session) enqueue(batch *Batch, sub *Subscription, e *core.Entry, filter
 		return refused
 	}
 	if m := s.readExtras().move; m != nil && batch.routed.durability != ack.DurabilityMemory {
-		m.await(&batch.routed)
+		m.Hold(batch.routed.Pending())
 	}
 	if s.unread != nil {
 		s.unread.await(&batch.routed)
@@ -354,7 +355,7 @@ func (s *Session) enqueue(batch *Batch, sub *Subscription, e *core.Entry, filter
 	taken = true
 	if !s.isDuplicate(batch, e, filter) {
 		taken = s.take(batch, sub, e, filter)
-	} else if s.stores(e) || s.phase.collects() {
+	} else if s.stores(e) || s.phase.Collects() {
 		batch.routed.storeFor(s)
 	}
 	if !taken && e.Share == "" {
@@ -374,7 +375,7 @@ func (s *Session) enqueue(batch *Batch, sub *Subscription, e *core.Entry, filter
 // reports whether the publisher gets an error. The caller holds s.mu.
 func (s *Session) admit(batch *Batch, e *core.Entry) (admitted, refused bool) {
 	switch {
-	case !s.phase.lives():
+	case !s.phase.Lives():
 		return false, false
 	case e.Share != "" && s.isMoving():
 		batch.memberMoving = true
@@ -432,14 +433,14 @@ func (s *Session) isDuplicate(batch *Batch, e *core.Entry, filter string) bool {
 		e.PossiblyDelivered = e.QoS == 1
 	}
 	s.forgetSeen(batch.nano)
-	return !s.phase.collects() && s.wasSeen(r, e, filter)
+	return !s.phase.Collects() && s.wasSeen(r, e, filter)
 }
 
 // take puts the message into the queue, or, depending on the phase, into a list of collected
 // messages. The caller holds s.mu.
 func (s *Session) take(batch *Batch, sub *Subscription, e *core.Entry, filter string) (taken bool) {
 	r := &batch.routed
-	if s.phase.collects() {
+	if s.phase.Collects() {
 		if r.isFromFailedNode() {
 			early := Collected{Entry: *e, filter: filter, isChecked: !s.areRightsOutdated()}
 			extras := s.ensureExtras()

@@ -91,10 +91,11 @@ func (batch *Batch) passesAbsentOver(adopted <-chan struct{}) bool {
 // so if many sessions would queue the message, or if one would first copy many broadcasts.
 func (b *Broker) belongsInList(pairs []chunks.Pair, topic string, qos packets.QoS) bool {
 	queues, spares := 0, false
+	areFew := len(pairs) < broadcast.ManyRecipients
 	for _, p := range pairs[:min(len(pairs), mostVisited)] {
 		if b.mayQueue(topic, qos, packets.QoS(p.Value[0])) {
 			queues++
-			spares = spares || len(pairs) < broadcast.ManyRecipients && b.sparesCopies(p.Member, topic)
+			spares = spares || areFew && b.sparesCopies(p.Member, topic)
 		}
 	}
 	return len(pairs) >= mostVisited || queues >= broadcast.ManyRecipients || spares ||

@@ -94,7 +94,7 @@ func (s *Session) takePrepared() (c *cursor.Cursor) {
 }
 
 func (s *Session) storeCursor(sub *Subscription) {
-	if s.phase.lives() {
+	if s.phase.Lives() {
 		s.logSubscription(sub)
 	}
 }

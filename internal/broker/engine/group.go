@@ -167,8 +167,8 @@ func (b *Broker) waitsFor(batch *Batch, m *Subscription, g *Group) bool {
 		defer func() { batch.useHeadroom = false }()
 		return b.deliverMember(batch, m, g)
 	}
-	if !g.members.Strategy().KeepsOrder() || batch.dropReason != metrics.DropQueueFull || !m.connected() ||
-		batch.routed.QoS() == 0 || !b.limits.Load().WhenFull.waits() {
+	if !g.members.Strategy().KeepsOrder() || batch.dropReason != metrics.DropQueueFull ||
+		!m.connected() || batch.routed.QoS() == 0 || !b.limits.Load().WhenFull.waits() {
 		return false
 	}
 	batch.allowOverfull = true

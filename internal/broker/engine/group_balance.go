@@ -3,6 +3,7 @@ package engine
 import (
 	"time"
 
+	"github.com/shoalmq/shoal/internal/broker/phase"
 	"github.com/shoalmq/shoal/internal/broker/stall"
 	core "github.com/shoalmq/shoal/internal/state/session"
 )
@@ -54,7 +55,7 @@ func (s *Session) checkStallLater(w *stallWatch) {
 func (s *Session) checkStall(w *stallWatch) (reserved []core.Entry) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.conn != w.conn || s.phase != PhaseOwned || !s.queue.Blocked() {
+	if s.conn != w.conn || s.phase != phase.Owned || !s.queue.Blocked() {
 		if s.readExtras().stallWatch == w {
 			s.extras.stallWatch = nil
 			s.releaseExtras()

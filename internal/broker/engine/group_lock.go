@@ -4,6 +4,7 @@ import (
 	"slices"
 
 	"github.com/shoalmq/shoal/internal/broker/membership"
+	"github.com/shoalmq/shoal/internal/broker/phase"
 	"github.com/shoalmq/shoal/internal/broker/sweeps"
 	"github.com/shoalmq/shoal/internal/state/fsm"
 	core "github.com/shoalmq/shoal/internal/state/session"
@@ -61,7 +62,7 @@ func (s *Session) finishAcquire(err error) {
 		stateOf = func(*core.Entry) core.LockState { return core.LockFree }
 	}
 	s.mu.Lock()
-	all := !s.phase.lives() || s.queue.ApplyLocks(stateOf)
+	all := !s.phase.Lives() || s.queue.ApplyLocks(stateOf)
 	s.mu.Unlock()
 	if !all && err == nil {
 		cl.Sleep(RelayInterval)
@@ -185,7 +186,7 @@ func (cl *Cluster) DropAllLockedElsewhere() {
 func (s *Session) dropLockedElsewhere() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.phase != PhaseOwned {
+	if s.phase != phase.Owned {
 		return
 	}
 	isSurplus := func(e *core.Entry) bool {

@@ -8,6 +8,7 @@ import (
 	"github.com/shoalmq/shoal/internal/base/metrics"
 	"github.com/shoalmq/shoal/internal/base/syncx"
 	"github.com/shoalmq/shoal/internal/broker/health"
+	"github.com/shoalmq/shoal/internal/broker/phase"
 	"github.com/shoalmq/shoal/internal/broker/sweeps"
 	"github.com/shoalmq/shoal/internal/state/dedup"
 	"github.com/shoalmq/shoal/internal/state/fsm"
@@ -41,7 +42,7 @@ func (s *Session) redeliverGroups() {
 func (s *Session) redeliverReplicated() (waits bool) {
 	s.mu.Lock()
 	// The session may have left a group since it got messages from it.
-	if s.queue.Len() == 0 || s.phase != PhaseOwned || s.conn != nil || !s.mayRedeliver() {
+	if s.queue.Len() == 0 || s.phase != phase.Owned || s.conn != nil || !s.mayRedeliver() {
 		s.mu.Unlock()
 		return false
 	}
@@ -54,7 +55,7 @@ func (s *Session) redeliverReplicated() (waits bool) {
 			Kind: sweeps.ForGroups, Done: s.redeliverTail,
 			Tail: fsm.Range{From: s.queue.Paged().Through + 1, Through: s.queue.Last()},
 			Wanted: func() bool {
-				return s.phase == PhaseOwned && s.conn == nil && s.mayRedeliver() &&
+				return s.phase == phase.Owned && s.conn == nil && s.mayRedeliver() &&
 					s.hasPagedForOthers()
 			},
 			Decide: sweeps.If(func(e *core.Entry) bool { // all nodes know the paged entries
@@ -104,7 +105,7 @@ func (s *Session) hasPagedForOthers() bool {
 // reserveForOthers reserves the entries of a disconnected client that other members can get now.
 // The caller holds s.mu.
 func (s *Session) reserveForOthers() (reserved []core.Entry, waits bool) {
-	if s.phase != PhaseOwned || s.conn != nil {
+	if s.phase != phase.Owned || s.conn != nil {
 		return nil, false
 	}
 	w := s.paging.sweepSet().Running(sweeps.ForGroups)
@@ -162,19 +163,19 @@ func (s *Session) finishRedelivery(e *core.Entry, chosen bool, code packets.Reas
 	switch {
 	case chosen && !code.IsError(), s.b.cluster != nil && s.b.cluster.isSurplus(e):
 		s.queue.CommitReserved(e.Seq)
-	case s.phase.lives() && s.isForOtherMembers(e):
+	case s.phase.Lives() && s.isForOtherMembers(e):
 		s.dropReserved(e, metrics.DropNotAuthorized, health.Cause{Limit: health.AccessRules})
-	case s.phase.lives():
+	case s.phase.Lives():
 		s.queue.RollBack(e.Seq)
 		s.sendQueued(s.b.Nano())
-	case s.phase == PhaseEnded && s.b.cluster != nil && s.b.cluster.IsLeaving():
+	case s.phase == phase.Ended && s.b.cluster != nil && s.b.cluster.IsLeaving():
 		s.mu.Unlock()
 		return // the successor redelivers the entry, and must find it
-	case code.IsError() && s.phase == PhaseEnded && !evicted():
+	case code.IsError() && s.phase == phase.Ended && !evicted():
 		s.mu.Unlock()
 		s.retryRedelivery(e, evicted)
 		return
-	case s.phase == PhaseEnded:
+	case s.phase == phase.Ended:
 		s.dropReserved(e, metrics.DropSessionEnded, health.Cause{})
 	default: // another node has the session, with this entry
 		s.queue.CommitReserved(e.Seq)
@@ -379,7 +380,7 @@ func (s *Session) awaitRedelivered(life context.Context, evicted func() bool) bo
 
 // isEnding reports whether the session has ended, and this node still has to keep it in the store.
 // The caller holds s.mu.
-func (s *Session) isEnding() bool { return s.phase == PhaseEnded && s.durable && !s.IsOutdated() }
+func (s *Session) isEnding() bool { return s.phase == phase.Ended && s.durable && !s.IsOutdated() }
 
 // clientHasReturned reports whether the client has sent a CONNECT since its session ended. It is
 // called only in a cluster.

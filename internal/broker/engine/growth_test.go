@@ -7,6 +7,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/shoalmq/shoal/internal/broker/phase"
 	"github.com/shoalmq/shoal/internal/state/fsm"
 	"github.com/shoalmq/shoal/internal/testkit/growth"
 )
@@ -20,7 +21,7 @@ func unconnected(t testing.TB, n int) (b *Broker, list []*Session) {
 	b = New(Config{})
 	for i := range n {
 		s := b.newSession(fmt.Sprint("s", i))
-		s.enter(PhaseOwned)
+		s.enter(phase.Owned)
 		b.sessions.put(s)
 		list = append(list, s)
 	}

@@ -9,6 +9,7 @@ import (
 	"github.com/shoalmq/shoal/internal/base/errs"
 	"github.com/shoalmq/shoal/internal/base/metrics"
 	"github.com/shoalmq/shoal/internal/broker/health"
+	"github.com/shoalmq/shoal/internal/broker/phase"
 	"github.com/shoalmq/shoal/internal/broker/sweeps"
 	core "github.com/shoalmq/shoal/internal/state/session"
 	"github.com/shoalmq/shoal/internal/store/kv"
@@ -75,7 +76,7 @@ func (b *Broker) owns(id string) bool {
 func (s *Session) isComplete() bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return s.isValid() && (s.phase == PhaseOwned || s.phase == PhaseTransferring)
+	return s.isValid() && (s.phase == phase.Owned || s.phase == phase.Transferring)
 }
 
 // findSession is OwnedSession for a caller that holds the ClientID.
@@ -107,7 +108,7 @@ func (s *Session) mayChange() error {
 	switch {
 	case !s.b.serving():
 		return errs.ErrNotServing
-	case !s.isValid() || s.phase.collects() || s.isMoving():
+	case !s.isValid() || s.phase.Collects() || s.isMoving():
 		return ErrSessionBusy
 	case !s.isOffered():
 		return nil

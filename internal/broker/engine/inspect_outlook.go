@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	"github.com/shoalmq/shoal/internal/base/errs"
+	"github.com/shoalmq/shoal/internal/broker/phase"
 	"github.com/shoalmq/shoal/internal/broker/recheck"
 	"github.com/shoalmq/shoal/internal/broker/rights"
 	"github.com/shoalmq/shoal/internal/broker/streamname"
@@ -69,7 +70,7 @@ func (s *Session) Outlook(topic string, size int, qos, subscribed packets.QoS, i
 		c.mu.Unlock()
 	}
 	limit := s.queueLimit()
-	if s.phase == PhaseOwned && s.queue.Len() > 0 && size <= limit.Bytes {
+	if s.phase == phase.Owned && s.queue.Len() > 0 && size <= limit.Bytes {
 		m.Payload = make([]byte, min(size, max(0, limit.Bytes-s.queue.Bytes()+1)))
 		s.queue.Expire(m, b.Nano()) // as the message would, if there is no room for it
 	}

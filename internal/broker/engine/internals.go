@@ -10,7 +10,9 @@ import (
 	"github.com/shoalmq/shoal/internal/base/outbox"
 	"github.com/shoalmq/shoal/internal/base/sorted"
 	"github.com/shoalmq/shoal/internal/base/syncx"
+	"github.com/shoalmq/shoal/internal/broker/phase"
 	"github.com/shoalmq/shoal/internal/broker/reroute"
+	"github.com/shoalmq/shoal/internal/broker/takeover"
 	"github.com/shoalmq/shoal/internal/state/dedup"
 	"github.com/shoalmq/shoal/internal/state/fsm"
 	"github.com/shoalmq/shoal/internal/state/sequence"
@@ -36,7 +38,7 @@ type SessionInternals struct {
 	B                       *Broker
 	Online                  *atomic.Bool
 	Mu                      *sync.Mutex
-	Phase                   *Phase
+	Phase                   *phase.Phase
 	Conn                    **Conn
 	Expiry                  *uint32
 	Epoch                   *uint64
@@ -44,15 +46,14 @@ type SessionInternals struct {
 	DisconnectedAt          *int64
 	Subs                    *sorted.Set[*Subscription]
 	ExpiresAt               *int64
-	Offered                 func() **transferOffer
-	Duplicates              func() *[]MsgID
+	Offered                 func() **takeover.Offer
 	PhaseData               func() *PhaseData
 	Changes                 *any
 	Failovers               *reroute.History
 	Seen                    func() *reroute.Seen
 	LastTransferred         *uint64
 	Fence                   *kv.Fence
-	Move                    func() **pendingMove
+	Move                    func() **takeover.Arrival
 	MoveWaits               func() []*ack.Pending
 	Limits                  *activeLimits
 	SendQueued              func(now int64)
@@ -66,8 +67,8 @@ type SessionInternals struct {
 	Collect                 func(e core.Entry, filter string, o *core.Origin)
 	RecordDuplicate         func(id MsgID)
 	ForgetEarlierDeliveries func()
-	Disown                  func(next Phase)
-	Enter                   func(next Phase) bool
+	Disown                  func(next phase.Phase)
+	Enter                   func(next phase.Phase) bool
 	IsMoving                func() bool
 	EncodeTransfer          func(step uint64, kept uint64) ([]byte, error)
 	DeliverQueued           func(*Batch, *Subscription, *core.Entry, string) bool
@@ -99,16 +100,15 @@ func (s *Session) Internals() SessionInternals {
 		DisconnectedAt:          &s.disconnectedAt,
 		Subs:                    &s.subs,
 		ExpiresAt:               &s.expiresAt,
-		Offered:                 func() **transferOffer { return &s.ensureExtras().offered },
-		Duplicates:              func() *[]MsgID { return &s.ensureExtras().duplicates },
+		Offered:                 func() **takeover.Offer { return &s.ensureExtras().offered },
 		PhaseData:               func() *PhaseData { return &s.ensureExtras().PhaseData },
 		Changes:                 &s.changes,
 		Failovers:               &s.failovers,
 		Seen:                    func() *reroute.Seen { return s.readExtras().seen },
 		LastTransferred:         &s.lastTransferred,
 		Fence:                   &s.fence,
-		Move:                    func() **pendingMove { return &s.ensureExtras().move },
-		MoveWaits:               func() []*ack.Pending { return s.extras.move.waits },
+		Move:                    func() **takeover.Arrival { return &s.ensureExtras().move },
+		MoveWaits:               func() []*ack.Pending { return s.extras.move.Waits() },
 		Limits:                  s.limits,
 		SendQueued:              s.sendQueued,
 		Send:                    s.send,
@@ -121,7 +121,7 @@ func (s *Session) Internals() SessionInternals {
 		Collect:                 s.collect,
 		RecordDuplicate:         s.recordDuplicate,
 		ForgetEarlierDeliveries: s.forgetEarlierDeliveries,
-		Disown:                  func(next Phase) { s.Visit(func() { s.disown(next) }) },
+		Disown:                  func(next phase.Phase) { s.Visit(func() { s.disown(next) }) },
 		Enter:                   s.enter,
 		IsMoving:                s.isMoving,
 		EncodeTransfer:          s.encodeTransfer,
@@ -333,17 +333,6 @@ func (r *Routed) Internals() RoutedInternals {
 		Begin:             r.begin,
 		BeginAgain:        r.beginAgain,
 	}
-}
-
-// PhaseInternals are the private parts of a Phase.
-type PhaseInternals struct {
-	Lives    func() bool
-	Collects func() bool
-}
-
-// Internals is for tests only.
-func (p Phase) Internals() PhaseInternals {
-	return PhaseInternals{Lives: p.lives, Collects: p.collects}
 }
 
 // SessionsInternals are the private parts of a Sessions.

@@ -7,6 +7,7 @@ import (
 	"sync"
 
 	"github.com/shoalmq/shoal/internal/broker/health"
+	"github.com/shoalmq/shoal/internal/broker/phase"
 )
 
 // By default, a stored queue is limited by its store. It may grow until it has a third of the room
@@ -105,7 +106,7 @@ func (b *Broker) describeLongQueues() (list []health.Queue) {
 		before := len(list)
 		if s := b.sessions.Peek(id); s != nil {
 			s.Visit(func() {
-				if s.isLong() && (s.phase.lives() || s.phase == PhaseAsleep) {
+				if s.isLong() && (s.phase.Lives() || s.phase == phase.Asleep) {
 					f := s.fill()
 					list = append(list, health.Queue{ClientID: id, Size: f.Size, FullAt: f.Most})
 				}

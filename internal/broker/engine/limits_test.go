@@ -12,6 +12,7 @@ import (
 	"github.com/shoalmq/shoal/internal/base/errs"
 	"github.com/shoalmq/shoal/internal/base/memory"
 	"github.com/shoalmq/shoal/internal/base/metrics"
+	"github.com/shoalmq/shoal/internal/broker/phase"
 	"github.com/shoalmq/shoal/internal/broker/quota"
 	"github.com/shoalmq/shoal/internal/state/fsm"
 	core "github.com/shoalmq/shoal/internal/state/session"
@@ -131,7 +132,7 @@ func TestSessionCountsForTheTenantOfItsClientID(t *testing.T) {
 	b := New(Config{})
 	s := b.newSession("$shoal/tenant/acme/s")
 	s.setCreator(fsm.Creator{Known: true, Name: "ann", Tenant: "by-name"})
-	s.enter(PhaseOwned)
+	s.enter(phase.Owned)
 	_, err := s.subscribe(&Subscription{s: s, filter: "t", qos: 1}, decision{})
 	require.NoError(t, err)
 	s.queue.Resume(core.Entry{Msg: &core.Message{TopicName: "t"}, QoS: 1})

@@ -6,6 +6,7 @@ import (
 	"github.com/shoalmq/shoal/internal/base/errs"
 	"github.com/shoalmq/shoal/internal/base/syncx"
 	"github.com/shoalmq/shoal/internal/broker/health"
+	"github.com/shoalmq/shoal/internal/broker/phase"
 	"github.com/shoalmq/shoal/internal/broker/quota"
 	"github.com/shoalmq/shoal/internal/state/fsm"
 	core "github.com/shoalmq/shoal/internal/state/session"
@@ -114,7 +115,7 @@ func (s *Session) removeFromQuota() {
 // s.mu.
 func (s *Session) updateQueuedBytes() {
 	bytes, listed := s.queue.Bytes(), s.queue.ListedBytes()
-	if s.phase == PhaseTransferring && s.countsAtNextOwner() {
+	if s.phase == phase.Transferring && s.countsAtNextOwner() {
 		bytes, listed = 0, 0
 	}
 	if s.isProtected() {

@@ -5,7 +5,9 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/shoalmq/shoal/internal/base/codec"
 	"github.com/shoalmq/shoal/internal/broker/quota"
+	"github.com/shoalmq/shoal/internal/broker/takeover"
 	core "github.com/shoalmq/shoal/internal/state/session"
 )
 
@@ -37,7 +39,7 @@ func TestDropAtASharedLimitMovesWithTheSession(t *testing.T) {
 	defer func() { require.NoError(t, b.Shutdown(t.Context())) }()
 	s := b.newSession("client")
 	s.countInQuota()
-	s.ensureExtras().offered = new(transferOffer)
+	s.ensureExtras().offered = new(takeover.Offer)
 	batch := b.NewBatch()
 	defer batch.Release()
 	m := &core.Message{
@@ -45,5 +47,5 @@ func TestDropAtASharedLimitMovesWithTheSession(t *testing.T) {
 	}
 	admitted, _ := s.admit(batch, &core.Entry{Msg: m, QoS: 1})
 	require.False(t, admitted)
-	require.Equal(t, []MsgID{m.ID}, s.readExtras().duplicates)
+	require.Equal(t, []MsgID{m.ID}, takeover.ReadDropped(codec.NewReader(s.extras.offered.AppendDropped(nil))))
 }

@@ -194,7 +194,7 @@ func (cl *Cluster) RecordGroupDelivery(m *core.Message, group string) {
 // recordFirstDelivery records that the session is getting a message that may be published again. It
 // returns false if the session has already had it. The caller holds s.mu.
 func (s *Session) recordFirstDelivery(batch *Batch, e *core.Entry, filter string) bool {
-	persistent := s.stores(e) || s.phase.arrives() || s.phase.collects()
+	persistent := s.stores(e) || s.phase.Arrives() || s.phase.Collects()
 	to := dedup.Recipient{Kind: dedup.Session, Name: s.clientID, Filter: filter}
 	delivered := &s.b.cluster.State().Delivered
 	switch {

@@ -216,14 +216,12 @@ func (s *Session) RefusesInSequence(batch *Batch, e *core.Entry, failed bool) bo
 	case s.isOffered() &&
 		!s.b.journalOf(s.clientID).KVWriter().Full():
 		// While the store fails, the publisher gets an error nevertheless.
-		return cl.failedSequences.HadAt(id, s.extras.offered.failedSequences)
+		return cl.failedSequences.HadAt(id, s.extras.offered.Failed())
 	case s.stores(e) && (failed || s.b.isStoreFailing(s.clientID)):
 		cl.failedSequences.Add(id)
 	case !cl.failedSequences.Has(id) || (!s.stores(e) && s.expiry == 0):
 		return false
 	}
-	if offered := s.readExtras().offered; offered != nil {
-		offered.failedSequences = cl.failedSequences.Now()
-	}
+	s.readExtras().offered.SetFailed(cl.failedSequences.Now())
 	return true
 }

@@ -135,11 +135,11 @@ func (s *Session) endReplay(batch *Batch, rp *replay) *replay {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	rp.dedup.End(&rp.sub.retainedDedup)
-	if s.replays.FirstHolds() && s.phase.lives() {
+	if s.replays.FirstHolds() && s.phase.Lives() {
 		s.releaseHeld(1, batch.nano)
 		s.sendQueuedSoon(batch)
 	}
-	if s.replays.EndFirst() && s.phase.lives() {
+	if s.replays.EndFirst() && s.phase.Lives() {
 		return s.replays.First()
 	}
 	s.replays = nil
@@ -212,7 +212,7 @@ func (b *Broker) replay(batch *Batch, s *Session, rp *replay) (done bool) {
 		s.storeSoon() // a crash before that would repeat the messages
 	}
 	// Until the last one has left the queue, a message of QoS 0 would pass it.
-	return s.conn == nil || !s.phase.lives() || s.replays.AllSent(&s.queue)
+	return s.conn == nil || !s.phase.Lives() || s.replays.AllSent(&s.queue)
 }
 
 // findRetained looks up the messages to send.
@@ -250,7 +250,7 @@ func (s *Session) replayOne(batch *Batch, rp *replay, m *core.Message) replayRes
 	defer s.mu.Unlock()
 	// If the client has sent the filter again, the ordinary messages go to the later subscription.
 	current := s.subs.Get(sub.filter)
-	if !s.phase.lives() || current == nil {
+	if !s.phase.Lives() || current == nil {
 		return replayEnded
 	}
 	if !s.takesFor(current, rights.Message{Topic: m.TopicName}) {

@@ -76,7 +76,7 @@ func (s *Session) isRecordedOnlyHere(e *core.Entry) bool {
 
 // releaseAllHeld is releaseHeld for all replays.
 func (s *Session) releaseAllHeld(now int64) {
-	if s.replays != nil && s.phase.lives() {
+	if s.replays != nil && s.phase.Lives() {
 		s.releaseHeld(s.replays.Len(), now)
 	}
 }

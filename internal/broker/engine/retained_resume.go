@@ -38,7 +38,7 @@ func (b *Broker) hasRetained(sub *Subscription) bool {
 // s.mu.
 func (s *Session) setRetainedPending(filter string, pending bool) bool {
 	sub := s.subs.Get(filter)
-	if sub == nil || sub.retainedPending == pending || !s.phase.lives() {
+	if sub == nil || sub.retainedPending == pending || !s.phase.Lives() {
 		return false
 	}
 	sub.retainedPending = pending

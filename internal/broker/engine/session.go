@@ -9,9 +9,11 @@ import (
 	"github.com/shoalmq/shoal/internal/base/sorted"
 	"github.com/shoalmq/shoal/internal/base/syncx"
 	"github.com/shoalmq/shoal/internal/broker/ownqueue"
+	"github.com/shoalmq/shoal/internal/broker/phase"
 	"github.com/shoalmq/shoal/internal/broker/quota"
 	"github.com/shoalmq/shoal/internal/broker/reroute"
 	"github.com/shoalmq/shoal/internal/broker/rights"
+	"github.com/shoalmq/shoal/internal/broker/takeover"
 	"github.com/shoalmq/shoal/internal/broker/view"
 	"github.com/shoalmq/shoal/internal/state/cursor"
 	core "github.com/shoalmq/shoal/internal/state/session"
@@ -53,7 +55,7 @@ type Session struct {
 	failovers reroute.History
 
 	mu      sync.Mutex // taken before Conn.mu; never held across I/O or user code
-	phase   Phase
+	phase   phase.Phase
 	durable bool // the journal stores the session; see setDurable
 	began   view.BeginCause
 	// These are set while the session waits for letSessionsSleep, and for checkAbsent.
@@ -114,11 +116,8 @@ func (s *Session) queueSize() quota.Size {
 // member of groups or a protected client. They are guarded by Session.mu.
 type sessionExtras struct {
 	PhaseData
-	offered *transferOffer // nil if no other node has asked for the session
-	move    *pendingMove   // nil unless it brings the session here; see store_shared.go
-	// duplicates are the IDs of messages that were dropped since the offer because the session
-	// already had them, or had no room for them.
-	duplicates []MsgID
+	offered *takeover.Offer   // nil if no other node has asked for the session
+	move    *takeover.Arrival // nil unless it brings the session here; see store_shared.go
 	// quiescent is closed when all QoS 2 messages from the client have been delivered to their
 	// recipients. It is nil if nobody waits for that.
 	quiescent chan struct{}
@@ -165,7 +164,7 @@ func (s *Session) ClientID() string { return s.clientID }
 func (s *Session) Queue() *core.Session { return &s.queue }
 
 // Phase returns the phase. The caller holds the session's lock.
-func (s *Session) Phase() Phase { return s.phase }
+func (s *Session) Phase() phase.Phase { return s.phase }
 
 // Expiry returns the Session Expiry Interval, in seconds.
 func (s *Session) Expiry() uint32 { return s.expiry }
@@ -272,7 +271,7 @@ func (b *Broker) newSession(id string) *Session {
 // s.conn afterwards.
 func (s *Session) sendQueued(now int64) {
 	c := s.conn
-	if c == nil || !s.phase.lives() { // another node sends the rest
+	if c == nil || !s.phase.Lives() { // another node sends the rest
 		return
 	}
 	if (s.queue.Len() > 0 || s.hasWaitingQoS0(c)) && !c.isAuthorized(now) {

@@ -50,7 +50,7 @@ func (s *Session) CatchUp(ctx context.Context) error {
 	hasMany := func() (many bool) {
 		s.VisitLive(func(live *Session) {
 			s = live
-			many = s.lastBroadcast < last && s.phase.lives() && s.hasMissedMany()
+			many = s.lastBroadcast < last && s.phase.Lives() && s.hasMissedMany()
 		})
 		return many
 	}
@@ -106,7 +106,7 @@ func (s *Session) takeMissed() {
 // takeThrough is takeMissed for the broadcasts up to a number, and returns how many it has taken.
 // Others can use the list between the pages.
 func (s *Session) takeThrough(last uint64) (taken int) {
-	for s.lastBroadcast < last && s.lags() && s.phase.lives() {
+	for s.lastBroadcast < last && s.lags() && s.phase.Lives() {
 		taken += s.takePage(last)
 	}
 	return taken
@@ -114,14 +114,14 @@ func (s *Session) takeThrough(last uint64) (taken int) {
 
 // takePage is takeThrough for the next page.
 func (s *Session) takePage(last uint64) int {
-	if !s.lags() || !s.phase.lives() {
+	if !s.lags() || !s.phase.Lives() {
 		return 0
 	}
 	q := &s.b.broadcasts
 	q.mu.RLock()
 	defer q.mu.RUnlock()
 	subs := s.subscriptionsIn(&q.list)
-	if subs.count > 0 && !s.phase.collects() {
+	if subs.count > 0 && !s.phase.Collects() {
 		last = min(last, subs.first+uint64(s.b.pageNumbers(len(subs.byTopic))))
 	} else {
 		last = math.MaxUint64
@@ -277,7 +277,7 @@ func (s *Session) missedIn(list *broadcast.List, subs []*Subscription, through u
 		ClientID: s.clientID, Failovers: s.failovers.All(), Position: s.lastBroadcast,
 		Through: through, Queued: s.lastBroadcast,
 	}
-	if s.unread != nil && s.phase.collects() {
+	if s.unread != nil && s.phase.Collects() {
 		r.Queued = s.unread.lastBroadcast
 	}
 	for _, sub := range subs {
@@ -448,7 +448,7 @@ func (s *Session) needsPosition() bool { return s.inAbsent.Load() && s.b.storesB
 // storePosition stores the position, or that the session has none any more. That waits for
 // FinishRestore while the entries are only collected.
 func (s *Session) storePosition() {
-	if s.durable && !s.phase.collects() && (s.hasPosition || s.needsPosition()) {
+	if s.durable && !s.phase.Collects() && (s.hasPosition || s.needsPosition()) {
 		s.hasPosition = s.needsPosition()
 		s.b.journal.Positioned(s)
 	}

@@ -3,6 +3,7 @@ package engine
 import (
 	"time"
 
+	"github.com/shoalmq/shoal/internal/broker/phase"
 	"github.com/shoalmq/shoal/internal/broker/reroute"
 	"github.com/shoalmq/shoal/internal/state/dedup"
 	core "github.com/shoalmq/shoal/internal/state/session"
@@ -175,7 +176,7 @@ func (s *Session) collect(e core.Entry, filter string, o *core.Origin) {
 // s.mu.
 func (s *Session) recordDelivery(m *core.Message, to dedup.Recipient, again bool) (first bool) {
 	delivered := &s.b.cluster.State().Delivered
-	if !s.phase.arrives() {
+	if !s.phase.Arrives() {
 		return delivered.Take(m.Publisher, m.Origin, to, again)
 	}
 	free := delivered.FreeSince(m.Publisher, m.Origin)
@@ -183,25 +184,17 @@ func (s *Session) recordDelivery(m *core.Message, to dedup.Recipient, again bool
 		delivered.TakeArriving(m.Publisher, m.Origin, to)
 }
 
-// MaxDuplicates bounds the duplicates of a Session. If it is reached, the move begins again.
-const MaxDuplicates = 4096
-
 // recordDuplicate records that a message was dropped because the session has had it. The caller
 // holds s.mu.
 func (s *Session) recordDuplicate(id MsgID) {
-	if s.readExtras().offered != nil && s.phase != PhaseFetching &&
-		len(s.readExtras().duplicates) < MaxDuplicates {
-		extras := s.ensureExtras()
-		extras.duplicates = append(extras.duplicates, id)
+	if s.phase != phase.Fetching {
+		s.readExtras().offered.AddDuplicate(id)
 	}
 }
 
-// recordDropAtLimit records a message for which the session has no room. The next owner may have
-// collected it, and would queue it behind later ones [MQTT-4.6.0-5]. Drops fill only half of the
-// duplicates, since a flood would otherwise make the move begin again for ever. The caller holds
-// s.mu.
+// recordDropAtLimit records a message for which the session has no room. The caller holds s.mu.
 func (s *Session) recordDropAtLimit(e *core.Entry) {
-	if e.Share == "" && len(s.readExtras().duplicates) < MaxDuplicates/2 {
-		s.recordDuplicate(e.Msg.ID)
+	if e.Share == "" && s.phase != phase.Fetching {
+		s.readExtras().offered.AddDrop(e.Msg.ID)
 	}
 }

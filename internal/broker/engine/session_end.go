@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"github.com/shoalmq/shoal/internal/base/errs"
+	"github.com/shoalmq/shoal/internal/broker/phase"
 	"github.com/shoalmq/shoal/internal/state/fsm"
 	core "github.com/shoalmq/shoal/internal/state/session"
 )
@@ -21,11 +22,11 @@ func (s *Session) End() {
 // markEnded ends the session, so that no client can resume it. The caller holds s.mu, and calls
 // cleanUp after it has released the lock.
 func (s *Session) markEnded() (cleanUp func()) {
-	if s.cleared != nil || s.phase == PhaseAsleep {
+	if s.cleared != nil || s.phase == phase.Asleep {
 		return func() {}
 	}
 	s.releaseAllHeld(s.b.Nano())
-	moved := !s.enter(PhaseEnded) // another node has the session
+	moved := !s.enter(phase.Ended) // another node has the session
 	s.cleared = make(chan struct{})
 	remember := s.leaveHistory(moved)
 	s.recordLastNumber()
@@ -122,7 +123,7 @@ func (s *Session) clear(held uint64, stored, moved bool) {
 // message, the successor would give it to the recipient a second time.
 func (s *Session) isQuiescent() bool {
 	return s.queue.Open() == 0 && s.queue.Reserved() == 0 && !s.paging.sweepSet().IsBusy() &&
-		(s.replays == nil || s.phase == PhaseEnded)
+		(s.replays == nil || s.phase == phase.Ended)
 }
 
 // notifyIfQuiescent wakes the callers of AwaitQuiescent if the session is quiescent. The caller

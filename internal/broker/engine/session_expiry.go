@@ -6,6 +6,7 @@ import (
 
 	"github.com/shoalmq/shoal/internal/base/pace"
 	"github.com/shoalmq/shoal/internal/base/syncx"
+	"github.com/shoalmq/shoal/internal/broker/phase"
 	"github.com/shoalmq/shoal/internal/broker/sweeps"
 	core "github.com/shoalmq/shoal/internal/state/session"
 )
@@ -24,7 +25,7 @@ func (s *Session) offerBeyond(e *core.Entry, now int64) pace.Pressure {
 
 // sweepExpired removes the expired messages of a queue, and then calls done. The caller holds s.mu.
 func (s *Session) sweepExpired(done func()) {
-	if s.phase != PhaseOwned && s.phase != PhaseTransferring || s.isAboutToMove() ||
+	if s.phase != phase.Owned && s.phase != phase.Transferring || s.isAboutToMove() ||
 		s.paging.sweepSet().Running(sweeps.Expired) != nil || s.isStream() {
 		done()
 		return
@@ -51,7 +52,7 @@ func (s *Session) sweepExpired(done func()) {
 func (p *pager) watch(s *Session) {
 	s.countPaged()
 	var first int64
-	if paged := s.queue.Paged(); paged != nil && s.phase.lives() && !s.isStream() {
+	if paged := s.queue.Paged(); paged != nil && s.phase.Lives() && !s.isStream() {
 		first = paged.FirstExpiry
 	}
 	if first == s.paging.watched {
@@ -123,7 +124,7 @@ func (b *Broker) sweepAllExpired(ids []string) {
 // expireDue removes the expired messages in the memory of the queue, unless another node is to get
 // it. The caller holds s.mu.
 func (s *Session) expireDue() {
-	if s.phase == PhaseOwned && !s.isAboutToMove() {
+	if s.phase == phase.Owned && !s.isAboutToMove() {
 		s.queue.ExpireDue(s.b.Nano())
 	}
 }

@@ -4,6 +4,7 @@ import (
 	"time"
 
 	"github.com/shoalmq/shoal/internal/base/codec"
+	"github.com/shoalmq/shoal/internal/broker/phase"
 	"github.com/shoalmq/shoal/internal/broker/reroute"
 	"github.com/shoalmq/shoal/internal/state/fsm"
 	core "github.com/shoalmq/shoal/internal/state/session"
@@ -45,7 +46,7 @@ func (cl *Cluster) beginRestore(in *FailoverSession) (old, s *Session) {
 	old = b.sessions.Wake(in.ClientID)
 	old.Abandon() // the replicated state is newer
 	s = b.newSession(in.ClientID)
-	s.enter(PhaseRestoring)
+	s.enter(phase.Restoring)
 	s.forgetEarlierDeliveries()
 	s.epoch, s.failovers = in.Placement.Epoch, reroute.HistoryOf(&in.Placement)
 	if in.Placement.Node != "" && s.epoch > in.Placement.MovedEpoch {
@@ -146,7 +147,7 @@ func (s *Session) FinishRestore() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	restoring := s.readExtras().PhaseData
-	if !s.enter(PhaseOwned) {
+	if !s.enter(phase.Owned) {
 		return
 	}
 	copiesMayCome := s.unread == nil || !s.unread.nothingRerouted
@@ -230,7 +231,7 @@ func (cl *Cluster) IsCurrent(s *Session) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return placed != nil && placed.Owner == cl.Name() && sessionkv.FenceOf(placed) == s.fence &&
-		s.phase.lives()
+		s.phase.Lives()
 }
 
 // forgetEarlierDeliveries forgets the local deliveries to earlier sessions of the client on this
@@ -238,7 +239,7 @@ func (cl *Cluster) IsCurrent(s *Session) bool {
 func (s *Session) forgetEarlierDeliveries() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.phase.lives() {
+	if s.phase.Lives() {
 		s.b.cluster.State().Delivered.ForgetLocalOf(s.clientID)
 	}
 }
@@ -246,11 +247,11 @@ func (s *Session) forgetEarlierDeliveries() {
 // SetTerm sets the term of this node in which it has restored the session.
 func (s *Session) SetTerm(term uint64) { s.term.Store(term) }
 
-// MarkAllEvicted puts the live sessions into PhaseEvicted, after the cluster has evicted this node.
-// The others enter it when they wake.
+// MarkAllEvicted puts the live sessions into phase.Evicted, after the cluster has evicted this
+// node. The others enter it when they wake.
 func (cl *Cluster) MarkAllEvicted() {
 	for _, s := range cl.b.sessions.allLive() {
-		s.Visit(func() { s.disown(PhaseEvicted) })
+		s.Visit(func() { s.disown(phase.Evicted) })
 	}
 }
 
@@ -274,14 +275,14 @@ func (cl *Cluster) DiscardAll() {
 // as its owner node. This happens when its CONNECT was not accepted.
 func (cl *Cluster) isStray(s *Session) bool {
 	s.mu.Lock()
-	arrives := s.phase.arrives()
+	arrives := s.phase.Arrives()
 	s.mu.Unlock()
 	return !arrives && !cl.State().IsOwner(cl.Name(), s.clientID)
 }
 
 // disown records that another node has the session, so that this node no longer stores its
-// changes. next is PhaseMoved or PhaseEvicted. The caller holds s.mu.
-func (s *Session) disown(next Phase) {
+// changes. next is phase.Moved or phase.Evicted. The caller holds s.mu.
+func (s *Session) disown(next phase.Phase) {
 	if s.enter(next) {
 		s.durable = false
 	}
@@ -295,7 +296,7 @@ func (s *Session) Abandon() {
 		return
 	}
 	c := s.takeConn()
-	s.disown(PhaseMoved) // has no effect if the phase is PhaseEvicted already
+	s.disown(phase.Moved) // has no effect if the phase is phase.Evicted already
 	s.b.journal.Drop(s)
 	u := s.unread
 	s.mu.Unlock()

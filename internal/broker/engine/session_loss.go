@@ -31,9 +31,9 @@ func (s *Session) markLoss() {
 	case s.own != nil:
 		return
 	case cl != nil && !cl.HasLevel(release.FormatLevel): // the earlier release would keep the mark
-	case s.phase.collects(): // the session is stored as a whole when it has arrived
+	case s.phase.Collects(): // the session is stored as a whole when it has arrived
 		s.queue.ResumeReceived(core.LossID)
-	case s.phase.lives():
+	case s.phase.Lives():
 		s.queue.MarkLoss()
 	}
 	if s.conn != nil {

@@ -12,6 +12,7 @@ import (
 	"github.com/shoalmq/shoal/internal/base/chunks"
 	"github.com/shoalmq/shoal/internal/base/metrics"
 	"github.com/shoalmq/shoal/internal/base/syncx"
+	"github.com/shoalmq/shoal/internal/broker/phase"
 	"github.com/shoalmq/shoal/internal/broker/streamname"
 	"github.com/shoalmq/shoal/internal/state/fsm"
 	core "github.com/shoalmq/shoal/internal/state/session"
@@ -103,7 +104,7 @@ func (s *Session) mayPageOut() bool {
 	}
 	staysWhole := (s.limits.core.DropOldest || s.b.isStoreVolatile()) && !s.isStream()
 	return s.isPersistent() && !staysWhole && s.b.pager.store.Pages() &&
-		(s.phase == PhaseOwned || s.phase == PhaseTransferring)
+		(s.phase == phase.Owned || s.phase == phase.Transferring)
 }
 
 // hasTinyWindow reports whether even the smallest backlogs go to the disk of a node; see
@@ -290,12 +291,6 @@ func (s *Session) pauseAfterRead(err error) {
 			"error", err)
 		syncx.Sleep(s.b.life, kv.MaxRetryInterval)
 	}
-}
-
-// isAtAnotherNode reports whether the paged entries are no longer this node's. The caller holds
-// s.mu.
-func (s *Session) isAtAnotherNode() bool {
-	return s.phase == PhaseMoved || s.phase == PhaseEvicted || s.IsOutdated()
 }
 
 // pageIn gives the queue its next page, and returns what must be done without the lock. Only the

@@ -6,13 +6,14 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/shoalmq/shoal/internal/broker/phase"
 	"github.com/shoalmq/shoal/internal/state/dedup"
 	core "github.com/shoalmq/shoal/internal/state/session"
 )
 
 // allPhases are all phases, in their order.
-func allPhases() (all []Phase) {
-	for p := PhaseOwned; p <= PhaseEnded; p++ {
+func allPhases() (all []phase.Phase) {
+	for p := phase.Owned; p <= phase.Ended; p++ {
 		all = append(all, p)
 	}
 	return all
@@ -21,18 +22,18 @@ func allPhases() (all []Phase) {
 // A session may change only from certain phases to certain others. A session that has ended, or has
 // moved to another node, stays in that phase.
 func TestPhasesFollow(t *testing.T) {
-	follow := map[Phase][]Phase{
-		PhaseOwned: {
-			PhaseOwned, PhaseFetching, PhaseRestoring, PhaseTransferring, PhaseMoved,
-			PhaseEvicted, PhaseEnded,
+	follow := map[phase.Phase][]phase.Phase{
+		phase.Owned: {
+			phase.Owned, phase.Fetching, phase.Restoring, phase.Transferring, phase.Moved,
+			phase.Evicted, phase.Ended,
 		},
-		PhaseFetching:     {PhaseCommitting, PhaseMoved, PhaseEvicted, PhaseEnded},
-		PhaseCommitting:   {PhaseOwned, PhaseMoved, PhaseEvicted, PhaseEnded},
-		PhaseRestoring:    {PhaseOwned, PhaseMoved, PhaseEvicted, PhaseEnded},
-		PhaseTransferring: {PhaseOwned, PhaseTransferring, PhaseMoved, PhaseEvicted, PhaseEnded},
-		PhaseMoved:        {},
-		PhaseEvicted:      {},
-		PhaseEnded:        {},
+		phase.Fetching:     {phase.Committing, phase.Moved, phase.Evicted, phase.Ended},
+		phase.Committing:   {phase.Owned, phase.Moved, phase.Evicted, phase.Ended},
+		phase.Restoring:    {phase.Owned, phase.Moved, phase.Evicted, phase.Ended},
+		phase.Transferring: {phase.Owned, phase.Transferring, phase.Moved, phase.Evicted, phase.Ended},
+		phase.Moved:        {},
+		phase.Evicted:      {},
+		phase.Ended:        {},
 	}
 	b := New(Config{})
 	for _, from := range allPhases() {

@@ -5,6 +5,7 @@ import (
 	"strings"
 
 	"github.com/shoalmq/shoal/internal/base/codec"
+	"github.com/shoalmq/shoal/internal/broker/phase"
 	"github.com/shoalmq/shoal/internal/broker/quota"
 	"github.com/shoalmq/shoal/internal/broker/rights"
 	"github.com/shoalmq/shoal/internal/broker/view"
@@ -139,7 +140,7 @@ func (r *Sessions) putRecord(s *Session, queue *core.Idle) {
 	}
 }
 
-// readRecord returns the session of a record, in PhaseAsleep and without its references, and
+// readRecord returns the session of a record, in phase.Asleep and without its references, and
 // recordHead.tenant.
 func (b *Broker) readRecord(id, record string) (_ *Session, tenant string) {
 	s := new(Session)
@@ -151,7 +152,7 @@ func (b *Broker) readRecord(id, record string) (_ *Session, tenant string) {
 func (b *Broker) readInto(s *Session, id, record string, isBrief bool) (head recordHead) {
 	c := codec.Coder{Reader: codec.NewStringReader(record)}
 	head.code(&c)
-	*s = Session{b: b, clientID: strings.Clone(id), phase: PhaseAsleep}
+	*s = Session{b: b, clientID: strings.Clone(id), phase: phase.Asleep}
 	s.inAbsent.Store(true)
 	s.lastBroadcast = head.lastBroadcast
 	s.rightsStamp = head.rightsStamp

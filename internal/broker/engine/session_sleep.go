@@ -5,13 +5,14 @@ import (
 	"time"
 
 	"github.com/shoalmq/shoal/internal/base/syncx"
+	"github.com/shoalmq/shoal/internal/broker/phase"
 )
 
 // A session is live, or it sleeps. The session of an absent client falls asleep when its whole
 // queue is stored, and nothing is in progress for it. It is then only a record (session_record.go),
 // and Sessions.Wake makes a new Session of that. Waking needs no I/O, and cannot fail.
 //
-// The Session that was left behind is in PhaseAsleep. Like one that has ended, it can be read but
+// The Session that was left behind is in phase.Asleep. Like one that has ended, it can be read but
 // does not change. So whoever must change a session claims its ClientID, or uses VisitLive.
 //
 // When a session first falls asleep, its subscriptions move from Broker.index to Sessions.absent,
@@ -32,7 +33,7 @@ func (s *Session) VisitLive(fn func(live *Session)) {
 func (s *Session) lockLive() *Session {
 	for s != nil {
 		s.mu.Lock()
-		if s.phase != PhaseAsleep {
+		if s.phase != phase.Asleep {
 			break
 		}
 		s.mu.Unlock()
@@ -57,12 +58,12 @@ func (r *Sessions) wakeRecord(id, record string) *Session {
 	r.mu.Unlock()
 
 	s.charge.Wake(&r.b.totals.Accounts, tenant)
-	s.phase = PhaseOwned
+	s.phase = phase.Owned
 	if s.unread != nil {
 		s.beginReading()
 	}
 	if s.IsOutdated() {
-		s.disown(PhaseEvicted)
+		s.disown(phase.Evicted)
 	}
 	s.sleepLater()
 	return s
@@ -82,7 +83,7 @@ func (s *Session) sleep() (done bool) {
 	r := &s.b.sessions
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.conn != nil || !s.phase.lives() || s.own != nil {
+	if s.conn != nil || !s.phase.Lives() || s.own != nil {
 		s.sleepDue = false
 		return true
 	}
@@ -112,13 +113,13 @@ func (s *Session) sleep() (done bool) {
 	if moves {
 		s.countFilters(-1)
 	}
-	return s.enter(PhaseAsleep)
+	return s.enter(phase.Asleep)
 }
 
 // isIdle reports whether a record can describe the session, apart from its queue. No goroutine has
 // work in progress for it then. The caller holds s.mu.
 func (s *Session) isIdle() bool {
-	return s.phase == PhaseOwned && s.expiry > 0 && s.shares == 0 && s.oldConn == nil &&
+	return s.phase == phase.Owned && s.expiry > 0 && s.shares == 0 && s.oldConn == nil &&
 		s.readExtras().move == nil && s.replays == nil && s.changes == nil &&
 		!s.storing && !s.checkDue &&
 		s.paging.isIdle() && (s.will == nil || s.will.isOver.Load()) && !s.isProtected() &&
@@ -156,14 +157,14 @@ func (s *Session) Activate() {
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if !s.inAbsent.Load() || s.phase == PhaseAsleep {
+	if !s.inAbsent.Load() || s.phase == phase.Asleep {
 		return
 	}
 	s.countFilters(1) // first, so that the routes stay
 	s.takeMissed()
 	s.b.broadcasts.mu.RLock()
 	defer s.b.broadcasts.mu.RUnlock()
-	if s.lags() && s.phase.lives() {
+	if s.lags() && s.phase.Lives() {
 		s.takeFromList()
 	}
 	s.b.sessions.mu.Lock()

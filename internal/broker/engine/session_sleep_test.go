@@ -11,6 +11,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/shoalmq/shoal/internal/broker/phase"
 	"github.com/shoalmq/shoal/internal/broker/reroute"
 	"github.com/shoalmq/shoal/internal/broker/rights"
 	"github.com/shoalmq/shoal/internal/broker/view"
@@ -74,7 +75,7 @@ func TestSessionWakesAsItFellAsleep(t *testing.T) {
 		woken := b.sessions.Wake("device")
 		require.NotSame(t, s, woken)
 		require.Equal(t, subs, woken.EncodedSubscriptions())
-		s.restrictions, s.extras, s.phase, s.sleepDue = restrictions, extras, PhaseOwned, true
+		s.restrictions, s.extras, s.phase, s.sleepDue = restrictions, extras, phase.Owned, true
 		wanted, _ := s.queue.Idle()
 		queue, _ := woken.queue.Idle()
 		require.Equal(t, wanted, queue)

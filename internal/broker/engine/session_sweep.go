@@ -82,7 +82,7 @@ const sweepPause = 250 * time.Millisecond
 // nextSweep returns the sweep whose next page is to be read now, or nil. Whatever makes it wait
 // starts the reader again. The caller holds s.mu.
 func (s *Session) nextSweep() *sweeps.Sweep {
-	w := s.paging.sweepSet().Due(&s.queue, s.paging.evicting && s.phase.lives())
+	w := s.paging.sweepSet().Due(&s.queue, s.paging.evicting && s.phase.Lives())
 	if w == nil || !w.Yields() || !s.isAboutToMove() {
 		return w
 	}
@@ -102,7 +102,7 @@ func (s *Session) nextSweep() *sweeps.Sweep {
 // commit. The caller holds s.mu.
 func (s *Session) isOffered() bool {
 	offered := s.readExtras().offered
-	return offered != nil && s.conn == nil && s.b.cluster.MoveMayCommit(offered.at)
+	return offered != nil && s.conn == nil && s.b.cluster.MoveMayCommit(offered.At())
 }
 
 // isAboutToMove reports whether another node is fetching the session. The caller holds s.mu.
@@ -220,7 +220,7 @@ func (s *Session) awaitDeletion() {
 	s.b.journalOf(s.clientID).later(func(code packets.ReasonCode) {
 		s.mu.Lock()
 		defer s.mu.Unlock()
-		if code.IsError() && s.phase.lives() && s.b.life.Err() == nil {
+		if code.IsError() && s.phase.Lives() && s.b.life.Err() == nil {
 			time.AfterFunc(StoreRetryInterval, func() {
 				s.Visit(func() {
 					st.deleting = false
@@ -235,7 +235,7 @@ func (s *Session) awaitDeletion() {
 		st.Deleted()
 		st.deleting = false
 		st.release = nil
-		if s.phase.lives() {
+		if s.phase.Lives() {
 			s.b.journal.PagedChanged(s) // the store now has the entries that the sums describe
 		}
 		s.notifyIfQuiescent()

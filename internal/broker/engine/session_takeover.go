@@ -8,10 +8,11 @@ import (
 
 	"github.com/shoalmq/shoal/internal/base/codec"
 	"github.com/shoalmq/shoal/internal/broker/membership"
+	"github.com/shoalmq/shoal/internal/broker/phase"
+	"github.com/shoalmq/shoal/internal/broker/takeover"
 	"github.com/shoalmq/shoal/internal/broker/view"
 	"github.com/shoalmq/shoal/internal/state/fsm"
 	"github.com/shoalmq/shoal/internal/state/record"
-	"github.com/shoalmq/shoal/internal/state/sequence"
 	core "github.com/shoalmq/shoal/internal/state/session"
 	"github.com/shoalmq/shoal/packets"
 )
@@ -25,7 +26,7 @@ const (
 	AnswerSession                      // the requested data follows
 	AnswerSuperseded                   // the client has connected again since, to yet another node
 	AnswerStoreUnavailable             // the shared store fails, and lacks part of the session
-	AnswerRetry                        // the move must begin again; see MaxDuplicates
+	AnswerRetry                        // the move must begin again; see takeover.Offer
 )
 
 // ErrSessionBusy makes the other node repeat its request.
@@ -66,24 +67,15 @@ func (s *Session) UnsharedSubscriptions() (subs []*Subscription) {
 	return subs
 }
 
-// transferOffer records when another node last fetched the subscriptions of a session. That node
-// collects new messages as well.
-type transferOffer struct {
-	at              time.Time
-	failedSequences sequence.Mark
-	last            uint64 // the number of the last entry at that time
-}
-
 // EncodeOffer returns the answer to CallOffer.
 func (s *Session) EncodeOffer() ([]byte, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if !s.phase.lives() {
+	if !s.phase.Lives() {
 		return nil, ErrSessionBusy
 	}
-	extras := s.ensureExtras()
-	extras.offered = &transferOffer{time.Now(), s.b.cluster.failedSequences.Now(), s.queue.Last()}
-	extras.duplicates = nil
+	failed := s.b.cluster.failedSequences.Now()
+	s.ensureExtras().offered = takeover.NewOffer(time.Now(), s.queue.Last(), failed)
 	b := codec.AppendUint(membership.NewAnswer(AnswerSession), uint64(s.expiry))
 	b = codec.AppendUint(b, uint64(s.subs.Len()))
 	var suspended []string
@@ -109,7 +101,7 @@ func (s *Session) EncodeOffer() ([]byte, error) {
 func (s *Session) BeginTransfer() error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.conn != nil || !s.isQuiescent() || !s.enter(PhaseTransferring) {
+	if s.conn != nil || !s.isQuiescent() || !s.enter(phase.Transferring) {
 		return ErrSessionBusy
 	}
 	if s.countsAtNextOwner() {
@@ -119,23 +111,16 @@ func (s *Session) BeginTransfer() error {
 	return nil
 }
 
-// LastSeq returns the number of the last entry.
-func (s *Session) LastSeq() uint64 {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	return s.queue.Last()
-}
-
 // Transfer is encodeTransfer, but fails if the answer may have only some of the copies that a
 // session gets of one message with WithDeliveryPerSubscription. The next owner node would drop all
 // copies that it has collected.
 func (s *Session) Transfer(ctx context.Context, index, replicated uint64) ([]byte, error) {
-	before := s.LastSeq()
+	before := s.LastNumber()
 	b, err := s.encodeTransfer(index, replicated)
 	if err != nil || !s.b.cfg.PerSubscription {
 		return b, err
 	}
-	after := s.LastSeq()
+	after := s.LastNumber()
 	err = s.b.cluster.Routing().Wait(ctx)
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -156,14 +141,11 @@ func (s *Session) Transfer(ctx context.Context, index, replicated uint64) ([]byt
 func (s *Session) encodeTransfer(index, replicated uint64) ([]byte, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.conn != nil || s.phase.arrives() || !s.isQuiescent() || !s.enter(PhaseTransferring) {
+	if s.conn != nil || s.phase.Arrives() || !s.isQuiescent() || !s.enter(phase.Transferring) {
 		return nil, ErrSessionBusy
 	}
-	// The next owner must see the IDs of all messages that it may have collected too.
-	paged := s.queue.Paged()
-	offered := s.readExtras().offered
-	if len(s.readExtras().duplicates) >= MaxDuplicates ||
-		paged != nil && (offered == nil || paged.Through > offered.last) {
+	paged, offered := s.queue.Paged(), s.readExtras().offered
+	if offered.MustBeginAgain(paged) {
 		return membership.NewAnswer(AnswerRetry), nil
 	}
 	b := codec.AppendUint(membership.NewAnswer(AnswerSession), index)
@@ -186,11 +168,7 @@ func (s *Session) encodeTransfer(index, replicated uint64) ([]byte, error) {
 		b = codec.AppendUint(b, uint64(id))
 	}
 	b = s.b.cluster.State().Delivered.AppendHistory(b, s.clientID)
-	b = codec.AppendUint(b, uint64(len(s.readExtras().duplicates)))
-	for _, id := range s.readExtras().duplicates {
-		b = codec.AppendUint(codec.AppendUint(b, id.Origin), id.Number)
-	}
-	return b, nil
+	return offered.AppendDropped(b), nil
 }
 
 // appendPaged appends, in place of an entry, the description of those that the next owner reads
@@ -236,21 +214,21 @@ func (cl *Cluster) DropTransferred(id string) {
 	if s == nil {
 		return
 	}
-	s.disown(PhaseMoved)
+	s.disown(phase.Moved)
 	s.mu.Unlock()
 	cl.State().Delivered.ForgetLocalOf(id)
 	cl.Spawn(s.End)
 }
 
-// BeginFetch creates a session in PhaseFetching, which collects messages for the subscriptions that
-// its owner node has sent.
+// BeginFetch creates a session in phase.Fetching, which collects messages for the subscriptions
+// that its owner node has sent.
 func (cl *Cluster) BeginFetch(id string, offer *codec.Reader) (*Session, []*Subscription, error) {
 	b := cl.b
 	s := b.newSession(id)
 	s.setCreator(b.cluster.State().CreatorOf(id))
 	s.expiry = offer.Uint32()
 	s.began = view.BeganMoved
-	s.enter(PhaseFetching)
+	s.enter(phase.Fetching)
 	var subs []*Subscription
 	for range offer.Count() {
 		sub, err := b.readSubscription(id, offer)
@@ -301,7 +279,7 @@ func (cl *Cluster) putArriving(s *Session) error {
 func (s *Session) MayHaveCollected() bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return len(s.readExtras().Collected) > 0 || !s.phase.lives()
+	return len(s.readExtras().Collected) > 0 || !s.phase.Lives()
 }
 
 // FinishFetch puts the messages from the session's owner node in front of those that were collected
@@ -309,7 +287,7 @@ func (s *Session) MayHaveCollected() bool {
 func (cl *Cluster) FinishFetch(s *Session, whole *codec.Reader) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if !s.phase.lives() { // before ReadHistory, which changes shared state
+	if !s.phase.Lives() { // before ReadHistory, which changes shared state
 		return ErrSuperseded
 	}
 	s.lastTransferred = whole.Uint()
@@ -331,14 +309,14 @@ func (cl *Cluster) FinishFetch(s *Session, whole *codec.Reader) error {
 		s.queue.ResumeReceived(uint16(whole.Uint()))
 	}
 	known := cl.State().Delivered.ReadHistory(whole, s.clientID)
-	for range whole.Count() {
-		seen[MsgID{Origin: whole.Uint(), Number: whole.Uint()}] = struct{}{}
+	for _, id := range takeover.ReadDropped(whole) {
+		seen[id] = struct{}{}
 	}
 	if cl.sharedWriter != nil {
 		s.fetchedStored(whole)
 	}
 	collected := s.readExtras().Collected
-	s.enter(PhaseCommitting)
+	s.enter(phase.Committing)
 	s.ensureExtras().History = known
 	for i := range collected {
 		c := &collected[i]
@@ -356,7 +334,7 @@ func (cl *Cluster) FinishFetch(s *Session, whole *codec.Reader) error {
 func (s *Session) ProposeMove(m fsm.Move, propose func(cmd []byte)) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if !s.phase.lives() {
+	if !s.phase.Lives() {
 		return false
 	}
 	m.From = s.lastTransferred
@@ -377,9 +355,9 @@ func (s *Session) ProposeMove(m fsm.Move, propose func(cmd []byte)) bool {
 func (s *Session) MoveCommitted() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.phase == PhaseCommitting {
-		s.enter(PhaseOwned) // not before, since the session could not return what its groups got
-		s.awaitConnect()    // it may have timed out
+	if s.phase == phase.Committing {
+		s.enter(phase.Owned) // not before, since the session could not return what its groups got
+		s.awaitConnect()     // it may have timed out
 		s.endMissing()
 		s.beginPaging()
 	}

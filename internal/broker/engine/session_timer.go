@@ -5,6 +5,7 @@ import (
 
 	"github.com/shoalmq/shoal/internal/base/syncx"
 	"github.com/shoalmq/shoal/internal/broker/membership"
+	"github.com/shoalmq/shoal/internal/broker/phase"
 	"github.com/shoalmq/shoal/internal/broker/retain"
 )
 
@@ -89,7 +90,7 @@ func (s *Session) expire(at int64) bool {
 		s.b.sessions.addTimer(s.b.sessions.timeAfter(left), s.clientID)
 	}
 	// A session that is being restored gets its timer afterwards.
-	if s.expiresAt != at || s.conn != nil || s.cleared != nil || s.phase == PhaseRestoring ||
+	if s.expiresAt != at || s.conn != nil || s.cleared != nil || s.phase == phase.Restoring ||
 		s.b.life.Err() != nil {
 		s.mu.Unlock()
 		return false
@@ -100,10 +101,10 @@ func (s *Session) expire(at int64) bool {
 		s.mu.Unlock()
 		return false
 	}
-	if s.phase == PhaseTransferring {
+	if s.phase == phase.Transferring {
 		// If the move to the other node fails, the next CONNECT still finds the session here.
 		if !s.isMoving() {
-			s.enter(PhaseOwned)
+			s.enter(phase.Owned)
 		}
 		s.startExpiry(membership.MoveTimeout)
 		s.mu.Unlock()

@@ -7,6 +7,7 @@ import (
 	"sync"
 
 	"github.com/shoalmq/shoal/internal/base/ack"
+	"github.com/shoalmq/shoal/internal/broker/phase"
 	"github.com/shoalmq/shoal/internal/state/dedup"
 	"github.com/shoalmq/shoal/internal/state/fsm"
 	core "github.com/shoalmq/shoal/internal/state/session"
@@ -34,7 +35,7 @@ type UnreadSession struct {
 // beginReading is called when an adopted session wakes. The caller holds s.mu.
 func (s *Session) beginReading() {
 	s.initQueue() // the record had only its size
-	s.enter(PhaseRestoring)
+	s.enter(phase.Restoring)
 	s.unread.Session = s
 	s.unread.lastBroadcast = s.lastBroadcast
 	s.unread.decided = make(chan struct{})
@@ -54,7 +55,7 @@ func (s *Session) AwaitRead(ctx context.Context) (err error) {
 		return ctx.Err()
 	}
 	s.Visit(func() {
-		if s.phase == PhaseRestoring {
+		if s.phase == phase.Restoring {
 			err = ErrStoreUnavailable
 		}
 	})
@@ -133,7 +134,7 @@ func (u *UnreadSession) Fill(in *FailoverSession) {
 	s.correctSubscriptions(in.Stored)
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.phase != PhaseRestoring {
+	if s.phase != phase.Restoring {
 		return // this node has been evicted
 	}
 	if !in.Placement.Creator.Known {
@@ -212,7 +213,7 @@ func (u *UnreadSession) FinishRestore() {
 // Vanish is Session.Abandon for a session that the store does not have. Its messages are
 // acknowledged, since it had ended before they came.
 func (u *UnreadSession) Vanish() {
-	u.Session.Visit(func() { u.Session.disown(PhaseMoved) })
+	u.Session.Visit(func() { u.Session.disown(phase.Moved) })
 	u.endWaits(packets.Success)
 	u.Session.Abandon()
 }

@@ -66,7 +66,7 @@ func (r *Sessions) contents(ctx context.Context) ([]string, func(string)) {
 		defer release()
 		if s := r.Wake(id).lockLive(); s != nil {
 			defer s.mu.Unlock()
-			if s.durable && (s.phase.lives() || s.isEnding()) {
+			if s.durable && (s.phase.Lives() || s.isEnding()) {
 				s.rewrite(bodies)
 				return
 			}

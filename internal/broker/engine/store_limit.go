@@ -43,7 +43,7 @@ type backlogFilters struct {
 func (s *Session) countPaged() {
 	now := 0
 	p := s.pagingState()
-	if paged := s.queue.Paged(); paged != nil && s.phase.lives() {
+	if paged := s.queue.Paged(); paged != nil && s.phase.Lives() {
 		now = paged.Bytes
 	}
 	s.b.backlog.paged.Add(int64(now - p.counted))

@@ -86,7 +86,7 @@ func (ls *localStore) StoreConnected(ctx context.Context, s *Session, expiry uin
 func (ls *localStore) writeIfNew(s *Session, expiry uint32) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.durable || !s.phase.lives() {
+	if s.durable || !s.phase.Lives() {
 		return false
 	}
 	s.expiry = expiry

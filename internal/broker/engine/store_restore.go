@@ -11,6 +11,7 @@ import (
 
 	"github.com/shoalmq/shoal/internal/base/codec"
 	"github.com/shoalmq/shoal/internal/base/syncx"
+	"github.com/shoalmq/shoal/internal/broker/phase"
 	"github.com/shoalmq/shoal/internal/state/broadcast"
 	"github.com/shoalmq/shoal/internal/state/fsm"
 	"github.com/shoalmq/shoal/internal/state/record"
@@ -155,7 +156,7 @@ func (s *Session) resumePosition() {
 func (b *Broker) restoreSession(ctx context.Context, s *Session, wasConnected bool,
 	uncounted *[]string,
 ) error {
-	s.enter(PhaseRestoring)
+	s.enter(phase.Restoring)
 	if b.storesBroadcasts() {
 		s.lastBroadcast = broadcast.First
 	}
@@ -246,7 +247,7 @@ func (b *Broker) restoreSession(ctx context.Context, s *Session, wasConnected bo
 	if s.queue.Paged() != nil {
 		b.pager.watch(s)
 	}
-	s.enter(PhaseOwned)
+	s.enter(phase.Owned)
 	s.setDurable(true)
 	if wasConnected {
 		s.LogMeta() // the next restart must find the time of disconnection

@@ -6,6 +6,7 @@ import (
 	"github.com/shoalmq/shoal/internal/base/ack"
 	"github.com/shoalmq/shoal/internal/base/metrics"
 	"github.com/shoalmq/shoal/internal/broker/health"
+	"github.com/shoalmq/shoal/internal/broker/phase"
 	"github.com/shoalmq/shoal/internal/state/fsm"
 	core "github.com/shoalmq/shoal/internal/state/session"
 	"github.com/shoalmq/shoal/packets"
@@ -155,7 +156,7 @@ func (s *Session) reportDrop(e *core.Entry, reason metrics.DropReason, why healt
 // records of any other. The caller holds s.mu.
 func (s *Session) LogMeta() {
 	switch {
-	case s.b.journal == nil || !s.phase.lives():
+	case s.b.journal == nil || !s.phase.Lives():
 	case s.durable:
 		s.b.journal.Meta(s)
 	default:
@@ -190,7 +191,7 @@ func (s *Session) stores(e *core.Entry) bool { return s.durable && (s.expiry > 0
 // storeForGroups makes the session durable, because it has joined a shared group. The caller holds
 // s.mu.
 func (s *Session) storeForGroups() {
-	if s.b.journal != nil && !s.durable && s.phase == PhaseOwned {
+	if s.b.journal != nil && !s.durable && s.phase == phase.Owned {
 		s.b.journal.FirstShare(s)
 		s.setDurable(true)
 		s.b.journal.Replace(s)
@@ -273,7 +274,7 @@ func (s *Session) retryStore() {
 		s.mu.Lock()
 		defer s.mu.Unlock()
 		s.storing = false
-		if s.phase.lives() && s.b.life.Err() == nil {
+		if s.phase.Lives() && s.b.life.Err() == nil {
 			s.sendWhenStored()
 		}
 	})
@@ -323,7 +324,7 @@ func (s *Session) Meta() *fsm.Meta {
 
 // NeedsStoring reports whether this node is responsible for storing the session. The caller holds
 // s.mu.
-func (s *Session) NeedsStoring() bool { return s.durable && s.phase.lives() || s.isEnding() }
+func (s *Session) NeedsStoring() bool { return s.durable && s.phase.Lives() || s.isEnding() }
 
 // AsChanges returns the changes that replace the stored session by this one.
 func (s *Session) AsChanges() fsm.Changes {

@@ -3,10 +3,10 @@ package engine
 import (
 	"context"
 	"slices"
-	"sync"
 
-	"github.com/shoalmq/shoal/internal/base/ack"
 	"github.com/shoalmq/shoal/internal/base/codec"
+	"github.com/shoalmq/shoal/internal/broker/phase"
+	"github.com/shoalmq/shoal/internal/broker/takeover"
 	"github.com/shoalmq/shoal/internal/state/dedup"
 	"github.com/shoalmq/shoal/internal/state/fsm"
 	core "github.com/shoalmq/shoal/internal/state/session"
@@ -49,7 +49,8 @@ func (s *Session) WriteRestored(rewrite bool) {
 		return
 	}
 	// The last owner node may have failed before it could propose the deduplication records.
-	s.b.cluster.sharedWriter.Write(sessionkv.Space(s.clientID), s.fence, s.dedupRecords(), s.MetaOp())
+	space := sessionkv.Space(s.clientID)
+	s.b.cluster.sharedWriter.Write(space, s.fence, s.dedupRecords(), s.MetaOp())
 }
 
 // WriteIfNew writes a persistent session that the store does not have yet, and reports whether it
@@ -57,7 +58,7 @@ func (s *Session) WriteRestored(rewrite bool) {
 func (s *Session) WriteIfNew(epoch uint64, expiry uint32) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.durable || !s.phase.lives() {
+	if s.durable || !s.phase.Lives() {
 		return false
 	}
 	s.epoch, s.expiry = epoch, expiry
@@ -68,7 +69,9 @@ func (s *Session) WriteIfNew(epoch uint64, expiry uint32) bool {
 }
 
 // TakeFence sets the Fence of the session from the replicated state. The caller holds s.mu.
-func (s *Session) TakeFence() { s.fence = sessionkv.FenceOf(s.b.cluster.State().Placement(s.clientID)) }
+func (s *Session) TakeFence() {
+	s.fence = sessionkv.FenceOf(s.b.cluster.State().Placement(s.clientID))
+}
 
 // BeginNumbers makes the numbers of a new session's entries greater than those of the client's last
 // session here. The replicated log may learn of the end of that session late, or never if this node
@@ -98,12 +101,12 @@ func (s *Session) fetchedStored(rest *codec.Reader) {
 func (s *Session) BeginMove() (collected bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.ensureExtras().move = new(pendingMove)
+	s.ensureExtras().move = new(takeover.Arrival)
 	return s.queue.Last() > s.lastTransferred
 }
 
 // takeMove returns the move of BeginMove, or nil, and forgets it. The caller holds s.mu.
-func (s *Session) takeMove() *pendingMove {
+func (s *Session) takeMove() *takeover.Arrival {
 	m := s.readExtras().move
 	if m != nil {
 		s.extras.move = nil
@@ -117,12 +120,10 @@ func (s *Session) takeMove() *pendingMove {
 func (s *Session) MoveIn(placed *fsm.Placement, epoch uint64) {
 	s.mu.Lock()
 	m := s.takeMove()
-	if m == nil || placed == nil || placed.MovedEpoch != epoch || !s.enter(PhaseOwned) {
+	if m == nil || placed == nil || placed.MovedEpoch != epoch || !s.enter(phase.Owned) {
 		s.mu.Unlock()
-		if m != nil {
-			for _, a := range m.end() {
-				a.Finish(packets.ServerUnavailable)
-			}
+		for _, a := range m.Waits() {
+			a.Finish(packets.ServerUnavailable)
 		}
 		return
 	}
@@ -141,7 +142,7 @@ func (s *Session) MoveIn(placed *fsm.Placement, epoch uint64) {
 		s.awaitConnect() // it may have timed out
 	}
 	s.mu.Unlock()
-	for _, a := range m.end() {
+	for _, a := range m.Waits() {
 		s.b.cluster.sharedWriter.Enqueue(a, kv.Wait{Spaces: []string{sessionkv.Space(s.clientID)}})
 	}
 }
@@ -163,45 +164,13 @@ func (s *Session) HoldGroupMessages() {
 	})
 }
 
-// pendingMove is the move of a session to this node, from its arrival until the session is in the
-// store.
-type pendingMove struct {
-	mu    sync.Mutex
-	waits []*ack.Pending
-	over  bool
-}
-
-// await makes a message wait until the session is stored. The caller holds the session's lock.
-func (m *pendingMove) await(r *Routed) {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	if !m.over {
-		a := r.Pending()
-		a.Add()
-		m.waits = append(m.waits, a)
-	}
-}
-
-// end ends the move and returns the acknowledgements that have waited.
-func (m *pendingMove) end() []*ack.Pending {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	waits := m.waits
-	m.waits = nil
-	m.over = true
-	return waits
-}
-
 // EndMove ends the move of a session that will not be stored by this node, with a result for the
 // acknowledgements that wait.
 func (s *Session) EndMove(code packets.ReasonCode) {
 	s.mu.Lock()
 	m := s.takeMove()
 	s.mu.Unlock()
-	if m == nil {
-		return
-	}
-	for _, a := range m.end() {
+	for _, a := range m.Waits() {
 		a.Finish(code)
 	}
 }
@@ -284,10 +253,10 @@ func (cl *Cluster) RewriteSessions(ctx context.Context, shard string) (count int
 			continue
 		}
 		switch {
-		case s.phase == PhaseRestoring:
+		case s.phase == phase.Restoring:
 			s.ensureExtras().Rewrite = true // it is written when the failover ends
 			count++
-		case s.durable && (s.phase == PhaseOwned || s.phase == PhaseTransferring), s.isEnding():
+		case s.durable && (s.phase == phase.Owned || s.phase == phase.Transferring), s.isEnding():
 			s.WriteWhole(s.queue.Last())
 			count++
 		}

@@ -39,7 +39,7 @@ func (ls *localStore) PagedChanged(s *Session) {
 	paged := s.queue.Paged()
 	sum.HasWill = sum.HasWill && s.b.wills.anyUnfinished()
 	// The store may still have reserved entries that the sums lack.
-	if paged == nil || sum.HasWill || !s.durable || !s.phase.lives() || s.queue.Reserved() > 0 {
+	if paged == nil || sum.HasWill || !s.durable || !s.phase.Lives() || s.queue.Reserved() > 0 {
 		return
 	}
 	if ops := sum.Update(sessionkv.Space(s.clientID), paged); ops != nil {

@@ -9,6 +9,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/shoalmq/shoal/internal/broker/phase"
 	"github.com/shoalmq/shoal/internal/store/kv"
 	"github.com/shoalmq/shoal/internal/testkit/mqtttest"
 	"github.com/shoalmq/shoal/packets"
@@ -129,7 +130,7 @@ func TestJournalTakesNoMoreFromTheProgramThanItsBound(t *testing.T) {
 				defer func() { require.NoError(t, b.Shutdown(context.WithoutCancel(t.Context()))) }()
 				defer close(store.free)
 				s := b.newSession("persistent")
-				s.enter(PhaseOwned)
+				s.enter(phase.Owned)
 				s.expiry = 1000
 				s.mu.Lock()
 				s.setDurable(true)

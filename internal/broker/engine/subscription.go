@@ -6,6 +6,7 @@ import (
 	"sync/atomic"
 
 	"github.com/shoalmq/shoal/internal/base/errs"
+	"github.com/shoalmq/shoal/internal/broker/phase"
 	"github.com/shoalmq/shoal/internal/broker/retain"
 	"github.com/shoalmq/shoal/internal/broker/rights"
 	"github.com/shoalmq/shoal/internal/broker/sharing"
@@ -42,9 +43,10 @@ type Subscription struct {
 // subscriptionExtras has the fields that most subscriptions do not need.
 type subscriptionExtras struct {
 	identifiers []uint32
-	groupFilter string                       // the filter of a shared subscription without "$share/…"
-	place       sharing.Place[*Subscription] // in its group, if it is shared
-	position    *cursor.Cursor               // see deliver_stream.go; guarded by s.mu
+	groupFilter string         // the filter of a shared subscription without "$share/…"
+	position    *cursor.Cursor // see deliver_stream.go; guarded by s.mu
+
+	place sharing.Place[*Subscription] // in its group, if it is shared
 }
 
 // newSubscription returns a subscription with a valid filter, and Subscription Identifiers.
@@ -136,7 +138,7 @@ type decision struct {
 func (s *Session) subscribe(sub *Subscription, d decision) (isNew bool, err error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if !s.phase.lives() {
+	if !s.phase.Lives() {
 		return false, errConnClosed
 	}
 	s.takeMissed()
@@ -160,7 +162,7 @@ func (s *Session) subscribe(sub *Subscription, d decision) (isNew bool, err erro
 	}
 	if old != nil {
 		s.setRight(old, rights.Restriction{}) // a suspended member returns to its group
-		if s.phase != PhaseRestoring {        // otherwise sub is the stored one
+		if s.phase != phase.Restoring {       // otherwise sub is the stored one
 			sub.retainedPending = old.retainedPending
 		}
 	}
@@ -275,7 +277,7 @@ func (s *Session) unsubscribe(filter string) *Subscription {
 
 // endSubscription ends an existing subscription. The caller holds s.mu.
 func (s *Session) endSubscription(sub *Subscription) bool {
-	if !s.phase.lives() {
+	if !s.phase.Lives() {
 		return false
 	}
 	s.takeMissed()

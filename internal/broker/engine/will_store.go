@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/shoalmq/shoal/internal/base/ack"
+	"github.com/shoalmq/shoal/internal/broker/phase"
 	core "github.com/shoalmq/shoal/internal/state/session"
 	"github.com/shoalmq/shoal/internal/store/kv"
 	"github.com/shoalmq/shoal/internal/store/sessionkv"
@@ -79,7 +80,8 @@ type pendingWills struct {
 func (w *Will) op(due int64) kv.Op {
 	w.storedDue = due
 	stored := sessionkv.WillRecord{
-		Number: w.stored, ClientID: w.client.ClientID, Due: due, Encoded: EncodeWill(w, NeverExpires),
+		Number: w.stored, ClientID: w.client.ClientID, Due: due,
+		Encoded: EncodeWill(w, NeverExpires),
 	}
 	return stored.Op()
 }
@@ -256,7 +258,7 @@ func (s *Session) restoreWill(w *Will, due time.Time) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	left := due.Sub(s.b.Now())
-	if s.phase == PhaseEnded || left <= 0 {
+	if s.phase == phase.Ended || left <= 0 {
 		return false
 	}
 	s.will = w

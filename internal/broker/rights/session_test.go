@@ -60,7 +60,7 @@ func TestPublishCacheExpires(t *testing.T) {
 func TestPublishCacheShrinksWhenMemoryIsScarce(t *testing.T) {
 	var c PublishCache
 	c.Expire(1, time.Now(), time.Minute)
-	for i := range 10_000 {
+	for i := range 100_000 {
 		c.Add(Publish{Topic: strconv.Itoa(i)}, Answer{}, false)
 	}
 	require.InDelta(t, cacheBytes-50, c.bytes, 50)

@@ -41,7 +41,9 @@ func (g *Members[T]) Others(first T) (list []T, online int) {
 		if len(from) == 0 {
 			return
 		}
-		wanted := func(p *Place[T]) bool { return p.member != first && (p.inOnline != 0) == isOnline }
+		wanted := func(p *Place[T]) bool {
+			return p.member != first && (p.inOnline != 0) == isOnline
+		}
 		at := g.turn % uint64(len(from))
 		list = appendMembers(appendMembers(list, from[at:], wanted), from[:at], wanted)
 	}

@@ -22,7 +22,7 @@ import (
 )
 
 var (
-	runs     = flag.Int("growth", 0, "measure each row, and take the least cost of so many `runs`")
+	runs     = flag.Int("growth", 0, "measure each row, and take the median of so many `runs`")
 	scale    = flag.Int("scale", 1, "`factor` for the usual size of each row")
 	profiles = flag.String("profiles", "", "`directory` for a processor profile of each row")
 
@@ -72,15 +72,34 @@ func (r *run) measure(fn func()) {
 }
 
 // costOf returns 0 if the work has failed or was skipped.
-func costOf(t *testing.T, name string, w work, n int) (least float64, unit string) {
-	for range max(1, *runs) {
-		t.Run(name, func(t *testing.T) {
-			r := &run{T: t, pid: os.Getpid(), unit: "ms"}
-			w(r, n)
-			least, unit = min(r.cost, cmp.Or(least, r.cost)), r.unit
-		})
+func costOf(t *testing.T, name string, w work, n int) (cost float64, unit string) {
+	t.Run(name, func(t *testing.T) {
+		r := &run{T: t, pid: os.Getpid(), unit: "ms"}
+		w(r, n)
+		cost, unit = r.cost, r.unit
+	})
+	return cost, unit
+}
+
+// costsOf returns the median costs of a row at its size and at ten times that, and then those of
+// its references. The runs take turns, since the speed of a machine drifts.
+func costsOf(t *testing.T, row row) (medians []float64, unit string) {
+	costs := make([][]float64, 2+len(row.beside))
+	for range *runs {
+		var usual, large float64
+		usual, unit = costOf(t, "usual", row.work, row.size)
+		large, _ = costOf(t, "large", row.work, 10*row.size)
+		costs[0], costs[1] = append(costs[0], usual), append(costs[1], large)
+		for i, ref := range row.beside {
+			plain, _ := costOf(t, strings.ReplaceAll(ref.name, " ", "-"), ref.work, 10*row.size)
+			costs[2+i] = append(costs[2+i], plain)
+		}
 	}
-	return least, unit
+	for _, list := range costs {
+		slices.Sort(list)
+		medians = append(medians, list[len(list)/2])
+	}
+	return medians, unit
 }
 
 // A line of the report has a ratio, and what was divided.
@@ -112,16 +131,15 @@ func TestGrowth(t *testing.T) {
 	for _, row := range rows {
 		row.size *= *scale
 		t.Run(row.name, func(t *testing.T) {
-			usual, unit := costOf(t, "usual", row.work, row.size)
-			large, _ := costOf(t, "large", row.work, 10*row.size)
+			costs, unit := costsOf(t, row)
+			usual, large := costs[0], costs[1]
 			if usual > 0 && large > 0 {
 				t.Logf("%.1f and %.1f %s", usual, large, unit)
 				grown = append(grown, line{large / usual, fmt.Sprintf("%s\t%d\t%.1f %s\t%.1f %[4]s",
 					row.name, row.size, usual, unit, large)})
 			}
-			for _, ref := range row.beside {
-				name := strings.ReplaceAll(ref.name, " ", "-")
-				if plain, _ := costOf(t, name, ref.work, 10*row.size); plain > 0 && large > 0 {
+			for i, ref := range row.beside {
+				if plain := costs[2+i]; plain > 0 && large > 0 {
 					compared = append(compared, line{large / plain, row.name + "\t" + ref.name})
 				}
 			}

@@ -16,6 +16,7 @@ import (
 	"github.com/shoalmq/shoal/internal/base/syncx"
 	"github.com/shoalmq/shoal/internal/broker/engine"
 	"github.com/shoalmq/shoal/internal/broker/membership"
+	"github.com/shoalmq/shoal/internal/broker/phase"
 	"github.com/shoalmq/shoal/internal/state/fsm"
 	core "github.com/shoalmq/shoal/internal/state/session"
 	"github.com/shoalmq/shoal/internal/store/kv"
@@ -351,13 +352,13 @@ func (st *Store) sendChanges(g *changeGroup, some []*engine.Session, mustSync bo
 				st.send(g, enc.Take())
 			}
 			switch {
-			case s.Phase() == engine.PhaseEvicted || s.IsOutdated():
+			case s.Phase() == phase.Evicted || s.IsOutdated():
 				err = membership.ErrEvicted
-			case c != nil && s.Phase() == engine.PhaseCommitting:
+			case c != nil && s.Phase() == phase.Committing:
 				own := fsm.EncoderAfterMove()
 				st.add(own, g, s, c)
 				st.send(g, own.Take())
-			case c != nil && s.Phase() != engine.PhaseMoved: // otherwise the new owner has them
+			case c != nil && s.Phase() != phase.Moved: // otherwise the new owner has them
 				st.add(enc, g, s, c)
 			}
 		})

@@ -7,7 +7,8 @@
 // A node numbers its broadcasts. A session that falls asleep stores its position, which is the last
 // number so far. From then on, routing gives it no broadcast. It takes those that it has missed
 // before it gets any other message, and before its subscriptions or rights change. So it gets the
-// same messages as if it had been awake, in the same order.
+// same messages as if it had been awake, in the same order. A message for a session that has missed
+// many broadcasts may join the list too, so that the session need not take them.
 //
 // The new position and the entries are in one commit, so a crash neither loses nor repeats a
 // broadcast. When the client returns, the session takes the rest, a page for each commit, and gives

@@ -67,7 +67,8 @@ func WillKey(number uint64) []byte { return binary.BigEndian.AppendUint64(nil, n
 // Op returns the Op that stores the will.
 func (w *WillRecord) Op() kv.Op {
 	v := codec.AppendUint(codec.AppendString(record.New(), w.ClientID), uint64(w.Due))
-	return kv.Op{Space: kv.SpaceWills, Key: WillKey(w.Number), Value: codec.AppendBytes(v, w.Encoded)}
+	v = codec.AppendBytes(v, w.Encoded)
+	return kv.Op{Space: kv.SpaceWills, Key: WillKey(w.Number), Value: v}
 }
 
 // ReadWillRecord reads what Op has stored.
@@ -79,6 +80,9 @@ func ReadWillRecord(key, value []byte) (WillRecord, error) {
 	if err != nil {
 		return WillRecord{}, err
 	}
-	w := WillRecord{binary.BigEndian.Uint64(key), r.String(), int64(r.Uint()), bytes.Clone(r.Bytes())}
+	w := WillRecord{
+		Number: binary.BigEndian.Uint64(key), ClientID: r.String(), Due: int64(r.Uint()),
+		Encoded: bytes.Clone(r.Bytes()),
+	}
 	return w, r.Err()
 }

@@ -10,8 +10,8 @@ import (
 	"github.com/shoalmq/shoal/internal/store/kv"
 )
 
-// This file writes and reads the records of a queue in the Space of its session. The engine's
-// Package sessionkv lists them.
+// This file writes and reads the records of a queue in the Space of its session. Package sessionkv
+// lists them.
 
 func numberKey(kind byte, n uint64) []byte {
 	return binary.BigEndian.AppendUint64(append(make([]byte, 0, 9), kind), n)
