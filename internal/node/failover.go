@@ -147,7 +147,7 @@ func (q *failovers) awaitReadable(ctx context.Context) error {
 //
 // Once this node has stopped receiving, it always returns ErrClosed. Otherwise a message could be
 // accepted after one that was not. The successors would then take the earlier one for a message
-// that its session has received, and it would be lost; see isBelowWatermark in package engine.
+// that its session has received, and it would be lost; see reroute.Seen.IsBelowWatermark.
 func (q *failovers) awaitReadableIndex(ctx context.Context, index uint64) error {
 	if q.n.HasStoppedReceiving() {
 		return errs.ErrClosed

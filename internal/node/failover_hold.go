@@ -18,8 +18,8 @@ type heldMessage struct {
 	msg           *core.Message
 	sequence      sequence.ID
 	failoverIndex uint64 // for sessions restored at this membership index
-	sentAt        uint64 // see Routed.sentAt
-	// firstBatch is Routed.firstBatch.
+	sentAt        uint64 // see reroute.Target.SentAt
+	// firstBatch is reroute.Target.FirstBatch.
 	firstBatch uint64
 	wait       *ack.Pending
 	// seenBy are the ClientIDs of sessions that have already received the message; see

@@ -312,7 +312,7 @@ func TestCancelledChangesDelayNobody(t *testing.T) {
 	})
 }
 
-// countedWaits is a SessionStore that counts its waits, and ends only the first thousand.
+// countedWaits is an engine.Store that counts its waits, and ends only the first thousand.
 type countedWaits struct {
 	engine.Store
 	waits *atomic.Int32

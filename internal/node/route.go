@@ -161,7 +161,7 @@ func (n *clusterNode) toHeirs(found []route) (list []route) {
 	return list
 }
 
-// HasOtherRoutes implements engine.ClusterNode.
+// HasOtherRoutes implements engine.Node.
 func (n *clusterNode) HasOtherRoutes(batch *engine.Batch, group string) bool {
 	return slices.ContainsFunc(n.findRoutes(batch), func(rt route) bool {
 		return rt.Node != n.Name() && (rt.Group == "" || rt.Group != group && rt.Members.Online > 0)

@@ -18,7 +18,7 @@ import (
 )
 
 // sharedStore stores sessions in a store that all nodes share, through a kv.SharedWriter;
-// sharedstore_failover.go describes the records. The replicated log also has, for each session,
+// package sessionkv describes the records. The replicated log also has, for each session,
 // that it exists, its subscriptions, so that messages for its successor can be routed, and its
 // deduplication records.
 type sharedStore struct {

@@ -7,8 +7,9 @@
 // that can carry it: a public package on the public API, a small general seam in the root, or a
 // package above this one, as inspect and inproc are.
 //
-// State with rules of its own is a part, in a package below this one, such as replays or listeners.
-// A Session or the Broker locks, asks its parts, and acts. docs/architecture.md lists the parts.
+// State with rules of its own is a part, in a package beside this one, such as replays or
+// listeners. A Session or the Broker locks, asks its parts, and acts. docs/architecture.md lists
+// the parts.
 //
 // # Files
 //
@@ -21,10 +22,11 @@
 //	subscribe        SUBSCRIBE and UNSUBSCRIBE; retained_ sends retained messages for them
 //	session_         the life of a session, its sleep, and the steps of takeover and failover
 //	group_           shared subscriptions
-//	store_           where and when sessions are stored
+//	store_           where and when sessions are stored; package sessionkv has the records
 //	auth_            logins and rights; auth_gate.go decides which messages may leave
 //	own_, protected_ the queues of bridges, and those of clients that refuse when they are full
-//	will_, limits_, bans
+//	inspect_         what the operator sees of a session, and does to it
+//	will_, limits_, bans, backup, metrics
 //
 // # What it may touch
 //

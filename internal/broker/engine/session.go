@@ -29,7 +29,7 @@ import (
 //
 // It has no goroutine. The reader of its connection, the readers of publishers, timers and the
 // requests of other nodes all use it with mu held, which guards the fields below it unless their
-// comments say otherwise. mu is taken before Conn.mu and before Group.mu.
+// comments say otherwise. mu is taken before Conn.mu and before the lock of sharing.Members.
 type Session struct {
 	b        *Broker
 	clientID string

@@ -152,8 +152,8 @@ func (s *Session) reportDrop(e *core.Entry, reason metrics.DropReason, why healt
 	})
 }
 
-// LogMeta stores the expiry and the time of disconnection of a durable session, and deletes the
-// records of any other. The caller holds s.mu.
+// LogMeta stores the Meta of a durable session, and deletes the records of any other. The caller
+// holds s.mu.
 func (s *Session) LogMeta() {
 	switch {
 	case s.b.journal == nil || !s.phase.Lives():
@@ -315,7 +315,7 @@ func (s *Session) Visit(fn func()) {
 // changes is nil. The caller holds s.mu.
 func (s *Session) SetChanges(changes any) { s.changes = changes }
 
-// Meta returns what the replicated log records about the session itself. The caller holds s.mu.
+// Meta returns what every kind of store records about the session itself. The caller holds s.mu.
 func (s *Session) Meta() *fsm.Meta {
 	return &fsm.Meta{
 		Expiry: s.expiry, DisconnectedAt: s.disconnectedUnix(), Creator: s.creator.get(),

@@ -198,6 +198,17 @@ func (c *Conn) observeUnsubscribed(packetID uint16, gone []*Subscription) {
 }
 
 // subscribe creates one subscription. isNew reports that the session had none with this filter.
+//
+// The place of a check decides for whom it holds:
+//
+//   - Broker.parseSubscription: for all, and it removes stored subscriptions when they are read.
+//   - checkSubscriptionLimits: for a new SUBSCRIBE, also on a local connection.
+//   - maySubscribe: for a new SUBSCRIBE, but not on a local connection. Later checks of the rights
+//     do not call it; see auth_check.go.
+//   - Session.subscribe: under the session's lock, also when the session is restored or moves.
+//
+// Session.prepareSubscription and Session.ask call neither checkSubscriptionLimits nor
+// maySubscribe. They have their own copies of checks, for the operator and for explanations.
 func (c *Conn) subscribe(ctx context.Context, p *packets.Subscription, ids []uint32,
 	user []packets.UserProperty,
 ) (sub *Subscription, isNew bool, err error) {

@@ -19,8 +19,8 @@ import (
 // it until it has heard of that, and ends the connections of the publishers. If the node accepted a
 // later message of such a publisher, subscribers would get it before the refused one. Or, if the
 // node failed, the sender would send the refused message to the successor, who would take it for
-// one that the session has received, because it has a later one; see isBelowWatermark in package
-// engine.
+// one that the session has received, because it has a later one; see
+// reroute.Seen.IsBelowWatermark.
 //
 // Sessions on a shard that still refuses accept nothing anyway. If only they have refused, the node
 // does not wait, so that a failed shard does not slow down the messages for the others.

@@ -12,8 +12,8 @@ import (
 
 // FencedWriter is a lane of the SharedWriter of a node whose cluster shares one store. It commits
 // the changes of each session with the session's Fence. If another node has taken over a session,
-// late writes of this node therefore have no effect. node/sharedstore_failover.go describes the
-// records, and node/sharedstore_placement.go how a session moves between nodes.
+// late writes of this node therefore have no effect. Package sessionkv describes the records, and
+// node/sharedstore_placement.go how a session moves between nodes.
 //
 // While the store fails, changes collect and publishers wait. After FailureTimeout, or when too
 // much has collected, messages for persistent sessions are refused. Everything else continues. When

@@ -16,4 +16,19 @@
 //
 // The replicated log and the answers in a takeover have the same encodings of a Subscription and a
 // Will. A change of any record needs a new format level. The samples are those of package engine.
+//
+// # A new field of a session
+//
+// These places copy a session field by field, so each needs the new one. A search for
+// DisconnectedAt finds most of them.
+//
+//	any store       fsm.Meta and engine.Session.Meta; call Session.LogMeta after a change
+//	a Storage       encodeMeta and ReadMeta; SharedMetaOp appends the epoch to the same bytes
+//	a restart       engine/store_restore.go
+//	a shared store  loader.go, which fills an fsm.Session
+//	the log         in package fsm: session.go, changes.go, records.go, snapshot.go, checksums.go
+//	a failover      engine/session_failover.go, also for engine/session_adopt.go
+//	a takeover      EncodeOffer and BeginFetch in engine/session_takeover.go, which use no fsm.Meta
+//	sleep           Session.code in engine/session_record.go
+//	a backup        sessioncopy.Copy, engine/backup.go and backup/format.go
 package sessionkv
