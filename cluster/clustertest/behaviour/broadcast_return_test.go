@@ -18,14 +18,15 @@ import (
 	"github.com/shoalmq/shoal/storage/memory"
 )
 
-// measuredStore takes ten milliseconds for each commit, and notes the size of the largest one.
+// measuredStore takes some time for each commit, and notes the size of the largest one.
 type measuredStore struct {
 	shoal.Storage
+	takes   time.Duration
 	largest atomic.Int64
 }
 
 func (s *measuredStore) Commit(ctx context.Context, ops []shoal.Op) error {
-	time.Sleep(10 * time.Millisecond)
+	time.Sleep(s.takes)
 	s.largest.Store(max(s.largest.Load(), int64(len(ops))))
 	return s.Storage.Commit(ctx, ops)
 }
@@ -34,7 +35,7 @@ func (s *measuredStore) Commit(ctx context.Context, ops []shoal.Op) error {
 func TestFleetThatReturnsToBroadcastsKeepsCommitsShort(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const missed = 500
-		store := &measuredStore{Storage: memory.New()}
+		store := &measuredStore{Storage: memory.New(), takes: 10 * time.Millisecond}
 		w := singleWith(t, withRules(shoal.WithStorage(store))())
 		w.leaveDevices()
 		w.publish(0, "all", mqtt.Numbered(missed)...)
@@ -50,6 +51,23 @@ func TestFleetThatReturnsToBroadcastsKeepsCommitsShort(t *testing.T) {
 		wg.Wait()
 		require.Greater(t, int(store.largest.Load()), missed)
 		require.Less(t, int(store.largest.Load()), 3*missed)
+	})
+}
+
+// With a commit and a pause for each device, the last ones would wait beyond the ConnectTimeout.
+func TestFleetReturnsToBroadcastsInTimeOnASlowDisk(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		store := &measuredStore{Storage: memory.New(), takes: 150 * time.Millisecond}
+		w := singleWith(t, withRules(shoal.WithStorage(store))())
+		w.leaveDevices()
+		w.publish(0, "all", mqtt.Numbered(300)...)
+		var wg sync.WaitGroup
+		for i := range broadcast.ManyRecipients {
+			wg.Go(func() {
+				require.Equal(t, mqtt.Numbered(1)[0], string(w.connect(0, fmt.Sprint("d", i)).Receive().Payload))
+			})
+		}
+		wg.Wait()
 	})
 }
 

@@ -58,9 +58,8 @@ type broadcasts struct {
 	toCheck chan []string // ClientIDs for runAuthorizationChecks
 	changed chan struct{} // wakes reviewBroadcasts
 	turn    chan struct{} // has an element during a portion
-	// unpaced has the number of entries that CatchUp has taken since its last pause. Whoever has
-	// received the number has the turn.
-	unpaced chan int
+	// Whoever has received the Pace has the turn in CatchUp.
+	pace chan *listlimit.Pace
 	// unpositioned grows when a session in Sessions.absent has no stored position. positioned is
 	// its value before the last storePositions.
 	unpositioned, positioned atomic.Uint64
@@ -76,8 +75,8 @@ func (q *broadcasts) init(budget *listlimit.Budget) {
 	q.toCheck = make(chan []string, 1)
 	q.changed = make(chan struct{}, 1)
 	q.turn = make(chan struct{}, 1)
-	q.unpaced = make(chan int, 1)
-	q.unpaced <- 0
+	q.pace = make(chan *listlimit.Pace, 1)
+	q.pace <- new(listlimit.Pace)
 }
 
 // openBroadcast is a broadcast whose publisher has no answer yet.

@@ -8,6 +8,7 @@ import (
 
 	"github.com/shoalmq/shoal/internal/broker/health"
 	"github.com/shoalmq/shoal/internal/broker/phase"
+	"github.com/shoalmq/shoal/internal/broker/quota"
 )
 
 // By default, a stored queue is limited by its store. It may grow until it has a third of the room
@@ -35,8 +36,15 @@ func (b *Broker) QueueRoom() int {
 	case free <= 0: // a full store refuses messages, so no queue has to drop one
 		return math.MaxInt / 4
 	default:
-		return int(min(max(leastRoom, free/freeRoomShare), math.MaxInt/4))
+		room := b.backlog.room.Follow(free, b.allQueuedBytes)
+		return int(min(max(leastRoom, room/freeRoomShare), math.MaxInt/4))
 	}
+}
+
+// allQueuedBytes returns about the size of the queues that are in the store of this node.
+func (b *Broker) allQueuedBytes() int64 {
+	backlog, _ := b.BacklogBytes()
+	return max(backlog, b.totals.UsedByAll(quota.QueuedBytes))
 }
 
 // freeRoom returns by how many bytes the backlog may still grow. It takes no lock.

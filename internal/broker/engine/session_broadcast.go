@@ -13,6 +13,7 @@ import (
 	"github.com/shoalmq/shoal/internal/base/errs"
 	"github.com/shoalmq/shoal/internal/base/metrics"
 	"github.com/shoalmq/shoal/internal/base/syncx"
+	"github.com/shoalmq/shoal/internal/broker/listlimit"
 	"github.com/shoalmq/shoal/internal/broker/rights"
 	"github.com/shoalmq/shoal/internal/state/broadcast"
 	"github.com/shoalmq/shoal/internal/state/dedup"
@@ -57,22 +58,23 @@ func (s *Session) CatchUp(ctx context.Context) error {
 	if !hasMany() {
 		return nil
 	}
-	var unpaced int
+	var pace *listlimit.Pace
 	select {
-	case unpaced = <-q.unpaced:
-		defer func() { q.unpaced <- unpaced }()
+	case pace = <-q.pace:
+		defer func() { q.pace <- pace }()
 	case <-ctx.Done():
 		return errManyReturn
 	}
 	for hasMany() {
-		began := time.Now()
-		s.VisitLive(func(live *Session) { unpaced += live.takePage(math.MaxUint64) })
-		if unpaced < s.b.pageNumbers(0)/2 {
+		began, taken := time.Now(), 0
+		s.VisitLive(func(live *Session) { taken = live.takePage(math.MaxUint64) })
+		if !pace.Take(taken, s.b.pageNumbers(0)/2) {
 			continue
 		}
-		unpaced = 0
-		if w := s.b.localWriter; w == nil || !w.Fails() {
-			_ = s.flushJournal(ctx, ack.DurabilityQuorum) // this wait only sets the pace
+		// This wait only sets the pace.
+		w := s.b.localWriter
+		if (w == nil || !w.Fails()) && s.flushJournal(ctx, ack.DurabilityQuorum) == nil {
+			pace.Committed(time.Since(began))
 		}
 		// While the nodes are busy with earlier sessions, the commit and the pause take longer.
 		if !syncx.Sleep(ctx, time.Since(began)) {

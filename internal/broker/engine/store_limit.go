@@ -10,6 +10,7 @@ import (
 	"github.com/shoalmq/shoal/internal/base/codec"
 	"github.com/shoalmq/shoal/internal/base/errs"
 	"github.com/shoalmq/shoal/internal/base/metrics"
+	"github.com/shoalmq/shoal/internal/broker/quota"
 	"github.com/shoalmq/shoal/packets"
 	"github.com/shoalmq/shoal/topics"
 )
@@ -30,6 +31,7 @@ type backlogLimit struct {
 	filters atomic.Pointer[backlogFilters]
 
 	freeOnDisks atomic.Pointer[int64] // see SetDiskRoom
+	room        quota.Room
 	long        longQueues
 }
 
