@@ -283,10 +283,12 @@ func (q *adoptions) endInheritance() {
 	}
 }
 
-// announce proposes fsm.AnnouncedCommand, and reports whether this node is no heir any more.
+// announce proposes fsm.AnnouncedCommand, and reports whether this node is no heir any more. A node
+// that has stopped receiving stays an heir, since it may have given up the sessions.
 func (q *adoptions) announce(index uint64) bool {
 	n := q.n
-	if n.Routes().AnnounceMissing(n.Context(), n.AbsentFilters()) != nil {
+	if n.Routes().AnnounceMissing(n.Context(), n.AbsentFilters()) != nil ||
+		n.HasStoppedReceiving() {
 		return false
 	}
 	_, err := n.Replicator().Propose(n.Context(), fsm.AnnouncedCommand(index))

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -13,6 +14,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/shoalmq/shoal/internal/base/ack"
+	"github.com/shoalmq/shoal/internal/base/errs"
 	"github.com/shoalmq/shoal/internal/base/release"
 	"github.com/shoalmq/shoal/internal/broker/engine"
 	"github.com/shoalmq/shoal/internal/broker/membership"
@@ -153,6 +155,46 @@ func TestFailoverMakesNoAbsentSessionLive(t *testing.T) {
 			return true
 		})
 	})
+}
+
+// countedProposals is a cluster that applies no proposal.
+type countedProposals struct {
+	absentLevelCluster
+	count *atomic.Int32
+}
+
+func (c countedProposals) Propose(context.Context, []byte) (any, error) {
+	c.count.Add(1)
+	return nil, errs.ErrNotReplicated
+}
+
+// Guarantee 5: a node that stops may still become a successor. It gives up the sessions that it
+// gets, and owns them until it has left. So their routes must stay until then.
+func TestNodeThatStopsKeepsTheRoutesOfItsSessions(t *testing.T) {
+	for name, announce := range map[string]func(n *testNode){
+		"inherited": func(n *testNode) { n.Spawn(n.adoptions.endInheritance) },
+		"its own": func(n *testNode) {
+			n.Spawn(n.Routes().Run)
+			n.Routes().AnnounceAgain([]string{"t"})
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				n := succeedFleet(t)
+				c := countedProposals{n.Replicator().(absentLevelCluster), new(atomic.Int32)}
+				n.useCluster(c)
+				n.StopReceiving()
+				n.Spawn(n.failovers.run)
+				synctest.Wait()
+				for _, id := range n.State().ClientIDs(true) {
+					n.b.Sessions().Wake(id).Abandon()
+				}
+				announce(n)
+				time.Sleep(time.Second)
+				require.Zero(t, c.count.Load())
+			})
+		})
+	}
 }
 
 func TestClientThatReturnsHasItsSessionAdoptedOnce(t *testing.T) {

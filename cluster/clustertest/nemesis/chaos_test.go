@@ -203,6 +203,7 @@ var mendedSeeds = map[string][]uint64{
 	"TestChaosOfStoreHistories": {
 		16,               // a node outside the majority gets a late confirmation
 		1798927890303918, // a stranger refuses the release of a packet identifier
+		1799173192297387, // a node that stops becomes a successor
 	},
 	"TestChaosOfTwo":  {1798816085319898}, // a limit drops a message while its session moves
 	"TestChaosOnDisk": {1798846608392891}, // gap copy-without-dup

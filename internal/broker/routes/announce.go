@@ -271,6 +271,12 @@ func (a *Announcer) announceOnce() (more bool, err error) {
 		cmd = a.appendRoute(cmd, a.queue[n])
 		n++
 	}
+	if a.member.HasStoppedReceiving() {
+		// The node gives up sessions from now on, but owns them until it has left. Their messages
+		// reach its successors only through its routes.
+		a.mu.Unlock()
+		return true, errs.ErrClosed
+	}
 	filters := a.queue[:n:n]
 	a.queue = a.queue[n:]
 	upTo := a.seq - uint64(len(a.queue))
