@@ -172,7 +172,7 @@ func (c countedProposals) Propose(context.Context, []byte) (any, error) {
 // gets, and owns them until it has left. So their routes must stay until then.
 func TestNodeThatStopsKeepsTheRoutesOfItsSessions(t *testing.T) {
 	for name, announce := range map[string]func(n *testNode){
-		"inherited": func(n *testNode) { n.Spawn(n.adoptions.endInheritance) },
+		"inherited": func(n *testNode) { n.adoptions.announce(9) },
 		"its own": func(n *testNode) {
 			n.Spawn(n.Routes().Run)
 			n.Routes().AnnounceAgain([]string{"t"})
@@ -184,11 +184,6 @@ func TestNodeThatStopsKeepsTheRoutesOfItsSessions(t *testing.T) {
 				c := countedProposals{n.Replicator().(absentLevelCluster), new(atomic.Int32)}
 				n.useCluster(c)
 				n.StopReceiving()
-				n.Spawn(n.failovers.run)
-				synctest.Wait()
-				for _, id := range n.State().ClientIDs(true) {
-					n.b.Sessions().Wake(id).Abandon()
-				}
 				announce(n)
 				time.Sleep(time.Second)
 				require.Zero(t, c.count.Load())

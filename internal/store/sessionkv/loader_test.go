@@ -20,7 +20,7 @@ func TestSessionWithADamagedMetaNeverExpires(t *testing.T) {
 	l = NewLoader()
 	require.Error(t, l.Read(op.Key, op.Value[:3]))
 	require.True(t, l.Found)
-	require.EqualValues(t, uint32(math.MaxUint32), l.Session.Expiry)
+	require.Equal(t, uint32(math.MaxUint32), l.Session.Expiry)
 }
 
 func TestBacklogRecordMarksTheEntriesInDoubt(t *testing.T) {
