@@ -54,13 +54,14 @@ func TestFleetThatReturnsToBroadcastsKeepsCommitsShort(t *testing.T) {
 	})
 }
 
-// With a commit and a pause for each device, the last ones would wait beyond the ConnectTimeout.
+// With a commit and a pause for every second device, the last ones would wait beyond the
+// ConnectTimeout.
 func TestFleetReturnsToBroadcastsInTimeOnASlowDisk(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		store := &measuredStore{Storage: memory.New(), takes: 150 * time.Millisecond}
 		w := singleWith(t, withRules(shoal.WithStorage(store))())
 		w.leaveDevices()
-		w.publish(0, "all", mqtt.Numbered(300)...)
+		w.publish(0, "all", mqtt.Numbered(130)...)
 		var wg sync.WaitGroup
 		for i := range broadcast.ManyRecipients {
 			wg.Go(func() {

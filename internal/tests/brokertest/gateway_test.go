@@ -41,9 +41,9 @@ func TestGatewayIsAuthorizedOnceForEachTopic(t *testing.T) {
 		}
 		require.Equal(t, 500, publish(500))
 		require.Zero(t, publish(500))
-		publish(6000)
-		require.Greater(t, publish(6000), 3000, "the cache has a limit")
-		require.Less(t, publish(6000), 4500, "a full cache keeps its decisions for the next round")
+		publish(48_000)
+		require.Greater(t, publish(48_000), 24_000, "the cache has a limit")
+		require.Less(t, publish(48_000), 36_000, "a full cache keeps its decisions for the next round")
 	})
 }
 
