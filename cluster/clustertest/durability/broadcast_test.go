@@ -152,17 +152,15 @@ func TestBodyOfABroadcastIsOnTheDiskOnce(t *testing.T) {
 			device.Disconnect()
 		}
 		time.Sleep(3 * time.Second)
-		publish := func(topic string, size int) {
+		for range messages {
 			payload := make([]byte, size)
 			_, _ = rand.Read(payload) // cannot fail
 			require.NoError(t, c.Node(0).Broker().Publish(t.Context(),
-				shoal.Message{TopicName: topic, QoS: 1, Payload: payload}))
-		}
-		for range messages {
-			publish("all", size)
+				shoal.Message{TopicName: "all", QoS: 1, Payload: payload}))
 		}
 		for i := range woken {
-			publish(fmt.Sprint("own/", i), 10)
+			m := shoal.Message{TopicName: fmt.Sprint("own/", i), QoS: 1}
+			require.NoError(t, c.Node(0).Broker().Send(t.Context(), fmt.Sprint("device", i), m))
 			time.Sleep(10 * time.Second)
 		}
 		require.Greater(t, c.Node(1).Broker().Metrics().BacklogBytes, int64((woken-2)*messages*size))
