@@ -6,7 +6,6 @@ import (
 	"encoding/base64"
 	"encoding/json"
 	"fmt"
-	"maps"
 	"slices"
 	"strings"
 	"time"
@@ -94,14 +93,16 @@ func (m *Manager) List(ctx context.Context, prefix string, p shoal.Paging,
 	}
 	limit := min(cmp.Or(p.Limit, 100), pageLen)
 	q := query{Prefix: prefix, After: string(after), Limit: limit + 1}
-	names, err := m.storedNames(ctx, &q)
-	if err != nil {
+	first := firstNames{m: m, q: &q}
+	if err := first.addStored(ctx); err != nil {
 		return page, err
 	}
 	shares, unanswered := m.ask(ctx, &q)
 	page.Unanswered = unanswered
-	names = slices.AppendSeq(names, maps.Keys(shares))
-	names = m.firstOf(names, &q)
+	for name := range shares {
+		first.add(name)
+	}
+	names := first.list
 	if len(names) > limit {
 		names = names[:limit]
 		page.Next = base64.RawURLEncoding.EncodeToString([]byte(names[limit-1]))
@@ -142,38 +143,6 @@ func (m *Manager) Get(ctx context.Context, tenant string) (Tenant, error) {
 	return t, nil
 }
 
-// storedNames returns at least the first names that q selects among those in the tables.
-func (m *Manager) storedNames(ctx context.Context, q *query) (names []string, err error) {
-	o := shoal.TableListOptions{Prefix: q.Prefix, After: q.After}
-	err = eachRecord(ctx, m.meter.table, o, func(r shoal.Record) bool {
-		name, _ := splitTrafficKey(r.Key)
-		isNext := len(names) == 0 || names[len(names)-1] != name
-		if isNext && m.isListed(name, q) {
-			names = append(names, name)
-		}
-		return len(names) < q.Limit
-	})
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	return slices.AppendSeq(names, maps.Keys(m.records)), err
-}
-
-func (m *Manager) isListed(name string, q *query) bool {
-	if !q.selects(name) || shoal.CheckTenant(name) != nil {
-		return false
-	}
-	r, _ := m.recordOf(name)
-	return r.State != Deleted
-}
-
-// firstOf returns the first names that q selects, sorted.
-func (m *Manager) firstOf(names []string, q *query) []string {
-	names = slices.DeleteFunc(names, func(name string) bool { return !m.isListed(name, q) })
-	slices.Sort(names)
-	names = slices.Compact(names)
-	return names[:min(len(names), q.Limit)]
-}
-
 // ask returns the answers of all nodes, by tenant and by node.
 func (m *Manager) ask(ctx context.Context, q *query,
 ) (shares map[string]map[string]share, unanswered []shoal.Unanswered) {
@@ -205,7 +174,12 @@ func (m *Manager) answer(ctx context.Context, request []byte) ([]byte, error) {
 	withHistory := m.namesWithHistory()
 	names := []string{q.Name}
 	if q.Name == "" {
-		names = m.firstOf(append(m.presentNames(), withHistory...), &q)
+		first := firstNames{m: m, q: &q}
+		first.addPresent()
+		for name := range withHistory {
+			first.add(name)
+		}
+		names = first.list
 	}
 	list := make([]share, len(names))
 	for i, name := range names {
@@ -217,28 +191,20 @@ func (m *Manager) answer(ctx context.Context, request []byte) ([]byte, error) {
 			Name: name, Usage: limiterOf(m).Usage(name), Traffic: traffic,
 			Problem:    m.obstacleOf(name),
 			Effects:    limiterOf(m).Effects(name),
-			HasHistory: slices.Contains(withHistory, name),
+			HasHistory: withHistory[name],
 		}
 	}
 	return json.Marshal(list)
 }
 
-func (m *Manager) namesWithHistory() (names []string) {
+func (m *Manager) namesWithHistory() map[string]bool {
+	names := make(map[string]bool)
 	for _, id := range limiterOf(m).Engine().StreamSessions() {
 		if _, tenant, _ := streamname.SplitSession(id); tenant != "" {
-			names = append(names, tenant)
+			names[tenant] = true
 		}
 	}
 	return names
-}
-
-// presentNames returns the tenants that have something on this node, or traffic that is not stored.
-func (m *Manager) presentNames() []string {
-	names := slices.DeleteFunc(limiterOf(m).Names(), func(name string) bool {
-		m.meter.collect(name)
-		return limiterOf(m).Usage(name) == tenancy.Usage{}
-	})
-	return append(names, m.meter.names()...)
 }
 
 // describe adds up the answers of the nodes, and the stored traffic of the others.

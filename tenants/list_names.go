@@ -1,0 +1,70 @@
+package tenants
+
+import (
+	"context"
+	"slices"
+
+	"github.com/shoalmq/shoal"
+	"github.com/shoalmq/shoal/internal/broker/tenancy"
+)
+
+// firstNames keeps the first names that a query selects. A name that comes after those costs one
+// comparison, so a page of tenants does not sort all of them.
+type firstNames struct {
+	m    *Manager
+	q    *query
+	list []string // sorted, and at most q.Limit
+}
+
+// isPast reports whether the list is full, and a name does not come before its last one.
+func (f *firstNames) isPast(name string) bool {
+	return len(f.list) >= f.q.Limit && (len(f.list) == 0 || name >= f.list[len(f.list)-1])
+}
+
+func (f *firstNames) wants(name string) bool { return !f.isPast(name) && f.q.selects(name) }
+
+// add adds a name, unless its tenant is deleted.
+func (f *firstNames) add(name string) {
+	if !f.wants(name) || shoal.CheckTenant(name) != nil {
+		return
+	}
+	i, found := slices.BinarySearch(f.list, name)
+	if r, _ := f.m.recordOf(name); found || r.State == Deleted {
+		return
+	}
+	f.list = slices.Insert(f.list[:min(len(f.list), f.q.Limit-1)], i, name)
+}
+
+// addStored adds the tenants that have a record or stored traffic.
+func (f *firstNames) addStored(ctx context.Context) error {
+	o := shoal.TableListOptions{Prefix: f.q.Prefix, After: f.q.After}
+	err := eachRecord(ctx, f.m.table, o, func(r shoal.Record) bool {
+		f.add(r.Key)
+		return !f.isPast(r.Key)
+	})
+	if err != nil {
+		return err
+	}
+	return eachRecord(ctx, f.m.meter.table, o, func(r shoal.Record) bool {
+		name, _ := splitTrafficKey(r.Key)
+		f.add(name)
+		return !f.isPast(name)
+	})
+}
+
+// addPresent adds the tenants that have something on this node, or traffic that is not stored.
+func (f *firstNames) addPresent() {
+	limiter := limiterOf(f.m)
+	for _, name := range limiter.Names() {
+		if !f.wants(name) {
+			continue
+		}
+		f.m.meter.collect(name)
+		if limiter.Usage(name) != (tenancy.Usage{}) {
+			f.add(name)
+		}
+	}
+	for _, name := range f.m.meter.names() {
+		f.add(name)
+	}
+}
