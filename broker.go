@@ -291,7 +291,7 @@ type extension interface {
 	// Bind is called by New. hold holds the clients back until something has subscribed. delivered
 	// converts a message.
 	Bind(b *Broker, e *engine.Broker, set *consumers.Set, hold func(name string) *inproc.Hold,
-		delivered func(*engine.Message, *inproc.Delivery) Message) error
+		delivered func(engine.Message, *inproc.Delivery) Message) error
 	wiring.Extension
 }
 

@@ -224,20 +224,21 @@ func adaptConsumer(c *consumer) consumers.Config {
 		Name: c.name, Filters: c.filters, Options: c.options,
 		Handle: func(ctx context.Context, items []*inproc.Item) error {
 			if c.handleOne != nil {
-				return c.handleOne(ctx, deliveredMessage(&items[0].Message, &items[0].Delivery))
+				return c.handleOne(ctx, deliveredMessage(items[0].Message, &items[0].Delivery))
 			}
 			batch := make([]Message, len(items))
 			for i, it := range items {
-				batch[i] = deliveredMessage(&it.Message, &it.Delivery)
+				batch[i] = deliveredMessage(it.Message, &it.Delivery)
 			}
 			return c.handleBatch(ctx, batch)
 		},
 	}
 }
 
-// deliveredMessage returns a message that the program acknowledges through d.
-func deliveredMessage(m *engine.Message, d *inproc.Delivery) Message {
-	public := publicMessage(m)
+// deliveredMessage returns a message that the program acknowledges through d. It takes m by value,
+// because a pointer would move each message that package streams passes to the heap.
+func deliveredMessage(m engine.Message, d *inproc.Delivery) Message {
+	public := publicMessage(&m)
 	public.delivery = d
 	return public
 }

@@ -114,7 +114,7 @@ func (p *parts) serviceOf(h *handler) shoal.Service {
 func (p *parts) messageOf(it *inproc.Item) Message {
 	m := it.Message // a copy, because the message may come again
 	position := takePosition(&m)
-	return Message{p.delivered(&m, &it.Delivery), position}
+	return Message{p.delivered(m, &it.Delivery), position}
 }
 
 // withPosition returns a message for a handler. Its position is its last User Property, and so

@@ -36,7 +36,7 @@ type parts struct {
 	level8    *positions.Table
 	consumers *consumers.Set
 	hold      *inproc.Hold
-	delivered func(*engine.Message, *inproc.Delivery) shoal.Message
+	delivered func(engine.Message, *inproc.Delivery) shoal.Message
 }
 
 // counters count the readers of one stream on this node.
@@ -59,7 +59,7 @@ func newParts(declared map[string]Stream, maxReaders int) *parts {
 
 // Bind is called by shoal.New.
 func (p *parts) Bind(b *shoal.Broker, e *engine.Broker, set *consumers.Set,
-	hold func(string) *inproc.Hold, delivered func(*engine.Message, *inproc.Delivery) shoal.Message,
+	hold func(string) *inproc.Hold, delivered func(engine.Message, *inproc.Delivery) shoal.Message,
 ) error {
 	if p.b != nil {
 		return errors.New("streams: another broker has these Streams; call streams.New for each")

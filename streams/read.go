@@ -123,7 +123,7 @@ func (r *reader) yieldAll(list []stream.Message, yield func(Message, error) bool
 			plain := engine.MessageOf(m.Message, e.Nano())
 			plain.Retain = false
 			finished := inproc.Finished(inproc.Stamp{ID: m.ID, Arrived: m.ArrivedAt()})
-			goesOn = yield(Message{r.p.delivered(&plain, finished), m.Position}, nil)
+			goesOn = yield(Message{r.p.delivered(plain, finished), m.Position}, nil)
 			isTold = false
 		case !isTold:
 			r.missedAt = m.Position
