@@ -63,8 +63,10 @@ type SubscribeOptions struct {
 
 // Subscription receives messages for the program. [Broker.Subscribe] makes one.
 type Subscription struct {
-	inner  any                            // see partsOf
-	listed interface{ Remove(inner any) } // the list in the status; nil unless it is there
+	inner any // see partsOf
+	name  string
+	// listed is the list in the status. It is nil unless the subscription is there.
+	listed interface{ Remove(inner any, name string) }
 }
 
 // namedOf returns nil for a subscription without a Name.
@@ -130,7 +132,7 @@ func (b *Broker) subscribe(ctx context.Context, filters []string, opts Subscribe
 		if err != nil {
 			return nil, publicError(err)
 		}
-		return &Subscription{inner: sub}, nil
+		return &Subscription{inner: sub, name: opts.Name}, nil
 	}
 	if opts.AcknowledgeByHand || opts.Expiry != 0 {
 		return nil, errors.New("shoal: Subscribe: AcknowledgeByHand and Expiry need a Name: only a session keeps messages")
@@ -247,7 +249,7 @@ func (l *Subscription) Close() error {
 
 func (l *Subscription) unlist() {
 	if l.listed != nil {
-		l.listed.Remove(l.inner)
+		l.listed.Remove(l.inner, l.name)
 	}
 }
 

@@ -49,35 +49,41 @@ func behind(who string, messages int, age time.Duration) string {
 
 // Subscriptions has the results of shoal.Broker.Subscribe that are not closed, for the status.
 type Subscriptions struct {
-	mu  sync.Mutex
-	all map[any]openSubscription
+	mu      sync.Mutex
+	named   map[string]namedSubscription
+	unnamed map[*engine.LocalSubscription][]string // with their filters
 }
 
-type openSubscription struct {
-	name    string // "" without a Name
+type namedSubscription struct {
+	sub     any
 	filters []string
 }
 
-// Add adds an *inproc.Subscription, or an *engine.LocalSubscription without a name.
+// Add adds an *inproc.Subscription, or an *engine.LocalSubscription without a name. It replaces a
+// subscription with the same name, because one that has ended by itself may never be closed.
 func (o *Subscriptions) Add(sub any, name string, filters []string) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	if o.all == nil {
-		o.all = make(map[any]openSubscription)
+	if o.named == nil {
+		o.named = make(map[string]namedSubscription)
+		o.unnamed = make(map[*engine.LocalSubscription][]string)
 	}
-	if name != "" { // one that has ended by itself may never be closed
-		maps.DeleteFunc(o.all, func(_ any, old openSubscription) bool {
-			return old.name == name
-		})
+	if unnamed, ok := sub.(*engine.LocalSubscription); ok {
+		o.unnamed[unnamed] = slices.Clone(filters)
+	} else {
+		o.named[name] = namedSubscription{sub, slices.Clone(filters)}
 	}
-	o.all[sub] = openSubscription{name, slices.Clone(filters)}
 }
 
 // Remove undoes Add.
-func (o *Subscriptions) Remove(sub any) {
+func (o *Subscriptions) Remove(sub any, name string) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	delete(o.all, sub)
+	if unnamed, ok := sub.(*engine.LocalSubscription); ok {
+		delete(o.unnamed, unnamed)
+	} else if o.named[name].sub == sub {
+		delete(o.named, name)
+	}
 }
 
 // maxOpenDescribed limits the subscriptions that the status names for one reason.
@@ -90,16 +96,18 @@ func (o *Subscriptions) describe(w *inspect.Wiring, where string) {
 	defer o.mu.Unlock()
 	var slow []string
 	missing := make(map[string][]string)
-	for sub, open := range o.all {
-		who := "the subscription " + open.name
-		if unnamed, ok := sub.(*engine.LocalSubscription); ok {
-			who = fmt.Sprintf("the subscription to %.200q", strings.Join(open.filters, ", "))
-			if messages, age := unnamed.Backlog(); messages > 0 && age >= metrics.StallTime {
-				slow = append(slow, behind(who+where, messages, age))
-			}
-		}
+	for name, open := range o.named {
 		if inventory.MissesTenants(open.filters) != "" {
-			missing[who] = open.filters
+			missing["the subscription "+name] = open.filters
+		}
+	}
+	for sub, filters := range o.unnamed {
+		who := fmt.Sprintf("the subscription to %.200q", strings.Join(filters, ", "))
+		if messages, age := sub.Backlog(); messages > 0 && age >= metrics.StallTime {
+			slow = append(slow, behind(who+where, messages, age))
+		}
+		if inventory.MissesTenants(filters) != "" {
+			missing[who] = filters
 		}
 	}
 	slices.Sort(slow)
