@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
-	"maps"
 	"net/netip"
 	"slices"
 	"strings"
@@ -85,9 +84,8 @@ func (ban *Ban) Refusal() *errs.Error {
 
 // banKey identifies the clients of a ban.
 type banKey struct {
-	kind byte // banForClient, banForUser or banForRange
-	name string
-	addr netip.Prefix
+	kind byte   // banForClient, banForUser or banForRange
+	name string // for a range, its text
 }
 
 func (ban *Ban) key() banKey {
@@ -97,7 +95,7 @@ func (ban *Ban) key() banKey {
 	case ban.Principal != "":
 		return banKey{kind: banForUser, name: ban.Principal}
 	}
-	return banKey{kind: banForRange, addr: ban.Address}
+	return banKey{kind: banForRange, name: ban.Address.String()}
 }
 
 // The kinds of bans. They are part of stored keys.
@@ -110,7 +108,7 @@ const (
 // BanList has all bans.
 type BanList struct {
 	mu   sync.RWMutex
-	all  map[banKey]Ban
+	all  map[banKey]*Ban
 	bits map[int]int // number of bans by prefix length; IPv4 lengths are negative, see lengthOf
 	// sorted is the result of Sorted, or nil after a change. Each page of a list asks for it.
 	sorted atomic.Pointer[[]Ban]
@@ -130,7 +128,7 @@ func (l *BanList) Change(ban Ban, lift bool, now time.Time) (found bool, swept [
 	if !found && len(l.all) >= maxBans {
 		for k, b := range l.all {
 			if !b.IsActive(now) {
-				swept = append(swept, b)
+				swept = append(swept, *b)
 				l.remove(k)
 			}
 		}
@@ -149,7 +147,8 @@ func (l *BanList) Change(ban Ban, lift bool, now time.Time) (found bool, swept [
 
 // remove forgets a ban. The caller holds l.mu.
 func (l *BanList) remove(key banKey) {
-	if _, found := l.all[key]; !found {
+	ban := l.all[key]
+	if ban == nil {
 		return
 	}
 	delete(l.all, key)
@@ -157,7 +156,7 @@ func (l *BanList) remove(key banKey) {
 	if key.kind != banForRange {
 		return
 	}
-	n := lengthOf(key.addr)
+	n := lengthOf(ban.Address)
 	l.bits[n]--
 	if l.bits[n] == 0 {
 		delete(l.bits, n)
@@ -183,13 +182,13 @@ func (l *BanList) Put(ban Ban) {
 // add adds a ban. The caller holds l.mu.
 func (l *BanList) add(key banKey, ban Ban) {
 	if l.all == nil {
-		l.all = make(map[banKey]Ban)
+		l.all = make(map[banKey]*Ban)
 		l.bits = make(map[int]int)
 	}
-	l.all[key] = ban
+	l.all[key] = &ban
 	l.sorted.Store(nil)
 	if key.kind == banForRange {
-		l.bits[lengthOf(key.addr)]++
+		l.bits[lengthOf(ban.Address)]++
 	}
 }
 
@@ -198,7 +197,11 @@ func (l *BanList) add(key banKey, ban Ban) {
 func (l *BanList) Snapshot() []Ban {
 	l.mu.RLock()
 	defer l.mu.RUnlock()
-	return slices.Collect(maps.Values(l.all))
+	list := make([]Ban, 0, len(l.all))
+	for _, ban := range l.all {
+		list = append(list, *ban)
+	}
+	return list
 }
 
 // Clear removes all bans.
@@ -210,7 +213,7 @@ func (l *BanList) Clear() {
 }
 
 // Find returns a ban that applies to one of the arguments, or nil. Empty names and an invalid
-// address match no ban.
+// address match no ban. The caller must not change the result.
 func (l *BanList) Find(clientID, principal string, addr netip.Addr, now time.Time) *Ban {
 	l.mu.RLock()
 	defer l.mu.RUnlock()
@@ -219,7 +222,7 @@ func (l *BanList) Find(clientID, principal string, addr netip.Addr, now time.Tim
 	}
 	look := func(key banKey) *Ban {
 		if b, ok := l.all[key]; ok && b.IsActive(now) {
-			return &b
+			return b
 		}
 		return nil
 	}
@@ -237,7 +240,7 @@ func (l *BanList) Find(clientID, principal string, addr netip.Addr, now time.Tim
 		if err != nil {
 			continue
 		}
-		if b := look(banKey{kind: banForRange, addr: p}); b != nil {
+		if b := look(banKey{kind: banForRange, name: p.String()}); b != nil {
 			return b
 		}
 	}

@@ -15,12 +15,7 @@ import (
 // AppendBan appends a ban, as it is encoded in the store and in the replicated log.
 func AppendBan(b []byte, ban *Ban) []byte {
 	key := ban.key()
-	b = append(b, key.kind)
-	if key.kind == banForRange {
-		b = codec.AppendString(b, key.addr.String())
-	} else {
-		b = codec.AppendString(b, key.name)
-	}
+	b = codec.AppendString(append(b, key.kind), key.name)
 	until := uint64(0)
 	if !ban.Until.IsZero() {
 		until = uint64(ban.Until.UnixNano())
@@ -57,9 +52,6 @@ func ReadBan(r *codec.Reader) (ban Ban) {
 func (ban *Ban) Op(lift bool) kv.Op {
 	key := ban.key()
 	op := kv.Op{Space: kv.SpaceBans, Key: append([]byte{key.kind}, key.name...)}
-	if key.kind == banForRange {
-		op.Key = append([]byte{key.kind}, key.addr.String()...)
-	}
 	if !lift {
 		op.Value = AppendBan(record.New(), ban)
 	}
@@ -70,20 +62,13 @@ func (ban *Ban) Op(lift bool) kv.Op {
 // ban.
 func (l *BanList) Stored(storeKey string) []byte {
 	key := banKey{kind: storeKey[0], name: storeKey[1:]}
-	if key.kind == banForRange {
-		p, err := netip.ParsePrefix(key.name)
-		if err != nil {
-			return nil
-		}
-		key = banKey{kind: banForRange, addr: p}
-	}
 	l.mu.RLock()
 	ban, found := l.all[key]
 	l.mu.RUnlock()
 	if !found {
 		return nil
 	}
-	return AppendBan(record.New(), &ban)
+	return AppendBan(record.New(), ban)
 }
 
 // BanCommand returns the command that adds a ban, or removes it if lift is set.

@@ -109,7 +109,7 @@ func (s *Service) Apply(ban admission.Ban, lift bool, now time.Time) (found bool
 	change := func() (ops []kv.Op) {
 		var swept []admission.Ban
 		found, swept, err = s.cfg.List.Change(ban, lift, now)
-		if err != nil {
+		if err != nil || s.member == nil && s.cfg.Writer == nil {
 			return nil
 		}
 		for _, old := range swept {
@@ -119,11 +119,8 @@ func (s *Service) Apply(ban admission.Ban, lift bool, now time.Time) (found bool
 	}
 	if s.member != nil {
 		s.mirror.Apply(change)
-	} else {
-		ops := change()
-		if err == nil && s.cfg.Writer != nil {
-			s.cfg.Writer.Write(ops...)
-		}
+	} else if ops := change(); ops != nil {
+		s.cfg.Writer.Write(ops...)
 	}
 	if err != nil {
 		return false, err
