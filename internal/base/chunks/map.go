@@ -237,13 +237,15 @@ func (m *Map) seek(key string, skipsKey bool) string {
 func (m *Map) chunk(at position) string { return m.blocks[at.block].chunks[at.chunk] }
 
 // find returns the last entry whose key is not greater than key, or else the first entry.
-// It tries its last result first, since a key is often read and then written, or keys come in
-// order.
+// It first tries the chunk of its last result and the next chunk, since a key is often read and
+// then written, or keys come in order.
 func (m *Map) find(key string) position {
 	recent := unpack(m.recent.Load())
 	at := recent
 	if !m.covers(at, key) {
-		at = m.search(key)
+		if at = (position{block: at.block, chunk: at.chunk + 1}); !m.covers(at, key) {
+			at = m.search(key)
+		}
 	}
 	at.offset = findEntry(m.chunk(at), key, at.offset)
 	if at != recent {

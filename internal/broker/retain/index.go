@@ -1,7 +1,6 @@
 package retain
 
 import (
-	"cmp"
 	"encoding/binary"
 	"hash/maphash"
 	"slices"
@@ -61,7 +60,7 @@ var seed = maphash.MakeSeed()
 
 // hash returns the hash of those levels of a key that are literals in the shape. A filter has the
 // same hash as the keys that it matches. ok is false if no filter of the shape matches the key.
-func (s shape) hash(key string) (sum uint64, ok bool) {
+func (s shape) hash(key string) (sum uint32, ok bool) {
 	more := true
 	for i := range s.levels {
 		if !more {
@@ -70,16 +69,16 @@ func (s shape) hash(key string) (sum uint64, ok bool) {
 		var level string
 		level, key, more = strings.Cut(key, separator)
 		if s.literals&(1<<i) != 0 {
-			sum = sum*31 + maphash.String(seed, level)
+			sum = sum*31 + uint32(maphash.String(seed, level))
 		}
 	}
 	return sum, s.isOpen || !more
 }
 
-const hashSize = 8
+const hashSize = 4
 
-func appendEntry(b []byte, hash uint64, key string) []byte {
-	return append(binary.BigEndian.AppendUint64(b, hash), key...)
+func appendEntry(b []byte, hash uint32, key string) []byte {
+	return append(binary.BigEndian.AppendUint32(b, hash), key...)
 }
 
 // index has an entry for each key that a filter of its shape can match: the hash, and then the key.
@@ -226,25 +225,18 @@ func (s *Store) buildIndex(sh shape) {
 
 // fill adds the entries in their order, which is the fastest, and leaves full chunks.
 func (x *index) fill(records *chunks.Map) {
-	type pair struct {
-		hash uint64
-		key  string
-	}
-	pairs := make([]pair, 0, records.Len())
+	keys := make([]string, 0, records.Len())
+	order := make([]uint64, 0, records.Len()) // a hash, and the place of its key in keys
 	for key := range records.From("") {
 		if hash, ok := x.hash(key); ok {
-			pairs = append(pairs, pair{hash, key})
+			order = append(order, uint64(hash)<<32|uint64(len(keys)))
+			keys = append(keys, key)
 		}
 	}
-	slices.SortFunc(pairs, func(a, b pair) int {
-		if a.hash != b.hash {
-			return cmp.Compare(a.hash, b.hash)
-		}
-		return strings.Compare(a.key, b.key)
-	})
+	slices.Sort(order)
 	var entry []byte
-	for _, p := range pairs {
-		entry = appendEntry(entry[:0], p.hash, p.key)
+	for _, n := range order {
+		entry = appendEntry(entry[:0], uint32(n>>32), keys[uint32(n)])
 		x.entries.Put(aliasString(entry), "")
 	}
 }
