@@ -131,6 +131,14 @@ type queues struct {
 	accepted [10][]int
 }
 
+// deployRefusing starts a setup that answers with Quota exceeded where it would disconnect the
+// publisher, so that queues can tell which messages were refused.
+func deployRefusing(t *testing.T, s setup, dir string) *deployment {
+	t.Helper()
+	t.Setenv("SHOAL_CUSTOMS_REFUSAL_CODES", "true")
+	return deploy(t, s, dir)
+}
+
 func (d *deployment) newQueues(qos packets.QoS, via *node) *queues {
 	q := &queues{d: d}
 	for i := range q.accepted {
@@ -226,7 +234,7 @@ func onSmallDisks(t *testing.T, measure func(t *testing.T, d *deployment, disk *
 	for _, s := range setups[:3] {
 		t.Run(s.name, func(t *testing.T) {
 			disk := testservers.SmallDisk(t, map[int]int{1: 60, 3: 120}[s.nodes])
-			measure(t, deploy(t, s, disk.Dir), disk)
+			measure(t, deployRefusing(t, s, disk.Dir), disk)
 		})
 	}
 }
@@ -270,7 +278,7 @@ func TestNodeWhoseDiskIsTooSmallReturns(t *testing.T) {
 	for name, megabytes := range map[string]int{"from the log": 55, "from a snapshot": 140} {
 		t.Run(name, func(t *testing.T) {
 			disk := testservers.SmallDisk(t, 120)
-			d := deploy(t, setups[2], disk.Dir)
+			d := deployRefusing(t, setups[2], disk.Dir)
 			small, q := d.node(0), d.newQueues(1, d.node(1))
 			q.fill(1)
 			small.kill()
