@@ -36,8 +36,9 @@ func main() {
 	if err != nil {
 		log.Fatal(err)
 	}
-	for m, err := range pings.All(ctx) { // until Ctrl-C
+	for m, err := range pings.All(ctx) { // until Ctrl-C, or until pings overflow
 		if err != nil {
+			log.Print(err)
 			break
 		}
 		pong := shoal.Message{TopicName: "pong", Payload: m.Payload, QoS: 1}
