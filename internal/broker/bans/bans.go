@@ -31,7 +31,7 @@ type Config struct {
 	Writer     *kv.Writer
 	Flush      func(context.Context) error
 	IsReserved func(clientID string) bool // for a session of the broker itself
-	Disconnect func(*admission.Ban)       // ends the connections that a new ban applies to
+	Disconnect func(admission.Ban)        // ends the connections that a new ban applies to
 }
 
 // Service changes the bans. Its methods may be called concurrently.
@@ -126,7 +126,7 @@ func (s *Service) Apply(ban admission.Ban, lift bool, now time.Time) (found bool
 		return false, err
 	}
 	if !lift {
-		s.cfg.Disconnect(&ban)
+		s.cfg.Disconnect(ban)
 	}
 	return found, nil
 }

@@ -22,7 +22,7 @@ func TestABanIsListedBeforeItsClientsAreDisconnected(t *testing.T) {
 	s = New(Config{
 		List: new(admission.BanList), Stage: control.Stage,
 		IsReserved: func(id string) bool { return id == "own" },
-		Disconnect: func(*admission.Ban) { listed = append(listed, len(s.InEffect())) },
+		Disconnect: func(admission.Ban) { listed = append(listed, len(s.InEffect())) },
 	})
 	_, err := s.Change(ctx, admission.Ban{ClientID: "own"}, false)
 	require.ErrorIs(t, err, errs.ErrInvalidArgument)

@@ -71,7 +71,7 @@ func (c *Conn) kickBanned(ban *admission.Ban) {
 
 // disconnectBanned ends the connections that a ban applies to. Connections that are being set up
 // check the bans themselves.
-func (b *Broker) disconnectBanned(ban *admission.Ban) {
+func (b *Broker) disconnectBanned(ban admission.Ban) {
 	if ban.ClientID != "" {
 		s := b.sessions.liveSession(ban.ClientID)
 		if s == nil {
@@ -81,18 +81,18 @@ func (b *Broker) disconnectBanned(ban *admission.Ban) {
 		c := s.conn
 		s.mu.Unlock()
 		if c != nil {
-			c.kickBanned(ban)
+			c.kickBanned(&ban)
 		}
 		return
 	}
 	for c := range b.conns.locked {
 		if ipnet.Contains(ban.Address, ipnet.Of(c.remote)) {
-			c.kickBanned(ban)
+			c.kickBanned(&ban)
 			continue
 		}
 		if who := c.who.Load(); who != nil && ban.Principal != "" &&
 			who.principal.Name == ban.Principal {
-			c.kickBanned(ban)
+			c.kickBanned(&ban)
 		}
 	}
 }
