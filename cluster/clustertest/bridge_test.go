@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"context"
 	"fmt"
+	"log/slog"
 	"slices"
 	"strconv"
 	"sync"
@@ -399,4 +400,26 @@ func TestNameHasOneNodeAtATime(t *testing.T) {
 			require.NoError(t, first.Close())
 		}
 	})
+}
+
+// A bridge on standby ends as soon as its node begins to stop, long before its context ends.
+func TestBridgeOnStandbyDoesNotFailWhenItsNodeStops(t *testing.T) {
+	var log bytes.Buffer
+	logger := slog.New(slog.NewTextHandler(&log, nil))
+	endsSlowly := func(ctx context.Context, _ *shoal.Broker, _ func(error)) error {
+		<-ctx.Done()
+		time.Sleep(time.Second / 4)
+		return nil
+	}
+	bubble.In(t, func(t *testing.T, c *clustertest.Cluster) {
+		c.Stop((at(t, c) + 1) % 3)
+	}, clustertest.WithBroker(func(i int) []shoal.Option {
+		return []shoal.Option{
+			shoal.WithAnonymous(), shoal.WithBridge(&ferry{far: new(far)}),
+			shoal.WithLogger(logger),
+			shoal.WithService(shoal.Service{Name: fmt.Sprint("own", i), Once: true, Run: endsSlowly}),
+		}
+	}))
+	require.Contains(t, log.String(), "broker stopped")
+	require.NotContains(t, log.String(), "a bridge has failed")
 }

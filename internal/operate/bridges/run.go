@@ -36,6 +36,9 @@ func (h *Host) run(ctx context.Context) {
 			h.setFailure(nil)
 			err = h.once(ctx)
 		}
+		if errors.Is(err, errs.ErrClosed) && errors.Is(h.b.Running(), errs.ErrClosed) {
+			return nil // a bridge on standby learns of the stop before ctx ends
+		}
 		return cmp.Or(err, errReturned)
 	})
 	h.enter(Stopped, nil)
