@@ -120,6 +120,11 @@ func (s *situation) receive(drain bool) (got bool, qos packets.QoS) {
 			s.client.Timeout = 5 * time.Second
 			return got, qos
 		}
+		if d, ok := p.(*packets.Disconnect); ok { // the client is told that it has lost a message
+			require.Equal(s.t, packets.QuotaExceeded, d.ReasonCode, "situation %s", s.id)
+			require.False(s.t, drain, "situation %s", s.id)
+			return got, qos
+		}
 		if m, ok := p.(*packets.Publish); ok && m.Payload[0] == '!' {
 			got = true
 			qos = max(qos, m.QoS)

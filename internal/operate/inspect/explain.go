@@ -460,6 +460,7 @@ func (x *explainer) checkCopies(subs []view.ClientSubscription) {
 	}
 	var best explainer
 	bestRank := len(verdicts)
+	overflows := false // a copy does not fit into the queue
 	for _, subs := range copies {
 		if len(subs) == 0 {
 			continue
@@ -470,6 +471,7 @@ func (x *explainer) checkCopies(subs []view.ClientSubscription) {
 		one.checkDelivery(subs)
 		for _, f := range one.Findings {
 			rank = max(rank, slices.Index(verdicts, f.Verdict))
+			overflows = overflows || f.Cause == causeQueueFull
 		}
 		if rank < bestRank || rank == bestRank && one.QoS > best.QoS {
 			best, bestRank = one, rank
@@ -477,6 +479,10 @@ func (x *explainer) checkCopies(subs []view.ClientSubscription) {
 	}
 	x.QoS = best.QoS
 	x.Findings = append(x.Findings, best.Findings...)
+	if overflows && best.QoS == 0 && verdicts[bestRank] == delivered {
+		x.add(maybe, causeQueueFull, "The queue of %q has no room for the copy of another subscription. "+
+			"That loss may end the connection before the copy of QoS 0 is sent.", x.r.ClientID)
+	}
 }
 
 // checkDelivery checks what the session does with a message that it is offered.
