@@ -219,7 +219,12 @@ func TestSharedWhileMemberMoves(t *testing.T) {
 					had[string(m.Payload)] = true
 					delete(want, string(m.Payload))
 				}
-			})
+			}, clustertest.WithBroker(func(int) []shoal.Option {
+				return []shoal.Option{ // the publishers go on after a refusal
+					shoal.WithAnonymous(), shoal.WithRefusalCodes(),
+					shoal.WithSharedStrategy(shoal.SharedLocalFirst),
+				}
+			}))
 		})
 	}
 }

@@ -46,6 +46,8 @@ func TestStatusAndDrain(t *testing.T) {
 		require.Equal(t, w.name(1), n.Name)
 		own := w.node(1).Metrics()
 		own.Latency = n.Metrics.Latency // an idle node commits too
+		require.Positive(t, n.Metrics.MemoryUsed)
+		own.MemoryUsed = n.Metrics.MemoryUsed // other tests share the process
 		require.Equal(t, own, n.Metrics)
 		require.Equal(t, shoal.Version(), n.Version)
 		require.False(t, n.StartedAt.IsZero())
