@@ -166,14 +166,18 @@ func RunOn(t testing.TB, c Target, o Options) history.History {
 	sleep(ctx, o.Lasts/4)
 	w.troubled.Store(len(o.Kinds) > 0)
 	schedules := schedulesOf(o, c.Nodes())
+	faultsBegan := time.Now()
 	f.runAll(ctx, schedules, o.Lasts)
 	f.recover(schedules)
+	// The backlog grows with the faults' length, and a client with a Receive Maximum of 1 needs a
+	// commit for each message of QoS 2 in it.
+	patience := 2*time.Minute + time.Since(faultsBegan)
 	w.troubled.Store(false)
 	sleep(ctx, o.Lasts/4)
 	if o.beforeSettling != nil {
 		o.beforeSettling()
 	}
-	if err := w.settle(ctx, 2*time.Minute, o); err != nil {
+	if err := w.settle(ctx, patience, o); err != nil {
 		t.Errorf("seed %d: the cluster is well again, and %v", o.Seed, err)
 	}
 	finished = true
