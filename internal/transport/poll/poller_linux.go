@@ -20,6 +20,8 @@ const (
 	// mostSpare limits the spare workers. Each CONNECT that waits for a cluster detaches a worker,
 	// and a new goroutine in its place would have to grow its stack again.
 	mostSpare = 128
+	// spareFor is how long the spare workers may outnumber the processors.
+	spareFor = 5 * time.Second
 )
 
 // Poller waits for sockets and runs their turns.
@@ -32,7 +34,7 @@ type Poller struct {
 	began   time.Time // times are durations since then
 	most    int       // active workers
 	workers sync.WaitGroup
-	needed  chan struct{} // wakes a spare worker; closed by Close
+	needed  chan bool // wakes a spare worker, or with false ends it; closed by Close
 
 	mu      sync.Mutex
 	sockets []*socket // by file descriptor
@@ -49,6 +51,8 @@ type Poller struct {
 	watchdog      *time.Timer
 	watching      bool // the watchdog's timer is set
 	served        bool // a turn has begun since the watchdog has looked
+	surplus       *time.Timer
+	hasSurplus    bool // that timer is set
 	closed        bool
 }
 
@@ -63,8 +67,9 @@ func New() (*Poller, error) {
 	if err := p.epoll.open(); err != nil {
 		return nil, err
 	}
-	p.needed = make(chan struct{}, mostSpare)
+	p.needed = make(chan bool, mostSpare)
 	p.watchdog = stoppedTimer(p.watch)
+	p.surplus = stoppedTimer(p.endSurplus)
 	p.wheel.timer = stoppedTimer(p.expire)
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -84,6 +89,7 @@ func (p *Poller) Close() {
 	p.mu.Lock()
 	p.closed = true
 	p.watchdog.Stop()
+	p.surplus.Stop()
 	p.wheel.timer.Stop()
 	close(p.needed)
 	p.mu.Unlock()
@@ -102,7 +108,7 @@ func (p *Poller) addWorker() {
 	p.active++
 	if p.spare > 0 {
 		p.spare--
-		p.needed <- struct{}{} // has room for all spare workers
+		p.needed <- true // has room for all spare workers
 		return
 	}
 	p.workers.Go(p.work)
@@ -112,7 +118,7 @@ func (p *Poller) addWorker() {
 func (p *Poller) work() {
 	var w worker
 	for p.serve(&w) {
-		if _, open := <-p.needed; !open {
+		if !<-p.needed {
 			return
 		}
 	}
@@ -137,8 +143,22 @@ func (p *Poller) serve(w *worker) (spare bool) {
 	if spare {
 		p.spare++
 	}
+	if p.spare > p.most && !p.hasSurplus && !p.closed {
+		p.hasSurplus = true
+		p.surplus.Reset(spareFor)
+	}
 	p.mu.Unlock()
 	return spare
+}
+
+// endSurplus ends the spare workers that a burst has left, so that their stacks are freed.
+func (p *Poller) endSurplus() {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.hasSurplus = false
+	for ; p.spare > p.most && !p.closed; p.spare-- {
+		p.needed <- false
+	}
 }
 
 // poll queues the sockets that are ready, and waits for some if the queue is empty. It releases
