@@ -73,7 +73,7 @@ func TestDebIsInstalledUpgradedAndRemoved(t *testing.T) {
 
 	require.Contains(t, m.run("dpkg -i /mnt/shoal_1.0.0~rc1_*.deb"), "systemctl enable --now shoal")
 	require.NotRegexp(t, `(?m)(^| )(start|enable)`, m.run("cat /run/systemctl; rm /run/systemctl"))
-	require.Equal(t, "root shoal 2750\nroot shoal 640\nshoal shoal 750\n",
+	require.Equal(t, "root shoal 2750\nroot shoal 640\nshoal shoal 700\n",
 		m.run("stat -c '%U %G %a' /etc/shoal /etc/shoal/shoal.yml /var/lib/shoal"))
 	for _, line := range []string{"shoal -version", "shoalctl --version"} {
 		require.Contains(t, m.run(line), "1.0.0-rc1, go")
