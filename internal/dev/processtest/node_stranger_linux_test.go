@@ -136,10 +136,22 @@ func (z *zones) publish(zone, from, end int) {
 	z.t.Helper()
 	began := time.Now()
 	c := z.connect(zone, "publisher", 0)
-	for n := from; n < end; n++ {
-		for c.PublishRetained(1, "t", strconv.Itoa(n)).IsError() {
+	for n := from; n < end; {
+		c.PublishAsync(&packets.Publish{
+			TopicName: "t", QoS: 1, Retain: true, Payload: []byte(strconv.Itoa(n)),
+		})
+		switch p := c.Next().(type) {
+		case *packets.PubAck:
+			require.False(z.t, p.ReasonCode.IsError(), "message %d: %v", n, p.ReasonCode)
+			n++
+		case *packets.Disconnect: // the store has failed for longer than a message waits
+			require.Equal(z.t, packets.ServerBusy, p.ReasonCode)
 			require.Less(z.t, time.Since(began), time.Minute, "message %d is refused", n)
+			c.Close()
 			time.Sleep(100 * time.Millisecond)
+			c = z.connect(zone, "publisher", 0)
+		default:
+			z.t.Fatalf("the publisher got %+v", p)
 		}
 	}
 	c.Disconnect()
