@@ -187,7 +187,7 @@ func TestRedisStaysAway(t *testing.T) {
 	longtest.Only(t, "an outage of many seconds")
 	t.Parallel()
 	server := testservers.Redis(t)
-	c := startNodes(t, server, 2)
+	c := startNodes(t, server, 2, shoal.WithRefusalCodes())
 	c.connect(0, "sub", true).Subscribe(1, "t")
 	plain := c.dial(0)
 	plain.Connect(&packets.Connect{ClientID: "plain", CleanStart: true})

@@ -26,13 +26,14 @@ import (
 )
 
 // startOnShards starts nodes that share a Redis Cluster, or a single broker if n is 0.
-func startOnShards(t *testing.T, shards *testservers.Shards, n int) *nodes {
+func startOnShards(t *testing.T, shards *testservers.Shards, n int, more ...shoal.Option) *nodes {
 	t.Helper()
 	if n > 0 {
 		return startNodesWith(t, shards.Servers[0],
-			func(*redis.Store) shoal.Storage { return redis.Open(shards.URL()) }, n)
+			func(*redis.Store) shoal.Storage { return redis.Open(shards.URL()) }, n, more...)
 	}
-	b, err := shoal.New(shoal.WithAnonymous(), shoal.WithStorage(redis.Open(shards.URL())))
+	more = append(more, shoal.WithAnonymous(), shoal.WithStorage(redis.Open(shards.URL())))
+	b, err := shoal.New(more...)
 	require.NoError(t, err)
 	require.NoError(t, b.Start(t.Context()))
 	c := &nodes{t: t, brokers: []*shoal.Broker{b}}
@@ -136,7 +137,7 @@ func TestTroubleStaysWithItsSessions(t *testing.T) {
 	longtest.Only(t, "waits twice until messages are refused")
 	shards := (&testservers.Shards{Primaries: 2, Args: steady}).Start(t)
 	one, two := shards.Servers[0], shards.Servers[1]
-	c := startOnShards(t, shards, 2)
+	c := startOnShards(t, shards, 2, shoal.WithRefusalCodes())
 	store := openStore(t, shards.URL())
 	sick := sessionOn(store, one, "sick")
 	neighbour := sessionOn(store, one, "neighbour")
