@@ -2,4 +2,5 @@
 
 package parsertest
 
-const countsAllocations = true
+// CountsAllocations says that a test may limit the bytes that are allocated.
+const CountsAllocations = true

@@ -63,7 +63,7 @@ func (l Limits) checkOne(t *testing.T, data []byte, parse func([]byte)) {
 		runtime.ReadMemStats(&before)
 		parse(input)
 		runtime.ReadMemStats(&after)
-		passed = !countsAllocations || after.TotalAlloc-before.TotalAlloc <= limit
+		passed = !CountsAllocations || after.TotalAlloc-before.TotalAlloc <= limit
 		if passed {
 			return
 		}

@@ -2,6 +2,6 @@
 
 package parsertest
 
-// With the race detector, a sync.Pool drops items at random, and package regexp then allocates far
-// more than in a program.
-const countsAllocations = false
+// CountsAllocations is false with the race detector. A sync.Pool then drops items at random, so
+// code allocates far more than in a program.
+const CountsAllocations = false

@@ -21,6 +21,7 @@ import (
 	"github.com/shoalmq/shoal/internal/testkit/alone"
 	"github.com/shoalmq/shoal/internal/testkit/longtest"
 	"github.com/shoalmq/shoal/internal/testkit/mqtttest"
+	"github.com/shoalmq/shoal/internal/testkit/parsertest"
 	"github.com/shoalmq/shoal/packets"
 )
 
@@ -42,6 +43,9 @@ func FuzzConnection(f *testing.F) {
 		}
 		before := alone.Allocated(t)
 		synctest.Test(t, func(t *testing.T) { fuzzBroker(t, script) })
+		if !parsertest.CountsAllocations {
+			return
+		}
 		// A broker with its clients needs less than a megabyte. The length that a packet announces
 		// must not be allocated.
 		require.Less(t, alone.Allocated(t)-before, int64(8<<20+2048*len(script)),
