@@ -7,12 +7,14 @@ import (
 	"strings"
 	"sync"
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/require"
 
 	"github.com/shoalmq/shoal"
 	"github.com/shoalmq/shoal/internal/dev/compattest"
 	"github.com/shoalmq/shoal/internal/testkit/mqtttest"
+	"github.com/shoalmq/shoal/internal/testkit/timelimit"
 	"github.com/shoalmq/shoal/packets"
 )
 
@@ -46,6 +48,9 @@ func openBroadcasts(t *testing.T, wanted selection) {
 				t.Parallel()
 				dir := t.TempDir()
 				extract(t, filepath.Join("testdata", commit, set.name+".tar.zst"), dir)
+				// Each CONNECT waits for the end of a session, and all those end at once.
+				limits := shoal.Limits{ConnectTimeout: timelimit.Of(10 * time.Second)}
+				set.options = []shoal.Option{shoal.WithLimits(limits)}
 				r := set.start(t, dir)
 				send(t, r.brokers.visitor(t, 0, "backend"), 1, "all", "after")
 				eachListener(0, listenerKinds, func(l listener) { l.find(t, r.brokers) })
