@@ -132,10 +132,13 @@ type queues struct {
 }
 
 // deployRefusing starts a setup that answers with Quota exceeded where it would disconnect the
-// publisher, so that queues can tell which messages were refused.
+// publisher, so that queues can tell which messages were refused. Its queues have fixed limits
+// beyond the size of the disk, since by default they would drop messages before the disk is full.
 func deployRefusing(t *testing.T, s setup, dir string) *deployment {
 	t.Helper()
 	t.Setenv("SHOAL_CUSTOMS_REFUSAL_CODES", "true")
+	t.Setenv("SHOAL_LIMITS_QUEUED_BYTES", "1GiB")
+	t.Setenv("SHOAL_LIMITS_QUEUED_MESSAGES", "1000000")
 	return deploy(t, s, dir)
 }
 
