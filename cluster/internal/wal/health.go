@@ -62,19 +62,14 @@ func newHealth(dir string, fs fileOps) *Health {
 	}
 }
 
-// track calls fn, which writes about size bytes, and records the result. On a full disk it uses the
-// reserve, and calls fn again.
+// track calls fn, which writes about size bytes, and records the result.
 func (h *Health) track(size int, fn func() error) error {
 	w := &pendingWrite{limit: stallLimit + time.Duration(size)*stallPerByte}
 	w.watch.Tick(0)
 	h.mu.Lock()
 	h.writes[w] = struct{}{}
 	h.mu.Unlock()
-	err := fn()
-	for diskspace.IsFull(err) && h.reserve != nil &&
-		h.reserve.Usage().Free < int64(size)+probeMinBytes && h.reserve.Release(int64(size)) {
-		err = fn()
-	}
+	err := h.withReserve(size, fn)
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	delete(h.writes, w)
@@ -86,6 +81,17 @@ func (h *Health) track(size int, fn func() error) error {
 	}
 	h.err = err
 	h.size = max(h.size, size)
+	return err
+}
+
+// withReserve calls fn, which writes about size bytes. While the disk is full, withReserve releases
+// ballast and calls fn again. The free space does not count, because the backlog changes it at any
+// moment.
+func (h *Health) withReserve(size int, fn func() error) error {
+	err := fn()
+	for diskspace.IsFull(err) && h.reserve != nil && h.reserve.Release(int64(size)) {
+		err = fn()
+	}
 	return err
 }
 
@@ -120,7 +126,7 @@ func (h *Health) recheck() {
 	h.mu.Lock()
 	size := max(h.size, probeMinBytes)
 	h.mu.Unlock()
-	if h.NeedsRestart() || h.probe(size) != nil {
+	if h.NeedsRestart() || h.withReserve(size, func() error { return h.probe(size) }) != nil {
 		return
 	}
 	broken := h.IsBroken()

@@ -13,6 +13,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/shoalmq/shoal/cluster/internal/faults"
+	"github.com/shoalmq/shoal/internal/store/kv/diskspace"
 )
 
 // fullDisk is a disk that can be full. It then writes half of the data and returns an error.
@@ -59,6 +60,40 @@ func TestFullDiskRefusesEntries(t *testing.T) {
 		require.NoError(t, l.StoreLogs(entriesAt(6, 2)))
 		requireLog(t, l.diskLog, entriesAt(1, 7), nil)
 	})
+}
+
+// A full disk is no fault while there is ballast, whatever the free space is a moment after the
+// write: the backlog frees space and takes it again while it compacts.
+func TestFullDiskUsesTheBallast(t *testing.T) {
+	for name, write := range map[string]func(*monitoredLog) error{
+		"entries": func(l *monitoredLog) error { return l.StoreLogs(entriesAt(1, 2)) },
+		"probe": func(l *monitoredLog) error {
+			l.health.err = syscall.ENOSPC
+			l.health.recheck()
+			return nil
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			d := new(fullDisk)
+			l := openMonitored(t, d)
+			l.health.reserve = diskspace.New(l.health.dir, diskspace.Sizes{OneIn: 4, Ballast: 4 << 20})
+			l.health.reserve.Restore()
+			ballast := filepath.Join(l.health.dir, diskspace.FileName)
+			plain := l.fs.write
+			l.fs.write = func(f *os.File, b []byte, at int64) error {
+				info, err := os.Stat(ballast)
+				require.NoError(t, err)
+				d.full.Store(info.Size() == 4<<20)
+				return plain(f, b, at)
+			}
+			l.health.fs = l.fs
+			require.NoError(t, write(l))
+			require.NoError(t, l.health.Fault())
+			info, err := os.Stat(ballast)
+			require.NoError(t, err)
+			require.Greater(t, info.Size(), int64(2<<20), "the rest is kept")
+		})
+	}
 }
 
 // raft removes entries and stores others in their place. It does not handle an error there, so
