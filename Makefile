@@ -1,5 +1,5 @@
 # Tools are pinned here. Each is installed into TOOLS when a target first needs it.
-GOLANGCI_LINT := v2.12.2
+GOLANGCI_LINT := v2.16.0
 GOFUMPT       := v0.12.0
 APIDIFF       := v0.0.0-20261211212107-2c960c75c82f
 VALKEY        := 9.1.0
@@ -268,13 +268,10 @@ gen:
 
 tools: $(TOOLS)/golangci-lint-$(GOLANGCI_LINT) $(TOOLS)/gofumpt-$(GOFUMPT)
 
-# With micromamba this takes seconds. To compile it takes minutes.
+# The linter must be built with a Go that is as new as go.mod, and that of conda-forge is not.
 $(TOOLS)/golangci-lint-$(GOLANGCI_LINT):
-	if command -v micromamba >/dev/null && micromamba create -y -q -p $(TOOLS)/conda -c conda-forge golangci-lint=$(GOLANGCI_LINT:v%=%); then \
-		ln -sf conda/bin/golangci-lint $(TOOLS)/golangci-lint; \
-	else \
-		GOBIN=$(TOOLS) go install github.com/golangci/golangci-lint/v2/cmd/golangci-lint@$(GOLANGCI_LINT); \
-	fi
+	rm -f $(TOOLS)/golangci-lint
+	GOWORK=off GOBIN=$(TOOLS) go install github.com/golangci/golangci-lint/v2/cmd/golangci-lint@$(GOLANGCI_LINT)
 	touch $@
 
 $(TOOLS)/gofumpt-$(GOFUMPT):

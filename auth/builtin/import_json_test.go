@@ -100,7 +100,7 @@ func TestImportJSONOfEMQX(t *testing.T) {
 			"[{\"user_id\": \"a\"},\n{\"user_id\": \"b\", \"x\": 1}]": `f:2: the key "x" is unknown`,
 			`[null]`:                         "must be an object",
 			`{"clients": [null]}`:            "null",
-			`{"clients": [{"username": 7}]}`: "clients.username",
+			`{"clients": [{"username": 7}]}`: "clients.0.username",
 			`{"roles": [{"rolename": "r", "acls": [{"acltype": "send"}]}]}`:               `"send" is unknown`,
 			`{"data": [{"clientid": "c", "rules": []}]}`:                                  "clientid",
 			`{"data": [{"username": "five", "rules": [{"ipaddr": "::1"}]}]}`:              "ipaddr",

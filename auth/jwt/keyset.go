@@ -194,8 +194,7 @@ func parseKeySet(body []byte) ([]verifier, error) {
 		m.X5T = ""
 		m.X5TS256 = ""
 		m.X5U = ""
-		k, err := jwkset.NewJWKFromMarshal(m, jwkset.JWKMarshalOptions{},
-			jwkset.JWKValidateOptions{})
+		k, err := jwkset.NewJWKFromMarshal(m, jwkset.JWKReadOptions{})
 		if err != nil {
 			continue // the key is invalid or of an unknown type
 		}

@@ -51,12 +51,9 @@ func (s *set) put(t testing.TB, kid string, keys ...any) {
 	var m jwkset.JWKSMarshal
 	for _, k := range keys {
 		jwk, err := jwkset.NewJWKFromKey(k,
-			jwkset.JWKOptions{
-				Metadata: jwkset.JWKMetadataOptions{KID: kid},
-				Marshal:  jwkset.JWKMarshalOptions{Private: true},
-			})
+			jwkset.JWKOptions{Metadata: jwkset.JWKMetadataOptions{KID: kid}})
 		require.NoError(t, err)
-		m.Keys = append(m.Keys, jwk.Marshal())
+		m.Keys = append(m.Keys, jwk.MarshalPrivate())
 	}
 	text, err := json.Marshal(m)
 	require.NoError(t, err)

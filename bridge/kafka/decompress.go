@@ -3,6 +3,7 @@ package kafka
 import (
 	"errors"
 	"sync/atomic"
+	"time"
 
 	"github.com/twmb/franz-go/pkg/kgo"
 )
@@ -19,6 +20,8 @@ const (
 	decompressedBytes = 8 << 20
 	// recordOverhead is about the size of a kgo.Record, which counts for very small records.
 	recordOverhead = 256
+	// refetchPause is the least pause before the client repeats a request that has failed.
+	refetchPause = 100 * time.Millisecond
 )
 
 var errNoRoom = errors.New("kafka: earlier records must be published first")
@@ -27,11 +30,14 @@ var errNoRoom = errors.New("kafka: earlier records must be published first")
 type limitedDecompressor struct {
 	inner kgo.Decompressor
 	used  atomic.Int64 // by the compressed batches since the last renewal
+	// refusedAt is when Decompress has last returned errNoRoom, or nil.
+	refusedAt atomic.Pointer[time.Time]
 }
 
 func (d *limitedDecompressor) Decompress(src []byte, codec kgo.CompressionCodecType,
 ) ([]byte, error) {
 	if d.used.Load() >= decompressedBytes {
+		d.refusedAt.Store(new(time.Now()))
 		return nil, errNoRoom
 	}
 	return d.inner.Decompress(src, codec)
@@ -43,6 +49,15 @@ func (d *limitedDecompressor) OnFetchBatchRead(_ kgo.BrokerMetadata, _ string, _
 	if m.CompressionType != 0 {
 		d.used.Add(int64(m.UncompressedBytes) + int64(m.NumRecords)*recordOverhead)
 	}
+}
+
+// retryPause is the client's pause after so many failures in a row. The library counts errNoRoom as
+// a failure, but that needs no pause, because the next fetch waits for the poll of this one.
+func (d *limitedDecompressor) retryPause(failures int) time.Duration {
+	if at := d.refusedAt.Load(); at != nil && time.Since(*at) < refetchPause {
+		return 0
+	}
+	return refetchPause << min(failures, 5)
 }
 
 // renew is called after each poll. It makes room again once most records have left the client.

@@ -100,6 +100,7 @@ func (r *reader) read(ctx context.Context) error {
 		kgo.SessionTimeout(r.session), kgo.HeartbeatInterval(heartbeatInterval),
 		kgo.FetchMaxBytes(fetchBytes),
 		kgo.WithDecompressor(&r.decompressor), kgo.WithHooks(&r.decompressor),
+		kgo.RetryBackoffFn(r.decompressor.retryPause),
 		// The markers of transactions are committed too. Otherwise the last one would count as lag.
 		kgo.FetchIsolationLevel(kgo.ReadCommitted()), kgo.KeepControlRecords())
 	var cl *kgo.Client

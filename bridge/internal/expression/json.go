@@ -104,8 +104,8 @@ func JSON(v any) ([]byte, error) {
 	if err := e.Encode(v); err != nil {
 		return nil, fmt.Errorf("the result cannot be written as JSON: %w", err)
 	}
-	// The encoder writes this escape for a byte that is not UTF-8.
-	if bytes.Contains(text.Bytes(), []byte(`\ufffd`)) && !isValidUTF8(reflect.ValueOf(v)) {
+	// The encoder writes this character for a byte that is not UTF-8.
+	if bytes.Contains(text.Bytes(), []byte("\ufffd")) && !isValidUTF8(reflect.ValueOf(v)) {
 		return nil, errInvalidUTF8
 	}
 	return text.Bytes()[:text.Len()-1], nil

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"runtime"
 	"runtime/debug"
+	"sync"
 )
 
 // FormatLevel is the newest level of the stored and transmitted formats; see package level.
@@ -31,7 +32,10 @@ var version string
 
 // Version returns the version of this module in the running program, or "(devel)" if it is
 // unknown.
-func Version() string {
+func Version() string { return findVersion() }
+
+// findVersion runs once, because it parses the list of all modules.
+var findVersion = sync.OnceValue(func() string {
 	if version != "" {
 		return version
 	}
@@ -43,7 +47,7 @@ func Version() string {
 		}
 	}
 	return "(devel)"
-}
+})
 
 // Describe returns what the programs print as their version.
 func Describe() string {

@@ -7,7 +7,6 @@ import (
 	"runtime"
 	"slices"
 	"strings"
-	"sync"
 	"time"
 
 	"github.com/shoalmq/shoal/internal/base/memory"
@@ -171,14 +170,12 @@ func (in *Inspector) addReport(s *ClusterStatus, nodes map[string]*NodeStatus) {
 	}
 }
 
-var version = sync.OnceValue(release.Version)
-
 func (in *Inspector) serveStatus(context.Context, none) (statusAnswer, error) {
 	facts := in.b.NodeFacts()
 	report := in.report()
 	heap := memory.Metric("/memory/classes/heap/objects:bytes")
 	n := NodeStatus{
-		State: nodeServing, Answered: true, Version: version(), StartedAt: facts.StartedAt,
+		State: nodeServing, Answered: true, Version: release.Version(), StartedAt: facts.StartedAt,
 		Time: time.Now().Round(0), Listeners: facts.Listeners, AppliedIndex: report.AppliedIndex,
 		Disk: report.Disk, StoreFailing: facts.StoreFailing, Goroutines: runtime.NumGoroutine(),
 		HeapBytes: heap, Metrics: in.b.Metrics(), Open: report.Open,
