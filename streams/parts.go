@@ -103,7 +103,7 @@ func (p *parts) Wiring(memoryOnly string) (settings map[string]string, warnings 
 	if memoryOnly != "" {
 		warnings = append(warnings, "the streams have their messages only in memory: "+memoryOnly)
 	}
-	if _, limit := p.engine.BacklogBytes(); limit > 0 && sum >= limit {
+	if _, limit := p.engine.Backlog().Bytes(); limit > 0 && sum >= limit {
 		warnings = append(warnings, fmt.Sprintf("the streams may grow to %d bytes, but publishers "+
 			"are refused when the backlog has %d: lower their maximum sizes, or make more room", sum,
 			limit))

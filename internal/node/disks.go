@@ -66,7 +66,7 @@ func (n *clusterNode) watchDisks() {
 		if room < littleRoom && n.IsWitness() && n.ServersAreMajority() {
 			room = math.MaxInt64
 		}
-		bytes, _ := n.b.BacklogBytes()
+		bytes, _ := n.b.Backlog().Bytes()
 		if room == 0 && bytes > 0 && warning.Due(time.Minute) {
 			n.Log().Error("the disk is nearly full; all nodes refuse messages that would add to the "+
 				"backlog", "backlog_bytes", bytes)
@@ -96,12 +96,12 @@ func (n *clusterNode) awaitDiskCheck(pause time.Duration, room int64) bool {
 	if room >= littleRoom {
 		return n.Sleep(pause)
 	}
-	before, _ := n.b.BacklogBytes()
+	before, _ := n.b.Backlog().Bytes()
 	for ; pause > 0; pause -= growthInterval {
 		if !n.Sleep(growthInterval) {
 			return false
 		}
-		if bytes, _ := n.b.BacklogBytes(); bytes-before > room/growthShare {
+		if bytes, _ := n.b.Backlog().Bytes(); bytes-before > room/growthShare {
 			break
 		}
 	}
@@ -119,12 +119,12 @@ func (n *clusterNode) hearRoom(_ context.Context, from string, request []byte) (
 
 // limitBacklog records the room of a node's disk, and applies the limit of the smallest one.
 func (n *clusterNode) limitBacklog(node string, room int64) {
-	bytes, _ := n.b.BacklogBytes()
+	bytes, _ := n.b.Backlog().Bytes()
 	n.disks.mu.Lock()
 	defer n.disks.mu.Unlock()
 	least, free := n.disks.record(node, node == n.Name(), room, bytes)
-	n.b.LimitBacklog(least.bytes)
-	n.b.SetDiskRoom(free)
+	n.b.Backlog().SetDiskLimit(least.bytes)
+	n.b.Backlog().SetDiskRoom(free)
 	if n.spool != nil {
 		n.spool.SetRoom(least.room)
 	}

@@ -18,6 +18,7 @@ import (
 	"github.com/shoalmq/shoal/internal/base/sorted"
 	"github.com/shoalmq/shoal/internal/base/syncx"
 	"github.com/shoalmq/shoal/internal/broker/admission"
+	"github.com/shoalmq/shoal/internal/broker/backlog"
 	"github.com/shoalmq/shoal/internal/broker/bans"
 	"github.com/shoalmq/shoal/internal/broker/checks"
 	"github.com/shoalmq/shoal/internal/broker/events"
@@ -102,7 +103,9 @@ type Broker struct {
 	localWriter *kv.Writer
 	bodies      *spool.Bodies // those that sessions share in that Storage
 	pager       *pager
-	backlog     backlogLimit
+	backlog     *backlog.Limit
+	lagging     atomic.Pointer[backlogFilters]
+	longQueues  longQueues
 	cluster     *Cluster                  // nil without a cluster
 	sys         *sys.Tree                 // nil if the $SYS tree is turned off
 	dropEvents  chan metrics.DroppedEvent // nil without a DropObserver
@@ -232,6 +235,7 @@ func New(cfg Config) *Broker {
 	b.ackFlusher.conns = syncx.NewBatcher[*Conn]()
 	b.heldBack = pace.NewWheel[*ack.Pending]()
 	b.memory = memory.New(cfg.MemoryLimit)
+	b.backlog = backlog.New((*backlogStore)(b), cfg.BacklogLimit)
 	b.SetLimits(cfg.Limits)
 	b.durability = cfg.Durabilities.ForListener("")
 	b.connLimits = admission.NewConnectionLimiter(&b.cfg.ConnectionLimits)

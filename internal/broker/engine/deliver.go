@@ -165,7 +165,7 @@ func (b *Broker) queuesQoS0(topic string) bool {
 }
 
 func (b *Broker) lacksRoomForQoS0(clientID string) bool {
-	return b.isBacklogFull() || b.isStoreFailing(clientID)
+	return b.backlog.IsReached() || b.isStoreFailing(clientID)
 }
 
 // filterOf returns the filter of Collected.

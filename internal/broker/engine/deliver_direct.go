@@ -166,7 +166,7 @@ func (d *directSend) run(ctx context.Context) error {
 // try queues the message, unless it returns what to wait for, or what to ask the Authorizer.
 func (d *directSend) try() (room <-chan struct{}, asked questions, err error) {
 	s := d.s
-	lacksRoom := s.b.lacksRoom(d.e.Msg.Size())
+	lacksRoom := s.b.backlog.LacksRoom(d.e.Msg.Size())
 	s.mu.Lock()
 	c := s.conn
 	if c != nil {

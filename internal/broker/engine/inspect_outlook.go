@@ -90,7 +90,7 @@ func (s *Session) Outlook(topic string, size int, qos, subscribed packets.QoS, i
 	}
 	o.Refuses = s.stillRefuses()
 	o.BacklogFull = s.isPersistent() && (s.conn == nil || s.queue.Paged() != nil) &&
-		b.isBacklogFull()
+		b.backlog.IsReached()
 	o.StoreFails = s.isPersistent() && b.isStoreFailing(s.clientID)
 	return o
 }

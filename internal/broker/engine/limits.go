@@ -45,7 +45,7 @@ type Limits struct {
 }
 
 // overflow says which limits of a queue nobody has set. A stored queue may exceed these; see
-// Broker.QueueRoom.
+// backlog.Limit.QueueRoom.
 type overflow struct{ messages, bytes bool }
 
 // setQueue applies the limits that one queue has, as far as they are positive.
@@ -144,7 +144,7 @@ func (b *Broker) newActiveLimits(l Limits) *activeLimits {
 }
 
 func (b *Broker) queueOverflow(o overflow) core.Overflow {
-	return core.Overflow{Messages: o.messages, Bytes: o.bytes, Store: b}
+	return core.Overflow{Messages: o.messages, Bytes: o.bytes, Store: b.backlog}
 }
 
 // Limits returns the limits in force.

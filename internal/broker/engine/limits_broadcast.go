@@ -200,7 +200,7 @@ func (b *Broker) reviewList() (took time.Duration, isEmpty bool) {
 	}
 	b.wakeInPortions(func(yield func(string) bool) {
 		for id := range b.laggingClients(overflow) {
-			if b.isBacklogFull() || b.journal.refuses() || !yield(id) {
+			if b.backlog.IsReached() || b.journal.refuses() || !yield(id) {
 				return
 			}
 		}

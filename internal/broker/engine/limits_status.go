@@ -22,7 +22,7 @@ func (b *Broker) LimitStatus() metrics.LimitStatus {
 		Long:        b.describeLongQueues(), Silent: b.groups.silentMembers(),
 		HasSession: b.hasSession, HasStandby: b.hasStandby, GroupNames: b.groupNames,
 	}
-	f.BacklogBytes, f.BacklogLimit = b.BacklogBytes()
+	f.BacklogBytes, f.BacklogLimit = b.backlog.Bytes()
 	fullGroups := make(map[string]bool)
 	f.Own = b.describeQueues(b.own.all(), fullGroups)
 	f.Protected = b.describeQueues(b.own.allProtected(), fullGroups)
@@ -111,9 +111,9 @@ func (b *Broker) limitsInForce(clientID string) health.Limits {
 	if s := b.sessions.Peek(clientID); s != nil {
 		s.Visit(func() { l = s.limits })
 	}
-	_, backlog := b.BacklogBytes()
+	_, most := b.backlog.Bytes()
 	return health.Limits{
-		Queue: quota.Size(l.core.Most()), QoS0Bytes: l.QoS0Bytes, BacklogBytes: backlog,
+		Queue: quota.Size(l.core.Most()), QoS0Bytes: l.QoS0Bytes, BacklogBytes: most,
 		TopicLevels: l.TopicLevels, TopicLength: l.TopicLength, UserProperties: l.UserProperties,
 	}
 }

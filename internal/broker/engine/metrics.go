@@ -24,7 +24,7 @@ func (b *Broker) Metrics() metrics.Snapshot {
 	for _, s := range b.own.allProtected() { // these count for no shared limit
 		s.Visit(func() { m.QueuedBytes += int64(s.queueSize().Bytes) })
 	}
-	m.BacklogBytes, m.BacklogLimit = b.reportedBacklog()
+	m.BacklogBytes, m.BacklogLimit = b.backlog.Reported()
 	m.RetainedBytes = b.totals.Whole.Used(quota.RetainedBytes)
 	m.TableRecords, m.TableBytes = b.tables.Total()
 	m.SessionSubscriptions = int(b.totals.UsedByAll(quota.Subscriptions) +

@@ -30,16 +30,3 @@ func (b *Broker) isByHandler(ctx context.Context, publisher string) bool {
 	return !strings.HasPrefix(publisher, ownqueue.BridgePrefix) &&
 		(ctx.Value(handlerKey{}) != nil || b.own.assumedHandlers.Load() > 0)
 }
-
-// hasBacklogReserve reports whether a handler may add to a backlog that is at its limit. A store or
-// a disk without room has no reserve.
-func (b *Broker) hasBacklogReserve(payload int) bool {
-	if w := b.journal.KVWriter(); w != nil && w.LacksRoom(payload) {
-		return false
-	}
-	bytes, limit := b.BacklogBytes()
-	if short := b.backlog.shortAt.Load(); short > 0 && bytes >= short {
-		return false
-	}
-	return bytes-limit < ownqueue.MinHeadroom/2
-}

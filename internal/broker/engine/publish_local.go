@@ -215,7 +215,7 @@ func (b *Broker) submit(batch *Batch, m *Message, publisher string, byHandler bo
 		})
 		return nil, err
 	}
-	inReserve := byHandler && b.hasBacklogReserve(m.size())
+	inReserve := byHandler && b.backlog.HasReserve(m.size())
 	if !inReserve && b.exceedsBacklog(batch) || b.needsFailingStore(batch) {
 		err, why := b.storeRefusal()
 		b.reportRefusal(metrics.DroppedEvent{

@@ -1,0 +1,107 @@
+// Package backlog decides how far the queues that are not in memory may grow.
+//
+// The backlog has up to three limits: the one that the program sets, the room in the Storage, and
+// in a cluster the room on the smallest disk. When one of them is reached, a message that would add
+// to the backlog is refused before any subscriber gets it. Clients that keep up are not affected.
+package backlog
+
+import (
+	"cmp"
+	"math"
+	"sync/atomic"
+
+	"github.com/shoalmq/shoal/internal/base/metrics"
+	"github.com/shoalmq/shoal/internal/broker/ownqueue"
+	"github.com/shoalmq/shoal/internal/broker/quota"
+	"github.com/shoalmq/shoal/internal/store/kv"
+)
+
+// Store describes where a broker keeps its backlog. Its methods take no lock of a session.
+type Store interface {
+	// Writer returns nil if there is no Storage.
+	Writer() *kv.Writer
+	IsSharded() bool
+	// Pages reports whether the queues of absent clients leave memory.
+	Pages() bool
+	// IsReplicated reports whether this node's disk has the backlogs of all nodes. ReplicatedBytes
+	// is their size.
+	IsReplicated() bool
+	ReplicatedBytes() int64
+	// QueuedBytes returns the size of all queues of this node, in memory or not.
+	QueuedBytes() int64
+}
+
+// Limit has the size of a node's backlog, and its limits. Its methods may be called concurrently.
+type Limit struct {
+	store Store
+	most  int64        // the limit of the program, or 0
+	paged atomic.Int64 // the cost of the paged entries of this node's sessions
+	// shortAt is the limit while a disk has little room, and otherwise 0.
+	shortAt     atomic.Int64
+	freeOnDisks atomic.Pointer[int64] // see SetDiskRoom
+	room        quota.Room
+}
+
+// New returns the Limit of an empty backlog. most is the limit of the program, or 0.
+func New(store Store, most int64) *Limit { return &Limit{store: store, most: most} }
+
+// AddPaged counts entries that have left memory, or with a negative size those that are back.
+func (l *Limit) AddPaged(bytes int) { l.paged.Add(int64(bytes)) }
+
+// Bytes returns the size of the queued messages that are not in memory, and the limit for
+// it, 0 if there is none.
+func (l *Limit) Bytes() (bytes, limit int64) {
+	bytes = l.paged.Load()
+	if l.store.IsReplicated() {
+		bytes = l.store.ReplicatedBytes()
+	}
+	if short := l.shortAt.Load(); short > 0 {
+		return bytes, min(short, cmp.Or(l.most, math.MaxInt64))
+	}
+	return bytes, l.most
+}
+
+// Reported is Bytes with the limit that the room in the Storage sets. Shards have
+// no common limit, and the status names one that is full.
+func (l *Limit) Reported() (bytes, limit int64) {
+	bytes, limit = l.Bytes()
+	if w := l.store.Writer(); w != nil && !l.store.IsSharded() {
+		if room, near := w.Room(); room == 0 {
+			limit = metrics.NoRoom
+		} else if near {
+			limit = min(bytes+room, cmp.Or(limit, math.MaxInt64))
+		}
+	}
+	return bytes, limit
+}
+
+// SetDiskLimit sets the limit that the disks of the nodes require, 0 for none.
+func (l *Limit) SetDiskLimit(bytes int64) { l.shortAt.Store(bytes) }
+
+// IsReached is LacksRoom for an empty payload.
+func (l *Limit) IsReached() bool { return l.LacksRoom(0) }
+
+// LacksRoom reports whether the backlog is at its limit, or the store has no room for a payload.
+func (l *Limit) LacksRoom(payload int) bool {
+	if w := l.store.Writer(); w != nil && w.LacksRoom(payload) {
+		return true
+	}
+	if l.most == 0 && l.shortAt.Load() == 0 {
+		return false
+	}
+	bytes, limit := l.Bytes()
+	return limit > 0 && bytes >= limit
+}
+
+// HasReserve reports whether a handler may add to a backlog that is at its limit. A store or
+// a disk without room has no reserve.
+func (l *Limit) HasReserve(payload int) bool {
+	if w := l.store.Writer(); w != nil && w.LacksRoom(payload) {
+		return false
+	}
+	bytes, limit := l.Bytes()
+	if short := l.shortAt.Load(); short > 0 && bytes >= short {
+		return false
+	}
+	return bytes-limit < ownqueue.MinHeadroom/2
+}
