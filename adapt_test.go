@@ -20,6 +20,7 @@ import (
 	"github.com/shoalmq/shoal/internal/broker/admission"
 	"github.com/shoalmq/shoal/internal/broker/deadletters"
 	"github.com/shoalmq/shoal/internal/broker/engine"
+	"github.com/shoalmq/shoal/internal/broker/limits"
 	"github.com/shoalmq/shoal/internal/broker/membership"
 	"github.com/shoalmq/shoal/internal/broker/sharing"
 	"github.com/shoalmq/shoal/internal/broker/trace"
@@ -90,7 +91,7 @@ func TestConversionsCopyEveryField(t *testing.T) {
 	requireCopiesAll(t, publicMessage)
 	requireCopiesAll(t, (*Durabilities).toEngine)
 	requireCopiesAll(t, (*Limits).toEngine)
-	requireCopiesAll(t, func(l *engine.Limits) Limits { return publicLimits(*l) })
+	requireCopiesAll(t, func(l *limits.Limits) Limits { return publicLimits(*l) })
 	requireCopiesAll(t, (*ClientLimits).toEngine)
 	requireCopiesAll(t, (*ConnectionLimits).toEngine)
 	requireCopiesAll(t, (*RateLimits).toEngine)
@@ -128,9 +129,9 @@ func TestConstantsEqualTheInternalOnes(t *testing.T) {
 		RetryInDoubt:        deadletters.RetryInDoubt,
 		RetryAlways:         deadletters.RetryAlways,
 		DropOffline:         metrics.DropOffline,
-		QueueWait:           engine.QueueWait,
-		QueueDropNewest:     engine.QueueDropNewest,
-		QueueDropOldest:     engine.QueueDropOldest,
+		QueueWait:           limits.QueueWait,
+		QueueDropNewest:     limits.QueueDropNewest,
+		QueueDropOldest:     limits.QueueDropOldest,
 		DurabilityDefault:   ack.DurabilityDefault,
 		DurabilityMemory:    ack.DurabilityMemory,
 		DurabilityQuorum:    ack.DurabilityQuorum,

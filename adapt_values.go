@@ -16,6 +16,7 @@ import (
 	"github.com/shoalmq/shoal/internal/broker/admission"
 	"github.com/shoalmq/shoal/internal/broker/deadletters"
 	"github.com/shoalmq/shoal/internal/broker/engine"
+	"github.com/shoalmq/shoal/internal/broker/limits"
 	"github.com/shoalmq/shoal/internal/broker/sharing"
 	"github.com/shoalmq/shoal/internal/operate/bridges"
 	"github.com/shoalmq/shoal/internal/operate/inspect"
@@ -42,7 +43,7 @@ func engineConfig(c *config) engine.Config {
 		PageLen:          c.backlogWindow,
 		BacklogLimit:     c.backlogLimit,
 		Logger:           log,
-		Capabilities:     engine.Capabilities(c.caps),
+		Capabilities:     limits.Capabilities(c.caps),
 		Compatibility:    c.compat,
 		ConnectionLog:    c.connectionLog,
 		Durabilities:     c.durabilities.toEngine(),
@@ -53,7 +54,7 @@ func engineConfig(c *config) engine.Config {
 		ConnectionLimits: c.connLimits.toEngine(),
 		RateLimits:       c.rateLimits.toEngine(),
 		Flapping:         (*admission.Flapping)(c.flapping),
-		Totals:           engine.TotalLimits(c.totals),
+		Totals:           limits.Total(c.totals),
 		Unwrap:           bridges.Unwrap,
 		DeadLetterBytes:  cmp.Or(c.deadLetters.Bytes, deadletters.DefaultBytes),
 		MemoryLimit:      memory.Default,
@@ -115,8 +116,8 @@ func (d *Durabilities) toEngine() ack.Durabilities {
 	}
 }
 
-func (l *Limits) toEngine() engine.Limits {
-	return engine.Limits{
+func (l *Limits) toEngine() limits.Limits {
+	return limits.Limits{
 		ReceiveMaximum:       l.ReceiveMaximum,
 		MaximumPacketSize:    l.MaximumPacketSize,
 		TopicAliasMaximum:    l.TopicAliasMaximum,
@@ -128,7 +129,7 @@ func (l *Limits) toEngine() engine.Limits {
 		MessageExpiryMaximum: l.MessageExpiryMaximum,
 		QueuedMessages:       l.QueuedMessages,
 		QueuedBytes:          l.QueuedBytes,
-		WhenFull:             engine.QueuePolicy(l.WhenFull),
+		WhenFull:             limits.QueuePolicy(l.WhenFull),
 		OutboxBytes:          l.OutboxBytes,
 		QoS0Bytes:            l.QoS0Bytes,
 		QoS0Wait:             l.QoS0Wait,
@@ -144,7 +145,7 @@ func (l *Limits) toEngine() engine.Limits {
 	}
 }
 
-func publicLimits(l engine.Limits) Limits {
+func publicLimits(l limits.Limits) Limits {
 	return Limits{
 		ReceiveMaximum:       l.ReceiveMaximum,
 		MaximumPacketSize:    l.MaximumPacketSize,
@@ -174,11 +175,11 @@ func publicLimits(l engine.Limits) Limits {
 }
 
 // toEngine treats an invalid Rate as none. l may be nil.
-func (l *ClientLimits) toEngine() *engine.ClientLimits {
+func (l *ClientLimits) toEngine() *limits.Client {
 	if l == nil {
 		return nil
 	}
-	limits := &engine.ClientLimits{
+	limits := &limits.Client{
 		Connections:          l.Connections,
 		ReceiveMaximum:       l.ReceiveMaximum,
 		InFlight:             l.InFlight,

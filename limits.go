@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/shoalmq/shoal/internal/base/memory"
-	"github.com/shoalmq/shoal/internal/broker/engine"
+	"github.com/shoalmq/shoal/internal/broker/limits"
 	"github.com/shoalmq/shoal/internal/broker/protected"
 	"github.com/shoalmq/shoal/internal/broker/quota"
 	"github.com/shoalmq/shoal/internal/store/kv"
@@ -338,13 +338,13 @@ func (b *Broker) SetTotalLimits(l TotalLimits) error {
 	if err := l.validate("SetTotalLimits"); err != nil {
 		return err
 	}
-	partsOf(b).engine.SetTotalLimits(engine.TotalLimits(l))
+	partsOf(b).engine.SetTotalLimits(limits.Total(l))
 	return nil
 }
 
 func (l *TotalLimits) validate(option string) error {
 	var errs []error
-	for k, n := range (*engine.TotalLimits)(l).Quotas() {
+	for k, n := range (*limits.Total)(l).Quotas() {
 		if n < 0 {
 			errs = append(errs, fmt.Errorf("shoal: %s: the limit of %s is %d; it must not be negative, 0 means no limit", option, quota.Kind(k), n))
 		}

@@ -8,6 +8,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/shoalmq/shoal/internal/broker/engine"
+	"github.com/shoalmq/shoal/internal/broker/limits"
 	"github.com/shoalmq/shoal/internal/broker/phase"
 	"github.com/shoalmq/shoal/internal/state/fsm"
 	core "github.com/shoalmq/shoal/internal/state/session"
@@ -49,9 +50,7 @@ func TestMessageThatConnectedMembersRefuseStaysWithAnAbsentOneInACluster(t *test
 	n := newTestNode(t)
 	defer n.cancel()
 	n.State().Facts().Placements["absent"] = &fsm.Placement{Node: "self", Owner: "self"}
-	limits := *n.b.Internals().Limits.Load()
-	limits.Internals().Core.QueuedMessages = 100 // ends the repetitions, if there are any
-	n.b.Internals().Limits.Store(&limits)
+	n.b.SetLimits(limits.Limits{QueuedMessages: 100}) // ends the repetitions, if there are any
 	absent, connected := n.subscriber("absent", testGroup), n.subscriber("connected", testGroup)
 	setQoS(connected, testGroup, 0)
 	n.connect(connected)

@@ -55,7 +55,7 @@ func newLogModel(t *testing.T, seed uint64) *logModel {
 	}
 	m.out.Pool = m.n.b.Internals().Pool
 	m.Facts().Placements["c"] = &fsm.Placement{Node: "self", Owner: "self", Epoch: 1, MovedEpoch: 1}
-	m.limits = *m.n.b.Internals().Limits.Load().Internals().Core
+	m.limits = m.n.b.Internals().Limits.Load().Core
 	if seed%2 == 1 {
 		m.limits.QueuedMessages = 6
 		m.limits.DropOldest = seed%4 == 1

@@ -138,7 +138,7 @@ func TestSuccessorDoesNotSendWhatWasReplacedOnTheWay(t *testing.T) {
 	*s.Internals().Expiry = 60
 	*s.Internals().Phase = phase.Committing
 	*s.Internals().LastTransferred = 2
-	limits := *s.Internals().Limits.Internals().Core
+	limits := s.Internals().Limits.Core
 	limits.QueuedMessages = 2
 	limits.DropOldest = true
 	s.Queue().SetLimits(&limits)

@@ -111,7 +111,7 @@ func TestArrivingSessionHasOnlyWhatWasTransferred(t *testing.T) {
 func TestMessageThatWasDroppedDuringAMoveStaysDropped(t *testing.T) {
 	m := newSessionMove(t)
 	allocate(m.old.Internals().Offered())
-	limits := *m.old.Internals().Limits.Internals().Core
+	limits := m.old.Internals().Limits.Core
 	limits.QueuedBytes = 5000
 	m.old.Queue().SetLimits(&limits)
 	var last uint64

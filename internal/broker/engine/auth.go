@@ -7,6 +7,7 @@ import (
 	"net/http"
 	"time"
 
+	"github.com/shoalmq/shoal/internal/broker/limits"
 	"github.com/shoalmq/shoal/internal/broker/recheck"
 	"github.com/shoalmq/shoal/internal/broker/rights"
 	"github.com/shoalmq/shoal/internal/transport/listen"
@@ -32,7 +33,7 @@ type Principal struct {
 	ClientID   string
 	Tenant     string
 	MountPoint string
-	Limits     *ClientLimits
+	Limits     *limits.Client
 	Realm      *Realm // may be nil
 	IsFindable bool   // see rights.Login
 	// Public is the shoal.Principal, for hooks. It is nil if only the name is known.

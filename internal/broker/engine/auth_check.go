@@ -15,6 +15,7 @@ import (
 	"github.com/shoalmq/shoal/internal/base/syncx"
 	"github.com/shoalmq/shoal/internal/broker/checks"
 	"github.com/shoalmq/shoal/internal/broker/recheck"
+	"github.com/shoalmq/shoal/internal/broker/reserved"
 	"github.com/shoalmq/shoal/internal/broker/rights"
 	"github.com/shoalmq/shoal/internal/broker/routes"
 	"github.com/shoalmq/shoal/internal/broker/streamname"
@@ -443,5 +444,6 @@ func (b *Broker) isReadOnly(topic string) bool {
 			return true
 		}
 	}
-	return isSys(topic) && (b.cfg.Compatibility.ReadOnlySys || !topics.Match(bridgeStates, topic))
+	return reserved.IsServerTopic(topic) &&
+		(b.cfg.Compatibility.ReadOnlySys || !topics.Match(bridgeStates, topic))
 }

@@ -5,6 +5,7 @@ import (
 	"strings"
 
 	"github.com/shoalmq/shoal/internal/base/errs"
+	"github.com/shoalmq/shoal/internal/broker/limits"
 	"github.com/shoalmq/shoal/internal/broker/streamname"
 	"github.com/shoalmq/shoal/internal/broker/tenancy"
 	"github.com/shoalmq/shoal/packets"
@@ -38,8 +39,8 @@ func (c *Conn) applyPrincipal(p *packets.Connect) error {
 	if c.outsideMount(w.TopicName) {
 		return &errs.Error{ReasonCode: packets.TopicNameInvalid, Reason: errOutsideMount.Reason}
 	}
-	if c.b.topicTooLong(w.TopicName) {
-		return errTopicTooLong
+	if c.b.limits.IsTooLong(w.TopicName) {
+		return limits.ErrTopicTooLong
 	}
 	c.mountResponse(&w.Properties)
 	return nil

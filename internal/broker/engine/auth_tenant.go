@@ -8,7 +8,6 @@ import (
 	"github.com/shoalmq/shoal/internal/base/errs"
 	"github.com/shoalmq/shoal/internal/base/metrics"
 	"github.com/shoalmq/shoal/internal/broker/ownqueue"
-	"github.com/shoalmq/shoal/internal/broker/quota"
 	"github.com/shoalmq/shoal/internal/broker/tenancy"
 	"github.com/shoalmq/shoal/packets"
 )
@@ -74,54 +73,6 @@ func (c *Conn) keepTenantRates(batch *Batch, size int) *refusal {
 	}
 	c.extras.admission.Unpace(size, batch.now)
 	return &refusal{code: packets.ServerBusy, drop: metrics.DropRateLimited, closing: true}
-}
-
-// isForeign reports whether a TopicName or a TopicFilter is of a tenant that is not the client's.
-// Only the program may use the topics of all.
-func isForeign(topic, clientID string) bool {
-	return tenancy.IsForeign(topic, clientID) && !isReserved(clientID)
-}
-
-// mayRetain reports whether the limits allow another retained message.
-func (b *Broker) mayRetain(p *packets.Publish, publisher string) bool {
-	if !p.Retain || len(p.Payload) == 0 {
-		return true
-	}
-	if b.lacksMemoryToRetain(p, publisher) { // also for wills and delayed messages
-		return false
-	}
-	var most quota.Limits
-	tenant, _ := tenancy.Split(p.TopicName)
-	if tenant != "" {
-		policy := b.tenants.Policy(tenant)
-		if policy.Deleted {
-			return false
-		}
-		most[quota.RetainedMessages] = policy.RetainedMessages
-		most[quota.RetainedBytes] = policy.RetainedBytes
-	}
-	if !most.Any() && !b.totals.retain.Load() {
-		return true
-	}
-	return b.retainedStore.Admits(tenant, p.TopicName, int64(sizeOfPublish(p)), most)
-}
-
-// whyNotRetained returns the error for a message that mayRetain has refused.
-func (b *Broker) whyNotRetained(topic string) *errs.Error {
-	if tenant, _ := tenancy.Split(topic); b.tenants.Policy(tenant).Deleted {
-		return &errs.Error{
-			ReasonCode: packets.NotAuthorized, Reason: fmt.Sprintf("the tenant %q was deleted", tenant),
-		}
-	}
-	return errRetainedFull
-}
-
-// expectRetained counts a message for its tenant while it is on its way through the replicated log.
-func (b *Broker) expectRetained(p *packets.Publish) {
-	if tenant, _ := tenancy.Split(p.TopicName); tenant != "" && len(p.Payload) > 0 {
-		size := int64(sizeOfPublish(p))
-		b.retainedStore.Expect(tenant, strings.Clone(p.TopicName), size)
-	}
 }
 
 // tenantConn implements tenancy.Conn.

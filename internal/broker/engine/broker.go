@@ -25,6 +25,7 @@ import (
 	"github.com/shoalmq/shoal/internal/broker/health"
 	"github.com/shoalmq/shoal/internal/broker/keeper"
 	"github.com/shoalmq/shoal/internal/broker/lifecycle"
+	"github.com/shoalmq/shoal/internal/broker/limits"
 	"github.com/shoalmq/shoal/internal/broker/listeners"
 	"github.com/shoalmq/shoal/internal/broker/listlimit"
 	"github.com/shoalmq/shoal/internal/broker/quota"
@@ -54,47 +55,43 @@ type Broker struct {
 	control lifecycle.Control
 
 	cfg    Config
-	limits atomic.Pointer[activeLimits] // see SetLimits
-	// writeTimeoutSet: Limits.WriteTimeout is not the default, so a Keep Alive does not extend it.
-	writeTimeoutSet atomic.Bool
-	caps            Capabilities
-	log             *slog.Logger
-	access          Access
-	hooks           Hooks
+	limits limits.Set
+	caps   limits.Capabilities
+	log    *slog.Logger
+	access Access
+	hooks  Hooks
 
 	pool         outbox.Pool
 	writeBatches sync.Pool // of *outbox.Batch
 	batches      sync.Pool // of *Batch
 	rings        core.Rings
 
-	index          *topics.Index[target]
-	groups         Groups
-	waker          *syncx.SetBatcher[string] // for wakeGroups
-	withdrawals    withdrawalWatchers
-	retainedStore  retain.Store
-	wills          storedWills
-	banList        admission.BanList
-	tables         table.State
-	durability     ack.Durability // for messages that do not come from a listener
-	connLimits     *admission.ConnectionLimiter
-	userLimits     admission.UserLimiter
-	rateLimits     atomic.Pointer[admission.RateLimiters] // nil without limits
-	bans           *bans.Service
-	sessions       Sessions
-	broadcasts     broadcasts
-	totals         totals
-	own            ownQueues
-	stillEnding    sync.Map // has each *Session whose end takes longer than RedeliverTimeout
-	drops          *health.Drops
-	tenants        *tenancy.Limiter
-	sawTenant      atomic.Bool    // a Principal with a Tenant has connected
-	memory         *memory.Budget // nil without a limit
-	shortOfMemory  atomic.Bool    // see core.Limits.ShortOfMemory
-	holdsBackLarge atomic.Bool    // step 4 of limits_shed.go
-	loaded         spool.Loaded
-	reservedIDs    reserved.IDs
-	endings        events.Endings
-	lastSince      atomic.Uint64 // see nextSince
+	index         *topics.Index[target]
+	groups        Groups
+	waker         *syncx.SetBatcher[string] // for wakeGroups
+	withdrawals   withdrawalWatchers
+	retainedStore retain.Store
+	wills         storedWills
+	banList       admission.BanList
+	tables        table.State
+	durability    ack.Durability // for messages that do not come from a listener
+	connLimits    *admission.ConnectionLimiter
+	userLimits    admission.UserLimiter
+	rateLimits    atomic.Pointer[admission.RateLimiters] // nil without limits
+	bans          *bans.Service
+	sessions      Sessions
+	broadcasts    broadcasts
+	totals        totals
+	own           ownQueues
+	stillEnding   sync.Map // has each *Session whose end takes longer than RedeliverTimeout
+	drops         *health.Drops
+	tenants       *tenancy.Limiter
+	sawTenant     atomic.Bool    // a Principal with a Tenant has connected
+	memory        *memory.Budget // nil without a limit
+	loaded        spool.Loaded
+	reservedIDs   reserved.IDs
+	endings       events.Endings
+	lastSince     atomic.Uint64 // see nextSince
 
 	keeper  *keeper.Keeper
 	journal *journal // nil if nothing is stored
@@ -236,7 +233,6 @@ func New(cfg Config) *Broker {
 	b.heldBack = pace.NewWheel[*ack.Pending]()
 	b.memory = memory.New(cfg.MemoryLimit)
 	b.backlog = backlog.New((*backlogStore)(b), cfg.BacklogLimit)
-	b.SetLimits(cfg.Limits)
 	b.durability = cfg.Durabilities.ForListener("")
 	b.connLimits = admission.NewConnectionLimiter(&b.cfg.ConnectionLimits)
 	b.SetRateLimits(cfg.RateLimits)
@@ -251,8 +247,8 @@ func New(cfg Config) *Broker {
 	b.totals.Init()
 	b.totals.debtors = syncx.NewSetBatcher[*quota.Account]()
 	b.own.init()
-	b.SetTotalLimits(cfg.Totals)
 	b.tenants = tenancy.New((*tenantSource)(b), &b.totals.Accounts)
+	b.initLimits()
 
 	b.drops = health.NewDrops(b.log, b.givenLimits, b.limitsInForce)
 	b.lagWarnings, b.refusalWarnings = warnings.New(), warnings.New()

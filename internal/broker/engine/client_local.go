@@ -8,6 +8,7 @@ import (
 
 	"github.com/shoalmq/shoal/internal/base/errs"
 	"github.com/shoalmq/shoal/internal/base/outbox"
+	"github.com/shoalmq/shoal/internal/broker/limits"
 	"github.com/shoalmq/shoal/internal/broker/ownqueue"
 	core "github.com/shoalmq/shoal/internal/state/session"
 	"github.com/shoalmq/shoal/internal/transport/pipe"
@@ -90,7 +91,7 @@ type LocalClient interface {
 	// claim to succeed; see fsm.Claim.Follows.
 	LastClaim() uint64
 	// Limits returns the client's own limits, or nil.
-	Limits() *ClientLimits
+	Limits() *limits.Client
 }
 
 // NewReader returns a reader for the client's end of a connection of ServeLocal.

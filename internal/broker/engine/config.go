@@ -12,6 +12,7 @@ import (
 	"github.com/shoalmq/shoal/internal/base/ack"
 	"github.com/shoalmq/shoal/internal/base/clock"
 	"github.com/shoalmq/shoal/internal/broker/admission"
+	"github.com/shoalmq/shoal/internal/broker/limits"
 	"github.com/shoalmq/shoal/internal/broker/listeners"
 	"github.com/shoalmq/shoal/internal/broker/membership"
 	"github.com/shoalmq/shoal/internal/broker/sharing"
@@ -58,7 +59,7 @@ type Config struct {
 	ClusterName        string
 	SecretFingerprints func() []string
 
-	Capabilities    Capabilities
+	Capabilities    limits.Capabilities
 	Compatibility   Compatibility
 	Durabilities    ack.Durabilities
 	Strategies      map[string]sharing.Strategy // by ShareName, "" for all others
@@ -67,11 +68,11 @@ type Config struct {
 	SysInterval     time.Duration
 	WriteDelay      time.Duration
 
-	Limits           Limits
+	Limits           limits.Limits
 	ConnectionLimits admission.ConnectionLimits
 	RateLimits       admission.RateLimits
 	Flapping         *admission.Flapping
-	Totals           TotalLimits
+	Totals           limits.Total
 	MemoryLimit      int64
 	DeadLetterBytes  int64 // the limit for each bridge, for the status
 	FileReserve      admission.FileReserve
@@ -89,26 +90,6 @@ type Bridges interface {
 	// without Start.
 	Stop(ctx context.Context)
 }
-
-// Capabilities turns optional features of MQTT off. See shoal.Capabilities.
-type Capabilities struct {
-	MaximumQoS                packets.Optional[packets.QoS]
-	NoRetain                  bool
-	NoWildcardSubscriptions   bool
-	NoSubscriptionIdentifiers bool
-	NoSharedSubscriptions     bool
-	NoTopicAliases            bool
-	MinimumVersion            packets.Version
-}
-
-// limit disables Limits for which there is no capability.
-func (c *Capabilities) limit(l *Limits) {
-	if c.NoTopicAliases {
-		l.TopicAliasMaximum, l.OutboundTopicAliases = 0, 0
-	}
-}
-
-func (c *Capabilities) maximumQoS() packets.QoS { return c.MaximumQoS.Or(2) }
 
 // Compatibility has deviations from the specification that a program can choose, because clients
 // of other brokers rely on them. The options of package shoal that set them say what they do.

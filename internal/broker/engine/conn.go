@@ -18,6 +18,7 @@ import (
 	"github.com/shoalmq/shoal/internal/base/outbox"
 	"github.com/shoalmq/shoal/internal/base/syncx"
 	"github.com/shoalmq/shoal/internal/broker/admission"
+	"github.com/shoalmq/shoal/internal/broker/limits"
 	"github.com/shoalmq/shoal/internal/broker/qos0"
 	"github.com/shoalmq/shoal/internal/broker/rights"
 	"github.com/shoalmq/shoal/internal/broker/tenancy"
@@ -55,8 +56,8 @@ type Conn struct {
 	clientID string
 	// mount is the client's mount point with a slash at its end, or "".
 	mount     string
-	limits    *activeLimits // limits for this client
-	keepAlive time.Duration // one and a half times the Keep Alive; 0 for none
+	limits    *limits.Active // limits for this client
+	keepAlive time.Duration  // one and a half times the Keep Alive; 0 for none
 	version   packets.Version
 	// durability is that of the listener. It applies to messages whose topics have none of their
 	// own.

@@ -32,7 +32,7 @@ func (c *Conn) setKeepAlive(seconds uint16) {
 	if c.keepAlive == 0 {
 		return
 	}
-	if !c.b.writeTimeoutSet.Load() {
+	if !c.b.limits.HasOwnWriteTimeout() {
 		c.wr.SetTimeout(max(c.limits.WriteTimeout, c.keepAlive))
 	}
 	if !c.b.cfg.Compatibility.TransportKeepAlive {

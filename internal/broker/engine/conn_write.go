@@ -9,6 +9,7 @@ import (
 	"github.com/shoalmq/shoal/internal/base/outbox"
 	"github.com/shoalmq/shoal/internal/base/pace"
 	"github.com/shoalmq/shoal/internal/base/syncx"
+	"github.com/shoalmq/shoal/internal/broker/limits"
 	"github.com/shoalmq/shoal/internal/transport/poll"
 	"github.com/shoalmq/shoal/packets"
 )
@@ -263,7 +264,7 @@ func (c *Conn) hasRoomForQoS0(waiting int) bool {
 		return true
 	}
 	more := min(missing+burstStep, l.BurstBytes-c.burst)
-	if more <= missing || l.QoS0Bytes < defaultQoS0Bytes || c.wr.BlockedFor(pace.Stalled) {
+	if more <= missing || l.QoS0Bytes < limits.DefaultQoS0Bytes || c.wr.BlockedFor(pace.Stalled) {
 		return false
 	}
 	if c.b.qos0Burst.Add(int64(more))/burstsAtOnce > int64(l.BurstBytes) {

@@ -12,11 +12,11 @@ import (
 	"unicode/utf8"
 
 	"github.com/shoalmq/shoal/internal/base/errs"
+	"github.com/shoalmq/shoal/internal/broker/limits"
 	"github.com/shoalmq/shoal/internal/broker/recheck"
 	"github.com/shoalmq/shoal/internal/broker/tenancy"
 	"github.com/shoalmq/shoal/internal/transport/listen"
 	"github.com/shoalmq/shoal/packets"
-	"github.com/shoalmq/shoal/topics"
 )
 
 // handshake reads the CONNECT and answers it.
@@ -85,7 +85,7 @@ func (c *Conn) nextPacket() (packets.FixedHeader, []byte, error) {
 		}
 		if n := c.rd.Growth(); n > largeConnect && (c.b.memory.InReserve() || !c.b.memory.Fits(n)) {
 			c.b.counters.NoMemory.Add(1)
-			c.warnRefused(errNoMemory.ReasonCode, errNoMemory)
+			c.warnRefused(limits.ErrNoMemory.ReasonCode, limits.ErrNoMemory)
 			return h, nil, errIncomplete // the version is not known, so there is no CONNACK
 		}
 		if err := c.rd.Fill(); err != nil {
@@ -143,8 +143,13 @@ func (c *Conn) connect(ctx context.Context, p *packets.Connect) error {
 	if c.local != nil {
 		return c.connectLocal(ctx, p)
 	}
-	if err := c.checkConnect(p); err != nil {
+	if err := c.b.limits.CheckConnect(p); err != nil {
 		return err
+	}
+	if method, ok := p.Properties.AuthenticationMethod.Get(); ok {
+		if err := c.b.checkMethod(method); err != nil {
+			return err
+		}
 	}
 	if l := c.ticket; l != nil && l.Refused() != nil {
 		return l.Refused()
@@ -161,9 +166,9 @@ func (c *Conn) connect(ctx context.Context, p *packets.Connect) error {
 	if err := c.checkBans(p); err != nil {
 		return err
 	}
-	if c.b.lacksMemoryForConnect(p) {
+	if c.b.limits.LacksMemoryForConnect(p) {
 		c.b.counters.NoMemory.Add(1)
-		return errNoMemory
+		return limits.ErrNoMemory
 	}
 	revoked := c.b.revocations.Mark()
 	principal, err := c.authenticate(ctx, p)
@@ -264,52 +269,6 @@ func checkClientID(id string) error {
 	return nil
 }
 
-// checkConnect checks what the decoder cannot know.
-func (c *Conn) checkConnect(p *packets.Connect) error {
-	invalid := func(code packets.ReasonCode, field, problem, clause string) error {
-		return &packets.Error{
-			Code: code, Packet: packets.TypeConnect, Field: field,
-			Problem: problem, Clause: clause,
-		}
-	}
-	if p.ProtocolVersion < c.b.caps.MinimumVersion {
-		return invalid(packets.UnsupportedProtocolVersion, "Protocol Version",
-			"is older than this server's MinimumVersion", "MQTT-3.1.2-2")
-	}
-	if p.ClientID == "" && !p.CleanStart && p.ProtocolVersion < packets.V5 {
-		return invalid(packets.ClientIdentifierNotValid, "Client Identifier",
-			"must not be empty without Clean Session", "MQTT-3.1.3-8")
-	}
-	if p.ClientID == "" && p.ProtocolVersion == packets.V31 {
-		return invalid(packets.ClientIdentifierNotValid, "Client Identifier",
-			"must not be empty in MQTT 3.1", "")
-	}
-	if c.b.tooManyProperties(&p.Properties) || (p.Will != nil &&
-		c.b.tooManyProperties(&p.Will.Properties)) {
-		return errTooManyProperties
-	}
-	if p.Will != nil && c.b.topicTooLong(p.Will.TopicName) {
-		return errTopicTooLong
-	}
-	if w := p.Will; w != nil {
-		if err := topics.ValidateName(w.TopicName); err != nil {
-			return invalid(packets.TopicNameInvalid, "Will Topic", err.Error(), "MQTT-3.1.3-11")
-		}
-		if w.QoS > c.b.caps.maximumQoS() {
-			return invalid(packets.QoSNotSupported, "Will QoS",
-				"is higher than this server's Maximum QoS", "MQTT-3.2.2-12")
-		}
-		if w.Retain && c.b.caps.NoRetain {
-			return invalid(packets.RetainNotSupported, "Will Retain",
-				"this server retains no messages", "MQTT-3.2.2-13")
-		}
-	}
-	if m, ok := p.Properties.AuthenticationMethod.Get(); ok {
-		return c.b.checkMethod(m)
-	}
-	return nil
-}
-
 func (c *Conn) authenticate(ctx context.Context, p *packets.Connect) (*Principal, error) {
 	cr := Credentials{
 		Connect: p, ClientID: p.ClientID, RemoteAddr: c.remote, Listener: *c.listener,
@@ -370,7 +329,6 @@ func setSessionPresent(connAck []byte) {
 func (c *Conn) setProperties(ack *packets.ConnAck, p *packets.Connect, settings *ConnectSettings,
 	assigned bool,
 ) {
-	b := c.b
 	pr := &ack.Properties
 	if asked := p.Properties.SessionExpiryInterval.Or(0); asked != settings.SessionExpiryInterval {
 		pr.SessionExpiryInterval = packets.Some(settings.SessionExpiryInterval)
@@ -380,23 +338,11 @@ func (c *Conn) setProperties(ack *packets.ConnAck, p *packets.Connect, settings 
 	if n := c.limits.TopicAliasMaximum; n > 0 {
 		pr.TopicAliasMaximum = packets.Some(n)
 	}
-	if q := b.caps.maximumQoS(); q < 2 {
-		pr.MaximumQoS = packets.Some(byte(q))
-	}
-	off := func(unavailable bool) (o packets.Optional[byte]) {
-		if unavailable {
-			o = packets.Some(byte(0))
-		}
-		return o
-	}
 	if a := c.readExtras().enhanced; a != nil { // [MQTT-4.12.0-5, -6]
 		pr.AuthenticationMethod = packets.Some(a.method)
 		pr.AuthenticationData = a.final
 	}
-	pr.RetainAvailable = off(b.caps.NoRetain)
-	pr.WildcardSubscriptionAvailable = off(b.caps.NoWildcardSubscriptions)
-	pr.SubscriptionIdentifierAvailable = off(b.caps.NoSubscriptionIdentifiers)
-	pr.SharedSubscriptionAvailable = off(b.caps.NoSharedSubscriptions)
+	c.b.caps.Announce(pr)
 	if settings.ResponseInformation != "" {
 		pr.ResponseInformation = packets.Some(settings.ResponseInformation)
 	}

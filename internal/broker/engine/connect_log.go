@@ -9,6 +9,7 @@ import (
 	"github.com/shoalmq/shoal/internal/broker/admission"
 	"github.com/shoalmq/shoal/internal/broker/checks"
 	"github.com/shoalmq/shoal/internal/broker/health"
+	"github.com/shoalmq/shoal/internal/broker/limits"
 	"github.com/shoalmq/shoal/packets"
 )
 
@@ -44,7 +45,7 @@ func (c *Conn) refusalDetail(err error) string {
 		detail += "; " + remains.remedy
 	case errors.Is(err, ErrOtherPrincipal):
 		detail += "; use another ClientID, or delete the session"
-	case errors.Is(err, errNoMemory):
+	case errors.Is(err, limits.ErrNoMemory):
 		detail += "; see " + health.MemorySetting
 	case errors.Is(err, admission.ErrNoFiles):
 		detail += "; " + admission.FileLimitRemedy()

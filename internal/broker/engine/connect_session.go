@@ -253,10 +253,10 @@ func (a *attachment) link() {
 	s.epoch, s.servedEpoch = a.epoch, a.epoch
 	s.creator.set(s.creatorAfter(a.creator))
 	s.limits = c.limits
-	if s.expiry == 0 && c.local == nil && c.limits.clean != nil {
-		s.limits = c.limits.clean
+	if s.expiry == 0 && c.local == nil {
+		s.limits = c.limits.ForCleanSession()
 	}
-	s.queue.SetLimits(&s.limits.core)
+	s.queue.SetLimits(&s.limits.Core)
 	s.countInQuota()
 	c.since = a.b.nextSince()
 	c.s = s
@@ -455,7 +455,7 @@ func (c *Conn) setPrincipal(p *Principal) {
 
 // creator returns what a session records if the connection creates it.
 func (c *Conn) creator() fsm.Creator {
-	creator := fsm.Creator{Queue: queueLimitsOf(c.principal), Tenant: c.principal.Tenant}
+	creator := fsm.Creator{Queue: c.principal.Limits.Queue(), Tenant: c.principal.Tenant}
 	if !c.b.cfg.AnyPrincipal && !c.principal.realm().AnySession {
 		creator.Known = true
 		creator.Name = c.principal.storedName()
@@ -469,13 +469,6 @@ var ErrOtherPrincipal = &errs.Error{
 	Reason:     "the Client Identifier belongs to another user",
 }
 
-func queueLimitsOf(p *Principal) (q fsm.QueueLimits) {
-	if l := p.Limits; l != nil {
-		q.Messages, q.Bytes = uint64(max(0, l.QueuedMessages)), uint64(max(0, l.QueuedBytes))
-	}
-	return q
-}
-
 // setCreator sets the creator of a session that was restored or moved here. The queue has the
 // limits of that principal until the client connects. No other goroutine knows the session yet.
 func (s *Session) setCreator(c fsm.Creator) {
@@ -483,10 +476,8 @@ func (s *Session) setCreator(c fsm.Creator) {
 	if c.Queue == (fsm.QueueLimits{}) {
 		return
 	}
-	own := s.limits.Limits
-	own.setQueue(int(c.Queue.Messages), int(c.Queue.Bytes))
-	s.limits = s.b.newActiveLimits(own)
-	s.queue.SetLimits(&s.limits.core)
+	s.limits = s.b.limits.WithQueue(s.limits, s.limits.Queue().With(c.Queue), s.limits.WhenFull)
+	s.queue.SetLimits(&s.limits.Core)
 	if s.own != nil {
 		s.reviewOwn()
 	}

@@ -8,6 +8,7 @@ import (
 	"github.com/shoalmq/shoal/internal/base/metrics"
 	"github.com/shoalmq/shoal/internal/broker/health"
 	"github.com/shoalmq/shoal/internal/broker/phase"
+	"github.com/shoalmq/shoal/internal/broker/reserved"
 	"github.com/shoalmq/shoal/internal/state/broadcast"
 	core "github.com/shoalmq/shoal/internal/state/session"
 	"github.com/shoalmq/shoal/packets"
@@ -144,7 +145,7 @@ func (b *Broker) dropExpired(r *Routed, sub *Subscription) bool {
 // shoal.WithQueuedQoS0. After the client has returned, it does so until it would overtake none.
 // isBehind says that the client is connected, and that the message would overtake some.
 func (s *Session) queuesQoS0(r *Routed, share string) (queues, isBehind bool) {
-	if share != "" || s.own != nil && !s.own.IsStream() || isSys(r.packet.TopicName) {
+	if share != "" || s.own != nil && !s.own.IsStream() || reserved.IsServerTopic(r.packet.TopicName) {
 		return false, false
 	}
 	s.mu.Lock()
@@ -161,7 +162,7 @@ func (s *Session) queuesQoS0(r *Routed, share string) (queues, isBehind bool) {
 
 // queuesQoS0 reports whether messages of QoS 0 wait for absent clients.
 func (b *Broker) queuesQoS0(topic string) bool {
-	return b.cfg.Compatibility.QueueQoS0 && !isSys(topic)
+	return b.cfg.Compatibility.QueueQoS0 && !reserved.IsServerTopic(topic)
 }
 
 func (b *Broker) lacksRoomForQoS0(clientID string) bool {
@@ -199,7 +200,7 @@ func (s *Session) deliverQoS0(batch *Batch, sub *Subscription, retain bool, ids 
 		return false
 	}
 	if c == nil { // QoS 0 messages are not queued for disconnected clients
-		if share == "" && !isSys(r.packet.TopicName) {
+		if share == "" && !reserved.IsServerTopic(r.packet.TopicName) {
 			s.dropOffline(r.Message().TopicName)
 		}
 		return false

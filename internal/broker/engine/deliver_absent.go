@@ -14,6 +14,7 @@ import (
 	"github.com/shoalmq/shoal/internal/base/metrics"
 	"github.com/shoalmq/shoal/internal/base/syncx"
 	"github.com/shoalmq/shoal/internal/broker/health"
+	"github.com/shoalmq/shoal/internal/broker/reserved"
 	"github.com/shoalmq/shoal/internal/broker/rights"
 	"github.com/shoalmq/shoal/internal/state/broadcast"
 	core "github.com/shoalmq/shoal/internal/state/session"
@@ -133,7 +134,7 @@ func (b *Broker) isForManyAbsent(m *core.Message) bool {
 // isDroppedOffline reports whether it counts as a drop that an absent client does not get the
 // message.
 func (r *Routed) isDroppedOffline() bool {
-	return !isSys(r.packet.TopicName) && !r.target.IsSet() && !r.seen
+	return !reserved.IsServerTopic(r.packet.TopicName) && !r.target.IsSet() && !r.seen
 }
 
 // wakeFor adds the subscriptions of one session to batch.woken. A message that the session would

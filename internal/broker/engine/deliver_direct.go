@@ -9,6 +9,7 @@ import (
 	"github.com/shoalmq/shoal/internal/base/errs"
 	"github.com/shoalmq/shoal/internal/base/syncx"
 	"github.com/shoalmq/shoal/internal/broker/checks"
+	"github.com/shoalmq/shoal/internal/broker/reserved"
 	"github.com/shoalmq/shoal/internal/broker/rights"
 	"github.com/shoalmq/shoal/internal/broker/tenancy"
 	core "github.com/shoalmq/shoal/internal/state/session"
@@ -105,7 +106,7 @@ func (b *Broker) NewDirectMessage(ctx context.Context, m *Message) (*core.Messag
 		return nil, err
 	}
 	p := publishOf(m)
-	b.limitExpiry(&p)
+	b.limits.LimitExpiry(&p)
 	return core.NewMessage(&p, "", b.Nano()), nil
 }
 
@@ -208,7 +209,7 @@ func (s *Session) checkDirect(e *core.Entry) error {
 	switch {
 	case !s.isValid():
 		return ErrSessionBusy
-	case !strings.HasPrefix(topic, prefix) || isForeign(topic, s.clientID):
+	case !strings.HasPrefix(topic, prefix) || reserved.IsForeign(topic, s.clientID):
 		return fmt.Errorf("%w: the topic %.200q is not one of the client %.200q: a topic must begin "+
 			"with the client's TenantPrefix and mount point, which are %q", errs.ErrInvalidArgument,
 			topic, s.clientID, prefix)

@@ -168,7 +168,7 @@ func (b *Broker) waitsFor(batch *Batch, m *Subscription, g *Group) bool {
 		return b.deliverMember(batch, m, g)
 	}
 	if !g.members.Strategy().KeepsOrder() || batch.dropReason != metrics.DropQueueFull ||
-		!m.connected() || batch.routed.QoS() == 0 || !b.limits.Load().WhenFull.waits() {
+		!m.connected() || batch.routed.QoS() == 0 || !b.limits.Load().WhenFull.Waits() {
 		return false
 	}
 	batch.allowOverfull = true

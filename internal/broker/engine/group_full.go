@@ -5,6 +5,7 @@ import (
 
 	"github.com/shoalmq/shoal/internal/base/metrics"
 	"github.com/shoalmq/shoal/internal/broker/fullqueue"
+	"github.com/shoalmq/shoal/internal/broker/limits"
 	core "github.com/shoalmq/shoal/internal/state/session"
 	"github.com/shoalmq/shoal/packets"
 )
@@ -33,8 +34,8 @@ func (b *Broker) deliverToFull(batch *Batch, g *Group, members []*Subscription) 
 		return false
 	case batch.routed.fromEnded:
 		return try(&batch.useHeadroom)
-	case batch.dropReason == metrics.DropQueueFull && b.limits.Load().WhenFull != QueueDropNewest &&
-		try(&batch.allowOverfull):
+	case batch.dropReason == metrics.DropQueueFull &&
+		b.limits.Load().WhenFull != limits.QueueDropNewest && try(&batch.allowOverfull):
 		return true
 	case !batch.metRefusing:
 		return false

@@ -6,6 +6,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/shoalmq/shoal/internal/broker/limits"
 	"github.com/shoalmq/shoal/internal/broker/sharing"
 	core "github.com/shoalmq/shoal/internal/state/session"
 	"github.com/shoalmq/shoal/packets"
@@ -61,9 +62,7 @@ func TestMessageThatConnectedMembersRefuseStaysWithAnAbsentOne(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			b := New(Config{})
-			limits := *b.limits.Load()
-			limits.core.QueuedMessages = 100 // ends the repetitions, if there are any
-			b.limits.Store(&limits)
+			b.SetLimits(limits.Limits{QueuedMessages: 100}) // ends the repetitions, if there are any
 			absent := absentMember(t, b, "absent", 1)
 			connectedMember(t, b, "connected", 0, c.size).conn.broken = c.broken
 			deliverToTestGroup(t, b)
@@ -92,7 +91,7 @@ func TestMessageGoesOnToAConnectedMemberThatWasNotTried(t *testing.T) {
 func TestFullMemberMakesRoomForWhatIsTooLargeForTheNext(t *testing.T) {
 	b := New(Config{
 		Strategies: map[string]sharing.Strategy{"": sharing.RoundRobin},
-		Limits:     Limits{QueuedMessages: 2, InFlight: 1, WhenFull: QueueDropOldest},
+		Limits:     limits.Limits{QueuedMessages: 2, InFlight: 1, WhenFull: limits.QueueDropOldest},
 	})
 	full := connectedMember(t, b, "full", 1, 0)
 	connectedMember(t, b, "small", 0, 20)

@@ -9,7 +9,9 @@ import (
 	"github.com/shoalmq/shoal/internal/base/errs"
 	"github.com/shoalmq/shoal/internal/base/metrics"
 	"github.com/shoalmq/shoal/internal/broker/health"
+	"github.com/shoalmq/shoal/internal/broker/limits"
 	"github.com/shoalmq/shoal/internal/broker/phase"
+	"github.com/shoalmq/shoal/internal/broker/reserved"
 	"github.com/shoalmq/shoal/internal/broker/sweeps"
 	core "github.com/shoalmq/shoal/internal/state/session"
 	"github.com/shoalmq/shoal/internal/store/kv"
@@ -373,9 +375,9 @@ func (s *Session) prepareSubscription(ctx context.Context, p *packets.Subscripti
 	persistent := s.isPersistent()
 	s.mu.Unlock()
 	switch {
-	case b.topicTooLong(sub.filter):
-		err = errFilterTooLong
-	case isReserved(sub.match()), isForeign(sub.match(), s.clientID):
+	case b.limits.IsTooLong(sub.filter):
+		err = limits.ErrFilterTooLong
+	case isReserved(sub.match()), reserved.IsForeign(sub.match(), s.clientID):
 		err = errReservedTopic
 	case full:
 		err = errTooManySubscriptions

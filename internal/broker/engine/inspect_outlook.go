@@ -8,8 +8,10 @@ import (
 	"strings"
 
 	"github.com/shoalmq/shoal/internal/base/errs"
+	"github.com/shoalmq/shoal/internal/broker/limits"
 	"github.com/shoalmq/shoal/internal/broker/phase"
 	"github.com/shoalmq/shoal/internal/broker/recheck"
+	"github.com/shoalmq/shoal/internal/broker/reserved"
 	"github.com/shoalmq/shoal/internal/broker/rights"
 	"github.com/shoalmq/shoal/internal/broker/streamname"
 	"github.com/shoalmq/shoal/internal/broker/view"
@@ -35,7 +37,7 @@ type Outlook struct {
 	// MayHaveExpired says that a full queue takes the message until its part on disk has been
 	// searched.
 	MayHaveExpired bool
-	WhenFull       QueuePolicy
+	WhenFull       limits.QueuePolicy
 	BrokerFull     bool // see TotalLimits.QueuedBytes
 	BacklogFull    bool // and the message would add to it
 	Refuses        bool // the queue is full, and refuses publishers
@@ -114,7 +116,7 @@ func (s *Session) MayPublish(ctx context.Context, topic string, qos packets.QoS,
 
 // MayUnknownPublish answers for a client without a session, whose principal is not known.
 func (b *Broker) MayUnknownPublish(topic string) AccessAnswer {
-	if isReserved(topic) || isSys(topic) {
+	if isReserved(topic) || reserved.IsServerTopic(topic) {
 		return AccessAnswer{Asked: true, Err: errTopicOfServer}
 	}
 	return AccessAnswer{Asked: !b.hasAuthorizer()}
@@ -152,8 +154,8 @@ func (s *Session) ask(ctx context.Context, r *AccessRequest) AccessAnswer {
 		return AccessAnswer{Asked: true}
 	case !strings.HasPrefix(s.b.topicsRead(r.Topic), f.Mount):
 		return AccessAnswer{Asked: true, Err: outsideMountError(f.Mount)}
-	case isReserved(r.Topic), isForeign(r.Topic, s.clientID),
-		r.Action == ActionPublish && isSys(r.Topic):
+	case isReserved(r.Topic), reserved.IsForeign(r.Topic, s.clientID),
+		r.Action == ActionPublish && reserved.IsServerTopic(r.Topic):
 		return AccessAnswer{Asked: true, Err: errTopicOfServer}
 	case !known:
 		return AccessAnswer{Asked: !s.b.hasAuthorizer()}
@@ -262,19 +264,4 @@ func (b *Broker) GroupMembers(name string) fsm.Members {
 		}
 	}
 	return m
-}
-
-// PublishLimits returns the size of a PUBLISH with a payload of n bytes and the most that is
-// allowed, and an error if the broker does not accept its topic, QoS or RETAIN flag.
-func (b *Broker) PublishLimits(p *packets.Publish, n int) (size, most int, err error) {
-	l := b.limits.Load()
-	switch {
-	case p.QoS > b.caps.maximumQoS():
-		err = &errs.Error{ReasonCode: packets.QoSNotSupported}
-	case p.Retain && b.caps.NoRetain:
-		err = &errs.Error{ReasonCode: packets.RetainNotSupported}
-	case len(p.TopicName) > l.TopicLength || strings.Count(p.TopicName, "/") >= l.TopicLevels:
-		err = errTopicTooLong
-	}
-	return view.PublishSize(p, packets.V311, n), int(l.MaximumPacketSize), err
 }

@@ -10,6 +10,7 @@ import (
 	"github.com/shoalmq/shoal/internal/base/outbox"
 	"github.com/shoalmq/shoal/internal/base/sorted"
 	"github.com/shoalmq/shoal/internal/base/syncx"
+	"github.com/shoalmq/shoal/internal/broker/limits"
 	"github.com/shoalmq/shoal/internal/broker/phase"
 	"github.com/shoalmq/shoal/internal/broker/reroute"
 	"github.com/shoalmq/shoal/internal/broker/takeover"
@@ -55,7 +56,7 @@ type SessionInternals struct {
 	Fence                   *kv.Fence
 	Move                    func() **takeover.Arrival
 	MoveWaits               func() []*ack.Pending
-	Limits                  *activeLimits
+	Limits                  *limits.Active
 	SendQueued              func(now int64)
 	Send                    func(c *Conn, now int64)
 	StartExpiry             func(d time.Duration)
@@ -145,7 +146,7 @@ type BrokerInternals struct {
 	WhenReplicated    func(clientID string, fn func())
 	WatchEviction     func() func() bool
 	Cfg               *Config
-	Limits            *atomic.Pointer[activeLimits]
+	Limits            *limits.Set
 	Access            *Access
 	Pool              *outbox.Pool
 	Index             *topics.Index[target]
@@ -211,16 +212,6 @@ func (b *Broker) Internals() BrokerInternals {
 			return b.parseSubscription("", p, ids)
 		},
 	}
-}
-
-// ActiveLimitsInternals are the private parts of an activeLimits.
-type ActiveLimitsInternals struct {
-	Core *core.Limits
-}
-
-// Internals is for tests only.
-func (x *activeLimits) Internals() ActiveLimitsInternals {
-	return ActiveLimitsInternals{Core: &x.core}
 }
 
 // ConnInternals are the private parts of a Conn.
@@ -425,7 +416,7 @@ type ConnFixture struct {
 	B       *Broker
 	S       *Session
 	Version packets.Version
-	Limits  *activeLimits
+	Limits  *limits.Active
 }
 
 // Build is for tests only.

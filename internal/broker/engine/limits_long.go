@@ -7,6 +7,7 @@ import (
 
 	"github.com/shoalmq/shoal/internal/broker/backlog"
 	"github.com/shoalmq/shoal/internal/broker/health"
+	"github.com/shoalmq/shoal/internal/broker/limits"
 	"github.com/shoalmq/shoal/internal/broker/phase"
 )
 
@@ -22,7 +23,8 @@ type longQueues struct {
 // isLong reports whether a client's queue is limited by its store, and has half of its limit, or
 // more than a queue in memory may have. The caller holds s.mu.
 func (s *Session) isLong() bool {
-	return s.own == nil && s.limits.overflow != (overflow{}) && s.queue.Bytes() > backlog.LeastRoom/2 &&
+	mayOverflow := s.limits.Queue().Overflow != limits.Overflow{}
+	return s.own == nil && mayOverflow && s.queue.Bytes() > backlog.LeastRoom/2 &&
 		(s.queue.Overfull() || s.conn == nil && s.queue.Bytes() > s.queueLimit().Bytes/2)
 }
 

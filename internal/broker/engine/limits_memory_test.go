@@ -13,6 +13,7 @@ import (
 
 	"github.com/shoalmq/shoal/internal/base/memory"
 	"github.com/shoalmq/shoal/internal/base/metrics"
+	"github.com/shoalmq/shoal/internal/broker/limits"
 	"github.com/shoalmq/shoal/internal/testkit/mqtttest"
 	"github.com/shoalmq/shoal/packets"
 )
@@ -22,6 +23,7 @@ func TestReserveOfMemoryIsNotForWhatStays(t *testing.T) {
 		var live atomic.Uint64
 		b := New(Config{MemoryLimit: 1000, Compatibility: Compatibility{RefusalCodes: true}})
 		b.memory = memory.NewOf(1000, live.Load, func() {}).WithLive(live.Load)
+		b.initLimits()
 		require.NoError(t, b.Start(t.Context()))
 		t.Cleanup(func() { _ = b.Shutdown(context.WithoutCancel(t.Context())) })
 		persistent := func(id string) *mqtttest.Client {
@@ -74,7 +76,7 @@ func TestReserveOfMemoryIsNotForWhatStays(t *testing.T) {
 func TestLargestPacketFollowsTheMemoryLimit(t *testing.T) {
 	for limit, want := range map[int64]uint32{0: 64 << 20, 1: 1 << 20, 512 << 20: 16 << 20, 1 << 40: 64 << 20} {
 		require.Equal(t, want, New(Config{MemoryLimit: limit}).Limits().MaximumPacketSize, limit)
-		chosen := New(Config{MemoryLimit: limit, Limits: Limits{MaximumPacketSize: 100 << 20}})
+		chosen := New(Config{MemoryLimit: limit, Limits: limits.Limits{MaximumPacketSize: 100 << 20}})
 		require.EqualValues(t, 100<<20, chosen.Limits().MaximumPacketSize, "the program has set it")
 	}
 }
@@ -83,8 +85,9 @@ func TestStalledClientsPayForMemory(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const limit = 32 << 20
 		var live atomic.Uint64
-		b := New(Config{MemoryLimit: limit, Limits: Limits{WhenFull: QueueDropNewest}})
+		b := New(Config{MemoryLimit: limit, Limits: limits.Limits{WhenFull: limits.QueueDropNewest}})
 		b.memory = memory.NewOf(limit, live.Load, func() {}).WithLive(live.Load)
+		b.initLimits()
 		require.NoError(t, b.Start(t.Context()))
 		t.Cleanup(func() { _ = b.Shutdown(context.WithoutCancel(t.Context())) })
 		publish := func(topic string, n int) {

@@ -173,8 +173,7 @@ func (sh *shedder) run() {
 	for syncx.Sleep(b.life, shedInterval) {
 		used, limit := b.memory.Now()
 		if limit == 0 { // it has been removed
-			b.shortOfMemory.Store(false)
-			b.holdsBackLarge.Store(false)
+			b.limits.SetShortage(false, false)
 			continue
 		}
 		// The first stops growing at the collector's limit, and the second lags by one collection.
@@ -210,8 +209,7 @@ func (sh *shedder) shed(all *holdings, limit int64) (exceeded bool) {
 	if inReserve {
 		allowance = limit / reserveAllowanceShare
 	}
-	b.shortOfMemory.Store(all.unpaged+all.paged > allowance)
-	b.holdsBackLarge.Store(all.lasting > allowance*3/2)
+	b.limits.SetShortage(all.unpaged+all.paged > allowance, all.lasting > allowance*3/2)
 	level := all.level(holder.unpaged, all.unpaged, allowance)
 	tooLarge := make(map[*Session]bool)
 	for _, h := range all.holders {
@@ -280,15 +278,10 @@ func (s *Session) disconnectForMemory() {
 	}
 }
 
-// lacksMemoryToQueue reports whether step 4 refuses a message.
-func (b *Broker) lacksMemoryToQueue(p *packets.Publish) bool {
-	return b.holdsBackLarge.Load() && p.QoS > 0 && sizeOfPublish(p) > harmlessBytes
-}
-
 // lacksMemoryForPage reports whether step 4 holds back the paged entries. The caller holds s.mu.
 func (s *Session) lacksMemoryForPage() bool {
 	paged := s.queue.Paged()
-	return s.b.holdsBackLarge.Load() && s.own == nil && paged.Bytes/harmlessBytes > paged.Len
+	return s.b.limits.HoldsBackLarge() && s.own == nil && paged.Bytes/harmlessBytes > paged.Len
 }
 
 // countReadBuffer updates Conn.buffered after the reader's buffer has changed.

@@ -9,6 +9,7 @@ import (
 	"github.com/shoalmq/shoal/internal/broker/fullqueue"
 	"github.com/shoalmq/shoal/internal/broker/health"
 	"github.com/shoalmq/shoal/internal/broker/quota"
+	"github.com/shoalmq/shoal/internal/broker/reserved"
 )
 
 // This file collects the facts from which package health makes the status and the log of drops.
@@ -17,8 +18,8 @@ import (
 func (b *Broker) LimitStatus() metrics.LimitStatus {
 	f := health.Facts{
 		Node: b.NodeName(), Accounts: &b.totals.Accounts, Settings: &b.own.Settings, Drops: b.drops,
-		DeadLetterLimit: b.cfg.DeadLetterBytes, HoldsBackLarge: b.holdsBackLarge.Load(),
-		RefusesQoS2: b.isSingleOnShards() && b.caps.maximumQoS() == 2,
+		DeadLetterLimit: b.cfg.DeadLetterBytes, HoldsBackLarge: b.limits.HoldsBackLarge(),
+		RefusesQoS2: b.isSingleOnShards() && b.caps.HighestQoS() == 2,
 		Long:        b.describeLongQueues(), Silent: b.groups.silentMembers(),
 		HasSession: b.hasSession, HasStandby: b.hasStandby, GroupNames: b.groupNames,
 	}
@@ -77,7 +78,7 @@ func (s *Session) describeQueue() (q health.Queue, ok bool) {
 	q.FullAt, q.IsShortOfMemory = p.FullAt(s.fill()), p.IsShortOfMemory()
 	q.IsConnected, q.IsPersistent, q.OldestAge = s.conn != nil, s.expiry > 0, s.oldestAge()
 	for sub := range s.subs.All() {
-		if sub.qos == 0 && !isSys(sub.filter) {
+		if sub.qos == 0 && !reserved.IsServerTopic(sub.filter) {
 			q.FilterWithQoS0 = sub.filter
 			break
 		}
@@ -113,7 +114,7 @@ func (b *Broker) limitsInForce(clientID string) health.Limits {
 	}
 	_, most := b.backlog.Bytes()
 	return health.Limits{
-		Queue: quota.Size(l.core.Most()), QoS0Bytes: l.QoS0Bytes, BacklogBytes: most,
+		Queue: quota.Size(l.Core.Most()), QoS0Bytes: l.QoS0Bytes, BacklogBytes: most,
 		TopicLevels: l.TopicLevels, TopicLength: l.TopicLength, UserProperties: l.UserProperties,
 	}
 }

@@ -12,6 +12,7 @@ import (
 	"github.com/shoalmq/shoal/internal/base/errs"
 	"github.com/shoalmq/shoal/internal/base/memory"
 	"github.com/shoalmq/shoal/internal/base/metrics"
+	"github.com/shoalmq/shoal/internal/broker/limits"
 	"github.com/shoalmq/shoal/internal/broker/phase"
 	"github.com/shoalmq/shoal/internal/broker/quota"
 	"github.com/shoalmq/shoal/internal/state/fsm"
@@ -26,6 +27,7 @@ func withMemory(t *testing.T, used *atomic.Uint64) *Broker {
 	b := New(Config{MemoryLimit: 1000})
 	require.NotNil(t, b.memory)
 	b.memory = memory.NewOf(1000, used.Load, func() {})
+	b.initLimits()
 	require.NoError(t, b.Start(t.Context()))
 	t.Cleanup(func() { _ = b.Shutdown(context.WithoutCancel(t.Context())) })
 	return b
@@ -71,7 +73,7 @@ func TestLoadIsRefusedWithoutMemory(t *testing.T) {
 		require.Equal(t, packets.QuotaExceeded, sub.SubscribeWith(more).ReasonCodes[0])
 		began := time.Now()
 		require.Equal(t, packets.QuotaExceeded, pub.Publish(2, "t", "too much"))
-		require.GreaterOrEqual(t, time.Since(began), memoryTimeout,
+		require.GreaterOrEqual(t, time.Since(began), limits.MemoryTimeout,
 			"it is held for a while before it is refused")
 		pub.PublishAsync(&packets.Publish{TopicName: "t", Payload: []byte("QoS 0")})
 		old.PublishAsync(&packets.Publish{
@@ -93,7 +95,7 @@ func TestLoadIsRefusedWithoutMemory(t *testing.T) {
 			TopicName: "t", QoS: 1, PacketID: 9,
 			Payload: []byte("patience"),
 		})
-		time.Sleep(memoryTimeout / 2)
+		time.Sleep(limits.MemoryTimeout / 2)
 		used.Store(500)
 		sub.ExpectPublish("t", "patience")
 		_, code = connectTo(t, b, packets.V5, "more")
@@ -106,8 +108,9 @@ func TestLoadIsRefusedWithoutMemory(t *testing.T) {
 // reads no more of them, and closes the connections after a while.
 func TestIncompletePacketsAreBoundedByTheMemoryLimit(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		b := New(Config{MemoryLimit: 1, Limits: Limits{MaximumPacketSize: 64 << 20}})
+		b := New(Config{MemoryLimit: 1, Limits: limits.Limits{MaximumPacketSize: 64 << 20}})
 		b.memory = memory.NewOf(3<<20, func() uint64 { return 1 << 20 }, func() {})
+		b.initLimits()
 		require.NoError(t, b.Start(t.Context()))
 		t.Cleanup(func() { _ = b.Shutdown(context.WithoutCancel(t.Context())) })
 		cl, code := connectTo(t, b, packets.V5, "large")
@@ -120,7 +123,7 @@ func TestIncompletePacketsAreBoundedByTheMemoryLimit(t *testing.T) {
 		began := time.Now()
 		cl.SendRaw(p)
 		cl.ExpectDisconnect(packets.QuotaExceeded)
-		require.GreaterOrEqual(t, time.Since(began), memoryTimeout)
+		require.GreaterOrEqual(t, time.Since(began), limits.MemoryTimeout)
 		_, code = connectTo(t, b, packets.V5, "other")
 		require.Equal(t, packets.Success, code)
 	})

@@ -13,39 +13,11 @@ import (
 	"github.com/shoalmq/shoal/packets"
 )
 
-// TotalLimits bounds what all sessions use together. See shoal.TotalLimits.
-type TotalLimits struct {
-	Sessions         int
-	Subscriptions    int
-	QueuedBytes      int64
-	RetainedMessages int
-	RetainedBytes    int64
-}
-
-// Quotas returns the limits as package quota counts them.
-func (l *TotalLimits) Quotas() (q quota.Limits) {
-	q[quota.Sessions] = int64(l.Sessions)
-	q[quota.Subscriptions] = int64(l.Subscriptions)
-	q[quota.QueuedBytes] = l.QueuedBytes
-	q[quota.RetainedMessages] = int64(l.RetainedMessages)
-	q[quota.RetainedBytes] = l.RetainedBytes
-	return q
-}
-
 // totals counts what all sessions use together, and the sessions of each tenant.
 type totals struct {
 	quota.Accounts
-	queued   atomic.Bool                       // QueuedBytes has a limit
-	retain   atomic.Bool                       // retained messages have a limit
 	expiring atomic.Bool                       // see Broker.expireInMemory
 	debtors  *syncx.SetBatcher[*quota.Account] // those that have borrowed room
-}
-
-// set replaces the limits of all sessions together.
-func (t *totals) set(l *TotalLimits) {
-	t.Set(l.Quotas())
-	t.queued.Store(l.QueuedBytes > 0)
-	t.retain.Store(l.RetainedMessages > 0 || l.RetainedBytes > 0)
 }
 
 var errTooManySessions = &errs.Error{
@@ -143,7 +115,7 @@ func (s *Session) queueChanged() {
 // hasQueuedBytesLimit reports whether the queue counts against a limit that it shares with others.
 // The caller holds s.mu.
 func (s *Session) hasQueuedBytesLimit() bool {
-	return s.charge.IsOpen() && s.b.totals.queued.Load() || s.charge.HasShare()
+	return s.charge.IsOpen() && s.b.limits.LimitsQueuedBytes() || s.charge.HasShare()
 }
 
 // deniedBy returns the account whose limit of QueuedBytes keeps a message out of the queue, or nil.

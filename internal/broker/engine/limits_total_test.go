@@ -6,6 +6,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/shoalmq/shoal/internal/base/codec"
+	"github.com/shoalmq/shoal/internal/broker/limits"
 	"github.com/shoalmq/shoal/internal/broker/quota"
 	"github.com/shoalmq/shoal/internal/broker/takeover"
 	core "github.com/shoalmq/shoal/internal/state/session"
@@ -34,7 +35,7 @@ func TestQueuedBytesCatchUp(t *testing.T) {
 // The next owner of a session must learn which messages a shared limit has dropped since the offer.
 // It would queue them behind later ones otherwise [MQTT-4.6.0-5].
 func TestDropAtASharedLimitMovesWithTheSession(t *testing.T) {
-	b := New(Config{Totals: TotalLimits{QueuedBytes: 1000}})
+	b := New(Config{Totals: limits.Total{QueuedBytes: 1000}})
 	require.NoError(t, b.Start(t.Context()))
 	defer func() { require.NoError(t, b.Shutdown(t.Context())) }()
 	s := b.newSession("client")

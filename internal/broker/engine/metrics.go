@@ -33,7 +33,8 @@ func (b *Broker) Metrics() metrics.Snapshot {
 	m.QueuedMessages = d.all
 	m.LongestQueue = d.longest
 	m.FullestQueue = d.fullest
-	m.Refused = b.refusedByLimits()
+	m.Refused = b.limits.Refused()
+	m.Refused["user_connections"] = b.userLimits.Refused()
 	if b.cluster != nil {
 		m.ExchangesOpen = b.cluster.State().Delivered.Len()
 	}
@@ -63,7 +64,7 @@ func (d *depths) add(size, limit core.Size) {
 }
 
 // queueLimit returns the limits of the queue. The caller holds s.mu.
-func (s *Session) queueLimit() core.Size { return s.limits.core.Most() }
+func (s *Session) queueLimit() core.Size { return s.limits.Core.Most() }
 
 func (d *queueDepths) of(sessions *Sessions) (now depths) {
 	began := time.Now()
@@ -83,7 +84,7 @@ func (d *queueDepths) of(sessions *Sessions) (now depths) {
 		})
 	}
 	for _, head := range sessions.sleeping() {
-		now.add(head.size, sessions.b.queueLimitOf(&head))
+		now.add(head.size, sessions.b.limits.Most(head.limit))
 	}
 	for _, list := range sessions.b.listQueues() {
 		now.all += list.Messages

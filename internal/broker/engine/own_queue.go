@@ -134,7 +134,7 @@ func (s *Session) reviewOwn() {
 	if s.conn == nil && s.disconnectedAt != 0 {
 		closedFor = time.Duration(s.b.Nano() - s.disconnectedAt)
 	}
-	s.queue.SetLimits(s.own.Review(&s.limits.core, s.isNamed(), closedFor))
+	s.queue.SetLimits(s.own.Review(&s.limits.Core, s.isNamed(), closedFor))
 	s.ownChanged()
 }
 

@@ -97,12 +97,12 @@ func (s *Session) beginProtection() {
 		s.checkRestored()
 	}
 	s.takeQueueLimits()
-	s.queue.SetLimits(s.extras.protected.Review(&s.limits.core))
+	s.queue.SetLimits(s.extras.protected.Review(&s.limits.Core))
 }
 
 func (s *Session) endProtection() {
 	s.noteRoom(s.extras.protected.Admit())
-	s.queue.SetLimits(&s.limits.core)
+	s.queue.SetLimits(&s.limits.Core)
 	s.extras.protected = nil
 	s.releaseExtras()
 	s.b.own.mu.Lock()
@@ -114,17 +114,11 @@ func (s *Session) endProtection() {
 // able to let publishers go on while the consumer is away. The caller holds s.mu.
 func (s *Session) takeQueueLimits() {
 	general := s.b.limits.Load()
-	if s.conn != nil && s.expiry == 0 && general.clean != nil {
-		general = general.clean
+	if s.conn != nil && s.expiry == 0 {
+		general = general.ForCleanSession()
 	}
-	ofClient := s.creator.get().Queue
-	l := s.limits.Limits
-	l.QueuedMessages, l.QueuedBytes = general.QueuedMessages, general.QueuedBytes
-	l.overflow = general.overflow
-	l.setQueue(int(ofClient.Messages), int(ofClient.Bytes))
-	if l != s.limits.Limits {
-		s.limits = s.b.newActiveLimits(l)
-	}
+	queue := general.Queue().With(s.creator.get().Queue)
+	s.limits = s.b.limits.WithQueue(s.limits, queue, s.limits.WhenFull)
 }
 
 // reviewProtected applies new limits to the protected sessions.

@@ -8,7 +8,9 @@ import (
 	"github.com/shoalmq/shoal/internal/base/ack"
 	"github.com/shoalmq/shoal/internal/base/errs"
 	"github.com/shoalmq/shoal/internal/base/metrics"
+	"github.com/shoalmq/shoal/internal/broker/limits"
 	"github.com/shoalmq/shoal/internal/broker/membership"
+	"github.com/shoalmq/shoal/internal/broker/reserved"
 	"github.com/shoalmq/shoal/packets"
 	"github.com/shoalmq/shoal/topics"
 )
@@ -36,7 +38,7 @@ func (c *Conn) handlePublish(batch *Batch, h packets.FixedHeader, body []byte) *
 	if err := c.resolveAlias(p); err != nil {
 		return c.protocolEnd(err)
 	}
-	if err := c.checkPublish(p); err != nil {
+	if err := c.b.caps.CheckPublish(p); err != nil {
 		return c.protocolEnd(err)
 	}
 	if p.QoS > 0 && c.isWithholding() {
@@ -117,7 +119,7 @@ func (c *Conn) acceptPublish(batch *Batch, p *packets.Publish, size int) *connEn
 	}
 	batch.routed.begin(p, c.clientID, c.s, batch)
 	batch.routed.deliveryQoS = deliveryQoS
-	if size > defaultLogLimit {
+	if size > limits.DefaultLogLimit {
 		if err := b.checkLogLimit(&batch.routed, size); err != nil {
 			return c.refuseForLog(batch, p, err)
 		}
@@ -171,32 +173,10 @@ func (c *Conn) resolveAlias(p *packets.Publish) error {
 		extras.aliases = make(map[uint16]string)
 	}
 	if extras.aliases[alias] != p.TopicName {
-		if len(p.TopicName) > modestTopic && c.b.refusesLasting() {
+		if c.b.limits.LacksMemoryForAlias(p.TopicName) {
 			return errNoMemoryForAlias
 		}
 		extras.aliases[alias] = strings.Clone(p.TopicName)
-	}
-	return nil
-}
-
-// checkPublish checks what the decoder cannot know.
-func (c *Conn) checkPublish(p *packets.Publish) error {
-	fault := func(code packets.ReasonCode, field, problem, clause string) error {
-		return &packets.Error{
-			Code: code, Packet: packets.TypePublish, Field: field,
-			Problem: problem, Clause: clause,
-		}
-	}
-	switch {
-	case len(p.Properties.SubscriptionIdentifiers) > 0:
-		return fault(packets.ProtocolError, "Subscription Identifier",
-			"must not be sent by a client", "MQTT-3.3.4-6")
-	case p.QoS > c.b.caps.maximumQoS():
-		return fault(packets.QoSNotSupported, "QoS", "is higher than this server's Maximum QoS",
-			"MQTT-3.2.2-11")
-	case p.Retain && c.b.caps.NoRetain:
-		return fault(packets.RetainNotSupported, "RETAIN", "this server retains no messages",
-			"MQTT-3.2.2-14")
 	}
 	return nil
 }
@@ -229,7 +209,7 @@ func (c *Conn) permit(batch *Batch, p *packets.Publish, size int) *refusal {
 	// Clients must not exchange messages under $ topics (section 4.7.2). All that are read-only, or
 	// those of a tenant, begin like that.
 	if c.outsideMount(p.TopicName) || strings.HasPrefix(p.TopicName, "$") &&
-		(b.isReadOnly(p.TopicName) || isForeign(p.TopicName, c.clientID)) {
+		(b.isReadOnly(p.TopicName) || reserved.IsForeign(p.TopicName, c.clientID)) {
 		return &refusal{code: packets.NotAuthorized, drop: metrics.DropNotAuthorized}
 	}
 	if b.hasAuthorizer() {

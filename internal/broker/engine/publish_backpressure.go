@@ -5,6 +5,7 @@ import (
 
 	"github.com/shoalmq/shoal/internal/base/ack"
 	"github.com/shoalmq/shoal/internal/base/pace"
+	"github.com/shoalmq/shoal/internal/broker/limits"
 	"github.com/shoalmq/shoal/packets"
 )
 
@@ -24,14 +25,16 @@ type lag struct {
 }
 
 // holdBack records what a full queue asks of the publisher.
-func (r *Routed) holdBack(sub *Subscription, p pace.Pressure, policy QueuePolicy, taken bool) {
+func (r *Routed) holdBack(sub *Subscription, p pace.Pressure, policy limits.QueuePolicy,
+	taken bool,
+) {
 	if taken && sub.connected() {
 		r.lag.withRoom-- // deliver counts all that take the message
 	}
 	switch l := &r.lag; {
 	case taken && p.Delay == 0: // too slow to wait for, but within Limits.BurstBytes
 		sub.s.b.lagWarnings.Add("", sub.owner(), sub.filter)
-	case !p.Lags || policy == QueueWaitAlways:
+	case !p.Lags || policy == limits.QueueWaitAlways:
 		r.delay = max(r.delay, p.Delay)
 		r.overfull = r.overfull || p.Overfull
 	case l.slowest == nil:

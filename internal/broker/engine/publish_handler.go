@@ -9,6 +9,7 @@ import (
 	"github.com/shoalmq/shoal/internal/base/ack"
 	"github.com/shoalmq/shoal/internal/base/errs"
 	"github.com/shoalmq/shoal/internal/base/metrics"
+	"github.com/shoalmq/shoal/internal/broker/reserved"
 	"github.com/shoalmq/shoal/packets"
 )
 
@@ -154,7 +155,7 @@ func (b *Broker) handleLocal(ctx context.Context, m Message, answer *HandlerAnsw
 	if err := b.checkPublishable(ctx, "", &m); err != nil {
 		return true, err
 	}
-	if isSys(topic) {
+	if reserved.IsServerTopic(topic) {
 		return true, errTopicOfServer
 	}
 	if answer != nil { // the Handler may keep the message after the caller has given up

@@ -59,7 +59,7 @@ func (b *Broker) PublishRequest(ctx context.Context, m Message) error {
 // dropRetainWithoutRoom is for a message that the program publishes for a client. Without room the
 // message loses RETAIN, as a will does.
 func (b *Broker) dropRetainWithoutRoom(m *Message) {
-	m.Retain = m.Retain && b.mayRetain(new(publishOf(m)), "")
+	m.Retain = m.Retain && b.limits.MayRetain(new(publishOf(m)), "")
 }
 
 // checkPublishable waits until the node may publish. It returns an error if the message is

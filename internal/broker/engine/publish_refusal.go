@@ -6,6 +6,7 @@ import (
 	"github.com/shoalmq/shoal/internal/base/errs"
 	"github.com/shoalmq/shoal/internal/base/metrics"
 	"github.com/shoalmq/shoal/internal/broker/health"
+	"github.com/shoalmq/shoal/internal/broker/limits"
 	"github.com/shoalmq/shoal/internal/broker/membership"
 	"github.com/shoalmq/shoal/packets"
 )
@@ -70,8 +71,8 @@ func (c *Conn) answerRefused(batch *Batch, p *packets.Publish, r *refusal) *conn
 			code: packets.ServerBusy, reason: r.reason, notify: true,
 			err: &errs.Error{ReasonCode: r.code, Reason: reasonWithheld, Err: r.cause},
 		}
-	case r.reason == reasonNoMemory && !c.takesRefusalCodes():
-		c.withhold(batch, errNoMemoryForMore)
+	case r.reason == limits.ErrNoMemoryForMore.Reason && !c.takesRefusalCodes():
+		c.withhold(batch, limits.ErrNoMemoryForMore)
 		return nil
 	}
 	batch.endRun()

@@ -5,6 +5,7 @@ import (
 	"context"
 
 	"github.com/shoalmq/shoal/internal/base/errs"
+	"github.com/shoalmq/shoal/internal/broker/limits"
 	"github.com/shoalmq/shoal/packets"
 )
 
@@ -46,7 +47,7 @@ func (b *Broker) Ready(ctx context.Context) error {
 // checkRoom returns the error with which a limit of the whole broker would refuse any client.
 func (b *Broker) checkRoom() error {
 	if b.memory.Over() {
-		return errNoMemory
+		return limits.ErrNoMemory
 	}
 	return b.connLimits.CheckRoom()
 }

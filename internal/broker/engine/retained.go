@@ -350,7 +350,7 @@ func (s *Session) replayQoS0(batch *Batch, c *Conn, e *core.Entry) replayResult 
 func (b *Broker) retain(batch *Batch) {
 	r := &batch.routed
 	if b.cluster != nil {
-		b.expectRetained(r.packet)
+		b.limits.ExpectRetained(r.packet)
 		b.cluster.node.Retain(r)
 		return
 	}

@@ -10,6 +10,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/shoalmq/shoal/internal/broker/limits"
 	core "github.com/shoalmq/shoal/internal/state/session"
 	"github.com/shoalmq/shoal/internal/testkit/mqtttest"
 	"github.com/shoalmq/shoal/packets"
@@ -28,9 +29,9 @@ func routedSlowly(b *Broker, m Message, meanwhile func()) {
 }
 
 // quietBroker returns a broker for a test in a bubble.
-func quietBroker(t *testing.T, limits Limits) *Broker {
+func quietBroker(t *testing.T, l limits.Limits) *Broker {
 	t.Helper()
-	b := New(Config{Limits: limits})
+	b := New(Config{Limits: l})
 	require.NoError(t, b.Start(t.Context()))
 	t.Cleanup(func() { _ = b.Shutdown(context.WithoutCancel(t.Context())) })
 	return b
@@ -51,7 +52,7 @@ func TestSubscribeWhileAMessageIsRetained(t *testing.T) {
 	for qos := range packets.QoS(3) {
 		t.Run(fmt.Sprint("QoS ", qos), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				b := quietBroker(t, Limits{})
+				b := quietBroker(t, limits.Limits{})
 				c := clientOf(t, b, &packets.Connect{ClientID: "c", CleanStart: true})
 				m := Message{TopicName: "a", Payload: []byte("x"), QoS: qos}
 				routedSlowly(b, m, func() {
@@ -70,7 +71,7 @@ func TestSubscribeWhileAMessageIsRetained(t *testing.T) {
 // retained messages. They are then put into its queue. It must get each message once.
 func TestClientLeavesWhileAMessageIsRetained(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		b := quietBroker(t, Limits{InFlight: 1})
+		b := quietBroker(t, limits.Limits{InFlight: 1})
 		const others = 200
 		for i := range others {
 			require.NoError(t, b.Publish(t.Context(), Message{
@@ -111,7 +112,7 @@ func TestClientLeavesWhileAMessageIsRetained(t *testing.T) {
 // higher QoS. The client must get the message with that QoS, for the other subscription.
 func TestOtherSubscriptionGetsWhatIsRetained(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		b := quietBroker(t, Limits{})
+		b := quietBroker(t, limits.Limits{})
 		c := clientOf(t, b, &packets.Connect{ClientID: "c", CleanStart: true})
 		c.Subscribe(1, "+")
 		routedSlowly(b, Message{TopicName: "a", Payload: []byte("x"), QoS: 1}, func() {
@@ -128,7 +129,7 @@ func TestOtherSubscriptionGetsWhatIsRetained(t *testing.T) {
 // for a filter whose retained messages are still to be sent. It must get these nevertheless.
 func TestRetainedMessagesOfAReplacedSubscription(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		b := quietBroker(t, Limits{InFlight: 1})
+		b := quietBroker(t, limits.Limits{InFlight: 1})
 		for i := range 100 {
 			require.NoError(t, b.Publish(t.Context(), Message{
 				TopicName: fmt.Sprint("a/", i), Payload: []byte("x"), QoS: 1, Retain: true,
@@ -165,7 +166,7 @@ func TestRetainedMessagesOfAReplacedSubscription(t *testing.T) {
 // A program subscribes while a message with RETAIN is routed. It must get the message once.
 func TestProgramSubscribesWhileAMessageIsRetained(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		b := quietBroker(t, Limits{})
+		b := quietBroker(t, limits.Limits{})
 		var sub *LocalSubscription
 		routedSlowly(b, Message{TopicName: "a", Payload: []byte("x")}, func() {
 			var err error
@@ -185,7 +186,7 @@ func TestProgramSubscribesWhileAMessageIsRetained(t *testing.T) {
 // meanwhile must not stay in memory for it.
 func TestSlowSubscriberDoesNotKeepReplacedMessages(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		b := quietBroker(t, Limits{InFlight: 1})
+		b := quietBroker(t, limits.Limits{InFlight: 1})
 		const topics = 200
 		const size = 2000 // so that a payload has memory of its own in the store
 		publish := func(from int) {

@@ -2,9 +2,7 @@ package engine
 
 import (
 	"slices"
-	"strings"
 
-	"github.com/shoalmq/shoal/internal/broker/sys"
 	"github.com/shoalmq/shoal/packets"
 )
 
@@ -132,10 +130,4 @@ func (b *Broker) routeHere(batch *Batch) {
 func (b *Broker) RouteToSessions(batch *Batch) {
 	batch.matchAll()
 	b.routeLocal(batch, false)
-}
-
-// isSys reports whether a TopicName is reserved for the broker.
-func isSys(topic string) bool {
-	return len(topic) > 4 && topic[0] == '$' && (strings.HasPrefix(topic, sys.TopicPrefix) ||
-		isReserved(topic))
 }

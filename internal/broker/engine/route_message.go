@@ -162,7 +162,7 @@ func (r *Routed) FromEnded() bool { return r.fromEnded }
 // begin prepares r for a new message. The caller must not change p until route has returned.
 func (r *Routed) begin(p *packets.Publish, publisher string, from *Session, batch *Batch) {
 	r.Reset()
-	batch.b.limitExpiry(p)
+	batch.b.limits.LimitExpiry(p)
 	r.packet = p
 	r.publisher = publisher
 	r.from = from

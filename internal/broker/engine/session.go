@@ -8,6 +8,7 @@ import (
 
 	"github.com/shoalmq/shoal/internal/base/sorted"
 	"github.com/shoalmq/shoal/internal/base/syncx"
+	"github.com/shoalmq/shoal/internal/broker/limits"
 	"github.com/shoalmq/shoal/internal/broker/ownqueue"
 	"github.com/shoalmq/shoal/internal/broker/phase"
 	"github.com/shoalmq/shoal/internal/broker/quota"
@@ -67,7 +68,7 @@ type Session struct {
 	unread        *UnreadSession       // nil unless the queue is only in the store of the cluster
 	extras        *sessionExtras       // nil while none of them is set
 	restrictions  *rights.Restrictions // nil if the client may read all topics of subs
-	limits        *activeLimits        // for the client that connected last
+	limits        *limits.Active       // for the client that connected last
 	charge        quota.Charge
 	subs          sorted.Set[*Subscription]
 	will          *Will
@@ -105,7 +106,7 @@ type Session struct {
 	lastTransferred uint64
 }
 
-func (s *Session) initQueue() { s.queue = *core.New(&s.limits.core, (*SessionLog)(s), &s.b.rings) }
+func (s *Session) initQueue() { s.queue = *core.New(&s.limits.Core, (*SessionLog)(s), &s.b.rings) }
 
 // queueSize returns the size of the queue. The caller holds s.mu.
 func (s *Session) queueSize() quota.Size {
@@ -253,8 +254,7 @@ func (s *Session) refreshGroups() {
 }
 
 func (b *Broker) newSession(id string) *Session {
-	limits := b.limits.Load()
-	s := &Session{b: b, clientID: id, number: b.sessions.numbers.Add(1), limits: limits}
+	s := &Session{b: b, clientID: id, number: b.sessions.numbers.Add(1), limits: b.limits.Load()}
 	s.created = b.Nano()
 	if isReserved(id) {
 		parts := quota.Parts{Accounts: &b.totals.Accounts, HasLimit: b.hasQueueLimit}

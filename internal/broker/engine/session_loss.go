@@ -20,7 +20,7 @@ const reasonLoss = "the session has lost a message, because its queue had no roo
 // noteDrop marks the session if the drop of an entry is a loss. The caller holds s.mu.
 func (s *Session) noteDrop(e *core.Entry, reason metrics.DropReason) {
 	isAtLimit := reason == metrics.DropQueueFull || reason == metrics.DropBrokerFull
-	if isAtLimit && e.QoS > 0 && e.Source != core.FromStream && s.limits.WhenFull.waits() {
+	if isAtLimit && e.QoS > 0 && e.Source != core.FromStream && s.limits.WhenFull.Waits() {
 		s.markLoss()
 	}
 }

@@ -34,7 +34,7 @@ func (b *Broker) markLagging(lost []*broadcast.Broadcast) {
 			}
 		}
 	}
-	if b.limits.Load().WhenFull.waits() {
+	if b.limits.Load().WhenFull.Waits() {
 		b.changeInPortions(unmarked, func(s *Session) int {
 			for _, bc := range lost {
 				s.noteLost(bc)

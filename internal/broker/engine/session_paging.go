@@ -102,7 +102,7 @@ func (s *Session) mayPageOut() bool {
 	if s.isOffered() || s.paging != nil && s.paging.unstored || s.keepsSharedBacklog() {
 		return false
 	}
-	staysWhole := (s.limits.core.DropOldest || s.b.isStoreVolatile()) && !s.isStream()
+	staysWhole := (s.limits.Core.DropOldest || s.b.isStoreVolatile()) && !s.isStream()
 	return s.isPersistent() && !staysWhole && s.b.pager.store.Pages() &&
 		(s.phase == phase.Owned || s.phase == phase.Transferring)
 }
@@ -124,7 +124,7 @@ func (b *Broker) SpoolRoundBytes() int64 {
 
 // RestoresWhole reports whether the queue of a session must be read whole; see mayPageOut.
 func (b *Broker) RestoresWhole(clientID string) bool {
-	return (b.limits.Load().core.DropOldest || b.isStoreVolatile()) &&
+	return (b.limits.Load().Core.DropOldest || b.isStoreVolatile()) &&
 		!strings.HasPrefix(clientID, streamname.SessionPrefix)
 }
 

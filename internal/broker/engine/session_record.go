@@ -5,6 +5,7 @@ import (
 	"strings"
 
 	"github.com/shoalmq/shoal/internal/base/codec"
+	"github.com/shoalmq/shoal/internal/broker/limits"
 	"github.com/shoalmq/shoal/internal/broker/phase"
 	"github.com/shoalmq/shoal/internal/broker/quota"
 	"github.com/shoalmq/shoal/internal/broker/rights"
@@ -18,23 +19,24 @@ import (
 
 // recordHead is the beginning of a record. It has what a pass over all sessions needs.
 type recordHead struct {
-	size, limit core.Size // of the queue
-	listed      int       // the part of size.Bytes that is Listed
-	subs        int       // the number of subscriptions
-	overflow    overflow
-	tenant      string // of the session's quota.Account
+	size   core.Size // of the queue
+	limit  limits.Queue
+	listed int    // the part of size.Bytes that is Listed
+	subs   int    // the number of subscriptions
+	tenant string // of the session's quota.Account
 	position
 	arrivedAt int64 // see firstArrival
 	hasLogin  bool  // see Session.hasLogin
 }
 
 func (h *recordHead) code(c *codec.Coder) {
-	codec.Numbers(c, &h.size.Len, &h.size.Bytes, &h.listed, &h.limit.Len, &h.limit.Bytes, &h.subs)
+	codec.Numbers(c, &h.size.Len, &h.size.Bytes, &h.listed, &h.subs)
+	codec.Numbers(c, &h.limit.Size.Len, &h.limit.Size.Bytes)
 	c.Strings(&h.tenant)
 	codec.Numbers(c, &h.lastBroadcast)
 	codec.Numbers(c, &h.rightsStamp)
 	c.Flags(&h.hasPosition, &h.mayCheck, &h.hasLoss, &h.hasLogin,
-		&h.overflow.messages, &h.overflow.bytes)
+		&h.limit.Overflow.Messages, &h.limit.Overflow.Bytes)
 	codec.Numbers(c, &h.arrivedAt)
 }
 
@@ -123,8 +125,7 @@ func (r *Sessions) putRecord(s *Session, queue *core.Idle) {
 	head := recordHead{
 		size: queue.Paged.Size, tenant: s.charge.Account().Tenant(), position: s.position(),
 		listed: queue.Paged.Listed, subs: s.subs.Len(),
-		limit:    core.Size{Len: s.limits.QueuedMessages, Bytes: s.limits.QueuedBytes},
-		overflow: s.limits.overflow, arrivedAt: queue.Paged.ArrivedAt, hasLogin: s.hasLogin(),
+		limit: s.limits.Queue(), arrivedAt: queue.Paged.ArrivedAt, hasLogin: s.hasLogin(),
 	}
 	head.code(&c)
 	c.Buf = codec.AppendUint(c.Buf, uint64(s.limits.WhenFull))
@@ -157,7 +158,7 @@ func (b *Broker) readInto(s *Session, id, record string, isBrief bool) (head rec
 	s.lastBroadcast = head.lastBroadcast
 	s.rightsStamp = head.rightsStamp
 	s.hasPosition = head.hasPosition
-	s.limits = b.limitsWith(&head, QueuePolicy(c.Reader.Uint()))
+	s.limits = b.limits.WithQueue(b.limits.Load(), head.limit, limits.QueuePolicy(c.Reader.Uint()))
 	s.initQueue()
 	queue := core.Idle{Paged: core.Paged{
 		Size: head.size, Listed: head.listed, ArrivedAt: head.arrivedAt,
@@ -175,25 +176,6 @@ func (b *Broker) readInto(s *Session, id, record string, isBrief bool) (head rec
 	s.several.Store(s.subs.Len() > 1)
 	s.charge = quota.AsleepCharge(s.subs.Len(), head.size.Bytes, head.listed)
 	return head
-}
-
-// limitsWith returns the limits of the broker, with those of a record's queue in place of its own.
-func (b *Broker) limitsWith(h *recordHead, whenFull QueuePolicy) *activeLimits {
-	limits := b.limits.Load()
-	own := limits.Limits
-	own.QueuedMessages, own.QueuedBytes = h.limit.Len, h.limit.Bytes
-	own.overflow, own.WhenFull = h.overflow, whenFull
-	if own == limits.Limits {
-		return limits
-	}
-	return b.newActiveLimits(own)
-}
-
-// queueLimitOf is Session.queueLimit for a record.
-func (b *Broker) queueLimitOf(h *recordHead) core.Size {
-	l := core.Limits{QueuedMessages: h.limit.Len, QueuedBytes: h.limit.Bytes}
-	l.Overflow = b.queueOverflow(h.overflow)
-	return l.Most()
 }
 
 // code writes or reads the fields of a session, except for its subscriptions.

@@ -11,6 +11,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/shoalmq/shoal/internal/broker/limits"
 	"github.com/shoalmq/shoal/internal/broker/phase"
 	"github.com/shoalmq/shoal/internal/broker/reroute"
 	"github.com/shoalmq/shoal/internal/broker/rights"
@@ -107,7 +108,7 @@ func exposed(field reflect.Value) any {
 
 func TestListsAndMetricsWakeNobody(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		b := quietBroker(t, Limits{})
+		b := quietBroker(t, limits.Limits{})
 		connect := &packets.Connect{ClientID: "device"}
 		connect.Properties.SessionExpiryInterval = packets.Some(uint32(600))
 		c := clientOf(t, b, connect)

@@ -9,6 +9,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/shoalmq/shoal/internal/broker/limits"
 	"github.com/shoalmq/shoal/internal/broker/phase"
 	"github.com/shoalmq/shoal/internal/store/kv"
 	"github.com/shoalmq/shoal/internal/testkit/mqtttest"
@@ -125,7 +126,7 @@ func TestJournalTakesNoMoreFromTheProgramThanItsBound(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				store := &stuckStore{make(chan struct{})}
-				b := New(Config{Storage: store, Limits: Limits{QueuedBytes: 1 << 30}})
+				b := New(Config{Storage: store, Limits: limits.Limits{QueuedBytes: 1 << 30}})
 				require.NoError(t, b.Start(t.Context()))
 				defer func() { require.NoError(t, b.Shutdown(context.WithoutCancel(t.Context()))) }()
 				defer close(store.free)

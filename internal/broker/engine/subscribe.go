@@ -8,6 +8,7 @@ import (
 	"github.com/shoalmq/shoal/internal/base/ack"
 	"github.com/shoalmq/shoal/internal/base/errs"
 	"github.com/shoalmq/shoal/internal/broker/membership"
+	"github.com/shoalmq/shoal/internal/broker/reserved"
 	"github.com/shoalmq/shoal/internal/broker/rights"
 	"github.com/shoalmq/shoal/internal/broker/routes"
 	"github.com/shoalmq/shoal/internal/store/sessionkv"
@@ -30,7 +31,7 @@ type pendingSubscribe struct {
 // for all SUBSCRIBEs that have arrived together, since they need only one wait for the other
 // nodes.
 func (c *Conn) handleSubscribe(p *packets.Subscribe) *connEnd {
-	ids, err := c.subscriptionIDs(p)
+	ids, err := c.b.caps.SubscriptionIDs(p)
 	if err != nil {
 		return c.protocolEnd(err)
 	}
@@ -161,18 +162,6 @@ func (c *Conn) abandonSubscribes() {
 	c.subscribing.release()
 }
 
-func (c *Conn) subscriptionIDs(p *packets.Subscribe) ([]uint32, error) {
-	ids := p.Properties.SubscriptionIdentifiers
-	if len(ids) > 0 && c.b.caps.NoSubscriptionIdentifiers {
-		return nil, &packets.Error{
-			Code: packets.SubscriptionIdentifiersNotSupported, Packet: packets.TypeSubscribe,
-			Field:   "Subscription Identifier",
-			Problem: "this server does not support any", Clause: "section 3.2.2.3.12",
-		}
-	}
-	return ids, nil
-}
-
 func (c *Conn) observeSubscribed(ps *pendingSubscribe) {
 	if c.local != nil || c.b.hooks.Subscribed == nil {
 		return
@@ -202,12 +191,12 @@ func (c *Conn) observeUnsubscribed(packetID uint16, gone []*Subscription) {
 // The place of a check decides for whom it holds:
 //
 //   - Broker.parseSubscription: for all, and it removes stored subscriptions when they are read.
-//   - checkSubscriptionLimits: for a new SUBSCRIBE, also on a local connection.
+//   - limits.Set.CheckSubscription: for a new SUBSCRIBE, also on a local connection.
 //   - maySubscribe: for a new SUBSCRIBE, but not on a local connection. Later checks of the rights
 //     do not call it; see auth_check.go.
 //   - Session.subscribe: under the session's lock, also when the session is restored or moves.
 //
-// Session.prepareSubscription and Session.ask call neither checkSubscriptionLimits nor
+// Session.prepareSubscription and Session.ask call neither limits.Set.CheckSubscription nor
 // maySubscribe. They have their own copies of checks, for the operator and for explanations.
 func (c *Conn) subscribe(ctx context.Context, p *packets.Subscription, ids []uint32,
 	user []packets.UserProperty,
@@ -216,7 +205,7 @@ func (c *Conn) subscribe(ctx context.Context, p *packets.Subscription, ids []uin
 	if err != nil {
 		return nil, false, err
 	}
-	if err := c.checkSubscriptionLimits(p, user); err != nil {
+	if err := c.b.limits.CheckSubscription(p, user); err != nil {
 		return nil, false, err
 	}
 	d := decision{asked: true, epoch: c.b.rightsEpoch()}
@@ -264,7 +253,7 @@ func (c *Conn) authorizeSubscription(ctx context.Context, sub *Subscription,
 func (c *Conn) maySubscribe(ctx context.Context, p *packets.Subscription, sub *Subscription,
 	user []packets.UserProperty, r *rights.Restriction,
 ) error {
-	if isReserved(sub.match()) || isForeign(sub.match(), c.clientID) {
+	if isReserved(sub.match()) || reserved.IsForeign(sub.match(), c.clientID) {
 		return errReservedTopic
 	}
 	if c.outsideMount(c.b.topicsOf(sub)) {

@@ -109,7 +109,7 @@ func (b *Broker) parseSubscription(clientID string, p *packets.Subscription, ids
 		errors.As(err, &wrong) // ValidateFilter returns no other type
 		return nil, refuse(packets.TopicFilterInvalid, wrong.Problem, wrong.Clause)
 	}
-	sub := newSubscription(p.TopicFilter, min(p.QoS, b.caps.maximumQoS()), ids)
+	sub := newSubscription(p.TopicFilter, min(p.QoS, b.caps.HighestQoS()), ids)
 	sub.noLocal, sub.retainAsPublished = p.NoLocal, p.RetainAsPublished
 	sub.retainHandling = p.RetainHandling
 	if isReserved(clientID) {

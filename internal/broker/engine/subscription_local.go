@@ -1,6 +1,7 @@
 package engine
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -149,7 +150,7 @@ func (l *LocalSubscription) push(r *Routed, sub *Subscription, m *core.Message, 
 // down. The caller holds l.mu.
 func (l *LocalSubscription) acceptOverfull(r *Routed, sub *Subscription, cost int) bool {
 	policy := l.b.limits.Load().WhenFull
-	if !policy.waits() || r.QoS() == 0 {
+	if !policy.Waits() || r.QoS() == 0 {
 		return false
 	}
 	delay, progressing := l.progress.Delay(max(1, len(l.queue)+1-l.opts.Buffer), r.nano)
@@ -218,8 +219,8 @@ func (o *SubscribeOptions) Complete() error {
 		return fmt.Errorf("shoal: Subscribe: QoS %d and RetainHandling %d must be 0, 1 or 2",
 			o.QoS, o.RetainHandling)
 	}
-	setDefault(&o.Buffer, 1024)
-	setDefault(&o.BufferBytes, 16<<20)
+	o.Buffer = cmp.Or(o.Buffer, 1024)
+	o.BufferBytes = cmp.Or(o.BufferBytes, 16<<20)
 	return nil
 }
 

@@ -10,6 +10,7 @@ import (
 
 	"github.com/shoalmq/shoal/internal/base/errs"
 	"github.com/shoalmq/shoal/internal/base/metrics"
+	"github.com/shoalmq/shoal/internal/broker/reserved"
 	"github.com/shoalmq/shoal/internal/store/sessionkv"
 	"github.com/shoalmq/shoal/packets"
 	"github.com/shoalmq/shoal/topics"
@@ -229,7 +230,7 @@ func (w *Will) PublishNow() {
 	default:
 		p := publishOf(&m)
 		// if it cannot be retained, subscribers still get it
-		m.Retain = m.Retain && b.mayRetain(&p, client.ClientID)
+		m.Retain = m.Retain && b.limits.MayRetain(&p, client.ClientID)
 		w.send(&m)
 		return
 	}
@@ -242,7 +243,7 @@ func (w *Will) PublishNow() {
 // authorize returns an error unless the client may publish its will now.
 func (w *Will) authorize(client ClientInfo) error {
 	b, m := w.b, &w.message
-	if b.isReadOnly(m.TopicName) || isForeign(m.TopicName, client.ClientID) {
+	if b.isReadOnly(m.TopicName) || reserved.IsForeign(m.TopicName, client.ClientID) {
 		return &errs.Error{ReasonCode: packets.NotAuthorized}
 	}
 	p, err := b.principalForWill(client, w.delay > 0)

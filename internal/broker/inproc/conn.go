@@ -10,6 +10,7 @@ import (
 
 	"github.com/shoalmq/shoal/internal/base/errs"
 	"github.com/shoalmq/shoal/internal/broker/engine"
+	"github.com/shoalmq/shoal/internal/broker/limits"
 	"github.com/shoalmq/shoal/packets"
 	"github.com/shoalmq/shoal/topics"
 )
@@ -31,7 +32,7 @@ type Options struct {
 	// QueuedBytes raises the limits of the queue; see shoal.BridgeSubscription.
 	QueuedBytes int
 	// OwnLimits replaces the limits of the broker for the session. It may be nil.
-	OwnLimits *engine.ClientLimits
+	OwnLimits *limits.Client
 	// Idle makes a subscription that takes no messages. It only creates or fetches the session.
 	Idle bool
 	// KeepsFilters keeps the filters that the session has, until SetFilters is called.
@@ -237,11 +238,11 @@ func without(filters, others []string) (rest []string) {
 func (s *Subscription) LastClaim() uint64 { return s.follows }
 
 // Limits implements LocalClient.
-func (s *Subscription) Limits() *engine.ClientLimits {
+func (s *Subscription) Limits() *limits.Client {
 	if s.opts.QueuedBytes <= 0 {
 		return s.opts.OwnLimits
 	}
-	return &engine.ClientLimits{
+	return &limits.Client{
 		QueuedMessages: math.MaxInt32,
 		QueuedBytes:    max(s.opts.QueuedBytes, s.b.Limits().QueuedBytes),
 	}

@@ -1,4 +1,5 @@
-// Package reserved says which of the broker's own sessions the program uses on this node.
+// Package reserved says which topics are not for a client, and which of the broker's own sessions
+// the program uses on this node.
 package reserved
 
 import (

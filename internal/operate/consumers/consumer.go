@@ -18,6 +18,7 @@ import (
 	"github.com/shoalmq/shoal/internal/broker/engine"
 	"github.com/shoalmq/shoal/internal/broker/handling"
 	"github.com/shoalmq/shoal/internal/broker/inproc"
+	"github.com/shoalmq/shoal/internal/broker/limits"
 	"github.com/shoalmq/shoal/internal/broker/sharing"
 	"github.com/shoalmq/shoal/internal/broker/streamname"
 )
@@ -121,7 +122,7 @@ func (c *Consumer) subscription() (filters []string, o inproc.Options) {
 	}
 	messages, bytes := c.Options.QueuedMessages, c.Options.QueuedBytes
 	if messages > 0 || bytes > 0 {
-		o.OwnLimits = &engine.ClientLimits{QueuedMessages: messages, QueuedBytes: bytes}
+		o.OwnLimits = &limits.Client{QueuedMessages: messages, QueuedBytes: bytes}
 	}
 	switch {
 	case c.Feed != nil:

@@ -12,6 +12,7 @@ import (
 	"github.com/shoalmq/shoal/internal/base/errs"
 	"github.com/shoalmq/shoal/internal/base/metrics"
 	"github.com/shoalmq/shoal/internal/broker/engine"
+	"github.com/shoalmq/shoal/internal/broker/limits"
 	"github.com/shoalmq/shoal/internal/broker/sharing"
 	"github.com/shoalmq/shoal/internal/broker/tenancy"
 	"github.com/shoalmq/shoal/internal/broker/view"
@@ -151,7 +152,7 @@ func expectsQueueing(f Finding) bool {
 func (in *Inspector) explainPublish(ctx context.Context, r ExplainRequest) ([]Finding, error) {
 	var x Explanation
 	p := packets.Publish{TopicName: r.Topic, QoS: r.QoS.Value, Retain: r.Retain, PacketID: 1}
-	if size, most, err := in.b.PublishLimits(&p, r.PayloadSize); err != nil {
+	if size, most, err := in.b.LimitSet().Preview(&p, r.PayloadSize); err != nil {
 		x.add(notDelivered, causeOverLimit, "The broker would refuse the message: %v.", err)
 	} else if size > most {
 		x.add(notDelivered, causeTooLarge, "The PUBLISH has %d bytes, and the broker accepts %d "+
@@ -584,15 +585,15 @@ func (x *explainer) hasJustDropped(reason metrics.DropReason) bool {
 	})
 }
 
-func (x *explainer) addQueueFull(policy engine.QueuePolicy) {
+func (x *explainer) addQueueFull(policy limits.QueuePolicy) {
 	c := x.Client
 	full := fmt.Sprintf("The queue of %q is full: it has %d messages with %d bytes, and the limits "+
 		"are %d and %d (Limits.QueuedMessages and QueuedBytes; limits.queued-messages and "+
 		"limits.queued-bytes, unless its user or its group has limits).", c.ClientID,
 		c.Queued+c.InFlight, c.QueuedBytes, x.detail.QueueLimit, x.detail.QueueBytesLimit)
-	waits := policy == engine.QueueWait || policy == engine.QueueWaitAlways
+	waits := policy == limits.QueueWait || policy == limits.QueueWaitAlways
 	switch {
-	case policy == engine.QueueDropOldest && c.Queued > 0:
+	case policy == limits.QueueDropOldest && c.Queued > 0:
 		x.add(maybe, causeQueueFull, "%s The oldest message would be dropped for this one, which "+
 			"later ones may push out too.", full)
 	case waits && x.present && !x.hasJustDropped(metrics.DropQueueFull):

@@ -1,0 +1,53 @@
+package limits
+
+import (
+	"fmt"
+	"strings"
+
+	"github.com/shoalmq/shoal/internal/base/errs"
+	"github.com/shoalmq/shoal/internal/broker/quota"
+	"github.com/shoalmq/shoal/internal/broker/tenancy"
+	"github.com/shoalmq/shoal/packets"
+)
+
+// MayRetain reports whether the limits allow another retained message.
+func (s *Set) MayRetain(p *packets.Publish, publisher string) bool {
+	if !p.Retain || len(p.Payload) == 0 {
+		return true
+	}
+	if s.lacksMemoryToRetain(p, publisher) { // also for wills and delayed messages
+		return false
+	}
+	var most quota.Limits
+	tenant, _ := tenancy.Split(p.TopicName)
+	if tenant != "" {
+		policy := s.cfg.Tenants.Policy(tenant)
+		if policy.Deleted {
+			return false
+		}
+		most[quota.RetainedMessages] = policy.RetainedMessages
+		most[quota.RetainedBytes] = policy.RetainedBytes
+	}
+	if !most.Any() && !s.limitsRetained.Load() {
+		return true
+	}
+	return s.cfg.Retained.Admits(tenant, p.TopicName, int64(sizeOf(p)), most)
+}
+
+// whyNotRetained returns the error for a message that MayRetain has refused.
+func (s *Set) whyNotRetained(topic string) *errs.Error {
+	if tenant, _ := tenancy.Split(topic); s.cfg.Tenants.Policy(tenant).Deleted {
+		return &errs.Error{
+			ReasonCode: packets.NotAuthorized, Reason: fmt.Sprintf("the tenant %q was deleted", tenant),
+		}
+	}
+	return errs.ErrRetainedFull
+}
+
+// ExpectRetained counts a message for its tenant while it is on its way through the replicated log.
+func (s *Set) ExpectRetained(p *packets.Publish) {
+	if tenant, _ := tenancy.Split(p.TopicName); tenant != "" && len(p.Payload) > 0 {
+		size := int64(sizeOf(p))
+		s.cfg.Retained.Expect(tenant, strings.Clone(p.TopicName), size)
+	}
+}
