@@ -13,6 +13,7 @@ import (
 
 	"github.com/shoalmq/shoal/internal/base/errs"
 	"github.com/shoalmq/shoal/internal/base/metrics"
+	"github.com/shoalmq/shoal/internal/broker/access"
 	"github.com/shoalmq/shoal/internal/broker/engine"
 	"github.com/shoalmq/shoal/internal/broker/recheck"
 	"github.com/shoalmq/shoal/internal/broker/rights"
@@ -463,25 +464,25 @@ func engineHandlers(list []handler) (all map[string]engine.Handler, err error) {
 
 // accessOf returns the functions with which the engine calls an Authenticator, and those of its
 // optional interfaces that it implements.
-func accessOf(a Authenticator) (engine.Access, error) {
-	access := engine.Access{Authenticate: authenticateWith(a)}
+func accessOf(a Authenticator) (access.Funcs, error) {
+	funcs := access.Funcs{Authenticate: authenticateWith(a)}
 	if a, ok := a.(interface{ AllowsAllTopics() bool }); ok { // that of the server
-		access.AllowsAll = a.AllowsAllTopics
+		funcs.AllowsAll = a.AllowsAllTopics
 	}
 	if a, ok := a.(Authorizer); ok {
-		access.Authorizer = a
-		access.Authorize = func(ctx context.Context, r engine.AccessRequest) error {
+		funcs.Authorizer = a
+		funcs.Authorize = func(ctx context.Context, r access.Request) error {
 			return a.Authorize(ctx, publicRequest(&r))
 		}
 	}
 	if a, ok := a.(Reviewer); ok {
-		access.Review = func(ctx context.Context, p *engine.Principal) error {
+		funcs.Review = func(ctx context.Context, p *access.Principal) error {
 			return a.Review(ctx, publicPrincipalIn(p.Tenant, p))
 		}
 	}
 	if a, ok := a.(PrincipalFinder); ok {
-		access.FindPrincipal = func(ctx context.Context, clientID string, named *engine.Principal,
-		) (*engine.Principal, error) {
+		funcs.FindPrincipal = func(ctx context.Context, clientID string, named *access.Principal,
+		) (*access.Principal, error) {
 			tenant, _ := tenancy.Split(clientID)
 			p, err := a.FindPrincipal(ctx, publicPrincipalIn(tenant, named))
 			if err != nil || p == nil {
@@ -491,34 +492,34 @@ func accessOf(a Authenticator) (engine.Access, error) {
 		}
 	}
 	if a, ok := a.(UserChecker); ok {
-		access.UserExists = a.UserExists
+		funcs.UserExists = a.UserExists
 	}
 	if a, ok := a.(interface{ RealmOf(*Principal) *Realm }); ok { // that of the server
-		access.RealmOf = func(named *engine.Principal) *engine.Realm {
-			return (*engine.Realm)(a.RealmOf(publicPrincipal(named)))
+		funcs.RealmOf = func(named *access.Principal) *access.Realm {
+			return (*access.Realm)(a.RealmOf(publicPrincipal(named)))
 		}
 	}
-	access.Links = recheck.LinksOf(a)
+	funcs.Links = recheck.LinksOf(a)
 	if a, ok := a.(EnhancedAuthenticator); ok {
-		access.Methods = slices.Clone(a.AuthenticationMethods())
-		access.Begin = func(ctx context.Context, c engine.Credentials,
+		funcs.Methods = slices.Clone(a.AuthenticationMethods())
+		funcs.Begin = func(ctx context.Context, c access.Credentials,
 			method string,
-		) (engine.AuthExchange, error) {
+		) (access.Exchange, error) {
 			credentials := publicCredentials(&c)
 			x, err := a.BeginAuthentication(ctx, credentials, method)
 			return engineExchange(x, credentials), err
 		}
 	}
-	return access, checkMethods(access.Methods)
+	return funcs, checkMethods(funcs.Methods)
 }
 
 // authenticateWith returns Access.Authenticate for an Authenticator.
 func authenticateWith(a Authenticator,
-) func(context.Context, engine.Credentials) (*engine.Principal, error) {
+) func(context.Context, access.Credentials) (*access.Principal, error) {
 	// Clients without a name often share one Principal. They then share its conversion too, which
 	// saves memory for each of them.
-	var lastNameless atomic.Pointer[engine.Principal]
-	return func(ctx context.Context, c engine.Credentials) (*engine.Principal, error) {
+	var lastNameless atomic.Pointer[access.Principal]
+	return func(ctx context.Context, c access.Credentials) (*access.Principal, error) {
 		credentials := publicCredentials(&c)
 		p, err := a.Authenticate(ctx, credentials)
 		if err != nil {
@@ -539,7 +540,7 @@ func authenticateWith(a Authenticator,
 }
 
 // isAnonymous reports whether a has accepted a client as p without a login.
-func isAnonymous(a Authenticator, p *engine.Principal, c *Credentials) bool {
+func isAnonymous(a Authenticator, p *access.Principal, c *Credentials) bool {
 	if _, acceptsAll := a.(anonymous); acceptsAll {
 		return true
 	}
@@ -559,7 +560,7 @@ var errForeignPage = &Error{
 }
 
 // publicRequest converts a request to the names within the client's tenant.
-func publicRequest(r *engine.AccessRequest) *AccessRequest {
+func publicRequest(r *access.Request) *AccessRequest {
 	tenant, id := tenancy.Split(r.ClientID)
 	prefix := strings.TrimSuffix(r.ClientID, id)
 	topic, within := strings.CutPrefix(r.Topic, prefix)
@@ -573,8 +574,8 @@ func publicRequest(r *engine.AccessRequest) *AccessRequest {
 	}
 }
 
-func engineExchange(x AuthenticationExchange, c *Credentials) engine.AuthExchange {
-	return func(ctx context.Context, data []byte) ([]byte, *engine.Principal, error) {
+func engineExchange(x AuthenticationExchange, c *Credentials) access.Exchange {
+	return func(ctx context.Context, data []byte) ([]byte, *access.Principal, error) {
 		step, err := x.Step(ctx, data)
 		if err != nil || !step.Done {
 			return step.Data, nil, err
@@ -597,7 +598,7 @@ func checkMethods(methods []string) error {
 	return nil
 }
 
-func publicCredentials(c *engine.Credentials) *Credentials {
+func publicCredentials(c *access.Credentials) *Credentials {
 	p := c.Connect
 	return &Credentials{
 		ClientID: c.ClientID, UserName: p.UserName.Value, HasUserName: p.UserName.Set,
@@ -611,23 +612,23 @@ func publicCredentials(c *engine.Credentials) *Credentials {
 
 // enginePrincipal converts the result of an authentication. If p is nil, the client gets a
 // Principal with its User Name.
-func enginePrincipal(p *Principal, c *Credentials) *engine.Principal {
+func enginePrincipal(p *Principal, c *Credentials) *access.Principal {
 	if p == nil {
 		p = &Principal{Name: c.UserName}
 	}
-	return &engine.Principal{
+	return &access.Principal{
 		Name: p.Name, Expires: p.Expires, ClientID: p.ClientID, MountPoint: p.MountPoint,
-		Tenant: p.Tenant, Limits: p.Limits.toEngine(), Realm: (*engine.Realm)(p.Realm), Public: p,
+		Tenant: p.Tenant, Limits: p.Limits.toEngine(), Realm: (*access.Realm)(p.Realm), Public: p,
 		IsFindable: rights.IsFindable(p, p.Data),
 	}
 }
 
 // publicPrincipal returns the Principal that the Authenticator had returned. Of a client that is
 // no longer connected, the engine may know only the name.
-func publicPrincipal(p *engine.Principal) *Principal { return publicPrincipalIn("", p) }
+func publicPrincipal(p *access.Principal) *Principal { return publicPrincipalIn("", p) }
 
 // publicPrincipalIn is publicPrincipal for a client whose tenant is known.
-func publicPrincipalIn(tenant string, p *engine.Principal) *Principal {
+func publicPrincipalIn(tenant string, p *access.Principal) *Principal {
 	if p == nil {
 		return nil
 	}

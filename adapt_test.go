@@ -17,6 +17,7 @@ import (
 	"github.com/shoalmq/shoal/internal/base/errs"
 	"github.com/shoalmq/shoal/internal/base/guard"
 	"github.com/shoalmq/shoal/internal/base/metrics"
+	"github.com/shoalmq/shoal/internal/broker/access"
 	"github.com/shoalmq/shoal/internal/broker/admission"
 	"github.com/shoalmq/shoal/internal/broker/deadletters"
 	"github.com/shoalmq/shoal/internal/broker/engine"
@@ -145,8 +146,8 @@ func TestConstantsEqualTheInternalOnes(t *testing.T) {
 		RateWait:            admission.RateWait,
 		RateRefuse:          admission.RateRefuse,
 		RateDisconnect:      admission.RateDisconnect,
-		ActionPublish:       engine.ActionPublish,
-		ActionSubscribe:     engine.ActionSubscribe,
+		ActionPublish:       access.ActionPublish,
+		ActionSubscribe:     access.ActionSubscribe,
 		SessionsInLog:       membership.SessionsInLog,
 		SessionsInStore:     membership.SessionsInStore,
 		AttributeRun:        membership.AttributeRun,

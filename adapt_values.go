@@ -343,7 +343,7 @@ func programConfig(b *Broker) wiring.Config {
 		BridgeChanged: func(name string, state bridges.State, err error) {
 			e := BridgeEvent{Bridge: name, State: BridgeState(state), Err: err}
 			for _, o := range p.hooks.bridge {
-				p.engine.Guard(func() { o.BridgeChanged(e) })
+				p.engine.Guard().Call(func() { o.BridgeChanged(e) })
 			}
 		},
 		DeadLetters: deadletters.Limits{

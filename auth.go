@@ -309,8 +309,8 @@ type Reviewer interface {
 // client publishes or receives a message on the old decisions. It waits up to a second for a node
 // that does not answer, and then goes on telling it. It also works while this node does not serve.
 func (b *Broker) InvalidateAuthorization() {
-	partsOf(b).engine.InvalidateAuthorization()
-	partsOf(b).engine.Sources().TellOthers()
+	partsOf(b).engine.Access().Invalidate()
+	partsOf(b).engine.Access().Sources().TellOthers()
 }
 
 // invalidationRequest is the name of the request with which a node passes that call on.

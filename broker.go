@@ -97,8 +97,8 @@ func New(opts ...Option) (*Broker, error) {
 		cfg.ServerReferenceOf = adaptReferences(p.cfg.serverReferenceOf)
 		p.engine = newNode(cfg, p.cfg.cluster[0])
 		others := p.engine.Cluster().NewSignal(invalidationRequest,
-			p.engine.InvalidateAuthorization)
-		p.engine.Sources().TellOthers = func() { others.Send(time.Second, p.engine.Spawn) }
+			p.engine.Access().Invalidate)
+		p.engine.Access().Sources().TellOthers = func() { others.Send(time.Second, p.engine.Spawn) }
 	}
 	p.inspector = inspect.New(p.engine)
 	source := p.program.Bind(p.engine, p.inspector, programConfig(b))

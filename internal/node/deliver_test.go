@@ -7,6 +7,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/shoalmq/shoal/internal/broker/access"
 	"github.com/shoalmq/shoal/internal/broker/engine"
 	"github.com/shoalmq/shoal/internal/broker/limits"
 	"github.com/shoalmq/shoal/internal/broker/phase"
@@ -32,7 +33,7 @@ func TestReplayThatWasAddedMeanwhileIsSent(t *testing.T) {
 	}
 	asked := false
 	n.b.Internals().Cfg.Compatibility.RetainedRights = true
-	n.b.Internals().Access.Authorize = func(context.Context, engine.AccessRequest) error {
+	n.b.Internals().Access.Authorize = func(context.Context, access.Request) error {
 		asked = true
 		replay("second")
 		return nil

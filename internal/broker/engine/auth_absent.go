@@ -2,15 +2,14 @@ package engine
 
 import (
 	"context"
-	"errors"
 	"iter"
 	"slices"
 	"time"
 
 	"github.com/shoalmq/shoal/internal/base/chunks"
-	"github.com/shoalmq/shoal/internal/base/errs"
 	"github.com/shoalmq/shoal/internal/base/metrics"
 	"github.com/shoalmq/shoal/internal/base/syncx"
+	"github.com/shoalmq/shoal/internal/broker/access"
 	"github.com/shoalmq/shoal/internal/broker/health"
 	"github.com/shoalmq/shoal/internal/broker/phase"
 	"github.com/shoalmq/shoal/internal/broker/rights"
@@ -42,14 +41,14 @@ func (s *Session) areRightsOutdated() bool {
 	if c := s.conn; c != nil {
 		return c.areRightsOutdated()
 	}
-	return s.rightsStamp != rights.StampOf(s.b.rightsEpoch())
+	return s.rightsStamp != rights.StampOf(s.b.access.Epoch().Now())
 }
 
 // withRightsOf calls fn with the rights counting as valid, if they were checked after a broadcast
 // or in its epoch, or if another process has routed it. The caller holds s.mu.
 func (s *Session) withRightsOf(bc *broadcast.Broadcast, fn func()) {
 	epoch, isRoutedHere := bc.RightsEpoch.Get()
-	s.withRights(!isRoutedHere || s.rightsStamp.IsSince(epoch, s.b.rightsEpoch()), fn)
+	s.withRights(!isRoutedHere || s.rightsStamp.IsSince(epoch, s.b.access.Epoch().Now()), fn)
 }
 
 // withRights calls fn. If areValid is set, the rights count as valid meanwhile. The caller holds
@@ -57,7 +56,7 @@ func (s *Session) withRightsOf(bc *broadcast.Broadcast, fn func()) {
 func (s *Session) withRights(areValid bool, fn func()) {
 	stamp := s.rightsStamp
 	if areValid {
-		s.rightsStamp = rights.StampOf(s.b.rightsEpoch())
+		s.rightsStamp = rights.StampOf(s.b.access.Epoch().Now())
 	}
 	fn()
 	s.rightsStamp = stamp
@@ -141,11 +140,11 @@ func (s *Session) noteUnchecked(e *core.Entry) {
 
 // mayCheckAbsent reports whether a check could change anything. The caller holds s.mu.
 func (s *Session) mayCheckAbsent() bool {
-	mayFind := s.b.access.FindPrincipal != nil && s.creator.get().Known
+	mayFind := s.b.access.FindsPrincipals() && s.creator.get().Known
 	return mayFind || s.restrictions != nil || s.hasLogin()
 }
 
-// nameToFind returns the storedName of the absent client's principal. The caller holds s.mu.
+// nameToFind returns the StoredName of the absent client's principal. The caller holds s.mu.
 func (s *Session) nameToFind() (name string, isKnown bool) {
 	if f := s.lastConn; f != nil && f.findAs != nil {
 		return *f.findAs, true
@@ -243,7 +242,7 @@ func (s *Session) checkWoken() {
 // finishAbsentChecks waits up to CloseTimeout for the checks of the sessions with unchecked
 // messages. Shutdown calls it, because afterwards nothing tells these messages from older ones.
 func (b *Broker) finishAbsentChecks(ctx context.Context) {
-	if !b.hasAuthorizer() {
+	if !b.access.HasAuthorizer() {
 		return
 	}
 	ctx, cancel := context.WithTimeout(ctx, CloseTimeout)
@@ -266,7 +265,7 @@ func (s *Session) awaitsCheck() bool {
 
 // applyToAbsent applies rights, unless they are outdated already. The caller holds s.mu.
 func (s *Session) applyToAbsent(r checkResult) {
-	if r.epoch != s.b.rightsEpoch() {
+	if r.epoch != s.b.access.Epoch().Now() {
 		return
 	}
 	if s.lags() && s.changesMissed(r) {
@@ -281,30 +280,30 @@ func (s *Session) applyToAbsent(r checkResult) {
 
 // askForAbsent returns the rights of an absent client. last is the principal of its last
 // connection, or nil. name and hasName are the results of nameToFind.
-func (s *Session) askForAbsent(last *Principal, name string, hasName bool,
+func (s *Session) askForAbsent(last *access.Principal, name string, hasName bool,
 ) (_ checkResult, answered bool) {
 	b := s.b
 	ctx, cancel := context.WithTimeout(b.life, b.limits.Load().ConnectTimeout)
 	defer cancel()
-	epoch, err := b.epoch.Await(ctx)
+	epoch, err := b.access.Epoch().Await(ctx)
 	if err != nil {
 		return checkResult{}, false
 	}
 	if last != nil {
 		r, answered := s.askRights(ctx, epoch, last, nil)
 		// A login that has ended is denied everything, but the client may return with a new one.
-		if !answered || len(r.denied) == 0 || !isRefused(ctx, b.review(ctx, last)) {
+		if !answered || len(r.denied) == 0 || !access.IsRefused(ctx, b.access.Review(ctx, last)) {
 			return r, answered
 		}
 	}
 	if !hasName {
 		return s.guessRights(ctx, epoch, nil)
 	}
-	named := storedPrincipal(name)
-	switch found, err := b.findPrincipal(ctx, s.clientID, named); {
+	named := access.StoredPrincipal(name)
+	switch found, err := b.access.FindPrincipal(ctx, s.clientID, named); {
 	case err == nil:
 		return s.askRights(ctx, epoch, found, nil)
-	case isUndecided(ctx, err):
+	case access.IsUndecided(ctx, err):
 		return checkResult{}, false
 	}
 	return s.guessRights(ctx, epoch, named)
@@ -312,7 +311,7 @@ func (s *Session) askForAbsent(last *Principal, name string, hasName bool,
 
 // guessRights is askRights for a principal that has only a name, or is nil. The name alone may lack
 // rights that the client has. So the answer can end a suspension, but begin none.
-func (s *Session) guessRights(ctx context.Context, epoch uint32, named *Principal,
+func (s *Session) guessRights(ctx context.Context, epoch uint32, named *access.Principal,
 ) (_ checkResult, answered bool) {
 	r, answered := s.askRights(ctx, epoch, named, func(sub *Subscription) bool {
 		return named != nil && s.restrictions.Suspends(sub.filter)
@@ -322,17 +321,4 @@ func (s *Session) guessRights(ctx context.Context, epoch uint32, named *Principa
 	}
 	r.isGuess = true
 	return r, answered
-}
-
-// findPrincipal returns the whole Principal for one that has only a name.
-func (b *Broker) findPrincipal(ctx context.Context, clientID string, named *Principal,
-) (found *Principal, err error) {
-	if b.access.FindPrincipal == nil {
-		return nil, errors.ErrUnsupported
-	}
-	err = b.ask(func() (err error) {
-		found, err = b.access.FindPrincipal(ctx, clientID, named)
-		return errs.FromHook(err)
-	})
-	return found, err
 }

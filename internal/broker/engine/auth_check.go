@@ -5,7 +5,6 @@ import (
 	"iter"
 	"maps"
 	"slices"
-	"strings"
 	"sync"
 	"time"
 
@@ -13,92 +12,66 @@ import (
 	"github.com/shoalmq/shoal/internal/base/errs"
 	"github.com/shoalmq/shoal/internal/base/metrics"
 	"github.com/shoalmq/shoal/internal/base/syncx"
+	"github.com/shoalmq/shoal/internal/broker/access"
 	"github.com/shoalmq/shoal/internal/broker/checks"
-	"github.com/shoalmq/shoal/internal/broker/recheck"
-	"github.com/shoalmq/shoal/internal/broker/reserved"
 	"github.com/shoalmq/shoal/internal/broker/rights"
 	"github.com/shoalmq/shoal/internal/broker/routes"
-	"github.com/shoalmq/shoal/internal/broker/streamname"
 	core "github.com/shoalmq/shoal/internal/state/session"
 	"github.com/shoalmq/shoal/packets"
-	"github.com/shoalmq/shoal/topics"
 )
 
 // authCacheTime is how long a decision of the Authorizer is valid.
 const authCacheTime = time.Minute
 
-func (b *Broker) authorize(ctx context.Context, r *AccessRequest) error {
-	if r.Action == ActionSubscribe {
-		return b.authorizeReading(ctx, r)
-	}
-	return b.askAuthorizer(ctx, r)
-}
-
-func (b *Broker) askAuthorizer(ctx context.Context, r *AccessRequest) error {
-	if !b.hasAuthorizer() {
-		return nil
-	}
-	b.epoch.AwaitWatchers(ctx)
-	if err := errs.FromHook(b.access.Authorize(ctx, *r)); err != nil || r.Restriction == nil {
-		return err
-	}
-	// Such a reader would take a place, and pass over each message for good.
-	_, readsStream := streamname.Parse(r.Topic)
-	if readsStream && b.own.HasStreams() && r.Restriction.AllowsNone(r.Topic) {
-		return errMayNotRead
-	}
-	return nil
-}
-
 // The authorization of a connected client is checked again in these cases: when its session is
-// resumed, when it re-authenticates, when rightsEpoch changes, and, for its subscriptions, when a
+// resumed, when it re-authenticates, when the Epoch changes, and, for its subscriptions, when a
 // message is to be sent more than a minute after the last check. The broker sends nothing to the
 // client until the check is complete. It ends connections and suspends subscriptions that are
 // refused. auth_gate.go applies the result to the messages that wait.
 
-// InvalidateAuthorization is CheckClients after a change that the sources of users may not know of.
-func (b *Broker) InvalidateAuthorization() {
-	b.sources.ExpireAll()
-	b.CheckClients()
+// Access returns the access control.
+func (b *Broker) Access() *access.Control { return &b.access }
+
+// startChecks starts the goroutines that check sessions and logins again, until the broker stops.
+func (b *Broker) startChecks() {
+	funcs := &b.cfg.Access
+	if funcs.Authorize != nil || funcs.Review != nil {
+		b.wg.Go(b.runAuthorizationChecks)
+	}
+	if funcs.Review != nil {
+		pool := b.access.NewPool(b.life, b.wg.Go)
+		b.wg.Go(func() { b.reviews.Run(pool, b.conns.all, (*Conn).isReviewed, (*Conn).review) })
+	}
+	b.access.Start(b.life)
 }
-
-// Sources returns the broker's connection with its sources of users.
-func (b *Broker) Sources() *recheck.Hub { return &b.sources }
-
-// CheckClients discards the broker's cached decisions, and has all connected clients checked again.
-// It does not wait for that.
-func (b *Broker) CheckClients() { b.epoch.Advance() }
-
-// rightsEpoch returns a number that changes whenever the decisions about clients become outdated.
-func (b *Broker) rightsEpoch() uint32 { return b.epoch.Now() }
 
 // maxPassSessions is the number of sessions above which no publisher waits for a checks.Pass,
 // because it would not end in time anyway.
 const maxPassSessions = 50_000
 
 func (b *Broker) awaitsPasses() bool {
-	return b.hasAuthorizer() && b.sessions.records.Len() <= maxPassSessions
+	return b.access.HasAuthorizer() && b.sessions.records.Len() <= maxPassSessions
 }
 
 // awaitPass makes the acknowledgement of a broadcast wait for the end of the present pass.
 func (b *Broker) awaitPass(a *ack.Pending) {
-	if p := b.epoch.Pass(); p.IsRunning() && b.awaitsPasses() {
+	if p := b.access.Epoch().Pass(); p.IsRunning() && b.awaitsPasses() {
 		p.Hold(a)
 	}
 }
 
-// runAuthorizationChecks checks the existing subscriptions after each InvalidateAuthorization, the
+// runAuthorizationChecks checks the existing subscriptions after each change of rights, the
 // restricted ones once a minute, and those of checkAbsentLater, until the broker has drained.
 func (b *Broker) runAuthorizationChecks() {
-	pool := b.newCheckPool()
+	pool := b.access.NewPool(b.life, b.wg.Go)
 	tick := time.NewTicker(authCacheTime)
 	defer tick.Stop()
 	for {
 		var due iter.Seq[*Session]
 		var pass *checks.Pass
 		select {
-		case <-b.epoch.Advanced():
-			pass = b.epoch.Pass()
+		case <-b.access.Epoch().Advanced():
+			pass = b.access.Epoch().Pass()
 			due = b.allOutdated()
 		case <-tick.C:
 			due = b.sessions.dueForCheck((*Session).expireRestrictions,
@@ -169,7 +142,7 @@ func (r *Sessions) dueForCheck(isDue func(*Session) bool, wakes func(*references
 	}
 }
 
-// allOutdated returns the sessions that are checked after InvalidateAuthorization.
+// allOutdated returns the sessions that are checked after a change of rights.
 func (b *Broker) allOutdated() iter.Seq[*Session] {
 	first := b.sessions.dueForCheck((*Session).needsCheck, (*references).isRestricted)
 	checksAll := b.awaitsPasses()
@@ -195,7 +168,7 @@ func (b *Broker) stillOutdated(ids iter.Seq[string]) iter.Seq[*Session] {
 	return func(yield func(*Session) bool) {
 		for id := range ids {
 			p := b.sessions.positionOf(id)
-			if !p.mayCheck || p.rightsStamp == rights.StampOf(b.rightsEpoch()) {
+			if !p.mayCheck || p.rightsStamp == rights.StampOf(b.access.Epoch().Now()) {
 				continue
 			}
 			if s := b.sessions.Wake(id); s != nil && !yield(s) {
@@ -215,18 +188,19 @@ func (c *Conn) isAuthorized(now int64) bool {
 // areRightsOutdated reports whether the client's rights may have changed since the last check. The
 // caller holds the session's lock.
 func (c *Conn) areRightsOutdated() bool {
-	return c.local == nil && (c.check.epoch != c.b.rightsEpoch() || c.check.who != c.who.Load())
+	return c.local == nil &&
+		(c.check.epoch != c.b.access.Epoch().Now() || c.check.who != c.who.Load())
 }
 
-// setAuthorized records that the subscriptions were checked for who. epoch is the value of
-// rightsEpoch before the check. The caller holds the session's lock.
+// setAuthorized records that the subscriptions were checked for who. epoch is the
+// Epoch before the check. The caller holds the session's lock.
 func (c *Conn) setAuthorized(epoch uint32, who *identity) {
 	c.check.epoch, c.check.who = epoch, who
 	c.s.rightsStamp = rights.StampOf(epoch)
 	c.check.until = c.b.Nano() + int64(authCacheTime)
 }
 
-// needsCheck reports whether the session has to be checked after InvalidateAuthorization. That of a
+// needsCheck reports whether the session has to be checked after a change of rights. That of a
 // client that has not connected to this process is checked when a message comes for it.
 func (s *Session) needsCheck() bool {
 	s.mu.Lock()
@@ -282,7 +256,7 @@ func (c *Conn) checkAuthorization() {
 		}
 		last := c.check
 		s.mu.Unlock()
-		epoch, err := s.b.epoch.Await(c.context())
+		epoch, err := s.b.access.Epoch().Await(c.context())
 		if err != nil {
 			return // the connection ends
 		}
@@ -309,7 +283,8 @@ func (c *Conn) checkAuthorization() {
 
 // rightsNow asks the Authorizer about the subscriptions. Those for which it does not decide are
 // neither allowed nor denied, so that its previous answer remains; answered is false then.
-func (c *Conn) rightsNow(epoch uint32, p *Principal, changed bool) (_ checkResult, answered bool) {
+func (c *Conn) rightsNow(epoch uint32, p *access.Principal, changed bool,
+) (_ checkResult, answered bool) {
 	timeout := c.b.limits.Load().ConnectTimeout
 	if !changed {
 		timeout = min(timeout, recheckTimeout)
@@ -319,18 +294,13 @@ func (c *Conn) rightsNow(epoch uint32, p *Principal, changed bool) (_ checkResul
 	return c.s.askRights(ctx, epoch, p, nil)
 }
 
-// isUndecided reports whether an error of the Authorizer means that it has not decided.
-func isUndecided(ctx context.Context, err error) bool {
-	return ctx.Err() != nil || errs.IsTemporary(err)
-}
-
 // recheckTimeout is how long messages wait for the Authorizer if permissions have not changed.
 const recheckTimeout = time.Second
 
 // askRights asks the Authorizer what p may do with the subscriptions of the session, and reports
 // whether it has decided about all. If asks is not nil, the subscriptions for which it returns
 // false are allowed without a question; it is called with s.mu held. The caller holds no lock.
-func (s *Session) askRights(ctx context.Context, epoch uint32, p *Principal,
+func (s *Session) askRights(ctx context.Context, epoch uint32, p *access.Principal,
 	asks func(*Subscription) bool,
 ) (_ checkResult, answered bool) {
 	b := s.b
@@ -342,7 +312,7 @@ func (s *Session) askRights(ctx context.Context, epoch uint32, p *Principal,
 	s.mu.Lock()
 	for sub := range s.subs.All() {
 		switch {
-		case !b.hasAuthorizer() && !sub.mayBeClosed():
+		case !b.access.HasAuthorizer() && !sub.mayBeClosed():
 		case asks == nil || asks(sub):
 			subs = append(subs, sub)
 		default:
@@ -353,13 +323,11 @@ func (s *Session) askRights(ctx context.Context, epoch uint32, p *Principal,
 	answered = true
 	for _, sub := range subs {
 		var restriction rights.Restriction
-		request := s.b.accessRequest(sub, &restriction)
-		request.ClientID = s.clientID
-		request.Principal = p
-		switch err := b.ask(func() error { return b.authorize(ctx, &request) }); {
+		request := b.access.SubscribeRequest(s.clientID, p, sub.filter, sub.qos, &restriction)
+		switch err := b.access.Ask(ctx, &request); {
 		case err == nil:
 			r.allowed[sub] = restriction
-		case isUndecided(ctx, err):
+		case access.IsUndecided(ctx, err):
 			answered = false
 		default:
 			r.denied = append(r.denied, sub)
@@ -410,7 +378,7 @@ func (s *Session) revoke(denied []*Subscription) {
 // publisherMayRetain reports whether the publisher of a retained message still has the right to
 // publish it. Without WithRetainedRights this is always so.
 func (b *Broker) publisherMayRetain(batch *Batch, m *core.Message) bool {
-	if !b.cfg.Compatibility.RetainedRights || !b.hasAuthorizer() || m.Publisher == "" {
+	if !b.cfg.Compatibility.RetainedRights || !b.access.HasAuthorizer() || m.Publisher == "" {
 		return true
 	}
 	who := b.creatorOf(m.Publisher)
@@ -420,9 +388,9 @@ func (b *Broker) publisherMayRetain(batch *Batch, m *core.Message) bool {
 	batch.Flush()
 	ctx, cancel := context.WithTimeout(b.life, routes.SubscribeTimeout)
 	defer cancel()
-	err := b.authorize(ctx, &AccessRequest{
-		ClientID: m.Publisher, Principal: storedPrincipal(who.Name), Action: ActionPublish,
-		Topic: m.TopicName, QoS: m.QoS, Retain: true,
+	err := b.access.Authorize(ctx, &access.Request{
+		ClientID: m.Publisher, Principal: access.StoredPrincipal(who.Name),
+		Action: access.ActionPublish, Topic: m.TopicName, QoS: m.QoS, Retain: true,
 	})
 	if err != nil {
 		b.Drop(metrics.DroppedEvent{
@@ -431,19 +399,4 @@ func (b *Broker) publisherMayRetain(batch *Batch, m *core.Message) bool {
 		})
 	}
 	return err == nil
-}
-
-// bridgeStates matches the topics on which bridges of mosquitto publish "1" when they have
-// connected, and whose will is "0".
-const bridgeStates = "$SYS/broker/connection/+/state"
-
-// isReadOnly reports whether no client may publish to a topic, whatever the Authorizer says.
-func (b *Broker) isReadOnly(topic string) bool {
-	if len(b.hooks.Reserved) > 0 && strings.HasPrefix(topic, "$") {
-		if first, _, _ := strings.Cut(topic, "/"); slices.Contains(b.hooks.Reserved, first) {
-			return true
-		}
-	}
-	return reserved.IsServerTopic(topic) &&
-		(b.cfg.Compatibility.ReadOnlySys || !topics.Match(bridgeStates, topic))
 }

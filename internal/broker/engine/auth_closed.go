@@ -1,11 +1,9 @@
 package engine
 
 import (
-	"context"
 	"slices"
 
 	"github.com/shoalmq/shoal/internal/broker/sharerules"
-	"github.com/shoalmq/shoal/topics"
 )
 
 // The broker itself closes three kinds of subscriptions to all clients without a rule that names
@@ -18,45 +16,13 @@ import (
 // ownGroupPrefix, followed by "$share/…", is the filter of that route.
 const ownGroupPrefix = ReservedPrefix + "own-group/"
 
-// authorizeReading asks the Authorizer, if there is one, about a subscription.
-func (b *Broker) authorizeReading(ctx context.Context, r *AccessRequest) error {
-	isPrivate := sharerules.IsPrivate(r.Topic)
-	if r.Group == "" && !isPrivate {
-		return b.askAuthorizer(ctx, r)
-	}
-	ask := func(ctx context.Context) error { return b.askAuthorizer(ctx, r) }
-	// An Authorizer of the program has its rules in code. It sees the topic and the group, so its
-	// answer is the rule. It cannot see who else is in a group, though.
-	if isPrivate && b.rulesFor(ctx, r) != sharerules.Unknown {
-		ask = sharerules.Private.Require(ask)
-	}
-	if r.Group == "" {
-		return ask(ctx)
-	}
-	group := topics.Shared{Group: r.Group, Filter: r.Topic}.String()
-	if b.isOwnGroup(group) ||
-		b.own.Names().HasGroup(group) && b.rulesFor(ctx, r) == sharerules.Open {
-		ask = sharerules.Joining.Require(ask)
-	}
-	return ask(ctx)
-}
-
-// rulesFor returns what the Authorizer knows about the group of a request.
-func (b *Broker) rulesFor(ctx context.Context, r *AccessRequest) sharerules.State {
-	g := sharerules.Group{ShareName: r.Group}
-	if r.Principal != nil {
-		g.Tenant = r.Principal.Tenant
-	}
-	return sharerules.StateIn(ctx, b.access.Authorizer, g)
-}
-
 // mayBeClosed reports whether a subscription needs a check on a broker without an Authorizer.
 func (sub *Subscription) mayBeClosed() bool {
 	return sub.shared || sharerules.IsPrivate(sub.filter)
 }
 
 // isChecked reports whether rights limit what the session gets. The caller holds s.mu.
-func (s *Session) isChecked() bool { return s.b.hasAuthorizer() || s.restrictions != nil }
+func (s *Session) isChecked() bool { return s.b.access.HasAuthorizer() || s.restrictions != nil }
 
 // isOwnGroup reports whether the program or a bridge, on any node, is a member of "$share/…".
 func (b *Broker) isOwnGroup(name string) bool {

@@ -3,10 +3,10 @@ package engine
 import (
 	"context"
 	"errors"
-	"fmt"
 
 	"github.com/shoalmq/shoal/internal/base/errs"
 	"github.com/shoalmq/shoal/internal/base/syncx"
+	"github.com/shoalmq/shoal/internal/broker/access"
 	"github.com/shoalmq/shoal/internal/state/fsm"
 	"github.com/shoalmq/shoal/packets"
 )
@@ -25,8 +25,8 @@ func (b *Broker) attachOrReplace(ctx context.Context, c *Conn, p *packets.Connec
 		return err
 	}
 	creator := b.creatorOf(p.ClientID)
-	switch inherited := c.principal.realm().Inherits && creator.Name == c.principal.Name &&
-		storedPrincipal(creator.Name).Realm == nil; {
+	switch inherited := c.principal.RealmOrNone().Inherits && creator.Name == c.principal.Name &&
+		access.StoredPrincipal(creator.Name).Realm == nil; {
 	case creator.Admits(own): // the session has ended meanwhile
 	case inherited && !p.CleanStart:
 		own.Name = creator.Name
@@ -35,9 +35,9 @@ func (b *Broker) attachOrReplace(ctx context.Context, c *Conn, p *packets.Connec
 			return err
 		}
 	default:
-		owner := storedPrincipal(creator.Name)
-		if err := b.checkDeleted(ctx, owner, c.principal.realm()); err != nil {
-			return err
+		owner := access.StoredPrincipal(creator.Name)
+		if remedy := b.access.WhyOwnerRemains(ctx, owner, c.principal.RealmOrNone()); remedy != "" {
+			return &creatorRemains{remedy}
 		}
 		if err := b.endSessionOf(ctx, p.ClientID, creator); err != nil {
 			return err
@@ -53,38 +53,6 @@ type creatorRemains struct{ remedy string }
 
 func (e *creatorRemains) Error() string { return ErrOtherPrincipal.Error() + "; " + e.remedy }
 func (e *creatorRemains) Unwrap() error { return ErrOtherPrincipal }
-
-// checkDeleted returns nil only if the Authenticator says that the owner of a session does not
-// exist. realm is that of the client who wants the ClientID.
-func (b *Broker) checkDeleted(ctx context.Context, owner *Principal, realm *Realm) error {
-	name := owner.Name
-	ask := realm.UserExists
-	if other := owner.realm().Name; other != realm.Name && (other != "" || !realm.Inherits) {
-		return &creatorRemains{fmt.Sprintf("use another ClientID, or delete the session of the user "+
-			"%.64q, who is from another source of users, %q", name, other)}
-	}
-	if realm == &noRealm {
-		ask = b.access.UserExists
-	}
-	exists := true
-	err := errors.ErrUnsupported
-	if ask != nil && !b.cfg.Compatibility.KeepSessionsOfDeletedUsers {
-		err = errPanic
-		b.Guard(func() { exists, err = ask(ctx, name) })
-	}
-	var remedy string
-	switch {
-	case errors.Is(err, errors.ErrUnsupported):
-		remedy = "use another ClientID, or delete the session of the user %.64q"
-	case err != nil:
-		remedy = "the source of users did not say whether the user %.64q still exists; check it"
-	case exists:
-		remedy = "use another ClientID, or delete the user %.64q or the session"
-	default:
-		return nil
-	}
-	return &creatorRemains{fmt.Sprintf(remedy, name)}
-}
 
 // endSessionOf ends the session of a client, on whichever node it is, as a clean start of its
 // creator would. It returns ErrOtherPrincipal if the session has another creator by now.

@@ -4,11 +4,10 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"slices"
-	"strings"
 	"time"
 
 	"github.com/shoalmq/shoal/internal/base/errs"
+	"github.com/shoalmq/shoal/internal/broker/access"
 	"github.com/shoalmq/shoal/internal/broker/rights"
 	"github.com/shoalmq/shoal/packets"
 )
@@ -16,45 +15,32 @@ import (
 // enhanced is the state of the enhanced authentication of one connection.
 type enhanced struct {
 	method      string
-	credentials Credentials
+	credentials access.Credentials
 	final       []byte // Authentication Data for the CONNACK
 
 	// These belong to the exchange in progress, if there is one.
-	exchange AuthExchange
+	exchange access.Exchange
 	end      context.CancelFunc
 	due      time.Time // when the exchange must be complete
 }
 
-// checkMethod refuses an Authentication Method that is not supported [MQTT-4.12.0-1].
-func (b *Broker) checkMethod(method string) error {
-	if slices.Contains(b.access.Methods, method) {
-		return nil
-	}
-	reason := "this server knows no authentication methods; connect without one"
-	if len(b.access.Methods) > 0 {
-		reason = "this server does not know the authentication method; use " +
-			strings.Join(b.access.Methods, " or ")
-	}
-	return &errs.Error{ReasonCode: packets.BadAuthenticationMethod, Reason: reason}
-}
-
 // authenticateEnhanced authenticates a client whose CONNECT has an Authentication Method. ctx
 // limits the time.
-func (c *Conn) authenticateEnhanced(ctx context.Context, cr Credentials,
+func (c *Conn) authenticateEnhanced(ctx context.Context, cr access.Credentials,
 	p *packets.Connect,
-) (*Principal, error) {
+) (*access.Principal, error) {
 	e := &enhanced{method: p.Properties.AuthenticationMethod.Value, credentials: cr}
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	c.ensureExtras().enhanced = e
-	x, err := c.b.access.Begin(ctx, cr, e.method)
+	x, err := c.b.cfg.Access.Begin(ctx, cr, e.method)
 	if err != nil {
-		return nil, c.b.logins.Result(ctx, err, c.b.log)
+		return nil, c.b.access.LoginResult(ctx, err)
 	}
 	data := p.Properties.AuthenticationData
 	for {
 		response, principal, err := x(ctx, data)
-		if err := c.b.logins.Result(ctx, err, c.b.log); err != nil {
+		if err := c.b.access.LoginResult(ctx, err); err != nil {
 			return nil, err
 		}
 		if principal != nil {
@@ -188,7 +174,7 @@ func (c *Conn) reauthenticate(e *enhanced, data []byte) error {
 		e.end = cancel
 		cr := e.credentials
 		cr.Principal = c.principal
-		x, err := c.b.access.Begin(ctx, cr, e.method)
+		x, err := c.b.cfg.Access.Begin(ctx, cr, e.method)
 		if err != nil {
 			return errs.WithCode(errs.FromHook(err), packets.NotAuthorized)
 		}
@@ -224,8 +210,8 @@ func (c *Conn) endReauthentication() {
 
 // reauthenticatedAs sets the new Principal of the client after a re-authentication, and discards
 // decisions for the old one.
-func (c *Conn) reauthenticatedAs(p *Principal) error {
-	if was := c.creator(); was.Known && was.Name != p.storedName() {
+func (c *Conn) reauthenticatedAs(p *access.Principal) error {
+	if was := c.creator(); was.Known && was.Name != p.StoredName() {
 		return ErrOtherPrincipal
 	}
 	if p.Tenant != c.principal.Tenant {

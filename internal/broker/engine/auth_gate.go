@@ -7,6 +7,7 @@ import (
 
 	"github.com/shoalmq/shoal/internal/base/metrics"
 	"github.com/shoalmq/shoal/internal/base/syncx"
+	"github.com/shoalmq/shoal/internal/broker/access"
 	"github.com/shoalmq/shoal/internal/broker/checks"
 	"github.com/shoalmq/shoal/internal/broker/health"
 	"github.com/shoalmq/shoal/internal/broker/rights"
@@ -110,7 +111,7 @@ func (g *gate) questions() questions {
 }
 
 // questions are requests for the Authorizer, by the subjects of their entries.
-type questions map[string]AccessRequest
+type questions map[string]access.Request
 
 // add adds the request for an entry, unless that is decided.
 func (q questions) add(grants *rights.Grants, e *core.Entry) {
@@ -119,8 +120,8 @@ func (q questions) add(grants *rights.Grants, e *core.Entry) {
 	}
 	subject := strings.Clone(grants.SubjectOf(e)) // a topic shares its memory with the payload
 	share, _, _ := topics.ParseShare(e.Share)
-	q[subject] = AccessRequest{
-		Action: ActionSubscribe, Topic: cmp.Or(share.Filter, subject), QoS: e.QoS,
+	q[subject] = access.Request{
+		Action: access.ActionSubscribe, Topic: cmp.Or(share.Filter, subject), QoS: e.QoS,
 		Group: share.Group,
 	}
 }
@@ -138,10 +139,10 @@ func (c *Conn) askAbout(ctx context.Context, requests questions,
 		request.ClientID = c.s.clientID
 		request.Principal = c.who.Load().principal
 		request.Restriction = &r
-		switch err := b.ask(func() error { return b.authorize(ctx, &request) }); {
+		switch err := b.access.Ask(ctx, &request); {
 		case err == nil:
 			answers[subject] = r
-		case !isUndecided(ctx, err):
+		case !access.IsUndecided(ctx, err):
 			answers[subject] = rights.Suspension
 		}
 	}

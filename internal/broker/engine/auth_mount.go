@@ -5,8 +5,8 @@ import (
 	"strings"
 
 	"github.com/shoalmq/shoal/internal/base/errs"
+	"github.com/shoalmq/shoal/internal/broker/access"
 	"github.com/shoalmq/shoal/internal/broker/limits"
-	"github.com/shoalmq/shoal/internal/broker/streamname"
 	"github.com/shoalmq/shoal/internal/broker/tenancy"
 	"github.com/shoalmq/shoal/packets"
 )
@@ -37,13 +37,17 @@ func (c *Conn) applyPrincipal(p *packets.Connect) error {
 	}
 	w.TopicName = c.mountTopic(w.TopicName)
 	if c.outsideMount(w.TopicName) {
-		return &errs.Error{ReasonCode: packets.TopicNameInvalid, Reason: errOutsideMount.Reason}
+		return errWillOutsideMount
 	}
 	if c.b.limits.IsTooLong(w.TopicName) {
 		return limits.ErrTopicTooLong
 	}
 	c.mountResponse(&w.Properties)
 	return nil
+}
+
+var errWillOutsideMount = &errs.Error{
+	ReasonCode: packets.TopicNameInvalid, Reason: access.ErrOutsideMount.Reason,
 }
 
 // mountTopic adds the mount point to a TopicName of the client. Names that begin with "$" stay
@@ -79,34 +83,13 @@ func (c *Conn) mountResponse(p *packets.Properties) {
 // outsideMount reports whether a TopicName or TopicFilter is not below the client's mount point.
 func (c *Conn) outsideMount(topic string) bool { return !strings.HasPrefix(topic, c.mount) }
 
-var errOutsideMount = &errs.Error{
-	ReasonCode: packets.NotAuthorized,
-	Reason:     `topics that begin with "$" are not for clients with a tenant or a mount point`,
-}
-
-// topicsOf returns the filter for the topics of the messages that a subscription gets.
-func (b *Broker) topicsOf(sub *Subscription) string {
-	if sub.shared {
-		return sub.match()
-	}
-	return b.topicsRead(sub.filter)
-}
-
-// topicsRead is topicsOf for a filter that is not shared.
-func (b *Broker) topicsRead(filter string) string {
-	if f, ok := streamname.Parse(filter); ok && b.own.HasStreams() {
-		return f.FullTopics()
-	}
-	return filter
-}
-
 // outside returns the session's subscriptions that are not below the mount point, from a time
 // when the client had another one.
 func (s *Session) outside(mount string) (list []*Subscription) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for sub := range s.subs.All() {
-		if !strings.HasPrefix(s.b.topicsOf(sub), mount) {
+		if !strings.HasPrefix(s.b.access.TopicsOf(sub.filter), mount) {
 			list = append(list, sub)
 		}
 	}

@@ -5,6 +5,7 @@ import (
 
 	"github.com/shoalmq/shoal/internal/base/errs"
 	"github.com/shoalmq/shoal/internal/base/metrics"
+	"github.com/shoalmq/shoal/internal/broker/access"
 	"github.com/shoalmq/shoal/internal/broker/rights"
 	"github.com/shoalmq/shoal/packets"
 )
@@ -12,7 +13,7 @@ import (
 // mayPublish returns the answer of the Authorizer, from the cache if possible.
 func (c *Conn) mayPublish(batch *Batch, p *packets.Publish) *refusal {
 	a := &c.ensureExtras().authCache
-	a.Expire(c.b.rightsEpoch(), batch.now, authCacheTime)
+	a.Expire(c.b.access.Epoch().Now(), batch.now, authCacheTime)
 	key := rights.Publish{Topic: p.TopicName, QoS: p.QoS, Retain: p.Retain}
 	v, known := a.Get(key)
 	var err error
@@ -20,8 +21,8 @@ func (c *Conn) mayPublish(batch *Batch, p *packets.Publish) *refusal {
 		key.Topic = strings.Clone(key.Topic)
 		ctx := c.context()
 		batch.enterHook()
-		err = c.b.authorize(ctx, &AccessRequest{
-			ClientID: c.clientID, Principal: c.principal, Action: ActionPublish,
+		err = c.b.access.Authorize(ctx, &access.Request{
+			ClientID: c.clientID, Principal: c.principal, Action: access.ActionPublish,
 			Topic: key.Topic, QoS: p.QoS, Retain: p.Retain,
 		})
 		batch.leaveHook()

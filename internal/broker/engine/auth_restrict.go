@@ -99,7 +99,7 @@ func (sub *Subscription) denies(m rights.Message) bool {
 
 // checkResult is what the Authorizer has said about the subscriptions of a session.
 type checkResult struct {
-	epoch   uint32 // the value of rightsEpoch before it was asked
+	epoch   uint32 // the Epoch before it was asked
 	denied  []*Subscription
 	allowed map[*Subscription]rights.Restriction
 	isGuess bool // see guessRights

@@ -3,10 +3,9 @@ package engine
 import (
 	"context"
 	"errors"
-	"time"
 
 	"github.com/shoalmq/shoal/internal/base/errs"
-	"github.com/shoalmq/shoal/internal/broker/checks"
+	"github.com/shoalmq/shoal/internal/broker/access"
 	"github.com/shoalmq/shoal/internal/broker/recheck"
 	"github.com/shoalmq/shoal/packets"
 )
@@ -31,10 +30,10 @@ func (c *Conn) review(ctx context.Context) (stays bool) {
 	defer cancel()
 	for {
 		p := c.who.Load().principal
-		switch err := c.b.review(ctx, p); {
+		switch err := c.b.access.Review(ctx, p); {
 		case err == nil:
 			return true
-		case isUndecided(ctx, err):
+		case access.IsUndecided(ctx, err):
 			c.b.reviews.Repeat(c)
 			return true
 		case c.who.Load().principal == p: // otherwise the client has re-authenticated meanwhile
@@ -47,20 +46,4 @@ func (c *Conn) review(ctx context.Context) (stays bool) {
 			return false
 		}
 	}
-}
-
-// review returns the answer of the Reviewer. A panic counts as no objection.
-func (b *Broker) review(ctx context.Context, p *Principal) (err error) {
-	if b.access.Review != nil {
-		b.Guard(func() { err = b.access.Review(ctx, p) })
-	}
-	return err
-}
-
-// isRefused reports whether an answer of the program is a decision against the client.
-func isRefused(ctx context.Context, err error) bool { return err != nil && !isUndecided(ctx, err) }
-
-func (b *Broker) newCheckPool() checks.Pool {
-	timeout := func() time.Duration { return b.limits.Load().ConnectTimeout }
-	return checks.NewPool(b.life, b.wg.Go, timeout)
 }

@@ -19,19 +19,11 @@ import (
 // With Compatibility.EndDeniedSubscriptions, it ends instead (applyRights, revokeIfRefused). That
 // cannot be undone, so it is only suspended while the client is absent.
 
-// storedRestriction returns the Restriction of a subscription that is restored or has moved.
-func (b *Broker) storedRestriction(suspended bool) rights.Restriction {
-	if suspended && b.hasAuthorizer() {
-		return rights.Suspension
-	}
-	return rights.Restriction{}
-}
-
 // checkRestored is called when a session is complete after a restart or a failover. No message
 // would begin the check of a member that has left its group, or of a queue that refuses. The caller
 // holds s.mu.
 func (s *Session) checkRestored() {
-	if s.restrictions != nil || s.isProtected() && s.b.hasAuthorizer() {
+	if s.restrictions != nil || s.isProtected() && s.b.access.HasAuthorizer() {
 		s.checkAbsentLater()
 	}
 }

@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/shoalmq/shoal/internal/base/ipnet"
+	"github.com/shoalmq/shoal/internal/broker/access"
 	"github.com/shoalmq/shoal/internal/broker/admission"
 	"github.com/shoalmq/shoal/packets"
 )
@@ -37,7 +38,7 @@ func (c *Conn) checkSentClientID(id string) error {
 // identity is the authenticated client of a connection.
 type identity struct {
 	clientID  string
-	principal *Principal
+	principal *access.Principal
 }
 
 // outdateRights stops the messages for the client until it has been checked again. A check that is

@@ -17,11 +17,13 @@ import (
 	"github.com/shoalmq/shoal/internal/base/pace"
 	"github.com/shoalmq/shoal/internal/base/sorted"
 	"github.com/shoalmq/shoal/internal/base/syncx"
+	"github.com/shoalmq/shoal/internal/broker/access"
 	"github.com/shoalmq/shoal/internal/broker/admission"
 	"github.com/shoalmq/shoal/internal/broker/backlog"
 	"github.com/shoalmq/shoal/internal/broker/bans"
 	"github.com/shoalmq/shoal/internal/broker/checks"
 	"github.com/shoalmq/shoal/internal/broker/events"
+	"github.com/shoalmq/shoal/internal/broker/guard"
 	"github.com/shoalmq/shoal/internal/broker/health"
 	"github.com/shoalmq/shoal/internal/broker/keeper"
 	"github.com/shoalmq/shoal/internal/broker/lifecycle"
@@ -58,7 +60,8 @@ type Broker struct {
 	limits limits.Set
 	caps   limits.Capabilities
 	log    *slog.Logger
-	access Access
+	access access.Control
+	guard  *guard.Guard
 	hooks  Hooks
 
 	pool         outbox.Pool
@@ -106,14 +109,9 @@ type Broker struct {
 	cluster     *Cluster                  // nil without a cluster
 	sys         *sys.Tree                 // nil if the $SYS tree is turned off
 	dropEvents  chan metrics.DroppedEvent // nil without a DropObserver
-	killed      atomic.Bool               // see Kill
 	withholding withholdSchedule
 	hintedShare atomic.Bool // see hintAtShare
-	epoch       checks.Epoch
 	reviews     checks.Reviews[*Conn]
-	logins      checks.Logins
-	sources     recheck.Hub
-	revocations checks.Revocations
 	ackFlusher  ackFlusher
 	filters     sorted.Counts // of the subscriptions in index
 	tracer      trace.Tracer
@@ -207,12 +205,11 @@ func New(cfg Config) *Broker {
 		cfg.Logger = slog.New(slog.DiscardHandler)
 	}
 	if cfg.Access.Authenticate == nil {
-		cfg.Access.Authenticate = acceptAnybody
 		cfg.AnyPrincipal = true
 	}
 	b := &Broker{
-		cfg: cfg, caps: cfg.Capabilities, log: cfg.Logger, access: cfg.Access, hooks: cfg.Hooks,
-		control: lifecycle.New(), conns: connSet{set: make(map[*Conn]struct{})},
+		cfg: cfg, caps: cfg.Capabilities, log: cfg.Logger, guard: guard.New(cfg.Logger),
+		hooks: cfg.Hooks, control: lifecycle.New(), conns: connSet{set: make(map[*Conn]struct{})},
 		origin: rand.Uint64(), began: time.Now(),
 	}
 	b.Stage = b.control.Stage
@@ -225,10 +222,13 @@ func New(cfg Config) *Broker {
 	if cfg.Clock.Now == nil {
 		b.clock.Source = clock.Local(b.began)
 	}
-	b.epoch.Init(&b.tables)
+	b.access.Init(access.Config{
+		Funcs: &b.cfg.Access, Guard: b.guard, Log: b.log, Tables: &b.tables, Bans: &b.banList,
+		Limits: &b.limits, Own: &b.own.Settings, IsOwnGroup: b.isOwnGroup,
+		Reserved: cfg.Hooks.Reserved, ReadOnlySys: cfg.Compatibility.ReadOnlySys,
+		KeepSessionsOfDeletedUsers: cfg.Compatibility.KeepSessionsOfDeletedUsers,
+	})
 	b.reviews = checks.NewReviews[*Conn]()
-	b.sources.CheckHere = b.CheckClients
-	b.sources.TellOthers = func() {}
 	b.ackFlusher.conns = syncx.NewBatcher[*Conn]()
 	b.heldBack = pace.NewWheel[*ack.Pending]()
 	b.memory = memory.New(cfg.MemoryLimit)
@@ -299,7 +299,7 @@ func (b *Broker) Done() <-chan struct{} { return b.life.Done() }
 
 // WithPublic returns a context for code of the program, which finds its broker there.
 func (b *Broker) WithPublic(ctx context.Context) context.Context {
-	return recheck.WithHub(context.WithValue(ctx, ContextKey{}, b.cfg.Public), &b.sources)
+	return recheck.WithHub(context.WithValue(ctx, ContextKey{}, b.cfg.Public), b.access.Sources())
 }
 
 // Start restores the stored state, binds the listeners and begins to serve clients. If it fails, it
@@ -364,18 +364,7 @@ func (b *Broker) start(ctx context.Context) error {
 	if b.dropEvents != nil {
 		b.wg.Go(b.reportDrops)
 	}
-	if b.access.Authorize != nil || b.access.Review != nil {
-		b.wg.Go(b.runAuthorizationChecks)
-	}
-	if b.access.Review != nil {
-		b.wg.Go(func() {
-			b.reviews.Run(b.newCheckPool(), b.conns.all, (*Conn).isReviewed, (*Conn).review)
-		})
-	}
-	for _, l := range b.access.Links {
-		l.Join(b.life)
-	}
-	context.AfterFunc(b.life, b.sources.Close)
+	b.startChecks()
 	if b.sys != nil {
 		b.sys.Start()
 		b.wg.Go(func() { b.sys.Run(b.life) })

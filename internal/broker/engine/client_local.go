@@ -8,6 +8,7 @@ import (
 
 	"github.com/shoalmq/shoal/internal/base/errs"
 	"github.com/shoalmq/shoal/internal/base/outbox"
+	"github.com/shoalmq/shoal/internal/broker/access"
 	"github.com/shoalmq/shoal/internal/broker/limits"
 	"github.com/shoalmq/shoal/internal/broker/ownqueue"
 	core "github.com/shoalmq/shoal/internal/state/session"
@@ -38,11 +39,6 @@ var errReservedClientID = &errs.Error{
 	Reason:     "Client Identifiers that begin with " + ReservedPrefix + " belong to the server",
 }
 
-var errReservedTopic = &errs.Error{
-	ReasonCode: packets.NotAuthorized,
-	Reason:     "topics that begin with " + ReservedPrefix + " belong to the server",
-}
-
 // ServeLocal starts a connection of the program and returns both of its ends. The client is not
 // authenticated.
 func (b *Broker) ServeLocal(local LocalClient) (client net.Conn, c *Conn) {
@@ -67,7 +63,7 @@ func (e localEnd) Write(p []byte) (int, error) {
 
 // connectLocal handles a CONNECT of the program.
 func (c *Conn) connectLocal(ctx context.Context, p *packets.Connect) error {
-	c.setPrincipal(&Principal{Name: p.ClientID, Limits: c.local.Limits()})
+	c.setPrincipal(&access.Principal{Name: p.ClientID, Limits: c.local.Limits()})
 	if c.principal.Limits != nil {
 		c.applyLimits(c.principal.Limits)
 	}

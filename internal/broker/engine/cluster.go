@@ -155,7 +155,7 @@ func (b *Broker) JoinCluster(m *membership.Member, node Node, restores routes.Fa
 	b.cluster = cl
 	b.localWriter = nil
 	b.keeper.JoinCluster()
-	b.epoch.JoinCluster(m)
+	b.access.Epoch().JoinCluster(m)
 	b.bans.JoinCluster(m, cl.mirror, shared != nil)
 	b.tenants.JoinCluster(m)
 	b.userLimits.Peers = m

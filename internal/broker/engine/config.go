@@ -11,6 +11,7 @@ import (
 
 	"github.com/shoalmq/shoal/internal/base/ack"
 	"github.com/shoalmq/shoal/internal/base/clock"
+	"github.com/shoalmq/shoal/internal/broker/access"
 	"github.com/shoalmq/shoal/internal/broker/admission"
 	"github.com/shoalmq/shoal/internal/broker/limits"
 	"github.com/shoalmq/shoal/internal/broker/listeners"
@@ -37,7 +38,7 @@ type Config struct {
 	Logger        *slog.Logger
 	ConnectionLog bool // see shoal.WithConnectionLog
 
-	Access              Access
+	Access              access.Funcs
 	Hooks               Hooks
 	Bridges             Bridges // may be nil
 	ResponseInformation func(ClientInfo) string

@@ -17,7 +17,9 @@ import (
 	"github.com/shoalmq/shoal/internal/base/errs"
 	"github.com/shoalmq/shoal/internal/base/outbox"
 	"github.com/shoalmq/shoal/internal/base/syncx"
+	"github.com/shoalmq/shoal/internal/broker/access"
 	"github.com/shoalmq/shoal/internal/broker/admission"
+	"github.com/shoalmq/shoal/internal/broker/guard"
 	"github.com/shoalmq/shoal/internal/broker/limits"
 	"github.com/shoalmq/shoal/internal/broker/qos0"
 	"github.com/shoalmq/shoal/internal/broker/rights"
@@ -71,7 +73,7 @@ type Conn struct {
 	will        bool // publish the will when the connection ends; false after a DISCONNECT
 	established bool
 	rd          wire.Reader
-	principal   *Principal // replaced by a re-authentication
+	principal   *access.Principal // replaced by a re-authentication
 	// lastRead is the arrival of the last packet, and lastBytes that of the last bytes, as times
 	// since started.
 	lastRead, lastBytes time.Duration
@@ -269,11 +271,9 @@ func (c *Conn) recoverAs(end **connEnd) {
 	if p := recover(); p != nil { //nolint:revive // this function is the deferred one
 		c.b.log.Error("panic while serving a client", "client_id", c.clientID, "panic", p,
 			"stack", string(debug.Stack()))
-		*end = &connEnd{code: packets.UnspecifiedError, err: errPanic, notify: c.established}
+		*end = &connEnd{code: packets.UnspecifiedError, err: guard.ErrPanic, notify: c.established}
 	}
 }
-
-var errPanic = errors.New("shoal: panic while serving the client")
 
 // open does the handshakes of TLS and of MQTT.
 func (c *Conn) open() *connEnd {
@@ -360,7 +360,7 @@ func (c *Conn) handleBatch() *connEnd {
 		if err != nil {
 			return c.protocolEnd(err)
 		}
-		if !ok || c.b.killed.Load() {
+		if !ok || c.b.guard.IsKilled() {
 			break
 		}
 		batch.idle = c.lastBytes - c.lastRead
@@ -466,7 +466,7 @@ func (c *Conn) linger() {
 }
 
 func (c *Conn) observeConnected(present, cleanStart bool) {
-	if observe := c.b.hooks.Connected; observe != nil && c.local == nil && !c.b.killed.Load() {
+	if observe := c.b.hooks.Connected; observe != nil && c.local == nil && !c.b.guard.IsKilled() {
 		c.b.endings.TellOf(c.clientID)
 		observe(c.info(), present, cleanStart)
 	}
@@ -474,7 +474,7 @@ func (c *Conn) observeConnected(present, cleanStart bool) {
 
 func (c *Conn) observeDisconnect(end *connEnd) {
 	for _, observe := range c.b.hooks.Disconnected {
-		c.b.Guard(func() { observe(c.info(), end.code, end.err, time.Since(c.started)) })
+		c.b.guard.Call(func() { observe(c.info(), end.code, end.err, time.Since(c.started)) })
 	}
 }
 

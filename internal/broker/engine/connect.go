@@ -12,6 +12,7 @@ import (
 	"unicode/utf8"
 
 	"github.com/shoalmq/shoal/internal/base/errs"
+	"github.com/shoalmq/shoal/internal/broker/access"
 	"github.com/shoalmq/shoal/internal/broker/limits"
 	"github.com/shoalmq/shoal/internal/broker/recheck"
 	"github.com/shoalmq/shoal/internal/broker/tenancy"
@@ -147,7 +148,7 @@ func (c *Conn) connect(ctx context.Context, p *packets.Connect) error {
 		return err
 	}
 	if method, ok := p.Properties.AuthenticationMethod.Get(); ok {
-		if err := c.b.checkMethod(method); err != nil {
+		if err := c.b.access.CheckMethod(method); err != nil {
 			return err
 		}
 	}
@@ -158,7 +159,7 @@ func (c *Conn) connect(ctx context.Context, p *packets.Connect) error {
 		return err
 	}
 	defer c.b.connectPauses.Leave()
-	epoch, err := c.b.epoch.Await(ctx)
+	epoch, err := c.b.access.Epoch().Await(ctx)
 	if err != nil {
 		return errs.WithCode(err, packets.ServerUnavailable)
 	}
@@ -170,7 +171,7 @@ func (c *Conn) connect(ctx context.Context, p *packets.Connect) error {
 		c.b.counters.NoMemory.Add(1)
 		return limits.ErrNoMemory
 	}
-	revoked := c.b.revocations.Mark()
+	revoked := c.b.access.Revocations().Mark()
 	principal, err := c.authenticate(ctx, p)
 	if err != nil {
 		return err
@@ -200,7 +201,7 @@ func (c *Conn) connect(ctx context.Context, p *packets.Connect) error {
 		return ban.Refusal()
 	}
 	user := recheck.User{Tenant: principal.Tenant, Name: principal.Name}
-	if err := c.b.revocations.Check(user, revoked); err != nil {
+	if err := c.b.access.Revocations().Check(user, revoked); err != nil {
 		return err
 	}
 	if err := c.limitPrincipal(principal); err != nil {
@@ -269,8 +270,8 @@ func checkClientID(id string) error {
 	return nil
 }
 
-func (c *Conn) authenticate(ctx context.Context, p *packets.Connect) (*Principal, error) {
-	cr := Credentials{
+func (c *Conn) authenticate(ctx context.Context, p *packets.Connect) (*access.Principal, error) {
+	cr := access.Credentials{
 		Connect: p, ClientID: p.ClientID, RemoteAddr: c.remote, Listener: *c.listener,
 		Location: listen.Locate(c.nc), Request: listen.RequestOf(c.nc),
 	}
@@ -284,11 +285,7 @@ func (c *Conn) authenticate(ctx context.Context, p *packets.Connect) (*Principal
 	if p.Properties.AuthenticationMethod.Set {
 		return c.authenticateEnhanced(ctx, cr, p)
 	}
-	principal, err := c.b.access.Authenticate(ctx, cr)
-	if err := c.b.logins.Result(ctx, err, c.b.log); err != nil {
-		return nil, err
-	}
-	return principal, nil
+	return c.b.access.Authenticate(ctx, cr)
 }
 
 // sessionExpiry returns the Session Expiry Interval that the client asks for, in seconds.

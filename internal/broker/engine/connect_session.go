@@ -4,6 +4,7 @@ import (
 	"context"
 
 	"github.com/shoalmq/shoal/internal/base/errs"
+	"github.com/shoalmq/shoal/internal/broker/access"
 	"github.com/shoalmq/shoal/internal/broker/phase"
 	"github.com/shoalmq/shoal/internal/broker/view"
 	"github.com/shoalmq/shoal/internal/state/fsm"
@@ -261,7 +262,7 @@ func (a *attachment) link() {
 	c.since = a.b.nextSince()
 	c.s = s
 	c.will = a.will != nil
-	unchecked := s.rightsStamp == 0 && s.subs.Len() > 0 && a.b.hasAuthorizer()
+	unchecked := s.rightsStamp == 0 && s.subs.Len() > 0 && a.b.access.HasAuthorizer()
 	c.setAuthorized(c.check.epoch, c.who.Load())
 	if unchecked { // an operator has added a subscription since authorizeResumed
 		c.outdateRights()
@@ -446,7 +447,7 @@ func (b *Broker) closeConn(ctx context.Context, s *Session, c *Conn, discard boo
 
 // setPrincipal sets the authenticated principal of the connection, which is also the creator of a
 // new session.
-func (c *Conn) setPrincipal(p *Principal) {
+func (c *Conn) setPrincipal(p *access.Principal) {
 	c.principal = p
 	if p.Tenant != "" {
 		c.ensureExtras().tenant = p.Tenant
@@ -456,9 +457,9 @@ func (c *Conn) setPrincipal(p *Principal) {
 // creator returns what a session records if the connection creates it.
 func (c *Conn) creator() fsm.Creator {
 	creator := fsm.Creator{Queue: c.principal.Limits.Queue(), Tenant: c.principal.Tenant}
-	if !c.b.cfg.AnyPrincipal && !c.principal.realm().AnySession {
+	if !c.b.cfg.AnyPrincipal && !c.principal.RealmOrNone().AnySession {
 		creator.Known = true
-		creator.Name = c.principal.storedName()
+		creator.Name = c.principal.StoredName()
 	}
 	return creator
 }

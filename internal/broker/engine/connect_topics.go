@@ -5,7 +5,6 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/shoalmq/shoal/internal/base/errs"
 	"github.com/shoalmq/shoal/internal/broker/streamname"
 	"github.com/shoalmq/shoal/internal/broker/tenancy"
 	core "github.com/shoalmq/shoal/internal/state/session"
@@ -29,7 +28,7 @@ func (c *Conn) applyTopics(settings *ConnectSettings) error {
 	}
 	w.TopicName = c.brokerTopic(w.TopicName[len(c.mount):])
 	if c.outsideMount(w.TopicName) {
-		return &errs.Error{ReasonCode: packets.TopicNameInvalid, Reason: errOutsideMount.Reason}
+		return errWillOutsideMount
 	}
 	if topic, ok := w.Properties.ResponseTopic.Get(); ok && !c.outsideMount(topic) {
 		w.Properties.ResponseTopic = packets.Some(topic[len(c.mount):])

@@ -38,7 +38,7 @@ func (b *Broker) deliverOverlapping(batch *Batch) {
 
 func (b *Broker) deliverMerged(batch *Batch, subs []*Subscription) {
 	s := subs[0].s
-	if len(subs) > 1 && b.hasAuthorizer() {
+	if len(subs) > 1 && b.access.HasAuthorizer() {
 		m := batch.routed.forRights()
 		s.mu.Lock()
 		if s.restrictions != nil {

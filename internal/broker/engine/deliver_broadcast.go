@@ -154,7 +154,7 @@ func (b *Broker) newBroadcast(r *Routed) *broadcast.Broadcast {
 		Key: broadcast.Key{Number: q.last.Add(1)}, Msg: r.Message(), Index: q.index,
 		ReroutedAt: r.target.FailoverIndex, SentAt: r.target.SentAt,
 		FirstBatch: r.target.FirstBatch, Except: slices.Clone(r.target.SeenBy),
-		RightsEpoch: packets.Some(b.rightsEpoch()),
+		RightsEpoch: packets.Some(b.access.Epoch().Now()),
 	}
 	switch {
 	case r.target.HeldBack:

@@ -24,7 +24,7 @@ import (
 // deliveryCheck is the state of these two checks for one connection. It is guarded by the session's
 // lock.
 type deliveryCheck struct {
-	// epoch is the value of rightsEpoch at the last check of the subscriptions, and who is the
+	// epoch is the Epoch at the last check of the subscriptions, and who is the
 	// identity that was checked. The check is valid until the time until, in Unix nanoseconds.
 	who   *identity
 	until int64
@@ -178,7 +178,7 @@ func (b *Broker) askInterceptors(clientID string, m Message) error {
 	if b.hooks.InterceptDeliver == nil {
 		return nil
 	}
-	return b.ask(func() error { return b.hooks.InterceptDeliver(b.life, clientID, m) })
+	return b.guard.Ask(func() error { return b.hooks.InterceptDeliver(b.life, clientID, m) })
 }
 
 // dropIfRefused reports a message as dropped after an error of askInterceptors. It returns whether

@@ -8,6 +8,7 @@ import (
 
 	"github.com/shoalmq/shoal/internal/base/errs"
 	"github.com/shoalmq/shoal/internal/base/syncx"
+	"github.com/shoalmq/shoal/internal/broker/access"
 	"github.com/shoalmq/shoal/internal/broker/checks"
 	"github.com/shoalmq/shoal/internal/broker/reserved"
 	"github.com/shoalmq/shoal/internal/broker/rights"
@@ -25,10 +26,6 @@ import (
 
 // directAhead is how many unsent entries a message of SendDirect may follow.
 const directAhead = 256
-
-var errMayNotRead = &errs.Error{
-	ReasonCode: packets.NotAuthorized, Reason: "the client may not read this topic",
-}
 
 // directRights decides about messages that are not routed. It has the Authorizer's answers, which
 // are valid for one check of a connection's rights.
@@ -185,7 +182,7 @@ func (d *directSend) try() (room <-chan struct{}, asked questions, err error) {
 	}
 	switch unsent := s.queue.Unsent(); d.rights.grants.Decide(&d.e) {
 	case core.Denied:
-		return nil, nil, errMayNotRead
+		return nil, nil, access.ErrMayNotRead
 	case core.Undecided:
 		asked = make(questions)
 		asked.add(d.rights.grants, &d.e)

@@ -60,7 +60,7 @@ func (b *Broker) referenceFor(listener, reference string) (found string) {
 	}
 	for _, node := range b.cluster.ReferredNodes(reference) {
 		if of := b.cfg.ServerReferenceOf; of != nil {
-			b.Guard(func() { found = of(listener, node) })
+			b.guard.Call(func() { found = of(listener, node) })
 		} else {
 			found = b.cluster.ReferenceByPort(listener, b.listeners.Addresses(), node)
 		}

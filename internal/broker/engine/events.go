@@ -36,7 +36,7 @@ func (b *Broker) retainedChanged(old, cause *core.Message) {
 			}
 		}
 		for _, observe := range b.hooks.RetainedChanged {
-			b.Guard(func() { observe(MessageOf(m, b.Nano()), removed, cause == nil) })
+			b.guard.Call(func() { observe(MessageOf(m, b.Nano()), removed, cause == nil) })
 		}
 	})
 }
@@ -46,7 +46,7 @@ func (cl *Cluster) MemberChanged(name string) {
 	b := cl.b
 	cl.seen.Changed(name, seenCluster{cl}, func(name string, up bool) {
 		for _, observe := range b.hooks.NodeChanged {
-			b.events.Add(func() { b.Guard(func() { observe(name, up) }) })
+			b.events.Add(func() { b.guard.Call(func() { observe(name, up) }) })
 		}
 	})
 }
@@ -98,6 +98,6 @@ func (w *Will) observePublished(m *Message) {
 		w.mu.Lock()
 		client := w.client
 		w.mu.Unlock()
-		w.b.Guard(func() { observe(client, *m) })
+		w.b.guard.Call(func() { observe(client, *m) })
 	}
 }

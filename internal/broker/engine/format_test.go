@@ -11,6 +11,7 @@ import (
 
 	"github.com/shoalmq/shoal/internal/base/ack"
 	"github.com/shoalmq/shoal/internal/base/codec"
+	"github.com/shoalmq/shoal/internal/broker/access"
 	"github.com/shoalmq/shoal/internal/broker/reroute"
 	"github.com/shoalmq/shoal/internal/broker/rights"
 	"github.com/shoalmq/shoal/internal/state/broadcast"
@@ -36,8 +37,8 @@ func TestFormat(t *testing.T) {
 		formatOfSession(t, f)
 		formatOfWill(t, f)
 		formatOfForwarded(t, f)
-		inRealm := Principal{Name: "ann", Realm: &Realm{Name: "staff"}}
-		f.Bytes("name of a principal with a realm", []byte(inRealm.storedName()))
+		inRealm := access.Principal{Name: "ann", Realm: &access.Realm{Name: "staff"}}
+		f.Bytes("name of a principal with a realm", []byte(inRealm.StoredName()))
 	})
 }
 
@@ -137,7 +138,7 @@ func formatOfSession(t *testing.T, f *formattest.File) {
 		require.Equal(t, sub, read)
 	}
 
-	guarded := &Broker{access: Access{Authorize: func(context.Context, AccessRequest) error { return nil }}}
+	guarded := New(Config{Access: access.Funcs{Authorize: func(context.Context, access.Request) error { return nil }}})
 	suspended := &Subscription{filter: "f", s: &Session{b: guarded}}
 	suspended.s.restrictions = suspended.s.restrictions.With("f", rights.Suspension)
 	r := codec.NewReader(load("subscription, suspended", SubscriptionOp("client", suspended))[1:])
@@ -149,7 +150,7 @@ func formatOfSession(t *testing.T, f *formattest.File) {
 func formatOfWill(t *testing.T, f *formattest.File) {
 	t.Helper()
 	w := &Will{
-		client: ClientInfo{ClientID: "client", Principal: &Principal{Name: "user"}},
+		client: ClientInfo{ClientID: "client", Principal: &access.Principal{Name: "user"}},
 		delay:  301 * time.Second, stored: 302, message: Message{
 			TopicName: "topic", Payload: []byte("payload"), QoS: 2, Retain: true,
 			Properties: *formattest.Properties(),

@@ -133,7 +133,7 @@ func (b *Broker) DeliverShared(batch *Batch, g *Group) bool {
 	}
 	others := g.others(first)
 	unsuitable := first.connected() && (batch.dropReason == metrics.DropTooLarge ||
-		b.hasAuthorizer() && g.Denies(batch.routed.packet.TopicName))
+		b.access.HasAuthorizer() && g.Denies(batch.routed.packet.TopicName))
 	for i, m := range others {
 		if unsuitable && !m.connected() && b.asksOtherNodesFirst(batch, g) {
 			return false

@@ -4,11 +4,11 @@ import (
 	"context"
 	"errors"
 	"net"
-	"runtime/debug"
 	"time"
 
-	"github.com/shoalmq/shoal/internal/base/errs"
 	"github.com/shoalmq/shoal/internal/base/metrics"
+	"github.com/shoalmq/shoal/internal/broker/access"
+	"github.com/shoalmq/shoal/internal/broker/guard"
 	core "github.com/shoalmq/shoal/internal/state/session"
 	"github.com/shoalmq/shoal/packets"
 )
@@ -57,7 +57,7 @@ var ErrConsumed = errors.New("shoal: a hook has consumed the message")
 // ClientInfo describes a client to the hooks. See shoal.ClientInfo.
 type ClientInfo struct {
 	ClientID   string
-	Principal  *Principal
+	Principal  *access.Principal
 	Version    packets.Version
 	RemoteAddr net.Addr
 	Listener   string
@@ -75,33 +75,5 @@ type ConnectSettings struct {
 	Topics                *core.Topics // nil without rewrites and subscriptions
 }
 
-// Guard calls a hook that does not run on the goroutine of a connection, or runs after the
-// connection has ended. If the hook panics, Guard logs it and returns false.
-func (b *Broker) Guard(fn func()) (ok bool) {
-	if b.killed.Load() {
-		return false
-	}
-	defer func() {
-		if p := recover(); p != nil {
-			b.log.Error("panic in a hook", "panic", p, "stack", string(debug.Stack()))
-			ok = false
-		}
-	}()
-	fn()
-	return true
-}
-
-// ask is Guard for a hook that decides. After Kill, it does not decide.
-func (b *Broker) ask(fn func() error) (err error) {
-	switch {
-	case b.Guard(func() { err = fn() }):
-		return err
-	case b.killed.Load():
-		return errs.ErrClosed
-	}
-	return errPanic
-}
-
-// Kill makes the broker call no code of the program from now on, like a process that was killed.
-// It is for tests, which then cut its network and shut it down.
-func (b *Broker) Kill() { b.killed.Store(true) }
+// Guard returns what calls the code of the program outside of a connection's goroutine.
+func (b *Broker) Guard() *guard.Guard { return b.guard }

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/shoalmq/shoal/internal/base/ipnet"
+	"github.com/shoalmq/shoal/internal/broker/access"
 	"github.com/shoalmq/shoal/internal/broker/view"
 	core "github.com/shoalmq/shoal/internal/state/session"
 )
@@ -38,8 +39,8 @@ func (b *Broker) FiltersFrom(first string, fn func(filter string, count int) boo
 // endedConn is what a session remembers of its last connection.
 type endedConn struct {
 	view.ConnFacts
-	principal *Principal // nil unless there is an Authorizer
-	// findAs is the storedName of a findable principal. It replaces the principal when the session
+	principal *access.Principal // nil unless there is an Authorizer
+	// findAs is the StoredName of a findable principal. It replaces the principal when the session
 	// falls asleep.
 	findAs *string
 }
@@ -62,7 +63,7 @@ func (s *Session) connFacts() view.ConnFacts {
 	case s.lastConn != nil:
 		return s.lastConn.ConnFacts
 	}
-	return view.ConnFacts{User: storedPrincipal(s.creator.get().Name).Name}
+	return view.ConnFacts{User: access.StoredPrincipal(s.creator.get().Name).Name}
 }
 
 // state returns view.Connected or view.Disconnected.

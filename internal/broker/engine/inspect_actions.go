@@ -8,10 +8,10 @@ import (
 	"github.com/shoalmq/shoal/internal/base/ack"
 	"github.com/shoalmq/shoal/internal/base/errs"
 	"github.com/shoalmq/shoal/internal/base/metrics"
+	"github.com/shoalmq/shoal/internal/broker/access"
 	"github.com/shoalmq/shoal/internal/broker/health"
 	"github.com/shoalmq/shoal/internal/broker/limits"
 	"github.com/shoalmq/shoal/internal/broker/phase"
-	"github.com/shoalmq/shoal/internal/broker/reserved"
 	"github.com/shoalmq/shoal/internal/broker/sweeps"
 	core "github.com/shoalmq/shoal/internal/state/session"
 	"github.com/shoalmq/shoal/internal/store/kv"
@@ -374,23 +374,25 @@ func (s *Session) prepareSubscription(ctx context.Context, p *packets.Subscripti
 	full := s.subs.Get(sub.filter) == nil && s.subs.Len() >= s.limits.Subscriptions
 	persistent := s.isPersistent()
 	s.mu.Unlock()
-	switch {
+	mount := ""
+	if c != nil {
+		mount = c.mount
+	}
+	switch closed := b.access.CheckFilter(s.clientID, mount, sub.filter); {
 	case b.limits.IsTooLong(sub.filter):
 		err = limits.ErrFilterTooLong
-	case isReserved(sub.match()), reserved.IsForeign(sub.match(), s.clientID):
-		err = errReservedTopic
+	case closed != nil:
+		err = access.NameMountPoint(closed, mount)
 	case full:
 		err = errTooManySubscriptions
 	case persistent && b.isStoreFailing(s.clientID):
 		err = errCannotStoreSubscription
-	case c == nil: // the session is checked again before anything is sent
-	case c.outsideMount(b.topicsOf(sub)):
-		err = outsideMountError(c.mount)
-	default:
-		d = decision{asked: true, epoch: b.rightsEpoch()}
-		request := s.b.accessRequest(sub, &d.Restriction)
-		err = s.authorizeFor(ctx, c.who.Load().principal, &request)
-		if err != nil {
+	case c != nil: // otherwise the session is checked before anything is sent
+		d = decision{asked: true, epoch: b.access.Epoch().Now()}
+		principal := c.who.Load().principal
+		request := b.access.SubscribeRequest(s.clientID, principal, sub.filter, sub.qos,
+			&d.Restriction)
+		if err = b.access.Ask(ctx, &request); err != nil {
 			err = errs.WithCode(err, packets.NotAuthorized)
 		}
 	}

@@ -64,7 +64,7 @@ func (c *Conn) recordEnd(end *connEnd) {
 	s := c.s
 	f := endedConn{ConnFacts: c.facts()}
 	f.EndedBecause = end.String()
-	if c.b.hasAuthorizer() {
+	if c.b.access.HasAuthorizer() {
 		f.principal = c.who.Load().principal
 	}
 	s.mu.Lock()
@@ -112,7 +112,7 @@ func (s *Session) leaveHistory(moved bool) (remember func()) {
 	}
 	return func() {
 		if remote != nil { // its methods may be user code
-			s.b.Guard(func() { h.End.Client.Address = remote.String() })
+			s.b.guard.Call(func() { h.End.Client.Address = remote.String() })
 		}
 		s.b.sessions.histories.Add(s.clientID, &h)
 	}

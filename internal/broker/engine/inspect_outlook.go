@@ -1,24 +1,15 @@
 package engine
 
 import (
-	"cmp"
-	"context"
-	"errors"
-	"fmt"
 	"strings"
 
-	"github.com/shoalmq/shoal/internal/base/errs"
+	"github.com/shoalmq/shoal/internal/broker/access"
 	"github.com/shoalmq/shoal/internal/broker/limits"
 	"github.com/shoalmq/shoal/internal/broker/phase"
-	"github.com/shoalmq/shoal/internal/broker/recheck"
-	"github.com/shoalmq/shoal/internal/broker/reserved"
-	"github.com/shoalmq/shoal/internal/broker/rights"
-	"github.com/shoalmq/shoal/internal/broker/streamname"
 	"github.com/shoalmq/shoal/internal/broker/view"
 	"github.com/shoalmq/shoal/internal/state/fsm"
 	core "github.com/shoalmq/shoal/internal/state/session"
 	"github.com/shoalmq/shoal/packets"
-	"github.com/shoalmq/shoal/topics"
 )
 
 // This file answers, without delivering anything, the questions that the delivery of a
@@ -97,112 +88,39 @@ func (s *Session) Outlook(topic string, size int, qos, subscribed packets.QoS, i
 	return o
 }
 
-// AccessAnswer is the answer to a question for the Authorizer.
-type AccessAnswer struct {
-	// Asked is false if there is an Authorizer, and the principal of the client is not known. If
-	// only its name is, Err is the refusal for that name, which its attributes or groups may
-	// overrule.
-	Asked bool
-	Err   error // why the access is denied; nil if it is allowed
-	// Restricted: a subscription is allowed, but not for the topic. Err says why.
-	Restricted bool
+// Login is what a session knows of its client's login.
+type Login struct {
+	ClientID, Mount, User string
+	// Principal is that of the present or the last connection, or nil.
+	Principal *access.Principal
+	Realm     *access.Realm // of the session's creator
+	// Named has only the name by which the Authenticator may find the user. It may be nil.
+	Named *access.Principal
+	// IsKnown is set if the session has had a connection to this process, or knows its creator.
+	IsKnown  bool
+	HasLogin bool // see Session.hasLogin
+	IsAbsent bool
 }
 
-// MayPublish asks whether the client may publish a message.
-func (s *Session) MayPublish(ctx context.Context, topic string, qos packets.QoS, retain bool,
-) AccessAnswer {
-	return s.ask(ctx, &AccessRequest{Action: ActionPublish, Topic: topic, QoS: qos, Retain: retain})
-}
-
-// MayUnknownPublish answers for a client without a session, whose principal is not known.
-func (b *Broker) MayUnknownPublish(topic string) AccessAnswer {
-	if isReserved(topic) || reserved.IsServerTopic(topic) {
-		return AccessAnswer{Asked: true, Err: errTopicOfServer}
-	}
-	return AccessAnswer{Asked: !b.hasAuthorizer()}
-}
-
-// MayReceive asks whether the client may have a subscription, and get a topic through it.
-func (s *Session) MayReceive(ctx context.Context, d *view.ClientSubscription, topic string,
-) AccessAnswer {
-	sub := newSubscription(d.TopicFilter, d.QoS, nil)
-	var r rights.Restriction
-	request := s.b.accessRequest(sub, &r)
-	a := s.ask(ctx, &request)
-	a.Restricted = a.Err == nil && !r.Allows(topic)
-	if a.Restricted {
-		// If the Authorizer cannot restrict the subscription, it refuses it, and may name the rule.
-		request.Topic = topic
-		request.Restriction = nil
-		a.Err = cmp.Or(s.ask(ctx, &request).Err, errRestricted)
-		s.Visit(func() { a.Asked = s.hasLogin() })
-	}
-	return a
-}
-
-func (s *Session) ask(ctx context.Context, r *AccessRequest) AccessAnswer {
+// Login returns what the session knows of its client's login.
+func (s *Session) Login() Login {
 	s.mu.Lock()
-	f := s.connFacts()
-	p := s.lastPrincipal()
-	known := p != nil || s.lastConn != nil || s.creator.get().Known
-	realm := storedPrincipal(s.creator.get().Name).Realm
-	name, hasName := s.nameToFind()
-	isAbsent := s.conn == nil
-	s.mu.Unlock()
-	switch {
-	case isReserved(s.clientID):
-		return AccessAnswer{Asked: true}
-	case !strings.HasPrefix(s.b.topicsRead(r.Topic), f.Mount):
-		return AccessAnswer{Asked: true, Err: outsideMountError(f.Mount)}
-	case isReserved(r.Topic), reserved.IsForeign(r.Topic, s.clientID),
-		r.Action == ActionPublish && reserved.IsServerTopic(r.Topic):
-		return AccessAnswer{Asked: true, Err: errTopicOfServer}
-	case !known:
-		return AccessAnswer{Asked: !s.b.hasAuthorizer()}
+	defer s.mu.Unlock()
+	f, creator := s.connFacts(), s.creator.get()
+	l := Login{
+		ClientID: s.clientID, Mount: f.Mount, User: f.User, Principal: s.lastPrincipal(),
+		Realm: access.StoredPrincipal(creator.Name).Realm, HasLogin: s.hasLogin(),
+		IsKnown: s.conn != nil || s.lastConn != nil || creator.Known, IsAbsent: s.conn == nil,
 	}
-	if p != nil {
-		// A login that has ended is denied everything. As in askForAbsent, its user's rights count.
-		err := s.authorizeFor(ctx, p, r)
-		if err == nil || !isAbsent || !isRefused(ctx, s.b.review(ctx, p)) {
-			return AccessAnswer{Asked: true, Err: err}
-		}
+	if name, isKnown := s.nameToFind(); isKnown {
+		l.Named = access.StoredPrincipal(name)
 	}
-	if hasName {
-		if found, _ := s.b.findPrincipal(ctx, s.clientID, storedPrincipal(name)); found != nil {
-			return AccessAnswer{Asked: true, Err: s.authorizeFor(ctx, found, r)}
-		}
-	}
-	err := s.authorizeFor(ctx, &Principal{Name: f.User, Realm: realm}, r)
-	return AccessAnswer{Asked: err == nil, Err: err}
-}
-
-// WhyUserIsRefused says why the user of an absent client cannot connect. It returns "" if the user
-// can, or if the Authenticator cannot tell without a login.
-func (s *Session) WhyUserIsRefused(ctx context.Context) string {
-	s.mu.Lock()
-	name, isKnown := s.nameToFind()
-	isAbsent := s.conn == nil
-	s.mu.Unlock()
-	if !isAbsent || !isKnown || isReserved(s.clientID) {
-		return ""
-	}
-	named := storedPrincipal(name)
-	_, err := s.b.findPrincipal(recheck.ForLogin(ctx), s.clientID, named)
-	switch {
-	case errors.Is(err, recheck.ErrDisabled):
-		return fmt.Sprintf("its user %q is disabled", named.Name)
-	case !isRefused(ctx, err):
-		return ""
-	}
-	if _, err := s.b.lookUp(ctx, s.clientID, named); errors.Is(err, errUserGone) {
-		return fmt.Sprintf("its user %q does not exist", named.Name)
-	}
-	return ""
+	return l
 }
 
 // lastPrincipal returns the principal of the present or the last connection, or nil if that was not
 // to this process. The caller holds s.mu.
-func (s *Session) lastPrincipal() *Principal {
+func (s *Session) lastPrincipal() *access.Principal {
 	switch {
 	case s.conn != nil:
 		return s.conn.who.Load().principal
@@ -216,40 +134,6 @@ func (s *Session) lastPrincipal() *Principal {
 // can be found. The caller holds s.mu.
 func (s *Session) hasLogin() bool {
 	return s.lastPrincipal() != nil || s.lastConn != nil && s.lastConn.findAs != nil
-}
-
-var errRestricted = errors.New("the rules of the client leave out this topic")
-
-var errTopicOfServer = &errs.Error{
-	ReasonCode: packets.NotAuthorized, Reason: "the topic belongs to the server",
-}
-
-func outsideMountError(mount string) error {
-	return &errs.Error{
-		ReasonCode: packets.NotAuthorized,
-		Reason:     fmt.Sprintf("all topics of the client begin with its mount point %q", mount),
-	}
-}
-
-// accessRequest returns the question whether the subscription is allowed, without its client.
-func (b *Broker) accessRequest(sub *Subscription, r *rights.Restriction) AccessRequest {
-	share, _, _ := topics.ParseShare(sub.filter)
-	topic := sub.match()
-	if f, ok := streamname.Parse(sub.filter); ok && b.own.HasStreams() {
-		topic = f.Right(f.Topics)
-	}
-	return AccessRequest{
-		Action: ActionSubscribe, Topic: topic, QoS: sub.qos, Group: share.Group, Restriction: r,
-	}
-}
-
-// authorizeFor asks the Authorizer on a goroutine other than that of the connection.
-func (s *Session) authorizeFor(ctx context.Context, p *Principal, r *AccessRequest) error {
-	r.ClientID = s.clientID
-	r.Principal = p
-	err := errPanic
-	s.b.Guard(func() { err = s.b.authorize(ctx, r) })
-	return err
 }
 
 // GroupMembers counts the members of a shared group on all nodes.

@@ -10,6 +10,7 @@ import (
 	"github.com/shoalmq/shoal/internal/base/outbox"
 	"github.com/shoalmq/shoal/internal/base/sorted"
 	"github.com/shoalmq/shoal/internal/base/syncx"
+	"github.com/shoalmq/shoal/internal/broker/access"
 	"github.com/shoalmq/shoal/internal/broker/limits"
 	"github.com/shoalmq/shoal/internal/broker/phase"
 	"github.com/shoalmq/shoal/internal/broker/reroute"
@@ -147,7 +148,7 @@ type BrokerInternals struct {
 	WatchEviction     func() func() bool
 	Cfg               *Config
 	Limits            *limits.Set
-	Access            *Access
+	Access            *access.Funcs
 	Pool              *outbox.Pool
 	Index             *topics.Index[target]
 	Journal           *journal
@@ -183,7 +184,7 @@ func (b *Broker) Internals() BrokerInternals {
 		WatchEviction:     b.watchEviction,
 		Cfg:               &b.cfg,
 		Limits:            &b.limits,
-		Access:            &b.access,
+		Access:            &b.cfg.Access,
 		Pool:              &b.pool,
 		Index:             b.index,
 		Journal:           b.journal,

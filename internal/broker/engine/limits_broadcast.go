@@ -223,7 +223,7 @@ func (b *Broker) reviewList() (took time.Duration, isEmpty bool) {
 
 // passDenied lets sessions pass the new broadcasts that their rights deny; see auth_absent.go.
 func (b *Broker) passDenied(list []*broadcast.Broadcast) {
-	if !b.hasAuthorizer() {
+	if !b.access.HasAuthorizer() {
 		return
 	}
 	q := &b.broadcasts
@@ -248,7 +248,7 @@ func (b *Broker) passedBroadcasts(list []*broadcast.Broadcast, overflows bool,
 	q := &b.broadcasts
 	first := make(map[string]uint64) // the least position, by filter
 	var outdated []string
-	stamp := rights.StampOf(b.rightsEpoch())
+	stamp := rights.StampOf(b.access.Epoch().Now())
 	lastRouted := b.lastByFilter(routedHere(list))
 	for filter := range b.lastByFilter(list) {
 		last := lastRouted[filter]

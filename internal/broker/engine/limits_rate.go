@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/shoalmq/shoal/internal/base/metrics"
+	"github.com/shoalmq/shoal/internal/broker/access"
 	"github.com/shoalmq/shoal/internal/broker/admission"
 	"github.com/shoalmq/shoal/internal/broker/tenancy"
 	"github.com/shoalmq/shoal/packets"
@@ -49,7 +50,7 @@ func (c *Conn) uncountConnection() {
 
 // limitPrincipal counts the connection for its Principal, and fails if the Principal has too
 // many. The same name in two tenants is that of two users.
-func (c *Conn) limitPrincipal(p *Principal) error {
+func (c *Conn) limitPrincipal(p *access.Principal) error {
 	client := admission.UserClient{ClientID: c.clientID}
 	if p.Name != "" {
 		client.User = tenancy.Prefix(p.Tenant) + p.Name
@@ -64,7 +65,7 @@ func (c *Conn) admitForUser(ctx context.Context) error {
 		return nil
 	}
 	client := admission.UserClient{
-		User: tenancy.Prefix(p.Tenant) + p.storedName(), ClientID: c.clientID,
+		User: tenancy.Prefix(p.Tenant) + p.StoredName(), ClientID: c.clientID,
 	}
 	if !c.b.userLimits.Enter(ctx, client, p.Limits.Connections) {
 		return admission.UserIsFull(p.Name, p.Limits.Connections)

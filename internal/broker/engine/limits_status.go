@@ -32,7 +32,7 @@ func (b *Broker) LimitStatus() metrics.LimitStatus {
 			f.StillEnding = append(f.StillEnding, s.clientID)
 		}
 	}
-	if last := b.logins.Failure(); last != nil {
+	if last := b.access.LoginFailure(); last != nil {
 		f.AuthFailure = last.Text()
 	}
 	return health.Of(&f)

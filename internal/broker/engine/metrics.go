@@ -180,7 +180,7 @@ func (b *Broker) reportLastDrops() {
 
 func (b *Broker) observeDrop(e metrics.DroppedEvent) {
 	for _, observe := range b.hooks.Dropped {
-		b.Guard(func() { observe(e) })
+		b.guard.Call(func() { observe(e) })
 	}
 }
 

@@ -209,10 +209,10 @@ func (c *Conn) permit(batch *Batch, p *packets.Publish, size int) *refusal {
 	// Clients must not exchange messages under $ topics (section 4.7.2). All that are read-only, or
 	// those of a tenant, begin like that.
 	if c.outsideMount(p.TopicName) || strings.HasPrefix(p.TopicName, "$") &&
-		(b.isReadOnly(p.TopicName) || reserved.IsForeign(p.TopicName, c.clientID)) {
+		(b.access.IsReadOnly(p.TopicName) || reserved.IsForeign(p.TopicName, c.clientID)) {
 		return &refusal{code: packets.NotAuthorized, drop: metrics.DropNotAuthorized}
 	}
-	if b.hasAuthorizer() {
+	if b.access.HasAuthorizer() {
 		return c.mayPublish(batch, p)
 	}
 	return nil
@@ -386,7 +386,7 @@ func (c *Conn) endWithoutAck() *connEnd {
 
 // published calls the observers for a message of the client.
 func (c *Conn) published(p *packets.Publish) {
-	if len(c.b.hooks.Published) == 0 || p.TopicName == handledTopic || c.b.killed.Load() {
+	if len(c.b.hooks.Published) == 0 || p.TopicName == handledTopic || c.b.guard.IsKilled() {
 		return
 	}
 	c.mayBlock()
@@ -406,6 +406,6 @@ func (c *Conn) published(p *packets.Publish) {
 // published calls the observers for a message that does not come from a connection.
 func (b *Broker) published(c ClientInfo, m *Message, will bool) {
 	for _, observe := range b.hooks.Published {
-		b.Guard(func() { observe(c, *m, 0, will) })
+		b.guard.Call(func() { observe(c, *m, 0, will) })
 	}
 }

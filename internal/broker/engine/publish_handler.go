@@ -9,6 +9,7 @@ import (
 	"github.com/shoalmq/shoal/internal/base/ack"
 	"github.com/shoalmq/shoal/internal/base/errs"
 	"github.com/shoalmq/shoal/internal/base/metrics"
+	"github.com/shoalmq/shoal/internal/broker/access"
 	"github.com/shoalmq/shoal/internal/broker/reserved"
 	"github.com/shoalmq/shoal/packets"
 )
@@ -156,7 +157,7 @@ func (b *Broker) handleLocal(ctx context.Context, m Message, answer *HandlerAnsw
 		return true, err
 	}
 	if reserved.IsServerTopic(topic) {
-		return true, errTopicOfServer
+		return true, access.ErrTopicOfServer
 	}
 	if answer != nil { // the Handler may keep the message after the caller has given up
 		p := publishOf(&m)

@@ -130,7 +130,7 @@ func (b *Broker) awaitSubscriptions(ctx context.Context, publisher string, m *Me
 // stillPublishes reports whether the node serves, and Shutdown has not closed all connections yet.
 // Until then hooks are called, and may publish.
 func (b *Broker) stillPublishes() bool {
-	return b.HasRun() && !b.clientsLeft.Load() && !b.killed.Load() && b.serving()
+	return b.HasRun() && !b.clientsLeft.Load() && !b.guard.IsKilled() && b.serving()
 }
 
 // awaitCluster waits until the node serves, and the other nodes can take a message.

@@ -472,7 +472,7 @@ type position struct {
 }
 
 func (s *Session) position() position {
-	mayCheck := s.b.hasAuthorizer() && s.mayCheckAbsent()
+	mayCheck := s.b.access.HasAuthorizer() && s.mayCheckAbsent()
 	return position{s.lastBroadcast, s.rightsStamp, s.hasPosition, mayCheck, s.queue.HasLoss()}
 }
 

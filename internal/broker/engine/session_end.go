@@ -110,7 +110,7 @@ func (s *Session) clear(held uint64, stored, moved bool) {
 		return
 	}
 	for _, observe := range s.b.hooks.SessionEnded {
-		s.b.Guard(func() { observe(s.clientID) })
+		s.b.guard.Call(func() { observe(s.clientID) })
 	}
 }
 

@@ -5,6 +5,7 @@ import (
 	"strings"
 
 	"github.com/shoalmq/shoal/internal/base/codec"
+	"github.com/shoalmq/shoal/internal/broker/access"
 	"github.com/shoalmq/shoal/internal/broker/limits"
 	"github.com/shoalmq/shoal/internal/broker/phase"
 	"github.com/shoalmq/shoal/internal/broker/quota"
@@ -48,7 +49,7 @@ func readHead(record string) (h recordHead) {
 // references has what a sleeping session keeps beside its record, because it cannot be encoded.
 // Without an Authorizer, few sessions have any.
 type references struct {
-	principal    *Principal // see lastPrincipal
+	principal    *access.Principal // see lastPrincipal
 	restrictions *rights.Restrictions
 	history      *view.LiveHistory
 	extras       *sessionExtras
@@ -58,8 +59,8 @@ type references struct {
 
 // forgetPrincipal keeps only the name of a principal that the Authenticator finds again.
 func (s *Session) forgetPrincipal() {
-	if p := s.lastPrincipal(); p != nil && p.IsFindable && s.b.access.FindPrincipal != nil {
-		s.lastConn.findAs = new(p.storedName())
+	if p := s.lastPrincipal(); p != nil && p.IsFindable && s.b.access.FindsPrincipals() {
+		s.lastConn.findAs = new(p.StoredName())
 		s.lastConn.principal = nil
 	}
 }

@@ -11,6 +11,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/shoalmq/shoal/internal/broker/access"
 	"github.com/shoalmq/shoal/internal/broker/limits"
 	"github.com/shoalmq/shoal/internal/broker/phase"
 	"github.com/shoalmq/shoal/internal/broker/reroute"
@@ -44,7 +45,7 @@ func TestSessionWakesAsItFellAsleep(t *testing.T) {
 				Counts:       view.Counts{MessagesReceived: 20, MessagesSent: 21, BytesReceived: 22, BytesSent: 23},
 				EndedBecause: "why", KeepAlive: 24, Version: packets.V5, CleanStart: true,
 			},
-			&Principal{Name: "p"}, new("q"),
+			&access.Principal{Name: "p"}, new("q"),
 		}
 		s.failovers = reroute.HistoryOf(&fsm.Placement{FailoverIndex: 31, EarlierFailovers: []uint64{32, 33}})
 		s.rightsStamp = 34

@@ -249,7 +249,7 @@ func (cl *Cluster) BeginFetch(id string, offer *codec.Reader) (*Session, []*Subs
 		return s, nil, err
 	}
 	for _, sub := range subs {
-		d := decision{Restriction: b.storedRestriction(suspended[sub.filter])}
+		d := decision{Restriction: b.access.StoredRestriction(suspended[sub.filter])}
 		if _, err := s.subscribe(sub, d); err != nil {
 			return s, nil, err
 		}

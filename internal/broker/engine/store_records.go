@@ -56,7 +56,7 @@ func AppendSubscription(b []byte, sub *Subscription) []byte {
 
 // readSuspension reads the rest of a record after readSubscription.
 func (b *Broker) readSuspension(r *codec.Reader) decision {
-	return decision{Restriction: b.storedRestriction(r.More() && r.Bool())}
+	return decision{Restriction: b.access.StoredRestriction(r.More() && r.Bool())}
 }
 
 // stored returns what is stored of the subscription, except for a suspension.

@@ -30,7 +30,7 @@ func (l *SessionLog) Enqueued(e *core.Entry) {
 		(*Session)(l).countOwn(e, 1)
 	}
 	(*Session)(l).queueChanged()
-	if l.b.hasAuthorizer() {
+	if l.b.access.HasAuthorizer() {
 		(*Session)(l).noteUnchecked(e)
 	}
 	if e.Redelivered {

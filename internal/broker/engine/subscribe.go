@@ -8,7 +8,6 @@ import (
 	"github.com/shoalmq/shoal/internal/base/ack"
 	"github.com/shoalmq/shoal/internal/base/errs"
 	"github.com/shoalmq/shoal/internal/broker/membership"
-	"github.com/shoalmq/shoal/internal/broker/reserved"
 	"github.com/shoalmq/shoal/internal/broker/rights"
 	"github.com/shoalmq/shoal/internal/broker/routes"
 	"github.com/shoalmq/shoal/internal/store/sessionkv"
@@ -192,12 +191,10 @@ func (c *Conn) observeUnsubscribed(packetID uint16, gone []*Subscription) {
 //
 //   - Broker.parseSubscription: for all, and it removes stored subscriptions when they are read.
 //   - limits.Set.CheckSubscription: for a new SUBSCRIBE, also on a local connection.
-//   - maySubscribe: for a new SUBSCRIBE, but not on a local connection. Later checks of the rights
-//     do not call it; see auth_check.go.
+//   - access.Control.CheckFilter: for a new SUBSCRIBE, but not on a local connection; for an
+//     operator's subscription; and for an explanation.
+//   - access.Control.Authorize: for these three, and for each later check; see auth_check.go.
 //   - Session.subscribe: under the session's lock, also when the session is restored or moves.
-//
-// Session.prepareSubscription and Session.ask call neither limits.Set.CheckSubscription nor
-// maySubscribe. They have their own copies of checks, for the operator and for explanations.
 func (c *Conn) subscribe(ctx context.Context, p *packets.Subscription, ids []uint32,
 	user []packets.UserProperty,
 ) (sub *Subscription, isNew bool, err error) {
@@ -208,7 +205,7 @@ func (c *Conn) subscribe(ctx context.Context, p *packets.Subscription, ids []uin
 	if err := c.b.limits.CheckSubscription(p, user); err != nil {
 		return nil, false, err
 	}
-	d := decision{asked: true, epoch: c.b.rightsEpoch()}
+	d := decision{asked: true, epoch: c.b.access.Epoch().Now()}
 	if c.local == nil {
 		err := c.maySubscribe(ctx, p, sub, user, &d.Restriction)
 		if c.b.own.HasStreams() {
@@ -236,31 +233,17 @@ func (c *Conn) subscribe(ctx context.Context, p *packets.Subscription, ids []uin
 	return sub, isNew, nil
 }
 
-// authorizeSubscription asks the Authorizer about a subscription.
-func (c *Conn) authorizeSubscription(ctx context.Context, sub *Subscription,
-	r *rights.Restriction,
-) error {
-	request := c.b.accessRequest(sub, r)
-	request.ClientID = c.clientID
-	request.Principal = c.principal
-	if err := c.b.authorize(ctx, &request); err != nil {
-		return errs.WithCode(err, packets.NotAuthorized)
-	}
-	return nil
-}
-
 // maySubscribe asks the Authorizer and the interceptors. Interceptors may reduce the QoS.
 func (c *Conn) maySubscribe(ctx context.Context, p *packets.Subscription, sub *Subscription,
 	user []packets.UserProperty, r *rights.Restriction,
 ) error {
-	if isReserved(sub.match()) || reserved.IsForeign(sub.match(), c.clientID) {
-		return errReservedTopic
+	control := &c.b.access
+	if err := control.CheckFilter(c.clientID, c.mount, sub.filter); err != nil {
+		return err
 	}
-	if c.outsideMount(c.b.topicsOf(sub)) {
-		return errOutsideMount
-	}
-	if err := c.authorizeSubscription(ctx, sub, r); err != nil {
-		return deniedError{err}
+	request := control.SubscribeRequest(c.clientID, c.principal, sub.filter, sub.qos, r)
+	if err := control.Authorize(ctx, &request); err != nil {
+		return deniedError{errs.WithCode(err, packets.NotAuthorized)}
 	}
 	if c.b.hooks.InterceptSubscribe != nil {
 		qos, err := c.b.hooks.InterceptSubscribe(ctx, c.info(), *p, user)

@@ -130,7 +130,7 @@ func (b *Broker) parseSubscription(clientID string, p *packets.Subscription, ids
 type decision struct {
 	rights.Restriction
 	asked bool
-	epoch uint32 // the value of rightsEpoch before it was asked
+	epoch uint32 // the Epoch before it was asked
 }
 
 // subscribe adds a subscription to the session and the index. It replaces an earlier one with the
@@ -190,7 +190,7 @@ func (s *Session) subscribe(sub *Subscription, d decision) (isNew bool, err erro
 	if old != nil && d.HasRules() {
 		s.setGate() // the earlier subscription may have allowed more
 	}
-	if s.b.hasAuthorizer() && (!d.asked || d.epoch != s.b.rightsEpoch()) {
+	if s.b.access.HasAuthorizer() && (!d.asked || d.epoch != s.b.access.Epoch().Now()) {
 		s.outdateRights()
 	}
 	if sub.shared && sub.qos > 0 {

@@ -10,7 +10,7 @@ import (
 
 	"github.com/shoalmq/shoal/internal/base/errs"
 	"github.com/shoalmq/shoal/internal/base/metrics"
-	"github.com/shoalmq/shoal/internal/broker/reserved"
+	"github.com/shoalmq/shoal/internal/broker/access"
 	"github.com/shoalmq/shoal/internal/store/sessionkv"
 	"github.com/shoalmq/shoal/packets"
 	"github.com/shoalmq/shoal/topics"
@@ -166,7 +166,7 @@ func (w *Will) Cancel() bool {
 }
 
 // setPrincipal changes the Principal for which the will is authorized.
-func (w *Will) setPrincipal(p *Principal) {
+func (w *Will) setPrincipal(p *access.Principal) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.client.Principal = p
@@ -242,20 +242,11 @@ func (w *Will) PublishNow() {
 
 // authorize returns an error unless the client may publish its will now.
 func (w *Will) authorize(client ClientInfo) error {
-	b, m := w.b, &w.message
-	if b.isReadOnly(m.TopicName) || reserved.IsForeign(m.TopicName, client.ClientID) {
-		return &errs.Error{ReasonCode: packets.NotAuthorized}
-	}
-	p, err := b.principalForWill(client, w.delay > 0)
-	if err != nil {
-		return err
-	}
-	return b.ask(func() error {
-		return b.authorize(b.life, &AccessRequest{
-			ClientID: client.ClientID, Principal: p, Action: ActionPublish,
-			Topic: m.TopicName, QoS: m.QoS, Retain: m.Retain, Will: true,
-		})
-	})
+	m := &w.message
+	return w.b.access.AuthorizeWill(w.b.life, access.Request{
+		ClientID: client.ClientID, Principal: client.Principal, Action: access.ActionPublish,
+		Topic: m.TopicName, QoS: m.QoS, Retain: m.Retain, Will: true,
+	}, w.delay > 0)
 }
 
 // tryAgain publishes the will later, because a hook or the Authorizer cannot decide now. If the
@@ -327,7 +318,7 @@ func (w *Will) intercept(m *Message, client ClientInfo) error {
 	}
 	own := *m
 	own.Properties.UserProperties = slices.Clone(m.Properties.UserProperties)
-	err := w.b.ask(func() (err error) {
+	err := w.b.guard.Ask(func() (err error) {
 		own, err = hook(w.b.life, client, own)
 		return err
 	})
@@ -363,7 +354,7 @@ func EncodeWill(w *Will, expiry uint32) []byte {
 		stored.Delay = w.delay
 	}
 	if w.client.Principal != nil {
-		stored.Principal = w.client.Principal.storedName()
+		stored.Principal = w.client.Principal.StoredName()
 	}
 	return stored.Encode()
 }
@@ -386,8 +377,9 @@ func (b *Broker) RestoreWill(clientID string, epoch uint64, encoded []byte, disc
 	if err != nil {
 		return nil, err
 	}
+	principal := access.StoredPrincipal(stored.Principal)
 	w := &Will{
-		b: b, client: ClientInfo{ClientID: clientID, Principal: storedPrincipal(stored.Principal)},
+		b: b, client: ClientInfo{ClientID: clientID, Principal: principal},
 		message: *willMessage(clientID, &stored.Will), delay: stored.Delay, epoch: epoch,
 	}
 	if disconnectedAt != 0 { // the delay began when the client disconnected [MQTT-3.1.3-9]

@@ -206,7 +206,7 @@ func (q *request) takes(b *engine.Broker, m *engine.Message) (taken bool) {
 	if !q.open.Load() {
 		return false
 	}
-	if !b.Guard(func() { taken = q.matches(m) }) {
+	if !b.Guard().Call(func() { taken = q.matches(m) }) {
 		q.open.Store(false)
 		close(q.reply)
 	} else if taken {

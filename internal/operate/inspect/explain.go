@@ -165,7 +165,7 @@ func (in *Inspector) explainPublish(ctx context.Context, r ExplainRequest) ([]Fi
 	f, err := askOwner(ctx, in, r.Publisher, readTimeout, in.mayPublish, r)
 	switch _, silent := errors.AsType[*UnansweredError](err); {
 	case errors.Is(err, errs.ErrNoSession):
-		f = publishFinding(ctx, &r, in.b.MayUnknownPublish(r.Topic), "it has no session")
+		f = publishFinding(ctx, &r, in.mayUnknownPublish(r.Topic), "it has no session")
 	case silent:
 		f = finding(maybe, causePublishDenied, "The rights of the publisher %q are unknown: %v.",
 			r.Publisher, err)
@@ -182,18 +182,19 @@ func (in *Inspector) serveMayPublish(ctx context.Context, r ExplainRequest) (Fin
 	}
 	ctx, cancel := context.WithTimeout(ctx, authorizerTimeout)
 	defer cancel()
-	if why := s.WhyUserIsRefused(ctx); why != "" {
+	l := login{s.Login(), in.b.Access()}
+	if why := l.whyUserIsRefused(ctx); why != "" {
 		return finding(notDelivered, causeUserRefused, "The publisher %q cannot connect: %s.",
 			r.Publisher, why), nil
 	}
-	a := s.MayPublish(ctx, r.Topic, r.QoS.Value, r.Retain)
+	a := l.mayPublish(ctx, &r)
 	f := publishFinding(ctx, &r, a, "not all of its user is known")
 	f.Text += rewrittenText(s, r.Publisher, r.Topic)
 	return f, nil
 }
 
 // publishFinding words the rights of the publisher. unknown says why they could not be checked.
-func publishFinding(ctx context.Context, r *ExplainRequest, a engine.AccessAnswer, unknown string,
+func publishFinding(ctx context.Context, r *ExplainRequest, a accessAnswer, unknown string,
 ) Finding {
 	switch {
 	case !a.Asked:
@@ -229,6 +230,7 @@ type explainer struct {
 	Explanation
 	in      *Inspector
 	s       *engine.Session
+	login   login
 	r       *ExplainRequest
 	detail  view.ClientDetail
 	present bool // the client is connected
@@ -249,7 +251,8 @@ func (in *Inspector) serveExplain(ctx context.Context, r ExplainRequest) (Explan
 	x.Client = &x.detail.Client
 	x.Drops = x.detail.Drops
 	x.present = x.detail.Connection != nil
-	x.userRefused = s.WhyUserIsRefused(ctx)
+	x.login = login{s.Login(), in.b.Access()}
+	x.userRefused = x.login.whyUserIsRefused(ctx)
 	x.checkSession(in.beginningText(s.Beginning(), &h))
 	if f, isHandler := in.readByHandler(r.ClientID); isHandler {
 		x.checkHandler(ctx, f)
@@ -301,7 +304,7 @@ func (x *explainer) checkMissingSubscription(ctx context.Context, subs []view.Cl
 	id, topic := x.r.ClientID, x.r.Topic
 	refused := x.addRefusals(x.detail.Refused, topic)
 	exact := view.ClientSubscription{TopicFilter: topic, QoS: x.r.QoS.Value}
-	a := x.s.MayReceive(ctx, &exact, topic)
+	a := x.login.mayReceive(ctx, &exact, topic)
 	if !refused && a.Asked && a.Err != nil && verdictOf(ctx, a.Err) == notDelivered {
 		x.add(notDelivered, causeSubscribeDenied, "%q may not subscribe to %q: %v.", id, topic, a.Err)
 	}

@@ -29,17 +29,17 @@ func (x *explainer) matches(filter string) bool {
 // mayReceive asks for the rights that a subscription needs for the message. The reader of a stream
 // needs those to the topic and to its history.
 func (x *explainer) mayReceive(ctx context.Context, sub *view.ClientSubscription,
-) engine.AccessAnswer {
+) accessAnswer {
 	f, isReader := x.readerOf(sub.TopicFilter)
 	if !isReader {
-		return x.s.MayReceive(ctx, sub, x.r.Topic)
+		return x.login.mayReceive(ctx, sub, x.r.Topic)
 	}
 	_, own := tenancy.Split(x.r.Topic)
-	if a := x.s.MayReceive(ctx, sub, f.Right(own)); a.Err != nil || !a.Asked {
+	if a := x.login.mayReceive(ctx, sub, f.Right(own)); a.Err != nil || !a.Asked {
 		return a
 	}
 	exact := view.ClientSubscription{TopicFilter: x.r.Topic, QoS: sub.QoS}
-	a := x.s.MayReceive(ctx, &exact, x.r.Topic)
+	a := x.login.mayReceive(ctx, &exact, x.r.Topic)
 	a.Restricted = a.Err != nil && verdictOf(ctx, a.Err) == notDelivered
 	return a
 }

@@ -94,7 +94,7 @@ func (in *Inspector) Inventory() inventory.Node {
 			URL: l.URL, Address: l.Addr().String(), TLS: l.TLS != nil, Accepting: accepting,
 		}
 		if d.TLS {
-			in.b.Guard(func() { d.Certificates = certificatesOf(l.TLS, l.Addr()) })
+			in.b.Guard().Call(func() { d.Certificates = certificatesOf(l.TLS, l.Addr()) })
 		}
 		own.Listeners = append(own.Listeners, d)
 	})

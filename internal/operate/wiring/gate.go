@@ -5,8 +5,8 @@ import (
 	"errors"
 	"slices"
 
+	"github.com/shoalmq/shoal/internal/broker/access"
 	"github.com/shoalmq/shoal/internal/broker/checks"
-	"github.com/shoalmq/shoal/internal/broker/engine"
 	"github.com/shoalmq/shoal/internal/broker/inproc"
 	"github.com/shoalmq/shoal/internal/broker/membership"
 	"github.com/shoalmq/shoal/internal/operate/consumers"
@@ -32,9 +32,9 @@ func (p *Program) AwaitReady(ctx context.Context) error {
 }
 
 // holdClients lets each authentication wait for the services, whose data it may need.
-func (p *Program) holdClients(a *engine.Access) {
+func (p *Program) holdClients(a *access.Funcs) {
 	authenticate := a.Authenticate
-	a.Authenticate = func(ctx context.Context, c engine.Credentials) (*engine.Principal, error) {
+	a.Authenticate = func(ctx context.Context, c access.Credentials) (*access.Principal, error) {
 		if err := p.AwaitReady(ctx); err != nil {
 			return nil, checks.NotAsked(err)
 		}
@@ -44,8 +44,8 @@ func (p *Program) holdClients(a *engine.Access) {
 	if begin == nil {
 		return
 	}
-	a.Begin = func(ctx context.Context, c engine.Credentials, method string,
-	) (engine.AuthExchange, error) {
+	a.Begin = func(ctx context.Context, c access.Credentials, method string,
+	) (access.Exchange, error) {
 		if err := p.AwaitReady(ctx); err != nil {
 			return nil, checks.NotAsked(err)
 		}

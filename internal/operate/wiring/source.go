@@ -4,6 +4,7 @@ import (
 	"context"
 
 	"github.com/shoalmq/shoal/internal/base/metrics"
+	"github.com/shoalmq/shoal/internal/broker/access"
 	"github.com/shoalmq/shoal/internal/broker/engine"
 	"github.com/shoalmq/shoal/internal/broker/recheck"
 	"github.com/shoalmq/shoal/internal/broker/tenancy"
@@ -38,19 +39,25 @@ func (s source) DeleteOwnSession(ctx context.Context, clientID string) error {
 	return s.p.cfg.PublicError(s.Inspector.DeleteOwnSession(ctx, clientID))
 }
 
-func (s source) InvalidateHere() { s.p.b.CheckClients() }
+func (s source) InvalidateHere() { s.p.b.Access().Epoch().Advance() }
 
 func (s source) AuthorizeDelayed(ctx context.Context, l recheck.Login, clientID, topic string,
 	qos packets.QoS, retain bool,
 ) error {
 	m := engine.Message{Publisher: clientID, TopicName: topic, QoS: qos, Retain: retain}
-	return s.p.cfg.PublicError(s.p.b.AuthorizeDelayed(ctx, l, &m))
+	b := s.p.b
+	return s.p.cfg.PublicError(b.Access().AuthorizeDelayed(b.WithPublic(ctx), l, access.Request{
+		ClientID: m.Publisher, Action: access.ActionPublish, Topic: m.TopicName, QoS: m.QoS,
+		Retain: m.Retain,
+	}))
 }
 
-func (s source) OnRevoke(fn func(context.Context, recheck.User) error) { s.p.b.OnRevoke(fn) }
+func (s source) OnRevoke(fn func(context.Context, recheck.User) error) {
+	s.p.b.Access().Revocations().Observe(fn)
+}
 
 func (s source) Kill() {
-	s.p.b.Kill()
+	s.p.b.Guard().Kill()
 	s.p.Services.Kill()
 }
 

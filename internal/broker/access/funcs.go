@@ -1,4 +1,4 @@
-package engine
+package access
 
 import (
 	"context"
@@ -40,13 +40,13 @@ type Principal struct {
 	Public any
 }
 
-// Access has the functions with which the engine calls the Authenticator of the program.
-type Access struct {
+// Funcs has the functions with which the engine calls the Authenticator of the program.
+type Funcs struct {
 	// Authenticate returns the principal of a client, or an error to refuse it. If it is nil,
 	// anybody may connect.
 	Authenticate func(context.Context, Credentials) (*Principal, error)
 	// Authorize is nil if everything is allowed, and Review if clients are not checked again.
-	Authorize func(context.Context, AccessRequest) error
+	Authorize func(context.Context, Request) error
 	Review    func(context.Context, *Principal) error
 	// Authorizer is the shoal.Authorizer behind Authorize, for sharerules.StateIn.
 	Authorizer any
@@ -62,18 +62,13 @@ type Access struct {
 	// Links are those of the sources of users that can be found without a login.
 	Links []*recheck.Link
 	// Begin starts an enhanced authentication (section 4.12) with one of Methods.
-	Begin   func(_ context.Context, _ Credentials, method string) (AuthExchange, error)
+	Begin   func(_ context.Context, _ Credentials, method string) (Exchange, error)
 	Methods []string
 }
 
-// hasAuthorizer reports whether Access.Authorize must be asked.
-func (b *Broker) hasAuthorizer() bool {
-	return b.access.Authorize != nil && (b.access.AllowsAll == nil || !b.access.AllowsAll())
-}
-
-// AuthExchange is one enhanced authentication. Each call takes the client's Authentication Data
+// Exchange is one enhanced authentication. Each call takes the client's Authentication Data
 // and returns that of the server. The exchange has succeeded when it returns a Principal.
-type AuthExchange func(ctx context.Context, data []byte) (response []byte, _ *Principal, _ error)
+type Exchange func(ctx context.Context, data []byte) (response []byte, _ *Principal, _ error)
 
 // Action is the kind of access that a client asks for: publish or subscribe. See shoal.Action.
 type Action byte
@@ -84,8 +79,8 @@ const (
 	ActionSubscribe
 )
 
-// AccessRequest describes what a client wants to do, for Access.Authorize. See shoal.AccessRequest.
-type AccessRequest struct {
+// Request describes what a client wants to do, for Funcs.Authorize. See shoal.AccessRequest.
+type Request struct {
 	ClientID  string
 	Principal *Principal
 	Action    Action
@@ -97,8 +92,4 @@ type AccessRequest struct {
 	// Restriction receives the topics to which the Authorizer restricts a subscription. If it is
 	// nil, the Authorizer must allow all topics of the subscription, or refuse it.
 	Restriction *rights.Restriction
-}
-
-func acceptAnybody(_ context.Context, c Credentials) (*Principal, error) {
-	return &Principal{Name: c.Connect.UserName.Value}, nil
 }

@@ -1,4 +1,4 @@
-package engine
+package access
 
 import (
 	"context"
@@ -20,23 +20,24 @@ const realmMark = "\x00\xffrealm "
 // noRealm is the realm of a Principal without one. It is never changed.
 var noRealm Realm
 
-func (p *Principal) realm() *Realm {
+// RealmOrNone returns the Realm, or one without a name if p has none.
+func (p *Principal) RealmOrNone() *Realm {
 	if p.Realm == nil {
 		return &noRealm
 	}
 	return p.Realm
 }
 
-// storedName returns what a session or a will stores of a Principal.
-func (p *Principal) storedName() string {
-	if realm := p.realm().Name; realm != "" || strings.HasPrefix(p.Name, realmMark) {
+// StoredName returns what a session or a will stores of a Principal.
+func (p *Principal) StoredName() string {
+	if realm := p.RealmOrNone().Name; realm != "" || strings.HasPrefix(p.Name, realmMark) {
 		return realmMark + realm + "\x00" + p.Name
 	}
 	return p.Name
 }
 
-// storedPrincipal is the reverse of storedName.
-func storedPrincipal(stored string) *Principal {
+// StoredPrincipal is the reverse of StoredName.
+func StoredPrincipal(stored string) *Principal {
 	rest, marked := strings.CutPrefix(stored, realmMark)
 	if !marked {
 		return &Principal{Name: stored}

@@ -1,0 +1,137 @@
+package access
+
+import (
+	"context"
+	"slices"
+	"strings"
+
+	"github.com/shoalmq/shoal/internal/base/errs"
+	"github.com/shoalmq/shoal/internal/broker/ownqueue"
+	"github.com/shoalmq/shoal/internal/broker/reserved"
+	"github.com/shoalmq/shoal/internal/broker/rights"
+	"github.com/shoalmq/shoal/internal/broker/sharerules"
+	"github.com/shoalmq/shoal/internal/broker/streamname"
+	"github.com/shoalmq/shoal/packets"
+	"github.com/shoalmq/shoal/topics"
+)
+
+// ErrMayNotRead refuses a message or a stream that the rights of a client leave out.
+var ErrMayNotRead = &errs.Error{
+	ReasonCode: packets.NotAuthorized, Reason: "the client may not read this topic",
+}
+
+// ErrReservedTopic refuses the topics of the broker, and those of another tenant.
+var ErrReservedTopic = &errs.Error{
+	ReasonCode: packets.NotAuthorized,
+	Reason:     "topics that begin with " + ownqueue.Prefix + " belong to the server",
+}
+
+// ErrOutsideMount refuses a topic that is not below the mount point of its client.
+var ErrOutsideMount = &errs.Error{
+	ReasonCode: packets.NotAuthorized,
+	Reason:     `topics that begin with "$" are not for clients with a tenant or a mount point`,
+}
+
+// ErrTopicOfServer refuses a message to a topic to which only the broker publishes.
+var ErrTopicOfServer = &errs.Error{
+	ReasonCode: packets.NotAuthorized, Reason: "the topic belongs to the server",
+}
+
+// HasAuthorizer reports whether Funcs.Authorize must be asked.
+func (c *Control) HasAuthorizer() bool {
+	f := c.cfg.Funcs
+	return f.Authorize != nil && (f.AllowsAll == nil || !f.AllowsAll())
+}
+
+// Authorize returns an error unless a client may do what it asks for. A panic of the Authorizer
+// reaches the caller.
+func (c *Control) Authorize(ctx context.Context, r *Request) error {
+	if r.Action == ActionSubscribe {
+		return c.authorizeReading(ctx, r)
+	}
+	return c.askAuthorizer(ctx, r)
+}
+
+func (c *Control) askAuthorizer(ctx context.Context, r *Request) error {
+	if !c.HasAuthorizer() {
+		return nil
+	}
+	c.epoch.AwaitWatchers(ctx)
+	if err := errs.FromHook(c.cfg.Funcs.Authorize(ctx, *r)); err != nil || r.Restriction == nil {
+		return err
+	}
+	// Such a reader would take a place, and pass over each message for good.
+	_, readsStream := streamname.Parse(r.Topic)
+	if readsStream && c.cfg.Own.HasStreams() && r.Restriction.AllowsNone(r.Topic) {
+		return ErrMayNotRead
+	}
+	return nil
+}
+
+// Ask is Authorize for a goroutine other than that of the connection. A panic is a refusal.
+func (c *Control) Ask(ctx context.Context, r *Request) error {
+	return c.cfg.Guard.Ask(func() error { return c.Authorize(ctx, r) })
+}
+
+// authorizeReading asks the Authorizer, if there is one, about a subscription.
+func (c *Control) authorizeReading(ctx context.Context, r *Request) error {
+	isPrivate := sharerules.IsPrivate(r.Topic)
+	if r.Group == "" && !isPrivate {
+		return c.askAuthorizer(ctx, r)
+	}
+	ask := func(ctx context.Context) error { return c.askAuthorizer(ctx, r) }
+	// An Authorizer of the program has its rules in code. It sees the topic and the group, so its
+	// answer is the rule. It cannot see who else is in a group, though.
+	if isPrivate && c.rulesFor(ctx, r) != sharerules.Unknown {
+		ask = sharerules.Private.Require(ask)
+	}
+	if r.Group == "" {
+		return ask(ctx)
+	}
+	group := topics.Shared{Group: r.Group, Filter: r.Topic}.String()
+	if c.cfg.IsOwnGroup(group) ||
+		c.cfg.Own.Names().HasGroup(group) && c.rulesFor(ctx, r) == sharerules.Open {
+		ask = sharerules.Joining.Require(ask)
+	}
+	return ask(ctx)
+}
+
+// rulesFor returns what the Authorizer knows about the group of a request.
+func (c *Control) rulesFor(ctx context.Context, r *Request) sharerules.State {
+	g := sharerules.Group{ShareName: r.Group}
+	if r.Principal != nil {
+		g.Tenant = r.Principal.Tenant
+	}
+	return sharerules.StateIn(ctx, c.cfg.Funcs.Authorizer, g)
+}
+
+// IsUndecided reports whether an error of the Authorizer means that it has not decided.
+func IsUndecided(ctx context.Context, err error) bool {
+	return ctx.Err() != nil || errs.IsTemporary(err)
+}
+
+// IsRefused reports whether an answer of the program is a decision against the client.
+func IsRefused(ctx context.Context, err error) bool { return err != nil && !IsUndecided(ctx, err) }
+
+// StoredRestriction returns the Restriction of a subscription that is restored or has moved.
+func (c *Control) StoredRestriction(suspended bool) rights.Restriction {
+	if suspended && c.HasAuthorizer() {
+		return rights.Suspension
+	}
+	return rights.Restriction{}
+}
+
+// bridgeStates matches the topics on which bridges of mosquitto publish "1" when they have
+// connected, and whose will is "0".
+const bridgeStates = "$SYS/broker/connection/+/state"
+
+// IsReadOnly reports whether no client may publish to a topic, whatever the Authorizer says.
+func (c *Control) IsReadOnly(topic string) bool {
+	if len(c.cfg.Reserved) > 0 && strings.HasPrefix(topic, "$") {
+		if first, _, _ := strings.Cut(topic, "/"); slices.Contains(c.cfg.Reserved, first) {
+			return true
+		}
+	}
+	return reserved.IsServerTopic(topic) &&
+		(c.cfg.ReadOnlySys || !topics.Match(bridgeStates, topic))
+}

@@ -1,0 +1,93 @@
+// Package access asks the program who a client is, and what it may do. It adds the rules that hold
+// whatever the program says, and knows when its answers become outdated.
+//
+// It knows no session. The engine decides when a session is checked, and applies the answers with
+// package rights.
+package access
+
+import (
+	"context"
+	"log/slog"
+	"time"
+
+	"github.com/shoalmq/shoal/internal/broker/admission"
+	"github.com/shoalmq/shoal/internal/broker/checks"
+	"github.com/shoalmq/shoal/internal/broker/guard"
+	"github.com/shoalmq/shoal/internal/broker/limits"
+	"github.com/shoalmq/shoal/internal/broker/ownqueue"
+	"github.com/shoalmq/shoal/internal/broker/recheck"
+	"github.com/shoalmq/shoal/internal/state/table"
+)
+
+// Config has what a Control asks.
+type Config struct {
+	Funcs  *Funcs
+	Guard  *guard.Guard
+	Log    *slog.Logger
+	Tables *table.State // a change of a table may change rights
+	Bans   *admission.BanList
+	Limits *limits.Set
+	Own    *ownqueue.Settings
+	// IsOwnGroup reports whether the program or a bridge is a member of "$share/…".
+	IsOwnGroup func(name string) bool
+	// Reserved has the first levels of topics to which no client may publish.
+	Reserved []string
+
+	KeepSessionsOfDeletedUsers, ReadOnlySys bool
+}
+
+// Control is the access control of a broker. Its methods may be called concurrently, after Init.
+// Those that take a context call the program, so their callers hold no lock.
+type Control struct {
+	cfg         Config
+	epoch       checks.Epoch
+	logins      checks.Logins
+	sources     recheck.Hub
+	revocations checks.Revocations
+}
+
+// Init prepares the Control.
+func (c *Control) Init(cfg Config) {
+	c.cfg = cfg
+	c.epoch.Init(cfg.Tables)
+	c.sources.CheckHere = c.epoch.Advance
+	c.sources.TellOthers = func() {}
+}
+
+// Start connects the sources of users with the broker, until life ends.
+func (c *Control) Start(life context.Context) {
+	for _, l := range c.cfg.Funcs.Links {
+		l.Join(life)
+	}
+	context.AfterFunc(life, c.sources.Close)
+}
+
+// Epoch returns what counts the changes of rights. Its Advance has all connected clients checked
+// again.
+func (c *Control) Epoch() *checks.Epoch { return &c.epoch }
+
+// Invalidate is Epoch.Advance after a change that the sources of users may not know of.
+func (c *Control) Invalidate() {
+	c.sources.ExpireAll()
+	c.epoch.Advance()
+}
+
+// Sources returns the broker's connection with its sources of users.
+func (c *Control) Sources() *recheck.Hub { return &c.sources }
+
+// Revocations returns the users that were revoked lately, and those who observe that.
+func (c *Control) Revocations() *checks.Revocations { return &c.revocations }
+
+// Revoke refuses the logins of a user that are in progress, and has the next one looked up.
+func (c *Control) Revoke(u recheck.User) {
+	c.sources.Forget(u.Name)
+	c.revocations.Add(u, c.timeout())
+}
+
+// NewPool returns a checks.Pool whose checks run until life ends.
+func (c *Control) NewPool(life context.Context, spawn func(func())) checks.Pool {
+	return checks.NewPool(life, spawn, c.timeout)
+}
+
+// timeout is how long the program has for an answer.
+func (c *Control) timeout() time.Duration { return c.cfg.Limits.Load().ConnectTimeout }
