@@ -42,7 +42,7 @@ func Open(ctx context.Context, b *engine.Broker, bridge string) (*Queue, error) 
 }
 
 // Drops returns the letters that were dropped while the session has been on this node.
-func (q *Queue) Drops() []view.DropCount { return q.s.Detail(false).Drops }
+func (q *Queue) Drops() []view.DropCount { return q.s.Snapshot(false).Drops }
 
 // spanOf returns the part of the queue in which the letters of a selection are at present.
 func (q *Queue) spanOf(s *Selection) span {

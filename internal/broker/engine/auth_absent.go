@@ -322,3 +322,21 @@ func (s *Session) guessRights(ctx context.Context, epoch uint32, named *access.P
 	r.isGuess = true
 	return r, answered
 }
+
+// lastPrincipal returns the principal of the present or the last connection, or nil if that was not
+// to this process. The caller holds s.mu.
+func (s *Session) lastPrincipal() *access.Principal {
+	switch {
+	case s.conn != nil:
+		return s.conn.who.Load().principal
+	case s.lastConn != nil:
+		return s.lastConn.principal
+	}
+	return nil
+}
+
+// hasLogin reports whether the client has connected to this process, and its principal is known or
+// can be found. The caller holds s.mu.
+func (s *Session) hasLogin() bool {
+	return s.lastPrincipal() != nil || s.lastConn != nil && s.lastConn.findAs != nil
+}

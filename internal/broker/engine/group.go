@@ -249,3 +249,17 @@ func (b *Broker) wakeGroups() {
 		}
 	}
 }
+
+// GroupMembers counts the members of a shared group on all nodes.
+func (b *Broker) GroupMembers(name string) fsm.Members {
+	m := b.groups.Get(name).Count()
+	if b.cluster == nil {
+		return m
+	}
+	for r := range b.cluster.State().Group(name) {
+		if r.Node != b.cluster.Name() {
+			m.All, m.Online = m.All+r.Members.All, m.Online+r.Members.Online
+		}
+	}
+	return m
+}

@@ -132,9 +132,8 @@ func (s *Session) summary() (view.Client, net.Addr) {
 	return c, f.Remote
 }
 
-// Detail describes the session, except for its subscriptions. payloads includes that of the will.
-func (s *Session) Detail(payloads bool) view.ClientDetail {
-	s.mu.Lock()
+// detail is view.ClientDetail without the address and the will. The caller holds s.mu.
+func (s *Session) detail() (view.ClientDetail, net.Addr) {
 	d := view.ClientDetail{
 		Tenant: s.tenant(), QueueLimit: s.queueLimit().Len,
 		QueueBytesLimit: s.queueLimit().Bytes,
@@ -153,16 +152,7 @@ func (s *Session) Detail(payloads bool) view.ClientDetail {
 			d.ExpiresAt = d.DisconnectedAt.Add(time.Duration(s.expiry) * time.Second)
 		}
 	}
-	w := s.will
-	s.mu.Unlock()
-	if remote != nil {
-		d.Address = remote.String()
-	}
-	if w == nil {
-		w = s.replicatedWill()
-	}
-	d.Will, d.WillDelay = w.describe(payloads)
-	return d
+	return d, remote
 }
 
 // oldestAge returns how long the oldest message has waited. The caller holds s.mu.

@@ -77,8 +77,8 @@ func (c *Conn) recordEnd(end *connEnd) {
 // Histories returns what this node remembers of the sessions that it no longer has.
 func (r *Sessions) Histories() *view.Histories { return &r.histories }
 
-// Beginning says when and how this node has got the session.
-func (s *Session) Beginning() view.Beginning {
+// beginning says when and how this node has got the session.
+func (s *Session) beginning() view.Beginning {
 	return view.Beginning{At: s.b.clock.Show(s.created), Cause: s.began}
 }
 
@@ -107,7 +107,7 @@ func (s *Session) leaveHistory(moved bool) (remember func()) {
 			h.End.Cause = view.EndedExpired
 		}
 	case s.began != view.BeganMoved && s.b.cluster != nil:
-		h.Beginning = new(s.Beginning())
+		h.Beginning = new(s.beginning())
 		h.Beginning.MembershipIndex = s.b.cluster.AppliedIndex()
 	}
 	return func() {

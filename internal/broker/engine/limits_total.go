@@ -118,11 +118,14 @@ func (s *Session) hasQueuedBytesLimit() bool {
 	return s.charge.IsOpen() && s.b.limits.LimitsQueuedBytes() || s.charge.HasShare()
 }
 
+// keepsUp reports whether the client is connected, and has a short queue. A shared limit always has
+// room for such a client. The caller holds s.mu.
+func (s *Session) keepsUp() bool { return s.conn != nil && s.queue.Len() < int(s.limits.InFlight) }
+
 // deniedBy returns the account whose limit of QueuedBytes keeps a message out of the queue, or nil.
-// borrows is that of quota.Account.Denier. A connected client with a short queue always has room.
-// The caller holds s.mu.
+// borrows is that of quota.Account.Denier. The caller holds s.mu.
 func (s *Session) deniedBy(cost int, isListed bool) (denier *quota.Account, borrows bool) {
-	if s.conn != nil && s.queue.Len() < int(s.limits.InFlight) {
+	if s.keepsUp() {
 		return nil, false
 	}
 	return s.charge.Denier(s.queueSize(), s.queue.ListedBytes(), cost, isListed)

@@ -82,7 +82,7 @@ func (b *Broker) NamedQueues() (list []metrics.NamedQueue) {
 		messages, _ := b.QueueSize(s.clientID)
 		list = append(list, metrics.NamedQueue{
 			Name: name, Open: b.IsConnected(s.clientID), Messages: messages,
-			OldestAge: s.Detail(false).OldestAge,
+			OldestAge: s.Snapshot(false).OldestAge,
 		})
 	}
 	slices.SortFunc(list, func(x, y metrics.NamedQueue) int {

@@ -97,6 +97,10 @@ func (s *Session) stillRefuses() bool {
 	return s.isRefusing()
 }
 
+// ReviewRoom lets a queue that refuses publishers find out whether it has room again, as it would
+// for the next message. It leaves any other queue as it is.
+func (s *Session) ReviewRoom() { s.Visit(func() { s.stillRefuses() }) }
+
 // queueOf describes a subscription of the session for package fullqueue. The caller holds s.mu.
 func (s *Session) queueOf(sub *Subscription) fullqueue.Queue {
 	q := fullqueue.Queue{ClientID: s.clientID, Grant: s.grantOf(sub)}

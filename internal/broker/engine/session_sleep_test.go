@@ -116,14 +116,14 @@ func TestListsAndMetricsWakeNobody(t *testing.T) {
 		c.Subscribe(1, "t")
 		c.Disconnect()
 		synctest.Wait()
-		awake := b.sessions.liveSession("device").Detail(false)
+		awake := b.sessions.liveSession("device").Snapshot(false).ClientDetail
 		isAsleep := func() bool { return b.sessions.liveSession("device") == nil }
 		require.False(t, isAsleep())
 		time.Sleep(3 * sleepDelay)
 		require.True(t, isAsleep())
 
 		s := b.sessions.Peek("device")
-		require.Equal(t, awake, s.Detail(false))
+		require.Equal(t, awake, s.Snapshot(false).ClientDetail)
 		summary, _, _ := s.Summary()
 		require.Equal(t, awake.Client, summary)
 		var listed []view.Client

@@ -190,7 +190,7 @@ func (h *Host) report() Status {
 		st.QueuedBytes += bytes
 	}
 	if s := h.b.Sessions().Wake(id); s != nil {
-		st.OldestAge = s.Detail(false).OldestAge
+		st.OldestAge = s.Snapshot(false).OldestAge
 	}
 	if p.text == "" && sub != nil {
 		p = h.observedProblem(&st, time.Unix(0, sub.DeliveredAt()))

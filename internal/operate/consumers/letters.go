@@ -90,7 +90,7 @@ func (l *letters) describe() inventory.Bridge {
 	d.Delivered = t.store.Subscription().Delivered()
 	d.Queued, d.QueuedBytes = l.b.QueueSize(l.cfg.ClientID)
 	if s := l.b.Sessions().Wake(l.cfg.ClientID); s != nil {
-		d.OldestAge = s.Detail(false).OldestAge
+		d.OldestAge = s.Snapshot(false).OldestAge
 	}
 	problem, since := t.store.Problem()
 	if problem == "" {

@@ -123,7 +123,7 @@ func (in *Inspector) serveClient(ctx context.Context, r clientRequest) (view.Cli
 	if err != nil {
 		return view.ClientDetail{}, err
 	}
-	d := s.Detail(r.Payloads)
+	d := s.Snapshot(r.Payloads).ClientDetail
 	p := newPart[view.ClientSubscription](MaxLimit)
 	addSubscriptions(&p, s, "", anySubscription)
 	d.Subscribed = p.Items

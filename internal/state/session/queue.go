@@ -62,11 +62,8 @@ func (s *Session) offerFull(e *Entry, cost int, now int64) (p pace.Pressure, tak
 // MayExceed reports whether the queue is full, but may have expired messages that are not in
 // memory, and stays within twice its limits with m.
 func (s *Session) MayExceed(m *Message, now int64) bool {
-	if !s.MayHaveExpired(now) || !s.full(m.Cost()) {
-		return false
-	}
-	most := s.limits.Most()
-	return s.live/2 < most.Len && (s.bytes+m.Cost())/2 <= most.Bytes
+	cost := m.Cost()
+	return s.MayHaveExpired(now) && s.full(cost) && s.size().fitsTwice(s.limits.Most(), cost)
 }
 
 // OfferBeyond is Offer after MayExceed. It takes the entry, and reports whether Offer would have.
@@ -158,9 +155,13 @@ func (s *Session) Expire(m *Message, now int64) {
 // CanExpire reports whether a queued message in memory may have a Message Expiry Interval.
 func (s *Session) CanExpire() bool { return s.firstExpiry != 0 && !s.limits.KeepsExpired }
 
+func (s *Session) isExpiryDue(now int64) bool {
+	return s.CanExpire() && now >= max(s.firstExpiry, s.nextSearch)
+}
+
 // ExpireDue is Expire for a queue that need not be full.
 func (s *Session) ExpireDue(now int64) {
-	if s.firstExpiry == 0 || s.limits.KeepsExpired || now < max(s.firstExpiry, s.nextSearch) {
+	if !s.isExpiryDue(now) {
 		return
 	}
 	s.firstExpiry = 0

@@ -1,0 +1,45 @@
+package session
+
+// Fill says how full a queue is at one moment. It lets an explanation say what Offer would find,
+// without changing the queue.
+type Fill struct {
+	size Size
+	// expired is the part of size that Expire would drop.
+	expired Size
+	// most is Limits.Most, and unslowed the same without the Overflow.
+	most, unslowed           Size
+	attached, mayHaveExpired bool
+}
+
+// Fill describes the queue.
+func (s *Session) Fill(now int64) Fill {
+	f := Fill{
+		size: s.size(), attached: s.attached, mayHaveExpired: s.MayHaveExpired(now),
+		most: s.limits.Most(), unslowed: Size{s.limits.QueuedMessages, s.limits.QueuedBytes},
+	}
+	for i := s.sent; i < s.out.n && s.isExpiryDue(now); i++ {
+		if e := s.out.at(i); e.IsDroppable() && e.Msg.Expired(now) {
+			f.expired.Len++
+			f.expired.Bytes += e.Msg.Cost()
+		}
+	}
+	return f
+}
+
+// For returns the size of the queue after Expire for a message with a cost, and the result of
+// MayExceed then.
+func (f Fill) For(cost int) (size Size, mayExceed bool) {
+	size = f.size
+	isFull := func() bool {
+		return (!f.attached || size.lacksRoom(f.unslowed, cost)) && size.lacksRoom(f.most, cost)
+	}
+	if isFull() {
+		size = Size{size.Len - f.expired.Len, size.Bytes - f.expired.Bytes}
+	}
+	return size, f.mayHaveExpired && isFull() && size.fitsTwice(f.most, cost)
+}
+
+// fitsTwice reports whether a queue stays within twice a limit with one more message.
+func (size Size) fitsTwice(limit Size, cost int) bool {
+	return size.Len/2 < limit.Len && (size.Bytes+cost)/2 <= limit.Bytes
+}
