@@ -304,7 +304,7 @@ func (h *BridgeHost) KeepEvent(ctx context.Context, m Message) error {
 //
 //go:noinline
 func (h *BridgeHost) Drop(topicName string, qos packets.QoS, reason DropReason) {
-	partsOf(h.b).engine.Drop(metrics.DroppedEvent{
+	partsOf(h.b).engine.Drops().Drop(metrics.DroppedEvent{
 		ClientID: h.ClientID(), TopicName: topicName, QoS: qos, Reason: metrics.DropReason(reason),
 	})
 }

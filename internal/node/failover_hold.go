@@ -160,7 +160,7 @@ func (n *clusterNode) deliverHeld(h heldMessage) {
 	r := batch.Routed()
 	if h.group != "" {
 		if !n.RouteGroup(batch, h.group) {
-			n.b.Drop(metrics.DroppedEvent{
+			n.b.Drops().Drop(metrics.DroppedEvent{
 				TopicName: h.msg.TopicName, QoS: h.msg.QoS,
 				Reason: metrics.DropSessionEnded,
 			})

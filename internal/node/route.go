@@ -188,7 +188,7 @@ func (n *clusterNode) Retain(r *engine.Routed) {
 			n.Rounds().EndRetain(entered)
 			log.Unreserve(len(cmd))
 			if err != nil && !errors.Is(err, errs.ErrResultUnknown) {
-				n.b.Drop(metrics.DroppedEvent{
+				n.b.Drops().Drop(metrics.DroppedEvent{
 					ClientID: m.Publisher, TopicName: m.TopicName,
 					Reason: metrics.DropNotServing,
 				})

@@ -332,7 +332,7 @@ func (n *clusterNode) refuseUnreadable(x *unreadableIndex, topic string, qos pac
 	}
 	for _, name := range x.AppendMatches(nil, topic) {
 		if !routes.IsSharedFilter(name) && !groupsOnly || n.isForUnreadable(name, groups, qos) {
-			n.b.Drop(metrics.DroppedEvent{
+			n.b.Drops().Drop(metrics.DroppedEvent{
 				TopicName: topic, QoS: qos,
 				Reason: metrics.DropStoreAway,
 			})

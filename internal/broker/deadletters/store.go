@@ -203,7 +203,7 @@ func (k *Store) drop(l *Letter, reason metrics.DropReason) {
 	if reason == metrics.DropRefused { // the letter stays, and the bridge has given up
 		e.ClientID = k.cfg.ClientID
 	}
-	k.b.Drop(e)
+	k.b.Drops().Drop(e)
 }
 
 // longStreak is the number of dead letters in a row from which a bridge has a problem.

@@ -393,7 +393,7 @@ func (b *Broker) publisherMayRetain(batch *Batch, m *core.Message) bool {
 		Action: access.ActionPublish, Topic: m.TopicName, QoS: m.QoS, Retain: true,
 	})
 	if err != nil {
-		b.Drop(metrics.DroppedEvent{
+		b.drops.Drop(metrics.DroppedEvent{
 			ClientID: m.Publisher, TopicName: m.TopicName, QoS: m.QoS,
 			Reason: metrics.DropNotAuthorized,
 		})

@@ -22,6 +22,7 @@ import (
 	"github.com/shoalmq/shoal/internal/broker/backlog"
 	"github.com/shoalmq/shoal/internal/broker/bans"
 	"github.com/shoalmq/shoal/internal/broker/checks"
+	"github.com/shoalmq/shoal/internal/broker/drops"
 	"github.com/shoalmq/shoal/internal/broker/events"
 	"github.com/shoalmq/shoal/internal/broker/guard"
 	"github.com/shoalmq/shoal/internal/broker/health"
@@ -87,7 +88,7 @@ type Broker struct {
 	totals        totals
 	own           ownQueues
 	stillEnding   sync.Map // has each *Session whose end takes longer than RedeliverTimeout
-	drops         *health.Drops
+	drops         *drops.Reporter
 	tenants       *tenancy.Limiter
 	sawTenant     atomic.Bool    // a Principal with a Tenant has connected
 	memory        *memory.Budget // nil without a limit
@@ -106,9 +107,8 @@ type Broker struct {
 	backlog     *backlog.Limit
 	lagging     atomic.Pointer[backlogFilters]
 	longQueues  longQueues
-	cluster     *Cluster                  // nil without a cluster
-	sys         *sys.Tree                 // nil if the $SYS tree is turned off
-	dropEvents  chan metrics.DroppedEvent // nil without a DropObserver
+	cluster     *Cluster  // nil without a cluster
+	sys         *sys.Tree // nil if the $SYS tree is turned off
 	withholding withholdSchedule
 	hintedShare atomic.Bool // see hintAtShare
 	reviews     checks.Reviews[*Conn]
@@ -185,6 +185,9 @@ func (b *Broker) ReservedIDs() *reserved.IDs { return &b.reservedIDs }
 // Cluster returns the cluster of the broker, or nil if it runs alone.
 func (b *Broker) Cluster() *Cluster { return b.cluster }
 
+// Drops returns what reports dropped messages.
+func (b *Broker) Drops() *drops.Reporter { return b.drops }
+
 // Counters returns the counters behind Metrics.
 func (b *Broker) Counters() *metrics.Counters { return &b.counters }
 
@@ -250,12 +253,14 @@ func New(cfg Config) *Broker {
 	b.tenants = tenancy.New((*tenantSource)(b), &b.totals.Accounts)
 	b.initLimits()
 
-	b.drops = health.NewDrops(b.log, b.givenLimits, b.limitsInForce)
+	b.drops = drops.New(drops.Config{
+		Counters: &b.counters, Log: health.NewDrops(b.log, b.givenLimits, b.limitsInForce),
+		Own: &b.own.Settings, Tracer: &b.tracer, HistoryOf: b.sessions.historyOf,
+		Writer: (*backlogStore)(b).Writer, Observers: b.hooks.Dropped, Wants: b.hooks.WantsDrop,
+		Guard: b.guard,
+	})
 	b.lagWarnings, b.refusalWarnings = warnings.New(), warnings.New()
 	b.handshakeWarnings, b.endWarnings = warnings.New(), warnings.New()
-	if len(b.hooks.Dropped) > 0 {
-		b.dropEvents = make(chan metrics.DroppedEvent, 1<<16)
-	}
 	b.keeper = keeper.New(keeper.Config{
 		Storage: cfg.Storage, Log: b.log, Go: b.wg.Go, LeaseLost: b.stopSoon,
 		Tables: &b.tables, Retained: &b.retainedStore, Bans: &b.banList,
@@ -350,7 +355,7 @@ func (b *Broker) start(ctx context.Context) error {
 	}
 	b.wg.Go(b.reviewWaiting)
 	b.wg.Go(func() { b.tenants.Run(b.life) })
-	b.wg.Go(func() { b.drops.Run(b.life) })
+	b.drops.Start(b.life, b.wg.Go)
 	if b.pager != nil {
 		b.wg.Go(b.removeExpired)
 	}
@@ -361,9 +366,6 @@ func (b *Broker) start(ctx context.Context) error {
 	b.wg.Go(func() { b.heldBack.Run(b.life, func(a *ack.Pending) { a.Finish(packets.Success) }) })
 	b.wg.Go(func() { b.memory.Run(b.life) })
 	b.wg.Go((&shedder{b: b}).run)
-	if b.dropEvents != nil {
-		b.wg.Go(b.reportDrops)
-	}
 	b.startChecks()
 	if b.sys != nil {
 		b.sys.Start()

@@ -137,7 +137,7 @@ func (b *Broker) dropExpired(r *Routed, sub *Subscription) bool {
 	if sub.s != nil {
 		e.ClientID = sub.s.clientID
 	}
-	b.Drop(e)
+	b.drops.Drop(e)
 	return true
 }
 
@@ -254,7 +254,7 @@ func (s *Session) deliverQoS0(batch *Batch, sub *Subscription, retain bool, ids 
 			batch.passOver(reason)
 			return false
 		}
-		s.b.Drop(metrics.DroppedEvent{
+		s.b.drops.Drop(metrics.DroppedEvent{
 			ClientID: s.clientID, TopicName: r.Message().TopicName,
 			Reason: reason,
 		})
@@ -304,7 +304,7 @@ func (s *Session) tooSlow(batch *Batch, share string) bool {
 }
 
 func (s *Session) dropSlow(topic string) {
-	s.b.Drop(metrics.DroppedEvent{
+	s.b.drops.Drop(metrics.DroppedEvent{
 		ClientID: s.clientID, TopicName: topic, Reason: metrics.DropSlowConsumer,
 	})
 }
@@ -313,7 +313,7 @@ func (s *Session) dropSlow(topic string) {
 // session moves, its client may get the message from the other node. The caller holds s.mu.
 func (s *Session) dropOffline(topic string) {
 	if s.expiry > 0 && (s.phase == phase.Owned || s.phase == phase.Asleep || s.unread != nil) {
-		s.b.Drop(metrics.DroppedEvent{
+		s.b.drops.Drop(metrics.DroppedEvent{
 			ClientID: s.clientID, TopicName: topic, Reason: metrics.DropOffline,
 		})
 	}
@@ -391,7 +391,7 @@ func (s *Session) admit(batch *Batch, e *core.Entry) (admitted, refused bool) {
 		if s.b.journalOf(s.clientID).KVWriter().OnlyAtLimit() {
 			reason = metrics.DropBacklogFull
 		}
-		s.b.reportRefusal(metrics.DroppedEvent{
+		s.b.drops.Refuse(metrics.DroppedEvent{
 			ClientID: s.clientID, TopicName: e.Msg.TopicName, QoS: e.QoS, Reason: reason,
 		})
 		return false, true
@@ -403,7 +403,7 @@ func (s *Session) admit(batch *Batch, e *core.Entry) (admitted, refused bool) {
 		s.recordDropAtLimit(e)
 		s.noteDrop(e, metrics.DropBrokerFull)
 		batch.routed.awaitLossMark(s)
-		s.b.dropFor(batch.dropCause, e.QoS > 0, metrics.DroppedEvent{
+		s.b.drops.DropFor(batch.dropCause, e.QoS > 0, metrics.DroppedEvent{
 			ClientID: s.clientID, TopicName: e.Msg.TopicName, QoS: e.QoS,
 			Reason: metrics.DropBrokerFull,
 		})
@@ -468,7 +468,7 @@ func (s *Session) take(batch *Batch, sub *Subscription, e *core.Entry, filter st
 		}
 		return false
 	case s.dropsUnrefusable(r):
-		s.b.Drop(metrics.DroppedEvent{
+		s.b.drops.Drop(metrics.DroppedEvent{
 			ClientID: s.clientID, TopicName: e.Msg.TopicName, Reason: metrics.DropQueueFull,
 		})
 		return e.Share != "" // the group has had its turn

@@ -147,7 +147,7 @@ func (batch *Batch) wakeFor(pairs []chunks.Pair) {
 	})
 	if !isQueued && b.sessions.sleepsUnrestricted(id) {
 		if r.isDroppedOffline() {
-			b.Drop(metrics.DroppedEvent{
+			b.drops.Drop(metrics.DroppedEvent{
 				ClientID: strings.Clone(id), TopicName: r.Message().TopicName,
 				Reason: metrics.DropOffline,
 			})
@@ -286,17 +286,14 @@ func (b *Broker) countLossesOf(ids iter.Seq[string], losses []*loss, mostNamed i
 		for _, l := range losses[first:] {
 			e := l.event
 			e.ClientID = strings.Clone(id)
-			b.dropFor(l.why, e.QoS > 0, e)
+			b.drops.DropFor(l.why, e.QoS > 0, e)
 			named++
 		}
 	}
 	sessions := uint64(0)
 	for i, l := range losses {
 		sessions += unnamed[i]
-		b.counters.AddDropped(l.event.Reason, sessions)
-		if b.dropEvents != nil {
-			b.counters.EventsLost.Add(sessions)
-		}
+		b.drops.Count(l.event.Reason, sessions)
 	}
 	return named
 }

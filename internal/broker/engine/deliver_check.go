@@ -185,7 +185,7 @@ func (b *Broker) askInterceptors(clientID string, m Message) error {
 // the message is allowed.
 func (b *Broker) dropIfRefused(clientID string, m *Message, err error) (allowed bool) {
 	if err != nil {
-		b.Drop(metrics.DroppedEvent{
+		b.drops.Drop(metrics.DroppedEvent{
 			ClientID: clientID, TopicName: m.TopicName, QoS: m.QoS, Reason: metrics.DropIntercepted,
 		})
 	}

@@ -354,7 +354,7 @@ func (d *StreamReader) queue(sub *Subscription, room core.Size, list []StreamMes
 			!s.hasRoomForDirect(m.Msg):
 			return i, nil
 		case !m.IsNotice && s.cannotSend(entryOf(m)): // [MQTT-3.1.2-25]
-			s.b.Drop(metrics.DroppedEvent{
+			s.b.drops.Drop(metrics.DroppedEvent{
 				ClientID: s.clientID, TopicName: m.Msg.TopicName, QoS: sub.qos,
 				Reason: metrics.DropTooLarge,
 			})

@@ -229,7 +229,7 @@ func (b *Broker) DropForGroup(batch *Batch) {
 		why = batch.dropCause
 		batch.MarkFullMembers()
 	}
-	b.dropFor(why, batch.routed.QoS() > 0, metrics.DroppedEvent{
+	b.drops.DropFor(why, batch.routed.QoS() > 0, metrics.DroppedEvent{
 		TopicName: strings.Clone(batch.routed.packet.TopicName), QoS: batch.routed.QoS(),
 		Reason: reason,
 	})

@@ -412,7 +412,7 @@ func (s *Session) reserveRemaining() []core.Entry {
 	redeliverable := func(e *core.Entry) bool { return e.Share != "" && e.IsRedeliverable() }
 	s.queue.Entries(func(e *core.Entry) {
 		if !redeliverable(e) {
-			s.b.Drop(metrics.DroppedEvent{
+			s.b.drops.Drop(metrics.DroppedEvent{
 				ClientID: s.clientID, TopicName: e.Msg.TopicName, QoS: e.QoS,
 				Reason: metrics.DropSessionEnded,
 			})

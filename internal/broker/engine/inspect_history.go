@@ -7,7 +7,6 @@ import (
 	"time"
 
 	"github.com/shoalmq/shoal/internal/base/errs"
-	"github.com/shoalmq/shoal/internal/base/metrics"
 	"github.com/shoalmq/shoal/internal/broker/view"
 	"github.com/shoalmq/shoal/packets"
 )
@@ -17,18 +16,6 @@ func (s *Session) ensureHistory() *view.LiveHistory {
 		s.history.CompareAndSwap(nil, new(view.LiveHistory))
 	}
 	return s.history.Load()
-}
-
-// recordDrop counts a dropped message for its session, and traces it. The caller may hold any lock
-// of a session.
-func (b *Broker) recordDrop(e *metrics.DroppedEvent) {
-	b.traceDrop(e)
-	if e.ClientID == "" || e.Reason == metrics.DropSessionEnded {
-		return
-	}
-	if h := b.sessions.historyOf(e.ClientID); h != nil {
-		h.AddDrop(string(e.Reason), e.TopicName)
-	}
 }
 
 // recordRefusal remembers and traces that a subscription was refused or revoked. The caller holds

@@ -91,7 +91,7 @@ func (b *Broker) mayPublish(m *Message, publisher string, beforeWait func() cont
 	if e == nil {
 		return nil
 	}
-	b.reportRefusal(metrics.DroppedEvent{
+	b.drops.Refuse(metrics.DroppedEvent{
 		ClientID: publisher, TopicName: m.TopicName, QoS: m.QoS, Reason: why,
 	})
 	return e

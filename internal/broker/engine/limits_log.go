@@ -36,7 +36,7 @@ func (b *Broker) entersLog(r *Routed) bool {
 // message, so the connection ends as after any packet that is too large.
 func (c *Conn) refuseForLog(batch *Batch, p *packets.Publish, err *errs.Error) *connEnd {
 	if p.QoS > 0 && c.version < packets.V5 {
-		c.b.reportRefusal(metrics.DroppedEvent{
+		c.b.drops.Refuse(metrics.DroppedEvent{
 			ClientID: c.clientID, TopicName: strings.Clone(p.TopicName), QoS: p.QoS,
 			Reason: metrics.DropOverLimit,
 		})

@@ -17,7 +17,8 @@ import (
 // LimitStatus describes the limits that many share, as this node sees them.
 func (b *Broker) LimitStatus() metrics.LimitStatus {
 	f := health.Facts{
-		Node: b.NodeName(), Accounts: &b.totals.Accounts, Settings: &b.own.Settings, Drops: b.drops,
+		Node: b.NodeName(), Accounts: &b.totals.Accounts, Settings: &b.own.Settings,
+		Drops:           b.drops.Log(),
 		DeadLetterLimit: b.cfg.DeadLetterBytes, HoldsBackLarge: b.limits.HoldsBackLarge(),
 		RefusesQoS2: b.isSingleOnShards() && b.caps.HighestQoS() == 2,
 		Long:        b.describeLongQueues(), Silent: b.groups.silentMembers(),

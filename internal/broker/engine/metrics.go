@@ -5,7 +5,6 @@ import (
 	"time"
 
 	"github.com/shoalmq/shoal/internal/base/metrics"
-	"github.com/shoalmq/shoal/internal/broker/health"
 	"github.com/shoalmq/shoal/internal/broker/quota"
 	"github.com/shoalmq/shoal/internal/broker/sys"
 	core "github.com/shoalmq/shoal/internal/state/session"
@@ -125,63 +124,6 @@ func (b *Broker) QueueSize(clientID string) (messages, bytes int) {
 	defer s.mu.Unlock()
 	missed := s.missedSize()
 	return s.queue.Len() + missed.Len, s.queue.Bytes() + missed.Bytes
-}
-
-// Drop counts a dropped message and reports it to the observers. It never blocks, and the caller
-// may hold a session's lock.
-func (b *Broker) Drop(e metrics.DroppedEvent) {
-	b.dropFor(health.OfDrop(&e, &b.own.Settings), e.QoS > 0, e)
-}
-
-// reportRefusal is Drop for a message whose publisher gets an error, and so still has it.
-func (b *Broker) reportRefusal(e metrics.DroppedEvent) {
-	b.Drop(e)
-	b.counters.CountRefusal(e.Reason)
-}
-
-// dropFor is Drop for a caller that knows the cause, which may be zero. acknowledged says that the
-// publisher takes the message for delivered.
-func (b *Broker) dropFor(why health.Cause, acknowledged bool, e metrics.DroppedEvent) {
-	b.counters.CountDropped(e.Reason)
-	b.drops.Add(&e, why, acknowledged)
-	b.recordDrop(&e)
-	if writer := b.journal.KVWriter(); writer != nil && e.Reason == metrics.DropStoreAway {
-		writer.CountRefused()
-	}
-	if b.dropEvents == nil || !b.hooks.WantsDrop(e) {
-		return
-	}
-	select {
-	case b.dropEvents <- e:
-	default:
-		b.counters.EventsLost.Add(1)
-	}
-}
-
-// reportDrops calls the observers of dropped messages, on its own goroutine, until the broker has
-// stopped.
-func (b *Broker) reportDrops() {
-	for {
-		select {
-		case e := <-b.dropEvents:
-			b.observeDrop(e)
-		case <-b.life.Done():
-			return
-		}
-	}
-}
-
-// reportLastDrops reports the drops that reportDrops has left when the broker stopped.
-func (b *Broker) reportLastDrops() {
-	for range len(b.dropEvents) {
-		b.observeDrop(<-b.dropEvents)
-	}
-}
-
-func (b *Broker) observeDrop(e metrics.DroppedEvent) {
-	for _, observe := range b.hooks.Dropped {
-		b.guard.Call(func() { observe(e) })
-	}
 }
 
 // sysSource is the broker as the $SYS tree sees it.

@@ -270,11 +270,10 @@ func (b *Broker) SetFullElsewhere(now *fullqueue.Reports) {
 
 // dropRefused reports a message that was refused because of a limit. Its publisher still has it.
 func (b *Broker) dropRefused(publisher, topic string, qos packets.QoS, why health.Cause) {
-	b.dropFor(why, false, metrics.DroppedEvent{
+	b.drops.RefuseFor(why, metrics.DroppedEvent{
 		ClientID: publisher, TopicName: strings.Clone(topic), QoS: qos,
 		Reason: metrics.DropBacklogFull,
 	})
-	b.counters.CountRefusal(metrics.DropBacklogFull)
 }
 
 // refuseForQueue answers a PUBLISH that the full queue of a session refuses.
@@ -334,7 +333,7 @@ func (b *Broker) IsFarOverLimit(topic string) bool {
 // DropAtTenantLimit reports a message that was dropped because of IsFarOverLimit.
 func (b *Broker) DropAtTenantLimit(clientID, topic string, qos packets.QoS) {
 	tenant, _ := tenancy.Split(topic)
-	b.dropFor(health.Cause{Limit: health.Tenant, Whose: tenant}, qos > 0, metrics.DroppedEvent{
+	b.drops.DropFor(health.Cause{Limit: health.Tenant, Whose: tenant}, qos > 0, metrics.DroppedEvent{
 		ClientID: clientID, TopicName: topic, QoS: qos, Reason: metrics.DropBrokerFull,
 	})
 }

@@ -56,7 +56,7 @@ func (a *HandlerAnswer) Later() func(error) {
 		if err != nil && a.isForProgram {
 			a.failure.CompareAndSwap(nil, &err)
 		} else if err != nil {
-			a.b.Drop(a.dropped)
+			a.b.drops.Drop(a.dropped)
 			if a.dropped.QoS > 0 {
 				a.b.counters.CountRefusal(a.dropped.Reason)
 			}

@@ -210,7 +210,7 @@ func (batch *Batch) releaseMessage() {
 func (b *Broker) submit(batch *Batch, m *Message, publisher string, byHandler bool,
 ) (*ack.Pending, error) {
 	if err := b.checkLogLimit(&batch.routed, m.size()); err != nil {
-		b.reportRefusal(metrics.DroppedEvent{
+		b.drops.Refuse(metrics.DroppedEvent{
 			ClientID: publisher, TopicName: m.TopicName, QoS: m.QoS, Reason: metrics.DropOverLimit,
 		})
 		return nil, err
@@ -218,7 +218,7 @@ func (b *Broker) submit(batch *Batch, m *Message, publisher string, byHandler bo
 	inReserve := byHandler && b.backlog.HasReserve(m.size())
 	if !inReserve && b.exceedsBacklog(batch) || b.needsFailingStore(batch) {
 		err, why := b.storeRefusal()
-		b.reportRefusal(metrics.DroppedEvent{
+		b.drops.Refuse(metrics.DroppedEvent{
 			ClientID: publisher, TopicName: m.TopicName, QoS: m.QoS, Reason: why,
 		})
 		return nil, err
@@ -353,7 +353,7 @@ func (b *Broker) Requeue(ctx context.Context, publisher string, m Message, then 
 // possible, it reports the message as dropped for clientID.
 func (b *Broker) PublishOrDrop(clientID string, m Message) {
 	if !b.stillPublishes() {
-		b.Drop(metrics.DroppedEvent{
+		b.drops.Drop(metrics.DroppedEvent{
 			ClientID: clientID, TopicName: m.TopicName, QoS: m.QoS, Reason: metrics.DropNotServing,
 		})
 		return

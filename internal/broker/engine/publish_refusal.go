@@ -39,7 +39,7 @@ func (c *Conn) dropPublish(p *packets.Publish, why metrics.DropReason) {
 		at.Limit = health.Retained
 	}
 	// MQTT 3 cannot refuse the message, so its publisher gets an acknowledgement.
-	c.b.dropFor(at, p.QoS > 0 && c.version < packets.V5, metrics.DroppedEvent{
+	c.b.drops.DropFor(at, p.QoS > 0 && c.version < packets.V5, metrics.DroppedEvent{
 		ClientID: c.clientID, TopicName: strings.Clone(p.TopicName), QoS: p.QoS,
 		Reason: why,
 	})

@@ -337,7 +337,7 @@ func (s *Session) replayQoS0(batch *Batch, c *Conn, e *core.Entry) replayResult 
 		c.stalled = true
 		return replayWaits
 	case !s.queue.SendQoS0(&c.out, e, batch.nano):
-		s.b.Drop(metrics.DroppedEvent{
+		s.b.drops.Drop(metrics.DroppedEvent{
 			ClientID: s.clientID, TopicName: e.Msg.TopicName, Reason: metrics.DropTooLarge,
 		})
 		return replayContinue

@@ -356,7 +356,7 @@ func (s *Session) dropMissed() {
 	entries := s.missedEntries(&s.b.broadcasts.list)
 	s.b.broadcasts.mu.RUnlock()
 	for _, e := range entries {
-		s.b.Drop(metrics.DroppedEvent{
+		s.b.drops.Drop(metrics.DroppedEvent{
 			ClientID: s.clientID, TopicName: e.Msg.TopicName, QoS: e.QoS,
 			Reason: metrics.DropSessionEnded,
 		})

@@ -359,7 +359,7 @@ func (s *Session) reportMissing(n int) {
 	s.b.log.Error("messages of a queue are missing in the store", "client_id", s.clientID, "count", n)
 	s.markLoss()
 	for range n {
-		s.b.Drop(metrics.DroppedEvent{ClientID: s.clientID, Reason: metrics.DropStoreAway})
+		s.b.drops.Drop(metrics.DroppedEvent{ClientID: s.clientID, Reason: metrics.DropStoreAway})
 	}
 	s.updateQueuedBytes()
 }

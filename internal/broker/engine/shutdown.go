@@ -81,7 +81,7 @@ func (b *Broker) drain(ctx context.Context) error {
 		b.sessions.stopWills()
 		b.wills.stop()
 		b.keeper.StopWriting()
-		b.reportLastDrops()
+		b.drops.Finish()
 		close(done)
 	}()
 	select {

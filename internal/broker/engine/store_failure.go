@@ -161,7 +161,7 @@ func (c *Conn) answerUnstored(batch *Batch, p *packets.Publish, err *errs.Error)
 // dropUnstored reports a refused message of the program, or a refused will, and returns the error.
 func (b *Broker) dropUnstored(m *Message, publisher string) error {
 	err, why := b.storeRefusal()
-	b.Drop(metrics.DroppedEvent{
+	b.drops.Drop(metrics.DroppedEvent{
 		ClientID: publisher, TopicName: strings.Clone(m.TopicName), QoS: m.QoS,
 		Reason: why,
 	})

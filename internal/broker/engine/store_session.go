@@ -130,10 +130,10 @@ func (l *SessionLog) Ended(e *core.Entry, why core.Why) {
 		Reason: reason,
 	}
 	if why == core.QueueFull && (*Session)(l).isProtected() {
-		l.b.dropFor(health.OfQueue(l.clientID), e.QoS > 0, dropped)
+		l.b.drops.DropFor(health.OfQueue(l.clientID), e.QoS > 0, dropped)
 		return
 	}
-	l.b.Drop(dropped)
+	l.b.drops.Drop(dropped)
 }
 
 // dropReserved removes a reserved entry, and reports it as dropped. The caller holds s.mu.
@@ -147,7 +147,7 @@ func (s *Session) reportDrop(e *core.Entry, reason metrics.DropReason, why healt
 	if e.Source == core.FromStream {
 		return // its reader gets it from the stream again
 	}
-	s.b.dropFor(why, e.QoS > 0, metrics.DroppedEvent{
+	s.b.drops.DropFor(why, e.QoS > 0, metrics.DroppedEvent{
 		ClientID: s.clientID, TopicName: e.Msg.TopicName, QoS: e.QoS, Reason: reason,
 	})
 }

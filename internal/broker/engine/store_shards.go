@@ -34,11 +34,10 @@ func (c *Conn) spansShards(p *packets.Publish) bool {
 
 // refuseForShards answers a PUBLISH for which spansShards is true.
 func (c *Conn) refuseForShards(batch *Batch, p *packets.Publish) *connEnd {
-	c.b.dropFor(health.Cause{Limit: health.Shards}, false, metrics.DroppedEvent{
+	c.b.drops.RefuseFor(health.Cause{Limit: health.Shards}, metrics.DroppedEvent{
 		ClientID: c.clientID, TopicName: strings.Clone(p.TopicName), QoS: p.QoS,
 		Reason: metrics.DropOverLimit,
 	})
-	c.b.counters.CountRefusal(metrics.DropOverLimit)
 	if c.version < packets.V5 {
 		return c.protocolEnd(errQoS2OnShards)
 	}

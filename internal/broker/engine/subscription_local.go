@@ -126,7 +126,7 @@ func (l *LocalSubscription) push(r *Routed, sub *Subscription, m *core.Message, 
 	}
 	if full && !l.acceptOverfull(r, sub, cost) {
 		if !shared { // otherwise another member of the group may take it
-			l.b.Drop(metrics.DroppedEvent{
+			l.b.drops.Drop(metrics.DroppedEvent{
 				TopicName: m.TopicName, QoS: qos, Reason: metrics.DropQueueFull,
 			})
 			if n := len(l.gaps); n == 0 || l.gaps[n-1] != l.queued {

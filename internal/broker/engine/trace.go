@@ -159,15 +159,6 @@ func (s *Session) traceAcknowledged(e *core.Entry) {
 	})
 }
 
-func (b *Broker) traceDrop(e *metrics.DroppedEvent) {
-	if b.tracer.On() {
-		b.tracer.Add(&trace.Event{
-			Kind: trace.Dropped, ClientID: e.ClientID, Topic: e.TopicName, QoS: e.QoS,
-			Reason: string(e.Reason),
-		})
-	}
-}
-
 func (s *Session) traceRefusal(r *view.RefusedSubscription) {
 	if s.b.tracer.On() {
 		s.b.tracer.Add(&trace.Event{

@@ -204,7 +204,7 @@ func (w *Will) PublishNow() {
 	}
 	m := w.message
 	drop := func(why metrics.DropReason) {
-		b.Drop(metrics.DroppedEvent{
+		b.drops.Drop(metrics.DroppedEvent{
 			ClientID: w.client.ClientID, TopicName: m.TopicName, QoS: m.QoS,
 			Reason: why,
 		})

@@ -222,7 +222,7 @@ func (s *Subscription) dropIfExpired(it *Item) bool {
 		m.Properties.MessageExpiryInterval = packets.Some(uint32(seconds))
 		return false
 	}
-	s.b.Drop(metrics.DroppedEvent{
+	s.b.Drops().Drop(metrics.DroppedEvent{
 		ClientID: s.id, TopicName: m.TopicName, QoS: m.QoS, Reason: metrics.DropExpired,
 	})
 	it.Delivery.Finish(packets.Success)

@@ -421,7 +421,7 @@ func (f *Forwarder) redeliverGroups(o *OutgoingBatch) {
 			wait.Add()
 			f.b.RedeliverOne(work, &e, picks[i].Origin, func(given bool, code packets.ReasonCode) {
 				if !given && !code.IsError() {
-					f.b.Drop(metrics.DroppedEvent{
+					f.b.Drops().Drop(metrics.DroppedEvent{
 						TopicName: e.Msg.TopicName, QoS: e.QoS,
 						Reason: metrics.DropSessionEnded,
 					})
