@@ -282,7 +282,9 @@ func (n *clusterNode) needsLastResort(rl *relay, unwanted metrics.DropReason) bo
 }
 
 func (n *clusterNode) dropRelay(rl *relay, reason metrics.DropReason) {
-	n.b.Drops().Drop(metrics.DroppedEvent{TopicName: rl.msg.TopicName, QoS: rl.msg.QoS, Reason: reason})
+	n.b.Drops().Drop(metrics.DroppedEvent{
+		TopicName: rl.msg.TopicName, QoS: rl.msg.QoS, Reason: reason,
+	})
 }
 
 func (n *clusterNode) countRelays(q relayQueue) int {

@@ -365,7 +365,7 @@ func (b *Broker) start(ctx context.Context) error {
 	b.wg.Go(func() { b.endWarnings.Run(b.life, b.logFailures) })
 	b.wg.Go(func() { b.heldBack.Run(b.life, func(a *ack.Pending) { a.Finish(packets.Success) }) })
 	b.wg.Go(func() { b.memory.Run(b.life) })
-	b.wg.Go((&shedder{b: b}).run)
+	b.wg.Go(b.shed)
 	b.startChecks()
 	if b.sys != nil {
 		b.sys.Start()

@@ -65,7 +65,9 @@ func (s *Session) encodeQoS0(c *Conn, e *core.Entry, now int64) {
 	case c.local != nil:
 		reason = metrics.DropQueueFull
 	}
-	s.b.drops.Drop(metrics.DroppedEvent{ClientID: s.clientID, TopicName: e.Msg.TopicName, Reason: reason})
+	s.b.drops.Drop(metrics.DroppedEvent{
+		ClientID: s.clientID, TopicName: e.Msg.TopicName, Reason: reason,
+	})
 }
 
 // endQoS0 empties the queue of a connection that ends. A client that is only a moment behind gets

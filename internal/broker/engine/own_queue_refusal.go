@@ -333,7 +333,8 @@ func (b *Broker) IsFarOverLimit(topic string) bool {
 // DropAtTenantLimit reports a message that was dropped because of IsFarOverLimit.
 func (b *Broker) DropAtTenantLimit(clientID, topic string, qos packets.QoS) {
 	tenant, _ := tenancy.Split(topic)
-	b.drops.DropFor(health.Cause{Limit: health.Tenant, Whose: tenant}, qos > 0, metrics.DroppedEvent{
+	why := health.Cause{Limit: health.Tenant, Whose: tenant}
+	b.drops.DropFor(why, qos > 0, metrics.DroppedEvent{
 		ClientID: clientID, TopicName: topic, QoS: qos, Reason: metrics.DropBrokerFull,
 	})
 }

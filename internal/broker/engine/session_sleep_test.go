@@ -138,7 +138,7 @@ func TestListsAndMetricsWakeNobody(t *testing.T) {
 		require.Equal(t, []string{"device"}, b.ClientIDs(true))
 		require.Equal(t, 1, b.Metrics().SessionsOffline)
 		require.Zero(t, (*sysSource)(b).Totals().Queued)
-		require.Empty(t, (&shedder{b: b}).measure().holders)
+		require.Empty(t, b.sessions.allLive(), "so none is measured for memory")
 		require.NoError(t, b.Publish(t.Context(), Message{TopicName: "t"}))
 		require.True(t, isAsleep())
 
