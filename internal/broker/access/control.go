@@ -10,9 +10,9 @@ import (
 	"log/slog"
 	"time"
 
+	"github.com/shoalmq/shoal/internal/base/guard"
 	"github.com/shoalmq/shoal/internal/broker/admission"
 	"github.com/shoalmq/shoal/internal/broker/checks"
-	"github.com/shoalmq/shoal/internal/broker/guard"
 	"github.com/shoalmq/shoal/internal/broker/limits"
 	"github.com/shoalmq/shoal/internal/broker/ownqueue"
 	"github.com/shoalmq/shoal/internal/broker/recheck"
@@ -22,7 +22,7 @@ import (
 // Config has what a Control asks.
 type Config struct {
 	Funcs  *Funcs
-	Guard  *guard.Guard
+	Guard  *guard.Hooks
 	Log    *slog.Logger
 	Tables *table.State // a change of a table may change rights
 	Bans   *admission.BanList

@@ -8,8 +8,8 @@ import (
 	"strings"
 
 	"github.com/shoalmq/shoal/internal/base/errs"
+	"github.com/shoalmq/shoal/internal/base/guard"
 	"github.com/shoalmq/shoal/internal/broker/checks"
-	"github.com/shoalmq/shoal/internal/broker/guard"
 	"github.com/shoalmq/shoal/packets"
 )
 

@@ -5,8 +5,8 @@ package drops
 import (
 	"context"
 
+	"github.com/shoalmq/shoal/internal/base/guard"
 	"github.com/shoalmq/shoal/internal/base/metrics"
-	"github.com/shoalmq/shoal/internal/broker/guard"
 	"github.com/shoalmq/shoal/internal/broker/health"
 	"github.com/shoalmq/shoal/internal/broker/ownqueue"
 	"github.com/shoalmq/shoal/internal/broker/trace"
@@ -27,7 +27,7 @@ type Config struct {
 
 	Observers []func(metrics.DroppedEvent)
 	Wants     func(metrics.DroppedEvent) bool // set with Observers
-	Guard     *guard.Guard
+	Guard     *guard.Hooks
 }
 
 // mostEvents is how many drops may wait for the observers. Further ones are only counted.

@@ -11,6 +11,7 @@ import (
 
 	"github.com/shoalmq/shoal/internal/base/ack"
 	"github.com/shoalmq/shoal/internal/base/clock"
+	"github.com/shoalmq/shoal/internal/base/guard"
 	"github.com/shoalmq/shoal/internal/base/memory"
 	"github.com/shoalmq/shoal/internal/base/metrics"
 	"github.com/shoalmq/shoal/internal/base/outbox"
@@ -24,7 +25,6 @@ import (
 	"github.com/shoalmq/shoal/internal/broker/checks"
 	"github.com/shoalmq/shoal/internal/broker/drops"
 	"github.com/shoalmq/shoal/internal/broker/events"
-	"github.com/shoalmq/shoal/internal/broker/guard"
 	"github.com/shoalmq/shoal/internal/broker/health"
 	"github.com/shoalmq/shoal/internal/broker/keeper"
 	"github.com/shoalmq/shoal/internal/broker/lifecycle"
@@ -62,7 +62,7 @@ type Broker struct {
 	caps   limits.Capabilities
 	log    *slog.Logger
 	access access.Control
-	guard  *guard.Guard
+	guard  *guard.Hooks
 	hooks  Hooks
 
 	pool         outbox.Pool
@@ -211,7 +211,7 @@ func New(cfg Config) *Broker {
 		cfg.AnyPrincipal = true
 	}
 	b := &Broker{
-		cfg: cfg, caps: cfg.Capabilities, log: cfg.Logger, guard: guard.New(cfg.Logger),
+		cfg: cfg, caps: cfg.Capabilities, log: cfg.Logger, guard: guard.NewHooks(cfg.Logger),
 		hooks: cfg.Hooks, control: lifecycle.New(), conns: connSet{set: make(map[*Conn]struct{})},
 		origin: rand.Uint64(), began: time.Now(),
 	}

@@ -6,9 +6,9 @@ import (
 	"net"
 	"time"
 
+	"github.com/shoalmq/shoal/internal/base/guard"
 	"github.com/shoalmq/shoal/internal/base/metrics"
 	"github.com/shoalmq/shoal/internal/broker/access"
-	"github.com/shoalmq/shoal/internal/broker/guard"
 	core "github.com/shoalmq/shoal/internal/state/session"
 	"github.com/shoalmq/shoal/packets"
 )
@@ -76,4 +76,4 @@ type ConnectSettings struct {
 }
 
 // Guard returns what calls the code of the program outside of a connection's goroutine.
-func (b *Broker) Guard() *guard.Guard { return b.guard }
+func (b *Broker) Guard() *guard.Hooks { return b.guard }
