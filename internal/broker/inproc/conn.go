@@ -167,16 +167,16 @@ func (s *Subscription) addFilters(ctx context.Context, filters []string) error {
 // SetFilters subscribes to filters, and unsubscribes from all others. After an error the
 // Subscription must be closed, because the answer may still come.
 func (s *Subscription) SetFilters(ctx context.Context, filters []string) error {
-	if err := checkFilters(filters); err != nil {
-		return err
-	}
 	wanted := slices.Clone(filters)
 	slices.Sort(wanted)
 	wanted = slices.Compact(wanted)
-	before := s.filters.Swap(&wanted)
-	if before != nil {
+	if before := s.filters.Load(); before != nil {
 		filters = without(wanted, *before)
 	}
+	if err := checkFilters(filters); err != nil {
+		return err
+	}
+	s.filters.Store(&wanted)
 	// The new filters come first, so that a topic is not missed that an old and a new one match.
 	if err := s.addFilters(ctx, filters); err != nil {
 		return err
