@@ -12,7 +12,7 @@ import (
 // ErrPanic is the error of a hook that has panicked.
 var ErrPanic = errors.New("shoal: panic while serving the client")
 
-// Hooks calls the hooks of one broker, and logs their panics. Its methods may be called concurrently.
+// Hooks calls the hooks of one broker, and logs their panics. Any goroutine may use it.
 type Hooks struct {
 	log    *slog.Logger
 	killed atomic.Bool

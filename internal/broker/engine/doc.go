@@ -23,16 +23,16 @@
 //	session_         the life of a session, its sleep, and the steps of takeover and failover
 //	group_           shared subscriptions
 //	store_           where and when sessions are stored; package sessionkv has the records
-//	auth_            logins and rights; auth_gate.go decides which messages may leave
+//	auth_            when rights are checked; auth_gate.go decides which messages may leave
 //	own_, protected_ the queues of bridges, and those of clients that refuse when they are full
 //	inspect_         what the operator sees of a session, and does to it
 //	will_, limits_, bans, backup, metrics
 //
 // # What it may touch
 //
-// The engine calls the program only through Hooks and Access, and never with a lock held. It asks
-// package membership whether this node may serve clients, and reaches other nodes through the
-// interface Node.
+// The engine calls the program only through Hooks and package access, and never with a lock held.
+// It asks package membership whether this node may serve clients, and reaches other nodes through
+// the interface Node.
 //
 // A persistent session is stored in exactly one place, behind the interface Store: the replicated
 // log, a store that all nodes share or, without a cluster, the broker's own Storage.

@@ -56,7 +56,7 @@ func (s *Set) Load() *Active { return s.active.Load() }
 // Replace replaces the limits. It adds the defaults, and reduces the limits to what the cluster
 // and the Capabilities allow.
 func (s *Set) Replace(l Limits) {
-	// The default stays one if the program passes back what Limits has returned.
+	// The default stays one if the program passes back what Load has returned.
 	old := s.Load()
 	s.writeTimeoutSet.Store(l.WriteTimeout != 0 &&
 		(old == nil || s.writeTimeoutSet.Load() || l.WriteTimeout != old.WriteTimeout))
