@@ -244,7 +244,10 @@ func ExampleBroker_Trace() {
 	_ = b.Publish(ctx, shoal.Message{TopicName: "plant/7/tmp"})
 	_ = b.Publish(ctx, shoal.Message{TopicName: "plant/7/temp"})
 	_ = trace.Close()
-	for e := range trace.All(ctx) {
+	for e, err := range trace.All(ctx) {
+		if err != nil {
+			log.Fatal(err)
+		}
 		fmt.Println(e.Text)
 	}
 	// Output:

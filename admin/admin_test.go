@@ -70,7 +70,7 @@ func TestFigures(t *testing.T) {
 	}))
 	status, body := get(t, s.URL+"/metrics")
 	require.Equal(t, http.StatusOK, status)
-	for _, name := range strings.Fields("bytes_received bytes_sent messages_received messages_sent messages_dropped packets_received packets_sent clients_connected" +
+	for name := range strings.FieldsSeq("bytes_received bytes_sent messages_received messages_sent messages_dropped packets_received packets_sent clients_connected" +
 		" clients_disconnected clients_maximum clients_total retained inflight inflight_dropped subscriptions memory_alloc threads shoal_ready shoal_sessions") {
 		require.Regexp(t, "(?m)^"+name+" [0-9.e+]+$", body)
 	}

@@ -159,7 +159,7 @@ func TestDownloadEndsWithItsToken(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := broker(t)
 		f := newFace(t, admin.Config{Broker: b})
-		for _, topic := range strings.Split("abcdefgh", "") {
+		for topic := range strings.SplitSeq("abcdefgh", "") {
 			m := shoal.Message{TopicName: topic, Retain: true, Payload: bytes.Repeat([]byte(topic), 500_000)}
 			require.NoError(t, b.Publish(t.Context(), m))
 		}

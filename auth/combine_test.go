@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -52,10 +53,8 @@ func (g *guards) Authorize(_ context.Context, r *shoal.AccessRequest) error {
 	if r.Principal.Data != nil && r.Principal.Data != g.data {
 		return fmt.Errorf("%s was asked about a principal of %v", g.data, r.Principal.Data)
 	}
-	for _, t := range g.topics {
-		if t == r.Topic {
-			return nil
-		}
+	if slices.Contains(g.topics, r.Topic) {
+		return nil
 	}
 	return fmt.Errorf("%s: %w", g.data, errDenied)
 }

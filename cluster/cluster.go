@@ -10,6 +10,7 @@ import (
 	"math/rand/v2"
 	"net"
 	"net/netip"
+	"slices"
 	"strconv"
 	"strings"
 	"sync"
@@ -247,8 +248,8 @@ func start(c *Cluster, self shoal.Node, sm shoal.StateMachine) (_ *running, err 
 	var undo []func() error
 	defer func() {
 		if err != nil {
-			for i := len(undo) - 1; i >= 0; i-- {
-				err = errors.Join(err, undo[i]())
+			for _, u := range slices.Backward(undo) {
+				err = errors.Join(err, u())
 			}
 		}
 	}()

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"context"
 	"fmt"
+	"slices"
 	"sync"
 	"testing"
 	"time"
@@ -84,9 +85,9 @@ func TestForwardDoesNotRepeatWhatWaitsForAcceptance(t *testing.T) {
 		b.machine.mu.Lock()
 		hold := b.machine.hold
 		b.machine.mu.Unlock()
-		for i := len(hold) - 1; i >= 0; i-- { // in any order
-			hold[i](nil)
-			hold[i](nil) // a second call does nothing
+		for _, h := range slices.Backward(hold) { // in any order
+			h(nil)
+			h(nil) // a second call does nothing
 		}
 		for range 100 {
 			require.NoError(t, <-done)

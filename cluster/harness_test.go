@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"io"
 	"log/slog"
+	"maps"
 	"os"
 	"slices"
 	"sync"
@@ -171,9 +172,7 @@ func (m *machine) nodesUp() map[string]uint64 {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	up := make(map[string]uint64)
-	for k, v := range m.up {
-		up[k] = v
-	}
+	maps.Copy(up, m.up)
 	return up
 }
 
@@ -277,7 +276,7 @@ func (w *world) kill(name string) {
 	w.net.Kill(name)
 	go func() {
 		n.cancel()
-		<-n.done
+		<-n.done //nolint:errcheck // only the end matters
 		_ = n.Close()
 	}()
 }
@@ -290,7 +289,7 @@ func (w *world) stopAll() {
 		wg.Go(func() {
 			_ = n.Close()
 			n.cancel()
-			<-n.done
+			<-n.done //nolint:errcheck // only the end matters
 		})
 	}
 	wg.Wait()

@@ -34,7 +34,7 @@ func (w *world) leaveAtOnce(names []string) {
 			n.LeaveOnClose()
 			err := n.Close()
 			n.cancel()
-			<-n.done
+			<-n.done //nolint:errcheck // only the end matters
 			w.net.Kill(name)
 			assert.NoError(w.t, err, name)
 		})

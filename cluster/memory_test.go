@@ -78,7 +78,7 @@ func restartTogether(t *testing.T, w *world, pause time.Duration) {
 		go func() {
 			_ = n.Close()
 			n.cancel()
-			<-n.done
+			<-n.done //nolint:errcheck // only the end matters
 			time.Sleep(pause)
 			stopped <- n.name
 		}()

@@ -58,8 +58,7 @@ func ExampleRead() {
 
 func ExampleError() {
 	_, err := packets.Read(bytes.NewReader([]byte{0x36, 0}), packets.V5, 0)
-	var refused *packets.Error
-	if errors.As(err, &refused) {
+	if refused, ok := errors.AsType[*packets.Error](err); ok {
 		fmt.Println(err)
 		fmt.Printf("0x%02X %v\n", byte(refused.Code), refused.Code)
 	}

@@ -1,6 +1,8 @@
 package packets_test
 
 import (
+	"slices"
+
 	"pgregory.net/rapid"
 
 	"github.com/shoalmq/shoal/packets"
@@ -217,10 +219,8 @@ func genProperties(t *rapid.T, pt packets.Type, v packets.Version) (p packets.Pr
 		return p
 	}
 	has := func(types ...packets.Type) bool {
-		for _, may := range types {
-			if may == pt {
-				return rapid.Bool().Draw(t, "has property")
-			}
+		if slices.Contains(types, pt) {
+			return rapid.Bool().Draw(t, "has property")
 		}
 		return false
 	}

@@ -7,6 +7,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
 	"github.com/shoalmq/shoal"
@@ -148,7 +149,8 @@ func TestAStartInTheFuture(t *testing.T) {
 		c.Subscribe(1, "$stream/readings/$since="+start.Format(time.RFC3339)+"/#")
 		first := make(chan string)
 		go func() {
-			for m := range s.history(0).Read(t.Context(), "readings", streams.Query{Since: start, Follow: true}) {
+			for m, err := range s.history(0).Read(t.Context(), "readings", streams.Query{Since: start, Follow: true}) {
+				assert.NoError(t, err)
 				first <- string(m.Payload)
 				return
 			}

@@ -152,7 +152,7 @@ func TestIndexKeepsNoCallersBytes(t *testing.T) {
 	x := topics.NewIndex[int]()
 	buf := []byte("a/b|a/+|a/c|a/#|n/1")
 	alias := topics.Alias(buf)
-	for _, f := range strings.Split(alias, "|") {
+	for f := range strings.SplitSeq(alias, "|") {
 		x.Add(f, 1)
 		x.Add(f, 2) // an existing key must not be replaced by the caller's either
 		x.Replace(f, 1, 3)

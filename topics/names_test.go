@@ -186,10 +186,7 @@ func TestNamesAllHasHiddenNames(t *testing.T) {
 	for i, name := range []string{"a", "$app/x", "/", "$SYS/y"} {
 		x.Set(name, i)
 	}
-	got := make(map[string]int)
-	for name, i := range x.All {
-		got[name] = i
-	}
+	got := maps.Collect(x.All)
 	require.Equal(t, map[string]int{"a": 0, "$app/x": 1, "/": 2, "$SYS/y": 3}, got)
 	for range x.All {
 		break

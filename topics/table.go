@@ -1,5 +1,7 @@
 package topics
 
+import "maps"
+
 // table is a map with string keys that releases memory after most of its entries were removed. The
 // zero table is empty.
 type table[T any] struct {
@@ -24,9 +26,7 @@ func (t *table[T]) remove(key string) {
 		*t = table[T]{}
 	case t.peak > small && n < t.peak/ratio:
 		m := make(map[string]T, n)
-		for k, v := range t.m {
-			m[k] = v
-		}
+		maps.Copy(m, t.m)
 		t.m, t.peak = m, n
 	}
 }

@@ -373,8 +373,8 @@ func (s *service) ask(
 	}
 	answer, err := s.client.Do(r)
 	if err != nil {
-		var at *url.Error
-		if errors.As(err, &at) { // the text of err contains the query, which may include a password
+		// The text of err contains the query, which may include a password.
+		if at, ok := errors.AsType[*url.Error](err); ok {
 			err = at.Err
 		}
 		return 0, nil, fmt.Errorf("http: %s %s: %w", s.cfg.Method, redact.URL(to), err)

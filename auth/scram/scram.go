@@ -206,8 +206,7 @@ func (a *Authenticator) keys(ctx context.Context, name string) (k Keys, known bo
 		err = k.check()
 	}
 	if err != nil {
-		var coded *shoal.Error
-		if errors.As(err, &coded) {
+		if _, ok := errors.AsType[*shoal.Error](err); ok {
 			return Keys{}, false, err
 		}
 		return Keys{}, false, &shoal.Error{

@@ -24,7 +24,7 @@ func marked(ctx context.Context) context.Context {
 	return kgo.PreCommitFnContext(ctx, func(req *kmsg.OffsetCommitRequest) error {
 		for _, topic := range req.Topics {
 			for i := range topic.Partitions {
-				topic.Partitions[i].Metadata = kmsg.StringPtr(startMark)
+				topic.Partitions[i].Metadata = new(startMark)
 			}
 		}
 		return nil

@@ -1,5 +1,7 @@
 package history
 
+import "slices"
+
 // doubt determines from which event on a session may have ended.
 func (m *model) doubt(s *session) {
 	from := func(i int) { s.uncertain = min(s.uncertain, i) }
@@ -47,8 +49,7 @@ func (m *model) doubt(s *session) {
 func (m *model) excuse(s *session) {
 	for _, k := range m.kills {
 		all := s.owner.conns
-		for i := len(all) - 1; i >= 0; i-- {
-			c := all[i]
+		for _, c := range slices.Backward(all) {
 			if c.connect > k {
 				continue
 			}

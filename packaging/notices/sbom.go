@@ -6,8 +6,7 @@ import (
 	"net/url"
 	"slices"
 	"time"
-
-	"github.com/google/uuid"
+	"uuid"
 )
 
 type object = map[string]any
@@ -23,7 +22,7 @@ func billOfMaterials(shoal *component, others []*component, now time.Time) ([]by
 	return json.MarshalIndent(object{
 		"bomFormat":    "CycloneDX",
 		"specVersion":  "1.6",
-		"serialNumber": uuid.New().URN(),
+		"serialNumber": "urn:uuid:" + uuid.New().String(),
 		"version":      1,
 		"metadata": object{
 			"timestamp": now.UTC().Format(time.RFC3339),

@@ -49,7 +49,8 @@ func TestClientsAreListedInOrder(t *testing.T) {
 		}), func(s shoal.ClientSubscription) string { return s.ClientID + " " + s.TopicFilter }))
 		require.Equal(t, []string{"a/", "a/b"}, w.ids(2, shoal.ClientQuery{Prefix: "a/"}))
 		require.Equal(t, []string{"a.", "a.b"}, w.ids(2, shoal.ClientQuery{Prefix: "a."}))
-		for range w.node(0).Clients(t.Context(), shoal.ClientQuery{}) {
+		for _, err := range w.node(0).Clients(t.Context(), shoal.ClientQuery{}) {
+			require.NoError(t, err)
 			break // the iterator must not continue
 		}
 	})

@@ -26,7 +26,7 @@ func runAt(t *testing.T, host *memnet.Host, ip string, port int, join ...string)
 	return g, func() {
 		_ = g.transport.Shutdown() // so that it cannot say that it leaves
 		cancel()
-		go func() { <-ended }()
+		go func() { <-ended }() //nolint:errcheck // only the end matters
 	}
 }
 

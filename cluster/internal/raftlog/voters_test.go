@@ -12,7 +12,7 @@ import (
 // parseSelection reads servers such as "a:fit b:gone c:fit-". A node with a minus sign has no vote.
 func parseSelection(most int, text string) voterSelection {
 	b := voterSelection{maxVoters: most}
-	for _, f := range strings.Fields(text) {
+	for f := range strings.FieldsSeq(text) {
 		name, how, _ := strings.Cut(f, ":")
 		how, spare := strings.CutSuffix(how, "-")
 		s := map[string]availability{

@@ -198,8 +198,8 @@ func (l *diskLog) updateFirst() {
 
 // last returns the last index. The caller holds mu or write.
 func (l *diskLog) last() uint64 {
-	for i := len(l.segments) - 1; i >= 0; i-- {
-		if s := l.segments[i]; len(s.ends) > 0 {
+	for _, s := range slices.Backward(l.segments) {
+		if len(s.ends) > 0 {
 			return s.last()
 		}
 	}

@@ -74,8 +74,7 @@ func ReasonStringOf(err error) string {
 	if e, ok := As[*Error](err); ok {
 		return e.Reason
 	}
-	var p *packets.Error
-	if errors.As(err, &p) {
+	if p, ok := errors.AsType[*packets.Error](err); ok {
 		return p.Error()
 	}
 	return ""

@@ -62,7 +62,7 @@ func (s *Session) delivery() Delivery {
 	b := s.b
 	d := Delivery{
 		Conn: s.queue.Conn(), Queue: s.queue.Fill(b.Nano()), Listed: s.queue.ListedBytes(),
-		Missed: core.Size(s.missedSize()), WhenFull: s.limits.WhenFull,
+		Missed: s.missedSize(), WhenFull: s.limits.WhenFull,
 		IsProtected: s.isProtected(), Refuses: s.isRefusing(),
 		Intercepted: b.hooks.InterceptDeliver != nil, UpgradesQoS: b.cfg.Compatibility.UpgradeQoS,
 	}

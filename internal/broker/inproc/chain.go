@@ -10,9 +10,9 @@ type chain[T any, P interface {
 	len         int
 }
 
-type link[T any] struct{ next *T } //nolint:unused // chain uses it
+type link[T any] struct{ next *T }
 
-func (l *link[T]) successor() **T { return &l.next } //nolint:unused // chain uses it
+func (l *link[T]) successor() **T { return &l.next }
 
 func (c *chain[T, P]) push(e P) {
 	if c.len == 0 {

@@ -28,7 +28,7 @@ type lanes struct {
 // lane has the messages of one key that are in no batch yet. It is ready if it has some, and is not
 // busy.
 type lane struct {
-	link[lane] //nolint:unused // chain uses it
+	link[lane]
 
 	key      string
 	messages chain[Item, *Item]

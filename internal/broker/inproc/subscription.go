@@ -199,7 +199,7 @@ type Item struct {
 	Message  engine.Message
 	Delivery Delivery
 
-	link[Item] //nolint:unused // chain uses it
+	link[Item]
 
 	expires  int64 // as in core.Message; 0 for never
 	unwanted bool  // by the Worker of this node; see dispatchRun.passOn

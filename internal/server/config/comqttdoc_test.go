@@ -166,7 +166,7 @@ func keysTable(t *testing.T) string {
 	b.WriteString("| Key | Meaning |\n|---|---|\n")
 	for _, path := range slices.Sorted(maps.Keys(rows)) {
 		if rows[path] != "" {
-			fmt.Fprintf(&b, "| `%s` | %s |\n", path, rows[path])
+			fmt.Fprintf(&b, "| %#q | %s |\n", path, rows[path])
 		}
 	}
 	fmt.Fprintf(&b, "\nThese keys have no effect, and `-check` says why:\n`%s`.\n",
@@ -204,7 +204,7 @@ func othersTable(t *testing.T) string {
 		var repeated []string
 		for _, path := range keysOf(t, f.name) {
 			require.NotEmpty(t, docs[path], "%s: %s", f.name, path)
-			row := fmt.Sprintf("| `%s` | %s |\n", path, docs[path])
+			row := fmt.Sprintf("| %#q | %s |\n", path, docs[path])
 			if written[row] {
 				repeated = append(repeated, path)
 				continue

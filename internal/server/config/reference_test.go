@@ -72,7 +72,7 @@ func writeNamed(t *testing.T, table *strings.Builder, section string) {
 	add = func(name string, settings reflect.Type, path string) {
 		for _, f := range fieldsOf(settings, path) {
 			require.NotEmpty(t, f.doc, f.path)
-			row := fmt.Sprintf("`%s` | %s | %s", f.path, strings.ReplaceAll("`"+f.def+"`", "``", ""), f.doc)
+			row := fmt.Sprintf("%#q | %s | %s", f.path, strings.ReplaceAll("`"+f.def+"`", "``", ""), f.doc)
 			if typesOf[row] == nil {
 				rows = append(rows, row)
 			}

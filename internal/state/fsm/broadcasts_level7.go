@@ -1,6 +1,8 @@
 package fsm
 
 import (
+	"slices"
+
 	"github.com/shoalmq/shoal/internal/base/codec"
 	"github.com/shoalmq/shoal/internal/state/session"
 )
@@ -40,7 +42,7 @@ func (s *State) restoreLinks(kind byte, r *codec.Reader, rest *restoring) {
 		backward = append(backward, e)
 		l = l.before
 	}
-	for i := len(backward) - 1; i >= 0; i-- {
-		s.restoreEntry(rest, backward[i], r)
+	for _, b := range slices.Backward(backward) {
+		s.restoreEntry(rest, b, r)
 	}
 }

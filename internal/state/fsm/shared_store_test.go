@@ -2,6 +2,7 @@ package fsm
 
 import (
 	"fmt"
+	"slices"
 	"strings"
 	"testing"
 
@@ -53,14 +54,12 @@ func TestWillsInStore(t *testing.T) {
 		if line[:4] == "publ" {
 			id = strings.Fields(line)[1]
 		}
-		for _, what := range old.do(strings.Fields(line)) {
-			if what == "the wills of "+id+" have changed" {
-				stored[id] = old.state.Wills(id)
-				if stored[id] == nil {
-					delete(stored, id)
-				}
-				return true
+		if slices.Contains(old.do(strings.Fields(line)), "the wills of "+id+" have changed") {
+			stored[id] = old.state.Wills(id)
+			if stored[id] == nil {
+				delete(stored, id)
 			}
+			return true
 		}
 		return false
 	}

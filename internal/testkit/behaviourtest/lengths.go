@@ -2,6 +2,7 @@ package behaviourtest
 
 import (
 	"fmt"
+	"slices"
 
 	"github.com/shoalmq/shoal/packets"
 )
@@ -70,12 +71,7 @@ func cutShort(c *context) {
 }
 
 func contains(list []int, n int) bool {
-	for _, x := range list {
-		if x == n {
-			return true
-		}
-	}
-	return false
+	return slices.Contains(list, n)
 }
 
 func bytesBehind(c *context) {

@@ -54,7 +54,7 @@ func AppendVarint(b []byte, n int) []byte {
 // Varint decodes a variable byte integer. n is the number of bytes used; it is
 // 0 when b is too short and -1 when the encoding is invalid.
 func Varint(b []byte) (v, n int) {
-	for i := 0; i < 4; i++ {
+	for i := range 4 {
 		if i == len(b) {
 			return 0, 0
 		}

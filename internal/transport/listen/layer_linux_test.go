@@ -94,7 +94,7 @@ func serveEcho(t *testing.T, scheme string, size int) (*echo, net.Conn, func(net
 	require.NoError(t, client.SetDeadline(time.Now().Add(time.Minute)))
 	t.Cleanup(func() {
 		_, _ = client.Close(), l.Close()
-		<-e.ended
+		<-e.ended //nolint:errcheck // only the end matters
 	})
 	return e, client, func(c net.Conn) net.Conn {
 		if endpoint.TLS {

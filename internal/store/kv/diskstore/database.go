@@ -237,7 +237,7 @@ func asDamage(err error) error {
 // wait, pebble has stopped, or ctx ends. The next call then waits for fn first.
 func (d *database) run(ctx context.Context, fn func() error) error {
 	select {
-	case <-d.fs.waiting: // from before
+	case <-d.fs.waiting: //nolint:errcheck // it is from an earlier call
 	default:
 	}
 	if d.unfinished != nil {
@@ -338,7 +338,7 @@ func (d *database) closeFiles() (abandoned bool, err error) {
 		go func() {
 			defer close(closed)
 			if unfinished != nil {
-				<-unfinished
+				<-unfinished //nolint:errcheck // its caller has got an error already
 			}
 			_ = d.guard(d.closePebble) // it writes nothing
 		}()
