@@ -55,7 +55,7 @@ linters:
       errorf: true
     exhaustive:
       # Only the switches with the comment //exhaustive:enforce, such as those over a session's phase.
-      explicit-exhaustive-switch: true
+      explicit-exhaustive: true
     gocritic:
       enabled-tags:
         - diagnostic

@@ -246,7 +246,7 @@ func ExampleBroker_Trace() {
 	_ = trace.Close()
 	for e, err := range trace.All(ctx) {
 		if err != nil {
-			log.Fatal(err)
+			panic(err)
 		}
 		fmt.Println(e.Text)
 	}

@@ -30,7 +30,7 @@ func (d *description) shoalctl(ctx context.Context, tree, bin string) error {
 var (
 	subcommandLine = regexp.MustCompile(`(?m)^  ([a-z][\w-]*) +[A-Z]`)
 	aliasesLine    = regexp.MustCompile(`(?m)^Aliases:\n  (.+)$`)
-	flagLine       = regexp.MustCompile(`(?m)^  (?:-(\w),|   ) --([\w-]+)( \S+)?  `)
+	flagLine       = regexp.MustCompile(`(?m)^  (?:-(\w),|   ) --([\w-]+)(?:\[=true\|false\])?( \S+)?  `)
 	flagDefault    = regexp.MustCompile(`(?m)^  .{3} --([\w-]+) .*\(default ("\w+"|\d\w*)\)$`)
 )
 
