@@ -314,10 +314,10 @@ func (m *Model) checkInterval(s *session, msg *message, p *packets.Publish) erro
 	if got != (has && s.conn.isV5()) {
 		return errors.New("wrong expiry: the property was added or removed")
 	}
-	ends := m.now.Add(time.Duration(left) * time.Second)
+	ends := m.eventAt.Add(time.Duration(left) * time.Second)
 	want := msg.at.after(whole)
 	if got && (ends.Before(want.earliest) || left > 0 && ends.After(want.latest)) {
-		return fmt.Errorf("wrong expiry: about %v are left", want.earliest.Sub(m.now))
+		return fmt.Errorf("wrong expiry: about %v are left", want.earliest.Sub(m.eventAt))
 	}
 	return nil
 }

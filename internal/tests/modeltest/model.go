@@ -38,7 +38,9 @@ type Model struct {
 	shared   []*groupMessage
 	active   map[string]member // by the filter of a sticky group
 
-	now      time.Time
+	now time.Time
+	// eventAt is the last argument of Advance. It is before now if a packet is judged late.
+	eventAt  time.Time
 	stableAt time.Time // when the broker has recovered from the last fault
 	routedAt time.Time // when it has routed the messages that nobody acknowledges to a client
 	storedAt time.Time // when it has stored the retained messages of QoS 0
@@ -102,7 +104,7 @@ func (m *Model) allSessions() (list []*session) {
 
 // Advance sets the time, and publishes the wills that may be due by then.
 func (m *Model) Advance(now time.Time) {
-	m.now = later(m.now, now)
+	m.now, m.eventAt = later(m.now, now), now
 	for _, s := range m.allSessions() {
 		if s.conn != nil {
 			continue
