@@ -192,8 +192,8 @@ func (c *Conn) areRightsOutdated() bool {
 		(c.check.epoch != c.b.access.Epoch().Now() || c.check.who != c.who.Load())
 }
 
-// setAuthorized records that the subscriptions were checked for who. epoch is the
-// Epoch before the check. The caller holds the session's lock.
+// setAuthorized records that the subscriptions were checked for who. epoch is the Epoch before the
+// check. The caller holds the session's lock.
 func (c *Conn) setAuthorized(epoch uint32, who *identity) {
 	c.check.epoch, c.check.who = epoch, who
 	c.s.rightsStamp = rights.StampOf(epoch)

@@ -19,7 +19,7 @@ type Snapshot struct {
 	Delivery  Delivery
 }
 
-// Snapshot describes the session, and changes nothing. payloads includes that of the will.
+// Snapshot describes the session, and removes no message. payloads includes that of the will.
 func (s *Session) Snapshot(payloads bool) Snapshot {
 	s.mu.Lock()
 	now := Snapshot{Beginning: s.beginning(), Login: s.login(), Delivery: s.delivery()}
