@@ -30,6 +30,8 @@ var endByThemselves = []string{
 	"github.com/redis/rueidis.(*clusterClient)._refresh.func2",
 	"github.com/redis/rueidis.(*clusterClient).redirectOrNew.func1",
 	"github.com/redis/rueidis.(*call).DelayDo.func1",
+	// After it has refused a request, an HTTP server sleeps for half a second, also after Close.
+	"net/http.(*conn).closeWriteAndWait",
 }
 
 // Main runs the tests of a package and exits. It fails the package if goroutines are left that
