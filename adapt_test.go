@@ -99,6 +99,12 @@ func TestConversionsCopyEveryField(t *testing.T) {
 	requireCopiesAll(t, (*Refusal).toEngine)
 	requireCopiesAll(t, func(s *bridges.Status) BridgeStatus { return publicBridgeStatus(*s) })
 	requireCopiesAll(t, func(m *metrics.Snapshot) Metrics { return publicMetrics(*m) })
+	requireCopiesAll(t, func(c *view.Client) Client { return publicListedClient(*c) })
+	requireCopiesAll(t, func(s *view.ClientSubscription) ClientSubscription {
+		return publicClientSubscription(*s)
+	})
+	requireCopiesAll(t, func(m *view.QueuedMessage) QueuedMessage { return publicQueuedMessage(*m) })
+	requireCopiesAll(t, func(l *inspect.DeadLetter) DeadLetter { return publicDeadLetter(*l) })
 }
 
 // The adapters convert enumerations by their values.
@@ -198,21 +204,16 @@ func TestReshapedTypesHaveTheSameFields(t *testing.T) {
 		reshape.Check[ClientQuery, inspect.ClientQuery](),
 		reshape.Check[QueueQuery, inspect.QueueQuery](),
 		reshape.Check[DeadLetterQuery, inspect.DeadLetterQuery](),
-		reshape.Check[Page[DeadLetter], inspect.Page[inspect.DeadLetter]](),
 		reshape.Check[DeadLetterCounts, inspect.DeadLetterCounts](),
 		reshape.Check[SubscriptionQuery, inspect.SubscriptionQuery](),
 		reshape.Check[FilterQuery, inspect.FilterQuery](),
 		reshape.Check[RetainedQuery, inspect.RetainedQuery](),
 		reshape.Check[ClientDetail, view.ClientDetail](),
-		reshape.Check[QueuedMessage, view.QueuedMessage](),
-		reshape.Check[FilterCount, inspect.FilterCount](),
 		reshape.Check[SharedGroup, inspect.SharedGroup](),
-		reshape.Check[RetainedLevel, inspect.RetainedLevel](),
 		reshape.Check[ClusterStatus, inspect.ClusterStatus](),
 		reshape.Check[RebalanceStatus, rebalance.Status](),
 		reshape.Check[UnansweredError, inspect.UnansweredError](),
 		reshape.Check[Explanation, inspect.Explanation](),
-		reshape.Check[Page[Ban], inspect.Page[admission.Ban]](),
 		reshape.Check[TraceEvent, trace.Event](),
 		reshape.Check[ClusterReport, membership.Report](),
 	))

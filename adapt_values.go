@@ -2,9 +2,7 @@ package shoal
 
 import (
 	"cmp"
-	"context"
 	"fmt"
-	"iter"
 	"log/slog"
 	"maps"
 	"reflect"
@@ -19,9 +17,7 @@ import (
 	"github.com/shoalmq/shoal/internal/broker/limits"
 	"github.com/shoalmq/shoal/internal/broker/sharing"
 	"github.com/shoalmq/shoal/internal/operate/bridges"
-	"github.com/shoalmq/shoal/internal/operate/inspect"
 	"github.com/shoalmq/shoal/internal/operate/inventory"
-	"github.com/shoalmq/shoal/internal/operate/reshape"
 	"github.com/shoalmq/shoal/internal/operate/services"
 	"github.com/shoalmq/shoal/internal/operate/wiring"
 	"github.com/shoalmq/shoal/internal/store/kv"
@@ -406,55 +402,4 @@ func (b *Broker) describeLimits() (list []inventory.Setting) {
 		list = append(list, inventory.Setting{Key: "Limits." + field.Name, Value: fmt.Sprint(value)})
 	}
 	return list
-}
-
-// onePage converts the query and the result of a list in package inspect.
-func onePage[Item, InternalQuery, InternalItem any](ctx context.Context,
-	list func(context.Context, InternalQuery, inspect.Paging) (inspect.Page[InternalItem], error),
-	q any, p Paging,
-) (Page[Item], error) {
-	return publicResult[Page[Item]](list(ctx, reshape.To[InternalQuery](q), inspect.Paging(p)))
-}
-
-// allPages returns an iterator over the items of all pages.
-func allPages[Query, Item any](ctx context.Context,
-	list func(context.Context, Query, Paging) (Page[Item], error), q Query,
-) iter.Seq2[Item, error] {
-	return func(yield func(Item, error) bool) {
-		var none Item
-		for p := (Paging{Limit: inspect.MaxLimit}); ; {
-			page, err := list(ctx, q, p)
-			if err != nil {
-				yield(none, err)
-				return
-			}
-			if slices.ContainsFunc(page.Items, func(item Item) bool { return !yield(item, nil) }) {
-				return
-			}
-			p.Cursor = page.Next
-			if p.Cursor != "" {
-				continue
-			}
-			if len(page.Unanswered) > 0 { // the last page names those of all pages
-				yield(none, &UnansweredError{Nodes: page.Unanswered})
-			}
-			return
-		}
-	}
-}
-
-// publicResult converts a result of package inspect.
-func publicResult[Public any](result any, err error) (public Public, _ error) {
-	if err != nil {
-		return public, inspectError(err)
-	}
-	return reshape.To[Public](result), nil
-}
-
-// inspectError is publicError for the errors of package inspect.
-func inspectError(err error) error {
-	if e, ok := err.(*inspect.UnansweredError); ok { //nolint:errorlint // it is never wrapped
-		return new(reshape.To[UnansweredError](*e))
-	}
-	return publicError(err)
 }

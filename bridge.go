@@ -482,7 +482,7 @@ type DeadLetterReason struct {
 // works on any node.
 func (b *Broker) DeadLettersPage(ctx context.Context, q DeadLetterQuery, p Paging,
 ) (Page[DeadLetter], error) {
-	return onePage[DeadLetter](ctx, partsOf(b).inspector.DeadLetters, q, p)
+	return onePage(ctx, partsOf(b).inspector.DeadLetters, q, p, publicDeadLetter)
 }
 
 // CountDeadLetters counts dead letters by their reasons. It reads all of them from the disk;

@@ -10,6 +10,8 @@ import (
 	"slices"
 	"time"
 
+	"github.com/shoalmq/shoal/internal/broker/admission"
+	"github.com/shoalmq/shoal/internal/broker/view"
 	"github.com/shoalmq/shoal/internal/operate/inspect"
 	"github.com/shoalmq/shoal/internal/operate/reshape"
 	"github.com/shoalmq/shoal/packets"
@@ -333,7 +335,7 @@ func (b *Broker) Clients(ctx context.Context, q ClientQuery) iter.Seq2[Client, e
 // ClientsPage returns one page of [Broker.Clients]. It covers the whole cluster.
 // While this node does not serve, see [Broker.Clients].
 func (b *Broker) ClientsPage(ctx context.Context, q ClientQuery, p Paging) (Page[Client], error) {
-	return onePage[Client](ctx, partsOf(b).inspector.Clients, q, p)
+	return onePage(ctx, partsOf(b).inspector.Clients, q, p, publicListedClient)
 }
 
 // Client describes one client, on whichever node it is. The error is [ErrNoSession] if it has no
@@ -358,7 +360,7 @@ func (b *Broker) QueuedMessages(ctx context.Context, q QueueQuery,
 // While this node does not serve, see [Broker.Clients].
 func (b *Broker) QueuedMessagesPage(ctx context.Context, q QueueQuery, p Paging,
 ) (Page[QueuedMessage], error) {
-	return onePage[QueuedMessage](ctx, partsOf(b).inspector.QueuedMessages, q, p)
+	return onePage(ctx, partsOf(b).inspector.QueuedMessages, q, p, publicQueuedMessage)
 }
 
 // Subscriptions returns an iterator over the subscriptions of all sessions in the cluster, sorted
@@ -373,7 +375,7 @@ func (b *Broker) Subscriptions(ctx context.Context, q SubscriptionQuery,
 // While this node does not serve, see [Broker.Clients].
 func (b *Broker) SubscriptionsPage(ctx context.Context, q SubscriptionQuery, p Paging,
 ) (Page[ClientSubscription], error) {
-	return onePage[ClientSubscription](ctx, partsOf(b).inspector.Subscriptions, q, p)
+	return onePage(ctx, partsOf(b).inspector.Subscriptions, q, p, publicClientSubscription)
 }
 
 // Filters returns an iterator over the TopicFilters that have subscribers in the cluster, in
@@ -387,7 +389,8 @@ func (b *Broker) Filters(ctx context.Context, q FilterQuery) iter.Seq2[FilterCou
 // While this node does not serve, see [Broker.Clients].
 func (b *Broker) FiltersPage(ctx context.Context, q FilterQuery, p Paging,
 ) (Page[FilterCount], error) {
-	return onePage[FilterCount](ctx, partsOf(b).inspector.Filters, q, p)
+	return onePage(ctx, partsOf(b).inspector.Filters, q, p,
+		func(f inspect.FilterCount) FilterCount { return FilterCount(f) })
 }
 
 // SharedGroups returns an iterator over the shared subscriptions of the cluster, sorted by Name.
@@ -400,7 +403,8 @@ func (b *Broker) SharedGroups(ctx context.Context, q FilterQuery) iter.Seq2[Shar
 // While this node does not serve, see [Broker.Clients].
 func (b *Broker) SharedGroupsPage(ctx context.Context, q FilterQuery, p Paging,
 ) (Page[SharedGroup], error) {
-	return onePage[SharedGroup](ctx, partsOf(b).inspector.SharedGroups, q, p)
+	return onePage(ctx, partsOf(b).inspector.SharedGroups, q, p,
+		func(g inspect.SharedGroup) SharedGroup { return reshape.To[SharedGroup](g) })
 }
 
 // RetainedMessages returns an iterator over retained messages, sorted by the levels of their
@@ -414,7 +418,8 @@ func (b *Broker) RetainedMessages(ctx context.Context, q RetainedQuery,
 // RetainedMessagesPage returns one page of [Broker.RetainedMessages]. It covers the whole cluster.
 func (b *Broker) RetainedMessagesPage(ctx context.Context, q RetainedQuery, p Paging,
 ) (Page[MessageInfo], error) {
-	return onePage[MessageInfo](ctx, partsOf(b).inspector.RetainedMessages, q, p)
+	return onePage(ctx, partsOf(b).inspector.RetainedMessages, q, p,
+		func(m view.MessageInfo) MessageInfo { return MessageInfo(m) })
 }
 
 // RetainedLevels returns an iterator over the children of one level in the tree of retained
@@ -429,14 +434,16 @@ func (b *Broker) RetainedLevels(ctx context.Context, prefix string,
 // RetainedLevelsPage returns one page of [Broker.RetainedLevels]. It covers the whole cluster.
 func (b *Broker) RetainedLevelsPage(ctx context.Context, prefix string, p Paging,
 ) (Page[RetainedLevel], error) {
-	return onePage[RetainedLevel](ctx, partsOf(b).inspector.RetainedLevels, prefix, p)
+	return onePage(ctx, partsOf(b).inspector.RetainedLevels, prefix, p,
+		func(l inspect.RetainedLevel) RetainedLevel { return RetainedLevel(l) })
 }
 
 // BansPage returns one page of the bans in effect whose ClientID, Principal, Address or Reason
 // contains search, in any case. [Broker.Bans] returns all at once. They are those of the whole
 // cluster.
 func (b *Broker) BansPage(ctx context.Context, search string, p Paging) (Page[Ban], error) {
-	return onePage[Ban](ctx, partsOf(b).inspector.Bans, search, p)
+	return onePage(ctx, partsOf(b).inspector.Bans, search, p,
+		func(ban admission.Ban) Ban { return Ban(ban) })
 }
 
 // ExplainRequest describes a message and its intended recipient for [Broker.Explain].
