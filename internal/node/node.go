@@ -218,6 +218,7 @@ func (j joinAttempt) run() {
 	if n.failovers.Await(n.Context()) != nil {
 		return
 	}
+	n.flushAfterEviction()
 	if n.placement.begin(n.Context(), j) != nil {
 		return
 	}

@@ -190,6 +190,18 @@ func (n *clusterNode) checkStale(spaces []kv.StaleSpace, done func(packets.Reaso
 	})
 }
 
+// flushAfterEviction commits the writes that are left from before an eviction. The store refuses
+// them, which fails all who wait for the same commit, so no new client may be among those. A store
+// that is away delays the node by a second.
+func (n *clusterNode) flushAfterEviction() {
+	if n.SharedWriter() == nil || n.Term() == 0 {
+		return
+	}
+	ctx, cancel := context.WithTimeout(n.Context(), time.Second)
+	defer cancel()
+	_ = n.SharedWriter().Flush(ctx) // the refusal is expected
+}
+
 // staleCheck is one call of checkStale.
 type staleCheck struct {
 	n          *clusterNode
