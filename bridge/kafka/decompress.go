@@ -2,6 +2,7 @@ package kafka
 
 import (
 	"errors"
+	"math/rand/v2"
 	"sync/atomic"
 	"time"
 
@@ -20,7 +21,7 @@ const (
 	decompressedBytes = 8 << 20
 	// recordOverhead is about the size of a kgo.Record, which counts for very small records.
 	recordOverhead = 256
-	// refetchPause is the least pause before the client repeats a request that has failed.
+	// refetchPause is the unit of the pauses before the client repeats a request that has failed.
 	refetchPause = 100 * time.Millisecond
 )
 
@@ -52,12 +53,15 @@ func (d *limitedDecompressor) OnFetchBatchRead(_ kgo.BrokerMetadata, _ string, _
 }
 
 // retryPause is the client's pause after so many failures in a row. The library counts errNoRoom as
-// a failure, but that needs no pause, because the next fetch waits for the poll of this one.
+// a failure, but that needs no pause, because the next fetch waits for the poll of this one. Even a
+// few milliseconds make a compressed backlog fifty times slower. The library does not say which
+// request has failed, so no request pauses right after errNoRoom.
 func (d *limitedDecompressor) retryPause(failures int) time.Duration {
 	if at := d.refusedAt.Load(); at != nil && time.Since(*at) < refetchPause {
 		return 0
 	}
-	return refetchPause << min(failures, 5)
+	pause := refetchPause << min(failures, 5)
+	return pause - rand.N(pause/5) // or all nodes would return to Kafka at once
 }
 
 // renew is called after each poll. It makes room again once most records have left the client.
