@@ -16,7 +16,8 @@ import (
 
 // CheckFilter returns an error if a client may not subscribe to a valid TopicFilter, whatever the
 // Authorizer says. It decides for a SUBSCRIBE, for an operator who subscribes in the client's
-// place, and for an explanation. mount is the client's mount point.
+// place, and for an explanation. mount is the client's mount point. Later checks of rights do not
+// ask it, so a new rule here does not end a stored subscription.
 func (c *Control) CheckFilter(clientID, mount, filter string) error {
 	match := filter
 	if share, isShared, _ := topics.ParseShare(filter); isShared {

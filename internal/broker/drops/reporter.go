@@ -1,5 +1,14 @@
 // Package drops tells everybody of a message that was dropped or refused: the metrics, the log and
 // the status, the history of its session, traces, and the observers of the program.
+//
+// # A new reason
+//
+//	its name            base/metrics/drop.go; message.go and adapt_test.go in the root
+//	a refused PUBLISH   return it from limits.Set.CheckPublish, and predict it in Set.Preview
+//	any other drop      call Reporter.Drop or Refuse, and predict it in inspect/explain_delivery.go
+//	a warning           health/drops.go
+//	the status          health/cause.go
+//	an alert            alarmingDrops in package admin, and examples/deploy/monitoring/alerts.yml
 package drops
 
 import (

@@ -95,7 +95,9 @@ func (c crowd) disconnect(id, node string, epoch uint64) {
 		c.Apply(1, node, ReleaseCommand(id, epoch))
 		return
 	}
-	meta := &Meta{c.expiry, 1_800_000_000, Creator{Known: true, Name: id}}
+	meta := &Meta{
+		Expiry: c.expiry, DisconnectedAt: 1_800_000_000, Creator: Creator{Known: true, Name: id},
+	}
 	c.change(node, &Changes{ClientID: id, Epoch: epoch, Meta: meta})
 }
 

@@ -20,14 +20,15 @@
 // # A new field of a session
 //
 // These places copy a session field by field, so each needs the new one. A search for
-// DisconnectedAt finds most of them.
+// DisconnectedAt finds most of them. TestSessionWakesAsItFellAsleep and
+// TestPackingLosesNoFieldOfASession need a sample of the field.
 //
 //	any store       fsm.Meta and engine.Session.Meta; call Session.LogMeta after a change
 //	a Storage       encodeMeta and ReadMeta; SharedMetaOp appends the epoch to the same bytes
 //	a restart       engine/store_restore.go
 //	a shared store  loader.go, which fills an fsm.Session
 //	the log         in package fsm: session.go, changes.go, records.go, snapshot.go, checksums.go
-//	a failover      engine/session_failover.go, also for engine/session_adopt.go
+//	a failover      restoreExpiry in engine/session_failover.go, which adopted sessions use too
 //	a takeover      EncodeOffer and BeginFetch in engine/session_takeover.go, which use no fsm.Meta
 //	sleep           Session.code in engine/session_record.go
 //	a backup        sessioncopy.Copy, engine/backup.go and backup/format.go
