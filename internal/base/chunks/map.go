@@ -127,6 +127,10 @@ func (m *Map) append(at position, lengths []byte, key, value string) {
 	}
 	m.tail = append(append(append(m.tail, lengths...), key...), value...)
 	m.replace(at, 1, full, unsafe.String(unsafe.SliceData(m.tail), len(m.tail)))
+	if full == "" { // the next key of a load is then found in one step
+		at.offset = len(last)
+		m.recent.Store(at.pack())
+	}
 }
 
 func (m *Map) isLast(at position) bool {

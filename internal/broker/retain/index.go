@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/shoalmq/shoal/internal/base/chunks"
+	"github.com/shoalmq/shoal/internal/base/codec"
 )
 
 // For a filter such as site/+/dev17/state, match looks below each site. Devices that each subscribe
@@ -22,7 +23,7 @@ const (
 	// freeSteps how many it may pass in addition.
 	stepsPerMatch, freeSteps = 8, 256
 	// stepsPerEntry is about the time in which a key is added to an index, in steps of a search.
-	stepsPerEntry = 2
+	stepsPerEntry = 1
 	maxIndexes    = 8
 	// Several indexes together may take as much memory as the messages, or minIndexBytes.
 	minIndexBytes = 16 << 20
@@ -223,21 +224,27 @@ func (s *Store) buildIndex(sh shape) {
 	}
 }
 
-// fill adds the entries in their order, which is the fastest, and leaves full chunks.
+// fill adds the entries in their order, which is the fastest, and leaves full chunks. It first
+// divides the entries by their first byte, so that each part is sorted in the processor's cache.
 func (x *index) fill(records *chunks.Map) {
-	keys := make([]string, 0, records.Len())
-	order := make([]uint64, 0, records.Len()) // a hash, and the place of its key in keys
+	var parts [256][]byte
+	var entry []byte
 	for key := range records.From("") {
 		if hash, ok := x.hash(key); ok {
-			order = append(order, uint64(hash)<<32|uint64(len(keys)))
-			keys = append(keys, key)
+			entry = appendEntry(entry[:0], hash, key)
+			parts[entry[0]] = codec.AppendBytes(parts[entry[0]], entry)
 		}
 	}
-	slices.Sort(order)
-	var entry []byte
-	for _, n := range order {
-		entry = appendEntry(entry[:0], uint32(n>>32), keys[uint32(n)])
-		x.entries.Put(aliasString(entry), "")
+	var entries []string
+	for _, part := range &parts {
+		entries = entries[:0]
+		for r := codec.NewReader(part); r.More(); {
+			entries = append(entries, r.StringRef())
+		}
+		slices.Sort(entries)
+		for _, entry := range entries {
+			x.entries.Put(entry, "")
+		}
 	}
 }
 

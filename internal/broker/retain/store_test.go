@@ -285,3 +285,24 @@ func BenchmarkStore(b *testing.B) {
 		}
 	})
 }
+
+// BenchmarkManyFilters has a subscription for each hundred messages, which finds a hundred of them
+// in as many sites. The time includes the building of the index.
+func BenchmarkManyFilters(b *testing.B) {
+	for _, n := range []int{10_000, 100_000} {
+		b.Run(fmt.Sprint(n), func(b *testing.B) {
+			for b.Loop() {
+				b.StopTimer()
+				f := newFixture()
+				for i := range n {
+					f.set(fmt.Sprintf("site/%d/dev%d/state", i/20, i%(n/100)), `{"value": 21.5}`)
+				}
+				b.StartTimer()
+				for i := range n / 100 {
+					rest(f.Cursor(fmt.Sprintf("site/+/dev%d/state", i), f.LastNumber(), nil))
+				}
+				f.Stop()
+			}
+		})
+	}
+}
