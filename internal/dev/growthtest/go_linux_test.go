@@ -70,26 +70,28 @@ func goRows() (rows []row) {
 	}
 	add("publish", 10_000, api.publishAndNext)
 	add("batch", 5000, api.publishBatch)
-	add("subscribe", 500, api.subscribe)
+	add("subscribe", 500, func(a api, n int) { a.repeat(func() { a.subscribe(n) }) })
 	add("request", 2000, api.request)
 	add("send", 500, api.send)
 	add("retained", 5000, api.retained)
 	add("delete-retained", 5000, api.deleteRetained)
 	add("table", 5000, api.table)
-	add("bans", 1000, api.bans)
+	add("bans", 1000, func(a api, n int) { a.repeat(func() { a.bans(n) }) })
 	add("backup", 5000, api.backupAndRestore)
 	add("sessions", 500, api.sessions)
 	add("queue", 5000, func(a api, n int) {
 		a.fillQueue(n)
-		readAll(a, n, a.b.QueuedMessages(a.ctx, shoal.QueueQuery{ClientID: "backend"}))
+		a.repeat(func() {
+			readAll(a, n, a.b.QueuedMessages(a.ctx, shoal.QueueQuery{ClientID: "backend"}))
+		})
 	})
 	add("filters", 5000, func(a api, n int) {
 		a.connect("backend").subscribe(n, values)
-		readAll(a, n, a.b.Filters(a.ctx, shoal.FilterQuery{}))
+		a.repeat(func() { readAll(a, n, a.b.Filters(a.ctx, shoal.FilterQuery{})) })
 	})
 	add("levels", 5000, func(a api, n int) {
 		a.fillRetained(n)
-		readAll(a, n, a.b.RetainedLevels(a.ctx, "site/"))
+		a.repeat(func() { readAll(a, n, a.b.RetainedLevels(a.ctx, "site/")) })
 	})
 	return append(rows, row{"go-stream", 5000, readStream, plain})
 }

@@ -71,6 +71,18 @@ func (r *run) measure(fn func()) {
 	r.cost += (after - before).Seconds() * 1000
 }
 
+// rounds is how often a row repeats work that takes only a millisecond at the usual size. A single
+// round ends before the first garbage collection there, but not at ten times the size.
+const rounds = 10
+
+// repeat calls fn for each round, and keeps the average of what fn has measured.
+func (r *run) repeat(fn func()) {
+	for range rounds {
+		fn()
+	}
+	r.cost /= rounds
+}
+
 // costOf returns 0 if the work has failed or was skipped.
 func costOf(t *testing.T, name string, w work, n int) (cost float64, unit string) {
 	t.Run(name, func(t *testing.T) {

@@ -150,7 +150,7 @@ func operatorRows() (rows []row) {
 			})
 		}
 		list := filled(func(r *run, n int) {
-			r.measure(func() { require.GreaterOrEqual(r, r.pages(k.list), n) })
+			r.repeat(func() { r.measure(func() { require.GreaterOrEqual(r, r.pages(k.list), n) }) })
 		})
 		command := filled(func(r *run, _ int) { r.command(strings.Fields(k.command)...) })
 		rows = append(rows, row{"http-list-" + k.name, k.size, list, plainMessages(1)},
