@@ -241,15 +241,20 @@ func (m *Map) seek(key string, skipsKey bool) string {
 func (m *Map) chunk(at position) string { return m.blocks[at.block].chunks[at.chunk] }
 
 // find returns the last entry whose key is not greater than key, or else the first entry.
-// It first tries the chunk of its last result and the next chunk, since a key is often read and
-// then written, or keys come in order.
+// It begins at its last result if it can, since a key is often read and then written, or keys come
+// in order.
 func (m *Map) find(key string) position {
 	recent := unpack(m.recent.Load())
-	at := recent
-	if !m.covers(at, key) {
-		if at = (position{block: at.block, chunk: at.chunk + 1}); !m.covers(at, key) {
-			at = m.search(key)
+	var at position
+	if m.leadsTo(recent, key) {
+		at.block = recent.block
+		at.chunk = findChunkAfter(m.blocks[at.block].chunks, key, recent.chunk)
+		if at.chunk == recent.chunk {
+			at.offset = recent.offset
 		}
+	} else {
+		at.block = m.findBlock(key)
+		at.chunk = findChunk(m.blocks[at.block].chunks, key)
 	}
 	at.offset = findEntry(m.chunk(at), key, at.offset)
 	if at != recent {
@@ -258,37 +263,50 @@ func (m *Map) find(key string) position {
 	return at
 }
 
-// covers reports whether there is a chunk at a position, and a key belongs into it.
-func (m *Map) covers(at position, key string) bool {
+// leadsTo reports whether there is a chunk at a position, and a key belongs into that chunk or
+// into a later one of the same block.
+func (m *Map) leadsTo(at position, key string) bool {
 	if at.block >= len(m.blocks) {
 		return false
 	}
-	switch chunks := m.blocks[at.block].chunks; {
-	case at.chunk >= len(chunks) || chunks[at.chunk] == "" || key < firstKey(chunks[at.chunk]):
-		return false
-	case at.chunk+1 < len(chunks):
-		return key < firstKey(chunks[at.chunk+1])
-	}
-	return at.block+1 == len(m.blocks) || key < firstKey(m.blocks[at.block+1].chunks[0])
+	chunks := m.blocks[at.block].chunks
+	return at.chunk < len(chunks) && chunks[at.chunk] != "" && firstKey(chunks[at.chunk]) <= key &&
+		(at.block+1 == len(m.blocks) || key < firstKey(m.blocks[at.block+1].chunks[0]))
 }
 
-func (m *Map) search(key string) (at position) {
-	for high := len(m.blocks) - 1; at.block < high; {
-		if mid := (at.block + high + 1) / 2; firstKey(m.blocks[mid].chunks[0]) <= key {
-			at.block = mid
+// findBlock returns the last block whose first key is not greater than key, or else 0.
+func (m *Map) findBlock(key string) (low int) {
+	for high := len(m.blocks) - 1; low < high; {
+		if mid := (low + high + 1) / 2; firstKey(m.blocks[mid].chunks[0]) <= key {
+			low = mid
 		} else {
 			high = mid - 1
 		}
 	}
-	chunks := m.blocks[at.block].chunks
-	for high := len(chunks) - 1; at.chunk < high; {
-		if mid := (at.chunk + high + 1) / 2; firstKey(chunks[mid]) <= key {
-			at.chunk = mid
+	return low
+}
+
+// findChunk is findBlock for chunks.
+func findChunk(chunks []string, key string) (low int) {
+	for high := len(chunks) - 1; low < high; {
+		if mid := (low + high + 1) / 2; firstKey(chunks[mid]) <= key {
+			low = mid
 		} else {
 			high = mid - 1
 		}
 	}
-	return at
+	return low
+}
+
+// findChunkAfter is findChunk for a result that is at least low. The steps double, so a near chunk
+// is found without reading far ones, which are not in the processor's cache.
+func findChunkAfter(chunks []string, key string, low int) int {
+	step := 1
+	for low+step < len(chunks) && firstKey(chunks[low+step]) <= key {
+		low += step
+		step *= 2
+	}
+	return low + findChunk(chunks[low:min(low+step, len(chunks))], key)
 }
 
 // replace replaces n chunks of one block by those of list that are not empty.
