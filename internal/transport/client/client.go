@@ -9,6 +9,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/shoalmq/shoal/internal/base/burst"
 	"github.com/shoalmq/shoal/internal/base/outbox"
 	"github.com/shoalmq/shoal/internal/base/syncx"
 	"github.com/shoalmq/shoal/internal/state/session"
@@ -216,6 +217,11 @@ type link struct {
 	repeated map[uint16]bool
 	// pings and pongs count the PINGREQs and the PINGRESPs. Guarded by c.mu.
 	pings, pongs uint64
+
+	// hasInput is set while the reader handles packets that have arrived together. Their
+	// acknowledgements share one write, which laterWake starts. Guarded by c.mu.
+	hasInput  bool
+	laterWake burst.Burst
 
 	out   outbox.Buffer // guarded by c.mu
 	acks  []*ack        // that are due, oldest first; guarded by c.mu

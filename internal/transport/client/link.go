@@ -97,6 +97,10 @@ func (l *link) next() (h packets.FixedHeader, body []byte, err error) {
 			return h, body, err
 		}
 		l.rd.Release()
+		l.c.mu.Lock()
+		l.hasInput = false
+		l.c.mu.Unlock()
+		l.laterWake.Flush()
 		if idle := l.c.cfg.Idle; idle != nil {
 			idle()
 		}
@@ -105,6 +109,7 @@ func (l *link) next() (h packets.FixedHeader, body []byte, err error) {
 		}
 		l.c.mu.Lock()
 		l.heard = time.Now()
+		l.hasInput = true
 		l.c.mu.Unlock()
 	}
 }
@@ -257,16 +262,16 @@ func (l *link) received(p *packets.Publish) {
 			a.ready = true
 			l.acks = append(l.acks, a)
 			l.releaseAcks()
-			c.unlock()
+			c.mu.Unlock()
 			return
 		}
 	}
 	l.acks = append(l.acks, a)
 	c.receiving++
-	c.unlock()
+	c.mu.Unlock()
 	c.cfg.Receive(p, func(err error) {
 		c.mu.Lock()
-		defer c.unlock()
+		defer c.mu.Unlock()
 		c.received()
 		if err != nil {
 			l.fail(fmt.Errorf("a message cannot be taken: %w", err))
@@ -285,6 +290,7 @@ func (l *link) received(p *packets.Publish) {
 // releaseAcks sends the acknowledgements of accepted messages, up to the first message that is not
 // accepted yet. The caller holds c.mu.
 func (l *link) releaseAcks() {
+	wasEmpty := l.out.Len() == 0
 	n := 0
 	for ; n < len(l.acks) && l.acks[n].ready; n++ {
 		a := l.acks[n]
@@ -297,4 +303,11 @@ func (l *link) releaseAcks() {
 	rest := l.acks[:copy(l.acks, l.acks[n:])]
 	clear(l.acks[len(rest):])
 	l.acks = rest
+	switch {
+	case n == 0:
+	case !l.hasInput:
+		l.wakeWriter()
+	case wasEmpty: // otherwise the writer is woken already
+		l.laterWake.Add(l.wakeWriter)
+	}
 }
