@@ -84,10 +84,10 @@ func (s *Session) hasRoomForDirect(m *core.Message) bool {
 // pushDirect makes the message of an entry a new one of this node, and returns the number of the
 // entry. The message has no publisher, because a successor would conclude from it that the session
 // has had the publisher's earlier messages. The caller holds s.mu.
-func (s *Session) pushDirect(e *core.Entry) uint64 {
+func (s *Session) pushDirect(e *core.Entry, now int64) uint64 {
 	e.Msg.ID = s.b.NewID()
 	e.Msg.Publisher = ""
-	e.Msg.SetArrivedAt(s.b.clock.Wall())
+	e.Msg.SetArrivedAt(now + s.b.clock.Correction())
 	e.Msg.SetTimed(true)
 	s.b.counters.Delivered.Add(1)
 	return s.queue.PushUnlimited(*e)
@@ -192,8 +192,9 @@ func (d *directSend) try() (room <-chan struct{}, asked questions, err error) {
 			return s.ensureExtras().room.Next(), nil, nil
 		}
 	}
-	s.pushDirect(&d.e)
-	s.sendQueued(s.b.Nano())
+	now := s.b.Nano()
+	s.pushDirect(&d.e, now)
+	s.sendQueued(now)
 	return nil, nil, nil
 }
 
@@ -234,6 +235,6 @@ func (s *Session) queueForAbsent(e *core.Entry, lacksRoom bool) error {
 	if !s.hasRoomForDirect(e.Msg) {
 		return errQueueFull
 	}
-	s.pushDirect(e)
+	s.pushDirect(e, s.b.Nano())
 	return nil
 }

@@ -160,7 +160,7 @@ func (s *Session) decideResend(grants *rights.Grants, e *core.Entry) core.Verdic
 			continue
 		}
 		verdict := core.Denied
-		isGap := s.b.isTooOld(&sent) || !sent.IsNotice && s.cannotSend(e)
+		isGap := s.b.isTooOld(&sent) || !sent.IsNotice && s.cannotSend(e, s.b.Nano())
 		if !s.restrictions.Suspends(sub.filter) && !isGap {
 			verdict = grants.DecideHistory(s.grantOf(sub), e, sent.IsNotice)
 		}
@@ -178,8 +178,8 @@ func (b *Broker) isTooOld(sent *cursor.Sent) bool {
 
 // cannotSend reports whether an entry from a stream exceeds the client's Maximum Packet Size, or
 // the longest TopicName. The caller holds s.mu.
-func (s *Session) cannotSend(e *core.Entry) bool {
-	return len(e.Msg.TopicName) > math.MaxUint16 || s.queue.IsTooLarge(e, s.b.Nano())
+func (s *Session) cannotSend(e *core.Entry, now int64) bool {
+	return len(e.Msg.TopicName) > math.MaxUint16 || s.queue.IsTooLarge(e, now)
 }
 
 // StreamReader gives the messages of a stream to one subscription, for one connection. Only one
@@ -328,7 +328,7 @@ func (d *StreamReader) Send(ctx context.Context, from uint64, list []StreamMessa
 // returns questions if it needs the Authorizer for the first. The caller holds the session's lock.
 func (d *StreamReader) queue(sub *Subscription, room core.Size, list []StreamMessage,
 ) (n int, asked questions) {
-	s, grant := d.s, d.s.grantOf(sub)
+	s, grant, now := d.s, d.s.grantOf(sub), d.s.b.Nano()
 	entryOf := func(m *StreamMessage) *core.Entry {
 		return &core.Entry{Msg: m.Msg, QoS: sub.qos, SubIDs: sub.ids(), Source: core.FromStream}
 	}
@@ -353,14 +353,14 @@ func (d *StreamReader) queue(sub *Subscription, room core.Size, list []StreamMes
 		case verdict == core.Undecided, room.Len <= 0, room.Bytes <= 0, s.b.isTooOld(&m.Sent),
 			!s.hasRoomForDirect(m.Msg):
 			return i, nil
-		case !m.IsNotice && s.cannotSend(entryOf(m)): // [MQTT-3.1.2-25]
+		case !m.IsNotice && s.cannotSend(entryOf(m), now): // [MQTT-3.1.2-25]
 			s.b.drops.Drop(metrics.DroppedEvent{
 				ClientID: s.clientID, TopicName: m.Msg.TopicName, QoS: sub.qos,
 				Reason: metrics.DropTooLarge,
 			})
 			*m = d.notice(m.Next-1, m.Next)
 		}
-		m.Seq = s.pushDirect(entryOf(m))
+		m.Seq = s.pushDirect(entryOf(m), now)
 		sub.cursor().Add(m.Sent)
 		room = core.Size{Len: room.Len - 1, Bytes: room.Bytes - m.Msg.Cost()}
 	}

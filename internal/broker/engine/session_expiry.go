@@ -124,7 +124,7 @@ func (b *Broker) sweepAllExpired(ids []string) {
 // expireDue removes the expired messages in the memory of the queue, unless another node is to get
 // it. The caller holds s.mu.
 func (s *Session) expireDue() {
-	if s.phase == phase.Owned && !s.isAboutToMove() {
+	if s.queue.CanExpire() && s.phase == phase.Owned && !s.isAboutToMove() {
 		s.queue.ExpireDue(s.b.Nano())
 	}
 }
