@@ -127,6 +127,37 @@ func TestAnswersInOrder(t *testing.T) {
 	})
 }
 
+// Messages that arrive together share the write of their acknowledgements. A message that Receive
+// holds up does not hold up the acknowledgements of those before it.
+func TestAcknowledgesWhileReceiveWaits(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		proceed := make(chan struct{})
+		c := client.New(client.Config{
+			Version: packets.V5,
+			Receive: func(p *packets.Publish, accepted func(error)) {
+				if p.PacketID == 2 {
+					<-proceed
+				}
+				accepted(nil)
+			},
+		})
+		broker, _ := served(t, c, 0)
+		var both []byte
+		for id := range uint16(2) {
+			p := &packets.Publish{TopicName: "t", QoS: 1, PacketID: id + 1}
+			var err error
+			both, err = p.Append(both, packets.V5)
+			require.NoError(t, err)
+		}
+		broker.SendRaw(both)
+		broker.Expect(packets.TypePubAck)
+		close(proceed)
+		began := time.Now()
+		broker.Expect(packets.TypePubAck)
+		require.Zero(t, time.Since(began), "the last acknowledgement waits for nothing")
+	})
+}
+
 // If nothing arrives, the client sends a PINGREQ [MQTT-3.1.2-22]. If the broker remains silent for
 // longer than the Keep Alive allows, the client closes the connection.
 func TestSilentBroker(t *testing.T) {
