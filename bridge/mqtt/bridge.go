@@ -103,6 +103,7 @@ type crossing struct {
 	accepted bool            // the other broker has accepted the last CONNECT
 	begun    bool            // there has been a connection
 	progress atomic.Bool     // a message has crossed since the last connection ended
+	hasTaken atomic.Bool     // this broker has taken a message of QoS 1 or 2 since its last refusal
 	limits   map[string]bool // the limits of the other broker that were logged
 
 	warnedOfLoop atomic.Bool
@@ -175,6 +176,9 @@ func (c *crossing) connect(ctx context.Context) {
 		}
 		if refusal, ok := errors.AsType[*inbound.Error](err); ok {
 			c.reportLocal(refusal)
+			if c.hasTaken.Swap(false) { // a full queue is being emptied
+				pauses.Reset()
+			}
 			syncx.Sleep(ctx, min(pauses.Next(), longestLocalPause))
 			continue
 		}

@@ -136,9 +136,13 @@ func (c *crossing) receive(p *packets.Publish, accepted func(error)) {
 	}
 	tenant, _ := shoal.SplitTenant(rule.local()) // a wildcard there equals no tenant of a topic
 	from := inbound.Origin{Tenant: tenant, Place: func() string { return "topic " + p.TopicName }}
+	isReliable := m.QoS > 0
 	c.inbound.Publish(c.inBurst, m, from, func(err error) {
 		if err == nil {
 			c.progress.Store(true)
+		}
+		if err == nil && isReliable {
+			c.hasTaken.Store(true)
 		}
 		accepted(err)
 	})

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"net"
+	"slices"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -127,6 +128,46 @@ func TestAnswersInOrder(t *testing.T) {
 	})
 }
 
+// After a refusal, the client acknowledges the messages before it, and hands on no later one. The
+// broker then sends exactly the rest again, in order.
+func TestRefusalEndsTheConnectionAfterEarlierAnswers(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var accept []func(error)
+		c := client.New(client.Config{
+			Version: packets.V5,
+			Receive: func(p *packets.Publish, accepted func(error)) {
+				accept = append(accept, accepted)
+				if p.PacketID == 2 {
+					accepted(errors.New("no room"))
+				}
+			},
+		})
+		broker, ended := served(t, c, 0)
+		sendTogether(t, broker, 3)
+		synctest.Wait()
+		handedOn := len(accept)
+		for _, accepted := range slices.Delete(accept, 1, 2) {
+			accepted(nil)
+		}
+		require.Equal(t, 2, handedOn)
+		broker.Expect(packets.TypePubAck)
+		require.ErrorContains(t, ended(), "no room")
+	})
+}
+
+// sendTogether sends n messages of QoS 1 in one write.
+func sendTogether(t *testing.T, broker *mqtttest.Client, n uint16) {
+	t.Helper()
+	var all []byte
+	for id := range n {
+		p := &packets.Publish{TopicName: "t", QoS: 1, PacketID: id + 1}
+		var err error
+		all, err = p.Append(all, packets.V5)
+		require.NoError(t, err)
+	}
+	broker.SendRaw(all)
+}
+
 // Messages that arrive together share the write of their acknowledgements. A message that Receive
 // holds up does not hold up the acknowledgements of those before it.
 func TestAcknowledgesWhileReceiveWaits(t *testing.T) {
@@ -142,14 +183,7 @@ func TestAcknowledgesWhileReceiveWaits(t *testing.T) {
 			},
 		})
 		broker, _ := served(t, c, 0)
-		var both []byte
-		for id := range uint16(2) {
-			p := &packets.Publish{TopicName: "t", QoS: 1, PacketID: id + 1}
-			var err error
-			both, err = p.Append(both, packets.V5)
-			require.NoError(t, err)
-		}
-		broker.SendRaw(both)
+		sendTogether(t, broker, 2)
 		broker.Expect(packets.TypePubAck)
 		close(proceed)
 		began := time.Now()

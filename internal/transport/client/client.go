@@ -222,6 +222,9 @@ type link struct {
 	// acknowledgements share one write, which laterWake starts. Guarded by c.mu.
 	hasInput  bool
 	laterWake burst.Burst
+	// refusal is the first error of Config.Receive. No later message of QoS 1 or 2 is handed on,
+	// and the connection ends when the earlier ones are acknowledged. Guarded by c.mu.
+	refusal error
 
 	out   outbox.Buffer // guarded by c.mu
 	acks  []*ack        // that are due, oldest first; guarded by c.mu

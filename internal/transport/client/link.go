@@ -34,19 +34,40 @@ func (l *link) write(ctx context.Context) {
 		case <-ctx.Done():
 			return
 		}
-		for {
-			downgraded, ok := l.take(batch)
-			if !ok {
-				break
-			}
-			if err := l.wr.WriteAll(batch); err != nil {
-				l.fail(err)
-				return
-			}
-			batch.Release()
-			l.written(downgraded)
+		if err := l.writeAll(batch); err != nil {
+			l.fail(err)
+			return
 		}
 	}
+}
+
+// writeAll writes until nothing is left, or the connection must end.
+func (l *link) writeAll(batch *outbox.Batch) error {
+	for {
+		refusal := l.finalRefusal() // first, so that the batch has the last acknowledgements
+		downgraded, ok := l.take(batch)
+		if !ok {
+			return refusal
+		}
+		if err := l.wr.WriteAll(batch); err != nil {
+			return err
+		}
+		batch.Release()
+		l.written(downgraded)
+		if refusal != nil {
+			return refusal
+		}
+	}
+}
+
+// finalRefusal returns link.refusal once Config.Receive has answered all messages.
+func (l *link) finalRefusal() error {
+	l.c.mu.Lock()
+	defer l.c.mu.Unlock()
+	if l.c.receiving > 0 {
+		return nil
+	}
+	return l.refusal
 }
 
 var errSilent = errors.New("the broker has been silent for longer than the Keep Alive allows")
@@ -257,6 +278,10 @@ func (l *link) received(p *packets.Publish) {
 	}
 	a := &ack{id: p.PacketID, qos: p.QoS}
 	c.mu.Lock()
+	if l.refusal != nil {
+		c.mu.Unlock()
+		return
+	}
 	if p.QoS == 2 {
 		if _, duplicate := c.s.Pending(p.PacketID); duplicate { // [MQTT-4.3.3-10]
 			a.ready = true
@@ -273,18 +298,26 @@ func (l *link) received(p *packets.Publish) {
 		c.mu.Lock()
 		defer c.mu.Unlock()
 		c.received()
-		if err != nil {
-			l.fail(fmt.Errorf("a message cannot be taken: %w", err))
-			return
+		if err == nil {
+			l.accepted(a)
+		} else if l.refusal == nil {
+			l.refusal = fmt.Errorf("a message cannot be taken: %w", err)
 		}
-		if a.qos == 2 {
-			c.s.Receive(a.id)
-		}
-		a.ready = true
-		if c.link == l {
-			l.releaseAcks()
+		if l.refusal != nil {
+			l.wakeWriter()
 		}
 	})
+}
+
+// accepted acknowledges a message, in its turn. The caller holds c.mu.
+func (l *link) accepted(a *ack) {
+	if a.qos == 2 {
+		l.c.s.Receive(a.id)
+	}
+	a.ready = true
+	if l.c.link == l {
+		l.releaseAcks()
+	}
 }
 
 // releaseAcks sends the acknowledgements of accepted messages, up to the first message that is not
