@@ -24,8 +24,9 @@ import (
 
 // Bridge implements [shoal.Bridge]. Create one with [New].
 type Bridge struct {
-	cfg   Config
-	marks marks
+	cfg     Config
+	marks   marks
+	in, out router
 }
 
 var _ shoal.Bridge = (*Bridge)(nil)
@@ -34,7 +35,10 @@ var _ shoal.Bridge = (*Bridge)(nil)
 func New(cfg Config) *Bridge {
 	cfg.Out, cfg.In = slices.Clone(cfg.Out), slices.Clone(cfg.In)
 	cfg.setDefaults()
-	return &Bridge{cfg: cfg, marks: newMarks(&cfg)}
+	return &Bridge{
+		cfg: cfg, marks: newMarks(&cfg),
+		in: newRouter(cfg.In, inwards), out: newRouter(cfg.Out, outwards),
+	}
 }
 
 // Name implements shoal.Bridge.
@@ -63,7 +67,7 @@ func (b *Bridge) Run(ctx context.Context, h *shoal.BridgeHost) error {
 	c := &crossing{b: b, h: h, ctx: ctx, limits: make(map[string]bool)}
 	var incoming burst.Burst
 	c.inBurst = burst.With(ctx, &incoming)
-	if b.cfg.Version < packets.V5 && !b.cfg.TryPrivate && b.cfg.crossesBothWays() {
+	if b.cfg.Version < packets.V5 && !b.cfg.TryPrivate && b.crossesBothWays() {
 		h.Logger().Warn("the other broker sends messages back, so subscribers here get them " +
 			"twice; MQTT 5.0 or try-private prevents that")
 	}
@@ -243,7 +247,7 @@ func (c *crossing) serve(ctx context.Context, address string, connected func()) 
 	if cfg.Version >= packets.V5 {
 		p.Properties.ReceiveMaximum = packets.Some(uint16(1024))
 	}
-	return c.remote.Run(ctx, nc, p, cfg.subscriptions(), connected)
+	return c.remote.Run(ctx, nc, p, c.b.subscriptions(), connected)
 }
 
 func (b *Bridge) dial(ctx context.Context, address string) (_ net.Conn, err error) {

@@ -10,29 +10,45 @@ import (
 	"github.com/shoalmq/shoal"
 	"github.com/shoalmq/shoal/bridge/internal/deadletter"
 	"github.com/shoalmq/shoal/bridge/internal/inbound"
+	"github.com/shoalmq/shoal/internal/base/filterlist"
 	"github.com/shoalmq/shoal/internal/state/session"
 	"github.com/shoalmq/shoal/packets"
 	"github.com/shoalmq/shoal/topics"
 )
 
+// router has the rules of one direction.
+type router struct {
+	rules []Rule
+	ways  []way // of each rule
+	index filterlist.Index
+}
+
+// way is a Rule as one side sees it.
+type way struct{ filter, prefix, otherPrefix string }
+
+func outwards(r *Rule) way { return way{r.local(), r.LocalPrefix, r.RemotePrefix} }
+func inwards(r *Rule) way  { return way{r.remote(), r.RemotePrefix, r.LocalPrefix} }
+
+func newRouter(rules []Rule, wayOf func(*Rule) way) router {
+	ways := make([]way, len(rules))
+	for i := range rules {
+		ways[i] = wayOf(&rules[i])
+	}
+	index := filterlist.New(len(ways), func(i int) string { return ways[i].filter })
+	return router{rules, ways, index}
+}
+
 // route returns the topic of a message on the other side, and the rule that applies. rule is nil if
 // none matches.
-func route(rules []Rule, topic string, from, to func(r *Rule) (prefix,
-	filter string),
-) (there string, rule *Rule) {
-	for i := range rules {
-		prefix, filter := from(&rules[i])
-		rest, has := strings.CutPrefix(topic, prefix)
-		if has && topics.Match(filter, topic) {
-			other, _ := to(&rules[i])
-			return other + rest, &rules[i]
+func (r *router) route(topic string) (there string, rule *Rule) {
+	for i := range r.index.For(topic) {
+		w := &r.ways[i]
+		if rest, has := strings.CutPrefix(topic, w.prefix); has && topics.Match(w.filter, topic) {
+			return w.otherPrefix + rest, &r.rules[i]
 		}
 	}
 	return "", nil
 }
-
-func atLocal(r *Rule) (prefix, filter string)  { return r.LocalPrefix, r.local() }
-func atRemote(r *Rule) (prefix, filter string) { return r.RemotePrefix, r.remote() }
 
 // send forwards messages from this broker to the other one.
 func (c *crossing) send(ctx context.Context, sub *shoal.Subscription) error {
@@ -49,7 +65,7 @@ func (c *crossing) send(ctx context.Context, sub *shoal.Subscription) error {
 
 func (c *crossing) sendOne(m *shoal.Message) {
 	c.backlog.note(m)
-	topic, rule := route(c.b.cfg.Out, m.TopicName, atLocal, atRemote)
+	topic, rule := c.b.out.route(m.TopicName)
 	if rule == nil && m.Forwarded() {
 		topic = m.TopicName
 		rule = &Rule{QoS: 1}
@@ -109,7 +125,7 @@ func (c *crossing) outgoing(m *shoal.Message, topic string, qos packets.QoS) *se
 
 // receive forwards a message from the other broker to this one.
 func (c *crossing) receive(p *packets.Publish, accepted func(error)) {
-	topic, rule := route(c.b.cfg.In, p.TopicName, atRemote, atLocal)
+	topic, rule := c.b.in.route(p.TopicName)
 	before := c.b.marks.wasHere(&p.Properties)
 	switch {
 	case before && p.Retain:

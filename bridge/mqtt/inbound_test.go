@@ -1,8 +1,15 @@
 package mqtt_test
 
 import (
+	"context"
+	"errors"
+	"fmt"
+	"strconv"
+	"sync/atomic"
 	"testing"
+	"time"
 
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
 	"github.com/shoalmq/shoal"
@@ -52,4 +59,47 @@ func TestOmittedSubscriptionIsAProblem(t *testing.T) {
 	c.Close()
 	subscribed(accept(new(packets.ConnAck)))
 	bridgetest.Eventually(t, "the problem ends", func() bool { return b.Bridges()[0].Problem == "" })
+}
+
+// A long list of rules is searched by an index, with the same results as a short one.
+func TestCoveredRulesAmongManyAreLeftOut(t *testing.T) {
+	t.Parallel()
+	rules := []mqtt.Rule{{Filter: "a/b/+", QoS: 1}, {Filter: "a/c", QoS: 2}}
+	want := []string{"a/c"}
+	for i := range 50 {
+		filter := fmt.Sprint("site/", i, "/#")
+		rules = append(rules, mqtt.Rule{Filter: filter}, mqtt.Rule{Filter: filter})
+		want = append(want, filter)
+	}
+	_, accept := scripted(t, append(rules, mqtt.Rule{Filter: "a/#", QoS: 1})...)
+	require.Equal(t, append(want, "a/#"), subscribed(accept(new(packets.ConnAck))))
+}
+
+// A handler that is slower than the other broker gets all messages in order, although its full
+// queue refuses some on each connection.
+func TestInboundToAFullQueue(t *testing.T) {
+	t.Parallel()
+	const messages = 600
+	a := startAnother(t)
+	var next atomic.Int64
+	handle := func(_ context.Context, m shoal.Message) error {
+		n, err := strconv.ParseInt(string(m.Payload), 10, 64)
+		assert.LessOrEqual(t, n, next.Load(), "a message has overtaken an earlier one")
+		next.CompareAndSwap(n, n+1)
+		time.Sleep(100 * time.Microsecond)
+		return err
+	}
+	bridgetest.Start(t, mqtt.New(mqtt.Config{
+		Addresses: []string{"mqtt://" + a.addr}, ClientID: "bridge",
+		In: []mqtt.Rule{{Filter: "t", QoS: 1}},
+	}), shoal.WithSubscription("slow", []string{"t"}, handle, shoal.MaxQueued(50, 1<<20)))
+	bridgetest.Eventually(t, "the bridge has subscribed there", func() bool {
+		return a.b.Metrics().Subscriptions > 0
+	})
+	batch := make([]shoal.Message, messages)
+	for i := range batch {
+		batch[i] = shoal.Message{TopicName: "t", QoS: 1, Payload: []byte(strconv.Itoa(i))}
+	}
+	require.NoError(t, errors.Join(a.b.PublishBatch(t.Context(), batch)...))
+	bridgetest.Eventually(t, "all have arrived", func() bool { return next.Load() == messages })
 }

@@ -2,7 +2,7 @@ package mqtt
 
 import (
 	"context"
-	"slices"
+	"strings"
 	"sync/atomic"
 	"time"
 
@@ -14,33 +14,47 @@ import (
 
 // subscriptions returns what the bridge subscribes to on the other broker. It leaves out a rule if
 // another one brings its messages with at least its QoS, because they might otherwise come twice.
-func (c *Config) subscriptions() (subs []packets.Subscription) {
-	covers := func(a, b packets.Subscription) bool {
-		return a.QoS >= b.QoS && topics.Covers(a.TopicFilter, b.TopicFilter)
-	}
-	for i := range c.In {
-		s := packets.Subscription{TopicFilter: c.In[i].remote(), QoS: c.In[i].QoS}
-		if c.Version >= packets.V5 {
+func (b *Bridge) subscriptions() (subs []packets.Subscription) {
+	for i, rule := range b.in.rules {
+		if b.in.isCovered(i) {
+			continue
+		}
+		s := packets.Subscription{TopicFilter: b.in.ways[i].filter, QoS: rule.QoS}
+		if b.cfg.Version >= packets.V5 {
 			s.NoLocal, s.RetainAsPublished = true, true
 			// With QoS 0 the session has missed changes, so it needs the retained messages again.
 			if s.QoS > 0 {
 				s.RetainHandling = 1
 			}
 		}
-		if slices.ContainsFunc(subs, func(o packets.Subscription) bool { return covers(o, s) }) {
-			continue
-		}
-		subs = slices.DeleteFunc(subs, func(o packets.Subscription) bool { return covers(s, o) })
 		subs = append(subs, s)
 	}
 	return subs
 }
 
+// anyTopic turns a TopicFilter into a TopicName that it matches.
+var anyTopic = strings.NewReplacer("+", "x", "#", "x")
+
+// isCovered reports whether another rule brings all messages of rule i, with at least its QoS. Of
+// rules that cover each other, the first one counts.
+func (r *router) isCovered(i int) bool {
+	covers := func(a, b int) bool {
+		return r.rules[a].QoS >= r.rules[b].QoS && topics.Covers(r.ways[a].filter, r.ways[b].filter)
+	}
+	for other := range r.index.For(anyTopic.Replace(r.ways[i].filter)) {
+		if covers(other, i) && (other < i || !covers(i, other)) {
+			return true
+		}
+	}
+	return false
+}
+
 // crossesBothWays reports whether a topic of the other broker is in a rule of each direction.
-func (c *Config) crossesBothWays() bool {
-	for i := range c.Out {
-		for j := range c.In {
-			if topics.Overlap(c.Out[i].remote(), c.In[j].remote()) {
+func (b *Bridge) crossesBothWays() bool {
+	for i := range b.cfg.Out {
+		out := b.cfg.Out[i].remote()
+		for _, in := range b.in.ways {
+			if topics.Overlap(out, in.filter) {
 				return true
 			}
 		}
@@ -72,7 +86,7 @@ func (b *backlog) note(m *shoal.Message) {
 // subscribes only then, because the answer has the other broker's retained messages, and outdated
 // ones would replace those of this broker.
 func (c *crossing) awaitBacklog(ctx context.Context) {
-	if !c.b.cfg.crossesBothWays() {
+	if !c.b.crossesBothWays() {
 		return
 	}
 	ctx, cancel := context.WithTimeout(ctx, longestBacklog)
