@@ -177,10 +177,8 @@ func (s *State) write(w *Write) (version uint64, keys []string, err error) {
 		}
 	}
 	s.put(NewRecord(counterKey, nil, version))
-	for watcher := range s.watchers {
-		if watcher.table == w.Table {
-			watcher.add(w.Changes)
-		}
+	for watcher := range s.watchers[w.Table] {
+		watcher.add(w.Changes)
 	}
 	return version, append(keys, counterKey), nil
 }

@@ -18,8 +18,8 @@ type State struct {
 	records  sorted.Set[Record]
 	lens     map[string]int // by table
 	bytes    int64
-	watchers map[*Watcher]struct{}
-	handled  syncx.Broadcast // a watcher has caught up, or has ended
+	watchers map[string]map[*Watcher]struct{} // by table
+	handled  syncx.Broadcast                  // a watcher has caught up, or has ended
 }
 
 // put adds or replaces a record. The caller holds s.mu, as for remove and count.

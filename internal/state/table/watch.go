@@ -2,6 +2,7 @@ package table
 
 import (
 	"context"
+	"iter"
 	"maps"
 	"slices"
 
@@ -27,18 +28,32 @@ func (s *State) Watch(table string) *Watcher {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.watchers == nil {
-		s.watchers = make(map[*Watcher]struct{})
+		s.watchers = make(map[string]map[*Watcher]struct{})
 	}
-	s.watchers[w] = struct{}{}
+	if s.watchers[table] == nil {
+		s.watchers[table] = make(map[*Watcher]struct{})
+	}
+	s.watchers[table][w] = struct{}{}
 	w.add(nil)
 	return w
 }
 
 // allChanged is called with s.mu held, like add.
 func (s *State) allChanged() {
-	for w := range s.watchers {
+	for w := range s.allWatchers {
 		w.keys = nil
 		w.add(nil)
+	}
+}
+
+// allWatchers yields the watchers of all tables. The caller holds s.mu.
+func (s *State) allWatchers(yield func(*Watcher) bool) {
+	for _, ofTable := range s.watchers {
+		for w := range ofTable {
+			if !yield(w) {
+				return
+			}
+		}
 	}
 }
 
@@ -83,32 +98,36 @@ func (w *Watcher) Close() {
 	s := w.state
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	delete(s.watchers, w)
+	delete(s.watchers[w.table], w)
+	if len(s.watchers[w.table]) == 0 {
+		delete(s.watchers, w.table)
+	}
 	s.handled.WakeAll()
 }
 
 // AwaitWatchers returns when the watchers of a table have acted on all changes so far.
 func (s *State) AwaitWatchers(ctx context.Context, table string) error {
-	return s.awaitWatchers(ctx, func(w *Watcher) bool { return w.table == table })
+	return s.awaitWatchers(ctx, func(yield func(*Watcher) bool) {
+		maps.Keys(s.watchers[table])(yield)
+	})
 }
 
 // AwaitAllWatchers is AwaitWatchers for all tables.
 func (s *State) AwaitAllWatchers(ctx context.Context) error {
-	return s.awaitWatchers(ctx, func(*Watcher) bool { return true })
+	return s.awaitWatchers(ctx, s.allWatchers)
 }
 
-func (s *State) awaitWatchers(ctx context.Context, counts func(*Watcher) bool) error {
+// awaitWatchers ranges over watchers with s.mu held.
+func (s *State) awaitWatchers(ctx context.Context, watchers iter.Seq[*Watcher]) error {
 	wanted := make(map[*Watcher]uint64)
 	s.mu.RLock()
-	for w := range s.watchers {
-		if counts(w) {
-			wanted[w] = w.added
-		}
+	for w := range watchers {
+		wanted[w] = w.added
 	}
 	s.mu.RUnlock()
 	return s.handled.Until(ctx, &s.mu, func() bool {
 		maps.DeleteFunc(wanted, func(w *Watcher, added uint64) bool {
-			_, open := s.watchers[w]
+			_, open := s.watchers[w.table][w]
 			return !open || w.handled >= added
 		})
 		return len(wanted) == 0
