@@ -97,7 +97,8 @@ func (*Streams) ReservedTopics() []string { return []string{streamname.Level} }
 //
 //go:noinline
 func (s *Streams) InterceptConnect(ctx context.Context, e *shoal.ConnectEvent) error {
-	if err := partsOf(s).AwaitSubscribed(ctx, e.Client.ClientID); err != nil {
+	tenant, _ := shoal.SplitTenant(e.Client.ClientID)
+	if err := partsOf(s).store.Create(ctx, tenant); err != nil {
 		return errors.Join(shoal.ErrTryAgain, err)
 	}
 	return nil

@@ -85,10 +85,9 @@ func (p *parts) isRestoring(ctx context.Context) bool {
 	return n > 0 || err != nil
 }
 
-// AwaitSubscribed returns when the streams get the messages of a topic's tenant.
+// AwaitSubscribed returns when the streams that ask for a topic get its messages.
 func (p *parts) AwaitSubscribed(ctx context.Context, topic string) error {
-	tenant, _ := shoal.SplitTenant(topic)
-	return p.store.Create(ctx, tenant)
+	return p.store.CreateFor(ctx, topic)
 }
 
 // Wiring describes the streams for the status.

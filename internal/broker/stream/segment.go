@@ -2,11 +2,10 @@ package stream
 
 import (
 	"errors"
-	"maps"
-	"slices"
 	"strings"
 
 	"github.com/shoalmq/shoal/internal/base/codec"
+	"github.com/shoalmq/shoal/internal/base/sorted"
 	"github.com/shoalmq/shoal/internal/state/record"
 )
 
@@ -50,14 +49,19 @@ func openRecord(payload []byte, kind byte) *codec.Reader {
 type postings struct {
 	span
 	byTopic map[string]*posting
-	bytes   int      // of the topics
-	lost    []uint64 // see history.scanFor
+	inOrder sorted.Set[*posting] // for the filters with wildcards
+	bytes   int                  // of the topics
+	lost    []uint64             // see history.scanFor
 }
 
 type posting struct {
+	topic     string
 	last      uint64
 	distances []byte
 }
+
+// Key implements sorted.Keyed.
+func (p *posting) Key() string { return p.topic }
 
 func newPostings(from uint64) *postings {
 	return &postings{span: span{from, from - 1}, byTopic: make(map[string]*posting)}
@@ -66,8 +70,10 @@ func newPostings(from uint64) *postings {
 func (ps *postings) add(position uint64, topic string) {
 	p := ps.byTopic[topic]
 	if p == nil {
-		p = &posting{last: ps.from}
-		ps.byTopic[strings.Clone(topic)] = p // the topic shares its memory with the payload
+		topic = strings.Clone(topic) // it shares its memory with the payload
+		p = &posting{topic: topic, last: ps.from}
+		ps.byTopic[topic] = p
+		ps.inOrder.Put(p)
 		ps.bytes += len(topic)
 	}
 	p.distances = codec.AppendUint(p.distances, position-p.last)
@@ -85,34 +91,50 @@ func appendPositions(positions []uint64, from uint64, distances []byte) []uint64
 
 // find returns the positions for a filter, in no order.
 func (ps *postings) find(filter string) (positions []uint64) {
-	if p := ps.byTopic[filter]; p != nil {
-		return appendPositions(nil, ps.from, p.distances)
+	if p := ps.byTopic[parentOf(filter)]; p != nil {
+		positions = appendPositions(nil, ps.from, p.distances)
 	}
 	if isTopic(filter) {
-		return nil
+		return positions
 	}
-	for topic, p := range ps.byTopic {
-		if matches(filter, topic) {
+	prefix := prefixOf(filter)
+	for p := range ps.inOrder.From(prefix) {
+		if !strings.HasPrefix(p.topic, prefix) {
+			break
+		}
+		if matches(filter, p.topic) {
 			positions = appendPositions(positions, ps.from, p.distances)
 		}
 	}
 	return positions
 }
 
+// The topics that match a filter begin with its prefix, or are the parent of a "#" [MQTT-4.7.1-2].
+// A filter without wildcards is its own prefix and parent.
+
+func prefixOf(filter string) string {
+	if at := strings.IndexAny(filter, "+#"); at >= 0 {
+		return filter[:at]
+	}
+	return filter
+}
+
+func parentOf(filter string) string { return strings.TrimSuffix(filter, "/#") }
+
 func isTopic(filter string) bool { return filter != "" && !strings.ContainsAny(filter, "+#") }
 
 // encode returns the parts, and their directory without the positions.
 func (ps *postings) encode() (parts [][]byte, d *directory) {
 	d = &directory{span: ps.span}
-	for _, topic := range slices.Sorted(maps.Keys(ps.byTopic)) {
+	for p := range ps.inOrder.All() {
 		if len(parts) == 0 || len(parts[len(parts)-1]) >= partBytes {
 			head := codec.AppendUint(newRecord(kindPart), ps.from)
 			head = codec.AppendUint(head, ps.through)
 			parts = append(parts, codec.AppendUint(head, uint64(len(parts))))
-			d.parts = append(d.parts, partRef{bound: strings.Clone(shorten(topic))})
+			d.parts = append(d.parts, partRef{bound: strings.Clone(shorten(p.topic))})
 		}
-		part := codec.AppendString(parts[len(parts)-1], topic)
-		parts[len(parts)-1] = codec.AppendBytes(part, ps.byTopic[topic].distances)
+		part := codec.AppendString(parts[len(parts)-1], p.topic)
+		parts[len(parts)-1] = codec.AppendBytes(part, p.distances)
 	}
 	return parts, d
 }
@@ -188,13 +210,7 @@ func decodeDirectory(payload []byte) *directory {
 
 // partsFor returns the positions of the parts that may have topics for a filter.
 func (d *directory) partsFor(filter string) (positions []uint64) {
-	// The topics that match begin with prefix, or are the parent of a "#" [MQTT-4.7.1-2].
-	prefix := filter
-	if at := strings.IndexAny(filter, "+#"); at >= 0 {
-		prefix = filter[:at]
-	}
-	parent := shorten(strings.TrimSuffix(filter, "/#"))
-	prefix = shorten(prefix)
+	prefix, parent := shorten(prefixOf(filter)), shorten(parentOf(filter))
 	for i, p := range d.parts {
 		endsAfter := func(topic string) bool {
 			return i+1 == len(d.parts) || d.parts[i+1].bound >= topic

@@ -33,10 +33,25 @@ type session struct {
 // Create returns when the streams collect the messages of a tenant, or those of no tenant for "".
 // It costs little if they do already.
 func (st *Store) Create(ctx context.Context, tenant string) error {
+	return st.createAll(ctx, tenant, st.names)
+}
+
+// CreateFor is Create for only the streams that get a message, so its cost does not grow with the
+// other streams.
+func (st *Store) CreateFor(ctx context.Context, topic string) error {
+	tenant, own := tenancy.Split(topic)
+	if own == "" || own[0] == '$' { // behind the prefix of a tenant, a wildcard matches these
+		return st.Create(ctx, tenant)
+	}
+	var room [8]string
+	return st.createAll(ctx, tenant, st.byFilter.Load().AppendMatches(room[:0], own))
+}
+
+func (st *Store) createAll(ctx context.Context, tenant string, names []string) error {
 	if tenant != "" && st.b.Tenants().Policy(tenant).Deleted {
 		return nil
 	}
-	for name := range st.cfg.Streams {
+	for _, name := range names {
 		if err := st.create(ctx, name, tenant); err != nil {
 			return err
 		}

@@ -12,6 +12,7 @@ import (
 	"github.com/shoalmq/shoal/internal/base/syncx"
 	"github.com/shoalmq/shoal/internal/broker/membership"
 	"github.com/shoalmq/shoal/internal/state/record"
+	"github.com/shoalmq/shoal/topics"
 )
 
 // A stream keeps what any node asks for that now runs: the messages of all their filters, up to the
@@ -140,11 +141,23 @@ func (st *Store) addUp() {
 	s.sum = sum
 	st.mu.Unlock()
 	if hasChanged {
+		st.indexFilters(sum)
 		st.b.SetStreams(roomOf(sum))
 		for _, h := range st.allHistories() {
 			syncx.Notify(h.wake)
 		}
 	}
+}
+
+// indexFilters sets Store.byFilter.
+func (st *Store) indexFilters(sum map[string]Stream) {
+	index := topics.NewIndex[string]()
+	for _, name := range st.names {
+		for _, filter := range sum[name].Filters {
+			index.Add(filter, name)
+		}
+	}
+	st.byFilter.Store(index)
 }
 
 func roomOf(streams map[string]Stream) map[string]int {

@@ -16,6 +16,7 @@ import (
 	"github.com/shoalmq/shoal/internal/broker/membership"
 	"github.com/shoalmq/shoal/internal/broker/ownqueue"
 	"github.com/shoalmq/shoal/internal/broker/streamname"
+	"github.com/shoalmq/shoal/topics"
 )
 
 // Limits are the limits of one history.
@@ -47,6 +48,10 @@ type Store struct {
 	cfg  Config
 	wake chan struct{} // there is a new history
 
+	names []string // of Config.Streams
+	// byFilter has those names for each filter that any node asks for.
+	byFilter atomic.Pointer[topics.Index[string]]
+
 	filled atomic.Int64 // the number of histories on this node that have messages
 
 	adding    sync.Mutex // keeps the calls of addUp in order; it is taken before mu
@@ -65,6 +70,8 @@ func NewStore(b *engine.Broker, cfg Config) *Store {
 	}
 	st.settings = settings{peers: make(map[string]peer), sum: cfg.Streams}
 	st.settings.isHeard = b.Cluster() == nil
+	st.names = slices.Sorted(maps.Keys(cfg.Streams))
+	st.indexFilters(cfg.Streams)
 	b.SetStreams(roomOf(cfg.Streams))
 	if cl := b.Cluster(); cl != nil {
 		cl.Handle(pageRequest, st.servePage)
