@@ -212,7 +212,8 @@ const (
 	SharedByClient
 	// SharedLeastLoaded chooses the member with the fewest messages in its queue. In a cluster
 	// it first chooses a node at random, weighted by the number of members there, and then the
-	// member with the shortest queue on that node.
+	// member with the shortest queue on that node. Of more than 32 members there, it compares 32
+	// for each message.
 	SharedLeastLoaded
 )
 

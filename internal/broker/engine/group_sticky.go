@@ -2,6 +2,7 @@ package engine
 
 import (
 	"maps"
+	"math"
 	"slices"
 	"time"
 
@@ -69,7 +70,7 @@ func (b *Broker) findSilentMembers(last map[stickyMember]silence) map[stickyMemb
 		return silent
 	}
 	for _, g := range b.groups.sticky() {
-		for _, sub := range g.members.Candidates() {
+		for _, sub := range g.members.Candidates(math.MaxInt) {
 			if sub.s == nil { // a subscription without a session acknowledges nothing
 				continue
 			}

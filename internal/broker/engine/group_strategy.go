@@ -32,11 +32,7 @@ func (g *Group) pick(publisher string) *Subscription {
 	if g.members.Strategy() != sharing.LeastLoaded {
 		return g.members.Pick(publisher)
 	}
-	list := g.members.Candidates()
-	if len(list) == 0 {
-		return nil
-	}
-	return list[leastLoaded(list, rand.IntN(len(list)))]
+	return leastLoaded(g.members.Candidates(mostCompared))
 }
 
 // others returns the other members, in the order in which they get a message that first did not
@@ -50,15 +46,16 @@ func (g *Group) others(first *Subscription) []*Subscription {
 	return list
 }
 
-// leastLoaded returns the position of the member with the least load. If several have the same,
-// it is the first one from start on. leastLoaded takes the sessions' locks.
-func leastLoaded(list []*Subscription, start int) (best int) {
-	best = start
-	least := list[start].load()
-	for i := 1; i < len(list); i++ {
-		at := (start + i) % len(list)
-		if l := list[at].load(); l.less(least) {
-			best, least = at, l
+// mostCompared limits the members whose loads are compared for one message. The shortest of so many
+// queues is hardly longer than the shortest of all.
+const mostCompared = 32
+
+// leastLoaded returns the first member with the least load, or nil. It takes the sessions' locks.
+func leastLoaded(list []*Subscription) (best *Subscription) {
+	var least load
+	for _, member := range list {
+		if l := member.load(); best == nil || l.less(least) {
+			best, least = member, l
 		}
 	}
 	return best

@@ -1,6 +1,9 @@
 package sharing
 
-import "slices"
+import (
+	"math/rand/v2"
+	"slices"
+)
 
 // Pick returns the member that gets the next message of a publisher, or the zero T if there are no
 // members. With LeastLoaded, the caller chooses among the Candidates instead.
@@ -56,15 +59,22 @@ func (g *Members[T]) Others(first T) (list []T, online int) {
 }
 
 // Candidates returns the connected members that have not stalled. If there are none, it returns the
-// connected members, or else all.
-func (g *Members[T]) Candidates() []T {
+// connected members, or else all. The list begins with a random one, and ends after most members.
+func (g *Members[T]) Candidates(most int) []T {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	if len(g.online) == 0 {
-		return membersOf(g.all)
+	from := g.online
+	if len(from) == 0 {
+		from = g.all
 	}
-	return appendMembers(make([]T, 0, len(g.online)), g.online,
-		func(p *Place[T]) bool { return !p.stalled || g.stalled == len(g.online) })
+	list := make([]T, 0, min(most, len(from)))
+	start := rand.IntN(max(1, len(from)))
+	for i := 0; i < len(from) && len(list) < most; i++ {
+		if p := from[(start+i)%len(from)]; !p.stalled || g.stalled == len(g.online) {
+			list = append(list, p.member)
+		}
+	}
+	return list
 }
 
 // All returns the members, in no order.

@@ -95,6 +95,30 @@ func TestSharedLeastLoaded(t *testing.T) {
 	})
 }
 
+// A large group compares only some members for each message, and its queues still stay even.
+func TestSharedLeastLoadedWithManyMembers(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		b := start(t, shoal.WithSharedStrategy(shoal.SharedLeastLoaded, "g"))
+		members := make([]*shoal.Subscription, 100)
+		for i := range members {
+			var err error
+			members[i], err = b.Subscribe(t.Context(), []string{"$share/g/t"}, shoal.SubscribeOptions{})
+			require.NoError(t, err)
+		}
+		for range 10 * len(members) {
+			require.NoError(t, b.Publish(t.Context(), shoal.Message{TopicName: "t"}))
+		}
+		for _, member := range members {
+			require.NoError(t, member.Close())
+			queued := 0
+			for range member.All(t.Context()) {
+				queued++
+			}
+			require.InDelta(t, 10, queued, 3)
+		}
+	})
+}
+
 // When a sticky member disconnects, another one replaces it. A strategy for one ShareName does not
 // affect others.
 func TestSharedStickyMovesOn(t *testing.T) {
