@@ -9,12 +9,14 @@ import (
 	"time"
 
 	"github.com/shoalmq/shoal/internal/base/errs"
+	"github.com/shoalmq/shoal/internal/base/filterlist"
 	"github.com/shoalmq/shoal/internal/base/metrics"
 	"github.com/shoalmq/shoal/internal/base/pace"
 	"github.com/shoalmq/shoal/internal/base/syncx"
 	"github.com/shoalmq/shoal/internal/broker/retain"
 	core "github.com/shoalmq/shoal/internal/state/session"
 	"github.com/shoalmq/shoal/packets"
+	"github.com/shoalmq/shoal/topics"
 )
 
 // SubscribeOptions configures a subscription of the program. See shoal.SubscribeOptions.
@@ -258,13 +260,21 @@ func (l *LocalSubscription) Close() error {
 // beginReplays leaves out the messages that would be returned twice because they match several
 // filters.
 func (l *LocalSubscription) beginReplays() {
-	var earlier []string
-	for _, rp := range l.replays {
-		rp.found.Except = earlier
-		earlier = append(earlier, rp.sub.match())
-	}
-	if len(l.replays) == 0 {
+	replays := l.replays
+	if len(replays) == 0 {
 		l.retainedDedup.End(&l.subs[0].retainedDedup)
+		return
+	}
+	index := filterlist.New(len(replays), func(i int) string { return replays[i].sub.match() })
+	for i := 1; i < len(replays); i++ {
+		replays[i].found.Skips = func(topic string) bool {
+			for other := range index.For(topic) {
+				if other >= i || topics.Match(replays[other].sub.match(), topic) {
+					return other < i
+				}
+			}
+			return false
+		}
 	}
 }
 

@@ -1,19 +1,17 @@
 package retain
 
 import (
-	"slices"
 	"strings"
 
 	"github.com/shoalmq/shoal/internal/base/chunks"
 	core "github.com/shoalmq/shoal/internal/state/session"
-	"github.com/shoalmq/shoal/topics"
 )
 
 // A Cursor goes through the messages for a new subscription, as slowly as its client takes them. It
 // has only its position and a few small records. A message that is replaced meanwhile is left out.
 type Cursor struct {
-	// Except has TopicFilters whose messages are left out.
-	Except []string
+	// Skips reports whether the message of a topic is left out. It may be nil.
+	Skips func(topic string) bool
 
 	s          *Store
 	filter     string // as a key
@@ -42,8 +40,7 @@ func (s *Store) Cursor(filter string, lastNumber uint64, then []*core.Message) *
 func (c *Cursor) Peek() *core.Message {
 	for {
 		m := c.first()
-		matches := func(filter string) bool { return topics.Match(filter, m.TopicName) }
-		if m == nil || !slices.ContainsFunc(c.Except, matches) {
+		if m == nil || c.Skips == nil || !c.Skips(m.TopicName) {
 			return m
 		}
 		c.Pass()
@@ -70,7 +67,7 @@ func (c *Cursor) IsCurrent(m *core.Message) bool { return c.isUnchanged() || c.s
 
 func (c *Cursor) isUnchanged() bool { return c.s.changes.Load() == c.changes }
 
-// first is Peek without regard to Except.
+// first is Peek without regard to Skips.
 func (c *Cursor) first() *core.Message {
 	for c.passed < len(c.ahead) || c.search() {
 		e := c.ahead[c.passed]

@@ -136,7 +136,7 @@ func TestCursorLeavesOutWhatHasChanged(t *testing.T) {
 		f.set(topic, "old")
 	}
 	c := f.Cursor("#", f.LastNumber(), []*core.Message{{TopicName: "last"}})
-	c.Except = []string{"e/+"}
+	c.Skips = func(topic string) bool { return topic == "e/x" }
 	first := c.Peek()
 	require.Equal(t, "a", first.TopicName)
 	require.True(t, c.IsCurrent(first))

@@ -2,6 +2,7 @@ package brokertest
 
 import (
 	"context"
+	"fmt"
 	"strconv"
 	"testing"
 	"testing/synctest"
@@ -233,5 +234,33 @@ func TestPublishRefusesAnInvalidResponseTopic(t *testing.T) {
 		}
 		m.Properties.ResponseTopic = packets.Some("a/b")
 		require.NoError(t, b.Publish(t.Context(), m))
+	})
+}
+
+// A retained message comes once, however many filters of a subscription match it. A long list of
+// filters is searched by an index.
+func TestInProcessRetainedComesOnceForManyFilters(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		b := start(t)
+		var filters, want, got []string
+		for i := range 100 {
+			topic := fmt.Sprint("site/", i, "/value")
+			m := shoal.Message{TopicName: topic, Payload: []byte("1"), Retain: true}
+			require.NoError(t, b.Publish(t.Context(), m))
+			want = append(want, topic)
+			if i%2 == 0 {
+				filters = append(filters, fmt.Sprint("site/", i, "/#"))
+			}
+			if i == 50 {
+				filters = append(filters, "+/+/value")
+			}
+		}
+		sub, err := b.Subscribe(t.Context(), filters, shoal.SubscribeOptions{})
+		require.NoError(t, err)
+		require.NoError(t, sub.Close())
+		for m := range sub.All(t.Context()) {
+			got = append(got, m.TopicName)
+		}
+		require.ElementsMatch(t, want, got)
 	})
 }
