@@ -218,7 +218,7 @@ func (c *Conn) reauthenticatedAs(p *access.Principal) error {
 		return ErrOtherPrincipal
 	}
 	c.setPrincipal(p)
-	c.who.Store(&identity{c.clientID, p})
+	c.b.conns.identify(c)
 	if ban := c.banned(); ban != nil {
 		return ban.Refusal()
 	}

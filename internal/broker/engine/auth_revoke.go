@@ -13,9 +13,9 @@ import (
 // Revoke is shoal.Broker.Revoke for this node.
 func (b *Broker) Revoke(ctx context.Context, u recheck.User) error {
 	b.access.Revoke(u) // first, so that a client that connects again is looked up
-	conns := slices.DeleteFunc(b.conns.all(), func(c *Conn) bool {
+	conns := slices.DeleteFunc(b.conns.ofUser(u.Name), func(c *Conn) bool {
 		who := c.who.Load()
-		return who == nil || c.local != nil || !u.Is(who.principal.Tenant, who.principal.Name)
+		return c.local != nil || !u.Is(who.principal.Tenant, who.principal.Name)
 	})
 	for _, c := range conns {
 		c.outdateRights()

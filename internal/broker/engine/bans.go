@@ -86,13 +86,14 @@ func (b *Broker) disconnectBanned(ban admission.Ban) {
 		}
 		return
 	}
+	if ban.Principal != "" {
+		for _, c := range b.conns.ofUser(ban.Principal) {
+			c.kickBanned(&ban)
+		}
+		return
+	}
 	for c := range b.conns.locked {
 		if ipnet.Contains(ban.Address, ipnet.Of(c.remote)) {
-			c.kickBanned(&ban)
-			continue
-		}
-		if who := c.who.Load(); who != nil && ban.Principal != "" &&
-			who.principal.Name == ban.Principal {
 			c.kickBanned(&ban)
 		}
 	}

@@ -212,7 +212,7 @@ func New(cfg Config) *Broker {
 	}
 	b := &Broker{
 		cfg: cfg, caps: cfg.Capabilities, log: cfg.Logger, guard: guard.NewHooks(cfg.Logger),
-		hooks: cfg.Hooks, control: lifecycle.New(), conns: connSet{set: make(map[*Conn]struct{})},
+		hooks: cfg.Hooks, control: lifecycle.New(),
 		origin: rand.Uint64(), began: time.Now(),
 	}
 	b.Stage = b.control.Stage

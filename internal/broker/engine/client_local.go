@@ -67,7 +67,7 @@ func (c *Conn) connectLocal(ctx context.Context, p *packets.Connect) error {
 	if c.principal.Limits != nil {
 		c.applyLimits(c.principal.Limits)
 	}
-	c.who.Store(&identity{c.clientID, c.principal})
+	c.b.conns.identify(c)
 	settings := &ConnectSettings{
 		SessionExpiryInterval: p.Properties.SessionExpiryInterval.Or(NeverExpires),
 	}

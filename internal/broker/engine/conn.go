@@ -118,6 +118,8 @@ type Conn struct {
 	hasStopped bool
 	// reading is set while the reader waits for the client, and so would see its acknowledgements.
 	reading bool
+	// bucket is the place in Broker.conns, whose lock guards it.
+	bucket uint16
 	// buffered is the size of a large read buffer, and of a write that waits. It needs no lock.
 	buffered atomic.Int32
 }

@@ -196,7 +196,7 @@ func (c *Conn) connect(ctx context.Context, p *packets.Connect) error {
 		return err
 	}
 	c.clientID = p.ClientID
-	c.who.Store(&identity{c.clientID, c.principal})
+	c.b.conns.identify(c)
 	if ban := c.banned(); ban != nil {
 		return ban.Refusal()
 	}

@@ -4,42 +4,12 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"maps"
 	"net"
-	"slices"
-	"sync"
 
 	"github.com/shoalmq/shoal/internal/broker/listeners"
 	"github.com/shoalmq/shoal/internal/transport/pipe"
 	"github.com/shoalmq/shoal/internal/transport/poll"
 )
-
-// connSet has the connections, from their acceptance until their last step.
-type connSet struct {
-	mu  sync.Mutex // also for writing Conn.remote
-	set map[*Conn]struct{}
-}
-
-func (cs *connSet) add(c *Conn) {
-	cs.mu.Lock()
-	defer cs.mu.Unlock()
-	cs.set[c] = struct{}{}
-}
-
-func (cs *connSet) remove(c *Conn) {
-	cs.mu.Lock()
-	defer cs.mu.Unlock()
-	delete(cs.set, c)
-}
-
-// locked yields the connections with mu held.
-func (cs *connSet) locked(yield func(*Conn) bool) {
-	cs.mu.Lock()
-	defer cs.mu.Unlock()
-	maps.Keys(cs.set)(yield)
-}
-
-func (cs *connSet) all() []*Conn { return slices.Collect(cs.locked) }
 
 // Listeners returns the listeners.
 func (b *Broker) Listeners() *listeners.Set { return b.listeners }

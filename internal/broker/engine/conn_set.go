@@ -1,0 +1,79 @@
+package engine
+
+import (
+	"hash/maphash"
+	"slices"
+	"sync"
+)
+
+// connSet has all connections of the broker. They are in buckets by the names of their principals,
+// so that a ban or a revocation finds those of one user, without memory for each name.
+type connSet struct {
+	mu      sync.Mutex // also for Conn.bucket, and for writing Conn.remote
+	buckets [connBuckets]map[*Conn]struct{}
+}
+
+const connBuckets = 1024
+
+var connSeed = maphash.MakeSeed()
+
+func bucketOf(name string) uint16 { return uint16(maphash.String(connSeed, name) % connBuckets) }
+
+func (cs *connSet) add(c *Conn) {
+	cs.mu.Lock()
+	defer cs.mu.Unlock()
+	cs.put(c)
+}
+
+// put adds a connection to its bucket. The caller holds cs.mu.
+func (cs *connSet) put(c *Conn) {
+	if cs.buckets[c.bucket] == nil {
+		cs.buckets[c.bucket] = make(map[*Conn]struct{})
+	}
+	cs.buckets[c.bucket][c] = struct{}{}
+}
+
+func (cs *connSet) remove(c *Conn) {
+	cs.mu.Lock()
+	defer cs.mu.Unlock()
+	delete(cs.buckets[c.bucket], c)
+}
+
+// identify sets Conn.who from the ClientID and the principal of a connection.
+func (cs *connSet) identify(c *Conn) {
+	c.who.Store(&identity{c.clientID, c.principal})
+	cs.mu.Lock()
+	defer cs.mu.Unlock()
+	if _, isOpen := cs.buckets[c.bucket][c]; isOpen {
+		delete(cs.buckets[c.bucket], c)
+		c.bucket = bucketOf(c.principal.Name)
+		cs.put(c)
+	}
+}
+
+// locked yields the connections with mu held.
+func (cs *connSet) locked(yield func(*Conn) bool) {
+	cs.mu.Lock()
+	defer cs.mu.Unlock()
+	for _, bucket := range &cs.buckets {
+		for c := range bucket {
+			if !yield(c) {
+				return
+			}
+		}
+	}
+}
+
+func (cs *connSet) all() []*Conn { return slices.Collect(cs.locked) }
+
+// ofUser returns the authenticated connections whose principals have a name, in any tenant.
+func (cs *connSet) ofUser(name string) (list []*Conn) {
+	cs.mu.Lock()
+	defer cs.mu.Unlock()
+	for c := range cs.buckets[bucketOf(name)] {
+		if who := c.who.Load(); who != nil && who.principal.Name == name {
+			list = append(list, c)
+		}
+	}
+	return list
+}
