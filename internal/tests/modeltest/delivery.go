@@ -214,6 +214,7 @@ func (m *Model) identify(s *session, p *packets.Publish) (*delivery, error) {
 	if d := s.inFlight(p.PacketID); d != nil {
 		switch {
 		case d.state == sent && d.equals(s.conn, p) && (p.Dup || !d.optional || !s.hasQueued(p)):
+			s.excuseInDoubt(d, p)
 			return d, m.checkResent(s, d, p)
 		case d.qos == 2 || m.mustPublish(s, d):
 			return nil, errors.New("identifier in use: from an earlier connection [MQTT-2.2.1-4]")
@@ -262,6 +263,17 @@ func (s *session) hasQueued(p *packets.Publish) bool {
 	return slices.ContainsFunc(s.deliveries, func(d *delivery) bool {
 		return d.state == queued && d.equals(s.conn, p)
 	})
+}
+
+// excuseInDoubt is called when a PUBLISH is taken for a delivery in flight. If the broker may have
+// dropped that delivery, the PUBLISH may be an equal one that has got DUP through a crash.
+func (s *session) excuseInDoubt(resent *delivery, p *packets.Publish) {
+	for _, d := range s.deliveries {
+		if resent.optional && d.state == queued && d.inDoubt && !d.optional && d.equals(s.conn, p) {
+			d.optional = true
+			return
+		}
+	}
 }
 
 // excuseEqual makes the next equal delivery optional if the one that a packet was taken for may

@@ -25,6 +25,7 @@ type reader struct {
 	subscription packets.Subscription // to the stream
 	// mayBeForgotten is set if the broker need not have its session.
 	mayBeForgotten bool
+	overlaps       bool // it has subscribed to the topics of the stream too
 }
 
 // unanswered is a message that waits for its PUBACK. place is nil unless it is from the stream.
@@ -93,6 +94,7 @@ func (r *streamRun) read(rd *reader, s step) {
 	}
 	rd.mayBeForgotten = false
 	if s.Overlap { // its messages fill the queue, and are not judged
+		rd.overlaps = true
 		overlapping := packets.Subscription{TopicFilter: "t/#", QoS: 1}
 		r.ask(rd, &packets.Subscribe{PacketID: requestID, Subscriptions: []packets.Subscription{overlapping}})
 	}

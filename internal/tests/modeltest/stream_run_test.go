@@ -477,6 +477,9 @@ func (r *streamRun) flush(s step) {
 		r.mayLoseSessions()
 	}
 	r.mayHaveHoles = r.mayHaveHoles || s.Fault != "" || r.setUp.Window > 0
+	for _, rd := range r.readers { // a backlog that was only in the store is lost, and that is told
+		rd.mayBeForgotten = rd.mayBeForgotten || r.setUp.Window > 0 && rd.overlaps && rd.conn == nil
+	}
 	cluster.store.Empty()
 	r.model.Lose(time.Now(), unnoticedSince)
 	r.sleep(10 * time.Second) // the nodes notice the loss, and write everything else again
