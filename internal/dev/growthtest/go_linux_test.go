@@ -9,6 +9,8 @@ import (
 	"fmt"
 	"iter"
 	"runtime"
+	"strings"
+	"sync"
 
 	"github.com/stretchr/testify/require"
 
@@ -93,7 +95,11 @@ func goRows() (rows []row) {
 		a.fillRetained(n)
 		a.repeat(func() { readAll(a, n, a.b.RetainedLevels(a.ctx, "site/")) })
 	})
-	return append(rows, row{"go-stream", 5000, readStream, plain})
+	add("retained-filters", 2000, api.retainedForFilters)
+	add("watched-tables", 1000, api.watchedTables)
+	add("revoke", 500, api.revoke)
+	return append(rows, row{"go-stream", 5000, readStream, plain},
+		row{"go-streams", 50, manyStreams, plain}, row{"go-least-loaded", 100, leastLoaded, plain})
 }
 
 func (a api) subscription(filter string) *shoal.Subscription {
@@ -225,4 +231,80 @@ func readStream(r *run, n int) {
 	for i := range n / 100 {
 		readAll(a, 100, s.Read(a.ctx, "all", streams.Query{Filter: fmt.Sprintf(values, i)}))
 	}
+}
+
+// retainedForFilters has one subscription with a filter for each retained message.
+func (a api) retainedForFilters(n int) {
+	a.fillRetained(n)
+	filters := strings.Fields(lines(n, "site/%d/+"))
+	a.repeat(func() {
+		a.each(1, func(int) error {
+			sub, err := a.b.Subscribe(a.ctx, filters, shoal.SubscribeOptions{})
+			require.NoError(a, err)
+			for range n {
+				_, err = sub.Next(a.ctx)
+			}
+			return errors.Join(err, sub.Close())
+		})
+	})
+}
+
+func (a api) watchedTables(n int) {
+	var watching sync.WaitGroup
+	watching.Add(n)
+	for i := range n {
+		begun := sync.OnceFunc(watching.Done)
+		go func() {
+			// It ends with the test.
+			_ = a.b.Table(fmt.Sprint(i)).Watch(a.ctx, func(context.Context, []string) { begun() })
+		}()
+	}
+	watching.Wait()
+	a.repeat(func() {
+		a.each(n, func(i int) error {
+			record := shoal.Record{Key: "state", Value: reading, Version: shoal.AnyVersion}
+			_, err := a.b.Table(fmt.Sprint(i)).Put(a.ctx, record)
+			return err
+		})
+	})
+}
+
+// revoke revokes and bans users while as many other clients are connected.
+func (a api) revoke(n int) {
+	for i := range n {
+		a.connect(fmt.Sprint("device", i))
+	}
+	a.repeat(func() {
+		a.each(n, func(i int) error {
+			user := fmt.Sprint("user", i)
+			return errors.Join(a.b.Revoke(a.ctx, user), a.b.Ban(a.ctx, shoal.Ban{Principal: user}))
+		})
+	})
+}
+
+// manyStreams publishes to one of n streams.
+func manyStreams(r *run, n int) {
+	var cfg streams.Config
+	for i := range n {
+		filters := []string{fmt.Sprintf(values, i)}
+		cfg.Streams = append(cfg.Streams, streams.Stream{Name: fmt.Sprint("s", i), Filters: filters})
+	}
+	s, err := streams.New(cfg)
+	require.NoError(r, err)
+	a := r.start(shoal.WithHook(s))
+	require.NoError(r, a.b.Ready(a.ctx))
+	a.each(400*n, func(int) error { return a.b.Publish(a.ctx, valueOf(0)) })
+}
+
+// leastLoaded lets n members join, get five messages each, and leave.
+func leastLoaded(r *run, n int) {
+	a := r.start(shoal.WithSharedStrategy(shoal.SharedLeastLoaded))
+	members := make([]*shoal.Subscription, n)
+	a.repeat(func() {
+		for i := range members {
+			members[i] = a.subscription("$share/workers/site/#")
+		}
+		a.each(5*n, func(i int) error { return a.b.Publish(a.ctx, valueOf(i)) })
+		a.each(n, func(i int) error { return members[i].Close() })
+	})
 }
