@@ -45,6 +45,7 @@ type Users struct {
 	table  atomic.Value // a *shoal.Table
 	inUse  keySet
 	shares shareIndex
+	lists  listCache
 	// firstGroups has the shared groups that the files of the first users name.
 	firstGroups sharerules.Set
 	// ready is closed when changes are watched, and the first users have been tried.

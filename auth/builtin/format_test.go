@@ -31,7 +31,7 @@ func TestFormat(t *testing.T) {
 		[]netip.Prefix{netip.MustParsePrefix("192.0.2.0/24"), netip.MustParsePrefix("2001:db8::/32")})
 	naming := *full
 	naming.rules = []acl.Rule{{Effect: acl.Allow, Actions: acl.Subscribe, Filter: "$share/g/a"}}
-	formattest.Full(t, &limited, "record.key", "record.version")
+	formattest.Full(t, &limited, "record.key", "record.version", "record.encoded")
 	formattest.Check(t, func(f *formattest.File) {
 		f.Text("keys", tableName+" "+userPrefix+" "+groupPrefix+" "+policyKey+" "+firstKey)
 		for _, sample := range []struct {

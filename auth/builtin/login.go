@@ -86,7 +86,8 @@ func (l logins) lookUp(ctx context.Context, name string) (*source.User, error) {
 	return &source.User{
 		Hash: r.user.hash, Verified: name == "", Disabled: r.user.disabled,
 		Superuser: r.user.superuser, Attributes: r.user.attributes, MountPoint: r.user.mountPoint,
-		Tenant: r.user.tenant, Groups: r.user.groups, Rules: r.compile(), HasRules: true,
+		Tenant: r.user.tenant, Groups: r.user.groups,
+		Rules: r.compileWith(l.u.lists.get), HasRules: true,
 		Networks: settings.Networks, Limits: settings.Limits.ForClient(),
 	}, nil
 }
@@ -103,7 +104,7 @@ func (l logins) Rules(ctx context.Context, s *source.Subject) (*acl.List, error)
 	case s.User == nil:
 		s.User = &source.User{Superuser: r.user.superuser, Attributes: r.user.attributes}
 	}
-	return r.compile(), nil
+	return r.compileWith(l.u.lists.get), nil
 }
 
 // Review implements source.Reviewer. It is called only for anonymous clients, because all others
@@ -162,13 +163,14 @@ func rightsOf(ctx context.Context, read reader, name string) (*rights, error) {
 	return r, nil
 }
 
-func (r *rights) compile() (all *acl.List) {
+func (r *rights) compile() *acl.List { return r.compileWith(listOf) }
+
+func (r *rights) compileWith(compile func(acl.Order, *record) *acl.List) (all *acl.List) {
 	if r.missing != nil {
 		return acl.Nothing()
 	}
 	for _, from := range r.lists {
-		list, _ := acl.Compile(r.order, from.rules) // they were checked, and list is safe anyway
-		all = all.Merge(list)
+		all = all.Merge(compile(r.order, from))
 	}
 	return all
 }

@@ -30,6 +30,7 @@ type record struct {
 	key     string
 	version uint64 // in the table; 0 if that does not have the key
 	exists  bool
+	encoded []byte // its value in the table, if readerOf has read it
 	// first says that the record came with the first users. If it is deleted, it stays in the
 	// table without contents. In a backup it then replaces the record that a new broker has
 	// imported from the same file.
@@ -200,7 +201,11 @@ func readerOf(t *shoal.Table) reader {
 			return nil, err
 		}
 		stored.Key = key
-		return decode(stored)
+		r, err := decode(stored)
+		if err == nil {
+			r.encoded = stored.Value
+		}
+		return r, err
 	}
 }
 
