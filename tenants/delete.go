@@ -25,6 +25,8 @@ const (
 	deleteBatch = 1000
 	// concurrentDeletes lets many sessions share the wait for the store.
 	concurrentDeletes = 32
+	// concurrentTenants lets many tenants share deletePause.
+	concurrentTenants = 16
 	// deletePause lets messages arrive that were on their way when the tenant seemed empty.
 	deletePause = 500 * time.Millisecond
 	// roundPause follows a round that has removed something.
@@ -85,20 +87,37 @@ func (m *Manager) runDeletions(ctx context.Context) {
 func (m *Manager) deleteAll(ctx context.Context) (remains bool) {
 	members, self := m.broker.Members()
 	isFirst := len(members) == 0 || members[0] == self
-	for _, tenant := range m.beingDeleted() {
-		if !isFirst {
-			return true
+	names := m.beingDeleted()
+	if !isFirst {
+		return len(names) > 0
+	}
+	for some := range slices.Chunk(names, concurrentTenants) {
+		stored := make([]shoal.Record, len(some))
+		errs := make([]error, len(some))
+		var emptying sync.WaitGroup
+		for i, tenant := range some {
+			emptying.Go(func() { stored[i], errs[i] = m.empty(ctx, tenant) })
 		}
-		err := m.complete(ctx, tenant)
-		if err != nil && m.setObstacle(tenant, err.Error()) && ctx.Err() == nil {
-			m.cfg.Logger.Warn("a tenant is not deleted yet", "tenant", tenant, "error", err)
+		emptying.Wait()
+		for i, tenant := range some { // in turn, because they call Config.Delete
+			err := errs[i]
+			if err == nil {
+				err = m.complete(ctx, stored[i])
+			}
+			m.report(ctx, tenant, err)
+			remains = remains || err != nil
 		}
-		if err == nil {
-			m.cfg.Logger.Info("tenant deleted", "tenant", tenant)
-		}
-		remains = remains || err != nil
 	}
 	return remains
+}
+
+// report logs the result of an attempt at a deletion.
+func (m *Manager) report(ctx context.Context, tenant string, err error) {
+	if err == nil {
+		m.cfg.Logger.Info("tenant deleted", "tenant", tenant)
+	} else if m.setObstacle(tenant, err.Error()) && ctx.Err() == nil {
+		m.cfg.Logger.Warn("a tenant is not deleted yet", "tenant", tenant, "error", err)
+	}
 }
 
 // beingDeleted returns the tenants with the state Deleting, and forgets the obstacles of others.
@@ -150,17 +169,18 @@ func (m *Manager) warnings() (texts []string) {
 	return texts
 }
 
-// complete removes all that a tenant has, until two rounds in a row have found nothing.
-func (m *Manager) complete(ctx context.Context, tenant string) error {
+// empty removes all that a tenant has, until two rounds in a row have found nothing. It returns the
+// tenant's record from before that.
+func (m *Manager) empty(ctx context.Context, tenant string) (shoal.Record, error) {
 	stored, err := m.table.Get(ctx, tenant)
 	if r, _ := decode(stored); err != nil || r.State != Deleting {
-		return err
+		return stored, err
 	}
 	for emptyRounds, failures := 0, 0; ; {
 		found, err := m.removeSome(ctx, tenant)
 		switch {
 		case err != nil && failures > 0:
-			return err
+			return stored, err
 		case err != nil: // the first round may meet clients that are leaving
 			failures++
 			emptyRounds = 0
@@ -170,16 +190,24 @@ func (m *Manager) complete(ctx context.Context, tenant string) error {
 			emptyRounds++
 		}
 		if emptyRounds == 2 {
-			break
+			return stored, nil
 		}
 		pause := deletePause
 		if found && err == nil {
 			pause = roundPause
 		}
 		if !syncx.Sleep(ctx, pause) {
-			return ctx.Err()
+			return stored, ctx.Err()
 		}
 	}
+}
+
+// complete ends the deletion of a tenant. stored is the result of empty.
+func (m *Manager) complete(ctx context.Context, stored shoal.Record) error {
+	if r, _ := decode(stored); r.State != Deleting {
+		return nil
+	}
+	tenant := stored.Key
 	if m.cfg.Delete != nil {
 		err := guard.Call(m.cfg.Logger, func() error { return m.cfg.Delete(ctx, tenant) })
 		if err != nil {
@@ -190,7 +218,7 @@ func (m *Manager) complete(ctx context.Context, tenant string) error {
 		return err
 	}
 	stored.Value = record{State: Deleted}.encode()
-	_, err = m.table.Put(ctx, stored)
+	_, err := m.table.Put(ctx, stored)
 	return err
 }
 

@@ -6,11 +6,13 @@ import (
 	"errors"
 	"fmt"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
 
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
 	"github.com/shoalmq/shoal"
@@ -227,6 +229,27 @@ func TestDelete(t *testing.T) {
 		fill(w, "other")
 		require.NoError(t, w.managers[2].Delete(t.Context(), "acme"))
 		expectDeleted(t, w)
+	})
+}
+
+// Tenants share the pauses of their deletions. The program is called for one after the other.
+func TestManyTenantsAreDeletedTogether(t *testing.T) {
+	var calls atomic.Int32
+	inBubble(t, setup{config: tenants.Config{Delete: func(context.Context, string) error {
+		assert.EqualValues(t, 1, calls.Add(1))
+		time.Sleep(time.Millisecond)
+		calls.Add(-1)
+		return nil
+	}}}, func(t *testing.T, w *world) {
+		began := time.Now()
+		var deleting sync.WaitGroup
+		for i := range 30 {
+			name := fmt.Sprint("t", i)
+			w.limit(name, tenants.Limits{})
+			deleting.Go(func() { assert.NoError(t, w.managers[0].Delete(t.Context(), name)) })
+		}
+		deleting.Wait()
+		require.Less(t, time.Since(began), 5*time.Second)
 	})
 }
 
