@@ -1,11 +1,11 @@
 package delivery
 
 import (
-	"slices"
 	"strings"
 
 	"github.com/shoalmq/shoal"
 	"github.com/shoalmq/shoal/bridge/document"
+	"github.com/shoalmq/shoal/internal/base/filterlist"
 	"github.com/shoalmq/shoal/internal/base/metrics"
 	"github.com/shoalmq/shoal/topics"
 )
@@ -15,6 +15,8 @@ type Events struct {
 	Filters []string
 	Host    func() *shoal.BridgeHost // it returns nil until the bridge is bound
 	Emit    func(*shoal.BridgeHost, *document.Event)
+
+	index filterlist.Index // of Filters
 }
 
 // Hooks returns the result of a bridge's method OptionalHooks.
@@ -22,6 +24,7 @@ func (e *Events) Hooks() []any {
 	if len(e.Filters) == 0 {
 		return nil
 	}
+	e.index = filterlist.New(len(e.Filters), func(i int) string { return e.Filters[i] })
 	return []any{e}
 }
 
@@ -67,5 +70,10 @@ func (e *Events) hostFor(topic string) *shoal.BridgeHost {
 }
 
 func (e *Events) matches(topic string) bool {
-	return slices.ContainsFunc(e.Filters, func(f string) bool { return topics.Match(f, topic) })
+	for i := range e.index.For(topic) {
+		if topics.Match(e.Filters[i], topic) {
+			return true
+		}
+	}
+	return false
 }

@@ -11,6 +11,7 @@ import (
 	"github.com/shoalmq/shoal/internal/base/metrics"
 	"github.com/shoalmq/shoal/internal/base/syncx"
 	"github.com/shoalmq/shoal/internal/broker/ownqueue"
+	"github.com/shoalmq/shoal/internal/broker/streamname"
 )
 
 // Package ownqueue has the rules for the queues of the broker's own sessions. These files act on
@@ -42,6 +43,13 @@ func (o *ownQueues) all() []*Session {
 	return slices.Collect(maps.Keys(o.sessions))
 }
 
+func (o *ownQueues) has(s *Session) bool {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	_, has := o.sessions[s]
+	return has
+}
+
 // SetBridges tells the broker the names of its bridges, and those of dead letters.
 func (b *Broker) SetBridges(names []string) {
 	b.own.SetBridges(names)
@@ -60,12 +68,19 @@ func (b *Broker) SetRefusing(names, dropping []string) {
 // Refusing returns copies of the arguments of SetRefusing.
 func (b *Broker) Refusing() (names, dropping []string) { return b.own.Refusing() }
 
-// OwnSessions returns the ClientIDs of the broker's own sessions of a kind on this node. If name is
-// not "", they are only those of that bridge, stream or subscription.
+// OwnSessions returns the ClientIDs of the broker's own sessions on this node that belong to a
+// bridge or to a stream, by kind. If name is not "", they are only those of the one with that name.
 func (b *Broker) OwnSessions(kind ownqueue.Kind, name string) (ids []string) {
-	for _, s := range b.own.all() {
-		k, n := ownqueue.Split(s.clientID)
-		if k == kind && (name == "" || n == name) && b.sessions.liveSession(s.clientID) == s {
+	prefix := ownqueue.BridgePrefix + name
+	if kind == ownqueue.Stream {
+		prefix = streamname.SessionPrefix + name
+	}
+	for id := range b.sessions.records.From(prefix) {
+		if !strings.HasPrefix(id, prefix) {
+			break
+		}
+		k, n := ownqueue.Split(id)
+		if s := b.sessions.liveSession(id); k == kind && (name == "" || n == name) && b.own.has(s) {
 			ids = append(ids, s.clientID)
 		}
 	}
