@@ -66,8 +66,9 @@ func New(c Config) (*Hook, error) {
 // Set replaces the rules for the clients that connect from now on, unless c has a mistake.
 func (h *Hook) Set(c Config) error {
 	if max(len(c.Rewrites), len(c.Subscriptions)) > maxRules {
-		return fmt.Errorf("devicetopics: there may be %d rules of each kind; use wildcards, %%c or %%u",
-			maxRules)
+		return fmt.Errorf("devicetopics: there are %d rewrites and %d subscriptions; there may be %d "+
+			"rules of each kind, so use wildcards, %%c or %%u",
+			len(c.Rewrites), len(c.Subscriptions), maxRules)
 	}
 	c.Rewrites, c.Subscriptions = slices.Clone(c.Rewrites), slices.Clone(c.Subscriptions)
 	c.Logger = cmp.Or(c.Logger, slog.New(slog.DiscardHandler))

@@ -39,16 +39,16 @@ type Config struct {
 	Cluster             Cluster        `key:"cluster" only:"cluster"`
 	MQTT                MQTT           `key:"mqtt"`
 	Listeners           []Listener     `key:"listeners" doc:"listeners for clients; they replace the defaults of mqtt.tcp and mqtt.ws"`
-	Sources             []Named        `key:"sources" empty:"refused" doc:"sources of users, by their names"`
-	Bridges             []Named        `key:"bridges" doc:"bridges to other systems, by their names"`
+	Sources             []Named        `key:"sources" empty:"refused" doc:"up to 1000 sources of users, by name"`
+	Bridges             []Named        `key:"bridges" doc:"up to 1000 bridges to other systems, by name"`
 	Rules               []MessageRule  `key:"rules" doc:"rules that reshape messages, and publish them or give them to a bridge"`
 	RuleEngine          RuleEngine     `key:"rule-engine"`
 	Delayed             Delayed        `key:"delayed"`
-	Streams             []Named        `key:"streams" doc:"histories of messages that clients can read later, by their names; give all nodes the same"`
+	Streams             []Named        `key:"streams" doc:"up to 1000 histories of messages that clients can read later, by name; give all nodes the same"`
 	Tenants             Tenants        `key:"tenants"`
 	Presence            bool           `key:"presence" empty:"allowed" flag:"presence" doc:"publish to $presence/CLIENT whenever a client comes online or goes offline; set it on all nodes"`
-	Rewrites            []TopicRewrite `key:"rewrites" doc:"rules that translate the topics of devices"`
-	Subscriptions       []AtConnect    `key:"subscriptions" doc:"subscriptions that the broker makes for clients when they connect"`
+	Rewrites            []TopicRewrite `key:"rewrites" doc:"up to 1000 rules that translate the topics of devices"`
+	Subscriptions       []AtConnect    `key:"subscriptions" doc:"up to 1000 subscriptions that the broker makes for clients when they connect"`
 	OpenTelemetry       OpenTelemetry  `key:"opentelemetry"`
 	Limits              Limits         `key:"limits"`
 	ResponseInformation string         `key:"response-information" empty:"allowed" doc:"Response Information for MQTT 5 clients that ask for it, such as replies/%c; %c is the client ID, %u the user, and %% a percent sign (default: none)"`
