@@ -258,7 +258,8 @@ func TestInProcessRetainedComesOnceForManyFilters(t *testing.T) {
 		sub, err := b.Subscribe(t.Context(), filters, shoal.SubscribeOptions{})
 		require.NoError(t, err)
 		require.NoError(t, sub.Close())
-		for m := range sub.All(t.Context()) {
+		for m, err := range sub.All(t.Context()) {
+			require.NoError(t, err)
 			got = append(got, m.TopicName)
 		}
 		require.ElementsMatch(t, want, got)

@@ -111,7 +111,8 @@ func TestSharedLeastLoadedWithManyMembers(t *testing.T) {
 		for _, member := range members {
 			require.NoError(t, member.Close())
 			queued := 0
-			for range member.All(t.Context()) {
+			for _, err := range member.All(t.Context()) {
+				require.NoError(t, err)
 				queued++
 			}
 			require.InDelta(t, 10, queued, 3)
