@@ -118,7 +118,7 @@ type Conn struct {
 	hasStopped bool
 	// reading is set while the reader waits for the client, and so would see its acknowledgements.
 	reading bool
-	// bucket is the place in Broker.conns, whose lock guards it.
+	// bucket is the place in Broker.conns. The reader changes it, with the lock of that set.
 	bucket uint16
 	// buffered is the size of a large read buffer, and of a write that waits. It needs no lock.
 	buffered atomic.Int32

@@ -9,7 +9,7 @@ import (
 // connSet has all connections of the broker. They are in buckets by the names of their principals,
 // so that a ban or a revocation finds those of one user, without memory for each name.
 type connSet struct {
-	mu      sync.Mutex // also for Conn.bucket, and for writing Conn.remote
+	mu      sync.Mutex // also for writing Conn.bucket and Conn.remote
 	buckets [connBuckets]map[*Conn]struct{}
 }
 
@@ -17,7 +17,13 @@ const connBuckets = 1024
 
 var connSeed = maphash.MakeSeed()
 
-func bucketOf(name string) uint16 { return uint16(maphash.String(connSeed, name) % connBuckets) }
+// bucketOf returns 0 for "", which is also the bucket of a connection before its authentication.
+func bucketOf(name string) uint16 {
+	if name == "" {
+		return 0
+	}
+	return uint16(maphash.String(connSeed, name) % connBuckets)
+}
 
 func (cs *connSet) add(c *Conn) {
 	cs.mu.Lock()
@@ -39,14 +45,18 @@ func (cs *connSet) remove(c *Conn) {
 	delete(cs.buckets[c.bucket], c)
 }
 
-// identify sets Conn.who from the ClientID and the principal of a connection.
+// identify sets Conn.who from the ClientID and the principal of a connection. Its reader calls it.
 func (cs *connSet) identify(c *Conn) {
 	c.who.Store(&identity{c.clientID, c.principal})
+	bucket := bucketOf(c.principal.Name)
+	if bucket == c.bucket { // only the reader changes it
+		return
+	}
 	cs.mu.Lock()
 	defer cs.mu.Unlock()
 	if _, isOpen := cs.buckets[c.bucket][c]; isOpen {
 		delete(cs.buckets[c.bucket], c)
-		c.bucket = bucketOf(c.principal.Name)
+		c.bucket = bucket
 		cs.put(c)
 	}
 }
