@@ -118,6 +118,8 @@ func (r *run) handle(e event) {
 			r.check(r.model.CheckRight(c.client, publish))
 		}
 		r.model.Unread(c.client, publish)
+	case c.givenUp && e.packet.Type() == packets.TypePubRel:
+		r.model.UnreadPubRel(c.client, e.packet.(*packets.PubRel))
 	case c.givenUp:
 	case !c.accepted:
 		ack, ok := e.packet.(*packets.ConnAck)

@@ -436,10 +436,26 @@ func (m *Model) Unread(client string, p *packets.Publish) {
 	}
 }
 
+// UnreadPubRel is Unread for a PUBREL. The broker does not repeat one that only frees the
+// identifier of a message that it has discarded.
+func (m *Model) UnreadPubRel(client string, p *packets.PubRel) {
+	s := m.sessions[client]
+	if s == nil {
+		return
+	}
+	if d := s.inFlight(p.PacketID); d != nil && d.state == sent && d.qos == 2 && d.optional {
+		m.Gaps["release-not-repeated"]++
+		d.state = done
+	}
+}
+
 // deliveriesFail records what a fault may do to the messages of a session. hit says that it ends
 // the client's connection.
 func (m *Model) deliveriesFail(s *session, crash, hit bool) {
 	s.crashed = true
+	wasReplaying := slices.ContainsFunc(s.deliveries, func(d *delivery) bool {
+		return d.retainedFor != "" && m.now.Sub(d.changed) < instant
+	})
 	for _, d := range s.deliveries {
 		d.inDoubt = true
 		d.optional = d.optional || d.qos == 0
@@ -453,6 +469,12 @@ func (m *Model) deliveriesFail(s *session, crash, hit bool) {
 			if d.state == sent && d.qos == 1 { // it may have been sent before it was stored
 				d.state = queued
 			}
+		}
+		// A message that has waited behind retained ones gets a new place, and so a new identifier.
+		if wasReplaying && d.retainedFor == "" && d.group == nil && d.state == sent && d.qos == 1 &&
+			m.now.Sub(d.changed) < instant {
+			m.Gaps["copy-after-kill"]++
+			d.state = queued
 		}
 		if d.msg.isOpen && d.state == sent && d.qos == 1 { // it was sent before it was stored
 			m.Gaps["copy-without-dup"]++
