@@ -76,7 +76,7 @@ func TestCoveredRulesAmongManyAreLeftOut(t *testing.T) {
 }
 
 // A handler that is slower than the other broker gets all messages in order, although its full
-// queue refuses some on each connection.
+// queue refuses some on each connection. Growing pauses between these would take minutes.
 func TestInboundToAFullQueue(t *testing.T) {
 	t.Parallel()
 	const messages = 600
@@ -92,7 +92,7 @@ func TestInboundToAFullQueue(t *testing.T) {
 	bridgetest.Start(t, mqtt.New(mqtt.Config{
 		Addresses: []string{"mqtt://" + a.addr}, ClientID: "bridge",
 		In: []mqtt.Rule{{Filter: "t", QoS: 1}},
-	}), shoal.WithSubscription("slow", []string{"t"}, handle, shoal.MaxQueued(50, 1<<20)))
+	}), shoal.WithSubscription("slow", []string{"t"}, handle, shoal.MaxQueued(20, 1<<20)))
 	bridgetest.Eventually(t, "the bridge has subscribed there", func() bool {
 		return a.b.Metrics().Subscriptions > 0
 	})
