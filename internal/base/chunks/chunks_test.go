@@ -72,6 +72,25 @@ func TestMapIsLikeAMapAndItsSnapshotsStay(t *testing.T) {
 	}
 }
 
+func TestLoadIsLikePut(t *testing.T) {
+	random := rand.New(rand.NewPCG(5, 6))
+	for _, n := range []int{0, 1, 10_000} {
+		want := make(map[string]string)
+		for i := range n {
+			padding := random.IntN([]int{3, 60, 200, 2 * maxChunk}[random.IntN(4)])
+			want[fmt.Sprint(i, strings.Repeat("k", padding))] = ""
+		}
+		var m Map
+		m.Load(slices.Values(slices.Sorted(maps.Keys(want))))
+		requireSame(t, want, &m)
+		for i := range 1000 {
+			want[fmt.Sprint(i, "+")] = "value"
+			m.Put(fmt.Sprint(i, "+"), "value")
+		}
+		requireSame(t, want, &m)
+	}
+}
+
 func TestSeekFindsTheNextKey(t *testing.T) {
 	var m Map
 	for i := range 20_000 {

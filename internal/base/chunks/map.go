@@ -133,6 +133,29 @@ func (m *Map) append(at position, lengths []byte, key, value string) {
 	}
 }
 
+// Load fills an empty Map with keys that have no values. The keys must ascend. No other goroutine
+// may use the Map meanwhile.
+func (m *Map) Load(keys iter.Seq[string]) {
+	var chunk []byte
+	var all []string
+	for key := range keys {
+		end := len(chunk)
+		chunk = append(append(binary.AppendUvarint(chunk, uint64(len(key))), 0), key...)
+		m.len++
+		m.bytes += len(chunk) - end
+		if end > 0 && len(chunk) > maxChunk {
+			all = append(all, string(chunk[:end]))
+			chunk = slices.Delete(chunk, 0, end)
+		}
+	}
+	if len(chunk) > 0 {
+		all = append(all, string(chunk))
+	}
+	for chunks := range slices.Chunk(all, maxBlock) {
+		m.blocks = append(m.blocks, block{slices.Clone(chunks), m.generation})
+	}
+}
+
 func (m *Map) isLast(at position) bool {
 	return at.block == len(m.blocks)-1 && at.chunk == len(m.blocks[at.block].chunks)-1
 }

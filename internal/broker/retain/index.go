@@ -224,8 +224,8 @@ func (s *Store) buildIndex(sh shape) {
 	}
 }
 
-// fill adds the entries in their order, which is the fastest, and leaves full chunks. It first
-// divides the entries by their first byte, so that each part is sorted in the processor's cache.
+// fill loads the entries in their order. It first divides the entries by their first byte, so that
+// each part is sorted in the processor's cache. The keys come in order, so only hashes are compared.
 func (x *index) fill(records *chunks.Map) {
 	var parts [256][]byte
 	var entry []byte
@@ -235,17 +235,24 @@ func (x *index) fill(records *chunks.Map) {
 			parts[entry[0]] = codec.AppendBytes(parts[entry[0]], entry)
 		}
 	}
-	var entries []string
-	for _, part := range &parts {
-		entries = entries[:0]
-		for r := codec.NewReader(part); r.More(); {
-			entries = append(entries, r.StringRef())
+	x.entries.Load(func(yield func(string) bool) {
+		var entries []string
+		var order []uint64 // the hash of an entry, and its index in entries
+		for _, part := range &parts {
+			entries, order = entries[:0], order[:0]
+			for r := codec.NewReader(part); r.More(); {
+				entry := r.Bytes()
+				order = append(order, uint64(binary.BigEndian.Uint32(entry))<<32|uint64(len(entries)))
+				entries = append(entries, aliasString(entry))
+			}
+			slices.Sort(order)
+			for _, at := range order {
+				if !yield(entries[uint32(at)]) {
+					return
+				}
+			}
 		}
-		slices.Sort(entries)
-		for _, entry := range entries {
-			x.entries.Put(entry, "")
-		}
-	}
+	})
 }
 
 func (x *index) update(key string, exists bool) {

@@ -10,6 +10,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/shoalmq/shoal/internal/base/chunks"
 	"github.com/shoalmq/shoal/internal/broker/quota"
 	core "github.com/shoalmq/shoal/internal/state/session"
 )
@@ -105,4 +106,16 @@ func TestIndexFindsWhatMatchFinds(t *testing.T) {
 			}
 		}
 	})
+}
+
+func BenchmarkFill(b *testing.B) {
+	var records chunks.Map
+	for i := range 100_000 {
+		records.Put(keyOf(fmt.Sprintf("site/%d/dev%d/state", i/20, i%1000)), strings.Repeat("v", 80))
+	}
+	sh, _ := shapeOf(keyOf("site/+/dev17/state"))
+	for b.Loop() {
+		x := index{shape: sh}
+		x.fill(&records)
+	}
 }
