@@ -230,7 +230,7 @@ func (c *Conn) awaitServing(batch *Batch) bool {
 // intercept calls the interceptors with a copy of the packet, and replaces p by their result. The
 // exchange with the publisher keeps its QoS, so the QoS for the subscribers is returned.
 func (c *Conn) intercept(batch *Batch, p *packets.Publish) (packets.QoS, *refusal) {
-	*p = *p.Clone()
+	batch.ownPacket(p)
 	topic := p.TopicName
 	ctx := c.context()
 	batch.enterHook()

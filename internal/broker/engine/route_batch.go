@@ -27,7 +27,7 @@ type Batch struct {
 	served bool
 
 	pub packets.Publish // the decoded PUBLISH
-	// ownBody is the body of a packet that nothing will overwrite, or nil.
+	// ownBody is the body or the payload of a packet that nothing will overwrite, or nil.
 	ownBody []byte
 
 	needsRoom bool   // the batch has packets for which awaitRoom must wait
@@ -110,6 +110,21 @@ func (batch *Batch) mayKeep(payload []byte) bool {
 	body := batch.ownBody
 	return body != nil && len(payload) > len(body)/2 &&
 		&payload[len(payload)-1] == &body[len(body)-1] && len(batch.b.hooks.Published) == 0
+}
+
+// ownPacket gives p memory that nothing will overwrite, so that a hook may keep what p refers to.
+// The routed message then shares the payload, unless that would keep much else in memory.
+func (batch *Batch) ownPacket(p *packets.Publish) {
+	if payload := p.Payload; batch.mayKeep(payload) {
+		p.Payload = nil
+		*p = *p.Clone()
+		p.Payload = payload
+		return
+	}
+	*p = *p.Clone()
+	if len(p.Payload) > sizeOfPublish(p)/2 {
+		batch.ownBody = p.Payload
+	}
 }
 
 // updateClock updates the time.

@@ -4,6 +4,7 @@ package budgettest
 
 import (
 	"context"
+	"encoding/binary"
 	"fmt"
 	"math"
 	"net"
@@ -72,8 +73,9 @@ type broker struct {
 	t *testing.T
 }
 
-func startBroker(t *testing.T) broker {
-	b, err := shoal.New(shoal.WithAnonymous(), shoal.WithListen("tcp://127.0.0.1:0"))
+func startBroker(t *testing.T, options ...shoal.Option) broker {
+	b, err := shoal.New(
+		append(options, shoal.WithAnonymous(), shoal.WithListen("tcp://127.0.0.1:0"))...)
 	require.NoError(t, err)
 	require.NoError(t, b.Start(t.Context()))
 	t.Cleanup(func() { require.NoError(t, b.Shutdown(context.Background())) })
@@ -316,8 +318,26 @@ func TestBytesAllocatedForALargeMessageToMany(t *testing.T) {
 	if alone.Rerun(t) {
 		return
 	}
-	const topic, size, subscribers, figure = "t", 8 << 20, 20, 1.5
-	b := startBroker(t)
+	withinBudget(t, startBroker(t).copiesOfPayload(8<<20, 1, 20), 1.5)
+}
+
+type emptyInterceptor struct{}
+
+func (emptyInterceptor) InterceptPublish(context.Context, *shoal.PublishEvent) error { return nil }
+
+func TestAnInterceptorCostsNoCopyOfThePayload(t *testing.T) {
+	if alone.Rerun(t) {
+		return
+	}
+	hook := shoal.WithHook(emptyInterceptor{})
+	withinBudget(t, startBroker(t, hook).copiesOfPayload(8<<20, 1, 1), 1.5)
+	withinBudget(t, startBroker(t, hook).copiesOfPayload(8000, 1000, 1), 1.15)
+}
+
+// copiesOfPayload returns the bytes that are allocated for a message, divided by its size.
+func (b broker) copiesOfPayload(size, messages, subscribers int) float64 {
+	const topic = "t"
+	t := b.t
 	clients := make([]client, subscribers)
 	for i := range clients {
 		clients[i] = b.connect(device(i), false)
@@ -327,9 +347,10 @@ func TestBytesAllocatedForALargeMessageToMany(t *testing.T) {
 	publisher := b.connect("publisher", false)
 	defer publisher.close()
 	message := wire.AppendPublish(nil, wire.V4, topic, 1, false, 1, make([]byte, size))
-	before := alone.Allocated(t)
-	transfer := func(call func(int, []byte) (int, error), c client) {
-		for rest := message; len(rest) > 0; {
+	received := make([]byte, len(message))
+	packetID := received[len(message)-size-2:]
+	transfer := func(call func(int, []byte) (int, error), c client, rest []byte) {
+		for len(rest) > 0 {
 			n, err := call(int(c), rest)
 			if n <= 0 && err != syscall.EINTR {
 				t.Fatal(err)
@@ -337,10 +358,14 @@ func TestBytesAllocatedForALargeMessageToMany(t *testing.T) {
 			rest = rest[max(n, 0):]
 		}
 	}
-	transfer(syscall.Write, publisher)
-	for _, c := range clients {
-		transfer(syscall.Read, c)
+	before := alone.Allocated(t)
+	for range messages {
+		transfer(syscall.Write, publisher, message)
+		for _, c := range clients {
+			transfer(syscall.Read, c, received)
+			c.send(t, wire.AppendAck(nil, wire.PUBACK, binary.BigEndian.Uint16(packetID)))
+		}
+		publisher.expect(t, wire.PUBACK)
 	}
-	after := alone.Allocated(t)
-	withinBudget(t, float64(after-before)/size, figure)
+	return float64(alone.Allocated(t)-before) / float64(size*messages)
 }
