@@ -331,12 +331,19 @@ func (r *reader) resume(ctx context.Context, position uint64) (*stream.Page, err
 }
 
 // until returns the wall time from which a message is too old, or 0.
-func (r *reader) until(m stream.Message) int64 {
+func (r *reader) until(m stream.Message) int64 { return tooOldAt(m, r.maxAge()) }
+
+// maxAge returns 0 if the stream keeps messages of any age.
+func (r *reader) maxAge() time.Duration {
 	wanted, _ := r.p.store.Wanted(r.name)
-	if wanted.Age == 0 {
+	return wanted.Age
+}
+
+func tooOldAt(m stream.Message, maxAge time.Duration) int64 {
+	if maxAge == 0 {
 		return 0
 	}
-	return m.ArrivedAt() + int64(wanted.Age)
+	return m.ArrivedAt() + int64(maxAge)
 }
 
 // gone returns the error for the last page, which has missed messages.

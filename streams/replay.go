@@ -144,8 +144,9 @@ func (rp *replay) sendPage(ctx context.Context) error {
 	if page.Missed {
 		list = append(list, rp.gapNotice(from, page.From()))
 	}
+	maxAge := rp.reader.maxAge()
 	for _, m := range page.Messages {
-		sent := cursor.Sent{Next: m.Position + 1, Until: rp.reader.until(m)}
+		sent := cursor.Sent{Next: m.Position + 1, Until: tooOldAt(m, maxAge)}
 		list = append(list, engine.StreamMessage{Msg: rp.copyOf(m), Sent: sent})
 	}
 	list = append(list, engine.StreamMessage{Sent: cursor.Sent{Next: page.Next}})

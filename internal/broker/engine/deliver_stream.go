@@ -277,7 +277,10 @@ func (d *StreamReader) whenReady(ctx context.Context,
 				asked, done, err = step(sub, room)
 			}
 		}
-		changed := s.ensureExtras().room.Next()
+		var changed <-chan struct{}
+		if !done {
+			changed = s.ensureExtras().room.Next()
+		}
 		s.mu.Unlock()
 		if err != nil {
 			return err
@@ -332,6 +335,7 @@ func (d *StreamReader) queue(sub *Subscription, room core.Size, list []StreamMes
 	entryOf := func(m *StreamMessage) *core.Entry {
 		return &core.Entry{Msg: m.Msg, QoS: sub.qos, SubIDs: sub.ids(), Source: core.FromStream}
 	}
+	sub.cursor().Grow(min(len(list), room.Len))
 	for i := range list {
 		m := &list[i]
 		verdict := core.Denied

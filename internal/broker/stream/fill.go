@@ -19,6 +19,8 @@ type filler struct {
 }
 
 const (
+	// usualLen is the most messages for which a page has room from the start.
+	usualLen = 64
 	// sampleLen is how many entries show whether a filter is worth the index. It is if it matches
 	// at most one in sparseOneIn.
 	sampleLen   = 256
@@ -109,6 +111,10 @@ func (f *filler) add(number uint64, m *core.Message) bool {
 		return f.miss(number)
 	case f.h.isOwn(m), m.Expired(f.now), !matches(f.r.Filter, m.TopicName): // [MQTT-3.3.2-5]
 	case m.ArrivedAt() >= f.oldest:
+		if f.page.Messages == nil { // a reader that follows usually gets all the rest
+			rest := span{number, f.page.Last}
+			f.page.Messages = make([]Message, 0, min(rest.len(), usualLen))
+		}
 		f.page.Messages = append(f.page.Messages, Message{number, m})
 		f.page.cost += m.Cost()
 	case f.continues || len(f.page.Messages) > 0:

@@ -42,6 +42,9 @@ func (c *Cursor) Next() uint64 {
 	return c.Position
 }
 
+// Grow makes room for n calls of Add.
+func (c *Cursor) Grow(n int) { c.inFlight = slices.Grow(c.inFlight, n) }
+
 // Add records a message that follows those in flight.
 func (c *Cursor) Add(sent Sent) {
 	c.FoundAt = 0
