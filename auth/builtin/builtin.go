@@ -13,6 +13,7 @@ import (
 	"github.com/shoalmq/shoal"
 	"github.com/shoalmq/shoal/auth/password"
 	"github.com/shoalmq/shoal/auth/source"
+	"github.com/shoalmq/shoal/internal/broker/recheck"
 	"github.com/shoalmq/shoal/internal/broker/sharerules"
 )
 
@@ -102,9 +103,7 @@ func (u *Users) Attach(b *shoal.Broker) {
 			if err != nil {
 				return // a read fails only when u or the broker ends
 			}
-			if u.inUse.clearIfAny(keys) || groupsChanged {
-				u.Invalidate("") // nothing is cached by name, so the name does not matter
-			}
+			u.reportChange(keys, groupsChanged)
 			begun()
 		})
 	})
@@ -112,6 +111,18 @@ func (u *Users) Attach(b *shoal.Broker) {
 		<-watched
 		u.importFirst(u.life, t, sync.OnceFunc(func() { close(u.ready) }))
 	})
+}
+
+// reportChange has the clients checked that a change of some keys may concern. nil means all keys.
+func (u *Users) reportChange(keys []string, groupsChanged bool) {
+	names, concernsAll := u.inUse.usersAmong(keys)
+	switch {
+	case concernsAll || groupsChanged:
+		u.inUse.clear()
+		u.Invalidate("") // nothing is cached by name, so the name does not matter
+	case len(names) > 0:
+		recheck.LinksOf(u.Authenticator)[0].UsersChanged(names)
+	}
 }
 
 var errNoBroker = errors.New("builtin: Users.Attach has not been called")

@@ -95,6 +95,7 @@ func (l logins) lookUp(ctx context.Context, name string) (*source.User, error) {
 // Rules implements source.Source. It is called only for clients that have not logged in here: for
 // the will of a client whose node has failed, and if another authenticator knows the client.
 func (l logins) Rules(ctx context.Context, s *source.Subject) (*acl.List, error) {
+	l.u.inUse.add(withoutLogin + userPrefix + s.Name)
 	r, err := rightsOf(ctx, l.read, s.Name)
 	switch {
 	case err != nil:

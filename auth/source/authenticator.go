@@ -100,7 +100,7 @@ func New(s Source, cfg Config) (*Authenticator, error) {
 	}
 	a.shareRules = sharerules.NewHandle(a.stateOfGroup)
 	a.life, a.cancel = context.WithCancel(context.Background())
-	a.link = &recheck.Link{ExpireAll: a.expireAll, Forget: a.forget}
+	a.link = &recheck.Link{ExpireAll: a.expireAll, Forget: a.forget, UsersChanged: a.usersChanged}
 	a.links = recheck.NewHandle(a.link)
 	if cfg.Recheck > 0 {
 		a.asking.Go(a.recheckAll)

@@ -41,6 +41,18 @@ func (a *Authenticator) report(toAllNodes bool) {
 	if toAllNodes {
 		a.link.TellOthers()
 	}
+	a.tellHearers()
+}
+
+// usersChanged is Invalidate for a source with Config.Local, and for names that are those of users.
+// The broker leaves out the connections of other users.
+func (a *Authenticator) usersChanged(names []string) {
+	a.epoch.Add(1)
+	a.link.CheckUsersHere(names)
+	a.tellHearers()
+}
+
+func (a *Authenticator) tellHearers() {
 	a.mu.Lock()
 	hearers := slices.Clone(a.hearers)
 	a.mu.Unlock()

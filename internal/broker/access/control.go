@@ -51,6 +51,7 @@ func (c *Control) Init(cfg Config) {
 	c.cfg = cfg
 	c.epoch.Init(cfg.Tables)
 	c.sources.CheckHere = c.epoch.Advance
+	c.sources.CheckUsersHere = c.epoch.AdvanceFor
 	c.sources.TellOthers = func() {}
 }
 
@@ -65,6 +66,15 @@ func (c *Control) Start(life context.Context) {
 // Epoch returns what counts the changes of rights. Its Advance has all connected clients checked
 // again.
 func (c *Control) Epoch() *checks.Epoch { return &c.epoch }
+
+// Renew is Epoch.Renew for the decisions about a principal. Only a findable principal is known to
+// depend on no user but the one with its name.
+func (c *Control) Renew(epoch uint32, p *Principal) uint32 {
+	if !p.IsFindable {
+		return epoch
+	}
+	return c.epoch.Renew(epoch, p.Name)
+}
 
 // Invalidate is Epoch.Advance after a change that the sources of users may not know of.
 func (c *Control) Invalidate() {

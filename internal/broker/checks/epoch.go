@@ -3,7 +3,7 @@
 //
 // Bans, users, access rules and tenants are replicated state. A node that starts, or that was cut
 // off, lacks their latest changes. So nothing is decided from them before Epoch.Await has returned,
-// and a decision holds only while Epoch.Now stays the same.
+// and a decision holds only while Epoch.Now stays the same, or Epoch.Renew extends the decision.
 //
 // An Authorizer tells only the present rights. If a right is taken away, a broadcast is published,
 // and the right is given back, a session that is checked after all that would get the broadcast. So
@@ -31,6 +31,7 @@ type Epoch struct {
 	watchedLease atomic.Uint64        // see AwaitWatchers
 	pass         atomic.Pointer[Pass] // the last one, or nil
 	advanced     chan struct{}
+	users        userChanges
 }
 
 // Init precedes all other calls. The watchers of tables apply changes of users and rules.
@@ -99,6 +100,11 @@ type Pass struct {
 // can learn any more.
 func (e *Epoch) Advance() {
 	e.changes.Add(1)
+	e.users.makeAllDue()
+	e.beginPass()
+}
+
+func (e *Epoch) beginPass() {
 	var p Pass
 	p.over, p.end = context.WithTimeout(context.Background(), passPatience)
 	if old := e.pass.Swap(&p); old != nil {

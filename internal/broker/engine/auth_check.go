@@ -27,7 +27,8 @@ const authCacheTime = time.Minute
 // resumed, when it re-authenticates, when the Epoch changes, and, for its subscriptions, when a
 // message is to be sent more than a minute after the last check. The broker sends nothing to the
 // client until the check is complete. It ends connections and suspends subscriptions that are
-// refused. auth_gate.go applies the result to the messages that wait.
+// refused. auth_gate.go applies the result to the messages that wait, and auth_user.go spares a
+// client the check after a change of another user.
 
 // Access returns the access control.
 func (b *Broker) Access() *access.Control { return &b.access }
@@ -72,7 +73,11 @@ func (b *Broker) runAuthorizationChecks() {
 		select {
 		case <-b.access.Epoch().Advanced():
 			pass = b.access.Epoch().Pass()
-			due = b.allOutdated()
+			if names, isAll := b.access.Epoch().TakeDue(); isAll {
+				due = b.allOutdated()
+			} else {
+				due = b.outdatedAfter(names)
+			}
 		case <-tick.C:
 			due = b.sessions.dueForCheck((*Session).expireRestrictions,
 				(*references).isCheckedAgain)
@@ -189,7 +194,7 @@ func (c *Conn) isAuthorized(now int64) bool {
 // caller holds the session's lock.
 func (c *Conn) areRightsOutdated() bool {
 	return c.local == nil &&
-		(c.check.epoch != c.b.access.Epoch().Now() || c.check.who != c.who.Load())
+		(c.check.epoch != c.b.access.Epoch().Now() && !c.renewRights() || c.check.who != c.who.Load())
 }
 
 // setAuthorized records that the subscriptions were checked for who. epoch is the Epoch before the

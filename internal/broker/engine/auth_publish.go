@@ -13,7 +13,11 @@ import (
 // mayPublish returns the answer of the Authorizer, from the cache if possible.
 func (c *Conn) mayPublish(batch *Batch, p *packets.Publish) *refusal {
 	a := &c.ensureExtras().authCache
-	a.Expire(c.b.access.Epoch().Now(), batch.now, authCacheTime)
+	epoch := c.b.access.Epoch().Now()
+	if a.Epoch != epoch {
+		a.Epoch = c.b.access.Renew(a.Epoch, c.principal)
+	}
+	a.Expire(epoch, batch.now, authCacheTime)
 	key := rights.Publish{Topic: p.TopicName, QoS: p.QoS, Retain: p.Retain}
 	v, known := a.Get(key)
 	var err error

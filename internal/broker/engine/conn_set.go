@@ -7,10 +7,11 @@ import (
 )
 
 // connSet has all connections of the broker. They are in buckets by the names of their principals,
-// so that a ban or a revocation finds those of one user, without memory for each name.
+// so that a ban or a change finds those of one user, without memory for each name. The findable
+// principals have the second half of the buckets.
 type connSet struct {
 	mu      sync.Mutex // also for writing Conn.bucket and Conn.remote
-	buckets [connBuckets]map[*Conn]struct{}
+	buckets [2 * connBuckets]map[*Conn]struct{}
 }
 
 const connBuckets = 1024
@@ -49,6 +50,9 @@ func (cs *connSet) remove(c *Conn) {
 func (cs *connSet) identify(c *Conn) {
 	c.who.Store(&identity{c.clientID, c.principal})
 	bucket := bucketOf(c.principal.Name)
+	if c.principal.IsFindable {
+		bucket += connBuckets
+	}
 	if bucket == c.bucket { // only the reader changes it
 		return
 	}
@@ -77,10 +81,36 @@ func (cs *connSet) locked(yield func(*Conn) bool) {
 func (cs *connSet) all() []*Conn { return slices.Collect(cs.locked) }
 
 // ofUser returns the authenticated connections whose principals have a name, in any tenant.
-func (cs *connSet) ofUser(name string) (list []*Conn) {
+func (cs *connSet) ofUser(name string) []*Conn {
 	cs.mu.Lock()
 	defer cs.mu.Unlock()
-	for c := range cs.buckets[bucketOf(name)] {
+	bucket := bucketOf(name)
+	return cs.appendNamed(cs.appendNamed(nil, bucket, name), connBuckets+bucket, name)
+}
+
+// dependingOn returns the authenticated connections that a change of some users may concern.
+func (cs *connSet) dependingOn(names []string) (list []*Conn) {
+	for _, name := range names {
+		cs.mu.Lock() // for each name, so that a long list holds up no new connection
+		list = cs.appendNamed(list, connBuckets+bucketOf(name), name)
+		cs.mu.Unlock()
+	}
+	cs.mu.Lock()
+	defer cs.mu.Unlock()
+	for _, bucket := range cs.buckets[:connBuckets] {
+		for c := range bucket {
+			if c.who.Load() != nil {
+				list = append(list, c)
+			}
+		}
+	}
+	return list
+}
+
+// appendNamed appends the connections of a bucket whose principals have a name. The caller holds
+// cs.mu.
+func (cs *connSet) appendNamed(list []*Conn, bucket uint16, name string) []*Conn {
+	for c := range cs.buckets[bucket] {
 		if who := c.who.Load(); who != nil && who.principal.Name == name {
 			list = append(list, c)
 		}

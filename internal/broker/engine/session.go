@@ -209,6 +209,7 @@ func (s *Session) takeConn() *Conn {
 		s.pauseReaders()
 		s.notifyReplays()
 		s.setOnline(false)
+		c.leaveRights()
 		s.queue.Detach()
 		s.disconnectedAt = s.b.Nano()
 	}
@@ -318,6 +319,7 @@ func (c *Conn) detach() (cancelled <-chan struct{}) {
 	s.pauseReaders()
 	s.notifyReplays()
 	s.setOnline(false)
+	c.leaveRights()
 	s.queue.Detach()
 	s.disconnectedAt = now
 	if s.will != nil && (!c.will || c.suppressesWill()) {

@@ -31,6 +31,8 @@ type Hub struct {
 	// CheckHere has the clients of this node checked again. TellOthers makes the other nodes call
 	// ExpireAll, and check their clients. Both are set before the broker starts.
 	CheckHere, TellOthers func()
+	// CheckUsersHere is CheckHere for a change of the users with some names.
+	CheckUsersHere func(names []string)
 
 	links set // of *Link
 }
@@ -90,6 +92,9 @@ type Link struct {
 	// ExpireAll and Forget are called by the methods of Hub that have these names.
 	ExpireAll func()
 	Forget    func(user string)
+	// UsersChanged is called by a package that embeds a source without caches, on each node. The
+	// source then calls CheckUsersHere.
+	UsersChanged func(names []string)
 
 	hubs set          // of *Hub
 	last atomic.Value // the *Hub of the last Join, which spares the next one the locks
@@ -110,6 +115,13 @@ func (l *Link) Join(ctx context.Context) {
 func (l *Link) CheckHere() {
 	for _, h := range all[*Hub](&l.hubs) {
 		h.CheckHere()
+	}
+}
+
+// CheckUsersHere is CheckHere for a change of the users with some names.
+func (l *Link) CheckUsersHere(names []string) {
+	for _, h := range all[*Hub](&l.hubs) {
+		h.CheckUsersHere(names)
 	}
 }
 

@@ -24,7 +24,7 @@ type Answer struct {
 
 // PublishCache has the answers for the recent topics of a client. The zero value is empty.
 type PublishCache struct {
-	epoch   uint32
+	Epoch   uint32 // in which the answers hold
 	until   time.Time
 	answers map[Publish]Answer
 	bytes   int
@@ -40,8 +40,8 @@ const (
 // Expire forgets all answers if the epoch has changed, or if it last did so more than maxAge ago.
 // It must be called before Get and Add.
 func (c *PublishCache) Expire(epoch uint32, now time.Time, maxAge time.Duration) {
-	if c.answers == nil || c.epoch != epoch || now.After(c.until) {
-		*c = PublishCache{epoch: epoch, until: now.Add(maxAge), answers: make(map[Publish]Answer)}
+	if c.answers == nil || c.Epoch != epoch || now.After(c.until) {
+		*c = PublishCache{Epoch: epoch, until: now.Add(maxAge), answers: make(map[Publish]Answer)}
 	}
 }
 
