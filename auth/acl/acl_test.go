@@ -371,3 +371,49 @@ func TestFirstRuleDecidesInLongAndMergedLists(t *testing.T) {
 		}
 	}
 }
+
+// A subscription is decided, and restricted, as if each rule were a list of its own.
+func TestSubscriptionsInALongList(t *testing.T) {
+	r := rand.New(rand.NewPCG(5, 6))
+	filter := func(levels ...string) string {
+		pick := func() string { return levels[r.IntN(len(levels))] }
+		return pick() + "/" + pick() + "/" + pick() + []string{"", "/#"}[r.IntN(2)]
+	}
+	for range 20 {
+		order := acl.Order(r.IntN(3))
+		rules := make([]acl.Rule, 600)
+		var singles *acl.List
+		for i := range rules {
+			rules[i].Effect = acl.Effect(min(1, r.IntN(10)))
+			rules[i].Filter = filter("a", "bb", "c", "d", "e", "f", "g", "h", "+", "%u")
+			single, err := acl.Compile(order, rules[i:i+1])
+			require.NoError(t, err)
+			singles = singles.Merge(single)
+		}
+		searched, scanned := access(t, order, ann, rules...), singles.For(ann)
+		for range 50 {
+			q := subscribe(filter("a", "bb", "ann", "other", "+"))
+			require.Equal(t, scanned.Decide(q), searched.Decide(q), q.Topic)
+			require.Equal(t, scanned.Denial(q), searched.Denial(q), q.Topic)
+			overlapping := func(a *acl.Access) (rules []shoal.TopicRule) {
+				for _, rule := range a.Readable(q) {
+					if topics.Overlap(rule.Filter, q.Topic) {
+						rules = append(rules, rule)
+					}
+				}
+				return rules
+			}
+			require.Equal(t, overlapping(scanned), overlapping(searched), q.Topic)
+		}
+	}
+}
+
+func TestReadableLeavesOutTheOtherRulesOfALongList(t *testing.T) {
+	rules := make([]acl.Rule, 1000)
+	for i := range rules {
+		rules[i] = allow(acl.Both, fmt.Sprintf("site/%d/value", i))
+	}
+	readable := access(t, acl.DenyWins, ann, rules...).Readable(subscribe("site/17/#"))
+	require.Len(t, readable, 1)
+	require.Equal(t, shoal.TopicRule{Filter: "site/17/value", Allow: true}, readable[0])
+}

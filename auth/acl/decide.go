@@ -229,7 +229,7 @@ func (f *filled) about(r *request) bool {
 }
 
 // Readable returns the rules that say which topics of the subscription r the client may read, for
-// [shoal.AccessRequest.Restrict].
+// [shoal.AccessRequest.Restrict]. It may leave out the rules that match none of these topics.
 func (a *Access) Readable(r *shoal.AccessRequest) (rules []shoal.TopicRule) {
 	if a == nil {
 		return nil
@@ -240,7 +240,12 @@ func (a *Access) Readable(r *shoal.AccessRequest) (rules []shoal.TopicRule) {
 	}
 	var all []filled
 	for _, p := range a.parts {
-		inPart := slices.Concat(p.fixed.rules, p.own.rules)
+		var inPart []filled
+		for _, list := range [...]*filledList{&p.fixed, &p.own} {
+			for at := range list.index.For(q.topic) {
+				inPart = append(inPart, list.rules[at])
+			}
+		}
 		slices.SortFunc(inPart, a.order.compareInPart)
 		all = append(all, inPart...)
 	}

@@ -1,6 +1,7 @@
 package filterlist
 
 import (
+	"fmt"
 	"math/rand/v2"
 	"slices"
 	"strings"
@@ -53,4 +54,44 @@ func TestEqualListsShareTheirIndex(t *testing.T) {
 	first := list("a/+")
 	require.Same(t, first, list("a/+"))
 	require.NotSame(t, first, list("b/+"))
+}
+
+func TestForFindsTheOverlappingFiltersOfALongList(t *testing.T) {
+	r := rand.New(rand.NewPCG(3, 4))
+	for range 50 {
+		filters := make([]string, 300+r.IntN(100))
+		for i := range filters {
+			filters[i] = randomTopic(r, "a", "b", "$c", "", "!", "d", "e", "f", "g", "h", "i", "+")
+			if i%8 == 0 {
+				filters[i] += "/" + randomTopic(r, "a", "b", "", "#", "#")
+			}
+		}
+		filters[r.IntN(len(filters))] = []string{"", "#", "/#", "+/#"}[r.IntN(4)]
+		list := New(len(filters), func(i int) string { return filters[i] })
+		for range 200 {
+			topic := randomTopic(r, "a", "b", "$c", "", "!", "x", "+", "#")
+			isApart := func(i int) bool { return filters[i] != "" && !topics.Overlap(filters[i], topic) }
+			want := make([]int, len(filters))
+			for i := range want {
+				want[i] = i
+			}
+			got := slices.Collect(list.For(topic))
+			require.Equal(t, slices.DeleteFunc(want, isApart), slices.DeleteFunc(got, isApart), topic)
+		}
+	}
+}
+
+func TestForLeavesOutTheOtherFiltersOfALongList(t *testing.T) {
+	formats := []string{"site/%d/#", "site/%d/value", "plant/+/dev%d/#", "+/%d/state"}
+	list := New(4000, func(i int) string { return fmt.Sprintf(formats[i%4], i/4) })
+	for filter, want := range map[string][]int{
+		"site/17/#":           {68, 69, 71},
+		"site/17/+/unit":      {68},
+		"plant/+/dev17/state": {70},
+		"+/17/value":          {68, 69},
+		"other/+":             nil,
+	} {
+		require.Len(t, slices.Collect(list.For(filter)), len(want), filter)
+		require.Equal(t, want, slices.Collect(list.For(filter)), filter)
+	}
 }
