@@ -370,12 +370,14 @@ func (d *dynsecImport) readable(all roleRules) (rules []acl.Rule) {
 			rules = append(rules, r)
 		}
 	}
+	index := indexOf(all.subscribe)
 	for _, received := range all.receive {
 		if received.Effect == acl.Deny {
 			add(received)
 			continue
 		}
-		for _, r := range all.subscribe {
+		for at := range index.For(searchable(received.Filter)) {
+			r := all.subscribe[at]
 			whole := r.Filter
 			_, r.Filter = sharerules.Split(whole)
 			share := strings.TrimSuffix(whole, r.Filter)

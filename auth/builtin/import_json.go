@@ -10,6 +10,7 @@ import (
 	"strings"
 
 	"github.com/shoalmq/shoal/auth/acl"
+	"github.com/shoalmq/shoal/internal/base/filterlist"
 	"github.com/shoalmq/shoal/internal/broker/sharerules"
 	"github.com/shoalmq/shoal/topics"
 )
@@ -96,6 +97,7 @@ func (p *plan) mayCompare(n, m int) bool {
 // out a rule that denies the rest behind those that allow, as in "allow a/#, deny #", which is the
 // default here. If a rule still is an exception to a later one that denies, it sets p.needsOrder.
 func (p *plan) firstMatch(rules []acl.Rule) (kept []acl.Rule) {
+	index := indexOf(rules)
 	for i, r := range rules {
 		if r.Effect == acl.Allow || strings.HasPrefix(r.Filter, sharerules.Prefix) {
 			kept = append(kept, r)
@@ -104,12 +106,16 @@ func (p *plan) firstMatch(rules []acl.Rule) (kept []acl.Rule) {
 		if !p.mayCompare(1, len(rules)) {
 			return nil
 		}
-		allowsPart := func(other acl.Rule) bool {
-			return other.Effect == acl.Allow && other.Actions&r.Actions != 0 &&
-				topics.Overlap(anyValue(other.Filter), anyValue(r.Filter))
+		var isAllowedBefore, isAllowedAfter bool // a part of what r denies
+		for at := range index.For(searchable(r.Filter)) {
+			if other := rules[at]; other.Effect == acl.Allow && other.Actions&r.Actions != 0 &&
+				topics.Overlap(anyValue(other.Filter), anyValue(r.Filter)) {
+				isAllowedBefore = isAllowedBefore || at < i
+				isAllowedAfter = isAllowedAfter || at > i
+			}
 		}
-		if slices.ContainsFunc(rules[:i], allowsPart) {
-			if !slices.ContainsFunc(rules[i+1:], allowsPart) && !p.policyAllows {
+		if isAllowedBefore {
+			if !isAllowedAfter && !p.policyAllows {
 				continue
 			}
 			p.needsOrder = true
@@ -134,6 +140,24 @@ func (p *plan) withoutFinalDenial(rules []acl.Rule) []acl.Rule {
 			"later allow in the policy is allowed to these users too")
 	}
 	return kept
+}
+
+// indexOf returns the index of rules that have not been checked yet.
+func indexOf(rules []acl.Rule) filterlist.Index {
+	return filterlist.New(len(rules), func(i int) string {
+		_, filter := sharerules.Split(rules[i].Filter)
+		return searchable(filter)
+	})
+}
+
+// searchable is anyValue for a filterlist.Index. It returns "", which stands for all topics, for an
+// invalid filter, and for one that begins with "$": a placeholder may match that, but "+" does not.
+func searchable(filter string) string {
+	widest := anyValue(filter)
+	if strings.HasPrefix(filter, "$") || topics.ValidateFilter(widest) != nil {
+		return ""
+	}
+	return widest
 }
 
 // anyValue returns a filter with + for each level that has a placeholder, and without a shared
