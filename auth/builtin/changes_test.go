@@ -78,7 +78,9 @@ func TestChangeOfAUserChecksNoOtherConnection(t *testing.T) {
 	for _, hasAbsentClient := range []bool{false, true} {
 		synctest.Test(t, func(t *testing.T) {
 			var questions atomic.Int32
-			r := startWrapped(t, func(u *builtin.Users) shoal.Authenticator { return counted{u, &questions} })
+			r := startWrapped(t, func(u *builtin.Users) shoal.Authenticator {
+				return counted{u, &questions}
+			})
 			own := rules(t, "allow both %u")
 			password := r.create(builtin.User{Name: "ann", Rules: own})
 			if hasAbsentClient {
@@ -181,4 +183,22 @@ func TestAbsentClientMissesWhatWasPublishedWithoutItsRight(t *testing.T) {
 			ann.ExpectQuiet()
 		})
 	}
+}
+
+func TestClientLeavesWithTheRightsThatItHasKept(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var questions atomic.Int32
+		r := startWrapped(t, func(u *builtin.Users) shoal.Authenticator { return counted{u, &questions} })
+		r.connect("ann", r.create(builtin.User{Name: "ann"}))
+		bob := r.resume("bob", r.create(builtin.User{Name: "bob", Rules: rules(t, "allow both news")}))
+		bob.Subscribe(1, "news")
+		questions.Store(0)
+		r.setRules("ann", "allow both a")
+		synctest.Wait()
+		bob.Close()
+		synctest.Wait()
+		r.publish("news", "")
+		synctest.Wait()
+		require.Zero(t, questions.Load())
+	})
 }

@@ -193,8 +193,8 @@ func (c *Conn) isAuthorized(now int64) bool {
 // areRightsOutdated reports whether the client's rights may have changed since the last check. The
 // caller holds the session's lock.
 func (c *Conn) areRightsOutdated() bool {
-	return c.local == nil &&
-		(c.check.epoch != c.b.access.Epoch().Now() && !c.renewRights() || c.check.who != c.who.Load())
+	return c.local == nil && (c.check.who != c.who.Load() ||
+		c.check.epoch != c.b.access.Epoch().Now() && !c.renewRights())
 }
 
 // setAuthorized records that the subscriptions were checked for who. epoch is the Epoch before the
