@@ -110,7 +110,7 @@ func hasRoutedFilters(state *fsm.State, id string, filters []string) bool {
 	}
 	stored := state.AppendFilters(nil, id)
 	for _, f := range filters {
-		if !slices.Contains(stored, f) || !state.HasRoute(owner, f) {
+		if _, isStored := slices.BinarySearch(stored, f); !isStored || !state.HasRoute(owner, f) {
 			return false
 		}
 	}

@@ -112,7 +112,7 @@ func (s *State) IsAway(clientID string) bool {
 	return sess != nil && sess.claimed == 0 && sess.DisconnectedAt != 0
 }
 
-// AppendFilters appends the filters of a client's stored subscriptions.
+// AppendFilters appends the filters of a client's stored subscriptions, in order.
 func (s *State) AppendFilters(filters []string, clientID string) []string {
 	s.mu.RLock()
 	defer s.mu.RUnlock()
