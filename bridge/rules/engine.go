@@ -49,12 +49,13 @@ type Engine struct {
 	hold  inventory.Hold // until the table is read, and the bridge has a hold of its own
 
 	wanted  atomic.Pointer[set]
-	running atomic.Pointer[set]    // whose filters the session has; nil unless it is on this node
+	filters *filters
+	running atomic.Uint64          // the revision that the session has; 0 unless it is on this node
 	node    atomic.Pointer[string] // the name of this node; nil until there has been a bridge
 
 	changing  *syncx.Mutex // for the following; it is held while the bridge is added or removed
 	fixed     map[string]*rule
-	stored    []*rule // sorted by name; nil until the table is read
+	stored    map[string]*rule // nil until the table is read
 	hasBridge bool
 	loaded    chan struct{} // closed when the table has been read
 	isLoaded  bool
@@ -72,7 +73,7 @@ func New(b *shoal.Broker, cfg Config) (*Engine, error) {
 	}
 	e := &Engine{
 		b: b, cfg: cfg, table: b.Table(bridgeName), changing: syncx.NewMutex(),
-		loaded: make(chan struct{}),
+		filters: newFilters(), loaded: make(chan struct{}),
 	}
 	var err error
 	e.fixed, err = e.compileFixed(cfg.Rules)
@@ -80,6 +81,7 @@ func New(b *shoal.Broker, cfg Config) (*Engine, error) {
 		return nil, err
 	}
 	e.wanted.Store(newSet(e.fixed, nil))
+	e.filters.change(e.wanted.Load().all(), nil)
 	e.hold = inventory.Of(b).ExpectConsumer("the engine of the message rules")
 	return e, nil
 }
@@ -136,11 +138,13 @@ func (e *Engine) run(ctx context.Context, _ *shoal.Broker, _ func(error)) error 
 	ctx, fail := context.WithCancelCause(ctx)
 	defer fail(nil)
 	err := e.table.Watch(ctx, func(ctx context.Context, keys []string) {
-		prefix := ""
-		if len(keys) == 1 { // a script that stores many rules would otherwise read all for each
-			prefix = keys[0]
+		var err error
+		if keys == nil {
+			err = e.loadAll(ctx)
+		} else {
+			err = e.loadChanged(ctx, keys)
 		}
-		if err := e.load(ctx, prefix); err != nil {
+		if err != nil {
 			fail(err)
 		}
 	})
@@ -155,11 +159,11 @@ func (e *Engine) Ready(ctx context.Context) error {
 	case <-ctx.Done():
 		return ctx.Err()
 	}
-	for len(e.wanted.Load().filters) > 0 {
-		if e.running.Load() == e.wanted.Load() {
+	for !e.filters.isEmpty() {
+		if e.filters.isLatest(e.running.Load()) {
 			return nil
 		}
-		if _, ok := e.ask(ctx, bridgeName, shortWait); ok && e.running.Load() == nil {
+		if _, ok := e.ask(ctx, bridgeName, shortWait); ok && e.running.Load() == 0 {
 			return nil
 		}
 		if !syncx.Sleep(ctx, pollInterval) {
@@ -197,13 +201,19 @@ func (e *Engine) replaceFixed(ctx context.Context, all []spec.Rule) (runs bool, 
 	return e.hasBridge, err
 }
 
-// install makes the present rules the wanted ones, and adds or removes the bridge. The caller holds
-// e.changing.
+// install makes a new set of all present rules. The caller holds e.changing.
 func (e *Engine) install(ctx context.Context) error {
 	e.announceFixed()
 	s := newSet(e.fixed, e.stored)
-	close(e.wanted.Swap(s).replaced)
-	switch needed := len(s.filters) > 0; {
+	old := e.wanted.Swap(s)
+	e.filters.change(s.without(old), old.without(s))
+	return e.adjustBridge(ctx)
+}
+
+// adjustBridge adds the bridge for the first rule that runs, and removes it after the last one. The
+// caller holds e.changing.
+func (e *Engine) adjustBridge(ctx context.Context) error {
+	switch needed := !e.filters.isEmpty(); {
 	case e.stored == nil: // without the table, the bridge would unsubscribe from its filters
 	case needed && !e.hasBridge:
 		err := e.b.AddBridge(&runner{e: e})
@@ -239,10 +249,9 @@ func (e *Engine) deleteSession(ctx context.Context) {
 
 // Matching returns the names of the rules whose filters match a topic.
 func (e *Engine) Matching(topic string) []string {
-	s := e.wanted.Load()
 	names := []string{}
-	for _, i := range s.matching(nil, topic) {
-		names = append(names, s.rules[i].Name)
+	for _, r := range e.wanted.Load().matching(nil, topic) {
+		names = append(names, r.Name)
 	}
 	return names
 }

@@ -27,13 +27,15 @@ const (
 
 var validName = regexp.MustCompile(`^[a-zA-Z0-9_-]{1,64}$`)
 
-// rule is a compiled rule. Only its counters change.
+// rule is a compiled rule. Only its counters and since change.
 type rule struct {
 	spec.Rule
 	fixed     bool
 	problem   string // why a stored rule does not run
 	condition *expression.Program
 	actions   []action
+
+	since atomic.Uint64 // the revision of the filters that has added the rule; 0 unless it is in force
 
 	matched, passed, failed atomic.Uint64
 	lastError               atomic.Pointer[failure]
@@ -149,6 +151,14 @@ func compileAction(s spec.Action) (a action, err error) {
 }
 
 func (r *rule) runs() bool { return !r.Disabled && r.problem == "" }
+
+// activeFilters returns the filters of the rule, or none if the rule does not run.
+func (r *rule) activeFilters() []string {
+	if !r.runs() {
+		return nil
+	}
+	return r.Filters
+}
 
 func (r *rule) matches(topic string) bool {
 	return slices.ContainsFunc(r.Filters, func(f string) bool { return topics.Match(f, topic) })

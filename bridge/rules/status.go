@@ -39,22 +39,32 @@ type ruleReport struct {
 	spec.Counters
 }
 
-// report returns false unless this node runs the rules.
+// report returns false unless this node runs the rules. The report on one rule lacks Queued.
 func (e *Engine) report(name string) (r report, ok bool) {
-	s := e.running.Load()
-	if s == nil {
+	running := e.running.Load()
+	if running == 0 {
 		return r, false
 	}
 	r.Node = *e.node.Load()
 	r.Rules = make(map[string]ruleReport)
+	add := func(one *rule) {
+		// A rule is left out until the session has its filters, because Put waits for the report.
+		if since := one.since.Load(); since > 0 && since <= running {
+			r.Rules[one.Name] = ruleReport{one.Version, one.counters()}
+		}
+	}
+	if name != "" {
+		if one := e.wanted.Load().named(name); one != nil {
+			add(one)
+		}
+		return r, true
+	}
+	for _, one := range e.wanted.Load().all() {
+		add(one)
+	}
 	for _, br := range e.b.Bridges() {
 		if br.Name == bridgeName {
 			r.Queued = br.Queued
-		}
-	}
-	for _, one := range s.rules {
-		if name == "" || name == one.Name {
-			r.Rules[one.Name] = ruleReport{one.Version, one.counters()}
 		}
 	}
 	return r, true
@@ -128,14 +138,14 @@ func (e *Engine) List(ctx context.Context) (spec.List, error) {
 	if _, err := e.table.Len(ctx); err != nil { // it waits while this node's rules may be old
 		return spec.List{}, err
 	}
-	s := e.wanted.Load()
+	all := e.wanted.Load().all()
 	l := spec.List{Items: []spec.Status{}, Bridges: e.bridges()}
 	var r report
-	if len(s.filters) > 0 {
+	if !e.filters.isEmpty() {
 		r, l.Running = e.ask(ctx, "", longWait)
 	}
 	l.Node, l.Queued = r.Node, r.Queued
-	for _, one := range s.rules {
+	for _, one := range all {
 		l.Items = append(l.Items, spec.Status{
 			Rule: clone(one.Rule), Fixed: one.fixed, Problem: one.problem,
 			Counters: r.Rules[one.Name].Counters,
@@ -147,7 +157,7 @@ func (e *Engine) List(ctx context.Context) (spec.List, error) {
 // Counters returns what the rules have done on this node, by their names. It asks no other node.
 func (e *Engine) Counters() map[string]spec.Counters {
 	all := make(map[string]spec.Counters)
-	for _, r := range e.wanted.Load().rules {
+	for _, r := range e.wanted.Load().all() {
 		all[r.Name] = r.counters()
 	}
 	return all

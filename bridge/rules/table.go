@@ -76,34 +76,19 @@ func (e *Engine) compile(s spec.Rule) (*rule, error) {
 	return r, nil
 }
 
-// load reads the rules of the table whose names begin with a prefix, and keeps the other rules.
-func (e *Engine) load(ctx context.Context, prefix string) error {
-	records, err := e.table.List(ctx, shoal.TableListOptions{Prefix: prefix, Limit: 2 * maxRules})
+// loadAll reads all rules of the table.
+func (e *Engine) loadAll(ctx context.Context) error {
+	records, err := e.table.List(ctx, shoal.TableListOptions{Limit: 2 * maxRules})
 	if err != nil {
 		return err
 	}
 	e.changing.Lock()
 	defer e.changing.Unlock()
-	first, _ := slices.BinarySearchFunc(e.stored, prefix, byName)
-	end := first
-	for end < len(e.stored) && strings.HasPrefix(e.stored[end].Name, prefix) {
-		end++
-	}
-	before, later := e.stored[first:end], e.stored[end:]
-	e.stored = append(make([]*rule, 0, first+len(records)+len(later)), e.stored[:first]...)
+	stored := make(map[string]*rule, len(records))
 	for _, record := range records {
-		old := findRule(before, record.Key)
-		r := old
-		if r == nil || r.Version != record.Version {
-			r = e.decode(record)
-		}
-		e.stored = append(e.stored, r)
-		if e.fixed[r.Name] != nil && old == nil {
-			e.cfg.Logger.Warn("a rule in the configuration hides a stored one with its name",
-				"rule", r.Name)
-		}
+		stored[record.Key] = e.ruleOf(record)
 	}
-	e.stored = append(e.stored, later...)
+	e.stored = stored
 	if err := e.install(ctx); err != nil {
 		return err
 	}
@@ -118,6 +103,56 @@ func (e *Engine) load(ctx context.Context, prefix string) error {
 	return nil
 }
 
+// loadChanged reads the rules with some names again, after loadAll.
+func (e *Engine) loadChanged(ctx context.Context, names []string) error {
+	records := make(map[string]shoal.Record)
+	for _, name := range names {
+		record, err := e.table.Get(ctx, name)
+		if err != nil {
+			return err
+		}
+		records[name] = record
+	}
+	e.changing.Lock()
+	defer e.changing.Unlock()
+	var added, removed []*rule
+	for name, record := range records {
+		old := e.stored[name]
+		if record.Version == 0 {
+			delete(e.stored, name)
+		} else {
+			e.stored[name] = e.ruleOf(record)
+		}
+		r := e.stored[name]
+		if r == old || e.fixed[name] != nil {
+			continue
+		}
+		if r != nil {
+			added = append(added, r)
+		}
+		if old != nil {
+			removed = append(removed, old)
+		}
+	}
+	e.wanted.Load().change(added, removed)
+	e.filters.change(added, removed)
+	return e.adjustBridge(ctx)
+}
+
+// ruleOf returns the rule in a record. A rule that has not changed is kept, with its counters. The
+// caller holds e.changing.
+func (e *Engine) ruleOf(record shoal.Record) *rule {
+	old := e.stored[record.Key]
+	if old != nil && old.Version == record.Version {
+		return old
+	}
+	if old == nil && e.fixed[record.Key] != nil {
+		e.cfg.Logger.Warn("a rule in the configuration hides a stored one with its name",
+			"rule", record.Key)
+	}
+	return e.decode(record)
+}
+
 // bridges returns the names that an action may use.
 func (e *Engine) bridges() []string {
 	names := []string{}
@@ -130,11 +165,10 @@ func (e *Engine) bridges() []string {
 }
 
 func (e *Engine) checkBridges(r *rule) error {
-	names := e.bridges()
 	for i, a := range r.Actions {
-		if a.Bridge != "" && !slices.Contains(names, a.Bridge) {
+		if a.Bridge != "" && !inventory.Of(e.b).HasBridge(a.Bridge) {
 			return invalid{fmt.Errorf("actions[%d]: there is no bridge %.100q; the server's file has %s",
-				i, a.Bridge, cmp.Or(strings.Join(names, ", "), "none"))}
+				i, a.Bridge, cmp.Or(strings.Join(e.bridges(), ", "), "none"))}
 		}
 	}
 	return nil
@@ -188,7 +222,7 @@ func (e *Engine) Put(ctx context.Context, s spec.Rule) (spec.Rule, error) {
 	switch old := present.named(s.Name); {
 	case old != nil && old.fixed:
 		return s, errFixed(s.Name)
-	case old == nil && len(present.rules) >= maxRules:
+	case old == nil && present.count() >= maxRules:
 		return s, invalid{fmt.Errorf("there are %d rules already; delete one first", maxRules)}
 	}
 	version, err := e.table.Put(ctx, shoal.Record{

@@ -28,7 +28,7 @@ type worker struct {
 	jobs chan *job
 	wake chan struct{} // a result has been accepted or refused
 
-	matches []int
+	matches []*rule
 }
 
 // job is a message of the session.
@@ -123,8 +123,8 @@ func (w *worker) handle(ctx context.Context, j *job, s *set, m *shoal.Message, f
 	}
 	w.in.Set(m)
 	outcomes := make([]outcome, 0, 4)
-	for _, i := range w.matches {
-		if r := s.rules[i]; !from.has(r) {
+	for _, r := range w.matches {
+		if !from.has(r) {
 			r.matched.Add(1)
 			if made, err := r.apply(&w.in, m); err != nil || len(made) > 0 {
 				outcomes = append(outcomes, outcome{r, err, made})

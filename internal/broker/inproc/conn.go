@@ -181,15 +181,28 @@ func (s *Subscription) SetFilters(ctx context.Context, filters []string) error {
 	if err := s.addFilters(ctx, filters); err != nil {
 		return err
 	}
-	if stale := without(s.c.Filters(), wanted); len(stale) > 0 {
-		if _, err := s.ask(ctx, &packets.Unsubscribe{
-			PacketID:     1,
-			TopicFilters: stale,
-		}); err != nil {
-			return err
-		}
+	return s.unsubscribe(ctx, without(s.c.Filters(), wanted))
+}
+
+// ChangeFilters is SetFilters for a caller that knows the difference. A later SetFilters subscribes
+// to all of its filters again.
+func (s *Subscription) ChangeFilters(ctx context.Context, add, remove []string) error {
+	if err := checkFilters(add); err != nil {
+		return err
 	}
-	return nil
+	s.filters.Store(nil)
+	if err := s.subscribe(ctx, add); err != nil {
+		return err
+	}
+	return s.unsubscribe(ctx, remove)
+}
+
+func (s *Subscription) unsubscribe(ctx context.Context, filters []string) error {
+	if len(filters) == 0 {
+		return nil
+	}
+	_, err := s.ask(ctx, &packets.Unsubscribe{PacketID: 1, TopicFilters: filters})
+	return err
 }
 
 func (s *Subscription) subscribe(ctx context.Context, filters []string) error {

@@ -36,7 +36,7 @@ type Subscription struct {
 	nc net.Conn     // the client's end of the connection
 	c  *engine.Conn // the broker's
 
-	filters atomic.Pointer[[]string] // of the last SetFilters, sorted; nil before the first
+	filters atomic.Pointer[[]string] // of the last SetFilters, sorted; nil if they are unknown
 
 	answers chan packets.Packet
 	ended   chan struct{} // closed when the connection has ended

@@ -34,7 +34,7 @@ type Host struct {
 	bindErr error        // a panic in Bind, after which the bridge does not run
 
 	asked   atomic.Pointer[Subscription] // the options of the last Subscribe
-	filters atomic.Pointer[[]string]     // of that Subscribe, or of SetFilters; for the status
+	filters ownFilters
 	spread  atomic.Bool
 	lag     atomic.Int64
 
@@ -138,7 +138,7 @@ func (h *Host) Subscribe(ctx context.Context, s Subscription) (*inproc.Subscript
 		o.Expiry = spreadExpiry
 	}
 	h.asked.Store(&s)
-	h.filters.Store(new(slices.Clone(s.Filters)))
+	h.filters.set(s.Filters)
 	h.enter(Standby, nil)
 	if err := inventory.CheckOwnFilters(s.Filters, h.set.cfg.HasStreams); err != nil {
 		o.Hold.Release() // a wrong filter must not stop the whole broker
@@ -167,23 +167,4 @@ func (h *Host) Subscribe(ctx context.Context, s Subscription) (*inproc.Subscript
 func mayPass(err error) bool {
 	code := errs.ReasonCodeOf(err, packets.Success)
 	return inproc.IsPassing(err) || code == packets.ImplementationSpecificError
-}
-
-// SetFilters replaces the filters of the open subscription. An error closes that.
-func (h *Host) SetFilters(ctx context.Context, filters []string) error {
-	h.mu.Lock()
-	sub := h.sub
-	h.mu.Unlock()
-	if sub == nil {
-		return errs.ErrClosed
-	}
-	h.filters.Store(new(slices.Clone(filters)))
-	err := inventory.CheckOwnFilters(filters, h.set.cfg.HasStreams)
-	if err == nil {
-		err = sub.SetFilters(ctx, h.asked.Load().filters(h.name, filters))
-	}
-	if err != nil {
-		_ = sub.Close() // cannot fail
-	}
-	return err
 }

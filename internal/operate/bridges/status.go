@@ -77,8 +77,8 @@ func (bs *Set) AddTo(w *inspect.Wiring) {
 	for _, h := range bs.all() {
 		name := "the bridge " + h.name
 		w.Others = append(w.Others, name)
-		if filters := h.filters.Load(); filters != nil {
-			w.Filters[name] = *filters
+		if filters, isKnown := h.filters.all(); isKnown {
+			w.Filters[name] = filters
 		}
 	}
 }

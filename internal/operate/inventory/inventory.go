@@ -103,6 +103,11 @@ type Source interface {
 	SetRefusing(names, dropping []string)
 	// CheckFilters returns an error for each filter that CheckOwnFilter refuses.
 	CheckFilters(filters ...string) error
+	// HasBridge reports whether this node has a bridge with a name.
+	HasBridge(name string) bool
+	// ChangeFilters is BridgeHost.SetFilters for a bridge that knows the difference. Its cost does
+	// not depend on the filters that stay.
+	ChangeFilters(ctx context.Context, bridge string, add, remove []string) error
 	// CheckProtection returns the warnings about these names for a broker that is not started.
 	CheckProtection() []string
 	// Tenancy returns what keeps the limits of tenants on this node.

@@ -91,6 +91,12 @@ func (s source) CheckFilters(filters ...string) error {
 	return inventory.CheckOwnFilters(filters, s.p.cfg.HasStreams)
 }
 
+func (s source) HasBridge(name string) bool { return s.p.Bridges.Has(name) }
+
+func (s source) ChangeFilters(ctx context.Context, bridge string, add, remove []string) error {
+	return s.p.cfg.PublicError(s.p.Bridges.ChangeFilters(ctx, bridge, add, remove))
+}
+
 func (s source) CheckProtection() []string { return s.p.protectionWarnings() }
 
 func (s source) Tenancy() *tenancy.Limiter { return s.p.b.Tenants() }
