@@ -45,7 +45,7 @@ type Set struct {
 	switching chan struct{}
 
 	mu        sync.Mutex
-	list      []*listener                           // replaced for each change
+	list      []*listener                           // only grows in place; other changes replace it
 	drains    map[*context.CancelCauseFunc]struct{} // those that are under way
 	closing   bool                                  // the broker is drained, or shuts down
 	accepting bool                                  // Accept has been called
@@ -150,7 +150,7 @@ func (s *Set) add(l *listener) error {
 	if len(s.list) == 0 {
 		s.warnOfFileLimit()
 	}
-	s.list = append(slices.Clip(s.list), l)
+	s.list = append(s.list, l)
 	if s.closing && l.Reopen != nil {
 		return l.close() // until Undrain
 	}

@@ -131,16 +131,17 @@ func (v *validator) listenerAccess(path string, e *Listener) []string {
 
 // asked checks the names of sources in a key, and returns them.
 func (v *validator) asked(path string, names []string) []string {
-	known := []string{Anonymous}
+	implied := []string{Anonymous}
 	if v.l.Auth.isSource() {
-		known = append(known, Default)
-	}
-	for _, n := range v.l.Sources {
-		known = append(known, n.Name)
+		implied = append(implied, Default)
 	}
 	for i, name := range names {
 		switch {
-		case !slices.Contains(known, name):
+		case !slices.Contains(implied, name) && find(v.l.Sources, name) == nil:
+			known := slices.Clone(implied)
+			for _, n := range v.l.Sources {
+				known = append(known, n.Name)
+			}
 			v.bad(path, "there is no source %q; there are %s", redact.Word(name),
 				strings.Join(known, ", "))
 		case i < len(names)-1 && !v.l.verifies(name):

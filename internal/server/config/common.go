@@ -21,11 +21,15 @@ func (l *Loaded) Common() map[string]string {
 			values[strings.Join([]string{"bridges", n.Name, list}, ".")] = ""
 		}
 	}
+	lines := make(map[string][]string)
 	for _, leaf := range allLeaves(&l.Config) {
 		m := commonKey.FindStringSubmatch(leaf.path)
 		if m != nil && !strings.HasSuffix(leaf.path, ".listeners") {
-			values[m[1]] += leaf.path + "=" + text(leaf.value) + "\n"
+			lines[m[1]] = append(lines[m[1]], leaf.path+"="+text(leaf.value)+"\n")
 		}
+	}
+	for key := range lines {
+		values[key] = strings.Join(lines[key], "")
 	}
 	return values
 }

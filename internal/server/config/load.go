@@ -228,7 +228,7 @@ func (l *Loaded) GivenBy(path string) string {
 	case origin != "":
 		return path + " in " + origin
 	}
-	for _, leaf := range leaves(&l.Config) {
+	for _, leaf := range emptyLeaves() { // sources, bridges and streams have no flags
 		if leaf.path == path && leaf.flag != "" {
 			return "-" + leaf.flag
 		}

@@ -165,13 +165,8 @@ func (v *validator) each(section string, all []Named) {
 func (v *validator) within(path string, s Settings) {
 	inner := &validator{
 		l: v.l, leaves: walk(reflect.ValueOf(s).Elem(), "", "", true),
-		origins: make(map[string]string),
+		origins: v.origins, section: v.section + path + ".",
 		givenBy: func(key string) string { return v.givenBy(strings.TrimSuffix(join(path, key), ".")) },
-	}
-	for key, origin := range v.origins {
-		if rest, ok := strings.CutPrefix(key, path+"."); ok {
-			inner.origins[rest] = origin
-		}
 	}
 	s.validate(inner)
 	v.errs = append(v.errs, inner.errs...)

@@ -120,9 +120,12 @@ func (l *Loaded) UnfedBridges() (names []string) {
 	}
 	for _, n := range l.Bridges {
 		p, ok := n.Settings.(*PostgresBridge)
-		if ok && len(p.Filters) == 0 && !p.AllTenants && !fed[n.Name] && l.namesTenants() {
+		if ok && len(p.Filters) == 0 && !p.AllTenants && !fed[n.Name] {
 			names = append(names, n.Name)
 		}
+	}
+	if names != nil && !l.namesTenants() {
+		return nil
 	}
 	return names
 }

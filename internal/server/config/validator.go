@@ -14,11 +14,14 @@ type validator struct {
 	l       *Loaded
 	leaves  []leaf                   // the keys with their values
 	origins map[string]string        // see Loaded.origins
+	section string                   // what precedes the paths of this validator in origins
 	givenBy func(path string) string // see Loaded.GivenBy
 	errs    []error
 }
 
-func (v *validator) given(path string) bool { return v.origins[path] != "" }
+func (v *validator) origin(path string) string { return v.origins[v.section+path] }
+
+func (v *validator) given(path string) bool { return v.origin(path) != "" }
 
 func (v *validator) bad(path, format string, args ...any) {
 	v.errs = append(v.errs, fmt.Errorf("%s: %s", v.givenBy(path), fmt.Sprintf(format, args...)))
@@ -86,7 +89,7 @@ func (v *validator) pair(certPath, cert, keyPath, key string) {
 // secret sets *to, the value of the key path, to the contents of file, the value of the key
 // filePath. If both keys are set, a flag overrides the environment, which overrides the file.
 func (v *validator) secret(path string, to *string, filePath, file string) {
-	direct, indirect := precedence(v.origins[path]), precedence(v.origins[filePath])
+	direct, indirect := precedence(v.origin(path)), precedence(v.origin(filePath))
 	switch {
 	case file == "", *to != "" && direct > indirect:
 	case *to != "" && direct == indirect:

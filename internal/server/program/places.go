@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"log/slog"
 	"net/url"
-	"slices"
 	"strings"
 
 	"github.com/shoalmq/shoal"
@@ -80,6 +79,10 @@ func places(l *config.Loaded, inherited bool) ([]place, error) {
 			optional: m.key == "mqtt.ws" && !l.Given(m.key),
 		})
 	}
+	givenBy := make(map[string]string) // by URL
+	for _, p := range all {
+		givenBy[p.url] = p.givenBy
+	}
 	for i, e := range l.Listeners {
 		p := place{
 			key: fmt.Sprintf("listeners[%d]", i), url: e.Address, tls: e.TLS.OrElse(l.MQTT.TLS),
@@ -95,10 +98,11 @@ func places(l *config.Loaded, inherited bool) ([]place, error) {
 			return nil, err
 		}
 		// Clients are told apart by the URL of their listener.
-		if i := slices.IndexFunc(all, func(o place) bool { return o.url == p.url }); i >= 0 {
+		if other, isTaken := givenBy[p.url]; isTaken {
 			return nil, config.Usagef("%s and %s are both %s; give each an address of its own",
-				all[i].givenBy, p.givenBy, p.url)
+				other, p.givenBy, p.url)
 		}
+		givenBy[p.url] = p.givenBy
 		all = append(all, p)
 	}
 	return all, checkSockets(l, all)

@@ -5,6 +5,7 @@ import (
 	"net/netip"
 	"path/filepath"
 	"runtime"
+	"slices"
 	"strings"
 
 	"github.com/shoalmq/shoal/internal/server/config"
@@ -29,11 +30,28 @@ func checkSockets(l *config.Loaded, all []place) error {
 	return checkCollisions(ports)
 }
 
+// checkCollisions returns an error for the first port that collides with an earlier one. It
+// compares only ports that have the same number, and the same host or one for all addresses.
 func checkCollisions(ports []Port) error {
-	for i, p := range ports {
-		if err := collision(ports[:i], p); err != nil {
+	byNumber, byHost := make(map[string][]Port), make(map[[2]string][]Port)
+	for _, p := range ports {
+		b := bindingOf(p.Network, p.Address)
+		if p.Network == "unix" {
+			b = binding{port: filepath.Clean(p.Address)}
+		}
+		if b.port == "" {
+			continue
+		}
+		at := [2]string{b.port, b.host}
+		others := byNumber[b.port]
+		if b.host != "" {
+			others = slices.Concat(byHost[[2]string{b.port, ""}], byHost[at])
+		}
+		if err := collision(others, p); err != nil {
 			return err
 		}
+		byNumber[b.port] = append(byNumber[b.port], p)
+		byHost[at] = append(byHost[at], p)
 	}
 	return nil
 }

@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"reflect"
-	"slices"
 	"strings"
 
 	"github.com/shoalmq/shoal"
@@ -81,6 +80,10 @@ func (a *App) newStreams() (*streams.Streams, error) {
 func (a *App) deviceTopics(l *config.Loaded) (devicetopics.Config, error) {
 	all, err := places(l, a.sockets.exist())
 	mistakes := []error{err}
+	isListener := make(map[string]bool)
+	for _, p := range all {
+		isListener[p.url] = true
+	}
 	c := devicetopics.Config{Logger: a.Log}
 	check := func(path string, clients config.Clients, one devicetopics.Config) {
 		if _, err := devicetopics.New(one); err != nil {
@@ -88,7 +91,7 @@ func (a *App) deviceTopics(l *config.Loaded) (devicetopics.Config, error) {
 			mistakes = append(mistakes, fmt.Errorf("%s: %s", l.GivenBy(path), problem))
 		}
 		for _, url := range clients.Listeners {
-			if !slices.ContainsFunc(all, func(p place) bool { return p.url == url }) {
+			if !isListener[url] {
 				mistakes = append(mistakes, fmt.Errorf("%s: no listener has the address %q; spell it "+
 					"as in the section listeners", l.GivenBy(path+".for.listeners"), url))
 			}
