@@ -2,8 +2,8 @@ package document
 
 import (
 	"github.com/shoalmq/shoal"
+	"github.com/shoalmq/shoal/internal/base/filterlist"
 	"github.com/shoalmq/shoal/packets"
-	"github.com/shoalmq/shoal/topics"
 )
 
 // The kinds of events.
@@ -159,35 +159,10 @@ func OfDropped(node string, ev *shoal.DroppedEvent) *Event {
 // Concerned returns the subscriptions whose TopicFilter is covered by one of filters, or all
 // subscriptions if filters is empty.
 func Concerned(filters []string, subs []packets.Subscription) (list []packets.Subscription) {
-	for _, s := range subs {
-		if covered(filters, s.TopicFilter) {
-			list = append(list, s)
-		}
-	}
-	return list
+	return filterlist.NewSelection(filters).Subscriptions(subs)
 }
 
 // ConcernedFilters is [Concerned] for TopicFilters.
 func ConcernedFilters(filters, of []string) (list []string) {
-	for _, f := range of {
-		if covered(filters, f) {
-			list = append(list, f)
-		}
-	}
-	return list
-}
-
-func covered(filters []string, filter string) bool {
-	if len(filters) == 0 {
-		return true
-	}
-	if share, ok, err := topics.ParseShare(filter); ok && err == nil {
-		filter = share.Filter
-	}
-	for _, f := range filters {
-		if topics.Covers(f, filter) {
-			return true
-		}
-	}
-	return false
+	return filterlist.NewSelection(filters).Filters(of)
 }

@@ -12,12 +12,14 @@ import (
 	"github.com/shoalmq/shoal"
 	"github.com/shoalmq/shoal/bridge/internal/delivery"
 	"github.com/shoalmq/shoal/bridge/internal/inbound"
+	"github.com/shoalmq/shoal/internal/base/filterlist"
 )
 
 // Bridge implements [shoal.Bridge]. Create one with [New].
 type Bridge struct {
-	cfg  Config
-	outs []rule
+	cfg       Config
+	concerned filterlist.Selection // by cfg.Events.Filters
+	outs      []rule
 	// starts has an element for each rule in In. It outlasts a restart of Run.
 	starts []starts
 
@@ -40,6 +42,7 @@ func New(cfg Config) shoal.Bridge {
 	cfg.Out, cfg.In = slices.Clone(cfg.Out), slices.Clone(cfg.In)
 	cfg.setDefaults()
 	b := &Bridge{cfg: cfg, starts: make([]starts, len(cfg.In))}
+	b.concerned = filterlist.NewSelection(slices.Clone(cfg.Events.Filters))
 	for _, o := range cfg.Out {
 		b.outs = append(b.outs, newRule(o))
 	}

@@ -96,7 +96,7 @@ func (b *Bridge) Subscribed(ev shoal.SubscribedEvent) {
 	if !on || ev.Index > 0 {
 		return
 	}
-	subs := document.Concerned(b.cfg.Events.Filters, ev.Together)
+	subs := b.concerned.Subscriptions(ev.Together)
 	switch {
 	case len(subs) == 0:
 	case comqtt:
@@ -117,7 +117,7 @@ func (b *Bridge) Unsubscribed(ev shoal.UnsubscribedEvent) {
 	if !on || ev.Index > 0 {
 		return
 	}
-	filters := document.ConcernedFilters(b.cfg.Events.Filters, ev.Together)
+	filters := b.concerned.Filters(ev.Together)
 	switch {
 	case comqtt: // even if no subscription is concerned
 		b.emitFilters("unsubscribe", &ev.Client, ev.PacketID, filters)

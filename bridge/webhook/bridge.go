@@ -10,12 +10,14 @@ import (
 	"github.com/shoalmq/shoal/bridge/document"
 	"github.com/shoalmq/shoal/bridge/internal/deadletter"
 	"github.com/shoalmq/shoal/bridge/internal/delivery"
+	"github.com/shoalmq/shoal/internal/base/filterlist"
 )
 
 // Bridge implements [shoal.Bridge]. Create one with [New].
 type Bridge struct {
-	cfg  Config
-	host atomic.Pointer[shoal.BridgeHost]
+	cfg       Config
+	concerned filterlist.Selection // by cfg.Events.Filters
+	host      atomic.Pointer[shoal.BridgeHost]
 }
 
 var (
@@ -34,7 +36,7 @@ func New(cfg Config) *Bridge {
 	cfg.Events.Filters = slices.Clone(cfg.Events.Filters)
 	cfg.Events.Deliveries = slices.Clone(cfg.Events.Deliveries)
 	cfg.setDefaults()
-	return &Bridge{cfg: cfg}
+	return &Bridge{cfg: cfg, concerned: filterlist.NewSelection(cfg.Events.Filters)}
 }
 
 // Name implements shoal.Bridge.
@@ -87,7 +89,7 @@ func (b *Bridge) Subscribed(ev shoal.SubscribedEvent) {
 	if !ok || ev.Index > 0 {
 		return
 	}
-	if subs := document.Concerned(b.cfg.Events.Filters, ev.Together); len(subs) > 0 {
+	if subs := b.concerned.Subscriptions(ev.Together); len(subs) > 0 {
 		emit(h, document.OfSubscribed(h.Node(), &ev.Client, subs))
 	}
 }
@@ -99,7 +101,7 @@ func (b *Bridge) Unsubscribed(ev shoal.UnsubscribedEvent) {
 	if !ok || ev.Index > 0 {
 		return
 	}
-	if filters := document.ConcernedFilters(b.cfg.Events.Filters, ev.Together); len(filters) > 0 {
+	if filters := b.concerned.Filters(ev.Together); len(filters) > 0 {
 		emit(h, document.OfUnsubscribed(h.Node(), &ev.Client, filters))
 	}
 }

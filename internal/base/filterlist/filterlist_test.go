@@ -95,3 +95,23 @@ func TestForLeavesOutTheOtherFiltersOfALongList(t *testing.T) {
 		require.Equal(t, want, slices.Collect(list.For(filter)), filter)
 	}
 }
+
+func TestSelectionFindsWhatAScanFinds(t *testing.T) {
+	r := rand.New(rand.NewPCG(1, 2))
+	for range 100 {
+		filters := make([]string, 1+r.IntN(400))
+		for i := range filters {
+			filters[i] = randomTopic(r, "a", "b", "x", "$c", "a", "b", "x", "+")
+			if r.IntN(8) == 0 {
+				filters[i] += "/#"
+			}
+		}
+		s := NewSelection(filters)
+		for range 50 {
+			asked := randomTopic(r, "a", "b", "x", "$c", "+", "#")
+			want := slices.ContainsFunc(filters, func(f string) bool { return topics.Covers(f, asked) })
+			require.Equal(t, want, s.has(asked), "%q in %q", asked, filters)
+			require.Equal(t, want, s.has("$share/group/"+asked))
+		}
+	}
+}
