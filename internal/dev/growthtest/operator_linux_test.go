@@ -175,6 +175,7 @@ func operatorRows() (rows []row) {
 			r.measure(func() { posting(post[0], post[1])(r, n) })
 		}), requests(1)})
 	}
+	rows = append(rows, settingRows()...)
 	return append(rows,
 		row{"shoalctl-import", 5000, on(inMemory+withUsers, importAndExport), plainMessages(1)},
 		row{"shoalctl-backup", 5000, on(inMemory, backupAndRestore), plainMessages(2)})
