@@ -96,3 +96,27 @@ func TestExpiredMessagesAreNotSearchedForEachTime(t *testing.T) { growth.Linear(
 func BenchmarkExpiring(b *testing.B) {
 	growth.Benchmark(b, 400, expiring)
 }
+
+// behindAnOpenMessage sends n messages to a client that answers the later half first. An older
+// message stays unanswered, and those between have left the queue.
+func behindAnOpenMessage(n int) func() {
+	s := New(&Limits{QueuedMessages: 2 * n, QueuedBytes: 1 << 30}, silent{}, nil)
+	entry := func(seq uint64) Entry {
+		return Entry{Msg: new(Message), QoS: 1, Seq: seq, PacketID: idOf(seq), State: Sent}
+	}
+	s.Resume(entry(1))
+	for i := range n {
+		s.Resume(entry(uint64(1000 + i)))
+	}
+	return func() {
+		for i := range n {
+			if !s.PubAck(idOf(uint64(1000+(i+n/2)%n)), 0) {
+				panic("it is in flight")
+			}
+		}
+	}
+}
+
+func TestAnUnansweredMessageSlowsNoLaterAnswer(t *testing.T) {
+	growth.Linear(t, 200, behindAnOpenMessage)
+}

@@ -566,6 +566,13 @@ func (s *Session) find(id uint16) *Entry {
 			return e
 		}
 	}
+	// Behind a message that stays unanswered, the numbers have gaps.
+	last := s.out.at(s.sent - 1).Seq
+	if i := s.after(last - uint64((int(idOf(last))-int(id)+ids)%ids) - 1); i < s.sent {
+		if e := s.out.at(i); e.PacketID == id && e.State != Done {
+			return e
+		}
+	}
 	for i := range s.sent {
 		if e := s.out.at(i); e.PacketID == id && e.State != Done {
 			return e
