@@ -3,7 +3,6 @@ package node
 import (
 	"context"
 	"fmt"
-	"slices"
 	"time"
 
 	"github.com/shoalmq/shoal/internal/base/codec"
@@ -22,7 +21,7 @@ func (n *clusterNode) QueryGroups(ctx context.Context, batch *engine.Batch) erro
 	r := batch.Routed()
 	var groups []string
 	for _, rt := range n.remote.index.Load().AppendMatches(nil, r.Packet().TopicName) {
-		if rt.Group != "" && !slices.Contains(groups, rt.Group) {
+		if rt.Group != "" {
 			groups = append(groups, rt.Group)
 		}
 	}

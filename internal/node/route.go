@@ -39,7 +39,7 @@ func (n *clusterNode) Route(batch *engine.Batch) (matched bool) {
 			}
 		} else if rt.Group == "" {
 			w.sendTo(rt.peer)
-		} else if !slices.Contains(groups, rt.Group) {
+		} else {
 			groups = append(groups, rt.Group)
 		}
 	}

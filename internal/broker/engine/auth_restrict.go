@@ -5,7 +5,6 @@ import (
 
 	"github.com/shoalmq/shoal/internal/broker/rights"
 	core "github.com/shoalmq/shoal/internal/state/session"
-	"github.com/shoalmq/shoal/topics"
 )
 
 // An Authorizer may accept a subscription for only some of its topics. It then returns rules, which
@@ -77,12 +76,9 @@ func (s *Session) takesRestricted(sub *Subscription, m rights.Message) bool {
 	if sub.shared || s.b.cfg.PerSubscription && !s.hasEnded(sub) {
 		return false
 	}
-	for other := range s.subs.All() {
-		if !other.shared && topics.Match(other.filter, m.Topic) && s.takesFor(other, m) {
-			return true
-		}
-	}
-	return false
+	return s.subs.AnyOverlaps(m.Topic, func(other *Subscription) bool {
+		return !other.shared && s.takesFor(other, m)
+	})
 }
 
 // denies reports whether the rights of a subscription keep a message from it. The caller holds no

@@ -80,9 +80,9 @@ func (s *Session) checkStall(w *stallWatch) (reserved []core.Entry) {
 // caller holds s.mu.
 func (s *Session) groupsToRelieve() map[string]stall.Share {
 	groups := make(map[string]stall.Share)
-	for sub := range s.subs.All() {
+	for sub := range s.subs.Shared() {
 		switch {
-		case !sub.shared || sub.qos == 0:
+		case sub.qos == 0:
 		case s.stalled.Load() && s.b.StrategyOf(sub.filter).Balances() &&
 			s.b.othersOnline(sub.filter):
 			groups[sub.filter] = stall.All

@@ -8,6 +8,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/shoalmq/shoal/internal/broker/phase"
+	"github.com/shoalmq/shoal/internal/broker/rights"
 	"github.com/shoalmq/shoal/internal/state/fsm"
 	"github.com/shoalmq/shoal/internal/testkit/growth"
 )
@@ -84,6 +85,106 @@ func sysOfMany(t testing.TB) growth.Work {
 	}
 }
 
+// sessionOfMany returns a session with a subscription for each number below n.
+func sessionOfMany(t testing.TB, n int, format string) (s *Session, subs []*Subscription) {
+	_, sessions := unconnected(t, 1)
+	s = sessions[0]
+	for i := range n {
+		sub := newSubscription(fmt.Sprintf(format, i), 1, nil)
+		sub.s = s
+		_, err := s.subscribe(sub, decision{})
+		require.NoError(t, err)
+		subs = append(subs, sub)
+	}
+	return s, subs
+}
+
+// successorsAmongMany ends the shared subscriptions of a session, and asks for a successor of each.
+func successorsAmongMany(t testing.TB) growth.Work {
+	return func(n int) func() {
+		s, subs := sessionOfMany(t, n, "$share/g/site/+/%d/#")
+		return func() {
+			for _, sub := range subs {
+				if s.hasSuccessor(sub, map[*Subscription]bool{sub: true}) {
+					panic("no two overlap")
+				}
+				s.unsubscribe(sub.filter)
+			}
+		}
+	}
+}
+
+// deniedAmongMany offers a message to each subscription of a session, and all are suspended.
+func deniedAmongMany(t testing.TB) growth.Work {
+	return func(n int) func() {
+		s, subs := sessionOfMany(t, n, "site/%d")
+		for _, sub := range subs {
+			s.restrictions = s.restrictions.With(sub.filter, rights.Suspension)
+		}
+		s.rightsStamp = rights.StampOf(s.b.access.Epoch().Now())
+		return func() {
+			for _, sub := range subs {
+				if s.takesRestricted(sub, rights.Message{Topic: sub.filter}) {
+					panic("it is denied")
+				}
+			}
+		}
+	}
+}
+
+// refreshAmongMany refreshes the only group of a session once for each of its other subscriptions.
+func refreshAmongMany(t testing.TB) growth.Work {
+	return func(n int) func() {
+		s, _ := sessionOfMany(t, n, "site/%d")
+		member := newSubscription("$share/g/t", 1, nil)
+		member.s = s
+		_, err := s.subscribe(member, decision{})
+		require.NoError(t, err)
+		return func() {
+			for range n {
+				s.refreshGroups()
+			}
+		}
+	}
+}
+
+// groupsOfOneTopic lists the groups that match a message.
+func groupsOfOneTopic(t testing.TB) growth.Work {
+	return func(n int) func() {
+		s, _ := sessionOfMany(t, n, "$share/g%d/t")
+		return func() {
+			if len(s.b.AppendGroupsOf([]string{"$share/g0/t"}, "t")) != n {
+				panic("each is there once")
+			}
+		}
+	}
+}
+
+// localsOfOneTopic routes a message to subscriptions of the program that each match it twice.
+func localsOfOneTopic(t testing.TB) growth.Work {
+	return func(n int) func() {
+		b, _ := unconnected(t, 0)
+		for range n {
+			l := &LocalSubscription{b: b, opts: SubscribeOptions{Buffer: 2, BufferBytes: 1 << 20}}
+			for _, filter := range []string{"t", "#"} {
+				sub := newSubscription(filter, 0, nil)
+				sub.local = l
+				l.subs = append(l.subs, sub)
+				b.addSubscription(sub, nil)
+			}
+		}
+		return func() {
+			batch := b.NewBatch()
+			defer batch.Release()
+			batch.begin(&Message{TopicName: "t"}, "")
+			b.routeHere(batch)
+			if int(batch.routed.takers) != n {
+				panic("each gets it once")
+			}
+		}
+	}
+}
+
 // works has the operations whose cost is measured.
 var works = []struct {
 	name  string
@@ -92,6 +193,11 @@ var works = []struct {
 }{
 	{"GroupOfManyMembers", 100, groupOfMany},
 	{"SysSubscriptionsOfManySessions", 100, sysOfMany},
+	{"SuccessorsAmongManySubscriptions", 100, successorsAmongMany},
+	{"DeniedAmongManySubscriptions", 100, deniedAmongMany},
+	{"RefreshAmongManySubscriptions", 50, refreshAmongMany},
+	{"GroupsOfOneTopic", 100, groupsOfOneTopic},
+	{"SubscriptionsOfTheProgramForOneTopic", 200, localsOfOneTopic},
 }
 
 func TestCostsDoNotGrowWithHowManyThereAre(t *testing.T) {

@@ -100,7 +100,7 @@ func (s *Session) Internals() SessionInternals {
 		Epoch:                   &s.epoch,
 		Durable:                 &s.durable,
 		DisconnectedAt:          &s.disconnectedAt,
-		Subs:                    &s.subs,
+		Subs:                    &s.subs.Set,
 		ExpiresAt:               &s.expiresAt,
 		Offered:                 func() **takeover.Offer { return &s.ensureExtras().offered },
 		PhaseData:               func() *PhaseData { return &s.ensureExtras().PhaseData },

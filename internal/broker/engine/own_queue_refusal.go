@@ -70,10 +70,8 @@ func (s *Session) noteRoom(change ownqueue.Change) {
 	if change != ownqueue.Drained || s.conn == nil {
 		return
 	}
-	for sub := range s.subs.All() {
-		if sub.shared {
-			s.b.waker.Add(sub.filter)
-		}
+	for sub := range s.subs.Shared() {
+		s.b.waker.Add(sub.filter)
 	}
 }
 

@@ -56,9 +56,8 @@ func (s *Session) isNamed() bool {
 	if !names.HasGroups() || s.shares == 0 {
 		return false
 	}
-	for sub := range s.subs.All() {
-		if sub.shared && sub.qos > 0 && names.HasGroup(sub.filter) &&
-			!s.restrictions.Suspends(sub.filter) {
+	for sub := range s.subs.Shared() {
+		if sub.qos > 0 && names.HasGroup(sub.filter) && !s.restrictions.Suspends(sub.filter) {
 			return true
 		}
 	}

@@ -154,9 +154,13 @@ func (s *Session) replayRest() {
 	s.mu.Unlock()
 	for rp != nil {
 		batch := s.b.NewBatch()
-		done := s.b.replay(batch, s, rp)
-		if done {
-			rp = s.endReplay(batch, rp)
+		done := true
+		// Short replays share a write. The batch has the time, so it must not last for long.
+		for n := 0; done && rp != nil && n < replays.Ahead; n++ {
+			done = s.b.replay(batch, s, rp)
+			if done {
+				rp = s.endReplay(batch, rp)
+			}
 		}
 		batch.Release()
 		if done {

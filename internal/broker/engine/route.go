@@ -1,8 +1,6 @@
 package engine
 
 import (
-	"slices"
-
 	"github.com/shoalmq/shoal/packets"
 )
 
@@ -77,7 +75,7 @@ func (b *Broker) AwaitStored(r *Routed) {
 func (b *Broker) routeLocal(batch *Batch, toGroups bool) (matched bool) {
 	r := &batch.routed
 	batch.overlap = batch.overlap[:0]
-	batch.locals = batch.locals[:0]
+	batch.forgetLocals()
 	for _, t := range batch.matches {
 		switch t := t.(type) {
 		case *Subscription:
@@ -85,11 +83,8 @@ func (b *Broker) routeLocal(batch *Batch, toGroups bool) (matched bool) {
 				continue
 			}
 			matched = true
-			if t.local != nil && len(t.local.subs) > 1 {
-				if slices.Contains(batch.locals, t.local) {
-					continue // another filter of the same subscription has matched
-				}
-				batch.locals = append(batch.locals, t.local)
+			if t.local != nil && len(t.local.subs) > 1 && batch.hasMatched(t.local) {
+				continue // by another of its filters
 			}
 			if r.packet.Retain && !t.acceptLive(r) {
 				b.skipSentAsRetained(batch, t)

@@ -48,9 +48,9 @@ type Batch struct {
 	metRefusing   bool // a member that refuses publishers has left the message to the others
 	// dropReason is why members of a shared group did not take the message, "" if none was asked.
 	dropReason  metrics.DropReason
-	dropCause   health.Cause // the limit behind that, if many share it
-	fullMembers []*Session   // those that had no room
-	locals      []*LocalSubscription
+	dropCause   health.Cause                // the limit behind that, if many share it
+	fullMembers []*Session                  // those that had no room
+	locals      map[*LocalSubscription]bool // see hasMatched
 	dirty       []*Conn
 	peers       []Peer    // queues to other nodes that have got messages
 	ext         Extension // nil until Extend is called
@@ -155,6 +155,25 @@ func (batch *Batch) match() {
 	batch.recipients = len(batch.matches)
 }
 
+// hasMatched reports whether it was called for l since forgetLocals.
+func (batch *Batch) hasMatched(l *LocalSubscription) bool {
+	if batch.locals == nil {
+		batch.locals = make(map[*LocalSubscription]bool)
+	}
+	had := batch.locals[l]
+	batch.locals[l] = true
+	return had
+}
+
+// forgetLocals keeps only a small map, because clearing takes time for all the room of a map.
+func (batch *Batch) forgetLocals() {
+	if n := len(batch.locals); n > 64 {
+		batch.locals = nil
+	} else if n > 0 {
+		clear(batch.locals)
+	}
+}
+
 // HasMatches reports whether at least n subscribers and shared groups on this node match the routed
 // message.
 func (batch *Batch) HasMatches(n int) bool {
@@ -186,7 +205,7 @@ func (batch *Batch) Release() {
 		batch.ext.Reset()
 	}
 	clear(batch.overlap[:cap(batch.overlap)])
-	clear(batch.locals[:cap(batch.locals)])
+	batch.forgetLocals()
 	if cap(batch.overlap) > 4096 {
 		batch.overlap = nil
 	}
@@ -254,19 +273,20 @@ func (batch *Batch) FlushLater(p Peer, isNew bool) {
 	}
 }
 
-// AppendGroups appends the names of the shared groups on this node that match the routed message,
-// unless names has them already. It needs an earlier call of match.
+// AppendGroups adds the names of the shared groups on this node that match the routed message. The
+// result is sorted, and has each name once. AppendGroups needs an earlier call of match.
 func (batch *Batch) AppendGroups(names []string) []string {
 	return appendGroups(names, batch.matches)
 }
 
 func appendGroups(names []string, targets []target) []string {
 	for _, t := range targets {
-		if g, ok := t.(*Group); ok && !slices.Contains(names, g.name) {
+		if g, ok := t.(*Group); ok {
 			names = append(names, g.name)
 		}
 	}
-	return names
+	slices.Sort(names)
+	return slices.Compact(names)
 }
 
 // AppendGroupsOf is Batch.AppendGroups for any topic.

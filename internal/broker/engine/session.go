@@ -6,7 +6,6 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/shoalmq/shoal/internal/base/sorted"
 	"github.com/shoalmq/shoal/internal/base/syncx"
 	"github.com/shoalmq/shoal/internal/broker/limits"
 	"github.com/shoalmq/shoal/internal/broker/ownqueue"
@@ -70,7 +69,7 @@ type Session struct {
 	restrictions  *rights.Restrictions // nil if the client may read all topics of subs
 	limits        *limits.Active       // for the client that connected last
 	charge        quota.Charge
-	subs          sorted.Set[*Subscription]
+	subs          subscriptionSet
 	will          *Will
 	expiresAt     int64       // its time in Sessions.timers, or 0
 	replays       *replayLine // retained messages that are still to be sent, or nil
@@ -243,10 +242,7 @@ func (s *Session) refreshGroups() {
 	if s.shares == 0 {
 		return
 	}
-	for sub := range s.subs.All() {
-		if !sub.shared {
-			continue
-		}
+	for sub := range s.subs.Shared() {
 		s.b.refreshMember(sub)
 		if cl := s.b.cluster; cl != nil {
 			cl.routes.Refresh(sub.filter)

@@ -6,7 +6,6 @@ import (
 
 	"github.com/shoalmq/shoal/internal/broker/routes"
 	"github.com/shoalmq/shoal/internal/state/fsm"
-	"github.com/shoalmq/shoal/topics"
 )
 
 // A consumer changes a filter by subscribing to the new one, and then unsubscribing from the old
@@ -48,13 +47,9 @@ func (c *Conn) replacedBy(filters []string) (replaced []*Subscription) {
 
 // hasSuccessor is the rule of replacedBy for a client. The caller holds s.mu.
 func (s *Session) hasSuccessor(sub *Subscription, ending map[*Subscription]bool) bool {
-	for other := range s.subs.All() {
-		if !ending[other] && (sub.shared || other.shared) &&
-			topics.Overlap(sub.match(), other.match()) {
-			return true
-		}
-	}
-	return false
+	return s.subs.AnyOverlaps(sub.match(), func(other *Subscription) bool {
+		return !ending[other] && (sub.shared || other.shared)
+	})
 }
 
 // awaitReplaced takes the two steps, for up to routes.SubscribeTimeout. Afterwards the caller may

@@ -35,7 +35,7 @@ type UnackedMessage struct {
 	id       engine.MsgID
 	batches  int // number of batches that have the message
 	sessions []holder
-	groups   []string // "$share/name/filter"
+	groups   map[string]bool // by "$share/name/filter"
 }
 
 // holder is a session that has a message in an entry.
@@ -95,8 +95,10 @@ func (u *Unacked) Taken(clientID string, e *core.Entry) {
 	case m == nil:
 	case e.Share == "":
 		m.sessions = append(m.sessions, holder{clientID, e.Seq})
-	case !slices.Contains(m.groups, e.Share):
-		m.groups = append(m.groups, e.Share)
+	case m.groups == nil:
+		m.groups = map[string]bool{e.Share: true}
+	default:
+		m.groups[e.Share] = true
 	}
 }
 
@@ -138,5 +140,5 @@ func (u *Unacked) GroupHas(m *UnackedMessage, group string) bool {
 	}
 	u.mu.Lock()
 	defer u.mu.Unlock()
-	return slices.Contains(m.groups, group)
+	return m.groups[group]
 }
