@@ -40,7 +40,7 @@ type LocalSubscription struct {
 	opts SubscribeOptions
 
 	mu      sync.Mutex
-	queue   []Message
+	queue   []localEntry
 	bytes   int
 	closed  bool
 	skipped uint64 // see SkipWhenFull
@@ -55,6 +55,24 @@ type LocalSubscription struct {
 	// replays has the retained messages that Next has not returned yet. Only the goroutines that
 	// call Subscribe and Next use it.
 	replays []*replay
+}
+
+// localEntry is a message in the queue of a LocalSubscription. A Message is several times as large,
+// so Next makes that.
+type localEntry struct {
+	msg      *core.Message
+	ids      []uint32
+	queuedAt int64
+	qos      packets.QoS
+	retain   bool
+}
+
+func (e *localEntry) message() Message {
+	m := MessageOf(e.msg, e.queuedAt)
+	m.QoS = e.qos
+	m.Retain = e.retain
+	m.Properties.SubscriptionIdentifiers = e.ids
+	return m
 }
 
 // Subscribe makes a subscription of the program that has no session. When it returns, all nodes
@@ -137,11 +155,7 @@ func (l *LocalSubscription) push(r *Routed, sub *Subscription, m *core.Message, 
 		}
 		return false
 	}
-	pub := MessageOf(m, l.b.Nano())
-	pub.QoS = qos
-	pub.Retain = retain
-	pub.Properties.SubscriptionIdentifiers = ids
-	l.queue = append(l.queue, pub)
+	l.queue = append(l.queue, localEntry{m, ids, r.nano, qos, retain})
 	l.queued++
 	l.bytes += cost
 	syncx.Notify(l.signal)
@@ -185,12 +199,13 @@ func (l *LocalSubscription) Next(ctx context.Context) (Message, error) {
 			return Message{}, errGap
 		}
 		if len(l.queue) > 0 {
-			m := l.queue[0]
-			l.queue[0] = Message{}
+			e := l.queue[0]
+			l.queue[0] = localEntry{}
 			l.queue = l.queue[1:]
-			l.bytes -= messageCost(&m)
+			l.bytes -= e.msg.Cost()
 			l.progress.Taken()
 			l.mu.Unlock()
+			m := e.message()
 			if !l.b.intercept(m) {
 				continue
 			}
@@ -208,11 +223,6 @@ func (l *LocalSubscription) Next(ctx context.Context) (Message, error) {
 			return Message{}, ctx.Err()
 		}
 	}
-}
-
-func messageCost(m *Message) int {
-	s := core.Message{TopicName: m.TopicName, Payload: m.Payload, Properties: &m.Properties}
-	return s.Cost()
 }
 
 // Complete checks the options and adds their defaults.
@@ -294,12 +304,10 @@ func (l *LocalSubscription) nextRetained() (m Message, ok bool) {
 			if !may || !l.retainedDedup.TakesRetained(found, batch.nano) {
 				continue
 			}
-			m = MessageOf(found, batch.nano)
-			m.QoS = l.b.cfg.Compatibility.outgoing(rp.sub.qos, found.QoS)
-			m.Retain = true
-			m.Properties.SubscriptionIdentifiers = rp.sub.ids()
+			qos := l.b.cfg.Compatibility.outgoing(rp.sub.qos, found.QoS)
+			e := localEntry{found, rp.sub.ids(), batch.nano, qos, true}
 			l.b.counters.Delivered.Add(1)
-			return m, true
+			return e.message(), true
 		}
 	}
 	l.replays = nil
