@@ -18,7 +18,8 @@ import (
 // A command unpacks the record of a client before it changes anything, and the client is packed
 // again at the end of the command if that is possible. The old record stays where it is meanwhile,
 // and is hidden by the Placement, because to remove it would copy its chunk once more. A connected
-// client is packed later, since more commands for it are likely to follow; see maxRecent.
+// client is packed later, since more commands for it are likely to follow; see maxRecent. So is an
+// absent client whose long list of subscriptions has changed.
 //
 // Each node decides for itself which clients are records. So packing changes the effect of no
 // command, and does not show in a snapshot. The caller holds s.mu for all methods in this file.
@@ -277,7 +278,7 @@ func (s *State) unpackAll(match func(*role) bool) {
 // each step of a CONNECT, each message and each SUBSCRIBE would encode the whole record.
 const maxRecent = 8192
 
-// recentClients has the last clients that a command has changed, and that may be connected.
+// recentClients has the last clients that a command has changed, and that are packed later.
 type recentClients struct {
 	queue []string // the oldest first
 	has   map[string]bool
@@ -288,7 +289,7 @@ func (s *State) packChanged() {
 	s.mostPlacements = max(s.mostPlacements, len(s.placements))
 	for _, id := range s.changed {
 		switch sess := s.sessions[id]; {
-		case sess != nil && sess.claimed == 0:
+		case sess != nil && sess.claimed == 0 && !sess.Subscriptions.isSlowToPack():
 			s.pack(id)
 		case !s.recent.has[id] && s.placements[id] != nil:
 			id = strings.Clone(id)

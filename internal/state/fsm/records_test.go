@@ -200,6 +200,24 @@ func TestLongListIsNotPackedForEachSubscription(t *testing.T) {
 		slices.Collect(s.session("device-0").Subscriptions.Filters()))
 }
 
+// An operator may subscribe an absent client to one filter after another.
+func TestLongListOfAnAbsentClientIsNotPackedForEachSubscription(t *testing.T) {
+	s, _ := fleetState(1, "a")
+	subscribe := func(filter string, size int) {
+		applyChange(t, s, Changes{
+			ClientID: "device-0", Meta: &Meta{Expiry: 60, DisconnectedAt: 1},
+			Subscriptions: map[string][]byte{filter: make([]byte, size)},
+		})
+	}
+	subscribe("short", maxPackedBytes)
+	require.NotContains(t, s.sessions, "device-0")
+	subscribe("long", 20_000)
+	require.Contains(t, s.sessions, "device-0")
+	s.packRecentOf("a")
+	require.NotContains(t, s.sessions, "device-0")
+	require.Equal(t, 4, s.session("device-0").Subscriptions.Len())
+}
+
 // RecordBytes is counted with each change, and anew in Restore.
 func TestRecordBytesFollowTheSessions(t *testing.T) {
 	fleetHistory(4, BucketLevel, false, "a", func(s *State) {

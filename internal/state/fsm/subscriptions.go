@@ -137,6 +137,9 @@ func (s *Subscriptions) pack() string {
 	return string(b)
 }
 
+// isSlowToPack reports whether pack would take much longer than a change.
+func (s *Subscriptions) isSlowToPack() bool { return s.set != nil && s.set.bytes > 16*maxPackedBytes }
+
 // repack replaces the packed subscription for a filter by another, or by nothing.
 func (s *Subscriptions) repack(filter string, packed []byte) {
 	b := make([]byte, 0, maxPackedBytes+8)
