@@ -120,3 +120,22 @@ func behindAnOpenMessage(n int) func() {
 func TestAnUnansweredMessageSlowsNoLaterAnswer(t *testing.T) {
 	growth.Linear(t, 200, behindAnOpenMessage)
 }
+
+// askForPages asks n times for a page while a page of n messages is in memory.
+func askForPages(n int) func() {
+	s := New(&Limits{QueuedMessages: 2 * n, QueuedBytes: 1 << 30, PageLen: n}, silent{}, nil)
+	for range n {
+		s.Resume(Entry{Msg: new(Message), QoS: 1})
+	}
+	s.ResumeRange(&Paged{From: uint64(n + 1), Through: uint64(n + 1), Len: 1})
+	s.attached = true
+	return func() {
+		for range n {
+			if s.WantsPage(0) {
+				panic("the client has enough")
+			}
+		}
+	}
+}
+
+func TestAnAnswerTakesNoPassOverThePage(t *testing.T) { growth.Linear(t, 20, askForPages) }
