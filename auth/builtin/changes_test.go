@@ -155,6 +155,29 @@ func TestChangeOfAUserReachesAClientThatBorrowsItsRights(t *testing.T) {
 	})
 }
 
+// finders gives each client the rights of the Principal that it finds for the user boss.
+type finders struct{ *builtin.Users }
+
+func (f finders) Authorize(ctx context.Context, r *shoal.AccessRequest) (err error) {
+	asBoss := *r
+	asBoss.Principal, err = f.FindPrincipal(ctx, &shoal.Principal{Name: "boss"})
+	if err != nil {
+		return err
+	}
+	return f.Users.Authorize(ctx, &asBoss)
+}
+
+func TestChangeOfAUserReachesAClientThatBorrowsItsPrincipal(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := startWrapped(t, func(u *builtin.Users) shoal.Authenticator { return finders{u} })
+		r.create(builtin.User{Name: "boss", Rules: rules(t, "allow publish a")})
+		c := r.connect("ann", r.create(builtin.User{Name: "ann"}))
+		require.False(t, c.Publish(1, "a", "").IsError())
+		r.setRules("boss", "allow publish b")
+		require.Equal(t, packets.NotAuthorized, c.Publish(1, "a", ""))
+	})
+}
+
 func TestAbsentClientMissesWhatWasPublishedWithoutItsRight(t *testing.T) {
 	for _, losesItWhileConnected := range []bool{false, true} {
 		synctest.Test(t, func(t *testing.T) {

@@ -47,6 +47,9 @@ type Authenticator struct {
 	// foundByName is set after a login of a user with a Hash and the name of the query, and
 	// foundOtherwise after any other; see UserExists.
 	foundByName, foundOtherwise atomic.Bool
+	// hasLent is set once the program has called FindPrincipal. The program may then decide about a
+	// client by the Principal of another user.
+	hasLent atomic.Bool
 
 	// isReviewed is set when a broker has begun its regular reviews of this source's clients.
 	isReviewed atomic.Bool

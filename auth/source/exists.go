@@ -52,6 +52,9 @@ func (a *Authenticator) UserExists(ctx context.Context, name string) (bool, erro
 func (a *Authenticator) FindPrincipal(ctx context.Context, named *shoal.Principal,
 ) (*shoal.Principal, error) {
 	a.link.Join(ctx)
+	if !recheck.IsForBroker(ctx) {
+		a.hasLent.Store(true)
+	}
 	_, keyed := a.source.(Keyed)
 	findsByName := a.cfg.Local || recheck.FindsByName(a.source) ||
 		!keyed && a.foundByName.Load() && !a.foundOtherwise.Load()

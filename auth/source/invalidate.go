@@ -48,7 +48,11 @@ func (a *Authenticator) report(toAllNodes bool) {
 // The broker leaves out the connections of other users.
 func (a *Authenticator) usersChanged(names []string) {
 	a.epoch.Add(1)
-	a.link.CheckUsersHere(names)
+	if a.hasLent.Load() {
+		a.link.CheckHere()
+	} else {
+		a.link.CheckUsersHere(names)
+	}
 	a.tellHearers()
 }
 

@@ -10,6 +10,7 @@ import (
 	"github.com/shoalmq/shoal/internal/base/errs"
 	"github.com/shoalmq/shoal/internal/base/guard"
 	"github.com/shoalmq/shoal/internal/broker/checks"
+	"github.com/shoalmq/shoal/internal/broker/recheck"
 	"github.com/shoalmq/shoal/packets"
 )
 
@@ -64,7 +65,7 @@ func (c *Control) FindPrincipal(ctx context.Context, clientID string, named *Pri
 		return nil, errors.ErrUnsupported
 	}
 	err = c.cfg.Guard.Ask(func() (err error) {
-		found, err = c.cfg.Funcs.FindPrincipal(ctx, clientID, named)
+		found, err = c.cfg.Funcs.FindPrincipal(recheck.ForBroker(ctx), clientID, named)
 		return errs.FromHook(err)
 	})
 	return found, err

@@ -41,6 +41,7 @@ type (
 	hubKey   struct{}
 	freshKey struct{}
 	loginKey struct{}
+	findKey  struct{}
 )
 
 // WithHub returns a context with which sources join h.
@@ -65,6 +66,12 @@ func ForLogin(ctx context.Context) context.Context {
 
 // IsForLogin reports whether ctx is from ForLogin.
 func IsForLogin(ctx context.Context) bool { return ctx.Value(loginKey{}) != nil }
+
+// ForBroker returns the context with which the broker itself calls FindPrincipal.
+func ForBroker(ctx context.Context) context.Context { return context.WithValue(ctx, findKey{}, true) }
+
+// IsForBroker reports whether ctx is from ForBroker.
+func IsForBroker(ctx context.Context) bool { return ctx.Value(findKey{}) != nil }
 
 // ExpireAll makes the sources ask again before they use a cached answer.
 func (h *Hub) ExpireAll() {
