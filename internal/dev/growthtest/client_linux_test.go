@@ -31,6 +31,11 @@ type client struct {
 }
 
 func (r *run) dial() io.ReadWriteCloser {
+	if r.dialNode != nil {
+		c := r.dialNode()
+		require.NoError(r, c.SetDeadline(time.Now().Add(patience)))
+		return c
+	}
 	if r.quic == "" {
 		c, err := new(net.Dialer).DialContext(r.Context(), "tcp", r.mqtt)
 		require.NoError(r, err)

@@ -6,6 +6,7 @@ import (
 	"cmp"
 	"flag"
 	"fmt"
+	"net"
 	"os"
 	"slices"
 	"strings"
@@ -58,6 +59,8 @@ type run struct {
 	unit    string
 	// The addresses of the broker.
 	mqtt, quic, http string
+	// dialNode replaces the addresses for a cluster in the process of the test.
+	dialNode func() net.Conn
 }
 
 // measure adds the processor time that the broker uses during fn.
@@ -132,7 +135,7 @@ func report(head string, lines []line) {
 
 // TestGrowth only shows that some rows work, unless it has the flag -growth.
 func TestGrowth(t *testing.T) {
-	rows := slices.Concat(mqttRows(), goRows(), operatorRows())
+	rows := slices.Concat(mqttRows(), goRows(), operatorRows(), rightsRows(), crowdRows())
 	if *runs == 0 {
 		for _, row := range longtest.Some(t, 4, rows) {
 			costOf(t, row.name, row.work, max(2, row.size/100))
