@@ -133,8 +133,8 @@ func (m *Map) append(at position, lengths []byte, key, value string) {
 	}
 }
 
-// Load fills an empty Map with keys that have no values. The keys must ascend. No other goroutine
-// may use the Map meanwhile.
+// Load fills an empty Map with keys that have no values. The keys must ascend, and are copied.
+// No other goroutine may use the Map meanwhile.
 func (m *Map) Load(keys iter.Seq[string]) {
 	var chunk []byte
 	var all []string

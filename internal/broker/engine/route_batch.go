@@ -51,6 +51,7 @@ type Batch struct {
 	dropCause   health.Cause                // the limit behind that, if many share it
 	fullMembers []*Session                  // those that had no room
 	locals      map[*LocalSubscription]bool // see hasMatched
+	mostLocals  int
 	dirty       []*Conn
 	peers       []Peer    // queues to other nodes that have got messages
 	ext         Extension // nil until Extend is called
@@ -162,13 +163,14 @@ func (batch *Batch) hasMatched(l *LocalSubscription) bool {
 	}
 	had := batch.locals[l]
 	batch.locals[l] = true
+	batch.mostLocals = max(batch.mostLocals, len(batch.locals))
 	return had
 }
 
-// forgetLocals keeps only a small map, because clearing takes time for all the room of a map.
+// forgetLocals drops a map that is far too large, because clearing takes time for all its room.
 func (batch *Batch) forgetLocals() {
-	if n := len(batch.locals); n > 64 {
-		batch.locals = nil
+	if n := len(batch.locals); n > 0 && n < batch.mostLocals/16 {
+		batch.locals, batch.mostLocals = nil, 0
 	} else if n > 0 {
 		clear(batch.locals)
 	}

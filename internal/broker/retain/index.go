@@ -76,7 +76,10 @@ func (s shape) hash(key string) (sum uint32, ok bool) {
 	return sum, s.isOpen || !more
 }
 
-const hashSize = 4
+const (
+	hashSize   = 4
+	usualEntry = 40 // bytes
+)
 
 func appendEntry(b []byte, hash uint32, key string) []byte {
 	return append(binary.BigEndian.AppendUint32(b, hash), key...)
@@ -229,6 +232,9 @@ func (s *Store) buildIndex(sh shape) {
 func (x *index) fill(records *chunks.Map) {
 	var parts [256][]byte
 	var entry []byte
+	for i := range parts {
+		parts[i] = make([]byte, 0, records.Len()/len(parts)*usualEntry)
+	}
 	for key := range records.From("") {
 		if hash, ok := x.hash(key); ok {
 			entry = appendEntry(entry[:0], hash, key)

@@ -110,7 +110,15 @@ func (a api) subscriptionsOfAMessage(n int) {
 		subs[i], err = a.b.Subscribe(a.ctx, []string{"site/#", "site/+/value"}, shoal.SubscribeOptions{})
 		require.NoError(a, err)
 	}
-	a.each(50, func(i int) error { return a.b.Publish(a.ctx, valueOf(i)) })
+	a.each(200, func(i int) error {
+		err := a.b.Publish(a.ctx, valueOf(i))
+		for _, sub := range subs {
+			if err == nil {
+				_, err = sub.Next(a.ctx)
+			}
+		}
+		return err
+	})
 }
 
 func (a api) filtersOfAPacket(n int) {
