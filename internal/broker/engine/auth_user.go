@@ -46,6 +46,11 @@ func (b *Broker) outdatedAfter(names []string) iter.Seq[*Session] {
 	}
 }
 
+// hasAbsentClients reads both counts under one lock. A new client could otherwise connect between
+// the two reads, and make up for an absent one.
 func (b *Broker) hasAbsentClients() bool {
-	return int64(b.sessions.countClients()) != b.counters.Online.Load()
+	r := &b.sessions
+	r.mu.RLock()
+	defer r.mu.RUnlock()
+	return int64(r.records.Len()-r.own) != b.counters.Online.Load()
 }
