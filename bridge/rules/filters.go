@@ -73,7 +73,8 @@ func (f *filters) takeAll() update {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	f.untaken = make(map[string]bool)
-	return update{add: slices.Sorted(maps.Keys(f.users)), revision: f.revision, outdated: f.outdated}
+	all := slices.Sorted(maps.Keys(f.users))
+	return update{add: all, revision: f.revision, outdated: f.outdated}
 }
 
 // takeChanges returns the update that follows the last one that was taken.

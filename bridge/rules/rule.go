@@ -35,7 +35,8 @@ type rule struct {
 	condition *expression.Program
 	actions   []action
 
-	since atomic.Uint64 // the revision of the filters that has added the rule; 0 unless it is in force
+	// since is the revision of the filters that has added the rule, or 0 if it is not in force.
+	since atomic.Uint64
 
 	matched, passed, failed atomic.Uint64
 	lastError               atomic.Pointer[failure]

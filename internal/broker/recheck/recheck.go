@@ -68,7 +68,9 @@ func ForLogin(ctx context.Context) context.Context {
 func IsForLogin(ctx context.Context) bool { return ctx.Value(loginKey{}) != nil }
 
 // ForBroker returns the context with which the broker itself calls FindPrincipal.
-func ForBroker(ctx context.Context) context.Context { return context.WithValue(ctx, findKey{}, true) }
+func ForBroker(ctx context.Context) context.Context {
+	return context.WithValue(ctx, findKey{}, true)
+}
 
 // IsForBroker reports whether ctx is from ForBroker.
 func IsForBroker(ctx context.Context) bool { return ctx.Value(findKey{}) != nil }

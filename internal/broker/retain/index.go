@@ -228,7 +228,8 @@ func (s *Store) buildIndex(sh shape) {
 }
 
 // fill loads the entries in their order. It first divides the entries by their first byte, so that
-// each part is sorted in the processor's cache. The keys come in order, so only hashes are compared.
+// each part is sorted in the processor's cache. The keys come in order, so only their hashes are
+// compared.
 func (x *index) fill(records *chunks.Map) {
 	var parts [256][]byte
 	var entry []byte
@@ -248,7 +249,8 @@ func (x *index) fill(records *chunks.Map) {
 			entries, order = entries[:0], order[:0]
 			for r := codec.NewReader(part); r.More(); {
 				entry := r.Bytes()
-				order = append(order, uint64(binary.BigEndian.Uint32(entry))<<32|uint64(len(entries)))
+				hash := binary.BigEndian.Uint32(entry)
+				order = append(order, uint64(hash)<<32|uint64(len(entries)))
 				entries = append(entries, aliasString(entry))
 			}
 			slices.Sort(order)

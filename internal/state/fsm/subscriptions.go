@@ -138,7 +138,9 @@ func (s *Subscriptions) pack() string {
 }
 
 // isSlowToPack reports whether pack would take much longer than a change.
-func (s *Subscriptions) isSlowToPack() bool { return s.set != nil && s.set.bytes > 16*maxPackedBytes }
+func (s *Subscriptions) isSlowToPack() bool {
+	return s.set != nil && s.set.bytes > 16*maxPackedBytes
+}
 
 // repack replaces the packed subscription for a filter by another, or by nothing.
 func (s *Subscriptions) repack(filter string, packed []byte) {

@@ -82,8 +82,10 @@ func (s *Session) WantsPage(now int64) bool {
 		return false
 	}
 	half := s.PageSize(now).Len / 2
-	if i := s.next + half; i < s.out.n && s.out.at(i).Seq < s.paged.From && s.out.at(i).State != Done {
-		return false // the usual case, since each acknowledgement asks
+	if i := s.next + half; i < s.out.n {
+		if e := s.out.at(i); e.Seq < s.paged.From && e.State != Done {
+			return false // the usual case, since each acknowledgement asks
+		}
 	}
 	bytes := 0
 	for i := s.next; i < s.out.n && s.out.at(i).Seq < s.paged.From; i++ {
