@@ -72,6 +72,40 @@ func TestMapIsLikeAMapAndItsSnapshotsStay(t *testing.T) {
 	}
 }
 
+// The keys share prefixes of any length, differ only in zeros at their end, and come and go in
+// ranges, so that whole blocks appear and vanish.
+func TestSeekIsLikeASearchOfSortedKeys(t *testing.T) {
+	random := rand.New(rand.NewPCG(7, 8))
+	parts := []string{"", "\x00", "a", "b", "\xff", "a-long-level/"}
+	randomKey := func() (key string) {
+		for range random.IntN(9) {
+			key += parts[random.IntN(len(parts))]
+		}
+		return key
+	}
+	var m Map
+	var keys []string
+	for step := range 60_000 {
+		key := randomKey()
+		i, has := slices.BinarySearch(keys, key)
+		next, _, ok := m.Seek(key)
+		require.True(t, ok == (i < len(keys)) && (!ok || next == keys[i]), "step %d", step)
+		switch {
+		case random.IntN(2000) == 0:
+			end := min(len(keys), i+random.IntN(1000))
+			for _, key := range keys[i:end] {
+				m.Delete(key)
+			}
+			keys = slices.Delete(keys, i, end)
+		case !has:
+			m.Put(key, strings.Repeat("v", 200))
+			keys = slices.Insert(keys, i, key)
+		}
+	}
+	require.Equal(t, len(keys), m.Len())
+	require.Greater(t, len(m.blocks), 10)
+}
+
 func TestLoadIsLikePut(t *testing.T) {
 	random := rand.New(rand.NewPCG(5, 6))
 	for _, n := range []int{0, 1, 10_000} {

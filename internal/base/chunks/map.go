@@ -15,13 +15,9 @@ import (
 	"unsafe"
 )
 
-const (
-	// maxChunk is the size of a chunk in bytes, unless it has only one entry. It balances the bytes
-	// that a change copies against the number of chunks.
-	maxChunk = 1024
-	// maxBlock is the number of chunks in a block.
-	maxBlock = 128
-)
+// maxChunk is the size of a chunk in bytes, unless it has only one entry. It balances the bytes that
+// a change copies against the number of chunks.
+const maxChunk = 1024
 
 // Map is a map of strings that is sorted by its keys. Any goroutine may call it. The zero Map is
 // empty.
@@ -34,12 +30,6 @@ type Map struct {
 	tail []byte
 	// recent is the last result of find. Its chunk may be out of date, but only with the offset 0.
 	recent atomic.Uint64
-}
-
-// block has consecutive chunks. A snapshot may share it, unless it has the generation of its Map.
-type block struct {
-	chunks     []string
-	generation uint64
 }
 
 // position names a chunk, and an entry by its offset in that chunk.
@@ -84,7 +74,7 @@ func (m *Map) Put(key, value string) (old string, replaced bool) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if m.len == 0 {
-		m.blocks = []block{{chunks: []string{""}, generation: m.generation}}
+		m.blocks = []block{{chunks: []string{""}, abbreviated: []uint64{0}, generation: m.generation}}
 	}
 	at := m.find(key)
 	before, old, after, replaced := cut(m.chunk(at), key, at.offset)
@@ -152,7 +142,7 @@ func (m *Map) Load(keys iter.Seq[string]) {
 		all = append(all, string(chunk))
 	}
 	for chunks := range slices.Chunk(all, maxBlock) {
-		m.blocks = append(m.blocks, block{slices.Clone(chunks), m.generation})
+		m.blocks = append(m.blocks, newBlock(chunks, m.generation))
 	}
 }
 
@@ -263,21 +253,17 @@ func (m *Map) seek(key string, skipsKey bool) string {
 
 func (m *Map) chunk(at position) string { return m.blocks[at.block].chunks[at.chunk] }
 
-// find returns the last entry whose key is not greater than key, or else the first entry.
-// It begins at its last result if it can, since a key is often read and then written, or keys come
-// in order.
+// find returns the last entry of a key's block whose key is not greater, or else the first entry of
+// that block. It begins at its last result if it can, since a key is often read and then written,
+// or keys come in order.
 func (m *Map) find(key string) position {
 	recent := unpack(m.recent.Load())
-	var at position
-	if m.leadsTo(recent, key) {
-		at.block = recent.block
-		at.chunk = findChunkAfter(m.blocks[at.block].chunks, key, recent.chunk)
-		if at.chunk == recent.chunk {
-			at.offset = recent.offset
-		}
-	} else {
-		at.block = m.findBlock(key)
-		at.chunk = findChunk(m.blocks[at.block].chunks, key)
+	at := recent
+	if !m.belongsInto(at.block, key) {
+		at = position{block: m.findBlock(key), chunk: maxBlock}
+	}
+	if chunk := m.blocks[at.block].find(key, at.chunk); chunk != at.chunk {
+		at.chunk, at.offset = chunk, 0
 	}
 	at.offset = findEntry(m.chunk(at), key, at.offset)
 	if at != recent {
@@ -286,50 +272,22 @@ func (m *Map) find(key string) position {
 	return at
 }
 
-// leadsTo reports whether there is a chunk at a position, and a key belongs into that chunk or
-// into a later one of the same block.
-func (m *Map) leadsTo(at position, key string) bool {
-	if at.block >= len(m.blocks) {
-		return false
-	}
-	chunks := m.blocks[at.block].chunks
-	return at.chunk < len(chunks) && chunks[at.chunk] != "" && firstKey(chunks[at.chunk]) <= key &&
-		(at.block+1 == len(m.blocks) || key < firstKey(m.blocks[at.block+1].chunks[0]))
+// belongsInto reports whether a block exists, and is the result of findBlock.
+func (m *Map) belongsInto(block int, key string) bool {
+	return block < len(m.blocks) && (block == 0 || m.blocks[block].bound <= key) &&
+		(block+1 == len(m.blocks) || key < m.blocks[block+1].bound)
 }
 
-// findBlock returns the last block whose first key is not greater than key, or else 0.
+// findBlock returns the last block whose bound is not greater than key, or else 0.
 func (m *Map) findBlock(key string) (low int) {
 	for high := len(m.blocks) - 1; low < high; {
-		if mid := (low + high + 1) / 2; firstKey(m.blocks[mid].chunks[0]) <= key {
+		if mid := (low + high + 1) / 2; m.blocks[mid].bound <= key {
 			low = mid
 		} else {
 			high = mid - 1
 		}
 	}
 	return low
-}
-
-// findChunk is findBlock for chunks.
-func findChunk(chunks []string, key string) (low int) {
-	for high := len(chunks) - 1; low < high; {
-		if mid := (low + high + 1) / 2; firstKey(chunks[mid]) <= key {
-			low = mid
-		} else {
-			high = mid - 1
-		}
-	}
-	return low
-}
-
-// findChunkAfter is findChunk for a result that is at least low. The steps double, so a near chunk
-// is found without reading far ones, which are not in the processor's cache.
-func findChunkAfter(chunks []string, key string, low int) int {
-	step := 1
-	for low+step < len(chunks) && firstKey(chunks[low+step]) <= key {
-		low += step
-		step *= 2
-	}
-	return low + findChunk(chunks[low:min(low+step, len(chunks))], key)
 }
 
 // replace replaces n chunks of one block by those of list that are not empty.
@@ -337,7 +295,8 @@ func (m *Map) replace(at position, n int, list ...string) {
 	m.recent.Store(position{block: at.block, chunk: at.chunk}.pack())
 	b := &m.blocks[at.block]
 	if b.generation != m.generation {
-		*b = block{slices.Clone(b.chunks), m.generation}
+		b.chunks, b.abbreviated = slices.Clone(b.chunks), slices.Clone(b.abbreviated)
+		b.generation = m.generation
 	}
 	list = slices.DeleteFunc(list, func(chunk string) bool { return chunk == "" })
 	for _, chunk := range b.chunks[at.chunk : at.chunk+n] {
@@ -346,13 +305,14 @@ func (m *Map) replace(at position, n int, list ...string) {
 	for _, chunk := range list {
 		m.bytes += len(chunk)
 	}
-	b.chunks = slices.Replace(b.chunks, at.chunk, at.chunk+n, list...)
+	b.replace(at.chunk, at.chunk+n, list)
 	switch size := len(b.chunks); {
 	case size == 0:
 		m.blocks = slices.Delete(m.blocks, at.block, at.block+1)
 	case size > maxBlock:
-		second := block{slices.Clone(b.chunks[size/2:]), m.generation}
+		second := newBlock(b.chunks[size/2:], m.generation)
 		b.chunks = slices.Clone(b.chunks[:size/2])
+		b.abbreviateAll()
 		m.blocks = slices.Insert(m.blocks, at.block+1, second)
 	}
 }
