@@ -291,7 +291,8 @@ type Ban struct {
 	// A single address is a network with all bits. Connections without an IP address, such as
 	// those of Unix sockets and of Broker.Dial, are never banned by their address.
 	Address netip.Prefix
-	// Until is the time at which the ban ends. The zero value means never.
+	// Until is the time at which the ban ends. The zero value means never, and so does a time
+	// after the year 2262.
 	Until time.Time
 	// Reason is the Reason String that MQTT 5 clients get.
 	Reason string

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
+	"math"
 	"net/netip"
 	"slices"
 	"strings"
@@ -54,7 +55,9 @@ func (ban Ban) Normalise(now time.Time, lift bool) (Ban, error) {
 		return ban, errors.New("shoal: Ban: Until has passed; leave it zero for a ban " +
 			"without an end")
 	}
-	if !ban.Until.IsZero() {
+	if ban.Until.After(time.Unix(0, never)) { // Unix nanoseconds end in the year 2262
+		ban.Until = time.Time{}
+	} else if !ban.Until.IsZero() {
 		ban.Until = time.Unix(0, ban.Until.UnixNano())
 	}
 	ban.Reason = strings.ReplaceAll(strings.ToValidUTF8(ban.Reason, "?"), "\x00", "?")
@@ -105,11 +108,40 @@ const (
 	banForRange  byte = 'a'
 )
 
+// banTerms is a Ban without its key. It takes a quarter of the memory.
+type banTerms struct {
+	until  int64 // in Unix nanoseconds, or never
+	reason string
+}
+
+const never = math.MaxInt64
+
+func (t banTerms) isActive(now time.Time) bool { return now.UnixNano() < t.until }
+
+// with returns the Ban that has a key and its terms.
+func (key banKey) with(t banTerms) Ban {
+	ban := Ban{Reason: t.reason}
+	if t.until != never {
+		ban.Until = time.Unix(0, t.until)
+	}
+	switch key.kind {
+	case banForClient:
+		ban.ClientID = key.name
+	case banForUser:
+		ban.Principal = key.name
+	default:
+		ban.Address = netip.MustParsePrefix(key.name)
+	}
+	return ban
+}
+
 // BanList has all bans.
 type BanList struct {
 	mu   sync.RWMutex
-	all  map[banKey]*Ban
+	all  map[banKey]banTerms
 	bits map[int]int // number of bans by prefix length; IPv4 lengths are negative, see lengthOf
+	// firstEnd is a time before which no ban ends, in Unix nanoseconds.
+	firstEnd int64
 	// sorted is the result of Sorted, or nil after a change. Each page of a list asks for it.
 	sorted atomic.Pointer[[]Ban]
 }
@@ -122,16 +154,13 @@ func (l *BanList) Change(ban Ban, lift bool, now time.Time) (found bool, swept [
 	key := ban.key()
 	old, found := l.all[key]
 	if lift {
-		l.remove(key)
-		return found && old.IsActive(now), nil, nil
+		if found {
+			l.remove(&ban)
+		}
+		return found && old.isActive(now), nil, nil
 	}
 	if !found && len(l.all) >= maxBans {
-		for k, b := range l.all {
-			if !b.IsActive(now) {
-				swept = append(swept, *b)
-				l.remove(k)
-			}
-		}
+		swept = l.sweep(now)
 		if len(l.all) >= maxBans {
 			return false, swept, &errs.Error{
 				ReasonCode: packets.QuotaExceeded,
@@ -140,20 +169,33 @@ func (l *BanList) Change(ban Ban, lift bool, now time.Time) (found bool, swept [
 			}
 		}
 	}
-	l.remove(key)
-	l.add(key, ban)
+	l.put(&ban)
 	return found, swept, nil
 }
 
-// remove forgets a ban. The caller holds l.mu.
-func (l *BanList) remove(key banKey) {
-	ban := l.all[key]
-	if ban == nil {
-		return
+// sweep removes the bans that have ended, and returns them. The caller holds l.mu.
+func (l *BanList) sweep(now time.Time) (swept []Ban) {
+	if now.UnixNano() < l.firstEnd {
+		return nil
 	}
-	delete(l.all, key)
+	l.firstEnd = never
+	for key, terms := range l.all {
+		if terms.isActive(now) {
+			l.firstEnd = min(l.firstEnd, terms.until)
+			continue
+		}
+		ban := key.with(terms)
+		swept = append(swept, ban)
+		l.remove(&ban)
+	}
+	return swept
+}
+
+// remove forgets a ban that is in the list. The caller holds l.mu.
+func (l *BanList) remove(ban *Ban) {
+	delete(l.all, ban.key())
 	l.sorted.Store(nil)
-	if key.kind != banForRange {
+	if !ban.Address.IsValid() {
 		return
 	}
 	n := lengthOf(ban.Address)
@@ -174,20 +216,23 @@ func lengthOf(p netip.Prefix) int {
 func (l *BanList) Put(ban Ban) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	key := ban.key()
-	l.remove(key)
-	l.add(key, ban)
+	l.put(&ban)
 }
 
-// add adds a ban. The caller holds l.mu.
-func (l *BanList) add(key banKey, ban Ban) {
+// put adds or replaces a ban. The caller holds l.mu.
+func (l *BanList) put(ban *Ban) {
 	if l.all == nil {
-		l.all = make(map[banKey]*Ban)
-		l.bits = make(map[int]int)
+		l.all, l.bits, l.firstEnd = make(map[banKey]banTerms), make(map[int]int), never
 	}
-	l.all[key] = &ban
+	terms := banTerms{until: never, reason: ban.Reason}
+	if !ban.Until.IsZero() {
+		terms.until = ban.Until.UnixNano()
+	}
+	before := len(l.all)
+	l.all[ban.key()] = terms
+	l.firstEnd = min(l.firstEnd, terms.until)
 	l.sorted.Store(nil)
-	if key.kind == banForRange {
+	if len(l.all) > before && ban.Address.IsValid() {
 		l.bits[lengthOf(ban.Address)]++
 	}
 }
@@ -198,8 +243,8 @@ func (l *BanList) Snapshot() []Ban {
 	l.mu.RLock()
 	defer l.mu.RUnlock()
 	list := make([]Ban, 0, len(l.all))
-	for _, ban := range l.all {
-		list = append(list, *ban)
+	for key, terms := range l.all {
+		list = append(list, key.with(terms))
 	}
 	return list
 }
@@ -213,7 +258,7 @@ func (l *BanList) Clear() {
 }
 
 // Find returns a ban that applies to one of the arguments, or nil. Empty names and an invalid
-// address match no ban. The caller must not change the result.
+// address match no ban.
 func (l *BanList) Find(clientID, principal string, addr netip.Addr, now time.Time) *Ban {
 	l.mu.RLock()
 	defer l.mu.RUnlock()
@@ -221,8 +266,8 @@ func (l *BanList) Find(clientID, principal string, addr netip.Addr, now time.Tim
 		return nil
 	}
 	look := func(key banKey) *Ban {
-		if b, ok := l.all[key]; ok && b.IsActive(now) {
-			return b
+		if terms, ok := l.all[key]; ok && terms.isActive(now) {
+			return new(key.with(terms))
 		}
 		return nil
 	}

@@ -63,12 +63,12 @@ func (ban *Ban) Op(lift bool) kv.Op {
 func (l *BanList) Stored(storeKey string) []byte {
 	key := banKey{kind: storeKey[0], name: storeKey[1:]}
 	l.mu.RLock()
-	ban, found := l.all[key]
+	terms, found := l.all[key]
 	l.mu.RUnlock()
 	if !found {
 		return nil
 	}
-	return AppendBan(record.New(), ban)
+	return AppendBan(record.New(), new(key.with(terms)))
 }
 
 // BanCommand returns the command that adds a ban, or removes it if lift is set.

@@ -36,6 +36,34 @@ func TestBansAreBounded(t *testing.T) {
 	require.Empty(t, l.bits)
 }
 
+// Each client that connects too often asks for a ban.
+func TestFullListLooksForEndedBansOnlyIfThereMayBeOne(t *testing.T) {
+	var l BanList
+	now := time.Unix(1000, 0)
+	for i := range maxBans {
+		l.Put(Ban{ClientID: fmt.Sprint(i), Until: now.Add(time.Duration(1+i) * time.Second)})
+	}
+	for i := range 3 {
+		_, _, err := l.Change(Ban{ClientID: fmt.Sprint("new", i)}, false, now)
+		require.Error(t, err)
+		now = now.Add(time.Second)
+		require.Equal(t, now.UnixNano(), l.firstEnd)
+		_, swept, err := l.Change(Ban{ClientID: fmt.Sprint("new", i)}, false, now)
+		require.NoError(t, err)
+		require.Equal(t, []Ban{{ClientID: fmt.Sprint(i), Until: now}}, swept)
+	}
+}
+
+// People write such a date for "always".
+func TestBanUntilADistantYearApplies(t *testing.T) {
+	now := time.Date(2027, 1, 1, 0, 0, 0, 0, time.UTC)
+	for year := 2200; year < 10_000; year += 99 {
+		ban, err := Ban{ClientID: "c", Until: now.AddDate(year-2027, 0, 0)}.Normalise(now, false)
+		require.NoError(t, err)
+		require.True(t, ban.IsActive(now.AddDate(170, 0, 0)), year)
+	}
+}
+
 // If several ranges of addresses are banned, those that contain the address are found.
 func TestFindBan(t *testing.T) {
 	var l BanList
