@@ -36,7 +36,8 @@ func (s *Store) Cursor(filter string, lastNumber uint64, then []*core.Message) *
 	return &Cursor{s: s, filter: keyOf(filter), lastNumber: lastNumber, then: then}
 }
 
-// Peek returns the first message that the Cursor has not passed, or nil if there is none.
+// Peek returns the first message that the Cursor has not passed, or nil if there is none. It may
+// wait for an index, so the caller holds no lock.
 func (c *Cursor) Peek() *core.Message {
 	for {
 		m := c.first()
@@ -90,6 +91,7 @@ func (c *Cursor) search() bool {
 	if c.ended {
 		return false
 	}
+	c.s.indexes.await(c.filter)
 	c.ahead = c.ahead[:0]
 	c.passed = 0
 	c.changes = c.s.changes.Load()

@@ -101,11 +101,16 @@ type indexes struct {
 	changed  []string // the keys that were added or removed since the snapshot for building
 	timer    *time.Timer
 
-	mu         sync.Mutex
-	waste      map[shape]int // in steps
-	hasBuilder bool
-	isStopped  bool
-	builder    sync.WaitGroup
+	mu        sync.Mutex
+	waste     map[shape]int // in steps
+	isStopped bool
+	builder   atomic.Pointer[builder] // nil unless an index is being built; it changes while mu is held
+}
+
+// builder is the goroutine that builds the index of a shape.
+type builder struct {
+	shape shape
+	done  sync.WaitGroup
 }
 
 func (xs *indexes) all() []*index {
@@ -172,7 +177,7 @@ func (s shape) match(entries, records *chunks.Map, filter, first string,
 }
 
 // noteWaste starts to build an index when it would have paid. The search does not wait for that,
-// because it may hold the lock of a session.
+// because the caller of Any may hold the lock of a session.
 func (s *Store) noteWaste(sh shape, steps int) {
 	xs := &s.indexes
 	xs.mu.Lock()
@@ -184,17 +189,28 @@ func (s *Store) noteWaste(sh shape, steps int) {
 		xs.waste = make(map[shape]int)
 	}
 	xs.waste[sh] += steps
-	if xs.hasBuilder || xs.isStopped || xs.waste[sh] < stepsPerEntry*s.Len() {
+	if xs.builder.Load() != nil || xs.isStopped || xs.waste[sh] < stepsPerEntry*s.Len() {
 		return
 	}
-	xs.hasBuilder = true
-	xs.builder.Go(func() {
+	b := &builder{shape: sh}
+	b.done.Go(func() {
 		s.buildIndex(sh)
 		xs.mu.Lock()
 		defer xs.mu.Unlock()
-		xs.hasBuilder = false
+		xs.builder.Store(nil)
 		delete(xs.waste, sh)
 	})
+	xs.builder.Store(b)
+}
+
+// await waits if the index for a filter is being built. Otherwise many devices that subscribe at
+// once would each scan, and leave the builder no processor. The caller holds no lock.
+func (xs *indexes) await(filter string) {
+	if b := xs.builder.Load(); b != nil {
+		if sh, _ := shapeOf(filter); sh == b.shape {
+			b.done.Wait()
+		}
+	}
 }
 
 func (s *Store) buildIndex(sh shape) {
@@ -326,5 +342,7 @@ func (xs *indexes) stopBuilder() {
 	xs.mu.Lock()
 	xs.isStopped = true
 	xs.mu.Unlock()
-	xs.builder.Wait()
+	if b := xs.builder.Load(); b != nil {
+		b.done.Wait()
+	}
 }

@@ -53,6 +53,18 @@ func TestWastefulSearchesGetAnIndexWhileTheyLast(t *testing.T) {
 	})
 }
 
+// Many devices that subscribe at once would each scan, and leave the builder no processor.
+func TestCursorAwaitsTheIndexThatIsBeingBuilt(t *testing.T) {
+	s := newStore(t)
+	for i := range 20_000 {
+		s.Set(&core.Message{TopicName: fmt.Sprint("site/0/dev", i), Payload: []byte{1}})
+	}
+	sh, _ := shapeOf(keyOf("site/+/dev1"))
+	s.noteWaste(sh, 1<<20)
+	require.Equal(t, "site/0/dev1", s.Cursor("site/+/dev1", s.LastNumber(), nil).Peek().TopicName)
+	require.NotNil(t, s.indexes.of(sh))
+}
+
 func TestIndexFindsWhatMatchFinds(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := rand.New(rand.NewPCG(1, 2))
