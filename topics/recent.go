@@ -8,6 +8,7 @@ type Recent[V comparable] struct {
 	version uint64
 	name    []byte
 	found   []V
+	used    int // the greatest length of found since Forget
 }
 
 // Matches returns the values of all filters in x that match name, as [Index.AppendMatches] does.
@@ -20,19 +21,19 @@ func (r *Recent[V]) Matches(x *Index[V], name string) []V {
 	r.index, r.version = x, version
 	r.name = append(r.name[:0], name...)
 	r.found = x.AppendMatches(r.found[:0], name)
+	r.used = max(r.used, len(r.found))
 	return r.found
 }
 
-// largestRecent is the number of matches up to which Forget keeps their memory.
+// largestRecent is the number of matches up to which Forget always keeps their memory.
 const largestRecent = 4096
 
 // Forget removes the references to the last matches and to the Index.
 func (r *Recent[V]) Forget() {
-	found := r.found[:cap(r.found)]
-	clear(found)
-	if len(found) > largestRecent {
-		found = nil
+	clear(r.found[:r.used])
+	if cap(r.found) > max(largestRecent, 2*r.used) {
+		r.found = nil
 	}
 	r.index = nil
-	r.found = found[:0]
+	r.found, r.used = r.found[:0], 0
 }

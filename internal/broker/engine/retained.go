@@ -3,6 +3,7 @@ package engine
 import (
 	"context"
 	"strings"
+	"time"
 
 	"github.com/shoalmq/shoal/internal/base/errs"
 	"github.com/shoalmq/shoal/internal/base/metrics"
@@ -156,7 +157,7 @@ func (s *Session) replayRest() {
 		batch := s.b.NewBatch()
 		done := true
 		// Short replays share a write. The batch has the time, so it must not last for long.
-		for n := 0; done && rp != nil && n < replays.Ahead; n++ {
+		for done && rp != nil && time.Since(batch.now) < time.Millisecond {
 			done = s.b.replay(batch, s, rp)
 			if done {
 				rp = s.endReplay(batch, rp)

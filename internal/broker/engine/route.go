@@ -106,6 +106,7 @@ func (b *Broker) routeLocal(batch *Batch, toGroups bool) (matched bool) {
 	}
 	if len(batch.overlap) > 0 {
 		b.deliverOverlapping(batch)
+		clear(batch.overlap)
 	}
 	if r.toStore != nil { // only now, since it is stored after the entries of the other sessions
 		b.broadcasts.toStore.Add(r.toStore)

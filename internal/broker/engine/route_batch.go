@@ -161,10 +161,10 @@ func (batch *Batch) hasMatched(l *LocalSubscription) bool {
 	if batch.locals == nil {
 		batch.locals = make(map[*LocalSubscription]bool)
 	}
-	had := batch.locals[l]
+	before := len(batch.locals)
 	batch.locals[l] = true
 	batch.mostLocals = max(batch.mostLocals, len(batch.locals))
-	return had
+	return len(batch.locals) == before
 }
 
 // forgetLocals drops a map that is far too large, because clearing takes time for all its room.
@@ -206,7 +206,6 @@ func (batch *Batch) Release() {
 	if batch.ext != nil {
 		batch.ext.Reset()
 	}
-	clear(batch.overlap[:cap(batch.overlap)])
 	batch.forgetLocals()
 	if cap(batch.overlap) > 4096 {
 		batch.overlap = nil

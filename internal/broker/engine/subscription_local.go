@@ -201,7 +201,11 @@ func (l *LocalSubscription) Next(ctx context.Context) (Message, error) {
 		if len(l.queue) > 0 {
 			e := l.queue[0]
 			l.queue[0] = localEntry{}
-			l.queue = l.queue[1:]
+			if len(l.queue) == 1 { // a program that keeps up then costs no allocation
+				l.queue = l.queue[:0]
+			} else {
+				l.queue = l.queue[1:]
+			}
 			l.bytes -= e.msg.Cost()
 			l.progress.Taken()
 			l.mu.Unlock()

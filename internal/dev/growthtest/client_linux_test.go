@@ -123,6 +123,7 @@ func (c *client) next() packets.Packet {
 			continue
 		}
 		c.check(err)
+		c.in = bufio.NewReaderSize(c.in, h.Size+h.Remaining) // the same one, if it is large enough
 		whole, err := c.in.Peek(h.Size + h.Remaining)
 		c.check(err)
 		if c.packets[h.Type] == nil {
