@@ -46,8 +46,11 @@ func passPairs[V comparable](pairs []pair[V], fn func(filter string, v V) bool) 
 func (s *shard[V]) appendPairs(buf []pair[V]) []pair[V] {
 	s.mu.RLock()
 	defer s.mu.RUnlock()
-	for filter, set := range s.filters.m {
-		buf = set.appendPairs(buf, filter)
+	for filter, v := range s.single.m {
+		buf = append(buf, pair[V]{filter, v})
+	}
+	for filter, bag := range s.several.m {
+		buf = (&valueSet[V]{more: bag}).appendPairs(buf, filter)
 	}
 	return buf
 }

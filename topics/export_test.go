@@ -59,11 +59,16 @@ func CheckIndex[V comparable](t fataler, x *Index[V]) {
 			x.wild.count.Load())
 	}
 	for i := range x.exact {
-		for f, set := range x.exact[i].filters.m {
-			if &x.exact[shardOf(f)] != &x.exact[i] {
-				t.Fatalf("%q is in the wrong shard", f)
+		for _, p := range x.exact[i].appendPairs(nil) {
+			if x.shard(p.filter) != &x.exact[i] {
+				t.Fatalf("%q is in the wrong shard", p.filter)
 			}
-			checkSet(t, set)
+		}
+		for f, bag := range x.exact[i].several.m {
+			if _, both := x.exact[i].single.m[f]; both {
+				t.Fatalf("%q is in both tables", f)
+			}
+			checkSet(t, &valueSet[V]{more: bag})
 		}
 	}
 }
@@ -107,7 +112,7 @@ func (n *node[V]) children() []*node[V] {
 // maps.
 func IndexIsBlank[V comparable](x *Index[V]) bool {
 	for i := range x.exact {
-		if !reflect.ValueOf(x.exact[i].filters).IsZero() {
+		if !reflect.ValueOf(&x.exact[i]).Elem().IsZero() {
 			return false
 		}
 	}

@@ -115,7 +115,7 @@ func (x *Index[V]) Replace(filter string, old, new V) bool {
 func (x *Index[V]) AppendMatches(dst []V, name string) []V {
 	s := x.shard(name)
 	s.mu.RLock()
-	if set := s.filters.m[name]; set != nil {
+	if set, ok := s.get(name); ok {
 		dst = set.appendTo(dst)
 	}
 	s.mu.RUnlock()
