@@ -14,7 +14,7 @@ type Cursor struct {
 	Skips func(topic string) bool
 
 	s          *Store
-	filter     string // as a key
+	filter     string
 	lastNumber uint64
 	ahead      []entry // the result of the last search
 	passed     int     // the entries of ahead that the Cursor has passed
@@ -33,7 +33,7 @@ const readAhead = 16
 // Cursor returns a Cursor for the messages up to a number that match a filter. It ends with the
 // messages of then, which are not in the Store.
 func (s *Store) Cursor(filter string, lastNumber uint64, then []*core.Message) *Cursor {
-	return &Cursor{s: s, filter: keyOf(filter), lastNumber: lastNumber, then: then}
+	return &Cursor{s: s, filter: filter, lastNumber: lastNumber, then: then}
 }
 
 // Peek returns the first message that the Cursor has not passed, or nil if there is none. It may
@@ -91,12 +91,14 @@ func (c *Cursor) search() bool {
 	if c.ended {
 		return false
 	}
-	c.s.indexes.await(c.filter)
+	var room [usualKey]byte
+	filter := aliasString(appendKey(room[:0], c.filter))
+	c.s.indexes.await(filter)
 	c.ahead = c.ahead[:0]
 	c.passed = 0
 	c.changes = c.s.changes.Load()
 	c.ended = true
-	c.s.search(&c.s.records, c.filter, c.from, func(key, rec string) bool {
+	c.s.search(&c.s.records, filter, c.from, func(key, rec string) bool {
 		switch {
 		case len(c.ahead) == readAhead:
 			c.from = strings.Clone(key)

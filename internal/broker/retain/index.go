@@ -42,7 +42,9 @@ type shape struct {
 
 // shapeOf returns false for a filter that no index can help.
 func shapeOf(filter string) (s shape, ok bool) {
-	for level := range strings.SplitSeq(filter, separator) {
+	for more := true; more; { // SplitSeq would move the filter to the heap
+		var level string
+		level, filter, more = strings.Cut(filter, separator)
 		switch level {
 		case multiLevel:
 			s.isOpen = true
