@@ -11,3 +11,8 @@ import (
 func TestConnFitsItsSizeClass(t *testing.T) {
 	require.LessOrEqual(t, int(unsafe.Sizeof(Conn{})), 768-8)
 }
+
+// The next size class has 704 bytes.
+func TestSessionFitsItsSizeClass(t *testing.T) {
+	require.LessOrEqual(t, int(unsafe.Sizeof(Session{})), 640-8)
+}

@@ -10,30 +10,32 @@ import (
 // History has the membership indexes at which a session has failed over. It is zero for a session
 // that a client has brought to this node.
 type History struct {
-	last    uint64
-	earlier *[]uint64 // in order; a pointer, because most sessions have none
+	indexes *[]uint64 // in order; a pointer, because most sessions have none
 }
 
 // HistoryOf returns the History of a session that a failover has brought to this node.
 func HistoryOf(p *fsm.Placement) History {
-	h := History{last: p.FailoverIndex}
-	if len(p.EarlierFailovers) > 0 {
-		h.earlier = new(p.EarlierFailovers)
-	}
-	return h
+	return History{new(append(slices.Clip(p.EarlierFailovers), p.FailoverIndex))}
 }
 
 // Last returns the index of the failover that has brought the session here, or 0.
-func (h History) Last() uint64 { return h.last }
+func (h History) Last() uint64 {
+	_, last := h.split()
+	return last
+}
 
 // All returns the indexes in order. The last one is that of Last, also if that is 0.
-func (h History) All() []uint64 { return append(slices.Clip(h.before()), h.last) }
+func (h History) All() []uint64 {
+	earlier, last := h.split()
+	return append(slices.Clip(earlier), last)
+}
 
-func (h History) before() []uint64 {
-	if h.earlier == nil {
-		return nil
+func (h History) split() (earlier []uint64, last uint64) {
+	if h.indexes == nil {
+		return nil, 0
 	}
-	return *h.earlier
+	all := *h.indexes
+	return all[:len(all)-1], all[len(all)-1]
 }
 
 // IsUnknownAt reports whether another node has sent a message before it knew of the last failover.
@@ -41,14 +43,13 @@ func (h History) before() []uint64 {
 // The sender has then also sent the message to the failed node, and reroutes that copy in the right
 // order.
 func (h History) IsUnknownAt(senderIndex uint64) bool {
-	return senderIndex != 0 && senderIndex < h.last
+	return senderIndex != 0 && senderIndex < h.Last()
 }
 
 // Code writes or reads the History, for the record of a sleeping session.
 func (h *History) Code(c *codec.Coder) {
-	codec.Numbers(c, &h.last)
-	if codec.Pointer(c, &h.earlier) {
-		codec.List(c, h.earlier)
+	if codec.Pointer(c, &h.indexes) {
+		codec.List(c, h.indexes)
 	}
 }
 
@@ -74,14 +75,14 @@ func (t *Target) IsSet() bool { return t.FailoverIndex != 0 }
 
 // Includes reports whether a session gets the message. The Target must be set.
 func (t *Target) Includes(clientID string, h History) bool {
-	if _, seen := slices.BinarySearch(t.SeenBy, clientID); seen || h.last < t.FailoverIndex {
+	earlier, last := h.split()
+	if _, seen := slices.BinarySearch(t.SeenBy, clientID); seen || last < t.FailoverIndex {
 		return false
 	}
-	earlier := h.before()
 	switch {
 	case t.HeldBack:
-		return h.last == t.FailoverIndex
-	case h.last == t.FailoverIndex:
+		return last == t.FailoverIndex
+	case last == t.FailoverIndex:
 		return t.wasSentAfter(earlier)
 	}
 	// The session may have failed over again since it was on the node for which the message was
