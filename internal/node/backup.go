@@ -20,7 +20,7 @@ func (n *clusterNode) OwnSession(ctx context.Context, id string) (*engine.Sessio
 	s := n.b.Sessions().Wake(id)
 	if s == nil && n.State().Stored(n.Name(), id) != nil {
 		// It has just ended, or the CONNECT that was to move it here was cancelled.
-		release, err := n.b.Sessions().Claim(id, ctx.Done())
+		release, err := n.b.Sessions().Claim(ctx, id)
 		if err != nil {
 			return nil, false, err
 		}

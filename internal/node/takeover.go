@@ -100,7 +100,7 @@ func (n *clusterNode) repeatRelease(id string) {
 	if n.AwaitServing(ctx) != nil {
 		return
 	}
-	release, err := n.b.Sessions().Claim(id, ctx.Done())
+	release, err := n.b.Sessions().Claim(ctx, id)
 	if err != nil {
 		return
 	}

@@ -12,7 +12,7 @@ import (
 func (n *clusterNode) offer(ctx context.Context, id string, epoch uint64,
 	cleanStart, stores bool,
 ) ([]byte, error) {
-	release, err := n.b.Sessions().Claim(id, ctx.Done())
+	release, err := n.b.Sessions().Claim(ctx, id)
 	if err != nil {
 		return nil, err
 	}
@@ -112,7 +112,7 @@ func (n *clusterNode) currentSession(ctx context.Context, id string, cleanStart 
 func (n *clusterNode) transfer(ctx context.Context, id string, epoch uint64,
 	stores bool,
 ) ([]byte, error) {
-	release, err := n.b.Sessions().Claim(id, ctx.Done())
+	release, err := n.b.Sessions().Claim(ctx, id)
 	if err != nil {
 		return nil, err
 	}

@@ -42,10 +42,14 @@ func (l *Contexts) WithDeadline(values context.Context, deadline time.Time,
 ) (_ context.Context, cancel func()) {
 	x := new(listedContext)
 	x.ctx, x.cancel = context.WithDeadline(values, deadline)
+	l.add(x)
+	return x.ctx, func() { l.remove(x) }
+}
+
+func (l *Contexts) add(x *listedContext) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.push(x)
-	return x.ctx, func() { l.remove(x) }
 }
 
 func (l *Contexts) push(x *listedContext) {

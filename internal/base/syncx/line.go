@@ -24,11 +24,14 @@ type Waiter interface {
 // Timeout is a context with a time limit that WaitInLine suspends. So unlike with other contexts,
 // the result of its method Deadline may grow.
 type Timeout struct {
-	listed  listedContext
 	list    *Contexts
 	values  context.Context
 	waiter  Waiter
 	expired atomic.Bool
+	// started guards the creation of listed and timer. Most clients never wait, and need neither.
+	started sync.Once
+	listed  listedContext
+	isUsed  atomic.Bool // start or Cancel was called
 
 	mu     sync.Mutex
 	at     time.Time
@@ -39,16 +42,29 @@ type Timeout struct {
 
 // NewTimeout is WithDeadline for a Timeout. The caller must call Cancel.
 func (l *Contexts) NewTimeout(values context.Context, at time.Time, w Waiter) *Timeout {
-	ctx, cancel := context.WithCancel(context.Background())
-	t := &Timeout{
-		listed: listedContext{ctx: ctx, cancel: cancel}, list: l, values: values, waiter: w, at: at,
-	}
-	t.timer = time.AfterFunc(time.Until(at), t.expire)
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	l.push(&t.listed)
-	return t
+	return &Timeout{list: l, values: values, waiter: w, at: at}
 }
+
+// start returns the context that ends with the Timeout.
+func (t *Timeout) start() context.Context {
+	t.started.Do(func() {
+		t.isUsed.Store(true)
+		t.listed.ctx, t.listed.cancel = context.WithCancel(context.Background())
+		t.list.add(&t.listed)
+		left := time.Until(t.at)
+		if left <= 0 {
+			t.expire()
+		}
+		t.timer = time.AfterFunc(left, t.expire)
+	})
+	return t.listed.ctx
+}
+
+var cancelled = func() context.Context {
+	ctx, cancel := context.WithCancel(context.Background())
+	cancel()
+	return ctx
+}()
 
 func (t *Timeout) expire() {
 	if t.listed.ctx.Err() == nil {
@@ -59,6 +75,11 @@ func (t *Timeout) expire() {
 
 // Cancel ends the context, and frees its memory.
 func (t *Timeout) Cancel() {
+	t.isUsed.Store(true)
+	t.started.Do(func() { t.listed.ctx = cancelled })
+	if t.timer == nil {
+		return
+	}
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.timer.Stop()
@@ -73,11 +94,16 @@ func (t *Timeout) Deadline() (_ time.Time, ok bool) {
 }
 
 // Done implements context.Context.
-func (t *Timeout) Done() <-chan struct{} { return t.listed.ctx.Done() }
+func (t *Timeout) Done() <-chan struct{} { return t.start().Done() }
 
 // Err implements context.Context.
 func (t *Timeout) Err() error {
-	err := t.listed.ctx.Err()
+	if !t.isUsed.Load() && !t.list.IsOver() {
+		if at, _ := t.Deadline(); time.Until(at) > 0 {
+			return nil
+		}
+	}
+	err := t.start().Err()
 	if err != nil && t.expired.Load() {
 		return context.DeadlineExceeded
 	}
@@ -96,11 +122,14 @@ func (t *Timeout) Value(key any) any {
 
 // AfterFunc lets package context derive contexts from t without a goroutine.
 func (t *Timeout) AfterFunc(f func()) (stop func() bool) {
-	return context.AfterFunc(t.listed.ctx, f)
+	return context.AfterFunc(t.start(), f)
 }
 
 // suspend returns false if the Timeout is over, or another goroutine has suspended it.
 func (t *Timeout) suspend() bool {
+	if t.start().Err() != nil {
+		return false
+	}
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if t.waits || !t.timer.Stop() {

@@ -5,7 +5,8 @@ import (
 	"time"
 )
 
-// Seldom keeps a warning from filling the log. Its zero value is ready, also for concurrent use.
+// Seldom limits how often something is done, such as a warning that could fill the log. Its zero
+// value is ready, also for concurrent use.
 type Seldom struct{ last atomic.Pointer[time.Time] }
 
 // Due returns true at the first call, and then once in each interval at most.

@@ -5,9 +5,11 @@ import (
 	"fmt"
 	"net"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/shoalmq/shoal/internal/base/errs"
+	"github.com/shoalmq/shoal/internal/base/syncx"
 	"github.com/shoalmq/shoal/internal/transport/pending"
 	"github.com/shoalmq/shoal/packets"
 )
@@ -53,15 +55,31 @@ func (r FileReserve) Check(wanted int) (limit, forClients int, low bool) {
 	return limit, forClients, limit > 0 && limit <= lowFileLimit
 }
 
+// recentLimit is the limit of the process, which is read once for a burst of connections.
+var recentLimit struct {
+	value atomic.Int64
+	reads syncx.Seldom
+}
+
+// isBelowReserve reports whether the descriptor of a new connection shows that there is room,
+// without a system call. That descriptor was the lowest free one.
+func (r FileReserve) isBelowReserve(nc net.Conn) bool {
+	if recentLimit.reads.Due(10 * time.Millisecond) {
+		recentLimit.value.Store(int64(pending.FileLimit()))
+	}
+	limit := int(recentLimit.value.Load())
+	s, ok := nc.(interface{ Descriptor() int })
+	return ok && s.Descriptor() < limit-r.size(limit)
+}
+
 // Admit takes a connection that has just been accepted. It returns nc, or a connection for which
 // IsSurplus is true. It blocks for up to surplusGrace for each caller that waits for a slot.
 func (r FileReserve) Admit(nc net.Conn) net.Conn {
-	limit := pending.FileLimit()
-	size := r.size(limit)
-	// The descriptor of a new connection was the lowest free one, which spares two system calls.
-	if s, ok := nc.(interface{ Descriptor() int }); ok && s.Descriptor() < limit-size {
+	if r.isBelowReserve(nc) {
 		return nc
 	}
+	limit := pending.FileLimit()
+	size := r.size(limit)
 	if size == 0 || lowestFreeFile() < limit-size {
 		return nc
 	}

@@ -57,7 +57,7 @@ func (e *creatorRemains) Unwrap() error { return ErrOtherPrincipal }
 // endSessionOf ends the session of a client, on whichever node it is, as a clean start of its
 // creator would. It returns ErrOtherPrincipal if the session has another creator by now.
 func (b *Broker) endSessionOf(ctx context.Context, id string, creator fsm.Creator) error {
-	release, err := b.sessions.Claim(id, ctx.Done())
+	release, err := b.sessions.Claim(ctx, id)
 	if err != nil {
 		return errStillEnding
 	}

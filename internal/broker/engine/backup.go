@@ -392,7 +392,7 @@ func (b *Broker) FlushImported(ctx context.Context) error {
 // ImportWill adds a will to a broker without a cluster, as that of a connection which a crash has
 // ended. PublishImportedWills must follow.
 func (b *Broker) ImportWill(ctx context.Context, copied WillCopy) error {
-	release, err := b.sessions.Claim(copied.ClientID, ctx.Done())
+	release, err := b.sessions.Claim(ctx, copied.ClientID)
 	if err != nil {
 		return err
 	}

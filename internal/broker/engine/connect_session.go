@@ -36,7 +36,7 @@ type attachment struct {
 func (b *Broker) attach(ctx context.Context, c *Conn, p *packets.Connect, settings *ConnectSettings,
 	assigned bool, creator fsm.Creator,
 ) error {
-	release, err := b.sessions.Claim(p.ClientID, ctx.Done())
+	release, err := b.sessions.Claim(ctx, p.ClientID)
 	if err != nil {
 		return &errs.Error{
 			ReasonCode: packets.ServerBusy,

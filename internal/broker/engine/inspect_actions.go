@@ -61,7 +61,7 @@ func (b *Broker) OwnedSession(ctx context.Context, id string) (*Session, error) 
 	if s != nil && s.isComplete() {
 		return s, nil
 	}
-	release, err := b.sessions.Claim(id, ctx.Done())
+	release, err := b.sessions.Claim(ctx, id)
 	if err != nil {
 		return nil, ctx.Err()
 	}
@@ -168,7 +168,7 @@ func (s *Session) Disconnect(ctx context.Context, why *errs.Error) error {
 // DeleteSession ends the connection and the session of a client, and returns when that is stored.
 func (b *Broker) DeleteSession(ctx context.Context, id string) error {
 	// While the ClientID is held, the client cannot resume the session, here or on another node.
-	release, err := b.sessions.Claim(id, ctx.Done())
+	release, err := b.sessions.Claim(ctx, id)
 	if err != nil {
 		return ctx.Err()
 	}

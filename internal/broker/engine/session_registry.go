@@ -1,6 +1,7 @@
 package engine
 
 import (
+	"context"
 	"iter"
 	"maps"
 	"slices"
@@ -230,7 +231,7 @@ func (r *Sessions) historyOf(id string) (h *view.LiveHistory) {
 
 // Claim makes the caller the only one that sets up a connection for a ClientID, or moves its
 // session, until it calls release. It waits for an earlier caller.
-func (r *Sessions) Claim(id string, done <-chan struct{}) (release func(), err error) {
+func (r *Sessions) Claim(ctx context.Context, id string) (release func(), err error) {
 	for {
 		r.mu.Lock()
 		before, taken := r.claims[id]
@@ -248,7 +249,7 @@ func (r *Sessions) Claim(id string, done <-chan struct{}) (release func(), err e
 		r.mu.Unlock()
 		select {
 		case <-before:
-		case <-done:
+		case <-ctx.Done():
 			return nil, errs.ErrClosed
 		}
 	}

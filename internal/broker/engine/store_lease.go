@@ -59,7 +59,7 @@ func (b *Broker) willContents(context.Context) (keys []string, _ func(string)) {
 func (r *Sessions) contents(ctx context.Context) ([]string, func(string)) {
 	bodies := make(map[core.ID]bool) // those that have been written
 	return r.allIDs(), func(id string) {
-		release, err := r.Claim(id, ctx.Done()) // so that no session begins meanwhile
+		release, err := r.Claim(ctx, id) // so that no session begins meanwhile
 		if err != nil {
 			return
 		}

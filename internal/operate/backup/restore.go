@@ -404,7 +404,7 @@ func (q *queues) createSessions(list []*target) (n int, releases []func(), err e
 			}
 			continue
 		}
-		release, err := q.b.Sessions().Claim(t.ClientID, ctx.Done())
+		release, err := q.b.Sessions().Claim(ctx, t.ClientID)
 		if err != nil {
 			return n, releases, err
 		}

@@ -165,7 +165,7 @@ func (au *authenticator) Authenticate(ctx context.Context, c *shoal.Credentials,
 	if a.entries[url].IsLocalOnly && !isLocal(c) {
 		return nil, errNotLocal
 	}
-	refused := refusal("the listener was removed")
+	refused := errListenerRemoved
 	for i, name := range a.entries[url].Sources {
 		s := a.source(name)
 		asked := c
@@ -207,6 +207,8 @@ const onlyLocal = "a listener without sources of users admits only clients on 12
 	"sources: [anonymous], -allow-anonymous or SHOAL_AUTH_ALLOW_ANONYMOUS=true"
 
 var errNotLocal = refusal(onlyLocal + "; a web page from another site must be in mqtt.ws-origins")
+
+var errListenerRemoved = refusal("the listener was removed")
 
 func isUnavailable(err error) bool {
 	code := shoal.ReasonCodeOf(err, packets.NotAuthorized)
