@@ -53,8 +53,8 @@ func (r *router) isCovered(i int) bool {
 func (b *Bridge) crossesBothWays() bool {
 	for i := range b.cfg.Out {
 		out := b.cfg.Out[i].remote()
-		for _, in := range b.in.ways {
-			if topics.Overlap(out, in.filter) {
+		for in := range b.in.index.For(out) {
+			if topics.Overlap(out, b.in.ways[in].filter) {
 				return true
 			}
 		}
