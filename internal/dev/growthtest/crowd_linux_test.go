@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"log/slog"
 	"net"
-	"runtime"
 	"slices"
 	"strings"
 
@@ -59,7 +58,7 @@ func (r *run) startCluster() api {
 		next++
 		return c.Dial(r, next%3)
 	}
-	runtime.GC() // the garbage of the last row
+	forgetEarlierRuns()
 	return api{r, c.Node(0).Broker(), r.Context()}
 }
 
@@ -158,13 +157,13 @@ func (a api) reversedAcks(n int) {
 	a.connect("gateway").publish(n, values, 500)
 	a.measure(func() {
 		for left := n; left > 0; {
-			var ids []uint16
+			ids := make([]uint16, 0, 20)
 			for range min(left, 20) {
 				ids = append(ids, c.next().(*packets.Publish).PacketID)
 			}
 			for _, id := range slices.Backward(ids) {
 				if left < n || id != ids[0] { // the first stays open
-					c.send(&packets.PubAck{PacketID: id})
+					c.out = packets.AppendAck(c.out, packets.TypePubAck, packets.V5, id, 0)
 				}
 			}
 			left -= len(ids)

@@ -8,7 +8,6 @@ import (
 	"errors"
 	"fmt"
 	"iter"
-	"runtime"
 	"strings"
 	"sync"
 
@@ -32,7 +31,7 @@ func (r *run) start(options ...shoal.Option) api {
 	require.NoError(r, b.Start(r.Context()))
 	r.Cleanup(func() { require.NoError(r, b.Shutdown(context.Background())) })
 	r.mqtt = b.Addrs()[0].String()
-	runtime.GC() // the garbage of the last row
+	forgetEarlierRuns()
 	return api{r, b, r.Context()}
 }
 

@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"net"
 	"os"
+	"runtime/debug"
 	"slices"
 	"strings"
 	"testing"
@@ -73,6 +74,10 @@ func (r *run) measure(fn func()) {
 	require.NoError(r, err)
 	r.cost += (after - before).Seconds() * 1000
 }
+
+// forgetEarlierRuns lets a broker in this process begin like one in a new process. A small run would
+// otherwise fit into the pages that the last large run has left, and only large runs pay for pages.
+func forgetEarlierRuns() { debug.FreeOSMemory() }
 
 // rounds is how often a row repeats work that takes only a millisecond at the usual size. A single
 // round ends before the first garbage collection there, but not at ten times the size.
