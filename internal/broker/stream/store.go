@@ -150,7 +150,7 @@ func errorForMissing(id string) error {
 func (st *Store) ownerOf(id string) (node string, exists bool) {
 	cl := st.b.Cluster()
 	if cl == nil {
-		return "", st.b.Sessions().Has(id)
+		return "", st.b.Sessions().IsAwake(id) || st.b.Sessions().Has(id) // the first is faster
 	}
 	if p := cl.State().Placement(id); p != nil && p.Owner != "" {
 		return p.Owner, true

@@ -24,7 +24,7 @@ import (
 )
 
 var (
-	runs     = flag.Int("growth", 0, "measure each row, and take the median of so many `runs`")
+	runs     = flag.Int("growth", 0, "measure each row, and take the median of at least so many `runs`")
 	scale    = flag.Int("scale", 1, "`factor` for the usual size of each row")
 	profiles = flag.String("profiles", "", "`directory` for a processor profile of each row")
 
@@ -101,26 +101,49 @@ func costOf(t *testing.T, name string, w work, n int) (cost float64, unit string
 	return cost, unit
 }
 
-// costsOf returns the median costs of a row at its size and at ten times that, and then those of
-// its references. The runs take turns, since the speed of a machine drifts.
-func costsOf(t *testing.T, row row) (medians []float64, unit string) {
-	costs := make([][]float64, 2+len(row.beside))
-	for range *runs {
-		var usual, large float64
-		usual, unit = costOf(t, "usual", row.work, row.size)
-		large, _ = costOf(t, "large", row.work, 10*row.size)
-		costs[0], costs[1] = append(costs[0], usual), append(costs[1], large)
-		for i, ref := range row.beside {
-			plain, _ := costOf(t, strings.ReplaceAll(ref.name, " ", "-"), ref.work, 10*row.size)
-			costs[2+i] = append(costs[2+i], plain)
+// mostGrowth is how much a cost may grow for ten times the work.
+const mostGrowth = 12
+
+// series has the results of the runs of a row.
+type series struct {
+	usual, large, growth []float64
+	beside               [][]float64 // for each reference
+	unit                 string
+}
+
+// isClear reports whether the runs on one side of mostGrowth outnumber the others by lead.
+func (s *series) isClear(lead int) bool {
+	above := 0
+	for _, growth := range s.growth {
+		above += cmp.Compare(growth, mostGrowth)
+	}
+	return max(above, -above) >= lead
+}
+
+// measureRow measures a row at its size, at ten times that, and beside its references. The runs
+// take turns, since the speed of a machine drifts. A row whose runs disagree about mostGrowth gets
+// up to seven times as many. ok is false if the row has failed or was skipped.
+func measureRow(t *testing.T, row row) (s series, ok bool) {
+	s.beside = make([][]float64, len(row.beside))
+	for i := 0; i < 7**runs && !s.isClear(*runs); i++ {
+		usual, unit := costOf(t, "usual", row.work, row.size)
+		large, _ := costOf(t, "large", row.work, 10*row.size)
+		if usual == 0 || large == 0 {
+			return s, false
+		}
+		s.usual, s.large, s.unit = append(s.usual, usual), append(s.large, large), unit
+		s.growth = append(s.growth, large/usual)
+		for j, ref := range row.beside {
+			if i < *runs {
+				plain, _ := costOf(t, strings.ReplaceAll(ref.name, " ", "-"), ref.work, 10*row.size)
+				s.beside[j] = append(s.beside[j], plain)
+			}
 		}
 	}
-	for _, list := range costs {
-		slices.Sort(list)
-		medians = append(medians, list[len(list)/2])
-	}
-	return medians, unit
+	return s, true
 }
+
+func median(list []float64) float64 { return slices.Sorted(slices.Values(list))[len(list)/2] }
 
 // A line of the report has a ratio, and what was divided.
 type line struct {
@@ -151,20 +174,22 @@ func TestGrowth(t *testing.T) {
 	for _, row := range rows {
 		row.size *= *scale
 		t.Run(row.name, func(t *testing.T) {
-			costs, unit := costsOf(t, row)
-			usual, large := costs[0], costs[1]
-			if usual > 0 && large > 0 {
-				t.Logf("%.1f and %.1f %s", usual, large, unit)
-				grown = append(grown, line{large / usual, fmt.Sprintf("%s\t%d\t%.1f %s\t%.1f %[4]s",
-					row.name, row.size, usual, unit, large)})
+			s, ok := measureRow(t, row)
+			if !ok {
+				return
 			}
+			text := fmt.Sprintf("%s\t%d\t%.1f %s\t%.1f %[4]s\t%[6]d",
+				row.name, row.size, median(s.usual), s.unit, median(s.large), len(s.growth))
+			t.Log(text)
+			grown = append(grown, line{median(s.growth), text})
 			for i, ref := range row.beside {
-				if plain := costs[2+i]; plain > 0 && large > 0 {
-					compared = append(compared, line{large / plain, row.name + "\t" + ref.name})
+				if plain := median(s.beside[i]); plain > 0 {
+					compared = append(compared,
+						line{median(s.large[:*runs]) / plain, row.name + "\t" + ref.name})
 				}
 			}
 		})
 	}
-	report("Growth\tRow\tSize\tCost\tAt ten times the size", grown)
+	report("Growth\tRow\tSize\tCost\tAt ten times the size\tRuns", grown)
 	report("Ratio\tRow\tDivided by", compared)
 }
