@@ -21,11 +21,13 @@ func (c Count) Key() string { return c.Name }
 func (s *Counts) Add(name string, n int) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	n += s.counts.Get(name).N
-	if n > 0 {
-		s.counts.Put(Count{name, n})
-	} else {
-		s.counts.Delete(name)
+	switch chunk, i, found := s.counts.find(name); {
+	case found && s.counts.chunks[chunk][i].N+n > 0:
+		s.counts.chunks[chunk][i].N += n
+	case found:
+		s.counts.deleteAt(chunk, i)
+	case n > 0:
+		s.counts.insertAt(chunk, i, Count{name, n})
 	}
 }
 

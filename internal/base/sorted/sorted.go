@@ -63,8 +63,12 @@ func (s *Set[V]) Put(v V) {
 	chunk, i, found := s.find(v.Key())
 	if found {
 		s.chunks[chunk][i] = v
-		return
+	} else {
+		s.insertAt(chunk, i, v)
 	}
+}
+
+func (s *Set[V]) insertAt(chunk, i int, v V) {
 	s.n++
 	if s.n == 1 {
 		s.chunks = [][]V{{v}}
@@ -89,10 +93,12 @@ func withRoom[V any](values []V, room int) []V {
 
 // Delete removes the value with a key, if there is one.
 func (s *Set[V]) Delete(key string) {
-	chunk, i, found := s.find(key)
-	if !found {
-		return
+	if chunk, i, found := s.find(key); found {
+		s.deleteAt(chunk, i)
 	}
+}
+
+func (s *Set[V]) deleteAt(chunk, i int) {
 	s.n--
 	values := slices.Delete(s.chunks[chunk], i, i+1)
 	if len(values) == 0 {

@@ -110,6 +110,13 @@ func (s *Session) Mark() Mark { return Mark{s.seq, s.holes} }
 
 // after returns the position of the first entry in memory whose number is greater than seq.
 func (s *Session) after(seq uint64) int {
+	// The numbers usually have no gaps, and a search of a long queue misses the processor's cache.
+	if s.out.n > 0 {
+		i := seq - s.out.at(0).Seq
+		if i < uint64(s.out.n-1) && s.out.at(int(i)).Seq <= seq && s.out.at(int(i)+1).Seq > seq {
+			return int(i) + 1
+		}
+	}
 	return sort.Search(s.out.n, func(i int) bool { return s.out.at(i).Seq > seq })
 }
 
