@@ -55,13 +55,28 @@ func (ban Ban) Normalise(now time.Time, lift bool) (Ban, error) {
 		return ban, errors.New("shoal: Ban: Until has passed; leave it zero for a ban " +
 			"without an end")
 	}
-	if ban.Until.After(time.Unix(0, never)) { // Unix nanoseconds end in the year 2262
-		ban.Until = time.Time{}
-	} else if !ban.Until.IsZero() {
-		ban.Until = time.Unix(0, ban.Until.UnixNano())
-	}
+	ban.Until = untilOf(ban.end())
 	ban.Reason = strings.ReplaceAll(strings.ToValidUTF8(ban.Reason, "?"), "\x00", "?")
 	return ban, nil
+}
+
+// never is the last time that Unix nanoseconds can express, in the year 2262.
+const never = math.MaxInt64
+
+// end returns Until in Unix nanoseconds, or never.
+func (ban *Ban) end() int64 {
+	if ban.Until.IsZero() || ban.Until.After(time.Unix(0, never)) {
+		return never
+	}
+	return ban.Until.UnixNano()
+}
+
+// untilOf is the reverse of Ban.end.
+func untilOf(end int64) time.Time {
+	if end == never {
+		return time.Time{}
+	}
+	return time.Unix(0, end)
 }
 
 // IsActive reports whether the ban has not ended.
@@ -114,16 +129,11 @@ type banTerms struct {
 	reason string
 }
 
-const never = math.MaxInt64
-
 func (t banTerms) isActive(now time.Time) bool { return now.UnixNano() < t.until }
 
 // with returns the Ban that has a key and its terms.
 func (key banKey) with(t banTerms) Ban {
-	ban := Ban{Reason: t.reason}
-	if t.until != never {
-		ban.Until = time.Unix(0, t.until)
-	}
+	ban := Ban{Until: untilOf(t.until), Reason: t.reason}
 	switch key.kind {
 	case banForClient:
 		ban.ClientID = key.name
@@ -224,10 +234,7 @@ func (l *BanList) put(ban *Ban) {
 	if l.all == nil {
 		l.all, l.bits, l.firstEnd = make(map[banKey]banTerms), make(map[int]int), never
 	}
-	terms := banTerms{until: never, reason: ban.Reason}
-	if !ban.Until.IsZero() {
-		terms.until = ban.Until.UnixNano()
-	}
+	terms := banTerms{ban.end(), ban.Reason}
 	before := len(l.all)
 	l.all[ban.key()] = terms
 	l.firstEnd = min(l.firstEnd, terms.until)

@@ -17,8 +17,8 @@ func AppendBan(b []byte, ban *Ban) []byte {
 	key := ban.key()
 	b = codec.AppendString(append(b, key.kind), key.name)
 	until := uint64(0)
-	if !ban.Until.IsZero() {
-		until = uint64(ban.Until.UnixNano())
+	if end := ban.end(); end != never {
+		until = uint64(end)
 	}
 	return codec.AppendString(codec.AppendUint(b, until), ban.Reason)
 }

@@ -8,6 +8,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/shoalmq/shoal/internal/base/codec"
 	"github.com/shoalmq/shoal/internal/base/errs"
 	"github.com/shoalmq/shoal/packets"
 )
@@ -61,6 +62,11 @@ func TestBanUntilADistantYearApplies(t *testing.T) {
 		ban, err := Ban{ClientID: "c", Until: now.AddDate(year-2027, 0, 0)}.Normalise(now, false)
 		require.NoError(t, err)
 		require.True(t, ban.IsActive(now.AddDate(170, 0, 0)), year)
+		ban.Until = now.AddDate(year-2027, 0, 0) // the ban of a flapping client is not normalised
+		var l BanList
+		l.Put(ban)
+		require.NotNil(t, l.Find("c", "", netip.Addr{}, now), year)
+		require.Equal(t, l.Snapshot()[0], ReadBan(codec.NewReader(AppendBan(nil, &ban))))
 	}
 }
 
