@@ -93,7 +93,7 @@ func (c *Cursor) search() bool {
 	}
 	var room [usualKey]byte
 	filter := aliasString(appendKey(room[:0], c.filter))
-	c.s.indexes.await(filter)
+	c.s.awaitIndex(filter, c.from)
 	c.ahead = c.ahead[:0]
 	c.passed = 0
 	c.changes = c.s.changes.Load()

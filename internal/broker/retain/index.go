@@ -24,7 +24,9 @@ const (
 	stepsPerMatch, freeSteps = 8, 256
 	// stepsPerEntry is about the time in which a key is added to an index, in steps of a search.
 	stepsPerEntry = 1
-	maxIndexes    = 8
+	// A short search passes at most one key in shortSearchPart.
+	shortSearchPart = 256
+	maxIndexes      = 8
 	// Several indexes together may take as much memory as the messages, or minIndexBytes.
 	minIndexBytes = 16 << 20
 	// maxShapes limits the shapes whose waste is counted.
@@ -205,13 +207,24 @@ func (s *Store) noteWaste(sh shape, steps int) {
 	xs.builder.Store(b)
 }
 
-// await waits if the index for a filter is being built. Otherwise many devices that subscribe at
-// once would each scan, and leave the builder no processor. The caller holds no lock.
-func (xs *indexes) await(filter string) {
-	if b := xs.builder.Load(); b != nil {
-		if sh, _ := shapeOf(filter); sh == b.shape {
-			b.done.Wait()
-		}
+// awaitIndex waits for the index of a filter if that is being built, unless a Cursor's search is
+// short without the index. Otherwise many devices that subscribe at once would each scan, and leave
+// the builder no processor. The caller holds no lock.
+func (s *Store) awaitIndex(filter, first string) {
+	b := s.indexes.builder.Load()
+	if b == nil {
+		return
+	}
+	if sh, _ := shapeOf(filter); sh != b.shape {
+		return
+	}
+	most, matches := freeSteps+s.Len()/shortSearchPart, 0
+	wantsMore := func(_, _ string) bool {
+		matches++
+		return matches <= readAhead
+	}
+	if matchWithin(most, &s.records, filter, first, wantsMore) == most {
+		b.done.Wait()
 	}
 }
 

@@ -57,11 +57,14 @@ func TestWastefulSearchesGetAnIndexWhileTheyLast(t *testing.T) {
 func TestCursorAwaitsTheIndexThatIsBeingBuilt(t *testing.T) {
 	s := newStore(t)
 	for i := range 20_000 {
-		s.Set(&core.Message{TopicName: fmt.Sprint("site/0/dev", i), Payload: []byte{1}})
+		s.Set(&core.Message{TopicName: fmt.Sprintf("site/%d/dev%[1]d", i), Payload: []byte{1}})
 	}
 	sh, _ := shapeOf(keyOf("site/+/dev1"))
+	s.mu.Lock() // holds up the builder
 	s.noteWaste(sh, 1<<20)
-	require.Equal(t, "site/0/dev1", s.Cursor("site/+/dev1", s.LastNumber(), nil).Peek().TopicName)
+	require.Nil(t, s.Cursor("other/+/dev1", s.LastNumber(), nil).Peek(), "a short search does not wait")
+	s.mu.Unlock()
+	require.Equal(t, "site/999/dev999", s.Cursor("site/+/dev999", s.LastNumber(), nil).Peek().TopicName)
 	require.NotNil(t, s.indexes.of(sh))
 }
 

@@ -1,6 +1,7 @@
 package retain
 
 import (
+	"math"
 	"strings"
 
 	"github.com/shoalmq/shoal/internal/base/chunks"
@@ -16,6 +17,12 @@ const stepsBeforeSeek = 8
 // After a key that does not match, it goes on at the least key that could. It returns how many
 // keys it has looked at.
 func match(records *chunks.Map, filter, first string, fn func(key, rec string) bool) (visited int) {
+	return matchWithin(math.MaxInt, records, filter, first, fn)
+}
+
+// matchWithin is match, but gives up when it has looked at most keys.
+func matchWithin(most int, records *chunks.Map, filter, first string, fn func(key, rec string) bool,
+) (visited int) {
 	var room [usualKey]byte
 	target := appendLiteral(room[:0], filter)
 	if first > string(target) {
@@ -26,6 +33,9 @@ func match(records *chunks.Map, filter, first string, fn func(key, rec string) b
 		steps := 0
 		for key, rec := range records.From(aliasString(target)) {
 			visited++
+			if visited == most {
+				return visited
+			}
 			if key < aliasString(target) {
 				steps++
 				seeks = steps == stepsBeforeSeek
