@@ -119,17 +119,24 @@ func (s *State) AwaitAllWatchers(ctx context.Context) error {
 
 // awaitWatchers ranges over watchers with s.mu held.
 func (s *State) awaitWatchers(ctx context.Context, watchers iter.Seq[*Watcher]) error {
-	wanted := make(map[*Watcher]uint64)
+	type awaited struct {
+		*Watcher
+		through uint64 // the last change that it must handle
+	}
+	var list []awaited
 	s.mu.RLock()
 	for w := range watchers {
-		wanted[w] = w.added
+		list = append(list, awaited{w, w.added})
 	}
 	s.mu.RUnlock()
+	// Each watcher wakes this goroutine, so a check ends at the first watcher that is behind.
 	return s.handled.Until(ctx, &s.mu, func() bool {
-		maps.DeleteFunc(wanted, func(w *Watcher, added uint64) bool {
-			_, open := s.watchers[w.table][w]
-			return !open || w.handled >= added
-		})
-		return len(wanted) == 0
+		for ; len(list) > 0; list = list[1:] {
+			w := list[0]
+			if _, open := s.watchers[w.table][w.Watcher]; open && w.handled < w.through {
+				return false
+			}
+		}
+		return true
 	})
 }
