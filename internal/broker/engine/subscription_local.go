@@ -43,6 +43,7 @@ type LocalSubscription struct {
 	queue   []localEntry
 	bytes   int
 	closed  bool
+	wasLong bool   // queue has had more than keptLocal entries since it was last empty
 	skipped uint64 // see SkipWhenFull
 	// gaps has, for each run of dropped messages, the value of queued at that time.
 	gaps    []uint64
@@ -156,10 +157,30 @@ func (l *LocalSubscription) push(r *Routed, sub *Subscription, m *core.Message, 
 		return false
 	}
 	l.queue = append(l.queue, localEntry{m, ids, r.nano, qos, retain})
+	l.wasLong = l.wasLong || len(l.queue) > keptLocal
 	l.queued++
 	l.bytes += cost
 	syncx.Notify(l.signal)
 	return true
+}
+
+// keptLocal is the number of entries up to which an empty queue keeps its memory. So a program that
+// keeps up costs no allocation.
+const keptLocal = 64
+
+// pop removes the first entry of the queue. The caller holds l.mu.
+func (l *LocalSubscription) pop() localEntry {
+	e := l.queue[0]
+	l.queue[0] = localEntry{}
+	switch {
+	case len(l.queue) > 1:
+		l.queue = l.queue[1:]
+	case l.wasLong:
+		l.queue, l.wasLong = nil, false
+	default:
+		l.queue = l.queue[:0]
+	}
+	return e
 }
 
 // acceptOverfull reports whether a full queue accepts one more message whose publisher is slowed
@@ -199,13 +220,7 @@ func (l *LocalSubscription) Next(ctx context.Context) (Message, error) {
 			return Message{}, errGap
 		}
 		if len(l.queue) > 0 {
-			e := l.queue[0]
-			l.queue[0] = localEntry{}
-			if len(l.queue) == 1 { // a program that keeps up then costs no allocation
-				l.queue = l.queue[:0]
-			} else {
-				l.queue = l.queue[1:]
-			}
+			e := l.pop()
 			l.bytes -= e.msg.Cost()
 			l.progress.Taken()
 			l.mu.Unlock()
