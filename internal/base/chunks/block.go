@@ -13,8 +13,8 @@ const maxBlock = 128
 type block struct {
 	chunks     []string
 	generation uint64
-	// bound is greater than the keys of the earlier blocks, and not greater than a key of this block.
-	// The bound of the first block is not used.
+	// bound is greater than the keys of the earlier blocks, and not greater than a key of this
+	// block. The bound of the first block is not used.
 	bound string
 	// The first key of each chunk begins with prefix, and abbreviated has the next eight bytes. A
 	// search compares those, since the chunks of a large Map are not in the processor's cache.
@@ -24,9 +24,8 @@ type block struct {
 
 // newBlock copies the list of chunks.
 func newBlock(chunks []string, generation uint64) block {
-	b := block{
-		chunks: slices.Clone(chunks), generation: generation, bound: strings.Clone(firstKey(chunks[0])),
-	}
+	bound := strings.Clone(firstKey(chunks[0]))
+	b := block{chunks: slices.Clone(chunks), generation: generation, bound: bound}
 	b.abbreviateAll()
 	return b
 }
@@ -51,8 +50,8 @@ func (b *block) abbreviateAll() {
 	}
 }
 
-// find returns the last chunk whose first key is not greater than key, or else 0. It tries the chunk
-// likely first, which need not exist.
+// find returns the last chunk whose first key is not greater than key, or else 0. It first tries the
+// chunk at the index likely, if there is one.
 func (b *block) find(key string, likely int) int {
 	low, high := 0, len(b.chunks)-1
 	rest, hasPrefix := strings.CutPrefix(key, b.prefix)
@@ -64,7 +63,8 @@ func (b *block) find(key string, likely int) int {
 	}
 	wanted := abbreviate(rest)
 	isNotAfter := func(i int) bool {
-		return b.abbreviated[i] < wanted || b.abbreviated[i] == wanted && firstKey(b.chunks[i]) <= key
+		first := b.abbreviated[i]
+		return first < wanted || first == wanted && firstKey(b.chunks[i]) <= key
 	}
 	if likely <= high && isNotAfter(likely) {
 		if likely == high || !isNotAfter(likely+1) {

@@ -15,8 +15,8 @@ import (
 	"unsafe"
 )
 
-// maxChunk is the size of a chunk in bytes, unless it has only one entry. It balances the bytes that
-// a change copies against the number of chunks.
+// maxChunk is the size of a chunk in bytes, unless it has only one entry. It balances the bytes
+// that a change copies against the number of chunks.
 const maxChunk = 1024
 
 // Map is a map of strings that is sorted by its keys. Any goroutine may call it. The zero Map is

@@ -49,7 +49,8 @@ func (l *Contexts) NewTimeout(values context.Context, at time.Time, w Waiter) *T
 func (t *Timeout) start() context.Context {
 	t.started.Do(func() {
 		t.isUsed.Store(true)
-		t.listed.ctx, t.listed.cancel = context.WithCancel(context.Background())
+		ctx, cancel := context.WithCancel(context.Background())
+		t.listed = listedContext{ctx: ctx, cancel: cancel}
 		t.list.add(&t.listed)
 		left := time.Until(t.at)
 		if left <= 0 {
@@ -76,7 +77,7 @@ func (t *Timeout) expire() {
 // Cancel ends the context, and frees its memory.
 func (t *Timeout) Cancel() {
 	t.isUsed.Store(true)
-	t.started.Do(func() { t.listed.ctx = cancelled })
+	t.started.Do(func() { t.listed = listedContext{ctx: cancelled} })
 	if t.timer == nil {
 		return
 	}

@@ -108,7 +108,8 @@ type indexes struct {
 	mu        sync.Mutex
 	waste     map[shape]int // in steps
 	isStopped bool
-	builder   atomic.Pointer[builder] // nil unless an index is being built; it changes while mu is held
+	// builder is nil unless an index is being built. It may be read without mu.
+	builder atomic.Pointer[builder]
 }
 
 // builder is the goroutine that builds the index of a shape.

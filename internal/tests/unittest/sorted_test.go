@@ -57,6 +57,22 @@ func TestSetIsLikeAMap(t *testing.T) {
 	}
 }
 
+func TestCountsAreLikeAMap(t *testing.T) {
+	random := rand.New(rand.NewPCG(3, 4))
+	var counts sorted.Counts
+	want := make(map[string]int)
+	for range 20_000 {
+		name, n := strconv.Itoa(random.IntN(1000)), random.IntN(5)-2
+		counts.Add(name, n)
+		want[name] = max(0, want[name]+n)
+		if next := counts.Next(name); want[name] > 0 {
+			require.Equal(t, sorted.Count{Name: name, N: want[name]}, next)
+		} else {
+			require.NotEqual(t, name, next.Name)
+		}
+	}
+}
+
 func TestLoopMayChangeTheSet(t *testing.T) {
 	for name, change := range map[string]func(*sorted.Set[pair], pair){
 		"delete":     func(s *sorted.Set[pair], p pair) { s.Delete(p.key) },
