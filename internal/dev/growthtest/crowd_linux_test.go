@@ -40,6 +40,7 @@ func crowdRows() (rows []row) {
 		{"live-retained", 500, api.liveRetained},
 		{"wills-at-once", 200, api.willsAtOnce},
 		{"absent-members", 100, api.absentMembers},
+		{"absent-members-qos0", 100, api.absentMembersQoS0},
 		{"absent-own", 200, api.absentOwn},
 		{"open-requests", 200, api.openRequests},
 	} {
@@ -253,6 +254,17 @@ func (a api) absentMembers(n int) {
 		member.send(subscription(0, "$share/workers/site/#", 1))
 		member.expect(packets.TypePublish, 10*n)
 	})
+}
+
+func (a api) absentMembersQoS0(n int) {
+	for i := range n {
+		a.connectWith(persistent(fmt.Sprint("worker", i)), "$share/workers/site/#").close()
+	}
+	a.await("all members are away", func() bool {
+		page, err := a.b.SharedGroupsPage(a.ctx, shoal.FilterQuery{}, shoal.Paging{})
+		return err == nil && page.Items[0].Connected == 0
+	})
+	a.each(100*n, func(int) error { return a.b.Publish(a.ctx, shoal.Message{TopicName: "site/1"}) })
 }
 
 func (a api) absentOwn(n int) {

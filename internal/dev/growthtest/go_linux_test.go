@@ -10,11 +10,13 @@ import (
 	"iter"
 	"strings"
 	"sync"
+	"sync/atomic"
 
 	"github.com/stretchr/testify/require"
 
 	"github.com/shoalmq/shoal"
 	"github.com/shoalmq/shoal/streams"
+	"github.com/shoalmq/shoal/tenants"
 )
 
 // api is a broker in the process of the test.
@@ -96,9 +98,14 @@ func goRows() (rows []row) {
 	})
 	add("retained-filters", 2000, api.retainedForFilters)
 	add("watched-tables", 1000, api.watchedTables)
+	add("groups-of-a-member", 300, api.listGroupsOfAMember)
 	add("revoke", 500, api.revoke)
 	return append(rows, row{"go-stream", 5000, readStream, plain},
-		row{"go-streams", 50, manyStreams, plain}, row{"go-least-loaded", 100, leastLoaded, plain})
+		row{"go-streams", 50, manyStreams, plain}, row{"go-least-loaded", 100, leastLoaded, plain},
+		row{"go-handler-filters", 500, handlerFilters, plain},
+		row{"go-discard-letters", 1000, discardLetters, plain},
+		row{"go-tenant-histories", 200, tenantHistories, plain},
+		row{"go-group-beside-a-full-queue", 300, groupBesideAFullQueue, plain})
 }
 
 func (a api) subscription(filter string) *shoal.Subscription {
@@ -306,4 +313,82 @@ func leastLoaded(r *run, n int) {
 		a.each(5*n, func(i int) error { return a.b.Publish(a.ctx, valueOf(i)) })
 		a.each(n, func(i int) error { return members[i].Close() })
 	})
+}
+
+// handlerFilters has one handler with n filters, and two messages for each filter.
+func handlerFilters(r *run, n int) {
+	var handled atomic.Int64
+	count := func(context.Context, shoal.Message) error {
+		handled.Add(1)
+		return nil
+	}
+	a := r.start(shoal.WithSubscription("devices", numbered(n, values), count))
+	require.NoError(r, a.b.Ready(a.ctx))
+	a.measure(func() {
+		a.connect("gateway").publish(2*n, values, n)
+		a.await("all are handled", func() bool { return handled.Load() >= int64(2*n) })
+	})
+}
+
+// discardLetters discards n dead letters one by one, the newest first.
+func discardLetters(r *run, n int) {
+	refuse := func(context.Context, shoal.Message) error { return shoal.SetAside("wrong") }
+	a := r.start(shoal.WithSubscription("strict", []string{"site/#"}, refuse))
+	require.NoError(r, a.b.Ready(a.ctx))
+	a.connect("gateway").publish(n, values, n)
+	letter := func(id int) shoal.DeadLetterQuery {
+		return shoal.DeadLetterQuery{Bridge: "subscription/strict", IDs: []uint64{uint64(id)}}
+	}
+	a.await("the last letter is kept", func() bool {
+		page, _ := a.b.DeadLettersPage(a.ctx, letter(n), shoal.Paging{}) // there are none at first
+		return len(page.Items) == 1
+	})
+	a.each(n, func(i int) error {
+		_, err := a.b.DiscardDeadLetters(a.ctx, letter(n-i))
+		return err
+	})
+}
+
+// tenantHistories describes each of n tenants, which all have messages in a stream.
+func tenantHistories(r *run, n int) {
+	s, err := streams.New(streams.Config{
+		Streams: []streams.Stream{{Name: "all", Filters: []string{"site/#"}}},
+	})
+	require.NoError(r, err)
+	manager, err := tenants.New(tenants.Config{})
+	require.NoError(r, err)
+	a := r.start(shoal.WithHook(s, manager))
+	require.NoError(r, a.b.Ready(a.ctx))
+	for i := range n {
+		m := valueOf(i)
+		m.TopicName = shoal.TenantPrefix(fmt.Sprint("t", i)) + m.TopicName
+		require.NoError(r, a.b.Publish(a.ctx, m))
+	}
+	a.each(n, func(i int) error {
+		_, err := manager.Get(a.ctx, fmt.Sprint("t", i))
+		return err
+	})
+}
+
+// groupBesideAFullQueue publishes to a group of n members while another consumer refuses messages.
+func groupBesideAFullQueue(r *run, n int) {
+	a := r.start(shoal.WithLimits(shoal.Limits{QueuedMessages: 5}),
+		shoal.WithRefuseWhenFull("client:backend"))
+	a.connectWith(persistent("backend"), "other").close()
+	a.await("the queue refuses", func() bool {
+		return a.b.Publish(a.ctx, shoal.Message{TopicName: "other", QoS: 1}) != nil
+	})
+	for range n {
+		a.subscription("$share/workers/site/#")
+	}
+	a.each(30*n, func(i int) error { return a.b.Publish(a.ctx, valueOf(i)) })
+}
+
+// listGroupsOfAMember lists n groups whose only member has five messages for each of them.
+func (a api) listGroupsOfAMember(n int) {
+	c := a.connectWith(persistent("backend"))
+	c.subscribe(n, "$share/workers/"+values)
+	c.close()
+	a.connect("gateway").publish(5*n, values, n)
+	a.repeat(func() { readAll(a, n, a.b.SharedGroups(a.ctx, shoal.FilterQuery{})) })
 }

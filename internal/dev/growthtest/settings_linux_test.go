@@ -21,11 +21,14 @@ func settingRows() []row {
 	const (
 		listeners = "  - {address: 'tcp://127.0.0.1:2%04d'}"
 		bridges   = "  b%d: {type: postgres, url: 'postgres://127.0.0.1/plant', table: readings}"
+		ofTenants = "bridges:\n  b:\n    type: postgres\n    url: 'postgres://127.0.0.1/plant'\n" +
+			"    table: readings\n    all-tenants: true\n    filters:"
 	)
 	return []row{
 		{"http-change-rules", 200, on(inMemory, changeRules), nil},
 		{"check-listeners", 500, checking("listeners:", listeners), nil},
 		{"check-bridges", 100, checking("tenants: {defaults: {sessions: 5}}\nbridges:", bridges), nil},
+		{"check-filters-of-tenants", 3000, checking(ofTenants, "      - "+values), nil},
 		{"start-listeners", 300, startListeners, nil},
 	}
 }
