@@ -19,7 +19,11 @@ import (
 type Bridge struct {
 	cfg       Config
 	concerned filterlist.Selection // by cfg.Events.Filters
+	told      filterlist.Matcher   // of cfg.Events.Topics
 	outs      []rule
+	// outFilters has the filters of all outs, and outOf the position of the rule for each of them.
+	outFilters filterlist.Matcher
+	outOf      []int
 	// starts has an element for each rule in In. It outlasts a restart of Run.
 	starts []starts
 
@@ -43,9 +47,14 @@ func New(cfg Config) shoal.Bridge {
 	cfg.setDefaults()
 	b := &Bridge{cfg: cfg, starts: make([]starts, len(cfg.In))}
 	b.concerned = filterlist.NewSelection(slices.Clone(cfg.Events.Filters))
-	for _, o := range cfg.Out {
+	b.told = filterlist.NewMatcher(slices.Clone(cfg.Events.Topics))
+	var filters []string
+	for i, o := range cfg.Out {
 		b.outs = append(b.outs, newRule(o))
+		filters = append(filters, o.Filters...)
+		b.outOf = append(b.outOf, slices.Repeat([]int{i}, len(o.Filters))...)
 	}
+	b.outFilters = filterlist.NewMatcher(filters)
 	switch {
 	case !cfg.Events.Publish || cfg.Events.Topic == "":
 		return b

@@ -9,7 +9,6 @@ import (
 	"github.com/shoalmq/shoal/bridge/document"
 	"github.com/shoalmq/shoal/bridge/internal/delivery"
 	"github.com/shoalmq/shoal/packets"
-	"github.com/shoalmq/shoal/topics"
 )
 
 // eventTopic is the topic of the bridge on which events wait. keyProperty is the User Property with
@@ -142,15 +141,7 @@ func (b *Bridge) OptionalHooks() []any {
 
 // tells reports whether events are sent for messages to a topic.
 func (b *Bridge) tells(name string) bool {
-	if len(b.cfg.Events.Topics) == 0 {
-		return true
-	}
-	for _, f := range b.cfg.Events.Topics {
-		if topics.Match(f, name) {
-			return true
-		}
-	}
-	return false
+	return b.told.IsEmpty() || b.told.Matches(name)
 }
 
 // published returns the key and the value of the event for a published message.

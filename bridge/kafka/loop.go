@@ -38,12 +38,8 @@ func (r *reader) loops(rec *kgo.Record, m *shoal.Message) bool {
 // leadsTo reports whether a rule sends a client's messages for a TopicName to a topic in Kafka.
 func (b *Bridge) leadsTo(name, client, topic string) bool {
 	m := &shoal.Message{TopicName: name, Publisher: client}
-	for i := range b.outs {
-		r := &b.outs[i]
-		if !r.matches(name) {
-			continue
-		}
-		if to, _ := kafkaTopic(r.topic.fill(valuesOf(m))); to == topic {
+	for _, i := range b.appendRules(nil, name) {
+		if to, _ := kafkaTopic(b.outs[i].topic.fill(valuesOf(m))); to == topic {
 			return true
 		}
 	}

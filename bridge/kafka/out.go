@@ -18,7 +18,6 @@ import (
 	"github.com/shoalmq/shoal/bridge/document"
 	"github.com/shoalmq/shoal/bridge/internal/deadletter"
 	"github.com/shoalmq/shoal/bridge/internal/delivery"
-	"github.com/shoalmq/shoal/topics"
 )
 
 // rule is an Out with its parsed templates.
@@ -34,13 +33,12 @@ func newRule(o Out) rule {
 	return r
 }
 
-func (r *rule) matches(name string) bool {
-	for _, f := range r.Filters {
-		if topics.Match(f, name) {
-			return true
-		}
+// appendRules appends the positions of the rules that match a TopicName, in order.
+func (b *Bridge) appendRules(positions []int, name string) []int {
+	for i := range b.outFilters.Matching(name) {
+		positions = append(positions, b.outOf[i])
 	}
-	return false
+	return slices.Compact(positions)
 }
 
 // valuesOf returns the values of the placeholders for a message.
@@ -165,15 +163,13 @@ func (o *outgoing) records(m *shoal.Message) (recs []*record) {
 	if m.TopicName == o.h.Topic(eventTopic) {
 		return []*record{o.eventRecord(m)}
 	}
+	rules := o.b.appendRules(make([]int, 0, 4), m.TopicName)
 	// A message from another bridge whose topic matches no rule follows the first one.
-	unmatched := m.Forwarded() &&
-		!slices.ContainsFunc(o.b.outs, func(r rule) bool { return r.matches(m.TopicName) })
-	for i := range o.b.outs {
-		r := &o.b.outs[i]
-		if applies := r.matches(m.TopicName) || unmatched && i == 0; !applies {
-			continue
-		}
-		rec, ok := r.record(m, o.b.cfg.Name)
+	if len(rules) == 0 && m.Forwarded() && len(o.b.outs) > 0 {
+		rules = append(rules, 0)
+	}
+	for _, i := range rules {
+		rec, ok := o.b.outs[i].record(m, o.b.cfg.Name)
 		if !ok {
 			rec = new(record)
 		}

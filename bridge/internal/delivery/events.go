@@ -7,7 +7,6 @@ import (
 	"github.com/shoalmq/shoal/bridge/document"
 	"github.com/shoalmq/shoal/internal/base/filterlist"
 	"github.com/shoalmq/shoal/internal/base/metrics"
-	"github.com/shoalmq/shoal/topics"
 )
 
 // Events is a hook that makes the events of acknowledged and of dropped messages for a bridge.
@@ -16,7 +15,7 @@ type Events struct {
 	Host    func() *shoal.BridgeHost // it returns nil until the bridge is bound
 	Emit    func(*shoal.BridgeHost, *document.Event)
 
-	index filterlist.Index // of Filters
+	wanted filterlist.Matcher // of Filters
 }
 
 // Hooks returns the result of a bridge's method OptionalHooks.
@@ -24,7 +23,7 @@ func (e *Events) Hooks() []any {
 	if len(e.Filters) == 0 {
 		return nil
 	}
-	e.index = filterlist.New(len(e.Filters), func(i int) string { return e.Filters[i] })
+	e.wanted = filterlist.NewMatcher(e.Filters)
 	return []any{e}
 }
 
@@ -53,7 +52,7 @@ func (e *Events) MessageDropped(ev shoal.DroppedEvent) {
 }
 
 // WantsDrop implements metrics.DropFilter.
-func (e *Events) WantsDrop(ev metrics.DroppedEvent) bool { return e.matches(ev.TopicName) }
+func (e *Events) WantsDrop(ev metrics.DroppedEvent) bool { return e.wanted.Matches(ev.TopicName) }
 
 // isOfProgram reports whether a ClientID or a topic is one that no client can use.
 func isOfProgram(name string) bool {
@@ -63,17 +62,8 @@ func isOfProgram(name string) bool {
 
 // hostFor returns the host of the bridge, or nil if no event is wanted for a topic.
 func (e *Events) hostFor(topic string) *shoal.BridgeHost {
-	if !e.matches(topic) {
+	if !e.wanted.Matches(topic) {
 		return nil
 	}
 	return e.Host()
-}
-
-func (e *Events) matches(topic string) bool {
-	for i := range e.index.For(topic) {
-		if topics.Match(e.Filters[i], topic) {
-			return true
-		}
-	}
-	return false
 }

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/shoalmq/shoal/internal/base/errs"
+	"github.com/shoalmq/shoal/internal/base/filterlist"
 	"github.com/shoalmq/shoal/internal/base/guard"
 	"github.com/shoalmq/shoal/internal/base/syncx"
 	"github.com/shoalmq/shoal/internal/broker/engine"
@@ -26,8 +27,8 @@ type Handler func(context.Context, []*Item) error
 // from the node that has the session; see dispatch.go.
 type Worker struct {
 	b       *engine.Broker
-	name    string   // of the subscription
-	filters []string // of this node's version of the subscription, without "$share/name/"
+	name    string             // of the subscription
+	filters filterlist.Matcher // of this node's version of the subscription, without groups
 	opts    handling.Options
 	handle  Handler
 	jobs    chan *job
@@ -86,7 +87,8 @@ func NewWorker(b *engine.Broker, name string, filters []string, opts handling.Op
 ) *Worker {
 	w := &Worker{
 		b: b, name: name, opts: opts, handle: handle, jobs: make(chan *job),
-		running: make([]runningCall, opts.Calls), filters: WithoutGroups(filters),
+		running: make([]runningCall, opts.Calls),
+		filters: filterlist.NewMatcher(WithoutGroups(filters)),
 	}
 	if cl := b.Cluster(); cl != nil {
 		cl.Handle(handleRequest+name, w.serve)
@@ -109,8 +111,7 @@ func WithoutGroups(filters []string) (plain []string) {
 // wants reports whether the filters of this node match a message. The session may have got it for
 // those of another version of the program.
 func (w *Worker) wants(it *Item) bool {
-	matches := func(filter string) bool { return topics.Match(filter, it.Message.TopicName) }
-	return w.filters == nil || slices.ContainsFunc(w.filters, matches)
+	return w.filters.IsEmpty() || w.filters.Matches(it.Message.TopicName)
 }
 
 // Run takes messages until ctx ends or Shutdown begins. It returns after the running Handlers,
