@@ -27,8 +27,13 @@ func InAllTenants(filter string) string {
 // WithAllTenants returns the filters, and InAllTenants of each.
 func WithAllTenants(filters []string) []string {
 	all := slices.Clone(filters)
+	has := make(map[string]bool)
 	for _, f := range filters {
-		if wider := InAllTenants(f); wider != "" && !slices.Contains(all, wider) {
+		has[f] = true
+	}
+	for _, f := range filters {
+		if wider := InAllTenants(f); wider != "" && !has[wider] {
+			has[wider] = true
 			all = append(all, wider)
 		}
 	}
