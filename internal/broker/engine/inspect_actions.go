@@ -13,6 +13,7 @@ import (
 	"github.com/shoalmq/shoal/internal/broker/limits"
 	"github.com/shoalmq/shoal/internal/broker/phase"
 	"github.com/shoalmq/shoal/internal/broker/sweeps"
+	"github.com/shoalmq/shoal/internal/state/fsm"
 	core "github.com/shoalmq/shoal/internal/state/session"
 	"github.com/shoalmq/shoal/internal/store/kv"
 	"github.com/shoalmq/shoal/packets"
@@ -310,7 +311,8 @@ func (s *Session) RemoveMessages(ctx context.Context, after, through uint64,
 		err = errCannotStoreChange
 	}
 	if err == nil {
-		s.carryOut(w, w.ChooseInMemory(&s.queue)) // none is redelivered
+		numbers := fsm.Range{From: after + 1, Through: through}
+		s.carryOut(w, w.ChooseWithin(&s.queue, numbers)) // none is redelivered
 		s.notifyIfQuiescent()
 		err = s.awaitSweep(ctx, w)
 	}

@@ -13,6 +13,8 @@
 package sweeps
 
 import (
+	"math"
+
 	"github.com/shoalmq/shoal/internal/base/metrics"
 	"github.com/shoalmq/shoal/internal/broker/health"
 	"github.com/shoalmq/shoal/internal/state/fsm"
@@ -95,18 +97,24 @@ type Chosen struct {
 
 // ChooseInMemory applies the sweep to all entries in memory, whether it runs or not.
 func (w *Sweep) ChooseInMemory(q *session.Session) Chosen {
-	return w.choose(q, func(uint64) bool { return true })
+	return w.ChooseWithin(q, fsm.Range{Through: math.MaxUint64})
+}
+
+// ChooseWithin is ChooseInMemory for the entries with some numbers.
+func (w *Sweep) ChooseWithin(q *session.Session, numbers fsm.Range) Chosen {
+	return w.choose(q, numbers, func(uint64) bool { return true })
 }
 
 // ChoosePagedIn applies a running sweep to a page that has just been read for the client.
 func (w *Sweep) ChoosePagedIn(q *session.Session, page fsm.Range) Chosen {
-	return w.choose(q, func(seq uint64) bool {
-		return page.Has(seq) && w.Next <= seq && seq <= w.through && w.isWanted()
+	return w.choose(q, page, func(seq uint64) bool {
+		return w.Next <= seq && seq <= w.through && w.isWanted()
 	})
 }
 
-func (w *Sweep) choose(q *session.Session, includes func(seq uint64) bool) (c Chosen) {
-	c.Entries = q.Reserve(func(e *session.Entry) bool {
+func (w *Sweep) choose(q *session.Session, numbers fsm.Range, includes func(seq uint64) bool,
+) (c Chosen) {
+	c.Entries = q.ReserveWithin(numbers.From, numbers.Through, func(e *session.Entry) bool {
 		if !includes(e.Seq) {
 			return false
 		}

@@ -139,3 +139,22 @@ func askForPages(n int) func() {
 }
 
 func TestAnAnswerTakesNoPassOverThePage(t *testing.T) { growth.Linear(t, 20, askForPages) }
+
+func TestReserveWithinVisitsNoOtherEntries(t *testing.T) {
+	s := New(&Limits{QueuedMessages: 100, QueuedBytes: 1 << 30}, silent{}, nil)
+	for range 100 {
+		s.Push(Entry{Msg: new(Message), QoS: 1})
+	}
+	visit := func(first, last uint64) (numbers []uint64) {
+		s.ReserveWithin(first, last, func(e *Entry) bool {
+			numbers = append(numbers, e.Seq)
+			return e.Seq == 51
+		})
+		return numbers
+	}
+	require.Equal(t, []uint64{50, 51, 52}, visit(50, 52))
+	require.Equal(t, []uint64{50, 52}, visit(50, 52))
+	require.Equal(t, []uint64{1}, visit(0, 1))
+	require.Equal(t, []uint64{100}, visit(100, 200))
+	require.Empty(t, visit(9, 3))
+}

@@ -22,9 +22,22 @@ func (r *reservations) all() []Entry {
 // the caller can give them to another session. They are no longer sent, but remain in the log and
 // count against the limits until the caller calls CommitReserved or RollBack for each. So no
 // message is lost in a crash before the other session has it.
-func (s *Session) Reserve(fn func(e *Entry) bool) []Entry {
+func (s *Session) Reserve(fn func(e *Entry) bool) []Entry { return s.reserve(0, s.out.n, fn) }
+
+// ReserveWithin is Reserve for the entries with the numbers from first through last. It visits no
+// other entries.
+func (s *Session) ReserveWithin(first, last uint64, fn func(e *Entry) bool) []Entry {
+	from := 0
+	if first > 0 {
+		from = s.after(first - 1)
+	}
+	return s.reserve(from, s.after(last), fn)
+}
+
+// reserve is Reserve for the entries from one position up to another.
+func (s *Session) reserve(from, to int, fn func(e *Entry) bool) []Entry {
 	var reserved []Entry
-	for i := range s.out.n {
+	for i := from; i < to; i++ {
 		e := s.out.at(i)
 		if e.State == Done || !fn(e) {
 			continue
