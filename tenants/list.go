@@ -171,7 +171,7 @@ func (m *Manager) answer(ctx context.Context, request []byte) ([]byte, error) {
 	if err := json.Unmarshal(request, &q); err != nil {
 		return nil, err
 	}
-	withHistory := m.namesWithHistory()
+	withHistory := m.namesWithHistory(q.Name)
 	names := []string{q.Name}
 	if q.Name == "" {
 		first := firstNames{m: m, q: &q}
@@ -197,9 +197,11 @@ func (m *Manager) answer(ctx context.Context, request []byte) ([]byte, error) {
 	return json.Marshal(list)
 }
 
-func (m *Manager) namesWithHistory() map[string]bool {
+// namesWithHistory returns the tenants for which a stream has a session on this node. If only is
+// not "", it looks at no other tenant.
+func (m *Manager) namesWithHistory(only string) map[string]bool {
 	names := make(map[string]bool)
-	for _, id := range limiterOf(m).Engine().StreamSessions() {
+	for _, id := range limiterOf(m).Engine().StreamSessions(only) {
 		if _, tenant, _ := streamname.SplitSession(id); tenant != "" {
 			names[tenant] = true
 		}

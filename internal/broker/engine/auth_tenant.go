@@ -8,6 +8,7 @@ import (
 	"github.com/shoalmq/shoal/internal/base/errs"
 	"github.com/shoalmq/shoal/internal/base/metrics"
 	"github.com/shoalmq/shoal/internal/broker/ownqueue"
+	"github.com/shoalmq/shoal/internal/broker/streamname"
 	"github.com/shoalmq/shoal/internal/broker/tenancy"
 	"github.com/shoalmq/shoal/packets"
 )
@@ -93,8 +94,12 @@ func (b *tenantSource) HasSession(clientID string) bool {
 	return (*Broker)(b).hasSession(clientID)
 }
 
-func (b *tenantSource) StreamSessions() []string {
-	return (*Broker)(b).OwnSessions(ownqueue.Stream, "")
+func (b *tenantSource) StreamSessions(tenant string) []string {
+	prefix := streamname.SessionPrefix
+	if tenant != "" {
+		prefix = streamname.TenantPrefix(tenant)
+	}
+	return (*Broker)(b).ownSessionsBelow(prefix, ownqueue.Stream, "")
 }
 
 // hasSession reports whether a client has a session on any node.

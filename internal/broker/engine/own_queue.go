@@ -70,11 +70,16 @@ func (b *Broker) Refusing() (names, dropping []string) { return b.own.Refusing()
 
 // OwnSessions returns the ClientIDs of the broker's own sessions on this node that belong to a
 // bridge or to a stream, by kind. If name is not "", they are only those of the one with that name.
-func (b *Broker) OwnSessions(kind ownqueue.Kind, name string) (ids []string) {
+func (b *Broker) OwnSessions(kind ownqueue.Kind, name string) []string {
 	prefix := ownqueue.BridgePrefix + name
 	if kind == ownqueue.Stream {
 		prefix = streamname.SessionPrefix + name
 	}
+	return b.ownSessionsBelow(prefix, kind, name)
+}
+
+// ownSessionsBelow is OwnSessions for the ClientIDs that begin with prefix.
+func (b *Broker) ownSessionsBelow(prefix string, kind ownqueue.Kind, name string) (ids []string) {
 	for id := range b.sessions.records.From(prefix) {
 		if !strings.HasPrefix(id, prefix) {
 			break

@@ -53,8 +53,9 @@ type Usage struct {
 type Engine interface {
 	// HasSession reports whether a client has a session on any node.
 	HasSession(clientID string) bool
-	// StreamSessions returns the ClientIDs of the sessions that streams have on this node.
-	StreamSessions() []string
+	// StreamSessions returns the ClientIDs of the sessions that streams have on this node. If
+	// tenant is not "", they are only those of that tenant.
+	StreamSessions(tenant string) []string
 	// Reclaim drops some bytes from the longest queues of a tenant on this node, as far as they
 	// have more than floor. It returns the bytes that it has dropped.
 	Reclaim(ctx context.Context, a *quota.Account, bytes, floor int64) int64
