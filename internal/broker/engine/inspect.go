@@ -279,8 +279,30 @@ func (sub *Subscription) describe() view.ClientSubscription {
 	return d
 }
 
+// Backlogs has the messages that members of several groups have in memory, by group. A listing of
+// groups keeps it between its calls of EachMember, which then counts each queue only once.
+type Backlogs map[*Session]map[string]core.Size
+
+// of returns the messages in memory that a session has for a group. The caller holds s.mu.
+func (known Backlogs) of(s *Session, group string) core.Size {
+	if byGroup := known[s]; byGroup != nil {
+		return byGroup[group]
+	}
+	byGroup := make(map[string]core.Size)
+	s.queue.EachStored(func(e *core.Entry) {
+		size := byGroup[e.Share]
+		byGroup[e.Share] = core.Size{Len: size.Len + 1, Bytes: size.Bytes + e.Msg.Cost()}
+	})
+	if s.shares > 1 {
+		known[s] = byGroup
+	}
+	return byGroup[group]
+}
+
 // EachMember calls fn for each member of a group on this node, with the size of its backlog.
-func (b *Broker) EachMember(group string, fn func(m view.GroupMember, backlogBytes int)) {
+func (b *Broker) EachMember(group string, known Backlogs,
+	fn func(m view.GroupMember, backlogBytes int),
+) {
 	g := b.groups.Get(group)
 	if g == nil {
 		return
@@ -299,12 +321,9 @@ func (b *Broker) EachMember(group string, fn func(m view.GroupMember, backlogByt
 					m.Backlog = paged.Groups[g.name].Len
 					size = paged.Groups[g.name].Bytes
 				}
-				s.queue.EachStored(func(e *core.Entry) {
-					if e.Share == g.name {
-						m.Backlog++
-						size += e.Msg.Cost()
-					}
-				})
+				inMemory := known.of(s, g.name)
+				m.Backlog += inMemory.Len
+				size += inMemory.Bytes
 			})
 		}
 		fn(m, size)

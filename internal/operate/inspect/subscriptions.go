@@ -149,10 +149,11 @@ func (in *Inspector) SharedGroups(ctx context.Context, q FilterQuery, p Paging,
 const maxMembers = 100
 
 func (in *Inspector) serveGroups(q *FilterQuery, after string, p *part[SharedGroup]) {
+	backlogs := make(engine.Backlogs)
 	eachFilter(in.b, q, sharePrefix, after, p, func(name string, _ int) bool {
 		share, _, _ := topics.ParseShare(name)
 		g := SharedGroup{Name: name, ShareName: share.Group, TopicFilter: share.Filter}
-		in.b.EachMember(name, func(m view.GroupMember, bytes int) {
+		in.b.EachMember(name, backlogs, func(m view.GroupMember, bytes int) {
 			g.MemberCount++
 			g.Backlog += m.Backlog
 			g.BacklogBytes += bytes
