@@ -1,8 +1,6 @@
 package engine
 
 import (
-	"slices"
-
 	"github.com/shoalmq/shoal/internal/broker/rights"
 	core "github.com/shoalmq/shoal/internal/state/session"
 )
@@ -153,7 +151,7 @@ func (s *Session) dropDenied() {
 
 // Denies reports whether the group has a member on this node that may not read a topic.
 func (g *Group) Denies(topic string) bool {
-	return slices.ContainsFunc(g.members.All(), func(m *Subscription) bool {
+	return g.members.Any(func(m *Subscription) bool {
 		return m.denies(rights.Message{Topic: topic})
 	})
 }

@@ -131,6 +131,9 @@ func (b *Broker) DeliverShared(batch *Batch, g *Group) bool {
 	if b.deliverMember(batch, first, g) || b.waitsFor(batch, first, g) {
 		return true
 	}
+	if b.needsConnectedMember(batch) && !g.members.HasOnline() {
+		return false
+	}
 	others := g.others(first)
 	unsuitable := first.connected() && (batch.dropReason == metrics.DropTooLarge ||
 		b.access.HasAuthorizer() && g.Denies(batch.routed.packet.TopicName))
@@ -154,6 +157,12 @@ func (b *Broker) DeliverShared(batch *Batch, g *Group) bool {
 		return true
 	}
 	return b.deliverToFull(batch, g, slices.Insert(others, 0, first))
+}
+
+// needsConnectedMember reports whether the message has QoS 0 for every member, so that no absent
+// member queues it. It is false during a trace, which shows each member that the message passes.
+func (b *Broker) needsConnectedMember(batch *Batch) bool {
+	return b.cfg.Compatibility.outgoing(2, batch.routed.QoS()) == 0 && !b.tracer.On()
 }
 
 // waitsFor gives the message to a member whose queue is full, and slows the publisher down, if the

@@ -202,19 +202,15 @@ func (b *Broker) askGroupElsewhere(group string, m fullqueue.Message) fullqueue.
 
 // queues returns the members on this node that may get the next message. g may be nil.
 func (g *Group) queues() iter.Seq[fullqueue.Queue] {
-	var members []*Subscription
-	if g != nil {
-		if active := g.members.Active(); active != nil {
-			members = append(members, active)
-		} else {
-			members = g.members.All()
-		}
-	}
 	return func(yield func(fullqueue.Queue) bool) {
-		for _, m := range members {
-			if (m.qos > 0 || m.connected()) && !yield(m.queue()) {
-				return
-			}
+		if g == nil {
+			return
+		}
+		ask := func(m *Subscription) bool { return m.qos == 0 && !m.connected() || yield(m.queue()) }
+		if active := g.members.Active(); active != nil {
+			ask(active)
+		} else {
+			g.members.Each()(ask)
 		}
 	}
 }

@@ -119,7 +119,7 @@ func (r *Routed) cannotBeStoredFor(t target) bool {
 	case *Subscription:
 		return fails(t) && t.s.checkPersistent()
 	case *Group:
-		return slices.ContainsFunc(t.members.All(), fails)
+		return t.members.Any(fails)
 	}
 	return false
 }

@@ -1,7 +1,6 @@
 package engine
 
 import (
-	"slices"
 	"time"
 
 	"github.com/shoalmq/shoal/internal/base/codec"
@@ -69,22 +68,25 @@ func (b *Broker) exceedsBacklog(batch *Batch) bool {
 	}
 	batch.match()
 	for _, t := range batch.matches {
-		var members []*Subscription
-		online := false
-		switch t := t.(type) {
-		case *Subscription:
-			members = append(members, t)
-		case *Group:
-			online = t.Count().Online > 0
-			members = t.members.All()
-		}
-		if slices.ContainsFunc(members, func(m *Subscription) bool {
-			return r.isQueuedFor(m) && m.s.addsToBacklog(online)
-		}) {
+		if r.addsToBacklogOf(t) {
 			return true
 		}
 	}
 	return batch.queuesForAbsent(func(string) bool { return true })
+}
+
+// addsToBacklogOf reports whether the message may stay in the store for a subscription or group.
+func (r *Routed) addsToBacklogOf(t target) bool {
+	online := false
+	adds := func(sub *Subscription) bool { return r.isQueuedFor(sub) && sub.s.addsToBacklog(online) }
+	switch t := t.(type) {
+	case *Subscription:
+		return adds(t)
+	case *Group:
+		online = t.Count().Online > 0
+		return t.members.Any(adds)
+	}
+	return false
 }
 
 // addsToBacklog reports whether a message for the session would stay in the store. othersOnline

@@ -90,3 +90,19 @@ func TestKeptMessagesWakeTheGroupForAnyNewMember(t *testing.T) {
 	require.Equal(t, []string{"b"}, g.TakeOffline())
 	require.False(t, g.Keeps())
 }
+
+func TestEachReachesAllMembersThatStayWhileOthersLeave(t *testing.T) {
+	for _, leaver := range []string{"a", "b", "c", "d"} {
+		for leavesAt := range 4 {
+			g := newGroup(RoundRobin, connected, away, connected, away)
+			var seen []string
+			for member := range g.Each() {
+				if len(seen) == leavesAt {
+					g.Leave(g.places[leaver])
+				}
+				seen = append(seen, member)
+			}
+			require.Subset(t, seen, g.All())
+		}
+	}
+}

@@ -1,6 +1,8 @@
 package sharing
 
 import (
+	"iter"
+	"math"
 	"math/rand/v2"
 	"slices"
 )
@@ -82,6 +84,47 @@ func (g *Members[T]) All() []T {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	return membersOf(g.all)
+}
+
+// Each returns the members one by one, in no order, for a search that may end early. The lock is
+// not held during the loop. A member that stays in the group meanwhile comes at least once, because
+// Each begins at the end of the list, and Leave moves a member only towards the front.
+func (g *Members[T]) Each() iter.Seq[T] {
+	return func(yield func(T) bool) {
+		member, at := g.before(math.MaxInt)
+		for at >= 0 && yield(member) {
+			member, at = g.before(at)
+		}
+	}
+}
+
+// before returns the last member before a position, with its own position. That is -1 if there is
+// no such member.
+func (g *Members[T]) before(position int) (member T, at int) {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	at = min(position, len(g.all)) - 1
+	if at >= 0 {
+		member = g.all[at].member
+	}
+	return member, at
+}
+
+// Any reports whether fn is true for one of the members of Each.
+func (g *Members[T]) Any(fn func(T) bool) bool {
+	for member := range g.Each() {
+		if fn(member) {
+			return true
+		}
+	}
+	return false
+}
+
+// HasOnline reports whether a member is connected, even if it has stalled.
+func (g *Members[T]) HasOnline() bool {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	return len(g.online) > 0
 }
 
 // Active returns the first connected member of a sticky group, or else the zero T.
