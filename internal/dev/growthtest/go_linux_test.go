@@ -15,6 +15,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/shoalmq/shoal"
+	"github.com/shoalmq/shoal/hook/devicetopics"
 	"github.com/shoalmq/shoal/streams"
 	"github.com/shoalmq/shoal/tenants"
 )
@@ -100,8 +101,10 @@ func goRows() (rows []row) {
 	add("watched-tables", 1000, api.watchedTables)
 	add("groups-of-a-member", 300, api.listGroupsOfAMember)
 	add("revoke", 500, api.revoke)
+	add("services", 1000, api.services)
 	return append(rows, row{"go-stream", 5000, readStream, plain},
 		row{"go-streams", 50, manyStreams, plain}, row{"go-least-loaded", 100, leastLoaded, plain},
+		row{"go-users-of-a-device-rule", 1000, usersOfADeviceRule, nil},
 		row{"go-handler-filters", 500, handlerFilters, plain},
 		row{"go-discard-letters", 1000, discardLetters, plain},
 		row{"go-tenant-histories", 200, tenantHistories, plain},
@@ -285,6 +288,48 @@ func (a api) revoke(n int) {
 			user := fmt.Sprint("user", i)
 			return errors.Join(a.b.Revoke(a.ctx, user), a.b.Ban(a.ctx, shoal.Ban{Principal: user}))
 		})
+	})
+}
+
+// services runs n services, passes n times the check that each CONNECT passes, and ends them.
+func (a api) services(n int) {
+	ctx, cancel := context.WithCancel(a.ctx)
+	defer cancel()
+	var running sync.WaitGroup
+	begun := make(chan struct{})
+	wait := func(ctx context.Context, _ *shoal.Broker, report func(error)) error {
+		report(nil)
+		begun <- struct{}{}
+		<-ctx.Done()
+		return nil
+	}
+	a.each(n, func(i int) error {
+		running.Go(func() {
+			s := shoal.Service{Name: fmt.Sprint("s", i), HoldClients: true, Run: wait}
+			if err := a.b.RunService(ctx, s); err != nil {
+				a.Error(err)
+			}
+		})
+		<-begun
+		return nil
+	})
+	a.each(n, func(int) error { return a.b.Ready(a.ctx) })
+	a.measure(func() {
+		cancel()
+		running.Wait()
+	})
+}
+
+// usersOfADeviceRule has a rule that names n users, and lets each of them connect many times.
+func usersOfADeviceRule(r *run, n int) {
+	users := numbered(n, "user%d")
+	hook, err := devicetopics.New(devicetopics.Config{Subscriptions: []devicetopics.Subscription{
+		{Filter: "commands/%u/#", For: devicetopics.Clients{Users: users}},
+	}})
+	require.NoError(r, err)
+	api{run: r}.each(40*n, func(i int) error {
+		client := shoal.ClientInfo{Principal: &shoal.Principal{Name: users[i%n]}}
+		return hook.InterceptConnect(r.Context(), &shoal.ConnectEvent{Client: client})
 	})
 }
 

@@ -26,6 +26,7 @@ func settingRows() []row {
 	)
 	return []row{
 		{"http-change-rules", 200, on(inMemory, changeRules), nil},
+		{"http-tokens", 200, callWithManyTokens, nil},
 		{"check-listeners", 500, checking("listeners:", listeners), nil},
 		{"check-bridges", 100, checking("tenants: {defaults: {sessions: 5}}\nbridges:", bridges), nil},
 		{"check-filters-of-tenants", 3000, checking(ofTenants, "      - "+values), nil},
@@ -39,6 +40,17 @@ func changeRules(r *run, n int) {
 		r.calls(n, http.MethodPost, "rules", ruleOfSite)
 		r.calls(n, http.MethodPost, "rules", strings.Replace(ruleOfSite, "site/", "plant/", 1))
 		r.calls(n, http.MethodDelete, "rules?name=r%d", "")
+	})
+}
+
+// callWithManyTokens sends n requests to a server that has n other tokens.
+func callWithManyTokens(r *run, n int) {
+	path := r.file("tokens", lines(n, "user%[1]d read the-token-of-the-user-number-%[1]d"))
+	r.serve(inMemory, "-tokens-file", path)
+	r.measure(func() {
+		for range n {
+			r.call(http.MethodGet, "bans", "")
+		}
 	})
 }
 
