@@ -1,6 +1,7 @@
 package services
 
 import (
+	"container/list"
 	"context"
 	"errors"
 	"log/slog"
@@ -21,6 +22,8 @@ type service struct {
 	log      *slog.Logger
 	declared bool // NewSet has got it
 	owned    bool // a call of Set.Run ends it; guarded by Set.mu
+
+	inOrder, holding *list.Element // its places in the roster; guarded by roster.mu
 
 	ctx      context.Context //nolint:containedctx // it may be cancelled before Start
 	cancel   context.CancelFunc

@@ -5,9 +5,7 @@ package services
 import (
 	"context"
 	"fmt"
-	"slices"
 	"sync"
-	"sync/atomic"
 	"time"
 
 	"github.com/shoalmq/shoal/internal/base/errs"
@@ -29,7 +27,7 @@ type Config struct {
 type Set struct {
 	b         *engine.Broker
 	consumers *consumers.Set
-	list      atomic.Pointer[[]*service] // replaced under mu, and never changed
+	roster    roster // services are added and removed under mu
 
 	mu      sync.Mutex
 	started bool
@@ -39,7 +37,6 @@ type Set struct {
 // with the same names.
 func NewSet(b *engine.Broker, c *consumers.Set, declared []Config) *Set {
 	ss := &Set{b: b, consumers: c}
-	ss.list.Store(new([]*service))
 	for _, s := range declared {
 		ss.insert(context.Background(), s).declared = true
 	}
@@ -48,7 +45,7 @@ func NewSet(b *engine.Broker, c *consumers.Set, declared []Config) *Set {
 
 // Declared returns the names of the services that NewSet has got.
 func (ss *Set) Declared() (names []string) {
-	for _, r := range ss.all() {
+	for _, r := range ss.roster.all() {
 		if r.declared {
 			names = append(names, r.Name)
 		}
@@ -58,22 +55,10 @@ func (ss *Set) Declared() (names []string) {
 
 // Names returns the names of all services.
 func (ss *Set) Names() (names []string) {
-	for _, r := range ss.all() {
+	for _, r := range ss.roster.all() {
 		names = append(names, r.Name)
 	}
 	return names
-}
-
-func (ss *Set) all() []*service { return *ss.list.Load() }
-
-// named returns the service with a name, or nil.
-func (ss *Set) named(name string) *service {
-	for _, r := range ss.all() {
-		if r.Name == name {
-			return r
-		}
-	}
-	return nil
 }
 
 // insert adds a service that is not started. The caller holds ss.mu, except in NewSet.
@@ -82,11 +67,8 @@ func (ss *Set) insert(ctx context.Context, s Config) *service {
 		Config: s, ready: make(chan struct{}), done: make(chan struct{}),
 	}
 	r.ctx, r.cancel = context.WithCancel(ctx)
-	r.setReady = sync.OnceFunc(func() { close(r.ready) })
-	if !s.HoldClients {
-		r.setReady()
-	}
-	ss.list.Store(new(append(slices.Clip(ss.all()), r)))
+	r.setReady = func() { ss.roster.setReady(r) }
+	ss.roster.add(r)
 	return r
 }
 
@@ -109,7 +91,7 @@ func (ss *Set) Run(ctx context.Context, s Config) error {
 func (ss *Set) add(ctx context.Context, s Config) (*service, error) {
 	ss.mu.Lock()
 	defer ss.mu.Unlock()
-	r := ss.named(s.Name)
+	r := ss.roster.named(s.Name)
 	switch {
 	case r == nil:
 		r = ss.insert(ctx, s)
@@ -135,8 +117,7 @@ func (ss *Set) remove(r *service) {
 	r.setReady()
 	ss.mu.Lock()
 	defer ss.mu.Unlock()
-	ss.list.Store(new(slices.DeleteFunc(slices.Clone(ss.all()),
-		func(other *service) bool { return other == r })))
+	ss.roster.remove(r)
 }
 
 // Start runs the services.
@@ -144,7 +125,7 @@ func (ss *Set) Start() {
 	ss.mu.Lock()
 	defer ss.mu.Unlock()
 	ss.started = true
-	for _, r := range ss.all() {
+	for _, r := range ss.roster.all() {
 		ss.spawn(r)
 	}
 }
@@ -178,7 +159,7 @@ func (ss *Set) StopFirst(ctx context.Context) {
 	defer cancel()
 	ss.mu.Lock()
 	var first []*service
-	for _, r := range ss.all() {
+	for _, r := range ss.roster.all() {
 		switch {
 		case !ss.started:
 		case r.Once:
@@ -200,17 +181,14 @@ func (ss *Set) StopFirst(ctx context.Context) {
 
 // Kill ends all services without waiting for them.
 func (ss *Set) Kill() {
-	for _, r := range ss.all() {
+	for _, r := range ss.roster.all() {
 		r.cancel()
 	}
 }
 
 // AwaitReady returns when no service holds the clients back.
 func (ss *Set) AwaitReady(ctx context.Context) error {
-	for _, r := range ss.all() {
-		if r.isReady() {
-			continue
-		}
+	for r := ss.roster.firstHolding(); r != nil; r = ss.roster.firstHolding() {
 		refusal := &errs.Error{
 			ReasonCode: packets.ServerUnavailable,
 			Reason:     fmt.Sprintf("the service %s is not ready", r.Name),
@@ -230,7 +208,7 @@ func (ss *Set) AwaitReady(ctx context.Context) error {
 
 // Problems describes the trouble of the services on this node.
 func (ss *Set) Problems() (list []string) {
-	for _, r := range ss.all() {
+	for _, r := range ss.roster.all() {
 		if problem := r.problem(); problem != "" {
 			who := "the service " + r.Name + consumers.Where(ss.b)
 			list = append(list, who+" "+consumers.ForStatus(ss.b, problem))
