@@ -52,7 +52,12 @@ type rules struct {
 	Config
 	// shared has the rewrites that are the same for all clients, and nil for the others.
 	shared []*topics.Rewrite
+	// rewritesFor and subscriptionsFor have the clients of each rule.
+	rewritesFor, subscriptionsFor []chosen
 }
+
+// chosen has the lists of Clients as sets, since a rule may name a whole fleet.
+type chosen struct{ listeners, users, groups map[string]bool }
 
 // New returns a Hook, or all mistakes in c.
 func New(c Config) (*Hook, error) {
@@ -76,6 +81,7 @@ func (h *Hook) Set(c Config) error {
 	sample := &shoal.ClientInfo{ClientID: "%c", Principal: &shoal.Principal{Name: "%u"}}
 	var mistakes []error
 	for i, rule := range c.Rewrites {
+		next.rewritesFor = append(next.rewritesFor, rule.For.chosen())
 		r, err := rule.of(sample)
 		if err != nil {
 			mistakes = append(mistakes, fmt.Errorf("devicetopics: rewrites[%d]: %w", i, err))
@@ -84,6 +90,7 @@ func (h *Hook) Set(c Config) error {
 		}
 	}
 	for i, rule := range c.Subscriptions {
+		next.subscriptionsFor = append(next.subscriptionsFor, rule.For.chosen())
 		if _, err := rule.of(sample); err != nil {
 			mistakes = append(mistakes, fmt.Errorf("devicetopics: subscriptions[%d]: %w", i, err))
 		}
@@ -99,7 +106,7 @@ func (h *Hook) InterceptConnect(_ context.Context, e *shoal.ConnectEvent) error 
 	all := h.rules.Load()
 	var skipped error
 	for i, rule := range all.Rewrites {
-		if !rule.For.has(&e.Client) {
+		if !all.rewritesFor[i].has(&e.Client) {
 			continue
 		}
 		r := all.shared[i]
@@ -112,8 +119,8 @@ func (h *Hook) InterceptConnect(_ context.Context, e *shoal.ConnectEvent) error 
 			e.Rewrites = append(e.Rewrites, r)
 		}
 	}
-	for _, rule := range all.Subscriptions {
-		if !rule.For.has(&e.Client) {
+	for i, rule := range all.Subscriptions {
+		if !all.subscriptionsFor[i].has(&e.Client) {
 			continue
 		}
 		sub, err := rule.of(&e.Client)
@@ -129,13 +136,23 @@ func (h *Hook) InterceptConnect(_ context.Context, e *shoal.ConnectEvent) error 
 	return nil
 }
 
-func (c *Clients) has(client *shoal.ClientInfo) bool {
-	allows := func(list []string, names ...string) bool {
-		return len(list) == 0 ||
-			slices.ContainsFunc(names, func(n string) bool { return slices.Contains(list, n) })
+func (c *Clients) chosen() chosen {
+	setOf := func(names []string) map[string]bool {
+		set := make(map[string]bool, len(names))
+		for _, name := range names {
+			set[name] = true
+		}
+		return set
 	}
-	return allows(c.Listeners, client.Listener) && allows(c.Users, client.Principal.Name) &&
-		allows(c.Groups, client.Principal.Groups...)
+	return chosen{setOf(c.Listeners), setOf(c.Users), setOf(c.Groups)}
+}
+
+func (c *chosen) has(client *shoal.ClientInfo) bool {
+	allows := func(set map[string]bool, names ...string) bool {
+		return len(set) == 0 || slices.ContainsFunc(names, func(n string) bool { return set[n] })
+	}
+	return allows(c.listeners, client.Listener) && allows(c.users, client.Principal.Name) &&
+		allows(c.groups, client.Principal.Groups...)
 }
 
 func (r *Rewrite) of(client *shoal.ClientInfo) (*topics.Rewrite, error) {
