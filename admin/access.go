@@ -3,7 +3,6 @@ package admin
 import (
 	"context"
 	"crypto/sha256"
-	"crypto/subtle"
 	"errors"
 	"fmt"
 	"maps"
@@ -76,26 +75,31 @@ func (t Token) Validate() error {
 // SetTokens replaces Config.Tokens. Watches, traces, downloads and uploads with a token that is
 // gone end at once. If there is an error, the previous tokens remain in force.
 func (h *Handler) SetTokens(tokens []Token) error {
-	var all []Token
+	all := make(holders)
 	if h.cfg.Token != "" {
-		all = append(all, Token{Name: "token", Secret: h.cfg.Token, Role: RoleRead})
+		all[digestOf(h.cfg.Token)] = caller{name: "token", role: RoleRead}
 	}
 	for _, t := range tokens {
 		if err := t.Validate(); err != nil {
 			return fmt.Errorf("admin: %w", err)
 		}
-		for _, other := range all {
-			if other.Secret == t.Secret {
-				return fmt.Errorf("admin: tokens %q and %q are the same; each needs its own secret",
-					other.Name, t.Name)
-			}
+		digest := digestOf(t.Secret)
+		if other, isTaken := all[digest]; isTaken {
+			return fmt.Errorf("admin: tokens %q and %q are the same; each needs its own secret",
+				other.name, t.Name)
 		}
-		all = append(all, t)
+		all[digest] = caller{name: t.Name, role: t.Role}
 	}
 	h.tokens.Store(all)
 	h.credentials.announce()
 	return nil
 }
+
+// holders has the holders of the tokens by the digests of their secrets. A search compares only
+// digests, so its duration does not reveal how much of a secret was right.
+type holders map[[sha256.Size]byte]caller
+
+func digestOf(secret string) [sha256.Size]byte { return sha256.Sum256([]byte(secret)) }
 
 // caller is who has sent a request. Its name is empty if there are no valid credentials.
 type caller struct {
@@ -140,13 +144,8 @@ func (h *Handler) identify(r *http.Request) (caller, error) {
 }
 
 // holderOf returns the zero value unless a secret is that of a token.
-func (h *Handler) holderOf(secret string) (who caller) {
-	for _, t := range h.tokens.Load().([]Token) {
-		if same(secret, t.Secret) {
-			who = caller{name: t.Name, role: t.Role}
-		}
-	}
-	return who
+func (h *Handler) holderOf(secret string) caller {
+	return h.tokens.Load().(holders)[digestOf(secret)]
 }
 
 func (h *Handler) checkToken(r *http.Request, secret string) (caller, error) {
@@ -232,12 +231,6 @@ func (h *Handler) authorize(r *http.Request, rt *route) (caller, error) {
 			"figures needs a token, also on this machine: Authorization: Bearer …")
 	}
 	return who, failf(http.StatusUnauthorized, "show the token: Authorization: Bearer …")
-}
-
-// same reports whether two texts are equal. Its duration does not reveal where they differ.
-func same(a, b string) bool {
-	x, y := sha256.Sum256([]byte(a)), sha256.Sum256([]byte(b))
-	return subtle.ConstantTimeCompare(x[:], y[:]) == 1
 }
 
 // fromThisMachine also requires a loopback address as the host name, so that a web page cannot

@@ -110,7 +110,7 @@ type Handler struct {
 	users       chan struct{} // limits concurrent checks of passwords
 	long        longRequests
 	routes      []*route
-	tokens      atomic.Value // a []Token; partsOf in package shoal says why it is not generic
+	tokens      atomic.Value // holders; partsOf in package shoal says why it is not generic
 	name        atomic.Value // the string that names this node; see self
 	attempts    attempts
 	logins      logins

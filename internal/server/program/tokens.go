@@ -23,16 +23,16 @@ const operatorName = "operator"
 // configuredTokens returns the tokens of the keys mqtt.info.operator-token and tokens-file.
 func configuredTokens(l *config.Loaded) (tokens []admin.Token, err error) {
 	info := &l.MQTT.Info
+	nameOf := make(map[string]string) // by the secret
 	add := func(t admin.Token) error {
 		if t.Secret == info.Token {
 			return fmt.Errorf("token %q is the same as mqtt.info.token, which has the role read; "+
 				"use another one", t.Name)
 		}
-		for _, other := range tokens {
-			if other.Secret == t.Secret {
-				return fmt.Errorf("token %q is the same as %q; use another one", t.Name, other.Name)
-			}
+		if other, isTaken := nameOf[t.Secret]; isTaken {
+			return fmt.Errorf("token %q is the same as %q; use another one", t.Name, other)
 		}
+		nameOf[t.Secret] = t.Name
 		tokens = append(tokens, t)
 		return t.Validate()
 	}
