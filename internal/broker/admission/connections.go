@@ -171,7 +171,11 @@ func (cs *keyedCounters[K]) get(key K, now time.Time) *counter {
 				delete(cs.m, k)
 			}
 		}
-		cs.sweep = max(min(2*len(cs.m), maxCounters), len(cs.m)+firstSweepAt)
+		room := firstSweepAt
+		if crowded { // all that are left have a connection, and the next sweep visits them again
+			room = max(room, len(cs.m)/4)
+		}
+		cs.sweep = max(min(2*len(cs.m), maxCounters), len(cs.m)+room)
 	}
 	c := &counter{limit: cs.limit}
 	cs.m[key] = c

@@ -78,6 +78,21 @@ func TestCountersAreBounded(t *testing.T) {
 	require.Empty(t, cs.m)
 }
 
+// TestOpenCountersAreSeldomSwept checks that a connection costs no more if there are very many.
+func TestOpenCountersAreSeldomSwept(t *testing.T) {
+	const open = 3 * maxCounters
+	cs := keyedCounters[int]{limit: &ConnectionLimit{Open: 3}}
+	visited := 0
+	for i := range open {
+		before := cs.sweep
+		cs.get(i, time.Unix(1000, 0)).add()
+		if cs.sweep != before {
+			visited += i
+		}
+	}
+	require.Less(t, visited/open, 10, "counters that are visited for each connection")
+}
+
 // TestFlapsAreBounded is TestCountersAreBounded for the counters of ClientIDs.
 func TestFlapsAreBounded(t *testing.T) {
 	now := time.Unix(1000, 0)
