@@ -50,8 +50,8 @@ func (b *block) abbreviateAll() {
 	}
 }
 
-// find returns the last chunk whose first key is not greater than key, or else 0. It first tries the
-// chunk at the index likely, if there is one.
+// find returns the last chunk whose first key is not greater than key, or else 0. It first tries
+// the chunk at the index likely, if there is one.
 func (b *block) find(key string, likely int) int {
 	low, high := 0, len(b.chunks)-1
 	rest, hasPrefix := strings.CutPrefix(key, b.prefix)

@@ -206,7 +206,9 @@ func (g *Group) queues() iter.Seq[fullqueue.Queue] {
 		if g == nil {
 			return
 		}
-		ask := func(m *Subscription) bool { return m.qos == 0 && !m.connected() || yield(m.queue()) }
+		ask := func(m *Subscription) bool {
+			return m.qos == 0 && !m.connected() || yield(m.queue())
+		}
 		if active := g.members.Active(); active != nil {
 			ask(active)
 		} else {

@@ -78,7 +78,9 @@ func (b *Broker) exceedsBacklog(batch *Batch) bool {
 // addsToBacklogOf reports whether the message may stay in the store for a subscription or group.
 func (r *Routed) addsToBacklogOf(t target) bool {
 	online := false
-	adds := func(sub *Subscription) bool { return r.isQueuedFor(sub) && sub.s.addsToBacklog(online) }
+	adds := func(sub *Subscription) bool {
+		return r.isQueuedFor(sub) && sub.s.addsToBacklog(online)
+	}
 	switch t := t.(type) {
 	case *Subscription:
 		return adds(t)
