@@ -279,28 +279,36 @@ func (sub *Subscription) describe() view.ClientSubscription {
 	return d
 }
 
-// Backlogs has the messages that members of several groups have in memory, by group. A listing of
-// groups keeps it between its calls of EachMember, which then counts each queue only once.
-type Backlogs map[*Session]map[string]core.Size
+// Backlogs has the messages that members of several groups have in memory, by group. A page of
+// groups keeps it between its calls of EachMember, which then passes over each queue only once.
+type Backlogs struct {
+	First, Last string // no other groups than those between these names are counted
+	bySession   map[*Session]map[string]core.Size
+}
 
 // of returns the messages in memory that a session has for a group. The caller holds s.mu.
-func (known Backlogs) of(s *Session, group string) core.Size {
-	if byGroup := known[s]; byGroup != nil {
+func (known *Backlogs) of(s *Session, group string) core.Size {
+	if byGroup := known.bySession[s]; byGroup != nil {
 		return byGroup[group]
 	}
 	byGroup := make(map[string]core.Size)
 	s.queue.EachStored(func(e *core.Entry) {
-		size := byGroup[e.Share]
-		byGroup[e.Share] = core.Size{Len: size.Len + 1, Bytes: size.Bytes + e.Msg.Cost()}
+		if known.First <= e.Share && e.Share <= known.Last {
+			size := byGroup[e.Share]
+			byGroup[e.Share] = core.Size{Len: size.Len + 1, Bytes: size.Bytes + e.Msg.Cost()}
+		}
 	})
 	if s.shares > 1 {
-		known[s] = byGroup
+		if known.bySession == nil {
+			known.bySession = make(map[*Session]map[string]core.Size)
+		}
+		known.bySession[s] = byGroup
 	}
 	return byGroup[group]
 }
 
 // EachMember calls fn for each member of a group on this node, with the size of its backlog.
-func (b *Broker) EachMember(group string, known Backlogs,
+func (b *Broker) EachMember(group string, known *Backlogs,
 	fn func(m view.GroupMember, backlogBytes int),
 ) {
 	g := b.groups.Get(group)

@@ -436,4 +436,8 @@ func (a api) listGroupsOfAMember(n int) {
 	c.close()
 	a.connect("gateway").publish(5*n, values, n)
 	a.repeat(func() { readAll(a, n, a.b.SharedGroups(a.ctx, shoal.FilterQuery{})) })
+	for g, err := range a.b.SharedGroups(a.ctx, shoal.FilterQuery{}) {
+		require.NoError(a, err)
+		require.Equal(a, 5, g.Backlog, g.Name)
+	}
 }

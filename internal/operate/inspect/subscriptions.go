@@ -148,34 +148,45 @@ func (in *Inspector) SharedGroups(ctx context.Context, q FilterQuery, p Paging,
 // maxMembers is the most members that a SharedGroup names.
 const maxMembers = 100
 
+// serveGroups first finds the names on the page, so that only their backlogs are counted.
 func (in *Inspector) serveGroups(q *FilterQuery, after string, p *part[SharedGroup]) {
-	backlogs := make(engine.Backlogs)
-	eachFilter(in.b, q, sharePrefix, after, p, func(name string, _ int) bool {
-		share, _, _ := topics.ParseShare(name)
-		g := SharedGroup{Name: name, ShareName: share.Group, TopicFilter: share.Filter}
-		in.b.EachMember(name, backlogs, func(m view.GroupMember, bytes int) {
-			g.MemberCount++
-			g.Backlog += m.Backlog
-			g.BacklogBytes += bytes
-			if m.State == view.Connected {
-				g.Connected++
-			}
-			g.Members = append(g.Members, m)
-			if len(g.Members) >= 10*maxMembers {
-				g.trimMembers()
-			}
-		})
+	names := newPart[struct{}](p.limit)
+	eachFilter(in.b, q, sharePrefix, after, &names, func(name string, _ int) bool {
+		return names.add(name, new(struct{}), 0)
+	})
+	p.Work += names.examined
+	backlogs := engine.Backlogs{First: after, Last: names.Last}
+	for _, name := range names.Keys {
+		g := in.describeGroup(name, &backlogs)
 		p.Work += g.MemberCount + g.Backlog/8
-		g.trimMembers()
-		if g.MemberCount == 0 {
-			return p.skip(name)
-		}
 		size := 2 * len(name)
 		for i := range g.Members {
 			size += 64 + len(g.Members[i].ClientID)
 		}
-		return p.add(name, &g, size)
+		if g.MemberCount > 0 && !p.add(name, &g, size) {
+			return
+		}
+	}
+	p.More, p.Last = names.More, names.Last
+}
+
+func (in *Inspector) describeGroup(name string, backlogs *engine.Backlogs) SharedGroup {
+	share, _, _ := topics.ParseShare(name)
+	g := SharedGroup{Name: name, ShareName: share.Group, TopicFilter: share.Filter}
+	in.b.EachMember(name, backlogs, func(m view.GroupMember, bytes int) {
+		g.MemberCount++
+		g.Backlog += m.Backlog
+		g.BacklogBytes += bytes
+		if m.State == view.Connected {
+			g.Connected++
+		}
+		g.Members = append(g.Members, m)
+		if len(g.Members) >= 10*maxMembers {
+			g.trimMembers()
+		}
 	})
+	g.trimMembers()
+	return g
 }
 
 // trimMembers keeps the active member, and those with the largest backlog.
