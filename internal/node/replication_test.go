@@ -13,6 +13,7 @@ import (
 
 	"github.com/shoalmq/shoal/internal/base/ack"
 	"github.com/shoalmq/shoal/internal/base/errs"
+	"github.com/shoalmq/shoal/internal/base/outbox"
 	"github.com/shoalmq/shoal/internal/broker/engine"
 	"github.com/shoalmq/shoal/internal/broker/phase"
 	"github.com/shoalmq/shoal/internal/node/replication"
@@ -149,6 +150,42 @@ func TestLargeMessagesForManySessionsAreReplicatedOnce(t *testing.T) {
 		for i := range sessions {
 			require.Len(t, n.State().Stored("self", fmt.Sprint(i)).Stored.Entries, messages)
 		}
+	}
+}
+
+// Messages that are held behind retained ones, or are being redelivered, stay reserved while later
+// ones are sent. The commands for the later ones do not name them again and again.
+func TestReservedEntriesAreNotRepeatedInEachCommand(t *testing.T) {
+	n := newBareNode(t).n
+	c := deferredCluster{commands: new([][]byte), done: new([]func(any, error))}
+	n.useCluster(c)
+	n.State().Facts().Placements["s"] = &fsm.Placement{Node: "self", Owner: "self"}
+	s := n.newSession("s")
+	makePersistent(s)
+	n.logStore.Meta(s)
+	q := s.Queue()
+	q.Attach(core.Conn{Version: packets.V5, ReceiveMaximum: 100})
+	push := func() { q.PushUnlimited(core.Entry{QoS: 1, Msg: &core.Message{TopicName: "t"}}) }
+	replicate := func() int {
+		n.logStore.Internals().Propose()
+		return c.apply(n)
+	}
+	const reserved = 1000
+	for range reserved {
+		push()
+		q.ReserveLast()
+	}
+	replicate()
+	out := outbox.Buffer{Pool: n.b.Internals().Pool}
+	for range 3 {
+		push()
+		q.SendQueued(&out, 0)
+		require.Less(t, replicate(), 100)
+	}
+	entries := n.State().Stored("self", "s").Stored.Entries
+	require.Len(t, entries, reserved+3)
+	for i, e := range entries {
+		require.Equal(t, i >= reserved, e.State == core.Sent, "entry %d", i)
 	}
 }
 

@@ -94,11 +94,15 @@ func (st *Store) Enqueued(s *engine.Session, e *core.Entry) {
 	st.bytes.Add(int64(cost))
 }
 
-// Sent implements engine.Store.
+// Sent implements engine.Store. While entries are reserved, each sent entry is named by itself.
+// Changes.Sent would cover the reserved entries too, so each command would have to except them all.
 func (st *Store) Sent(s *engine.Session, e *core.Entry) {
 	c := st.changesOfEntry(s, e, dueLater)
-	c.Sent = max(c.Sent, e.Seq)
-	if e.PacketID != core.IDOf(e.Seq) || s.Queue().IsLate() {
+	hasReserved := s.Queue().Reserved() > 0
+	if !hasReserved {
+		c.Sent = max(c.Sent, e.Seq)
+	}
+	if hasReserved || e.PacketID != core.IDOf(e.Seq) || s.Queue().IsLate() {
 		c.Odd = append(c.Odd, core.Entry{Seq: e.Seq, PacketID: e.PacketID})
 	}
 }

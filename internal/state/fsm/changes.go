@@ -25,9 +25,8 @@ type Changes struct {
 	Subscriptions map[string][]byte // by filter, encoded; nil if the client has unsubscribed
 	Entries       []session.Entry   // new entries; an entry without a message has already ended
 	// Sent is the number up to which entries have been sent. Odd has the exceptions: entries whose
-	// packet identifiers do not follow from their numbers, those that were sent after later ones,
-	// and, with the identifier 0, those that were not sent because they are being redelivered
-	// within a shared group.
+	// packet identifiers do not follow from their numbers, entries that were sent out of order or
+	// beside reserved ones, and, with the identifier 0, reserved entries that were not sent.
 	Sent            uint64
 	Odd             []session.Entry
 	Released, Ended []uint64              // numbers of entries that are released, or have ended
@@ -77,7 +76,7 @@ func (c *Changes) parts() (has byte) {
 	part(hasMeta, c.Meta != nil)
 	part(hasSubscriptions, len(c.Subscriptions) > 0)
 	part(hasEntries, len(c.Entries) > 0)
-	part(hasProgress, c.Sent > 0 || len(c.Released) > 0 || len(c.Ended) > 0)
+	part(hasProgress, c.Sent > 0 || len(c.Odd)+len(c.Released)+len(c.Ended) > 0)
 	part(hasReceived, len(c.Received) > 0)
 	part(hasCreator, c.Meta != nil && c.Meta.Creator != Creator{})
 	return has

@@ -183,6 +183,8 @@ func (x *twins) change() {
 		for _, e := range queue[:x.rng.IntN(sent+2)] {
 			c.Ended = append(c.Ended, e.Seq)
 		}
+	case n < 12:
+		c.Odd = []session.Entry{{Seq: anywhere(), PacketID: 7}}
 	case n < 14:
 		c.Ended = []uint64{anywhere(), anywhere()}
 	case n < 15:
