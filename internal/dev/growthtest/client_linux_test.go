@@ -28,6 +28,7 @@ type client struct {
 	in      *bufio.Reader
 	out     []byte
 	packets [16]packets.Packet // by type
+	sending packets.Publish
 }
 
 func (r *run) dial() io.ReadWriteCloser {
@@ -148,7 +149,7 @@ func (c *client) expect(wanted packets.Type, n int) {
 			}
 		case *packets.PubRec:
 			code = p.ReasonCode
-			c.send(&packets.PubRel{PacketID: p.PacketID})
+			c.out = packets.AppendAck(c.out, packets.TypePubRel, packets.V5, p.PacketID, 0)
 		case *packets.PubAck:
 			code = p.ReasonCode
 		case *packets.ConnAck:
@@ -187,23 +188,23 @@ func (c *client) exchange(n int, packet func(i int) packets.Packet, answer packe
 
 var reading = []byte(`{"value": 21.5, "unit": "C", "battery": 87, "time": 1700000000}`)
 
-func message(i int, topic string) *packets.Publish {
-	return &packets.Publish{TopicName: topic, Payload: reading, QoS: 1, PacketID: idOf(i)}
+// message returns a packet that is valid until the next call. So a client in the process of the
+// broker leaves no garbage, which would count as the broker's cost.
+func (c *client) message(i int, topic string) *packets.Publish {
+	c.sending = packets.Publish{TopicName: topic, Payload: reading, QoS: 1, PacketID: idOf(i)}
+	return &c.sending
 }
 
 // publish sends n messages, in turn to so many topics of a format.
 func (c *client) publish(n int, format string, topics int, subscribers ...*client) {
 	names := strings.Fields(lines(min(n, topics), format))
-	p := message(0, "")
-	c.exchange(n, func(i int) packets.Packet {
-		p.TopicName, p.PacketID = names[i%topics], idOf(i)
-		return p
-	}, packets.TypePubAck, subscribers...)
+	c.exchange(n, func(i int) packets.Packet { return c.message(i, names[i%topics]) },
+		packets.TypePubAck, subscribers...)
 }
 
 func (c *client) retain(n int, topic func(i int) string) {
 	c.exchange(n, func(i int) packets.Packet {
-		p := message(i, topic(i))
+		p := c.message(i, topic(i))
 		p.Retain = true
 		return p
 	}, packets.TypePubAck)

@@ -91,7 +91,7 @@ func groupsOfAMessage(qos packets.QoS, isPersistent bool) func(api, int) {
 		c := connect("gateway")
 		a.measure(func() {
 			for i := range 20 {
-				p := message(i, "site/1")
+				p := c.message(i, "site/1")
 				p.QoS = qos
 				c.send(p)
 				c.expect([]packets.Type{1: packets.TypePubAck, 2: packets.TypePubComp}[qos], 1)
@@ -180,7 +180,7 @@ func (a api) openQoS2(n int) {
 	a.measure(func() {
 		for from := 0; from < n; from += 100 {
 			c.exchange(100, func(i int) packets.Packet {
-				p := message(from+i, "site/1")
+				p := c.message(from+i, "site/1")
 				p.QoS = 2
 				return p
 			}, packets.TypePubComp)
@@ -193,7 +193,7 @@ func (a api) expiries(n int) {
 	c := a.connect("gateway")
 	a.measure(func() {
 		c.exchange(n, func(i int) packets.Packet {
-			p := message(i, fmt.Sprintf(values, i))
+			p := c.message(i, fmt.Sprintf(values, i))
 			p.Retain = true
 			p.Properties.MessageExpiryInterval = packets.Some(uint32(1000 + i*7919%5000))
 			return p

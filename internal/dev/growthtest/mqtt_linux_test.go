@@ -109,7 +109,7 @@ func exactlyOnce(r *run, n int) {
 	r.measure(func() {
 		for from := 0; from < n; from += 20 { // the Receive Maximum of mosquitto
 			c.exchange(20, func(i int) packets.Packet {
-				p := message(from+i, fmt.Sprintf(values, i))
+				p := c.message(from+i, fmt.Sprintf(values, i))
 				p.QoS = 2
 				return p
 			}, packets.TypePubComp, subscriber)
@@ -202,7 +202,7 @@ func (r *run) passByRules(messages, rules, topics int) {
 	subscriber, c := r.connect("subscriber", "site/#"), r.connect("gateway")
 	r.measure(func() {
 		c.exchange(messages, func(i int) packets.Packet {
-			return message(i, fmt.Sprintf(values, i%topics*(rules/topics)))
+			return c.message(i, fmt.Sprintf(values, i%topics*(rules/topics)))
 		}, packets.TypePubAck, subscriber)
 	})
 }
