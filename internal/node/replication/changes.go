@@ -103,7 +103,7 @@ func (st *Store) Sent(s *engine.Session, e *core.Entry) {
 		c.Sent = max(c.Sent, e.Seq)
 	}
 	if hasReserved || e.PacketID != core.IDOf(e.Seq) || s.Queue().IsLate() {
-		c.Odd = append(c.Odd, core.Entry{Seq: e.Seq, PacketID: e.PacketID})
+		c.Odd = append(c.Odd, fsm.Odd{Seq: e.Seq, PacketID: e.PacketID})
 	}
 }
 
@@ -175,7 +175,7 @@ func (st *Store) add(enc *fsm.Encoder, g *changeGroup, s *engine.Session, c *Ses
 		Entries: slices.Clone(now.Entries[fit:]), Sent: now.Sent, Released: now.Released,
 		Ended: now.Ended, Received: now.Received,
 		// changesOf finds the entries that are reserved again.
-		Odd: slices.DeleteFunc(now.Odd, func(e core.Entry) bool { return e.PacketID == 0 }),
+		Odd: slices.DeleteFunc(now.Odd, func(e fsm.Odd) bool { return e.PacketID == 0 }),
 	}
 	for i := range later.Entries {
 		if m := later.Entries[i].Msg; m != nil {
@@ -218,7 +218,7 @@ func (st *Store) changesOf(s *engine.Session, c *SessionChanges) *fsm.Changes {
 	if c.Sent > 0 {
 		s.Queue().ReservedUnsent(func(e *core.Entry) {
 			if e.Seq < c.Sent {
-				c.Odd = append(c.Odd, core.Entry{Seq: e.Seq})
+				c.Odd = append(c.Odd, fsm.Odd{Seq: e.Seq})
 			}
 		})
 	}

@@ -1,6 +1,8 @@
 package fsm
 
 import (
+	"slices"
+
 	"github.com/shoalmq/shoal/internal/base/codec"
 	"github.com/shoalmq/shoal/internal/state/broadcast"
 	"github.com/shoalmq/shoal/internal/state/dedup"
@@ -28,11 +30,17 @@ type Changes struct {
 	// packet identifiers do not follow from their numbers, entries that were sent out of order or
 	// beside reserved ones, and, with the identifier 0, reserved entries that were not sent.
 	Sent            uint64
-	Odd             []session.Entry
+	Odd             []Odd
 	Released, Ended []uint64              // numbers of entries that are released, or have ended
 	Received        map[uint16]Identifier // changes of the packet identifiers that the client uses
 	// LastBroadcast is the new Session.LastBroadcast, if that has changed. It needs level 9.
 	LastBroadcast packets.Optional[uint64]
+}
+
+// Odd is an exception from Changes.Sent.
+type Odd struct {
+	Seq      uint64
+	PacketID uint16
 }
 
 // Meta is the part of a stored session without its queue and subscriptions.
@@ -313,7 +321,9 @@ func (d *decoder) next() bool {
 		d.subscriptions()
 	}
 	if has&hasEntries != 0 {
-		for range r.Count() {
+		n := r.Count()
+		c.Entries = slices.Grow(c.Entries, n)
+		for range n {
 			if e := d.entry(); e.Msg != nil {
 				c.Entries = append(c.Entries, e)
 			}
@@ -322,7 +332,7 @@ func (d *decoder) next() bool {
 	if has&hasProgress != 0 {
 		c.Sent = r.Uint()
 		for range r.Count() {
-			c.Odd = append(c.Odd, session.Entry{Seq: r.Uint(), PacketID: uint16(r.Uint())})
+			c.Odd = append(c.Odd, Odd{Seq: r.Uint(), PacketID: uint16(r.Uint())})
 		}
 		c.Released, c.Ended = readNumbers(c.Released, r), readNumbers(c.Ended, r)
 	}
@@ -341,10 +351,11 @@ func (d *decoder) keep() {
 }
 
 func (d *decoder) subscriptions() {
+	n := d.r.Count()
 	if d.changes.Subscriptions == nil {
-		d.changes.Subscriptions = make(map[string][]byte)
+		d.changes.Subscriptions = make(map[string][]byte, n)
 	}
-	for range d.r.Count() {
+	for range n {
 		d.changes.Subscriptions[d.r.String()] = d.r.Bytes()
 	}
 }
@@ -421,6 +432,7 @@ func (s *State) change(p *Placement, d *decoder) {
 	if c.Meta != nil {
 		sess.applyMeta(c.Meta, c.Epoch)
 	}
+	sess.Entries = slices.Grow(sess.Entries, len(c.Entries))
 	for i := range c.Entries {
 		e := &c.Entries[i]
 		s.recordEntry(id, e)

@@ -49,7 +49,7 @@ func TestOwnerOfASession(t *testing.T) {
 func TestEntryIsSentOutOfOrder(t *testing.T) {
 	k := &Session{Entries: []session.Entry{{Seq: 1, QoS: 1, Msg: new(session.Message)}}}
 	for _, packetID := range []uint16{9, 0} {
-		k.progress(&Changes{Odd: []session.Entry{{Seq: 1, PacketID: packetID}}})
+		k.progress(&Changes{Odd: []Odd{{Seq: 1, PacketID: packetID}}})
 		require.Equal(t, packetID, k.Entries[0].PacketID)
 		require.Equal(t, packetID != 0, k.Entries[0].State == session.Sent)
 	}

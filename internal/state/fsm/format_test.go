@@ -41,7 +41,7 @@ func sampleChanges() *Changes {
 		ClientID: "client", Epoch: 301, Forget: true, Over: 302,
 		Meta:          &Meta{Expiry: 303, DisconnectedAt: 304, Creator: sampleCreator()},
 		Subscriptions: map[string][]byte{"filter": []byte("subscription")},
-		Entries:       sampleEntries(), Sent: 305, Odd: []session.Entry{{Seq: 306, PacketID: 307}},
+		Entries:       sampleEntries(), Sent: 305, Odd: []Odd{{Seq: 306, PacketID: 307}},
 		Released: []uint64{308, 508}, Ended: []uint64{309, 609},
 		Received: map[uint16]Identifier{310: {Taken: true, Time: 311}},
 	}

@@ -184,12 +184,12 @@ func (x *twins) change() {
 			c.Ended = append(c.Ended, e.Seq)
 		}
 	case n < 12:
-		c.Odd = []session.Entry{{Seq: anywhere(), PacketID: 7}}
+		c.Odd = []fsm.Odd{{Seq: anywhere(), PacketID: 7}}
 	case n < 14:
 		c.Ended = []uint64{anywhere(), anywhere()}
 	case n < 15:
 		c.Sent = queue[front()].Seq
-		c.Odd = []session.Entry{{Seq: queue[front()].Seq}}
+		c.Odd = []fsm.Odd{{Seq: queue[front()].Seq}}
 	case n < 17:
 		c.Meta = &fsm.Meta{Expiry: 9, DisconnectedAt: x.rng.Int64N(2)}
 	case n < 18:
