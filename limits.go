@@ -613,7 +613,7 @@ type Flapping struct {
 // Connections are counted after the authentication, so that nobody can cause a ban for somebody
 // else's ClientID by guessing passwords. In a cluster each node counts for itself, but a ban is
 // in effect on all nodes. The broker counts for up to 100,000 ClientIDs within one Window. If
-// there are more, all counts start again at zero.
+// there are more, it may forget the counts of those that have not connected for the longest time.
 func WithFlapping(f Flapping) Option { return func(c *config) { c.flapping = &f } }
 
 func (f *Flapping) validate() error {

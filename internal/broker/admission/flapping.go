@@ -13,12 +13,15 @@ type Flapping struct {
 	Ban         time.Duration
 }
 
-// FlapDetector counts connections by ClientID.
+// FlapDetector counts connections by ClientID. It keeps the counts in two generations and forgets
+// the older generation as a whole, so that no connection has to search for counts that are over.
 type FlapDetector struct {
 	Flapping
 
-	mu    sync.Mutex
-	count map[string]flap
+	mu       sync.Mutex
+	began    time.Time       // when the generation of count began
+	count    map[string]flap // the ClientIDs that have connected since then
+	previous map[string]flap // the generation before; count overrides it
 }
 
 // NewFlapDetector returns a detector that has counted no connections.
@@ -29,6 +32,7 @@ type flap struct {
 	n     int
 }
 
+// maxTrackedClients limits the ClientIDs of one generation.
 const maxTrackedClients = 100_000
 
 // connected counts a connection and reports whether it is one too many.
@@ -36,35 +40,29 @@ func (f *FlapDetector) connected(id string, now time.Time) bool {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	c, known := f.count[id]
+	if !known {
+		c, known = f.previous[id]
+	}
 	if !known || now.Sub(c.since) >= f.Window {
 		c = flap{since: now}
 	}
 	c.n++
 	if c.n > f.Connections {
 		delete(f.count, id)
+		delete(f.previous, id)
 		return true
 	}
-	if !known && len(f.count) >= maxTrackedClients {
-		f.makeRoom(now)
-	}
-	if f.count == nil {
-		f.count = make(map[string]flap)
+	if f.isGenerationOver(now) {
+		f.began, f.previous, f.count = now, f.count, make(map[string]flap)
 	}
 	f.count[id] = c
 	return false
 }
 
-// makeRoom removes ClientIDs whose window is over, or all if that is not enough. The caller holds
-// f.mu.
-func (f *FlapDetector) makeRoom(now time.Time) {
-	for id, c := range f.count {
-		if now.Sub(c.since) >= f.Window {
-			delete(f.count, id)
-		}
-	}
-	if len(f.count) >= maxTrackedClients {
-		clear(f.count)
-	}
+// isGenerationOver reports whether the previous generation may be forgotten: its windows are over,
+// or maxTrackedClients have connected after it. The caller holds f.mu.
+func (f *FlapDetector) isGenerationOver(now time.Time) bool {
+	return f.count == nil || now.Sub(f.began) >= f.Window || len(f.count) >= maxTrackedClients
 }
 
 // Check counts a connection, and returns a ban for the client if it is one too many. f may be nil.
