@@ -20,6 +20,15 @@ type question[V any] struct {
 	keep func(V) (key string, ttl time.Duration)
 }
 
+// namesOf returns the names whose invalidation removes an answer. A source can give a user another
+// name than the one that was asked for.
+func (q *question[V]) namesOf(v V) []string {
+	if found, ok := any(v).(answer); ok && found.user != nil {
+		return []string{q.name, found.user.Name}
+	}
+	return []string{q.name}
+}
+
 // ask queries the source after the cache had no valid answer. old is an expired answer, if stale is
 // set. Errors are of type *down, unless ctx has ended or the query was rejected.
 func ask[V any](ctx context.Context, a *Authenticator, c *cache[V], q question[V], old V,
@@ -94,9 +103,9 @@ func put[V any](a *Authenticator, c *cache[V], q question[V], epoch uint64) (v V
 		if a.cfg.WhenDown != Refuse {
 			stale = a.cfg.StaleFor
 		}
-		c.put(key, q.name, v, time.Now(), ttl, stale)
+		c.put(key, v, time.Now(), ttl, stale, q.namesOf(v)...)
 		if a.epoch.Load() != epoch { // there was an invalidation in the meantime
-			c.drop(func(name string, _ V) bool { return name == q.name })
+			c.drop(q.name)
 		}
 	}
 	return v, nil

@@ -12,6 +12,7 @@ import (
 	"github.com/shoalmq/shoal/auth/authtest"
 	"github.com/shoalmq/shoal/auth/password"
 	"github.com/shoalmq/shoal/auth/source"
+	"github.com/shoalmq/shoal/internal/testkit/growth"
 	"github.com/shoalmq/shoal/packets"
 )
 
@@ -116,6 +117,47 @@ func TestInvalidateMeetsAnswersOnTheirWay(t *testing.T) {
 		authtest.Login(t, a, ann)
 		require.EqualValues(t, 2, p.users_.Load())
 	})
+}
+
+func TestInvalidateSearchesNoOtherAnswers(t *testing.T) {
+	growth.Linear(t, 50, func(n int) func() {
+		p := newPlace()
+		a := open(t, p, source.Config{Entries: n})
+		for i := range n {
+			name := fmt.Sprint("user", i)
+			p.set(func() { p.users[name] = source.User{Hash: "secret"} })
+			_ = a.Authorize(t.Context(), publish(authtest.Login(t, a, user(name, "secret")), "x"))
+		}
+		return func() {
+			for i := range n {
+				a.Invalidate(fmt.Sprint("user", i))
+			}
+			require.Zero(t, a.Stats().Entries)
+		}
+	})
+}
+
+// TestInvalidateFindsEachAnswerOfAUser has logins that the source all gives one name. Some of the
+// answers leave the cache before, from each place in the order of their arrival.
+func TestInvalidateFindsEachAnswerOfAUser(t *testing.T) {
+	p := newPlace()
+	a := open(t, p, source.Config{Entries: 6})
+	authtest.Login(t, a, ann)
+	for i := range 8 {
+		token := fmt.Sprint("token", i)
+		p.set(func() { p.users[token] = source.User{Name: "owner", Hash: "secret"} })
+		authtest.Login(t, a, user(token, "secret"))
+		authtest.Login(t, a, ann) // so that her answer is not evicted
+	}
+	for i, token := range []string{"token5", "token7", "token3"} {
+		a.Invalidate(token)
+		require.Len(t, a.CacheKeys(), 5-i)
+	}
+	a.Invalidate("owner")
+	require.Len(t, a.CacheKeys(), 1)
+	a.Invalidate(authtest.User)
+	require.Empty(t, a.CacheKeys())
+	require.Zero(t, a.CachedNames())
 }
 
 // TestPasswordsAreNotInMemory checks that neither the keys nor the values of the cache contain a

@@ -10,3 +10,6 @@ func (a *Authenticator) CacheKeys() (keys []string) {
 	}
 	return keys
 }
+
+// CachedNames returns the number of names by which cached users are found.
+func (a *Authenticator) CachedNames() int { return len(cachesOf(a).users.names) }

@@ -4,7 +4,6 @@ import (
 	"slices"
 	"time"
 
-	"github.com/shoalmq/shoal/auth/acl"
 	"github.com/shoalmq/shoal/internal/broker/recheck"
 )
 
@@ -68,12 +67,10 @@ func (a *Authenticator) tellHearers() {
 // forget removes the cached answers that were asked for by a name, or that have it as the user's.
 func (a *Authenticator) forget(name string) {
 	a.epoch.Add(1) // so that answers to current queries are not cached
-	c, label := cachesOf(a), a.label(name)
-	c.users.drop(func(asked string, found answer) bool {
-		return asked == label || found.user != nil && found.user.Name == name
-	})
-	c.lists.drop(func(asked string, _ *acl.List) bool { return asked == name })
-	c.decisions.drop(func(asked string, _ acl.Decision) bool { return asked == name })
+	c := cachesOf(a)
+	c.users.drop(a.label(name), name)
+	c.lists.drop(name)
+	c.decisions.drop(name)
 }
 
 // expireAll leaves the cached answers only for Config.WhenDown.

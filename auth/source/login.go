@@ -319,7 +319,7 @@ func (a *Authenticator) verifyHash(ctx context.Context, q *Query, u *User, given
 		return badPassword(ErrRefused)
 	}
 	if proof != "" && a.cfg.TTL > 0 {
-		cachesOf(a).proofs.put(proof, a.label(q.Name), struct{}{}, time.Now(), a.cfg.TTL, 0)
+		cachesOf(a).proofs.put(proof, struct{}{}, time.Now(), a.cfg.TTL, 0)
 	}
 	return nil
 }
