@@ -47,8 +47,9 @@ type SubscribeOptions struct {
 	// they are removed.
 	Name string
 	// AcknowledgeByHand keeps each message of QoS 1 and 2 in the session until the program
-	// calls Message.Acknowledge or Message.Refuse. Next returns no more messages than Buffer
-	// and BufferBytes allow before that. By default Next acknowledges each message.
+	// calls Message.Acknowledge or Message.Refuse. Next returns no more messages than Buffer,
+	// BufferBytes, Limits.InFlight and Limits.InFlightBytes allow before that. By default Next
+	// acknowledges each message.
 	// AcknowledgeByHand needs a Name, and raises a QoS of 0 to 1.
 	AcknowledgeByHand bool
 	// Expiry is how long the session of a Name is kept while there is no subscription with that
