@@ -8,6 +8,8 @@ import (
 	"errors"
 	"fmt"
 	"iter"
+	"math"
+	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -105,6 +107,7 @@ func goRows() (rows []row) {
 	return append(rows, row{"go-stream", 5000, readStream, plain},
 		row{"go-streams", 50, manyStreams, plain}, row{"go-least-loaded", 100, leastLoaded, plain},
 		row{"go-users-of-a-device-rule", 1000, usersOfADeviceRule, nil},
+		row{"go-by-hand", 5000, acknowledgeBackwards, nil},
 		row{"go-handler-filters", 500, handlerFilters, plain},
 		row{"go-discard-letters", 1000, discardLetters, plain},
 		row{"go-tenant-histories", 200, tenantHistories, plain},
@@ -439,5 +442,29 @@ func (a api) listGroupsOfAMember(n int) {
 	for g, err := range a.b.SharedGroups(a.ctx, shoal.FilterQuery{}) {
 		require.NoError(a, err)
 		require.Equal(a, 5, g.Backlog, g.Name)
+	}
+}
+
+// acknowledgeBackwards takes n messages and then acknowledges the last one first, several times.
+// It raises Limits.InFlight, because Next returns no more unacknowledged messages than that.
+func acknowledgeBackwards(r *run, n int) {
+	a := r.start(shoal.WithLimits(shoal.Limits{InFlight: math.MaxUint16}))
+	sub, err := a.b.Subscribe(a.ctx, []string{"site/#"}, shoal.SubscribeOptions{
+		Name: "backend", AcknowledgeByHand: true, Buffer: n, BufferBytes: n << 10,
+	})
+	require.NoError(a, err)
+	gateway, taken := a.connect("gateway"), make([]shoal.Message, n)
+	for range rounds {
+		gateway.publish(n, values, 500)
+		a.each(n, func(i int) (err error) {
+			taken[i], err = sub.Next(a.ctx)
+			return err
+		})
+		slices.Reverse(taken)
+		a.measure(func() {
+			for i := range taken {
+				taken[i].Acknowledge()
+			}
+		})
 	}
 }

@@ -13,9 +13,8 @@ import (
 )
 
 // rightsRows returns the rows for changes of rights, and for long lists of access rules.
-// It adds those of byHandRows.
 func rightsRows() []row {
-	return append([]row{
+	return []row{
 		{"http-change-users", 200, on(inMemory+withUsers, changeUsers), nil},
 		{"mqtt-acl-subscribe", 1000, subscribeByRules(aclFileOf), []reference{
 			{"no rules", subscribeByRules(func(r *run, _ int) *client {
@@ -24,7 +23,7 @@ func rightsRows() []row {
 			})},
 		}},
 		{"mqtt-rules-subscribe", 1000, subscribeByRules(usersFileOf), nil},
-	}, byHandRows()...)
+	}
 }
 
 func login(name, password string) *packets.Connect {
