@@ -128,6 +128,25 @@ func (x *Index[V]) AppendMatches(dst []V, name string) []V {
 	return dst
 }
 
+// AppendValues appends the values of filter itself to dst, in any order, and returns the result.
+func (x *Index[V]) AppendValues(dst []V, filter string) []V {
+	if isWild(filter) {
+		x.wild.mu.RLock()
+		defer x.wild.mu.RUnlock()
+		if n := x.wild.locate(filter); n != nil {
+			dst = n.values.appendTo(dst)
+		}
+		return dst
+	}
+	s := x.shard(filter)
+	s.mu.RLock()
+	defer s.mu.RUnlock()
+	if set, ok := s.get(filter); ok {
+		dst = set.appendTo(dst)
+	}
+	return dst
+}
+
 // Filters returns the number of filters that have at least one value.
 func (x *Index[V]) Filters() int { return int(x.filters.Load()) }
 

@@ -327,3 +327,17 @@ func TestIndexAllMayChangeTheIndex(t *testing.T) {
 	}
 	require.Equal(t, 3, n)
 }
+
+func TestAppendValuesTakesTheFilterLiterally(t *testing.T) {
+	var x topics.Index[int]
+	for i, filter := range []string{"a/b", "a/+", "a/+", "a/+/c", "#"} {
+		x.Add(filter, i)
+	}
+	for filter, want := range map[string][]int{
+		"a/b": {0}, "a/+": {1, 2}, "#": {4}, "a": nil, "a/#": nil,
+	} {
+		if got := x.AppendValues(nil, filter); !slices.Equal(got, want) {
+			t.Errorf("%s has %v, want %v", filter, got, want)
+		}
+	}
+}
