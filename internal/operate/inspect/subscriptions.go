@@ -51,15 +51,32 @@ func (in *Inspector) serveSubscriptions(q *SubscriptionQuery, after string,
 		// This key follows those of the session, and precedes those of all later ones.
 		return addSubscriptions(p, s, after, keep) && p.skip(s.ClientID()+"\x01")
 	}
-	if q.Topic == "" || q.ClientID != "" || !in.eachSubscriber(q.Topic, first, add) {
-		in.b.Sessions().From(first, add)
+	if q.Topic != "" && q.ClientID == "" && in.eachSubscriber(q, first, add) {
+		return
 	}
+	// A broad filter fills the page before the indexes could list its subscribers. So they are
+	// asked only when few of the examined sessions have matched.
+	mayAsk := q.Filter != "" && q.Topic == "" && q.ClientID == ""
+	in.b.Sessions().From(first, func(s *engine.Session) bool {
+		if mayAsk && p.examined > 8+4*len(p.Items) {
+			mayAsk = false
+			return !in.eachSubscriber(q, s.ClientID(), add) && add(s)
+		}
+		return add(s)
+	})
 }
 
-// eachSubscriber is Sessions.From for the sessions with a subscription for a topic. It does nothing
-// and returns false if they are so many that a look at all sessions fills a page as quickly.
-func (in *Inspector) eachSubscriber(topic, first string, fn func(*engine.Session) bool) bool {
-	ids, ok := in.b.SubscribersOf(topic, maxExamined)
+// eachSubscriber is Sessions.From for the sessions with a subscription for the Topic of a query, or
+// else for its Filter. It does nothing and returns false if they are so many that a look at all
+// sessions fills a page as quickly.
+func (in *Inspector) eachSubscriber(q *SubscriptionQuery, first string,
+	fn func(*engine.Session) bool,
+) bool {
+	find := in.b.SubscribersOf
+	if q.Topic == "" {
+		find = in.b.SubscribersCoveredBy
+	}
+	ids, ok := find(cmp.Or(q.Topic, q.Filter), maxExamined)
 	at, _ := slices.BinarySearch(ids, first)
 	for _, id := range ids[at:] {
 		if s := in.b.Sessions().Peek(id); s != nil && !fn(s) {
