@@ -11,7 +11,6 @@ import (
 	"time"
 
 	"github.com/shoalmq/shoal"
-	"github.com/shoalmq/shoal/internal/broker/streamname"
 	"github.com/shoalmq/shoal/internal/broker/tenancy"
 )
 
@@ -171,14 +170,10 @@ func (m *Manager) answer(ctx context.Context, request []byte) ([]byte, error) {
 	if err := json.Unmarshal(request, &q); err != nil {
 		return nil, err
 	}
-	withHistory := m.namesWithHistory(q.Name)
 	names := []string{q.Name}
 	if q.Name == "" {
 		first := firstNames{m: m, q: &q}
 		first.addPresent()
-		for name := range withHistory {
-			first.add(name)
-		}
 		names = first.list
 	}
 	list := make([]share, len(names))
@@ -191,22 +186,15 @@ func (m *Manager) answer(ctx context.Context, request []byte) ([]byte, error) {
 			Name: name, Usage: limiterOf(m).Usage(name), Traffic: traffic,
 			Problem:    m.obstacleOf(name),
 			Effects:    limiterOf(m).Effects(name),
-			HasHistory: withHistory[name],
+			HasHistory: m.hasHistory(name),
 		}
 	}
 	return json.Marshal(list)
 }
 
-// namesWithHistory returns the tenants for which a stream has a session on this node. If only is
-// not "", it looks at no other tenant.
-func (m *Manager) namesWithHistory(only string) map[string]bool {
-	names := make(map[string]bool)
-	for _, id := range limiterOf(m).Engine().StreamSessions(only) {
-		if _, tenant, _ := streamname.SplitSession(id); tenant != "" {
-			names[tenant] = true
-		}
-	}
-	return names
+// hasHistory reports whether a stream has a session for a tenant on this node.
+func (m *Manager) hasHistory(tenant string) bool {
+	return len(limiterOf(m).Engine().StreamSessions(tenant)) > 0
 }
 
 // describe adds up the answers of the nodes, and the stored traffic of the others.

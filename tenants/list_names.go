@@ -3,8 +3,10 @@ package tenants
 import (
 	"context"
 	"slices"
+	"strings"
 
 	"github.com/shoalmq/shoal"
+	"github.com/shoalmq/shoal/internal/broker/streamname"
 	"github.com/shoalmq/shoal/internal/broker/tenancy"
 )
 
@@ -53,18 +55,37 @@ func (f *firstNames) addStored(ctx context.Context) error {
 }
 
 // addPresent adds the tenants that have something on this node, or traffic that is not stored.
+// The first page passes over their names. The further pages share a sorted copy of the names.
 func (f *firstNames) addPresent() {
-	limiter := limiterOf(f.m)
-	for _, name := range limiter.Names() {
-		if !f.wants(name) {
-			continue
+	if f.q.After == "" {
+		f.m.listing.Forget()
+		for _, name := range f.m.knownNames() {
+			f.addIfPresent(name)
 		}
-		f.m.meter.collect(name)
-		if limiter.Usage(name) != (tenancy.Usage{}) {
-			f.add(name)
-		}
+		return
 	}
-	for _, name := range f.m.meter.names() {
+	for _, name := range f.m.listing.After(struct{}{}, f.q.After, strings.Compare, f.m.knownNames) {
+		if f.isPast(name) || name > f.q.Prefix && !strings.HasPrefix(name, f.q.Prefix) {
+			return
+		}
+		f.addIfPresent(name)
+	}
+}
+
+func (f *firstNames) addIfPresent(name string) {
+	if f.wants(name) && (f.m.meter.collect(name) != unstored{} ||
+		limiterOf(f.m).Usage(name) != tenancy.Usage{} || f.m.hasHistory(name)) {
 		f.add(name)
 	}
+}
+
+// knownNames returns the tenants that may be present on this node, in no order. Some come twice.
+func (m *Manager) knownNames() []string {
+	names := append(limiterOf(m).Names(), m.meter.names()...)
+	for _, id := range limiterOf(m).Engine().StreamSessions("") {
+		if _, tenant, _ := streamname.SplitSession(id); tenant != "" {
+			names = append(names, tenant)
+		}
+	}
+	return names
 }

@@ -10,6 +10,7 @@ import (
 
 	"github.com/shoalmq/shoal"
 	"github.com/shoalmq/shoal/internal/base/errs"
+	"github.com/shoalmq/shoal/internal/base/sorted"
 	"github.com/shoalmq/shoal/internal/base/startup"
 	"github.com/shoalmq/shoal/internal/base/syncx"
 	"github.com/shoalmq/shoal/internal/broker/tenancy"
@@ -37,7 +38,8 @@ type Manager struct {
 	broker   *shoal.Broker
 	table    *shoal.Table
 	meter    meter
-	deletion chan struct{} // a tenant is to be deleted
+	deletion chan struct{}                    // a tenant is to be deleted
+	listing  sorted.Listing[struct{}, string] // the results of knownNames
 
 	mu       sync.Mutex
 	defaults Limits

@@ -39,6 +39,35 @@ func TestClientsSortedByQueueAndDrops(t *testing.T) {
 	})
 }
 
+// The nodes keep the order between the pages, but not the clients, and not for the next reader.
+func TestSortedClientsChangeBetweenPages(t *testing.T) {
+	everywhere(t, nil, func(t *testing.T, w *operated) {
+		for i, id := range []string{"a", "b", "c", "d", "e"} {
+			w.absent(i%3, id, id)
+		}
+		query := shoal.ClientQuery{Sort: "queued"}
+		var cursor string
+		next := func(limit int) []string {
+			p := shoal.Paging{Cursor: cursor, Limit: limit}
+			page, err := w.node(1).ClientsPage(t.Context(), query, p)
+			require.NoError(t, err)
+			cursor = page.Next
+			return project(page.Items, func(c shoal.Client) string {
+				return fmt.Sprint(c.ClientID, c.Queued)
+			})
+		}
+		require.Equal(t, []string{"a0", "b0"}, append(next(1), next(1)...))
+		require.NoError(t, w.node(0).DeleteSession(t.Context(), "c"))
+		w.publish(0, "e", "x")
+		require.Equal(t, []string{"d0"}, next(1))
+		require.Equal(t, []string{"e1"}, next(5))
+
+		w.absent(0, "f", "f")
+		require.Equal(t, []string{"e1", "a0", "b0", "d0"}, next(4))
+		require.Equal(t, []string{"f0"}, next(4))
+	})
+}
+
 func TestClientsSortedByTheirPresentRate(t *testing.T) {
 	everywhere(t, nil, func(t *testing.T, w *operated) {
 		earlier, now := w.connect(1, "earlier"), w.connect(2, "now")

@@ -19,7 +19,6 @@ import (
 	"github.com/shoalmq/shoal"
 	"github.com/shoalmq/shoal/hook/devicetopics"
 	"github.com/shoalmq/shoal/streams"
-	"github.com/shoalmq/shoal/tenants"
 )
 
 // api is a broker in the process of the test.
@@ -399,19 +398,7 @@ func discardLetters(r *run, n int) {
 
 // tenantHistories describes each of n tenants, which all have messages in a stream.
 func tenantHistories(r *run, n int) {
-	s, err := streams.New(streams.Config{
-		Streams: []streams.Stream{{Name: "all", Filters: []string{"site/#"}}},
-	})
-	require.NoError(r, err)
-	manager, err := tenants.New(tenants.Config{})
-	require.NoError(r, err)
-	a := r.start(shoal.WithHook(s, manager))
-	require.NoError(r, a.b.Ready(a.ctx))
-	for i := range n {
-		m := valueOf(i)
-		m.TopicName = shoal.TenantPrefix(fmt.Sprint("t", i)) + m.TopicName
-		require.NoError(r, a.b.Publish(a.ctx, m))
-	}
+	a, manager := r.startWithTenants(n, false)
 	a.each(n, func(i int) error {
 		_, err := manager.Get(a.ctx, fmt.Sprint("t", i))
 		return err

@@ -11,6 +11,8 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/shoalmq/shoal"
+	"github.com/shoalmq/shoal/streams"
+	"github.com/shoalmq/shoal/tenants"
 )
 
 // listRows returns the rows for searches in lists, for watches, and for files of users.
@@ -19,6 +21,8 @@ func listRows() []row {
 		{"go-subscriptions-by-filter", 500, func(r *run, n int) { r.start().byFilter(n) }, nil},
 		{"cluster-subscriptions-by-filter", 100,
 			func(r *run, n int) { r.startCluster().byFilter(n) }, nil},
+		{"go-sorted-clients", 600, sortedClients, nil},
+		{"go-pages-of-tenants", 3000, pagesOfTenants, nil},
 		{"http-watches", 1, on(inMemory, func(r *run, n int) { r.watch(n, 3000) }), nil},
 		{"http-watched-messages", 200, on(inMemory, func(r *run, n int) { r.watch(16, n) }), nil},
 		{"shoalctl-import-again", 4000, on(inMemory+withUsers, importAgain), nil},
@@ -44,6 +48,59 @@ func (a api) byFilter(n int) {
 			return err
 		})
 	}
+}
+
+// readPages measures the reading of a list with n items.
+func readPages[T any](r *run, n, limit int, read func(shoal.Paging) (shoal.Page[T], error)) {
+	r.measure(func() {
+		for p := (shoal.Paging{Limit: limit}); n > 0; {
+			page, err := read(p)
+			require.NoError(r, err)
+			n -= len(page.Items)
+			require.Equal(r, n == 0, page.Next == "")
+			p.Cursor = page.Next
+		}
+	})
+}
+
+// sortedClients lists connected clients. Of absent clients, only a large run would find some
+// asleep, because it takes longer to prepare.
+func sortedClients(r *run, n int) {
+	a := r.start()
+	for i := range n {
+		a.connect(fmt.Sprint("device", i))
+	}
+	a.repeat(func() {
+		readPages(r, n, 100, func(p shoal.Paging) (shoal.Page[shoal.Client], error) {
+			return a.b.ClientsPage(a.ctx, shoal.ClientQuery{Sort: "queued"}, p)
+		})
+	})
+}
+
+// pagesOfTenants lists n tenants, which each have a retained message and a history.
+func pagesOfTenants(r *run, n int) {
+	a, manager := r.startWithTenants(n, true)
+	readPages(r, n, 1000, func(p shoal.Paging) (shoal.Page[tenants.Tenant], error) {
+		return manager.List(a.ctx, "", p)
+	})
+}
+
+// startWithTenants starts a broker with n tenants, which each have a message in a stream.
+func (r *run) startWithTenants(n int, retain bool) (api, *tenants.Manager) {
+	s, err := streams.New(streams.Config{
+		Streams: []streams.Stream{{Name: "all", Filters: []string{"site/#"}}},
+	})
+	require.NoError(r, err)
+	manager, err := tenants.New(tenants.Config{})
+	require.NoError(r, err)
+	a := r.start(shoal.WithHook(s, manager))
+	require.NoError(r, a.b.Ready(a.ctx))
+	for i := range n {
+		m := valueOf(i)
+		m.TopicName, m.Retain = shoal.TenantPrefix(fmt.Sprint("t", i))+m.TopicName, retain
+		require.NoError(r, a.b.Publish(a.ctx, m))
+	}
+	return a, manager
 }
 
 // watch publishes messages, and reads them from each of some watches.

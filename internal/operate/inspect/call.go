@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/shoalmq/shoal/internal/base/errs"
+	"github.com/shoalmq/shoal/internal/base/sorted"
 	"github.com/shoalmq/shoal/internal/base/syncx"
 	"github.com/shoalmq/shoal/internal/broker/engine"
 	"github.com/shoalmq/shoal/internal/broker/membership"
@@ -72,6 +73,7 @@ type Inspector struct {
 
 	letters    letterCalls
 	rates      rateMeter
+	order      sorted.Listing[orderOf, rank]
 	rebalancer rebalance.Rebalancer
 	timeline   timeline
 	describers describers

@@ -15,7 +15,7 @@ import (
 // Each item of a list has a key, by which the list is sorted. A cursor has the key of the last
 // item. For a page, each node sends its first items after that key, which it finds in a sorted
 // index. So the cost of a page does not depend on the length of the list, and no node keeps
-// anything between two pages.
+// anything between two pages. Sorted clients have no index; see ranked.go.
 
 const (
 	defaultLimit = 100

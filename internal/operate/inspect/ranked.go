@@ -18,8 +18,10 @@ import (
 )
 
 // No index has the clients in the order of their queues, drops or rates, because it would change
-// with each message. So for each page, each node examines all its sessions. The key of a client is
-// its value, inverted so that the greatest comes first, and then its ClientID.
+// with each message. So each node examines all its sessions for the first page, which most readers
+// want alone. For the second page it sorts them all, and keeps that order for the further pages.
+// The key of a client is its value, inverted so that the greatest comes first, and then its
+// ClientID.
 
 // sortValues has the values by which clients can be sorted.
 var sortValues = map[string]func(*view.Client) uint64{
@@ -121,32 +123,91 @@ func (in *Inspector) serveRanked(ctx context.Context, r rankRequest) (part[view.
 	if err := in.b.AwaitSessions(ctx, r.Index); err != nil {
 		return p, err
 	}
-	var rates map[string]float64
-	if q.Sort == "rate" {
-		rates = in.rates.measure(ctx, in.b.Sessions())
+	clients := ranking{
+		sessions: in.b.Sessions(), query: q, wanted: newSearch(q.Search), value: value,
+		formerDrops: r.FormerDrops,
 	}
-	// One more than the limit shows that the list continues.
-	best := topClients{size: p.limit + 1}
-	wanted := newSearch(q.Search)
-	in.b.Sessions().Summaries(q.Prefix, func(c *view.Client, ip netip.Addr, ok bool) bool {
-		if !strings.HasPrefix(c.ClientID, q.Prefix) {
+	if q.Sort == "rate" {
+		clients.rates = in.rates.measure(ctx, in.b.Sessions())
+	}
+	add := func(at rank, c *view.Client) bool {
+		return p.add(at.key(), c, len(c.ClientID)+len(c.User))
+	}
+	if r.After == "" {
+		in.order.Forget()
+		clients.first(p.limit+1, add) // one more than the limit shows that the list continues
+	} else {
+		clients.each(in.order.After(orderOf{*q, r.Index}, after, rank.compare, clients.ranks), add)
+	}
+	return p, ctx.Err()
+}
+
+// orderOf names a sorted list of clients. A failover brings sessions that an earlier order lacks.
+type orderOf struct {
+	query           sessionQuery
+	membershipIndex uint64
+}
+
+// ranking finds the clients of this node for one page of a sorted list.
+type ranking struct {
+	sessions    *engine.Sessions
+	query       *sessionQuery
+	wanted      search
+	value       func(*view.Client) uint64
+	formerDrops map[string]uint64
+	rates       map[string]float64
+}
+
+// selects completes the summary of a client, and reports whether the query selects that client.
+func (r *ranking) selects(c *view.Client, ip netip.Addr) bool {
+	c.Dropped += r.formerDrops[c.ClientID]
+	c.MessageRate = r.rates[c.ClientID]
+	return r.query.selects(c, ip, r.wanted)
+}
+
+// all calls fn for each client that the query selects, in the order of their ClientIDs.
+func (r *ranking) all(fn func(rank, *view.Client)) {
+	r.sessions.Summaries(r.query.Prefix, func(c *view.Client, ip netip.Addr, ok bool) bool {
+		if !strings.HasPrefix(c.ClientID, r.query.Prefix) {
 			return false
 		}
-		c.Dropped += r.FormerDrops[c.ClientID]
-		c.MessageRate = rates[c.ClientID]
-		if at := (rank{math.MaxUint64 - value(c), c.ClientID}); ok && at.compare(after) > 0 &&
-			q.selects(c, ip, wanted) {
-			best.add(at, c)
+		if ok && r.selects(c, ip) {
+			fn(rank{math.MaxUint64 - r.value(c), c.ClientID}, c)
 		}
 		return true
 	})
+}
+
+// first calls add for the first n clients, until add returns false.
+func (r *ranking) first(n int, add func(rank, *view.Client) bool) {
+	best := topClients{size: n}
+	r.all(best.add)
 	best.trim()
 	for i := range best.list {
-		if c := &best.list[i]; !p.add(c.key(), &c.client, len(c.clientID)+len(c.client.User)) {
-			break
+		if c := &best.list[i]; !add(c.rank, &c.client) {
+			return
 		}
 	}
-	return p, ctx.Err()
+}
+
+// ranks returns the ranks of all clients.
+func (r *ranking) ranks() (list []rank) {
+	r.all(func(at rank, _ *view.Client) { list = append(list, at) })
+	return list
+}
+
+// each calls add with the present state of the clients at some ranks, until add returns false. It
+// leaves out the clients that have gone, or that the query no longer selects.
+func (r *ranking) each(ranks []rank, add func(rank, *view.Client) bool) {
+	more := true
+	for i := 0; more && i < len(ranks); i++ {
+		r.sessions.Summaries(ranks[i].clientID, func(c *view.Client, ip netip.Addr, ok bool) bool {
+			if ok && c.ClientID == ranks[i].clientID && r.selects(c, ip) {
+				more = add(ranks[i], c)
+			}
+			return false
+		})
+	}
 }
 
 // topClients keeps the first size clients of those that are added.
