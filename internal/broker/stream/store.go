@@ -58,6 +58,7 @@ type Store struct {
 	mu        sync.Mutex
 	settings  settings
 	histories map[string]*history // of the sessions on this node, by ClientID
+	unkept    []*history          // the new ones among them, which wait for a keeper
 	sessions  map[string]*session // that this node has needed, by ClientID
 	failures  map[string]error    // of the keepers, by ClientID
 }
@@ -192,6 +193,7 @@ func (st *Store) historyOf(ctx context.Context, id string) (*history, error) {
 	if h == nil || h.s != s || h.opened < state.Opening.Count {
 		h = newHistory(st, s, state.Opening.Count)
 		st.histories[id] = h
+		st.unkept = append(st.unkept, h)
 		syncx.Notify(st.wake)
 	}
 	return h, nil
@@ -206,36 +208,48 @@ func (st *Store) Keep(ctx context.Context) {
 	defer keepers.Wait()
 	tick := time.NewTicker(watchInterval)
 	defer tick.Stop()
-	kept := make(map[*history]bool)
+	st.findHistories(ctx)
 	for {
-		for _, id := range st.b.OwnSessions(ownqueue.Stream, "") {
-			if st.isKnown(id) {
-				continue
-			}
-			limited, cancel := context.WithTimeout(ctx, watchInterval)
-			_, _ = st.historyOf(limited, id) // the next round tries again
-			cancel()
+		for _, h := range st.takeUnkept() {
+			keepers.Go(func() { st.keep(ctx, h) })
 		}
-		before := kept
-		kept = make(map[*history]bool)
-		var filled int64
-		for _, h := range st.allHistories() {
-			kept[h] = true
-			if h.oldestAt.Load() != 0 {
-				filled++
-			}
-			if !before[h] {
-				keepers.Go(func() { st.keep(ctx, h) })
-			}
-		}
-		st.filled.Store(filled)
 		select {
 		case <-tick.C:
+			st.findHistories(ctx)
 		case <-st.wake:
 		case <-ctx.Done():
 			return
 		}
 	}
+}
+
+// findHistories gives each session of a stream on this node its history, and counts the histories
+// that have messages.
+func (st *Store) findHistories(ctx context.Context) {
+	for _, id := range st.b.OwnSessions(ownqueue.Stream, "") {
+		if st.isKnown(id) {
+			continue
+		}
+		limited, cancel := context.WithTimeout(ctx, watchInterval)
+		_, _ = st.historyOf(limited, id) // the next round tries again
+		cancel()
+	}
+	var filled int64
+	for _, h := range st.allHistories() {
+		if h.oldestAt.Load() != 0 {
+			filled++
+		}
+	}
+	st.filled.Store(filled)
+}
+
+// takeUnkept returns the histories that have no keeper yet. The caller starts their keepers.
+func (st *Store) takeUnkept() []*history {
+	st.mu.Lock()
+	defer st.mu.Unlock()
+	unkept := st.unkept
+	st.unkept = nil
+	return slices.DeleteFunc(unkept, func(h *history) bool { return st.histories[h.id] != h })
 }
 
 func (st *Store) isKnown(id string) bool {

@@ -231,11 +231,17 @@ func (a api) sessions(n int) {
 	})
 }
 
-func readStream(r *run, n int) {
+// newStream returns the stream "all".
+func newStream(r *run) *streams.Streams {
 	s, err := streams.New(streams.Config{
 		Streams: []streams.Stream{{Name: "all", Filters: []string{"site/#"}}},
 	})
 	require.NoError(r, err)
+	return s
+}
+
+func readStream(r *run, n int) {
+	s := newStream(r)
 	a := r.start(shoal.WithHook(s))
 	require.NoError(r, a.b.Ready(a.ctx))
 	r.connect("gateway").publish(n, values, max(1, n/100))

@@ -4,9 +4,11 @@ package growthtest
 
 import (
 	"bufio"
+	"errors"
 	"fmt"
 	"net/http"
 	"path/filepath"
+	"time"
 
 	"github.com/stretchr/testify/require"
 
@@ -23,6 +25,7 @@ func listRows() []row {
 			func(r *run, n int) { r.startCluster().byFilter(n) }, nil},
 		{"go-sorted-clients", 600, sortedClients, nil},
 		{"go-pages-of-tenants", 3000, pagesOfTenants, nil},
+		{"go-new-histories", 200, newHistories, nil},
 		{"http-watches", 1, on(inMemory, func(r *run, n int) { r.watch(n, 3000) }), nil},
 		{"http-watched-messages", 200, on(inMemory, func(r *run, n int) { r.watch(16, n) }), nil},
 		{"shoalctl-import-again", 4000, on(inMemory+withUsers, importAgain), nil},
@@ -87,13 +90,9 @@ func pagesOfTenants(r *run, n int) {
 
 // startWithTenants starts a broker with n tenants, which each have a message in a stream.
 func (r *run) startWithTenants(n int, retain bool) (api, *tenants.Manager) {
-	s, err := streams.New(streams.Config{
-		Streams: []streams.Stream{{Name: "all", Filters: []string{"site/#"}}},
-	})
-	require.NoError(r, err)
 	manager, err := tenants.New(tenants.Config{})
 	require.NoError(r, err)
-	a := r.start(shoal.WithHook(s, manager))
+	a := r.start(shoal.WithHook(newStream(r), manager))
 	require.NoError(r, a.b.Ready(a.ctx))
 	for i := range n {
 		m := valueOf(i)
@@ -101,6 +100,25 @@ func (r *run) startWithTenants(n int, retain bool) (api, *tenants.Manager) {
 		require.NoError(r, a.b.Publish(a.ctx, m))
 	}
 	return a, manager
+}
+
+// newHistories lets n tenants arrive one by one. Each publishes to a stream, and reads it.
+func newHistories(r *run, n int) {
+	s := newStream(r)
+	a := r.start(shoal.WithHook(s))
+	require.NoError(r, a.b.Ready(a.ctx))
+	pace := time.NewTicker(time.Millisecond)
+	defer pace.Stop()
+	a.each(n, func(i int) error {
+		<-pace.C
+		m := valueOf(i)
+		m.TopicName = shoal.TenantPrefix(fmt.Sprint("t", i)) + m.TopicName
+		require.NoError(r, a.b.Publish(a.ctx, m))
+		for _, err := range s.Read(a.ctx, "all", streams.Query{Filter: m.TopicName}) {
+			return err
+		}
+		return errors.New("the stream is empty")
+	})
 }
 
 // watch publishes messages, and reads them from each of some watches.
