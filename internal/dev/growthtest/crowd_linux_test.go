@@ -59,7 +59,6 @@ func (r *run) startCluster() api {
 		next++
 		return c.Dial(r, next%3)
 	}
-	forgetEarlierRuns()
 	return api{r, c.Node(0).Broker(), r.Context()}
 }
 

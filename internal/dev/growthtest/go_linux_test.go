@@ -35,7 +35,6 @@ func (r *run) start(options ...shoal.Option) api {
 	require.NoError(r, b.Start(r.Context()))
 	r.Cleanup(func() { require.NoError(r, b.Shutdown(context.Background())) })
 	r.mqtt = b.Addrs()[0].String()
-	forgetEarlierRuns()
 	return api{r, b, r.Context()}
 }
 

@@ -8,9 +8,11 @@ import (
 	"fmt"
 	"net"
 	"os"
-	"runtime/debug"
+	"os/exec"
 	"slices"
+	"strconv"
 	"strings"
+	"syscall"
 	"testing"
 	"text/tabwriter"
 
@@ -27,6 +29,7 @@ var (
 	runs     = flag.Int("growth", 0, "measure each row, and take the median of at least so many `runs`")
 	scale    = flag.Int("scale", 1, "`factor` for the usual size of each row")
 	profiles = flag.String("profiles", "", "`directory` for a processor profile of each row")
+	once     = flag.Bool("once", false, "run the chosen variants in this process, and print their costs")
 
 	server   = programtest.Binary{Name: "shoal", Main: profiled(program.Shoal)}
 	shoalctl = programtest.Binary{Name: "shoalctl", Main: ctl.Main}
@@ -75,10 +78,6 @@ func (r *run) measure(fn func()) {
 	r.cost += (after - before).Seconds() * 1000
 }
 
-// forgetEarlierRuns lets a broker in this process begin like one in a new process. A small run would
-// otherwise fit into the pages that the last large run has left, and only large runs pay for pages.
-func forgetEarlierRuns() { debug.FreeOSMemory() }
-
 // rounds is how often a row repeats work that takes only a millisecond at the usual size. A single
 // round ends before the first garbage collection there, but not at ten times the size.
 const rounds = 10
@@ -91,13 +90,51 @@ func (r *run) repeat(fn func()) {
 	r.cost /= rounds
 }
 
-// costOf returns 0 if the work has failed or was skipped.
-func costOf(t *testing.T, name string, w work, n int) (cost float64, unit string) {
-	t.Run(name, func(t *testing.T) {
+// A variant is one of the works of a row, at one size.
+type variant struct {
+	name string
+	work work
+	size int
+}
+
+// variants returns the row at its usual size, at ten times that, and then its references.
+func (row row) variants() []variant {
+	list := []variant{{"usual", row.work, row.size}, {"large", row.work, 10 * row.size}}
+	for _, ref := range row.beside {
+		list = append(list, variant{strings.ReplaceAll(ref.name, " ", "-"), ref.work, 10 * row.size})
+	}
+	return list
+}
+
+// costLine is how a run tells its cost and unit to the process that has started it.
+const costLine = "cost: %g %s\n"
+
+// run runs a variant as a subtest.
+func (v variant) run(t *testing.T) {
+	t.Run(v.name, func(t *testing.T) {
 		r := &run{T: t, pid: os.Getpid(), unit: "ms"}
-		w(r, n)
-		cost, unit = r.cost, r.unit
+		v.work(r, v.size)
+		if *once {
+			fmt.Printf(costLine, r.cost, r.unit)
+		}
 	})
+}
+
+// cost runs a variant of the row of t in a new process, and returns 0 if it is skipped.
+// In one process, a small run would reuse the pages, stacks and goroutines of the last large run,
+// so only large runs would pay for them.
+func (v variant) cost(t *testing.T) (cost float64, unit string) {
+	self, err := os.Executable()
+	require.NoError(t, err)
+	only := "^" + strings.ReplaceAll(t.Name(), "/", "$/^") + "$/^" + v.name + "$"
+	cmd := exec.CommandContext(t.Context(), self, "-test.run", only, "-once",
+		"-scale", strconv.Itoa(*scale), "-profiles", *profiles)
+	cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
+	out, err := cmd.CombinedOutput()
+	require.NoError(t, err, "%s", out)
+	for line := range strings.Lines(string(out)) {
+		_, _ = fmt.Sscanf(line, costLine, &cost, &unit) // other lines change nothing
+	}
 	return cost, unit
 }
 
@@ -122,20 +159,21 @@ func (s *series) isClear(lead int) bool {
 
 // measureRow measures a row at its size, at ten times that, and beside its references. The runs
 // take turns, since the speed of a machine drifts. A row whose runs disagree about mostGrowth gets
-// up to seven times as many. ok is false if the row has failed or was skipped.
+// up to seven times as many. ok is false if the row was skipped.
 func measureRow(t *testing.T, row row) (s series, ok bool) {
 	s.beside = make([][]float64, len(row.beside))
+	variants := row.variants()
 	for i := 0; i < 7**runs && !s.isClear(*runs); i++ {
-		usual, unit := costOf(t, "usual", row.work, row.size)
-		large, _ := costOf(t, "large", row.work, 10*row.size)
+		usual, unit := variants[0].cost(t)
+		large, _ := variants[1].cost(t)
 		if usual == 0 || large == 0 {
 			return s, false
 		}
 		s.usual, s.large, s.unit = append(s.usual, usual), append(s.large, large), unit
 		s.growth = append(s.growth, large/usual)
-		for j, ref := range row.beside {
+		for j, ref := range variants[2:] {
 			if i < *runs {
-				plain, _ := costOf(t, strings.ReplaceAll(ref.name, " ", "-"), ref.work, 10*row.size)
+				plain, _ := ref.cost(t)
 				s.beside[j] = append(s.beside[j], plain)
 			}
 		}
@@ -164,9 +202,9 @@ func report(head string, lines []line) {
 // TestGrowth only shows that some rows work, unless it has the flag -growth.
 func TestGrowth(t *testing.T) {
 	rows := slices.Concat(mqttRows(), goRows(), operatorRows(), rightsRows(), crowdRows())
-	if *runs == 0 {
+	if *runs == 0 && !*once {
 		for _, row := range longtest.Some(t, 4, rows) {
-			costOf(t, row.name, row.work, max(2, row.size/100))
+			variant{row.name, row.work, max(2, row.size/100)}.run(t)
 		}
 		return
 	}
@@ -174,6 +212,12 @@ func TestGrowth(t *testing.T) {
 	for _, row := range rows {
 		row.size *= *scale
 		t.Run(row.name, func(t *testing.T) {
+			if *once {
+				for _, v := range row.variants() {
+					v.run(t)
+				}
+				return
+			}
 			s, ok := measureRow(t, row)
 			if !ok {
 				return
