@@ -121,6 +121,43 @@ func TestAnUnansweredMessageSlowsNoLaterAnswer(t *testing.T) {
 	growth.Linear(t, 200, behindAnOpenMessage)
 }
 
+// afterAllIdentifiers sends n messages to a client that has left n others unanswered since one
+// round of the packet identifiers. So the identifier of each new message is in use.
+func afterAllIdentifiers(n int) func() {
+	s := New(&Limits{QueuedMessages: 2 * n, QueuedBytes: 1 << 30}, silent{}, nil)
+	for i := range uint64(n) {
+		s.Resume(Entry{Msg: new(Message), QoS: 1, Seq: i + 1, PacketID: idOf(i + 1), State: Sent})
+	}
+	s.Skip(ids)
+	for range n {
+		s.PushUnlimited(Entry{Msg: new(Message), QoS: 1})
+	}
+	return func() {
+		var given []uint16
+		for i := range n {
+			e := s.out.at(n + i)
+			if !s.assign(e) {
+				panic("there are free identifiers")
+			}
+			e.State = Sent
+			s.sent++
+			given = append(given, e.PacketID)
+		}
+		for _, id := range given {
+			if !s.PubAck(id, 0) || s.PubAck(id, 0) {
+				panic("each identifier is in use once")
+			}
+		}
+		if s.Len() != n || s.out.at(0).Seq != 1 {
+			panic("the old messages stay")
+		}
+	}
+}
+
+func TestIdentifiersInUseAreFoundWithoutSearching(t *testing.T) {
+	growth.Linear(t, 10, afterAllIdentifiers)
+}
+
 // askForPages asks n times for a page while a page of n messages is in memory.
 func askForPages(n int) func() {
 	s := New(&Limits{QueuedMessages: 2 * n, QueuedBytes: 1 << 30, PageLen: n}, silent{}, nil)

@@ -12,10 +12,13 @@ func (s *Session) assign(e *Entry) bool {
 			if tries == ids {
 				return false
 			}
-			id = id%ids + 1
+			id = s.ensureIndex().nextSubstitute()
 		}
 	}
 	e.PacketID = id
+	if x := s.index(); x != nil {
+		x.numbers[id] = e.Seq
+	}
 	return true
 }
 
@@ -42,15 +45,62 @@ func (s *Session) find(id uint16) *Entry {
 	}
 	// Behind a message that stays unanswered, the numbers have gaps.
 	last := s.out.at(s.sent - 1).Seq
-	if i := s.after(last - uint64((int(idOf(last))-int(id)+ids)%ids) - 1); i < s.sent {
-		if e := s.out.at(i); e.PacketID == id && e.State != Done {
-			return e
-		}
+	if e := s.inFlight(last-uint64((int(idOf(last))-int(id)+ids)%ids), id); e != nil {
+		return e
 	}
-	for i := range s.sent {
+	if seq, ok := s.ensureIndex().numbers[id]; ok {
+		return s.inFlight(seq, id)
+	}
+	return nil
+}
+
+// inFlight returns the entry with a number, if it is in flight with a packet identifier.
+func (s *Session) inFlight(seq uint64, id uint16) *Entry {
+	if i := s.after(seq - 1); i < s.sent {
 		if e := s.out.at(i); e.PacketID == id && e.State != Done {
 			return e
 		}
 	}
 	return nil
+}
+
+// idIndex finds the entries in flight whose positions cannot be calculated. A session has an
+// idIndex from the first such search until nothing is in flight.
+type idIndex struct {
+	numbers    map[uint16]uint64 // by packet identifier; some entries may have left the queue
+	substitute uint16            // the last result of nextSubstitute
+}
+
+// nextSubstitute returns the identifiers in turn. If each search for a free identifier began at the
+// one that is in use, each search would pass the same unanswered messages.
+func (x *idIndex) nextSubstitute() uint16 {
+	x.substitute = x.substitute%ids + 1
+	return x.substitute
+}
+
+// index returns the idIndex, or nil.
+func (s *Session) index() *idIndex {
+	if s.pacing == nil {
+		return nil
+	}
+	return s.pacing.index
+}
+
+func (s *Session) ensureIndex() *idIndex {
+	p := s.ensurePacing()
+	if p.index == nil {
+		p.index = &idIndex{numbers: make(map[uint16]uint64)}
+		for i := range s.sent {
+			if e := s.out.at(i); e.PacketID != 0 && e.State != Done {
+				p.index.numbers[e.PacketID] = e.Seq
+			}
+		}
+	}
+	return p.index
+}
+
+func (s *Session) dropIndex() {
+	if s.index() != nil {
+		s.pacing.index = nil
+	}
 }

@@ -124,5 +124,6 @@ func (s *Session) Resume(e Entry) {
 	if p.PacketID != 0 {
 		s.scattered = s.scattered || p.PacketID != idOf(p.Seq)
 		s.sent = s.out.n
+		s.dropIndex()
 	}
 }

@@ -243,6 +243,9 @@ func (s *Session) finish(e *Entry, why Why) {
 		s.ensurePacing().rate.Add()
 	}
 	s.count(-1, -cost, -e.listedOf(cost))
+	if x := s.index(); x != nil {
+		delete(x.numbers, e.PacketID)
+	}
 	e.State = Done
 	e.counted = 0
 	s.leaves(e)
@@ -259,6 +262,7 @@ func (s *Session) compact() {
 	}
 	if s.sent == 0 {
 		s.scattered = false
+		s.dropIndex()
 	}
 	if s.out.n > 4*s.live+256 {
 		s.sent, s.next = s.out.compact(s.sent, s.next)
