@@ -153,8 +153,15 @@ func (a api) unsubscribeWithAQueue(n int) { a.unsubscribeAll(n, values) }
 func (a api) leaveGroupsWithAQueue(n int) { a.unsubscribeAll(n, "$share/workers/"+values) }
 
 func (a api) reversedAcks(n int) {
-	c := a.connectWith(persistent("backend"), "site/#")
-	a.connect("gateway").publish(n, values, 500)
+	c, gateway := a.connectWith(persistent("backend"), "site/#"), a.connect("gateway")
+	a.repeat(func() {
+		gateway.publish(n, values, 500)
+		a.acknowledgeInReverse(c, n)
+	})
+}
+
+// acknowledgeInReverse lets a client acknowledge each twenty of n messages in reverse order.
+func (a api) acknowledgeInReverse(c *client, n int) {
 	a.measure(func() {
 		for left := n; left > 0; {
 			ids := make([]uint16, 0, 20)
@@ -279,6 +286,11 @@ func (a api) absentOwn(n int) {
 
 func (a api) openRequests(n int) {
 	sub := a.subscription("site/#")
+	a.repeat(func() { a.requestAtOnce(sub, n) })
+}
+
+// requestAtOnce makes n requests, and answers them in reverse order when all have come to sub.
+func (a api) requestAtOnce(sub *shoal.Subscription, n int) {
 	results := make(chan error, n)
 	a.measure(func() {
 		for i := range n {

@@ -201,9 +201,10 @@ func (a api) table(n int) {
 }
 
 func (a api) bans(n int) {
-	a.each(n, func(i int) error { return a.b.Ban(a.ctx, shoal.Ban{ClientID: fmt.Sprint(i)}) })
+	ids := numbered(n, "device%06d")
+	a.each(n, func(i int) error { return a.b.Ban(a.ctx, shoal.Ban{ClientID: ids[i]}) })
 	a.each(n, func(i int) error {
-		_, err := a.b.Unban(a.ctx, shoal.Ban{ClientID: fmt.Sprint(i)})
+		_, err := a.b.Unban(a.ctx, shoal.Ban{ClientID: ids[i]})
 		return err
 	})
 }
@@ -387,17 +388,24 @@ func discardLetters(r *run, n int) {
 	refuse := func(context.Context, shoal.Message) error { return shoal.SetAside("wrong") }
 	a := r.start(shoal.WithSubscription("strict", []string{"site/#"}, refuse))
 	require.NoError(r, a.b.Ready(a.ctx))
-	a.connect("gateway").publish(n, values, n)
+	gateway, last := a.connect("gateway"), 0
 	letter := func(id int) shoal.DeadLetterQuery {
 		return shoal.DeadLetterQuery{Bridge: "subscription/strict", IDs: []uint64{uint64(id)}}
 	}
-	a.await("the last letter is kept", func() bool {
-		page, _ := a.b.DeadLettersPage(a.ctx, letter(n), shoal.Paging{}) // there are none at first
-		return len(page.Items) == 1
-	})
-	a.each(n, func(i int) error {
-		_, err := a.b.DiscardDeadLetters(a.ctx, letter(n-i))
-		return err
+	a.repeat(func() {
+		gateway.publish(n, values, n)
+		last += n
+		a.await("the last letter is kept", func() bool {
+			page, _ := a.b.DeadLettersPage(a.ctx, letter(last), shoal.Paging{}) // none at first
+			return len(page.Items) == 1
+		})
+		a.each(n, func(i int) error {
+			count, err := a.b.DiscardDeadLetters(a.ctx, letter(last-i))
+			if err == nil && count != 1 {
+				err = fmt.Errorf("%d letters were discarded", count)
+			}
+			return err
+		})
 	})
 }
 

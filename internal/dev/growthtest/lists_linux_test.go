@@ -24,7 +24,7 @@ func listRows() []row {
 		{"cluster-subscriptions-by-filter", 100,
 			func(r *run, n int) { r.startCluster().byFilter(n) }, nil},
 		{"go-sorted-clients", 600, sortedClients, nil},
-		{"go-pages-of-tenants", 3000, pagesOfTenants, nil},
+		{"go-pages-of-tenants", 1000, pagesOfTenants, nil},
 		{"go-new-histories", 200, newHistories, nil},
 		{"http-watches", 1, on(inMemory, func(r *run, n int) { r.watch(n, 3000) }), nil},
 		{"http-watched-messages", 200, on(inMemory, func(r *run, n int) { r.watch(16, n) }), nil},
@@ -54,9 +54,9 @@ func (a api) byFilter(n int) {
 }
 
 // readPages measures the reading of a list with n items.
-func readPages[T any](r *run, n, limit int, read func(shoal.Paging) (shoal.Page[T], error)) {
+func readPages[T any](r *run, n int, read func(shoal.Paging) (shoal.Page[T], error)) {
 	r.measure(func() {
-		for p := (shoal.Paging{Limit: limit}); n > 0; {
+		for p := (shoal.Paging{}); n > 0; {
 			page, err := read(p)
 			require.NoError(r, err)
 			n -= len(page.Items)
@@ -74,7 +74,7 @@ func sortedClients(r *run, n int) {
 		a.connect(fmt.Sprint("device", i))
 	}
 	a.repeat(func() {
-		readPages(r, n, 100, func(p shoal.Paging) (shoal.Page[shoal.Client], error) {
+		readPages(r, n, func(p shoal.Paging) (shoal.Page[shoal.Client], error) {
 			return a.b.ClientsPage(a.ctx, shoal.ClientQuery{Sort: "queued"}, p)
 		})
 	})
@@ -83,8 +83,10 @@ func sortedClients(r *run, n int) {
 // pagesOfTenants lists n tenants, which each have a retained message and a history.
 func pagesOfTenants(r *run, n int) {
 	a, manager := r.startWithTenants(n, true)
-	readPages(r, n, 1000, func(p shoal.Paging) (shoal.Page[tenants.Tenant], error) {
-		return manager.List(a.ctx, "", p)
+	a.repeat(func() {
+		readPages(r, n, func(p shoal.Paging) (shoal.Page[tenants.Tenant], error) {
+			return manager.List(a.ctx, "", p)
+		})
 	})
 }
 

@@ -58,7 +58,8 @@ func mqttRows() []row {
 		{name: "publish", size: 10_000, work: gateway},
 		{name: "qos2", size: 5000, work: exactlyOnce},
 		{name: "subscribe", size: 1000, work: subscribeAndLeave},
-		{name: "shared-group", size: 200, work: sharedGroup},
+		// With fewer members than a window has messages, only the small run would share writes.
+		{name: "shared-group", size: window, work: sharedGroup},
 		{name: "wills", size: 200, work: wills},
 		{name: "queue", size: 3000, work: queue},
 		{name: "retained-all", size: 10_000, work: retainedAll},
