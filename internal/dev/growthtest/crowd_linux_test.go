@@ -152,8 +152,13 @@ func (a api) unsubscribeAll(n int, format string) {
 func (a api) unsubscribeWithAQueue(n int) { a.unsubscribeAll(n, values) }
 func (a api) leaveGroupsWithAQueue(n int) { a.unsubscribeAll(n, "$share/workers/"+values) }
 
+// reversedAcks leaves a message unanswered in each round. The rounds begin when such a message has
+// outlasted all packet identifiers, because otherwise only the large run would get so far.
 func (a api) reversedAcks(n int) {
 	c, gateway := a.connectWith(persistent("backend"), "site/#"), a.connect("gateway")
+	gateway.publish(1, values, 1)
+	c.next()
+	gateway.publish(1<<16, values, 500, c)
 	a.repeat(func() {
 		gateway.publish(n, values, 500)
 		a.acknowledgeInReverse(c, n)

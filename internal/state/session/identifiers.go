@@ -86,10 +86,13 @@ func (s *Session) index() *idIndex {
 	return s.pacing.index
 }
 
+// ensureIndex is called only while an entry is in flight.
 func (s *Session) ensureIndex() *idIndex {
 	p := s.ensurePacing()
 	if p.index == nil {
-		p.index = &idIndex{numbers: make(map[uint16]uint64)}
+		// The substitutes begin half a round away, so that the next entries keep their identifiers.
+		first := idOf(s.out.at(s.sent-1).Seq + ids/2)
+		p.index = &idIndex{numbers: make(map[uint16]uint64), substitute: first}
 		for i := range s.sent {
 			if e := s.out.at(i); e.PacketID != 0 && e.State != Done {
 				p.index.numbers[e.PacketID] = e.Seq
