@@ -258,16 +258,38 @@ func (sess *Session) Add(e session.Entry) {
 // follow from their numbers. Changes.Odd corrects the others.
 func (sess *Session) sent(seq uint64) {
 	behind := sort.Search(len(sess.Entries), func(i int) bool { return sess.Entries[i].Seq > seq })
+	ended := 0
 	for i := behind - 1; i >= 0; i-- {
 		e := &sess.Entries[i]
-		if e.State != session.Queued && e.State != session.Done {
-			return // earlier entries were sent before this one
+		if e.State == session.Done {
+			ended++
+			continue
 		}
-		if e.State == session.Queued {
-			e.State = session.Sent
-			e.PacketID = session.IDOf(e.Seq)
+		if e.State != session.Queued {
+			break // earlier entries were sent before this one
+		}
+		e.State = session.Sent
+		e.PacketID = session.IDOf(e.Seq)
+	}
+	// Behind an entry that stays unanswered, each call would pass the same ended entries again.
+	if ended > behind/2 {
+		sess.compactFront(behind)
+	}
+}
+
+// compactFront removes the ended entries among the first n. The later entries do not move.
+func (sess *Session) compactFront(n int) {
+	first := n
+	for _, e := range slices.Backward(sess.Entries[:n]) {
+		if e.State == session.Done {
+			sess.ended--
+		} else {
+			first--
+			sess.Entries[first] = e
 		}
 	}
+	clear(sess.Entries[:first])
+	sess.Entries = sess.Entries[first:]
 }
 
 // end records that an entry has ended.
