@@ -87,7 +87,8 @@ func (c *Cursor) Acknowledge(seq uint64) {
 		return
 	}
 	c.passAt(i, c.inFlight[i].Next)
-	if i == 0 {
+	if i <= len(c.inFlight)/2 { // the shorter side moves
+		copy(c.inFlight[1:], c.inFlight[:i])
 		c.inFlight = c.inFlight[1:]
 	} else {
 		c.inFlight = slices.Delete(c.inFlight, i, i+1)
