@@ -2,14 +2,13 @@ package dedup
 
 import (
 	"math/big"
-	"slices"
 	"time"
 )
 
 // EarlierExchanges are the QoS 2 exchanges that a client has left open on earlier connections.
 type EarlierExchanges struct {
 	known bool
-	ids   []uint16 // if they are known
+	ids   map[uint16]bool // if they are known; may be nil
 
 	// Until then, used has a bit for each identifier that the connection has used.
 	used    big.Int
@@ -24,8 +23,11 @@ func (x *EarlierExchanges) Use(id uint16) (earlier bool) {
 		x.used.SetBit(&x.used, int(id), 1)
 		return earlier
 	}
-	earlier = slices.Contains(x.ids, id)
-	x.ids = slices.DeleteFunc(x.ids, func(open uint16) bool { return open == id })
+	earlier = x.ids[id]
+	delete(x.ids, id)
+	if len(x.ids) == 0 {
+		x.ids = nil
+	}
 	return earlier
 }
 
@@ -37,6 +39,14 @@ func (x *EarlierExchanges) AskAgainAt(at time.Time) { x.nextAsk = at }
 
 // Learn records the packet identifiers that the nodes have answered.
 func (x *EarlierExchanges) Learn(ids []uint16) {
-	ids = slices.DeleteFunc(ids, func(id uint16) bool { return x.used.Bit(int(id)) == 1 })
-	*x = EarlierExchanges{known: true, ids: ids}
+	var open map[uint16]bool
+	if len(ids) > 0 {
+		open = make(map[uint16]bool, len(ids))
+	}
+	for _, id := range ids {
+		if x.used.Bit(int(id)) == 0 {
+			open[id] = true
+		}
+	}
+	*x = EarlierExchanges{known: true, ids: open}
 }

@@ -56,9 +56,27 @@ func messagesOfManyMove(n int) func() {
 	}
 }
 
+// earlierExchangesEnd lets a client complete n exchanges that it had left open.
+func earlierExchangesEnd(n int) func() {
+	ids := make([]uint16, n)
+	for i := range ids {
+		ids[i] = uint16(i + 1)
+	}
+	return func() {
+		var x EarlierExchanges
+		x.Learn(ids)
+		for i := range n {
+			if id := uint16(i + 1); !x.Use(id) || x.Use(id) {
+				panic("only the first use belongs to the earlier exchange")
+			}
+		}
+	}
+}
+
 var works = map[string]growth.Work{
 	"OneMessageToManySessions": oneMessageToMany,
 	"SessionsWithMessagesMove": messagesOfManyMove,
+	"EarlierExchangesEnd":      earlierExchangesEnd,
 }
 
 func TestCostsDoNotGrowWithHowManyThereAre(t *testing.T) {
