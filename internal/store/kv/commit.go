@@ -183,6 +183,7 @@ func (w *Writer) committed(units []unit) (done []waiter, upTo uint64) {
 	}
 	done = w.waiters[:n:n]
 	w.waiters = w.waiters[n:]
+	w.survivors = max(0, w.survivors-n)
 	return done, upTo
 }
 

@@ -264,6 +264,7 @@ func (w *Writer) takeAway(leaves func(space string) bool) (units []unit, waiters
 	})
 	waiters = w.waiters
 	w.waiters = nil
+	w.survivors = 0
 	tell = func() {}
 	if len(w.units) == 0 {
 		tell = w.health.works()

@@ -4,6 +4,7 @@ import (
 	"context"
 	"log/slog"
 	"math"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -66,6 +67,7 @@ type Writer struct {
 	compact    int // the value of bytes after the last compaction
 	last       uint64
 	waiters    []waiter
+	survivors  int    // so many of the first waiters are known to survive a failure
 	urgentUpTo uint64 // the upTo of the last waiter that may not linger
 	// linger is the shortest one of the waiters since the last commit began; see ack.LingerAfter.
 	linger time.Duration
@@ -366,15 +368,19 @@ func (w *Writer) signal() {
 func (w *Writer) takeWaiters(all bool) (taken []waiter) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	var left []waiter
-	for _, wt := range w.waiters {
+	if all {
+		w.survivors = 0
+	}
+	// Each new waiter causes a call while the store fails, so the known survivors are skipped.
+	for _, wt := range w.waiters[w.survivors:] {
 		if wt.survivesFailure && !all {
-			left = append(left, wt)
+			w.waiters[w.survivors] = wt
+			w.survivors++
 		} else {
 			taken = append(taken, wt)
 		}
 	}
-	w.waiters = left
+	w.waiters = slices.Delete(w.waiters, w.survivors, len(w.waiters))
 	return taken
 }
 
