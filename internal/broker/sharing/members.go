@@ -10,7 +10,7 @@ import (
 
 // Members has the members of one shared group on this node, and chooses among them. Connected
 // members come first. A strategy that balances passes over a member that has stalled, unless all
-// have. The first connected member stays first while it is connected.
+// have. In a sticky group, the first connected member stays first while it is connected.
 //
 // Any goroutine may call Members. Its lock is taken after the lock of a session, and is not held
 // when a method has returned.
@@ -20,8 +20,8 @@ type Members[T comparable] struct {
 
 	mu     sync.Mutex
 	all    []*Place[T] // in no order
-	online []*Place[T]
-	period uint64 // see fsm.Members.Period
+	online []*Place[T] // the members that have stalled come last
+	period uint64      // see fsm.Members.Period
 	// offlineQueuing counts the disconnected members that queue messages, and stalled the connected
 	// ones that have stalled.
 	offlineQueuing, stalled int
@@ -100,6 +100,9 @@ func (g *Members[T]) Refresh(p *Place[T], state State) (hasChanged bool) {
 // The caller holds g.mu for the methods down to beginPeriod.
 
 func (g *Members[T]) refresh(p *Place[T], state State) {
+	if !state.Online {
+		g.setStalled(p, false)
+	}
 	g.setOnline(p, state.Online)
 	g.setStalled(p, state.Stalled && state.Online && p.queues && g.strategy.Balances())
 }
@@ -115,13 +118,24 @@ func (g *Members[T]) setStalled(p *Place[T], stalled bool) {
 	case stalled == p.stalled:
 	case stalled:
 		g.stalled++
+		g.swapOnline(int(p.inOnline-1), g.working())
 	default:
+		g.swapOnline(int(p.inOnline-1), g.working())
 		g.stalled--
 		g.wake()
 	}
 	p.stalled = stalled
 }
 
+// working returns the number of connected members that have not stalled.
+func (g *Members[T]) working() int { return len(g.online) - g.stalled }
+
+func (g *Members[T]) swapOnline(i, j int) {
+	g.online[i], g.online[j] = g.online[j], g.online[i]
+	g.online[i].inOnline, g.online[j].inOnline = int32(i+1), int32(j+1)
+}
+
+// setOnline must not disconnect a member that counts as stalled.
 func (g *Members[T]) setOnline(p *Place[T], online bool) {
 	switch {
 	case online == (p.inOnline != 0):
@@ -132,7 +146,8 @@ func (g *Members[T]) setOnline(p *Place[T], online bool) {
 		if p.inOnline == 1 {
 			g.beginPeriod()
 		}
-		if len(g.online) == g.stalled+1 || g.keeps {
+		g.swapOnline(len(g.online)-1, g.working()-1)
+		if g.working() == 1 || g.keeps {
 			g.wake()
 		}
 	default:
@@ -155,9 +170,9 @@ func (g *Members[T]) removeOnline(at int) {
 		}
 		return
 	}
-	last := len(g.online) - 1
-	g.online[at] = g.online[last]
-	g.online[at].inOnline = int32(at + 1)
+	last, lastWorking := len(g.online)-1, g.working()-1
+	g.swapOnline(at, lastWorking)
+	g.swapOnline(lastWorking, last)
 	g.online = slices.Delete(g.online, last, last+1)
 }
 
@@ -174,7 +189,7 @@ func (g *Members[T]) Count() fsm.Members {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	return fsm.Members{
-		All: len(g.all), Online: len(g.online) - g.stalled,
+		All: len(g.all), Online: g.working(),
 		Queuing: g.offlineQueuing + g.stalled, Period: g.period,
 	}
 }

@@ -1,11 +1,14 @@
 package sharing
 
 import (
+	"math/rand/v2"
+	"slices"
 	"testing"
 
 	"github.com/stretchr/testify/require"
 
 	"github.com/shoalmq/shoal/internal/state/fsm"
+	"github.com/shoalmq/shoal/internal/testkit/growth"
 )
 
 var (
@@ -43,7 +46,7 @@ func TestPickPrefersMembersThatTakeMessagesNow(t *testing.T) {
 	for want, g := range map[string]*group{
 		"acac": newGroup(RoundRobin, connected, away, connected),
 		"bbbb": newGroup(RoundRobin, hanging, connected, away),
-		"abab": newGroup(RoundRobin, hanging, hanging, away),
+		"baba": newGroup(RoundRobin, hanging, hanging, away),
 		"abca": newGroup(RoundRobin, away, away, away),
 		"aaaa": newGroup(Sticky, hanging, connected),
 		"":     newGroup(RoundRobin),
@@ -104,5 +107,53 @@ func TestEachReachesAllMembersThatStayWhileOthersLeave(t *testing.T) {
 			}
 			require.Subset(t, seen, g.All())
 		}
+	}
+}
+
+// One of n members works, and gets n messages.
+func TestStalledMembersAreNotSearchedForEachMessage(t *testing.T) {
+	growth.Linear(t, 50, func(n int) func() {
+		var g Members[int]
+		g.Init(RoundRobin, func() {})
+		for i := range n {
+			g.Join(i, new(Place[int]), nil, State{Queues: true, Online: true, Stalled: i != n/2})
+		}
+		return func() {
+			for range n {
+				if g.Pick("") != n/2 || !slices.Equal(g.Candidates(8), []int{n / 2}) {
+					t.Fatal("a member that has stalled was chosen")
+				}
+			}
+		}
+	})
+}
+
+func TestWorkingMembersGetTheirTurnsAfterAnyChanges(t *testing.T) {
+	var g Members[int]
+	g.Init(RoundRobin, func() {})
+	var places [8]*Place[int]
+	var states [8]State
+	r := rand.New(rand.NewPCG(1, 2))
+	for range 5000 {
+		i := r.IntN(len(places))
+		states[i] = State{Queues: true, Online: r.IntN(3) > 0, Stalled: r.IntN(2) == 0}
+		switch old := places[i]; {
+		case old == nil || r.IntN(8) == 0:
+			places[i] = new(Place[int])
+			g.Join(i, places[i], old, states[i])
+		case r.IntN(8) == 0:
+			g.Leave(old)
+			places[i], states[i] = nil, State{}
+		default:
+			g.Refresh(old, states[i])
+		}
+		var working, picked []int
+		for i, state := range states {
+			if state.Online && !state.Stalled {
+				working = append(working, i)
+				picked = append(picked, g.Pick(""))
+			}
+		}
+		require.ElementsMatch(t, working, picked)
 	}
 }

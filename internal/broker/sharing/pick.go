@@ -22,18 +22,24 @@ func (g *Members[T]) Pick(publisher string) (member T) {
 			return p.member
 		}
 	}
-	list := g.online
-	if len(list) == 0 {
-		list = g.all
-	}
+	list := g.preferred()
 	at := c.From(len(list), g.turn)
-	for g.stalled < len(g.online) && list[at].stalled {
-		at = (at + 1) % len(list)
-	}
 	if g.strategy != Sticky { // whose other members are always tried in the same order
 		g.turn = uint64(at + 1)
 	}
 	return list[at].member
+}
+
+// preferred returns the connected members that have not stalled. If there are none, it returns the
+// connected members, or else all. The caller holds g.mu.
+func (g *Members[T]) preferred() []*Place[T] {
+	switch {
+	case g.working() > 0:
+		return g.online[:g.working()]
+	case len(g.online) > 0:
+		return g.online
+	}
+	return g.all
 }
 
 // Others returns the members in the order in which they get a message that first did not take. The
@@ -65,16 +71,11 @@ func (g *Members[T]) Others(first T) (list []T, online int) {
 func (g *Members[T]) Candidates(most int) []T {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	from := g.online
-	if len(from) == 0 {
-		from = g.all
-	}
+	from := g.preferred()
 	list := make([]T, 0, min(most, len(from)))
 	start := rand.IntN(max(1, len(from)))
-	for i := 0; i < len(from) && len(list) < most; i++ {
-		if p := from[(start+i)%len(from)]; !p.stalled || g.stalled == len(g.online) {
-			list = append(list, p.member)
-		}
+	for i := range min(most, len(from)) {
+		list = append(list, from[(start+i)%len(from)].member)
 	}
 	return list
 }
