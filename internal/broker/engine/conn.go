@@ -180,10 +180,17 @@ func (l *lazyList[T]) add(item T) {
 	*l.items = append(*l.items, item)
 }
 
-// dropFirst removes n items, and keeps the memory for the next ones.
+// dropFirst removes n items. It keeps their memory for the next ones, unless many items would have
+// to move for that.
 func (l *lazyList[T]) dropFirst(n int) {
-	if n > 0 {
-		*l.items = slices.Delete(*l.items, 0, n)
+	const fewItems = 64
+	switch items := l.all(); {
+	case n == 0:
+	case len(items)-n <= max(n, fewItems):
+		*l.items = slices.Delete(items, 0, n)
+	default:
+		clear(items[:n])
+		*l.items = items[n:]
 	}
 }
 

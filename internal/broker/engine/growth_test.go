@@ -211,3 +211,19 @@ func BenchmarkGrowth(b *testing.B) {
 		b.Run(w.name, func(b *testing.B) { growth.Benchmark(b, w.small, w.work(b)) })
 	}
 }
+
+// A commit makes the PUBRELs of a whole window ready, one after the other.
+func TestPubRelsLeaveTheirListInLinearTime(t *testing.T) {
+	growth.Linear(t, 600, func(n int) func() {
+		var list lazyList[*PendingPubRel]
+		for range n {
+			list.add(new(PendingPubRel))
+		}
+		return func() {
+			for range n {
+				list.dropFirst(1)
+			}
+			require.Empty(t, list.all())
+		}
+	})
+}
