@@ -74,12 +74,12 @@ func (u *Users) Explain(ctx context.Context, name string, r shoal.AccessRequest)
 		v.Reason = fmt.Sprintf("%s of the user does not exist", rights.missing)
 	default:
 		c := acl.Client{UserName: name, ClientID: r.ClientID, Attributes: user.attributes}
-		named, known := u.shares.groups(ctx)
+		group, known := u.shares.stateOf(ctx, rights.groupOf(&r))
 		if !known {
 			return Verdict{}, context.Cause(ctx)
 		}
 		rights.explain(&v, c, &r)
-		if rights.isKeptOut(named, c, &r) {
+		if rights.isKeptOut(group, c, &r) {
 			if v.Allowed || v.Rule == nil {
 				v = Verdict{Topic: r.Topic, Reason: fmt.Sprintf("rules name the shared group %q, and "+
 					"none of them allows this user to join it with that filter", r.Group)}
@@ -113,9 +113,14 @@ func splitTopic(r *shoal.AccessRequest) error {
 }
 
 // isKeptOut reports whether a request is for a closed shared group that the user may not join.
-func (r *rights) isKeptOut(named sharerules.Set, c acl.Client, request *shoal.AccessRequest) bool {
-	g := sharerules.Group{Tenant: r.user.tenant, ShareName: request.Group}
-	return named.StateOf(g) == sharerules.Closed && r.compile().For(c).Joins(request) != acl.Allowed
+func (r *rights) isKeptOut(group sharerules.State, c acl.Client, request *shoal.AccessRequest,
+) bool {
+	return group == sharerules.Closed && r.compile().For(c).Joins(request) != acl.Allowed
+}
+
+// groupOf returns the shared group that the user asks to join.
+func (r *rights) groupOf(request *shoal.AccessRequest) sharerules.Group {
+	return sharerules.Group{Tenant: r.user.tenant, ShareName: request.Group}
 }
 
 // explain decides as for a client, and then finds the rule that alone would decide the same.

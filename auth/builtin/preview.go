@@ -220,8 +220,9 @@ func (p *preview) loses(r *changedRights, sub *shoal.ClientSubscription) bool {
 	_, request.Topic = shoal.SplitTenant(request.Topic)
 	allows := func(by *rights, named sharerules.Set) bool {
 		c := acl.Client{UserName: r.name, ClientID: id, Attributes: by.user.attributes}
+		group := named.StateOf(by.groupOf(&request))
 		return by.user.superuser ||
-			!by.isKeptOut(named, c, &request) && by.compile().For(c).Decide(&request) == acl.Allowed
+			!by.isKeptOut(group, c, &request) && by.compile().For(c).Decide(&request) == acl.Allowed
 	}
 	return allows(r.before, p.groupsBefore) && !allows(r.after, p.groupsAfter)
 }

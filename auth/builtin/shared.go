@@ -3,7 +3,6 @@ package builtin
 import (
 	"context"
 	"maps"
-	"slices"
 	"sync"
 
 	"github.com/shoalmq/shoal"
@@ -41,8 +40,8 @@ type shareIndex struct {
 	loaded chan struct{} // closed after the first update
 
 	mu    sync.Mutex
-	byKey map[string]sharerules.Set // only the records that name a group; replaced, never changed
-	all   sharerules.Set            // their sum; replaced too
+	byKey map[string]sharerules.Set // only the records that name a group
+	all   sharerules.Set            // their sum
 }
 
 // update reads the records with some keys, or all records if keys is nil. It reports whether a
@@ -55,14 +54,8 @@ func (x *shareIndex) update(ctx context.Context, t *shoal.Table, keys []string) 
 	x.mu.Lock()
 	defer x.mu.Unlock()
 	isFirst := x.byKey == nil
-	isIndexed := func(key string) bool { return x.byKey[key] != nil }
-	if keys != nil && len(found) == 0 && !slices.ContainsFunc(keys, isIndexed) {
-		return false, nil
-	}
-	for key, named := range x.byKey {
-		if _, wasRead := slices.BinarySearch(keys, key); keys != nil && !wasRead {
-			found[key] = named
-		}
+	if keys != nil {
+		return !isFirst && x.replace(keys, found), nil
 	}
 	before := x.all
 	x.byKey = found
@@ -71,6 +64,31 @@ func (x *shareIndex) update(ctx context.Context, t *shoal.Table, keys []string) 
 		close(x.loaded)
 	}
 	return !maps.EqualFunc(before, x.all, func(_, _ int) bool { return true }), nil
+}
+
+// replace gives some keys the groups in found, and reports whether that closes or opens a group.
+// The caller holds x.mu.
+func (x *shareIndex) replace(keys []string, found map[string]sharerules.Set) (hasChanged bool) {
+	change := make(sharerules.Set)
+	for _, key := range keys {
+		for g, n := range x.byKey[key] {
+			change[g] -= n
+		}
+		delete(x.byKey, key)
+		for g, n := range found[key] {
+			change[g] += n
+		}
+	}
+	maps.Copy(x.byKey, found)
+	for g, n := range change {
+		before := x.all[g]
+		x.all[g] = before + n
+		if before+n == 0 {
+			delete(x.all, g)
+		}
+		hasChanged = hasChanged || (before == 0) != (before+n == 0)
+	}
+	return hasChanged
 }
 
 // readSharedGroups returns the groups that the records with some keys name, or all records if keys
@@ -119,15 +137,28 @@ func sumOf(byKey map[string]sharerules.Set) sharerules.Set {
 	return all
 }
 
-// groups returns the groups that the rules name, or false if ctx ends before they are known.
-func (x *shareIndex) groups(ctx context.Context) (sharerules.Set, bool) {
+func (x *shareIndex) awaitLoaded(ctx context.Context) {
 	select {
 	case <-x.loaded:
 	case <-ctx.Done():
 	}
+}
+
+// groups returns a copy of the groups that the rules name, or false if ctx ends before they are
+// known.
+func (x *shareIndex) groups(ctx context.Context) (sharerules.Set, bool) {
+	x.awaitLoaded(ctx)
 	x.mu.Lock()
 	defer x.mu.Unlock()
-	return x.all, x.byKey != nil
+	return maps.Clone(x.all), x.byKey != nil
+}
+
+// stateOf returns whether the rules name a group, or false if ctx ends before that is known.
+func (x *shareIndex) stateOf(ctx context.Context, g sharerules.Group) (sharerules.State, bool) {
+	x.awaitLoaded(ctx)
+	x.mu.Lock()
+	defer x.mu.Unlock()
+	return x.all.StateOf(g), x.byKey != nil
 }
 
 // groupsWith returns the groups that the rules would name with a changed record.
@@ -145,9 +176,9 @@ func (l logins) StateOf(ctx context.Context, g sharerules.Group) sharerules.Stat
 	if l.u.table.Load() == nil {
 		return max(l.u.firstGroups.StateOf(g), sharerules.Unknown)
 	}
-	named, known := l.u.shares.groups(ctx)
+	state, known := l.u.shares.stateOf(ctx, g)
 	if !known {
 		return sharerules.Closed
 	}
-	return named.StateOf(g)
+	return state
 }

@@ -80,3 +80,18 @@ func TestGroupStaysClosedThroughExportsAndBackups(t *testing.T) {
 		check(to, "backup")
 	})
 }
+
+func TestGroupOpensWithTheLastRuleThatNamesIt(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := start(t, builtin.Config{})
+		reads, joins := rules(t, "allow subscribe jobs/#"), rules(t, "allow subscribe "+workers)
+		password := r.create(builtin.User{Name: "device", Rules: reads})
+		r.create(builtin.User{Name: "first", Rules: joins})
+		r.create(builtin.User{Name: "second", Rules: joins})
+		r.edit("first", func(u *builtin.User) { u.Rules = append(u.Rules, reads...) })
+		r.edit("first", func(u *builtin.User) { u.Rules = reads })
+		assert.False(t, r.connect("device", password).MaySubscribe(workers))
+		r.edit("second", func(u *builtin.User) { u.Rules = reads })
+		assert.True(t, r.connect("device", password).MaySubscribe(workers))
+	})
+}
