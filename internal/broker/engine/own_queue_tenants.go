@@ -92,12 +92,15 @@ func (b *tenantSource) ReviewWaiting() {
 	syncx.Notify(b.own.review)
 }
 
-// reviewWaiting serves ReviewWaiting until the broker stops.
+// reviewWaiting serves ReviewWaiting until the broker stops. A review visits all tenants in the
+// queues, so a pause follows it, in which the changes of many tenants collect for the next review.
 func (b *Broker) reviewWaiting() {
 	for {
 		select {
 		case <-b.own.review:
+			began := time.Now()
 			b.reviewOwnQueues()
+			syncx.Sleep(b.life, min(20*time.Since(began), time.Second))
 		case <-b.life.Done():
 			return
 		}
