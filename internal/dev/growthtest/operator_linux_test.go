@@ -176,7 +176,7 @@ func operatorRows() (rows []row) {
 			r.measure(func() { posting(post[0], post[1])(r, n) })
 		}), requests(1)})
 	}
-	rows = slices.Concat(rows, settingRows(), listRows())
+	rows = slices.Concat(rows, settingRows(), listRows(), wakeRows())
 	return append(rows,
 		row{"shoalctl-import", 5000, on(inMemory+withUsers, importAndExport), plainMessages(1)},
 		row{"shoalctl-backup", 5000, on(inMemory, backupAndRestore), plainMessages(2)})
