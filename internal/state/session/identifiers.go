@@ -5,19 +5,22 @@ package session
 // was sent gives the message the same identifier again, and the client recognises it.
 func (s *Session) assign(e *Entry) bool {
 	id := idOf(e.Seq)
-	if s.sent > 0 && (s.scattered || e.Seq-s.out.at(0).Seq >= ids) {
-		// The client has left an early message unacknowledged while 65,535 later ones were sent.
+	if s.sent > 0 && (s.scattered || s.IsLate() || e.Seq-s.out.at(0).Seq >= ids) {
+		// The client has left an early message unacknowledged while 65,535 later ones were sent, or
+		// e has been reserved meanwhile.
 		s.scattered = true
 		for tries := 0; s.find(id) != nil; tries++ {
 			if tries == ids {
 				return false
 			}
-			id = s.ensureIndex().nextSubstitute()
+			// A substitute follows from the number too. It is half a round away, so that the next
+			// entries keep their identifiers.
+			id = idOf(e.Seq + ids/2 + uint64(tries))
 		}
 	}
 	e.PacketID = id
 	if x := s.index(); x != nil {
-		x.numbers[id] = e.Seq
+		x[id] = e.Seq
 	}
 	return true
 }
@@ -48,7 +51,7 @@ func (s *Session) find(id uint16) *Entry {
 	if e := s.inFlight(last-uint64((int(idOf(last))-int(id)+ids)%ids), id); e != nil {
 		return e
 	}
-	if seq, ok := s.ensureIndex().numbers[id]; ok {
+	if seq, ok := s.ensureIndex()[id]; ok {
 		return s.inFlight(seq, id)
 	}
 	return nil
@@ -64,38 +67,26 @@ func (s *Session) inFlight(seq uint64, id uint16) *Entry {
 	return nil
 }
 
-// idIndex finds the entries in flight whose positions cannot be calculated. A session has an
-// idIndex from the first such search until nothing is in flight.
-type idIndex struct {
-	numbers    map[uint16]uint64 // by packet identifier; some entries may have left the queue
-	substitute uint16            // the last result of nextSubstitute
-}
-
-// nextSubstitute returns the identifiers in turn. If each search for a free identifier began at the
-// one that is in use, each search would pass the same unanswered messages.
-func (x *idIndex) nextSubstitute() uint16 {
-	x.substitute = x.substitute%ids + 1
-	return x.substitute
-}
+// idIndex has the numbers of the entries in flight, by their packet identifiers. Some entries may
+// have left the queue. A session has an idIndex from the first search whose position it cannot
+// calculate, until nothing is in flight.
+type idIndex map[uint16]uint64
 
 // index returns the idIndex, or nil.
-func (s *Session) index() *idIndex {
+func (s *Session) index() idIndex {
 	if s.pacing == nil {
 		return nil
 	}
 	return s.pacing.index
 }
 
-// ensureIndex is called only while an entry is in flight.
-func (s *Session) ensureIndex() *idIndex {
+func (s *Session) ensureIndex() idIndex {
 	p := s.ensurePacing()
 	if p.index == nil {
-		// The substitutes begin half a round away, so that the next entries keep their identifiers.
-		first := idOf(s.out.at(s.sent-1).Seq + ids/2)
-		p.index = &idIndex{numbers: make(map[uint16]uint64), substitute: first}
+		p.index = make(idIndex)
 		for i := range s.sent {
 			if e := s.out.at(i); e.PacketID != 0 && e.State != Done {
-				p.index.numbers[e.PacketID] = e.Seq
+				p.index[e.PacketID] = e.Seq
 			}
 		}
 	}

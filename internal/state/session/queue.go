@@ -244,7 +244,7 @@ func (s *Session) finish(e *Entry, why Why) {
 	}
 	s.count(-1, -cost, -e.listedOf(cost))
 	if x := s.index(); x != nil {
-		delete(x.numbers, e.PacketID)
+		delete(x, e.PacketID)
 	}
 	e.State = Done
 	e.counted = 0

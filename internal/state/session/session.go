@@ -167,7 +167,7 @@ type pacing struct {
 	batches   *ackBatches   // nil until messages have waited for the window
 	discarded []uint16      // see TakeDiscarded
 	gating    *gating       // nil unless entries have to pass a Gate
-	index     *idIndex      // usually nil
+	index     idIndex       // usually nil
 }
 
 // ListedBytes returns the part of Bytes that is Listed.
