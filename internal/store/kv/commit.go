@@ -78,7 +78,7 @@ func (w *Writer) take() []unit {
 		w.compact = w.bytes
 	}
 	bytes, n := 0, 0
-	for n < len(w.units) && bytes < w.chunk {
+	for n < len(w.units) && (bytes < w.chunk || w.units[n].joined) {
 		bytes += w.units[n].bytes
 		n++
 	}
@@ -101,7 +101,7 @@ func (w *Writer) commit(life context.Context) (more bool) {
 			timeout = RetryInterval // nobody waits for a further attempt
 		}
 		hangs := time.AfterFunc(timeout, func() { w.hangs(began) })
-		ctx, cancel := w.contextFor(life, units[0].bytes)
+		ctx, cancel := w.contextFor(life, indivisibleBytes(units))
 		var err error
 		then, err = w.put(ctx, units)
 		cancel()
@@ -131,12 +131,22 @@ func (w *Writer) commit(life context.Context) (more bool) {
 	return len(w.units) > 0
 }
 
+// indivisibleBytes returns the size of the first unit, and of the units that are joined to others.
+func indivisibleBytes(units []unit) (bytes int) {
+	for i := range units {
+		if i == 0 || units[i].joined {
+			bytes += units[i].bytes
+		}
+	}
+	return bytes
+}
+
 // maxTimeoutFactor is how many times the time limit a commit may get at first. It doubles each time
 // that this is not enough, or one large unit would stop all later changes for ever.
 const maxTimeoutFactor = 32
 
-// contextFor returns the context of a commit whose first unit has a size. A unit cannot be divided.
-// So it gets the time limit once for each chunk that it has, unless the broker stops.
+// contextFor returns the context of a commit that has so many bytes that cannot be divided. The
+// commit gets the time limit once for each chunk of these bytes, unless the broker stops.
 func (w *Writer) contextFor(life context.Context, bytes int) (context.Context, func()) {
 	w.mu.Lock()
 	chunks := min(bytes/w.chunk, maxTimeoutFactor<<w.overruns)

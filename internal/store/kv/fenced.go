@@ -114,6 +114,7 @@ func (w *FencedWriter) Write(space string, fence Fence, dedupRecord []byte, ops 
 		w.lastBody = &body[0]
 	}
 	first := len(w.units) == w.committing
+	u.joined = w.groups.open > 0
 	w.add(u)
 	number := w.last
 	wake := w.mustWake(first)

@@ -141,6 +141,29 @@ func TestJournalIsStoredOverASlowLink(t *testing.T) {
 	})
 }
 
+// A session gives its held messages new numbers. If only some of these changes were stored, its
+// next owner would find the messages in another order, and one of them twice.
+func TestAtomicGroupIsNotDividedOverASlowLink(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		store := &narrowStore{bytes: 2 * maxSharedCommitBytes}
+		w := NewFencedWriter(store, slog.New(slog.DiscardHandler), nil, nil)
+		w.proposeDedup = func([][]byte, *ack.Pending) {}
+		write := func(n int) {
+			for i := range n {
+				op := Op{Key: []byte{byte(i)}, Value: make([]byte, maxSharedCommitBytes/4)}
+				w.Write("m", Fence{Epoch: 1}, nil, op)
+			}
+		}
+		write(1)
+		w.JoinAtomic()
+		write(20)
+		w.EndAtomic()
+		write(2)
+		require.True(t, w.commit(t.Context()))
+		require.Len(t, w.units, 2)
+	})
+}
+
 // The queue of one session is written at once, and needs longer than FailureTimeout. The commit
 // must get more time. Otherwise the node could store nothing any more. A node that stops does not
 // wait that long.

@@ -92,6 +92,7 @@ type unit struct {
 	dedupRecord []byte // to propose after the commit, or nil
 	bytes       int
 	since       time.Time // of its first change, if the Writer has a delay
+	joined      bool      // no commit ends before this unit; see atomicGroups
 }
 
 // waiter waits for all units up to a number.
@@ -394,7 +395,8 @@ func finishAll(waiters []waiter, code packets.ReasonCode) {
 // and then the packet identifier. If the broker crashed after it had stored only the entries, the
 // client would send the message again after the restart, and the subscribers would get it twice. So
 // the Writer of a broker without a cluster begins no commit in between, and puts all of them into
-// one unit, however large it becomes.
+// one unit, however large it becomes. A FencedWriter has a unit for each change, so it joins the
+// units of such a group.
 
 // atomicGroups counts the QoS 2 messages whose changes are being written. It is guarded by
 // Writer.mu.
