@@ -58,7 +58,7 @@ func (f *firstNames) addStored(ctx context.Context) error {
 // The first page passes over their names. The further pages share a sorted copy of the names.
 func (f *firstNames) addPresent() {
 	if f.q.After == "" {
-		f.m.listing.Forget()
+		f.m.listing.Forget(struct{}{})
 		for _, name := range f.m.knownNames() {
 			f.addIfPresent(name)
 		}

@@ -10,7 +10,8 @@ import (
 const listingTime = time.Minute
 
 // Listing keeps the sorted keys of a list that has no index, while somebody reads that list page by
-// page. Otherwise each page would take a pass over the whole list.
+// page. Otherwise each page would take a pass over the whole list. It has room for the keys of one
+// query, so readers who take turns cause such passes.
 //
 // The keys are never older than the first page of the reader who gets them. So they include each
 // item that exists from that page to the last. The zero Listing is empty, and any goroutine may
@@ -27,11 +28,13 @@ type keptKeys[Query comparable, Key any] struct {
 	keys  []Key // nil until they are found
 }
 
-// Forget releases the keys. Call it for each first page.
-func (l *Listing[Query, Key]) Forget() {
+// Forget releases the keys of a query. Call it for each first page.
+func (l *Listing[Query, Key]) Forget(query Query) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.kept = nil
+	if l.kept != nil && l.kept.query == query {
+		l.kept = nil
+	}
 }
 
 // After returns the keys that follow a key, in order. The caller must not change them. After calls
@@ -70,6 +73,6 @@ func (l *Listing[Query, Key]) advance(query Query, after Key, compare func(a, b 
 	if l.expiry != nil {
 		l.expiry.Stop()
 	}
-	l.expiry = time.AfterFunc(listingTime, l.Forget)
+	l.expiry = time.AfterFunc(listingTime, func() { l.Forget(query) })
 	return l.kept, nil
 }

@@ -24,13 +24,14 @@ func TestListingFindsItsKeysOnceForEachReader(t *testing.T) {
 		grow := func() { present = append(present, slices.Max(present)+1) }
 		require.Equal(t, []int{3, 5, 7}, after("a", 1))
 		grow()
+		l.Forget("b")
 		require.Equal(t, []int{5, 7}, after("a", 3), "the reader goes on")
 		require.Equal(t, []int{5, 7, 8}, after("a", 3), "the same page again")
 		grow()
 		require.Equal(t, []int{7, 8, 9}, after("b", 5), "another query")
 		grow()
-		l.Forget()
-		during = l.Forget
+		l.Forget("b")
+		during = func() { l.Forget("b") }
 		require.Equal(t, []int{8, 9, 10}, after("b", 7), "another reader has begun")
 		grow()
 		during = func() {}

@@ -127,17 +127,22 @@ func (in *Inspector) serveRanked(ctx context.Context, r rankRequest) (part[view.
 		sessions: in.b.Sessions(), query: q, wanted: newSearch(q.Search), value: value,
 		formerDrops: r.FormerDrops,
 	}
-	if q.Sort == "rate" {
+	switch latest := in.rates.get(); {
+	case q.Sort != "rate":
+	case r.After != "" && latest != nil: // the first page has measured
+		clients.rates = latest.rates
+	default:
 		clients.rates = in.rates.measure(ctx, in.b.Sessions())
 	}
 	add := func(at rank, c *view.Client) bool {
 		return p.add(at.key(), c, len(c.ClientID)+len(c.User))
 	}
+	order := orderOf{*q, r.Index}
 	if r.After == "" {
-		in.order.Forget()
+		in.order.Forget(order)
 		clients.first(p.limit+1, add) // one more than the limit shows that the list continues
 	} else {
-		clients.each(in.order.After(orderOf{*q, r.Index}, after, rank.compare, clients.ranks), add)
+		clients.each(in.order.After(order, after, rank.compare, clients.ranks), add)
 	}
 	return p, ctx.Err()
 }
