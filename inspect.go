@@ -79,8 +79,8 @@ type ClientQuery struct {
 	// Sort is "queued" (with those in flight), "dropped" or "rate", for the clients with the most
 	// first; "" sorts by ClientID. The first two pages then examine all sessions, and the first
 	// one by rate measures for a second. Further pages keep the order of the second for up to a
-	// minute. A client whose value changes, or that moves to another node, may be on two pages or on
-	// none.
+	// minute. A client whose value changes, or that moves to another node, may be on two pages
+	// or on none.
 	Sort string
 }
 

@@ -21,8 +21,10 @@ import (
 func listRows() []row {
 	return []row{
 		{"go-subscriptions-by-filter", 500, func(r *run, n int) { r.start().byFilter(n) }, nil},
-		{"cluster-subscriptions-by-filter", 100,
-			func(r *run, n int) { r.startCluster().byFilter(n) }, nil},
+		{
+			"cluster-subscriptions-by-filter", 100,
+			func(r *run, n int) { r.startCluster().byFilter(n) }, nil,
+		},
 		{"go-sorted-clients", 600, sortedClients, nil},
 		{"go-pages-of-tenants", 1000, pagesOfTenants, nil},
 		{"go-new-histories", 200, newHistories, nil},
