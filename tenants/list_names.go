@@ -31,7 +31,10 @@ func (f *firstNames) add(name string) {
 		return
 	}
 	i, found := slices.BinarySearch(f.list, name)
-	if r, _ := f.m.recordOf(name); found || r.State == Deleted {
+	if found {
+		return
+	}
+	if r, _ := f.m.recordOf(name); r.State == Deleted {
 		return
 	}
 	f.list = slices.Insert(f.list[:min(len(f.list), f.q.Limit-1)], i, name)
@@ -39,7 +42,7 @@ func (f *firstNames) add(name string) {
 
 // addStored adds the tenants that have a record or stored traffic.
 func (f *firstNames) addStored(ctx context.Context) error {
-	o := shoal.TableListOptions{Prefix: f.q.Prefix, After: f.q.After}
+	o := shoal.TableListOptions{Prefix: f.q.Prefix, After: f.q.After, Limit: f.q.Limit}
 	err := eachRecord(ctx, f.m.table, o, func(r shoal.Record) bool {
 		f.add(r.Key)
 		return !f.isPast(r.Key)

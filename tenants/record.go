@@ -1,6 +1,7 @@
 package tenants
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"fmt"
@@ -84,11 +85,12 @@ func decodeTraffic(value []byte) tenancy.Traffic {
 	}
 }
 
-// eachRecord calls fn with the records that o selects, until it returns false.
+// eachRecord calls fn with the records that o selects, until it returns false. It reads o.Limit
+// records at a time, or pageLen.
 func eachRecord(ctx context.Context, table *shoal.Table, o shoal.TableListOptions,
 	fn func(shoal.Record) bool,
 ) error {
-	o.Limit = pageLen
+	o.Limit = cmp.Or(o.Limit, pageLen)
 	for {
 		page, err := table.List(ctx, o)
 		if err != nil {
@@ -100,7 +102,7 @@ func eachRecord(ctx context.Context, table *shoal.Table, o shoal.TableListOption
 			}
 			o.After = r.Key
 		}
-		if len(page) < pageLen {
+		if len(page) < o.Limit {
 			return nil
 		}
 	}
