@@ -133,7 +133,7 @@ var kinds = []kind{
 		"GET user/access?name=u%d&action=publish&topic=a", "DELETE user?name=u%d",
 	}},
 	{"bans", "", 500, posting("bans", `{"client_id": "d%d"}`), "bans?", "bans", nil},
-	{"tenants", "", 300, posting("tenant", `{"name": "t%d"}`), "tenants?", "tenants", nil},
+	{"tenants", "", 1000, posting("tenant", `{"name": "t%d"}`), "tenants?", "tenants", nil},
 }
 
 // operatorRows returns the rows for HTTP and for shoalctl.
