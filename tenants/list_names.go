@@ -10,6 +10,13 @@ import (
 	"github.com/shoalmq/shoal/internal/broker/tenancy"
 )
 
+// nameListing is a sorted.Listing. If a field of Manager had that generic type, each package that
+// uses a Manager would compile it again.
+type nameListing interface {
+	Forget(struct{})
+	After(_ struct{}, after string, compare func(a, b string) int, find func() []string) []string
+}
+
 // firstNames keeps the first names that a query selects. A name that comes after those costs one
 // comparison, so a page of tenants does not sort all of them.
 type firstNames struct {

@@ -38,8 +38,8 @@ type Manager struct {
 	broker   *shoal.Broker
 	table    *shoal.Table
 	meter    meter
-	deletion chan struct{}                    // a tenant is to be deleted
-	listing  sorted.Listing[struct{}, string] // the results of knownNames
+	deletion chan struct{} // a tenant is to be deleted
+	listing  nameListing   // the results of knownNames
 
 	mu       sync.Mutex
 	defaults Limits
@@ -57,6 +57,7 @@ func New(c Config) (*Manager, error) {
 	return &Manager{
 		cfg: c, defaults: c.Defaults, obstacles: make(map[string]string),
 		state: startup.New(errNotRunning), deletion: make(chan struct{}, 1),
+		listing: new(sorted.Listing[struct{}, string]),
 	}, nil
 }
 
