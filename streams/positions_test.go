@@ -162,3 +162,21 @@ func TestLostMessagesTakeNoRoom(t *testing.T) {
 		require.Equal(t, numbers(1000, 1400, nil), got)
 	}, shared)
 }
+
+// A reader can open a history again whose keeper has ended, while the broker stops or after a move
+// has failed. The messages keep their positions, or all readers would get them once more.
+func TestAHistoryThatIsOpenedAgainKeepsItsPositions(t *testing.T) {
+	on(t, func(t *testing.T, s *system) {
+		s.start()
+		for round := range 2 {
+			s.fill(3*round, 3*round+3, 1)
+			before := positions(s.read(0, streams.Query{}))
+			require.Len(t, before, 3*round+3)
+			again, err := streams.PositionsAfresh(t.Context(), s.history(0), "readings")
+			require.NoError(t, err)
+			require.Equal(t, before, again)
+			s.restart()
+			require.Equal(t, before, positions(s.read(0, streams.Query{})))
+		}
+	}, single)
+}

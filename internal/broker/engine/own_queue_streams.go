@@ -49,12 +49,14 @@ type QueueState struct {
 	IsImporting bool
 }
 
-// Opening describes a history at the moment when it came to this node. It is the zero value for one
+// Opening describes a history at the moment when it came to this node. Its numbers are 0 for one
 // that was created here.
 type Opening struct {
 	Count int    // it grows if a restore replaces the history
 	Kept  uint64 // the last entry that the queue had, or 0
 	Last  uint64 // later entries have greater numbers
+	// IsNumbered is set once PutNumbering has succeeded since that moment.
+	IsNumbered bool
 }
 
 // openHistory notes the Opening. The subscription to the session's own topic has the numbering of
@@ -86,6 +88,7 @@ func (s *Session) PutNumbering(opened int, c *cursor.Cursor) error {
 			c.Position = max(c.Position, old.Position)
 		}
 		isCurrent = s.own.opening.Count == opened
+		s.own.opening.IsNumbered = s.own.opening.IsNumbered || isCurrent
 		return isCurrent
 	})
 	if err == nil && !isCurrent {

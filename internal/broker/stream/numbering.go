@@ -214,6 +214,9 @@ func (h *history) beginRun() (_ *numbering, known uint64, _ error) {
 		return nil, 0, fmt.Errorf("the positions of the stream cannot be read: %w", err)
 	}
 	known = max(state.Opening.Kept, stored.Position)
+	if state.Opening.IsNumbered { // another run would give the messages since then new positions
+		return n, known, nil
+	}
 	next := max(state.Opening.Last+1, n.runs[len(n.runs)-1].first)
 	return n.withRun(known, next, now), known, nil
 }
