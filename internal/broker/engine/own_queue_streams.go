@@ -3,6 +3,7 @@ package engine
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 
 	"github.com/shoalmq/shoal/internal/base/ack"
@@ -91,7 +92,8 @@ func (s *Session) PutNumbering(opened int, c *cursor.Cursor) error {
 		s.own.opening.IsNumbered = s.own.opening.IsNumbered || isCurrent
 		return isCurrent
 	})
-	if err == nil && !isCurrent {
+	// A session lacks the subscription while the stream or a restore is still creating it.
+	if err == nil && !isCurrent || errors.Is(err, ErrNoSubscription) {
 		return ErrSessionBusy
 	}
 	return err

@@ -397,22 +397,22 @@ func (q *queues) createSessions(list []*target) (n int, releases []func(), err e
 		if err != nil {
 			return n, releases, err
 		}
+		release, err := q.b.Sessions().Claim(ctx, t.ClientID)
+		if err != nil {
+			return n, releases, err
+		}
 		t.owner, t.exists = q.ownerOf(t.ClientID)
-		if t.exists && ownqueue.IsReserved(t.ClientID) {
+		if t.exists {
+			release()
+			if !ownqueue.IsReserved(t.ClientID) {
+				return n, releases, fmt.Errorf("the client %q has connected meanwhile", t.ClientID)
+			}
 			if err := q.appendTo(ctx, t, entries); err != nil {
 				return n, releases, err
 			}
 			continue
 		}
-		release, err := q.b.Sessions().Claim(ctx, t.ClientID)
-		if err != nil {
-			return n, releases, err
-		}
 		releases = append(releases, release)
-		_, t.exists = q.ownerOf(t.ClientID)
-		if t.exists {
-			return n, releases, fmt.Errorf("the client %q has connected meanwhile", t.ClientID)
-		}
 		first := *t.stored
 		first.Entries = entries
 		first.Subscriptions = fsm.Subscriptions{}
