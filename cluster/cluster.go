@@ -273,7 +273,7 @@ func start(c *Cluster, self shoal.Node, sm shoal.StateMachine) (_ *running, err 
 	})
 	undo = append(undo, func() error { mesh.Close(); return nil })
 	rc := raftlog.Config{
-		Dir: c.cfg.Dir, Disk: faults.DiskOf(c.cfg.Network), Wall: faults.Wall(c.cfg.Network),
+		Dir: c.cfg.Dir, Disk: faults.DiskOf(c.cfg.Network),
 		Simulation: faults.SimulationOf(c.cfg.Network),
 		Bootstrap:  c.cfg.Bootstrap, ExpectNodes: c.cfg.ExpectNodes, SM: sm, Logger: c.cfg.Logger,
 		Peers: &peers{

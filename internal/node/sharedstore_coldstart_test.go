@@ -240,7 +240,7 @@ func TestEarlierAnnouncementDoesNotLetTheNodeServe(t *testing.T) {
 func TestRestoredSessionEndsWhenItsNodeServes(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := newRestorer(t, 0, func(s *oneSessionStore) kv.FencedStorage { return s })
-		n.b.Internals().Cfg.Clock = clock.Local(time.Now())
+		n.b.Internals().Cfg.Clock = clock.Local()
 		n.Spawn(n.b.Sessions().Internals().RunTimers)
 		n.machine().NodeUp(2, n.identity())
 		time.Sleep(time.Second)
@@ -306,7 +306,7 @@ func TestSuccessorEndsNoSessionWhileTheStoreIsRestored(t *testing.T) {
 	for _, restored := range []bool{false, true} {
 		synctest.Test(t, func(t *testing.T) {
 			n := newRestorer(t, 0, func(s *oneSessionStore) kv.FencedStorage { return s })
-			n.b.Internals().Cfg.Clock = clock.Local(time.Now())
+			n.b.Internals().Cfg.Clock = clock.Local()
 			n.setUp(true)
 			o := &fsm.Placement{Owner: "self", Epoch: 3, MovedEpoch: 3, FailoverIndex: 5}
 			n.State().Facts().Placements["m"] = o

@@ -47,7 +47,6 @@ type Config struct {
 	Self      shoal.Node
 	Dir       string // empty if the log is in memory
 	Disk      faults.Disk
-	Wall      time.Time // the time of the wall clock
 	Bootstrap bool
 	// Simulation is nil outside of tests.
 	Simulation uptime.Simulation
@@ -162,7 +161,7 @@ func Start(cfg Config) (*Log, error) {
 		cfg:          cfg,
 		uptime:       up,
 		inFlight:     newInFlight(),
-		clock:        newClock(cfg.Wall, up),
+		clock:        newClock(up.Began(), up),
 		lease:        newLease(up),
 		addresses:    transport.NewAddressBook(cfg.Levels.Oldest),
 		completer:    &completer{wake: make(chan struct{}, 1)},

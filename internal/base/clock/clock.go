@@ -45,20 +45,20 @@ func simulation() (ahead, suspended time.Duration) {
 	return time.Duration(TestOffset.Load()) + suspended, suspended
 }
 
-func system(now time.Time) int64 {
+func system() int64 {
 	ahead, _ := simulation()
-	return now.UnixNano() + int64(ahead)
+	return time.Now().UnixNano() + int64(ahead)
 }
 
 // Local returns the Source of a process that has just begun.
-func Local(began time.Time) Source {
-	at := system(began)
+func Local() Source {
 	running := uptime.New(simulation)
+	at := running.Began().UnixNano()
 	return Source{
 		Now:    func() int64 { return at + int64(running.Elapsed()) },
 		At:     func(now time.Time) int64 { return at + int64(running.ElapsedAt(now)) },
 		Began:  func() int64 { return at },
-		System: func() int64 { return system(time.Now()) },
+		System: system,
 	}
 }
 

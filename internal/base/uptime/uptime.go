@@ -26,6 +26,7 @@ type Simulation func() (ahead, suspended time.Duration)
 // Clock measures the time since its creation. Its methods may be called concurrently.
 type Clock struct {
 	began      time.Time
+	wallBegan  time.Time  // see Began
 	simulation Simulation // nil outside of tests
 
 	mu   sync.Mutex // held to replace last
@@ -46,9 +47,14 @@ type offsets struct{ wall, boot time.Duration }
 // New returns a Clock that begins now. simulation may be nil.
 func New(simulation Simulation) *Clock {
 	c := &Clock{began: time.Now(), simulation: simulation}
+	c.wallBegan = c.began.Add(c.wallOffset(c.began)).Round(0)
 	c.last.Store(&state{offsets: c.measure()})
 	return c
 }
+
+// Began returns the time of the wall clock from which Elapsed counts. Add Elapsed to this time.
+// A separate reading of the clock is off by as long as the thread was interrupted in between.
+func (c *Clock) Began() time.Time { return c.wallBegan }
 
 // Elapsed returns the time that has passed, including suspends. Setting the wall clock does not
 // change it. Only Linux tells of a suspend; elsewhere, Elapsed is the monotonic clock.

@@ -1,6 +1,7 @@
 package uptime
 
 import (
+	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -45,4 +46,17 @@ func BenchmarkMaxElapsed(b *testing.B) {
 	for b.Loop() {
 		c.MaxElapsed()
 	}
+}
+
+// A busy machine interrupts the thread while it creates a Clock.
+func TestBeganAndElapsedAddUpToTheWallClock(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		interrupt := sync.OnceFunc(func() { time.Sleep(30 * time.Millisecond) })
+		c := New(func() (ahead, suspended time.Duration) {
+			interrupt()
+			return time.Hour, 0
+		})
+		time.Sleep(time.Second)
+		require.Equal(t, time.Now().Add(time.Hour).UnixNano(), c.Began().Add(c.Elapsed()).UnixNano())
+	})
 }

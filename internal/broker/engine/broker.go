@@ -223,7 +223,7 @@ func New(cfg Config) *Broker {
 	})
 	b.clock.Source = cfg.Clock
 	if cfg.Clock.Now == nil {
-		b.clock.Source = clock.Local(b.began)
+		b.clock.Source = clock.Local()
 	}
 	b.access.Init(access.Config{
 		Funcs: &b.cfg.Access, Guard: b.guard, Log: b.log, Tables: &b.tables, Bans: &b.banList,
