@@ -326,8 +326,7 @@ const invalidationRequest = "invalidate-authorization"
 // whatever that says, use [Broker.Ban].
 //
 // Revoke waits up to 15 seconds for a node that does not answer, and then returns an
-// [*UnansweredError]. While a node runs an earlier release, the error is errors.ErrUnsupported. The
-// other nodes have acted in both cases, and the call can be repeated.
+// [*UnansweredError]. The other nodes have acted, and the call can be repeated.
 func (b *Broker) Revoke(ctx context.Context, user string) error {
 	return inspectError(partsOf(b).inspector.Revoke(ctx, user))
 }

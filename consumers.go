@@ -19,8 +19,7 @@ type Consumer struct {
 }
 
 // Consumers returns the consumers of the whole cluster, sorted by Name, with those that were
-// removed. The error is an [*UnansweredError] if a node does not answer, and errors.ErrUnsupported
-// while a node runs a release before 0.10.
+// removed. The error is an [*UnansweredError] if a node does not answer.
 func (b *Broker) Consumers(ctx context.Context) ([]Consumer, error) {
 	return publicResult[[]Consumer](partsOf(b).inspector.Consumers(ctx))
 }

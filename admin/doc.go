@@ -55,7 +55,7 @@
 //	409       the item exists or has another version, or its state does not allow that
 //	422       the broker refuses it, as for an access rule or a quota
 //	429       too many failed attempts, or too many long requests
-//	501       not possible with this program, or during an upgrade
+//	501       not possible with this program
 //	503, 504  this node does not serve; another did not answer, and the change may have happened
 //
 // A JSON body may have 1 MiB. A page has 100 items by default, and at most 1,000. A response has

@@ -17,7 +17,6 @@ import (
 
 	"github.com/shoalmq/shoal"
 	"github.com/shoalmq/shoal/cluster/clustertest"
-	"github.com/shoalmq/shoal/internal/base/release"
 	"github.com/shoalmq/shoal/internal/testkit/mqtttest"
 	"github.com/shoalmq/shoal/packets"
 )
@@ -413,18 +412,6 @@ func TestRollBetweenSingleMessagesAndBatches(t *testing.T) {
 		got := j.after(time.Minute)
 		require.Contains(t, got.sizes(), 10)
 		require.Equal(t, numbersBelow(3000), slices.Sorted(slices.Values(got.handled)), "each is handled once")
-	})
-}
-
-func TestBatchesStayOnTheirNodeUntilAllAreUpgraded(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		var j journal
-		w := threeWith(t, j.inBatches(sharedReadings, lasts(time.Second), shoal.MaxBatch(10, time.Second)),
-			clustertest.WithLevels(func(int) (int, int) { return release.OldestLevel, release.OldestLevel }))
-		w.fill("device", 50, 5)
-		got := j.after(10 * time.Second)
-		require.ElementsMatch(t, numbersBelow(50), got.handled)
-		require.ElementsMatch(t, []int{1, 0, 0}, got.most)
 	})
 }
 

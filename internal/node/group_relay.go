@@ -12,7 +12,6 @@ import (
 	"github.com/shoalmq/shoal/internal/base/codec"
 	"github.com/shoalmq/shoal/internal/base/errs"
 	"github.com/shoalmq/shoal/internal/base/metrics"
-	"github.com/shoalmq/shoal/internal/base/release"
 	"github.com/shoalmq/shoal/internal/base/syncx"
 	"github.com/shoalmq/shoal/internal/broker/engine"
 	"github.com/shoalmq/shoal/internal/broker/membership"
@@ -249,7 +248,7 @@ func (n *clusterNode) tryAllNodes(rl *relay) (done bool, code packets.ReasonCode
 		case full && !rl.lastResort && rl.msg.QoS > 0:
 			rl.lastResort = true
 			return n.tryAllNodes(rl) // a member that refuses publishers has headroom
-		case full && !rl.isLost && rl.msg.QoS > 0 && n.HasLevel(release.FormatLevel):
+		case full && !rl.isLost && rl.msg.QoS > 0:
 			rl.isLost = true
 			return n.tryAllNodes(rl)
 		case full:

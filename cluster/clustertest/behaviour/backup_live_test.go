@@ -19,7 +19,6 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/shoalmq/shoal"
-	"github.com/shoalmq/shoal/cluster/clustertest"
 	"github.com/shoalmq/shoal/internal/base/syncx"
 	"github.com/shoalmq/shoal/packets"
 	"github.com/shoalmq/shoal/storage/memory"
@@ -140,22 +139,6 @@ func TestClientsWaitAsLongAsTheNodeThatRestoresLives(t *testing.T) {
 		time.Sleep(20 * time.Second)
 		s.connect(0, "new")
 		s.cluster.Heal()
-	})
-}
-
-// A node of the last release cannot keep clients away.
-func TestRestoreDuringAnUpgradeNeedsAbsentClients(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		s := &installation{t: t, cluster: clustertest.New(t, 3,
-			clustertest.WithLevels(func(i int) (int, int) { return 9, min(9+i, 10) }))}
-		c := s.connect(0, "device")
-		file, _ := s.backup(1)
-		replace := shoal.BackupOptions{Replace: true}
-		_, err := s.broker(1).Restore(t.Context(), bytes.NewReader(file), replace)
-		require.ErrorContains(t, err, "finish the upgrade or drain all nodes")
-		c.Disconnect()
-		_, err = s.broker(1).Restore(t.Context(), bytes.NewReader(file), replace)
-		require.NoError(t, err)
 	})
 }
 

@@ -28,15 +28,7 @@ const Max = 255
 // Own returns the range that this program supports: the level of the release before it, and its
 // own. It reads the log and the snapshots of all earlier levels too, but writes none of them.
 //
-// Code that needs the newest level asks membership.Member.HasLevel. Level 10 adds:
-//
-//   - A store says its level, and a shared one the runs of its servers; see package lease.
-//   - A delayed message has the login of its publisher.
-//   - A session that has lost a message has a mark; see session.LossID.
-//   - A restore asks the nodes to let new clients wait.
-//   - A node gives the handler of another node a batch of messages.
-//   - An entry says that it was taken from the list of broadcasts; see session.Entry.Listed.
-//   - An eviction defers the sessions and wills of connected clients; see fsm.ConnectedLevel.
+// Code that needs the newest level asks membership.Member.HasLevel. Level 11 adds nothing yet.
 func Own() Range { return Range{Oldest: release.OldestLevel, Newest: release.FormatLevel} }
 
 // Override is an optional interface of a cluster's Network, for tests of upgrades in which a

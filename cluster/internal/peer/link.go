@@ -160,7 +160,6 @@ func (l *link) hello(s grpc.BidiStreamingClient[peerpb.Frame, peerpb.Ack],
 	err := s.Send(&peerpb.Frame{Hello: &peerpb.Hello{
 		Version: uint32(cfg.Levels.Newest), From: cfg.Self, To: l.remote.name, Boot: cfg.Boot,
 		Link: l.number, First: first,
-		AnyOrder: true, // release 0.9 asks for it
 	}})
 	if err != nil {
 		return fmt.Errorf("saying hello: %w", err)

@@ -1,11 +1,11 @@
 # An image with only static binaries and CA certificates, which runs as an unprivileged user. In the root of the repository:
 #
-#   docker build -f examples/deploy/docker/Dockerfile -t shoal:0.10 .
+#   docker build -f examples/deploy/docker/Dockerfile -t shoal:0.11 .
 #
 # Clients that come through a published port are on another machine, so the server refuses them until it has
 # a source of users. To admit everybody instead:
 #
-#   docker run -p 127.0.0.1:1883:1883 -e SHOAL_AUTH_ALLOW_ANONYMOUS=true shoal:0.10
+#   docker run -p 127.0.0.1:1883:1883 -e SHOAL_AUTH_ALLOW_ANONYMOUS=true shoal:0.11
 #
 # /shoal is a single broker or a node, and /shoalctl operates it. /shoal-single is always a single broker.
 # /usr/share/doc/shoal has the licence, the notices of all dependencies, and an SBOM.

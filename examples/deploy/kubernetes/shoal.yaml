@@ -84,7 +84,7 @@ spec:
             - {weight: 100, podAffinityTerm: {topologyKey: kubernetes.io/hostname, labelSelector: {matchLabels: {app: shoal}}}}
       containers:
         - name: shoal
-          image: shoal:0.10
+          image: shoal:0.11
           imagePullPolicy: IfNotPresent
           args: [-conf, /etc/shoal/shoal.yml]
           env:

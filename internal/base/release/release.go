@@ -9,7 +9,7 @@ import (
 )
 
 // FormatLevel is the newest level of the stored and transmitted formats; see package level.
-const FormatLevel = 10
+const FormatLevel = 11
 
 // LevelError refuses stored data whose format level is later than FormatLevel.
 type LevelError struct{ Level string }
@@ -23,8 +23,8 @@ func (e *LevelError) Error() string {
 // Previous is the release before this one, and OldestLevel is its FormatLevel. A node forms a
 // cluster with that release, and with no older one.
 const (
-	Previous    = "0.9"
-	OldestLevel = 9
+	Previous    = "0.10"
+	OldestLevel = 10
 )
 
 // version is set by the linker in packaging/dist.sh, so that a program and its package agree.

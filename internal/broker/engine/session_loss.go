@@ -2,7 +2,6 @@ package engine
 
 import (
 	"github.com/shoalmq/shoal/internal/base/metrics"
-	"github.com/shoalmq/shoal/internal/base/release"
 	core "github.com/shoalmq/shoal/internal/state/session"
 	"github.com/shoalmq/shoal/packets"
 )
@@ -27,10 +26,9 @@ func (s *Session) noteDrop(e *core.Entry, reason metrics.DropReason) {
 
 // markLoss marks the session of a client, and ends its connection. The caller holds s.mu.
 func (s *Session) markLoss() {
-	switch cl := s.b.cluster; {
+	switch {
 	case s.own != nil:
 		return
-	case cl != nil && !cl.HasLevel(release.FormatLevel): // the earlier release would keep the mark
 	case s.phase.Collects(): // the session is stored as a whole when it has arrived
 		s.queue.ResumeReceived(core.LossID)
 	case s.phase.Lives():

@@ -11,7 +11,6 @@ import (
 
 	"github.com/shoalmq/shoal/internal/base/ack"
 	"github.com/shoalmq/shoal/internal/base/errs"
-	"github.com/shoalmq/shoal/internal/base/release"
 	"github.com/shoalmq/shoal/internal/base/syncx"
 	"github.com/shoalmq/shoal/internal/state/broadcast"
 	"github.com/shoalmq/shoal/internal/state/fsm"
@@ -29,9 +28,7 @@ func (b *Broker) storesBroadcasts() bool {
 }
 
 // MarksListed reports whether an entry may have core.Entry.Listed.
-func (b *Broker) MarksListed() bool {
-	return b.storesBroadcasts() && (b.cluster == nil || b.cluster.HasLevel(release.FormatLevel))
-}
+func (b *Broker) MarksListed() bool { return b.storesBroadcasts() }
 
 // broadcastOp returns the Op that deletes a broadcast of a single broker.
 func broadcastOp(bc *broadcast.Broadcast) kv.Op {

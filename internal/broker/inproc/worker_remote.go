@@ -9,7 +9,6 @@ import (
 
 	"github.com/shoalmq/shoal/internal/base/codec"
 	"github.com/shoalmq/shoal/internal/base/redact"
-	"github.com/shoalmq/shoal/internal/base/release"
 	"github.com/shoalmq/shoal/internal/broker/engine"
 	"github.com/shoalmq/shoal/packets"
 )
@@ -18,7 +17,7 @@ const (
 	// handleRequest, followed by the name of a subscription, gives a message to the Worker of
 	// another node. The answer comes when its Handler has returned.
 	handleRequest = "handle/"
-	// batchRequest is handleRequest for several messages. It needs level 10.
+	// batchRequest is handleRequest for several messages.
 	batchRequest = "handle-batch/"
 )
 
@@ -46,9 +45,6 @@ func (w *Worker) submitTo(ctx context.Context, node string, items []*Item) error
 	name := handleRequest
 	if len(items) > 1 {
 		name = batchRequest
-	}
-	if name == batchRequest && !cl.HasLevel(release.FormatLevel) {
-		return errUnavailable
 	}
 	request, err := encodeJob(items)
 	if err != nil { // the program has published it, with properties that no packet can have

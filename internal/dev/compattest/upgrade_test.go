@@ -42,10 +42,6 @@ func TestUpgrade(t *testing.T) {
 	t.Run("snapshots", func(t *testing.T) {
 		roll(t, released, current, "-raft-snapshot-bytes", "32768")
 	})
-	// Beyond loopback, a cluster without a secret needs this setting for each upgraded node.
-	t.Run("secret none", func(t *testing.T) {
-		roll(t, released, withVariable(t, current, "SHOAL_CLUSTER_SECRET=none"))
-	})
 	t.Run("Redis", func(t *testing.T) {
 		roll(t, released, current, "-storage", "redis://"+testservers.Redis(t).Addr())
 	})
@@ -77,15 +73,6 @@ func TestUpgradeFromAnOlderRelease(t *testing.T) {
 	t.Run("Redis", func(t *testing.T) {
 		run(t, "-storage", "redis://"+testservers.Redis(t).Addr())
 	})
-}
-
-// withVariable returns a script that runs a program with a further environment variable.
-func withVariable(t *testing.T, program, variable string) (script string) {
-	t.Helper()
-	script = filepath.Join(t.TempDir(), "cluster")
-	text := fmt.Sprintf("#!/bin/sh\nexec env %s %q \"$@\"\n", variable, program)
-	require.NoError(t, os.WriteFile(script, []byte(text), 0o700))
-	return script
 }
 
 func roll(t *testing.T, released, current string, flags ...string) {

@@ -8,7 +8,6 @@ import (
 	"sync"
 	"time"
 
-	"github.com/shoalmq/shoal/internal/base/release"
 	"github.com/shoalmq/shoal/internal/base/syncx"
 )
 
@@ -27,9 +26,6 @@ type pause struct {
 	timer  *time.Timer
 	resume func()
 }
-
-// canPause reports whether all nodes know askPause.
-func (s *Service) canPause() bool { return s.cl == nil || s.cl.HasLevel(release.FormatLevel) }
 
 // pauseClients returns when no client is connecting to any node. Clients wait until resume is
 // called, which the caller does also after an error.

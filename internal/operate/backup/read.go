@@ -34,7 +34,6 @@ func Check(ctx context.Context, r io.Reader, progress func(Summary)) (Summary, e
 // contents is what a restore keeps of a backup: everything but the entries, of which it has the
 // places.
 type contents struct {
-	isPaused   bool  // no client can connect until the contents are restored
 	correction int64 // of the clock of the broker that restores; see shiftRecord
 
 	bans     []admission.Ban

@@ -12,54 +12,11 @@ import (
 	"github.com/shoalmq/shoal/internal/broker/admission"
 	"github.com/shoalmq/shoal/internal/broker/engine"
 	"github.com/shoalmq/shoal/internal/broker/ownqueue"
-	"github.com/shoalmq/shoal/internal/broker/view"
 	"github.com/shoalmq/shoal/internal/operate/inspect"
 )
 
 // This file has what a restore does about the sessions, retained messages and bans of a broker that
 // is not empty.
-
-// checkAway returns an error if a client is connected that has a session in the backup. Without a
-// pause, the client would return at once if its session were deleted, and make the restore fail.
-func checkAway(ctx context.Context, in *inspect.Inspector, c *contents) error {
-	restored := make(map[string]bool, len(c.sessions))
-	for _, t := range c.sessions {
-		restored[t.ClientID] = true
-	}
-	return eachClient(ctx, in, inspect.ClientQuery{State: view.Connected},
-		func(client *view.Client) error {
-			if !restored[client.ClientID] {
-				return nil
-			}
-			return fmt.Errorf("%w: nothing was changed, because the client %q is connected, and has "+
-				"a session in the backup; finish the upgrade or drain all nodes first, or restore "+
-				"only the users or the rules", ErrNotEmpty, client.ClientID)
-		})
-}
-
-// eachClient calls check for the clients of all nodes that q selects, until it returns an error.
-func eachClient(ctx context.Context, in *inspect.Inspector, q inspect.ClientQuery,
-	check func(*view.Client) error,
-) error {
-	for paging := (inspect.Paging{Limit: stepItems}); ; {
-		page, err := in.Clients(ctx, q, paging)
-		if err != nil {
-			return err
-		}
-		if len(page.Unanswered) > 0 {
-			return &inspect.UnansweredError{Nodes: page.Unanswered}
-		}
-		for i := range page.Items {
-			if err := check(&page.Items[i]); err != nil {
-				return err
-			}
-		}
-		if page.Next == "" {
-			return nil
-		}
-		paging.Cursor = page.Next
-	}
-}
 
 // persistentClients returns the ClientIDs of the persistent sessions, but not those of the program,
 // which creates them when it starts.

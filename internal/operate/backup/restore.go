@@ -114,13 +114,10 @@ func (s *Service) Restore(ctx context.Context, r io.Reader, o *RestoreOptions) (
 	for _, m := range c.retained {
 		shiftMessage(m, -c.correction)
 	}
-	if s.canPause() {
-		resume, err := s.pauseClients(ctx)
-		defer resume()
-		if err != nil {
-			return Summary{}, err
-		}
-		c.isPaused = true
+	resume, err := s.pauseClients(ctx)
+	defer resume()
+	if err != nil {
+		return Summary{}, err
 	}
 	changes, others := s.planTables(c.records, o)
 	err = errors.Join(s.checkTables(ctx, changes), s.checkBroker(ctx, c, o), ctx.Err())
@@ -221,10 +218,8 @@ func (s *Service) checkBroker(ctx context.Context, c *contents, o *RestoreOption
 	switch err := s.catchUp(ctx); {
 	case err != nil:
 		return err
-	case o.Replace && c.isPaused:
-		return nil
 	case o.Replace:
-		return checkAway(ctx, o.Inspector, c)
+		return nil
 	case o.KeepSessions:
 		s.leaveOutExisting(c)
 		return nil

@@ -75,8 +75,7 @@ const askRest byte = 8
 // records of its subscriptions follow.
 const askCursors byte = 9
 
-// askPause begins or prolongs the pause of a restore, and askResume ends it; see pause.go. Both
-// belong to level 10.
+// askPause begins or prolongs the pause of a restore, and askResume ends it; see pause.go.
 const (
 	askPause  byte = 10
 	askResume byte = 11

@@ -11,7 +11,6 @@ import (
 
 	"github.com/shoalmq/shoal/internal/base/errs"
 	"github.com/shoalmq/shoal/internal/broker/engine"
-	"github.com/shoalmq/shoal/internal/broker/membership"
 	"github.com/shoalmq/shoal/internal/broker/ownqueue"
 	"github.com/shoalmq/shoal/internal/broker/streamname"
 	"github.com/shoalmq/shoal/internal/broker/tenancy"
@@ -104,9 +103,6 @@ func (in *Inspector) askForConsumers(ctx context.Context,
 		case r.err == nil:
 		case ctx.Err() != nil:
 			return nil, nil, ctx.Err()
-		case membership.IsUnknownRequest(r.err):
-			return nil, nil, fmt.Errorf("%w: node %s runs an earlier release; finish the upgrade",
-				errors.ErrUnsupported, r.node)
 		default:
 			return nil, nil, &UnansweredError{[]Unanswered{unanswered(r.node, r.err)}}
 		}

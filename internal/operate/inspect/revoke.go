@@ -3,10 +3,8 @@ package inspect
 import (
 	"context"
 	"errors"
-	"fmt"
 
 	"github.com/shoalmq/shoal/internal/base/syncx"
-	"github.com/shoalmq/shoal/internal/broker/membership"
 	"github.com/shoalmq/shoal/internal/broker/recheck"
 	"github.com/shoalmq/shoal/internal/broker/tenancy"
 )
@@ -45,9 +43,6 @@ func (in *Inspector) revokeOnMembers(ctx context.Context, u recheck.User) error 
 	for _, r := range askEach(ctx, in.members(), in.revoke, u) {
 		switch {
 		case r.err == nil:
-		case membership.IsUnknownRequest(r.err):
-			failures = append(failures, fmt.Errorf("%w: node %s runs an earlier release, so the user's "+
-				"clients stay connected there; upgrade it, or ban the user", errors.ErrUnsupported, r.node))
 		case isInDoubt(r.err):
 			silent = append(silent, unanswered(r.node, r.err))
 		default:

@@ -52,7 +52,7 @@ type Entry struct {
 	// Broadcast is set if many sessions get the message, and so share its memory. It is not stored.
 	Broadcast bool
 	// Listed is set if the session has taken the message from the list of broadcasts; see
-	// quota.Part. It needs format level 10.
+	// quota.Part.
 	Listed bool
 	// counted is the cost of the message while it counts against the client's Receive Maximum on
 	// this connection, and otherwise 0. So an acknowledgement need not read the message, which has

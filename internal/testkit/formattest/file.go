@@ -17,7 +17,7 @@ import (
 
 // Level is the level whose files the tests use. A test in cluster/internal/level requires that it
 // is the newest level of the program.
-const Level = 10
+const Level = 11
 
 const advice = `New bytes need a new format level: see "Formats" in docs/contributing.md.`
 

@@ -51,7 +51,7 @@ func TestStoreSaysItsLevel(t *testing.T) {
 }
 
 func TestStoreOfALaterLevelIsRefused(t *testing.T) {
-	for _, level := range []string{fmt.Sprint(release.FormatLevel + 1), "1000", "11 and more"} {
+	for _, level := range []string{fmt.Sprint(release.FormatLevel + 1), "1000", "12 and more"} {
 		synctest.Test(t, func(t *testing.T) {
 			store := unclosed{memory.New()}
 			require.NoError(t, store.Commit(t.Context(), []shoal.Op{

@@ -3,4 +3,4 @@ name: shoal
 description: Shoal, a clustered MQTT broker
 type: application
 version: 0.3.0
-appVersion: "0.10"
+appVersion: "0.11"
