@@ -312,7 +312,7 @@ func (h *hooks) interceptConnect(ctx context.Context, c engine.ClientInfo, p *pa
 	}
 	for _, i := range h.connect {
 		if err := i.InterceptConnect(ctx, e); err != nil {
-			return settings, errs.FromHook(err)
+			return settings, errs.FromAuth(err)
 		}
 	}
 	settings = engine.ConnectSettings{

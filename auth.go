@@ -17,8 +17,8 @@ import (
 // implementations; [WithAnonymous] accepts everyone.
 //
 // Authenticate returns the [Principal] of a client, or an error to refuse it. An [*Error]
-// chooses the reason code of the CONNACK; [ErrTryAgain] becomes Server unavailable (0x88), and any
-// other error Not authorized (0x87).
+// chooses the reason code of the CONNACK. [ErrTryAgain] and network and I/O errors become Server
+// unavailable (0x88), and any other error Not authorized (0x87).
 // Authenticate is called on the goroutine of the connection and may block until ctx ends. A
 // panic refuses only that client.
 //
@@ -268,11 +268,16 @@ func AdmitToGroup(ctx context.Context) { sharerules.Joining.Admit(ctx) }
 // has expired before the message is sent, Authorize is asked about a subscription to the message's
 // TopicName, or to the filter of its shared group.
 //
-// [ErrTryAgain], or what counts as that, means that there is no decision now. It is not cached, and
-// loses no message: a PUBLISH is not acknowledged, as after a [PublishInterceptor]; a client that
-// resumes its session is refused with Server unavailable; and after InvalidateAuthorization the
-// client's messages wait. If existing subscriptions are checked again only because a minute has
-// passed, they remain for another minute, also if Authorize takes longer than a second.
+// [ErrTryAgain], or what counts as that, such as a network or I/O error, means that there is no
+// decision now. It denies nothing, and loses no acknowledged message:
+//
+//   - An expired decision about a PUBLISH stays in force for up to an hour, also if Authorize takes
+//     longer than five seconds. The broker keeps the decisions for the topics of a client's last
+//     minute of publishing, and for about 300 others. Without one, a PUBLISH of QoS 1 or 2 is not
+//     acknowledged until Authorize decides, and one of QoS 0 is dropped.
+//   - Subscriptions stay as they are until Authorize decides, also if it takes longer than a second.
+//   - InvalidateAuthorization ends these kept decisions, so messages from and to the client wait.
+//   - A client that resumes its session is refused with Server unavailable.
 type Authorizer interface {
 	Authorize(ctx context.Context, r *AccessRequest) error
 }

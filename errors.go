@@ -42,8 +42,10 @@ var (
 	// and drops nothing; each interface says what happens instead.
 	//
 	// These errors count as ErrTryAgain too: the reason codes Server unavailable (0x88) and Server
-	// busy (0x89), and, without a reason code, timeouts, a cancelled context, a connection that
-	// could not be dialled, and ErrClosed.
+	// busy (0x89), and, without a reason code, timeouts, a cancelled context, ErrClosed, errors of
+	// the network or of an HTTP request, a broken connection to a database, and the SQLSTATE
+	// classes 08, 53, 57 and 58. From an Authenticator, its optional interfaces and a
+	// ConnectInterceptor, so does any other I/O error, such as io.EOF or a missing file.
 	ErrTryAgain = errs.ErrTryAgain
 	// ErrSlowConsumer means that a client did not read the data that was sent to it in time.
 	ErrSlowConsumer = errs.ErrSlowConsumer

@@ -6,6 +6,7 @@ import (
 	"sync/atomic"
 
 	"github.com/shoalmq/shoal"
+	"github.com/shoalmq/shoal/internal/base/errs"
 )
 
 // All returns an Authenticator that accepts a client only if all members accept it. It calls
@@ -105,13 +106,18 @@ func (a *all) together(found []*shoal.Principal, c *shoal.Credentials) *shoal.Pr
 }
 
 // Authorize implements shoal.Authorizer.
-func (a *all) Authorize(ctx context.Context, r *shoal.AccessRequest) error {
+func (a *all) Authorize(ctx context.Context, r *shoal.AccessRequest) (unknown error) {
 	for i := range a.members {
-		if err := a.authorize(ctx, r, i); err != nil {
+		switch err := a.authorize(ctx, r, i); {
+		// A later member may refuse the request. For a group, it would do so merely because this
+		// member has not admitted the client.
+		case errs.IsUndecided(err) && r.Group == "":
+			unknown = err
+		case err != nil:
 			return err
 		}
 	}
-	return nil
+	return unknown
 }
 
 // UserExists implements shoal.UserChecker.

@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"github.com/shoalmq/shoal"
+	"github.com/shoalmq/shoal/internal/base/errs"
 	"github.com/shoalmq/shoal/internal/broker/recheck"
 	"github.com/shoalmq/shoal/internal/broker/sharerules"
 	"github.com/shoalmq/shoal/packets"
@@ -166,14 +167,11 @@ func (m *members) Review(ctx context.Context, p *shoal.Principal) (unknown error
 		if !ok || found == nil {
 			continue
 		}
-		err := r.Review(ctx, found)
-		switch shoal.ReasonCodeOf(err, packets.NotAuthorized) {
-		case packets.ServerUnavailable, packets.ServerBusy: // another member may refuse the client
+		switch err := r.Review(ctx, found); {
+		case errs.IsUndecided(err): // another member may refuse the client
 			unknown = err
-		default:
-			if err != nil {
-				return err
-			}
+		case err != nil:
+			return err
 		}
 	}
 	return unknown

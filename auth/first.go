@@ -5,14 +5,15 @@ import (
 	"errors"
 
 	"github.com/shoalmq/shoal"
+	"github.com/shoalmq/shoal/internal/base/errs"
 	"github.com/shoalmq/shoal/internal/broker/sharerules"
 	"github.com/shoalmq/shoal/packets"
 )
 
 // First returns an Authenticator that calls its members in order until one accepts the client.
 // The reason code Banned (0x8A) stops the search at once. If no member accepts the client,
-// First returns the error of the last one, unless a member returned Server unavailable (0x88)
-// or Server busy (0x89): the client may then be accepted later, so that error is returned.
+// First returns the error of the last one, unless a member could not decide (see
+// [shoal.ErrTryAgain]): the client may then be accepted later, so that error is returned.
 //
 // If the member that accepted a client is an Authorizer, it decides what the client may do;
 // otherwise the client may do everything. For the will of a client whose node was lost, that
@@ -47,9 +48,7 @@ func (f *first) Authenticate(ctx context.Context, c *shoal.Credentials) (*shoal.
 		if err == nil {
 			return f.found(orNamed(p, c), i), nil
 		}
-		switch shoal.ReasonCodeOf(refused, packets.NotAuthorized) {
-		case packets.ServerUnavailable, packets.ServerBusy:
-		default:
+		if !errs.IsUndecided(refused) {
 			refused = err
 		}
 		if shoal.ReasonCodeOf(err, packets.NotAuthorized) == packets.Banned {
@@ -74,11 +73,14 @@ func (f *first) Authorize(ctx context.Context, r *shoal.AccessRequest) error {
 		if known := found != nil; known && found[i] == nil {
 			continue
 		}
-		refused = sharerules.Guard(ctx, f, groupOf(r), func(ctx context.Context) error {
+		err := sharerules.Guard(ctx, f, groupOf(r), func(ctx context.Context) error {
 			return f.authorize(ctx, r, i)
 		})
-		if refused == nil {
+		if err == nil {
 			return nil
+		}
+		if !errs.IsUndecided(refused) {
+			refused = err
 		}
 	}
 	return refused
@@ -100,7 +102,10 @@ func (f *first) FindPrincipal(ctx context.Context, named *shoal.Principal,
 ) (*shoal.Principal, error) {
 	var candidates []int
 	for i := range f.members {
-		if exists, err := f.userExists(ctx, named.Name, i); exists || err != nil {
+		switch exists, err := f.userExists(ctx, named.Name, i); {
+		case errs.IsUndecided(err):
+			return nil, err
+		case exists || err != nil:
 			candidates = append(candidates, i)
 		}
 	}

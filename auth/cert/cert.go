@@ -102,7 +102,9 @@ func New(cfg Config) (*Authenticator, error) {
 	}
 	l.changed = a.InvalidateAll
 	if !cfg.NoWatch && len(cfg.CRLs) > 0 {
-		l.watcher, err = watch.Start(cfg.CRLs, cfg.Logger, func() { _ = l.reload() }) // it logs
+		l.watcher, err = watch.Start(cfg.CRLs, cfg.Logger, func(isWhole func() bool) {
+			_ = l.reload(isWhole) // it logs
+		})
 		if err != nil {
 			return nil, errors.Join(fmt.Errorf("cert: %w", err), a.Close())
 		}
@@ -113,7 +115,7 @@ func New(cfg Config) (*Authenticator, error) {
 // Reload reads the revocation lists again if they have changed. If one of them is invalid,
 // Reload logs and returns the error, and the previous lists remain in use. After a change, clients
 // with revoked certificates are disconnected.
-func (a *Authenticator) Reload() error { return a.lists.reload() }
+func (a *Authenticator) Reload() error { return a.lists.reload(watch.Always) }
 
 // certificates implements source.Source.
 type certificates struct {

@@ -66,18 +66,21 @@ func (l *lists) use(files [][]byte) error {
 	return nil
 }
 
-func (l *lists) reload() error {
-	changed, err := l.readAgain()
+func (l *lists) reload(isWhole func() bool) error {
+	changed, err := l.readAgain(isWhole)
 	if changed {
 		l.changed()
 	}
 	return err
 }
 
-func (l *lists) readAgain() (changed bool, err error) {
+func (l *lists) readAgain(isWhole func() bool) (changed bool, err error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	files, err := l.readFiles()
+	if !isWhole() {
+		return false, nil
+	}
 	if err == nil {
 		if bytes.Equal(l.read, bytes.Join(files, []byte{0})) {
 			return false, nil

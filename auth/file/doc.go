@@ -51,6 +51,11 @@
 // editors and Kubernetes do. If a new file is invalid or missing, this is logged, and the
 // previous contents remain in use.
 //
+// A file that is written in place is read when its writer has closed it, and it has not changed for
+// a second. Only Linux reports the close, so elsewhere the file is read after five seconds without
+// a change. A script that opens the file several times, with longer pauses, must write a new file
+// and rename it.
+//
 // Connected clients get their new rights at once. Clients whose user was removed,
 // disabled, or given another password are disconnected with Not authorized (0x87), and so are
 // those that have left the user's networks. Clients whose limits have changed are disconnected

@@ -93,7 +93,9 @@ func New(cfg Config) (*Authenticator, error) {
 	}
 	a := &Authenticator{Authenticator: s, files: f}
 	if !cfg.NoWatch {
-		f.watcher, err = watch.Start(f.paths(), f.log, func() { _ = a.Reload() }) // it logs
+		f.watcher, err = watch.Start(f.paths(), f.log, func(isWhole func() bool) {
+			_ = a.reload(isWhole) // it logs
+		})
 		if err != nil {
 			return nil, errors.Join(fmt.Errorf("file: %w", err), s.Close())
 		}
@@ -103,8 +105,10 @@ func New(cfg Config) (*Authenticator, error) {
 
 // Reload reads the files again, if they have changed. If one of them is invalid, Reload logs and
 // returns the error, and the previous contents remain in use.
-func (a *Authenticator) Reload() error {
-	changed, err := a.files.reload()
+func (a *Authenticator) Reload() error { return a.reload(watch.Always) }
+
+func (a *Authenticator) reload(isWhole func() bool) error {
+	changed, err := a.files.reload(isWhole)
 	if changed {
 		a.InvalidateAll()
 	}
@@ -174,11 +178,13 @@ func (f *files) UserExists(ctx context.Context, name string) (bool, error) {
 
 func (f *files) Close() error { return f.watcher.Close() }
 
-func (f *files) reload() (changed bool, err error) {
+func (f *files) reload(isWhole func() bool) (changed bool, err error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	data, err := readAll(f.paths())
 	switch {
+	case !isWhole():
+		return false, nil
 	case err != nil:
 	case maps.Equal(data, f.read):
 		return false, nil

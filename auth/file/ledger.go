@@ -95,8 +95,8 @@ func NewLedger(cfg LedgerConfig) (*Ledger, error) {
 		return nil, err
 	}
 	if !cfg.NoWatch {
-		l.watcher, err = watch.Start([]string{cfg.Path}, l.log, func() {
-			_ = l.Reload()
+		l.watcher, err = watch.Start([]string{cfg.Path}, l.log, func(isWhole func() bool) {
+			_ = l.reload(isWhole) // it logs
 		})
 		if err != nil {
 			return nil, fmt.Errorf("file: %w", err)
@@ -118,18 +118,23 @@ func (l *Ledger) use(data map[string]string) error {
 
 // Reload reads the file again, if it has changed. If the file is invalid, Reload logs and returns
 // the error, and the previous contents remain in use.
-func (l *Ledger) Reload() error {
-	hearers, err := l.reload()
+func (l *Ledger) Reload() error { return l.reload(watch.Always) }
+
+func (l *Ledger) reload(isWhole func() bool) error {
+	hearers, err := l.readAgain(isWhole)
 	for _, fn := range hearers {
 		fn()
 	}
 	return err
 }
 
-func (l *Ledger) reload() ([]func(), error) {
+func (l *Ledger) readAgain(isWhole func() bool) ([]func(), error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	data, err := readAll([]string{l.cfg.Path})
+	if !isWhole() {
+		return nil, nil
+	}
 	if err == nil {
 		if maps.Equal(data, l.read) {
 			return nil, nil

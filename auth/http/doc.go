@@ -27,8 +27,9 @@
 //
 // # Responses
 //
-// The status codes 401, 403 and 404 refuse the client or the topic, and 204 allows it. With
-// 200, the body is a JSON object:
+// The status codes 401 and 403 refuse the client or the topic, and 204 allows it. 404 refuses a
+// login. From any URL but AuthURL it is no decision, because a router also gives it while the
+// service is being deployed. With 200, the body is a JSON object:
 //
 //	{"result": "allow", "name": "ann", "superuser": false, "attributes": {"tenant": "t1"},
 //	 "rules": [{"allow": "both", "topic": "a/%u/#"}], "expires": 1767225600}
@@ -37,16 +38,17 @@
 // Source.AllowUnmatched. The other fields are optional and only for logins. If the response has
 // rules, the service is not asked for rules later.
 //
-// Other status codes from 400 to 499 reject the request: the client is refused with Server
-// unavailable (0x88), whatever Source.WhenDown says. The service counts as down if it cannot be
+// Other status codes from 400 to 499 reject the request: a login is refused with Server unavailable
+// (0x88), whatever Source.WhenDown says, and a connected client keeps the permissions that it had
+// (see shoal.Authorizer). The service counts as down if it cannot be
 // reached, does not answer in time, or answers 503. After any other failure, such as 500 or a
 // closed connection, the request is sent again with "shoal-probe" as name, password and topic. The
 // service counts as down only if that fails too, so that no input of a client can make it seem to
 // be down.
 //
 // By default, the service is asked for all rules of a client at once, and returns a list as in
-// package auth/acl (acl.ParseJSON). With PerTopic, it is asked about each topic. The responses
-// are cached for each client, topic, action, QoS and RETAIN.
+// package auth/acl (acl.ParseJSON), or 204 if there are none. With PerTopic, it is asked about each
+// topic. The responses are cached for each client, topic, action, QoS and RETAIN.
 //
 // To close a shared group, name it in Source.Everybody. With PerTopic, ${topic} is then the whole
 // filter, such as "$share/workers/jobs/#", and only the result allow lets the client join.
@@ -67,9 +69,7 @@
 //
 // The response has the format of a response to a login, and replaces it: if it has no attributes
 // or rules, the client does not have them any more. Clients that the service refuses are
-// disconnected with Not authorized (0x87). Here 404 does not refuse a client, since it is also the
-// answer to a wrong URL: the request counts as rejected. While the service fails, all clients stay
-// connected.
+// disconnected with Not authorized (0x87). While the service fails, all clients stay connected.
 //
 // Without ReviewURL, ExistsURL is asked instead. Without both, a client stays connected when its
 // user is removed. To disconnect it, use Broker.Revoke, or let the service set expires. Changed

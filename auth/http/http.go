@@ -95,6 +95,9 @@ func (s *service) User(ctx context.Context, q *source.Query) (*source.User, erro
 	values := loginValues(q)
 	u, err := confirmed(ctx, values, func(values map[string]string) (*source.User, error) {
 		status, body, err := s.ask(ctx, s.cfg.AuthURL, s.cfg.AuthFields, values)
+		if err == nil && status == http.StatusNotFound && !s.cfg.Comqtt {
+			return nil, source.ErrRefused // many services answer that for an unknown user
+		}
 		return s.user(s.cfg.AuthURL, status, body, err)
 	})
 	if err == nil && s.cfg.ReviewURL != "" {
@@ -158,8 +161,7 @@ func (s *service) Review(ctx context.Context, was *source.User) (*source.User, e
 	}
 	u, err := confirmed(ctx, values, func(values map[string]string) (*source.User, error) {
 		status, body, err := s.ask(ctx, s.cfg.ReviewURL, s.reviewFields, values)
-		if err == nil && status == http.StatusNotFound {
-			// With a wrong URL, all clients would be disconnected at once.
+		if err == nil && status == http.StatusNotFound { // also with Config.Comqtt
 			err = s.unexpected(s.cfg.ReviewURL, status)
 		}
 		return s.user(s.cfg.ReviewURL, status, body, err)
@@ -273,12 +275,12 @@ func (s *service) rules(ctx context.Context, values map[string]string) (*acl.Lis
 		return nil, err
 	}
 	switch {
-	case status == http.StatusOK:
-	case refused(status), s.cfg.Comqtt && status < http.StatusInternalServerError,
-		status == http.StatusNoContent:
+	case refused(status), status == http.StatusNoContent:
 		return nil, nil
-	default:
+	case status != http.StatusOK:
 		return nil, s.unexpected(s.cfg.ACLURL, status)
+	case bytes.HasPrefix(bytes.TrimSpace(body), []byte("<")): // the page of a router or firewall
+		return nil, fmt.Errorf("http: %s: the answer is no JSON", redact.URL(s.cfg.ACLURL))
 	}
 	rules, err := acl.ParseJSON(s.cfg.Source.Order, body)
 	if err != nil { // then Everybody does not allow anything either
@@ -325,9 +327,10 @@ func (j *judge) decide(ctx context.Context, values map[string]string) (acl.Decis
 		redact.URL(j.cfg.ACLURL), a.Result)
 }
 
+// refused reports whether a status is a denial. 404 is none, because a router also gives it while
+// the service is being deployed.
 func refused(status int) bool {
-	return status == http.StatusUnauthorized || status == http.StatusForbidden ||
-		status == http.StatusNotFound
+	return status == http.StatusUnauthorized || status == http.StatusForbidden
 }
 
 // understand parses a response. It returns ErrRefused if the status refuses the client.

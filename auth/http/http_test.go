@@ -124,7 +124,7 @@ func modern(w http.ResponseWriter, r *http.Request, f map[string]string) {
 				`{"allow":"subscribe","topic":"news/+"},{"allow":"publish","topic":"up/+"}]`)
 			return
 		}
-		w.WriteHeader(http.StatusNotFound)
+		w.WriteHeader(http.StatusNoContent)
 	case "/topic":
 		if f["user_name"] != authtest.User {
 			fmt.Fprint(w, `{"result":"ignore"}`)

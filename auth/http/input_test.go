@@ -10,6 +10,7 @@ import (
 	"github.com/shoalmq/shoal/auth/authtest"
 	authhttp "github.com/shoalmq/shoal/auth/http"
 	"github.com/shoalmq/shoal/auth/source"
+	"github.com/shoalmq/shoal/packets"
 )
 
 // However a service fails on the input of one client, it is not down: that client is not let in by
@@ -66,4 +67,39 @@ func TestErrorsHaveNoCredentials(t *testing.T) {
 	_, err := a.Lookup(t.Context(), "ann")
 	require.ErrorContains(t, err, "503")
 	require.NotContains(t, err.Error(), "Sesame")
+}
+
+// A router gives these answers while the service behind it is being deployed.
+func TestAnswerOfARouterDeniesNothing(t *testing.T) {
+	for name, cfg := range map[string]authhttp.Config{
+		"rules": {}, "per topic": {PerTopic: true}, "comqtt": {Comqtt: true},
+	} {
+		for status, want := range map[int]packets.ReasonCode{
+			200: packets.ServerUnavailable, 302: packets.ServerUnavailable,
+			404: packets.ServerUnavailable, 429: packets.ServerUnavailable,
+			401: packets.NotAuthorized, 403: packets.NotAuthorized,
+		} {
+			s := serve(t, func(w http.ResponseWriter, r *http.Request, _ map[string]string) {
+				switch {
+				case r.URL.Path == "/acl":
+					w.WriteHeader(status)
+					_, _ = w.Write([]byte("<html>We will be back soon"))
+				case cfg.Comqtt:
+					_, _ = w.Write([]byte("1"))
+				default:
+					w.WriteHeader(http.StatusNoContent)
+				}
+			})
+			cfg.AuthURL, cfg.ACLURL = s.URL+"/auth", s.URL+"/acl"
+			if status == 404 { // a service may give it for a user without rules
+				cfg.Source.WhenDown = source.Allow
+			} else {
+				cfg.Source.WhenDown = source.Refuse
+			}
+			a := open(t, cfg)
+			err := a.Authorize(t.Context(), publish(authtest.Login(t, a, user("ann", "x")), "t"))
+			authtest.RequireCode(t, want, err, name, status)
+			require.NoError(t, a.Close())
+		}
+	}
 }

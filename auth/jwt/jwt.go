@@ -19,6 +19,7 @@ import (
 	"github.com/shoalmq/shoal/auth/acl"
 	"github.com/shoalmq/shoal/auth/source"
 	"github.com/shoalmq/shoal/internal/base/setting"
+	"github.com/shoalmq/shoal/internal/broker/recheck"
 )
 
 // verifier is a key with its type.
@@ -59,6 +60,7 @@ func New(cfg Config) (*source.Authenticator, error) {
 	a, err := source.New(t, cfg.Source)
 	if err == nil && t.set != nil {
 		t.set.removed = a.InvalidateAll
+		recheck.LinksOf(a)[0].Failure = t.set.failure // no query fails while keys are kept
 	}
 	return a, err
 }
@@ -220,6 +222,9 @@ func (t *tokens) keysFor(ctx context.Context, token *jwt.Token) (jwt.Verificatio
 		return set, err
 	}
 	add(all)
+	if err := t.set.failure(); err != nil && len(set.Keys) == 0 {
+		return set, fmt.Errorf("%w: the key is unknown: %w", source.ErrRejected, err)
+	}
 	return set, nil
 }
 

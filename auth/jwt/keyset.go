@@ -16,6 +16,7 @@ import (
 
 	"github.com/shoalmq/shoal/auth/source"
 	"github.com/shoalmq/shoal/internal/base/redact"
+	"github.com/shoalmq/shoal/internal/broker/recheck"
 )
 
 const (
@@ -125,6 +126,16 @@ func (s *keySet) get(ctx context.Context, age time.Duration,
 		return s.keys, nil
 	}
 	return nil, fmt.Errorf("jwt: %s: %w", redact.URL(s.url), s.err)
+}
+
+// failure returns the error of the last attempt to fetch the set, if that was recent.
+func (s *keySet) failure() error {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.err == nil || time.Since(s.tried) > recheck.FailureLasts {
+		return nil
+	}
+	return fmt.Errorf("jwt: %s: %w", redact.URL(s.url), s.err)
 }
 
 // usable reports whether there are keys that may be used while the set cannot be fetched.

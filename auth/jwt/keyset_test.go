@@ -146,3 +146,16 @@ func FuzzKeySet(f *testing.F) {
 		})
 	})
 }
+
+// The provider may have added the key, so the device must not be told that its token is wrong.
+func TestUnknownKeyWhileTheSetIsDown(t *testing.T) {
+	one, two := newEC(t, elliptic.P256()), newEC(t, elliptic.P256())
+	s := newSet(t)
+	s.put(t, "one", &one.PublicKey)
+	a := open(t, jwt.Config{JWKS: s.URL, Refresh: time.Nanosecond, KeepKeys: time.Hour})
+	defer func() { require.NoError(t, a.Close()) }()
+	require.NoError(t, login(t, a, sign(t, "ES256", one, "one", hour("ann"))))
+	s.body.Store("")
+	_, err := a.Authenticate(t.Context(), with("", sign(t, "ES256", two, "two", hour("bob"))))
+	authtest.RequireCode(t, packets.ServerUnavailable, err)
+}

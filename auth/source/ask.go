@@ -8,6 +8,8 @@ import (
 	"time"
 
 	"github.com/sony/gobreaker/v2"
+
+	"github.com/shoalmq/shoal/internal/broker/recheck"
 )
 
 // question is a query to the source.
@@ -132,6 +134,9 @@ func query[V any](ctx context.Context, a *Authenticator,
 	done, err := cachesOf(a).breaker.Allow()
 	if err != nil {
 		a.n.broken.Add(1)
+		if last := a.failure.Load(); last != nil {
+			return v, fmt.Errorf("%w: %w", errBroken, last.err)
+		}
 		return v, errBroken
 	}
 	verdict := errNoVerdict
@@ -181,12 +186,28 @@ func guarded[V any](ctx context.Context, ask func(context.Context) (V, error)) (
 	return ask(ctx)
 }
 
+// failure is the error of a query.
+type failure struct {
+	err error
+	at  time.Time
+}
+
+// recentFailure returns the error of the last query, for the broker's status.
+func (a *Authenticator) recentFailure() error {
+	if f := a.failure.Load(); f != nil && time.Since(f.at) < recheck.FailureLasts {
+		return fmt.Errorf("%s: cannot be asked: %w", a.cfg.Name, f.err)
+	}
+	return nil
+}
+
 // answered records whether a query was successful, and logs when the source fails or works again.
 func (a *Authenticator) answered(err error) {
+	var now *failure
 	if err != nil {
 		a.n.failures.Add(1)
+		now = &failure{err, time.Now()}
 	}
-	if failed := err != nil; a.failing.Swap(failed) == failed {
+	if hadFailed := a.failure.Swap(now) != nil; hadFailed == (err != nil) {
 		return
 	}
 	if err != nil {

@@ -40,8 +40,8 @@ type Authenticator struct {
 
 	flight  singleflight.Group
 	slots   chan struct{}
-	failing atomic.Bool   // the last query has failed
-	epoch   atomic.Uint64 // the number of invalidations
+	failure atomic.Pointer[failure] // of the last query, or nil
+	epoch   atomic.Uint64           // the number of invalidations
 	n       counters
 
 	// foundByName is set after a login of a user with a Hash and the name of the query, and
@@ -103,7 +103,10 @@ func New(s Source, cfg Config) (*Authenticator, error) {
 	}
 	a.shareRules = sharerules.NewHandle(a.stateOfGroup)
 	a.life, a.cancel = context.WithCancel(context.Background())
-	a.link = &recheck.Link{ExpireAll: a.expireAll, Forget: a.forget, UsersChanged: a.usersChanged}
+	a.link = &recheck.Link{
+		ExpireAll: a.expireAll, Forget: a.forget, UsersChanged: a.usersChanged,
+		Failure: a.recentFailure,
+	}
 	a.links = recheck.NewHandle(a.link)
 	if cfg.Recheck > 0 {
 		a.asking.Go(a.recheckAll)

@@ -39,8 +39,8 @@ type Down string
 
 // The values of Config.WhenDown.
 const (
-	// Refuse refuses everything for which there is no valid answer in the cache. This is the
-	// default.
+	// Refuse answers Server unavailable (0x88) where the cache has no valid answer. That refuses a
+	// login, and takes no permission from a connected client. This is the default.
 	Refuse Down = "refuse"
 	// Stale also uses answers that are older than Config.TTL by up to Config.StaleFor, and
 	// refuses everything else.

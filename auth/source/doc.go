@@ -52,9 +52,9 @@
 //
 // A query is cancelled after Config.Timeout. After five failures in a row, there are no queries
 // for a second, and then a single one as a test, so that clients do not wait each time.
-// Config.WhenDown says what happens to clients in the meantime. By default they are refused
-// with Server unavailable (0x88). A client that waits for the source does not delay other
-// clients.
+// Config.WhenDown says what happens to logins in the meantime. By default they are refused with
+// Server unavailable (0x88). Connected clients stay, and keep the permissions that they had; see
+// [shoal.Authorizer]. A client that waits for the source does not delay other clients.
 //
 // A query that fails only because of what a client has sent is no failure; see [ErrRejected]. A
 // timeout is always one, so with [Allow] a flood of logins that overloads the source lets clients

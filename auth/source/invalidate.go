@@ -12,7 +12,7 @@ import (
 // nodes of a cluster, as after Broker.InvalidateAuthorization, unless Config.Local is set.
 func (a *Authenticator) Invalidate(name string) {
 	a.forget(name)
-	a.report(!a.cfg.Local)
+	a.report()
 }
 
 // InvalidateAll is Invalidate for all names.
@@ -23,7 +23,7 @@ func (a *Authenticator) InvalidateAll() {
 	c.users.clear()
 	c.lists.clear()
 	c.decisions.clear()
-	a.report(!a.cfg.Local)
+	a.report()
 }
 
 // OnInvalidate adds a function that is called after each call of Invalidate and InvalidateAll, on
@@ -35,9 +35,9 @@ func (a *Authenticator) OnInvalidate(fn func()) {
 }
 
 // report tells the broker and the functions of OnInvalidate of a change.
-func (a *Authenticator) report(toAllNodes bool) {
+func (a *Authenticator) report() {
 	a.link.CheckHere()
-	if toAllNodes {
+	if !a.cfg.Local {
 		a.link.TellOthers()
 	}
 	a.tellHearers()
@@ -92,7 +92,8 @@ func (a *Authenticator) recheckAll() {
 		case <-tick.C:
 			if a.cfg.Recheck < recheck.Interval || !a.isReviewed.Load() {
 				a.expireAll()
-				a.report(false)
+				a.link.RefreshHere()
+				a.tellHearers()
 			}
 		case <-a.life.Done():
 			return

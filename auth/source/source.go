@@ -64,7 +64,7 @@ var (
 	ErrMalformed = errors.New("source: malformed user")
 	// ErrRejected means that the [Source] works, but has no answer to this query, for example
 	// because of the length or the characters of what the client has sent. All methods of a Source
-	// may return it. The login or the request is refused with Server unavailable (0x88), whatever
+	// may return it. The result for the login or request is Server unavailable (0x88), whatever
 	// Config.WhenDown says. It is not cached, and does not count as a failure of the source.
 	ErrRejected = errors.New("source: query rejected")
 )

@@ -165,6 +165,41 @@ func TestLongBacklogOutlastsFailures(t *testing.T) {
 	}
 }
 
+// Nothing shows that a message is at fault, so none may be dropped for its age.
+func TestSystemThatFailsAtEverythingIsDown(t *testing.T) {
+	t.Parallel()
+	for _, outage := range []time.Duration{5 * time.Minute, 2 * time.Hour} {
+		synctest.Test(t, func(t *testing.T) {
+			s := &system{t: t, batch: 100, answer: failingFor(outage, delivery.Failed)}
+			s.b = bridgetest.Start(t, s, shoal.WithDeadLetterLimits(0, 10*time.Second))
+			sent := s.send("a", "", 3000)
+			time.Sleep(outage - time.Second)
+			require.Contains(t, s.status().Problem, "no")
+			arrived, _ := s.after(5 * time.Minute)
+			require.Len(t, arrived, len(sent))
+			if outage < 10*time.Minute {
+				require.Equal(t, sent, arrived)
+				require.Zero(t, s.status().SetAside)
+			}
+			require.Zero(t, s.status().DeadLetters)
+			require.Empty(t, s.status().Problem)
+			require.Empty(t, s.b.Metrics().Dropped)
+		})
+	}
+}
+
+func TestLongRunOfBadMessagesIsPassedInTheEnd(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		s := startSystem(t, 100, failingAtBad(delivery.Failed))
+		s.send("a", "bad", 1500)
+		good := s.send("b", "good", 3)
+		arrived, _ := s.after(15 * time.Minute)
+		require.Equal(t, good, arrived)
+		require.Equal(t, 1500, s.status().DeadLetters)
+	})
+}
+
 func TestOneBadMessageWhateverTheAnswer(t *testing.T) {
 	t.Parallel()
 	for _, kind := range []delivery.Kind{delivery.Failed, delivery.Refused} {

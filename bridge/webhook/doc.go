@@ -68,9 +68,10 @@
 // These must not hold up the good ones, so in two cases the bridge makes dead letters sooner, at
 // the cost of the order.
 //
-// While it retries failed messages, it keeps up to 1,024 of them, or 8 MiB. At that limit they
-// become dead letters: at once if they are all from one publisher, and otherwise when it has kept
-// the first one for a minute.
+// While it retries failed messages, it keeps up to 1,024 of them, or 8 MiB. If it reaches that limit
+// without any success, the server is down, and all later messages wait. Every ten minutes, the kept
+// ones make way for the next, in case they are all bad. They become dead letters that are never
+// dropped, and arrive by themselves when the server accepts them; see shoal.RetryAlways.
 //
 // If the bridge is more than 2 s behind, and the last 16 messages of one publisher on one topic
 // were refused, it tries only one in 64 of these. The others become dead letters without an

@@ -8,8 +8,8 @@
 //     letter at once, so that those behind it pass. The broker sends it again by itself until it is
 //     refused although others are accepted; see shoal.RetryInDoubt.
 //   - A batch that fails is repeated for a while, which keeps the order. Then it is split too, but
-//     its messages are held. They become dead letters only if they fail although another message is
-//     accepted, or if they leave no room for others (held.go).
+//     its messages are held. They count as refused only if they fail although another message is
+//     accepted. Until then the system is down, and nothing is dropped (held.go).
 //   - A batch that takes too long is sent again in smaller ones.
 //   - While the system is unavailable, the batch is repeated without a limit.
 //

@@ -26,9 +26,9 @@ const (
 	roundInterval = time.Second
 	// refusalTime is how long failures count as refusals.
 	refusalTime = time.Minute
-	// crowdPatience is how long the messages of several publishers may leave no room for others.
-	// It is unlikely that they are all bad.
-	crowdPatience = time.Minute
+	// outagePatience is how long held messages may leave no space for others. Nothing but another
+	// message can show that they are all bad, and that the system is not down.
+	outagePatience = 10 * time.Minute
 	// maxHeld and maxHeldBytes are the defaults of what a subscription may leave unacknowledged.
 	maxHeld      = 1024
 	maxHeldBytes = 16 << 20
@@ -118,9 +118,9 @@ func (l *loop) fillBehindHeld(ctx context.Context) error {
 	d := &l.failed
 	full := len(d.held) >= min(cmp.Or(l.Subscription.Buffer, maxHeld), maxHeld) ||
 		d.bytes >= cmp.Or(l.Subscription.BufferBytes, maxHeldBytes)/2
-	if full && (d.hasOnePublisher() || time.Since(d.first) > crowdPatience) {
-		for _, m := range d.held {
-			l.refuse(ctx, m, d.err)
+	if full && time.Since(d.first) > outagePatience {
+		for _, m := range d.held { // such letters are never dropped
+			l.setAside(ctx, m, shoal.Refusal{Reason: d.err.Error(), Retry: shoal.RetryAlways})
 		}
 		d.held = nil
 		d.bytes = 0
@@ -146,11 +146,6 @@ func (l *loop) gatherWithin(ctx context.Context, d time.Duration) error {
 	first, cancel := context.WithTimeout(ctx, d)
 	defer cancel()
 	return l.gather(ctx, first)
-}
-
-func (d *failureState) hasOnePublisher() bool {
-	return !slices.ContainsFunc(d.held,
-		func(m shoal.Message) bool { return m.Publisher != d.held[0].Publisher })
 }
 
 // retryHeld tries the first held message if that is due. If there is no new message that could show

@@ -57,7 +57,9 @@ func (c *Control) askAuthorizer(ctx context.Context, r *Request) error {
 		return nil
 	}
 	c.epoch.AwaitWatchers(ctx)
-	if err := errs.FromHook(c.cfg.Funcs.Authorize(ctx, *r)); err != nil || r.Restriction == nil {
+	err := errs.FromAuth(c.cfg.Funcs.Authorize(ctx, *r))
+	_ = c.decisions.Result(ctx, err, c.cfg.Log) // only for the status
+	if err != nil || r.Restriction == nil {
 		return err
 	}
 	// Such a reader would take a place, and pass over each message for good.
@@ -107,7 +109,7 @@ func (c *Control) rulesFor(ctx context.Context, r *Request) sharerules.State {
 
 // IsUndecided reports whether an error of the Authorizer means that it has not decided.
 func IsUndecided(ctx context.Context, err error) bool {
-	return ctx.Err() != nil || errs.IsTemporary(err)
+	return ctx.Err() != nil || errs.IsUndecided(err)
 }
 
 // IsRefused reports whether an answer of the program is a decision against the client.

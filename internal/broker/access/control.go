@@ -41,9 +41,10 @@ type Config struct {
 type Control struct {
 	cfg         Config
 	epoch       checks.Epoch
-	logins      checks.Logins
 	sources     recheck.Hub
 	revocations checks.Revocations
+
+	logins, decisions, reviews checks.Logins
 }
 
 // Init prepares the Control.
@@ -51,6 +52,7 @@ func (c *Control) Init(cfg Config) {
 	c.cfg = cfg
 	c.epoch.Init(cfg.Tables)
 	c.sources.CheckHere = c.epoch.Advance
+	c.sources.RefreshHere = c.epoch.Refresh
 	c.sources.CheckUsersHere = c.epoch.AdvanceFor
 	c.sources.TellOthers = func() {}
 }

@@ -1,6 +1,7 @@
 package access
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"net/netip"
@@ -51,19 +52,24 @@ func (c *Control) AuthorizeDelayed(ctx context.Context, l recheck.Login, m Reque
 }
 
 // AuthorizeWill returns an error unless a client may publish its will now.
-func (c *Control) AuthorizeWill(ctx context.Context, will Request, isDelayed bool) (err error) {
+// A will does not wait for a Reviewer or a lookup that fails, unless it is denied without them.
+func (c *Control) AuthorizeWill(ctx context.Context, will Request, isDelayed bool) error {
 	if c.IsReadOnly(will.Topic) || reserved.IsForeign(will.Topic, will.ClientID) {
 		return &errs.Error{ReasonCode: packets.NotAuthorized}
 	}
-	will.Principal, err = c.principalForWill(ctx, &will, isDelayed)
-	if err != nil {
-		return err
+	var unanswered error
+	will.Principal, unanswered = c.principalForWill(ctx, &will, isDelayed)
+	if errors.Is(unanswered, ErrUserGone) {
+		return ErrUserGone
 	}
-	return c.Ask(ctx, &will)
+	if err := c.Ask(ctx, &will); err != nil {
+		return cmp.Or(unanswered, err)
+	}
+	return nil
 }
 
-// principalForWill returns the Principal for which a will is authorized, or ErrUserGone. A will
-// does not wait for a Reviewer or a lookup that fails.
+// principalForWill returns the Principal for which a will is authorized. The error is ErrUserGone,
+// or it is temporary, and the Principal has only a name.
 func (c *Control) principalForWill(ctx context.Context, will *Request, isDelayed bool,
 ) (*Principal, error) {
 	ctx, cancel := context.WithTimeout(ctx, c.timeout())
@@ -82,8 +88,11 @@ func (c *Control) principalForWill(ctx context.Context, will *Request, isDelayed
 	case isDelayed:
 		err = c.reviewLater(ctx, p)
 	}
-	if IsRefused(ctx, err) {
+	switch {
+	case IsRefused(ctx, err):
 		return nil, ErrUserGone
+	case err != nil && p.Public == nil:
+		return p, errs.ErrTryAgain
 	}
 	return p, nil
 }
@@ -101,7 +110,7 @@ func (c *Control) isExcluded(clientID string, p *Principal) bool {
 // reviewLater asks the Reviewer whether the user of a login that has ended still has its rights.
 func (c *Control) reviewLater(ctx context.Context, p *Principal) error {
 	if err := c.Review(recheck.WithFreshAnswers(ctx), p); !errors.Is(err, recheck.ErrLogInAgain) {
-		return errs.FromHook(err)
+		return errs.FromAuth(err)
 	}
 	return nil
 }

@@ -1,6 +1,7 @@
 package access
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -34,6 +35,17 @@ func (c *Control) LoginResult(ctx context.Context, err error) error {
 // LoginFailure is checks.Logins.Failure.
 func (c *Control) LoginFailure() *checks.Failure { return c.logins.Failure() }
 
+// CheckFailure returns why the permissions of connected clients cannot be checked, or "".
+func (c *Control) CheckFailure() string {
+	if err := c.sources.Failure(); err != nil {
+		return checks.TextOf(err, c.cfg.Log)
+	}
+	if f := cmp.Or(c.decisions.Failure(), c.reviews.Failure()); f != nil {
+		return f.Text()
+	}
+	return ""
+}
+
 // CheckMethod refuses an Authentication Method that is not supported [MQTT-4.12.0-1].
 func (c *Control) CheckMethod(method string) error {
 	if slices.Contains(c.cfg.Funcs.Methods, method) {
@@ -51,6 +63,7 @@ func (c *Control) CheckMethod(method string) error {
 func (c *Control) Review(ctx context.Context, p *Principal) (err error) {
 	if c.cfg.Funcs.Review != nil {
 		c.cfg.Guard.Call(func() { err = c.cfg.Funcs.Review(ctx, p) })
+		_ = c.reviews.Result(ctx, err, c.cfg.Log) // only for the status
 	}
 	return err
 }
@@ -66,7 +79,7 @@ func (c *Control) FindPrincipal(ctx context.Context, clientID string, named *Pri
 	}
 	err = c.cfg.Guard.Ask(func() (err error) {
 		found, err = c.cfg.Funcs.FindPrincipal(recheck.ForBroker(ctx), clientID, named)
-		return errs.FromHook(err)
+		return errs.FromAuth(err)
 	})
 	return found, err
 }

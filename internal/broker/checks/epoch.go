@@ -13,6 +13,7 @@ package checks
 
 import (
 	"context"
+	"sync"
 	"sync/atomic"
 	"time"
 
@@ -32,6 +33,13 @@ type Epoch struct {
 	pass         atomic.Pointer[Pass] // the last one, or nil
 	advanced     chan struct{}
 	users        userChanges
+	refreshes    refreshes
+}
+
+// refreshes describes the epochs after first and up to last, which Refresh has started.
+type refreshes struct {
+	mu          sync.Mutex
+	first, last uint32
 }
 
 // Init precedes all other calls. The watchers of tables apply changes of users and rules.
@@ -102,6 +110,28 @@ func (e *Epoch) Advance() {
 	e.changes.Add(1)
 	e.users.makeAllDue()
 	e.beginPass()
+}
+
+// Refresh is Advance although no change is known. The decisions so far may stay in force if the
+// Authorizer cannot renew them.
+func (e *Epoch) Refresh() {
+	r := &e.refreshes
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	before := e.Now()
+	if before != r.last {
+		r.first = before
+	}
+	r.last = before + 1 // if a change comes in between, Now passes it
+	e.Advance()
+}
+
+// IsOnlyRefreshedSince reports whether Refresh has started all epochs after an earlier one.
+func (e *Epoch) IsOnlyRefreshedSince(epoch uint32) bool {
+	r := &e.refreshes
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return e.Now() == r.last && r.last-epoch <= r.last-r.first
 }
 
 func (e *Epoch) beginPass() {

@@ -10,15 +10,13 @@ import (
 
 	"github.com/shoalmq/shoal/internal/base/errs"
 	"github.com/shoalmq/shoal/internal/base/redact"
+	"github.com/shoalmq/shoal/internal/broker/recheck"
 	"github.com/shoalmq/shoal/packets"
 )
 
 // An Authenticator that cannot decide, for example because its database is down, keeps all new
 // clients out. So the log and the status name its error. The error of a refusal stays out of both,
 // because it may quote what the client has sent.
-
-// failureLasts is how long the status names an error if no further client tries to log in.
-const failureLasts = 2 * time.Minute
 
 // Failure is the error of an Authenticator that could not decide.
 type Failure struct {
@@ -40,7 +38,8 @@ type notAsked struct{ error }
 
 func (e notAsked) Unwrap() error { return e.error }
 
-// Logins knows whether the Authenticator works.
+// Logins knows whether the Authenticator works. The broker has another one for the Authorizer, and
+// one for the Reviewer.
 type Logins struct {
 	failure atomic.Pointer[Failure] // nil while it does
 }
@@ -49,7 +48,7 @@ type Logins struct {
 func (l *Logins) Result(ctx context.Context, err error, log *slog.Logger) error {
 	var refusal error
 	if err != nil {
-		refusal = errs.WithCode(errs.FromHook(err), packets.NotAuthorized)
+		refusal = errs.WithCode(errs.FromAuth(err), packets.NotAuthorized)
 	}
 	_, wasNotAsked := errors.AsType[notAsked](err)
 	hasClientLeft := err != nil && errors.Is(ctx.Err(), context.Canceled)
@@ -62,15 +61,19 @@ func (l *Logins) Result(ctx context.Context, err error, log *slog.Logger) error 
 		}
 		return refusal
 	}
-	text := redact.Text(redact.For(log.Handler(), err.Error()))
-	f := &Failure{refusal, fmt.Sprintf("%.500s", text), time.Now()}
+	f := &Failure{refusal, TextOf(err, log), time.Now()}
 	l.failure.Store(f)
 	return f
 }
 
+// TextOf returns an error for operators, without secrets.
+func TextOf(err error, log *slog.Logger) string {
+	return fmt.Sprintf("%.500s", redact.Text(redact.For(log.Handler(), err.Error())))
+}
+
 // Failure returns the error that keeps clients out, or nil.
 func (l *Logins) Failure() *Failure {
-	if f := l.failure.Load(); f != nil && time.Since(f.at) < failureLasts {
+	if f := l.failure.Load(); f != nil && time.Since(f.at) < recheck.FailureLasts {
 		return f
 	}
 	return nil

@@ -20,9 +20,6 @@ import (
 	"github.com/shoalmq/shoal/packets"
 )
 
-// authCacheTime is how long a decision of the Authorizer is valid.
-const authCacheTime = time.Minute
-
 // The authorization of a connected client is checked again in these cases: when its session is
 // resumed, when it re-authenticates, when the Epoch changes, and, for its subscriptions, when a
 // message is to be sent more than a minute after the last check. The broker sends nothing to the
@@ -65,7 +62,7 @@ func (b *Broker) awaitPass(a *ack.Pending) {
 // restricted ones once a minute, and those of checkAbsentLater, until the broker has drained.
 func (b *Broker) runAuthorizationChecks() {
 	pool := b.access.NewPool(b.life, b.wg.Go)
-	tick := time.NewTicker(authCacheTime)
+	tick := time.NewTicker(rights.CacheTime)
 	defer tick.Stop()
 	for {
 		var due iter.Seq[*Session]
@@ -202,7 +199,7 @@ func (c *Conn) areRightsOutdated() bool {
 func (c *Conn) setAuthorized(epoch uint32, who *identity) {
 	c.check.epoch, c.check.who = epoch, who
 	c.s.rightsStamp = rights.StampOf(epoch)
-	c.check.until = c.b.Nano() + int64(authCacheTime)
+	c.check.until = c.b.Nano() + int64(rights.CacheTime)
 }
 
 // needsCheck reports whether the session has to be checked after a change of rights. That of a
@@ -266,10 +263,12 @@ func (c *Conn) checkAuthorization() {
 			return // the connection ends
 		}
 		who := c.who.Load()
-		changed := last.epoch != epoch || last.who != who
-		if changed && !c.review(c.context()) {
+		isOutdated := last.epoch != epoch || last.who != who
+		if isOutdated && !c.review(c.context()) {
 			return // deliveryCheck.checking remains set, so that nothing more is sent
 		}
+		changed := isOutdated &&
+			(last.who != who || !s.b.access.Epoch().IsOnlyRefreshedSince(last.epoch))
 		result, answered := c.rightsNow(epoch, who.principal, changed)
 		if changed && !answered { // the messages wait, since neither sending nor dropping is right
 			if !syncx.Sleep(c.context(), checks.RetryInterval) {
@@ -381,7 +380,7 @@ func (s *Session) revoke(denied []*Subscription) {
 }
 
 // publisherMayRetain reports whether the publisher of a retained message still has the right to
-// publish it. Without WithRetainedRights this is always so.
+// publish it. That is so without WithRetainedRights, and while the Authorizer cannot decide.
 func (b *Broker) publisherMayRetain(batch *Batch, m *core.Message) bool {
 	if !b.cfg.Compatibility.RetainedRights || !b.access.HasAuthorizer() || m.Publisher == "" {
 		return true
@@ -397,11 +396,12 @@ func (b *Broker) publisherMayRetain(batch *Batch, m *core.Message) bool {
 		ClientID: m.Publisher, Principal: access.StoredPrincipal(who.Name),
 		Action: access.ActionPublish, Topic: m.TopicName, QoS: m.QoS, Retain: true,
 	})
-	if err != nil {
+	isRefused := access.IsRefused(ctx, err)
+	if isRefused {
 		b.drops.Drop(metrics.DroppedEvent{
 			ClientID: m.Publisher, TopicName: m.TopicName, QoS: m.QoS,
 			Reason: metrics.DropNotAuthorized,
 		})
 	}
-	return err == nil
+	return !isRefused
 }

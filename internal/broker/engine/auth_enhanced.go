@@ -176,7 +176,7 @@ func (c *Conn) reauthenticate(e *enhanced, data []byte) error {
 		cr.Principal = c.principal
 		x, err := c.b.cfg.Access.Begin(ctx, cr, e.method)
 		if err != nil {
-			return errs.WithCode(errs.FromHook(err), packets.NotAuthorized)
+			return errs.WithCode(errs.FromAuth(err), packets.NotAuthorized)
 		}
 		e.exchange = x
 		c.setDeadline(c.nextDue())
@@ -185,7 +185,7 @@ func (c *Conn) reauthenticate(e *enhanced, data []byte) error {
 	defer cancel()
 	response, principal, err := e.exchange(ctx, data)
 	if err != nil {
-		return errs.WithCode(errs.FromHook(err), packets.NotAuthorized)
+		return errs.WithCode(errs.FromAuth(err), packets.NotAuthorized)
 	}
 	if principal == nil {
 		return c.appendAuth(e, packets.ContinueAuthentication, response)

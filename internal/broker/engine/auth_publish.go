@@ -1,7 +1,9 @@
 package engine
 
 import (
+	"context"
 	"strings"
+	"time"
 
 	"github.com/shoalmq/shoal/internal/base/errs"
 	"github.com/shoalmq/shoal/internal/base/metrics"
@@ -10,36 +12,74 @@ import (
 	"github.com/shoalmq/shoal/packets"
 )
 
-// mayPublish returns the answer of the Authorizer, from the cache if possible.
+// renewTimeout is how long a PUBLISH waits for the Authorizer if there is an earlier decision. The
+// connection reads nothing meanwhile, so it must be shorter than a client waits for a PINGRESP.
+const renewTimeout = 5 * time.Second
+
+// mayPublish returns the answer of the Authorizer, from the cache if possible. While the Authorizer
+// cannot decide, its last answer stays in force, unless a change has been reported since.
 func (c *Conn) mayPublish(batch *Batch, p *packets.Publish) *refusal {
-	a := &c.ensureExtras().authCache
-	epoch := c.b.access.Epoch().Now()
-	if a.Epoch != epoch {
-		a.Epoch = c.b.access.Renew(a.Epoch, c.principal)
+	cache := &c.ensureExtras().authCache
+	if epoch := c.b.access.Epoch().Now(); cache.Epoch != epoch {
+		c.updateAuthCache(cache, epoch)
 	}
-	a.Expire(epoch, batch.now, authCacheTime)
 	key := rights.Publish{Topic: p.TopicName, QoS: p.QoS, Retain: p.Retain}
-	v, known := a.Get(key)
-	var err error
-	if !known {
+	answer, validity := cache.Get(key, int64(batch.now.Sub(c.b.began)))
+	var cause error
+	if validity != rights.Valid {
 		key.Topic = strings.Clone(key.Topic)
-		ctx := c.context()
-		batch.enterHook()
-		err = c.b.access.Authorize(ctx, &access.Request{
-			ClientID: c.clientID, Principal: c.principal, Action: access.ActionPublish,
-			Topic: key.Topic, QoS: p.QoS, Retain: p.Retain,
-		})
-		batch.leaveHook()
-		if err != nil {
-			v.Code = errs.ReasonCodeOf(err, packets.NotAuthorized)
-			v.Reason = errs.ReasonStringOf(err)
+		err := c.askToPublish(batch, key, validity)
+		now, isUndecided := int64(time.Since(c.b.began)), errs.IsTemporary(err)
+		if !isUndecided || validity == rights.Unknown {
+			answer, cause = answerOf(err), err
 		}
-		if !errs.IsTemporary(err) { // otherwise the next message asks again
-			a.Add(key, v, c.b.memory.InReserve())
+		if isUndecided {
+			cache.Failed(now)
+		} else {
+			cache.Add(key, answer, now, c.b.memory.InReserve())
 		}
 	}
-	if !v.Code.IsError() {
+	if !answer.Code.IsError() {
 		return nil
 	}
-	return &refusal{code: v.Code, reason: v.Reason, cause: err, drop: metrics.DropNotAuthorized}
+	return &refusal{
+		code: answer.Code, reason: answer.Reason, cause: cause, drop: metrics.DropNotAuthorized,
+	}
+}
+
+// updateAuthCache brings the cache into a new epoch.
+func (c *Conn) updateAuthCache(cache *rights.PublishCache, epoch uint32) {
+	switch {
+	case c.b.access.Renew(cache.Epoch, c.principal) == epoch:
+	case c.b.access.Epoch().IsOnlyRefreshedSince(cache.Epoch):
+		cache.Expire()
+	default:
+		*cache = rights.PublishCache{}
+	}
+	cache.Epoch = epoch
+}
+
+func (c *Conn) askToPublish(batch *Batch, p rights.Publish, known rights.Validity) error {
+	timeout := c.b.limits.Load().ConnectTimeout
+	if known == rights.Expired {
+		timeout = min(timeout, renewTimeout)
+	}
+	ctx, cancel := context.WithTimeout(c.context(), timeout)
+	defer cancel()
+	batch.enterHook()
+	err := c.b.access.Authorize(ctx, &access.Request{
+		ClientID: c.clientID, Principal: c.principal, Action: access.ActionPublish,
+		Topic: p.Topic, QoS: p.QoS, Retain: p.Retain,
+	})
+	batch.leaveHook()
+	return err
+}
+
+func answerOf(err error) rights.Answer {
+	if err == nil {
+		return rights.Answer{}
+	}
+	return rights.Answer{
+		Code: errs.ReasonCodeOf(err, packets.NotAuthorized), Reason: errs.ReasonStringOf(err),
+	}
 }

@@ -36,6 +36,7 @@ func (b *Broker) LimitStatus() metrics.LimitStatus {
 	if last := b.access.LoginFailure(); last != nil {
 		f.AuthFailure = last.Text()
 	}
+	f.CheckFailure = b.access.CheckFailure()
 	return health.Of(&f)
 }
 

@@ -23,6 +23,7 @@ type Facts struct {
 	StillEnding          []string // the sessions that wait for other members of their groups
 	Silent               []SilentMember
 	AuthFailure          string // the error of an Authenticator that cannot decide
+	CheckFailure         string // the same for connected clients
 
 	// These ask the whole cluster. GroupNames may return a group twice.
 	HasSession func(clientID string) bool

@@ -53,6 +53,11 @@ func Of(f *Facts) metrics.LimitStatus {
 		st.problem("clients cannot log in%s, because the Authenticator fails: %s", st.where,
 			f.AuthFailure)
 	}
+	if f.CheckFailure != "" {
+		st.problem("permissions cannot be checked%s, because the Authenticator fails; connected "+
+			"clients keep theirs, and messages without an earlier decision wait: %s", st.where,
+			f.CheckFailure)
+	}
 	return st.LimitStatus
 }
 

@@ -8,8 +8,10 @@
 package recheck
 
 import (
+	"cmp"
 	"context"
 	"errors"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -17,6 +19,9 @@ import (
 
 // Interval is how often a broker asks its Reviewer about each connected client.
 const Interval = time.Minute
+
+// FailureLasts is how long the status names the error of a source that is not asked again.
+const FailureLasts = 2 * Interval
 
 // ErrLogInAgain is in the refusal of a Reviewer if the user keeps its rights, as after a new
 // password. The client's will is published only after such a refusal.
@@ -31,6 +36,8 @@ type Hub struct {
 	// CheckHere has the clients of this node checked again. TellOthers makes the other nodes call
 	// ExpireAll, and check their clients. Both are set before the broker starts.
 	CheckHere, TellOthers func()
+	// RefreshHere is CheckHere without a known change.
+	RefreshHere func()
 	// CheckUsersHere is CheckHere for a change of the users with some names.
 	CheckUsersHere func(names []string)
 
@@ -89,6 +96,21 @@ func (h *Hub) Forget(user string) {
 	}
 }
 
+// Failure returns the errors of the sources that fail at present, in a fixed order.
+func (h *Hub) Failure() error {
+	var failures []error
+	for _, l := range all[*Link](&h.links) {
+		if l.Failure == nil {
+			continue
+		}
+		if err := l.Failure(); err != nil {
+			failures = append(failures, err)
+		}
+	}
+	slices.SortFunc(failures, func(a, b error) int { return cmp.Compare(a.Error(), b.Error()) })
+	return errors.Join(failures...)
+}
+
 // Close ends the links of a broker that has stopped.
 func (h *Hub) Close() {
 	for _, l := range all[*Link](&h.links) {
@@ -104,6 +126,8 @@ type Link struct {
 	// UsersChanged is called by a package that embeds a source without caches, on each node. The
 	// source then calls CheckUsersHere.
 	UsersChanged func(names []string)
+	// Failure returns the error of a source that is down. It may be nil.
+	Failure func() error
 
 	hubs set          // of *Hub
 	last atomic.Value // the *Hub of the last Join, which spares the next one the locks
@@ -124,6 +148,14 @@ func (l *Link) Join(ctx context.Context) {
 func (l *Link) CheckHere() {
 	for _, h := range all[*Hub](&l.hubs) {
 		h.CheckHere()
+	}
+}
+
+// RefreshHere is CheckHere without a known change. Clients keep their permissions if the check
+// fails.
+func (l *Link) RefreshHere() {
+	for _, h := range all[*Hub](&l.hubs) {
+		h.RefreshHere()
 	}
 }
 

@@ -14,7 +14,7 @@ type Publish struct {
 	Retain bool
 }
 
-func (p Publish) bytes() int { return 80 + len(p.Topic) }
+func (p Publish) bytes() int { return 96 + len(p.Topic) }
 
 // Answer is what the Authorizer has said: Success, or the reason code of a refusal.
 type Answer struct {
@@ -22,38 +22,78 @@ type Answer struct {
 	Reason string
 }
 
-// PublishCache has the answers for the recent topics of a client. The zero value is empty.
-type PublishCache struct {
-	Epoch   uint32 // in which the answers hold
-	until   time.Time
-	answers map[Publish]Answer
-	bytes   int
-}
+// Validity says how an Answer of a PublishCache may be used.
+type Validity uint8
+
+// The values of Validity.
+const (
+	Unknown Validity = iota // there is no Answer
+	Expired                 // it holds only if the Authorizer is asked again, and cannot decide
+	Valid
+)
 
 const (
+	// CacheTime is how long a decision of the Authorizer is valid.
+	CacheTime = time.Minute
+	// keepTime is how long it is kept after that, in case the Authorizer cannot decide.
+	keepTime = time.Hour
+	// failurePause is how long expired answers count as valid after the Authorizer has failed, so
+	// that not every message waits for it.
+	failurePause = 10 * time.Second
+
 	// A PublishCache holds about 20,000 topics, or 80 while memory is scarce.
 	cacheBytes, scarceCacheBytes = 2 << 20, 8 << 10
-	// A full one takes one in so many new answers.
+	// About 300 of them may be topics that the client has not used lately. A client that never
+	// repeats a topic would otherwise fill its cache.
+	idleBytes = 32 << 10
+	// A full cache takes one in so many new answers.
 	admittedOneIn = 8
 )
 
-// Expire forgets all answers if the epoch has changed, or if it last did so more than maxAge ago.
-// It must be called before Get and Add.
-func (c *PublishCache) Expire(epoch uint32, now time.Time, maxAge time.Duration) {
-	if c.answers == nil || c.Epoch != epoch || now.After(c.until) {
-		*c = PublishCache{Epoch: epoch, until: now.Add(maxAge), answers: make(map[Publish]Answer)}
-	}
+// PublishCache has the answers for the recent topics of a client. The zero value is empty. Its
+// times are nanoseconds of one steady clock.
+type PublishCache struct {
+	Epoch   uint32 // in which the answers hold
+	round   uint32 // the number of calls of Expire
+	answers map[Publish]datedAnswer
+	bytes   int
+
+	sweptAt, pausedUntil int64
 }
+
+type datedAnswer struct {
+	Answer
+	at    int64
+	round uint32
+}
+
+// Expire makes all answers expire now.
+func (c *PublishCache) Expire() { c.round++ }
+
+// Failed notes that the Authorizer could not decide.
+func (c *PublishCache) Failed(now int64) { c.pausedUntil = now + int64(failurePause) }
 
 // Get returns the answer for a PUBLISH.
-func (c *PublishCache) Get(p Publish) (_ Answer, isKnown bool) {
+func (c *PublishCache) Get(p Publish, now int64) (Answer, Validity) {
 	a, isKnown := c.answers[p]
-	return a, isKnown
+	switch age := time.Duration(now - a.at); {
+	case !isKnown || age > CacheTime+keepTime:
+		return Answer{}, Unknown
+	case age <= CacheTime && a.round == c.round, now < c.pausedUntil:
+		return a.Answer, Valid
+	}
+	return a.Answer, Expired
 }
 
-// Add makes room seldom, and by removing random answers. A gateway that goes round more topics than
-// the cache holds would otherwise replace each answer before it needs it again.
-func (c *PublishCache) Add(p Publish, a Answer, isMemoryScarce bool) {
+// Add makes space seldom, and by removing random answers. A gateway that goes round more topics
+// than the cache holds would otherwise replace each answer before it needs it again.
+func (c *PublishCache) Add(p Publish, a Answer, now int64, isMemoryScarce bool) {
+	if c.answers == nil || time.Duration(now-c.sweptAt) > CacheTime {
+		c.sweep(now)
+	}
+	if _, isKnown := c.answers[p]; isKnown {
+		c.remove(p)
+	}
 	limit := cacheBytes
 	if isMemoryScarce {
 		limit = scarceCacheBytes
@@ -65,12 +105,36 @@ func (c *PublishCache) Add(p Publish, a Answer, isMemoryScarce bool) {
 	c.bytes += p.bytes()
 	if c.bytes > limit {
 		for other := range c.answers {
-			delete(c.answers, other)
-			c.bytes -= other.bytes()
+			c.remove(other)
 			if c.bytes <= limit {
 				break
 			}
 		}
 	}
-	c.answers[p] = a
+	c.answers[p] = datedAnswer{a, now, c.round}
+}
+
+func (c *PublishCache) remove(p Publish) {
+	delete(c.answers, p)
+	c.bytes -= p.bytes()
+}
+
+// sweep keeps the answers that were given since the last sweep, and idleBytes of the others. Only
+// Add calls it, so nothing is removed while the Authorizer fails. It makes a new map, because a map
+// does not shrink.
+func (c *PublishCache) sweep(now int64) {
+	kept := make(map[Publish]datedAnswer)
+	idle := 0
+	c.bytes = 0
+	for p, a := range c.answers {
+		if a.at < c.sweptAt {
+			if idle >= idleBytes || time.Duration(now-a.at) > CacheTime+keepTime {
+				continue
+			}
+			idle += p.bytes()
+		}
+		kept[p] = a
+		c.bytes += p.bytes()
+	}
+	c.answers, c.sweptAt = kept, now
 }

@@ -42,28 +42,31 @@ func TestStampIsSince(t *testing.T) {
 }
 
 func TestPublishCacheExpires(t *testing.T) {
-	for _, tc := range []struct {
-		epoch uint32
-		after time.Duration
-		stays bool
-	}{{1, time.Minute, true}, {1, time.Minute + 1, false}, {2, 0, false}} {
+	for after, want := range map[time.Duration]Validity{
+		time.Minute: Valid, time.Minute + 1: Expired, 61 * time.Minute: Expired, 62 * time.Minute: Unknown,
+	} {
 		var c PublishCache
-		began, p := time.Now(), Publish{Topic: "t"}
-		c.Expire(1, began, time.Minute)
-		c.Add(p, Answer{}, false)
-		c.Expire(tc.epoch, began.Add(tc.after), time.Minute)
-		_, isKnown := c.Get(p)
-		require.Equal(t, tc.stays, isKnown, tc)
+		p := Publish{Topic: "t"}
+		c.Add(p, Answer{}, 0, false)
+		_, got := c.Get(p, int64(after))
+		require.Equal(t, want, got, after)
 	}
 }
 
 func TestPublishCacheShrinksWhenMemoryIsScarce(t *testing.T) {
 	var c PublishCache
-	c.Expire(1, time.Now(), time.Minute)
 	for i := range 100_000 {
-		c.Add(Publish{Topic: strconv.Itoa(i)}, Answer{}, false)
+		c.Add(Publish{Topic: strconv.Itoa(i)}, Answer{}, 0, false)
 	}
-	require.InDelta(t, cacheBytes-50, c.bytes, 50)
-	c.Add(Publish{Topic: "t"}, Answer{}, true)
+	require.InDelta(t, cacheBytes-60, c.bytes, 60)
+	c.Add(Publish{Topic: "t"}, Answer{}, 0, true)
 	require.LessOrEqual(t, c.bytes, scarceCacheBytes)
+}
+
+func TestPublishCacheKeepsFewTopicsThatAreNeverRepeated(t *testing.T) {
+	var c PublishCache
+	for i := range 3600 {
+		c.Add(Publish{Topic: strconv.Itoa(i)}, Answer{}, int64(i)*int64(time.Second), false)
+	}
+	require.Less(t, len(c.answers), 500)
 }
