@@ -18,7 +18,8 @@
 //
 // A token must have the claim exp, unless Config.NoExpiry is set. When it expires, the broker
 // closes the connection with Maximum connect time (0xA0). The claim nbf is checked as well, and
-// iss if it is configured. A token with aud needs a Config.Audience that it names.
+// iss if it is configured. A token with aud needs a Config.Audience that it names, unless its aud
+// is empty. A line end after the token is ignored.
 //
 // # Keys
 //
@@ -29,7 +30,7 @@
 // when a token has an unknown key ID, but then at most every ten seconds. If it cannot be
 // fetched, the previous keys are used for Config.KeepKeys. During that time, logins wait for
 // the server for a second at most. Symmetric keys in the set are ignored, and so are the
-// certificates of keys (x5c, x5t, x5u).
+// certificates of keys (x5c, x5t, x5u) and their key_ops.
 //
 // If a key is removed from the set, clients whose tokens it has signed are disconnected within a
 // minute of the next fetch.

@@ -123,6 +123,7 @@ func (t *tokens) User(ctx context.Context, q *source.Query) (*source.User, error
 	if t.cfg.From == FromUserName {
 		text = q.Credentials.UserName
 	}
+	text = strings.TrimRight(text, "\r\n") // a token is often read from a file
 	if text == "" || len(text) > longestToken {
 		return nil, refused("jwt: the token is empty or longer than %d bytes", longestToken)
 	}
@@ -143,14 +144,22 @@ func (t *tokens) User(ctx context.Context, q *source.Query) (*source.User, error
 	case err != nil:
 		return nil, refused("jwt: %w", err)
 	}
-	if audience := claims["aud"]; audience != nil && t.cfg.Audience == "" {
-		return nil, t.refuseAudience(audience)
+	if t.cfg.Audience == "" && namesAudience(claims["aud"]) {
+		return nil, t.refuseAudience(claims["aud"])
 	}
 	u, err := t.user(q, claims)
 	if err == nil && t.set != nil {
 		u.Data = signedBy(text, token, keys.Keys)
 	}
 	return u, err
+}
+
+// namesAudience reports whether the value of the claim aud is not empty.
+func namesAudience(claim any) bool {
+	if list, ok := claim.([]any); ok {
+		return slices.ContainsFunc(list, namesAudience)
+	}
+	return claim != nil && claim != ""
 }
 
 // refuseAudience refuses a valid token that names its audience, while the broker has no name. The

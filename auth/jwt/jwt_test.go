@@ -321,9 +321,28 @@ func TestTokenWithAnAudienceNeedsOne(t *testing.T) {
 	})
 	c := hour("ann")
 	require.NoError(t, login(t, a, sign(t, "HS256", secret, "", c)))
-	for _, c["aud"] = range []any{"web-shop", []string{"web-shop", "mqtt"}, "", 7} {
+	for _, c["aud"] = range []any{"web-shop", []string{"web-shop", "mqtt"}, []string{"", "x"}, 7} {
 		require.Error(t, login(t, a, sign(t, "HS256", secret, "", c)), c["aud"])
 	}
 	require.Contains(t, log.String(), "web-shop")
 	require.Contains(t, log.String(), "set Audience")
+}
+
+func TestEmptyAudienceIsNone(t *testing.T) {
+	a := open(t, jwt.Config{Keys: []jwt.Key{{Secret: secret}}})
+	named := open(t, jwt.Config{Keys: []jwt.Key{{Secret: secret}}, Audience: "mqtt"})
+	c := hour("ann")
+	for _, c["aud"] = range []any{"", []string{}, []string{""}, nil} {
+		require.NoError(t, login(t, a, sign(t, "HS256", secret, "", c)), c["aud"])
+		require.Error(t, login(t, named, sign(t, "HS256", secret, "", c)), c["aud"])
+	}
+}
+
+func TestTokenAsReadFromAFile(t *testing.T) {
+	a := open(t, jwt.Config{Keys: []jwt.Key{{Secret: secret}}})
+	token := sign(t, "HS256", secret, "", hour("ann"))
+	for _, end := range []string{"\n", "\r\n"} {
+		require.NoError(t, login(t, a, token+end))
+		require.Error(t, login(t, a, end))
+	}
 }

@@ -199,8 +199,9 @@ func parseKeySet(body []byte) ([]verifier, error) {
 			len(keys) == mostKeys {
 			continue
 		}
-		// The set is trusted because of its URL, so certificates do not matter. The library would
-		// refuse the key if they are not exactly as in RFC 7517.
+		// The set is trusted because of its URL, so certificates and key_ops do not matter. The
+		// library would refuse the key if they are not exactly as in RFC 7517.
+		m.KEYOPS = nil
 		m.X5C = nil
 		m.X5T = ""
 		m.X5TS256 = ""

@@ -59,6 +59,7 @@ func TestKeySetsAsProvidersPublishThem(t *testing.T) {
 	for _, more := range []string{
 		`{"x5t":"` + hexDigest + `",`, `{"x5t#S256":"` + hexDigest + `",`, `{"x5c":["AAAA"],`,
 		`{"x5u":"certificate.pem",`, `{"kid":7},{`,
+		`{"use":"sig","key_ops":["verify","encrypt"],`, `{"key_ops":["verify","verify"],`,
 	} {
 		n, err := jwt.ParseKeySet([]byte(strings.Replace(clean, "[{", "["+more, 1)))
 		require.NoError(t, err, more)

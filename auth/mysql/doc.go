@@ -1,4 +1,5 @@
-// Package mysql authenticates clients by users and rules in tables of MySQL or MariaDB.
+// Package mysql authenticates clients by users and rules in tables of MySQL 8.0 or later, or of
+// MariaDB 10.11 or later.
 //
 //	a, err := mysql.New(mysql.Config{DSN: "shoal:secret@tcp(127.0.0.1:3306)/shoal"})
 //	b, err := shoal.New(shoal.WithAuthenticator(a), …)

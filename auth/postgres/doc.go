@@ -1,4 +1,4 @@
-// Package postgres authenticates clients by users and rules in tables of PostgreSQL.
+// Package postgres authenticates clients by users and rules in tables of PostgreSQL 15 or later.
 //
 //	a, err := postgres.New(postgres.Config{DSN: "postgres://shoal:secret@127.0.0.1:5432/shoal"})
 //	b, err := shoal.New(shoal.WithAuthenticator(a), …)
