@@ -7,6 +7,7 @@ import (
 	"log/slog"
 	"time"
 
+	"github.com/shoalmq/shoal/internal/base/errs"
 	"github.com/shoalmq/shoal/internal/base/metrics"
 	"github.com/shoalmq/shoal/internal/broker/deadletters"
 	"github.com/shoalmq/shoal/internal/broker/ownqueue"
@@ -61,10 +62,10 @@ func (b *Broker) AddBridge(br Bridge) error {
 		return err
 	}
 	if err := checkBridge("AddBridge", br); err != nil {
-		return err
+		return errs.Invalid(err)
 	}
 	if err := checkNoHook("AddBridge", br); err != nil {
-		return err
+		return errs.Invalid(err)
 	}
 	if err := partsOf(b).cfg.needPlace("AddBridge", "a bridge"); err != nil {
 		return err
@@ -320,7 +321,8 @@ type BridgeSubscription struct {
 	// Filters may be empty. The session is then only used to choose the node on which the
 	// bridge is active.
 	Filters []string
-	QoS     packets.QoS
+	// QoS is the maximum QoS of the messages. It is at least 1, so that the session keeps them.
+	QoS packets.QoS
 	// Buffer and BufferBytes limit the messages that the bridge has received and not
 	// acknowledged; see SubscribeOptions.
 	Buffer, BufferBytes int
@@ -352,7 +354,7 @@ func (h *BridgeHost) Subscribe(ctx context.Context, s BridgeSubscription) (*Subs
 	if err != nil {
 		return nil, publicError(err)
 	}
-	return &Subscription{inner: sub}, nil
+	return &Subscription{b: h.b, inner: sub}, nil
 }
 
 // SetFilters replaces the Filters of the bridge's open subscription, without interrupting it. When

@@ -4,9 +4,9 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"fmt"
 	"time"
 
+	"github.com/shoalmq/shoal/internal/base/errs"
 	"github.com/shoalmq/shoal/internal/base/release"
 	"github.com/shoalmq/shoal/internal/broker/clockwatch"
 	"github.com/shoalmq/shoal/internal/broker/engine"
@@ -62,14 +62,15 @@ type brokerParts struct {
 	responseTopic string // that requests share
 }
 
-// New creates a [Broker]. It checks all options and returns all errors joined into one. It starts
-// no goroutine, and its only I/O is to ask the system for the size of the memory.
+// New creates a [Broker]. It checks all options and returns all errors joined into one, which
+// matches [ErrInvalidArgument]. It starts no goroutine, and its only I/O is to ask the system for
+// the size of the memory.
 func New(opts ...Option) (*Broker, error) {
 	p := &brokerParts{responseTopic: newResponseTopic()}
 	b := &Broker{parts: p}
 	for i, o := range opts {
 		if o == nil {
-			return nil, fmt.Errorf("shoal: New: option %d of %d is nil; leave it out", i+1, len(opts))
+			return nil, errs.Invalidf("shoal: New: option %d of %d is nil; leave it out", i+1, len(opts))
 		}
 		o(&p.cfg)
 	}
@@ -78,7 +79,7 @@ func New(opts ...Option) (*Broker, error) {
 	handlers, wrong := engineHandlers(p.cfg.handlers)
 	err = errors.Join(err, wrong, b.addHooks(), b.addBridges(), p.validateServices())
 	if err != nil {
-		return nil, err
+		return nil, errs.Invalid(err)
 	}
 	cfg := engineConfig(&p.cfg)
 	cfg.Endpoints = endpoints
@@ -87,7 +88,7 @@ func New(opts ...Option) (*Broker, error) {
 	cfg.Hooks.Handlers = handlers
 	cfg.Access, err = accessOf(p.cfg.auth[0])
 	if err != nil {
-		return nil, err
+		return nil, errs.Invalid(err)
 	}
 	p.program.Prepare(&cfg)
 	if len(p.cfg.cluster) == 0 {
@@ -113,7 +114,7 @@ func New(opts ...Option) (*Broker, error) {
 		r.hold.Begin()
 	}
 	if err := b.bindExtensions(); err != nil {
-		return nil, err
+		return nil, errs.Invalid(err)
 	}
 	return b, nil
 }
@@ -250,7 +251,7 @@ const DefaultDrainRate = 1000
 // is only necessary to change the options.
 func (b *Broker) Drain(ctx context.Context, o DrainOptions) error {
 	if o.Rate < 0 {
-		return fmt.Errorf("shoal: DrainOptions.Rate is %d; use connections per second, or 0 for %d",
+		return errs.Invalidf("shoal: DrainOptions.Rate is %d; use connections per second, or 0 for %d",
 			o.Rate, DefaultDrainRate)
 	}
 	return publicError(partsOf(b).engine.Drain(ctx, o.Rate, false))

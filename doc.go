@@ -88,8 +88,10 @@
 // A [Message] that the broker passes to the program may be kept, but not changed. A Message
 // that the program passes to the broker is copied, so the program may reuse its slices.
 //
-// Errors that have an MQTT reason code are of type [*Error]. Other errors match one of this
-// package's Err variables with errors.Is.
+// Errors that have an MQTT reason code are of type [*Error], such as that for a message with an
+// invalid topic. Any other wrong argument or option matches [ErrInvalidArgument] with errors.Is,
+// and the other Err variables stand for the states of the broker. The errors of a context, a
+// driver or the operating system are passed on, possibly wrapped.
 //
 // All queues have limits; see [Limits]. The broker counts each message that it drops in
 // [Metrics], and reports it to a [DropObserver], with a [DropReason].

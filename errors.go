@@ -111,10 +111,12 @@ func asInternal(err error, target any) (found bool) {
 	return false
 }
 
+// ErrInvalidArgument means that an argument or an option is wrong, so that repeating the call is
+// useless. It is wrapped, and the text says what to change.
+var ErrInvalidArgument = errs.ErrInvalidArgument
+
 // The errors of the methods that inspect and change clients and nodes. They are wrapped.
 var (
-	// ErrInvalidArgument means that a query, a cursor or an option is wrong. The text says which.
-	ErrInvalidArgument = errs.ErrInvalidArgument
 	// ErrNoSession means that no node has a session with the ClientID.
 	ErrNoSession = errs.ErrNoSession
 	// ErrNotConnected means that the client has a session, but no connection.

@@ -141,8 +141,10 @@ func MaxBatch(messages int, wait time.Duration) HandlerOption {
 // pause between two attempts doubles from 0.1 to 5 seconds. The count begins again after a restart
 // or a failover.
 //
-// When a batch has used its attempts, each half of it gets one more after a pause, and so on.
-// Only a message that also fails alone becomes a dead letter.
+// When a batch has used its attempts, each half of it gets one more at once, and so on. Only a
+// message that also fails alone becomes a dead letter. If 32 messages in a row do, or all of the
+// batch, that looks like an outage: one of them becomes a dead letter after each pause, and the
+// others are tried again.
 func MaxAttempts(n int) HandlerOption {
 	return func(o *handlerOptions) { o.Attempts = n }
 }

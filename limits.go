@@ -7,6 +7,7 @@ import (
 	"os"
 	"time"
 
+	"github.com/shoalmq/shoal/internal/base/errs"
 	"github.com/shoalmq/shoal/internal/base/memory"
 	"github.com/shoalmq/shoal/internal/broker/limits"
 	"github.com/shoalmq/shoal/internal/broker/protected"
@@ -154,7 +155,7 @@ func (b *Broker) Limits() Limits {
 // limits at once. It concerns only this node; call it on each.
 func (b *Broker) SetLimits(l Limits) error {
 	if err := l.validate(); err != nil {
-		return err
+		return errs.Invalid(err)
 	}
 	partsOf(b).engine.SetLimits(l.toEngine())
 	return nil
@@ -336,7 +337,7 @@ func WithTotalLimits(l TotalLimits) Option { return func(c *config) { c.totals =
 // exceed the new limits are kept. It concerns only this node; call it on each.
 func (b *Broker) SetTotalLimits(l TotalLimits) error {
 	if err := l.validate("SetTotalLimits"); err != nil {
-		return err
+		return errs.Invalid(err)
 	}
 	partsOf(b).engine.SetTotalLimits(limits.Total(l))
 	return nil
@@ -485,7 +486,7 @@ func WithConnectionLimits(l ConnectionLimits) Option { return func(c *config) { 
 func (b *Broker) SetConnectionLimits(l ConnectionLimits) error {
 	listeners := append(partsOf(b).cfg.listenerNames(), partsOf(b).engine.Listeners().Names()...)
 	if err := l.validate(listeners); err != nil {
-		return err
+		return errs.Invalid(err)
 	}
 	partsOf(b).engine.SetConnectionLimits(l.toEngine())
 	return nil
@@ -565,7 +566,7 @@ func WithRateLimits(l RateLimits) Option { return func(c *config) { c.rateLimits
 // client. It concerns only this node; call it on each.
 func (b *Broker) SetRateLimits(l RateLimits) error {
 	if err := l.validate(partsOf(b).cfg.listenerNames()); err != nil {
-		return err
+		return errs.Invalid(err)
 	}
 	partsOf(b).engine.SetRateLimits(l.toEngine())
 	return nil

@@ -10,6 +10,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/shoalmq/shoal/internal/base/errs"
 	"github.com/shoalmq/shoal/internal/base/ipnet"
 	"github.com/shoalmq/shoal/internal/broker/engine"
 	"github.com/shoalmq/shoal/internal/broker/listeners"
@@ -79,7 +80,7 @@ func (b *Broker) Listen(ctx context.Context, url string) (net.Addr, error) {
 	}
 	e, err := partsOf(b).cfg.endpoint(url)
 	if err != nil {
-		return nil, fmt.Errorf("shoal: Listen %q: %w", url, err)
+		return nil, errs.Invalidf("shoal: Listen %q: %w", url, err)
 	}
 	return partsOf(b).engine.Listeners().Listen(ctx, e)
 }
@@ -88,8 +89,11 @@ func (b *Broker) Listen(ctx context.Context, url string) (net.Addr, error) {
 // [WithListener], but while the broker runs. It returns at once. The broker closes l, even if
 // ServeListener returns an error. It concerns only this node.
 func (b *Broker) ServeListener(l net.Listener) error {
+	if l == nil {
+		return errs.Invalidf("shoal: ServeListener: the listener is nil")
+	}
 	if err := b.refuseOnWitness(); err != nil {
-		return err
+		return errors.Join(err, l.Close())
 	}
 	return partsOf(b).engine.Listeners().Add(l)
 }
@@ -99,6 +103,9 @@ func (b *Broker) ServeListener(l net.Listener) error {
 //
 //go:noinline
 func (b *Broker) CloseListener(addr net.Addr) error {
+	if addr == nil {
+		return errs.Invalidf("shoal: CloseListener: the address is nil; pass one of Broker.Addrs")
+	}
 	return partsOf(b).engine.Listeners().Remove(addr)
 }
 
@@ -108,6 +115,9 @@ func (b *Broker) CloseListener(addr net.Addr) error {
 //
 //go:noinline
 func (b *Broker) ServeConn(nc net.Conn) error {
+	if nc == nil {
+		return errs.Invalidf("shoal: ServeConn: the connection is nil")
+	}
 	return partsOf(b).engine.ServeConn(nc)
 }
 

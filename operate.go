@@ -7,6 +7,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/shoalmq/shoal/internal/base/errs"
 	"github.com/shoalmq/shoal/internal/base/metrics"
 	"github.com/shoalmq/shoal/internal/broker/admission"
 	"github.com/shoalmq/shoal/internal/operate/backup"
@@ -407,6 +408,9 @@ func (o BackupOptions) progress() func(backup.Summary) {
 // four backups run at a time. A payload of 256 bytes or more is written once, unless more than
 // 262,144 others lie between its uses.
 func (b *Broker) Backup(ctx context.Context, w io.Writer, o BackupOptions) (BackupSummary, error) {
+	if w == nil {
+		return BackupSummary{}, errs.Invalidf("shoal: Backup: the writer is nil")
+	}
 	if err := b.refuseOnWitness(); err != nil {
 		return BackupSummary{}, err
 	}
@@ -427,6 +431,9 @@ func (b *Broker) Backup(ctx context.Context, w io.Writer, o BackupOptions) (Back
 // clients are disconnected, and wills are published after their delays. Meanwhile CONNECTs wait on
 // all nodes, for up to Limits.ConnectTimeout, unless o has Tables. See also [WithRestore].
 func (b *Broker) Restore(ctx context.Context, r io.Reader, o BackupOptions) (BackupSummary, error) {
+	if r == nil {
+		return BackupSummary{}, errs.Invalidf("shoal: Restore: the reader is nil")
+	}
 	if err := b.refuseOnWitness(); err != nil {
 		return BackupSummary{}, err
 	}

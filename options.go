@@ -12,6 +12,7 @@ import (
 
 	"github.com/shoalmq/shoal/internal/base/clustername"
 	"github.com/shoalmq/shoal/internal/base/disposable"
+	"github.com/shoalmq/shoal/internal/base/errs"
 	"github.com/shoalmq/shoal/internal/base/ipnet"
 	"github.com/shoalmq/shoal/internal/broker/deadletters"
 	"github.com/shoalmq/shoal/internal/broker/engine"
@@ -423,7 +424,7 @@ func (c *config) needPlace(call, what string) error {
 	if remedy == "" || c.memoryOnly {
 		return nil
 	}
-	return fmt.Errorf("shoal: %s: %s has nowhere to keep its data, and would lose acknowledged "+
+	return errs.Invalidf("shoal: %s: %s has nowhere to keep its data, and would lose acknowledged "+
 		"messages in a restart: %s, or accept that with WithMemoryOnly", call, what, remedy)
 }
 

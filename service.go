@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 
+	"github.com/shoalmq/shoal/internal/base/errs"
 	"github.com/shoalmq/shoal/internal/operate/services"
 )
 
@@ -16,9 +17,9 @@ type Service struct {
 	// Names that begin with "shoal." belong to the packages of this module.
 	Name string
 	// Once runs the service on one node of the cluster at a time. If that node fails, stops or gets
-	// an error from Run, another one takes over. The nodes decide this by a subscription with the
-	// same Name. The context of Run ends when its node stops serving, which is before another node
-	// takes over. If the node serves again first, it calls Run again.
+	// an error from Run, another one takes over. The context of Run ends when its node stops
+	// serving, which is before another node takes over. If the node serves again first, it calls
+	// Run again.
 	// A node that takes over calls Run even if Run has returned nil before.
 	//
 	// Such a service ends as soon as Shutdown begins. The others go on until the clients have left.
@@ -52,7 +53,8 @@ type ServiceHook interface {
 // with that Name, RunService starts no second one, and only ends the first one with ctx. It
 // concerns only this node; call it on each.
 //
-// The error is [ErrStarted] while another call of RunService has the same Name.
+// The error is [ErrStarted] while another call of RunService has the same Name, and
+// [ErrInvalidArgument] if a [WithSubscription] has it.
 func (b *Broker) RunService(ctx context.Context, s Service) error {
 	if err := s.validate("RunService"); err != nil {
 		return err
@@ -65,13 +67,13 @@ func (b *Broker) RunService(ctx context.Context, s Service) error {
 
 func (s *Service) validate(caller string) error {
 	if err := validateName(s.Name); err != nil {
-		return fmt.Errorf("shoal: %s: Name %q: %w", caller, s.Name, err)
+		return errs.Invalidf("shoal: %s: Name %q: %w", caller, s.Name, err)
 	}
 	switch {
 	case s.Run == nil:
-		return fmt.Errorf("shoal: %s %q: Run is nil", caller, s.Name)
+		return errs.Invalidf("shoal: %s %q: Run is nil", caller, s.Name)
 	case s.Once && s.HoldClients:
-		return fmt.Errorf("shoal: %s %q: with Once, the other nodes would hold their clients for "+
+		return errs.Invalidf("shoal: %s %q: with Once, the other nodes would hold their clients for "+
 			"ever; leave out Once or HoldClients", caller, s.Name)
 	}
 	return nil

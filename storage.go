@@ -7,6 +7,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/shoalmq/shoal/internal/base/errs"
 	"github.com/shoalmq/shoal/internal/store/kv"
 	"github.com/shoalmq/shoal/topics"
 )
@@ -365,7 +366,7 @@ func ParseDurability(name string) (Durability, error) {
 			return d, nil
 		}
 	}
-	return 0, fmt.Errorf("shoal: durability %q is unknown; use memory, quorum or fsync", name)
+	return 0, errs.Invalidf("shoal: durability %q is unknown; use memory, quorum or fsync", name)
 }
 
 // Durabilities say which Durability applies to which message. The most specific setting that is

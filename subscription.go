@@ -2,12 +2,13 @@ package shoal
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"iter"
 	"slices"
+	"sync/atomic"
 	"time"
 
+	"github.com/shoalmq/shoal/internal/base/errs"
 	"github.com/shoalmq/shoal/internal/broker/engine"
 	"github.com/shoalmq/shoal/internal/broker/inproc"
 	"github.com/shoalmq/shoal/internal/broker/streamname"
@@ -18,6 +19,8 @@ import (
 // SubscribeOptions are the options of [Broker.Subscribe]. The zero value means QoS 0 and
 // default limits.
 type SubscribeOptions struct {
+	// QoS is the maximum QoS of the messages. With a Name it is at least 1, because a session keeps
+	// no message of QoS 0.
 	QoS packets.QoS
 	// Buffer and BufferBytes limit the messages that wait for Next, by number and by size.
 	// Defaults 1,024 and 16 MiB. A message that does not fit is dropped, with the reason
@@ -30,9 +33,9 @@ type SubscribeOptions struct {
 	// RetainHandling and RetainAsPublished have the same meaning as in a SUBSCRIBE packet.
 	RetainHandling    byte
 	RetainAsPublished bool
-	// Name gives the subscription a persistent session like that of a client. After a restart,
-	// or on another node of the cluster, it continues with the messages that have arrived in
-	// the meantime. Messages of QoS 0 arrive only while the subscription is open.
+	// Name makes the subscription durable: it gets a persistent session like that of a client.
+	// After a restart, or on another node of the cluster, it continues with the messages that have
+	// arrived in the meantime. Messages that are published with QoS 0 arrive only while it is open.
 	// Limits.QueuedMessages and QueuedBytes apply to its queue, which refuses publishers when it is
 	// full, also while the subscription is closed. A Name consists of letters, digits and the
 	// characters - _ . The broker needs a place for its data; see [WithMemoryOnly].
@@ -50,7 +53,7 @@ type SubscribeOptions struct {
 	// calls Message.Acknowledge or Message.Refuse. Next returns no more messages than Buffer,
 	// BufferBytes, Limits.InFlight and Limits.InFlightBytes allow before that. By default Next
 	// acknowledges each message.
-	// AcknowledgeByHand needs a Name, and raises a QoS of 0 to 1.
+	// AcknowledgeByHand needs a Name.
 	AcknowledgeByHand bool
 	// Expiry is how long the session of a Name is kept while there is no subscription with that
 	// Name. By default it does not expire.
@@ -64,8 +67,11 @@ type SubscribeOptions struct {
 
 // Subscription receives messages for the program. [Broker.Subscribe] makes one.
 type Subscription struct {
+	b     *Broker
 	inner any // see partsOf
 	name  string
+	// removed keeps a second Remove from deleting the session of a later subscription.
+	removed atomic.Bool
 	// listed is the list in the status. It is nil unless the subscription is there.
 	listed interface{ Remove(inner any, name string) }
 }
@@ -112,20 +118,17 @@ func (b *Broker) subscribe(ctx context.Context, filters []string, opts Subscribe
 		return nil, err
 	}
 	if len(filters) == 0 {
-		return nil, errors.New("shoal: Subscribe: filters is empty; name at least one")
+		return nil, errs.Invalidf("shoal: Subscribe: filters is empty; name at least one")
 	}
 	if opts.Name != "" {
 		if opts.SkipWhenFull {
-			return nil, errors.New("shoal: Subscribe: a subscription with a Name keeps its messages; leave out Name or SkipWhenFull")
+			return nil, errs.Invalidf("shoal: Subscribe: a subscription with a Name keeps its messages; leave out Name or SkipWhenFull")
 		}
 		if err := validateName(opts.Name); err != nil {
-			return nil, fmt.Errorf("shoal: Subscribe: Name %q: %w", opts.Name, err)
+			return nil, errs.Invalidf("shoal: Subscribe: Name %q: %w", opts.Name, err)
 		}
 		if err := partsOf(b).cfg.needPlace("Subscribe", "the subscription "+opts.Name); err != nil {
 			return nil, err
-		}
-		if opts.AcknowledgeByHand {
-			opts.QoS = max(opts.QoS, 1) // a session keeps no message of QoS 0
 		}
 		o := inproc.Options{SubscribeOptions: engine.SubscribeOptions(opts)}
 		clientID := engine.ReservedPrefix + opts.Name
@@ -133,16 +136,16 @@ func (b *Broker) subscribe(ctx context.Context, filters []string, opts Subscribe
 		if err != nil {
 			return nil, publicError(err)
 		}
-		return &Subscription{inner: sub, name: opts.Name}, nil
+		return &Subscription{b: b, inner: sub, name: opts.Name}, nil
 	}
 	if opts.AcknowledgeByHand || opts.Expiry != 0 {
-		return nil, errors.New("shoal: Subscribe: AcknowledgeByHand and Expiry need a Name: only a session keeps messages")
+		return nil, errs.Invalidf("shoal: Subscribe: AcknowledgeByHand and Expiry need a Name: only a session keeps messages")
 	}
 	sub, err := partsOf(b).engine.Subscribe(ctx, filters, engine.SubscribeOptions(opts))
 	if err != nil {
 		return nil, publicError(err)
 	}
-	return &Subscription{inner: sub}, nil
+	return &Subscription{b: b, inner: sub}, nil
 }
 
 // validateName reports what is wrong with the Name of a subscription or a bridge.
@@ -228,13 +231,21 @@ func (l *Subscription) Skipped() uint64 {
 	return unnamedOf(l).Skipped()
 }
 
-// Remove closes a subscription with a Name and deletes its session, with all messages in it.
+// Remove closes the subscription, if it is still open. If it has a Name, Remove then deletes its
+// session with all messages in it, and returns when that is stored. It may be called more than
+// once.
+//
+// The error is [ErrTakenOver] while another subscription with the same Name is open, and
+// [ErrClosed] after [Broker.Shutdown] has begun. After an error the session may still collect
+// messages; call Remove again, or [Broker.DeleteConsumer].
 func (l *Subscription) Remove() error {
-	l.unlist()
-	if namedOf(l) == nil {
-		return unnamedOf(l).Close()
+	if err := l.Close(); err != nil || namedOf(l) == nil || l.removed.Load() {
+		return err
 	}
-	namedOf(l).Remove()
+	if err := namedOf(l).Remove(partsOf(l.b).inspector.DeleteOwnSession); err != nil {
+		return inspectError(err)
+	}
+	l.removed.Store(true)
 	return nil
 }
 

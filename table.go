@@ -3,8 +3,8 @@ package shoal
 import (
 	"cmp"
 	"context"
-	"fmt"
 
+	"github.com/shoalmq/shoal/internal/base/errs"
 	"github.com/shoalmq/shoal/internal/state/table"
 )
 
@@ -75,7 +75,7 @@ type TableListOptions struct {
 // limit is the last one.
 func (t *Table) List(ctx context.Context, o TableListOptions) ([]Record, error) {
 	if o.Limit < 0 || o.Limit > table.MaxChanges {
-		return nil, fmt.Errorf("shoal: TableListOptions.Limit is %d; use 1 to %d, or 0 for 100",
+		return nil, errs.Invalidf("shoal: TableListOptions.Limit is %d; use 1 to %d, or 0 for 100",
 			o.Limit, table.MaxChanges)
 	}
 	state, err := partsOf(t.b).tables.Read(ctx, t.name)
@@ -134,5 +134,8 @@ func (t *Table) Delete(ctx context.Context, key string, version uint64) error {
 // A write waits up to 5 s for fn to return, on all serving nodes. So what fn does with a change
 // holds everywhere when the write returns. A write with the context of fn does not wait.
 func (t *Table) Watch(ctx context.Context, fn func(ctx context.Context, keys []string)) error {
+	if fn == nil {
+		return errs.Invalidf("shoal: Table.Watch: the function is nil")
+	}
 	return publicError(partsOf(t.b).tables.Watch(ctx, t.name, fn))
 }

@@ -3,7 +3,6 @@ package presence
 import (
 	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"maps"
 	"slices"
@@ -12,6 +11,7 @@ import (
 	"time"
 
 	"github.com/shoalmq/shoal"
+	"github.com/shoalmq/shoal/internal/base/errs"
 	"github.com/shoalmq/shoal/internal/base/guard"
 	"github.com/shoalmq/shoal/internal/base/syncx"
 )
@@ -42,7 +42,7 @@ func (t *Tracker) Watch(ctx context.Context, o WatchOptions,
 	fn func(ctx context.Context, e Event) error,
 ) error {
 	if fn == nil {
-		return errors.New("presence: Watch: the function is nil")
+		return errs.Invalidf("presence: Watch: the function is nil")
 	}
 	if err := t.state.Await(ctx); err != nil {
 		return err

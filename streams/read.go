@@ -224,7 +224,7 @@ func (p *parts) readerFor(name, tenant, filter string, start stream.Start) (*rea
 		return nil, fmt.Errorf("%w: %.80q; the streams are %s", ErrUnknown, name,
 			strings.Join(p.names(), ", "))
 	case p.store == nil:
-		return nil, errors.New("streams: no broker has these Streams; give them to shoal.WithHook")
+		return nil, errs.Invalidf("streams: no broker has these Streams; give them to shoal.WithHook")
 	case !p.engine.HasRun():
 		return nil, shoal.ErrNotStarted
 	}

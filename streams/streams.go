@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/shoalmq/shoal"
+	"github.com/shoalmq/shoal/internal/base/errs"
 	"github.com/shoalmq/shoal/internal/broker/streamname"
 	"github.com/shoalmq/shoal/internal/operate/inventory"
 	"github.com/shoalmq/shoal/topics"
@@ -81,7 +82,7 @@ func New(cfg Config) (*Streams, error) {
 		declared[s.Name] = s
 	}
 	if len(all) > 0 {
-		return nil, errors.Join(all...)
+		return nil, errs.Invalid(errors.Join(all...))
 	}
 	p := newParts(declared, cmp.Or(cfg.MaxReaders, defaultMaxReaders))
 	return &Streams{inventory.NewExtension(p)}, nil

@@ -2,8 +2,6 @@ package admission
 
 import (
 	"cmp"
-	"errors"
-	"fmt"
 	"math"
 	"net/netip"
 	"slices"
@@ -38,21 +36,21 @@ func (ban Ban) Normalise(now time.Time, lift bool) (Ban, error) {
 		}
 	}
 	if set != 1 {
-		return ban, errors.New("shoal: Ban: set exactly one of ClientID, Principal and Address")
+		return ban, errs.Invalidf("shoal: Ban: set exactly one of ClientID, Principal and Address")
 	}
 	if ban.Address.IsValid() {
 		ban.Address = ipnet.Normal(ban.Address)
 	}
 	const longest = 65_535 // the longest MQTT string
 	if name := ban.ClientID + ban.Principal; len(name) > longest || len(ban.Reason) > longest {
-		return ban, fmt.Errorf("shoal: Ban: a name of %d bytes and a Reason of %d; at most %d "+
+		return ban, errs.Invalidf("shoal: Ban: a name of %d bytes and a Reason of %d; at most %d "+
 			"each are possible", len(name), len(ban.Reason), longest)
 	}
 	if lift {
 		return Ban{ClientID: ban.ClientID, Principal: ban.Principal, Address: ban.Address}, nil
 	}
 	if !ban.Until.IsZero() && !ban.Until.After(now) {
-		return ban, errors.New("shoal: Ban: Until has passed; leave it zero for a ban " +
+		return ban, errs.Invalidf("shoal: Ban: Until has passed; leave it zero for a ban " +
 			"without an end")
 	}
 	ban.Until = untilOf(ban.end())

@@ -93,7 +93,7 @@ func (b *Broker) Subscribe(ctx context.Context, filters []string,
 			RetainAsPublished: opts.RetainAsPublished,
 		}, nil)
 		if err != nil {
-			return nil, fmt.Errorf("shoal: Subscribe %q: %w", f, err)
+			return nil, errs.Invalidf("shoal: Subscribe %q: %w", f, err)
 		}
 		sub.local = l
 		sub.retainedDedup.Store(&l.retainedDedup)
@@ -247,8 +247,12 @@ func (l *LocalSubscription) Next(ctx context.Context) (Message, error) {
 // Complete checks the options and adds their defaults.
 func (o *SubscribeOptions) Complete() error {
 	if o.QoS > 2 || o.RetainHandling > 2 {
-		return fmt.Errorf("shoal: Subscribe: QoS %d and RetainHandling %d must be 0, 1 or 2",
+		return errs.Invalidf("shoal: Subscribe: QoS %d and RetainHandling %d must be 0, 1 or 2",
 			o.QoS, o.RetainHandling)
+	}
+	if o.Buffer < 0 || o.BufferBytes < 0 {
+		return errs.Invalidf("shoal: Subscribe: Buffer %d and BufferBytes %d must not be negative; "+
+			"0 means the default", o.Buffer, o.BufferBytes)
 	}
 	o.Buffer = cmp.Or(o.Buffer, 1024)
 	o.BufferBytes = cmp.Or(o.BufferBytes, 16<<20)

@@ -49,15 +49,16 @@ func Subscribe(ctx context.Context, b *engine.Broker, id string, filters []strin
 	if err := opts.Complete(); err != nil {
 		return nil, err
 	}
+	opts.QoS = max(opts.QoS, 1) // a session keeps no message of QoS 0
 	if err := checkFilters(filters); err != nil {
 		return nil, err
 	}
 	if opts.Expiry < 0 {
-		return nil, fmt.Errorf("shoal: Subscribe: Expiry is %v; it must not be negative, 0 "+
+		return nil, errs.Invalidf("shoal: Subscribe: Expiry is %v; it must not be negative, 0 "+
 			"means never", opts.Expiry)
 	}
 	if !b.ReservedIDs().Take(id, stateWanted) {
-		return nil, fmt.Errorf("shoal: Subscribe: the Name %q is in use on this node; close "+
+		return nil, errs.Invalidf("shoal: Subscribe: the Name %q is in use on this node; close "+
 			"that subscription first", opts.Name)
 	}
 	opts.Hold.Begin()
@@ -96,7 +97,7 @@ func newSubscription(b *engine.Broker, id string, follows uint64, opts Options) 
 func checkFilters(filters []string) error {
 	for _, f := range filters {
 		if err := topics.ValidateFilter(f); err != nil {
-			return fmt.Errorf("shoal: Subscribe %q: %w", f, err)
+			return errs.Invalidf("shoal: Subscribe %q: %w", f, err)
 		}
 	}
 	return nil
@@ -119,7 +120,7 @@ func (s *Subscription) connect(ctx context.Context, filters []string) error {
 	if err := s.open(ctx, filters); err != nil {
 		s.close(false)
 		if !s.b.ReservedIDs().Take(s.id, stateWanted) { // read has released it
-			return fmt.Errorf("shoal: Subscribe: the Name %q has come into use on this node",
+			return errs.Invalidf("shoal: Subscribe: the Name %q has come into use on this node",
 				s.opts.Name)
 		}
 		return err

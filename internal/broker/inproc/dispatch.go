@@ -2,15 +2,10 @@ package inproc
 
 import (
 	"context"
-	"errors"
-	"fmt"
 	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
-
-	"github.com/shoalmq/shoal/internal/base/guard"
-	"github.com/shoalmq/shoal/internal/base/syncx"
 )
 
 // A shoal.WithSubscription has one session in the whole cluster, and a Worker on each node. The
@@ -132,7 +127,7 @@ func (r *dispatchRun) run(ctx, calls context.Context) error {
 				r.passOn(ctx, calls, items)
 				r.pool.release(node, nil, 0)
 			default:
-				r.deliver(ctx, calls, node, items, 0, new(time.Duration))
+				r.deliver(ctx, calls, node, items)
 			}
 			r.ended <- b
 		})
@@ -209,73 +204,4 @@ func (r *dispatchRun) passOn(ctx, calls context.Context, one []*Item) {
 	if ctx.Err() == nil && r.Worker.b.Serving() {
 		r.Worker.setAside(one[0], "no filter of the subscription matches it any more")
 	}
-}
-
-// deliver gives a batch to a node that was acquired, and after a failure to the next node that the
-// pool names. It returns when each message is handled or set aside, or ctx has ended. The messages
-// have failed that many times before. pause is the last pause since a call has succeeded.
-func (r *dispatchRun) deliver(ctx, calls context.Context, node *poolNode, items []*Item,
-	failures int, pause *time.Duration,
-) {
-	isReported := false
-	for ; node != nil; node = r.pool.acquire(ctx) {
-		err := r.Worker.submitTo(calls, node.name, items)
-		r.pool.release(node, err, failures)
-		if errors.Is(err, errUnavailable) {
-			continue
-		}
-		if err != nil && !isSetAside(err) && failures+1 != r.Worker.opts.Attempts {
-			failures++
-			isReported = r.report(items[0], err, failures, isReported)
-			*pause = guard.NextPause(*pause)
-			syncx.Sleep(ctx, *pause)
-			continue
-		}
-		if isReported && r.failing.Add(-1) == 0 {
-			r.Report(nil)
-		}
-		if err == nil {
-			*pause = 0
-			r.Worker.acknowledge(items)
-		} else {
-			r.giveUp(ctx, calls, items, err, failures, pause)
-		}
-		return
-	}
-}
-
-// giveUp makes a dead letter of a single message. It delivers each half of a larger batch once
-// more, so that one bad message does not take the others with it.
-func (r *dispatchRun) giveUp(ctx, calls context.Context, items []*Item, err error, failures int,
-	pause *time.Duration,
-) {
-	if len(items) == 1 {
-		r.Worker.setAside(items[0], r.Worker.reasonOf(err))
-		return
-	}
-	if !isSetAside(err) { // during an outage, all halves would fail at once
-		*pause = guard.NextPause(*pause)
-		syncx.Sleep(ctx, *pause)
-	}
-	for half := range slices.Chunk(items, (len(items)+1)/2) {
-		r.deliver(ctx, calls, r.pool.acquire(ctx), half, failures, pause)
-	}
-}
-
-// report tells of a batch that waits for another attempt, and returns whether it has. With Spread,
-// the first failure counts against the node, and not against the batch.
-func (r *dispatchRun) report(first *Item, err error, failures int, wasReported bool) bool {
-	if r.Spread && failures == 1 {
-		return false
-	}
-	if !wasReported {
-		r.failing.Add(1)
-	}
-	topic := first.Message.TopicName
-	if r.lanes.unordered {
-		r.Report(fmt.Errorf("a message on %.200q keeps failing: %w", topic, err))
-	} else {
-		r.Report(fmt.Errorf("messages wait behind one on %.200q: %w", topic, err))
-	}
-	return true
 }

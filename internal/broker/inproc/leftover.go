@@ -138,7 +138,7 @@ func (s *Subscription) drain(ctx context.Context, id string, epoch uint64) {
 	}
 	for ctx.Err() == nil && !left.HasEnded() {
 		if messages, _ := s.b.QueueSize(id); messages == 0 {
-			left.Remove()
+			left.close(true)
 			return
 		}
 		s.offerFrom(ctx, left)

@@ -3,6 +3,8 @@ package inproc
 import (
 	"cmp"
 	"context"
+	"errors"
+	"fmt"
 	"net"
 	"sync"
 	"sync/atomic"
@@ -360,8 +362,24 @@ func (s *Subscription) Close() error {
 	return nil
 }
 
-// Remove ends the subscription and deletes its session.
-func (s *Subscription) Remove() { s.close(true) }
+// Remove deletes the session of a closed Subscription with deleteSession, which finds it on any
+// node. Meanwhile the other nodes that want the session keep waiting for this one.
+func (s *Subscription) Remove(deleteSession func(ctx context.Context, id string) error) error {
+	inUse := fmt.Errorf("%w: %q is open again; remove that subscription instead",
+		errs.ErrTakenOver, s.opts.Name)
+	if !s.b.ReservedIDs().Take(s.id, stateWanted) {
+		return inUse
+	}
+	defer s.b.ReservedIDs().Release(s.id)
+	switch err := deleteSession(context.Background(), s.id); {
+	case errors.Is(err, errs.ErrNoSession):
+		return nil
+	case errors.Is(err, errs.ErrInvalidArgument): // a program on another node is connected to it
+		return inUse
+	default:
+		return err
+	}
+}
 
 // ClientID returns the ClientID of the session.
 func (s *Subscription) ClientID() string { return s.id }

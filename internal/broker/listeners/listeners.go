@@ -17,6 +17,7 @@ import (
 	"sync"
 	"syscall"
 
+	"github.com/shoalmq/shoal/internal/base/errs"
 	"github.com/shoalmq/shoal/internal/broker/admission"
 	"github.com/shoalmq/shoal/internal/broker/lifecycle"
 	"github.com/shoalmq/shoal/internal/transport/listen"
@@ -175,7 +176,7 @@ func (s *Set) Remove(addr net.Addr) error {
 	})
 	if i < 0 {
 		s.mu.Unlock()
-		return fmt.Errorf("shoal: CloseListener: the broker does not listen on %s", addr)
+		return errs.Invalidf("shoal: CloseListener: the broker does not listen on %s", addr)
 	}
 	l := s.list[i]
 	s.list = slices.Concat(s.list[:i], s.list[i+1:])

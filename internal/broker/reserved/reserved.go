@@ -10,6 +10,10 @@ import (
 	"github.com/shoalmq/shoal/internal/base/syncx"
 )
 
+// LockSuffix ends the ClientID of the session that chooses the node on which a service runs. The
+// name of a subscription cannot contain it.
+const LockSuffix = "@once"
+
 // IDs has the ClientIDs of the open subscriptions of this node that have a Name. Each has a
 // state, which package inproc defines.
 type IDs struct {

@@ -2,7 +2,6 @@ package bridges
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"strings"
 	"time"
@@ -22,7 +21,7 @@ func (h *Host) Forward(ctx context.Context, to, key string, m engine.Message, d 
 	then func(error),
 ) error {
 	if d == nil {
-		return errors.New("shoal: Forward: the message must come from the bridge's subscription")
+		return errs.Invalidf("shoal: Forward: the message must come from the bridge's subscription")
 	}
 	if err := topics.ValidateName(m.TopicName); err != nil {
 		return &errs.Error{ReasonCode: packets.TopicNameInvalid, Err: err}

@@ -7,7 +7,6 @@ package bridges
 
 import (
 	"context"
-	"fmt"
 	"slices"
 	"sync"
 	"time"
@@ -205,7 +204,7 @@ func (bs *Set) reserve(name string) error {
 		return err
 	}
 	if bs.named(name) != nil || slices.Contains(bs.adding, name) {
-		return fmt.Errorf("shoal: AddBridge: there is a bridge %q already; remove it first", name)
+		return errs.Invalidf("shoal: AddBridge: there is a bridge %q already; remove it first", name)
 	}
 	bs.adding = append(bs.adding, name)
 	return nil
@@ -241,10 +240,10 @@ func (bs *Set) Remove(ctx context.Context, name string) error {
 	case err != nil:
 		return err
 	case h == nil:
-		return fmt.Errorf("shoal: RemoveBridge: there is no bridge %q", name)
+		return errs.Invalidf("shoal: RemoveBridge: there is no bridge %q", name)
 	}
 	if err := h.bridge.CheckRemoval(); err != nil {
-		return err
+		return errs.Invalid(err)
 	}
 	h.task.cancel()
 	h.hold.Release()

@@ -9,6 +9,7 @@ import (
 	"github.com/shoalmq/shoal/internal/base/metrics"
 	"github.com/shoalmq/shoal/internal/base/redact"
 	"github.com/shoalmq/shoal/internal/broker/engine"
+	"github.com/shoalmq/shoal/internal/broker/reserved"
 	"github.com/shoalmq/shoal/internal/operate/inspect"
 	"github.com/shoalmq/shoal/internal/operate/inventory"
 )
@@ -104,9 +105,11 @@ func (s *Set) Handlers() (list []metrics.Handler) {
 	return list
 }
 
-// Queues is engine.Broker.NamedQueues, with the Lag of each Feed.
+// Queues is engine.Broker.NamedQueues without the locks of services, with the Lag of each Feed.
 func (s *Set) Queues() []metrics.NamedQueue {
-	list := s.b.NamedQueues()
+	list := slices.DeleteFunc(s.b.NamedQueues(), func(q metrics.NamedQueue) bool {
+		return strings.HasSuffix(q.Name, reserved.LockSuffix)
+	})
 	for i := range list {
 		if c := s.Get(list[i].Name); c != nil && c.Feed != nil {
 			list[i].OldestAge = max(list[i].OldestAge, c.Feed.Lag())

@@ -12,6 +12,7 @@ import (
 	"github.com/shoalmq/shoal/internal/base/errs"
 	"github.com/shoalmq/shoal/internal/broker/engine"
 	"github.com/shoalmq/shoal/internal/broker/ownqueue"
+	"github.com/shoalmq/shoal/internal/broker/reserved"
 	"github.com/shoalmq/shoal/internal/broker/streamname"
 	"github.com/shoalmq/shoal/internal/broker/tenancy"
 )
@@ -181,6 +182,9 @@ func (in *Inspector) DeleteConsumer(ctx context.Context, name string) error {
 	sessions = slices.DeleteFunc(sessions, func(s consumerSession) bool {
 		return consumerOf(s.ClientID) != name
 	})
+	if len(sessions) == 0 && inUse[name+reserved.LockSuffix] {
+		return invalid("%.200q is a service, and has no messages", name)
+	}
 	if len(sessions) == 0 {
 		return fmt.Errorf("%w: nothing is left of %.200q; give the name of a bridge, or %sNAME",
 			errs.ErrNoSession, name, ownqueue.SubscriptionLetters)

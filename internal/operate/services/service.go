@@ -13,7 +13,6 @@ import (
 	"github.com/shoalmq/shoal/internal/base/guard"
 	"github.com/shoalmq/shoal/internal/base/syncx"
 	"github.com/shoalmq/shoal/internal/broker/engine"
-	"github.com/shoalmq/shoal/internal/broker/inproc"
 )
 
 // service is a Config with its state.
@@ -58,9 +57,6 @@ func (r *service) supervise(b *engine.Broker) {
 	})
 }
 
-// turnExpiry is how long the session of a service with Once outlives its last node.
-const turnExpiry = time.Hour
-
 // run calls Run, or with Once does so whenever it is this node's turn.
 func (r *service) run(b *engine.Broker) error {
 	call := func(ctx context.Context) error {
@@ -69,8 +65,7 @@ func (r *service) run(b *engine.Broker) error {
 	if !r.Once {
 		return call(r.ctx)
 	}
-	o := inproc.Options{SubscribeOptions: engine.SubscribeOptions{Name: r.Name, Expiry: turnExpiry}}
-	whileItsTurn := func(turn context.Context, _ *inproc.Subscription) error {
+	return whileLocked(r.ctx, b, r.Name, func(turn context.Context) error {
 		err := callWhileServing(turn, b, func(ctx context.Context) error {
 			defer r.report(nil)
 			return call(ctx)
@@ -79,8 +74,7 @@ func (r *service) run(b *engine.Broker) error {
 			<-turn.Done() // otherwise the next node would do the same work
 		}
 		return err
-	}
-	return inproc.WhileSubscribed(r.ctx, b, nil, o, whileItsTurn)
+	})
 }
 
 // callWhileServing calls fn with a context that ends when this node stops serving, and then again

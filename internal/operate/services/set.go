@@ -92,12 +92,15 @@ func (ss *Set) add(ctx context.Context, s Config) (*service, error) {
 	ss.mu.Lock()
 	defer ss.mu.Unlock()
 	r := ss.roster.named(s.Name)
-	switch {
+	switch c := ss.consumers.Get(s.Name); {
 	case r == nil:
 		r = ss.insert(ctx, s)
 		if ss.started {
 			ss.spawn(r)
 		}
+	case c != nil && c.Feed == nil: // the caller would end a WithSubscription, and run nothing
+		return nil, errs.Invalidf("shoal: RunService: a subscription of this broker has the Name %q; "+
+			"give the service another one", s.Name)
 	case r.owned:
 		return nil, fmt.Errorf("shoal: RunService: the service %q runs already: %w", s.Name, errs.ErrStarted)
 	}

@@ -140,12 +140,14 @@ func (p *Program) KeepsDeadLetters(name string) bool {
 	return isConsumer || p.Bridges.Has(name)
 }
 
-// consumerNames returns the names of the bridges, and those of the services with the prefix of
-// subscriptions. A service and a subscription with the same name have the same session.
+// consumerNames returns the names of the bridges, and those of the handlers that run on this node
+// with the prefix of subscriptions.
 func (p *Program) consumerNames() []string {
 	names := p.Bridges.Names()
 	for _, name := range p.Services.Names() {
-		names = append(names, ownqueue.SubscriptionLetters+name)
+		if p.Consumers.Get(name) != nil {
+			names = append(names, ownqueue.SubscriptionLetters+name)
+		}
 	}
 	return names
 }

@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"github.com/shoalmq/shoal/internal/base/codec"
+	"github.com/shoalmq/shoal/internal/base/errs"
 )
 
 // AnyVersion is shoal.AnyVersion.
@@ -45,7 +46,7 @@ func CheckName(name string) error {
 		return (r < 'a' || r > 'z') && (r < '0' || r > '9') && r != '.' && r != '_' && r != '-'
 	}
 	if name == "" || len(name) > MaxName || strings.ContainsFunc(name, other) {
-		return fmt.Errorf("shoal: a table cannot have the name %.80q; use 1 to %d lowercase "+
+		return errs.Invalidf("shoal: a table cannot have the name %.80q; use 1 to %d lowercase "+
 			"letters, digits, dots, underscores and hyphens", name, MaxName)
 	}
 	return nil
@@ -75,7 +76,7 @@ func (w *Write) Check() error {
 			seen[c.Key] = struct{}{}
 			continue
 		}
-		return fmt.Errorf("shoal: table %s, key %.80q: %s", w.Table, c.Key, problem)
+		return errs.Invalidf("shoal: table %s, key %.80q: %s", w.Table, c.Key, problem)
 	}
 	return nil
 }
