@@ -138,6 +138,14 @@ func (a storageAdapter) Runs(ctx context.Context) (_ []string, err error) {
 	return nil, nil
 }
 
+func (a storageAdapter) PromotedRuns(ctx context.Context) (_ []string, err error) {
+	defer a.panics.Recover(&err)
+	if teller, ok := a.Storage.(FailoverTeller); ok {
+		return teller.PromotedRuns(ctx)
+	}
+	return nil, nil
+}
+
 type fencedStorageAdapter struct {
 	storageAdapter
 	kv.ShardedStorage

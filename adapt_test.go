@@ -229,6 +229,7 @@ type nilStorage struct {
 	StorageAdviser
 	StorageWarner
 	RunTeller
+	FailoverTeller
 	ShardedStorage
 	Syncer
 	shared, paged bool

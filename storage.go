@@ -257,6 +257,14 @@ type RunTeller interface {
 	Runs(ctx context.Context) ([]string, error)
 }
 
+// FailoverTeller is for authors of Storage drivers: an optional interface of a [RunTeller] that is
+// a [VolatileTeller]. A new run of a volatile store may lack messages, so the clients whose sessions
+// no broker has in memory get Session Present 0. PromotedRuns returns the runs to which that does
+// not apply, because their server has got its data as a replica.
+type FailoverTeller interface {
+	PromotedRuns(ctx context.Context) ([]string, error)
+}
+
 // ShardedStorage is for authors of Storage drivers: an optional interface of a [FencedStorage]
 // whose Spaces are spread over servers that fail separately. A node of a cluster then commits to
 // each shard by itself, concurrently, and a shard that is slow, full or away concerns only the

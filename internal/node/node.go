@@ -130,6 +130,7 @@ func (n *clusterNode) Stop(ctx context.Context) error {
 	if n.SharedWriter() != nil {
 		checking, cancel := context.WithTimeout(ctx, membership.LeaveTimeout)
 		n.Mirror().CheckNow(checking)
+		n.storeLease.leaveRuns(checking)
 		n.storeLease.markStop(checking)
 		cancel()
 	}

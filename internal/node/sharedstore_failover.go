@@ -17,6 +17,7 @@ import (
 	"github.com/shoalmq/shoal/internal/broker/engine"
 	"github.com/shoalmq/shoal/internal/broker/routes"
 	"github.com/shoalmq/shoal/internal/state/fsm"
+	"github.com/shoalmq/shoal/internal/state/session"
 	"github.com/shoalmq/shoal/internal/store/kv"
 	"github.com/shoalmq/shoal/internal/store/sessionkv"
 	"github.com/shoalmq/shoal/packets"
@@ -224,6 +225,14 @@ func (n *clusterNode) loadStored(ctx context.Context, in *engine.FailoverSession
 	})
 	if err != nil {
 		return false, fmt.Errorf("shoal: load session: %w", err)
+	}
+	hasGoneBack, err := n.storeLease.mayHaveGoneBack(ctx, reroutableAt)
+	if err != nil {
+		return false, fmt.Errorf("shoal: load session: %w", err)
+	}
+	if hasGoneBack && !engine.IsOwnSession(in.ClientID) {
+		l.Session.SetReceived(session.LossID, true)
+		in.IsIncomplete = true
 	}
 	if engine.IsOwnSession(in.ClientID) && in.Stored != nil && in.Stored.Subscriptions.Len() > 0 {
 		// If the store has lost such a session, it goes on with what the replicated log has.

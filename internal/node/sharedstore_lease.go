@@ -50,6 +50,7 @@ type storeLease struct {
 	checkedJoin     atomic.Uint64             // see isStoreChecked
 	unnamed         atomic.Bool               // see noteName
 	startedBehindAt atomic.Pointer[time.Time] // see checkMark
+	runs            storeRuns
 
 	// Only the goroutine of run uses the rest.
 	lease   *lease.Lease
@@ -271,6 +272,7 @@ func (s *storeLease) maintain(ctx context.Context) {
 	s.keepMark(ctx) // first, because an empty store that has got its holder needs a mark
 	_ = s.lease.Maintain(ctx, n.State().Members())
 	s.noteName()
+	s.keepRuns(ctx)
 	if n.IsUp() && n.HasLevel(release.FormatLevel) {
 		_ = s.lease.RecordLevel(ctx)
 	}

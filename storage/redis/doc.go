@@ -74,8 +74,9 @@
 // # Backlogs
 //
 // A Store is a [shoal.PagedFencedStorage]: the messages that wait for a client that is away or
-// behind are only in Redis, unless [WithQueuesInMemory] is set or the Store is [Store.Volatile]. A
-// node of a cluster keeps them in memory too while its queues are smaller than 32 MiB, and
+// behind are only in Redis, unless [WithQueuesInMemory] is set or the Store is [Store.Volatile],
+// which it is without an append-only file, even with replicas. Managed services are the exception.
+// A node of a cluster keeps them in memory too while its queues are smaller than 32 MiB, and
 // otherwise for a few seconds or until it has written 16 MiB more, so that it can write them again.
 //
 // A body of 256 bytes or more is stored once for all sessions that wait for it. If the nodes of a

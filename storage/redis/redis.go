@@ -31,12 +31,13 @@ type Store struct {
 	queuesInMemory bool
 	maxReplicas    int
 
-	layout   atomic.Pointer[layout] // nil until the Store is open; replaced with mu held
-	moving   movingSlots
-	volatile atomic.Bool
-	life     context.Context //nolint:containedctx // a goroutine begins with each new primary
-	stop     func()
-	running  sync.WaitGroup
+	layout    atomic.Pointer[layout] // nil until the Store is open; replaced with mu held
+	moving    movingSlots
+	volatile  atomic.Bool
+	isManaged map[string]bool // by replication ID; only checkVolatile uses it
+	life      context.Context //nolint:containedctx // a goroutine begins with each new primary
+	stop      func()
+	running   sync.WaitGroup
 
 	mu     sync.RWMutex // guards the fields below; held only for a short time
 	client *redisconn.Client

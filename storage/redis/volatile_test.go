@@ -29,90 +29,175 @@ func startSingle(t *testing.T, server *testservers.Server, more ...shoal.Option)
 	return c
 }
 
+// forEachSetUp runs a test with a single broker, and with a cluster.
+func forEachSetUp(t *testing.T, name string, fn func(t *testing.T, start func(*testservers.Server) *nodes)) {
+	t.Run(name+"/alone", func(t *testing.T) {
+		t.Parallel()
+		fn(t, func(s *testservers.Server) *nodes { return startSingle(t, s) })
+	})
+	t.Run(name+"/cluster", func(t *testing.T) {
+		t.Parallel()
+		fn(t, func(s *testservers.Server) *nodes { return startNodes(t, s, 1) })
+	})
+}
+
+func withoutFile(t *testing.T, args ...string) *testservers.Server {
+	return testservers.Redis(t, append(args, "--appendonly", "no", "--repl-diskless-sync-delay", "0")...)
+}
+
+func largePayload(i int) string { return strconv.Itoa(i) + strings.Repeat(".", 256<<10) }
+
+// leaveSubscriber creates the session "sub" with a subscription to "t", and disconnects its client.
+func (c *nodes) leaveSubscriber() {
+	sub := c.connect(0, "sub", true)
+	sub.Subscribe(1, "t")
+	sub.Disconnect()
+}
+
+func (c *nodes) publish(payload string) {
+	pub := c.dial(0)
+	pub.Connect(&packets.Connect{ClientID: "pub", CleanStart: true})
+	require.Equal(c.t, packets.Success, pub.Publish(1, "t", payload))
+	pub.Disconnect()
+}
+
+// A primary that restarts empty also empties its replica.
 func TestQueuesOutliveARedisWithoutAFile(t *testing.T) {
 	t.Parallel()
-	for name, start := range map[string]func(*testing.T, *testservers.Server) *nodes{
-		"alone":   func(t *testing.T, s *testservers.Server) *nodes { return startSingle(t, s) },
-		"cluster": func(t *testing.T, s *testservers.Server) *nodes { return startNodes(t, s, 1) },
-	} {
-		t.Run(name, func(t *testing.T) {
-			t.Parallel()
-			// A node keeps 32 MiB in any case.
-			const messages = 200
-			payload := func(i int) string { return strconv.Itoa(i) + strings.Repeat(".", 256<<10) }
-			server := testservers.Redis(t, "--appendonly", "no")
-			c := start(t, server)
-			sub := c.connect(0, "sub", true)
-			sub.Subscribe(1, "t")
-			sub.Disconnect()
-			for i := range messages {
-				if i == messages/4 { // the next run must read the queue
-					c.stop()
-					c = start(t, server)
-				}
-				pub := c.dial(0)
-				pub.Connect(&packets.Connect{ClientID: "pub", CleanStart: true})
-				require.Equal(t, packets.Success, pub.Publish(1, "t", payload(i)))
-				pub.Disconnect()
+	forEachSetUp(t, "with a replica", func(t *testing.T, start func(*testservers.Server) *nodes) {
+		const messages = 200 // a node keeps 32 MiB in any case
+		server := withoutFile(t) // it replicates without a snapshot on its disk
+		withoutFile(t).Follow(server)
+		c := start(server)
+		c.leaveSubscriber()
+		for i := range messages {
+			if i == messages/4 { // the next run must read the queue
+				c.stop()
+				c = start(server)
 			}
-			server.Kill()
-			server.Start()
-			sub = c.connect(0, "sub", false)
-			for i := range messages {
-				sub.ExpectPublish("t", payload(i))
+			c.publish(largePayload(i))
+		}
+		server.Kill()
+		server.Start()
+		sub := c.connect(0, "sub", false)
+		for i := range messages {
+			sub.ExpectPublish("t", largePayload(i))
+		}
+	})
+}
+
+// The backlog is larger than a queue in memory may be, and more messages follow it.
+func TestLargeBacklogStaysInARedisWithoutAFile(t *testing.T) {
+	t.Parallel()
+	forEachSetUp(t, "", func(t *testing.T, start func(*testservers.Server) *nodes) {
+		const messages = 300
+		server := testservers.Redis(t, "--appendfsync", "no")
+		c := start(server)
+		c.leaveSubscriber()
+		for i := range messages {
+			if i == messages-10 {
+				require.Eventually(t, func() bool { return c.brokers[0].Metrics().BacklogBytes > 68<<20 },
+					timelimit.Of(30*time.Second), 20*time.Millisecond)
+				c.stop()
+				must(t, server, "CONFIG", "SET", "appendonly", "no")
+				c = start(server)
 			}
-		})
-	}
+			c.publish(largePayload(i))
+		}
+		require.Empty(t, c.brokers[0].Metrics().Dropped)
+		require.Greater(t, c.brokers[0].Metrics().BacklogBytes, int64(64<<20))
+		sub := c.connect(0, "sub", false)
+		for i := range messages {
+			sub.ExpectPublish("t", largePayload(i))
+		}
+	})
 }
 
 func TestVolatileFollowsTheServer(t *testing.T) {
 	t.Parallel()
-	server := testservers.Redis(t, "--appendonly", "no")
-	store := redis.Open("redis://" + server.Addr())
-	require.NoError(t, store.Open(t.Context()))
-	defer func() { require.NoError(t, store.Close()) }()
-	require.True(t, store.Volatile())
-	becomes := func(want bool) {
+	becomes := func(store *redis.Store, want bool) {
 		t.Helper()
 		require.Eventually(t, func() bool { return store.Volatile() == want },
 			timelimit.Of(30*time.Second), 20*time.Millisecond)
 	}
-	replica := testservers.Redis(t, "--appendonly", "no")
-	replica.Follow(server)
-	becomes(false)
+	server := withoutFile(t)
+	withoutFile(t).Follow(server)
+	must(t, server, "ACL", "SETUSER", "app", "on", ">pw", "~*", "+@all", "-@dangerous", "+info")
+	store := openStore(t, "redis://app:pw@"+server.Addr())
+	require.True(t, store.Volatile(), "the server knows CONFIG, although this user may not call it")
+	must(t, server, "CONFIG", "SET", "appendonly", "yes")
+	becomes(store, false)
+
+	managed, replica := withoutFile(t, "--rename-command", "CONFIG", ""), withoutFile(t)
+	store = openStore(t, "redis://"+managed.Addr())
+	require.True(t, store.Volatile())
+	replica.Follow(managed)
+	becomes(store, false)
 	replica.Kill()
-	becomes(true)
-	require.NoError(t, console(t, server.Addr())("CONFIG", "SET", "appendonly", "yes").Error())
-	becomes(false)
+	becomes(store, true)
 }
 
-// Redis comes back from a snapshot while the broker is down, so nobody can write the queues again.
-func TestClientsAreToldIfRedisHasGoneBackUnseen(t *testing.T) {
+// These things happen while no broker runs, so nobody can write the queues again.
+func TestSessionPresentSaysWhetherRedisHasGoneBack(t *testing.T) {
 	t.Parallel()
-	for name, isPresent := range map[string]bool{"killed": false, "saved": true} {
-		t.Run(name, func(t *testing.T) {
-			t.Parallel()
-			server := testservers.Redis(t, "--appendonly", "no")
-			save := func() {
-				_, err := server.Redis("SAVE")
-				require.NoError(t, err)
-			}
-			c := startSingle(t, server)
-			sub := c.connect(0, "sub", true)
-			sub.Subscribe(1, "t")
-			sub.Disconnect()
-			c.connect(0, "first", true).Publish(1, "t", "early")
-			save()
-			c.connect(0, "second", true).Publish(1, "t", "late")
-			c.stop()
-			if isPresent {
-				save()
-			}
-			server.Kill()
-			server.Start()
-			sub = startSingle(t, server).dial(0)
-			require.Equal(t, isPresent, sub.Connect(lasting("sub", false)).SessionPresent)
+	type setUp struct {
+		*testing.T
+		c               *nodes
+		start           func(*testservers.Server) *nodes
+		server, replica *testservers.Server
+	}
+	restart := func(s *testservers.Server) {
+		s.Kill()
+		s.Start()
+	}
+	late := func(s *setUp) {
+		s.c.publish("late")
+		s.c.stop()
+	}
+	for name, tc := range map[string]struct {
+		isPresent bool
+		happens   func(s *setUp)
+	}{
+		"snapshot of a running broker": {false, func(s *setUp) {
+			must(s.T, s.server, "SAVE")
+			late(s)
+			restart(s.server)
+		}},
+		"snapshot of an orderly reboot": {false, func(s *setUp) {
+			s.c.stop()
+			must(s.T, s.server, "SAVE")
+			s.c = s.start(s.server)
+			late(s)
+			restart(s.server)
+		}},
+		"restart of the broker": {true, late},
+		"restart of Redis under a running broker": {true, func(s *setUp) {
+			must(s.T, s.server, "SAVE")
+			restart(s.server)
+			s.c.connect(0, "sub", false).Disconnect()
+			late(s)
+		}},
+		"failover": {true, func(s *setUp) {
+			late(s)
+			s.server.Kill()
+			s.replica.Promote()
+			s.server = s.replica
+		}},
+	} {
+		forEachSetUp(t, name, func(t *testing.T, start func(*testservers.Server) *nodes) {
+			s := &setUp{T: t, start: start, server: withoutFile(t), replica: withoutFile(t)}
+			s.replica.Follow(s.server)
+			s.c = start(s.server)
+			s.c.leaveSubscriber()
+			s.c.publish("early")
+			tc.happens(s)
+			s.c = start(s.server)
+			sub := s.c.dial(0)
+			require.Equal(t, tc.isPresent, sub.Connect(lasting("sub", false)).SessionPresent)
 			sub.ExpectPublish("t", "early")
+			sub.Disconnect()
+			s.c.stop()
+			start(s.server).connect(0, "sub", false) // a client is told once
 		})
 	}
 }

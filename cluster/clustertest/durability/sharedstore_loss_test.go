@@ -9,6 +9,7 @@ import (
 	"strings"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/stretchr/testify/require"
@@ -172,4 +173,47 @@ func TestNodeStopsAfterTheStoreHasLostItsData(t *testing.T) {
 		time.Sleep(5 * time.Second)
 		requireAcknowledged(t, c, 1, "m")
 	})
+}
+
+// volatileStore is a shared store without an append-only file.
+type volatileStore struct {
+	shoal.FencedStorage
+	shoal.RunTeller
+}
+
+func (volatileStore) Volatile() bool { return true }
+
+// A machine with the store and a node restarts, so nobody can write that node's sessions again.
+func TestClientsAreToldIfTheStoreGoesBackWithTheirNode(t *testing.T) {
+	for after, isPresent := range map[time.Duration]bool{0: false, time.Minute: true} {
+		synctest.Test(t, func(t *testing.T) {
+			shared := clustertest.NewSharedStorage()
+			c := clustertest.New(t, 3, clustertest.WithBroker(func(i int) []shoal.Option {
+				s := shared.Storage(fmt.Sprint(i))
+				return []shoal.Option{shoal.WithAnonymous(), shoal.WithStorage(volatileStore{s, s.(shoal.RunTeller)})}
+			}))
+			for node, id := range []string{"x", "y"} {
+				mqtt.Connect(t, c, node, id, mqtt.Clean, mqtt.Expiry(3600)).Subscribe(1, "t")
+				mqtt.Connect(t, c, node, id, mqtt.Expiry(3600)).Close()
+			}
+			pub := mqtt.Connect(t, c, 1, "pub", mqtt.Clean)
+			require.Equal(t, packets.Success, pub.Publish(1, "t", "early"))
+			time.Sleep(3 * time.Second)
+			restore := shared.Backup()
+			require.Equal(t, packets.Success, pub.Publish(1, "t", "late"))
+			if after == 0 {
+				c.Kill(0)
+			}
+			restore()
+			if after > 0 {
+				time.Sleep(after)
+				c.Kill(0)
+			}
+			time.Sleep(time.Minute)
+			x, y := mqtt.Connect(t, c, 2, "x", mqtt.Expiry(3600)), mqtt.Connect(t, c, 2, "y", mqtt.Expiry(3600))
+			require.Equal(t, isPresent, x.Ack.SessionPresent)
+			require.Equal(t, "early", string(x.Receive().Payload))
+			require.True(t, y.Ack.SessionPresent, "its node has written it again")
+		})
+	}
 }

@@ -6,6 +6,7 @@ import (
 	"math"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"time"
 
 	"github.com/shoalmq/shoal/internal/base/ack"
@@ -62,6 +63,8 @@ type pager struct {
 
 	expiring chunks.Schedule // the ClientIDs by Paged.FirstExpiry
 	earlier  chan struct{}   // an entry of expiring is new
+
+	restored atomic.Int64 // the bytes that count for staysInStore
 }
 
 // paging is the state of a session's paging. It is guarded by the session's lock.
@@ -126,6 +129,25 @@ func (b *Broker) SpoolRoundBytes() int64 {
 func (b *Broker) RestoresWhole(clientID string) bool {
 	return (b.limits.Load().Core.DropOldest || b.isStoreVolatile()) &&
 		!strings.HasPrefix(clientID, streamname.SessionPrefix)
+}
+
+// A backlog from before the store was volatile is read into memory if it leaves half of a queue's
+// default limits for new messages, and all that is read takes at most 1/restoredShare of the memory.
+const (
+	maxRestoredLen   = 50_000
+	maxRestoredBytes = 32 << 20
+	restoredShare    = 16
+)
+
+// staysInStore reports whether a backlog is too large to be read from a volatile store, although
+// RestoresWhole says so. The caller adds what it reads to pager.restored.
+func (b *Broker) staysInStore(backlog core.Size) bool {
+	if b.pager == nil || b.limits.Load().Core.DropOldest {
+		return false
+	}
+	limit := b.MemoryLimit()
+	return backlog.Len > maxRestoredLen || backlog.Bytes > maxRestoredBytes ||
+		limit > 0 && b.pager.restored.Load()+int64(backlog.Bytes) > limit/restoredShare
 }
 
 // isStoreVolatile reports whether a crash of the store's server would lose the backlogs.

@@ -164,7 +164,7 @@ func (b *Broker) restoreSession(ctx context.Context, s *Session, wasConnected bo
 	var records spool.QueueReader
 	var lastSent uint64
 	var unread, paged *core.Paged // the entries of the summary, and all that stay in the store
-	pages := b.pager != nil && !b.RestoresWhole(s.clientID)
+	pages := b.pager != nil && (!b.RestoresWhole(s.clientID) || b.staysInStore(core.Size{}))
 	records = spool.QueueReader{
 		Entry: func(e core.Entry) {
 			if lastSent == 0 && len(records.Sent) > 0 {
@@ -187,7 +187,7 @@ func (b *Broker) restoreSession(ctx context.Context, s *Session, wasConnected bo
 		Other: func(key, _ []byte, r *codec.Reader) error {
 			if bytes.Equal(key, spool.SummaryKey) {
 				sums := s.ensureSums().Read(r)
-				if pages {
+				if pages = pages || b.staysInStore(sums.Size); pages {
 					unread = &core.Paged{From: sums.From, Through: sums.Through}
 					paged = sums
 				}
@@ -233,6 +233,9 @@ func (b *Broker) restoreSession(ctx context.Context, s *Session, wasConnected bo
 	for _, e := range entries {
 		e.PossiblyDelivered = e.PossiblyDelivered || wasConnected && e.State == core.Queued
 		s.queue.Resume(e)
+		if b.pager != nil {
+			b.pager.restored.Add(int64(e.Msg.Cost()))
+		}
 	}
 	s.queue.Skip(records.InDoubt) // later entries are not in doubt
 	s.mu.Lock()

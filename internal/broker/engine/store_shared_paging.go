@@ -117,6 +117,16 @@ func (s *Session) WriteBacklog() {
 func (cl *Cluster) LoadShared(ctx context.Context, in *FailoverSession, reroutableAt int64,
 	each func(key []byte, damage error),
 ) (*sessionkv.Loader, error) {
-	whole := cl.b.pager == nil || cl.b.RestoresWhole(in.ClientID)
-	return sessionkv.Load(ctx, cl.sharedWriter.Store(), in, whole, reroutableAt, each)
+	b := cl.b
+	readsWhole := func(backlog core.Size) bool {
+		if b.pager == nil {
+			return true
+		}
+		if !b.RestoresWhole(in.ClientID) || b.staysInStore(backlog) {
+			return false
+		}
+		b.pager.restored.Add(int64(backlog.Bytes))
+		return true
+	}
+	return sessionkv.Load(ctx, cl.sharedWriter.Store(), in, readsWhole, reroutableAt, each)
 }

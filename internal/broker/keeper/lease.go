@@ -46,16 +46,16 @@ func (k *Keeper) Watch(ctx, life context.Context, markAll func()) error {
 	if k.lease == nil {
 		return nil
 	}
-	hasRestarted, err := k.lease.HasRestartedUnseen(ctx)
+	runs, err := lease.CompareRuns(ctx, k.cfg.Storage)
 	if err != nil {
 		return fmt.Errorf("shoal: open storage: %w", err)
 	}
-	if teller, ok := k.cfg.Storage.(kv.VolatileTeller); hasRestarted && ok && teller.Volatile() {
+	if runs == lease.RunsGoneBack {
 		k.lostUnseenAt.Store(new(time.Now()))
 		k.cfg.Log.Error(unseenLoss)
 		markAll()
 	}
-	k.writer.Write(k.lease.RunsOp(ctx)) // after the marks, since it ends the doubt
+	k.writer.Write(lease.RunsOp(ctx, k.cfg.Storage)) // after the marks, since it ends the doubt
 	k.cfg.Go(func() { k.rewriteAfterLosses(life) })
 	return nil
 }
@@ -94,7 +94,6 @@ func (k *Keeper) LeaveWhole(ctx context.Context) error {
 	if err != nil {
 		return fmt.Errorf("shoal: writing the data to the store again: %w", err)
 	}
-	k.writer.Write(lease.ForgetRunsOp())
 	return nil
 }
 
@@ -119,7 +118,7 @@ func (k *Keeper) Warnings() []string {
 // rewriteStore writes the data again if the store may lack some.
 func (k *Keeper) rewriteStore(ctx context.Context) error {
 	return k.lease.Rewrite(func() error {
-		runs := k.lease.RunsOp(ctx)
+		runs := lease.RunsOp(ctx, k.cfg.Storage)
 		level, err := kv.ClaimLevel(ctx, k.cfg.Storage)
 		if err != nil {
 			return err

@@ -6,16 +6,32 @@ type Fill struct {
 	size Size
 	// expired is the part of size that Expire would drop.
 	expired Size
-	// most is Limits.Most, and unslowed the same without the Overflow.
+	// most is Session.most, and unslowed the same without the Overflow.
 	most, unslowed           Size
 	attached, mayHaveExpired bool
+}
+
+// most is Limits.Most for this queue. While queues stay in memory, the default limits protect only
+// the memory, so they do not count a backlog that is in the store from before.
+func (s *Session) most() Size {
+	most, o := s.limits.Most(), &s.limits.Overflow
+	if s.paged == nil || !o.Messages && !o.Bytes || o.Store.QueueRoom() > 0 {
+		return most
+	}
+	if o.Messages {
+		most.Len += s.paged.Len
+	}
+	if o.Bytes {
+		most.Bytes += s.paged.Bytes
+	}
+	return most
 }
 
 // Fill describes the queue.
 func (s *Session) Fill(now int64) Fill {
 	f := Fill{
 		size: s.size(), attached: s.attached, mayHaveExpired: s.MayHaveExpired(now),
-		most: s.limits.Most(), unslowed: Size{s.limits.QueuedMessages, s.limits.QueuedBytes},
+		most: s.most(), unslowed: Size{s.limits.QueuedMessages, s.limits.QueuedBytes},
 	}
 	for i := s.sent; i < s.out.n && s.isExpiryDue(now); i++ {
 		if e := s.out.at(i); e.IsDroppable() && e.Msg.Expired(now) {

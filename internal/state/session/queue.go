@@ -63,7 +63,7 @@ func (s *Session) offerFull(e *Entry, cost int, now int64) (p pace.Pressure, tak
 // memory, and stays within twice its limits with m.
 func (s *Session) MayExceed(m *Message, now int64) bool {
 	cost := m.Cost()
-	return s.MayHaveExpired(now) && s.full(cost) && s.size().fitsTwice(s.limits.Most(), cost)
+	return s.MayHaveExpired(now) && s.full(cost) && s.size().fitsTwice(s.most(), cost)
 }
 
 // OfferBeyond is Offer after MayExceed. It takes the entry, and reports whether Offer would have.
@@ -110,7 +110,7 @@ func (s *Session) Overfull() bool {
 }
 
 // Exceeds reports whether a queue of this size would have more than it may take.
-func (s *Session) Exceeds(size Size) bool { return size.exceeds(s.limits.Most()) }
+func (s *Session) Exceeds(size Size) bool { return size.exceeds(s.most()) }
 
 func (size Size) exceeds(limit Size) bool {
 	return size.Len > limit.Len || size.Bytes > limit.Bytes && size.Len > 1
@@ -124,7 +124,7 @@ func (s *Session) DropsUnsent() bool {
 
 // full reports whether there is no room for a message.
 func (s *Session) full(cost int) bool {
-	return (!s.attached || s.slowsDown(cost)) && s.size().lacksRoom(s.limits.Most(), cost)
+	return (!s.attached || s.slowsDown(cost)) && s.size().lacksRoom(s.most(), cost)
 }
 
 // slowsDown reports whether the queue would be full without its Overflow.

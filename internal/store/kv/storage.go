@@ -76,6 +76,11 @@ type RunTeller interface {
 	Runs(ctx context.Context) ([]string, error)
 }
 
+// FailoverTeller is the internal form of shoal.FailoverTeller, which has the documentation.
+type FailoverTeller interface {
+	PromotedRuns(ctx context.Context) ([]string, error)
+}
+
 // ShardedStorage is the internal form of shoal.ShardedStorage, which has the documentation.
 type ShardedStorage interface {
 	Shards() []string

@@ -172,7 +172,7 @@ func (s *Single) takeBack(ctx context.Context) error {
 
 // hasNewRun reports whether a server of the store has restarted, or has been replaced.
 func (s *Single) hasNewRun(ctx context.Context) (isNew bool) {
-	for _, run := range s.presentRuns(ctx) {
+	for _, run := range presentRuns(ctx, s.store) {
 		if !slices.Contains(s.runs, run) {
 			s.runs = append(s.runs, run)
 			isNew = true

@@ -39,16 +39,16 @@ func NewLoader() *Loader {
 
 var errSkip = errors.New("the next records are left out")
 
-// Load reads a session from a store. Unless whole is set, it leaves the backlog there. It calls
-// each after every record, with an error if that is damaged. For reroutableAt, see
-// fsm.Backlog.ReroutableAfter.
-func Load(ctx context.Context, store kv.Storage, in *fsm.FailoverSession, whole bool,
-	reroutableAt int64, each func(key []byte, damage error),
+// Load reads a session from a store. It leaves the backlog there, unless readsWhole returns true for
+// its size. It calls each after every record, with an error if that is damaged. For reroutableAt,
+// see fsm.Backlog.ReroutableAfter.
+func Load(ctx context.Context, store kv.Storage, in *fsm.FailoverSession,
+	readsWhole func(session.Size) bool, reroutableAt int64, each func(key []byte, damage error),
 ) (*Loader, error) {
 	l := NewLoader()
 	var from []byte
 	read := func(key, value []byte) error {
-		if p := l.paged; p != nil && !whole {
+		if p := l.paged; p != nil {
 			old := p.Through
 			if in.MayGetCopies(p) {
 				old = min(old, l.backlog.ReroutableAfter(reroutableAt))
@@ -63,14 +63,14 @@ func Load(ctx context.Context, store kv.Storage, in *fsm.FailoverSession, whole 
 			}
 		}
 		each(key, l.Read(key, value))
+		if bytes.Equal(key, backlogKey) && l.paged != nil && readsWhole(l.paged.Size) {
+			l.paged = nil
+		}
 		return nil
 	}
 	err := errSkip
 	for errors.Is(err, errSkip) {
 		err = store.Scan(ctx, Space(in.ClientID), from, read)
-	}
-	if whole {
-		l.paged = nil
 	}
 	return l, err
 }
