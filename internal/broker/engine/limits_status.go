@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"github.com/shoalmq/shoal/internal/base/metrics"
+	"github.com/shoalmq/shoal/internal/broker/checks"
 	"github.com/shoalmq/shoal/internal/broker/fullqueue"
 	"github.com/shoalmq/shoal/internal/broker/health"
 	"github.com/shoalmq/shoal/internal/broker/quota"
@@ -35,6 +36,11 @@ func (b *Broker) LimitStatus() metrics.LimitStatus {
 	}
 	if last := b.access.LoginFailure(); last != nil {
 		f.AuthFailure = last.Text()
+	}
+	if w := b.journal.KVWriter(); w != nil && w.Refuses() {
+		if err := w.Failure(); err != nil {
+			f.StoreFailure = checks.TextOf(err, b.log)
+		}
 	}
 	f.CheckFailure = b.access.CheckFailure()
 	return health.Of(&f)

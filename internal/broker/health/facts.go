@@ -24,6 +24,7 @@ type Facts struct {
 	Silent               []SilentMember
 	AuthFailure          string // the error of an Authenticator that cannot decide
 	CheckFailure         string // the same for connected clients
+	StoreFailure         string // the error of a store that has failed for some time
 
 	// These ask the whole cluster. GroupNames may return a group twice.
 	HasSession func(clientID string) bool

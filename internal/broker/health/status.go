@@ -49,6 +49,9 @@ func Of(f *Facts) metrics.LimitStatus {
 	}
 	st.addSilentMembers()
 	st.addLosses()
+	if f.StoreFailure != "" {
+		st.problem("the last write to the store%s has failed: %s", st.where, f.StoreFailure)
+	}
 	if f.AuthFailure != "" {
 		st.problem("clients cannot log in%s, because the Authenticator fails: %s", st.where,
 			f.AuthFailure)

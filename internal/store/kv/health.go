@@ -50,6 +50,7 @@ type health struct {
 	recovered time.Time     // when the last failure ended
 	pause     time.Duration // before the next attempt
 	tries     int
+	err       error       // of the last attempt, while the failure lasts
 	advice    string      // that of the last error which had any, while the failure lasts
 	expiry    *time.Timer // runs until timeout is over
 }
@@ -65,6 +66,7 @@ func (h *health) refuses() bool { return HealthState(h.phase.Load()) == Refusing
 // the first one, or has new advice.
 func (h *health) failed(began time.Time, err error, expired func()) (tell func()) {
 	h.tries++
+	h.err = err
 	earlier := h.advice
 	if e, ok := errors.AsType[*advice.Error](err); ok {
 		h.advice = e.Text
@@ -120,6 +122,7 @@ func (h *health) works() (tell func()) {
 	h.since = time.Time{}
 	h.recovered = time.Now()
 	h.tries = 0
+	h.err = nil
 	h.advice = ""
 	h.phase.Store(uint32(Healthy))
 	return func() {

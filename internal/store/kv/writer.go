@@ -315,6 +315,13 @@ func (w *Writer) Refuses() bool { return w.health.refuses() }
 // Fails reports whether the last commit has failed.
 func (w *Writer) Fails() bool { return w.health.fails() }
 
+// Failure returns the error of the last commit, or nil.
+func (w *Writer) Failure() error {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	return w.health.err
+}
+
 // Advice returns what an operator should do while the store fails, or "" if it has not said.
 func (w *Writer) Advice() string {
 	w.mu.Lock()
