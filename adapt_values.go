@@ -266,6 +266,7 @@ func publicMetrics(m metrics.Snapshot) Metrics {
 		MessagesFromNodes:    m.MessagesFromNodes,
 		MessagesHeldBack:     m.MessagesHeldBack,
 		HeldBack:             m.HeldBack,
+		WaitingPublishers:    m.WaitingPublishers,
 		ExchangesOpen:        m.ExchangesOpen,
 		Dropped:              publicDrops(m.Dropped),
 		PublishesRefused:     publicDrops(m.PublishesRefused),

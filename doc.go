@@ -98,9 +98,9 @@
 //
 // # When the storage fails
 //
-// While the [Storage] returns errors, the broker continues to serve clients, but refuses
-// messages that it would have to store. It closes the publisher's connection without an answer,
-// so that the client sends the message again; see [WithRefusalCodes]. This affects:
+// While the [Storage] returns errors, the broker continues to serve clients, but accepts no
+// messages that it would have to store. It holds those of clients until the store works again; see
+// [WithRefusalCodes]. This affects:
 //
 //   - retained messages,
 //   - QoS 1 and 2 messages for persistent sessions, which are those that outlive their

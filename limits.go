@@ -127,6 +127,9 @@ const (
 	// acknowledged nothing for 2 s. The client is then disconnected with Quota exceeded (0x97), and
 	// its next CONNACK has Session Present 0. It keeps its subscriptions and the other messages.
 	//
+	// A client that returns to a long queue loses nothing while that queue gets shorter. It is not
+	// disconnected for further drops until it has caught up.
+	//
 	// Publishers do not wait for a client that would need more than 2 s to make room. After 3 s
 	// they also stop waiting if another subscriber could get the message sooner: one with room on
 	// the same node, or any on another node. The log then names the slow client.
@@ -211,10 +214,9 @@ func (l *Limits) validate() error {
 // belongs to its user. The status warns of a name that anybody may use, but cannot tell that if an
 // [Authorizer] of your own decides.
 //
-// No subscriber gets a message of QoS 1 or 2 for a full queue. Its publisher gets no answer and is
-// disconnected, so that it sends the message again; see [WithRefusalCodes]. That ends when a tenth
-// of the queue is free. The queue also takes wills, and the messages that were on their way, up to
-// its limit of bytes once more, or 64 MiB if that is more.
+// No subscriber gets a message of QoS 1 or 2 for a full queue. The broker holds the message, and
+// its publisher waits for the acknowledgement until a tenth of the queue is free; see
+// [WithRefusalCodes]. The queue still takes wills, and the messages that were on their way.
 //
 // A subscription also refuses while it is closed, and a client while it is away. The session of a
 // removed bridge never refuses.
@@ -270,7 +272,7 @@ type ClientLimits struct {
 //
 // Before it refuses a message, the broker stops reading from its publisher for up to 2 s,
 // because memory may become free in that time. QoS 0 messages are then dropped, with the reason
-// memory. Publishers of QoS 1 and 2 get no answer, and are disconnected; see [WithRefusalCodes].
+// memory. Publishers of QoS 1 and 2 get no answer until memory is free; see [WithRefusalCodes].
 // The broker also closes connections with a large packet for the rest of which there is no memory.
 //
 // What clients leave behind is refused earlier, when live objects take 65 % of the limit: new

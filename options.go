@@ -289,9 +289,10 @@ func WithoutWillOnTakeover() Option {
 // it, and with Implementation specific error (0x83) if the store fails. The publisher must then
 // publish it anew, which client libraries do not do [MQTT-4.4.0-2].
 //
-// By default such a message and the later ones get no answer, as with MQTT 3. The broker closes the
-// connection after a second, or after up to a minute if many publishers wait. A client with a
-// persistent session then repeats its messages by itself.
+// By default, and always with MQTT 3, the broker holds such a message and the client's later ones,
+// and acknowledges them when there is space. The client stays connected, unless it sends more than
+// its Receive Maximum or the outcome of a message is unknown. It then repeats its messages by
+// itself, if it has a persistent session.
 func WithRefusalCodes() Option { return func(c *config) { c.compat.RefusalCodes = true } }
 
 // WithStrictReceiveMaximum disconnects every MQTT 5 client that exceeds [Limits].ReceiveMaximum,

@@ -134,13 +134,14 @@ func TestWhatARefusingQueueDoesToEachPublisher(t *testing.T) {
 		old := mqtttest.New(t, w.dial(node), packets.V311)
 		old.Connect(&packets.Connect{ClientID: "old", CleanStart: true, UserName: packets.Some("ann")})
 		old.PublishAsync(&packets.Publish{QoS: 1, TopicName: "flood", Payload: []byte("MQTT 3")})
-		old.ExpectClosed()
+		old.ExpectNothing(time.Second)
 
 		// A will and a delayed message cannot be given back, and both arrive.
 		w.connect(node, "", "dying", withWill("flood", "will", false)).Close()
 		require.False(t, c.Publish(1, "$delayed/1/flood", "delayed").IsError())
 		time.Sleep(3 * time.Second)
-		require.Equal(t, accepted+2, s.open())
+		require.Equal(t, accepted+3, s.open(), "with the message of MQTT 3, which has waited")
+		old.Expect(packets.TypePubAck)
 	})
 }
 

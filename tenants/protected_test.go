@@ -54,12 +54,12 @@ func TestProtectedClientWithACleanSession(t *testing.T) {
 		old := mqtttest.New(t, w.dial(2), packets.V311)
 		old.Connect(&packets.Connect{ClientID: "old", CleanStart: true, UserName: packets.Some("ann")})
 		old.PublishAsync(&packets.Publish{QoS: 1, TopicName: "flood"})
-		old.ExpectClosed()
+		old.ExpectNothing(time.Second)
 
 		// It may have to publish before it acknowledges.
 		require.Equal(t, packets.Success, backend.Publish(1, "flood", "its own"))
 		backend.Close()
-		time.Sleep(time.Second)
+		old.Expect(packets.TypePubAck)
 		require.Equal(t, 10, publishSome(t, c, "flood", "b", 10))
 	})
 }

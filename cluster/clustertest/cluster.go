@@ -69,7 +69,7 @@ func New(t testing.TB, nodes int, opts ...Option) *Cluster {
 
 func (c *Cluster) newNode(i int) *Node {
 	name := fmt.Sprintf("c%02d", i+1)
-	n := &Node{plate: new(plate), Name: name, at: name, levels: level.Own()}
+	n := &Node{plate: &plate{freeSpace: c.opts.freeSpace}, Name: name, at: name, levels: level.Own()}
 	if c.opts.levels != nil {
 		n.levels.Oldest, n.levels.Newest = c.opts.levels(i)
 	}
@@ -191,6 +191,7 @@ func (c *Cluster) serverOptions(i int, host *memnet.Host) (opts []shoal.Option, 
 	}
 	if c.opts.shared != nil {
 		h := c.opts.shared.handle(n.Name)
+		h.freeSpace = c.opts.freeSpace
 		d = h
 		opts = append(opts, shoal.WithStorage(h))
 	}

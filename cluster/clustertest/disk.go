@@ -1,6 +1,8 @@
 package clustertest
 
 import (
+	"cmp"
+	"math"
 	"sync"
 	"syscall"
 	"time"
@@ -34,8 +36,21 @@ func (c *Cluster) FullDisk(i int, full bool) {
 	p.full = full
 }
 
+// WithFreeSpace lets the disk of each node and the [SharedStorage] report so many free bytes,
+// whatever they have stored. By default a queue is limited by the free space, so this lets a test
+// fill a queue without a setting in the broker.
+func WithFreeSpace(bytes int64) Option { return func(o *options) { o.freeSpace = bytes } }
+
+// Space implements faults.Small.
+func (h *head) Space() int64 { return cmp.Or(h.plate.freeSpace, math.MaxInt64) }
+
+// FreeMemory implements shoal.MemoryTeller.
+func (h *sharedHandle) FreeMemory() int64 { return cmp.Or(h.freeSpace, math.MaxInt64) }
+
 // plate is the disk of a node. It remains the same when the node restarts.
 type plate struct {
+	freeSpace int64 // see WithFreeSpace; it never changes
+
 	mu    sync.Mutex
 	delay time.Duration
 	full  bool

@@ -20,6 +20,8 @@ type options struct {
 	ws     bool
 	limit  time.Duration
 	levels func(i int) (oldest, newest int)
+
+	freeSpace int64
 }
 
 // Option is an option of [New].

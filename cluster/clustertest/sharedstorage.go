@@ -232,10 +232,11 @@ const callsOfOne = 1 << 40
 type sharedHandle struct {
 	*shards.Layout // nil unless the store has shards
 
-	s      *SharedStorage
-	node   string
-	calls  uint64 // protected by s.mu, like closed
-	closed bool
+	s         *SharedStorage
+	node      string
+	freeSpace int64  // see WithFreeSpace
+	calls     uint64 // protected by s.mu, like closed
+	closed    bool
 }
 
 var _ shoal.PagedFencedStorage = (*sharedHandle)(nil)

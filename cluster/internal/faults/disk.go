@@ -32,6 +32,12 @@ func (SoundDisk) Write(size int) (int, error) { return size, nil }
 // Sync implements Disk.
 func (SoundDisk) Sync() error { return nil }
 
+// Small is an optional interface of a Disk, for tests that need less space than the real disk has.
+type Small interface {
+	// Space returns how many bytes the disk has at most for the backlog.
+	Space() int64
+}
+
 // Cache is an optional interface of a Disk, for tests that cut its power. It learns which parts of
 // the log's files are only in the cache of the operating system.
 type Cache interface {

@@ -6,6 +6,7 @@ import (
 	"io/fs"
 	"path/filepath"
 
+	"github.com/shoalmq/shoal/cluster/internal/faults"
 	"github.com/shoalmq/shoal/internal/store/kv/diskspace"
 )
 
@@ -22,7 +23,12 @@ func PartOfDisk(dir string, bytes, oneIn int64) int64 {
 }
 
 // Room implements shoal.RoomTeller.
-func (b *Backlog) Room(context.Context) int64 { return b.store.Room() }
+func (b *Backlog) Room(context.Context) int64 {
+	if small, ok := b.disk.(faults.Small); ok {
+		return min(b.store.Room(), small.Space())
+	}
+	return b.store.Room()
+}
 
 // size returns the bytes of the backlog's files.
 func (b *Backlog) size() (sum int64) {

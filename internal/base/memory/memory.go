@@ -32,6 +32,7 @@ type Budget struct {
 	live      func() uint64 // see reserve.go
 	lasting   int64         // the percentage of the limit at which the reserve begins
 	expected  atomic.Int64  // see Expect
+	held      atomic.Int64  // see Hold
 	inReserve atomic.Bool
 	recount   atomic.Bool // something was refused because of inReserve
 }

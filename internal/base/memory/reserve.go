@@ -50,7 +50,7 @@ func (b *Budget) InReserve() bool {
 
 // FarInReserve reports whether live objects have taken a part of the reserve too.
 func (b *Budget) FarInReserve() bool {
-	return b.live() > b.limit.Load()/100*uint64(b.lasting+farShare)
+	return b.liveWithoutHeld() > b.Limit()/100*(b.lasting+farShare)
 }
 
 // lookAtReserve decides whether only the reserve is left. Only a collection shows that objects have
@@ -68,8 +68,7 @@ func (b *Budget) room() int64 {
 	if limit == 0 {
 		return math.MaxInt64
 	}
-	free := limit/100*b.lasting - int64(b.live()) //nolint:gosec // far below 2^63
-	return free - b.expected.Load()
+	return limit/100*b.lasting - b.liveWithoutHeld() - b.expected.Load()
 }
 
 // Room returns how many bytes may be added before the reserve begins. If that seems to be less than

@@ -46,6 +46,7 @@ type Snapshot struct {
 	MessagesFromNodes    uint64
 	MessagesHeldBack     uint64
 	HeldBack             int
+	WaitingPublishers    int
 	ExchangesOpen        int
 	Dropped              map[DropReason]uint64
 	DropEventsLost       uint64

@@ -8,6 +8,9 @@ const (
 	// Stalled is the time without progress after which the subscriber of a queue that is not empty
 	// is considered to have stopped.
 	Stalled = 2 * time.Second
+	// startup is how much longer a subscriber that has just connected may take for its first
+	// acknowledgement.
+	startup = 3 * time.Second
 	// Grace is how long a subscriber may delay messages that others wait for.
 	Grace = 3 * time.Second
 
@@ -43,6 +46,15 @@ func (p *Progress) Empty(now int64) {
 	p.rate = 0
 	p.CaughtUp()
 }
+
+// Start records that a subscriber has connected to a queue that is not empty.
+func (p *Progress) Start(now int64) {
+	p.Empty(now)
+	p.last += int64(startup)
+}
+
+// IsStarting reports whether Start has been called within the last few seconds.
+func (p *Progress) IsStarting(now int64) bool { return now < p.last }
 
 // CaughtUp records that the queue has room again for some time.
 func (p *Progress) CaughtUp() { p.behind, p.full = 0, 0 }

@@ -21,6 +21,7 @@ import (
 	"github.com/shoalmq/shoal/internal/broker/access"
 	"github.com/shoalmq/shoal/internal/broker/admission"
 	"github.com/shoalmq/shoal/internal/broker/backlog"
+	"github.com/shoalmq/shoal/internal/broker/backpressure"
 	"github.com/shoalmq/shoal/internal/broker/bans"
 	"github.com/shoalmq/shoal/internal/broker/checks"
 	"github.com/shoalmq/shoal/internal/broker/drops"
@@ -101,22 +102,23 @@ type Broker struct {
 	journal *journal // nil if nothing is stored
 	// localWriter writes retained messages, bans and wills to the Storage of a broker without a
 	// cluster. It is nil if there is none. Sessions are written through the journal.
-	localWriter *kv.Writer
-	bodies      *spool.Bodies // those that sessions share in that Storage
-	pager       *pager
-	backlog     *backlog.Limit
-	lagging     atomic.Pointer[backlogFilters]
-	longQueues  longQueues
-	cluster     *Cluster  // nil without a cluster
-	sys         *sys.Tree // nil if the $SYS tree is turned off
-	withholding withholdSchedule
-	hintedShare atomic.Bool // see hintAtShare
-	reviews     checks.Reviews[*Conn]
-	ackFlusher  ackFlusher
-	filters     sorted.Counts // of the subscriptions in index
-	tracer      trace.Tracer
-	topicCounts metrics.TopicCounts
-	events      *events.Queue // nil without observers of retained messages or nodes
+	localWriter    *kv.Writer
+	bodies         *spool.Bodies // those that sessions share in that Storage
+	pager          *pager
+	backlog        *backlog.Limit
+	lagging        atomic.Pointer[storedFilters]
+	longQueues     longQueues
+	cluster        *Cluster  // nil without a cluster
+	storeRefusedAt sync.Map  // a time.Time for each *kv.Writer; see mayStillFailElsewhere
+	sys            *sys.Tree // nil if the $SYS tree is turned off
+	waiting        *backpressure.Lines
+	hintedShare    atomic.Bool // see hintAtShare
+	reviews        checks.Reviews[*Conn]
+	ackFlusher     ackFlusher
+	filters        sorted.Counts // of the subscriptions in index
+	tracer         trace.Tracer
+	topicCounts    metrics.TopicCounts
+	events         *events.Queue // nil without observers of retained messages or nodes
 
 	refusalWarnings, lagWarnings *warnings.Counter
 	// Strangers can fill handshakeWarnings, so they are apart from those about accepted clients.
@@ -234,6 +236,7 @@ func New(cfg Config) *Broker {
 	b.reviews = checks.NewReviews[*Conn]()
 	b.ackFlusher.conns = syncx.NewBatcher[*Conn]()
 	b.heldBack = pace.NewWheel[*ack.Pending]()
+	b.waiting = backpressure.New(func(run func(context.Context)) { b.wg.Go(func() { run(b.life) }) })
 	b.memory = memory.New(cfg.MemoryLimit)
 	b.backlog = backlog.New((*backlogStore)(b), cfg.BacklogLimit)
 	b.durability = cfg.Durabilities.ForListener("")

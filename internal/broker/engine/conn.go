@@ -139,8 +139,10 @@ type connExtras struct {
 	readBuffer   int                     // its part of Conn.buffered
 	drainedBytes int                     // bytes read since it is being closed; see drainInput
 	earlier      *dedup.EarlierExchanges // nil until the first QoS 2 message
-	withheld     *time.Timer             // nil until withhold is called
-	toldLoss     bool                    // see tellLoss
+	held         *heldMessages           // nil unless the client waits for space
+	formerIDs    map[uint16]bool         // see confirmLoss
+	toldLoss     bool                    // confirmLoss is due
+	seemsNew     bool                    // the session goes on, but has got Session Present 0
 	caughtUp     bool                    // this node has applied all up to since; see catchUp
 }
 
@@ -229,6 +231,7 @@ func (c *Conn) run() { c.finish(c.serve()) }
 // finish ends the connection.
 func (c *Conn) finish(end *connEnd) {
 	defer c.b.forget(c)
+	c.forgetHeld()
 	if c.local == nil {
 		defer c.b.counters.Closed()
 	}
@@ -245,7 +248,6 @@ func (c *Conn) finish(end *connEnd) {
 	c.countReceived()
 	c.dropAcks()
 	c.endReauthentication()
-	c.endWithholding()
 	c.uncountConnection() // before anybody can know that the client may connect again
 	c.recordEnd(end)
 	tellObservers := c.noteEnd(end)
@@ -324,6 +326,12 @@ func (c *Conn) fill() *connEnd {
 		if why := c.closing.Load(); why != nil {
 			return c.readRemaining(why)
 		}
+		if c.isCalled() {
+			if end := c.releaseHeld(); end != nil {
+				return end
+			}
+			continue
+		}
 		if end := c.checkMemoryForPacket(); end != nil {
 			return end
 		}
@@ -337,7 +345,7 @@ func (c *Conn) fill() *connEnd {
 		if !errors.Is(err, os.ErrDeadlineExceeded) {
 			return &connEnd{code: packets.UnspecifiedError, err: err}
 		}
-		if c.closing.Load() != nil {
+		if c.closing.Load() != nil || c.isCalled() {
 			continue
 		}
 		if n, err := c.arrivedBefore(began); err != nil {
@@ -388,6 +396,11 @@ func (c *Conn) handleBatch() *connEnd {
 	c.rd.Release()
 	c.countReadBuffer()
 	c.countReceived()
+	return c.endBatch(batch)
+}
+
+// endBatch sends what a batch has produced, and waits until the client may go on.
+func (c *Conn) endBatch(batch *Batch) *connEnd {
 	batch.Flush()
 	if batch.leaseInDoubt {
 		return c.endWithoutAck()

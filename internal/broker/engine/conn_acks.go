@@ -12,12 +12,13 @@ import (
 // AckSlot is an acknowledgement for a packet from the client. They are sent in the order of the
 // packets [MQTT-4.6.0-2, -3], even if a later one is ready first.
 type AckSlot struct {
-	ID      uint16
-	Type    packets.Type
-	code    packets.ReasonCode
-	Pending *ackResult // nil if it is ready
-	reason  string     // Reason String of a refusal
-	began   int64      // when the PUBLISH arrived, if it is timed
+	ID        uint16
+	Type      packets.Type
+	code      packets.ReasonCode
+	isHandled bool       // a Handler decides the result
+	Pending   *ackResult // nil if it is ready
+	reason    string     // Reason String of a refusal
+	began     int64      // when the PUBLISH arrived, if it is timed
 }
 
 // ackResult is the result of a message that is not accepted yet. It outlives the connection:
@@ -109,7 +110,8 @@ func (c *Conn) closesAt(slot *AckSlot, code packets.ReasonCode) bool {
 	}
 	// Any other code is the decision of a Handler.
 	return code == errCannotStore.ReasonCode || code == packets.ServerUnavailable ||
-		code == packets.ServerShuttingDown || code == packets.ServerBusy
+		code == packets.ServerShuttingDown || code == packets.ServerBusy ||
+		code == packets.QuotaExceeded && !slot.isHandled
 }
 
 // appendRefusal appends an acknowledgement with a Reason String, or without it if the packet

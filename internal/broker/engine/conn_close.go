@@ -52,10 +52,15 @@ func (c *Conn) kick(why closeReason) {
 			break
 		}
 	}
-	c.wakeReader()
 	if !why.drainInput {
 		c.ctx.End()
 	}
+	c.alertReader()
+}
+
+// alertReader wakes the reader, whether it waits for bytes or on the channel of woken.
+func (c *Conn) alertReader() {
+	c.wakeReader()
 	if c.rd.IsSocket() {
 		c.interruptRead()
 		return

@@ -181,9 +181,10 @@ func (c *Conn) handlePubRel(batch *Batch, id uint16) {
 		return
 	}
 	slot := AckSlot{ID: id, Type: packets.TypePubComp}
-	switch {
+	switch wasFormer := c.takeFormerID(id); {
 	case s.queue.Release(id):
 		s.queue.Finish()
+	case wasFormer: // confirmLoss has released it
 	case s.isPersistent():
 		c.b.journal.ReleasedAgain(s, id)
 		slot.code = packets.PacketIdentifierNotFound

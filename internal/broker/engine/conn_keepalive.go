@@ -107,11 +107,11 @@ func (c *Conn) nextDue() (due time.Time) {
 	return due
 }
 
-// setDeadline makes the read end at due, or at once if the connection has been kicked.
+// setDeadline makes the read end at due, or at once if the connection has been kicked or called.
 func (c *Conn) setDeadline(due time.Time) {
 	// fails only on a closed connection, and then the next read fails
 	_ = c.nc.SetReadDeadline(due)
-	if c.closing.Load() != nil {
+	if c.closing.Load() != nil || c.isCalled() {
 		c.interruptRead()
 	}
 }

@@ -41,6 +41,11 @@ func (c *Conn) turn() (end *connEnd) {
 		}
 		return c.handleBatch() // what came together with the CONNECT [MQTT-3.1.4-6]
 	}
+	if c.isCalled() && c.closing.Load() == nil {
+		if end := c.releaseHeld(); end != nil {
+			return end
+		}
+	}
 	for why := c.closing.Load(); why != nil; why = c.closing.Load() {
 		c.mayBlock()
 		if end := c.readRemaining(why); end != nil {

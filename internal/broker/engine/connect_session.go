@@ -300,6 +300,7 @@ func (a *attachment) beginSending() {
 		MaximumPacketSize: int(p.Properties.MaximumPacketSize.Or(0)),
 		TopicAliasMaximum: min(p.Properties.TopicAliasMaximum.Or(0), c.limits.OutboundTopicAliases),
 	})
+	a.s.queue.StartCatchUp(a.b.Nano())
 	a.s.resumeReaders()
 	a.s.setGate()
 	a.s.setOnline(true)

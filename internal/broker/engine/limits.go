@@ -5,6 +5,7 @@ import (
 
 	"github.com/shoalmq/shoal/internal/base/metrics"
 	"github.com/shoalmq/shoal/internal/broker/admission"
+	"github.com/shoalmq/shoal/internal/broker/health"
 	"github.com/shoalmq/shoal/internal/broker/limits"
 	"github.com/shoalmq/shoal/packets"
 )
@@ -64,8 +65,11 @@ func (c *Conn) withinLimits(batch *Batch, p *packets.Publish) *refusal {
 		batch.Flush()
 		return c.context()
 	})
-	if e == nil {
+	switch {
+	case e == nil:
 		return nil
+	case why == metrics.DropMemory:
+		return refusalUntil(health.Cause{Limit: health.Memory}, e, why)
 	}
 	return &refusal{code: e.ReasonCode, reason: e.Reason, drop: why}
 }

@@ -59,7 +59,7 @@ func TestReserveOfMemoryIsNotForWhatStays(t *testing.T) {
 		device.ExpectPublish("cmd", "go")
 		old, _ := connectTo(t, b, packets.V311, "old")
 		old.PublishAsync(&packets.Publish{TopicName: "more", Payload: []byte("x"), QoS: 1, Retain: true})
-		old.ExpectClosed() // MQTT 3 cannot be refused, and must not be acknowledged
+		old.ExpectNothing(time.Minute) // MQTT 3 cannot be refused, and must not be acknowledged
 
 		require.False(t, guest.MaySubscribe(strings.Repeat("x", 1000)))
 
@@ -70,6 +70,7 @@ func TestReserveOfMemoryIsNotForWhatStays(t *testing.T) {
 		live.Store(600)
 		time.Sleep(time.Second)
 		require.Equal(t, packets.Success, persistent("new").Ack.ReasonCode)
+		old.ExpectClosed() // so that it repeats the message, for which the limit had no space
 	})
 }
 

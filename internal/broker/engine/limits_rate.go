@@ -111,8 +111,12 @@ func (c *Conn) applyRateLimits(batch *Batch, size int) *refusal {
 func (c *Conn) pauseBatch(batch *Batch, d time.Duration) {
 	batch.Flush()
 	c.pause(d)
-	batch.now = time.Now()
-	batch.nano = batch.b.Nano()
+	c.resumeBatch(batch)
+}
+
+// resumeBatch is called after the reader has waited in the middle of a batch.
+func (c *Conn) resumeBatch(batch *Batch) {
+	batch.updateClock()
 	c.lastBytes = batch.now.Sub(c.started)
 	c.lastRead = c.lastBytes
 }

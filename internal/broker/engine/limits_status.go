@@ -25,6 +25,7 @@ func (b *Broker) LimitStatus() metrics.LimitStatus {
 		Long:        b.describeLongQueues(), Silent: b.groups.silentMembers(),
 		HasSession: b.hasSession, HasStandby: b.hasStandby, GroupNames: b.groupNames,
 	}
+	f.WaitingForMemory = b.waiting.Counts()[health.Cause{Limit: health.Memory}]
 	f.BacklogBytes, f.BacklogLimit = b.backlog.Bytes()
 	fullGroups := make(map[string]bool)
 	f.Own = b.describeQueues(b.own.all(), fullGroups)

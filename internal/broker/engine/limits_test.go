@@ -2,6 +2,7 @@ package engine
 
 import (
 	"context"
+	"strings"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
@@ -80,7 +81,8 @@ func TestLoadIsRefusedWithoutMemory(t *testing.T) {
 			TopicName: "t", QoS: 1, PacketID: 1,
 			Payload: []byte("3.1.1 cannot be told"),
 		})
-		old.ExpectClosed()
+		old.ExpectNothing(time.Minute)
+		require.Contains(t, strings.Join(b.LimitStatus().Problems, "\n"), "1 publishers wait for free memory")
 		err := b.Publish(t.Context(), Message{TopicName: "t", QoS: 1})
 		require.Equal(t, packets.QuotaExceeded, errs.ReasonCodeOf(err, 0))
 		pub.Quiesce()
@@ -98,6 +100,7 @@ func TestLoadIsRefusedWithoutMemory(t *testing.T) {
 		time.Sleep(limits.MemoryTimeout / 2)
 		used.Store(500)
 		sub.ExpectPublish("t", "patience")
+		old.ExpectClosed() // so that it repeats the message, for which there was no memory
 		_, code = connectTo(t, b, packets.V5, "more")
 		require.Equal(t, packets.Success, code)
 		require.Equal(t, packets.Success, sub.SubscribeWith(more).ReasonCodes[0])

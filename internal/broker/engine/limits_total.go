@@ -139,6 +139,12 @@ func (s *Session) roomFor(batch *Batch, e *core.Entry) bool {
 	}
 	m := e.Msg
 	denier, borrows := s.deniedBy(m.Cost(), e.Listed)
+	if denier != nil && s.queue.IsCatchingUp(m.Cost(), batch.nano) {
+		// The longest queue gets no messages, unless its client has returned and is emptying it.
+		if x := denier.Excess(int64(m.Cost())); x.Bytes <= x.Limit/2 {
+			denier = nil
+		}
+	}
 	if m.Expires != 0 || denier != nil || borrows {
 		s.b.expireInMemory()
 	}

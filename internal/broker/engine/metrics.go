@@ -19,6 +19,9 @@ func (b *Broker) Metrics() metrics.Snapshot {
 	m.RetainedMessages = b.retainedStore.Len()
 	m.SessionsOffline = max(0, m.Sessions-int(b.counters.Online.Load()))
 	m.HeldBack = b.heldBack.Held()
+	for _, n := range b.waiting.Counts() {
+		m.WaitingPublishers += n
+	}
 	m.QueuedBytes = b.totals.UsedByAll(quota.QueuedBytes)
 	for _, s := range b.own.allProtected() { // these count for no shared limit
 		s.Visit(func() { m.QueuedBytes += int64(s.queueSize().Bytes) })

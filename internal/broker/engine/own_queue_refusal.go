@@ -67,6 +67,9 @@ func (s *Session) reviewRoom() {
 // have taken in its place. The caller holds s.mu.
 func (s *Session) noteRoom(change ownqueue.Change) {
 	s.b.own.full.Note(change)
+	if change != ownqueue.Unchanged && change != ownqueue.Filled && s.b.cluster == nil {
+		s.b.waiting.Recheck() // in a cluster, FullQueues does that
+	}
 	if change != ownqueue.Drained || s.conn == nil {
 		return
 	}
@@ -236,7 +239,11 @@ func (s *Session) describeFull() (list []fullqueue.Queue, groups []string) {
 
 // FullQueues returns the report of this node, always in the same order. It also has the groups with
 // a full member on another node, because the members here may be unable to take its messages.
+//
+// The publishers that wait on this node learn of free space only now. They would otherwise fill the
+// queue again before any report shows the space, and those on other nodes would never get a turn.
 func (b *Broker) FullQueues() (list []fullqueue.Queue) {
+	defer b.waiting.Recheck()
 	groups := b.own.full.Elsewhere().FullGroups()
 	for _, s := range slices.Concat(b.own.all(), b.own.allProtected()) {
 		queues, shared := s.describeFull()
@@ -262,6 +269,7 @@ func (b *Broker) SetFullElsewhere(now *fullqueue.Reports) {
 	for _, group := range b.own.full.SetElsewhere(now) {
 		b.waker.Add(group) // as noteRoom does
 	}
+	b.waiting.Recheck()
 }
 
 // dropRefused reports a message that was refused because of a limit. Its publisher still has it.
@@ -270,19 +278,6 @@ func (b *Broker) dropRefused(publisher, topic string, qos packets.QoS, why healt
 		ClientID: publisher, TopicName: strings.Clone(topic), QoS: qos,
 		Reason: metrics.DropBacklogFull,
 	})
-}
-
-// refuseForQueue answers a PUBLISH that the full queue of a session refuses.
-func (c *Conn) refuseForQueue(batch *Batch, p *packets.Publish, clientID string) *connEnd {
-	c.b.dropRefused(c.clientID, p.TopicName, p.QoS, health.OfQueue(clientID))
-	return c.answerUnstored(batch, p, errQueueFull)
-}
-
-// refuseForTenant answers a PUBLISH of a tenant that has too much waiting.
-func (c *Conn) refuseForTenant(batch *Batch, p *packets.Publish, a *quota.Account) *connEnd {
-	a.TurnAway()
-	c.b.dropRefused(c.clientID, p.TopicName, p.QoS, health.OfAccount(a))
-	return c.answerUnstored(batch, p, errTenantFull)
 }
 
 // checkOwnQueues returns an error if a message of the program or of a bridge is refused. A bridge

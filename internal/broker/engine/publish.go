@@ -8,6 +8,7 @@ import (
 	"github.com/shoalmq/shoal/internal/base/ack"
 	"github.com/shoalmq/shoal/internal/base/errs"
 	"github.com/shoalmq/shoal/internal/base/metrics"
+	"github.com/shoalmq/shoal/internal/broker/health"
 	"github.com/shoalmq/shoal/internal/broker/limits"
 	"github.com/shoalmq/shoal/internal/broker/membership"
 	"github.com/shoalmq/shoal/internal/broker/reserved"
@@ -41,27 +42,62 @@ func (c *Conn) handlePublish(batch *Batch, h packets.FixedHeader, body []byte) *
 	if err := c.b.caps.CheckPublish(p); err != nil {
 		return c.protocolEnd(err)
 	}
-	if p.QoS > 0 && c.isWithholding() {
-		return nil // the client sends the message again, behind the refused one
-	}
-	return c.acceptPublish(batch, p, h.Size+h.Remaining)
+	return c.receivePublish(batch, p, h.Size+h.Remaining)
 }
 
-// acceptPublish refuses a valid PUBLISH, or routes it. size is that of the packet in bytes.
-func (c *Conn) acceptPublish(batch *Batch, p *packets.Publish, size int) *connEnd {
-	b := c.b
+// publication is a valid PUBLISH on its way from receivePublish to its routing.
+type publication struct {
+	packet   *packets.Publish
+	size     int // of the packet, in bytes
+	call     handlerCall
+	exchange exchange
 
+	// These are what the client has sent, since the application may change the packet.
+	topic   string
+	payload []byte
+	retain  bool
+
+	// isPrepared says that the interceptors and the Handler have had the message, which they get
+	// only once. The other two are their results.
+	isPrepared    bool
+	deliveryQoS   packets.Optional[packets.QoS]
+	handlerResult *ack.Pending
+
+	// These are zero unless the message is held; see publish_hold.go.
+	heldAs     heldKey
+	heldSince  int64
+	wasRefused bool
+}
+
+// asSent returns the packet for which the client needs the permission.
+func (m *publication) asSent() *packets.Publish {
+	if !m.isPrepared {
+		return m.packet
+	}
+	p := *m.packet
+	p.TopicName, p.Retain = m.topic, m.retain
+	return &p
+}
+
+// receivePublish has the steps that a valid PUBLISH takes when it arrives, even if it is then held.
+// size is that of the packet in bytes.
+func (c *Conn) receivePublish(batch *Batch, p *packets.Publish, size int) *connEnd {
 	// Find the topic that the client means.
-	var call handlerCall
-	if b.hooks.Handlers != nil {
-		call, p.TopicName = b.findHandler(p.TopicName)
+	m := publication{packet: p, size: size}
+	if c.b.hooks.Handlers != nil {
+		m.call, p.TopicName = c.b.findHandler(p.TopicName)
 	}
 	if c.mount != "" || c.readExtras().topics != nil {
 		c.mountPublish(p)
 	}
+	m.topic, m.payload, m.retain = p.TopicName, p.Payload, p.Retain
 
 	// Count the message for the Receive Maximum, and recognise a repetition.
-	var x exchange
+	if p.QoS > 0 && c.readExtras().held != nil {
+		if ignores, end := c.ignoresWhileHolding(batch, &m); ignores {
+			return end
+		}
+	}
 	if p.QoS == 2 {
 		c.markRepetition(batch, p)
 	}
@@ -70,71 +106,112 @@ func (c *Conn) acceptPublish(batch *Batch, p *packets.Publish, size int) *connEn
 	}
 	if p.QoS == 2 || p.QoS == 1 && !batch.run.begin() {
 		batch.endRun()
-		x = c.beginExchange(batch, p)
-		if x.over {
-			return x.end
+		if m.exchange = c.beginExchange(batch, p); m.exchange.over {
+			return m.exchange.end
 		}
 	}
 
-	// Apply the limits and the rights.
-	if call.err != nil {
-		return c.refusePublish(batch, p, c.refusalOfHandler(call.err))
+	// Apply the rate limits. They concern the arrival, since held messages leave in a burst.
+	var r *refusal
+	if m.call.err != nil {
+		r = c.refusalOfHandler(m.call.err)
+	} else {
+		r = c.keepRates(batch, size)
 	}
-	if r := c.permit(batch, p, size); r != nil {
+	if h := c.readExtras().held; h != nil && p.QoS > 0 && (r == nil || !r.disconnects && !r.closing) {
+		h.holdLast(batch, &m, r)
+		return nil
+	}
+	if r != nil {
 		return c.refusePublish(batch, p, r)
+	}
+	return c.publish(batch, &m)
+}
+
+// publish refuses a message, holds it, or routes it. A held message comes here again.
+func (c *Conn) publish(batch *Batch, m *publication) *connEnd {
+	b, p := c.b, m.packet
+
+	// Apply the limits and the permissions.
+	if r := c.permit(batch, m.asSent()); r != nil {
+		return c.refuseOrHold(batch, m, r)
 	}
 	if c.spansShards(p) {
 		return c.refuseForShards(batch, p)
 	}
 	if admitted := c.readExtras().admission; admitted != nil && p.QoS > 0 &&
 		admitted.Account().RefusesPublishers() {
-		return c.refuseForTenant(batch, p, admitted.Account())
+		return c.refuseOrHold(batch, m,
+			refusalUntil(health.OfAccount(admitted.Account()), errTenantFull, metrics.DropBacklogFull))
 	}
 
-	// Let the program change the message, or take it.
-	var deliveryQoS packets.Optional[packets.QoS]
-	if b.hooks.InterceptPublish != nil {
-		qos, r := c.intercept(batch, p)
-		if r != nil {
+	// Let the application change the message, or take it.
+	if !m.isPrepared && (b.hooks.InterceptPublish != nil || m.call.handle != nil) {
+		if r := c.prepare(batch, m); r != nil {
 			return c.refusePublish(batch, p, r)
 		}
-		deliveryQoS = packets.Some(qos)
-		size = max(size, sizeOfPublish(p))
 	}
-	var handlerResult *ack.Pending
-	if call.handle != nil && p.TopicName != handledTopic {
-		result, err := c.callHandler(batch, call, p, deliveryQoS.Or(p.QoS))
-		if err != nil {
-			return c.refusePublish(batch, p, c.refusalOfHandler(err))
-		}
-		handlerResult = result
-	}
+	m.isPrepared = true
 
-	// Route it, unless it needs a store that cannot take it. A message with QoS 1 or 2 passes the
-	// fence only after that, in joinSequence, which may wait for the same store.
+	// Route it, unless there is no space for it. A message with QoS 1 or 2 passes the fence only
+	// after that, in joinSequence, which may wait for the same store.
 	if p.QoS == 0 && c.fenced.Load() != 0 {
 		if end := c.checkFence(); end != nil {
 			return end
 		}
 	}
 	batch.routed.begin(p, c.clientID, c.s, batch)
-	batch.routed.deliveryQoS = deliveryQoS
-	if size > limits.DefaultLogLimit {
-		if err := b.checkLogLimit(&batch.routed, size); err != nil {
+	batch.routed.deliveryQoS = m.deliveryQoS
+	if m.size > limits.DefaultLogLimit {
+		if err := b.checkLogLimit(&batch.routed, m.size); err != nil {
 			return c.refuseForLog(batch, p, err)
 		}
 	}
-	if b.cannotStore(batch) {
-		return c.refuseUnstored(batch, p)
+	if r := b.lackOfSpace(batch); r != nil {
+		return c.refuseOrHold(batch, m, r)
+	}
+	if m.heldSince != 0 {
+		batch.routed.expireFrom(m.heldSince)
 	}
 	if p.QoS > 0 {
-		if full := b.fullQueueFor(batch, false); full != "" {
-			return c.refuseForQueue(batch, p, full)
-		}
-		return c.routeAndAcknowledge(batch, p, x, handlerResult)
+		return c.routeAndAcknowledge(batch, p, m.exchange, m.handlerResult)
 	}
 	b.route(batch)
 	c.published(p)
+	return nil
+}
+
+// prepare gives a message to the interceptors, and then to its Handler.
+func (c *Conn) prepare(batch *Batch, m *publication) *refusal {
+	p := m.packet
+	if c.b.hooks.InterceptPublish != nil {
+		qos, r := c.intercept(batch, p)
+		if r != nil {
+			return r
+		}
+		m.deliveryQoS = packets.Some(qos)
+		m.size = max(m.size, sizeOfPublish(p))
+	}
+	if m.call.handle != nil && p.TopicName != handledTopic {
+		result, err := c.callHandler(batch, m.call, p, m.deliveryQoS.Or(p.QoS))
+		if err != nil {
+			return c.refusalOfHandler(err)
+		}
+		m.handlerResult = result
+	}
+	return nil
+}
+
+// lackOfSpace refuses the routed message of a client if the store cannot take it, or a queue that
+// applies backpressure is full.
+func (b *Broker) lackOfSpace(batch *Batch) *refusal {
+	if b.cannotStore(batch) {
+		err, why := b.storeRefusal()
+		return refusalUntil(health.Cause{Limit: health.Store}, err, why)
+	}
+	if full := b.fullQueueFor(batch, false); full != "" {
+		return refusalUntil(health.OfQueue(full), errQueueFull, metrics.DropBacklogFull)
+	}
 	return nil
 }
 
@@ -181,10 +258,9 @@ func (c *Conn) resolveAlias(p *packets.Publish) error {
 	return nil
 }
 
-// permit checks the rate limits, the lease, the other limits and the client's rights.
-func (c *Conn) permit(batch *Batch, p *packets.Publish, size int) *refusal {
-	b := c.b
-	if rates := b.rateLimits.Load(); rates != c.rates {
+// keepRates applies the rate limits of the client and of its tenant.
+func (c *Conn) keepRates(batch *Batch, size int) *refusal {
+	if rates := c.b.rateLimits.Load(); rates != c.rates {
 		c.takeRates(rates)
 	}
 	if c.readExtras().rate != nil {
@@ -193,10 +269,14 @@ func (c *Conn) permit(batch *Batch, p *packets.Publish, size int) *refusal {
 		}
 	}
 	if c.readExtras().admission != nil {
-		if r := c.keepTenantRates(batch, size); r != nil {
-			return r
-		}
+		return c.keepTenantRates(batch, size)
 	}
+	return nil
+}
+
+// permit checks the lease, the limits and the client's permissions.
+func (c *Conn) permit(batch *Batch, p *packets.Publish) *refusal {
+	b := c.b
 	if !batch.serving() && !c.awaitServing(batch) {
 		return &refusal{
 			code: packets.ServerUnavailable, reason: membership.ReasonNotServing,
@@ -315,6 +395,7 @@ func (c *Conn) routeAndAcknowledge(batch *Batch, p *packets.Publish, x exchange,
 
 	// Queue the acknowledgement, behind those of the earlier messages.
 	slot := AckSlot{ID: p.PacketID, Type: packets.TypePubAck, began: c.timeAck(batch)}
+	slot.isHandled = handlerResult != nil
 	if p.QoS == 2 {
 		slot.Type = packets.TypePubRec
 	}

@@ -21,8 +21,8 @@ const (
 	// programWindow is how many messages may be without a result when a group begins. The window
 	// lets full queues slow the program down, as the Receive Maximum does for a client.
 	programWindow = 1024
-	// roomInterval is the time between two looks at a full queue.
-	roomInterval = time.Millisecond
+	// A full queue is looked at once in each roomInterval, for up to roomTimeout.
+	roomInterval, roomTimeout = time.Millisecond, time.Second
 )
 
 // batchPublish is one call of PublishBatch. Only answers is used by other goroutines.
@@ -231,10 +231,10 @@ func (p *batchPublish) refuse(topic string, err error) {
 	p.refused[topic] = err
 }
 
-// awaitQueueRoom waits as long as a client would while a full queue refuses m, with which batch has
+// awaitQueueRoom waits for a moment while a full queue refuses m, with which batch has
 // begun. A batch would otherwise outrun even a consumer that keeps up with all clients.
 func (b *Broker) awaitQueueRoom(ctx context.Context, batch *Batch, m *Message, byHandler bool) {
-	for left := minWithhold; left > 0 && b.fullQueueFor(batch, byHandler) != ""; left -= roomInterval {
+	for left := roomTimeout; left > 0 && b.fullQueueFor(batch, byHandler) != ""; left -= roomInterval {
 		batch.Flush()
 		if !syncx.Sleep(ctx, roomInterval) {
 			return

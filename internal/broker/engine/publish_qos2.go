@@ -48,6 +48,9 @@ func (c *Conn) beginExchange(batch *Batch, p *packets.Publish) (x exchange) {
 		}}
 	}
 	if p.QoS == 2 {
+		if c.takeFormerID(id) && p.Dup {
+			s.queue.Receive(id)
+		}
 		if token, duplicate := s.queue.Pending(id); duplicate {
 			c.repeatPubRec(id, token)
 			batch.markDirty(c)
@@ -61,6 +64,16 @@ func (c *Conn) beginExchange(batch *Batch, p *packets.Publish) (x exchange) {
 		return exchange{over: true, end: c.protocolEnd(errReceiveMaximum)}
 	}
 	batch.run.room = s.queue.Room()
+	return exchange{origin: c.origin(p), reserves: c.reserves(p)}
+}
+
+// resumeExchange is beginExchange for a held message, which was counted when it arrived.
+func (c *Conn) resumeExchange(p *packets.Publish) exchange {
+	c.s.mu.Lock()
+	defer c.s.mu.Unlock()
+	if !c.s.serves(c) {
+		return exchange{over: true, end: &connEnd{code: packets.SessionTakenOver, err: errConnClosed}}
+	}
 	return exchange{origin: c.origin(p), reserves: c.reserves(p)}
 }
 

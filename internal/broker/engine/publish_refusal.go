@@ -6,7 +6,6 @@ import (
 	"github.com/shoalmq/shoal/internal/base/errs"
 	"github.com/shoalmq/shoal/internal/base/metrics"
 	"github.com/shoalmq/shoal/internal/broker/health"
-	"github.com/shoalmq/shoal/internal/broker/limits"
 	"github.com/shoalmq/shoal/internal/broker/membership"
 	"github.com/shoalmq/shoal/packets"
 )
@@ -20,6 +19,13 @@ type refusal struct {
 	reason      string             // the Reason String
 	cause       error              // the error of the program, if that has refused the message
 	drop        metrics.DropReason // for the counters and the observers
+	// waitsFor is set if the message would be accepted later; see Conn.refuseOrHold.
+	waitsFor health.Cause
+}
+
+// refusalUntil returns a refusal that lasts only as long as its cause.
+func refusalUntil(why health.Cause, err *errs.Error, drop metrics.DropReason) *refusal {
+	return &refusal{code: err.ReasonCode, reason: err.Reason, drop: drop, waitsFor: why}
 }
 
 // refusePublish reports a PUBLISH as dropped, and answers it.
@@ -27,7 +33,7 @@ func (c *Conn) refusePublish(batch *Batch, p *packets.Publish, r *refusal) *conn
 	c.dropPublish(p, r.drop)
 	end := c.answerRefused(batch, p, r)
 	// Otherwise nothing tells the client.
-	if p.QoS > 0 && (c.version >= packets.V5 || end != nil || c.isWithholding()) {
+	if p.QoS > 0 && (c.version >= packets.V5 || end != nil) {
 		c.b.counters.CountRefusal(r.drop)
 	}
 	return end
@@ -71,9 +77,6 @@ func (c *Conn) answerRefused(batch *Batch, p *packets.Publish, r *refusal) *conn
 			code: packets.ServerBusy, reason: r.reason, notify: true,
 			err: &errs.Error{ReasonCode: r.code, Reason: reasonWithheld, Err: r.cause},
 		}
-	case r.reason == limits.ErrNoMemoryForMore.Reason && !c.takesRefusalCodes():
-		c.withhold(batch, limits.ErrNoMemoryForMore)
-		return nil
 	}
 	batch.endRun()
 	slot := AckSlot{ID: p.PacketID, Type: packets.TypePubAck, code: r.code, reason: r.reason}

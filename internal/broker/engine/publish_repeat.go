@@ -17,9 +17,11 @@ import (
 // exchangesPause.
 const exchangesTimeout, exchangesPause = time.Second, 10 * time.Second
 
-// earlierExchanges returns nil unless the client has resumed its session in a cluster.
+// earlierExchanges returns nil unless the client has resumed its session in a cluster, and
+// knows that.
 func (c *Conn) earlierExchanges() *dedup.EarlierExchanges {
-	if c.b.cluster != nil && !c.cleanStart && c.readExtras().earlier == nil && c.s.isResumed() {
+	if c.b.cluster != nil && !c.cleanStart && c.readExtras().earlier == nil && c.s.isResumed() &&
+		!c.readExtras().seemsNew {
 		c.ensureExtras().earlier = new(dedup.EarlierExchanges)
 	}
 	return c.readExtras().earlier

@@ -75,7 +75,7 @@ func TestNothingIsAcceptedBehindAMessageThatComesAgain(t *testing.T) {
 				var end *connEnd
 				accepted := make(chan bool, 1)
 				go func() {
-					end = c.acceptPublish(batch,
+					end = c.receivePublish(batch,
 						&packets.Publish{QoS: 1, PacketID: 3, TopicName: "t"}, 0)
 					accepted <- end == nil
 				}()
@@ -110,7 +110,7 @@ func TestMessageBehindATemporaryRefusal(t *testing.T) {
 					synctest.Wait()
 					require.True(t, c.hasOutput())
 				}
-				end := c.acceptPublish(batch, &packets.Publish{QoS: 1, PacketID: 2, TopicName: "t"}, 0)
+				end := c.receivePublish(batch, &packets.Publish{QoS: 1, PacketID: 2, TopicName: "t"}, 0)
 				require.Equal(t, waits, end == nil)
 			})
 		})
@@ -127,7 +127,7 @@ func TestNoMessageWaitsLongForTheAnswerToARefusedOne(t *testing.T) {
 			if code.IsError() {
 				return c.answerRefused(batch, p, &refusal{code: code})
 			}
-			return c.acceptPublish(batch, p, 0)
+			return c.receivePublish(batch, p, 0)
 		}
 		require.Nil(t, publish(2, packets.NotAuthorized))
 		began := time.Now()

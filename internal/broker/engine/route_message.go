@@ -31,6 +31,8 @@ type Routed struct {
 	// deliveryQoS is the QoS that an interceptor has set, if it differs from that of the PUBLISH.
 	deliveryQoS packets.Optional[packets.QoS]
 
+	omitted int // see refusedMessage
+
 	msg    *core.Message
 	frame3 []byte // PUBLISH of QoS 0 without RETAIN, for MQTT 3.1 and 3.1.1
 	frame5 []byte // the same for MQTT 5.0
@@ -175,6 +177,18 @@ func (r *Routed) begin(p *packets.Publish, publisher string, from *Session, batc
 		r.expires = r.nano + int64(v)*1_000_000_000
 	}
 }
+
+// expireFrom lets the Message Expiry Interval run from an earlier time than that of begin.
+func (r *Routed) expireFrom(received int64) {
+	if r.expires != 0 {
+		r.expires -= r.nano - received
+		rest := core.Message{Expires: r.expires}
+		r.packet.Properties.MessageExpiryInterval = rest.ExpiryInterval(r.nano)
+	}
+}
+
+// size returns the bytes of the topic, the payload and the properties.
+func (r *Routed) size() int { return sizeOfPublish(r.packet) + r.omitted }
 
 // Reset clears r, but keeps its buffers.
 func (r *Routed) Reset() {

@@ -13,6 +13,10 @@ import (
 //
 // The mark is stored before the publisher of the lost message gets its acknowledgement. It stays
 // until the client sends a packet after that CONNACK, since the CONNACK may not arrive.
+//
+// A connected client is disconnected, so that it gets such a CONNACK. That happens once for an
+// episode of loss, which lasts until the client has caught up. What is dropped before then only
+// sets the mark again. A client that is disconnected for each drop would never empty its queue.
 
 const reasonLoss = "the session has lost a message, because its queue had no room or its store has failed"
 
@@ -24,7 +28,8 @@ func (s *Session) noteDrop(e *core.Entry, reason metrics.DropReason) {
 	}
 }
 
-// markLoss marks the session of a client, and ends its connection. The caller holds s.mu.
+// markLoss marks the session of a client, and ends its connection unless the client has
+// been told. The caller holds s.mu.
 func (s *Session) markLoss() {
 	switch {
 	case s.own != nil:
@@ -34,7 +39,7 @@ func (s *Session) markLoss() {
 	case s.phase.Lives():
 		s.queue.MarkLoss()
 	}
-	if s.conn != nil {
+	if s.conn != nil && !s.queue.KnowsOfLoss() {
 		s.conn.kick(closeReason{code: packets.QuotaExceeded, reason: reasonLoss})
 	}
 }
@@ -58,28 +63,53 @@ func (batch *Batch) MarkFullMembers() {
 	}
 }
 
+// After Session Present 0, some clients discard their open exchanges [MQTT-3.2.2-5], and use the
+// packet identifiers for new messages. Others repeat the exchanges, as MQTT 3.1.1 tells them to
+// whatever the flag says. Both are served:
+//
+//   - The broker repeats its PUBLISH and PUBREL packets as on any resumed session. A client must
+//     answer a PUBREL even if it does not know the identifier.
+//   - An identifier of the client's earlier QoS 2 messages marks a repetition only with DUP, and
+//     only on this connection. On a later one, DUP may belong to a new message.
+
 // tellLoss makes the CONNACK that of a new session, if the session has the mark. MQTT 3.1 has no
 // Session Present, so such a client goes on with its exchanges. The caller holds the session's
 // lock.
 func (a *attachment) tellLoss() {
-	if !a.s.queue.HasLoss() {
+	if !a.s.queue.TellLoss() {
 		return
 	}
-	a.c.ensureExtras().toldLoss = true
+	extras := a.c.ensureExtras()
+	extras.toldLoss = true
 	if a.c.version != packets.V31 {
 		a.present = false
-		a.s.queue.ForgetExchanges()
-		a.s.notifyIfQuiescent()
+		extras.seemsNew = true
 	}
 }
 
-// confirmLoss removes the mark when the client has sent a packet after tellLoss. A later loss has
-// told the connection to end, and its mark stays.
+// confirmLoss is called for the client's first packet after tellLoss. It removes the mark, unless
+// there has been a further loss. Before that, it moves the identifiers of the client's QoS 2
+// messages from the session to the connection.
 func (c *Conn) confirmLoss() {
 	c.extras.toldLoss = false
-	c.s.mu.Lock()
-	defer c.s.mu.Unlock()
-	if why := c.closing.Load(); c.s.serves(c) && (why == nil || why.drainInput) {
-		c.s.queue.ClearLoss()
+	s := c.s
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if !s.serves(c) {
+		return
 	}
+	if c.extras.seemsNew {
+		c.extras.formerIDs = s.queue.ReleaseAll()
+		s.notifyIfQuiescent()
+	}
+	s.queue.ConfirmLoss()
+}
+
+// takeFormerID reports whether confirmLoss has found an identifier in use, which the client has not
+// used on this connection yet.
+func (c *Conn) takeFormerID(id uint16) bool {
+	ids := c.readExtras().formerIDs
+	found := ids[id]
+	delete(ids, id)
+	return found
 }

@@ -53,10 +53,20 @@ func (b *Broker) storeRefusal() (*errs.Error, metrics.DropReason) {
 	return errCannotStore, metrics.DropStoreAway
 }
 
-// cannotStore reports whether the routed message must be stored, and the store fails or the backlog
-// is at its limit.
+// cannotStore reports whether the routed message of a client must be stored, and the store fails or
+// the backlog is at its limit. A client with a backlog of its own may use the reserve, because it
+// may wait for the answer to its reply before it acknowledges a message.
 func (b *Broker) cannotStore(batch *Batch) bool {
-	return b.exceedsBacklog(batch) || b.needsFailingStore(batch)
+	r := &batch.routed
+	return b.needsFailingStoreElsewhere(r) || b.needsFailingStore(batch) ||
+		b.exceedsBacklog(batch) && !(r.from.hasBacklog() && b.backlog.HasReserve(r.size()))
+}
+
+// hasBacklog reports whether a part of the queue is only in the store.
+func (s *Session) hasBacklog() bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.queue.Paged() != nil
 }
 
 // reserveForLiveClients is how much of a store's reserve is for retained messages, and for clients
@@ -98,14 +108,13 @@ func (b *Broker) needsFailingStore(batch *Batch) bool {
 		batch.queuesForAbsent(func(id string) bool { return r.cannotBeStoredIn(b.journalOf(id)) })
 }
 
-func (r *Routed) cannotBeStoredIn(j *journal) bool {
-	w := j.KVWriter()
-	return w.Refuses() || r.isTooMuchFor(w)
-}
+func (r *Routed) cannotBeStoredIn(j *journal) bool { return r.cannotBeStoredBy(j.KVWriter()) }
+
+func (r *Routed) cannotBeStoredBy(w *kv.Writer) bool { return w.Refuses() || r.isTooMuchFor(w) }
 
 // isTooMuchFor reports whether a store is too full for the message.
 func (r *Routed) isTooMuchFor(w *kv.Writer) bool {
-	return w.AtLimit() || w.LacksRoom(sizeOfPublish(r.packet)-reserveForLiveClients)
+	return w.AtLimit() || w.LacksRoom(r.size()-reserveForLiveClients)
 }
 
 // cannotBeStoredFor reports whether the message must be stored for a subscription or group, and
@@ -131,31 +140,6 @@ func (r *Routed) isQueuedFor(sub *Subscription) (queued bool) {
 		sub.s.Visit(func() { queued = sub.s.isGranted(sub, r.forRights()) })
 	}
 	return queued
-}
-
-// refuseUnstored reports and answers a PUBLISH that cannot be stored.
-func (c *Conn) refuseUnstored(batch *Batch, p *packets.Publish) *connEnd {
-	err, why := c.b.storeRefusal()
-	c.dropPublish(p, why)
-	if p.QoS > 0 {
-		c.b.counters.CountRefusal(why)
-	}
-	return c.answerUnstored(batch, p, err)
-}
-
-// answerUnstored withholds the answer to a PUBLISH that its client must keep, unless the client
-// takes reason codes. Even such a client gets no answer if another node may already have delivered
-// the message, because the client must not consider it refused.
-func (c *Conn) answerUnstored(batch *Batch, p *packets.Publish, err *errs.Error) *connEnd {
-	if end := c.checkFence(); end != nil {
-		return end
-	}
-	mayBeOut := p.QoS == 2 && p.Dup && c.b.cluster != nil && c.s.checkPersistent()
-	if p.QoS > 0 && (!c.takesRefusalCodes() || mayBeOut) {
-		c.withhold(batch, err)
-		return nil
-	}
-	return c.answerRefused(batch, p, &refusal{code: err.ReasonCode, reason: err.Reason})
 }
 
 // dropUnstored reports a refused message of the program, or a refused will, and returns the error.

@@ -1,15 +1,11 @@
 package engine
 
 import (
-	"time"
-
-	"github.com/shoalmq/shoal/internal/base/codec"
 	"github.com/shoalmq/shoal/internal/base/errs"
 	"github.com/shoalmq/shoal/internal/broker/backlog"
 	"github.com/shoalmq/shoal/internal/broker/quota"
 	"github.com/shoalmq/shoal/internal/store/kv"
 	"github.com/shoalmq/shoal/packets"
-	"github.com/shoalmq/shoal/topics"
 )
 
 // Package backlog has the limit of the queues on the disk. This file finds out whether a message
@@ -40,12 +36,6 @@ func (b *backlogStore) ReplicatedBytes() int64 {
 	return bytes
 }
 
-// backlogFilters are the filters of the sessions, on any node, that are away or behind.
-type backlogFilters struct {
-	index      *topics.Index[struct{}]
-	validUntil time.Time
-}
-
 // countPaged updates the sum of paged entries. The caller holds s.mu.
 func (s *Session) countPaged() {
 	now := 0
@@ -60,11 +50,11 @@ func (s *Session) countPaged() {
 // exceedsBacklog reports whether the routed message would add to a backlog that is at its limit.
 func (b *Broker) exceedsBacklog(batch *Batch) bool {
 	r := &batch.routed
-	if r.QoS() == 0 || !b.backlog.LacksRoom(sizeOfPublish(r.packet)) {
+	if r.QoS() == 0 || !b.backlog.LacksRoom(r.size()) {
 		return false
 	}
 	if (*backlogStore)(b).IsReplicated() {
-		return len(b.backlogFilters().AppendMatches(nil, r.packet.TopicName)) > 0
+		return len(b.storedFiltersFor(r.packet.TopicName)) > 0
 	}
 	batch.match()
 	for _, t := range batch.matches {
@@ -100,35 +90,4 @@ func (s *Session) addsToBacklog(othersOnline bool) bool {
 		return s.isPersistent() && !othersOnline
 	}
 	return s.queue.Paged() != nil
-}
-
-// backlogFilters returns the index of backlogFilters. Building it visits all sessions, so it is
-// used for fifty times as long as that has taken, and also while the next one is being built.
-func (b *Broker) backlogFilters() *topics.Index[struct{}] {
-	began := time.Now()
-	old := b.lagging.Load()
-	if old != nil {
-		extended := &backlogFilters{old.index, began.Add(time.Minute)}
-		if began.Before(old.validUntil) || !b.lagging.CompareAndSwap(old, extended) {
-			return old.index
-		}
-	}
-	type wanted struct {
-		subscription []byte
-		away         bool
-	}
-	var list []wanted
-	b.cluster.State().EachBacklog(func(subscription []byte, away bool) {
-		list = append(list, wanted{subscription, away})
-	})
-	index := topics.NewIndex[struct{}]()
-	for _, w := range list {
-		sub, _ := b.readSubscription(ReservedPrefix, codec.NewReader(w.subscription))
-		if sub != nil && sub.qos > 0 && !(sub.shared && w.away && b.othersOnline(sub.filter)) {
-			index.Add(sub.match(), struct{}{})
-		}
-	}
-	valid := max(100*time.Millisecond, 50*time.Since(began))
-	b.lagging.Store(&backlogFilters{index, began.Add(valid)})
-	return index
 }

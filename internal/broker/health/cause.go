@@ -32,6 +32,10 @@ const (
 // Shards is why a single broker refuses QoS 2 on a store with shards. It has no metric.
 const Shards = "shards"
 
+// Store is why publishers wait while the store fails or the backlog is at its limit. It has no
+// metric.
+const Store = "store"
+
 // The settings that other packages name too.
 const (
 	MemorySetting = "WithMemoryLimit (limits.memory)"

@@ -22,6 +22,7 @@ type Facts struct {
 	Own, Protected, Long []Queue  // each sorted by ClientID
 	StillEnding          []string // the sessions that wait for other members of their groups
 	Silent               []SilentMember
+	WaitingForMemory     int    // publishers
 	AuthFailure          string // the error of an Authenticator that cannot decide
 	CheckFailure         string // the same for connected clients
 	StoreFailure         string // the error of a store that has failed for some time

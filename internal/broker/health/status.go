@@ -47,6 +47,10 @@ func Of(f *Facts) metrics.LimitStatus {
 			"messages from persistent sessions: %s; if no client needs QoS 2, set "+
 			"Capabilities.MaximumQoS (mqtt.options.capabilities.maximum-qos) to 1", shardsRemedy)
 	}
+	if f.WaitingForMemory > 0 {
+		st.problem("%d publishers%s wait for free memory: remove retained messages or forgotten "+
+			"sessions, or raise %s", f.WaitingForMemory, st.where, MemorySetting)
+	}
 	st.addSilentMembers()
 	st.addLosses()
 	if f.StoreFailure != "" {

@@ -49,8 +49,11 @@ func (s *Set) SetShortage(isShort, holdsBackLarge bool) {
 // HoldsBackLarge reports whether large messages are refused, and stay in their backlogs.
 func (s *Set) HoldsBackLarge() bool { return s.holdsBackLarge.Load() }
 
-func (s *Set) lacksMemoryToQueue(p *packets.Publish) bool {
-	return s.HoldsBackLarge() && p.QoS > 0 && sizeOf(p) > LargeMessage
+// LacksMemoryFor reports whether a message is refused because memory is short. omitted is the
+// number of its bytes that p lacks, which is usually 0.
+func (s *Set) LacksMemoryFor(p *packets.Publish, omitted int, publisher string) bool {
+	return s.cfg.Memory.Over() || p.Retain && s.lacksMemoryToRetain(p, omitted, publisher) ||
+		s.HoldsBackLarge() && p.QoS > 0 && sizeOf(p)+omitted > LargeMessage
 }
 
 // LacksMemoryForSubscription reports whether a client that has so many gets no further one.
@@ -102,7 +105,7 @@ func (s *Set) LacksMemoryForConnect(p *packets.Connect) bool {
 
 // lacksMemoryToRetain reports whether a retained message is refused. One that replaces a message of
 // about its size is not, so that devices can go on reporting their state.
-func (s *Set) lacksMemoryToRetain(p *packets.Publish, publisher string) bool {
+func (s *Set) lacksMemoryToRetain(p *packets.Publish, omitted int, publisher string) bool {
 	if len(p.Payload) == 0 || !s.cfg.Memory.InReserve() {
 		return false
 	}
@@ -115,8 +118,5 @@ func (s *Set) lacksMemoryToRetain(p *packets.Publish, publisher string) bool {
 		Properties: core.ForwardedProperties(&p.Properties),
 	}
 	old, replaces := s.cfg.Retained.Get(p.TopicName)
-	if replaces && m.Memory() <= old.Memory()+slack {
-		return false
-	}
-	return s.RefusesLasting()
+	return !replaces || m.Memory()+omitted > old.Memory()+slack
 }

@@ -106,7 +106,8 @@ func (s *Set) CheckPublish(p *packets.Publish, publisher string,
 		return errs.ErrTooManyProperties, metrics.DropOverLimit
 	case s.cfg.Memory.Over() && !s.AwaitMemory(beforeWait(), 0):
 		return ErrNoMemoryForMore, metrics.DropMemory
-	case p.Retain && s.lacksMemoryToRetain(p, publisher), s.lacksMemoryToQueue(p):
+	case s.LacksMemoryFor(p, 0, publisher):
+		s.cfg.Counters.NoMemory.Add(1)
 		return ErrNoMemoryForMore, metrics.DropMemory
 	case p.Retain && !s.MayRetain(p, publisher):
 		return s.whyNotRetained(p.TopicName), metrics.DropBrokerFull

@@ -15,7 +15,8 @@ func (s *Set) MayRetain(p *packets.Publish, publisher string) bool {
 	if !p.Retain || len(p.Payload) == 0 {
 		return true
 	}
-	if s.lacksMemoryToRetain(p, publisher) { // also for wills and delayed messages
+	if s.lacksMemoryToRetain(p, 0, publisher) { // also for wills and delayed messages
+		s.cfg.Counters.NoMemory.Add(1)
 		return false
 	}
 	var most quota.Limits

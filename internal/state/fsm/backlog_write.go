@@ -306,6 +306,19 @@ func (v *view) neededRuns() (runs []Run) {
 	return runs
 }
 
+// EachSubscriptionElsewhere calls fn, without a lock, for the encoded subscriptions of the
+// persistent sessions that a node does not own. fn must not keep its arguments.
+func (s *State) EachSubscriptionElsewhere(node string, fn func(id string, subscription []byte)) {
+	for id, c := range s.view().all {
+		if c.session == nil || c.session.Expiry == 0 || c.placement != nil && c.placement.Owner == node {
+			continue
+		}
+		for _, subscription := range c.session.Subscriptions.All() {
+			fn(id, subscription)
+		}
+	}
+}
+
 // EachBacklog calls fn, without a lock, for the encoded subscriptions of the sessions for which a
 // message would stay on the disk: those with entries there, and those whose client is away. It
 // leaves out the records without entries, which may be millions.

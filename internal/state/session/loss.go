@@ -9,6 +9,7 @@ const LossID = 0
 
 // MarkLoss records that the session has lost a message of QoS 1 or 2.
 func (s *Session) MarkLoss() {
+	s.isLossTold = false
 	if !s.hasLoss {
 		s.hasLoss = true
 		s.log.Received(LossID)
@@ -18,22 +19,30 @@ func (s *Session) MarkLoss() {
 // HasLoss reports whether the session has the mark of MarkLoss.
 func (s *Session) HasLoss() bool { return s.hasLoss }
 
-// ClearLoss removes the mark of MarkLoss.
-func (s *Session) ClearLoss() {
-	if s.hasLoss {
-		s.hasLoss = false
+// TellLoss is HasLoss for a CONNACK, which tells the client of the loss.
+func (s *Session) TellLoss() bool {
+	s.isLossTold = s.hasLoss
+	return s.hasLoss
+}
+
+// ConfirmLoss removes the mark, because the client has got that CONNACK. The mark stays if there
+// has been another loss since.
+func (s *Session) ConfirmLoss() {
+	if s.isLossTold {
+		s.hasLoss, s.isLossTold = false, false
 		s.log.Completed(LossID)
 	}
 }
 
-// ForgetExchanges is for a client that discards its side of the session [MQTT-3.2.2-5]. The client
-// may use its packet identifiers for new messages, and expects no PUBREL. The messages that it has
-// not acknowledged stay, and are sent again.
-func (s *Session) ForgetExchanges() {
-	for id := range s.in {
+// ReleaseAll releases the packet identifiers of all the client's QoS 2 messages. It returns those
+// whose messages are known to have reached all their recipients.
+func (s *Session) ReleaseAll() (accepted map[uint16]bool) {
+	accepted = make(map[uint16]bool)
+	for id, r := range s.in {
+		if r.token == nil && !r.open {
+			accepted[id] = true
+		}
 		s.Release(id)
 	}
-	for _, id := range s.Released() {
-		s.PubComp(id)
-	}
+	return accepted
 }

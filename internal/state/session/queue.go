@@ -32,10 +32,12 @@ func (s *Session) Offer(e *Entry, now int64) (p pace.Pressure, taken bool) {
 	if e.Broadcast && s.pacing == nil && !s.attached && !s.full(e.Msg.Cost()) {
 		return p, s.pushWithinLimits(e) // pacing would take more memory than the entry
 	}
-	progress := &s.ensurePacing().progress
+	pacing := s.ensurePacing()
+	progress := &pacing.progress
 	switch {
 	case s.live == 0:
 		progress.Empty(now)
+		pacing.endCatchUpIfShort(0)
 	case !s.limits.Wait:
 	case 2*s.live >= s.limits.QueuedMessages || 2*s.bytes >= s.limits.QueuedBytes:
 		if cost := e.Msg.Cost(); s.full(cost) || s.attached && s.slowsDown(cost) {
@@ -44,6 +46,7 @@ func (s *Session) Offer(e *Entry, now int64) (p pace.Pressure, taken bool) {
 		progress.Look(now)
 	default:
 		progress.CaughtUp()
+		pacing.endCatchUpIfShort(s.live)
 	}
 	return p, s.pushWithinLimits(e)
 }
@@ -77,28 +80,48 @@ func (s *Session) OfferBeyond(e *Entry, now int64) (p pace.Pressure, allowed boo
 
 // pressure returns what a full queue asks of the publisher, and whether it takes the message.
 func (s *Session) pressure(cost int, now int64) (p pace.Pressure, taken bool) {
-	p.Full = true
-	if s.attached {
-		over := s.over(cost)
-		bytes := s.bytes + cost
-		progress := &s.ensurePacing().progress
-		if delay, waits := progress.Delay(over, now); waits {
-			p.Delay = delay
-			p.Lags = progress.Lags(now)
-			p.Overfull = over > s.limits.QueuedMessages/2 || bytes > s.limits.QueuedBytes/2*3
-			taken = over <= s.limits.QueuedMessages && bytes <= 2*s.limits.QueuedBytes
-		}
-		taken = taken || s.limits.BurstBytes > 0 && !progress.IsStalled(now) &&
-			bytes-s.limits.QueuedBytes <= s.limits.BurstBytes
+	if !s.attached {
+		return pace.Pressure{Full: true}, false
 	}
+	progress := &s.ensurePacing().progress
+	if s.hasShrunk(cost) {
+		progress.Look(now)
+		return p, true
+	}
+	p.Full = true
+	allowed := Size{s.limits.QueuedMessages, s.limits.QueuedBytes} // beyond the target
+	target := s.target(cost)
+	over := s.over(target, cost)
+	bytes := s.bytes + cost
+	if delay, waits := progress.Delay(over, now); waits {
+		p.Delay = delay
+		p.Lags = progress.Lags(now)
+		p.Overfull = over > allowed.Len/2 || bytes-target.Bytes > allowed.Bytes/2
+		most := s.limits.Most()
+		taken = over <= allowed.Len && bytes-target.Bytes <= allowed.Bytes &&
+			s.live/maxCatchUpFactor < most.Len && bytes/maxCatchUpFactor <= most.Bytes
+	}
+	taken = taken || s.limits.BurstBytes > 0 && !progress.IsStalled(now) &&
+		bytes-s.limits.QueuedBytes <= s.limits.BurstBytes
 	return p, taken
 }
 
-// over returns how many messages must leave the queue before one of this cost fits into the
-// limits.
-func (s *Session) over(cost int) int {
-	over := max(0, s.live+1-s.limits.QueuedMessages)
-	if bytes := s.bytes + cost - s.limits.QueuedBytes; bytes > 0 {
+// target returns the size to which slower publishers are meant to bring the queue back.
+func (s *Session) target(cost int) Size {
+	target := Size{s.limits.QueuedMessages, s.limits.QueuedBytes}
+	if s.full(cost) {
+		target = s.limits.Most()
+	}
+	if c := s.catchingUp(); c != nil {
+		target = Size{max(target.Len, c.from.Len), max(target.Bytes, c.from.Bytes)}
+	}
+	return target
+}
+
+// over returns how many messages must leave the queue before one of this cost fits into a size.
+func (s *Session) over(size Size, cost int) int {
+	over := max(0, s.live+1-size.Len)
+	if bytes := s.bytes + cost - size.Bytes; bytes > 0 {
 		over = max(over, 1+int(int64(bytes)*int64(s.live)/int64(s.bytes)))
 	}
 	return over

@@ -150,6 +150,7 @@ type Session struct {
 	hasNewQoS2     bool // see MayAwaitStore
 	needsIntercept bool // the next entry waits only for Intercepted
 	hasLoss        bool // see MarkLoss
+	isLossTold     bool // see TellLoss
 }
 
 // activity is the part of a Session that an absent client with an empty queue does not need.
@@ -168,6 +169,7 @@ type pacing struct {
 	discarded []uint16      // see TakeDiscarded
 	gating    *gating       // nil unless entries have to pass a Gate
 	index     idIndex       // usually nil
+	catchUp   *catchUp      // usually nil
 }
 
 // ListedBytes returns the part of Bytes that is Listed.
@@ -225,6 +227,7 @@ func (s *Session) Attach(c Conn) {
 	if s.pacing != nil {
 		s.pacing.rate = pace.Rate{}
 		s.pacing.batches = nil
+		s.pacing.catchUp = nil
 	}
 	for i := range s.out.n {
 		s.out.at(i).counted = 0
@@ -249,6 +252,9 @@ func (s *Session) Detach() {
 	s.next = 0
 	s.locking.pauses = 0
 	s.removeGate()
+	if s.pacing != nil {
+		s.pacing.catchUp = nil
+	}
 	// A Maximum Packet Size stays, so that an operator can learn which messages are too large.
 	if s.live == 0 && s.conn.MaximumPacketSize == 0 {
 		s.activity = &inactive

@@ -201,7 +201,8 @@ func TestUnstoredMessagesAreRefusedBeforeTheyGoOut(t *testing.T) {
 					}
 					switch {
 					case v < packets.V5:
-						pub.ExpectClosed()
+						pub.ExpectNothing(time.Minute)
+						pub.Close()
 					case p.QoS == 1:
 						require.Equal(t, packets.ImplementationSpecificError,
 							mqtttest.Expect[*packets.PubAck](pub).ReasonCode)

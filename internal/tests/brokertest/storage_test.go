@@ -391,7 +391,7 @@ func TestStorageFails(t *testing.T) {
 		old := dial(t, b, packets.V311)
 		old.Connect(&packets.Connect{ClientID: "old", CleanStart: true})
 		old.PublishAsync(&packets.Publish{QoS: 1, TopicName: "t"})
-		old.ExpectClosed()
+		old.ExpectNothing(time.Minute)
 		require.Error(t, b.Publish(t.Context(), shoal.Message{TopicName: "t", QoS: 1}))
 		kept, _ := connectWith(t, b, persistent("kept", true))
 		require.Equal(t, []packets.ReasonCode{packets.ImplementationSpecificError},
@@ -399,7 +399,7 @@ func TestStorageFails(t *testing.T) {
 				Subscriptions: []packets.Subscription{{TopicFilter: "t", QoS: 1}},
 			}).ReasonCodes)
 		store.set(nil, nil)
-		time.Sleep(5 * time.Second) // of the bubble
+		old.Expect(packets.TypePubAck)
 		require.Equal(t, packets.Success, pub.Publish(2, "t", "last"))
 		sub, _ = connectWith(t, b, persistent("sub", false))
 		for p := mqtttest.Expect[*packets.Publish](sub); string(p.Payload) != "last"; {

@@ -23,6 +23,7 @@ type sink struct {
 	mu     sync.Mutex
 	isOpen bool
 	got    []int
+	also   func(payload []byte) // may be nil
 }
 
 func (k *sink) take(_ context.Context, m shoal.Message) error {
@@ -32,6 +33,9 @@ func (k *sink) take(_ context.Context, m shoal.Message) error {
 		return errors.New("the other system is away")
 	}
 	k.got = append(k.got, numberOf(m.Payload))
+	if k.also != nil {
+		k.also(m.Payload)
+	}
 	return nil
 }
 
@@ -200,28 +204,6 @@ func (s *system) publishUntilAcknowledged(version packets.Version, n int, refuse
 	}
 }
 
-func TestFullConsumerHoldsItsPublishersBack(t *testing.T) {
-	for _, c := range consumers {
-		for _, version := range []packets.Version{packets.V311, packets.V5} {
-			t.Run(c.name+" "+version.String(), func(t *testing.T) {
-				a := attend(c)
-				everywhere(t, a.options(shortQueues), func(t *testing.T, s *system) {
-					a.begin(s)
-					refusals := 0
-					s.publishUntilAcknowledged(version, 40, func() {
-						if refusals++; refusals == 3 {
-							require.Contains(t, strings.Join(s.status().Problems, "\n"), c.name)
-							a.sinks[0].open()
-						}
-					})
-					require.GreaterOrEqual(t, refusals, 3)
-					a.sinks[0].requireNumbers(t, 40)
-				})
-			})
-		}
-	}
-}
-
 func TestOperatorMayLetAConsumerDrop(t *testing.T) {
 	for _, c := range consumers {
 		t.Run(c.name, func(t *testing.T) {
@@ -234,41 +216,6 @@ func TestOperatorMayLetAConsumerDrop(t *testing.T) {
 			})
 		})
 	}
-}
-
-// The client's own queue is the full one, so its acknowledgements must pass the refused message.
-func TestRefusedPublisherStillEmptiesItsQueue(t *testing.T) {
-	a := attend(consumers[0])
-	alone(t, a.options(shortQueues), func(t *testing.T, s *system) {
-		a.begin(s)
-		s.publish(10, 0)
-		c := s.connect(0, "device")
-		c.Subscribe(1, "commands")
-		c.Send(&packets.Publish{TopicName: "t", QoS: 1, PacketID: c.ID()})
-		require.NoError(t, s.single.Publish(t.Context(), shoal.Message{TopicName: "commands", QoS: 1}))
-		c.ExpectPublish("commands", "")
-		began := time.Now()
-		require.Equal(t, packets.QuotaExceeded, mqtttest.Expect[*packets.Disconnect](c).ReasonCode)
-		require.Equal(t, time.Second, time.Since(began).Round(time.Second))
-		s.connect(0, "device").ExpectNoMessage(time.Second)
-	})
-}
-
-func TestWaitingFleetIsDisconnectedSlowly(t *testing.T) {
-	a := attend(consumers[0])
-	alone(t, a.options(shortQueues), func(t *testing.T, s *system) {
-		a.begin(s)
-		s.publish(10, 0)
-		const devices = 500
-		var last *mqtttest.Client
-		for i := range devices {
-			last = s.connect(0, string(payload(i, 0)))
-			last.Send(&packets.Publish{TopicName: "t", QoS: 1, PacketID: 1})
-		}
-		began := time.Now()
-		mqtttest.Expect[*packets.Disconnect](last)
-		require.Greater(t, time.Since(began), devices*10*time.Millisecond)
-	})
 }
 
 type interceptor struct{ err error }

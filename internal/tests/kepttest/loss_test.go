@@ -81,35 +81,92 @@ func TestBackupHasTheLoss(t *testing.T) {
 	})
 }
 
-func TestOpenExchangesBeginAnewAfterALoss(t *testing.T) {
-	everywhere(t, with(shortQueues), func(t *testing.T, s *system) {
-		reader := s.connect(2, "reader")
-		reader.Subscribe(2, "up")
-		c := s.connect(0, "device")
-		c.Subscribe(2, "t")
-		c.Manual = true
-		up := func(payload string) {
-			c.Send(&packets.Publish{TopicName: "up", QoS: 2, PacketID: 7, Payload: []byte(payload)})
-			reader.ExpectPublish("up", payload)
-		}
-		up("first")
-		mqtttest.Expect[*packets.PubRec](c) // and no PUBREL follows
-		require.NoError(t, s.broker(0).Publish(t.Context(), shoal.Message{TopicName: "t", QoS: 2}))
-		c.Send(&packets.PubRec{PacketID: mqtttest.Expect[*packets.Publish](c).PacketID})
-		mqtttest.Expect[*packets.PubRel](c) // and no PUBCOMP follows
-		c.Close()
-		time.Sleep(time.Second)
-		s.publish(10, 0)
+// interruptExchanges leaves "device" with a loss, and with an open exchange of QoS 2 in each
+// direction. Its own has the identifier 7, and has reached the reader.
+func (s *system) interruptExchanges() (reader *mqtttest.Client, commandID uint16) {
+	reader = s.connect(2, "reader")
+	reader.Subscribe(2, "up")
+	c := s.connect(0, "device")
+	c.Subscribe(2, "t")
+	c.Manual = true
+	c.Send(up("first", false))
+	reader.ExpectPublish("up", "first")
+	mqtttest.Expect[*packets.PubRec](c) // and no PUBREL follows
+	require.NoError(s.t, s.broker(0).Publish(s.t.Context(), shoal.Message{TopicName: "t", QoS: 2}))
+	commandID = mqtttest.Expect[*packets.Publish](c).PacketID
+	c.Send(&packets.PubRec{PacketID: commandID})
+	mqtttest.Expect[*packets.PubRel](c) // and no PUBCOMP follows
+	c.Close()
+	time.Sleep(time.Second)
+	s.publish(10, 0)
+	return reader, commandID
+}
 
-		c = s.connect(1, "device")
-		require.False(t, c.Ack.SessionPresent)
-		c.Manual = true
-		for i := range 9 {
-			require.Equal(t, i, numberOf(mqtttest.Expect[*packets.Publish](c).Payload))
-		}
-		c.ExpectNothing(time.Second)
-		up("second")
-	})
+func up(payload string, dup bool) *packets.Publish {
+	return &packets.Publish{TopicName: "up", QoS: 2, PacketID: 7, Dup: dup, Payload: []byte(payload)}
+}
+
+func TestSessionPresent0HarmsNoExchange(t *testing.T) {
+	// Each client returns the messages that the reader must get.
+	for name, client := range map[string]func(*testing.T, *system, *mqtttest.Client) []string{
+		"repeats its PUBLISH": func(t *testing.T, _ *system, c *mqtttest.Client) []string {
+			for range 2 {
+				c.Send(up("first", true))
+				require.Equal(t, packets.PubRec{PacketID: 7}, *mqtttest.Expect[*packets.PubRec](c))
+			}
+			c.Send(&packets.PubRel{PacketID: 7})
+			require.Equal(t, packets.PubComp{PacketID: 7}, *mqtttest.Expect[*packets.PubComp](c))
+			return nil
+		},
+		"repeats its PUBREL": func(t *testing.T, _ *system, c *mqtttest.Client) []string {
+			c.Send(&packets.PubRel{PacketID: 7})
+			require.Equal(t, packets.PubComp{PacketID: 7}, *mqtttest.Expect[*packets.PubComp](c))
+			c.Send(up("second", true))
+			return []string{"second"}
+		},
+		"starts anew": func(_ *testing.T, _ *system, c *mqtttest.Client) []string {
+			c.Send(up("second", false))
+			c.Send(up("second", true))
+			return []string{"second"}
+		},
+		"starts anew, and its node fails": func(t *testing.T, s *system, c *mqtttest.Client) []string {
+			time.Sleep(10 * time.Second)
+			s.fail()
+			c.Close() // the first copy of its new message is lost
+			c = s.connect(1, "device")
+			require.True(t, c.Ack.SessionPresent)
+			c.Send(up("second", true))
+			return []string{"second"}
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			everywhere(t, with(shortQueues), func(t *testing.T, s *system) {
+				reader, commandID := s.interruptExchanges()
+				reader.Disconnect()
+				unheard := s.connect(1, "device") // as if the CONNACK did not arrive
+				unheard.Close()
+				c := s.connect(0, "device")
+				require.False(t, c.Ack.SessionPresent)
+				c.Manual = true
+				var released []uint16
+				for range 10 {
+					if p, ok := c.Next().(*packets.PubRel); ok {
+						released = append(released, p.PacketID)
+					}
+				}
+				require.Equal(t, []uint16{commandID}, released)
+				c.Send(&packets.PubComp{PacketID: commandID})
+
+				want := client(t, s, c)
+				time.Sleep(time.Second)
+				reader = s.connect(2, "reader")
+				for _, payload := range want {
+					reader.ExpectPublish("up", payload)
+				}
+				reader.ExpectNoMessage(time.Second)
+			})
+		})
+	}
 }
 
 func TestConnectedClientIsDisconnectedAtItsLoss(t *testing.T) {

@@ -24,7 +24,8 @@ import (
 type system struct {
 	t       *testing.T
 	options func() []shoal.Option
-	cluster *clustertest.Cluster // nil for a single broker
+	cluster *clustertest.Cluster       // nil for a single broker
+	shared  *clustertest.SharedStorage // may be nil
 	single  *shoal.Broker
 	store   func() shoal.Storage
 	users   shoal.Option // of a single broker
@@ -33,23 +34,70 @@ type system struct {
 // everywhere runs a test on each kind of system. options is called for each start of a broker.
 func everywhere(t *testing.T, options func() []shoal.Option, test func(*testing.T, *system)) {
 	t.Helper()
+	onOwnDisks(t, options, test)
+	t.Run("shared store", func(t *testing.T) { onSharedStore(t, options, test) })
+}
+
+// onOwnDisks is everywhere without the shared store.
+func onOwnDisks(t *testing.T, options func() []shoal.Option, test func(*testing.T, *system)) {
+	t.Helper()
 	t.Run("single", func(t *testing.T) { alone(t, options, test) })
-	inCluster := func(t *testing.T, more ...clustertest.Option) {
-		all := clustertest.WithBroker(func(int) []shoal.Option {
-			return append(slices.Clone(options()), shoal.WithAnonymous())
-		})
-		test(t, &system{t: t, cluster: clustertest.New(t, 3, append(more, all)...)})
-	}
-	t.Run("three nodes", func(t *testing.T) {
-		synctest.Test(t, func(t *testing.T) { inCluster(t, clustertest.WithDisk()) })
-	})
-	t.Run("shared store", func(t *testing.T) {
+	t.Run("three nodes", func(t *testing.T) { inCluster(t, options, test, clustertest.WithDisk()) })
+}
+
+// fixedSpace is a disk that always has the same free space.
+type fixedSpace struct {
+	*disk.Store
+	bytes int64
+}
+
+func (d fixedSpace) Room(context.Context) int64 { return d.bytes }
+
+func (fixedSpace) Paged(shoal.Storage) bool { return true }
+
+// onSmallStores is everywhere with stores in which a queue gets one or two megabytes.
+func onSmallStores(t *testing.T, options func() []shoal.Option, test func(*testing.T, *system)) {
+	t.Helper()
+	const free = 6 << 20
+	t.Run("single", func(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
-			store := clustertest.NewSharedStorage()
-			store.Page()
-			inCluster(t, clustertest.WithSharedStorage(store))
+			path := filepath.Join(t.TempDir(), "mqtt.db")
+			test(t, startSingle(t, options, func() shoal.Storage {
+				return fixedSpace{disk.Open(path, disk.WithNoSync()), free}
+			}))
 		})
 	})
+	small := clustertest.WithFreeSpace(free)
+	t.Run("three nodes", func(t *testing.T) { inCluster(t, options, test, small, clustertest.WithDisk()) })
+	t.Run("shared store", func(t *testing.T) { onSharedStore(t, options, test, small) })
+}
+
+func inCluster(t *testing.T, options func() []shoal.Option, test func(*testing.T, *system),
+	more ...clustertest.Option,
+) {
+	t.Helper()
+	synctest.Test(t, func(t *testing.T) { test(t, startCluster(t, options, more...)) })
+}
+
+func onSharedStore(t *testing.T, options func() []shoal.Option, test func(*testing.T, *system),
+	more ...clustertest.Option,
+) {
+	t.Helper()
+	synctest.Test(t, func(t *testing.T) {
+		store := clustertest.NewSharedStorage()
+		store.Page()
+		s := startCluster(t, options, append(more, clustertest.WithSharedStorage(store))...)
+		s.shared = store
+		test(t, s)
+	})
+}
+
+func startCluster(t *testing.T, options func() []shoal.Option, more ...clustertest.Option) *system {
+	t.Helper()
+	all := clustertest.WithBroker(func(int) []shoal.Option {
+		return append(slices.Clone(options()), shoal.WithAnonymous())
+	})
+	return &system{t: t, cluster: clustertest.New(t, 3, append(more, all)...)}
 }
 
 // alone runs a test on a single broker with a disk.

@@ -25,10 +25,10 @@ type conn struct {
 	connect *packets.Connect
 	manual  bool
 
-	accepted, givenUp, ended bool
-	mayBeRefused             bool
-	isCutOff                 bool             // its node is isolated
-	unanswered               []packets.Packet // PUBLISH and PUBREL
+	accepted, givenUp, ended  bool
+	mayBeRefused, hasPingResp bool
+	isCutOff                  bool             // its node is isolated
+	unanswered                []packets.Packet // PUBLISH and PUBREL
 }
 
 func (c *conn) isV5() bool { return c.connect.ProtocolVersion == packets.V5 }
@@ -121,6 +121,8 @@ func (r *run) handle(e event) {
 	case c.givenUp && e.packet.Type() == packets.TypePubRel:
 		r.model.UnreadPubRel(c.client, e.packet.(*packets.PubRel))
 	case c.givenUp:
+	case e.packet.Type() == packets.TypePingResp:
+		c.hasPingResp = true
 	case !c.accepted:
 		ack, ok := e.packet.(*packets.ConnAck)
 		if !ok || ack.ReasonCode != packets.Success {
@@ -255,7 +257,7 @@ func (r *run) connect(s step) {
 			m := r.newMessage(publisher, step{QoS: 1 + i%2})
 			m.TopicName = "t/0"
 			m.PacketID = r.freeID(publisher)
-			if !r.offer(publisher, m) {
+			if !r.offer(publisher, m, false) {
 				break
 			}
 			if m.QoS == 2 {
@@ -348,9 +350,9 @@ func (r *run) publish(c *conn, s step) {
 		if isLast && p.QoS == 2 && s.Fault != "" {
 			c = r.interrupt(c, p, s)
 		}
-		accepted := r.offer(c, p)
+		accepted := r.offer(c, p, s.Waits)
 		switch {
-		case c.givenUp: // MQTT 3 has no other way to refuse
+		case c.givenUp: // its message was held
 			return
 		case !accepted || p.QoS < 2:
 		case isLast && s.Open:
@@ -385,12 +387,13 @@ type exchange struct {
 // release completes the client's open exchanges. The step "repeat" first sends each PUBLISH again.
 func (r *run) release(c *conn, s step) {
 	for id := range uint16(requestID) {
-		if !r.model.IsUnreleased(c.client, id) {
+		isFormer := r.model.MayRepeat(c.client, id)
+		if !r.model.IsUnreleased(c.client, id) && !isFormer {
 			continue
 		}
 		if s.Do == "repeat" {
 			p := r.unreleased[exchange{c.client, id}]
-			p.Dup = s.Dup
+			p.Dup = s.Dup || isFormer
 			r.ask(c, p)
 		}
 		r.ask(c, &packets.PubRel{PacketID: id})

@@ -23,8 +23,8 @@
 //   - users and filter, in the first line: each client has a built-in user, with or without
 //     filtering on delivery. The client x:a is a in the tenant x.
 //   - queue=5, in the first line: the queues are small, and each missing message needs a counted
-//     drop. With protect, some clients and groups refuse publishers instead, and with codes they
-//     do so by a reason code. With tell, a session that has dropped a message must not be present.
+//     drop. With protect, some clients and groups hold their publishers' messages instead, and with
+//     codes they refuse them. A publish step with waits stays connected meanwhile. With tell, a session that has dropped a message must not be present.
 //     Such a script is judged only until a connected client has a loss.
 //   - deny, allow, password, ban, unban and remove: an operator changes the rights of a client, or
 //     removes its subscription. After deny partly, the client may still read one topic.

@@ -7,7 +7,7 @@ import (
 )
 
 // With Options.TellsLoss, a session that has dropped a message of QoS 1 or 2 is not present at its
-// next CONNECT, and goes on all the same.
+// next CONNECT, and goes on all the same. Its client may repeat its open exchanges or forget them.
 
 // loss is what a session has to tell its client.
 type loss uint8
@@ -35,19 +35,37 @@ func (m *Model) judgeLoss(s *session, p *packets.Connect, ack *packets.ConnAck) 
 		return false, nil
 	case m.mayHaveExpired(s):
 		return false, ErrUnknowable
-	default:
-		clear(s.received) // [MQTT-3.2.2-5]
-		for _, d := range s.deliveries {
-			if d.state == released {
-				d.state = done
-				d.changed = m.now
-			}
-		}
 	}
 	if s.loss == untold {
 		s.loss = told
 	}
 	return mayHaveLoss, nil
+}
+
+// confirmLoss is called for the first packet on a connection that was told of a loss. From now on
+// the identifiers of the client's earlier messages count only on this connection, and with DUP.
+func (s *session) confirmLoss() {
+	if s.loss == told {
+		s.loss = noLoss
+	}
+	if s.conn != nil && s.conn.seemsNew && s.conn.former == nil {
+		s.conn.former, s.received = s.received, make(map[uint16]bool)
+	}
+}
+
+// takeFormer reports whether an identifier is that of an exchange from before Session Present 0,
+// and has not been used since.
+func (c *connection) takeFormer(id uint16) bool {
+	found := c.former[id]
+	delete(c.former, id)
+	return found
+}
+
+// MayRepeat reports whether a client that has kept its state may go on with an exchange after
+// Session Present 0.
+func (m *Model) MayRepeat(client string, id uint16) bool {
+	s := m.sessions[client]
+	return s.conn.former[id] || s.conn.seemsNew && s.conn.former == nil && s.received[id]
 }
 
 // CheckKick judges the end of a connection with Quota exceeded. The model cannot tell which of the

@@ -221,8 +221,8 @@ func (m *Model) blurTimes(stop time.Duration) {
 // Sent records a packet that a client sends.
 func (m *Model) Sent(client string, packet packets.Packet) {
 	s := m.sessions[client]
-	if s != nil && s.loss == told && packet.Type() != packets.TypeConnect {
-		s.loss = noLoss
+	if s != nil && packet.Type() != packets.TypeConnect {
+		s.confirmLoss()
 	}
 	switch p := packet.(type) {
 	case *packets.Connect:
@@ -237,6 +237,7 @@ func (m *Model) Sent(client string, packet packets.Packet) {
 		m.publish(s, p)
 	case *packets.PubRel:
 		delete(s.received, p.PacketID)
+		s.conn.takeFormer(p.PacketID)
 		s.conn.expect(&packets.PubComp{PacketID: p.PacketID})
 	case *packets.PubAck:
 		m.complete(s, s.inFlight(p.PacketID))

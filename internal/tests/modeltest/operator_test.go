@@ -10,6 +10,7 @@ import (
 	"github.com/shoalmq/shoal"
 	"github.com/shoalmq/shoal/auth/acl"
 	"github.com/shoalmq/shoal/auth/builtin"
+	"github.com/shoalmq/shoal/internal/base/syncx"
 	"github.com/shoalmq/shoal/internal/tests/modeltest"
 	"github.com/shoalmq/shoal/packets"
 )
@@ -203,8 +204,12 @@ func (r *run) program(s step) {
 type dropCounter struct{ in *inbox }
 
 func (d dropCounter) MessageDropped(e shoal.DroppedEvent) {
-	if e.Reason == shoal.DropQueueFull {
+	switch e.Reason {
+	case shoal.DropQueueFull:
 		d.in.add(event{at: time.Now(), drop: &e})
+	case shoal.DropBacklogFull: // a held message, of which takeRefusal would get no other sign
+		syncx.Notify(d.in.arrived)
+	default:
 	}
 }
 

@@ -4,8 +4,10 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"slices"
 	"strings"
+	"testing/synctest"
 	"time"
 
 	"github.com/shoalmq/shoal"
@@ -27,77 +29,130 @@ func protectedIn(setUp step) []string {
 const reportTime = 250 * time.Millisecond
 
 // offer is ask for a new PUBLISH, and reports whether it was accepted. The model learns of the
-// message only after its answer, so it never has to take one back.
-func (r *run) offer(c *conn, p *packets.Publish) (accepted bool) {
+// message only after its answer, so it never has to take one back. waits is step.Waits.
+func (r *run) offer(c *conn, p *packets.Publish, waits bool) (accepted bool) {
 	if !r.options.MayRefuse() || p.QoS == 0 {
 		r.ask(c, p)
 		return true
 	}
 	r.write(c, p)
-	refusal, refused := r.inbox.takeRefusal(c)
+	answer, refused := r.takeRefusal(c)
 	tenant, _ := r.options.TenantOf(c.client)
 	if refused {
-		r.log(refusal.at, "%s is refused", c.client)
+		r.log(time.Now(), "%s is refused", c.client)
 	}
 	r.check(r.model.CheckAnswer(c.client, tenant, p, refused))
+	takesCodes := r.codes && c.isV5()
 	switch {
 	case !refused:
 		r.model.Sent(c.client, p)
-		r.await("answer", c, func() bool { return !r.model.AwaitsAnswer(c.client) })
-	case !r.codes && refusal.packet != nil && refusal.packet.Type() != packets.TypeDisconnect:
+	case answer != nil && !takesCodes:
 		r.check(errors.New("final answer: the client may not repeat this message [MQTT-4.4.0-2]"))
-	case !c.isV5() || !r.codes:
-		r.giveUp(c)
-		r.model.Advance(refusal.at) // the broker has waited for room until then
-		r.model.Closed(c.client)
-	case refusal.packet.Type() == packets.TypeDisconnect:
-		if p.QoS < 2 || !r.options.Cluster {
-			r.check(errors.New("needless disconnect: no other node can have delivered the message"))
-		}
+	case answer != nil:
+		return false
+	case takesCodes && (p.QoS < 2 || !r.options.Cluster):
+		r.check(errors.New("missing reason code: no other node can have delivered the message"))
+	case !waits || p.Properties.MessageExpiryInterval.Set || !r.waitForSpace(c, p):
 		r.giveUp(c)
 		r.model.Closed(c.client)
+		_ = c.Close() // it is in memory
+		return false
 	}
-	return !refused
+	r.await("answer", c, func() bool { return !r.model.AwaitsAnswer(c.client) })
+	return true
 }
 
-// takeRefusal waits for the answer to a PUBLISH, and takes it out of the inbox if it is a refusal. In
-// MQTT 3, that is the end of the connection.
-func (in *inbox) takeRefusal(c *conn) (_ event, refused bool) {
+// heldMessage is a PUBLISH that the broker has, and the model has not.
+type heldMessage struct {
+	conn   *conn
+	packet *packets.Publish
+}
+
+func (r *run) isWaiting(c *conn) bool { return r.system.broker(c.node).Metrics().WaitingPublishers > 0 }
+
+// noteRelease gives the model the held message as soon as the broker has released it, and so before
+// any packet that this causes.
+func (r *run) noteRelease() {
+	if h := r.held; h != nil && !r.isWaiting(h.conn) {
+		r.held = nil
+		r.model.Advance(time.Now())
+		r.log(time.Now(), "the message of %s is released", h.conn.client)
+		r.model.Sent(h.conn.client, h.packet)
+	}
+}
+
+// waitForSpace keeps the connection of a held message, and sends the message again on it. The other
+// clients then acknowledge what they have. It reports whether the broker has released the message,
+// which it must unless a queue is still full.
+func (r *run) waitForSpace(c *conn, p *packets.Publish) (isReleased bool) {
+	r.held = &heldMessage{c, p}
+	again := *p
+	again.Dup = true
+	r.write(c, &again)
+	r.send(c, &packets.PingReq{})
+	r.await("PINGRESP", c, func() bool { return c.hasPingResp })
+	c.hasPingResp = false
+	r.settle()
+	for _, client := range slices.Sorted(maps.Keys(r.conns)) {
+		for other := r.conns[client]; r.held != nil && len(other.unanswered) > 0; r.settle() {
+			r.acknowledge(other, false)
+		}
+	}
+	r.sleep(reportTime)
+	r.settle()
+	if r.held == nil {
+		return true
+	}
+	r.held = nil
+	tenant, _ := r.options.TenantOf(c.client)
+	r.check(r.model.CheckAnswer(c.client, tenant, p, true))
+	return false
+}
+
+// takeRefusal waits until a PUBLISH is answered or held. It takes an answer with a refusal out of
+// the inbox, and returns it.
+func (r *run) takeRefusal(c *conn) (answer packets.Packet, refused bool) {
 	timer := time.NewTimer(patience)
 	defer timer.Stop()
 	for {
-		in.mu.Lock()
-		for i, e := range in.events {
-			if isAnswer, refused := e.answers(c); isAnswer {
-				if refused {
-					in.events = slices.Delete(in.events, i, i+1)
-				}
-				in.mu.Unlock()
-				return e, refused
-			}
+		synctest.Wait()
+		if answer, isRefusal := r.inbox.takeAnswer(c); answer != nil {
+			return answer, isRefusal
 		}
-		in.mu.Unlock()
+		if r.isWaiting(c) {
+			return nil, true
+		}
 		select {
-		case <-in.arrived:
+		case <-r.inbox.arrived:
 		case <-timer.C:
-			return event{}, false
+			return nil, false
 		}
 	}
 }
 
-func (e event) answers(c *conn) (isAnswer, isRefusal bool) {
-	if e.conn != c {
-		return false, false
+// takeAnswer returns the first PUBACK or PUBREC of a connection, or nil. It removes only a refusal.
+func (in *inbox) takeAnswer(c *conn) (_ packets.Packet, isRefusal bool) {
+	in.mu.Lock()
+	defer in.mu.Unlock()
+	for i, e := range in.events {
+		var code packets.ReasonCode
+		switch p := e.packet.(type) {
+		case *packets.PubAck:
+			code = p.ReasonCode
+		case *packets.PubRec:
+			code = p.ReasonCode
+		default:
+			continue
+		}
+		if e.conn != c {
+			continue
+		}
+		if code == packets.QuotaExceeded {
+			in.events = slices.Delete(in.events, i, i+1)
+		}
+		return e.packet, code == packets.QuotaExceeded
 	}
-	switch p := e.packet.(type) {
-	case *packets.PubAck:
-		return true, p.ReasonCode == packets.QuotaExceeded
-	case *packets.PubRec:
-		return true, p.ReasonCode == packets.QuotaExceeded
-	case *packets.Disconnect:
-		return true, p.ReasonCode == packets.QuotaExceeded
-	}
-	return e.err != nil, !c.isV5()
+	return nil, false
 }
 
 func hasCode(err error, code packets.ReasonCode) bool {
@@ -179,6 +234,9 @@ func (g *generator) drawQueues() {
 		default:
 			g.addSteps(client)
 		}
+	}
+	for i, s := range g.script {
+		g.script[i].Waits = s.Do == "publish" && g.script[0].Protect && g.IntN(2) == 0
 	}
 }
 

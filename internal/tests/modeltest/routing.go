@@ -189,6 +189,9 @@ func (m *Model) Published(tenant string, p *packets.Publish, returned time.Time)
 
 func (m *Model) publish(s *session, p *packets.Publish) {
 	matched := false
+	if p.QoS == 2 && s.conn.takeFormer(p.PacketID) && p.Dup {
+		s.received[p.PacketID] = true
+	}
 	if !s.received[p.PacketID] { // whether it has DUP or not [MQTT-4.3.3-10]
 		s.published = &message{Publish: *p, publisher: s.id, tenant: s.tenant, at: m.soon(), isOpen: p.QoS > 0}
 		matched = m.route(s.published)

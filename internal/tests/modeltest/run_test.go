@@ -32,7 +32,8 @@ type run struct {
 	passwords  map[string]string
 	inbox      inbox
 	unreleased map[exchange]*packets.Publish
-	messages   int // how many there have been, which makes their payloads differ
+	held       *heldMessage // see waitForSpace
+	messages   int          // how many there have been, which makes their payloads differ
 
 	began   time.Time
 	started time.Time // when the system first served
@@ -316,6 +317,7 @@ func (r *run) receive() {
 // read is receive without answers.
 func (r *run) read() {
 	synctest.Wait()
+	r.noteRelease()
 	for _, e := range r.inbox.take() {
 		r.model.Advance(e.at)
 		r.handle(e)

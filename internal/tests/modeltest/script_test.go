@@ -78,6 +78,7 @@ type step struct {
 	Properties bool
 	Open       bool   // the PUBREL waits for the step "release"
 	Fault      string // hits the client's node after Millis, whether the PUBREC has come or not
+	Waits      bool   // a client whose message is held stays, and the others acknowledge theirs; else it leaves
 	Dup        bool   // a PUBLISH that is repeated has DUP
 
 	More    int  // how many more messages are published or acknowledged

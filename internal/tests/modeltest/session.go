@@ -37,8 +37,10 @@ type session struct {
 // connection is what lasts only from a CONNECT to the end of its connection.
 type connection struct {
 	*packets.Connect
-	since        time.Time // of its CONNACK
-	formerExpiry uint32    // of its session
+	seemsNew     bool            // the session goes on, but has got Session Present 0
+	former       map[uint16]bool // see confirmLoss
+	since        time.Time       // of its CONNACK
+	formerExpiry uint32          // of its session
 
 	answers []string // one of these must answer the client's last request
 	pubRels []uint16 // the PUBRECs that the broker has not answered yet
@@ -131,6 +133,7 @@ func (m *Model) Connected(p *packets.Connect, ack *packets.ConnAck) error {
 	s.conn = &connection{
 		Connect: p, since: m.now, formerExpiry: max(s.expiry, s.staleExpiry),
 		aliases: make(map[uint16]string), open: make(map[uint16]bool),
+		seemsNew: tellsLoss && p.ProtocolVersion != packets.V31,
 	}
 	s.staleExpiry = 0
 	s.connecting = false
@@ -173,7 +176,9 @@ func (m *Model) IsCertain(client string) bool {
 func (m *Model) Expiry(client string) uint32 { return m.sessions[client].expiry }
 
 // IsUnreleased reports whether a connected client still has to send the PUBREL for an identifier.
-func (m *Model) IsUnreleased(client string, id uint16) bool { return m.sessions[client].received[id] }
+func (m *Model) IsUnreleased(client string, id uint16) bool {
+	return m.sessions[client].received[id] && !m.MayRepeat(client, id)
+}
 
 func (m *Model) disconnect(s *session, p *packets.Disconnect) {
 	s.expiry = p.Properties.SessionExpiryInterval.Or(s.expiry)
